@@ -33,6 +33,7 @@ type Change struct {
 	Schema json.RawMessage `json:"schema,omitempty"`
 	Base   int             `json:"base,omitempty"` // newest version of the schema before an append
 	User   *userRecord     `json:"user,omitempty"`
+	Member *Member         `json:"member,omitempty"`
 }
 
 // UnknownChangeError reports a change from a newer program. Skipping it would make this state
@@ -48,13 +49,15 @@ func (e *UnknownChangeError) Error() string {
 // IsNone reports whether the change is empty.
 func (c Change) IsNone() bool { return c.Op == "" }
 
-// Name returns the name of the topic or user that changes.
+// Name returns the name of the topic, user or member that changes.
 func (c Change) Name() string {
 	switch {
 	case c.Topic != nil:
 		return c.Topic.Name
 	case c.User != nil:
 		return c.User.Name
+	case c.Member != nil:
+		return c.Member.ID
 	}
 	return ""
 }
@@ -87,7 +90,7 @@ func DecodeChange(b []byte) (Change, error) {
 	return c, nil
 }
 
-func (c Change) known() bool { return c.aboutTopic() || c.aboutUser() }
+func (c Change) known() bool { return c.aboutTopic() || c.aboutUser() || c.wide().apply != nil }
 
 func (c Change) aboutTopic() bool {
 	switch c.Op {
@@ -106,6 +109,9 @@ func (c Change) aboutUser() bool {
 }
 
 func (c Change) complete() bool {
+	if c.wide().apply != nil {
+		return true // it checks its own fields
+	}
 	return (c.Topic != nil) == c.aboutTopic() && (c.User != nil) == c.aboutUser()
 }
 
@@ -246,6 +252,8 @@ func (c *Change) topicAfter(before *entry) *entry {
 		return nil
 	case opSchema:
 		after.appendSchema(c.Schema)
+	case opReplace:
+		after.Topic, after.Assignments = *c.Topic, renewed(before.Assignments)
 	default:
 		after.Topic = *c.Topic
 		if c.Schema != nil {

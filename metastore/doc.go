@@ -29,6 +29,9 @@
 //	M8  A change of a password leaves the grants, and a change of grants leaves the password.
 //	    The owner of a topic is an existing user. Deleting the user removes the owner from its
 //	    topics in the same step.
+//	M9  As soon as a state has members, each partition has an assignment. The change that creates
+//	    a partition also assigns it. A dead mark changes no assignment.
+//	M10 No change is above the level of a member.
 //
 // # Files
 //
@@ -102,6 +105,8 @@
 //
 //	store.go, topic.go, schema.go, user.go, name.go   Store, errors, and rules for valid objects
 //	change.go, state.go, records.go                   one change; immutable states; their pieces
+//	member.go, assignment.go, level.go                members, owners, and changes that all know
+//	replicated.go                                     Replicated, the store of a cluster
 //	replica.go                                        reads, and plans of changes
 //	local.go, open.go, format.go                      Local: changes; open and compaction; bytes
 //	memory.go                                         Memory

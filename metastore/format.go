@@ -119,13 +119,14 @@ func missing(at int64, last, confirmed uint64) error {
 
 // snapshotPayload is the payload of a snapshot of version 2.
 type snapshotPayload struct {
-	Topics []*entry      `json:"topics"`
-	Users  []*userRecord `json:"users"`
+	Topics  []*entry      `json:"topics"`
+	Users   []*userRecord `json:"users"`
+	Members []Member      `json:"members,omitempty"`
 }
 
 // encodeSnapshot returns the bytes of a snapshot file.
 func encodeSnapshot(store identity, s *State) ([]byte, error) {
-	payload, err := encodeJSON(snapshotPayload{s.entries, s.users})
+	payload, err := encodeJSON(snapshotPayload{s.entries, s.users, s.members})
 	if err != nil {
 		return nil, err
 	}
@@ -167,7 +168,8 @@ func parseSnapshot(b []byte) (identity, *State, error) {
 	if len(p.Topics) != int(h.topics) {
 		return corrupt(40, fmt.Sprintf("%d topics, but the header has %d", len(p.Topics), h.topics))
 	}
-	s, err := newState(h.sequence, p.Topics, p.Users)
+	read := State{sequence: h.sequence, entries: p.Topics, users: p.Users, members: p.Members}
+	s, err := read.checked()
 	if err != nil {
 		return corrupt(headerSize, err.Error())
 	}

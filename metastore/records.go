@@ -1,9 +1,11 @@
 package metastore
 
 import (
+	"cmp"
 	"encoding/binary"
 	"fmt"
 	"iter"
+	"slices"
 )
 
 // Buckets of records.
@@ -11,8 +13,12 @@ const (
 	TopicBucket = "topics" // key: name. Value: the topic as JSON, without its schemas
 	// key: topic name, a zero byte, the version as 4 bytes in big-endian. Value: the document
 	SchemaBucket = "schemas"
-	UserBucket   = "users" // key: name. Value: the user as JSON, with its password hash
+	UserBucket   = "users"   // key: name. Value: the user as JSON, with its password hash
+	MemberBucket = "members" // key: ID. Value: the member as JSON
 )
+
+// Buckets has all buckets in the order in which a state is loaded.
+var Buckets = []string{TopicBucket, SchemaBucket, UserBucket, MemberBucket}
 
 // Record is a piece of a state, for stores that keep a state in pieces. A nil value removes the
 // record.
@@ -26,106 +32,109 @@ func schemaKey(topic string, version int) []byte {
 	return binary.BigEndian.AppendUint32(append([]byte(topic), 0), uint32(version))
 }
 
-func (e *entry) record() (Record, error) {
-	value, err := encodeJSON(e.Topic)
-	return Record{TopicBucket, []byte(e.Name), value}, err
-}
-
-func (u *userRecord) record() (Record, error) {
-	value, err := encodeJSON(u)
-	return Record{UserBucket, []byte(u.Name), value}, err
-}
-
-// schemaRecords appends the records of the versions after from.
-func (e *entry) schemaRecords(records []Record, from int) []Record {
-	for _, s := range e.Schemas[from:] {
-		records = append(records, Record{SchemaBucket, schemaKey(e.Name, s.Version), s.Document})
-	}
-	return records
-}
-
-// Records returns the whole state except its sequence, sorted by bucket and key.
+// Records returns the whole state except its sequence, in the order of [Buckets] and by key.
 func (s *State) Records() ([]Record, error) {
-	var records []Record
-	for _, e := range s.entries {
-		r, err := e.record()
-		if err != nil {
-			return nil, err
-		}
-		records = append(records, r)
-	}
-	for _, e := range s.entries {
-		records = e.schemaRecords(records, 0)
-	}
-	for _, u := range s.users {
-		r, err := u.record()
-		if err != nil {
-			return nil, err
-		}
-		records = append(records, r)
-	}
-	return records, nil
+	records, err := s.Changed(&State{})
+	slices.SortStableFunc(records, func(a, b Record) int {
+		return slices.Index(Buckets, a.Bucket) - slices.Index(Buckets, b.Bucket)
+	})
+	return records, err
 }
 
-// Changed returns the records that differ between before and s. s is the state after the change c.
-func (s *State) Changed(before *State, c Change) ([]Record, error) {
-	if c.aboutUser() {
-		return s.changedUser(before, c)
+// Changed returns the records that differ between before and s. s is one change ahead of before, or
+// before is empty.
+func (s *State) Changed(before *State) ([]Record, error) {
+	var d difference
+	compare(before.entries, s.entries, func(e *entry) string { return e.Name }, d.topic)
+	compare(before.users, s.users, func(u *userRecord) string { return u.Name }, d.user)
+	compare(before.members, s.members, func(m Member) string { return m.ID }, d.member)
+	return d.records, d.err
+}
+
+// compare calls differs for each key whose element differs between two sorted lists. The zero value
+// stands for a missing element.
+func compare[T comparable](was, now []T, key func(T) string, differs func(key string, was, now T)) {
+	var none T
+	for len(was) > 0 || len(now) > 0 {
+		switch {
+		case len(now) == 0 || len(was) > 0 && key(was[0]) < key(now[0]):
+			differs(key(was[0]), was[0], none)
+			was = was[1:]
+		case len(was) == 0 || key(now[0]) < key(was[0]):
+			differs(key(now[0]), none, now[0])
+			now = now[1:]
+		default:
+			if was[0] != now[0] {
+				differs(key(now[0]), was[0], now[0])
+			}
+			was, now = was[1:], now[1:]
+		}
 	}
-	name := c.Topic.Name
-	was, now := before.entry(name), s.entry(name)
+}
+
+// difference collects changed records.
+type difference struct {
+	records []Record
+	err     error
+}
+
+func (d *difference) put(bucket, key string, v any) {
+	value, err := encodeJSON(v)
+	d.records, d.err = append(d.records, Record{bucket, []byte(key), value}), cmp.Or(d.err, err)
+}
+
+func (d *difference) remove(bucket string, key []byte) {
+	d.records = append(d.records, Record{bucket, key, nil})
+}
+
+func (d *difference) topic(name string, was, now *entry) {
 	versions := 0
 	if was != nil {
 		versions = len(was.Schemas)
 	}
 	if now == nil {
-		gone := []Record{{TopicBucket, []byte(name), nil}}
+		d.remove(TopicBucket, []byte(name))
 		for v := range versions {
-			gone = append(gone, Record{SchemaBucket, schemaKey(name, v+1), nil})
+			d.remove(SchemaBucket, schemaKey(name, v+1))
 		}
-		return gone, nil
+		return
 	}
-	r, err := now.record()
-	return now.schemaRecords([]Record{r}, versions), err
+	bare := *now
+	bare.Schemas = nil
+	d.put(TopicBucket, name, bare)
+	for _, s := range now.Schemas[versions:] {
+		d.records = append(d.records, Record{SchemaBucket, schemaKey(name, s.Version), s.Document})
+	}
 }
 
-func (s *State) changedUser(before *State, c Change) ([]Record, error) {
-	name := c.User.Name
-	if now := s.user(name); now != nil {
-		r, err := now.record()
-		return []Record{r}, err
+func (d *difference) user(name string, _, now *userRecord) {
+	if now == nil {
+		d.remove(UserBucket, []byte(name))
+		return
 	}
-	changed := []Record{{UserBucket, []byte(name), nil}}
-	for i, e := range s.entries { // the topics are the same, but their owner may be gone
-		if e == before.entries[i] {
-			continue
-		}
-		r, err := e.record()
-		if err != nil {
-			return nil, err
-		}
-		changed = append(changed, r)
-	}
-	return changed, nil
+	d.put(UserBucket, name, now)
 }
+
+// member notes a member record. No change removes one.
+func (d *difference) member(id string, _, now Member) { d.put(MemberBucket, id, now) }
 
 // LoadState returns the state that consists of records, after sequence changes. The records must
 // come in the order of [State.Records]. LoadState keeps no reference to their memory.
 func LoadState(sequence uint64, records iter.Seq[Record]) (*State, error) {
-	s := &State{}
+	s := &State{sequence: sequence}
 	for r := range records {
 		if err := s.load(r); err != nil {
 			return nil, fmt.Errorf("record %q of %s: %w", r.Key, r.Bucket, err)
 		}
 	}
-	return newState(sequence, s.entries, s.users)
+	return s.checked()
 }
 
 func (s *State) load(r Record) error {
 	switch r.Bucket {
 	case TopicBucket:
 		e := &entry{}
-		if err := decodeStrict(r.Value, &e.Topic); err != nil {
+		if err := decodeStrict(r.Value, e); err != nil {
 			return err
 		}
 		s.entries = append(s.entries, e)
@@ -137,6 +146,13 @@ func (s *State) load(r Record) error {
 		}
 		s.users = append(s.users, u)
 		return sameKey(r, u.Name)
+	case MemberBucket:
+		var m Member
+		if err := decodeStrict(r.Value, &m); err != nil {
+			return err
+		}
+		s.members = append(s.members, m)
+		return sameKey(r, m.ID)
 	case SchemaBucket:
 		return s.loadSchema(r)
 	}

@@ -5,6 +5,8 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
+	"sync"
 	"sync/atomic"
 )
 
@@ -22,6 +24,9 @@ type Replica struct {
 	// state points to a durable, immutable state. So readers may use it without a lock.
 	state   atomic.Pointer[State]
 	propose Propose
+
+	mu       sync.Mutex // guards watchers
+	watchers []*func()  // replaced, never changed
 }
 
 // NewReplica returns a replica with an empty state.
@@ -35,15 +40,38 @@ func NewReplica(propose Propose) *Replica {
 func (r *Replica) State() *State { return r.state.Load() }
 
 // Show replaces the state that reads use. Only the code that applies changes may call it.
-func (r *Replica) Show(s *State) { r.state.Store(s) }
+func (r *Replica) Show(s *State) {
+	if r.state.Swap(s) == s {
+		return
+	}
+	r.mu.Lock()
+	watchers := r.watchers
+	r.mu.Unlock()
+	for _, fn := range watchers {
+		(*fn)()
+	}
+}
+
+// Watch implements [Store].
+func (r *Replica) Watch(fn func()) (cancel func()) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.watchers = append(slices.Clip(r.watchers), &fn)
+	return func() {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.watchers = slices.DeleteFunc(slices.Clone(r.watchers), func(w *func()) bool { return w == &fn })
+	}
+}
+
+// Propose implements [Store].
+func (r *Replica) Propose(plan Plan) error { return r.propose(plan) }
+
+// Confirm implements [Store]. A plan sees the newest state, even if it changes nothing.
+func (r *Replica) Confirm() error { return r.propose(Change{}.always) }
 
 // Get implements [Store].
-func (r *Replica) Get(name string) (Topic, bool) {
-	if e := r.State().entry(name); e != nil {
-		return e.Topic, true
-	}
-	return Topic{}, false
-}
+func (r *Replica) Get(name string) (Topic, bool) { return r.State().Topic(name) }
 
 // List implements [Store].
 func (r *Replica) List(after string, limit int) []Topic {

@@ -13,6 +13,7 @@ type State struct {
 	sequence uint64
 	entries  []*entry      // sorted by name; shared between states
 	users    []*userRecord // sorted by name; shared between states
+	members  []Member      // sorted by ID; shared between states
 	schemas  int64         // size of all documents in bytes
 }
 
@@ -20,6 +21,8 @@ type State struct {
 type entry struct {
 	Topic
 	Schemas []Schema `json:"schemas,omitempty"`
+	// one for each partition; nil while the state has no members
+	Assignments []Assignment `json:"assignments,omitempty"`
 }
 
 // appendSchema adds a version. It copies the slice of versions, because other entries share it.
@@ -33,9 +36,26 @@ func (s *State) Sequence() uint64 { return s.sequence }
 // Topics returns the number of topics.
 func (s *State) Topics() int { return len(s.entries) }
 
-// newState returns a state with these topics and users, or an error if they are not valid together.
-func newState(sequence uint64, entries []*entry, users []*userRecord) (*State, error) {
-	s := &State{sequence: sequence, entries: entries, users: users}
+// Topic returns the topic with this name.
+func (s *State) Topic(name string) (Topic, bool) {
+	if e := s.entry(name); e != nil {
+		return e.Topic, true
+	}
+	return Topic{}, false
+}
+
+// TopicNames returns the names of all topics in byte order.
+func (s *State) TopicNames() []string {
+	names := make([]string, len(s.entries))
+	for i, e := range s.entries {
+		names[i] = e.Name
+	}
+	return names
+}
+
+// checked completes a state that was read from a file. It fails if the parts do not fit together.
+func (s *State) checked() (*State, error) {
+	entries, users := s.entries, s.users
 	for i, u := range users {
 		if u == nil || i > 0 && users[i-1].Name >= u.Name {
 			return nil, fmt.Errorf("user %d is out of order", i)
@@ -60,6 +80,9 @@ func newState(sequence uint64, entries []*entry, users []*userRecord) (*State, e
 		}
 		folded[foldName(e.Name)] = e.Name
 		s.schemas += schemaBytes(e.Schemas)
+	}
+	if err := s.checkMembers(); err != nil {
+		return nil, err
 	}
 	return s, nil
 }
@@ -100,29 +123,51 @@ func (s *State) schemaTotal() int64 { return s.schemas }
 // Apply returns the state after a change. Its cost grows with the number of topics or users. If the
 // change is not possible, the error depends only on the state and the change.
 func (s *State) Apply(c Change) (*State, error) {
-	if err := c.check(s); err != nil {
-		return nil, err
-	}
 	next := *s
 	next.sequence++
-	if c.aboutUser() {
-		next.applyUser(&c)
-		return &next, nil
+	if err := next.apply(&c); err != nil {
+		return nil, err
 	}
+	return &next, nil
+}
+
+// apply checks a change and makes it. s is a shallow copy of a state.
+func (s *State) apply(c *Change) error {
+	if kind := c.wide(); kind.apply != nil {
+		if err := s.Knows(kind.level); err != nil {
+			return err
+		}
+		return kind.apply(s, c)
+	}
+	if err := c.check(s); err != nil {
+		return err
+	}
+	if c.aboutUser() {
+		s.applyUser(c)
+		return nil
+	}
+	return s.applyTopic(c)
+}
+
+// applyTopic applies a valid change of a topic.
+func (s *State) applyTopic(c *Change) error {
 	at, found := s.find(c.Topic.Name)
 	var before, after *entry
 	rest := s.entries[at:]
 	if found {
 		before, rest = rest[0], rest[1:]
-		next.schemas -= schemaBytes(before.Schemas)
+		s.schemas -= schemaBytes(before.Schemas)
 	}
 	entries := append(make([]*entry, 0, len(s.entries)+1), s.entries[:at]...)
 	if after = c.topicAfter(before); after != nil {
+		if err := s.assign(after); err != nil {
+			return err
+		}
 		entries = append(entries, after)
-		next.schemas += schemaBytes(after.Schemas)
+		s.schemas += schemaBytes(after.Schemas)
 	}
-	next.entries = append(entries, rest...)
-	return &next, nil
+	s.entries = append(entries, rest...)
+	return nil
 }
 
 // applyUser applies a valid change of a user.
@@ -160,8 +205,10 @@ func (e *entry) without(owner string) *entry {
 	return &free
 }
 
-// builder applies many changes. The cost of each does not depend on the number of topics.
+// builder applies many changes. On a lone node the cost of a change of one topic or user does not
+// depend on the number of topics.
 type builder struct {
+	rest     State // the parts that only wide changes touch
 	sequence uint64
 	entries  map[string]*entry
 	folded   map[string]string // folded name → name
@@ -170,7 +217,7 @@ type builder struct {
 }
 
 func newBuilder(s *State) *builder {
-	b := &builder{sequence: s.sequence, schemas: s.schemas, entries: make(map[string]*entry, len(s.entries)),
+	b := &builder{rest: *s, sequence: s.sequence, schemas: s.schemas, entries: make(map[string]*entry, len(s.entries)),
 		folded: make(map[string]string, len(s.entries)), users: make(map[string]*userRecord, len(s.users))}
 	for _, e := range s.entries {
 		b.entries[e.Name] = e
@@ -193,6 +240,13 @@ func (b *builder) clash(name string) (string, bool) {
 
 // apply applies a change, or returns the reason why it is not possible.
 func (b *builder) apply(c Change) error {
+	if c.wide().apply != nil || len(b.rest.members) > 0 {
+		next, err := b.state().Apply(c)
+		if err == nil {
+			*b = *newBuilder(next)
+		}
+		return err
+	}
 	if err := c.check(b); err != nil {
 		return err
 	}
@@ -230,7 +284,9 @@ func (b *builder) applyUser(c *Change) {
 }
 
 func (b *builder) state() *State {
-	s := &State{sequence: b.sequence, schemas: b.schemas, entries: make([]*entry, 0, len(b.entries)), users: make([]*userRecord, 0, len(b.users))}
+	s := new(b.rest)
+	s.sequence, s.schemas = b.sequence, b.schemas
+	s.entries, s.users = make([]*entry, 0, len(b.entries)), make([]*userRecord, 0, len(b.users))
 	for _, e := range b.entries { // order-free: the result is sorted below
 		s.entries = append(s.entries, e)
 	}

@@ -75,6 +75,17 @@ type Store interface {
 	// of the same name does not inherit them. Errors: ErrUserNotFound, ErrInvalid (the root user).
 	DeleteUser(name string) error
 
+	// State returns the state that reads use now.
+	State() *State
+	// Watch has fn called after each new state, until cancel is called. fn must not block.
+	Watch(fn func()) (cancel func())
+	// Propose makes the change that plan returns for the newest state. Errors: the one of plan,
+	// and the refusal of the change.
+	Propose(plan Plan) error
+	// Confirm returns nil when reads show every change that any node had answered before the call.
+	// A replicated store asks a leader that confirms its majority.
+	Confirm() error
+
 	// Close closes the store. All answered changes are durable already. Reads still work.
 	Close() error
 }

@@ -18,10 +18,7 @@ const (
 	metaBucket    = "meta"
 )
 
-// stateBuckets has the buckets in the order in which a state is loaded.
-var stateBuckets = []string{metastore.TopicBucket, metastore.SchemaBucket, metastore.UserBucket}
-
-var replicaBuckets = append([]string{metaBucket}, stateBuckets...)
+var replicaBuckets = append([]string{metaBucket}, metastore.Buckets...)
 
 // position is the last entry of the log that is applied.
 type position struct {
@@ -107,7 +104,7 @@ func (e *newerError) Error() string {
 func (p *pages) loadState(sequence uint64) (*metastore.State, error) {
 	var failed error
 	s, err := metastore.LoadState(sequence, func(yield func(metastore.Record) bool) {
-		for _, bucket := range stateBuckets {
+		for _, bucket := range metastore.Buckets {
 			failed = errors.Join(failed, p.each(bucket, func(_ string, key, value []byte) error {
 				if p.sealed {
 					value = value[:len(value)-sumBytes]

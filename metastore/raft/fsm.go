@@ -141,7 +141,7 @@ func (b *batch) apply(c metastore.Change) (refused any, err error) {
 	if err != nil {
 		return err, nil
 	}
-	changed, err := next.Changed(b.state, c)
+	changed, err := next.Changed(b.state)
 	if err != nil {
 		return nil, err
 	}

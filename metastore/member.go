@@ -1,0 +1,111 @@
+package metastore
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// Member is a node of a cluster. A lone node has no member record.
+type Member struct {
+	ID string `json:"id"`
+	// Volume names the data directory. A wiped or restored directory has a new name.
+	Volume  string `json:"volume"`
+	Addr    string `json:"addr,omitempty"`     // for other nodes
+	APIAddr string `json:"api_addr,omitempty"` // for clients
+	// Dead is set while the leader gets no heartbeats. The member keeps its partitions.
+	Dead bool `json:"dead,omitempty"`
+	// Draining is set while the member is decommissioned. It gets no new partitions.
+	Draining bool `json:"draining,omitempty"`
+	// Removed is set when the member has left. Only a new volume brings it back.
+	Removed bool `json:"removed,omitempty"`
+	// Level is the newest level of changes that the member's program knows.
+	Level int `json:"level"`
+}
+
+// Alive reports whether the member is neither marked dead nor removed.
+func (m Member) Alive() bool { return !m.Dead && !m.Removed }
+
+// Receives reports whether the member may get partitions.
+func (m Member) Receives() bool { return m.Alive() && !m.Draining }
+
+var (
+	// ErrMemberNotFound means that no member has this ID.
+	ErrMemberNotFound = errors.New("member not found")
+	// ErrMemberRemoved means that the member has left the cluster with this volume.
+	ErrMemberRemoved = errors.New("the member was removed from the cluster")
+	// ErrMemberOwns means that a member cannot be removed, because an assignment names it.
+	ErrMemberOwns = errors.New("the member still owns or receives partitions")
+)
+
+// Members returns all member records in the order of their IDs, removed members included. The
+// caller must not write to the result.
+func (s *State) Members() []Member { return s.members }
+
+// Member returns the record of a member, which may be a removed one.
+func (s *State) Member(id string) (Member, bool) {
+	if at, found := s.findMember(id); found {
+		return s.members[at], true
+	}
+	return Member{}, false
+}
+
+func (s *State) findMember(id string) (int, bool) {
+	return slices.BinarySearchFunc(s.members, id, func(m Member, id string) int {
+		return strings.Compare(m.ID, id)
+	})
+}
+
+// PutMember returns the change that adds or replaces a member record. The first member gets the
+// partitions of all topics. A member with a new volume inherits the partitions of its old one, in a
+// new epoch. Errors of the change: ErrInvalid, ErrMemberRemoved, ErrMemberOwns.
+func PutMember(m Member) Change { return Change{Op: opPutMember, Member: &m} }
+
+func (s *State) putMember(c *Change) error {
+	if c.Member == nil {
+		return fmt.Errorf("%w: %s lacks its member", ErrInvalid, c.Op)
+	}
+	m := *c.Member
+	before, found := s.Member(m.ID)
+	switch {
+	case m.ID == "" || m.Volume == "":
+		return fmt.Errorf("%w member: it needs an id and a volume", ErrInvalid)
+	case before.Removed && !m.Removed && before.Volume == m.Volume:
+		return ErrMemberRemoved
+	case m.Removed && s.Load(m.ID) != Load{}:
+		return ErrMemberOwns
+	}
+	at, _ := s.findMember(m.ID)
+	s.members = slices.Clone(s.members)
+	if !found {
+		s.members = slices.Insert(s.members, at, m)
+		return s.assignAll()
+	}
+	s.members[at] = m
+	if before.Volume != m.Volume {
+		s.reassign(func(_ *entry, a *Assignment) { a.inherit(m) })
+	}
+	return nil
+}
+
+// checkMembers checks the members and assignments of a state that was read from a file.
+func (s *State) checkMembers() error {
+	for i, m := range s.members {
+		if m.ID == "" || i > 0 && s.members[i-1].ID >= m.ID {
+			return fmt.Errorf("member %d is out of order", i)
+		}
+	}
+	for _, e := range s.entries {
+		if len(s.members) > 0 && len(e.Assignments) != int(e.Partitions) {
+			return fmt.Errorf("topic %s has %d partitions and %d assignments",
+				e.Name, e.Partitions, len(e.Assignments))
+		}
+		for _, a := range e.Assignments {
+			if _, found := s.Member(a.Owner); !found {
+				return fmt.Errorf("topic %s: owner %s: %w", e.Name, a.Owner, ErrMemberNotFound)
+			}
+		}
+	}
+	return nil
+}
