@@ -17,15 +17,16 @@ import (
 // import any package. Every package of the module must be listed; a future one may be.
 const lattice = `
 NONE < vfs # a disk knows neither time nor tasks, so it can be simulated below both
-NONE < internal/cleanmark, internal/agemark # the bytes of one small file
-NONE < record # bytes in, bytes out: formats are fuzzed and read without any world
+NONE < ident # names of things, for every layer
+ident < internal/cleanmark, internal/agemark # the bytes of one small file
+ident < record # bytes in, bytes out: formats are fuzzed and read without any world
 vfs < env # the world knows no queue, so every queue runs in any world
 vfs < vfs/vfstest # the suite of every disk knows none of them
 env < env/envtest # the suite of every world knows none of them
 
 env, record < wal, segment # each log owns its files alone; siblings meet in dispatch and engine only
 env, record < inflight, committer # leases and offsets are tested without each other; siblings meet in engine only
-env < metastore # names of topics are kept without knowing what a topic does
+env, ident < metastore # names of topics are kept without knowing what a topic does
 NONE < waitqueue # who waits in it does not matter, so that another node can
 NONE < schema # documents and messages are bytes; whose they are does not matter
 metastore < auth # who a user is, and what it may do, without a socket
