@@ -29,7 +29,7 @@ func newRealCommitter(b *testing.B, n int) *realCommitter {
 	b.Cleanup(func() { root.Close() })
 	r := &realCommitter{states: map[Key]int64{}}
 	for i := range n {
-		k := Key{"t", int32(i)}
+		k := Key{Topic: "t", Partition: int32(i)}
 		require.NoError(b, root.Mkdir(fmt.Sprintf("p%d", i)))
 		r.keys, r.states[k] = append(r.keys, k), 0
 	}

@@ -6,17 +6,12 @@ import (
 	"time"
 
 	"narad/env"
+	"narad/ident"
 	"narad/vfs"
 )
 
 // Key names a partition of this node.
-type Key struct {
-	Topic     string
-	Partition int32
-}
-
-// String returns the key in the form "orders/7", for errors and logs.
-func (k Key) String() string { return fmt.Sprintf("%s/%d", k.Topic, k.Partition) }
+type Key = ident.Key
 
 // State is the settled part of a partition: no consumer will get these offsets again.
 type State struct {

@@ -4,26 +4,25 @@ import (
 	"errors"
 
 	"narad/env"
+	"narad/ident"
 	"narad/record"
 	"narad/segment"
 )
 
 // Key names a partition.
-type Key struct {
-	Topic     string
-	Partition int32
-}
+type Key = ident.Key
 
 // Address names the partition of one incarnation of a topic that a message was accepted for. The
 // zero Address stands for records that this program cannot read.
 type Address struct {
-	Topic, Incarnation string
-	Partition          int32
+	Topic       string
+	Incarnation ident.Incarnation
+	Partition   int32
 }
 
 func addressOf(p record.Produce) Address { return Address{p.Topic, p.Incarnation, p.Partition} }
 
-func (a Address) key() Key { return Key{a.Topic, a.Partition} }
+func (a Address) key() Key { return Key{Topic: a.Topic, Partition: a.Partition} }
 
 // produce returns a record for the address without its contents.
 func (a Address) produce() record.Produce {

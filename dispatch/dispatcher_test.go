@@ -97,7 +97,7 @@ func (r *rig) Route(a Address) (Destination, error) {
 	if d := r.targets[a]; d != nil {
 		return d, nil
 	}
-	if r.deleted[a.Incarnation] {
+	if r.deleted[string(a.Incarnation)] {
 		return nil, fmt.Errorf("%w: %s", ErrDiscard, a.Incarnation)
 	}
 	return nil, errors.New("nothing is there yet")

@@ -1,6 +1,10 @@
 package dispatch
 
-import "time"
+import (
+	"time"
+
+	"narad/ident"
+)
 
 // Event is something that the dispatcher did: one of the types of this file.
 type Event interface {
@@ -13,15 +17,15 @@ type (
 	// Dispatched reports that the destination confirmed the commit of one accepted message.
 	Dispatched struct {
 		Key    Key
-		Seq    uint64 // in the ingress log
-		Offset int64
+		Seq    ident.Seq // in the ingress log
+		Offset ident.Offset
 	}
 	// Recognised reports an accepted message that the destination had already, from a commit whose
 	// end was lost in a crash or a failure. It is not stored again.
 	Recognised struct {
 		Key    Key
-		Seq    uint64 // in the ingress log
-		Offset int64
+		Seq    ident.Seq // in the ingress log
+		Offset ident.Offset
 	}
 	// Stored reports that the destination confirmed a commit: its messages can be consumed from now
 	// on. There are none if the destination had all of them already.
@@ -52,22 +56,22 @@ type (
 	// fails, hangs or has a full queue. They stay in the ingress log and are read again.
 	DestinationBehind struct {
 		Key Key
-		Seq uint64
+		Seq ident.Seq
 	}
 	// DestinationCaughtUp reports that no messages for the destination are skipped any more.
 	DestinationCaughtUp struct{ Key Key }
 	// RecordHeld reports a record of the ingress log that has no destination now. It is kept.
 	RecordHeld struct {
-		Seq uint64
+		Seq ident.Seq
 		At  Address // zero for a record that this program cannot read
 		Err error
 	}
 	// RecordDiscarded reports a record of the ingress log that will never be dispatched, because
 	// its topic was deleted.
-	RecordDiscarded struct{ Seq uint64 }
+	RecordDiscarded struct{ Seq ident.Seq }
 	// Checkpointed reports that all messages below Seq are done, and that the checkpoint of the
 	// ingress log is Seq.
-	Checkpointed struct{ Seq uint64 }
+	Checkpointed struct{ Seq ident.Seq }
 )
 
 // Events of parked logs.
@@ -76,7 +80,7 @@ type (
 	// from now on. Err is the reason, nil for a parked log that was found at the start.
 	ParkingBegan struct {
 		Key         Key
-		Incarnation string
+		Incarnation ident.Incarnation
 		Dir         string // of the log, below the data directory
 		Err         error
 	}
@@ -84,7 +88,7 @@ type (
 	// log, which is done with them.
 	Parked struct {
 		Key         Key
-		Incarnation string
+		Incarnation ident.Incarnation
 		Seqs        []uint64
 	}
 	// ParkedDelivered reports messages of a parked log that the partition has confirmed.
@@ -96,7 +100,7 @@ type (
 	// partition again.
 	ParkingEnded struct {
 		Key         Key
-		Incarnation string
+		Incarnation ident.Incarnation
 	}
 	// ParkingFailed reports a parked log that cannot be opened, read or removed. It is tried again.
 	ParkingFailed struct {
@@ -107,7 +111,7 @@ type (
 	// or purged.
 	ParkedDiscarded struct {
 		Key         Key
-		Incarnation string
+		Incarnation ident.Incarnation
 		Records     int64
 	}
 )

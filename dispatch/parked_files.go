@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"narad/env"
+	"narad/ident"
 	"narad/internal/cleanmark"
 	"narad/vfs"
 )
@@ -39,8 +40,8 @@ func parseAddress(name string) (a Address, ok bool) {
 		return Address{}, false
 	}
 	n, err := strconv.ParseInt(number, 10, 32)
-	a.Topic, a.Incarnation, ok = cutLast(rest, ".")
-	a.Partition = int32(n)
+	topic, id, ok := cutLast(rest, ".")
+	a = Address{topic, ident.Incarnation(id), int32(n)}
 	return a, ok && err == nil && n >= 0 && a.Topic != "" && a.dirName() == name
 }
 

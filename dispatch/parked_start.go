@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"narad/ident"
 	"narad/internal/cleanmark"
 )
 
@@ -90,7 +91,7 @@ func (d *Dispatcher) ParkedEnds() (ends []cleanmark.Parked, err error) {
 // ParkedLog describes the messages that wait in a parked log because their partition takes none.
 type ParkedLog struct {
 	Topic       string // empty: for messages that this program cannot read
-	Incarnation string
+	Incarnation ident.Incarnation
 	Partition   int32
 	Dir         string // below the data directory
 	Messages    int64

@@ -141,7 +141,7 @@ func (p *partition) onLeases(change func(*inflight.Table, env.Instant) inflight.
 func (p *partition) act(effect inflight.Effect) {
 	if effect.Dirties() {
 		p.emitLate()
-		p.topic.engine.committer.Dirty(p.committerKey())
+		p.topic.engine.committer.Dirty(p.key)
 	}
 	if effect.Wakes() {
 		p.wake()

@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 
+	"narad/ident"
 	"narad/metastore"
 	"narad/record"
 	"narad/vfs"
@@ -44,11 +45,11 @@ func isOurs(name string) bool { return metastore.ValidateName(marks.ReplaceAllSt
 
 // remains describes a directory that belongs to no topic.
 type remains struct {
-	id      string // incarnation, empty for none
-	holds   bool   // some partition has a file, or no engine made the directory and it is not empty
-	made    bool   // an engine made it
-	foreign bool   // no engine made it, and it is not empty
-	decided bool   // its incarnation is known to be gone
+	id      ident.Incarnation // incarnation, empty for none
+	holds   bool              // some partition has a file, or no engine made the directory and it is not empty
+	made    bool              // an engine made it
+	foreign bool              // no engine made it, and it is not empty
+	decided bool              // its incarnation is known to be gone
 }
 
 func (e *Engine) examine(name string) (r remains, err error) {
@@ -62,9 +63,9 @@ func (e *Engine) examine(name string) (r remains, err error) {
 		return r, err
 	}
 	if incarnationID.Match(id) {
-		r.id = string(id)
+		r.id = ident.Incarnation(id)
 		e.mu.Lock()
-		r.decided = e.gone[r.id] || strings.HasSuffix(name, staleMark+r.id)
+		r.decided = e.gone[r.id] || strings.HasSuffix(name, staleMark+string(r.id))
 		e.mu.Unlock()
 	}
 	entries, err := dir.List()
@@ -136,14 +137,14 @@ func (e *Engine) markRemoval(path string) error {
 }
 
 // freeName returns an unused name in topics/. A topic may have the name that the caller prefers.
-func (e *Engine) freeName(topics vfs.Dir, name, mark, id string) (string, error) {
+func (e *Engine) freeName(topics vfs.Dir, name, mark string, id ident.Incarnation) (string, error) {
 	for {
-		if !incarnationID.MatchString(id) {
+		if !incarnationID.MatchString(string(id)) {
 			id = e.newIncarnation()
 		}
-		_, err := topics.Stat(name + mark + id)
+		_, err := topics.Stat(name + mark + string(id))
 		if errors.Is(err, fs.ErrNotExist) {
-			return name + mark + id, nil
+			return name + mark + string(id), nil
 		}
 		if err != nil {
 			return "", err
@@ -155,7 +156,7 @@ func (e *Engine) freeName(topics vfs.Dir, name, mark, id string) (string, error)
 // setAside durably renames topics/name and leaves it to the cleaner. Its incarnation is gone and
 // must never be served again. A directory that cannot be renamed is emptied in place. A missing
 // directory is no error. The caller holds e.changing.
-func (e *Engine) setAside(name, id string) error {
+func (e *Engine) setAside(name string, id ident.Incarnation) error {
 	stale, err := e.moveAway(name, staleMark, id)
 	if vfs.IsFixed(err) {
 		return e.emptyInPlace(name)
@@ -170,7 +171,7 @@ func (e *Engine) setAside(name, id string) error {
 
 // moveAway durably renames topics/name and returns its new name. The name is empty if there was no
 // such directory.
-func (e *Engine) moveAway(name, mark, id string) (moved string, err error) {
+func (e *Engine) moveAway(name, mark string, id ident.Incarnation) (moved string, err error) {
 	topics, err := e.root.OpenDir(topicsDir)
 	if err != nil {
 		return "", err
@@ -216,7 +217,7 @@ func (e *Engine) emptyInPlace(name string) error {
 
 // keep sets a directory aside for good, because it may hold messages, and reports it. A directory
 // that cannot be renamed keeps its name.
-func (e *Engine) keep(name, id string) error {
+func (e *Engine) keep(name string, id ident.Incarnation) error {
 	kept := name
 	if !keptName.MatchString(name) {
 		moved, err := e.moveAway(name, keptMark, id)
@@ -238,7 +239,7 @@ func (e *Engine) keep(name, id string) error {
 
 // tidy frees the name of the directory topics/name, which belongs to no topic. The caller holds
 // e.changing. addressed reports whether the ingress log has messages for an incarnation.
-func (e *Engine) tidy(name string, addressed func(id string) bool) error {
+func (e *Engine) tidy(name string, addressed func(id ident.Incarnation) bool) error {
 	r, err := e.examine(name)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
@@ -251,9 +252,9 @@ func (e *Engine) tidy(name string, addressed func(id string) bool) error {
 	return e.setAside(name, r.id)
 }
 
-func nobody(string) bool { return false }
+func nobody(ident.Incarnation) bool { return false }
 
-func anyone(string) bool { return true }
+func anyone(ident.Incarnation) bool { return true }
 
 // strangers lists the directories in topics/ that belong to no topic.
 func (e *Engine) strangers() (names []string, err error) {
@@ -278,8 +279,8 @@ func (e *Engine) clearTopics() error {
 	if err != nil || len(names) == 0 {
 		return err
 	}
-	var ids map[string]bool
-	addressed := func(id string) bool {
+	var ids map[ident.Incarnation]bool
+	addressed := func(id ident.Incarnation) bool {
 		if ids == nil {
 			ids = e.addressees()
 		}
@@ -309,8 +310,8 @@ func (e *Engine) clearTopics() error {
 const anybody = "*"
 
 // addressees returns the incarnations for which the ingress log has undispatched messages.
-func (e *Engine) addressees() map[string]bool {
-	ids := map[string]bool{}
+func (e *Engine) addressees() map[ident.Incarnation]bool {
+	ids := map[ident.Incarnation]bool{}
 	from, _ := e.wal.Checkpoint()
 	r := e.wal.NewReader(from)
 	defer r.Close()

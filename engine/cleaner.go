@@ -349,7 +349,7 @@ func (p *partition) closeIdle() {
 	p.queue.mu.Unlock()
 	e.env.Point("engine: idle partition closed, not forgotten")
 	if had { // without a lease table the committer has no state of the partition
-		e.committer.Forget(p.committerKey())
+		e.committer.Forget(p.key)
 	}
 	if log != nil {
 		log.Close()
@@ -366,5 +366,5 @@ func (p *partition) isIdle() bool {
 	if p.queue.table == nil {
 		return true
 	}
-	return p.queue.table.Leases() == 0 && p.queue.table.Skipped() == 0 && p.queue.table.Version() == p.queue.stored && e.committer.Exact(p.committerKey())
+	return p.queue.table.Leases() == 0 && p.queue.table.Skipped() == 0 && p.queue.table.Version() == p.queue.stored && e.committer.Exact(p.key)
 }

@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"regexp"
 
+	"narad/ident"
 	"narad/metastore"
 	"narad/vfs"
 )
@@ -28,7 +29,7 @@ const (
 
 var staleName = regexp.MustCompile(`\` + staleMark + `[0-9a-f]{16}$`)
 
-func nextName(t Topic) string { return t.Name + nextMark + t.ID }
+func nextName(t Topic) string { return t.Name + nextMark + string(t.ID) }
 
 // makeTree makes the directory tree of a topic at topics/name durable. The name must be free, or
 // that of an empty mount point.
@@ -77,14 +78,14 @@ func isBare(dir vfs.Dir, name string, err error) bool {
 }
 
 // incarnationAt reads whose directory topics/name is.
-func (e *Engine) incarnationAt(name string) (string, error) {
+func (e *Engine) incarnationAt(name string) (ident.Incarnation, error) {
 	dir, err := e.root.OpenDir(topicsDir + "/" + name)
 	if err != nil {
 		return "", err
 	}
 	defer dir.Close()
 	id, err := vfs.ReadFile(dir, incarnationFile, 1<<20) // whatever else it may hold is a wrong id
-	return string(id), err
+	return ident.Incarnation(id), err
 }
 
 // place moves the directory of a topic to topics/<name>, from the place where it was made or kept.
@@ -165,7 +166,7 @@ func (e *Engine) adoptTopic(info Topic, found Event) {
 // findMoved puts the directory of a topic in its place if a purge or keep had given it another
 // name.
 func (e *Engine) findMoved(info Topic) (found bool, err error) {
-	for _, from := range []string{nextName(info), info.Name + keptMark + info.ID} {
+	for _, from := range []string{nextName(info), info.Name + keptMark + string(info.ID)} {
 		at, err := e.incarnationAt(from)
 		// an error of the disk does not prove that the directory is missing
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {

@@ -11,6 +11,7 @@ import (
 	"narad/committer"
 	"narad/dispatch"
 	"narad/env"
+	"narad/ident"
 	"narad/internal/cleanmark"
 	"narad/metastore"
 	"narad/segment"
@@ -62,9 +63,9 @@ type Engine struct {
 	topics map[string]*topic
 	sorted []*topic // the same, by name
 	// incarnations that the metastore does not know, and whose directories are kept
-	kept map[string]bool
+	kept map[ident.Incarnation]bool
 	// incarnations that ended since the start, and whose directories could not be set aside at once
-	gone map[string]bool
+	gone map[ident.Incarnation]bool
 
 	changing *env.Mutex // one creation, alteration, purge or deletion of a topic at a time
 	// changes whose outcome is unknown, by topic name; guarded by changing
@@ -89,7 +90,7 @@ func Open(dir string, o Options) (*Engine, error) {
 	if err != nil {
 		return nil, fmt.Errorf("engine: open %s: %w", dir, err)
 	}
-	e := &Engine{env: o.Env, opts: o, root: root, topics: make(map[string]*topic), kept: make(map[string]bool), gone: make(map[string]bool), pending: make(map[string]pendingChange), changing: o.Env.NewMutex()}
+	e := &Engine{env: o.Env, opts: o, root: root, topics: make(map[string]*topic), kept: make(map[ident.Incarnation]bool), gone: make(map[ident.Incarnation]bool), pending: make(map[string]pendingChange), changing: o.Env.NewMutex()}
 	e.queueStates.byKey = make(map[Key]*queueState)
 	e.bounds = boundsShare(o.Env)
 	if o.CacheBytes > 0 {
@@ -205,7 +206,7 @@ func (e *Engine) committerOptions() committer.Options {
 		Interval: e.opts.CommitInterval,
 		Tick:     e.opts.WriteoutInterval,
 		Root:     e.root,
-		Path:     func(k committer.Key) string { return partitionPath(k.Topic, k.Partition) },
+		Path:     func(k Key) string { return partitionPath(k.Topic, k.Partition) },
 		State:    e.consumerState,
 		Naming:   e.naming,
 		MaxOpen:  e.opts.MaxConsumerFiles,

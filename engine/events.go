@@ -5,6 +5,7 @@ import (
 
 	"narad/committer"
 	"narad/env"
+	"narad/ident"
 	"narad/inflight"
 	"narad/segment"
 	"narad/wal"
@@ -21,7 +22,7 @@ type Event interface {
 // their queues.
 type WaiterID struct {
 	Topic       string
-	Incarnation string
+	Incarnation ident.Incarnation
 	Partition   int32 // AnyPartition: in the shared queue
 	Seq         uint64
 }
@@ -41,7 +42,7 @@ type (
 	// Accepted reports that Produce is about to return nil for a message.
 	Accepted struct {
 		Key         Key
-		Incarnation string
+		Incarnation ident.Incarnation
 		Seq         uint64 // in the ingress log
 	}
 	// TopicCreated reports a topic that exists durably from now on.
@@ -49,7 +50,7 @@ type (
 	// LeaseTableOpened reports that the lease table of a partition was seeded from disk.
 	LeaseTableOpened struct {
 		Key         Key
-		Incarnation string
+		Incarnation ident.Incarnation
 		State       inflight.State
 		Report      committer.Report
 		HW          int64
@@ -74,7 +75,7 @@ type (
 		// Incarnation is the incarnation of the log from which the record will be read. The lease
 		// table may already belong to its successor. Then the log is closed, and the reservation is
 		// released (LOG-19).
-		Incarnation string
+		Incarnation ident.Incarnation
 		Lease       inflight.Lease
 		At          env.Instant
 		HW          int64
@@ -89,29 +90,29 @@ type (
 	// Delivered reports that a leased message is about to be returned to a consumer.
 	Delivered struct {
 		Key    Key
-		Offset int64
-		Nonce  int64
+		Offset ident.Offset
+		Nonce  ident.Nonce
 		Bytes  int // of key and payload
 		At     env.Instant
 	}
 	// Replayed reports a message that is about to be returned without a lease.
 	Replayed struct {
 		Key    Key
-		Offset int64
+		Offset ident.Offset
 	}
 	// Acked reports an accepted ack.
 	Acked struct {
 		Key       Key
-		Offset    int64
-		Nonce     int64
+		Offset    ident.Offset
+		Nonce     ident.Nonce
 		Committed int64 // the frontier after it
 		At        env.Instant
 	}
 	// LeaseEnded reports a lease that ended without an ack.
 	LeaseEnded struct {
 		Key    Key
-		Offset int64
-		Nonce  int64
+		Offset ident.Offset
+		Nonce  ident.Nonce
 		Cause  Cause
 		At     env.Instant
 	}
@@ -137,7 +138,7 @@ type (
 	// the message is lost.
 	CorruptSkipped struct {
 		Key       Key
-		Offset    int64
+		Offset    ident.Offset
 		Committed int64 // the frontier after it
 		Err       error
 	}
@@ -145,7 +146,7 @@ type (
 	// Oldest is the lowest offset that is left.
 	RetentionRemoved struct {
 		Key         Key
-		Incarnation string
+		Incarnation ident.Incarnation
 		Segments    int
 		Records     int64
 		Bytes       int64
@@ -187,7 +188,10 @@ type (
 		Err    error
 	}
 	// PumpPass reports that the pump begins to serve a topic.
-	PumpPass struct{ Topic, Incarnation string }
+	PumpPass struct {
+		Topic       string
+		Incarnation ident.Incarnation
+	}
 	// PumpPutBack reports a waiter that the pump could not serve. Again means that the topic had
 	// seemed to have no waiters meanwhile, so that it is pumped once more (PUMP-07).
 	PumpPutBack struct {
@@ -199,7 +203,7 @@ type (
 	// Log carries an event of a partition log.
 	Log struct {
 		Key         Key
-		Incarnation string
+		Incarnation ident.Incarnation
 		Event       segment.Event
 	}
 	// Consumer carries an event of the offset committer.

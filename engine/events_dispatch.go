@@ -1,9 +1,12 @@
 package engine
 
-import "narad/dispatch"
+import (
+	"narad/dispatch"
+	"narad/ident"
+)
 
 // Key names a partition of this node.
-type Key = dispatch.Key
+type Key = ident.Key
 
 // Address names a partition of one incarnation of a topic.
 type Address = dispatch.Address

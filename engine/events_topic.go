@@ -1,5 +1,7 @@
 package engine
 
+import "narad/ident"
+
 // Events of the life cycle of topics.
 type (
 	// TopicOpened reports a topic that the engine found at the start.
@@ -7,19 +9,23 @@ type (
 	// TopicAltered reports settings that are durable and about to be in effect.
 	TopicAltered struct{ Topic Topic }
 	// TopicDeleted reports a topic that is durably gone. Its partitions are closed a little later.
-	TopicDeleted struct{ Name, Incarnation string }
+	TopicDeleted struct {
+		Name        string
+		Incarnation ident.Incarnation
+	}
 	// TopicPurged reports that a topic's name durably belongs to a new incarnation. The partitions
 	// of the old one are closed a little later.
 	TopicPurged struct {
-		Old   string // incarnation
+		Old   ident.Incarnation // incarnation
 		Topic Topic
 	}
 	// RetireFailed reports that the directory of an ended incarnation could not be set aside, or
 	// that its successor's directory could not be moved to its place. The engine serves nothing
 	// from the old directory, and retries.
 	RetireFailed struct {
-		Name, Incarnation string
-		Err               error
+		Name        string
+		Incarnation ident.Incarnation
+		Err         error
 	}
 	// SetAside reports that a directory in topics/ was renamed and belongs to no topic any more.
 	SetAside struct{ Name, Stale string }
@@ -28,9 +34,9 @@ type (
 	// has the topic again, the next start uses the directory again. Otherwise the operator decides,
 	// and removes it.
 	DirectoryKept struct {
-		Name        string // the name that it had
-		Path        string // its present path, below the data directory
-		Incarnation string // empty: not known
+		Name        string            // the name that it had
+		Path        string            // its present path, below the data directory
+		Incarnation ident.Incarnation // empty: not known
 	}
 	// StaleRemoved reports that a directory which was set aside has been removed.
 	StaleRemoved struct{ Stale string }
@@ -51,7 +57,7 @@ type (
 	// OpenRefused reports a partition that was retired while a task waited to open it (COM-51).
 	OpenRefused struct {
 		Key         Key
-		Incarnation string
+		Incarnation ident.Incarnation
 	}
 	// ReportedLate reports an ack whose lease table was dropped before the report to the committer
 	// (INF-39).
@@ -59,7 +65,7 @@ type (
 	// LeaseTableDropped reports that the lease table of a partition was dropped from memory.
 	LeaseTableDropped struct {
 		Key         Key
-		Incarnation string
+		Incarnation ident.Incarnation
 		Why         Drop
 	}
 )

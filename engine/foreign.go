@@ -6,13 +6,14 @@ import (
 	"hash/fnv"
 	"io/fs"
 
+	"narad/ident"
 	"narad/segment"
 	"narad/vfs"
 )
 
 // identityOf ties the files of a partition to its incarnation and index, so that what strayed here
 // from elsewhere never counts.
-func identityOf(incarnation string, index int32) uint64 {
+func identityOf(incarnation ident.Incarnation, index int32) uint64 {
 	h := fnv.New64a()
 	h.Write([]byte(incarnation))
 	h.Write([]byte{byte(index), byte(index >> 8), byte(index >> 16), byte(index >> 24)})

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strings"
 
+	"narad/ident"
 	"narad/metastore"
 	"narad/record"
 	"narad/segment"
@@ -73,9 +74,9 @@ func (e *Engine) nameIsFree(name string) error {
 	return nil
 }
 
-func (e *Engine) newIncarnation() string {
+func (e *Engine) newIncarnation() ident.Incarnation {
 	seed := e.env.Seed("incarnation")
-	return hex.EncodeToString(seed[:8])
+	return ident.Incarnation(hex.EncodeToString(seed[:8]))
 }
 
 // DeleteTopic deletes a topic with all its messages. When it returns nil the topic is durably gone:

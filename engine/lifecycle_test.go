@@ -554,7 +554,7 @@ func TestLifeCycleRaces(t *testing.T) {
 				before, err := e.Topic("t")
 				fn()
 				if after, aerr := e.Topic("t"); err == nil && aerr == nil && before.ID == after.ID {
-					return before.ID
+					return string(before.ID)
 				}
 				return ""
 			}
@@ -648,7 +648,7 @@ func TestLifeCycleRaces(t *testing.T) {
 				last, err := e.Topic("t")
 				require.NoError(t, err)
 				for payload, id := range accepted {
-					require.True(t, id != last.ID || seen[payload], "%s, accepted for %s, was never delivered", payload, id)
+					require.True(t, id != string(last.ID) || seen[payload], "%s, accepted for %s, was never delivered", payload, id)
 				}
 			})
 		})
@@ -761,7 +761,7 @@ func TestTopicNamedLikeAStaleDirectory(t *testing.T) {
 		l.topic(one(0))
 		var info Topic
 		l.call(func(e *Engine) { info, _ = e.Topic("t") })
-		like := "t" + staleMark + info.ID
+		like := "t" + staleMark + string(info.ID)
 		l.topic(TopicSpec{Name: like, Partitions: 1})
 		l.produce(like, "kept")
 		l.delete("t")
@@ -778,12 +778,12 @@ func TestTopicNamedLikeAStaleDirectory(t *testing.T) {
 		l.call(func(e *Engine) {
 			info, _ = e.Topic("t")
 			require.NoError(t, e.DeleteTopic("t"))
-			_, err := e.CreateTopic(TopicSpec{Name: "t" + staleMark + info.ID, Partitions: 1})
+			_, err := e.CreateTopic(TopicSpec{Name: "t" + staleMark + string(info.ID), Partitions: 1})
 			require.NoError(t, err)
 		})
-		l.produce("t"+staleMark+info.ID, "kept")
+		l.produce("t"+staleMark+string(info.ID), "kept")
 		l.sleep(3 * time.Second)
-		require.Equal(t, []string{"kept"}, l.all("t"+staleMark+info.ID))
+		require.Equal(t, []string{"kept"}, l.all("t"+staleMark+string(info.ID)))
 	})
 }
 
@@ -983,7 +983,7 @@ func TestStrandedOfADeletedTopic(t *testing.T) {
 		l.mustBoot()
 		l.topic(one(time.Minute))
 		notice := func() bool {
-			l.call(func(e *Engine) { e.committerOptions().Event(committer.Abandoned{Key: committer.Key{Topic: "t"}}) })
+			l.call(func(e *Engine) { e.committerOptions().Event(committer.Abandoned{Key: Key{Topic: "t"}}) })
 			return l.events[len(l.events)-1].(Consumer).Event.(committer.Abandoned).Retired
 		}
 		require.False(t, notice())

@@ -64,10 +64,6 @@ func newPartition(t *topic, index int32) *partition {
 // stamp notes a use.
 func (p *partition) stamp(now env.Instant) { p.used.Store(int64(now)) }
 
-func (p *partition) committerKey() committer.Key {
-	return committer.Key{Topic: p.key.Topic, Partition: p.index}
-}
-
 // identity returns the mark that ties consumer state to this partition of this incarnation. A file
 // that strayed here from another directory never counts.
 func (p *partition) identity() uint64 {
@@ -288,7 +284,7 @@ func (p *partition) close() error {
 	defer p.queue.fence.Unlock()
 	err := p.shut(ErrClosed)
 	if p.reseed {
-		err = errors.Join(err, fmt.Errorf("engine: consumer state of %s was cut back to its log, and that is not durable", p.committerKey()))
+		err = errors.Join(err, fmt.Errorf("engine: consumer state of %s was cut back to its log, and that is not durable", p.key))
 	}
 	p.queue.mu.Lock()
 	defer p.queue.mu.Unlock()

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 
+	"narad/ident"
 	"narad/metastore"
 )
 
@@ -18,8 +19,8 @@ import (
 
 // pendingChange is a change whose outcome is unknown.
 type pendingChange struct {
-	id   string // the incarnation that exists, or would exist after the change
-	made string // the directory in topics/ that was made for the change; empty for none
+	id   ident.Incarnation // the incarnation that exists, or would exist after the change
+	made string            // the directory in topics/ that was made for the change; empty for none
 }
 
 // failed handles the error of the metastore for a change of a topic, and returns the error for the

@@ -6,6 +6,7 @@ import (
 	"hash/fnv"
 	"sync"
 
+	"narad/ident"
 	"narad/record"
 	"narad/waitqueue"
 	"narad/wal"
@@ -25,7 +26,7 @@ type Message struct {
 	Payload   []byte // 1 byte to MaxPayload
 	// Incarnation, if not empty, is the incarnation for which the caller has checked the message.
 	// The engine stores the message in no other one.
-	Incarnation string
+	Incarnation ident.Incarnation
 }
 
 // Produce stores a message. When it returns nil, the message is on disk, fsynced, and survives any

@@ -103,12 +103,12 @@ func (p *partition) drop() {
 	}
 	p.queue.mu.Unlock()
 	// not under p.queue.mu: Forget waits for the committer, which takes p.queue.mu
-	e.committer.Forget(p.committerKey())
+	e.committer.Forget(p.key)
 }
 
 // consumerState returns the present state of the live lease table to the committer (COM-37). ok is
 // false if the lease table belongs to an incarnation that has lost its name.
-func (e *Engine) consumerState(k committer.Key, dst []int64) (committer.State, uint64, bool) {
+func (e *Engine) consumerState(k Key, dst []int64) (committer.State, uint64, bool) {
 	t, err := e.topic(k.Topic)
 	if err != nil {
 		return committer.State{}, 0, false
@@ -132,7 +132,7 @@ func (e *Engine) consumerState(k committer.Key, dst []int64) (committer.State, u
 }
 
 // naming returns the lock for names in a partition's directory to the committer.
-func (e *Engine) naming(k committer.Key) *env.Mutex {
+func (e *Engine) naming(k Key) *env.Mutex {
 	if at := e.queueStates.at(Key{Topic: k.Topic, Partition: k.Partition}); at != nil {
 		return at.naming
 	}

@@ -200,7 +200,7 @@ func (e *Engine) resyncConsumerFiles() {
 			}
 			// A file that cannot be examined may exist. The committer retries until it knows. A
 			// damaged partition keeps no node from starting.
-			e.committer.Resync(committer.Key{Topic: t.info.Name, Partition: p.index})
+			e.committer.Resync(Key{Topic: t.info.Name, Partition: p.index})
 		}
 	}
 }

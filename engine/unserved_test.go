@@ -6,6 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/ident"
 	"narad/sim/disk"
 	"narad/vfs"
 )
@@ -20,7 +21,7 @@ func (l *lab) onDisk(do func(topics vfs.Dir)) {
 }
 
 // setID gives a file incarnation other contents.
-func setID(t *testing.T, topics vfs.Dir, topic, id string) {
+func setID(t *testing.T, topics vfs.Dir, topic string, id ident.Incarnation) {
 	dir, err := topics.OpenDir(topic)
 	require.NoError(t, err)
 	require.NoError(t, vfs.ReplaceFile(dir, incarnationFile, []byte(id)))
@@ -34,12 +35,12 @@ func TestRefusedTopic(t *testing.T) {
 	type how struct{ harm, mend func(topics vfs.Dir) }
 	id := "" // of the topic
 	set := func(to string) func(vfs.Dir) {
-		return func(topics vfs.Dir) { setID(t, topics, "t", to) }
+		return func(topics vfs.Dir) { setID(t, topics, "t", ident.Incarnation(to)) }
 	}
 	move := func(from, to string) func(vfs.Dir) {
 		return func(topics vfs.Dir) { require.NoError(t, topics.Rename(from, to)) }
 	}
-	mend := func(topics vfs.Dir) { setID(t, topics, "t", id) }
+	mend := func(topics vfs.Dir) { setID(t, topics, "t", ident.Incarnation(id)) }
 	for name, h := range map[string]how{
 		"emptied":                {set(""), mend},
 		"one bit":                {set("0123456789abcdeg"), mend},
@@ -62,7 +63,7 @@ func TestRefusedTopic(t *testing.T) {
 					l.sendNumbered("t", 0, 10, 20) // some are in the ingress log only
 					info, err := l.engine.Topic("t")
 					require.NoError(t, err)
-					id = info.ID
+					id = string(info.ID)
 					l.m.CrashProcess()
 					l.onDisk(h.harm)
 					l.mustBoot()
@@ -150,7 +151,7 @@ func TestDeleteRefusedTopic(t *testing.T) {
 		l.call(func(e *Engine) { require.NoError(t, e.DeleteTopic("t")) })
 		l.sleep(time.Second)
 		require.Empty(t, l.parkedDirs())
-		kept := "t" + keptMark + u.ID
+		kept := "t" + keptMark + string(u.ID)
 		require.Contains(t, l.events, Event(DirectoryKept{Name: "t", Path: topicPath(kept), Incarnation: u.ID}))
 		l.topic(TopicSpec{Name: "t", Partitions: 1})
 		l.sendNumbered("t", 0, 0, 5)

@@ -5,6 +5,8 @@ import (
 	"math"
 	"strconv"
 	"strings"
+
+	"narad/ident"
 )
 
 // Handle is the receipt that a consumer gets for one message. It has no topic, so it is only valid
@@ -16,8 +18,8 @@ import (
 // Signs, spaces and leading zeros are refused, so that a lease has exactly one handle.
 type Handle struct {
 	Partition int32
-	Offset    int64
-	Nonce     int64
+	Offset    ident.Offset
+	Nonce     ident.Nonce
 }
 
 // String returns the handle's text.
@@ -29,7 +31,7 @@ func (h Handle) Append(dst []byte) []byte {
 	dst = append(dst, ':')
 	dst = strconv.AppendInt(dst, h.Offset, 10)
 	dst = append(dst, ':')
-	return strconv.AppendInt(dst, h.Nonce, 10)
+	return strconv.AppendInt(dst, int64(h.Nonce), 10)
 }
 
 // HandleError reports a text that is not a receipt handle.
@@ -62,7 +64,7 @@ func ParseHandle(text string) (Handle, error) {
 	if n == 0 {
 		return Handle{}, &HandleError{"nonce", "is zero"}
 	}
-	return Handle{Partition: int32(p), Offset: o, Nonce: n}, nil
+	return Handle{Partition: int32(p), Offset: o, Nonce: ident.Nonce(n)}, nil
 }
 
 // parseNumber parses a number up to limit in canonical decimal digits.

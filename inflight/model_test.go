@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"narad/env"
+	"narad/ident"
 )
 
 // model is the specification of a table in plain maps: no cursor, no heap, no bitmap, every
@@ -103,7 +104,7 @@ func (m *model) nextExpiry() (env.Instant, bool) {
 	return next, len(m.leases) > 0
 }
 
-func (m *model) live(offset, nonce int64) bool {
+func (m *model) live(offset ident.Offset, nonce ident.Nonce) bool {
 	l, ok := m.leases[offset]
 	return ok && l.Nonce == nonce
 }
@@ -161,10 +162,11 @@ func (k opKind) String() string {
 
 // op is one operation: on the handle (offset, nonce), or with the number n.
 type op struct {
-	kind          opKind
-	offset, nonce int64
-	n             int64
-	limits        Options
+	kind   opKind
+	offset int64
+	nonce  ident.Nonce
+	n      int64
+	limits Options
 }
 
 func (o op) String() string {
@@ -178,14 +180,14 @@ type pair struct {
 	now     env.Instant
 	hw      int64
 	handles []Lease // all that were ever given out
-	nonces  map[int64]bool
+	nonces  map[ident.Nonce]bool
 	// the largest limits so far, and the highest offset handed out
 	inFlightMax, aheadMax int
 	highest               int64
 }
 
 func newPair(o Options, s State, hw int64) *pair {
-	p := &pair{table: New(o, s), model: newModel(o, s), hw: hw, nonces: map[int64]bool{}, highest: -1}
+	p := &pair{table: New(o, s), model: newModel(o, s), hw: hw, nonces: map[ident.Nonce]bool{}, highest: -1}
 	p.inFlightMax, p.aheadMax = p.model.inFlight, p.model.ahead
 	return p
 }

@@ -1,6 +1,9 @@
 package inflight
 
-import "narad/env"
+import (
+	"narad/env"
+	"narad/ident"
+)
 
 // Outcome is the result of a reserve: a lease, or the reason why there is none.
 type Outcome int
@@ -86,12 +89,12 @@ func (s *Table) lowestFree(hw int64) int64 {
 
 // nonce returns 63 random bits that are not all zero. Two leases of one offset have the same nonce
 // with probability 2^-63.
-func (s *Table) nonce() int64 {
+func (s *Table) nonce() ident.Nonce {
 	if s.nonces == nil {
 		s.nonces = env.NewStream(s.opts.Seed)
 	}
 	for {
-		if n := int64(s.nonces.Uint64() >> 1); n > 0 {
+		if n := ident.Nonce(s.nonces.Uint64() >> 1); n > 0 {
 			return n
 		}
 	}

@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"narad/ident"
 )
 
 // TestBitsAgainstMap exercises the ring: windows of up to 300 words (several summary words), moving
@@ -67,7 +69,7 @@ func TestTableAgainstMap(t *testing.T) {
 			x := r.Int64N(span)
 			switch _, found := m[x]; {
 			case !found:
-				l := Lease{Offset: x, Nonce: i + 1}
+				l := Lease{Offset: x, Nonce: ident.Nonce(i + 1)}
 				table.put(l)
 				m[x] = l
 			case r.IntN(3) > 0:

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"narad/env"
+	"narad/ident"
 )
 
 // Defaults of [Options].
@@ -88,8 +89,8 @@ func (e Effect) String() string {
 
 // Lease reserves one offset for one consumer. It is live while now < Expiry.
 type Lease struct {
-	Offset int64
-	Nonce  int64 // > 0
+	Offset ident.Offset
+	Nonce  ident.Nonce // > 0
 	Expiry env.Instant
 }
 

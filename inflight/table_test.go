@@ -5,9 +5,10 @@ import (
 	"testing"
 	"time"
 
-	"narad/env"
-
 	"github.com/stretchr/testify/require"
+
+	"narad/env"
+	"narad/ident"
 )
 
 const (
@@ -89,7 +90,7 @@ func TestForgedAck(t *testing.T) {
 	s := newTable(Options{})
 	l := reserve(t, s, start, 1, 0)
 	version := s.Version()
-	for _, nonce := range []int64{0, 1, -1, l.Nonce + 1, math.MaxInt64} {
+	for _, nonce := range []ident.Nonce{0, 1, -1, l.Nonce + 1, math.MaxInt64} {
 		for _, offset := range []int64{0, 1, -1, math.MaxInt64, math.MinInt64} {
 			ok, effect := s.Ack(start, offset, nonce)
 			require.False(t, ok)
@@ -377,12 +378,12 @@ func TestNonces(t *testing.T) {
 	for range 5000 {
 		l, _, _ := s.Reserve(start, 5000)
 		require.Positive(t, l.Nonce)
-		require.False(t, seen[l.Nonce])
-		seen[l.Nonce] = true
-		if d := l.Nonce - last; d < 1<<32 && d > -1<<32 {
+		require.False(t, seen[int64(l.Nonce)])
+		seen[int64(l.Nonce)] = true
+		if d := int64(l.Nonce) - last; d < 1<<32 && d > -1<<32 {
 			near++
 		}
-		last = l.Nonce
+		last = int64(l.Nonce)
 	}
 	require.Less(t, near, int64(3))
 	old := reserve(t, New(Options{Seed: [32]byte{1}}, State{Committed: -1}), start, 1, 0)

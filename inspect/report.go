@@ -1,5 +1,7 @@
 package inspect
 
+import "narad/ident"
+
 // ReportVersion is the version of the report's structure. New fields do not change it.
 const ReportVersion = 1
 
@@ -124,10 +126,10 @@ type Node struct {
 	Partition *Partition  `json:"partition,omitempty"`
 	Ahead     *AheadFile  `json:"consumer_ahead,omitempty"`
 	// of consumer.offset, when the file is usable
-	Frontier   *int64     `json:"frontier,omitempty"`
-	Checkpoint *uint64    `json:"checkpoint,omitempty"`
-	ID         string     `json:"incarnation,omitempty"`
-	Metastore  *Metastore `json:"metastore,omitempty"`
+	Frontier   *int64            `json:"frontier,omitempty"`
+	Checkpoint *uint64           `json:"checkpoint,omitempty"`
+	ID         ident.Incarnation `json:"incarnation,omitempty"`
+	Metastore  *Metastore        `json:"metastore,omitempty"`
 
 	WALRecords []WALRecord `json:"wal_records,omitempty"`
 	Records    []LogRecord `json:"records,omitempty"`
@@ -250,19 +252,19 @@ type Metastore struct {
 
 // Topic is a topic of the metastore.
 type Topic struct {
-	Name       string `json:"name"`
-	ID         string `json:"id"`
-	Partitions int32  `json:"partitions"`
+	Name       string            `json:"name"`
+	ID         ident.Incarnation `json:"id"`
+	Partitions int32             `json:"partitions"`
 }
 
 // WALRecord is a message in the ingress log.
 type WALRecord struct {
-	Seq         uint64 `json:"seq"`
-	At          int64  `json:"at"` // first byte of its frame
-	Topic       string `json:"topic"`
-	Incarnation string `json:"incarnation,omitempty"`
-	Partition   int32  `json:"partition"`
-	CreatedMs   int64  `json:"created_ms"`
+	Seq         uint64            `json:"seq"`
+	At          int64             `json:"at"` // first byte of its frame
+	Topic       string            `json:"topic"`
+	Incarnation ident.Incarnation `json:"incarnation,omitempty"`
+	Partition   int32             `json:"partition"`
+	CreatedMs   int64             `json:"created_ms"`
 	Message
 }
 
@@ -289,9 +291,9 @@ type Message struct {
 
 // Change is a change in the metastore's journal.
 type Change struct {
-	Sequence uint64 `json:"sequence"`
-	At       int64  `json:"at"`
-	Op       string `json:"op"`
-	Topic    string `json:"topic"`
-	ID       string `json:"id"`
+	Sequence uint64            `json:"sequence"`
+	At       int64             `json:"at"`
+	Op       string            `json:"op"`
+	Topic    string            `json:"topic"`
+	ID       ident.Incarnation `json:"id"`
 }

@@ -5,6 +5,7 @@ import (
 	"io"
 	"strings"
 
+	"narad/ident"
 	"narad/metastore"
 	"narad/vfs"
 )
@@ -162,9 +163,9 @@ func (x *inspector) topicDirectory(d vfs.Dir, n *Node, entries []vfs.Info, t *me
 		if e.Name == incarnationName && !e.Dir {
 			want := ""
 			if t != nil {
-				want = t.ID
+				want = string(t.ID)
 			}
-			x.incarnationFile(d, x.child(n, e), want)
+			x.incarnationFile(d, x.child(n, e), ident.Incarnation(want))
 			n.ID = n.Children[0].ID
 		}
 	}
@@ -199,7 +200,7 @@ func (x *inspector) topicDirectory(d vfs.Dir, n *Node, entries []vfs.Info, t *me
 	}
 	n.Summary = fmt.Sprintf("topic, %s", plural(int64(found), "partition", "partitions"))
 	if n.ID != "" {
-		n.Summary += ", incarnation " + n.ID
+		n.Summary += ", incarnation " + string(n.ID)
 	}
 	if t == nil {
 		return
@@ -224,7 +225,7 @@ const incarnationBytes = 16
 
 // incarnationFile inspects the file with a topic's incarnation. want is the incarnation in the
 // metastore, "" when unknown.
-func (x *inspector) incarnationFile(d vfs.Dir, n *Node, want string) {
+func (x *inspector) incarnationFile(d vfs.Dir, n *Node, want ident.Incarnation) {
 	x.open(d, n, func(s *source) {
 		b := make([]byte, min(s.size, incarnationBytes+1))
 		got, err := s.file.ReadAt(b, 0)
@@ -243,8 +244,8 @@ func (x *inspector) incarnationFile(d vfs.Dir, n *Node, want string) {
 				"The broker refuses the topic and serves the others.", adviceIncarnation(x.topicOf(want)))
 			return
 		}
-		n.ID, n.Summary = id, id
-		if want != "" && id != want {
+		n.ID, n.Summary = ident.Incarnation(id), id
+		if want != "" && id != string(want) {
 			x.damage(n, 0, incarnationBytes, "incarnation-mismatch", fmt.Sprintf("the directory belongs to incarnation %s, the topic in the metastore is %s", id, want),
 				"The broker refuses the topic rather than serve the messages of another one, and serves the others.",
 				"Find out which of the two is older: the metastore, or the directory, was restored or copied from elsewhere. Restore both from the same snapshot, or delete the topic.")
@@ -252,7 +253,7 @@ func (x *inspector) incarnationFile(d vfs.Dir, n *Node, want string) {
 	})
 }
 
-func (x *inspector) topicOf(id string) *metastore.Topic {
+func (x *inspector) topicOf(id ident.Incarnation) *metastore.Topic {
 	if id == "" {
 		return nil
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"narad/committer"
+	"narad/ident"
 	"narad/internal/agemark"
 	"narad/internal/cleanmark"
 	"narad/metastore"
@@ -291,7 +292,7 @@ func (x *inspector) room(have int) bool {
 // owner is the partition that consumer state belongs to.
 type owner struct {
 	known       bool
-	incarnation string
+	incarnation ident.Incarnation
 	partition   int32
 }
 
@@ -311,7 +312,7 @@ func (x *inspector) ownerAbove() owner {
 		if err != nil || !validID(string(id)) {
 			return owner{}
 		}
-		return owner{known: true, incarnation: string(id), partition: index}
+		return owner{known: true, incarnation: ident.Incarnation(id), partition: index}
 	}
 	return owner{}
 }

@@ -1,6 +1,10 @@
 package metastore
 
-import "fmt"
+import (
+	"fmt"
+
+	"narad/ident"
+)
 
 // NameLengthMax is the length of the longest topic name in bytes. File names that contain it must
 // fit into 255 bytes.
@@ -34,7 +38,7 @@ func nameByte(c byte) bool {
 	return c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c >= '0' && c <= '9' || c == '.' || c == '_' || c == '-'
 }
 
-func validID(id string) bool {
+func validID(id ident.Incarnation) bool {
 	for i := range len(id) {
 		if c := id[i]; (c < '0' || c > '9') && (c < 'a' || c > 'f') {
 			return false

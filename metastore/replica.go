@@ -8,6 +8,8 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+
+	"narad/ident"
 )
 
 // Plan looks at the newest state and returns the change to make. An empty Change makes none. The
@@ -139,7 +141,7 @@ func (r *Replica) CreateWithSchema(t Topic, document json.RawMessage) error {
 }
 
 // Update implements [Store].
-func (r *Replica) Update(name, id string, fn func(*Topic) error) (Topic, error) {
+func (r *Replica) Update(name string, id ident.Incarnation, fn func(*Topic) error) (Topic, error) {
 	var after Topic
 	var refused error // error of fn, returned unchanged
 	err := r.propose(func(s *State) (Change, error) {
@@ -173,7 +175,7 @@ func (r *Replica) Update(name, id string, fn func(*Topic) error) (Topic, error) 
 }
 
 // Replace implements [Store].
-func (r *Replica) Replace(id string, t Topic) error {
+func (r *Replica) Replace(id ident.Incarnation, t Topic) error {
 	return about("replace topic", t.Name, r.propose(func(s *State) (Change, error) {
 		if now := s.entry(t.Name); now != nil && now.ID != id {
 			return Change{}, ErrOtherIncarnation
@@ -183,13 +185,13 @@ func (r *Replica) Replace(id string, t Topic) error {
 }
 
 // Delete implements [Store].
-func (r *Replica) Delete(name, id string) error {
+func (r *Replica) Delete(name string, id ident.Incarnation) error {
 	c := Change{Op: opDelete, Topic: &Topic{Name: name, ID: id}}
 	return about("delete topic", name, r.propose(c.always))
 }
 
 // AppendSchema implements [Store].
-func (r *Replica) AppendSchema(name, id string, base int, document json.RawMessage) (int, error) {
+func (r *Replica) AppendSchema(name string, id ident.Incarnation, base int, document json.RawMessage) (int, error) {
 	document, err := compactDocument(document)
 	if err == nil {
 		c := Change{Op: opSchema, Topic: &Topic{Name: name, ID: id}, Base: base, Schema: document}

@@ -4,19 +4,21 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+
+	"narad/ident"
 )
 
 // Topic has the settings of a topic.
 type Topic struct {
 	Name string `json:"name"`
 	// incarnation: 16 lower-case hexadecimal digits, drawn by the creator of the topic
-	ID            string `json:"id"`
-	Partitions    int32  `json:"partitions"`
-	RetentionMs   int64  `json:"retention_ms"` // 0: for ever
-	VisibilityMs  int64  `json:"visibility_timeout_ms"`
-	MaxInFlight   int32  `json:"max_in_flight_per_partition"`
-	MaxAckedAhead int32  `json:"max_acked_ahead_per_partition"`
-	CreatedAt     int64  `json:"created_at"` // Unix seconds
+	ID            ident.Incarnation `json:"id"`
+	Partitions    int32             `json:"partitions"`
+	RetentionMs   int64             `json:"retention_ms"` // 0: for ever
+	VisibilityMs  int64             `json:"visibility_timeout_ms"`
+	MaxInFlight   int32             `json:"max_in_flight_per_partition"`
+	MaxAckedAhead int32             `json:"max_acked_ahead_per_partition"`
+	CreatedAt     int64             `json:"created_at"` // Unix seconds
 	// user who created the topic; empty if there is none, or if the user was deleted
 	Owner string `json:"owner,omitempty"`
 }
@@ -47,19 +49,19 @@ type Store interface {
 	// not block or call the store. It may be called several times, each time with the newest
 	// settings. If fn changes nothing, nothing is written. Errors: the one of fn, ErrNotFound,
 	// ErrInvalid.
-	Update(name, id string, fn func(*Topic) error) (Topic, error)
+	Update(name string, id ident.Incarnation, fn func(*Topic) error) (Topic, error)
 	// Replace gives the name of incarnation id to incarnation t.ID, in one step. Only the ID may
 	// differ, and the schemas stay. Errors: ErrNotFound, ErrInvalid.
-	Replace(id string, t Topic) error
+	Replace(id ident.Incarnation, t Topic) error
 	// Delete removes incarnation id of a topic and its schemas. Errors: ErrNotFound.
-	Delete(name, id string) error
+	Delete(name string, id ident.Incarnation) error
 
 	// Schemas returns the versions of a topic's schema, oldest first: 1, 2, and so on.
 	Schemas(name string) []Schema
 	// AppendSchema adds a version to incarnation id of a topic and returns its number. base is the
 	// version against which the document was checked, or 0 for none. Errors: ErrSchemaConflict if
 	// base is not the newest version any more, ErrSchemaBudget, ErrNotFound, ErrInvalid.
-	AppendSchema(name, id string, base int, document json.RawMessage) (version int, err error)
+	AppendSchema(name string, id ident.Incarnation, base int, document json.RawMessage) (version int, err error)
 
 	// User returns the user with this name.
 	User(name string) (User, bool)

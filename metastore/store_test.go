@@ -6,17 +6,18 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"narad/env"
+	"narad/ident"
 	"narad/sim/disk"
 	"narad/vfs"
-
-	"github.com/stretchr/testify/require"
 )
 
 // topic returns a valid topic; the number makes the id.
 func topic(name string, number int) Topic {
 	return Topic{
-		Name: name, ID: fmt.Sprintf("%016x", number), Partitions: 3, RetentionMs: 3_600_000, VisibilityMs: 30_000,
+		Name: name, ID: ident.Incarnation(fmt.Sprintf("%016x", number)), Partitions: 3, RetentionMs: 3_600_000, VisibilityMs: 30_000,
 		MaxInFlight: 1024, MaxAckedAhead: 1024, CreatedAt: 1_700_000_000,
 	}
 }

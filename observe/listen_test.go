@@ -29,7 +29,7 @@ func steps() []engine.Event {
 		engine.Delivered{Key: key, Offset: 7, Nonce: 9, Bytes: 1024, At: 5},
 		engine.Acked{Key: key, Offset: 7, Nonce: 9, At: 6},
 		engine.LeaseEnded{Key: key, Cause: engine.CauseNack},
-		engine.Consumer{Event: committer.WindowWritten{Key: committer.Key(key), SnapshotAt: 7, End: 8}},
+		engine.Consumer{Event: committer.WindowWritten{Key: key, SnapshotAt: 7, End: 8}},
 	}
 }
 

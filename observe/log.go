@@ -11,6 +11,7 @@ import (
 
 	"narad/committer"
 	"narad/engine"
+	"narad/ident"
 	"narad/segment"
 	"narad/wal"
 )
@@ -368,11 +369,11 @@ func consumerLine(v committer.Event) (level slog.Level, text string, attrs []any
 
 // consumerFailure returns a warning about an operation that will be tried again, or nothing without
 // an error.
-func consumerFailure(text string, k committer.Key, err error) (slog.Level, string, []any) {
+func consumerFailure(text string, k ident.Key, err error) (slog.Level, string, []any) {
 	if err == nil {
 		return slog.LevelDebug, "", nil
 	}
 	return slog.LevelWarn, text, append(consumerAttrs(k), "error", err)
 }
 
-func consumerAttrs(k committer.Key) []any { return []any{"topic", k.Topic, "partition", k.Partition} }
+func consumerAttrs(k ident.Key) []any { return []any{"topic", k.Topic, "partition", k.Partition} }

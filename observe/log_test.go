@@ -13,6 +13,7 @@ import (
 
 	"narad/committer"
 	"narad/engine"
+	"narad/ident"
 	"narad/segment"
 	"narad/wal"
 )
@@ -31,7 +32,7 @@ func lines(level slog.Level, events ...engine.Event) string {
 // OBS-05, OBS-06, OBS-07, OBS-08: the lines that the contract names, with what they carry. The
 // corrupt skip is loud, one line per offset (the log half of OBS-04).
 func TestLogLines(t *testing.T) {
-	k, ck := engine.Key{Topic: "orders", Partition: 4}, committer.Key{Topic: "orders", Partition: 4}
+	k, ck := engine.Key{Topic: "orders", Partition: 4}, ident.Key{Topic: "orders", Partition: 4}
 	for _, c := range []struct {
 		event engine.Event
 		level string
@@ -176,7 +177,7 @@ func TestLogRepeats(t *testing.T) {
 // Deleting a topic in use is ordinary work. It causes no log line and no alert about a missing
 // directory.
 func TestDeletedTopicIsNoTrouble(t *testing.T) {
-	deleted := engine.Consumer{Event: committer.Abandoned{Key: committer.Key{Topic: "orders"}, Retired: true}}
+	deleted := engine.Consumer{Event: committer.Abandoned{Key: ident.Key{Topic: "orders"}, Retired: true}}
 	require.Empty(t, lines(slog.LevelInfo, deleted))
 	r := newRig(t, Config{})
 	r.o.Listen(deleted)

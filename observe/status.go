@@ -339,7 +339,7 @@ func summary(v *engine.TopicView, heads map[engine.Key]head, nowMs int64) topicS
 func detail(t topicStatus, heads map[engine.Key]head, nowMs int64) *topicDetail {
 	info := t.view.Topic
 	d := &topicDetail{
-		topicStatus: t, ID: info.ID, RetentionMs: info.RetentionMs, VisibilityMs: info.VisibilityMs,
+		topicStatus: t, ID: string(info.ID), RetentionMs: info.RetentionMs, VisibilityMs: info.VisibilityMs,
 		MaxInFlight: info.MaxInFlight, MaxAhead: info.MaxAckedAhead, Parts: []partitionStatus{},
 	}
 	for i := range t.view.Partitions {

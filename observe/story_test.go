@@ -19,6 +19,7 @@ import (
 
 	"narad/committer"
 	"narad/engine"
+	"narad/ident"
 	"narad/inflight"
 	"narad/segment"
 	"narad/server"
@@ -50,7 +51,7 @@ func story(t *testing.T) *rig {
 	r.dispatched("orders", 1, 5)
 
 	// Events that would need much time or a broken disk.
-	key, ckey := engine.Key{Topic: "orders", Partition: 1}, committer.Key{Topic: "orders", Partition: 1}
+	key, ckey := engine.Key{Topic: "orders", Partition: 1}, ident.Key{Topic: "orders", Partition: 1}
 	for _, v := range []engine.Event{
 		engine.LeasesExpired{Key: key, Count: 2}, engine.CorruptSkipped{Key: key, Offset: 4, Err: planted},
 		engine.FrontierJumped{Key: key, From: 3, Oldest: 10}, engine.RetentionRemoved{Key: key, Records: 7, Bytes: 70, Segments: 1},

@@ -12,6 +12,7 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"narad/engine"
+	"narad/ident"
 )
 
 // Limits of the tracer.
@@ -63,7 +64,7 @@ type tracedMessage struct {
 	root     trace.Span
 	step     trace.Span // dispatch, wait or process; nil between them
 	leased   bool       // step is a process span
-	nonce    int64
+	nonce    ident.Nonce
 	attempts int
 	seq      uint64
 	at       place

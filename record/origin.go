@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"math"
 	"slices"
+
+	"narad/ident"
 )
 
 // Origin is the place in an ingress log from which a record of a partition log came. No two
@@ -15,7 +17,7 @@ type Origin struct {
 	// accepted the record. If an older copy replaces a log, it assigns the same numbers again, but
 	// under another name.
 	Log uint64
-	Seq uint64 // sequence number in that log
+	Seq ident.Seq // sequence number in that log
 }
 
 // IsZero reports whether the origin is unknown.

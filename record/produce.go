@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"math"
 	"slices"
+
+	"narad/ident"
 )
 
 // Payload of a WAL frame: one accepted produce, big-endian. Strings are a u32 length and their
@@ -37,10 +39,10 @@ var (
 // Produce is one accepted message on its way from the ingress log to its partition.
 type Produce struct {
 	Topic       string
-	Incarnation string // id of the topic that the message was accepted for; empty in old records
-	Key         []byte // empty: no key
-	Partition   int32  // never negative
-	CreatedMs   int64  // wall clock of the accepting node, unix milliseconds
+	Incarnation ident.Incarnation // id of the topic that the message was accepted for; empty in old records
+	Key         []byte            // empty: no key
+	Partition   int32             // never negative
+	CreatedMs   int64             // wall clock of the accepting node, unix milliseconds
 	Payload     []byte
 }
 
@@ -112,7 +114,7 @@ func ParseProduceLike(b []byte, like Produce) (p Produce, err error) {
 		return Produce{}, errProduceTrailing
 	}
 	p.Partition = int32(partition)
-	p.Topic, p.Incarnation = sameString(topic, like.Topic), sameString(incarnation, like.Incarnation)
+	p.Topic, p.Incarnation = sameString(topic, like.Topic), ident.Incarnation(sameString(incarnation, string(like.Incarnation)))
 	return p, nil
 }
 
@@ -125,7 +127,7 @@ func sameString(b []byte, like string) string {
 }
 
 // appendString appends a u32 length and the bytes of s.
-func appendString[S string | []byte](dst []byte, s S) []byte {
+func appendString[S ~string | []byte](dst []byte, s S) []byte {
 	if uint64(len(s)) > math.MaxUint32 {
 		panic(fmt.Sprintf("record: a field of %d bytes", len(s)))
 	}

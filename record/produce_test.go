@@ -8,6 +8,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
+
+	"narad/ident"
 )
 
 var produceSample = Produce{
@@ -26,7 +28,7 @@ func drawProduce(t *rapid.T) Produce {
 	bytesOf := rapid.SliceOfN(rapid.Byte(), 0, 300)
 	return Produce{
 		Topic:       rapid.StringN(0, 20, -1).Draw(t, "topic"),
-		Incarnation: rapid.StringN(0, 20, -1).Draw(t, "incarnation"),
+		Incarnation: ident.Incarnation(rapid.StringN(0, 20, -1).Draw(t, "incarnation")),
 		Key:         bytesOf.Draw(t, "key"),
 		Partition:   rapid.Int32Min(0).Draw(t, "partition"),
 		CreatedMs:   rapid.Int64().Draw(t, "created"),

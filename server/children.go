@@ -4,6 +4,7 @@ import (
 	"errors"
 	"net/http"
 
+	"narad/ident"
 	"narad/metastore"
 )
 
@@ -101,9 +102,9 @@ func (s *Server) listChildren(x *exchange) error {
 		return err
 	}
 	return x.value(http.StatusOK, struct {
-		Parent   string   `json:"parent"`
-		ParentID string   `json:"parent_id"`
-		Children []string `json:"children"`
+		Parent   string            `json:"parent"`
+		ParentID ident.Incarnation `json:"parent_id"`
+		Children []string          `json:"children"`
 	}{t.Name, t.ID, []string{}})
 }
 

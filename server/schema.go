@@ -66,7 +66,7 @@ func (s *topicSchemas) Check(ctx context.Context, t *engine.Topic, payload []byt
 	if n.version == 0 {
 		return nil
 	}
-	return schemaError(s.checker.Check(ctx, schema.Key{ID: t.ID, Version: n.version}, t.Name, n.document, payload))
+	return schemaError(s.checker.Check(ctx, schema.Key{ID: string(t.ID), Version: n.version}, t.Name, n.document, payload))
 }
 
 // CheckFirst implements [Schemas].

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/engine"
+	"narad/ident"
 	"narad/metastore"
 	"narad/schema"
 )
@@ -54,7 +55,7 @@ type overtaken struct {
 	others []string
 }
 
-func (o *overtaken) AppendSchema(name, id string, base int, document json.RawMessage) (int, error) {
+func (o *overtaken) AppendSchema(name string, id ident.Incarnation, base int, document json.RawMessage) (int, error) {
 	if len(o.others) > 0 {
 		other := o.others[0]
 		o.others = o.others[1:]

@@ -408,7 +408,7 @@ type swapSchemas struct {
 }
 
 func (p *swapSchemas) Check(_ context.Context, t *engine.Topic, _ []byte) error {
-	p.ids = append(p.ids, t.ID)
+	p.ids = append(p.ids, string(t.ID))
 	if len(p.ids) == 1 {
 		p.swap()
 	}

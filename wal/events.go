@@ -1,6 +1,10 @@
 package wal
 
-import "time"
+import (
+	"time"
+
+	"narad/ident"
+)
 
 // Event is something that a log did: one of the types of this file. Logs, metrics and the
 // simulator's checkers receive the same events.
@@ -103,14 +107,14 @@ type SegmentRemoved struct {
 // CheckpointStored reports a checkpoint in the page cache: it survives the end of the process, but
 // not a power failure.
 type CheckpointStored struct {
-	Seq uint64
+	Seq ident.Seq
 	Err error
 }
 
 // CheckpointSynced reports a checkpoint that survives a power failure, or a failed sync. After a
 // failure the log writes the checkpoint anew and tries again.
 type CheckpointSynced struct {
-	Seq uint64
+	Seq ident.Seq
 	Err error
 }
 

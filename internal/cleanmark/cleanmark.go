@@ -23,6 +23,8 @@ import (
 	"encoding/json"
 	"errors"
 	"hash/crc32"
+
+	"narad/ident"
 )
 
 // Name is the file's name in the data directory.
@@ -47,9 +49,9 @@ type Parked struct {
 
 // End is the end of a partition's log. A log that never held a record is not listed.
 type End struct {
-	ID            string `json:"id"` // incarnation of the topic
-	Partition     int32  `json:"partition"`
-	HighWatermark int64  `json:"high_watermark"`
+	ID            ident.Incarnation `json:"id"` // incarnation of the topic
+	Partition     int32             `json:"partition"`
+	HighWatermark int64             `json:"high_watermark"`
 }
 
 const (

@@ -6,15 +6,16 @@ import (
 	"fmt"
 	"testing"
 
-	"narad/metastore"
-
 	"github.com/stretchr/testify/require"
+
+	"narad/ident"
+	"narad/metastore"
 )
 
 // Topic returns a valid topic. Its ID is made of number.
 func Topic(name string, number int) metastore.Topic {
 	return metastore.Topic{
-		Name: name, ID: fmt.Sprintf("%016x", number), Partitions: 3, RetentionMs: 3_600_000, VisibilityMs: 30_000,
+		Name: name, ID: ident.Incarnation(fmt.Sprintf("%016x", number)), Partitions: 3, RetentionMs: 3_600_000, VisibilityMs: 30_000,
 		MaxInFlight: 1024, MaxAckedAhead: 1024, CreatedAt: 1_700_000_000,
 	}
 }

@@ -6,9 +6,10 @@ import (
 	"strings"
 	"testing"
 
-	"narad/metastore"
-
 	"github.com/stretchr/testify/require"
+
+	"narad/ident"
+	"narad/metastore"
 )
 
 func doc(n int) json.RawMessage { return fmt.Appendf(nil, `{"title":"<%d> &  "}`, n) }
@@ -42,7 +43,7 @@ func storeSchemas(t *testing.T, reopen func() metastore.Store) {
 		require.ErrorIs(t, err, metastore.ErrInvalid, bad)
 	}
 	next := plain
-	next.ID = fmt.Sprintf("%016x", 77)
+	next.ID = ident.Incarnation(fmt.Sprintf("%016x", 77))
 	require.NoError(t, s.Replace(plain.ID, next))
 	want := []metastore.Schema{{Version: 1, Document: doc(1)}, {Version: 2, Document: doc(2)}, {Version: 3, Document: doc(3)}}
 	for range 2 {

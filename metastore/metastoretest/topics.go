@@ -5,9 +5,10 @@ import (
 	"fmt"
 	"testing"
 
-	"narad/metastore"
-
 	"github.com/stretchr/testify/require"
+
+	"narad/ident"
+	"narad/metastore"
 )
 
 func storeCreates(t *testing.T, reopen func() metastore.Store) {
@@ -53,7 +54,7 @@ func storeUpdates(t *testing.T, reopen func() metastore.Store) {
 	require.Equal(t, refusal, err)
 	for _, illegal := range []func(*metastore.Topic){
 		func(t *metastore.Topic) { t.Name = "b" },
-		func(t *metastore.Topic) { t.ID = fmt.Sprintf("%016x", 2) },
+		func(t *metastore.Topic) { t.ID = ident.Incarnation(fmt.Sprintf("%016x", 2)) },
 		func(t *metastore.Topic) { t.CreatedAt++ },
 		func(t *metastore.Topic) { t.VisibilityMs++ },
 		func(t *metastore.Topic) { t.Partitions-- },
@@ -77,7 +78,7 @@ func storeReplaces(t *testing.T, reopen func() metastore.Store) {
 	old := Topic("a", 1)
 	require.NoError(t, s.Create(old))
 	next := old
-	next.ID = fmt.Sprintf("%016x", 2)
+	next.ID = ident.Incarnation(fmt.Sprintf("%016x", 2))
 	version := s.Version()
 	require.NoError(t, s.Replace(old.ID, next))
 	require.Equal(t, version+1, s.Version())
@@ -95,7 +96,7 @@ func storeReplaces(t *testing.T, reopen func() metastore.Store) {
 		func(t *metastore.Topic) { t.Partitions++ }, func(t *metastore.Topic) { t.MaxInFlight++ },
 	} {
 		bad := next
-		bad.ID = fmt.Sprintf("%016x", 3)
+		bad.ID = ident.Incarnation(fmt.Sprintf("%016x", 3))
 		illegal(&bad)
 		require.ErrorIs(t, s.Replace(next.ID, bad), metastore.ErrInvalid)
 	}

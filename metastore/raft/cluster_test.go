@@ -14,12 +14,13 @@ import (
 	"testing/synctest"
 	"time"
 
-	"narad/metastore"
-	"narad/metastore/metastoretest"
-
 	"github.com/anishathalye/porcupine"
 	hraft "github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
+
+	"narad/ident"
+	"narad/metastore"
+	"narad/metastore/metastoretest"
 )
 
 // cluster is three voters in one bubble of virtual time. Only the task of the test changes it;
@@ -353,7 +354,7 @@ func (c *client) choose() input {
 }
 
 func (c *client) do(s *Store, i input) output {
-	id := func(n int) string { return metastoretest.Topic("", n).ID }
+	id := func(n int) ident.Incarnation { return metastoretest.Topic("", n).ID }
 	var err error
 	var after metastore.Topic
 	hash := fmt.Append(nil, i.number)
@@ -387,13 +388,13 @@ func (c *client) do(s *Store, i input) output {
 			c.known[i.name] = i.next
 		}
 	} else if now, found := s.Get(i.name); found { // what it should have asked for
-		fmt.Sscanf(now.ID, "%x", &i.number)
+		fmt.Sscanf(string(now.ID), "%x", &i.number)
 		c.known[i.name] = i.number
 	}
 	return o
 }
 
-func (c *client) read(s *Store, name, id string) (metastore.Topic, error) {
+func (c *client) read(s *Store, name string, id ident.Incarnation) (metastore.Topic, error) {
 	if !c.staleReads {
 		return s.Update(name, id, func(*metastore.Topic) error { return nil })
 	}
@@ -496,7 +497,7 @@ func (c *cluster) settle(h *history) {
 		name := fmt.Sprint("x", n)
 		o := output{answer: opFinal, number: -1}
 		if t, found := s.Get(name); found {
-			fmt.Sscanf(t.ID, "%x", &o.number)
+			fmt.Sscanf(string(t.ID), "%x", &o.number)
 			o.value = int(t.Partitions)
 		}
 		h.add(99, input{kind: opFinal, name: name}, h.clock.Add(1), o)

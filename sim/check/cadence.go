@@ -8,6 +8,7 @@ import (
 
 	"narad/committer"
 	"narad/env"
+	"narad/ident"
 	"narad/sim/model"
 )
 
@@ -20,12 +21,12 @@ type cadence struct {
 	life    int
 	ticks   int         // number of ticks that ended
 	lastEnd env.Instant // end of the last prime or writeout
-	outs    map[committer.Key]*out
+	outs    map[ident.Key]*out
 
 	ended      env.Instant // end of the last tick
 	tick, late warning
 	// phases is the turn of each partition, as far as it is known. It is kept across lives.
-	phases map[committer.Key]int
+	phases map[ident.Key]int
 }
 
 // out is the state of a partition between its window write and its writeout.
@@ -64,7 +65,7 @@ func (w *warning) due(at env.Instant) bool { return !w.given || at.Sub(w.last) >
 func (n *Node) seeCadence(v committer.Event) {
 	c := &n.rhythm
 	if c.life != n.life {
-		*c = cadence{life: n.life, outs: map[committer.Key]*out{}, phases: c.phases}
+		*c = cadence{life: n.life, outs: map[ident.Key]*out{}, phases: c.phases}
 	}
 	if _, other := v.(committer.Forgotten); !other {
 		n.warned(v)
@@ -107,7 +108,7 @@ func (n *Node) seeCadence(v committer.Event) {
 	}
 }
 
-func keyOf(v committer.Event) committer.Key {
+func keyOf(v committer.Event) ident.Key {
 	if s, ok := v.(committer.Abandoned); ok {
 		return s.Key
 	}
@@ -120,7 +121,7 @@ func keyOf(v committer.Event) committer.Key {
 func (n *Node) overdue(v committer.TickDone) {
 	c := &n.rhythm
 	for _, p := range n.order {
-		k := committer.Key{Topic: p.key.Topic, Partition: p.key.Partition}
+		k := ident.Key{Topic: p.key.Topic, Partition: p.key.Partition}
 		o := c.outs[k]
 		if _, open := p.model.Committed(); o == nil || !open || p.gone || n.parts[p.key] != p || !o.unsynced || o.doubt || o.tried == c.ticks {
 			continue
@@ -134,7 +135,7 @@ func (n *Node) overdue(v committer.TickDone) {
 	}
 }
 
-func (c *cadence) out(k committer.Key) *out {
+func (c *cadence) out(k ident.Key) *out {
 	o := c.outs[k]
 	if o == nil {
 		o = &out{tried: -1}
@@ -144,7 +145,7 @@ func (c *cadence) out(k committer.Key) *out {
 }
 
 // alone checks that syncs of consumer state never overlap (COM-09).
-func (n *Node) alone(k committer.Key, start, end env.Instant) {
+func (n *Node) alone(k ident.Key, start, end env.Instant) {
 	if start < n.rhythm.lastEnd {
 		n.fail(model.Violate("COM-09", "the sync for %v began at %d, the one before it ended at %d", k, start, n.rhythm.lastEnd))
 	}
@@ -174,7 +175,7 @@ func (n *Node) onItsTurn(v committer.WrittenOut) {
 		return
 	}
 	if c.phases == nil {
-		c.phases = map[committer.Key]int{}
+		c.phases = map[ident.Key]int{}
 	}
 	c.phases[v.Key] = turn
 	if n.ticksAnInterval() < 10 || len(c.phases) < crowd {

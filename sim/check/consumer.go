@@ -8,6 +8,7 @@ import (
 	"narad/committer"
 	"narad/engine"
 	"narad/env"
+	"narad/ident"
 	"narad/sim/model"
 )
 
@@ -76,7 +77,7 @@ func (n *Node) seeConsumer(v committer.Event) {
 	}
 }
 
-func (n *Node) partOf(k committer.Key) *partition {
+func (n *Node) partOf(k ident.Key) *partition {
 	return n.parts[engine.Key{Topic: k.Topic, Partition: k.Partition}]
 }
 

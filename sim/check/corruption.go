@@ -101,7 +101,7 @@ type deadline struct{ offset, nonce, was, is int64 }
 
 // superseded records the expiry that an extend replaces.
 func (p *partition) superseded(v engine.LeaseExtended) {
-	if l, ok := p.model.Lease(v.Lease.Offset); ok && l.Nonce == v.Lease.Nonce && l.Expiry < int64(v.Lease.Expiry) {
+	if l, ok := p.model.Lease(v.Lease.Offset); ok && l.Nonce == int64(v.Lease.Nonce) && l.Expiry < int64(v.Lease.Expiry) {
 		p.stale = append(p.stale, deadline{v.Lease.Offset, l.Nonce, l.Expiry, int64(v.Lease.Expiry)})
 	}
 }

@@ -120,7 +120,7 @@ func (n *Node) foreign(p *partition, v engine.Leased) {
 	if v.Lease.Offset < v.Oldest {
 		n.Goal("S-24")
 	}
-	p.foreign[v.Lease.Nonce] = true
+	p.foreign[int64(v.Lease.Nonce)] = true
 }
 
 // withNonce returns the partition that used a nonce, whatever its incarnation.
@@ -139,7 +139,7 @@ func (n *Node) withNonce(key engine.Key, nonce int64) *partition {
 // Belongs checks the incarnation behind a delivery. It must not have been created after the last
 // attempt to produce the message was answered (INV-01, LOG-20).
 func (n *Node) Belongs(id int, d *engine.Delivery) error {
-	p := n.withNonce(engine.Key{Topic: d.Topic, Partition: d.Partition}, d.Handle.Nonce)
+	p := n.withNonce(engine.Key{Topic: d.Topic, Partition: d.Partition}, int64(d.Handle.Nonce))
 	if p == nil {
 		return model.Violate("INV-01", "message %d was delivered under the nonce %d, which no lease table of %s/%d ever used", id, d.Handle.Nonce, d.Topic, d.Partition)
 	}
@@ -160,7 +160,7 @@ func (n *Node) Residue(names []string) error {
 			living[s.key.name] = true
 		}
 		if s.silent {
-			excused[s.key.name+".kept-"+s.key.incarnation] = true
+			excused[s.key.name+".kept-"+string(s.key.incarnation)] = true
 		}
 	}
 	for _, name := range names {

@@ -9,6 +9,7 @@ import (
 
 	"narad/committer"
 	"narad/engine"
+	"narad/ident"
 	"narad/sim/model"
 )
 
@@ -60,8 +61,8 @@ func (n *Node) unplaced(name string) {
 }
 
 // nextPath is the path of an incarnation's directory until the topic's name is free.
-func nextPath(name, incarnation string) string {
-	return topicsPath + "/" + name + ".next-" + incarnation
+func nextPath(name string, incarnation ident.Incarnation) string {
+	return topicsPath + "/" + name + ".next-" + string(incarnation)
 }
 
 func (n *Node) isThere(path string) bool {

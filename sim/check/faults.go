@@ -6,6 +6,7 @@ import (
 
 	"narad/committer"
 	"narad/engine"
+	"narad/ident"
 	"narad/sim/model"
 	"narad/wal"
 )
@@ -128,7 +129,7 @@ func (n *Node) reach(v committer.Event) {
 
 // reachedBy returns the progress of partition k. err is the result of the partition's latest file
 // call.
-func (n *Node) reachedBy(k committer.Key, err error) *reached {
+func (n *Node) reachedBy(k ident.Key, err error) *reached {
 	p := n.partOf(k)
 	if p == nil {
 		return new(reached)

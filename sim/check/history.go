@@ -43,7 +43,7 @@ func (n *Node) reserveOp(p *partition, v engine.Leased) {
 	now := n.now()
 	c := p.copyOf(v.Lease.Offset)
 	c.served = true
-	in := model.CopyInput{Op: model.OpReserve, Nonce: v.Lease.Nonce, Call: now, Ret: now}
+	in := model.CopyInput{Op: model.OpReserve, Nonce: int64(v.Lease.Nonce), Call: now, Ret: now}
 	in.ExpiryLow, in.ExpiryHigh = leaseEnd(now, now, p.model.Visibility)
 	c.add(0, in, model.OK)
 }
@@ -72,18 +72,18 @@ func (c *copyHistory) add(client int, in model.CopyInput, out model.CopyOutput) 
 
 // Client records a client's ack, extend or nack: its handle, its times, and its answer.
 func (n *Node) Client(client int, topic string, h inflight.Handle, op model.CopyOp, call, ret int64, out model.CopyOutput) {
-	p := n.withNonce(engine.Key{Topic: topic, Partition: h.Partition}, h.Nonce)
+	p := n.withNonce(engine.Key{Topic: topic, Partition: h.Partition}, int64(h.Nonce))
 	if p == nil {
 		return // a forged handle belongs to no copy; its refusal is checked at the event
 	}
-	in := model.CopyInput{Op: op, Nonce: h.Nonce, Call: call, Ret: ret}
+	in := model.CopyInput{Op: op, Nonce: int64(h.Nonce), Call: call, Ret: ret}
 	in.ExpiryLow, in.ExpiryHigh = leaseEnd(call, ret, p.model.Visibility)
 	p.copyOf(h.Offset).add(client, in, out)
 }
 
 // AckReturned records, from within the process, the return of an accepted ack.
 func (n *Node) AckReturned(topic string, h inflight.Handle) {
-	if p := n.withNonce(engine.Key{Topic: topic, Partition: h.Partition}, h.Nonce); p != nil {
+	if p := n.withNonce(engine.Key{Topic: topic, Partition: h.Partition}, int64(h.Nonce)); p != nil {
 		p.model.Returned(h.Offset, n.now())
 	}
 }

@@ -9,13 +9,14 @@ import (
 
 	"narad/engine"
 	"narad/env"
+	"narad/ident"
 	"narad/sim/model"
 )
 
 // incKey identifies a partition of one incarnation.
 type incKey struct {
 	engine.Key
-	incarnation string
+	incarnation ident.Incarnation
 }
 
 // topicShadow is the knowledge of one incarnation of a topic, across lives.
@@ -307,7 +308,7 @@ func (n *Node) acceptedFor(v engine.Accepted) {
 }
 
 // Incarnation returns the ID of the newest known incarnation of a name, "" for none.
-func (n *Node) Incarnation(name string) string {
+func (n *Node) Incarnation(name string) ident.Incarnation {
 	for _, s := range slices.Backward(n.cycle.order) {
 		if s.key.name == name {
 			return s.key.incarnation

@@ -8,6 +8,7 @@ import (
 	"narad/committer"
 	"narad/engine"
 	"narad/env"
+	"narad/ident"
 	"narad/inflight"
 	"narad/segment"
 	"narad/sim"
@@ -22,11 +23,11 @@ func again() engine.Topic {
 	return engine.Topic{Name: "t", ID: second, Partitions: 1, VisibilityMs: 1000, MaxInFlight: 10, MaxAckedAhead: 10}
 }
 
-func seeded(incarnation string) engine.Event {
+func seeded(incarnation ident.Incarnation) engine.Event {
 	return engine.LeaseTableOpened{Key: key, Incarnation: incarnation, State: inflight.State{Committed: -1}}
 }
 
-func leasedBy(incarnation string, nonce, offset int64) engine.Event {
+func leasedBy(incarnation ident.Incarnation, nonce, offset int64) engine.Event {
 	return engine.Leased{Key: key, Incarnation: incarnation, Lease: inflight.Lease{Nonce: spread(nonce), Offset: offset, Expiry: env.Instant(1e9)}, HW: 5}
 }
 

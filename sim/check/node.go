@@ -7,6 +7,7 @@ import (
 
 	"narad/engine"
 	"narad/env"
+	"narad/ident"
 	"narad/sim"
 	"narad/sim/disk"
 	"narad/sim/model"
@@ -65,7 +66,7 @@ type Node struct {
 	// mayBeClean is set once a graceful stop has begun.
 	overflows  int
 	mayBeClean bool
-	lastNonce  int64
+	lastNonce  ident.Nonce
 	meddled    map[engine.Key]bool
 
 	// Removed counts the effects of retention.

@@ -10,6 +10,7 @@ import (
 	"narad/committer"
 	"narad/engine"
 	"narad/env"
+	"narad/ident"
 	"narad/inflight"
 	"narad/segment"
 	"narad/sim"
@@ -45,7 +46,7 @@ func notices(t *testing.T, invariant string, feed func(w *sim.World, n *Node, se
 
 var (
 	key  = engine.Key{Topic: "t"}
-	ckey = committer.Key{Topic: "t"}
+	ckey = ident.Key{Topic: "t"}
 )
 
 func stored(n int64) engine.Event {
@@ -297,4 +298,4 @@ func TestBatch(t *testing.T) {
 }
 
 // spread makes a nonce from a small number, so that no nonce reveals the next one.
-func spread(number int64) int64 { return number << 32 }
+func spread(number int64) ident.Nonce { return ident.Nonce(number << 32) }

@@ -124,14 +124,14 @@ func (n *Node) seeTable(v engine.Event) {
 		p := n.parts[v.Key]
 		n.Acks++
 		n.touched(p, v.At)
-		if p.foreign[v.Nonce] {
+		if p.foreign[int64(v.Nonce)] {
 			n.failPart(p, model.Violate("INV-01", "offset %d was acked with the handle of a lease that a consume of an old incarnation took", v.Offset))
 		}
 		p.freedByAck = p.model.Leases() == int(p.topic.MaxInFlight)
 		if v.Offset > v.Committed && int(p.topic.MaxAckedAhead) <= p.model.Ahead() {
 			n.Goal("S-09") // acked-ahead above its cap
 		}
-		n.failPart(p, p.model.Ack(v.Offset, v.Nonce, v.Committed, int64(v.At)))
+		n.failPart(p, p.model.Ack(v.Offset, int64(v.Nonce), v.Committed, int64(v.At)))
 	case engine.Delivered:
 		n.delivered(n.parts[v.Key], v)
 	case engine.Withheld:
@@ -139,7 +139,7 @@ func (n *Node) seeTable(v engine.Event) {
 	case engine.LeaseExtended:
 		p := n.parts[v.Key]
 		p.superseded(v)
-		n.failPart(p, p.model.Extend(v.Lease.Offset, v.Lease.Nonce, int64(v.Lease.Expiry), int64(v.At)))
+		n.failPart(p, p.model.Extend(v.Lease.Offset, int64(v.Lease.Nonce), int64(v.Lease.Expiry), int64(v.At)))
 	case engine.LeaseEnded:
 		n.leaseEnded(n.parts[v.Key], v)
 	case engine.LeasesExpired:
@@ -174,7 +174,7 @@ func (n *Node) leased(p *partition, v engine.Leased) {
 	n.Leases++
 	p.passed = 0
 	n.touched(p, v.At)
-	lease := model.Lease{Nonce: v.Lease.Nonce, Expiry: int64(v.Lease.Expiry)}
+	lease := model.Lease{Nonce: int64(v.Lease.Nonce), Expiry: int64(v.Lease.Expiry)}
 	inFlight, ahead := int(p.topic.MaxInFlight), int(p.topic.MaxAckedAhead)
 	var why model.Ending
 	var err error
@@ -189,9 +189,9 @@ func (n *Node) leased(p *partition, v engine.Leased) {
 		n.Causes[why]++
 	}
 	n.reordered(p, why, v.Lease.Offset)
-	p.unanswered[v.Lease.Offset] = v.Lease.Nonce
+	p.unanswered[v.Lease.Offset] = int64(v.Lease.Nonce)
 	if v.Handout == engine.HandoutScan {
-		n.takes(p, v.Lease.Offset, v.Lease.Nonce)
+		n.takes(p, v.Lease.Offset, int64(v.Lease.Nonce))
 	} else {
 		n.waitersOf(v.Key.Topic, v.Incarnation).pumped = v.Key.Partition
 		if p.freedByAck { // S-04: an ack took the partition from capped to uncapped
@@ -236,18 +236,18 @@ func (n *Node) leaseEnded(p *partition, v engine.LeaseEnded) {
 	case engine.CauseCut:
 		n.Goal("a batch was cut")
 	}
-	n.failPart(p, p.model.End(v.Offset, v.Nonce, int64(v.At), how))
+	n.failPart(p, p.model.End(v.Offset, int64(v.Nonce), int64(v.At), how))
 	if how == model.GivenBack {
-		n.instantOp(p, v.Offset, model.OpRelease, v.Nonce)
+		n.instantOp(p, v.Offset, model.OpRelease, int64(v.Nonce))
 	}
 }
 
 func (n *Node) refused(p *partition, v engine.HandleRefused) {
-	n.failPart(p, p.model.Refuse(v.Handle.Offset, v.Handle.Nonce, int64(v.At)))
-	if !p.model.KnowsNonce(v.Handle.Nonce) {
+	n.failPart(p, p.model.Refuse(v.Handle.Offset, int64(v.Handle.Nonce), int64(v.At)))
+	if !p.model.KnowsNonce(int64(v.Handle.Nonce)) {
 		return // forged
 	}
-	if held, ok := p.model.Lease(v.Handle.Offset); ok && held.Nonce != v.Handle.Nonce {
+	if held, ok := p.model.Lease(v.Handle.Offset); ok && held.Nonce != int64(v.Handle.Nonce) {
 		n.Goal("S-05") // late ack on a re-reserved offset
 	} else if !ok && p.model.LastEnding(v.Handle.Offset) == model.Expired {
 		n.Goal("S-06") // late ack on an expired, not re-reserved offset

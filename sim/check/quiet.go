@@ -172,10 +172,10 @@ func (n *Node) closedLog(v engine.Event) {
 	case engine.Leased:
 		delete(n.inert, task)
 		if p := n.cycle.all[incKey{v.Key, v.Incarnation}]; p != nil && p.logClosed {
-			n.inert[task] = inert{v.Lease.Offset, v.Lease.Nonce}
+			n.inert[task] = inert{v.Lease.Offset, int64(v.Lease.Nonce)}
 		}
 	case engine.LeaseEnded:
-		if r, ok := n.inert[task]; ok && r.nonce == v.Nonce {
+		if r, ok := n.inert[task]; ok && r.nonce == int64(v.Nonce) {
 			delete(n.inert, task)
 			n.Goal("a reservation on a closed log was given back")
 		}
@@ -186,7 +186,7 @@ func (n *Node) closedLog(v engine.Event) {
 	case engine.CorruptSkipped:
 		n.changedByClosed(task, v.Key, "skipped an offset as corrupt")
 	case engine.Delivered:
-		if r, ok := n.inert[task]; ok && r.nonce == v.Nonce {
+		if r, ok := n.inert[task]; ok && r.nonce == int64(v.Nonce) {
 			n.changedByClosed(task, v.Key, "delivered a record")
 		}
 	}

@@ -7,6 +7,7 @@ import (
 
 	"narad/engine"
 	"narad/env"
+	"narad/ident"
 	"narad/sim/model"
 )
 
@@ -24,7 +25,7 @@ func newWaitShadow() *waitShadow {
 	return &waitShadow{live: map[int32][]uint64{}, tried: map[int32]bool{}}
 }
 
-func (n *Node) waitersOf(topic, incarnation string) *waitShadow {
+func (n *Node) waitersOf(topic string, incarnation ident.Incarnation) *waitShadow {
 	key := topicKey{topic, incarnation}
 	s := n.waiters[key]
 	if s == nil {
@@ -36,7 +37,10 @@ func (n *Node) waitersOf(topic, incarnation string) *waitShadow {
 }
 
 // topicKey identifies an incarnation of a topic.
-type topicKey struct{ name, incarnation string }
+type topicKey struct {
+	name        string
+	incarnation ident.Incarnation
+}
 
 // seeWaiter handles the events of parked requests.
 func (n *Node) seeWaiter(v engine.Event) {
@@ -112,11 +116,11 @@ func (n *Node) delivered(p *partition, v engine.Delivered) {
 	nonce, reserved := p.unanswered[v.Offset]
 	lease, live := p.model.Lease(v.Offset)
 	switch {
-	case p.foreign[v.Nonce]:
+	case p.foreign[int64(v.Nonce)]:
 		n.failPart(p, model.Violate("INV-01", "offset %d was answered under nonce %d, which an old incarnation's consume took: it read the old log (LOG-20)", v.Offset, v.Nonce))
-	case !reserved || nonce != v.Nonce:
+	case !reserved || nonce != int64(v.Nonce):
 		n.failPart(p, model.Violate("INV-18", "offset %d was answered under nonce %d, which is no lease that waits for its answer", v.Offset, v.Nonce))
-	case !live || lease.Nonce != v.Nonce || int64(v.At) >= lease.Expiry:
+	case !live || lease.Nonce != int64(v.Nonce) || int64(v.At) >= lease.Expiry:
 		n.failPart(p, model.Violate("INV-18", "offset %d was answered under nonce %d, whose lease has ended", v.Offset, v.Nonce))
 	}
 	delete(p.unanswered, v.Offset)

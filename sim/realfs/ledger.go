@@ -8,6 +8,7 @@ import (
 	"narad/committer"
 	"narad/engine"
 	"narad/env"
+	"narad/ident"
 	"narad/inflight"
 )
 
@@ -162,7 +163,7 @@ func (l *Ledger) hear(v engine.Event) {
 }
 
 func (l *Ledger) hearCommitter(v committer.Event) {
-	part := func(k committer.Key) *Part {
+	part := func(k ident.Key) *Part {
 		return l.facts.part(engine.Key{Topic: k.Topic, Partition: k.Partition})
 	}
 	switch v := v.(type) {

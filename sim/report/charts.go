@@ -8,6 +8,7 @@ import (
 	"narad/committer"
 	"narad/engine"
 	"narad/env"
+	"narad/ident"
 )
 
 // partDoc is the chart of one partition.
@@ -35,7 +36,7 @@ type held struct {
 	Text   string  `json:"x"`
 
 	expiry env.Instant
-	nonce  int64
+	nonce  ident.Nonce
 	open   bool
 }
 
@@ -175,7 +176,7 @@ func (b *charts) see(e Event) {
 // clock.
 func due(e Event, expiry env.Instant) float64 { return seconds(e.At + expiry - e.Clock) }
 
-func (c *chart) lease(offset, nonce int64) *held {
+func (c *chart) lease(offset ident.Offset, nonce ident.Nonce) *held {
 	for i := len(c.Leases) - 1; i >= 0; i-- {
 		if l := &c.Leases[i]; l.open && l.Offset == offset && l.nonce == nonce {
 			return l
@@ -186,7 +187,7 @@ func (c *chart) lease(offset, nonce int64) *held {
 
 // end ends the lease with this offset and nonce. When there is no such lease, which may be the bug,
 // the chart shows a mark.
-func (c *chart) end(offset, nonceOf int64, at float64, how string) {
+func (c *chart) end(offset int64, nonceOf ident.Nonce, at float64, how string) {
 	if l := c.lease(offset, nonceOf); l != nil {
 		l.end(at, how)
 		return

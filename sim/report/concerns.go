@@ -7,6 +7,7 @@ import (
 
 	"narad/committer"
 	"narad/engine"
+	"narad/ident"
 	"narad/segment"
 	"narad/sim"
 	"narad/sim/workload"
@@ -266,7 +267,7 @@ func (f *Focus) ofIngress() bool {
 }
 
 func (f *Focus) concernsConsumer(v committer.Event) bool {
-	var k committer.Key
+	var k ident.Key
 	switch v := v.(type) {
 	case committer.Primed:
 		k = v.Key

@@ -11,6 +11,7 @@ import (
 	"narad/committer"
 	"narad/engine"
 	"narad/env"
+	"narad/ident"
 	"narad/sim"
 	"narad/sim/model"
 	"narad/sim/workload"
@@ -120,7 +121,7 @@ func (boomError) Error() string { return boom }
 
 var errBoom error = boomError{}
 
-func leased(k engine.Key, offset, nonce int64, until env.Instant) engine.Event {
+func leased(k engine.Key, offset ident.Offset, nonce ident.Nonce, until env.Instant) engine.Event {
 	v := engine.Leased{Key: k}
 	v.Lease.Offset, v.Lease.Nonce, v.Lease.Expiry = offset, nonce, until
 	return v

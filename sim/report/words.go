@@ -9,6 +9,7 @@ import (
 	"narad/committer"
 	"narad/engine"
 	"narad/env"
+	"narad/ident"
 	"narad/inflight"
 	"narad/segment"
 	"narad/wal"
@@ -176,7 +177,7 @@ func span(what string, from, to int64) string {
 func part(k engine.Key) string { return fmt.Sprintf("%s/%d", k.Topic, k.Partition) }
 
 // nonce shortens a nonce. The result only has to distinguish it from others.
-func nonce(n int64) string { return fmt.Sprintf("…%04x", uint16(n)) }
+func nonce(n ident.Nonce) string { return fmt.Sprintf("…%04x", uint16(n)) }
 
 func failed(what string, err error) string {
 	if err != nil {

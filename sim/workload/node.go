@@ -242,7 +242,7 @@ func (n *node) createTopics() {
 func (n *node) createTopic(spec engine.TopicSpec) (exists bool) {
 	return n.topicOp(0, spec.Name, model.TopicCreate, func(eng *engine.Engine) (string, error) {
 		t, err := eng.CreateTopic(spec)
-		return t.ID, err
+		return string(t.ID), err
 	})
 }
 

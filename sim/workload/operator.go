@@ -123,7 +123,7 @@ func (o *operator) delete(name string) bool {
 func (o *operator) purge(name string) {
 	o.node.topicOp(o.id, name, model.TopicPurge, func(eng *engine.Engine) (string, error) {
 		t, err := eng.PurgeTopic(name)
-		return t.ID, err
+		return string(t.ID), err
 	})
 }
 
@@ -164,7 +164,7 @@ func (o *operator) purgeWhileOpening(topic int, filled bool) {
 func (o *operator) get(name string) {
 	o.node.topicOp(o.id, name, model.TopicGet, func(eng *engine.Engine) (string, error) {
 		t, err := eng.Topic(name)
-		return t.ID, err
+		return string(t.ID), err
 	})
 }
 

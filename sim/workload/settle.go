@@ -7,6 +7,7 @@ import (
 
 	"narad/engine"
 	"narad/env"
+	"narad/ident"
 	"narad/inflight"
 	"narad/sim/model"
 )
@@ -42,7 +43,7 @@ func (c *consumer) treat(h held) {
 		c.ack(h)
 	case under(habit.Forge):
 		forged := h
-		forged.handle.Nonce = 1 + int64(r.w.Choose(1<<30))
+		forged.handle.Nonce = ident.Nonce(1 + int64(r.w.Choose(1<<30)))
 		c.settle(forged, model.OpAck, (*engine.Engine).Ack)
 		c.ack(h)
 	default:
