@@ -1,5 +1,5 @@
 // Package env gives code access to the world beside the disk: clocks, tasks, blocking, randomness,
-// and messages between nodes. Code that must run in the simulator uses an [Env] for all of them,
+// and sessions between nodes. Code that must run in the simulator uses an [Env] for all of them,
 // and nothing else.
 //
 // An Env is a struct. In the real world its backend is nil, so production pays one predicted branch
@@ -13,10 +13,9 @@
 //     park (file I/O, Park, messages). A lock that must span I/O is a [Mutex].
 //   - Randomness: [Env.Seed] and [Env.Stream] fork named streams. A new draw in one place does not
 //     change any other stream.
-//   - Messages: [Env.Send] and [Env.Receive] carry bytes between simulated nodes. Real transport is
-//     in higher packages.
+//   - Peers: a [Net] opens sessions to other nodes. Only a node of a cluster has one.
 //
 // Files: env.go (Env, Backend), time.go (Instant, Wall), waiter.go, relay.go (waking many tasks),
-// yield.go, sync.go (Mutex, Event, Group, Queue), stream.go. The suite in package envtest holds
-// both worlds to the same behaviour.
+// yield.go, sync.go (Mutex, Event, Group, Queue), stream.go, net.go. The suites in package envtest
+// hold both worlds to the same behaviour.
 package env

@@ -2,7 +2,6 @@ package env
 
 import (
 	crand "crypto/rand"
-	"errors"
 	"time"
 
 	"narad/vfs"
@@ -30,21 +29,7 @@ type Backend interface {
 	Point(name string)
 	// Seed returns the seed of a new random stream.
 	Seed(name string) [32]byte
-	// Send gives a message to the network, which may lose, double, delay or reorder it.
-	Send(to string, payload []byte)
-	// Receive returns the next message for this process. It waits until the given time at most.
-	Receive(until Instant) (Message, bool)
 }
-
-// Message is a message that one node received from another.
-type Message struct {
-	From    string
-	Payload []byte
-}
-
-// ErrNoNetwork reports that this world carries no messages. The real world does not, because its
-// transport is in higher packages.
-var ErrNoNetwork = errors.New("env: no message transport in this world")
 
 // OS returns the real world: the operating system's clocks, goroutines and file systems.
 func OS() *Env { return &Env{fs: vfs.OS{}} }
@@ -112,24 +97,6 @@ func (e *Env) Seed(name string) (seed [32]byte) {
 
 // Stream returns a new random stream; see [Env.Seed].
 func (e *Env) Stream(name string) *Stream { return NewStream(e.Seed(name)) }
-
-// Send gives a message for the node to to the network, which may lose it.
-func (e *Env) Send(to string, payload []byte) error {
-	if e.sim == nil {
-		return ErrNoNetwork
-	}
-	e.sim.Send(to, payload)
-	return nil
-}
-
-// Receive waits for the next message to this process, until the given time at most. It reports
-// whether a message came. In the real world it returns false at once.
-func (e *Env) Receive(until Instant) (Message, bool) {
-	if e.sim == nil {
-		return Message{}, false
-	}
-	return e.sim.Receive(until)
-}
 
 // Real reports whether this is the real world. Only code at the edges may ask, for example to
 // choose a log format.

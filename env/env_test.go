@@ -39,13 +39,6 @@ func TestRealClocks(t *testing.T) {
 	require.GreaterOrEqual(t, now, env.Instant(0))
 }
 
-func TestRealCarriesNoMessages(t *testing.T) {
-	e := env.OS()
-	require.ErrorIs(t, e.Send("n2", []byte("x")), env.ErrNoNetwork)
-	_, ok := e.Receive(env.Forever)
-	require.False(t, ok)
-}
-
 // A long wait must not be cut short or overflow.
 func TestRealWaitsForLong(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -21,3 +21,11 @@ func (w *Waiter) YieldUntil(deadline Instant) bool {
 		runtime.Gosched()
 	}
 }
+
+// Yield lets the tasks run first that are ready. It only saves work, so it does nothing in a
+// simulated world, whose scheduler tries all orders anyway.
+func (e *Env) Yield() {
+	if e.sim == nil {
+		runtime.Gosched()
+	}
+}

@@ -127,6 +127,7 @@ func (m *Machine) crash(kind CrashKind) (report disk.Report) {
 			w.Logf("%s: %v, phase %q, %d tasks", p, kind, m.phase, p.tasks.n)
 		}
 		m.interrupt(p, kind)
+		p.dropSessions(kind == ProcessCrash)
 		p.die()
 	}
 	if kind == PowerFailure {

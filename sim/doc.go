@@ -1,5 +1,5 @@
 // Package sim is the kernel of the deterministic simulator. It provides a seeded scheduler, virtual
-// clocks, machines whose disks lose unsynced data in a crash, and a network that loses messages. It
+// clocks, machines whose disks lose unsynced data in a crash, and a network whose links break. It
 // implements [env.Env] and does not know which program runs in it: package workload runs engines
 // in it, and package check judges them.
 //
@@ -50,8 +50,8 @@
 // world.go (World, Run), choice.go (choices, hash), task.go (coroutines, kill), ready.go and
 // policy.go (which task runs next), timer.go (heap), park.go (the backend of env), clock.go,
 // machine.go, process.go, quiet.go, crash.go, fs.go and access.go (vfs over sim/disk: handles, and
-// the course of one call), faults.go, network.go, place.go and stats.go (counters), errors.go,
-// watchdog.go, log.go, trace.go (observers of a run), parallel.go.
+// the course of one call), faults.go, network.go (links), port.go (dials), session.go, place.go and
+// stats.go (counters), errors.go, watchdog.go, log.go, trace.go (observers of a run), parallel.go.
 //
 // A World belongs to one goroutine at a time. Worlds share nothing and run in parallel.
 package sim

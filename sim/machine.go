@@ -73,7 +73,7 @@ type Machine struct {
 
 // Machine adds a machine to the world.
 func (w *World) Machine(name string, config MachineConfig) *Machine {
-	if _, taken := w.network.nodes[name]; taken {
+	if w.network.machines[name] != nil || name == w.outer.name {
 		panic(fmt.Sprintf("sim: two machines named %q", name))
 	}
 	if config.Latency == (Latency{}) {
@@ -87,7 +87,7 @@ func (w *World) Machine(name string, config MachineConfig) *Machine {
 	m.disk = disk.New(config.Personality)
 	m.disk.Now = func() int64 { return int64(m.Wall()) }
 	w.machines = append(w.machines, m)
-	w.network.nodes[name] = nil
+	w.network.machines[name] = m
 	return m
 }
 
@@ -138,7 +138,6 @@ func (m *Machine) Boot(main func(e *env.Env)) *Process {
 		return p
 	}
 	m.process = p
-	w.network.join(p)
 	w.stats.Boots++
 	if w.Logging() {
 		w.Logf("%s: boot", p)

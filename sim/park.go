@@ -235,18 +235,3 @@ func (b *backend) Seed(name string) [32]byte {
 	key = append(key, p.name...)
 	return sha256.Sum256(append(key, name...))
 }
-
-// Send hands a message to the network.
-func (b *backend) Send(to string, payload []byte) {
-	p := (*Process)(b)
-	if p.dead || p.w.fenced() {
-		return
-	}
-	p.w.network.send(p.name, to, payload)
-}
-
-// Receive waits for the next message to the machine.
-func (b *backend) Receive(until env.Instant) (env.Message, bool) {
-	p := (*Process)(b)
-	return p.w.network.receive(p, until)
-}

@@ -22,7 +22,9 @@ type Process struct {
 	exited  bool
 	waiters []*env.Waiter // of the tasks that wait for its end
 	seeds   map[string]uint64
-	inbox   inbox
+
+	port     *port      // nil until the process listens
+	sessions []*session // the open ones
 }
 
 // String implements fmt.Stringer.
@@ -95,7 +97,7 @@ func (p *Process) end() {
 	last := *p.mono
 	p.mono = &last
 	p.machine.disk.ProcessCrash() // closes its files and releases its locks
-	p.inbox = inbox{}
+	p.dropSessions(true)
 	for _, waiter := range p.waiters {
 		p.w.unpark(waiter)
 	}

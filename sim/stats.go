@@ -29,12 +29,10 @@ type Stats struct {
 	Calls         map[CallPlace]PlaceCount // file calls
 	Faults        map[FaultCount]int       // injected faults
 
-	Sent       int64
+	Sessions   int   // that a process accepted
+	Broken     int   // sessions that the network broke
+	Sent       int64 // writes to sessions
 	Delivered  int64
-	Lost       int64
-	Duplicated int64
-	Reordered  int64 // messages that overtook another one of their link
-	Cut        int64 // messages lost at a partition, or because no process ran at the destination
 	Partitions int
 }
 

@@ -3,11 +3,11 @@ package sim
 // timer is an entry of the world's heap. It is embedded in the value that waits, so arming a timer
 // allocates nothing.
 type timer struct {
-	index int // position in the heap plus one; 0: not armed
-	kind  timerKind
-	task  *task    // timerWake, timerRelease
-	msg   *message // timerMessage
-	m     *Machine // timerResume
+	index   int // position in the heap plus one; 0: not armed
+	kind    timerKind
+	task    *task    // timerWake, timerRelease
+	session *session // timerPacket
+	m       *Machine // timerResume
 }
 
 type timerKind uint8
@@ -15,7 +15,7 @@ type timerKind uint8
 const (
 	timerWake    timerKind = iota // the deadline of a parked task
 	timerRelease                  // a starved task may run again
-	timerMessage                  // a message arrives
+	timerPacket                   // a packet arrives
 	timerResume                   // a paused machine continues
 )
 

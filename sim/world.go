@@ -77,7 +77,6 @@ func New(o Options) *World {
 	w.network.init(w)
 	w.outer = &Process{w: w, name: "world"}
 	w.outer.env = env.Simulated((*backend)(w.outer), noDisk{})
-	w.network.join(w.outer)
 	return w
 }
 
@@ -193,8 +192,8 @@ func (w *World) advance() {
 			w.wake(t.task)
 		case timerRelease:
 			w.enqueue(t.task)
-		case timerMessage:
-			w.network.deliver(t.msg)
+		case timerPacket:
+			t.session.arrive()
 		case timerResume:
 			t.m.resume()
 		}

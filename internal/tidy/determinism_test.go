@@ -13,7 +13,7 @@ import (
 
 // simulated lists the packages whose code runs in the simulator. Every choice in them must come
 // from the world that they are given; otherwise a run cannot be repeated.
-var simulated = []string{"record", "wal", "segment", "inflight", "committer", "metastore", "engine", "cluster"}
+var simulated = []string{"record", "wal", "segment", "inflight", "committer", "metastore", "engine", "cluster", "cluster/wire", "cluster/rpc"}
 
 // What to use instead of a forbidden package or name.
 const (
@@ -23,7 +23,7 @@ const (
 	useFiles   = "reach files through vfs.Dir"
 	useStream  = "draw from env.Env.Stream"
 	useEvents  = "tell the engine's listener; whoever listens may log"
-	useNetwork = "send messages through env.Env; sockets are the server's"
+	useNetwork = "reach peers through env.Net; sockets are the server's"
 	letItCrash = "a simulated crash unwinds tasks by a panic, which must reach the root of the task"
 	useSorted  = "go through the keys in an order of their own"
 )

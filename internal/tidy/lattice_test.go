@@ -35,7 +35,10 @@ metastore < metastore/raft # the replicated metastore is real: goroutines, socke
 wal, segment, internal/cleanmark < dispatch # messages find their way without knowing topics, so that a destination can be elsewhere
 dispatch, inflight, waitqueue, committer, metastore, internal/agemark < engine # the engine runs inside the simulator: no socket, no simulator, no front
 wal, segment, committer, metastore, internal/cleanmark, internal/agemark < inspect # files are read without a broker, in the words of their owners; it runs nothing
-engine < cluster # nodes meet above the engine of each; the front is above both
+record < cluster/wire # bytes between nodes are fuzzed without any world
+env, cluster/wire < cluster/rpc # calls know no queue and no socket, so both worlds run them
+env < cluster/tcp # sockets and TLS carry bytes; the simulator replaces only this
+engine, cluster/rpc < cluster # nodes meet above the engine of each; the front is above both
 NONE < internal/buffers # memory to use again, whoever uses it
 internal/buffers < internal/plainhttp # a faster net/http: it knows handlers and time-outs, and no queue
 engine, cluster, schema, auth, internal/plainhttp < server # a front is thin and real: nothing of the simulator is in production
@@ -43,7 +46,7 @@ server < observe # it hears the engine and the server; neither knows who listens
 NONE < conformance # a black box is judged by who knows nothing of its inside
 NONE < client # a client speaks HTTP and shares no code with what it talks to
 NONE < config # what an operator wrote is checked before anything of the node exists
-client, server, inspect, config, observe, metastore/raft < cmd/narad # the program that is shipped contains no simulator
+client, server, inspect, config, observe, metastore/raft, cluster/tcp < cmd/narad # the program that is shipped contains no simulator
 
 vfs < sim/disk # a simulated disk is only a disk
 sim/disk < sim/recorder # what happens to real files is told to a simulated disk, whoever writes them
@@ -78,6 +81,7 @@ server, client, internal/plainhttp # the front: sockets
 schema # net/url decodes the places that references name; nothing is opened
 observe # handlers of the front; the variables that turn traces on
 metastore/raft # files of its libraries, sockets
+cluster/tcp # sockets between nodes
 conformance # a client that judges
 config # the text of addresses, no sockets
 cmd # programs: flags, signals, sockets

@@ -1,0 +1,55 @@
+package rpc
+
+import (
+	"sync"
+	"time"
+
+	"narad/env"
+)
+
+// UndoWindow is how long after a reply a cancel still takes it back.
+const UndoWindow = 2 * time.Second
+
+// callID names a call across the sessions of its peer.
+type callID struct {
+	peer   string
+	number uint64
+}
+
+type undo struct {
+	run   func()
+	until env.Instant
+}
+
+// undos remembers how to take recent replies back. It drops a whole generation of entries at a
+// time, so a reply costs the same at any rate (CON-47).
+type undos struct {
+	mu         sync.Mutex // guards the fields below
+	young, old map[callID]undo
+	turnAt     env.Instant // all entries of old have expired by then
+}
+
+func (u *undos) add(id callID, run func(), now env.Instant) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	until := now.Add(UndoWindow)
+	if now >= u.turnAt {
+		u.young, u.old, u.turnAt = map[callID]undo{}, u.young, until
+	}
+	u.young[id] = undo{run, until}
+}
+
+// run takes a reply back, unless that is done or the window has ended before now.
+func (u *undos) run(id callID, now env.Instant) {
+	u.mu.Lock()
+	found, ok := u.young[id]
+	if !ok {
+		found, ok = u.old[id]
+	}
+	delete(u.young, id)
+	delete(u.old, id)
+	u.mu.Unlock()
+	if ok && now <= found.until {
+		found.run()
+	}
+}

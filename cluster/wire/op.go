@@ -1,0 +1,32 @@
+package wire
+
+import "fmt"
+
+// Op names an operation. Each one is declared beside its messages. The numbers come in blocks:
+//
+//	 1 to 19  members, topics, acks
+//	20 to 29  commits
+//	30 to 39  consumes and tokens
+//	40 to 59  moves
+//	60 to 79  children
+//	80 to 99  questions of operators
+type Op uint8
+
+var opNames [256]string
+
+// newOp declares an operation. The name appears in errors and metrics.
+func newOp(number Op, name string) Op {
+	if taken := opNames[number]; taken != "" {
+		panic("wire: " + name + " has the number of " + taken)
+	}
+	opNames[number] = name
+	return number
+}
+
+// String returns the name of the operation.
+func (o Op) String() string {
+	if name := opNames[o]; name != "" {
+		return name
+	}
+	return fmt.Sprintf("op_%d", uint8(o))
+}

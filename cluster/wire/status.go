@@ -1,0 +1,49 @@
+package wire
+
+import (
+	"errors"
+	"fmt"
+)
+
+// Status is the outcome of a request. The numbers follow HTTP.
+type Status uint16
+
+// The statuses of replies.
+const (
+	OK          Status = 200
+	Refused     Status = 400 // the node does not know the operation or one of its fields
+	NotFound    Status = 404
+	NotRun      Status = 408 // no handler has seen the request
+	Conflict    Status = 409
+	Gone        Status = 410
+	Elsewhere   Status = 421 // another node is in charge: look again
+	Invalid     Status = 422 // the node understands the request, and the request is wrong
+	Undone      Status = 499 // the node took the effect back, because the caller had left
+	Failed      Status = 500
+	Unavailable Status = 503
+)
+
+// Error is a reply with another status than [OK].
+type Error struct {
+	Status Status
+	Text   string
+}
+
+// Error returns the text.
+func (e *Error) Error() string { return e.Text }
+
+// Errorf returns an [Error] with a formatted text.
+func Errorf(status Status, format string, args ...any) error {
+	return &Error{status, fmt.Sprintf(format, args...)}
+}
+
+// StatusOf returns the status in err: [OK] for nil, and 0 for an error that is no reply.
+func StatusOf(err error) Status {
+	if err == nil {
+		return OK
+	}
+	if e, ok := errors.AsType[*Error](err); ok {
+		return e.Status
+	}
+	return 0
+}

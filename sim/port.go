@@ -1,0 +1,115 @@
+package sim
+
+import (
+	"errors"
+	"slices"
+
+	"narad/env"
+)
+
+var (
+	errRefused     = errors.New("sim: connection refused")
+	errDialTimeout = errors.New("sim: no answer to a dial")
+	errNetClosed   = errors.New("sim: use of a closed connection")
+	errReset       = errors.New("sim: the session has ended")
+)
+
+// port implements [env.Net] for one process.
+type port struct {
+	p        *Process
+	closed   bool
+	arrivals *env.Queue[*session]
+	backlog  []*session // the same sessions, for Close
+	dialling []*session
+}
+
+// Net makes the running process of the machine listen, and returns its network.
+func (m *Machine) Net() env.Net {
+	p := m.process
+	if p.port == nil || p.port.closed {
+		p.port = &port{p: p, arrivals: env.NewQueue[*session](p.env)}
+	}
+	return p.port
+}
+
+// Dial implements [env.Net].
+func (o *port) Dial(node, addr string, until env.Instant) (env.Session, error) {
+	w := o.p.w
+	w.self("Dial")
+	if o.closed {
+		return nil, errNetClosed
+	}
+	if node != addr || w.network.machines[addr] == nil {
+		return nil, errRefused
+	}
+	s := w.network.newSession(o.p.name, addr)
+	s.adopt(o.p)
+	s.post(packet{kind: packetOpen})
+	o.dialling = append(o.dialling, s)
+	for inTime := true; inTime && !s.established && !s.over && !s.closed; {
+		inTime = w.park(o.p, &s.reader, until, "dial")
+	}
+	o.dialling = without(o.dialling, s)
+	if s.established && !s.closed {
+		return s, nil
+	}
+	s.Close()
+	if s.over {
+		return nil, errRefused
+	}
+	return nil, errDialTimeout
+}
+
+// admit handles a dial that arrives at the machine of s.
+func (n *Network) admit(s *session) {
+	p := n.machines[s.local].process
+	if p == nil || p.dead || p.port == nil || p.port.closed {
+		s.closed = true
+		s.hangUp()
+		return
+	}
+	n.w.stats.Sessions++
+	s.adopt(p)
+	s.post(packet{kind: packetAccept})
+	p.port.backlog = append(p.port.backlog, s)
+	p.port.arrivals.Put(s)
+}
+
+// Accept implements [env.Net].
+func (o *port) Accept() (env.Session, error) {
+	s, ok := o.arrivals.Take(env.Forever)
+	if !ok || o.closed {
+		return nil, errNetClosed
+	}
+	o.backlog = without(o.backlog, s)
+	return s, nil
+}
+
+// Close implements [env.Net].
+func (o *port) Close() error {
+	o.closed = true
+	o.arrivals.Close()
+	for _, s := range slices.Concat(o.backlog, o.dialling) {
+		s.Close()
+	}
+	return nil
+}
+
+// dropSessions closes the sessions of a process that ends. Without power no peer is told.
+func (p *Process) dropSessions(powered bool) {
+	for _, s := range p.sessions {
+		s.closed, s.unread = true, nil
+		if p.w.draining {
+			continue
+		}
+		s.loseSuffix()
+		if powered {
+			s.hangUp()
+		}
+	}
+	p.sessions = nil
+}
+
+func without(list []*session, s *session) []*session {
+	return slices.DeleteFunc(list, func(other *session) bool { return other == s })
+}

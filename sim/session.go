@@ -1,0 +1,236 @@
+package sim
+
+import (
+	"bytes"
+	"time"
+
+	"narad/env"
+)
+
+// window is how many bytes a session takes before the peer has to read.
+const window = 1 << 20
+
+type packetKind uint8
+
+const (
+	packetData packetKind = iota
+	packetOpen
+	packetAccept
+	packetEnd
+)
+
+type packet struct {
+	kind packetKind
+	at   int64 // the earliest arrival
+	data []byte
+}
+
+// session is one end of an [env.Session].
+type session struct {
+	w             *World
+	p             *Process // nil until a process has this end
+	local, remote string
+	other         *session
+	way           *linkState // to the other end
+
+	flying []packet // to the other end, in order
+	timer  timer    // the arrival of flying[0]
+	held   bool     // flying waits at a cut
+	hungUp bool     // nothing follows the packets so far
+	owed   int      // bytes that were written here and not read there
+
+	unread         [][]byte
+	established    bool // the dial was accepted
+	over           bool // the last packet of the other end has come
+	closed         bool
+	reader, writer env.Waiter
+}
+
+// newSession makes both ends of a session and returns the first.
+func (n *Network) newSession(from, to string) *session {
+	end := func(local, remote string) *session {
+		s := &session{w: n.w, local: local, remote: remote, way: n.link(local, remote)}
+		s.timer = timer{kind: timerPacket, session: s}
+		return s
+	}
+	a, b := end(from, to), end(to, from)
+	a.other, b.other = b, a
+	return a
+}
+
+func (s *session) adopt(p *Process) {
+	s.p = p
+	p.sessions = append(p.sessions, s)
+}
+
+// Peer implements [env.Session].
+func (s *session) Peer() string { return s.remote }
+
+// Read implements [env.Session].
+func (s *session) Read(b []byte) (int, error) {
+	s.w.self("Read")
+	for len(s.unread) == 0 {
+		if err := s.failure(); err != nil {
+			return 0, err
+		}
+		s.w.park(s.p, &s.reader, env.Forever, "receive")
+	}
+	n := copy(b, s.unread[0])
+	if s.unread[0] = s.unread[0][n:]; len(s.unread[0]) == 0 {
+		s.unread[0], s.unread = nil, s.unread[1:]
+	}
+	s.other.owed -= n
+	s.wake(&s.other.writer)
+	return n, nil
+}
+
+// Write implements [env.Session].
+func (s *session) Write(b []byte) (int, error) {
+	s.w.self("Write")
+	for s.owed >= window && s.failure() == nil {
+		s.w.park(s.p, &s.writer, env.Forever, "send")
+	}
+	if err := s.failure(); err != nil || len(b) == 0 {
+		return 0, err
+	}
+	s.w.stats.Sent++
+	s.owed += len(b)
+	s.post(packet{data: bytes.Clone(b)})
+	return len(b), nil
+}
+
+// Close implements [env.Session].
+func (s *session) Close() error {
+	if s.closed || s.w.fenced() {
+		return nil
+	}
+	s.closed, s.unread = true, nil
+	s.p.sessions = without(s.p.sessions, s)
+	if s.held {
+		s.loseSuffix() // a kernel does not try for ever
+	}
+	s.hangUp()
+	s.wake(&s.reader)
+	s.wake(&s.writer)
+	return nil
+}
+
+func (s *session) failure() error {
+	switch {
+	case s.closed:
+		return errNetClosed
+	case s.over:
+		return errReset
+	}
+	return nil
+}
+
+// wake wakes the task that is parked at waiter, and leaves no permit otherwise.
+func (s *session) wake(waiter *env.Waiter) {
+	if waiter.Sim.Task != nil {
+		s.w.unpark(waiter)
+	}
+}
+
+func (s *session) delay(choice uint32) int64 {
+	c := s.way.config
+	delay := c.Delay.at(part(choice, 0))
+	if odds(part(choice, 1), c.Slow) {
+		delay += c.SlowBy.at(part(choice, 2))
+	}
+	return max(1, int64(delay))
+}
+
+// post puts a packet on its way.
+func (s *session) post(p packet) {
+	if s.hungUp {
+		return
+	}
+	choice := s.w.draw(1 << 32)
+	p.at = s.w.now + s.delay(choice)
+	if len(s.flying) > 0 {
+		p.at = max(p.at, s.flying[len(s.flying)-1].at)
+	}
+	if rate := s.way.config.BytesPerSecond; rate > 0 {
+		p.at += int64(len(p.data)) * int64(time.Second) / rate
+	}
+	s.flying = append(s.flying, p)
+	s.schedule(s.w.now)
+	if p.kind == packetData && odds(part(choice, 3), s.way.config.Break) {
+		s.reset()
+	}
+}
+
+// schedule arms the timer for the first packet, unless it is armed.
+func (s *session) schedule(earliest int64) {
+	if len(s.flying) > 0 && !s.held && s.timer.index == 0 {
+		s.w.timers.arm(&s.timer, max(earliest, s.flying[0].at))
+	}
+}
+
+func (s *session) hangUp() {
+	s.post(packet{kind: packetEnd})
+	s.hungUp = true
+}
+
+// reset breaks the session. Each end learns of it after the bytes that still reach it.
+func (s *session) reset() {
+	s.w.stats.Broken++
+	if s.w.Logging() {
+		s.w.Logf("network: a session of %s and %s breaks", s.local, s.remote)
+	}
+	for _, end := range []*session{s, s.other} {
+		end.loseSuffix()
+		end.hangUp()
+	}
+}
+
+// loseSuffix drops any number of the last bytes that are under way.
+func (s *session) loseSuffix() {
+	if s.hungUp || len(s.flying) == 0 {
+		return
+	}
+	kept := len(s.flying) - s.w.Choose(len(s.flying)+1)
+	if kept == len(s.flying) {
+		return
+	}
+	if torn := &s.flying[kept]; len(torn.data) > 1 {
+		torn.data = torn.data[:1+s.w.Choose(len(torn.data)-1)]
+		kept++
+	}
+	if s.flying = s.flying[:kept]; kept == 0 {
+		s.w.timers.disarm(&s.timer)
+	}
+}
+
+// arrive passes the first packet to the other end, unless the link is cut.
+func (s *session) arrive() {
+	if s.way.cut {
+		s.held = true
+		s.w.network.held = append(s.w.network.held, s)
+		return
+	}
+	p := s.flying[0]
+	s.flying[0], s.flying = packet{}, s.flying[1:]
+	s.schedule(s.w.now)
+	s.w.mix(uint64(s.w.now) ^ uint64(len(p.data)))
+	s.other.receive(p)
+}
+
+func (s *session) receive(p packet) {
+	switch {
+	case s.closed:
+		s.hangUp()
+	case p.kind == packetOpen:
+		s.w.network.admit(s)
+	case p.kind == packetAccept:
+		s.established = true
+	case p.kind == packetEnd:
+		s.over = true
+		s.wake(&s.writer)
+	default:
+		s.w.stats.Delivered++
+		s.unread = append(s.unread, p.data)
+	}
+	s.wake(&s.reader)
+}
