@@ -74,7 +74,7 @@ func (c *Committer) flushed(h deviceSync, err error) {
 		c.change(h.p, func() { h.p.unflushed = false })
 	default:
 		c.unprime(h.p)
-		h.prime.Anchor, h.prime.Err = noSlot, fmt.Errorf("committer: prime %v: %w", h.p.key.Label(), err)
+		h.prime.Anchor, h.prime.Err = noSlot, fmt.Errorf("committer: prime %v: %w", h.p.key, err)
 		c.fail(h.prime.Err)
 	}
 	h.prime.End = c.env.Now()

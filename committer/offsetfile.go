@@ -37,7 +37,7 @@ func (c *Committer) writeOffsetFile(p *consumerFile) {
 	}
 	ev.End = c.env.Now()
 	if err != nil {
-		ev.Err = fmt.Errorf("committer: write consumer.offset of %v: %w", p.key.Label(), err)
+		ev.Err = fmt.Errorf("committer: write consumer.offset of %v: %w", p.key, err)
 		c.fail(ev.Err)
 		c.change(p, func() {
 			p.recheck = true

@@ -137,7 +137,7 @@ func (c *Committer) prime(p *consumerFile, ev *Primed, create bool) (vfs.File, e
 	slots, err := c.primeFile(p, dir, f)
 	if err != nil {
 		f.Close()
-		return nil, fmt.Errorf("committer: prime %v: %w", p.key.Label(), err)
+		return nil, fmt.Errorf("committer: prime %v: %w", p.key, err)
 	}
 	if !ev.Created && slots.unwritten() {
 		// No prime has succeeded since the file was created. Perhaps the sync of its name failed,
@@ -164,7 +164,7 @@ func (c *Committer) openAhead(p *consumerFile, dir vfs.Dir, ev *Primed, create b
 		ev.Created = err == nil
 	}
 	if err != nil {
-		return nil, fmt.Errorf("committer: open %s of %v: %w", AheadFile, p.key.Label(), err)
+		return nil, fmt.Errorf("committer: open %s of %v: %w", AheadFile, p.key, err)
 	}
 	if err = c.same(p.path, p.dir); err == nil && c.isSuspect(p.key) {
 		return c.rebuild(p, dir, f)
@@ -197,11 +197,11 @@ func (c *Committer) rebuild(p *consumerFile, dir vfs.Dir, old vfs.File) (vfs.Fil
 		copy(data, slots.Slot[slots.Newest].raw)
 	}
 	if err := vfs.ReplaceFile(dir, AheadFile, data); err != nil {
-		return nil, fmt.Errorf("committer: rebuild %s of %v: %w", AheadFile, p.key.Label(), err)
+		return nil, fmt.Errorf("committer: rebuild %s of %v: %w", AheadFile, p.key, err)
 	}
 	f, err := dir.Open(AheadFile)
 	if err != nil {
-		return nil, fmt.Errorf("committer: open rebuilt %s of %v: %w", AheadFile, p.key.Label(), err)
+		return nil, fmt.Errorf("committer: open rebuilt %s of %v: %w", AheadFile, p.key, err)
 	}
 	return f, nil
 }

@@ -80,7 +80,7 @@ func (c *Committer) writeWindow(p *consumerFile, s State, snapshotAt env.Instant
 		c.change(p, func() { p.recheck = true })
 	}
 	if err != nil {
-		ev.Err = fmt.Errorf("committer: window of %v: %w", p.key.Label(), err)
+		ev.Err = fmt.Errorf("committer: window of %v: %w", p.key, err)
 		c.fail(ev.Err)
 		c.again(p.key)
 	}
@@ -137,7 +137,7 @@ func (c *Committer) endWriteout(p *consumerFile, ev *WrittenOut, synced bool, er
 		}
 	})
 	if err != nil {
-		ev.Err = fmt.Errorf("committer: writeout of %v: %w", p.key.Label(), err)
+		ev.Err = fmt.Errorf("committer: writeout of %v: %w", p.key, err)
 		c.fail(ev.Err)
 		c.again(p.key)
 	}

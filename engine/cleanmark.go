@@ -1,46 +1,12 @@
 package engine
 
 import (
-	"errors"
 	"fmt"
-	"io/fs"
 	"strings"
 
 	"narad/internal/cleanmark"
 	"narad/vfs"
 )
-
-// readCleanMark returns the mark of the last graceful stop, or nil if the last stop was not
-// graceful.
-func (e *Engine) readCleanMark() (*cleanmark.Mark, error) {
-	raw, err := vfs.ReadFile(e.root, cleanmark.Name, cleanmark.SizeMax)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil
-	}
-	if e.isOpaque(cleanmark.Name, err) {
-		e.emit(CleanMarkIgnored{err})
-		return nil, nil
-	}
-	if err != nil {
-		return nil, err
-	}
-	m, err := cleanmark.Decode(raw)
-	if err != nil {
-		e.emit(CleanMarkIgnored{err})
-		return nil, nil
-	}
-	return &m, nil
-}
-
-// isOpaque reports whether a file cannot be read for what it is, a directory or another user's, and
-// not because the disk fails.
-func (e *Engine) isOpaque(name string, err error) bool {
-	if err == nil || errors.Is(err, fs.ErrPermission) {
-		return err != nil
-	}
-	info, serr := e.root.Stat(name)
-	return serr == nil && info.Dir
-}
 
 // expect compares the ingress log with the mark and gives each partition the high watermark that it
 // must reach. If the ingress log is too short, the engine does not open, and keeps the mark. The
@@ -105,19 +71,6 @@ func newestSegment(dir vfs.Dir) (name string, size int64) {
 	return name, size
 }
 
-// dropCleanMark durably removes the mark before the engine accepts anything: a crash from now on is
-// an unclean stop.
-func (e *Engine) dropCleanMark() error {
-	err := e.root.Remove(cleanmark.Name)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	return e.root.Sync()
-}
-
 // markClean durably notes that everything is on disk, and the end of each log.
 func (e *Engine) markClean() error {
 	parked, err := e.dispatcher.ParkedEnds()
@@ -135,9 +88,5 @@ func (e *Engine) markClean() error {
 			}
 		}
 	}
-	b, err := cleanmark.Encode(m)
-	if err != nil {
-		return err
-	}
-	return vfs.ReplaceFile(e.root, cleanmark.Name, b)
+	return cleanmark.Write(e.root, m)
 }

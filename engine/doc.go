@@ -129,5 +129,5 @@
 //	consume      consume.go batch.go replay.go pump.go (waiting requests, package waitqueue)
 //	leases       ack.go sweep.go
 //	background   cleaner.go retention.go agefile.go (the wall clock across restarts)
-//	events       events.go events_topic.go events_dispatch.go
+//	events       aliases.go, package event
 package engine

@@ -10,6 +10,7 @@ import (
 
 	"narad/committer"
 	"narad/dispatch"
+	"narad/engine/diskspace"
 	"narad/env"
 	"narad/ident"
 	"narad/internal/cleanmark"
@@ -51,12 +52,12 @@ type Engine struct {
 	committer   *committer.Committer
 	dispatcher  *dispatch.Dispatcher
 	pump        *pump
-	sweeper     *leaseSweeper
+	sweeper     *env.Loop
 	cleaner     *cleaner
 	bounds      *segment.FileShare  // of the logs
 	cache       *segment.CacheShare // of the logs
 	retention   *retention
-	space       *space
+	space       *diskspace.Watch
 	queueStates queueStates
 
 	mu     sync.Mutex // guards the fields below
@@ -97,7 +98,7 @@ func Open(dir string, o Options) (*Engine, error) {
 		e.cache = segment.NewCacheShare(o.CacheBytes)
 	}
 	e.cleaner = newCleaner(e)
-	e.space = newSpace(e)
+	e.space = diskspace.New(o.Env, root, o.MinFreeBytes, e.emit)
 	e.gate.init(o.Env)
 	if err := e.recover(); err != nil {
 		e.closeOpened()
@@ -112,12 +113,12 @@ func (e *Engine) recover() (err error) {
 	if e.lock, err = e.root.Lock(lockFile); err != nil {
 		return err
 	}
-	e.space.makeRoom()
+	e.space.MakeRoom()
 	fresh, err := e.makeDirs()
 	if err != nil {
 		return err
 	}
-	mark, err := e.readCleanMark()
+	mark, err := cleanmark.Read(e.root, func(err error) { e.emit(CleanMarkIgnored{Err: err}) })
 	if err != nil {
 		return err
 	}
@@ -137,7 +138,7 @@ func (e *Engine) recover() (err error) {
 	if err := e.clearTopics(); err != nil {
 		return err
 	}
-	if err := e.dropCleanMark(); err != nil {
+	if err := cleanmark.Remove(e.root); err != nil {
 		return err
 	}
 	if e.committer, err = committer.Start(e.env, e.committerOptions()); err != nil {
@@ -146,15 +147,14 @@ func (e *Engine) recover() (err error) {
 	if mark == nil {
 		e.resyncConsumerFiles()
 	}
-	e.sweeper = newLeaseSweeper(e)
+	e.sweeper = e.env.NewLoop()
 	e.emit(Opened{Clean: mark != nil, New: fresh}) // before the first event of a task
 	e.dispatcher.Start(e.wal)
 	e.pump.start()
-	e.sweeper.start()
+	e.startSweeper()
 	e.cleaner.start()
-	e.retention = newRetention(e)
-	e.retention.start()
-	e.space.start()
+	e.retention = e.startRetention()
+	e.space.Start()
 	return nil
 }
 
@@ -243,11 +243,11 @@ func (e *Engine) Close() error {
 	e.gate.wait()
 	e.dispatcher.Stop()
 	e.pump.stop()
-	e.sweeper.stop()
+	e.sweeper.Stop()
 	e.cleaner.stop()
 	e.retention.stop()
-	e.space.stop()
-	e.space.makeRoom()
+	e.space.Stop()
+	e.space.MakeRoom()
 	err := e.committer.Close()
 	err = errors.Join(err, e.closePartitions(), e.wal.Close(), e.closeMetastore())
 	if err == nil {

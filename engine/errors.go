@@ -3,6 +3,8 @@ package engine
 import (
 	"errors"
 	"fmt"
+
+	"narad/engine/diskspace"
 )
 
 // Errors that callers can distinguish. The server maps each to a status; any other error is an
@@ -32,6 +34,8 @@ var (
 	// ErrProduceFailed reports that the ingress log failed. The message may have been accepted or
 	// not. The log takes no further message until the engine is opened again. (500)
 	ErrProduceFailed = errors.New("produce failed")
+	// ErrDiskFull reports a message that was not stored for lack of free space. (503)
+	ErrDiskFull = diskspace.ErrFull
 	// ErrClosed reports a call to an engine that is closing or closed. Nothing was done. (503)
 	ErrClosed = errors.New("the engine is closed")
 )

@@ -1,6 +1,13 @@
 package engine
 
-import "math"
+import (
+	"errors"
+	"math"
+
+	"narad/engine/diskspace"
+	"narad/vfs"
+	"narad/wal"
+)
 
 // Ingress describes the ingress log at one moment.
 type Ingress struct {
@@ -18,7 +25,7 @@ type Ingress struct {
 // Ingress describes the ingress log. It does not block on I/O.
 func (e *Engine) Ingress() Ingress {
 	stored, _ := e.wal.Checkpoint() // before Next, so that the difference is not negative
-	return Ingress{Failed: e.wal.Err(), Full: e.space.low.Load(), Next: e.wal.Next(), Checkpoint: stored}
+	return Ingress{Failed: e.wal.Err(), Full: e.space.Full(), Next: e.wal.Next(), Checkpoint: stored}
 }
 
 // settled returns the lowest place of an ingress log from which records may still be sent to a
@@ -30,3 +37,14 @@ func (e *Engine) settled(source uint32) uint64 {
 	}
 	return durable
 }
+
+// isFull reports whether err means that the disk or a quota has no space left, in a case that needs
+// no restart.
+func isFull(err error) bool {
+	var failed *wal.FailedError
+	return vfs.IsNoSpace(err) && !errors.As(err, &failed)
+}
+
+// MakeRoom removes the reserve file of a data directory if its disk is full. Call it before you
+// open anything in the directory that writes, ahead of the engine.
+func MakeRoom(fsys vfs.FS, dir string, o Options) { diskspace.MakeRoom(fsys, dir, o.MinFreeBytes) }

@@ -70,7 +70,7 @@ func (e *Engine) abandon(name, made string) {
 // A metastore that has failed takes no change until the next start. That start may show the change
 // at which the metastore failed, so the directory that was made for the change must keep its place.
 func (e *Engine) resolve() error {
-	e.space.makeRoom()
+	e.space.MakeRoom()
 	if e.failure != nil {
 		return e.failure
 	}

@@ -45,7 +45,7 @@ func (e *Engine) Produce(m Message) error {
 	if err := m.validate(t); err != nil {
 		return err
 	}
-	if err := e.space.admit(1, len(m.Key)+len(m.Payload)); err != nil {
+	if err := e.space.Admit(1, len(m.Key)+len(m.Payload)); err != nil {
 		return err
 	}
 	buf := produceBuffers.Get().(*[]byte)

@@ -51,7 +51,7 @@ func (e *Engine) ProduceBatch(topic string, messages []Message) error {
 			return &BatchError{i, err}
 		}
 	}
-	if err := e.space.admit(len(messages), bytes); err != nil {
+	if err := e.space.Admit(len(messages), bytes); err != nil {
 		return err
 	}
 	return e.storeBatch(t, messages)

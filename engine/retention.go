@@ -4,8 +4,8 @@ import (
 	"errors"
 	"math"
 	"slices"
-	"sync"
 
+	"narad/engine/age"
 	"narad/env"
 	"narad/segment"
 )
@@ -25,56 +25,42 @@ const coldRounds = 5
 // sealed when its first record is that old.
 type retention struct {
 	engine *Engine
-	wake   *env.Waiter
-	task   *env.Group
-	ages   ageClock // used by run only
-
-	mu       sync.Mutex // guards stopping
-	stopping bool
+	loop   *env.Loop
+	ages   age.Clock
+	rounds int64
 }
 
-func newRetention(e *Engine) *retention {
-	return &retention{engine: e, wake: e.env.NewWaiter(), task: e.env.NewGroup()}
-}
-
-func (r *retention) start() {
-	r.resume()
-	r.task.Go("retention", r.run)
+func (e *Engine) startRetention() *retention {
+	r := &retention{engine: e, loop: e.env.NewLoop()}
+	if err := r.ages.Load(e.root, e.env.Now(), e.env.Wall().UnixMilli()); err != nil {
+		e.emit(ClockMarkIgnored{Err: err})
+	}
+	r.readClocks()
+	r.loop.Every("retention", e.opts.RetentionInterval, r.run)
+	return r
 }
 
 func (r *retention) stop() {
-	r.mu.Lock()
-	r.stopping = true
-	r.mu.Unlock()
-	r.wake.Unpark()
-	r.task.Wait()
-	r.ages.observe(r.engine.env.Now(), r.engine.env.Wall().UnixMilli())
-	r.save()
+	r.loop.Stop()
+	r.readClocks()
 }
 
-func (r *retention) stopped() bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.stopping
+// readClocks looks for a jump of the wall clock, and saves the result if a topic has a retention.
+func (r *retention) readClocks() {
+	e := r.engine
+	r.ages.Observe(e.env.Now(), e.env.Wall().UnixMilli())
+	if slices.ContainsFunc(e.allTopics(), func(t *topic) bool { return t.settings.Load().RetentionMs > 0 }) {
+		r.ages.Save(e.root)
+	}
 }
 
 func (r *retention) run() {
 	e := r.engine
-	next, rounds := e.env.Now(), int64(e.opts.ColdRetentionInterval/e.opts.RetentionInterval)
-	for round := int64(1); ; round++ {
-		next = max(next, e.env.Now()).Add(e.opts.RetentionInterval)
-		for e.env.Now() < next && !r.stopped() {
-			r.wake.ParkUntil(next)
-		}
-		if r.stopped() {
-			return
-		}
-		r.ages.observe(e.env.Now(), e.env.Wall().UnixMilli())
-		r.save()
-		cold, begun := round%rounds == 0, e.env.Now()
-		opened := r.round(cold)
-		e.emit(RetentionRun{e.env.Now().Sub(begun), cold, opened})
-	}
+	r.readClocks()
+	r.rounds++
+	cold, begun := r.rounds%int64(e.opts.ColdRetentionInterval/e.opts.RetentionInterval) == 0, e.env.Now()
+	opened := r.round(cold)
+	e.emit(RetentionRun{Took: e.env.Now().Sub(begun), Cold: cold, Opened: opened})
 }
 
 // round visits the partitions of all topics that have a retention (RET-10), and returns how many
@@ -85,9 +71,9 @@ func (r *retention) round(cold bool) (opened int) {
 		if retention <= 0 {
 			continue
 		}
-		cutoff := r.ages.cutoff(retention)
+		cutoff := r.ages.Cutoff(retention)
 		for _, p := range t.partitions() {
-			if r.stopped() {
+			if r.loop.Stopped() {
 				return opened
 			}
 			if p.retain(cutoff, cold) {
@@ -185,87 +171,4 @@ func (p *partition) closeUnused(log *segment.Log, since env.Instant) bool {
 	log.Close()
 	dir.Close()
 	return true
-}
-
-// ageClock decides which commit times are older than a retention. Records have stamps of the wall
-// clock, which may jump. The monotonic clock of the process does not jump.
-//
-// After a jump forward, everything stamped before it would look older than it is and be removed
-// early (RET-03). So ageClock notes each jump of more than a second between two rounds, and counts
-// records that were stamped before the jump as younger by its length. A jump back needs no care.
-// Records then look younger, and stamps never decrease, so records live longer by the length of the
-// jump. A jump back that follows a jump forward cancels it. The file clock carries this knowledge
-// over restarts (agefile.go).
-type ageClock struct {
-	seen   bool
-	now    env.Instant
-	wallMs int64
-	jumps  []wallJump // forward, oldest first
-}
-
-// wallJump is a jump forward: stamps below atMs come from a clock that was behind by byMs.
-type wallJump struct{ atMs, byMs int64 }
-
-const (
-	jumpToleranceMs = 1000
-	jumpsMax        = 64
-)
-
-// observe reads both clocks, at the same instant.
-func (c *ageClock) observe(now env.Instant, wallMs int64) {
-	jumped := wallMs - c.wallMs - now.Sub(c.now).Milliseconds()
-	seen := c.seen
-	c.seen, c.now, c.wallMs = true, now, wallMs
-	switch {
-	case !seen:
-	case jumped > jumpToleranceMs:
-		// The time of the jump is somewhere between the two readings. Stamps from wallMs on were
-		// certainly made after it.
-		c.jumps = append(c.jumps, wallJump{wallMs, jumped})
-		c.merge()
-	case jumped < -jumpToleranceMs:
-		c.takeBack(-jumped)
-	}
-}
-
-// merge joins two neighbouring jumps when there are too many. Records stamped between the two then
-// look younger than they are. merge picks the pair for which that effect is smallest.
-func (c *ageClock) merge() {
-	if len(c.jumps) <= jumpsMax {
-		return
-	}
-	best, least := 0, math.Inf(1)
-	for i, j := range c.jumps[:len(c.jumps)-1] {
-		if harm := float64(j.byMs) * float64(c.jumps[i+1].atMs-j.atMs+1); harm < least {
-			best, least = i, harm
-		}
-	}
-	c.jumps[best+1].byMs += c.jumps[best].byMs
-	c.jumps = slices.Delete(c.jumps, best, best+1)
-}
-
-// takeBack cancels jumps forward, the newest first, by a jump back.
-func (c *ageClock) takeBack(ms int64) {
-	for n := len(c.jumps); n > 0 && ms > 0; n-- {
-		j := &c.jumps[n-1]
-		d := min(ms, j.byMs)
-		j.byMs -= d
-		ms -= d
-		if j.byMs > 0 {
-			return
-		}
-		c.jumps = c.jumps[:n-1]
-	}
-}
-
-// cutoff returns the commit time before which every record is older than the retention.
-func (c *ageClock) cutoff(retentionMs int64) int64 {
-	if retentionMs >= c.wallMs {
-		return math.MinInt64
-	}
-	cutoff := c.wallMs - retentionMs
-	for i := len(c.jumps) - 1; i >= 0 && cutoff < c.jumps[i].atMs; i-- {
-		cutoff -= c.jumps[i].byMs
-	}
-	return cutoff
 }

@@ -1,7 +1,6 @@
 package engine
 
 import (
-	"sync"
 	"time"
 
 	"narad/env"
@@ -12,50 +11,15 @@ import (
 // most this long after the lease ended, without any call (INF-20, INF-21).
 const sweepEvery = time.Second
 
-// leaseSweeper releases expired leases.
-type leaseSweeper struct {
-	engine *Engine
-	wake   *env.Waiter
-	task   *env.Group
-
-	mu       sync.Mutex // guards stopping
-	stopping bool
-}
-
-func newLeaseSweeper(e *Engine) *leaseSweeper {
-	return &leaseSweeper{engine: e, wake: e.env.NewWaiter(), task: e.env.NewGroup()}
-}
-
-func (p *leaseSweeper) start() { p.task.Go("lease sweeper", p.run) }
-
-func (p *leaseSweeper) stop() {
-	p.mu.Lock()
-	p.stopping = true
-	p.mu.Unlock()
-	p.wake.Unpark()
-	p.task.Wait()
-}
-
-func (p *leaseSweeper) stopped() bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.stopping
-}
-
-func (p *leaseSweeper) run() {
-	e := p.engine
-	next := e.env.Now()
-	idleRound := next
-	for !p.stopped() {
-		next = next.Add(sweepEvery)
-		p.wake.ParkUntil(next)
-		for _, t := range e.allTopics() {
-			for _, part := range t.partitions() {
-				part.sweep()
-			}
-			t.retryRefused()
+// startSweeper starts the task that releases expired leases and finds idle partitions.
+func (e *Engine) startSweeper() {
+	idleRound := e.env.Now()
+	next := idleRound.Add(sweepEvery)
+	e.sweeper.Start("lease sweeper", func() env.Instant {
+		if e.env.Now() < next {
+			return next
 		}
-		e.queueStates.sweep()
+		e.sweep()
 		if idleRound < next {
 			idleRound = next.Add(e.opts.IdleAfter / 8)
 			if idle := e.idlePartitions(next.Add(-e.opts.IdleAfter)); len(idle) > 0 {
@@ -63,10 +27,19 @@ func (p *leaseSweeper) run() {
 			}
 		}
 		// a process that was stalled does not catch up on missed rounds
-		if now := e.env.Now(); now > next {
-			next = now
+		next = max(next, e.env.Now()).Add(sweepEvery)
+		return next
+	})
+}
+
+func (e *Engine) sweep() {
+	for _, t := range e.allTopics() {
+		for _, part := range t.partitions() {
+			part.sweep()
 		}
+		t.retryRefused()
 	}
+	e.queueStates.sweep()
 }
 
 func (p *partition) sweep() {

@@ -13,9 +13,8 @@ type Key struct {
 	Partition int32
 }
 
-// Label returns "topic/partition". The method is not called String, because events embed a Key and
-// would then print nothing else.
-func (k Key) Label() string { return k.Topic + "/" + strconv.Itoa(int(k.Partition)) }
+// String returns "topic/partition".
+func (k Key) String() string { return k.Topic + "/" + strconv.Itoa(int(k.Partition)) }
 
 // Incarnation names one life of a topic, from its creation or a purge to the next purge or its
 // deletion. It has 16 lower-case hexadecimal digits.

@@ -17,10 +17,11 @@ import (
 // import any package. Every package of the module must be listed; a future one may be.
 const lattice = `
 NONE < vfs # a disk knows neither time nor tasks, so it can be simulated below both
+NONE < internal/fifo, internal/minheap # containers of anything
 NONE < ident # names of things, for every layer
-ident < internal/cleanmark, internal/agemark # the bytes of one small file
+vfs, ident < internal/cleanmark, internal/agemark # the bytes of one small file
 ident < record # bytes in, bytes out: formats are fuzzed and read without any world
-vfs < env # the world knows no queue, so every queue runs in any world
+vfs, internal/fifo, internal/minheap < env # the world knows no queue, so every queue runs in any world
 vfs < vfs/vfstest # the suite of every disk knows none of them
 env < env/envtest # the suite of every world knows none of them
 
@@ -33,7 +34,10 @@ metastore < auth # who a user is, and what it may do, without a socket
 metastore < metastore/metastoretest # the suite of every metastore knows none of them
 metastore < metastore/raft # the replicated metastore is real: goroutines, sockets, clocks; only programs know it
 wal, segment, internal/cleanmark < dispatch # messages find their way without knowing topics, so that a destination can be elsewhere
-dispatch, inflight, waitqueue, committer, metastore, internal/agemark < engine # the engine runs inside the simulator: no socket, no simulator, no front
+wal, segment, inflight, committer, metastore < engine/event # the parts of the engine report without knowing the engine
+engine/event < engine/diskspace # free space is counted in bytes, whatever fills the disk
+env, internal/agemark < engine/age # the age of a message depends on clocks alone
+dispatch, waitqueue, engine/diskspace, engine/age < engine # the engine runs inside the simulator: no socket, no simulator, no front
 wal, segment, committer, metastore, internal/cleanmark, internal/agemark < inspect # files are read without a broker, in the words of their owners; it runs nothing
 record < cluster/wire # bytes between nodes are fuzzed without any world
 env, cluster/wire < cluster/rpc # calls know no queue and no socket, so both worlds run them

@@ -57,7 +57,7 @@ func TestEventLog(t *testing.T) {
 	quiet := Run(Options{Seed: 3})
 	loud := Run(Options{Seed: 3, Log: &log})
 	require.Equal(t, quiet.Hash, loud.Hash)
-	for _, part := range []string{"boot", "process crash", "wal.BatchSynced", "engine.Leased", "committer.WindowWritten"} {
+	for _, part := range []string{"boot", "process crash", "wal.BatchSynced", "event.Leased", "committer.WindowWritten"} {
 		require.Contains(t, log.String(), part)
 	}
 }

@@ -1,4 +1,4 @@
-package engine
+package age
 
 import (
 	"cmp"
@@ -16,38 +16,32 @@ import (
 // the clock, so it counts that time as a jump. The age of a message is therefore the time that the
 // node ran since the message was stored; during the rest nobody could consume it.
 
-// resume continues with the knowledge of the last run of the node.
-func (r *retention) resume() {
-	e := r.engine
-	now, wallMs := e.env.Now(), e.env.Wall().UnixMilli()
-	b, err := vfs.ReadFile(e.root, agemark.Name, agemark.SizeMax)
+// Load continues with the knowledge of the last run of the node. After an error the clock works,
+// and counts all stored messages as new.
+func (c *Clock) Load(root vfs.Dir, now env.Instant, wallMs int64) error {
+	b, err := vfs.ReadFile(root, agemark.Name, agemark.SizeMax)
 	m, derr := agemark.Decode(b)
-	switch {
-	case errors.Is(err, fs.ErrNotExist): // the first start, or the first one after a release without this file
-	case err != nil || derr != nil:
-		e.emit(ClockMarkIgnored{cmp.Or(err, derr)})
-		r.ages.forget(now, wallMs)
+	switch err = cmp.Or(err, derr); {
+	case errors.Is(err, fs.ErrNotExist): // no topic has had a retention yet
+		err = nil
+	case err != nil:
+		c.forget(now, wallMs)
 	default:
-		r.ages.resume(m, now)
+		c.resume(m, now)
 	}
-	r.ages.observe(now, wallMs)
-	r.save()
+	c.Observe(now, wallMs)
+	return err
 }
 
-// save writes the file if a topic has a retention. If the write fails, the next start knows less,
-// and retention removes records later.
-func (r *retention) save() {
-	for _, t := range r.engine.allTopics() {
-		if t.settings.Load().RetentionMs > 0 {
-			if b, err := agemark.Encode(r.ages.mark()); err == nil {
-				vfs.ReplaceFile(r.engine.root, agemark.Name, b)
-			}
-			return
-		}
+// Save writes the file. If the write fails, the next start knows less, and retention removes
+// records later.
+func (c *Clock) Save(root vfs.Dir) {
+	if b, err := agemark.Encode(c.mark()); err == nil {
+		vfs.ReplaceFile(root, agemark.Name, b)
 	}
 }
 
-func (c *ageClock) mark() agemark.Mark {
+func (c *Clock) mark() agemark.Mark {
 	m := agemark.Mark{WallMs: c.wallMs}
 	for _, j := range c.jumps {
 		m.Jumps = append(m.Jumps, agemark.Jump{AtMs: j.atMs, ByMs: j.byMs})
@@ -56,7 +50,7 @@ func (c *ageClock) mark() agemark.Mark {
 }
 
 // resume takes over the knowledge of an earlier run, as if no time had passed since.
-func (c *ageClock) resume(m agemark.Mark, now env.Instant) {
+func (c *Clock) resume(m agemark.Mark, now env.Instant) {
 	c.seen, c.now, c.wallMs, c.jumps = true, now, m.WallMs, nil
 	for _, j := range m.Jumps {
 		c.jumps = append(c.jumps, wallJump{j.AtMs, j.ByMs})
@@ -64,7 +58,7 @@ func (c *ageClock) resume(m agemark.Mark, now env.Instant) {
 }
 
 // forget notes that nothing is known of the clock before now: records stamped before count as new.
-func (c *ageClock) forget(now env.Instant, wallMs int64) {
+func (c *Clock) forget(now env.Instant, wallMs int64) {
 	c.seen, c.now, c.wallMs = true, now, wallMs
 	c.jumps = []wallJump{{wallMs, max(wallMs, 0)}}
 }

@@ -1,13 +1,16 @@
-package engine
+package event
 
-import "narad/ident"
+import (
+	"narad/ident"
+	"narad/metastore"
+)
 
 // Events of the life cycle of topics.
 type (
 	// TopicOpened reports a topic that the engine found at the start.
-	TopicOpened struct{ Topic Topic }
+	TopicOpened struct{ Topic metastore.Topic }
 	// TopicAltered reports settings that are durable and about to be in effect.
-	TopicAltered struct{ Topic Topic }
+	TopicAltered struct{ Topic metastore.Topic }
 	// TopicDeleted reports a topic that is durably gone. Its partitions are closed a little later.
 	TopicDeleted struct {
 		Name        string
@@ -17,7 +20,7 @@ type (
 	// of the old one are closed a little later.
 	TopicPurged struct {
 		Old   ident.Incarnation // incarnation
-		Topic Topic
+		Topic metastore.Topic
 	}
 	// RetireFailed reports that the directory of an ended incarnation could not be set aside, or
 	// that its successor's directory could not be moved to its place. The engine serves nothing
@@ -51,20 +54,20 @@ type (
 	ChangePending struct{ Err error }
 	// LimitsSet reports new caps of a lease table.
 	LimitsSet struct {
-		Key                        Key
+		Key                        ident.Key
 		MaxInFlight, MaxAckedAhead int
 	}
 	// OpenRefused reports a partition that was retired while a task waited to open it (COM-51).
 	OpenRefused struct {
-		Key         Key
+		Key         ident.Key
 		Incarnation ident.Incarnation
 	}
 	// ReportedLate reports an ack whose lease table was dropped before the report to the committer
 	// (INF-39).
-	ReportedLate struct{ Key Key }
+	ReportedLate struct{ Key ident.Key }
 	// LeaseTableDropped reports that the lease table of a partition was dropped from memory.
 	LeaseTableDropped struct {
-		Key         Key
+		Key         ident.Key
 		Incarnation ident.Incarnation
 		Why         Drop
 	}

@@ -1,4 +1,6 @@
-package engine
+// Package event has the events of an engine. The engine and the packages below it emit them. Logs,
+// metrics and the checkers of the simulator listen. Package engine has an alias for each.
+package event
 
 import (
 	"time"
@@ -7,12 +9,13 @@ import (
 	"narad/env"
 	"narad/ident"
 	"narad/inflight"
+	"narad/metastore"
 	"narad/segment"
 	"narad/wal"
 )
 
 // Event is something that happened in the engine. Its dynamic type is one of the event types of
-// this package. See Options.Listener.
+// this package. See engine.Options.Listener.
 type Event interface {
 	// IsEvent marks the type.
 	IsEvent()
@@ -23,7 +26,7 @@ type Event interface {
 type WaiterID struct {
 	Topic       string
 	Incarnation ident.Incarnation
-	Partition   int32 // AnyPartition: in the shared queue
+	Partition   int32 // engine.AnyPartition: in the shared queue
 	Seq         uint64
 }
 
@@ -41,15 +44,15 @@ type (
 	ClockMarkIgnored struct{ Err error }
 	// Accepted reports that Produce is about to return nil for a message.
 	Accepted struct {
-		Key         Key
+		Key         ident.Key
 		Incarnation ident.Incarnation
 		Seq         uint64 // in the ingress log
 	}
 	// TopicCreated reports a topic that exists durably from now on.
-	TopicCreated struct{ Topic Topic }
+	TopicCreated struct{ Topic metastore.Topic }
 	// LeaseTableOpened reports that the lease table of a partition was seeded from disk.
 	LeaseTableOpened struct {
-		Key         Key
+		Key         ident.Key
 		Incarnation ident.Incarnation
 		State       inflight.State
 		Report      committer.Report
@@ -59,19 +62,19 @@ type (
 	// to the end of the log, so that new messages are delivered. This means that files on the
 	// volume are missing or older than others.
 	FrontierClamped struct {
-		Key      Key
+		Key      ident.Key
 		Frontier int64 // in the files
 		HW       int64
 	}
 	// ConsumerSnapshot reports that the committer took the live state of a partition in order to
 	// write it.
 	ConsumerSnapshot struct {
-		Key   Key
+		Key   ident.Key
 		State inflight.State
 	}
 	// Leased reports a reservation. The record has not been read yet.
 	Leased struct {
-		Key Key
+		Key ident.Key
 		// Incarnation is the incarnation of the log from which the record will be read. The lease
 		// table may already belong to its successor. Then the log is closed, and the reservation is
 		// released (LOG-19).
@@ -84,12 +87,12 @@ type (
 	}
 	// Withheld reports that a partition had no available message although it has unsettled ones.
 	Withheld struct {
-		Key     Key
+		Key     ident.Key
 		Outcome inflight.Outcome
 	}
 	// Delivered reports that a leased message is about to be returned to a consumer.
 	Delivered struct {
-		Key    Key
+		Key    ident.Key
 		Offset ident.Offset
 		Nonce  ident.Nonce
 		Bytes  int // of key and payload
@@ -97,12 +100,12 @@ type (
 	}
 	// Replayed reports a message that is about to be returned without a lease.
 	Replayed struct {
-		Key    Key
+		Key    ident.Key
 		Offset ident.Offset
 	}
 	// Acked reports an accepted ack.
 	Acked struct {
-		Key       Key
+		Key       ident.Key
 		Offset    ident.Offset
 		Nonce     ident.Nonce
 		Committed int64 // the frontier after it
@@ -110,7 +113,7 @@ type (
 	}
 	// LeaseEnded reports a lease that ended without an ack.
 	LeaseEnded struct {
-		Key    Key
+		Key    ident.Key
 		Offset ident.Offset
 		Nonce  ident.Nonce
 		Cause  Cause
@@ -118,26 +121,26 @@ type (
 	}
 	// LeasesExpired reports leases that ended because they expired.
 	LeasesExpired struct {
-		Key   Key
+		Key   ident.Key
 		Count int
 		At    env.Instant
 	}
 	// LeaseExtended reports a lease with a new expiry.
 	LeaseExtended struct {
-		Key   Key
+		Key   ident.Key
 		Lease inflight.Lease
 		At    env.Instant
 	}
 	// HandleRefused reports an ack, extend or nack whose handle names no live lease.
 	HandleRefused struct {
-		Key    Key
+		Key    ident.Key
 		Handle inflight.Handle
 		At     env.Instant
 	}
 	// CorruptSkipped reports an offset whose record can never be read. The offset is settled, and
 	// the message is lost.
 	CorruptSkipped struct {
-		Key       Key
+		Key       ident.Key
 		Offset    ident.Offset
 		Committed int64 // the frontier after it
 		Err       error
@@ -145,7 +148,7 @@ type (
 	// RetentionRemoved reports segments that retention removed from a partition, acked or not.
 	// Oldest is the lowest offset that is left.
 	RetentionRemoved struct {
-		Key         Key
+		Key         ident.Key
 		Incarnation ident.Incarnation
 		Segments    int
 		Records     int64
@@ -155,7 +158,7 @@ type (
 	// RetentionFailed reports that expired segments of a partition could not be examined or
 	// removed. Retention retries.
 	RetentionFailed struct {
-		Key Key
+		Key ident.Key
 		Err error
 	}
 	// RetentionRun reports the end of one round over all partitions.
@@ -167,14 +170,14 @@ type (
 	// FrontierJumped reports that retention removed messages before they were consumed, and the
 	// frontier moved over them.
 	FrontierJumped struct {
-		Key    Key
+		Key    ident.Key
 		From   int64 // the frontier before it
 		Oldest int64 // the next offset that a consumer gets
 	}
 	// JumpLost reports a consume that found its record removed by retention when another consume
 	// had moved the frontier already. It reserves again (INF-34).
 	JumpLost struct {
-		Key    Key
+		Key    ident.Key
 		Oldest int64
 	}
 	// WaiterJoined reports a request that found nothing and joined its queue.
@@ -202,7 +205,7 @@ type (
 	WAL struct{ Event wal.Event }
 	// Log carries an event of a partition log.
 	Log struct {
-		Key         Key
+		Key         ident.Key
 		Incarnation ident.Incarnation
 		Event       segment.Event
 	}

@@ -1,0 +1,103 @@
+package engine
+
+import (
+	"narad/dispatch"
+	"narad/engine/event"
+	"narad/ident"
+)
+
+// Key names a partition of this node.
+type Key = ident.Key
+
+// Address names a partition of one incarnation of a topic.
+type Address = dispatch.Address
+
+// Events of the dispatcher. Package dispatch describes them.
+type (
+	Dispatched          = dispatch.Dispatched
+	Recognised          = dispatch.Recognised
+	Stored              = dispatch.Stored
+	DispatchFailed      = dispatch.DispatchFailed
+	DispatchStalled     = dispatch.DispatchStalled
+	DestinationHung     = dispatch.DestinationHung
+	DestinationBehind   = dispatch.DestinationBehind
+	DestinationCaughtUp = dispatch.DestinationCaughtUp
+	RecordHeld          = dispatch.RecordHeld
+	RecordDiscarded     = dispatch.RecordDiscarded
+	Checkpointed        = dispatch.Checkpointed
+	ParkingBegan        = dispatch.ParkingBegan
+	Parked              = dispatch.Parked
+	ParkedDelivered     = dispatch.ParkedDelivered
+	ParkingEnded        = dispatch.ParkingEnded
+	ParkingFailed       = dispatch.ParkingFailed
+	ParkedDiscarded     = dispatch.ParkedDiscarded
+)
+
+// Events of the engine, and the types of their fields. Package event describes them.
+type (
+	Event             = event.Event
+	WaiterID          = event.WaiterID
+	Handout           = event.Handout
+	Cause             = event.Cause
+	Drop              = event.Drop
+	Accepted          = event.Accepted
+	Acked             = event.Acked
+	ChangePending     = event.ChangePending
+	CleanMarkIgnored  = event.CleanMarkIgnored
+	ClockMarkIgnored  = event.ClockMarkIgnored
+	Consumer          = event.Consumer
+	ConsumerSnapshot  = event.ConsumerSnapshot
+	CorruptSkipped    = event.CorruptSkipped
+	Delivered         = event.Delivered
+	DirectoryKept     = event.DirectoryKept
+	DiskFull          = event.DiskFull
+	DiskHasRoom       = event.DiskHasRoom
+	FrontierClamped   = event.FrontierClamped
+	FrontierJumped    = event.FrontierJumped
+	HandleRefused     = event.HandleRefused
+	JumpLost          = event.JumpLost
+	LeaseEnded        = event.LeaseEnded
+	LeaseExtended     = event.LeaseExtended
+	LeaseTableDropped = event.LeaseTableDropped
+	LeaseTableOpened  = event.LeaseTableOpened
+	Leased            = event.Leased
+	LeasesExpired     = event.LeasesExpired
+	LimitsSet         = event.LimitsSet
+	Log               = event.Log
+	OpenRefused       = event.OpenRefused
+	Opened            = event.Opened
+	PumpPass          = event.PumpPass
+	PumpPutBack       = event.PumpPutBack
+	Replayed          = event.Replayed
+	ReportedLate      = event.ReportedLate
+	ReserveRemoved    = event.ReserveRemoved
+	RetentionFailed   = event.RetentionFailed
+	RetentionRemoved  = event.RetentionRemoved
+	RetentionRun      = event.RetentionRun
+	RetireFailed      = event.RetireFailed
+	SetAside          = event.SetAside
+	StaleRemoved      = event.StaleRemoved
+	TidyFailed        = event.TidyFailed
+	TopicAltered      = event.TopicAltered
+	TopicCreated      = event.TopicCreated
+	TopicDeleted      = event.TopicDeleted
+	TopicOpened       = event.TopicOpened
+	TopicPurged       = event.TopicPurged
+	WAL               = event.WAL
+	WaiterJoined      = event.WaiterJoined
+	WaiterLeft        = event.WaiterLeft
+	WaiterServed      = event.WaiterServed
+	Withheld          = event.Withheld
+)
+
+// Values in events.
+const (
+	HandoutScan   = event.HandoutScan
+	HandoutPump   = event.HandoutPump
+	CauseNack     = event.CauseNack
+	CauseCancel   = event.CauseCancel
+	CauseReadFail = event.CauseReadFail
+	CauseCut      = event.CauseCut
+	DropRetired   = event.DropRetired
+	DropIdle      = event.DropIdle
+)

@@ -1,0 +1,17 @@
+package event
+
+// Events of the free space of the disk.
+type (
+	// DiskFull reports that produces are refused from now on, because fewer than Floor bytes are
+	// free.
+	DiskFull struct{ Free, Floor int64 }
+	// DiskHasRoom reports that produces are accepted again.
+	DiskHasRoom struct{ Free, Floor int64 }
+	// ReserveRemoved reports that the reserve file was removed, so that changes which make room
+	// can be stored.
+	ReserveRemoved struct{ Bytes int64 }
+)
+
+func (DiskFull) IsEvent()       {}
+func (DiskHasRoom) IsEvent()    {}
+func (ReserveRemoved) IsEvent() {}

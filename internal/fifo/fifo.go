@@ -1,0 +1,44 @@
+// Package fifo is a queue in one slice, so that a run of its items can be read without a copy.
+package fifo
+
+// Queue is a first-in, first-out queue. The zero value is empty. It has no lock.
+type Queue[T any] struct {
+	items []T
+	head  int // the items before it have left
+}
+
+// Len returns the number of items.
+func (q *Queue[T]) Len() int { return len(q.items) - q.head }
+
+// Items returns the items, the oldest first. The slice is the queue's own memory, and is valid
+// until the next Push.
+func (q *Queue[T]) Items() []T { return q.items[q.head:] }
+
+// Push appends an item, in amortised constant time.
+func (q *Queue[T]) Push(item T) {
+	if q.head > 0 && q.head >= len(q.items)/2 {
+		n := copy(q.items, q.Items())
+		clear(q.items[n:])
+		q.items, q.head = q.items[:n], 0
+	}
+	q.items = append(q.items, item)
+}
+
+// Pop removes and returns the oldest item. The queue must not be empty.
+func (q *Queue[T]) Pop() T {
+	item := q.items[q.head]
+	q.Drop(1)
+	return item
+}
+
+// Drop removes the n oldest items.
+func (q *Queue[T]) Drop(n int) {
+	clear(q.Items()[:n])
+	q.head += n
+}
+
+// Keep removes all but the n oldest items.
+func (q *Queue[T]) Keep(n int) {
+	clear(q.Items()[n:])
+	q.items = q.items[:q.head+n]
+}
