@@ -14,6 +14,9 @@ type Assignment struct {
 	TargetVolume string `json:"target_volume,omitempty"`
 	// Epoch begins at 1. It grows with each new owner or volume, and when a move is called off.
 	Epoch uint64 `json:"epoch"`
+	// Lineage is the last epoch that began without the end of the log, or 0. An offset of an
+	// earlier lineage may now belong to another record.
+	Lineage uint64 `json:"lineage,omitempty"`
 }
 
 // ErrNoReceiver means that new partitions have no home: each member is dead or draining.
@@ -82,7 +85,7 @@ func (s *State) assign(e *entry) error {
 	}
 	e.Assignments = slices.Clip(e.Assignments)
 	for i := range missing {
-		m := turn[i%len(turn)]
+		m := s.awayFromParent(e, turn, turn[i%len(turn)])
 		e.Assignments = append(e.Assignments, Assignment{Owner: m.ID, Volume: m.Volume, Epoch: 1})
 	}
 	return nil
@@ -124,7 +127,7 @@ func (s *State) reassign(change func(*entry, *Assignment)) {
 // volume is called off.
 func (a *Assignment) inherit(m Member) {
 	if a.Owner == m.ID {
-		a.Volume = m.Volume
+		a.Volume, a.Lineage = m.Volume, a.Epoch+1
 	}
 	if a.Owner == m.ID || a.Target == m.ID {
 		a.Target, a.TargetVolume = "", ""

@@ -34,6 +34,7 @@ type Change struct {
 	Base   int             `json:"base,omitempty"` // newest version of the schema before an append
 	User   *userRecord     `json:"user,omitempty"`
 	Member *Member         `json:"member,omitempty"`
+	Tie    *Tie            `json:"tie,omitempty"`
 }
 
 // UnknownChangeError reports a change from a newer program. Skipping it would make this state
@@ -56,6 +57,8 @@ func (c Change) Name() string {
 		return c.Topic.Name
 	case c.User != nil:
 		return c.User.Name
+	case c.Tie != nil:
+		return c.Tie.Child
 	case c.Member != nil:
 		return c.Member.ID
 	}

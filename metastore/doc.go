@@ -32,6 +32,8 @@
 //	M9  As soon as a state has members, each partition has an assignment. The change that creates
 //	    a partition also assigns it. A dead mark changes no assignment.
 //	M10 No change is above the level of a member.
+//	M11 A child has one parent and no children, and both name each other. It has the schema
+//	    versions of its parent. The parent's retention is an hour longer than its delay.
 //
 // # Files
 //

@@ -32,6 +32,14 @@ type wideChange struct {
 // wide returns the kind of a wide change. For any other change apply is nil.
 func (c *Change) wide() wideChange {
 	switch c.Op {
+	case opCreateChild:
+		return wideChange{LevelChildren, (*State).createChild}
+	case opAttach:
+		return wideChange{LevelChildren, (*State).attach}
+	case opDetach:
+		return wideChange{LevelChildren, (*State).detach}
+	case opPause:
+		return wideChange{LevelChildren, (*State).pause}
 	case opPutMember:
 		return wideChange{LevelMembers, (*State).putMember}
 	}

@@ -23,6 +23,8 @@ type entry struct {
 	Schemas []Schema `json:"schemas,omitempty"`
 	// one for each partition; nil while the state has no members
 	Assignments []Assignment `json:"assignments,omitempty"`
+	Parent      string       `json:"parent,omitempty"`
+	Children    []Link       `json:"children,omitempty"` // oldest first
 }
 
 // appendSchema adds a version. It copies the slice of versions, because other entries share it.
@@ -81,7 +83,7 @@ func (s *State) checked() (*State, error) {
 		folded[foldName(e.Name)] = e.Name
 		s.schemas += schemaBytes(e.Schemas)
 	}
-	if err := s.checkMembers(); err != nil {
+	if err := errors.Join(s.checkMembers(), s.checkLinks()); err != nil {
 		return nil, err
 	}
 	return s, nil
@@ -167,7 +169,7 @@ func (s *State) applyTopic(c *Change) error {
 		s.schemas += schemaBytes(after.Schemas)
 	}
 	s.entries = append(entries, rest...)
-	return nil
+	return s.followInFamily(c.Op, before)
 }
 
 // applyUser applies a valid change of a user.
@@ -240,7 +242,7 @@ func (b *builder) clash(name string) (string, bool) {
 
 // apply applies a change, or returns the reason why it is not possible.
 func (b *builder) apply(c Change) error {
-	if c.wide().apply != nil || len(b.rest.members) > 0 {
+	if c.wide().apply != nil || len(b.rest.members) > 0 || b.entries[c.Name()].inFamily() {
 		next, err := b.state().Apply(c)
 		if err == nil {
 			*b = *newBuilder(next)

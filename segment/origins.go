@@ -10,8 +10,9 @@ import (
 
 // sourcesMost bounds the number of ingress logs whose ceilings a log keeps. Above it the log
 // forgets the ingress log that has not committed for the longest time. If that one sends a record
-// twice, the record is stored twice.
-const sourcesMost = 64
+// twice, the record is stored twice. Each of the 108 partitions of a parent topic counts as an
+// ingress log of its child.
+const sourcesMost = 128
 
 // statementMost is more than the bytes of a frame of one record that describe origins.
 const statementMost = 2 << 10
