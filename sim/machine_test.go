@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"runtime"
+	"strings"
 	"testing"
 	"time"
 
@@ -33,14 +34,8 @@ func TestKillRunsDefersAndFencesTheirEffects(t *testing.T) {
 	run(t, Options{}, func(w *World) {
 		m := w.Machine("m", MachineConfig{})
 		other := w.Machine("other", MachineConfig{})
-		received := 0
-		other.Boot(func(e *env.Env) {
-			for {
-				if _, ok := e.Receive(env.Forever); ok {
-					received++
-				}
-			}
-		})
+		var received strings.Builder
+		other.Boot(func(e *env.Env) { listen(e, other, &received) })
 		outside := w.Env().NewWaiter()
 		var log []string
 		say := func(s string) { log = append(log, s) }
@@ -51,8 +46,11 @@ func TestKillRunsDefersAndFencesTheirEffects(t *testing.T) {
 			require.NoError(t, err)
 			_, err = f.WriteAt([]byte("alive"), 0)
 			require.NoError(t, err)
+			session, err := dial(m, "other")
+			require.NoError(t, err)
 			e.Go("victim", func() {
 				defer say("last defer")
+				defer session.Write([]byte("from the grave"))
 				defer func() {
 					say("parks again")
 					e.NewWaiter().Park()
@@ -74,7 +72,6 @@ func TestKillRunsDefersAndFencesTheirEffects(t *testing.T) {
 					require.Error(t, f.Close())
 					e.Go("zombie", func() { say("zombie") })
 					outside.Unpark()
-					e.Send("other", []byte("from the grave"))
 					say("defer with effects")
 				}()
 				e.NewWaiter().Park()
@@ -90,7 +87,7 @@ func TestKillRunsDefersAndFencesTheirEffects(t *testing.T) {
 		require.False(t, p.Exited())
 		require.False(t, outside.Sim.Permit)
 		w.Env().Sleep(time.Second)
-		require.Zero(t, received)
+		require.Empty(t, received.String())
 
 		m.Boot(func(e *env.Env) {
 			d, err := e.FS().OpenRoot("/data", false)

@@ -18,8 +18,8 @@ var (
 type port struct {
 	p        *Process
 	closed   bool
-	arrivals *env.Queue[*session]
-	backlog  []*session // the same sessions, for Close
+	acceptor env.Waiter
+	backlog  []*session // wait for Accept
 	dialling []*session
 }
 
@@ -27,7 +27,7 @@ type port struct {
 func (m *Machine) Net() env.Net {
 	p := m.process
 	if p.port == nil || p.port.closed {
-		p.port = &port{p: p, arrivals: env.NewQueue[*session](p.env)}
+		p.port = &port{p: p}
 	}
 	return p.port
 }
@@ -72,15 +72,18 @@ func (n *Network) admit(s *session) {
 	s.adopt(p)
 	s.post(packet{kind: packetAccept})
 	p.port.backlog = append(p.port.backlog, s)
-	p.port.arrivals.Put(s)
+	n.w.unpark(&p.port.acceptor)
 }
 
 // Accept implements [env.Net].
 func (o *port) Accept() (env.Session, error) {
-	s, ok := o.arrivals.Take(env.Forever)
-	if !ok || o.closed {
+	for len(o.backlog) == 0 && !o.closed {
+		o.p.w.park(o.p, &o.acceptor, env.Forever, "accept")
+	}
+	if o.closed {
 		return nil, errNetClosed
 	}
+	s := o.backlog[0]
 	o.backlog = without(o.backlog, s)
 	return s, nil
 }
@@ -88,7 +91,7 @@ func (o *port) Accept() (env.Session, error) {
 // Close implements [env.Net].
 func (o *port) Close() error {
 	o.closed = true
-	o.arrivals.Close()
+	(*backend)(o.p).Unpark(&o.acceptor)
 	for _, s := range slices.Concat(o.backlog, o.dialling) {
 		s.Close()
 	}

@@ -23,8 +23,8 @@ func busy(o Options) (*World, string, error) {
 	e := w.Env()
 	a := w.Machine("a", MachineConfig{RatePPM: 100, WallOffset: time.Hour, Writeback: 100_000})
 	b := w.Machine("b", MachineConfig{RatePPM: -250, Personality: disk.Ordered, Faults: FaultPlan{SyncLost: 5000, MetaEIO: 5000}})
-	w.Net().Configure(NetConfig{Delay: Range{time.Millisecond, 20 * time.Millisecond}, Loss: 50_000, Duplicate: 50_000, Reorder: 100_000})
-	serve := func(to string) func(e *env.Env) {
+	w.Net().Configure(NetConfig{Delay: Range{time.Millisecond, 20 * time.Millisecond}, Break: 50_000})
+	serve := func(m *Machine, to string) func(e *env.Env) {
 		return func(e *env.Env) {
 			d, err := e.FS().OpenRoot("/data", true)
 			if err != nil {
@@ -38,24 +38,22 @@ func busy(o Options) (*World, string, error) {
 							return
 						}
 						e.Sleep(time.Duration(r.IntN(int(10 * time.Millisecond))))
-						e.Send(to, fmt.Appendf(nil, "%d.%d", i, k))
+						if s, err := dial(m, to); err == nil {
+							fmt.Fprintf(s, "%s<%d.%d ", to, i, k)
+							s.Close()
+						}
 						e.Point("sent")
 					}
 				})
 			}
-			for {
-				m, ok := e.Receive(env.Forever)
-				if ok {
-					fmt.Fprintf(&order, "%s<%s:%s ", to, m.From, m.Payload)
-				}
-			}
+			listen(e, m, &order)
 		}
 	}
 	for _, m := range []*Machine{a, b} {
 		other := map[string]string{"a": "b", "b": "a"}[m.Name()]
 		w.Go("supervise "+m.Name(), func() {
 			for {
-				m.Boot(serve(other)).Wait()
+				m.Boot(serve(m, other)).Wait()
 				e.Sleep(w.Duration(0, time.Millisecond))
 			}
 		})
@@ -270,14 +268,14 @@ func TestDeadlockTellsWhoWaitsWhere(t *testing.T) {
 	w := New(Options{})
 	m := w.Machine("m", MachineConfig{})
 	w.Go("first", func() { waitForGodot(w.Env()) })
-	w.Go("second", func() { m.Boot(func(e *env.Env) { e.Receive(env.Forever) }).Wait() })
+	w.Go("second", func() { m.Boot(func(e *env.Env) { m.Net().Accept() }).Wait() })
 	err := w.Run(time.Hour)
 	var d *DeadlockError
 	require.ErrorAs(t, err, &d)
 	require.Len(t, d.Tasks, 3)
 	require.Contains(t, err.Error(), "world/first#1: park")
 	require.Contains(t, err.Error(), "waitForGodot")
-	require.Contains(t, err.Error(), "m.1/main#3: receive")
+	require.Contains(t, err.Error(), "m.1/main#3: accept")
 	require.NotContains(t, err.Error(), "suspend", "frames of the kernel are left out")
 }
 

@@ -2,9 +2,9 @@
 // and the simulated one run the same suite, [Run].
 //
 // The suite tests only behaviour that code may rely on in both worlds. It assumes neither fast
-// clocks nor an order between tasks that nothing orders. The simulator's own tests cover messages
+// clocks nor an order between tasks that nothing orders. [RunNet] does the same for the sessions
 // between nodes.
 //
 // Files: envtest.go (Run), waiter.go, tasks.go (clocks, tasks, groups), locks.go (Mutex, Event),
-// queue.go, stream.go.
+// queue.go, stream.go, net.go.
 package envtest

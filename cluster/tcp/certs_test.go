@@ -1,0 +1,74 @@
+package tcp
+
+import (
+	"crypto/ed25519"
+	"crypto/rand"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/pem"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+type issued struct {
+	cert              *x509.Certificate
+	key               ed25519.PrivateKey
+	certFile, keyFile string
+}
+
+// issue makes a certificate. Without a parent it is that of an authority.
+func issue(t *testing.T, parent *issued, life time.Duration) *issued {
+	public, private, err := ed25519.GenerateKey(rand.Reader)
+	require.NoError(t, err)
+	i := &issued{key: private, cert: &x509.Certificate{
+		Subject: pkix.Name{CommonName: rand.Text()}, NotAfter: time.Now().Add(life),
+		IsCA: parent == nil, BasicConstraintsValid: true,
+	}}
+	if parent == nil {
+		parent = i
+	}
+	save := func(kind string, der []byte, err error) string {
+		require.NoError(t, err)
+		path := filepath.Join(t.TempDir(), "file.pem")
+		text := pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der})
+		require.NoError(t, os.WriteFile(path, text, 0o600))
+		return path
+	}
+	der, err := x509.CreateCertificate(rand.Reader, i.cert, parent.cert, public, parent.key)
+	i.certFile = save("CERTIFICATE", der, err)
+	der, err = x509.MarshalPKCS8PrivateKey(private)
+	i.keyFile = save("PRIVATE KEY", der, err)
+	return i
+}
+
+func TestMutualCertificates(t *testing.T) {
+	authority := issue(t, nil, time.Hour)
+	with := func(secret string, own *issued) Config {
+		certificates, err := LoadCertificates(own.certFile, own.keyFile, authority.certFile)
+		require.NoError(t, err)
+		return Config{Secret: secret, Certificates: certificates}
+	}
+	good := with("secret", issue(t, authority, time.Hour))
+	require.NoError(t, visit(t, good, greeter(t, good).addr()))
+	for name, bad := range map[string]Config{
+		"no certificate":    member,
+		"another authority": with("secret", issue(t, issue(t, nil, time.Hour), time.Hour)),
+		"expired":           with("secret", issue(t, authority, -time.Hour)),
+		"another secret":    with("guess", issue(t, authority, time.Hour)),
+	} {
+		require.Error(t, visit(t, bad, greeter(t, good).addr()), name)
+		require.Error(t, visit(t, good, greeter(t, bad).addr()), name)
+	}
+}
+
+func TestUnusableFilesAreNamed(t *testing.T) {
+	a, b := issue(t, nil, time.Hour), issue(t, nil, time.Hour)
+	_, err := LoadCertificates(a.certFile, b.keyFile, a.certFile)
+	require.ErrorContains(t, err, b.keyFile)
+	_, err = LoadCertificates(a.certFile, a.keyFile, os.DevNull)
+	require.ErrorContains(t, err, os.DevNull+" holds no certificate")
+}

@@ -1,0 +1,155 @@
+package tcp
+
+import (
+	"crypto/hmac"
+	"crypto/sha256"
+	"errors"
+	"io"
+	"slices"
+)
+
+const (
+	proofSize   = sha256.Size
+	exportLabel = "EXPORTER-narad-cluster-auth-v1"
+
+	diallerRole  = "dialler"
+	listenerRole = "listener"
+)
+
+// purpose says which service of a port a connection is for.
+type purpose byte
+
+const (
+	forCalls purpose = iota
+	forStreams
+	purposes
+)
+
+// The verdicts of the listener.
+const (
+	admitted byte = iota
+	otherNode
+	notServing
+)
+
+// mismatch is a failure that an operator can mend in the configuration.
+type mismatch string
+
+func (m mismatch) Error() string { return string(m) }
+
+const (
+	errWrongSecret mismatch = "the other end does not have this node's NARAD_CLUSTER_SECRET"
+	errHungUp      mismatch = "the other end hung up; its cluster secret may differ from this node's"
+	errOtherNode   mismatch = "a node with another name listens at this address"
+)
+
+var errNotServing = errors.New("the node is starting or stopping")
+
+// sessionKey completes the TLS handshake. It returns a key that only the two ends know.
+func (c *conn) sessionKey() ([]byte, error) {
+	if err := c.Handshake(); err != nil {
+		return nil, err
+	}
+	state := c.ConnectionState()
+	return state.ExportKeyingMaterial(exportLabel, nil, proofSize)
+}
+
+func proof(secret, role string, sessionKey []byte) []byte {
+	mac := hmac.New(sha256.New, []byte(secret))
+	mac.Write([]byte(role))
+	mac.Write(sessionKey)
+	return mac.Sum(nil)
+}
+
+// proven returns the secret of this node that one of the proofs is made with.
+func (p *Port) proven(proofs []byte, role string, sessionKey []byte) (secret string, ok bool) {
+	for _, secret := range p.secrets {
+		for given := range slices.Chunk(proofs, proofSize) {
+			if hmac.Equal(given, proof(secret, role, sessionKey)) {
+				return secret, true
+			}
+		}
+	}
+	return "", false
+}
+
+// introduction returns the first bytes of a dialler. An empty wanted name fits each node.
+func (p *Port) introduction(sessionKey []byte, use purpose, wanted string) []byte {
+	return slices.Concat(
+		proof(p.secrets[0], diallerRole, sessionKey), proof(p.secrets[1], diallerRole, sessionKey),
+		[]byte{byte(use), byte(len(p.config.Node)), byte(len(wanted))},
+		[]byte(p.config.Node), []byte(wanted))
+}
+
+// introduce is the dialler's part of the handshake.
+func (p *Port) introduce(c *conn, use purpose) error {
+	key, err := c.sessionKey()
+	if err != nil {
+		return err
+	}
+	if _, err := c.Write(p.introduction(key, use, c.peer)); err != nil {
+		return err
+	}
+	answer, err := c.take(proofSize + 1)
+	if errors.Is(err, io.EOF) {
+		return errHungUp
+	} else if err != nil {
+		return err
+	}
+	if _, ok := p.proven(answer[:proofSize], listenerRole, key); !ok {
+		return errWrongSecret
+	}
+	switch answer[proofSize] {
+	case admitted:
+		return nil
+	case otherNode:
+		return errOtherNode
+	}
+	return errNotServing
+}
+
+// answer is the listener's part of the handshake. It returns the service that takes the connection,
+// or nil if it has turned a member away.
+func (p *Port) answer(c *conn) (*service, error) {
+	key, err := c.sessionKey()
+	if err != nil {
+		return nil, err
+	}
+	proofs, err := c.take(len(p.secrets) * proofSize)
+	if err != nil {
+		return nil, err
+	}
+	secret, ok := p.proven(proofs, diallerRole, key)
+	if !ok {
+		return nil, errWrongSecret
+	}
+	head, err := c.take(3)
+	if err != nil {
+		return nil, err
+	}
+	use, own, wanted := purpose(head[0]), int(head[1]), int(head[2])
+	names, err := c.take(own + wanted)
+	if err != nil {
+		return nil, err
+	}
+	c.peer = string(names[:own])
+	s, verdict := p.judge(use, string(names[own:]))
+	_, err = c.Write(append(proof(secret, listenerRole, key), verdict))
+	return s, err
+}
+
+func (p *Port) judge(use purpose, wanted string) (_ *service, verdict byte) {
+	switch {
+	case wanted != "" && wanted != p.config.Node:
+		return nil, otherNode
+	case use >= purposes || !p.services[use].serving():
+		return nil, notServing
+	}
+	return p.services[use], admitted
+}
+
+func (c *conn) take(n int) ([]byte, error) {
+	b := make([]byte, n)
+	_, err := io.ReadFull(c, b)
+	return b, err
+}

@@ -1,0 +1,173 @@
+package tcp
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"log/slog"
+	"math"
+	"net"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+const (
+	handshakeTime = 5 * time.Second
+	maxHandshakes = 256 // connections that have not been admitted yet
+	warnEvery     = 10 * time.Second
+	acceptPause   = 50 * time.Millisecond // after a failed accept, as without free descriptors
+)
+
+// Config describes the port of one node.
+type Config struct {
+	Node string
+	// Secret is shared by all nodes. An empty one admits everybody who uses an empty one.
+	Secret string
+	// PreviousSecret, if set, is offered and admitted too, so that nodes can change one by one.
+	PreviousSecret string
+	Certificates   *Certificates // nil: no mutual TLS
+	Logger         *slog.Logger  // hears of failed handshakes; may be nil
+}
+
+// Port accepts and dials the connections of one node.
+type Port struct {
+	config   Config
+	secrets  [2]string
+	tls      *tls.Config
+	listener net.Listener
+	services [purposes]*service
+	tasks    sync.WaitGroup
+	refused  atomic.Uint64
+
+	mu       sync.Mutex // guards the fields below
+	greeting []net.Conn // not admitted yet, the oldest first
+	warned   time.Time
+}
+
+// Open serves the listener, and closes it in [Port.Close].
+func Open(listener net.Listener, c Config) (*Port, error) {
+	if c.Node == "" || len(c.Node) > math.MaxUint8 {
+		return nil, fmt.Errorf("the name %q of the node must have 1 to 255 bytes", c.Node)
+	}
+	config, err := tlsConfig(c.Certificates)
+	if err != nil {
+		return nil, err
+	}
+	p := &Port{config: c, tls: config, listener: listener}
+	p.secrets = [2]string{c.Secret, cmp.Or(c.PreviousSecret, c.Secret)}
+	for use := range purposes {
+		p.services[use] = newService()
+	}
+	p.tasks.Go(p.accept)
+	return p, nil
+}
+
+// Refused returns the number of incoming connections whose handshake failed.
+func (p *Port) Refused() uint64 { return p.refused.Load() }
+
+// Close stops accepting and dialling. The users of open connections close those.
+func (p *Port) Close() error {
+	for _, s := range p.services {
+		s.Close()
+	}
+	err := p.listener.Close()
+	p.tasks.Wait()
+	return err
+}
+
+func (p *Port) accept() {
+	for {
+		raw, err := p.listener.Accept()
+		switch {
+		case errors.Is(err, net.ErrClosed):
+			p.dropGreetings()
+			return
+		case err != nil:
+			time.Sleep(acceptPause)
+		default:
+			p.beginGreeting(raw)
+			p.tasks.Go(func() { p.admit(raw) })
+		}
+	}
+}
+
+func (p *Port) beginGreeting(raw net.Conn) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if len(p.greeting) == maxHandshakes {
+		p.greeting[0].Close()
+		p.greeting = slices.Delete(p.greeting, 0, 1)
+	}
+	p.greeting = append(p.greeting, raw)
+}
+
+func (p *Port) endGreeting(raw net.Conn) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.greeting = slices.DeleteFunc(p.greeting, func(c net.Conn) bool { return c == raw })
+}
+
+func (p *Port) dropGreetings() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, raw := range p.greeting {
+		raw.Close()
+	}
+}
+
+// admit passes a connection to its service, or closes it.
+func (p *Port) admit(raw net.Conn) {
+	raw.SetDeadline(time.Now().Add(handshakeTime))
+	c := &conn{Conn: tls.Server(raw, p.tls)}
+	s, err := p.answer(c)
+	p.endGreeting(raw)
+	if err != nil {
+		p.refused.Add(1)
+		p.warn(raw, err)
+		raw.Close()
+		return
+	}
+	raw.SetDeadline(time.Time{})
+	if s == nil || !s.offer(c) {
+		raw.Close()
+	}
+}
+
+func (p *Port) dial(use purpose, node, addr string, timeout time.Duration) (*conn, error) {
+	ctx, cancel := context.WithTimeout(p.services[use].open, timeout)
+	defer cancel()
+	raw, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
+	if err != nil {
+		return nil, err
+	}
+	inTime := context.AfterFunc(ctx, func() { raw.Close() })
+	c := &conn{Conn: tls.Client(raw, p.tls), peer: node}
+	if err = p.introduce(c, use); !inTime() {
+		err = ctx.Err()
+	}
+	if err != nil {
+		p.warn(raw, err)
+		raw.Close()
+		return nil, fmt.Errorf("handshake with %s: %w", addr, err)
+	}
+	return c, nil
+}
+
+// warn logs a failed handshake that points to a wrong configuration. It does so seldom, so that a
+// stranger cannot fill the log.
+func (p *Port) warn(raw net.Conn, err error) {
+	if _, wrong := errors.AsType[mismatch](err); !wrong || p.config.Logger == nil {
+		return
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if time.Since(p.warned) >= warnEvery {
+		p.warned = time.Now()
+		p.config.Logger.Warn("a connection between nodes was refused",
+			"other_end", raw.RemoteAddr().String(), "error", err)
+	}
+}
