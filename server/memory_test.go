@@ -92,7 +92,8 @@ func TestAnswersShareMemory(t *testing.T) {
 		s.produceTo("orders", "?partition=0", string(payload))
 	}
 	require.Eventually(t, func() bool { return s.get("/v1/topics/orders/consume?partition=0&offset=2").status == 200 }, patience, time.Millisecond)
-	require.True(t, s.server.memory.try(1<<20))
+	// the client can have an answer before the exchange ends and frees its memory
+	require.Eventually(t, func() bool { return s.server.memory.try(1 << 20) }, patience, time.Millisecond)
 	for _, query := range []string{"", "?max=3", "?partition=0&offset=0"} {
 		r := s.do("GET", "/v1/topics/orders/consume"+query, nil, asClient)
 		require.Equal(t, 503, r.status, query)
@@ -100,6 +101,7 @@ func TestAnswersShareMemory(t *testing.T) {
 	}
 	s.server.memory.give(300_000) // for two of them
 	for _, count := range []int{2, 1} {
+		require.Eventually(t, func() bool { return s.server.memory.left() == 300_000 }, patience, time.Millisecond)
 		r := s.do("GET", "/v1/topics/orders/consume?max=3", nil, asClient)
 		require.Equal(t, 200, r.status)
 		require.Equal(t, count, strings.Count(r.body, `"receipt_handle"`))
