@@ -14,6 +14,7 @@ import (
 	"golang.org/x/crypto/bcrypt"
 
 	"narad/auth"
+	"narad/cluster"
 	"narad/engine"
 	"narad/metastore"
 	"narad/schema"
@@ -40,7 +41,7 @@ func serveNode(t *testing.T, o server.Options, secured bool) string {
 		require.NoError(t, e.Metastore().CreateUser(metastore.User{Name: auth.RootName, PasswordHash: hash, Root: true}))
 		o.Auth = server.NewAuth(a)
 	}
-	s := server.New(e, o)
+	s := server.New(cluster.Alone(e), o)
 	go func() { done <- s.Serve(ctx, ln) }()
 	t.Cleanup(func() {
 		cancel()

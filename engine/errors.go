@@ -40,6 +40,17 @@ var (
 	ErrClosed = errors.New("the engine is closed")
 )
 
+// Errors of requests that need another node. An engine without a cluster never returns them.
+var (
+	// ErrOwnerSilent reports that the owner of a partition did not answer. The request may have
+	// had its effect. (502)
+	ErrOwnerSilent = errors.New("the owner of the partition does not answer")
+	// ErrUnavailable reports a request that had no effect and may be repeated. (503)
+	ErrUnavailable = errors.New("not available now")
+	// ErrOwnerDead is an ErrUnavailable: the owner of the partition is marked dead.
+	ErrOwnerDead = fmt.Errorf("%w: the owner of the partition is down", ErrUnavailable)
+)
+
 // CorruptError reports a file of the data directory whose content the engine did not write. Nothing
 // was changed.
 type CorruptError struct {

@@ -29,6 +29,8 @@ type Options struct {
 	// new as those of the data directory, so a replica must have caught up. Nil: the engine opens a
 	// metastore of its own in the data directory (metastore.OpenLocal).
 	Metastore metastore.Store
+	// Cluster is nil if all partitions are here.
+	Cluster Cluster
 	// CommitInterval is the durability interval D of consumer state. After a power loss the acks of
 	// at most about the last D + T + one sync are lost, with T = min(WriteoutInterval, D), and
 	// their messages are delivered again. Default 1 s, from 10 ms to 60 s (CFG-01).

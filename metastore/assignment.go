@@ -142,3 +142,15 @@ func renewed(before []Assignment) (after []Assignment) {
 	}
 	return after
 }
+
+// Names reports whether an assignment names the member as owner or target.
+func (s *State) Names(member string) bool {
+	for _, e := range s.entries {
+		for i := range e.Assignments {
+			if a := &e.Assignments[i]; a.Owner == member || a.Target == member {
+				return true
+			}
+		}
+	}
+	return false
+}

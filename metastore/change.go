@@ -35,6 +35,7 @@ type Change struct {
 	User   *userRecord     `json:"user,omitempty"`
 	Member *Member         `json:"member,omitempty"`
 	Tie    *Tie            `json:"tie,omitempty"`
+	UpTo   uint64          `json:"up_to,omitempty"` // a sequence
 }
 
 // UnknownChangeError reports a change from a newer program. Skipping it would make this state

@@ -108,6 +108,7 @@
 //	store.go, topic.go, schema.go, user.go, name.go   Store, errors, and rules for valid objects
 //	change.go, state.go, records.go                   one change; immutable states; their pieces
 //	member.go, assignment.go, level.go                members, owners, and changes that all know
+//	ended.go                                          deletions that a member may not know yet
 //	replicated.go                                     Replicated, the store of a cluster
 //	replica.go                                        reads, and plans of changes
 //	local.go, open.go, format.go                      Local: changes; open and compaction; bytes

@@ -122,11 +122,12 @@ type snapshotPayload struct {
 	Topics  []*entry      `json:"topics"`
 	Users   []*userRecord `json:"users"`
 	Members []Member      `json:"members,omitempty"`
+	Ends    []End         `json:"ends,omitempty"`
 }
 
 // encodeSnapshot returns the bytes of a snapshot file.
 func encodeSnapshot(store identity, s *State) ([]byte, error) {
-	payload, err := encodeJSON(snapshotPayload{s.entries, s.users, s.members})
+	payload, err := encodeJSON(snapshotPayload{s.entries, s.users, s.members, s.ends})
 	if err != nil {
 		return nil, err
 	}
@@ -168,7 +169,7 @@ func parseSnapshot(b []byte) (identity, *State, error) {
 	if len(p.Topics) != int(h.topics) {
 		return corrupt(40, fmt.Sprintf("%d topics, but the header has %d", len(p.Topics), h.topics))
 	}
-	read := State{sequence: h.sequence, entries: p.Topics, users: p.Users, members: p.Members}
+	read := State{sequence: h.sequence, entries: p.Topics, users: p.Users, members: p.Members, ends: p.Ends}
 	s, err := read.checked()
 	if err != nil {
 		return corrupt(headerSize, err.Error())

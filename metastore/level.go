@@ -42,6 +42,8 @@ func (c *Change) wide() wideChange {
 		return wideChange{LevelChildren, (*State).pause}
 	case opPutMember:
 		return wideChange{LevelMembers, (*State).putMember}
+	case opEndsKnown:
+		return wideChange{LevelMembers, (*State).dropEnds}
 	}
 	return wideChange{}
 }

@@ -18,6 +18,8 @@ type Member struct {
 	Dead bool `json:"dead,omitempty"`
 	// Draining is set while the member is decommissioned. It gets no new partitions.
 	Draining bool `json:"draining,omitempty"`
+	// Filling is set from the arrival of the member until it has its share of the partitions.
+	Filling bool `json:"filling,omitempty"`
 	// Removed is set when the member has left. Only a new volume brings it back.
 	Removed bool `json:"removed,omitempty"`
 	// Level is the newest level of changes that the member's program knows.
@@ -73,7 +75,7 @@ func (s *State) putMember(c *Change) error {
 		return fmt.Errorf("%w member: it needs an id and a volume", ErrInvalid)
 	case before.Removed && !m.Removed && before.Volume == m.Volume:
 		return ErrMemberRemoved
-	case m.Removed && s.Load(m.ID) != Load{}:
+	case m.Removed && s.Names(m.ID):
 		return ErrMemberOwns
 	}
 	at, _ := s.findMember(m.ID)

@@ -15,10 +15,11 @@ const (
 	SchemaBucket = "schemas"
 	UserBucket   = "users"   // key: name. Value: the user as JSON, with its password hash
 	MemberBucket = "members" // key: ID. Value: the member as JSON
+	EndBucket    = "ends"    // key: topic name. Value: the end as JSON
 )
 
 // Buckets has all buckets in the order in which a state is loaded.
-var Buckets = []string{TopicBucket, SchemaBucket, UserBucket, MemberBucket}
+var Buckets = []string{TopicBucket, SchemaBucket, UserBucket, MemberBucket, EndBucket}
 
 // Record is a piece of a state, for stores that keep a state in pieces. A nil value removes the
 // record.
@@ -48,6 +49,7 @@ func (s *State) Changed(before *State) ([]Record, error) {
 	compare(before.entries, s.entries, func(e *entry) string { return e.Name }, d.topic)
 	compare(before.users, s.users, func(u *userRecord) string { return u.Name }, d.user)
 	compare(before.members, s.members, func(m Member) string { return m.ID }, d.member)
+	compare(before.ends, s.ends, func(e End) string { return e.Topic }, d.end)
 	return d.records, d.err
 }
 
@@ -118,6 +120,14 @@ func (d *difference) user(name string, _, now *userRecord) {
 // member notes a member record. No change removes one.
 func (d *difference) member(id string, _, now Member) { d.put(MemberBucket, id, now) }
 
+func (d *difference) end(topic string, _, now End) {
+	if now == (End{}) {
+		d.remove(EndBucket, []byte(topic))
+		return
+	}
+	d.put(EndBucket, topic, now)
+}
+
 // LoadState returns the state that consists of records, after sequence changes. The records must
 // come in the order of [State.Records]. LoadState keeps no reference to their memory.
 func LoadState(sequence uint64, records iter.Seq[Record]) (*State, error) {
@@ -153,6 +163,13 @@ func (s *State) load(r Record) error {
 		}
 		s.members = append(s.members, m)
 		return sameKey(r, m.ID)
+	case EndBucket:
+		var e End
+		if err := decodeStrict(r.Value, &e); err != nil {
+			return err
+		}
+		s.ends = append(s.ends, e)
+		return sameKey(r, e.Topic)
 	case SchemaBucket:
 		return s.loadSchema(r)
 	}

@@ -14,6 +14,7 @@ type State struct {
 	entries  []*entry      // sorted by name; shared between states
 	users    []*userRecord // sorted by name; shared between states
 	members  []Member      // sorted by ID; shared between states
+	ends     []End         // sorted by name; shared between states
 	schemas  int64         // size of all documents in bytes
 }
 
@@ -169,6 +170,9 @@ func (s *State) applyTopic(c *Change) error {
 		s.schemas += schemaBytes(after.Schemas)
 	}
 	s.entries = append(entries, rest...)
+	if c.Op == opDelete || c.Op == opReplace {
+		s.noteEnd(c.Topic.Name)
+	}
 	return s.followInFamily(c.Op, before)
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/cluster"
 	"narad/engine"
 	"narad/server"
 )
@@ -99,7 +100,7 @@ func (r *rig) dispatched(topic string, partition int32, hw int64) {
 // serve puts a server around it.
 func (r *rig) serve(o server.Options) *httptest.Server {
 	o.Observer, o.Metrics, o.StatusPage = r.o, r.o.Handler(), r.o.ServeStatus
-	s := httptest.NewServer(http.HandlerFunc(server.New(r.e, o).ServeHTTP))
+	s := httptest.NewServer(http.HandlerFunc(server.New(cluster.Alone(r.e), o).ServeHTTP))
 	r.t.Cleanup(s.Close)
 	return s
 }

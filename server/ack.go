@@ -2,6 +2,7 @@ package server
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"net/http"
 	"strconv"
@@ -40,21 +41,14 @@ func (s *Server) ack(x *exchange) error {
 	if err != nil {
 		return badf("%s", err)
 	}
-	if err := s.settle(op, x.topic, h); err != nil {
+	if err := s.queue.AckFor(x, x.topic, h, op); err != nil {
 		return err
 	}
 	return x.noContent()
 }
 
-func (s *Server) settle(op engine.AckOp, topic string, h inflight.Handle) error {
-	switch op {
-	case engine.OpExtend:
-		return s.queue.Extend(topic, h)
-	case engine.OpNack:
-		return s.queue.Nack(topic, h)
-	}
-	return s.queue.Ack(topic, h)
-}
+// OnLeave implements [cluster.Client].
+func (x *exchange) OnLeave(fn func()) (stop func() bool) { return context.AfterFunc(x.r.Context(), fn) }
 
 func ackMode(q params) (engine.AckOp, error) {
 	switch mode, _ := q.first("extend"); mode {

@@ -1,10 +1,11 @@
 package server
 
 import (
+	"cmp"
 	"encoding/json"
 	"net/http"
-	"time"
 
+	"narad/cluster"
 	"narad/engine"
 	"narad/ident"
 )
@@ -83,21 +84,15 @@ func (s *Server) getTopic(x *exchange) error {
 	if _, err := x.found(ActionRead); err != nil {
 		return err
 	}
-	view, err := s.queue.Describe(x.topic)
+	view, err := s.queue.Survey(x.topic, one)
 	if err != nil {
 		return err
 	}
-	if one >= view.Topic.Partitions {
-		return badf("partition %d, topic %s has 0 to %d", one, view.Topic.Name, view.Topic.Partitions-1)
-	}
-	body := describedBody{topicBody: newTopicBody(&view.Topic, roleStandalone), Consumers: view.Parked, PartitionStats: []partitionBody{}}
+	body := describedBody{topicBody: newTopicBody(&view.Topic, roleStandalone), Consumers: view.Waiting}
 	for i := range view.Partitions {
-		p := &view.Partitions[i]
-		if one == engine.AnyPartition || p.Partition == one {
-			stat := s.statOf(x, p)
-			body.Partial = body.Partial || stat.Status != statusOK
-			body.PartitionStats = append(body.PartitionStats, stat)
-		}
+		stat := s.statOf(&view.Partitions[i])
+		body.Partial = body.Partial || stat.Status != statusOK
+		body.PartitionStats = append(body.PartitionStats, stat)
 	}
 	if s.opts.Schemas != nil {
 		body.SchemaVersion, body.Schema = s.opts.Schemas.Current(&view.Topic)
@@ -110,45 +105,19 @@ const (
 	statusUnavailable = "owner_unavailable"
 )
 
-// statOf describes a partition. Figures that are not in memory yet are read from the files of the
-// partition, once after a start.
-func (s *Server) statOf(x *exchange, p *engine.PartitionView) partitionBody {
-	if !p.LogKnown || !p.ConsumerKnown {
-		s.learn(x, p)
-	}
+func (s *Server) statOf(p *cluster.PartitionSurvey) partitionBody {
 	stat := partitionBody{
-		Index: p.Partition, Segments: p.Segments, Oldest: p.Oldest, Next: p.HighWatermark, HighWatermark: p.HighWatermark,
-		SizeBytes: p.Bytes, OldestSegmentAt: p.FirstMs / 1000, OwnerNode: s.opts.NodeID, Status: statusOK,
+		Index: p.Partition, Segments: p.Segments, Oldest: p.Oldest, Next: p.HighWatermark,
+		HighWatermark: p.HighWatermark, SizeBytes: p.Bytes, OldestSegmentAt: p.FirstMs / 1000,
+		OwnerNode: cmp.Or(p.Owner, s.opts.NodeID), Status: statusOK, Parked: p.ParkedMessages,
 	}
-	if p.Parked != nil {
-		stat.Parked = p.Parked.Messages
-	}
-	if !p.LogKnown { // its files cannot be read, or are being opened
-		stat.Status, stat.OwnerLiveness = statusUnavailable, "unknown"
+	if p.Missing != "" {
+		stat.Status, stat.OwnerLiveness = statusUnavailable, p.Missing
 	} else if p.ConsumerKnown {
-		stat.backlogBody = s.backlogOf(x.topic, p)
-	}
-	return stat
-}
-
-func (s *Server) backlogOf(topic string, p *engine.PartitionView) *backlogBody {
-	b := &backlogBody{Leased: p.Leases, AckedAhead: p.AckedAhead, FirstUnconsumed: max(p.Committed+1, p.Oldest)}
-	unsettled := p.HighWatermark - b.FirstUnconsumed - int64(p.AckedAhead)
-	b.Waiting = max(unsettled-int64(p.Leases), 0)
-	if unsettled > 0 {
-		if at, ok := s.queue.CommittedAt(topic, p.Partition, b.FirstUnconsumed); ok {
-			b.OldestAgeMs = max(time.Now().UnixMilli()-at, 1)
+		stat.backlogBody = &backlogBody{
+			Waiting: max(p.Unsettled()-int64(p.Leases), 0), Leased: p.Leases, AckedAhead: p.AckedAhead,
+			FirstUnconsumed: p.FirstUnconsumed(), OldestAgeMs: p.OldestAgeMs,
 		}
 	}
-	return b
-}
-
-func (s *Server) learn(x *exchange, p *engine.PartitionView) {
-	if err := s.queue.Learn(x.topic, p.Partition); err != nil {
-		s.opts.Logger.Warn("a partition could not be described", "topic", x.topic, "partition", p.Partition, "error", err)
-		return
-	}
-	if view, err := s.queue.Describe(x.topic); err == nil && int(p.Partition) < len(view.Partitions) {
-		*p = view.Partitions[p.Partition]
-	}
+	return stat
 }

@@ -44,8 +44,13 @@ func statusOf(err error) int {
 		return http.StatusGone
 	case errors.Is(err, engine.ErrTooLarge), errors.Is(err, errBodyTooLarge):
 		return http.StatusRequestEntityTooLarge
-	case errors.Is(err, engine.ErrClosed), errors.Is(err, engine.ErrDiskFull):
+	case errors.Is(err, engine.ErrClosed), errors.Is(err, engine.ErrDiskFull),
+		errors.Is(err, engine.ErrUnavailable):
 		return http.StatusServiceUnavailable
+	case errors.Is(err, engine.ErrOwnerSilent):
+		return http.StatusBadGateway
+	case errors.Is(err, engine.ErrElsewhere):
+		return http.StatusMisdirectedRequest
 	default:
 		return metastoreStatus(err)
 	}
@@ -60,6 +65,8 @@ func textOf(err error) string {
 		return err.Error()
 	case errors.Is(err, engine.ErrProduceFailed):
 		return engine.ErrProduceFailed.Error()
+	case errors.Is(err, engine.ErrOwnerSilent):
+		return engine.ErrOwnerSilent.Error()
 	case errors.Is(err, engine.ErrOffsetGone):
 		return engine.ErrOffsetGone.Error()
 	case errors.Is(err, engine.ErrDiskFull):
@@ -79,12 +86,15 @@ func textOf(err error) string {
 func metastoreStatus(err error) int {
 	var clash *metastore.CaseClashError
 	switch {
-	case errors.Is(err, metastore.ErrNoLeader), errors.Is(err, metastore.ErrUncertain), errors.Is(err, metastore.ErrClosed):
+	case errors.Is(err, metastore.ErrNoLeader), errors.Is(err, metastore.ErrUncertain), errors.Is(err, metastore.ErrClosed),
+		errors.Is(err, metastore.ErrNoReceiver):
 		return http.StatusServiceUnavailable
 	case errors.As(err, &clash), errors.Is(err, metastore.ErrExists), errors.Is(err, metastore.ErrUserExists),
-		errors.Is(err, metastore.ErrSchemaConflict), errors.Is(err, metastore.ErrSchemaBudget):
+		errors.Is(err, metastore.ErrSchemaConflict), errors.Is(err, metastore.ErrSchemaBudget),
+		errors.Is(err, metastore.ErrOlderMember):
 		return http.StatusConflict
-	case errors.Is(err, metastore.ErrNotFound), errors.Is(err, metastore.ErrUserNotFound):
+	case errors.Is(err, metastore.ErrNotFound), errors.Is(err, metastore.ErrUserNotFound),
+		errors.Is(err, metastore.ErrMemberNotFound):
 		return http.StatusNotFound
 	case errors.Is(err, metastore.ErrInvalid):
 		return http.StatusBadRequest

@@ -16,6 +16,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/cluster"
 	"narad/engine"
 	"narad/env"
 	"narad/internal/plainhttp"
@@ -38,7 +39,7 @@ func newNode(t testing.TB, o Options) *node {
 	n := &node{t: t, disk: &failingFS{}}
 	e, err := engine.Open(t.TempDir(), engine.Options{Env: env.OS().WithFS(n.disk), Listener: n.listen})
 	require.NoError(t, err)
-	n.engine, n.server = e, New(e, o)
+	n.engine, n.server = e, New(cluster.Alone(e), o)
 	web := httptest.NewServer(n.server)
 	n.url, n.http = web.URL, web.Client()
 	n.http.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }

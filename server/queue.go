@@ -1,13 +1,14 @@
 package server
 
 import (
+	"narad/cluster"
 	"narad/engine"
 	"narad/inflight"
 	"narad/metastore"
 )
 
-// Queue is the queue that a server offers over HTTP. An [*engine.Engine] is one. The methods are
-// described there. All of them may be called concurrently.
+// Queue is the queue that a server offers over HTTP. A [*cluster.Node] is one, with or without
+// peers. The methods are described there. All of them may be called concurrently.
 type Queue interface {
 	Messages
 	Topics
@@ -23,8 +24,7 @@ type Messages interface {
 	Consume(r *engine.ConsumeRequest) (*engine.Delivery, error)
 	ConsumeBatch(r *engine.ConsumeRequest, count int) ([]*engine.Delivery, error)
 	Replay(topic string, partition int32, offset int64) (*engine.Delivery, error)
-	Ack(topic string, h inflight.Handle) error
-	Extend(topic string, h inflight.Handle) error
+	AckFor(client cluster.Client, topic string, h inflight.Handle, op engine.AckOp) error
 	Nack(topic string, h inflight.Handle) error
 	AckBatch(topic string, handles []inflight.Handle, op engine.AckOp) []error
 }
@@ -37,9 +37,7 @@ type Topics interface {
 	CreateTopic(spec engine.TopicSpec) (engine.Topic, error)
 	AlterTopic(name string, patch engine.TopicPatch) (engine.Topic, error)
 	DeleteTopic(name string) error
-	Describe(name string) (engine.TopicView, error)
-	Learn(topic string, partition int32) error
-	CommittedAt(topic string, partition int32, offset int64) (ms int64, ok bool)
+	Survey(topic string, partition int32) (cluster.Survey, error)
 }
 
-var _ Queue = (*engine.Engine)(nil)
+var _ Queue = (*cluster.Node)(nil)

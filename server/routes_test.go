@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"narad/cluster"
 )
 
 // Each line is a request and the status that it gets. Bodies of errors have one of three forms,
@@ -438,7 +440,7 @@ func TestWaitIsClamped(t *testing.T) {
 	r = n.get("/v1/topics/orders/consume?wait=50ms")
 	require.Equal(t, 204, r.status)
 	require.NotContains(t, r.header, "X-Narad-Wait-Clamped")
-	require.Equal(t, 10*time.Second, New(n.engine, Options{}).opts.MaxConsumeWait)
+	require.Equal(t, 10*time.Second, New(cluster.Alone(n.engine), Options{}).opts.MaxConsumeWait)
 }
 
 // FAIL-19, API-08: 500 once the ingress log failed, until a restart; no internals in the answer,

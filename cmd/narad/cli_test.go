@@ -18,10 +18,10 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/internal/testprog"
-
+	"narad/cluster"
 	"narad/config"
 	"narad/engine"
+	"narad/internal/testprog"
 	"narad/server"
 )
 
@@ -42,7 +42,7 @@ func served(t *testing.T) string {
 	t.Helper()
 	e, err := engine.Open(t.TempDir(), engine.Options{})
 	require.NoError(t, err)
-	web := httptest.NewServer(server.New(e, server.Options{}))
+	web := httptest.NewServer(server.New(cluster.Alone(e), server.Options{}))
 	t.Cleanup(func() {
 		web.Close()
 		e.Close()

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"narad/auth"
+	"narad/cluster"
 	"narad/config"
 	"narad/engine"
 	"narad/metastore/raft"
@@ -183,7 +184,7 @@ func (n *node) openServer() error {
 	if n.users != nil {
 		o.Auth = server.NewAuth(n.users)
 	}
-	n.server = server.New(n.engine, o)
+	n.server = server.New(cluster.Alone(n.engine), o)
 	return nil
 }
 

@@ -13,7 +13,7 @@ import (
 
 // simulated lists the packages whose code runs in the simulator. Every choice in them must come
 // from the world that they are given; otherwise a run cannot be repeated.
-var simulated = []string{"record", "wal", "segment", "inflight", "committer", "metastore", "engine", "cluster", "cluster/wire", "cluster/rpc"}
+var simulated = []string{"record", "wal", "segment", "inflight", "committer", "metastore", "engine", "node", "cluster", "cluster/wire", "cluster/rpc"}
 
 // What to use instead of a forbidden package or name.
 const (

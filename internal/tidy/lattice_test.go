@@ -45,7 +45,9 @@ env < cluster/tcp # sockets and TLS carry bytes; the simulator replaces only thi
 engine, cluster/rpc < cluster # nodes meet above the engine of each; the front is above both
 NONE < internal/buffers # memory to use again, whoever uses it
 internal/buffers < internal/plainhttp # a faster net/http: it knows handlers and time-outs, and no queue
-engine, cluster, schema, auth, internal/plainhttp < server # a front is thin and real: nothing of the simulator is in production
+cluster < node # the parts of a broker meet in one place, for the program and for worlds
+node, sim < cluster/clustertest # a cluster for tests knows no checker
+node, schema, auth, internal/plainhttp < server # a front is thin and real: nothing of the simulator is in production
 server < observe # it hears the engine and the server; neither knows who listens
 NONE < conformance # a black box is judged by who knows nothing of its inside
 NONE < client # a client speaks HTTP and shares no code with what it talks to
@@ -57,7 +59,7 @@ sim/disk < sim/recorder # what happens to real files is told to a simulated disk
 env, sim/disk < sim # the kernel knows no engine, so that no engine is favoured
 sim, sim/disk < sim/choice, sim/shrink # tools of the kernel know no engine
 NONE < sim/model # the reference queue shares no code with the queue that it judges
-engine, cluster, sim, sim/model < sim/check # checkers see the engine through its events and its disk
+node, sim, sim/model < sim/check # checkers see the engine through its events and its disk
 sim/check, sim/shrink < sim/workload # worlds to break the engine in; production never knows of them
 sim/workload < sim/report # reports show runs; no run depends on being shown
 engine, sim/model, sim/recorder < sim/realfs # lives of an engine on real files; worlds know nothing of it

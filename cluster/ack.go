@@ -1,0 +1,190 @@
+package cluster
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"narad/cluster/rpc"
+	"narad/cluster/wire"
+	"narad/engine"
+	"narad/inflight"
+)
+
+// Client is the sender of a request that may have to wait.
+type Client interface {
+	// OnLeave has fn called if the client leaves before stop is called.
+	OnLeave(fn func()) (stop func() bool)
+}
+
+var ackOps = [...]wire.Op{
+	engine.OpAck: wire.OpAck, engine.OpExtend: wire.OpExtend, engine.OpNack: wire.OpNack,
+}
+
+func newAck(op engine.AckOp, topic string, h inflight.Handle) wire.Ack {
+	lease := wire.Lease{Topic: topic, Partition: h.Partition, Offset: h.Offset, Nonce: h.Nonce}
+	return wire.Ack{Op: ackOps[op], Lease: lease}
+}
+
+// Ack settles a message at the owner of its partition. See [Node.AckFor].
+func (n *Node) Ack(topic string, h inflight.Handle) error {
+	return n.AckFor(nil, topic, h, engine.OpAck)
+}
+
+// Extend renews a lease at the owner of its partition. See [Node.AckFor].
+func (n *Node) Extend(topic string, h inflight.Handle) error {
+	return n.AckFor(nil, topic, h, engine.OpExtend)
+}
+
+// Nack releases a lease at the owner of its partition. See [Node.AckFor].
+func (n *Node) Nack(topic string, h inflight.Handle) error {
+	return n.AckFor(nil, topic, h, engine.OpNack)
+}
+
+// AckFor acks, extends or nacks for a client, which may be nil. It returns the result of the
+// owner's engine, or one of two errors: after ErrUnavailable nothing was applied, and after
+// ErrOwnerSilent the outcome is unknown. It waits for the owner for [AckBudget] at most.
+func (n *Node) AckFor(client Client, topic string, h inflight.Handle, op engine.AckOp) error {
+	ack := newAck(op, topic, h)
+	if n.Lone() {
+		return n.applyAck(ack)
+	}
+	if err := n.learnPartition(topic, h.Partition); err != nil {
+		return err
+	}
+	switch owner, err := n.leaseOwner(topic, h.Partition); {
+	case err != nil:
+		return err
+	case owner == n.ID():
+		return n.applyAck(ack)
+	default:
+		return n.acks.to(owner).forward(ack, client)
+	}
+}
+
+// learnPartition asks the leader if a partition is unknown here. Another node may have leased a
+// message of it already.
+func (n *Node) learnPartition(topic string, partition int32) error {
+	if int(partition) < len(n.State().Assignments(topic)) {
+		return nil
+	}
+	return n.CatchUp()
+}
+
+// leaseOwner returns the node that decides about a handle. If the partition does not exist, the
+// engine of this node refuses the handle.
+func (n *Node) leaseOwner(topic string, partition int32) (string, error) {
+	s := n.State()
+	assignments := s.Assignments(topic)
+	if partition < 0 || int(partition) >= len(assignments) || assignments[partition].Owner == n.ID() {
+		return n.ID(), nil
+	}
+	owner, _ := s.Member(assignments[partition].Owner)
+	if !owner.Alive() {
+		return "", engine.ErrOwnerDead
+	}
+	return owner.ID, nil
+}
+
+// AckBatch returns for each handle the result of [Node.AckFor]. It calls all owners at the same
+// time, each with its own handles in their order.
+func (n *Node) AckBatch(topic string, handles []inflight.Handle, op engine.AckOp) []error {
+	if n.Lone() {
+		return n.Engine.AckBatch(topic, handles, op)
+	}
+	results := make([]error, len(handles))
+	places := n.groupHandles(topic, handles, results)
+	var groups []*ackGroup
+	var remote [][]int
+	for _, owner := range slices.Sorted(maps.Keys(places)) {
+		if owner == n.ID() {
+			continue
+		}
+		for part := range slices.Chunk(places[owner], wire.MaxAcks) {
+			acks := make([]wire.Ack, len(part))
+			for i, place := range part {
+				acks[i] = newAck(op, topic, handles[place])
+			}
+			groups, remote = append(groups, n.acks.to(owner).add(acks)), append(remote, part)
+		}
+	}
+	for _, place := range places[n.ID()] {
+		results[place] = n.applyAck(newAck(op, topic, handles[place]))
+	}
+	for g, group := range groups {
+		for i, err := range group.wait() {
+			results[remote[g][i]] = err
+		}
+	}
+	return results
+}
+
+// groupHandles returns the places of the handles by owner. A handle without a live owner gets its
+// result at once.
+func (n *Node) groupHandles(topic string, handles []inflight.Handle, results []error) map[string][]int {
+	var highest int32
+	for _, h := range handles {
+		highest = max(highest, h.Partition)
+	}
+	known := len(n.State().Assignments(topic))
+	doubt := n.learnPartition(topic, highest)
+	places := map[string][]int{}
+	for i, h := range handles {
+		owner, err := n.leaseOwner(topic, h.Partition)
+		if doubt != nil && int(h.Partition) >= known {
+			err = doubt
+		}
+		if results[i] = err; err == nil {
+			places[owner] = append(places[owner], i)
+		}
+	}
+	return places
+}
+
+// applyAck applies an operation to the engine of this node.
+func (n *Node) applyAck(a wire.Ack) (err error) {
+	h := inflight.Handle{Partition: a.Lease.Partition, Offset: a.Lease.Offset, Nonce: a.Lease.Nonce}
+	switch a.Op {
+	case wire.OpExtend:
+		err = n.Engine.Extend(a.Lease.Topic, h)
+	case wire.OpNack:
+		err = n.Engine.Nack(a.Lease.Topic, h)
+	default:
+		err = n.Engine.Ack(a.Lease.Topic, h)
+	}
+	if err != nil && errors.Is(err, engine.ErrElsewhere) { // a move: the client tries again
+		return fmt.Errorf("%w: %v", engine.ErrUnavailable, err)
+	}
+	return err
+}
+
+// handleAcks serves the acks of peers. They touch only memory, so they need no task and wait for no
+// slot.
+func (n *Node) handleAcks() {
+	for _, op := range ackOps {
+		n.calls.Handle(op, rpc.Inline, func(r *rpc.Request) (wire.Message, error) {
+			ack := wire.Ack{Op: op}
+			if err := r.Decode(&ack.Lease); err != nil {
+				return nil, err
+			}
+			return nil, toPeer(n.applyAck(ack))
+		})
+	}
+	n.calls.Handle(wire.OpAckBatch, rpc.Inline, n.serveAckBatch)
+}
+
+func (n *Node) serveAckBatch(r *rpc.Request) (wire.Message, error) {
+	var batch wire.AckBatch
+	if err := r.Decode(&batch); err != nil {
+		return nil, err
+	}
+	results := make([]wire.Error, len(batch.Acks))
+	for i, ack := range batch.Acks {
+		results[i].Status = wire.OK
+		if err := n.applyAck(ack); err != nil {
+			results[i] = wire.Error{Status: statusOf(err), Text: err.Error()}
+		}
+	}
+	return &wire.AckResults{Results: results}, nil
+}

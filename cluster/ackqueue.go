@@ -1,0 +1,243 @@
+package cluster
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"narad/cluster/rpc"
+	"narad/cluster/wire"
+	"narad/engine"
+	"narad/env"
+	"narad/internal/fifo"
+)
+
+// AckBudget is the time that a forwarded ack has for waiting and travelling together (FWD-08).
+const AckBudget = 2 * time.Second
+
+const (
+	ackBatchMax = 64 // queued acks in one call (FWD-05); the batch of one client may be larger
+
+	featureAckBatch rpc.Feature = "ack batch"
+)
+
+var errAckNotSent = fmt.Errorf("%w: too many acks wait for the owner of the partition", engine.ErrUnavailable)
+
+// ackQueues has a queue for each owner, so that owners never wait for each other.
+type ackQueues struct {
+	node *Node
+
+	mu      sync.Mutex // guards byOwner
+	byOwner map[string]*ackQueue
+}
+
+func newAckQueues(n *Node) *ackQueues { return &ackQueues{node: n, byOwner: map[string]*ackQueue{}} }
+
+func (a *ackQueues) to(owner string) *ackQueue {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	q := a.byOwner[owner]
+	if q == nil {
+		q = &ackQueue{node: a.node, owner: owner, free: a.node.opts.AckWindow}
+		a.byOwner[owner] = q
+	}
+	return q
+}
+
+// ackQueue sends the acks for one owner. Each call takes a slot of the window. While a slot is
+// free, an ack leaves at once. Otherwise it waits, and each slot that frees takes a batch along. No
+// slot is free while acks wait, so no ack overtakes another.
+type ackQueue struct {
+	node  *Node
+	owner string
+
+	mu      sync.Mutex // guards the fields below, and the state of the groups
+	free    int
+	waiting fifo.Queue[*ackGroup]
+}
+
+// ackGroup holds the acks of one request for one owner.
+type ackGroup struct {
+	queue    *ackQueue
+	acks     []wire.Ack
+	deadline env.Instant
+	done     *env.Event
+	results  []error // valid once done is set
+
+	sent, withdrawn bool // at most one of them is set
+}
+
+// forward sends one ack and waits for the answer.
+func (q *ackQueue) forward(ack wire.Ack, client Client) error {
+	if q.takeSlot() {
+		err := q.node.calls.Call(q.single(&ack, AckBudget), nil)
+		if next := q.passSlot(); next != nil {
+			q.sendLater(next)
+		}
+		return fromOwner(err)
+	}
+	g := q.add([]wire.Ack{ack})
+	if client != nil {
+		defer client.OnLeave(func() { g.withdraw() })()
+	}
+	return g.wait()[0]
+}
+
+func (q *ackQueue) single(ack *wire.Ack, budget time.Duration) rpc.Call {
+	return rpc.Call{Peer: q.owner, Op: ack.Op, Body: &ack.Lease, Budget: budget}
+}
+
+func (q *ackQueue) takeSlot() bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.free == 0 {
+		return false
+	}
+	q.free--
+	return true
+}
+
+// add sends acks in one call, as soon as there is a slot. It does not wait.
+func (q *ackQueue) add(acks []wire.Ack) *ackGroup {
+	e := q.node.env
+	g := &ackGroup{queue: q, acks: acks, deadline: e.Now().Add(AckBudget), done: e.NewEvent()}
+	q.mu.Lock()
+	atOnce := q.free > 0
+	if atOnce {
+		q.free--
+		g.sent = true
+	} else {
+		q.waiting.Push(g)
+	}
+	q.mu.Unlock()
+	if atOnce {
+		q.sendLater([]*ackGroup{g})
+	}
+	return g
+}
+
+// passSlot returns the groups that get the caller's slot. If none waits, it frees the slot.
+func (q *ackQueue) passSlot() (groups []*ackGroup) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	for size := 0; q.waiting.Len() > 0; q.waiting.Pop() {
+		g := q.waiting.Items()[0]
+		if g.withdrawn || q.node.env.Now() >= g.deadline {
+			continue
+		}
+		if size += len(g.acks); groups != nil && size > ackBatchMax {
+			break
+		}
+		g.sent, groups = true, append(groups, g)
+	}
+	if groups == nil {
+		q.free++
+	}
+	return groups
+}
+
+// sendLater starts a task that keeps a slot for as long as acks wait.
+func (q *ackQueue) sendLater(groups []*ackGroup) {
+	q.node.env.Go("acks", func() {
+		for ; groups != nil; groups = q.passSlot() {
+			if !q.sendBatch(groups) {
+				q.sendSingly(groups)
+			}
+		}
+	})
+}
+
+// sendBatch sends the groups in one call. It reports false if they must go singly.
+func (q *ackQueue) sendBatch(groups []*ackGroup) bool {
+	n := q.node
+	var batch wire.AckBatch
+	for _, g := range groups {
+		batch.Acks = append(batch.Acks, g.acks...)
+	}
+	if len(batch.Acks) == 1 || n.calls.Refuses(q.owner, featureAckBatch) {
+		return false
+	}
+	var reply wire.AckResults
+	budget := groups[len(groups)-1].budget() // the older groups give up by themselves
+	err := n.calls.Call(rpc.Call{Peer: q.owner, Op: wire.OpAckBatch, Body: &batch, Budget: budget}, &reply)
+	if n.calls.NoteRefusal(q.owner, featureAckBatch, err) {
+		n.Emit(AckBatchRefused{q.owner})
+		return false
+	}
+	results := batchResults(len(batch.Acks), reply, err)
+	n.Emit(AckBatchSent{q.owner, results})
+	for _, g := range groups {
+		g.finish(results[:len(g.acks)])
+		results = results[len(g.acks):]
+	}
+	return true
+}
+
+func batchResults(count int, reply wire.AckResults, err error) []error {
+	if err == nil && len(reply.Results) != count {
+		err = fmt.Errorf("%d results for %d acks", len(reply.Results), count)
+	}
+	results := slices.Repeat([]error{fromOwner(err)}, count)
+	for i := 0; err == nil && i < count; i++ {
+		if r := &reply.Results[i]; r.Status != wire.OK {
+			results[i] = fromOwner(r)
+		}
+	}
+	return results
+}
+
+// sendSingly makes one call for each ack. The calls share the slot, and arrive in their order.
+func (q *ackQueue) sendSingly(groups []*ackGroup) {
+	var calls []*rpc.Pending
+	for _, g := range groups {
+		for i := range g.acks {
+			calls = append(calls, q.node.calls.Start(q.single(&g.acks[i], g.budget())))
+		}
+	}
+	for _, g := range groups {
+		results := make([]error, len(g.acks))
+		for i := range results {
+			results[i], calls = fromOwner(calls[0].Wait(nil)), calls[1:]
+		}
+		g.finish(results)
+	}
+}
+
+// budget returns the time that is left. It is never 0, which would mean the default of a call.
+func (g *ackGroup) budget() time.Duration {
+	return cmp.Or(g.deadline.Sub(g.queue.node.env.Now()), -1)
+}
+
+func (g *ackGroup) finish(results []error) {
+	g.results = results
+	g.done.Set()
+}
+
+// withdraw makes sure that the acks are never sent. It reports false if it is too late for that.
+func (g *ackGroup) withdraw() bool {
+	q := g.queue
+	q.mu.Lock()
+	sent, first := g.sent, !g.sent && !g.withdrawn
+	g.withdrawn = !sent
+	q.mu.Unlock()
+	if first {
+		q.node.Emit(AckGivenUp{q.owner})
+		g.finish(g.all(errAckNotSent))
+	}
+	return !sent
+}
+
+// wait returns the results. At the end of the budget they show whether the acks have left.
+func (g *ackGroup) wait() []error {
+	switch {
+	case g.done.WaitUntil(g.deadline):
+		return g.results
+	case g.withdraw():
+		return g.all(errAckNotSent)
+	}
+	return g.all(engine.ErrOwnerSilent)
+}
+
+func (g *ackGroup) all(err error) []error { return slices.Repeat([]error{err}, len(g.acks)) }

@@ -1,0 +1,255 @@
+package cluster
+
+import (
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"narad/cluster/rpc"
+	"narad/cluster/wire"
+	"narad/env"
+	"narad/metastore"
+)
+
+const controllerTick = time.Second
+
+// Reasons why a heartbeat gets no answer.
+var (
+	errNotLeader = errors.New("this node does not lead")
+	errNoServer  = errors.New("the volume has not joined the metastore")
+	errJudged    = errors.New("the member is being marked dead")
+	errBehind    = errors.New("the member has not acted on the last answer")
+	errNoFounder = errors.New("the leader is not a member yet")
+)
+
+// controller does the work of the leader: it hears heartbeats, writes member records, and plans
+// moves. Each node has one, which rests while another node leads. Heartbeats stay in memory; only a
+// change of status goes into the metastore.
+type controller struct {
+	node    *Node
+	loop    *env.Loop
+	refused bool // the last verdict was refused; only the loop uses it
+
+	mu     sync.Mutex // guards the fields below
+	term   uint64     // in which this node began to lead
+	pulses map[string]*pulse
+}
+
+// pulse is the leader's knowledge of one member.
+type pulse struct {
+	heard    env.Instant // on the leader's clock; at first the time when it began to listen
+	volume   string
+	followed uint64 // the version that the member has acted on
+	named    uint64 // the version in the last answer
+	judged   bool   // a dead mark is on its way
+}
+
+func newController(n *Node) *controller { return &controller{node: n, loop: n.env.NewLoop()} }
+
+func (c *controller) start() { c.loop.Start("controller", c.round) }
+func (c *controller) stop()  { c.loop.Stop() }
+
+// leading returns the term in which this node leads. A new term forgets all heartbeats, because
+// another leader may have answered some meanwhile.
+func (c *controller) leading() (term uint64, ok bool) {
+	leader, term := c.node.store.Leader()
+	if leader != c.node.ID() || c.node.stopping.Load() {
+		return 0, false
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.pulses == nil || term > c.term {
+		c.term, c.pulses = term, map[string]*pulse{}
+	}
+	return term, true
+}
+
+func (c *controller) leadsIn(term uint64) bool {
+	now, ok := c.leading()
+	return ok && now == term
+}
+
+// withPulse runs fn on the pulse of a member, under the lock. The node must have led.
+func (c *controller) withPulse(id string, fn func(*pulse)) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.pulses[id] == nil {
+		c.pulses[id] = &pulse{heard: c.node.env.Now()}
+	}
+	fn(c.pulses[id])
+}
+
+func (c *controller) serveHeartbeat(r *rpc.Request) (wire.Message, error) {
+	var beat wire.Heartbeat
+	if err := r.Decode(&beat); err != nil {
+		return nil, err
+	}
+	version, err := c.hear(r.Peer, beat)
+	return &wire.Version{Sequence: version}, err
+}
+
+// hear takes a heartbeat. It returns a confirmed version in which the member is alive.
+func (c *controller) hear(id string, beat wire.Heartbeat) (version uint64, err error) {
+	term, ok := c.leading()
+	if !ok {
+		return 0, errNotLeader
+	}
+	server, _ := c.node.server(id)
+	if server.Volume != beat.Volume {
+		return 0, errNoServer
+	}
+	if c.withPulse(id, func(p *pulse) { err = p.hear(beat, c.node.env.Now()) }); err != nil {
+		return 0, err
+	}
+	if err := c.admit(server, beat); err != nil {
+		return 0, err
+	}
+	if !c.leadsIn(term) {
+		return 0, errNotLeader
+	}
+	version = c.node.store.Version()
+	c.withPulse(id, func(p *pulse) { p.named = version })
+	return version, nil
+}
+
+// hear notes a heartbeat. A member that applies nothing counts as silent, so that it cannot block a
+// delete for ever.
+func (p *pulse) hear(beat wire.Heartbeat, now env.Instant) error {
+	switch {
+	case p.judged:
+		return errJudged
+	case beat.Volume == p.volume && beat.Followed < p.named:
+		return errBehind
+	}
+	*p = pulse{heard: now, volume: beat.Volume, followed: beat.Followed}
+	return nil
+}
+
+// admit brings the record of a member into line with its heartbeat. The store confirms its majority
+// even if nothing changes.
+func (c *controller) admit(server metastore.Server, beat wire.Heartbeat) error {
+	return c.node.editMember(server.Node, func(s *metastore.State, m *metastore.Member) error {
+		switch now, _ := c.node.server(m.ID); {
+		case now.Volume != beat.Volume:
+			return errNoServer
+		case len(s.Members()) == 0 && m.ID != c.node.ID(): // the first member gets all partitions
+			return errNoFounder
+		case m.Removed && m.Volume == beat.Volume:
+			return metastore.ErrMemberRemoved
+		}
+		if arrives := m.Volume == "" || !m.Alive(); arrives && s.Topics() > 0 {
+			m.Filling = true
+		}
+		m.Volume, m.Addr, m.APIAddr, m.Level = beat.Volume, server.Addr, beat.APIAddr, beat.Level
+		m.Dead, m.Removed = false, false
+		return nil
+	})
+}
+
+// editMember lets edit change the newest record of a member. The record of an unknown member has
+// only its ID. edit may run several times.
+func (n *Node) editMember(id string, edit func(*metastore.State, *metastore.Member) error) error {
+	var before, after metastore.Member
+	err := n.store.Propose(func(s *metastore.State) (metastore.Change, error) {
+		before, _ = s.Member(id)
+		before.ID = id
+		after = before
+		if err := edit(s, &after); err != nil || after == before {
+			return metastore.Change{}, err
+		}
+		return metastore.PutMember(after), nil
+	})
+	if err == nil && after != before {
+		n.Emit(MemberChanged{before, after})
+	}
+	return err
+}
+
+// round does each duty once. A duty that fails is due again in the next round.
+func (c *controller) round() env.Instant {
+	if term, ok := c.leading(); ok {
+		c.judge(term)
+		c.dropEnds()
+	}
+	return c.node.env.Now().Add(controllerTick)
+}
+
+// judge marks the silent members dead.
+func (c *controller) judge(term uint64) {
+	var silent []string
+	for _, m := range c.node.State().Members() {
+		if m.Alive() && c.silence(m.ID) >= DeadAfter {
+			silent = append(silent, m.ID)
+		}
+	}
+	refused := len(silent) > 0 && !c.node.majorityWithout(c.node.State(), silent)
+	if refused && !c.refused {
+		c.node.Emit(VerdictRefused{silent})
+	}
+	c.refused = refused
+	for _, id := range silent {
+		if server, _ := c.node.server(id); !refused || !server.Voter {
+			c.markDead(id, term)
+		}
+	}
+}
+
+// silence returns the time since the last heartbeat of a member.
+func (c *controller) silence(id string) (d time.Duration) {
+	c.withPulse(id, func(p *pulse) { d = c.node.env.Now().Sub(p.heard) })
+	return d
+}
+
+// markDead writes the dead mark, unless a heartbeat came first. Later heartbeats get no answer
+// until the mark is decided.
+func (c *controller) markDead(id string, term uint64) {
+	c.withPulse(id, func(p *pulse) { p.judged = true })
+	defer c.withPulse(id, func(p *pulse) { p.judged = false })
+	_ = c.node.editMember(id, func(_ *metastore.State, m *metastore.Member) error {
+		if m.Alive() && c.leadsIn(term) && c.silence(id) >= DeadAfter {
+			m.Dead = true
+		}
+		return nil
+	})
+}
+
+// majorityWithout reports whether most voters are alive and not among the given members.
+func (n *Node) majorityWithout(s *metastore.State, ids []string) bool {
+	voters := n.voters()
+	return 2*countAlive(s, voters, ids...) > len(voters)
+}
+
+func (n *Node) voters() (ids []string) {
+	for _, s := range n.store.Servers() {
+		if s.Voter {
+			ids = append(ids, s.Node)
+		}
+	}
+	return ids
+}
+
+func countAlive(s *metastore.State, ids []string, except ...string) (alive int) {
+	for _, id := range ids {
+		if m, found := s.Member(id); found && m.Alive() && !slices.Contains(except, id) {
+			alive++
+		}
+	}
+	return alive
+}
+
+// dropEnds drops the ends of topics that all live members have reported. The node that deletes a
+// topic does that itself, unless it crashes.
+func (c *controller) dropEnds() {
+	s := c.node.State()
+	known := s.Sequence()
+	for _, m := range s.Members() {
+		if m.Alive() {
+			c.withPulse(m.ID, func(p *pulse) { known = min(known, p.followed) })
+		}
+	}
+	plan := metastore.EndsKnown(known)
+	if change, _ := plan(s); !change.IsNone() {
+		_ = c.node.store.Propose(plan)
+	}
+}

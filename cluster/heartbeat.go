@@ -1,0 +1,83 @@
+package cluster
+
+import (
+	"sync/atomic"
+	"time"
+
+	"narad/cluster/rpc"
+	"narad/cluster/wire"
+	"narad/env"
+	"narad/metastore"
+)
+
+// Times of membership (AVL-09). The gap between sureFor and DeadAfter covers clocks that run at
+// different rates.
+const (
+	DeadAfter = 30 * time.Second // silence after which the leader marks a member dead
+
+	sureFor        = 25 * time.Second
+	heartbeatEvery = 5 * time.Second
+	heartbeatRetry = 250 * time.Millisecond
+	heartbeatWait  = 3 * time.Second // for the answer
+)
+
+// heart is the task that sends this node's heartbeats to the leader.
+type heart struct {
+	node      *Node
+	loop      *env.Loop
+	confirmed atomic.Pointer[env.Instant] // see Node.Confirmed
+}
+
+func newHeart(n *Node) *heart { return &heart{node: n, loop: n.env.NewLoop()} }
+
+func (h *heart) start() { h.loop.Start("heartbeat", h.beat) }
+func (h *heart) stop()  { h.loop.Stop() }
+
+func (h *heart) beat() env.Instant {
+	n := h.node
+	sent := n.env.Now() // the leader hears it later, so its count of the silence ends later
+	version, err := h.send()
+	if err != nil || !n.AwaitFollowed(version, n.env.Now().Add(time.Second)) {
+		return n.env.Now().Add(heartbeatRetry)
+	}
+	h.confirmed.Store(&sent)
+	return sent.Add(heartbeatEvery)
+}
+
+func (h *heart) send() (version uint64, err error) {
+	n := h.node
+	beat := wire.Heartbeat{
+		Volume: n.Volume(), APIAddr: n.opts.APIAddr, Level: n.opts.Level, Followed: n.Followed(),
+	}
+	leader, _ := n.store.Leader()
+	switch leader {
+	case "":
+		return 0, metastore.ErrNoLeader
+	case n.ID():
+		return n.controller.hear(n.ID(), beat)
+	}
+	var answer wire.Version
+	call := rpc.Call{Peer: leader, Op: wire.OpHeartbeat, Body: &beat, Budget: heartbeatWait}
+	err = n.calls.Call(call, &answer)
+	return answer.Sequence, err
+}
+
+// Confirmed returns the time at which the node sent its newest answered heartbeat. The node has
+// acted on all changes before that time, and no leader marks it dead within [DeadAfter] of it. ok
+// is false until the first answer after a start.
+func (n *Node) Confirmed() (at env.Instant, ok bool) {
+	if n.Lone() {
+		return n.env.Now(), true
+	}
+	if sent := n.heart.confirmed.Load(); sent != nil {
+		return *sent, true
+	}
+	return 0, false
+}
+
+// Sure reports whether the node knows that it is not marked dead. While it is sure, no delete or
+// purge is answered before this node has acted on it.
+func (n *Node) Sure() bool {
+	at, ok := n.Confirmed()
+	return ok && n.env.Now() < at.Add(sureFor)
+}

@@ -1,0 +1,47 @@
+package cluster
+
+import (
+	"fmt"
+
+	"narad/engine"
+	"narad/metastore"
+)
+
+var errLeaving = fmt.Errorf("%w: this node leaves the cluster; use another one", engine.ErrUnavailable)
+
+// Produce is [engine.Engine.Produce]. It needs no other node for a topic that is known here: the
+// dispatcher finds the owner later.
+func (n *Node) Produce(m engine.Message) error {
+	return n.produce(func() error { return n.Engine.Produce(m) })
+}
+
+// ProduceBatch is like [Node.Produce], for [engine.Engine.ProduceBatch].
+func (n *Node) ProduceBatch(topic string, messages []engine.Message) error {
+	return n.produce(func() error { return n.Engine.ProduceBatch(topic, messages) })
+}
+
+func (n *Node) produce(accept func() error) error {
+	if n.Lone() {
+		return accept()
+	}
+	n.producing.Add(1) // before the check, so that Status misses no produce
+	defer n.producing.Add(-1)
+	if err := n.takesProduces(); err != nil {
+		return err
+	}
+	return n.informed(accept)
+}
+
+func (n *Node) takesProduces() error {
+	if n.leaves(n.State()) {
+		return errLeaving
+	}
+	return nil
+}
+
+// leaves reports whether this node is in the last step of a decommission, or past it. Its ingress
+// log must then run empty.
+func (n *Node) leaves(s *metastore.State) bool {
+	me, _ := s.Member(n.ID())
+	return me.Volume == n.Volume() && (me.Removed || me.Draining && !s.Names(me.ID))
+}

@@ -1,0 +1,123 @@
+package cluster
+
+import (
+	"time"
+
+	"narad/cluster/rpc"
+	"narad/cluster/wire"
+	"narad/metastore"
+)
+
+// reportWait is how long an operator's question waits for other nodes.
+const reportWait = 2 * time.Second
+
+// Status is the report of a node about itself.
+type Status struct {
+	Volume    string
+	Version   uint64 // of its replica
+	Leaving   bool   // it refuses produces, as the last step of its decommission
+	Producing int64  // produces in progress
+	Backlog   uint64 // accepted messages that may not be in their partitions yet
+	// Silence is the time since the last heartbeat of each member. Only the leader has it.
+	Silence map[string]time.Duration
+}
+
+// Status returns the report of this node. It reads the figures in the order in which a message
+// passes them. So a node that is leaving and reports two zeros holds no message.
+func (n *Node) Status() Status {
+	s := n.State()
+	status := Status{Volume: n.Volume(), Version: s.Sequence(), Leaving: n.leaves(s)}
+	status.Producing = n.producing.Load()
+	in := n.Ingress()
+	status.Backlog = in.Next - in.Checkpoint
+	for _, parked := range n.Parked() {
+		status.Backlog += uint64(max(parked.Messages, 1)) // the size may be unknown
+	}
+	if !n.Lone() {
+		status.Silence = n.controller.silences()
+	}
+	return status
+}
+
+func (c *controller) silences() map[string]time.Duration {
+	if _, ok := c.leading(); !ok {
+		return nil
+	}
+	all := map[string]time.Duration{}
+	for _, m := range c.node.State().Members() {
+		all[m.ID] = c.silence(m.ID)
+	}
+	return all
+}
+
+func (n *Node) serveStatus(*rpc.Request) (wire.Message, error) {
+	return &wire.Report{Value: new(n.Status())}, nil
+}
+
+// StatusOf asks a member for its report.
+func (n *Node) StatusOf(id string) (s Status, err error) {
+	if id == n.ID() || n.Lone() {
+		return n.Status(), nil
+	}
+	call := rpc.Call{Peer: id, Op: wire.OpStatus, Budget: reportWait}
+	err = n.calls.Call(call, &wire.Report{Value: &s})
+	return s, err
+}
+
+// MemberView describes a member for operators.
+type MemberView struct {
+	metastore.Member
+	metastore.Load
+	Voter, Leader bool
+
+	// Only AskMembers fills these.
+	Silence   time.Duration // since its last heartbeat; 0 if the leader did not answer
+	Status    *Status       // nil if the member was not asked or did not answer
+	StatusErr error
+}
+
+// Members describes the members from this node's replica, without the removed ones. A lone node has
+// no members.
+func (n *Node) Members() (views []MemberView) {
+	if n.Lone() {
+		return nil
+	}
+	s := n.State()
+	leader, _ := n.store.Leader()
+	for _, m := range s.Members() {
+		if server, _ := n.server(m.ID); !m.Removed {
+			views = append(views, MemberView{
+				Member: m, Load: s.Load(m.ID), Voter: server.Voter, Leader: m.ID == leader,
+			})
+		}
+	}
+	return views
+}
+
+// AskMembers is like Members. It also asks the leader and the draining members for their reports,
+// or all members if all is set. It takes two seconds at most.
+func (n *Node) AskMembers(all bool) []MemberView {
+	views := n.Members()
+	asking := n.env.NewGroup()
+	for i := range views {
+		if v := &views[i]; all || v.Leader || v.Draining {
+			asking.Go("status of "+v.ID, func() { n.ask(v) })
+		}
+	}
+	asking.Wait()
+	for _, v := range views {
+		if v.Leader && v.Status != nil {
+			for i := range views {
+				views[i].Silence = v.Status.Silence[views[i].ID]
+			}
+		}
+	}
+	return views
+}
+
+func (n *Node) ask(v *MemberView) {
+	status, err := n.StatusOf(v.ID)
+	if v.StatusErr = err; err == nil {
+		v.Status = &status
+	}
+}

@@ -1,0 +1,153 @@
+package cluster
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+
+	"narad/cluster/rpc"
+	"narad/cluster/wire"
+	"narad/engine"
+)
+
+// Reasons why a survey lacks the figures of a partition.
+const (
+	OwnerDead        = "dead"
+	OwnerUnreachable = "unreachable"
+	OwnerUnknown     = "unknown" // the owner answered, and cannot read the partition now
+	OwnerUnassigned  = "unassigned"
+)
+
+// Survey describes a topic with the figures of its owners.
+type Survey struct {
+	Topic      engine.Topic
+	Waiting    int // consumes that wait, at this node and at the owners
+	Partitions []PartitionSurvey
+}
+
+// PartitionSurvey describes one partition.
+type PartitionSurvey struct {
+	engine.PartitionView
+	Owner          string // empty on a lone node
+	Missing        string // why there are no figures; empty if there are
+	ParkedMessages int64  // at the owner
+	// OldestAgeMs is the age of the first unconsumed message by the owner's clock; 0: none.
+	OldestAgeMs int64
+}
+
+// FirstUnconsumed returns the lowest retained offset that is not settled.
+func (p *PartitionSurvey) FirstUnconsumed() int64 { return max(p.Committed+1, p.Oldest) }
+
+// Unsettled returns the number of messages that wait or are leased.
+func (p *PartitionSurvey) Unsettled() int64 {
+	return p.HighWatermark - p.FirstUnconsumed() - int64(p.AckedAhead)
+}
+
+// Survey describes one partition of a topic, or all for engine.AnyPartition. It asks all owners at
+// the same time and waits two seconds at most. It leaves no partition log open that was closed.
+func (n *Node) Survey(topic string, partition int32) (Survey, error) {
+	t, err := n.Topic(topic)
+	if err != nil {
+		return Survey{}, err
+	}
+	if partition < engine.AnyPartition || partition >= t.Partitions {
+		text := fmt.Sprintf("partition %d, topic %s has 0 to %d", partition, topic, t.Partitions-1)
+		return Survey{}, &textError{text, engine.ErrInvalid}
+	}
+	owned := n.byOwner(t, partition)
+	parts := make([]Survey, len(owned))
+	asking := n.env.NewGroup()
+	for i, owner := range slices.Sorted(maps.Keys(owned)) {
+		question := wire.Survey{Topic: topic, Partitions: owned[owner]}
+		asking.Go("survey", func() { parts[i] = n.surveyAt(owner, question) })
+	}
+	asking.Wait()
+	all := Survey{Topic: t}
+	for _, part := range parts {
+		all.Waiting += part.Waiting
+		all.Partitions = append(all.Partitions, part.Partitions...)
+	}
+	slices.SortFunc(all.Partitions, func(a, b PartitionSurvey) int { return int(a.Partition - b.Partition) })
+	return all, nil
+}
+
+// byOwner groups the wanted partitions. This node always has a group, because consumes wait here.
+func (n *Node) byOwner(t engine.Topic, only int32) map[string][]int32 {
+	owned := map[string][]int32{n.ID(): nil}
+	assignments := n.State().Assignments(t.Name)
+	for p := range t.Partitions {
+		owner := ""
+		if n.Lone() {
+			owner = n.ID()
+		} else if int(p) < len(assignments) {
+			owner = assignments[p].Owner
+		}
+		if only == engine.AnyPartition || only == p {
+			owned[owner] = append(owned[owner], p)
+		}
+	}
+	return owned
+}
+
+func (n *Node) surveyAt(owner string, q wire.Survey) (s Survey) {
+	missing := OwnerUnreachable
+	call := rpc.Call{Peer: owner, Op: wire.OpSurvey, Body: &q, Budget: reportWait}
+	switch m, found := n.State().Member(owner); {
+	case owner == n.ID():
+		return n.surveyHere(q)
+	case !found:
+		missing = OwnerUnassigned
+	case !m.Alive():
+		missing = OwnerDead
+	case n.calls.Call(call, &wire.Report{Value: &s}) == nil:
+		return s
+	}
+	return blankSurvey(q, owner, missing)
+}
+
+func blankSurvey(q wire.Survey, owner, missing string) (s Survey) {
+	for _, p := range q.Partitions {
+		view := engine.PartitionView{Partition: p}
+		s.Partitions = append(s.Partitions, PartitionSurvey{PartitionView: view, Owner: owner, Missing: missing})
+	}
+	return s
+}
+
+func (n *Node) serveSurvey(r *rpc.Request) (wire.Message, error) {
+	var q wire.Survey
+	if err := r.Decode(&q); err != nil {
+		return nil, err
+	}
+	return &wire.Report{Value: new(n.surveyHere(q))}, nil
+}
+
+func (n *Node) surveyHere(q wire.Survey) Survey {
+	for _, p := range q.Partitions {
+		_ = n.Learn(q.Topic, p) // the view shows a failure
+	}
+	view, _ := n.Describe(q.Topic) // after a failure it has no partitions
+	s := blankSurvey(q, n.ID(), OwnerUnknown)
+	s.Waiting = view.Parked
+	for i, p := range q.Partitions {
+		if p >= 0 && int(p) < len(view.Partitions) {
+			n.fill(&s.Partitions[i], q.Topic, view.Partitions[p])
+		}
+	}
+	return s
+}
+
+func (n *Node) fill(p *PartitionSurvey, topic string, view engine.PartitionView) {
+	p.PartitionView = view
+	if view.Parked != nil {
+		p.ParkedMessages, p.Parked = view.Parked.Messages, nil
+	}
+	if !view.LogKnown {
+		return
+	}
+	p.Missing = ""
+	if view.ConsumerKnown && p.Unsettled() > 0 {
+		if at, ok := n.CommittedAt(topic, p.Partition, p.FirstUnconsumed()); ok {
+			p.OldestAgeMs = max(n.env.Wall().UnixMilli()-at, 1)
+		}
+	}
+}

@@ -1,0 +1,95 @@
+package cluster
+
+import (
+	"time"
+
+	"narad/engine"
+	"narad/metastore"
+)
+
+// formingWait is how long the first topic waits for the initial members.
+const formingWait = 2 * time.Second
+
+// Topic returns the settings of a topic. For an unknown name it asks the leader.
+func (n *Node) Topic(name string) (t engine.Topic, err error) {
+	err = n.informed(func() error {
+		t, err = n.Engine.Topic(name)
+		return err
+	})
+	return t, err
+}
+
+// CreateTopic is [engine.Engine.CreateTopic] for the cluster. It can take up to [EndWait] if a
+// topic of that name was just deleted and a member is silent.
+func (n *Node) CreateTopic(spec engine.TopicSpec) (engine.Topic, error) {
+	if err := n.CatchUp(); err != nil {
+		return engine.Topic{}, err
+	}
+	n.awaitForming()
+	// Others can use the topic as soon as it exists, so the wait comes first.
+	if err := n.awaitEnd(spec.Name); err != nil {
+		return engine.Topic{}, err
+	}
+	t, err := n.Engine.CreateTopic(spec)
+	if err == nil {
+		err = n.awaitEnd(spec.Name) // a delete may have come in between
+	}
+	return t, n.Spread(err)
+}
+
+// awaitForming gives the initial members of a new cluster a moment to arrive.
+func (n *Node) awaitForming() {
+	until := n.env.Now().Add(formingWait)
+	for !n.Lone() && n.env.Now() < until {
+		if s := n.State(); s.Topics() > 0 || len(s.Members()) >= max(n.opts.Expected, 1) {
+			return
+		}
+		n.env.Sleep(50 * time.Millisecond)
+	}
+}
+
+// AlterTopic is [engine.Engine.AlterTopic] for the cluster.
+func (n *Node) AlterTopic(name string, patch engine.TopicPatch) (engine.Topic, error) {
+	if err := n.CatchUp(); err != nil {
+		return engine.Topic{}, err
+	}
+	t, err := n.Engine.AlterTopic(name, patch)
+	return t, n.Spread(err)
+}
+
+// DeleteTopic is [engine.Engine.DeleteTopic] for the cluster. After a nil error no live member
+// takes a message for the topic. It can take up to [EndWait] if a member is silent.
+func (n *Node) DeleteTopic(name string) error {
+	if err := n.CatchUp(); err != nil {
+		return err
+	}
+	if err := n.Engine.DeleteTopic(name); err != nil {
+		return err
+	}
+	return n.awaitEnd(name)
+}
+
+// PurgeTopic is [engine.Engine.PurgeTopic] for the cluster. It waits as [Node.DeleteTopic] does.
+func (n *Node) PurgeTopic(name string) (engine.Topic, error) {
+	if err := n.CatchUp(); err != nil {
+		return engine.Topic{}, err
+	}
+	t, err := n.Engine.PurgeTopic(name)
+	if err != nil {
+		return t, err
+	}
+	return t, n.awaitEnd(name)
+}
+
+// awaitEnd waits until no sure member takes messages for an earlier topic of this name (C1).
+func (n *Node) awaitEnd(name string) error {
+	end, open := n.State().End(name)
+	if !open || n.Lone() {
+		return nil
+	}
+	if err := n.AwaitMembers(end.Sequence); err != nil {
+		return err
+	}
+	_ = n.store.Propose(metastore.EndsKnown(end.Sequence)) // after a failure the controller does it
+	return nil
+}

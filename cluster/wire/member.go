@@ -1,0 +1,61 @@
+package wire
+
+import "encoding/json"
+
+// Operations between members.
+var (
+	OpHeartbeat = newOp(1, "heartbeat") // Heartbeat → Version; only the leader answers
+	OpFollow    = newOp(2, "follow")    // Version → nothing, when the node has acted on it
+	OpStatus    = newOp(3, "status")    // nothing → Report
+	OpSurvey    = newOp(4, "survey")    // Survey → Report
+)
+
+// Heartbeat shows the leader that a member is alive. It carries no time (TOK-35).
+type Heartbeat struct {
+	Volume   string
+	APIAddr  string
+	Level    int
+	Followed uint64 // the version of the metastore that the member has acted on
+}
+
+// Fields implements [Message].
+func (m *Heartbeat) Fields(c *Codec) {
+	String(c, &m.Volume)
+	String(c, &m.APIAddr)
+	Int(c, &m.Level)
+	Int(c, &m.Followed)
+}
+
+// Version is a version of the metastore.
+type Version struct{ Sequence uint64 }
+
+// Fields implements [Message].
+func (m *Version) Fields(c *Codec) { Int(c, &m.Sequence) }
+
+// Survey asks an owner for the figures of some partitions.
+type Survey struct {
+	Topic      string
+	Partitions []int32
+}
+
+// Fields implements [Message].
+func (m *Survey) Fields(c *Codec) {
+	String(c, &m.Topic)
+	List(c, &m.Partitions, 1<<20, Int[int32])
+}
+
+// Report carries figures for operators as JSON, so that a release can add some. Value is a pointer
+// to a type that JSON can encode.
+type Report struct{ Value any }
+
+// Fields implements [Message].
+func (m *Report) Fields(c *Codec) {
+	var text []byte
+	if !c.Decoding() {
+		text, _ = json.Marshal(m.Value) // after a failure the decoder refuses the empty text
+	}
+	Bytes(c, &text)
+	if c.Decoding() {
+		c.Check(json.Unmarshal(text, m.Value) == nil)
+	}
+}
