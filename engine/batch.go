@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 
-	"narad/env"
 	"narad/segment"
 )
 
@@ -55,7 +54,7 @@ func (e *Engine) ConsumeBatch(r *ConsumeRequest, count int) ([]*Delivery, error)
 			continue
 		case err != nil:
 			return nil, err
-		case r.isCancelled():
+		case r.Cancelled():
 			b.cut(0, CauseCancel)
 			return nil, ErrCancelled
 		}
@@ -87,9 +86,10 @@ func (b *batch) add(d *Delivery) {
 // batch is still empty. It returns the failure of a partition only if the partitions before it had
 // no message (CON-15).
 func (b *batch) scan(pinned int32) error {
-	err := b.topic.pass(pinned, func(p *partition, log *segment.Log, now env.Instant) (bool, bool, error) {
-		quick, err := b.drain(p, log, now)
-		return b.full(), quick, err
+	var clock scanClock
+	err := b.topic.pass(pinned, func(p *partition, log *segment.Log) (bool, error) {
+		err := b.drain(p, log, &clock)
+		return b.full(), err
 	})
 	switch {
 	case len(b.items) > 0:
@@ -102,29 +102,24 @@ func (b *batch) scan(pinned int32) error {
 }
 
 // drain takes the messages of one partition until it has no more or the batch is full.
-func (b *batch) drain(p *partition, log *segment.Log, now env.Instant) (quick bool, err error) {
-	quick = true
+func (b *batch) drain(p *partition, log *segment.Log, clock *scanClock) error {
 	for last := b.lastOf(p.index); !b.full(); {
-		if !quick {
-			now = p.topic.engine.env.Now()
-		}
-		d, q, err := p.take(log, now, HandoutScan)
-		quick = quick && q
+		d, err := p.take(log, clock, HandoutScan)
 		if errors.Is(err, ErrEmpty) {
-			return quick, nil
+			return nil
 		}
 		if err != nil {
-			return quick, err
+			return err
 		}
 		// a lower offset became available during the read: leave it to the next request (CON-49)
 		if d.Offset < last {
 			b.topic.release(d, CauseCut)
-			return quick, nil
+			return nil
 		}
 		last = d.Offset
 		b.add(d)
 	}
-	return quick, nil
+	return nil
 }
 
 // lastOf returns the highest offset taken from a partition, -1 for none.

@@ -105,7 +105,7 @@ func BenchmarkPERF03(b *testing.B) {
 				all := t.partitions()
 				start := t.start.Add(1)
 				for i := range uint32(partitions) {
-					if _, _, err := all[(start+i)%uint32(partitions)].take(nil, 0, HandoutScan); err == nil {
+					if _, err := all[(start+i)%uint32(partitions)].take(nil, new(scanClock), HandoutScan); err == nil {
 						b.Fatal("a message")
 					}
 				}

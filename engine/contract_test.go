@@ -519,8 +519,7 @@ func TestSkipsAreCountedAgain(t *testing.T) {
 	}
 }
 
-// LOG-21, CON-13: a pass over many partitions resolves their logs under one lock, looks at the
-// openings of the topic once and reads the clock once, as long as nothing is opened meanwhile.
+// LOG-21, CON-13: a pass over many partitions resolves their logs under one lock.
 func TestManyLogsAtOnce(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -528,25 +527,18 @@ func TestManyLogsAtOnce(t *testing.T) {
 		require.Empty(t, l.unsettled()) // opens them all
 		l.call(func(e *Engine) {
 			topic := e.topics["t"]
-			instants := map[env.Instant]int{}
-			first := true
-			err := topic.pass(AnyPartition, func(p *partition, log *segment.Log, now env.Instant) (bool, bool, error) {
-				if first {
-					first = false
-					require.Nil(t, log, "the first is resolved by the visit")
-					return false, true, nil
+			visits := 0
+			err := topic.pass(AnyPartition, func(_ *partition, log *segment.Log) (bool, error) {
+				visits++
+				require.Equal(t, visits == 1, log == nil, "only the first is resolved by the visit")
+				if visits == 2 {
+					topic.logs.mu.Lock() // a second look-up would hang, which fails the world
 				}
-				require.NotNil(t, log)
-				instants[now]++
-				if len(instants) == 1 && instants[now] == 1 {
-					// who needs the table again waits for ever, which fails the world
-					topic.logs.mu.Lock()
-				}
-				return false, true, nil
+				return false, nil
 			})
 			topic.logs.mu.Unlock()
 			require.NoError(t, err)
-			require.Len(t, instants, 1)
+			require.Equal(t, 8, visits)
 		})
 	})
 }

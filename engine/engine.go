@@ -17,6 +17,7 @@ import (
 	"narad/metastore"
 	"narad/segment"
 	"narad/vfs"
+	"narad/waitqueue"
 	"narad/wal"
 )
 
@@ -51,7 +52,7 @@ type Engine struct {
 	wal         *wal.Log
 	committer   *committer.Committer
 	dispatcher  *dispatch.Dispatcher
-	pump        *pump
+	pump        *waitqueue.Pump
 	sweeper     *env.Loop
 	cleaner     *cleaner
 	bounds      *segment.FileShare  // of the logs
@@ -122,10 +123,10 @@ func (e *Engine) recover() (err error) {
 	if err != nil {
 		return err
 	}
+	e.pump = waitqueue.NewPump(e.env)
 	if err := e.openMetastore(mark); err != nil {
 		return err
 	}
-	e.pump = newPump(e)
 	if err := e.openWAL(mark); err != nil {
 		return err
 	}
@@ -150,7 +151,7 @@ func (e *Engine) recover() (err error) {
 	e.sweeper = e.env.NewLoop()
 	e.emit(Opened{Clean: mark != nil, New: fresh}) // before the first event of a task
 	e.dispatcher.Start(e.wal)
-	e.pump.start()
+	e.pump.Start()
 	e.startSweeper()
 	e.cleaner.start()
 	e.retention = e.startRetention()
@@ -242,7 +243,7 @@ func (e *Engine) Close() error {
 	e.wakeAllWaiters()
 	e.gate.wait()
 	e.dispatcher.Stop()
-	e.pump.stop()
+	e.pump.Stop()
 	e.sweeper.Stop()
 	e.cleaner.stop()
 	e.retention.stop()

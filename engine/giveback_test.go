@@ -72,8 +72,8 @@ func TestPutBackForAPassingReason(t *testing.T) {
 					require.True(t, topic.waiting.Join(&w.Entry, func() {}))
 				}
 				require.Same(t, &w.Entry, topic.waiting.Pop(AnyPartition))
-				e.pump.putBack(topic, w, again)
-				require.Equal(t, again, topic.marked)
+				topic.putBack(w, again)
+				require.Equal(t, again, e.pump.Backlog() > 0)
 				require.True(t, topic.waiting.Leave(&w.Entry, func() {}))
 				require.True(t, topic.waiting.Leave(&other.Entry, func() {}))
 			}

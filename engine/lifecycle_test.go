@@ -426,7 +426,7 @@ func TestReservationOnASuccessor(t *testing.T) {
 			}
 
 			leases := count[Leased](l)
-			_, _, err = p.take(log, e.env.Now(), HandoutScan)
+			_, err = p.take(log, new(scanClock), HandoutScan)
 			require.ErrorIs(t, err, errRetired)
 			require.Equal(t, leases+1, count[Leased](l), "it did reserve")
 			require.Equal(t, 1, count[LeaseEnded](l), "and gave it back")
@@ -691,7 +691,7 @@ func TestNameChurn(t *testing.T) {
 		left := e.dispatcher.State()
 		require.Zero(t, left.Queues)
 		require.Equal(t, left.Next, left.Checkpoint, "nothing of a deleted topic holds the checkpoint back")
-		require.Empty(t, e.pump.dirty)
+		require.Zero(t, e.pump.Backlog())
 		require.Empty(t, l.directories())
 	})
 }

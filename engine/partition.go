@@ -188,7 +188,6 @@ func (p *partition) open() (*segment.Log, error) {
 	}
 	p.queue.fence.Lock()
 	defer p.queue.fence.Unlock()
-	p.topic.opens.Add(1)
 	log, err := p.openFenced()
 	if err != nil {
 		return nil, err

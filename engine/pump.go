@@ -2,20 +2,17 @@ package engine
 
 import (
 	"errors"
-	"sync"
 
+	"narad/engine/event"
 	"narad/env"
+	"narad/ident"
 	"narad/waitqueue"
 )
 
 // notify has the topic pumped because records may have become available: the high watermark rose, a
 // lease ended, there is room under a cap, or a log was closed (PUMP-06, Q-20). Without a waiter
 // notify is one atomic load and allocates nothing (PUMP-08, PUMP-09).
-func (t *topic) notify() {
-	if t.waiting.Present() {
-		t.engine.pump.mark(t)
-	}
-}
+func (t *topic) notify() { t.waiting.Notify() }
 
 // Outcomes of a wait that are no answer to the client. The request starts over with the rest of its
 // wait.
@@ -47,8 +44,8 @@ func (t *topic) park(r *ConsumeRequest, deadline env.Instant) (*Delivery, error)
 	e := t.engine
 	w := newWaiter(r.Partition)
 	w.ready.Init(e.env)
-	r.attach(w)
-	defer r.attach(nil)
+	r.Attach(w)
+	defer r.Attach(nil)
 	if r.Waiting != nil {
 		r.Waiting()
 	}
@@ -57,9 +54,9 @@ func (t *topic) park(r *ConsumeRequest, deadline env.Instant) (*Delivery, error)
 		return nil, errRetired
 	}
 	// a message that was there before the request must not wait for the next commit (PUMP-05)
-	e.pump.mark(t)
-	if e.gate.isClosed() || r.isCancelled() {
-		// Close or Cancel may have looked at the queue before the request joined it
+	t.waiting.Mark()
+	if e.gate.isClosed() || r.Cancelled() || r.waitEnded.Load() {
+		// Close, Cancel or EndWait may have come before the request joined the queue
 		w.ready.Unpark()
 	}
 	for {
@@ -68,13 +65,13 @@ func (t *topic) park(r *ConsumeRequest, deadline env.Instant) (*Delivery, error)
 		switch {
 		case t.waiting.IsServed(&w.Entry):
 			return t.served(w)
-		case r.isCancelled():
+		case r.Cancelled():
 			return t.giveUp(w, ErrCancelled)
 		case e.gate.isClosed():
 			return t.giveUp(w, ErrClosed)
 		case t.waiting.IsRetired():
 			return t.giveUp(w, errRetired)
-		case !inTime:
+		case !inTime || r.waitEnded.Load():
 			return t.giveUp(w, ErrEmpty)
 		}
 	}
@@ -127,115 +124,77 @@ func (e *Engine) wakeAllWaiters() {
 	}
 }
 
-// pump is the one task that serves the parked requests of all topics (PUMP-02). It takes a request
-// off its queue before it reserves a message (PUMP-10). It gives each message to exactly that
-// request (PUMP-03) and does not wake the others.
-type pump struct {
-	engine *Engine
-	wake   *env.Waiter
-	task   *env.Group
-
-	mu       sync.Mutex // guards the fields below and topic.marked
-	dirty    []*topic   // to be pumped, each once, from head on
-	head     int
-	stopping bool
-}
-
-func newPump(e *Engine) *pump {
-	return &pump{engine: e, wake: e.env.NewWaiter(), task: e.env.NewGroup()}
-}
-
-func (p *pump) start() { p.task.Go("pump", p.run) }
-
-func (p *pump) stop() {
-	p.mu.Lock()
-	p.stopping = true
-	p.mu.Unlock()
-	p.wake.Unpark()
-	p.task.Wait()
-}
-
-// mark asks for a topic to be pumped.
-func (p *pump) mark(t *topic) {
-	p.mu.Lock()
-	fresh := !t.marked
-	if fresh {
-		t.marked = true
-		p.dirty = append(p.dirty, t)
+// WaitQueue returns the wait queue of a topic, for tokens, and the incarnation that it belongs to.
+func (e *Engine) WaitQueue(name string) (*waitqueue.Queue, ident.Incarnation, error) {
+	t, err := e.topic(name)
+	if err != nil {
+		return nil, "", err
 	}
-	p.mu.Unlock()
-	if fresh {
-		p.wake.Unpark()
+	return &t.waiting, t.info.ID, nil
+}
+
+// DropTokens calls [waitqueue.Queue.Drop] for each topic.
+func (e *Engine) DropTokens(gone func(holder string) bool) {
+	for _, t := range e.allTopics() {
+		t.waiting.Drop(gone)
 	}
 }
 
-func (p *pump) run() {
-	for {
-		t, stopping := p.next()
-		switch {
-		case stopping:
-			return
-		case t == nil:
-			p.wake.Park()
-		default:
-			p.serve(t)
-		}
+// Observe implements [waitqueue.Source].
+func (t *topic) Observe(v waitqueue.Event) {
+	if t.engine.detailed() {
+		t.engine.emit(event.Token{Topic: t.info.Name, Incarnation: t.info.ID, Event: v})
 	}
 }
 
-// next takes a topic to pump. It clears the topic's mark first, so that later changes mark it
-// again.
-func (p *pump) next() (t *topic, stopping bool) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.stopping || p.head == len(p.dirty) {
-		return nil, p.stopping
-	}
-	t = p.dirty[p.head]
-	p.dirty[p.head] = nil
-	p.head++
-	t.marked = false
-	if p.head > len(p.dirty)/2 { // reclaim the front, amortised
-		n := copy(p.dirty, p.dirty[p.head:])
-		clear(p.dirty[n:])
-		p.dirty, p.head = p.dirty[:n], 0
-	}
-	return t, false
-}
-
-// serve pumps one topic. The pinned queues come first, because a pinned request cannot take from
-// any other partition (PUMP-18).
-func (p *pump) serve(t *topic) {
-	if p.engine.detailed() {
-		p.engine.emit(PumpPass{t.info.Name, t.info.ID})
+// ServeQueue implements [waitqueue.Source]. The pump pops a request before it reserves a message
+// (PUMP-10), and wakes no other request (PUMP-03). The pinned queues come first, because a pinned
+// request cannot take from any other partition (PUMP-18).
+func (t *topic) ServeQueue() {
+	if t.engine.detailed() {
+		t.engine.emit(PumpPass{Topic: t.info.Name, Incarnation: t.info.ID})
 	}
 	for i := t.waiting.NextPinned(0); i >= 0; i = t.waiting.NextPinned(i + 1) {
-		p.serveFIFO(t, i)
+		t.serveFIFO(i)
 	}
-	p.serveFIFO(t, AnyPartition)
+	t.serveFIFO(AnyPartition)
 }
 
 // serveFIFO serves a queue until there is nothing for the first waiter. Then there is nothing for
 // the rest either: all waiters of a queue look at the same partitions, the present ones (PUMP-15,
 // PUMP-19).
-func (p *pump) serveFIFO(t *topic, partition int32) {
-	for {
+func (t *topic) serveFIFO(partition int32) {
+	for more := true; more; {
 		entry := t.waiting.Pop(partition)
 		if entry == nil {
 			return
 		}
-		w := entry.Party().(*waiter)
-		p.engine.env.Point("engine: waiter popped, not served")
-		d, err := t.try(partition, HandoutPump)
-		p.engine.env.Point("engine: scanned for a waiter, not answered")
-		if errors.Is(err, ErrEmpty) || transient(err) {
-			p.putBack(t, w, transient(err))
-			return
-		}
-		if !t.answer(w, d, err) && d != nil {
-			t.release(d, CauseCancel) // the request left while the pump was serving it (PUMP-11)
+		if w, ok := entry.Party().(*waiter); ok {
+			more = t.serve(w)
+		} else {
+			t.want() // the token stands for a consumer that found nothing
+			more = t.waiting.Offer(entry)
 		}
 	}
+}
+
+// serve answers a popped waiter. If there is no message, it puts the waiter back and reports false.
+func (t *topic) serve(w *waiter) bool {
+	t.engine.env.Point("engine: waiter popped, not served")
+	if w.Partition() == AnyPartition && t.waiting.Holds() > 0 && t.waiting.Unpromised() <= 0 {
+		t.putBack(w, false) // otherwise a token would never get its turn
+		return false
+	}
+	d, err := t.try(w.Partition(), HandoutPump)
+	t.engine.env.Point("engine: scanned for a waiter, not answered")
+	if errors.Is(err, ErrEmpty) || transient(err) {
+		t.putBack(w, transient(err))
+		return false
+	}
+	if !t.answer(w, d, err) && d != nil {
+		t.release(d, CauseCancel) // the request left while the pump was serving it (PUMP-11)
+	}
+	return true
 }
 
 // answer gives a popped waiter its answer. It reports false if the waiter has left meanwhile.
@@ -248,18 +207,18 @@ func (t *topic) answer(w *waiter, d *Delivery, err error) bool {
 
 // putBack returns a waiter that could not be served to its queue. With again the topic is pumped
 // once more.
-func (p *pump) putBack(t *topic, w *waiter, again bool) {
+func (t *topic) putBack(w *waiter, again bool) {
 	back, missed := t.waiting.PutBack(&w.Entry)
 	if !back {
 		return
 	}
-	if p.engine.detailed() {
-		p.engine.emit(PumpPutBack{WaiterID{t.info.Name, t.info.ID, w.Partition(), w.Seq()}, missed})
+	if t.engine.detailed() {
+		t.engine.emit(PumpPutBack{WaiterID{t.info.Name, t.info.ID, w.Partition(), w.Seq()}, missed})
 	}
 	if missed || again {
-		p.mark(t)
+		t.waiting.Mark()
 	}
-	if p.engine.gate.isClosed() || t.waiting.IsRetired() {
+	if t.engine.gate.isClosed() || t.waiting.IsRetired() {
 		w.ready.Unpark() // Close or retire woke the queue while the waiter was not in it
 	}
 }

@@ -83,23 +83,31 @@ func (p *partition) judged(err error) error {
 }
 
 // visitor examines one partition during a pass (topic.pass).
-type visitor func(p *partition, log *segment.Log, now env.Instant) (done, quick bool, err error)
+type visitor func(p *partition, log *segment.Log) (done bool, err error)
+
+// refusedNow returns the reason of a refusal that is too recent for another look at the files.
+func (p *partition) refusedNow() error {
+	if r := p.refusal.Load(); r != nil && p.topic.engine.env.Now() < r.until {
+		return r.err
+	}
+	return nil
+}
 
 // visitOne visits one of several partitions. Its refusal does not end the pass.
-func (t *topic) visitOne(p *partition, log *segment.Log, now env.Instant, refused *refusals, visit visitor) (done, quick bool, err error) {
+func (t *topic) visitOne(p *partition, log *segment.Log, refused *refusals, visit visitor) (done bool, err error) {
 	if r := p.refusal.Load(); r != nil && t.engine.env.Now() < r.until {
 		err = r.err
-	} else if done, quick, err = visit(p, log, now); err != nil || r != nil {
+	} else if done, err = visit(p, log); err != nil || r != nil {
 		err = p.judged(err)
 	}
 	if !errors.Is(err, ErrRefused) {
-		return done, quick, err
+		return done, err
 	}
 	if refused.count++; refused.first == nil {
 		refused.first = err
 	}
 	t.refused.Store(true)
-	return false, false, nil
+	return false, nil
 }
 
 // outcome returns the error of a pass over n partitions, if all of them were refused.

@@ -38,6 +38,7 @@ func (e *Engine) sweep() {
 			part.sweep()
 		}
 		t.retryRefused()
+		t.waiting.Sweep()
 	}
 	e.queueStates.sweep()
 }

@@ -23,18 +23,15 @@ type topic struct {
 	engine *Engine
 	// the record at the time when the engine began to serve it; name, ID and visibility never
 	// change
-	info     Topic
-	settings atomic.Pointer[Topic]
-	parts    atomic.Pointer[[]*partition] // only ever longer
-	placed   atomic.Bool                  // its directory is where its name leads
-	refusal  atomic.Pointer[refusal]      // why the whole topic is refused; nil: it is not
-	start    atomic.Uint32                // where the next scan begins
-	// how many tasks have opened a partition or waited for its opening
-	opens      atomic.Uint32
-	roundRobin atomic.Uint32 // the next partition for a message without a key
+	info       Topic
+	settings   atomic.Pointer[Topic]
+	parts      atomic.Pointer[[]*partition] // only ever longer
+	placed     atomic.Bool                  // its directory is where its name leads
+	refusal    atomic.Pointer[refusal]      // why the whole topic is refused; nil: it is not
+	start      atomic.Uint32                // where the next scan begins
+	roundRobin atomic.Uint32                // the next partition for a message without a key
 
-	waiting waitqueue.Queue // parked consume requests
-	marked  bool            // to be pumped; guarded by pump.mu
+	waiting waitqueue.Queue // parked consume requests, and tokens
 	logs    logTable        // which logs are open
 
 	refused   atomic.Bool  // a consume has passed over a refused partition since the last retry
@@ -48,6 +45,7 @@ type topic struct {
 // newTopic returns a topic. placed reports whether its directory is where its name leads.
 func newTopic(e *Engine, info Topic, placed bool) *topic {
 	t := &topic{engine: e, info: info}
+	t.waiting.Init(e.pump, t)
 	t.placed.Store(placed)
 	rng := e.env.Stream("topic start: " + info.Name)
 	t.start.Store(uint32(rng.Uint64()))

@@ -6,7 +6,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/env"
 	"narad/sim"
 )
 
@@ -339,17 +338,4 @@ func TestCommitCostsWhatItDelivers(t *testing.T) {
 		require.LessOrEqual(t, count[PumpPass](l), 2)
 		require.LessOrEqual(t, count[PumpPutBack](l), 2)
 	})
-}
-
-// PUMP-08, PUMP-09: a wake-up of a topic that is marked already allocates nothing either.
-func TestMarkAllocatesNothing(t *testing.T) {
-	e := env.OS()
-	p := &pump{wake: e.NewWaiter(), dirty: make([]*topic, 0, 8)}
-	topic := &topic{engine: &Engine{pump: p}}
-	topic.waiting.Join(&newWaiter(AnyPartition).Entry, func() {})
-	require.Zero(t, testing.AllocsPerRun(1000, func() {
-		topic.notify()
-		topic.notify()
-		p.next()
-	}))
 }

@@ -1,20 +1,3 @@
-// Package waitqueue keeps the consumers that wait for a message of one topic, in the order in which
-// they came. It knows neither messages nor requests: an [Entry] stands for a [Party], which the
-// queue can only wake. Today each party is a request of this node.
-//
-// An entry goes through these states:
-//
-//	        Join           Pop            Serve
-//	(new) ───────► queued ─────► popped ────────► answered
-//	                 │  ▲           │ │
-//	                 │  └─ PutBack ─┘ │
-//	                 └──────┬─────────┘
-//	                        │ Leave
-//	                        ▼
-//	                      left
-//
-// Popped entries are in the hands of the one task that serves the queue. Leave is possible until
-// the entry has its answer, so that each party either is served or leaves, and never both.
 package waitqueue
 
 import (
@@ -67,35 +50,48 @@ const (
 //
 // A popped entry is in no FIFO. While it is popped, Present may be false; see PutBack.
 type Queue struct {
-	present atomic.Bool // a entry may be in a FIFO; read by Present without the lock (PUMP-08)
+	pump   *Pump
+	source Source
+	marked bool // to be served; guarded by Pump.mu
+
+	held    atomic.Int32 // len(holds), for readers without the lock
+	present atomic.Bool  // an entry may be in a FIFO; read by Present without the lock (PUMP-08)
 
 	mu         sync.Mutex // guards the fields below and all entries
 	joined     uint64
 	live       int    // in all FIFOs
 	pinnedLive int    // live ones in the pinned FIFOs
-	pinned     []fifo // by partition, up to the highest one that a request was ever pinned to
-	shared     fifo
-	retired    bool // the topic is gone, and no request may join
+	pinned     []line // by partition, up to the highest one that a request was ever pinned to
+	shared     line
+	retired    bool              // the topic is gone, and no request may join
+	tokens     map[string]*token // by holder; queued or popped
+	holds      map[HoldID]*Hold
 }
 
 // Present reports whether an entry may be in the queue. It takes no lock and allocates nothing
 // (PUMP-08, PUMP-09).
 func (q *Queue) Present() bool { return q.present.Load() }
 
-// Live returns the number of entries in the queue.
+// Live returns the number of requests in the queue. Tokens do not count.
 func (q *Queue) Live() int {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return q.live
+	n := q.live
+	for _, t := range q.tokens { // order-free: a count
+		if t.state == queued {
+			n--
+		}
+	}
+	return n
 }
 
-// fifoOf needs q.mu.
-func (q *Queue) fifoOf(partition int32) *fifo {
+// lineOf needs q.mu.
+func (q *Queue) lineOf(partition int32) *line {
 	if partition == Any {
 		return &q.shared
 	}
 	for int(partition) >= len(q.pinned) {
-		q.pinned = append(q.pinned, fifo{})
+		q.pinned = append(q.pinned, line{})
 	}
 	return &q.pinned[partition]
 }
@@ -109,28 +105,32 @@ func (q *Queue) count(partition int32, by int) {
 	}
 }
 
-// Join puts a entry at the end of its FIFO. It reports false if the topic is gone. It calls joined
-// under the lock, before anything else can happen to the queue.
+// Join puts an entry at the end of its FIFO. It reports false if the topic is gone. It calls
+// joined under the lock, before anything else can happen to the queue.
 func (q *Queue) Join(e *Entry, joined func()) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.retired {
 		return false
 	}
-	q.joined++
-	e.seq = q.joined
-	q.fifoOf(e.partition).pushBack(e)
-	q.count(e.partition, 1)
-	q.present.Store(true)
+	q.joinLocked(e)
 	joined()
 	return true
+}
+
+func (q *Queue) joinLocked(e *Entry) {
+	q.joined++
+	e.seq = q.joined
+	q.lineOf(e.partition).pushBack(e)
+	q.count(e.partition, 1)
+	q.present.Store(true)
 }
 
 // Pop removes the first entry of a partition's FIFO and returns it, or nil if there is none.
 func (q *Queue) Pop(partition int32) *Entry {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	e := q.fifoOf(partition).pop()
+	e := q.lineOf(partition).pop()
 	if e != nil {
 		e.state = popped
 		q.count(partition, -1)
@@ -150,7 +150,7 @@ func (q *Queue) PutBack(e *Entry) (back, missed bool) {
 		return false, false
 	}
 	e.state = queued
-	q.fifoOf(e.partition).pushFront(e)
+	q.lineOf(e.partition).pushFront(e)
 	q.count(e.partition, 1)
 	return true, !q.present.Swap(true)
 }
@@ -171,7 +171,7 @@ func (q *Queue) Serve(e *Entry, served func()) bool {
 	return true
 }
 
-// Leave removes a entry that was not served, wherever it is. From then on the pump gives it
+// Leave removes an entry that was not served, wherever it is. From then on the pump gives it
 // nothing (PUMP-23). Leave reports false if the entry has its answer already.
 func (q *Queue) Leave(e *Entry, gone func()) bool {
 	q.mu.Lock()
@@ -179,15 +179,19 @@ func (q *Queue) Leave(e *Entry, gone func()) bool {
 	if e.state == answered {
 		return false
 	}
+	q.leaveLocked(e)
+	gone()
+	return true
+}
+
+func (q *Queue) leaveLocked(e *Entry) {
 	was := e.state
 	e.state = left
 	if was == queued {
 		q.count(e.partition, -1)
-		q.fifoOf(e.partition).leave()
+		q.lineOf(e.partition).leave()
 		q.present.Store(q.live > 0)
 	}
-	gone()
-	return true
 }
 
 // IsServed reports whether the entry has its answer.
@@ -197,7 +201,7 @@ func (q *Queue) IsServed(e *Entry) bool {
 	return e.state == answered
 }
 
-// NextPinned returns the lowest partition, from the given one on, that a entry is pinned to, or
+// NextPinned returns the lowest partition, from the given one on, that an entry is pinned to, or
 // -1.
 func (q *Queue) NextPinned(from int32) int32 {
 	q.mu.Lock()
@@ -225,6 +229,7 @@ func (q *Queue) Retire() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.retired = true
+	q.dropLocked(func(string) bool { return true })
 	q.wakeAllLocked()
 }
 
@@ -241,107 +246,4 @@ func (q *Queue) wakeAllLocked() {
 		q.pinned[i].wakeAll()
 	}
 	q.shared.wakeAll()
-}
-
-// fifo is a queue of entries in a ring. Adding and removing at either end costs O(1). A entry that
-// leaves is only marked. The queue sweeps the marked entries out when they outnumber the live ones
-// (PUMP-20), so leaving costs O(1) amortised.
-type fifo struct {
-	ring []*Entry // its length is zero or a power of two
-	head int
-	n    int // entries, marked ones included
-	live int
-}
-
-// fifoSmall is the largest ring that an empty queue keeps.
-const fifoSmall = 64
-
-func (f *fifo) slot(i int) **Entry { return &f.ring[(f.head+i)&(len(f.ring)-1)] }
-
-func (f *fifo) pushBack(e *Entry) {
-	f.makeRoom()
-	*f.slot(f.n) = e
-	f.n++
-	f.live++
-}
-
-func (f *fifo) pushFront(e *Entry) {
-	f.makeRoom()
-	f.head = (f.head - 1) & (len(f.ring) - 1)
-	*f.slot(0) = e
-	f.n++
-	f.live++
-}
-
-// pop removes the first live entry and returns it, or nil if there is none.
-func (f *fifo) pop() *Entry {
-	for f.n > 0 {
-		first := f.slot(0)
-		e := *first
-		*first = nil
-		f.head++
-		f.n--
-		if e.state == queued {
-			f.live--
-			f.sweep()
-			return e
-		}
-	}
-	f.resize(0)
-	return nil
-}
-
-// leave notes that a entry in the queue was marked.
-func (f *fifo) leave() {
-	f.live--
-	f.sweep()
-}
-
-// sweep removes the marked entries when they outnumber the live ones by more than one.
-func (f *fifo) sweep() {
-	if f.n-f.live <= f.live+1 {
-		return
-	}
-	kept := 0
-	for i := range f.n {
-		if e := *f.slot(i); e.state == queued {
-			*f.slot(kept) = e
-			kept++
-		}
-	}
-	for i := kept; i < f.n; i++ {
-		*f.slot(i) = nil
-	}
-	f.n = kept
-	if len(f.ring) > fifoSmall && f.n <= len(f.ring)/4 {
-		f.resize(len(f.ring) / 2)
-	}
-}
-
-func (f *fifo) makeRoom() {
-	if f.n == len(f.ring) {
-		f.resize(max(4, 2*len(f.ring)))
-	}
-}
-
-// resize moves the entries to a ring of the given size. Size 0 frees the ring of an empty queue if
-// it is large.
-func (f *fifo) resize(size int) {
-	if size == 0 {
-		if len(f.ring) > fifoSmall {
-			f.ring, f.head = nil, 0
-		}
-		return
-	}
-	ring := make([]*Entry, size)
-	for i := range f.n {
-		ring[i] = *f.slot(i)
-	}
-	f.ring, f.head = ring, 0
-}
-
-func (f *fifo) wakeAll() {
-	for i := range f.n {
-		(*f.slot(i)).party.Wake()
-	}
 }

@@ -30,7 +30,7 @@ func TestPresentTakesNoLock(t *testing.T) {
 // ring.
 func TestFIFO(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		var f fifo
+		var f line
 		var want []*Entry // the live ones, in order
 		var hand *Entry
 		t.Repeat(map[string]func(*rapid.T){
@@ -77,13 +77,13 @@ func TestFIFO(t *testing.T) {
 }
 
 func TestFIFOLetsGoOfItsRing(t *testing.T) {
-	var f fifo
+	var f line
 	for range 10_000 {
 		f.pushBack(&Entry{})
 	}
 	for f.pop() != nil {
 	}
-	require.LessOrEqual(t, len(f.ring), fifoSmall)
+	require.LessOrEqual(t, len(f.ring), lineSmall)
 }
 
 // PUMP-20 (BUG-19): who leaves is marked where it stands: nobody else is looked at or moved until

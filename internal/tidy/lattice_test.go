@@ -28,13 +28,13 @@ env < env/envtest # the suite of every world knows none of them
 env, record < wal, segment # each log owns its files alone; siblings meet in dispatch and engine only
 env, record < inflight, committer # leases and offsets are tested without each other; siblings meet in engine only
 env, ident < metastore # names of topics are kept without knowing what a topic does
-NONE < waitqueue # who waits in it does not matter, so that another node can
+env < waitqueue # who waits in it does not matter, so that another node can
 NONE < schema # documents and messages are bytes; whose they are does not matter
 metastore < auth # who a user is, and what it may do, without a socket
 metastore < metastore/metastoretest # the suite of every metastore knows none of them
 metastore < metastore/raft # the replicated metastore is real: goroutines, sockets, clocks; only programs know it
 wal, segment, internal/cleanmark < dispatch # messages find their way without knowing topics, so that a destination can be elsewhere
-wal, segment, inflight, committer, metastore < engine/event # the parts of the engine report without knowing the engine
+wal, segment, inflight, committer, metastore, waitqueue < engine/event # the parts of the engine report without knowing the engine
 engine/event < engine/diskspace # free space is counted in bytes, whatever fills the disk
 env, internal/agemark < engine/age # the age of a message depends on clocks alone
 dispatch, waitqueue, engine/diskspace, engine/age < engine # the engine runs inside the simulator: no socket, no simulator, no front

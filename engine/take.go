@@ -1,0 +1,205 @@
+package engine
+
+import (
+	"errors"
+
+	"narad/env"
+	"narad/inflight"
+	"narad/segment"
+)
+
+// takeAttempts bounds how often one take starts over because its log was closed or its lease
+// lapsed.
+const takeAttempts = 3
+
+// transient reports whether a take failed only because its log was closed meanwhile. The next
+// attempt opens the log again.
+func transient(err error) bool { return errors.Is(err, segment.ErrClosed) }
+
+// errNoTable reports that the lease table of the partition is not in memory.
+var errNoTable = errors.New("no consumer state")
+
+// take reserves the lowest available offset and then reads its record, never the other way round
+// (INF-09, INF-10). Pass an open log, or nil to let take open the log.
+func (p *partition) take(log *segment.Log, clock *scanClock, via Handout) (_ *Delivery, err error) {
+	e := p.topic.engine
+	for failed := 0; ; log = nil {
+		if log == nil {
+			clock.forget()
+			if log, err = p.open(); err != nil {
+				return nil, err
+			}
+			e.env.Point("engine: log resolved, nothing reserved")
+		}
+		now := clock.now(e.env)
+		p.stamp(now)
+		lease, err := p.reserve(log, now, via)
+		if errors.Is(err, errNoTable) {
+			continue
+		}
+		if err != nil {
+			return nil, err
+		}
+		clock.forget()
+		e.env.Point("engine: reserved, not read")
+		rec, err := e.read(log, lease.Offset)
+		if err == nil && p.stillLeased(lease) {
+			return p.delivery(lease, rec), nil
+		}
+		// the lease lapsed during the read; the consumer that has the offset now reads it for
+		// itself
+		slow := err == nil
+		if slow {
+			p.release(lease, CauseReadFail)
+			err = ErrEmpty
+		} else if p.unread(lease, err) {
+			continue
+		}
+		if failed++; !slow && !transient(err) || failed == takeAttempts {
+			return nil, err
+		}
+		if e.gate.isClosed() {
+			return nil, ErrClosed
+		}
+	}
+}
+
+// read returns the record for a delivery.
+func (e *Engine) read(log *segment.Log, offset int64) (segment.Record, error) {
+	if e.opts.SharedReads {
+		return log.View(offset)
+	}
+	return log.Read(offset)
+}
+
+// reserve leases the lowest available offset. It reads the high watermark before it locks, which is
+// safe because the high watermark only grows.
+func (p *partition) reserve(log *segment.Log, now env.Instant, via Handout) (lease inflight.Lease, err error) {
+	hw, oldest := log.HighWatermark(), log.Oldest()
+	var outcome inflight.Outcome
+	effect, found := p.onTable(func(table *inflight.Table) (effect inflight.Effect) {
+		expired := p.sweepLocked(now)
+		lease, outcome, effect = table.Reserve(now, hw)
+		if p.topic.engine.listening() {
+			p.emitReserve(lease, outcome, now, hw, oldest, via)
+		}
+		return expired | effect
+	})
+	if !found {
+		return inflight.Lease{}, errNoTable
+	}
+	p.act(effect)
+	if outcome != inflight.Reserved {
+		return inflight.Lease{}, ErrEmpty
+	}
+	return lease, nil
+}
+
+// emitReserve emits the event of a reservation, or of the cap that withheld one although there are
+// records (OBS-09).
+func (p *partition) emitReserve(lease inflight.Lease, outcome inflight.Outcome, now env.Instant, hw, oldest int64, via Handout) {
+	switch outcome {
+	case inflight.Reserved:
+		if !p.topic.engine.detailed() {
+			return
+		}
+		p.topic.engine.emit(Leased{p.key, p.topic.info.ID, lease, now, hw, oldest, via})
+	case inflight.Empty:
+	default:
+		p.topic.engine.emit(Withheld{p.key, outcome})
+	}
+}
+
+func (p *partition) stillLeased(lease inflight.Lease) bool {
+	p.queue.mu.Lock()
+	defer p.queue.mu.Unlock()
+	return p.isLeased(lease, p.topic.engine.env.Now())
+}
+
+// isLeased needs p.queue.mu.
+func (p *partition) isLeased(lease inflight.Lease, now env.Instant) bool {
+	if p.queue.table == nil {
+		return false
+	}
+	live, ok := p.queue.table.Lookup(lease.Offset)
+	return ok && live.Nonce == lease.Nonce && now < live.Expiry
+}
+
+// unread handles a reservation whose record could not be read. It reports whether the offset is
+// settled now, so that the next reservation gets another offset.
+func (p *partition) unread(lease inflight.Lease, err error) (resolved bool) {
+	var below *segment.FloorError
+	var corrupt *segment.CorruptError
+	switch {
+	case errors.As(err, &below):
+		p.jump(below.Oldest)
+		return true
+	case errors.As(err, &corrupt):
+		p.skip(lease, err)
+		return true
+	}
+	// A closed log is not a gap, and an I/O error is not damage: release the reservation (LOG-13,
+	// LOG-17).
+	p.release(lease, CauseReadFail)
+	return false
+}
+
+// jump moves the frontier over the offsets that retention deleted, in one step (INF-32). If two
+// requests race, the loser finds its reservation dropped and reserves again (INF-34).
+func (p *partition) jump(oldest int64) {
+	e := p.topic.engine
+	effect, _ := p.onTable(func(table *inflight.Table) inflight.Effect {
+		if p.gone != nil {
+			return 0 // the old log's offsets mean nothing in the successor's lease table
+		}
+		from := table.Committed()
+		jumped, effect := table.JumpTo(oldest)
+		switch {
+		case !e.listening():
+		case jumped:
+			e.emit(FrontierJumped{p.key, from, oldest})
+		default:
+			e.emit(JumpLost{p.key, oldest})
+		}
+		return effect
+	})
+	p.act(effect)
+}
+
+// skip settles an offset whose record can never be read, so that the damage costs this record only
+// (LOG-11, LOG-12).
+func (p *partition) skip(lease inflight.Lease, cause error) {
+	e := p.topic.engine
+	effect, _ := p.onTable(func(table *inflight.Table) inflight.Effect {
+		if p.gone != nil {
+			return 0
+		}
+		skipped, effect := table.SkipCorrupt(lease.Offset, lease.Nonce)
+		if skipped && e.listening() {
+			e.emit(CorruptSkipped{p.key, lease.Offset, table.Committed(), cause})
+		}
+		return effect
+	})
+	p.act(effect)
+}
+
+// release releases a lease. It does nothing if the lease is gone.
+func (p *partition) release(lease inflight.Lease, cause Cause) {
+	e := p.topic.engine
+	effect, _ := p.onTable(func(table *inflight.Table) inflight.Effect {
+		released, effect := table.Release(lease.Offset, lease.Nonce)
+		if released && e.listening() {
+			e.emit(LeaseEnded{p.key, lease.Offset, lease.Nonce, cause, e.env.Now()})
+		}
+		return effect
+	})
+	p.act(effect)
+}
+
+func (p *partition) delivery(lease inflight.Lease, rec segment.Record) *Delivery {
+	return &Delivery{
+		Topic: p.key.Topic, Partition: p.index, Offset: lease.Offset, Key: rec.Key, Payload: rec.Payload,
+		TimestampMs: rec.CommittedMs,
+		Handle:      inflight.Handle{Partition: p.index, Offset: lease.Offset, Nonce: lease.Nonce},
+	}
+}

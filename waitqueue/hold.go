@@ -1,0 +1,92 @@
+package waitqueue
+
+import (
+	"time"
+
+	"narad/env"
+)
+
+// HoldTime is how long a hold waits for its claim.
+const HoldTime = time.Second
+
+// HoldID names a hold among all holds of a pump. It is never 0.
+type HoldID uint64
+
+// Hold makes the pump keep one message back for a holder. It names no message and leases none, so a
+// consumer that scans by itself may still take the message.
+type Hold struct {
+	ID     HoldID
+	Holder string
+
+	queue *Queue
+	until env.Instant
+	ended env.Waiter
+}
+
+// addHold needs q.mu.
+func (q *Queue) addHold(holder string, now env.Instant) *Hold {
+	q.pump.lastHold++
+	h := &Hold{ID: q.pump.lastHold, Holder: holder, queue: q, until: now.Add(HoldTime)}
+	h.ended.Init(q.pump.env)
+	q.holds[h.ID] = h
+	q.held.Add(1)
+	return h
+}
+
+// Hold returns a hold of the holder, or nil if that hold has ended.
+func (q *Queue) Hold(holder string, id HoldID) *Hold {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if h := q.holds[id]; h != nil && h.Holder == holder {
+		return h
+	}
+	return nil
+}
+
+// Holds returns the number of holds. It takes no lock.
+func (q *Queue) Holds() int { return int(q.held.Load()) }
+
+// Unpromised returns the number of available messages minus the holds (TOK-05).
+func (q *Queue) Unpromised() int {
+	// A claim leases first and ends its hold second. Reading in the opposite order may count its
+	// message twice, but never misses it.
+	holds := q.Holds()
+	return q.source.Available() - holds
+}
+
+// Claimed ends the hold. Call it after the claim has taken its leases: otherwise the pump promises
+// the same message again in between.
+func (h *Hold) Claimed() { h.end(HoldClaimed) }
+
+// Pass ends the hold, because no claim will come (TOK-08).
+func (h *Hold) Pass() { h.end(HoldPassed) }
+
+// Await returns when the hold has ended. It ends the hold itself after [HoldTime] (TOK-12).
+func (h *Hold) Await() {
+	if !h.ended.ParkUntil(h.until) {
+		h.end(HoldLapsed)
+	}
+}
+
+func (h *Hold) end(step Step) {
+	h.queue.mu.Lock()
+	defer h.queue.mu.Unlock()
+	h.endLocked(step)
+}
+
+func (h *Hold) endLocked(step Step) {
+	q := h.queue
+	if q.holds[h.ID] != h {
+		return
+	}
+	delete(q.holds, h.ID)
+	q.held.Add(-1)
+	q.observe(Event{Step: step, Holder: h.Holder, Hold: h.ID, Until: h.until})
+	if t := q.tokens[h.Holder]; t != nil && step == HoldLapsed {
+		// The holder may have vanished. At the end of the line it delays nobody a second time.
+		q.removeToken(t)
+		q.addToken(t.holder, t.until, t.notify)
+	}
+	h.ended.Unpark()
+	q.Notify()
+}

@@ -1,0 +1,92 @@
+package waitqueue
+
+import (
+	"sync"
+
+	"narad/env"
+	"narad/internal/fifo"
+)
+
+// Source is the topic whose messages a queue waits for.
+type Source interface {
+	// ServeQueue pops entries and answers them while there are messages. Only the pump calls it.
+	ServeQueue()
+	// Available returns how many messages consumers could lease at this moment. It may read files.
+	Available() int
+	// Observe hears the events of tokens and holds, under the lock of the queue.
+	Observe(Event)
+}
+
+// Pump is the one task that serves the queues of all topics (PUMP-02).
+type Pump struct {
+	env  *env.Env
+	loop *env.Loop
+	// lastHold is the number of the newest hold. Only the task of the pump uses it.
+	lastHold HoldID
+
+	mu    sync.Mutex         // guards dirty and Queue.marked
+	dirty fifo.Queue[*Queue] // to be served, each once
+}
+
+// NewPump returns a pump that has not started.
+func NewPump(e *env.Env) *Pump { return &Pump{env: e, loop: e.NewLoop()} }
+
+// Start starts the task.
+func (p *Pump) Start() { p.loop.Start("pump", p.round) }
+
+// Stop ends the task and waits for it.
+func (p *Pump) Stop() { p.loop.Stop() }
+
+// Backlog returns the number of queues that wait for the pump.
+func (p *Pump) Backlog() int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.dirty.Len()
+}
+
+func (p *Pump) round() env.Instant {
+	q := p.next()
+	if q == nil {
+		return env.Forever
+	}
+	q.source.ServeQueue()
+	return env.Again
+}
+
+// next takes a queue to serve. It clears the mark first, so that a later change sets it again.
+func (p *Pump) next() *Queue {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.dirty.Len() == 0 {
+		return nil
+	}
+	q := p.dirty.Pop()
+	q.marked = false
+	return q
+}
+
+// Init names the pump that serves the queue, and the source of its messages.
+func (q *Queue) Init(p *Pump, s Source) { q.pump, q.source = p, s }
+
+// Notify has the queue served if an entry may be in it. Otherwise Notify is one atomic load
+// (PUMP-08, PUMP-09).
+func (q *Queue) Notify() {
+	if q.Present() {
+		q.Mark()
+	}
+}
+
+// Mark has the queue served.
+func (q *Queue) Mark() {
+	p := q.pump
+	p.mu.Lock()
+	fresh := !q.marked
+	if fresh {
+		q.marked = true
+		p.dirty.Push(q)
+	}
+	p.mu.Unlock()
+	if fresh {
+		p.loop.Wake()
+	}
+}
