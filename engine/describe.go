@@ -20,6 +20,7 @@ type TopicView struct {
 // PartitionView describes a partition as far as memory knows it.
 type PartitionView struct {
 	Partition int32
+	Elsewhere bool   // another node owns it, and only Parked is known here
 	Open      bool   // the log is
 	Refused   string // why the partition cannot be served; empty if the last use found it in order
 
@@ -114,7 +115,7 @@ func (e *Engine) Describe(name string) (TopicView, error) {
 func (p *partition) view() PartitionView {
 	p.queue.mu.Lock()
 	defer p.queue.mu.Unlock()
-	v := PartitionView{Partition: p.index, Open: p.log != nil}
+	v := PartitionView{Partition: p.index, Elsewhere: !p.here(), Open: p.log != nil}
 	if r := p.refusal.Load(); r != nil {
 		v.Refused = r.err.Error()
 	}

@@ -29,7 +29,8 @@ type Options struct {
 	// new as those of the data directory, so a replica must have caught up. Nil: the engine opens a
 	// metastore of its own in the data directory (metastore.OpenLocal).
 	Metastore metastore.Store
-	// Cluster is nil if all partitions are here.
+	// Cluster makes the engine one of several that share Metastore, whose replica may then lag. The
+	// engine serves the partitions whose assignments name its volume. Nil: all partitions are here.
 	Cluster Cluster
 	// CommitInterval is the durability interval D of consumer state. After a power loss the acks of
 	// at most about the last D + T + one sync are lost, with T = min(WriteoutInterval, D), and
@@ -93,6 +94,14 @@ type Options struct {
 	// which saves a copy. The caller must not change them, and should drop them soon. Default: each
 	// delivery has its own memory.
 	SharedReads bool
+}
+
+// Cluster is the view that an engine has of its cluster.
+type Cluster interface {
+	// Volume returns the name that assignments use for this data directory.
+	Volume() string
+	// Sure reports whether the node knows of every deletion and purge that was answered.
+	Sure() bool
 }
 
 // Tally counts messages. The rules for a Listener hold for it, too.
