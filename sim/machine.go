@@ -84,8 +84,7 @@ func (w *World) Machine(name string, config MachineConfig) *Machine {
 	m.wall = clock{trueAnchor: w.now, anchor: w.now + int64(config.WallOffset), ppm: int64(config.RatePPM)}
 	m.pause = timer{kind: timerResume, m: m}
 	m.faults.plan = config.Faults
-	m.disk = disk.New(config.Personality)
-	m.disk.Now = func() int64 { return int64(m.Wall()) }
+	m.Wipe()
 	w.machines = append(w.machines, m)
 	w.network.machines[name] = m
 	return m
@@ -96,6 +95,20 @@ func (m *Machine) Name() string { return m.name }
 
 // Disk returns the disk of the machine.
 func (m *Machine) Disk() *disk.Disk { return m.disk }
+
+// Wipe gives the machine a new, empty disk. It panics while a process runs there.
+func (m *Machine) Wipe() { m.ReplaceDisk(disk.New(m.config.Personality)) }
+
+// ReplaceDisk gives the machine another disk, such as an older clone of its own. It panics while a
+// process runs there.
+func (m *Machine) ReplaceDisk(d *disk.Disk) {
+	if m.process != nil && !m.process.dead {
+		panic("sim: " + m.name + " gets another disk although it runs " + m.process.String())
+	}
+	d.ProcessCrash() // a clone may have locks
+	d.Now = func() int64 { return int64(m.Wall()) }
+	m.disk = d
+}
 
 // Rot inverts one bit of a file on the disk, counted from the start of the file. The path serves
 // only the counters.
@@ -167,10 +180,14 @@ func (m *Machine) Pause(d time.Duration) {
 		m.stalled = append(m.stalled, t)
 		return false
 	})
+	w.reachChanged()
 	if t := w.current; t != nil && t.proc.machine == m {
 		w.reschedule(t)
 	}
 }
+
+// Paused reports whether the machine is in a pause.
+func (m *Machine) Paused() bool { return m.pausedUntil > m.w.now }
 
 // resume ends a pause.
 func (m *Machine) resume() {
@@ -180,4 +197,5 @@ func (m *Machine) resume() {
 	for _, t := range stalled {
 		m.w.enqueue(t)
 	}
+	m.w.reachChanged()
 }

@@ -58,6 +58,7 @@ func (n *Network) ConfigureLink(from, to string, c NetConfig) { n.link(from, to)
 func (n *Network) Partition(from, to string) {
 	n.link(from, to).cut = true
 	n.w.stats.Partitions++
+	n.w.reachChanged()
 	if n.w.Logging() {
 		n.w.Logf("network: cut %s -> %s", from, to)
 	}
@@ -122,6 +123,7 @@ func (n *Network) link(from, to string) *linkState {
 
 // resend puts the bytes on their way again that waited at a cut which has ended.
 func (n *Network) resend() {
+	n.w.reachChanged()
 	n.held = slices.DeleteFunc(n.held, func(s *session) bool {
 		if !s.way.cut {
 			s.held = false

@@ -23,8 +23,9 @@ type Process struct {
 	waiters []*env.Waiter // of the tasks that wait for its end
 	seeds   map[string]uint64
 
-	port     *port      // nil until the process listens
-	sessions []*session // the open ones
+	port     *port         // nil until the process listens
+	sessions []*session    // the open ones
+	reach    []*env.Waiter // see WatchReach
 }
 
 // String implements fmt.Stringer.
@@ -70,6 +71,20 @@ func (p *Process) WaitUntil(deadline env.Instant) bool {
 	return p.dead
 }
 
+// WatchReach gives waiter a permit whenever a link is cut or reopened, a process ends, or a pause
+// begins or ends. So a model of a protocol needs no heartbeats.
+func (p *Process) WatchReach(waiter *env.Waiter) { p.reach = append(p.reach, waiter) }
+
+func (w *World) reachChanged() {
+	for _, m := range w.machines {
+		if p := m.process; p != nil && !p.dead && !w.draining {
+			for _, waiter := range p.reach {
+				w.unpark(waiter)
+			}
+		}
+	}
+}
+
 // die marks the process as dead and unwinds its tasks.
 func (p *Process) die() {
 	if !p.dead {
@@ -98,6 +113,7 @@ func (p *Process) end() {
 	p.mono = &last
 	p.machine.disk.ProcessCrash() // closes its files and releases its locks
 	p.dropSessions(true)
+	p.w.reachChanged()
 	for _, waiter := range p.waiters {
 		p.w.unpark(waiter)
 	}
