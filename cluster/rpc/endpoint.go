@@ -99,12 +99,12 @@ func (e *Endpoint) Observe(o Observer) { e.observer.Store(&o) }
 // Serve begins to accept the sessions of peers, and returns.
 func (e *Endpoint) Serve() {
 	e.tasks.Go("rpc accept", func() {
-		for {
+		for order := 0; ; order++ {
 			s, err := e.net.Accept()
 			if err != nil {
 				return
 			}
-			e.tasks.Go("rpc serve", func() { e.serve(s) })
+			e.tasks.Go("rpc serve", func() { e.serve(s, order) })
 		}
 	})
 }

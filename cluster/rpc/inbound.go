@@ -21,6 +21,7 @@ type inbound struct {
 	e *Endpoint
 	route
 	conn   *conn
+	order  int        // counts the sessions that the endpoint has accepted
 	over   *env.Event // the watchers have heard of the end
 	inline Request    // used again for each inline handler
 
@@ -29,7 +30,7 @@ type inbound struct {
 }
 
 // serve reads a session until it ends.
-func (e *Endpoint) serve(s env.Session) {
+func (e *Endpoint) serve(s env.Session, order int) {
 	c := e.open(s, false)
 	hello, _, err := c.read()
 	if err != nil || hello.Kind != wire.FrameHello {
@@ -37,10 +38,13 @@ func (e *Endpoint) serve(s env.Session) {
 		return
 	}
 	in := &inbound{
-		e: e, route: route{s.Peer(), hello.Code == bulkLane}, conn: c,
+		e: e, route: route{s.Peer(), hello.Code == bulkLane}, conn: c, order: order,
 		over: e.env.NewEvent(), running: map[uint64]*Request{},
 	}
-	in.replaceOlder()
+	if !in.replaceOlder() {
+		c.close(errReplaced)
+		return
+	}
 	if l := e.findLink(route{peer: in.peer}); l != nil {
 		l.retry()
 	}
@@ -52,16 +56,22 @@ func (e *Endpoint) serve(s env.Session) {
 }
 
 // replaceOlder ends the previous session of the route and waits for its last request to start.
-func (in *inbound) replaceOlder() {
+// It returns false if a newer session has overtaken this one's hello.
+func (in *inbound) replaceOlder() bool {
 	e := in.e
 	e.mu.Lock()
 	older := e.inbound[in.route]
+	if older != nil && older.order > in.order {
+		e.mu.Unlock()
+		return false
+	}
 	e.inbound[in.route] = in
 	e.mu.Unlock()
 	if older != nil {
 		older.conn.close(errReplaced)
 		older.over.Wait()
 	}
+	return true
 }
 
 func (in *inbound) read() {
