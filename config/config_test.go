@@ -253,11 +253,6 @@ func TestContradictions(t *testing.T) {
 // Keys of features that this version lacks are refused, unless they have their default.
 func TestUnsupported(t *testing.T) {
 	for _, c := range []struct{ text, says string }{
-		{`{"cluster":{"peers":["a@h:1","b@h:2","c@h:3"]}}`, "this version does not support more than one node"},
-		{`{"cluster":{"peers":"a@h:1, b@h:2, c@h:3"}}`, "does not support more than one node"},
-		{`{"cluster":{"advertise_addr":"h:1"}}`, "does not support more than one node"},
-		{`{"security":{"cluster_tls_ca_file":"x"}}`, "does not support more than one node"},
-		{`{"security":{"allow_plaintext_raft":true}}`, "does not support more than one node"},
 		{`{"fanout":{"linger_ms":26}}`, "does not support fan-out"},
 		{`{"remotes":{"allowed_ports":[443,8443]}}`, "does not support links to other clusters"},
 	} {

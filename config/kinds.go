@@ -224,8 +224,7 @@ func isPort(s string, least uint64) bool {
 // isPeer reports whether s has the form id@host:port.
 func isPeer(s string) bool {
 	id, addr, ok := strings.Cut(s, "@")
-	host, port, err := net.SplitHostPort(addr)
-	return ok && isNodeID(id) && err == nil && host != "" && isPort(port, 1)
+	return ok && isNodeID(id) && isDialable(addr)
 }
 
 // isNodeID reports whether s is a valid name of a node.

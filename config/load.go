@@ -27,6 +27,7 @@ type Sources struct {
 	File     []byte            // contents of the file; nil: there is no file
 	Environ  []string          // NAME=value
 	Flags    []Flag
+	Joining  bool // a running cluster has named the peers, so fewer than three will do
 }
 
 // Loaded is a checked configuration that knows the origin of each value.
@@ -106,6 +107,7 @@ func Load(from Sources) (*Loaded, error) {
 	l.unsupported()
 	if len(l.problems) == 0 {
 		l.rules()
+		l.cluster(from.Joining)
 	}
 	if len(l.problems) > 0 {
 		return nil, &Error{l.problems}

@@ -38,9 +38,6 @@ func (l *loader) rules() {
 			c.Topic.MaxPartitions, l.loaded.Origin("topic.max_partitions")))
 	}
 	l.addresses()
-	if c.Secrets.ClusterSecret+c.Secrets.ClusterSecretPrevious != "" {
-		l.warn("a cluster secret is set, but has no effect because this node has no peers")
-	}
 	if !c.Security.Enabled && !Loopback(c.HTTP.Addr) {
 		l.warn("security is off (from %s) and http.addr is %s: everybody who can reach this "+
 			"address may do everything",

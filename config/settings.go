@@ -4,12 +4,11 @@ import "time"
 
 // Limits that several keys share, and the features that this version lacks.
 const (
-	year      = 365 * 24 * time.Hour
-	yearMs    = int64(year / time.Millisecond)
-	capMax    = 1 << 20 // for the leases and for the acks ahead of one partition
-	moreNodes = "more than one node"
-	fanOut    = "fan-out"
-	remotes   = "links to other clusters"
+	year    = 365 * 24 * time.Hour
+	yearMs  = int64(year / time.Millisecond)
+	capMax  = 1 << 20 // for the leases and for the acks ahead of one partition
+	fanOut  = "fan-out"
+	remotes = "links to other clusters"
 )
 
 // settings lists all keys in the order in which they are documented and printed.
@@ -86,16 +85,17 @@ var settings = []setting{
 	list("cluster.peers", "NARAD_CLUSTER_PEERS",
 		func(c *Config) *[]string { return &c.Cluster.Peers },
 		"", "three or more id@host:port, or none", isPeer).
-		needs(moreNodes),
+		means("The nodes of the cluster, each with its `cluster.addr`. A node that is not in " +
+			"the list joins them. See [cluster.md](cluster.md)."),
 	text("cluster.advertise_addr", "NARAD_CLUSTER_ADVERTISE_ADDR",
 		func(c *Config) *string { return &c.Cluster.AdvertiseAddr }, "",
 		"a host:port that peers can dial; empty for the one of this node's entry in cluster.peers",
-		isAddrOrEmpty).
-		needs(moreNodes),
+		func(s string) bool { return s == "" || isDialable(s) }).
+		means("Address under which the other nodes reach this one."),
 	list("cluster.initial_members", "NARAD_CLUSTER_INITIAL_MEMBERS",
 		func(c *Config) *[]string { return &c.Cluster.InitialMembers },
 		"", "names of nodes", isNodeID).
-		needs(moreNodes),
+		means("The peers that found a new cluster; all others only join. Empty: all peers."),
 	number("cluster.raft_snapshot_threshold", "NARAD_CLUSTER_RAFT_SNAPSHOT_THRESHOLD",
 		func(c *Config) *int { return &c.Cluster.SnapshotThreshold }, 8192, 1, 1<<30, "").
 		means("Number of metadata changes between two snapshots."),
@@ -187,20 +187,26 @@ var settings = []setting{
 		means("Require credentials and check the grants of users."),
 	text("security.cluster_tls_cert_file", "NARAD_CLUSTER_TLS_CERT_FILE",
 		func(c *Config) *string { return &c.Security.TLSCertFile },
-		"", "the path of a file", nil).needs(moreNodes),
+		"", "the path of a file", nil).
+		means("Certificate of this node for mutual TLS between nodes, in PEM."),
 	text("security.cluster_tls_key_file", "NARAD_CLUSTER_TLS_KEY_FILE",
 		func(c *Config) *string { return &c.Security.TLSKeyFile },
-		"", "the path of a file", nil).needs(moreNodes),
+		"", "the path of a file", nil).
+		means("Private key of that certificate."),
 	text("security.cluster_tls_ca_file", "NARAD_CLUSTER_TLS_CA_FILE",
 		func(c *Config) *string { return &c.Security.TLSCAFile },
-		"", "the path of a file", nil).needs(moreNodes),
+		"", "the path of a file", nil).
+		means("The authorities that issue the certificates of the nodes."),
 	boolean("security.allow_plaintext_raft", "NARAD_SECURITY_ALLOW_PLAINTEXT_RAFT",
-		func(c *Config) *bool { return &c.Security.AllowPlaintextRaft }, false).needs(moreNodes),
+		func(c *Config) *bool { return &c.Security.AllowPlaintextRaft }, false).
+		means("Has no effect: all connections between nodes use TLS."),
 	boolean("security.allow_insecure_cluster", "NARAD_SECURITY_ALLOW_INSECURE_CLUSTER",
-		func(c *Config) *bool { return &c.Security.AllowInsecureCluster }, false).needs(moreNodes),
+		func(c *Config) *bool { return &c.Security.AllowInsecureCluster }, false).
+		means("Let a node with peers start without `NARAD_CLUSTER_SECRET`, if security is off."),
 	boolean("security.allow_legacy_cluster_auth", "NARAD_SECURITY_ALLOW_LEGACY_CLUSTER_AUTH",
 		func(c *Config) *bool { return &c.Security.AllowLegacyClusterAuth },
-		false).needs(moreNodes),
+		false).
+		means("Has no effect: the nodes have one way to prove the secret."),
 
 	list("remotes.allowed_hosts", "NARAD_REMOTES_ALLOWED_HOSTS",
 		func(c *Config) *[]string { return &c.Remotes.AllowedHosts },
@@ -223,7 +229,7 @@ var settings = []setting{
 			"yet."),
 	secret("NARAD_CLUSTER_SECRET", func(c *Config) *Secret { return &c.Secrets.ClusterSecret },
 		"any text", notEmpty).
-		means("Secret that the nodes of a cluster share. Without peers it has no effect."),
+		means("Secret that the nodes of a cluster share. A node with peers needs it."),
 	secret("NARAD_CLUSTER_SECRET_PREVIOUS",
 		func(c *Config) *Secret { return &c.Secrets.ClusterSecretPrevious }, "any text", notEmpty).
 		means("The previous secret, while a new one is being introduced."),

@@ -10,7 +10,6 @@ import (
 // cluster. Remotes, which are other clusters that receive copies of topics, are 501.
 
 func (s *Server) clusterRoutes() []route {
-	remotes := s.adminOnly(s.noRemotes)
 	return []route{
 		{"GET /v1/cluster/members", s.adminOnly(s.members)},
 		{"POST /v1/cluster/members/{id}/decommission", s.adminOnly(s.decommission)},
@@ -18,13 +17,6 @@ func (s *Server) clusterRoutes() []route {
 		{"POST /v1/cluster/members/{id}/forget", s.adminOnly(s.forget)},
 		{"GET /v1/cluster/moves", s.adminOnly(s.moves)},
 		{"POST /v1/cluster/moves/{topic}/{partition}/abort", s.adminOnly(s.abortMove)},
-		{"POST /v1/cluster/reencrypt-remotes", remotes},
-		{"POST /v1/remotes", remotes},
-		{"GET /v1/remotes", remotes},
-		{"GET /v1/remotes/{name}", remotes},
-		{"PATCH /v1/remotes/{name}", remotes},
-		{"DELETE /v1/remotes/{name}", remotes},
-		{"POST /v1/remotes/{name}/test", remotes},
 	}
 }
 
@@ -193,11 +185,4 @@ func (s *Server) abortMove(x *exchange) error {
 		return &Error{Status: http.StatusNotFound, Text: "no such partition"}
 	}
 	return &Error{Status: http.StatusNotFound, Text: "this partition is not being moved"}
-}
-
-var errNoRemotes = &Error{Status: http.StatusNotImplemented, Text: "remotes are not supported by this server"}
-
-func (s *Server) noRemotes(x *exchange) error {
-	x.noStore()
-	return errNoRemotes
 }

@@ -1,0 +1,165 @@
+package main
+
+import (
+	"fmt"
+	"net/http"
+	"net/url"
+	"os"
+	"time"
+
+	"github.com/spf13/cobra"
+)
+
+// remoteFlags are the flags that describe another cluster.
+type remoteFlags struct {
+	url, username, caFile, compression  string
+	noCA, passwordStdin                 bool
+	maxInFlight                         int
+	requestTimeout, idle, maxAge, check time.Duration
+}
+
+func (r *remoteFlags) add(cmd *cobra.Command) {
+	f := cmd.Flags()
+	f.StringVar(&r.url, "url", "", "https URL of the other cluster")
+	f.StringVar(&r.username, "username", "", "user name in the other cluster")
+	f.StringVar(&r.caFile, "ca-file", "", "file with the certificates of trusted authorities")
+	f.BoolVar(&r.noCA, "no-ca", false, "trust the authorities that the operating system trusts")
+	f.BoolVar(&r.passwordStdin, "remote-password-stdin", false,
+		"read the password for the other cluster from standard input"+stdinOrder)
+	f.IntVar(&r.maxInFlight, "max-in-flight", 0, "number of concurrent requests")
+	f.DurationVar(&r.requestTimeout, "request-timeout", 0, "longest time of a request")
+	f.DurationVar(&r.idle, "idle-conn-timeout", 0, "how long an idle connection stays open")
+	f.DurationVar(&r.maxAge, "conn-max-age", 0, "how long a connection is used at most")
+	f.DurationVar(&r.check, "check-interval", 0, "time between two checks of the other cluster")
+	f.StringVar(&r.compression, "compression", "", "compression of requests: none or zstd")
+}
+
+// body returns the fields of the request for the flags that the user has set.
+func (r *remoteFlags) body(a *app, cmd *cobra.Command) (map[string]any, error) {
+	body, limits := map[string]any{}, map[string]any{}
+	f := cmd.Flags()
+	if f.Changed("url") {
+		body["url"] = r.url
+	}
+	if f.Changed("username") {
+		body["username"] = r.username
+	}
+	switch {
+	case r.caFile != "" && r.noCA:
+		return nil, usagef("use --ca-file or --no-ca, not both")
+	case r.caFile != "":
+		pem, err := os.ReadFile(r.caFile)
+		if err != nil {
+			return nil, err
+		}
+		body["ca_pem"] = string(pem)
+	case r.noCA:
+		body["ca_pem"] = ""
+	}
+	for _, l := range []struct {
+		flag, name string
+		value      any
+	}{
+		{"max-in-flight", "max_in_flight", r.maxInFlight},
+		{"request-timeout", "request_timeout_ms", r.requestTimeout.Milliseconds()},
+		{"idle-conn-timeout", "idle_conn_timeout_ms", r.idle.Milliseconds()},
+		{"conn-max-age", "conn_max_age_ms", r.maxAge.Milliseconds()},
+		{"check-interval", "check_interval_ms", r.check.Milliseconds()},
+		{"compression", "compression", r.compression},
+	} {
+		if f.Changed(l.flag) {
+			limits[l.name] = l.value
+		}
+	}
+	if len(limits) > 0 {
+		body["limits"] = limits
+	}
+	if r.passwordStdin {
+		password, err := a.readLine()
+		if err != nil {
+			return nil, err
+		}
+		body["password"] = password
+	}
+	return body, nil
+}
+
+func remotePath(name, verb string) string { return "/v1/remotes/" + url.PathEscape(name) + verb }
+
+func (a *app) remoteCommand() *cobra.Command {
+	var noNodes, force bool
+	var topic, source string
+	list := &cobra.Command{
+		Use: "ls", Short: "List the other clusters, as JSON", Args: noArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			query := url.Values{"nodes": {fmt.Sprint(!noNodes)}}
+			return a.send(cmd.Context(), http.MethodGet, "/v1/remotes", query, nil)
+		},
+	}
+	list.Flags().BoolVar(&noNodes, "no-nodes", false, "do not ask the nodes for their state")
+	remove := &cobra.Command{
+		Use: "rm NAME", Short: "Remove another cluster from the list", Args: args(1, 1, "one name"),
+		RunE: func(cmd *cobra.Command, names []string) error {
+			return a.send(cmd.Context(), http.MethodDelete, remotePath(names[0], ""), forced(force), nil)
+		},
+	}
+	remove.Flags().BoolVar(&force, "force", false, "remove it even if topics are copied to it")
+	test := &cobra.Command{
+		Use: "test NAME", Short: "Check the connection to another cluster", Args: args(1, 1, "one name"),
+		RunE: func(cmd *cobra.Command, names []string) error {
+			body := map[string]any{}
+			if topic != "" {
+				body["topic"] = topic
+			}
+			if source != "" {
+				body["source"] = source
+			}
+			return a.send(cmd.Context(), http.MethodPost, remotePath(names[0], "/test"), nil, body)
+		},
+	}
+	test.Flags().StringVar(&topic, "topic", "", "also check this topic in the other cluster")
+	test.Flags().StringVar(&source, "source", "", "topic in this cluster that would be copied")
+	add := func(name string, body map[string]any) (method, path string) {
+		body["name"] = name
+		return http.MethodPost, "/v1/remotes"
+	}
+	set := func(name string, _ map[string]any) (method, path string) {
+		return http.MethodPatch, remotePath(name, "")
+	}
+	return group("remote", "Manage the other clusters that get copies of messages",
+		a.remoteChangeCommand("add NAME", "Add another cluster", add),
+		a.remoteChangeCommand("set NAME", "Change the settings of another cluster", set),
+		list, remove, test,
+		&cobra.Command{
+			Use: "reencrypt", Short: "Encrypt the stored passwords with the current cluster " +
+				"secret", Args: noArgs,
+			RunE: func(cmd *cobra.Command, _ []string) error {
+				return a.send(cmd.Context(), http.MethodPost, "/v1/cluster/reencrypt-remotes", nil, nil)
+			},
+		})
+}
+
+// remoteChangeCommand returns a command that sends the remoteFlags to the given route.
+func (a *app) remoteChangeCommand(
+	use, short string, route func(name string, body map[string]any) (method, path string),
+) *cobra.Command {
+	var r remoteFlags
+	cmd := &cobra.Command{
+		Use: use, Short: short, Args: args(1, 1, "one name"),
+		RunE: func(cmd *cobra.Command, names []string) error {
+			// If both passwords come from standard input, login reads the first line.
+			l, err := a.login()
+			if err != nil {
+				return err
+			}
+			body, err := r.body(a, cmd)
+			if err != nil {
+				return err
+			}
+			method, path := route(names[0], body)
+			return a.sendAs(cmd.Context(), l, method, path, nil, body)
+		},
+	}
+	r.add(cmd)
+	return cmd
+}

@@ -1,0 +1,141 @@
+package config
+
+import (
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+)
+
+// minPeers is the size of the smallest cluster that survives the loss of a node.
+const minPeers = 3
+
+// minSecret is the length below which the cluster secret gets a warning.
+const minSecret = 16
+
+// Peer is an entry of cluster.peers.
+type Peer struct{ ID, Addr string }
+
+// Lone reports whether the node has no peers.
+func (c Cluster) Lone() bool { return len(c.Peers) == 0 }
+
+// PeerList returns the entries of Peers.
+func (c Cluster) PeerList() (peers []Peer) {
+	for _, entry := range c.Peers {
+		id, addr, _ := strings.Cut(entry, "@")
+		peers = append(peers, Peer{id, addr})
+	}
+	return peers
+}
+
+// Advertised returns the address that the peers dial: AdvertiseAddr, or else this node's entry in
+// Peers, or else Addr. It returns "" rather than an address that nobody can dial.
+func (c Cluster) Advertised() string {
+	for _, addr := range []string{c.AdvertiseAddr, c.addrOf(c.NodeID), c.Addr} {
+		if isDialable(addr) {
+			return addr
+		}
+	}
+	return ""
+}
+
+// ForClients returns the address under which clients reach a listener of this node.
+func (c Cluster) ForClients(listening string) string {
+	host, port, _ := net.SplitHostPort(listening)
+	if everywhere(host) && !c.Lone() {
+		host, _, _ = net.SplitHostPort(c.Advertised())
+	}
+	return net.JoinHostPort(host, port)
+}
+
+func (c Cluster) addrOf(id string) string {
+	for _, p := range c.PeerList() {
+		if p.ID == id {
+			return p.Addr
+		}
+	}
+	return ""
+}
+
+// isDialable reports whether addr names one host and one port.
+func isDialable(addr string) bool {
+	host, port, _ := net.SplitHostPort(addr)
+	return isAddr(addr) && !everywhere(host) && isPort(port, 1)
+}
+
+// cluster checks the keys that concern peers.
+func (l *loader) cluster(joining bool) {
+	c := &l.loaded.Config
+	l.certificates()
+	if c.Cluster.Lone() {
+		if len(c.Cluster.InitialMembers) > 1 {
+			l.contradiction("cluster.initial_members", "it needs cluster.peers")
+		}
+		return
+	}
+	if len(c.Cluster.Peers) < minPeers && !joining {
+		l.contradiction("cluster.peers", "it must name three nodes or more, or none")
+	}
+	l.peers()
+	l.ownAddress()
+	l.clusterSecret()
+}
+
+func (l *loader) peers() {
+	c := l.loaded.Cluster
+	peers := c.PeerList()
+	for i, p := range peers {
+		if slices.ContainsFunc(peers[:i], func(q Peer) bool { return p.ID == q.ID || p.Addr == q.Addr }) {
+			l.contradiction("cluster.peers", c.Peers[i]+" repeats the name or address of another entry")
+		}
+	}
+	for _, id := range c.InitialMembers {
+		if c.addrOf(id) == "" {
+			l.contradiction("cluster.initial_members", id+" must be in cluster.peers")
+		}
+	}
+}
+
+func (l *loader) ownAddress() {
+	c := l.loaded.Cluster
+	own := c.Advertised()
+	if strings.HasSuffix(c.Addr, ":0") {
+		l.contradiction("cluster.addr", "a node with peers needs a fixed port")
+	} else if own == "" {
+		l.contradiction("cluster.node_id", "cluster.peers does not name this node, "+
+			"so cluster.advertise_addr must give its address")
+	}
+	for _, p := range c.PeerList() {
+		if p.Addr == own && p.ID != c.NodeID {
+			l.contradiction("cluster.node_id",
+				fmt.Sprintf("cluster.peers has the name %s for this node's address %s", p.ID, own))
+		}
+	}
+}
+
+func (l *loader) clusterSecret() {
+	c := &l.loaded.Config
+	switch length := len(c.Secrets.ClusterSecret); {
+	case length >= minSecret:
+	case length > 0:
+		l.warn("NARAD_CLUSTER_SECRET has fewer than %d characters, so it may be guessed", minSecret)
+	case c.Security.AllowInsecureCluster && !c.Security.Enabled:
+		l.warn("NARAD_CLUSTER_SECRET is not set: everybody who can reach %s may act as a node",
+			c.Cluster.Addr)
+	default:
+		l.contradiction("cluster.peers", "a node with peers needs the environment variable "+
+			"NARAD_CLUSTER_SECRET, with the same random text on all nodes")
+	}
+}
+
+func (l *loader) certificates() {
+	s := l.loaded.Security
+	if s.TLSCertFile+s.TLSKeyFile+s.TLSCAFile == "" {
+		return
+	}
+	for _, file := range []string{"cert", "key", "ca"} {
+		if key := "security.cluster_tls_" + file + "_file"; l.byKey[key].get(&l.loaded.Config) == "" {
+			l.refuse(key, `""`, l.loaded.Origin(key), "mutual TLS needs all three files")
+		}
+	}
+}
