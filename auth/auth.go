@@ -47,8 +47,6 @@ type Users interface {
 type Options struct {
 	// Cost is the bcrypt cost of new hashes. Default 10: about 50 ms for each hash.
 	Cost int
-	// Now is the clock for the budgets of failed logins. Default: time.Now.
-	Now func() time.Time
 }
 
 // Authenticator verifies passwords and decides what users may do. It is safe for concurrent use.
@@ -74,9 +72,6 @@ func New(users Users, o Options) (*Authenticator, error) {
 	if o.Cost == 0 {
 		o.Cost = bcrypt.DefaultCost
 	}
-	if o.Now == nil {
-		o.Now = time.Now
-	}
 	secret := make([]byte, sha256.Size+32)
 	rand.Read(secret) // never fails: the process ends if the system has no random numbers
 	dummy, err := bcrypt.GenerateFromPassword(secret[sha256.Size:], o.Cost)
@@ -85,7 +80,7 @@ func New(users Users, o Options) (*Authenticator, error) {
 	}
 	a := &Authenticator{
 		users: users, cost: o.Cost, key: secret[:sha256.Size], dummy: dummy,
-		verifying: newSlots(verifySlots), hashing: newSlots(hashSlots), budget: newBudget(o.Now),
+		verifying: newSlots(verifySlots), hashing: newSlots(hashSlots), budget: newBudget(time.Now),
 		known: map[string]*account{}, flights: map[credential]*flight{},
 	}
 	a.macs.New = func() any { return hmac.New(sha256.New, a.key) }

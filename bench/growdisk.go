@@ -11,8 +11,8 @@ import (
 
 	"narad/bench/load"
 	"narad/bench/report"
-	"narad/committer"
 	"narad/engine"
+	"narad/engine/openfiles"
 	"narad/env"
 	"narad/vfs"
 )
@@ -40,7 +40,8 @@ func room() int {
 	if limit == 0 {
 		return math.MaxInt
 	}
-	return limit - committer.MaxOpenDefault(limit) - limit/8 - filesOfProcess
+	b := openfiles.Divide(limit)
+	return limit - b.Consumers - b.Bounds - b.Dirs - filesOfProcess
 }
 
 // filesOfProcess is the number of open files reserved for everything else.

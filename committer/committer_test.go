@@ -58,10 +58,6 @@ func TestOptions(t *testing.T) {
 		_, err := Start(env.OS(), bad)
 		require.Error(t, err)
 	}
-	require.Equal(t, 256, MaxOpenDefault(1024))
-	require.Equal(t, 4096, MaxOpenDefault(1<<20))
-	require.Equal(t, 1, MaxOpenDefault(2))
-	require.Equal(t, 4096, MaxOpenDefault(0))
 	// CFG-08
 	require.Equal(t, []any{100 * time.Millisecond, 30 * time.Second, 2, 4096, 8}, []any{maxTick, OffsetFileEvery, slotCount, slotSize, len(encodeOffset(0))})
 }
@@ -718,7 +714,7 @@ func TestEvictionAtRandom(t *testing.T) {
 			r.tick()
 		}
 		require.LessOrEqual(t, r.c.schedule.open, 3)
-		require.LessOrEqual(t, len(r.c.schedule.evictions), 2*3+minEvictions+1, "what does not stand is swept out")
+		require.LessOrEqual(t, len(r.c.schedule.evictions.entries), 2*3+minEvictions+1, "what does not stand is swept out")
 		n := 0
 		for _, p := range r.c.schedule.files {
 			if p.handle != nil {

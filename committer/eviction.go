@@ -1,5 +1,7 @@
 package committer
 
+import "narad/internal/minheap"
+
 // evictionHeap holds the descriptors that may be closed. The one whose partition was written
 // longest ago comes first (COM-34).
 //
@@ -7,16 +9,15 @@ package committer
 // partition does so before its turn comes. Searching the heap each time would cost more than
 // skipping stale entries at the end, so they stay until then.
 //
-// It is a heap of values, ordered by lastWrite, which no two partitions share.
-type evictionHeap []evictionEntry
-
-type evictionEntry struct {
-	lastWrite uint64
-	p         *consumerFile
+// The key of an entry is lastWrite, which no two partitions share.
+type evictionHeap struct {
+	entries minheap.Heap[uint64, *consumerFile]
 }
 
+type evictionEntry minheap.Entry[uint64, *consumerFile]
+
 // isValid reports whether the entry is not stale.
-func (v evictionEntry) isValid() bool { return v.p.lastWrite == v.lastWrite && v.p.evictable() }
+func (v evictionEntry) isValid() bool { return v.Value.lastWrite == v.Key && v.Value.evictable() }
 
 // offer adds p unless it has an entry.
 func (vs *evictionHeap) offer(p *consumerFile, held int) {
@@ -24,9 +25,8 @@ func (vs *evictionHeap) offer(p *consumerFile, held int) {
 		return
 	}
 	p.offered = p.lastWrite
-	*vs = append(*vs, evictionEntry{p.lastWrite, p})
-	vs.up(len(*vs) - 1)
-	if len(*vs) > 2*held+minEvictions {
+	vs.entries.Push(p.lastWrite, p)
+	if len(vs.entries) > 2*held+minEvictions {
 		vs.sweep()
 	}
 }
@@ -36,15 +36,11 @@ const minEvictions = 64
 
 // take removes and returns the first partition with a valid entry, or nil if there is none.
 func (vs *evictionHeap) take() *consumerFile {
-	for len(*vs) > 0 {
-		first := (*vs)[0]
-		last := len(*vs) - 1
-		(*vs)[0], (*vs)[last] = (*vs)[last], evictionEntry{}
-		*vs = (*vs)[:last]
-		vs.down(0)
+	for len(vs.entries) > 0 {
+		first := evictionEntry(vs.entries.Pop())
 		first.withdraw()
 		if first.isValid() {
-			return first.p
+			return first.Value
 		}
 	}
 	return nil
@@ -52,52 +48,22 @@ func (vs *evictionHeap) take() *consumerFile {
 
 // withdraw allows a new entry for the partition.
 func (v evictionEntry) withdraw() {
-	if v.p.offered == v.lastWrite {
-		v.p.offered = 0
+	if v.Value.offered == v.Key {
+		v.Value.offered = 0
 	}
 }
 
 // sweep removes the stale entries.
 func (vs *evictionHeap) sweep() {
-	kept := (*vs)[:0]
-	for _, v := range *vs {
-		if v.isValid() {
+	kept := vs.entries[:0]
+	for _, v := range vs.entries {
+		if evictionEntry(v).isValid() {
 			kept = append(kept, v)
 		} else {
-			v.withdraw()
+			evictionEntry(v).withdraw()
 		}
 	}
-	clear((*vs)[len(kept):])
-	*vs = kept
-	for i := len(kept)/2 - 1; i >= 0; i-- {
-		vs.down(i)
-	}
-}
-
-func (vs evictionHeap) up(i int) {
-	for i > 0 {
-		parent := (i - 1) / 2
-		if vs[parent].lastWrite < vs[i].lastWrite {
-			return
-		}
-		vs[parent], vs[i] = vs[i], vs[parent]
-		i = parent
-	}
-}
-
-func (vs evictionHeap) down(i int) {
-	for {
-		child := 2*i + 1
-		if child >= len(vs) {
-			return
-		}
-		if child+1 < len(vs) && vs[child+1].lastWrite < vs[child].lastWrite {
-			child++
-		}
-		if vs[i].lastWrite < vs[child].lastWrite {
-			return
-		}
-		vs[i], vs[child] = vs[child], vs[i]
-		i = child
-	}
+	clear(vs.entries[len(kept):])
+	vs.entries = kept
+	kept.Init()
 }

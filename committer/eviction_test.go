@@ -27,7 +27,7 @@ func TestVictims(t *testing.T) {
 		}
 		often := 1 + rng.IntN(300) // a victim is needed each so many steps
 		for range 5000 {
-			p, before := parts[rng.IntN(len(parts))], len(r.evictions)
+			p, before := parts[rng.IntN(len(parts))], len(r.evictions.entries)
 			switch what := rng.IntN(10); {
 			case what == 0 && rng.IntN(20) == 0: // forgotten, and a successor
 				r.forget(p.key)
@@ -60,9 +60,9 @@ func TestVictims(t *testing.T) {
 			default:
 				p.unsynced = false
 				r.relist(p)
-				swept = swept || len(r.evictions) < before
+				swept = swept || len(r.evictions.entries) < before
 			}
-			require.LessOrEqual(t, len(r.evictions), 2*len(parts)+minEvictions+1)
+			require.LessOrEqual(t, len(r.evictions.entries), 2*len(parts)+minEvictions+1)
 		}
 	}
 	require.Greater(t, took, 100)

@@ -36,9 +36,6 @@ const (
 // [Committer.Close] ignores it.
 const OffsetFileEvery = 30 * time.Second
 
-// maxOpenDefault bounds the result of [MaxOpenDefault].
-const maxOpenDefault = 4096
-
 // Options configure a committer.
 type Options struct {
 	// Interval is the durability interval D: 1 s when zero, otherwise 10 ms to 60 s.
@@ -67,21 +64,11 @@ type Options struct {
 	// that changes names there must do the same. Otherwise a failed sync may lose the name of
 	// another task without an error there (vfs D4). Nil if no other task does so.
 	Naming func(Key) *env.Mutex
-	// MaxOpen is the number of consumer.ahead descriptors that stay open, at least 1; see
-	// [MaxOpenDefault].
+	// MaxOpen is the number of consumer.ahead descriptors that stay open, at least 1.
 	MaxOpen int
 	// Event, if set, receives the committer's events. The committer's task calls it, and for a
 	// [Forgotten] the caller of Forget. It must neither park nor call the committer.
 	Event func(Event)
-}
-
-// MaxOpenDefault returns how many descriptors a committer may keep open under a soft limit of open
-// files: a quarter of the limit, between 1 and 4096, or 4096 if the limit is unknown (0).
-func MaxOpenDefault(softLimit int) int {
-	if softLimit <= 0 {
-		return maxOpenDefault
-	}
-	return max(1, min(maxOpenDefault, softLimit/4))
 }
 
 func (o Options) withDefaults() Options {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"narad/env"
+	"narad/internal/fifo"
 	"narad/segment"
 )
 
@@ -28,8 +29,7 @@ type sendQueue struct {
 	key  Key
 	dest Destination
 
-	records  []pending // from head on; the first inFlight of them are in flight
-	head     int
+	records  fifo.Queue[pending] // the first inFlight of them are in flight
 	inFlight int
 	bytes    int      // of the records
 	slab     *slab    // the memory for the next records; nil: none yet
@@ -67,7 +67,7 @@ type pending struct {
 func (r pending) bytes() int { return len(r.key) + len(r.payload) }
 
 // size returns the number of records in memory.
-func (q *sendQueue) size() int { return len(q.records) - q.head }
+func (q *sendQueue) size() int { return q.records.Len() }
 
 // load returns how much the queue counts in the dispatcher's totals. A queue with a hung commit
 // counts nothing: otherwise a few of them would stop all other destinations.
@@ -84,26 +84,21 @@ func (q *sendQueue) accepts(records, bytes int) bool {
 }
 
 // oldest returns when the first record came into the queue, which must not be empty.
-func (q *sendQueue) oldest() env.Instant { return q.records[q.head].at }
+func (q *sendQueue) oldest() env.Instant { return q.records.Items()[0].at }
 
 // push queues a copy of a record.
 func (q *sendQueue) push(r pending) {
 	q.copyIn(&r)
-	if q.head > 0 && q.head >= len(q.records)/2 { // reclaim the front, amortised
-		n := copy(q.records, q.records[q.head:])
-		clear(q.records[n:])
-		q.records, q.head = q.records[:n], 0
-	}
-	q.records = append(q.records, r)
+	q.records.Push(r)
 	q.bytes += r.bytes()
 }
 
 // pop removes the first n records.
 func (q *sendQueue) pop(n int) {
 	for i := range n {
-		q.free(&q.records[q.head+i])
+		q.free(&q.records.Items()[i])
 	}
-	q.head += n
+	q.records.Drop(n)
 	if q.size() == 0 {
 		q.leaveSlab()
 	}
@@ -113,14 +108,14 @@ func (q *sendQueue) pop(n int) {
 func (q *sendQueue) begin(now env.Instant) {
 	n, size := 0, 0
 	for n < q.size() && n < commitRecords && (n == 0 || size < commitBytes) {
-		size += q.records[q.head+n].bytes()
+		size += q.records.Items()[n].bytes()
 		n++
 	}
 	q.inFlight, q.started = n, now
 }
 
 // batch returns the records in flight. The slice is valid while the lock is held.
-func (q *sendQueue) batch() []pending { return q.records[q.head : q.head+q.inFlight] }
+func (q *sendQueue) batch() []pending { return q.records.Items()[:q.inFlight] }
 
 // lowest returns the lowest place of the records in flight. They are in order, unless one of them
 // had no destination for a while.
@@ -150,7 +145,7 @@ func (q *sendQueue) confirmed() {
 
 // requeue gives the records from the n-th on back to the ingress log: they will be read again.
 func (q *sendQueue) requeue(n int) {
-	back := q.records[q.head+n:]
+	back := q.records.Items()[n:]
 	if len(back) == 0 {
 		return
 	}
@@ -159,7 +154,7 @@ func (q *sendQueue) requeue(n int) {
 		seqs = append(seqs, back[i].seq)
 		q.free(&back[i])
 	}
-	q.records = q.records[:q.head+n]
+	q.records.Keep(n)
 	q.skipped = append(seqs, q.skipped...)
 }
 

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"narad/dispatch"
+	"narad/engine/openfiles"
 	"narad/env"
 	"narad/internal/cleanmark"
 	"narad/record"
@@ -18,9 +19,7 @@ func (e *Engine) newDispatcher() *dispatch.Dispatcher {
 		Window: e.opts.DispatchWindow, Bytes: e.opts.DispatchBytes,
 		SegmentBytes: e.opts.WALSegmentBytes, Coarse: e.opts.Coarse,
 	}
-	if limit := openFileLimit(e.env); limit > 0 {
-		o.Files = max(limit/boundsPart, 1)
-	}
+	o.Files = openfiles.Divide(e.opts.OpenFiles).Parked
 	if e.listening() {
 		o.Event = func(v dispatch.Event) { e.emit(v) }
 	}

@@ -11,6 +11,7 @@ import (
 	"narad/committer"
 	"narad/dispatch"
 	"narad/engine/diskspace"
+	"narad/engine/openfiles"
 	"narad/env"
 	"narad/ident"
 	"narad/internal/cleanmark"
@@ -55,7 +56,8 @@ type Engine struct {
 	pump        *waitqueue.Pump
 	sweeper     *env.Loop
 	cleaner     *cleaner
-	bounds      *segment.FileShare  // of the logs
+	bounds      *segment.FileShare // of the logs
+	logDirs     *openfiles.Dirs
 	cache       *segment.CacheShare // of the logs
 	retention   *retention
 	space       *diskspace.Watch
@@ -94,7 +96,8 @@ func Open(dir string, o Options) (*Engine, error) {
 	}
 	e := &Engine{env: o.Env, opts: o, root: root, topics: make(map[string]*topic), kept: make(map[ident.Incarnation]bool), gone: make(map[ident.Incarnation]bool), pending: make(map[string]pendingChange), changing: o.Env.NewMutex()}
 	e.queueStates.byKey = make(map[Key]*queueState)
-	e.bounds = boundsShare(o.Env)
+	budget := openfiles.Divide(o.OpenFiles)
+	e.bounds, e.logDirs = segment.NewFileShare(budget.Bounds), openfiles.NewDirs(root, budget)
 	if o.CacheBytes > 0 {
 		e.cache = segment.NewCacheShare(o.CacheBytes)
 	}

@@ -5,11 +5,10 @@ import (
 	"fmt"
 	"time"
 
-	"narad/committer"
+	"narad/engine/openfiles"
 	"narad/env"
 	"narad/metastore"
 	"narad/record"
-	"narad/segment"
 )
 
 // Limits that are part of the contract.
@@ -51,9 +50,11 @@ type Options struct {
 	// MinFreeBytes is the free space of the disk below which produces are refused with ErrDiskFull.
 	// Default: a twentieth of the disk, at most 256 MiB. Negative: no bound.
 	MinFreeBytes int64
+	// OpenFiles is the limit of open files that the engine plans with; package openfiles divides
+	// it. Default: the limit of the process. Negative: none.
+	OpenFiles int
 	// MaxConsumerFiles bounds the number of consumer.ahead files that are open at the same time.
-	// Default: the smaller of 4096 and a quarter of the process's limit of open files, if the file
-	// system reports that limit (COM-33).
+	// Default: the smaller of 4096 and a quarter of OpenFiles (COM-33).
 	MaxConsumerFiles int
 	// DispatchWindow is the number of accepted messages that may be on their way from the ingress
 	// log to the partition logs; a quarter of it may be for one partition. Default: 16,384, and
@@ -125,9 +126,8 @@ func (o Options) withDefaults() Options {
 	setDefault(&o.RetentionInterval, time.Minute)
 	setDefault(&o.ColdRetentionInterval, coldRounds*o.RetentionInterval)
 	setDefault(&o.WriteoutInterval, 100*time.Millisecond)
-	if o.MaxConsumerFiles == 0 {
-		o.MaxConsumerFiles = committer.MaxOpenDefault(openFileLimit(o.Env))
-	}
+	setDefault(&o.OpenFiles, openfiles.Limit(o.Env.FS()))
+	setDefault(&o.MaxConsumerFiles, openfiles.Divide(o.OpenFiles).Consumers)
 	return o
 }
 
@@ -136,29 +136,6 @@ func setDefault[T comparable](field *T, value T) {
 	if *field == zero {
 		*field = value
 	}
-}
-
-// openFileLimit returns the process's limit of open files, or 0 if the file system does not report
-// it.
-func openFileLimit(e *env.Env) int {
-	if l, ok := e.FS().(interface{ OpenFileLimit() int }); ok {
-		return l.OpenFileLimit()
-	}
-	return 0
-}
-
-// A log in use needs one open file. Other files are open only to save time, and each kind has a
-// share of the limit: bounds files this one, consumer.ahead MaxConsumerFiles, and directories their
-// own in vfs.
-const boundsPart = 16
-
-// boundsShare returns the limit of open bounds files.
-func boundsShare(e *env.Env) *segment.FileShare {
-	limit := openFileLimit(e)
-	if limit == 0 {
-		return nil
-	}
-	return segment.NewFileShare(limit / boundsPart)
 }
 
 // Validate returns an error that names the first option out of its range, and the range.

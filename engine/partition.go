@@ -113,7 +113,7 @@ func (p *partition) openLogLocked() (*segment.Log, error) {
 		return nil, p.topic.notPlaced() // the path may lead to another incarnation's directory
 	}
 	e := p.topic.engine
-	dir, err := e.root.OpenDir(partitionPath(p.key.Topic, p.index))
+	dir, err := e.logDirs.Open(partitionPath(p.key.Topic, p.index))
 	if err != nil {
 		return nil, err
 	}

@@ -68,7 +68,6 @@ func TestNoAllocations(t *testing.T) {
 		}), "%d in flight", inFlight)
 		require.Zero(t, testing.AllocsPerRun(100, func() {
 			tr.table.Expire(tr.now)
-			tr.table.NextExpiry()
 			dst = tr.table.Snapshot(dst).Ahead
 		}))
 	}

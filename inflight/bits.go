@@ -146,18 +146,3 @@ func (b *bits) resize(span int64) {
 	}
 	*b = grown
 }
-
-// trim makes the ring as small as its members allow.
-func (b *bits) trim() {
-	if b.count == 0 {
-		*b = bits{base: b.base}
-		return
-	}
-	last := b.base
-	for i := range b.count {
-		if last = b.from(last); i < b.count-1 {
-			last++
-		}
-	}
-	b.resize(last - b.base + 1)
-}

@@ -76,7 +76,7 @@ func (x *explorer) explore(p *pair, left int, path []op) {
 }
 
 func (p *pair) options() []op {
-	ops := []op{{kind: opReserve}, {kind: opExpire}, {kind: opNext}, {kind: opStep, n: 1}}
+	ops := []op{{kind: opReserve}, {kind: opExpire}, {kind: opStep, n: 1}}
 	for to := int64(1); to <= p.hw; to++ {
 		ops = append(ops, op{kind: opJump, n: to})
 	}
@@ -132,7 +132,11 @@ func (p *pair) fingerprint() string {
 		add(int64(len(members)))
 		add(members...)
 	}
-	for _, entries := range [][]Lease{s.leases.appendTo(nil), s.deadlines.entries} {
+	var deadlines []Lease
+	for _, d := range s.deadlines.entries {
+		deadlines = append(deadlines, leaseOf(d))
+	}
+	for _, entries := range [][]Lease{s.leases.appendTo(nil), deadlines} {
 		add(int64(len(entries)))
 		for _, l := range entries {
 			add(l.Offset, ordinal(l.Nonce), int64(l.Expiry-p.now))

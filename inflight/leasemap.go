@@ -83,16 +83,6 @@ func (t *leaseMap) countFrom(from int64) (n int64) {
 	return n
 }
 
-// appendTo appends all leases in the order of their slots.
-func (t *leaseMap) appendTo(dst []Lease) []Lease {
-	for _, l := range t.slots {
-		if l.Nonce != 0 {
-			dst = append(dst, l)
-		}
-	}
-	return dst
-}
-
 func (t *leaseMap) resize(slots int) {
 	old := t.slots
 	t.slots, t.count = make([]Lease, slots), 0
@@ -100,20 +90,5 @@ func (t *leaseMap) resize(slots int) {
 		if l.Nonce != 0 {
 			t.put(l)
 		}
-	}
-}
-
-// trim makes the table as small as its leases allow.
-func (t *leaseMap) trim() {
-	if t.count == 0 {
-		t.slots = nil
-		return
-	}
-	slots := leaseSlotsMin
-	for 2*(t.count+1) > slots {
-		slots *= 2
-	}
-	if slots < len(t.slots) {
-		t.resize(slots)
 	}
 }

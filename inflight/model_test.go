@@ -96,14 +96,6 @@ func (m *model) reserve(hw int64) (int64, Outcome) {
 	return 0, AllReserved
 }
 
-func (m *model) nextExpiry() (env.Instant, bool) {
-	next := env.Forever
-	for _, l := range m.leases {
-		next = min(next, l.Expiry)
-	}
-	return next, len(m.leases) > 0
-}
-
 func (m *model) live(offset ident.Offset, nonce ident.Nonce) bool {
 	l, ok := m.leases[offset]
 	return ok && l.Nonce == nonce
@@ -151,13 +143,11 @@ const (
 	opStep
 	opJump
 	opLimits
-	opTrim
 	opAppend
-	opNext
 )
 
 func (k opKind) String() string {
-	return [...]string{"reserve", "ack", "nack", "extend", "release", "skip", "expire", "step", "jump", "limits", "trim", "append", "next"}[k]
+	return [...]string{"reserve", "ack", "nack", "extend", "release", "skip", "expire", "step", "jump", "limits", "append"}[k]
 }
 
 // op is one operation: on the handle (offset, nonce), or with the number n.
@@ -300,15 +290,8 @@ func (p *pair) apply(o op) error {
 		m.visibility, m.inFlight, m.ahead = o.limits.Visibility, o.limits.MaxInFlight, o.limits.MaxAckedAhead
 		p.inFlightMax, p.aheadMax = max(p.inFlightMax, m.inFlight), max(p.aheadMax, m.ahead)
 		want = effects(false, uncapped(), false)
-	case opTrim:
-		p.table.Trim()
 	case opAppend:
 		p.hw += o.n
-	case opNext: // an operation, not a part of every comparison: it drops stale deadlines, which the others must meet too
-		at, ok := p.table.NextExpiry()
-		if want, leased := m.nextExpiry(); ok != leased || ok && at != want {
-			return fmt.Errorf("next expiry %d %v, want %d %v", at, ok, want, leased)
-		}
 	}
 	if gotOK != wantOK {
 		return fmt.Errorf("ok %v, want %v", gotOK, wantOK)
@@ -368,7 +351,7 @@ func (p *pair) invariants() error {
 		return fmt.Errorf("the highest offset handed out is %d above the frontier", got) // INF-29
 	}
 	for i, e := range s.deadlines.entries {
-		if i > 0 && s.deadlines.entries[(i-1)/2].Expiry > e.Expiry {
+		if i > 0 && s.deadlines.entries[(i-1)/2].Key > e.Key {
 			return fmt.Errorf("heap order broken at %d", i)
 		}
 	}
@@ -379,4 +362,14 @@ func (p *pair) invariants() error {
 		}
 	}
 	return nil
+}
+
+// appendTo appends all leases in the order of their slots.
+func (t *leaseMap) appendTo(dst []Lease) []Lease {
+	for _, l := range t.slots {
+		if l.Nonce != 0 {
+			dst = append(dst, l)
+		}
+	}
+	return dst
 }

@@ -38,9 +38,6 @@ func TestBitsAgainstMap(t *testing.T) {
 					b.rebase(base)
 					maps.DeleteFunc(m, func(x int64, _ bool) bool { return x < base })
 				}
-				if r.IntN(8) == 0 {
-					b.trim()
-				}
 			}
 			require.Equal(t, len(m), b.count)
 			if len(m) > 0 {
@@ -78,8 +75,6 @@ func TestTableAgainstMap(t *testing.T) {
 			case r.IntN(40) == 0:
 				table.removeBelow(x)
 				maps.DeleteFunc(m, func(y int64, _ Lease) bool { return y < x })
-			case r.IntN(40) == 0:
-				table.trim()
 			}
 			require.Equal(t, len(m), table.count)
 			l := table.get(r.Int64N(span))

@@ -189,16 +189,6 @@ func (s *Table) Available(hw, oldest int64) int64 {
 	return max(0, min(hw-from-taken, room))
 }
 
-// Trim frees the memory that a past burst left behind. Its cost grows with that memory.
-func (s *Table) Trim() {
-	s.leases.trim()
-	s.deadlines.rebuild(&s.leases)
-	s.deadlines.trim()
-	s.acked.trim()
-	s.skipped.trim()
-	s.returned.trim()
-}
-
 // capped reports whether a cap withholds every offset. Either MaxInFlight offsets are leased, or
 // MaxAckedAhead offsets are acked ahead and the only one that may be leased then, at the frontier,
 // is leased already.

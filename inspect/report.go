@@ -108,7 +108,6 @@ const (
 	KindLeftover     Kind = "leftover" // left by an interrupted write
 	KindOther        Kind = "other"    // of another release; not read
 	KindUnknown      Kind = "unknown"
-	KindEmptyDir     Kind = "directory"
 )
 
 // Node is a file or directory. Of the pointers below Worst, at most those of its kind are set.

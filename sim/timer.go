@@ -20,7 +20,8 @@ const (
 )
 
 // timerHeap is a binary heap on (instant, sequence): timers of one instant fire in the order in
-// which they were armed.
+// which they were armed. Unlike package minheap it knows the place of each entry, because most
+// timers are disarmed before they fire.
 type timerHeap struct {
 	items []timerItem
 	seq   uint64

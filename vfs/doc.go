@@ -9,9 +9,6 @@
 //	f, err := root.Create("name")   // then f.WriteAt, f.Sync
 //	err = root.Sync()               // makes the name durable
 //
-// When very many directories are open, [OS] closes the handles of idle ones and reopens them by
-// path. A reopened Dir never leads to another directory; if its path has changed, the call fails.
-//
 // # Durability
 //
 // The rules are the weakest that disks and file systems really give. Code that uses this package
@@ -30,8 +27,8 @@
 //
 // # Implementations
 //
-//   - [OS], the file systems of the operating system. Files: os.go; subdir.go (directories that
-//     close idle handles); os_unix.go (common to all unixes); os_linux.go, handle_linux.go (files
+//   - [OS], the file systems of the operating system. Files: os.go; os_unix.go (common to all
+//     unixes); os_linux.go, handle_linux.go (files
 //     that the kernel finds in one call); os_bsd.go (macOS too); os_darwin.go ([DeviceSyncer]);
 //     os_windows.go. Linux is the main target. Other systems keep the same rules with simpler
 //     means: they reserve no space and only grow the file. On Windows names are durable when NTFS

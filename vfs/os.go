@@ -83,15 +83,14 @@ func syncPath(path string) error {
 // osDir is a directory with two handles: root resolves names safely; self serves fsync and calls
 // relative to the directory.
 type osDir struct {
-	root    *os.Root
-	self    *os.File
-	id      ID
-	closed  atomic.Bool
-	holders atomic.Int32 // the directory itself until it is closed, and each [subDir] below it
+	root   *os.Root
+	self   *os.File
+	id     ID
+	closed atomic.Bool
 }
 
 // newDir takes over root.
-func newDir(root *os.Root) (*osDir, error) {
+func newDir(root *os.Root) (Dir, error) {
 	self, err := root.Open(".")
 	if err != nil {
 		root.Close()
@@ -103,9 +102,7 @@ func newDir(root *os.Root) (*osDir, error) {
 		root.Close()
 		return nil, err
 	}
-	d := &osDir{root: root, self: self, id: id}
-	d.holders.Store(1)
-	return d, nil
+	return &osDir{root: root, self: self, id: id}, nil
 }
 
 // check refuses a bad name and a closed directory.
@@ -120,10 +117,6 @@ func (d *osDir) OpenDir(name string) (Dir, error) {
 	if err := d.check("open", name); err != nil {
 		return nil, err
 	}
-	return d.subDir(d, name, name)
-}
-
-func (d *osDir) openDir(name string) (*osDir, error) {
 	// Look first, so that a named pipe cannot block the open.
 	info, err := d.root.Lstat(name)
 	if err != nil {
@@ -244,27 +237,6 @@ func (d *osDir) ID() ID { return d.id }
 func (d *osDir) Close() error {
 	if d.closed.Swap(true) {
 		return &fs.PathError{Op: "close", Path: d.root.Name(), Err: fs.ErrClosed}
-	}
-	return d.release()
-}
-
-// hold keeps the handles open until release. It returns false if they are closed already.
-func (d *osDir) hold() bool {
-	for {
-		n := d.holders.Load()
-		if n == 0 {
-			return false
-		}
-		if d.holders.CompareAndSwap(n, n+1) {
-			return true
-		}
-	}
-}
-
-// release closes the handles after their last user has left.
-func (d *osDir) release() error {
-	if d.holders.Add(-1) > 0 {
-		return nil
 	}
 	return errors.Join(d.self.Close(), d.root.Close())
 }

@@ -56,6 +56,3 @@ func reserve(*os.File, int64) error { return unix.ENOTSUP }
 func (d *osDir) statBelow(string) (info Info, ok bool) { return Info{}, false }
 
 func (d *osDir) openBelow(string) (f File, ok bool) { return nil, false }
-
-// openWithin is unsupported for the same reason.
-func (d *osDir) openWithin(string, string) (f File, inDir ID, ok bool) { return nil, ID{}, false }

@@ -104,6 +104,3 @@ func (d *osDir) statBelow(string) (info Info, ok bool) { return Info{}, false }
 
 // OpenFileLimit returns 0, because this system has no such limit.
 func (OS) OpenFileLimit() int { return 0 }
-
-// openWithin is unsupported for the same reason as openBelow.
-func (d *osDir) openWithin(string, string) (f File, inDir ID, ok bool) { return nil, ID{}, false }

@@ -19,12 +19,3 @@ func (d *osDir) Space() (s Space, err error) {
 	})
 	return s, err
 }
-
-// Space implements [SpaceTeller].
-func (s *subDir) Space() (space Space, err error) {
-	err = s.with("statfs", ".", func(d *osDir) error {
-		space, err = d.Space()
-		return err
-	})
-	return space, err
-}

@@ -5,6 +5,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -148,4 +149,51 @@ func TestLooksHoldNoFiles(t *testing.T) {
 		require.NoError(t, file.Close())
 	}
 	require.Equal(t, before, openFiles(t))
+}
+
+// filesIn is how many files with a part in their paths the process has open. Files that other tests
+// lost, which the collector closes at any time, do not count.
+func filesIn(t *testing.T, part string) (n int) {
+	entries, err := os.ReadDir("/proc/self/fd")
+	require.NoError(t, err)
+	for _, e := range entries {
+		if to, err := os.Readlink("/proc/self/fd/" + e.Name()); err == nil && strings.Contains(to, part) {
+			n++
+		}
+	}
+	return n
+}
+
+// A walk that finds nothing or the wrong thing leaves no file open, the shorter way and the longer.
+func TestWithinHoldsNoFiles(t *testing.T) {
+	_, root := tree(t)
+	path := t.Name() // of what lies outside of the root, too
+	w := root.(Walker)
+	before := filesIn(t, path)
+	for _, dir := range []string{"a/b", "in", "a", "out", "none", "a/b/f", "..", ""} {
+		for _, base := range []string{"f", "none", "link", "out", "pipe", "b", "..", "", "b/f"} {
+			w.StatWithin(dir, base)
+			if f, _, err := w.OpenWithin(dir, base); err == nil {
+				require.NoError(t, f.Close())
+			} else {
+				require.Nil(t, f)
+			}
+			require.Equal(t, before, filesIn(t, path), "%s and %s", dir, base)
+		}
+	}
+}
+
+// The longer way too opens a file that is like any other.
+func TestOpenedWithinOverALink(t *testing.T) {
+	_, root := tree(t)
+	for _, c := range []struct{ dir, leadsTo string }{{"in", "a/b"}, {"a/up", "other/b"}} {
+		f, d, err := root.(Walker).OpenWithin(c.dir, "f")
+		require.NoError(t, err)
+		require.Equal(t, leadsTo(t, root, c.leadsTo), d)
+		_, err = f.WriteAt([]byte("xyz"), 1)
+		require.NoError(t, errors.Join(err, f.Sync(), f.Close()))
+		b, err := ReadFile(root, c.leadsTo+"/f", 20)
+		require.NoError(t, err)
+		require.Equal(t, "xyz", string(b[1:4]))
+	}
 }

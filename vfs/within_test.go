@@ -65,7 +65,6 @@ func (w walker) OpenWithin(dir, base string) (File, ID, error) {
 
 // Every kind of directory gives the same answers, and a refused file is closed exactly once.
 func TestSameOfEveryDir(t *testing.T) {
-	setIdleRoom(t, 0)
 	path, root, _ := pinned(t, "a/b")
 	d, err := root.Stat("a/b")
 	require.NoError(t, err)
@@ -146,4 +145,24 @@ func TestSameThatIsReplacedMeanwhile(t *testing.T) {
 	require.NoError(t, SameWithin(w, "a/b", d.ID, "f", f.ID))
 	once = true
 	require.ErrorIs(t, SameWithin(w, "a/b", d.ID, "f", f.ID), ErrElsewhere)
+}
+
+// pinned is a root at a path of the system with a directory pinned below it.
+func pinned(t *testing.T, name string) (path string, root, d Dir) {
+	path = t.TempDir()
+	root, err := OS{}.OpenRoot(path, false)
+	require.NoError(t, err)
+	require.NoError(t, os.MkdirAll(filepath.Join(path, name), 0o700))
+	d, err = root.OpenDir(name)
+	require.NoError(t, err)
+	t.Cleanup(func() { root.Close(); d.Close() })
+	return path, root, d
+}
+
+// fill makes the files that the calls need.
+func fill(t *testing.T, path string) {
+	require.NoError(t, os.MkdirAll(filepath.Join(path, "sub"), 0o700))
+	for _, name := range []string{"f", "spare"} {
+		require.NoError(t, os.WriteFile(filepath.Join(path, name), []byte("x"), 0o600))
+	}
 }

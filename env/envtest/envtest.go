@@ -21,7 +21,7 @@ func Run(t *testing.T, world func(t *testing.T, body func(e *env.Env)), options 
 	for _, o := range options {
 		ordered = ordered && o != Loose
 	}
-	for _, group := range [][]test{waiters, tasks, locks, queues, streams} {
+	for _, group := range [][]test{waiters, tasks, loops, locks, queues, streams} {
 		for _, c := range group {
 			t.Run(c.name, func(t *testing.T) {
 				ended := false

@@ -37,7 +37,6 @@ const (
 	aheadSeq     = 16   // position of the sequence number, u64 little-endian
 	aheadLength  = 36   // position of the length of the payload, u32 little-endian
 	aheadSum     = 40   // position of the checksum, CRC-32C of all other bytes, u32 little-endian
-	walFrameSeq  = 8    // position of the record's number in a frame of the ingress log
 	wholeFile    = -1
 	journalFile  = metaPath + "/topics.journal"
 	snapshotFile = metaPath + "/topics.snapshot"

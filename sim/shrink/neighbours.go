@@ -38,9 +38,6 @@ type NeighbourOptions struct {
 	Fingerprint string // of the failure
 	Count       int    // how many decisions to vary, counted from the latest one; default 50
 	Workers     int
-	// Prefer selects the decisions to vary first. nil selects those that neither the kernel nor the
-	// disk draws for single calls.
-	Prefer func(Drawn) bool
 }
 
 // routine lists the functions that draw how long a call takes, which task runs next, and background
@@ -59,9 +56,6 @@ func Telling(d Drawn) bool {
 func Neighbours(o NeighbourOptions) ([]Decision, error) {
 	if o.Fingerprint == "" {
 		return nil, ErrPasses
-	}
-	if o.Prefer == nil {
-		o.Prefer = Telling
 	}
 	if o.Count < 1 {
 		o.Count = 50
@@ -98,7 +92,7 @@ func pickDecisions(o NeighbourOptions) (picked []Decision) {
 			if d.Value == 0 {
 				of++
 			}
-			if !o.Prefer(d) {
+			if !Telling(d) {
 				of += 2
 			}
 			if of == class {

@@ -168,7 +168,7 @@ func (n *node) options(e *env.Env) engine.Options {
 	p := n.run.plan
 	o := engine.Options{
 		Env: e, Metastore: n.metastore(e), CommitInterval: p.Interval, WriteoutInterval: p.Tick, SegmentBytes: p.Segment, WALSegmentBytes: p.WALSegment,
-		MaxConsumerFiles: files(p), IdleAfter: p.IdleAfter, ColdRetentionInterval: p.ColdRetention, Codec: p.Codec, CompressionLevel: p.Level,
+		OpenFiles: 16 * p.Files, MaxConsumerFiles: files(p), IdleAfter: p.IdleAfter, ColdRetentionInterval: p.ColdRetention, Codec: p.Codec, CompressionLevel: p.Level,
 		WALPreallocate: p.Preallocate, SharedReads: p.SharedReads, DispatchBytes: p.DispatchBytes, CacheBytes: p.CacheBytes,
 	}
 	if n.terse {

@@ -20,13 +20,5 @@ func freshBelow(t *testing.T) vfs.Dir {
 	return d
 }
 
-// Directories below a root keep to the interface too, and when they have no handles between two
-// calls they tell of nothing else.
+// Directories below a root keep to the interface too.
 func TestBelowARoot(t *testing.T) { vfstest.Run(t, freshBelow) }
-
-func TestBelowARootWithoutHandles(t *testing.T) {
-	vfs.SetIdleRoom(t, 0)
-	for seed := range uint64(5) {
-		vfstest.Differential(t, freshBelow(t), fresh(t), 500, seed)
-	}
-}

@@ -1,0 +1,61 @@
+// Package minheap is a binary heap of values, ordered by a key. Unlike container/heap it allocates
+// nothing for an entry and calls no function to compare, which matters once for each lease.
+package minheap
+
+import "cmp"
+
+// Entry is a value with its key.
+type Entry[K cmp.Ordered, V any] struct {
+	Key   K
+	Value V
+}
+
+// Heap has an entry with the smallest key at index 0. The zero value is empty. A caller that
+// changes the slice itself must call Init afterwards.
+type Heap[K cmp.Ordered, V any] []Entry[K, V]
+
+// Init puts the entries in order, in linear time.
+func (h Heap[K, V]) Init() {
+	for i := len(h)/2 - 1; i >= 0; i-- {
+		h.down(i, h[i])
+	}
+}
+
+// Push adds an entry.
+func (h *Heap[K, V]) Push(key K, value V) {
+	e := Entry[K, V]{key, value}
+	*h = append(*h, e)
+	s, i := *h, len(*h)-1
+	for i > 0 && key < s[(i-1)/2].Key {
+		s[i] = s[(i-1)/2]
+		i = (i - 1) / 2
+	}
+	s[i] = e
+}
+
+// Pop removes and returns the first entry. The heap must not be empty.
+func (h *Heap[K, V]) Pop() Entry[K, V] {
+	s, n := *h, len(*h)-1
+	first, last := s[0], s[n]
+	s[n] = Entry[K, V]{}
+	*h = s[:n]
+	if n > 0 {
+		h.down(0, last)
+	}
+	return first
+}
+
+// down puts e at i or below it.
+func (h Heap[K, V]) down(i int, e Entry[K, V]) {
+	for child := 2*i + 1; child < len(h); child = 2*i + 1 {
+		if child+1 < len(h) && h[child+1].Key < h[child].Key {
+			child++
+		}
+		if e.Key <= h[child].Key {
+			break
+		}
+		h[i] = h[child]
+		i = child
+	}
+	h[i] = e
+}
