@@ -5,9 +5,10 @@
 //	A1  The first check of a password runs bcrypt. Later ones take microseconds: see Credentials.
 //	A2  A login takes the same time whether or not the user exists and whether or not the password
 //	    is right.
-//	A3  Guessing is slow. One name may fail 5 times in a row, then once every 12 s. All names with
+//	A3  Guessing is slow. A name may fail 5 times in a row, then once every 12 s. All names with
 //	    recent failures share a second budget: 32 failures in a row, then 4 a second. An attempt
-//	    is charged when it starts, so parallel attempts gain nothing. A successful one is refunded.
+//	    is charged when it starts, so parallel attempts gain nothing. A successful one is
+//	    refunded.
 //	A4  A flood of failing logins delays nobody else. At most 4 verifications run at once. Names
 //	    without recent failures go first, and the shared budget never refuses them. Credentials
 //	    that were verified before do not wait at all.

@@ -14,7 +14,7 @@ import (
 	"narad/vfs"
 )
 
-// RootName is the name of the root user: the first user, who may do everything and cannot be
+// RootName is the name of the root user: the first user. It may do everything and cannot be
 // deleted. In data directories of older releases the root user is called formerRootName and keeps
 // that name.
 const (

@@ -106,7 +106,7 @@ func (o Options) size() int { return pick(o, load.MinSize, 1024) }
 //
 // Some of the growth is required by the specification: for each partition with new acks, the
 // committer must write and sync a file (COM-03, COM-05), one file after the other (COM-09). With
-// more partitions than messages in an interval, that is one write and one sync for each message.
+// more partitions than messages in an interval, each message costs a write and a sync.
 // growDisk measures the cost of these calls alone, for comparison.
 func (o Options) growDisk() (report.Section, error) {
 	g := newGrowth(DiskTitle, "partitions", "ten")

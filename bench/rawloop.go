@@ -15,8 +15,8 @@ import (
 const RawLoopTitle = "Embedded produce by one writer, compared with a bare write and sync"
 
 // RawLoop compares the produces of one writer to an embedded engine with two bare loops that write
-// and sync the same frame. One loop appends to a growing file. The other writes to a prewritten
-// file, which is faster. All three are measured in turns.
+// and sync the same frame. The first loop appends to a growing file. The other writes to a
+// prewritten file, which is faster. All three are measured in turns.
 func RawLoop(o Options, size int) (s report.Section, err error) {
 	s = report.Section{Title: RawLoopTitle, Table: report.Table{Columns: []string{
 		"ingress log", "produces/s", "append loop/s", "engine ÷ append", "prewritten loop/s",

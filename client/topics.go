@@ -183,7 +183,7 @@ func (c *Client) get(ctx context.Context, path, query string, into any) error {
 	return a.decode(into)
 }
 
-// delete sends a DELETE request. If the object is absent after a try with an unknown outcome, that
+// delete sends a DELETE request. If the object is absent after a try with an unknown outcome, the
 // try has deleted it.
 func (c *Client) delete(ctx context.Context, path string) error {
 	return c.change(ctx, call{

@@ -24,7 +24,7 @@ type WorkOptions struct {
 	Report func(error)
 }
 
-// ErrNack tells Work to nack a message without a report. A handler returns or wraps it.
+// ErrNack makes Work nack a message without a report. A handler returns or wraps it.
 var ErrNack = errors.New("give the message back")
 
 // Work consumes a topic until ctx ends. It runs up to o.Workers handlers at the same time, each

@@ -2,7 +2,7 @@
 // offsets acked above it. All offsets up to the frontier are settled: no consumer will get them
 // again. The package knows nothing of leases.
 //
-// One task per node does all writes. It takes the state from the live lease table through a
+// A single task per node does all writes. It takes the state from the live lease table through a
 // callback, so nothing is written for a partition whose lease table is gone.
 //
 //	c, err := committer.Start(e, options)
@@ -39,13 +39,13 @@
 //
 // # Invariants
 //
-//	C1  A record holds settled offsets only, all from one snapshot of the live lease table (COM-18,
-//	    COM-63).
-//	C2  One of the two slots of consumer.ahead is the anchor: it holds the newest record known to be
-//	    durable, and is not written. Ticks write the other slot, the window. The roles swap exactly
-//	    when a sync succeeded that began after the last window write (COM-13 to COM-16).
-//	C3  No window is written before the partition's prime has made the newest record and the name of
-//	    the file durable (COM-20 to COM-25).
+//	C1  A record holds settled offsets only, all from one snapshot of the live lease table
+//	    (COM-18, COM-63).
+//	C2  One of the two slots of consumer.ahead is the anchor: it holds the newest record known to
+//	    be durable, and is not written. Ticks write the other slot, the window. The roles swap
+//	    exactly when a sync succeeded that began after the last window write (COM-13 to COM-16).
+//	C3  No window is written before the partition's prime has made the newest record and the name
+//	    of the file durable (COM-20 to COM-25).
 //	C4  Bytes go only into files opened inside a directory that the prime had open, while the path
 //	    led to it. The committer never makes a directory (COM-40 to COM-45).
 //	C5  After Forget has returned, no snapshot taken before it is written (COM-39).

@@ -16,7 +16,7 @@ const (
 	AbandonedText = "consumer offsets: partition directory removed or replaced under its persisted state; its acks are not persisted until the partition is dropped"
 )
 
-// Event is something that the committer did or found: one of the types below.
+// Event is something that the committer did or found. It has one of the types below.
 type Event interface{ event() }
 
 // Primed reports an attempt to prime a partition. After an error the next tick tries again; nothing

@@ -7,7 +7,7 @@ import (
 )
 
 // deviceSync is a prime or a writeout that becomes durable once its device has flushed its cache.
-// One flush per device serves all of them in a tick (COM-59).
+// A single flush per device serves all of them in a tick (COM-59).
 type deviceSync struct {
 	p     *consumerFile
 	prime *Primed

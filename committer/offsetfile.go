@@ -20,8 +20,8 @@ func (c *Committer) offsetFileStep(p *consumerFile) {
 // writeOffsetFile writes the durable frontier into consumer.offset.
 //
 // While a partition is in use its consumer.offset is written without a sync. It is synced once,
-// after 30 s without change, and at Close. That is enough, because every reader takes the
-// larger frontier of both files, and consumer.ahead has it (COM-32).
+// after 30 s without change, and at Close. These syncs suffice, because every reader takes
+// the larger frontier of both files, and consumer.ahead has it (COM-32).
 //
 // p.offsetExact means that the file already holds the frontier, so that only the sync is missing.
 func (c *Committer) writeOffsetFile(p *consumerFile) {

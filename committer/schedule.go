@@ -75,8 +75,8 @@ func (r *schedule) addResync(k Key, now env.Instant) {
 	r.resyncs = append(r.resyncs, resync{key: k, turn: r.turnOf(k), since: now})
 }
 
-// takeResyncs appends to dst the partitions to prime at this tick: those whose turn it is, and
-// those that cannot wait for another turn. With all it takes every one.
+// takeResyncs appends to dst the partitions to prime at this tick. A partition is primed in its
+// turn, or when it cannot wait for another turn. With all it takes every one.
 func (r *schedule) takeResyncs(dst []Key, now env.Instant, all bool) []Key {
 	kept := r.resyncs[:0]
 	for _, t := range r.resyncs {

@@ -23,7 +23,7 @@ type Options struct {
 	Router Router
 	// Window is how many records may be queued. 0: it grows with the number of destinations.
 	Window int
-	// Bytes bounds the keys and payloads of queued records. One destination gets a quarter of it.
+	// Bytes bounds the keys and payloads of queued records. Each destination gets a quarter of it.
 	Bytes int
 	// SegmentBytes is the size of the segments of parked logs.
 	SegmentBytes int64

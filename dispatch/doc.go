@@ -5,7 +5,7 @@
 // the queues in batches. A destination that fails, hangs or is full holds up no other one. The
 // dispatcher moves the checkpoint of the ingress log, so that the log can remove old files.
 //
-// It knows records and logs, but no topics: a [Router] tells it the [Destination] of each record.
+// It knows records and logs, but no topics: a [Router] finds the [Destination] of each record.
 // The engine's partitions are destinations. A stand-in for a partition of another node can be one.
 //
 //	d := dispatch.New(dispatch.Options{Env: e, Root: root, Router: router, …})
@@ -43,7 +43,7 @@
 //   - a sync covers it in a parked log,
 //   - or its topic was deleted.
 //
-// Records above the checkpoint can be done as well. That is known in memory only (window.go). After
+// Records above the checkpoint can be done as well. Only memory knows of them (window.go). After
 // a crash the dispatcher reads them again. So before the first commit to a destination, and after
 // each failed one, it asks the destination which records it has, and leaves those out. Each record
 // carries its origin, its place in the ingress log, and destinations store that.
@@ -52,14 +52,14 @@
 //
 // The numbers are those of package engine, whose list these belong to.
 //
-//	E2  The checkpoint never passes a message whose commit is not confirmed, by its partition or by
-//	    the parked log of that partition (WAL-19). The checkpoint of a parked log passes only
+//	E2  The checkpoint never passes a message whose commit is not confirmed, by its partition or
+//	    by the parked log of that partition (WAL-19). The checkpoint of a parked log passes only
 //	    messages that the partition has confirmed.
 //	E9  A record of the ingress log is stored in the incarnation that it was accepted for, or
 //	    nowhere. It is discarded only if the router reports that this incarnation was deleted.
-//	E11 Between two starts, records of a partition are committed in the order of the ingress log. A
-//	    skipped record holds back the later records of its partition. Behind a parked record, the
-//	    later ones are parked too.
+//	E11 Between two starts, records of a partition are committed in the order of the ingress log.
+//	    A skipped record holds back the later records of its partition. Behind a parked record,
+//	    the later ones are parked too.
 //	E12 An accepted message is stored once, whatever stopped or failed between its commit and the
 //	    checkpoint that passes it. Only damage of the stored copy, or its removal by hand,
 //	    leads to a second copy.

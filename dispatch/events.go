@@ -6,7 +6,7 @@ import (
 	"narad/ident"
 )
 
-// Event is something that the dispatcher did: one of the types of this file.
+// Event is something that the dispatcher did. It has one of the types of this file.
 type Event interface {
 	// IsEvent marks the type.
 	IsEvent()

@@ -193,7 +193,7 @@ func TestDeleteTopicCrashAtEveryOperation(t *testing.T) {
 		})
 }
 
-// BUG-117, B089: a recreated topic delivers all of its own messages and none of its predecessor's.
+// BUG-117: a recreated topic delivers all of its own messages and none of its predecessor's.
 func TestRecreateTopicCrashAtEveryOperation(t *testing.T) {
 	struckAt(t, func(e *Engine) error {
 		if err := e.DeleteTopic("t"); err != nil {
@@ -660,7 +660,7 @@ func TestLifeCycleRaces(t *testing.T) {
 	require.Greater(t, crashes, 50)
 }
 
-// PUMP-13, INV-32, BUG-21, B020: uniquely named topics that come and go leave nothing behind, in
+// PUMP-13, INV-32, BUG-21: uniquely named topics that come and go leave nothing behind, in
 // memory or on the disk.
 func TestNameChurn(t *testing.T) {
 	inWorld(t, func(l *lab) {
@@ -696,7 +696,7 @@ func TestNameChurn(t *testing.T) {
 	})
 }
 
-// B009, B015: what was accepted for an incarnation that is gone is discarded, counted, and never
+// A message accepted for an incarnation that is gone is discarded, counted, and never
 // stored in its successor.
 func TestAcceptedForADeletedIncarnation(t *testing.T) {
 	inWorld(t, func(l *lab) {

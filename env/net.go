@@ -18,7 +18,7 @@ type Net interface {
 // once, until the session breaks. Then an unknown suffix is lost, and Read fails at both ends. A
 // cut link is silence: the session reports nothing.
 //
-// One task may read while another one writes. Write waits while the peer is far behind. Any task
+// A task may read while another one writes. Write waits while the peer is far behind. Any task
 // may call Close, which does not wait and ends a Read or Write. The peer still reads the bytes that
 // were written before Close, unless it writes at that time.
 type Session interface {

@@ -16,8 +16,8 @@ import "sync/atomic"
 // (docs/performance.md). In the simulated world all tasks are woken at once and run in any order,
 // which includes every order of a relay.
 //
-// One task at a time may call Add and Start, and no task while the relay is under way. Do not use a
-// relay for tasks that have much to do after they wake: as long as processors are idle, it is
+// Only one task at a time may call Add and Start, and no task while the relay is under way. Do not
+// use a relay for tasks that have much to do after they wake: as long as processors are idle, it is
 // faster to wake them all at once.
 type Relay struct {
 	first, last *Waiter

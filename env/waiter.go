@@ -2,8 +2,8 @@ package env
 
 import "time"
 
-// Waiter is the only way to block. It holds at most one permit. One task parks on it; any task may
-// unpark it.
+// Waiter is the only way to block. It holds at most one permit. Only one task parks on it; any task
+// may unpark it.
 //
 //	w := e.NewWaiter()
 //	… give w to the task that will make the condition true …

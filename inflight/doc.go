@@ -40,16 +40,17 @@
 //	I2  Leases, acked-ahead offsets, skips and returned offsets lie above committed; the four sets
 //	    are disjoint. committed+1 is never acked ahead or skipped, because the frontier would have
 //	    passed it.
-//	I3  A lease is live while now < expiry. Calls that take now first release the lapsed leases. So
-//	    an operation at or after the expiry finds no lease, even if no call came in between.
-//	I4  Ack, extend, nack, release and skip act only on the live lease with exactly the given nonce.
+//	I3  A lease is live while now < expiry. Calls that take now first release the lapsed leases.
+//	    So an operation at or after the expiry finds no lease, even if no call came in between.
+//	I4  Ack, extend, nack, release and skip act only on the live lease with exactly the given
+//	    nonce.
 //	I5  Each live lease has at least one entry with its nonce and its expiry in the deadline heap.
 //	    Any other entry is stale and releases nothing. There are at most as many stale entries as
 //	    slots for leases (or 64).
-//	I6  Reserve needs fewer than MaxInFlight leases. Once MaxAckedAhead offsets are acked ahead, it
-//	    leases committed+1 or nothing. A cap never refuses an ack, so fewer than
-//	    MaxInFlight+MaxAckedAhead offsets are acked ahead, and no leased offset is above
-//	    committed + MaxInFlight + MaxAckedAhead + skips.
+//	I6  Reserve needs fewer than MaxInFlight leases. Once MaxAckedAhead offsets are acked ahead,
+//	    it leases committed+1 or nothing. A cap never refuses an ack, so fewer than
+//	    MaxInFlight+MaxAckedAhead offsets are acked ahead, and no leased offset is above committed
+//	    + MaxInFlight + MaxAckedAhead + skips.
 //	I7  Nonces are positive. They come from a random stream with a fresh seed for every table.
 //
 // # Cost

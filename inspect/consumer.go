@@ -109,8 +109,8 @@ func slotReason(err error) string {
 	return err.Error()
 }
 
-// judgeSlots reports unusable slots. A crash can leave one torn slot; that is normal while the
-// other one is intact.
+// judgeSlots reports unusable slots. A crash can leave one torn slot. Such a slot is normal while
+// the other one is intact.
 func (x *inspector) judgeSlots(n *Node, slots committer.Slots) {
 	for i, r := range slots.Slot {
 		if r.Err == nil || errors.Is(r.Err, committer.ErrBlank) {

@@ -74,7 +74,7 @@ type Finding struct {
 	What     string   `json:"what"`             // the problem
 	// the consequence for the messages and for the next start
 	Effect string `json:"effect"`
-	Advice string `json:"advice,omitempty"` // what to do, if anything
+	Advice string `json:"advice,omitempty"` // advice for the operator, if any
 }
 
 // Kind is the kind of a file or directory.

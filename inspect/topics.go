@@ -144,7 +144,7 @@ func (x *inspector) topicsDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 func (x *inspector) foreign(d vfs.Dir, n *Node) bool {
 	sub, err := d.OpenDir(n.Name)
 	if err != nil {
-		return false // looking into it says why
+		return false // a look inside finds the reason
 	}
 	defer sub.Close()
 	entries, err := sub.List()

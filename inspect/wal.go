@@ -253,7 +253,7 @@ func (x *inspector) checkpoint(d vfs.Dir, n *Node, point *uint64, segments []vfs
 		return
 	}
 	switch {
-	case *point == x.mark.WALNext: // what is missing of the log is told of with its directory
+	case *point == x.mark.WALNext: // the report of the directory names the gaps of the log
 	case *point > in.Next || len(segments) == 0 && *point > 1:
 		x.damage(n, 0, 8, "checkpoint-ahead", fmt.Sprintf("it says that everything below record %d is dispatched, the log ends before record %d", *point, in.Next),
 			"The broker refuses to start, because the end of the ingress log is missing. The messages below the checkpoint are in their partitions already; whether others were accepted after them cannot be told.", adviceRewind)

@@ -14,7 +14,7 @@ const (
 	// searchDiscount is how many bytes can be searched for a magic at the cost of one byte to
 	// checksum.
 	searchDiscount = 16
-	// judgedBytes bounds the bytes that are passed to wal.JudgeTail. That is more than one
+	// judgedBytes bounds the bytes that are passed to wal.JudgeTail. The bound is more than one
 	// unfinished write can have left, so the verdict on a longer tail depends on the omitted bytes
 	// only when they contain a later frame.
 	judgedBytes = 2 * wal.MaxUnsynced
@@ -42,7 +42,7 @@ type walScan struct {
 	used     int64 // start of the zeros at the end; the end of the file when there are none
 
 	judged bool // the broker's verdict on the first damage is known
-	// that verdict: the reason why the broker would not cut the tail, nil when it would
+	// the verdict: the reason why the broker would not cut the tail, nil when it would
 	refused error
 	whole   bool // the tail that the broker would cut contains a whole frame
 }
@@ -84,7 +84,7 @@ func (w *walScan) run() {
 	w.seg.End = w.at
 }
 
-// unused reports whether only the unused rest of a prepared segment follows. That rest then no
+// unused reports whether only the unused rest of a prepared segment follows. The rest then no
 // longer counts as part of the file.
 func (w *walScan) unused() (bool, error) {
 	if !w.looked {

@@ -77,7 +77,7 @@ func (w *walScan) damaged(cause error) (more bool, err error) {
 
 // mostHere returns the largest number of records that the broker assumes in the remaining bytes.
 func (w *walScan) mostHere(left int64) uint64 {
-	// the damaged frame has its full length: that frame and the ones behind it
+	// the damaged frame has its full length: this frame and the ones behind it
 	if end := w.frameEnd(); end > w.at && end <= w.s.size {
 		return uint64(max(w.used-end, 0)/minWALFrame + 2)
 	}

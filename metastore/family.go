@@ -27,7 +27,8 @@ type Tie struct {
 }
 
 // CreateChild returns the plan that adds a topic as a child. Its partitions avoid the owners of the
-// parent's (FAN-02). schema may be nil. Errors: those of [Store.CreateWithSchema] and of [Attach].
+// parent's (FAN-02). schema may be nil. It returns the errors of [Store.CreateWithSchema] and of
+// [Attach].
 func CreateChild(tie Tie, child Topic, schema json.RawMessage) Plan {
 	return func(*State) (c Change, err error) {
 		c = Change{Op: opCreateChild, Topic: &child, Tie: &tie}
@@ -191,7 +192,7 @@ func (s *State) detach(c *Change) error {
 	return err
 }
 
-// unlink removes a link from both topics. One of them may be gone.
+// unlink removes a link from both topics. Either topic may be gone.
 func (s *State) unlink(parent, child string) {
 	if s.entry(parent) != nil {
 		e := s.editEntry(parent)
@@ -236,10 +237,10 @@ func (s *State) followInFamily(op string, before *entry) error {
 	return nil
 }
 
-// awayFromParent returns the owner for the next partition of a topic. That is usual, unless the
-// topic is a child: then it is another member than the owner of the parent's partition, if there is
-// one. All partitions of one child shift by the same number of members, so the child is as evenly
-// spread as its parent.
+// awayFromParent returns the owner for the next partition of a topic. The result is usual, unless
+// the topic is a child: then it is another member than the owner of the parent's partition, if
+// there is one. All partitions of one child shift by the same number of members, so the child is as
+// evenly spread as its parent.
 func (s *State) awayFromParent(child *entry, turn []Member, usual Member) Member {
 	parent, partition := s.entry(child.Parent), len(child.Assignments)
 	if parent == nil || partition >= len(parent.Assignments) || len(turn) < 2 {

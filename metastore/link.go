@@ -46,7 +46,7 @@ func LayoutOf(parent, child Topic) Layout {
 	return Layout{child.Partitions, child.Partitions == parent.Partitions}
 }
 
-// Pause says who stopped a link, and why. The zero value means that the link runs.
+// Pause has the user that stopped a link, and the reason. The zero value means that the link runs.
 type Pause struct {
 	Paused bool   `json:"paused"`
 	Reason string `json:"reason,omitempty"`

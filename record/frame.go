@@ -146,7 +146,7 @@ type Frame struct {
 // length of the frame. After an error n is 0, unless the frame is complete but damaged. ParseFrame
 // allocates nothing for a plain frame, and the body for a compressed one.
 //
-// Errors: those of [ParseFrameHeader], ErrShort, ErrChecksum, ErrCodec (the body does not
+// It returns the errors of [ParseFrameHeader], ErrShort, ErrChecksum, ErrCodec (the body does not
 // decompress), ErrCount (the body does not hold Count records).
 func ParseFrame(b []byte) (f Frame, n int, err error) { return parseFrame(b, true) }
 

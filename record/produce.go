@@ -38,11 +38,12 @@ var (
 
 // Produce is one accepted message on its way from the ingress log to its partition.
 type Produce struct {
-	Topic       string
-	Incarnation ident.Incarnation // id of the topic that the message was accepted for; empty in old records
-	Key         []byte            // empty: no key
-	Partition   int32             // never negative
-	CreatedMs   int64             // wall clock of the accepting node, unix milliseconds
+	Topic string
+	// id of the topic that the message was accepted for; empty in old records
+	Incarnation ident.Incarnation
+	Key         []byte // empty: no key
+	Partition   int32  // never negative
+	CreatedMs   int64  // wall clock of the accepting node, unix milliseconds
 	Payload     []byte
 }
 

@@ -211,7 +211,7 @@ func (w *pathWalker) propertyEdges(
 }
 
 // property returns all subschemas that apply to a named property. seeds are the ones that apply by
-// its name; matching tells which patterns match the name.
+// its name; matching has the patterns that match the name.
 func (w *pathWalker) property(
 	seeds map[int]int, wild []wildEdge, name string, matching map[string]bool,
 ) map[int]int {

@@ -82,7 +82,7 @@ func NewChecker(o CheckerOptions) *Checker {
 }
 
 // Check validates a message with the document that belongs to key. It compiles the document at the
-// first use. The errors have the type [*Error]. One of them is [ErrBusy], if no slot became free.
+// first use. The errors have the type [*Error]. The error is [ErrBusy] if no slot became free.
 // ctx should end when the client disconnects.
 func (c *Checker) Check(
 	ctx context.Context, key Key, topic string, document, message []byte,

@@ -60,7 +60,7 @@ func compatible(older, newer *compiled) error {
 	return fmt.Errorf("%w: %s", ErrIncompatible, truncate(c.why, 512))
 }
 
-// comparison tries to prove that newer subschemas cover older ones: that they accept every value
+// comparison tries to prove that newer subschemas cover older ones: they must accept every value
 // that the older ones accept.
 //
 // Schemas can be recursive. While a pair of subschemas is being compared, the comparison assumes
@@ -195,9 +195,9 @@ func (c *comparison) implied(
 		c.impliedAnyOf(older, olds, n) && c.impliedItems(by, n) && c.impliedProperties(olds, n)
 }
 
-// impliedAnyOf reports whether the new anyOf covers the old subschema. That is known in two cases:
-// each branch of an old anyOf is covered by a new branch, or one new branch covers the whole old
-// subschema.
+// impliedAnyOf reports whether the new anyOf covers the old subschema. The answer is known in two
+// cases: each branch of an old anyOf is covered by a new branch, or one new branch covers the whole
+// old subschema.
 func (c *comparison) impliedAnyOf(
 	older *jsonschema.Schema, olds []*jsonschema.Schema, n *jsonschema.Schema,
 ) bool {

@@ -12,7 +12,8 @@
 //	    accepts. There is one deliberate exception: an optional property may be added to an object
 //	    that allowed unknown properties.
 //	S5  The memory for a validation report is limited while the report is made. Each array or
-//	    object adds only a few errors, and fewer the deeper it is nested. Clients see at most 2 KiB.
+//	    object adds only a few errors, and fewer the deeper it is nested. Clients see at most 2
+//	    KiB.
 //	S6  Only a few expensive checks run at the same time. Further ones wait up to 5 s. (BUSY)
 //
 // The validator is github.com/santhosh-tekuri/jsonschema. members.go replaces its checks of arrays,

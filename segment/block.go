@@ -21,7 +21,7 @@ type block struct {
 	shared  bool // other reads may see it, so callers of Read get copies
 }
 
-// block reads and decodes the part of the segment that holds the offset, as its index says.
+// block reads and decodes the part of the segment that holds the offset, according to its index.
 func (l *Log) block(s *segment, file vfs.File, offset int64) (*block, error) {
 	x := l.locate(s, offset)
 	if x.lost {
@@ -187,7 +187,7 @@ func (b *block) record(offset int64) (Record, error) {
 }
 
 // corrupt returns the error for an unreadable record. If the block knows of damage at the offset,
-// that is the cause.
+// the damage is the cause.
 func (b *block) corrupt(offset int64, cause error) *CorruptError {
 	at := b.at
 	for _, d := range b.damages {

@@ -21,8 +21,8 @@
 //	G3  Every frame is synced before the next one is written, so at most the last frame of the log
 //	    is not durable. A power failure can therefore tear only the end of the newest file. Damage
 //	    that intact frames follow has another cause.
-//	G4  A frame is written only into a file whose name is durable. So a power failure may remove or
-//	    empty the newest file, and no record is lost by it.
+//	G4  A frame is written only into a file whose name is durable. So a power failure may remove
+//	    or empty the newest file, and no record is lost by it.
 //	G5  After a failed sync the log trusts no later one. It is poisoned: commits fail until it is
 //	    closed and opened again, and Open writes again every byte that it is going to trust.
 //	G6  A closed log answers all reads and commits with ErrClosed. It still returns its oldest

@@ -52,7 +52,7 @@ type Index struct {
 	Base, End int64  // offsets of the segment, the end exclusive
 	Bytes     int64  // of the segment
 	LastAt    int64  // where its last frame begins
-	LastCRC   uint32 // that frame's checksum
+	LastCRC   uint32 // the frame's checksum
 	Entries   []IndexEntry
 }
 

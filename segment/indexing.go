@@ -74,8 +74,8 @@ func (l *Log) buildIndex(s *segment, file vfs.File, other *Index) error {
 
 // followed reports whether the name of the next segment is known to be durable. After an open this
 // is unknown for an empty segment: the sync that its creator made may have failed, and no later
-// sync reports that. An index file written too early would prove, after a power failure, that a
-// segment is missing.
+// sync reports that. An index file written too early would make a segment look missing after a
+// power failure.
 func (l *Log) followed(s *segment) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

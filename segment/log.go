@@ -82,9 +82,9 @@ func (o Options) withDefaults() Options {
 // Log is one partition's log. All methods may be called by any task at any time.
 //
 // Lock order: retaining, then naming, then segment.indexing or the lock of bounds (env.Mutexes),
-// then mu. mu guards memory only and is never held during a file call. One task at a time writes
-// the files of the active segment: the leader of the commit queue, or the task that opens or closes
-// the log.
+// then mu. mu guards memory only and is never held during a file call. Only one task at a time
+// writes the files of the active segment: the leader of the commit queue, or the task that opens or
+// closes the log.
 type Log struct {
 	env *env.Env
 	dir vfs.Dir

@@ -298,8 +298,8 @@ func noEOF(err error) error {
 	return err
 }
 
-// newest returns the ending of the log: that of frame, the last one of the active segment, or else
-// that of the segment before. An unreadable record sets no floor for later commit times.
+// newest returns the ending of the log: the ending of frame, the last one of the active segment, or
+// else that of the segment before. An unreadable record sets no floor for later commit times.
 func (l *Log) newest(frame []byte) (ending, error) {
 	if frame == nil && len(l.segs) > 1 {
 		return l.readEnding(l.segs[len(l.segs)-2])

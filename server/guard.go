@@ -8,7 +8,8 @@ import (
 	"time"
 )
 
-// clientHeader proves, with any value, that the request does not come from a form on a web page.
+// clientHeader may have any value. It proves that the request does not come from a form on a web
+// page.
 const clientHeader = "X-Narad-Client"
 
 // ServeHTTP implements [http.Handler]. Each request passes authentication, then the check of its

@@ -24,7 +24,7 @@ func (c *clock) read(now int64) int64 {
 	return c.anchor + d + scale(d, c.ppm)
 }
 
-// when returns the first true time at which the clock shows at least reading. That is
+// when returns the first true time at which the clock shows at least reading. The time is
 // d*1e6/(1e6+ppm) after the anchor, rounded up.
 func (c *clock) when(reading int64) int64 {
 	d := reading - c.anchor

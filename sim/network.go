@@ -23,7 +23,7 @@ var defaultNet = NetConfig{Delay: Range{50 * time.Microsecond, 2 * time.Millisec
 //
 //   - A cut link is silence. The bytes wait, and arrive when the link is open again.
 //   - A machine without a listening process refuses a dial.
-//   - The peers of a process that ends are told, and its last bytes may be lost.
+//   - The peers of a process that ends are notified, and its last bytes may be lost.
 //   - After a power loss a peer learns nothing until it writes.
 type Network struct {
 	w        *World

@@ -98,7 +98,7 @@ func (o *port) Close() error {
 	return nil
 }
 
-// dropSessions closes the sessions of a process that ends. Without power no peer is told.
+// dropSessions closes the sessions of a process that ends. Without power no peer is notified.
 func (p *Process) dropSessions(powered bool) {
 	for _, s := range p.sessions {
 		s.closed, s.unread = true, nil

@@ -1,7 +1,7 @@
 package sim
 
 // Quiet reports whether every task of the process waits for time to pass or for an event from
-// outside. That is the case when each task is parked on a waiter without a permit; no task is
+// outside. A process waits so when each task is parked on a waiter without a permit; no task is
 // runnable, set aside by the policy, stalled with its machine or inside a file call. At such an
 // instant no operation is half done, so a checker can test the rules that hold at rest.
 func (p *Process) Quiet() bool {

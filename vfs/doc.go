@@ -14,9 +14,10 @@
 // The rules are the weakest that disks and file systems really give. Code that uses this package
 // must be correct under them.
 //
-//	D1  Every reader of the file sees a write at once (page cache), and the write survives the death
-//	    of the process. Until [File.Sync] returns nil, a power failure may undo it: each 512-byte
-//	    sector on its own, in any order, and the file's size separately from its contents.
+//	D1  Every reader of the file sees a write at once (page cache), and the write survives the
+//	    death of the process. Until [File.Sync] returns nil, a power failure may undo it: each
+//	    512-byte sector on its own, in any order, and the file's size separately from its
+//	    contents.
 //	D2  File.Sync makes the contents and the size durable (fdatasync), not the name.
 //	D3  [Dir.Sync] makes durable the names created, renamed and removed in that directory, and
 //	    nothing below it. Without it a power failure may undo any of them, in any order.

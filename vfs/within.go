@@ -45,8 +45,8 @@ func SameAt(root Dir, name string, id ID) error {
 }
 
 // identifier is a [Dir] that can return the identity behind a name in one call. It follows all
-// links, also those that lead out of the root. That is enough to see whether the name still leads
-// to the same place.
+// links, also those that lead out of the root. The identity is enough to see whether the name still
+// leads to the same place.
 type identifier interface {
 	identityAt(name string) (ID, error)
 }

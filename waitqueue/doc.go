@@ -1,6 +1,6 @@
 // Package waitqueue keeps the line of consumers that wait for a message of one topic. It knows
 // neither messages nor networks. An [Entry] is a request of this node, or a token that stands for
-// the consumers of another node. One [Pump] serves all queues.
+// the consumers of another node. A single [Pump] serves all queues.
 //
 // An entry goes through these states:
 //

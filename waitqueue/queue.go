@@ -201,7 +201,7 @@ func (q *Queue) IsServed(e *Entry) bool {
 	return e.state == answered
 }
 
-// NextPinned returns the lowest partition, from the given one on, that an entry is pinned to, or
+// NextPinned returns the lowest partition with a pinned entry, from the given one on, or
 // -1.
 func (q *Queue) NextPinned(from int32) int32 {
 	q.mu.Lock()

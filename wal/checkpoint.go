@@ -19,7 +19,7 @@ const (
 )
 
 // ParseCheckpoint returns the sequence number in the content of a checkpoint file, 0 if none was
-// ever stored. An error says why the content is damaged.
+// ever stored. An error describes the damage.
 func ParseCheckpoint(b []byte) (seq uint64, err error) {
 	if len(b) == 0 {
 		return 0, nil

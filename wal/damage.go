@@ -163,8 +163,8 @@ func findHole(seg *segment, rest []byte, written int64, end uint64, last bool, d
 }
 
 // goBehind begins a new segment with record next; missing records below next count as lost with the
-// segment before it. Without a new file, damage at the end of a segment could not be told from
-// records that are written behind it.
+// segment before it. Without a new file, damage at the end of a segment could not be distinguished
+// from records that are written behind it.
 func (l *Log) goBehind(inv *inventory, next uint64) error {
 	seg := newSegment(next)
 	file, err := l.dir.Create(seg.name())

@@ -94,9 +94,9 @@
 //
 // # Tasks
 //
-// One task at a time writes segments: the one that has set Log.committing. Meanwhile appends copy
-// their frames into the open one of two buffers, under a lock that is held for the copy only, and
-// park.
+// Only one task at a time writes segments: the one that has set Log.committing. Meanwhile appends
+// copy their frames into the open one of two buffers, under a lock that is held for the copy only,
+// and park.
 //
 //	append ──copy──► open batch ──take──► write ──► sync ──► advance the end ──► wake writers
 //	                     ▲                                                           │
@@ -144,12 +144,12 @@
 //
 // Open first reads and checks everything from the checkpoint on. It passes over damaged places. It
 // refuses a gap between segments, and a checkpoint beyond the end. The end of the last segment may
-// be torn: judgeTail explains how a torn write is told from damage.
+// be torn: judgeTail explains how a torn write differs from damage.
 //
 // A killed process leaves records in the page cache that no sync has covered, so Open syncs the
-// segment before they count. That is not enough. After a failed sync the kernel may take unwritten
-// pages for clean, and no later sync writes them. Open cannot see whether that happened, so it
-// prepares for it:
+// segment before they count. The sync is not enough. After a failed sync the kernel may take
+// unwritten pages for clean, and no later sync writes them. Open cannot see whether that happened,
+// so it prepares for it:
 //
 //	frames      those at the end that one write can hold, and that are not below the
 //	            checkpoint, are written again, byte for byte in their place, before the sync

@@ -6,7 +6,7 @@ import (
 	"narad/ident"
 )
 
-// Event is something that a log did: one of the types of this file. Logs, metrics and the
+// Event is something that a log did. It has one of the types of this file. Logs, metrics and the
 // simulator's checkers receive the same events.
 type Event interface{ walEvent() }
 

@@ -14,7 +14,7 @@ import (
 //
 // The upper half of a name is drawn once for a log, the lower half at each open, for the records
 // from then on. So a log never gives two records the same origin, even if it gives them the same
-// number. That happens when an older copy replaces the log, or when a disk loses records that it
+// number. Numbers repeat when an older copy replaces the log, or when a disk loses records that it
 // had reported as synced.
 const NamesFile = "names"
 

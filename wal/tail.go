@@ -43,8 +43,8 @@ const minFrame = record.WALHeaderSize + 1
 //
 // Everything else is damage to synced bytes. If later frames follow, cutting would lose them, so
 // judgeTail returns an error. If none follows, the damaged frame is the last one and looks like a
-// torn one, so it is cut. One exception: a whole frame with a number that does not belong here is
-// never cut.
+// torn one, so it is cut. There is an exception: a whole frame with a number that does not belong
+// here is never cut.
 //
 // Clients choose the payloads, which may contain whole frames, on purpose or not. Therefore
 //

@@ -41,8 +41,8 @@ func (l *loop) fail(err error) {
 	}
 }
 
-// dialAll opens n connections. Those to a server on loopback come from different addresses, because
-// the server limits the requests of each client and recognises clients by their address.
+// dialAll opens n connections. Connections to a server on loopback come from different addresses,
+// because the server limits the requests of each client and recognises clients by their address.
 func dialAll(host string, n int) ([]net.Conn, error) {
 	conns := make([]net.Conn, 0, n)
 	for i := range n {

@@ -16,8 +16,9 @@ const DefaultBudget = 5 * time.Second
 
 // A call fails with the [wire.Error] of its handler, or with an error that wraps one of these two.
 var (
-	ErrNotSent = errors.New("the request was not delivered") // no handler has seen it, and none will
-	ErrUnknown = errors.New("the outcome is unknown")        // a handler may have run, or may still
+	// no handler has seen it, and none will
+	ErrNotSent = errors.New("the request was not delivered")
+	ErrUnknown = errors.New("the outcome is unknown") // a handler may have run, or may still
 )
 
 // Causes that [ErrNotSent] and [ErrUnknown] come with.
@@ -57,7 +58,7 @@ func (r Reply) Decode(m wire.Message) error {
 	return nil
 }
 
-// Pending is a call under way. One task waits for it; any task may cancel it.
+// Pending is a call under way. Only one task waits for it; any task may cancel it.
 type Pending struct {
 	link     *link
 	op       wire.Op
@@ -141,7 +142,7 @@ func (p *Pending) Await(until env.Instant) bool {
 	return p.done.Load()
 }
 
-// Cancel gives the call up and tells the peer. It never waits. It does nothing if the reply has
+// Cancel gives the call up and notifies the peer. It never waits. It does nothing if the reply has
 // come already: Wait still returns that reply.
 func (p *Pending) Cancel() { p.link.giveUp(p, ErrCancelled) }
 

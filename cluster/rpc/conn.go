@@ -226,7 +226,7 @@ func keep(body []byte) []byte {
 	return bytes.Clone(body)
 }
 
-// expect tells since when calls wait for replies; env.Forever means that none does.
+// expect notes since when calls wait for replies; env.Forever means that none does.
 func (c *conn) expect(since env.Instant) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

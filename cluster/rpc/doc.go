@@ -2,8 +2,8 @@
 // production and in the simulator.
 //
 // A node dials each peer for its own calls, so two nodes have a session in each direction. Bulk
-// calls use a further session, so a copy never delays an ack. Each session has three tasks: one
-// reads, one writes all waiting frames at once, and one watches for silence.
+// calls use a further session, so a copy never delays an ack. Each session has three tasks: the
+// first reads, the second writes all waiting frames at once, and the third watches for silence.
 //
 // Invariants:
 //

@@ -24,8 +24,9 @@ type Options struct {
 	Slots int
 }
 
-// Change tells that a session for ordinary calls began or ended. For one peer and direction, up and
-// down alternate. An inbound session is up before its first request and down after its last one.
+// Change reports that a session for ordinary calls began or ended. For one peer and direction, up
+// and down alternate. An inbound session is up before its first request and down after its last
+// one.
 type Change struct {
 	Peer    string
 	Up      bool

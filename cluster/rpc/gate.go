@@ -8,8 +8,8 @@ import (
 	"narad/env"
 )
 
-// Class says where a handler runs. Each class has a bound of its own, so a probe never waits behind
-// the syncs of commits.
+// Class decides where a handler runs. Each class has a bound of its own, so a probe never waits
+// behind the syncs of commits.
 type Class uint8
 
 // The classes of handlers. All but Inline run in a task of their own.

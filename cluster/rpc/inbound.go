@@ -115,7 +115,7 @@ func (in *inbound) request(h wire.Header, body []byte) {
 	}
 }
 
-// cancel tells a running handler that its caller has left, or takes a recent reply back.
+// cancel notifies a running handler that its caller has left, or takes a recent reply back.
 func (in *inbound) cancel(number uint64) {
 	if !in.interrupt(number) {
 		in.e.undos.run(callID{in.peer, number}, in.e.env.Now())

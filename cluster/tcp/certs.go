@@ -86,7 +86,7 @@ func tlsConfig(c *Certificates) (*tls.Config, error) {
 	if err != nil {
 		return nil, err
 	}
-	blank := &x509.Certificate{} // no name and no dates: it tells a stranger nothing
+	blank := &x509.Certificate{} // no name and no dates: a stranger learns nothing from it
 	der, err := x509.CreateCertificate(rand.Reader, blank, blank, public, private)
 	config.Certificates = []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: private}}
 	return config, err

@@ -16,7 +16,7 @@ const (
 	listenerRole = "listener"
 )
 
-// purpose says which service of a port a connection is for.
+// purpose is the service of a port that a connection is for.
 type purpose byte
 
 const (

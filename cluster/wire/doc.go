@@ -1,7 +1,7 @@
 // Package wire holds the bytes that nodes exchange: frames, operations, statuses and messages. It
 // knows no sockets and no clocks.
 //
-// A message lists its fields once, in [Message.Fields]. That list both encodes and decodes it, so
+// A message lists its fields once, in [Message.Fields]. The list both encodes and decodes it, so
 // the two directions cannot differ.
 //
 // Releases work beside each other by these rules:

@@ -17,15 +17,16 @@ const (
 // ErrTooLarge reports a body above [MaxBody].
 var ErrTooLarge = errors.New("the frame is larger than 16 MiB")
 
-// FrameKind says what a frame is for. A node skips frames of unknown kinds.
+// FrameKind is the purpose of a frame. A node skips frames of unknown kinds.
 type FrameKind uint8
 
 // The kinds of frames.
 const (
 	FrameHello   FrameKind = iota + 1 // the first frame of the dialling node; the code is the lane
 	FrameRequest                      // the code is an Op
-	FrameReply                        // the code is a Status; the body is a message or an error text
-	FrameCancel                       // the caller waits no longer
+	// the code is a Status; the body is a message or an error text
+	FrameReply
+	FrameCancel // the caller waits no longer
 	FramePing
 	FramePong
 )

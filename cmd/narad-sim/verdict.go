@@ -92,7 +92,7 @@ func untilInterrupt() (context.Context, context.CancelFunc) {
 	return ctx, stop
 }
 
-// finishing prints, after an interrupt, what the command still waits for. done cancels it.
+// finishing prints the work that delays the command after an interrupt. done cancels it.
 func finishing(ctx context.Context, what string) (done func() bool) {
 	return context.AfterFunc(ctx, func() {
 		clearLine()

@@ -17,7 +17,7 @@ import (
 // records that were stamped before the jump as younger by its length. A jump back needs no care.
 // Records then look younger, and stamps never decrease, so records live longer by the length of the
 // jump. A jump back that follows a jump forward cancels it. The file clock carries this knowledge
-// over restarts (file.go). One task at a time may use a Clock.
+// over restarts (file.go). Only one task at a time may use a Clock.
 type Clock struct {
 	seen   bool
 	now    env.Instant

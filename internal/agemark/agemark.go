@@ -23,14 +23,14 @@ const Name = "clock"
 // SizeMax bounds the file, in bytes.
 const SizeMax = 1 << 20
 
-// Mark is what the file says.
+// Mark is the content of the file.
 type Mark struct {
 	WallMs int64  `json:"wall_ms"` // the wall clock when it was read last, in unix milliseconds
 	Jumps  []Jump `json:"jumps"`   // forward, oldest first
 }
 
-// Jump says that stamps below AtMs were made when the clock showed ByMs less, or before a time of
-// which the node knows nothing.
+// Jump records that stamps below AtMs were made when the clock showed ByMs less, or before a time
+// of which the node knows nothing.
 type Jump struct {
 	AtMs int64 `json:"at_ms"`
 	ByMs int64 `json:"by_ms"`

@@ -14,7 +14,8 @@
 //	                     "parked":[{"log":"…","next":N},…]}
 //
 // The file is replaced atomically, so a mark that does not verify was damaged. The stop then counts
-// as unclean. That costs a sync of every consumer.ahead, and the check of the logs' ends.
+// as unclean. An unclean stop costs a sync of every consumer.ahead, and the check of the logs'
+// ends.
 package cleanmark
 
 import (

@@ -6,7 +6,7 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 )
 
-// faulty hands each call on to the directory below, unless the disk says that it fails.
+// faulty hands each call on to the directory below, unless the disk makes it fail.
 type faulty struct {
 	fuse.RawFileSystem
 	disk *Disk
@@ -111,7 +111,7 @@ func (f *faulty) Rmdir(cancel <-chan struct{}, in *fuse.InHeader, name string) f
 	return f.RawFileSystem.Rmdir(cancel, in, name)
 }
 
-// StatFs tells a full disk's user that there is no room.
+// StatFs reports no free space while the disk is full.
 func (f *faulty) StatFs(cancel <-chan struct{}, in *fuse.InHeader, out *fuse.StatfsOut) fuse.Status {
 	s := f.RawFileSystem.StatFs(cancel, in, out)
 	if f.disk.isFull() {

@@ -1,6 +1,6 @@
 //go:build linux
 
-// Package faultdisk mounts a directory that fails when it is told to: a real process works on real
+// Package faultdisk mounts a directory that fails on demand: a real process works on real
 // files, and single calls, or all calls of a kind, answer an error. It needs /dev/fuse and the
 // right to mount; [Mount] says so when they are missing.
 //
@@ -103,7 +103,7 @@ func (d *Disk) Heal() {
 	d.rule, d.full = nil, false
 }
 
-// Failed returns how many calls of each kind have failed so far because they were told to.
+// Failed returns how many calls of each kind were made to fail so far.
 func (d *Disk) Failed() map[Op]int {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -29,7 +29,7 @@ type run struct {
 	rng     *rand.Rand // used by the killer
 	started time.Time
 	current atomic.Pointer[life]
-	halt    atomic.Bool // tells producers and consumers to end
+	halt    atomic.Bool // ends producers and consumers
 	clients sync.WaitGroup
 	backlog atomic.Int64
 
@@ -44,7 +44,7 @@ type run struct {
 
 	disk     *faultdisk.Disk // nil: the disk does not fail
 	troubled atomic.Bool     // the disk failed in this life, so answers may report it
-	stopping atomic.Bool     // the server was told to stop, so it may answer 503
+	stopping atomic.Bool     // the server was asked to stop, so it may answer 503
 
 	killed   int // kills while the server served
 	stopped  int // stops by SIGTERM, under load

@@ -120,7 +120,7 @@ type sealed struct {
 //
 // After a failed sync the content may be in the page cache only, so it must be written again before
 // it is used. This also adds checksums to files of older versions. If the disk has no room, the
-// file stays as it is. That is an error only if the file has no checksums.
+// file stays as it is. The lack of room is an error only if the file has no checksums.
 func refresh(path string, p *pages, buckets []string, noSync bool, finish edit) error {
 	fresh := path + freshSuffix
 	if err := os.Remove(fresh); err != nil && !errors.Is(err, fs.ErrNotExist) {

@@ -21,8 +21,8 @@ type slotShadow struct {
 	levelAt int64
 	// levelled: the committer has written consumer.offset since it opened the partition.
 	levelled bool
-	// Acks that returned in these spans of time must survive: those in durableSafe every crash,
-	// those in cachedSafe process crashes until the next power loss.
+	// Acks that returned in these spans of time must survive. durableSafe holds for every crash,
+	// cachedSafe for process crashes until the next power loss.
 	cachedSafe, durableSafe []span
 
 	troubles troubles

@@ -90,8 +90,8 @@ func (n *Node) recognised(p *partition, v engine.Recognised) {
 	n.log.storedAs[v.Seq] = location{p, v.Offset}
 }
 
-// allConfirmed checks, after a graceful stop, that the dispatcher knows of every stored record. It
-// would send an unknown one again, and that copy would have no cause.
+// allConfirmed runs after a graceful stop. It checks that the dispatcher knows of every stored
+// record. It would send an unknown one again, and that copy would have no cause.
 func (n *Node) allConfirmed() {
 	for _, p := range n.order {
 		if p.gone || p.succeeds || n.parts[p.key] != p || len(p.stored.waiting) == 0 {

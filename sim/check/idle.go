@@ -56,7 +56,7 @@ func (n *Node) LastIdled() engine.Key { return n.idled }
 
 // Idle checks that unused partitions are closed (INV-32). since is the true time of the last
 // request of any client; after is the configured time. A lease table may be closed only when its
-// files are durable and consumer.offset is up to date. That takes at most 60 s more:
+// files are durable and consumer.offset is up to date. Both take at most 60 s more:
 // consumer.offset is written within 30 s, and synced within 30 s after that if it did not change. A
 // partition with leases, or with skipped offsets that exist only in memory, stays open.
 func (n *Node) Idle(since env.Instant, after time.Duration) {

@@ -206,7 +206,8 @@ func (n *Node) refusedTopic(v engine.TopicRefused) {
 	}
 }
 
-// opened checks, after the engine has found all topics, that no topic is missing without a cause.
+// opened runs after the engine has found all topics. It checks that no topic is missing without a
+// cause.
 func (n *Node) opened() {
 	for _, s := range n.cycle.order {
 		if !s.gone && s.life != n.life {

@@ -133,7 +133,7 @@ const (
 // pause returns the pause after this failure.
 func (f failure) pause() time.Duration { return min(retryFirst<<min(f.times-1, 10), retryMost) }
 
-// Retried checks, when all is at rest, that no failed commit waits longer than allowed.
+// Retried runs when all is at rest. It checks that no failed commit waits longer than allowed.
 func (n *Node) Retried() {
 	for _, p := range n.order {
 		f, failed := n.cycle.failed[p.key]

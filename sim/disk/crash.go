@@ -48,7 +48,7 @@ func (d *Disk) endProcess() {
 }
 
 // PowerLoss ends the machine: handles and locks are gone. The disk then holds the durable image and
-// an admissible part of the unsynced state. That part is drawn from c; nothing is drawn when
+// an admissible part of the unsynced state. The part is drawn from c; nothing is drawn when
 // nothing is unsynced.
 func (d *Disk) PowerLoss(c Chooser) Report { return d.PowerLossWith(c, Loss{}) }
 

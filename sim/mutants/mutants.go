@@ -21,7 +21,7 @@ var patches embed.FS
 type Mutant struct {
 	Name    string   // name of the patch file, without its extension
 	Title   string   // the bug
-	Symptom string   // what an observer sees
+	Symptom string   // the effect that an observer sees
 	Rule    string   // the requirements that the bug breaks
 	Expect  []string // the checks that may catch the bug, the likeliest first
 	Package string   // the package of Tests; empty: the simulator finds the bug

@@ -130,7 +130,7 @@ func (s *Store) apply() env.Instant {
 	}
 	if s.applyAt == 0 {
 		if s.leader == nil {
-			return env.Forever // nobody tells it that the entries are committed
+			return env.Forever // it never learns that the entries are committed
 		}
 		s.applyAt = q.after(q.Lag)
 	}

@@ -20,7 +20,7 @@ type Recording struct {
 	Lines    []Line  // of the kernel: boots, faults, pauses
 	State    string  // the state at the end, as text
 	PlanFile string  // the file that the case was read from or written to; "": none
-	Needed   *Needed // what the failure needs; nil: not explored
+	Needed   *Needed // the conditions of the failure; nil: not explored
 	End      env.Instant
 
 	names map[int64]string // names of tasks

@@ -26,8 +26,8 @@ const together = env.Instant(time.Millisecond)
 // stepsMax bounds the steps of the summary.
 const stepsMax = 14
 
-// steps tells the story in few sentences: a call with its consequences, a task with its actions, a
-// fault.
+// steps returns the story in few sentences: a call with its consequences, a task with its actions,
+// a fault.
 func (s *sequencer) steps(story []Entry) (list []step) {
 	byCall := map[int64]int{} // for each task that serves a call: the step of that call
 	for _, e := range story {

@@ -328,10 +328,10 @@ func (n *node) lookupErrors() {
 	}
 }
 
-// ioError reports whether an error can come from a failing disk. That includes errors of checksum
-// and magic: a frame whose sync failed can disappear between two reads of one recovery, when its
-// pages are evicted. That attempt then fails, and the next one finds the end of the log before the
-// frame.
+// ioError reports whether an error can come from a failing disk. Such errors include errors of
+// checksum and magic: a frame whose sync failed can disappear between two reads of one recovery,
+// when its pages are evicted. The attempt then fails, and the next one finds the end of the log
+// before the frame.
 func ioError(err error) bool {
 	return errors.Is(err, syscall.EIO) || errors.Is(err, syscall.ENOSPC) || errors.Is(err, record.ErrChecksum) || errors.Is(err, record.ErrMagic)
 }

@@ -242,7 +242,7 @@ func lockstep(w *sim.World, p *plan) {
 	}
 }
 
-// duet has two consumers that mostly wait. One leaves while the pump examines the turn of the
+// duet has two consumers that mostly wait. The first leaves while the pump examines the turn of the
 // other, and a record arrives at that moment. If the other consumer misses the record, no later
 // event wakes it.
 func duet(w *sim.World, p *plan) {

@@ -13,7 +13,7 @@ type left struct {
 	returned bool
 }
 
-// leftAreGone checks, when all is at rest, that no cancelled consume still waits (INF-37).
+// leftAreGone runs when all is at rest. It checks that no cancelled consume still waits (INF-37).
 func (n *node) leftAreGone() {
 	for _, l := range n.left {
 		if !l.returned && l.proc == n.proc {

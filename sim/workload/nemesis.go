@@ -92,7 +92,7 @@ func (n *node) stopAmongAcks() {
 }
 
 // stopAmongArrivals stops the node while consumers arrive and find no message. A consumer that is
-// in no queue at that instant must be told of the stop too.
+// in no queue at that instant must learn of the stop too.
 func (n *node) stopAmongArrivals() {
 	r := n.run
 	r.linger(pick(r.w, arrivalPoint, pumpsPoint, "engine: waiter popped, not served"), 60*time.Millisecond)

@@ -183,7 +183,7 @@ func (n *node) options(e *env.Env) engine.Options {
 type answer uint8
 
 const (
-	answered answer = iota // the engine returned; its error tells the rest
+	answered answer = iota // the engine returned; its error has the outcome
 	unsent                 // the node is down: nothing happened
 	unknown                // no answer: it may or may not have happened
 	// the limits leave the call out: nothing happened, and the client does not retry

@@ -97,7 +97,8 @@ func (n *node) produce(ids []int, messages []engine.Message) {
 		case errors.Is(err, engine.ErrTopicNotFound):
 			r.fail("INV-02", "%s: topic %s is gone: %v", n.name, messages[0].Topic, err)
 			return
-		case errors.Is(err, engine.ErrProduceFailed) && n.check.LatchedIn(life): // ambiguous (WAL-09, WAL-11)
+		case errors.Is(err, engine.ErrProduceFailed) && n.check.LatchedIn(life):
+			// ambiguous (WAL-09, WAL-11)
 			attempt++
 			r.e.Sleep(r.pause(200 * time.Millisecond))
 		// the engine took the messages back, and a power loss may undo that

@@ -14,7 +14,7 @@ import (
 // This file contains scenes in which one partition is in trouble and the others are healthy.
 
 // blockedPartition: there are as many consumes as partitions, and each begins at another partition.
-// Those that begin at a healthy partition must get its message (CON-15).
+// Consumes that begin at a healthy partition must get its message (CON-15).
 func blockedPartition(s *stage) {
 	for p := range s.spec.Partitions {
 		s.put(p)
