@@ -14,6 +14,10 @@ type Assignment struct {
 	TargetVolume string `json:"target_volume,omitempty"`
 	// Epoch begins at 1. It grows with each new owner or volume, and when a move is called off.
 	Epoch uint64 `json:"epoch"`
+	// Since is the epoch in which this volume got the partition, or 0 for its first volume.
+	Since uint64 `json:"since,omitempty"`
+	// Copied is set if the volume got the partition by a move: it is the copy of epoch Since - 1.
+	Copied bool `json:"copied,omitempty"`
 	// Lineage is the last epoch that began without the end of the log, or 0. An offset of an
 	// earlier lineage may now belong to another record.
 	Lineage uint64 `json:"lineage,omitempty"`
@@ -109,6 +113,7 @@ func (s *State) assignAll() error {
 }
 
 // reassign lets change edit a copy of each assignment. An edit counts only if it raises the epoch.
+// An edit of the volume names an heir, and nothing is known about the records that the heir has.
 func (s *State) reassign(change func(*entry, *Assignment)) {
 	s.entries = slices.Clone(s.entries)
 	for i, e := range s.entries {
@@ -116,6 +121,10 @@ func (s *State) reassign(change func(*entry, *Assignment)) {
 		edited.Assignments = slices.Clone(e.Assignments)
 		for p := range edited.Assignments {
 			change(e, &edited.Assignments[p])
+			if edited.Assignments[p].Volume != e.Assignments[p].Volume {
+				edited.Assignments[p].Copied = false
+				edited.takeOver(int32(p), 0)
+			}
 			if edited.Assignments[p].Epoch != e.Assignments[p].Epoch {
 				s.entries[i] = &edited
 			}
@@ -127,11 +136,10 @@ func (s *State) reassign(change func(*entry, *Assignment)) {
 // volume is called off.
 func (a *Assignment) inherit(m Member) {
 	if a.Owner == m.ID {
-		a.Volume, a.Lineage = m.Volume, a.Epoch+1
+		a.Volume = m.Volume
 	}
 	if a.Owner == m.ID || a.Target == m.ID {
-		a.Target, a.TargetVolume = "", ""
-		a.Epoch++
+		a.endMove()
 	}
 }
 

@@ -33,6 +33,7 @@ type Change struct {
 	Schema json.RawMessage `json:"schema,omitempty"`
 	Base   int             `json:"base,omitempty"` // newest version of the schema before an append
 	User   *userRecord     `json:"user,omitempty"`
+	Move   *moveStep       `json:"move,omitempty"`
 	Member *Member         `json:"member,omitempty"`
 	Tie    *Tie            `json:"tie,omitempty"`
 	UpTo   uint64          `json:"up_to,omitempty"` // a sequence
@@ -60,6 +61,8 @@ func (c Change) Name() string {
 		return c.User.Name
 	case c.Tie != nil:
 		return c.Tie.Child
+	case c.Move != nil:
+		return c.Move.Topic
 	case c.Member != nil:
 		return c.Member.ID
 	}
@@ -257,7 +260,7 @@ func (c *Change) topicAfter(before *entry) *entry {
 	case opSchema:
 		after.appendSchema(c.Schema)
 	case opReplace:
-		after.Topic, after.Assignments = *c.Topic, renewed(before.Assignments)
+		after.Topic, after.Assignments, after.Takeovers = *c.Topic, renewed(before.Assignments), nil
 	default:
 		after.Topic = *c.Topic
 		if c.Schema != nil {

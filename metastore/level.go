@@ -40,6 +40,8 @@ func (c *Change) wide() wideChange {
 		return wideChange{LevelChildren, (*State).detach}
 	case opPause:
 		return wideChange{LevelChildren, (*State).pause}
+	case opSetTarget, opCallOff, opFlip, opPromote:
+		return wideChange{LevelMoves, (*State).stepMove}
 	case opPutMember:
 		return wideChange{LevelMembers, (*State).putMember}
 	case opEndsKnown:

@@ -87,6 +87,8 @@ func (s *State) putMember(c *Change) error {
 	s.members[at] = m
 	if before.Volume != m.Volume {
 		s.reassign(func(_ *entry, a *Assignment) { a.inherit(m) })
+	} else if before.Dead && !m.Dead {
+		s.revive(m.ID)
 	}
 	return nil
 }

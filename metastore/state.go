@@ -24,6 +24,7 @@ type entry struct {
 	Schemas []Schema `json:"schemas,omitempty"`
 	// one for each partition; nil while the state has no members
 	Assignments []Assignment `json:"assignments,omitempty"`
+	Takeovers   []takeover   `json:"takeovers,omitempty"`
 	Parent      string       `json:"parent,omitempty"`
 	Children    []Link       `json:"children,omitempty"` // oldest first
 }
