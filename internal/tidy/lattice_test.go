@@ -47,7 +47,7 @@ engine, cluster/rpc < cluster # nodes meet above the engine of each; the front i
 NONE < internal/buffers # memory to use again, whoever uses it
 internal/buffers < internal/plainhttp # a faster net/http: it knows handlers and time-outs, and no queue
 cluster < node # the parts of a broker meet in one place, for the program and for worlds
-node, sim < cluster/clustertest # a cluster for tests knows no checker
+node, sim/quorum < cluster/clustertest # a cluster for tests knows no checker
 node, schema, auth, internal/plainhttp < server # a front is thin and real: nothing of the simulator is in production
 server < observe # it hears the engine and the server; neither knows who listens
 NONE < conformance # a black box is judged by who knows nothing of its inside

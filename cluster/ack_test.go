@@ -1,0 +1,203 @@
+package cluster_test
+
+import (
+	"errors"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/cluster"
+	"narad/cluster/clustertest"
+	"narad/cluster/rpc"
+	"narad/cluster/wire"
+	"narad/engine"
+	"narad/inflight"
+	"narad/node"
+	"narad/sim"
+)
+
+const ackTrip = 100 * time.Millisecond // there and back
+
+// ackStory has a topic of three partitions. Acks come in at the owner of partition 0.
+type ackStory struct {
+	*clustertest.Cluster
+	front *clustertest.Member
+	calls map[wire.Op]int // of the front
+}
+
+func withAcks(t *testing.T, window int, story func(s *ackStory)) {
+	options := func(_ *clustertest.Member, o *node.Options) { o.AckWindow = window }
+	clustertest.Run(t, clustertest.Config{Options: options}, func(c *clustertest.Cluster) {
+		c.Members[0].Create(engine.TopicSpec{Name: "a", Partitions: 3, Visibility: time.Hour})
+		s := &ackStory{c, c.Owner("a", 0), map[wire.Op]int{}}
+		s.batch(inflight.Handle{Partition: 1}, inflight.Handle{Partition: 2}) // opens the sessions
+		s.front.Node.Calls().Observe(func(op wire.Op, _ time.Duration, _ error) { s.calls[op]++ })
+		s.delay(ackTrip / 2)
+		story(s)
+	})
+}
+
+func (s *ackStory) delay(d time.Duration) {
+	s.World.Net().Configure(sim.NetConfig{Delay: sim.Range{Min: d, Max: d}})
+}
+
+func (s *ackStory) leases(partition int32, count int) (handles []inflight.Handle) {
+	owner := s.Owner("a", partition)
+	for range count {
+		owner.Produce("a", partition, "x")
+		d, err := owner.Consume("a", partition, time.Second)
+		require.NoError(s.T, err)
+		handles = append(handles, d.Handle)
+	}
+	return handles
+}
+
+// start begins an operation behind the earlier ones.
+func (s *ackStory) start(client cluster.Client, h inflight.Handle, op engine.AckOp) (result func() error) {
+	var err error
+	wait := s.front.Go(func(n *node.Node) { err = n.AckFor(client, "a", h, op) })
+	s.Sleep(10 * time.Microsecond)
+	return func() error { wait(); return err }
+}
+
+func (s *ackStory) ack(h inflight.Handle) (result func() error) { return s.start(nil, h, engine.OpAck) }
+
+func (s *ackStory) ackAll(handles []inflight.Handle) time.Duration {
+	return s.Took(func() {
+		var results []func() error
+		for _, h := range handles {
+			results = append(results, s.ack(h))
+		}
+		for _, result := range results {
+			require.NoError(s.T, result())
+		}
+	})
+}
+
+func (s *ackStory) batch(handles ...inflight.Handle) (results []error) {
+	s.front.Do(func(n *node.Node) { results = n.AckBatch("a", handles, engine.OpAck) })
+	return results
+}
+
+func (s *ackStory) batchSizes() (sizes []int) {
+	for _, v := range clustertest.EventsOf[cluster.AckBatchSent](s.front) {
+		sizes = append(sizes, len(v.Results))
+	}
+	return sizes
+}
+
+// FWD-01, FWD-03, FWD-04, FWD-05, FWD-06, FWD-07, FWD-23
+func TestAckWindow(t *testing.T) {
+	withAcks(t, 0, func(s *ackStory) {
+		require.Less(t, s.ackAll(s.leases(1, 128)), ackTrip*11/10)
+		require.Equal(t, 128, s.calls[wire.OpAck])
+
+		clear(s.calls)
+		require.Less(t, s.ackAll(s.leases(1, 128+64+64+1)), 2*ackTrip*11/10)
+		require.Equal(t, []int{64, 64}, s.batchSizes())
+		require.Equal(t, 128+1, s.calls[wire.OpAck])
+	})
+}
+
+// FWD-10, FWD-11, FWD-13, FWD-14, FWD-24, Q-41
+func TestAckBatchKeepsOrderAndResults(t *testing.T) {
+	withAcks(t, 1, func(s *ackStory) {
+		h := s.leases(1, 3)
+		s.ack(h[0])
+		extend, ack, again := s.start(nil, h[1], engine.OpExtend), s.ack(h[1]), s.ack(h[1])
+		nack := s.start(nil, h[2], engine.OpNack)
+		require.NoError(t, errors.Join(extend(), ack(), nack()))
+		require.ErrorIs(t, again(), engine.ErrLeaseGone)
+		require.Equal(t, s.ack(h[1])(), again())
+		require.Equal(t, []int{4}, s.batchSizes())
+		d, err := s.Owner("a", 1).Consume("a", 1, 0)
+		require.NoError(t, err)
+		require.Equal(t, h[2].Offset, d.Offset)
+	})
+}
+
+// FWD-08, FWD-22, Q-39
+func TestAckBudget(t *testing.T) {
+	withAcks(t, 1, func(s *ackStory) {
+		h := s.leases(1, 3)
+		s.delay(600 * time.Millisecond)
+		first, sent := s.ack(h[0]), s.ack(h[1])
+		s.Sleep(time.Second)
+		late := s.ack(h[2])
+		took := s.Took(func() { require.ErrorIs(t, sent(), engine.ErrOwnerSilent) })
+		require.InDelta(t, 1, took.Seconds(), 0.01)
+		require.NoError(t, errors.Join(first(), late()))
+		require.ErrorIs(t, s.ack(h[1])(), engine.ErrLeaseGone, "it was applied")
+	})
+}
+
+type leavingClient struct{ leave func() }
+
+func (c *leavingClient) OnLeave(fn func()) func() bool {
+	c.leave = fn
+	return func() bool { return true }
+}
+
+// FWD-09, FWD-12
+func TestAckOfAClientThatLeft(t *testing.T) {
+	withAcks(t, 1, func(s *ackStory) {
+		h, client := s.leases(1, 2), &leavingClient{}
+		s.ack(h[0])
+		queued := s.start(client, h[1], engine.OpAck)
+		s.front.Do(func(*node.Node) { client.leave() })
+		require.ErrorIs(t, queued(), engine.ErrUnavailable)
+		s.Sleep(time.Second)
+		require.NoError(t, s.ack(h[1])(), "the first one was not applied")
+	})
+}
+
+// FWD-15, FWD-16
+func TestOwnerWithoutAckBatch(t *testing.T) {
+	withAcks(t, 1, func(s *ackStory) {
+		s.Owner("a", 1).Node.Calls().Handle(wire.OpAckBatch, rpc.Inline, func(*rpc.Request) (wire.Message, error) {
+			return nil, wire.Errorf(wire.Refused, "unsupported rpc operation")
+		})
+		for _, tried := range []int{1, 1, 2} {
+			s.ackAll(s.leases(1, 40))
+			require.Equal(t, []error{nil, nil}, s.batch(s.leases(1, 2)...))
+			require.Equal(t, tried, s.calls[wire.OpAckBatch])
+			s.Sleep(rpc.RefusalMemory / 2)
+		}
+	})
+}
+
+// FWD-17, FWD-18, FWD-21, Q-38
+func TestClientBatchIsSplitByOwner(t *testing.T) {
+	withAcks(t, 0, func(s *ackStory) {
+		handles := slices.Concat(s.leases(2, 1), s.leases(0, 2), s.leases(1, 96), []inflight.Handle{{Partition: -1}})
+		var results []error
+		require.Less(t, s.Took(func() { results = s.batch(handles...) }), ackTrip*11/10)
+		require.NoError(t, errors.Join(results[:99]...))
+		require.ErrorIs(t, results[99], engine.ErrLeaseGone)
+		require.Equal(t, []int{96}, s.batchSizes())
+		require.Equal(t, 1, s.calls[wire.OpAck])
+	})
+}
+
+// FWD-02, FWD-19, FWD-20, AVL-08, API-07
+func TestAcksOfAnOwnerThatIsAway(t *testing.T) {
+	withAcks(t, 1, func(s *ackStory) {
+		away, healthy := s.leases(1, 2), s.leases(2, 3)
+		s.World.Net().Isolate(s.Owner("a", 1).ID)
+		hanging := s.ack(away[0])
+		require.Less(t, s.ackAll(healthy[:1]), ackTrip*11/10)
+		require.ErrorIs(t, hanging(), engine.ErrOwnerSilent)
+		results := s.batch(away[0], healthy[1], away[1])
+		require.ErrorIs(t, results[0], engine.ErrOwnerSilent)
+		require.NoError(t, results[1])
+
+		awaitDead(s.Cluster, s.Owner("a", 1))
+		s.Sleep(time.Second)
+		clear(s.calls)
+		require.Equal(t, []error{engine.ErrOwnerDead, nil}, s.batch(away[0], healthy[2]))
+		require.ErrorIs(t, s.ack(away[1])(), engine.ErrUnavailable)
+		require.Equal(t, 1, s.calls[wire.OpAck])
+	})
+}

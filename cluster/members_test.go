@@ -1,0 +1,154 @@
+package cluster_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/cluster"
+	"narad/cluster/clustertest"
+	"narad/engine"
+	"narad/metastore"
+	"narad/node"
+)
+
+func memberRecord(c *clustertest.Cluster, m *clustertest.Member) metastore.Member {
+	r, _ := c.Quorum.State().Member(m.ID)
+	return r
+}
+
+func awaitDead(c *clustertest.Cluster, m *clustertest.Member) time.Duration {
+	c.T.Helper()
+	return c.Await("the dead mark", time.Minute, func() bool { return memberRecord(c, m).Dead })
+}
+
+func isSure(m *clustertest.Member) (sure bool) {
+	m.Do(func(n *node.Node) { sure = n.Sure() })
+	return sure
+}
+
+func aFollower(c *clustertest.Cluster) *clustertest.Member { return c.Others(c.Leader())[0] }
+
+// AVL-09, TOK-35
+func TestDeadMark(t *testing.T) {
+	clustertest.Run(t, clustertest.Config{}, func(c *clustertest.Cluster) {
+		m := aFollower(c)
+		version := c.Quorum.State().Sequence()
+		m.Machine.JumpWall(-time.Hour)
+		c.Leader().Machine.JumpWall(time.Hour)
+		c.Sleep(2 * time.Minute)
+		require.Equal(t, version, c.Quorum.State().Sequence(), "heartbeats and wall clocks change nothing")
+
+		c.World.Net().Isolate(m.ID)
+		unsure := c.Await("doubt", time.Minute, func() bool { return !isSure(m) })
+		later := awaitDead(c, m)
+		require.Greater(t, later, 4*time.Second, "a member is unsure before it is marked")
+		require.InDelta(t, 28, (unsure + later).Seconds(), 3.5)
+
+		c.World.Net().Heal()
+		m.AwaitReady()
+		require.False(t, memberRecord(c, m).Dead)
+	})
+}
+
+// A leader that comes back has old heartbeats in memory, and must not judge by them.
+func TestNewLeaderWaitsInFull(t *testing.T) {
+	clustertest.Run(t, clustertest.Config{}, func(c *clustertest.Cluster) {
+		m := aFollower(c)
+		m.Kill()
+		for range 4 {
+			c.Sleep(20 * time.Second)
+			require.False(t, memberRecord(c, m).Dead)
+			require.NoError(t, c.Leader().Try(func(n *node.Node) error { return n.Store().HandOver() }))
+		}
+		require.GreaterOrEqual(t, awaitDead(c, m), cluster.DeadAfter-time.Second)
+	})
+}
+
+// The calls of the leader fail while its Raft works.
+func TestDeadMarksLeaveAMajority(t *testing.T) {
+	clustertest.Run(t, clustertest.Config{}, func(c *clustertest.Cluster) {
+		leader := c.Leader()
+		leader.Do(func(n *node.Node) { n.Calls().Close() })
+		c.Sleep(2 * time.Minute)
+		others := c.Others(leader)
+		require.False(t, memberRecord(c, others[0]).Dead && memberRecord(c, others[1]).Dead)
+		require.Len(t, clustertest.EventsOf[cluster.VerdictRefused](leader), 1)
+	})
+}
+
+// AVL-10, AVL-11, AVL-15, FAIL-21, FAIL-22
+func TestOneAndTwoNodesDown(t *testing.T) {
+	clustertest.Run(t, clustertest.Config{}, func(c *clustertest.Cluster) {
+		c.Members[0].Create(engine.TopicSpec{Name: "a", Partitions: 3})
+		survivor := c.Owner("a", 0)
+		others := c.Others(survivor)
+		others[0].Kill()
+		c.Sleep(3 * time.Second)
+		require.Less(t, c.Took(func() { survivor.Create(engine.TopicSpec{Name: "b"}) }), time.Second)
+
+		others[1].Kill()
+		c.Sleep(10 * time.Second)
+		require.Error(t, survivor.Try((*node.Node).Ready))
+		require.ErrorIs(t, deleteAt(survivor, "b"), metastore.ErrNoLeader)
+		require.ErrorIs(t, produceAt(survivor, "unknown"), engine.ErrUnavailable, "it may exist")
+		survivor.Produce("a", 0, "x")
+		d, err := survivor.Consume("a", 0, time.Second)
+		require.NoError(t, err)
+		require.NoError(t, survivor.Ack(d))
+
+		others[0].Start()
+		survivor.AwaitReady()
+		require.Equal(t, []string{"a", "b"}, c.Quorum.State().TopicNames())
+	})
+}
+
+// FAIL-17, FAIL-18
+func TestWipedMemberInherits(t *testing.T) {
+	clustertest.Run(t, clustertest.Config{}, func(c *clustertest.Cluster) {
+		c.Members[0].Create(engine.TopicSpec{Name: "a", Partitions: 3})
+		m := c.Owner("a", 1)
+		m.Produce("a", 1, "lost")
+		m.Kill()
+		m.Machine.Wipe()
+		m.Start()
+		m.AwaitReady()
+		require.EqualValues(t, 2, c.Quorum.State().Assignments("a")[1].Epoch)
+		m.Produce("a", 1, "new")
+		d, err := m.Consume("a", 1, time.Second)
+		require.NoError(t, err)
+		require.Equal(t, "new", string(d.Payload))
+	})
+}
+
+func TestReportsForOperators(t *testing.T) {
+	clustertest.Run(t, clustertest.Config{}, func(c *clustertest.Cluster) {
+		c.Members[0].Create(engine.TopicSpec{Name: "a", Partitions: 3})
+		asked, down := c.Owner("a", 0), c.Owner("a", 2)
+		c.Owner("a", 1).Produce("a", 1, "x")
+		asked.Machine.JumpWall(time.Hour)
+		down.Stop()
+		c.Sleep(5 * time.Second)
+		survey := func() (s cluster.Survey) {
+			asked.Do(func(n *node.Node) { s, _ = n.Survey("a", engine.AnyPartition) })
+			return s
+		}
+		parts := survey().Partitions
+		require.EqualValues(t, 1, parts[1].Unsettled())
+		require.InDelta(t, 5000, parts[1].OldestAgeMs, 2000)
+		require.Equal(t, cluster.OwnerUnreachable, parts[2].Missing)
+
+		awaitDead(c, down)
+		c.Sleep(time.Second)
+		require.Equal(t, cluster.OwnerDead, survey().Partitions[2].Missing)
+		var views []cluster.MemberView
+		asked.Do(func(n *node.Node) { views = n.AskMembers(true) })
+		require.Len(t, views, 3)
+		for _, v := range views {
+			require.Equal(t, 1, v.Owned, "a dead member keeps its partitions")
+			require.Equal(t, v.ID == down.ID, v.StatusErr != nil)
+			require.Equal(t, v.ID == down.ID, v.Silence > cluster.DeadAfter)
+		}
+	})
+}

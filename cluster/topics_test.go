@@ -1,0 +1,103 @@
+package cluster_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/cluster"
+	"narad/cluster/clustertest"
+	"narad/engine"
+	"narad/metastore/metastoretest"
+	"narad/node"
+	"narad/sim"
+)
+
+func deleteAt(m *clustertest.Member, topic string) error {
+	return m.Try(func(n *node.Node) error { return n.DeleteTopic(topic) })
+}
+
+func produceAt(m *clustertest.Member, topic string) error {
+	return m.Try(func(n *node.Node) error { return n.Produce(engine.Message{Topic: topic, Payload: []byte("x")}) })
+}
+
+// AVL-12
+func TestChangesShowEverywhere(t *testing.T) {
+	clustertest.Run(t, clustertest.Config{}, func(c *clustertest.Cluster) {
+		c.Quorum.Lag = sim.Range{Min: time.Millisecond, Max: 300 * time.Millisecond}
+		all := func(topics, users int) {
+			for _, m := range c.Members {
+				m.Do(func(n *node.Node) {
+					require.Len(t, n.Topics("", 10), topics)
+					require.Len(t, n.Metastore().Users(), users)
+				})
+			}
+		}
+		for i, m := range c.Members {
+			m.Create(engine.TopicSpec{Name: "a"})
+			all(1, i)
+			require.NoError(t, m.Try(func(n *node.Node) error { return n.Metastore().CreateUser(metastoretest.User(m.ID)) }))
+			all(1, i+1)
+			require.NoError(t, deleteAt(m, "a"))
+			all(0, i+1)
+			require.Empty(t, c.Quorum.State().Ends())
+		}
+	})
+}
+
+func TestLeaderIsAskedBeforeNotFound(t *testing.T) {
+	clustertest.Run(t, clustertest.Config{}, func(c *clustertest.Cluster) {
+		slow := aFollower(c)
+		c.Quorum.Stall(slow.Machine, 1500*time.Millisecond)
+		c.Leader().Create(engine.TopicSpec{Name: "a"})
+		require.NoError(t, produceAt(slow, "a"))
+		require.ErrorIs(t, produceAt(slow, "b"), engine.ErrTopicNotFound)
+	})
+}
+
+// A member that is cut off, or that applies nothing, holds a delete up until it is unsure.
+func TestDeleteWaitsForAllMembers(t *testing.T) {
+	for _, cut := range []bool{true, false} {
+		clustertest.Run(t, clustertest.Config{}, func(c *clustertest.Cluster) {
+			away := aFollower(c)
+			c.Leader().Create(engine.TopicSpec{Name: "a"})
+			if c.Quorum.Stall(away.Machine, time.Hour); cut {
+				c.World.Net().Isolate(away.ID)
+			}
+			require.NoError(t, deleteAt(c.Leader(), "a"))
+			require.True(t, memberRecord(c, away).Dead)
+			require.False(t, isSure(away))
+		})
+	}
+}
+
+func TestCreateWaitsForTheDeleteBeforeIt(t *testing.T) {
+	clustertest.Run(t, clustertest.Config{}, func(c *clustertest.Cluster) {
+		leader, away := c.Leader(), aFollower(c)
+		leader.Create(engine.TopicSpec{Name: "a"})
+		c.World.Net().Isolate(away.ID)
+		leader.Go(func(n *node.Node) { _ = n.DeleteTopic("a") })
+		c.Sleep(time.Second)
+		require.Less(t, c.Took(func() { leader.Create(engine.TopicSpec{Name: "other"}) }), 2*time.Second)
+
+		leader.Go(func(n *node.Node) { _, _ = n.CreateTopic(engine.TopicSpec{Name: "a"}) })
+		c.Await("the topic", cluster.EndWait, func() bool { return c.Quorum.State().Topics() == 2 })
+		require.False(t, isSure(away))
+		away.Produce("a", 0, "accepted for the old topic")
+		c.World.Net().Heal()
+		c.Await("the message in the new topic", time.Minute, func() bool {
+			_, err := c.Owner("a", 0).Consume("a", 0, time.Second)
+			return err == nil
+		})
+	})
+}
+
+func TestControllerDropsForgottenEnds(t *testing.T) {
+	clustertest.Run(t, clustertest.Config{}, func(c *clustertest.Cluster) {
+		c.Members[0].Create(engine.TopicSpec{Name: "a"})
+		require.NoError(t, c.Members[0].Try(func(n *node.Node) error { return n.Engine.DeleteTopic("a") }))
+		require.Len(t, c.Quorum.State().Ends(), 1)
+		c.Await("no end", 10*time.Second, func() bool { return len(c.Quorum.State().Ends()) == 0 })
+	})
+}
