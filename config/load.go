@@ -95,7 +95,11 @@ func Load(from Sources) (*Loaded, error) {
 		l.loaded.Cluster.NodeID = from.Hostname
 	}
 	for _, key := range slices.Sorted(maps.Keys(from.Mode)) {
-		l.apply(l.byKey[key], from.Mode[key], from.ModeName)
+		s, isKey := l.byKey[key]
+		if !isKey {
+			s = l.byEnv[key] // a secret has no key
+		}
+		l.apply(s, from.Mode[key], from.ModeName)
 	}
 	if from.File != nil {
 		l.file(from)

@@ -18,10 +18,7 @@ func (s *Server) nodeRoutes() []route {
 	return routes
 }
 
-var (
-	bodyHealthy = []byte(`{"status":"ok"}`)
-	bodyReady   = []byte(`{"status":"ready"}`)
-)
+var bodyHealthy = []byte(`{"status":"ok"}`)
 
 // health answers 200 while the process serves, and 503 after the beginning of a graceful stop.
 func (s *Server) health(x *exchange) error {
@@ -47,10 +44,17 @@ func (s *Server) ready(x *exchange) error {
 			return &Error{Status: http.StatusServiceUnavailable, Text: "not ready: " + err.Error()}
 		}
 	}
-	if n := s.queue.RefusedTopics(); n > 0 { // the others are served
-		return x.json(http.StatusOK, encode(map[string]any{"status": "ready", "topics_refused": n}))
+	body := readyBody{Status: "ready", TopicsRefused: s.queue.RefusedTopics()}
+	if s.opts.Degraded != nil {
+		body.Degraded = s.opts.Degraded()
 	}
-	return x.json(http.StatusOK, bodyReady[:len(bodyReady):len(bodyReady)])
+	return x.value(http.StatusOK, body)
+}
+
+type readyBody struct {
+	Status        string   `json:"status"`
+	TopicsRefused int      `json:"topics_refused,omitempty"` // the others are served
+	Degraded      []string `json:"degraded,omitempty"`
 }
 
 func (s *Server) metrics(x *exchange) error {

@@ -4,6 +4,9 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"time"
+
+	"narad/cluster"
 )
 
 // route is a row in the table of routes. pattern has the form of [http.ServeMux].
@@ -109,10 +112,19 @@ func (x *exchange) hotHandler() handler {
 
 func (s *Server) topicRoutes() []route {
 	return []route{
-		{"POST /v1/topics", s.createTopic},
+		{"POST /v1/topics", s.patient(s.createTopic)},
 		{"GET /v1/topics", s.listTopics},
 		{"GET /v1/topics/{topic}", s.getTopic},
 		{"PATCH /v1/topics/{topic}", s.patchTopic},
-		{"DELETE /v1/topics/{topic}", s.deleteTopic},
+		{"DELETE /v1/topics/{topic}", s.patient(s.deleteTopic)},
+	}
+}
+
+// patient gives a handler the time to wait for the dead mark of a silent member.
+func (s *Server) patient(h handler) handler {
+	return func(x *exchange) error {
+		until := time.Now().Add(cluster.EndWait + s.opts.WriteTimeout)
+		_ = http.NewResponseController(x).SetWriteDeadline(until) // some writers have no deadline
+		return h(x)
 	}
 }

@@ -294,7 +294,7 @@ func TestUnwritableDirectory(t *testing.T) {
 // openError explains missing permissions and all other errors. This test needs no real directory.
 func TestOpenError(t *testing.T) {
 	const dir = "/srv/someone/.narad/data"
-	n := &node{config: &config.Loaded{Config: config.Config{Storage: config.Storage{DataDir: dir}}}, shownDir: "~/.narad/data"}
+	n := &daemon{config: &config.Loaded{Config: config.Config{Storage: config.Storage{DataDir: dir}}}, shownDir: "~/.narad/data"}
 	sealed := &os.PathError{Op: "mkdir", Path: dir, Err: syscall.EACCES}
 	require.EqualError(t, n.openError(sealed), "cannot write to the data directory ~/.narad/data: permission denied")
 	below := fmt.Errorf("topic t: %w", &os.PathError{Op: "open", Path: "incarnation", Err: syscall.EACCES})

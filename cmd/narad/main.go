@@ -17,8 +17,10 @@
 //
 // Files of the server:
 //
-//	serve.go    the commands serve and server start
+//	serve.go    the command serve
+//	dev.go      the command server start; supervisor.go runs the processes of its cluster
 //	node.go     one node: opens its parts in order and closes them in reverse
+//	peers.go    the port and the options of a node with peers
 //	opening.go  answers requests while the node recovers its data
 //	process.go  listeners and logs
 //	signals.go  signals of a server
@@ -123,6 +125,7 @@ type app struct {
 	rawOut         io.Writer       // like stdout, but control characters reach a terminal unchanged
 	log            *observe.Output // log of a server, which then is also stderr; nil otherwise
 	global         globalFlags
+	supervised     bool // a server stops at the end of stdin
 }
 
 // firstSteps is the example in the help: from nothing to a consumed message.

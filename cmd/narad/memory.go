@@ -36,7 +36,7 @@ func sharesOf(memory int64) memoryShares {
 // limitMemory sets the memory limit of the Go runtime to 90 % of the container's limit, unless
 // GOMEMLIMIT is set. Near this limit the garbage collector runs more often. limitMemory returns the
 // shares of the node's parts; without any limit they are fractions of the machine's memory.
-func (n *node) limitMemory() memoryShares {
+func (n *daemon) limitMemory() memoryShares {
 	if _, err := memlimit.Set(memlimit.WithRatio(0.9)); err != nil {
 		n.logger.Debug("cannot read a memory limit of the container", "error", err)
 	}

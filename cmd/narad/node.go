@@ -15,10 +15,11 @@ import (
 	"time"
 
 	"narad/auth"
-	"narad/cluster"
+	"narad/cluster/tcp"
 	"narad/config"
 	"narad/engine"
 	"narad/metastore/raft"
+	"narad/node"
 	"narad/observe"
 	"narad/record"
 	"narad/schema"
@@ -26,9 +27,9 @@ import (
 	"narad/vfs"
 )
 
-// node is one server, from its start to its stop. The method run opens its parts in order and
+// daemon is one server, from its start to its stop. The method run opens its parts in order and
 // closes them in reverse, so that no part outlives another one that it uses.
-type node struct {
+type daemon struct {
 	config     *config.Loaded
 	shownDir   string // the data directory as written by the user, for logs and errors
 	logger     *slog.Logger
@@ -37,14 +38,16 @@ type node struct {
 	started    time.Time
 	memory     memoryShares
 
-	listeners struct{ main, metrics, pprof net.Listener }
-	opening   *opening
-	observer  *observe.Observer
-	meta      *raft.Store
-	users     *auth.Authenticator // nil: security is off
-	engine    *engine.Engine
-	server    *server.Server
-	closers   []closer
+	listeners    struct{ main, peers, metrics, pprof net.Listener }
+	opening      *opening
+	port         *tcp.Port         // nil on a lone node
+	certificates *tcp.Certificates // nil: no mutual TLS
+	observer     *observe.Observer
+	meta         *raft.Store
+	users        *auth.Authenticator // nil: security is off
+	broker       *node.Node
+	server       *server.Server
+	closers      []closer
 }
 
 // closer closes a part of the node.
@@ -56,16 +59,20 @@ type closer struct {
 // run runs the node until ctx ends. It opens the listeners first, so that a port in use is found
 // before the data is touched. Then it recovers the data, serves requests, stops, and closes the
 // data. Requests that arrive during the recovery wait for its end.
-func (n *node) run(ctx context.Context) (err error) {
+func (n *daemon) run(ctx context.Context) (err error) {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
 	defer func() { err = errors.Join(err, n.closeAll()) }()
 	n.memory = n.limitMemory()
 	openMetastore := func() error { return n.openMetastore(fail) }
+	openAuth := func() error { return n.openAuth(ctx) }
 	for _, open := range []func() error{
-		n.listen, n.beginOpening, n.openObserver, openMetastore, n.openAuth, n.openEngine, n.openServer,
+		n.listen, n.beginOpening, n.openPort, n.openObserver, openMetastore, n.refuseLoneMember,
+		n.openBroker, openAuth, n.openServer,
 	} {
-		if err := open(); err != nil {
+		if err := open(); errors.Is(err, context.Canceled) {
+			return failureOf(ctx)
+		} else if err != nil {
 			return err
 		}
 	}
@@ -80,10 +87,15 @@ func (n *node) run(ctx context.Context) (err error) {
 	err = n.server.Serve(ctx, n.listeners.main)
 	n.opening.close() // its last requests still use the other parts
 	n.logger.Info("stopping")
-	if cause := context.Cause(ctx); cause != nil && !errors.Is(cause, context.Canceled) {
-		err = errors.Join(err, cause)
+	return errors.Join(err, failureOf(ctx))
+}
+
+// failureOf returns the error that has ended ctx. A signal is none.
+func failureOf(ctx context.Context) error {
+	if cause := context.Cause(ctx); !errors.Is(cause, context.Canceled) {
+		return cause
 	}
-	return err
+	return nil
 }
 
 // statusPage returns the URL of the status page for a browser on this machine. If the server
@@ -96,7 +108,7 @@ func statusPage(addr string) string {
 }
 
 // beginOpening answers health checks on the main listener while the node is not open yet.
-func (n *node) beginOpening() error {
+func (n *daemon) beginOpening() error {
 	n.opening = newOpening(n.listeners.main, n.config.HTTP.MaxHeaderBytes)
 	n.onClose("", n.opening.close)
 	return nil
@@ -104,7 +116,7 @@ func (n *node) beginOpening() error {
 
 // openObserver starts metrics, the log of events and the status page. It opens before the engine
 // and closes after it, so that it gets every event.
-func (n *node) openObserver() (err error) {
+func (n *daemon) openObserver() (err error) {
 	n.observer, err = observe.New(observe.Config{
 		DataDir: n.config.Storage.DataDir, CommitInterval: n.config.Storage.CommitInterval,
 		WriteoutInterval: n.config.Storage.WriteoutInterval, Logger: n.logger,
@@ -120,14 +132,11 @@ func (n *node) openObserver() (err error) {
 
 // openMetastore opens the store of topics and users. If the metastore stops because of an error, it
 // calls fail, which ends the node.
-func (n *node) openMetastore(fail context.CancelCauseFunc) error {
-	c := n.config.Cluster
+func (n *daemon) openMetastore(fail context.CancelCauseFunc) error {
 	engine.MakeRoom(vfs.OS{}, n.config.Storage.DataDir, n.engineOptions())
-	meta, err := raft.Open(n.config.Storage.DataDir, raft.Config{
-		NodeID: c.NodeID, SnapshotThreshold: uint64(c.SnapshotThreshold),
-		SnapshotInterval: c.SnapshotInterval, TrailingLogs: uint64(c.TrailingLogs), Logger: n.logger,
-		OnStop: func(err error) { fail(fmt.Errorf("the metastore has stopped: %w", err)) },
-	})
+	c := n.raftConfig()
+	c.OnStop = func(err error) { fail(fmt.Errorf("the metastore has stopped: %w", err)) }
+	meta, err := raft.Open(n.config.Storage.DataDir, c)
 	if err != nil {
 		return n.openError(err)
 	}
@@ -137,8 +146,8 @@ func (n *node) openMetastore(fail context.CancelCauseFunc) error {
 }
 
 // openAuth turns on security if the configuration enables it, and creates the first user of a new
-// data directory.
-func (n *node) openAuth() (err error) {
+// data directory. In a new cluster it waits for a leader, until ctx ends.
+func (n *daemon) openAuth(ctx context.Context) (err error) {
 	if !n.config.Security.Enabled {
 		return nil
 	}
@@ -151,7 +160,7 @@ func (n *node) openAuth() (err error) {
 	}
 	defer dir.Close()
 	given := string(n.config.Secrets.AdminPassword)
-	seeded, err := n.users.SeedRoot(context.Background(), n.meta, dir, given, time.Now(), rand.Reader)
+	seeded, err := n.users.SeedRoot(ctx, n.meta, dir, given, time.Now(), rand.Reader)
 	name, _ := auth.Root(n.meta)
 	switch {
 	case err != nil:
@@ -168,34 +177,34 @@ func (n *node) openAuth() (err error) {
 	return nil
 }
 
-func (n *node) openEngine() (err error) {
-	if n.engine, err = engine.Open(n.config.Storage.DataDir, n.engineOptions()); err != nil {
+func (n *daemon) openBroker() (err error) {
+	if n.broker, err = node.Open(n.config.Storage.DataDir, n.nodeOptions()); err != nil {
 		return n.openError(err)
 	}
 	n.onClose("the data directory was not closed cleanly, so acked messages may be delivered again",
-		n.engine.Close)
-	n.observer.Start(n.engine)
+		n.broker.Close)
+	n.observer.Start(n.broker.Engine)
 	return nil
 }
 
-func (n *node) openServer() error {
+func (n *daemon) openServer() error {
 	o := n.serverOptions()
 	o.Schemas = server.NewSchemas(n.meta, schema.NewChecker(schema.CheckerOptions{Observer: n.observer}))
 	if n.users != nil {
 		o.Auth = server.NewAuth(n.users)
 	}
-	n.server = server.New(cluster.Alone(n.engine), o)
+	n.server = server.New(n.broker, o)
 	return nil
 }
 
 // onClose registers a function that closes a part at the end. If it fails, trouble explains the
 // consequence.
-func (n *node) onClose(trouble string, closePart func() error) {
+func (n *daemon) onClose(trouble string, closePart func() error) {
 	n.closers = append(n.closers, closer{closePart, trouble})
 }
 
 // closeAll closes all open parts in reverse order. It continues after a failure.
-func (n *node) closeAll() (err error) {
+func (n *daemon) closeAll() (err error) {
 	for len(n.closers) > 0 {
 		c := n.closers[len(n.closers)-1]
 		n.closers = n.closers[:len(n.closers)-1]
@@ -216,7 +225,7 @@ var levels = map[string]record.Level{
 var codecs = map[string]record.Codec{"none": record.CodecNone, "zstd": record.CodecZstd}
 
 // engineOptions returns the engine's options from the configuration.
-func (n *node) engineOptions() engine.Options {
+func (n *daemon) engineOptions() engine.Options {
 	s := n.config.Storage
 	return engine.Options{
 		Metastore:             n.meta,
@@ -248,7 +257,7 @@ func orNever(d time.Duration) time.Duration {
 }
 
 // serverOptions returns the server's options from the configuration and the parts of the node.
-func (n *node) serverOptions() server.Options {
+func (n *daemon) serverOptions() server.Options {
 	h, t := n.config.HTTP, n.config.Topic
 	return server.Options{
 		MaxConsumeWait:         h.ConsumeWait(),
@@ -276,6 +285,7 @@ func (n *node) serverOptions() server.Options {
 		MetricsOpen:            h.MetricsOpen,
 		MetricsAway:            h.MetricsAddr != "",
 		StatusPage:             n.observer.ServeStatus,
+		Degraded:               n.degraded,
 		Ready:                  n.meta.Ready,
 		Logger:                 n.logger,
 	}
@@ -299,7 +309,7 @@ func orUnlimited(limit int) int {
 }
 
 // authQueued returns the number of logins that wait for their verification, for the metrics.
-func (n *node) authQueued() int {
+func (n *daemon) authQueued() int {
 	if n.users == nil {
 		return 0
 	}
@@ -308,7 +318,7 @@ func (n *node) authQueued() int {
 
 // raftStatus returns the state of the metastore for the metrics. The observer may ask before the
 // metastore is open.
-func (n *node) raftStatus() observe.RaftStatus {
+func (n *daemon) raftStatus() observe.RaftStatus {
 	if n.meta == nil {
 		return observe.RaftStatus{State: "shutdown"}
 	}
@@ -329,7 +339,7 @@ func (n *node) raftStatus() observe.RaftStatus {
 
 // serveSide serves a handler on a separate listener until the node stops. If ln is nil, it does
 // nothing.
-func (n *node) serveSide(name string, ln net.Listener, h http.Handler) {
+func (n *daemon) serveSide(name string, ln net.Listener, h http.Handler) {
 	if ln == nil {
 		return
 	}

@@ -24,7 +24,7 @@ func TestConfigurationReachesTheParts(t *testing.T) {
 		"topic": {"default_partitions": 4, "max_partitions": 50, "default_retention_age_ms": 3600001, "default_visibility_timeout_ms": 1234,
 			"default_max_in_flight_per_partition": 55, "default_max_acked_ahead_per_partition": 66}}`)})
 	require.NoError(t, err)
-	n := &node{config: c, logger: slog.New(slog.DiscardHandler)}
+	n := &daemon{config: c, logger: slog.New(slog.DiscardHandler)}
 	n.observer, err = observe.New(observe.Config{})
 	require.NoError(t, err)
 	defer n.observer.Close()
@@ -54,7 +54,7 @@ func TestZeroIsOff(t *testing.T) {
 		"http": {"max_consume_wait": "0s", "write_timeout": "31s", "shutdown_grace": "30s", "max_connections": 0, "max_consume_in_flight_per_identity": 0, "max_batch_body_bytes_in_flight": 0},
 		"storage": {"idle_log_eviction_ms": 0, "cold_retention_walk_ms": 0}, "topic": {"default_retention_age_ms": 0}}`)})
 	require.NoError(t, err)
-	n := &node{config: c, logger: slog.New(slog.DiscardHandler)}
+	n := &daemon{config: c, logger: slog.New(slog.DiscardHandler)}
 	n.observer, err = observe.New(observe.Config{})
 	require.NoError(t, err)
 	defer n.observer.Close()

@@ -28,7 +28,7 @@ func (a *app) serve(c *config.Loaded, shownDir string) error {
 	})
 	a.stderr = a.log
 	log.SetOutput(a.log) // libraries use the standard logger
-	n := &node{
+	n := &daemon{
 		config: c, shownDir: shownDir, logger: newLogger(a.stderr, c.Log), logDropped: a.log.Dropped,
 		version: version(), started: time.Now(),
 	}
@@ -59,12 +59,17 @@ func newLogger(to io.Writer, c config.Log) *slog.Logger {
 }
 
 // listen opens all listeners of the node.
-func (n *node) listen() (err error) {
+func (n *daemon) listen() (err error) {
+	forPeers := n.config.Cluster.Addr
+	if n.config.Cluster.Lone() {
+		forPeers = ""
+	}
 	for _, l := range []struct {
 		addr string
 		into *net.Listener
 	}{
 		{n.config.HTTP.Addr, &n.listeners.main},
+		{forPeers, &n.listeners.peers},
 		{n.config.HTTP.MetricsAddr, &n.listeners.metrics},
 		{n.config.HTTP.PprofAddr, &n.listeners.pprof},
 	} {
@@ -86,7 +91,7 @@ func (n *node) listen() (err error) {
 }
 
 // openError explains an error of the data directory. It shows the path as the user has written it.
-func (n *node) openError(err error) error {
+func (n *daemon) openError(err error) error {
 	switch {
 	case errors.Is(err, vfs.ErrLocked):
 		return fmt.Errorf("the data directory %s is in use by another narad process", n.shownDir)

@@ -6,7 +6,6 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"strconv"
 	"strings"
 	"text/tabwriter"
 	"time"
@@ -40,6 +39,7 @@ type serveRun struct {
 	print    bool          // --print-config
 	check    bool          // --check-config
 	loopback bool          // allow only loopback addresses
+	fixed    []config.Flag // win over all other sources
 }
 
 func (a *app) serveCommand() *cobra.Command {
@@ -96,6 +96,7 @@ func (r *serveRun) run(flags *pflag.FlagSet, from config.Sources) error {
 			Value: fmt.Sprint(r.interval.Milliseconds()),
 		})
 	}
+	from.Flags = append(from.Flags, r.fixed...)
 	var err error
 	if from.FileName, from.File, err = readConfigFile(r.file); err != nil {
 		return err
@@ -166,52 +167,6 @@ func (a *app) checkedConfig(c *config.Loaded) error {
 func (a *app) serverCommand() *cobra.Command {
 	return group("server", "Run a development server, or show the state of a server",
 		a.serverStartCommand(), a.serverReportCommand())
-}
-
-func (a *app) serverStartCommand() *cobra.Command {
-	r := serveRun{app: a}
-	var dev bool
-	cmd := &cobra.Command{
-		Use:   "start [--dev]",
-		Short: "Run a server; with --dev, a development server",
-		Long: `Run a server. With --dev it is a development server: it listens only on a loopback address, needs no
-credentials, logs as text, and by default stores its data in ~/.narad/data.
-
-` + exitSection,
-		Args: noArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			var from config.Sources
-			if dev {
-				from.ModeName = "server start --dev"
-				from.Mode = developmentMode(cmd.Flags())
-				r.loopback = true
-			}
-			return r.run(cmd.Flags(), from)
-		},
-	}
-	f := cmd.Flags()
-	f.BoolVar(&dev, "dev", false, "run a development server")
-	r.commonFlags(f)
-	for _, flag := range serveFlags {
-		switch flag.name {
-		case "port", "data-dir", "log-level", "log-format", "pprof-addr":
-			f.String(flag.name, "", flag.usage)
-		}
-	}
-	return cmd
-}
-
-// developmentMode returns the defaults of the development server. The port for other nodes is the
-// value of --port plus one.
-func developmentMode(flags *pflag.FlagSet) map[string]string {
-	next := 7943
-	if port, err := strconv.Atoi(flags.Lookup("port").Value.String()); err == nil && port > 0 && port < 65535 {
-		next = port + 1
-	}
-	return map[string]string{
-		"http.addr": "127.0.0.1:7942", "cluster.addr": fmt.Sprintf("127.0.0.1:%d", next),
-		"storage.data_dir": "~/.narad/data", "log.format": "text", "security.enabled": "false",
-	}
 }
 
 // expandHome replaces "~/" at the start of a path by the home directory.

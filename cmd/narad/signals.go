@@ -43,6 +43,12 @@ func (a *app) untilSignal(logger *slog.Logger) (context.Context, context.CancelF
 			}
 		}
 	}()
+	if a.supervised {
+		go func() {
+			_, _ = io.Copy(io.Discard, a.stdin)
+			cancel()
+		}()
+	}
 	go a.stopOnSignal(signals, done, cancel)
 	return ctx, func() {
 		signal.Stop(signals)

@@ -1,0 +1,91 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"runtime"
+	"time"
+
+	"narad/cluster/tcp"
+	"narad/metastore/raft"
+	"narad/node"
+)
+
+// openPort serves the listener for other nodes. A lone node has none.
+func (n *daemon) openPort() (err error) {
+	if n.config.Cluster.Lone() {
+		return nil
+	}
+	if s := n.config.Security; s.TLSCertFile != "" {
+		n.certificates, err = tcp.LoadCertificates(s.TLSCertFile, s.TLSKeyFile, s.TLSCAFile)
+		if err != nil {
+			return err
+		}
+	}
+	n.port, err = tcp.Open(n.listeners.peers, tcp.Config{
+		Node: n.config.Cluster.NodeID, Certificates: n.certificates, Logger: n.logger,
+		Secret:         string(n.config.Secrets.ClusterSecret),
+		PreviousSecret: string(n.config.Secrets.ClusterSecretPrevious),
+	})
+	if err != nil {
+		return err
+	}
+	n.onClose("the port for other nodes was not closed", n.port.Close)
+	n.logger.Info("listening", "listener", "cluster", "addr", n.listeners.peers.Addr().String(),
+		"advertised", n.config.Cluster.Advertised(), "mutual_tls", n.certificates != nil)
+	return nil
+}
+
+// raftConfig returns the metastore's configuration.
+func (n *daemon) raftConfig() raft.Config {
+	c := n.config.Cluster
+	r := raft.Config{
+		NodeID: c.NodeID, Logger: n.logger, TrailingLogs: uint64(c.TrailingLogs),
+		SnapshotThreshold: uint64(c.SnapshotThreshold), SnapshotInterval: c.SnapshotInterval,
+	}
+	if c.Lone() {
+		return r
+	}
+	//SOON r.Addr, r.Listener, r.Dial = c.Advertised(), n.port.Streams(), n.port.DialStream
+	//SOON r.InitialMembers = c.InitialMembers
+	for _, p := range c.PeerList() {
+		r.Peers = append(r.Peers, raft.Peer(p))
+	}
+	return r
+}
+
+// refuseLoneMember keeps the directory of a member from running without peers. A lone node takes
+// all partitions for its own, so it would store messages where the cluster never looks.
+func (n *daemon) refuseLoneMember() error {
+	if n.config.Cluster.Lone() && len(n.meta.State().Members()) > 0 {
+		return fmt.Errorf("the data directory %s belongs to a cluster: set cluster.peers", n.shownDir)
+	}
+	return nil
+}
+
+// nodeOptions returns the options of the broker.
+func (n *daemon) nodeOptions() node.Options {
+	var o node.Options
+	o.Engine = n.engineOptions()
+	//SOON o.Store = n.meta
+	if c := n.config.Cluster; !c.Lone() {
+		o.Net, o.APIAddr = n.port.Net(), c.ForClients(n.listeners.main.Addr().String())
+		o.Expected = cmp.Or(len(c.InitialMembers), len(c.Peers))
+		o.Slots = 4 * runtime.GOMAXPROCS(0)
+	}
+	return o
+}
+
+// degraded names the expired certificates. Open connections outlive them, but new ones fail.
+func (n *daemon) degraded() (reasons []string) {
+	if n.certificates == nil {
+		return nil
+	}
+	if time.Now().After(n.certificates.NotAfter) {
+		reasons = append(reasons, "raft_tls_certificate_expired")
+	}
+	if time.Now().After(n.certificates.AuthorityNotAfter) {
+		reasons = append(reasons, "raft_tls_ca_expired")
+	}
+	return reasons
+}

@@ -1,0 +1,166 @@
+package main
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net/http"
+	"os"
+	"os/exec"
+	"strings"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"narad/observe"
+)
+
+const readyPoll = 50 * time.Millisecond
+
+// supervisor runs the processes of a development cluster. A node stops when its standard input
+// ends, so no node outlives the supervisor, even after kill -9.
+type supervisor struct {
+	app     *app
+	nodes   []*devNode
+	running int
+	ended   chan *devNode
+}
+
+// devNode is the process of one node.
+type devNode struct {
+	name, url string
+	args      []string // run this node by itself
+	pid       int
+	input     io.Closer
+	err       error // of the process, once it has ended
+}
+
+// supervise runs all nodes until a signal.
+func (r *devRun) supervise(flags *pflag.FlagSet) (err error) {
+	a := r.app
+	a.log = observe.NewOutput(a.stderr, func(to io.Writer, lines uint64) {
+		fmt.Fprintf(to, "narad: dropped %d log lines\n", lines)
+	})
+	a.stderr = a.log
+	ctx, stop := a.untilSignal(slog.New(slog.DiscardHandler))
+	defer stop()
+	s := &supervisor{app: a, ended: make(chan *devNode, r.nodes)}
+	defer func() { err = errors.Join(err, s.stopAll()) }()
+	for i := 1; i <= r.nodes; i++ {
+		n := &devNode{name: devName(i), url: "http://" + loopbackAddr(r.portOf(i))}
+		n.args = []string{"server", "start", fmt.Sprintf("--node=%d", i)}
+		flags.Visit(func(f *pflag.Flag) {
+			if f.Name != "node" {
+				n.args = append(n.args, fmt.Sprintf("--%s=%s", f.Name, f.Value))
+			}
+		})
+		if err := s.start(n); err != nil {
+			return fmt.Errorf("cannot start %s: %w", n.name, err)
+		}
+	}
+	if err := s.printNodes(); err != nil {
+		return err
+	}
+	return s.watch(ctx, r.dir)
+}
+
+func (s *supervisor) start(n *devNode) error {
+	program, err := os.Executable()
+	if err != nil {
+		return err
+	}
+	cmd := exec.Command(program, append(n.args, "--supervised")...)
+	if n.input, err = cmd.StdinPipe(); err != nil {
+		return err
+	}
+	log, err := cmd.StderrPipe()
+	if err != nil {
+		return err
+	}
+	if err := cmd.Start(); err != nil {
+		return err
+	}
+	n.pid, s.nodes = cmd.Process.Pid, append(s.nodes, n)
+	s.running++
+	go func() {
+		s.relay(n, bufio.NewReader(log))
+		n.err = cmd.Wait()
+		s.ended <- n
+	}()
+	return nil
+}
+
+// relay passes the log of a node on, with its name before each line.
+func (s *supervisor) relay(n *devNode, log *bufio.Reader) {
+	for {
+		line, err := log.ReadString('\n')
+		if err != nil {
+			return
+		}
+		fmt.Fprintf(s.app.stderr, "%s | %s", n.name, line)
+	}
+}
+
+func (s *supervisor) printNodes() error {
+	t := s.app.table("NODE", "SERVER", "PID")
+	for _, n := range s.nodes {
+		t.row(n.name, n.url, n.pid)
+	}
+	return t.flush()
+}
+
+// watch reports when the cluster is ready and when a node ends. A node that fails by itself before
+// the cluster is ready ends all.
+func (s *supervisor) watch(ctx context.Context, dir string) error {
+	for starting := time.Tick(readyPoll); s.running > 0; {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-starting:
+			if s.ready() {
+				starting = nil
+				s.app.note("the cluster is ready, with its data in %s; Ctrl-C stops it", dir)
+			}
+		case n := <-s.ended:
+			s.running--
+			if exit, ok := errors.AsType[*exec.ExitError](n.err); ok && exit.Exited() && starting != nil {
+				return fmt.Errorf("%s did not start: %w", n.name, n.err)
+			}
+			s.app.note("%s has ended; to bring it back: narad %s", n.name, strings.Join(n.args, " "))
+		}
+	}
+	if ctx.Err() != nil {
+		return nil
+	}
+	return errors.New("all nodes have ended")
+}
+
+func (s *supervisor) ready() bool {
+	web := http.Client{Timeout: time.Second}
+	for _, n := range s.nodes {
+		answer, err := web.Get(n.url + "/readyz")
+		if err != nil {
+			return false
+		}
+		if answer.Body.Close(); answer.StatusCode != http.StatusOK {
+			return false
+		}
+	}
+	return true
+}
+
+// stopAll stops the running nodes gracefully and waits for them.
+func (s *supervisor) stopAll() (err error) {
+	for _, n := range s.nodes {
+		n.input.Close()
+	}
+	for range s.running {
+		if n := <-s.ended; n.err != nil {
+			err = errors.Join(err, fmt.Errorf("%s: %w", n.name, n.err))
+		}
+	}
+	return err
+}
