@@ -13,7 +13,30 @@ import (
 
 // simulated lists the packages whose code runs in the simulator. Every choice in them must come
 // from the world that they are given; otherwise a run cannot be repeated.
-var simulated = []string{"record", "wal", "segment", "inflight", "committer", "metastore", "engine", "node", "cluster", "cluster/wire", "cluster/rpc"}
+var simulated = []string{
+	"cluster",
+	"cluster/rpc",
+	"cluster/wire",
+	"committer",
+	"dispatch",
+	"engine",
+	"engine/age",
+	"engine/diskspace",
+	"engine/event",
+	"engine/openfiles",
+	"ident",
+	"inflight",
+	"internal/agemark",
+	"internal/cleanmark",
+	"internal/fifo",
+	"internal/minheap",
+	"metastore",
+	"node",
+	"record",
+	"segment",
+	"waitqueue",
+	"wal",
+}
 
 // What to use instead of a forbidden package or name.
 const (
@@ -189,4 +212,17 @@ func TestNoDotImportsIsSeenBroken(t *testing.T) {
 		{"dot", inFile("wal/a.go", "package wal\nimport . \"time\"\n"), []string{"dot import"}},
 		{"blank", inFile("wal/a.go", "package wal\nimport _ \"time\"\n"), nil},
 	})
+}
+
+// Code that moves out of a simulated package must not leave the rule by that.
+func TestSimulatedListIsComplete(t *testing.T) {
+	for _, f := range read(t).production() {
+		for _, p := range imports(f) {
+			dep, ours := strings.CutPrefix(p, modulePath+"/")
+			world := dep == "env" || dep == "vfs"
+			if ours && !world && slices.Contains(simulated, f.pkg()) && !slices.Contains(simulated, dep) {
+				t.Errorf("%s imports %s: add that package to the list simulated", f.path, dep)
+			}
+		}
+	}
 }

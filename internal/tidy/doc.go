@@ -12,6 +12,7 @@
 //   - maps_test.go: no loop over a map whose order can be observed; needs type information.
 //   - text_test.go: package comments, formatting, forbidden marks, skipped tests, paths of one
 //     machine.
+//   - references_test.go: the files, tests and headings that prose names exist.
 //   - cited_test.go: which lines of docs/requirements.md a test, checker or mutant cites; -v prints
 //     the table.
 //   - delivery_test.go: the test reads the sources and docs that state the delivery contract.
