@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"narad/cluster/consume"
 	"narad/cluster/rpc"
 	"narad/cluster/wire"
 	"narad/engine"
@@ -70,6 +71,7 @@ type Node struct {
 	controller *controller
 	confirmer  *confirmer
 	acks       *ackQueues
+	consumers  *consume.Service
 
 	producing atomic.Int64 // produces in progress
 }
@@ -99,6 +101,9 @@ func Open(dir string, o Options) (*Node, error) {
 			n.calls.Close()
 		}
 		return nil, err
+	}
+	if !n.Lone() {
+		n.consumers = newConsumers(n)
 	}
 	return n, nil
 }
@@ -131,6 +136,7 @@ func (n *Node) Close() error {
 	_ = n.store.HandOver() // after a failure the others elect a leader
 	n.calls.Drain(rpc.Commits, until)
 	n.calls.Close()
+	n.consumers.Close()
 	n.heart.stop()
 	n.controller.stop()
 	return n.Engine.Close()

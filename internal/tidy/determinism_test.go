@@ -15,6 +15,7 @@ import (
 // from the world that they are given; otherwise a run cannot be repeated.
 var simulated = []string{
 	"cluster",
+	"cluster/consume",
 	"cluster/rpc",
 	"cluster/wire",
 	"committer",

@@ -43,7 +43,8 @@ wal, segment, committer, metastore, internal/cleanmark, internal/agemark < inspe
 record < cluster/wire # bytes between nodes are fuzzed without any world
 env, cluster/wire < cluster/rpc # calls know no queue and no socket, so both worlds run them
 env < cluster/tcp # sockets and TLS carry bytes; the simulator replaces only this
-engine, cluster/rpc < cluster # nodes meet above the engine of each; the front is above both
+engine, cluster/rpc < cluster/consume # consumers need owners and calls, and nothing else of a node
+cluster/consume < cluster # nodes meet above the engine of each; the front is above both
 NONE < internal/buffers # memory to use again, whoever uses it
 internal/buffers < internal/plainhttp # a faster net/http: it knows handlers and time-outs, and no queue
 cluster < node # the parts of a broker meet in one place, for the program and for worlds

@@ -1,0 +1,52 @@
+package cluster
+
+import (
+	"narad/cluster/consume"
+	"narad/engine"
+)
+
+func newConsumers(n *Node) *consume.Service {
+	return consume.New(consume.Options{
+		Env: n.env, Engine: n.Engine, Store: n.store, Calls: n.calls, Self: n.ID(), Addr: n.addrOf,
+		Listener: func(v consume.Event) { n.Emit(v) },
+	})
+}
+
+// Consume is [engine.Engine.Consume] for the partitions of all nodes. A request that is pinned to
+// another node's partition may fail with ErrOwnerSilent, ErrOwnerDead or ErrUnavailable.
+func (n *Node) Consume(r *engine.ConsumeRequest) (*engine.Delivery, error) {
+	if n.Lone() {
+		return n.Engine.Consume(r)
+	}
+	ds, err := n.ConsumeBatch(r, 1)
+	if err != nil {
+		return nil, err
+	}
+	return ds[0], nil
+}
+
+// ConsumeBatch is like [Node.Consume] for up to count messages. It never fills a batch from several
+// other nodes.
+func (n *Node) ConsumeBatch(r *engine.ConsumeRequest, count int) (ds []*engine.Delivery, err error) {
+	if n.Lone() {
+		return n.Engine.ConsumeBatch(r, count)
+	}
+	deadline := n.env.Now().Add(min(max(r.Wait, 0), engine.MaxWait))
+	err = n.informed(func() (err error) {
+		ds, err = n.consumers.Consume(r, count, deadline)
+		return err
+	})
+	return ds, err
+}
+
+// Replay is [engine.Engine.Replay] at the owner of the partition. It can fail as a pinned consume.
+func (n *Node) Replay(topic string, partition int32, offset int64) (d *engine.Delivery, err error) {
+	if n.Lone() {
+		return n.Engine.Replay(topic, partition, offset)
+	}
+	err = n.informed(func() (err error) {
+		d, err = n.consumers.Replay(topic, partition, offset)
+		return err
+	})
+	return d, err
+}

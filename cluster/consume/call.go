@@ -1,0 +1,123 @@
+package consume
+
+import (
+	"time"
+
+	"narad/cluster/rpc"
+	"narad/cluster/wire"
+	"narad/engine"
+	"narad/env"
+)
+
+// call is one consume at another owner. Each call ends with result or with abandon.
+type call struct {
+	*request
+	owner string
+	body  wire.Consume
+	until env.Instant // one budget covers all forms of the request (TOK-38)
+
+	pending *rpc.Pending
+	reply   wire.Deliveries
+	err     error
+}
+
+// call sends the request to an owner. The body brings the wait or the claim, if there is one.
+func (r *request) call(owner string, body wire.Consume, budget time.Duration) *call {
+	body.Topic, body.Partition, body.Max = r.topic, r.client.Partition, int32(r.count)
+	if body.Max > 1 && r.calls.Refuses(owner, featureMax) {
+		body.Max = 1
+	}
+	if body.Claim != 0 && r.calls.Refuses(owner, featureClaim) {
+		body.Claim = 0
+	}
+	c := &call{request: r, owner: owner, body: body, until: r.env.Now().Add(budget)}
+	c.send()
+	return c
+}
+
+func (c *call) send() {
+	op := wire.OpConsume
+	if c.body.Wait > 0 {
+		op = wire.OpLongPoll
+	}
+	budget := max(c.until.Sub(c.env.Now()), 1) // 0 would mean the default
+	c.pending = c.calls.Start(rpc.Call{
+		Peer: c.owner, Op: op, Body: &c.body, Budget: budget, Late: c.late,
+	})
+}
+
+// await reports whether the call has ended before until. A client that leaves ends it.
+func (c *call) await(until env.Instant) bool {
+	for {
+		c.onCancel(c.pending.Cancel)
+		if !c.pending.Await(until) {
+			return false
+		}
+		if c.err = c.pending.Wait(&c.reply); !c.downgrade() {
+			return true
+		}
+		c.send()
+	}
+}
+
+// downgrade drops the newest field if the owner has refused the request (CON-43, CON-44).
+func (c *call) downgrade() bool {
+	switch {
+	case c.body.Max > 1 && c.calls.NoteRefusal(c.owner, featureMax, c.err):
+		c.body.Max = 1
+		c.emit(MaxRefused, c.topic, c.owner)
+	case c.body.Claim != 0 && c.calls.NoteRefusal(c.owner, featureClaim, c.err):
+		c.body.Claim = 0
+		c.emit(ClaimRefused, c.topic, c.owner)
+	default:
+		return false
+	}
+	return true
+}
+
+// result returns the messages of a call that has ended. The messages that do not fit into the
+// answer are back at their owner by then (CON-32).
+func (c *call) result() ([]*engine.Delivery, error) {
+	switch {
+	case c.client.Cancelled():
+		c.giveBack(c.reply.Items)
+		return nil, engine.ErrCancelled
+	case c.err != nil:
+		return nil, fromOwner(c.err)
+	case len(c.reply.Items) == 0:
+		return nil, engine.ErrEmpty
+	}
+	ds := fromWire(c.topic, c.reply.Items)
+	n := c.fitting(ds, 1)
+	for _, nack := range c.giveBack(c.reply.Items[n:]) {
+		_ = nack.Wait(nil) // after a failure the lease lapses
+	}
+	return ds[:n], nil
+}
+
+// abandon gives up a call whose end nobody has seen.
+func (c *call) abandon() {
+	c.pending.Cancel()
+	if c.pending.Wait(&c.reply) == nil {
+		c.giveBack(c.reply.Items)
+	}
+}
+
+// late gets a reply that crossed the cancel. The cancel may come too late for the owner's undo.
+func (c *call) late(r rpc.Reply) {
+	var reply wire.Deliveries
+	if r.Decode(&reply) == nil {
+		c.giveBack(reply.Items)
+	}
+}
+
+// giveBack starts a nack for each message. It never waits.
+func (c *call) giveBack(items []wire.Delivery) (nacks []*rpc.Pending) {
+	for _, d := range items {
+		lease := &wire.Lease{Topic: c.topic, Partition: d.Partition, Offset: d.Offset, Nonce: d.Nonce}
+		nack := rpc.Call{Peer: c.owner, Op: wire.OpNack, Body: lease, Budget: CallBudget}
+		nacks = append(nacks, c.calls.Start(nack))
+		c.emit(GivenBack, c.topic, c.owner)
+	}
+	return nacks
+}

@@ -1,0 +1,206 @@
+package consume
+
+import (
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"narad/cluster/rpc"
+	"narad/cluster/wire"
+	"narad/env"
+)
+
+// tourGap is the shortest time between two looks at all lobbies for their timers.
+const tourGap = 20 * time.Millisecond
+
+// keeper holds the lobbies of a node. Its task keeps a token at each owner for each lobby with
+// guests. The task acts at once on each change, and its timers only repair faults.
+type keeper struct {
+	*Service
+	loop    *env.Loop
+	unwatch func()
+	changed atomic.Bool // the metastore has a new state
+
+	mu       sync.Mutex // guards the fields below, and all lobbies
+	byTopic  map[string]*lobby
+	lobbies  []*lobby // the same ones, by age
+	marked   []*lobby
+	nextTour env.Instant
+}
+
+func startKeeper(s *Service) *keeper {
+	k := &keeper{Service: s, loop: s.env.NewLoop(), byTopic: map[string]*lobby{}}
+	k.unwatch = s.opts.Store.Watch(func() {
+		k.changed.Store(true)
+		k.loop.Wake()
+	})
+	s.calls.Handle(wire.OpNotify, rpc.Inline, k.serveNotify)
+	s.calls.Watch(k.sessionChanged)
+	k.loop.Start("token keeper", k.round)
+	return k
+}
+
+func (k *keeper) stop() {
+	k.unwatch()
+	k.loop.Stop()
+}
+
+// enter parks a guest. It shares each registration that is young and outlives its wait (TOK-24,
+// TOK-25), and has the others sent again.
+func (k *keeper) enter(topic string, g *guest, returns bool) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	l := k.byTopic[topic]
+	if l == nil {
+		l = &lobby{topic: topic, pause: minPoll}
+		k.byTopic[topic], k.lobbies = l, append(k.lobbies, l)
+	}
+	now := k.env.Now()
+	l.follow(k.routes.of(topic))
+	l.add(g, returns, now)
+	for _, t := range l.tokens {
+		if now.Sub(t.sent) > ShareWindow {
+			t.standing = false
+		} else if t.standing && t.until < g.deadline {
+			t.standing = false
+			k.emit(ShareRefused, topic, t.owner)
+		}
+	}
+	k.mark(l)
+}
+
+// leave takes a guest out and returns its wake-up, if it got one. The tokens stay (TOK-36).
+func (k *keeper) leave(g *guest) wakeUp {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	g.lobby.guests.Remove(g.place)
+	return g.woken
+}
+
+// serveNotify wakes one guest. The token is spent, so the other guests need a new one (TOK-20).
+func (k *keeper) serveNotify(r *rpc.Request) (wire.Message, error) {
+	var m wire.Hold
+	if err := r.Decode(&m); err != nil {
+		return nil, err
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	l := k.byTopic[m.Topic]
+	woken := l.wake(wakeUp{goClaim, r.Peer, m.ID})
+	if t := l.token(r.Peer); t != nil {
+		t.standing = false
+		k.mark(l)
+	}
+	return &wire.Notified{Woken: woken}, nil
+}
+
+// passOn gives a notification that its guest cannot use to the next guest, or back (TOK-27).
+func (k *keeper) passOn(topic string, w wakeUp) {
+	if w.order != goClaim {
+		return
+	}
+	k.mu.Lock()
+	woken := k.byTopic[topic].wake(w)
+	k.mu.Unlock()
+	if woken {
+		k.emit(PassedOn, topic, w.owner)
+	} else {
+		k.pass(w.owner, topic, w.hold)
+	}
+}
+
+// scoutAgain sends the next guest to probe at once, because the last one found a message.
+func (k *keeper) scoutAgain(topic string) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if l := k.byTopic[topic]; l != nil {
+		l.probed, l.pause = k.env.Now().Add(-Refresh), minPoll
+		k.mark(l)
+	}
+}
+
+// claimFailed delays the next registration. Otherwise an owner that notifies and cannot serve would
+// be asked at the speed of the network.
+func (k *keeper) claimFailed(topic, owner string) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	l := k.byTopic[topic]
+	if t := l.token(owner); t != nil {
+		k.retryAfter(l, t, maxRetry/2)
+	}
+}
+
+// sessionChanged registers again when a session with an owner begins, in either direction. The end
+// of the last one has cost the tokens, or perhaps a notification (TOK-18).
+func (k *keeper) sessionChanged(c rpc.Change) {
+	if !c.Up {
+		return
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	for _, l := range k.lobbies {
+		if t := l.token(c.Peer); t != nil {
+			*t = token{owner: t.owner}
+			k.mark(l)
+		}
+	}
+}
+
+// mark has the task look at a lobby with guests. It needs k.mu.
+func (k *keeper) mark(l *lobby) {
+	if !l.marked && l.guests.Len() > 0 {
+		l.marked, k.marked = true, append(k.marked, l)
+		k.loop.Wake()
+	}
+}
+
+// round tends the marked lobbies, or all of them if a timer is due or the metastore has changed.
+func (k *keeper) round() env.Instant {
+	var out frames
+	k.mu.Lock()
+	now, due := k.env.Now(), k.marked
+	if k.changed.Swap(false) || now >= k.nextTour {
+		k.closeEmptyLobbies(now)
+		due, k.nextTour = k.lobbies, env.Forever
+	}
+	for _, l := range due {
+		l.marked = false
+		k.nextTour = min(k.nextTour, max(k.tend(l, now, &out), now.Add(tourGap)))
+	}
+	k.marked = nil
+	next := k.nextTour
+	k.mu.Unlock()
+	for _, f := range out {
+		k.register(f)
+	}
+	return next
+}
+
+// closeEmptyLobbies keeps a lobby only while a new guest could use one of its records.
+func (k *keeper) closeEmptyLobbies(now env.Instant) {
+	recent := func(t *token) bool { return now.Sub(t.sent) < 2*Refresh }
+	k.lobbies = slices.DeleteFunc(k.lobbies, func(l *lobby) bool {
+		unused := l.guests.Len() == 0 && !slices.ContainsFunc(l.tokens, recent)
+		if unused {
+			delete(k.byTopic, l.topic)
+		}
+		return unused
+	})
+}
+
+// tend adds the registrations of a lobby that are due to out. It returns when to look again.
+func (k *keeper) tend(l *lobby, now env.Instant, out *frames) env.Instant {
+	next := now.Add(Refresh)
+	if l.guests.Len() == 0 {
+		return next
+	}
+	l.follow(k.routes.of(l.topic))
+	for _, t := range l.tokens {
+		if now >= t.due() {
+			k.renew(l, t, now, out)
+		}
+		next = min(next, t.due())
+	}
+	return min(next, l.scout(now))
+}

@@ -1,0 +1,135 @@
+package consume
+
+import (
+	"errors"
+	"time"
+
+	"narad/cluster/rpc"
+	"narad/cluster/wire"
+	"narad/engine"
+	"narad/waitqueue"
+)
+
+// owner serves the consumers of other nodes. Their tokens and holds live in the wait queues.
+type owner struct{ *Service }
+
+func (o owner) handle() {
+	o.calls.Handle(wire.OpConsume, rpc.Messaging, o.consumeWithin(0))
+	o.calls.Handle(wire.OpLongPoll, rpc.Unbounded, o.consumeWithin(engine.MaxWait))
+	o.calls.Handle(wire.OpReplay, rpc.Messaging, o.serveReplay)
+	o.calls.Handle(wire.OpRegister, rpc.Inline, o.serveRegister)
+	o.calls.Handle(wire.OpPass, rpc.Inline, o.servePass)
+	o.calls.Watch(func(c rpc.Change) {
+		if c.Inbound && !c.Up {
+			o.engine.DropTokens(func(holder string) bool { return holder == c.Peer })
+		}
+	})
+}
+
+// consumeWithin returns the handler of consumes that wait for maxWait at most.
+func (o owner) consumeWithin(maxWait time.Duration) rpc.Handler {
+	return func(r *rpc.Request) (wire.Message, error) {
+		var m wire.Consume
+		if err := r.Decode(&m); err != nil {
+			return nil, err
+		}
+		m.Wait = min(m.Wait, maxWait)
+		return toWire(o.lease(r, &m))
+	}
+}
+
+// lease takes messages for a peer. They come back if the reply finds no caller (CON-46).
+func (o owner) lease(r *rpc.Request, m *wire.Consume) ([]*engine.Delivery, error) {
+	count := max(int(m.Max), 1)
+	if q, hold := o.hold(r.Peer, m.Topic, m.Claim); hold != nil {
+		defer hold.Claimed()
+		if count > 1 && q.Holds() > 1 {
+			count = min(count, max(q.Unpromised(), 0)+1) // the other holders get theirs
+		}
+	}
+	local := &engine.ConsumeRequest{Topic: m.Topic, Partition: m.Partition, Wait: m.Wait}
+	r.OnCancel(local.Cancel)
+	ds, err := take(o.engine, local, count)
+	if err == nil {
+		leases := handles(ds)
+		r.Undo(func() { o.engine.AckBatch(m.Topic, leases, engine.OpNack) })
+	}
+	return ds, err
+}
+
+// hold returns a hold of a peer with its queue, or a nil hold.
+func (o owner) hold(peer, topic string, id uint64) (*waitqueue.Queue, *waitqueue.Hold) {
+	if id == 0 {
+		return nil, nil
+	}
+	q, _, err := o.engine.WaitQueue(topic)
+	if err != nil {
+		return nil, nil
+	}
+	return q, q.Hold(peer, waitqueue.HoldID(id))
+}
+
+func (o owner) serveReplay(r *rpc.Request) (wire.Message, error) {
+	var m wire.Replay
+	if err := r.Decode(&m); err != nil {
+		return nil, err
+	}
+	d, err := o.engine.Replay(m.Topic, m.Partition, m.Offset)
+	if err != nil {
+		return toWire(nil, err)
+	}
+	return toWire([]*engine.Delivery{d}, nil)
+}
+
+func (o owner) serveRegister(r *rpc.Request) (wire.Message, error) {
+	var m wire.Register
+	if err := r.Decode(&m); err != nil {
+		return nil, err
+	}
+	reply := &wire.Registered{Unreachable: o.calls.Unreachable(r.Peer) || o.opts.Addr(r.Peer) == ""}
+	for _, t := range m.Tokens {
+		if !o.keep(r.Peer, t) {
+			reply.Unknown = append(reply.Unknown, t.Topic)
+		}
+	}
+	return reply, nil
+}
+
+// keep puts a token into its queue, also if no partition is here: one may be about to arrive.
+func (o owner) keep(peer string, t wire.Token) bool {
+	q, incarnation, err := o.engine.WaitQueue(t.Topic)
+	if err != nil || incarnation != t.Incarnation {
+		return false
+	}
+	if t.TTL <= 0 {
+		q.Withdraw(peer)
+		return true
+	}
+	return q.Register(peer, min(t.TTL, engine.MaxWait+ShareWindow), func(h *waitqueue.Hold) {
+		body := &wire.Hold{Topic: t.Topic, ID: uint64(h.ID)}
+		notify := o.calls.Start(rpc.Call{
+			Peer: peer, Op: wire.OpNotify, Body: body, Budget: waitqueue.HoldTime,
+		})
+		o.tasks.Go("hold", func() { awaitClaim(h, notify) })
+	})
+}
+
+// awaitClaim sees a hold to its end. A notification that fails counts as a pass.
+func awaitClaim(h *waitqueue.Hold, notify *rpc.Pending) {
+	var reply wire.Notified
+	if err := notify.Wait(&reply); !reply.Woken && !errors.Is(err, rpc.ErrTimeout) {
+		h.Pass()
+	}
+	h.Await()
+}
+
+func (o owner) servePass(r *rpc.Request) (wire.Message, error) {
+	var m wire.Hold
+	if err := r.Decode(&m); err != nil {
+		return nil, err
+	}
+	if _, hold := o.hold(r.Peer, m.Topic, m.ID); hold != nil {
+		hold.Pass()
+	}
+	return nil, nil
+}

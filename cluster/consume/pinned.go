@@ -1,0 +1,86 @@
+package consume
+
+import (
+	"errors"
+	"fmt"
+
+	"narad/cluster/rpc"
+	"narad/cluster/wire"
+	"narad/engine"
+	"narad/env"
+)
+
+// pinned consumes from one partition. The request waits at the owner, without a token.
+func (r *request) pinned() (ds []*engine.Delivery, err error) {
+	here := func() (err error) {
+		local := r.local(r.left())
+		r.onCancel(local.Cancel)
+		ds, err = take(r.engine, local, r.count)
+		return err
+	}
+	err = r.atOwner(r.topic, r.client.Partition, here, func(owner string) (err error) {
+		wait := r.left()
+		if wait > 0 && r.client.Waiting != nil {
+			r.client.Waiting()
+		}
+		c := r.call(owner, wire.Consume{Wait: wait}, wait+forwardBudget)
+		c.await(env.Forever)
+		ds, err = c.result()
+		return err
+	})
+	return ds, err
+}
+
+// Replay reads a stored message at the owner of its partition.
+func (s *Service) Replay(topic string, partition int32, offset int64) (d *engine.Delivery, err error) {
+	here := func() (err error) {
+		d, err = s.engine.Replay(topic, partition, offset)
+		return err
+	}
+	err = s.atOwner(topic, partition, here, func(owner string) error {
+		var reply wire.Deliveries
+		body := &wire.Replay{Topic: topic, Partition: partition, Offset: offset}
+		c := rpc.Call{Peer: owner, Op: wire.OpReplay, Body: body, Budget: forwardBudget}
+		if err := s.calls.Call(c, &reply); err != nil {
+			return fromOwner(err)
+		}
+		if len(reply.Items) == 0 {
+			return engine.ErrEmpty
+		}
+		d = fromWire(topic, reply.Items)[0]
+		return nil
+	})
+	return d, err
+}
+
+// atOwner runs a request here, or else at the owner of the partition. It follows a partition that
+// moves: the replicas of two nodes then disagree for a moment.
+func (s *Service) atOwner(
+	topic string, partition int32, here func() error, there func(owner string) error,
+) error {
+	for range forwardBudget / lookAgain {
+		err := here()
+		if errors.Is(err, engine.ErrElsewhere) {
+			err = s.forward(topic, partition, there)
+		}
+		if !errors.Is(err, engine.ErrElsewhere) {
+			return err
+		}
+		s.env.Sleep(lookAgain)
+	}
+	return fmt.Errorf("%w: the nodes disagree about the owner of partition %d of %s",
+		engine.ErrUnavailable, partition, topic)
+}
+
+func (s *Service) forward(topic string, partition int32, there func(owner string) error) error {
+	state := s.opts.Store.State()
+	all := state.Assignments(topic)
+	if int(partition) >= len(all) || all[partition].Owner == s.opts.Self {
+		return engine.ErrElsewhere // the engine has not acted on this state yet
+	}
+	owner := all[partition].Owner
+	if m, _ := state.Member(owner); !m.Alive() {
+		return fmt.Errorf("%w: node %s has partition %d", engine.ErrOwnerDead, owner, partition)
+	}
+	return there(owner)
+}

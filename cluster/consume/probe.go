@@ -1,0 +1,87 @@
+package consume
+
+import (
+	"errors"
+
+	"narad/cluster/rpc"
+	"narad/cluster/wire"
+	"narad/engine"
+	"narad/env"
+)
+
+// probe asks the other owners in turn, until one has messages (CON-21). After [Patience] it goes on
+// to the next owner. In the end a patient probe waits for the slow owners; any other gives them up.
+func (r *request) probe(patient bool) ([]*engine.Delivery, error) {
+	route := r.routes.of(r.topic)
+	var slow []*call
+	defer func() {
+		for _, c := range slow {
+			c.abandon()
+		}
+	}()
+	first, n := route.turn.Add(1), uint32(len(route.owners))
+	for i := range n {
+		if r.client.Cancelled() {
+			return nil, engine.ErrCancelled
+		}
+		c := r.call(route.owners[(first+i)%n], wire.Consume{}, CallBudget)
+		if !c.await(r.env.Now().Add(Patience)) {
+			slow = append(slow, c)
+		} else if ds, err := c.result(); route.final(err) {
+			return ds, err
+		}
+	}
+	for patient && len(slow) > 0 {
+		c := slow[0]
+		slow = slow[1:]
+		c.await(env.Forever)
+		if ds, err := c.result(); route.final(err) {
+			return ds, err
+		}
+	}
+	return nil, engine.ErrEmpty
+}
+
+// final reports whether the result of a probe is the answer for the client. The failure of one
+// owner is not, unless no other node could serve the topic (CON-18).
+func (r *route) final(err error) bool {
+	return err == nil || errors.Is(err, engine.ErrCancelled) ||
+		errors.Is(err, engine.ErrRefused) && !r.local && len(r.owners) == 1
+}
+
+// claim fetches the message that an owner holds for this node (TOK-42).
+func (r *request) claim(owner string, hold uint64) ([]*engine.Delivery, error) {
+	c := r.call(owner, wire.Consume{Claim: hold}, min(max(r.left(), Patience), CallBudget))
+	c.await(env.Forever)
+	ds, err := c.result()
+	switch {
+	case err == nil && int(c.body.Max) < r.count:
+		return r.topUp(ds), nil
+	case err == nil, errors.Is(err, engine.ErrEmpty):
+		return ds, err
+	}
+	r.pass(owner, r.topic, hold) // the claim may not have reached its handler
+	if errors.Is(err, engine.ErrCancelled) {
+		return nil, err
+	}
+	if r.left() > 0 {
+		r.keeper.claimFailed(r.topic, owner)
+	}
+	return nil, engine.ErrEmpty
+}
+
+// pass ends a hold that this node will not claim. If the call is lost, the hold lapses.
+func (s *Service) pass(owner, topic string, hold uint64) {
+	body := &wire.Hold{Topic: topic, ID: hold}
+	s.calls.Start(rpc.Call{Peer: owner, Op: wire.OpPass, Body: body, Budget: CallBudget})
+}
+
+// topUp adds messages of this node to the single message of an older owner (CON-35).
+func (r *request) topUp(ds []*engine.Delivery) []*engine.Delivery {
+	local := r.local(0)
+	local.Fit = nil
+	more, _ := take(r.engine, local, r.count-len(ds)) // the client has its answer in any case
+	n := r.fitting(more, 0)
+	r.engine.AckBatch(r.topic, handles(more[n:]), engine.OpNack)
+	return append(ds, more[:n]...)
+}

@@ -1,0 +1,84 @@
+package consume
+
+import (
+	"slices"
+	"time"
+
+	"narad/cluster/rpc"
+	"narad/cluster/wire"
+	"narad/env"
+)
+
+// frame holds the registrations that go to one owner in one call (TOK-31).
+type frame struct {
+	owner string
+	body  wire.Register
+}
+
+type frames []*frame
+
+func (fs *frames) add(owner string, t wire.Token) {
+	for _, f := range *fs {
+		if f.owner == owner && len(f.body.Tokens) < wire.MaxTokens {
+			f.body.Tokens = append(f.body.Tokens, t)
+			return
+		}
+	}
+	*fs = append(*fs, &frame{owner, wire.Register{Tokens: []wire.Token{t}}})
+}
+
+// renew records a registration and adds it to out. The time to live covers all guests, and the
+// guests that will share it (TOK-17). renew needs k.mu.
+func (k *keeper) renew(l *lobby, t *token, now env.Instant, out *frames) {
+	step := Registered
+	if t.standing {
+		step = Refreshed
+	}
+	ttl := max(l.until.Sub(now), 0) + ShareWindow
+	t.standing, t.sent, t.until = true, now, now.Add(ttl)
+	if k.calls.Refuses(t.owner, featureTokens) {
+		t.useless = true
+		return
+	}
+	k.opts.Listener(Event{step, l.topic, t.owner, ttl})
+	out.add(t.owner, wire.Token{Topic: l.topic, Incarnation: l.route.incarnation, TTL: ttl})
+}
+
+// register sends a frame. Another task waits for the answer, so a silent owner delays no other.
+func (k *keeper) register(f *frame) {
+	c := k.calls.Start(rpc.Call{Peer: f.owner, Op: wire.OpRegister, Body: &f.body, Budget: CallBudget})
+	k.tasks.Go("registration", func() {
+		var reply wire.Registered
+		err := c.Wait(&reply)
+		if k.calls.NoteRefusal(f.owner, featureTokens, err) {
+			reply.Unreachable, err = true, nil
+		}
+		k.registered(f, reply, err)
+	})
+}
+
+// registered acts on the answer to a frame. No answer makes a token stand (TOK-26).
+func (k *keeper) registered(f *frame, reply wire.Registered, err error) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	for _, sent := range f.body.Tokens {
+		l := k.byTopic[sent.Topic]
+		switch t := l.token(f.owner); {
+		case t == nil:
+		case err != nil || slices.Contains(reply.Unknown, sent.Topic):
+			t.retry = min(max(2*t.retry, minRetry), maxRetry)
+			k.retryAfter(l, t, t.retry)
+		default:
+			if t.retry, t.useless = 0, reply.Unreachable; t.useless {
+				k.mark(l)
+			}
+		}
+	}
+}
+
+// retryAfter needs k.mu.
+func (k *keeper) retryAfter(l *lobby, t *token, pause time.Duration) {
+	t.standing, t.notBefore = false, k.env.Now().Add(pause)
+	k.emit(CallFailed, l.topic, t.owner)
+	k.mark(l)
+}

@@ -1,0 +1,119 @@
+package consume
+
+import (
+	"errors"
+	"time"
+
+	"narad/engine"
+	"narad/env"
+)
+
+// request is one consume of a client. Only its own task uses it.
+type request struct {
+	*Service
+	client   *engine.ConsumeRequest
+	topic    string
+	count    int
+	deadline env.Instant
+}
+
+// Consume returns between one and count messages, or an error. It waits until the deadline, which
+// replaces the wait of the request.
+func (s *Service) Consume(
+	client *engine.ConsumeRequest, count int, deadline env.Instant,
+) ([]*engine.Delivery, error) {
+	r := &request{s, client, client.Topic, min(count, engine.MaxConsumeBatch), deadline}
+	if client.Partition != engine.AnyPartition {
+		return r.pinned()
+	}
+	ds, err := take(s.engine, r.local(0), r.count)
+	if !errors.Is(err, engine.ErrEmpty) && !errors.Is(err, engine.ErrRefused) {
+		return ds, err
+	}
+	// A token reaches a slow owner, too, but a short wait would be over before the claim.
+	if ds, err := r.probe(r.left() < CallBudget); !errors.Is(err, engine.ErrEmpty) {
+		return ds, err
+	}
+	if !errors.Is(err, engine.ErrEmpty) {
+		return nil, err
+	}
+	return r.wait()
+}
+
+// left returns the rest of the wait.
+func (r *request) left() time.Duration { return max(r.deadline.Sub(r.env.Now()), 0) }
+
+// local returns a request to the engine of this node.
+func (r *request) local(wait time.Duration) *engine.ConsumeRequest {
+	c := r.client
+	return &engine.ConsumeRequest{
+		Topic: c.Topic, Partition: c.Partition, Wait: wait, Fit: c.Fit, Waiting: c.Waiting,
+	}
+}
+
+// take consumes from the partitions of this node.
+func take(e *engine.Engine, r *engine.ConsumeRequest, count int) ([]*engine.Delivery, error) {
+	if count != 1 || r.Fit != nil {
+		return e.ConsumeBatch(r, count)
+	}
+	d, err := e.Consume(r)
+	if err != nil {
+		return nil, err
+	}
+	return []*engine.Delivery{d}, nil
+}
+
+// wait parks the request until it has messages or its wait is over.
+func (r *request) wait() ([]*engine.Delivery, error) {
+	for again := false; r.left() > 0; again = true {
+		g := &guest{local: r.local(r.left()), deadline: r.deadline}
+		r.onCancel(g.local.Cancel)
+		r.keeper.enter(r.topic, g, again)
+		ds, err := take(r.engine, g.local, r.count)
+		r.env.Point("consume: wait over, still in the lobby")
+		w := r.keeper.leave(g)
+		if !errors.Is(err, engine.ErrEmpty) || r.left() == 0 || w.order == goHome {
+			r.keeper.passOn(r.topic, w)
+			return ds, err
+		}
+		if ds, err = r.follow(w); !errors.Is(err, engine.ErrEmpty) {
+			return ds, err
+		}
+	}
+	return nil, engine.ErrEmpty
+}
+
+// follow claims or probes, as a wake-up orders.
+func (r *request) follow(w wakeUp) ([]*engine.Delivery, error) {
+	if w.order == goClaim {
+		return r.claim(w.owner, w.hold)
+	}
+	ds, err := r.probe(w.order == goPoll)
+	if err == nil {
+		r.emit(Scouted, r.topic, "")
+		r.keeper.scoutAgain(r.topic)
+	}
+	return ds, err
+}
+
+// onCancel has stop called when the client leaves. It replaces the previous function.
+func (r *request) onCancel(stop func()) {
+	r.client.Attach(hook(stop))
+	if r.client.Cancelled() {
+		stop()
+	}
+}
+
+type hook func()
+
+func (h hook) Wake() { h() }
+
+// fitting returns how many messages fit into the answer. The first few stay in any case.
+func (r *request) fitting(ds []*engine.Delivery, atLeast int) int {
+	for i, d := range ds {
+		if r.client.Fit != nil && !r.client.Fit(d) && i >= atLeast {
+			return i
+		}
+	}
+	return len(ds)
+}

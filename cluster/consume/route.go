@@ -1,0 +1,58 @@
+package consume
+
+import (
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"narad/ident"
+	"narad/metastore"
+)
+
+// route names the owners of a topic in one state of the metastore.
+type route struct {
+	incarnation ident.Incarnation
+	local       bool     // this node owns a partition; otherwise it is a gateway
+	owners      []string // the other owners that are not marked dead
+	turn        atomic.Uint32
+}
+
+// ownerless reports whether no live node owns a partition.
+func (r *route) ownerless() bool { return !r.local && len(r.owners) == 0 }
+
+// routes computes the route of a topic once for each state.
+type routes struct {
+	store metastore.Store
+	self  string
+
+	mu      sync.Mutex // guards the fields below
+	state   *metastore.State
+	byTopic map[string]*route
+}
+
+func (rs *routes) of(topic string) *route {
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	if state := rs.store.State(); state != rs.state {
+		rs.state, rs.byTopic = state, map[string]*route{}
+	}
+	r := rs.byTopic[topic]
+	if r == nil {
+		r = rs.compute(topic)
+		rs.byTopic[topic] = r
+	}
+	return r
+}
+
+func (rs *routes) compute(topic string) *route {
+	t, _ := rs.state.Topic(topic) // a topic that is gone has no owners
+	r := &route{incarnation: t.ID}
+	for _, a := range rs.state.Assignments(topic) {
+		if a.Owner == rs.self {
+			r.local = true
+		} else if m, _ := rs.state.Member(a.Owner); m.Alive() && !slices.Contains(r.owners, a.Owner) {
+			r.owners = append(r.owners, a.Owner)
+		}
+	}
+	return r
+}

@@ -1,0 +1,101 @@
+package consume
+
+import (
+	"time"
+
+	"narad/cluster/rpc"
+	"narad/engine"
+	"narad/env"
+	"narad/metastore"
+)
+
+// The times of the protocol (CFG-09).
+const (
+	// ShareWindow is how long after a registration a new consumer can rely on it.
+	ShareWindow = 250 * time.Millisecond
+	// Refresh is the time between two registrations of a token, and two probes of a gateway.
+	Refresh = 2 * time.Second
+	// CallBudget bounds a probe, a claim and a registration.
+	CallBudget = 500 * time.Millisecond
+	// Patience is how long a silent owner keeps a consumer from probing the next one.
+	Patience = 50 * time.Millisecond
+
+	minRetry, maxRetry = 25 * time.Millisecond, 500 * time.Millisecond // of a registration
+	minPoll, maxPoll   = 100 * time.Millisecond, time.Second
+
+	forwardBudget = 2 * time.Second       // of a pinned consume beyond its wait, and of a replay
+	lookAgain     = 50 * time.Millisecond // while two nodes disagree about an owner
+)
+
+// The features that an older owner may refuse.
+const (
+	featureTokens rpc.Feature = "tokens"
+	featureClaim  rpc.Feature = "claim"
+	featureMax    rpc.Feature = "consume max"
+)
+
+// Options are the parts of a node that a [Service] uses. All are required.
+type Options struct {
+	Env      *env.Env
+	Engine   *engine.Engine
+	Store    metastore.Store
+	Calls    *rpc.Endpoint
+	Self     string                   // the ID of this node
+	Addr     func(node string) string // "" for a node without a known address
+	Listener func(Event)              // must not block, and must not call the service
+}
+
+// Service serves the consumers of one node, and the consumes of its peers.
+type Service struct {
+	opts   Options
+	env    *env.Env
+	engine *engine.Engine
+	calls  *rpc.Endpoint
+	tasks  *env.Group // one for each hold and each registration under way
+	routes routes
+	keeper *keeper
+}
+
+// New starts a service and adds its handlers to the endpoint.
+func New(o Options) *Service {
+	s := &Service{opts: o, env: o.Env, engine: o.Engine, calls: o.Calls, tasks: o.Env.NewGroup()}
+	s.routes.store, s.routes.self = o.Store, o.Self
+	s.keeper = startKeeper(s)
+	owner{s}.handle()
+	return s
+}
+
+// Close waits for the tasks of the service. Close the endpoint first. Parked consumers stay until
+// the engine closes.
+func (s *Service) Close() {
+	s.keeper.stop()
+	s.tasks.Wait()
+}
+
+// Event reports a step of the protocol at the node of the consumer.
+type Event struct {
+	Step  Step
+	Topic string
+	Owner string
+	TTL   time.Duration // of a registration
+}
+
+// Step is the kind of an [Event].
+type Step string
+
+// The steps.
+const (
+	Registered   Step = "registered"
+	Refreshed    Step = "refreshed" // a registration of a token that should still be there
+	ShareRefused Step = "share refused"
+	PassedOn     Step = "passed on" // a woken consumer gave its notification to the next one
+	Scouted      Step = "scouted"   // a parked consumer found a message by probing again
+	MaxRefused   Step = "max refused"
+	ClaimRefused Step = "claim refused"
+	CallFailed   Step = "call failed" // a claim or a registration; the next registration waits
+	GivenBack    Step = "given back"
+)
+
+func (s *Service) emit(step Step, topic, owner string) {
+	s.opts.Listener(Event{Step: step, Topic: topic, Owner: owner})
+}

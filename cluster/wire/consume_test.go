@@ -1,0 +1,28 @@
+package wire
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+var (
+	_ = sample("consume", &Consume{Topic: "orders", Partition: 2, Wait: time.Second})
+	_ = sample("consume-claim", &Consume{Topic: "orders", Partition: -1, Claim: 7, Max: 100})
+	_ = sample("replay", &Replay{"orders", 2, 70_000})
+	_ = sample("deliveries", &Deliveries{[]Delivery{{1, 2, 3, 4, []byte("key"), []byte("payload")}}})
+	_ = sample("register", &Register{[]Token{{"a", "01", time.Second}, {"b", "02", 0}}})
+	_ = sample("registered", &Registered{[]string{"b"}, true})
+	_ = sample("hold", &Hold{"orders", 7})
+	_ = sample("notified", &Notified{true})
+)
+
+// CON-41, CON-42
+func TestOptionalFieldsOfConsume(t *testing.T) {
+	plain := "\x02t\x00\x00"
+	require.Equal(t, plain, string(Append(nil, &Consume{Topic: "t"})))
+	require.Equal(t, plain, string(Append(nil, &Consume{Topic: "t", Max: 1})))
+	require.Equal(t, plain+"\x02", string(Append(nil, &Consume{Topic: "t", Claim: 1})))
+	require.Equal(t, plain+"\x00\x06", string(Append(nil, &Consume{Topic: "t", Max: 3})))
+}
