@@ -93,7 +93,7 @@ func Open(dir string, o Options) (*Node, error) {
 		n.controller = newController(n)
 		n.confirmer = &confirmer{turn: n.env.NewMutex()}
 		n.acks = newAckQueues(n)
-		o.Engine.Cluster = membership{n}
+		o.Engine.Cluster = membership{n, commitSender{n.store, n.calls, n.ID()}}
 	}
 	var err error
 	if n.Engine, err = engine.Open(dir, o.Engine); err != nil {
@@ -120,6 +120,7 @@ func (n *Node) Start() {
 	n.calls.Handle(wire.OpFollow, rpc.Unbounded, n.serveFollow)
 	n.calls.Handle(wire.OpStatus, rpc.Messaging, n.serveStatus)
 	n.calls.Handle(wire.OpSurvey, rpc.Unbounded, n.serveSurvey)
+	n.calls.Handle(wire.OpCommit, rpc.Commits, n.serveCommit)
 	n.handleAcks()
 	n.calls.Serve()
 	n.heart.start()
@@ -135,6 +136,7 @@ func (n *Node) Close() error {
 	until := n.env.Now().Add(n.opts.StopBudget)
 	_ = n.store.HandOver() // after a failure the others elect a leader
 	n.calls.Drain(rpc.Commits, until)
+	n.AwaitDispatched(until) // the rest stays in the ingress log
 	n.calls.Close()
 	n.consumers.Close()
 	n.heart.stop()
@@ -213,7 +215,10 @@ func (n *Node) addrOf(node string) string {
 }
 
 // membership is the node as its engine sees it. The engine calls it before Node.Engine is set.
-type membership struct{ n *Node }
+type membership struct {
+	n *Node
+	commitSender
+}
 
 func (m membership) Volume() string { return m.n.Volume() }
 func (m membership) Sure() bool     { return m.n.Sure() }

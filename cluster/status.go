@@ -28,11 +28,7 @@ func (n *Node) Status() Status {
 	s := n.State()
 	status := Status{Volume: n.Volume(), Version: s.Sequence(), Leaving: n.leaves(s)}
 	status.Producing = n.producing.Load()
-	in := n.Ingress()
-	status.Backlog = in.Next - in.Checkpoint
-	for _, parked := range n.Parked() {
-		status.Backlog += uint64(max(parked.Messages, 1)) // the size may be unknown
-	}
+	status.Backlog = uint64(n.Backlog())
 	if !n.Lone() {
 		status.Silence = n.controller.silences()
 	}

@@ -1,6 +1,7 @@
 package dispatch
 
 import (
+	"errors"
 	"slices"
 	"time"
 
@@ -55,54 +56,35 @@ func (d *Dispatcher) launch() {
 
 // work commits for a queue, and then for the next ones that are due.
 func (d *Dispatcher) work(q *sendQueue) {
+	var s shipment
 	var records []segment.Record
 	for ; q != nil; q = d.take() {
-		base, err := int64(0), d.ask(q)
-		if err == nil {
-			records = d.missing(q, records[:0])
+		s = shipment{queue: q, records: records[:0], placed: s.placed[:0]}
+		home, parked := d.pack(q, &s)
+		records = s.records
+		if parked != nil {
+			d.commitDone(q, &s, parked.take(&s))
+		} else {
+			d.commitDone(q, &s, d.send(home, &s))
 		}
-		if err == nil && len(records) > 0 {
-			base, err = q.deliver(records)
-		}
-		d.commitDone(q, base, err)
 		clear(records)
 	}
 }
 
-// ask finds out which records in flight the destination has already: a process that crashed, or a
-// commit that failed, can have left them there.
-func (d *Dispatcher) ask(q *sendQueue) error {
-	d.mu.Lock()
-	known, lowest, parked := q.known, q.lowest(), q.parked != nil
-	d.mu.Unlock()
-	if parked || known > 0 && lowest >= known { // a parked log recognises its records itself
-		return nil
-	}
-	have, err := q.dest.Stored(d.log.Origin(lowest))
-	if err != nil {
-		return err
-	}
+// pack puts the records in flight into a shipment. It returns their destination, and the parked log
+// that takes them in its place, if there is one.
+func (d *Dispatcher) pack(q *sendQueue, s *shipment) (Destination, *parkedLog) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	q.learn(lowest, have)
-	return nil
-}
-
-// missing appends the records in flight that the destination does not have to dst.
-func (d *Dispatcher) missing(q *sendQueue, dst []segment.Record) []segment.Record {
-	d.mu.Lock()
-	defer d.mu.Unlock()
+	s.records = slices.Grow(s.records, q.inFlight)
 	for _, r := range q.batch() {
-		origin := d.log.Origin(r.seq)
-		if _, had := segment.FindStored(q.have, origin); !had {
-			dst = append(dst, segment.Record{Key: r.key, Payload: r.payload, Origin: origin})
-		}
+		s.add(segment.Record{Key: r.key, Payload: r.payload, Origin: d.log.Origin(r.seq)}, r.unsure)
 	}
-	return dst
+	return q.dest, q.parked
 }
 
-// commitDone ends a commit. base is the offset of the first record that it stored.
-func (d *Dispatcher) commitDone(q *sendQueue, base int64, err error) {
+// commitDone ends a commit.
+func (d *Dispatcher) commitDone(q *sendQueue, s *shipment, err error) {
 	d.mu.Lock()
 	now := d.now()
 	d.inFlight = slices.DeleteFunc(d.inFlight, func(f *sendQueue) bool { return f == q })
@@ -110,11 +92,14 @@ func (d *Dispatcher) commitDone(q *sendQueue, base int64, err error) {
 		d.pacing.running--
 	}
 	d.pacing.ended = now
-	d.change(q, func() { d.endCommit(q, base, err, now) })
+	d.change(q, func() { d.endCommit(q, s, err, now) })
 	if q.returning {
 		q.parked.wake.Unpark()
 	}
-	if q.retired {
+	if q.overtaken {
+		d.handOn(q)
+	}
+	if q.retired || q.isOver() {
 		d.forget(q)
 	}
 	d.mu.Unlock()
@@ -123,64 +108,45 @@ func (d *Dispatcher) commitDone(q *sendQueue, base int64, err error) {
 
 // endCommit removes the records in flight from their queue after a success, and backs off after a
 // failure. It needs d.mu.
-func (d *Dispatcher) endCommit(q *sendQueue, base int64, err error, now env.Instant) {
+func (d *Dispatcher) endCommit(q *sendQueue, s *shipment, err error, now env.Instant) {
 	n, took := q.inFlight, now.Sub(q.started)
-	q.hung = false
+	q.hung, q.postponed, q.callee = false, errors.Is(err, ErrLater), nil
 	if err == nil {
-		d.committed(q, base, took)
+		d.committed(q, s, took)
 		q.pop(n)
 		q.succeeded(took)
 	} else {
 		d.emit(DispatchFailed{q.key, n, err, q.retired})
 		q.failed(now)
-		d.divert(q, now, err)
+		d.planRetry(q, now, err)
 	}
 	q.inFlight = 0
 }
 
-// committed marks the records in flight as done: the records that the destination had, and the
-// others, which it stored from offset base on. It needs d.mu.
-func (d *Dispatcher) committed(q *sendQueue, base int64, took time.Duration) {
+// planRetry decides where the next attempt of a queue goes: to the same partition, to a sibling, or
+// to a parked log. It needs d.mu.
+func (d *Dispatcher) planRetry(q *sendQueue, now env.Instant, why error) {
+	if q.parked != nil || q.overtaken {
+		return
+	}
+	if o := d.outages[q.dest.Address()]; o != nil && now < o.since.Add(RerouteAfter) {
+		q.retryAt = min(q.retryAt, o.since.Add(RerouteAfter))
+	}
+	if d.choose(q.dest) != q.dest && now < q.since.Add(2*ParkAfter) {
+		q.retryAt = now.Add(commitRetryMin)
+		return
+	}
+	d.divert(q, now, why)
+}
+
+// committed marks the records in flight as done. It needs d.mu.
+func (d *Dispatcher) committed(q *sendQueue, s *shipment, took time.Duration) {
 	if q.parked != nil {
 		d.parkedAll(q)
 		return
 	}
-	detailed, bytes, stored := d.detailed(), int64(0), 0
 	for _, r := range q.batch() {
 		d.window.done(r.seq)
-		if offset, had := segment.FindStored(q.have, d.log.Origin(r.seq)); had {
-			if detailed {
-				d.emit(Recognised{q.key, r.seq, offset})
-			}
-			continue
-		}
-		bytes += int64(len(r.key) + len(r.payload))
-		if detailed {
-			d.emit(Dispatched{q.key, r.seq, base + int64(stored)})
-		}
-		stored++
 	}
-	q.confirmed()
-	if d.listening() {
-		d.emit(Stored{q.key, stored, bytes, took})
-	}
-}
-
-// findHung takes their slots from commits that have run for too long. The records that are queued
-// behind such a commit make room for those of other destinations.
-func (d *Dispatcher) findHung() {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	now := d.now()
-	for _, q := range d.inFlight {
-		if q.hung || now < q.started.Add(commitHung) {
-			continue
-		}
-		d.change(q, func() {
-			q.requeue(q.inFlight)
-			q.hung = true
-		})
-		d.pacing.running--
-		d.emit(DestinationHung{q.key, q.inFlight})
-	}
+	d.report(s, took)
 }

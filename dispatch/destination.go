@@ -35,10 +35,12 @@ func (a Address) produce() record.Produce {
 // deleted for good: the dispatcher then discards the messages for the address. Any other error
 // means that there is no destination yet: the dispatcher keeps the messages and asks again.
 //
-// The dispatcher holds its lock during the call. So Route does no I/O and does not call the
+// The dispatcher holds its lock during each call. So a router does no I/O and does not call the
 // dispatcher, and two calls never overlap.
 type Router interface {
 	Route(Address) (Destination, error)
+	// Partitions returns the number of partitions of the incarnation, or 0 if it is not in service.
+	Partitions(Address) int32
 }
 
 // ErrDiscard reports an address that no message will ever reach. See [Router].
@@ -47,22 +49,38 @@ var ErrDiscard = errors.New("the topic was deleted")
 // errUnreadable reports an accepted record of the ingress log that this program cannot read.
 var errUnreadable = errors.New("dispatch: this program cannot read the record")
 
-// Destination takes the messages for one partition: here a partition log of this node, and it can
-// be a stand-in for a partition of another node. Destinations are compared with ==, so a router
-// returns the same one each time. All methods except Stored, Deliver and Ready are called under the
-// dispatcher's lock and must not block.
+// An error of a destination may wrap one of these. Both mean that the call has stored nothing.
+var (
+	ErrNotStored = errors.New("nothing was stored")
+	// ErrLater is no failure of the partition, and so no reason to reroute.
+	ErrLater = errors.New("the partition takes no commits for a moment")
+)
+
+// Reach says where a destination is.
+type Reach uint8
+
+// The places of a destination.
+const (
+	Here        Reach = iota // on this node
+	Remote                   // on another node
+	Unreachable              // on a node that the last attempt to connect did not reach
+	Dead                     // on a node that is marked dead
+)
+
+// Destination takes the messages for one partition, of this node or of another one. Destinations
+// are compared with ==, so a router returns the same one each time. Commit and Find may be called
+// by several tasks at once. The other methods are called under the dispatcher's lock and must not
+// block.
 type Destination interface {
-	// Stored returns the records that the destination has from the ingress log of from, at that
-	// place or a later one, ordered by place.
-	Stored(from record.Origin) ([]segment.Stored, error)
-	// Deliver stores records in their order, each with its origin. After a nil error they are
-	// fsynced, read back and visible from offset base on (LOG-05). After an error they may or may
-	// not have been stored: the dispatcher calls Stored before it sends them again. The dispatcher
-	// reuses the memory of the records when Deliver has returned.
-	Deliver(records []segment.Record) (base int64, err error)
-	// Ready finds out, without a record, whether the destination takes any. Its error is the reason
-	// why not.
-	Ready() error
+	// Commit stores records of one ingress log in their order, except those whose origin it has
+	// already. After a nil error they are fsynced, read back and visible (LOG-05). After an error
+	// they may or may not have been stored. The dispatcher reuses their memory afterwards. A commit
+	// without records finds out whether the destination takes any.
+	Commit(records []segment.Record) (segment.Receipt, error)
+	// Find returns the records that the destination has already, ordered by place.
+	Find(records []segment.Record) ([]segment.Stored, error)
+	// Reach returns where the destination is now.
+	Reach() Reach
 	// Address returns what the destination was made for.
 	Address() Address
 	// Awaited reports whether consumers wait for messages of the destination.
@@ -77,4 +95,11 @@ func (d *Dispatcher) route(at Address) (Destination, error) {
 		return nil, errUnreadable
 	}
 	return d.opts.Router.Route(at)
+}
+
+// lookUp is route for a caller without the lock.
+func (d *Dispatcher) lookUp(at Address) (Destination, error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.route(at)
 }

@@ -21,6 +21,11 @@ type Options struct {
 	Env    *env.Env
 	Root   vfs.Dir // the data directory; parked logs are below it
 	Router Router
+	// Ended is set on a node of a cluster. There it alone lets the dispatcher discard a message:
+	// the router never returns [ErrDiscard]. It reports whether the incarnation of an address has
+	// certainly ended, and may wait for that answer. heir is a partition of the topic that has the
+	// name now, or zero.
+	Ended func(Address) (heir Address, ended bool)
 	// Window is how many records may be queued. 0: it grows with the number of destinations.
 	Window int
 	// Bytes bounds the keys and payloads of queued records. Each destination gets a quarter of it.
@@ -39,12 +44,17 @@ type Options struct {
 // Dispatcher moves accepted messages from the ingress log to their destinations. See the package's
 // documentation. All methods may be called from any number of tasks at once, from Start on.
 type Dispatcher struct {
-	opts  Options
-	env   *env.Env
-	log   *wal.Log // the ingress log
-	dirs  parkedDirs
-	wake  *env.Waiter // unparks run: records became durable, a commit ended, or Stop
-	tasks *env.Group
+	opts   Options
+	env    *env.Env
+	log    *wal.Log // the ingress log
+	dirs   parkedDirs
+	wake   *env.Waiter // unparks run: records became durable, a commit ended, or Stop
+	tasks  *env.Group
+	notes  detourNotes
+	halted *env.Event // set by Stop
+	// inherited is the end of the ingress log at the start. An earlier life may have sent any
+	// record below it.
+	inherited uint64
 	// polling: run looks at the ingress log every pollInterval, so records that become durable need
 	// not wake it.
 	polling atomic.Bool
@@ -60,6 +70,8 @@ type Dispatcher struct {
 	unplaced int          // queues of addresses without a destination
 	parked   []*parkedLog // of queues, and those that are being removed
 	emptying int          // parked logs that have a commit in memory
+	outages  map[Address]*outage
+	detours  map[Address][]*detour // by the partition that the messages were accepted for
 	window   window
 	queued   int // records in queues, except those of hung commits
 	bytes    int // of these records
@@ -72,17 +84,20 @@ type Dispatcher struct {
 func New(o Options) *Dispatcher {
 	return &Dispatcher{
 		opts: o, env: o.Env, wake: o.Env.NewWaiter(), tasks: o.Env.NewGroup(),
-		dirs:   parkedDirs{o.Root, o.Env.NewMutex()},
+		dirs:  parkedDirs{o.Root, o.Env.NewMutex()},
+		notes: detourNotes{root: o.Root, names: o.Env.NewMutex()}, halted: o.Env.NewEvent(),
+		outages: make(map[Address]*outage), detours: make(map[Address][]*detour),
 		queues: make(map[Destination]*sendQueue), pacing: pacing{ended: always},
 	}
 }
 
 // Start begins to dispatch the records of an ingress log from its checkpoint on.
 func (d *Dispatcher) Start(ingress *wal.Log) {
-	d.log = ingress
+	d.log, d.inherited = ingress, ingress.Next()
 	stored, _ := ingress.Checkpoint()
 	d.window.base = stored
 	d.reader.open(ingress, stored)
+	d.startDetours()
 	d.startParked()
 	d.tasks.Go("dispatcher", d.run)
 }
@@ -110,6 +125,7 @@ func (d *Dispatcher) Stop() {
 		p.wake.Unpark()
 	}
 	d.mu.Unlock()
+	d.halted.Set()
 	d.Wake()
 	d.tasks.Wait()
 	d.storeCheckpoint()
@@ -150,9 +166,7 @@ func (d *Dispatcher) nextDeadline(failedUntil env.Instant) env.Instant {
 		next = failedUntil
 	}
 	for _, q := range d.inFlight {
-		if !q.hung {
-			next = min(next, q.started.Add(commitHung))
-		}
+		next = min(next, q.lookAt)
 	}
 	awaited := len(d.waiting) == 0
 	for _, q := range d.waiting {

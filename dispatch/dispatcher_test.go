@@ -40,6 +40,9 @@ type target struct {
 	awaited   bool
 	takes     time.Duration // a commit
 	failing   error
+	mute      bool // a commit stores its records and fails
+	reach     Reach
+	offered   int // records of all attempts
 	gathering int
 	got       []segment.Record
 }
@@ -47,31 +50,37 @@ type target struct {
 func (d *target) Address() Address         { return d.at }
 func (d *target) Awaited(env.Instant) bool { return d.awaited }
 func (d *target) Gathering(by int)         { d.gathering += by }
-func (d *target) Ready() error             { return d.failing }
+func (d *target) Reach() Reach             { return d.reach }
 
-func (d *target) Stored(from record.Origin) (have []segment.Stored, err error) {
-	for i, r := range d.got {
-		if r.Origin.Source() == from.Source() && r.Origin.Seq >= from.Seq {
-			have = append(have, segment.Stored{Origin: r.Origin, Offset: int64(i)})
+func (d *target) Find(records []segment.Record) (had []segment.Stored, err error) {
+	for _, r := range records {
+		same := func(got segment.Record) bool { return got.Origin == r.Origin }
+		if i := slices.IndexFunc(d.got, same); i >= 0 {
+			had = append(had, segment.Stored{Origin: r.Origin, Offset: int64(i)})
 		}
 	}
-	return have, d.failing
+	return had, d.failing
 }
 
-func (d *target) Deliver(records []segment.Record) (int64, error) {
+func (d *target) Commit(records []segment.Record) (segment.Receipt, error) {
+	d.offered += len(records)
 	d.rig.inside++
 	d.rig.most = max(d.rig.most, d.rig.inside)
 	d.rig.env.Sleep(d.takes)
 	d.rig.inside--
-	if d.failing != nil {
-		return 0, d.failing
+	had, err := d.Find(records)
+	if err != nil {
+		return segment.Receipt{}, err
 	}
-	base := int64(len(d.got))
-	for _, r := range records {
+	receipt := segment.Receipt{Had: had, Base: int64(len(d.got))}
+	for _, r := range segment.Without(records, had) {
 		r.Payload = slices.Clone(r.Payload)
 		d.got = append(d.got, r)
 	}
-	return base, nil
+	if d.mute {
+		return segment.Receipt{}, errors.New("no answer")
+	}
+	return receipt, nil
 }
 
 func (d *target) payloads() (got []string) {
@@ -91,7 +100,11 @@ type rig struct {
 	deleted map[string]bool // incarnations
 	inside  int             // commits that run, and the most at a time
 	most    int
+	// partitions is the number that the router reports. With 0 nothing is rerouted.
+	partitions int32
 }
+
+func (r *rig) Partitions(Address) int32 { return r.partitions }
 
 func (r *rig) Route(a Address) (Destination, error) {
 	if d := r.targets[a]; d != nil {

@@ -16,16 +16,18 @@ type Event interface {
 type (
 	// Dispatched reports that the destination confirmed the commit of one accepted message.
 	Dispatched struct {
-		Key    Key
-		Seq    ident.Seq // in the ingress log
-		Offset ident.Offset
+		Key         Key
+		Seq         ident.Seq // in the ingress log
+		Offset      ident.Offset
+		Incarnation ident.Incarnation
 	}
 	// Recognised reports an accepted message that the destination had already, from a commit whose
 	// end was lost in a crash or a failure. It is not stored again.
 	Recognised struct {
-		Key    Key
-		Seq    ident.Seq // in the ingress log
-		Offset ident.Offset
+		Key         Key
+		Seq         ident.Seq // in the ingress log
+		Offset      ident.Offset
+		Incarnation ident.Incarnation
 	}
 	// Stored reports that the destination confirmed a commit: its messages can be consumed from now
 	// on. There are none if the destination had all of them already.
@@ -72,6 +74,33 @@ type (
 	// Checkpointed reports that all messages below Seq are done, and that the checkpoint of the
 	// ingress log is Seq.
 	Checkpointed struct{ Seq ident.Seq }
+)
+
+// Events of records that go elsewhere than they were accepted for. [Dispatched], [Recognised] and
+// [Stored] name the partition that has them in the end.
+type (
+	// Rerouted reports an attempt to commit records to a sibling of their partition.
+	Rerouted struct {
+		From, To Address
+		Seqs     []uint64
+	}
+	// Inherited reports an attempt to commit records to the successor of their topic. The node had
+	// accepted them while it was unsure.
+	Inherited struct {
+		From, To Address
+		Seqs     []uint64
+	}
+	// DetourBegan reports that messages for a partition go to the sibling To. Err is the reason.
+	DetourBegan struct {
+		Key Key
+		To  int32
+		Err error
+	}
+	// DetourEnded reports that no message has gone that way for some seconds.
+	DetourEnded struct {
+		Key Key
+		To  int32
+	}
 )
 
 // Events of parked logs.
@@ -166,3 +195,15 @@ func (ParkingFailed) IsEvent() {}
 
 // IsEvent implements [Event].
 func (ParkedDiscarded) IsEvent() {}
+
+// IsEvent implements [Event].
+func (Rerouted) IsEvent() {}
+
+// IsEvent implements [Event].
+func (Inherited) IsEvent() {}
+
+// IsEvent implements [Event].
+func (DetourBegan) IsEvent() {}
+
+// IsEvent implements [Event].
+func (DetourEnded) IsEvent() {}

@@ -34,7 +34,8 @@ import (
 //	delivered            the message in the parked log and in the partition, which knows its origin
 //	parked log empty     an empty parked log, which it removes
 
-// ParkAfter is how long a destination fails before its messages go to a parked log.
+// ParkAfter is how long a destination fails before its messages go to a parked log, if no sibling
+// takes them.
 const ParkAfter = 3 * time.Second
 
 // Bounds of parked logs.
@@ -75,14 +76,6 @@ type parkedLog struct {
 
 func newParkedLog(d *Dispatcher, q *sendQueue, at Address) *parkedLog {
 	return &parkedLog{d: d, queue: q, at: at, wake: d.env.NewWaiter(), file: d.env.NewMutex()}
-}
-
-// deliver stores records in the parked log, if the queue has one, and else at the destination.
-func (q *sendQueue) deliver(records []segment.Record) (int64, error) {
-	if q.parked != nil {
-		return 0, q.parked.take(records)
-	}
-	return q.dest.Deliver(records)
 }
 
 // divert gives a queue a parked log if its destination has failed for too long. It needs d.mu.
@@ -151,14 +144,14 @@ func (d *Dispatcher) parkedAll(q *sendQueue) {
 
 // take makes records durable in the parked log. It leaves out the records that the log has already:
 // a crash, or a write that failed, can have left them in both logs.
-func (p *parkedLog) take(records []segment.Record) error {
+func (p *parkedLog) take(s *shipment) error {
 	p.file.Lock()
 	defer p.file.Unlock()
 	log, err := p.open()
 	if err != nil {
 		return err
 	}
-	if payloads := p.encode(records); len(payloads) > 0 {
+	if payloads := p.encode(s); len(payloads) > 0 {
 		p.used = true
 		if _, err := log.Append(payloads...); err != nil {
 			p.close() // it takes nothing until it is opened again
@@ -175,10 +168,10 @@ func (p *parkedLog) take(records []segment.Record) error {
 }
 
 // encode returns the payloads for the records that are not parked yet. It needs p.file.
-func (p *parkedLog) encode(records []segment.Record) (payloads [][]byte) {
-	size, now := 0, p.d.env.Wall().UnixMilli()
+func (p *parkedLog) encode(s *shipment) (payloads [][]byte) {
+	records, size, now := s.records, 0, p.d.env.Wall().UnixMilli()
 	for _, r := range records {
-		size += record.ParkedSize(p.produce(r, now))
+		size += record.ParkedSize(p.produce(s, r, now))
 	}
 	buf := make([]byte, 0, size)
 	for _, r := range records {
@@ -186,7 +179,7 @@ func (p *parkedLog) encode(records []segment.Record) (payloads [][]byte) {
 			continue
 		}
 		begin := len(buf)
-		buf = record.AppendParked(buf, r.Origin, p.produce(r, now))
+		buf = record.AppendParked(buf, r.Origin, p.produce(s, r, now))
 		payloads = append(payloads, buf[begin:])
 	}
 	if last := records[len(records)-1]; last.Origin.Seq >= p.below {
@@ -196,9 +189,10 @@ func (p *parkedLog) encode(records []segment.Record) (payloads [][]byte) {
 }
 
 // produce returns the message of a record in the form in which the parked log stores it.
-func (p *parkedLog) produce(r segment.Record, nowMs int64) record.Produce {
+func (p *parkedLog) produce(s *shipment, r segment.Record, nowMs int64) record.Produce {
 	m := p.at.produce()
 	m.Key, m.Payload, m.CreatedMs = r.Key, r.Payload, nowMs
+	m.Unsure = s.unsure[r.Origin.Seq]
 	return m
 }
 

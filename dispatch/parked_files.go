@@ -86,7 +86,7 @@ func (s parkedDirs) open(a Address, must bool) (vfs.Dir, error) {
 func (s parkedDirs) make(a Address) (vfs.Dir, error) {
 	s.names.Lock()
 	defer s.names.Unlock()
-	if err := s.makeParent(); err != nil {
+	if err := makeDurably(s.root, parkedDir); err != nil {
 		return nil, err
 	}
 	if err := s.removeLocked(a); err != nil {
@@ -106,17 +106,30 @@ func (s parkedDirs) make(a Address) (vfs.Dir, error) {
 	return all.OpenDir(a.dirName())
 }
 
-// makeParent makes parkedDir, durably.
-func (s parkedDirs) makeParent() error {
-	ingress, err := s.root.OpenDir(path.Dir(parkedDir))
+// makeDurably makes a directory below root if it is missing, and makes its name durable.
+func makeDurably(root vfs.Dir, name string) error {
+	parent, err := root.OpenDir(path.Dir(name))
 	if err != nil {
 		return err
 	}
-	defer ingress.Close()
-	if err := vfs.MakeDir(ingress, path.Base(parkedDir)); err != nil {
+	defer parent.Close()
+	if err := vfs.MakeDir(parent, path.Base(name)); err != nil {
 		return err
 	}
-	return ingress.Sync()
+	return parent.Sync()
+}
+
+// listDir lists a directory below root. A missing one is empty.
+func listDir(root vfs.Dir, name string) ([]vfs.Info, error) {
+	dir, err := root.OpenDir(name)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	defer dir.Close()
+	return dir.List()
 }
 
 // parkedFiles returns the names of the segments in a parked log's directory, in order, and of the

@@ -2,7 +2,6 @@ package dispatch
 
 import (
 	"errors"
-	"slices"
 	"time"
 
 	"narad/record"
@@ -26,7 +25,7 @@ var errManyEmpty = errors.New("dispatch: other parked logs are emptied first")
 // run is the task of a parked log. After a pause it asks the destination, again and again, until
 // that takes records, and then delivers the parked ones. It ends with the parked log.
 func (p *parkedLog) run(pause time.Duration) {
-	for ; ; pause = min(max(2*pause, emptyRetryMin), emptyRetryMax) {
+	for ; ; pause = min(max(2*pause, emptyRetryMin), p.longestPause()) {
 		p.rest(pause)
 		switch {
 		case p.d.stopped():
@@ -47,6 +46,14 @@ func (p *parkedLog) run(pause time.Duration) {
 			p.note(err)
 		}
 	}
+}
+
+// longestPause is short in a cluster, where a partition usually fails because its node restarts.
+func (p *parkedLog) longestPause() time.Duration {
+	if p.target().Reach() != Here {
+		return probeEvery
+	}
+	return emptyRetryMax
 }
 
 // rest waits until the pause is over or the log has to end.
@@ -94,7 +101,7 @@ func (p *parkedLog) target() Destination {
 // again. After an error it has to be called again. It asks whether the destination is ready before
 // it reads anything.
 func (p *parkedLog) empty() error {
-	if err := p.target().Ready(); err != nil {
+	if err := p.d.send(p.target(), &shipment{}); err != nil {
 		return err
 	}
 	if !p.d.beginEmptying() {
@@ -174,9 +181,9 @@ func (p *parkedLog) drain(log *wal.Log) error {
 
 // parkedRun is a run of messages from a parked log.
 type parkedRun struct {
-	records []segment.Record
-	bytes   int
-	next    uint64 // the record behind it
+	shipment
+	bytes int
+	next  uint64 // the record behind it
 }
 
 // readParked reads at most so many messages, none at the end of the log.
@@ -191,8 +198,11 @@ func readParked(reader *wal.Reader, most int) (b parkedRun, err error) {
 		if err != nil {
 			return b, err
 		}
-		rec := segment.Record{Key: r.Key, Payload: r.Payload, Origin: origin}
-		b.records = append(b.records, rec)
+		if len(b.records) > 0 && origin.Source() != b.records[0].Origin.Source() {
+			reader.Seek(seq) // the ingress log was replaced here
+			break
+		}
+		b.add(segment.Record{Key: r.Key, Payload: r.Payload, Origin: origin}, r.Unsure)
 		b.bytes += len(r.Key) + len(r.Payload)
 		b.next = seq + 1
 	}
@@ -202,84 +212,16 @@ func readParked(reader *wal.Reader, most int) (b parkedRun, err error) {
 // deliver commits a run and moves the checkpoint of the parked log behind it.
 func (p *parkedLog) deliver(log *wal.Log, b parkedRun) error {
 	d := p.d
-	start := d.now()
-	had, rest, err := recognise(p.target(), b.records)
-	base := int64(0)
-	if err == nil && len(rest) > 0 {
-		base, err = p.target().Deliver(rest)
-	}
-	if err != nil {
+	start, n := d.now(), len(b.records)
+	if err := d.send(p.target(), &b.shipment); err != nil {
 		return err
 	}
-	p.report(had, rest, base, d.now().Sub(start))
+	d.report(&b.shipment, d.now().Sub(start))
+	d.emit(ParkedDelivered{p.at.key(), n - len(b.dropped)})
 	p.mu.Lock()
 	p.done = b.next
 	p.mu.Unlock()
 	return log.SetCheckpoint(b.next)
-}
-
-// report emits the events of a run that is delivered: the destination had some of its records, and
-// stored the rest from offset base on.
-func (p *parkedLog) report(
-	had []segment.Stored, rest []segment.Record, base int64, took time.Duration,
-) {
-	d := p.d
-	if d.detailed() {
-		for _, r := range had {
-			d.emit(Recognised{p.at.key(), r.Origin.Seq, r.Offset})
-		}
-		for i, r := range rest {
-			d.emit(Dispatched{p.at.key(), r.Origin.Seq, base + int64(i)})
-		}
-	}
-	bytes := int64(0)
-	for _, r := range rest {
-		bytes += int64(len(r.Key) + len(r.Payload))
-	}
-	d.emit(Stored{p.at.key(), len(rest), bytes, took})
-	d.emit(ParkedDelivered{p.at.key(), len(had) + len(rest)})
-}
-
-// recognise splits records into those that the destination has already and the rest. It can have
-// them from before they were parked, or from a delivery before a crash. Usually all records are of
-// one ingress log, but records of a log that was replaced can be parked as well.
-func recognise(dest Destination, records []segment.Record) (
-	had []segment.Stored, rest []segment.Record, err error,
-) {
-	from := lowestPlaces(records)
-	stored := make([][]segment.Stored, len(from))
-	for i, o := range from {
-		if stored[i], err = dest.Stored(o); err != nil {
-			return nil, nil, err
-		}
-	}
-	for _, r := range records {
-		if offset, ok := segment.FindStored(stored[sameLog(from, r.Origin)], r.Origin); ok {
-			had = append(had, segment.Stored{Origin: r.Origin, Offset: offset})
-		} else {
-			rest = append(rest, r)
-		}
-	}
-	return had, rest, nil
-}
-
-// lowestPlaces returns, for each ingress log that records are from, the lowest place of them.
-func lowestPlaces(records []segment.Record) (from []record.Origin) {
-	for _, r := range records {
-		i := sameLog(from, r.Origin)
-		if i < 0 {
-			from = append(from, r.Origin)
-		} else if r.Origin.Seq < from[i].Seq {
-			from[i] = r.Origin
-		}
-	}
-	return from
-}
-
-// sameLog returns the index of the origin that is from the same ingress log as o, -1 if there is
-// none.
-func sameLog(from []record.Origin, o record.Origin) int {
-	return slices.IndexFunc(from, func(f record.Origin) bool { return f.Source() == o.Source() })
 }
 
 // halt lets the queue of a parked log begin no more commits, and waits for a commit in flight. It
@@ -302,6 +244,9 @@ func (d *Dispatcher) resume(p *parkedLog, empty bool) {
 	if empty {
 		p.queue.parked, p.queue.failing, p.queue.pause = nil, false, 0
 		d.emit(ParkingEnded{p.at.key(), p.at.Incarnation})
+	}
+	if p.queue.isOver() {
+		d.forget(p.queue)
 	}
 	d.mu.Unlock()
 	d.Wake()

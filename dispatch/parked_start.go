@@ -2,7 +2,6 @@ package dispatch
 
 import (
 	"errors"
-	"io/fs"
 	"slices"
 	"strings"
 
@@ -12,7 +11,8 @@ import (
 
 // FindParked looks for the parked logs that an earlier life left. Call it before Start. ends is the
 // result of [Dispatcher.ParkedEnds] if the last stop was graceful: these logs must exist and go as
-// far. FindParked opens none of them, so a damaged one affects only its partition.
+// far. FindParked opens none of them, so a damaged one affects only its partition. It also
+// reads the notes of detours.
 func (d *Dispatcher) FindParked(ends []cleanmark.Parked) error {
 	names, err := d.dirs.list()
 	if err != nil {
@@ -29,20 +29,12 @@ func (d *Dispatcher) FindParked(ends []cleanmark.Parked) error {
 			d.addParked(at, next[name])
 		}
 	}
-	return nil
+	return d.notes.find()
 }
 
 // list returns the names of all directories of parked logs.
 func (s parkedDirs) list() (names []string, err error) {
-	dir, err := s.root.OpenDir(parkedDir)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil
-	}
-	if err != nil {
-		return nil, err
-	}
-	defer dir.Close()
-	entries, err := dir.List()
+	entries, err := listDir(s.root, parkedDir)
 	for _, entry := range entries {
 		if entry.Dir {
 			names = append(names, entry.Name)

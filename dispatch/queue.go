@@ -1,13 +1,12 @@
 package dispatch
 
 import (
-	"math"
 	"slices"
 	"time"
 
 	"narad/env"
 	"narad/internal/fifo"
-	"narad/segment"
+	"narad/record"
 )
 
 // Bounds of one commit, and of the pauses after a failed one.
@@ -35,20 +34,21 @@ type sendQueue struct {
 	slab     *slab    // the memory for the next records; nil: none yet
 	skipped  []uint64 // ascending
 
-	started env.Instant // of the commit in flight
-	// have lists the records that the destination has already, from the one with the number known
-	// on. While known is 0, the destination must be asked first: after a start, and after a commit
-	// that failed.
-	known uint64
-	have  []segment.Stored
+	started  env.Instant // of the commit in flight
+	lookAt   env.Instant // when findHung looks at that commit next
+	callee   Destination // that the commit waits for, since calledAt; nil: none
+	calledAt env.Instant
 
-	latency time.Duration // of commits, a moving average; 0: none has succeeded yet
-	hung    bool          // the commit in flight has lost its slot
-	failing bool          // the last commit failed; one record is left, for the attempt at retryAt
-	retryAt env.Instant
-	pause   time.Duration
-	listed  bool // in Dispatcher.waiting
-	retired bool // the topic is gone
+	latency   time.Duration // of commits, a moving average; 0: none has succeeded yet
+	hung      bool          // the commit in flight has lost its slot
+	failing   bool          // the last commit failed; one record is left, for the attempt at retryAt
+	retryAt   env.Instant
+	pause     time.Duration
+	listed    bool // in Dispatcher.waiting
+	retired   bool // the topic is gone, and the records are discarded
+	postponed bool // the last commit ended with ErrLater
+	overtaken bool // a new queue takes the later records for dest (hung.go)
+	passing   bool // the queue ends as soon as it is empty
 
 	since env.Instant // while failing: when the first commit failed
 	// parked, if set, takes the records in place of dest, until dest has taken all that is in it.
@@ -62,6 +62,11 @@ type pending struct {
 	at           env.Instant // when it was queued
 	key, payload []byte
 	slab         *slab // the memory of key and payload
+	unsure       bool
+}
+
+func pendingOf(seq uint64, rec record.Produce, now env.Instant) pending {
+	return pending{seq: seq, at: now, key: rec.Key, payload: rec.Payload, unsure: rec.Unsure}
 }
 
 func (r pending) bytes() int { return len(r.key) + len(r.payload) }
@@ -111,37 +116,11 @@ func (q *sendQueue) begin(now env.Instant) {
 		size += q.records.Items()[n].bytes()
 		n++
 	}
-	q.inFlight, q.started = n, now
+	q.inFlight, q.started, q.lookAt = n, now, now.Add(commitHung)
 }
 
 // batch returns the records in flight. The slice is valid while the lock is held.
 func (q *sendQueue) batch() []pending { return q.records.Items()[:q.inFlight] }
-
-// lowest returns the lowest place of the records in flight. They are in order, unless one of them
-// had no destination for a while.
-func (q *sendQueue) lowest() uint64 {
-	lowest := uint64(math.MaxUint64)
-	for _, r := range q.batch() {
-		lowest = min(lowest, r.seq)
-	}
-	return lowest
-}
-
-// learn notes which records the destination has, from a place on.
-func (q *sendQueue) learn(from uint64, have []segment.Stored) { q.known, q.have = from, have }
-
-// confirmed notes that the destination has the records in flight.
-func (q *sendQueue) confirmed() {
-	for _, r := range q.batch() {
-		q.known = max(q.known, r.seq+1)
-	}
-	for len(q.have) > 0 && q.have[0].Origin.Seq < q.known {
-		q.have = q.have[1:]
-	}
-	if len(q.have) == 0 {
-		q.have = nil
-	}
-}
 
 // requeue gives the records from the n-th on back to the ingress log: they will be read again.
 func (q *sendQueue) requeue(n int) {
@@ -155,7 +134,19 @@ func (q *sendQueue) requeue(n int) {
 		q.free(&back[i])
 	}
 	q.records.Keep(n)
+	q.skipAll(seqs)
+}
+
+// skipAll notes records that are to be read again. They are the first ones, unless a commit was
+// overtaken.
+func (q *sendQueue) skipAll(seqs []uint64) {
 	q.skipped = append(seqs, q.skipped...)
+	slices.Sort(q.skipped)
+}
+
+// isOver reports whether a passing queue has nothing left to do.
+func (q *sendQueue) isOver() bool {
+	return q.passing && q.size() == 0 && len(q.skipped) == 0 && q.parked == nil
 }
 
 // skip notes a record that is to be read again. It is the last one, unless it had no destination
@@ -182,7 +173,6 @@ func (q *sendQueue) failed(now env.Instant) {
 		q.since = now
 	}
 	q.failing = true
-	q.learn(0, nil)
 	q.pause = min(max(2*q.pause, commitRetryMin), commitRetryMax)
 	q.retryAt = now.Add(q.pause)
 	q.requeue(1)

@@ -78,11 +78,19 @@ func (q *sendQueue) unlist() {
 // Retire forgets the destinations of a topic that was deleted, and discards all messages for them,
 // so that they do not hold back the checkpoint. A commit in flight ends first, with or without
 // success. The router must not return these destinations any more.
+//
+// With [Options.Ended] the messages stay until their next commit fails and Ended decides.
 func (d *Dispatcher) Retire(gone []Destination) {
 	d.mu.Lock()
 	for _, dest := range gone {
-		if q := d.queues[dest]; q != nil {
+		switch q := d.queues[dest]; {
+		case q == nil:
+		case d.opts.Ended == nil:
 			d.abandon(q)
+		default:
+			if q.passing = true; q.isOver() {
+				d.forget(q)
+			}
 		}
 	}
 	d.mu.Unlock()
@@ -116,6 +124,14 @@ func (d *Dispatcher) forget(q *sendQueue) {
 		q.unlist()
 	}
 	d.all = slices.DeleteFunc(d.all, func(a *sendQueue) bool { return a == q })
+	d.unregister(q)
+}
+
+// unregister lets new records no longer find a queue. It needs d.mu.
+func (d *Dispatcher) unregister(q *sendQueue) {
+	if d.queues[q.dest] != q {
+		return
+	}
 	delete(d.queues, q.dest)
 	if _, is := q.dest.(unplaced); is {
 		d.unplaced--

@@ -4,7 +4,6 @@ import (
 	"errors"
 
 	"narad/env"
-	"narad/record"
 	"narad/segment"
 )
 
@@ -20,30 +19,23 @@ type unplaced struct {
 
 func (n unplaced) Address() Address         { return n.at }
 func (n unplaced) Awaited(env.Instant) bool { return false }
+func (n unplaced) Reach() Reach             { return Here }
 func (n unplaced) Gathering(int)            {}
 
-func (n unplaced) Deliver(records []segment.Record) (int64, error) {
+func (n unplaced) Commit(records []segment.Record) (segment.Receipt, error) {
 	dest, err := n.d.tryPlace(n)
 	if err != nil {
-		return 0, err
+		return segment.Receipt{}, err
 	}
-	return dest.Deliver(records)
+	return dest.Commit(records)
 }
 
-func (n unplaced) Stored(from record.Origin) ([]segment.Stored, error) {
+func (n unplaced) Find(records []segment.Record) ([]segment.Stored, error) {
 	dest, err := n.d.tryPlace(n)
 	if err != nil {
 		return nil, err
 	}
-	return dest.Stored(from)
-}
-
-func (n unplaced) Ready() error {
-	dest, err := n.d.tryPlace(n)
-	if err != nil {
-		return err
-	}
-	return dest.Ready()
+	return dest.Find(records)
 }
 
 // tryPlace asks the router again where an address is. If there is a destination now, the queue of
@@ -65,10 +57,7 @@ func (d *Dispatcher) tryPlace(n unplaced) (Destination, error) {
 
 // rename makes a queue the queue of another destination, which has none. It needs d.mu.
 func (d *Dispatcher) rename(q *sendQueue, to Destination) {
-	delete(d.queues, q.dest)
-	if _, is := q.dest.(unplaced); is {
-		d.unplaced--
-	}
+	d.unregister(q)
 	if q.listed {
 		q.dest.Gathering(-1)
 		to.Gathering(1)

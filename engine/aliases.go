@@ -25,6 +25,10 @@ type (
 	RecordHeld          = dispatch.RecordHeld
 	RecordDiscarded     = dispatch.RecordDiscarded
 	Checkpointed        = dispatch.Checkpointed
+	Rerouted            = dispatch.Rerouted
+	Inherited           = dispatch.Inherited
+	DetourBegan         = dispatch.DetourBegan
+	DetourEnded         = dispatch.DetourEnded
 	ParkingBegan        = dispatch.ParkingBegan
 	Parked              = dispatch.Parked
 	ParkedDelivered     = dispatch.ParkedDelivered

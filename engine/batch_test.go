@@ -77,7 +77,7 @@ func TestEncodedBatch(t *testing.T) {
 			require.Equal(t, want, got)
 			require.Equal(t, m.Partition, b.partitions[i])
 		}
-		require.Zero(t, testing.AllocsPerRun(10, func() { b.encode(topic, messages, 0) }))
+		require.Zero(t, testing.AllocsPerRun(10, func() { b.encode(topic, messages, 0, false) }))
 	}
 }
 

@@ -20,6 +20,9 @@ func (e *Engine) newDispatcher() *dispatch.Dispatcher {
 		SegmentBytes: e.opts.WALSegmentBytes, Coarse: e.opts.Coarse,
 	}
 	o.Files = openfiles.Divide(e.opts.OpenFiles).Parked
+	if e.opts.Cluster != nil {
+		o.Ended = e.incarnationEnded
+	}
 	if e.listening() {
 		o.Event = func(v dispatch.Event) { e.emit(v) }
 	}
@@ -39,28 +42,59 @@ func (r *router) Route(a dispatch.Address) (dispatch.Destination, error) {
 	if err == nil {
 		return p, nil
 	}
-	if r.engine.isDeleted(record.Produce{Topic: a.Topic, Incarnation: a.Incarnation}) {
+	if r.engine.opts.Cluster == nil && r.engine.isDeleted(record.Produce{Topic: a.Topic, Incarnation: a.Incarnation}) {
 		return nil, fmt.Errorf("%w: %w", dispatch.ErrDiscard, err)
 	}
 	return nil, err
 }
 
-func (r *router) find(a dispatch.Address) (*partition, error) {
-	t := r.last
-	if t == nil || t.info.Name != a.Topic || t.replaced.Load() {
-		var err error
+// Partitions returns the number of partitions of an incarnation that is in service.
+func (r *router) Partitions(a dispatch.Address) int32 {
+	t, err := r.topic(a)
+	if err != nil {
+		return 0
+	}
+	return int32(len(t.partitions()))
+}
+
+func (r *router) topic(a dispatch.Address) (t *topic, err error) {
+	if t = r.last; t == nil || t.info.Name != a.Topic || t.replaced.Load() {
 		if t, err = r.engine.topic(a.Topic); err != nil {
 			return nil, err
 		}
 		r.last = t
 	}
+	if a.Incarnation != t.info.ID {
+		return nil, fmt.Errorf("%w: the message is for incarnation %s, topic %s is incarnation %s",
+			ErrTopicChanged, a.Incarnation, a.Topic, t.info.ID)
+	}
+	return t, nil
+}
+
+func (r *router) find(a dispatch.Address) (*partition, error) {
+	t, err := r.topic(a)
+	if err != nil {
+		return nil, err
+	}
 	parts := t.partitions()
-	if a.Incarnation != t.info.ID || a.Partition < 0 || int(a.Partition) >= len(parts) {
-		return nil, fmt.Errorf("the message is for partition %d of incarnation %s, topic %s is "+
-			"incarnation %s with %d partitions",
-			a.Partition, a.Incarnation, a.Topic, t.info.ID, len(parts))
+	if a.Partition < 0 || int(a.Partition) >= len(parts) {
+		return nil, fmt.Errorf("%w: the message is for partition %d, topic %s has %d partitions",
+			ErrElsewhere, a.Partition, a.Topic, len(parts))
 	}
 	return parts[a.Partition], nil
+}
+
+// incarnationEnded implements [dispatch.Options.Ended]. A replica may be older than the ingress
+// log, so only a leader with a majority can say that an incarnation is gone.
+func (e *Engine) incarnationEnded(a Address) (heir Address, ended bool) {
+	accepted := record.Produce{Topic: a.Topic, Incarnation: a.Incarnation}
+	if a.Topic == "" || !e.isDeleted(accepted) || e.meta.Confirm() != nil || !e.isDeleted(accepted) {
+		return Address{}, false
+	}
+	if t, found := e.meta.Get(a.Topic); found {
+		heir = Address{Topic: t.Name, Incarnation: t.ID, Partition: a.Partition % t.Partitions}
+	}
+	return heir, true
 }
 
 // undispatch has the dispatcher discard all messages for a topic that no name leads to any more.
@@ -88,8 +122,13 @@ func (t *topic) want() {
 
 // accepted wakes the dispatcher for records that became durable, if consumers wait for them.
 func (t *topic) accepted() {
-	if d := t.engine.dispatcher; d.Polling() && t.awaited(t.engine.env.Now()) {
-		d.Wake()
+	e := t.engine
+	if !e.dispatcher.Polling() {
+		return
+	}
+	now := e.env.Now()
+	if t.awaited(now) || e.opts.Cluster != nil && now >= env.Instant(t.quietUntil.Load()) {
+		e.dispatcher.Wake()
 	}
 }
 
@@ -102,39 +141,32 @@ func (p *partition) Address() dispatch.Address {
 	return dispatch.Address{Topic: p.key.Topic, Incarnation: p.topic.info.ID, Partition: p.index}
 }
 
-// Awaited reports whether consumers wait for messages of the topic.
-func (p *partition) Awaited(now env.Instant) bool { return p.topic.awaited(now) }
+// Awaited reports whether consumers wait for messages of the topic. For a partition of another node
+// the answer is yes, unless the owner has just said no.
+func (p *partition) Awaited(now env.Instant) bool {
+	return p.topic.awaited(now) || !p.here() && now >= env.Instant(p.quietUntil.Load())
+}
 
 // Gathering counts the partitions of the topic for which records wait in the dispatcher.
 func (p *partition) Gathering(by int) { p.topic.gathering.Add(int32(by)) }
 
-// Ready opens the partition log.
-func (p *partition) Ready() error {
-	_, err := p.openLog()
-	return err
+// Reach says where the partition is.
+func (p *partition) Reach() dispatch.Reach {
+	if p.here() {
+		return dispatch.Here
+	}
+	return p.topic.engine.opts.Cluster.Reach(p.Address())
 }
 
-// Stored returns the records of an ingress log that the partition has.
-func (p *partition) Stored(from record.Origin) ([]segment.Stored, error) {
-	log, err := p.openLog()
-	if err != nil {
-		return nil, err
-	}
-	return log.Stored(from)
+// Commit stores the records that the partition does not have yet.
+func (p *partition) Commit(records []segment.Record) (segment.Receipt, error) {
+	return p.send(Commit{Records: records})
 }
 
-// Deliver commits records to the partition log. A log whose failure is lasting is dropped, so that
-// the next attempt recovers it from disk.
-func (p *partition) Deliver(records []segment.Record) (int64, error) {
-	log, err := p.openLog()
-	if err != nil {
-		return 0, err
-	}
-	base, err := log.Commit(records)
-	if err != nil && log.Err() != nil {
-		p.dropLog(log)
-	}
-	return base, err
+// Find returns the records that the partition has.
+func (p *partition) Find(records []segment.Record) ([]segment.Stored, error) {
+	receipt, err := p.send(Commit{Records: records, Find: true})
+	return receipt.Had, err
 }
 
 // ParkedLog describes the messages that wait in a parked log because their partition takes none.

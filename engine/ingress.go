@@ -5,6 +5,7 @@ import (
 	"math"
 
 	"narad/engine/diskspace"
+	"narad/env"
 	"narad/vfs"
 	"narad/wal"
 )
@@ -28,12 +29,24 @@ func (e *Engine) Ingress() Ingress {
 	return Ingress{Failed: e.wal.Err(), Full: e.space.Full(), Next: e.wal.Next(), Checkpoint: stored}
 }
 
+// Backlog counts the accepted messages that may be in no partition yet, parked ones included. It is
+// 0 only if there is none. It does not block on I/O.
+func (e *Engine) Backlog() int64 { return e.dispatcher.Backlog() }
+
+// AwaitDispatched waits until each message that was accepted before the call is committed, parked
+// or discarded. It reports false if the clock reaches until first, or if the engine closes.
+func (e *Engine) AwaitDispatched(until env.Instant) bool { return e.dispatcher.Flush(until) }
+
+// isUnsure reports whether a topic may have ended without the knowledge of this node. A produce
+// asks before it looks the topic up: in between the node may catch up and become sure.
+func (e *Engine) isUnsure() bool { return e.opts.Cluster != nil && !e.opts.Cluster.Sure() }
+
 // settled returns the lowest place of an ingress log from which records may still be sent to a
 // partition, also after a power loss.
 func (e *Engine) settled(source uint32) uint64 {
 	_, durable := e.wal.Checkpoint()
 	if e.wal.Origin(durable).Source() != source {
-		return math.MaxUint64 // a log that this one replaced
+		return math.MaxUint64 // of another node, or a log that this one replaced
 	}
 	return durable
 }

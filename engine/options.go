@@ -99,6 +99,7 @@ type Options struct {
 
 // Cluster is the view that an engine has of its cluster.
 type Cluster interface {
+	Owners
 	// Volume returns the name that assignments use for this data directory.
 	Volume() string
 	// Sure reports whether the node knows of every deletion and purge that was answered.

@@ -51,6 +51,8 @@ type partition struct {
 	// expiry matters while the log is closed. It is a commit time: retention has nothing to remove
 	// as long as its cutoff is not later. unknownExpiry if it is not known.
 	expiry atomic.Int64
+	// env.Instant until which the word of another owner holds that no consumer waits there
+	quietUntil atomic.Int64
 }
 
 func newPartition(t *topic, index int32) *partition {

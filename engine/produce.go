@@ -38,6 +38,7 @@ func (e *Engine) Produce(m Message) error {
 		return ErrClosed
 	}
 	defer e.gate.leave()
+	unsure := e.isUnsure()
 	t, err := e.topic(m.Topic)
 	if err != nil {
 		return err
@@ -53,7 +54,7 @@ func (e *Engine) Produce(m Message) error {
 	partition := t.choose(&m)
 	*buf = record.AppendProduce((*buf)[:0], record.Produce{
 		Topic: t.info.Name, Incarnation: t.info.ID, Key: m.Key, Partition: partition,
-		CreatedMs: e.env.Wall().UnixMilli(), Payload: m.Payload,
+		CreatedMs: e.env.Wall().UnixMilli(), Payload: m.Payload, Unsure: unsure,
 	})
 	seq, err := e.wal.Append(*buf)
 	if err != nil {

@@ -36,6 +36,7 @@ func (e *Engine) ProduceBatch(topic string, messages []Message) error {
 		return ErrClosed
 	}
 	defer e.gate.leave()
+	unsure := e.isUnsure()
 	t, err := e.topic(topic)
 	if err != nil {
 		return err
@@ -54,14 +55,14 @@ func (e *Engine) ProduceBatch(topic string, messages []Message) error {
 	if err := e.space.Admit(len(messages), bytes); err != nil {
 		return err
 	}
-	return e.storeBatch(t, messages)
+	return e.storeBatch(t, messages, unsure)
 }
 
 // storeBatch appends the messages to the ingress log in one call.
-func (e *Engine) storeBatch(t *topic, messages []Message) error {
+func (e *Engine) storeBatch(t *topic, messages []Message, unsure bool) error {
 	b := encodedBatches.Get().(*encodedBatch)
 	defer b.free()
-	b.encode(t, messages, e.env.Wall().UnixMilli())
+	b.encode(t, messages, e.env.Wall().UnixMilli(), unsure)
 	first, err := e.wal.Append(b.records...)
 	if err != nil {
 		return produceError(err)
@@ -95,8 +96,8 @@ func (b *encodedBatch) free() {
 	}
 }
 
-func (b *encodedBatch) encode(t *topic, messages []Message, nowMs int64) {
-	rec := record.Produce{Topic: t.info.Name, Incarnation: t.info.ID, CreatedMs: nowMs}
+func (b *encodedBatch) encode(t *topic, messages []Message, nowMs int64, unsure bool) {
+	rec := record.Produce{Topic: t.info.Name, Incarnation: t.info.ID, CreatedMs: nowMs, Unsure: unsure}
 	size := len(messages) * record.ProduceSize(rec)
 	for i := range messages {
 		size += len(messages[i].Key) + len(messages[i].Payload)

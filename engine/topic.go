@@ -38,6 +38,7 @@ type topic struct {
 	gathering atomic.Int32 // partitions for which records wait in the dispatcher
 	// env.Instant until which a consumer is expected although no request is parked
 	wantedUntil atomic.Int64
+	quietUntil  atomic.Int64 // partition.quietUntil of the last commit to another node
 	// the name leads elsewhere; set before the dispatcher discards the messages of the topic
 	replaced atomic.Bool
 }

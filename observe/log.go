@@ -170,6 +170,15 @@ func lineOf(v engine.Event) (level slog.Level, text string, attrs []any) {
 		return slog.LevelWarn, "a commit to a partition takes more than a second", partitionAttrs(v.Key, "messages", v.Records)
 	case engine.DestinationBehind:
 		return slog.LevelWarn, "messages for a partition wait in the ingress log because it cannot take them", partitionAttrs(v.Key, "from", v.Seq)
+	case engine.DetourBegan:
+		return slog.LevelWarn, "a partition takes no messages; they go to another partition",
+			partitionAttrs(v.Key, "to", v.To, "error", v.Err)
+	case engine.DetourEnded:
+		return slog.LevelInfo, "messages no longer go to another partition",
+			partitionAttrs(v.Key, "to", v.To)
+	case engine.Inherited:
+		return slog.LevelWarn, "messages for a replaced topic go to its successor",
+			[]any{"topic", v.To.Topic, "old_id", v.From.Incarnation, "messages", len(v.Seqs)}
 	case engine.DestinationCaughtUp:
 		return slog.LevelInfo, "a partition has caught up with the ingress log", partitionAttrs(v.Key)
 	case engine.RecordHeld:

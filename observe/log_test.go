@@ -69,6 +69,9 @@ func TestLogLines(t *testing.T) {
 		{engine.Opened{New: true}, "INFO", []string{"the data directory is new"}},
 		{engine.Opened{}, "INFO", []string{"clean_stop=false"}},
 		{engine.ParkingEnded{Key: k}, "INFO", []string{"topic=orders partition=4"}},
+		{engine.DetourBegan{Key: k, To: 5}, "WARN", []string{"partition=4", "to=5"}},
+		{engine.DetourEnded{Key: k, To: 5}, "INFO", []string{"partition=4", "to=5"}},
+		{engine.Inherited{Seqs: []uint64{1, 2}}, "WARN", []string{"messages=2"}},
 		{engine.ParkedDiscarded{Key: k, Records: 7}, "INFO", []string{"topic=orders partition=4", "messages=7"}},
 		{engine.Consumer{Event: committer.WrittenOut{Key: ck, Err: planted}}, "WARN", []string{"topic=orders partition=4", "planted"}},
 		{engine.Consumer{Event: committer.WindowWritten{Key: ck, Err: planted}}, "WARN", []string{"planted"}},
@@ -88,7 +91,7 @@ func TestLogLines(t *testing.T) {
 // Events of every message or tick have the level debug.
 func TestLogIsQuiet(t *testing.T) {
 	often := []engine.Event{
-		engine.Accepted{}, engine.Dispatched{}, engine.Recognised{}, engine.Parked{}, engine.ParkedDelivered{}, engine.Checkpointed{}, engine.Leased{}, engine.Acked{}, engine.LeaseEnded{},
+		engine.Accepted{}, engine.Dispatched{}, engine.Recognised{}, engine.Rerouted{}, engine.Parked{}, engine.ParkedDelivered{}, engine.Checkpointed{}, engine.Leased{}, engine.Acked{}, engine.LeaseEnded{},
 		engine.LeasesExpired{}, engine.LeaseExtended{}, engine.HandleRefused{}, engine.PumpPutBack{}, engine.LeaseTableOpened{},
 		engine.WAL{Event: wal.BatchSynced{}}, engine.WAL{Event: wal.SegmentRolled{}}, engine.WAL{Event: wal.SegmentRemoved{}},
 		engine.WAL{Event: wal.CheckpointStored{}}, engine.WAL{Event: wal.CheckpointSynced{}},

@@ -23,9 +23,11 @@ import (
 //
 // An empty key is no key. Nothing follows the payload. Format 1 is what topics without an
 // incarnation id have; it is still read, and written for a record whose incarnation is empty.
+// Format 3 is format 2 for a record that is [Produce.Unsure]. Only nodes of a cluster write it.
 const (
 	produceFormat1 = 1
 	produceFormat2 = 2
+	produceFormat3 = 3
 )
 
 // Errors of ParseProduce.
@@ -45,12 +47,25 @@ type Produce struct {
 	Partition   int32  // never negative
 	CreatedMs   int64  // wall clock of the accepting node, unix milliseconds
 	Payload     []byte
+	// Unsure says that the node was out of touch with its cluster when it accepted the message. The
+	// incarnation may have ended before.
+	Unsure bool
+}
+
+func (p *Produce) format() byte {
+	switch {
+	case p.Unsure:
+		return produceFormat3
+	case p.Incarnation != "":
+		return produceFormat2
+	}
+	return produceFormat1
 }
 
 // ProduceSize returns the number of bytes that AppendProduce appends for p.
 func ProduceSize(p Produce) int {
 	n := 1 + 4 + len(p.Topic) + 4 + len(p.Key) + 4 + 8 + 4 + len(p.Payload)
-	if p.Incarnation != "" {
+	if p.format() != produceFormat1 {
 		n += 4 + len(p.Incarnation)
 	}
 	return n
@@ -64,12 +79,8 @@ func AppendProduce(dst []byte, p Produce) []byte {
 		panic(fmt.Sprintf("record: produce record for partition %d", p.Partition))
 	}
 	dst = slices.Grow(dst, ProduceSize(p)) // once, not at each field
-	if p.Incarnation == "" {
-		dst = append(dst, produceFormat1)
-		dst = appendString(dst, p.Topic)
-	} else {
-		dst = append(dst, produceFormat2)
-		dst = appendString(dst, p.Topic)
+	dst = appendString(append(dst, p.format()), p.Topic)
+	if p.format() != produceFormat1 {
 		dst = appendString(dst, p.Incarnation)
 	}
 	dst = appendString(dst, p.Key)
@@ -89,12 +100,12 @@ func ParseProduceLike(b []byte, like Produce) (p Produce, err error) {
 		return p, errProduceShort
 	}
 	format := b[0]
-	if format != produceFormat1 && format != produceFormat2 {
+	if format < produceFormat1 || format > produceFormat3 {
 		return p, errProduceFormat
 	}
 	topic, b, ok := cutString(b[1:])
 	var incarnation []byte
-	if ok && format == produceFormat2 {
+	if ok && format != produceFormat1 {
 		incarnation, b, ok = cutString(b)
 	}
 	if ok {
@@ -114,7 +125,7 @@ func ParseProduceLike(b []byte, like Produce) (p Produce, err error) {
 	if len(b) != 0 {
 		return Produce{}, errProduceTrailing
 	}
-	p.Partition = int32(partition)
+	p.Partition, p.Unsure = int32(partition), format == produceFormat3
 	p.Topic, p.Incarnation = sameString(topic, like.Topic), ident.Incarnation(sameString(incarnation, string(like.Incarnation)))
 	return p, nil
 }

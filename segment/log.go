@@ -113,7 +113,8 @@ type Log struct {
 	poison  error      // *PoisonedError once latched
 	// sources is how far the log has the records of each ingress log. The most recent one is last.
 	sources []record.Ceiling
-	readers int // reads between enter and leave
+	senders []*sender // of CommitOnce
+	readers int       // reads between enter and leave
 	// sealed segments with an open file or an index, least recently used first
 	hot    []*segment
 	cache  cache       // decoded blocks

@@ -40,7 +40,7 @@ env, internal/agemark < engine/age # the age of a message depends on clocks alon
 vfs < engine/openfiles # descriptors are counted, whatever the files hold
 dispatch, waitqueue, engine/diskspace, engine/age, engine/openfiles < engine # the engine runs inside the simulator: no socket, no simulator, no front
 wal, segment, committer, metastore, internal/cleanmark, internal/agemark < inspect # files are read without a broker, in the words of their owners; it runs nothing
-record < cluster/wire # bytes between nodes are fuzzed without any world
+segment < cluster/wire # bytes between nodes are fuzzed without any world
 env, cluster/wire < cluster/rpc # calls know no queue and no socket, so both worlds run them
 env < cluster/tcp # sockets and TLS carry bytes; the simulator replaces only this
 engine, cluster/rpc < cluster/consume # consumers need owners and calls, and nothing else of a node

@@ -1,0 +1,152 @@
+package cluster
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"narad/cluster/rpc"
+	"narad/cluster/wire"
+	"narad/dispatch"
+	"narad/engine"
+	"narad/metastore"
+	"narad/segment"
+)
+
+const (
+	// commitBudget is long, because a slow commit that counts as failed is stored twice after a
+	// reroute. The session notices a silent peer much earlier.
+	commitBudget = 30 * time.Second
+	// knockBudget is for the empty commit that precedes the records if the owner was unreachable.
+	knockBudget = 250 * time.Millisecond
+	// commitLag is how long an owner waits for the version of the metastore that the sender has.
+	commitLag = time.Second
+)
+
+// commitSender implements [engine.Owners]. The engine calls it before Node.Engine is set.
+type commitSender struct {
+	store metastore.Store
+	calls *rpc.Endpoint
+	self  string
+}
+
+// assignmentAt returns the home of a partition, if the state has its incarnation.
+func assignmentAt(s *metastore.State, at engine.Address) (metastore.Assignment, bool) {
+	topic, _ := s.Topic(at.Topic)
+	all := s.Assignments(at.Topic)
+	if topic.ID != at.Incarnation || int(at.Partition) >= len(all) {
+		return metastore.Assignment{}, false
+	}
+	return all[at.Partition], true
+}
+
+func (s commitSender) Reach(at engine.Address) dispatch.Reach {
+	state := s.store.State()
+	home, found := assignmentAt(state, at)
+	switch owner, _ := state.Member(home.Owner); {
+	case !found || home.Owner == s.self:
+		return dispatch.Unreachable
+	case !owner.Alive():
+		return dispatch.Dead
+	case s.calls.Unreachable(home.Owner):
+		return dispatch.Unreachable
+	}
+	return dispatch.Remote
+}
+
+func (s commitSender) Send(c engine.Commit) (engine.Receipt, error) {
+	state := s.store.State()
+	home, found := assignmentAt(state, c.At)
+	if !found || home.Owner == s.self {
+		return engine.Receipt{}, fmt.Errorf("%w: %w", dispatch.ErrNotStored, errLagging)
+	}
+	request := wire.Commit{
+		Topic: c.At.Topic, Incarnation: c.At.Incarnation, Partition: c.At.Partition,
+		Epoch: home.Epoch, Version: state.Sequence(), Find: c.Find,
+	}
+	call := rpc.Call{Peer: home.Owner, Op: wire.OpCommit, Body: &request, Budget: knockBudget}
+	// Records that waited for a dial would hold a slot of the dispatcher and miss their reroute.
+	if len(c.Records) > 0 && s.calls.Unreachable(home.Owner) {
+		if err := s.calls.Call(call, nil); errors.Is(err, rpc.ErrNotSent) {
+			return engine.Receipt{}, commitFailure(home.Owner, err)
+		}
+	}
+	request.Records, call.Budget = c.Records, commitBudget
+	var reply wire.Committed
+	if err := s.calls.Call(call, &reply); err != nil {
+		return engine.Receipt{}, commitFailure(home.Owner, err)
+	}
+	return engine.Receipt(reply), nil
+}
+
+// commitFailure tells the dispatcher what a failed call means.
+func commitFailure(owner string, err error) error {
+	switch status := wire.StatusOf(err); {
+	case status == wire.Conflict:
+		return fmt.Errorf("%w: node %s: %w", dispatch.ErrLater, owner, err)
+	case status == wire.Elsewhere:
+		return fmt.Errorf("%w: node %s: %w", dispatch.ErrNotStored, owner, err)
+	case status != 0:
+		return fmt.Errorf("node %s: %w", owner, err)
+	case errors.Is(err, rpc.ErrNotSent):
+		return fmt.Errorf("%w: %w", dispatch.ErrNotStored, err)
+	}
+	return err
+}
+
+func (n *Node) serveCommit(r *rpc.Request) (wire.Message, error) {
+	var m wire.Commit
+	if err := r.Decode(&m); err != nil {
+		return nil, err
+	}
+	if err := checkCommit(&m); err != nil {
+		return nil, err
+	}
+	c := engine.Commit{
+		At:    engine.Address{Topic: m.Topic, Incarnation: m.Incarnation, Partition: m.Partition},
+		Epoch: m.Epoch, Records: m.Records, Find: m.Find, Abandoned: r.Cancelled,
+	}
+	current := n.Followed() >= m.Version
+	receipt, err := n.CommitHere(c)
+	if !current && isMisdirected(err) {
+		current = n.AwaitFollowed(m.Version, min(r.Deadline, n.env.Now().Add(commitLag)))
+		receipt, err = n.CommitHere(c)
+	}
+	switch {
+	case err == nil:
+		return (*wire.Committed)(&receipt), nil
+	case current && (errors.Is(err, engine.ErrFrozen) || isOtherTopic(err)):
+		// The freeze ends soon, and a sibling has the same incarnation: a reroute would not help.
+		return nil, wire.Errorf(wire.Conflict, "%v", err)
+	case isMisdirected(err):
+		return nil, wire.Errorf(wire.Elsewhere, "%v", err)
+	}
+	return nil, err
+}
+
+// checkCommit refuses records that no produce would have accepted.
+func checkCommit(m *wire.Commit) error {
+	if m.Epoch == 0 {
+		return wire.Errorf(wire.Invalid, "the commit names no epoch")
+	}
+	for i := range m.Records {
+		if !m.Find && !isMessage(&m.Records[i]) {
+			return wire.Errorf(wire.Invalid, "record %d of the commit is empty or too large", i)
+		}
+	}
+	return nil
+}
+
+func isMessage(r *segment.Record) bool {
+	return len(r.Payload) > 0 && len(r.Payload) <= engine.MaxPayload && len(r.Key) <= engine.MaxKey
+}
+
+func isOtherTopic(err error) bool {
+	return errors.Is(err, engine.ErrTopicNotFound) || errors.Is(err, engine.ErrTopicChanged)
+}
+
+// isMisdirected reports whether a later version of the metastore may end the error.
+func isMisdirected(err error) bool {
+	return isOtherTopic(err) || errors.Is(err, engine.ErrElsewhere) ||
+		errors.Is(err, engine.ErrFrozen) || errors.Is(err, engine.ErrNotPlaced)
+}

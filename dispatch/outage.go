@@ -1,0 +1,122 @@
+package dispatch
+
+import (
+	"errors"
+	"time"
+
+	"narad/env"
+)
+
+// RerouteAfter is how long commits to a partition fail before its messages go to a sibling (TIM-07).
+const RerouteAfter = 3 * time.Second
+
+const (
+	probeEvery = time.Second
+	// probation is how long a partition must answer probes before its outage ends without a commit.
+	probation = 5 * time.Second
+)
+
+// outage is the state of a partition whose last commit failed. Dispatcher.mu guards it.
+//
+//	         failure            3 s          a probe is answered
+//	healthy ────────► failing ───────► away ─────────────────────► on probation
+//	   ▲                 │               ▲─────────── failure ──────────┤
+//	   └─────────────────┴──────────── a commit succeeds ───────────────┘
+//
+// An answered probe does not end the outage, because an empty commit succeeds on a full disk too.
+type outage struct {
+	since    env.Instant // when the first failed attempt began
+	why      error
+	answered env.Instant // of the first answered probe after the last failure, or env.Forever
+	// doubtBelow bounds the sequence numbers that the partition may have stored unconfirmed.
+	doubtBelow uint64
+}
+
+// noteFailure begins or prolongs an outage. It returns nil if the error is no reason to reroute, or
+// if the partition has no siblings. It needs d.mu.
+func (d *Dispatcher) noteFailure(at Address, began env.Instant, why error) *outage {
+	if errors.Is(why, ErrLater) || !d.hasSiblings(at) {
+		return nil
+	}
+	o := d.outages[at]
+	if o == nil {
+		o = &outage{since: began, doubtBelow: d.inherited}
+		d.outages[at] = o
+		d.tasks.Go("probe", func() { d.probe(at, o) })
+	}
+	o.why, o.answered = why, env.Forever
+	return o
+}
+
+// endOutage needs d.mu.
+func (d *Dispatcher) endOutage(at Address) { delete(d.outages, at) }
+
+// hasSiblings needs d.mu.
+func (d *Dispatcher) hasSiblings(at Address) bool {
+	n := d.opts.Router.Partitions(at)
+	return n > 1 && at.Partition < n
+}
+
+// isAway reports whether the messages for dest should go elsewhere (WAL-21). It needs d.mu.
+func (d *Dispatcher) isAway(dest Destination) bool {
+	o := d.outages[dest.Address()]
+	return dest.Reach() == Dead ||
+		o != nil && o.answered == env.Forever && d.now() >= o.since.Add(RerouteAfter)
+}
+
+// isLive reports whether dest may take the messages of a sibling (WAL-22). It needs d.mu.
+func (d *Dispatcher) isLive(dest Destination) bool {
+	o, q, reach := d.outages[dest.Address()], d.queues[dest], dest.Reach()
+	return (reach == Here || reach == Remote) &&
+		(o == nil || o.answered != env.Forever) && (q == nil || !q.hung && !q.postponed)
+}
+
+// choose returns home, or the next live sibling if home is away and has one. It needs d.mu.
+func (d *Dispatcher) choose(home Destination) Destination {
+	if !d.isAway(home) {
+		return home
+	}
+	at := home.Address()
+	n := d.opts.Router.Partitions(at)
+	for range n - 1 {
+		at.Partition = (at.Partition + 1) % n
+		if sibling, err := d.route(at); err == nil && d.isLive(sibling) {
+			return sibling
+		}
+	}
+	return home
+}
+
+// probe is the task of an outage. It sends empty commits, so no message waits for their answer.
+func (d *Dispatcher) probe(at Address, o *outage) {
+	// The first reroute comes before the first probe.
+	for next := o.since.Add(RerouteAfter); !d.halted.WaitUntil(next.Add(probeEvery)); next = d.now() {
+		dest := d.toProbe(at, o)
+		if dest == nil {
+			return
+		}
+		_, err := dest.Commit(nil)
+		d.mu.Lock()
+		if err == nil {
+			o.answered = min(o.answered, d.now())
+		} else {
+			o.why, o.answered = err, env.Forever
+		}
+		d.mu.Unlock()
+	}
+}
+
+// toProbe returns the destination of an outage, or nil when the outage is over.
+func (d *Dispatcher) toProbe(at Address, o *outage) Destination {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.outages[at] != o {
+		return nil
+	}
+	dest, err := d.route(at)
+	if err != nil || d.now().Add(-probation) >= o.answered {
+		d.endOutage(at)
+		return nil
+	}
+	return dest
+}

@@ -1,0 +1,182 @@
+package dispatch
+
+import (
+	"errors"
+	"time"
+
+	"narad/segment"
+)
+
+// shipment is a run of messages from one ingress log on its way to a partition, from a queue or
+// from a parked log. One task works on it.
+type shipment struct {
+	records []segment.Record // not placed yet
+	unsure  map[uint64]bool  // by sequence number: see [record.Produce]
+	queue   *sendQueue       // that has the records in flight; nil for a parked log
+
+	// The outcome. It counts only if the whole shipment succeeds.
+	placed  []placement
+	dropped []uint64 // their topic was deleted
+}
+
+// placement says which records of a shipment a partition has.
+type placement struct {
+	at Address
+	segment.Receipt
+	stored []segment.Record // from Base on
+}
+
+func (s *shipment) add(r segment.Record, unsure bool) {
+	s.records = append(s.records, r)
+	if !unsure {
+		return
+	}
+	if s.unsure == nil {
+		s.unsure = make(map[uint64]bool)
+	}
+	s.unsure[r.Origin.Seq] = true
+}
+
+// span returns the lowest sequence number of the records, and the number behind the highest.
+func (s *shipment) span() (lowest, next uint64) {
+	lowest = ^uint64(0)
+	for _, r := range s.records {
+		lowest, next = min(lowest, r.Origin.Seq), max(next, r.Origin.Seq+1)
+	}
+	return lowest, next
+}
+
+func (s *shipment) seqs() []uint64 {
+	seqs := make([]uint64, len(s.records))
+	for i, r := range s.records {
+		seqs[i] = r.Origin.Seq
+	}
+	return seqs
+}
+
+// send stores the records of a shipment in their home, in a sibling of it, or in the successor of
+// their topic. An empty shipment finds out whether that would work.
+func (d *Dispatcher) send(home Destination, s *shipment) error {
+	err := d.sendInTopic(home, s)
+	if err == nil || d.opts.Ended == nil {
+		return err
+	}
+	heir, ended := d.opts.Ended(home.Address())
+	if !ended {
+		return err
+	}
+	d.mu.Lock()
+	if q := d.queues[home]; q != nil {
+		q.passing = true
+	}
+	d.mu.Unlock()
+	return d.bequeath(home.Address(), heir, s)
+}
+
+// bequeath handles records whose incarnation has ended. An unsure node may have accepted a record
+// after that end, so such a record goes to the topic that has the name now.
+func (d *Dispatcher) bequeath(from, heir Address, s *shipment) error {
+	var kept []segment.Record
+	for _, r := range s.records {
+		if heir != (Address{}) && s.unsure[r.Origin.Seq] {
+			kept = append(kept, r)
+		} else {
+			s.dropped = append(s.dropped, r.Origin.Seq)
+		}
+	}
+	if s.records = kept; len(kept) == 0 {
+		return nil
+	}
+	dest, err := d.lookUp(heir)
+	if err != nil {
+		return err
+	}
+	d.emit(Inherited{from, heir, s.seqs()})
+	return d.sendInTopic(dest, s)
+}
+
+// sendInTopic commits the records that no earlier attempt has left in another partition.
+func (d *Dispatcher) sendInTopic(home Destination, s *shipment) error {
+	d.mu.Lock()
+	to := d.choose(home)
+	doubted := d.doubted(home, to, s)
+	d.mu.Unlock()
+	for _, dest := range doubted {
+		if err := d.findAt(dest, s); err != nil || len(s.records) == 0 {
+			return err
+		}
+	}
+	if to != home && len(s.records) > 0 {
+		return d.reroute(home.Address(), to, s)
+	}
+	return d.commitAt(to, s)
+}
+
+// findAt takes the records that dest has out of the shipment. A destination that is away is not
+// waited for: its records may be stored twice (WAL-20).
+func (d *Dispatcher) findAt(dest Destination, s *shipment) error {
+	began := d.call(dest, s)
+	had, err := dest.Find(s.records)
+	if err == nil {
+		s.placed = append(s.placed, placement{at: dest.Address(), Receipt: segment.Receipt{Had: had}})
+		s.records = segment.Without(s.records, had)
+		return nil
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.noteFailure(dest.Address(), began, err); d.isAway(dest) {
+		return nil
+	}
+	return err
+}
+
+// commitAt makes one attempt, and keeps the health of the destination up to date.
+func (d *Dispatcher) commitAt(dest Destination, s *shipment) error {
+	at, began := dest.Address(), d.call(dest, s)
+	receipt, err := dest.Commit(s.records)
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if err != nil {
+		if o := d.noteFailure(at, began, err); o != nil && mayBeStored(err) {
+			_, next := s.span()
+			o.doubtBelow = max(o.doubtBelow, next)
+		}
+		return err
+	}
+	if len(s.records) > 0 {
+		d.endOutage(at)
+	}
+	s.placed = append(s.placed, placement{at, receipt, segment.Without(s.records, receipt.Had)})
+	return nil
+}
+
+func mayBeStored(err error) bool {
+	return err != nil && !errors.Is(err, ErrNotStored) && !errors.Is(err, ErrLater)
+}
+
+// report emits the events of a shipment that has succeeded.
+func (d *Dispatcher) report(s *shipment, took time.Duration) {
+	if !d.listening() {
+		return
+	}
+	for _, seq := range s.dropped {
+		d.emit(RecordDiscarded{seq})
+	}
+	for _, p := range s.placed {
+		key, bytes := p.at.key(), int64(0)
+		if d.detailed() {
+			for _, r := range p.Had {
+				d.emit(Recognised{key, r.Origin.Seq, r.Offset, p.at.Incarnation})
+			}
+			for i, r := range p.stored {
+				d.emit(Dispatched{key, r.Origin.Seq, p.Base + int64(i), p.at.Incarnation})
+			}
+		}
+		for _, r := range p.stored {
+			bytes += int64(len(r.Key) + len(r.Payload))
+		}
+		if len(p.Had)+len(p.stored) > 0 {
+			d.emit(Stored{key, len(p.stored), bytes, took})
+		}
+	}
+}

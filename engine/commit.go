@@ -1,0 +1,99 @@
+package engine
+
+import (
+	"errors"
+	"fmt"
+
+	"narad/dispatch"
+	"narad/segment"
+)
+
+// Commit asks a partition to store records that were accepted before, here or on another node.
+type Commit struct {
+	At    Address
+	Epoch uint64 // of the assignment that the sender knows; 0: any
+	// Records come from one ingress log. The partition leaves out each origin that it has.
+	Records []segment.Record
+	// Find stores nothing: the receipt only lists the records that the partition has.
+	Find bool
+	// Abandoned, if set, reports whether the sender has given up. Nothing is stored then.
+	Abandoned func() bool
+}
+
+// Receipt is the answer to a [Commit].
+type Receipt struct {
+	segment.Receipt
+	Awaited bool // consumers waited for the topic at the owner
+}
+
+// Owners is the way to the partitions of other nodes.
+type Owners interface {
+	// Reach says whether the owner of a partition can be reached. It must not block.
+	Reach(Address) dispatch.Reach
+	// Send passes a commit to the owner. Its errors are those of a [dispatch.Destination].
+	Send(Commit) (Receipt, error)
+}
+
+// CommitHere stores records in a partition of this node. After a nil error they are durable and
+// visible. Nothing was stored after ErrTopicNotFound, ErrTopicChanged (another incarnation),
+// ErrElsewhere (another owner or epoch), ErrFrozen and ErrClosed.
+func (e *Engine) CommitHere(c Commit) (Receipt, error) {
+	if !e.gate.enter() {
+		return Receipt{}, ErrClosed
+	}
+	defer e.gate.leave()
+	p, err := (&router{engine: e}).find(c.At)
+	if err != nil {
+		return Receipt{}, err
+	}
+	awaited := p.topic.awaited(e.env.Now()) // the commit ends the wait
+	receipt, err := p.commit(c)
+	if errors.Is(err, errRetired) {
+		err = ErrTopicChanged
+	}
+	return Receipt{receipt, awaited}, err
+}
+
+// commit is the only way into a partition log. No freeze or move comes between the check of the
+// epoch and the end of the commit. A log whose failure is lasting is dropped, so that the next
+// attempt recovers it from disk.
+func (p *partition) commit(c Commit) (r segment.Receipt, err error) {
+	if err := p.beginCommit(c.Epoch); err != nil {
+		return r, err
+	}
+	defer p.endCommit()
+	log, err := p.openLog()
+	if err != nil {
+		return r, err
+	}
+	if c.Find {
+		r.Had, err = log.Find(c.Records)
+	} else {
+		r, err = log.CommitOnce(c.Records, c.Abandoned)
+	}
+	if err != nil && log.Err() != nil {
+		p.dropLog(log)
+	}
+	return r, err
+}
+
+// send passes a commit of this node's dispatcher to the partition, wherever it is.
+func (p *partition) send(c Commit) (segment.Receipt, error) {
+	if p.here() {
+		receipt, err := p.commit(c)
+		if errors.Is(err, ErrFrozen) {
+			err = fmt.Errorf("%w: %w", dispatch.ErrLater, err)
+		}
+		return receipt, err
+	}
+	e := p.topic.engine
+	c.At = p.Address()
+	receipt, err := e.opts.Cluster.Send(c)
+	until := e.env.Now()
+	if err == nil && !receipt.Awaited {
+		until = until.Add(wantedFor)
+	}
+	p.quietUntil.Store(int64(until))
+	p.topic.quietUntil.Store(int64(until))
+	return receipt.Receipt, err
+}
