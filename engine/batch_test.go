@@ -65,7 +65,7 @@ func TestEncodedBatch(t *testing.T) {
 		for i := range messages {
 			messages[i] = Message{Partition: int32(i % 7), Key: fmt.Appendf(nil, "key %d", i)[:i%8%6], Payload: bytes.Repeat([]byte{byte(i + n)}, 1+i%300)}
 		}
-		b.encode(topic, messages, int64(n))
+		b.encode(topic, messages, int64(n), false)
 		require.Len(t, b.records, n)
 		require.Len(t, b.partitions, n)
 		for i, m := range messages {
