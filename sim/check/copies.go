@@ -59,7 +59,7 @@ func (n *Node) recommitted(p *partition, v engine.Dispatched) {
 	if v.Seq < n.log.recoveredAt && !n.parked.ever[v.Seq] {
 		n.failPart(p, model.Violate("INV-15", "record %d was committed again, the checkpoint recovered is %d", v.Seq, n.log.recoveredAt))
 	}
-	if at, again := n.log.storedAs[v.Seq]; again && !at.mayBeGone() {
+	if at, again := n.log.storedAs[v.Seq]; again && !at.mayBeGone() && !n.mayBeInBoth(v.Seq, at, p) {
 		n.failPart(p, model.Violate("INV-15", "record %d is stored as offset %d, and was stored once more as offset %d", v.Seq, at.offset, v.Offset))
 	}
 	n.log.storedAs[v.Seq] = location{p, v.Offset}
@@ -78,6 +78,7 @@ func (n *Node) recognised(p *partition, v engine.Recognised) {
 	at, told := n.log.storedAs[v.Seq]
 	seq, taken := p.stored.seqs[v.Offset]
 	switch {
+	case told && at.p != p && n.wasRerouted(v.Seq) && (!taken || seq == v.Seq): // the other copy
 	case told && (at.p != p || at.offset != v.Offset) && !at.mayBeGone():
 		n.failPart(p, model.Violate("INV-15", "record %d is stored as offset %d, and was taken for offset %d", v.Seq, at.offset, v.Offset))
 	case taken && seq != v.Seq, v.Offset >= p.model.HW:
@@ -137,7 +138,7 @@ func (m *Messages) Copies() error {
 			if c.p.succeeds || c.p.gone {
 				continue
 			}
-			if !c.mayBeGone() {
+			if !c.mayBeGone() && !m.tookDetour(e, c.p.key.Partition) {
 				whole++
 			}
 			seq, confirmed := c.p.stored.seqs[c.offset]

@@ -15,7 +15,8 @@ import (
 
 // Messages holds every message that the clients of a world tried to produce.
 type Messages struct {
-	list []message
+	list    []message
+	detours []detour
 	// Now returns the true time; nil: always 0.
 	Now  func() int64
 	gone map[topicOf]int64 // true time at which the newest deleted incarnation was gone
@@ -197,7 +198,7 @@ func (m *Messages) provenance(node string, d *engine.Delivery) (int, error) {
 		return 0, model.Violate("INV-01", "message %d was delivered with other bytes than it was produced with", id)
 	case !bytes.Equal(e.address.Key, d.Key):
 		return 0, model.Violate("INV-01", "message %d was produced with the key %q and delivered with %q", id, e.address.Key, d.Key)
-	case !e.address.leadsTo(d.Partition):
+	case !e.address.leadsTo(d.Partition) && !m.tookDetour(e, d.Partition):
 		return 0, model.Violate("INV-01", "message %d, key %q, was sent to partition %d and delivered from %d, the topic has %d to %d (WAL-24)",
 			id, e.address.Key, e.address.Partition, d.Partition, e.address.Fewest, e.address.Most)
 	}

@@ -47,6 +47,7 @@ type Node struct {
 	order       []*partition
 	log         walShadow
 	parked      parkedShadow
+	reroutes    rerouteShadow
 	tail        walTail
 	waiters     map[topicKey]*waitShadow // of the current life
 	topics      []topicKey               // the keys of waiters, in the order of their first event
@@ -234,6 +235,7 @@ func (n *Node) see(v engine.Event) {
 	n.moved(v)
 	n.seeExpected(v)
 	n.seeParked(v)
+	n.seeRerouted(v)
 	switch v := v.(type) {
 	case engine.Opened:
 		n.serving, n.booted = true, n.World.Now()

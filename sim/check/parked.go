@@ -34,6 +34,8 @@ func (n *Node) seeParked(v engine.Event) {
 		delete(s.left, v.Seq)
 	case engine.Recognised:
 		delete(s.left, v.Seq)
+	case engine.RecordDiscarded:
+		delete(s.left, v.Seq)
 	case engine.ParkedDelivered:
 		n.Goals["parked and delivered"] += v.Records
 	case engine.ParkingEnded:

@@ -69,6 +69,9 @@ func newPart(key engine.Key, t engine.Topic) *partition {
 // inOrder checks that, within a life, no record overtakes an earlier one of the same partition
 // (ORD-02).
 func (n *Node) inOrder(p *partition, v engine.Dispatched) {
+	if n.wasRerouted(v.Seq) {
+		return
+	}
 	if v.Seq <= p.dispatched && n.Incarnation(v.Key.Topic) == p.topic.ID && !p.succeeds {
 		n.failPart(p, model.Violate("ORD-02", "record %d was committed after record %d of the same partition", v.Seq, p.dispatched))
 	}
