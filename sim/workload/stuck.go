@@ -71,7 +71,7 @@ func stuckPartition(s *stage) {
 	r, n := s.run, s.node
 	s.put(0) // this creates its log
 	s.ack(s.must("INV-02", 0))
-	r.e.Sleep(3 * time.Second) // the ack is durable
+	r.e.Sleep(s.wait()) // the ack is durable
 	s.fails(refuses(s.dir(0)+"/", r.w.Choose(2) == 0))
 	n.failing = true
 	for range 3 {
@@ -81,7 +81,7 @@ func stuckPartition(s *stage) {
 	for range 2 {
 		s.put(1)
 		s.ack(s.must("INV-31", 1))
-		r.e.Sleep(3 * time.Second) // the ack is durable
+		r.e.Sleep(s.wait()) // the ack is durable
 		s.leave()
 		if h, err := s.take(1, 0); err == nil {
 			r.fail("REC-07", "%s: offset %d of a healthy partition came again after its ack was durable, while another partition takes nothing", n.name, h.handle.Offset)
