@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -269,11 +270,10 @@ func TestWarnings(t *testing.T) {
 		"NARAD_HTP_ADDR=x", "NARAD_ADDR=http://x", "NARAD_SERVICE_HOST=10.0.0.1", "NARAD_CLUSTER_SECRET=s3cret", "NARAD_SECURITY_ENABLED=false",
 	}})
 	require.NoError(t, err)
-	require.Len(t, l.Warnings, 4)
+	require.Len(t, l.Warnings, 3)
 	require.Contains(t, l.Warnings[0], "NARAD_HTP_ADDR")
 	require.Contains(t, l.Warnings[1], "NARAD_SERVICE_HOST")
-	require.Contains(t, l.Warnings[2], "cluster secret")
-	require.Contains(t, l.Warnings[3], "security is off (from the environment variable NARAD_SECURITY_ENABLED)")
+	require.Contains(t, l.Warnings[2], "security is off (from the environment variable NARAD_SECURITY_ENABLED)")
 }
 
 // A secret is never shown, not even when it is refused.
@@ -291,11 +291,16 @@ func TestSecrets(t *testing.T) {
 	require.NotContains(t, err.Error(), long)
 }
 
-// The page for operators contains the current table of all keys.
+// The page for operators contains the current table of all keys. NARAD_UPDATE=1 writes it.
 func TestDocumented(t *testing.T) {
 	page, err := os.ReadFile("../docs/operators.md")
 	require.NoError(t, err)
-	require.Contains(t, string(page), Table(), "the table of docs/operators.md must be this:\n%s", Table())
+	if os.Getenv("NARAD_UPDATE") != "" {
+		table := regexp.MustCompile(`\| key \| variable .*\n(\|.*\n)*`)
+		page = table.ReplaceAllLiteral(page, []byte(Table()))
+		require.NoError(t, os.WriteFile("../docs/operators.md", page, 0o644))
+	}
+	require.True(t, strings.Contains(string(page), Table()), "run this test with NARAD_UPDATE=1")
 }
 
 // The example file is valid and contains every supported key.

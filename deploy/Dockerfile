@@ -13,7 +13,7 @@ COPY --from=build /narad /usr/local/bin/narad
 COPY --from=build --chown=nonroot:nonroot /data /var/lib/narad
 ENV NARAD_DATA_DIR=/var/lib/narad
 VOLUME /var/lib/narad
-EXPOSE 7942
+EXPOSE 7942 7943
 STOPSIGNAL SIGTERM
 # There is no HEALTHCHECK because the image has no shell. Let the orchestrator request /healthz and
 # /readyz.
