@@ -192,7 +192,7 @@ func TestUsage(t *testing.T) {
 		{"ctx add", "needs one name"},
 		{"--ctx=absent topic ls", "no context"},
 		{"-p x --password-stdin topic ls", "not both"},
-		{"cluster decommission n --dry-run --cancel", "not both"},
+		{"cluster decommission n --dry-run --cancel", "only one of"},
 		{"cluster moves abort t", "a topic and a partition"},
 		{"remote add r --ca-file=x --no-ca", "not both"},
 		{"pub", "needs a topic"},

@@ -30,7 +30,7 @@
 //
 //	connect.go, contexts.go  choice of the server and the credentials
 //	topic.go, schema.go, children.go, report.go, backlog.go, pub.go, sub.go, replay.go, bench.go,
-//	user.go, cluster.go, inspect.go  the commands
+//	user.go, cluster*.go, moves.go, decommission.go, remote.go, inspect.go  the commands
 //	interrupt.go             signals of commands
 //	terminal.go              output, questions and progress
 //	printable.go             shows text from others safely in a terminal

@@ -59,11 +59,15 @@ describes all keys. --print-config shows the effective values and where they com
 		Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return r.run(cmd.Flags(), config.Sources{}) },
 	}
-	r.commonFlags(cmd.Flags())
-	for _, f := range serveFlags {
-		cmd.Flags().String(f.name, "", f.usage)
-	}
+	r.allFlags(cmd.Flags())
 	return cmd
+}
+
+func (r *serveRun) allFlags(flags *pflag.FlagSet) {
+	r.commonFlags(flags)
+	for _, f := range serveFlags {
+		flags.String(f.name, "", f.usage)
+	}
 }
 
 func (r *serveRun) commonFlags(f *pflag.FlagSet) {

@@ -1,0 +1,73 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+)
+
+func (a *app) clusterStatusCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "status", Short: "Ask each node, and say whether the cluster is healthy", Args: noArgs,
+		Long: `Ask each node, and say whether the cluster is healthy: it has a leader, and each member
+answers and has a vote. Otherwise the exit status is 1.`,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			var list memberList
+			if _, err := a.askCluster(cmd.Context(), membersPath, true, &list); err != nil {
+				return err
+			}
+			if err := a.printMembers(list); err != nil {
+				return err
+			}
+			troubles := list.troubles()
+			lines := append(list.work(), troubles...)
+			if len(troubles) == 0 {
+				lines = append(lines, "The cluster is healthy.")
+			}
+			err := a.print("\n%s\n", strings.Join(lines, "\n"))
+			if err == nil && len(troubles) > 0 {
+				return errors.New("the cluster is not healthy")
+			}
+			return err
+		},
+	}
+}
+
+// troubles returns a sentence for each fault.
+func (l memberList) troubles() (lines []string) {
+	if !slices.ContainsFunc(l.Members, func(m listedMember) bool { return m.Leader }) {
+		lines = append(lines, "No node leads, so topics and users cannot be changed.")
+	}
+	for _, m := range l.Members {
+		switch {
+		case m.StatusError != "":
+			lines = append(lines, fmt.Sprintf(
+				"%s does not answer. Its messages wait for its return (%s).", m.ID, m.StatusError))
+		case m.Status != "alive":
+			lines = append(lines, m.ID+" answers, but its heartbeats do not reach the leader.")
+		case !m.Voter && !m.Draining:
+			lines = append(lines, m.ID+" has no vote yet.")
+		}
+	}
+	for _, m := range l.Joining {
+		lines = append(lines, m.ID+" has begun to join and is not a member yet.")
+	}
+	return lines
+}
+
+// work returns a sentence for each change that is under way.
+func (l memberList) work() (lines []string) {
+	for _, m := range l.Members {
+		if m.Outbound > 0 {
+			lines = append(lines, fmt.Sprintf("%s is giving away %d of its %d partitions.",
+				m.ID, m.Outbound, m.Partitions))
+		}
+		for _, r := range m.Blocked {
+			lines = append(lines, fmt.Sprintf("The decommission of %s waits: %s.", m.ID, r.Message))
+		}
+	}
+	return lines
+}

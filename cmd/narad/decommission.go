@@ -1,0 +1,104 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"narad/client"
+)
+
+const decommissionPoll = 500 * time.Millisecond
+
+// decommission is one run of "cluster decommission".
+type decommission struct {
+	*app
+	dryRun, cancel, forget, wait, force bool
+}
+
+func (a *app) decommissionCommand() *cobra.Command {
+	d := decommission{app: a}
+	cmd := &cobra.Command{
+		Use: "decommission NODE", Short: "Move all partitions away from a node, and remove it",
+		Args: args(1, 1, "the name of one node"),
+		RunE: func(cmd *cobra.Command, names []string) error { return d.run(cmd.Context(), names[0]) },
+	}
+	f := cmd.Flags()
+	f.BoolVar(&d.dryRun, "dry-run", false, "only list the obstacles")
+	f.BoolVar(&d.cancel, "cancel", false, "keep the node: cancel an earlier decommission")
+	f.BoolVar(&d.wait, "wait", false, "show the progress until the node has left")
+	f.BoolVar(&d.forget, "forget", false, "remove a dead node, and give its messages up")
+	f.BoolVarP(&d.force, "force", "f", false, "do not ask before --forget")
+	return cmd
+}
+
+func (d *decommission) run(ctx context.Context, node string) error {
+	path := memberPath(node, "decommission")
+	modes := []bool{d.dryRun, d.cancel, d.forget, d.wait}
+	switch {
+	case len(slices.DeleteFunc(modes, func(set bool) bool { return !set })) > 1:
+		return usagef("use only one of --dry-run, --cancel, --forget and --wait")
+	case d.dryRun:
+		return d.send(ctx, http.MethodPost, path, url.Values{"dry_run": {"true"}}, nil)
+	case d.cancel:
+		return d.send(ctx, http.MethodDelete, path, nil, nil)
+	case d.forget:
+		return d.giveUp(ctx, node)
+	}
+	c, err := d.client()
+	if err != nil {
+		return err
+	}
+	if err := c.Call(ctx, http.MethodPost, path, nil, nil, nil); err != nil {
+		return err
+	}
+	if d.wait {
+		return d.follow(ctx, c, node)
+	}
+	d.note(`%s is draining; keep it running while "narad cluster status" lists it`, node)
+	return nil
+}
+
+func (d *decommission) giveUp(ctx context.Context, node string) error {
+	if !d.force {
+		yes, err := d.confirm(fmt.Sprintf("Remove %s and give up all messages on its disk?", node))
+		if err != nil || !yes {
+			return cmp.Or(err, errors.New("nothing was changed"))
+		}
+	}
+	query := url.Values{"lose_data": {"true"}}
+	return d.send(ctx, http.MethodPost, memberPath(node, "forget"), query, nil)
+}
+
+// follow prints each change of a draining node until the node has left.
+func (d *decommission) follow(ctx context.Context, c *client.Client, node string) error {
+	for shown := ""; ; time.Sleep(decommissionPoll) {
+		var list memberList
+		if err := c.Call(ctx, http.MethodGet, membersPath, nil, nil, &list); err != nil {
+			return fmt.Errorf("the decommission goes on, but its progress is unknown: %w", err)
+		}
+		at := slices.IndexFunc(list.Members, func(m listedMember) bool { return m.ID == node })
+		if at < 0 {
+			return d.print("%s has left the cluster; you may stop it\n", node)
+		}
+		m := list.Members[at]
+		if !m.Draining && shown != "" { // the first answer may come from a replica that lags
+			return fmt.Errorf("the decommission of %s was cancelled", node)
+		}
+		line := fmt.Sprintf("%s: partitions left: %d, moving: %d", node, m.Partitions, m.Outbound)
+		for _, r := range m.Blocked {
+			line += "; " + r.Message
+		}
+		if line != shown {
+			shown = line
+			d.note("%s", line)
+		}
+	}
+}

@@ -1,0 +1,89 @@
+package main
+
+import (
+	"cmp"
+	"math"
+	"net/http"
+	"net/url"
+	"time"
+
+	"github.com/spf13/cobra"
+)
+
+const movesPath = "/v1/cluster/moves"
+
+// listedMove is a move in the server's answer.
+type listedMove struct {
+	Topic       string `json:"topic"`
+	Partition   int    `json:"partition"`
+	From        string `json:"from"`
+	To          string `json:"to"`
+	Blocked     string `json:"blocked"`
+	WorkerError string `json:"worker_error"`
+	Worker      struct {
+		Phase       string  `json:"phase"`
+		Copied      int64   `json:"copied_bytes"`
+		Rate        int64   `json:"bytes_per_second"`
+		SecondsLeft float64 `json:"seconds_left"`
+		Blocked     string  `json:"blocked"`
+		LastError   string  `json:"last_error"`
+	} `json:"worker"`
+}
+
+func (a *app) movesCommand() *cobra.Command {
+	var detail, asJSON bool
+	cmd := &cobra.Command{
+		Use: "moves", Short: "List the partitions that are moving between nodes", Args: noArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			var list struct {
+				Moves []listedMove `json:"moves"`
+			}
+			answer, err := a.askCluster(cmd.Context(), movesPath, detail || !asJSON, &list)
+			if err != nil {
+				return err
+			}
+			if asJSON || detail {
+				return a.printJSON(answer)
+			}
+			return a.printMoves(list.Moves)
+		},
+	}
+	cmd.Flags().BoolVar(&detail, "detail", false, "show the whole reports of the nodes; prints JSON")
+	jsonFlag(cmd, &asJSON)
+	cmd.AddCommand(a.abortCommand())
+	return cmd
+}
+
+func (a *app) printMoves(moves []listedMove) error {
+	if len(moves) == 0 {
+		return a.print("No partition is moving.\n")
+	}
+	t := a.table("TOPIC", "PARTITION", "FROM", "TO", "PHASE", "COPIED", "RATE", "LEFT", "TROUBLE")
+	for _, m := range moves {
+		w, left := m.Worker, "-"
+		if w.SecondsLeft > 0 {
+			left = (time.Duration(math.Ceil(w.SecondsLeft)) * time.Second).String()
+		}
+		t.row(m.Topic, m.Partition, m.From, m.To, cmp.Or(w.Phase, "-"), sizeText(w.Copied),
+			sizeText(w.Rate)+"/s", left, cmp.Or(w.Blocked, m.Blocked, m.WorkerError, w.LastError, "-"))
+	}
+	return t.flush()
+}
+
+func (a *app) abortCommand() *cobra.Command {
+	var target string
+	cmd := &cobra.Command{
+		Use: "abort TOPIC PARTITION", Short: "Abort a move",
+		Args: args(2, 2, "a topic and a partition"),
+		RunE: func(cmd *cobra.Command, names []string) error {
+			query := url.Values{}
+			if target != "" {
+				query.Set("target", target)
+			}
+			path := movesPath + "/" + url.PathEscape(names[0]) + "/" + url.PathEscape(names[1])
+			return a.send(cmd.Context(), http.MethodPost, path+"/abort", query, nil)
+		},
+	}
+	cmd.Flags().StringVar(&target, "target", "", "abort only if the partition moves to this node")
+	return cmd
+}
