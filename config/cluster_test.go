@@ -64,5 +64,5 @@ func TestAWrongClusterIsRefused(t *testing.T) {
 func TestAnOpenClusterNeedsTwoKeysAndWarns(t *testing.T) {
 	c, err := member("CLUSTER_SECRET= SECURITY_ENABLED=false SECURITY_ALLOW_INSECURE_CLUSTER=true")
 	require.NoError(t, err)
-	require.Contains(t, c.Warnings[0], "may act as a node")
+	require.Contains(t, strings.Join(c.Warnings, "\n"), "may act as a node")
 }

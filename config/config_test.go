@@ -102,6 +102,13 @@ func TestEveryKey(t *testing.T) {
 		"storage.compression_level": "best", "topic.max_partitions": "107", "log.level": "warn", "log.format": "text",
 		"storage.consumer_offset_writeout_interval_ms": "99", "http.read_timeout": "1s", "http.idle_timeout": "1s", "cluster.raft_snapshot_interval": "1s",
 	}
+	other["cluster.peers"], other["cluster.initial_members"] = "a@h:1,b@h:2,c@h:3", "a"
+	other["cluster.advertise_addr"] = "h:5"
+	needed := map[string]string{"NARAD_CLUSTER_SECRET": "secret", "cluster.advertise_addr": "h:4"}
+	for _, name := range []string{"cert", "key", "ca"} {
+		key := "security.cluster_tls_" + name + "_file"
+		needed[key], other[key] = "a.pem", "b.pem"
+	}
 	for _, s := range settings {
 		if s.key == "" || s.missing != "" {
 			continue
@@ -129,6 +136,7 @@ func TestEveryKey(t *testing.T) {
 			sources = append(sources, Sources{Environ: []string{s.env + "=" + value}})
 		}
 		for _, from := range sources {
+			from.Mode = needed
 			l, err := load(from)
 			require.NoError(t, err, s.key)
 			require.False(t, isDefault(l, s.key), s.key)

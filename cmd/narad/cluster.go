@@ -124,7 +124,7 @@ func (a *app) membersCommand() *cobra.Command {
 		"prints JSON")
 	jsonFlag(cmd, &asJSON)
 	cmd.AddCommand(&cobra.Command{
-		Use: "forget NODE", Short: "Remove a node that began to join and never became a member",
+		Use: "forget NODE", Short: "Remove a dead node that owns no partition",
 		Args: args(1, 1, "the name of one node"),
 		RunE: func(cmd *cobra.Command, names []string) error {
 			return a.send(cmd.Context(), http.MethodPost, memberPath(names[0], "forget"), nil, nil)

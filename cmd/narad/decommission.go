@@ -1,9 +1,7 @@
 package main
 
 import (
-	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -20,7 +18,7 @@ const decommissionPoll = 500 * time.Millisecond
 // decommission is one run of "cluster decommission".
 type decommission struct {
 	*app
-	dryRun, cancel, forget, wait, force bool
+	dryRun, cancel, forget, wait bool
 }
 
 func (a *app) decommissionCommand() *cobra.Command {
@@ -34,8 +32,7 @@ func (a *app) decommissionCommand() *cobra.Command {
 	f.BoolVar(&d.dryRun, "dry-run", false, "only list the obstacles")
 	f.BoolVar(&d.cancel, "cancel", false, "keep the node: cancel an earlier decommission")
 	f.BoolVar(&d.wait, "wait", false, "show the progress until the node has left")
-	f.BoolVar(&d.forget, "forget", false, "remove a dead node, and give its messages up")
-	f.BoolVarP(&d.force, "force", "f", false, "do not ask before --forget")
+	f.BoolVar(&d.forget, "forget", false, "remove a dead node that owns no partition, at once")
 	return cmd
 }
 
@@ -50,7 +47,7 @@ func (d *decommission) run(ctx context.Context, node string) error {
 	case d.cancel:
 		return d.send(ctx, http.MethodDelete, path, nil, nil)
 	case d.forget:
-		return d.giveUp(ctx, node)
+		return d.send(ctx, http.MethodPost, memberPath(node, "forget"), nil, nil)
 	}
 	c, err := d.client()
 	if err != nil {
@@ -64,17 +61,6 @@ func (d *decommission) run(ctx context.Context, node string) error {
 	}
 	d.note(`%s is draining; keep it running while "narad cluster status" lists it`, node)
 	return nil
-}
-
-func (d *decommission) giveUp(ctx context.Context, node string) error {
-	if !d.force {
-		yes, err := d.confirm(fmt.Sprintf("Remove %s and give up all messages on its disk?", node))
-		if err != nil || !yes {
-			return cmp.Or(err, errors.New("nothing was changed"))
-		}
-	}
-	query := url.Values{"lose_data": {"true"}}
-	return d.send(ctx, http.MethodPost, memberPath(node, "forget"), query, nil)
 }
 
 // follow prints each change of a draining node until the node has left.
