@@ -27,9 +27,12 @@ var (
 // moves. Each node has one, which rests while another node leads. Heartbeats stay in memory; only a
 // change of status goes into the metastore.
 type controller struct {
-	node    *Node
-	loop    *env.Loop
-	refused bool // the last verdict was refused; only the loop uses it
+	node *Node
+	loop *env.Loop
+
+	// Only the loop uses these.
+	refused bool             // the last verdict was refused
+	planned *metastore.State // the planner has no step for it
 
 	mu     sync.Mutex // guards the fields below
 	term   uint64     // in which this node began to lead
@@ -171,6 +174,8 @@ func (c *controller) round() env.Instant {
 	if term, ok := c.leading(); ok {
 		c.judge(term)
 		c.dropEnds()
+		c.plan(term)
+		c.dismiss()
 	}
 	return c.node.env.Now().Add(controllerTick)
 }

@@ -22,7 +22,7 @@
 //
 //	start, stop  node.go errors.go events.go
 //	members      heartbeat.go (each node) controller.go (the leader) status.go
-//	placement    planner.go (chooses moves) decommission.go
+//	placement    planner.go (chooses moves) moves.go decommission.go
 //	topics       topics.go follow.go (waits for replicas) survey.go
 //	produce      produce.go
 //	acks         ack.go ackqueue.go (the acks for one owner)

@@ -1,0 +1,215 @@
+package cluster
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"narad/metastore"
+)
+
+// votersMin is the smallest number of voters that a decommission leaves.
+const votersMin = 3
+
+// Reason explains why an operator's request is refused or has to wait.
+type Reason struct {
+	Code    string `json:"code"`
+	Message string `json:"message"`
+}
+
+// Refusal is an error with one or more reasons. Nothing was changed. (409)
+type Refusal []Reason
+
+func refusal(code, format string, args ...any) Refusal {
+	return Refusal{{code, fmt.Sprintf(format, args...)}}
+}
+
+func (r *Refusal) add(code, format string, args ...any) {
+	*r = append(*r, refusal(code, format, args...)...)
+}
+
+func (r Refusal) Error() string {
+	texts := make([]string, len(r))
+	for i, reason := range r {
+		texts[i] = reason.Message
+	}
+	return strings.Join(texts, "; ")
+}
+
+func (r Refusal) orNil() error {
+	if len(r) == 0 {
+		return nil
+	}
+	return r
+}
+
+// Decommission begins to take a member out of the cluster. The leader moves its partitions away,
+// waits until it has dispatched its messages, and removes it. The node must have peers. Errors:
+// metastore.ErrMemberNotFound, [Refusal].
+func (n *Node) Decommission(id string) error {
+	return n.Spread(n.editMember(id, func(s *metastore.State, m *metastore.Member) error {
+		if m.Draining {
+			return nil
+		}
+		m.Draining = true
+		return n.mayLeave(s, id)
+	}))
+}
+
+// MayDecommission returns the error that Decommission would return, and changes nothing.
+func (n *Node) MayDecommission(id string) error {
+	if err := n.CatchUp(); err != nil {
+		return err
+	}
+	return n.mayLeave(n.State(), id)
+}
+
+// CancelDecommission keeps a draining member. It gets its share of the partitions again.
+func (n *Node) CancelDecommission(id string) error {
+	return n.Spread(n.editMember(id, func(_ *metastore.State, m *metastore.Member) error {
+		m.Draining, m.Filling = false, m.Filling || m.Draining
+		return present(*m)
+	}))
+}
+
+func present(m metastore.Member) error {
+	if m.Volume == "" || m.Removed {
+		return metastore.ErrMemberNotFound
+	}
+	return nil
+}
+
+func (n *Node) mayLeave(s *metastore.State, id string) error {
+	m, _ := s.Member(id)
+	if err := present(m); err != nil {
+		return err
+	}
+	return n.objections(s, m).orNil()
+}
+
+// objections returns the reasons why the cluster would lose its quorum or data with the member.
+func (n *Node) objections(s *metastore.State, m metastore.Member) (r Refusal) {
+	if voters := n.voters(); slices.Contains(voters, m.ID) {
+		staying := slices.DeleteFunc(voters, func(id string) bool {
+			other, _ := s.Member(id)
+			return id == m.ID || other.Draining || other.Removed
+		})
+		if len(staying) < votersMin {
+			r.add("below_min_voters", "%d voters would be left, %d are needed: add a node first",
+				len(staying), votersMin)
+		}
+		r = append(r, n.keepsMajority(s, m.ID)...)
+	}
+	if s.Load(m.ID).Owned == 0 {
+		return r
+	}
+	receives := func(other metastore.Member) bool { return other.ID != m.ID && other.Receives() }
+	if !slices.ContainsFunc(s.Members(), receives) {
+		r.add("no_receivers", "no other live member can take the partitions")
+	}
+	if err := s.Knows(metastore.LevelMoves); err != nil {
+		r.add("older_release", "%v", err)
+	}
+	if m.Dead {
+		r = append(r, ownerDead(m.ID)...)
+	}
+	return r
+}
+
+func ownerDead(id string) Refusal {
+	return refusal("owner_dead", "%s is dead and has the only copy of its partitions: "+
+		"start it again, with an empty volume if its data is lost", id)
+}
+
+// keepsMajority objects unless most of the other voters are alive.
+func (n *Node) keepsMajority(s *metastore.State, leaving string) Refusal {
+	rest := slices.DeleteFunc(n.voters(), func(id string) bool { return id == leaving })
+	if alive := countAlive(s, rest); 2*alive <= len(rest) {
+		return refusal("no_healthy_majority", "only %d of the %d other voters are alive", alive, len(rest))
+	}
+	return nil
+}
+
+// Blocked returns the reasons why a draining member is not removed yet, beside its own moves. The
+// view comes from [Node.AskMembers].
+func (n *Node) Blocked(v MemberView) []Reason {
+	if !v.Draining {
+		return nil
+	}
+	s := n.State()
+	r := n.objections(s, v.Member)
+	switch {
+	case v.Inbound > 0:
+		r.add("move_target", "%d partitions still move to it", v.Inbound)
+	case v.Owned > 0:
+		if v.Outbound == 0 && len(movesOf(s)) >= MovesMax {
+			r.add("move_budget_full", "%d other moves are under way", MovesMax)
+		}
+	case v.Status == nil:
+		r.add("node_status_unavailable", "it does not answer, and may hold accepted messages: "+
+			"start it, or forget it")
+	case !v.Status.drained():
+		r.add("dispatch_backlog", "it has %d messages to hand over", v.Status.Backlog)
+	case v.Leader:
+		r.add("leader_transfer", "it passes the leadership on")
+	}
+	return r
+}
+
+func (s *Status) drained() bool { return s.Leaving && s.Producing == 0 && s.Backlog == 0 }
+
+// Forget removes a dead member that owns nothing, or a server that never became a member. It does
+// not wait for the messages in the ingress log of that node. It reports whether the node had a
+// vote. The node must have peers. Errors: metastore.ErrMemberNotFound, [Refusal].
+func (n *Node) Forget(id string) (voter bool, err error) {
+	err = n.editMember(id, func(s *metastore.State, m *metastore.Member) error {
+		server, serves := n.server(id)
+		member := present(*m) == nil
+		switch {
+		case !member && !serves:
+			return metastore.ErrMemberNotFound
+		case member && !m.Dead:
+			return refusal("member_alive", "%s is alive: decommission it", id)
+		case s.Names(id):
+			return ownerDead(id)
+		case serves:
+			m.Volume = server.Volume
+		}
+		voter, m.Removed, m.Draining = server.Voter, true, false
+		return n.keepsMajority(s, id).orNil()
+	})
+	return voter, n.Spread(err)
+}
+
+// dismiss removes the members that have nothing left. The record comes first, so that the node
+// learns of it and does not join again. A later round removes the server.
+func (c *controller) dismiss() {
+	n := c.node
+	s := n.State()
+	for _, m := range s.Members() {
+		switch server, _ := n.server(m.ID); {
+		case m.ID == n.ID() && n.leaves(s):
+			_ = n.store.HandOver()
+			return
+		case m.Removed && server.Volume == m.Volume:
+			_ = n.store.RemoveServer(m.ID)
+		case m.Draining && m.Alive() && !s.Names(m.ID):
+			c.removeIfDrained(m.ID)
+		}
+	}
+}
+
+// removeIfDrained removes a member whose report is about the newest state. After an older report
+// the decommission may have been cancelled for a while, and the member may have new messages.
+func (c *controller) removeIfDrained(id string) {
+	status, err := c.node.StatusOf(id)
+	if err != nil || !status.drained() {
+		return
+	}
+	_ = c.node.editMember(id, func(s *metastore.State, m *metastore.Member) error {
+		if status.Version == s.Sequence() && status.Volume == m.Volume {
+			m.Removed, m.Draining = true, false
+		}
+		return c.node.objections(s, *m).orNil()
+	})
+}

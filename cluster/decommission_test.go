@@ -1,0 +1,159 @@
+package cluster_test
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/cluster"
+	"narad/cluster/clustertest"
+	"narad/engine"
+	"narad/metastore"
+	"narad/node"
+)
+
+func decommission(c *clustertest.Cluster, id string) error {
+	return c.Leader().Try(func(n *node.Node) error { return n.Decommission(id) })
+}
+
+func forget(c *clustertest.Cluster, id string) error {
+	return c.Leader().Try(func(n *node.Node) error {
+		_, err := n.Forget(id)
+		return err
+	})
+}
+
+func requireRefusal(t *testing.T, code string, err error) {
+	t.Helper()
+	var r cluster.Refusal
+	require.ErrorAs(t, err, &r)
+	require.Equal(t, code, r[0].Code)
+}
+
+func awaitServers(c *clustertest.Cluster, count int) {
+	c.T.Helper()
+	c.Await("the removal", 2*time.Minute, func() bool { return len(c.Quorum.Servers()) == count })
+}
+
+func TestAllMembersAreReplaced(t *testing.T) {
+	clustertest.Run(t, clustertest.Config{}, func(c *clustertest.Cluster) {
+		c.Members[0].Create(engine.TopicSpec{Name: "a", Partitions: 12})
+		var sent, got []string
+		for _, old := range c.Members[:3] {
+			requireRefusal(t, "below_min_voters", decommission(c, old.ID))
+			fresh := c.Add()
+			fresh.Start()
+			fresh.AwaitReady()
+			c.Await("its share", time.Minute, func() bool { return c.Quorum.State().Load(fresh.ID).Owned == 3 })
+			require.NoError(t, decommission(c, old.ID))
+			c.Await("a refused produce", time.Minute, func() bool {
+				m := engine.Message{Topic: "a", Partition: engine.AnyPartition, Payload: fmt.Append(nil, len(sent))}
+				err := old.Try(func(n *node.Node) error { return n.Produce(m) })
+				if err == nil {
+					sent = append(sent, string(m.Payload))
+				}
+				return err != nil
+			})
+			awaitServers(c, 3)
+			require.ErrorIs(t, old.Try((*node.Node).Ready), metastore.ErrMemberRemoved)
+			old.Kill()
+		}
+		for {
+			d, err := c.Members[5].Consume("a", engine.AnyPartition, time.Second)
+			if err != nil {
+				break
+			}
+			require.NoError(t, c.Members[5].Ack(d))
+			got = append(got, string(d.Payload))
+		}
+		require.ElementsMatch(t, sent, got)
+	})
+}
+
+// withBacklog has a member without partitions. Its one message cannot reach the owner.
+func withBacklog(t *testing.T, story func(c *clustertest.Cluster, m, owner *clustertest.Member)) {
+	clustertest.Run(t, clustertest.Config{Nodes: 5}, func(c *clustertest.Cluster) {
+		c.Members[0].Create(engine.TopicSpec{Name: "a", Partitions: 1})
+		owner := c.Owner("a", 0)
+		owner.Stop()
+		m := c.Others(owner, c.Leader())[0]
+		m.Produce("a", 0, "x")
+		story(c, m, owner)
+	})
+}
+
+func TestDecommissionWaitsForTheBacklog(t *testing.T) {
+	withBacklog(t, func(c *clustertest.Cluster, m, owner *clustertest.Member) {
+		require.NoError(t, decommission(c, m.ID))
+		c.Sleep(time.Minute)
+		require.False(t, memberRecord(c, m).Removed)
+		c.Leader().Do(func(n *node.Node) {
+			view := n.AskMembers(false)[slices.Index(c.Members, m)]
+			requireRefusal(t, "dispatch_backlog", cluster.Refusal(n.Blocked(view)))
+		})
+		requireRefusal(t, "owner_dead", decommission(c, owner.ID))
+		require.ErrorIs(t, decommission(c, "nobody"), metastore.ErrMemberNotFound)
+
+		require.ErrorIs(t, produceAt(m, "a"), engine.ErrUnavailable)
+		require.NoError(t, m.Try(func(n *node.Node) error { return n.CancelDecommission(m.ID) }))
+		require.NoError(t, produceAt(m, "a"))
+		require.NoError(t, decommission(c, m.ID))
+		owner.Start()
+		awaitServers(c, 4)
+		m.Kill()
+		for range 2 {
+			_, err := owner.Consume("a", 0, 0)
+			require.NoError(t, err)
+		}
+	})
+}
+
+func TestForgottenMemberHandsOver(t *testing.T) {
+	withBacklog(t, func(c *clustertest.Cluster, m, owner *clustertest.Member) {
+		requireRefusal(t, "member_alive", forget(c, m.ID))
+		m.Kill()
+		awaitDead(c, m)
+		awaitDead(c, owner)
+		requireRefusal(t, "owner_dead", forget(c, owner.ID))
+		require.NoError(t, forget(c, m.ID))
+		awaitServers(c, 4)
+		owner.Start()
+		owner.AwaitReady()
+		require.NoError(t, decommission(c, owner.ID)) // the replica of m names the wrong owner
+		awaitServers(c, 3)
+		owner.Stop()
+
+		m.Start()
+		c.Sleep(30 * time.Second)
+		_, err := c.Owner("a", 0).Consume("a", 0, 0)
+		require.NoError(t, err)
+		require.True(t, memberRecord(c, m).Removed)
+		require.ErrorIs(t, produceAt(m, "a"), engine.ErrUnavailable)
+	})
+}
+
+// MOV-14
+func TestAbortMove(t *testing.T) {
+	clustertest.Run(t, clustertest.Config{}, func(c *clustertest.Cluster) {
+		leader := c.Leader()
+		leader.Create(engine.TopicSpec{Name: "a", Partitions: 4})
+		fresh := c.Add()
+		fresh.Start()
+		c.Await("the member", time.Minute, func() bool { return memberRecord(c, fresh).Filling })
+		fresh.Kill()
+		c.Sleep(5 * time.Second)
+		leader.Do(func(n *node.Node) {
+			require.Len(t, n.Moves(), 1)
+			partition := n.Moves()[0].Partition
+			_, err := n.AbortMove("a", partition, "n9")
+			requireRefusal(t, "other_target", err)
+			_, err = n.AbortMove("a", partition, fresh.ID)
+			require.NoError(t, err)
+			n.Env().Sleep(5 * time.Second)
+			_, err = n.AbortMove("a", partition, "")
+			requireRefusal(t, "no_move", err)
+		})
+	})
+}

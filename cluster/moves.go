@@ -1,0 +1,70 @@
+package cluster
+
+import (
+	"fmt"
+
+	"narad/engine"
+	"narad/metastore"
+)
+
+// Move describes a partition that has a target.
+type Move struct {
+	metastore.Place
+	From, To metastore.Member
+}
+
+// Moves returns the moves in this node's replica, in the order of topics and partitions (MOV-14).
+func (n *Node) Moves() []Move { return movesOf(n.State()) }
+
+func movesOf(s *metastore.State) (moves []Move) {
+	for at, a := range places(s) {
+		if a.Target != "" {
+			from, _ := s.Member(a.Owner)
+			to, _ := s.Member(a.Target)
+			moves = append(moves, Move{at, from, to})
+		}
+	}
+	return moves
+}
+
+// AbortMove calls the move of a partition off, and stops the balancing towards its target. The
+// planner moves the partition of a draining member again. A target that is not empty must be the
+// one of the move. Errors: engine.ErrTopicNotFound, [Refusal].
+func (n *Node) AbortMove(topic string, partition int32, target string) (Move, error) {
+	if err := n.CatchUp(); err != nil {
+		return Move{}, err
+	}
+	move, err := abortable(n.State(), topic, partition, target)
+	if err != nil {
+		return Move{}, err
+	}
+	err = n.editMember(move.To.ID, func(_ *metastore.State, m *metastore.Member) error {
+		m.Filling = false
+		return nil
+	})
+	if err != nil {
+		return Move{}, err
+	}
+	return move, n.Metastore().Propose(func(s *metastore.State) (metastore.Change, error) {
+		now, err := abortable(s, topic, partition, move.To.ID)
+		return metastore.CallOff(now.Place), err
+	})
+}
+
+func abortable(s *metastore.State, topic string, partition int32, target string) (Move, error) {
+	if t, found := s.Topic(topic); !found || partition < 0 || partition >= t.Partitions {
+		return Move{}, fmt.Errorf("%w: %s with partition %d", engine.ErrTopicNotFound, topic, partition)
+	}
+	for _, m := range movesOf(s) {
+		switch {
+		case m.Topic != topic || m.Partition != partition:
+		case target != "" && target != m.To.ID:
+			return Move{}, refusal("other_target", "the partition moves to %s", m.To.ID)
+		case !m.From.Alive() && m.To.Alive():
+			return Move{}, refusal("source_dead", "%s is dead, and %s may have the only copy", m.From.ID, m.To.ID)
+		default:
+			return m, nil
+		}
+	}
+	return Move{}, refusal("no_move", "the partition does not move")
+}
