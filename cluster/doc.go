@@ -21,7 +21,7 @@
 // # Files
 //
 //	start, stop  node.go errors.go events.go
-//	members      heartbeat.go (each node) controller.go (the leader) status.go
+//	members      heartbeat.go (each node) controller.go (the leader) status.go removed.go
 //	placement    planner.go (chooses moves) moves.go decommission.go
 //	topics       topics.go follow.go (waits for replicas) survey.go
 //	produce      produce.go

@@ -24,19 +24,36 @@ const (
 // heart is the task that sends this node's heartbeats to the leader.
 type heart struct {
 	node      *Node
+	replica   *replica
 	loop      *env.Loop
+	lookout   *env.Loop                   // asks other members while the leader does not answer
+	failing   atomic.Bool                 // the last heartbeat got no answer
 	confirmed atomic.Pointer[env.Instant] // see Node.Confirmed
 }
 
-func newHeart(n *Node) *heart { return &heart{node: n, loop: n.env.NewLoop()} }
+func newHeart(n *Node, r *replica) *heart {
+	return &heart{node: n, replica: r, loop: n.env.NewLoop(), lookout: n.env.NewLoop()}
+}
 
-func (h *heart) start() { h.loop.Start("heartbeat", h.beat) }
-func (h *heart) stop()  { h.loop.Stop() }
+func (h *heart) start() {
+	h.loop.Start("heartbeat", h.beat)
+	h.lookout.Every("lookout", lookAroundEvery, func() {
+		if h.failing.Load() {
+			_ = h.replica.copyState() // it fails unless this node was removed
+		}
+	})
+}
+
+func (h *heart) stop() {
+	h.loop.Stop()
+	h.lookout.Stop()
+}
 
 func (h *heart) beat() env.Instant {
 	n := h.node
 	sent := n.env.Now() // the leader hears it later, so its count of the silence ends later
 	version, err := h.send()
+	h.failing.Store(err != nil)
 	if err != nil || !n.AwaitFollowed(version, n.env.Now().Add(time.Second)) {
 		return n.env.Now().Add(heartbeatRetry)
 	}

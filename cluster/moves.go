@@ -17,12 +17,10 @@ type Move struct {
 func (n *Node) Moves() []Move { return movesOf(n.State()) }
 
 func movesOf(s *metastore.State) (moves []Move) {
-	for at, a := range places(s) {
-		if a.Target != "" {
-			from, _ := s.Member(a.Owner)
-			to, _ := s.Member(a.Target)
-			moves = append(moves, Move{at, from, to})
-		}
+	for _, m := range s.Moves() {
+		from, _ := s.Member(m.Assignment.Owner)
+		to, _ := s.Member(m.Assignment.Target)
+		moves = append(moves, Move{m.Place, from, to})
 	}
 	return moves
 }

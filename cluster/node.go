@@ -89,7 +89,9 @@ func Open(dir string, o Options) (*Node, error) {
 			return nil, errors.New("cluster: a node with peers needs a replicated metastore")
 		}
 		n.calls = rpc.New(rpc.Options{Env: n.env, Net: o.Net, Addr: n.addrOf, Slots: o.Slots})
-		n.heart = newHeart(n)
+		own := &replica{Replicated: o.Store, node: n}
+		n.store, o.Store, o.Engine.Metastore = own, own, own
+		n.heart = newHeart(n, own)
 		n.controller = newController(n)
 		n.confirmer = &confirmer{turn: n.env.NewMutex()}
 		n.acks = newAckQueues(n)
@@ -121,6 +123,7 @@ func (n *Node) Start() {
 	n.calls.Handle(wire.OpStatus, rpc.Messaging, n.serveStatus)
 	n.calls.Handle(wire.OpSurvey, rpc.Unbounded, n.serveSurvey)
 	n.calls.Handle(wire.OpCommit, rpc.Commits, n.serveCommit)
+	n.calls.Handle(wire.OpState, rpc.Unbounded, n.serveState)
 	n.handleAcks()
 	n.calls.Serve()
 	n.heart.start()
@@ -152,8 +155,7 @@ func (n *Node) Ready() error {
 	if n.store == nil {
 		return nil
 	}
-	me, _ := n.State().Member(n.ID())
-	if me.Removed && me.Volume == n.Volume() {
+	if isRemoved(n.State(), n.ID(), n.Volume()) {
 		return metastore.ErrMemberRemoved
 	}
 	if err := n.store.Ready(); err != nil || n.Lone() {
@@ -180,7 +182,7 @@ func (n *Node) Env() *env.Env { return n.env }
 // Calls returns the endpoint for calls between nodes. It is nil on a lone node.
 func (n *Node) Calls() *rpc.Endpoint { return n.calls }
 
-// Store returns Options.Store.
+// Store returns this node's replica. It is nil without Options.Store.
 func (n *Node) Store() metastore.Replicated { return n.store }
 
 // State returns the state of this node's replica.

@@ -29,4 +29,7 @@ type Replicated interface {
 	HandOver() error
 	// Ready returns nil if the replica has caught up and is in touch with a leader.
 	Ready() error
+	// Show replaces the state that reads use, in memory. It is for a removed server, which gets no
+	// entries any more.
+	Show(*State)
 }

@@ -8,6 +8,7 @@ var (
 	OpFollow    = newOp(2, "follow")    // Version → nothing, when the node has acted on it
 	OpStatus    = newOp(3, "status")    // nothing → Report
 	OpSurvey    = newOp(4, "survey")    // Survey → Report
+	OpState     = newOp(5, "state")     // StateRequest → State
 )
 
 // Heartbeat shows the leader that a member is alive. It carries no time (TOK-35).
@@ -31,6 +32,40 @@ type Version struct{ Sequence uint64 }
 
 // Fields implements [Message].
 func (m *Version) Fields(c *Codec) { Int(c, &m.Sequence) }
+
+// StateRequest is the question of a removed node for the metastore.
+type StateRequest struct {
+	Volume string
+	Has    uint64 // the version that it has
+}
+
+// Fields implements [Message].
+func (m *StateRequest) Fields(c *Codec) {
+	String(c, &m.Volume)
+	Int(c, &m.Has)
+}
+
+// State is a state of the metastore. It has no records if the caller has this version.
+type State struct {
+	Sequence uint64
+	Records  []StateRecord
+}
+
+// StateRecord is a piece of a state.
+type StateRecord struct {
+	Bucket     string
+	Key, Value []byte
+}
+
+// Fields implements [Message].
+func (m *State) Fields(c *Codec) {
+	Int(c, &m.Sequence)
+	List(c, &m.Records, 1<<20, func(c *Codec, r *StateRecord) {
+		String(c, &r.Bucket)
+		Bytes(c, &r.Key)
+		Bytes(c, &r.Value)
+	})
+}
 
 // Survey asks an owner for the figures of some partitions.
 type Survey struct {

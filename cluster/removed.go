@@ -1,0 +1,104 @@
+package cluster
+
+import (
+	"errors"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"narad/cluster/rpc"
+	"narad/cluster/wire"
+	"narad/metastore"
+)
+
+// lookAroundEvery is how often a node without a leader asks whether it was removed.
+const lookAroundEvery = 3 * time.Second
+
+// replica is the store of a member, also after its removal. The leader sends no entries to a
+// removed node. Yet the node may hold accepted messages, and must know the present owners to hand
+// them over. So it copies the state of a member, into memory only.
+type replica struct {
+	metastore.Replicated
+	node  *Node
+	guide atomic.Uint32 // picks the member to ask; it grows after a failure
+
+	mu sync.Mutex // keeps an older copy from replacing a newer one
+}
+
+// Confirm implements [metastore.Store].
+func (r *replica) Confirm() error {
+	if isRemoved(r.State(), r.node.ID(), r.node.Volume()) {
+		return r.copyState()
+	}
+	return r.Replicated.Confirm()
+}
+
+func isRemoved(s *metastore.State, id, volume string) bool {
+	m, _ := s.Member(id)
+	return m.Removed && m.Volume == volume
+}
+
+// copyState asks one member for the confirmed state. Only a removed node gets it.
+func (r *replica) copyState() error {
+	peers := slices.DeleteFunc(slices.Clone(r.State().Members()), func(m metastore.Member) bool {
+		return m.Removed || m.ID == r.node.ID()
+	})
+	if len(peers) == 0 {
+		return metastore.ErrNoLeader
+	}
+	turn := r.guide.Load()
+	var got wire.State
+	call := rpc.Call{
+		Peer: peers[int(turn)%len(peers)].ID, Op: wire.OpState, Budget: reportWait,
+		Body: &wire.StateRequest{Volume: r.node.Volume(), Has: r.Version()},
+	}
+	if err := r.node.calls.Call(call, &got); err != nil {
+		r.guide.Store(turn + 1)
+		return errors.Join(metastore.ErrNoLeader, err)
+	}
+	return r.show(got)
+}
+
+func (r *replica) show(got wire.State) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if got.Sequence <= r.Version() {
+		return nil
+	}
+	records := make([]metastore.Record, len(got.Records))
+	for i, record := range got.Records {
+		records[i] = metastore.Record(record)
+	}
+	s, err := metastore.LoadState(got.Sequence, slices.Values(records))
+	if err == nil {
+		r.Show(s)
+	}
+	return err
+}
+
+// serveState gives a removed node the state without schemas: it takes no produces.
+func (n *Node) serveState(r *rpc.Request) (wire.Message, error) {
+	var q wire.StateRequest
+	if err := r.Decode(&q); err != nil {
+		return nil, err
+	}
+	if s := n.State(); !isRemoved(s, r.Peer, q.Volume) || isRemoved(s, n.ID(), n.Volume()) {
+		return nil, wire.Errorf(wire.Conflict, "only a member answers, and only a removed node asks")
+	}
+	if err := n.CatchUp(); err != nil {
+		return nil, toPeer(err)
+	}
+	s := n.State()
+	reply := &wire.State{Sequence: s.Sequence()}
+	if s.Sequence() <= q.Has {
+		return reply, nil
+	}
+	records, err := s.Records()
+	for _, record := range records {
+		if record.Bucket != metastore.SchemaBucket {
+			reply.Records = append(reply.Records, wire.StateRecord(record))
+		}
+	}
+	return reply, err
+}
