@@ -9,11 +9,11 @@ import (
 
 	"narad/client"
 	"narad/internal/testprog"
-	"narad/internal/torture"
+	"narad/internal/fleet"
 )
 
 // patience limits every wait for an expected event. It only serves to detect a hang.
-const patience = torture.Patience
+const patience = fleet.Patience
 
 // pollEvery is the time between two checks for an expected event.
 const pollEvery = 5 * time.Millisecond
@@ -22,7 +22,7 @@ func TestMain(m *testing.M) { testprog.Main(m) }
 
 // process is a running server that belongs to one test.
 type process struct {
-	*torture.Process
+	*fleet.Process
 	t    *testing.T
 	addr string // set by serving
 }
@@ -39,7 +39,7 @@ func startWith(t *testing.T, dir string, env []string, more ...string) *process 
 	t.Helper()
 	path, err := testprog.Narad()
 	require.NoError(t, err)
-	p, err := torture.Start(path, dir, env, more...)
+	p, err := fleet.Start(path, dir, env, more...)
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, p.Kill()) })
 	return &process{Process: p, t: t}

@@ -67,7 +67,8 @@ sim/check, sim/shrink < sim/workload # worlds to break the engine in; production
 sim/workload < sim/report # reports show runs; no run depends on being shown
 engine, sim/model, sim/recorder < sim/realfs # lives of an engine on real files; worlds know nothing of it
 NONE < internal/faultdisk # a disk that fails knows nobody who uses it
-client, sim/model, internal/faultdisk < internal/torture # clients of a real server and the queue that it must be like; whose server does not matter
+NONE < internal/fleet # real processes are known by their command, their variables and their log only
+client, sim/model, internal/faultdisk, internal/fleet < internal/torture # clients of a real server and the queue that it must be like; whose server does not matter
 NONE < internal/testprog # tests build the program, they do not import it
 NONE < sim/mutants # mutants are patches of text, planted by building elsewhere
 sim/workload, sim/shrink, sim/report, sim/mutants, sim/realfs, internal/torture < cmd/narad-sim # the simulator's program contains no server

@@ -5,7 +5,6 @@
 // After SIGKILL all written data is still in the page cache. The simulator and sim/realfs test
 // power losses.
 //
-//	process.go  one server process
 //	config.go   load and faults
 //	run.go      lives and deaths, drain, end
 //	trouble.go  failures of the disk

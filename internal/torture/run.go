@@ -13,12 +13,13 @@ import (
 
 	"narad/client"
 	"narad/internal/faultdisk"
+	"narad/internal/fleet"
 )
 
 // life is one server process as its clients see it.
 type life struct {
 	number  int
-	process *Process
+	process *fleet.Process
 	client  *client.Client
 }
 
@@ -126,8 +127,8 @@ func (r *run) say(phase string) {
 	r.Progress(p)
 }
 
-func (r *run) start() (*Process, error) {
-	return Start(r.Binary, r.Dir, []string{"NARAD_SECURITY_ENABLED=false"})
+func (r *run) start() (*fleet.Process, error) {
+	return fleet.Start(r.Binary, r.Dir, []string{"NARAD_SECURITY_ENABLED=false"})
 }
 
 // boot starts a server and makes it the current one.
@@ -150,14 +151,14 @@ func (r *run) boot() error {
 
 // bootElsewhere starts the server again when the kernel chose a port that an earlier life had. A
 // late request to that life would otherwise reach the new one.
-func (r *run) bootElsewhere(p *Process) error {
+func (r *run) bootElsewhere(p *fleet.Process) error {
 	if err := p.Kill(); err != nil {
 		return err
 	}
 	return r.boot()
 }
 
-func (r *run) serve(p *Process, addr string) error {
+func (r *run) serve(p *fleet.Process, addr string) error {
 	r.ports[addr] = true
 	c, err := client.New("http://"+addr, client.Options{Name: "torture", Attempts: 1, Connections: r.Producers + r.Consumers})
 	if err != nil {
@@ -313,7 +314,7 @@ func (r *run) died(d death) {
 // a 202 was acked, or until Patience has passed.
 func (r *run) drain() {
 	quietFor := r.Visibility + 2*time.Second
-	for deadline := time.Now().Add(Patience); ; {
+	for deadline := time.Now().Add(fleet.Patience); ; {
 		var drainers sync.WaitGroup
 		for i := range r.Consumers {
 			c := consumer{run: r, rng: rand.New(rand.NewPCG(r.Seed, uint64(1<<20+i)))}

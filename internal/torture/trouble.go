@@ -11,6 +11,7 @@ import (
 
 	"narad/client"
 	"narad/internal/faultdisk"
+	"narad/internal/fleet"
 )
 
 // mountDisk puts a disk that can fail below the server's data, if the configuration asks for it.
@@ -18,7 +19,7 @@ func (r *run) mountDisk() (err error) {
 	if !r.FaultyDisk {
 		return nil
 	}
-	below, at := filepath.Join(r.Dir, "below"), filepath.Join(r.Dir, dataDir)
+	below, at := filepath.Join(r.Dir, "below"), filepath.Join(r.Dir, fleet.DataDir)
 	if err := errors.Join(os.Mkdir(below, 0o700), os.Mkdir(at, 0o700)); err != nil {
 		return fmt.Errorf("torture: %w", err)
 	}
@@ -65,14 +66,14 @@ func (r *run) trouble() time.Duration {
 // restart.
 func (r *run) awaitProduce() {
 	l := r.now()
-	for deadline := time.Now().Add(Patience); ; time.Sleep(20 * time.Millisecond) {
+	for deadline := time.Now().Add(fleet.Patience); ; time.Sleep(20 * time.Millisecond) {
 		m, number := r.newMessage(r.rng)
 		err := l.client.Produce(context.Background(), m)
 		r.mu.Lock()
 		r.history.produced = append(r.history.produced, produceOp{number, outcomeOf(err)})
 		if err != nil && time.Now().After(deadline) {
 			r.strays = append(r.strays, fmt.Sprintf("the disk has had room for %v, and produces fail: %v",
-				Patience, err))
+				fleet.Patience, err))
 		}
 		r.mu.Unlock()
 		if err == nil || time.Now().After(deadline) {

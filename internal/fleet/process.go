@@ -1,4 +1,4 @@
-package torture
+package fleet
 
 import (
 	"bufio"
@@ -17,8 +17,8 @@ import (
 // Patience is the longest wait for an event that must happen. Only a hang exceeds it.
 const Patience = 60 * time.Second
 
-// dataDir is the data directory of a server, below its working directory.
-const dataDir = "data"
+// DataDir is the data directory of a server, below its working directory.
+const DataDir = "data"
 
 // Process is a running server.
 type Process struct {
@@ -34,8 +34,13 @@ type Process struct {
 // Start runs "narad serve" in dir, with its data below dir, on a free port. It adds environ to a
 // minimal environment, and more to the arguments.
 func Start(binary, dir string, environ []string, more ...string) (*Process, error) {
+	command := []string{binary, "serve", "--addr", "127.0.0.1:0", "--data-dir", DataDir}
+	return run(dir, environ, append(command, more...))
+}
+
+func run(dir string, environ, command []string) (*Process, error) {
 	p := &Process{up: make(chan struct{}), gone: make(chan struct{})}
-	p.cmd = exec.Command(binary, append([]string{"serve", "--addr", "127.0.0.1:0", "--data-dir", dataDir}, more...)...)
+	p.cmd = exec.Command(command[0], command[1:]...)
 	p.cmd.Dir = dir
 	p.cmd.SysProcAttr = ownGroup()
 	p.cmd.Env = append([]string{"PATH=" + os.Getenv("PATH"), "HOME=" + dir}, environ...)
@@ -44,7 +49,7 @@ func Start(binary, dir string, environ []string, more ...string) (*Process, erro
 		err = p.cmd.Start()
 	}
 	if err != nil {
-		return nil, fmt.Errorf("torture: %w", err)
+		return nil, fmt.Errorf("fleet: %w", err)
 	}
 	go func() {
 		defer close(p.gone)
@@ -77,20 +82,23 @@ func (p *Process) Serving() (string, error) {
 	case <-p.up:
 		return p.addr, nil
 	case <-p.gone:
-		return "", fmt.Errorf("torture: the server did not start:\n%s", p.Log())
+		return "", fmt.Errorf("fleet: the server did not start:\n%s", p.Log())
 	case <-time.After(Patience):
-		return "", fmt.Errorf("torture: the server does not serve after %v:\n%s", Patience, p.Log())
+		return "", fmt.Errorf("fleet: the server does not serve after %v:\n%s", Patience, p.Log())
 	}
 }
 
 // Kill sends SIGKILL, if the server still runs, and waits for its end.
 func (p *Process) Kill() error {
 	if err := p.cmd.Process.Kill(); err != nil && !errors.Is(err, os.ErrProcessDone) {
-		return fmt.Errorf("torture: %w", err)
+		return fmt.Errorf("fleet: %w", err)
 	}
 	_, err := p.Wait()
 	return err
 }
+
+// Pid returns the number of the process.
+func (p *Process) Pid() int { return p.cmd.Process.Pid }
 
 // Signal sends one signal.
 func (p *Process) Signal(s os.Signal) error { return p.cmd.Process.Signal(s) }
@@ -101,7 +109,7 @@ func (p *Process) Wait() (int, error) {
 	case <-p.gone:
 		return p.cmd.ProcessState.ExitCode(), nil
 	case <-time.After(Patience):
-		return 0, fmt.Errorf("torture: the server does not end within %v:\n%s", Patience, p.stacks())
+		return 0, fmt.Errorf("fleet: the server does not end within %v:\n%s", Patience, p.stacks())
 	}
 }
 
