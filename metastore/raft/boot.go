@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"path/filepath"
 
 	"narad/metastore"
 	"narad/vfs"
@@ -34,6 +33,9 @@ type origin struct {
 // boot creates the directory raft if there is none. It also makes sure that no second metastore
 // remains in the data directory.
 func boot(root vfs.Dir, dataDir string, c Config) error {
+	if err := resumeRenewal(root); err != nil {
+		return err
+	}
 	_, err := root.Stat(raftDir)
 	if errors.Is(err, fs.ErrNotExist) {
 		err = create(root, dataDir, c)
@@ -61,17 +63,12 @@ func create(root vfs.Dir, dataDir string, c Config) error {
 			return err
 		}
 	}
-	if local != nil && len(c.Peers) > 1 {
-		return fmt.Errorf("the data directory has a metastore of one node: start this node without peers first, so that it takes over the topics")
+	from := blueprint{servers: loneSeat(c), state: local}
+	if local == nil && !c.lone() {
+		from = blueprint{volume: volume{Node: c.NodeID, Name: randomName()}}
 	}
-	if err := vfs.RemoveAll(root, newDir); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := draft(dataDir, c, from); err != nil {
 		return err
-	}
-	if err := root.Mkdir(newDir); err != nil {
-		return err
-	}
-	if err := fill(filepath.Join(dataDir, newDir), c, local); err != nil {
-		return fmt.Errorf("make %s: %w", newDir, err)
 	}
 	made, err := root.OpenDir(newDir)
 	if err != nil {
@@ -90,10 +87,7 @@ func create(root vfs.Dir, dataDir string, c Config) error {
 	if err := made.Sync(); err != nil {
 		return err
 	}
-	if err := root.Rename(newDir, raftDir); err != nil {
-		return err
-	}
-	return root.Sync()
+	return renameDurably(root, newDir, raftDir)
 }
 
 // noTopics returns an error if there are directories of topics but no metastore. A new metastore
@@ -189,10 +183,7 @@ func retireLocal(root vfs.Dir) error {
 	if err != nil || from != (origin{local.Sequence(), local.Topics()}) {
 		return fmt.Errorf("there are two different metastores, in %s and in %s: move away the one that you do not want", localDir, raftDir)
 	}
-	if err := root.Rename(localDir, importedDir); err != nil {
-		return err
-	}
-	return root.Sync()
+	return renameDurably(root, localDir, importedDir)
 }
 
 // syncDir makes the names in a directory durable.

@@ -1,34 +1,45 @@
 package raft
 
 import (
+	"errors"
 	"fmt"
 	"log/slog"
 	"net"
+	"slices"
+	"strings"
 	"time"
 
 	hraft "github.com/hashicorp/raft"
+
+	"narad/metastore"
 )
 
-// Peer is a voter of the cluster.
+// loneAddress is the address of a lone node for the library.
+const loneAddress = "alone"
+
+// Peer is a node at which this one looks for its cluster.
 type Peer struct {
 	ID   string
-	Addr string // its address for other voters, host:port
+	Addr string // its address for other nodes, host:port
 }
 
 // Config configures a store. The zero value of a field means its default.
 type Config struct {
-	// NodeID names this node among the voters. It must never change. Default "node". A node that
-	// has always been the only voter keeps its first name, whatever NodeID is.
+	// NodeID names this node. In a cluster it must never change. Default "node". A lone node keeps
+	// its first name, whatever NodeID is.
 	NodeID string
-	// Listen is the TCP address for the other voters. Default: the address of this node in Peers. A
-	// node without peers opens no port.
-	Listen string
-	// Peers are the voters of a new cluster, including this node. They count only at the first
-	// start, and must then be equal on all nodes. Default: only this node.
+	// Listener accepts the streams of other nodes, after it has authenticated them. Close closes it.
+	// nil makes a lone node, which ignores the next four fields.
+	Listener net.Listener
+	// Dial opens an authenticated stream to another node.
+	Dial func(addr string, timeout time.Duration) (net.Conn, error)
+	// Addr is the address of this node for the others. Default: its address in Peers.
+	Addr string
+	// Peers are some nodes of the cluster. This node may be among them.
 	Peers []Peer
-	// AllowPlaintext permits a port that other machines can reach, although the connection is
-	// neither encrypted nor authenticated.
-	AllowPlaintext bool
+	// InitialMembers are the peers that found a cluster if all of them are empty. The list must be
+	// equal on all of them. Other nodes only join. Default: all peers.
+	InitialMembers []string
 	// SnapshotThreshold is the number of new entries that justifies a snapshot. Default 8192.
 	SnapshotThreshold uint64
 	// SnapshotInterval is roughly the time between two checks of that number. Default 2 minutes, at
@@ -37,7 +48,7 @@ type Config struct {
 	// TrailingLogs is the number of entries that stay in the log after a snapshot, for voters that
 	// are behind. Default 10240.
 	TrailingLogs uint64
-	// OpenTimeout limits how long Open waits until the replica has caught up. Default 1 minute.
+	// OpenTimeout limits the time that a lone node takes to apply its log. Default 1 minute.
 	OpenTimeout time.Duration
 	// Logger gets the log lines of Raft. Default: none.
 	Logger *slog.Logger
@@ -50,20 +61,22 @@ type Config struct {
 
 // forTests has settings that only tests of this package use.
 type forTests struct {
-	transport  hraft.Transport
-	noSync     bool
-	retryFor   time.Duration
-	timeouts   time.Duration // heartbeat and election time-outs
-	lease      time.Duration // how long a leader goes on without contact to the others
-	retryFirst time.Duration
-	mendFirst  time.Duration
-	failWrite  func() error // error for a write of the replica
-	failLog    func() error // error for a write of Raft's log, term or vote
-	failRead   func(index uint64) error
+	level       int // of this program
+	commitEvery time.Duration
+	noSync      bool
+	retryFor    time.Duration
+	timeouts    time.Duration // heartbeat and election time-outs
+	lease       time.Duration // how long a leader goes on without contact to the others
+	retryFirst  time.Duration
+	mendFirst   time.Duration
+	failWrite   func() error // error for a write of the replica
+	failLog     func() error // error for a write of Raft's log, term or vote
+	failRead    func(index uint64) error
 }
 
 func (c Config) withDefaults() Config {
-	alone := len(c.Peers) == 0
+	setDefault(&c.level, metastore.Level)
+	setDefault(&c.commitEvery, 50*time.Millisecond)
 	setDefault(&c.NodeID, "node")
 	setDefault(&c.SnapshotThreshold, 8192)
 	setDefault(&c.SnapshotInterval, 2*time.Minute)
@@ -75,18 +88,20 @@ func (c Config) withDefaults() Config {
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
-	if alone {
-		setDefault(&c.lease, time.Second)
-		c.Peers = []Peer{{c.NodeID, c.Listen}}
-		setDefault(&c.Peers[0].Addr, "alone")
+	if c.lone() { // the library checks the lease less often if it is long
+		setDefault(&c.timeouts, time.Second)
 	}
-	setDefault(&c.timeouts, time.Second)
-	setDefault(&c.lease, max(c.timeouts/2, 5*time.Millisecond))
-	if c.Listen == "" && !alone {
-		c.Listen = c.address()
+	// Followers notice a crash after 1 to 3 time-outs, and a split vote costs up to 2 more.
+	setDefault(&c.timeouts, 500*time.Millisecond)
+	setDefault(&c.lease, c.timeouts)
+	setDefault(&c.Addr, c.peerAddr(c.NodeID))
+	if len(c.InitialMembers) == 0 {
+		c.InitialMembers = c.peerIDs()
 	}
 	return c
 }
+
+func (c Config) lone() bool { return c.Listener == nil }
 
 func setDefault[T comparable](field *T, value T) {
 	var zero T
@@ -95,52 +110,64 @@ func setDefault[T comparable](field *T, value T) {
 	}
 }
 
-// address returns the address of this node for the others.
-func (c Config) address() string {
+// peerAddr returns the address of a peer, or "".
+func (c Config) peerAddr(node string) string {
 	for _, p := range c.Peers {
-		if p.ID == c.NodeID {
+		if p.ID == node {
 			return p.Addr
 		}
 	}
 	return ""
 }
 
+func (c Config) peerIDs() (all []string) {
+	for _, p := range c.Peers {
+		all = append(all, p.ID)
+	}
+	return all
+}
+
+// witnesses returns the nodes that must be empty before a cluster is founded. One or two initial
+// members are too few: a cluster survives the loss of their volumes.
+func (c Config) witnesses() []string {
+	if len(c.InitialMembers) < 3 {
+		return c.peerIDs()
+	}
+	return slices.Clone(c.InitialMembers)
+}
+
 // validate returns an error for the first invalid setting.
 func (c Config) validate() error {
-	seen := map[string]bool{}
-	for _, p := range c.Peers {
+	switch {
+	case c.SnapshotInterval < 5*time.Millisecond:
+		return fmt.Errorf("SnapshotInterval is %v, allowed is at least 5ms", c.SnapshotInterval)
+	case c.lone():
+		return nil
+	case c.Dial == nil || c.Addr == "" || len(c.Peers) == 0:
+		return errors.New("a node of a cluster needs Dial, an address and peers")
+	case strings.Contains(c.NodeID, "/"):
+		return fmt.Errorf("the name of the node, %q, contains a slash", c.NodeID)
+	}
+	for i, p := range c.Peers {
 		if p.ID == "" || p.Addr == "" {
 			return fmt.Errorf("peer %+v lacks its id or address", p)
 		}
-		if seen[p.ID] || seen[p.Addr] {
+		if slices.ContainsFunc(c.Peers[:i], func(q Peer) bool { return q.ID == p.ID || q.Addr == p.Addr }) {
 			return fmt.Errorf("peer %+v shares its id or address with another", p)
 		}
-		seen[p.ID], seen[p.Addr] = true, true
 	}
-	switch {
-	case !seen[c.NodeID]:
-		return fmt.Errorf("this node, %q, is not among the peers", c.NodeID)
-	case c.SnapshotInterval < 5*time.Millisecond:
-		return fmt.Errorf("SnapshotInterval is %v, allowed is at least 5ms", c.SnapshotInterval)
-	case c.Listen != "" && c.transport == nil && !c.AllowPlaintext && !loopback(c.Listen):
-		return fmt.Errorf("the metastore would listen at %s without encryption: allow that, or listen at a loopback address", c.Listen)
+	for _, node := range c.InitialMembers {
+		if slices.Contains(c.InitialMembers, c.NodeID) && c.peerAddr(node) == "" {
+			return fmt.Errorf("the initial member %q is not among the peers", node)
+		}
 	}
 	return nil
-}
-
-func loopback(addr string) bool {
-	host, _, err := net.SplitHostPort(addr)
-	if err != nil {
-		return false
-	}
-	ip := net.ParseIP(host)
-	return host == "localhost" || ip != nil && ip.IsLoopback()
 }
 
 // raftConfig returns the configuration of the library.
 func (c Config) raftConfig(id hraft.ServerID) *hraft.Config {
 	r := hraft.DefaultConfig()
-	r.LocalID = id
+	r.LocalID, r.ShutdownOnRemove, r.CommitTimeout = id, false, c.commitEvery
 	r.HeartbeatTimeout, r.ElectionTimeout, r.LeaderLeaseTimeout = c.timeouts, c.timeouts, c.lease
 	r.SnapshotThreshold, r.SnapshotInterval, r.TrailingLogs = c.SnapshotThreshold, c.SnapshotInterval, c.TrailingLogs
 	r.Logger = newLogger(c.Logger)

@@ -3,11 +3,12 @@ package raft
 import (
 	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
 
-	"narad/metastore"
-
 	hraft "github.com/hashicorp/raft"
+
+	"narad/metastore"
 )
 
 // termKey is the key of the term in the library.
@@ -96,55 +97,76 @@ func (f *files) snapshot(index, term uint64, servers hraft.Configuration) error 
 	return sink.Close()
 }
 
-// fill creates the files of a new node. A given state becomes the replica, and a snapshot at the
-// entry of the first configuration. Voters that join later get the state from that snapshot.
-func fill(dir string, c Config, state *metastore.State) (err error) {
+// blueprint is the first content of a directory.
+type blueprint struct {
+	volume  volume           // zero for a lone node
+	servers seats            // empty for a server that will found or join a cluster
+	state   *metastore.State // nil: empty
+}
+
+// draft durably makes the directory raft.new.
+func draft(dataDir string, c Config, from blueprint) error {
+	dir := filepath.Join(dataDir, newDir)
+	if err := errors.Join(os.RemoveAll(dir), os.Mkdir(dir, 0o700)); err != nil {
+		return err
+	}
+	err := fill(dir, c, from)
+	if err == nil && !from.volume.lone() {
+		err = from.volume.write(dir)
+	}
+	if err != nil {
+		return fmt.Errorf("make %s: %w", newDir, err)
+	}
+	return syncDir(dir)
+}
+
+// fill creates the files of Raft. A given state becomes the replica and a snapshot. The log then
+// lacks its first entry, so that the leader sends that snapshot to each new server.
+func fill(dir string, c Config, from blueprint) (err error) {
 	snaps, err := openSnapshots(dir, c.noSync, c.Logger, &counts{})
 	if err != nil {
 		return err
 	}
-	var servers hraft.Configuration
-	for _, p := range c.Peers {
-		server := hraft.Server{ID: hraft.ServerID(p.ID), Address: hraft.ServerAddress(p.Addr)}
-		servers.Servers = append(servers.Servers, server)
-	}
-	nothing := &survey{dir: dir, replica: replicaFile{state: &metastore.State{}}, servers: servers.Servers}
+	nothing := &survey{dir: dir, replica: replicaFile{state: &metastore.State{}}, servers: from.servers}
 	f, err := openFiles(nothing, c, snaps)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, f.close(err == nil)) }()
-	_, trans := hraft.NewInmemTransport("")
-	rc := c.raftConfig(hraft.ServerID(c.NodeID))
-	if err := hraft.BootstrapCluster(rc, f.logs, f.logs, snaps, trans, servers); err != nil {
-		return err
-	}
-	if state == nil {
+	servers := hraft.Configuration{Servers: from.servers}
+	switch {
+	case len(from.servers) == 0:
 		return nil
+	case from.state == nil:
+		_, trans := hraft.NewInmemTransport("")
+		rc := c.raftConfig(from.servers[0].ID)
+		return hraft.BootstrapCluster(rc, f.logs, f.logs, snaps, trans, servers)
 	}
-	all, err := state.Records()
+	all, err := from.state.Records()
 	if err != nil {
 		return err
 	}
-	if err := f.disk.write(all, position{1, 1, state.Sequence(), uint64(len(servers.Servers))}); err != nil {
+	if err := f.disk.write(all, position{1, 1, from.state.Sequence(), 1}); err != nil {
 		return err
 	}
-	return f.snapshot(1, 1, servers)
+	return errors.Join(f.logs.SetUint64(termKey, 1), f.snapshot(1, 1, servers))
 }
 
-// identity returns the name of this node among the voters.
+func loneSeat(c Config) seats { return seats{{ID: hraft.ServerID(c.NodeID), Address: loneAddress}} }
+
+// identity returns the name of this server.
 func (s *survey) identity(c Config) (hraft.ServerID, error) {
 	// no file has the old name any more, and the name of a single node does not matter
 	if len(s.servers) == 0 && s.standIn {
-		s.servers = []hraft.Server{{ID: hraft.ServerID(c.NodeID), Address: hraft.ServerAddress(c.address())}}
+		s.servers = loneSeat(c)
 	}
-	for _, v := range s.servers {
-		if string(v.ID) == c.NodeID {
-			return v.ID, nil
+	switch {
+	case !c.lone():
+		return s.volume.id(), nil
+	case len(s.servers) == 1 && (s.volume.lone() || s.servers.votes(s.volume.id())):
+		if len(s.replica.state.Members()) < 2 {
+			return s.servers[0].ID, nil
 		}
 	}
-	if len(s.servers) == 1 && len(c.Peers) == 1 {
-		return s.servers[0].ID, nil
-	}
-	return "", fmt.Errorf("this node, %q, is not among the voters %v in %s", c.NodeID, s.servers, raftDir)
+	return "", errors.New("the data directory belongs to a node of a cluster: start it with its peers")
 }

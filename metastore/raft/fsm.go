@@ -28,6 +28,7 @@ var errStale = errors.New("the entry was planned against another state")
 type command struct {
 	// number of the state against which the change was planned
 	After  uint64          `json:"after"`
+	Author uint64          `json:"author"` // names the proposal
 	Change json.RawMessage `json:"change"`
 }
 
@@ -49,6 +50,8 @@ type fsm struct {
 	counts *counts      // counters of the store
 
 	snapshots *snapshots
+	moved     *signal
+	authors   *authors
 }
 
 // ApplyBatch applies entries in order, as many as possible in one transaction. For each entry it
@@ -97,6 +100,7 @@ type batch struct {
 	state   *metastore.State
 	at      position
 	changed []metastore.Record
+	authors []authorship
 	counts  *counts
 }
 
@@ -127,7 +131,7 @@ func (b *batch) add(l *hraft.Log) (refused any, err error) {
 	case cmd.After != b.state.Sequence():
 		refused = errStale
 	default:
-		refused, err = b.apply(change)
+		refused, err = b.apply(change, cmd.Author)
 		if err != nil {
 			return nil, err
 		}
@@ -136,7 +140,7 @@ func (b *batch) add(l *hraft.Log) (refused any, err error) {
 	return refused, nil
 }
 
-func (b *batch) apply(c metastore.Change) (refused any, err error) {
+func (b *batch) apply(c metastore.Change, author uint64) (refused any, err error) {
 	next, err := b.state.Apply(c)
 	if err != nil {
 		return err, nil
@@ -147,6 +151,7 @@ func (b *batch) apply(c metastore.Change) (refused any, err error) {
 	}
 	b.state, b.at.sequence = next, next.Sequence()
 	b.changed = append(b.changed, changed...)
+	b.authors = append(b.authors, authorship{next.Sequence(), author})
 	return nil, nil
 }
 
@@ -179,6 +184,7 @@ func (f *fsm) flush(b *batch) {
 	f.counts.stalled.Store(false)
 	f.at.Store(&b.at)
 	f.bytes.Store(f.disk.size())
+	f.authors.note(b.authors)
 	f.show(b.state)
 }
 
@@ -245,4 +251,5 @@ func (f *fsm) show(s *metastore.State) {
 	if s.Sequence() >= f.replica.Version() {
 		f.replica.Show(s)
 	}
+	f.moved.wake()
 }

@@ -84,8 +84,8 @@ func (h *health) answer(underWay bool) error {
 }
 
 // forGood reports whether a new life would fail for the same cause. This is true for an entry of a
-// newer program.
+// newer program, and for an older copy of the volume.
 func forGood(err error) bool {
 	var unknown *metastore.UnknownChangeError
-	return errors.As(err, &unknown)
+	return errors.As(err, &unknown) || errors.Is(err, ErrOlderCopy)
 }

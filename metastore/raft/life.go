@@ -1,19 +1,13 @@
 package raft
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"sync"
-	"time"
-
-	"narad/metastore"
+	"sync/atomic"
 
 	hraft "github.com/hashicorp/raft"
-)
-
-const (
-	enqueueTimeout = 5 * time.Second
-	barrierTimeout = 5 * time.Second
 )
 
 // life is one run of Raft on the files of a node. It ends if the disk refuses a write. The next
@@ -28,15 +22,24 @@ type life struct {
 	raft   *hraft.Raft
 	trans  *watched
 
-	closing  chan struct{} // closed when the node begins to leave Raft, for any reason
-	leaving  sync.Once
-	gone     chan struct{} // closed when Raft has ended
+	store    *Store
+	contacts *contacts // of the store
+	id       hraft.ServerID
+	incoming chan *stream          // streams for the library
+	joined   chan struct{}         // closed when raft is set
+	obstacle atomic.Pointer[error] // from the joiner's last round
+
+	ctx      context.Context // ends when the node begins to leave Raft, for any reason
+	leave    context.CancelFunc
+	closing  <-chan struct{} // of ctx
+	gone     chan struct{}   // closed when Raft has ended
 	over     sync.Once
 	overErr  error
 	watchers sync.WaitGroup
 
-	change    chan struct{} // from the store
-	barriered uint64        // term whose barrier this node has passed; guarded by change
+	moved   signal     // the replica, the leader or a contact has changed
+	reignMu sync.Mutex // guards reign
+	reign   *reign
 	progress
 }
 
@@ -61,27 +64,35 @@ func (s *Store) begin() (*life, error) {
 	if err := found.setAside(s.config.Logger); err != nil {
 		return nil, err
 	}
-	l := &life{
-		health: newHealth(), config: s.config, counts: s.counts, change: s.change,
-		closing: make(chan struct{}), gone: make(chan struct{}),
-	}
+	l := s.newLife(id)
 	if l.files, err = openFiles(found, s.config, snaps); err != nil {
 		return nil, err
 	}
 	l.files.logs.onFail = l.logFailed
 	l.fsm = &fsm{
 		health: l.health, dir: s.dir, config: s.config, replica: s.Replica, disk: l.files.disk,
-		closing: l.closing, counts: s.counts, snapshots: snaps,
+		closing: l.closing, counts: s.counts, snapshots: snaps, moved: &l.moved, authors: &s.authors,
 	}
 	l.fsm.show(found.replica.state)
 	l.fsm.at.Store(&found.replica.at)
 	l.fsm.bytes.Store(l.files.disk.size())
-	if err := l.join(id, found.restore()); err != nil {
+	if err := l.join(found.restore()); err != nil {
 		l.leave()
 		return nil, errors.Join(err, l.files.close(false))
 	}
 	s.counts.stalled.Store(false)
 	return l, nil
+}
+
+func (s *Store) newLife(id hraft.ServerID) *life {
+	l := &life{
+		health: newHealth(), config: s.config, counts: s.counts, store: s, contacts: &s.contacts, id: id,
+		incoming: make(chan *stream), joined: make(chan struct{}), gone: make(chan struct{}),
+	}
+	l.ctx, l.leave = context.WithCancel(context.Background())
+	l.closing = l.ctx.Done()
+	l.obstacle.Store(new(error))
+	return l
 }
 
 // logFailed ends the life. It ignores failures after the end, because callers of Status may still
@@ -96,23 +107,23 @@ func (l *life) logFailed(err error) {
 }
 
 // join starts Raft.
-func (l *life) join(id hraft.ServerID, restore bool) error {
-	trans, err := newTransport(l.config)
-	if err != nil {
-		return err
-	}
-	l.trans = watch(trans, l.closing)
-	rc := l.config.raftConfig(id)
+func (l *life) join(restore bool) (err error) {
+	l.trans = l.newTransport()
+	rc := l.config.raftConfig(l.id)
 	rc.NoSnapshotRestoreOnStart = !restore
 	if l.raft, err = l.newRaft(rc); err != nil {
 		l.leave()
 		return errors.Join(err, l.trans.Close())
 	}
+	close(l.joined)
+	l.watchReigns()
 	l.watchers.Go(l.followLeadership)
 	l.watchers.Go(l.tellNews)
-	servers := l.raft.GetConfiguration().Configuration().Servers
-	if len(servers) == 1 && servers[0].ID == id {
+	if l.voters() == 1 && l.seats().votes(l.id) {
 		l.watchers.Go(l.trans.stand)
+	}
+	if !l.config.lone() {
+		l.watchers.Go(l.keepSeat)
 	}
 	return nil
 }
@@ -138,84 +149,6 @@ func (l *life) newRaft(c *hraft.Config) (r *hraft.Raft, err error) {
 	return r, err
 }
 
-// followLeadership passes the barrier as soon as this node is the leader, even if no change waits.
-func (l *life) followLeadership() {
-	for {
-		select {
-		case leads := <-l.raft.LeaderCh():
-			if leads && !l.passBarrier() {
-				return
-			}
-		case <-l.closing:
-			return
-		}
-	}
-}
-
-func (l *life) passBarrier() bool {
-	select {
-	case l.change <- struct{}{}:
-	case <-l.closing:
-		return false
-	}
-	defer func() { <-l.change }()
-	if err := l.leadLocked(); err != nil {
-		l.config.Logger.Debug("metastore: no barrier after an election", "error", err)
-	}
-	return true
-}
-
-// leadLocked returns nil if this node is the leader and its replica has all committed changes (R1).
-func (l *life) leadLocked() error {
-	if err := l.failed(); err != nil {
-		return err
-	}
-	if l.raft.State() != hraft.Leader {
-		return l.noLeader()
-	}
-	term := l.raft.CurrentTerm()
-	if l.barriered == term {
-		return nil
-	}
-	if err := l.await(l.raft.Barrier(barrierTimeout)); err != nil {
-		l.config.Logger.Debug("metastore: barrier failed", "term", term, "error", err)
-		return l.noLeader()
-	}
-	if l.raft.CurrentTerm() != term {
-		return l.noLeader()
-	}
-	l.barriered = term
-	l.passed(term)
-	return nil
-}
-
-// confirmLocked returns answer, the result of a plan without a change. Before that, a majority must
-// confirm that the plan saw the newest state.
-func (l *life) confirmLocked(answer error) error {
-	if err := l.await(l.raft.VerifyLeader()); err != nil || l.raft.CurrentTerm() != l.barriered {
-		return l.noLeader() // in a new term, another node may have been the leader in between
-	}
-	return answer
-}
-
-// proposeLocked proposes an entry and waits until it is committed and applied.
-func (l *life) proposeLocked(entry []byte) error {
-	f := l.raft.Apply(entry, enqueueTimeout)
-	err := l.await(f)
-	switch {
-	case err == nil:
-		refused, _ := f.Response().(error)
-		return refused
-	case errors.Is(err, hraft.ErrNotLeader), errors.Is(err, hraft.ErrEnqueueTimeout),
-		errors.Is(err, hraft.ErrLeadershipTransferInProgress):
-		return l.noLeader() // it was refused before it was in any log
-	}
-	if broken := l.interrupted(); broken != nil {
-		return broken
-	}
-	return fmt.Errorf("%w: %w", metastore.ErrUncertain, err)
-}
-
 // await returns the answer of the library. The library may never answer if it ends, so await stops
 // then.
 func (l *life) await(f hraft.Future) error {
@@ -233,20 +166,6 @@ func (l *life) await(f hraft.Future) error {
 		return hraft.ErrRaftShutdown
 	}
 }
-
-func (l *life) noLeader() error {
-	if err := l.failed(); err != nil {
-		return err
-	}
-	addr, id := l.raft.LeaderWithID()
-	if l.raft.State() == hraft.Leader {
-		// only for a moment: the leader is about to step down, or was just elected
-		addr, id = "", ""
-	}
-	return &NoLeaderError{string(id), string(addr)}
-}
-
-func (l *life) leave() { l.leaving.Do(func() { close(l.closing) }) }
 
 // end leaves Raft and closes the files.
 func (l *life) end() error {

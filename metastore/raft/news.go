@@ -53,12 +53,12 @@ func (n *news) hear(what any) bool {
 	case hraft.FailedHeartbeatObservation:
 		if !n.silent[v.PeerID] && time.Since(v.LastContact) > leaderless {
 			n.silent[v.PeerID] = true
-			n.life.config.Logger.Warn("metastore: a member does not answer", "member", v.PeerID)
+			n.life.config.Logger.Warn("metastore: a member does not answer", "member", nodeOf(v.PeerID))
 		}
 	case hraft.ResumedHeartbeatObservation:
 		if n.silent[v.PeerID] {
 			delete(n.silent, v.PeerID)
-			n.life.config.Logger.Info("metastore: a member answers again", "member", v.PeerID)
+			n.life.config.Logger.Info("metastore: a member answers again", "member", nodeOf(v.PeerID))
 		}
 	}
 	return false
@@ -69,7 +69,7 @@ func (n *news) leads() {
 	if n.life.voters() < 2 {
 		return
 	}
-	addr, id := n.life.raft.LeaderWithID()
+	_, id := n.life.raft.LeaderWithID()
 	switch {
 	case id == "" && !n.warned:
 		n.warned = true
@@ -77,6 +77,6 @@ func (n *news) leads() {
 			"topics and users cannot be changed until a majority is connected")
 	case id != "" && (n.warned || id != n.leader):
 		n.warned, n.leader = false, id
-		n.life.config.Logger.Info("metastore: a member leads", "member", id, "addr", addr)
+		n.life.config.Logger.Info("metastore: a member leads", "member", nodeOf(id), "addr", n.life.locate(id))
 	}
 }

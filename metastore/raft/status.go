@@ -34,8 +34,6 @@ type progress struct {
 	quiet uint64     // entries above the replica and up to this one contain no change
 }
 
-func (p *progress) passed(term uint64) { p.passedTerm.Store(term) }
-
 // Status is the state of a store from the view of this node.
 type Status struct {
 	State        string // "follower", "candidate", "leader" or "shutdown"
@@ -77,18 +75,19 @@ func (s *Store) Status() Status {
 		n, _ := strconv.ParseUint(stats[key], 10, 64)
 		return n
 	}
-	addr, id := l.raft.LeaderWithID()
+	_, id := l.raft.LeaderWithID()
 	v := Status{
 		State: stateName(l.raft.State()), Term: number("term"), LastLogIndex: number("last_log_index"), CommitIndex: number("commit_index"),
 		AppliedIndex: number("applied_index"), DurableIndex: l.fsm.at.Load().index, FSMPending: int(number("fsm_pending")),
-		HasLeader: id != "", LeaderID: string(id), LeaderAddr: string(addr), LastContact: l.lastContact(), ReplicaBytes: l.fsm.bytes.Load(),
+		HasLeader: id != "", LeaderID: nodeOf(id), LeaderAddr: l.locate(id),
+		LastContact: l.lastContact(), ReplicaBytes: l.fsm.bytes.Load(),
 		Version: s.Version(), CaughtUp: l.isCaughtUp(), ApplyStalled: c.stalled.Load(), Stopped: l.failed(),
 		StorageErrors: c.storage.Load(), UnknownEntries: c.unknown.Load(), UndecodedEntries: c.undecodable.Load(),
 		Snapshots: c.snapshots.Load(), SnapshotFailures: c.snapshotFailures.Load(), SnapshotBytes: c.snapshotBytes.Load(),
 		SnapshotDuration: time.Duration(c.snapshotNanos.Load()), SnapshotDurations: time.Duration(c.snapshotNanosSum.Load()),
 	}
 	v.CaughtUpOnce = c.caughtUp.Load()
-	for _, server := range l.raft.GetConfiguration().Configuration().Servers {
+	for _, server := range l.seats() {
 		if server.Suffrage == hraft.Voter {
 			v.Voters++
 		} else {
@@ -110,24 +109,8 @@ func stateName(state hraft.RaftState) string {
 	return "shutdown"
 }
 
-// Ready returns nil if the node may serve: it knows a leader, has caught up, and applies committed
-// entries. If the disk fails the metastore, the error is a [*BrokenError].
-func (s *Store) Ready() error {
-	l := s.now()
-	if err := l.failed(); err != nil {
-		return err
-	}
-	if _, id := l.raft.LeaderWithID(); id == "" {
-		return l.noLeader()
-	}
-	if !l.isCaughtUp() {
-		return errors.New("the metastore has not caught up")
-	}
-	return nil
-}
-
 func (l *life) voters() (n int) {
-	for _, server := range l.raft.GetConfiguration().Configuration().Servers {
+	for _, server := range l.seats() {
 		if server.Suffrage == hraft.Voter {
 			n++
 		}
@@ -158,6 +141,8 @@ func (l *life) isCaughtUp() bool {
 			return false
 		}
 		target = l.raft.CommitIndex()
+	case target == 0: // heartbeats carry no commit index
+		return false
 	case contact < 0 || contact > contactMax:
 		return false
 	default:

@@ -15,8 +15,6 @@ import (
 	hraft "github.com/hashicorp/raft"
 )
 
-const attempts = 3 // for a change that others overtake
-
 // Store is a metastore on Raft. All methods may be called concurrently.
 type Store struct {
 	*metastore.Replica
@@ -27,40 +25,33 @@ type Store struct {
 	counts *counts
 	life   atomic.Pointer[life] // newest life
 
+	volume   volume      // as it was at the start
+	volumeMu sync.Mutex  // guards the file
+	settled  atomic.Bool // as in the file
+	contacts contacts
+	authors  authors
+
 	closing chan struct{} // closed by Close
 	keeper  sync.WaitGroup
+	serving sync.WaitGroup // goroutines of incoming streams
 
-	// change admits one change at a time. It is a channel and not a mutex, because it is held while
-	// other nodes answer.
+	// change admits one change at a time, in the order of arrival. It is a channel and not a mutex,
+	// because it is held while other nodes answer.
 	change chan struct{}
-	closed bool // guarded by change
 }
 
-var _ metastore.Store = (*Store)(nil)
+var _ metastore.Replicated = (*Store)(nil)
 
-// NoLeaderError refuses a change on a node that is not the leader. The change was not made.
-type NoLeaderError struct {
-	LeaderID   string // empty if no leader is known
-	LeaderAddr string
-}
-
-func (e *NoLeaderError) Error() string {
-	if e.LeaderID == "" {
-		return metastore.ErrNoLeader.Error()
-	}
-	return fmt.Sprintf("%v here: %s at %s leads", metastore.ErrNoLeader, e.LeaderID, e.LeaderAddr)
-}
-
-// Unwrap returns metastore.ErrNoLeader.
-func (e *NoLeaderError) Unwrap() error { return metastore.ErrNoLeader }
-
-// Open opens the metastore in a data directory, or creates one. It returns when the replica has all
-// changes that the leader has committed. The directory need not be locked. If another process has
-// the store open, Open fails with [vfs.ErrLocked].
+// Open opens the metastore in a data directory, or creates one. A lone node shows all its changes
+// when Open returns. A node of a cluster shows its own replica, and looks for the others in the
+// background. If another process has the store open, Open fails with [vfs.ErrLocked].
 func Open(dataDir string, c Config) (*Store, error) {
 	s, err := start(dataDir, c)
 	if err != nil {
-		return nil, fmt.Errorf("open metastore: %w", withAdvice(err))
+		return nil, fmt.Errorf("open metastore: %w", withAdvice(err, c))
+	}
+	if !c.lone() {
+		return s, nil
 	}
 	if err := s.awaitCaughtUp(s.config.OpenTimeout); err != nil {
 		var broken *BrokenError
@@ -73,10 +64,13 @@ func Open(dataDir string, c Config) (*Store, error) {
 }
 
 // withAdvice adds advice to an error about damage that the store cannot repair.
-func withAdvice(err error) error {
+func withAdvice(err error, c Config) error {
 	var corrupt *metastore.CorruptError
 	if !errors.As(err, &corrupt) {
 		return err
+	}
+	if !c.lone() {
+		return fmt.Errorf("%w; if the other nodes have the metadata, run `narad cluster restored`", err)
 	}
 	return fmt.Errorf("%w; restore the whole directory %s from one copy of the data directory", err, raftDir)
 }
@@ -99,6 +93,11 @@ func start(dataDir string, c Config) (*Store, error) {
 		config: c, dir: filepath.Join(dataDir, raftDir), counts: &counts{},
 		closing: make(chan struct{}), change: make(chan struct{}, 1),
 	}
+	if s.volume, err = adopt(dataDir, c); err != nil {
+		return nil, err
+	}
+	s.settled.Store(s.volume.Settled || c.lone())
+	s.contacts.all = map[hraft.ServerID]contact{}
 	s.Replica = metastore.NewReplica(s.commit)
 	if s.lock, err = lockDir(root); err != nil {
 		return nil, err
@@ -109,6 +108,9 @@ func start(dataDir string, c Config) (*Store, error) {
 	}
 	s.life.Store(l)
 	s.keeper.Go(s.keep)
+	if !c.lone() {
+		s.serving.Go(s.accept)
+	}
 	return s, nil
 }
 
@@ -125,51 +127,13 @@ func lockDir(root vfs.Dir) (io.Closer, error) {
 
 func (s *Store) now() *life { return s.life.Load() }
 
-// commit makes the change of a plan, or returns the reason for a refusal.
-func (s *Store) commit(plan metastore.Plan) error {
-	s.change <- struct{}{}
-	defer func() { <-s.change }()
-	for range attempts {
-		err := s.tryLocked(plan)
-		if !errors.Is(err, errStale) {
-			return err
-		}
+func (s *Store) isClosed() bool {
+	select {
+	case <-s.closing:
+		return true
+	default:
+		return false
 	}
-	return s.now().noLeader() // another node is the leader, or was until now
-}
-
-// tryLocked plans a change and proposes it. An error that wraps errStale means that the change was
-// planned against an old state.
-func (s *Store) tryLocked(plan metastore.Plan) error {
-	if s.closed {
-		return metastore.ErrClosed
-	}
-	l := s.now()
-	if err := l.leadLocked(); err != nil {
-		return err
-	}
-	now := s.State()
-	c, err := plan(now)
-	if err == nil && !c.IsNone() {
-		_, err = now.Apply(c)
-	}
-	if err != nil || c.IsNone() {
-		return l.confirmLocked(err)
-	}
-	entry, err := encode(now, c)
-	if err != nil {
-		return err
-	}
-	return l.proposeLocked(entry)
-}
-
-func encode(now *metastore.State, c metastore.Change) ([]byte, error) {
-	change, err := c.Encode()
-	if err != nil {
-		return nil, err
-	}
-	// json.Marshal would escape characters in documents.
-	return append(append(fmt.Appendf(nil, `{"after":%d,"change":`, now.Sequence()), change...), '}'), nil
 }
 
 // keep waits for the end of each life. It begins the next one as soon as the disk works.
@@ -247,27 +211,33 @@ func (s *Store) halt(l *life, cause error) {
 
 // Close implements [metastore.Store]. A leader first passes its role on.
 func (s *Store) Close() error {
+	if err := s.HandOver(); err != nil {
+		s.config.Logger.Info("metastore: could not pass on the leadership", "error", err)
+	}
 	if !s.quit() {
 		return nil
 	}
-	l := s.now()
-	if l.raft.State() == hraft.Leader && l.voters() > 1 {
-		if err := l.raft.LeadershipTransfer().Error(); err != nil {
-			s.config.Logger.Info("metastore: could not pass on the leadership", "error", err)
-		}
-	}
-	return errors.Join(l.end(), s.lock.Close())
+	return s.release()
 }
 
-// quit refuses all further changes and ends keep. It returns false if the store was closed before.
+// quit refuses all further changes. It returns false if the store was closed before.
 func (s *Store) quit() bool {
 	s.change <- struct{}{}
-	closed := s.closed
-	s.closed = true
-	<-s.change
-	if !closed {
-		close(s.closing)
-		s.keeper.Wait()
+	defer func() { <-s.change }()
+	if s.isClosed() {
+		return false
 	}
-	return !closed
+	close(s.closing)
+	return true
+}
+
+// release ends the goroutines and closes the files, after quit.
+func (s *Store) release() error {
+	s.keeper.Wait()
+	err := s.now().end()
+	if !s.config.lone() {
+		s.config.Listener.Close()
+		s.serving.Wait()
+	}
+	return errors.Join(err, s.lock.Close())
 }

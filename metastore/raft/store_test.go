@@ -2,24 +2,21 @@ package raft
 
 import (
 	"bytes"
-	"context"
-	"errors"
 	"fmt"
 	"log/slog"
-	"net"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
+	hraft "github.com/hashicorp/raft"
+	"github.com/stretchr/testify/require"
+
 	"narad/env"
 	"narad/metastore"
 	"narad/metastore/metastoretest"
 	"narad/vfs"
-
-	hraft "github.com/hashicorp/raft"
-	"github.com/stretchr/testify/require"
 )
 
 func TestStore(t *testing.T) {
@@ -81,8 +78,7 @@ func TestImport(t *testing.T) {
 	want := contents(l)
 	require.NoError(t, l.Close())
 
-	// Not while another process may change it, and not into a cluster whose other voters would not
-	// have it.
+	// Not while another process may change it.
 	root, err := vfs.OS{}.OpenRoot(dir, false)
 	require.NoError(t, err)
 	defer root.Close()
@@ -91,8 +87,6 @@ func TestImport(t *testing.T) {
 	_, err = Open(dir, Config{})
 	require.ErrorIs(t, err, vfs.ErrLocked)
 	require.NoError(t, lock.Close())
-	_, err = Open(dir, Config{NodeID: "a", Peers: []Peer{{"a", "127.0.0.1:1"}, {"b", "127.0.0.1:2"}}})
-	require.ErrorContains(t, err, "without peers first")
 
 	// A start that was interrupted leaves something behind.
 	require.NoError(t, os.MkdirAll(filepath.Join(dir, newDir, "snapshots", "half"), 0o700))
@@ -237,7 +231,7 @@ func TestUselessEntries(t *testing.T) {
 		require.Error(t, f.Response().(error), entry)
 		require.NotErrorIs(t, f.Response().(error), metastore.ErrFailed)
 	}
-	stale, err := encode(&metastore.State{}, metastore.Change{Op: "delete", Topic: &metastore.Topic{Name: "b", ID: metastoretest.Topic("b", 2).ID}})
+	stale, err := encode(0, 0, metastore.Change{Op: "delete", Topic: &metastore.Topic{Name: "b", ID: metastoretest.Topic("b", 2).ID}})
 	require.NoError(t, err)
 	f := s.now().raft.Apply(stale, time.Second)
 	require.NoError(t, f.Error())
@@ -272,23 +266,22 @@ func TestOneProcess(t *testing.T) {
 	require.ErrorIs(t, err, vfs.ErrLocked)
 }
 
-// A node that is alone keeps the name that it began with; one of several must be among the voters.
+// A node that is alone keeps the name that it began with. Bad settings make no files.
 func TestNames(t *testing.T) {
 	dir := t.TempDir()
 	require.NoError(t, open(t, dir, Config{NodeID: "first"}).Close())
 	s := open(t, dir, Config{NodeID: "second"})
 	require.Equal(t, "first", s.Status().LeaderID)
 	require.NoError(t, s.Close())
-	_, err := Open(dir, Config{NodeID: "second", Peers: []Peer{{"second", "127.0.0.1:1"}, {"third", "127.0.0.1:2"}}})
-	require.ErrorContains(t, err, "not among the voters")
 	for _, bad := range []Config{
 		{NodeID: "a", Peers: []Peer{{"b", "127.0.0.1:1"}}},
 		{NodeID: "a", Peers: []Peer{{"a", "127.0.0.1:1"}, {"a", "127.0.0.1:2"}}},
 		{NodeID: "a", Peers: []Peer{{"a", ""}}},
 		{SnapshotInterval: time.Millisecond},
-		{Listen: "0.0.0.0:7943"},
-		{Listen: "192.0.2.1:7943"},
+		{NodeID: "a/b", Peers: []Peer{{"a/b", "x"}}},
+		{NodeID: "a", Peers: []Peer{{"a", "x"}}, InitialMembers: []string{"a", "b"}},
 	} {
+		bad.Listener, bad.Dial = newNetwork().attach(0)
 		dir := t.TempDir()
 		_, err := Open(dir, bad)
 		require.Error(t, err, "%+v", bad)
@@ -308,7 +301,7 @@ func TestStatusAlone(t *testing.T) {
 	// a change returns when the replica has it, and Raft counts it as applied a moment later
 	require.NoError(t, s.AwaitCaughtUp(t.Context()))
 	st := s.Status()
-	require.IsType(t, &hraft.InmemTransport{}, s.now().trans.Transport)
+	require.IsType(t, &hraft.InmemTransport{}, s.now().trans.carrier)
 	require.Equal(t, "leader", st.State)
 	require.True(t, st.HasLeader && st.CaughtUp && st.CaughtUpOnce)
 	require.Equal(t, 1, st.Voters)
@@ -323,77 +316,4 @@ func TestStatusAlone(t *testing.T) {
 	require.Error(t, s.Ready())
 	require.Empty(t, logged.String(), "a node alone has nothing to tell")
 	require.NotContains(t, logged.String(), "hash of u")
-}
-
-// TestThreeOverTCP: voters find each other at their ports, a follower names the leader, and all end
-// with the same contents. One that is left alone is not ready, changes nothing, and still knows
-// everything. AVL-05, AVL-07, AVL-12, API-10
-func TestThreeOverTCP(t *testing.T) {
-	var peers []Peer
-	for i := range 3 {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		require.NoError(t, err)
-		peers = append(peers, Peer{fmt.Sprint("n", i), l.Addr().String()})
-		require.NoError(t, l.Close())
-	}
-	var stores []*Store
-	for _, p := range peers {
-		c := Config{NodeID: p.ID, Peers: peers}
-		c.noSync, c.timeouts = true, 200*time.Millisecond
-		s, err := start(t.TempDir(), c)
-		require.NoError(t, err)
-		t.Cleanup(func() { s.Close() })
-		stores = append(stores, s)
-	}
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
-	defer cancel()
-	for _, s := range stores {
-		require.NoError(t, s.AwaitCaughtUp(ctx))
-	}
-	// On a busy machine the lead may move at any time, so each step is tried until the one that
-	// leads at the moment takes it.
-	eventually := func(holds func() bool) { require.Eventually(t, holds, 20*time.Second, 5*time.Millisecond) }
-	byLeader := func(change func(s *Store) error) (leader *Store) {
-		eventually(func() bool {
-			for _, s := range stores {
-				// an earlier try may have come through unanswered
-				if err := change(s); err == nil || errors.Is(err, metastore.ErrExists) || errors.Is(err, metastore.ErrUserExists) {
-					leader = s
-					return true
-				}
-			}
-			return false
-		})
-		return leader
-	}
-	byLeader(func(s *Store) error { return s.Create(metastoretest.Topic("a", 1)) })
-	leader := byLeader(func(s *Store) error { return s.CreateUser(metastoretest.User("u")) })
-	for _, s := range stores {
-		eventually(func() bool { return s.Version() == 2 && s.Status().CaughtUp })
-		require.Equal(t, contents(leader), contents(s))
-		require.Equal(t, 3, s.Status().Voters)
-		eventually(func() bool { return s.Ready() == nil })
-	}
-	eventually(func() bool { // two of them name the third
-		leads, named := "", map[string]int{}
-		for i, s := range stores {
-			var elsewhere *NoLeaderError
-			switch err := s.CreateUser(metastoretest.User("u")); {
-			case errors.As(err, &elsewhere):
-				named[elsewhere.LeaderAddr]++
-			case errors.Is(err, metastore.ErrUserExists):
-				leads = peers[i].Addr
-			}
-		}
-		return named[leads] == len(stores)-1
-	})
-
-	survivor := stores[0]
-	for _, s := range stores[1:] {
-		require.NoError(t, s.Close())
-	}
-	eventually(func() bool { return errors.Is(survivor.Ready(), metastore.ErrNoLeader) })
-	require.ErrorIs(t, survivor.Create(metastoretest.Topic("b", 2)), metastore.ErrNoLeader)
-	_, found := survivor.Get("a")
-	require.True(t, found, "its copy is read without anybody")
 }

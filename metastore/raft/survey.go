@@ -18,11 +18,12 @@ const damagedSuffix = ".damaged" // suffix for the copy of a damaged file; nothi
 // survey has the content of all files of a node. It is made before any file is changed.
 type survey struct {
 	dir       string
+	volume    volume
 	log       logFacts
 	replica   replicaFile
 	snapshots []*hraft.SnapshotMeta // newest first
 	badOnes   []badSnapshot         // errors of the other snapshots
-	servers   []hraft.Server        // newest configuration
+	servers   seats                 // newest configuration
 	damage    map[string]error      // by name: damaged files that can be rebuilt from intact ones
 	unfit     error                 // reason why the replica stands in although no file is damaged
 	standIn   bool                  // a snapshot of the replica replaces missing entries
@@ -32,6 +33,7 @@ type survey struct {
 type logFacts struct {
 	pages     *pages
 	last      uint64 // index of the newest entry; 0: none
+	lastTerm  uint64 // of that entry
 	from      uint64 // no entry is missing from this one to the last
 	term      uint64
 	servers   []hraft.Server
@@ -58,6 +60,9 @@ func (s *survey) close() error {
 func look(dir string, snaps *snapshots) (*survey, error) {
 	s := &survey{dir: dir, damage: map[string]error{}}
 	var err error
+	if s.volume, err = readVolume(dir); err != nil {
+		return nil, err
+	}
 	if s.snapshots, s.badOnes, err = snaps.all(); err != nil {
 		return nil, err
 	}
@@ -129,7 +134,7 @@ func (f *logFacts) entry(key, payload []byte) (err error) {
 	if l.Index != f.last+1 {
 		f.from = l.Index
 	}
-	f.last = l.Index
+	f.last, f.lastTerm = l.Index, l.Term
 	if l.Type == hraft.LogConfiguration {
 		f.servers, f.serversAt = hraft.DecodeConfiguration(l.Data).Servers, l.Index
 	}
@@ -141,7 +146,7 @@ func (s *survey) fit() error {
 	newest, at, log := s.newest().Index, s.replica.at.index, s.log
 	why := ""
 	switch {
-	case max(log.last, newest) == 0:
+	case max(log.last, newest) == 0 && (s.volume.lone() || s.volume.Settled):
 		why = "there is no entry in it, and no snapshot"
 	case at > max(log.last, newest):
 		why = fmt.Sprintf("it ends at entry %d, and the replica has applied entry %d", max(log.last, newest), at)
@@ -156,6 +161,9 @@ func (s *survey) fit() error {
 	}
 	return errors.Join(errs...)
 }
+
+// alone reports whether no other server has ever relied on these files.
+func (s *survey) alone() bool { return s.volume.lone() && s.replica.at.voters == 1 }
 
 // restore reports whether the replica must be restored from a snapshot.
 func (s *survey) restore() bool { return s.newest().Index > s.replica.at.index }
@@ -188,7 +196,7 @@ func (s *survey) withoutReplica(snaps *snapshots, damage error) error {
 func (s *survey) withoutLog(damage error) error {
 	var corrupt *metastore.CorruptError
 	info, err := os.Stat(filepath.Join(s.dir, logFile))
-	if !errors.As(damage, &corrupt) || err != nil || info.Size() == 0 || s.replica.at.voters != 1 {
+	if !errors.As(damage, &corrupt) || err != nil || info.Size() == 0 || !s.alone() {
 		return damage
 	}
 	s.damage[logFile], s.standIn = damage, true
@@ -201,7 +209,7 @@ func (s *survey) withoutLog(damage error) error {
 func (s *survey) withoutSnapshot(unfit error) error {
 	at, log := s.replica.at, s.log
 	follows := log.last <= at.index || log.from <= at.index+1
-	if unfit == nil || at.voters != 1 || at.index == 0 || !follows {
+	if unfit == nil || !s.alone() || at.index == 0 || !follows {
 		return unfit
 	}
 	s.standIn, s.unfit = true, unfit

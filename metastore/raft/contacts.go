@@ -1,0 +1,86 @@
+package raft
+
+import (
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	hraft "github.com/hashicorp/raft"
+)
+
+// ErrOlderCopy stops a store whose volume has less than it had before. The next start joins the
+// cluster as a new server.
+var ErrOlderCopy = errors.New("the data directory is an older copy")
+
+// mark is progress that a server never gives up.
+type mark struct {
+	Term  uint64 `json:"term"`
+	Index uint64 `json:"index"` // of a committed entry in its log
+}
+
+func (m *mark) raise(term, index uint64) { m.Term, m.Index = max(m.Term, term), max(m.Index, index) }
+
+// contact is this process's knowledge of another server.
+type contact struct {
+	addr string // from its last greeting
+	seen mark
+
+	// The last call in which it accepted this server as its leader:
+	term   uint64
+	ticket uint64    // drawn before the call was sent
+	at     time.Time // of the answer; zero after a call has failed
+}
+
+// contacts has a contact for each server.
+type contacts struct {
+	tickets atomic.Uint64
+
+	mu  sync.Mutex // guards all
+	all map[hraft.ServerID]contact
+}
+
+func (c *contacts) get(id hraft.ServerID) contact {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.all[id]
+}
+
+func (c *contacts) update(id hraft.ServerID, change func(*contact)) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	one := c.all[id]
+	change(&one)
+	c.all[id] = one
+}
+
+// follows reports whether a server answers this leader at present. The leader follows itself.
+func (l *life) follows(id hraft.ServerID) bool {
+	return id == l.id || time.Since(l.contacts.get(id).at) < l.config.timeouts
+}
+
+// locate returns the address of a server. The configuration of Raft comes last, because it changes
+// only with a quorum, and all nodes may have moved.
+func (l *life) locate(id hraft.ServerID) string {
+	if addr := l.contacts.get(id).addr; addr != "" {
+		return addr
+	}
+	if addr := l.config.peerAddr(nodeOf(id)); addr != "" {
+		return addr
+	}
+	server, _ := l.seats().find(id)
+	return addrOf(server)
+}
+
+// checkAge stops the store if a peer remembers more of this server than the volume has (V3).
+func (l *life) checkAge(g greeting) {
+	has := mark{l.raft.CurrentTerm(), l.raft.LastIndex()}
+	if has.Term >= g.Seen.Term && has.Index >= g.Seen.Index || l.ctx.Err() != nil {
+		return
+	}
+	found := fmt.Errorf("%w: it ends at entry %d in term %d, and %s has seen it at entry %d in "+
+		"term %d; start the node again, and it joins as a new server",
+		ErrOlderCopy, has.Index, has.Term, nodeOf(g.From), g.Seen.Index, g.Seen.Term)
+	l.fail(errors.Join(found, l.store.noteVolume(func(v *volume) { v.Outdated = true })))
+}

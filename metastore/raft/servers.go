@@ -1,0 +1,142 @@
+package raft
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"narad/metastore"
+
+	hraft "github.com/hashicorp/raft"
+)
+
+func (l *life) seats() seats { return l.raft.GetConfiguration().Configuration().Servers }
+
+// Self implements [metastore.Replicated]. A node that has always been alone has no volume.
+func (s *Store) Self() metastore.Server {
+	l := s.now()
+	return metastore.Server{
+		Node: nodeOf(l.id), Volume: s.volume.Name, Addr: s.config.Addr, Voter: l.seats().votes(l.id),
+	}
+}
+
+// Leader implements [metastore.Replicated].
+func (s *Store) Leader() (node string, term uint64) {
+	r := s.now().raft
+	_, id := r.LeaderWithID()
+	return nodeOf(id), r.CurrentTerm()
+}
+
+// Servers implements [metastore.Replicated].
+func (s *Store) Servers() (all []metastore.Server) {
+	for _, one := range s.now().seats() {
+		node, volume := splitID(one.ID)
+		all = append(all, metastore.Server{
+			Node: node, Volume: volume, Addr: addrOf(one), Voter: one.Suffrage == hraft.Voter,
+		})
+	}
+	slices.SortFunc(all, func(a, b metastore.Server) int { return cmp.Compare(a.Node, b.Node) })
+	return all
+}
+
+// RemoveServer implements [metastore.Replicated]. It refuses with ErrNoLeader unless a majority of
+// the remaining voters answers.
+func (s *Store) RemoveServer(node string) error {
+	l := s.now()
+	ctx, cancel := context.WithTimeout(l.ctx, changeTime)
+	defer cancel()
+	release, err := l.lead(ctx)
+	if err == nil {
+		defer release()
+		if server, found := l.seats().ofNode(node); found {
+			err = l.unseat(server.ID)
+		}
+	}
+	switch err {
+	case errAgain:
+		return metastore.ErrNoLeader
+	case errOpen:
+		return metastore.ErrUncertain
+	}
+	return err
+}
+
+// unseat removes a server. A configuration holds as soon as it is written, so a leader that writes
+// one without a living majority cannot take it back.
+func (l *life) unseat(id hraft.ServerID) error {
+	rest := slices.DeleteFunc(slices.Clone(l.seats()), func(s hraft.Server) bool { return s.ID == id })
+	ctx, cancel := context.WithTimeout(l.ctx, l.config.timeouts)
+	defer cancel()
+	if err := l.verify(ctx, l.passedTerm.Load(), rest); err != nil {
+		return err
+	}
+	return l.reseat("a server was removed", id, l.raft.RemoveServer(id, 0, enqueueTimeout))
+}
+
+func (l *life) reseat(news string, id hraft.ServerID, f hraft.Future) error {
+	err := l.outcome(f)
+	if err == nil {
+		node, volume := splitID(id)
+		l.config.Logger.Info("metastore: "+news, "member", node, "volume", volume)
+	}
+	return err
+}
+
+// admit takes the next steps that make a joiner a voter (V1). The joiner repeats its request.
+func (a attempt) admit(joiner greeting, q request) error {
+	release, err := a.lead(a.ctx)
+	if err != nil {
+		return err
+	}
+	defer release()
+	all := a.seats()
+	want := seat(all.cluster(), joiner.From, joiner.Addr)
+	has, seated := all.find(want.ID)
+	if !seated {
+		if err := a.makeRoom(joiner, q.Level); err != nil {
+			return err
+		}
+	}
+	switch {
+	case has.Address != want.Address: // a voter with a new address stays a voter
+		return a.reseat("a server has joined", want.ID,
+			a.raft.AddNonvoter(want.ID, want.Address, 0, enqueueTimeout))
+	case has.Suffrage != hraft.Voter && q.CaughtUp && a.deservesVote(want.ID):
+		return a.reseat("a server has got its vote", want.ID,
+			a.raft.AddVoter(want.ID, want.Address, 0, enqueueTimeout))
+	}
+	return nil
+}
+
+func (l *life) deservesVote(id hraft.ServerID) bool {
+	node, volume := splitID(id)
+	m, _ := l.store.State().Member(node)
+	return m.Volume == volume && m.Receives() && l.follows(id)
+}
+
+// makeRoom refuses a new server, or removes the earlier server of its node.
+func (l *life) makeRoom(joiner greeting, level int) error {
+	node, volume := splitID(joiner.From)
+	state, all := l.store.State(), l.seats()
+	m, _ := state.Member(node)
+	old, replaces := all.ofNode(node)
+	switch {
+	case node == "" || volume == "" || joiner.Addr == "":
+		return errors.New("the server lacks its name or address")
+	case joiner.Cluster != "" && joiner.Cluster != all.cluster(): // V6
+		return errors.New("the volume belongs to another cluster, or to this one before it was " +
+			"recovered; in that case stop the node and run `narad cluster restored`")
+	case m.Volume == volume && (m.Removed || m.Draining):
+		return fmt.Errorf("%w; it can join again with an empty data directory",
+			metastore.ErrMemberRemoved)
+	case len(state.Members()) > 0 && state.Knows(level+1) == nil:
+		return errors.New("the node runs an older program than all members: upgrade it")
+	case !replaces:
+		return nil
+	case l.follows(old.ID):
+		return fmt.Errorf("another node with the name %s answers at %s", node, addrOf(old))
+	}
+	return l.unseat(old.ID)
+}
