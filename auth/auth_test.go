@@ -63,6 +63,8 @@ func (u *users) CreateUser(user metastore.User) error {
 	return nil
 }
 
+func (u *users) Confirm() error { return nil }
+
 func newTest(t testing.TB) (*Authenticator, *users) {
 	u := &users{all: map[string]metastore.User{}}
 	a, err := New(u, Options{Cost: bcrypt.MinCost})

@@ -1,6 +1,7 @@
 package auth
 
 import (
+	"bytes"
 	"context"
 	"encoding/base64"
 	"errors"
@@ -9,6 +10,8 @@ import (
 	"io/fs"
 	"strings"
 	"time"
+
+	"golang.org/x/crypto/bcrypt"
 
 	"narad/metastore"
 	"narad/vfs"
@@ -49,11 +52,8 @@ func nameOfRoot(users Users) (string, error) {
 // the root user. The operator deletes the file after reading it.
 const PasswordFile = "admin-password"
 
-// While the metastore has no leader, SeedRoot tries again for about a minute.
-const (
-	seedTries = 600
-	seedPause = 100 * time.Millisecond
-)
+// seedPause is the time between two tries while the metastore has no leader.
+const seedPause = 100 * time.Millisecond
 
 // isTemporary reports whether a later try to create the user may succeed.
 func isTemporary(err error) bool {
@@ -69,6 +69,7 @@ const (
 type Store interface {
 	Users
 	CreateUser(metastore.User) error
+	Confirm() error
 }
 
 // Seeded is the outcome of SeedRoot.
@@ -85,12 +86,17 @@ const (
 // and writes it to PasswordFile in dir, the data directory. The file is durable before the user is
 // created. If the file exists already, SeedRoot uses its password: an earlier start may have
 // stopped after writing the file. If another node creates the user first, the outcome is
-// RootExists.
+// RootExists, and SeedRoot removes a file with another password. While the replica has no root user
+// and the metastore has no leader, SeedRoot waits until ctx ends.
 func (a *Authenticator) SeedRoot(
 	ctx context.Context, store Store, dir vfs.Dir, given string, now time.Time, random io.Reader,
 ) (Seeded, error) {
+	// The replica of a new node is empty, also in a cluster that has its root user.
+	if err := whileRootless(ctx, store, store.Confirm); err != nil {
+		return 0, err
+	}
 	if _, exists := Root(store); exists {
-		return RootExists, nil
+		return RootExists, dropLostPassword(store, dir)
 	}
 	name, err := nameOfRoot(store)
 	if err != nil {
@@ -109,28 +115,51 @@ func (a *Authenticator) SeedRoot(
 	}
 	ms := now.UnixMilli()
 	root := metastore.User{Name: name, PasswordHash: hash, Root: true, CreatedAtMs: ms, UpdatedAtMs: ms}
-	err = store.CreateUser(root)
-	for tries := 1; tries < seedTries && isTemporary(err); tries++ {
+	err = whileRootless(ctx, store, func() error { return store.CreateUser(root) })
+	if err != nil && !errors.Is(err, metastore.ErrUserExists) {
+		return 0, err
+	}
+	if stored, _ := store.User(name); !bytes.Equal(stored.PasswordHash, hash) {
+		return RootExists, dropLostPassword(store, dir)
+	}
+	return done, nil
+}
+
+// whileRootless repeats a call until a leader answers it, or until the replica has a root user.
+func whileRootless(ctx context.Context, store Store, call func() error) error {
+	for {
+		if _, exists := Root(store); exists {
+			return nil
+		}
+		err := call()
+		if err == nil {
+			return nil
+		}
+		if !isTemporary(err) {
+			return fmt.Errorf("auth: make the first user: %w", err)
+		}
 		select {
 		case <-time.After(seedPause):
 		case <-ctx.Done():
-			return 0, ctx.Err()
-		}
-		uncertain := errors.Is(err, metastore.ErrUncertain)
-		if err = store.CreateUser(root); uncertain && errors.Is(err, metastore.ErrUserExists) {
-			if a.Verify(ctx, name, password) != nil { // another node created the user
-				return RootExists, nil
-			}
-			return done, nil
+			return errors.Join(err, ctx.Err())
 		}
 	}
-	switch {
-	case errors.Is(err, metastore.ErrUserExists):
-		return RootExists, nil
-	case err != nil:
-		return 0, fmt.Errorf("auth: make the first user: %w", err)
+}
+
+// dropLostPassword removes PasswordFile if the root user has never had its password. Then another
+// node has created the user.
+func dropLostPassword(users Users, dir vfs.Dir) error {
+	name, exists := Root(users)
+	root, _ := users.User(name)
+	password, err := readPassword(dir)
+	if err != nil || !exists || root.UpdatedAtMs != root.CreatedAtMs ||
+		bcrypt.CompareHashAndPassword(root.PasswordHash, []byte(password)) == nil {
+		return nil
 	}
-	return done, nil
+	if err := dir.Remove(PasswordFile); err != nil {
+		return fmt.Errorf("auth: remove %s, which has a wrong password: %w", PasswordFile, err)
+	}
+	return nil
 }
 
 // passwordOf returns the password in PasswordFile. It creates the file if there is none.

@@ -2,6 +2,7 @@ package auth
 
 import (
 	"bytes"
+	"context"
 	"crypto/rand"
 	"errors"
 	"io/fs"
@@ -176,8 +177,44 @@ func TestSeedRootWaitsForALeader(t *testing.T) {
 		require.NoError(t, a.Verify(t.Context(), RootName, "given"))
 
 		u.remove(RootName)
-		m.errs = slices.Repeat([]error{metastore.ErrNoLeader}, 2*seedTries)
-		_, err = a.SeedRoot(t.Context(), m, dir, "given", time.Now(), rand.Reader)
+		m.errs = slices.Repeat([]error{metastore.ErrNoLeader}, 1000)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		_, err = a.SeedRoot(ctx, m, dir, "given", time.Now(), rand.Reader)
 		require.ErrorIs(t, err, metastore.ErrNoLeader)
 	})
+}
+
+// overtaken is a store in which another node creates the root user during this node's first try.
+type overtaken struct {
+	*users
+	hash   []byte
+	answer error
+}
+
+func (o overtaken) CreateUser(u metastore.User) error {
+	u.PasswordHash = o.hash
+	o.users.CreateUser(u)
+	return o.answer
+}
+
+// A node that loses the race for the root user starts, and leaves no wrong password behind.
+func TestSeedRootLosesTheRace(t *testing.T) {
+	for _, answer := range []error{metastore.ErrNoLeader, metastore.ErrUncertain, metastore.ErrUserExists} {
+		path, dir := rootDir(t)
+		synctest.Test(t, func(t *testing.T) {
+			a, u := newTest(t)
+			ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+			defer cancel()
+			hash, err := a.Hash(ctx, "of the winner")
+			require.NoError(t, err)
+			for range 2 {
+				done, err := a.SeedRoot(ctx, overtaken{u, hash, answer}, dir, "", time.Now(), rand.Reader)
+				require.NoError(t, err)
+				require.Equal(t, RootExists, done)
+				require.NoFileExists(t, filepath.Join(path, PasswordFile))
+				require.NoError(t, writePassword(dir, "left by a crash"))
+			}
+		})
+	}
 }

@@ -286,7 +286,7 @@ func (n *daemon) serverOptions() server.Options {
 		MetricsAway:            h.MetricsAddr != "",
 		StatusPage:             n.observer.ServeStatus,
 		Degraded:               n.degraded,
-		Ready:                  n.meta.Ready,
+		Ready:                  n.broker.Ready,
 		Logger:                 n.logger,
 	}
 }

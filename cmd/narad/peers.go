@@ -46,8 +46,8 @@ func (n *daemon) raftConfig() raft.Config {
 	if c.Lone() {
 		return r
 	}
-	//SOON r.Addr, r.Listener, r.Dial = c.Advertised(), n.port.Streams(), n.port.DialStream
-	//SOON r.InitialMembers = c.InitialMembers
+	r.Addr, r.Listener, r.Dial = c.Advertised(), n.port.Streams(), n.port.DialStream
+	r.InitialMembers = c.InitialMembers
 	for _, p := range c.PeerList() {
 		r.Peers = append(r.Peers, raft.Peer(p))
 	}
@@ -67,7 +67,7 @@ func (n *daemon) refuseLoneMember() error {
 func (n *daemon) nodeOptions() node.Options {
 	var o node.Options
 	o.Engine = n.engineOptions()
-	//SOON o.Store = n.meta
+	o.Store = n.meta
 	if c := n.config.Cluster; !c.Lone() {
 		o.Net, o.APIAddr = n.port.Net(), c.ForClients(n.listeners.main.Addr().String())
 		o.Expected = cmp.Or(len(c.InitialMembers), len(c.Peers))

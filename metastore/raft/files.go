@@ -168,5 +168,5 @@ func (s *survey) identity(c Config) (hraft.ServerID, error) {
 			return s.servers[0].ID, nil
 		}
 	}
-	return "", errors.New("the data directory belongs to a node of a cluster: start it with its peers")
+	return "", errors.New("the data directory belongs to a cluster: set cluster.peers")
 }

@@ -171,7 +171,7 @@ func TestLoneNodeBecomesTheFirstOfThree(t *testing.T) {
 		c.create(0, "c")
 
 		_, err := Open(c.dir(1), Config{})
-		require.ErrorContains(t, err, "start it with its peers")
+		require.ErrorContains(t, err, "set cluster.peers")
 		_, err = Open(c.dir(1), c.config(3))
 		require.ErrorContains(t, err, `belongs to the node "n1"`)
 		require.NoError(t, os.Remove(filepath.Join(c.dir(1), raftDir, volumeFile)))
