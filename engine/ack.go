@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"narad/engine/event"
 	"narad/env"
 	"narad/inflight"
 )
@@ -13,20 +14,20 @@ import (
 // Durability: the ack is in memory when Ack returns (INF-38), in the page cache within about T, and
 // on disk within about D + T (see Options.CommitInterval).
 func (e *Engine) Ack(topic string, h inflight.Handle) error {
-	return e.withLease(topic, h, func(p *partition) bool { return p.ack(h) })
+	return e.withLease(topic, h, func(p *partition) error { return p.ack(h) })
 }
 
 // Extend makes the lease last for one visibility timeout from now (INF-16).
 func (e *Engine) Extend(topic string, h inflight.Handle) error {
-	return e.withLease(topic, h, func(p *partition) bool { return p.extend(h) })
+	return e.withLease(topic, h, func(p *partition) error { return p.extend(h) })
 }
 
 // Nack releases the lease. The message is available at once, to any consumer (INF-19).
 func (e *Engine) Nack(topic string, h inflight.Handle) error {
-	return e.withLease(topic, h, func(p *partition) bool { return p.nack(h) })
+	return e.withLease(topic, h, func(p *partition) error { return p.nack(h) })
 }
 
-func (e *Engine) withLease(topic string, h inflight.Handle, apply func(*partition) bool) error {
+func (e *Engine) withLease(topic string, h inflight.Handle, apply func(*partition) error) error {
 	if !e.gate.enter() {
 		return ErrClosed
 	}
@@ -38,29 +39,24 @@ func (e *Engine) withLease(topic string, h inflight.Handle, apply func(*partitio
 	if h.Partition < 0 || int(h.Partition) >= len(t.partitions()) {
 		return ErrLeaseGone // a handle carries no topic: this one belongs to another topic
 	}
-	if !apply(t.partitions()[h.Partition]) {
-		return ErrLeaseGone
-	}
-	return nil
+	return apply(t.partitions()[h.Partition])
 }
 
 // ack settles the offset under the lock and reports to the committer after it. A drop of the lease
 // table may come in between. That is safe because the committer reads the live state and takes
 // nothing from here (INF-39, COM-37).
-func (p *partition) ack(h inflight.Handle) (ok bool) {
+func (p *partition) ack(h inflight.Handle) error {
 	e := p.topic.engine
-	effect, found := p.onLeases(func(table *inflight.Table, now env.Instant) (effect inflight.Effect) {
+	effect, err := p.onLeases(func(table *inflight.Table, now env.Instant) (ok bool, effect inflight.Effect) {
 		ok, effect = table.Ack(now, h.Offset, h.Nonce)
 		if e.listening() || e.opts.Tally != nil {
 			p.emitAck(ok, h, now)
 		}
-		return effect
+		return ok, effect
 	})
-	if found {
-		e.env.Point("engine: acked, not reported")
-		p.act(effect)
-	}
-	return ok
+	e.env.Point("engine: acked, not reported")
+	p.act(effect)
+	return err
 }
 
 // emitAck reports the outcome of an ack. It needs p.queue.mu.
@@ -75,11 +71,10 @@ func (p *partition) emitAck(ok bool, h inflight.Handle, now env.Instant) {
 	}
 }
 
-func (p *partition) extend(h inflight.Handle) (ok bool) {
+func (p *partition) extend(h inflight.Handle) error {
 	e := p.topic.engine
-	effect, _ := p.onLeases(func(table *inflight.Table, now env.Instant) inflight.Effect {
-		expiry, extended, effect := table.Extend(now, h.Offset, h.Nonce)
-		ok = extended
+	effect, err := p.onLeases(func(table *inflight.Table, now env.Instant) (ok bool, effect inflight.Effect) {
+		expiry, ok, effect := table.Extend(now, h.Offset, h.Nonce)
 		switch {
 		case !e.listening():
 		case ok:
@@ -88,15 +83,15 @@ func (p *partition) extend(h inflight.Handle) (ok bool) {
 		default:
 			e.emit(HandleRefused{p.key, h, now})
 		}
-		return effect
+		return ok, effect
 	})
 	p.act(effect)
-	return ok
+	return err
 }
 
-func (p *partition) nack(h inflight.Handle) (ok bool) {
+func (p *partition) nack(h inflight.Handle) error {
 	e := p.topic.engine
-	effect, _ := p.onLeases(func(table *inflight.Table, now env.Instant) (effect inflight.Effect) {
+	effect, err := p.onLeases(func(table *inflight.Table, now env.Instant) (ok bool, effect inflight.Effect) {
 		ok, effect = table.Nack(now, h.Offset, h.Nonce)
 		switch {
 		case !e.listening():
@@ -105,10 +100,10 @@ func (p *partition) nack(h inflight.Handle) (ok bool) {
 		default:
 			e.emit(HandleRefused{p.key, h, now})
 		}
-		return effect
+		return ok, effect
 	})
 	p.act(effect)
-	return ok
+	return err
 }
 
 // Every operation on the lease table has the same frame: lock, release the expired leases, change
@@ -128,12 +123,24 @@ func (p *partition) onTable(change func(*inflight.Table) inflight.Effect) (effec
 
 // onLeases is onTable for an operation on a receipt handle. It first releases the expired leases,
 // because an expired lease settles nothing, whoever asks (INF-14).
-func (p *partition) onLeases(change func(*inflight.Table, env.Instant) inflight.Effect) (effect inflight.Effect, found bool) {
-	return p.onTable(func(table *inflight.Table) inflight.Effect {
-		now := p.topic.engine.env.Now()
-		expired := p.sweepLocked(now)
-		return expired | change(table, now)
-	})
+func (p *partition) onLeases(change func(*inflight.Table, env.Instant) (bool, inflight.Effect)) (inflight.Effect, error) {
+	p.queue.mu.Lock()
+	defer p.queue.mu.Unlock()
+	switch phase := p.phase(); {
+	case phase == event.Elsewhere:
+		return 0, ErrElsewhere
+	case phase == event.Sealed: // the next owner would not know of the ack (MOV-04)
+		return 0, ErrFrozen
+	case p.queue.table == nil:
+		return 0, ErrLeaseGone
+	}
+	now := p.topic.engine.env.Now()
+	expired := p.sweepLocked(now)
+	ok, effect := change(p.queue.table, now)
+	if !ok {
+		return expired | effect, ErrLeaseGone
+	}
+	return expired | effect, nil
 }
 
 // act follows a change of the lease table: it reports the change to the committer and wakes the

@@ -70,6 +70,8 @@ type (
 	Log               = event.Log
 	OpenRefused       = event.OpenRefused
 	Opened            = event.Opened
+	PartitionRefused  = event.PartitionRefused
+	PartitionServed   = event.PartitionServed
 	PumpPass          = event.PumpPass
 	PumpPutBack       = event.PumpPutBack
 	Replayed          = event.Replayed
@@ -87,6 +89,8 @@ type (
 	TopicDeleted      = event.TopicDeleted
 	TopicOpened       = event.TopicOpened
 	TopicPurged       = event.TopicPurged
+	TopicRefused      = event.TopicRefused
+	TopicServed       = event.TopicServed
 	WAL               = event.WAL
 	WaiterJoined      = event.WaiterJoined
 	WaiterLeft        = event.WaiterLeft

@@ -68,7 +68,7 @@ func TestOlderMetastoreKeepsTopics(t *testing.T) {
 			os.Remove(filepath.Join(dir, "clean")) // as the error advises
 
 			var told []Event
-			kept := filepath.Join(dir, "topics", "orders"+keptMark+string(info.ID))
+			kept := filepath.Join(dir, "topics", "orders.kept-"+string(info.ID))
 			for range 2 { // told at each start
 				e = heard(t, dir, &told)
 				_, err = e.Topic("orders")
@@ -78,7 +78,7 @@ func TestOlderMetastoreKeepsTopics(t *testing.T) {
 				require.NoError(t, e.Close())
 			}
 			require.Len(t, told, 2)
-			require.Equal(t, "topics/orders"+keptMark+string(info.ID), told[1].(DirectoryKept).Path)
+			require.Equal(t, "topics/orders.kept-"+string(info.ID), told[1].(DirectoryKept).Path)
 
 			os.Remove(filepath.Join(dir, "clean"))
 			copyDir(t, newer, meta)

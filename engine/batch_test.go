@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/engine/event"
 	"narad/inflight"
 	"narad/record"
 )
@@ -269,7 +270,8 @@ func TestRefusedPartitionStopsNobody(t *testing.T) {
 				require.NoError(t, err)
 				bad := topic.partitions()[1]
 				bad.queue.mu.Lock()
-				bad.gone = broken
+				bad.enter(event.Awaited)
+				topic.hindrance.Store(&broken)
 				bad.queue.mu.Unlock()
 				require.NoError(t, e.Produce(Message{Topic: "t", Partition: 0, Payload: []byte("x")}))
 				e.env.Sleep(200 * time.Millisecond)
@@ -306,7 +308,7 @@ func TestRefusedPartitionStopsNobody(t *testing.T) {
 				require.NoError(t, err)
 				require.Len(t, got, 1)
 				bad.queue.mu.Lock()
-				bad.gone = nil
+				bad.enter(event.Serving)
 				bad.queue.mu.Unlock()
 				require.NoError(t, e.Produce(Message{Topic: "t", Partition: 1, Payload: []byte("x")}))
 				d, err = e.Consume(&ConsumeRequest{Topic: "t", Partition: AnyPartition, Wait: 5 * time.Second})

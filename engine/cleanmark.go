@@ -34,9 +34,9 @@ func (e *Engine) expect(m *cleanmark.Mark) error {
 }
 
 // knowsTopics returns an error if the metastore has made fewer changes than at the time of the
-// stop. The engine would treat the topics that it lacks as deleted.
+// stop. The engine would treat the topics that it lacks as deleted. A replica catches up.
 func (e *Engine) knowsTopics(m *cleanmark.Mark) error {
-	if m == nil || e.meta.Version() >= m.Metastore {
+	if m == nil || e.opts.Cluster != nil || e.meta.Version() >= m.Metastore {
 		return nil
 	}
 	if e.meta.Version() == 0 {
@@ -55,7 +55,7 @@ func (p *partition) reaches(dir vfs.Dir, hw int64) error {
 		return nil
 	}
 	file, size := newestSegment(dir)
-	return &CorruptError{partitionPath(p.key.Topic, p.index) + "/" + file, size,
+	return &CorruptError{p.path() + "/" + file, size,
 		fmt.Errorf("the log ended before offset %d when it was closed and ends before %d now; restore it, or stop the engine and remove the file %s to go on without what is missing", end, hw, cleanmark.Name)}
 }
 

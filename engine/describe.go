@@ -179,7 +179,7 @@ func (p *partition) learnConsumer(log *segment.Log) error {
 	if p.view().ConsumerKnown {
 		return nil
 	}
-	dir, err := p.topic.engine.root.OpenDir(partitionPath(p.key.Topic, p.index))
+	dir, err := p.topic.engine.root.OpenDir(p.path())
 	if err != nil {
 		return err
 	}

@@ -12,8 +12,8 @@ import (
 	"narad/dispatch"
 	"narad/engine/diskspace"
 	"narad/engine/openfiles"
+	"narad/engine/topicdir"
 	"narad/env"
-	"narad/ident"
 	"narad/internal/cleanmark"
 	"narad/metastore"
 	"narad/segment"
@@ -24,7 +24,6 @@ import (
 
 // Names in the data directory.
 const (
-	topicsDir    = "topics"
 	ingressDir   = "ingress"
 	produceDir   = "ingress/produce"
 	metastoreDir = "metastore"
@@ -55,7 +54,10 @@ type Engine struct {
 	dispatcher  *dispatch.Dispatcher
 	pump        *waitqueue.Pump
 	sweeper     *env.Loop
-	cleaner     *cleaner
+	closer      *env.Loop // of idle partitions
+	follower    follower
+	dirs        *topicdir.Tree
+	unclean     bool               // the last stop was not graceful
 	bounds      *segment.FileShare // of the logs
 	logDirs     *openfiles.Dirs
 	cache       *segment.CacheShare // of the logs
@@ -66,10 +68,6 @@ type Engine struct {
 	mu     sync.Mutex // guards the fields below
 	topics map[string]*topic
 	sorted []*topic // the same, by name
-	// incarnations that the metastore does not know, and whose directories are kept
-	kept map[ident.Incarnation]bool
-	// incarnations that ended since the start, and whose directories could not be set aside at once
-	gone map[ident.Incarnation]bool
 
 	changing *env.Mutex // one creation, alteration, purge or deletion of a topic at a time
 	// changes whose outcome is unknown, by topic name; guarded by changing
@@ -94,14 +92,14 @@ func Open(dir string, o Options) (*Engine, error) {
 	if err != nil {
 		return nil, fmt.Errorf("engine: open %s: %w", dir, err)
 	}
-	e := &Engine{env: o.Env, opts: o, root: root, topics: make(map[string]*topic), kept: make(map[ident.Incarnation]bool), gone: make(map[ident.Incarnation]bool), pending: make(map[string]pendingChange), changing: o.Env.NewMutex()}
+	e := &Engine{env: o.Env, opts: o, root: root, topics: make(map[string]*topic), pending: make(map[string]pendingChange), changing: o.Env.NewMutex()}
 	e.queueStates.byKey = make(map[Key]*queueState)
 	budget := openfiles.Divide(o.OpenFiles)
 	e.bounds, e.logDirs = segment.NewFileShare(budget.Bounds), openfiles.NewDirs(root, budget)
 	if o.CacheBytes > 0 {
 		e.cache = segment.NewCacheShare(o.CacheBytes)
 	}
-	e.cleaner = newCleaner(e)
+	e.follower.init(e)
 	e.space = diskspace.New(o.Env, root, o.MinFreeBytes, e.emit)
 	e.gate.init(o.Env)
 	if err := e.recover(); err != nil {
@@ -139,8 +137,10 @@ func (e *Engine) recover() (err error) {
 	if err := e.findParked(mark); err != nil {
 		return err
 	}
-	if err := e.clearTopics(); err != nil {
-		return err
+	if e.opts.Cluster == nil {
+		if err := e.dirs.Clear(topicdir.AddressedIn(e.wal)); err != nil {
+			return err
+		}
 	}
 	if err := cleanmark.Remove(e.root); err != nil {
 		return err
@@ -148,15 +148,22 @@ func (e *Engine) recover() (err error) {
 	if e.committer, err = committer.Start(e.env, e.committerOptions()); err != nil {
 		return err
 	}
-	if mark == nil {
-		e.resyncConsumerFiles()
+	e.unclean = mark == nil
+	for _, t := range e.allTopics() {
+		for _, p := range t.partitions() {
+			if e.opts.Cluster == nil { // in a cluster each partition does that when it arrives
+				p.resync()
+			}
+		}
 	}
-	e.sweeper = e.env.NewLoop()
+	e.sweeper, e.closer = e.env.NewLoop(), e.env.NewLoop()
 	e.emit(Opened{Clean: mark != nil, New: fresh}) // before the first event of a task
+	e.follower.begin()
 	e.dispatcher.Start(e.wal)
 	e.pump.Start()
 	e.startSweeper()
-	e.cleaner.start()
+	e.closer.Start("idle closer", e.closeIdle)
+	e.follower.start()
 	e.retention = e.startRetention()
 	e.space.Start()
 	return nil
@@ -166,7 +173,7 @@ func (e *Engine) recover() (err error) {
 // directory of the ingress log was missing: every start needs that directory, so the data directory
 // is new.
 func (e *Engine) makeDirs() (fresh bool, err error) {
-	names := []string{topicsDir, ingressDir, produceDir}
+	names := []string{topicdir.Name, ingressDir, produceDir}
 	if e.opts.Metastore == nil {
 		names = append(names, metastoreDir)
 	}
@@ -210,7 +217,7 @@ func (e *Engine) committerOptions() committer.Options {
 		Interval: e.opts.CommitInterval,
 		Tick:     e.opts.WriteoutInterval,
 		Root:     e.root,
-		Path:     func(k Key) string { return partitionPath(k.Topic, k.Partition) },
+		Path:     topicdir.PartitionPath,
 		State:    e.consumerState,
 		Naming:   e.naming,
 		MaxOpen:  e.opts.MaxConsumerFiles,
@@ -245,10 +252,12 @@ func (e *Engine) Close() error {
 	}
 	e.wakeAllWaiters()
 	e.gate.wait()
+	e.follower.stop()
 	e.dispatcher.Stop()
 	e.pump.Stop()
 	e.sweeper.Stop()
-	e.cleaner.stop()
+	e.closer.Stop()
+	e.dirs.Stop()
 	e.retention.stop()
 	e.space.Stop()
 	e.space.MakeRoom()

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"narad/engine/diskspace"
+	"narad/engine/topicdir"
 )
 
 // Errors that callers can distinguish. The server maps each to a status; any other error is an
@@ -37,7 +38,7 @@ var (
 	// ErrDiskFull reports a message that was not stored for lack of free space. (503)
 	ErrDiskFull = diskspace.ErrFull
 	// ErrClosed reports a call to an engine that is closing or closed. Nothing was done. (503)
-	ErrClosed = errors.New("the engine is closed")
+	ErrClosed = topicdir.ErrClosed
 )
 
 // Errors of requests that need another node. An engine without a cluster never returns them.
@@ -53,15 +54,4 @@ var (
 
 // CorruptError reports a file of the data directory whose content the engine did not write. Nothing
 // was changed.
-type CorruptError struct {
-	File   string // path below the data directory
-	Offset int64  // of the damage, in bytes
-	Cause  error
-}
-
-func (e *CorruptError) Error() string {
-	return fmt.Sprintf("%s is damaged at byte %d: %v", e.File, e.Offset, e.Cause)
-}
-
-// Unwrap returns the cause.
-func (e *CorruptError) Unwrap() error { return e.Cause }
+type CorruptError = topicdir.CorruptError

@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/committer"
+	"narad/engine/topicdir"
 	"narad/env"
 	"narad/inflight"
 	"narad/segment"
@@ -37,7 +38,7 @@ func (l *lab) purge(name string) {
 func (l *lab) directories() (names []string) {
 	l.t.Helper()
 	l.call(func(e *Engine) {
-		dir, err := e.root.OpenDir(topicsDir)
+		dir, err := e.root.OpenDir(topicdir.Name)
 		require.NoError(l.t, err)
 		defer dir.Close()
 		entries, err := dir.List()
@@ -761,7 +762,7 @@ func TestTopicNamedLikeAStaleDirectory(t *testing.T) {
 		l.topic(one(0))
 		var info Topic
 		l.call(func(e *Engine) { info, _ = e.Topic("t") })
-		like := "t" + staleMark + string(info.ID)
+		like := "t.stale-" + string(info.ID)
 		l.topic(TopicSpec{Name: like, Partitions: 1})
 		l.produce(like, "kept")
 		l.delete("t")
@@ -778,12 +779,12 @@ func TestTopicNamedLikeAStaleDirectory(t *testing.T) {
 		l.call(func(e *Engine) {
 			info, _ = e.Topic("t")
 			require.NoError(t, e.DeleteTopic("t"))
-			_, err := e.CreateTopic(TopicSpec{Name: "t" + staleMark + string(info.ID), Partitions: 1})
+			_, err := e.CreateTopic(TopicSpec{Name: "t.stale-" + string(info.ID), Partitions: 1})
 			require.NoError(t, err)
 		})
-		l.produce("t"+staleMark+string(info.ID), "kept")
+		l.produce("t.stale-"+string(info.ID), "kept")
 		l.sleep(3 * time.Second)
-		require.Equal(t, []string{"kept"}, l.all("t"+staleMark+string(info.ID)))
+		require.Equal(t, []string{"kept"}, l.all("t.stale-"+string(info.ID)))
 	})
 }
 

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 
+	"narad/engine/topicdir"
 	"narad/internal/cleanmark"
 	"narad/metastore"
 )
@@ -31,15 +32,24 @@ func (e *Engine) openMetastore(mark *cleanmark.Mark) error {
 	if err := e.knowsTopics(mark); err != nil {
 		return err
 	}
+	e.dirs = topicdir.New(topicdir.Options{
+		Env: e.env, Root: e.root, Store: e.meta, Changing: e.changing, Emit: e.emit, Undecided: e.undecided,
+		Taken: func(name string) bool { _, err := e.topic(name); return err == nil },
+	})
 	// an earlier process may have died before the names were durable
-	if err := e.syncTopics(); err != nil {
+	if err := e.dirs.Sync(); err != nil {
 		return err
 	}
 	for _, t := range e.meta.List("", 0) {
 		e.adoptTopic(t, TopicOpened{t})
 	}
-	if fresh {
-		return e.refuseStrangers()
+	switch {
+	case e.opts.Cluster != nil:
+		return e.dirs.Join(e.opts.Cluster.Volume())
+	case len(e.meta.State().Members()) > 1:
+		return errors.New("the data directory belongs to a cluster, and cannot be served alone")
+	case fresh:
+		return e.dirs.RefuseStrangers(metastoreDir)
 	}
 	return nil
 }
@@ -63,6 +73,8 @@ func (e *Engine) closeMetastore() (err error) {
 func metaError(doing, topic string, err error) error {
 	var clash *metastore.CaseClashError
 	switch {
+	case errors.Is(err, ErrInvalid):
+		return err
 	case errors.Is(err, metastore.ErrExists), errors.As(err, &clash):
 		return fmt.Errorf("%w: %w", ErrTopicExists, err)
 	case errors.Is(err, metastore.ErrNotFound):

@@ -6,6 +6,9 @@ import (
 	"sync/atomic"
 
 	"narad/committer"
+	"narad/engine/age"
+	"narad/engine/event"
+	"narad/engine/topicdir"
 	"narad/env"
 	"narad/inflight"
 	"narad/segment"
@@ -14,19 +17,9 @@ import (
 
 // partition is one partition of one incarnation of a topic: its log and, in its queue state, its
 // lease table. Both are opened at first use: the log by the first commit or consume, the lease
-// table by the first consume (REC-01). The cleaner closes both when the partition has been idle for
-// a while.
-//
-//	          use              consume
-//	closed ─────────► log open ────────► log and lease table open
-//	  │ ▲                │                        │
-//	  │ └────────────────┴───── closeIdle ────────┤
-//	  └──────────────────┬────────────────────────┘
-//	                     │ shut
-//	                     ▼
-//	   gone: ErrClosed (the engine closed) or errRetired (the incarnation ended)
-//
-// After a failed commit dropLog closes the log alone; the lease table stays open.
+// table by the first consume (REC-01). Both are closed when the partition has been idle for a
+// while. After a failed commit dropLog closes the log alone. Whether they may be open depends on
+// the phase (phase.go).
 type partition struct {
 	topic *topic
 	index int32
@@ -37,8 +30,11 @@ type partition struct {
 	dir vfs.Dir
 	// high watermark when the log was last closed, or known from the mark of a graceful stop
 	end  int64
-	gone error // why the partition can no longer be opened: ErrClosed or errRetired
-	seen seen  // the last known state of a closed log or lease table
+	seen seen // the last known state of a closed log or lease table
+
+	epoch  uint64      // of its assignment; written under e.changing, too
+	permit env.Instant // the end of its permit; env.Forever unless it is offered to a target
+	shift  age.Shift
 
 	// clamping the consumer state failed, and the content of the files may not be durable; guarded
 	// by fence
@@ -46,8 +42,9 @@ type partition struct {
 
 	refusal atomic.Pointer[refusal] // nil if the last use found the partition in order
 
-	retired atomic.Bool  // gone is errRetired
-	used    atomic.Int64 // env.Instant of the last use (LOG-22)
+	state   atomic.Uint32 // its phase
+	commits atomic.Int32  // in progress
+	used    atomic.Int64  // env.Instant of the last use (LOG-22)
 	// expiry matters while the log is closed. It is a commit time: retention has nothing to remove
 	// as long as its cutoff is not later. unknownExpiry if it is not known.
 	expiry atomic.Int64
@@ -55,13 +52,16 @@ type partition struct {
 	quietUntil atomic.Int64
 }
 
-func newPartition(t *topic, index int32) *partition {
-	p := &partition{topic: t, index: index, key: Key{Topic: t.info.Name, Partition: index}}
+func newPartition(t *topic, index int32, phase event.Phase) *partition {
+	p := &partition{topic: t, index: index, key: Key{Topic: t.info.Name, Partition: index}, permit: env.Forever}
+	p.state.Store(uint32(phase))
 	p.queue = t.engine.queueStates.take(p)
 	p.stamp(t.engine.env.Now())
 	p.expiry.Store(unknownExpiry)
 	return p
 }
+
+func (p *partition) path() string { return topicdir.PartitionPath(p.key) }
 
 // stamp notes a use.
 func (p *partition) stamp(now env.Instant) { p.used.Store(int64(now)) }
@@ -69,7 +69,7 @@ func (p *partition) stamp(now env.Instant) { p.used.Store(int64(now)) }
 // identity returns the mark that ties consumer state to this partition of this incarnation. A file
 // that strayed here from another directory never counts.
 func (p *partition) identity() uint64 {
-	return identityOf(p.topic.info.ID, p.index)
+	return topicdir.Identity(p.topic.info.ID, p.index)
 }
 
 // wake has the topic pumped because records may have become available. A retired partition wakes
@@ -77,7 +77,7 @@ func (p *partition) identity() uint64 {
 // (LOG-19).
 func (p *partition) wake() {
 	p.topic.notify()
-	if !p.retired.Load() {
+	if p.phase() != event.Retired {
 		return
 	}
 	if t, err := p.topic.engine.topic(p.key.Topic); err == nil {
@@ -111,15 +111,12 @@ func (p *partition) openLogLocked() (*segment.Log, error) {
 	if log, _, err := p.opened(); log != nil || err != nil {
 		return log, err
 	}
-	if !p.topic.placed.Load() {
-		return nil, p.topic.notPlaced() // the path may lead to another incarnation's directory
-	}
 	e := p.topic.engine
-	dir, err := e.logDirs.Open(partitionPath(p.key.Topic, p.index))
+	dir, err := e.logDirs.Open(p.path())
 	if err != nil {
 		return nil, err
 	}
-	if err := p.belongs(dir); err != nil { // before segment.Open repairs any file
+	if err := e.dirs.Belongs(dir, p.key, p.topic.info.ID); err != nil { // before segment.Open repairs any file
 		dir.Close()
 		return nil, err
 	}
@@ -177,8 +174,8 @@ func (p *partition) clampConsumerState(dir vfs.Dir, hw int64) error {
 func (p *partition) opened() (*segment.Log, *inflight.Table, error) {
 	p.queue.mu.Lock()
 	defer p.queue.mu.Unlock()
-	if p.gone != nil {
-		return nil, nil, p.gone
+	if err := p.absent(); err != nil {
+		return nil, nil, err
 	}
 	return p.log, p.queue.table, nil
 }
@@ -206,7 +203,7 @@ func (p *partition) open() (*segment.Log, error) {
 func (p *partition) seedTable(log *segment.Log) error {
 	e := p.topic.engine
 	// a handle of its own, because a failed commit closes the log's
-	dir, err := e.root.OpenDir(partitionPath(p.key.Topic, p.index))
+	dir, err := e.root.OpenDir(p.path())
 	if err != nil {
 		return err
 	}
@@ -261,13 +258,12 @@ func (p *partition) detach() (*segment.Log, vfs.Dir) {
 	return log, dir
 }
 
-// shut closes the log and refuses every further opening with the given error. Reads in progress
+// shut closes the log and enters a phase that refuses every further opening. Reads in progress
 // return segment.ErrClosed. It needs p.queue.fence. The lease table stays.
-func (p *partition) shut(why error) error {
+func (p *partition) shut(to event.Phase) error {
 	p.queue.mu.Lock()
 	log, dir := p.detach()
-	p.gone = why
-	p.retired.Store(why == errRetired)
+	p.enter(to)
 	p.queue.mu.Unlock()
 	if log == nil {
 		return nil
@@ -283,7 +279,7 @@ func (p *partition) shut(why error) error {
 func (p *partition) close() error {
 	p.queue.fence.Lock()
 	defer p.queue.fence.Unlock()
-	err := p.shut(ErrClosed)
+	err := p.shut(event.Closed)
 	if p.reseed {
 		err = errors.Join(err, fmt.Errorf("engine: consumer state of %s was cut back to its log, and that is not durable", p.key))
 	}

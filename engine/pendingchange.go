@@ -2,11 +2,11 @@ package engine
 
 import (
 	"errors"
-	"fmt"
 	"io/fs"
 	"maps"
 	"slices"
 
+	"narad/engine/topicdir"
 	"narad/ident"
 	"narad/metastore"
 )
@@ -30,7 +30,7 @@ func (e *Engine) failed(doing, name string, d pendingChange, err error) error {
 	switch {
 	case errors.Is(err, metastore.ErrUncertain):
 		e.pending[name] = d
-		e.cleaner.resolveLater()
+		e.follower.loop.Wake()
 	case errors.Is(err, metastore.ErrFailed): // the next start shows the outcome
 		if e.failure == nil {
 			e.failure = metaError(doing, name, err)
@@ -42,13 +42,20 @@ func (e *Engine) failed(doing, name string, d pendingChange, err error) error {
 	return metaError(doing, name, err)
 }
 
+// undecided reports whether a change with an unknown outcome may concern a name. It needs
+// e.changing.
+func (e *Engine) undecided(name string) bool {
+	_, pending := e.pending[name]
+	return pending || e.failure != nil
+}
+
 // abandon sets a directory aside that was made for an incarnation which does not exist. It needs
 // e.changing.
 func (e *Engine) abandon(name, made string) {
 	if made == "" {
 		return
 	}
-	id, err := e.incarnationAt(made)
+	id, err := e.dirs.IncarnationAt(made)
 	if errors.Is(err, fs.ErrNotExist) {
 		return // it was moved to its place
 	}
@@ -56,11 +63,11 @@ func (e *Engine) abandon(name, made string) {
 		return
 	}
 	if err == nil {
-		err = e.tidy(made, nobody)
+		err = e.dirs.Tidy(made, topicdir.Nobody)
 	}
 	if err != nil {
 		e.emit(TidyFailed{made, err})
-		e.cleaner.tidyLater(made)
+		e.dirs.TidyLater(made)
 	}
 }
 
@@ -82,52 +89,11 @@ func (e *Engine) resolve() error {
 		if err != nil && !errors.Is(err, metastore.ErrNotFound) {
 			return metaError("look for", name, err)
 		}
-		if err := e.follow(name); err != nil {
+		if err := e.follow(e.meta.State(), name); err != nil {
 			return err
 		}
 		e.abandon(name, d.made)
 		delete(e.pending, name)
 	}
 	return nil
-}
-
-// follow brings a topic to the state that the metastore has. It needs e.changing.
-func (e *Engine) follow(name string) error {
-	now, found := e.meta.Get(name)
-	t, err := e.topic(name)
-	switch {
-	case err != nil && !found:
-		return nil
-	case err != nil:
-		e.adoptTopic(now, TopicCreated{now})
-	case !found:
-		e.emit(TopicDeleted{name, t.info.ID})
-		if err := e.retire(t, nil); err != nil {
-			e.emit(RetireFailed{name, t.info.ID, err})
-		}
-	case now.ID != t.info.ID:
-		e.emit(TopicPurged{t.info.ID, now})
-		if err := e.retire(t, newTopic(e, now, false)); err != nil {
-			e.emit(RetireFailed{name, t.info.ID, err})
-		}
-	case now != *t.settings.Load():
-		return e.followAlteration(t, now)
-	}
-	return nil
-}
-
-func (e *Engine) followAlteration(t *topic, now Topic) error {
-	if err := e.makeGrown(t, now); err != nil {
-		return fmt.Errorf("engine: alter topic %s: %w", now.Name, err)
-	}
-	e.alter(t, now)
-	return nil
-}
-
-// alter puts settings of the metastore into effect.
-func (e *Engine) alter(t *topic, now Topic) {
-	e.emit(TopicAltered{now})
-	t.become(now)
-	t.applyLimits()
-	t.notify()
 }

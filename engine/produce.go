@@ -91,7 +91,7 @@ func (m *Message) validate(t *topic) error {
 	case len(m.Key) > MaxKey:
 		return fmt.Errorf("%w: key has %d bytes, allowed are %d", ErrTooLarge, len(m.Key), MaxKey)
 	}
-	if err := t.checkPartition(m.Partition); err != nil || m.Partition == AnyPartition {
+	if err := t.checkPartition(m.Partition); err != nil || m.Partition == AnyPartition || !t.partitions()[m.Partition].here() {
 		return err
 	}
 	return t.whyRefused()

@@ -4,6 +4,7 @@ import (
 	"sync"
 
 	"narad/committer"
+	"narad/engine/event"
 	"narad/env"
 	"narad/inflight"
 	"narad/vfs"
@@ -90,20 +91,21 @@ func (s *queueStates) at(key Key) *queueState {
 	return s.byKey[key]
 }
 
-// drop removes the lease table of a retired partition and makes the committer forget it. After drop
+// drop removes the lease table of a closed partition and makes the committer forget it. After drop
 // returns, the committer writes no state of it any more (COM-38, COM-39). drop needs the fence. It
-// runs after the directory was set aside and before another directory has its name.
-func (p *partition) drop() {
+// runs before another directory has the name.
+func (p *partition) drop(why Drop) *inflight.Table {
 	e := p.topic.engine
 	p.queue.mu.Lock()
-	had := p.queue.table != nil
+	table := p.queue.table
 	p.queue.table, p.queue.holder = nil, nil
-	if had && e.listening() {
-		e.emit(LeaseTableDropped{p.key, p.topic.info.ID, DropRetired})
+	if table != nil && e.listening() {
+		e.emit(LeaseTableDropped{p.key, p.topic.info.ID, why})
 	}
 	p.queue.mu.Unlock()
 	// not under p.queue.mu: Forget waits for the committer, which takes p.queue.mu
 	e.committer.Forget(p.key)
+	return table
 }
 
 // consumerState returns the present state of the live lease table to the committer (COM-37). ok is
@@ -157,7 +159,7 @@ func (e *Engine) windowWritten(v committer.WindowWritten) {
 // committer.
 func (p *partition) emitLate() {
 	e := p.topic.engine
-	if !e.listening() || !p.retired.Load() {
+	if !e.listening() || p.phase() != event.Retired {
 		return
 	}
 	p.queue.mu.Lock()

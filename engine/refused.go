@@ -19,19 +19,6 @@ var ErrRefused = errors.New("the partition cannot be served")
 // at its files.
 const refusedFor = sweepEvery / 2
 
-type (
-	// PartitionRefused reports a partition that cannot be served, once for each reason.
-	PartitionRefused struct {
-		Key Key
-		Err error
-	}
-	// PartitionServed reports that a refused partition is served again.
-	PartitionServed struct{ Key Key }
-)
-
-func (PartitionRefused) IsEvent() {}
-func (PartitionServed) IsEvent()  {}
-
 // refusal is the last refusal of a partition.
 type refusal struct {
 	err   error       // wraps ErrRefused
@@ -53,7 +40,7 @@ type refusals struct {
 // refuses reports whether an error comes from the files of the partition, and not from the request,
 // the topic or the moment.
 func refuses(err error) bool {
-	for _, other := range []error{ErrClosed, errRetired, errLapsed, ErrEmpty, ErrNotPlaced, ErrOffsetGone, segment.ErrClosed} {
+	for _, other := range []error{ErrClosed, errRetired, errLapsed, ErrEmpty, ErrNotPlaced, ErrElsewhere, ErrFrozen, ErrOffsetGone, segment.ErrClosed} {
 		if errors.Is(err, other) {
 			return false
 		}
@@ -95,10 +82,16 @@ func (p *partition) refusedNow() error {
 
 // visitOne visits one of several partitions. Its refusal does not end the pass.
 func (t *topic) visitOne(p *partition, log *segment.Log, refused *refusals, visit visitor) (done bool, err error) {
+	if !p.here() {
+		return false, nil
+	}
 	if r := p.refusal.Load(); r != nil && t.engine.env.Now() < r.until {
 		err = r.err
 	} else if done, err = visit(p, log); err != nil || r != nil {
 		err = p.judged(err)
+	}
+	if err == ErrElsewhere { // it has just left
+		return false, nil
 	}
 	if !errors.Is(err, ErrRefused) {
 		return done, err

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"math"
 	"slices"
+	"sync/atomic"
 
 	"narad/engine/age"
 	"narad/env"
@@ -27,6 +28,7 @@ type retention struct {
 	engine *Engine
 	loop   *env.Loop
 	ages   age.Clock
+	shown  atomic.Pointer[age.Clock] // a copy of ages for other tasks
 	rounds int64
 }
 
@@ -49,6 +51,7 @@ func (r *retention) stop() {
 func (r *retention) readClocks() {
 	e := r.engine
 	r.ages.Observe(e.env.Now(), e.env.Wall().UnixMilli())
+	r.shown.Store(r.ages.Clone())
 	if slices.ContainsFunc(e.allTopics(), func(t *topic) bool { return t.settings.Load().RetentionMs > 0 }) {
 		r.ages.Save(e.root)
 	}
@@ -87,6 +90,9 @@ func (r *retention) round(cold bool) (opened int) {
 // retain removes the segments whose records were all committed before the cutoff. It reports
 // whether it opened a closed partition for that.
 func (p *partition) retain(cutoff int64, cold bool) (opened bool) {
+	p.queue.mu.Lock()
+	cutoff = p.shift.Cutoff(cutoff)
+	p.queue.mu.Unlock()
 	log, _, err := p.opened()
 	switch {
 	case err != nil:
@@ -123,7 +129,7 @@ func (p *partition) retainClosed(cutoff int64) (opened bool) {
 	}
 	defer p.queue.fence.Unlock()
 	e := p.topic.engine
-	if log, _, err := p.opened(); log != nil || err != nil || !p.topic.placed.Load() {
+	if log, _, err := p.opened(); log != nil || err != nil {
 		return false
 	}
 	next, known, err := p.peek()
@@ -150,7 +156,7 @@ func (p *partition) retainClosed(cutoff int64) (opened bool) {
 
 // peek needs p.queue.fence.
 func (p *partition) peek() (next int64, known bool, err error) {
-	dir, err := p.topic.engine.root.OpenDir(partitionPath(p.key.Topic, p.index))
+	dir, err := p.topic.engine.root.OpenDir(p.path())
 	if err != nil {
 		return 0, false, err
 	}

@@ -40,7 +40,7 @@ func (t *topic) try(pinned int32, via Handout) (found *Delivery, err error) {
 // it (CON-15), and it ends the pass only if all other partitions are refused, too.
 func (t *topic) pass(pinned int32, visit visitor) error {
 	all := t.partitions()
-	if len(all) == 1 {
+	if len(all) == 1 && t.engine.opts.Cluster == nil {
 		pinned = 0
 	}
 	if pinned != AnyPartition {
@@ -90,7 +90,7 @@ func (c *scanClock) forget() { c.valid = false }
 // It counts only after that, so that no count grows old during I/O.
 func (t *topic) Available() (n int) {
 	for _, p := range t.partitions() {
-		if p.refusedNow() == nil {
+		if p.here() && p.refusedNow() == nil {
 			if _, err := p.open(); err != nil {
 				_ = p.judged(err) // a refusal is noted; any other failure ends with a notify
 			}
@@ -110,7 +110,7 @@ func (t *topic) Available() (n int) {
 func (p *partition) available() int {
 	p.queue.mu.Lock()
 	defer p.queue.mu.Unlock()
-	if p.log == nil || p.queue.table == nil {
+	if p.log == nil || p.queue.table == nil || p.halted() {
 		return 0
 	}
 	return int(p.queue.table.Available(p.log.HighWatermark(), p.log.Oldest()))

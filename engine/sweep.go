@@ -22,9 +22,7 @@ func (e *Engine) startSweeper() {
 		e.sweep()
 		if idleRound < next {
 			idleRound = next.Add(e.opts.IdleAfter / 8)
-			if idle := e.idlePartitions(next.Add(-e.opts.IdleAfter)); len(idle) > 0 {
-				e.cleaner.closeLater(idle)
-			}
+			e.closer.Wake()
 		}
 		// a process that was stalled does not catch up on missed rounds
 		next = max(next, e.env.Now()).Add(sweepEvery)

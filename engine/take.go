@@ -26,7 +26,9 @@ func (p *partition) take(log *segment.Log, clock *scanClock, via Handout) (_ *De
 	for failed := 0; ; log = nil {
 		if log == nil {
 			clock.forget()
-			if log, err = p.open(); err != nil {
+			if log, err = p.open(); err == ErrFrozen {
+				return nil, ErrEmpty
+			} else if err != nil {
 				return nil, err
 			}
 			e.env.Point("engine: log resolved, nothing reserved")
@@ -76,8 +78,11 @@ func (e *Engine) read(log *segment.Log, offset int64) (segment.Record, error) {
 // safe because the high watermark only grows.
 func (p *partition) reserve(log *segment.Log, now env.Instant, via Handout) (lease inflight.Lease, err error) {
 	hw, oldest := log.HighWatermark(), log.Oldest()
-	var outcome inflight.Outcome
+	outcome := inflight.Empty
 	effect, found := p.onTable(func(table *inflight.Table) (effect inflight.Effect) {
+		if p.halted() {
+			return 0 // MOV-02
+		}
 		expired := p.sweepLocked(now)
 		lease, outcome, effect = table.Reserve(now, hw)
 		if p.topic.engine.listening() {
@@ -149,7 +154,7 @@ func (p *partition) unread(lease inflight.Lease, err error) (resolved bool) {
 func (p *partition) jump(oldest int64) {
 	e := p.topic.engine
 	effect, _ := p.onTable(func(table *inflight.Table) inflight.Effect {
-		if p.gone != nil {
+		if !p.phase().HasFiles() {
 			return 0 // the old log's offsets mean nothing in the successor's lease table
 		}
 		from := table.Committed()
@@ -171,7 +176,7 @@ func (p *partition) jump(oldest int64) {
 func (p *partition) skip(lease inflight.Lease, cause error) {
 	e := p.topic.engine
 	effect, _ := p.onTable(func(table *inflight.Table) inflight.Effect {
-		if p.gone != nil {
+		if !p.phase().HasFiles() {
 			return 0
 		}
 		skipped, effect := table.SkipCorrupt(lease.Offset, lease.Nonce)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"narad/committer"
+	"narad/engine/event"
 	"narad/inflight"
 	"narad/metastore"
 	"narad/waitqueue"
@@ -28,6 +29,7 @@ type topic struct {
 	parts      atomic.Pointer[[]*partition] // only ever longer
 	placed     atomic.Bool                  // its directory is where its name leads
 	refusal    atomic.Pointer[refusal]      // why the whole topic is refused; nil: it is not
+	hindrance  atomic.Pointer[error]        // why the last attempt to make its directories failed
 	start      atomic.Uint32                // where the next scan begins
 	roundRobin atomic.Uint32                // the next partition for a message without a key
 
@@ -62,10 +64,20 @@ func (t *topic) become(info Topic) {
 		parts = append(parts, *old...)
 	}
 	for i := int32(len(parts)); i < info.Partitions; i++ {
-		parts = append(parts, newPartition(t, i))
+		parts = append(parts, newPartition(t, i, t.firstPhase(i)))
 	}
 	t.settings.Store(&info)
 	t.parts.Store(&parts)
+}
+
+// firstPhase returns the phase of a new partition.
+func (t *topic) firstPhase(index int32) event.Phase {
+	e := t.engine
+	if e.opts.Cluster == nil && t.placed.Load() {
+		return event.Serving
+	}
+	a, _ := e.meta.State().Assignment(metastore.Place{Topic: t.info.Name, Incarnation: t.info.ID, Partition: index})
+	return e.vacantPhase(a)
 }
 
 // partitions returns the partitions as they are now. The slice must not be changed.
@@ -79,12 +91,6 @@ func (t *topic) leases() inflight.Options {
 		MaxInFlight:   int(s.MaxInFlight),
 		MaxAckedAhead: int(s.MaxAckedAhead),
 	}
-}
-
-func topicPath(name string) string { return topicsDir + "/" + name }
-
-func partitionPath(name string, index int32) string {
-	return fmt.Sprintf("%s/%s/p%05d", topicsDir, name, index)
 }
 
 // swapTopic replaces old by new; either may be nil. From here on requests find the new one.
@@ -155,8 +161,8 @@ type PartitionStats struct {
 	Refused       error // why the partition cannot be served; then the other fields are zero
 }
 
-// Stats describes the partitions of a topic, including refused ones. It opens the logs that are not
-// open, and reads consumer state as the first consume would.
+// Stats describes the partitions of a topic that are here, including refused ones. It opens closed
+// logs, and reads consumer state as the first consume would.
 func (e *Engine) Stats(name string) ([]PartitionStats, error) {
 	if !e.gate.enter() {
 		return nil, ErrClosed
@@ -176,6 +182,9 @@ func (e *Engine) statsOf(name string) ([]PartitionStats, error) {
 		if errors.Is(err, errRetired) {
 			return e.statsOf(name)
 		}
+		if errors.Is(err, ErrElsewhere) || errors.Is(err, ErrFrozen) {
+			continue
+		}
 		if err = p.judged(err); errors.Is(err, ErrRefused) {
 			s, err = p.refusedStats(err), nil
 		}
@@ -187,19 +196,17 @@ func (e *Engine) statsOf(name string) ([]PartitionStats, error) {
 	return stats, nil
 }
 
-// resyncConsumerFiles makes the committer sync every consumer.ahead that an unclean stop left. The
-// last writes before the stop may be in the page cache only. Without a sync, a later power loss
-// would bring back older state than any window promises.
-func (e *Engine) resyncConsumerFiles() {
-	for _, t := range e.allTopics() {
-		for _, p := range t.partitions() {
-			_, err := e.root.Stat(partitionPath(t.info.Name, p.index) + "/" + committer.AheadFile)
-			if errors.Is(err, fs.ErrNotExist) {
-				continue
-			}
-			// A file that cannot be examined may exist. The committer retries until it knows. A
-			// damaged partition keeps no node from starting.
-			e.committer.Resync(Key{Topic: t.info.Name, Partition: p.index})
-		}
+// resync makes the committer sync a consumer.ahead that an unclean stop left. The last writes
+// before the stop may be in the page cache only. Without a sync, a later power loss would bring
+// back older state than any window promises.
+func (p *partition) resync() {
+	e := p.topic.engine
+	if !e.unclean {
+		return
+	}
+	// A file that cannot be examined may exist. The committer retries until it knows. A damaged
+	// partition keeps no node from starting.
+	if _, err := e.root.Stat(p.path() + "/" + committer.AheadFile); !errors.Is(err, fs.ErrNotExist) {
+		e.committer.Resync(p.key)
 	}
 }

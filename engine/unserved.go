@@ -3,8 +3,10 @@ package engine
 import (
 	"errors"
 	"fmt"
-	"io/fs"
 	"time"
+
+	"narad/engine/topicdir"
+	"narad/metastore"
 )
 
 // The engine refuses a whole topic when nothing proves that the directory with its name is its own:
@@ -29,19 +31,6 @@ var ErrTopicRefused = errors.New("the topic cannot be served, as its directory i
 // lookAgain is the pause between two looks at the directories of refused topics.
 const lookAgain = 5 * time.Second
 
-type (
-	// TopicRefused reports a topic that cannot be served, once for each reason.
-	TopicRefused struct {
-		Topic Topic
-		Err   error
-	}
-	// TopicServed reports that a refused topic is served again.
-	TopicServed struct{ Topic Topic }
-)
-
-func (TopicRefused) IsEvent() {}
-func (TopicServed) IsEvent()  {}
-
 // topicError wraps a cause. It is an ErrTopicRefused and an ErrRefused, too.
 type topicError struct {
 	topic string
@@ -62,10 +51,16 @@ func (t *topic) whyRefused() error {
 	return nil
 }
 
-// notPlaced returns the reason not to touch the directory with the topic's name.
-func (t *topic) notPlaced() error {
+// notReady returns the error of a partition whose directory is awaited.
+func (t *topic) notReady() error {
 	if err := t.whyRefused(); err != nil {
 		return err
+	}
+	if err := t.hindrance.Load(); err != nil {
+		return *err
+	}
+	if t.engine.opts.Cluster != nil {
+		return ErrFrozen
 	}
 	return ErrNotPlaced
 }
@@ -79,7 +74,9 @@ func (t *topic) refuse(cause error) {
 	r := &refusal{err: err}
 	t.refusal.Store(r)
 	for _, p := range t.partitions() {
-		p.refusal.Store(r)
+		if p.here() {
+			p.refusal.Store(r)
+		}
 	}
 	t.engine.emit(TopicRefused{t.info, err})
 }
@@ -90,18 +87,26 @@ func (e *Engine) readmit(t *topic) error {
 	if t.whyRefused() == nil {
 		return nil
 	}
-	if err := e.locate(*t.settings.Load()); err != nil {
+	if err := e.dirs.Locate(*t.settings.Load()); err != nil {
 		t.refuse(err)
 		return t.whyRefused()
 	}
-	t.placed.Store(true)
-	t.refusal.Store(nil)
-	for _, p := range t.partitions() {
-		p.refusal.Store(nil)
-	}
-	e.emit(TopicServed{t.info})
-	t.notify()
+	t.inPlace()
 	return nil
+}
+
+// inPlace notes that the name of a topic leads to its directory. On a lone node that directory has
+// all partitions. The caller holds e.changing.
+func (t *topic) inPlace() {
+	t.placed.Store(true)
+	for _, p := range t.partitions() {
+		if t.engine.opts.Cluster == nil {
+			p.hold(metastore.Assignment{}, topicdir.Holding{})
+		}
+	}
+	if t.refusal.Swap(nil) != nil {
+		t.engine.emit(TopicServed{t.info})
+	}
 }
 
 // RefusedTopics returns how many topics are refused as a whole.
@@ -114,85 +119,21 @@ func (e *Engine) RefusedTopics() (n int) {
 	return n
 }
 
-// readmitAll tries to readmit all refused topics, and reports whether any is still refused.
-func (e *Engine) readmitAll() (more bool) {
-	e.changing.Lock()
-	defer e.changing.Unlock()
-	for _, t := range e.allTopics() {
-		if e.readmit(t) != nil {
-			more = true
-		}
-	}
-	return more
-}
-
-// lookLater makes the cleaner examine the refused topics after lookAgain.
-func (j *cleaner) lookLater() {
-	j.mu.Lock()
-	j.look = min(j.look, j.engine.env.Now().Add(lookAgain))
-	j.mu.Unlock()
-	j.wake.Unpark()
-}
-
-func (j *cleaner) tryReadmit() {
-	if j.engine.readmitAll() {
-		j.lookLater()
-	}
-}
-
-// locate makes sure that the directory with the topic's name is its own. A single failed call of
-// the disk refuses no topic: only damage counts at once.
-func (e *Engine) locate(info Topic) error {
-	err := e.locateOnce(info)
-	var damage *CorruptError
-	if err == nil || errors.As(err, &damage) {
-		return err
-	}
-	return e.locateOnce(info)
-}
-
-// locateOnce completes a purge that a crash interrupted behind its commit point, and gives a
-// directory that was kept its name back.
-func (e *Engine) locateOnce(info Topic) error {
-	id, err := e.incarnationAt(info.Name)
-	if err == nil && id == info.ID {
-		return nil
-	}
-	found, ferr := e.findMoved(info)
-	switch {
-	case found || ferr != nil:
-		return ferr
-	case errors.Is(err, fs.ErrNotExist):
-		return e.missing(info, err)
-	case err != nil:
-		return fmt.Errorf("%s/%s cannot be read: %w", topicPath(info.Name), incarnationFile, err)
-	}
-	return damagedTopic(info, fmt.Errorf("the directory belongs to incarnation %.40q, the topic is incarnation %q: "+
-		"restore the right directory from a snapshot, or delete the topic; if it is the right one, write %s into the file", id, info.ID, info.ID))
-}
-
-// missing returns an error that names the missing thing: the directory, or only the file in it.
-func (e *Engine) missing(info Topic, err error) error {
-	if _, serr := e.root.Stat(topicPath(info.Name)); errors.Is(serr, fs.ErrNotExist) {
-		return &CorruptError{File: topicPath(info.Name), Cause: fmt.Errorf("the directory is missing: "+
-			"restore it from a snapshot, or delete the topic to give its messages up: %w", err)}
-	}
-	return damagedTopic(info, fmt.Errorf("the file is missing: restore the directory from a snapshot, or delete the topic; "+
-		"if it is the right one, write %s into the file: %w", info.ID, err))
-}
-
 // leaveName frees the name of a deleted topic. The caller holds e.changing.
 func (e *Engine) leaveName(t *topic) error {
+	if e.opts.Cluster != nil && !t.placed.Load() {
+		return nil // the directory may be newer than the replica; the follower looks later
+	}
 	if t.whyRefused() != nil { // the directory may belong to another topic
-		return e.tidy(t.info.Name, nobody)
+		return e.dirs.Tidy(t.info.Name, topicdir.Nobody)
 	}
 	id := t.info.ID
 	if !t.placed.Load() {
 		// A purge is not complete. The directory is still that of the incarnation before, which is
 		// gone as well. Under the wrong id the next start would keep it.
-		if before, err := e.incarnationAt(t.info.Name); err == nil {
+		if before, err := e.dirs.IncarnationAt(t.info.Name); err == nil {
 			id = before
 		}
 	}
-	return e.setAside(t.info.Name, id)
+	return e.dirs.SetAside(t.info.Name, id)
 }

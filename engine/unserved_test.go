@@ -6,7 +6,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/engine/topicdir"
 	"narad/ident"
+	"narad/metastore"
 	"narad/sim/disk"
 	"narad/vfs"
 )
@@ -24,7 +26,7 @@ func (l *lab) onDisk(do func(topics vfs.Dir)) {
 func setID(t *testing.T, topics vfs.Dir, topic string, id ident.Incarnation) {
 	dir, err := topics.OpenDir(topic)
 	require.NoError(t, err)
-	require.NoError(t, vfs.ReplaceFile(dir, incarnationFile, []byte(id)))
+	require.NoError(t, vfs.ReplaceFile(dir, metastore.IncarnationFile, []byte(id)))
 	require.NoError(t, dir.Close())
 }
 
@@ -45,7 +47,7 @@ func TestRefusedTopic(t *testing.T) {
 		"emptied":                {set(""), mend},
 		"one bit":                {set("0123456789abcdeg"), mend},
 		"another one's":          {set("0123456789abcdef"), mend},
-		"file missing":           {func(topics vfs.Dir) { require.NoError(t, topics.Remove("t/"+incarnationFile)) }, mend},
+		"file missing":           {func(topics vfs.Dir) { require.NoError(t, topics.Remove("t/"+metastore.IncarnationFile)) }, mend},
 		"directory missing":      {move("t", "elsewhere+"), move("elsewhere+", "t")},
 		"empty directory":        {func(d vfs.Dir) { move("t", "elsewhere+")(d); require.NoError(t, d.Mkdir("t")) }, func(d vfs.Dir) { require.NoError(t, d.Remove("t")); move("elsewhere+", "t")(d) }},
 		"exchanged with another": {func(d vfs.Dir) { move("t", "x")(d); move("u", "t")(d); move("x", "u")(d) }, func(d vfs.Dir) { move("t", "x")(d); move("u", "t")(d); move("x", "u")(d) }},
@@ -151,8 +153,8 @@ func TestDeleteRefusedTopic(t *testing.T) {
 		l.call(func(e *Engine) { require.NoError(t, e.DeleteTopic("t")) })
 		l.sleep(time.Second)
 		require.Empty(t, l.parkedDirs())
-		kept := "t" + keptMark + string(u.ID)
-		require.Contains(t, l.events, Event(DirectoryKept{Name: "t", Path: topicPath(kept), Incarnation: u.ID}))
+		kept := "t.kept-" + string(u.ID)
+		require.Contains(t, l.events, Event(DirectoryKept{Name: "t", Path: topicdir.Path(kept), Incarnation: u.ID}))
 		l.topic(TopicSpec{Name: "t", Partitions: 1})
 		l.sendNumbered("t", 0, 0, 5)
 		l.onDisk(func(topics vfs.Dir) { require.NoError(t, topics.Rename(kept, "u")) })

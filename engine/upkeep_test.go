@@ -7,6 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/engine/topicdir"
 	"narad/record"
 	"narad/sim"
 )
@@ -88,10 +89,10 @@ func TestRemovalIsTriedAgain(t *testing.T) {
 		require.NoError(t, l.ack(l.mustConsume("t")))
 		l.m.AimFault(sim.FailEIO, sim.OpRemove, contains(".stale-"))
 		l.delete("t")
-		l.sleep(cleanerRetry / 2)
+		l.sleep(topicdir.Retry / 2)
 		require.Equal(t, 1, count[TidyFailed](l))
 		require.Zero(t, count[StaleRemoved](l))
-		l.sleep(cleanerRetry)
+		l.sleep(topicdir.Retry)
 		require.Equal(t, 1, count[StaleRemoved](l))
 	})
 }

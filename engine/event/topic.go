@@ -43,6 +43,8 @@ type (
 	}
 	// StaleRemoved reports that a directory which was set aside has been removed.
 	StaleRemoved struct{ Stale string }
+	// Tidied reports that the cleaner has ended its work on a directory.
+	Tidied struct{ Name string }
 	// TidyFailed reports that a directory could not be removed, or not be moved to its place. The
 	// engine retries.
 	TidyFailed struct {
@@ -80,6 +82,7 @@ type Drop uint8
 const (
 	DropRetired Drop = iota // its incarnation ended
 	DropIdle                // the partition was idle; the next use seeds the table from its files
+	DropLeft                // another node owns the partition now
 )
 
 func (TopicOpened) IsEvent()       {}
@@ -90,6 +93,7 @@ func (RetireFailed) IsEvent()      {}
 func (SetAside) IsEvent()          {}
 func (DirectoryKept) IsEvent()     {}
 func (StaleRemoved) IsEvent()      {}
+func (Tidied) IsEvent()            {}
 func (TidyFailed) IsEvent()        {}
 func (ChangePending) IsEvent()     {}
 func (LeaseTableDropped) IsEvent() {}

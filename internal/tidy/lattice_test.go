@@ -38,7 +38,9 @@ wal, segment, inflight, committer, metastore, waitqueue < engine/event # the par
 engine/event < engine/diskspace # free space is counted in bytes, whatever fills the disk
 env, internal/agemark < engine/age # the age of a message depends on clocks alone
 vfs < engine/openfiles # descriptors are counted, whatever the files hold
-dispatch, waitqueue, engine/diskspace, engine/age, engine/openfiles < engine # the engine runs inside the simulator: no socket, no simulator, no front
+vfs < internal/jsonfile # a format of small files, whatever they hold
+engine/event, engine/age, internal/jsonfile < engine/topicdir # directories follow the metastore, and know no request
+dispatch, waitqueue, engine/topicdir, engine/diskspace, engine/age, engine/openfiles < engine # the engine runs inside the simulator: no socket, no simulator, no front
 wal, segment, committer, metastore, internal/cleanmark, internal/agemark < inspect # files are read without a broker, in the words of their owners; it runs nothing
 segment < cluster/wire # bytes between nodes are fuzzed without any world
 env, cluster/wire < cluster/rpc # calls know no queue and no socket, so both worlds run them

@@ -7,6 +7,7 @@ import (
 
 	"narad/committer"
 	"narad/engine"
+	"narad/engine/event"
 	"narad/env"
 	"narad/sim/model"
 )
@@ -19,7 +20,8 @@ func (n *Node) untidy(v engine.Event) {
 		n.cycle.messes[v.Name] = n.now()
 	case engine.StaleRemoved:
 		delete(n.cycle.messes, v.Stale)
-	case engine.ChangePending: // the same task does both jobs
+	case event.Tidied:
+		delete(n.cycle.messes, v.Name)
 	default:
 		return
 	}

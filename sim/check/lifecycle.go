@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"narad/engine"
+	"narad/engine/event"
 	"narad/env"
 	"narad/ident"
 	"narad/sim/model"
@@ -167,7 +168,7 @@ func (n *Node) seeTopic(v engine.Event) bool {
 		n.Goal("S-19") // a drop happened between an ack and its report
 	case engine.RecordDiscarded:
 		n.recordDiscarded(v.Seq)
-	case engine.StaleRemoved, engine.ChangePending:
+	case engine.StaleRemoved, event.Tidied:
 		n.untidy(v)
 	default:
 		return false

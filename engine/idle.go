@@ -1,0 +1,68 @@
+package engine
+
+import "narad/env"
+
+// closeIdle closes the partitions that nobody has used for Options.IdleAfter. It has a task of its
+// own, because the sweeper must not wait for the disk.
+func (e *Engine) closeIdle() env.Instant {
+	since := e.env.Now().Add(-e.opts.IdleAfter)
+	for _, t := range e.allTopics() {
+		for _, p := range t.partitions() {
+			// closing would wake the waiting requests, and they would open the partition again
+			if t.waiting.Present() || env.Instant(p.used.Load()) >= since || e.closer.Stopped() {
+				continue
+			}
+			if log, table, _ := p.opened(); log != nil || table != nil {
+				p.closeIdle()
+			}
+		}
+	}
+	return env.Forever
+}
+
+// closeIdle closes the log and the lease table of a partition that was not used for
+// Options.IdleAfter. It drops the lease table only if the files hold exactly its content: no lease,
+// no skipped offset that only memory knows, no ack since the last write, and that write durable and
+// complete. Otherwise everything stays open, and the next round tries again.
+func (p *partition) closeIdle() {
+	e := p.topic.engine
+	if !p.queue.fence.TryLock() {
+		return
+	}
+	defer p.queue.fence.Unlock()
+	p.queue.mu.Lock()
+	if !p.phase().HasFiles() || !p.isIdle() {
+		p.queue.mu.Unlock()
+		return
+	}
+	log, dir := p.detach()
+	had := p.queue.table != nil
+	if had {
+		p.seen.dropping(p.queue.table)
+		p.queue.table, p.queue.holder = nil, nil
+		if e.listening() {
+			e.emit(LeaseTableDropped{p.key, p.topic.info.ID, DropIdle})
+		}
+	}
+	p.queue.mu.Unlock()
+	e.env.Point("engine: idle partition closed, not forgotten")
+	if had { // without a lease table the committer has no state of the partition
+		e.committer.Forget(p.key)
+	}
+	if log != nil {
+		log.Close()
+		dir.Close()
+	}
+}
+
+// isIdle needs p.queue.mu.
+func (p *partition) isIdle() bool {
+	e := p.topic.engine
+	if env.Instant(p.used.Load()).Add(e.opts.IdleAfter) > e.env.Now() {
+		return false
+	}
+	if p.queue.table == nil {
+		return true
+	}
+	return p.queue.table.Leases() == 0 && p.queue.table.Skipped() == 0 && p.queue.table.Version() == p.queue.stored && e.committer.Exact(p.key)
+}

@@ -1,0 +1,128 @@
+package engine
+
+import (
+	"fmt"
+	"time"
+
+	"narad/engine/event"
+	"narad/engine/topicdir"
+	"narad/env"
+	"narad/metastore"
+	"narad/vfs"
+)
+
+// This file is the engine's share of a move; package cluster/move has the protocol. Each call names
+// an epoch, and fails with ErrElsewhere in any other.
+
+// drainPoll is the pause between two looks at the leases and commits of a frozen partition.
+const drainPoll = time.Millisecond
+
+// atPlace runs do on a partition, in any phase and epoch.
+func (e *Engine) atPlace(at metastore.Place, do func(*partition) error) error {
+	if !e.gate.enter() {
+		return ErrClosed
+	}
+	defer e.gate.leave()
+	p, err := (&router{engine: e}).find(Address{Topic: at.Topic, Incarnation: at.Incarnation, Partition: at.Partition})
+	if err != nil {
+		return err
+	}
+	return do(p)
+}
+
+// inEpoch runs do under p.queue.mu if the partition is here in an epoch.
+func (p *partition) inEpoch(epoch uint64, do func()) error {
+	p.queue.mu.Lock()
+	defer p.queue.mu.Unlock()
+	if !p.phase().HasFiles() || p.epoch != epoch {
+		return ErrElsewhere
+	}
+	do()
+	return nil
+}
+
+// Offer durably notes that a target may copy a partition, and sets or renews the permit: for the
+// rest of the epoch the partition serves only until then. A permit that has run out is not renewed.
+func (e *Engine) Offer(at metastore.Place, permit env.Instant) error {
+	return e.atPlace(at, func(p *partition) error {
+		e.changing.Lock()
+		defer e.changing.Unlock()
+		err := p.inEpoch(at.Epoch, func() {
+			if p.permitted() {
+				p.permit = permit
+			}
+		})
+		if err != nil {
+			return err
+		}
+		return e.dirs.NoteOffer(p.topic.info, p.index, at.Epoch)
+	})
+}
+
+// Halted reports whether a partition serves no more in this epoch.
+func (e *Engine) Halted(at metastore.Place) (halted bool) {
+	e.atPlace(at, func(p *partition) error { return p.inEpoch(at.Epoch, func() { halted = p.halted() }) })
+	return halted
+}
+
+// Seal freezes an offered partition. It waits for the commits in progress, and for at most grace
+// for the open leases. Then it stops acks, too. Only a higher epoch undoes this, never the time.
+func (e *Engine) Seal(at metastore.Place, grace time.Duration) error {
+	until := e.env.Now().Add(grace)
+	return e.atPlace(at, func(p *partition) error {
+		for ; !e.gate.isClosed(); e.env.Sleep(drainPoll) {
+			err := p.inEpoch(at.Epoch, func() {
+				p.enter(max(p.phase(), event.Frozen))
+				leased := p.queue.table != nil && p.queue.table.Leases() > 0
+				if p.commits.Load() == 0 && (!leased || e.env.Now() >= until) {
+					p.enter(event.Sealed)
+				}
+			})
+			if err != nil || p.phase() == event.Sealed {
+				return err
+			}
+		}
+		return ErrClosed
+	})
+}
+
+// Manifest describes a partition for a copy. The consumer state comes from the lease table, and
+// from the same moment as the end of the log (MOV-04, MOV-05). presentMs is the commit time that
+// counts as "now" for the ages of its records.
+func (e *Engine) Manifest(at metastore.Place) (m topicdir.Manifest, presentMs int64, err error) {
+	clock := e.retention.shown.Load().Clone()
+	clock.Observe(e.env.Now(), e.env.Wall().UnixMilli())
+	err = e.atPlace(at, func(p *partition) (err error) {
+		for read := false; !read && err == nil; {
+			p.stamp(e.env.Now())
+			if _, err := p.open(); err != nil {
+				return err
+			}
+			err = p.inEpoch(at.Epoch, func() {
+				if read = p.log != nil && p.queue.table != nil; read {
+					s := p.queue.table.Snapshot(nil)
+					m.Committed, m.Ahead, m.Sealed = s.Committed, s.Ahead, p.phase() == event.Sealed
+					m.Files, m.End = p.log.Files()
+					presentMs = clock.Present(p.topic.settings.Load().RetentionMs, p.shift)
+				}
+			})
+		}
+		return err
+	})
+	return m, presentMs, err
+}
+
+// InTopic runs do on the directory of a partition's topic, in any epoch. No other task changes
+// names there meanwhile, so do must be short. listed tells whether the partition itself is there.
+// InTopic fails until the replica has caught up since the start.
+func (e *Engine) InTopic(at metastore.Place, do func(dir vfs.Dir, listed bool) error) error {
+	return e.atPlace(at, func(p *partition) error {
+		e.changing.Lock()
+		defer e.changing.Unlock()
+		if p.phase() == event.Retired || !p.topic.placed.Load() || !e.follower.cleared.Load() {
+			return fmt.Errorf("%w: %s", ErrNotPlaced, at.Topic)
+		}
+		_, listed := e.dirs.Holding(at.Incarnation, at.Partition)
+		return e.dirs.In(at.Topic, func(dir vfs.Dir) error { return do(dir, listed) })
+	})
+}
