@@ -9,7 +9,7 @@ import (
 	"narad/metastore"
 )
 
-// The times of the protocol (CFG-09).
+// The times of the protocol (CFG-09, Q-90).
 const (
 	// ShareWindow is how long after a registration a new consumer can rely on it.
 	ShareWindow = 250 * time.Millisecond

@@ -1,0 +1,253 @@
+package consume_test
+
+import (
+	"errors"
+	"testing"
+	"time"
+
+	"narad/cluster/rpc"
+	"narad/cluster/wire"
+	"narad/engine"
+	"narad/env"
+	"narad/node"
+	"narad/waitqueue"
+)
+
+// TOK-03, TOK-12, Q-25. Rule LapsedToBack is in package waitqueue.
+func TestVanishedHolderCostsOneHold(t *testing.T) {
+	play(t, 1, func(s *stage) {
+		free := s.stock(0, 1)
+		s.park(s.a1)
+		c := s.park(s.a2)
+		s.World.Net().Isolate(s.a1.ID)
+		free(1)
+		s.served(time.Second+3*hop, c)
+		s.Equal(1, atOwner(s.b1, waitqueue.HoldLapsed))
+	})
+}
+
+//
+func TestFailedNotificationIsAPass(t *testing.T) {
+	play(t, 1, func(s *stage) {
+		free := s.stock(0, 1)
+		s.park(s.a1)
+		c := s.park(s.a2)
+		fake(s.a1, wire.OpNotify, nil, errors.New("broken"))
+		free(1)
+		s.served(5*hop, c)
+	})
+}
+
+// TOK-18. Rule BelongToLink.
+func TestTokensEndWithTheirSession(t *testing.T) {
+	play(t, 1, func(s *stage) {
+		free := s.stock(0, 2)
+		s.park(s.a1)
+		first, second := s.park(s.a2), s.park(s.a2)
+		fake(s.a1, wire.OpNotify, &wire.Notified{Woken: true}, nil)
+		free(1)
+		s.Sleep(3 * hop)
+		s.a1.Kill()
+		s.served(4*hop, first)
+
+		s.World.Net().Break(s.a2.ID, s.b1.ID)
+		free(1)
+		s.served(15*hop, second)
+	})
+}
+
+// TOK-06, TOK-33, TOK-22: the token alone makes the owner read the state of a closed partition.
+func TestOwnerReturnsWithABacklog(t *testing.T) {
+	play(t, 2, func(s *stage) {
+		s.stock(0, 1)
+		s.store(0, 1)
+		s.NoError(s.b1.Ack(s.ask(s.b1, 0, 1).gets(1)[0]))
+		first := s.park(s.b2)
+		s.park(s.b2)
+		s.b1.Stop()
+		s.b1.Start()
+		s.served(25*hop, first)
+		s.Sleep(time.Second)
+		s.Equal(1, atOwner(s.b1, waitqueue.TokenSpent), "the acked message is not promised")
+	})
+}
+
+// TOK-23, TOK-41
+func TestKeeperRepairsALostToken(t *testing.T) {
+	play(t, 2, func(s *stage) {
+		free := s.stock(0, 1)
+		c := s.park(s.b2)
+		loseTokens(s.b1)
+		free(1)
+		s.served(2*time.Second, c)
+	})
+}
+
+// CON-24, CON-36
+func TestGatewayProbesAgain(t *testing.T) {
+	play(t, 1, func(s *stage) {
+		free := s.stock(0, 3)
+		fake(s.b1, wire.OpRegister, &wire.Registered{}, nil)
+		first, second := s.ask(s.a1, long, 2).parked(), s.park(s.a1)
+		free(3)
+		s.served(2*time.Second, second)
+		first.gets(2)
+	})
+}
+
+// Rule DoubtAfterFailure.
+func TestFailedRegistrationIsRepeated(t *testing.T) {
+	play(t, 1, func(s *stage) {
+		fake(s.b1, wire.OpRegister, nil, errors.New("broken"))
+		s.ask(s.a1, 1900*time.Millisecond, 1).fails(engine.ErrEmpty)
+		s.InDelta(7, s.calls[wire.OpRegister], 1)
+	})
+}
+
+func TestFailingClaimsDoNotSpin(t *testing.T) {
+	play(t, 1, func(s *stage) {
+		s.store(0, 50)
+		s.b1.Do(func(n *node.Node) { n.Calls().Drain(rpc.Messaging, env.Forever) })
+		s.ask(s.a1, 1900*time.Millisecond, 1).fails(engine.ErrEmpty)
+		s.InDelta(6, atOwner(s.b1, waitqueue.HoldPassed), 1)
+	})
+}
+
+// TOK-41: the two nodes learn of a new incarnation at different times.
+func TestTokensFollowAPurge(t *testing.T) {
+	for late := range 2 {
+		play(t, 2, func(s *stage) {
+			c := s.park(s.b2)
+			s.Quorum.Stall([]*member{s.b1, s.b2}[late].Machine, 200*time.Millisecond)
+			s.NoError(s.a1.Try(func(n *node.Node) error { _, err := n.PurgeTopic("t"); return err }))
+			s.b1.Produce("t", 0, "new")
+			s.served(500*time.Millisecond, c)
+
+			c = s.park(s.a2)
+			s.NoError(s.a1.Try(func(n *node.Node) error { return n.DeleteTopic("t") }))
+			s.Less(s.Took(func() { c.fails(engine.ErrTopicNotFound) }), time.Second)
+		})
+	}
+}
+
+// TOK-22
+func TestTokensReachNewOwners(t *testing.T) {
+	play(t, 1, func(s *stage) {
+		c := s.park(s.b1)
+		s.grow(2)
+		s.NotEqual(s.b1.ID, s.Owner("t", 1).ID)
+		s.Owner("t", 1).Produce("t", 1, "m")
+		s.served(5*hop, c)
+	})
+}
+
+func (s *stage) grow(partitions int) {
+	s.NoError(s.a2.Try(func(n *node.Node) error {
+		_, err := n.AlterTopic("t", engine.TopicPatch{Partitions: &partitions})
+		return err
+	}))
+}
+
+func (s *stage) awaitDead(m *member) {
+	s.Await("the dead mark", 2*time.Minute, func() bool {
+		record, _ := s.Quorum.State().Member(m.ID)
+		return record.Dead
+	})
+	s.Sleep(time.Second)
+}
+
+// CON-04, CON-05, CON-06, CON-18, Q-34, Q-35
+func TestTopicWithoutALiveOwner(t *testing.T) {
+	play(t, 1, func(s *stage) {
+		s.store(0, 1)
+		s.b1.Kill()
+		s.awaitDead(s.b1)
+		s.GreaterOrEqual(s.Took(func() { s.ask(s.a1, long, 1).fails(engine.ErrEmpty) }), long)
+		s.Zero(s.calls[wire.OpConsume])
+		c := s.park(s.a1)
+		s.b1.Start()
+		s.b1.AwaitReady()
+		s.served(time.Second, c)
+
+		s.b1.Kill()
+		s.awaitDead(s.b1)
+		c = s.park(s.a1)
+		s.grow(4)
+		s.Less(s.Took(func() { c.fails(engine.ErrEmpty) }), hop)
+	})
+}
+
+// CON-25, CON-26, TOK-43
+func TestPollingWhereTokensCannotWork(t *testing.T) {
+	for _, refusal := range []error{wire.ErrTrailing, nil} {
+		play(t, 2, func(s *stage) {
+			free := s.stock(0, 1)
+			fake(s.b1, wire.OpRegister, &wire.Registered{Unreachable: true}, refusal)
+			c := s.ask(s.b2, long, 1)
+			s.Sleep(5 * time.Second)
+			s.Equal(8, s.calls[wire.OpConsume], "after 0, 0.1, 0.3, 0.7, 1.5, 2.5, 3.5 and 4.5 s")
+			s.Equal(refusal != nil, s.calls[wire.OpRegister] == 1)
+			free(1)
+			s.served(time.Second, c)
+		})
+	}
+}
+
+// age makes b1 an owner that knows neither Claim nor Max. It returns the refused requests.
+func (s *stage) age() *[]wire.Consume {
+	var refused []wire.Consume
+	s.b1.Node.Calls().Handle(wire.OpConsume, rpc.Messaging, func(r *rpc.Request) (wire.Message, error) {
+		var m wire.Consume
+		if s.NoError(r.Decode(&m)); m.Claim != 0 || m.Max != 0 {
+			refused = append(refused, m)
+			return nil, wire.ErrTrailing
+		}
+		d, err := s.b1.Node.Engine.Consume(&engine.ConsumeRequest{Topic: "t", Partition: m.Partition})
+		if err != nil {
+			return &wire.Deliveries{}, nil
+		}
+		return &wire.Deliveries{Items: []wire.Delivery{{Offset: d.Offset, Nonce: d.Handle.Nonce}}}, nil
+	})
+	return &refused
+}
+
+// CON-35, CON-43, CON-44, CON-45, TOK-14, TOK-15, Q-31, Q-32. Rule RetryPlain.
+func TestOlderOwner(t *testing.T) {
+	play(t, 2, func(s *stage) {
+		free, freeLocal := s.stock(0, 4), s.stock(1, 2)
+		c := s.ask(s.b2, long, 10).parked()
+		refused := s.age()
+		free(1)
+		s.served(7*hop, c)
+		s.Equal([]wire.Consume{
+			{Topic: "t", Partition: -1, Claim: 1, Max: 10}, {Topic: "t", Partition: -1, Claim: 1},
+		}, *refused)
+
+		s.Sleep(time.Minute)
+		c = s.ask(s.b2, long, 10).parked()
+		free(1)
+		s.Sleep(2 * hop)
+		freeLocal(2)
+		c.gets(3)
+		s.Len(*refused, 2)
+
+		s.Sleep(time.Minute)
+		free(2)
+		s.ask(s.b2, 0, 10).gets(1)
+		s.Len(*refused, 3, "the memory has ended")
+	})
+}
+
+// TOK-38
+func TestClaimHasOneBudget(t *testing.T) {
+	play(t, 2, func(s *stage) {
+		free, freeLocal := s.stock(0, 1), s.stock(1, 1)
+		c := s.ask(s.b2, long, 10).parked()
+		s.age()
+		s.World.Net().ConfigureLink(s.b2.ID, s.b1.ID, delay(300*time.Millisecond))
+		free(1)
+		s.Sleep(2 * hop)
+		freeLocal(1)
+		s.served(500*time.Millisecond, c)
+	})
+}

@@ -1,0 +1,167 @@
+package consume_test
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"narad/cluster/consume"
+	"narad/cluster/wire"
+	"narad/engine"
+	"narad/node"
+)
+
+// CON-01, CON-02, CON-20, CON-21, CON-23, CON-33, CON-34, CON-36, CON-40
+func TestOwnPartitionsThenProbes(t *testing.T) {
+	play(t, 2, func(s *stage) {
+		s.store(0, 1)
+		s.store(1, 1)
+		s.served(0, s.ask(s.b2, long, 10))
+		s.served(2*hop, s.ask(s.b2, long, 10))
+
+		s.store(0, 5)
+		s.store(1, 5)
+		first, second := s.ask(s.a1, 0, 3).gets(3), s.ask(s.a1, 0, 10).gets(5)
+		s.NotEqual(first[0].Partition, second[0].Partition, "the owners take turns")
+		s.NoError(s.a2.Ack(s.ask(s.a1, 0, 10).gets(2)[1]))
+		clear(s.calls)
+		s.ask(s.a1, 0, 1).fails(engine.ErrEmpty)
+		s.Equal(2, s.calls[wire.OpConsume])
+		s.Zero(atHome(s.a1, consume.Registered))
+	})
+}
+
+// CON-37, CON-38, CON-39
+func TestBoundsOfAForwardedBatch(t *testing.T) {
+	play(t, 1, func(s *stage) {
+		s.store(0, 103)
+		s.ask(s.a1, 0, 1000).gets(100)
+		noRoom := func(*engine.Delivery) bool { return false }
+		s.start(s.a1, &engine.ConsumeRequest{Fit: noRoom}, 10).gets(1)
+		s.ask(s.b1, 0, 10).gets(2) // they were back before the answer
+
+		for range 5 {
+			s.b1.Produce("t", 0, strings.Repeat("x", engine.MaxPayload))
+		}
+		s.Sleep(time.Second)
+		s.ask(s.a1, 0, 100).gets(4)
+		s.Less(engine.MaxConsumeBytes+2*(engine.MaxPayload+engine.MaxKey), wire.MaxBody/2)
+	})
+}
+
+// CON-22, CON-48, Q-33
+func TestPinnedConsumeWaitsAtTheOwner(t *testing.T) {
+	play(t, 2, func(s *stage) {
+		free := s.stock(0, 3)
+		s.store(1, 1)
+		c := s.start(s.b2, &engine.ConsumeRequest{Wait: long}, 10)
+		s.Sleep(20 * time.Second)
+		free(3)
+		s.Less(s.Took(func() { c.gets(3) }), 2*hop)
+		s.Zero(s.calls[wire.OpRegister])
+		s.start(s.b2, &engine.ConsumeRequest{Wait: long}, 1).fails(engine.ErrEmpty)
+		s.start(s.b2, &engine.ConsumeRequest{Partition: 2}, 1).fails(engine.ErrInvalid)
+		s.ask(s.a1, 0, 0).fails(engine.ErrInvalid)
+	})
+}
+
+func (s *stage) replay(m *member, offset int64) (d *engine.Delivery, err error) {
+	m.Do(func(n *node.Node) { d, err = n.Replay("t", 0, offset) })
+	return d, err
+}
+
+func TestReplayAnywhere(t *testing.T) {
+	play(t, 1, func(s *stage) {
+		s.store(0, 2)
+		want, _ := s.replay(s.b1, 1)
+		got, err := s.replay(s.a1, 1)
+		s.NoError(err)
+		want.Key = nil // empty, and the wire has one form for that
+		s.Equal(want, got)
+		_, err = s.replay(s.a1, 2)
+		s.ErrorIs(err, engine.ErrEmpty)
+		s.Zero(s.leases())
+	})
+}
+
+// CON-11, AVL-08, API-07, Q-34
+func TestSilentAndDeadOwner(t *testing.T) {
+	play(t, 1, func(s *stage) {
+		both := func(want error) {
+			pinned := s.start(s.a1, &engine.ConsumeRequest{Wait: long}, 1)
+			s.Less(s.Took(func() { pinned.fails(want) }), 7*time.Second)
+			_, err := s.replay(s.a1, 0)
+			s.ErrorIs(err, want)
+		}
+		s.World.Net().Isolate(s.b1.ID)
+		both(engine.ErrOwnerSilent)
+		s.awaitDead(s.b1)
+		both(engine.ErrOwnerDead)
+	})
+}
+
+// CON-18, AVL-06. Rule GoOn.
+func TestSlowOwnerHidesNoOther(t *testing.T) {
+	play(t, 2, func(s *stage) {
+		s.store(0, 1)
+		s.store(1, 2)
+		s.World.Net().ConfigureLink(s.b1.ID, s.a1.ID, delay(10*hop))
+		for range 2 {
+			s.served(consume.Patience+2*hop, s.ask(s.a1, 0, 1))
+		}
+		s.Sleep(2 * hop)
+		s.Zero(s.leases(), "the slow probe was given up")
+		s.ask(s.a1, 0, 1).gets(1) // a request without a wait has patience with the last hope
+	})
+}
+
+// CON-46, INV-18. Rule CancelCalls: the cancel alone takes a whole batch back.
+func TestClientLeavesWhileTheReplyTravels(t *testing.T) {
+	for _, partition := range []int32{0, engine.AnyPartition} {
+		play(t, 1, func(s *stage) {
+			s.store(0, 5)
+			s.World.Net().Partition(s.b1.ID, s.a1.ID)
+			c := s.start(s.a1, &engine.ConsumeRequest{Partition: partition, Wait: long}, 10)
+			s.Sleep(3 * hop / 2)
+			s.Equal(5, s.leases())
+			c.Cancel()
+			c.fails(engine.ErrCancelled)
+			s.Sleep(2 * hop)
+			s.Zero(s.leases())
+		})
+	}
+}
+
+// Rule GiveBack: the owner has forgotten the reply when the cancel comes.
+func TestLateReplyGoesBack(t *testing.T) {
+	play(t, 1, func(s *stage) {
+		s.store(0, 5)
+		s.World.Net().Partition(s.b1.ID, s.a1.ID)
+		c := s.start(s.a1, &engine.ConsumeRequest{Wait: long}, 10)
+		s.Sleep(3 * time.Second)
+		c.Cancel()
+		s.Sleep(2 * hop)
+		s.Equal(5, s.leases())
+		s.World.Net().Heal()
+		s.Await("the nacks", time.Second, func() bool { return s.leases() == 0 })
+	})
+}
+
+func TestProbingEndsWhenTheClientLeaves(t *testing.T) {
+	play(t, 2, func(s *stage) {
+		c := s.ask(s.a1, long, 1)
+		s.Sleep(hop)
+		c.Cancel()
+		c.fails(engine.ErrCancelled)
+		s.Equal(1, s.calls[wire.OpConsume])
+	})
+}
+
+func TestStopEndsAllWaits(t *testing.T) {
+	play(t, 2, func(s *stage) {
+		here, pinned := s.park(s.b1), s.start(s.a1, &engine.ConsumeRequest{Wait: long}, 1).parked()
+		s.Less(s.Took(s.b1.Stop), 2*time.Second)
+		here.fails(engine.ErrClosed)
+		pinned.fails(engine.ErrOwnerSilent)
+	})
+}

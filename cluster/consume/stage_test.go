@@ -1,0 +1,187 @@
+package consume_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/cluster/clustertest"
+	"narad/cluster/consume"
+	"narad/cluster/rpc"
+	"narad/cluster/wire"
+	"narad/engine"
+	"narad/engine/event"
+	"narad/env"
+	"narad/node"
+	"narad/sim"
+	"narad/waitqueue"
+)
+
+const (
+	hop  = 20 * time.Millisecond // one way between two nodes; all else takes almost no time
+	long = 30 * time.Second
+)
+
+type member = clustertest.Member
+
+// stage is a cluster of four nodes with the topic "t". The names are those of sim/tokenmodel: b1
+// owns partition 0, b2 owns partition 1 if there is one, and a1 and a2 are gateways.
+type stage struct {
+	*clustertest.Cluster
+	*require.Assertions
+	b1, b2, a1, a2 *member
+	calls          map[wire.Op]int // that have ended, at any node
+}
+
+func play(t *testing.T, partitions int, story func(s *stage)) {
+	playOn(t, engine.TopicSpec{Partitions: partitions}, story)
+}
+
+func playOn(t *testing.T, spec engine.TopicSpec, story func(s *stage)) {
+	clustertest.Run(t, clustertest.Config{Nodes: 4}, func(c *clustertest.Cluster) {
+		s := &stage{Cluster: c, Assertions: require.New(t), calls: map[wire.Op]int{}}
+		spec.Name, spec.Visibility = "t", time.Hour
+		c.Members[0].Create(spec)
+		s.b1, s.b2 = c.Owner("t", 0), c.Owner("t", int32(spec.Partitions-1))
+		gateways := c.Others(s.b1, s.b2)
+		s.a1, s.a2 = gateways[0], gateways[1]
+		for _, m := range c.Members {
+			s.prepare(m)
+		}
+		c.World.Net().Configure(delay(hop))
+		clear(s.calls)
+		story(s)
+	})
+}
+
+// prepare takes the time of disks and dials out of the stories.
+func (s *stage) prepare(m *member) {
+	m.Machine.SetLatency(sim.Latency{})
+	m.Do(func(n *node.Node) {
+		for _, peer := range s.Others(m) {
+			s.NoError(n.Calls().Call(rpc.Call{Peer: peer.ID, Op: wire.OpPass, Body: &wire.Hold{}}, nil))
+		}
+		n.Calls().Observe(func(op wire.Op, _ time.Duration, _ error) { s.calls[op]++ })
+	})
+}
+
+func delay(d time.Duration) sim.NetConfig { return sim.NetConfig{Delay: sim.Range{Min: d, Max: d}} }
+
+// store commits n messages to a partition.
+func (s *stage) store(partition int32, n int) {
+	for range n {
+		s.Owner("t", partition).Produce("t", partition, "m")
+	}
+	s.Sleep(time.Second)
+}
+
+// stock stores n messages and leases them. The result makes some of them available in no time.
+func (s *stage) stock(partition int32, n int) (free func(n int)) {
+	s.store(partition, n)
+	owner := s.Owner("t", partition)
+	ds := s.start(owner, &engine.ConsumeRequest{Partition: partition}, n).gets(n)
+	return func(n int) {
+		owner.Do(func(at *node.Node) {
+			for ; n > 0; n, ds = n-1, ds[1:] {
+				s.NoError(at.Nack("t", ds[0].Handle))
+			}
+		})
+	}
+}
+
+// consumer is a request under way.
+type consumer struct {
+	*engine.ConsumeRequest
+	s     *stage
+	wait  func()
+	ended env.Instant // 0: not yet
+	got   []*engine.Delivery
+	err   error
+}
+
+func (s *stage) start(m *member, r *engine.ConsumeRequest, count int) *consumer {
+	if r.Topic == "" {
+		r.Topic = "t"
+	}
+	c := &consumer{ConsumeRequest: r, s: s}
+	c.wait = m.Go(func(n *node.Node) {
+		c.got, c.err = n.ConsumeBatch(r, count)
+		c.ended = s.World.Now()
+	})
+	return c
+}
+
+func (s *stage) ask(m *member, wait time.Duration, count int) *consumer {
+	return s.start(m, &engine.ConsumeRequest{Partition: engine.AnyPartition, Wait: wait}, count)
+}
+
+// park returns a consumer whose tokens stand.
+func (s *stage) park(m *member) *consumer { return s.ask(m, long, 1).parked() }
+
+func (c *consumer) parked() *consumer {
+	c.s.Sleep(7 * hop)
+	c.s.Zero(c.ended, "the consumer is not parked: %v", c.err)
+	return c
+}
+
+func (c *consumer) gets(n int) []*engine.Delivery {
+	c.wait()
+	c.s.NoError(c.err)
+	c.s.Len(c.got, n)
+	return c.got
+}
+
+func (c *consumer) fails(err error) {
+	c.wait()
+	c.s.ErrorIs(c.err, err)
+}
+
+// served requires that each consumer gets one message within a time from now.
+func (s *stage) served(within time.Duration, consumers ...*consumer) {
+	began := s.World.Now()
+	for _, c := range consumers {
+		c.gets(1)
+		s.LessOrEqual(c.ended.Sub(began), within+hop/2)
+	}
+}
+
+// leases returns the number of live leases of partition 0.
+func (s *stage) leases() (n int) {
+	s.b1.Do(func(at *node.Node) {
+		v, err := at.Engine.Describe("t")
+		s.NoError(err)
+		n = v.Partitions[0].Leases
+	})
+	return n
+}
+
+// atOwner counts the steps of one kind in the wait queues of a member.
+func atOwner(m *member, step waitqueue.Step) (n int) {
+	for _, v := range clustertest.EventsOf[event.Token](m) {
+		if v.Event.Step == step {
+			n++
+		}
+	}
+	return n
+}
+
+// atHome counts the steps of one kind that a member took for its consumers.
+func atHome(m *member, step consume.Step) (n int) {
+	for _, v := range clustertest.EventsOf[consume.Event](m) {
+		if v.Step == step {
+			n++
+		}
+	}
+	return n
+}
+
+// fake replaces the handler of an operation by a fixed answer.
+func fake(m *member, op wire.Op, reply wire.Message, err error) {
+	m.Node.Calls().Handle(op, rpc.Inline, func(*rpc.Request) (wire.Message, error) { return reply, err })
+}
+
+// loseTokens makes an owner forget all tokens without a word.
+func loseTokens(m *member) {
+	m.Do(func(n *node.Node) { n.DropTokens(func(string) bool { return true }) })
+}
