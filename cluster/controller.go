@@ -4,6 +4,7 @@ import (
 	"errors"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"narad/cluster/rpc"
@@ -31,7 +32,7 @@ type controller struct {
 	loop *env.Loop
 
 	// Only the loop uses these.
-	refused bool             // the last verdict was refused
+	refused atomic.Bool      // the last verdict was refused
 	planned *metastore.State // the planner has no step for it
 
 	mu     sync.Mutex // guards the fields below
@@ -189,10 +190,9 @@ func (c *controller) judge(term uint64) {
 		}
 	}
 	refused := len(silent) > 0 && !c.node.majorityWithout(c.node.State(), silent)
-	if refused && !c.refused {
+	if before := c.refused.Swap(refused); refused && !before {
 		c.node.Emit(VerdictRefused{silent})
 	}
-	c.refused = refused
 	for _, id := range silent {
 		if server, _ := c.node.server(id); !refused || !server.Voter {
 			c.markDead(id, term)

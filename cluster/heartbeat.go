@@ -29,6 +29,7 @@ type heart struct {
 	lookout   *env.Loop                   // asks other members while the leader does not answer
 	failing   atomic.Bool                 // the last heartbeat got no answer
 	confirmed atomic.Pointer[env.Instant] // see Node.Confirmed
+	failures  atomic.Int64                // since then
 }
 
 func newHeart(n *Node, r *replica) *heart {
@@ -55,9 +56,11 @@ func (h *heart) beat() env.Instant {
 	version, err := h.send()
 	h.failing.Store(err != nil)
 	if err != nil || !n.AwaitFollowed(version, n.env.Now().Add(time.Second)) {
+		h.failures.Add(1)
 		return n.env.Now().Add(heartbeatRetry)
 	}
 	h.confirmed.Store(&sent)
+	h.failures.Store(0)
 	return sent.Add(heartbeatEvery)
 }
 

@@ -74,6 +74,7 @@ type Node struct {
 	consumers  *consume.Service
 
 	producing atomic.Int64 // produces in progress
+	work      func() Work  // may be nil
 }
 
 // Open opens the data directory. It needs no other node. The node serves its peers after

@@ -1,13 +1,15 @@
 package cluster
 
 import (
-	"fmt"
-
 	"narad/engine"
 	"narad/metastore"
 )
 
-var errLeaving = fmt.Errorf("%w: this node leaves the cluster; use another one", engine.ErrUnavailable)
+// errLeaving has the text from which clients learn that nothing was stored.
+var errLeaving = &textError{
+	"this node is being decommissioned and takes no new produce; send it to another node",
+	engine.ErrUnavailable,
+}
 
 // Produce is [engine.Engine.Produce]. It needs no other node for a topic that is known here: the
 // dispatcher finds the owner later.

@@ -20,6 +20,10 @@ type Status struct {
 	Backlog   uint64 // accepted messages that may not be in their partitions yet
 	// Silence is the time since the last heartbeat of each member. Only the leader has it.
 	Silence map[string]time.Duration
+
+	FailedBeats    int64 // heartbeats since the last answered one
+	VerdictRefused bool  // the event of this name still holds
+	Work           Work
 }
 
 // Status returns the report of this node. It reads the figures in the order in which a message
@@ -31,6 +35,11 @@ func (n *Node) Status() Status {
 	status.Backlog = uint64(n.Backlog())
 	if !n.Lone() {
 		status.Silence = n.controller.silences()
+		status.FailedBeats = n.heart.failures.Load()
+		status.VerdictRefused = status.Silence != nil && n.controller.refused.Load()
+	}
+	if n.work != nil {
+		status.Work = n.work()
 	}
 	return status
 }
@@ -65,6 +74,7 @@ type MemberView struct {
 	metastore.Member
 	metastore.Load
 	Voter, Leader bool
+	Unreachable   bool // this node's last dial failed
 
 	// Only AskMembers fills these.
 	Silence   time.Duration // since its last heartbeat; 0 if the leader did not answer
@@ -84,10 +94,21 @@ func (n *Node) Members() (views []MemberView) {
 		if server, _ := n.server(m.ID); !m.Removed {
 			views = append(views, MemberView{
 				Member: m, Load: s.Load(m.ID), Voter: server.Voter, Leader: m.ID == leader,
+				Unreachable: n.calls.Unreachable(m.ID),
 			})
 		}
 	}
 	return views
+}
+
+// Joining returns the servers of the metastore that are no members yet. The node must have peers.
+func (n *Node) Joining() (joining []metastore.Server) {
+	for _, s := range n.store.Servers() {
+		if m, found := n.State().Member(s.Node); !found || m.Removed && m.Volume != s.Volume {
+			joining = append(joining, s)
+		}
+	}
+	return joining
 }
 
 // AskMembers is like Members. It also asks the leader and the draining members for their reports,

@@ -27,6 +27,36 @@ groups:
         for: 1m
         labels: {severity: page}
         annotations: {summary: 'With one node: read its log. With several: see which ones run and reach each other on the cluster port. Topics and users cannot be changed. Messages flow.'}
+      - alert: A member is dead
+        expr: 'min by (node) (narad_member_alive) == 0'
+        for: 2m
+        labels: {severity: page}
+        annotations: {summary: 'Start the node (docs/cluster.md#when-nodes-fail). The messages of its partitions wait for it. New ones go to other nodes.'}
+      - alert: The leader hears too few members
+        expr: 'narad_dead_marking_refused == 1'
+        for: 1m
+        labels: {severity: page}
+        annotations: {summary: 'Look at the links and the load of the leader, or restart it.'}
+      - alert: A move is blocked
+        expr: 'narad_moves_blocked > 0'
+        for: 10m
+        labels: {severity: ticket}
+        annotations: {summary: 'Run `narad cluster moves`: it names the trouble. Start the dead node, or abort the move.'}
+      - alert: A decommission is blocked
+        expr: 'narad_decommission_blocked == 1'
+        for: 1h
+        labels: {severity: ticket}
+        annotations: {summary: 'Run `narad cluster status`: it names the obstacle.'}
+      - alert: A copy is set aside
+        expr: 'narad_quarantined_copies > 0'
+        for: 10m
+        labels: {severity: ticket}
+        annotations: {summary: '`narad cluster members --detail` names the directory. Remove it when you need none of its messages.'}
+      - alert: A certificate ends soon
+        expr: 'narad_raft_tls_cert_not_after_seconds - time() < 14*24*3600'
+        for: 1h
+        labels: {severity: ticket}
+        annotations: {summary: 'Replace the files and restart the nodes one by one (docs/cluster.md#restart-and-upgrade). With an expired certificate a node makes no new connections.'}
       - alert: The metastore stands still
         expr: 'narad_metastore_apply_stopped == 1'
         for: 1m

@@ -104,7 +104,9 @@ func spread(to chan<- prometheus.Metric, d *prometheus.Desc, h *hist, labels ...
 
 func (t *topicSeries) collect(to chan<- prometheus.Metric) {
 	for i, p := range *t.parts.Load() {
-		p.collect(to, t.name, strconv.Itoa(i))
+		if !p.elsewhere.Load() {
+			p.collect(to, t.name, strconv.Itoa(i))
+		}
 	}
 	count(to, descExtended, t.extended.Load(), t.name)
 	count(to, descNack, t.ended[engine.CauseNack].Load()+t.ended[engine.CauseCut].Load(), t.name)
@@ -149,8 +151,11 @@ func collectView(to chan<- prometheus.Metric, v *engine.TopicView, heads map[eng
 	for i := range v.Partitions {
 		p := &v.Partitions[i]
 		partition := strconv.Itoa(int(p.Partition))
-		level(to, descInflight, float64(p.Leases), name, partition)
 		level(to, descPutAside, float64(parkedMessages(p)), name, partition)
+		if p.Elsewhere {
+			continue
+		}
+		level(to, descInflight, float64(p.Leases), name, partition)
 		if p.LogKnown {
 			bytes += p.Bytes
 			level(to, descHW, float64(p.HighWatermark), name, partition)

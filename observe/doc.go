@@ -38,6 +38,7 @@
 //	node.go, collect.go    series
 //	poll.go, sources.go    loops
 //	raft.go                series of the metastore
+//	cluster.go, calls.go   members, moves and calls; collect_cluster.go has their series
 //	log.go, repeat.go      log lines
 //	trace.go, otlp.go      traces
 //	status.go, rates.go    the status page, with web/

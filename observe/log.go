@@ -134,6 +134,8 @@ func everyOne(v engine.Event) bool {
 // asking for its line costs only a type switch.
 func lineOf(v engine.Event) (level slog.Level, text string, attrs []any) {
 	switch v := v.(type) {
+	case line:
+		return v.level, v.text, v.attrs
 	case engine.WAL:
 		return walLine(v.Event)
 	case engine.Log:

@@ -52,6 +52,7 @@ type Observer struct {
 	registry *prometheus.Registry
 	handler  http.Handler
 	node     *nodeMetrics
+	peers    *peerMetrics
 	topics   topicTable
 	requests requestTable
 	log      *EventLog
@@ -93,6 +94,7 @@ func New(c Config) (*Observer, error) {
 	}
 	o := &Observer{config: c, registry: prometheus.NewRegistry(), trace: trace, stopping: make(chan struct{})}
 	o.node = newNodeMetrics(c.LogDropped)
+	o.peers = newPeerMetrics()
 	o.topics.byName = map[string]*topicSeries{}
 	o.requests.byKey = map[requestKey]*requestSeries{}
 	o.log = NewEventLog(c.Logger,
@@ -130,7 +132,7 @@ func (o *Observer) Start(e *engine.Engine) {
 	o.engine.Store(e)
 	o.node.boot.Set(time.Since(o.config.Started).Seconds())
 	o.reconcile(e)
-	o.loops = o.newLoops(e)
+	o.loops = append(o.newLoops(e), o.clusterLoops()...)
 	for _, l := range o.loops {
 		o.running.Go(func() { l.run(o.stopping) })
 	}

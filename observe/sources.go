@@ -78,6 +78,7 @@ func (o *Observer) reconcile(e *engine.Engine) {
 		views = append(views, view)
 		known[t.Name] = true
 		o.topics.add(t.Name, t.Partitions)
+		o.topics.place(&view)
 	}
 	for _, s := range o.topics.all() {
 		if known[s.name] {
@@ -131,7 +132,7 @@ func (v *vitals) learn(ctx context.Context, e *engine.Engine) (err error) {
 	until := time.Now().Add(learnBudget)
 	for _, t := range v.current() {
 		for _, p := range t.Partitions {
-			if p.LogKnown && p.ConsumerKnown {
+			if p.Elsewhere || p.LogKnown && p.ConsumerKnown {
 				continue
 			}
 			if time.Now().After(until) || ctx.Err() != nil {

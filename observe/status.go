@@ -130,11 +130,12 @@ func readQuery(query url.Values) (q statusQuery, err error) {
 // Data of the page.
 type (
 	status struct {
-		NowMs  int64        `json:"now_ms"`
-		Node   *nodeStatus  `json:"node,omitempty"` // only for users who may read everything
-		Totals totalStatus  `json:"totals"`
-		Topics topicsStatus `json:"topics"`
-		Topic  *topicDetail `json:"topic,omitempty"` // the requested topic
+		NowMs   int64          `json:"now_ms"`
+		Node    *nodeStatus    `json:"node,omitempty"`    // only for users who may read everything
+		Cluster *clusterStatus `json:"cluster,omitempty"` // likewise
+		Totals  totalStatus    `json:"totals"`
+		Topics  topicsStatus   `json:"topics"`
+		Topic   *topicDetail   `json:"topic,omitempty"` // the requested topic
 	}
 	nodeStatus struct {
 		Name      string     `json:"name"`
@@ -230,6 +231,9 @@ type (
 		Bytes     int64   `json:"bytes"`
 		Segments  int     `json:"segments"`
 		Note      string  `json:"note,omitempty"`
+		Elsewhere bool    `json:"elsewhere,omitempty"`
+		Owner     string  `json:"owner,omitempty"`
+		Target    string  `json:"target,omitempty"`
 	}
 )
 
@@ -286,6 +290,7 @@ func (o *Observer) statusFor(q statusQuery, mayRead func(topic, owner string) bo
 		s.Node = o.nodeStatus(now, &s.Totals)
 		s.Node.nameWaiting(all)
 	}
+	o.peers.addCluster(s)
 	s.Topics = pageOf(slices.DeleteFunc(all, func(t topicStatus) bool { return !strings.Contains(strings.ToLower(t.Name), q.text) }), q)
 	return s
 }
@@ -321,7 +326,7 @@ func summary(v *engine.TopicView, heads map[engine.Key]head, nowMs int64) topicS
 	t := topicStatus{Name: v.Topic.Name, Partitions: len(v.Partitions), Parked: v.Parked, view: v, InRun: []float32{}, OutRun: []float32{}, Notes: []string{}}
 	for i := range v.Partitions {
 		p := &v.Partitions[i]
-		if !p.LogKnown || !p.ConsumerKnown {
+		if !p.Elsewhere && (!p.LogKnown || !p.ConsumerKnown) {
 			t.Unknown++
 		}
 		t.Lag += p.Lag()
@@ -348,6 +353,7 @@ func detail(t topicStatus, heads map[engine.Key]head, nowMs int64) *topicDetail 
 		d.Parts = append(d.Parts, partitionStatus{
 			Partition: p.Partition, Open: p.Open, Known: p.LogKnown && p.ConsumerKnown, Oldest: p.Oldest, High: p.HighWatermark,
 			Frontier: p.Committed, Lag: p.Lag(), Missed: p.Missed(), AgeS: age, Leases: p.Leases, Ahead: p.AckedAhead, Bytes: p.Bytes, Segments: p.Segments, Note: heldBack(&info, p),
+			Elsewhere: p.Elsewhere,
 		})
 	}
 	return d

@@ -37,6 +37,7 @@ func story(t *testing.T) *rig {
 			return RaftStatus{State: "leader", Term: 3, HasLeader: true, Voters: 1, LastIndex: 9, ApplyErrors: map[string]uint64{"storage": 1}}
 		},
 	})
+	r.join()
 	r.topic("orders", 3)
 	r.produce("orders", 1, 5)
 	d := r.consume("orders", 1)

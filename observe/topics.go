@@ -46,6 +46,8 @@ var produceRefusals = [...]string{"schema", "delayed_child", "remote_child", "ot
 
 // partSeries are the counters of one partition.
 type partSeries struct {
+	elsewhere atomic.Bool // another node has the partition, and exports its series
+
 	produced, producedBytes atomic.Uint64
 	consumed, consumedBytes atomic.Uint64
 	acked                   atomic.Uint64
@@ -128,4 +130,14 @@ func (t *topicTable) all() []*topicSeries {
 		all = append(all, s)
 	}
 	return all
+}
+
+// place notes which partitions of a topic are at other nodes.
+func (t *topicTable) place(view *engine.TopicView) {
+	for i := range view.Partitions {
+		p := &view.Partitions[i]
+		if s := t.part(engine.Key{Topic: view.Topic.Name, Partition: p.Partition}); s != nil {
+			s.elsewhere.Store(p.Elsewhere)
+		}
+	}
 }

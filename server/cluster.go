@@ -1,22 +1,39 @@
 package server
 
 import (
+	"errors"
 	"net/http"
-	"strconv"
+
+	"narad/cluster"
+	"narad/metastore"
 )
 
-// This server is the only node. The routes of a cluster exist and answer accordingly: one member,
-// which is the leader, and no moves. Requests that need another node get the error codes of a real
-// cluster. Remotes, which are other clusters that receive copies of topics, are 501.
+// Cluster serves the routes below /v1/cluster. A [*cluster.Node] with peers is one. The methods are
+// described there.
+type Cluster interface {
+	Members() []cluster.MemberView
+	AskMembers(all bool) []cluster.MemberView
+	Joining() []metastore.Server
+	Blocked(v cluster.MemberView) []cluster.Reason
+	Decommission(id string) error
+	MayDecommission(id string) error
+	CancelDecommission(id string) error
+	Forget(id string) (voter bool, err error)
+	Moves() []cluster.Move
+	AbortMove(topic string, partition int32, target string) (cluster.Move, error)
+}
 
 func (s *Server) clusterRoutes() []route {
+	admin := func(h handler) handler {
+		return s.adminOnly(func(x *exchange) error { return clusterError(h(x)) })
+	}
 	return []route{
-		{"GET /v1/cluster/members", s.adminOnly(s.members)},
-		{"POST /v1/cluster/members/{id}/decommission", s.adminOnly(s.decommission)},
-		{"DELETE /v1/cluster/members/{id}/decommission", s.adminOnly(s.cancelDecommission)},
-		{"POST /v1/cluster/members/{id}/forget", s.adminOnly(s.forget)},
-		{"GET /v1/cluster/moves", s.adminOnly(s.moves)},
-		{"POST /v1/cluster/moves/{topic}/{partition}/abort", s.adminOnly(s.abortMove)},
+		{"GET /v1/cluster/members", admin(s.members)},
+		{"POST /v1/cluster/members/{id}/decommission", admin(s.decommission)},
+		{"DELETE /v1/cluster/members/{id}/decommission", admin(s.cancelDecommission)},
+		{"POST /v1/cluster/members/{id}/forget", admin(s.forget)},
+		{"GET /v1/cluster/moves", admin(s.moves)},
+		{"POST /v1/cluster/moves/{topic}/{partition}/abort", admin(s.abortMove)},
 	}
 }
 
@@ -30,84 +47,16 @@ func (s *Server) adminOnly(h handler) handler {
 	}
 }
 
-// codeBody is a reason for a refusal: a code for programs and a text for people.
-type codeBody struct {
-	Code    string `json:"code"`
-	Message string `json:"message"`
-}
-
-// aloneReasons explain why the only member cannot be decommissioned.
-var aloneReasons = []codeBody{
-	{"below_min_voters", "the cluster would have no voter"},
-	{"no_receivers", "no other member could take the partitions"},
-}
-
-// memberBody is the wire form of a member.
-type memberBody struct {
-	ID                  string          `json:"id"`
-	Addr                string          `json:"addr"`
-	Status              string          `json:"status"`
-	Draining            bool            `json:"draining"`
-	OwnedPartitions     int             `json:"owned_partitions"`
-	OutboundMoves       int             `json:"outbound_moves"`
-	Voter               bool            `json:"voter"`
-	Leader              bool            `json:"leader"`
-	HeartbeatAge        float64         `json:"heartbeat_age_seconds"`
-	DecommissionBlocked []codeBody      `json:"decommission_blocked"`
-	NodeStatus          *nodeStatusBody `json:"node_status,omitempty"`
-}
-
-// nodeStatusBody is the status that a member reports.
-type nodeStatusBody struct {
-	Node            string         `json:"node"`
-	Draining        bool           `json:"draining"`
-	ProduceInFlight int            `json:"produce_in_flight"`
-	DispatchBacklog uint64         `json:"dispatch_backlog"`
-	Quarantine      quarantineBody `json:"quarantine"`
-	Moves           []string       `json:"moves"`
-}
-
-type quarantineBody struct {
-	Copies int      `json:"copies"`
-	Bytes  int64    `json:"bytes"`
-	List   []string `json:"list"`
-}
-
-func (s *Server) members(x *exchange) error {
-	detail, err := x.flagParam("detail")
-	if err != nil {
-		return err
+// clusterError gives the refusals of a [Cluster] their status.
+func clusterError(err error) error {
+	if reasons, ok := errors.AsType[cluster.Refusal](err); ok {
+		fields := map[string]any{"reasons": reasons}
+		return &Error{Status: http.StatusConflict, Text: err.Error(), Fields: fields}
 	}
-	m := memberBody{
-		ID: s.opts.NodeID, Addr: s.opts.NodeAddr, Status: "alive", OwnedPartitions: s.ownedPartitions(), Voter: true,
-		Leader: s.opts.Ready == nil || s.opts.Ready() == nil, DecommissionBlocked: []codeBody{},
+	if errors.Is(err, metastore.ErrMemberNotFound) {
+		return &Error{Status: http.StatusNotFound, Text: "no such member"}
 	}
-	if detail {
-		log := s.queue.Ingress()
-		m.NodeStatus = &nodeStatusBody{
-			Node: s.opts.NodeID, ProduceInFlight: int(s.producing.Load()), DispatchBacklog: log.Next - log.Checkpoint,
-			Quarantine: quarantineBody{List: []string{}}, Moves: []string{},
-		}
-	}
-	return x.value(http.StatusOK, struct {
-		Members []memberBody `json:"members"`
-	}{[]memberBody{m}})
-}
-
-func (s *Server) ownedPartitions() (n int) {
-	for _, t := range s.queue.Topics("", 0) {
-		n += int(t.Partitions)
-	}
-	return n
-}
-
-func (s *Server) moves(x *exchange) error {
-	if _, err := x.flagParam("detail"); err != nil {
-		return err
-	}
-	return x.value(http.StatusOK, struct {
-		Moves []string `json:"moves"`
-	}{[]string{}})
+	return err
 }
 
 // flagParam returns a parameter that must be true or false.
@@ -119,33 +68,49 @@ func (x *exchange) flagParam(name string) (bool, error) {
 	return q.flag(name)
 }
 
-// member refuses an ID that is not this node's.
-func (s *Server) member(x *exchange) error {
-	if x.r.PathValue("id") != s.opts.NodeID {
-		return &Error{Status: http.StatusNotFound, Text: "no such member"}
+// findMember returns the view of a member, or an empty one.
+func findMember(views []cluster.MemberView, id string) cluster.MemberView {
+	for _, v := range views {
+		if v.ID == id {
+			return v
+		}
 	}
-	return nil
+	return cluster.MemberView{}
 }
+
+// listOf returns a list that JSON never shows as null.
+func listOf[T any](items []T) []T { return append([]T{}, items...) }
 
 func (s *Server) decommission(x *exchange) error {
 	dry, err := x.flagParam("dry_run")
 	if err != nil {
 		return err
 	}
-	if err := s.member(x); err != nil {
+	if dry {
+		return s.tryDecommission(x)
+	}
+	if err := s.opts.Cluster.Decommission(x.r.PathValue("id")); err != nil {
 		return err
 	}
-	if !dry {
-		return &Error{Status: http.StatusConflict, Text: "the only member cannot be decommissioned", Fields: map[string]any{"reasons": aloneReasons}}
+	return x.noContent()
+}
+
+func (s *Server) tryDecommission(x *exchange) error {
+	id := x.r.PathValue("id")
+	err := s.opts.Cluster.MayDecommission(id)
+	reasons, refused := errors.AsType[cluster.Refusal](err)
+	if err != nil && !refused {
+		return err
 	}
+	v := findMember(s.opts.Cluster.Members(), id)
 	return x.value(http.StatusOK, struct {
-		Member          string     `json:"member"`
-		Would           bool       `json:"would_decommission"`
-		Reasons         []codeBody `json:"reasons"`
-		Voter           bool       `json:"voter"`
-		OwnedPartitions int        `json:"owned_partitions"`
-		InboundMoves    int        `json:"inbound_moves"`
-	}{s.opts.NodeID, false, aloneReasons, true, s.ownedPartitions(), 0})
+		Member          string           `json:"member"`
+		Would           bool             `json:"would_decommission"`
+		Reasons         []cluster.Reason `json:"reasons"`
+		Voter           bool             `json:"voter"`
+		OwnedPartitions int              `json:"owned_partitions"`
+		InboundMoves    int              `json:"inbound_moves"`
+	}{id, !refused, listOf(reasons), v.Voter, v.Owned, v.Inbound})
 }
 
 func (s *Server) cancelDecommission(x *exchange) error {
@@ -156,33 +121,22 @@ func (s *Server) cancelDecommission(x *exchange) error {
 	if q.has("dry_run") {
 		return badf("dry_run does not go with a cancellation")
 	}
-	if err := s.member(x); err != nil {
+	if err := s.opts.Cluster.CancelDecommission(x.r.PathValue("id")); err != nil {
 		return err
 	}
-	return x.noContent() // the node was not draining
+	return x.noContent()
 }
+
+var errForgetLeader = badRequest("the leader cannot be forgotten")
 
 func (s *Server) forget(x *exchange) error {
-	if err := s.member(x); err != nil {
-		return err
+	id := x.r.PathValue("id")
+	if findMember(s.opts.Cluster.Members(), id).Leader {
+		return errForgetLeader
 	}
-	return badf("the leader cannot be forgotten")
-}
-
-func (s *Server) abortMove(x *exchange) error {
-	if _, err := x.query(); err != nil {
-		return err
-	}
-	n, err := strconv.ParseUint(x.r.PathValue("partition"), 10, 31)
-	if err != nil {
-		return badf("partition is not a number from 0 on")
-	}
-	t, err := s.queue.Topic(x.topic)
+	voter, err := s.opts.Cluster.Forget(id)
 	if err != nil {
 		return err
 	}
-	if int64(n) >= int64(t.Partitions) {
-		return &Error{Status: http.StatusNotFound, Text: "no such partition"}
-	}
-	return &Error{Status: http.StatusNotFound, Text: "this partition is not being moved"}
+	return x.value(http.StatusOK, map[string]any{"id": id, "voter": voter})
 }

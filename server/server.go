@@ -51,6 +51,8 @@ type Options struct {
 	HeaderTimeout, ReadTimeout, WriteTimeout, IdleTimeout time.Duration
 	// Grace is how long a stop waits for requests in flight. Default 10 s.
 	Grace time.Duration
+	// Cluster manages members and moves. Nil: the node is alone.
+	Cluster Cluster
 	// Other parts of the node. Nil turns each off.
 	Auth     Auth
 	Schemas  Schemas
@@ -122,6 +124,9 @@ type Server struct {
 // New returns a server for q. The caller closes q after the server has stopped.
 func New(q Queue, o Options) *Server {
 	s := &Server{queue: q, opts: o.withDefaults()}
+	if o.Cluster == nil {
+		s.opts.Cluster = lone{s}
+	}
 	s.stopping, s.stop = context.WithCancel(context.Background())
 	s.consumes, s.produces = newCaps(s.opts.MaxConsumesPerIdentity), newCaps(s.opts.MaxProducesPerIdentity)
 	if s.opts.MaxBatchBodyBytes > 0 {

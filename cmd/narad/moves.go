@@ -2,7 +2,6 @@ package main
 
 import (
 	"cmp"
-	"math"
 	"net/http"
 	"net/url"
 	"time"
@@ -21,12 +20,12 @@ type listedMove struct {
 	Blocked     string `json:"blocked"`
 	WorkerError string `json:"worker_error"`
 	Worker      struct {
-		Phase       string  `json:"phase"`
-		Copied      int64   `json:"copied_bytes"`
-		Rate        int64   `json:"bytes_per_second"`
-		SecondsLeft float64 `json:"seconds_left"`
-		Blocked     string  `json:"blocked"`
-		LastError   string  `json:"last_error"`
+		Phase     string `json:"phase"`
+		Copied    int64  `json:"copied_bytes"`
+		Rate      int64  `json:"bytes_per_second"`
+		Total     int64  `json:"total_bytes"`
+		Blocked   string `json:"blocked"`
+		LastError string `json:"last_error"`
 	} `json:"worker"`
 }
 
@@ -61,8 +60,8 @@ func (a *app) printMoves(moves []listedMove) error {
 	t := a.table("TOPIC", "PARTITION", "FROM", "TO", "PHASE", "COPIED", "RATE", "LEFT", "TROUBLE")
 	for _, m := range moves {
 		w, left := m.Worker, "-"
-		if w.SecondsLeft > 0 {
-			left = (time.Duration(math.Ceil(w.SecondsLeft)) * time.Second).String()
+		if w.Rate > 0 && w.Total > w.Copied {
+			left = (time.Duration(1+(w.Total-w.Copied)/w.Rate) * time.Second).String()
 		}
 		t.row(m.Topic, m.Partition, m.From, m.To, cmp.Or(w.Phase, "-"), sizeText(w.Copied),
 			sizeText(w.Rate)+"/s", left, cmp.Or(w.Blocked, m.Blocked, m.WorkerError, w.LastError, "-"))

@@ -183,6 +183,7 @@ func (n *daemon) openBroker() (err error) {
 	}
 	n.onClose("the data directory was not closed cleanly, so acked messages may be delivered again",
 		n.broker.Close)
+	n.observePeers()
 	n.observer.Start(n.broker.Engine)
 	return nil
 }
@@ -192,6 +193,9 @@ func (n *daemon) openServer() error {
 	o.Schemas = server.NewSchemas(n.meta, schema.NewChecker(schema.CheckerOptions{Observer: n.observer}))
 	if n.users != nil {
 		o.Auth = server.NewAuth(n.users)
+	}
+	if !n.broker.Lone() {
+		o.Cluster = n.broker
 	}
 	n.server = server.New(n.broker, o)
 	return nil

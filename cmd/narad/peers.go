@@ -9,6 +9,7 @@ import (
 	"narad/cluster/tcp"
 	"narad/metastore/raft"
 	"narad/node"
+	"narad/observe"
 )
 
 // openPort serves the listener for other nodes. A lone node has none.
@@ -68,12 +69,26 @@ func (n *daemon) nodeOptions() node.Options {
 	var o node.Options
 	o.Engine = n.engineOptions()
 	o.Store = n.meta
+	o.Listener = n.observer.ListenCluster
 	if c := n.config.Cluster; !c.Lone() {
 		o.Net, o.APIAddr = n.port.Net(), c.ForClients(n.listeners.main.Addr().String())
 		o.Expected = cmp.Or(len(c.InitialMembers), len(c.Peers))
 		o.Slots = 4 * runtime.GOMAXPROCS(0)
 	}
 	return o
+}
+
+// observePeers shows the members, the calls and the port to the observer.
+func (n *daemon) observePeers() {
+	if n.broker.Lone() {
+		return
+	}
+	c := observe.Cluster{Member: n.broker, Refused: n.port.Refused}
+	if certs := n.certificates; certs != nil {
+		c.CertNotAfter, c.AuthorityNotAfter = certs.NotAfter, certs.AuthorityNotAfter
+	}
+	n.observer.SetCluster(c)
+	n.broker.Calls().Observe(n.observer.Called)
 }
 
 // degraded names the expired certificates. Open connections outlive them, but new ones fail.

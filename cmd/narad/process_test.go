@@ -8,8 +8,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/client"
-	"narad/internal/testprog"
 	"narad/internal/fleet"
+	"narad/internal/testprog"
 )
 
 // patience limits every wait for an expected event. It only serves to detect a hang.

@@ -16,6 +16,7 @@ const columns = [
   { id: "bytes", label: "Size" },
 ];
 const partColumns = ["Partition", "Oldest", "Frontier", "High watermark", "", "Lag", "Age", "Leased", "Acked ahead", "Segments", "Size"];
+const memberColumns = ["Node", "Server", "Status", "Role", "Partitions", "Moving in", "Moving out"];
 
 const ask = { q: "", sort: "name", page: 1, topic: "" };
 let paused = false;
@@ -139,6 +140,25 @@ function figure(n, text = number(n), late = false) {
   return make("td", { class: late ? "late" : n === 0 ? "zero" : "" }, text);
 }
 
+function member(m, self) {
+  const name = make("th", { scope: "row" }, m.id);
+  if (m.id === self) name.append(make("span", { class: "tag quiet" }, "this node"));
+  if (m.draining) name.append(make("span", { class: "tag" }, "draining"));
+  return make("tr", {}, name, make("td", {}, m.api_addr),
+    make("td", { class: m.status === "alive" ? "" : "late" }, m.status),
+    make("td", {}, m.leader ? "leader" : m.voter ? "voter" : "no vote"),
+    figure(m.partitions), figure(m.inbound), figure(m.outbound));
+}
+
+function showCluster(s) {
+  at("cluster").hidden = !s.cluster;
+  if (!s.cluster) return;
+  at("members").replaceChildren(...s.cluster.members.map((m) => member(m, s.node.name)));
+  const moves = s.cluster.moves.map((m) =>
+    `${m.topic} p${m.partition} from ${m.from} to ${m.to}` + (m.blocked ? ` (${m.blocked})` : ""));
+  at("moves").textContent = moves.length ? "Moving: " + moves.join(" · ") : "";
+}
+
 function row(t) {
   const name = make("th", { scope: "row" }, make("button", { type: "button", class: "name", title: t.name, "aria-expanded": String(t.name === ask.topic), onclick: () => choose(t.name) }, t.name));
   if (t.missed) name.append(make("span", { class: "tag" }, number(t.missed) + " lost to retention"));
@@ -196,10 +216,13 @@ function extent(p) {
 }
 
 function part(p) {
-  const name = make("th", { scope: "row" }, "p" + p.partition, make("span", { class: "tag quiet" }, p.open ? "open" : "closed"));
+  const place = p.elsewhere ? "at " + p.owner : p.open ? "open" : "closed";
+  const name = make("th", { scope: "row" }, "p" + p.partition, make("span", { class: "tag quiet" }, place));
+  if (p.target) name.append(make("span", { class: "tag quiet" }, "moves to " + p.target));
   if (p.note) name.append(make("span", { class: "tag" }, p.note));
-  if (!p.known) {
-    return make("tr", {}, name, make("td", { class: "empty", colspan: String(partColumns.length - 1) }, "nobody has looked at it since the start"));
+  if (p.elsewhere || !p.known) {
+    const why = p.elsewhere ? "its owner has the figures" : "nobody has looked at it since the start";
+    return make("tr", {}, name, make("td", { class: "empty", colspan: String(partColumns.length - 1) }, why));
   }
   return make("tr", {}, name, figure(p.oldest), figure(p.frontier < 0 ? 0 : p.frontier, p.frontier < 0 ? "none" : number(p.frontier)), figure(p.high_watermark),
     make("td", {}, extent(p)), figure(p.lag), figure(p.age_s, p.lag && p.age_s ? span(p.age_s) : "–", p.age_s > 300),
@@ -232,6 +255,7 @@ async function update() {
     const s = await answer.json();
     if (mine !== asking) return;
     showNode(s);
+    showCluster(s);
     showTroubles(s);
     showTopics(s);
     showDetail(s);
@@ -286,6 +310,7 @@ function start() {
       : make("th", { scope: "col", class: "plain" }, c.label));
   }
   for (const label of partColumns) at("part-head").append(make("th", { scope: "col", class: "plain" }, label));
+  for (const label of memberColumns) at("member-head").append(make("th", { scope: "col", class: "plain" }, label));
   const theme = localStorage.getItem("narad-theme");
   if (theme === "light" || theme === "dark") document.documentElement.dataset.theme = theme;
   at("theme").addEventListener("click", () => {

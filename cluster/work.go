@@ -1,0 +1,68 @@
+package cluster
+
+import "time"
+
+// Work is the part of a node's status that package move provides. Operators see its JSON.
+type Work struct {
+	Moves  []MoveProgress // towards this node
+	Asides []Aside
+}
+
+// MoveProgress is the target's report of a move.
+type MoveProgress struct {
+	Topic     string    `json:"topic"`
+	Partition int32     `json:"partition"`
+	Source    string    `json:"source"`
+	Target    string    `json:"target"`
+	StartedAt time.Time `json:"started_at"`
+	// Phase is copying, frozen, flip_pending, waiting_for_source or blocked.
+	Phase     string `json:"phase"`
+	Attempts  int    `json:"attempts"`
+	LastError string `json:"last_error,omitempty"`
+	Copied    int64  `json:"copied_bytes"`
+	Total     int64  `json:"total_bytes"`
+	Rate      int64  `json:"bytes_per_second"`
+	// Blocked is empty, copy_unverifiable or source_dead_copy_behind.
+	Blocked string `json:"blocked,omitempty"`
+}
+
+// Aside is a copy that a node keeps for its operator and does not serve.
+type Aside struct {
+	Kind      string    `json:"kind"` // partition, topic_incarnation or staging
+	Topic     string    `json:"topic"`
+	Partition int32     `json:"partition"` // -1: the whole topic
+	Dir       string    `json:"dir"`
+	Bytes     int64     `json:"bytes"`
+	ModTime   time.Time `json:"mod_time,omitzero"`
+}
+
+// AsideBytes returns the size of all copies that are set aside.
+func (w Work) AsideBytes() (sum int64) {
+	for _, a := range w.Asides {
+		sum += a.Bytes
+	}
+	return sum
+}
+
+// ReportWork names the source of [Status.Work]. Call it before [Node.Start].
+func (n *Node) ReportWork(read func() Work) { n.work = read }
+
+// MoveEnded reports that this node has become the owner of a partition.
+type MoveEnded struct {
+	MoveProgress
+	Took     time.Duration
+	Promoted bool // the source was dead
+}
+
+// Blocked returns the code of the member that keeps the move from going on, or "".
+func (m Move) Blocked() string {
+	switch {
+	case present(m.To) != nil:
+		return "target_not_member"
+	case m.To.Dead:
+		return "target_dead"
+	case m.From.Dead:
+		return "source_dead"
+	}
+	return ""
+}

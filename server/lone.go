@@ -1,0 +1,55 @@
+package server
+
+import (
+	"net/http"
+
+	"narad/cluster"
+	"narad/metastore"
+)
+
+// lone shows a node without peers as a [Cluster] of one member, which is the leader.
+type lone struct{ s *Server }
+
+var errOnlyMember = cluster.Refusal{
+	{Code: "below_min_voters", Message: "the cluster would have no voter"},
+	{Code: "no_receivers", Message: "no other member could take the partitions"},
+}
+
+func (l lone) Members() []cluster.MemberView {
+	o, log := &l.s.opts, l.s.queue.Ingress()
+	v := cluster.MemberView{
+		Member: metastore.Member{ID: o.NodeID, Addr: o.NodeAddr},
+		Voter:  true, Leader: o.Ready == nil || o.Ready() == nil,
+		Status: &cluster.Status{Producing: l.s.producing.Load(), Backlog: log.Next - log.Checkpoint},
+	}
+	for _, t := range l.s.queue.Topics("", 0) {
+		v.Owned += int(t.Partitions)
+	}
+	return []cluster.MemberView{v}
+}
+
+func (l lone) AskMembers(bool) []cluster.MemberView      { return l.Members() }
+func (lone) Joining() []metastore.Server                 { return nil }
+func (lone) Blocked(cluster.MemberView) []cluster.Reason { return nil }
+func (lone) Moves() []cluster.Move                       { return nil }
+
+func (l lone) Decommission(id string) error       { return l.answer(id, errOnlyMember) }
+func (l lone) MayDecommission(id string) error    { return l.answer(id, errOnlyMember) }
+func (l lone) CancelDecommission(id string) error { return l.answer(id, nil) }
+func (l lone) Forget(id string) (bool, error)     { return true, l.answer(id, errForgetLeader) }
+
+// answer returns the result for this node's name, and refuses each other name.
+func (l lone) answer(id string, result error) error {
+	if id != l.s.opts.NodeID {
+		return metastore.ErrMemberNotFound
+	}
+	return result
+}
+
+func (l lone) AbortMove(topic string, _ int32, _ string) (cluster.Move, error) {
+	_, err := l.s.queue.Topic(topic)
+	if err == nil {
+		err = &Error{Status: http.StatusNotFound, Text: "this partition is not being moved"}
+	}
+	return cluster.Move{}, err
+}

@@ -1,0 +1,102 @@
+package server
+
+import (
+	"net/http"
+
+	"narad/cluster"
+)
+
+// asidesListed limits the list of a node's quarantine.
+const asidesListed = 100
+
+// memberBody is the wire form of a member.
+type memberBody struct {
+	ID                  string           `json:"id"`
+	Addr                string           `json:"addr"`
+	APIAddr             string           `json:"api_addr,omitempty"`
+	Status              string           `json:"status"`
+	Draining            bool             `json:"draining"`
+	OwnedPartitions     int              `json:"owned_partitions"`
+	OutboundMoves       int              `json:"outbound_moves"`
+	Voter               bool             `json:"voter"`
+	Leader              bool             `json:"leader"`
+	Level               int              `json:"level,omitempty"`
+	HeartbeatAge        int64            `json:"heartbeat_age_seconds"`
+	DecommissionBlocked []cluster.Reason `json:"decommission_blocked"`
+	NodeStatus          *nodeStatusBody  `json:"node_status,omitempty"`
+	StatusError         string           `json:"status_error,omitempty"`
+}
+
+// joiningBody is a node that the metastore knows and that is no member yet.
+type joiningBody struct {
+	ID     string `json:"id"`
+	Addr   string `json:"addr"`
+	Status string `json:"status"`
+	Voter  bool   `json:"voter"`
+}
+
+// nodeStatusBody is the status that a member reports.
+type nodeStatusBody struct {
+	Node            string                 `json:"node"`
+	Draining        bool                   `json:"draining"`
+	ProduceInFlight int64                  `json:"produce_in_flight"`
+	DispatchBacklog uint64                 `json:"dispatch_backlog"`
+	Quarantine      quarantineBody         `json:"quarantine"`
+	Moves           []cluster.MoveProgress `json:"moves"`
+}
+
+type quarantineBody struct {
+	Copies int             `json:"copies"`
+	Bytes  int64           `json:"bytes"`
+	List   []cluster.Aside `json:"list"`
+}
+
+func (s *Server) members(x *exchange) error {
+	detail, err := x.flagParam("detail")
+	if err != nil {
+		return err
+	}
+	body := struct {
+		Members []memberBody  `json:"members"`
+		Joining []joiningBody `json:"joining,omitempty"`
+	}{Members: []memberBody{}}
+	for _, v := range s.opts.Cluster.AskMembers(detail) {
+		body.Members = append(body.Members, s.newMemberBody(v, detail))
+	}
+	for _, j := range s.opts.Cluster.Joining() {
+		body.Joining = append(body.Joining, joiningBody{j.Node, j.Addr, "joining", j.Voter})
+	}
+	return x.value(http.StatusOK, body)
+}
+
+func (s *Server) newMemberBody(v cluster.MemberView, detail bool) memberBody {
+	m := memberBody{
+		ID: v.ID, Addr: v.Addr, APIAddr: v.APIAddr, Status: "alive", Draining: v.Draining,
+		OwnedPartitions: v.Owned, OutboundMoves: v.Outbound, Voter: v.Voter, Leader: v.Leader,
+		Level: v.Level, HeartbeatAge: int64(v.Silence.Seconds()),
+		DecommissionBlocked: listOf(s.opts.Cluster.Blocked(v)),
+	}
+	if v.Dead {
+		m.Status = "dead"
+	}
+	switch {
+	case !detail:
+	case v.StatusErr != nil:
+		m.StatusError = v.StatusErr.Error()
+	default:
+		m.NodeStatus = newNodeStatusBody(v)
+	}
+	return m
+}
+
+func newNodeStatusBody(v cluster.MemberView) *nodeStatusBody {
+	work := v.Status.Work
+	return &nodeStatusBody{
+		Node: v.ID, Draining: v.Draining, Moves: listOf(work.Moves),
+		ProduceInFlight: v.Status.Producing, DispatchBacklog: v.Status.Backlog,
+		Quarantine: quarantineBody{
+			Copies: len(work.Asides), Bytes: work.AsideBytes(),
+			List: listOf(work.Asides[:min(len(work.Asides), asidesListed)]),
+		},
+	}
+}

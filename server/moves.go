@@ -1,0 +1,98 @@
+package server
+
+import (
+	"net/http"
+	"strconv"
+
+	"narad/cluster"
+	"narad/metastore"
+)
+
+// moveBody is the wire form of a move.
+type moveBody struct {
+	Topic       string                `json:"topic"`
+	Partition   int32                 `json:"partition"`
+	From        string                `json:"from"`
+	To          string                `json:"to"`
+	FromStatus  string                `json:"from_status"`
+	ToStatus    string                `json:"to_status"`
+	Blocked     string                `json:"blocked,omitempty"`
+	Worker      *cluster.MoveProgress `json:"worker,omitempty"`
+	WorkerError string                `json:"worker_error,omitempty"`
+}
+
+func newMoveBody(m cluster.Move) moveBody {
+	return moveBody{
+		Topic: m.Topic, Partition: m.Partition, From: m.From.ID, To: m.To.ID,
+		FromStatus: standingOf(m.From), ToStatus: standingOf(m.To), Blocked: m.Blocked(),
+	}
+}
+
+func standingOf(m metastore.Member) string {
+	switch {
+	case m.Removed:
+		return "not_a_member"
+	case m.Dead:
+		return "dead"
+	case m.Draining:
+		return "draining"
+	}
+	return "alive"
+}
+
+// addWorker adds the report of the target, if the target was asked.
+func (b *moveBody) addWorker(target cluster.MemberView) {
+	if target.StatusErr != nil {
+		b.WorkerError = target.StatusErr.Error()
+	}
+	if target.Status == nil {
+		return
+	}
+	for _, p := range target.Status.Work.Moves {
+		if p.Topic == b.Topic && p.Partition == b.Partition {
+			b.Worker = &p
+		}
+	}
+}
+
+func (s *Server) moves(x *exchange) error {
+	detail, err := x.flagParam("detail")
+	if err != nil {
+		return err
+	}
+	moves := s.opts.Cluster.Moves()
+	var asked []cluster.MemberView
+	if detail && len(moves) > 0 {
+		asked = s.opts.Cluster.AskMembers(true)
+	}
+	bodies := make([]moveBody, len(moves))
+	for i, m := range moves {
+		bodies[i] = newMoveBody(m)
+		bodies[i].addWorker(findMember(asked, m.To.ID))
+	}
+	return x.value(http.StatusOK, map[string]any{"moves": bodies})
+}
+
+func (s *Server) abortMove(x *exchange) error {
+	q, err := x.query()
+	if err != nil {
+		return err
+	}
+	partition, err := strconv.ParseUint(x.r.PathValue("partition"), 10, 31)
+	if err != nil {
+		return badf("partition is not a number from 0 on")
+	}
+	target, _, err := q.single("target")
+	if err != nil {
+		return err
+	}
+	move, err := s.opts.Cluster.AbortMove(x.topic, int32(partition), target)
+	if err != nil {
+		return err
+	}
+	note := "the partition stays at " + move.From.ID
+	if move.From.Draining {
+		note += " until the decommission moves it again"
+	}
+	return x.value(http.StatusAccepted, map[string]any{"move": newMoveBody(move), "note": note})
+}
