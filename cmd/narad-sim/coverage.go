@@ -21,17 +21,26 @@ const (
 
 // goalsRequired reports whether a campaign has to reach all goals.
 func goalsRequired(how string, c workload.Campaign) bool {
-	return how == goalsRequire || how == goalsAuto && c.Profile == workload.NodeProfile && c.First == 1 && c.Seeds >= defaultSeeds
+	mixed := c.Profile == workload.NodeProfile || c.Profile == workload.ClusterProfile
+	return how == goalsRequire || how == goalsAuto && mixed && c.First == 1 && c.Seeds >= defaultSeeds && c.Earlier() == 0
+}
+
+// scopeOf returns the scope of the goals of a campaign.
+func scopeOf(c workload.Campaign) check.Scope {
+	if c.Profile == workload.ClusterProfile {
+		return check.Cluster
+	}
+	return check.OneNode
 }
 
 // goalTable lists the goals and how often the campaign reached each.
-func goalTable(reached map[string]int) string {
+func goalTable(reached map[string]int, scope check.Scope) string {
 	var b strings.Builder
 	t := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
-	var cluster []string
+	var foreign []string
 	for _, g := range check.Goals() {
-		if g.Scope == check.Cluster {
-			cluster = append(cluster, g.ID)
+		if g.Scope != scope {
+			foreign = append(foreign, g.ID)
 			continue
 		}
 		count := fmt.Sprint(reached[g.ID])
@@ -47,8 +56,8 @@ func goalTable(reached map[string]int) string {
 			others = append(others, fmt.Sprintf("%s %d", name, reached[name]))
 		}
 	}
-	return fmt.Sprintf("\ngoals (docs/requirements.md) and how often each was reached\n%s  need more than one node: %s\nother situations: %s\n",
-		b.String(), strings.Join(cluster, ", "), strings.Join(others, ", "))
+	return fmt.Sprintf("\ngoals (docs/requirements.md) and how often each was reached\n%s  of other profiles: %s\nother situations: %s\n",
+		b.String(), strings.Join(foreign, ", "), strings.Join(others, ", "))
 }
 
 // column is a kind of crash or fault that can hit a call.

@@ -2,6 +2,8 @@
 // restart, and checks their behaviour.
 //
 //	narad-sim                 runs the node profile over many seeds, on all cores
+//	narad-sim -profile cluster -seeds 10000 -resume FILE
+//	                          runs clusters; after an interrupt the same command goes on
 //	narad-sim -seed 42        replays one world with its event log
 //	narad-sim -twice          runs every seed twice and compares the trace hashes; for a difference
 //	                          it prints the first step that differs
@@ -57,6 +59,7 @@ type flags struct {
 	tables   bool
 	cpu      string
 	goals    string
+	resume   string
 	failure  failureFlags
 }
 
@@ -71,8 +74,9 @@ func parse(args []string) (f flags, err error) {
 	set.BoolVar(&f.hashes, "hashes", false, "print only each seed and its trace hash")
 	set.BoolVar(&f.json, "json", false, "print the summary as JSON")
 	set.BoolVar(&f.tables, "tables", false, "print all counters: figures, goals, faults by kind of file and call, named points")
-	set.StringVar(&f.goals, "goals", goalsAuto, "whether to fail when a goal that one node can reach was never reached: for the default set of seeds (auto), for any set (require), or never ("+goalsIgnore+")")
+	set.StringVar(&f.goals, "goals", goalsAuto, "whether to fail when a goal of the profile was never reached: for the default set of seeds (auto), for any set (require), or never ("+goalsIgnore+")")
 	set.StringVar(&f.cpu, "cpuprofile", "", "write a CPU profile of the campaign to this file")
+	set.StringVar(&f.resume, "resume", "", "note each seed that passes in this file, and leave out the seeds that it has")
 	profile := set.String("profile", string(workload.NodeProfile), "kind of world: "+profiles())
 	set.Uint64Var(&f.seed, "seed", 0, "replay this one world with its event log")
 	f.failure.register(set)
@@ -181,25 +185,40 @@ func campaign(f flags) int {
 		}
 		defer stop()
 	}
-	p := newProgress(f.campaign.Seeds, !f.json && !f.hashes)
+	var notes *journal
+	if f.resume != "" {
+		var err error
+		if notes, err = openJournal(f.resume, f.campaign); err != nil {
+			return wrongUse("narad-sim", err)
+		}
+		defer notes.close()
+		f.campaign.Passed = notes.passed
+	}
+	p := newProgress(f.campaign.Seeds-f.campaign.Earlier(), !f.json && !f.hashes)
 	ctx, stop := untilInterrupt()
 	defer stop()
 	f.campaign.Stop = ctx.Done()
 	var hashes []string
 	s := f.campaign.Run(func(r workload.Result) {
 		p.done(r)
+		notes.note(r)
 		hashes = append(hashes, fmt.Sprintf("%8d %016x", r.Seed, r.Hash))
 		if r.Err != nil {
 			p.say(failure(r, f.campaign.Profile))
 		}
 	})
 	p.end()
+	return sumUp(f, s, hashes)
+}
+
+// sumUp prints the result of a campaign and returns the exit status.
+func sumUp(f flags, s workload.Summary, hashes []string) int {
 	for _, seed := range s.Diverged[:min(len(s.Diverged), 3)] {
 		fmt.Fprint(os.Stderr, divergence(seed, f.campaign.Profile))
 	}
 	var missed []string
 	if !s.Stopped && goalsRequired(f.goals, f.campaign) {
-		missed = ids(check.Unreached(s.Total.Goals, check.OneNode))
+		missed = ids(check.Unreached(s.Total.Goals, scopeOf(f.campaign)))
 	}
 	v := campaignVerdict(s, f.campaign, missed)
 	switch {
@@ -211,7 +230,7 @@ func campaign(f flags) int {
 		fmt.Println(strings.Join(hashes, "\n"))
 		return v.write(os.Stderr)
 	case f.tables:
-		fmt.Print(table(s, f.campaign), goalTable(s.Total.Goals), faultTable(s.Total.Stats), pointTable(s.Total.Stats), "\n")
+		fmt.Print(table(s, f.campaign), goalTable(s.Total.Goals, scopeOf(f.campaign)), faultTable(s.Total.Stats), pointTable(s.Total.Stats), "\n")
 	default:
 		fmt.Print(happened(s))
 	}

@@ -112,6 +112,7 @@ func wrongUse(command string, err error) int {
 
 // campaignVerdict sums up a campaign. missed are the required goals that it did not reach.
 func campaignVerdict(s workload.Summary, c workload.Campaign, missed []string) verdict {
+	s.Seeds += c.Earlier()
 	v := verdict{what: plural(s.Seeds, "seed"), took: s.Real, interrupted: s.Stopped}
 	if s.Seeds < c.Seeds {
 		v.what = fmt.Sprintf("%d of %d seeds", s.Seeds, c.Seeds)

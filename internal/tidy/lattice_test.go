@@ -66,7 +66,7 @@ metastore, sim < sim/quorum # the model of the replicated metastore knows no eng
 NONE < sim/explore, sim/tokenmodel # a model of a protocol shares no code with the protocol
 NONE < sim/model # the reference queue shares no code with the queue that it judges
 node, sim, sim/model < sim/check # checkers see the engine through its events and its disk
-sim/check, sim/shrink < sim/workload # worlds to break the engine in; production never knows of them
+node, sim/quorum, sim/check, sim/shrink < sim/workload # worlds to break the engine in; production never knows of them
 sim/workload < sim/report # reports show runs; no run depends on being shown
 engine, sim/model, sim/recorder < sim/realfs # lives of an engine on real files; worlds know nothing of it
 NONE < internal/faultdisk # a disk that fails knows nobody who uses it

@@ -95,7 +95,7 @@ func (n *Node) recognised(p *partition, v engine.Recognised) {
 // record. It would send an unknown one again, and that copy would have no cause.
 func (n *Node) allConfirmed() {
 	for _, p := range n.order {
-		if p.gone || p.succeeds || n.parts[p.key] != p || len(p.stored.waiting) == 0 {
+		if n.cluster != nil || p.gone || p.succeeds || n.parts[p.key] != p || len(p.stored.waiting) == 0 {
 			continue
 		}
 		offsets := slices.Sorted(maps.Keys(p.stored.waiting))

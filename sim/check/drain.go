@@ -39,7 +39,7 @@ func (p *partition) pending() string {
 		committed, open = resting, true
 	}
 	switch {
-	case m.HW == 0:
+	case m.HW == 0, p.left:
 		return ""
 	case !open:
 		return fmt.Sprintf("%d records, no consumer has used it since the start", m.HW)

@@ -6,6 +6,7 @@ import (
 	"syscall"
 
 	"narad/engine"
+	"narad/engine/event"
 	"narad/sim/model"
 )
 
@@ -44,6 +45,9 @@ func (n *Node) forgotten(key engine.Key) {
 	p.slots.primed, p.slots.anchor, p.slots.window, p.slots.levelled = false, -1, -1, false
 	idling := p.idling
 	p.idling = false
+	if p.left && !p.gone {
+		return
+	}
 	if !p.gone {
 		// a lease table was opened meanwhile: later acks might never be written
 		if _, open := p.model.Committed(); open {
@@ -78,6 +82,9 @@ func (n *Node) tableDropped(v engine.LeaseTableDropped) {
 		p.idling = true
 		n.failPart(p, p.model.Idle())
 		n.crashCopiesOf(p)
+	case v.Why == event.DropLeft && p.left:
+		p.model.Drop()
+		clear(p.unanswered)
 	case !p.gone:
 		n.failPart(p, model.Violate("INV-25", "the lease table was dropped although the topic exists"))
 	// COM-38: the directory must lose its name first, so that a new topic cannot inherit the state

@@ -91,7 +91,7 @@ func (n *Node) holdsFrontier(p *partition, frontier int64) {
 // unaccountable reports whether something other than the engine may have changed the files of a
 // partition.
 func (n *Node) unaccountable(p *partition) bool {
-	return p.gone || n.meddled[p.key] || n.Machine.Disk().Lied()
+	return p.gone || p.left || n.meddled[p.key] || n.Machine.Disk().Lied()
 }
 
 // durableSlot checks the record in a slot; for slot -1 only the name of the file.
@@ -109,6 +109,9 @@ func (n *Node) durableSlot(p *partition, what string, slot int) {
 // durableTopic checks everything that belongs to a new topic: its directory, its incarnation, its
 // partitions, and the metastore.
 func (n *Node) durableTopic(what, dir string, t engine.Topic) {
+	if n.cluster != nil {
+		return // the record comes first, and the directories follow
+	}
 	n.survives("INV-25", what, dir+"/incarnation", 0, wholeFile)
 	for i := range t.Partitions {
 		n.survives("INV-25", what, fmt.Sprintf("%s/p%05d", dir, i), 0, 0)

@@ -6,7 +6,7 @@ type Scope uint8
 // Scopes.
 const (
 	OneNode Scope = iota // one node is enough: the default set of seeds must reach the goal
-	Cluster              // needs several nodes, which worlds do not have yet
+	Cluster              // the default seeds of the profile cluster must reach the goal
 )
 
 // Goal is a situation that a campaign must reach at least once: a check that never meets its

@@ -1,6 +1,7 @@
 package check
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"time"
@@ -16,7 +17,8 @@ import (
 type copyHistory struct {
 	offset int64
 	ops    []model.CopyOperation
-	served bool // leased in the current life
+	served bool   // leased in the current life
+	grant  *grant // its newest lease, in a cluster
 }
 
 // driftPPM is the largest difference between the rate of a simulated machine's clock and true time,
@@ -72,9 +74,12 @@ func (c *copyHistory) add(client int, in model.CopyInput, out model.CopyOutput) 
 
 // Client records a client's ack, extend or nack: its handle, its times, and its answer.
 func (n *Node) Client(client int, topic string, h inflight.Handle, op model.CopyOp, call, ret int64, out model.CopyOutput) {
-	p := n.withNonce(engine.Key{Topic: topic, Partition: h.Partition}, int64(h.Nonce))
+	p, _ := n.leaseOf(topic, h)
 	if p == nil {
 		return // a forged handle belongs to no copy; its refusal is checked at the event
+	}
+	if out == model.Unknown && n.cluster != nil {
+		ret = math.MaxInt64 / 4 // the request may wait at a cut
 	}
 	in := model.CopyInput{Op: op, Nonce: int64(h.Nonce), Call: call, Ret: ret}
 	in.ExpiryLow, in.ExpiryHigh = leaseEnd(call, ret, p.model.Visibility)
@@ -83,7 +88,7 @@ func (n *Node) Client(client int, topic string, h inflight.Handle, op model.Copy
 
 // AckReturned records, from within the process, the return of an accepted ack.
 func (n *Node) AckReturned(topic string, h inflight.Handle) {
-	if p := n.withNonce(engine.Key{Topic: topic, Partition: h.Partition}, int64(h.Nonce)); p != nil {
+	if p, alive := n.leaseOf(topic, h); alive {
 		p.model.Returned(h.Offset, n.now())
 	}
 }
@@ -129,11 +134,14 @@ func (n *Node) Histories(budget time.Duration) (v Verdict) {
 	return v
 }
 
+// endHistory ends the histories of a partition that is removed, or has another owner.
+func (p *partition) endHistory(now int64) { p.judgedTo = cmp.Or(p.judgedTo, now, 1) }
+
 // upTo returns the part of the history that can be judged. For an existing partition that is all of
 // it. For a removed one it ends at the removal; operations in progress at that time may have taken
 // effect or not.
 func (c *copyHistory) upTo(p *partition, now int64) []model.CopyOperation {
-	if !p.gone {
+	if p.judgedTo == 0 {
 		if c.offset < p.kept.low || c.offset >= p.model.HW {
 			// retention removed the message, or only a consume with an old log ever leased the
 			// offset
@@ -146,10 +154,10 @@ func (c *copyHistory) upTo(p *partition, now int64) []model.CopyOperation {
 	}
 	var ops []model.CopyOperation
 	for _, op := range c.ops {
-		if op.Call >= p.goneAt {
+		if op.Call >= p.judgedTo {
 			continue
 		}
-		if op.Ret >= p.goneAt {
+		if op.Ret >= p.judgedTo {
 			op.Ret, op.Output = math.MaxInt64/2, model.Unknown
 		}
 		ops = append(ops, op)

@@ -91,6 +91,9 @@ func (n *Node) topic(t engine.Topic, born int64) *topicShadow {
 func (n *Node) addPart(p *partition) {
 	n.cycle.all[incKey{p.key, p.topic.ID}] = p
 	n.order = append(n.order, p)
+	if n.isGone(topicKey{p.key.Topic, p.topic.ID}) { // a replica lags
+		p.endHistory(n.now())
+	}
 	old := n.parts[p.key]
 	p.succeeds = old != nil
 	if old != nil && !old.dropped {
@@ -222,7 +225,7 @@ func (n *Node) opened() {
 // vanished handles an incarnation that is missing after a start: a change must have been in
 // progress.
 func (n *Node) vanished(s *topicShadow) {
-	if !n.changing(s.key.name) {
+	if !n.changing(s.key.name) && !n.isGone(s.key) {
 		n.fail(model.Violate("INV-02", "topic %s, incarnation %s, is gone, and no client was changing it", s.key.name, s.key.incarnation))
 	}
 	n.topicGone(s.key)
@@ -263,7 +266,12 @@ func (a *absence) end(now int64) {
 // a purge, or after a creation that followed a completed deletion, this answer is never true
 //
 func (n *Node) NotFound(name string, asked env.Instant) error {
-	if a := n.absence(name); a.here && a.until < int64(asked) {
+	a := n.absence(name)
+	existed := a.here && a.until < int64(asked)
+	if n.cluster != nil { // API-12
+		existed = n.cluster.name(name).taken < asked
+	}
+	if existed {
 		return model.Violate("INV-02", "%s: a request to %s that was sent at %v got the answer \"no such topic\", although the topic existed all the time", n.name, name, time.Duration(asked))
 	}
 	return nil
@@ -276,7 +284,8 @@ func (n *Node) topicGone(key topicKey) {
 	n.Messages.topicGone(n.name, key.name, n.now())
 	for _, p := range n.order {
 		if p.is(key) {
-			p.gone, p.goneAt = true, n.now()
+			p.gone = true
+			p.endHistory(n.now())
 		}
 	}
 }
@@ -298,7 +307,7 @@ func (n *Node) mayDiscard(seq uint64) {
 	if !accepted || !n.cycle.discarded[seq] {
 		return
 	}
-	if s := n.cycle.known[key]; s == nil || !s.gone {
+	if !n.isGone(key) {
 		n.fail(model.Violate("INV-02", "record %d was accepted for %s, incarnation %s, which exists, and was discarded", seq, key.name, key.incarnation))
 	}
 }

@@ -65,6 +65,10 @@ type message struct {
 	corrupt    bool // a stored copy was skipped because the disk had damaged it
 	ackUnknown bool // an ack got no answer
 	copies     map[location]bool
+
+	// in a cluster
+	stored  []*Copy
+	receipt *receipt
 }
 
 // New makes a message of at least size bytes. It returns the number that identifies the message.
@@ -198,6 +202,7 @@ func (m *Messages) provenance(node string, d *engine.Delivery) (int, error) {
 		return 0, model.Violate("INV-01", "message %d was delivered with other bytes than it was produced with", id)
 	case !bytes.Equal(e.address.Key, d.Key):
 		return 0, model.Violate("INV-01", "message %d was produced with the key %q and delivered with %q", id, e.address.Key, d.Key)
+	case len(e.stored) > 0: // the checks of the cluster have judged its place
 	case !e.address.leadsTo(d.Partition) && !m.tookDetour(e, d.Partition):
 		return 0, model.Violate("INV-01", "message %d, key %q, was sent to partition %d and delivered from %d, the topic has %d to %d (WAL-24)",
 			id, e.address.Key, e.address.Partition, d.Partition, e.address.Fewest, e.address.Most)

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"narad/engine"
+	"narad/engine/event"
 	"narad/env"
 	"narad/ident"
 	"narad/sim"
@@ -33,6 +34,7 @@ type Config struct {
 // Node checks the engine of one machine through all its lives.
 type Node struct {
 	Config
+	member
 	name string
 	tick time.Duration // T
 
@@ -127,6 +129,9 @@ func (n *Node) Listen() func(engine.Event) {
 			n.World.Logf("%s", describeEvent(v))
 		}
 		n.see(v)
+		if n.cluster != nil {
+			n.cluster.see(n, v)
+		}
 	}
 }
 
@@ -183,6 +188,7 @@ func (n *Node) Crashed(kind sim.CrashKind, report disk.Report) {
 		p.crashCopies(n.now())
 	}
 	n.endGone()
+	n.cluster.down(n)
 	n.endRetention(n.life-1, false)
 	// a crash before the next life begins to listen must not be judged by this one's ticks
 	n.ticks = tickShadow{}
@@ -205,6 +211,7 @@ func (n *Node) Stopped() {
 		p.crashCopies(n.now()) // a stop forgets leases too (REC-08)
 	}
 	n.endGone()
+	n.cluster.down(n)
 	n.endRetention(n.life-1, true)
 	// a crash before the next life begins to listen must not be judged by this one's ticks
 	n.ticks = tickShadow{}
@@ -248,18 +255,28 @@ func (n *Node) see(v engine.Event) {
 		n.seeWAL(v.Event)
 	case engine.Dispatched:
 		n.log.dispatched(v.Seq)
-		n.recommitted(n.parts[v.Key], v)
-		n.inOrder(n.parts[v.Key], v)
+		if n.cluster == nil {
+			n.recommitted(n.parts[v.Key], v)
+			n.inOrder(n.parts[v.Key], v)
+		}
 	case engine.Recognised:
 		n.log.dispatched(v.Seq)
-		n.recognised(n.parts[v.Key], v)
+		if n.cluster == nil {
+			n.recognised(n.parts[v.Key], v)
+		}
+	case event.Token:
+		if s := n.waitersOf(v.Topic, v.Incarnation); v.Event.Hold != 0 {
+			s.heldUntil = max(s.heldUntil, v.Event.Until)
+		}
+	case event.PartitionArrived:
+		n.arrived(v)
 	case engine.Log:
 		n.seeLog(n.cycle.all[incKey{v.Key, v.Incarnation}], v.Event)
 	case engine.Consumer:
 		n.seeConsumer(v.Event)
 	case engine.RecordHeld:
-		// otherwise the record belongs to a directory that is kept
-		if s := n.cycle.known[topicKey{v.At.Topic, v.At.Incarnation}]; s == nil || !s.silent {
+		// otherwise the record belongs to a directory that is kept, or waits for the leader
+		if s := n.cycle.known[topicKey{v.At.Topic, v.At.Incarnation}]; n.cluster == nil && (s == nil || !s.silent) {
 			n.fail(model.Violate("INV-03", "record %d of the ingress log fits no topic: %v", v.Seq, v.Err))
 		}
 	case engine.PartitionRefused:

@@ -43,7 +43,7 @@ func (n *Node) seeParked(v engine.Event) {
 			n.fail(model.Violate("INV-02", "the parked log of %s/%d was removed, and %d of its messages were never committed", v.Key.Topic, v.Key.Partition, left))
 		}
 	case engine.ParkedDiscarded:
-		if t := n.cycle.known[topicKey{v.Key.Topic, v.Incarnation}]; t == nil || !t.gone {
+		if !n.isGone(topicKey{v.Key.Topic, v.Incarnation}) {
 			n.fail(model.Violate("INV-02", "%d parked messages of %s/%d were discarded, but the topic exists", v.Records, v.Key.Topic, v.Key.Partition))
 		}
 		n.Goal("a parked log went with its topic")

@@ -20,6 +20,7 @@ type partition struct {
 	order   []*copyHistory // by first operation
 	slots   slotShadow
 	handed  orderShadow
+	tenure
 
 	unanswered map[int64]int64 // nonces of the leases without an answer yet, by offset
 	// the last ack reduced the leases from the cap, and there was no lease since
@@ -51,7 +52,7 @@ type partition struct {
 	reopened int64
 
 	gone     bool  // its incarnation is durably removed
-	goneAt   int64 // true time
+	judgedTo int64 // true time of its removal or move, at which its histories end; 0: none
 	succeeds bool  // it has a predecessor of the same name, whose last commit may be reported late
 	dropped  bool  // the engine holds nothing of it in memory any more
 	stranded bool
@@ -204,6 +205,9 @@ func (n *Node) leased(p *partition, v engine.Leased) {
 	}
 	p.freedByAck = false
 	n.reserveOp(p, v)
+	if n.cluster != nil {
+		n.cluster.granted(n, p, v.Lease, why)
+	}
 }
 
 // servedBy counts the events that gave a parked request its record (S-03).
@@ -233,7 +237,9 @@ func (n *Node) leaseEnded(p *partition, v engine.LeaseEnded) {
 	how := model.GivenBack
 	switch v.Cause {
 	case engine.CauseNack:
-		how = model.Nacked
+		if n.cluster == nil || !n.cluster.givenBack(v.Nonce) {
+			how = model.Nacked
+		}
 	case engine.CauseCancel:
 		n.Goal("S-02") // a cancel met a delivery by the pump
 	case engine.CauseCut:

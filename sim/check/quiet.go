@@ -57,7 +57,7 @@ func (n *Node) Empty(topic string, partition int32, asked env.Instant) error {
 			continue
 		}
 		committed, open := p.model.Committed()
-		if !open || committed+1 >= p.model.HW || p.refused {
+		if !open || committed+1 >= p.model.HW || !n.serves(p) {
 			continue
 		}
 		limit := p.model.Visibility + time.Second + n.slack()

@@ -29,7 +29,7 @@ func (n *Node) Floor(topic string, partition int32) Floor {
 
 // same reports whether the partition still has the incarnation to which the replay was sent.
 func (n *Node) same(f Floor) bool {
-	return f.p != nil && !f.p.gone && n.parts[f.p.key] == f.p && !n.changing(f.p.key.Topic)
+	return f.p != nil && f.p.judgedTo == 0 && n.parts[f.p.key] == f.p && !n.changing(f.p.key.Topic)
 }
 
 // ReplayFoundNothing checks the answer that an offset does not exist yet.

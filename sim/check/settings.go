@@ -73,7 +73,7 @@ func (n *Node) altered(t engine.Topic) {
 
 // purged checks that a purge does not change the settings.
 func (n *Node) purged(old topicKey, t engine.Topic) {
-	if s := n.cycle.known[old]; s != nil && !s.doubtful && settingsOf(s.topic) != settingsOf(t) {
+	if s := n.cycle.known[old]; n.cluster == nil && s != nil && !s.doubtful && settingsOf(s.topic) != settingsOf(t) {
 		n.fail(model.Violate("AVL-01", "a purge changed the settings of %s from %+v to %+v", t.Name, settingsOf(s.topic), settingsOf(t)))
 	}
 }
@@ -81,7 +81,7 @@ func (n *Node) purged(old topicKey, t engine.Topic) {
 // settingsReopened checks that a start finds the settings that were answered last.
 func (n *Node) settingsReopened(s *topicShadow, t engine.Topic) {
 	a := n.cycle.altering[t.Name]
-	if !s.doubtful && (a == nil || a.open == 0) && settingsOf(s.topic) != settingsOf(t) {
+	if n.cluster == nil && !s.doubtful && (a == nil || a.open == 0) && settingsOf(s.topic) != settingsOf(t) {
 		n.fail(model.Violate("AVL-01", "topic %s has the settings %+v after a start, they were %+v", t.Name, settingsOf(t), settingsOf(s.topic)))
 	}
 	s.doubtful = s.doubtful && a != nil && a.open > 0

@@ -16,9 +16,10 @@ type waitShadow struct {
 	live   map[int32][]uint64 // parked requests by queue, in the order of joining
 	joined uint64             // the newest request that ever joined
 	// the newest request that had joined when the current pass of the pump began
-	pass   uint64
-	tried  map[int32]bool // queues whose first request was put back in this pass
-	pumped int32          // the partition from which the pump took its last lease
+	pass      uint64
+	tried     map[int32]bool // queues whose first request was put back in this pass
+	pumped    int32          // the partition from which the pump took its last lease
+	heldUntil env.Instant    // the deadline of the newest hold
 }
 
 func newWaitShadow() *waitShadow {
@@ -131,7 +132,9 @@ func (n *Node) delivered(p *partition, v engine.Delivered) {
 func (n *Node) Quiet(monotonic env.Instant) {
 	n.Quiets++
 	n.Tidied()
-	n.Retried()
+	if n.cluster == nil { // a member is also at rest while its attempt waits for a peer
+		n.Retried()
+	}
 	n.held()
 	for _, p := range n.order {
 		n.orphans(p, int64(monotonic))
@@ -146,7 +149,7 @@ func (n *Node) Quiet(monotonic env.Instant) {
 				continue
 			}
 			offset, ok := p.model.Reservable(int(p.topic.MaxInFlight), int(p.topic.MaxAckedAhead))
-			if ok && !p.refused {
+			if ok && n.serves(p) && monotonic > s.heldUntil {
 				n.failPart(p, model.Violate("INV-17", "all is at rest, offset %d can be handed out, and %d waiters for it are parked (%d of them pinned)",
 					offset, len(s.live[engine.AnyPartition])+len(s.live[p.key.Partition]), len(s.live[p.key.Partition])))
 			}

@@ -18,11 +18,12 @@ const (
 	CrashedAcked  // the message was acked, and a crash undid the ack
 	// the message could not be read; after a crash the offset may be leased and skipped again
 	Skipped
+	Moved // the partition got another owner during the lease
 )
 
 // String implements fmt.Stringer.
 func (e Ending) String() string {
-	return [...]string{"never leased", "live", "expired", "nacked", "given back", "acked", "leased at a crash", "ack undone by a crash", "skipped as corrupt before a crash"}[e]
+	return [...]string{"never leased", "live", "expired", "nacked", "given back", "acked", "leased at a crash", "ack undone by a crash", "skipped as corrupt before a crash", "leased at a move"}[e]
 }
 
 // offset is the knowledge of one offset. It is a slice element and not a map entry because

@@ -31,7 +31,7 @@ func minor(v engine.Event) bool {
 
 // concerns reports whether an event belongs to the story.
 func (f *Focus) concerns(e Event) bool {
-	if f.Node != "" && e.Node != f.Node {
+	if f.Node != "" && e.Node != f.Node && !f.follows(e.Event.Event) {
 		return false
 	}
 	if _, ok := e.Event.Event.(engine.Opened); ok {
@@ -88,6 +88,15 @@ func (f *Focus) concerns(e Event) bool {
 	}
 	key, offset, ok := about(e.Event.Event)
 	return ok && f.isPart(key) && (whole || f.wide && f.Key == key || f.hasOffset(offset, offset+1)) || !ok && whole
+}
+
+// follows reports whether an event of another node is about the partition of the failure.
+func (f *Focus) follows(v engine.Event) bool {
+	key, _, ok := about(v)
+	if log, is := v.(engine.Log); is {
+		key, ok = log.Key, true
+	}
+	return f.cluster && ok && key == f.Key
 }
 
 // topicOf returns the topic of an event about parked requests.

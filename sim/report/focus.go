@@ -10,6 +10,7 @@ import (
 	"narad/engine"
 	"narad/sim"
 	"narad/sim/model"
+	"narad/sim/workload"
 )
 
 // Focus is the subject of a failure. An empty field is unknown.
@@ -24,7 +25,8 @@ type Focus struct {
 	Messages  []int
 	Files     []string // below the root of the disk
 
-	wide bool // the story covers all offsets of the partition, because there are few events
+	cluster bool // the partition and the faults of other nodes belong to the story
+	wide    bool // the story covers all offsets of the partition, because there are few events
 }
 
 var (
@@ -44,7 +46,7 @@ var (
 // Focus derives the subject of the failure from the error text. It completes the subject from the
 // events: which record became which offset, and which message is in which record.
 func (r *Recording) Focus() Focus {
-	f := Focus{}
+	f := Focus{cluster: r.Case.Profile == workload.ClusterProfile}
 	err := r.Result.Err
 	if err == nil {
 		return f
@@ -170,7 +172,7 @@ func (r *Recording) link(f *Focus) {
 		switch v := e.Event.Event.(type) {
 		case engine.Accepted:
 			id := e.Task.ID()
-			if i := seen[id]; i < len(tasks[id]) {
+			if i := seen[id]; i < len(tasks[id]) && (f.Node == "" || e.Node == f.Node) {
 				f.join(tasks[id][i], v.Seq)
 			}
 			seen[id]++

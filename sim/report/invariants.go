@@ -29,7 +29,11 @@ var demands = map[string]string{
 	"INV-28": "A batch keeps its bounds.",
 	"INV-24": "A consume request gets a message once a partition with unsettled records has been quiet for a visibility timeout and one second.",
 	"INV-26": "A read that finds its log closed releases its lease and changes nothing else.",
-	"INV-31": "No partition with a free message is skipped again and again.",
+	"INV-31": "A live node serves whatever else is down, and skips no partition again and again.",
+	"INV-27": "A forwarded ack gets the answer of its owner, or an honest error, within two seconds.",
+	"INV-30": "A partition has one owner at a time, and a move loses no message and no ack.",
+	"AVL-05": "All nodes become ready when the faults have ended.",
+	"AVL-09": "A member is marked dead only after 30 seconds of silence.",
 	"INV-32": "Resources that are not used any more are freed: memory, files, descriptors.",
 	"INV-29": "Retention deletes only old messages, and the frontier jumps over them once.",
 

@@ -2,6 +2,7 @@ package report
 
 import (
 	"bytes"
+	"strings"
 
 	"narad/engine"
 	"narad/env"
@@ -96,7 +97,7 @@ func Record(c workload.Case, o workload.Options) *Recording {
 			disk--
 			return
 		}
-		if kernelLine(l.Text) && len(r.Lines) < linesMax {
+		if (kernelLine(l.Text) || clusterLine(l.Text)) && len(r.Lines) < linesMax {
 			r.Lines = append(r.Lines, Line{l.At, r.name(l.Task), l.Text, r.next()})
 		}
 	}
@@ -136,6 +137,12 @@ func kernelLine(text string) bool {
 		}
 	}
 	return false
+}
+
+// clusterLine reports whether a line of the log concerns all nodes of a cluster.
+func clusterLine(text string) bool {
+	who, what, _ := strings.Cut(text, ": ")
+	return who == "nemesis" || who == "network" || who == "metastore" && !strings.Contains(what, " shows ")
 }
 
 // copyPage returns porcupine's drawing of the history of one stored copy, nil when the history is

@@ -83,12 +83,12 @@ func (r *Recording) began() map[int64]int {
 // faultEntries returns the events of the node itself: crashes, starts, pauses, failing calls.
 func (r *Recording) faultEntries(f Focus) (list []Entry) {
 	for _, c := range r.Crashes {
-		if f.Node == "" || c.Node == f.Node {
+		if f.Node == "" || c.Node == f.Node || f.cluster {
 			list = append(list, Entry{At: c.At, Who: c.Node, Kind: "fault", Text: crashWords(c), order: c.Order})
 		}
 	}
 	for _, l := range r.Lines {
-		if brief(l.Text) || f.Node != "" && !strings.Contains(l.Text, f.Node) && !strings.HasPrefix(l.Text, "fault: ") {
+		if brief(l.Text) || f.Node != "" && !clusterLine(l.Text) && !strings.Contains(l.Text, f.Node) && !strings.HasPrefix(l.Text, "fault: ") {
 			continue
 		}
 		kind := "fault"

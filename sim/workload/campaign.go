@@ -15,9 +15,10 @@ type Campaign struct {
 	Profile  Profile
 	First    uint64 // the first seed
 	Seeds    int
-	Workers  int  // default: all cores
-	Twice    bool // run every seed twice and compare the trace hashes
-	FailFast bool // start no further seed after a failure
+	Workers  int             // default: all cores
+	Twice    bool            // run every seed twice and compare the trace hashes
+	FailFast bool            // start no further seed after a failure
+	Passed   map[uint64]bool // seeds to leave out, because an earlier run has passed them
 	// Stop ends the campaign when it is closed: Run returns the results so far, and does not wait
 	// for the worlds in progress. nil: never.
 	Stop <-chan struct{}
@@ -70,7 +71,7 @@ func (c Campaign) Run(each func(Result)) Summary {
 	start := time.Now()
 	var next atomic.Int64
 	var failed atomic.Bool
-	results := make(chan outcome)
+	results := make(chan Result)
 	var group sync.WaitGroup
 	for range min(workers, max(c.Seeds, 1)) {
 		group.Go(func() {
@@ -79,8 +80,11 @@ func (c Campaign) Run(each func(Result)) Summary {
 				if i >= int64(c.Seeds) || c.FailFast && failed.Load() {
 					return
 				}
+				if c.Passed[c.First+uint64(i)] {
+					continue
+				}
 				o := c.one(c.First + uint64(i))
-				if o.result.Err != nil || o.diverged {
+				if o.Err != nil || o.Diverged {
 					failed.Store(true)
 				}
 				select {
@@ -104,7 +108,7 @@ func (c Campaign) Run(each func(Result)) Summary {
 		case o, more := <-results:
 			if more {
 				s.add(o)
-				each(o.result)
+				each(o)
 				continue
 			}
 		case <-c.Stop:
@@ -115,16 +119,21 @@ func (c Campaign) Run(each func(Result)) Summary {
 	}
 }
 
-type outcome struct {
-	result   Result
-	diverged bool
+// Earlier counts the seeds of the campaign that an earlier run has passed.
+func (c Campaign) Earlier() (count int) {
+	for seed := range c.Passed { // order-free: counting
+		if seed-c.First < uint64(c.Seeds) {
+			count++
+		}
+	}
+	return count
 }
 
-func (c Campaign) one(seed uint64) outcome {
-	o := outcome{result: timed(Options{Seed: seed, Profile: c.Profile})}
+func (c Campaign) one(seed uint64) Result {
+	o := timed(Options{Seed: seed, Profile: c.Profile})
 	if c.Twice {
 		again := Run(Options{Seed: seed, Profile: c.Profile})
-		o.diverged = again.Hash != o.result.Hash
+		o.Diverged = again.Hash != o.Hash
 	}
 	return o
 }
@@ -136,8 +145,7 @@ func timed(o Options) Result {
 	return r
 }
 
-func (s *Summary) add(o outcome) {
-	r := o.result
+func (s *Summary) add(r Result) {
 	s.Seeds++
 	s.Simulated += r.Simulated
 	s.lengths = append(s.lengths, r.Simulated)
@@ -151,7 +159,7 @@ func (s *Summary) add(o outcome) {
 	if r.UnknownHistories > 0 {
 		s.Undecided = append(s.Undecided, r.Seed)
 	}
-	if o.diverged {
+	if r.Diverged {
 		s.Diverged = append(s.Diverged, r.Seed)
 	}
 	if r.Conceded {

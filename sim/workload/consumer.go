@@ -62,6 +62,7 @@ func (n *node) consumeLoop() {
 // receive requests one message, or a batch. It returns nothing when it got none, whatever the
 // reason.
 func (c *consumer) receive(wait time.Duration) []held {
+	c.node = c.node.next()
 	n, r := c.node, c.node.run
 	if r.w.Choose(4) == 0 {
 		wait = 0
@@ -124,19 +125,29 @@ func (q *question) limit(n int) {
 }
 
 func (q *question) ask(eng *engine.Engine) {
-	if q.node != nil {
-		q.node.check.ConsumeBegins()
+	n := q.node
+	if n == nil {
+		q.put(eng)
+		return
 	}
+	n.check.ConsumeBegins()
+	knew := n.knows(q.req.Topic)
+	q.put(n.front(eng))
+	// not deferred: in a dead process the call never returns
+	n.check.ConsumeReturned(n.proc.Env().Now())
+	if f := n.run.fleet; f != nil {
+		f.consumed(q, knew())
+	}
+}
+
+func (q *question) put(to queue) {
 	if q.count > 0 {
-		q.answers, q.err = eng.ConsumeBatch(&q.req, q.count)
-	} else {
-		var d *engine.Delivery
-		if d, q.err = eng.Consume(&q.req); q.err == nil {
-			q.answers = []*engine.Delivery{d}
-		}
+		q.answers, q.err = to.ConsumeBatch(&q.req, q.count)
+		return
 	}
-	if q.node != nil { // not deferred: in a dead process the call never returns
-		q.node.check.ConsumeReturned(q.node.proc.Env().Now())
+	var d *engine.Delivery
+	if d, q.err = to.Consume(&q.req); q.err == nil {
+		q.answers = []*engine.Delivery{d}
 	}
 }
 
@@ -161,12 +172,14 @@ func (c *consumer) accept(q *question) (got []held) {
 		}
 	}
 	for _, d := range q.answers {
-		id, err := r.messages.Delivered(c.node.name, d)
+		id, err := r.messages.Delivered(c.node.site(), d)
 		if err != nil {
 			r.w.Fail(err)
 			return nil
 		}
-		if err = c.node.check.Belongs(id, d); err == nil {
+		if r.fleet != nil {
+			err = r.fleet.check.Holds(id, d)
+		} else if err = c.node.check.Belongs(id, d); err == nil {
 			err = c.node.check.Stamped(id, d)
 		}
 		if err != nil {
@@ -175,7 +188,7 @@ func (c *consumer) accept(q *question) (got []held) {
 		}
 		got = append(got, held{id, d.Handle, d})
 	}
-	if n := c.node; c.partition == engine.AnyPartition && n.engine != nil && !n.troubled && r.plan.ReadErrors == 0 && !r.plan.LookupErrors {
+	if n := c.node; c.partition == engine.AnyPartition && r.fleet == nil && n.engine != nil && !n.troubled && r.plan.ReadErrors == 0 && !r.plan.LookupErrors {
 		if err := n.check.Served(c.spec.Name, q.answers[0].Partition); err != nil {
 			r.w.Fail(err)
 			return nil
@@ -188,6 +201,9 @@ func (c *consumer) accept(q *question) (got []held) {
 func (c *consumer) judgeWait(q *question) {
 	n, r := c.node, c.node.run
 	prompt := !n.troubled && r.plan.Latency.Stalls <= sim.DefaultLatency().Stalls && r.plan.ReadErrors == 0
+	if r.fleet != nil {
+		prompt = r.fleet.check.Calm(q.asked)
+	}
 	if err := n.check.Waited(q.asked, min(q.req.Wait, engine.MaxWait), prompt); err != nil {
 		r.w.Fail(err)
 	}
@@ -197,12 +213,12 @@ func (c *consumer) judgeWait(q *question) {
 func (c *consumer) refused(err error, asked env.Instant) {
 	switch {
 	case errors.Is(err, engine.ErrEmpty), errors.Is(err, engine.ErrClosed), errors.Is(err, engine.ErrCancelled):
-	case errors.Is(err, engine.ErrTopicNotFound) && c.node.run.plan.Churn > 0:
+	case errors.Is(err, engine.ErrTopicNotFound) && c.node.run.plan.changes():
 		c.node.notFound(c.spec.Name, asked)
 	case errors.Is(err, engine.ErrLeaseGone), errors.Is(err, engine.ErrOffsetGone):
 		c.node.run.fail("INV-29", "%s: a consume from %s was answered with 410, but has no handle: %v", c.node.name, c.spec.Name, err)
 	case c.node.run.plan.ReadErrors > 0: // the disk causes such errors
-	case c.node.conceded(err):
+	case c.node.conceded(err), c.node.run.fleet.explains(c.node, err, asked):
 	case (c.node.run.plan.FaultGap > 0 || c.node.run.plan.Stuck > 0 || c.node.run.plan.LookupErrors) && (ioError(err) || c.node.troubled && errors.Is(err, engine.ErrNotPlaced)):
 	default:
 		c.node.run.fail("INV-02", "%s: consume from %s failed on a healthy disk: %v", c.node.name, c.spec.Name, err)
@@ -211,8 +227,11 @@ func (c *consumer) refused(err error, asked env.Instant) {
 
 // replay reads a stored message again, settled or not (CON-09).
 func (c *consumer) replay() {
-	r := c.node.run
-	c.replayOf(int32(r.w.Choose(c.spec.Partitions)), int64(r.w.Choose(200)))
+	r, offsets := c.node.run, 200
+	if r.fleet != nil {
+		offsets = 12
+	}
+	c.replayOf(int32(r.w.Choose(c.spec.Partitions)), int64(r.w.Choose(offsets)))
 }
 
 // replayAtTheEnds reads near the oldest or the newest message.
@@ -229,13 +248,15 @@ func (c *consumer) replayOf(partition int32, offset int64) {
 	var d *engine.Delivery
 	var err error
 	before, asked := n.check.Floor(c.spec.Name, partition), r.e.Now()
-	if n.call("replay", 20*time.Second, func(eng *engine.Engine) { d, err = eng.Replay(c.spec.Name, partition, offset) }) != answered {
+	if n.call("replay", 20*time.Second, func(eng *engine.Engine) { d, err = n.front(eng).Replay(c.spec.Name, partition, offset) }) != answered {
 		return
 	}
 	switch {
 	case err == nil:
-		id, verr := r.messages.Replayed(n.name, d)
-		if verr == nil {
+		id, verr := r.messages.Replayed(n.site(), d)
+		if verr == nil && r.fleet != nil {
+			verr = r.fleet.check.Holds(id, d)
+		} else if verr == nil {
 			verr = n.check.Replayed(before, offset, id)
 		}
 		if verr != nil {

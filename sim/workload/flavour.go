@@ -35,6 +35,7 @@ var flavours = []flavour{
 	{RetentionProfile, 1, shortRetention},
 	{ParkedProfile, 0, manyParked},
 	{ReplicatedProfile, 0, replicated},
+	{ClusterProfile, 0, clustered},
 }
 
 // wideSeeds is the distance between two seeds of the node profile with a wide world. Such worlds

@@ -113,7 +113,7 @@ func (n *node) stopAmongArrivals() {
 // stopGracefully closes the engine. If Close returns no error, every ack must survive.
 func (n *node) stopGracefully() (stopped bool) {
 	eng, proc := n.engine, n.proc
-	if eng == nil {
+	if eng == nil || n.member != nil && n.stopping {
 		return false
 	}
 	if n.troubled && !n.run.draining && n.run.w.Choose(2) == 0 {
@@ -127,7 +127,7 @@ func (n *node) stopGracefully() (stopped bool) {
 	n.check.Closing()
 	var err error
 	outcome := proc.Call("close", n.run.e.Now().Add(time.Minute), func() {
-		if err = eng.Close(); err == nil {
+		if err = n.close(eng); err == nil {
 			n.engine = nil
 			n.check.Stopped() // at this instant: a crash after it finds all data on the disk
 		} else if n.troubled && ioError(err) { // Close reports state that it could not make durable

@@ -22,12 +22,12 @@ const (
 
 // node is a machine with its engine and its checker.
 type node struct {
-	here    []*ackHere // acks in progress from within the current process
-	run     *run
-	name    string
-	m       *sim.Machine
-	check   *check.Node
-	verdict check.Verdict
+	here  []*ackHere // acks in progress from within the current process
+	run   *run
+	name  string
+	m     *sim.Machine
+	check *check.Node
+	membership
 
 	proc    *sim.Process
 	engine  *engine.Engine // nil while the node is down or recovering
@@ -67,14 +67,21 @@ func (r *run) addNode(name string) {
 		Faults:      r.plan.machineFaults(),
 		Loss:        r.plan.loss(),
 	})
+	n.newChecker()
+	n.m.OnCrash = n.crashed
+	n.m.Mark(phaseDown)
+	r.nodes = append(r.nodes, n)
+}
+
+// newChecker gives the node the checker of an empty disk.
+func (n *node) newChecker() {
+	r := n.run
 	n.check = check.New(check.Config{
 		World: r.w, Machine: n.m, Interval: r.plan.Interval, Tick: r.plan.Tick, Starve: starve(r.plan.Policy), Files: files(r.plan), Messages: r.messages,
 		Excused: func(err error) bool { return n.troubled && ioError(err) },
 	})
-	n.m.OnCrash = n.crashed
 	n.m.OnRemove = n.check.Unlinked
-	n.m.Mark(phaseDown)
-	r.nodes = append(r.nodes, n)
+	r.checkers = append(r.checkers, n.check)
 }
 
 // files returns the engine's limit of open descriptors of consumer.ahead.
@@ -147,7 +154,7 @@ func (n *node) boot() {
 	}
 	n.m.Mark(phaseRecovery)
 	n.proc = n.m.Boot(func(e *env.Env) {
-		eng, err := engine.Open("data", n.options(e))
+		eng, err := n.open(e)
 		if err != nil && n.troubled && ioError(err) {
 			n.check.Goal("a start was refused by a failing disk")
 			return
@@ -231,6 +238,9 @@ func (n *node) latency() time.Duration { return n.run.duration(0, 2*time.Millise
 
 // createTopics creates the topics of the plan. It repeats each creation until its success is known.
 func (n *node) createTopics() {
+	if n.run.fleet != nil {
+		return // the story has created them
+	}
 	for _, spec := range n.run.plan.Topics {
 		for !n.createTopic(spec) {
 			n.run.e.Sleep(50 * time.Millisecond)

@@ -211,16 +211,17 @@ func (o *operator) fill(spec engine.TopicSpec, partition int32) {
 	o.node.produce([]int{id}, []engine.Message{m})
 }
 
+var topicCalls = [...]string{model.TopicCreate: "create topic", model.TopicGet: "get topic", model.TopicDelete: "delete topic", model.TopicPurge: "purge topic"}
+
 // topicOp sends a request about a topic name and records its outcome in the history. It reports
 // whether the answer is known.
 func (n *node) topicOp(client int, name string, op model.TopicOp, fn func(*engine.Engine) (string, error)) bool {
 	r := n.run
-	names := [...]string{model.TopicCreate: "create topic", model.TopicGet: "get topic", model.TopicDelete: "delete topic", model.TopicPurge: "purge topic"}
 	call, life := int64(r.w.Now()), n.boots
 	var id string
 	var err error
 	n.check.Changing(name)
-	got := n.call(names[op], time.Minute, func(eng *engine.Engine) { id, err = fn(eng) })
+	got := n.call(topicCalls[op], time.Minute, func(eng *engine.Engine) { id, err = fn(eng) })
 	failed := changeWent
 	if got == answered {
 		failed = n.failedChange(err)
@@ -244,7 +245,7 @@ func (n *node) topicOp(client int, name string, op model.TopicOp, fn func(*engin
 	case errors.Is(err, engine.ErrTopicExists), errors.Is(err, engine.ErrTopicNotFound):
 		out.Result = model.TopicRefused
 	case err != nil:
-		r.fail("AVL-01", "%s: %s %s: %v", n.name, names[op], name, err)
+		r.fail("AVL-01", "%s: %s %s: %v", n.name, topicCalls[op], name, err)
 	}
 	n.check.Changed(name, true)
 	n.topics.of(name).Add(client, op, out, call, ret)

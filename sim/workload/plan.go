@@ -70,6 +70,7 @@ type plan struct {
 	Evict         int    // ppm of reads before which the pages of the file are evicted
 	Flavour       string // the flavour that changed the plan
 	Habits        habits
+	Cluster       *clusterPlan // nil: each node is alone
 }
 
 // habits are the shares, in percent, of the ways in which consumers treat messages. All other
@@ -92,7 +93,7 @@ type habits struct {
 // String implements fmt.Stringer.
 func (p plan) String() string {
 	return fmt.Sprintf("machines=%d disk=%d policy=%+v traffic=%v D=%v T=%v segment=%d wal=%d topics=%d producers=%d consumers=%d think=%v size=%d crashes=%d grid=%v flavour=%s wait=%v pause=%v parked=%d read errors=%d churn=%v idle=%v faults=%v files=%d lookup errors=%t retention=%v wall jumps=%t codec=%v/%v shared=%t cold=%v dispatch=%d cache=%d prealloc=%t writeback=%d evict=%d rot=%v kinds=%v aimed=%d starts=%t arm=%q garbage=%t lies=%d stuck=%v wide=%d gaps=%t linger=%q habits=%+v",
-		p.Machines, p.Personality, p.Policy, p.Traffic, p.Interval, p.Tick, p.Segment, p.WALSegment, len(p.Topics), p.Producers, p.Consumers, p.Think, p.Size, p.Crashes, p.Grid, p.Flavour, p.Wait, p.Pause, p.Parked, p.ReadErrors, p.Churn, p.IdleAfter, p.FaultGap, p.Files, p.LookupErrors, p.Retention, p.WallJumps, p.Codec, p.Level, p.SharedReads, p.ColdRetention, p.DispatchBytes, p.CacheBytes, p.Preallocate, p.Writeback, p.Evict, p.Rot, p.Faults, p.Aimed, p.FaultyStarts, p.Arm, p.Garbage, p.Lies, p.Stuck, p.Wide, p.Gaps, p.Policy.Linger, p.Habits)
+		p.Machines, p.Personality, p.Policy, p.Traffic, p.Interval, p.Tick, p.Segment, p.WALSegment, len(p.Topics), p.Producers, p.Consumers, p.Think, p.Size, p.Crashes, p.Grid, p.Flavour, p.Wait, p.Pause, p.Parked, p.ReadErrors, p.Churn, p.IdleAfter, p.FaultGap, p.Files, p.LookupErrors, p.Retention, p.WallJumps, p.Codec, p.Level, p.SharedReads, p.ColdRetention, p.DispatchBytes, p.CacheBytes, p.Preallocate, p.Writeback, p.Evict, p.Rot, p.Faults, p.Aimed, p.FaultyStarts, p.Arm, p.Garbage, p.Lies, p.Stuck, p.Wide, p.Gaps, p.Policy.Linger, p.Habits) + p.Cluster.describe()
 }
 
 // policyOf draws the scheduling of tasks. The policy is needed before the world exists, so it comes
@@ -106,6 +107,9 @@ func policyOf(seed uint64, profile Profile) sim.Policy {
 	p := sim.Policy{Kind: sim.Uniform, StarveFor: time.Second}
 	if h>>40%3 == 0 {
 		p.Kind = sim.Priority
+	}
+	if profile == ClusterProfile && h>>56%3 == 0 {
+		return p // more worlds in which times can be checked
 	}
 	p.Starve = h>>50%4 == 0
 	if often := h>>52%3 == 0; often || profile == ChurnProfile && h>>50%4 != 1 {
@@ -243,3 +247,6 @@ func pick[T any](w *sim.World, among ...T) T { return among[w.Choose(len(among))
 
 // percent returns true with a probability of n percent.
 func percent(w *sim.World, n int) bool { return w.Chance(n, 100) }
+
+// changes reports whether topics may be deleted.
+func (p *plan) changes() bool { return p.Churn > 0 || p.Cluster != nil }

@@ -31,7 +31,7 @@ func (n *node) produceLoop() {
 
 func (n *node) newMessage(spec engine.TopicSpec) (id int, m engine.Message) {
 	r := n.run
-	id, payload := r.messages.New(n.name, spec.Name, r.w.Choose(r.plan.Size))
+	id, payload := r.messages.New(n.site(), spec.Name, r.w.Choose(r.plan.Size))
 	m = engine.Message{Topic: spec.Name, Partition: engine.AnyPartition, Payload: payload}
 	switch r.w.Choose(3) {
 	case 0:
@@ -48,6 +48,8 @@ func (n *node) produce(ids []int, messages []engine.Message) {
 	for attempt := 0; attempt < 3 && !r.stopping; {
 		var err error
 		var life int
+		n := n.next()
+		checker := n.check
 		patience := 20 * time.Second
 		if percent(r.w, r.plan.Habits.Impatient) {
 			patience = r.duration(0, 5*time.Millisecond)
@@ -59,8 +61,8 @@ func (n *node) produce(ids []int, messages []engine.Message) {
 		asked := r.e.Now()
 		r.watch.produces(r, ids)
 		switch n.call("produce", patience, func(eng *engine.Engine) {
-			life = n.check.Life()
-			if err = send(eng, messages); err == nil {
+			checker, life = n.check, n.check.Life()
+			if err = n.accept(eng, ids, messages); err == nil {
 				n.check.AcceptedAs(messages[0].Topic, ids)
 			}
 		}) {
@@ -87,7 +89,12 @@ func (n *node) produce(ids []int, messages []engine.Message) {
 			return
 		case errors.Is(err, engine.ErrClosed):
 			r.e.Sleep(r.pause(200 * time.Millisecond))
-		case errors.Is(err, engine.ErrTopicNotFound) && r.plan.Churn > 0:
+		case isUnavailable(err) && r.fleet.explains(n, err, asked):
+			for _, id := range ids {
+				r.messages.Unsent(id)
+			}
+			attempt++
+		case errors.Is(err, engine.ErrTopicNotFound) && r.plan.changes():
 			n.notFound(messages[0].Topic, asked)
 			for _, id := range ids {
 				r.messages.Unsent(id)
@@ -97,12 +104,12 @@ func (n *node) produce(ids []int, messages []engine.Message) {
 		case errors.Is(err, engine.ErrTopicNotFound):
 			r.fail("INV-02", "%s: topic %s is gone: %v", n.name, messages[0].Topic, err)
 			return
-		case errors.Is(err, engine.ErrProduceFailed) && n.check.LatchedIn(life):
+		case errors.Is(err, engine.ErrProduceFailed) && checker.LatchedIn(life):
 			// ambiguous (WAL-09, WAL-11)
 			attempt++
 			r.e.Sleep(r.pause(200 * time.Millisecond))
 		// the engine took the messages back, and a power loss may undo that
-		case errors.Is(err, engine.ErrDiskFull) && r.plan.FaultGap > 0:
+		case errors.Is(err, engine.ErrDiskFull) && (r.plan.FaultGap > 0 || r.fleet != nil && r.fleet.diskFailed):
 			attempt++
 			r.e.Sleep(r.pause(200 * time.Millisecond))
 		default:
@@ -129,7 +136,7 @@ func (n *node) address(m engine.Message) check.Address {
 	return a
 }
 
-func send(eng *engine.Engine, messages []engine.Message) error {
+func send(eng queue, messages []engine.Message) error {
 	if len(messages) == 1 {
 		return eng.Produce(messages[0])
 	}

@@ -74,6 +74,7 @@ type Result struct {
 	Err       error // nil: no violation
 	Plan      string
 	Hash      uint64
+	Diverged  bool // with Campaign.Twice: the second run had another hash
 	Choices   []uint32
 	Simulated time.Duration
 	Real      time.Duration
@@ -104,6 +105,9 @@ type run struct {
 	plan     plan
 	messages *check.Messages
 	nodes    []*node
+	fleet    *fleet        // nil: each node is alone
+	checkers []*check.Node // of all volumes that ever existed
+	verdict  check.Verdict
 	stopping bool // the traffic has ended
 	draining bool // the faults have ended
 	drained  bool // no message is left
@@ -175,21 +179,22 @@ func (r *run) drive() error {
 	for i := range r.plan.Machines {
 		r.addNode(fmt.Sprintf("n%d", i+1))
 	}
+	if r.plan.Cluster != nil {
+		return r.driveCluster()
+	}
 	r.w.Go("story", r.story)
 	if err := r.w.Run(r.watch.limit(r.plan.Traffic + 3*r.plan.Retention + 2*r.drainLimit(mostMessages) + sceneTime)); err != nil || r.over {
 		return err
 	}
+	if err := r.judgeCopies(); err != nil {
+		return err
+	}
 	for _, n := range r.nodes {
-		if v := n.check.Histories(historyBudget); v.Illegal != nil {
-			return v.Illegal
-		} else {
-			n.verdict = v
-		}
 		unknown, err := n.topics.judge(n.name)
 		if err != nil {
 			return err
 		}
-		n.verdict.Unknown += unknown
+		r.verdict.Unknown += unknown
 	}
 	for _, n := range r.nodes {
 		n.check.Expire()
@@ -198,6 +203,19 @@ func (r *run) drive() error {
 		return err
 	}
 	return r.messages.Copies()
+}
+
+// judgeCopies checks the history of each stored copy.
+func (r *run) judgeCopies() error {
+	for _, c := range r.checkers {
+		v := c.Histories(historyBudget)
+		if v.Illegal != nil {
+			return v.Illegal
+		}
+		r.verdict.Checked += v.Checked
+		r.verdict.Unknown += v.Unknown
+	}
+	return nil
 }
 
 // story is the course of a world.
@@ -283,17 +301,16 @@ func (r *run) result(o Options, err error) Result {
 	}
 	res.Tried, res.Accepted, res.Acked, res.Delivered = r.messages.Counts()
 	res.RecoveryCrashes = res.Stats.CrashPhases[phaseRecovery]
-	for _, n := range r.nodes {
-		res.Leases += n.check.Leases
-		res.Commits += n.check.Commits
-		res.Quiets += n.check.Quiets
-		res.Corrupt += n.check.Corrupt
-		res.Histories += n.verdict.Checked
-		res.UnknownHistories += n.verdict.Unknown
-		for g, c := range n.check.Goals { // order-free: sums
+	res.Histories, res.UnknownHistories = r.verdict.Checked, r.verdict.Unknown
+	for _, n := range r.checkers {
+		res.Leases += n.Leases
+		res.Commits += n.Commits
+		res.Quiets += n.Quiets
+		res.Corrupt += n.Corrupt
+		for g, c := range n.Goals { // order-free: sums
 			res.Goals[g] += c
 		}
-		for e, c := range n.check.Causes { // order-free: sums
+		for e, c := range n.Causes { // order-free: sums
 			res.Causes[e.String()] += c
 		}
 	}

@@ -73,7 +73,7 @@ func scatteredLeases(s *stage) {
 			switch r.w.Choose(16) {
 			case 0, 1, 2:
 			case 3: // the next consume meets the gap
-				s.client().settle(h, model.OpNack, (*engine.Engine).Nack)
+				s.client().settle(h, model.OpNack, queue.Nack)
 			default:
 				acked = append(acked, h)
 			}

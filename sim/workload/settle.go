@@ -32,10 +32,10 @@ func (c *consumer) treat(h held) {
 		c.ack(h)
 	case under(habit.Forget):
 	case under(habit.Nack):
-		c.settle(h, model.OpNack, (*engine.Engine).Nack)
+		c.settle(h, model.OpNack, queue.Nack)
 	case under(habit.Extend):
 		r.e.Sleep(r.duration(0, c.spec.Visibility))
-		c.settle(h, model.OpExtend, (*engine.Engine).Extend)
+		c.settle(h, model.OpExtend, queue.Extend)
 		r.e.Sleep(r.duration(0, c.spec.Visibility))
 		c.ack(h)
 	case under(habit.Double):
@@ -44,7 +44,7 @@ func (c *consumer) treat(h held) {
 	case under(habit.Forge):
 		forged := h
 		forged.handle.Nonce = ident.Nonce(1 + int64(r.w.Choose(1<<30)))
-		c.settle(forged, model.OpAck, (*engine.Engine).Ack)
+		c.settle(forged, model.OpAck, queue.Ack)
 		c.ack(h)
 	default:
 		c.ack(h)
@@ -77,23 +77,24 @@ func (c *consumer) ackHeld() {
 	}
 }
 
-func (c *consumer) ack(h held) { c.settle(h, model.OpAck, (*engine.Engine).Ack) }
+func (c *consumer) ack(h held) { c.settle(h, model.OpAck, queue.Ack) }
 
 // settle acks, extends or nacks a message, and records the answer in its history.
-func (c *consumer) settle(h held, op model.CopyOp, do func(*engine.Engine, string, inflight.Handle) error) {
-	c.settleAll([]held{h}, op, func(eng *engine.Engine, topic string, handles []inflight.Handle) []error {
+func (c *consumer) settle(h held, op model.CopyOp, do func(queue, string, inflight.Handle) error) {
+	c.settleAll([]held{h}, op, func(eng queue, topic string, handles []inflight.Handle) []error {
 		return []error{do(eng, topic, handles[0])}
 	})
 }
 
 // settleBatch acks, extends or nacks many messages with one call.
 func (c *consumer) settleBatch(hs []held, op model.CopyOp, do engine.AckOp) {
-	c.settleAll(hs, op, func(eng *engine.Engine, topic string, handles []inflight.Handle) []error {
+	c.settleAll(hs, op, func(eng queue, topic string, handles []inflight.Handle) []error {
 		return eng.AckBatch(topic, handles, do)
 	})
 }
 
-func (c *consumer) settleAll(hs []held, op model.CopyOp, do func(*engine.Engine, string, []inflight.Handle) []error) {
+func (c *consumer) settleAll(hs []held, op model.CopyOp, do func(queue, string, []inflight.Handle) []error) {
+	c.node = c.node.next()
 	n, r := c.node, c.node.run
 	call := int64(r.w.Now())
 	handles := make([]inflight.Handle, len(hs))
@@ -106,7 +107,9 @@ func (c *consumer) settleAll(hs []held, op model.CopyOp, do func(*engine.Engine,
 	var errs []error
 	life := n.boots
 	got := n.call("settle", 20*time.Second, func(eng *engine.Engine) {
-		errs = do(eng, c.spec.Name, handles)
+		end := n.inBudget(c.spec.Name)
+		errs = do(n.front(eng), c.spec.Name, handles)
+		end()
 		for i, err := range errs {
 			if err == nil && op == model.OpAck && life == n.boots {
 				n.check.AckReturned(c.spec.Name, handles[i])
@@ -132,11 +135,15 @@ func (c *consumer) settled(h held, op model.CopyOp, got answer, err error, call,
 		return // the operation certainly did not happen
 	case got == unknown:
 		out = model.Unknown
-	case errors.Is(err, engine.ErrTopicNotFound) && r.plan.Churn > 0:
+	case errors.Is(err, engine.ErrTopicNotFound) && r.plan.changes():
 		n.notFound(c.spec.Name, env.Instant(call))
 		out = model.Gone
 	case errors.Is(err, engine.ErrLeaseGone):
 		out = model.Gone
+	case r.fleet.explains(n, err, env.Instant(call)):
+		if out = model.Unknown; isUnavailable(err) {
+			return // a history that needs this operation is illegal (INV-27)
+		}
 	case err != nil && n.troubled && ioError(err): // the partition could not be opened
 		out = model.Unknown
 	case err != nil:
@@ -161,7 +168,7 @@ func (c *consumer) settleHere(eng *engine.Engine, h held) {
 	n, call := c.node, int64(c.node.run.w.Now())
 	a := &ackHere{c, h, call}
 	n.here = append(n.here, a)
-	err := eng.Ack(c.spec.Name, h.handle)
+	err := n.front(eng).Ack(c.spec.Name, h.handle)
 	at := slices.Index(n.here, a)
 	if at < 0 {
 		return // the process has died

@@ -1,0 +1,77 @@
+package main
+
+import (
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"strconv"
+	"strings"
+
+	"narad/sim/workload"
+)
+
+// journal is the file of -resume: a line that names the campaign, and then each seed that passed.
+type journal struct {
+	file   *os.File
+	passed map[uint64]bool // before this run
+	err    error           // of the first write that failed
+}
+
+// openJournal reads or creates the journal of a campaign. A seed is another world in another
+// program, so the journal of another program is refused.
+func openJournal(path string, c workload.Campaign) (*journal, error) {
+	head, err := journalHead(c)
+	if err != nil {
+		return nil, err
+	}
+	text, err := os.ReadFile(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		text = []byte(head)
+		err = os.WriteFile(path, text, 0o644)
+	}
+	if err != nil {
+		return nil, err
+	}
+	seeds, ours := strings.CutPrefix(string(text), head)
+	if !ours {
+		return nil, fmt.Errorf("%s is not from this program, profile and -twice: remove it to begin anew", path)
+	}
+	seeds = seeds[:strings.LastIndexByte(seeds, '\n')+1] // the last line may be torn
+	j := &journal{passed: map[uint64]bool{}}
+	for line := range strings.FieldsSeq(seeds) {
+		seed, err := strconv.ParseUint(line, 10, 64)
+		if err != nil {
+			return nil, fmt.Errorf("%s: %q is not a seed", path, line)
+		}
+		j.passed[seed] = true
+	}
+	if err := os.Truncate(path, int64(len(head)+len(seeds))); err != nil {
+		return nil, err
+	}
+	j.file, err = os.OpenFile(path, os.O_WRONLY|os.O_APPEND, 0)
+	return j, err
+}
+
+func journalHead(c workload.Campaign) (string, error) {
+	self, err := os.Executable()
+	if err != nil {
+		return "", err
+	}
+	program, err := os.ReadFile(self)
+	return fmt.Sprintf("narad-sim %.8x profile=%s twice=%t\n", sha256.Sum256(program), c.Profile, c.Twice), err
+}
+
+// note writes down a seed that has passed. A nil journal does nothing.
+func (j *journal) note(r workload.Result) {
+	if j != nil && j.err == nil && r.Err == nil && !r.Diverged && r.UnknownHistories == 0 {
+		_, j.err = fmt.Fprintln(j.file, r.Seed)
+	}
+}
+
+func (j *journal) close() {
+	if err := errors.Join(j.err, j.file.Close()); err != nil {
+		fmt.Fprintln(os.Stderr, "narad-sim: some seeds will run again:", err)
+	}
+}

@@ -1,0 +1,38 @@
+package main
+
+import (
+	"errors"
+	"path/filepath"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/sim/workload"
+)
+
+func TestACampaignResumesWithTheSeedsThatHaveNotPassed(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "journal")
+	c := workload.Campaign{Profile: workload.SparseProfile, First: 1, Seeds: 4}
+	j, err := openJournal(path, c)
+	require.NoError(t, err)
+	j.note(workload.Result{Seed: 1})
+	j.note(workload.Result{Seed: 2, Err: errors.New("lost")})
+	j.note(workload.Result{Seed: 3, Diverged: true})
+	_, err = j.file.WriteString("4") // a torn line
+	require.NoError(t, err)
+	j.close()
+
+	for _, left := range []int{3, 0} {
+		j, err = openJournal(path, c)
+		require.NoError(t, err)
+		c.Passed = j.passed
+		s := c.Run(j.note)
+		j.close()
+		require.Equal(t, left, s.Seeds)
+		require.Equal(t, "4 seeds", campaignVerdict(s, c, nil).what)
+	}
+
+	c.Twice = true
+	_, err = openJournal(path, c)
+	require.ErrorContains(t, err, "begin anew")
+}

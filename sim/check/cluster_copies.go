@@ -1,0 +1,203 @@
+package check
+
+import (
+	"bytes"
+	"fmt"
+	"slices"
+
+	"narad/dispatch"
+	"narad/engine"
+	"narad/ident"
+	"narad/record"
+	"narad/segment"
+	"narad/sim/model"
+)
+
+// In a cluster the node that accepts a message is not the node that stores it. So the checks read
+// each record from the disk of its owner, and compare the reports of the dispatchers with that.
+
+// Copy is a record of a partition. It stays the same Copy when its partition moves.
+type Copy struct {
+	Key         engine.Key
+	Incarnation ident.Incarnation
+	Offset      int64
+	Record      record.Record
+	Origin      record.Origin
+	Message     int   // its number in [Messages]; -1 if the payload has none
+	Node        *Node // of the volume that has it now
+	Acked       bool  // an owner has accepted an ack
+	// Behind is set if a promotion went on without it. Its node produces it again when it returns.
+	Behind bool
+}
+
+func (k *Copy) home() incKey { return incKey{k.Key, k.Incarnation} }
+
+// String implements fmt.Stringer.
+func (k *Copy) String() string {
+	return fmt.Sprintf("%s %s/%d offset %d", k.Node.name, k.Key.Topic, k.Key.Partition, k.Offset)
+}
+
+// stray is the attempt to commit a record elsewhere than it was accepted for.
+type stray struct {
+	seq uint64
+	to  incKey
+}
+
+type keyOfTopic struct{ topic, key string }
+
+func homeAt(a dispatch.Address) incKey {
+	return incKey{engine.Key{Topic: a.Topic, Partition: a.Partition}, a.Incarnation}
+}
+
+func (c *Nodes) seeStored(n *Node, v engine.Event) {
+	switch v := v.(type) {
+	case engine.Log:
+		p := n.cycle.all[incKey{v.Key, v.Incarnation}]
+		switch v := v.Event.(type) {
+		case segment.Committed:
+			n.readCopies(p, v.Next, v.Bytes)
+		case segment.Recovered:
+			n.readCopies(p, v.Next, wholeFile)
+		}
+	case engine.Dispatched:
+		n.confirmed(incKey{v.Key, v.Incarnation}, v.Offset, v.Seq)
+	case engine.Recognised:
+		n.Goal("INV-15 recognised")
+		n.confirmed(incKey{v.Key, v.Incarnation}, v.Offset, v.Seq)
+	case dispatch.Rerouted:
+		if c.Calm(c.now()) && !n.isGone(topicKey{v.From.Topic, v.From.Incarnation}) { // WAL-21
+			n.fail(model.Violate("INV-31", "records for %v went to a sibling, and there was no fault", v.From))
+		}
+		c.allow(v.Seqs, homeAt(v.To))
+	case dispatch.Inherited:
+		n.Goal("a message of an unsure node went to the successor of its topic")
+		c.allow(v.Seqs, homeAt(v.To))
+	}
+}
+
+func (c *Nodes) allow(seqs []uint64, to incKey) {
+	for _, seq := range seqs {
+		c.detours[stray{seq, to}] = true
+	}
+}
+
+// readCopies reads the unknown records below next. They are in the last bytes of the log.
+func (n *Node) readCopies(p *partition, next, last int64) {
+	for have := int64(len(p.records)); have < next && !p.gone; have = int64(len(p.records)) {
+		path, size := n.newest(p.directory(), logSuffix, uint64(have))
+		b := make([]byte, size)
+		if last != wholeFile && last < size {
+			b = b[:last]
+		}
+		n.readFrames(p, b[:n.look(path, size-int64(len(b)), b)], next)
+		if int64(len(p.records)) == have {
+			n.failPart(p, model.Violate("INV-04", "offset %d is visible, and the disk does not have it", have))
+			return
+		}
+	}
+}
+
+func (n *Node) readFrames(p *partition, b []byte, next int64) {
+	for {
+		frame, size, err := record.ParseFrame(b)
+		if err != nil {
+			return
+		}
+		b = b[size:]
+		var origins []byte
+		offset := frame.Base
+		for _, raw := range frame.Records() {
+			r, _ := record.ParseRecord(bytes.Clone(raw))
+			if offset == frame.Base {
+				origins, _ = r.Fields.Get(record.FieldOrigins)
+			}
+			if offset == int64(len(p.records)) && offset < next {
+				n.cluster.stored(p, &Copy{
+					Key: p.key, Incarnation: p.topic.ID, Offset: offset, Node: n, Message: -1, Behind: p.left,
+					Record: r, Origin: record.OriginAt(origins, int(offset-frame.Base)),
+				})
+			}
+			offset++
+		}
+	}
+}
+
+// stored takes a new record. Observers judge the records of topics that no client produces to.
+func (c *Nodes) stored(p *partition, k *Copy) {
+	if id, err := MessageID(k.Record.Payload); err == nil && id < len(c.Messages.list) {
+		k.Message = id
+		if e := &c.Messages.list[id]; e.topic == k.Key.Topic {
+			k.Node.failPart(p, c.causeOf(k, e, p))
+			c.overtakes(k, e)
+			e.stored = append(e.stored, k)
+			c.origins[k.Origin] = append(c.origins[k.Origin], k)
+		}
+	}
+	p.records = append(p.records, k)
+	h := c.homes[k.home()]
+	h.ever[k.Offset] = append(h.ever[k.Offset], k)
+	for _, o := range c.observers {
+		if o.Stored != nil {
+			o.Stored(k)
+		}
+	}
+}
+
+// causeOf checks that a copy has a cause (INV-15, WAL-20, DEL-11). The first copy of a record needs
+// a produce. A further one needs a detour, or the loss of the first one by its partition.
+func (c *Nodes) causeOf(k *Copy, e *message, p *partition) error {
+	strays := c.strays(k)
+	for _, twin := range c.origins[k.Origin] {
+		switch {
+		case twin.home() != k.home() && (strays || c.strays(twin)):
+			c.Goal("S-39 rerouted")
+		case twin.home() != k.home(), slices.Contains(p.records, twin):
+			return model.Violate("INV-15", "record %d is stored as %v, and once more as offset %d", k.Origin.Seq, twin, k.Offset)
+		}
+	}
+	records, behind := map[record.Origin]bool{k.Origin: true}, false
+	for _, other := range e.stored {
+		records[other.Origin], behind = true, behind || other.Behind
+	}
+	switch {
+	case behind: // FAIL-27
+	case len(records) > e.attempts:
+		return model.Violate("INV-15", "message %d was produced %d times and accepted as %d records", k.Message, e.attempts, len(records))
+	case !strays && !e.address.leadsTo(k.Key.Partition):
+		return model.Violate("INV-01", "message %d belongs to another partition, and took no detour (WAL-24)", k.Message)
+	case e.attempts == 1 && e.receipt != nil && e.receipt.sure && e.receipt.Incarnation != k.Incarnation:
+		return model.Violate("INV-01", "message %d was accepted for incarnation %s by a sure node, and is stored in %s", k.Message, e.receipt.Incarnation, k.Incarnation)
+	}
+	return nil
+}
+
+func (c *Nodes) strays(k *Copy) bool { return c.detours[stray{k.Origin.Seq, k.home()}] }
+
+// overtakes counts a message that is stored after a later one of its key (INV-34, ORD-06, ORD-07).
+func (c *Nodes) overtakes(k *Copy, e *message) {
+	key := keyOfTopic{e.topic, string(e.address.Key)}
+	later := c.newest[key]
+	switch {
+	case key.key == "" || len(e.stored) > 0:
+	case later == nil || !e.accepted || c.Messages.list[later.Message].first < e.answered:
+		c.newest[key] = k
+	case c.strays(k) || c.strays(later):
+		c.Goal("INV-34 reroute")
+	case later.Origin.Source() != k.Origin.Source():
+		c.Goal("INV-34 dispatchers")
+	}
+}
+
+// confirmed checks that an owner has the record that a dispatcher takes for stored (INV-03).
+func (n *Node) confirmed(at incKey, offset int64, seq uint64) {
+	n.log.sent[seq] = true
+	for _, k := range n.cluster.homes[at].ever[offset] {
+		if k.Origin.Seq == seq && (n.source == 0 || n.source == k.Origin.Source()) {
+			n.source = k.Origin.Source()
+			return
+		}
+	}
+	if !n.isGone(topicKey{at.Topic, at.incarnation}) {
+		n.fail(model.Violate("INV-03", "record %d counts as offset %d of %s/%d, and no owner has stored it there", seq, offset, at.Topic, at.Partition))
+	}
+}

@@ -1,0 +1,107 @@
+package check
+
+import (
+	"errors"
+	"slices"
+	"time"
+
+	"narad/cluster"
+	"narad/engine"
+	"narad/env"
+	"narad/ident"
+	"narad/inflight"
+	"narad/sim/model"
+)
+
+// grant is a lease that some owner gave.
+type grant struct {
+	node     *Node
+	life     int
+	p        *partition
+	at       env.Instant
+	returned bool // a consume has returned it, at any node
+	back     bool // a node has given it back
+}
+
+// granted takes a new lease. If the one before it expired, a consume must have returned that one,
+// or a fault must have lost it between two nodes (INV-18, CON-38, CON-46).
+func (c *Nodes) granted(n *Node, p *partition, l inflight.Lease, why model.Ending) {
+	history := p.copyOf(l.Offset)
+	if last := history.grant; why == model.Expired && last != nil && !last.returned && c.Calm(last.at) {
+		n.failPart(p, model.Violate("INV-18", "the lease of offset %d from %v reached no client and was not given back, and there was no fault", l.Offset, time.Duration(last.at)))
+	}
+	history.grant = &grant{node: n, life: n.life, p: p, at: c.now()}
+	c.leases[l.Nonce] = history.grant
+}
+
+// givenBack reports whether a nack comes from a node: no client has the handle.
+func (c *Nodes) givenBack(nonce ident.Nonce) bool {
+	g := c.leases[nonce]
+	if g == nil || g.returned {
+		return false
+	}
+	if g.p.givenBackAt == c.now() {
+		c.Goal("S-38")
+	}
+	g.back, g.p.givenBackAt = true, c.now()
+	return true
+}
+
+// Returned records the answer of a consume, from within the process of the node that was asked.
+func (c *Nodes) Returned(asked *Node, answers []*engine.Delivery) {
+	for _, d := range answers {
+		g := c.leases[d.Handle.Nonce]
+		if g == nil || g.returned || g.back {
+			asked.fail(model.Violate("INV-18", "a consume returned the nonce %d, which is no lease that waits for its answer", d.Handle.Nonce))
+			return
+		}
+		if g.returned = true; g.node != asked {
+			asked.Goal("a message was consumed at another node than its owner")
+		}
+	}
+}
+
+// Holds checks that a delivered or replayed message is the record at its offset (INV-01).
+func (c *Nodes) Holds(id int, d *engine.Delivery) error {
+	g := c.leases[d.Handle.Nonce]
+	if g != nil && g.p.gone || slices.ContainsFunc(c.Messages.list[id].stored, func(k *Copy) bool {
+		return k.Key.Partition == d.Partition && k.Offset == d.Offset && k.Record.CommittedMs == d.TimestampMs &&
+			(g == nil || k.Incarnation == g.p.topic.ID && k.Offset == d.Handle.Offset)
+	}) {
+		return nil
+	}
+	return model.Violate("INV-01", "message %d came as offset %d of %s/%d, stamped %d; it is stored at %v", id, d.Offset, d.Topic, d.Partition, d.TimestampMs, c.Messages.list[id].stored)
+}
+
+// leaseOf returns the partition that gave a lease, or nil. alive reports that its process still
+// runs; the clients of a lone node know that themselves.
+func (n *Node) leaseOf(topic string, h inflight.Handle) (p *partition, alive bool) {
+	if n.cluster == nil {
+		p = n.withNonce(engine.Key{Topic: topic, Partition: h.Partition}, int64(h.Nonce))
+		return p, p != nil
+	}
+	if g := n.cluster.leases[h.Nonce]; g != nil {
+		return g.p, g.life == g.node.life
+	}
+	return nil, false
+}
+
+// ackBatchMost is the largest batch of acks that the clients of a world cause (FWD-05).
+const ackBatchMost = 64
+
+// seeForwarding handles the events of forwarded acks (INV-27).
+func (n *Node) seeForwarding(v any) {
+	switch v := v.(type) {
+	case cluster.AckBatchSent:
+		if size := len(v.Results); size < 2 || size > ackBatchMost {
+			n.fail(model.Violate("INV-27", "a batch of %d acks went to %s", size, v.Owner))
+		}
+		if slices.Contains(v.Results, nil) && errors.Is(errors.Join(v.Results...), engine.ErrLeaseGone) {
+			n.Goal("S-35")
+		}
+	case cluster.AckGivenUp:
+		n.Goal("S-36")
+	case cluster.AckBatchRefused:
+		n.Goal("S-37")
+	}
+}

@@ -1,0 +1,244 @@
+package workload
+
+import (
+	"fmt"
+	"time"
+
+	"narad/env"
+	"narad/sim"
+	"narad/sim/check"
+	"narad/sim/quorum"
+)
+
+// ClusterProfile is three to five nodes with one metastore. Clients ask any of them.
+const ClusterProfile Profile = "cluster"
+
+// fleet is the state of a world whose nodes form a cluster.
+type fleet struct {
+	*run
+	quorum *quorum.Quorum
+	check  *check.Nodes
+	topics topicHistories
+	parts  []part
+	cuts   map[[2]string]int // number of faults that cut the way from one node to another
+	// replacing is set while a volume is wiped, joins or leaves. An operator does one at a time.
+	replacing  bool
+	orphaned   bool // a message was accepted while most nodes were down
+	diskFailed bool // some disk has failed
+	staying    bool // clients change their node only when it is down
+}
+
+// part is the share of one feature in a world of a cluster. Each field may be nil.
+type part struct {
+	check.Observer
+	// traffic is a task beside the clients. It returns soon after run.stopping is set.
+	traffic func()
+	// drain is a task beside the drain. It returns soon after run.drained is set.
+	drain func()
+	// pending describes the work that a drain still has to wait for, or returns "".
+	pending func() string
+	// verdict runs after the end of the world.
+	verdict func() error
+}
+
+// features make the parts of a world, before any node runs. They may draw, and change the plan.
+var features = []func(*fleet) part{
+	func(f *fleet) part { return part{traffic: f.nemesis} },
+	func(f *fleet) part { return part{traffic: f.operate} },
+}
+
+// clusterTime bounds the simulated time of a world.
+const clusterTime = time.Hour
+
+// driveCluster runs the world of a cluster and then makes the checks that need its end.
+func (r *run) driveCluster() error {
+	f := &fleet{run: r, check: check.NewNodes(r.w, r.messages), cuts: map[[2]string]int{}}
+	r.fleet, f.check.Prompt = f, r.plan.Cluster.Prompt
+	var founders []*sim.Machine
+	for _, n := range r.nodes {
+		founders = append(founders, n.m)
+	}
+	f.quorum = quorum.New(r.w, founders...)
+	f.quorum.OnCommit, f.quorum.Lag.Max = f.check.Committed, r.plan.Cluster.Lag
+	r.w.Net().Configure(r.plan.Cluster.Net)
+	for _, n := range r.nodes {
+		f.enrol(n)
+	}
+	for _, feature := range features {
+		p := feature(f)
+		f.parts = append(f.parts, p)
+		f.check.Observe(p.Observer)
+	}
+	r.w.Go("story", f.story)
+	if err := r.w.Run(r.watch.limit(clusterTime)); err != nil {
+		return err
+	}
+	return f.judge()
+}
+
+// story is the course of the world.
+func (f *fleet) story() {
+	for _, n := range f.nodes {
+		f.switchOn(n)
+	}
+	f.awaitReady()
+	f.createTopics()
+	f.startTraffic()
+	f.nap(f.plan.Traffic)
+	f.stopping = true
+	f.clients.Wait()
+	f.heal()
+	f.drainAll()
+	if f.playScene() {
+		f.drainAll()
+	}
+	f.restartInTurn()
+	f.w.Stop()
+}
+
+func (f *fleet) startTraffic() {
+	for range f.plan.Producers {
+		f.clients.Go("producer", f.anyNode().produceLoop)
+	}
+	for range f.plan.Consumers {
+		f.clients.Go("consumer", f.anyNode().consumeLoop)
+	}
+	for _, p := range f.parts {
+		if p.traffic != nil {
+			f.clients.Go("actor", p.traffic)
+		}
+	}
+	f.clients.Go("watch", f.watchNodes)
+}
+
+// watchNodes runs the checks of each node that need no event.
+func (f *fleet) watchNodes() {
+	for !f.stopping {
+		f.e.Sleep(f.plan.Traffic/100 + 37*time.Millisecond)
+		for _, n := range f.nodes {
+			if n.engine == nil || n.check.Closed() {
+				continue
+			}
+			n.check.Redelivery(n.proc.Env().Now())
+			if n.proc.Quiet() {
+				n.check.Quiet(n.proc.Env().Now())
+			}
+		}
+	}
+}
+
+// heal ends all faults, and waits until the cluster has recovered.
+func (f *fleet) heal() {
+	f.run.heal()
+	f.w.Net().Configure(soundNet)
+	for _, n := range f.nodes {
+		n.m.SetLatency(promptDisk())
+	}
+	f.awaitReady()
+	f.createTopics()
+}
+
+// await polls until pending returns "". After the limit it fails the world, and never returns.
+func (f *fleet) await(invariant, what string, limit time.Duration, pending func() string) {
+	start := f.e.Now()
+	for why := pending(); why != ""; why = pending() {
+		waited := f.e.Now().Sub(start)
+		if waited > limit {
+			f.fail(invariant, "%s after %v; %s", what, limit, why)
+			f.e.NewWaiter().ParkUntil(env.Forever)
+		}
+		f.e.Sleep(20*time.Millisecond + waited/16)
+	}
+}
+
+// awaitReady waits until all nodes are ready. There must be no fault.
+func (f *fleet) awaitReady() {
+	f.await("AVL-05", "the cluster is not ready without a fault", time.Minute, f.unready)
+}
+
+func (f *fleet) unready() string {
+	for _, n := range f.present() {
+		if n.engine == nil {
+			return n.name + " is down"
+		}
+		if m, _ := f.quorum.State().Member(n.name); m.Draining || m.Removed {
+			continue
+		}
+		if err := n.member.Ready(); err != nil {
+			return fmt.Sprintf("%s: %v", n.name, err)
+		}
+	}
+	return ""
+}
+
+// drainAll consumes and acks until no message is left.
+func (f *fleet) drainAll() {
+	f.drained = false
+	for topic := range f.plan.Topics {
+		f.clients.Go("drainer", func() { f.drainLoop(topic) })
+	}
+	for _, p := range f.parts {
+		if p.drain != nil {
+			f.clients.Go("drainer", p.drain)
+		}
+	}
+	f.await("INV-02", "not everything was delivered and acked", drainLimit, f.pending)
+	f.drained = true
+	f.clients.Wait()
+	if f.orphaned {
+		f.check.Goal("S-46")
+	}
+}
+
+func (f *fleet) pending() string {
+	why := f.check.Pending()
+	for _, p := range f.parts {
+		if why == "" && p.pending != nil {
+			why = p.pending()
+		}
+	}
+	return why
+}
+
+func (f *fleet) drainLoop(topic int) {
+	c := f.anyNode().newConsumer(topic)
+	for !f.drained {
+		if !c.sweep(time.Second) {
+			f.e.Sleep(20 * time.Millisecond)
+		}
+	}
+}
+
+// restartInTurn stops and starts one node after the other. Consumes then open all partitions, and
+// the checks of each node compare them with their state before the stop (INV-10, FAIL-31).
+func (f *fleet) restartInTurn() {
+	for _, n := range f.present() {
+		if !n.stopGracefully() || n.lingers() {
+			f.fail("INV-10", "%s did not stop gracefully within a minute", n.name)
+		}
+		f.awaitReady()
+	}
+	for _, n := range f.present() {
+		for topic := range f.plan.Topics {
+			for c := n.newConsumer(topic); c.sweep(0); {
+			}
+		}
+	}
+	if f.pending() != "" {
+		f.drainAll()
+	}
+}
+
+func (f *fleet) judge() error {
+	if err := f.judgeCopies(); err != nil {
+		return err
+	}
+	unknown, err := f.topics.judge("the cluster")
+	f.verdict.Unknown += unknown
+	for _, p := range f.parts {
+		if err == nil && p.verdict != nil {
+			err = p.verdict()
+		}
+	}
+	return err
+}

@@ -1,0 +1,135 @@
+package workload
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"narad/cluster"
+	"narad/cluster/rpc"
+	"narad/cluster/wire"
+	"narad/engine"
+	"narad/env"
+	broker "narad/node"
+)
+
+// membership is the part of a node that only a cluster needs.
+type membership struct {
+	member *broker.Node // of the newest process; valid while node.engine is set
+	held   int          // number of faults that keep the machine from booting
+	gone   bool         // it never runs again
+}
+
+// enrol tells the checks of the cluster about the present volume of a node.
+func (f *fleet) enrol(n *node) {
+	f.check.Add(n.check, f.quorum.Volume(n.m))
+	if f.plan.Cluster.Skew {
+		by := pick(f.w, 0, time.Hour, -time.Hour)
+		n.m.JumpWall(by)
+		if time.Duration(n.m.Wall()-f.nodes[0].m.Wall()).Abs() > 59*time.Minute {
+			f.check.Goal("S-32")
+		}
+	}
+}
+
+// switchOn boots a node, and again after each end of its process.
+func (f *fleet) switchOn(n *node) {
+	f.w.Go(n.name+" supervisor", func() {
+		for !n.gone {
+			n.boot()
+			n.proc.Wait()
+			n.engine = nil
+			for f.e.Sleep(n.downtime()); n.held > 0 && !n.gone; {
+				f.e.Sleep(250 * time.Millisecond)
+			}
+		}
+	})
+}
+
+// join starts one more node.
+func (f *fleet) join() *node {
+	f.addNode(fmt.Sprintf("n%d", len(f.nodes)+1))
+	n := f.nodes[len(f.nodes)-1]
+	n.topicsMade = true
+	f.enrol(n)
+	f.check.Disturb(n.name)()
+	f.switchOn(n)
+	return n
+}
+
+// keepDown keeps a node from booting until release is called. It does not end its process.
+func (n *node) keepDown() (release func()) {
+	n.held++
+	return func() { n.held-- }
+}
+
+// wipe destroys the volume of a node. The node returns with an empty one.
+func (f *fleet) wipe(n *node) {
+	n.m.PowerLoss()
+	f.w.Logf("nemesis: the volume of %s is wiped", n.name)
+	n.check.Destroy()
+	n.m.Wipe()
+	n.newChecker()
+	f.enrol(n)
+	f.check.Disturb(n.name)()
+	f.check.Goal("a volume was wiped")
+}
+
+// present returns the nodes that have not left for good.
+func (f *fleet) present() []*node {
+	return slices.DeleteFunc(slices.Clone(f.nodes), func(n *node) bool { return n.gone })
+}
+
+func (f *fleet) anyNode() *node { return pick(f.w, f.present()...) }
+
+// other draws a node that is not n.
+func (f *fleet) other(n *node) *node {
+	return pick(f.w, slices.DeleteFunc(f.present(), func(o *node) bool { return o == n })...)
+}
+
+// named returns the node with this name, or nil.
+func (f *fleet) named(name string) *node {
+	if at := slices.IndexFunc(f.nodes, func(n *node) bool { return n.name == name }); at >= 0 {
+		return f.nodes[at]
+	}
+	return nil
+}
+
+// open opens the engine of a lone node, or all parts of a member of a cluster.
+func (n *node) open(e *env.Env) (*engine.Engine, error) {
+	f := n.run.fleet
+	if f == nil {
+		return engine.Open("data", n.options(e))
+	}
+	o := cluster.Options{
+		Engine: n.options(e), Store: f.quorum.Open(n.m), Net: n.m.Net(),
+		Expected: f.plan.Machines, AckWindow: f.plan.Cluster.AckWindow,
+	}
+	listen := n.check.ListenAbove()
+	o.Listener = func(v cluster.Event) { listen(v) }
+	member, err := broker.Open("data", broker.Options{Options: o})
+	if err != nil {
+		o.Store.Close()
+		return nil, err
+	}
+	if f.plan.Cluster.Old && n == f.nodes[1] {
+		member.Calls().Handle(wire.OpAckBatch, rpc.Inline, func(*rpc.Request) (wire.Message, error) {
+			return nil, wire.Errorf(wire.Refused, "unsupported rpc operation")
+		})
+	}
+	n.member = member
+	return member.Engine, nil
+}
+
+// close closes all that open has opened.
+func (n *node) close(eng *engine.Engine) error {
+	if n.member == nil {
+		return eng.Close()
+	}
+	err := n.member.Close()
+	n.member.Store().Close()
+	return err
+}
+
+// lingers reports whether a task has outlived the graceful stop of its process.
+func (n *node) lingers() bool { return n.stopping && n.proc.Alive() }

@@ -1,0 +1,113 @@
+package workload
+
+import (
+	"errors"
+	"time"
+
+	"narad/engine"
+	"narad/env"
+	"narad/metastore"
+	broker "narad/node"
+	"narad/sim/model"
+)
+
+// changePatience is longer than any change of a topic takes.
+const changePatience = 3 * time.Minute
+
+// operate changes topics at any node until the traffic ends. Its changes may overlap.
+func (f *fleet) operate() {
+	for f.plan.Churn > 0 {
+		if f.during(f.pause(f.plan.Churn)); f.stopping {
+			return
+		}
+		spec := pick(f.w, f.plan.Topics...)
+		change := pick(f.w, f.alter, f.alter, f.recreate, func(spec engine.TopicSpec) { f.purge(f.anyNode(), spec.Name) })
+		f.clients.Go("operator", func() { change(spec) })
+	}
+}
+
+// createTopics creates the missing topics of the plan. There must be no fault.
+func (f *fleet) createTopics() {
+	for _, spec := range f.plan.Topics {
+		f.await("AVL-01", "a topic cannot be created without a fault", changePatience, func() string {
+			if _, exists := f.quorum.State().Topic(spec.Name); exists || f.create(f.anyNode(), spec) {
+				return ""
+			}
+			return spec.Name
+		})
+	}
+	for _, n := range f.nodes {
+		n.topicsMade = true
+	}
+}
+
+func (f *fleet) create(n *node, spec engine.TopicSpec) bool {
+	return f.change(n, spec.Name, model.TopicCreate, func(b *broker.Node) (engine.Topic, error) { return b.CreateTopic(spec) })
+}
+
+func (f *fleet) purge(n *node, name string) bool {
+	return f.change(n, name, model.TopicPurge, func(b *broker.Node) (engine.Topic, error) { return b.PurgeTopic(name) })
+}
+
+func (f *fleet) delete(n *node, name string) bool {
+	return f.change(n, name, model.TopicDelete, func(b *broker.Node) (engine.Topic, error) { return engine.Topic{}, b.DeleteTopic(name) })
+}
+
+func (f *fleet) recreate(spec engine.TopicSpec) {
+	f.delete(f.anyNode(), spec.Name)
+	f.e.Sleep(pick(f.w, 0, f.w.Duration(0, time.Second)))
+	for !f.stopping && !f.create(f.anyNode(), spec) {
+		f.e.Sleep(time.Second)
+	}
+}
+
+// alter changes the caps of a topic, or adds partitions.
+func (f *fleet) alter(spec engine.TopicSpec) {
+	n, more := f.anyNode(), spec.Partitions+1+f.w.Choose(grownMost)
+	patch := pick(f.w, (&operator{node: n}).caps(spec), engine.TopicPatch{Partitions: &more})
+	var err error
+	asked := f.e.Now()
+	got := n.call("alter topic", changePatience, func(*engine.Engine) { _, err = n.member.AlterTopic(spec.Name, patch) })
+	// the topic may have more partitions already
+	if got == answered && err != nil && !errors.Is(err, engine.ErrInvalid) && !errors.Is(err, engine.ErrTopicNotFound) {
+		f.changeFailed(n, err, asked)
+	}
+}
+
+// change sends a change of a topic name to a node. The changes of a name at all nodes must form one
+// legal history (AVL-01). change reports whether the outcome is known.
+func (f *fleet) change(n *node, name string, op model.TopicOp, do func(*broker.Node) (engine.Topic, error)) bool {
+	var t engine.Topic
+	var err error
+	asked, version := f.e.Now(), f.quorum.State().Sequence()
+	got := n.call(topicCalls[op], changePatience, func(*engine.Engine) { t, err = do(n.member) })
+	out, ret := model.TopicOutput{ID: string(t.ID)}, int64(f.e.Now())
+	switch {
+	case got.neverSent():
+		return false
+	case got == unknown:
+		out.Result, ret = model.TopicUnknown, 0
+	case errors.Is(err, engine.ErrTopicExists), errors.Is(err, engine.ErrTopicNotFound):
+		out.Result = model.TopicRefused
+	case err != nil:
+		if f.changeFailed(n, err, asked); !isUncertain(err) {
+			return false
+		}
+		out.Result, ret = model.TopicUnknown, 0
+	case op == model.TopicDelete:
+		f.check.Outdated(name, version)
+	default:
+		f.check.Announced(t)
+	}
+	f.topics.of(name).Add(0, op, out, int64(asked), ret)
+	return out.Result != model.TopicUnknown
+}
+
+// changeFailed checks that a fault is the cause of a failed change.
+func (f *fleet) changeFailed(n *node, err error, asked env.Instant) {
+	expected := isUnavailable(err) || isUncertain(err) || refusedLeaderless(err) || f.ofADisk(err) ||
+		errors.Is(err, engine.ErrClosed) || errors.Is(err, metastore.ErrClosed)
+	if !expected || f.check.Calm(asked) {
+		f.fail("AVL-01", "%s: a change of a topic failed without a cause: %v", n.name, err)
+	}
+}

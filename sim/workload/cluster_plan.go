@@ -1,0 +1,79 @@
+package workload
+
+import (
+	"fmt"
+	"time"
+
+	"narad/record"
+	"narad/sim"
+)
+
+// clusterPlan has the decisions of a seed that only a cluster needs.
+type clusterPlan struct {
+	Prompt    bool // disks, links and tasks are slow only during a strike
+	Net       sim.NetConfig
+	Lag       time.Duration // the longest lag of a replica
+	Outage    time.Duration // the longest strike
+	Strikes   []string      // the kinds of strikes
+	Roam      int           // percent of the calls before which a client picks another node
+	Skew      bool          // the wall clocks differ by hours
+	AckWindow int
+	Old       bool // the second node does not know batches of acks
+}
+
+func (c *clusterPlan) describe() string {
+	if c == nil {
+		return ""
+	}
+	return fmt.Sprintf(" cluster=%+v", *c)
+}
+
+var soundNet = sim.NetConfig{Delay: sim.Range{Min: 50 * time.Microsecond, Max: 2 * time.Millisecond}}
+
+func promptDisk() sim.Latency {
+	l := sim.DefaultLatency()
+	l.Stalls = 0
+	return l
+}
+
+// clustered turns a plan into the plan of a cluster. Its worlds are small: faults that meet find
+// more bugs than many messages do.
+func clustered(w *sim.World, p *plan) {
+	p.Machines = pick(w, 3, 3, 3, 3, 4, 5)
+	p.Traffic = w.Duration(5*time.Second, 20*time.Second)
+	p.Tick, p.Interval = 100*time.Millisecond, pick(w, time.Second, 300*time.Millisecond)
+	p.WALSegment, p.Size, p.Codec = pick[int64](w, 1<<14, 1<<12), pick(w, 50, 50, 600), record.CodecNone
+	p.Segment = pick[int64](w, 64<<20, 1<<12)
+	p.Producers, p.Consumers = 1+w.Choose(3), 1+w.Choose(5)
+	p.Crashes = w.Choose(11)
+	p.Cluster = &clusterPlan{
+		Net: soundNet, Lag: pick(w, 10*time.Millisecond, 10*time.Millisecond, 300*time.Millisecond),
+		Outage: pick(w, time.Second, 5*time.Second, 8*time.Second), Strikes: drawStrikes(w),
+		Roam: pick(w, 0, 30, 100, 100), Skew: w.Chance(1, 3), AckWindow: pick(w, 0, 1, 2), Old: w.Chance(1, 8),
+	}
+	if w.Chance(1, 5) { // long enough for dead marks
+		p.Traffic, p.Cluster.Outage = 45*time.Second+p.Traffic, 50*time.Second
+		p.Wait, p.Pause = 10*time.Second, time.Second
+	}
+	if w.Chance(1, 3) {
+		p.Churn = p.Traffic / time.Duration(1+w.Choose(5))
+	}
+	// about 30 to 200 produces
+	p.Think = p.Traffic * time.Duration(p.Producers) / time.Duration(15+w.Choose(85))
+	p.Habits.Batch = min(p.Habits.Batch, 20)
+	for i := range p.Topics {
+		p.Topics[i].Partitions = pick(w, 3, 3, 1, 2, 4, 6)
+	}
+	drawDelays(w, p)
+}
+
+// drawDelays decides whether disks and links are slow now and then.
+func drawDelays(w *sim.World, p *plan) {
+	c := p.Cluster
+	if c.Prompt = starve(p.Policy) == 0; c.Prompt {
+		p.Latency = promptDisk()
+		return
+	}
+	c.Net.Slow, c.Net.Break = pick(w, 0, 5000, 30_000), pick(w, 0, 2000, 20_000)
+	c.Net.SlowBy = sim.Range{Max: pick(w, 100*time.Millisecond, 3*time.Second)}
+}

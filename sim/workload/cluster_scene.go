@@ -1,0 +1,166 @@
+package workload
+
+import (
+	"fmt"
+	"time"
+
+	"narad/engine"
+	"narad/inflight"
+	"narad/sim/model"
+)
+
+// clusterScene plays a situation that chance hardly ever makes. It begins in a drained cluster
+// without faults. It ends its own faults; another drain follows.
+type clusterScene struct {
+	name string
+	play func(*fleet)
+}
+
+var clusterScenes = []clusterScene{
+	{"owner away", (*fleet).ownerAway},
+	{"lost answer", (*fleet).lostAnswer},
+	{"crowd of acks", (*fleet).crowdOfAcks},
+	{"leaving consumers", (*fleet).leavingConsumers},
+	{"unsure producer", (*fleet).unsureProducer},
+}
+
+// playScene plays a scene in half of the worlds, and reports whether it did. Its clients stay at
+// their nodes.
+func (f *fleet) playScene() bool {
+	if !f.w.Chance(1, 2) || !f.mayPlay() {
+		return false
+	}
+	s := pick(f.w, clusterScenes...)
+	f.w.Logf("nemesis: the scene %q begins", s.name)
+	f.check.Goal("scenes: " + s.name)
+	f.stopping, f.staying = false, true
+	s.play(f)
+	f.stopping, f.staying = true, false
+	f.clients.Wait()
+	f.heal()
+	return true
+}
+
+// ownerOf returns the owner of a partition of the first topic.
+func (f *fleet) ownerOf(partition int32) *node {
+	return f.named(f.quorum.State().Assignments(f.plan.Topics[0].Name)[partition].Owner)
+}
+
+// send produces messages to a partition of the first topic, in one call.
+func (f *fleet) send(at *node, partition int32, count int) []int {
+	ids, messages := make([]int, count), make([]engine.Message, count)
+	for i := range count {
+		ids[i], messages[i] = at.newMessage(f.plan.Topics[0])
+		messages[i].Key, messages[i].Partition = []byte("scene"), partition
+	}
+	at.produce(ids, messages)
+	return ids
+}
+
+func (f *fleet) awaitStored(limit time.Duration, ids []int) {
+	f.await("INV-31", "an accepted message is in no partition", limit, func() string {
+		for _, id := range ids {
+			if !f.messages.IsStored(id) {
+				return fmt.Sprintf("message %d", id)
+			}
+		}
+		return ""
+	})
+}
+
+// rerouteWithin is 3 s of failures, and the pause before the next attempt (WAL-21, TIM-07).
+const rerouteWithin = 3*time.Second + 300*time.Millisecond
+
+// ownerAway kills an owner or cuts it off. Its messages reach a sibling in time (FAIL-09, FAIL-15).
+func (f *fleet) ownerAway() {
+	owner := f.ownerOf(0)
+	if f.plan.Topics[0].Partitions < 2 || f.ownerOf(1) == owner {
+		return
+	}
+	at, limit := f.other(owner), time.Minute
+	if f.plan.Cluster.Prompt {
+		limit = rerouteWithin
+	}
+	defer owner.keepDown()()
+	if f.w.Chance(1, 2) {
+		defer f.isolate(owner)()
+		f.send(at, 0, 1) // its answer may still come, so it waits (WAL-20)
+		f.e.Sleep(200 * time.Millisecond)
+	} else {
+		owner.m.CrashProcess()
+	}
+	f.awaitStored(limit, f.send(at, 0, 2))
+}
+
+// lostAnswer lets an owner store a commit whose answer never arrives (S-39).
+func (f *fleet) lostAnswer() {
+	owner := f.ownerOf(0)
+	at := f.other(owner)
+	f.awaitStored(time.Minute, f.send(at, 0, 1))
+	f.e.Sleep(100 * time.Millisecond)
+	defer f.cut([]*node{owner}, []*node{at})()
+	f.send(at, 0, 2)
+	f.e.Sleep(200 * time.Millisecond)
+	defer owner.keepDown()()
+	pick(f.w, owner, owner, at).m.CrashProcess()
+	f.e.Sleep(pick(f.w, time.Second, 5*time.Second, 40*time.Second))
+}
+
+// crowdOfAcks sends many acks at once to one owner, each of them twice (S-35 to S-37).
+func (f *fleet) crowdOfAcks() {
+	owner := f.ownerOf(0)
+	at := f.other(owner)
+	f.awaitStored(time.Minute, f.send(at, 0, pick(f.w, 6, 6, 40)))
+	c := at.newConsumer(0)
+	q := c.question(time.Second)
+	if q.count = 40; at.call("consume", time.Minute, q.ask) != answered {
+		return
+	}
+	if f.w.Chance(1, 2) {
+		defer f.cut([]*node{at}, []*node{owner})()
+	}
+	defer f.check.Disturb(at.name)() // a client that leaves gets an error
+	ackAndLeave := func(_ queue, topic string, h inflight.Handle) error {
+		return at.member.AckFor(leaver{at, f.w.Duration(0, 20*time.Millisecond)}, topic, h, engine.OpAck)
+	}
+	for _, h := range c.accept(q) {
+		f.clients.Go("acker", func() { c.ack(h) })
+		f.clients.Go("acker", func() { c.settle(h, model.OpAck, ackAndLeave) })
+	}
+	f.e.Sleep(pick(f.w, 100*time.Millisecond, 3*time.Second))
+}
+
+// leavingConsumers cancels forwarded batches while their replies travel (S-38).
+func (f *fleet) leavingConsumers() {
+	at := f.other(f.ownerOf(0))
+	f.awaitStored(time.Minute, f.send(at, 0, 12))
+	c := at.newConsumer(0)
+	for range 6 {
+		c.partition = pick(f.w, 0, engine.AnyPartition)
+		q := c.question(time.Second)
+		q.count = 3
+		at.call("consume", time.Minute, func(eng *engine.Engine) {
+			leaver{at, f.w.Duration(0, 3*time.Millisecond)}.OnLeave(q.req.Cancel)
+			q.ask(eng)
+		})
+	}
+}
+
+// unsureProducer replaces a topic while a node is cut off. That node loses none of the messages
+// that it accepts afterwards.
+func (f *fleet) unsureProducer() {
+	spec, away := f.plan.Topics[0], f.anyNode()
+	defer f.isolate(away)()
+	if f.w.Chance(1, 2) {
+		f.purge(f.other(away), spec.Name)
+	} else if f.delete(f.other(away), spec.Name) {
+		f.create(f.other(away), spec)
+	}
+	for partition := range spec.Partitions {
+		f.send(away, int32(partition), 1)
+	}
+	f.e.Sleep(pick(f.w, 0, 5*time.Second))
+	if f.w.Chance(1, 3) {
+		away.m.PowerLoss()
+	}
+}
