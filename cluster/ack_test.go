@@ -140,7 +140,7 @@ func (c *leavingClient) OnLeave(fn func()) func() bool {
 	return func() bool { return true }
 }
 
-// FWD-09, FWD-12
+// FWD-09, FWD-12, Q-100
 func TestAckOfAClientThatLeft(t *testing.T) {
 	withAcks(t, 1, func(s *ackStory) {
 		h, client := s.leases(1, 2), &leavingClient{}

@@ -39,6 +39,7 @@ func TestDeadMark(t *testing.T) {
 		c.Leader().Machine.JumpWall(time.Hour)
 		c.Sleep(2 * time.Minute)
 		require.Equal(t, version, c.Quorum.State().Sequence(), "heartbeats and wall clocks change nothing")
+		require.Empty(t, clustertest.EventsOf[cluster.VerdictRefused](c.Leader()))
 
 		c.World.Net().Isolate(m.ID)
 		unsure := c.Await("doubt", time.Minute, func() bool { return !isSure(m) })

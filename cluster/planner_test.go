@@ -13,7 +13,7 @@ import (
 )
 
 // The planner ends for any cluster. Then draining members are empty, new members have their share,
-// and dead members have all their partitions.
+// and dead members have all their partitions.
 func TestPlannerSettles(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		store := metastore.NewQuorum().Open(env.OS(), nil)

@@ -56,7 +56,7 @@ func TestLeaderIsAskedBeforeNotFound(t *testing.T) {
 	})
 }
 
-// A member that is cut off, or that applies nothing, holds a delete up until it is unsure.
+// A member that is cut off, or that applies nothing, holds a delete up until it is unsure.
 func TestDeleteWaitsForAllMembers(t *testing.T) {
 	for _, cut := range []bool{true, false} {
 		clustertest.Run(t, clustertest.Config{}, func(c *clustertest.Cluster) {
