@@ -52,6 +52,7 @@ type Topic struct {
 	Owner         string          `json:"owner,omitempty"`
 	Role          string          `json:"role,omitempty"` // standalone, parent or child
 	Parent        string          `json:"parent,omitempty"`
+	FanoutDelayMs int64           `json:"fanout_delay_ms,omitempty"`
 	Children      []string        `json:"children,omitempty"`
 	SchemaVersion int             `json:"schema_version,omitempty"` // 0: none
 	Schema        json.RawMessage `json:"schema,omitempty"`
@@ -103,20 +104,6 @@ type SchemaVersion struct {
 	Schema  json.RawMessage `json:"schema"`
 }
 
-// Children lists the child topics of a parent. Each child gets a copy of the parent's messages.
-type Children struct {
-	Parent   string  `json:"parent"`
-	Children []Child `json:"children"`
-}
-
-// Child is one child topic.
-type Child struct {
-	Name        string `json:"name"`
-	DelayMs     int64  `json:"delay_ms"`     // how long copies are delayed
-	Lag         int64  `json:"lag_messages"` // messages of the parent that are not copied yet
-	LagComplete bool   `json:"lag_complete"` // Lag covers all partitions
-}
-
 // CreateTopic creates a topic. If a try has an unknown outcome and the topic exists at the next
 // try, CreateTopic returns [ErrExists] although it may have created the topic itself.
 func (c *Client) CreateTopic(ctx context.Context, spec TopicSpec) (t Topic, err error) {
@@ -144,11 +131,6 @@ func (c *Client) Topic(ctx context.Context, name string) (t Topic, err error) {
 // Schemas returns the history of a topic's schema.
 func (c *Client) Schemas(ctx context.Context, name string) (s Schemas, err error) {
 	return s, c.get(ctx, topicPath(name, "/schema"), "", &s)
-}
-
-// Children returns the child topics of a topic.
-func (c *Client) Children(ctx context.Context, name string) (k Children, err error) {
-	return k, c.get(ctx, topicPath(name, "/children"), "", &k)
 }
 
 // Topics returns the descriptions of all topics, ordered by name. PartitionStats is empty.

@@ -262,7 +262,6 @@ func TestContradictions(t *testing.T) {
 // Keys of features that this version lacks are refused, unless they have their default.
 func TestUnsupported(t *testing.T) {
 	for _, c := range []struct{ text, says string }{
-		{`{"fanout":{"linger_ms":26}}`, "does not support fan-out"},
 		{`{"remotes":{"allowed_ports":[443,8443]}}`, "does not support links to other clusters"},
 	} {
 		found := problems(t, file(c.text))

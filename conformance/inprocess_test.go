@@ -14,9 +14,8 @@ import (
 	"golang.org/x/crypto/bcrypt"
 
 	"narad/auth"
-	"narad/cluster"
-	"narad/engine"
 	"narad/metastore"
+	"narad/node"
 	"narad/schema"
 	"narad/server"
 )
@@ -26,7 +25,7 @@ func serve(t *testing.T, o server.Options) string { return serveNode(t, o, false
 
 func serveNode(t *testing.T, o server.Options, secured bool) string {
 	t.Helper()
-	e, err := engine.Open(t.TempDir(), engine.Options{})
+	e, err := node.Open(t.TempDir(), node.Options{})
 	require.NoError(t, err)
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
@@ -41,7 +40,8 @@ func serveNode(t *testing.T, o server.Options, secured bool) string {
 		require.NoError(t, e.Metastore().CreateUser(metastore.User{Name: auth.RootName, PasswordHash: hash, Root: true}))
 		o.Auth = server.NewAuth(a)
 	}
-	s := server.New(cluster.Alone(e), o)
+	o.Children = e.Fanout
+	s := server.New(e, o)
 	go func() { done <- s.Serve(ctx, ln) }()
 	t.Cleanup(func() {
 		cancel()

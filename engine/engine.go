@@ -64,6 +64,7 @@ type Engine struct {
 	retention   *retention
 	space       *diskspace.Watch
 	queueStates queueStates
+	logWatcher  atomic.Pointer[func(Key)]
 
 	mu     sync.Mutex // guards the fields below
 	topics map[string]*topic

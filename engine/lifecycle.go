@@ -37,7 +37,7 @@ func (e *Engine) CreateTopic(spec TopicSpec) (Topic, error) {
 	}
 	if e.opts.Cluster != nil {
 		return e.recordFirst("create", info.Name, func(Topic) (Topic, error) {
-			return info, e.meta.CreateWithSchema(info, spec.Schema)
+			return info, e.recordTopic(info, spec)
 		})
 	}
 	e.changing.Lock()
@@ -56,12 +56,19 @@ func (e *Engine) CreateTopic(spec TopicSpec) (Topic, error) {
 		e.dirs.TidyLater(info.Name)
 		return Topic{}, metaError("create", info.Name, err)
 	}
-	if err := e.meta.CreateWithSchema(info, spec.Schema); err != nil {
+	if err := e.recordTopic(info, spec); err != nil {
 		return Topic{}, e.failed("create", info.Name, pendingChange{info.ID, info.Name}, err)
 	}
 	e.emit(TopicCreated{info})
 	e.swapTopic(nil, newTopic(e, info, true))
 	return info, nil
+}
+
+func (e *Engine) recordTopic(info Topic, spec TopicSpec) error {
+	if spec.Tie != nil {
+		return e.meta.Propose(metastore.CreateChild(*spec.Tie, info, spec.Schema))
+	}
+	return e.meta.CreateWithSchema(info, spec.Schema)
 }
 
 // nameIsFree refuses a name that is taken, also one that differs only in case: on some file systems

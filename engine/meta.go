@@ -77,6 +77,8 @@ func metaError(doing, topic string, err error) error {
 		return err
 	case errors.Is(err, metastore.ErrExists), errors.As(err, &clash):
 		return fmt.Errorf("%w: %w", ErrTopicExists, err)
+	case errors.Is(err, metastore.ErrFamily):
+		return err
 	case errors.Is(err, metastore.ErrNotFound):
 		return fmt.Errorf("%w: %w", ErrTopicNotFound, err)
 	case errors.Is(err, metastore.ErrInvalid):

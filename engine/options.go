@@ -193,6 +193,8 @@ type TopicSpec struct {
 	Owner string
 	// first version of its schema, checked by the caller; nil for none
 	Schema json.RawMessage
+	// Tie makes the topic a child in the same step. Package fanout sets it.
+	Tie *metastore.Tie
 }
 
 func (s TopicSpec) withDefaults() TopicSpec {

@@ -121,7 +121,7 @@ func (p *partition) openLogLocked() (*segment.Log, error) {
 		return nil, err
 	}
 	p.expiry.Store(unknownExpiry)
-	o := segment.Options{Identity: p.identity(), Naming: p.queue.naming, Files: e.bounds, Cache: e.cache, SegmentBytes: e.opts.SegmentBytes, Codec: e.opts.Codec, Level: e.opts.CompressionLevel, OnAdvance: p.topic.notify, ResendFrom: e.settled}
+	o := segment.Options{Identity: p.identity(), Naming: p.queue.naming, Files: e.bounds, Cache: e.cache, SegmentBytes: e.opts.SegmentBytes, Codec: e.opts.Codec, Level: e.opts.CompressionLevel, OnAdvance: p.advanced, ResendFrom: e.settled}
 	if e.listening() {
 		o.Event = func(v segment.Event) { e.emit(Log{p.key, p.topic.info.ID, v}) }
 	}
@@ -143,6 +143,7 @@ func (p *partition) openLogLocked() (*segment.Log, error) {
 	defer p.queue.mu.Unlock()
 	p.log, p.dir = log, dir
 	p.topic.logs.set(p.index, log)
+	p.tellWatcher() // recovery may have found the records of a failed commit
 	return log, nil
 }
 

@@ -112,10 +112,15 @@ func (t *topic) choose(m *Message) int32 {
 	case m.Partition != AnyPartition:
 		return m.Partition
 	case len(m.Key) > 0:
-		h := fnv.New32a()
-		h.Write(m.Key)
-		return int32(h.Sum32() % n)
+		return PartitionOfKey(m.Key, int32(n))
 	default:
 		return int32(t.roundRobin.Add(1) % n)
 	}
+}
+
+// PartitionOfKey returns the partition for a key in a topic with this many partitions.
+func PartitionOfKey(key []byte, partitions int32) int32 {
+	h := fnv.New32a()
+	h.Write(key)
+	return int32(h.Sum32() % uint32(partitions))
 }

@@ -303,6 +303,8 @@ func (x *inspector) single(d vfs.Dir, info vfs.Info) (*Node, error) {
 		x.boundsFile(d, n, owner{})
 	case KindClean:
 		x.cleanMarkFile(d, n)
+	case KindCursors:
+		x.cursorFile(d, n)
 	case KindClock:
 		x.clockFile(d, n)
 	case KindLock:

@@ -48,6 +48,8 @@ func (x *inspector) partitionDirectory(d vfs.Dir, n *Node, entries []vfs.Info, o
 		case c.Kind == KindAhead:
 			ahead = c
 			x.aheadFile(d, c, o)
+		case c.Kind == KindCursors:
+			x.cursorFile(d, c)
 		case c.Kind == KindOffset:
 			offset = c
 			x.offsetFile(d, c)

@@ -1,6 +1,9 @@
 package inspect
 
-import "narad/ident"
+import (
+	"narad/ident"
+	"narad/internal/cursorfile"
+)
 
 // ReportVersion is the version of the report's structure. New fields do not change it.
 const ReportVersion = 1
@@ -98,6 +101,7 @@ const (
 	KindBounds       Kind = "log_bounds"
 	KindAhead        Kind = "consumer_ahead"
 	KindOffset       Kind = "consumer_offset"
+	KindCursors      Kind = "fanout_cursors"
 	KindIncarnation  Kind = "incarnation"
 	KindSnapshot     Kind = "metastore_snapshot"
 	KindJournal      Kind = "metastore_journal"
@@ -130,9 +134,10 @@ type Node struct {
 	ID         ident.Incarnation `json:"incarnation,omitempty"`
 	Metastore  *Metastore        `json:"metastore,omitempty"`
 
-	WALRecords []WALRecord `json:"wal_records,omitempty"`
-	Records    []LogRecord `json:"records,omitempty"`
-	Changes    []Change    `json:"changes,omitempty"`
+	Cursors    []cursorfile.Cursor `json:"fanout_cursors,omitempty"`
+	WALRecords []WALRecord         `json:"wal_records,omitempty"`
+	Records    []LogRecord         `json:"records,omitempty"`
+	Changes    []Change            `json:"changes,omitempty"`
 	// Withheld counts records or changes beyond Options.Limit.
 	Withheld int64 `json:"withheld,omitempty"`
 

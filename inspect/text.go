@@ -81,6 +81,7 @@ func visit(n *Node, depth int, look func(n *Node, depth int)) {
 var kindText = map[Kind]string{
 	KindWAL: "segment of the ingress log", KindCheckpoint: "checkpoint of the ingress log", KindNames: "names of the ingress log", KindLog: "segment of a partition's log",
 	KindAhead: "consumer state of a partition", KindOffset: "consumer state of a partition, for operators and older releases",
+	KindCursors:     "cursors of the children of a partition",
 	KindIncarnation: "incarnation of a topic", KindSnapshot: "snapshot of the metastore", KindJournal: "journal of the metastore",
 	KindIndex: "index of a log segment", KindBounds: "bounds of a partition's log", KindClean: "mark of a graceful stop", KindClock: "state of the wall clock", KindLock: "lock of a data directory", KindPassword: "password of the first user", KindLeftover: "leftover", KindOther: "file of another release",
 }

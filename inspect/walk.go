@@ -13,6 +13,7 @@ import (
 	"narad/ident"
 	"narad/internal/agemark"
 	"narad/internal/cleanmark"
+	"narad/internal/cursorfile"
 	"narad/metastore"
 	"narad/segment"
 	"narad/vfs"
@@ -106,6 +107,8 @@ func kindOfFile(name string) Kind {
 		return KindAhead
 	case offsetName:
 		return KindOffset
+	case cursorfile.Name:
+		return KindCursors
 	case incarnationName:
 		return KindIncarnation
 	case metastore.SnapshotFile:

@@ -2,16 +2,21 @@
 // the simulated worlds open the same [Node].
 package node
 
-import "narad/cluster"
+import (
+	"narad/cluster"
+	"narad/cluster/fanout"
+)
 
 // Options configure a node.
 type Options struct {
 	cluster.Options
+	Fanout fanout.Settings
 }
 
 // Node is a running node. Any task may call its methods.
 type Node struct {
 	*cluster.Node
+	Fanout *fanout.Fanout
 }
 
 // Open opens the data directory and starts all tasks. It waits for no other node.
@@ -21,6 +26,16 @@ func Open(dir string, o Options) (*Node, error) {
 		return nil, err
 	}
 	n := &Node{Node: member}
+	n.Fanout = fanout.Start(fanout.Options{
+		Settings: o.Fanout, Env: member.Env(), Engine: member.Engine, Calls: member.Calls(),
+		Node: member.ID(), Volume: member.Volume(), CreateTopic: member.CreateTopic,
+	})
 	member.Start()
 	return n, nil
+}
+
+// Close stops gracefully.
+func (n *Node) Close() error {
+	n.Fanout.Close()
+	return n.Node.Close()
 }

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"narad/cluster/fanout"
 	"narad/committer"
 	"narad/engine"
 	"narad/ident"
@@ -123,6 +124,8 @@ func everyOne(v engine.Event) bool {
 	switch v := v.(type) {
 	case engine.CorruptSkipped, engine.FrontierJumped, engine.FrontierClamped, engine.PartitionRefused, engine.TopicRefused:
 		return true
+	case fanout.Dropped:
+		return true
 	case engine.WAL:
 		_, damaged := v.Event.(wal.Damaged)
 		return damaged
@@ -138,6 +141,8 @@ func lineOf(v engine.Event) (level slog.Level, text string, attrs []any) {
 		return v.level, v.text, v.attrs
 	case engine.WAL:
 		return walLine(v.Event)
+	case fanout.Dropped, fanout.Stalled, fanout.CursorsFailed:
+		return childLine(v)
 	case engine.Log:
 		return logLine(v.Key, v.Event)
 	case engine.Consumer:

@@ -59,6 +59,7 @@ type Observer struct {
 	debug    bool    // events of every message are logged
 	trace    *tracer // nil: off
 	rates    *rates
+	children *childCollector
 	fresh    freshViews
 
 	engine   atomic.Pointer[engine.Engine]
@@ -102,6 +103,8 @@ func New(c Config) (*Observer, error) {
 	o.debug = o.log.debug()
 	o.rates = newRates(o)
 	o.vitals.o = o
+	o.children = newChildCollector()
+	o.registry.MustRegister(o.children)
 	o.registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	o.registry.MustRegister(o.node.collectors...)
 	o.registry.MustRegister(&topicCollector{o}, &vitalsCollector{o}, &requestCollector{&o.requests})

@@ -42,6 +42,7 @@ func (o *Observer) newLoops(e *engine.Engine) []*loop {
 		{name: "inventory", every: o.config.poll, limit: sourceLimit, o: o, sources: []*source{
 			{name: "ages", read: func(ctx context.Context) error { return v.ages(ctx, e) }},
 			{name: "closed_partitions", read: func(ctx context.Context) error { return v.learn(ctx, e) }},
+			{name: "children", read: func(context.Context) error { o.children.poll(); return nil }},
 			{name: "data_dir", read: func(context.Context) error { return v.walk() }},
 		}},
 	}

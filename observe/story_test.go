@@ -17,6 +17,7 @@ import (
 	dto "github.com/prometheus/client_model/go"
 	"github.com/stretchr/testify/require"
 
+	"narad/cluster/fanout"
 	"narad/committer"
 	"narad/engine"
 	"narad/ident"
@@ -79,7 +80,19 @@ func story(t *testing.T) *rig {
 	r.poll()
 	r.poll() // learned by the first round
 	r.o.node.boot.Set(0.1)
+	childStory(r.o)
 	return r
+}
+
+// childStory tells of a delay child that is late and has lost records.
+func childStory(o *Observer) {
+	cursor := fanout.Cursor{Parent: engine.Address{Topic: "parent"}, Child: "audit"}
+	o.ListenChildren(fanout.Copied{Cursor: cursor, From: 0, Below: 4, Bytes: 40})
+	o.ListenChildren(fanout.Dropped{Cursor: cursor, From: 4, Below: 7, Records: 2})
+	child := fanout.Child{Parent: "parent", Partitions: []fanout.Progress{{Of: &fanout.Partition{End: 10}}}}
+	child.Child, child.DelayMs = "audit", 1000
+	child.Partitions[0].Next, child.Partitions[0].AgeMs = 7, 2500
+	o.children.polled = []fanout.Child{child}
 }
 
 func gather(t *testing.T, r *rig) map[string]*dto.MetricFamily {
@@ -142,6 +155,10 @@ func TestMetricsAreWhatIsDocumented(t *testing.T) {
 		value  float64
 	}{
 		{"narad_messages_produced_total", "partition=1 topic=orders", 5},
+		{"narad_fanout_committed_total", "child=audit parent=parent", 4},
+		{"narad_fanout_child_dropped_messages", "child=audit parent=parent", 2},
+		{"narad_fanout_lag_messages", "child=audit parent=parent partition=0", 3},
+		{"narad_fanout_due_lag_seconds", "child=audit parent=parent partition=0", 1.5},
 		{"narad_bytes_produced_total", "partition=1 topic=orders", 5 * 12},
 		{"narad_messages_consumed_total", "partition=1 topic=orders", 4},
 		{"narad_messages_acked_total", "partition=1 topic=orders", 2},

@@ -69,6 +69,9 @@ func (x *exchange) batchParams() (coding, error) {
 // storeBatch makes the second pass over the messages, with the checks that need the topic. It then
 // stores them in the incarnation of the topic for which they were checked.
 func (s *Server) storeBatch(x *exchange, messages []engine.Message) error {
+	if err := s.refuseDirect(x.topic); err != nil {
+		return err
+	}
 	for {
 		t, err := s.queue.Topic(x.topic)
 		if err != nil {

@@ -3,35 +3,35 @@ package server
 import (
 	"errors"
 	"net/http"
+	"strings"
+	"time"
+	"unicode"
 
-	"narad/ident"
+	"narad/engine"
 	"narad/metastore"
 )
 
-// Topics of this server have no children. The routes exist with their final rights and refusals:
-// the list is empty, a child is never found, and attaching one is 501.
-
 var (
-	errNoFanout = &Error{Status: http.StatusNotImplemented, Text: "topics cannot have children on this server"}
-	errOwnChild = badRequest("a topic cannot be its own child")
-	errNoChild  = &Error{Status: http.StatusNotFound, Text: "no such child"}
+	errNoFanout   = &Error{Status: http.StatusNotImplemented, Text: "topics cannot have children on this server"}
+	errOwnChild   = badRequest("a topic cannot be its own child")
+	errNotBlocked = &Error{Status: http.StatusConflict, Text: "no record blocks this child"}
 )
 
 func (s *Server) childRoutes() []route {
 	return []route{
-		{"POST /v1/topics/{topic}/children", s.attachChild},
+		{"POST /v1/topics/{topic}/children", s.patient(s.attachChild)},
 		{"GET /v1/topics/{topic}/children", s.listChildren},
 		{"DELETE /v1/topics/{topic}/children/{child}", s.detachChild},
-		{"POST /v1/topics/{topic}/children/{child}/pause", s.changeChild},
-		{"POST /v1/topics/{topic}/children/{child}/resume", s.changeChild},
-		{"POST /v1/topics/{topic}/children/{child}/skip", s.changeChild},
+		{"POST /v1/topics/{topic}/children/{child}/pause", s.pauseChild},
+		{"POST /v1/topics/{topic}/children/{child}/resume", s.resumeChild},
+		{"POST /v1/topics/{topic}/children/{child}/skip", s.skipRecord},
 	}
 }
 
 // attachRequest is the body of POST /v1/topics/{topic}/children.
 type attachRequest struct {
 	Child       string  `json:"child"`
-	DelayMs     *int64  `json:"delay_ms"`
+	DelayMs     int64   `json:"delay_ms"`
 	Remote      string  `json:"remote"`
 	RemoteTopic *string `json:"remote_topic"`
 	From        *string `json:"from"`
@@ -40,24 +40,39 @@ type attachRequest struct {
 }
 
 // delayMax is the longest delay of a child: a year.
-const delayMax = 31_536_000_000
+const delayMax = metastore.DelayMsMax
 
-func (s *Server) attachChild(x *exchange) error {
+// childRequest decodes the body of a route for children. These routes answer 400 instead of 413.
+func (x *exchange) childRequest(into any) error {
 	body, err := x.body(bodyMax)
-	if err != nil {
-		if errors.Is(err, errBodyTooLarge) { // this route answers 400 instead of 413
-			return badf("%s", err)
-		}
+	if errors.Is(err, errBodyTooLarge) {
+		return badf("%s", err)
+	}
+	if err != nil || len(body) == 0 {
 		return err
 	}
+	return decodeStrict(body, into)
+}
+
+// managed returns a topic if the user may manage it.
+func (x *exchange) managed(name string) (engine.Topic, error) {
+	t, err := x.s.queue.Topic(name)
+	if err != nil {
+		return t, err
+	}
+	return t, x.may(ActionManage, t.Name, t.Owner)
+}
+
+func (s *Server) attachChild(x *exchange) error {
 	var req attachRequest
-	if err := decodeStrict(body, &req); err != nil {
+	if err := x.childRequest(&req); err != nil {
 		return err
 	}
 	if err := req.check(x.topic); err != nil {
 		return err
 	}
-	if _, err := x.found(ActionManage); err != nil {
+	parent, err := x.managed(x.topic)
+	if err != nil {
 		return err
 	}
 	if req.Remote != "" {
@@ -66,14 +81,17 @@ func (s *Server) attachChild(x *exchange) error {
 		}
 		return errNoFanout
 	}
-	child, err := s.queue.Topic(req.Child)
+	child, err := x.managed(req.Child)
 	if err != nil {
 		return err
 	}
-	if err := x.may(ActionManage, child.Name, child.Owner); err != nil {
+	if s.opts.Children == nil {
+		return errNoFanout
+	}
+	if err := s.opts.Children.Attach(parent, child, req.DelayMs); err != nil {
 		return err
 	}
-	return errNoFanout
+	return x.value(http.StatusOK, s.topicBodyOf(&parent))
 }
 
 func (q *attachRequest) check(parent string) error {
@@ -82,8 +100,8 @@ func (q *attachRequest) check(parent string) error {
 		return badf("child is missing")
 	case q.Child == parent && q.Remote == "":
 		return errOwnChild
-	case q.DelayMs != nil && (*q.DelayMs < 0 || *q.DelayMs > delayMax):
-		return badf("delay_ms is %d, allowed are 0 to %d", *q.DelayMs, int64(delayMax))
+	case q.DelayMs < 0 || q.DelayMs > delayMax:
+		return badf("delay_ms is %d, allowed are 0 to %d", q.DelayMs, int64(delayMax))
 	case q.Remote == "" && (q.RemoteTopic != nil || q.From != nil || q.Lanes != nil || q.DryRun != nil):
 		return badf("remote_topic, from, lanes and dry_run go with remote")
 	}
@@ -93,39 +111,112 @@ func (q *attachRequest) check(parent string) error {
 	return nil
 }
 
-func (s *Server) listChildren(x *exchange) error {
-	if _, err := x.flagParam("partitions"); err != nil {
-		return err
-	}
-	t, err := x.found(ActionRead)
-	if err != nil {
-		return err
-	}
-	return x.value(http.StatusOK, struct {
-		Parent   string            `json:"parent"`
-		ParentID ident.Incarnation `json:"parent_id"`
-		Children []string          `json:"children"`
-	}{t.Name, t.ID, []string{}})
-}
-
+// detachChild ends a link. Like an attach, that needs rights on both topics.
 func (s *Server) detachChild(x *exchange) error {
 	if _, err := x.flagParam("force"); err != nil {
 		return err
 	}
-	if _, err := x.found(ActionManage); err != nil {
+	child := x.r.PathValue("child")
+	parent, err := x.managed(x.topic)
+	if err == nil {
+		_, err = x.managed(child)
+	}
+	if err != nil {
 		return err
 	}
-	return errNoChild
+	if s.opts.Children == nil {
+		return metastore.ErrNotAttached
+	}
+	if err := s.opts.Children.Detach(parent, child); err != nil {
+		return err
+	}
+	return x.noContent()
 }
 
-// changeChild answers requests that exist for remote children only. Only administrators may send
-// them.
-func (s *Server) changeChild(x *exchange) error {
+// operated decodes a request that only administrators may send, and returns the parent.
+func (s *Server) operated(x *exchange, request any) (engine.Topic, error) {
 	if err := x.may(ActionAdmin, "", ""); err != nil {
+		return engine.Topic{}, err
+	}
+	if err := x.childRequest(request); err != nil {
+		return engine.Topic{}, err
+	}
+	parent, err := s.queue.Topic(x.topic)
+	if err == nil && s.opts.Children == nil {
+		err = metastore.ErrNotAttached
+	}
+	return parent, err
+}
+
+func (s *Server) pauseChild(x *exchange) error {
+	var req struct {
+		Reason string `json:"reason"`
+	}
+	parent, err := s.operated(x, &req)
+	if err != nil {
 		return err
 	}
-	if _, err := s.queue.Topic(x.topic); err != nil {
+	unprintable := func(r rune) bool { return !unicode.IsPrint(r) }
+	if len(req.Reason) > metastore.PauseReasonMax || strings.ContainsFunc(req.Reason, unprintable) {
+		return badf("reason must be at most %d bytes of printable text", metastore.PauseReasonMax)
+	}
+	return s.setPause(x, parent, metastore.Pause{
+		Paused: true, Reason: req.Reason, By: x.user, AtMs: time.Now().UnixMilli(),
+	})
+}
+
+func (s *Server) resumeChild(x *exchange) error {
+	var req struct {
+		AcceptTarget bool `json:"accept_target"` // matters for a remote child only
+	}
+	parent, err := s.operated(x, &req)
+	if err != nil {
 		return err
 	}
-	return errNoChild
+	return s.setPause(x, parent, metastore.Pause{})
+}
+
+// setPause pauses or resumes a link, and answers with the child.
+func (s *Server) setPause(x *exchange, parent engine.Topic, pause metastore.Pause) error {
+	name := x.r.PathValue("child")
+	if err := s.opts.Children.SetPause(parent, name, pause); err != nil {
+		return err
+	}
+	child, err := s.queue.Topic(name)
+	if err != nil {
+		return err
+	}
+	return x.value(http.StatusOK, s.topicBodyOf(&child))
+}
+
+// skipRecord gives up a record that a child refuses. A topic of this cluster refuses none.
+func (s *Server) skipRecord(x *exchange) error {
+	var req struct {
+		Partition *int32 `json:"partition"`
+		Offset    *int64 `json:"offset"`
+	}
+	parent, err := s.operated(x, &req)
+	if err != nil {
+		return err
+	}
+	if _, ok := s.queue.Metastore().State().Link(parent.Name, x.r.PathValue("child")); !ok {
+		return metastore.ErrNotAttached
+	}
+	return errNotBlocked
+}
+
+// refuseDirect refuses a produce to a delay child, because the message would come without delay.
+func (s *Server) refuseDirect(topic string) error {
+	state := s.queue.Metastore().State()
+	parent := state.Parent(topic)
+	if parent == "" {
+		return nil
+	}
+	if link, _ := state.Link(parent, topic); link.DelayMs == 0 {
+		return nil
+	}
+	if s.opts.Observer != nil {
+		s.opts.Observer.ProduceRefused(topic, "delayed_child")
+	}
+	return &Error{Status: http.StatusConflict, Text: topic + " is a delay child; produce to " + parent}
 }

@@ -21,7 +21,7 @@ type topicBody struct {
 	MaxAckedAhead int32             `json:"max_acked_ahead_per_partition"`
 	CreatedAt     int64             `json:"created_at"` // Unix seconds
 	Owner         string            `json:"owner,omitempty"`
-	Role          string            `json:"role,omitempty"`
+	familyBody
 }
 
 // describedBody is a topic with its partitions and its schema.
@@ -61,13 +61,11 @@ type backlogBody struct {
 	OldestAgeMs int64 `json:"oldest_unconsumed_age_ms,omitempty"`
 }
 
-// roleStandalone is the only role while topics have no children.
-const roleStandalone = "standalone"
-
-func newTopicBody(t *engine.Topic, role string) topicBody {
+func (s *Server) topicBodyOf(t *engine.Topic) topicBody {
 	return topicBody{
 		Name: t.Name, ID: t.ID, Partitions: t.Partitions, RetentionMs: t.RetentionMs, VisibilityMs: t.VisibilityMs,
-		MaxInFlight: t.MaxInFlight, MaxAckedAhead: t.MaxAckedAhead, CreatedAt: t.CreatedAt, Owner: t.Owner, Role: role,
+		MaxInFlight: t.MaxInFlight, MaxAckedAhead: t.MaxAckedAhead, CreatedAt: t.CreatedAt, Owner: t.Owner,
+		familyBody: familyOf(s.queue.Metastore().State(), t.Name),
 	}
 }
 
@@ -88,7 +86,7 @@ func (s *Server) getTopic(x *exchange) error {
 	if err != nil {
 		return err
 	}
-	body := describedBody{topicBody: newTopicBody(&view.Topic, roleStandalone), Consumers: view.Waiting}
+	body := describedBody{topicBody: s.topicBodyOf(&view.Topic), Consumers: view.Waiting}
 	for i := range view.Partitions {
 		stat := s.statOf(&view.Partitions[i])
 		body.Partial = body.Partial || stat.Status != statusOK

@@ -49,5 +49,6 @@
 //	consume.go, message.go, ack.go       consume and replay; wire form of a message; acks
 //	topics.go, describe.go, patch.go     topics
 //	schema.go, auth.go, users.go         schemas and users
+//	family.go                            parents and children in answers
 //	children.go, cluster.go, health.go   children; cluster; health, metrics, status page
 package server

@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"time"
 
+	"narad/cluster/fanout"
 	"narad/engine"
 	"narad/metastore"
 )
@@ -91,11 +92,16 @@ func metastoreStatus(err error) int {
 		return http.StatusServiceUnavailable
 	case errors.As(err, &clash), errors.Is(err, metastore.ErrExists), errors.Is(err, metastore.ErrUserExists),
 		errors.Is(err, metastore.ErrSchemaConflict), errors.Is(err, metastore.ErrSchemaBudget),
+		errors.Is(err, metastore.ErrFamily),
 		errors.Is(err, metastore.ErrOlderMember):
 		return http.StatusConflict
 	case errors.Is(err, metastore.ErrNotFound), errors.Is(err, metastore.ErrUserNotFound),
 		errors.Is(err, metastore.ErrMemberNotFound):
 		return http.StatusNotFound
+	case errors.Is(err, metastore.ErrNotAttached):
+		return http.StatusNotFound
+	case errors.Is(err, fanout.ErrNoAttachPoint):
+		return http.StatusServiceUnavailable
 	case errors.Is(err, metastore.ErrInvalid):
 		return http.StatusBadRequest
 	}

@@ -54,7 +54,7 @@ func (s *Server) patchTopic(x *exchange) error {
 			return err
 		}
 	}
-	return x.value(http.StatusOK, newTopicBody(&t, roleStandalone))
+	return x.value(http.StatusOK, s.topicBodyOf(&t))
 }
 
 // steps returns the changes before the schema, in groups. It first checks the form of all

@@ -48,6 +48,9 @@ func (x *exchange) worthReading() error {
 // store checks a message against the schema of its topic. It then stores the message in the
 // incarnation of the topic for which it was checked.
 func (s *Server) store(x *exchange, m *engine.Message) error {
+	if err := s.refuseDirect(m.Topic); err != nil {
+		return err
+	}
 	if s.opts.Schemas == nil || len(m.Payload) == 0 { // the engine refuses an empty payload
 		return s.queue.Produce(*m)
 	}

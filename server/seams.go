@@ -66,8 +66,8 @@ type Observer interface {
 	Finished(Request)
 	// Waited reports the end of a consume.
 	Waited(topic string, outcome WaitOutcome, took time.Duration)
-	// ProduceRefused reports a message that a rule of its topic refused. The only reason so far is
-	// "schema".
+	// ProduceRefused reports a message that a rule of its topic refused. The reason is "schema",
+	// "delayed_child" or "remote_child".
 	ProduceRefused(topic, reason string)
 	// BatchBodyRefused reports a batch that was refused because other bodies use all the memory.
 	BatchBodyRefused()

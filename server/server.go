@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"narad/cluster/fanout"
 	"narad/engine"
 	"narad/internal/plainhttp"
 )
@@ -56,6 +57,7 @@ type Options struct {
 	// Other parts of the node. Nil turns each off.
 	Auth     Auth
 	Schemas  Schemas
+	Children *fanout.Fanout
 	Observer Observer
 	// Metrics serves /metrics. It needs credentials, unless MetricsOpen is set. With MetricsAway
 	// this listener does not serve it, because [Server.OpsHandler] has a listener of its own.

@@ -36,7 +36,7 @@ type createRequest struct {
 	Owner         json.RawMessage `json:"owner"` // ignored
 	Schema        json.RawMessage `json:"schema"`
 	Parent        *string         `json:"parent"`
-	FanoutDelayMs *int64          `json:"fanout_delay_ms"`
+	FanoutDelayMs int64           `json:"fanout_delay_ms"`
 }
 
 func (s *Server) createTopic(x *exchange) error {
@@ -64,18 +64,19 @@ func (s *Server) createTopic(x *exchange) error {
 	if spec.Schema, err = s.firstSchema(x, &req); err != nil {
 		return err
 	}
-	if err := s.refuseParent(x, &req); err != nil {
-		return err
-	}
 	spec.Owner = x.user
-	t, err := s.queue.CreateTopic(spec)
+	t, err := s.create(x, &req, spec)
 	if errors.Is(err, metastore.ErrUserNotFound) { // the user was just deleted
 		return errForbidden
 	}
 	if err != nil {
 		return err
 	}
-	return x.value(http.StatusCreated, newTopicBody(&t, "")) // this answer has no role
+	answer := s.topicBodyOf(&t)
+	if !req.hasParent() {
+		answer.familyBody = familyBody{} // this answer has no role
+	}
+	return x.value(http.StatusCreated, answer)
 }
 
 // firstSchema returns the schema of a new topic, or nil.
@@ -91,11 +92,7 @@ func (s *Server) firstSchema(x *exchange, req *createRequest) (json.RawMessage, 
 
 // checkParent refuses an invalid parent or delay.
 func (q *createRequest) checkParent() error {
-	delay := int64(0)
-	if q.FanoutDelayMs != nil {
-		delay = *q.FanoutDelayMs
-	}
-	switch {
+	switch delay := q.FanoutDelayMs; {
 	case delay < 0 || delay > delayMax:
 		return badf("fanout_delay_ms is %d, allowed are 0 to %d", delay, int64(delayMax))
 	case !q.hasParent() && delay != 0:
@@ -113,19 +110,22 @@ func (q *createRequest) checkParent() error {
 
 func (q *createRequest) hasParent() bool { return q.Parent != nil && *q.Parent != "" }
 
-// refuseParent answers a request for a topic with a parent, which this server does not support.
-func (s *Server) refuseParent(x *exchange, req *createRequest) error {
+// create creates the topic of a request, as a child if the request names a parent.
+func (s *Server) create(x *exchange, req *createRequest, spec engine.TopicSpec) (engine.Topic, error) {
 	if !req.hasParent() {
-		return nil
+		return s.queue.CreateTopic(spec)
 	}
-	parent, err := s.queue.Topic(*req.Parent)
+	parent, err := x.managed(*req.Parent)
 	if err != nil {
-		return err
+		return engine.Topic{}, err
 	}
-	if err := x.may(ActionManage, parent.Name, parent.Owner); err != nil {
-		return err
+	if s.opts.Children == nil {
+		return engine.Topic{}, errNoFanout
 	}
-	return errNoFanout
+	if req.Partitions == nil {
+		spec.Partitions = int(parent.Partitions)
+	}
+	return s.opts.Children.Create(parent, spec, req.FanoutDelayMs)
 }
 
 // decodeStrict decodes one JSON value. It refuses unknown fields, and anything behind the value.
@@ -224,7 +224,7 @@ func (s *Server) listTopics(x *exchange) error {
 	}
 	for i := range topics {
 		if t := &topics[i]; x.may(ActionRead, t.Name, t.Owner) == nil {
-			page.Topics = append(page.Topics, newTopicBody(t, roleStandalone))
+			page.Topics = append(page.Topics, s.topicBodyOf(t))
 		}
 	}
 	return x.value(http.StatusOK, page)

@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/cluster"
+	"narad/cluster/fanout"
 	"narad/engine"
 	"narad/env"
 	"narad/node"
@@ -135,6 +136,7 @@ func (m *Member) Start() {
 		o.Engine.Env, o.Store, o.Net = e, m.store, m.Machine.Net()
 		o.Engine.Listener = func(v engine.Event) { m.Events = append(m.Events, v) }
 		o.Listener = func(v cluster.Event) { m.Events = append(m.Events, v) }
+		o.Fanout.Event = func(v fanout.Event) { m.Events = append(m.Events, v) }
 		if c.config.Options != nil {
 			c.config.Options(m, &o)
 		}

@@ -13,8 +13,7 @@ import (
 	"narad/client"
 )
 
-// childCommands returns the commands for child topics, which get a copy of a parent's messages. A
-// server without this feature answers 501, and the command prints that answer.
+// childCommands returns the commands for child topics, which get a copy of a parent's messages.
 func (a *app) childCommands() []*cobra.Command {
 	return []*cobra.Command{
 		a.attachCommand(), a.detachCommand(), a.childrenCommand(), a.pauseCommand(), a.resumeCommand(),
@@ -140,13 +139,13 @@ func (a *app) childrenCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			t := a.table("CHILD", "DELAY", "LAG")
+			t := a.table("CHILD", "DELAY", "LAG", "DROPPED", "STATE")
 			for _, child := range k.Children {
 				lag := fmt.Sprint(child.Lag)
 				if !child.LagComplete {
 					lag += " or more"
 				}
-				t.row(child.Name, millis(child.DelayMs), lag)
+				t.row(child.Name, millis(child.DelayMs), lag, fmt.Sprint(child.Dropped), child.State)
 			}
 			return t.flush()
 		},
@@ -159,7 +158,7 @@ func (a *app) childrenCommand() *cobra.Command {
 func (a *app) pauseCommand() *cobra.Command {
 	var reason string
 	cmd := &cobra.Command{
-		Use: "pause PARENT CHILD", Short: "Pause copying to another cluster",
+		Use: "pause PARENT CHILD", Short: "Pause copying to a child topic",
 		Args: args(2, 2, "a parent and a child"),
 		RunE: func(cmd *cobra.Command, names []string) error {
 			body := map[string]any{"reason": reason}
@@ -173,7 +172,7 @@ func (a *app) pauseCommand() *cobra.Command {
 func (a *app) resumeCommand() *cobra.Command {
 	var accept bool
 	cmd := &cobra.Command{
-		Use: "resume PARENT CHILD", Short: "Resume copying to another cluster",
+		Use: "resume PARENT CHILD", Short: "Resume copying to a child topic",
 		Args: args(2, 2, "a parent and a child"),
 		RunE: func(cmd *cobra.Command, names []string) error {
 			body := map[string]any{"accept_target": accept}

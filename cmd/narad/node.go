@@ -184,12 +184,14 @@ func (n *daemon) openBroker() (err error) {
 	n.onClose("the data directory was not closed cleanly, so acked messages may be delivered again",
 		n.broker.Close)
 	n.observePeers()
+	n.observer.WatchChildren(n.broker.Fanout)
 	n.observer.Start(n.broker.Engine)
 	return nil
 }
 
 func (n *daemon) openServer() error {
 	o := n.serverOptions()
+	o.Children = n.broker.Fanout
 	o.Schemas = server.NewSchemas(n.meta, schema.NewChecker(schema.CheckerOptions{Observer: n.observer}))
 	if n.users != nil {
 		o.Auth = server.NewAuth(n.users)

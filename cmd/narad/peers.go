@@ -6,6 +6,7 @@ import (
 	"runtime"
 	"time"
 
+	"narad/cluster/fanout"
 	"narad/cluster/tcp"
 	"narad/metastore/raft"
 	"narad/node"
@@ -68,6 +69,11 @@ func (n *daemon) refuseLoneMember() error {
 func (n *daemon) nodeOptions() node.Options {
 	var o node.Options
 	o.Engine = n.engineOptions()
+	o.Fanout = fanout.Settings{
+		BatchRecords: n.config.Fanout.MaxBatchRecords, BatchBytes: n.config.Fanout.MaxBatchBytes,
+		Linger: time.Duration(orNegative(n.config.Fanout.LingerMs)) * time.Millisecond,
+		Event:  n.observer.ListenChildren,
+	}
 	o.Store = n.meta
 	o.Listener = n.observer.ListenCluster
 	if c := n.config.Cluster; !c.Lone() {

@@ -16,6 +16,7 @@ import (
 var simulated = []string{
 	"cluster",
 	"cluster/consume",
+	"cluster/fanout",
 	"cluster/rpc",
 	"cluster/wire",
 	"committer",

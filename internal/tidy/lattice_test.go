@@ -41,15 +41,17 @@ vfs < engine/openfiles # descriptors are counted, whatever the files hold
 vfs < internal/jsonfile # a format of small files, whatever they hold
 engine/event, engine/age, internal/jsonfile < engine/topicdir # directories follow the metastore, and know no request
 dispatch, waitqueue, engine/topicdir, engine/diskspace, engine/age, engine/openfiles < engine # the engine runs inside the simulator: no socket, no simulator, no front
-wal, segment, committer, metastore, internal/cleanmark, internal/agemark < inspect # files are read without a broker, in the words of their owners; it runs nothing
+metastore, internal/jsonfile < internal/cursorfile # the bytes of one small file
+internal/cursorfile, wal, segment, committer, metastore, internal/cleanmark, internal/agemark < inspect # files are read without a broker, in the words of their owners; it runs nothing
 segment < cluster/wire # bytes between nodes are fuzzed without any world
 env, cluster/wire < cluster/rpc # calls know no queue and no socket, so both worlds run them
 env < cluster/tcp # sockets and TLS carry bytes; the simulator replaces only this
 engine, cluster/rpc < cluster/consume # consumers need owners and calls, and nothing else of a node
+engine, cluster/rpc, internal/cursorfile < cluster/fanout # children need logs and calls; a sink hides other clusters
 cluster/consume < cluster # nodes meet above the engine of each; the front is above both
 NONE < internal/buffers # memory to use again, whoever uses it
 internal/buffers < internal/plainhttp # a faster net/http: it knows handlers and time-outs, and no queue
-cluster < node # the parts of a broker meet in one place, for the program and for worlds
+cluster, cluster/fanout < node # the parts of a broker meet in one place, for the program and for worlds
 node, sim/quorum < cluster/clustertest # a cluster for tests knows no checker
 node, schema, auth, internal/plainhttp < server # a front is thin and real: nothing of the simulator is in production
 server < observe # it hears the engine and the server; neither knows who listens

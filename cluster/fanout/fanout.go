@@ -1,0 +1,163 @@
+package fanout
+
+import (
+	"cmp"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"narad/cluster/rpc"
+	"narad/engine"
+	"narad/env"
+	"narad/ident"
+	"narad/metastore"
+)
+
+// Settings are the choices of an operator.
+type Settings struct {
+	BatchRecords int // the most records that a worker reads at once; default 4096
+	BatchBytes   int // a batch ends with the record that reaches this size; default 4 MiB
+	// Linger is the least time between two batches that are not full. Default 25 ms; negative: none.
+	Linger time.Duration
+	// Remote makes the sinks of children in other clusters. It may be nil.
+	Remote NewSink
+	// Event hears each [Event]. It must not block, and may be nil.
+	Event func(Event)
+}
+
+// Options connect fan-out to the other parts of its node.
+type Options struct {
+	Settings
+	Env    *env.Env
+	Engine *engine.Engine
+	// Calls reaches the other nodes, and must not serve yet. It is nil on a lone node.
+	Calls        *rpc.Endpoint
+	Node, Volume string // of this node in a cluster
+	// CreateTopic creates a topic. Default: that method of the engine.
+	CreateTopic func(engine.TopicSpec) (engine.Topic, error)
+}
+
+// Fanout is the part of one node in all links. Any task may call its methods.
+type Fanout struct {
+	opts   Options
+	env    *env.Env
+	engine *engine.Engine
+	store  metastore.Store
+	inbox  inbox
+	turns  *turns
+
+	loop    *env.Loop
+	unwatch func()
+	running []*feed // belongs to the loop
+	// the same by partition, for the commits of the engine; replaced, never changed
+	feeds atomic.Pointer[map[ident.Key]*feed]
+}
+
+// Start begins to feed the children of the partitions that this node owns.
+func Start(o Options) *Fanout {
+	o.BatchRecords, o.BatchBytes = cmp.Or(o.BatchRecords, 4096), cmp.Or(o.BatchBytes, 4<<20)
+	o.Linger = max(cmp.Or(o.Linger, 25*time.Millisecond), 0)
+	if o.Event == nil {
+		o.Event = func(Event) {}
+	}
+	if o.CreateTopic == nil {
+		o.CreateTopic = o.Engine.CreateTopic
+	}
+	f := &Fanout{
+		opts: o, env: o.Env, engine: o.Engine, store: o.Engine.Metastore(),
+		turns: newTurns(o.Env), loop: o.Env.NewLoop(),
+	}
+	f.inbox.fanout = f
+	f.feeds.Store(new(map[ident.Key]*feed))
+	if o.Calls != nil {
+		f.inbox.serve(o.Calls)
+		f.serveSurveys(o.Calls)
+	}
+	f.engine.WatchLogs(f.logAdvanced)
+	f.unwatch = f.store.Watch(f.loop.Wake)
+	f.loop.Start("fan-out", f.follow)
+	return f
+}
+
+// Close stops all workers and writes their cursors. Call it before the engine closes.
+func (f *Fanout) Close() {
+	f.unwatch()
+	f.loop.Stop()
+	f.stopFeeds(func(*feed) bool { return true })
+}
+
+func (f *Fanout) feedOf(k ident.Key) *feed { return (*f.feeds.Load())[k] }
+
+func (f *Fanout) logAdvanced(k ident.Key) {
+	if d := f.feedOf(k); d != nil {
+		d.loop.Wake()
+	}
+}
+
+// follow makes one feed run for each partition of a parent that is here.
+func (f *Fanout) follow() env.Instant {
+	state := f.store.State()
+	f.stopFeeds(func(d *feed) bool {
+		return !d.current(state) || len(state.Children(d.at.Topic)) == 0
+	})
+	feeds := make(map[ident.Key]*feed)
+	for _, d := range f.running {
+		feeds[keyOf(d.at)] = d
+	}
+	for _, name := range state.TopicNames() {
+		if len(state.Children(name)) == 0 {
+			continue
+		}
+		for _, at := range f.partitionsHere(state, name) {
+			if feeds[keyOf(at)] == nil {
+				d := startFeed(f, at, assignmentOf(state, keyOf(at)))
+				f.running, feeds[keyOf(at)] = append(f.running, d), d
+			}
+		}
+	}
+	f.feeds.Store(&feeds)
+	for _, d := range f.running {
+		d.loop.Wake() // its links may have changed, and commits could not wake a new one so far
+	}
+	return env.Forever
+}
+
+func (f *Fanout) stopFeeds(ended func(*feed) bool) {
+	stops := f.env.NewGroup()
+	f.running = slices.DeleteFunc(f.running, func(d *feed) bool {
+		if !ended(d) {
+			return false
+		}
+		stops.Go("fan-out stop", d.stop)
+		return true
+	})
+	stops.Wait()
+}
+
+// partitionsHere returns the partitions of a topic that this node owns.
+func (f *Fanout) partitionsHere(state *metastore.State, name string) (all []engine.Address) {
+	t, _ := state.Topic(name)
+	for p := range t.Partitions {
+		at := engine.Address{Topic: name, Incarnation: t.ID, Partition: p}
+		if f.isHere(assignmentOf(state, keyOf(at))) {
+			all = append(all, at)
+		}
+	}
+	return all
+}
+
+func (f *Fanout) isHere(a metastore.Assignment) bool {
+	return f.opts.Calls == nil || a.Volume == f.opts.Volume
+}
+
+// assignmentOf returns the assignment of a partition. It is zero on a lone node.
+func assignmentOf(state *metastore.State, k ident.Key) metastore.Assignment {
+	if all := state.Assignments(k.Topic); int(k.Partition) < len(all) {
+		return all[k.Partition]
+	}
+	return metastore.Assignment{}
+}
+
+func keyOf(at engine.Address) ident.Key {
+	return ident.Key{Topic: at.Topic, Partition: at.Partition}
+}

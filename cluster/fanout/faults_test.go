@@ -1,0 +1,250 @@
+package fanout_test
+
+import (
+	"bytes"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/cluster/clustertest"
+	"narad/cluster/fanout"
+	"narad/cluster/wire"
+	"narad/engine"
+	"narad/internal/cursorfile"
+	"narad/metastore"
+	"narad/node"
+	"narad/sim"
+	"narad/vfs"
+)
+
+// FAN-04, FAN-14: the power fails at each step of a copy. The child grows before the repetition.
+func TestPowerLossAtEachStepOfACopy(t *testing.T) {
+	repeated := 0
+	for step := 1; step <= 90; step++ {
+		config := lone
+		config.Seed = uint64(step)
+		tell(t, config, func(f *family) {
+			f.createChild(2, time.Second)
+			want := f.produce(0, 12)
+			f.Sleep(900 * time.Millisecond)
+			f.at.Machine.ArmCrash(sim.PowerFailure, step)
+			f.Sleep(500 * time.Millisecond)
+			f.at.Machine.Disarm()
+			f.at.Machine.JumpWall(-2 * time.Second) // so the repetition waits
+			f.restart(f.at)
+			f.alter("child", engine.TopicPatch{Partitions: new(5)})
+			f.Sleep(time.Second)
+			later := f.produce(0, 20)
+			f.awaitLevel()
+			f.requireChild(want, later)
+			require.NotEmpty(t, f.stored(4))
+			if sent(f.at) > 32 {
+				repeated++
+			}
+		})
+	}
+	require.Greater(t, repeated, 10)
+	require.Less(t, repeated, 90, "the steps do not reach the end of the copy")
+}
+
+// F4: the first records under a new layout are sent again after a crash.
+func TestNewLayoutSurvivesACrash(t *testing.T) {
+	tell(t, lone, func(f *family) {
+		f.createChild(2, 0)
+		f.Sleep(100 * time.Millisecond)
+		f.alter("child", engine.TopicPatch{Partitions: new(5)})
+		want := f.produce(0, 20)
+		f.awaitLevel()
+		f.restart(f.at)
+		f.awaitLevel()
+		require.EqualValues(t, 40, sent(f.at))
+		f.requireChild(want)
+	})
+}
+
+// FAN-04
+func TestCursorsOutliveTheProcess(t *testing.T) {
+	tell(t, lone, func(f *family) {
+		f.createChild(3, 0)
+		f.produce(0, 10)
+		f.Sleep(2 * time.Second)
+		f.restart(f.at)
+		f.produce(0, 10)
+		f.awaitLevel()
+		f.at.Stop()
+		f.restart(f.at)
+		f.awaitLevel()
+		require.EqualValues(t, 20, sent(f.at))
+	})
+}
+
+func (f *family) inParent(fn func(vfs.Dir) error) {
+	f.must(func(n *node.Node) error {
+		return n.InDirectory(engine.Address{Topic: "parent", Incarnation: f.parent.ID}, fn)
+	})
+}
+
+func TestDamagedCursorsCostOnlyWork(t *testing.T) {
+	tell(t, lone, func(f *family) {
+		f.produce(0, 10)
+		f.createChild(3, 0)
+		want := f.produce(0, 10)
+		f.Sleep(2 * time.Second)
+		f.inParent(func(dir vfs.Dir) error {
+			b, _ := vfs.ReadFile(dir, cursorfile.Name, 1<<20)
+			return vfs.ReplaceFile(dir, cursorfile.Name, bytes.Replace(b, []byte(":20"), []byte(":10"), 1))
+		})
+		f.restart(f.at)
+		f.awaitLevel()
+		f.requireChild(want)
+		require.ErrorIs(t, clustertest.EventsOf[fanout.CursorsFailed](f.at)[0].Cause, cursorfile.ErrDamaged)
+	})
+}
+
+// RET-08, FAN-05: after a crash the cursor is behind copied records. Those are not lost.
+func TestRetentionThatOvertakesIsCountedToTheRecord(t *testing.T) {
+	tell(t, lone, func(f *family) {
+		f.alter("parent", engine.TopicPatch{RetentionMs: new(time.Hour.Milliseconds())})
+		f.produce(0, 3)
+		f.createChild(3, 0)
+		f.Sleep(100 * time.Millisecond)
+		before := f.produce(0, 5)
+		f.awaitLevel()
+		f.pause(true)
+		f.restart(f.at)
+		f.produce(0, 7)
+		f.Sleep(150 * time.Minute)
+		after := f.produce(0, 4)
+		f.pause(false)
+		f.awaitLevel()
+		f.requireChild(before, after)
+		dropped := clustertest.EventsOf[fanout.Dropped](f.at)
+		require.Equal(t, []fanout.Dropped{{Cursor: dropped[0].Cursor, From: 3, Below: 15, Records: 7}}, dropped)
+		require.EqualValues(t, 7, f.child().Dropped)
+	})
+}
+
+// FAN-06, FAN-07: the log closes between the moment when the worker gets it and its read.
+func TestClosedLogIsNoGap(t *testing.T) {
+	config := lone
+	config.Options = func(m *clustertest.Member, o *node.Options) {
+		alone(m, o)
+		o.Engine.IdleAfter = time.Minute
+	}
+	tell(t, config, func(f *family) {
+		f.createChild(3, 0)
+		f.World.Linger("fanout: log found, not read", 10*time.Minute)
+		var want []int
+		failed := false
+		for !failed {
+			want = append(want, f.produce(0, 2)...)
+			for c := f.child(); c.Lag > 0; c = f.child() {
+				failed = failed || c.Partitions[0].Failing
+				f.Sleep(10 * time.Second)
+			}
+			require.Empty(t, clustertest.EventsOf[fanout.Dropped](f.at))
+		}
+		f.requireChild(want)
+	})
+}
+
+// FAN-14
+func TestOnlyTheFailedPartitionGetsItsRecordsAgain(t *testing.T) {
+	tell(t, three, func(f *family) {
+		f.createChild(3, 0)
+		f.at = f.Owner("parent", 0)
+		away, answered := f.Owner("child", 0), 0
+		away.Kill()
+		f.at.Node.Calls().Observe(func(op wire.Op, _ time.Duration, err error) {
+			if op == wire.OpCopy && err == nil {
+				answered++
+			}
+		})
+		want := f.produce(0, 30)
+		f.Sleep(20 * time.Second)
+		require.Equal(t, 1, answered)
+		require.Len(t, clustertest.EventsOf[fanout.Stalled](f.at), 1)
+		f.restart(away)
+		f.awaitLevel()
+		f.requireChild(want)
+	})
+}
+
+// FAN-02, FAN-03: the replica has all that the lost volume had. The heir's records arrive too,
+// although their offsets lie below the attach point or were used before.
+func TestReplicaOutlivesTheVolumeOfItsParent(t *testing.T) {
+	tell(t, three, func(f *family) {
+		f.produce(anyPartition, 30)
+		f.createChild(3, 0)
+		lost := f.Owner("parent", 0)
+		f.at = f.Others(lost)[0]
+		f.produce(anyPartition, 60)
+		f.awaitLevel()
+		had := f.child().Partitions[0].Of.End - f.child().Starts[0].Offset
+		lost.Kill()
+		lost.Machine.Wipe()
+		require.Len(t, f.stored(0), int(had))
+		for range had {
+			_, err := f.at.Consume("child", 0, time.Second)
+			require.NoError(t, err)
+		}
+		f.restart(lost)
+		later := f.produce(0, 60)
+		f.awaitLevel()
+		require.Subset(t, slices.Concat(f.stored(0), f.stored(1), f.stored(2)), later)
+	})
+}
+
+// The parent's volume goes back to a snapshot, and its offsets are given again.
+func TestRestoredParentFeedsItsChild(t *testing.T) {
+	tell(t, three, func(f *family) {
+		f.produce(0, 10)
+		f.createChild(1, 0)
+		owner := f.Owner("parent", 0)
+		f.at = f.Others(owner)[0]
+		first := f.produce(0, 10)
+		f.awaitLevel()
+		owner.Stop()
+		snapshot := owner.Machine.Disk().Clone()
+		f.restart(owner)
+		second := f.produce(0, 10)
+		f.awaitLevel()
+		owner.Stop()
+		owner.Machine.ReplaceDisk(snapshot)
+		f.restart(owner)
+		third := f.produce(0, 15)
+		f.awaitLevel()
+		f.requireChild(first, second, third)
+	})
+}
+
+func TestCopiesGoOnAcrossMoves(t *testing.T) {
+	for _, topic := range []string{"parent", "child"} {
+		tell(t, three, func(f *family) {
+			f.createChild(3, 0)
+			want := f.produce(0, 100)
+			f.Sleep(2 * time.Second)
+			target := f.Others(f.Owner(topic, 0))[0]
+			f.must(func(n *node.Node) error {
+				return n.Store().Propose(func(s *metastore.State) (metastore.Change, error) {
+					moved, _ := s.Topic(topic)
+					at := metastore.Place{Topic: topic, Incarnation: moved.ID, Epoch: 1}
+					return metastore.SetTarget(at, target.ID), nil
+				})
+			})
+			f.Await("the move", time.Minute, func() bool {
+				want = append(want, f.produce(0, 2)...)
+				return f.Owner(topic, 0) == target
+			})
+			f.Sleep(5 * time.Second)
+			f.awaitLevel()
+			f.requireChild(want)
+			for _, v := range clustertest.EventsOf[fanout.Sending](target) {
+				stayedBehind := topic == "parent" && v.Parent.Partition == 0 && v.From < 100
+				require.False(t, stayedBehind, "the cursor did not travel")
+			}
+		})
+	}
+}

@@ -1,0 +1,230 @@
+package fanout
+
+import (
+	"errors"
+	"io/fs"
+	"slices"
+	"sync"
+	"time"
+
+	"narad/engine"
+	"narad/env"
+	"narad/internal/cursorfile"
+	"narad/metastore"
+	"narad/vfs"
+)
+
+// saveEvery bounds how far the file lags behind the cursors. A crash repeats that much work.
+const saveEvery = time.Second
+
+var errForeign = errors.New("the file belongs to another partition")
+
+// feed serves the links of one partition of a parent, during one epoch of its assignment. Its task
+// starts, wakes and stops the workers, and writes their cursors.
+type feed struct {
+	fanout     *Fanout
+	at         engine.Address
+	assignment metastore.Assignment
+	loop       *env.Loop
+
+	// These belong to the loop.
+	found    *cursorfile.File // the file at the start; nil until it is read
+	followed *metastore.State // the workers fit its links
+	retry    backoff
+	saveAt   env.Instant
+
+	saving *env.Mutex // one write of the file at a time
+
+	mu      sync.Mutex // guards the fields below, and the progress of the workers
+	workers []*worker  // replaced, never changed
+	version uint64     // of followed
+	unsaved bool
+}
+
+func startFeed(f *Fanout, at engine.Address, a metastore.Assignment) *feed {
+	d := &feed{fanout: f, at: at, assignment: a, loop: f.env.NewLoop(), saving: f.env.NewMutex()}
+	d.loop.Start("fan-out feed", d.round)
+	return d
+}
+
+// current reports whether the partition is still the one that the feed was started for.
+func (d *feed) current(state *metastore.State) bool {
+	t, _ := state.Topic(d.at.Topic)
+	return t.ID == d.at.Incarnation && assignmentOf(state, keyOf(d.at)).Epoch == d.assignment.Epoch
+}
+
+func (d *feed) round() env.Instant {
+	now := d.fanout.env.Now()
+	var err error
+	if now >= d.retry.until {
+		err = d.follow()
+	}
+	for _, w := range d.workers {
+		w.loop.Wake()
+	}
+	if now < d.retry.until {
+		return d.retry.until
+	}
+	if err == nil && d.isUnsaved() {
+		if now < d.saveAt {
+			return d.saveAt
+		}
+		if err = d.save(); err == nil {
+			d.saveAt = now.Add(saveEvery)
+		}
+	}
+	if d.retry.note(d.fanout.env.Now(), err) {
+		d.fanout.opts.Event(CursorsFailed{d.at, err})
+	}
+	if err != nil {
+		return d.retry.until
+	}
+	return env.Forever
+}
+
+// follow gives each link a worker, and stops the workers of links that have ended.
+func (d *feed) follow() error {
+	if d.found == nil {
+		if err := d.load(); err != nil {
+			return err
+		}
+	}
+	state := d.fanout.store.State()
+	if state == d.followed || !d.current(state) {
+		return nil
+	}
+	log, err := d.fanout.engine.Glance(d.at)
+	if err != nil {
+		return err
+	}
+	var workers, added []*worker
+	for _, link := range state.Children(d.at.Topic) {
+		at := slices.IndexFunc(d.workers, func(w *worker) bool { return w.name.Epoch == link.Epoch })
+		if at >= 0 {
+			workers = append(workers, d.workers[at])
+			continue
+		}
+		w := newWorker(d, link, d.firstCursor(state, link, log))
+		workers, added = append(workers, w), append(added, w)
+	}
+	ended := slices.DeleteFunc(slices.Clone(d.workers), func(w *worker) bool {
+		return slices.Contains(workers, w)
+	})
+	d.mu.Lock()
+	d.workers, d.version, d.followed = workers, state.Sequence(), state
+	d.unsaved = d.unsaved || len(added)+len(ended) > 0
+	d.mu.Unlock()
+	for _, w := range added {
+		w.loop.Start("fan-out worker", w.round)
+	}
+	stopWorkers(ended)
+	return nil
+}
+
+// load reads the file of cursors.
+func (d *feed) load() error {
+	if !d.fanout.followed(d.fanout.store.Version(), d.fanout.env.Now().Add(pauseMost)) {
+		return errBehind // the directory may still be that of an earlier epoch
+	}
+	var file cursorfile.File
+	err := d.fanout.engine.InDirectory(d.at, func(dir vfs.Dir) (err error) {
+		file, err = d.read(dir)
+		return err
+	})
+	if errors.Is(err, cursorfile.ErrDamaged) || err == errForeign {
+		d.fanout.opts.Event(CursorsFailed{d.at, err})
+		err = nil
+	}
+	// An older state lacks links that have a cursor, and the next save would drop those cursors.
+	if err == nil && file.Version > d.fanout.store.Version() {
+		err = d.fanout.store.Confirm()
+	}
+	if err == nil {
+		d.found = &file
+	}
+	return err
+}
+
+func (d *feed) read(dir vfs.Dir) (cursorfile.File, error) {
+	file, err := cursorfile.Read(dir)
+	if errors.Is(err, fs.ErrNotExist) {
+		return cursorfile.File{}, nil
+	}
+	if err == nil && (file.Incarnation != d.at.Incarnation || file.Partition != d.at.Partition) {
+		return cursorfile.File{}, errForeign
+	}
+	return file, err
+}
+
+// firstCursor returns the cursor of a link from the file, or else the attach point. A log that has
+// lost its end gives offsets again. The cursor then goes back: a repetition is better than a gap.
+func (d *feed) firstCursor(s *metastore.State, l metastore.Link, log engine.PartitionView) cursorfile.Cursor {
+	start := l.Start(d.at.Partition)
+	c := cursorfile.Cursor{Child: l.Child, Epoch: l.Epoch, Next: start.Offset, Layout: l.Layout}
+	lineage, saved := start.Lineage, false
+	for _, found := range d.found.Cursors {
+		if found.Epoch == l.Epoch {
+			c, lineage, saved = found, d.found.Lineage, true
+		}
+	}
+	agreed := s.Common(metastore.Place{
+		Topic: d.at.Topic, Incarnation: d.at.Incarnation, Partition: d.at.Partition, Epoch: lineage,
+	})
+	// The metastore does not know where a restored log ends, but its own file fits it.
+	if restored := saved && agreed == 0 && !d.assignment.Copied; !restored {
+		c.Next = min(c.Next, max(agreed, log.Oldest))
+	}
+	if c.Next > log.HighWatermark {
+		c.Next = log.Oldest
+	}
+	return c
+}
+
+func (d *feed) isUnsaved() bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.unsaved
+}
+
+// save makes the cursors durable as they are now.
+func (d *feed) save() error {
+	d.saving.Lock()
+	defer d.saving.Unlock()
+	file := cursorfile.File{
+		Incarnation: d.at.Incarnation, Partition: d.at.Partition, Lineage: d.assignment.Lineage,
+	}
+	d.mu.Lock()
+	file.Version, d.unsaved = d.version, false
+	for _, w := range d.workers {
+		file.Cursors = append(file.Cursors, w.cursor)
+	}
+	d.mu.Unlock()
+	err := d.fanout.engine.InDirectory(d.at, file.Write)
+	if err != nil {
+		d.mu.Lock()
+		d.unsaved = true
+		d.mu.Unlock()
+	}
+	return err
+}
+
+// stop ends all tasks of the feed. It saves the cursors if the partition is still here.
+func (d *feed) stop() {
+	d.loop.Stop()
+	stopWorkers(d.workers)
+	if !d.isUnsaved() || !d.current(d.fanout.store.State()) {
+		return
+	}
+	if err := d.save(); err != nil {
+		d.fanout.opts.Event(CursorsFailed{d.at, err})
+	}
+}
+
+func stopWorkers(workers []*worker) {
+	for _, w := range workers {
+		w.sink.Close()
+	}
+	for _, w := range workers {
+		w.loop.Stop()
+	}
+}

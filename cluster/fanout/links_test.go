@@ -1,0 +1,157 @@
+package fanout_test
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/cluster/clustertest"
+	"narad/cluster/fanout"
+	"narad/engine"
+	"narad/env"
+	"narad/node"
+)
+
+const anyPartition = engine.AnyPartition
+
+// No step waits: messages are still in the ingress log of another node when the link changes.
+func TestChildGetsExactlyTheMessagesOfItsLinks(t *testing.T) {
+	tellBoth(t, func(f *family) {
+		change := func(fn func(*node.Node) error) {
+			require.NoError(f.T, f.Members[len(f.Members)-1].Try(fn))
+		}
+		f.at.Create(engine.TopicSpec{Name: "child", Partitions: 2})
+		var want []int
+		for range 3 {
+			f.produce(anyPartition, 10)
+			f.produce(anyPartition, 10)
+			change(f.attach)
+			want = append(want, f.produce(anyPartition, 20)...)
+			change(f.detach)
+		}
+		f.produce(anyPartition, 20)
+		f.Sleep(3 * time.Second)
+		f.requireChild(want)
+	})
+}
+
+// FAN-01, FAN-15
+func TestKeysKeepTheirOrderAndTheParentItsConsumers(t *testing.T) {
+	tellBoth(t, func(f *family) {
+		f.createChild(5, 0)
+		for range 10 {
+			f.produce(anyPartition, 10)
+		}
+		f.awaitLevel()
+		byKey := map[string][]int{}
+		for p := range int32(5) {
+			for _, number := range f.stored(p) {
+				key := keyOf(number)
+				byKey[key] = append(byKey[key], number)
+				require.True(f.T, key == "" || slices.IsSorted(byKey[key]), byKey[key])
+				require.True(f.T, key == "" || engine.PartitionOfKey([]byte(key), 5) == p)
+			}
+		}
+		require.Len(f.T, byKey, 8)
+		for range 100 {
+			_, err := f.at.Consume("parent", anyPartition, time.Second)
+			require.NoError(f.T, err)
+		}
+	})
+}
+
+func TestAttachNeedsEachOwnerAndDetachDoesNot(t *testing.T) {
+	tell(t, three, func(f *family) {
+		f.createChild(3, 0)
+		f.at = f.Leader()
+		f.Others(f.at)[0].Kill()
+		require.False(t, f.child().Complete)
+		f.must(f.detach)
+		require.ErrorIs(t, f.at.Try(f.attach), fanout.ErrNoAttachPoint)
+		f.Sleep(time.Minute) // until the dead mark
+		require.ErrorIs(t, f.at.Try(f.attach), fanout.ErrNoAttachPoint)
+		require.Empty(t, f.Quorum.State().Children("parent"))
+	})
+}
+
+// The owner of a partition hears of the attach long after it, or of the detach.
+func TestOwnerWithOldMetadata(t *testing.T) {
+	tell(t, three, func(f *family) {
+		f.createChild(3, 0)
+		f.at = f.Leader()
+		late := f.Others(f.at)[0]
+		f.Quorum.Stall(late.Machine, 20*time.Second)
+		f.must(f.detach)
+		f.produce(anyPartition, 30)
+		f.Sleep(30 * time.Second)
+		require.NotZero(t, sent(late))
+		f.requireChild()
+	})
+}
+
+func TestChildFollowsAParentThatGrowsOrIsPurged(t *testing.T) {
+	tellBoth(t, func(f *family) {
+		f.produce(anyPartition, 30)
+		f.createChild(3, 0)
+		f.alter("parent", engine.TopicPatch{Partitions: new(5)})
+		first := f.produce(anyPartition, 30)
+		f.awaitLevel()
+		f.pause(true)
+		f.must(func(n *node.Node) (err error) {
+			f.parent, err = n.PurgeTopic("parent")
+			return err
+		})
+		second := f.produce(anyPartition, 90)
+		require.EqualValues(f.T, 90, f.child().Lag)
+		f.requireChild(first)
+		f.pause(false)
+		f.awaitLevel()
+		f.requireChild(first, second)
+	})
+}
+
+// FAN-08, TIM-03: only the clock of the parent's owner counts, also across its restart.
+func TestDelayChildIsNeitherEarlyNorLate(t *testing.T) {
+	tell(t, three, func(f *family) {
+		f.createChild(3, 45*time.Second)
+		owner := f.Owner("parent", 0)
+		owner.Machine.JumpWall(-time.Hour)
+		f.at = f.Others(owner)[0]
+		var produced []env.Instant
+		for range 3 {
+			produced = append(produced, f.World.Now())
+			f.produce(0, 1)
+			f.Sleep(2 * time.Second)
+		}
+		f.restart(owner)
+		for _, at := range produced {
+			f.Await("a copy", time.Minute, func() bool {
+				_, err := f.at.Consume("child", anyPartition, 10*time.Second)
+				return err == nil
+			})
+			require.InDelta(t, 45.5, f.World.Now().Sub(at).Seconds(), 0.5)
+		}
+	})
+}
+
+// Neither a level child nor one that waits for a year keeps the parent's log open.
+func TestIdleParentCloses(t *testing.T) {
+	config := lone
+	config.Options = func(m *clustertest.Member, o *node.Options) {
+		alone(m, o)
+		o.Engine.IdleAfter = time.Minute
+	}
+	for _, delay := range []time.Duration{0, 365 * 24 * time.Hour} {
+		tell(t, config, func(f *family) {
+			f.createChild(3, delay)
+			f.produce(0, 5)
+			f.Sleep(5 * time.Minute)
+			var view engine.TopicView
+			f.at.Do(func(n *node.Node) { view, _ = n.Describe("parent") })
+			require.False(t, view.Partitions[0].Open)
+			require.Equal(t, delay > 0, f.child().Lag == 5)
+		})
+	}
+}

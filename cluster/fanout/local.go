@@ -1,0 +1,203 @@
+package fanout
+
+import (
+	"cmp"
+	"fmt"
+	"hash/fnv"
+	"slices"
+	"sync"
+	"time"
+
+	"narad/cluster/rpc"
+	"narad/cluster/wire"
+	"narad/engine"
+	"narad/ident"
+	"narad/metastore"
+	"narad/record"
+	"narad/segment"
+)
+
+const (
+	sendersMost = 16      // partitions of a child that get records of one batch at the same time
+	copyBytes   = 2 << 20 // a call ends with the record that reaches this size
+	copyBudget  = 10 * time.Second
+)
+
+// localSink is the sink for a topic of this cluster. It never sends a record to another partition
+// than its own, so one partition that takes nothing stops the cursor.
+type localSink struct {
+	fanout *Fanout
+	name   Cursor
+	source uint32 // of the origins
+	// has is, by partition of the child, the offset below which that partition lacks no record. So
+	// after a failure only the failed partitions get their records again.
+	has []ident.Offset
+
+	mu     sync.Mutex // guards the fields below
+	calls  []*rpc.Pending
+	closed bool
+}
+
+func newLocalSink(f *Fanout, name Cursor, lineage uint64) *localSink {
+	h := fnv.New32a()
+	fmt.Fprint(h, name.Epoch, name.Parent.Incarnation, lineage)
+	// The sum keeps the partitions of a parent apart for certain. The high bit avoids source 0.
+	source := (h.Sum32() + uint32(name.Parent.Partition)) | 1<<31
+	return &localSink{fanout: f, name: name, source: source}
+}
+
+// origin names the copy of a record. It includes the second of the commit: a parent that is put
+// back from a backup gives the same offsets to other records, and those are no repetitions.
+func (s *localSink) origin(offset ident.Offset, committedMs int64) record.Origin {
+	second := uint32(committedMs / 1000)
+	return record.Origin{Log: uint64(s.source)<<32 | uint64(second), Seq: uint64(offset)}
+}
+
+// partitionOf returns the partition of the child for a record. It gives the same answer each time.
+func (s *localSink) partitionOf(l metastore.Layout, offset ident.Offset, key []byte) int32 {
+	switch own := s.name.Parent.Partition; {
+	case len(key) > 0:
+		return engine.PartitionOfKey(key, l.Partitions)
+	case l.Aligned && own < l.Partitions:
+		return own
+	default:
+		return int32((offset + int64(own)) % int64(l.Partitions))
+	}
+}
+
+// bucket is the part of a batch for one partition of the child.
+type bucket struct {
+	partition int32
+	records   []segment.Record // not stored yet
+	err       error
+}
+
+// Send implements [Sink].
+func (s *localSink) Send(b Batch) (taken int, err error) {
+	if b.Layout.Partitions == 0 {
+		return 0, fmt.Errorf("%s is no topic of this cluster", s.name.Child)
+	}
+	buckets := s.split(b)
+	for some := range slices.Chunk(buckets, sendersMost) {
+		senders := s.fanout.env.NewGroup()
+		for _, k := range some[1:] {
+			senders.Go("fan-out copy", func() { s.sendBucket(k) })
+		}
+		s.sendBucket(some[0])
+		senders.Wait()
+	}
+	taken = len(b.Records)
+	for _, k := range buckets {
+		if k.err != nil {
+			taken, err = min(taken, int(offsetOf(k.records[0].Origin)-b.First)), cmp.Or(err, k.err)
+		}
+	}
+	return taken, err
+}
+
+func offsetOf(o record.Origin) ident.Offset { return ident.Offset(o.Seq) }
+
+// split returns the buckets of a batch that are not empty.
+func (s *localSink) split(b Batch) []*bucket {
+	buckets := make([]*bucket, b.Layout.Partitions)
+	s.has = append(s.has, make([]ident.Offset, max(len(buckets)-len(s.has), 0))...)
+	homes, sizes := make([]int32, len(b.Records)), make([]int, len(buckets))
+	for i := range b.Records {
+		homes[i] = s.partitionOf(b.Layout, b.First+int64(i), b.Records[i].Key)
+		sizes[homes[i]]++
+	}
+	for i, r := range b.Records {
+		p, offset := homes[i], b.First+int64(i)
+		if offset < s.has[p] {
+			continue
+		}
+		if buckets[p] == nil {
+			buckets[p] = &bucket{partition: p, records: make([]segment.Record, 0, sizes[p])}
+		}
+		r.Origin = s.origin(offset, r.CommittedMs)
+		buckets[p].records = append(buckets[p].records, r)
+	}
+	return slices.DeleteFunc(buckets, func(k *bucket) bool { return k == nil })
+}
+
+func (s *localSink) sendBucket(k *bucket) {
+	for len(k.records) > 0 {
+		n := 0
+		for bytes := 0; n < min(len(k.records), wire.CopyRecordsMax) && bytes < copyBytes; n++ {
+			bytes += sizeOf(k.records[n])
+		}
+		m := &wire.Copy{To: s.target(k.partition), Records: k.records[:n]}
+		_, k.err = s.ask(m.To, wire.OpCopy, m, func() (wire.Copied, error) {
+			return s.fanout.inbox.store(m)
+		})
+		if k.err != nil {
+			return
+		}
+		s.has[k.partition], k.records = offsetOf(k.records[n-1].Origin)+1, k.records[n:]
+	}
+}
+
+func (s *localSink) target(partition int32) wire.ChildPartition {
+	return wire.ChildPartition{Child: s.name.Child, Epoch: s.name.Epoch, Partition: partition}
+}
+
+// Holds implements [Sink].
+func (s *localSink) Holds(from, below ident.Offset) (held int64, err error) {
+	child, ok := s.fanout.store.Get(s.name.Child)
+	if !ok {
+		return 0, metastore.ErrNotAttached
+	}
+	for p := range child.Partitions {
+		m := &wire.CountCopies{In: s.target(p), From: s.origin(from, 0), Below: below}
+		had, err := s.ask(m.In, wire.OpCountCopies, m, func() (wire.Copied, error) {
+			return s.fanout.inbox.count(m)
+		})
+		if err != nil {
+			return 0, err
+		}
+		held += had.Count
+	}
+	return held, nil
+}
+
+// ask sends a request to the owner of a partition. If that is this node, it calls here instead.
+func (s *localSink) ask(
+	to wire.ChildPartition, op wire.Op, m wire.Message, here func() (wire.Copied, error),
+) (had wire.Copied, err error) {
+	f := s.fanout
+	home := assignmentOf(f.store.State(), ident.Key{Topic: to.Child, Partition: to.Partition})
+	if f.isHere(home) {
+		return here()
+	}
+	if home.Owner == "" {
+		return had, metastore.ErrNotAttached
+	}
+	// The bulk lane keeps large batches out of the way of acks and consumes.
+	call := f.opts.Calls.Start(rpc.Call{Peer: home.Owner, Op: op, Body: m, Budget: copyBudget, Bulk: true})
+	s.mu.Lock()
+	s.calls = append(s.calls, call)
+	closed := s.closed
+	s.mu.Unlock()
+	if closed {
+		call.Cancel()
+	}
+	err = call.Wait(&had)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.calls = slices.DeleteFunc(s.calls, func(c *rpc.Pending) bool { return c == call })
+	return had, err
+}
+
+// Detail implements [Sink].
+func (s *localSink) Detail() []byte { return nil }
+
+// Close implements [Sink].
+func (s *localSink) Close() {
+	s.mu.Lock()
+	calls := slices.Clone(s.calls)
+	s.closed = true
+	s.mu.Unlock()
+	for _, c := range calls {
+		c.Cancel()
+	}
+}

@@ -1,0 +1,159 @@
+package fanout_test
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/cluster/clustertest"
+	"narad/cluster/fanout"
+	"narad/engine"
+	"narad/metastore"
+	"narad/node"
+)
+
+// family is a story about the topics "parent" and "child". Payloads are the numbers from 0 on.
+type family struct {
+	*clustertest.Cluster
+	at       *clustertest.Member // takes the requests
+	parent   engine.Topic
+	produced int
+}
+
+var (
+	three = clustertest.Config{}
+	lone  = clustertest.Config{Nodes: 1, Options: alone}
+)
+
+func alone(_ *clustertest.Member, o *node.Options) { o.Net, o.Store = nil, nil }
+
+func tell(t *testing.T, config clustertest.Config, story func(f *family)) {
+	clustertest.Run(t, config, func(c *clustertest.Cluster) {
+		f := &family{Cluster: c, at: c.Members[0]}
+		f.parent = f.at.Create(engine.TopicSpec{Name: "parent", Partitions: 3})
+		story(f)
+	})
+}
+
+// tellBoth tells a story on a lone node and in a cluster.
+func tellBoth(t *testing.T, story func(f *family)) {
+	t.Run("lone", func(t *testing.T) { tell(t, lone, story) })
+	t.Run("cluster", func(t *testing.T) { tell(t, three, story) })
+}
+
+func (f *family) must(fn func(n *node.Node) error) {
+	f.T.Helper()
+	require.NoError(f.T, f.at.Try(fn))
+}
+
+func (f *family) createChild(partitions int, delay time.Duration) {
+	f.must(func(n *node.Node) error {
+		spec := engine.TopicSpec{Name: "child", Partitions: partitions}
+		_, err := n.Fanout.Create(f.parent, spec, delay.Milliseconds())
+		return err
+	})
+}
+
+func (f *family) attach(n *node.Node) error {
+	child, _ := n.Topic("child")
+	return n.Fanout.Attach(f.parent, child, 0)
+}
+
+func (f *family) detach(n *node.Node) error { return n.Fanout.Detach(f.parent, "child") }
+
+func (f *family) pause(paused bool) {
+	f.must(func(n *node.Node) error {
+		return n.Fanout.SetPause(f.parent, "child", metastore.Pause{Paused: paused})
+	})
+}
+
+func (f *family) alter(topic string, patch engine.TopicPatch) {
+	f.must(func(n *node.Node) error {
+		_, err := n.AlterTopic(topic, patch)
+		return err
+	})
+}
+
+func keyOf(number int) string {
+	if number%4 == 0 {
+		return ""
+	}
+	return fmt.Sprint("key", number%7)
+}
+
+// produce has the parent accept the next numbers, and returns them.
+func (f *family) produce(partition int32, count int) (numbers []int) {
+	var batch []engine.Message
+	for range count {
+		batch = append(batch, engine.Message{
+			Partition: partition, Key: []byte(keyOf(f.produced)), Payload: fmt.Append(nil, f.produced),
+		})
+		numbers = append(numbers, f.produced)
+		f.produced++
+	}
+	f.must(func(n *node.Node) error { return n.ProduceBatch("parent", batch) })
+	return numbers
+}
+
+func (f *family) child() (c fanout.Child) {
+	f.at.Do(func(n *node.Node) { c = n.Fanout.Children(f.parent)[0] })
+	return c
+}
+
+func (f *family) awaitLevel() {
+	f.T.Helper()
+	f.Await("the child to catch up", time.Minute, func() bool {
+		c := f.child()
+		return c.Complete && c.Lag == 0
+	})
+}
+
+// stored returns the numbers in one partition of the child, and checks their keys.
+func (f *family) stored(partition int32) (numbers []int) {
+	for {
+		var d *engine.Delivery
+		err := f.at.Try(func(n *node.Node) (err error) {
+			d, err = n.Replay("child", partition, int64(len(numbers)))
+			return err
+		})
+		if err != nil {
+			require.ErrorIs(f.T, err, engine.ErrEmpty)
+			return numbers
+		}
+		number, _ := strconv.Atoi(string(d.Payload))
+		require.Equal(f.T, keyOf(number), string(d.Key))
+		numbers = append(numbers, number)
+	}
+}
+
+// requireChild requires that the child has exactly these numbers, each once.
+func (f *family) requireChild(want ...[]int) {
+	f.T.Helper()
+	child, _ := f.at.Node.State().Topic("child")
+	var got []int
+	for p := range child.Partitions {
+		got = append(got, f.stored(p)...)
+	}
+	require.Equal(f.T, slices.Concat(want...), slices.Sorted(slices.Values(got)))
+}
+
+func (f *family) restart(m *clustertest.Member) {
+	if p := m.Machine.Process(); p != nil {
+		m.Machine.PowerLoss()
+		p.Wait()
+	}
+	m.Start()
+	m.AwaitReady()
+}
+
+// sent counts the records that the workers of a node gave to their sinks.
+func sent(m *clustertest.Member) (records int64) {
+	for _, v := range clustertest.EventsOf[fanout.Sending](m) {
+		records += v.Below - v.From
+	}
+	return records
+}

@@ -1,0 +1,233 @@
+package fanout
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"narad/cluster/rpc"
+	"narad/cluster/wire"
+	"narad/engine"
+	"narad/env"
+	"narad/metastore"
+)
+
+// How long a question to all nodes may take. A stuck partition holds the ingress log for 3 s.
+const (
+	flushBudget  = 10 * time.Second
+	settleBudget = 5 * time.Second
+	surveyBudget = 2 * time.Second
+)
+
+// Partition describes a partition of a parent, with the cursors that run there.
+type Partition = wire.ParentPartition
+
+// Child describes a link and its progress.
+type Child struct {
+	metastore.Link
+	Parent     string
+	Lag        int64 // records of the parent that the cursors have not passed
+	Dropped    int64 // records that the parent lost before they were copied
+	Complete   bool  // the figures cover all partitions
+	Partitions []Progress
+}
+
+// Progress is the state of a link in one partition.
+type Progress struct {
+	Of *Partition
+	wire.ChildCursor
+}
+
+// Lag returns the number of records that the cursor has not passed.
+func (p Progress) Lag() int64 { return max(p.Of.End-p.Next, 0) }
+
+// progressOf returns the cursor of a link. A cursor that does not run yet is at its attach point.
+func progressOf(link metastore.Link, p *Partition) Progress {
+	for _, c := range p.Cursors {
+		if c.Epoch == link.Epoch {
+			return Progress{p, c}
+		}
+	}
+	return Progress{p, wire.ChildCursor{Next: link.Start(p.Partition).Offset}}
+}
+
+// lagFlush is how long a list of children waits for accepted messages. Without the wait a lag of 0
+// right after a produce would mean nothing.
+const lagFlush = 500 * time.Millisecond
+
+// Children describes the links of a parent. It asks all nodes.
+func (f *Fanout) Children(parent engine.Topic) []Child {
+	links := f.store.State().Children(parent.Name)
+	if len(links) == 0 {
+		return nil
+	}
+	_ = f.Flush(parent, lagFlush)
+	return describe(parent.Name, links, f.survey(parent))
+}
+
+// Here describes all links, with the partitions that this node owns.
+func (f *Fanout) Here() (all []Child) {
+	state := f.store.State()
+	for _, name := range state.TopicNames() {
+		if links := state.Children(name); len(links) > 0 {
+			parent, _ := state.Topic(name)
+			all = append(all, describe(name, links, inOrder(parent, f.partitionsOf(state, name)))...)
+		}
+	}
+	return all
+}
+
+func describe(parent string, links []metastore.Link, partitions []*Partition) (all []Child) {
+	for _, link := range links {
+		c := Child{Link: link, Parent: parent, Complete: !slices.Contains(partitions, nil)}
+		for _, p := range partitions {
+			if p != nil {
+				at := progressOf(link, p)
+				c.Lag, c.Dropped = c.Lag+at.Lag(), c.Dropped+at.Dropped
+				c.Partitions = append(c.Partitions, at)
+			}
+		}
+		all = append(all, c)
+	}
+	return all
+}
+
+// survey describes each partition of a parent. One that no node describes is nil.
+func (f *Fanout) survey(parent engine.Topic) []*Partition {
+	if now, _ := f.store.Get(parent.Name); now.ID == parent.ID {
+		parent = now // it may have grown
+	}
+	found, _ := f.askAll(wire.OpCursors, parent, surveyBudget)
+	return inOrder(parent, found)
+}
+
+func inOrder(parent engine.Topic, found []Partition) []*Partition {
+	all := make([]*Partition, parent.Partitions)
+	for i, p := range found {
+		if p.Partition >= 0 && p.Partition < parent.Partitions {
+			all[p.Partition] = &found[i]
+		}
+	}
+	return all
+}
+
+// Flush waits until each live node has committed the messages that it had accepted for a parent.
+func (f *Fanout) Flush(parent engine.Topic, budget time.Duration) error {
+	_, err := f.askAll(wire.OpFlush, parent, budget)
+	return err
+}
+
+// settle waits until the nodes go by the present links. The change is made, so a silent node is no
+// reason to fail.
+func (f *Fanout) settle() { _, _ = f.askAll(wire.OpSettle, engine.Topic{}, settleBudget) }
+
+// askAll puts a question to each live node. It returns all answers, and the first error.
+func (f *Fanout) askAll(op wire.Op, parent engine.Topic, budget time.Duration) ([]Partition, error) {
+	state := f.store.State()
+	q := &wire.AboutParent{Parent: parent.Name, ID: parent.ID, Version: state.Sequence()}
+	var peers []string
+	var calls []*rpc.Pending
+	for _, m := range state.Members() {
+		if f.opts.Calls != nil && m.ID != f.opts.Node && !m.Dead && !m.Removed {
+			call := f.opts.Calls.Start(rpc.Call{Peer: m.ID, Op: op, Body: q, Budget: budget})
+			peers, calls = append(peers, m.ID), append(calls, call)
+		}
+	}
+	found, failure := f.answer(op, q, f.env.Now().Add(budget))
+	for i, call := range calls {
+		var reply wire.ParentPartitions
+		if err := call.Wait(&reply); err != nil {
+			failure = cmp.Or(failure, fmt.Errorf("node %s: %w", peers[i], err))
+			continue
+		}
+		found = append(found, reply.Partitions...)
+	}
+	return found, failure
+}
+
+func (f *Fanout) serveSurveys(calls *rpc.Endpoint) {
+	for _, op := range []wire.Op{wire.OpSettle, wire.OpFlush, wire.OpCursors} {
+		calls.Handle(op, rpc.Unbounded, func(r *rpc.Request) (wire.Message, error) {
+			var q wire.AboutParent
+			if err := r.Decode(&q); err != nil {
+				return nil, err
+			}
+			found, err := f.answer(op, &q, r.Deadline)
+			return &wire.ParentPartitions{Partitions: found}, err
+		})
+	}
+}
+
+var (
+	errBehind       = errors.New("the node lacks the newest metadata")
+	errUndispatched = errors.New("accepted messages have not reached their partitions yet")
+)
+
+// followed waits until the engine has acted on a version of the metastore.
+func (f *Fanout) followed(version uint64, until env.Instant) bool {
+	return f.opts.Calls == nil || f.engine.AwaitFollowed(version, until)
+}
+
+// answer is the part of this node in askAll.
+func (f *Fanout) answer(op wire.Op, q *wire.AboutParent, until env.Instant) ([]Partition, error) {
+	if !f.followed(q.Version, until) {
+		return nil, errBehind
+	}
+	switch op {
+	case wire.OpSettle:
+		f.inbox.settle(until)
+	case wire.OpFlush:
+		ofParent := func(p engine.ParkedLog) bool { return p.Incarnation == q.ID }
+		if !f.engine.AwaitDispatched(until) || slices.ContainsFunc(f.engine.Parked(), ofParent) {
+			return nil, errUndispatched
+		}
+	case wire.OpCursors:
+		state := f.store.State()
+		if t, _ := state.Topic(q.Parent); t.ID == q.ID {
+			return f.partitionsOf(state, q.Parent), nil
+		}
+	}
+	return nil, nil
+}
+
+// partitionsOf describes the partitions of a topic that are here and can be read.
+func (f *Fanout) partitionsOf(state *metastore.State, name string) (all []Partition) {
+	for _, at := range f.partitionsHere(state, name) {
+		_ = f.engine.Learn(name, at.Partition) // for the frontier; Glance finds the same errors
+		log, err := f.engine.Glance(at)
+		if err != nil {
+			continue
+		}
+		p := Partition{
+			Partition: at.Partition, Node: f.opts.Node, Oldest: log.Oldest, Frontier: -1,
+			End: log.HighWatermark, Lineage: assignmentOf(state, keyOf(at)).Lineage,
+		}
+		if log.ConsumerKnown {
+			p.Frontier = log.Committed
+		}
+		if d := f.feedOf(keyOf(at)); d != nil && d.current(state) {
+			p.Cursors = d.cursors()
+		}
+		all = append(all, p)
+	}
+	return all
+}
+
+func (d *feed) cursors() (all []wire.ChildCursor) {
+	nowMs := d.fanout.env.Wall().UnixMilli()
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for _, w := range d.workers {
+		c := wire.ChildCursor{
+			Epoch: w.name.Epoch, Next: w.cursor.Next, Dropped: w.cursor.Dropped,
+			Failing: w.failing, Detail: w.sink.Detail(),
+		}
+		if w.headMs != 0 {
+			c.AgeMs = max(nowMs-w.headMs, 0)
+		}
+		all = append(all, c)
+	}
+	return all
+}

@@ -1,0 +1,245 @@
+package fanout
+
+import (
+	"errors"
+	"time"
+
+	"narad/env"
+	"narad/ident"
+	"narad/internal/cursorfile"
+	"narad/metastore"
+	"narad/segment"
+)
+
+// sleepMost bounds the sleep of a delay child, because the wall clock may be set meanwhile.
+const sleepMost = 30 * time.Second
+
+// worker copies one partition of a parent to one child.
+type worker struct {
+	feed *feed
+	name Cursor
+	sink Sink
+	loop *env.Loop
+
+	// These belong to the loop.
+	retry       backoff
+	lingerUntil env.Instant
+	seen        *metastore.State // by the last round
+	grownSaved  bool             // this worker has made cursor.Grown durable
+
+	// The loop writes these under feed.mu.
+	cursor  cursorfile.Cursor
+	headMs  int64 // commit time of the record at the cursor; 0: not read yet
+	failing bool
+}
+
+func newWorker(d *feed, link metastore.Link, c cursorfile.Cursor) *worker {
+	w := &worker{feed: d, name: Cursor{d.at, link.Child, link.Epoch}, cursor: c}
+	w.loop = d.fanout.env.NewLoop()
+	if remote := d.fanout.opts.Remote; remote != nil {
+		w.sink = remote(d.at, link)
+	}
+	if w.sink == nil {
+		w.sink = newLocalSink(d.fanout, w.name, d.assignment.Lineage)
+	}
+	return w
+}
+
+func (w *worker) round() env.Instant {
+	f := w.feed.fanout
+	if state := f.store.State(); state != w.seen {
+		w.seen, w.retry.until = state, 0 // the change may be the cure
+	}
+	if until := max(w.retry.until, w.lingerUntil); f.env.Now() < until {
+		return until
+	}
+	next, err := w.step()
+	if w.retry.note(f.env.Now(), err) {
+		f.opts.Event(Stalled{w.name, err})
+	}
+	w.feed.mu.Lock()
+	w.failing = err != nil
+	w.feed.mu.Unlock()
+	if err != nil {
+		return w.retry.until
+	}
+	return next
+}
+
+// link returns the worker's link as it is now. ok is false if the link or the feed has ended.
+func (w *worker) link() (link metastore.Link, ok bool) {
+	state := w.feed.fanout.store.State()
+	link, _ = state.Link(w.name.Parent.Topic, w.name.Child)
+	return link, link.Epoch == w.name.Epoch && w.feed.current(state)
+}
+
+// step does the next piece of work, and returns the time for the one after it.
+func (w *worker) step() (env.Instant, error) {
+	f := w.feed.fanout
+	// The end is read before the link. So no record is sent that came after a detach or a pause.
+	log, err := f.engine.Glance(w.feed.at)
+	link, ok := w.link()
+	if !ok || err != nil {
+		return env.Forever, err
+	}
+	end, err := w.followLayout(log.HighWatermark)
+	if err != nil || w.cursor.Next >= end {
+		return env.Forever, err
+	}
+	if link.Pause.Paused {
+		if w.headMs == 0 { // operators watch the age
+			_, _, _ = w.read(link, w.cursor.Next+1)
+		}
+		return env.Forever, nil
+	}
+	if wait := untilDue(link, w.headMs, f.env.Wall()); w.headMs != 0 && wait > 0 {
+		return f.env.Now().Add(wait), nil
+	}
+	defer f.turns.take().end()
+	return env.Again, w.copy(link, end)
+}
+
+// untilDue returns how long to sleep for a record, or 0 if it is due (FAN-08).
+func untilDue(link metastore.Link, committedMs int64, now env.Wall) time.Duration {
+	if link.DelayMs == 0 {
+		return 0
+	}
+	ms := committedMs + 1 + link.DelayMs - now.UnixMilli() // the commit time is rounded down
+	return time.Duration(min(max(ms, 0), sleepMost.Milliseconds())) * time.Millisecond
+}
+
+// followLayout lets the cursor follow the growth of parent and child (F4). It returns the offset up
+// to which the cursor's layout holds.
+func (w *worker) followLayout(end ident.Offset) (ident.Offset, error) {
+	var none metastore.Layout
+	for c := w.cursor; c.Layout != none; c = w.cursor {
+		if c.Grown == none {
+			// Layouts only grow, and the file is never newer than the state.
+			c.Grown, c.GrownFrom = layoutOf(w.feed.fanout.store.State(), w.name), end
+			if c.Grown == c.Layout || c.Grown == none {
+				break
+			}
+			w.grownSaved = false
+			w.setCursor(c)
+		}
+		if !w.grownSaved {
+			if err := w.feed.save(); err != nil {
+				return 0, err
+			}
+			w.grownSaved = true
+		}
+		if c.Next < c.GrownFrom {
+			return min(end, c.GrownFrom), nil
+		}
+		c.Layout, c.Grown, c.GrownFrom = c.Grown, none, 0
+		w.setCursor(c)
+	}
+	return end, nil
+}
+
+// layoutOf returns the layout that fits the topics of a link now. It is zero if the link has ended.
+func layoutOf(state *metastore.State, c Cursor) metastore.Layout {
+	if link, _ := state.Link(c.Parent.Topic, c.Child); link.Epoch != c.Epoch {
+		return metastore.Layout{}
+	}
+	parent, _ := state.Topic(c.Parent.Topic)
+	child, _ := state.Topic(c.Child)
+	return metastore.LayoutOf(parent, child)
+}
+
+// copy sends one batch of the records below end.
+func (w *worker) copy(link metastore.Link, end ident.Offset) error {
+	f, from := w.feed.fanout, w.cursor.Next
+	records, full, err := w.read(link, end)
+	if len(records) == 0 {
+		return w.skipLost(err)
+	}
+	if !full {
+		w.lingerUntil = f.env.Now().Add(f.opts.Linger)
+	}
+	f.opts.Event(Sending{w.name, from, from + int64(len(records))})
+	taken, err := w.sink.Send(Batch{link, w.cursor.Layout, from, records})
+	if taken > 0 {
+		f.env.Point("fanout: copied, cursor not moved")
+		w.advance(from+int64(taken), 0)
+		f.opts.Event(Copied{w.name, from, w.cursor.Next, sizeOf(records[:taken]...)})
+	}
+	return err
+}
+
+// read returns the due records from the cursor on. full means that a limit of the batch ended it.
+// An error belongs to the record after the last one.
+func (w *worker) read(link metastore.Link, end ident.Offset) (
+	records []segment.Record, full bool, err error,
+) {
+	f, from := w.feed.fanout, w.cursor.Next
+	log, err := f.engine.LogAt(w.feed.at)
+	if err != nil {
+		return nil, false, err
+	}
+	f.env.Point("fanout: log found, not read")
+	records = make([]segment.Record, 0, min(end-from, int64(f.opts.BatchRecords)))
+	now, bytes := f.env.Wall(), 0
+	for offset := from; offset < end && !full; offset++ {
+		r, err := log.View(offset)
+		if err != nil {
+			return records, false, err
+		}
+		if offset == from {
+			w.feed.mu.Lock()
+			w.headMs = r.CommittedMs
+			w.feed.mu.Unlock()
+		}
+		if untilDue(link, r.CommittedMs, now) > 0 {
+			break
+		}
+		records, bytes = append(records, r), bytes+sizeOf(r)
+		full = len(records) == f.opts.BatchRecords || bytes >= f.opts.BatchBytes
+	}
+	return records, full, nil
+}
+
+func sizeOf(records ...segment.Record) (bytes int) {
+	for i := range records {
+		bytes += len(records[i].Key) + len(records[i].Payload)
+	}
+	return bytes
+}
+
+// skipLost moves the cursor on if the error of a read says that records are gone for good. Only an
+// open log says so. skipLost returns any other error, also that of a closed log (FAN-06, FAN-07).
+func (w *worker) skipLost(readErr error) error {
+	lost := Dropped{Cursor: w.name, From: w.cursor.Next}
+	if floor, ok := errors.AsType[*segment.FloorError](readErr); ok {
+		lost.Below = floor.Oldest
+	} else if _, lost.Damaged = errors.AsType[*segment.CorruptError](readErr); lost.Damaged {
+		lost.Below = lost.From + 1
+	} else {
+		return readErr
+	}
+	held, err := w.sink.Holds(lost.From, lost.Below)
+	if err != nil {
+		return err
+	}
+	lost.Records = max(lost.Below-lost.From-held, 0)
+	w.advance(lost.Below, lost.Records)
+	w.feed.fanout.opts.Event(lost)
+	return nil
+}
+
+func (w *worker) advance(next ident.Offset, dropped int64) {
+	c := w.cursor
+	c.Next, c.Dropped = next, c.Dropped+dropped
+	w.setCursor(c)
+}
+
+func (w *worker) setCursor(c cursorfile.Cursor) {
+	d := w.feed
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	w.cursor, w.headMs = c, 0
+	if !d.unsaved {
+		d.unsaved = true
+		d.loop.Wake()
+	}
+}

@@ -1,0 +1,76 @@
+package engine
+
+import (
+	"narad/segment"
+	"narad/vfs"
+)
+
+// This file serves readers that follow a partition without leases, such as fan-out. The methods
+// fail as [Engine.CommitHere] does if the partition is not here.
+
+// WatchLogs names the one function that hears when a log may have grown. It must not block.
+func (e *Engine) WatchLogs(fn func(Key)) { e.logWatcher.Store(&fn) }
+
+func (p *partition) tellWatcher() {
+	if fn := p.topic.engine.logWatcher.Load(); fn != nil {
+		(*fn)(p.key)
+	}
+}
+
+func (p *partition) advanced() {
+	p.topic.notify()
+	p.tellWatcher()
+}
+
+func (e *Engine) at(a Address, fn func(*partition) error) error {
+	if !e.gate.enter() {
+		return ErrClosed
+	}
+	defer e.gate.leave()
+	p, err := (&router{engine: e}).find(a)
+	if err != nil {
+		return err
+	}
+	return fn(p)
+}
+
+// LogAt opens the log of a partition for reading. The engine may close it at any time.
+func (e *Engine) LogAt(a Address) (log *segment.Log, err error) {
+	err = e.at(a, func(p *partition) (err error) {
+		log, err = p.openLog()
+		return err
+	})
+	return log, err
+}
+
+// Glance describes a partition, with its log known. It leaves an idle log closed if it can.
+func (e *Engine) Glance(a Address) (v PartitionView, err error) {
+	err = e.at(a, func(p *partition) (err error) {
+		_, _, err = p.opened()
+		for v = p.view(); err == nil && !v.LogKnown; v = p.view() {
+			_, err = p.openLog()
+		}
+		return err
+	})
+	return v, err
+}
+
+// InDirectory lets fn keep a file of its own in the directory of a partition. The directory stays
+// in its place meanwhile, and no other task changes names there.
+func (e *Engine) InDirectory(a Address, fn func(vfs.Dir) error) error {
+	return e.at(a, func(p *partition) error {
+		p.queue.fence.Lock()
+		defer p.queue.fence.Unlock()
+		if _, _, err := p.opened(); err != nil {
+			return err
+		}
+		dir, err := e.root.OpenDir(p.path())
+		if err != nil {
+			return err
+		}
+		defer dir.Close()
+		p.queue.naming.Lock()
+		defer p.queue.naming.Unlock()
+		return fn(dir)
+	})
+}

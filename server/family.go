@@ -1,0 +1,113 @@
+package server
+
+import (
+	"cmp"
+	"net/http"
+
+	"narad/cluster/fanout"
+	"narad/ident"
+	"narad/metastore"
+)
+
+// familyBody is the part of a topic's wire form about its parent or its children.
+type familyBody struct {
+	Role          string   `json:"role,omitempty"`
+	Children      []string `json:"children,omitempty"`
+	Parent        string   `json:"parent,omitempty"`
+	AttachEpoch   string   `json:"attach_epoch,omitempty"`
+	DelayMs       int64    `json:"fanout_delay_ms,omitempty"`
+	AttachOffsets []int64  `json:"attach_offsets,omitempty"` // by partition of the parent
+	Paused        bool     `json:"paused,omitempty"`
+}
+
+func familyOf(state *metastore.State, topic string) familyBody {
+	b := familyBody{Role: "standalone", Parent: state.Parent(topic)}
+	for _, l := range state.Children(topic) {
+		b.Role, b.Children = "parent", append(b.Children, l.Child)
+	}
+	if l, ok := state.Link(b.Parent, topic); ok {
+		b.Role, b.AttachEpoch, b.DelayMs, b.Paused = "child", l.Epoch, l.DelayMs, l.Pause.Paused
+		for _, start := range l.Starts {
+			b.AttachOffsets = append(b.AttachOffsets, start.Offset)
+		}
+	}
+	return b
+}
+
+// childBody is the wire form of a link and its progress.
+type childBody struct {
+	Name        string       `json:"name"`
+	DelayMs     int64        `json:"delay_ms"`
+	Lag         int64        `json:"lag_messages"`
+	LagComplete bool         `json:"lag_complete"`
+	Dropped     int64        `json:"dropped_messages,omitempty"`
+	State       string       `json:"state"`
+	Paused      bool         `json:"paused,omitempty"`
+	PauseReason string       `json:"pause_reason,omitempty"`
+	Partitions  []cursorBody `json:"partitions,omitempty"`
+}
+
+// cursorBody is the progress of a link in one partition of the parent.
+type cursorBody struct {
+	Partition     int32  `json:"partition"`
+	Node          string `json:"node"`
+	Start         int64  `json:"start_offset"`
+	Next          int64  `json:"next_offset"`
+	HighWatermark int64  `json:"high_watermark"`
+	AckFrontier   int64  `json:"ack_frontier"` // of the parent's own consumers
+	State         string `json:"state"`
+}
+
+func (s *Server) listChildren(x *exchange) error {
+	partitions, err := x.flagParam("partitions")
+	if err != nil {
+		return err
+	}
+	parent, err := x.found(ActionRead)
+	if err != nil {
+		return err
+	}
+	children := []childBody{}
+	if s.opts.Children != nil {
+		for _, c := range s.opts.Children.Children(parent) {
+			b := s.childBodyOf(&c)
+			if !partitions {
+				b.Partitions = nil
+			}
+			children = append(children, b)
+		}
+	}
+	return x.value(http.StatusOK, struct {
+		Parent   string            `json:"parent"`
+		ParentID ident.Incarnation `json:"parent_id"`
+		Children []childBody       `json:"children"`
+	}{parent.Name, parent.ID, children})
+}
+
+func (s *Server) childBodyOf(c *fanout.Child) childBody {
+	b := childBody{
+		Name: c.Child, DelayMs: c.DelayMs, Lag: c.Lag, LagComplete: c.Complete, Dropped: c.Dropped,
+		Paused: c.Pause.Paused, PauseReason: c.Pause.Reason,
+	}
+	failing := !c.Complete
+	for _, p := range c.Partitions {
+		failing = failing || p.Failing
+		b.Partitions = append(b.Partitions, cursorBody{
+			Partition: p.Of.Partition, Node: cmp.Or(p.Of.Node, s.opts.NodeID),
+			Start: c.Start(p.Of.Partition).Offset, Next: p.Next, HighWatermark: p.Of.End,
+			AckFrontier: p.Of.Frontier, State: childState(b.Paused, p.Failing),
+		})
+	}
+	b.State = childState(b.Paused, failing)
+	return b
+}
+
+func childState(paused, failing bool) string {
+	switch {
+	case failing:
+		return "unavailable"
+	case paused:
+		return "paused"
+	}
+	return "running"
+}
