@@ -77,6 +77,10 @@ func (n *Node) learnPartition(topic string, partition int32) error {
 func (n *Node) leaseOwner(topic string, partition int32) (string, error) {
 	s := n.State()
 	assignments := s.Assignments(topic)
+	if assignments == nil {
+		_, err := n.Engine.Topic(topic)
+		return n.ID(), err
+	}
 	if partition < 0 || int(partition) >= len(assignments) || assignments[partition].Owner == n.ID() {
 		return n.ID(), nil
 	}
@@ -152,6 +156,9 @@ func (n *Node) applyAck(a wire.Ack) (err error) {
 		err = n.Engine.Nack(a.Lease.Topic, h)
 	default:
 		err = n.Engine.Ack(a.Lease.Topic, h)
+	}
+	if err != nil && !n.Lone() && errors.Is(err, engine.ErrTopicNotFound) {
+		return errLagging // the node that was asked knows the topic, and no leader has denied it (C3)
 	}
 	if err != nil && errors.Is(err, engine.ErrElsewhere) { // a move: the client tries again
 		return fmt.Errorf("%w: %v", engine.ErrUnavailable, err)

@@ -201,3 +201,17 @@ func TestAcksOfAnOwnerThatIsAway(t *testing.T) {
 		require.Equal(t, 1, s.calls[wire.OpAck])
 	})
 }
+
+// An owner with an empty replica does not know the topic. That is no reason for a 404 (C3).
+func TestAckAtAnOwnerThatLags(t *testing.T) {
+	withAcks(t, 0, func(s *ackStory) {
+		h, owner := s.leases(1, 1)[0], s.Owner("a", 1)
+		owner.Kill()
+		owner.Machine.Wipe()
+		s.Quorum.Stall(owner.Machine, time.Minute)
+		owner.Start()
+		s.Sleep(2 * time.Second)
+		require.ErrorIs(t, s.ack(h)(), engine.ErrUnavailable)
+		require.ErrorIs(t, s.front.Try(func(n *node.Node) error { return n.Ack("b", h) }), engine.ErrTopicNotFound)
+	})
+}

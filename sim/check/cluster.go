@@ -26,6 +26,7 @@ type Nodes struct {
 	all       []*Node // also the ones of destroyed volumes
 	observers []Observer
 	state     *metastore.State
+	changedAt env.Instant // of the newest change
 	lives     map[topicKey]*life
 	names     map[string]*nameShadow
 	homes     map[incKey]*home
@@ -144,7 +145,7 @@ func (c *Nodes) down(n *Node) {
 
 // Committed takes a change of the metastore.
 func (c *Nodes) Committed(before, after *metastore.State) {
-	c.state = after
+	c.state, c.changedAt = after, c.now()
 	c.followTopics(before)
 	c.followOwners()
 	c.followMembers(before)

@@ -191,9 +191,12 @@ func (c *Nodes) overtakes(k *Copy, e *message) {
 // confirmed checks that an owner has the record that a dispatcher takes for stored (INV-03).
 func (n *Node) confirmed(at incKey, offset int64, seq uint64) {
 	n.log.sent[seq] = true
-	for _, k := range n.cluster.homes[at].ever[offset] {
+	copies := n.cluster.homes[at].ever[offset]
+	for _, k := range copies {
 		if k.Origin.Seq == seq && (n.source == 0 || n.source == k.Origin.Source()) {
-			n.source = k.Origin.Source()
+			if len(copies) == 1 {
+				n.source = k.Origin.Source()
+			}
 			return
 		}
 	}

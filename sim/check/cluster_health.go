@@ -61,6 +61,9 @@ func (c *Nodes) Calm(since env.Instant) bool {
 	return len(c.state.Moves()) == 0
 }
 
+// Agreed reports whether the replicas of a calm cluster were equal from since until now.
+func (c *Nodes) Agreed(since env.Instant) bool { return c.changedAt.Add(time.Second) < since }
+
 // followMembers checks that a dead mark has a cause (AVL-09, TOK-35).
 func (c *Nodes) followMembers(before *metastore.State) {
 	for _, m := range c.state.Members() {

@@ -98,6 +98,9 @@ func (n *Node) tableDropped(v engine.LeaseTableDropped) {
 // aside reports whether the directory of a partition's incarnation has lost its name. On a failing
 // disk it may keep the name.
 func (n *Node) aside(p *partition) bool {
+	if n.cluster != nil && p.hereIn != n.life {
+		return true // this life has not used the directory
+	}
 	return n.cycle.known[topicKey{p.key.Topic, p.topic.ID}].aside || p.gone && n.excused(syscall.EIO)
 }
 

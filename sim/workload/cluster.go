@@ -16,16 +16,14 @@ const ClusterProfile Profile = "cluster"
 // fleet is the state of a world whose nodes form a cluster.
 type fleet struct {
 	*run
-	quorum *quorum.Quorum
-	check  *check.Nodes
-	topics topicHistories
-	parts  []part
-	cuts   map[[2]string]int // number of faults that cut the way from one node to another
-	// replacing is set while a volume is wiped, joins or leaves. An operator does one at a time.
-	replacing  bool
-	orphaned   bool // a message was accepted while most nodes were down
-	diskFailed bool // some disk has failed
-	staying    bool // clients change their node only when it is down
+	quorum     *quorum.Quorum
+	check      *check.Nodes
+	topics     topicHistories
+	parts      []part
+	cuts       map[[2]string]int // number of faults that cut the way from one node to another
+	orphaned   bool              // a message was accepted while most nodes were down
+	diskFailed bool              // some disk has failed
+	staying    bool              // clients change their node only when it is down
 }
 
 // part is the share of one feature in a world of a cluster. Each field may be nil.

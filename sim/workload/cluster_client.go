@@ -152,7 +152,7 @@ func (f *fleet) explains(n *node, err error, asked env.Instant) bool {
 	if f == nil || err == nil || !isAway(err) && !f.ofADisk(err) {
 		return false
 	}
-	if f.check.Calm(asked) {
+	if f.check.Calm(asked) && f.check.Agreed(asked) {
 		f.fail("INV-31", "%s: a request failed, and there was no fault: %v", n.name, err)
 	}
 	return true

@@ -19,7 +19,7 @@ var clusterStrikes = []clusterStrike{
 	{"down", (*fleet).takeDown},
 	{"majority down", (*fleet).takeMajorityDown},
 	{"pause", (*fleet).pauseNode},
-	{"isolate", func(f *fleet, n *node, d time.Duration) { f.during(d, f.isolate(n)) }},
+	{"isolate", (*fleet).cutOff},
 	{"split", (*fleet).split},
 	{"one link", (*fleet).cutOneLink},
 	{"one way", (*fleet).cutOneWay},
@@ -99,6 +99,8 @@ func (f *fleet) separate(a, b []*node) (end func()) {
 }
 
 func (f *fleet) isolate(n *node) (end func()) { return f.separate([]*node{n}, f.nodes) }
+
+func (f *fleet) cutOff(n *node, d time.Duration) { f.during(d, f.isolate(n)) }
 
 // beginningWith returns all present nodes, with n as the first.
 func (f *fleet) beginningWith(n *node) []*node {
@@ -202,7 +204,7 @@ func (f *fleet) failDisk(n *node, d time.Duration) {
 
 // wipeVolume wipes a volume if the other voters can replace it.
 func (f *fleet) wipeVolume(n *node, d time.Duration) {
-	if f.replacing || !f.allVote() || len(f.present()) < 3 {
+	if n.gone || !f.allVote() || len(f.present()) < 3 {
 		return
 	}
 	f.wipe(n)
