@@ -68,8 +68,8 @@ func Claims(o Options) ([]report.Section, error) {
 	s.Notes = append(s.Notes,
 		"“Reproduced” means at least 0.8 of the claimed ratio, or a growth of at most 1.2. “Direction "+
 			"only” means better, but by less than that.",
-		"PERF-01, PERF-10, PERF-11, PERF-12 and PERF-15 concern several nodes, which this "+
-			"version does not support.")
+		"PERF-01, PERF-10, PERF-11, PERF-12 and PERF-15 concern several nodes: see "+
+			"narad-bench cluster and the Go benchmarks below the folder cluster.")
 	return []report.Section{s}, nil
 }
 
