@@ -73,17 +73,18 @@ func TestParked(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			inWorld(t, func(l *lab) {
 				l.mustBoot()
-				l.topic(TopicSpec{Name: "t", Partitions: 2})
+				l.topic(TopicSpec{Name: "t", Partitions: 1})
+				l.topic(TopicSpec{Name: "u", Partitions: 2})
 				l.sendNumbered("t", 0, 0, 10)
 				l.sleep(time.Second)
 				l.m.SetFaults(sim.FaultPlan{WriteEIO: 1_000_000, Only: only("p00000")})
 				l.sendNumbered("t", 0, 10, 30)
-				l.sendNumbered("t", 1, 0, 10)
+				l.sendNumbered("u", 1, 0, 10)
 				l.sleep(parkAfter + 2*time.Second)
 				done, next := l.checkpoint()
 				require.Equal(t, next, done)
 				require.Equal(t, 1, count[ParkingBegan](l))
-				require.Equal(t, numbered(0, 10), l.drained("t", 1))
+				require.Equal(t, numbered(0, 10), l.drained("u", 1))
 				parked := l.engine.Parked()
 				require.Len(t, parked, 1)
 				require.EqualValues(t, 20, parked[0].Messages)
@@ -93,9 +94,9 @@ func TestParked(t *testing.T) {
 
 				stops[name](l)
 				l.sendNumbered("t", 0, 30, 40)
-				l.sendNumbered("t", 1, 10, 20)
+				l.sendNumbered("u", 1, 10, 20)
 				l.sleep(2 * time.Second)
-				require.Equal(t, numbered(10, 20), l.drained("t", 1), "acked messages stay away")
+				require.Equal(t, numbered(10, 20), l.drained("u", 1), "acked messages stay away")
 				done, next = l.checkpoint()
 				require.Equal(t, next, done)
 				require.EqualValues(t, 30, l.engine.Parked()[0].Messages)
@@ -204,7 +205,8 @@ func TestParkedLogFails(t *testing.T) {
 		t.Run(fmt.Sprintf("from the first message: %v", first), func(t *testing.T) {
 			inWorld(t, func(l *lab) {
 				l.mustBoot()
-				l.topic(TopicSpec{Name: "t", Partitions: 2})
+				l.topic(TopicSpec{Name: "t", Partitions: 1})
+				l.topic(TopicSpec{Name: "u", Partitions: 2})
 				parked := func(path string) bool { return strings.Contains(path, "/ingress/parked") }
 				l.m.SetFaults(sim.FaultPlan{WriteEIO: 1_000_000, NoSpace: 1_000_000, Only: func(path string) bool {
 					return only("p00000")(path) || first && parked(path)
@@ -215,9 +217,9 @@ func TestParkedLogFails(t *testing.T) {
 					return only("p00000")(path) || parked(path)
 				}})
 				l.sendNumbered("t", 0, 20, 40)
-				l.sendNumbered("t", 1, 0, 50)
+				l.sendNumbered("u", 1, 0, 50)
 				l.sleep(20 * time.Second)
-				require.Equal(t, numbered(0, 50), l.drained("t", 1))
+				require.Equal(t, numbered(0, 50), l.drained("u", 1))
 				done, next := l.checkpoint()
 				require.Less(t, done, next)
 				l.m.SetFaults(sim.FaultPlan{WriteEIO: 1_000_000, NoSpace: 1_000_000, Only: parked})
@@ -241,7 +243,8 @@ func TestParkedLogFails(t *testing.T) {
 func TestParkedLogIsMissing(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
-		l.topic(TopicSpec{Name: "t", Partitions: 2})
+		l.topic(TopicSpec{Name: "t", Partitions: 1})
+		l.topic(TopicSpec{Name: "u", Partitions: 2})
 		l.m.SetFaults(sim.FaultPlan{WriteEIO: 1_000_000, Only: only("p00000")})
 		l.sendNumbered("t", 0, 0, 20)
 		l.sleep(parkAfter + 2*time.Second)
@@ -261,9 +264,9 @@ func TestParkedLogIsMissing(t *testing.T) {
 		was := name
 		l.mustBoot()
 		l.sendNumbered("t", 0, 20, 30)
-		l.sendNumbered("t", 1, 0, 10)
+		l.sendNumbered("u", 1, 0, 10)
 		l.sleep(5 * time.Second)
-		require.Equal(t, numbered(0, 10), l.drained("t", 1))
+		require.Equal(t, numbered(0, 10), l.drained("u", 1))
 		require.Empty(t, l.drained("t", 0))
 		require.ErrorContains(t, l.engine.Parked()[0].Err, "restore it")
 		l.close()
@@ -298,8 +301,8 @@ func TestStartBesideARefusedPartition(t *testing.T) {
 }
 
 // parkingLife is a life in which a partition fails at first and works later, so that a parked log
-// is made, written, emptied and removed.
-func parkingLife(d *disk.Disk, hook disk.Hook, l *ledger) error {
+// is made, written, emptied and removed. If the partition has a sibling, a detour comes and goes.
+func parkingLife(d *disk.Disk, hook disk.Hook, l *ledger, partitions int32) error {
 	next, failing := 0, true
 	faulty := func(op disk.Op) error {
 		if err := hook(op); err != nil {
@@ -315,7 +318,7 @@ func parkingLife(d *disk.Disk, hook disk.Hook, l *ledger) error {
 		return first(
 			s.open,
 			func() error {
-				_, err := s.engine.CreateTopic(TopicSpec{Name: "t", Partitions: 2, Visibility: 20 * time.Second})
+				_, err := s.engine.CreateTopic(TopicSpec{Name: "t", Partitions: partitions, Visibility: 20 * time.Second})
 				return err
 			},
 			func() error { return s.produce(6, 40) },
@@ -353,7 +356,7 @@ func TestProofParkedCrashImages(t *testing.T) {
 		t.Run(personality.String(), func(t *testing.T) {
 			d, l := disk.New(personality), newLedger()
 			cam := newCamera(d, pick(4, 20), "parking", func() int { return l.version }, l.promise)
-			require.NoError(t, parkingLife(d, cam.hook, l))
+			require.NoError(t, parkingLife(d, cam.hook, l, 1))
 			cam.shoot("its end")
 			parked, failures := 0, 0
 			for _, i := range cam.images {

@@ -105,7 +105,8 @@ sim # reports a stuck world on the terminal of the run
 sim/mutants # builds and runs mutated programs
 sim/realfs # real directories
 internal/faultdisk # mounts a file system
-internal/torture # starts and kills processes
+internal/fleet # starts and kills processes
+internal/torture # sends requests to them
 internal/habits # reads sources
 internal/testprog # builds a program
 `

@@ -1,0 +1,166 @@
+package dispatch
+
+import (
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+var errBroken = errors.New("broken")
+
+// withSiblings runs a story on a topic with four partitions of other nodes.
+func withSiblings(t *testing.T, story func(r *rig, p []*target)) {
+	withRig(t, func(r *rig) {
+		var p []*target
+		for r.partitions = 0; r.partitions < 4; r.partitions++ {
+			p = append(p, r.target(to(r.partitions)))
+			p[r.partitions].reach = Remote
+		}
+		story(r, p)
+	})
+}
+
+// WAL-21, TIM-07, Q-46: messages take the next sibling after 3 s. Probes carry no message.
+func TestRerouteAfterFailures(t *testing.T) {
+	withSiblings(t, func(r *rig, p []*target) {
+		p[3].failing = errBroken
+		r.send(to(3), "a")
+		r.env.Sleep(RerouteAfter - 100*time.Millisecond)
+		require.Empty(t, p[0].got)
+		r.env.Sleep(200 * time.Millisecond)
+		require.Equal(t, []string{"a"}, p[0].payloads())
+		offered := p[3].offered
+		r.env.Sleep(time.Minute)
+		r.send(to(3), "b")
+		r.env.Sleep(100 * time.Millisecond)
+		require.Equal(t, []string{"a", "b"}, p[0].payloads())
+		require.Equal(t, offered, p[3].offered)
+
+		p[3].failing = nil
+		r.env.Sleep(probeEvery + 100*time.Millisecond)
+		r.send(to(3), "c")
+		r.env.Sleep(3 * detourIdle)
+		require.Equal(t, []string{"c"}, p[3].payloads())
+		require.Empty(t, r.d.outages)
+		require.Empty(t, r.d.detours)
+		notes, err := listDir(r.d.opts.Root, detourDir)
+		require.NoError(t, err)
+		require.Empty(t, notes)
+	})
+}
+
+// WAL-21, WAL-22: a dead mark reroutes at once, and only to a live sibling.
+func TestRerouteFromTheDead(t *testing.T) {
+	withSiblings(t, func(r *rig, p []*target) {
+		p[0].reach, p[1].reach, p[2].reach = Dead, Dead, Unreachable
+		r.send(to(0), "a")
+		r.env.Sleep(100 * time.Millisecond)
+		require.Equal(t, []string{"a"}, p[3].payloads())
+		require.Zero(t, p[0].offered+p[1].offered+p[2].offered)
+	})
+}
+
+// An old outage does not shorten the 3 s of the next one.
+func TestOutageEndsWithoutTraffic(t *testing.T) {
+	withSiblings(t, func(r *rig, p []*target) {
+		for _, lasts := range []time.Duration{2 * RerouteAfter, time.Second} {
+			p[0].failing = errBroken
+			r.send(to(0), lasts.String())
+			r.env.Sleep(lasts)
+			p[0].failing = nil
+			r.env.Sleep(time.Minute)
+		}
+		require.Equal(t, []string{"1s"}, p[0].payloads())
+	})
+}
+
+func TestFreezeIsNoFailure(t *testing.T) {
+	withSiblings(t, func(r *rig, p []*target) {
+		p[0].failing = ErrLater
+		r.send(to(0), "a")
+		r.env.Sleep(20 * time.Second)
+		p[0].failing = nil
+		r.env.Sleep(2 * time.Second)
+		require.Equal(t, []string{"a"}, p[0].payloads())
+		require.Empty(t, p[1].got)
+	})
+}
+
+// WAL-20: later messages pass a commit without an answer. Its own records wait for its end.
+func TestSilentCommitIsOvertaken(t *testing.T) {
+	for _, end := range []error{nil, errBroken} {
+		withSiblings(t, func(r *rig, p []*target) {
+			p[0].takes, p[0].failing = 20*time.Second, end
+			r.send(to(0), "a")
+			r.env.Sleep(100 * time.Millisecond)
+			r.send(to(0), "b")
+			r.env.Sleep(RerouteAfter)
+			require.Equal(t, []string{"b"}, p[1].payloads())
+			r.env.Sleep(20 * time.Second)
+			require.Equal(t, []string{"b", "a"}, append(p[1].payloads(), p[0].payloads()...))
+			require.Zero(t, r.d.Backlog())
+			require.Equal(t, 1, r.d.State().Queues)
+		})
+	}
+}
+
+// WAL-27: without a live sibling messages are parked. They leave by the first one that returns.
+func TestParkedMessagesAreRerouted(t *testing.T) {
+	withSiblings(t, func(r *rig, p []*target) {
+		for _, d := range p {
+			d.failing = ErrNotStored
+		}
+		r.send(to(0), "a")
+		require.False(t, r.d.Flush(r.env.Now().Add(time.Second)))
+		require.True(t, r.d.Flush(r.env.Now().Add(time.Minute)))
+		require.EqualValues(t, 1, r.d.Backlog())
+		p[2].failing = nil
+		r.env.Sleep(10 * time.Second)
+		require.Equal(t, []string{"a"}, p[2].payloads())
+		require.Zero(t, r.d.Backlog())
+	})
+}
+
+// the dispatcher asks a sibling that did not answer, before it returns to the partition.
+func TestSiblingWithoutAnswerIsAsked(t *testing.T) {
+	withSiblings(t, func(r *rig, p []*target) {
+		p[0].reach, p[1].mute = Dead, true
+		r.send(to(0), "a")
+		r.env.Sleep(time.Second)
+		require.Equal(t, []string{"a"}, p[1].payloads())
+		require.Zero(t, p[2].offered)
+		require.Zero(t, r.d.Backlog())
+	})
+}
+
+// a partition of this node is asked before its records go to a sibling.
+func TestFailingPartitionHereIsAsked(t *testing.T) {
+	withSiblings(t, func(r *rig, p []*target) {
+		p[0].reach, p[0].mute = Here, true
+		r.send(to(0), "a")
+		r.send(to(0), "b")
+		r.env.Sleep(RerouteAfter + time.Second)
+		require.Equal(t, []string{"a", "b"}, append(p[0].payloads(), p[1].payloads()...))
+	})
+}
+
+// the note of a detour stays while the checkpoint is below its records.
+func TestRestartAfterReroute(t *testing.T) {
+	withSiblings(t, func(r *rig, p []*target) {
+		p[0].reach = Dead
+		p[3].reach, p[3].takes, p[3].failing = Here, time.Minute, errBroken
+		r.send(to(3), "holds the checkpoint")
+		r.send(to(0), "a")
+		r.env.Sleep(30 * time.Second)
+		r.d.Stop()
+		require.NoError(t, r.log.Close())
+		p[0].reach, p[3].takes, p[3].failing = Remote, 0, nil
+		r.start()
+		r.env.Sleep(time.Second)
+		require.Empty(t, p[0].got)
+		require.Equal(t, []string{"a"}, p[1].payloads())
+		require.Zero(t, r.d.Backlog())
+	})
+}

@@ -1,0 +1,58 @@
+package engine
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/dispatch"
+	"narad/sim"
+	"narad/sim/disk"
+)
+
+// WAL-21, WAL-22, Q-46: a lone node goes around a damaged partition, and returns after the repair.
+func TestRerouteAroundDamage(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(TopicSpec{Name: "t", Partitions: 3})
+		l.m.SetFaults(sim.FaultPlan{WriteEIO: 1_000_000, Only: only("p00000")})
+		l.sendNumbered("t", 0, 0, 10)
+		l.sleep(dispatch.RerouteAfter - 500*time.Millisecond)
+		require.Empty(t, l.drained("t", 1))
+		l.sleep(time.Second)
+		require.Equal(t, numbered(0, 10), l.drained("t", 1))
+		l.sleep(2 * time.Second) // the partition answers probes, and still takes no record
+		l.sendNumbered("t", 0, 10, 20)
+		l.sleep(500 * time.Millisecond)
+		require.Equal(t, numbered(10, 20), l.drained("t", 1))
+
+		l.m.ClearFaults()
+		l.sleep(2 * time.Second)
+		l.sendNumbered("t", 0, 20, 30)
+		l.sleep(15 * time.Second)
+		require.Equal(t, numbered(20, 30), l.drained("t", 0))
+		require.Zero(t, count[ParkingBegan](l))
+		require.Equal(t, 1, count[DetourEnded](l))
+		l.close()
+	})
+}
+
+// INV-02, INV-15: whatever operation of a reroute a crash hits, each message is stored once,
+// although its own partition works again at the next start.
+func TestProofRerouteCrashImages(t *testing.T) {
+	d, l := disk.New(disk.Adversarial), newLedger()
+	cam := newCamera(d, pick(4, 20), "reroute", func() int { return l.version }, l.promise)
+	require.NoError(t, parkingLife(d, cam.hook, l, 2))
+	for _, i := range cam.images {
+		f, err := reopen(5, i.disk, nil)
+		require.NoError(t, err, i.story)
+		f.loud = nil
+		require.NoError(t, f.check(i.promise), i.story)
+		seen := map[string]bool{}
+		for _, id := range f.delivered {
+			require.False(t, seen[id], "%s: %s is stored twice", i.story, id)
+			seen[id] = true
+		}
+	}
+}

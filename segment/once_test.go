@@ -1,0 +1,83 @@
+package segment
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/env"
+	"narad/record"
+	"narad/sim"
+)
+
+func placed(source, seq uint64) Record {
+	origin := record.Origin{Log: source << 32, Seq: seq}
+	return Record{Origin: origin, Payload: fmt.Append(nil, origin)}
+}
+
+func withSimulatedLog(t *testing.T, seed uint64, story func(e *env.Env, l *Log)) {
+	w := sim.New(sim.Options{Seed: seed})
+	m := w.Machine("n1", sim.MachineConfig{Latency: sim.DefaultLatency()})
+	m.Boot(func(e *env.Env) {
+		dir, err := e.FS().OpenRoot("log", true)
+		require.NoError(t, err)
+		l, err := Open(e, dir, Options{})
+		require.NoError(t, err)
+		story(e, l)
+		w.Stop()
+	})
+	require.NoError(t, w.Run(time.Hour))
+}
+
+// commits that overlap in time and in their records store each origin once, and each receipt
+// names the same offset for it.
+func TestCommitOnceInAnyOrder(t *testing.T) {
+	for seed := range uint64(20) {
+		withSimulatedLog(t, seed, func(e *env.Env, l *Log) {
+			rng, offsets := rand.New(rand.NewPCG(seed, 0)), map[record.Origin]int64{}
+			senders := e.NewGroup()
+			for sender := range uint64(6) {
+				senders.Go("sender", func() {
+					for seq := rng.Uint64N(40); seq < 80; {
+						var recs []Record
+						for range 1 + rng.IntN(4) {
+							seq += 1 + rng.Uint64N(3)
+							recs = append(recs, placed(1+sender%2, seq))
+						}
+						commitAndCompare(t, l, recs, offsets)
+					}
+				})
+			}
+			senders.Wait()
+			require.EqualValues(t, len(offsets), l.HighWatermark())
+		})
+	}
+}
+
+func commitAndCompare(t *testing.T, l *Log, recs []Record, offsets map[record.Origin]int64) {
+	receipt, err := l.CommitOnce(recs, nil)
+	require.NoError(t, err)
+	for _, r := range receipt.Had {
+		require.Equal(t, offsets[r.Origin], r.Offset)
+	}
+	for i, r := range Without(recs, receipt.Had) {
+		require.NotContains(t, offsets, r.Origin)
+		offsets[r.Origin] = receipt.Base + int64(i)
+	}
+}
+
+func TestCommitOnceStoresNothing(t *testing.T) {
+	withSimulatedLog(t, 1, func(_ *env.Env, l *Log) {
+		_, err := l.CommitOnce([]Record{placed(1, 1), placed(2, 2)}, nil)
+		require.ErrorIs(t, err, ErrSources)
+		_, err = l.CommitOnce([]Record{placed(1, 1)}, func() bool { return true })
+		require.ErrorIs(t, err, ErrAbandoned)
+		had, err := l.Find([]Record{placed(1, 1)})
+		require.NoError(t, err)
+		require.Empty(t, had)
+		require.Zero(t, l.HighWatermark())
+	})
+}
