@@ -302,7 +302,7 @@ func TestStartBesideARefusedPartition(t *testing.T) {
 
 // parkingLife is a life in which a partition fails at first and works later, so that a parked log
 // is made, written, emptied and removed. If the partition has a sibling, a detour comes and goes.
-func parkingLife(d *disk.Disk, hook disk.Hook, l *ledger, partitions int32) error {
+func parkingLife(d *disk.Disk, hook disk.Hook, l *ledger, partitions int) error {
 	next, failing := 0, true
 	faulty := func(op disk.Op) error {
 		if err := hook(op); err != nil {

@@ -57,12 +57,14 @@ func TestProduceFormats(t *testing.T) {
 	require.EqualValues(t, 2, b[0])
 	for format := range 256 {
 		b[0] = byte(format)
-		_, err := ParseProduce(b)
+		p, err := ParseProduce(b)
 		switch format {
 		case 1: // the incarnation is taken for the key and so on: whatever it is, it is not a record
 			require.Error(t, err)
-		case 2:
+		case 2, 3:
 			require.NoError(t, err)
+			require.Equal(t, format == 3, p.Unsure)
+			require.Equal(t, b, AppendProduce(nil, p))
 		default:
 			require.ErrorIs(t, err, ErrFormat)
 		}

@@ -1,0 +1,241 @@
+package cluster_test
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/cluster/clustertest"
+	"narad/cluster/rpc"
+	"narad/cluster/wire"
+	"narad/dispatch"
+	"narad/engine"
+	"narad/node"
+	"narad/record"
+	"narad/segment"
+)
+
+// commitStory has a topic t. Partition 0 is at owner, and sender is a follower.
+type commitStory struct {
+	*clustertest.Cluster
+	topic         engine.Topic
+	owner, sender *clustertest.Member
+}
+
+func withCommits(t *testing.T, partitions int, story func(s commitStory)) {
+	clustertest.Run(t, clustertest.Config{}, func(c *clustertest.Cluster) {
+		topic := c.Leader().Create(engine.TopicSpec{Name: "t", Partitions: partitions})
+		owner := c.Owner("t", 0)
+		story(commitStory{c, topic, owner, c.Others(owner, c.Leader())[0]})
+	})
+}
+
+// stored returns the payloads of a partition of t.
+func (s commitStory) stored(partition int32) (payloads []string) {
+	s.Owner("t", partition).Do(func(n *node.Node) {
+		for {
+			d, err := n.Engine.Replay("t", partition, int64(len(payloads)))
+			if err != nil {
+				return
+			}
+			payloads = append(payloads, string(d.Payload))
+		}
+	})
+	return payloads
+}
+
+func (s commitStory) awaitStored(partition int32, n int) time.Duration {
+	s.T.Helper()
+	return s.Await("the commit", time.Minute, func() bool { return len(s.stored(partition)) >= n })
+}
+
+func (s commitStory) awaitNoBacklog() {
+	s.T.Helper()
+	s.Await("an empty ingress log", time.Minute, func() (empty bool) {
+		s.sender.Do(func(n *node.Node) { empty = n.Backlog() == 0 })
+		return empty
+	})
+}
+
+// WAL-26, FAIL-15, TIM-07, ORD-07: it takes 3 s, whether the owner refuses or is silent.
+func TestRerouteAroundAnOwner(t *testing.T) {
+	for _, silent := range []bool{false, true} {
+		withCommits(t, 3, func(s commitStory) {
+			s.sender.Produce("t", 0, "before")
+			s.awaitNoBacklog()
+			if silent {
+				s.World.Net().Isolate(s.owner.ID)
+			} else {
+				s.owner.Kill()
+			}
+			s.sender.Produce("t", 0, "first")
+			s.Sleep(100 * time.Millisecond)
+			s.sender.Produce("t", 0, "second")
+			require.InDelta(t, 3, s.awaitStored(1, 1).Seconds(), 0.4)
+			s.awaitNoBacklog()
+			require.ElementsMatch(t, []string{"first", "second"}, s.stored(1))
+
+			if s.World.Net().Heal(); !silent {
+				s.owner.Start()
+			}
+			s.Sleep(5 * time.Second)
+			s.sender.Produce("t", 0, "after")
+			s.awaitNoBacklog()
+			require.Subset(t, s.stored(0), []string{"before", "after"})
+		})
+	}
+}
+
+// WAL-21, Q-49
+func TestRerouteAtTheDeadMark(t *testing.T) {
+	withCommits(t, 3, func(s commitStory) {
+		s.owner.Kill()
+		awaitDead(s.Cluster, s.owner)
+		s.Sleep(time.Second)
+		s.sender.Produce("t", 0, "a")
+		require.Less(t, s.awaitStored(1, 1), 500*time.Millisecond)
+	})
+}
+
+// WAL-20, Q-66: the owner stores a commit, its answer is lost, and both nodes restart.
+func TestLostAnswerOfACommit(t *testing.T) {
+	withCommits(t, 1, func(s commitStory) {
+		s.sender.Produce("t", 0, "a")
+		s.awaitNoBacklog()
+		s.World.Net().Partition(s.owner.ID, s.sender.ID)
+		s.sender.Produce("t", 0, "b")
+		s.awaitStored(0, 2)
+		s.Sleep(20 * time.Second)
+		require.NotEmpty(t, clustertest.EventsOf[engine.Parked](s.sender))
+		s.owner.Kill()
+		s.sender.Kill()
+		s.World.Net().Heal()
+		s.owner.Start()
+		s.sender.Start()
+		s.awaitNoBacklog()
+		require.Equal(t, []string{"a", "b"}, s.stored(0))
+	})
+}
+
+func TestOwnerChecksACommit(t *testing.T) {
+	withCommits(t, 3, func(s commitStory) {
+		status := func(change func(*wire.Commit)) wire.Status {
+			m := wire.Commit{Topic: "t", Incarnation: s.topic.ID, Epoch: 1, Records: []segment.Record{
+				{Origin: record.Origin{Log: 7 << 32, Seq: 1}, Payload: []byte("a")},
+			}}
+			change(&m)
+			return wire.StatusOf(s.sender.Try(func(n *node.Node) error {
+				return n.Calls().Call(rpc.Call{Peer: s.owner.ID, Op: wire.OpCommit, Body: &m}, nil)
+			}))
+		}
+		require.Equal(t, wire.Conflict, status(func(m *wire.Commit) { m.Incarnation = "old" }))
+		require.Equal(t, wire.Elsewhere, status(func(m *wire.Commit) { m.Topic, m.Version = "new", 1000 }))
+		require.Equal(t, wire.Elsewhere, status(func(m *wire.Commit) { m.Epoch = 2 }))
+		require.Equal(t, wire.Elsewhere, status(func(m *wire.Commit) { m.Partition = 1 }))
+		require.Equal(t, wire.Elsewhere, status(func(m *wire.Commit) { m.Partition = -1 }))
+		require.Equal(t, wire.Invalid, status(func(m *wire.Commit) { m.Epoch = 0 }))
+		require.Equal(t, wire.Invalid, status(func(m *wire.Commit) { m.Records[0].Payload = nil }))
+		require.Empty(t, s.stored(0))
+		for range 2 {
+			require.Equal(t, wire.OK, status(func(*wire.Commit) {}))
+		}
+		require.Equal(t, []string{"a"}, s.stored(0))
+	})
+}
+
+// API-14: a backlog of the largest messages travels in commits that fit into a frame.
+func TestCommitsFitIntoFrames(t *testing.T) {
+	withCommits(t, 1, func(s commitStory) {
+		batch := make([]engine.Message, wire.MaxBody/engine.MaxPayload+1)
+		payload := []byte(strings.Repeat("x", engine.MaxPayload))
+		for i := range batch {
+			batch[i].Payload = payload
+		}
+		require.NoError(t, s.sender.Try(func(n *node.Node) error { return n.ProduceBatch("t", batch) }))
+		s.awaitNoBacklog()
+		require.Empty(t, clustertest.EventsOf[engine.DispatchFailed](s.sender))
+	})
+}
+
+// WAL-23: messages gather only while no consumer waits at the owner.
+func TestOwnerSaysWhoWaits(t *testing.T) {
+	withCommits(t, 1, func(s commitStory) {
+		const messages = 40
+		commits := func() int {
+			s.sender.Events = nil
+			for range messages {
+				s.sender.Produce("t", 0, "a")
+				s.Sleep(10 * time.Millisecond)
+			}
+			s.Sleep(time.Second)
+			return len(clustertest.EventsOf[engine.Stored](s.sender))
+		}
+		for range messages {
+			s.Others(s.owner, s.sender)[0].Go(func(n *node.Node) {
+				n.Consume(&engine.ConsumeRequest{Topic: "t", Partition: engine.AnyPartition, Wait: 5 * time.Second})
+			})
+		}
+		s.Sleep(time.Second)
+		require.Greater(t, commits(), messages*3/4)
+		s.Sleep(10 * time.Second)
+		require.Less(t, commits(), messages/2)
+	})
+}
+
+// FAIL-31: a node that stops hands its backlog over first, and does not wait for ever.
+func TestStopDeliversTheBacklog(t *testing.T) {
+	withCommits(t, 3, func(s commitStory) {
+		s.World.Net().Partition(s.sender.ID, s.owner.ID)
+		s.sender.Produce("t", 0, "a")
+		s.Sleep(100 * time.Millisecond)
+		s.sender.Produce("t", 0, "b")
+		s.World.Go("repair", func() {
+			s.Sleep(dispatch.RerouteAfter / 2)
+			s.World.Net().Heal()
+		})
+		s.sender.Stop()
+		require.Equal(t, []string{"a", "b"}, s.stored(0))
+
+		s.sender.Start()
+		s.sender.AwaitReady()
+		s.World.Net().Isolate(s.sender.ID)
+		s.sender.Produce("t", 0, "c")
+		require.Less(t, s.Took(s.sender.Stop), 8*time.Second)
+	})
+}
+
+// A node that was cut off gives its unsure messages to the successor of their topic, and no others.
+func TestUnsureMessagesGoToTheSuccessor(t *testing.T) {
+	withCommits(t, 1, func(s commitStory) {
+		s.World.Net().Isolate(s.sender.ID)
+		s.sender.Produce("t", 0, "sure")
+		awaitDead(s.Cluster, s.sender)
+		require.NoError(t, deleteAt(s.owner, "t"))
+		s.owner.Create(engine.TopicSpec{Name: "t", Partitions: 1})
+		s.sender.Produce("t", 0, "unsure")
+		s.Sleep(10 * time.Second)
+		s.World.Net().Heal()
+		s.awaitNoBacklog()
+		require.Equal(t, []string{"unsure"}, s.stored(0))
+		require.Len(t, clustertest.EventsOf[engine.RecordDiscarded](s.sender), 1)
+	})
+}
+
+// A replica that shows a deletion is not enough to discard a message.
+func TestDiscardNeedsTheLeader(t *testing.T) {
+	withCommits(t, 1, func(s commitStory) {
+		s.owner.Kill()
+		s.sender.Produce("t", 0, "a")
+		s.Sleep(20 * time.Second)
+		s.Others(s.owner, s.sender)[0].Go(func(n *node.Node) { n.DeleteTopic("t") })
+		s.Await("the deletion", time.Minute, func() bool { return s.sender.Node.State().Topics() == 0 })
+		s.World.Net().Isolate(s.sender.ID)
+		s.Sleep(time.Minute)
+		require.Empty(t, clustertest.EventsOf[engine.RecordDiscarded](s.sender))
+		s.World.Net().Heal()
+		s.awaitNoBacklog()
+		require.Len(t, clustertest.EventsOf[engine.RecordDiscarded](s.sender), 1)
+	})
+}
