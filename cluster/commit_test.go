@@ -207,20 +207,27 @@ func TestStopDeliversTheBacklog(t *testing.T) {
 }
 
 // A node that was cut off gives its unsure messages to the successor of their topic, and no others.
+// With one partition it had parked them; with three it had stored them in its own partition.
 func TestUnsureMessagesGoToTheSuccessor(t *testing.T) {
-	withCommits(t, 1, func(s commitStory) {
-		s.World.Net().Isolate(s.sender.ID)
-		s.sender.Produce("t", 0, "sure")
-		awaitDead(s.Cluster, s.sender)
-		require.NoError(t, deleteAt(s.owner, "t"))
-		s.owner.Create(engine.TopicSpec{Name: "t", Partitions: 1})
-		s.sender.Produce("t", 0, "unsure")
-		s.Sleep(10 * time.Second)
-		s.World.Net().Heal()
-		s.awaitNoBacklog()
-		require.Equal(t, []string{"unsure"}, s.stored(0))
-		require.Len(t, clustertest.EventsOf[engine.RecordDiscarded](s.sender), 1)
-	})
+	for i := range 4 {
+		partitions, restart := 1+i&2, i&1 == 1
+		withCommits(t, partitions, func(s commitStory) {
+			s.World.Net().Isolate(s.sender.ID)
+			s.sender.Produce("t", 0, "sure")
+			awaitDead(s.Cluster, s.sender)
+			require.NoError(t, deleteAt(s.owner, "t"))
+			s.owner.Create(engine.TopicSpec{Name: "t", Partitions: 1})
+			s.sender.Produce("t", 0, "unsure")
+			s.Sleep(10 * time.Second)
+			if restart {
+				s.sender.Stop()
+				s.sender.Start()
+			}
+			s.World.Net().Heal()
+			s.awaitNoBacklog()
+			require.Equal(t, []string{"unsure"}, s.stored(0))
+		})
+	}
 }
 
 // A replica that shows a deletion is not enough to discard a message.

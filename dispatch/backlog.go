@@ -23,7 +23,7 @@ func (d *Dispatcher) Flush(until env.Instant) bool {
 // Backlog counts the messages that may be on this node's disk alone: those above the checkpoint and
 // the parked ones. It is 0 only if there is none. It does no I/O.
 func (d *Dispatcher) Backlog() int64 {
-	done := d.checkpoint() // first: a message enters a parked log before it is done
+	done := d.needed() // first: a message enters a parked log before it is done
 	n := int64(d.log.Next() - done)
 	for _, p := range d.Parked() {
 		n += max(p.Messages, 1) // the size of a log from an earlier life may be unknown

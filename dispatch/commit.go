@@ -63,7 +63,7 @@ func (d *Dispatcher) work(q *sendQueue) {
 		home, parked := d.pack(q, &s)
 		records = s.records
 		if parked != nil {
-			d.commitDone(q, &s, parked.take(&s))
+			d.commitDone(q, &s, parked.take(records))
 		} else {
 			d.commitDone(q, &s, d.send(home, &s))
 		}
@@ -78,7 +78,8 @@ func (d *Dispatcher) pack(q *sendQueue, s *shipment) (Destination, *parkedLog) {
 	defer d.mu.Unlock()
 	s.records = slices.Grow(s.records, q.inFlight)
 	for _, r := range q.batch() {
-		s.add(segment.Record{Key: r.key, Payload: r.payload, Origin: d.log.Origin(r.seq)}, r.unsure)
+		origin := d.log.Origin(r.seq)
+		s.records = append(s.records, segment.Record{Key: r.key, Payload: r.payload, Origin: origin})
 	}
 	return q.dest, q.parked
 }

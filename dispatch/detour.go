@@ -112,10 +112,7 @@ func (d *Dispatcher) forgetDetour(t *detour) bool {
 	_, durable := d.log.Checkpoint()
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	// A parked log sends records from below the checkpoint, also to the successor of its topic.
-	parked := slices.ContainsFunc(d.parked, func(p *parkedLog) bool {
-		return p.at.Topic == t.from.Topic
-	})
+	parked := d.isParked(t.from) // a parked log sends records from below the checkpoint
 	if parked || durable < t.sentBelow || d.now() < t.usedAt.Add(detourIdle) {
 		return false
 	}

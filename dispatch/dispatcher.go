@@ -21,11 +21,9 @@ type Options struct {
 	Env    *env.Env
 	Root   vfs.Dir // the data directory; parked logs are below it
 	Router Router
-	// Ended is set on a node of a cluster. There it alone lets the dispatcher discard a message:
-	// the router never returns [ErrDiscard]. It reports whether the incarnation of an address has
-	// certainly ended, and may wait for that answer. heir is a partition of the topic that has the
-	// name now, or zero.
-	Ended func(Address) (heir Address, ended bool)
+	// Authority is set on a node of a cluster. There it alone lets the dispatcher discard a
+	// message: the router never returns [ErrDiscard].
+	Authority Authority
 	// Window is how many records may be queued. 0: it grows with the number of destinations.
 	Window int
 	// Bytes bounds the keys and payloads of queued records. Each destination gets a quarter of it.
@@ -70,6 +68,7 @@ type Dispatcher struct {
 	unplaced int          // queues of addresses without a destination
 	parked   []*parkedLog // of queues, and those that are being removed
 	emptying int          // parked logs that have a commit in memory
+	unsure   unsureRecords
 	outages  map[Address]*outage
 	detours  map[Address][]*detour // by the partition that the messages were accepted for
 	window   window
@@ -195,9 +194,9 @@ func (d *Dispatcher) checkpoint() uint64 {
 	return d.window.base
 }
 
-// storeCheckpoint moves the checkpoint of the ingress log up to the lowest record that is not done.
+// storeCheckpoint moves the checkpoint of the ingress log up to the lowest record that is needed.
 func (d *Dispatcher) storeCheckpoint() error {
-	seq := d.checkpoint()
+	seq := d.needed()
 	if stored, _ := d.log.Checkpoint(); seq == stored {
 		return nil
 	}

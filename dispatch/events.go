@@ -69,7 +69,7 @@ type (
 		Err error
 	}
 	// RecordDiscarded reports a record of the ingress log that will never be dispatched, because
-	// its topic was deleted.
+	// its topic was deleted. If it was [Inherited], it lives on in the successor.
 	RecordDiscarded struct{ Seq ident.Seq }
 	// Checkpointed reports that all messages below Seq are done, and that the checkpoint of the
 	// ingress log is Seq.
@@ -89,6 +89,11 @@ type (
 	Inherited struct {
 		From, To Address
 		Seqs     []uint64
+	}
+	// InheritanceFailed reports that the successor took no records. It is tried again.
+	InheritanceFailed struct {
+		Key Key
+		Err error
 	}
 	// DetourBegan reports that messages for a partition go to the sibling To. Err is the reason.
 	DetourBegan struct {
@@ -207,3 +212,6 @@ func (DetourBegan) IsEvent() {}
 
 // IsEvent implements [Event].
 func (DetourEnded) IsEvent() {}
+
+// IsEvent implements [Event].
+func (InheritanceFailed) IsEvent() {}

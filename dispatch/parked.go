@@ -144,14 +144,14 @@ func (d *Dispatcher) parkedAll(q *sendQueue) {
 
 // take makes records durable in the parked log. It leaves out the records that the log has already:
 // a crash, or a write that failed, can have left them in both logs.
-func (p *parkedLog) take(s *shipment) error {
+func (p *parkedLog) take(records []segment.Record) error {
 	p.file.Lock()
 	defer p.file.Unlock()
 	log, err := p.open()
 	if err != nil {
 		return err
 	}
-	if payloads := p.encode(s); len(payloads) > 0 {
+	if payloads := p.encode(records); len(payloads) > 0 {
 		p.used = true
 		if _, err := log.Append(payloads...); err != nil {
 			p.close() // it takes nothing until it is opened again
@@ -168,10 +168,10 @@ func (p *parkedLog) take(s *shipment) error {
 }
 
 // encode returns the payloads for the records that are not parked yet. It needs p.file.
-func (p *parkedLog) encode(s *shipment) (payloads [][]byte) {
-	records, size, now := s.records, 0, p.d.env.Wall().UnixMilli()
+func (p *parkedLog) encode(records []segment.Record) (payloads [][]byte) {
+	size, now := 0, p.d.env.Wall().UnixMilli()
 	for _, r := range records {
-		size += record.ParkedSize(p.produce(s, r, now))
+		size += record.ParkedSize(p.produce(r, now))
 	}
 	buf := make([]byte, 0, size)
 	for _, r := range records {
@@ -179,7 +179,7 @@ func (p *parkedLog) encode(s *shipment) (payloads [][]byte) {
 			continue
 		}
 		begin := len(buf)
-		buf = record.AppendParked(buf, r.Origin, p.produce(s, r, now))
+		buf = record.AppendParked(buf, r.Origin, p.produce(r, now))
 		payloads = append(payloads, buf[begin:])
 	}
 	if last := records[len(records)-1]; last.Origin.Seq >= p.below {
@@ -189,10 +189,9 @@ func (p *parkedLog) encode(s *shipment) (payloads [][]byte) {
 }
 
 // produce returns the message of a record in the form in which the parked log stores it.
-func (p *parkedLog) produce(s *shipment, r segment.Record, nowMs int64) record.Produce {
+func (p *parkedLog) produce(r segment.Record, nowMs int64) record.Produce {
 	m := p.at.produce()
 	m.Key, m.Payload, m.CreatedMs = r.Key, r.Payload, nowMs
-	m.Unsure = s.unsure[r.Origin.Seq]
 	return m
 }
 

@@ -202,7 +202,7 @@ func readParked(reader *wal.Reader, most int) (b parkedRun, err error) {
 			reader.Seek(seq) // the ingress log was replaced here
 			break
 		}
-		b.add(segment.Record{Key: r.Key, Payload: r.Payload, Origin: origin}, r.Unsure)
+		b.records = append(b.records, segment.Record{Key: r.Key, Payload: r.Payload, Origin: origin})
 		b.bytes += len(r.Key) + len(r.Payload)
 		b.next = seq + 1
 	}

@@ -6,7 +6,6 @@ import (
 
 	"narad/env"
 	"narad/internal/fifo"
-	"narad/record"
 )
 
 // Bounds of one commit, and of the pauses after a failed one.
@@ -62,11 +61,6 @@ type pending struct {
 	at           env.Instant // when it was queued
 	key, payload []byte
 	slab         *slab // the memory of key and payload
-	unsure       bool
-}
-
-func pendingOf(seq uint64, rec record.Produce, now env.Instant) pending {
-	return pending{seq: seq, at: now, key: rec.Key, payload: rec.Payload, unsure: rec.Unsure}
 }
 
 func (r pending) bytes() int { return len(r.key) + len(r.payload) }

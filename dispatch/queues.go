@@ -79,13 +79,13 @@ func (q *sendQueue) unlist() {
 // so that they do not hold back the checkpoint. A commit in flight ends first, with or without
 // success. The router must not return these destinations any more.
 //
-// With [Options.Ended] the messages stay until their next commit fails and Ended decides.
+// With an [Authority] the messages stay until their next commit fails and the leader confirms.
 func (d *Dispatcher) Retire(gone []Destination) {
 	d.mu.Lock()
 	for _, dest := range gone {
 		switch q := d.queues[dest]; {
 		case q == nil:
-		case d.opts.Ended == nil:
+		case d.opts.Authority == nil:
 			d.abandon(q)
 		default:
 			if q.passing = true; q.isOver() {

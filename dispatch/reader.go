@@ -92,6 +92,9 @@ func (d *Dispatcher) mayRead() bool {
 func (d *Dispatcher) place(seq uint64, payload []byte, now env.Instant) {
 	p, dest, err := d.resolve(payload)
 	d.window.add(seq)
+	if p.Unsure && d.opts.Authority != nil {
+		d.keepUnsure(addressOf(p), seq)
+	}
 	switch {
 	case err == nil && !d.isUnplaced(p):
 		d.admit(d.queueFor(dest.Address().key(), dest), seq, p, now)
@@ -129,7 +132,7 @@ func (d *Dispatcher) resolve(payload []byte) (record.Produce, Destination, error
 func (d *Dispatcher) admit(q *sendQueue, seq uint64, rec record.Produce, now env.Instant) {
 	d.change(q, func() {
 		if len(q.skipped) == 0 && d.takes(q) {
-			q.push(pendingOf(seq, rec, now))
+			q.push(pending{seq: seq, at: now, key: rec.Key, payload: rec.Payload})
 		} else {
 			q.skip(seq)
 		}
@@ -192,7 +195,7 @@ func (d *Dispatcher) readmit(seq uint64, rec record.Produce) bool {
 		}
 		d.change(q, func() {
 			q.skipped = q.skipped[1:]
-			q.push(pendingOf(seq, rec, d.now()))
+			q.push(pending{seq: seq, at: d.now(), key: rec.Key, payload: rec.Payload})
 		})
 		return true
 	}

@@ -11,7 +11,6 @@ import (
 // from a parked log. One task works on it.
 type shipment struct {
 	records []segment.Record // not placed yet
-	unsure  map[uint64]bool  // by sequence number: see [record.Produce]
 	queue   *sendQueue       // that has the records in flight; nil for a parked log
 
 	// The outcome. It counts only if the whole shipment succeeds.
@@ -24,17 +23,6 @@ type placement struct {
 	at Address
 	segment.Receipt
 	stored []segment.Record // from Base on
-}
-
-func (s *shipment) add(r segment.Record, unsure bool) {
-	s.records = append(s.records, r)
-	if !unsure {
-		return
-	}
-	if s.unsure == nil {
-		s.unsure = make(map[uint64]bool)
-	}
-	s.unsure[r.Origin.Seq] = true
 }
 
 // span returns the lowest sequence number of the records, and the number behind the highest.
@@ -54,45 +42,20 @@ func (s *shipment) seqs() []uint64 {
 	return seqs
 }
 
-// send stores the records of a shipment in their home, in a sibling of it, or in the successor of
-// their topic. An empty shipment finds out whether that would work.
+// send stores the records of a shipment in their home or in a sibling of it, or drops them because
+// their topic is gone. An empty shipment finds out whether that would work.
 func (d *Dispatcher) send(home Destination, s *shipment) error {
 	err := d.sendInTopic(home, s)
-	if err == nil || d.opts.Ended == nil {
+	if err == nil || !d.mayDiscard(home.Address()) {
 		return err
 	}
-	heir, ended := d.opts.Ended(home.Address())
-	if !ended {
-		return err
-	}
+	s.dropped = s.seqs()
 	d.mu.Lock()
+	defer d.mu.Unlock()
 	if q := d.queues[home]; q != nil {
 		q.passing = true
 	}
-	d.mu.Unlock()
-	return d.bequeath(home.Address(), heir, s)
-}
-
-// bequeath handles records whose incarnation has ended. An unsure node may have accepted a record
-// after that end, so such a record goes to the topic that has the name now.
-func (d *Dispatcher) bequeath(from, heir Address, s *shipment) error {
-	var kept []segment.Record
-	for _, r := range s.records {
-		if heir != (Address{}) && s.unsure[r.Origin.Seq] {
-			kept = append(kept, r)
-		} else {
-			s.dropped = append(s.dropped, r.Origin.Seq)
-		}
-	}
-	if s.records = kept; len(kept) == 0 {
-		return nil
-	}
-	dest, err := d.lookUp(heir)
-	if err != nil {
-		return err
-	}
-	d.emit(Inherited{from, heir, s.seqs()})
-	return d.sendInTopic(dest, s)
+	return nil
 }
 
 // sendInTopic commits the records that no earlier attempt has left in another partition.

@@ -27,6 +27,7 @@ type (
 	Checkpointed        = dispatch.Checkpointed
 	Rerouted            = dispatch.Rerouted
 	Inherited           = dispatch.Inherited
+	InheritanceFailed   = dispatch.InheritanceFailed
 	DetourBegan         = dispatch.DetourBegan
 	DetourEnded         = dispatch.DetourEnded
 	ParkingBegan        = dispatch.ParkingBegan

@@ -8,6 +8,7 @@ import (
 	"narad/engine/openfiles"
 	"narad/env"
 	"narad/internal/cleanmark"
+	"narad/metastore"
 	"narad/record"
 	"narad/segment"
 )
@@ -21,7 +22,7 @@ func (e *Engine) newDispatcher() *dispatch.Dispatcher {
 	}
 	o.Files = openfiles.Divide(e.opts.OpenFiles).Parked
 	if e.opts.Cluster != nil {
-		o.Ended = e.incarnationEnded
+		o.Authority = authority{e}
 	}
 	if e.listening() {
 		o.Event = func(v dispatch.Event) { e.emit(v) }
@@ -84,17 +85,23 @@ func (r *router) find(a dispatch.Address) (*partition, error) {
 	return parts[a.Partition], nil
 }
 
-// incarnationEnded implements [dispatch.Options.Ended]. A replica may be older than the ingress
-// log, so only a leader with a majority can say that an incarnation is gone.
-func (e *Engine) incarnationEnded(a Address) (heir Address, ended bool) {
-	accepted := record.Produce{Topic: a.Topic, Incarnation: a.Incarnation}
-	if a.Topic == "" || !e.isDeleted(accepted) || e.meta.Confirm() != nil || !e.isDeleted(accepted) {
-		return Address{}, false
+// authority implements [dispatch.Authority] with the replica of the metastore.
+type authority struct{ engine *Engine }
+
+// Confirm fails until the engine has looked at its directories: it may keep some of them.
+func (a authority) Confirm() error {
+	if !a.engine.follower.cleared.Load() {
+		return metastore.ErrNoLeader
 	}
-	if t, found := e.meta.Get(a.Topic); found {
-		heir = Address{Topic: t.Name, Incarnation: t.ID, Partition: a.Partition % t.Partitions}
+	return a.engine.meta.Confirm()
+}
+
+func (a authority) Ended(at Address) (heir Address, ended bool) {
+	ended = a.engine.isDeleted(record.Produce{Topic: at.Topic, Incarnation: at.Incarnation})
+	if t, found := a.engine.meta.Get(at.Topic); ended && found {
+		heir = Address{Topic: t.Name, Incarnation: t.ID, Partition: at.Partition % t.Partitions}
 	}
-	return heir, true
+	return heir, ended
 }
 
 // undispatch has the dispatcher discard all messages for a topic that no name leads to any more.

@@ -301,14 +301,15 @@ func TestStartBesideARefusedPartition(t *testing.T) {
 }
 
 // parkingLife is a life in which a partition fails at first and works later, so that a parked log
-// is made, written, emptied and removed. If the partition has a sibling, a detour comes and goes.
-func parkingLife(d *disk.Disk, hook disk.Hook, l *ledger, partitions int) error {
+// is made, written, emptied and removed. If a sibling is not broken, a detour comes and goes.
+func parkingLife(d *disk.Disk, hook disk.Hook, l *ledger, broken ...string) error {
 	next, failing := 0, true
 	faulty := func(op disk.Op) error {
 		if err := hook(op); err != nil {
 			return err
 		}
-		if failing && op.Kind.Changes() && only("p00000")("/"+op.Path) {
+		hit := func(name string) bool { return only(name)("/" + op.Path) }
+		if failing && op.Kind.Changes() && slices.ContainsFunc(broken, hit) {
 			return syscall.EIO
 		}
 		return nil
@@ -318,7 +319,7 @@ func parkingLife(d *disk.Disk, hook disk.Hook, l *ledger, partitions int) error 
 		return first(
 			s.open,
 			func() error {
-				_, err := s.engine.CreateTopic(TopicSpec{Name: "t", Partitions: partitions, Visibility: 20 * time.Second})
+				_, err := s.engine.CreateTopic(TopicSpec{Name: "t", Partitions: 2, Visibility: 20 * time.Second})
 				return err
 			},
 			func() error { return s.produce(6, 40) },
@@ -356,7 +357,7 @@ func TestProofParkedCrashImages(t *testing.T) {
 		t.Run(personality.String(), func(t *testing.T) {
 			d, l := disk.New(personality), newLedger()
 			cam := newCamera(d, pick(4, 20), "parking", func() int { return l.version }, l.promise)
-			require.NoError(t, parkingLife(d, cam.hook, l, 1))
+			require.NoError(t, parkingLife(d, cam.hook, l, "p00000", "p00001"))
 			cam.shoot("its end")
 			parked, failures := 0, 0
 			for _, i := range cam.images {

@@ -43,7 +43,7 @@ func TestRerouteAroundDamage(t *testing.T) {
 func TestProofRerouteCrashImages(t *testing.T) {
 	d, l := disk.New(disk.Adversarial), newLedger()
 	cam := newCamera(d, pick(4, 20), "reroute", func() int { return l.version }, l.promise)
-	require.NoError(t, parkingLife(d, cam.hook, l, 2))
+	require.NoError(t, parkingLife(d, cam.hook, l, "p00000"))
 	for _, i := range cam.images {
 		f, err := reopen(5, i.disk, nil)
 		require.NoError(t, err, i.story)

@@ -183,6 +183,9 @@ func lineOf(v engine.Event) (level slog.Level, text string, attrs []any) {
 	case engine.DetourEnded:
 		return slog.LevelInfo, "messages no longer go to another partition",
 			partitionAttrs(v.Key, "to", v.To)
+	case engine.InheritanceFailed:
+		return slog.LevelWarn, "messages for a replaced topic wait for its successor",
+			partitionAttrs(v.Key, "error", v.Err)
 	case engine.Inherited:
 		return slog.LevelWarn, "messages for a replaced topic go to its successor",
 			[]any{"topic", v.To.Topic, "old_id", v.From.Incarnation, "messages", len(v.Seqs)}

@@ -71,6 +71,7 @@ func TestLogLines(t *testing.T) {
 		{engine.ParkingEnded{Key: k}, "INFO", []string{"topic=orders partition=4"}},
 		{engine.DetourBegan{Key: k, To: 5}, "WARN", []string{"partition=4", "to=5"}},
 		{engine.DetourEnded{Key: k, To: 5}, "INFO", []string{"partition=4", "to=5"}},
+		{engine.InheritanceFailed{Key: k}, "WARN", []string{"partition=4"}},
 		{engine.Inherited{Seqs: []uint64{1, 2}}, "WARN", []string{"messages=2"}},
 		{engine.ParkedDiscarded{Key: k, Records: 7}, "INFO", []string{"topic=orders partition=4", "messages=7"}},
 		{engine.Consumer{Event: committer.WrittenOut{Key: ck, Err: planted}}, "WARN", []string{"topic=orders partition=4", "planted"}},

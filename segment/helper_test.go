@@ -271,10 +271,6 @@ func (c *clock) Park(*env.Waiter, env.Instant) bool { panic("nothing to wait for
 func (c *clock) Unpark(*env.Waiter)                 {}
 func (c *clock) Point(string)                       {}
 func (c *clock) Seed(string) [32]byte               { return [32]byte{} }
-func (c *clock) Send(string, []byte)                {}
-func (c *clock) Receive(env.Instant) (env.Message, bool) {
-	return env.Message{}, false
-}
 
 var errDisk = fmt.Errorf("injected: %w", syscall.EIO)
 
