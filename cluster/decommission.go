@@ -156,7 +156,9 @@ func (n *Node) Blocked(v MemberView) []Reason {
 	return r
 }
 
-func (s *Status) drained() bool { return s.Leaving && s.Producing == 0 && s.Backlog == 0 }
+func (s *Status) drained() bool {
+	return s.Leaving && !s.Work.Owes && s.Producing == 0 && s.Backlog == 0
+}
 
 // Forget removes a dead member that owns nothing, or a server that never became a member. It does
 // not wait for the messages in the ingress log of that node. It reports whether the node had a

@@ -31,15 +31,15 @@ type Status struct {
 func (n *Node) Status() Status {
 	s := n.State()
 	status := Status{Volume: n.Volume(), Version: s.Sequence(), Leaving: n.leaves(s)}
+	if n.work != nil {
+		status.Work = n.work()
+	}
 	status.Producing = n.producing.Load()
 	status.Backlog = uint64(n.Backlog())
 	if !n.Lone() {
 		status.Silence = n.controller.silences()
 		status.FailedBeats = n.heart.failures.Load()
 		status.VerdictRefused = status.Silence != nil && n.controller.refused.Load()
-	}
-	if n.work != nil {
-		status.Work = n.work()
 	}
 	return status
 }

@@ -6,6 +6,8 @@ import "time"
 type Work struct {
 	Moves  []MoveProgress // towards this node
 	Asides []Aside
+	// Owes is set while an old copy may have records that must be produced again.
+	Owes bool
 }
 
 // MoveProgress is the target's report of a move.
@@ -51,7 +53,8 @@ func (n *Node) ReportWork(read func() Work) { n.work = read }
 type MoveEnded struct {
 	MoveProgress
 	Took     time.Duration
-	Promoted bool // the source was dead
+	Frozen   time.Duration // from the request to freeze until this node served
+	Promoted bool          // the source was dead
 }
 
 // Blocked returns the code of the member that keeps the move from going on, or "".

@@ -75,7 +75,7 @@ func normalize(s *State, ahead []int64) []int64 {
 
 // Reseed makes the state files in dir hold exactly s, durably. It is for a partition without a
 // lease table: after a recovery that had to clamp, before the log accepts records again, and for
-// the copy that a move installs. The caller holds the lock of the directory (Options.Naming). After
+// a partition that has left. The caller holds the lock of the directory (Options.Naming). After
 // an error the files may show s without being durable, so Reseed must succeed before the partition
 // is used.
 //
@@ -99,4 +99,11 @@ func Reseed(dir vfs.Dir, identity uint64, s State) error {
 		return fmt.Errorf("committer: replace %s: %w", OffsetFile, err)
 	}
 	return nil
+}
+
+// Seed makes s the durable state of a directory that has no state files: the copy that a move
+// installs. The file has its first slot only; the committer extends it (MOV-06).
+func Seed(dir vfs.Dir, identity uint64, s State) error {
+	data, _ := appendRecord(nil, record{identity: identity, seq: 1, state: s})
+	return vfs.ReplaceFile(dir, AheadFile, append(data, make([]byte, slotSize-len(data))...))
 }

@@ -88,7 +88,7 @@ func (p *partition) wake() {
 // openLog returns the partition's log, opening it when needed.
 func (p *partition) openLog() (*segment.Log, error) {
 	p.stamp(p.topic.engine.env.Now())
-	if log, _, err := p.opened(); log != nil || err != nil {
+	if log, _, err := p.opened(); log != nil || lasting(err) {
 		return log, err
 	}
 	p.queue.fence.Lock()
@@ -183,7 +183,7 @@ func (p *partition) opened() (*segment.Log, *inflight.Table, error) {
 
 // open returns the log. It opens the log and seeds the lease table if needed.
 func (p *partition) open() (*segment.Log, error) {
-	if log, table, err := p.opened(); log != nil && table != nil || err != nil {
+	if log, table, err := p.opened(); log != nil && table != nil || lasting(err) {
 		return log, err
 	}
 	p.queue.fence.Lock()

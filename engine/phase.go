@@ -77,13 +77,17 @@ func (p *partition) absent() error {
 	return nil
 }
 
+// lasting reports whether an error of absent needs no second look behind the fence. A purge holds
+// the fence until the new directory is in place.
+func lasting(err error) bool { return err != nil && err != ErrNotPlaced }
+
 // beginCommit admits a commit that names an epoch, or 0 for any. The last reading of a move waits
 // for endCommit.
 func (p *partition) beginCommit(epoch uint64) error {
 	p.queue.mu.Lock()
 	defer p.queue.mu.Unlock()
 	switch err := p.absent(); {
-	case err != nil:
+	case lasting(err):
 		return err
 	case epoch != 0 && epoch != p.epoch:
 		return ErrElsewhere

@@ -2,6 +2,7 @@ package engine
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"narad/engine/event"
@@ -17,17 +18,9 @@ import (
 // drainPoll is the pause between two looks at the leases and commits of a frozen partition.
 const drainPoll = time.Millisecond
 
-// atPlace runs do on a partition, in any phase and epoch.
-func (e *Engine) atPlace(at metastore.Place, do func(*partition) error) error {
-	if !e.gate.enter() {
-		return ErrClosed
-	}
-	defer e.gate.leave()
-	p, err := (&router{engine: e}).find(Address{Topic: at.Topic, Incarnation: at.Incarnation, Partition: at.Partition})
-	if err != nil {
-		return err
-	}
-	return do(p)
+// AddressOf returns the address of a place, which is the same in all epochs.
+func AddressOf(at metastore.Place) Address {
+	return Address{Topic: at.Topic, Incarnation: at.Incarnation, Partition: at.Partition}
 }
 
 // inEpoch runs do under p.queue.mu if the partition is here in an epoch.
@@ -44,7 +37,7 @@ func (p *partition) inEpoch(epoch uint64, do func()) error {
 // Offer durably notes that a target may copy a partition, and sets or renews the permit: for the
 // rest of the epoch the partition serves only until then. A permit that has run out is not renewed.
 func (e *Engine) Offer(at metastore.Place, permit env.Instant) error {
-	return e.atPlace(at, func(p *partition) error {
+	return e.at(AddressOf(at), func(p *partition) error {
 		e.changing.Lock()
 		defer e.changing.Unlock()
 		err := p.inEpoch(at.Epoch, func() {
@@ -61,7 +54,7 @@ func (e *Engine) Offer(at metastore.Place, permit env.Instant) error {
 
 // Halted reports whether a partition serves no more in this epoch.
 func (e *Engine) Halted(at metastore.Place) (halted bool) {
-	e.atPlace(at, func(p *partition) error { return p.inEpoch(at.Epoch, func() { halted = p.halted() }) })
+	e.at(AddressOf(at), func(p *partition) error { return p.inEpoch(at.Epoch, func() { halted = p.halted() }) })
 	return halted
 }
 
@@ -69,7 +62,7 @@ func (e *Engine) Halted(at metastore.Place) (halted bool) {
 // for the open leases. Then it stops acks, too. Only a higher epoch undoes this, never the time.
 func (e *Engine) Seal(at metastore.Place, grace time.Duration) error {
 	until := e.env.Now().Add(grace)
-	return e.atPlace(at, func(p *partition) error {
+	return e.at(AddressOf(at), func(p *partition) error {
 		for ; !e.gate.isClosed(); e.env.Sleep(drainPoll) {
 			err := p.inEpoch(at.Epoch, func() {
 				p.enter(max(p.phase(), event.Frozen))
@@ -92,7 +85,7 @@ func (e *Engine) Seal(at metastore.Place, grace time.Duration) error {
 func (e *Engine) Manifest(at metastore.Place) (m topicdir.Manifest, presentMs int64, err error) {
 	clock := e.retention.shown.Load().Clone()
 	clock.Observe(e.env.Now(), e.env.Wall().UnixMilli())
-	err = e.atPlace(at, func(p *partition) (err error) {
+	err = e.at(AddressOf(at), func(p *partition) (err error) {
 		for read := false; !read && err == nil; {
 			p.stamp(e.env.Now())
 			if _, err := p.open(); err != nil {
@@ -113,16 +106,20 @@ func (e *Engine) Manifest(at metastore.Place) (m topicdir.Manifest, presentMs in
 }
 
 // InTopic runs do on the directory of a partition's topic, in any epoch. No other task changes
-// names there meanwhile, so do must be short. listed tells whether the partition itself is there.
-// InTopic fails until the replica has caught up since the start.
-func (e *Engine) InTopic(at metastore.Place, do func(dir vfs.Dir, listed bool) error) error {
-	return e.atPlace(at, func(p *partition) error {
+// names there meanwhile, so do must be short. InTopic fails until the replica has caught up since
+// the start, and while a partition that has left still has its name.
+func (e *Engine) InTopic(at metastore.Place, do func(vfs.Dir) error) error {
+	e.AwaitFollowed(e.meta.Version(), env.Forever)
+	return e.at(AddressOf(at), func(p *partition) error {
 		e.changing.Lock()
 		defer e.changing.Unlock()
-		if p.phase() == event.Retired || !p.topic.placed.Load() || !e.follower.cleared.Load() {
+		lingers := slices.ContainsFunc(p.topic.partitions(), func(p *partition) bool {
+			_, listed := e.dirs.Holding(at.Incarnation, p.index)
+			return listed && !p.here()
+		})
+		if lingers || p.phase() == event.Retired || !p.topic.placed.Load() || !e.follower.cleared.Load() {
 			return fmt.Errorf("%w: %s", ErrNotPlaced, at.Topic)
 		}
-		_, listed := e.dirs.Holding(at.Incarnation, at.Partition)
-		return e.dirs.In(at.Topic, func(dir vfs.Dir) error { return do(dir, listed) })
+		return e.dirs.In(at.Topic, do)
 	})
 }

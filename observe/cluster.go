@@ -9,6 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"narad/cluster"
+	"narad/cluster/move"
 	"narad/env"
 	"narad/metastore"
 )
@@ -118,6 +119,16 @@ func (o *Observer) ListenCluster(v cluster.Event) {
 			"check the links of this node", "silent", v.Silent)
 	case cluster.MoveEnded:
 		o.moveEnded(v)
+	case move.Reproducing:
+		o.say(slog.LevelWarn, "messages of an old copy are produced again, because the owner may lack them",
+			"topic", v.Place.Topic, "partition", v.Place.Partition, "messages", len(v.Messages))
+	case move.CopySetAside:
+		if v.Damage != nil {
+			o.say(slog.LevelError, "an old copy of a partition is damaged and set aside; "+
+				"it may hold messages that the owner lacks", "dir", v.Dir, "error", v.Damage)
+		} else {
+			o.say(slog.LevelWarn, "an old copy of a partition is set aside for you to remove", "dir", v.Dir)
+		}
 	}
 }
 
@@ -131,7 +142,7 @@ func (o *Observer) moveEnded(v cluster.MoveEnded) {
 	o.peers.moveBytes.Add(float64(v.Copied))
 	o.peers.moveSeconds.took(v.Took)
 	o.say(level, text, "topic", v.Topic, "partition", v.Partition, "from", v.Source,
-		"bytes", v.Copied, "took", v.Took.String())
+		"bytes", v.Copied, "took", v.Took.String(), "frozen", v.Frozen.String())
 }
 
 // say queues a line for the log.

@@ -12,6 +12,7 @@ import (
 	"narad/cluster/fanout"
 	"narad/committer"
 	"narad/engine"
+	"narad/engine/event"
 	"narad/ident"
 	"narad/segment"
 	"narad/wal"
@@ -197,6 +198,8 @@ func lineOf(v engine.Event) (level slog.Level, text string, attrs []any) {
 		return topicLine(v)
 	case engine.ParkingBegan, engine.Parked, engine.ParkedDelivered, engine.ParkingEnded, engine.ParkingFailed, engine.ParkedDiscarded:
 		return parkedLine(v)
+	case event.FollowFailed:
+		return slog.LevelError, "the directories cannot be brought in step with the metastore; the node tries again", []any{"error", v.Err}
 	case engine.PartitionRefused:
 		return slog.LevelError, "a partition cannot be served; the others go on, and the node tries again", partitionAttrs(v.Key, "error", v.Err)
 	case engine.TopicRefused:

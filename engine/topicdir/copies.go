@@ -89,6 +89,7 @@ type Manifest struct {
 	End       int64          `json:"end"`       // the offset behind the records of Files
 	Committed int64          `json:"committed"` // the consumer state, below End
 	Ahead     []int64        `json:"ahead,omitempty"`
+	Cursors   []byte         `json:"cursors,omitempty"` // of the children, as JSON
 	Shift     age.Shift      `json:"shift,omitzero"`
 	// Whole is set when the copy has once reached the end of its source.
 	Whole bool `json:"whole,omitempty"`

@@ -51,7 +51,8 @@ engine, cluster/rpc, internal/cursorfile < cluster/fanout # children need logs a
 cluster/consume < cluster # nodes meet above the engine of each; the front is above both
 NONE < internal/buffers # memory to use again, whoever uses it
 internal/buffers < internal/plainhttp # a faster net/http: it knows handlers and time-outs, and no queue
-cluster, cluster/fanout < node # the parts of a broker meet in one place, for the program and for worlds
+cluster, internal/cursorfile < cluster/move # a node serves without knowing how partitions travel
+cluster, cluster/fanout, cluster/move < node # the parts of a broker meet in one place, for the program and for worlds
 node, sim/quorum < cluster/clustertest # a cluster for tests knows no checker
 node, schema, auth, internal/plainhttp < server # a front is thin and real: nothing of the simulator is in production
 server < observe # it hears the engine and the server; neither knows who listens

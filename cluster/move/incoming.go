@@ -1,0 +1,256 @@
+package move
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io/fs"
+	"slices"
+
+	"narad/cluster/wire"
+	"narad/committer"
+	"narad/engine/topicdir"
+	"narad/env"
+	"narad/segment"
+	"narad/vfs"
+)
+
+// syncEvery bounds the unsynced bytes of a copy. The sync of a produce may have to wait for them.
+const syncEvery = 2 << 20
+
+var errUnverifiable = errors.New("the copy cannot be verified")
+
+// incoming is the copy that a target makes. Bytes and names are synced before the manifest counts
+// them. After a crash or an error, trim removes all that the manifest does not count. So nothing
+// relies on a sync that follows a failed one (vfs D4).
+type incoming struct {
+	topicdir.Manifest
+	env      *env.Env
+	dir      vfs.Dir
+	identity uint64
+}
+
+// fetcher returns bytes of a file of the source.
+type fetcher func(f segment.File, at int64) (wire.Chunk, error)
+
+// openIncoming opens the copy of this epoch, or makes an empty one.
+func (t *target) openIncoming() (*incoming, error) {
+	name := topicdir.Copy{Partition: t.at.Partition, Kind: topicdir.Incoming, Epoch: t.at.Epoch}.Name()
+	c := &incoming{env: t.env, identity: topicdir.Identity(t.at.Incarnation, t.at.Partition)}
+	return c, t.node.InTopic(t.at, func(topic vfs.Dir) error {
+		if !t.lasts() { // the engine may have installed the copy
+			return errEnded
+		}
+		err := topicdir.ManifestFile.Read(topic, name+"/"+topicdir.ManifestName, &c.Manifest)
+		if errors.Is(err, fs.ErrNotExist) {
+			err = errors.Join(vfs.RemoveAll(topic, name), topic.Mkdir(name), topic.Sync())
+		}
+		if err != nil {
+			return fmt.Errorf("%s: %w", name, err)
+		}
+		if c.dir, err = topic.OpenDir(name); err != nil || !c.Final {
+			return err
+		}
+		if err = c.save(c.Manifest); err != nil { // its first sync may not have succeeded (M5)
+			c.dir.Close()
+		}
+		return err
+	})
+}
+
+func (c *incoming) save(m topicdir.Manifest) error {
+	if err := topicdir.ManifestFile.Write(c.dir, topicdir.ManifestName, m); err != nil {
+		return err
+	}
+	c.Manifest = m
+	return nil
+}
+
+// has returns the durable size of a file.
+func (c *incoming) has(base int64) (size int64, found bool) {
+	i, found := slices.BinarySearchFunc(c.Files, base, func(f segment.File, base int64) int { return cmp.Compare(f.Base, base) })
+	if !found {
+		return 0, false
+	}
+	return c.Files[i].Size, true
+}
+
+// lacks returns the size of the files of a manifest, and how many of these bytes are missing.
+func (c *incoming) lacks(goal topicdir.Manifest) (total, missing int64) {
+	for _, f := range goal.Files {
+		size, _ := c.has(f.Base)
+		total, missing = total+f.Size, missing+f.Size-size
+	}
+	return total, missing
+}
+
+// trim makes the directory match the manifest.
+func (c *incoming) trim() error {
+	entries, err := c.dir.List()
+	if err != nil {
+		return err
+	}
+	sizes := make(map[string]int64, len(c.Files))
+	for _, f := range c.Files {
+		sizes[f.Name()] = f.Size
+	}
+	for _, entry := range entries {
+		switch size, counted := sizes[entry.Name]; {
+		case entry.Name == topicdir.ManifestName, entry.Name == progressName:
+		case !counted:
+			err = c.dir.Remove(entry.Name)
+		case entry.Size > size:
+			err = c.truncate(entry.Name, size)
+		case entry.Size < size:
+			continue
+		}
+		if err != nil {
+			return err
+		}
+		delete(sizes, entry.Name)
+	}
+	if len(sizes) > 0 {
+		return fmt.Errorf("%w: %d of its files are missing or too short", errUnverifiable, len(sizes))
+	}
+	return nil
+}
+
+func (c *incoming) truncate(name string, size int64) error {
+	f, err := c.dir.Open(name)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	return errors.Join(f.Truncate(size), f.Sync())
+}
+
+// reach copies all that is missing. It saves the progress after each new file.
+func (c *incoming) reach(goal topicdir.Manifest, fetch fetcher) error {
+	for i, f := range goal.Files {
+		size, found := c.has(f.Base)
+		switch {
+		case size > f.Size:
+			return fmt.Errorf("%w: %s has shrunk at the source", errUnverifiable, f.Name())
+		case found && size == f.Size:
+			continue
+		}
+		if err := c.extend(f, fetch); err != nil {
+			return err
+		}
+		if !found && i+1 < len(goal.Files) && !goal.Sealed {
+			part := cutAt(goal, goal.Files[:i+1], goal.Files[i+1].Base)
+			part.Whole = c.Whole
+			if err := c.save(part); err != nil {
+				return err
+			}
+		}
+	}
+	return c.save(goal)
+}
+
+// cutAt returns the manifest of the records below end. An ack above the end would hide the record
+// that gets its offset after a promotion (MOV-11).
+func cutAt(m topicdir.Manifest, files []segment.File, end int64) topicdir.Manifest {
+	below, _ := slices.BinarySearch(m.Ahead, end)
+	m.Files, m.End, m.Sealed = files, end, false
+	m.Committed, m.Ahead = min(m.Committed, end-1), m.Ahead[:below]
+	return m
+}
+
+// extend brings one file to its size, durably.
+func (c *incoming) extend(goal segment.File, fetch fetcher) error {
+	at, found := c.has(goal.Base)
+	open := c.dir.Create
+	if found {
+		open = c.dir.Open
+	}
+	f, err := open(goal.Name())
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	for synced := at; at < goal.Size; {
+		chunk, err := fetch(goal, at)
+		if err == nil {
+			err = writeChunk(f, at, chunk)
+		}
+		if at += int64(len(chunk.Data)); err == nil && (at == goal.Size || at-synced >= syncEvery) {
+			synced, err = at, f.Sync()
+		}
+		if err != nil {
+			return err
+		}
+	}
+	if found {
+		return nil
+	}
+	return c.dir.Sync()
+}
+
+// writeChunk writes a chunk, reads it back and compares it with the checksum of the source.
+func writeChunk(f vfs.File, at int64, chunk wire.Chunk) error {
+	if _, err := f.WriteAt(chunk.Data, at); err != nil {
+		return err
+	}
+	if _, err := f.ReadAt(chunk.Data, at); err != nil {
+		return err
+	}
+	if crc32.Checksum(chunk.Data, castagnoli) != chunk.Sum {
+		return fmt.Errorf("the chunk at byte %d does not match its checksum", at)
+	}
+	return nil
+}
+
+// recovered opens the copy as the engine will, and returns the extent of its log.
+func (c *incoming) recovered() (files []segment.File, end int64, err error) {
+	if err := c.trim(); err != nil { // of files that retention has removed at the source
+		return nil, 0, err
+	}
+	log, err := openLog(c.env, c.dir, c.identity)
+	if err != nil {
+		return nil, 0, err
+	}
+	files, end = log.Files()
+	return files, end, log.Close()
+}
+
+func openLog(e *env.Env, dir vfs.Dir, identity uint64) (*segment.Log, error) {
+	log, err := segment.Open(e, dir, segment.Options{Identity: identity})
+	if damage := (*segment.DamageError)(nil); errors.As(err, &damage) {
+		err = fmt.Errorf("%w: %w", errUnverifiable, err)
+	}
+	return log, err
+}
+
+// verify requires that the copy ends where its source did.
+func (c *incoming) verify() error {
+	_, end, err := c.recovered()
+	if err == nil && end != c.End {
+		return fmt.Errorf("%w: it ends before offset %d, its source before %d", errUnverifiable, end, c.End)
+	}
+	return err
+}
+
+// salvage makes the copy final for a promotion, with the records that it really has.
+func (c *incoming) salvage() error {
+	files, end, err := c.recovered()
+	if err != nil {
+		return err
+	}
+	return c.finish(cutAt(c.Manifest, files, end))
+}
+
+// finish writes the consumer state and the cursors. The directory is a partition then (M5).
+func (c *incoming) finish(m topicdir.Manifest) error {
+	if err := committer.Seed(c.dir, c.identity, committer.State{Committed: m.Committed, Ahead: m.Ahead}); err != nil {
+		return err
+	}
+	if cursors, found := parseCursors(m.Cursors); found {
+		if err := cursors.Write(c.dir); err != nil {
+			return err
+		}
+	}
+	m.Final = true
+	return c.save(m)
+}

@@ -1,0 +1,268 @@
+package move
+
+import (
+	"errors"
+	"sync/atomic"
+	"time"
+
+	"narad/cluster"
+	"narad/cluster/rpc"
+	"narad/cluster/wire"
+	"narad/engine/topicdir"
+	"narad/env"
+	"narad/ident"
+	"narad/internal/jsonfile"
+	"narad/metastore"
+	"narad/vfs"
+)
+
+const (
+	// The pause between attempts at a leftover doubles, because each attempt opens its log.
+	leftoverRetryMin = 250 * time.Millisecond
+	leftoverRetryMax = 8 * time.Second
+	// asideEvery is how soon the node notices that the operator has removed a copy.
+	asideEvery = 30 * time.Second
+)
+
+// Events of leftover copies. Dir is below the data directory.
+type (
+	// CopySetAside reports a copy that stays for the operator (MOV-12).
+	CopySetAside struct {
+		Dir string
+		// Damage is the reason why the records of the copy could not be produced again, or nil.
+		Damage error
+	}
+	// CopyRemoved reports the removal of a copy whose records the owner has.
+	CopyRemoved struct{ Dir string }
+)
+
+// leftovers is the task that deals with old copies, and with incoming copies whose move has ended.
+// The directories are its only state.
+type leftovers struct {
+	mover  *Mover
+	node   *cluster.Node
+	loop   *env.Loop
+	topics map[ident.Incarnation]*visit
+	last   atomic.Pointer[summary]
+}
+
+// visit is the result of the last look into the directory of a topic.
+type visit struct {
+	epochs uint64 // the sum of all: only a new epoch makes a leftover
+	again  env.Instant
+	retry  time.Duration
+	owes   bool // records may still have to be produced again
+	asides []cluster.Aside
+}
+
+// summary is the result of a round.
+type summary struct {
+	version uint64
+	work    cluster.Work
+}
+
+func newLeftovers(m *Mover) *leftovers {
+	l := &leftovers{mover: m, node: m.node, loop: m.env.NewLoop()}
+	l.last.Store(&summary{})
+	return l
+}
+
+func (l *leftovers) work() cluster.Work {
+	last := l.last.Load()
+	w := last.work
+	w.Owes = w.Owes || last.version < l.node.State().Sequence()
+	return w
+}
+
+func (l *leftovers) round() env.Instant {
+	e, state := l.mover.env, l.node.State()
+	next, sum := env.Forever, &summary{version: state.Sequence()}
+	topics := make(map[ident.Incarnation]*visit, state.Topics())
+	for _, name := range state.TopicNames() {
+		topic, _ := state.Topic(name)
+		v, epochs := l.topics[topic.ID], uint64(0)
+		for _, a := range state.Assignments(name) {
+			epochs += a.Epoch
+		}
+		if v == nil || v.epochs != epochs {
+			v = &visit{epochs: epochs, again: e.Now(), retry: leftoverRetryMin, owes: true}
+		}
+		if e.Now() >= v.again && !l.loop.Stopped() {
+			l.visit(metastore.Place{Topic: name, Incarnation: topic.ID}, v)
+		}
+		topics[topic.ID], next = v, min(next, v.again)
+		sum.work.Asides, sum.work.Owes = append(sum.work.Asides, v.asides...), sum.work.Owes || v.owes
+	}
+	l.topics = topics
+	l.last.Store(sum)
+	return next
+}
+
+// visit deals with the copies in the directory of a topic, and sets the time of the next visit.
+func (l *leftovers) visit(topic metastore.Place, v *visit) {
+	copies, err := l.list(topic)
+	view, _ := l.node.Engine.Describe(topic.Topic)
+	v.asides, v.owes = nil, err != nil && view.Refused == ""
+	for _, c := range copies {
+		topic.Partition, topic.Epoch = c.Partition, c.Epoch
+		left := &leftover{leftovers: l, Copy: c, at: topic}
+		err = errors.Join(err, left.settle())
+		v.owes = v.owes || left.owes
+		if left.Kind == topicdir.Aside {
+			v.asides = append(v.asides, left.describe())
+		}
+	}
+	switch now := l.mover.env.Now(); {
+	case err != nil:
+		v.again, v.retry = now.Add(v.retry), min(2*v.retry, leftoverRetryMax)
+	case len(v.asides) > 0:
+		v.again = now.Add(asideEvery)
+	default:
+		v.again = env.Forever
+	}
+}
+
+func (l *leftovers) list(topic metastore.Place) (copies []topicdir.Copy, err error) {
+	err = l.node.InTopic(topic, func(dir vfs.Dir) error {
+		entries, err := dir.List()
+		for _, entry := range entries {
+			if c, ok := topicdir.ParseCopy(entry.Name); ok && entry.Dir {
+				copies = append(copies, c)
+			}
+		}
+		return err
+	})
+	return copies, err
+}
+
+// leftover is one copy during a visit.
+type leftover struct {
+	*leftovers
+	topicdir.Copy
+	at   metastore.Place
+	owes bool
+}
+
+func (l *leftover) path() string { return topicdir.Path(l.at.Topic) + "/" + l.Name() }
+
+// in runs do on the directory of the copy, without a lock.
+func (l *leftover) in(do func(vfs.Dir) error) error {
+	var dir vfs.Dir
+	err := l.node.InTopic(l.at, func(topic vfs.Dir) (err error) {
+		dir, err = topic.OpenDir(l.Name())
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	defer dir.Close()
+	return do(dir)
+}
+
+// settle removes the copy or sets it aside, unless a move needs it (M8, M9).
+func (l *leftover) settle() error {
+	state := l.node.State() // after the listing, so that it is not older than the copy
+	a, found := state.Assignment(l.at)
+	switch me := l.node.Volume(); {
+	case l.Kind == topicdir.Spare:
+		return l.remove()
+	case l.Kind == topicdir.Aside, !found:
+		return nil
+	case l.Kind != topicdir.Incoming:
+	case a.TargetVolume == me && a.Epoch == l.Epoch, a.Volume == me && a.Copied && a.Since == l.Epoch+1:
+		return nil
+	case l.mover.find(l.at) != nil:
+		return errors.New("the task of the move has not ended")
+	}
+	common := state.Common(l.at)
+	if l.Epoch >= a.Epoch { // the metastore was recovered from an older replica
+		common = 0
+	}
+	end, err := l.reproduce(common)
+	if errors.Is(err, errUnverifiable) || errors.Is(err, jsonfile.ErrDamaged) {
+		return l.setAside(err)
+	}
+	if l.owes = err != nil; l.owes {
+		return err
+	}
+	theirs, err := l.askOwner(a)
+	switch {
+	case err != nil:
+		return err
+	case end > 0 && common != metastore.NoEnd, theirs < end:
+		return l.setAside(nil)
+	}
+	if err := l.become(topicdir.Spare); err != nil {
+		return err
+	}
+	return l.remove()
+}
+
+// askOwner returns the end of the owner's log. The metastore may name an owner that has lost it.
+func (l *leftover) askOwner(a metastore.Assignment) (end int64, err error) {
+	at := l.at
+	at.Epoch = a.Epoch
+	if a.Volume == l.node.Volume() {
+		m, _, err := l.node.Manifest(at)
+		return m.End, err
+	}
+	var holds wire.Holds
+	err = l.mover.call(rpc.Call{Peer: a.Owner, Op: wire.OpHolds, Body: new(wire.Place(at))}, &holds)
+	return holds.End, err
+}
+
+func (m *Mover) serveHolds(r *rpc.Request) (wire.Message, error) {
+	var at wire.Place
+	if err := r.Decode(&at); err != nil {
+		return nil, err
+	}
+	manifest, _, err := m.node.Manifest(metastore.Place(at))
+	return &wire.Holds{End: manifest.End}, err
+}
+
+func (l *leftover) become(kind topicdir.Kind) error {
+	return l.node.InTopic(l.at, func(topic vfs.Dir) error { return l.Become(topic, kind) })
+}
+
+func (l *leftover) setAside(damage error) error {
+	err := l.become(topicdir.Aside)
+	if l.Kind == topicdir.Aside {
+		l.node.Emit(CopySetAside{l.path(), damage})
+	}
+	return err
+}
+
+func (l *leftover) remove() error {
+	err := l.in(func(dir vfs.Dir) error {
+		entries, err := dir.List()
+		for _, entry := range entries {
+			if err == nil && !l.loop.Stopped() {
+				err = vfs.RemoveAll(dir, entry.Name)
+			}
+		}
+		return err
+	})
+	if err == nil {
+		err = l.node.InTopic(l.at, func(topic vfs.Dir) error { return topic.Remove(l.Name()) })
+	}
+	if err == nil {
+		l.node.Emit(CopyRemoved{l.path()})
+	}
+	return err
+}
+
+// describe reports a copy that is set aside. Its size stays 0 if the disk fails.
+func (l *leftover) describe() cluster.Aside {
+	a := cluster.Aside{Kind: "partition", Topic: l.at.Topic, Partition: l.Partition, Dir: l.path()}
+	_ = l.in(func(dir vfs.Dir) error {
+		entries, err := dir.List()
+		for _, entry := range entries {
+			a.Bytes += entry.Size
+			if at := time.Unix(0, entry.MTime).UTC(); at.After(a.ModTime) {
+				a.ModTime = at
+			}
+		}
+		return err
+	})
+	return a
+}

@@ -1,0 +1,227 @@
+package move
+
+import (
+	"cmp"
+	"errors"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"narad/cluster"
+	"narad/cluster/rpc"
+	"narad/cluster/wire"
+	"narad/env"
+	"narad/metastore"
+)
+
+// Times of the protocol (M6).
+const (
+	Permit       = time.Minute
+	PromoteAfter = 2 * time.Minute // TIM-08
+)
+
+// DefaultRate is the default of [Settings.Rate].
+const DefaultRate = 32 << 20
+
+// Settings are the operator's choices.
+type Settings struct {
+	// Rate bounds the bytes a second of all copies from and to this node. 0 means DefaultRate. The
+	// last rounds of a move ignore it.
+	Rate int64
+}
+
+var errEnded = errors.New("the move is not under way at this node")
+
+// Mover does one node's share of all moves.
+type Mover struct {
+	node      *cluster.Node
+	env       *env.Env
+	throttle  throttle
+	leftovers *leftovers
+	loop      *env.Loop
+	tasks     *env.Group
+	unwatch   func()
+
+	mu    sync.Mutex // guards moves
+	moves map[metastore.Place]*move
+}
+
+// move is a move of the cluster as this node sees it.
+type move struct {
+	*Mover
+	at     metastore.Place
+	from   string
+	ended  *env.Event // the epoch has ended, or the node stops
+	source *source    // nil unless the partition leaves this node
+	target *target    // nil unless it comes here
+
+	// Mover.mu guards these.
+	deadSince env.Instant // when this node first saw the dead mark of the source, or Forever
+	running   bool        // the task of source or target
+}
+
+// Start adds the handlers of moves to a node with peers, before its own Start.
+func Start(n *cluster.Node, s Settings) *Mover {
+	e := n.Env()
+	m := &Mover{node: n, env: e, loop: e.NewLoop(), tasks: e.NewGroup(), moves: map[metastore.Place]*move{}}
+	m.throttle.rate = cmp.Or(max(s.Rate, 0), DefaultRate)
+	m.leftovers = newLeftovers(m)
+	n.Calls().Handle(wire.OpManifest, rpc.Unbounded, m.serveManifest)
+	n.Calls().Handle(wire.OpSeal, rpc.Unbounded, m.serveSeal)
+	n.Calls().Handle(wire.OpChunk, rpc.Transfers, m.serveChunk)
+	n.Calls().Handle(wire.OpHolds, rpc.Transfers, m.serveHolds)
+	n.Calls().Handle(wire.OpSilence, rpc.Inline, m.serveSilence)
+	n.ReportWork(m.Work)
+	m.unwatch = n.Store().Watch(m.loop.Wake)
+	m.loop.Start("mover", m.look)
+	m.leftovers.loop.Start("leftover copies", m.leftovers.round)
+	return m
+}
+
+// Close stops all tasks. The next start goes on with each move, or calls it off.
+func (m *Mover) Close() {
+	m.unwatch()
+	m.loop.Stop()
+	for _, mv := range m.all() {
+		mv.ended.Set()
+	}
+	m.leftovers.loop.Stop()
+	m.tasks.Wait()
+}
+
+// all returns the moves in a fixed order.
+func (m *Mover) all() []*move {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return slices.SortedFunc(maps.Values(m.moves), func(a, b *move) int {
+		return cmp.Or(cmp.Compare(a.at.Incarnation, b.at.Incarnation),
+			cmp.Compare(a.at.Partition, b.at.Partition), cmp.Compare(a.at.Epoch, b.at.Epoch))
+	})
+}
+
+// find returns a move that is under way or whose task still runs, or nil.
+func (m *Mover) find(at metastore.Place) *move {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.moves[at]
+}
+
+// look brings the moves in step with the replica.
+func (m *Mover) look() env.Instant {
+	state := m.node.State()
+	for _, found := range state.Moves() {
+		mv := m.find(found.Place)
+		if mv == nil {
+			mv = m.begin(found)
+		}
+		if owner, _ := state.Member(mv.from); owner.Dead {
+			m.locked(func() { mv.deadSince = min(mv.deadSince, m.env.Now()) })
+		}
+	}
+	for _, mv := range m.all() {
+		if mv.lasts() {
+			continue
+		}
+		mv.ended.Set()
+		m.locked(func() {
+			if !mv.running {
+				delete(m.moves, mv.at)
+			}
+		})
+	}
+	m.leftovers.loop.Wake()
+	return env.Forever
+}
+
+func (m *Mover) locked(do func()) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	do()
+}
+
+func (m *Mover) begin(found metastore.Move) *move {
+	mv := &move{Mover: m, at: found.Place, from: found.Assignment.Owner, ended: m.env.NewEvent(), deadSince: env.Forever}
+	var run func()
+	switch m.node.Volume() {
+	case found.Assignment.Volume:
+		mv.source = &source{move: mv, to: found.Assignment.Target}
+		run = mv.source.run
+	case found.Assignment.TargetVolume:
+		mv.target = newTarget(mv)
+		run = mv.target.run
+	}
+	m.locked(func() { m.moves[mv.at], mv.running = mv, run != nil })
+	if run != nil {
+		m.tasks.Go("move of "+mv.at.Key().String(), func() {
+			run()
+			m.locked(func() { mv.running = false })
+			m.loop.Wake()
+		})
+	}
+	return mv
+}
+
+// lasts reports whether the replica still shows the epoch of the move, and the node runs.
+func (mv *move) lasts() bool {
+	a, _ := mv.node.State().Assignment(mv.at)
+	return a.Epoch == mv.at.Epoch && !mv.loop.Stopped()
+}
+
+// pause waits, but not beyond the end of the move.
+func (mv *move) pause(d time.Duration) { mv.ended.WaitUntil(mv.env.Now().Add(d)) }
+
+// awaitTurn waits until the throttle admits a chunk.
+func (mv *move) awaitTurn(q *wire.ChunkRequest) {
+	if !q.Urgent {
+		mv.ended.WaitUntil(mv.throttle.turn(mv.env.Now(), q.Size))
+	}
+}
+
+func (mv *move) propose(c metastore.Change) error {
+	return mv.node.Store().Propose(func(*metastore.State) (metastore.Change, error) { return c, nil })
+}
+
+// silence returns how long this node has seen the dead mark of the source.
+func (mv *move) silence() time.Duration {
+	mv.mu.Lock()
+	defer mv.mu.Unlock()
+	now := mv.env.Now()
+	return now.Sub(min(mv.deadSince, now))
+}
+
+func (m *Mover) serveSilence(r *rpc.Request) (wire.Message, error) {
+	var at wire.Place
+	if err := r.Decode(&at); err != nil {
+		return nil, err
+	}
+	if mv := m.find(metastore.Place(at)); mv != nil {
+		return &wire.Silence{For: mv.silence()}, nil
+	}
+	return nil, errEnded
+}
+
+// stopPoll is how often a task that waits for a peer looks whether the node stops.
+const stopPoll = 100 * time.Millisecond
+
+// call calls a peer. A silent peer does not delay a stop.
+func (m *Mover) call(c rpc.Call, reply wire.Message) error {
+	pending := m.node.Calls().Start(c)
+	for !pending.Await(m.env.Now().Add(stopPoll)) {
+		if m.loop.Stopped() {
+			pending.Cancel()
+		}
+	}
+	return pending.Wait(reply)
+}
+
+// Work returns the progress of the moves to this node, and the copies that are set aside here.
+func (m *Mover) Work() cluster.Work {
+	w := m.leftovers.work()
+	for _, mv := range m.all() {
+		if mv.target != nil && mv.lasts() {
+			w.Moves = append(w.Moves, mv.target.report())
+		}
+	}
+	return w
+}

@@ -1,0 +1,163 @@
+package move
+
+import (
+	"errors"
+	"slices"
+
+	"narad/committer"
+	"narad/engine"
+	"narad/engine/topicdir"
+	"narad/internal/jsonfile"
+	"narad/metastore"
+	"narad/segment"
+	"narad/vfs"
+)
+
+// The file in a leftover that lists the offsets that were produced again, as spans. It is written
+// after each batch, so a crash repeats at most one batch.
+const (
+	progressName               = "reproduced"
+	progressFile jsonfile.Kind = "NARADRPR"
+)
+
+// A batch ends at this size, or after this many offsets.
+const (
+	batchBytes   = 4 << 20
+	batchOffsets = engine.MaxProduceBatch
+)
+
+// Reproducing reports that records of a leftover copy are about to be produced again (FAIL-27).
+type Reproducing struct {
+	Place    metastore.Place
+	Offsets  []int64 // in the copy
+	Messages []engine.Message
+}
+
+// span is the offsets [From, To).
+type span struct{ From, To int64 }
+
+// reproduction produces the records of one leftover again.
+type reproduction struct {
+	*leftover
+	dir    vfs.Dir
+	log    *segment.Log
+	acks   committer.State
+	fanned int64 // the children have the records below this offset
+	done   []span
+}
+
+// reproduce produces again each record from an offset on that a consumer or a child may lack. It
+// returns the end of the copy.
+func (l *leftover) reproduce(from int64) (end int64, err error) {
+	err = l.in(func(dir vfs.Dir) error {
+		r := &reproduction{leftover: l, dir: dir}
+		err := r.open()
+		if r.log != nil {
+			defer r.log.Close()
+			end = r.log.HighWatermark()
+		}
+		if err != nil || from >= end {
+			return err
+		}
+		return r.run(max(from, r.log.Oldest(), min(r.acks.Committed+1, r.fanned)))
+	})
+	return end, err
+}
+
+func (r *reproduction) open() (err error) {
+	c := &incoming{dir: r.dir, identity: topicdir.Identity(r.at.Incarnation, r.Partition)}
+	if r.Kind == topicdir.Old {
+		c.Cursors, err = readCursors(r.dir)
+	} else if err = ignoreMissing(topicdir.ManifestFile.Read(r.dir, topicdir.ManifestName, &c.Manifest)); err == nil {
+		err = c.trim()
+	}
+	if err != nil {
+		return err
+	}
+	if r.log, err = openLog(r.mover.env, r.dir, c.identity); err != nil {
+		return err
+	}
+	r.fanned = lowestCursor(r.node.State().Children(r.at.Topic), c.Cursors, r.Partition)
+	if r.acks = (committer.State{Committed: c.Committed, Ahead: c.Ahead}); r.Kind == topicdir.Old {
+		r.acks, _, err = committer.Recover(r.dir, c.identity, r.log.HighWatermark())
+	}
+	return errors.Join(err, ignoreMissing(progressFile.Read(r.dir, progressName, &r.done)))
+}
+
+// lowestCursor returns the first offset that a child may lack. A link without a readable cursor
+// stands at its start.
+func lowestCursor(links []metastore.Link, file []byte, partition int32) int64 {
+	saved, _ := parseCursors(file)
+	lowest := int64(metastore.NoEnd)
+	for _, link := range links {
+		next := int64(0)
+		if int(partition) < len(link.Starts) {
+			next = link.Starts[partition].Offset
+		}
+		for _, c := range saved.Cursors {
+			if c.Epoch == link.Epoch {
+				next = c.Next
+			}
+		}
+		lowest = min(lowest, next)
+	}
+	return lowest
+}
+
+func (r *reproduction) run(from int64) error {
+	r.done = append(r.done, span{from, from})
+	for now := &r.done[len(r.done)-1]; now.To < r.log.HighWatermark(); {
+		batch, next, err := r.read(now.To)
+		if now.To = next; err == nil && len(batch.Messages) > 0 {
+			err = r.produce(batch)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (r *reproduction) needed(offset int64) bool {
+	_, acked := slices.BinarySearch(r.acks.Ahead, offset)
+	if (acked || offset <= r.acks.Committed) && offset < r.fanned {
+		return false
+	}
+	return !slices.ContainsFunc(r.done, func(s span) bool { return s.From <= offset && offset < s.To })
+}
+
+// read returns the next batch and the offset behind it. It skips damaged records as a consume does.
+func (r *reproduction) read(from int64) (batch Reproducing, next int64, err error) {
+	batch.Place = r.at
+	end, bytes := min(from+batchOffsets, r.log.HighWatermark()), 0
+	for next = from; next < end && bytes < batchBytes; next++ {
+		if !r.needed(next) {
+			continue
+		}
+		rec, err := r.log.Read(next)
+		if corrupt := (*segment.CorruptError)(nil); errors.As(err, &corrupt) {
+			continue
+		} else if err != nil {
+			return batch, from, err
+		}
+		bytes += len(rec.Key) + len(rec.Payload)
+		batch.Offsets = append(batch.Offsets, next)
+		batch.Messages = append(batch.Messages, engine.Message{
+			Partition: r.Partition, Incarnation: r.at.Incarnation, Key: rec.Key, Payload: rec.Payload,
+		})
+	}
+	return batch, next, nil
+}
+
+// produce goes straight to the engine, because a node that leaves takes no produces of clients. An
+// unsure member waits: its messages would outlive a purge.
+func (r *reproduction) produce(batch Reproducing) error {
+	if me, _ := r.node.State().Member(r.node.ID()); r.loop.Stopped() || !r.node.Sure() && !me.Removed {
+		return engine.ErrUnavailable
+	}
+	r.node.Emit(batch)
+	if err := r.node.Engine.ProduceBatch(r.at.Topic, batch.Messages); err != nil {
+		return err
+	}
+	return progressFile.Write(r.dir, progressName, r.done)
+}

@@ -1,0 +1,190 @@
+package move
+
+import (
+	"encoding/json"
+	"errors"
+	"hash/crc32"
+	"io/fs"
+	"sync/atomic"
+	"time"
+
+	"narad/cluster/rpc"
+	"narad/cluster/wire"
+	"narad/engine"
+	"narad/env"
+	"narad/internal/cursorfile"
+	"narad/metastore"
+	"narad/segment"
+	"narad/vfs"
+)
+
+const (
+	// Grace is how long a freeze waits for the acks of open leases.
+	Grace = 100 * time.Millisecond
+	// Patience is how long a sealed source waits for its target before it calls the move off.
+	Patience = 5 * time.Second
+
+	sourcePoll = 500 * time.Millisecond
+	renewEvery = Permit / 6
+)
+
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
+// source is the owner's side of a move.
+type source struct {
+	*move
+	to string
+
+	offered atomic.Bool  // by this process
+	sealed  atomic.Bool  // at the request of the target
+	renewAt atomic.Int64 // env.Instant
+	askedAt atomic.Int64 // env.Instant of the target's last request
+}
+
+// run renews the permit while the partition serves. A partition that has halted needs a new epoch
+// (M2). If no flip is about to bring one, run calls the move off. Failures are repeated.
+func (s *source) run() {
+	for ; s.lasts(); s.pause(sourcePoll) {
+		switch now := s.env.Now(); {
+		case !s.node.Halted(s.at):
+			if s.offered.Load() && now >= env.Instant(s.renewAt.Load()) {
+				_ = s.offer()
+			}
+		case !s.sealed.Load() || now.Sub(env.Instant(s.askedAt.Load())) >= Patience:
+			_ = s.propose(metastore.CallOff(s.at))
+		}
+	}
+}
+
+// offer notes the move and gets a permit (M3, M6).
+func (s *source) offer() error {
+	asked := s.env.Now() // a dead mark that Confirm does not show comes after this
+	if err := s.node.Store().Confirm(); err != nil {
+		return err
+	}
+	if me, _ := s.node.State().Member(s.from); me.Dead || !s.lasts() || s.node.Halted(s.at) {
+		return errors.New("the source is marked dead, or ends the move")
+	}
+	if err := s.node.Offer(s.at, asked.Add(Permit)); err != nil {
+		return err
+	}
+	s.renewAt.Store(int64(asked.Add(renewEvery)))
+	s.offered.Store(true)
+	return nil
+}
+
+// admit decodes a request into q, which contains at, and returns the source that it is for (M4).
+func (m *Mover) admit(r *rpc.Request, q wire.Message, at *wire.Place) (*source, error) {
+	if err := r.Decode(q); err != nil {
+		return nil, err
+	}
+	mv := m.find(metastore.Place(*at))
+	if mv == nil || mv.source == nil || mv.source.to != r.Peer || !mv.lasts() {
+		return nil, errEnded
+	}
+	s := mv.source
+	s.askedAt.Store(int64(m.env.Now()))
+	if s.offered.Load() {
+		return s, nil
+	}
+	return s, s.offer()
+}
+
+func (m *Mover) serveManifest(r *rpc.Request) (wire.Message, error) {
+	var at wire.Place
+	s, err := m.admit(r, &at, &at)
+	if err != nil {
+		return nil, err
+	}
+	return s.manifest()
+}
+
+func (m *Mover) serveSeal(r *rpc.Request) (wire.Message, error) {
+	var at wire.Place
+	s, err := m.admit(r, &at, &at)
+	if err != nil {
+		return nil, err
+	}
+	s.sealed.Store(true)
+	if err := m.node.Seal(s.at, Grace); err != nil {
+		return nil, err
+	}
+	return s.manifest()
+}
+
+func (s *source) inDirectory(do func(vfs.Dir) error) error {
+	return s.node.InDirectory(engine.AddressOf(s.at), do)
+}
+
+// manifest reads the cursors first, so that none is above the end.
+func (s *source) manifest() (wire.Message, error) {
+	var cursors []byte
+	err := s.inDirectory(func(dir vfs.Dir) (err error) {
+		cursors, err = readCursors(dir)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	m, presentMs, err := s.node.Manifest(s.at)
+	if err != nil {
+		return nil, err
+	}
+	return &wire.Manifest{
+		Files: m.Files, End: m.End, Committed: m.Committed, Ahead: m.Ahead, Sealed: m.Sealed,
+		Cursors: cursors, PresentMs: presentMs,
+	}, nil
+}
+
+// readCursors returns the cursors of the children as JSON, or nil. Without them the next owner
+// starts each link anew, as this one would.
+func readCursors(dir vfs.Dir) ([]byte, error) {
+	cursors, err := cursorfile.Read(dir)
+	switch {
+	case errors.Is(err, cursorfile.ErrDamaged):
+		return nil, nil
+	case err != nil:
+		return nil, ignoreMissing(err)
+	}
+	return json.Marshal(cursors)
+}
+
+func parseCursors(b []byte) (cursors cursorfile.File, found bool) {
+	if json.Unmarshal(b, &cursors) != nil {
+		return cursorfile.File{}, false
+	}
+	return cursors, true
+}
+
+func ignoreMissing(err error) error {
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	return err
+}
+
+// serveChunk reads the bytes twice. One bad read would otherwise become lasting damage.
+func (m *Mover) serveChunk(r *rpc.Request) (wire.Message, error) {
+	var q wire.ChunkRequest
+	s, err := m.admit(r, &q, &q.Place)
+	if err != nil {
+		return nil, err
+	}
+	s.awaitTurn(&q)
+	var f vfs.File
+	err = s.inDirectory(func(dir vfs.Dir) (err error) {
+		f, err = dir.Open(segment.File{Base: q.Base}.Name())
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	chunk := &wire.Chunk{Data: make([]byte, q.Size)}
+	if _, err := f.ReadAt(chunk.Data, q.At); err != nil {
+		return nil, err
+	}
+	chunk.Sum = crc32.Checksum(chunk.Data, castagnoli)
+	_, err = f.ReadAt(chunk.Data, q.At)
+	return chunk, err
+}

@@ -1,0 +1,239 @@
+package move
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"time"
+
+	"narad/cluster"
+	"narad/cluster/rpc"
+	"narad/cluster/wire"
+	"narad/engine/age"
+	"narad/engine/topicdir"
+	"narad/env"
+	"narad/metastore"
+	"narad/segment"
+)
+
+const (
+	// The target seals the source after a round that has copied at most closeEnough bytes, or after
+	// roundsMax rounds.
+	closeEnough = 1 << 20
+	roundsMax   = 20
+	// A copy that cannot be verified is made this often in all.
+	copiesMax = 2
+
+	// The pause after a failure doubles up to more than Patience. So a target that keeps failing
+	// does not keep its source sealed.
+	retryMin = 50 * time.Millisecond
+	retryMax = Patience + 2*sourcePoll
+
+	chunkBudget = 15 * time.Second
+	installWait = 5 * time.Second
+)
+
+// Phases and reasons in [cluster.MoveProgress].
+const (
+	copying          = "copying"
+	frozen           = "frozen"
+	flipPending      = "flip_pending"
+	waitingForSource = "waiting_for_source"
+	blocked          = "blocked"
+
+	copyUnverifiable = "copy_unverifiable"
+	copyBehind       = "source_dead_copy_behind"
+)
+
+// target is the side of a move that gets the partition. One task runs its methods, except report.
+type target struct {
+	*move
+	began    env.Instant
+	sealedAt env.Instant // of the first request to seal, or Forever
+	spoiled  int         // copies that could not be verified
+	whole    bool        // as in the manifest
+
+	// Mover.mu guards these.
+	progress cluster.MoveProgress
+	fetched  int64 // bytes, by this process
+}
+
+func newTarget(mv *move) *target {
+	return &target{move: mv, began: mv.env.Now(), sealedAt: env.Forever, progress: cluster.MoveProgress{
+		Topic: mv.at.Topic, Partition: mv.at.Partition, Source: mv.from, Target: mv.node.ID(),
+		StartedAt: time.UnixMilli(mv.env.Wall().UnixMilli()).UTC(), Phase: copying,
+	}}
+}
+
+func (t *target) run() {
+	for retry := retryMin; t.lasts(); retry = min(2*retry, retryMax) {
+		t.locked(func() { t.progress.Attempts++ })
+		if err := t.attempt(); err != nil && t.lasts() {
+			t.failed(err)
+			t.pause(retry)
+		}
+	}
+	state := t.node.State()
+	a, _ := state.Assignment(t.at)
+	if a.Since != t.at.Epoch+1 || !a.Copied {
+		return
+	}
+	t.node.AwaitFollowed(state.Sequence(), t.env.Now().Add(installWait))
+	now := t.env.Now()
+	t.node.Emit(cluster.MoveEnded{
+		MoveProgress: t.report(), Took: now.Sub(t.began), Frozen: now.Sub(min(t.sealedAt, now)),
+		Promoted: a.Lineage == a.Since,
+	})
+}
+
+// attempt goes on from the durable part of the copy up to the proposal.
+func (t *target) attempt() error {
+	c, err := t.openIncoming()
+	if err != nil {
+		return err
+	}
+	defer c.dir.Close()
+	if !c.Final {
+		err = t.complete(c)
+	}
+	if errors.Is(err, errUnverifiable) && t.spoiled < copiesMax && t.silence() == 0 {
+		if t.spoiled++; t.spoiled < copiesMax {
+			err = errors.Join(err, c.save(topicdir.Manifest{Committed: -1}))
+		}
+	}
+	if t.whole = c.Whole; err != nil {
+		return err
+	}
+	t.enter(flipPending)
+	if c.Sealed {
+		return t.propose(metastore.Flip(t.at))
+	}
+	return t.propose(metastore.Promote(t.at, c.End))
+}
+
+// complete makes the copy final, with or without the source.
+func (t *target) complete(c *incoming) error {
+	if err := c.trim(); err != nil {
+		return err
+	}
+	if c.Whole && t.sourceIsGone() {
+		return c.salvage()
+	}
+	if t.spoiled == copiesMax {
+		return errUnverifiable
+	}
+	if !c.Sealed {
+		if err := t.catchUp(c); err != nil {
+			return err
+		}
+		t.sealedAt = min(t.sealedAt, t.env.Now())
+		t.enter(frozen)
+		if _, err := t.round(c, wire.OpSeal, true); err != nil {
+			return err
+		}
+	}
+	if err := c.verify(); err != nil {
+		return err
+	}
+	return c.finish(c.Manifest)
+}
+
+// sourceIsGone reports whether both clocks allow a promotion (M6).
+func (t *target) sourceIsGone() bool {
+	if t.silence() < PromoteAfter {
+		return false
+	}
+	leader, _ := t.node.Store().Leader()
+	if leader == t.node.ID() || leader == "" {
+		return leader != ""
+	}
+	var theirs wire.Silence
+	err := t.call(rpc.Call{Peer: leader, Op: wire.OpSilence, Body: new(wire.Place(t.at))}, &theirs)
+	return err == nil && theirs.For >= PromoteAfter
+}
+
+// catchUp copies while the source serves. It verifies the first round, so that a copy that cannot
+// be used freezes nothing. It drops the throttle when the rounds no longer halve.
+func (t *target) catchUp(c *incoming) error {
+	last, urgent := int64(math.MaxInt64), false
+	for i := range roundsMax {
+		copied, err := t.round(c, wire.OpManifest, urgent)
+		if err == nil && i == 0 {
+			err = c.verify()
+		}
+		if err != nil || copied <= closeEnough {
+			return err
+		}
+		last, urgent = copied, urgent || copied > last/2
+	}
+	return nil
+}
+
+// round asks for the manifest of the source, and makes the copy durably equal to it.
+func (t *target) round(c *incoming, op wire.Op, urgent bool) (copied int64, err error) {
+	var m wire.Manifest
+	if err := t.call(rpc.Call{Peer: t.from, Op: op, Body: new(wire.Place(t.at))}, &m); err != nil {
+		return 0, err
+	}
+	if op == wire.OpSeal && !m.Sealed {
+		return 0, errors.New("the source has not sealed the partition")
+	}
+	wallMs := t.env.Wall().UnixMilli()
+	goal := topicdir.Manifest{
+		Files: m.Files, End: m.End, Committed: m.Committed, Ahead: m.Ahead, Cursors: m.Cursors,
+		Shift: age.Shift{AtMs: wallMs, ByMs: wallMs - m.PresentMs}, Whole: true, Sealed: m.Sealed,
+	}
+	total, missing := c.lacks(goal)
+	t.locked(func() { t.progress.Total, t.progress.Copied = total, total-missing })
+	if !m.Sealed {
+		t.enter(copying)
+	}
+	return missing, c.reach(goal, func(f segment.File, at int64) (wire.Chunk, error) {
+		return t.fetch(f, at, urgent || m.Sealed)
+	})
+}
+
+func (t *target) fetch(f segment.File, at int64, urgent bool) (chunk wire.Chunk, err error) {
+	q := &wire.ChunkRequest{Place: wire.Place(t.at), Base: f.Base, At: at, Size: min(f.Size-at, wire.MaxChunk), Urgent: urgent}
+	if !urgent {
+		q.Size = min(q.Size, t.throttle.chunk())
+	}
+	if t.awaitTurn(q); !t.lasts() {
+		return chunk, errEnded
+	}
+	if err := t.call(rpc.Call{Peer: t.from, Op: wire.OpChunk, Body: q, Budget: chunkBudget, Bulk: true}, &chunk); err != nil {
+		return chunk, err
+	}
+	if int64(len(chunk.Data)) != q.Size {
+		return chunk, fmt.Errorf("the source sent %d bytes in place of %d", len(chunk.Data), q.Size)
+	}
+	t.locked(func() { t.progress.Copied, t.fetched = t.progress.Copied+q.Size, t.fetched+q.Size })
+	return chunk, nil
+}
+
+func (t *target) enter(phase string) {
+	t.locked(func() { t.progress.Phase, t.progress.Blocked = phase, "" })
+}
+
+func (t *target) failed(err error) {
+	dead := t.silence() > 0
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	p := &t.progress
+	switch p.LastError = err.Error(); {
+	case t.spoiled == copiesMax:
+		p.Phase, p.Blocked = blocked, copyUnverifiable
+	case dead && !t.whole:
+		p.Phase, p.Blocked = blocked, copyBehind
+	case errors.Is(err, rpc.ErrNotSent), errors.Is(err, rpc.ErrUnknown):
+		p.Phase = waitingForSource
+	}
+}
+
+func (t *target) report() cluster.MoveProgress {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	p := t.progress
+	p.Rate = t.fetched * 1000 / max(t.env.Now().Sub(t.began).Milliseconds(), 1)
+	return p
+}

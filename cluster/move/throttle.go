@@ -1,0 +1,30 @@
+package move
+
+import (
+	"sync"
+	"time"
+
+	"narad/cluster"
+	"narad/cluster/wire"
+	"narad/env"
+)
+
+// throttle shares one rate among all copies from and to a node.
+type throttle struct {
+	rate int64 // bytes a second
+
+	mu   sync.Mutex  // guards free
+	free env.Instant // the end of the last turn
+}
+
+// turn returns the time at which a chunk may be copied.
+func (t *throttle) turn(now env.Instant, bytes int64) env.Instant {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	start := max(t.free, now)
+	t.free = start.Add(time.Duration(bytes * int64(time.Second) / t.rate))
+	return start
+}
+
+// chunk returns the size of a chunk with which no move waits more than a second for its turn.
+func (t *throttle) chunk() int64 { return min(max(t.rate/cluster.MovesMax, 1), wire.MaxChunk) }
