@@ -13,6 +13,8 @@ import (
 // Raft itself: [Options.Metastore] returns their contents.
 const (
 	raftName     = "raft"
+	raftNext     = "raft.next"
+	raftBefore   = "raft.before"
 	raftDraft    = "raft.new"
 	importedName = "metastore.imported"
 	passwordName = "admin-password"
@@ -89,6 +91,12 @@ func (x *inspector) beside(d vfs.Dir, n *Node) bool {
 		n.Kind, n.Size = KindLeftover, x.sizeBelow(d, n.Name)
 		n.Summary = "metastore on Raft that was being made"
 		x.note(n, -1, "raft-created", "the first start stopped half-way", "None: the next start makes it anew.")
+	case n.dir && n.Name == raftNext:
+		n.Kind, n.Size = KindLeftover, x.sizeBelow(d, n.Name)
+		n.Summary = "metastore that the next start puts in place"
+	case n.dir && n.Name == raftBefore:
+		n.Kind, n.Size = KindLeftover, x.sizeBelow(d, n.Name)
+		n.Summary = "metastore from before the node became a new server of a cluster"
 	case !n.dir && n.Name == passwordName:
 		n.Kind = KindPassword
 		n.Summary = "password of the first user, drawn at the first start"

@@ -21,7 +21,7 @@ const membersPath = "/v1/cluster/members"
 func (a *app) clusterCommand() *cobra.Command {
 	return group("cluster", "Manage the nodes, and partitions that move between them",
 		a.clusterStatusCommand(), a.membersCommand(), a.joinCommand(),
-		a.movesCommand(), a.decommissionCommand())
+		a.movesCommand(), a.decommissionCommand(), a.restoredCommand(), a.recoverCommand())
 }
 
 // memberList is the server's answer about its members.

@@ -67,6 +67,7 @@ env, sim/disk < sim # the kernel knows no engine, so that no engine is favoured
 sim, sim/disk < sim/choice, sim/shrink # tools of the kernel know no engine
 metastore, sim < sim/quorum # the model of the replicated metastore knows no engine
 NONE < sim/explore, sim/tokenmodel # a model of a protocol shares no code with the protocol
+sim/explore < sim/votermodel, sim/topicmodel # rules of the metadata are checked without its code
 NONE < sim/model # the reference queue shares no code with the queue that it judges
 node, sim, sim/model < sim/check # checkers see the engine through its events and its disk
 node, sim/quorum, sim/check, sim/shrink < sim/workload # worlds to break the engine in; production never knows of them

@@ -1,4 +1,4 @@
-// Package raft is the metastore for one node or several. It implements [narad/metastore.Store] with
+// Package raft is the metastore for one node or several: a [narad/metastore.Replicated] on
 // hashicorp/raft. It starts goroutines and uses the real clock, so the simulator never runs it.
 //
 // A server only needs [Open] and the data directory:
@@ -10,18 +10,17 @@
 //	queue.Close()
 //	meta.Close()
 //
-// A node without peers is the only voter. It opens no port, and is the leader when Open returns.
-// With peers, Open returns when the replica has caught up with the leader. So the metadata is never
-// older than the messages of the node.
+// A lone node is the only voter. It opens no port, and is the leader when Open returns. A node of a
+// cluster gets authenticated streams from its caller, and Open waits for no other node.
 //
 // # Reads and changes
 //
-// Reads use the replica of this node and never wait. The leader plans and proposes changes, one at
-// a time:
+// Reads use the replica of this node and never wait. Any node can make a change. It catches up,
+// asks the leader for a turn, plans against its own replica, and sends the entry. If the leader is
+// lost meanwhile, the node looks for the entry in its replica, or sends it to the next leader.
 //
-//	R1  The leader plans a change against a state with all committed changes. To be sure, it
-//	    passes a barrier once in each term, before its first plan. Before it answers a refusal,
-//	    a majority must confirm that it is still the leader.
+//	R1  A plan sees all changes that were committed before the call. For that the leader passes a
+//	    barrier once in each term, and a majority of the voters confirms it for each call.
 //	R2  An entry has the number of the state against which it was planned. It is refused if it
 //	    is applied to another state. So concurrent changes, also of two leaders, never undo
 //	    each other.
@@ -35,7 +34,20 @@
 //	R6  A failed read or write of the disk does not end the process. Files that failed are not
 //	    used again.
 //
-// On a follower, a change returns a [*NoLeaderError], with the name of the leader if it is known.
+// # Voters
+//
+// Package sim/votermodel shows the harm without each of the first five rules.
+//
+//	V1  Each volume is a server of its own. The leader removes the earlier server of a node, and adds
+//	    the new one without a vote. The vote needs a member record and a replica that has caught up.
+//	V2  Each stream names the server that it is meant for. So an empty volume never votes in the
+//	    name of an earlier one.
+//	V3  An older copy of a volume is a new server, too. Only the operator can know that for sure
+//	    ([Restored]). As a safety net, a server stops if a peer has seen more of it than it has.
+//	V4  Only the first initial member founds a cluster, after the others have said that they are
+//	    empty. Silence counts as data. All initial members vote from the first entry on.
+//	V5  A new volume is ready when all living members know that it votes.
+//	V6  [Recover] begins a cluster with a new name. A log of another cluster never joins it.
 //
 // # If the disk fails
 //
@@ -54,9 +66,9 @@
 // # Files
 //
 //	raft/raft.db     log, term and vote of Raft, in the buckets logs and conf like raft-boltdb
-//	raft/fsm.db      the replica: the buckets topics, schemas and users, whose records package
-//	                 metastore defines, and the bucket meta
+//	raft/fsm.db      the replica: the buckets of package metastore, and the bucket meta
 //	raft/snapshots/  the last two snapshots, which are copies of fsm.db
+//	raft/volume      in a cluster: the names of the node and of its volume, as JSON
 //	raft/lock        locked by the process that has the store open
 //
 // The first two are bbolt files. Each value ends with 4 more bytes, the CRC-32C of bucket, key and
@@ -77,9 +89,9 @@
 // beside it as *.damaged:
 //
 //	fsm.db     from the newest snapshot and the log behind it
-//	raft.db    begins behind the replica, if this node is the only voter: the replica then has all
+//	raft.db    begins behind the replica, if this node is a lone one: the replica then has all
 //	           changes that were answered
-//	snapshots  from the replica, if this node is the only voter
+//	snapshots  from the replica, if this node is a lone one
 //
 // A log that ends before the replica counts as damaged. Open refuses all other damage. It also
 // refuses files that do not belong together, such as a replica without Raft's files.
@@ -89,9 +101,12 @@
 // directory is renamed from metastore to metastore.imported, so that nobody uses it by mistake.
 // Going back to it loses all later changes.
 //
+// Growing, restoring and recovering replace the whole directory. The new one is renamed to
+// raft.next, the old one to raft.before, and the new one to raft. A start finishes these steps.
+//
 // # Files of this package
 //
-//	config.go, store.go     Config; Open, changes, Close, and the way from one life to the next
+//	config.go, store.go     Config; Open, Close, and the way from one life to the next
 //	life.go, health.go      one life, and the reason for its end
 //	boot.go                 first start, import
 //	survey.go, files.go     check of the existing files; opening them
@@ -99,7 +114,12 @@
 //	logs.go, disk.go        raft.db; fsm.db
 //	fsm.go, snapshot.go     applying entries; taking a snapshot
 //	snapshots.go            the directory of snapshots
-//	transport.go            connections to other nodes
+//	change.go, reign.go     a change at any node; waiting for a leader
+//	leader.go, calls.go     the leader's part; requests to it
+//	join.go, servers.go     founding, joining and readiness; the leader's part
+//	volume.go, renew.go     names of servers; growing, restoring, recovering
+//	stream.go, contacts.go  connections to other servers; their progress
+//	transport.go            the calls of the library
 //	status.go, news.go      status; log lines
 //	log.go                  log lines of the library
 //	read.go                 functions for tools

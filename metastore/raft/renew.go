@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"narad/metastore"
 	"narad/vfs"
@@ -75,6 +76,7 @@ func summarise(dir string) (Summary, error) {
 		s.Servers = append(s.Servers, nodeOf(server.ID))
 		s.Node = cmp.Or(s.Node, nodeOf(server.ID))
 	}
+	slices.Sort(s.Servers)
 	return s, nil
 }
 
