@@ -220,6 +220,7 @@ func TestWithoutFirst(t *testing.T) {
 // 12. node 1 applies entry 4
 // 13. node 1 discards the message
 func TestWithoutApplied(t *testing.T) {
+	long(t)
 	breaks(t, 1, small, func(r *Rules) { r.Applied = false })
 }
 

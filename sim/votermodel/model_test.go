@@ -67,6 +67,7 @@ func TestDesignWidely(t *testing.T) {
 //  5. machine 2 is elected, with the votes of itself and of 3
 //  6. leader 2 sends its log to machine 1
 func TestStartsDoNotTell(t *testing.T) {
+	long(t)
 	breaks(t, 1, restored, false, func(r *Rules) { r.Told, r.Marks = false, Lower })
 }
 
@@ -79,6 +80,7 @@ func TestStartsDoNotTell(t *testing.T) {
 //  5. machine 2 is elected, with the votes of itself and of 3
 //  6. leader 2 sends its log to machine 1
 func TestStartsDoNotTellAll(t *testing.T) {
+	long(t)
 	breaks(t, 1, restored, false, func(r *Rules) { r.Told, r.Marks, r.All = false, Equal, true })
 }
 
