@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"encoding/base64"
 	"encoding/json"
@@ -137,7 +138,7 @@ func appendBase64(dst, b []byte) []byte {
 func (c *Client) ConsumeBatch(
 	ctx context.Context, topic string, o ConsumeOptions,
 ) ([]Message, error) {
-	setDefault(&o.Max, 100)
+	o.Max = cmp.Or(o.Max, 100)
 	q := o.params()
 	q.addInt("max", &o.Max)
 	a, err := c.do(ctx, call{

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"regexp"
@@ -52,10 +53,10 @@ type batch struct {
 
 // NewBatcher returns a batcher. Call Close when you no longer need it.
 func (c *Client) NewBatcher(o BatcherOptions) *Batcher {
-	setDefault(&o.Messages, 100)
-	setDefault(&o.Bytes, 1<<20)
-	setDefault(&o.Linger, 5*time.Millisecond)
-	setDefault(&o.InFlight, 4)
+	o.Messages = cmp.Or(o.Messages, 100)
+	o.Bytes = cmp.Or(o.Bytes, 1<<20)
+	o.Linger = cmp.Or(o.Linger, 5*time.Millisecond)
+	o.InFlight = cmp.Or(o.InFlight, 4)
 	b := &Batcher{client: c, opts: o, slots: make(chan struct{}, o.InFlight), open: map[string]*batch{}}
 	b.ctx, b.cancel = context.WithCancel(context.Background())
 	return b

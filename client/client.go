@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"encoding/base64"
 	"fmt"
 	"net"
@@ -36,23 +37,15 @@ type Options struct {
 }
 
 func (o Options) withDefaults() Options {
-	setDefault(&o.Name, "narad-go")
-	setDefault(&o.Attempts, 4)
-	setDefault(&o.Backoff, 100*time.Millisecond)
-	setDefault(&o.Timeout, 30*time.Second)
-	setDefault(&o.Connections, 256)
+	o.Name = cmp.Or(o.Name, "narad-go")
+	o.Attempts = cmp.Or(o.Attempts, 4)
+	o.Backoff = cmp.Or(o.Backoff, 100*time.Millisecond)
+	o.Timeout = cmp.Or(o.Timeout, 30*time.Second)
+	o.Connections = cmp.Or(o.Connections, 256)
 	if o.HTTP == nil {
 		o.HTTP = &http.Client{Transport: newTransport(o.Connections), CheckRedirect: noRedirect}
 	}
 	return o
-}
-
-// setDefault stores value in a field that has its zero value.
-func setDefault[T comparable](field *T, value T) {
-	var zero T
-	if *field == zero {
-		*field = value
-	}
 }
 
 // newTransport returns a transport that closes idle connections after 45 s. A server closes them

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -42,9 +43,9 @@ var ErrNack = errors.New("give the message back")
 func (c *Client) Work(
 	ctx context.Context, topic string, o WorkOptions, handle func(context.Context, *Message) error,
 ) error {
-	setDefault(&o.Workers, 8)
-	setDefault(&o.Wait, 10*time.Second)
-	setDefault(&o.Drain, 10*time.Second)
+	o.Workers = cmp.Or(o.Workers, 8)
+	o.Wait = cmp.Or(o.Wait, 10*time.Second)
+	o.Drain = cmp.Or(o.Drain, 10*time.Second)
 	if o.Report == nil {
 		o.Report = func(error) {}
 	}

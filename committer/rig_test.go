@@ -17,15 +17,13 @@ import (
 // still is a world with one task. Its clock moves only when the test moves it.
 type still struct{ now env.Instant }
 
-func (s *still) Now() env.Instant                            { return s.now }
-func (s *still) Wall() env.Wall                              { return env.Wall(s.now) }
-func (s *still) Go(string, func())                           { panic("one task only") }
-func (s *still) Park(*env.Waiter, env.Instant) bool          { panic("one task only") }
-func (s *still) Unpark(w *env.Waiter)                        { w.Sim.Permit = true }
-func (s *still) Point(string)                                {}
-func (s *still) Seed(string) [32]byte                        { return [32]byte{} }
-func (s *still) Send(string, []byte)                         {}
-func (s *still) Receive(env.Instant) (_ env.Message, _ bool) { return }
+func (s *still) Now() env.Instant                   { return s.now }
+func (s *still) Wall() env.Wall                     { return env.Wall(s.now) }
+func (s *still) Go(string, func())                  { panic("one task only") }
+func (s *still) Park(*env.Waiter, env.Instant) bool { panic("one task only") }
+func (s *still) Unpark(w *env.Waiter)               { w.Sim.Permit = true }
+func (s *still) Point(string)                       {}
+func (s *still) Seed(string) [32]byte               { return [32]byte{} }
 
 // shard is the live lease table of a partition, as its owner would keep it.
 type shard struct {

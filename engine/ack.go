@@ -28,10 +28,10 @@ func (e *Engine) Nack(topic string, h inflight.Handle) error {
 }
 
 func (e *Engine) withLease(topic string, h inflight.Handle, apply func(*partition) error) error {
-	if !e.gate.enter() {
+	if !e.gate.Enter() {
 		return ErrClosed
 	}
-	defer e.gate.leave()
+	defer e.gate.Leave()
 	t, err := e.topic(topic)
 	if err != nil {
 		return err

@@ -12,6 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/engine/datadir"
 	"narad/env"
 	"narad/sim"
 	"narad/vfs"
@@ -40,7 +41,7 @@ func TestOlderMetastoreKeepsTopics(t *testing.T) {
 	for _, dispatched := range []bool{true, false} {
 		t.Run(fmt.Sprint("dispatched ", dispatched), func(t *testing.T) {
 			dir, old, newer := t.TempDir(), filepath.Join(t.TempDir(), "old"), filepath.Join(t.TempDir(), "new")
-			meta := filepath.Join(dir, metastoreDir)
+			meta := filepath.Join(dir, datadir.Metastore)
 			e := openReal(t, dir)
 			_, err := e.CreateTopic(TopicSpec{Name: "a"})
 			require.NoError(t, err)

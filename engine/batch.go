@@ -29,10 +29,10 @@ func (e *Engine) ConsumeBatch(r *ConsumeRequest, count int) ([]*Delivery, error)
 	if count < 1 {
 		return nil, fmt.Errorf("%w: a batch of %d messages", ErrInvalid, count)
 	}
-	if !e.gate.enter() {
+	if !e.gate.Enter() {
 		return nil, ErrClosed
 	}
-	defer e.gate.leave()
+	defer e.gate.Leave()
 	count = min(count, MaxConsumeBatch)
 	deadline := e.waitUntil(r)
 	for {
@@ -164,7 +164,7 @@ func (p *partition) appendLive(dst, ds []*Delivery) []*Delivery {
 	defer p.queue.mu.Unlock()
 	now := p.topic.engine.env.Now()
 	for _, d := range ds {
-		if p.isLeased(d.lease(), now) {
+		if p.isLeased(d.Lease(), now) {
 			dst = append(dst, d)
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/engine/event"
+	"narad/engine/request"
 	"narad/inflight"
 	"narad/record"
 )
@@ -60,25 +61,25 @@ func TestEncodedBatch(t *testing.T) {
 	require.NoError(t, err)
 	topic, err := e.topic("t")
 	require.NoError(t, err)
-	b := new(encodedBatch)
+	b := request.NewBatch()
 	for _, n := range []int{100, 3, 1, 1000} {
 		messages := make([]Message, n)
 		for i := range messages {
 			messages[i] = Message{Partition: int32(i % 7), Key: fmt.Appendf(nil, "key %d", i)[:i%8%6], Payload: bytes.Repeat([]byte{byte(i + n)}, 1+i%300)}
 		}
-		b.encode(topic, messages, int64(n), false)
-		require.Len(t, b.records, n)
-		require.Len(t, b.partitions, n)
+		b.Encode(messages, record.Produce{Topic: "t", Incarnation: topic.info.ID, CreatedMs: int64(n)}, topic.choose)
+		require.Len(t, b.Records, n)
+		require.Len(t, b.Partitions, n)
 		for i, m := range messages {
-			got, err := record.ParseProduce(b.records[i])
+			got, err := record.ParseProduce(b.Records[i])
 			require.NoError(t, err)
 			want := record.Produce{
 				Topic: "t", Incarnation: topic.info.ID, Key: m.Key, Partition: m.Partition, CreatedMs: int64(n), Payload: m.Payload,
 			}
 			require.Equal(t, want, got)
-			require.Equal(t, m.Partition, b.partitions[i])
+			require.Equal(t, m.Partition, b.Partitions[i])
 		}
-		require.Zero(t, testing.AllocsPerRun(10, func() { b.encode(topic, messages, 0, false) }))
+		require.Zero(t, testing.AllocsPerRun(10, func() { b.Encode(messages, record.Produce{}, topic.choose) }))
 	}
 }
 

@@ -1,23 +1,19 @@
 package engine
 
 import (
-	"fmt"
-	"strings"
-
+	"narad/engine/datadir"
 	"narad/internal/cleanmark"
 	"narad/vfs"
 )
 
 // expect compares the ingress log with the mark and gives each partition the high watermark that it
-// must reach. If the ingress log is too short, the engine does not open, and keeps the mark. The
-// log may be longer: after a failed write it keeps what it had written (WAL-10).
+// must reach. If the ingress log is too short, the engine does not open, and keeps the mark.
 func (e *Engine) expect(m *cleanmark.Mark) error {
 	if m == nil {
 		return nil
 	}
-	if next := e.wal.Next(); next < m.WALNext {
-		return &CorruptError{produceDir, 0, fmt.Errorf("the ingress log ended before record %d when the engine stopped and ends before %d now; "+
-			"restore it, or remove the file %s to go on without what is missing", m.WALNext, next, cleanmark.Name)}
+	if err := datadir.CheckIngress(m, e.wal.Next()); err != nil {
+		return err
 	}
 	ends := make(map[cleanmark.End]int64, len(m.Partitions))
 	for _, p := range m.Partitions {
@@ -33,42 +29,12 @@ func (e *Engine) expect(m *cleanmark.Mark) error {
 	return nil
 }
 
-// knowsTopics returns an error if the metastore has made fewer changes than at the time of the
-// stop. The engine would treat the topics that it lacks as deleted. A replica catches up.
-func (e *Engine) knowsTopics(m *cleanmark.Mark) error {
-	if m == nil || e.opts.Cluster != nil || e.meta.Version() >= m.Metastore {
-		return nil
-	}
-	if e.meta.Version() == 0 {
-		return &CorruptError{metastoreDir, 0, fmt.Errorf("there is no metastore, and there was one of %d changes when the engine stopped: restore it", m.Metastore)}
-	}
-	return &CorruptError{metastoreDir, 0, fmt.Errorf("the metastore had made %d changes when the engine stopped and has made %d now, so it is older than the "+
-		"messages; restore it, or remove the file %s to go on without the topics that it does not know, whose directories are kept", m.Metastore, e.meta.Version(), cleanmark.Name)}
-}
-
 // reaches returns an error if a log that was just opened ends below the point where it was closed.
 func (p *partition) reaches(dir vfs.Dir, hw int64) error {
 	p.queue.mu.Lock()
 	end := p.end
 	p.queue.mu.Unlock()
-	if hw >= end {
-		return nil
-	}
-	file, size := newestSegment(dir)
-	return &CorruptError{p.path() + "/" + file, size,
-		fmt.Errorf("the log ended before offset %d when it was closed and ends before %d now; restore it, or stop the engine and remove the file %s to go on without what is missing", end, hw, cleanmark.Name)}
-}
-
-// newestSegment returns the name and size of the last segment file of a partition directory, as far
-// as they are known.
-func newestSegment(dir vfs.Dir) (name string, size int64) {
-	entries, _ := dir.List()
-	for _, f := range entries {
-		if strings.HasSuffix(f.Name, ".log") {
-			name, size = f.Name, f.Size
-		}
-	}
-	return name, size
+	return datadir.CheckLog(dir, p.path(), hw, end)
 }
 
 // markClean durably notes that everything is on disk, and the end of each log.

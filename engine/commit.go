@@ -38,10 +38,10 @@ type Owners interface {
 // visible. Nothing was stored after ErrTopicNotFound, ErrTopicChanged (another incarnation),
 // ErrElsewhere (another owner or epoch), ErrFrozen and ErrClosed.
 func (e *Engine) CommitHere(c Commit) (Receipt, error) {
-	if !e.gate.enter() {
+	if !e.gate.Enter() {
 		return Receipt{}, ErrClosed
 	}
-	defer e.gate.leave()
+	defer e.gate.Leave()
 	p, err := (&router{engine: e}).find(c.At)
 	if err != nil {
 		return Receipt{}, err

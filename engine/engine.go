@@ -4,14 +4,16 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"sync"
 	"sync/atomic"
 
 	"narad/committer"
 	"narad/dispatch"
+	"narad/engine/datadir"
 	"narad/engine/diskspace"
+	"narad/engine/gate"
 	"narad/engine/openfiles"
+	"narad/engine/retention"
 	"narad/engine/topicdir"
 	"narad/env"
 	"narad/internal/cleanmark"
@@ -20,14 +22,6 @@ import (
 	"narad/vfs"
 	"narad/waitqueue"
 	"narad/wal"
-)
-
-// Names in the data directory.
-const (
-	ingressDir   = "ingress"
-	produceDir   = "ingress/produce"
-	metastoreDir = "metastore"
-	lockFile     = "lock"
 )
 
 // Engine is one node's queue: topics, partitions, and the messages in them. Any number of tasks may
@@ -61,7 +55,7 @@ type Engine struct {
 	bounds      *segment.FileShare // of the logs
 	logDirs     *openfiles.Dirs
 	cache       *segment.CacheShare // of the logs
-	retention   *retention
+	retention   *retention.Task
 	space       *diskspace.Watch
 	queueStates queueStates
 	logWatcher  atomic.Pointer[func(Key)]
@@ -75,7 +69,7 @@ type Engine struct {
 	pending map[string]pendingChange
 	// the metastore failed during a change, which may have been made; guarded by changing
 	failure error
-	gate    gate
+	gate    gate.Gate
 }
 
 // Open opens the data directory at dir, creates it if it is missing, recovers its contents and
@@ -102,7 +96,7 @@ func Open(dir string, o Options) (*Engine, error) {
 	}
 	e.follower.init(e)
 	e.space = diskspace.New(o.Env, root, o.MinFreeBytes, e.emit)
-	e.gate.init(o.Env)
+	e.gate.Init(o.Env)
 	if err := e.recover(); err != nil {
 		e.closeOpened()
 		return nil, fmt.Errorf("engine: open %s: %w", dir, err)
@@ -113,11 +107,11 @@ func Open(dir string, o Options) (*Engine, error) {
 // recover reads the data directory and starts the tasks of the engine. A crash between any two
 // steps is harmless: each step only reads, or can be repeated.
 func (e *Engine) recover() (err error) {
-	if e.lock, err = e.root.Lock(lockFile); err != nil {
+	if e.lock, err = e.root.Lock(datadir.Lock); err != nil {
 		return err
 	}
 	e.space.MakeRoom()
-	fresh, err := e.makeDirs()
+	fresh, err := datadir.Make(e.root, e.opts.Metastore == nil)
 	if err != nil {
 		return err
 	}
@@ -165,39 +159,16 @@ func (e *Engine) recover() (err error) {
 	e.startSweeper()
 	e.closer.Start("idle closer", e.closeIdle)
 	e.follower.start()
-	e.retention = e.startRetention()
+	e.retention = retention.Start(retention.Options{
+		Env: e.env, Root: e.root, Partitions: e.expiring, Emit: e.emit,
+		Interval: e.opts.RetentionInterval, ColdInterval: e.opts.ColdRetentionInterval,
+	})
 	e.space.Start()
 	return nil
 }
 
-// makeDirs creates the missing directories and makes their names durable. It reports whether the
-// directory of the ingress log was missing: every start needs that directory, so the data directory
-// is new.
-func (e *Engine) makeDirs() (fresh bool, err error) {
-	names := []string{topicdir.Name, ingressDir, produceDir}
-	if e.opts.Metastore == nil {
-		names = append(names, metastoreDir)
-	}
-	for _, name := range names {
-		err := e.root.Mkdir(name)
-		if err != nil && !errors.Is(err, fs.ErrExist) {
-			return false, err
-		}
-		fresh = fresh || err == nil && name == produceDir
-	}
-	ingress, err := e.root.OpenDir(ingressDir)
-	if err != nil {
-		return false, err
-	}
-	defer ingress.Close()
-	if err := ingress.Sync(); err != nil {
-		return false, err
-	}
-	return fresh, e.root.Sync()
-}
-
 func (e *Engine) openWAL(mark *cleanmark.Mark) error {
-	dir, err := e.root.OpenDir(produceDir)
+	dir, err := e.root.OpenDir(datadir.Produce)
 	if err != nil {
 		return err
 	}
@@ -248,18 +219,18 @@ func (e *Engine) committerOptions() committer.Options {
 // accepted but not dispatched stay in the ingress log. Leases are forgotten, as after a crash
 // (REC-08).
 func (e *Engine) Close() error {
-	if !e.gate.close() {
+	if !e.gate.Close() {
 		return ErrClosed
 	}
 	e.wakeAllWaiters()
-	e.gate.wait()
+	e.gate.Wait()
 	e.follower.stop()
 	e.dispatcher.Stop()
 	e.pump.Stop()
 	e.sweeper.Stop()
 	e.closer.Stop()
 	e.dirs.Stop()
-	e.retention.stop()
+	e.retention.Stop()
 	e.space.Stop()
 	e.space.MakeRoom()
 	err := e.committer.Close()
@@ -310,41 +281,3 @@ func (e *Engine) listening() bool { return e.opts.Listener != nil }
 
 // detailed reports whether the listener wants the events that Options.Coarse leaves out.
 func (e *Engine) detailed() bool { return e.opts.Listener != nil && !e.opts.Coarse }
-
-// gate admits calls until it is closed. Close then waits for the calls that are inside.
-type gate struct {
-	// calls inside, including calls that are being refused; plus gateClosed once the gate is closed
-	state atomic.Int64
-	empty *env.Event
-}
-
-const gateClosed = 1 << 62
-
-func (g *gate) init(e *env.Env) { g.empty = e.NewEvent() }
-
-func (g *gate) enter() bool {
-	if g.state.Add(1) >= gateClosed {
-		g.leave()
-		return false
-	}
-	return true
-}
-
-func (g *gate) leave() {
-	if g.state.Add(-1) == gateClosed {
-		g.empty.Set()
-	}
-}
-
-// close refuses further calls. It reports false if the gate was closed before.
-func (g *gate) close() bool {
-	before := g.state.Or(gateClosed)
-	if before == 0 {
-		g.empty.Set()
-	}
-	return before < gateClosed
-}
-
-func (g *gate) wait() { g.empty.Wait() }
-
-func (g *gate) isClosed() bool { return g.state.Load() >= gateClosed }

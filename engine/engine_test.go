@@ -14,6 +14,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/engine/gate"
 	"narad/env"
 	"narad/inflight"
 	"narad/internal/cleanmark"
@@ -528,31 +529,31 @@ func TestCleanMark(t *testing.T) {
 // Once the gate is closed and waited for, nobody is inside, and nobody comes in.
 func TestGate(t *testing.T) {
 	for range 50 {
-		var g gate
-		g.init(env.OS())
+		var g gate.Gate
+		g.Init(env.OS())
 		var inside atomic.Int64
 		var group sync.WaitGroup
 		for range 4 {
 			group.Go(func() {
-				for g.enter() {
+				for g.Enter() {
 					inside.Add(1)
 					runtime.Gosched()
 					inside.Add(-1)
-					g.leave()
+					g.Leave()
 				}
 			})
 		}
 		var closed atomic.Int64
 		for range 2 {
 			group.Go(func() {
-				if g.close() {
+				if g.Close() {
 					closed.Add(1)
 				}
-				g.wait()
+				g.Wait()
 				if n := inside.Load(); n != 0 {
 					t.Errorf("%d calls are inside", n)
 				}
-				if g.enter() || !g.isClosed() {
+				if g.Enter() || !g.IsClosed() {
 					t.Error("it is open")
 				}
 			})

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"narad/engine/diskspace"
+	"narad/engine/request"
 	"narad/engine/topicdir"
 )
 
@@ -12,9 +13,9 @@ import (
 // internal one (500).
 var (
 	// ErrInvalid reports an argument that the operation does not accept. (400)
-	ErrInvalid = errors.New("invalid argument")
+	ErrInvalid = request.ErrInvalid
 	// ErrTooLarge reports a payload or key above its limit. (413)
-	ErrTooLarge = errors.New("message too large")
+	ErrTooLarge = request.ErrTooLarge
 	// ErrTopicNotFound reports a topic that does not exist. (404)
 	ErrTopicNotFound = errors.New("topic not found")
 	// ErrTopicExists reports a name that is taken, perhaps by a topic whose name differs only in
@@ -22,7 +23,7 @@ var (
 	ErrTopicExists = errors.New("topic exists")
 	// ErrTopicChanged reports a message that was checked for another incarnation of its topic.
 	// Nothing was stored. Check the message again.
-	ErrTopicChanged = errors.New("the topic was replaced meanwhile")
+	ErrTopicChanged = request.ErrTopicChanged
 	// ErrEmpty reports that no message was available within the wait. (204)
 	ErrEmpty = errors.New("nothing to consume")
 	// ErrOffsetGone reports an offset that retention has deleted or that cannot be read any more.

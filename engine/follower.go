@@ -128,7 +128,7 @@ func (e *Engine) AwaitFollowed(version uint64, until env.Instant) bool {
 		if e.Followed() >= version {
 			return true
 		}
-		if e.gate.isClosed() || !p.passed.WaitUntil(until) {
+		if e.gate.IsClosed() || !p.passed.WaitUntil(until) {
 			return false
 		}
 	}

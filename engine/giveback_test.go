@@ -105,7 +105,7 @@ func TestClosedBeforeItWaits(t *testing.T) {
 		l.call(func(e *Engine) {
 			start := e.env.Now()
 			_, err := e.Consume(&ConsumeRequest{Topic: "t", Partition: AnyPartition, Wait: 20 * time.Second, Waiting: func() {
-				require.True(t, e.gate.close())
+				require.True(t, e.gate.Close())
 				e.wakeAllWaiters()
 			}})
 			require.ErrorIs(t, err, ErrClosed)

@@ -38,7 +38,7 @@ func (p *partition) closeIdle() {
 	log, dir := p.detach()
 	had := p.queue.table != nil
 	if had {
-		p.seen.dropping(p.queue.table)
+		p.seen.NoteTable(p.queue.table)
 		p.queue.table, p.queue.holder = nil, nil
 		if e.listening() {
 			e.emit(LeaseTableDropped{p.key, p.topic.info.ID, DropIdle})

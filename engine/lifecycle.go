@@ -19,22 +19,15 @@ var ErrNotPlaced = errors.New("engine: the topic's directory is not in place yet
 // CreateTopic creates a topic. The topic exists durably when CreateTopic returns nil. After an
 // error other than ErrInvalid or ErrTopicExists the topic may exist or not.
 func (e *Engine) CreateTopic(spec TopicSpec) (Topic, error) {
-	if !e.gate.enter() {
+	if !e.gate.Enter() {
 		return Topic{}, ErrClosed
 	}
-	defer e.gate.leave()
-	spec = spec.withDefaults()
-	if err := metastore.ValidateName(spec.Name); err != nil {
-		return Topic{}, fmt.Errorf("%w: %w", ErrInvalid, err)
-	}
-	if err := spec.validate(); err != nil {
+	defer e.gate.Leave()
+	info, err := spec.Record()
+	if err != nil {
 		return Topic{}, err
 	}
-	info := Topic{
-		Name: spec.Name, ID: topicdir.NewIncarnation(e.env), Partitions: int32(spec.Partitions), RetentionMs: spec.RetentionMs,
-		VisibilityMs: spec.Visibility.Milliseconds(), MaxInFlight: int32(spec.MaxInFlight),
-		MaxAckedAhead: int32(spec.MaxAckedAhead), CreatedAt: e.env.Wall().UnixMilli() / 1000, Owner: spec.Owner,
-	}
+	info.ID, info.CreatedAt = topicdir.NewIncarnation(e.env), e.env.Wall().UnixMilli()/1000
 	if e.opts.Cluster != nil {
 		return e.recordFirst("create", info.Name, func(Topic) (Topic, error) {
 			return info, e.recordTopic(info, spec)
@@ -93,10 +86,10 @@ func (e *Engine) nameIsFree(name string) error {
 // After an error other than ErrTopicNotFound and ErrClosed the topic may be gone after the next
 // start.
 func (e *Engine) DeleteTopic(name string) error {
-	if !e.gate.enter() {
+	if !e.gate.Enter() {
 		return ErrClosed
 	}
-	defer e.gate.leave()
+	defer e.gate.Leave()
 	if e.opts.Cluster != nil {
 		_, err := e.recordFirst("delete", name, func(now Topic) (Topic, error) { return now, e.meta.Delete(name, now.ID) })
 		return err
@@ -137,10 +130,10 @@ func (e *Engine) foretell(t *topic) error {
 // answer ErrLeaseGone. Waiting consumers continue to wait. The purge is atomic: after a crash, and
 // after an error other than ErrTopicNotFound and ErrClosed, either all messages are gone or none.
 func (e *Engine) PurgeTopic(name string) (Topic, error) {
-	if !e.gate.enter() {
+	if !e.gate.Enter() {
 		return Topic{}, ErrClosed
 	}
-	defer e.gate.leave()
+	defer e.gate.Leave()
 	if e.opts.Cluster != nil {
 		return e.recordFirst("purge", name, func(now Topic) (Topic, error) {
 			next := now

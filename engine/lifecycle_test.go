@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/committer"
+	"narad/engine/request"
 	"narad/engine/topicdir"
 	"narad/env"
 	"narad/inflight"
@@ -298,7 +299,7 @@ func TestAlterTopicRefuses(t *testing.T) {
 		l.call(func(e *Engine) {
 			for _, bad := range []TopicPatch{
 				{}, {Partitions: number(2)}, {Partitions: number(MaxPartitions + 1)}, {MaxInFlight: number(-1)},
-				{MaxAckedAhead: number(maxCap + 1)}, {RetentionMs: &short}, {RetentionMs: &negative},
+				{MaxAckedAhead: number(request.MaxCap + 1)}, {RetentionMs: &short}, {RetentionMs: &negative},
 			} {
 				_, err := e.AlterTopic("t", bad)
 				require.ErrorIs(t, err, ErrInvalid, "%+v", bad)

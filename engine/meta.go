@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 
+	"narad/engine/datadir"
 	"narad/engine/topicdir"
 	"narad/internal/cleanmark"
 	"narad/metastore"
@@ -20,7 +21,7 @@ func (e *Engine) openMetastore(mark *cleanmark.Mark) error {
 	fresh := false
 	if e.meta = e.opts.Metastore; e.meta == nil {
 		var err error
-		if e.metaDir, err = e.root.OpenDir(metastoreDir); err != nil {
+		if e.metaDir, err = e.root.OpenDir(datadir.Metastore); err != nil {
 			return err
 		}
 		if e.meta, err = metastore.OpenLocal(e.env, e.metaDir); err != nil {
@@ -29,7 +30,8 @@ func (e *Engine) openMetastore(mark *cleanmark.Mark) error {
 		l, local := e.meta.(*metastore.Local)
 		fresh = local && l.Recovery().Created
 	}
-	if err := e.knowsTopics(mark); err != nil {
+	// the replica of a cluster catches up
+	if err := datadir.CheckMetastore(mark, e.meta.Version()); err != nil && e.opts.Cluster == nil {
 		return err
 	}
 	e.dirs = topicdir.New(topicdir.Options{
@@ -49,7 +51,7 @@ func (e *Engine) openMetastore(mark *cleanmark.Mark) error {
 	case len(e.meta.State().Members()) > 1:
 		return errors.New("the data directory belongs to a cluster, and cannot be served alone")
 	case fresh:
-		return e.dirs.RefuseStrangers(metastoreDir)
+		return e.dirs.RefuseStrangers(datadir.Metastore)
 	}
 	return nil
 }

@@ -1,11 +1,11 @@
 package engine
 
 import (
-	"encoding/json"
-	"fmt"
+	"cmp"
 	"time"
 
 	"narad/engine/openfiles"
+	"narad/engine/request"
 	"narad/env"
 	"narad/metastore"
 	"narad/record"
@@ -13,9 +13,9 @@ import (
 
 // Limits that are part of the contract.
 const (
-	MaxPayload    = 1 << 20 // bytes of one message's payload
-	MaxKey        = 1 << 16 // bytes of one message's key
-	MaxPartitions = 108     // default of Options.MaxPartitions
+	MaxPayload    = request.MaxPayload    // bytes of one message's payload
+	MaxKey        = request.MaxKey        // bytes of one message's key
+	MaxPartitions = request.MaxPartitions // of one topic
 	MaxWait       = 30 * time.Second
 )
 
@@ -119,24 +119,17 @@ func (o Options) withDefaults() Options {
 	if o.Env == nil {
 		o.Env = env.OS()
 	}
-	setDefault(&o.CommitInterval, time.Second)
-	setDefault(&o.SegmentBytes, 64<<20)
-	setDefault(&o.WALSegmentBytes, 64<<20)
-	setDefault(&o.DispatchBytes, 64<<20)
-	setDefault(&o.IdleAfter, 30*time.Minute)
-	setDefault(&o.RetentionInterval, time.Minute)
-	setDefault(&o.ColdRetentionInterval, coldRounds*o.RetentionInterval)
-	setDefault(&o.WriteoutInterval, 100*time.Millisecond)
-	setDefault(&o.OpenFiles, openfiles.Limit(o.Env.FS()))
-	setDefault(&o.MaxConsumerFiles, openfiles.Divide(o.OpenFiles).Consumers)
+	o.CommitInterval = cmp.Or(o.CommitInterval, time.Second)
+	o.SegmentBytes = cmp.Or(o.SegmentBytes, 64<<20)
+	o.WALSegmentBytes = cmp.Or(o.WALSegmentBytes, 64<<20)
+	o.DispatchBytes = cmp.Or(o.DispatchBytes, 64<<20)
+	o.IdleAfter = cmp.Or(o.IdleAfter, 30*time.Minute)
+	o.RetentionInterval = cmp.Or(o.RetentionInterval, time.Minute)
+	o.ColdRetentionInterval = cmp.Or(o.ColdRetentionInterval, coldRounds*o.RetentionInterval)
+	o.WriteoutInterval = cmp.Or(o.WriteoutInterval, 100*time.Millisecond)
+	o.OpenFiles = cmp.Or(o.OpenFiles, openfiles.Limit(o.Env.FS()))
+	o.MaxConsumerFiles = cmp.Or(o.MaxConsumerFiles, openfiles.Divide(o.OpenFiles).Consumers)
 	return o
-}
-
-func setDefault[T comparable](field *T, value T) {
-	var zero T
-	if *field == zero {
-		*field = value
-	}
 }
 
 // Validate returns an error that names the first option out of its range, and the range.
@@ -144,87 +137,31 @@ func (o Options) Validate() error {
 	o = o.withDefaults()
 	switch {
 	case o.CommitInterval < 10*time.Millisecond || o.CommitInterval > 60*time.Second:
-		return outOfRange("CommitInterval", o.CommitInterval, "10ms to 60s")
+		return request.OutOfRange("CommitInterval", o.CommitInterval, "10ms to 60s")
 	case o.WriteoutInterval < 10*time.Millisecond || o.WriteoutInterval > 100*time.Millisecond:
-		return outOfRange("WriteoutInterval", o.WriteoutInterval, "10ms to 100ms")
+		return request.OutOfRange("WriteoutInterval", o.WriteoutInterval, "10ms to 100ms")
 	case o.SegmentBytes < 4096:
-		return outOfRange("SegmentBytes", o.SegmentBytes, "at least 4096")
+		return request.OutOfRange("SegmentBytes", o.SegmentBytes, "at least 4096")
 	case o.WALSegmentBytes < 4096:
-		return outOfRange("WALSegmentBytes", o.WALSegmentBytes, "at least 4096")
+		return request.OutOfRange("WALSegmentBytes", o.WALSegmentBytes, "at least 4096")
 	case o.MaxConsumerFiles < 1:
-		return outOfRange("MaxConsumerFiles", o.MaxConsumerFiles, "at least 1")
+		return request.OutOfRange("MaxConsumerFiles", o.MaxConsumerFiles, "at least 1")
 	case o.IdleAfter < time.Second:
-		return outOfRange("IdleAfter", o.IdleAfter, "at least 1s")
+		return request.OutOfRange("IdleAfter", o.IdleAfter, "at least 1s")
 	case o.RetentionInterval < time.Second || o.RetentionInterval > 10*time.Minute:
-		return outOfRange("RetentionInterval", o.RetentionInterval, "1s to 10m")
+		return request.OutOfRange("RetentionInterval", o.RetentionInterval, "1s to 10m")
 	case o.ColdRetentionInterval < o.RetentionInterval:
-		return outOfRange("ColdRetentionInterval", o.ColdRetentionInterval, "at least RetentionInterval")
+		return request.OutOfRange("ColdRetentionInterval", o.ColdRetentionInterval, "at least RetentionInterval")
 	case o.Codec > record.CodecZstd:
-		return outOfRange("Codec", o.Codec, "none or zstd")
+		return request.OutOfRange("Codec", o.Codec, "none or zstd")
 	case o.CompressionLevel > record.LevelBest:
-		return outOfRange("CompressionLevel", o.CompressionLevel, "fastest, default, better or best")
+		return request.OutOfRange("CompressionLevel", o.CompressionLevel, "fastest, default, better or best")
 	case o.DispatchWindow < 0:
-		return outOfRange("DispatchWindow", o.DispatchWindow, "at least 1, or 0 for the default")
+		return request.OutOfRange("DispatchWindow", o.DispatchWindow, "at least 1, or 0 for the default")
 	case o.DispatchBytes < 1:
-		return outOfRange("DispatchBytes", o.DispatchBytes, "at least 1, or 0 for the default")
+		return request.OutOfRange("DispatchBytes", o.DispatchBytes, "at least 1, or 0 for the default")
 	case o.CacheBytes < 0:
-		return outOfRange("CacheBytes", o.CacheBytes, "at least 1, or 0 for the default")
+		return request.OutOfRange("CacheBytes", o.CacheBytes, "at least 1, or 0 for the default")
 	}
 	return nil
 }
-
-func outOfRange(field string, value any, allowed string) error {
-	return fmt.Errorf("%w: %s is %v, allowed is %s", ErrInvalid, field, value, allowed)
-}
-
-// TopicSpec describes a topic to create. The zero value of a field means its default.
-type TopicSpec struct {
-	Name       string        // 1 to 200 characters of [A-Za-z0-9._-], not "." or ".."
-	Partitions int           // default 3, at most MaxPartitions
-	Visibility time.Duration // how long a lease lasts; default 30 s, in whole milliseconds
-	// RetentionMs is the time for which a message is kept at least, acked or not: 0 for ever,
-	// otherwise at least an hour. The message is gone after about twice that time.
-	RetentionMs int64
-	MaxInFlight int // leases per partition; default 1024
-	// acks above an unacked message, per partition, before only that message is handed out; default
-	// 1024
-	MaxAckedAhead int
-	// the user that creates it, which must exist in the metastore; empty for none
-	Owner string
-	// first version of its schema, checked by the caller; nil for none
-	Schema json.RawMessage
-	// Tie makes the topic a child in the same step. Package fanout sets it.
-	Tie *metastore.Tie
-}
-
-func (s TopicSpec) withDefaults() TopicSpec {
-	setDefault(&s.Partitions, 3)
-	setDefault(&s.Visibility, 30*time.Second)
-	setDefault(&s.MaxInFlight, 1024)
-	setDefault(&s.MaxAckedAhead, 1024)
-	return s
-}
-
-// Validate returns an error that wraps ErrInvalid if CreateTopic would refuse these settings for
-// any topic. It does not check the name.
-func (s TopicSpec) Validate() error { return s.withDefaults().validate() }
-
-func (s TopicSpec) validate() error {
-	switch {
-	case s.Partitions < 1 || s.Partitions > MaxPartitions:
-		return outOfRange("partitions", s.Partitions, fmt.Sprintf("1 to %d", MaxPartitions))
-	case s.Visibility < time.Millisecond || s.Visibility%time.Millisecond != 0:
-		return outOfRange("visibility timeout", s.Visibility, "whole milliseconds, at least one")
-	case s.RetentionMs != 0 && s.RetentionMs < 3_600_000:
-		// RET-01
-		return outOfRange("retention_ms", s.RetentionMs, "0 (for ever) or at least 3600000")
-	case s.MaxInFlight < 1 || s.MaxInFlight > maxCap:
-		return outOfRange("max_in_flight_per_partition", s.MaxInFlight, fmt.Sprintf("1 to %d", maxCap))
-	case s.MaxAckedAhead < 1 || s.MaxAckedAhead > maxCap:
-		return outOfRange("max_acked_ahead_per_partition", s.MaxAckedAhead, fmt.Sprintf("1 to %d", maxCap))
-	}
-	return nil
-}
-
-// maxCap bounds the caps of a topic so that a lease table's memory stays bounded.
-const maxCap = 1 << 20

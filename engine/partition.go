@@ -9,6 +9,7 @@ import (
 	"narad/engine/age"
 	"narad/engine/event"
 	"narad/engine/topicdir"
+	"narad/engine/view"
 	"narad/env"
 	"narad/inflight"
 	"narad/segment"
@@ -30,7 +31,7 @@ type partition struct {
 	dir vfs.Dir
 	// high watermark when the log was last closed, or known from the mark of a graceful stop
 	end  int64
-	seen seen // the last known state of a closed log or lease table
+	seen view.Seen // the last known state of a closed log or lease table
 
 	epoch  uint64      // of its assignment; written under e.changing, too
 	permit env.Instant // the end of its permit; env.Forever unless it is offered to a target
@@ -252,7 +253,7 @@ func (p *partition) detach() (*segment.Log, vfs.Dir) {
 	log, dir := p.log, p.dir
 	if log != nil {
 		p.end = log.HighWatermark()
-		p.seen.closing(log)
+		p.seen.NoteLog(log)
 	}
 	p.log, p.dir = nil, nil
 	p.topic.logs.set(p.index, nil)

@@ -6,6 +6,7 @@ import (
 	"narad/committer"
 	"narad/engine/event"
 	"narad/engine/topicdir"
+	"narad/engine/view"
 	"narad/env"
 	"narad/inflight"
 	"narad/metastore"
@@ -158,6 +159,6 @@ func (p *partition) saveAcks(s inflight.State) {
 func (p *partition) forgetLog() {
 	p.queue.mu.Lock()
 	defer p.queue.mu.Unlock()
-	p.end, p.seen = 0, seen{}
+	p.end, p.seen = 0, view.Seen{}
 	p.expiry.Store(unknownExpiry)
 }

@@ -55,7 +55,7 @@ func (t *topic) park(r *ConsumeRequest, deadline env.Instant) (*Delivery, error)
 	}
 	// a message that was there before the request must not wait for the next commit (PUMP-05)
 	t.waiting.Mark()
-	if e.gate.isClosed() || r.Cancelled() || r.waitEnded.Load() {
+	if e.gate.IsClosed() || r.Cancelled() || r.WaitEnded() {
 		// Close, Cancel or EndWait may have come before the request joined the queue
 		w.ready.Unpark()
 	}
@@ -67,11 +67,11 @@ func (t *topic) park(r *ConsumeRequest, deadline env.Instant) (*Delivery, error)
 			return t.served(w)
 		case r.Cancelled():
 			return t.giveUp(w, ErrCancelled)
-		case e.gate.isClosed():
+		case e.gate.IsClosed():
 			return t.giveUp(w, ErrClosed)
 		case t.waiting.IsRetired():
 			return t.giveUp(w, errRetired)
-		case !inTime || r.waitEnded.Load():
+		case !inTime || r.WaitEnded():
 			return t.giveUp(w, ErrEmpty)
 		}
 	}
@@ -218,7 +218,7 @@ func (t *topic) putBack(w *waiter, again bool) {
 	if missed || again {
 		t.waiting.Mark()
 	}
-	if t.engine.gate.isClosed() || t.waiting.IsRetired() {
+	if t.engine.gate.IsClosed() || t.waiting.IsRetired() {
 		w.ready.Unpark() // Close or retire woke the queue while the waiter was not in it
 	}
 }

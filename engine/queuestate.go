@@ -135,7 +135,7 @@ func (e *Engine) consumerState(k Key, dst []int64) (committer.State, uint64, boo
 
 // naming returns the lock for names in a partition's directory to the committer.
 func (e *Engine) naming(k Key) *env.Mutex {
-	if at := e.queueStates.at(Key{Topic: k.Topic, Partition: k.Partition}); at != nil {
+	if at := e.queueStates.at(k); at != nil {
 		return at.naming
 	}
 	return e.env.NewMutex() // the partition is gone, and no other task uses its directory
@@ -146,7 +146,7 @@ func (e *Engine) windowWritten(v committer.WindowWritten) {
 	if v.Err != nil || v.Stored != v.Ahead {
 		return
 	}
-	at := e.queueStates.at(Key{Topic: v.Key.Topic, Partition: v.Key.Partition})
+	at := e.queueStates.at(v.Key)
 	if at == nil {
 		return
 	}

@@ -15,10 +15,10 @@ import (
 // offset at or above the high watermark, and ErrOffsetGone for a message that retention has deleted
 // or that can no longer be read.
 func (e *Engine) Replay(topic string, partition int32, offset int64) (*Delivery, error) {
-	if !e.gate.enter() {
+	if !e.gate.Enter() {
 		return nil, ErrClosed
 	}
-	defer e.gate.leave()
+	defer e.gate.Leave()
 	for {
 		t, err := e.topic(topic)
 		if err != nil {

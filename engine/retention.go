@@ -3,10 +3,8 @@ package engine
 import (
 	"errors"
 	"math"
-	"slices"
-	"sync/atomic"
 
-	"narad/engine/age"
+	"narad/engine/retention"
 	"narad/env"
 	"narad/segment"
 )
@@ -17,79 +15,23 @@ const unknownExpiry = math.MinInt64
 // coldRounds is the default of ColdRetentionInterval, in retention rounds.
 const coldRounds = 5
 
-// retention is the task that removes expired messages (RET-03…RET-05). It looks at open logs once a
-// minute, and at closed logs in every fifth round. It opens a closed log only if a segment in it is
-// known to have expired, and closes it again.
-//
-// A message lives at least for the retention of its topic, and is gone at most about twice that
-// time after it was written. A segment can be removed when its last record is that old, and it is
-// sealed when its first record is that old.
-type retention struct {
-	engine *Engine
-	loop   *env.Loop
-	ages   age.Clock
-	shown  atomic.Pointer[age.Clock] // a copy of ages for other tasks
-	rounds int64
-}
-
-func (e *Engine) startRetention() *retention {
-	r := &retention{engine: e, loop: e.env.NewLoop()}
-	if err := r.ages.Load(e.root, e.env.Now(), e.env.Wall().UnixMilli()); err != nil {
-		e.emit(ClockMarkIgnored{Err: err})
-	}
-	r.readClocks()
-	r.loop.Every("retention", e.opts.RetentionInterval, r.run)
-	return r
-}
-
-func (r *retention) stop() {
-	r.loop.Stop()
-	r.readClocks()
-}
-
-// readClocks looks for a jump of the wall clock, and saves the result if a topic has a retention.
-func (r *retention) readClocks() {
-	e := r.engine
-	r.ages.Observe(e.env.Now(), e.env.Wall().UnixMilli())
-	r.shown.Store(r.ages.Clone())
-	if slices.ContainsFunc(e.allTopics(), func(t *topic) bool { return t.settings.Load().RetentionMs > 0 }) {
-		r.ages.Save(e.root)
-	}
-}
-
-func (r *retention) run() {
-	e := r.engine
-	r.readClocks()
-	r.rounds++
-	cold, begun := r.rounds%int64(e.opts.ColdRetentionInterval/e.opts.RetentionInterval) == 0, e.env.Now()
-	opened := r.round(cold)
-	e.emit(RetentionRun{Took: e.env.Now().Sub(begun), Cold: cold, Opened: opened})
-}
-
-// round visits the partitions of all topics that have a retention (RET-10), and returns how many
-// closed ones it opened.
-func (r *retention) round(cold bool) (opened int) {
-	for _, t := range r.engine.allTopics() {
-		retention := t.settings.Load().RetentionMs
-		if retention <= 0 {
+// expiring lists the partitions of all topics that have a retention (RET-10).
+func (e *Engine) expiring(yield func(retention.Partition, int64) bool) {
+	for _, t := range e.allTopics() {
+		retentionMs := t.settings.Load().RetentionMs
+		if retentionMs <= 0 {
 			continue
 		}
-		cutoff := r.ages.Cutoff(retention)
 		for _, p := range t.partitions() {
-			if r.loop.Stopped() {
-				return opened
-			}
-			if p.retain(cutoff, cold) {
-				opened++
+			if !yield(p, retentionMs) {
+				return
 			}
 		}
 	}
-	return opened
 }
 
-// retain removes the segments whose records were all committed before the cutoff. It reports
-// whether it opened a closed partition for that.
-func (p *partition) retain(cutoff int64, cold bool) (opened bool) {
+// Retain implements [retention.Partition].
+func (p *partition) Retain(cutoff int64, cold bool) (opened bool) {
 	p.queue.mu.Lock()
 	cutoff = p.shift.Cutoff(cutoff)
 	p.queue.mu.Unlock()

@@ -7,6 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/engine/datadir"
 	"narad/sim"
 	"narad/wal"
 )
@@ -52,7 +53,7 @@ func TestIngressRecordRotsWhileServing(t *testing.T) {
 func rot(t *testing.T, l *lab, payloads ...string) {
 	root := openData(l.m.Disk())
 	defer root.Close()
-	f, err := root.Open(produceDir + "/00000000000000000001.wal")
+	f, err := root.Open(datadir.Produce + "/00000000000000000001.wal")
 	require.NoError(t, err)
 	defer f.Close()
 	size, err := f.Size()

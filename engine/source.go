@@ -63,7 +63,7 @@ func (e *Engine) Halted(at metastore.Place) (halted bool) {
 func (e *Engine) Seal(at metastore.Place, grace time.Duration) error {
 	until := e.env.Now().Add(grace)
 	return e.at(AddressOf(at), func(p *partition) error {
-		for ; !e.gate.isClosed(); e.env.Sleep(drainPoll) {
+		for ; !e.gate.IsClosed(); e.env.Sleep(drainPoll) {
 			err := p.inEpoch(at.Epoch, func() {
 				p.enter(max(p.phase(), event.Frozen))
 				leased := p.queue.table != nil && p.queue.table.Leases() > 0
@@ -83,8 +83,7 @@ func (e *Engine) Seal(at metastore.Place, grace time.Duration) error {
 // from the same moment as the end of the log (MOV-04, MOV-05). presentMs is the commit time that
 // counts as "now" for the ages of its records.
 func (e *Engine) Manifest(at metastore.Place) (m topicdir.Manifest, presentMs int64, err error) {
-	clock := e.retention.shown.Load().Clone()
-	clock.Observe(e.env.Now(), e.env.Wall().UnixMilli())
+	clock := e.retention.Clock()
 	err = e.at(AddressOf(at), func(p *partition) (err error) {
 		for read := false; !read && err == nil; {
 			p.stamp(e.env.Now())

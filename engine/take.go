@@ -60,7 +60,7 @@ func (p *partition) take(log *segment.Log, clock *scanClock, via Handout) (_ *De
 		if failed++; !slow && !transient(err) || failed == takeAttempts {
 			return nil, err
 		}
-		if e.gate.isClosed() {
+		if e.gate.IsClosed() {
 			return nil, ErrClosed
 		}
 	}

@@ -23,10 +23,10 @@ func (p *partition) advanced() {
 }
 
 func (e *Engine) at(a Address, fn func(*partition) error) error {
-	if !e.gate.enter() {
+	if !e.gate.Enter() {
 		return ErrClosed
 	}
-	defer e.gate.leave()
+	defer e.gate.Leave()
 	p, err := (&router{engine: e}).find(a)
 	if err != nil {
 		return err

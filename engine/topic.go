@@ -150,24 +150,13 @@ func (e *Engine) Topic(name string) (Topic, error) {
 // Topics returns at most limit topics whose names come after the given one, ordered by name.
 func (e *Engine) Topics(after string, limit int) []Topic { return e.meta.List(after, limit) }
 
-// PartitionStats describes a partition as it is now.
-type PartitionStats struct {
-	Partition     int32
-	Oldest        int64 // lowest retained offset
-	HighWatermark int64 // the next offset; everything below is visible
-	Committed     int64 // the frontier: highest offset below which all is settled, -1 for none
-	Leases        int
-	AckedAhead    int
-	Refused       error // why the partition cannot be served; then the other fields are zero
-}
-
 // Stats describes the partitions of a topic that are here, including refused ones. It opens closed
 // logs, and reads consumer state as the first consume would.
 func (e *Engine) Stats(name string) ([]PartitionStats, error) {
-	if !e.gate.enter() {
+	if !e.gate.Enter() {
 		return nil, ErrClosed
 	}
-	defer e.gate.leave()
+	defer e.gate.Leave()
 	return e.statsOf(name)
 }
 

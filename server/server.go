@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -74,33 +75,26 @@ type Options struct {
 }
 
 func (o Options) withDefaults() Options {
-	setDefault(&o.MaxConsumeWait, 10*time.Second)
-	setDefault(&o.DefaultRetentionMs, 7*24*time.Hour.Milliseconds())
-	setDefault(&o.DefaultPartitions, partitionsMin)
-	setDefault(&o.MaxPartitions, engine.MaxPartitions)
-	setDefault(&o.DefaultVisibility, 30*time.Second)
-	setDefault(&o.DefaultMaxInFlight, 1024)
-	setDefault(&o.DefaultMaxAckedAhead, 1024)
-	setDefault(&o.NodeID, "narad")
-	setDefault(&o.MaxConsumesPerIdentity, 1024)
-	setDefault(&o.MaxBatchBodyBytes, 256<<20)
-	setDefault(&o.MaxHeaderBytes, 64<<10)
-	setDefault(&o.MaxConnections, 4096)
-	setDefault(&o.HeaderTimeout, 5*time.Second)
-	setDefault(&o.ReadTimeout, 10*time.Second)
-	setDefault(&o.WriteTimeout, 30*time.Second)
-	setDefault(&o.IdleTimeout, 60*time.Second)
-	setDefault(&o.Grace, 10*time.Second)
-	setDefault(&o.Logger, slog.New(slog.DiscardHandler))
+	o.MaxConsumeWait = cmp.Or(o.MaxConsumeWait, 10*time.Second)
+	o.DefaultRetentionMs = cmp.Or(o.DefaultRetentionMs, 7*24*time.Hour.Milliseconds())
+	o.DefaultPartitions = cmp.Or(o.DefaultPartitions, partitionsMin)
+	o.MaxPartitions = cmp.Or(o.MaxPartitions, engine.MaxPartitions)
+	o.DefaultVisibility = cmp.Or(o.DefaultVisibility, 30*time.Second)
+	o.DefaultMaxInFlight = cmp.Or(o.DefaultMaxInFlight, 1024)
+	o.DefaultMaxAckedAhead = cmp.Or(o.DefaultMaxAckedAhead, 1024)
+	o.NodeID = cmp.Or(o.NodeID, "narad")
+	o.MaxConsumesPerIdentity = cmp.Or(o.MaxConsumesPerIdentity, 1024)
+	o.MaxBatchBodyBytes = cmp.Or(o.MaxBatchBodyBytes, 256<<20)
+	o.MaxHeaderBytes = cmp.Or(o.MaxHeaderBytes, 64<<10)
+	o.MaxConnections = cmp.Or(o.MaxConnections, 4096)
+	o.HeaderTimeout = cmp.Or(o.HeaderTimeout, 5*time.Second)
+	o.ReadTimeout = cmp.Or(o.ReadTimeout, 10*time.Second)
+	o.WriteTimeout = cmp.Or(o.WriteTimeout, 30*time.Second)
+	o.IdleTimeout = cmp.Or(o.IdleTimeout, 60*time.Second)
+	o.Grace = cmp.Or(o.Grace, 10*time.Second)
+	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
 	o.MaxConsumeWait = min(o.MaxConsumeWait, engine.MaxWait)
 	return o
-}
-
-func setDefault[T comparable](field *T, value T) {
-	var zero T
-	if *field == zero {
-		*field = value
-	}
 }
 
 // Server answers HTTP requests with a [Queue]. It is an [http.Handler]. [Server.Serve] adds the

@@ -1,6 +1,7 @@
 package load
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"time"
@@ -39,21 +40,14 @@ type Spec struct {
 }
 
 func (s Spec) withDefaults() Spec {
-	setDefault(&s.Clients, 64)
-	setDefault(&s.Batch, 1)
-	setDefault(&s.Size, 1024)
-	setDefault(&s.Partitions, 12)
-	setDefault(&s.Duration, 3*time.Second)
-	setDefault(&s.Messages, 30_000*min(s.Batch, 10))
+	s.Clients = cmp.Or(s.Clients, 64)
+	s.Batch = cmp.Or(s.Batch, 1)
+	s.Size = cmp.Or(s.Size, 1024)
+	s.Partitions = cmp.Or(s.Partitions, 12)
+	s.Duration = cmp.Or(s.Duration, 3*time.Second)
+	s.Messages = cmp.Or(s.Messages, 30_000*min(s.Batch, 10))
 	s.Size = max(s.Size, MinSize)
 	return s
-}
-
-func setDefault[T comparable](field *T, value T) {
-	var zero T
-	if *field == zero {
-		*field = value
-	}
 }
 
 // Validate returns an error for the first invalid value.

@@ -10,6 +10,7 @@ import (
 	"narad/cluster/clustertest"
 	"narad/cluster/fanout"
 	"narad/engine"
+	"narad/engine/request"
 	"narad/env"
 	"narad/node"
 )
@@ -51,7 +52,7 @@ func TestKeysKeepTheirOrderAndTheParentItsConsumers(t *testing.T) {
 				key := keyOf(number)
 				byKey[key] = append(byKey[key], number)
 				require.True(f.T, key == "" || slices.IsSorted(byKey[key]), byKey[key])
-				require.True(f.T, key == "" || engine.PartitionOfKey([]byte(key), 5) == p)
+				require.True(f.T, key == "" || request.PartitionOfKey([]byte(key), 5) == p)
 			}
 		}
 		require.Len(f.T, byKey, 8)

@@ -10,7 +10,7 @@ import (
 
 	"narad/cluster/rpc"
 	"narad/cluster/wire"
-	"narad/engine"
+	"narad/engine/request"
 	"narad/ident"
 	"narad/metastore"
 	"narad/record"
@@ -57,7 +57,7 @@ func (s *localSink) origin(offset ident.Offset, committedMs int64) record.Origin
 func (s *localSink) partitionOf(l metastore.Layout, offset ident.Offset, key []byte) int32 {
 	switch own := s.name.Parent.Partition; {
 	case len(key) > 0:
-		return engine.PartitionOfKey(key, l.Partitions)
+		return request.PartitionOfKey(key, l.Partitions)
 	case l.Aligned && own < l.Partitions:
 		return own
 	default:

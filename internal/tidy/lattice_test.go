@@ -40,7 +40,12 @@ env, internal/agemark < engine/age # the age of a message depends on clocks alon
 vfs < engine/openfiles # descriptors are counted, whatever the files hold
 vfs < internal/jsonfile # a format of small files, whatever they hold
 engine/event, engine/age, internal/jsonfile < engine/topicdir # directories follow the metastore, and know no request
-dispatch, waitqueue, engine/topicdir, engine/diskspace, engine/age, engine/openfiles < engine # the engine runs inside the simulator: no socket, no simulator, no front
+metastore, inflight, waitqueue < engine/request # a request is checked without an engine
+dispatch, inflight, committer, metastore < engine/view # descriptions change nothing
+env < engine/gate # calls are counted, whatever they do
+engine/topicdir, internal/cleanmark < engine/datadir # a start checks the files before anything is served
+engine/event, engine/age < engine/retention # rounds and ages know no lock of a partition
+dispatch, waitqueue, engine/topicdir, engine/diskspace, engine/age, engine/openfiles, engine/request, engine/view, engine/gate, engine/datadir, engine/retention < engine # the engine runs inside the simulator: no socket, no simulator, no front
 metastore, internal/jsonfile < internal/cursorfile # the bytes of one small file
 internal/cursorfile, wal, segment, committer, metastore, internal/cleanmark, internal/agemark < inspect # files are read without a broker, in the words of their owners; it runs nothing
 segment < cluster/wire # bytes between nodes are fuzzed without any world

@@ -1,6 +1,7 @@
 package raft
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -75,26 +76,26 @@ type forTests struct {
 }
 
 func (c Config) withDefaults() Config {
-	setDefault(&c.level, metastore.Level)
-	setDefault(&c.commitEvery, 50*time.Millisecond)
-	setDefault(&c.NodeID, "node")
-	setDefault(&c.SnapshotThreshold, 8192)
-	setDefault(&c.SnapshotInterval, 2*time.Minute)
-	setDefault(&c.TrailingLogs, 10240)
-	setDefault(&c.OpenTimeout, time.Minute)
-	setDefault(&c.retryFor, time.Second)
-	setDefault(&c.mendFirst, time.Second)
-	setDefault(&c.retryFirst, 100*time.Millisecond)
+	c.level = cmp.Or(c.level, metastore.Level)
+	c.commitEvery = cmp.Or(c.commitEvery, 50*time.Millisecond)
+	c.NodeID = cmp.Or(c.NodeID, "node")
+	c.SnapshotThreshold = cmp.Or(c.SnapshotThreshold, 8192)
+	c.SnapshotInterval = cmp.Or(c.SnapshotInterval, 2*time.Minute)
+	c.TrailingLogs = cmp.Or(c.TrailingLogs, 10240)
+	c.OpenTimeout = cmp.Or(c.OpenTimeout, time.Minute)
+	c.retryFor = cmp.Or(c.retryFor, time.Second)
+	c.mendFirst = cmp.Or(c.mendFirst, time.Second)
+	c.retryFirst = cmp.Or(c.retryFirst, 100*time.Millisecond)
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
 	if c.lone() { // the library checks the lease less often if it is long
-		setDefault(&c.timeouts, time.Second)
+		c.timeouts = cmp.Or(c.timeouts, time.Second)
 	}
 	// Followers notice a crash after 1 to 3 time-outs, and a split vote costs up to 2 more.
-	setDefault(&c.timeouts, 500*time.Millisecond)
-	setDefault(&c.lease, c.timeouts)
-	setDefault(&c.Addr, c.peerAddr(c.NodeID))
+	c.timeouts = cmp.Or(c.timeouts, 500*time.Millisecond)
+	c.lease = cmp.Or(c.lease, c.timeouts)
+	c.Addr = cmp.Or(c.Addr, c.peerAddr(c.NodeID))
 	if len(c.InitialMembers) == 0 {
 		c.InitialMembers = c.peerIDs()
 	}
@@ -102,13 +103,6 @@ func (c Config) withDefaults() Config {
 }
 
 func (c Config) lone() bool { return c.Listener == nil }
-
-func setDefault[T comparable](field *T, value T) {
-	var zero T
-	if *field == zero {
-		*field = value
-	}
-}
 
 // peerAddr returns the address of a peer, or "".
 func (c Config) peerAddr(node string) string {
