@@ -31,7 +31,7 @@ type controller struct {
 	node *Node
 	loop *env.Loop
 
-	// Only the loop uses these.
+	// Only the loop changes these.
 	refused atomic.Bool      // the last verdict was refused
 	planned *metastore.State // the planner has no step for it
 

@@ -50,5 +50,6 @@
 //	topics.go, describe.go, patch.go     topics
 //	schema.go, auth.go, users.go         schemas and users
 //	family.go                            parents and children in answers
+//	members.go, moves.go, lone.go        views of a cluster, and of a node without peers
 //	children.go, cluster.go, health.go   children; cluster; health, metrics, status page
 package server

@@ -111,7 +111,7 @@ func (c *conn) send(h wire.Header, body []byte) error {
 		return c.err
 	case c.finishing:
 		return ErrClosed
-	case len(c.out) > maxBacklog:
+	case len(c.out) > maxBacklog && h.Kind != wire.FrameCancel: // a call has one cancel at most
 		return errStalled
 	}
 	c.appendLocked(h, body)

@@ -12,7 +12,8 @@
 //     old session before it reads the next one. Handlers with a task may outlive their session.
 //   - A call that is late, cancelled or too large harms no other call.
 //   - Budgets travel as durations. Nobody compares the clocks of two nodes.
-//   - The peer learns of each call that its caller gave up, on the next session if necessary.
+//   - A call that is given up is cancelled at the peer. So is, on the next session, each call that
+//     lost its session before the reply.
 //   - No hook of a user runs under a lock of this package.
 //
 // Files: endpoint.go (life cycle), call.go (one call), link.go (the calls to one peer), conn.go

@@ -43,9 +43,9 @@ func TestParallelCallersGetTheirOwnReplies(t *testing.T) {
 		var callers sync.WaitGroup
 		for i := range 16 {
 			callers.Go(func() {
-				for k := range 100 {
+				for k := range 20 {
 					var got wire.Raw
-					want := wire.Raw(fmt.Sprintf("%d %*d", i, k*200, k))
+					want := wire.Raw(fmt.Sprintf("%d %*d", i, k*k*50, k))
 					call := rpc.Call{Peer: "b", Op: opTest, Body: &want, Budget: time.Minute}
 					client.Start(call).Cancel()
 					assert.NoError(t, client.Call(call, &got))

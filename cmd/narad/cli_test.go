@@ -69,7 +69,7 @@ func TestTopicCommands(t *testing.T) {
 	r = narad("", s, "topic", "info", "orders")
 	require.Equal(t, 0, r.status, r.stderr)
 	require.Contains(t, r.stdout, "retention        168h0m0s\n")
-	require.Contains(t, r.stdout, "PARTITION  WAITING  LEASED  OLDEST  OFFSETS  SIZE  STATUS\n0          0        0       -       -        0 B   ok\n")
+	require.Contains(t, r.stdout, "PARTITION  WAITING  LEASED  OLDEST  OFFSETS  SIZE  OWNER  STATUS\n0          0        0       -       -        0 B   narad  ok\n")
 
 	r = narad("", s, "topic", "add", "ORDERS")
 	require.Equal(t, 1, r.status)
@@ -193,6 +193,10 @@ func TestUsage(t *testing.T) {
 		{"--ctx=absent topic ls", "no context"},
 		{"-p x --password-stdin topic ls", "not both"},
 		{"cluster decommission n --dry-run --cancel", "only one of"},
+		{"server start --nodes 3", "need --dev"},
+		{"server start --dev --nodes 2", "a cluster has 3 to 9"},
+		{"server start --dev --nodes 3 --node 4", "must be 1 to 3"},
+		{"server start --dev --nodes 3 --port 65531", "must be 1 to 65530"},
 		{"cluster moves abort t", "a topic and a partition"},
 		{"remote add r --ca-file=x --no-ca", "not both"},
 		{"pub", "needs a topic"},

@@ -263,10 +263,10 @@ func (a *app) printTopic(t client.Topic) error {
 }
 
 func (a *app) printPartitions(t client.Topic) error {
-	w := a.table("PARTITION", "WAITING", "LEASED", "OLDEST", "OFFSETS", "SIZE", "STATUS")
+	w := a.table("PARTITION", "WAITING", "LEASED", "OLDEST", "OFFSETS", "SIZE", "OWNER", "STATUS")
 	for _, p := range t.PartitionStats {
 		if p.Status != "ok" {
-			w.row(p.Index, "-", "-", "-", "-", "-", p.Status)
+			w.row(p.Index, "-", "-", "-", "-", "-", p.Owner, p.Status)
 			continue
 		}
 		offsets := "-"
@@ -281,7 +281,7 @@ func (a *app) printPartitions(t client.Topic) error {
 		if note := noteOnPartition(t, p); note != "" {
 			status += ", " + note
 		}
-		w.row(p.Index, b.Waiting, b.Leased, b.oldestText(), offsets, sizeText(p.Size), status)
+		w.row(p.Index, b.Waiting, b.Leased, b.oldestText(), offsets, sizeText(p.Size), p.Owner, status)
 	}
 	return w.flush()
 }

@@ -35,6 +35,7 @@ type Node struct {
 	Dir    string // working directory; the data is in DataDir below it
 	Binary string
 	Env    []string // overrides the variables of the cluster
+	Args   []string // of Binary; at first "serve"
 	Place
 
 	cluster *Cluster
@@ -73,6 +74,7 @@ func Launch(config Config) (*Cluster, error) {
 func (c *Cluster) Add() (n *Node, err error) {
 	id := fmt.Sprintf("n%d", len(c.Nodes)+1)
 	n = &Node{ID: id, Dir: filepath.Join(c.config.Dir, id), Binary: c.config.Binary, cluster: c}
+	n.Args = []string{"serve"}
 	if n.Place, err = c.config.Network.Attach(n); err != nil {
 		return nil, err
 	}
@@ -113,7 +115,7 @@ func (n *Node) Running() bool { return n.Process() != nil && !n.Process().Ended(
 
 // Start starts a process and does not wait for it.
 func (n *Node) Start() error {
-	p, err := run(n.Dir, n.environ(), slices.Concat(n.launcher, []string{n.Binary, "serve"}))
+	p, err := run(n.Dir, n.environ(), slices.Concat(n.launcher, []string{n.Binary}, n.Args))
 	if err == nil {
 		n.process.Store(p)
 	}

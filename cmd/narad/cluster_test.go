@@ -1,0 +1,261 @@
+package main
+
+import (
+	"encoding/json"
+	"errors"
+	"net"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/auth"
+	"narad/client"
+	"narad/internal/fleet"
+)
+
+func statusIn(err error) int {
+	if e, ok := errors.AsType[*client.Error](err); ok {
+		return e.Status
+	}
+	return 0
+}
+
+func TestThreeProcesses(t *testing.T) {
+	c := newProcesses(t, 3)
+	c.start(c.Nodes...)
+	c.healthy(c.Nodes[0])
+	for _, n := range c.Nodes { // AVL-12
+		c.create(n, "made-at-"+n.ID, 3)
+		for _, other := range c.Nodes {
+			c.describe(other, "made-at-"+n.ID)
+		}
+	}
+	c.create(c.Nodes[0], "local", 3)
+	nodes := c.leaderFirst()
+	c.killOne(nodes[0], nodes[2])
+	c.killAnother(nodes[1], nodes[2])
+	c.wipe(nodes[2])
+	c.killAll()
+}
+
+// AVL-10
+func (c *processes) killOne(leader, survivor *fleet.Node) {
+	pinned := client.ConsumeOptions{Partition: new(c.partitionOf(leader, "local"))}
+	require.NoError(c.t, leader.Kill())
+	c.t.Log("the first change after the crash of the leader took", c.create(survivor, "kept", 3))
+	c.produce(survivor, "kept", 0, 1, 2)
+	_, err := c.at(survivor).Consume(c.t.Context(), "local", pinned)
+	require.Contains(c.t, []int{http.StatusBadGateway, http.StatusServiceUnavailable}, statusIn(err))
+	c.command(survivor, "cluster status", exitFailed, leader.ID+" does not answer")
+}
+
+// AVL-01, AVL-03, AVL-04, AVL-05, AVL-07, AVL-11, AVL-15, FAIL-21, FAIL-22
+func (c *processes) killAnother(second, survivor *fleet.Node) {
+	own := c.partitionOf(survivor, "local")
+	require.NoError(c.t, second.Kill())
+	_, err := c.at(survivor).CreateTopic(c.t.Context(), client.TopicSpec{Name: "refused"})
+	require.Equal(c.t, http.StatusServiceUnavailable, statusIn(err), "%v", err)
+	c.until(func() error {
+		body, err := survivor.Get("/readyz")
+		return unless(err != nil && strings.Contains(body, "not ready"), body)
+	})
+	c.produce(survivor, "local", own)
+	c.drain(survivor, "local")
+	c.start(slices.DeleteFunc(slices.Clone(c.Nodes), (*fleet.Node).Running)...)
+	c.drain(second, "kept")
+}
+
+// AVL-13, FAIL-17
+func (c *processes) wipe(n *fleet.Node) {
+	c.healthy(n)
+	require.NoError(c.t, n.Kill())
+	require.NoError(c.t, n.Wipe())
+	c.start(n)
+	c.healthy(n)
+	c.create(n, "after-the-wipe", 3)
+	for _, topic := range []string{"local", "after-the-wipe"} {
+		own := c.partitionOf(n, topic)
+		c.until(func() error { // a message takes another partition if this one is slow
+			c.produce(n, topic, own)
+			stats := c.describe(n, topic).PartitionStats[own]
+			return unless(stats.Next > 0, stats)
+		})
+		c.drain(n, topic)
+	}
+}
+
+// killAll also starts one node without the others: it serves its own partitions (AVL-04).
+func (c *processes) killAll() {
+	first := c.Nodes[0]
+	own := c.partitionOf(first, "local")
+	c.create(first, "last", 3)
+	for _, n := range c.Nodes {
+		c.produce(n, "last", 0, 1, 2)
+	}
+	for _, n := range c.Nodes {
+		require.NoError(c.t, n.Kill())
+	}
+	require.NoError(c.t, first.Start())
+	c.produce(first, "local", own)
+	c.drain(first, "local")
+	c.start(c.Nodes[1:]...)
+	for _, n := range c.Nodes {
+		c.describe(n, "kept")
+	}
+	c.drain(first, "last")
+}
+
+// The node with the data is not the one that would found a new cluster.
+func TestOneNodeBecomesThree(t *testing.T) {
+	c := newProcesses(t, 3)
+	old := c.Nodes[1]
+	withoutPeers := []string{"NARAD_CLUSTER_PEERS="}
+	old.Env = withoutPeers
+	c.start(old)
+	_, err := net.Dial("tcp", old.Peer)
+	require.Error(t, err, "a lone node opens no cluster port")
+	c.command(old, "cluster join", exitFailed, "no member of a cluster")
+	c.create(old, "orders", 3)
+	c.produce(old, "orders", 0, 1, 2)
+	require.NoError(t, old.Stop())
+
+	old.Env = nil
+	c.start(c.Nodes...)
+	c.balanced(3, 1)
+	c.drain(c.Nodes[0], "orders")
+
+	require.NoError(t, old.Stop())
+	old.Env = withoutPeers
+	require.ErrorContains(t, fleet.StartAll(old), "belongs to a cluster")
+}
+
+// balanced waits for a number of voters with the same number of partitions.
+func (c *processes) balanced(voters, partitions int) {
+	c.t.Helper()
+	c.members(c.Nodes[0], func(all []listedMember) bool {
+		return len(all) == voters && !slices.ContainsFunc(all, func(m listedMember) bool {
+			return !m.Voter || m.Partitions != partitions || m.Outbound > 0
+		})
+	})
+}
+
+func TestJoinAndDecommission(t *testing.T) {
+	c := newProcesses(t, 3)
+	c.start(c.Nodes...)
+	first := c.Nodes[0]
+	c.create(first, "orders", 4)
+	c.produce(first, "orders", 0, 1, 2, 3)
+	c.command(first, "cluster decommission n2", exitFailed, "add a node first")
+	c.command(first, "cluster decommission n2 --dry-run", exitOK, "below_min_voters")
+	c.command(first, "cluster decommission nobody --forget", exitFailed, "no such member")
+
+	fourth := c.add()
+	fourth.Args = []string{"cluster", "join", "--server", first.URL()}
+	fourth.Env = []string{"NARAD_CLUSTER_PEERS=", "NARAD_CLUSTER_INITIAL_MEMBERS="}
+	c.start(fourth)
+	c.balanced(4, 1)
+	metrics, err := fourth.Get("/metrics")
+	require.NoError(t, err)
+	require.Contains(t, metrics, `narad_member_alive{node="n2"}`)
+
+	c.command(first, "cluster decommission n2 --wait", exitOK, "n2 has left the cluster")
+	require.NoError(t, c.Nodes[1].Stop())
+	c.command(first, "cluster moves", exitOK, "No partition is moving.")
+	c.healthy(first)
+	c.drain(fourth, "orders")
+}
+
+// Each node of a new secured cluster becomes ready, and takes the one generated password.
+func TestASecuredClusterHasOnePassword(t *testing.T) {
+	c := newProcesses(t, 3, "NARAD_SECURITY_ENABLED=true")
+	waiting := c.Nodes[0]
+	require.NoError(t, waiting.Start())
+	c.until(func() error {
+		_, err := waiting.Get("/healthz")
+		return err
+	})
+	require.NoError(t, waiting.Stop(), "a node that waits for its peers stops gracefully")
+	c.start(c.Nodes...)
+	files, err := filepath.Glob(filepath.Join(waiting.Dir, "..", "*", fleet.DataDir, auth.PasswordFile))
+	require.NoError(t, err)
+	require.Len(t, files, 1)
+	password, err := os.ReadFile(files[0])
+	require.NoError(t, err)
+	for _, n := range c.Nodes {
+		c.command(n, "cluster members --user=admin --password="+string(password), exitOK, "leader")
+	}
+}
+
+// roll restarts each node after change, the leader first. Topics and messages flow meanwhile.
+func (c *processes) roll(round string, change func(*fleet.Node)) {
+	nodes := c.leaderFirst()
+	for i, n := range nodes {
+		other, topic := nodes[(i+1)%len(nodes)], round+"-"+n.ID
+		require.NoError(c.t, n.Stop())
+		c.t.Logf("the first change after the stop of %s took %v", n.ID, c.create(other, topic, 3))
+		c.produce(other, topic, 0, 1, 2)
+		change(n)
+		c.start(n)
+		c.healthy(n)
+		c.drain(n, topic)
+	}
+}
+
+func TestRollingChangeOfTheSecret(t *testing.T) {
+	c := newProcesses(t, 3, "NARAD_CLUSTER_SECRET=old")
+	c.start(c.Nodes...)
+	both := []string{"NARAD_CLUSTER_SECRET=new", "NARAD_CLUSTER_SECRET_PREVIOUS=old"}
+	c.roll("both", func(n *fleet.Node) { n.Env = both })
+	c.roll("new", func(n *fleet.Node) { n.Env = both[:1] })
+}
+
+// olderProgram builds a narad that knows neither moves nor children. Their entries would stop it.
+func olderProgram(t *testing.T) string {
+	source, err := filepath.Abs("../../metastore/level.go")
+	require.NoError(t, err)
+	text, err := os.ReadFile(source)
+	require.NoError(t, err)
+	text = regexp.MustCompile(`\tLevel = \w+`).ReplaceAll(text, []byte("\tLevel = LevelMembers"))
+	newer := regexp.MustCompile(`wideChange\{Level(Moves|Children),.*`)
+	text = newer.ReplaceAll(text, []byte("wideChange{}"))
+	dir := t.TempDir()
+	overlay, err := json.Marshal(map[string]any{"Replace": map[string]string{source: dir + "/level.go"}})
+	require.NoError(t, err)
+	require.NoError(t, os.WriteFile(dir+"/level.go", text, 0o600))
+	require.NoError(t, os.WriteFile(dir+"/overlay", overlay, 0o600))
+	out, err := exec.Command("go", "build", "-overlay", dir+"/overlay", "-o", dir, ".").CombinedOutput()
+	require.NoError(t, err, "%s", out)
+	return filepath.Join(dir, "narad")
+}
+
+func TestRollingUpgrade(t *testing.T) {
+	if os.Getenv("NARAD_LONG") == "" {
+		t.Skip("it builds a second program; set NARAD_LONG=1")
+	}
+	c := newProcesses(t, 3)
+	newer, older := c.Nodes[0].Binary, olderProgram(t)
+	for _, n := range c.Nodes {
+		n.Binary = older
+	}
+	c.start(c.Nodes...)
+	c.create(c.Nodes[0], "parent", 3)
+	c.create(c.Nodes[0], "child", 3)
+	const attach = "topic attach parent child"
+	var upgraded *fleet.Node
+	c.roll("upgrade", func(n *fleet.Node) {
+		if upgraded != nil {
+			c.start(n) // once more with the older program, beside the newer one
+			c.command(upgraded, attach, exitFailed, "older program")
+			require.NoError(t, n.Stop())
+		}
+		n.Binary, upgraded = newer, n
+	})
+	c.command(upgraded, attach, exitOK, "")
+}

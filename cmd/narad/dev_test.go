@@ -1,0 +1,93 @@
+package main
+
+import (
+	"bufio"
+	"fmt"
+	"math/rand/v2"
+	"net"
+	"os/exec"
+	"syscall"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/internal/fleet"
+	"narad/internal/testprog"
+)
+
+func listening(port int) bool {
+	conn, err := net.Dial("tcp", loopbackAddr(port))
+	if err == nil {
+		conn.Close()
+	}
+	return err == nil
+}
+
+// unusedPorts returns the first of six free ports, below the range that the kernel picks from.
+func unusedPorts() int {
+	first := 10_000 + rand.IntN(20_000)
+	for port := first; port < first+6; port++ {
+		if listening(port) {
+			first = port + 1
+		}
+	}
+	return first
+}
+
+// startDevCluster returns the supervisor, and the nodes and process IDs that it prints.
+func startDevCluster(t *testing.T, home string, port int) (*exec.Cmd, []*fleet.Node, []int) {
+	binary, err := testprog.Narad()
+	require.NoError(t, err)
+	cmd := exec.Command(binary, "server", "start", "--dev", "--nodes", "3", "--port", fmt.Sprint(port))
+	cmd.Env, cmd.Stderr = []string{"HOME=" + home}, t.Output()
+	out, err := cmd.StdoutPipe()
+	require.NoError(t, err)
+	require.NoError(t, cmd.Start())
+	t.Cleanup(func() {
+		cmd.Process.Signal(syscall.SIGTERM)
+		cmd.Wait()
+	})
+	nodes, pids, table := []*fleet.Node{{}, {}, {}}, make([]int, 3), bufio.NewScanner(out)
+	table.Scan()
+	for i, n := range nodes {
+		table.Scan()
+		_, err := fmt.Sscanf(table.Text(), "%s http://%s %d", &n.ID, &n.API, &pids[i])
+		require.NoError(t, err)
+	}
+	return cmd, nodes, pids
+}
+
+func TestDevelopmentCluster(t *testing.T) {
+	c, home, port := &processes{t: t, sent: map[string][]string{}}, t.TempDir(), unusedPorts()
+	supervisor, nodes, pids := startDevCluster(t, home, port)
+	c.healthy(nodes[0])
+	c.create(nodes[0], "orders", 3)
+	c.produce(nodes[2], "orders", 0, 1, 2)
+	require.NoError(t, syscall.Kill(pids[1], syscall.SIGKILL))
+	c.create(nodes[2], "more", 3)
+
+	require.NoError(t, supervisor.Process.Kill())
+	c.until(func() error { // a node closes its cluster port after its data
+		return unless(!listening(port+1) && !listening(port+5), "nodes outlive their supervisor")
+	})
+
+	supervisor, nodes, pids = startDevCluster(t, home, port)
+	c.healthy(nodes[1])
+	c.describe(nodes[1], "more")
+	c.drain(nodes[1], "orders")
+	require.NoError(t, supervisor.Process.Signal(syscall.SIGTERM))
+	require.NoError(t, supervisor.Wait())
+	for _, pid := range pids {
+		require.ErrorIs(t, syscall.Kill(pid, 0), syscall.ESRCH)
+	}
+}
+
+func TestDevelopmentClusterNamesAPortInUse(t *testing.T) {
+	port := unusedPorts()
+	taken, err := net.Listen("tcp", loopbackAddr(port+3))
+	require.NoError(t, err)
+	defer taken.Close()
+	status, out := endsWith(t, t.TempDir(), "server", "start", "--dev", "--nodes=3", fmt.Sprint("--port=", port))
+	require.Equal(t, exitFailed, status)
+	require.Contains(t, out, "node2 | narad: the address "+taken.Addr().String()+" is in use")
+}

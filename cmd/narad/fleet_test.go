@@ -1,0 +1,172 @@
+package main
+
+import (
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/client"
+	"narad/internal/fleet"
+	"narad/internal/testprog"
+)
+
+// processes is a cluster of real servers that belongs to one test. A loaded machine may cause an
+// election at any time, so its methods try again.
+type processes struct {
+	*fleet.Cluster
+	t    *testing.T
+	sent map[string][]string // the accepted payloads of each topic that nobody has received yet
+}
+
+func newProcesses(t *testing.T, nodes int, env ...string) *processes {
+	binary, err := testprog.Narad()
+	require.NoError(t, err)
+	c, err := fleet.New(fleet.Config{Binary: binary, Dir: t.TempDir(), Nodes: nodes, Env: env})
+	require.NoError(t, err)
+	t.Cleanup(func() {
+		c.Close()
+		for _, n := range c.Nodes {
+			if t.Failed() && n.Process() != nil {
+				t.Logf("log of %s:\n%s", n.ID, n.Process().Log())
+			}
+		}
+	})
+	return &processes{c, t, map[string][]string{}}
+}
+
+func (c *processes) start(nodes ...*fleet.Node) {
+	c.t.Helper()
+	require.NoError(c.t, fleet.StartAll(nodes...))
+}
+
+func (c *processes) add() *fleet.Node {
+	n, err := c.Add()
+	require.NoError(c.t, err)
+	return n
+}
+
+// until repeats try until it succeeds.
+func (c *processes) until(try func() error) {
+	c.t.Helper()
+	err := try()
+	for end := time.Now().Add(fleet.Patience); err != nil && time.Now().Before(end); err = try() {
+		time.Sleep(50 * time.Millisecond)
+	}
+	require.NoError(c.t, err)
+}
+
+func unless(ok bool, trouble any) error {
+	if ok {
+		return nil
+	}
+	return fmt.Errorf("not yet: %+v", trouble)
+}
+
+func (c *processes) at(n *fleet.Node) *client.Client {
+	api, err := client.New(n.URL(), client.Options{Attempts: 1, Timeout: fleet.Patience})
+	require.NoError(c.t, err)
+	c.t.Cleanup(api.Close)
+	return api
+}
+
+// command repeats a command line until it ends with the status and its output has the text.
+func (c *processes) command(n *fleet.Node, line string, status int, text string) {
+	c.t.Helper()
+	c.until(func() error {
+		r := narad("", append(strings.Fields(line), "--server", n.URL())...)
+		return unless(r.status == status && strings.Contains(r.stdout+r.stderr, text), r)
+	})
+}
+
+func (c *processes) healthy(n *fleet.Node) {
+	c.t.Helper()
+	c.command(n, "cluster status", exitOK, "The cluster is healthy.")
+}
+
+// members waits until the list of members at n pleases ok.
+func (c *processes) members(n *fleet.Node, ok func([]listedMember) bool) {
+	c.t.Helper()
+	c.until(func() error {
+		var list memberList
+		body, err := n.Get(membersPath)
+		err = errors.Join(err, json.Unmarshal([]byte(body), &list))
+		return errors.Join(err, unless(ok(list.Members), body))
+	})
+}
+
+// leaderFirst returns the nodes, beginning with the leader.
+func (c *processes) leaderFirst() []*fleet.Node {
+	at := 0
+	c.members(c.Nodes[0], func(all []listedMember) bool {
+		at = slices.IndexFunc(all, func(m listedMember) bool { return m.Leader })
+		return at >= 0 && len(all) == len(c.Nodes)
+	})
+	return slices.Concat(c.Nodes[at:], c.Nodes[:at])
+}
+
+// create makes a topic, and returns the time that it took.
+func (c *processes) create(n *fleet.Node, topic string, partitions int) time.Duration {
+	c.t.Helper()
+	api, began := c.at(n), time.Now()
+	c.until(func() error {
+		spec := client.TopicSpec{Name: topic, Partitions: partitions, VisibilityMs: 5000}
+		_, err := api.CreateTopic(c.t.Context(), spec)
+		return unless(err == nil || errors.Is(err, client.ErrExists), err)
+	})
+	return time.Since(began)
+}
+
+// describe fails at once if the node does not know the topic.
+func (c *processes) describe(n *fleet.Node, name string) (topic client.Topic) {
+	c.t.Helper()
+	api := c.at(n)
+	c.until(func() (err error) {
+		topic, err = api.Topic(c.t.Context(), name)
+		require.NotErrorIs(c.t, err, client.ErrNotFound, "%s at %s", name, n.ID)
+		return err
+	})
+	return topic
+}
+
+// partitionOf returns a partition that n owns.
+func (c *processes) partitionOf(n *fleet.Node, topic string) int {
+	c.t.Helper()
+	stats := c.describe(n, topic).PartitionStats
+	at := slices.IndexFunc(stats, func(p client.PartitionStats) bool { return p.Owner == n.ID })
+	require.GreaterOrEqual(c.t, at, 0, "%s owns nothing of %s", n.ID, topic)
+	return at
+}
+
+// produce sends one message to each of the partitions.
+func (c *processes) produce(n *fleet.Node, topic string, partitions ...int) {
+	c.t.Helper()
+	api := c.at(n)
+	for _, p := range partitions {
+		payload := fmt.Sprintf("from %s to %d: %s", n.ID, p, rand.Text())
+		m := client.Outgoing{Topic: topic, Partition: &p, Payload: []byte(payload)}
+		c.until(func() error { return api.Produce(c.t.Context(), m) })
+		c.sent[topic] = append(c.sent[topic], payload)
+	}
+}
+
+// drain consumes and acks until each accepted message of the topic has come.
+func (c *processes) drain(n *fleet.Node, topic string) {
+	c.t.Helper()
+	api := c.at(n)
+	c.until(func() error {
+		batch, err := api.ConsumeBatch(c.t.Context(), topic, client.ConsumeOptions{})
+		for _, m := range batch {
+			_ = api.Ack(c.t.Context(), topic, m.Handle) // the lease may have ended
+			came := func(payload string) bool { return payload == string(m.Payload) }
+			c.sent[topic] = slices.DeleteFunc(c.sent[topic], came)
+		}
+		return errors.Join(err, unless(len(c.sent[topic]) == 0, c.sent[topic]))
+	})
+}
