@@ -48,6 +48,7 @@ func Run(ctx context.Context, target Target, s Story) error {
 		p.target.Client = &http.Client{Transport: &http.Transport{}}
 		defer p.target.Client.CloseIdleConnections()
 	}
+	p.target.Client = new(*p.target.Client) // stories may share the client of the caller
 	p.target.Client.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

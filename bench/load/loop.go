@@ -18,9 +18,9 @@ type loop struct {
 }
 
 // startLoop starts the sessions. A session ends when its method next returns never.
-func startLoop(host string, all []session) (*loop, error) {
+func startLoop(hosts []string, all []session) (*loop, error) {
 	l := &loop{errs: make(chan error, 1)}
-	return l, driveAll(l, host, all)
+	return l, driveAll(l, hosts, all)
 }
 
 // wait waits until all sessions have ended. It returns the first error.
@@ -41,12 +41,13 @@ func (l *loop) fail(err error) {
 	}
 }
 
-// dialAll opens n connections. Connections to a server on loopback come from different addresses,
+// dialAll opens n connections, to the hosts in turn.
+// Connections to a server on loopback come from different addresses,
 // because the server limits the requests of each client and recognises clients by their address.
-func dialAll(host string, n int) ([]net.Conn, error) {
+func dialAll(hosts []string, n int) ([]net.Conn, error) {
 	conns := make([]net.Conn, 0, n)
 	for i := range n {
-		c, err := dialFrom(host, i)
+		c, err := dialFrom(hosts[i%len(hosts)], i)
 		if err != nil {
 			closeAll(conns)
 			return nil, fmt.Errorf("load: %w", err)

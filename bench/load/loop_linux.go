@@ -12,8 +12,8 @@ import (
 )
 
 // driveAll runs all sessions in one thread, which waits for events with epoll.
-func driveAll(l *loop, host string, all []session) error {
-	conns, err := dialAll(host, len(all))
+func driveAll(l *loop, hosts []string, all []session) error {
+	conns, err := dialAll(hosts, len(all))
 	if err != nil {
 		return err
 	}

@@ -8,8 +8,8 @@ import (
 )
 
 // driveAll runs each session in a goroutine.
-func driveAll(l *loop, host string, all []session) error {
-	conns, err := dialAll(host, len(all))
+func driveAll(l *loop, hosts []string, all []session) error {
+	conns, err := dialAll(hosts, len(all))
 	if err != nil {
 		return err
 	}

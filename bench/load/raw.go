@@ -26,7 +26,7 @@ func Raw(server *Server, clients, size int, d time.Duration) (RawStats, error) {
 		posters[i] = &poster{phase: &ph, request: request("POST", "/", server.Host, body)}
 		all[i] = posters[i]
 	}
-	l, err := startLoop(server.Host, all)
+	l, err := startLoop([]string{server.Host}, all)
 	if err != nil {
 		return RawStats{}, err
 	}

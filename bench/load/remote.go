@@ -3,6 +3,7 @@ package load
 import (
 	"errors"
 	"net/http"
+	"slices"
 	"strconv"
 	"sync"
 	"time"
@@ -13,7 +14,8 @@ import (
 // remote is the target for a server.
 type remote struct {
 	server          *Server
-	asked           bool // supportsBatches is known
+	hosts           []string // that the producers and then the consumers connect to, in turn
+	asked           bool     // supportsBatches is known
 	supportsBatches bool
 }
 
@@ -65,7 +67,7 @@ func (t *remote) start(
 		c.host, c.ask = t.server.Host, consumeRequest(t.server.Host, topic, pollWait, batch)
 		all = append(all, c)
 	}
-	l, err := startLoop(t.server.Host, all)
+	l, err := startLoop(t.hosts, all)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -73,14 +75,18 @@ func (t *remote) start(
 }
 
 // park opens n connections with consumers that wait at idle topics.
-func (t *remote) park(n int) (func(), error) {
+func (t *remote) park(n int) (func(), error) { return t.parkAt(slices.Repeat(t.hosts, n)) }
+
+// parkAt parks one consumer for each entry of hosts.
+func (t *remote) parkAt(hosts []string) (func(), error) {
+	n := len(hosts)
 	for i := range min(n, idleTopics) {
 		err := t.createTopic(idleTopic(i), 3)
 		if err != nil && !isTaken(err) {
 			return nil, err
 		}
 	}
-	conns, err := dialAll(t.server.Host, n)
+	conns, err := dialAll(hosts, n)
 	if err != nil {
 		return nil, err
 	}

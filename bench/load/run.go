@@ -52,7 +52,9 @@ type runner struct {
 }
 
 // RunServer runs a load against a server.
-func RunServer(s Spec, server *Server) (Result, error) { return run(s, &remote{server: server}) }
+func RunServer(s Spec, server *Server) (Result, error) {
+	return run(s, &remote{server: server, hosts: []string{server.Host}})
+}
 
 // RunEmbedded runs a load against an engine in this process, with its data in dir.
 func RunEmbedded(s Spec, dir string) (Result, error) {

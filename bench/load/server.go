@@ -149,11 +149,17 @@ func (s *Server) CPU() (t time.Duration, known bool) {
 // AwaitIdle waits until the server uses almost no CPU time, so that its deferred work does not
 // disturb the next measurement. It waits at most for limit and returns how long it has waited.
 func (s *Server) AwaitIdle(limit time.Duration) time.Duration {
-	begin := time.Now()
-	last, known := s.CPU()
-	for known && time.Since(begin) < limit {
+	if _, known := s.CPU(); !known {
+		return 0
+	}
+	return awaitIdle((&remote{server: s}).cpu, limit)
+}
+
+func awaitIdle(cpu func() time.Duration, limit time.Duration) time.Duration {
+	begin, last := time.Now(), cpu()
+	for time.Since(begin) < limit {
 		time.Sleep(50 * time.Millisecond)
-		at, _ := s.CPU()
+		at := cpu()
 		if at-last <= 10*time.Millisecond {
 			break
 		}

@@ -157,6 +157,7 @@ type consumer struct {
 	topic string
 	ask   []byte                                // consume request for a server
 	asked atomic.Pointer[engine.ConsumeRequest] // current request to an embedded engine
+	seen  func([]received)                      // if set, it gets each delivery of a server
 
 	samples samples
 	leased  []received // messages that are not acked yet
@@ -206,6 +207,9 @@ func (c *consumer) reply(a answer) error {
 		c.out = ackRequest(c.out[:0], c.host, c.topic, c.leased)
 	}
 	c.record(now())
+	if c.seen != nil {
+		c.seen(c.leased)
+	}
 	return nil
 }
 

@@ -2,6 +2,7 @@
 //
 //	narad-bench cadence   cost of persisting consumer state, and acks that a crash undoes
 //	narad-bench load      throughput and latency, over HTTP or embedded
+//	narad-bench cluster   three nodes compared with one; consumers that wait at another node
 //	narad-bench floor     produces, compared with a minimal server and with bare writes
 //	narad-bench engine    figures in the specification, compared with this machine
 //	narad-bench growth    how costs grow with topics, partitions, consumers and messages
@@ -92,7 +93,8 @@ func (a *app) root() *cobra.Command {
 	f.StringVar(&a.html, "html", "", "write a page with plots to this file")
 	f.StringVar(&a.profile, "cpuprofile", "",
 		"write a CPU profile of this process to this file, for go tool pprof")
-	root.AddCommand(a.cadenceCommand(), a.trafficCommand(), a.loadCommand(), a.floorCommand(),
+	root.AddCommand(a.cadenceCommand(), a.trafficCommand(), a.loadCommand(), a.clusterCommand(),
+		a.floorCommand(),
 		a.floorServeCommand(), a.engineCommand(), a.growthCommand(), a.simCommand(), a.allCommand())
 	return root
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"flag"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"narad/internal/fleet"
 	"narad/internal/torture"
 	"narad/sim/mutants"
 )
@@ -17,6 +19,7 @@ type tortureFlags struct {
 	config torture.Config
 	report string
 	mutant string
+	proxy  bool
 }
 
 func parseTorture(args []string) (f tortureFlags, err error) {
@@ -38,6 +41,10 @@ func parseTorture(args []string) (f tortureFlags, err error) {
 	set.StringVar(&c.Dir, "dir", "", "directory of the server, on the file system to test (default: a temporary one)")
 	set.StringVar(&f.report, "report", "", "write a page of HTML to this file")
 	set.StringVar(&f.mutant, "mutant", "", "plant this bug of the catalogue in the server; the run should then report a violation")
+	set.IntVar(&c.Nodes, "nodes", 1, "number of nodes: 1, or 3 to 9; in a cluster -kills counts all faults")
+	set.StringVar((*string)(&c.Plan), "plan", "storm", "faults of a cluster: storm, calm, rolling, outage or replace")
+	set.Int64Var(&c.Ballast, "ballast", 0, "bytes that the partitions of a cluster get first, for -plan replace")
+	set.BoolVar(&f.proxy, "proxy", false, "cut links by proxies, even if the machine allows network namespaces")
 	set.Usage = func() {
 		fmt.Fprintf(set.Output(), "usage: narad-sim torture [flags]\n\n")
 		set.PrintDefaults()
@@ -52,6 +59,14 @@ func parseTorture(args []string) (f tortureFlags, err error) {
 		return f, errors.New("-kills, -topics, -partitions, -producers, -consumers, -rate and -window must be at least 1")
 	case c.Visibility < 100*time.Millisecond || c.Visibility > time.Minute:
 		return f, fmt.Errorf("-visibility is 100ms to 1m, not %v", c.Visibility)
+	case c.Nodes != 1 && (c.Nodes < 3 || c.Nodes > 9):
+		return f, fmt.Errorf("-nodes is 1, or 3 to 9, not %d", c.Nodes)
+	case !c.Plan.Valid():
+		return f, fmt.Errorf("-plan is storm, calm, rolling, outage or replace, not %q", c.Plan)
+	case c.Nodes == 1 && (c.Plan != torture.Storm || c.Ballast != 0 || f.proxy):
+		return f, errors.New("-plan, -ballast and -proxy need -nodes")
+	case c.Nodes > 1 && (c.FaultyDisk || c.Partitions < c.Nodes):
+		return f, errors.New("a cluster has no -disk, and needs as many -partitions as -nodes")
 	case c.Binary != "" && f.mutant != "":
 		return f, errors.New("-mutant builds the server itself: leave -binary away")
 	}
@@ -63,6 +78,9 @@ func runTorture(args []string) int {
 	f, err := parseTorture(args)
 	if err != nil {
 		return wrongUse("narad-sim torture", err)
+	}
+	if hub := f.chooseNetwork(); hub != nil {
+		return runInstead(hub)
 	}
 	work, err := os.MkdirTemp("", "narad-torture-")
 	if err == nil {
@@ -99,6 +117,33 @@ func runTorture(args []string) int {
 	return v.write(os.Stdout)
 }
 
+// chooseNetwork finds a way to cut links. If it returns a command, that makes the run instead.
+func (f *tortureFlags) chooseNetwork() *exec.Cmd {
+	if f.config.Nodes == 1 || f.config.Plan != torture.Storm {
+		return nil
+	}
+	if f.config.Network = fleet.Namespaces(); f.config.Network != nil {
+		return nil
+	}
+	if hub, err := fleet.InHub(); err == nil && !f.proxy {
+		return hub
+	}
+	f.config.Network = fleet.Proxies()
+	return nil
+}
+
+// runInstead runs a command, passes interrupts on, and returns its exit status.
+func runInstead(cmd *exec.Cmd) int {
+	ctx, stop := untilInterrupt()
+	defer stop()
+	if err := cmd.Start(); err != nil {
+		return wrongUse("narad-sim torture", err)
+	}
+	defer context.AfterFunc(ctx, func() { cmd.Process.Signal(os.Interrupt) })()
+	cmd.Wait() // the exit status holds the result
+	return cmd.ProcessState.ExitCode()
+}
+
 // prepare makes the directory of the server, and builds the server unless a binary is given.
 func (f *tortureFlags) prepare(work string) (err error) {
 	if f.config.Dir == "" {
@@ -121,12 +166,18 @@ func (f *tortureFlags) verdict(r *torture.Report, err error) verdict {
 		what: "torture",
 		next: fmt.Sprintf("go run ./cmd/narad-sim torture -seed %d -kills %d", f.config.Seed, f.config.Kills),
 	}
+	if c := f.config; c.Nodes > 1 {
+		v.next += fmt.Sprintf(" -nodes %d -plan %s", c.Nodes, c.Plan)
+	}
 	if err != nil {
 		v.failures = []string{err.Error()}
 		return v
 	}
 	fmt.Print(r.Text())
 	v.what = fmt.Sprintf("%d of %d lives of the server", r.Kills+r.Stops, f.config.Kills)
+	if f.config.Nodes > 1 {
+		v.what = fmt.Sprintf("%d kills, %d stops and %d cuts of %d nodes", r.Kills, r.Stops, r.Cuts, f.config.Nodes)
+	}
 	var kinds []string
 	for _, text := range r.Violations {
 		kinds = append(kinds, kindOf(errors.New(text)))

@@ -47,6 +47,9 @@ func New(config Config) (*Cluster, error) {
 	if config.Network == nil {
 		config.Network = Loopback()
 	}
+	if strings.ContainsRune(config.Binary, filepath.Separator) { // a node has its own directory
+		config.Binary, _ = filepath.Abs(config.Binary)
+	}
 	c := &Cluster{config: config}
 	for range config.Nodes {
 		if _, err := c.Add(); err != nil {

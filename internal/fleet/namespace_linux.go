@@ -1,6 +1,7 @@
 package fleet
 
 import (
+	"errors"
 	"fmt"
 	"net"
 	"os"
@@ -16,6 +17,9 @@ const hubVariable = "FLEET_HUB"
 // is the router between the nodes, so the network of the machine is never touched. The error says
 // why the machine does not allow this.
 func InHub() (*exec.Cmd, error) {
+	if os.Getenv(hubVariable) != "" {
+		return nil, errors.New("fleet: the namespace of this process is not empty")
+	}
 	trial := unshared("sh", "-ec", `ip link add name v1 type veth peer name v2
 		ip rule add from 10.0.0.1 blackhole; nsenter -t $$ -n true
 		echo 1 >/proc/sys/net/ipv4/ip_forward`)
@@ -30,7 +34,7 @@ func InHub() (*exec.Cmd, error) {
 func unshared(name string, args ...string) *exec.Cmd {
 	cmd := exec.Command(name, args...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{
-		Cloneflags: syscall.CLONE_NEWUSER | syscall.CLONE_NEWNET, Pdeathsig: syscall.SIGKILL,
+		Cloneflags: syscall.CLONE_NEWUSER | syscall.CLONE_NEWNET, Setpgid: true, Pdeathsig: syscall.SIGKILL,
 		UidMappings: []syscall.SysProcIDMap{{HostID: os.Getuid(), Size: 1}},
 		GidMappings: []syscall.SysProcIDMap{{HostID: os.Getgid(), Size: 1}},
 	}

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
 	"sync"
 	"syscall"
@@ -128,6 +129,12 @@ func (p *Process) Log() string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.stderr.String()
+}
+
+// SaveLog writes the log so far into the working directory, as <pid>.log.
+func (p *Process) SaveLog() error {
+	name := filepath.Join(p.cmd.Dir, fmt.Sprintf("%d.log", p.Pid()))
+	return os.WriteFile(name, []byte(p.Log()), 0o600)
 }
 
 // Listener returns the address of an additional listener, "" when there is none.

@@ -21,14 +21,14 @@ func (r *run) produceLoop(rng *rand.Rand) {
 			time.Sleep(5 * time.Millisecond)
 			continue
 		}
-		r.produce(rng)
+		r.send(r.newMessage(rng))
 		time.Sleep(time.Duration(rng.Int64N(int64(pause) + 1)))
 	}
 }
 
-func (r *run) produce(rng *rand.Rand) {
-	m, number := r.newMessage(rng)
-	err := r.now().client.Produce(context.Background(), m)
+func (r *run) send(m client.Outgoing, number int) {
+	l := r.now()
+	err := l.client.Produce(context.Background(), m)
 	result := outcomeOf(err)
 	switch result {
 	case ok:
@@ -42,7 +42,7 @@ func (r *run) produce(rng *rand.Rand) {
 	if result == ok {
 		r.accepted++
 	}
-	r.noteStatus("produce", err)
+	r.noteStatus(l, "produce", err)
 }
 
 // newMessage makes a unique message in one of three encodings and of random size.
@@ -74,16 +74,36 @@ func (r *run) newMessage(rng *rand.Rand) (client.Outgoing, int) {
 	}
 	r.payloads[string(m.Payload)] = number
 	r.messages = append(r.messages, sent{m.Topic, string(m.Key)})
+	r.history.sentAt = append(r.history.sentAt, r.clock())
 	return m, number
 }
 
 // noteStatus counts unexpected error answers by their text. A dying server gives no answer, which
 // is not counted. The caller holds mu.
-func (r *run) noteStatus(what string, err error) {
+func (r *run) noteStatus(l *life, what string, err error) {
 	var e *client.Error
-	if errors.As(err, &e) && !r.expects(e.Status) {
+	if !errors.As(err, &e) {
+		return
+	}
+	expected := r.expects(e.Status)
+	if r.Nodes > 1 {
+		expected = l.mayAnswer(what, e.Status)
+	}
+	if !expected {
 		r.statuses[fmt.Sprintf("%s: %v", what, err)]++
 	}
+}
+
+// mayAnswer reports whether a node of a cluster may fail a request so. Status 0 is no answer.
+// Produces and consumes succeed, whatever happens to other nodes (INV-31).
+func (l *life) mayAnswer(what string, status int) bool {
+	switch status {
+	case 0:
+		return what != "produce" || l.ending.Load()
+	case http.StatusServiceUnavailable:
+		return what == "settle" || l.ending.Load()
+	}
+	return what == "settle" && (status == http.StatusGone || status == http.StatusBadGateway)
 }
 
 // expects reports whether a server may give this status now.
@@ -122,7 +142,7 @@ func (c *consumer) loop() {
 		}
 		ctx, cancel := context.Background(), context.CancelFunc(func() {})
 		// the client disconnects while it waits, or at the moment of delivery
-		if c.rng.IntN(30) == 0 {
+		if c.rng.IntN(30) == 0 && r.Plan != Calm {
 			ctx, cancel = context.WithTimeout(ctx, c.below(30*time.Millisecond))
 		}
 		d, got := c.consume(ctx, topicName(c.rng.IntN(r.Topics)), 500*time.Millisecond)
@@ -139,6 +159,8 @@ func (c *consumer) loop() {
 func (c *consumer) treat(d delivery) {
 	r := c.run
 	switch n := c.rng.IntN(100); {
+	case r.Plan == Calm:
+		r.ackSurely(d)
 	case n < 8:
 		r.settle(d, nack)
 	case n < 14: // forgotten
@@ -165,7 +187,7 @@ func (c *consumer) consume(ctx context.Context, topic string, wait time.Duration
 	ret := r.clock()
 	if err != nil {
 		r.mu.Lock()
-		r.noteStatus("consume", err)
+		r.noteStatus(l, "consume", err)
 		r.mu.Unlock()
 		if !errors.Is(err, client.ErrEmpty) {
 			time.Sleep(2 * time.Millisecond) // no server answers at the moment
@@ -191,9 +213,16 @@ func (c *consumer) consume(ctx context.Context, topic string, wait time.Duration
 	return d, true
 }
 
+// ackSurely repeats an ack until its outcome is known.
+func (r *run) ackSurely(d delivery) {
+	for r.settle(d, ack) == unknown && r.clock() < d.ret+r.Visibility {
+		time.Sleep(50 * time.Millisecond)
+	}
+}
+
 // settle acks, nacks or extends at the current server, even when an earlier process gave out the
 // handle.
-func (r *run) settle(d delivery, what verb) {
+func (r *run) settle(d delivery, what verb) outcome {
 	l := r.now()
 	do := [...]func(context.Context, string, string) error{ack: l.client.Ack, nack: l.client.Nack, extend: l.client.Extend}[what]
 	call := r.clock()
@@ -205,7 +234,9 @@ func (r *run) settle(d delivery, what verb) {
 	case err == nil:
 		s.outcome = ok
 	case e != nil && e.Unsent:
-		return // the request never left the client
+		return unknown // the request never left the client
+	case e != nil && e.Status == http.StatusServiceUnavailable && r.Nodes > 1:
+		return unknown // it was certainly not applied, so the history must make sense without it
 	case errors.Is(err, client.ErrLeaseLost):
 		s.outcome = refused
 	}
@@ -216,5 +247,6 @@ func (r *run) settle(d delivery, what verb) {
 		r.acked++
 	}
 	r.history.settled = append(r.history.settled, s)
-	r.noteStatus("settle", err)
+	r.noteStatus(l, "settle", err)
+	return s.outcome
 }

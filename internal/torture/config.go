@@ -3,6 +3,8 @@ package torture
 import (
 	"cmp"
 	"time"
+
+	"narad/internal/fleet"
 )
 
 // Config sets the load and the faults. A zero field means its default; the defaults are those of
@@ -26,6 +28,13 @@ type Config struct {
 	Stops      bool
 	FaultyDisk bool // make the disk fail now and then; needs FUSE (package faultdisk)
 
+	// Nodes is 3 or more for a cluster. Pauses and FaultyDisk are for a lone node, and the next three
+	// fields are for a cluster.
+	Nodes   int
+	Plan    Plan           // default Storm
+	Network fleet.Cuttable // nil: no link is cut
+	Ballast int64          // bytes of acked messages that the partitions get before the load
+
 	// Window is the largest age of an ack that a kill may undo. The default is a tick of 100 ms
 	// plus 2 s for a busy machine. The time for which the process was paused is added.
 	Window time.Duration
@@ -43,6 +52,9 @@ type Progress struct {
 }
 
 func (c Config) withDefaults() Config {
+	if c.Plan = cmp.Or(c.Plan, Storm); c.Plan == Calm {
+		c.Visibility = max(c.Visibility, fleet.Patience) // no lease lapses
+	}
 	c.Kills, c.Topics, c.Partitions = cmp.Or(c.Kills, 200), cmp.Or(c.Topics, 3), cmp.Or(c.Partitions, 6)
 	c.Producers, c.Consumers, c.Visibility = cmp.Or(c.Producers, 64), cmp.Or(c.Consumers, 64), cmp.Or(c.Visibility, 1500*time.Millisecond)
 	c.Rate, c.Backlog, c.Window = cmp.Or(c.Rate, 800), cmp.Or(c.Backlog, 2000), cmp.Or(c.Window, 2100*time.Millisecond)

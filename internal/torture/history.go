@@ -75,7 +75,9 @@ type history struct {
 	produced   []produceOp
 	deliveries []delivery
 	settled    []settleOp
-	deaths     []death // by life; missing for a life that still runs
+	deaths     []death         // by life; missing for a life that still runs
+	sentAt     []time.Duration // by message
+	cluster    *clusterHistory // nil for a lone node
 }
 
 // findings is the result of the checks of a history.
@@ -110,7 +112,6 @@ func (h *history) check() (f findings) {
 	}
 	byCopy := map[copyID][]*lease{}
 	for _, l := range c.order {
-		c.settles(l)
 		byCopy[l.delivery.copy] = append(byCopy[l.delivery.copy], l)
 	}
 	owners := map[int]map[copyID]bool{} // by message
@@ -118,7 +119,7 @@ func (h *history) check() (f findings) {
 	for _, copy := range sorted(byCopy) {
 		leases := byCopy[copy]
 		c.sameMessage(leases)
-		c.exclusive(leases)
+		c.leasing(leases)
 		c.staysSettled(leases)
 		for _, l := range leases {
 			m := l.delivery.message
@@ -133,6 +134,8 @@ func (h *history) check() (f findings) {
 	for _, m := range slices.Sorted(maps.Keys(owners)) {
 		if len(owners[m]) > 1 {
 			f.doubles++
+		}
+		if len(owners[m]) > 1 && !c.mayBeRerouted(m, sorted(owners[m]), byCopy) {
 			c.violation("message %d was produced once and is stored %d times: %v", m, len(owners[m]), sorted(owners[m]))
 		}
 	}
@@ -244,6 +247,19 @@ func (c *checker) possiblyLiveUntil(l *lease, before *settleOp) time.Duration {
 	return end
 }
 
+// leasing checks the leases of one copy.
+func (c *checker) leasing(leases []*lease) {
+	switch {
+	case c.cluster == nil:
+		for _, l := range leases {
+			c.settles(l)
+		}
+		c.exclusive(leases)
+	case c.cluster.once && len(leases) > 1:
+		c.violation("%v was delivered %d times without a cause", leases[0].delivery.copy, len(leases))
+	}
+}
+
 // settles checks the answers to the requests for one handle.
 func (c *checker) settles(l *lease) {
 	for _, s := range l.settles {
@@ -306,6 +322,8 @@ func (c *checker) staysSettled(leases []*lease) {
 
 func (c *checker) redelivered(s *settleOp, d *delivery) {
 	switch age := c.deathOf(s.life) - s.ret; {
+	case c.cluster != nil:
+		c.redeliveredInCluster(s, d)
 	case d.life == s.life:
 		c.violation("%v: acknowledged at %v and delivered again at %v by the same process", d.copy, s.ret, d.ret)
 	case c.deaths[s.life].graceful:

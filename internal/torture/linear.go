@@ -93,6 +93,11 @@ func (h *history) operations(leases []*lease, end time.Duration) (ops []porcupin
 			add(in, [...]model.CopyOutput{unknown: model.Unknown, ok: model.OK, refused: model.Gone}[s.outcome])
 		}
 	}
+	if h.cluster != nil {
+		for _, f := range h.cluster.leaseEnds(leases, time.Duration(latest(ops))) {
+			add(model.CopyInput{Op: model.OpCrash, Call: int64(f.from), Ret: int64(f.to)}, model.OK)
+		}
+	}
 	last := -1
 	for _, life := range sortedLives(lives) {
 		if last >= 0 {

@@ -19,6 +19,8 @@ type Report struct {
 	Stops                int            // by SIGTERM, under load
 	Troubles             map[string]int // number of failures of the disk, by kind
 	KilledStarting       int            // kills before the server served
+	Cuts                 int            // of links between nodes
+	Figures              [][2]string    // that the plan of a cluster has measured: name and text
 	Pauses               int
 	Starts               int
 	SlowestStart         time.Duration
@@ -72,27 +74,27 @@ func (v *Report) judge(h *history, drained time.Duration) {
 	}
 }
 
+func rounded(d time.Duration) time.Duration { return d.Round(time.Millisecond) }
+
 // lines returns the figures in the order of the report.
 func (v *Report) lines() [][2]string {
-	ms := func(d time.Duration) string { return d.Round(time.Millisecond).String() }
 	answers := func(o Outcomes) string {
 		return fmt.Sprintf("%d answered 204, %d answered 410, %d unknown", o.OK, o.Refused, o.Unknown)
 	}
-	return [][2]string{
+	return slices.Concat([][2]string{
 		{"load", v.Shape},
 		{"seed of the clients", fmt.Sprint(v.Seed)},
 		{"took", v.Took.Round(time.Second).String()},
 		{"kills", fmt.Sprintf("%d while serving, %d while recovering, %d processes paused for a while", v.Kills, v.KilledStarting, v.Pauses)},
 		{"graceful stops", fmt.Sprintf("%d under load", v.Stops)},
 		{"disk", v.troubles()},
-		{"starts", fmt.Sprintf("%d, the slowest took %s", v.Starts, ms(v.SlowestStart))},
+		{"starts", fmt.Sprintf("%d, the slowest took %s", v.Starts, rounded(v.SlowestStart))},
 		{"produced", fmt.Sprintf("%d answered 202, %d unknown, %d never sent", v.Produced.OK, v.Produced.Unknown, v.Produced.Refused)},
 		{"delivered", fmt.Sprintf("%d times, %d stored copies, %d messages from more than one copy", v.Deliveries, v.Copies, v.Doubles)},
 		{"acks", answers(v.Acks)}, {"nacks", answers(v.Nacks)}, {"extends", answers(v.Extends)},
-		{"acks undone by a kill", fmt.Sprintf("%d, the oldest %s before it (allowed: %s)", v.Undone, ms(v.OldestUndone), ms(v.Window))},
+		{"acks undone by a kill", fmt.Sprintf("%d, the oldest %s before it (allowed: %s)", v.Undone, rounded(v.OldestUndone), rounded(v.Window))},
 		{"porcupine", fmt.Sprintf("%d copies linearizable, %d not decided in time", v.Linearizable, v.Undecided)},
-		{"violations", fmt.Sprint(len(v.Violations))},
-	}
+	}, v.Figures, [][2]string{{"violations", fmt.Sprint(len(v.Violations))}})
 }
 
 func (v *Report) troubles() string {

@@ -21,6 +21,7 @@ type life struct {
 	number  int
 	process *fleet.Process
 	client  *client.Client
+	ending  atomic.Bool // a node of a cluster is about to go, so its requests may fail
 }
 
 // run is the state of one call of Run. Clients append their observations under mu.
@@ -30,7 +31,8 @@ type run struct {
 	rng     *rand.Rand // used by the killer
 	started time.Time
 	current atomic.Pointer[life]
-	halt    atomic.Bool // ends producers and consumers
+	targets atomic.Pointer[[]*life] // in place of current: the nodes of a cluster that run
+	halt    atomic.Bool             // ends producers and consumers
 	clients sync.WaitGroup
 	backlog atomic.Int64
 
@@ -51,6 +53,7 @@ type run struct {
 	stopped  int // stops by SIGTERM, under load
 	starting int // kills before the server served
 	pauses   int
+	cuts     int
 	troubles map[string]int // failures of the disk
 	boots    []time.Duration
 	ports    map[string]bool
@@ -72,6 +75,9 @@ func Run(ctx context.Context, c Config) (*Report, error) {
 		payloads: map[string]int{}, statuses: map[string]int{}, ports: map[string]bool{},
 		troubles: map[string]int{},
 	}
+	if r.Nodes > 1 {
+		return r.runCluster()
+	}
 	if err := r.mountDisk(); err != nil {
 		return nil, err
 	}
@@ -79,13 +85,10 @@ func Run(ctx context.Context, c Config) (*Report, error) {
 	if err := r.boot(); err != nil {
 		return nil, err
 	}
-	for i := range r.Topics {
-		spec := client.TopicSpec{Name: topicName(i), Partitions: r.Partitions, VisibilityMs: r.Visibility.Milliseconds()}
-		if _, err := r.now().client.CreateTopic(context.Background(), spec); err != nil {
-			return nil, fmt.Errorf("torture: %w", err)
-		}
+	if err := r.createTopics(); err != nil {
+		return nil, err
 	}
-	err := r.killAll()
+	err := r.underLoad(r.killAll)
 	if err != nil {
 		return nil, err
 	}
@@ -99,9 +102,30 @@ func Run(ctx context.Context, c Config) (*Report, error) {
 	return r.judge(drained), nil
 }
 
+func (r *run) createTopics() error {
+	for i := range r.Topics {
+		spec := client.TopicSpec{Name: topicName(i), Partitions: r.Partitions, VisibilityMs: r.Visibility.Milliseconds()}
+		if _, err := r.now().client.CreateTopic(context.Background(), spec); err != nil {
+			return fmt.Errorf("torture: %w", err)
+		}
+	}
+	return nil
+}
+
 func topicName(i int) string { return fmt.Sprintf("torture-%d", i) }
 
-func (r *run) now() *life { return r.current.Load() }
+// now returns the server for the next request.
+func (r *run) now() *life {
+	if nodes := r.targets.Load(); nodes != nil {
+		return (*nodes)[rand.IntN(len(*nodes))]
+	}
+	return r.current.Load()
+}
+
+func (r *run) connect(addr string) (*client.Client, error) {
+	o := client.Options{Name: "torture", Attempts: 1, Connections: r.Producers + r.Consumers}
+	return client.New("http://"+addr, o)
+}
 
 func (r *run) clock() time.Duration { return time.Since(r.started) }
 
@@ -160,7 +184,7 @@ func (r *run) bootElsewhere(p *fleet.Process) error {
 
 func (r *run) serve(p *fleet.Process, addr string) error {
 	r.ports[addr] = true
-	c, err := client.New("http://"+addr, client.Options{Name: "torture", Attempts: 1, Connections: r.Producers + r.Consumers})
+	c, err := r.connect(addr)
 	if err != nil {
 		return errors.Join(err, p.Kill())
 	}
@@ -169,12 +193,12 @@ func (r *run) serve(p *fleet.Process, addr string) error {
 		number = l.number + 1
 		l.client.Close()
 	}
-	r.current.Store(&life{number, p, c})
+	r.current.Store(&life{number: number, process: p, client: c})
 	return nil
 }
 
-// killAll starts the clients and kills the server repeatedly.
-func (r *run) killAll() error {
+// underLoad runs the clients until faults returns.
+func (r *run) underLoad(faults func() error) error {
 	for i := range r.Producers {
 		rng := rand.New(rand.NewPCG(r.Seed, uint64(1+i)))
 		r.clients.Go(func() { r.produceLoop(rng) })
@@ -185,6 +209,11 @@ func (r *run) killAll() error {
 	}
 	defer r.clients.Wait()
 	defer r.halt.Store(true)
+	return faults()
+}
+
+// killAll kills the server repeatedly.
+func (r *run) killAll() error {
 	for n := range r.Kills {
 		if r.ctx.Err() != nil {
 			return nil
@@ -383,7 +412,7 @@ func (r *run) stopAndLook() error {
 func (r *run) judge(drained time.Duration) *Report {
 	r.history.visibility, r.history.undoneMax = r.Visibility, r.Window
 	v := &Report{
-		Kills: r.killed, Stops: r.stopped, Troubles: r.troubles, KilledStarting: r.starting, Pauses: r.pauses, Starts: len(r.boots), SlowestStart: slices.Max(r.boots),
+		Kills: r.killed, Cuts: r.cuts, Stops: r.stopped, Troubles: r.troubles, KilledStarting: r.starting, Pauses: r.pauses, Starts: len(r.boots), SlowestStart: slices.Max(r.boots),
 		Window: r.Window, Visibility: r.Visibility, Seed: r.Seed, Shape: fmt.Sprintf("%d topics × %d partitions, %d producers, %d consumers", r.Topics, r.Partitions, r.Producers, r.Consumers),
 	}
 	v.judge(&r.history, drained)

@@ -1,0 +1,126 @@
+package load
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"slices"
+	"strconv"
+	"sync/atomic"
+	"time"
+
+	"narad/internal/fleet"
+)
+
+// Placement says at which nodes the clients of a run are.
+type Placement string
+
+// The placements. The last two need a topic with one partition, and produce at a third node.
+const (
+	Everywhere Placement = "at all nodes"
+	AtOneNode  Placement = "at one node" // the consumers; producers are at all nodes
+	AtOwner    Placement = "at the owner"
+	OffOwner   Placement = "at another node"
+)
+
+// ClusterResult has the measurements of a run on a cluster. Its CPU time is that of all nodes.
+type ClusterResult struct {
+	Result
+	Nodes     int       `json:"nodes"`
+	Placement Placement `json:"consumers"`
+	Remote    float64   `json:"remote_share"` // of the messages, consumed at a node that is not the owner
+}
+
+// RunCluster runs a load against nodes that are ready.
+func RunCluster(s Spec, nodes []*fleet.Node, p Placement) (ClusterResult, error) {
+	t := &nodeSet{remote: remote{server: &Server{Host: nodes[0].API}}, nodes: nodes, placement: p}
+	r, err := run(s, t)
+	return ClusterResult{r, len(nodes), p, float64(t.foreign.Load()) / float64(max(t.delivered.Load(), 1))}, err
+}
+
+// nodeSet is the target for a cluster.
+type nodeSet struct {
+	remote
+	nodes              []*fleet.Node
+	placement          Placement
+	delivered, foreign atomic.Int64
+}
+
+func (t *nodeSet) cpu() (sum time.Duration) {
+	for _, n := range t.nodes {
+		d, _ := processCPU(n.Process().Pid())
+		sum += d
+	}
+	return sum
+}
+
+func (t *nodeSet) awaitIdle() time.Duration { return awaitIdle(t.cpu, idleLimit) }
+
+func (t *nodeSet) park(n int) (func(), error) {
+	var hosts []string
+	for i := range n { // each topic gets consumers at each node
+		hosts = append(hosts, t.nodes[i/idleTopics%len(t.nodes)].API)
+	}
+	return t.parkAt(hosts)
+}
+
+// owners returns the index of the node of each partition.
+func (t *nodeSet) owners(topic string) (owners []int, err error) {
+	var described struct {
+		Partitions []struct {
+			Owner string `json:"owner_node"`
+		} `json:"partition_stats"`
+	}
+	text, err := t.nodes[0].Get("/v1/topics/" + topic)
+	err = errors.Join(err, json.Unmarshal([]byte(text), &described))
+	for _, p := range described.Partitions {
+		i := slices.IndexFunc(t.nodes, func(n *fleet.Node) bool { return n.ID == p.Owner })
+		owners = append(owners, max(i, 0))
+	}
+	return owners, err
+}
+
+// nodesOf returns the nodes of the i-th producer and of the i-th consumer.
+func (t *nodeSet) nodesOf(i, owner int) (producer, consumer int) {
+	n := len(t.nodes)
+	switch t.placement {
+	case AtOneNode:
+		return i % n, 0
+	case AtOwner:
+		return (owner + 1) % n, owner
+	case OffOwner:
+		return (owner + 1) % n, (owner + 2) % n
+	}
+	return i % n, i % n
+}
+
+func (t *nodeSet) start(
+	topic string, s Spec, ps []*producer, cs []*consumer, batch int,
+) (wait func() error, abandon func(), err error) {
+	owners, err := t.owners(topic)
+	if err != nil {
+		return nil, nil, err
+	}
+	t.hosts = nil
+	for i := range ps {
+		at, _ := t.nodesOf(i, owners[0])
+		t.hosts = append(t.hosts, t.nodes[at].API)
+	}
+	for i, c := range cs {
+		_, at := t.nodesOf(i, owners[0])
+		t.hosts = append(t.hosts, t.nodes[at].API)
+		c.seen = func(got []received) { t.count(got, owners, at) }
+	}
+	return t.remote.start(topic, s, ps, cs, batch)
+}
+
+// count counts messages that were consumed at a node. A receipt handle begins with the partition.
+func (t *nodeSet) count(got []received, owners []int, at int) {
+	t.delivered.Add(int64(len(got)))
+	for _, m := range got {
+		number, _, _ := bytes.Cut(m.handle, []byte(":"))
+		if p, err := strconv.Atoi(string(number)); err == nil && owners[p] != at {
+			t.foreign.Add(1)
+		}
+	}
+}

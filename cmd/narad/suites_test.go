@@ -1,0 +1,62 @@
+package main
+
+import (
+	"os"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/internal/fleet"
+	"narad/internal/testprog"
+	"narad/internal/torture"
+)
+
+// suite runs a plan on three real processes. Each request goes to any node. The run fails on a
+// message that is missing, that nobody produced or that has the wrong topic (CHK-03), and porcupine
+// checks each history (CHK-05). The suites are ordinary tests, so each change meets them (CHK-04).
+func suite(t *testing.T, c torture.Config) *torture.Report {
+	t.Parallel()
+	path, err := testprog.Narad()
+	require.NoError(t, err)
+	c.Binary, c.Dir, c.Seed = path, t.TempDir(), uint64(time.Now().UnixNano())
+	c.Nodes, c.Topics, c.Partitions, c.Producers, c.Consumers, c.Rate = 3, 2, 3, 4, 8, 150
+	c.Window = 10 * time.Second // TestKill holds the age of undone acks
+	v, err := torture.Run(t.Context(), c)
+	require.NoError(t, err)
+	t.Log("\n" + v.Text())
+	require.True(t, v.Passed())
+	return v
+}
+
+// CHK-01, Q-54: while nothing is broken, each message comes exactly once.
+func TestSuiteNothingBroken(t *testing.T) {
+	v := suite(t, torture.Config{Plan: torture.Calm})
+	require.Equal(t, v.Produced.OK, v.Deliveries)
+}
+
+// CHK-02, FAIL-31: a rolling restart under load brings no acked message back.
+func TestSuiteRollingRestart(t *testing.T) {
+	v := suite(t, torture.Config{Plan: torture.Rolling})
+	require.Equal(t, 3, v.Stops)
+	require.Zero(t, v.Undone+v.Doubles)
+}
+
+// CHK-06, FAIL-09, FAIL-15, AVL-06, AVL-10, AVL-11: with one node killed, and with two, the others
+// accept each message and deliver new ones. The messages of the dead come when they return.
+func TestSuiteNodesKilled(t *testing.T) {
+	require.Equal(t, 2, suite(t, torture.Config{Plan: torture.Outage}).Kills)
+}
+
+// A fourth node joins and the first one leaves, under load.
+func TestSuiteNodeReplaced(t *testing.T) {
+	v := suite(t, torture.Config{Plan: torture.Replace, Kills: 1})
+	require.Zero(t, v.Undone+v.Doubles)
+}
+
+func TestSuiteStorm(t *testing.T) {
+	if os.Getenv("NARAD_LONG") == "" {
+		t.Skip("it kills nodes and cuts links for minutes; NARAD_LONG=1 runs it")
+	}
+	suite(t, torture.Config{Plan: torture.Storm, Kills: 10, Stops: true, Network: fleet.Proxies()})
+}

@@ -1,0 +1,49 @@
+package torture
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+// A message is delivered at second 10 and again at second 20. Only the right fault explains that.
+func TestFaultsExplainRepetitions(t *testing.T) {
+	const s = time.Second
+	first, behind, beside := copyID{"t", 0, 0}, copyID{"t", 0, 1}, copyID{"t", 1, 0}
+	for name, c := range map[string]struct {
+		acked bool // the first delivery
+		again copyID
+		fault fault
+		legal bool
+	}{
+		"an ack, the owner is killed":      {true, first, fault{killed, "a", 11 * s, 11 * s}, true},
+		"an ack, long before the kill":     {true, first, fault{killed, "a", 15 * s, 15 * s}, false},
+		"an ack, another node is killed":   {true, first, fault{killed, "b", 11 * s, 11 * s}, false},
+		"an ack, the owner stops":          {true, first, fault{stopped, "a", 11 * s, 11 * s}, false},
+		"an ack, a move":                   {true, first, fault{moving, "", 0, 30 * s}, false},
+		"a lease, the owner stops":         {false, first, fault{stopped, "a", 11 * s, 11 * s}, true},
+		"a lease, another node stops":      {false, first, fault{stopped, "b", 11 * s, 11 * s}, false},
+		"a lease, a cut":                   {false, first, fault{cutOff, "a", 11 * s, 15 * s}, false},
+		"a copy in a sibling, a cut":       {true, beside, fault{cutOff, "a", 9 * s, 15 * s}, true},
+		"a copy in a sibling, a stop":      {true, beside, fault{stopped, "a", 9 * s, 9 * s}, false},
+		"a copy in a sibling, an old kill": {true, beside, fault{killed, "a", s, s}, false},
+		"a copy in the same partition":     {true, behind, fault{killed, "a", 9 * s, 9 * s}, false},
+	} {
+		h := history{
+			visibility: time.Minute, undoneMax: 2 * s,
+			produced: []produceOp{{0, ok}}, sentAt: []time.Duration{8 * s},
+			deliveries: []delivery{
+				{first, "0:0:1", 0, 0, 10 * s, 10 * s}, {c.again, "0:0:2", 0, 0, 20 * s, 20 * s},
+			},
+			settled: []settleOp{{c.again, "0:0:2", ack, 0, 21 * s, 21 * s, ok}},
+			cluster: &clusterHistory{owners: map[copyID]string{first: "a"}, faults: []fault{c.fault}},
+		}
+		if c.acked {
+			h.settled = append(h.settled, settleOp{first, "0:0:1", ack, 0, 10*s + 1, 10*s + 2, ok})
+		}
+		var v Report
+		v.judge(&h, time.Minute)
+		require.Equal(t, c.legal, v.Passed(), "%s: %v", name, v.Violations)
+	}
+}
