@@ -208,6 +208,7 @@ func TestStopDeliversTheBacklog(t *testing.T) {
 
 // A node that was cut off gives its unsure messages to the successor of their topic, and no others.
 // With one partition it had parked them; with three it had stored them in its own partition.
+//
 func TestUnsureMessagesGoToTheSuccessor(t *testing.T) {
 	for i := range 4 {
 		partitions, restart := 1+i&2, i&1 == 1

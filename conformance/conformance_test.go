@@ -56,6 +56,7 @@ func TestURL(t *testing.T) {
 	}
 	target := Target{URL: strings.TrimSuffix(url, "/"), Features: []string{"open"},
 		User: os.Getenv("NARAD_CONFORMANCE_USER"), Password: os.Getenv("NARAD_CONFORMANCE_PASSWORD")}
+	target.Cluster = os.Getenv("NARAD_CONFORMANCE_CLUSTER") != ""
 	if target.User != "" {
 		target.Features = []string{"secured"}
 	}

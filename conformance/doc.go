@@ -24,6 +24,7 @@
 //
 // The field needs lists features that the server must have. Otherwise the story is skipped:
 //
+//	lone        the server has no peers; set NARAD_CONFORMANCE_CLUSTER=1 if it has
 //	open        security is off
 //	secured     security is on, and the test has the credentials of an administrator
 //	small-caps  each client may have two consumes and two produces at the same time, and the node

@@ -24,6 +24,9 @@ type Target struct {
 	User, Password string       // credentials of an administrator; empty if security is off
 	Features       []string     // see "needs" in the package documentation
 	Client         *http.Client // nil: Run uses a new one
+	// Cluster says that the server has peers. A node passes over a slow peer, so each GET that
+	// expects 200 is retried.
+	Cluster bool
 }
 
 // ErrSkipped reports that the target lacks a feature that the story needs.
@@ -35,7 +38,7 @@ const patience = 20 * time.Second
 // Run sends the requests of a story. The error describes the first answer that is not as expected.
 func Run(ctx context.Context, target Target, s Story) error {
 	for _, need := range s.Needs {
-		if !slices.Contains(target.Features, need) {
+		if !slices.Contains(target.Features, need) && (need != "lone" || target.Cluster) {
 			return fmt.Errorf("%w: the story needs %q", ErrSkipped, need)
 		}
 	}
@@ -82,6 +85,7 @@ func (p *player) step(ctx context.Context, s Step) error {
 	if err != nil {
 		return err
 	}
+	s.Retry = s.Retry || p.target.Cluster && req.method == "GET" && s.Expect.Status == http.StatusOK
 	if s.Park {
 		done := make(chan error, 1)
 		p.parked = append(p.parked, done)

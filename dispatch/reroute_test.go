@@ -88,7 +88,7 @@ func TestFreezeIsNoFailure(t *testing.T) {
 	})
 }
 
-// WAL-20: later messages pass a commit without an answer. Its own records wait for its end.
+// WAL-20, Q-76: later messages pass a commit without an answer. Its own records wait for its end.
 func TestSilentCommitIsOvertaken(t *testing.T) {
 	for _, end := range []error{nil, errBroken} {
 		withSiblings(t, func(r *rig, p []*target) {
