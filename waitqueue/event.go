@@ -7,6 +7,7 @@ type Event struct {
 	Step   Step
 	Holder string
 	Seq    uint64 // the place of the token in the line
+	Popped bool   // the pump is deciding about the token
 	Hold   HoldID
 	At     env.Instant
 	Until  env.Instant // when the token or the hold lapses

@@ -20,7 +20,7 @@ type token struct {
 func (*token) Wake() {}
 
 func (t *token) event(step Step) Event {
-	return Event{Step: step, Holder: t.holder, Seq: t.seq, Until: t.until}
+	return Event{Step: step, Holder: t.holder, Seq: t.seq, Popped: t.state == popped, Until: t.until}
 }
 
 // Register makes sure that a token of the holder stands in the line for ttl at least. A token that

@@ -86,6 +86,12 @@ func (e *Endpoint) Handle(op wire.Op, class Class, h Handler) {
 	e.handlers[op].Store(&handler{class, h})
 }
 
+// Handler returns the arguments of the last Handle for an operation, so that a world can wrap them.
+func (e *Endpoint) Handler(op wire.Op) (Class, Handler) {
+	h := e.handlers[op].Load()
+	return h.class, h.run
+}
+
 // Watch adds a function that hears each [Change]. The session waits for fn, so fn may start calls
 // but must not wait for them.
 func (e *Endpoint) Watch(fn func(Change)) {

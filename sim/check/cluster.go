@@ -35,6 +35,8 @@ type Nodes struct {
 	leases    map[ident.Nonce]*grant
 	newest    map[keyOfTopic]*Copy // the stored message of each key that was sent last
 	disturbed map[string]*disturbance
+
+	requesters map[string]*requester
 }
 
 // Observer lets further checks follow a cluster. Each function may be nil, and none may park.
@@ -56,6 +58,7 @@ func NewNodes(w *sim.World, messages *Messages) *Nodes {
 		lives: map[topicKey]*life{}, names: map[string]*nameShadow{}, homes: map[incKey]*home{},
 		origins: map[record.Origin][]*Copy{}, detours: map[stray]bool{}, leases: map[ident.Nonce]*grant{},
 		newest: map[keyOfTopic]*Copy{}, disturbed: map[string]*disturbance{},
+		requesters: map[string]*requester{},
 	}
 }
 
@@ -112,6 +115,7 @@ func (n *Node) ListenAbove() func(any) {
 			n.World.Logf("%T %+v", v, v)
 		}
 		n.seeForwarding(v)
+		n.seeRequester(v)
 		n.cluster.tell(n, v)
 	}
 }

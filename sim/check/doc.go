@@ -28,6 +28,9 @@
 //	INV-17  no lost wake-up                    waiters.go    whenever all is at rest
 //	INV-18  each lease gets one answer         waiters.go    at each answer, and at rest
 //	INV-19  order of waiting requests          waiters.go    at each service and put-back
+//	INV-20  no promise without a message       tokens.go     at each notification
+//	INV-21  the life of a token                tokens.go     at each of its steps
+//	INV-22  no wait for a timer across nodes   tokens.go     at rest, and at the end of a hold
 //	INV-23  redelivery in time                 node.go       now and then
 //	INV-24  quiet window                       quiet.go      at each empty answer
 //	INV-25  directories, incarnations, drops   lifecycle.go  at each opening, drop and start

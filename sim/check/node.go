@@ -265,9 +265,7 @@ func (n *Node) see(v engine.Event) {
 			n.recognised(n.parts[v.Key], v)
 		}
 	case event.Token:
-		if s := n.waitersOf(v.Topic, v.Incarnation); v.Event.Hold != 0 {
-			s.heldUntil = max(s.heldUntil, v.Event.Until)
-		}
+		n.seeToken(v)
 	case event.PartitionArrived:
 		n.arrived(v)
 	case engine.Log:

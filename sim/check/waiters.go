@@ -13,17 +13,18 @@ import (
 
 // waitShadow is the required state of the queues of one topic (INV-19).
 type waitShadow struct {
-	live   map[int32][]uint64 // parked requests by queue, in the order of joining
+	live   map[int32][]uint64 // requests and tokens by queue, in the order of joining
 	joined uint64             // the newest request that ever joined
 	// the newest request that had joined when the current pass of the pump began
-	pass      uint64
-	tried     map[int32]bool // queues whose first request was put back in this pass
-	pumped    int32          // the partition from which the pump took its last lease
-	heldUntil env.Instant    // the deadline of the newest hold
+	pass     uint64
+	tried    map[int32]bool         // queues whose first request was put back in this pass
+	pumped   int32                  // the partition from which the pump took its last lease
+	joinedAt map[uint64]env.Instant // true time, by request; only in a cluster
+	tokenShadow
 }
 
 func newWaitShadow() *waitShadow {
-	return &waitShadow{live: map[int32][]uint64{}, tried: map[int32]bool{}}
+	return &waitShadow{live: map[int32][]uint64{}, tried: map[int32]bool{}, joinedAt: map[uint64]env.Instant{}}
 }
 
 func (n *Node) waitersOf(topic string, incarnation ident.Incarnation) *waitShadow {
@@ -51,6 +52,9 @@ func (n *Node) seeWaiter(v engine.Event) {
 		s := n.waitersOf(v.Waiter.Topic, v.Waiter.Incarnation)
 		s.live[v.Waiter.Partition] = append(s.live[v.Waiter.Partition], v.Waiter.Seq)
 		s.joined = v.Waiter.Seq
+		if n.cluster != nil {
+			s.joinedAt[s.joined] = n.World.Now()
+		}
 	case engine.WaiterLeft:
 		n.fail(n.waitersOf(v.Waiter.Topic, v.Waiter.Incarnation).leave(v.Waiter))
 	case engine.WaiterServed:
@@ -136,6 +140,7 @@ func (n *Node) Quiet(monotonic env.Instant) {
 		n.Retried()
 	}
 	n.held()
+	n.tokensStand(monotonic)
 	for _, p := range n.order {
 		n.orphans(p, int64(monotonic))
 	}
@@ -149,7 +154,7 @@ func (n *Node) Quiet(monotonic env.Instant) {
 				continue
 			}
 			offset, ok := p.model.Reservable(int(p.topic.MaxInFlight), int(p.topic.MaxAckedAhead))
-			if ok && n.serves(p) && monotonic > s.heldUntil {
+			if ok && n.serves(p) && (len(s.holds) == 0 || len(s.live[p.key.Partition]) > 0) {
 				n.failPart(p, model.Violate("INV-17", "all is at rest, offset %d can be handed out, and %d waiters for it are parked (%d of them pinned)",
 					offset, len(s.live[engine.AnyPartition])+len(s.live[p.key.Partition]), len(s.live[p.key.Partition])))
 			}

@@ -274,3 +274,15 @@ func (p *Partition) Reservable(maxInFlight, maxAhead int) (int64, bool) {
 	hole := p.lowest()
 	return hole, hole < p.HW && (p.settled < maxAhead || hole == p.committed+1)
 }
+
+// Available returns how many offsets the engine could lease one after the other.
+func (p *Partition) Available(maxInFlight, maxAhead int) int {
+	if _, ok := p.Reservable(maxInFlight, maxAhead); !ok {
+		return 0
+	}
+	if p.settled >= maxAhead {
+		return 1
+	}
+	free := int(p.HW-p.committed-1) - p.settled - len(p.skips) - len(p.leases)
+	return min(free, maxInFlight-len(p.leases))
+}

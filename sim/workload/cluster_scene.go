@@ -20,6 +20,9 @@ var clusterScenes = []clusterScene{
 	{"owner away", (*fleet).ownerAway},
 	{"lost answer", (*fleet).lostAnswer},
 	{"crowd of acks", (*fleet).crowdOfAcks},
+	{"sparse stream", (*fleet).sparseStream},
+	{"lost notification", (*fleet).lostNotification},
+	{"older owner", (*fleet).olderOwner},
 	{"leaving consumers", (*fleet).leavingConsumers},
 	{"unsure producer", (*fleet).unsureProducer},
 }

@@ -1,0 +1,185 @@
+package check
+
+import (
+	"slices"
+	"time"
+
+	"narad/cluster/consume"
+	"narad/engine"
+	"narad/engine/event"
+	"narad/env"
+	"narad/sim/model"
+	"narad/waitqueue"
+)
+
+// A message reaches a consumer on another node without a timer (INV-22) if three things hold. Each
+// owner has a token of that node. No token waits beside an available message, which INV-17 checks
+// as for any waiter. And no hold runs to its deadline.
+
+// tokenTravel bounds the way of a notification and of the next registration in a calm cluster.
+const tokenTravel = 50 * time.Millisecond
+
+// tokenShadow is the required state of the tokens and holds in one wait queue.
+type tokenShadow struct {
+	holders map[string]*holderShadow
+	holds   map[waitqueue.HoldID]bool
+	passed  env.Instant // the last pass, on the owner's clock
+}
+
+type holderShadow struct {
+	stands bool
+	until  env.Instant // of its newest token, on the owner's clock
+	spent  env.Instant // true time of its last notification
+}
+
+// requester is the record of one node's dealings with the owners.
+type requester struct {
+	ttls        map[time.Duration]bool // of all its registrations
+	plainClaims bool                   // an owner has refused its claim, so holds may lapse
+}
+
+func (c *Nodes) requester(node string) *requester {
+	if c.requesters[node] == nil {
+		c.requesters[node] = &requester{ttls: map[time.Duration]bool{}}
+	}
+	return c.requesters[node]
+}
+
+func (s *tokenShadow) holder(name string) *holderShadow {
+	if s.holders == nil {
+		s.holders, s.holds = map[string]*holderShadow{}, map[waitqueue.HoldID]bool{}
+	}
+	if s.holders[name] == nil {
+		s.holders[name] = &holderShadow{}
+	}
+	return s.holders[name]
+}
+
+// seeRequester handles the events at the node of a consumer.
+func (n *Node) seeRequester(event any) {
+	switch v, _ := event.(consume.Event); v.Step {
+	case consume.Registered, consume.Refreshed:
+		n.cluster.requester(n.name).ttls[v.TTL] = true
+	case consume.PassedOn:
+		n.Goal("S-29")
+	case consume.ShareRefused:
+		n.Goal("S-31")
+	case consume.ClaimRefused:
+		n.cluster.requester(n.name).plainClaims = true
+		n.Goal("S-33")
+	}
+}
+
+// seeToken handles the events at an owner. A token takes its turn like any waiter (INV-19).
+func (n *Node) seeToken(token event.Token) {
+	s, v := n.waitersOf(token.Topic, token.Incarnation), token.Event
+	h := s.holder(v.Holder)
+	id := event.WaiterID{Topic: token.Topic, Partition: engine.AnyPartition, Seq: v.Seq}
+	switch v.Step {
+	case waitqueue.TokenJoined:
+		s.live[id.Partition] = append(s.live[id.Partition], v.Seq)
+		n.fail(n.tokenCame(h, v))
+	case waitqueue.TokenReplaced:
+		n.fail(n.tokenCame(h, v))
+	case waitqueue.TokenLeft:
+		h.stands = false
+		n.fail(s.leave(id))
+	case waitqueue.TokenSpent:
+		n.fail(n.tokenSpent(s, token))
+		n.fail(s.first("notified", id))
+		n.fail(s.leave(id))
+	default:
+		n.fail(n.holdEnded(s, v))
+	}
+}
+
+// tokenCame checks that a node has one token, which lives as long as the node asked (INV-21).
+func (n *Node) tokenCame(h *holderShadow, v waitqueue.Event) error {
+	switch ttl := v.Until.Sub(v.At); {
+	case h.stands && v.Step == waitqueue.TokenJoined:
+		return model.Violate("INV-21", "%s has a second token in one line", v.Holder)
+	case h.stands && v.Until < h.until:
+		return model.Violate("INV-21", "the token of %s lost %v", v.Holder, h.until.Sub(v.Until))
+	case v.Until != h.until && !n.cluster.requester(v.Holder).ttls[ttl]:
+		return model.Violate("INV-21", "a token lives for %v; %s never asked for that", ttl, v.Holder)
+	case v.Popped:
+		n.Goal("S-30")
+	}
+	h.stands, h.until = true, v.Until
+	return nil
+}
+
+// tokenSpent checks that a notification has a live token (INV-21) and a message (INV-20).
+func (n *Node) tokenSpent(s *waitShadow, token event.Token) error {
+	v, available := token.Event, 0
+	for _, p := range n.order {
+		if p.key.Topic == token.Topic && p.topic.ID == token.Incarnation && !p.left {
+			available += p.model.Available(int(p.topic.MaxInFlight), int(p.topic.MaxAckedAhead))
+		}
+	}
+	h := s.holder(v.Holder)
+	switch {
+	case !h.stands || v.At >= h.until:
+		return model.Violate("INV-21", "%s was notified without a live token", v.Holder)
+	case len(s.holds) >= available:
+		return model.Violate("INV-20", "%s was notified of %s, which has %d messages and %d holds",
+			v.Holder, token.Topic, available, len(s.holds))
+	case v.At == s.passed:
+		n.Goal("S-27")
+	}
+	h.stands, h.spent, s.holds[v.Hold] = false, n.World.Now(), true
+	return nil
+}
+
+// holdEnded checks that a hold ends once (INV-20), and lapses only after a fault (INV-22).
+func (n *Node) holdEnded(s *waitShadow, v waitqueue.Event) error {
+	if !s.holds[v.Hold] {
+		return model.Violate("INV-20", "hold %d of %s ended twice", v.Hold, v.Holder)
+	}
+	delete(s.holds, v.Hold)
+	switch c := n.cluster; v.Step {
+	case waitqueue.HoldClaimed:
+		n.Goal("S-28 claim")
+	case waitqueue.HoldPassed:
+		n.Goal("S-28 pass")
+		s.passed = v.At
+	case waitqueue.HoldLapsed:
+		n.Goal("S-28 deadline")
+		if c.Calm(c.now().Add(-waitqueue.HoldTime)) && !c.requester(v.Holder).plainClaims {
+			return model.Violate("INV-22", "a hold of %s lapsed without a fault", v.Holder)
+		}
+	}
+	return nil
+}
+
+// tokensStand checks that this owner has a token of each node with a parked consumer (INV-22).
+func (n *Node) tokensStand(monotonic env.Instant) {
+	c, since := n.cluster, n.World.Now().Add(-tokenTravel)
+	if c == nil || !c.Calm(since) || !c.Agreed(since.Add(-time.Second)) {
+		return
+	}
+	for _, p := range n.order {
+		if !n.serves(p) {
+			continue
+		}
+		for _, other := range c.all {
+			if other == n || !other.parkedSince(topicKey{p.key.Topic, p.topic.ID}, since) {
+				continue
+			}
+			n.Goal("INV-22 a consumer was parked at another node")
+			h := n.waitersOf(p.key.Topic, p.topic.ID).holder(other.name)
+			if h.spent < since && (!h.stands || monotonic >= h.until) {
+				n.failPart(p, model.Violate("INV-22", "%s has a parked consumer and no token", other.name))
+			}
+		}
+	}
+}
+
+// parkedSince reports whether a request without a partition has been parked from since until now.
+func (n *Node) parkedSince(topic topicKey, since env.Instant) bool {
+	s := n.waiters[topic]
+	return n.serving && s != nil && slices.ContainsFunc(s.live[engine.AnyPartition], func(seq uint64) bool {
+		joined, isRequest := s.joinedAt[seq]
+		return isRequest && joined <= since
+	})
+}
