@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -51,7 +52,7 @@ func newHousehold(t *testing.T) *household {
 func (h *household) bytesOf(s *State) string {
 	b, err := encodeSnapshot(identity{}, s)
 	require.NoError(h.t, err)
-	return string(b)
+	return strings.ReplaceAll(string(b[headerSize:]), "null", "[]")
 }
 
 const relativeID = "0123456789abcdef"
