@@ -83,6 +83,9 @@ var goals = []Goal{
 	{"INV-34 redelivery", "a message whose lease expired, or that was nacked, came after a newer one", OneNode},
 	{"INV-34 quiet", "a partition without a free message because of one lease continued with that message, after newer ones", OneNode},
 	{"INV-34 restart", "a message whose ack a crash had undone came after a newer one", OneNode},
+	{"INV-33 sent again", "a child was sent a record that it had", Cluster},
+	{"INV-33 attached again", "a child with records was attached again", Cluster},
+	{"INV-33 delayed", "a record went to a delay child", Cluster},
 	{"INV-34 dispatchers", "messages of one key came in another order than they were produced in, through two nodes", Cluster},
 	{"INV-34 reroute", "messages of one key came in another order because the owner of their partition was down", Cluster},
 }

@@ -37,6 +37,7 @@ var demands = map[string]string{
 	"INV-30": "A partition has one owner at a time, and a move loses no message and no ack.",
 	"AVL-05": "All nodes become ready when the faults have ended.",
 	"AVL-09": "A member is marked dead only after 30 seconds of silence.",
+	"INV-33": "A child gets each record of its parent from the attach on: once, in order, never early.",
 	"INV-32": "Resources that are not used any more are freed: memory, files, descriptors.",
 	"INV-29": "Retention deletes only old messages, and the frontier jumps over them once.",
 

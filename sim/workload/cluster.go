@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"time"
 
+	"narad/cluster/fanout"
 	"narad/env"
 	"narad/sim"
 	"narad/sim/check"
@@ -20,6 +21,7 @@ type fleet struct {
 	check      *check.Nodes
 	topics     topicHistories
 	parts      []part
+	fanout     fanout.Settings
 	cuts       map[[2]string]int // number of faults that cut the way from one node to another
 	orphaned   bool              // a message was accepted while most nodes were down
 	diskFailed bool              // some disk has failed
@@ -43,6 +45,7 @@ type part struct {
 var features = []func(*fleet) part{
 	func(f *fleet) part { return part{traffic: f.nemesis} },
 	func(f *fleet) part { return part{traffic: f.operate} },
+	withChildren,
 }
 
 // clusterTime bounds the simulated time of a world.

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"narad/cluster"
+	"narad/cluster/fanout"
 	"narad/cluster/rpc"
 	"narad/cluster/wire"
 	"narad/engine"
@@ -107,7 +108,9 @@ func (n *node) open(e *env.Env) (*engine.Engine, error) {
 	}
 	listen := n.check.ListenAbove()
 	o.Listener = func(v cluster.Event) { listen(v) }
-	member, err := broker.Open("data", broker.Options{Options: o})
+	children := f.fanout
+	children.Event = func(v fanout.Event) { listen(v) }
+	member, err := broker.Open("data", broker.Options{Options: o, Fanout: children})
 	if err != nil {
 		o.Store.Close()
 		return nil, err

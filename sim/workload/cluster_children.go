@@ -1,0 +1,151 @@
+package workload
+
+import (
+	"errors"
+	"time"
+
+	"narad/cluster/fanout"
+	"narad/engine"
+	"narad/inflight"
+	"narad/metastore"
+	broker "narad/node"
+	"narad/sim"
+	"narad/sim/check"
+)
+
+// family attaches, changes and detaches children of the first topic.
+type family struct {
+	*fleet
+	children *check.Children
+	parent   string
+	names    []string
+}
+
+// withChildren gives a third of the worlds children.
+func withChildren(f *fleet) part {
+	if !f.w.Chance(1, 3) {
+		return part{}
+	}
+	y := &family{fleet: f, parent: f.plan.Topics[0].Name, names: []string{"kid1", "kid2"}[:1+f.w.Choose(2)]}
+	y.children = check.NewChildren(f.check, y.parent, y.names)
+	f.fanout = fanout.Settings{BatchRecords: pick(f.w, 0, 1, 5), Linger: pick(f.w, 0, -1, time.Second)}
+	return part{
+		Observer: y.children.Observer(), pending: y.children.Pending,
+		traffic: y.forEach(y.raise), drain: y.forEach(y.drainChild),
+	}
+}
+
+func (y *family) forEach(task func(child string)) func() {
+	return func() {
+		for _, name := range y.names {
+			y.clients.Go("family", func() { task(name) })
+		}
+	}
+}
+
+// raise changes one child until the traffic ends. The child is attached most of the time.
+func (y *family) raise(child string) {
+	for !y.stopping {
+		if y.quorum.State().Parent(child) == "" {
+			y.attach(child)
+		} else {
+			pick(y.w, y.detach, y.togglePause, y.grow, y.crashInCopy, y.crashInCopy, y.remove)(child)
+		}
+		if y.quorum.State().Parent(child) == "" {
+			y.during(y.pause(time.Second))
+		} else {
+			y.during(y.pause(y.plan.Traffic / 2))
+		}
+	}
+}
+
+// request sends a change to any node, and reports whether it succeeded.
+func (y *family) request(what string, do func(b *broker.Node, parent engine.Topic) error) bool {
+	n, asked := y.anyNode(), y.e.Now()
+	var err error
+	got := n.call(what, changePatience, func(*engine.Engine) {
+		var parent engine.Topic
+		if parent, err = n.member.Topic(y.parent); err == nil {
+			err = do(n.member, parent)
+		}
+	})
+	if got == answered && errors.Is(err, fanout.ErrNoAttachPoint) && y.check.Calm(asked) && y.check.Agreed(asked) {
+		y.fail("INV-33", "%s: an attach failed without a cause: %v", n.name, err)
+	}
+	return got == answered && err == nil
+}
+
+func (y *family) attach(child string) {
+	delayMs := pick[int64](y.w, 0, 0, 0, 1, 300, 4000)
+	spec := engine.TopicSpec{
+		Name: child, Partitions: pick(y.w, y.plan.Topics[0].Partitions, 1+y.w.Choose(4)), Visibility: 2 * time.Second,
+	}
+	answered := y.children.Attaching(child)
+	if y.request("attach", func(b *broker.Node, parent engine.Topic) error {
+		if t, err := b.Topic(child); err == nil {
+			return b.Fanout.Attach(parent, t, delayMs)
+		}
+		_, err := b.Fanout.Create(parent, spec, delayMs)
+		return err
+	}) {
+		answered()
+	}
+}
+
+func (y *family) detach(child string) {
+	asked := y.e.Now()
+	if y.request("detach", func(b *broker.Node, parent engine.Topic) error { return b.Fanout.Detach(parent, child) }) {
+		y.children.Detached(child, asked)
+	}
+}
+
+func (y *family) remove(child string) {
+	y.request("delete child", func(b *broker.Node, _ engine.Topic) error { return b.DeleteTopic(child) })
+}
+
+func (y *family) isPaused(child string) bool {
+	link, _ := y.quorum.State().Link(y.parent, child)
+	return link.Pause.Paused
+}
+
+func (y *family) togglePause(child string) {
+	pause := metastore.Pause{Paused: !y.isPaused(child)}
+	y.request("pause child", func(b *broker.Node, parent engine.Topic) error {
+		return b.Fanout.SetPause(parent, child, pause)
+	})
+}
+
+func (y *family) grow(child string) {
+	t, _ := y.quorum.State().Topic(child)
+	y.request("grow child", func(b *broker.Node, _ engine.Topic) error {
+		_, err := b.AlterTopic(child, engine.TopicPatch{Partitions: new(int(t.Partitions) + 1)})
+		return err
+	})
+	y.crashInCopy(child)
+}
+
+// crashInCopy ends a node when a child has records that its cursor has not passed.
+func (y *family) crashInCopy(string) {
+	if n := y.anyNode(); y.plan.Crashes > 0 && !y.stopping && n.engine != nil && y.mayStrike() {
+		n.m.ArmCrashAt(pick(y.w, sim.ProcessCrash, sim.PowerFailure), "fanout: copied, cursor not moved", 1)
+	}
+}
+
+// drainChild resumes a child, and acks all its messages.
+func (y *family) drainChild(child string) {
+	for !y.drained {
+		if y.isPaused(child) {
+			y.togglePause(child)
+		}
+		n := y.anyNode()
+		n.call("drain child", time.Minute, func(*engine.Engine) {
+			got, _ := n.member.ConsumeBatch(&engine.ConsumeRequest{Topic: child, Partition: engine.AnyPartition}, 100)
+			var handles []inflight.Handle
+			for _, d := range got {
+				handles = append(handles, d.Handle)
+			}
+			n.member.AckBatch(child, handles, engine.OpAck)
+		})
+		y.e.Sleep(200 * time.Millisecond)
+	}
+}
