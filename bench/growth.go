@@ -17,6 +17,7 @@ func Growth(o Options) ([]report.Section, error) {
 		{"topics", o.growTopics}, {"partitions", o.growPartitions}, {"disk", o.growDisk},
 		{"http", o.growHTTP}, {"parked", o.growParked}, {"backlog", o.growBacklog},
 		{"ahead", o.growAhead}, {"memory", o.memory}, {"start", o.startUp},
+		{"children", o.growChildren},
 	})
 }
 

@@ -168,13 +168,16 @@ var settings = []setting{
 
 	number("fanout.max_batch_records", "NARAD_FANOUT_MAX_BATCH_RECORDS",
 		func(c *Config) *int { return &c.Fanout.MaxBatchRecords },
-		4096, 1, 1<<20, "Most records of a parent that are copied to a child in one step."),
+		4096, 1, 1<<20, "").
+		means("Most records of a parent that are copied to a child in one step."),
 	number("fanout.max_batch_bytes", "NARAD_FANOUT_MAX_BATCH_BYTES",
 		func(c *Config) *int { return &c.Fanout.MaxBatchBytes },
-		4<<20, 1, 1<<30, "Such a step ends with the record that reaches this many bytes."),
+		4<<20, 1, 1<<30, "").
+		means("Such a step ends with the record that reaches this many bytes."),
 	number("fanout.linger_ms", "NARAD_FANOUT_LINGER_MS",
 		func(c *Config) *int { return &c.Fanout.LingerMs },
-		25, 0, 60_000, "Least time between two steps that are not full."),
+		25, 0, 60_000, "").
+		means("Least time between two steps that are not full."),
 
 	choiceOr("info", "log.level", "NARAD_LOG_LEVEL",
 		func(c *Config) *string { return &c.Log.Level }, "debug", "info", "warn", "error").

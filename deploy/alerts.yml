@@ -132,6 +132,16 @@ groups:
         for: 10m
         labels: {severity: ticket}
         annotations: {summary: 'Read the log: it has the cause of each 500. This alert ignores 503, after which clients try again.'}
+      - alert: A child has lost messages
+        expr: 'increase(narad_fanout_child_dropped_messages[15m]) > 0'
+        for: 0s
+        labels: {severity: page}
+        annotations: {summary: 'Find the reason for its lag in the log, or raise the retention of its parent.'}
+      - alert: A child lags
+        expr: 'narad_fanout_due_lag_seconds > 600'
+        for: 5m
+        labels: {severity: ticket}
+        annotations: {summary: 'Resume the child, or bring the owners of its partitions back.'}
       - alert: Log lines are lost
         expr: 'increase(narad_log_lines_dropped_total[15m]) > 0'
         for: 0s

@@ -103,6 +103,77 @@ func TestDamagedCursorsCostOnlyWork(t *testing.T) {
 	})
 }
 
+// An operator puts the files of one partition back, and tells nobody. New records get the offsets
+// of records that the child has.
+func TestReusedOffsetsAreNoRepetition(t *testing.T) {
+	tell(t, lone, func(f *family) {
+		f.createChild(1, 0)
+		first := f.produce(0, 5)
+		f.Sleep(5 * time.Second)
+		var files []vfs.Info
+		backup := map[string][]byte{}
+		f.inParent(func(dir vfs.Dir) (err error) {
+			files, err = dir.List()
+			for _, file := range files {
+				backup[file.Name], _ = vfs.ReadFile(dir, file.Name, 1<<20)
+			}
+			return err
+		})
+		second := f.produce(0, 5)
+		f.Sleep(5 * time.Second)
+		for _, file := range files {
+			f.inParent(func(dir vfs.Dir) error { return vfs.ReplaceFile(dir, file.Name, backup[file.Name]) })
+		}
+		f.restart(f.at)
+		third := f.produce(0, 5)
+		f.awaitLevel()
+		require.EqualValues(t, 10, f.child().Partitions[0].Next)
+		f.requireChild(first, second, third)
+	})
+}
+
+func TestDamagedRecordsAreCounted(t *testing.T) {
+	tell(t, lone, func(f *family) {
+		f.createChild(3, 0)
+		f.pause(true)
+		f.produce(0, 3)
+		f.Sleep(5 * time.Second)
+		want := f.produce(0, 4)
+		f.Sleep(5 * time.Second)
+		f.inParent(func(dir vfs.Dir) error {
+			const name = "00000000000000000000.log"
+			b, _ := vfs.ReadFile(dir, name, 1<<20)
+			return vfs.ReplaceFile(dir, name, bytes.Replace(b, []byte("key1"), []byte("key?"), 1))
+		})
+		f.restart(f.at)
+		f.pause(false)
+		f.awaitLevel()
+		f.requireChild(want)
+		require.EqualValues(t, 3, f.child().Dropped)
+	})
+}
+
+// Each partition of the widest parent is a source of its own for one partition of the child.
+func TestChildRemembersEachPartitionOfItsParent(t *testing.T) {
+	tell(t, lone, func(f *family) {
+		f.alter("parent", engine.TopicPatch{Partitions: new(engine.MaxPartitions)})
+		f.createChild(1, 0)
+		var want []int
+		for p := range int32(engine.MaxPartitions) {
+			want = append(want, f.produce(p, 1)...)
+		}
+		f.Sleep(10 * time.Second)
+		for p := range int32(engine.MaxPartitions) {
+			at := engine.Address{Topic: "parent", Incarnation: f.parent.ID, Partition: p}
+			f.must(func(n *node.Node) error { return n.InDirectory(at, cursorfile.File{}.Write) })
+		}
+		f.restart(f.at)
+		f.awaitLevel()
+		require.EqualValues(t, 2*len(want), sent(f.at))
+		f.requireChild(want)
+	})
+}
+
 // RET-08, FAN-05: after a crash the cursor is behind copied records. Those are not lost.
 func TestRetentionThatOvertakesIsCountedToTheRecord(t *testing.T) {
 	tell(t, lone, func(f *family) {

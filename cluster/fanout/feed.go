@@ -211,6 +211,9 @@ func (d *feed) save() error {
 // stop ends all tasks of the feed. It saves the cursors if the partition is still here.
 func (d *feed) stop() {
 	d.loop.Stop()
+	if d.found != nil && len(d.fanout.store.State().Children(d.at.Topic)) == 0 {
+		_ = d.follow() // takes the last cursors out of the file; one that stays does no harm
+	}
 	stopWorkers(d.workers)
 	if !d.isUnsaved() || !d.current(d.fanout.store.State()) {
 		return

@@ -30,7 +30,7 @@ type Child struct {
 	Parent     string
 	Lag        int64 // records of the parent that the cursors have not passed
 	Dropped    int64 // records that the parent lost before they were copied
-	Complete   bool  // the figures cover all partitions
+	Complete   bool  // the figures cover all partitions and all messages that live nodes have accepted
 	Partitions []Progress
 }
 
@@ -55,7 +55,7 @@ func progressOf(link metastore.Link, p *Partition) Progress {
 
 // lagFlush is how long a list of children waits for accepted messages. Without the wait a lag of 0
 // right after a produce would mean nothing.
-const lagFlush = 500 * time.Millisecond
+const lagFlush = time.Second
 
 // Children describes the links of a parent. It asks all nodes.
 func (f *Fanout) Children(parent engine.Topic) []Child {
@@ -63,8 +63,12 @@ func (f *Fanout) Children(parent engine.Topic) []Child {
 	if len(links) == 0 {
 		return nil
 	}
-	_ = f.Flush(parent, lagFlush)
-	return describe(parent.Name, links, f.survey(parent))
+	flushed := f.Flush(parent, lagFlush) == nil
+	all := describe(parent.Name, links, f.survey(parent))
+	for i := range all {
+		all[i].Complete = all[i].Complete && flushed
+	}
+	return all
 }
 
 // Here describes all links, with the partitions that this node owns.

@@ -178,7 +178,9 @@ func (w *worker) read(link metastore.Link, end ident.Offset) (
 		return nil, false, err
 	}
 	f.env.Point("fanout: log found, not read")
-	records = make([]segment.Record, 0, min(end-from, int64(f.opts.BatchRecords)))
+	if link.DelayMs == 0 { // otherwise few of the records are due
+		records = make([]segment.Record, 0, min(end-from, int64(f.opts.BatchRecords)))
+	}
 	now, bytes := f.env.Wall(), 0
 	for offset := from; offset < end && !full; offset++ {
 		r, err := log.View(offset)

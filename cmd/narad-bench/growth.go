@@ -36,7 +36,8 @@ func (a *app) growthCommand() *cobra.Command {
 	c.Flags().BoolVar(&big, "big", false,
 		"also measure with ten million messages; this needs 6 GiB and some minutes")
 	c.Flags().StringVar(&only, "only", "",
-		"run only one part: topics, partitions, disk, http, parked, backlog, ahead, memory or start")
+		"run only one part: topics, partitions, disk, http, parked, backlog, ahead, memory, start "+
+			"or children")
 	c.Flags().StringVar(&narad, "narad", "", naradUsage)
 	return c
 }

@@ -89,7 +89,7 @@ vfs < bench/report # what was measured is shown without knowing what was
 sim/recorder < bench/tap # files are counted, whoever writes them
 NONE < bench/floor # the server to compare with shares no code with what is compared
 engine, bench/report, bench/tap, internal/fleet < bench/load # messages go through the engine, or as bytes to any server
-bench/load < bench # figures of the engine, without a front
+bench/load, node < bench # figures of the engine, without a front
 bench, bench/floor, sim/workload < cmd/narad-bench # the benchmark's program shares no code with the server that it starts
 engine < fuzz # targets across packages, without a front
 NONE < internal/tidy, internal/habits # they read sources, not packages

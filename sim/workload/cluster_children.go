@@ -6,11 +6,11 @@ import (
 
 	"narad/cluster/fanout"
 	"narad/engine"
-	"narad/inflight"
 	"narad/metastore"
 	broker "narad/node"
 	"narad/sim"
 	"narad/sim/check"
+	"narad/sim/model"
 )
 
 // family attaches, changes and detaches children of the first topic.
@@ -133,19 +133,23 @@ func (y *family) crashInCopy(string) {
 
 // drainChild resumes a child, and acks all its messages.
 func (y *family) drainChild(child string) {
-	for !y.drained {
+	c := y.anyNode().newConsumer(0)
+	c.spec = engine.TopicSpec{Name: child}
+	for ; !y.drained; y.e.Sleep(200 * time.Millisecond) {
 		if y.isPaused(child) {
 			y.togglePause(child)
 		}
-		n := y.anyNode()
-		n.call("drain child", time.Minute, func(*engine.Engine) {
-			got, _ := n.member.ConsumeBatch(&engine.ConsumeRequest{Topic: child, Partition: engine.AnyPartition}, 100)
-			var handles []inflight.Handle
-			for _, d := range got {
-				handles = append(handles, d.Handle)
-			}
-			n.member.AckBatch(child, handles, engine.OpAck)
-		})
-		y.e.Sleep(200 * time.Millisecond)
+		c.node = y.anyNode()
+		q := c.question(0)
+		q.count = 30
+		if c.node.call("consume", time.Minute, q.ask) != answered || q.err != nil {
+			continue
+		}
+		var got []held
+		for _, d := range q.answers {
+			id, _ := check.MessageID(d.Payload)
+			got = append(got, held{id, d.Handle, d})
+		}
+		c.settleBatch(got, model.OpAck, engine.OpAck)
 	}
 }
