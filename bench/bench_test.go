@@ -236,6 +236,7 @@ func TestGrowthSections(t *testing.T) {
 		func() error { _, err := o.aheadCost(3); return err },
 		func() error { s, err := o.growPartitions(); require.Len(t, s.Table.Rows, 4); return err },
 		func() error { s, err := o.growDisk(); require.Len(t, s.Table.Rows, 3); return err },
+		func() error { s, err := o.growChildren(); require.Len(t, s.Table.Rows, 4); return err },
 		func() error {
 			s, err := o.growHTTP()
 			require.NoError(t, err)

@@ -61,7 +61,7 @@ func TestConsumersMoveToTheReplica(t *testing.T) {
 	command(catchUp, "")
 
 	// The volume also had a partition of the replica. The parent still has those messages.
-	api, err := client.New(server)
+	api, err := client.New(server, client.Options{})
 	require.NoError(t, err)
 	for until := time.Now().Add(time.Minute); len(missing) > 0; {
 		require.True(t, time.Now().Before(until), "missing: %v", missing)
