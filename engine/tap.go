@@ -34,6 +34,9 @@ func (e *Engine) at(a Address, fn func(*partition) error) error {
 	return fn(p)
 }
 
+// Admit returns ErrDiskFull if the disk has no room for records that no producer sent.
+func (e *Engine) Admit(records, bytes int) error { return e.space.Admit(records, bytes) }
+
 // LogAt opens the log of a partition for reading. The engine may close it at any time.
 func (e *Engine) LogAt(a Address) (log *segment.Log, err error) {
 	err = e.at(a, func(p *partition) (err error) {

@@ -174,6 +174,25 @@ func TestChildRemembersEachPartitionOfItsParent(t *testing.T) {
 	})
 }
 
+func TestCopiesWaitWhileTheDiskIsNearlyFull(t *testing.T) {
+	config := lone
+	config.Options = func(m *clustertest.Member, o *node.Options) {
+		alone(m, o)
+		m.Machine.Disk().SetCapacity(64 << 20)
+		o.Engine.MinFreeBytes = 1 << 20
+	}
+	tell(t, config, func(f *family) {
+		f.createChild(3, 20*time.Second)
+		want := f.produce(0, 5)
+		f.at.Machine.Disk().SetCapacity(1 << 20)
+		f.Sleep(time.Minute)
+		f.requireChild()
+		f.at.Machine.Disk().SetCapacity(64 << 20)
+		f.awaitLevel()
+		f.requireChild(want)
+	})
+}
+
 // RET-08, FAN-05: after a crash the cursor is behind copied records. Those are not lost.
 func TestRetentionThatOvertakesIsCountedToTheRecord(t *testing.T) {
 	tell(t, lone, func(f *family) {
