@@ -2,6 +2,7 @@ package engine
 
 import (
 	"errors"
+	"fmt"
 
 	"narad/committer"
 	"narad/engine/event"
@@ -18,7 +19,7 @@ var (
 	ErrElsewhere = errors.New("the partition is on another node")
 	// ErrFrozen reports a partition that is about to leave this node, or to arrive. Nothing was
 	// done. Try again soon. (503)
-	ErrFrozen = errors.New("the partition is moving")
+	ErrFrozen = fmt.Errorf("%w: the partition is moving", ErrUnavailable)
 )
 
 // A partition is in one phase. The phase changes under queueState.mu, and can be read without it.

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"narad/cluster/move"
 	"narad/engine"
 	"narad/env"
 	"narad/ident"
@@ -116,6 +117,9 @@ func (n *Node) ListenAbove() func(any) {
 		}
 		n.seeForwarding(v)
 		n.seeRequester(v)
+		if v, is := v.(move.Reproducing); is {
+			n.reproduces(v)
+		}
 		n.cluster.tell(n, v)
 	}
 }

@@ -28,6 +28,8 @@ type Copy struct {
 	Acked       bool  // an owner has accepted an ack
 	// Behind is set if a promotion went on without it. Its node produces it again when it returns.
 	Behind bool
+
+	since uint64 // Assignment.Since of the owner that stored it
 }
 
 func (k *Copy) home() incKey { return incKey{k.Key, k.Incarnation} }
@@ -113,7 +115,7 @@ func (n *Node) readFrames(p *partition, b []byte, next int64) {
 			}
 			if offset == int64(len(p.records)) && offset < next {
 				n.cluster.stored(p, &Copy{
-					Key: p.key, Incarnation: p.topic.ID, Offset: offset, Node: n, Message: -1, Behind: p.left,
+					Key: p.key, Incarnation: p.topic.ID, Offset: offset, Node: n, Message: -1, Behind: p.left, since: p.since,
 					Record: r, Origin: record.OriginAt(origins, int(offset-frame.Base)),
 				})
 			}
@@ -155,14 +157,14 @@ func (c *Nodes) causeOf(k *Copy, e *message, p *partition) error {
 			return model.Violate("INV-15", "record %d is stored as %v, and once more as offset %d", k.Origin.Seq, twin, k.Offset)
 		}
 	}
-	records, behind := map[record.Origin]bool{k.Origin: true}, false
+	records := map[record.Origin]bool{k.Origin: true}
 	for _, other := range e.stored {
-		records[other.Origin], behind = true, behind || other.Behind
+		records[other.Origin] = true
 	}
 	switch {
-	case behind: // FAIL-27
-	case len(records) > e.attempts:
+	case len(records) > e.attempts+e.again:
 		return model.Violate("INV-15", "message %d was produced %d times and accepted as %d records", k.Message, e.attempts, len(records))
+	case e.again > 0: // it keeps the partition of its old copy
 	case !strays && !e.address.leadsTo(k.Key.Partition):
 		return model.Violate("INV-01", "message %d belongs to another partition, and took no detour (WAL-24)", k.Message)
 	case e.attempts == 1 && e.receipt != nil && e.receipt.sure && e.receipt.Incarnation != k.Incarnation:

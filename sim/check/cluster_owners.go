@@ -3,6 +3,7 @@ package check
 import (
 	"slices"
 
+	"narad/cluster/move"
 	"narad/engine"
 	"narad/engine/event"
 	"narad/env"
@@ -29,6 +30,7 @@ type tenure struct {
 	givenBackAt env.Instant // when a peer last gave a lease back
 	moving      bool        // it had a target
 	left        bool        // the metastore names a later owner
+	ownState    bool        // this owner has primed the consumer state
 	flipped     bool        // that owner has got everything
 }
 
@@ -98,6 +100,9 @@ func (c *Nodes) bequeath(old *partition, a metastore.Assignment, end int64) *par
 	if a.Copied {
 		c.Goal("a partition moved")
 	}
+	if old.flipped && old.model.Leases() > 0 {
+		c.Goal("S-44 leases")
+	}
 	return heir
 }
 
@@ -148,4 +153,22 @@ func (c *Nodes) seeOwner(n *Node, v engine.Event) {
 func (c *Nodes) owns(n *Node, p *partition) bool {
 	h := c.homes[incKey{p.key, p.topic.ID}]
 	return h.Volume == n.volume && h.Since == p.since
+}
+
+// reproduces checks that a node produces a stored message again only if the present owner may lack
+// it (FAIL-27, MOV-12).
+func (n *Node) reproduces(v move.Reproducing) {
+	n.Goal("an old copy was produced again")
+	for i, m := range v.Messages {
+		id, err := MessageID(m.Payload)
+		if err != nil || n.Messages.list[id].topic != v.Place.Topic {
+			continue // an observer judges it
+		}
+		e := &n.Messages.list[id]
+		e.again++
+		owned := n.cluster.shadow(incKey{v.Place.Key(), v.Place.Incarnation}).records
+		if o := v.Offsets[i]; o < int64(len(owned)) && owned[o].since <= v.Place.Epoch && owned[o].Message == id {
+			n.fail(model.Violate("INV-30", "offset %d of %v is produced again, and its owner has it", v.Offsets[i], v.Place.Key()))
+		}
+	}
 }

@@ -87,6 +87,10 @@ func (n *Node) primed(p *partition, v committer.Primed) {
 		return
 	}
 	p.slots.primed, p.slots.anchor, p.slots.window = true, v.Anchor, -1
+	if p.since > 0 && v.Anchor == 0 && !p.ownState {
+		n.Goal("S-14")
+	}
+	p.ownState = true
 	if v.Anchor == 1 {
 		n.Goal("S-13") // the newest slot was slot 1 at a prime
 	}

@@ -337,5 +337,5 @@ func partitionAt(dir string) (key engine.Key, ok bool) {
 	topic := path.Dir(dir)
 	key.Topic = path.Base(topic)
 	count, err := fmt.Sscanf(path.Base(dir), "p%05d", &key.Partition)
-	return key, path.Dir(topic) == topicsPath && err == nil && count == 1
+	return key, path.Dir(topic) == topicsPath && err == nil && count == 1 && path.Ext(dir) == ""
 }

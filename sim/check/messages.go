@@ -69,6 +69,7 @@ type message struct {
 	// in a cluster
 	stored  []*Copy
 	receipt *receipt
+	again   int // how often a node has produced it again from an old copy
 }
 
 // New makes a message of at least size bytes. It returns the number that identifies the message.

@@ -46,6 +46,7 @@ var features = []func(*fleet) part{
 	func(f *fleet) part { return part{traffic: f.nemesis} },
 	func(f *fleet) part { return part{traffic: f.operate} },
 	withChildren,
+	members,
 }
 
 // clusterTime bounds the simulated time of a world.

@@ -140,9 +140,7 @@ func (n *node) inBudget(topic string) (end func()) {
 }
 
 // isUnavailable reports whether a request certainly had no effect, and may be repeated (503).
-func isUnavailable(err error) bool {
-	return errors.Is(err, engine.ErrUnavailable) || errors.Is(err, engine.ErrFrozen) || errors.Is(err, engine.ErrElsewhere)
-}
+func isUnavailable(err error) bool { return errors.Is(err, engine.ErrUnavailable) }
 
 func isAway(err error) bool { return isUnavailable(err) || errors.Is(err, engine.ErrOwnerSilent) }
 

@@ -29,6 +29,9 @@ var clusterStrikes = []clusterStrike{
 	{"disk", (*fleet).failDisk},
 	{"wipe", (*fleet).wipeVolume},
 	{"rolling restart", (*fleet).rollingRestart},
+	{"join", (*fleet).grow},
+	{"decommission", (*fleet).decommission},
+	{"move", (*fleet).move},
 }
 
 // drawStrikes draws a few kinds of strikes. A world with all kinds would rarely repeat one.
@@ -36,7 +39,7 @@ func drawStrikes(w *sim.World) (names []string) {
 	for range 1 + w.Choose(5) {
 		names = append(names, pick(w, clusterStrikes...).name)
 	}
-	return append(names, "local")
+	return append(names, pick(w, "local", "local", "move"))
 }
 
 // nemesis strikes until the traffic ends. It prefers the leader.

@@ -54,6 +54,10 @@ func clustered(w *sim.World, p *plan) {
 	if w.Chance(1, 5) { // long enough for dead marks
 		p.Traffic, p.Cluster.Outage = 45*time.Second+p.Traffic, 50*time.Second
 		p.Wait, p.Pause = 10*time.Second, time.Second
+		if w.Chance(1, 5) { // and for promotions
+			p.Traffic, p.Cluster.Outage = 5*time.Minute, 4*time.Minute
+			p.Cluster.Strikes, p.Crashes = append(p.Cluster.Strikes, "move", "move", "move"), min(p.Crashes, 5)
+		}
 	}
 	if w.Chance(1, 3) {
 		p.Churn = p.Traffic / time.Duration(1+w.Choose(5))

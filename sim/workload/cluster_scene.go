@@ -25,6 +25,8 @@ var clusterScenes = []clusterScene{
 	{"older owner", (*fleet).olderOwner},
 	{"leaving consumers", (*fleet).leavingConsumers},
 	{"unsure producer", (*fleet).unsureProducer},
+	{"source away", (*fleet).sourceAway},
+	{"source away", (*fleet).sourceAway}, // twice: only some of them end in a promotion
 }
 
 // playScene plays a scene in half of the worlds, and reports whether it did. Its clients stay at

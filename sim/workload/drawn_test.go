@@ -36,7 +36,8 @@ func TestWhatIsDrawnIsListed(t *testing.T) {
 		}
 	}
 	p := plan{}
-	add("", p, "Habits", "Policy", "Latency", "Topics")
+	add("", p, "Habits", "Policy", "Latency", "Topics", "Cluster")
+	add("Cluster.", clusterPlan{})
 	add("Habits.", p.Habits)
 	add("Policy.", p.Policy, "ChangeGap")
 	add("Latency.", p.Latency, "Meta")

@@ -1,0 +1,168 @@
+package workload
+
+import (
+	"errors"
+	"slices"
+	"time"
+
+	"narad/cluster"
+	"narad/engine"
+	"narad/metastore"
+)
+
+// This file has the operator who adds and retires nodes, and moves partitions.
+
+// nodesMost bounds the machines of a world.
+const nodesMost = 6
+
+// grow adds a node. The planner gives it partitions.
+func (f *fleet) grow(*node, time.Duration) {
+	if len(f.nodes) < nodesMost {
+		f.join()
+	}
+}
+
+// decommission retires a node, if need be after a new one has joined. The operator may cancel that.
+func (f *fleet) decommission(n *node, d time.Duration) {
+	if len(f.present()) == 3 {
+		f.grow(n, d)
+	}
+	for !f.stopping && !f.allVote() {
+		f.e.Sleep(250 * time.Millisecond)
+	}
+	f.administer("decommission", func(at *node) error { return at.member.Decommission(n.name) })
+	if f.w.Chance(1, 4) {
+		f.during(f.w.Duration(0, 3*time.Second))
+		f.administer("cancel decommission", func(at *node) error { return at.member.CancelDecommission(n.name) })
+	}
+}
+
+// administer sends a request of the operator to any node. The cluster may refuse it.
+func (f *fleet) administer(what string, request func(at *node) error) {
+	var err error
+	at, asked := f.anyNode(), f.e.Now()
+	if at.call(what, changePatience, func(*engine.Engine) { err = request(at) }) != answered {
+		return
+	}
+	refusals := []error{
+		nil, metastore.ErrMemberNotFound, metastore.ErrNotFound, metastore.ErrAssignmentChanged,
+		metastore.ErrSourceSilent, metastore.ErrNoReceiver, engine.ErrTopicNotFound,
+	}
+	is := func(refusal error) bool { return errors.Is(err, refusal) }
+	if !errors.As(err, new(cluster.Refusal)) && !slices.ContainsFunc(refusals, is) {
+		f.changeFailed(at, err, asked)
+	}
+}
+
+// members switches each removed node off for good. So a node that is removed too early loses
+// messages. A drain waits for the end of each decommission.
+func members(f *fleet) (p part) {
+	p.Committed = func(before, after *metastore.State) {
+		for _, m := range after.Members() {
+			if was, _ := before.Member(m.ID); m.Removed && !was.Removed {
+				f.w.Go("operator", func() { f.switchOff(f.named(m.ID), m.Volume) })
+			}
+		}
+	}
+	p.pending = func() string {
+		for _, n := range f.present() {
+			if m, _ := f.quorum.State().Member(n.name); m.Draining || m.Filling || m.Removed {
+				return n.name + " is still joining or leaving"
+			}
+		}
+		return ""
+	}
+	return p
+}
+
+func (f *fleet) switchOff(n *node, volume string) {
+	defer f.check.Disturb(n.name)()
+	for slices.ContainsFunc(f.quorum.Servers(), func(s metastore.Server) bool { return s.Volume == volume }) {
+		f.e.Sleep(time.Second)
+	}
+	if f.quorum.Volume(n.m) == volume {
+		f.w.Logf("nemesis: %s was removed, and is switched off", n.name)
+		f.check.Goal("a node was decommissioned")
+		f.disturbAll()()
+		n.gone = true
+		n.m.PowerLoss()
+		n.check.Retire()
+	}
+}
+
+// beginMove gives a partition a target, as the planner does.
+func (f *fleet) beginMove(topic string, partition int32, to *node) {
+	f.administer("move", func(at *node) error {
+		return at.member.Store().Propose(func(s *metastore.State) (metastore.Change, error) {
+			t, _ := s.Topic(topic)
+			place := metastore.Place{Topic: topic, Incarnation: t.ID, Partition: partition}
+			a, _ := s.Assignment(place)
+			place.Epoch = a.Epoch
+			return metastore.SetTarget(place, to.name), nil
+		})
+	})
+}
+
+// intoTheMove waits for a part of the time that a small move takes.
+func (f *fleet) intoTheMove() {
+	f.e.Sleep(f.w.Duration(0, f.plan.Cluster.Lag+pick(f.w, 100*time.Millisecond, 600*time.Millisecond)))
+}
+
+// move moves a partition. Most moves are aborted, or meet a fault of their source or target.
+func (f *fleet) move(_ *node, d time.Duration) {
+	names := f.quorum.State().TopicNames()
+	if len(names) == 0 {
+		return
+	}
+	topic := pick(f.w, names...)
+	all := f.quorum.State().Assignments(topic)
+	partition := int32(f.w.Choose(len(all)))
+	from := f.named(all[partition].Owner)
+	to := f.other(from)
+	f.beginMove(topic, partition, to)
+	f.intoTheMove()
+	abort := func(*node, time.Duration) {
+		f.administer("abort move", func(at *node) error {
+			_, err := at.member.AbortMove(topic, partition, "")
+			return err
+		})
+	}
+	if f.w.Chance(3, 4) {
+		pick(f.w, abort, f.takeDown, f.takeDown, f.cutOff, f.cutOneWay, f.pauseNode, f.stallReplica, f.failDisk, f.wipeVolume)(pick(f.w, from, to), d)
+	}
+}
+
+// sourceAway takes the source of a move away until its copy is promoted. The source returns, or its
+// volume never does (S-44, FAIL-27, FAIL-28).
+func (f *fleet) sourceAway() {
+	from := f.ownerOf(0)
+	to := f.other(from)
+	f.awaitStored(time.Minute, f.send(from, 0, 5))
+	c := from.newConsumer(0)
+	held := c.receiveOnce(0)
+	f.beginMove(c.spec.Name, 0, to)
+	f.intoTheMove()
+	defer f.isolate(from)()
+	defer from.keepDown()()
+	f.send(from, 0, 3)
+	for _, h := range held {
+		c.ack(h)
+	}
+	if f.e.Sleep(200 * time.Millisecond); f.w.Chance(1, 2) {
+		from.m.PowerLoss()
+	}
+	// a target without a copy promotes nothing
+	for end := f.e.Now().Add(3 * time.Minute); f.ownerOf(0) == from && f.e.Now() < end; {
+		f.e.Sleep(5 * time.Second)
+	}
+	c.sweep(0)
+	f.send(to, 0, 2)
+	fate := "S-44 returned"
+	if f.w.Chance(1, 3) {
+		f.wipe(from)
+		fate = "S-44 lost"
+	}
+	if a := f.quorum.State().Assignments(c.spec.Name)[0]; a.Owner == to.name && a.Lineage == a.Epoch {
+		f.check.Goal(fate)
+	}
+}
