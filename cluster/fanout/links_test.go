@@ -1,6 +1,7 @@
 package fanout_test
 
 import (
+	"errors"
 	"slices"
 	"testing"
 	"time"
@@ -12,7 +13,9 @@ import (
 	"narad/engine"
 	"narad/engine/request"
 	"narad/env"
+	"narad/internal/cursorfile"
 	"narad/node"
+	"narad/vfs"
 )
 
 const anyPartition = engine.AnyPartition
@@ -155,4 +158,46 @@ func TestIdleParentCloses(t *testing.T) {
 			require.Equal(t, delay > 0, f.child().Lag == 5)
 		})
 	}
+}
+
+// The file still has the cursor of the first link when the second one begins.
+func TestSecondAttachIgnoresTheOldCursor(t *testing.T) {
+	tell(t, lone, func(f *family) {
+		f.createChild(3, 0)
+		first := f.produce(0, 5)
+		f.Sleep(2 * time.Second)
+		var old cursorfile.File
+		f.inParent(func(dir vfs.Dir) (err error) {
+			old, err = cursorfile.Read(dir)
+			return err
+		})
+		f.must(f.detach)
+		f.produce(0, 5)
+		f.Sleep(time.Second)
+		f.inParent(old.Write)
+		f.must(f.attach)
+		second := f.produce(0, 5)
+		f.awaitLevel()
+		f.requireChild(first, second)
+	})
+}
+
+// The log of an heir grows beyond the attach point before its first cursor runs.
+func TestHeirIsCopiedFromItsBeginning(t *testing.T) {
+	tell(t, three, func(f *family) {
+		f.produce(0, 5)
+		f.createChild(3, 0)
+		f.pause(true)
+		f.at = f.Owner("parent", 0)
+		f.at.Kill()
+		f.at.Machine.Wipe()
+		f.restart(f.at)
+		want := f.produce(0, 9)
+		f.Sleep(2 * time.Second)
+		f.inParent(func(dir vfs.Dir) error { return errors.Join(dir.Remove(cursorfile.Name), dir.Sync()) })
+		f.restart(f.at)
+		f.pause(false)
+		f.awaitLevel()
+		f.requireChild(want)
+	})
 }
