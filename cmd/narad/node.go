@@ -192,7 +192,8 @@ func (n *daemon) openBroker() (err error) {
 func (n *daemon) openServer() error {
 	o := n.serverOptions()
 	o.Children = n.broker.Fanout
-	o.Schemas = server.NewSchemas(n.meta, schema.NewChecker(schema.CheckerOptions{Observer: n.observer}))
+	checker := schema.NewChecker(schema.CheckerOptions{Observer: n.observer})
+	o.Schemas = server.NewSchemas(n.broker.Metastore(), checker) // a change waits for the peers
 	if n.users != nil {
 		o.Auth = server.NewAuth(n.users)
 	}
