@@ -133,7 +133,8 @@ func (d *Dispatcher) planRetry(q *sendQueue, now env.Instant, why error) {
 	if o := d.outages[q.dest.Address()]; o != nil && now < o.since.Add(RerouteAfter) {
 		q.retryAt = min(q.retryAt, o.since.Add(RerouteAfter))
 	}
-	if d.choose(q.dest) != q.dest && now < q.since.Add(2*ParkAfter) {
+	// A freeze usually ends within a moment, and a sibling needs no pause.
+	if (q.postponed || d.choose(q.dest) != q.dest) && now < q.since.Add(2*ParkAfter) {
 		q.retryAt = now.Add(commitRetryMin)
 		return
 	}

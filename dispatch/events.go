@@ -1,6 +1,7 @@
 package dispatch
 
 import (
+	"errors"
 	"time"
 
 	"narad/ident"
@@ -149,6 +150,9 @@ type (
 		Records     int64
 	}
 )
+
+// Postponed reports that nothing is wrong: the partition is moving.
+func (v DispatchFailed) Postponed() bool { return errors.Is(v.Err, ErrLater) }
 
 // IsEvent implements [Event].
 func (Dispatched) IsEvent() {}

@@ -73,3 +73,16 @@ func (x *inspector) parse(payload []byte) (record.Produce, error) {
 	}
 	return record.ParseProduce(payload)
 }
+
+// detourDirectory counts the notes of reroutes. They are empty files.
+func (x *inspector) detourDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
+	notes := int64(0)
+	for _, e := range entries {
+		if e.Dir || e.Size > 0 {
+			x.stray(d, x.child(n, e))
+		} else {
+			notes++
+		}
+	}
+	n.Kind, n.Summary = KindIngressDir, plural(notes, "note of a reroute", "notes of reroutes")
+}

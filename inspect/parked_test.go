@@ -23,6 +23,8 @@ func TestParkedLog(t *testing.T) {
 	r := parked.verify()
 	require.Zero(t, r.Totals.Damage, "%+v", r.Findings)
 	require.Equal(t, 1, findingsOf(r, "parked"))
+	noted := parked.with("ingress/detours/", nil).with("ingress/detours/orders.01.p00001.to00002", []byte{})
+	require.Len(t, noted.verify().Findings, len(r.Findings), "the note of a reroute is no stranger")
 	visit(r.Root, 0, func(n *Node, _ int) {
 		if n.file == dir {
 			require.Contains(t, n.Summary, "2 messages")

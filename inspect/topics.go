@@ -80,6 +80,10 @@ func (x *inspector) ingressParent(d vfs.Dir, n *Node, entries []vfs.Info) {
 			n.Summary = c.Summary
 			continue
 		}
+		if e.Dir && e.Name == detoursName {
+			x.sub(d, c, x.detourDirectory)
+			continue
+		}
 		if e.Dir && e.Name == parkedName {
 			x.sub(d, c, x.parkedDirectory)
 			continue

@@ -25,6 +25,7 @@ const (
 	topicsName      = "topics"
 	ingressName     = "ingress"
 	produceName     = "produce"
+	detoursName     = "detours"
 	parkedName      = "parked"
 	metastoreName   = "metastore"
 	lockName        = "lock"

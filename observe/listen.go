@@ -150,6 +150,9 @@ func (o *Observer) countRare(v engine.Event) {
 func (o *Observer) countTrouble(v engine.Event) {
 	switch v := v.(type) {
 	case engine.DispatchFailed:
+		if v.Postponed() {
+			break
+		}
 		o.node.fail(errDispatch)
 		if t := o.topics.topic(v.Key.Topic); t != nil {
 			t.dispatchs.Add(1)

@@ -154,6 +154,9 @@ func lineOf(v engine.Event) (level slog.Level, text string, attrs []any) {
 		}
 		return slog.LevelInfo, "data directory recovered", []any{"clean_stop", v.Clean}
 	case engine.DispatchFailed:
+		if v.Postponed() {
+			break
+		}
 		return slog.LevelWarn, "could not commit messages to their partition; they stay in the ingress log, and the node tries again",
 			partitionAttrs(v.Key, "messages", v.Records, "error", v.Err)
 	case engine.DispatchStalled:

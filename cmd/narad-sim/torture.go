@@ -44,6 +44,7 @@ func parseTorture(args []string) (f tortureFlags, err error) {
 	set.IntVar(&c.Nodes, "nodes", 1, "number of nodes: 1, or 3 to 9; in a cluster -kills counts all faults")
 	set.StringVar((*string)(&c.Plan), "plan", "storm", "faults of a cluster: storm, calm, rolling, outage or replace")
 	set.Int64Var(&c.Ballast, "ballast", 0, "bytes that the partitions of a cluster get first, for -plan replace")
+	set.BoolVar(&c.Prompt, "prompt", false, "ack each message at once; otherwise consumers also nack, forget and keep some")
 	set.BoolVar(&f.proxy, "proxy", false, "cut links by proxies, even if the machine allows network namespaces")
 	set.Usage = func() {
 		fmt.Fprintf(set.Output(), "usage: narad-sim torture [flags]\n\n")

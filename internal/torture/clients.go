@@ -99,7 +99,10 @@ func (r *run) noteStatus(l *life, what string, err error) {
 func (l *life) mayAnswer(what string, status int) bool {
 	switch status {
 	case 0:
-		return what != "produce" || l.ending.Load()
+		if what != "produce" || l.ending.Load() {
+			return true
+		}
+		return l.unanswered.Add(1) <= 2 // a request can meet the server's closing of an unused connection
 	case http.StatusServiceUnavailable:
 		return what == "settle" || l.ending.Load()
 	}
@@ -142,7 +145,7 @@ func (c *consumer) loop() {
 		}
 		ctx, cancel := context.Background(), context.CancelFunc(func() {})
 		// the client disconnects while it waits, or at the moment of delivery
-		if c.rng.IntN(30) == 0 && r.Plan != Calm {
+		if c.rng.IntN(30) == 0 && !r.Prompt {
 			ctx, cancel = context.WithTimeout(ctx, c.below(30*time.Millisecond))
 		}
 		d, got := c.consume(ctx, topicName(c.rng.IntN(r.Topics)), 500*time.Millisecond)
@@ -159,7 +162,7 @@ func (c *consumer) loop() {
 func (c *consumer) treat(d delivery) {
 	r := c.run
 	switch n := c.rng.IntN(100); {
-	case r.Plan == Calm:
+	case r.Prompt:
 		r.ackSurely(d)
 	case n < 8:
 		r.settle(d, nack)

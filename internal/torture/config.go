@@ -28,6 +28,9 @@ type Config struct {
 	Stops      bool
 	FaultyDisk bool // make the disk fail now and then; needs FUSE (package faultdisk)
 
+	// Prompt makes consumers ack each message at once. Otherwise they also nack, forget and keep some.
+	Prompt bool
+
 	// Nodes is 3 or more for a cluster. Pauses and FaultyDisk are for a lone node, and the next three
 	// fields are for a cluster.
 	Nodes   int
@@ -53,7 +56,7 @@ type Progress struct {
 
 func (c Config) withDefaults() Config {
 	if c.Plan = cmp.Or(c.Plan, Storm); c.Plan == Calm {
-		c.Visibility = max(c.Visibility, fleet.Patience) // no lease lapses
+		c.Prompt, c.Visibility = true, max(c.Visibility, fleet.Patience) // no lease lapses
 	}
 	c.Kills, c.Topics, c.Partitions = cmp.Or(c.Kills, 200), cmp.Or(c.Topics, 3), cmp.Or(c.Partitions, 6)
 	c.Producers, c.Consumers, c.Visibility = cmp.Or(c.Producers, 64), cmp.Or(c.Consumers, 64), cmp.Or(c.Visibility, 1500*time.Millisecond)

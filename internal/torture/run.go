@@ -18,10 +18,11 @@ import (
 
 // life is one server process as its clients see it.
 type life struct {
-	number  int
-	process *fleet.Process
-	client  *client.Client
-	ending  atomic.Bool // a node of a cluster is about to go, so its requests may fail
+	number     int
+	process    *fleet.Process
+	client     *client.Client
+	ending     atomic.Bool  // a node of a cluster is about to go, so its requests may fail
+	unanswered atomic.Int32 // produces before that
 }
 
 // run is the state of one call of Run. Clients append their observations under mu.

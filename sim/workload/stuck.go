@@ -9,8 +9,8 @@ import (
 )
 
 // stuck makes one partition after the other refuse everything, for longer than the engine waits
-// before it parks the messages of that partition. The other partitions must continue, with and
-// without restarts.
+// before it reroutes the messages. Sometimes all partitions of a topic refuse, so that messages are
+// parked. The other partitions must continue, with and without restarts.
 func stuck(w *sim.World, p *plan) {
 	p.Stuck = pick(w, 5*time.Second, 12*time.Second)
 	p.Traffic = max(p.Traffic, 20*time.Second)
@@ -43,6 +43,9 @@ func (n *node) stuckLoop() {
 		r.e.Sleep(r.pause(time.Second))
 		spec := r.plan.Topics[r.w.Choose(len(r.plan.Topics))]
 		dir := fmt.Sprintf("data/topics/%s/p%05d/", spec.Name, r.w.Choose(spec.Partitions))
+		if r.w.Choose(2) == 0 {
+			dir = fmt.Sprintf("data/topics/%s/p", spec.Name)
+		}
 		n.troubled, n.failing = true, true
 		n.m.SetFaults(refuses(dir, r.w.Choose(2) == 0))
 		for end := r.e.Now().Add(r.duration(3*time.Second, r.plan.Stuck)); r.e.Now() < end && !r.stopping; {
@@ -64,27 +67,46 @@ func (n *node) recovers() {
 	}
 }
 
-// stuckPartition: one partition refuses everything for a long time. Its messages must not hold up
-// others, also after a restart, and must arrive in order once the partition accepts them (WAL-19,
-// ORD-02).
-func stuckPartition(s *stage) {
-	r, n := s.run, s.node
+// breakFirst makes partition 0 refuse everything, after it has stored one message.
+func (s *stage) breakFirst() {
 	s.put(0) // this creates its log
 	s.ack(s.must("INV-02", 0))
+	s.run.e.Sleep(s.wait()) // the ack is durable
+	s.fails(refuses(s.dir(0)+"/", s.run.w.Choose(2) == 0))
+	s.node.failing = true
+}
+
+// reroutedPartition: one of two partitions refuses everything. Its messages must come from the other
+// one, and must not come again after a restart or the repair (WAL-21, Q-66).
+func reroutedPartition(s *stage) {
+	r, n := s.run, s.node
+	s.breakFirst()
+	s.put(0)
+	s.ack(s.must("INV-31", 1))
 	r.e.Sleep(s.wait()) // the ack is durable
-	s.fails(refuses(s.dir(0)+"/", r.w.Choose(2) == 0))
-	n.failing = true
+	s.leave()
+	s.put(0)
+	s.must("INV-31", 1)
+	n.m.ClearFaults()
+	n.failing = false
+	s.leave() // the checkpoint may be below the last message
+	if h, err := s.take(0, 2*time.Second); err == nil {
+		r.fail("INV-15", "%s: a rerouted message came again as offset %d of its own partition", n.name, h.handle.Offset)
+	}
+}
+
+// stuckPartition: the only partition refuses everything for a long time. Its messages must survive
+// restarts, and must arrive in order once the partition accepts them (WAL-19, ORD-02).
+func stuckPartition(s *stage) {
+	r, n := s.run, s.node
+	s.breakFirst()
 	for range 3 {
 		s.put(0)
 	}
 	r.e.Sleep(6 * time.Second)
 	for range 2 {
-		s.put(1)
-		s.ack(s.must("INV-31", 1))
-		r.e.Sleep(s.wait()) // the ack is durable
-		s.leave()
-		if h, err := s.take(1, 0); err == nil {
-			r.fail("REC-07", "%s: offset %d of a healthy partition came again after its ack was durable, while another partition takes nothing", n.name, h.handle.Offset)
+		if s.leave() {
+			n.check.Goal("a graceful stop with a parked log")
 		}
 		s.put(0)
 	}
@@ -100,21 +122,20 @@ func stuckPartition(s *stage) {
 }
 
 // leave ends the life of the node in a drawn way, or lets it continue, and starts the next life.
-func (s *stage) leave() {
+func (s *stage) leave() (graceful bool) {
 	n := s.node
 	switch s.run.w.Choose(4) {
 	case 0:
-		return
+		return false
 	case 1:
 		n.m.CrashProcess()
 	case 2:
 		n.m.PowerLoss()
 	case 3:
-		if n.stopGracefully() {
-			n.check.Goal("a graceful stop with a parked log")
-		} else {
+		if graceful = n.stopGracefully(); !graceful {
 			n.m.CrashProcess()
 		}
 	}
 	s.boot()
+	return graceful
 }
