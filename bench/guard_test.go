@@ -9,6 +9,7 @@ import (
 
 	"narad/committer"
 	"narad/engine"
+	"narad/engine/event"
 	"narad/env"
 	"narad/sim"
 	"narad/wal"
@@ -25,12 +26,12 @@ type ledger struct {
 
 func (l *ledger) listen(v engine.Event) {
 	switch v := v.(type) {
-	case engine.WAL:
+	case event.WAL:
 		if b, ok := v.Event.(wal.BatchSynced); ok {
 			l.batches++
 			l.records += b.Records
 		}
-	case engine.Consumer:
+	case event.Consumer:
 		if _, ok := v.Event.(committer.WrittenOut); ok {
 			l.writeouts++
 		}

@@ -15,6 +15,7 @@ import (
 	"narad/bench/tap"
 	"narad/committer"
 	"narad/engine"
+	"narad/engine/event"
 	"narad/env"
 	"narad/vfs"
 )
@@ -238,7 +239,7 @@ func (o Options) powerCut(d time.Duration) (r Returned, err error) {
 
 // persistTime returns the duration of a tick or of a sync of consumer state, 0 for other events.
 func persistTime(v engine.Event) time.Duration {
-	if c, ok := v.(engine.Consumer); ok {
+	if c, ok := v.(event.Consumer); ok {
 		switch c := c.Event.(type) {
 		case committer.TickDone:
 			return c.Took

@@ -108,7 +108,7 @@ func TestLostAnswerOfACommit(t *testing.T) {
 		s.sender.Produce("t", 0, "b")
 		s.awaitStored(0, 2)
 		s.Sleep(20 * time.Second)
-		require.NotEmpty(t, clustertest.EventsOf[engine.Parked](s.sender))
+		require.NotEmpty(t, clustertest.EventsOf[dispatch.Parked](s.sender))
 		s.owner.Kill()
 		s.sender.Kill()
 		s.World.Net().Heal()
@@ -155,7 +155,7 @@ func TestCommitsFitIntoFrames(t *testing.T) {
 		}
 		require.NoError(t, s.sender.Try(func(n *node.Node) error { return n.ProduceBatch("t", batch) }))
 		s.awaitNoBacklog()
-		require.Empty(t, clustertest.EventsOf[engine.DispatchFailed](s.sender))
+		require.Empty(t, clustertest.EventsOf[dispatch.DispatchFailed](s.sender))
 	})
 }
 
@@ -170,7 +170,7 @@ func TestOwnerSaysWhoWaits(t *testing.T) {
 				s.Sleep(10 * time.Millisecond)
 			}
 			s.Sleep(time.Second)
-			return len(clustertest.EventsOf[engine.Stored](s.sender))
+			return len(clustertest.EventsOf[dispatch.Stored](s.sender))
 		}
 		for range messages {
 			s.Others(s.owner, s.sender)[0].Go(func(n *node.Node) {
@@ -241,9 +241,9 @@ func TestDiscardNeedsTheLeader(t *testing.T) {
 		s.Await("the deletion", time.Minute, func() bool { return s.sender.Node.State().Topics() == 0 })
 		s.World.Net().Isolate(s.sender.ID)
 		s.Sleep(time.Minute)
-		require.Empty(t, clustertest.EventsOf[engine.RecordDiscarded](s.sender))
+		require.Empty(t, clustertest.EventsOf[dispatch.RecordDiscarded](s.sender))
 		s.World.Net().Heal()
 		s.awaitNoBacklog()
-		require.Len(t, clustertest.EventsOf[engine.RecordDiscarded](s.sender), 1)
+		require.Len(t, clustertest.EventsOf[dispatch.RecordDiscarded](s.sender), 1)
 	})
 }

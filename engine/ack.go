@@ -63,11 +63,11 @@ func (p *partition) ack(h inflight.Handle) error {
 func (p *partition) emitAck(ok bool, h inflight.Handle, now env.Instant) {
 	switch e := p.topic.engine; {
 	case !ok:
-		e.emit(HandleRefused{p.key, h, now})
+		e.emit(event.HandleRefused{Key: p.key, Handle: h, At: now})
 	case e.opts.Tally != nil:
 		e.opts.Tally.Acked(p.key, now)
 	default:
-		e.emit(Acked{p.key, h.Offset, h.Nonce, p.queue.table.Committed(), now})
+		e.emit(event.Acked{Key: p.key, Offset: h.Offset, Nonce: h.Nonce, Committed: p.queue.table.Committed(), At: now})
 	}
 }
 
@@ -79,9 +79,9 @@ func (p *partition) extend(h inflight.Handle) error {
 		case !e.listening():
 		case ok:
 			lease := inflight.Lease{Offset: h.Offset, Nonce: h.Nonce, Expiry: expiry}
-			e.emit(LeaseExtended{p.key, lease, now})
+			e.emit(event.LeaseExtended{Key: p.key, Lease: lease, At: now})
 		default:
-			e.emit(HandleRefused{p.key, h, now})
+			e.emit(event.HandleRefused{Key: p.key, Handle: h, At: now})
 		}
 		return ok, effect
 	})
@@ -96,9 +96,9 @@ func (p *partition) nack(h inflight.Handle) error {
 		switch {
 		case !e.listening():
 		case ok:
-			e.emit(LeaseEnded{p.key, h.Offset, h.Nonce, CauseNack, now})
+			e.emit(event.LeaseEnded{Key: p.key, Offset: h.Offset, Nonce: h.Nonce, Cause: event.CauseNack, At: now})
 		default:
-			e.emit(HandleRefused{p.key, h, now})
+			e.emit(event.HandleRefused{Key: p.key, Handle: h, At: now})
 		}
 		return ok, effect
 	})

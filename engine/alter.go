@@ -1,6 +1,10 @@
 package engine
 
-import "fmt"
+import (
+	"fmt"
+
+	"narad/engine/event"
+)
 
 // AlterTopic changes the settings of a topic, all of the patch or nothing, and returns the new
 // settings. They are durable when it returns nil. After an error other than ErrInvalid and
@@ -56,7 +60,7 @@ func (e *Engine) makeGrown(t *topic, after Topic) error {
 
 // alter puts settings of the metastore into effect.
 func (e *Engine) alter(t *topic, now Topic) {
-	e.emit(TopicAltered{now})
+	e.emit(event.TopicAltered{Topic: now})
 	t.become(now)
 	t.applyLimits()
 	t.notify()
@@ -70,7 +74,7 @@ func (t *topic) applyLimits() {
 		p.queue.mu.Lock()
 		if p.queue.table != nil && p.queue.holder == p {
 			p.queue.table.SetLimits(limits)
-			t.engine.emit(LimitsSet{p.key, limits.MaxInFlight, limits.MaxAckedAhead})
+			t.engine.emit(event.LimitsSet{Key: p.key, MaxInFlight: limits.MaxInFlight, MaxAckedAhead: limits.MaxAckedAhead})
 		}
 		p.queue.mu.Unlock()
 	}

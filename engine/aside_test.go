@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/engine/datadir"
+	"narad/engine/event"
 	"narad/env"
 	"narad/sim"
 	"narad/vfs"
@@ -27,7 +28,7 @@ func copyDir(t *testing.T, from, to string) {
 // heard opens a real data directory and collects what is told.
 func heard(t *testing.T, dir string, events *[]Event) *Engine {
 	e, err := Open(dir, Options{Listener: func(v Event) {
-		if k, ok := v.(DirectoryKept); ok {
+		if k, ok := v.(event.DirectoryKept); ok {
 			*events = append(*events, k)
 		}
 	}})
@@ -79,7 +80,7 @@ func TestOlderMetastoreKeepsTopics(t *testing.T) {
 				require.NoError(t, e.Close())
 			}
 			require.Len(t, told, 2)
-			require.Equal(t, "topics/orders.kept-"+string(info.ID), told[1].(DirectoryKept).Path)
+			require.Equal(t, "topics/orders.kept-"+string(info.ID), told[1].(event.DirectoryKept).Path)
 
 			os.Remove(filepath.Join(dir, "clean"))
 			copyDir(t, newer, meta)
@@ -208,7 +209,7 @@ func fixedStory(t *testing.T, mount bool, change func(e *Engine) error, n int) (
 		l.produce("t", "new")
 		all := l.all("t")
 		require.Equal(t, "new", all[len(all)-1])
-		require.Zero(t, count[DirectoryKept](l))
+		require.Zero(t, count[event.DirectoryKept](l))
 		l.sleep(2 * time.Second)
 		require.Equal(t, []string{"t"}, l.directories())
 	})
@@ -298,7 +299,7 @@ func TestDeleteAfterAnIncompletePurge(t *testing.T) {
 			l.m.CrashProcess()
 			l.mustBoot()
 			l.sleep(time.Second)
-			require.Zero(t, count[DirectoryKept](l), "open %d failed", first+1)
+			require.Zero(t, count[event.DirectoryKept](l), "open %d failed", first+1)
 		})
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 
+	"narad/engine/event"
 	"narad/segment"
 )
 
@@ -55,7 +56,7 @@ func (e *Engine) ConsumeBatch(r *ConsumeRequest, count int) ([]*Delivery, error)
 		case err != nil:
 			return nil, err
 		case r.Cancelled():
-			b.cut(0, CauseCancel)
+			b.cut(0, event.CauseCancel)
 			return nil, ErrCancelled
 		}
 		if b.answer(r.Fit); len(b.items) > 0 {
@@ -104,7 +105,7 @@ func (b *batch) scan(pinned int32) error {
 // drain takes the messages of one partition until it has no more or the batch is full.
 func (b *batch) drain(p *partition, log *segment.Log, clock *scanClock) error {
 	for last := b.lastOf(p.index); !b.full(); {
-		d, err := p.take(log, clock, HandoutScan)
+		d, err := p.take(log, clock, event.HandoutScan)
 		if errors.Is(err, ErrEmpty) {
 			return nil
 		}
@@ -113,7 +114,7 @@ func (b *batch) drain(p *partition, log *segment.Log, clock *scanClock) error {
 		}
 		// a lower offset became available during the read: leave it to the next request (CON-49)
 		if d.Offset < last {
-			b.topic.release(d, CauseCut)
+			b.topic.release(d, event.CauseCut)
 			return nil
 		}
 		last = d.Offset
@@ -139,7 +140,7 @@ func (b *batch) answer(fit func(*Delivery) bool) {
 	b.dropLapsed()
 	for i, d := range b.items {
 		if fit != nil && !fit(d) && i > 0 {
-			b.cut(i, CauseCut)
+			b.cut(i, event.CauseCut)
 			break
 		}
 	}
@@ -172,7 +173,7 @@ func (p *partition) appendLive(dst, ds []*Delivery) []*Delivery {
 }
 
 // cut releases the messages from the i-th on.
-func (b *batch) cut(i int, cause Cause) {
+func (b *batch) cut(i int, cause event.Cause) {
 	for _, d := range b.items[i:] {
 		b.topic.release(d, cause)
 	}

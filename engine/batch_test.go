@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/dispatch"
 	"narad/engine/event"
 	"narad/engine/request"
 	"narad/inflight"
@@ -163,14 +164,14 @@ func TestBatchIsCut(t *testing.T) {
 		rest, err := l.batch(&ConsumeRequest{}, 5)
 		require.NoError(t, err)
 		require.Equal(t, []int64{3, 4, 5}, offsets(rest), "at once, not after a visibility timeout")
-		require.Equal(t, 2, l.ended(CauseCut))
+		require.Equal(t, 2, l.ended(event.CauseCut))
 	})
 }
 
 // ended counts the leases that ended for a cause.
-func (l *lab) ended(cause Cause) (n int) {
+func (l *lab) ended(cause event.Cause) (n int) {
 	for _, v := range l.events {
-		if e, ok := v.(LeaseEnded); ok && e.Cause == cause {
+		if e, ok := v.(event.LeaseEnded); ok && e.Cause == cause {
 			n++
 		}
 	}
@@ -294,7 +295,7 @@ func TestRefusedPartitionStopsNobody(t *testing.T) {
 					_, err = e.Replay("t", 1, 0)
 					require.ErrorIs(t, err, ErrRefused)
 				}
-				require.Equal(t, 1, count[PartitionRefused](l))
+				require.Equal(t, 1, count[event.PartitionRefused](l))
 				stats, err := e.Stats("t")
 				require.NoError(t, err)
 				require.ErrorIs(t, stats[1].Refused, broken)
@@ -315,7 +316,7 @@ func TestRefusedPartitionStopsNobody(t *testing.T) {
 				d, err = e.Consume(&ConsumeRequest{Topic: "t", Partition: AnyPartition, Wait: 5 * time.Second})
 				require.NoError(t, err)
 				require.EqualValues(t, 1, d.Partition, "who waits sees that it is mended")
-				require.Equal(t, 1, count[PartitionServed](l))
+				require.Equal(t, 1, count[event.PartitionServed](l))
 			})
 		})
 	}
@@ -388,8 +389,8 @@ func TestReplay(t *testing.T) {
 			require.EqualValues(t, 0, s[0].Committed)
 			require.Zero(t, s[0].Leases)
 		})
-		require.Equal(t, 1, count[Delivered](l))
-		require.Equal(t, 2, count[Replayed](l))
+		require.Equal(t, 1, count[event.Delivered](l))
+		require.Equal(t, 2, count[event.Replayed](l))
 	})
 }
 
@@ -403,7 +404,7 @@ func TestReplayTouchesNoShard(t *testing.T) {
 			_, err := e.Replay("t", 0, 0)
 			require.NoError(t, err)
 		})
-		require.Zero(t, count[LeaseTableOpened](l))
+		require.Zero(t, count[event.LeaseTableOpened](l))
 	})
 }
 
@@ -456,11 +457,11 @@ func TestProduceBatch(t *testing.T) {
 			refused(ErrInvalid, 1, ok, Message{Topic: "u", Payload: []byte("x")})
 			require.ErrorIs(t, e.ProduceBatch("u", []Message{ok}), ErrTopicNotFound)
 		})
-		require.Zero(t, count[Accepted](l), "nothing was stored")
+		require.Zero(t, count[event.Accepted](l), "nothing was stored")
 		l.into(AnyPartition, texts(50)...)
 		var seqs []uint64
 		for _, v := range l.events {
-			if a, ok := v.(Accepted); ok {
+			if a, ok := v.(event.Accepted); ok {
 				seqs = append(seqs, a.Seq)
 			}
 		}
@@ -468,6 +469,6 @@ func TestProduceBatch(t *testing.T) {
 		for i, seq := range seqs {
 			require.Equal(t, seqs[0]+uint64(i), seq)
 		}
-		require.Equal(t, 50, count[Dispatched](l))
+		require.Equal(t, 50, count[dispatch.Dispatched](l))
 	})
 }

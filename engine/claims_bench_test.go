@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/engine/event"
 	"narad/env"
 	"narad/sim/disk"
 	"narad/waitqueue"
@@ -105,7 +106,7 @@ func BenchmarkPERF03(b *testing.B) {
 				all := t.partitions()
 				start := t.start.Add(1)
 				for i := range uint32(partitions) {
-					if _, err := all[(start+i)%uint32(partitions)].take(nil, new(scanClock), HandoutScan); err == nil {
+					if _, err := all[(start+i)%uint32(partitions)].take(nil, new(scanClock), event.HandoutScan); err == nil {
 						b.Fatal("a message")
 					}
 				}
@@ -113,7 +114,7 @@ func BenchmarkPERF03(b *testing.B) {
 		})
 		b.Run(fmt.Sprintf("%d-many", partitions), func(b *testing.B) {
 			for b.Loop() {
-				if _, err := t.try(AnyPartition, HandoutScan); err == nil {
+				if _, err := t.try(AnyPartition, event.HandoutScan); err == nil {
 					b.Fatal("a message")
 				}
 			}

@@ -3,6 +3,7 @@ package engine
 import (
 	"errors"
 
+	"narad/engine/event"
 	"narad/env"
 )
 
@@ -21,7 +22,7 @@ func (e *Engine) Consume(r *ConsumeRequest) (*Delivery, error) {
 		if err != nil {
 			return nil, err
 		}
-		d, err := t.try(r.Partition, HandoutScan)
+		d, err := t.try(r.Partition, event.HandoutScan)
 		if waits(r, err) {
 			d, err = t.park(r, deadline)
 		}
@@ -31,7 +32,7 @@ func (e *Engine) Consume(r *ConsumeRequest) (*Delivery, error) {
 		case err != nil:
 			return nil, err
 		case r.Cancelled():
-			t.release(d, CauseCancel)
+			t.release(d, event.CauseCancel)
 			return nil, ErrCancelled
 		}
 		t.answered(d)
@@ -73,7 +74,7 @@ func (t *topic) answered(ds ...*Delivery) {
 		}
 	case e.listening():
 		for _, d := range ds {
-			e.emit(Delivered{Key{Topic: d.Topic, Partition: d.Partition}, d.Offset, d.Handle.Nonce, d.Size(), e.env.Now()})
+			e.emit(event.Delivered{Key: Key{Topic: d.Topic, Partition: d.Partition}, Offset: d.Offset, Nonce: d.Handle.Nonce, Bytes: d.Size(), At: e.env.Now()})
 		}
 	}
 }
@@ -92,6 +93,6 @@ func runOf(ds []*Delivery) int {
 func (t *topic) isLive(d *Delivery) bool { return t.partitions()[d.Partition].stillLeased(d.Lease()) }
 
 // release releases the lease of a message that no consumer will receive.
-func (t *topic) release(d *Delivery, cause Cause) {
+func (t *topic) release(d *Delivery, cause event.Cause) {
 	t.partitions()[d.Partition].release(d.Lease(), cause)
 }

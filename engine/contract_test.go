@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/engine/event"
 	"narad/env"
 	"narad/segment"
 	"narad/sim"
@@ -447,7 +448,7 @@ func TestBusyTopicsDoNotPump(t *testing.T) {
 		l.produce("t", "quiet")
 		_, err := answer()
 		require.NoError(t, err)
-		require.Positive(t, count[PumpPass](l), "a quiet one does")
+		require.Positive(t, count[event.PumpPass](l), "a quiet one does")
 		l.events = nil
 		for i := range n {
 			l.produce("t", fmt.Sprint(i))
@@ -457,8 +458,8 @@ func TestBusyTopicsDoNotPump(t *testing.T) {
 			l.produce("t", fmt.Sprint(n+i))
 			require.NoError(t, l.ack(l.mustConsume("t")))
 		}
-		require.Zero(t, count[PumpPass](l))
-		require.Zero(t, count[WaiterJoined](l))
+		require.Zero(t, count[event.PumpPass](l))
+		require.Zero(t, count[event.WaiterJoined](l))
 	})
 }
 
@@ -488,7 +489,7 @@ func TestPumpCannotRead(t *testing.T) {
 		require.NoError(t, l.ack(before)) // frees the cap: the pump takes the next one
 		_, err := answer()
 		require.ErrorIs(t, err, syscall.EIO)
-		require.Equal(t, 1, count[LeaseEnded](l))
+		require.Equal(t, 1, count[event.LeaseEnded](l))
 		l.produce("u", "other")
 		served()
 		require.Equal(t, "other", string(other.Payload))
@@ -504,7 +505,7 @@ func TestSkipsAreCountedAgain(t *testing.T) {
 	for range 2 {
 		var skipped []int64
 		e, err := Open(dir, Options{Listener: func(v Event) {
-			if s, ok := v.(CorruptSkipped); ok {
+			if s, ok := v.(event.CorruptSkipped); ok {
 				skipped = append(skipped, s.Offset)
 			}
 		}})

@@ -5,6 +5,9 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"narad/dispatch"
+	"narad/engine/event"
 )
 
 // OBS-10: lag can be seen without a consumer, and without opening anything.
@@ -87,15 +90,15 @@ func TestCoarseEvents(t *testing.T) {
 			mu <- struct{}{}
 			defer func() { <-mu }()
 			switch v := v.(type) {
-			case Stored:
+			case dispatch.Stored:
 				all["stored"] += v.Records
 				all["stored bytes"] += int(v.Bytes)
-			case Delivered:
+			case event.Delivered:
 				all["delivered"]++
 				all["delivered bytes"] += v.Bytes
-			case Acked:
+			case event.Acked:
 				all["settled"]++
-			case Accepted, Dispatched, Leased, ConsumerSnapshot, WaiterJoined, WaiterServed, WaiterLeft, PumpPass, PumpPutBack, Replayed:
+			case event.Accepted, dispatch.Dispatched, event.Leased, event.ConsumerSnapshot, event.WaiterJoined, event.WaiterServed, event.WaiterLeft, event.PumpPass, event.PumpPutBack, event.Replayed:
 				all["detail"]++
 			}
 		}})

@@ -22,7 +22,7 @@ func only(partition string) func(path string) bool {
 // dispatchedTo returns the sequence numbers that were committed to a partition, in order.
 func (l *lab) dispatchedTo(partition int32) (seqs []uint64) {
 	for _, v := range l.events {
-		if d, ok := v.(Dispatched); ok && d.Key.Partition == partition {
+		if d, ok := v.(dispatch.Dispatched); ok && d.Key.Partition == partition {
 			seqs = append(seqs, d.Seq)
 		}
 	}
@@ -68,7 +68,7 @@ func TestHungDestination(t *testing.T) {
 		l.m.ArmFault(sim.Stall, sim.OpSync, "data/topics/t/p00000/00000000000000000000.log", 1)
 		l.sendTo(0, 10)
 		l.sleep(2 * time.Second)
-		require.Equal(t, 1, count[DestinationHung](l))
+		require.Equal(t, 1, count[dispatch.DestinationHung](l))
 		require.Len(t, l.dispatchedTo(0), 1)
 		l.sendTo(0, 5)
 		start := l.w.Now()
@@ -95,19 +95,19 @@ func TestFailingDestination(t *testing.T) {
 		l.sleep(parkAfter - 100*time.Millisecond)
 		require.Empty(t, l.dispatchedTo(0))
 		require.Len(t, l.dispatchedTo(1), 20)
-		failures := count[DispatchFailed](l)
+		failures := count[dispatch.DispatchFailed](l)
 		require.Greater(t, failures, 5)
 		require.Less(t, failures, 10, "it backs off to one attempt a second")
 		stored, _ := l.engine.wal.Checkpoint()
 		require.EqualValues(t, 1, stored)
-		require.Positive(t, count[DestinationBehind](l))
+		require.Positive(t, count[dispatch.DestinationBehind](l))
 		l.m.ClearFaults()
 		l.sleep(2 * time.Second)
 		require.Len(t, l.dispatchedTo(0), 20)
 		ascending(t, l.dispatchedTo(0))
 		stored, _ = l.engine.wal.Checkpoint()
 		require.EqualValues(t, 41, stored)
-		require.Positive(t, count[DestinationCaughtUp](l))
+		require.Positive(t, count[dispatch.DestinationCaughtUp](l))
 	})
 }
 
@@ -148,7 +148,7 @@ func TestFullLaneKeepsOrder(t *testing.T) {
 			require.Len(t, l.dispatchedTo(p), 120)
 			ascending(t, l.dispatchedTo(p))
 		}
-		require.Positive(t, count[DestinationBehind](l), "no queue was ever full: the test proves nothing")
+		require.Positive(t, count[dispatch.DestinationBehind](l), "no queue was ever full: the test proves nothing")
 	})
 }
 
@@ -177,7 +177,7 @@ func testHeldRecord(t *testing.T, parked bool) {
 		l.sendTo(0, 50)
 		l.sleep(3 * time.Second)
 		require.Len(t, l.dispatchedTo(0), 50)
-		require.Equal(t, 3, count[RecordHeld](l), "once each, however often they are tried again")
+		require.Equal(t, 3, count[dispatch.RecordHeld](l), "once each, however often they are tried again")
 		stored, _ := l.engine.wal.Checkpoint()
 		require.EqualValues(t, 1, stored)
 		if parked {

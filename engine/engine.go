@@ -11,6 +11,7 @@ import (
 	"narad/dispatch"
 	"narad/engine/datadir"
 	"narad/engine/diskspace"
+	"narad/engine/event"
 	"narad/engine/gate"
 	"narad/engine/openfiles"
 	"narad/engine/retention"
@@ -115,7 +116,7 @@ func (e *Engine) recover() (err error) {
 	if err != nil {
 		return err
 	}
-	mark, err := cleanmark.Read(e.root, func(err error) { e.emit(CleanMarkIgnored{Err: err}) })
+	mark, err := cleanmark.Read(e.root, func(err error) { e.emit(event.CleanMarkIgnored{Err: err}) })
 	if err != nil {
 		return err
 	}
@@ -152,7 +153,7 @@ func (e *Engine) recover() (err error) {
 		}
 	}
 	e.sweeper, e.closer = e.env.NewLoop(), e.env.NewLoop()
-	e.emit(Opened{Clean: mark != nil, New: fresh}) // before the first event of a task
+	e.emit(event.Opened{Clean: mark != nil, New: fresh}) // before the first event of a task
 	e.follower.begin()
 	e.dispatcher.Start(e.wal)
 	e.pump.Start()
@@ -178,7 +179,7 @@ func (e *Engine) openWAL(mark *cleanmark.Mark) error {
 		o.End = mark.WALNext
 	}
 	if e.opts.Listener != nil {
-		o.Event = func(v wal.Event) { e.opts.Listener(WAL{v}) }
+		o.Event = func(v wal.Event) { e.opts.Listener(event.WAL{Event: v}) }
 	}
 	e.wal, err = wal.Open(e.env, dir, o)
 	return err
@@ -207,7 +208,7 @@ func (e *Engine) committerOptions() committer.Options {
 				s.Retired = e.isRetired(s.Key.Topic)
 				v = s
 			}
-			e.opts.Listener(Consumer{v})
+			e.opts.Listener(event.Consumer{Event: v})
 		}
 	}
 	return o

@@ -14,6 +14,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/dispatch"
+	"narad/engine/event"
 	"narad/engine/gate"
 	"narad/env"
 	"narad/inflight"
@@ -53,7 +55,7 @@ func TestGracefulRestart(t *testing.T) {
 		l.close()
 		l.m.PowerLoss() // a graceful stop leaves nothing to lose
 		l.mustBoot()
-		require.Contains(t, l.events, Event(Opened{Clean: true}))
+		require.Contains(t, l.events, Event(event.Opened{Clean: true}))
 		again := l.mustConsume("t")
 		require.Equal(t, b.Offset, again.Offset)
 		require.ErrorIs(t, l.ack(b), ErrLeaseGone, "INF-24, FAIL-37: a handle from before the restart is void")
@@ -74,7 +76,7 @@ func TestProcessCrash(t *testing.T) {
 		l.sleep(300 * time.Millisecond) // two ticks and the prime
 		l.m.CrashProcess()
 		l.mustBoot()
-		require.Contains(t, l.events, Event(Opened{Clean: false}))
+		require.Contains(t, l.events, Event(event.Opened{Clean: false}))
 		again := l.mustConsume("t") // at once, although b's lease would have lived
 		require.Equal(t, b.Offset, again.Offset)
 	})
@@ -218,7 +220,7 @@ func TestPartitionLogFails(t *testing.T) {
 		l.m.SetFaults(sim.FaultPlan{SyncLost: 1_000_000, Only: named(".log")})
 		l.produce("t", "a")
 		l.sleep(time.Second)
-		require.Greater(t, count[DispatchFailed](l), 1)
+		require.Greater(t, count[dispatch.DispatchFailed](l), 1)
 		_, err := l.consume("t", 0)
 		require.Error(t, err, "nothing is visible that is not durable")
 		l.m.SetFaults(sim.FaultPlan{})
@@ -401,7 +403,7 @@ func TestCorruptRecordIsSkipped(t *testing.T) {
 	dir := rottenMiddle(t, TopicSpec{Name: "t", Partitions: 1})
 	var skipped []int64
 	e, err := Open(dir, Options{Listener: func(v Event) {
-		if s, ok := v.(CorruptSkipped); ok {
+		if s, ok := v.(event.CorruptSkipped); ok {
 			skipped = append(skipped, s.Offset)
 		}
 	}})
@@ -459,9 +461,9 @@ func TestConsumerStateBeyondTheLog(t *testing.T) {
 	// an operator accepts the loss
 	require.NoError(t, os.Remove(filepath.Join(dir, cleanmark.Name)))
 
-	var clamped []FrontierClamped
+	var clamped []event.FrontierClamped
 	e, err = Open(dir, Options{Listener: func(v Event) {
-		if c, ok := v.(FrontierClamped); ok {
+		if c, ok := v.(event.FrontierClamped); ok {
 			clamped = append(clamped, c)
 		}
 	}})
@@ -477,7 +479,7 @@ func TestConsumerStateBeyondTheLog(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, fmt.Sprint("new ", i), string(d.Payload))
 	}
-	require.Equal(t, []FrontierClamped{{Key{Topic: "t", Partition: 0}, 4, 0}}, clamped)
+	require.Equal(t, []event.FrontierClamped{{Key: Key{Topic: "t", Partition: 0}, Frontier: 4, HW: 0}}, clamped)
 	require.NoError(t, e.Close())
 }
 

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"narad/engine"
+	"narad/engine/event"
 )
 
 // A batch is all or nothing when it is checked, and durable as a whole when it is answered.
@@ -142,8 +143,8 @@ func ExampleEngine_AlterTopic() {
 // here.
 func ExampleOptions_listener() {
 	accepted := 0
-	e, done := openExample(engine.Options{Listener: func(event engine.Event) {
-		if _, ok := event.(engine.Accepted); ok {
+	e, done := openExample(engine.Options{Listener: func(v engine.Event) {
+		if _, ok := v.(event.Accepted); ok {
 			accepted++
 		}
 	}})

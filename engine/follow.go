@@ -44,7 +44,7 @@ func (e *Engine) mend() env.Instant {
 	next := env.Forever
 	if len(e.pending) > 0 {
 		if err := e.resolve(); err != nil {
-			e.emit(ChangePending{err})
+			e.emit(event.ChangePending{Err: err})
 			next = e.env.Now().Add(topicdir.Retry)
 		}
 	}
@@ -54,7 +54,7 @@ func (e *Engine) mend() env.Instant {
 		} else if t.placed.Load() {
 			continue
 		} else if err := e.place(t); err != nil {
-			e.emit(TidyFailed{t.info.Name, err})
+			e.emit(event.TidyFailed{Name: t.info.Name, Err: err})
 			next = min(next, e.env.Now().Add(topicdir.Retry))
 		}
 	}
@@ -69,12 +69,12 @@ func (e *Engine) follow(state *metastore.State, name string) error {
 	switch {
 	case err != nil && !found:
 	case err != nil:
-		e.adoptTopic(now, TopicCreated{now})
+		e.adoptTopic(now, event.TopicCreated{Topic: now})
 	case !found:
-		e.emit(TopicDeleted{name, t.info.ID})
+		e.emit(event.TopicDeleted{Name: name, Incarnation: t.info.ID})
 		failed = e.retire(t, nil)
 	case now.ID != t.info.ID:
-		e.emit(TopicPurged{t.info.ID, now})
+		e.emit(event.TopicPurged{Old: t.info.ID, Topic: now})
 		failed = e.retire(t, newTopic(e, now, false))
 	case now != *t.settings.Load():
 		if err := e.makeGrown(t, now); err != nil {
@@ -83,7 +83,7 @@ func (e *Engine) follow(state *metastore.State, name string) error {
 		e.alter(t, now)
 	}
 	if failed != nil { // the incarnation is gone nevertheless
-		e.emit(RetireFailed{name, t.info.ID, failed})
+		e.emit(event.RetireFailed{Name: name, Incarnation: t.info.ID, Err: failed})
 	}
 	return nil
 }

@@ -6,6 +6,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/dispatch"
+	"narad/engine/event"
 	"narad/inflight"
 	"narad/record"
 	"narad/sim"
@@ -24,7 +26,7 @@ func TestSlotsComeBack(t *testing.T) {
 		l.m.ArmFault(sim.Stall, sim.OpSync, "data/topics/t/p00000/00000000000000000000.log", 1)
 		l.sendTo(0, 10)
 		l.sleep(2 * time.Second)
-		require.Equal(t, 1, count[DestinationHung](l))
+		require.Equal(t, 1, count[dispatch.DestinationHung](l))
 		require.Zero(t, l.engine.dispatcher.State().Running, "while it hangs")
 		l.sleep(5 * time.Second)
 		require.Len(t, l.dispatchedTo(0), 11)
@@ -142,7 +144,7 @@ func TestSuccessorIsWoken(t *testing.T) {
 		})
 		_, answer := l.waiting(AnyPartition, 20*time.Second)
 		start := l.w.Now()
-		l.call(func(*Engine) { old.release(lease, CauseReadFail) })
+		l.call(func(*Engine) { old.release(lease, event.CauseReadFail) })
 		d, err := answer()
 		require.NoError(t, err)
 		require.Equal(t, "new", string(d.Payload))

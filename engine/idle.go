@@ -1,6 +1,9 @@
 package engine
 
-import "narad/env"
+import (
+	"narad/engine/event"
+	"narad/env"
+)
 
 // closeIdle closes the partitions that nobody has used for Options.IdleAfter. It has a task of its
 // own, because the sweeper must not wait for the disk.
@@ -41,7 +44,7 @@ func (p *partition) closeIdle() {
 		p.seen.NoteTable(p.queue.table)
 		p.queue.table, p.queue.holder = nil, nil
 		if e.listening() {
-			e.emit(LeaseTableDropped{p.key, p.topic.info.ID, DropIdle})
+			e.emit(event.LeaseTableDropped{Key: p.key, Incarnation: p.topic.info.ID, Why: event.DropIdle})
 		}
 	}
 	p.queue.mu.Unlock()

@@ -52,7 +52,7 @@ func (e *Engine) CreateTopic(spec TopicSpec) (Topic, error) {
 	if err := e.recordTopic(info, spec); err != nil {
 		return Topic{}, e.failed("create", info.Name, pendingChange{info.ID, info.Name}, err)
 	}
-	e.emit(TopicCreated{info})
+	e.emit(event.TopicCreated{Topic: info})
 	e.swapTopic(nil, newTopic(e, info, true))
 	return info, nil
 }
@@ -199,7 +199,7 @@ func (e *Engine) retire(t, successor *topic) error {
 	aside := e.leaveName(t)
 	e.env.Point("engine: directory set aside, consumer state not dropped")
 	for _, p := range parts {
-		p.drop(DropRetired)
+		p.drop(event.DropRetired)
 		e.queueStates.leave(p)
 	}
 	if e.opts.Cluster != nil {

@@ -14,6 +14,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/committer"
+	"narad/dispatch"
+	"narad/engine/event"
 	"narad/engine/request"
 	"narad/engine/topicdir"
 	"narad/env"
@@ -395,7 +397,7 @@ func TestWaitersKeepATopicOpen(t *testing.T) {
 		})
 		l.sleep(10 * time.Second)
 		require.NotNil(t, l.engine.topics["t"].partitions()[0].log)
-		require.Zero(t, count[LeaseTableDropped](l))
+		require.Zero(t, count[event.LeaseTableDropped](l))
 		wait()
 		l.sleep(5 * time.Second)
 		require.Nil(t, l.engine.topics["t"].partitions()[0].log)
@@ -427,12 +429,12 @@ func TestReservationOnASuccessor(t *testing.T) {
 				e.env.Sleep(time.Millisecond)
 			}
 
-			leases := count[Leased](l)
-			_, err = p.take(log, new(scanClock), HandoutScan)
+			leases := count[event.Leased](l)
+			_, err = p.take(log, new(scanClock), event.HandoutScan)
 			require.ErrorIs(t, err, errRetired)
-			require.Equal(t, leases+1, count[Leased](l), "it did reserve")
-			require.Equal(t, 1, count[LeaseEnded](l), "and gave it back")
-			require.Zero(t, count[FrontierJumped](l)+count[CorruptSkipped](l)+count[JumpLost](l))
+			require.Equal(t, leases+1, count[event.Leased](l), "it did reserve")
+			require.Equal(t, 1, count[event.LeaseEnded](l), "and gave it back")
+			require.Zero(t, count[event.FrontierJumped](l)+count[event.CorruptSkipped](l)+count[event.JumpLost](l))
 			s, err := e.Stats("t")
 			require.NoError(t, err)
 			require.EqualValues(t, -1, s[0].Committed)
@@ -446,7 +448,7 @@ func TestReservationOnASuccessor(t *testing.T) {
 				return p.queue.table.Reserve(e.env.Now(), 1)
 			}()
 			p.skip(lease, &segment.CorruptError{})
-			p.release(lease, CauseReadFail)
+			p.release(lease, event.CauseReadFail)
 			s, err = e.Stats("t")
 			require.NoError(t, err)
 			require.EqualValues(t, -1, s[0].Committed)
@@ -475,7 +477,7 @@ func TestAckReportedAfterADrop(t *testing.T) {
 		})
 		l.sleep(3 * time.Second)
 		for _, v := range l.events {
-			if c, ok := v.(Consumer); ok {
+			if c, ok := v.(event.Consumer); ok {
 				require.NotContains(t, fmt.Sprintf("%T", c.Event), "Window", "%+v", c.Event)
 			}
 		}
@@ -508,12 +510,12 @@ func TestShardCreateRacesDrop(t *testing.T) {
 			purged()
 			if err == nil {
 				createdFirst++
-				require.Equal(t, 1, count[LeaseTableOpened](l))
-				require.Equal(t, 1, count[LeaseTableDropped](l))
+				require.Equal(t, 1, count[event.LeaseTableOpened](l))
+				require.Equal(t, 1, count[event.LeaseTableDropped](l))
 			} else {
 				droppedFirst++
 				require.ErrorIs(t, err, errRetired)
-				require.Equal(t, count[LeaseTableOpened](l), count[LeaseTableDropped](l))
+				require.Equal(t, count[event.LeaseTableOpened](l), count[event.LeaseTableDropped](l))
 			}
 			require.Nil(t, old.queue.table)
 			l.produce("t", "x", "y")
@@ -715,7 +717,7 @@ func TestAcceptedForADeletedIncarnation(t *testing.T) {
 		l.produce("t", "new")
 		l.m.SetFaults(sim.FaultPlan{})
 		require.Equal(t, []string{"new"}, l.all("t"))
-		require.Equal(t, 2, count[RecordDiscarded](l))
+		require.Equal(t, 2, count[dispatch.RecordDiscarded](l))
 		l.m.CrashProcess() // and again from the ingress log
 		l.mustBoot()
 		require.Empty(t, l.all("t"))
@@ -735,19 +737,19 @@ func TestDirectoryThatCannotBeSetAside(t *testing.T) {
 		healed := func() { l.m.SetFaults(sim.FaultPlan{}) }
 		broken()
 		l.purge("t")
-		require.Equal(t, 1, count[RetireFailed](l))
+		require.Equal(t, 1, count[event.RetireFailed](l))
 		_, err := l.consume("t", 0)
 		require.ErrorIs(t, err, ErrNotPlaced, "better nothing than the old messages")
 		l.produce("t", "new")
 		l.sleep(3 * time.Second)
-		require.Positive(t, count[TidyFailed](l))
+		require.Positive(t, count[event.TidyFailed](l))
 		healed()
 		l.sleep(3 * time.Second)
 		require.Equal(t, []string{"new"}, l.all("t"))
 
 		broken()
 		l.delete("t")
-		require.Equal(t, 2, count[RetireFailed](l))
+		require.Equal(t, 2, count[event.RetireFailed](l))
 		healed()
 		l.topic(one(0))
 		require.Empty(t, l.all("t"))
@@ -851,8 +853,8 @@ func TestIdlePartitionsClose(t *testing.T) {
 		require.Equal(t, []string{"d"}, l.all("t"))
 		drops := 0
 		for _, v := range l.events {
-			if d, ok := v.(LeaseTableDropped); ok {
-				require.Equal(t, DropIdle, d.Why)
+			if d, ok := v.(event.LeaseTableDropped); ok {
+				require.Equal(t, event.DropIdle, d.Why)
 				drops++
 			}
 		}
@@ -986,7 +988,7 @@ func TestStrandedOfADeletedTopic(t *testing.T) {
 		l.topic(one(time.Minute))
 		notice := func() bool {
 			l.call(func(e *Engine) { e.committerOptions().Event(committer.Abandoned{Key: Key{Topic: "t"}}) })
-			return l.events[len(l.events)-1].(Consumer).Event.(committer.Abandoned).Retired
+			return l.events[len(l.events)-1].(event.Consumer).Event.(committer.Abandoned).Retired
 		}
 		require.False(t, notice())
 		l.delete("t")

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"narad/engine/datadir"
+	"narad/engine/event"
 	"narad/engine/topicdir"
 	"narad/internal/cleanmark"
 	"narad/metastore"
@@ -43,7 +44,7 @@ func (e *Engine) openMetastore(mark *cleanmark.Mark) error {
 		return err
 	}
 	for _, t := range e.meta.List("", 0) {
-		e.adoptTopic(t, TopicOpened{t})
+		e.adoptTopic(t, event.TopicOpened{Topic: t})
 	}
 	switch {
 	case e.opts.Cluster != nil:

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/committer"
+	"narad/engine/event"
 	"narad/env"
 	"narad/segment"
 	"narad/sim"
@@ -28,7 +29,7 @@ func primesBesideRolls(seed uint64) (committed int, err error) {
 	m := w.Machine("n1", sim.MachineConfig{Personality: disk.Personality(seed % 2), Latency: latency})
 	ends := [partitions]int64{}
 	listener := func(v Event) {
-		if log, ok := v.(Log); ok {
+		if log, ok := v.(event.Log); ok {
 			if c, ok := log.Event.(segment.Committed); ok {
 				ends[log.Key.Partition] = c.Next
 				committed += c.Records

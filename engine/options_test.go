@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/committer"
+	"narad/engine/event"
 	"narad/record"
 )
 
@@ -21,7 +22,7 @@ func TestColdRetentionInterval(t *testing.T) {
 			l.sleep(12*time.Minute + time.Second)
 			rounds, cold := 0, 0
 			for _, v := range l.events {
-				if run, ok := v.(RetentionRun); ok {
+				if run, ok := v.(event.RetentionRun); ok {
 					rounds++
 					if run.Cold {
 						cold++
@@ -50,7 +51,7 @@ func TestWriteoutInterval(t *testing.T) {
 			l.sleep(45 * time.Millisecond)
 			written := false
 			for _, v := range l.events {
-				if c, ok := v.(Consumer); ok {
+				if c, ok := v.(event.Consumer); ok {
 					_, is := c.Event.(committer.WindowWritten)
 					written = written || is
 				}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/dispatch"
 	"narad/env"
 	"narad/sim"
 	"narad/sim/disk"
@@ -83,7 +84,7 @@ func TestParked(t *testing.T) {
 				l.sleep(parkAfter + 2*time.Second)
 				done, next := l.checkpoint()
 				require.Equal(t, next, done)
-				require.Equal(t, 1, count[ParkingBegan](l))
+				require.Equal(t, 1, count[dispatch.ParkingBegan](l))
 				require.Equal(t, numbered(0, 10), l.drained("u", 1))
 				parked := l.engine.Parked()
 				require.Len(t, parked, 1)
@@ -109,7 +110,7 @@ func TestParked(t *testing.T) {
 				require.Equal(t, numbered(0, 50), l.drained("t", 0))
 				require.Empty(t, l.engine.Parked())
 				require.Empty(t, l.parkedDirs())
-				require.Equal(t, 1, count[ParkingEnded](l))
+				require.Equal(t, 1, count[dispatch.ParkingEnded](l))
 				l.close()
 			})
 		})
@@ -151,7 +152,7 @@ func TestParkedUnderTraffic(t *testing.T) {
 			}
 		}
 		l.sleep(time.Second)
-		require.Equal(t, 1, count[ParkingEnded](l))
+		require.Equal(t, 1, count[dispatch.ParkingEnded](l))
 		ascending(t, l.dispatchedTo(0))
 		require.Equal(t, numbered(0, n), l.drained("t", 0))
 	})

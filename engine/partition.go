@@ -102,7 +102,7 @@ func (p *partition) openLog() (*segment.Log, error) {
 func (p *partition) openFenced() (*segment.Log, error) {
 	log, err := p.openLogLocked()
 	if err == errRetired {
-		p.topic.engine.emit(OpenRefused{p.key, p.topic.info.ID})
+		p.topic.engine.emit(event.OpenRefused{Key: p.key, Incarnation: p.topic.info.ID})
 	}
 	return log, err
 }
@@ -124,7 +124,7 @@ func (p *partition) openLogLocked() (*segment.Log, error) {
 	p.expiry.Store(unknownExpiry)
 	o := segment.Options{Identity: p.identity(), Naming: p.queue.naming, Files: e.bounds, Cache: e.cache, SegmentBytes: e.opts.SegmentBytes, Codec: e.opts.Codec, Level: e.opts.CompressionLevel, OnAdvance: p.advanced, ResendFrom: e.settled}
 	if e.listening() {
-		o.Event = func(v segment.Event) { e.emit(Log{p.key, p.topic.info.ID, v}) }
+		o.Event = func(v segment.Event) { e.emit(event.Log{Key: p.key, Incarnation: p.topic.info.ID, Event: v}) }
 	}
 	log, err := segment.Open(e.env, dir, o)
 	if err != nil {
@@ -168,7 +168,7 @@ func (p *partition) clampConsumerState(dir vfs.Dir, hw int64) error {
 		return err
 	}
 	p.reseed = false
-	p.topic.engine.emit(FrontierClamped{p.key, report.Frontier, hw})
+	p.topic.engine.emit(event.FrontierClamped{Key: p.key, Frontier: report.Frontier, HW: hw})
 	return nil
 }
 
@@ -228,8 +228,8 @@ func (p *partition) seedTable(log *segment.Log) error {
 	p.queue.taken = table.Version()
 	p.queue.stored = p.queue.taken
 	if e.listening() {
-		e.emit(LeaseTableOpened{Key: p.key, Incarnation: p.topic.info.ID, State: table.Snapshot(nil), Report: report, HW: hw})
-		e.emit(LimitsSet{p.key, limits.MaxInFlight, limits.MaxAckedAhead})
+		e.emit(event.LeaseTableOpened{Key: p.key, Incarnation: p.topic.info.ID, State: table.Snapshot(nil), Report: report, HW: hw})
+		e.emit(event.LimitsSet{Key: p.key, MaxInFlight: limits.MaxInFlight, MaxAckedAhead: limits.MaxAckedAhead})
 	}
 	return nil
 }

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 
+	"narad/engine/event"
 	"narad/engine/topicdir"
 	"narad/ident"
 	"narad/metastore"
@@ -66,7 +67,7 @@ func (e *Engine) abandon(name, made string) {
 		err = e.dirs.Tidy(made, topicdir.Nobody)
 	}
 	if err != nil {
-		e.emit(TidyFailed{made, err})
+		e.emit(event.TidyFailed{Name: made, Err: err})
 		e.dirs.TidyLater(made)
 	}
 }

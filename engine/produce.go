@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"sync"
 
+	"narad/engine/event"
 	"narad/engine/request"
 	"narad/record"
 	"narad/wal"
@@ -47,7 +48,7 @@ func (e *Engine) Produce(m Message) error {
 	}
 	t.accepted()
 	if e.detailed() {
-		e.emit(Accepted{Key{Topic: t.info.Name, Partition: partition}, t.info.ID, seq})
+		e.emit(event.Accepted{Key: Key{Topic: t.info.Name, Partition: partition}, Incarnation: t.info.ID, Seq: seq})
 	}
 	return nil
 }

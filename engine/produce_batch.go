@@ -3,6 +3,7 @@ package engine
 import (
 	"fmt"
 
+	"narad/engine/event"
 	"narad/engine/request"
 	"narad/record"
 )
@@ -34,10 +35,10 @@ func (e *Engine) ProduceBatch(topic string, messages []Message) error {
 		m := &messages[i]
 		bytes += len(m.Key) + len(m.Payload)
 		if m.Topic != "" && m.Topic != topic {
-			return &BatchError{i, fmt.Errorf("%w: it names topic %s", ErrInvalid, m.Topic)}
+			return &BatchError{Index: i, Err: fmt.Errorf("%w: it names topic %s", ErrInvalid, m.Topic)}
 		}
 		if err := t.validate(m); err != nil {
-			return &BatchError{i, err}
+			return &BatchError{Index: i, Err: err}
 		}
 	}
 	if err := e.space.Admit(len(messages), bytes); err != nil {
@@ -59,7 +60,7 @@ func (e *Engine) storeBatch(t *topic, messages []Message, unsure bool) error {
 	t.accepted()
 	if e.detailed() {
 		for i, partition := range b.Partitions {
-			e.emit(Accepted{Key{Topic: t.info.Name, Partition: partition}, t.info.ID, first + uint64(i)})
+			e.emit(event.Accepted{Key: Key{Topic: t.info.Name, Partition: partition}, Incarnation: t.info.ID, Seq: first + uint64(i)})
 		}
 	}
 	return nil

@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/dispatch"
 	"narad/inflight"
 	"narad/sim/disk"
 )
@@ -258,5 +259,5 @@ func TestProofCrashNotices(t *testing.T) {
 	check(func(p *promise, f *found) { p.cached = map[place]bool{sortedPlaces(f.delivered)[0]: true} }, "delivered again")
 	check(func(p *promise, f *found) { f.err = errors.New("broken") }, "does not open")
 	check(func(p *promise, f *found) { f.skipped[place{}] = errors.New("broken") }, "unreadable")
-	check(func(p *promise, f *found) { f.loud = append(f.loud, RecordHeld{}) }, "RecordHeld")
+	check(func(p *promise, f *found) { f.loud = append(f.loud, dispatch.RecordHeld{}) }, "RecordHeld")
 }

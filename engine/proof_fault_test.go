@@ -12,6 +12,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/dispatch"
+	"narad/engine/event"
 	"narad/env"
 	"narad/inflight"
 	"narad/sim"
@@ -255,7 +257,7 @@ func (t *trial) boot(fn func()) (opened bool) {
 }
 
 func (t *trial) hear(v Event) {
-	if s, ok := v.(LeaseTableOpened); ok {
+	if s, ok := v.(event.LeaseTableOpened); ok {
 		for at := range t.must { // order-free: each on its own
 			if at.Key == s.Key && !isSettled(s.State, at.Offset) {
 				t.failf("%v was acked, and is not settled any more after a restart", at)
@@ -559,7 +561,7 @@ func TestProofFailedCommitMeetsFirstConsume(t *testing.T) {
 		m.Boot(func(e *env.Env) {
 			defer w.Stop()
 			engine, err := Open("data", Options{Env: e, Listener: func(v Event) {
-				if _, ok := v.(DispatchFailed); ok {
+				if _, ok := v.(dispatch.DispatchFailed); ok {
 					met++
 				}
 			}})

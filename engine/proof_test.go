@@ -12,6 +12,8 @@ import (
 	"testing"
 	"time"
 
+	"narad/dispatch"
+	"narad/engine/event"
 	"narad/env"
 	"narad/inflight"
 	"narad/segment"
@@ -90,12 +92,12 @@ func (l *ledger) hear(v Event) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch v := v.(type) {
-	case Acked:
+	case event.Acked:
 		l.version++
 		l.settled[place{v.Key, v.Offset}] = l.now()
-	case LeaseTableOpened:
+	case event.LeaseTableOpened:
 		l.reseed(v)
-	case Log:
+	case event.Log:
 		if c, ok := v.Event.(segment.Committed); ok && c.Next > l.hw[v.Key] {
 			l.version++
 			l.hw[v.Key] = c.Next
@@ -103,14 +105,14 @@ func (l *ledger) hear(v Event) {
 		if _, ok := v.Event.(segment.Poisoned); ok {
 			l.loud = append(l.loud, v)
 		}
-	case CorruptSkipped, DispatchFailed, DispatchStalled, RecordHeld, FrontierClamped:
+	case event.CorruptSkipped, dispatch.DispatchFailed, dispatch.DispatchStalled, dispatch.RecordHeld, event.FrontierClamped:
 		l.loud = append(l.loud, v)
 	}
 }
 
 // reseed forgets the acks that the end of the life before undid, within its window. The others
 // count from now on.
-func (l *ledger) reseed(v LeaseTableOpened) {
+func (l *ledger) reseed(v event.LeaseTableOpened) {
 	l.version++
 	for at := range l.settled { // order-free: each on its own
 		if at.Key == v.Key && !l.firm[at] {
@@ -273,14 +275,14 @@ func newFound() *found {
 
 func (f *found) hear(v Event) {
 	switch v := v.(type) {
-	case Opened:
+	case event.Opened:
 		f.clean = v.Clean
-	case LeaseTableOpened:
+	case event.LeaseTableOpened:
 		f.seeded[v.Key] = v.State
 		f.reports[v.Key] = v.Report.OffsetErr != nil || v.Report.Slots.Exists && (v.Report.Slots.Slot[0].Err != nil || v.Report.Slots.Slot[1].Err != nil)
-	case CorruptSkipped:
+	case event.CorruptSkipped:
 		f.skipped[place{v.Key, v.Offset}] = v.Err
-	case Log:
+	case event.Log:
 		switch r := v.Event.(type) {
 		case segment.Recovered:
 			f.hw[v.Key], f.ends[v.Key] = r.Next, r.Next
@@ -290,18 +292,18 @@ func (f *found) hear(v Event) {
 		case segment.Committed:
 			f.ends[v.Key] = r.Next
 		}
-	case WAL:
+	case event.WAL:
 		switch v := v.Event.(type) {
 		case wal.TailCut:
-			f.cut = append(f.cut, WAL{v})
+			f.cut = append(f.cut, event.WAL{Event: v})
 		case wal.Damaged:
 			f.named = append(f.named, v)
 		}
-	case FrontierClamped, FrontierJumped, RecordHeld, DispatchStalled, DispatchFailed:
+	case event.FrontierClamped, event.FrontierJumped, dispatch.RecordHeld, dispatch.DispatchStalled, dispatch.DispatchFailed:
 		f.loud = append(f.loud, v)
-	case SetAside:
+	case event.SetAside:
 		f.aside = append(f.aside, v)
-	case ParkingBegan:
+	case dispatch.ParkingBegan:
 		f.parked = true
 	}
 }

@@ -107,13 +107,13 @@ func (t *topic) emitWaiter(w *waiter, what int) {
 	if !t.engine.detailed() {
 		return
 	}
-	switch id := (WaiterID{t.info.Name, t.info.ID, w.Partition(), w.Seq()}); what {
+	switch id := (event.WaiterID{Topic: t.info.Name, Incarnation: t.info.ID, Partition: w.Partition(), Seq: w.Seq()}); what {
 	case waiterJoined:
-		t.engine.emit(WaiterJoined{id})
+		t.engine.emit(event.WaiterJoined{Waiter: id})
 	case waiterLeft:
-		t.engine.emit(WaiterLeft{id})
+		t.engine.emit(event.WaiterLeft{Waiter: id})
 	case waiterServed:
-		t.engine.emit(WaiterServed{id, w.err})
+		t.engine.emit(event.WaiterServed{Waiter: id, Err: w.err})
 	}
 }
 
@@ -152,7 +152,7 @@ func (t *topic) Observe(v waitqueue.Event) {
 // request cannot take from any other partition (PUMP-18).
 func (t *topic) ServeQueue() {
 	if t.engine.detailed() {
-		t.engine.emit(PumpPass{Topic: t.info.Name, Incarnation: t.info.ID})
+		t.engine.emit(event.PumpPass{Topic: t.info.Name, Incarnation: t.info.ID})
 	}
 	for i := t.waiting.NextPinned(0); i >= 0; i = t.waiting.NextPinned(i + 1) {
 		t.serveFIFO(i)
@@ -185,14 +185,14 @@ func (t *topic) serve(w *waiter) bool {
 		t.putBack(w, false) // otherwise a token would never get its turn
 		return false
 	}
-	d, err := t.try(w.Partition(), HandoutPump)
+	d, err := t.try(w.Partition(), event.HandoutPump)
 	t.engine.env.Point("engine: scanned for a waiter, not answered")
 	if errors.Is(err, ErrEmpty) || transient(err) {
 		t.putBack(w, transient(err))
 		return false
 	}
 	if !t.answer(w, d, err) && d != nil {
-		t.release(d, CauseCancel) // the request left while the pump was serving it (PUMP-11)
+		t.release(d, event.CauseCancel) // the request left while the pump was serving it (PUMP-11)
 	}
 	return true
 }
@@ -213,7 +213,7 @@ func (t *topic) putBack(w *waiter, again bool) {
 		return
 	}
 	if t.engine.detailed() {
-		t.engine.emit(PumpPutBack{WaiterID{t.info.Name, t.info.ID, w.Partition(), w.Seq()}, missed})
+		t.engine.emit(event.PumpPutBack{Waiter: event.WaiterID{Topic: t.info.Name, Incarnation: t.info.ID, Partition: w.Partition(), Seq: w.Seq()}, Again: missed})
 	}
 	if missed || again {
 		t.waiting.Mark()

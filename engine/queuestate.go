@@ -94,13 +94,13 @@ func (s *queueStates) at(key Key) *queueState {
 // drop removes the lease table of a closed partition and makes the committer forget it. After drop
 // returns, the committer writes no state of it any more (COM-38, COM-39). drop needs the fence. It
 // runs before another directory has the name.
-func (p *partition) drop(why Drop) *inflight.Table {
+func (p *partition) drop(why event.Drop) *inflight.Table {
 	e := p.topic.engine
 	p.queue.mu.Lock()
 	table := p.queue.table
 	p.queue.table, p.queue.holder = nil, nil
 	if table != nil && e.listening() {
-		e.emit(LeaseTableDropped{p.key, p.topic.info.ID, why})
+		e.emit(event.LeaseTableDropped{Key: p.key, Incarnation: p.topic.info.ID, Why: why})
 	}
 	p.queue.mu.Unlock()
 	// not under p.queue.mu: Forget waits for the committer, which takes p.queue.mu
@@ -128,7 +128,7 @@ func (e *Engine) consumerState(k Key, dst []int64) (committer.State, uint64, boo
 	s := p.queue.table.Snapshot(dst)
 	p.queue.taken = p.queue.table.Version()
 	if e.detailed() {
-		e.emit(ConsumerSnapshot{p.key, s})
+		e.emit(event.ConsumerSnapshot{Key: p.key, State: s})
 	}
 	return committer.State{Committed: s.Committed, Ahead: s.Ahead, Dir: p.queue.dirID}, p.identity(), true
 }
@@ -165,6 +165,6 @@ func (p *partition) emitLate() {
 	p.queue.mu.Lock()
 	defer p.queue.mu.Unlock()
 	if p.queue.holder != p {
-		e.emit(ReportedLate{p.key})
+		e.emit(event.ReportedLate{Key: p.key})
 	}
 }

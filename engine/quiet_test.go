@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/committer"
+	"narad/engine/event"
 	"narad/env"
 	"narad/inflight"
 	"narad/segment"
@@ -49,7 +50,7 @@ func (l *lab) committed() (frontier int64) {
 // withheld counts the reservations that ended with an outcome.
 func (l *lab) withheld(o inflight.Outcome) (n int) {
 	for _, v := range l.events {
-		if w, ok := v.(Withheld); ok && w.Outcome == o {
+		if w, ok := v.(event.Withheld); ok && w.Outcome == o {
 			n++
 		}
 	}
@@ -195,9 +196,9 @@ func (l *lab) withGap(o Options) (oldest int64) {
 	return oldest
 }
 
-func jumps(l *lab) (all []FrontierJumped) {
+func jumps(l *lab) (all []event.FrontierJumped) {
 	for _, v := range l.events {
-		if j, ok := v.(FrontierJumped); ok {
+		if j, ok := v.(event.FrontierJumped); ok {
 			all = append(all, j)
 		}
 	}
@@ -213,7 +214,7 @@ func TestRetentionGap(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, oldest, d.Offset)
 		require.True(t, strings.HasPrefix(string(d.Payload), fmt.Sprintf("m%d.", oldest)))
-		require.Equal(t, []FrontierJumped{{Key{Topic: "t", Partition: 0}, -1, oldest}}, jumps(l))
+		require.Equal(t, []event.FrontierJumped{{Key: Key{Topic: "t", Partition: 0}, From: -1, Oldest: oldest}}, jumps(l))
 		require.Equal(t, oldest-1, l.committed())
 		l.sleep(300 * time.Millisecond) // nobody acked: the jump itself is persisted
 		l.m.CrashProcess()
@@ -267,7 +268,7 @@ func TestConsumesMeetAtTheGap(t *testing.T) {
 		})
 		require.NoError(t, w.Run(time.Hour))
 		require.False(t, t.Failed(), "seed %d", seed)
-		lost += count[JumpLost](l)
+		lost += count[event.JumpLost](l)
 	}
 	require.Positive(t, lost, "two consumes never met at the gap (S-25): the test proves nothing")
 }
@@ -308,7 +309,7 @@ func TestClaimComesBeforeRead(t *testing.T) {
 		}
 		require.Equal(t, map[int64]int{0: 1, 1: 1, 2: 1, 3: 1, 4: 1}, got)
 		require.Equal(t, 3, empty)
-		require.Equal(t, 5, count[Leased](l))
+		require.Equal(t, 5, count[event.Leased](l))
 		require.Positive(t, l.withheld(inflight.AllReserved), "claims were out while others looked")
 	})
 }
@@ -319,7 +320,7 @@ func TestEveryEndingPutsBack(t *testing.T) {
 		"expiry": func(l *lab, d *Delivery) { l.sleep(3500 * time.Millisecond) },
 		"nack":   func(l *lab, d *Delivery) { l.call(func(e *Engine) { require.NoError(l.t, e.Nack("t", d.Handle)) }) },
 		"give-back": func(l *lab, d *Delivery) {
-			l.call(func(e *Engine) { e.topics["t"].release(d, CauseCancel) })
+			l.call(func(e *Engine) { e.topics["t"].release(d, event.CauseCancel) })
 		},
 		"crash":      func(l *lab, d *Delivery) { l.m.CrashProcess(); l.mustBoot() },
 		"power loss": func(l *lab, d *Delivery) { l.m.PowerLoss(); l.mustBoot() },
@@ -406,7 +407,7 @@ func TestConsumerStateIsReadAtFirstTouch(t *testing.T) {
 		l.m.SetFaults(sim.FaultPlan{ReadEIO: 1_000_000, Only: func(path string) bool { return strings.Contains(path, "consumer.") }})
 		l.mustBoot()
 		l.sleep(3 * time.Second)
-		require.Zero(t, count[LeaseTableOpened](l))
+		require.Zero(t, count[event.LeaseTableOpened](l))
 		l.call(func(e *Engine) {
 			_, err := e.Consume(&ConsumeRequest{Topic: "t", Partition: 1})
 			require.Error(t, err, "a consume reads it")
@@ -417,7 +418,7 @@ func TestConsumerStateIsReadAtFirstTouch(t *testing.T) {
 			_, err := e.Consume(&ConsumeRequest{Topic: "t", Partition: 1})
 			require.ErrorIs(t, err, ErrEmpty)
 		})
-		require.Equal(t, 1, count[LeaseTableOpened](l), "of the partition that was touched, and no other")
+		require.Equal(t, 1, count[event.LeaseTableOpened](l), "of the partition that was touched, and no other")
 	})
 }
 

@@ -3,6 +3,7 @@ package engine
 import (
 	"errors"
 
+	"narad/engine/event"
 	"narad/env"
 	"narad/segment"
 )
@@ -53,7 +54,7 @@ func (p *partition) judged(err error) error {
 	last := p.refusal.Load()
 	if !refuses(err) {
 		if last != nil && err == nil && p.refusal.CompareAndSwap(last, nil) {
-			p.topic.engine.emit(PartitionServed{p.key})
+			p.topic.engine.emit(event.PartitionServed{Key: p.key})
 			p.topic.notify() // consumers may wait for its messages
 		}
 		return err
@@ -64,7 +65,7 @@ func (p *partition) judged(err error) error {
 	e := p.topic.engine
 	p.refusal.Store(&refusal{err: err, until: e.env.Now().Add(refusedFor)})
 	if last == nil || last.err.Error() != err.Error() {
-		e.emit(PartitionRefused{p.key, err})
+		e.emit(event.PartitionRefused{Key: p.key, Err: err})
 	}
 	return err
 }

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 
+	"narad/engine/event"
 	"narad/segment"
 )
 
@@ -56,7 +57,7 @@ func (p *partition) replay(offset int64) (*Delivery, error) {
 			return nil, replayError(err)
 		}
 		if e := p.topic.engine; e.detailed() {
-			e.emit(Replayed{p.key, offset})
+			e.emit(event.Replayed{Key: p.key, Offset: offset})
 		}
 		return &Delivery{
 			Topic: p.key.Topic, Partition: p.index, Offset: offset, Key: rec.Key, Payload: rec.Payload, TimestampMs: rec.CommittedMs,

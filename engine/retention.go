@@ -4,6 +4,7 @@ import (
 	"errors"
 	"math"
 
+	"narad/engine/event"
 	"narad/engine/retention"
 	"narad/env"
 	"narad/segment"
@@ -50,12 +51,12 @@ func (p *partition) retainLog(log *segment.Log, cutoff int64) (segment.Retained,
 	e := p.topic.engine
 	r, err := log.Retain(cutoff)
 	if r.Segments > 0 {
-		e.emit(RetentionRemoved{
+		e.emit(event.RetentionRemoved{
 			Key: p.key, Incarnation: p.topic.info.ID, Segments: r.Segments, Records: r.Records, Bytes: r.Bytes, Oldest: r.Oldest,
 		})
 	}
 	if err != nil && !errors.Is(err, segment.ErrClosed) {
-		e.emit(RetentionFailed{p.key, err})
+		e.emit(event.RetentionFailed{Key: p.key, Err: err})
 		if log.Err() != nil {
 			p.dropLog(log)
 		}
@@ -76,7 +77,7 @@ func (p *partition) retainClosed(cutoff int64) (opened bool) {
 	}
 	next, known, err := p.peek()
 	if err != nil {
-		e.emit(RetentionFailed{p.key, err})
+		e.emit(event.RetentionFailed{Key: p.key, Err: err})
 		return false
 	}
 	if known && cutoff <= next {
@@ -86,7 +87,7 @@ func (p *partition) retainClosed(cutoff int64) (opened bool) {
 	since := e.env.Now()
 	log, err := p.openLogLocked()
 	if err != nil {
-		e.emit(RetentionFailed{p.key, err})
+		e.emit(event.RetentionFailed{Key: p.key, Err: err})
 		return false
 	}
 	r, err := p.retainLog(log, cutoff)

@@ -7,6 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/engine/event"
 	"narad/env"
 	"narad/record"
 	"narad/segment"
@@ -46,8 +47,8 @@ func (l *lab) told(keep func(Event) bool) (all []Event) {
 	return all
 }
 
-func isRemoval(v Event) bool { _, ok := v.(RetentionRemoved); return ok }
-func isJump(v Event) bool    { _, ok := v.(FrontierJumped); return ok }
+func isRemoval(v Event) bool { _, ok := v.(event.RetentionRemoved); return ok }
+func isJump(v Event) bool    { _, ok := v.(event.FrontierJumped); return ok }
 
 func (l *lab) oldest() (oldest int64) {
 	l.t.Helper()
@@ -78,9 +79,9 @@ func TestRetentionOnAQuietTopic(t *testing.T) {
 			})
 			// the last record is an hour old, and a round has passed
 			l.sleep(62*time.Minute - l.since(start) + time.Hour/2)
-			require.Equal(t, []Event{RetentionRemoved{
-				Key: Key{Topic: "t", Partition: 0}, Incarnation: l.told(isRemoval)[0].(RetentionRemoved).Incarnation, Segments: 1, Records: 3,
-				Bytes: l.told(isRemoval)[0].(RetentionRemoved).Bytes, Oldest: 3,
+			require.Equal(t, []Event{event.RetentionRemoved{
+				Key: Key{Topic: "t", Partition: 0}, Incarnation: l.told(isRemoval)[0].(event.RetentionRemoved).Incarnation, Segments: 1, Records: 3,
+				Bytes: l.told(isRemoval)[0].(event.RetentionRemoved).Bytes, Oldest: 3,
 			}}, l.told(isRemoval))
 			l.produce("t", "d", "e")
 			l.sleep(time.Second) // until they are committed
@@ -96,7 +97,7 @@ func TestRetentionOnAQuietTopic(t *testing.T) {
 			next := l.mustConsume("t")
 			require.Equal(t, "d", string(next.Payload))
 			require.Equal(t, int64(3), next.Offset)
-			require.Equal(t, []Event{FrontierJumped{Key{Topic: "t", Partition: 0}, -1, 3}}, l.told(isJump))
+			require.Equal(t, []Event{event.FrontierJumped{Key: Key{Topic: "t", Partition: 0}, From: -1, Oldest: 3}}, l.told(isJump))
 			require.ErrorIs(t, l.ack(d), ErrLeaseGone)
 
 			l.sleep(3 * time.Second) // the committer writes the jump like an ack
@@ -162,12 +163,12 @@ func TestRetentionZeroKeepsEverything(t *testing.T) {
 // closed again; also after a restart, and when nobody ever uses them.
 func TestRetentionOfClosedPartitions(t *testing.T) {
 	isOpening := func(v Event) bool {
-		log, ok := v.(Log)
+		log, ok := v.(event.Log)
 		_, opened := log.Event.(segment.Recovered)
 		return ok && opened
 	}
 	isClosing := func(v Event) bool {
-		log, ok := v.(Log)
+		log, ok := v.(event.Log)
 		_, closed := log.Event.(segment.Closed)
 		return ok && closed
 	}
@@ -304,7 +305,7 @@ func TestCodecOfTheNode(t *testing.T) {
 			l.sleep(time.Second)
 			size := int64(0)
 			for _, v := range l.events {
-				if log, ok := v.(Log); ok {
+				if log, ok := v.(event.Log); ok {
 					if c, ok := log.Event.(segment.Committed); ok {
 						size += c.Bytes
 					}

@@ -7,7 +7,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/dispatch"
 	"narad/engine/datadir"
+	"narad/engine/event"
 	"narad/sim"
 	"narad/wal"
 )
@@ -34,14 +36,14 @@ func TestIngressRecordRotsWhileServing(t *testing.T) {
 			require.Equal(t, numbered(0, 10), l.drained("t", 1))
 			lost := uint64(0)
 			for _, v := range l.events {
-				if w, ok := v.(WAL); ok {
+				if w, ok := v.(event.WAL); ok {
 					if d, ok := w.Event.(wal.Damaged); ok {
 						lost += d.Lost
 					}
 				}
 			}
 			require.EqualValues(t, 3, lost)
-			require.Zero(t, count[DispatchStalled](l))
+			require.Zero(t, count[dispatch.DispatchStalled](l))
 			done, next := l.checkpoint()
 			require.Equal(t, next, done)
 			l.close()

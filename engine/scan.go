@@ -3,6 +3,7 @@ package engine
 import (
 	"errors"
 
+	"narad/engine/event"
 	"narad/env"
 	"narad/segment"
 )
@@ -13,7 +14,7 @@ const manyPartitions = 16
 
 // try tries the partitions once and takes the first available message. It never waits:
 // it returns ErrEmpty if no partition has one.
-func (t *topic) try(pinned int32, via Handout) (found *Delivery, err error) {
+func (t *topic) try(pinned int32, via event.Handout) (found *Delivery, err error) {
 	var clock scanClock
 	err = t.pass(pinned, func(p *partition, log *segment.Log) (done bool, err error) {
 		if found, err = p.take(log, &clock, via); errors.Is(err, ErrEmpty) {
@@ -22,7 +23,7 @@ func (t *topic) try(pinned int32, via Handout) (found *Delivery, err error) {
 		return true, err
 	})
 	if found == nil && err == nil {
-		if via == HandoutScan {
+		if via == event.HandoutScan {
 			t.want()
 		}
 		return nil, ErrEmpty

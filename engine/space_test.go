@@ -7,6 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/engine/event"
 	"narad/sim"
 	"narad/sim/disk"
 	"narad/vfs"
@@ -42,7 +43,7 @@ func (l *lab) fill() (empty func()) {
 // walFailures returns how many times the ingress log has latched.
 func (l *lab) walFailures() (n int) {
 	for _, v := range l.events {
-		if w, ok := v.(WAL); ok {
+		if w, ok := v.(event.WAL); ok {
 			if _, failed := w.Event.(wal.Failed); failed {
 				n++
 			}
@@ -83,7 +84,7 @@ func TestProducersStopAboveTheFloor(t *testing.T) {
 		l.sleep(5 * time.Second)
 		_, err = produce("t")
 		require.True(t, err == nil || errors.Is(err, ErrDiskFull))
-		require.Equal(t, 1, count[DiskHasRoom](l))
+		require.Equal(t, 1, count[event.DiskHasRoom](l))
 		require.Zero(t, l.walFailures())
 		require.NoError(t, l.ack(l.mustConsume("t")))
 	})
@@ -115,7 +116,7 @@ func TestFullDiskTakesItsRemedies(t *testing.T) {
 			require.NoError(t, err)
 			require.NoError(t, e.DeleteTopic("old"))
 		})
-		require.Equal(t, 1, count[ReserveRemoved](l))
+		require.Equal(t, 1, count[event.ReserveRemoved](l))
 		l.close()
 		require.NoError(t, l.boot(o))
 		d := l.mustConsume("t")

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"narad/engine/event"
 )
 
 // What others keep in a data directory stops nothing, from the first start on, and stays as it is.
@@ -56,9 +58,9 @@ func TestForeignNames(t *testing.T) {
 func TestNewDirectoryIsTold(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
-		require.Contains(t, l.events, Event(Opened{New: true}))
+		require.Contains(t, l.events, Event(event.Opened{New: true}))
 		l.m.CrashProcess()
 		l.mustBoot()
-		require.Contains(t, l.events, Event(Opened{}))
+		require.Contains(t, l.events, Event(event.Opened{}))
 	})
 }

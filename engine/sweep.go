@@ -3,6 +3,7 @@ package engine
 import (
 	"time"
 
+	"narad/engine/event"
 	"narad/env"
 	"narad/inflight"
 )
@@ -56,7 +57,7 @@ func (p *partition) sweep() {
 func (p *partition) sweepLocked(now env.Instant) inflight.Effect {
 	n, effect := p.queue.table.Expire(now)
 	if n > 0 && p.topic.engine.listening() {
-		p.topic.engine.emit(LeasesExpired{p.key, n, now})
+		p.topic.engine.emit(event.LeasesExpired{Key: p.key, Count: n, At: now})
 	}
 	return effect
 }

@@ -3,6 +3,7 @@ package engine
 import (
 	"errors"
 
+	"narad/engine/event"
 	"narad/env"
 	"narad/inflight"
 	"narad/segment"
@@ -21,7 +22,7 @@ var errNoTable = errors.New("no consumer state")
 
 // take reserves the lowest available offset and then reads its record, never the other way round
 // (INF-09, INF-10). Pass an open log, or nil to let take open the log.
-func (p *partition) take(log *segment.Log, clock *scanClock, via Handout) (_ *Delivery, err error) {
+func (p *partition) take(log *segment.Log, clock *scanClock, via event.Handout) (_ *Delivery, err error) {
 	e := p.topic.engine
 	for failed := 0; ; log = nil {
 		if log == nil {
@@ -52,7 +53,7 @@ func (p *partition) take(log *segment.Log, clock *scanClock, via Handout) (_ *De
 		// itself
 		slow := err == nil
 		if slow {
-			p.release(lease, CauseReadFail)
+			p.release(lease, event.CauseReadFail)
 			err = ErrEmpty
 		} else if p.unread(lease, err) {
 			continue
@@ -76,7 +77,7 @@ func (e *Engine) read(log *segment.Log, offset int64) (segment.Record, error) {
 
 // reserve leases the lowest available offset. It reads the high watermark before it locks, which is
 // safe because the high watermark only grows.
-func (p *partition) reserve(log *segment.Log, now env.Instant, via Handout) (lease inflight.Lease, err error) {
+func (p *partition) reserve(log *segment.Log, now env.Instant, via event.Handout) (lease inflight.Lease, err error) {
 	hw, oldest := log.HighWatermark(), log.Oldest()
 	outcome := inflight.Empty
 	effect, found := p.onTable(func(table *inflight.Table) (effect inflight.Effect) {
@@ -102,16 +103,16 @@ func (p *partition) reserve(log *segment.Log, now env.Instant, via Handout) (lea
 
 // emitReserve emits the event of a reservation, or of the cap that withheld one although there are
 // records (OBS-09).
-func (p *partition) emitReserve(lease inflight.Lease, outcome inflight.Outcome, now env.Instant, hw, oldest int64, via Handout) {
+func (p *partition) emitReserve(lease inflight.Lease, outcome inflight.Outcome, now env.Instant, hw, oldest int64, via event.Handout) {
 	switch outcome {
 	case inflight.Reserved:
 		if !p.topic.engine.detailed() {
 			return
 		}
-		p.topic.engine.emit(Leased{p.key, p.topic.info.ID, lease, now, hw, oldest, via})
+		p.topic.engine.emit(event.Leased{Key: p.key, Incarnation: p.topic.info.ID, Lease: lease, At: now, HW: hw, Oldest: oldest, Handout: via})
 	case inflight.Empty:
 	default:
-		p.topic.engine.emit(Withheld{p.key, outcome})
+		p.topic.engine.emit(event.Withheld{Key: p.key, Outcome: outcome})
 	}
 }
 
@@ -145,7 +146,7 @@ func (p *partition) unread(lease inflight.Lease, err error) (resolved bool) {
 	}
 	// A closed log is not a gap, and an I/O error is not damage: release the reservation (LOG-13,
 	// LOG-17).
-	p.release(lease, CauseReadFail)
+	p.release(lease, event.CauseReadFail)
 	return false
 }
 
@@ -162,9 +163,9 @@ func (p *partition) jump(oldest int64) {
 		switch {
 		case !e.listening():
 		case jumped:
-			e.emit(FrontierJumped{p.key, from, oldest})
+			e.emit(event.FrontierJumped{Key: p.key, From: from, Oldest: oldest})
 		default:
-			e.emit(JumpLost{p.key, oldest})
+			e.emit(event.JumpLost{Key: p.key, Oldest: oldest})
 		}
 		return effect
 	})
@@ -181,7 +182,7 @@ func (p *partition) skip(lease inflight.Lease, cause error) {
 		}
 		skipped, effect := table.SkipCorrupt(lease.Offset, lease.Nonce)
 		if skipped && e.listening() {
-			e.emit(CorruptSkipped{p.key, lease.Offset, table.Committed(), cause})
+			e.emit(event.CorruptSkipped{Key: p.key, Offset: lease.Offset, Committed: table.Committed(), Err: cause})
 		}
 		return effect
 	})
@@ -189,12 +190,12 @@ func (p *partition) skip(lease inflight.Lease, cause error) {
 }
 
 // release releases a lease. It does nothing if the lease is gone.
-func (p *partition) release(lease inflight.Lease, cause Cause) {
+func (p *partition) release(lease inflight.Lease, cause event.Cause) {
 	e := p.topic.engine
 	effect, _ := p.onTable(func(table *inflight.Table) inflight.Effect {
 		released, effect := table.Release(lease.Offset, lease.Nonce)
 		if released && e.listening() {
-			e.emit(LeaseEnded{p.key, lease.Offset, lease.Nonce, cause, e.env.Now()})
+			e.emit(event.LeaseEnded{Key: p.key, Offset: lease.Offset, Nonce: lease.Nonce, Cause: cause, At: e.env.Now()})
 		}
 		return effect
 	})

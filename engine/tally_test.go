@@ -6,6 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/engine/event"
 	"narad/env"
 	"narad/inflight"
 )
@@ -25,7 +26,7 @@ func (c *counts) Acked(key Key, _ env.Instant) { c.settled[key]++ }
 
 func (c *counts) listen(v Event) {
 	switch v.(type) {
-	case Delivered, Acked, HandleRefused:
+	case event.Delivered, event.Acked, event.HandleRefused:
 		c.events = append(c.events, v)
 	}
 }

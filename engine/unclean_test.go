@@ -6,13 +6,14 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/engine/event"
 	"narad/sim"
 )
 
 // lastStart returns whether the last start found that the stop before it was clean.
 func (l *lab) lastStart() (clean bool) {
 	for _, v := range l.events {
-		if o, ok := v.(Opened); ok {
+		if o, ok := v.(event.Opened); ok {
 			clean = o.Clean
 		}
 	}

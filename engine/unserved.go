@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"narad/engine/event"
 	"narad/engine/topicdir"
 	"narad/metastore"
 )
@@ -78,7 +79,7 @@ func (t *topic) refuse(cause error) {
 			p.refusal.Store(r)
 		}
 	}
-	t.engine.emit(TopicRefused{t.info, err})
+	t.engine.emit(event.TopicRefused{Topic: t.info, Err: err})
 }
 
 // readmit takes a refused topic into service if its directory is there now. Otherwise it returns
@@ -105,7 +106,7 @@ func (t *topic) inPlace() {
 		}
 	}
 	if t.refusal.Swap(nil) != nil {
-		t.engine.emit(TopicServed{t.info})
+		t.engine.emit(event.TopicServed{Topic: t.info})
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/engine/event"
 	"narad/engine/topicdir"
 	"narad/ident"
 	"narad/metastore"
@@ -84,7 +85,7 @@ func TestRefusedTopic(t *testing.T) {
 					view, err := l.engine.Describe("t")
 					require.NoError(t, err)
 					require.Empty(t, view.Refused)
-					require.Equal(t, running, count[TopicServed](l) > 0)
+					require.Equal(t, running, count[event.TopicServed](l) > 0)
 					l.close()
 				})
 			})
@@ -122,8 +123,8 @@ func (l *lab) refusedTopic(both bool) {
 	l.sleep(lookAgain + parkAfter)
 	require.Equal(t, numbered(0, 10), l.drained("v", 0))
 	told := map[bool]int{false: 1, true: 2}
-	require.Equal(t, told[both], count[TopicRefused](l))
-	require.Zero(t, count[PartitionRefused](l))
+	require.Equal(t, told[both], count[event.TopicRefused](l))
+	require.Zero(t, count[event.PartitionRefused](l))
 	done, next := l.checkpoint()
 	require.Equal(t, next, done)
 	require.NotEmpty(t, l.engine.Parked())
@@ -154,7 +155,7 @@ func TestDeleteRefusedTopic(t *testing.T) {
 		l.sleep(time.Second)
 		require.Empty(t, l.parkedDirs())
 		kept := "t.kept-" + string(u.ID)
-		require.Contains(t, l.events, Event(DirectoryKept{Name: "t", Path: topicdir.Path(kept), Incarnation: u.ID}))
+		require.Contains(t, l.events, Event(event.DirectoryKept{Name: "t", Path: topicdir.Path(kept), Incarnation: u.ID}))
 		l.topic(TopicSpec{Name: "t", Partitions: 1})
 		l.sendNumbered("t", 0, 0, 5)
 		l.onDisk(func(topics vfs.Dir) { require.NoError(t, topics.Rename(kept, "u")) })

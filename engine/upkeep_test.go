@@ -7,6 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/engine/event"
 	"narad/engine/topicdir"
 	"narad/record"
 	"narad/sim"
@@ -70,7 +71,7 @@ func TestIdlePartitionWithSkips(t *testing.T) {
 		l.sleep(time.Minute)
 		p := l.engine.topics["t"].partitions()[0]
 		require.NotNil(t, p.queue.table)
-		require.Equal(t, 1, count[CorruptSkipped](l))
+		require.Equal(t, 1, count[event.CorruptSkipped](l))
 		for range 2 {
 			require.NoError(t, l.ack(l.mustConsume("t")))
 		}
@@ -90,9 +91,9 @@ func TestRemovalIsTriedAgain(t *testing.T) {
 		l.m.AimFault(sim.FailEIO, sim.OpRemove, contains(".stale-"))
 		l.delete("t")
 		l.sleep(topicdir.Retry / 2)
-		require.Equal(t, 1, count[TidyFailed](l))
-		require.Zero(t, count[StaleRemoved](l))
+		require.Equal(t, 1, count[event.TidyFailed](l))
+		require.Zero(t, count[event.StaleRemoved](l))
 		l.sleep(topicdir.Retry)
-		require.Equal(t, 1, count[StaleRemoved](l))
+		require.Equal(t, 1, count[event.StaleRemoved](l))
 	})
 }

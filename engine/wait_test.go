@@ -6,6 +6,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/dispatch"
+	"narad/engine/event"
 	"narad/sim"
 )
 
@@ -140,7 +142,7 @@ func TestCancelMeetsHandOver(t *testing.T) {
 			}
 			require.NoError(t, l.ack(d))
 		}
-		require.Positive(t, count[LeaseEnded](l), "no cancel ever met a hand-over: the test proves nothing")
+		require.Positive(t, count[event.LeaseEnded](l), "no cancel ever met a hand-over: the test proves nothing")
 	})
 }
 
@@ -160,7 +162,7 @@ func TestWaitersAreServedInOrder(t *testing.T) {
 			require.NoError(t, err)
 			require.EqualValues(t, i, d.Offset)
 		}
-		require.Equal(t, 5, count[Leased](l), "one reservation for each record")
+		require.Equal(t, 5, count[event.Leased](l), "one reservation for each record")
 	})
 }
 
@@ -236,7 +238,7 @@ func TestWaiterOutlivesAReopenedLog(t *testing.T) {
 		d, err := answer()
 		require.NoError(t, err)
 		require.Equal(t, "a", string(d.Payload))
-		require.Positive(t, count[DispatchFailed](l), "the log was never closed: the test proves nothing")
+		require.Positive(t, count[dispatch.DispatchFailed](l), "the log was never closed: the test proves nothing")
 	})
 }
 
@@ -254,7 +256,7 @@ func TestLapsedAnswerIsNotGiven(t *testing.T) {
 			require.Same(t, &w.Entry, topic.waiting.Pop(AnyPartition))
 			require.NoError(t, e.Produce(Message{Topic: "t", Partition: 0, Payload: []byte("a")}))
 			e.env.Sleep(200 * time.Millisecond)
-			d, err := topic.try(AnyPartition, HandoutPump)
+			d, err := topic.try(AnyPartition, event.HandoutPump)
 			require.NoError(t, err)
 			require.True(t, topic.answer(w, d, nil))
 			e.env.Sleep(2 * time.Second)
@@ -333,9 +335,9 @@ func TestCommitCostsWhatItDelivers(t *testing.T) {
 		l.events = nil
 		l.produce("t", "a")
 		l.sleep(time.Second)
-		require.Equal(t, 1, count[Leased](l))
-		require.Equal(t, 1, count[WaiterServed](l))
-		require.LessOrEqual(t, count[PumpPass](l), 2)
-		require.LessOrEqual(t, count[PumpPutBack](l), 2)
+		require.Equal(t, 1, count[event.Leased](l))
+		require.Equal(t, 1, count[event.WaiterServed](l))
+		require.LessOrEqual(t, count[event.PumpPass](l), 2)
+		require.LessOrEqual(t, count[event.PumpPutBack](l), 2)
 	})
 }

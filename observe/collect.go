@@ -7,6 +7,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"narad/engine"
+	"narad/engine/event"
 	"narad/inflight"
 	"narad/server"
 )
@@ -109,7 +110,7 @@ func (t *topicSeries) collect(to chan<- prometheus.Metric) {
 		}
 	}
 	count(to, descExtended, t.extended.Load(), t.name)
-	count(to, descNack, t.ended[engine.CauseNack].Load()+t.ended[engine.CauseCut].Load(), t.name)
+	count(to, descNack, t.ended[event.CauseNack].Load()+t.ended[event.CauseCut].Load(), t.name)
 	for i, cause := range endingNames {
 		count(to, descEnded, t.ended[i].Load(), t.name, cause)
 	}

@@ -4,7 +4,9 @@ import (
 	"time"
 
 	"narad/committer"
+	"narad/dispatch"
 	"narad/engine"
+	"narad/engine/event"
 	"narad/env"
 	"narad/inflight"
 	"narad/segment"
@@ -25,39 +27,39 @@ func (o *Observer) Listen(v engine.Event) {
 // that happen for every message do not.
 func (o *Observer) count(v engine.Event) (loud bool) {
 	switch v := v.(type) {
-	case engine.Delivered:
+	case event.Delivered:
 		tally{o}.Delivered(v.Key, 1, v.Bytes)
-	case engine.Acked:
+	case event.Acked:
 		tally{o}.Acked(v.Key, v.At)
-	case engine.Stored:
+	case dispatch.Stored:
 		o.stored(v)
-	case engine.WAL:
+	case event.WAL:
 		o.countWAL(v.Event)
 		return true
-	case engine.Log:
+	case event.Log:
 		o.countLog(v.Key, v.Event)
 		return true
-	case engine.Consumer:
+	case event.Consumer:
 		o.countConsumer(v.Event)
 		return true
-	case engine.Withheld:
+	case event.Withheld:
 		if t := o.topics.topic(v.Key.Topic); t != nil && v.Outcome >= inflight.InFlightCap && int(v.Outcome-inflight.InFlightCap) < len(t.withheld) {
 			t.withheld[v.Outcome-inflight.InFlightCap].Add(1)
 		}
-	case engine.LeaseEnded:
+	case event.LeaseEnded:
 		o.ended(v.Key.Topic, int(v.Cause), 1)
-	case engine.LeasesExpired:
+	case event.LeasesExpired:
 		o.ended(v.Key.Topic, endedExpired, v.Count)
-	case engine.LeaseExtended:
+	case event.LeaseExtended:
 		if t := o.topics.topic(v.Key.Topic); t != nil {
 			t.extended.Add(1)
 		}
-	case engine.HandleRefused:
+	case event.HandleRefused:
 		if t := o.topics.topic(v.Key.Topic); t != nil {
 			t.handles.Add(1)
 		}
-	case engine.Accepted, engine.Dispatched, engine.Recognised, engine.Leased, engine.ConsumerSnapshot, engine.WaiterJoined, engine.WaiterLeft, engine.WaiterServed,
-		engine.PumpPass, engine.PumpPutBack, engine.Replayed:
+	case event.Accepted, dispatch.Dispatched, dispatch.Recognised, event.Leased, event.ConsumerSnapshot, event.WaiterJoined, event.WaiterLeft, event.WaiterServed,
+		event.PumpPass, event.PumpPutBack, event.Replayed:
 	default:
 		o.countRare(v)
 		return true
@@ -90,7 +92,7 @@ func (o *Observer) ended(topic string, how, n int) {
 	}
 }
 
-func (o *Observer) stored(v engine.Stored) {
+func (o *Observer) stored(v dispatch.Stored) {
 	o.node.commitSeconds.took(v.Took)
 	o.node.commitRecords.observe(int64(v.Records))
 	if p := o.topics.part(v.Key); p != nil {
@@ -102,44 +104,44 @@ func (o *Observer) stored(v engine.Stored) {
 // countRare counts events that do not happen for every message.
 func (o *Observer) countRare(v engine.Event) {
 	switch v := v.(type) {
-	case engine.TopicOpened:
+	case event.TopicOpened:
 		o.topics.add(v.Topic.Name, v.Topic.Partitions)
-	case engine.TopicCreated:
+	case event.TopicCreated:
 		o.topics.add(v.Topic.Name, v.Topic.Partitions)
-	case engine.TopicAltered:
+	case event.TopicAltered:
 		o.topics.add(v.Topic.Name, v.Topic.Partitions)
-	case engine.TopicPurged:
+	case event.TopicPurged:
 		o.topics.add(v.Topic.Name, v.Topic.Partitions)
-	case engine.TopicDeleted:
+	case event.TopicDeleted:
 		o.topics.remove(v.Name)
-	case engine.CorruptSkipped:
+	case event.CorruptSkipped:
 		if p := o.topics.part(v.Key); p != nil {
 			p.corrupt.Add(1)
 		}
-	case engine.FrontierJumped:
+	case event.FrontierJumped:
 		if p := o.topics.part(v.Key); p != nil {
 			p.jumps.Add(1)
 			p.jumped.Add(uint64(max(v.Oldest-v.From-1, 0)))
 		}
-	case engine.RetentionRemoved:
+	case event.RetentionRemoved:
 		if p := o.topics.part(v.Key); p != nil {
 			p.expired.Add(uint64(v.Records))
 			p.expiredBytes.Add(uint64(v.Bytes))
 		}
-	case engine.RetentionRun:
+	case event.RetentionRun:
 		o.node.retentionRun.took(v.Took)
 		o.node.swept.Add(float64(v.Opened))
-	case engine.LeaseTableDropped:
-		if v.Why == engine.DropIdle {
+	case event.LeaseTableDropped:
+		if v.Why == event.DropIdle {
 			o.node.idle.Inc()
 		}
-	case engine.DestinationHung:
+	case dispatch.DestinationHung:
 		o.node.hung.Inc()
-	case engine.DestinationBehind:
+	case dispatch.DestinationBehind:
 		o.node.behind.Inc()
-	case engine.RecordDiscarded:
+	case dispatch.RecordDiscarded:
 		o.node.discarded.Inc()
-	case engine.RecordHeld:
+	case dispatch.RecordHeld:
 		o.node.held.Inc()
 	default:
 		o.countTrouble(v)
@@ -149,7 +151,7 @@ func (o *Observer) countRare(v engine.Event) {
 // countTrouble counts errors.
 func (o *Observer) countTrouble(v engine.Event) {
 	switch v := v.(type) {
-	case engine.DispatchFailed:
+	case dispatch.DispatchFailed:
 		if v.Postponed() {
 			break
 		}
@@ -157,17 +159,17 @@ func (o *Observer) countTrouble(v engine.Event) {
 		if t := o.topics.topic(v.Key.Topic); t != nil {
 			t.dispatchs.Add(1)
 		}
-	case engine.DispatchStalled:
+	case dispatch.DispatchStalled:
 		o.node.fail(errStalled)
-	case engine.ParkingFailed:
+	case dispatch.ParkingFailed:
 		o.node.fail(errParking)
-	case engine.RetentionFailed:
+	case event.RetentionFailed:
 		o.node.fail(errUnlink)
-	case engine.TidyFailed, engine.RetireFailed:
+	case event.TidyFailed, event.RetireFailed:
 		o.node.fail(errTidy)
-	case engine.FrontierClamped:
+	case event.FrontierClamped:
 		o.node.fail(errClamped)
-	case engine.PartitionRefused, engine.TopicRefused:
+	case event.PartitionRefused, event.TopicRefused:
 		o.node.fail(errRefused)
 	}
 }

@@ -11,7 +11,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/committer"
+	"narad/dispatch"
 	"narad/engine"
+	"narad/engine/event"
 	"narad/env"
 	"narad/segment"
 	"narad/server"
@@ -23,13 +25,13 @@ import (
 func steps() []engine.Event {
 	key := engine.Key{Topic: "topic-0500", Partition: 2}
 	return []engine.Event{
-		engine.WAL{Event: wal.BatchSynced{First: 1, Next: 9, Records: 8, Bytes: 8192, Took: time.Millisecond}},
-		engine.Log{Key: key, Event: segment.Committed{Records: 8, Bytes: 9000, Took: time.Millisecond, Syncs: 1, SyncTook: time.Millisecond}},
-		engine.Stored{Key: key, Records: 8, Bytes: 8192, Took: time.Millisecond},
-		engine.Delivered{Key: key, Offset: 7, Nonce: 9, Bytes: 1024, At: 5},
-		engine.Acked{Key: key, Offset: 7, Nonce: 9, At: 6},
-		engine.LeaseEnded{Key: key, Cause: engine.CauseNack},
-		engine.Consumer{Event: committer.WindowWritten{Key: key, SnapshotAt: 7, End: 8}},
+		event.WAL{Event: wal.BatchSynced{First: 1, Next: 9, Records: 8, Bytes: 8192, Took: time.Millisecond}},
+		event.Log{Key: key, Event: segment.Committed{Records: 8, Bytes: 9000, Took: time.Millisecond, Syncs: 1, SyncTook: time.Millisecond}},
+		dispatch.Stored{Key: key, Records: 8, Bytes: 8192, Took: time.Millisecond},
+		event.Delivered{Key: key, Offset: 7, Nonce: 9, Bytes: 1024, At: 5},
+		event.Acked{Key: key, Offset: 7, Nonce: 9, At: 6},
+		event.LeaseEnded{Key: key, Cause: event.CauseNack},
+		event.Consumer{Event: committer.WindowWritten{Key: key, SnapshotAt: 7, End: 8}},
 	}
 }
 
@@ -37,7 +39,7 @@ func fullObserver(t testing.TB) *Observer {
 	o, err := New(Config{})
 	require.NoError(t, err)
 	for i := range 1000 {
-		o.Listen(engine.TopicCreated{Topic: engine.Topic{Name: "topic-" + string([]byte{'0' + byte(i/1000), '0' + byte(i/100%10), '0' + byte(i/10%10), '0' + byte(i%10)}), Partitions: 3}})
+		o.Listen(event.TopicCreated{Topic: engine.Topic{Name: "topic-" + string([]byte{'0' + byte(i/1000), '0' + byte(i/100%10), '0' + byte(i/10%10), '0' + byte(i%10)}), Partitions: 3}})
 	}
 	t.Cleanup(func() { require.NoError(t, o.Close()) })
 	return o
@@ -84,17 +86,17 @@ func BenchmarkListen(b *testing.B) {
 
 func typeName(v engine.Event) string {
 	switch v.(type) {
-	case engine.WAL:
+	case event.WAL:
 		return "BatchSynced"
-	case engine.Log:
+	case event.Log:
 		return "Committed"
-	case engine.Stored:
+	case dispatch.Stored:
 		return "Stored"
-	case engine.Delivered:
+	case event.Delivered:
 		return "Delivered"
-	case engine.Acked:
+	case event.Acked:
 		return "Settled"
-	case engine.LeaseEnded:
+	case event.LeaseEnded:
 		return "LeaseEnded"
 	}
 	return "WindowWritten"

@@ -11,6 +11,7 @@ import (
 
 	"narad/cluster/fanout"
 	"narad/committer"
+	"narad/dispatch"
 	"narad/engine"
 	"narad/engine/event"
 	"narad/ident"
@@ -123,11 +124,11 @@ func (l *EventLog) writeLine(x line) {
 // Operators must find each lost message in the log (OBS-04).
 func everyOne(v engine.Event) bool {
 	switch v := v.(type) {
-	case engine.CorruptSkipped, engine.FrontierJumped, engine.FrontierClamped, engine.PartitionRefused, engine.TopicRefused:
+	case event.CorruptSkipped, event.FrontierJumped, event.FrontierClamped, event.PartitionRefused, event.TopicRefused:
 		return true
 	case fanout.Dropped:
 		return true
-	case engine.WAL:
+	case event.WAL:
 		_, damaged := v.Event.(wal.Damaged)
 		return damaged
 	}
@@ -140,84 +141,84 @@ func lineOf(v engine.Event) (level slog.Level, text string, attrs []any) {
 	switch v := v.(type) {
 	case line:
 		return v.level, v.text, v.attrs
-	case engine.WAL:
+	case event.WAL:
 		return walLine(v.Event)
 	case fanout.Dropped, fanout.Stalled, fanout.CursorsFailed:
 		return childLine(v)
-	case engine.Log:
+	case event.Log:
 		return logLine(v.Key, v.Event)
-	case engine.Consumer:
+	case event.Consumer:
 		return consumerLine(v.Event)
-	case engine.Opened:
+	case event.Opened:
 		if v.New {
 			return slog.LevelInfo, "the data directory is new", nil
 		}
 		return slog.LevelInfo, "data directory recovered", []any{"clean_stop", v.Clean}
-	case engine.DispatchFailed:
+	case dispatch.DispatchFailed:
 		if v.Postponed() {
 			break
 		}
 		return slog.LevelWarn, "could not commit messages to their partition; they stay in the ingress log, and the node tries again",
 			partitionAttrs(v.Key, "messages", v.Records, "error", v.Err)
-	case engine.DispatchStalled:
+	case dispatch.DispatchStalled:
 		return slog.LevelError, "nothing can be dispatched from the ingress log; produce goes on, consumers see no new messages",
 			[]any{"error", v.Err}
-	case engine.CorruptSkipped:
+	case event.CorruptSkipped:
 		return slog.LevelError, "message lost: its record can never be read again and was skipped", partitionAttrs(v.Key, "offset", v.Offset, "error", v.Err)
-	case engine.RetentionRemoved:
+	case event.RetentionRemoved:
 		return slog.LevelInfo, "expired messages removed", partitionAttrs(v.Key, "messages", v.Records, "segments", v.Segments, "bytes", v.Bytes, "oldest", v.Oldest)
-	case engine.RetentionFailed:
+	case event.RetentionFailed:
 		return slog.LevelWarn, "could not remove expired messages; the node tries again", partitionAttrs(v.Key, "error", v.Err)
-	case engine.FrontierClamped:
+	case event.FrontierClamped:
 		return slog.LevelError, "consumer state was ahead of its partition log and was cut back: the disk has lost synced data",
 			partitionAttrs(v.Key, "frontier", v.Frontier, "high_watermark", v.HW)
-	case engine.CleanMarkIgnored:
+	case event.CleanMarkIgnored:
 		return slog.LevelWarn, "the mark of the last graceful stop is damaged; the node recovers as after a crash", []any{"error", v.Err}
-	case engine.ClockMarkIgnored:
+	case event.ClockMarkIgnored:
 		return slog.LevelWarn, "the file clock is damaged; retention counts the age of existing messages from now on", []any{"error", v.Err}
-	case engine.LeaseTableOpened:
+	case event.LeaseTableOpened:
 		return consumerDamage(v)
-	case engine.DestinationHung:
+	case dispatch.DestinationHung:
 		return slog.LevelWarn, "a commit to a partition takes more than a second", partitionAttrs(v.Key, "messages", v.Records)
-	case engine.DestinationBehind:
+	case dispatch.DestinationBehind:
 		return slog.LevelWarn, "messages for a partition wait in the ingress log because it cannot take them", partitionAttrs(v.Key, "from", v.Seq)
-	case engine.DetourBegan:
+	case dispatch.DetourBegan:
 		return slog.LevelWarn, "a partition takes no messages; they go to another partition",
 			partitionAttrs(v.Key, "to", v.To, "error", v.Err)
-	case engine.DetourEnded:
+	case dispatch.DetourEnded:
 		return slog.LevelInfo, "messages no longer go to another partition",
 			partitionAttrs(v.Key, "to", v.To)
-	case engine.InheritanceFailed:
+	case dispatch.InheritanceFailed:
 		return slog.LevelWarn, "messages for a replaced topic wait for its successor",
 			partitionAttrs(v.Key, "error", v.Err)
-	case engine.Inherited:
+	case dispatch.Inherited:
 		return slog.LevelWarn, "messages for a replaced topic go to its successor",
 			[]any{"topic", v.To.Topic, "old_id", v.From.Incarnation, "messages", len(v.Seqs)}
-	case engine.DestinationCaughtUp:
+	case dispatch.DestinationCaughtUp:
 		return slog.LevelInfo, "a partition has caught up with the ingress log", partitionAttrs(v.Key)
-	case engine.RecordHeld:
+	case dispatch.RecordHeld:
 		return slog.LevelError, "a message of the ingress log fits no topic; it is kept", []any{"record", v.Seq, "error", v.Err}
-	case engine.TopicCreated, engine.TopicDeleted, engine.TopicPurged, engine.TopicAltered, engine.RetireFailed, engine.DirectoryKept, engine.TidyFailed:
+	case event.TopicCreated, event.TopicDeleted, event.TopicPurged, event.TopicAltered, event.RetireFailed, event.DirectoryKept, event.TidyFailed:
 		return topicLine(v)
-	case engine.ParkingBegan, engine.Parked, engine.ParkedDelivered, engine.ParkingEnded, engine.ParkingFailed, engine.ParkedDiscarded:
+	case dispatch.ParkingBegan, dispatch.Parked, dispatch.ParkedDelivered, dispatch.ParkingEnded, dispatch.ParkingFailed, dispatch.ParkedDiscarded:
 		return parkedLine(v)
 	case event.FollowFailed:
 		return slog.LevelError, "the directories cannot be brought in step with the metastore; the node tries again", []any{"error", v.Err}
-	case engine.PartitionRefused:
+	case event.PartitionRefused:
 		return slog.LevelError, "a partition cannot be served; the others go on, and the node tries again", partitionAttrs(v.Key, "error", v.Err)
-	case engine.TopicRefused:
+	case event.TopicRefused:
 		return slog.LevelError, "a topic cannot be served; its messages wait, the others go on, and the node tries again", []any{"topic", v.Topic.Name, "error", v.Err}
-	case engine.TopicServed:
+	case event.TopicServed:
 		return slog.LevelInfo, "a topic is served again", []any{"topic", v.Topic.Name}
-	case engine.PartitionServed:
+	case event.PartitionServed:
 		return slog.LevelInfo, "a partition is served again", partitionAttrs(v.Key)
-	case engine.DiskFull:
+	case event.DiskFull:
 		return slog.LevelError, "the disk is nearly full: produces are answered 503 until there is room", []any{"free_bytes", v.Free, "floor_bytes", v.Floor}
-	case engine.DiskHasRoom:
+	case event.DiskHasRoom:
 		return slog.LevelInfo, "the disk has room again: produces are taken", []any{"free_bytes", v.Free, "floor_bytes", v.Floor}
-	case engine.ReserveRemoved:
+	case event.ReserveRemoved:
 		return slog.LevelWarn, "the disk is full: the node uses its reserved space", []any{"bytes", v.Bytes}
-	case engine.FrontierJumped:
+	case event.FrontierJumped:
 		return slog.LevelWarn, "consumer frontier fell behind retention; skipped to oldest retained offset", partitionAttrs(v.Key, "oldest", v.Oldest, "from", v.From)
 	}
 	return slog.LevelDebug, "", nil
@@ -226,21 +227,21 @@ func lineOf(v engine.Event) (level slog.Level, text string, attrs []any) {
 // topicLine returns the line of an event of a topic and its directory.
 func topicLine(v engine.Event) (level slog.Level, text string, attrs []any) {
 	switch v := v.(type) {
-	case engine.TopicCreated:
+	case event.TopicCreated:
 		return slog.LevelInfo, "topic created", []any{"topic", v.Topic.Name, "id", v.Topic.ID, "partitions", v.Topic.Partitions}
-	case engine.TopicDeleted:
+	case event.TopicDeleted:
 		return slog.LevelInfo, "topic deleted", []any{"topic", v.Name, "id", v.Incarnation}
-	case engine.TopicPurged:
+	case event.TopicPurged:
 		return slog.LevelInfo, "topic purged", []any{"topic", v.Topic.Name, "old_id", v.Old, "id", v.Topic.ID}
-	case engine.TopicAltered:
+	case event.TopicAltered:
 		return slog.LevelInfo, "topic altered", []any{"topic", v.Topic.Name, "id", v.Topic.ID, "partitions", v.Topic.Partitions,
 			"retention_ms", v.Topic.RetentionMs, "max_in_flight", v.Topic.MaxInFlight, "max_acked_ahead", v.Topic.MaxAckedAhead}
-	case engine.RetireFailed:
+	case event.RetireFailed:
 		return slog.LevelError, "could not rename the directory of a deleted topic; the node tries again", []any{"topic", v.Name, "id", v.Incarnation, "error", v.Err}
-	case engine.DirectoryKept:
+	case event.DirectoryKept:
 		return slog.LevelWarn, "a directory belongs to no known topic and may hold messages, so it is kept: restore the newer metastore and restart, " +
 			"or remove the directory if nobody needs it", []any{"path", v.Path, "topic", v.Name, "id", v.Incarnation}
-	case engine.TidyFailed:
+	case event.TidyFailed:
 		return slog.LevelWarn, "could not clean up a directory; the node tries again", []any{"name", v.Name, "error", v.Err}
 	}
 	return slog.LevelDebug, "", nil
@@ -249,17 +250,17 @@ func topicLine(v engine.Event) (level slog.Level, text string, attrs []any) {
 // parkedLine returns the line of an event of a parked log.
 func parkedLine(v engine.Event) (level slog.Level, text string, attrs []any) {
 	switch v := v.(type) {
-	case engine.ParkingBegan:
+	case dispatch.ParkingBegan:
 		if v.Err == nil {
 			return slog.LevelWarn, "parked messages from before the start wait for their partition", partitionAttrs(v.Key, "dir", v.Dir)
 		}
 		return slog.LevelError, "a partition takes no messages; they wait in a log of their own: repair the partition",
 			partitionAttrs(v.Key, "dir", v.Dir, "error", v.Err)
-	case engine.ParkingEnded:
+	case dispatch.ParkingEnded:
 		return slog.LevelInfo, "a partition has taken all messages that were parked for it", partitionAttrs(v.Key)
-	case engine.ParkingFailed:
+	case dispatch.ParkingFailed:
 		return slog.LevelError, "a parked log failed; the node tries again", partitionAttrs(v.Key, "error", v.Err)
-	case engine.ParkedDiscarded:
+	case dispatch.ParkedDiscarded:
 		return slog.LevelInfo, "parked messages were discarded with their topic", partitionAttrs(v.Key, "id", v.Incarnation, "messages", v.Records)
 	}
 	return slog.LevelDebug, "", nil
@@ -348,7 +349,7 @@ func logLine(k engine.Key, v segment.Event) (level slog.Level, text string, attr
 }
 
 // consumerDamage returns a warning if a file of consumer state is damaged.
-func consumerDamage(v engine.LeaseTableOpened) (level slog.Level, text string, attrs []any) {
+func consumerDamage(v event.LeaseTableOpened) (level slog.Level, text string, attrs []any) {
 	var damage error
 	for _, slot := range v.Report.Slots.Slot {
 		if slot.Err != nil && !errors.Is(slot.Err, committer.ErrBlank) {

@@ -12,7 +12,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/committer"
+	"narad/dispatch"
 	"narad/engine"
+	"narad/engine/event"
 	"narad/ident"
 	"narad/segment"
 	"narad/wal"
@@ -38,45 +40,45 @@ func TestLogLines(t *testing.T) {
 		level string
 		want  []string
 	}{
-		{engine.FrontierJumped{Key: k, Oldest: 9}, "WARN",
+		{event.FrontierJumped{Key: k, Oldest: 9}, "WARN",
 			[]string{`"consumer frontier fell behind retention; skipped to oldest retained offset"`, "topic=orders partition=4", "oldest=9"}},
-		{engine.RetentionRemoved{Key: k, Segments: 2, Records: 7, Oldest: 9}, "INFO", []string{"topic=orders partition=4 messages=7 segments=2", "oldest=9"}},
-		{engine.RetentionFailed{Key: k, Err: planted}, "WARN", []string{"topic=orders partition=4", "planted"}},
-		{engine.Consumer{Event: committer.Abandoned{Key: ck}}, "ERROR", []string{committer.AbandonedText, "topic=orders partition=4"}},
-		{engine.Consumer{Event: committer.TickLate{Partitions: 3, Took: 2 * time.Second, Interval: 100 * time.Millisecond}}, "WARN",
+		{event.RetentionRemoved{Key: k, Segments: 2, Records: 7, Oldest: 9}, "INFO", []string{"topic=orders partition=4 messages=7 segments=2", "oldest=9"}},
+		{event.RetentionFailed{Key: k, Err: planted}, "WARN", []string{"topic=orders partition=4", "planted"}},
+		{event.Consumer{Event: committer.Abandoned{Key: ck}}, "ERROR", []string{committer.AbandonedText, "topic=orders partition=4"}},
+		{event.Consumer{Event: committer.TickLate{Partitions: 3, Took: 2 * time.Second, Interval: 100 * time.Millisecond}}, "WARN",
 			[]string{committer.TickLateText, "partitions=3", "flush_took=2s", "interval=100ms"}},
-		{engine.Consumer{Event: committer.WriteoutLate{Partitions: 3, Oldest: 5 * time.Second, Interval: time.Second}}, "WARN",
+		{event.Consumer{Event: committer.WriteoutLate{Partitions: 3, Oldest: 5 * time.Second, Interval: time.Second}}, "WARN",
 			[]string{committer.WriteoutLateText, "partitions=3", "oldest=5s", "durability_interval=1s"}},
-		{engine.CorruptSkipped{Key: k, Offset: 12, Err: planted}, "ERROR", []string{"lost", "topic=orders partition=4 offset=12", "planted"}},
-		{engine.Log{Key: k, Event: segment.Poisoned{Err: planted}}, "ERROR", []string{"topic=orders partition=4", "planted"}},
-		{engine.Log{Key: k, Event: segment.CommitFailed{Err: planted}}, "WARN", []string{"topic=orders partition=4", "planted"}},
-		{engine.Log{Key: k, Event: segment.Recovered{Gap: 2}}, "ERROR", []string{"offsets=2"}},
-		{engine.Log{Key: k, Event: segment.Recovered{TailCut: 77}}, "INFO", []string{"bytes=77"}},
-		{engine.WAL{Event: wal.Failed{Err: planted}}, "ERROR", []string{"500", "planted"}},
-		{engine.WAL{Event: wal.BatchSynced{Err: planted}}, "ERROR", []string{"planted"}},
-		{engine.WAL{Event: wal.NamesLost{File: "names", Err: planted}}, "WARN", []string{"file=names", "planted"}},
-		{engine.ClockMarkIgnored{Err: planted}, "WARN", []string{"clock", "planted"}},
-		{engine.LeaseTableOpened{Key: k, Report: committer.Report{OffsetErr: planted}}, "WARN", []string{"topic=orders partition=4", "planted"}},
-		{engine.LeaseTableOpened{Key: k, Report: committer.Report{Slots: damagedSlot(planted)}}, "WARN", []string{"topic=orders partition=4", "planted"}},
-		{engine.WAL{Event: wal.TailCut{File: "f", Whole: true}}, "WARN", []string{"file=f"}},
-		{engine.DispatchFailed{Key: k, Records: 5, Err: planted}, "WARN", []string{"messages=5", "planted"}},
-		{engine.DispatchStalled{Err: planted}, "ERROR", []string{"planted"}},
-		{engine.ParkingBegan{Key: k, Dir: "ingress/parked/x", Err: planted}, "ERROR", []string{"topic=orders partition=4", "repair", "dir=ingress/parked/x", "planted"}},
-		{engine.ParkingBegan{Key: k, Dir: "ingress/parked/x"}, "WARN", []string{"topic=orders partition=4", "dir=ingress/parked/x"}},
-		{engine.ParkingFailed{Key: k, Err: planted}, "ERROR", []string{"topic=orders partition=4", "planted"}},
-		{engine.TopicRefused{Topic: engine.Topic{Name: "orders"}, Err: planted}, "ERROR", []string{"topic=orders", "planted"}},
-		{engine.TopicServed{Topic: engine.Topic{Name: "orders"}}, "INFO", []string{"topic=orders"}},
-		{engine.Opened{New: true}, "INFO", []string{"the data directory is new"}},
-		{engine.Opened{}, "INFO", []string{"clean_stop=false"}},
-		{engine.ParkingEnded{Key: k}, "INFO", []string{"topic=orders partition=4"}},
-		{engine.DetourBegan{Key: k, To: 5}, "WARN", []string{"partition=4", "to=5"}},
-		{engine.DetourEnded{Key: k, To: 5}, "INFO", []string{"partition=4", "to=5"}},
-		{engine.InheritanceFailed{Key: k}, "WARN", []string{"partition=4"}},
-		{engine.Inherited{Seqs: []uint64{1, 2}}, "WARN", []string{"messages=2"}},
-		{engine.ParkedDiscarded{Key: k, Records: 7}, "INFO", []string{"topic=orders partition=4", "messages=7"}},
-		{engine.Consumer{Event: committer.WrittenOut{Key: ck, Err: planted}}, "WARN", []string{"topic=orders partition=4", "planted"}},
-		{engine.Consumer{Event: committer.WindowWritten{Key: ck, Err: planted}}, "WARN", []string{"planted"}},
-		{engine.Consumer{Event: committer.Closed{Err: planted}}, "ERROR", []string{"planted"}},
+		{event.CorruptSkipped{Key: k, Offset: 12, Err: planted}, "ERROR", []string{"lost", "topic=orders partition=4 offset=12", "planted"}},
+		{event.Log{Key: k, Event: segment.Poisoned{Err: planted}}, "ERROR", []string{"topic=orders partition=4", "planted"}},
+		{event.Log{Key: k, Event: segment.CommitFailed{Err: planted}}, "WARN", []string{"topic=orders partition=4", "planted"}},
+		{event.Log{Key: k, Event: segment.Recovered{Gap: 2}}, "ERROR", []string{"offsets=2"}},
+		{event.Log{Key: k, Event: segment.Recovered{TailCut: 77}}, "INFO", []string{"bytes=77"}},
+		{event.WAL{Event: wal.Failed{Err: planted}}, "ERROR", []string{"500", "planted"}},
+		{event.WAL{Event: wal.BatchSynced{Err: planted}}, "ERROR", []string{"planted"}},
+		{event.WAL{Event: wal.NamesLost{File: "names", Err: planted}}, "WARN", []string{"file=names", "planted"}},
+		{event.ClockMarkIgnored{Err: planted}, "WARN", []string{"clock", "planted"}},
+		{event.LeaseTableOpened{Key: k, Report: committer.Report{OffsetErr: planted}}, "WARN", []string{"topic=orders partition=4", "planted"}},
+		{event.LeaseTableOpened{Key: k, Report: committer.Report{Slots: damagedSlot(planted)}}, "WARN", []string{"topic=orders partition=4", "planted"}},
+		{event.WAL{Event: wal.TailCut{File: "f", Whole: true}}, "WARN", []string{"file=f"}},
+		{dispatch.DispatchFailed{Key: k, Records: 5, Err: planted}, "WARN", []string{"messages=5", "planted"}},
+		{dispatch.DispatchStalled{Err: planted}, "ERROR", []string{"planted"}},
+		{dispatch.ParkingBegan{Key: k, Dir: "ingress/parked/x", Err: planted}, "ERROR", []string{"topic=orders partition=4", "repair", "dir=ingress/parked/x", "planted"}},
+		{dispatch.ParkingBegan{Key: k, Dir: "ingress/parked/x"}, "WARN", []string{"topic=orders partition=4", "dir=ingress/parked/x"}},
+		{dispatch.ParkingFailed{Key: k, Err: planted}, "ERROR", []string{"topic=orders partition=4", "planted"}},
+		{event.TopicRefused{Topic: engine.Topic{Name: "orders"}, Err: planted}, "ERROR", []string{"topic=orders", "planted"}},
+		{event.TopicServed{Topic: engine.Topic{Name: "orders"}}, "INFO", []string{"topic=orders"}},
+		{event.Opened{New: true}, "INFO", []string{"the data directory is new"}},
+		{event.Opened{}, "INFO", []string{"clean_stop=false"}},
+		{dispatch.ParkingEnded{Key: k}, "INFO", []string{"topic=orders partition=4"}},
+		{dispatch.DetourBegan{Key: k, To: 5}, "WARN", []string{"partition=4", "to=5"}},
+		{dispatch.DetourEnded{Key: k, To: 5}, "INFO", []string{"partition=4", "to=5"}},
+		{dispatch.InheritanceFailed{Key: k}, "WARN", []string{"partition=4"}},
+		{dispatch.Inherited{Seqs: []uint64{1, 2}}, "WARN", []string{"messages=2"}},
+		{dispatch.ParkedDiscarded{Key: k, Records: 7}, "INFO", []string{"topic=orders partition=4", "messages=7"}},
+		{event.Consumer{Event: committer.WrittenOut{Key: ck, Err: planted}}, "WARN", []string{"topic=orders partition=4", "planted"}},
+		{event.Consumer{Event: committer.WindowWritten{Key: ck, Err: planted}}, "WARN", []string{"planted"}},
+		{event.Consumer{Event: committer.Closed{Err: planted}}, "ERROR", []string{"planted"}},
 	} {
 		name := fmt.Sprintf("%T %+v", c.event, c.event)
 		got := lines(slog.LevelInfo, c.event)
@@ -86,25 +88,25 @@ func TestLogLines(t *testing.T) {
 			require.Contains(t, got, want, name)
 		}
 	}
-	require.Equal(t, 3, strings.Count(lines(slog.LevelInfo, engine.CorruptSkipped{}, engine.CorruptSkipped{}, engine.CorruptSkipped{}), "\n"))
+	require.Equal(t, 3, strings.Count(lines(slog.LevelInfo, event.CorruptSkipped{}, event.CorruptSkipped{}, event.CorruptSkipped{}), "\n"))
 }
 
 // Events of every message or tick have the level debug.
 func TestLogIsQuiet(t *testing.T) {
 	often := []engine.Event{
-		engine.Accepted{}, engine.Dispatched{}, engine.Recognised{}, engine.Rerouted{}, engine.Parked{}, engine.ParkedDelivered{}, engine.Checkpointed{}, engine.Leased{}, engine.Acked{}, engine.LeaseEnded{},
-		engine.LeasesExpired{}, engine.LeaseExtended{}, engine.HandleRefused{}, engine.PumpPutBack{}, engine.LeaseTableOpened{},
-		engine.WAL{Event: wal.BatchSynced{}}, engine.WAL{Event: wal.SegmentRolled{}}, engine.WAL{Event: wal.SegmentRemoved{}},
-		engine.WAL{Event: wal.CheckpointStored{}}, engine.WAL{Event: wal.CheckpointSynced{}},
-		engine.Log{Event: segment.Committed{}}, engine.Log{Event: segment.Rolled{}}, engine.Log{Event: segment.Recovered{}}, engine.Log{Event: segment.Closed{}},
-		engine.Consumer{Event: committer.TickDone{}}, engine.Consumer{Event: committer.WindowWritten{}}, engine.Consumer{Event: committer.WrittenOut{}},
-		engine.Consumer{Event: committer.OffsetFileWritten{}}, engine.Consumer{Event: committer.Primed{}}, engine.Consumer{Event: committer.Closed{}},
+		event.Accepted{}, dispatch.Dispatched{}, dispatch.Recognised{}, dispatch.Rerouted{}, dispatch.Parked{}, dispatch.ParkedDelivered{}, dispatch.Checkpointed{}, event.Leased{}, event.Acked{}, event.LeaseEnded{},
+		event.LeasesExpired{}, event.LeaseExtended{}, event.HandleRefused{}, event.PumpPutBack{}, event.LeaseTableOpened{},
+		event.WAL{Event: wal.BatchSynced{}}, event.WAL{Event: wal.SegmentRolled{}}, event.WAL{Event: wal.SegmentRemoved{}},
+		event.WAL{Event: wal.CheckpointStored{}}, event.WAL{Event: wal.CheckpointSynced{}},
+		event.Log{Event: segment.Committed{}}, event.Log{Event: segment.Rolled{}}, event.Log{Event: segment.Recovered{}}, event.Log{Event: segment.Closed{}},
+		event.Consumer{Event: committer.TickDone{}}, event.Consumer{Event: committer.WindowWritten{}}, event.Consumer{Event: committer.WrittenOut{}},
+		event.Consumer{Event: committer.OffsetFileWritten{}}, event.Consumer{Event: committer.Primed{}}, event.Consumer{Event: committer.Closed{}},
 	}
 	require.Empty(t, lines(slog.LevelInfo, often...))
 	require.Equal(t, len(often), strings.Count(lines(slog.LevelDebug, often...), "level=DEBUG"))
 	l := NewEventLog(slog.New(slog.DiscardHandler), nil, nil)
 	defer l.Close()
-	var accepted engine.Event = engine.Accepted{}
+	var accepted engine.Event = event.Accepted{}
 	require.Zero(t, testing.AllocsPerRun(100, func() { l.Listen(accepted) }))
 }
 
@@ -127,11 +129,11 @@ func TestLogNeverBlocks(t *testing.T) {
 	w := &stuckWriter{gate: make(chan struct{})}
 	l := NewEventLog(slog.New(slog.NewTextHandler(w, nil)), nil, nil)
 	for range eventQueue + 100 {
-		l.Listen(engine.CorruptSkipped{})
+		l.Listen(event.CorruptSkipped{})
 	}
 	close(w.gate)
 	l.Close()
-	l.Listen(engine.CorruptSkipped{}) // after Close: ignored
+	l.Listen(event.CorruptSkipped{}) // after Close: ignored
 	require.Regexp(t, `dropped.*lines=(99|100)\b`, w.out.String())
 }
 
@@ -181,7 +183,7 @@ func TestLogRepeats(t *testing.T) {
 // Deleting a topic in use is ordinary work. It causes no log line and no alert about a missing
 // directory.
 func TestDeletedTopicIsNoTrouble(t *testing.T) {
-	deleted := engine.Consumer{Event: committer.Abandoned{Key: ident.Key{Topic: "orders"}, Retired: true}}
+	deleted := event.Consumer{Event: committer.Abandoned{Key: ident.Key{Topic: "orders"}, Retired: true}}
 	require.Empty(t, lines(slog.LevelInfo, deleted))
 	r := newRig(t, Config{})
 	r.o.Listen(deleted)

@@ -19,7 +19,9 @@ import (
 
 	"narad/cluster/fanout"
 	"narad/committer"
+	"narad/dispatch"
 	"narad/engine"
+	"narad/engine/event"
 	"narad/ident"
 	"narad/inflight"
 	"narad/segment"
@@ -55,12 +57,12 @@ func story(t *testing.T) *rig {
 	// Events that would need much time or a broken disk.
 	key, ckey := engine.Key{Topic: "orders", Partition: 1}, ident.Key{Topic: "orders", Partition: 1}
 	for _, v := range []engine.Event{
-		engine.LeasesExpired{Key: key, Count: 2}, engine.CorruptSkipped{Key: key, Offset: 4, Err: planted},
-		engine.FrontierJumped{Key: key, From: 3, Oldest: 10}, engine.RetentionRemoved{Key: key, Records: 7, Bytes: 70, Segments: 1},
-		engine.RetentionRun{Took: time.Second, Opened: 1}, engine.DispatchFailed{Key: key, Records: 1, Err: planted},
-		engine.Withheld{Key: key, Outcome: inflight.AllReserved}, engine.Log{Key: key, Event: segment.Poisoned{Err: planted}},
-		engine.WAL{Event: wal.RollFailed{Err: planted}}, engine.Consumer{Event: committer.Abandoned{Key: ckey}},
-		engine.Consumer{Event: committer.TickDone{Partitions: 1, Took: time.Second}},
+		event.LeasesExpired{Key: key, Count: 2}, event.CorruptSkipped{Key: key, Offset: 4, Err: planted},
+		event.FrontierJumped{Key: key, From: 3, Oldest: 10}, event.RetentionRemoved{Key: key, Records: 7, Bytes: 70, Segments: 1},
+		event.RetentionRun{Took: time.Second, Opened: 1}, dispatch.DispatchFailed{Key: key, Records: 1, Err: planted},
+		event.Withheld{Key: key, Outcome: inflight.AllReserved}, event.Log{Key: key, Event: segment.Poisoned{Err: planted}},
+		event.WAL{Event: wal.RollFailed{Err: planted}}, event.Consumer{Event: committer.Abandoned{Key: ckey}},
+		event.Consumer{Event: committer.TickDone{Partitions: 1, Took: time.Second}},
 	} {
 		r.o.Listen(v)
 	}
@@ -222,8 +224,8 @@ func TestSeriesEndWithTheirTopic(t *testing.T) {
 	r.topic("kept", 3)
 	require.NoError(t, r.e.DeleteTopic("orders"))
 	late := engine.Key{Topic: "orders", Partition: 1}
-	r.o.Listen(engine.Stored{Key: late, Records: 1})
-	r.o.Listen(engine.LeaseEnded{Key: late, Cause: engine.CauseNack})
+	r.o.Listen(dispatch.Stored{Key: late, Records: 1})
+	r.o.Listen(event.LeaseEnded{Key: late, Cause: event.CauseNack})
 	r.o.Waited("orders", server.WaitHit, time.Second)
 	r.o.ProduceRefused("orders", "schema")
 	for range 2 { // at once, and after the next description

@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 
 	"narad/engine"
+	"narad/engine/event"
 	"narad/server"
 )
 
@@ -28,15 +29,15 @@ type topicSeries struct {
 	dispatchs atomic.Uint64 // failed commits
 }
 
-// endings counts the ways in which a lease ends without an ack: each engine.Cause, and expiry.
+// endings counts the ways in which a lease ends without an ack: each event.Cause, and expiry.
 const (
-	endedExpired = int(engine.CauseCut) + 1
+	endedExpired = int(event.CauseCut) + 1
 	endings      = endedExpired + 1
 )
 
 // endingNames are the values of the label cause.
 var endingNames = [endings]string{
-	engine.CauseNack: "nack", engine.CauseCancel: "client_left", engine.CauseReadFail: "read_failed", engine.CauseCut: "batch_cut",
+	event.CauseNack: "nack", event.CauseCancel: "client_left", event.CauseReadFail: "read_failed", event.CauseCut: "batch_cut",
 	endedExpired: "expired",
 }
 

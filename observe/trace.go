@@ -11,7 +11,9 @@ import (
 	sdktrace "go.opentelemetry.io/otel/sdk/trace"
 	"go.opentelemetry.io/otel/trace"
 
+	"narad/dispatch"
 	"narad/engine"
+	"narad/engine/event"
 	"narad/ident"
 )
 
@@ -84,7 +86,7 @@ func startTracer(provider *sdktrace.TracerProvider) *tracer {
 // listen takes an event; it never blocks.
 func (t *tracer) listen(v engine.Event) {
 	switch v.(type) {
-	case engine.Accepted, engine.Dispatched, engine.Delivered, engine.Acked, engine.LeaseEnded:
+	case event.Accepted, dispatch.Dispatched, event.Delivered, event.Acked, event.LeaseEnded:
 	default:
 		return
 	}
@@ -129,7 +131,7 @@ func (t *tracer) run() {
 
 func (t *tracer) follow(v engine.Event, at time.Time) {
 	switch v := v.(type) {
-	case engine.Accepted:
+	case event.Accepted:
 		if t.early[v.Seq] {
 			delete(t.early, v.Seq)
 			return
@@ -139,16 +141,16 @@ func (t *tracer) follow(v engine.Event, at time.Time) {
 			t.accepted[v.Seq] = m
 			m.step = t.child(m, "dispatch", at)
 		}
-	case engine.Dispatched:
+	case dispatch.Dispatched:
 		t.dispatched(v, at)
-	case engine.Delivered:
+	case event.Delivered:
 		t.delivered(v, at)
-	case engine.Acked:
+	case event.Acked:
 		if m := t.stored[place{v.Key, v.Offset}]; m != nil {
 			m.end("ack", at)
 			delete(t.stored, m.at)
 		}
-	case engine.LeaseEnded:
+	case event.LeaseEnded:
 		if m := t.stored[place{v.Key, v.Offset}]; m != nil && m.leased && m.nonce == v.Nonce {
 			m.endStep(endingNames[v.Cause], at)
 			m.step = t.child(m, "wait", at)
@@ -156,7 +158,7 @@ func (t *tracer) follow(v engine.Event, at time.Time) {
 	}
 }
 
-func (t *tracer) dispatched(v engine.Dispatched, at time.Time) {
+func (t *tracer) dispatched(v dispatch.Dispatched, at time.Time) {
 	m := t.accepted[v.Seq]
 	delete(t.accepted, v.Seq)
 	if m == nil {
@@ -174,7 +176,7 @@ func (t *tracer) dispatched(v engine.Dispatched, at time.Time) {
 	t.stored[m.at] = m
 }
 
-func (t *tracer) delivered(v engine.Delivered, at time.Time) {
+func (t *tracer) delivered(v event.Delivered, at time.Time) {
 	m := t.stored[place{v.Key, v.Offset}]
 	if m == nil {
 		if m = t.begin(v.Key, at); m == nil {

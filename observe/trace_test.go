@@ -13,7 +13,9 @@ import (
 	sdktrace "go.opentelemetry.io/otel/sdk/trace"
 	"go.opentelemetry.io/otel/sdk/trace/tracetest"
 
+	"narad/dispatch"
 	"narad/engine"
+	"narad/engine/event"
 )
 
 // traced returns the spans of events that are a second apart, as lines "name start-end outcome", by
@@ -73,19 +75,19 @@ func TestTraceOfAMessage(t *testing.T) {
 		"0 process 4-5 7 expired",
 		"0 process 5-6 7 ack",
 	}, traced(t,
-		engine.Accepted{Key: key, Seq: 40}, engine.Dispatched{Key: key, Seq: 40, Offset: 7}, engine.Delivered{Key: key, Offset: 7, Nonce: 1},
-		engine.LeaseEnded{Key: key, Offset: 7, Nonce: 1, Cause: engine.CauseNack}, engine.Delivered{Key: key, Offset: 7, Nonce: 2},
-		engine.Delivered{Key: key, Offset: 7, Nonce: 3}, engine.Acked{Key: key, Offset: 7, Nonce: 3}))
+		event.Accepted{Key: key, Seq: 40}, dispatch.Dispatched{Key: key, Seq: 40, Offset: 7}, event.Delivered{Key: key, Offset: 7, Nonce: 1},
+		event.LeaseEnded{Key: key, Offset: 7, Nonce: 1, Cause: event.CauseNack}, event.Delivered{Key: key, Offset: 7, Nonce: 2},
+		event.Delivered{Key: key, Offset: 7, Nonce: 3}, event.Acked{Key: key, Offset: 7, Nonce: 3}))
 	require.Equal(t, []string{
 		"0 message orders 0-3 5 ack", // committed before its producer was answered
 		"0 wait 0-2 delivered",
 		"0 process 2-3 5 ack",
-	}, traced(t, engine.Dispatched{Key: key, Seq: 1, Offset: 5}, engine.Accepted{Key: key, Seq: 1},
-		engine.Delivered{Key: key, Offset: 5, Nonce: 1}, engine.Acked{Key: key, Offset: 5, Nonce: 1}))
+	}, traced(t, dispatch.Dispatched{Key: key, Seq: 1, Offset: 5}, event.Accepted{Key: key, Seq: 1},
+		event.Delivered{Key: key, Offset: 5, Nonce: 1}, event.Acked{Key: key, Offset: 5, Nonce: 1}))
 	require.Equal(t, []string{
 		"0 message orders 0-1 3 ack", // from before the restart
 		"0 process 0-1 3 ack",
-	}, traced(t, engine.Delivered{Key: key, Offset: 3, Nonce: 1}, engine.Acked{Key: key, Offset: 3, Nonce: 1}))
+	}, traced(t, event.Delivered{Key: key, Offset: 3, Nonce: 1}, event.Acked{Key: key, Offset: 3, Nonce: 1}))
 }
 
 // A tracer follows so many messages and lets go of the oldest, whatever consumers do.
@@ -95,11 +97,11 @@ func TestTracerIsBounded(t *testing.T) {
 	now := time.Now()
 	for i := range 3 * tracedMax {
 		key := engine.Key{Topic: "t", Partition: int32(i % 3)}
-		tr.follow(engine.Accepted{Key: key, Seq: uint64(i)}, now)
+		tr.follow(event.Accepted{Key: key, Seq: uint64(i)}, now)
 		if i%2 == 0 {
-			tr.follow(engine.Dispatched{Key: key, Seq: uint64(i), Offset: int64(i)}, now)
+			tr.follow(dispatch.Dispatched{Key: key, Seq: uint64(i), Offset: int64(i)}, now)
 		}
-		tr.follow(engine.Dispatched{Key: key, Seq: 1 << 40, Offset: int64(i) + 1<<40}, now)
+		tr.follow(dispatch.Dispatched{Key: key, Seq: 1 << 40, Offset: int64(i) + 1<<40}, now)
 	}
 	require.LessOrEqual(t, len(tr.order), tracedMax)
 	require.LessOrEqual(t, len(tr.accepted), tracedMax)

@@ -18,6 +18,7 @@ import (
 
 	"narad/cluster"
 	"narad/engine"
+	"narad/engine/event"
 	"narad/env"
 	"narad/internal/plainhttp"
 	"narad/vfs"
@@ -53,7 +54,7 @@ func newNode(t testing.TB, o Options) *node {
 }
 
 func (n *node) listen(v engine.Event) {
-	if _, ok := v.(engine.HandleRefused); ok {
+	if _, ok := v.(event.HandleRefused); ok {
 		n.probed.Add(1)
 	}
 }

@@ -52,7 +52,7 @@ func Make(root vfs.Dir, withMetastore bool) (fresh bool, err error) {
 // stop. It may be longer: after a failed write it keeps the written records (WAL-10).
 func CheckIngress(m *cleanmark.Mark, next ident.Seq) error {
 	if next < m.WALNext {
-		return &topicdir.CorruptError{Produce, 0, fmt.Errorf("the ingress log ended before record %d when the engine stopped and ends before %d now; "+
+		return &topicdir.CorruptError{File: Produce, Offset: 0, Cause: fmt.Errorf("the ingress log ended before record %d when the engine stopped and ends before %d now; "+
 			"restore it, or remove the file %s to go on without what is missing", m.WALNext, next, cleanmark.Name)}
 	}
 	return nil
@@ -65,9 +65,9 @@ func CheckMetastore(m *cleanmark.Mark, version uint64) error {
 		return nil
 	}
 	if version == 0 {
-		return &topicdir.CorruptError{Metastore, 0, fmt.Errorf("there is no metastore, and there was one of %d changes when the engine stopped: restore it", m.Metastore)}
+		return &topicdir.CorruptError{File: Metastore, Offset: 0, Cause: fmt.Errorf("there is no metastore, and there was one of %d changes when the engine stopped: restore it", m.Metastore)}
 	}
-	return &topicdir.CorruptError{Metastore, 0, fmt.Errorf("the metastore had made %d changes when the engine stopped and has made %d now, so it is older than the "+
+	return &topicdir.CorruptError{File: Metastore, Offset: 0, Cause: fmt.Errorf("the metastore had made %d changes when the engine stopped and has made %d now, so it is older than the "+
 		"messages; restore it, or remove the file %s to go on without the topics that it does not know, whose directories are kept", m.Metastore, version, cleanmark.Name)}
 }
 
@@ -77,8 +77,8 @@ func CheckLog(dir vfs.Dir, path string, hw, end ident.Offset) error {
 		return nil
 	}
 	file, size := newestSegment(dir)
-	return &topicdir.CorruptError{path + "/" + file, size,
-		fmt.Errorf("the log ended before offset %d when it was closed and ends before %d now; restore it, or stop the engine and remove the file %s to go on without what is missing", end, hw, cleanmark.Name)}
+	return &topicdir.CorruptError{File: path + "/" + file, Offset: size,
+		Cause: fmt.Errorf("the log ended before offset %d when it was closed and ends before %d now; restore it, or stop the engine and remove the file %s to go on without what is missing", end, hw, cleanmark.Name)}
 }
 
 // newestSegment returns the name and size of the last segment file of a partition directory, as far

@@ -1,5 +1,5 @@
 // Package event has the events of an engine. The engine and the packages below it emit them. Logs,
-// metrics and the checkers of the simulator listen. Package engine has an alias for each.
+// metrics and the checkers of the simulator listen.
 package event
 
 import (

@@ -6,7 +6,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/dispatch"
 	"narad/engine"
+	"narad/engine/event"
 	"narad/inflight"
 	"narad/segment"
 	"narad/sim"
@@ -16,9 +18,9 @@ import (
 )
 
 // found is the event of a start that finds the topic of the tests.
-var found = engine.TopicOpened{Topic: engine.Topic{Name: "t", Partitions: 1, VisibilityMs: 1000, MaxInFlight: 10, MaxAckedAhead: 10}}
+var found = event.TopicOpened{Topic: engine.Topic{Name: "t", Partitions: 1, VisibilityMs: 1000, MaxInFlight: 10, MaxAckedAhead: 10}}
 
-func logged(v segment.Event) engine.Event { return engine.Log{Key: key, Event: v} }
+func logged(v segment.Event) engine.Event { return event.Log{Key: key, Event: v} }
 
 // ask passes an empty answer to the checker, as a client that asked now would.
 func ask(w *sim.World, n *Node) {
@@ -30,7 +32,7 @@ func ask(w *sim.World, n *Node) {
 // INV-24: a partition with records may be quiet for a visibility timeout and a second, and no
 // longer.
 func TestQuietWindow(t *testing.T) {
-	start := []engine.Event{found, engine.Opened{}, stored(5), open(-1), leased(0, 1)}
+	start := []engine.Event{found, event.Opened{}, stored(5), open(-1), leased(0, 1)}
 	require.NoError(t, watched(t, func(w *sim.World, n *Node, see func(...engine.Event)) {
 		see(start...)
 		w.Env().Sleep(1900 * time.Millisecond)
@@ -56,15 +58,15 @@ func TestQuietWindow(t *testing.T) {
 			ask(w, n)
 		}},
 		"it is refused": {false, func(w *sim.World, n *Node, see func(...engine.Event)) {
-			see(engine.PartitionRefused{Key: key})
+			see(event.PartitionRefused{Key: key})
 			w.Env().Sleep(9 * time.Second)
 			ask(w, n)
-			see(engine.PartitionServed{Key: key})
+			see(event.PartitionServed{Key: key})
 			w.Env().Sleep(time.Second)
 			ask(w, n)
 		}},
 		"it was refused in another life": {true, func(w *sim.World, n *Node, see func(...engine.Event)) {
-			see(engine.PartitionRefused{Key: key}, found)
+			see(event.PartitionRefused{Key: key}, found)
 			w.Env().Sleep(9 * time.Second)
 			ask(w, n)
 		}},
@@ -98,14 +100,14 @@ func TestQuietWindow(t *testing.T) {
 
 // INV-26: a consume with a closed log may only release its lease.
 func TestClosedLogIsInert(t *testing.T) {
-	closed := []engine.Event{found, engine.Opened{}, stored(5), open(-1), logged(segment.Closed{Next: 5}), leased(0, 1)}
-	give := engine.LeaseEnded{Key: key, Nonce: spread(1), Cause: engine.CauseReadFail}
+	closed := []engine.Event{found, event.Opened{}, stored(5), open(-1), logged(segment.Closed{Next: 5}), leased(0, 1)}
+	give := event.LeaseEnded{Key: key, Nonce: spread(1), Cause: event.CauseReadFail}
 	require.NoError(t, watched(t, func(_ *sim.World, _ *Node, see func(...engine.Event)) { see(append(closed, give)...) }))
 	for name, v := range map[string]engine.Event{
-		"jump":      engine.FrontierJumped{Key: key, From: -1, Oldest: 1},
-		"lost jump": engine.JumpLost{Key: key, Oldest: 1},
-		"skip":      engine.CorruptSkipped{Key: key},
-		"delivered": engine.Delivered{Key: key, Nonce: spread(1)},
+		"jump":      event.FrontierJumped{Key: key, From: -1, Oldest: 1},
+		"lost jump": event.JumpLost{Key: key, Oldest: 1},
+		"skip":      event.CorruptSkipped{Key: key},
+		"delivered": event.Delivered{Key: key, Nonce: spread(1)},
 	} {
 		err := watched(t, func(_ *sim.World, n *Node, see func(...engine.Event)) {
 			n.Rotted(key, 0, nil)
@@ -114,7 +116,7 @@ func TestClosedLogIsInert(t *testing.T) {
 		require.ErrorContains(t, err, "INV-26", name)
 	}
 	err := watched(t, func(_ *sim.World, n *Node, see func(...engine.Event)) {
-		see(append(closed[:5:5], logged(segment.Recovered{Next: 5}), leased(0, 1), engine.JumpLost{Key: key, Oldest: 1})...)
+		see(append(closed[:5:5], logged(segment.Recovered{Next: 5}), leased(0, 1), event.JumpLost{Key: key, Oldest: 1})...)
 	})
 	require.NoError(t, err, "it was opened again before")
 }
@@ -156,10 +158,10 @@ func TestCopiesHaveCauses(t *testing.T) {
 		return m.Copies()
 	}
 	commit := func(at int64) engine.Event { return logged(segment.Committed{Base: at, Next: at + 1}) }
-	sent := func(seq uint64, at int64) engine.Event { return engine.Dispatched{Key: key, Seq: seq, Offset: at} }
-	synced := engine.WAL{Event: wal.BatchSynced{First: 1, Next: 9}}
+	sent := func(seq uint64, at int64) engine.Event { return dispatch.Dispatched{Key: key, Seq: seq, Offset: at} }
+	synced := event.WAL{Event: wal.BatchSynced{First: 1, Next: 9}}
 	reborn := func(checkpoint uint64) []engine.Event {
-		return []engine.Event{engine.WAL{Event: wal.Recovered{First: 1, Next: 9, Checkpoint: checkpoint}}, found, engine.Opened{}}
+		return []engine.Event{event.WAL{Event: wal.Recovered{First: 1, Next: 9, Checkpoint: checkpoint}}, found, event.Opened{}}
 	}
 	all := func(parts ...[]engine.Event) (list []engine.Event) {
 		for _, p := range parts {
@@ -177,10 +179,10 @@ func TestCopiesHaveCauses(t *testing.T) {
 		"a second produce":                {2, false, all(first, []engine.Event{commit(1), sent(2, 1)})},
 		"a record that nobody produced":   {1, true, all(first, []engine.Event{commit(1), sent(2, 1)})},
 		"committed twice":                 {1, true, all(first, []engine.Event{commit(1), sent(1, 1)})},
-		"recognised after a crash":        {1, false, all(first, []engine.Event{nil}, reborn(1), []engine.Event{logged(segment.Recovered{Next: 1}), engine.Recognised{Key: key, Seq: 1}})},
-		"taken for another one":           {2, true, all(first, []engine.Event{commit(1), sent(2, 1), nil}, reborn(1), []engine.Event{logged(segment.Recovered{Next: 2}), engine.Recognised{Key: key, Seq: 1, Offset: 1}})},
+		"recognised after a crash":        {1, false, all(first, []engine.Event{nil}, reborn(1), []engine.Event{logged(segment.Recovered{Next: 1}), dispatch.Recognised{Key: key, Seq: 1}})},
+		"taken for another one":           {2, true, all(first, []engine.Event{commit(1), sent(2, 1), nil}, reborn(1), []engine.Event{logged(segment.Recovered{Next: 2}), dispatch.Recognised{Key: key, Seq: 1, Offset: 1}})},
 		"again after a crash":             {2, true, all(first, []engine.Event{nil}, reborn(1), []engine.Event{logged(segment.Recovered{Next: 1}), commit(1), sent(1, 1)})},
-		"again below the checkpoint":      {1, true, all(first, []engine.Event{engine.WAL{Event: wal.CheckpointStored{Seq: 2}}, nil}, reborn(2), []engine.Event{logged(segment.Recovered{Next: 1}), commit(1), sent(1, 1)})},
+		"again below the checkpoint":      {1, true, all(first, []engine.Event{event.WAL{Event: wal.CheckpointStored{Seq: 2}}, nil}, reborn(2), []engine.Event{logged(segment.Recovered{Next: 1}), commit(1), sent(1, 1)})},
 		"failed, stored and stored again": {1, true, all(first, []engine.Event{logged(segment.CommitFailed{}), logged(segment.Recovered{Next: 2})})},
 		"stored by a commit that failed":  {2, false, all(first, []engine.Event{logged(segment.CommitFailed{}), logged(segment.Recovered{Next: 2})})},
 		"stored by nothing":               {1, true, all(reborn(1), []engine.Event{logged(segment.Recovered{}), synced, commit(0), sent(1, 0), logged(segment.Recovered{Next: 2})})},

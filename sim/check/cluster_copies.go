@@ -7,6 +7,7 @@ import (
 
 	"narad/dispatch"
 	"narad/engine"
+	"narad/engine/event"
 	"narad/ident"
 	"narad/record"
 	"narad/segment"
@@ -53,7 +54,7 @@ func homeAt(a dispatch.Address) incKey {
 
 func (c *Nodes) seeStored(n *Node, v engine.Event) {
 	switch v := v.(type) {
-	case engine.Log:
+	case event.Log:
 		p := n.cycle.all[incKey{v.Key, v.Incarnation}]
 		switch v := v.Event.(type) {
 		case segment.Committed:
@@ -61,9 +62,9 @@ func (c *Nodes) seeStored(n *Node, v engine.Event) {
 		case segment.Recovered:
 			n.readCopies(p, v.Next, wholeFile)
 		}
-	case engine.Dispatched:
+	case dispatch.Dispatched:
 		n.confirmed(incKey{v.Key, v.Incarnation}, v.Offset, v.Seq)
-	case engine.Recognised:
+	case dispatch.Recognised:
 		n.Goal("INV-15 recognised")
 		n.confirmed(incKey{v.Key, v.Incarnation}, v.Offset, v.Seq)
 	case dispatch.Rerouted:

@@ -5,14 +5,14 @@ import (
 	"slices"
 	"time"
 
-	"narad/engine"
+	"narad/engine/event"
 	"narad/env"
 	"narad/sim/model"
 )
 
 // receipt describes the newest 202 of a message.
 type receipt struct {
-	engine.Accepted
+	event.Accepted
 	node *Node
 	sure bool  // the node was sure during the whole produce
 	owed *life // the incarnation that must get the message

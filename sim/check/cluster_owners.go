@@ -131,18 +131,18 @@ func (n *Node) serves(p *partition) bool {
 // after a handover, because the new one would not have them.
 func (c *Nodes) seeOwner(n *Node, v engine.Event) {
 	switch v := v.(type) {
-	case engine.Leased:
+	case event.Leased:
 		if p := n.parts[v.Key]; !c.owns(n, p) {
 			n.failPart(p, model.Violate("INV-30", "offset %d was leased, and another volume owns the partition", v.Lease.Offset))
 		}
-	case engine.Acked:
+	case event.Acked:
 		p := n.parts[v.Key]
 		if p.flipped {
 			n.failPart(p, model.Violate("INV-30", "offset %d was acked after the handover", v.Offset))
 		} else if v.Offset < int64(len(p.records)) {
 			p.records[v.Offset].Acked = true
 		}
-	case engine.Log:
+	case event.Log:
 		p := n.cycle.all[incKey{v.Key, v.Incarnation}]
 		if _, is := v.Event.(segment.Committed); is && (p.flipped || !p.left && !c.owns(n, p)) {
 			n.failPart(p, model.Violate("INV-30", "records were committed, and another volume owns the partition"))

@@ -7,6 +7,7 @@ import (
 
 	"narad/committer"
 	"narad/engine"
+	"narad/engine/event"
 	"narad/env"
 	"narad/ident"
 	"narad/sim/model"
@@ -169,7 +170,7 @@ func (n *Node) tickDone(v committer.TickDone) {
 func (n *Node) slack() time.Duration { return n.Starve + 5*time.Millisecond }
 
 // openTable compares the recovered state with everything that must have survived.
-func (n *Node) openTable(p *partition, v engine.LeaseTableOpened) error {
+func (n *Node) openTable(p *partition, v event.LeaseTableOpened) error {
 	recovered := snapshot(v.State, n.now())
 	n.reachRecovery(p, v)
 	if err := p.onlyRecent(recovered); err != nil {

@@ -4,7 +4,7 @@ import (
 	"maps"
 	"slices"
 
-	"narad/engine"
+	"narad/dispatch"
 	"narad/segment"
 	"narad/sim/model"
 )
@@ -49,7 +49,7 @@ func (n *Node) seeStored(p *partition, v segment.Event) {
 
 // recommitted checks a confirmed commit. A record is committed once in a life, and never below the
 // checkpoint at the start of the life.
-func (n *Node) recommitted(p *partition, v engine.Dispatched) {
+func (n *Node) recommitted(p *partition, v dispatch.Dispatched) {
 	delete(p.stored.waiting, v.Offset)
 	p.stored.seqs[v.Offset] = v.Seq
 	if n.log.sent[v.Seq] {
@@ -73,7 +73,7 @@ func (l location) mayBeGone() bool {
 }
 
 // recognised checks that a record which the engine does not store again really is stored.
-func (n *Node) recognised(p *partition, v engine.Recognised) {
+func (n *Node) recognised(p *partition, v dispatch.Recognised) {
 	n.Goal("INV-15 recognised")
 	at, told := n.log.storedAs[v.Seq]
 	seq, taken := p.stored.seqs[v.Offset]

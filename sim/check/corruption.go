@@ -2,6 +2,7 @@ package check
 
 import (
 	"narad/engine"
+	"narad/engine/event"
 	"narad/env"
 	"narad/sim/model"
 )
@@ -71,7 +72,7 @@ func (p *partition) recoveredGarbage(next int64) {
 
 // corruptSkipped checks that a skipped record was damaged. A record that another attempt can read,
 // or one beside the damage, is not corrupt (LOG-12, LOG-13).
-func (n *Node) corruptSkipped(p *partition, v engine.CorruptSkipped) {
+func (n *Node) corruptSkipped(p *partition, v event.CorruptSkipped) {
 	id, rotten := p.rotten[v.Offset]
 	switch {
 	case rotten:
@@ -100,7 +101,7 @@ func (n *Node) corruptSkipped(p *partition, v engine.CorruptSkipped) {
 type deadline struct{ offset, nonce, was, is int64 }
 
 // superseded records the expiry that an extend replaces.
-func (p *partition) superseded(v engine.LeaseExtended) {
+func (p *partition) superseded(v event.LeaseExtended) {
 	if l, ok := p.model.Lease(v.Lease.Offset); ok && l.Nonce == int64(v.Lease.Nonce) && l.Expiry < int64(v.Lease.Expiry) {
 		p.stale = append(p.stale, deadline{v.Lease.Offset, l.Nonce, l.Expiry, int64(v.Lease.Expiry)})
 	}

@@ -71,12 +71,12 @@ func (n *Node) forgotten(key engine.Key) {
 }
 
 // tableDropped checks the reason for which a lease table was dropped.
-func (n *Node) tableDropped(v engine.LeaseTableDropped) {
+func (n *Node) tableDropped(v event.LeaseTableDropped) {
 	p := n.parts[v.Key]
 	switch {
 	case p == nil || p.topic.ID != v.Incarnation:
 		n.fail(model.Violate("INV-25", "the lease table of %s/%d, incarnation %s, was dropped, but another one was open", v.Key.Topic, v.Key.Partition, v.Incarnation))
-	case v.Why == engine.DropIdle:
+	case v.Why == event.DropIdle:
 		n.Goal("an idle partition was closed")
 		n.Idled, n.idled = n.Idled+1, v.Key
 		p.idling = true
@@ -108,7 +108,7 @@ func (n *Node) crashCopiesOf(p *partition) { p.crashCopies(n.now()) }
 
 // seeded returns the partition of a new lease table, after checking that the table may exist
 // (COM-50, COM-51).
-func (n *Node) seeded(v engine.LeaseTableOpened) *partition {
+func (n *Node) seeded(v event.LeaseTableOpened) *partition {
 	p := n.cycle.all[incKey{v.Key, v.Incarnation}]
 	switch {
 	case p == nil:
@@ -125,7 +125,7 @@ func (n *Node) seeded(v engine.LeaseTableOpened) *partition {
 
 // foreign handles a lease by a consume that holds the closed log of a removed incarnation, and
 // takes the lease from the table of its successor (LOG-19). The lease must have no effect.
-func (n *Node) foreign(p *partition, v engine.Leased) {
+func (n *Node) foreign(p *partition, v event.Leased) {
 	n.Goal("a closed log met its successor's lease table")
 	if v.Lease.Offset < v.Oldest {
 		n.Goal("S-24")

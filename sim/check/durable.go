@@ -7,7 +7,9 @@ import (
 	"path"
 	"strings"
 
+	"narad/dispatch"
 	"narad/engine"
+	"narad/engine/event"
 	"narad/ident"
 	"narad/record"
 	"narad/segment"
@@ -68,40 +70,40 @@ type logTail struct {
 // seeDurable compares the promise of an event with the disk.
 func (n *Node) seeDurable(v engine.Event) {
 	switch v := v.(type) {
-	case engine.WAL:
+	case event.WAL:
 		n.durableWAL(v.Event)
-	case engine.Log:
+	case event.Log:
 		if p := n.cycle.all[incKey{v.Key, v.Incarnation}]; p != nil && !p.gone && n.parts[v.Key] == p {
 			n.durableLog(p, v.Event)
 		}
-	case engine.Consumer:
+	case event.Consumer:
 		n.durableConsumer(v.Event)
-	case engine.Checkpointed:
+	case dispatch.Checkpointed:
 		n.cachedCheckpoint(v.Seq)
-	case engine.DispatchFailed:
+	case dispatch.DispatchFailed:
 		if !v.Gone {
 			n.opensAgain(v.Key, v.Err, func(t *logTail) *bool { return &t.refusedCommit })
 		}
-	case engine.RetentionFailed:
+	case event.RetentionFailed:
 		n.opensAgain(v.Key, v.Err, func(t *logTail) *bool { return &t.refusedRound })
-	case engine.Opened:
+	case event.Opened:
 		for _, name := range []string{topicsPath, ingressPath} {
 			n.survives("INV-02", "the engine is open", name, 0, 0)
 		}
 		n.staysGone("INV-10", "the engine is open and was stopped uncleanly from here on", dataDir+"/clean")
 		n.durableMetastore("the engine is open")
-	case engine.TopicCreated:
+	case event.TopicCreated:
 		n.durableTopic("a topic was created", topicsPath+"/"+v.Topic.Name, v.Topic)
-	case engine.TopicAltered:
+	case event.TopicAltered:
 		// otherwise either name may survive, and the next start recognises both
 		if _, unplaced := n.expected.unplaced[v.Topic.Name]; !unplaced {
 			n.durableTopic("a topic was altered", topicsPath+"/"+v.Topic.Name, v.Topic)
 		}
-	case engine.TopicPurged:
+	case event.TopicPurged:
 		n.durableTopic("a topic was purged", nextPath(v.Topic.Name, v.Topic.ID), v.Topic)
-	case engine.TopicDeleted:
+	case event.TopicDeleted:
 		n.durableMetastore("a topic was deleted")
-	case engine.SetAside:
+	case event.SetAside:
 		n.survives("INV-25", "a directory was set aside", topicsPath+"/"+v.Stale, 0, 0)
 	}
 }

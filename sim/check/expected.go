@@ -9,6 +9,7 @@ import (
 
 	"narad/committer"
 	"narad/engine"
+	"narad/engine/event"
 	"narad/ident"
 	"narad/sim/model"
 )
@@ -37,20 +38,20 @@ func newExpected() expected {
 
 func (n *Node) seeExpected(v engine.Event) {
 	switch v := v.(type) {
-	case engine.Consumer:
+	case event.Consumer:
 		if w, ok := v.Event.(committer.WindowWritten); ok {
 			key := engine.Key{Topic: w.Key.Topic, Partition: w.Key.Partition}
 			if delete(n.expected.partial, key); w.Err != nil || w.Stored < w.Ahead {
 				n.expected.partial[key] = true
 			}
 		}
-	case engine.RetireFailed:
+	case event.RetireFailed:
 		n.unplaced(v.Name)
-	case engine.TidyFailed:
+	case event.TidyFailed:
 		if _, ok := n.expected.unplaced[v.Name]; ok {
 			n.unplaced(v.Name)
 		}
-	case engine.TopicPurged:
+	case event.TopicPurged:
 		// the old directory was at its place, otherwise the purge would have failed
 		delete(n.expected.unplaced, v.Topic.Name)
 	}

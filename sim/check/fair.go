@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"narad/engine"
+	"narad/engine/event"
 	"narad/sim/model"
 )
 
@@ -57,7 +58,7 @@ type turn struct {
 // inTurn checks, at the instant of a 202, the partition that the engine chose for a message: it
 // must choose one after the other (WAL-24, Q-47). Answers may overtake each other, so only a long
 // run of one partition is an error.
-func (n *Node) inTurn(accepted []engine.Accepted, ids []int) {
+func (n *Node) inTurn(accepted []event.Accepted, ids []int) {
 	for i, v := range accepted {
 		a := n.Messages.list[ids[i]].address
 		if a.Partition != engine.AnyPartition || len(a.Key) > 0 || a.Fewest < 2 {

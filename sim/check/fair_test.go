@@ -6,6 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/engine"
+	"narad/engine/event"
 	"narad/inflight"
 	"narad/segment"
 	"narad/sim"
@@ -27,7 +28,7 @@ func TestServedInTurn(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			require.NoError(t, watched(t, func(w *sim.World, n *Node, see func(...engine.Event)) {
 				n.Topic(engine.Topic{Name: "fair", Partitions: parts, VisibilityMs: 1000, MaxInFlight: 10, MaxAckedAhead: 10})
-				see(engine.Log{Key: other, Event: segment.Committed{Next: 5}})
+				see(event.Log{Key: other, Event: segment.Committed{Next: 5}})
 				consumes := w.Env().NewGroup()
 				for range c.consumes {
 					consumes.Go("consume", n.ConsumeBegins)
@@ -38,7 +39,7 @@ func TestServedInTurn(t *testing.T) {
 					require.NoError(t, n.Served("fair", 0))
 				}
 				require.ErrorContains(t, n.Served("fair", 0), "INV-31")
-				table, lease := engine.LeaseTableOpened{Key: other, State: inflight.State{Committed: -1}}, leased(0, 1)
+				table, lease := event.LeaseTableOpened{Key: other, State: inflight.State{Committed: -1}}, leased(0, 1)
 				lease.Key = other
 				see(table, lease)
 				require.NoError(t, n.Served("fair", 0), "a consume has reached the partition")

@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"narad/committer"
-	"narad/engine"
+	"narad/engine/event"
 	"narad/ident"
 	"narad/sim/model"
 	"narad/wal"
@@ -160,7 +160,7 @@ func (n *Node) reachCrash(p *partition, power bool) {
 }
 
 // reachRecovery counts the recovery of S-11.
-func (n *Node) reachRecovery(p *partition, v engine.LeaseTableOpened) {
+func (n *Node) reachRecovery(p *partition, v event.LeaseTableOpened) {
 	for i, s := range v.Report.Slots.Slot {
 		if errors.Is(s.Err, committer.ErrChecksum) && v.Report.Slots.Newest == 1-i {
 			n.Goal("S-11 torn")

@@ -8,7 +8,7 @@ import (
 
 	"github.com/anishathalye/porcupine"
 
-	"narad/engine"
+	"narad/engine/event"
 	"narad/inflight"
 	"narad/sim/model"
 )
@@ -41,7 +41,7 @@ func (p *partition) copyOf(offset int64) *copyHistory {
 	return c
 }
 
-func (n *Node) reserveOp(p *partition, v engine.Leased) {
+func (n *Node) reserveOp(p *partition, v event.Leased) {
 	now := n.now()
 	c := p.copyOf(v.Lease.Offset)
 	c.served = true

@@ -16,9 +16,9 @@ import (
 // the process ends (INV-32).
 func (n *Node) untidy(v engine.Event) {
 	switch v := v.(type) {
-	case engine.TidyFailed:
+	case event.TidyFailed:
 		n.cycle.messes[v.Name] = n.now()
-	case engine.StaleRemoved:
+	case event.StaleRemoved:
 		delete(n.cycle.messes, v.Stale)
 	case event.Tidied:
 		delete(n.cycle.messes, v.Name)

@@ -7,6 +7,7 @@ import (
 	"syscall"
 	"time"
 
+	"narad/dispatch"
 	"narad/engine"
 	"narad/engine/event"
 	"narad/env"
@@ -122,7 +123,7 @@ func (n *Node) changing(name string) bool { return n.cycle.open[name] > 0 || n.c
 // seeTopic handles the events of a topic's life cycle. It returns false for other events.
 func (n *Node) seeTopic(v engine.Event) bool {
 	switch v := v.(type) {
-	case engine.TopicCreated:
+	case event.TopicCreated:
 		for _, s := range n.cycle.order {
 			if s.key.name == v.Topic.Name && s.gone {
 				n.Goal("S-45") // deleted and created again under load
@@ -130,48 +131,48 @@ func (n *Node) seeTopic(v engine.Event) bool {
 			}
 		}
 		n.topic(v.Topic, n.now())
-	case engine.TopicOpened:
+	case event.TopicOpened:
 		n.topicOpened(v.Topic)
-	case engine.TopicAltered:
+	case event.TopicAltered:
 		n.altered(v.Topic)
-	case engine.TopicDeleted:
+	case event.TopicDeleted:
 		n.forgive(v.Name)
 		n.topicGone(topicKey{v.Name, v.Incarnation})
 		n.cycle.known[topicKey{v.Name, v.Incarnation}].silent = n.excused(syscall.ENOSPC)
 		n.absence(v.Name).here = false
-	case engine.TopicPurged:
+	case event.TopicPurged:
 		n.Goal("purged under load")
 		n.forgive(v.Topic.Name)
 		n.purged(topicKey{v.Topic.Name, v.Old}, v.Topic)
 		n.topicGone(topicKey{v.Topic.Name, v.Old})
 		n.topic(v.Topic, n.now())
-	case engine.SetAside:
+	case event.SetAside:
 		for _, s := range n.cycle.order {
 			s.aside = s.aside || s.gone && s.key.name == v.Name
 		}
-	case engine.RetireFailed:
+	case event.RetireFailed:
 		if n.excused(v.Err) {
 			n.Goal("the directory of a topic that is gone could not be set aside")
 			break
 		}
 		n.fail(model.Violate("INV-25", "the directory of %s %s could not be set aside on a healthy disk: %v", v.Name, v.Incarnation, v.Err))
-	case engine.TidyFailed:
+	case event.TidyFailed:
 		n.untidy(v)
 		if n.excused(v.Err) {
 			break
 		}
 		n.fail(model.Violate("INV-32", "directory %s could not be removed on a healthy disk: %v", v.Name, v.Err))
-	case engine.LeaseTableDropped:
+	case event.LeaseTableDropped:
 		n.tableDropped(v)
-	case engine.LimitsSet:
+	case event.LimitsSet:
 		n.limitsSet(v)
-	case engine.OpenRefused:
+	case event.OpenRefused:
 		n.Goal("S-20 drop first") // a lease table was opened after the drop that raced with it
-	case engine.ReportedLate:
+	case event.ReportedLate:
 		n.Goal("S-19") // a drop happened between an ack and its report
-	case engine.RecordDiscarded:
+	case dispatch.RecordDiscarded:
 		n.recordDiscarded(v.Seq)
-	case engine.StaleRemoved, event.Tidied:
+	case event.StaleRemoved, event.Tidied:
 		n.untidy(v)
 	default:
 		return false
@@ -203,7 +204,7 @@ func (n *Node) refuseAll(topic string, refused bool) {
 }
 
 // refusedTopic checks that only a disk that fails costs a topic its directory: no crash does.
-func (n *Node) refusedTopic(v engine.TopicRefused) {
+func (n *Node) refusedTopic(v event.TopicRefused) {
 	n.refuseAll(v.Topic.Name, true)
 	if !errors.Is(v.Err, syscall.EIO) && !errors.Is(v.Err, syscall.ENOSPC) {
 		n.fail(model.Violate("INV-25", "%v", v.Err))
@@ -313,7 +314,7 @@ func (n *Node) mayDiscard(seq uint64) {
 }
 
 // acceptedFor records the destination of a record.
-func (n *Node) acceptedFor(v engine.Accepted) {
+func (n *Node) acceptedFor(v event.Accepted) {
 	n.cycle.recordOf[v.Seq] = topicKey{v.Key.Topic, v.Incarnation}
 	n.mayDiscard(v.Seq)
 }

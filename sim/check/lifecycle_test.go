@@ -6,7 +6,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/committer"
+	"narad/dispatch"
 	"narad/engine"
+	"narad/engine/event"
 	"narad/env"
 	"narad/ident"
 	"narad/inflight"
@@ -24,18 +26,18 @@ func again() engine.Topic {
 }
 
 func seeded(incarnation ident.Incarnation) engine.Event {
-	return engine.LeaseTableOpened{Key: key, Incarnation: incarnation, State: inflight.State{Committed: -1}}
+	return event.LeaseTableOpened{Key: key, Incarnation: incarnation, State: inflight.State{Committed: -1}}
 }
 
 func leasedBy(incarnation ident.Incarnation, nonce, offset int64) engine.Event {
-	return engine.Leased{Key: key, Incarnation: incarnation, Lease: inflight.Lease{Nonce: spread(nonce), Offset: offset, Expiry: env.Instant(1e9)}, HW: 5}
+	return event.Leased{Key: key, Incarnation: incarnation, Lease: inflight.Lease{Nonce: spread(nonce), Offset: offset, Expiry: env.Instant(1e9)}, HW: 5}
 }
 
 // purged returns the events of a purge of a topic with an open lease table.
 func purged() []engine.Event {
 	return []engine.Event{
-		engine.TopicPurged{Old: "", Topic: again()}, engine.SetAside{Name: "t"},
-		engine.LeaseTableDropped{Key: key, Why: engine.DropRetired}, consumer(committer.Forgotten{Key: ckey}),
+		event.TopicPurged{Old: "", Topic: again()}, event.SetAside{Name: "t"},
+		event.LeaseTableDropped{Key: key, Why: event.DropRetired}, consumer(committer.Forgotten{Key: ckey}),
 	}
 }
 
@@ -53,56 +55,56 @@ func TestLifeCycleViolations(t *testing.T) {
 		}},
 		"a shard of an incarnation that nobody made": {"INV-25", func(_ *sim.World, _ *Node, see see) { see(seeded("unknown")) }},
 		"a shard of the successor before the drop": {"INV-25", func(_ *sim.World, _ *Node, see see) {
-			see(stored(5), open(-1), engine.TopicPurged{Topic: again()}, seeded(second))
+			see(stored(5), open(-1), event.TopicPurged{Topic: again()}, seeded(second))
 		}},
 		"dropped before the directory was set aside": {"INV-25", func(_ *sim.World, _ *Node, see see) {
-			see(stored(5), open(-1), engine.TopicDeleted{Name: "t"}, consumer(committer.Forgotten{Key: ckey}))
+			see(stored(5), open(-1), event.TopicDeleted{Name: "t"}, consumer(committer.Forgotten{Key: ckey}))
 		}},
 		"a lease table dropped before the directory was set aside": {"INV-25", func(_ *sim.World, _ *Node, see see) {
-			see(stored(5), open(-1), engine.TopicDeleted{Name: "t"}, engine.LeaseTableDropped{Key: key, Why: engine.DropRetired})
+			see(stored(5), open(-1), event.TopicDeleted{Name: "t"}, event.LeaseTableDropped{Key: key, Why: event.DropRetired})
 		}},
 		"retired although it is there": {"INV-25", func(_ *sim.World, _ *Node, see see) {
-			see(stored(5), open(-1), engine.LeaseTableDropped{Key: key, Why: engine.DropRetired})
+			see(stored(5), open(-1), event.LeaseTableDropped{Key: key, Why: event.DropRetired})
 		}},
 		"a deleted topic comes back": {"INV-25", func(_ *sim.World, n *Node, see see) {
-			see(engine.TopicDeleted{Name: "t"})
+			see(event.TopicDeleted{Name: "t"})
 			n.Crashed(sim.PowerFailure, disk.Report{})
-			n.Listen()(engine.TopicOpened{Topic: engine.Topic{Name: "t", Partitions: 1}})
+			n.Listen()(event.TopicOpened{Topic: engine.Topic{Name: "t", Partitions: 1}})
 		}},
 		"a topic is gone and nobody changed it": {"INV-02", func(_ *sim.World, n *Node, see see) {
 			n.Crashed(sim.ProcessCrash, disk.Report{})
-			n.Listen()(engine.Opened{})
+			n.Listen()(event.Opened{})
 		}},
 		"a topic is replaced and nobody changed it": {"INV-02", func(_ *sim.World, n *Node, see see) {
 			n.Crashed(sim.ProcessCrash, disk.Report{})
-			n.Listen()(engine.TopicOpened{Topic: again()})
+			n.Listen()(event.TopicOpened{Topic: again()})
 		}},
 		"a record of a topic that is there is discarded": {"INV-02", func(_ *sim.World, _ *Node, see see) {
-			see(log(wal.BatchSynced{First: 1, Next: 3}), engine.Accepted{Key: key, Seq: 1}, engine.RecordDiscarded{Seq: 1})
+			see(log(wal.BatchSynced{First: 1, Next: 3}), event.Accepted{Key: key, Seq: 1}, dispatch.RecordDiscarded{Seq: 1})
 		}},
 		"a record of a topic that is there was discarded": {"INV-02", func(_ *sim.World, _ *Node, see see) {
-			see(log(wal.BatchSynced{First: 1, Next: 3}), engine.RecordDiscarded{Seq: 1}, engine.Accepted{Key: key, Seq: 1})
+			see(log(wal.BatchSynced{First: 1, Next: 3}), dispatch.RecordDiscarded{Seq: 1}, event.Accepted{Key: key, Seq: 1})
 		}},
 		"what an old consume reserved is answered": {"INV-01", func(_ *sim.World, _ *Node, see see) {
 			see(stored(5), open(-1))
 			see(purged()...)
-			see(seeded(second), leasedBy("", 7, 0), engine.Delivered{Key: key, Offset: 0, Nonce: spread(7)})
+			see(seeded(second), leasedBy("", 7, 0), event.Delivered{Key: key, Offset: 0, Nonce: spread(7)})
 		}},
 		"what an old consume reserved is acked": {"INV-01", func(_ *sim.World, _ *Node, see see) {
 			see(stored(5), open(-1))
 			see(purged()...)
-			see(seeded(second), leasedBy("", 7, 0), engine.Acked{Key: key, Offset: 0, Nonce: spread(7), Committed: 0})
+			see(seeded(second), leasedBy("", 7, 0), event.Acked{Key: key, Offset: 0, Nonce: spread(7), Committed: 0})
 		}},
 		"an idle partition with a lease is closed": {"INV-07", func(_ *sim.World, _ *Node, see see) {
-			see(stored(5), open(-1), leasedBy("", 7, 0), engine.LeaseTableDropped{Key: key, Why: engine.DropIdle})
+			see(stored(5), open(-1), leasedBy("", 7, 0), event.LeaseTableDropped{Key: key, Why: event.DropIdle})
 		}},
 		"an ack is lost by closing an idle partition": {"INV-10", func(_ *sim.World, _ *Node, see see) {
 			see(stored(5), open(-1))
 			see(ackedFirst(7)...)
-			see(engine.LeaseTableDropped{Key: key, Why: engine.DropIdle}, open(-1))
+			see(event.LeaseTableDropped{Key: key, Why: event.DropIdle}, open(-1))
 		}},
-		"a directory that could not be set aside": {"INV-25", func(_ *sim.World, _ *Node, see see) { see(engine.RetireFailed{Name: "t"}) }},
-		"a directory that could not be removed":   {"INV-32", func(_ *sim.World, _ *Node, see see) { see(engine.TidyFailed{Name: "t"}) }},
+		"a directory that could not be set aside": {"INV-25", func(_ *sim.World, _ *Node, see see) { see(event.RetireFailed{Name: "t"}) }},
+		"a directory that could not be removed":   {"INV-32", func(_ *sim.World, _ *Node, see see) { see(event.TidyFailed{Name: "t"}) }},
 	} {
 		t.Run(name, func(t *testing.T) { notices(t, c.invariant, c.feed) })
 	}
@@ -115,14 +117,14 @@ func TestLegalLifeCycle(t *testing.T) {
 		see(stored(5), open(-1))
 		see(ackedFirst(1)...)
 		see(purged()...)
-		see(seeded(second), leasedBy("", 7, 0), engine.LeaseEnded{Key: key, Offset: 0, Nonce: spread(7), Cause: engine.CauseReadFail})
-		see(engine.Log{Key: key, Incarnation: second, Event: segment.Committed{Base: 0, Next: 1}})
-		see(engine.Leased{Key: key, Incarnation: second, Lease: inflight.Lease{Nonce: spread(8), Expiry: env.Instant(1e9)}, HW: 1})
-		see(engine.Delivered{Key: key, Nonce: spread(8)}, engine.Acked{Key: key, Nonce: spread(8)})
+		see(seeded(second), leasedBy("", 7, 0), event.LeaseEnded{Key: key, Offset: 0, Nonce: spread(7), Cause: event.CauseReadFail})
+		see(event.Log{Key: key, Incarnation: second, Event: segment.Committed{Base: 0, Next: 1}})
+		see(event.Leased{Key: key, Incarnation: second, Lease: inflight.Lease{Nonce: spread(8), Expiry: env.Instant(1e9)}, HW: 1})
+		see(event.Delivered{Key: key, Nonce: spread(8)}, event.Acked{Key: key, Nonce: spread(8)})
 		require.NoError(t, n.Residue([]string{"t"}))
 		n.Changing("t")
 		n.Crashed(sim.PowerFailure, disk.Report{})
-		n.Listen()(engine.Opened{})
+		n.Listen()(event.Opened{})
 		require.NoError(t, n.Residue(nil))
 		require.Error(t, n.Residue([]string{"t.stale-1"}), "INV-32")
 		drained, pending := n.Drained()
@@ -134,9 +136,9 @@ func TestLegalLifeCycle(t *testing.T) {
 // fence.
 func TestIdleWhileItsTopicGoes(t *testing.T) {
 	require.NoError(t, watched(t, func(_ *sim.World, n *Node, see func(...engine.Event)) {
-		see(stored(5), open(-1), engine.TopicDeleted{Name: "t"})
-		see(engine.LeaseTableDropped{Key: key, Why: engine.DropIdle}, consumer(committer.Forgotten{Key: ckey}))
-		see(engine.SetAside{Name: "t"}, consumer(committer.Forgotten{Key: ckey}))
+		see(stored(5), open(-1), event.TopicDeleted{Name: "t"})
+		see(event.LeaseTableDropped{Key: key, Why: event.DropIdle}, consumer(committer.Forgotten{Key: ckey}))
+		see(event.SetAside{Name: "t"}, consumer(committer.Forgotten{Key: ckey}))
 		require.True(t, n.parts[key].dropped)
 	}))
 }
@@ -146,10 +148,10 @@ func TestIdleWhileItsTopicGoes(t *testing.T) {
 func TestIdleWhileItsTopicIsPurged(t *testing.T) {
 	require.NoError(t, watched(t, func(_ *sim.World, n *Node, see func(...engine.Event)) {
 		n.Excused = func(error) bool { return true } // so that the old directory may keep its name
-		see(stored(5), open(-1), engine.TopicPurged{Topic: again()})
-		see(engine.LeaseTableDropped{Key: key, Why: engine.DropIdle}, consumer(committer.Forgotten{Key: ckey}))
+		see(stored(5), open(-1), event.TopicPurged{Topic: again()})
+		see(event.LeaseTableDropped{Key: key, Why: event.DropIdle}, consumer(committer.Forgotten{Key: ckey}))
 		require.False(t, n.parts[key].dropped)
-		see(open(-1), engine.SetAside{Name: "t"}, engine.LeaseTableDropped{Key: key, Why: engine.DropRetired}, consumer(committer.Forgotten{Key: ckey}))
+		see(open(-1), event.SetAside{Name: "t"}, event.LeaseTableDropped{Key: key, Why: event.DropRetired}, consumer(committer.Forgotten{Key: ckey}))
 		see(seeded(second))
 	}))
 }
@@ -160,13 +162,13 @@ func TestRecordsHeldAfterADeletion(t *testing.T) {
 	held := func(full bool, at engine.Address) func(*sim.World, *Node, func(...engine.Event)) {
 		return func(_ *sim.World, n *Node, see func(...engine.Event)) {
 			n.Excused = func(error) bool { return full }
-			see(log(wal.BatchSynced{First: 1, Next: 2}), engine.Accepted{Key: key, Seq: 1})
+			see(log(wal.BatchSynced{First: 1, Next: 2}), event.Accepted{Key: key, Seq: 1})
 			n.Changing("t")
 			n.Crashed(sim.ProcessCrash, disk.Report{})
 			listen := n.Listen()
-			listen(engine.Opened{})
-			listen(engine.RecordHeld{Seq: 1, At: at})
-			listen(engine.RecordHeld{Seq: 2, At: at})
+			listen(event.Opened{})
+			listen(dispatch.RecordHeld{Seq: 1, At: at})
+			listen(dispatch.RecordHeld{Seq: 2, At: at})
 		}
 	}
 	require.NoError(t, watched(t, held(true, engine.Address{Topic: "t"})))
@@ -181,8 +183,8 @@ func TestChangeSentBeforeAStart(t *testing.T) {
 	restart := func(n *Node, topic engine.Topic) {
 		n.Crashed(sim.ProcessCrash, disk.Report{})
 		listen := n.Listen()
-		listen(engine.TopicOpened{Topic: topic})
-		listen(engine.Opened{})
+		listen(event.TopicOpened{Topic: topic})
+		listen(event.Opened{})
 	}
 	old := found.Topic
 	require.NoError(t, watched(t, func(_ *sim.World, n *Node, _ func(...engine.Event)) {
@@ -224,7 +226,7 @@ func TestMessagesOfDeletedTopics(t *testing.T) {
 		require.Error(t, n.Messages.Lost())
 		see(purged()...)
 		w.Env().Sleep(10)
-		see(seeded(second), engine.Log{Key: key, Incarnation: second, Event: segment.Committed{Base: 0, Next: 5}}, leasedBy(second, 2, 0))
+		see(seeded(second), event.Log{Key: key, Incarnation: second, Event: segment.Committed{Base: 0, Next: 5}}, leasedBy(second, 2, 0))
 		require.Error(t, n.Belongs(before, &engine.Delivery{Topic: "t", Handle: inflight.Handle{Nonce: spread(2)}}))
 		require.Error(t, n.Belongs(before, &engine.Delivery{Topic: "t", Handle: inflight.Handle{Nonce: spread(3)}}), "nobody handed out that nonce")
 		require.NoError(t, n.Messages.Lost(), "it was deleted")

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"narad/dispatch"
 	"narad/engine"
 	"narad/engine/event"
 	"narad/env"
@@ -54,7 +55,7 @@ type Node struct {
 	waiters     map[topicKey]*waitShadow // of the current life
 	topics      []topicKey               // the keys of waiters, in the order of their first event
 	waitedAt    int64                    // true time of the last event about a parked request
-	accepted    []engine.Accepted        // accepted records that AcceptedAs has not matched yet
+	accepted    []event.Accepted         // accepted records that AcceptedAs has not matched yet
 	turns       map[topicKey]*turn
 	ticks       tickShadow
 	cycle       lifecycle
@@ -148,11 +149,11 @@ func (n *Node) forgetWaiters() {
 func describeEvent(v engine.Event) string {
 	var inner any = v
 	switch v := v.(type) {
-	case engine.WAL:
+	case event.WAL:
 		inner = v.Event
-	case engine.Consumer:
+	case event.Consumer:
 		inner = v.Event
-	case engine.Log:
+	case event.Log:
 		return fmt.Sprintf("%T %s/%d %+v", v.Event, v.Key.Topic, v.Key.Partition, v.Event)
 	}
 	return fmt.Sprintf("%T %+v", inner, inner)
@@ -244,22 +245,22 @@ func (n *Node) see(v engine.Event) {
 	n.seeParked(v)
 	n.seeRerouted(v)
 	switch v := v.(type) {
-	case engine.Opened:
+	case event.Opened:
 		n.serving, n.booted = true, n.World.Now()
 		n.opened()
-	case engine.Accepted:
+	case event.Accepted:
 		n.fail(n.log.accepted(v.Seq))
 		n.accepted = append(n.accepted, v)
 		n.acceptedFor(v)
-	case engine.WAL:
+	case event.WAL:
 		n.seeWAL(v.Event)
-	case engine.Dispatched:
+	case dispatch.Dispatched:
 		n.log.dispatched(v.Seq)
 		if n.cluster == nil {
 			n.recommitted(n.parts[v.Key], v)
 			n.inOrder(n.parts[v.Key], v)
 		}
-	case engine.Recognised:
+	case dispatch.Recognised:
 		n.log.dispatched(v.Seq)
 		if n.cluster == nil {
 			n.recognised(n.parts[v.Key], v)
@@ -268,32 +269,32 @@ func (n *Node) see(v engine.Event) {
 		n.seeToken(v)
 	case event.PartitionArrived:
 		n.arrived(v)
-	case engine.Log:
+	case event.Log:
 		n.seeLog(n.cycle.all[incKey{v.Key, v.Incarnation}], v.Event)
-	case engine.Consumer:
+	case event.Consumer:
 		n.seeConsumer(v.Event)
-	case engine.RecordHeld:
+	case dispatch.RecordHeld:
 		// otherwise the record belongs to a directory that is kept, or waits for the leader
 		if s := n.cycle.known[topicKey{v.At.Topic, v.At.Incarnation}]; n.cluster == nil && (s == nil || !s.silent) {
 			n.fail(model.Violate("INV-03", "record %d of the ingress log fits no topic: %v", v.Seq, v.Err))
 		}
-	case engine.PartitionRefused:
+	case event.PartitionRefused:
 		if p := n.parts[v.Key]; p != nil {
 			p.refused = true
 		}
-	case engine.PartitionServed:
+	case event.PartitionServed:
 		if p := n.parts[v.Key]; p != nil {
 			p.refused = false
 		}
-	case engine.TopicRefused:
+	case event.TopicRefused:
 		n.refusedTopic(v)
-	case engine.TopicServed:
+	case event.TopicServed:
 		n.refuseAll(v.Topic.Name, false)
-	case engine.DestinationHung:
+	case dispatch.DestinationHung:
 		n.Goal("a hung commit gave up its slot")
-	case engine.DestinationBehind:
+	case dispatch.DestinationBehind:
 		n.Goal("records of one destination were passed over")
-	case engine.WaiterJoined, engine.WaiterLeft, engine.WaiterServed, engine.PumpPass, engine.PumpPutBack:
+	case event.WaiterJoined, event.WaiterLeft, event.WaiterServed, event.PumpPass, event.PumpPutBack:
 		n.seeWaiter(v)
 	default:
 		if !n.seeTopic(v) {

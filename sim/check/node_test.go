@@ -8,7 +8,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/committer"
+	"narad/dispatch"
 	"narad/engine"
+	"narad/engine/event"
 	"narad/env"
 	"narad/ident"
 	"narad/inflight"
@@ -50,32 +52,32 @@ var (
 )
 
 func stored(n int64) engine.Event {
-	return engine.Log{Key: key, Event: segment.Committed{Base: 0, Next: n}}
+	return event.Log{Key: key, Event: segment.Committed{Base: 0, Next: n}}
 }
 
 func open(committed int64) engine.Event {
-	return engine.LeaseTableOpened{Key: key, State: inflight.State{Committed: committed}}
+	return event.LeaseTableOpened{Key: key, State: inflight.State{Committed: committed}}
 }
 
 // ackedFirst leases and acks offset 0 at instant 0.
 func ackedFirst(nonce int64) []engine.Event {
 	return []engine.Event{
-		engine.Leased{Key: key, Lease: inflight.Lease{Nonce: spread(nonce), Expiry: env.Instant(time.Second)}, HW: 5},
-		engine.Acked{Key: key, Nonce: spread(nonce)},
+		event.Leased{Key: key, Lease: inflight.Lease{Nonce: spread(nonce), Expiry: env.Instant(time.Second)}, HW: 5},
+		event.Acked{Key: key, Nonce: spread(nonce)},
 	}
 }
 
-func waiting(partition int32, seq uint64) engine.WaiterID {
-	return engine.WaiterID{Topic: "t", Partition: partition, Seq: seq}
+func waiting(partition int32, seq uint64) event.WaiterID {
+	return event.WaiterID{Topic: "t", Partition: partition, Seq: seq}
 }
 
-func leased(offset, nonce int64) engine.Leased {
-	return engine.Leased{Key: key, Lease: inflight.Lease{Offset: offset, Nonce: spread(nonce), Expiry: env.Instant(time.Second)}, HW: 5}
+func leased(offset, nonce int64) event.Leased {
+	return event.Leased{Key: key, Lease: inflight.Lease{Offset: offset, Nonce: spread(nonce), Expiry: env.Instant(time.Second)}, HW: 5}
 }
 
-func consumer(v committer.Event) engine.Event { return engine.Consumer{Event: v} }
+func consumer(v committer.Event) engine.Event { return event.Consumer{Event: v} }
 
-func log(v wal.Event) engine.Event { return engine.WAL{Event: v} }
+func log(v wal.Event) engine.Event { return event.WAL{Event: v} }
 
 // Every check of this package can fail.
 func TestViolations(t *testing.T) {
@@ -85,21 +87,21 @@ func TestViolations(t *testing.T) {
 		feed      func(w *sim.World, n *Node, see see)
 	}{
 		"202 before the sync": {"INV-03", func(_ *sim.World, _ *Node, see see) {
-			see(log(wal.Recovered{First: 1, Next: 1, Checkpoint: 1}), engine.Accepted{Key: key, Seq: 1})
+			see(log(wal.Recovered{First: 1, Next: 1, Checkpoint: 1}), event.Accepted{Key: key, Seq: 1})
 		}},
 		"checkpoint past a record that is not committed": {"INV-03", func(_ *sim.World, _ *Node, see see) {
-			see(log(wal.BatchSynced{First: 1, Next: 4}), engine.Dispatched{Key: key, Seq: 1}, engine.Dispatched{Key: key, Seq: 3}, log(wal.CheckpointStored{Seq: 4}))
+			see(log(wal.BatchSynced{First: 1, Next: 4}), dispatch.Dispatched{Key: key, Seq: 1}, dispatch.Dispatched{Key: key, Seq: 3}, log(wal.CheckpointStored{Seq: 4}))
 		}},
 		"compaction past the durable checkpoint": {"INV-03", func(_ *sim.World, _ *Node, see see) {
-			see(log(wal.BatchSynced{First: 1, Next: 4}), engine.Dispatched{Key: key, Seq: 1}, log(wal.CheckpointStored{Seq: 2}), log(wal.SegmentRemoved{First: 1, Next: 2}))
+			see(log(wal.BatchSynced{First: 1, Next: 4}), dispatch.Dispatched{Key: key, Seq: 1}, log(wal.CheckpointStored{Seq: 2}), log(wal.SegmentRemoved{First: 1, Next: 2}))
 		}},
 		"stored checkpoint gone": {"INV-03", func(_ *sim.World, n *Node, see see) {
-			see(log(wal.Recovered{First: 1, Next: 1, Checkpoint: 1}), log(wal.BatchSynced{First: 1, Next: 4}), engine.Dispatched{Key: key, Seq: 1}, log(wal.CheckpointStored{Seq: 2}))
+			see(log(wal.Recovered{First: 1, Next: 1, Checkpoint: 1}), log(wal.BatchSynced{First: 1, Next: 4}), dispatch.Dispatched{Key: key, Seq: 1}, log(wal.CheckpointStored{Seq: 2}))
 			n.Crashed(sim.ProcessCrash, disk.Report{})
 			n.Listen()(log(wal.Recovered{First: 1, Next: 4, Checkpoint: 1}))
 		}},
 		"durable checkpoint gone": {"INV-03", func(_ *sim.World, n *Node, see see) {
-			see(log(wal.Recovered{First: 1, Next: 1, Checkpoint: 1}), log(wal.BatchSynced{First: 1, Next: 4}), engine.Dispatched{Key: key, Seq: 1}, log(wal.CheckpointStored{Seq: 2}), log(wal.CheckpointSynced{Seq: 2}))
+			see(log(wal.Recovered{First: 1, Next: 1, Checkpoint: 1}), log(wal.BatchSynced{First: 1, Next: 4}), dispatch.Dispatched{Key: key, Seq: 1}, log(wal.CheckpointStored{Seq: 2}), log(wal.CheckpointSynced{Seq: 2}))
 			n.Crashed(sim.PowerFailure, disk.Report{})
 			n.Listen()(log(wal.Recovered{First: 1, Next: 4, Checkpoint: 1}))
 		}},
@@ -109,23 +111,23 @@ func TestViolations(t *testing.T) {
 			n.Listen()(log(wal.Recovered{First: 1, Next: 2, Checkpoint: 1}))
 		}},
 		"accepted record gone": {"INV-02", func(_ *sim.World, n *Node, see see) {
-			see(log(wal.BatchSynced{First: 1, Next: 4}), engine.Accepted{Key: key, Seq: 3})
+			see(log(wal.BatchSynced{First: 1, Next: 4}), event.Accepted{Key: key, Seq: 3})
 			n.Crashed(sim.PowerFailure, disk.Report{})
 			n.Listen()(log(wal.Recovered{First: 1, Next: 3, Checkpoint: 1}))
 		}},
 		"a hole in the offsets": {"INV-04", func(_ *sim.World, _ *Node, see see) {
-			see(stored(2), engine.Log{Key: key, Event: segment.Committed{Base: 3, Next: 4}})
+			see(stored(2), event.Log{Key: key, Event: segment.Committed{Base: 3, Next: 4}})
 		}},
 		"committed records gone": {"INV-04", func(_ *sim.World, n *Node, see see) {
 			see(stored(2))
 			n.Crashed(sim.PowerFailure, disk.Report{})
-			n.Listen()(engine.Log{Key: key, Event: segment.Recovered{Next: 1}})
+			n.Listen()(event.Log{Key: key, Event: segment.Recovered{Next: 1}})
 		}},
 		"window before prime": {"INV-12", func(_ *sim.World, _ *Node, see see) {
-			see(stored(5), open(-1), engine.ConsumerSnapshot{Key: key, State: inflight.State{Committed: -1}}, consumer(committer.WindowWritten{Key: ckey, Committed: -1}))
+			see(stored(5), open(-1), event.ConsumerSnapshot{Key: key, State: inflight.State{Committed: -1}}, consumer(committer.WindowWritten{Key: ckey, Committed: -1}))
 		}},
 		"anchor written": {"INV-12", func(_ *sim.World, _ *Node, see see) {
-			see(stored(5), open(-1), engine.ConsumerSnapshot{Key: key, State: inflight.State{Committed: -1}})
+			see(stored(5), open(-1), event.ConsumerSnapshot{Key: key, State: inflight.State{Committed: -1}})
 			see(consumer(committer.Primed{Key: ckey, Anchor: 1}), consumer(committer.WindowWritten{Key: ckey, Slot: 1, Committed: -1}))
 		}},
 		"flip to a slot that was not written": {"INV-12", func(_ *sim.World, _ *Node, see see) {
@@ -167,15 +169,15 @@ func TestViolations(t *testing.T) {
 			n.Listen()(open(-1))
 		}},
 		"a lease that nobody releases": {"INV-23", func(_ *sim.World, n *Node, see see) {
-			see(stored(5), open(-1), engine.Leased{Key: key, Lease: inflight.Lease{Nonce: spread(1), Expiry: env.Instant(time.Second)}, HW: 5})
+			see(stored(5), open(-1), event.Leased{Key: key, Lease: inflight.Lease{Nonce: spread(1), Expiry: env.Instant(time.Second)}, HW: 5})
 			n.Redelivery(env.Instant(2100 * time.Millisecond))
 		}},
 		"a waiter that nobody serves": {"INV-17", func(w *sim.World, n *Node, see see) {
-			see(stored(5), open(-1), engine.WaiterJoined{Waiter: waiting(engine.AnyPartition, 1)})
+			see(stored(5), open(-1), event.WaiterJoined{Waiter: waiting(engine.AnyPartition, 1)})
 			n.Quiet(w.Now())
 		}},
 		"a pinned waiter that nobody serves": {"INV-17", func(w *sim.World, n *Node, see see) {
-			see(stored(5), open(-1), engine.WaiterJoined{Waiter: waiting(0, 1)})
+			see(stored(5), open(-1), event.WaiterJoined{Waiter: waiting(0, 1)})
 			n.Quiet(w.Now())
 		}},
 		"a lease that nobody was given": {"INV-18", func(w *sim.World, n *Node, see see) {
@@ -183,33 +185,33 @@ func TestViolations(t *testing.T) {
 			n.Quiet(w.Now())
 		}},
 		"a lease that two were given": {"INV-18", func(_ *sim.World, _ *Node, see see) {
-			see(stored(5), open(-1), leased(0, 1), engine.Delivered{Key: key, Nonce: spread(1)}, engine.Delivered{Key: key, Nonce: spread(1)})
+			see(stored(5), open(-1), leased(0, 1), event.Delivered{Key: key, Nonce: spread(1)}, event.Delivered{Key: key, Nonce: spread(1)})
 		}},
 		"a handle that was never good": {"INV-18", func(_ *sim.World, _ *Node, see see) {
-			see(stored(5), open(-1), leased(0, 1), engine.Delivered{Key: key, Nonce: spread(1), At: env.Instant(time.Second)})
+			see(stored(5), open(-1), leased(0, 1), event.Delivered{Key: key, Nonce: spread(1), At: env.Instant(time.Second)})
 		}},
 		"a later waiter before an earlier one": {"INV-19", func(_ *sim.World, _ *Node, see see) {
-			see(engine.WaiterJoined{Waiter: waiting(engine.AnyPartition, 1)}, engine.WaiterJoined{Waiter: waiting(engine.AnyPartition, 2)},
-				engine.WaiterServed{Waiter: waiting(engine.AnyPartition, 2)})
+			see(event.WaiterJoined{Waiter: waiting(engine.AnyPartition, 1)}, event.WaiterJoined{Waiter: waiting(engine.AnyPartition, 2)},
+				event.WaiterServed{Waiter: waiting(engine.AnyPartition, 2)})
 		}},
 		"a waiter put back behind others": {"INV-19", func(_ *sim.World, _ *Node, see see) {
-			see(engine.WaiterJoined{Waiter: waiting(engine.AnyPartition, 1)}, engine.WaiterJoined{Waiter: waiting(engine.AnyPartition, 2)},
-				engine.PumpPutBack{Waiter: waiting(engine.AnyPartition, 2)})
+			see(event.WaiterJoined{Waiter: waiting(engine.AnyPartition, 1)}, event.WaiterJoined{Waiter: waiting(engine.AnyPartition, 2)},
+				event.PumpPutBack{Waiter: waiting(engine.AnyPartition, 2)})
 		}},
 		"a shared waiter before a pinned one": {"INV-19", func(_ *sim.World, _ *Node, see see) {
 			pumped := leased(0, 1)
-			pumped.Handout = engine.HandoutPump
-			see(stored(5), open(-1), engine.WaiterJoined{Waiter: waiting(0, 1)}, engine.WaiterJoined{Waiter: waiting(engine.AnyPartition, 2)},
-				engine.PumpPass{Topic: "t"}, pumped, engine.WaiterServed{Waiter: waiting(engine.AnyPartition, 2)})
+			pumped.Handout = event.HandoutPump
+			see(stored(5), open(-1), event.WaiterJoined{Waiter: waiting(0, 1)}, event.WaiterJoined{Waiter: waiting(engine.AnyPartition, 2)},
+				event.PumpPass{Topic: "t"}, pumped, event.WaiterServed{Waiter: waiting(engine.AnyPartition, 2)})
 		}},
 		"one record overtakes another": {"ORD-02", func(_ *sim.World, _ *Node, see see) {
-			see(log(wal.BatchSynced{First: 1, Next: 4}), engine.Dispatched{Key: key, Seq: 2}, engine.Dispatched{Key: key, Seq: 1, Offset: 1})
+			see(log(wal.BatchSynced{First: 1, Next: 4}), dispatch.Dispatched{Key: key, Seq: 2}, dispatch.Dispatched{Key: key, Seq: 1, Offset: 1})
 		}},
 		"stranded for no reason": {"INV-25", func(_ *sim.World, _ *Node, see see) {
 			see(consumer(committer.Abandoned{Key: ckey}))
 		}},
 		"corrupt for no reason": {"INV-02", func(_ *sim.World, _ *Node, see see) {
-			see(engine.CorruptSkipped{Key: key})
+			see(event.CorruptSkipped{Key: key})
 		}},
 	} {
 		t.Run(name, func(t *testing.T) { notices(t, c.invariant, c.feed) })
@@ -265,13 +267,13 @@ func TestMessages(t *testing.T) {
 // a cap withholds it; or it was answered.
 func TestRestIsAllowed(t *testing.T) {
 	require.NoError(t, watched(t, func(w *sim.World, n *Node, see func(...engine.Event)) {
-		see(stored(1), open(-1), engine.WaiterJoined{Waiter: waiting(engine.AnyPartition, 1)}, engine.WaiterLeft{Waiter: waiting(engine.AnyPartition, 1)})
+		see(stored(1), open(-1), event.WaiterJoined{Waiter: waiting(engine.AnyPartition, 1)}, event.WaiterLeft{Waiter: waiting(engine.AnyPartition, 1)})
 		n.Quiet(w.Now())
 		only := leased(0, 1)
 		only.HW = 1
-		see(only, engine.Delivered{Key: key, Nonce: spread(1)}, engine.WaiterJoined{Waiter: waiting(engine.AnyPartition, 2)})
+		see(only, event.Delivered{Key: key, Nonce: spread(1)}, event.WaiterJoined{Waiter: waiting(engine.AnyPartition, 2)})
 		n.Quiet(w.Now())
-		see(engine.Acked{Key: key, Nonce: spread(1)})
+		see(event.Acked{Key: key, Nonce: spread(1)})
 		n.Quiet(w.Now())
 	}))
 }

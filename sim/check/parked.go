@@ -3,6 +3,7 @@ package check
 import (
 	"math"
 
+	"narad/dispatch"
 	"narad/engine"
 	"narad/sim/model"
 )
@@ -26,23 +27,23 @@ func newParkedShadow() parkedShadow {
 func (n *Node) seeParked(v engine.Event) {
 	s := &n.parked
 	switch v := v.(type) {
-	case engine.ParkingBegan:
+	case dispatch.ParkingBegan:
 		s.dirs[incKey{v.Key, v.Incarnation}] = dataDir + "/" + v.Dir
-	case engine.Parked:
+	case dispatch.Parked:
 		n.messagesParked(incKey{v.Key, v.Incarnation}, v.Seqs)
-	case engine.Dispatched:
+	case dispatch.Dispatched:
 		delete(s.left, v.Seq)
-	case engine.Recognised:
+	case dispatch.Recognised:
 		delete(s.left, v.Seq)
-	case engine.RecordDiscarded:
+	case dispatch.RecordDiscarded:
 		delete(s.left, v.Seq)
-	case engine.ParkedDelivered:
+	case dispatch.ParkedDelivered:
 		n.Goals["parked and delivered"] += v.Records
-	case engine.ParkingEnded:
+	case dispatch.ParkingEnded:
 		if left := s.count(incKey{v.Key, v.Incarnation}); left > 0 {
 			n.fail(model.Violate("INV-02", "the parked log of %s/%d was removed, and %d of its messages were never committed", v.Key.Topic, v.Key.Partition, left))
 		}
-	case engine.ParkedDiscarded:
+	case dispatch.ParkedDiscarded:
 		if !n.isGone(topicKey{v.Key.Topic, v.Incarnation}) {
 			n.fail(model.Violate("INV-02", "%d parked messages of %s/%d were discarded, but the topic exists", v.Records, v.Key.Topic, v.Key.Partition))
 		}

@@ -4,7 +4,9 @@ import (
 	"slices"
 	"time"
 
+	"narad/dispatch"
 	"narad/engine"
+	"narad/engine/event"
 	"narad/inflight"
 	"narad/segment"
 	"narad/sim/model"
@@ -69,7 +71,7 @@ func newPart(key engine.Key, t engine.Topic) *partition {
 
 // inOrder checks that, within a life, no record overtakes an earlier one of the same partition
 // (ORD-02).
-func (n *Node) inOrder(p *partition, v engine.Dispatched) {
+func (n *Node) inOrder(p *partition, v dispatch.Dispatched) {
 	if n.wasRerouted(v.Seq) {
 		return
 	}
@@ -115,16 +117,16 @@ func (n *Node) storedUnconfirmed(p *partition) {
 // seeTable handles the events of a partition's lease table.
 func (n *Node) seeTable(v engine.Event) {
 	switch v := v.(type) {
-	case engine.LeaseTableOpened:
+	case event.LeaseTableOpened:
 		if p := n.seeded(v); p != nil {
 			n.failPart(p, n.openTable(p, v))
 		}
-	case engine.ConsumerSnapshot:
+	case event.ConsumerSnapshot:
 		p := n.parts[v.Key]
 		n.failPart(p, p.model.Take(snapshot(v.State, n.now())))
-	case engine.Leased:
+	case event.Leased:
 		n.leased(n.parts[v.Key], v)
-	case engine.Acked:
+	case event.Acked:
 		p := n.parts[v.Key]
 		n.Acks++
 		n.touched(p, v.At)
@@ -136,17 +138,17 @@ func (n *Node) seeTable(v engine.Event) {
 			n.Goal("S-09") // acked-ahead above its cap
 		}
 		n.failPart(p, p.model.Ack(v.Offset, int64(v.Nonce), v.Committed, int64(v.At)))
-	case engine.Delivered:
+	case event.Delivered:
 		n.delivered(n.parts[v.Key], v)
-	case engine.Withheld:
+	case event.Withheld:
 		n.withheld(n.parts[v.Key], v)
-	case engine.LeaseExtended:
+	case event.LeaseExtended:
 		p := n.parts[v.Key]
 		p.superseded(v)
 		n.failPart(p, p.model.Extend(v.Lease.Offset, int64(v.Lease.Nonce), int64(v.Lease.Expiry), int64(v.At)))
-	case engine.LeaseEnded:
+	case event.LeaseEnded:
 		n.leaseEnded(n.parts[v.Key], v)
-	case engine.LeasesExpired:
+	case event.LeasesExpired:
 		p := n.parts[v.Key]
 		n.touched(p, v.At)
 		p.expiredAt = n.now()
@@ -155,17 +157,17 @@ func (n *Node) seeTable(v engine.Event) {
 			p.allReserved = false
 		}
 		n.failPart(p, p.model.Expire(v.Count, int64(v.At)))
-	case engine.HandleRefused:
+	case event.HandleRefused:
 		n.refused(n.parts[v.Key], v)
-	case engine.CorruptSkipped:
+	case event.CorruptSkipped:
 		n.corruptSkipped(n.parts[v.Key], v)
-	case engine.FrontierClamped:
+	case event.FrontierClamped:
 		p := n.parts[v.Key]
 		if n.meddled[v.Key] {
 			break
 		}
 		n.failPart(p, model.Violate("INV-11", "the recovered frontier %d is beyond the end of the log, %d", v.Frontier, v.HW))
-	case engine.DispatchStalled:
+	case dispatch.DispatchStalled:
 		if n.excused(v.Err) {
 			n.Goal("dispatching stopped on a failing disk")
 			break
@@ -174,7 +176,7 @@ func (n *Node) seeTable(v engine.Event) {
 	}
 }
 
-func (n *Node) leased(p *partition, v engine.Leased) {
+func (n *Node) leased(p *partition, v event.Leased) {
 	n.Leases++
 	p.passed = 0
 	n.touched(p, v.At)
@@ -194,7 +196,7 @@ func (n *Node) leased(p *partition, v engine.Leased) {
 	}
 	n.reordered(p, why, v.Lease.Offset)
 	p.unanswered[v.Lease.Offset] = int64(v.Lease.Nonce)
-	if v.Handout == engine.HandoutScan {
+	if v.Handout == event.HandoutScan {
 		n.takes(p, v.Lease.Offset, int64(v.Lease.Nonce))
 	} else {
 		n.waitersOf(v.Key.Topic, v.Incarnation).pumped = v.Key.Partition
@@ -223,7 +225,7 @@ func (n *Node) servedBy(p *partition, why model.Ending, offset int64) {
 }
 
 // withheld handles an attempt that leased no message.
-func (n *Node) withheld(p *partition, v engine.Withheld) {
+func (n *Node) withheld(p *partition, v event.Withheld) {
 	p.noteStranded(v.Outcome)
 	switch v.Outcome {
 	case inflight.AheadCap:
@@ -233,16 +235,16 @@ func (n *Node) withheld(p *partition, v engine.Withheld) {
 	}
 }
 
-func (n *Node) leaseEnded(p *partition, v engine.LeaseEnded) {
+func (n *Node) leaseEnded(p *partition, v event.LeaseEnded) {
 	how := model.GivenBack
 	switch v.Cause {
-	case engine.CauseNack:
+	case event.CauseNack:
 		if n.cluster == nil || !n.cluster.givenBack(v.Nonce) {
 			how = model.Nacked
 		}
-	case engine.CauseCancel:
+	case event.CauseCancel:
 		n.Goal("S-02") // a cancel met a delivery by the pump
-	case engine.CauseCut:
+	case event.CauseCut:
 		n.Goal("a batch was cut")
 	}
 	n.failPart(p, p.model.End(v.Offset, int64(v.Nonce), int64(v.At), how))
@@ -251,7 +253,7 @@ func (n *Node) leaseEnded(p *partition, v engine.LeaseEnded) {
 	}
 }
 
-func (n *Node) refused(p *partition, v engine.HandleRefused) {
+func (n *Node) refused(p *partition, v event.HandleRefused) {
 	n.failPart(p, p.model.Refuse(v.Handle.Offset, int64(v.Handle.Nonce), int64(v.At)))
 	if !p.model.KnowsNonce(int64(v.Handle.Nonce)) {
 		return // forged

@@ -3,6 +3,7 @@ package check
 import (
 	"narad/committer"
 	"narad/engine"
+	"narad/engine/event"
 	"narad/sim/model"
 )
 
@@ -11,13 +12,13 @@ import (
 // seePromises gets every event before the models are updated.
 func (n *Node) seePromises(v engine.Event) {
 	switch v := v.(type) {
-	case engine.Opened:
+	case event.Opened:
 		n.cleanStart(v)
-	case engine.Leased:
+	case event.Leased:
 		n.guessable(v)
-	case engine.ConsumerSnapshot:
+	case event.ConsumerSnapshot:
 		n.tellsState(v)
-	case engine.Consumer:
+	case event.Consumer:
 		n.seeCadence(v.Event)
 		if c, closed := v.Event.(committer.Closed); closed && c.Err != nil {
 			n.mayBeClean = false // the disk does not hold the whole state
@@ -27,7 +28,7 @@ func (n *Node) seePromises(v engine.Event) {
 
 // cleanStart checks that a start treats the previous stop as graceful only if a graceful stop had
 // begun (REC-07).
-func (n *Node) cleanStart(v engine.Opened) {
+func (n *Node) cleanStart(v event.Opened) {
 	if v.Clean && !n.mayBeClean {
 		n.fail(model.Violate("REC-07", "a start after a crash treats the stop as a graceful one"))
 	}
@@ -38,7 +39,7 @@ func (n *Node) cleanStart(v engine.Opened) {
 const near = 1 << 20
 
 // guessable checks that a nonce does not reveal the next one (INF-23, INF-25).
-func (n *Node) guessable(v engine.Leased) {
+func (n *Node) guessable(v event.Leased) {
 	if d := v.Lease.Nonce - n.lastNonce; n.lastNonce != 0 && d > -near && d < near {
 		n.fail(model.Violate("INF-23", "the nonce %d was followed by %d: a client that knows one can guess the next", n.lastNonce, v.Lease.Nonce))
 	}

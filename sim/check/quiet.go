@@ -4,7 +4,9 @@ import (
 	"math"
 	"time"
 
+	"narad/dispatch"
 	"narad/engine"
+	"narad/engine/event"
 	"narad/env"
 	"narad/segment"
 	"narad/sim/model"
@@ -15,25 +17,25 @@ import (
 func (n *Node) moved(v engine.Event) {
 	var key engine.Key
 	switch v := v.(type) {
-	case engine.Leased:
+	case event.Leased:
 		key = v.Key
-	case engine.LeaseExtended:
+	case event.LeaseExtended:
 		key = v.Key
-	case engine.Acked:
+	case event.Acked:
 		key = v.Key
-	case engine.LeaseEnded:
+	case event.LeaseEnded:
 		key = v.Key
-	case engine.LeaseTableOpened:
+	case event.LeaseTableOpened:
 		key = v.Key
-	case engine.CorruptSkipped:
+	case event.CorruptSkipped:
 		key = v.Key
-	case engine.FrontierJumped:
+	case event.FrontierJumped:
 		key = v.Key
-	case engine.LimitsSet:
+	case event.LimitsSet:
 		key = v.Key
-	case engine.PartitionServed:
+	case event.PartitionServed:
 		key = v.Key
-	case engine.Log:
+	case event.Log:
 		key = v.Key
 	default:
 		return
@@ -87,9 +89,9 @@ func (n *Node) Waited(asked env.Instant, wait time.Duration, prompt bool) error 
 // second after many (WAL-27).
 func (n *Node) retries(v engine.Event) {
 	switch v := v.(type) {
-	case engine.Opened:
+	case event.Opened:
 		clear(n.cycle.failed)
-	case engine.DispatchFailed:
+	case dispatch.DispatchFailed:
 		if v.Gone {
 			break
 		}
@@ -98,11 +100,11 @@ func (n *Node) retries(v engine.Event) {
 		if p := n.parts[v.Key]; p != nil && p.gone {
 			n.awaitsNoTry(v.Key)
 		}
-	case engine.DestinationHung:
+	case dispatch.DestinationHung:
 		n.awaitsNoTry(v.Key) // the commit was tried again; its result is open
-	case engine.Stored:
+	case dispatch.Stored:
 		delete(n.cycle.failed, v.Key)
-	case engine.Parked:
+	case dispatch.Parked:
 		delete(n.cycle.failed, v.Key)
 	}
 }
@@ -155,7 +157,7 @@ func (n *Node) closedLog(v engine.Event) {
 	n.retries(v)
 	task := n.World.Current().ID()
 	switch v := v.(type) {
-	case engine.Log:
+	case event.Log:
 		p := n.cycle.all[incKey{v.Key, v.Incarnation}]
 		if p == nil {
 			return
@@ -169,23 +171,23 @@ func (n *Node) closedLog(v engine.Event) {
 			p.openLogs++
 			p.logClosed = false
 		}
-	case engine.Leased:
+	case event.Leased:
 		delete(n.inert, task)
 		if p := n.cycle.all[incKey{v.Key, v.Incarnation}]; p != nil && p.logClosed {
 			n.inert[task] = inert{v.Lease.Offset, int64(v.Lease.Nonce)}
 		}
-	case engine.LeaseEnded:
+	case event.LeaseEnded:
 		if r, ok := n.inert[task]; ok && r.nonce == int64(v.Nonce) {
 			delete(n.inert, task)
 			n.Goal("a reservation on a closed log was given back")
 		}
-	case engine.FrontierJumped:
+	case event.FrontierJumped:
 		n.changedByClosed(task, v.Key, "moved the frontier")
-	case engine.JumpLost:
+	case event.JumpLost:
 		n.changedByClosed(task, v.Key, "tried to move the frontier")
-	case engine.CorruptSkipped:
+	case event.CorruptSkipped:
 		n.changedByClosed(task, v.Key, "skipped an offset as corrupt")
-	case engine.Delivered:
+	case event.Delivered:
 		if r, ok := n.inert[task]; ok && r.nonce == int64(v.Nonce) {
 			n.changedByClosed(task, v.Key, "delivered a record")
 		}

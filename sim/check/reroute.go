@@ -3,6 +3,7 @@ package check
 import (
 	"slices"
 
+	"narad/dispatch"
 	"narad/engine"
 	"narad/sim/model"
 )
@@ -25,18 +26,18 @@ type detour struct {
 // seeRerouted handles the events that matter for reroutes.
 func (n *Node) seeRerouted(v engine.Event) {
 	switch v := v.(type) {
-	case engine.DispatchFailed, engine.DestinationHung, engine.ParkingBegan:
+	case dispatch.DispatchFailed, dispatch.DestinationHung, dispatch.ParkingBegan:
 		n.reroutes.troubled = n.life
-	case engine.Rerouted:
+	case dispatch.Rerouted:
 		n.rerouted(v)
-	case engine.Dispatched:
+	case dispatch.Dispatched:
 		n.arrivedRerouted(v.Seq)
-	case engine.Recognised:
+	case dispatch.Recognised:
 		n.arrivedRerouted(v.Seq)
 	}
 }
 
-func (n *Node) rerouted(v engine.Rerouted) {
+func (n *Node) rerouted(v dispatch.Rerouted) {
 	if v.To.Topic != v.From.Topic || v.To.Incarnation != v.From.Incarnation {
 		n.fail(model.Violate("INV-01", "messages for %v were rerouted to %v", v.From, v.To))
 	}

@@ -4,7 +4,9 @@ import (
 	"slices"
 	"time"
 
+	"narad/dispatch"
 	"narad/engine"
+	"narad/engine/event"
 	"narad/segment"
 	"narad/sim/model"
 )
@@ -88,34 +90,34 @@ func (n *Node) keptAt(key engine.Key, seq uint64, offset int64) {
 // seeRetention handles the events that matter for retention.
 func (n *Node) seeRetention(v engine.Event) {
 	switch v := v.(type) {
-	case engine.Opened:
+	case event.Opened:
 		n.age.wall = n.wallOffset()
 		n.age.accepted = n.age.accepted[:0]
 		n.age.down += n.now() - n.age.downFrom
-	case engine.Accepted:
+	case event.Accepted:
 		if n.keeps(v.Key) != nil {
 			n.age.accepted = append(n.age.accepted, v.Seq)
 		}
-	case engine.Dispatched:
+	case dispatch.Dispatched:
 		n.keptAt(v.Key, v.Seq, v.Offset)
-	case engine.Recognised:
+	case dispatch.Recognised:
 		n.keptAt(v.Key, v.Seq, v.Offset)
-	case engine.Log:
+	case event.Log:
 		if p := n.keeps(v.Key); p != nil && v.Incarnation == p.topic.ID {
 			n.failPart(p, n.aged(p, v.Event))
 		}
-	case engine.RetentionRemoved:
+	case event.RetentionRemoved:
 		p := n.cycle.all[incKey{v.Key, v.Incarnation}]
 		n.Removed.Segments += int64(v.Segments)
 		n.Removed.Records += v.Records
 		p.kept.durable = max(p.kept.durable, v.Oldest)
-	case engine.LeaseTableOpened:
+	case event.LeaseTableOpened:
 		if p := n.keeps(v.Key); p != nil {
 			n.failPart(p, p.jumpsSurvive(v.State.Committed))
 		}
-	case engine.FrontierJumped:
+	case event.FrontierJumped:
 		n.jumped(n.parts[v.Key], v)
-	case engine.JumpLost:
+	case event.JumpLost:
 		n.Goal("S-25") // two consumes met at one retention gap
 	}
 }
@@ -208,7 +210,7 @@ func (n *Node) Kept() {
 }
 
 // jumped checks a jump of the frontier: it goes in one step to the oldest record that is left.
-func (n *Node) jumped(p *partition, v engine.FrontierJumped) {
+func (n *Node) jumped(p *partition, v event.FrontierJumped) {
 	if p.kept.highest == 0 {
 		n.failPart(p, model.Violate("INV-29", "the frontier jumped to %d although nothing was deleted", v.Oldest))
 		return
@@ -255,7 +257,7 @@ func (n *Node) endRetention(life int, gracefully bool) {
 
 // lowest returns the lowest offset that may be leased. With a retention the frontier may still be
 // below the oldest record; its jump is checked later.
-func (p *partition) lowest(v engine.Leased) int64 {
+func (p *partition) lowest(v event.Leased) int64 {
 	if p.topic.RetentionMs > 0 {
 		return min(v.Oldest, v.Lease.Offset)
 	}

@@ -6,7 +6,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/dispatch"
 	"narad/engine"
+	"narad/engine/event"
 	"narad/env"
 	"narad/inflight"
 	"narad/segment"
@@ -39,11 +41,11 @@ type ages struct {
 
 func (a *ages) boot() {
 	a.tell = a.Listen()
-	a.tell(engine.TopicOpened{Topic: a.topic})
-	a.tell(engine.Opened{})
+	a.tell(event.TopicOpened{Topic: a.topic})
+	a.tell(event.Opened{})
 }
 
-func (a *ages) log(v segment.Event) { a.tell(engine.Log{Key: key, Event: v}) }
+func (a *ages) log(v segment.Event) { a.tell(event.Log{Key: key, Event: v}) }
 
 func (a *ages) commit(base, next int64) {
 	a.log(segment.Committed{Base: base, Next: next, StampMs: int64(a.Machine.Wall()) / int64(time.Millisecond)})
@@ -51,13 +53,13 @@ func (a *ages) commit(base, next int64) {
 
 func (a *ages) confirm(next int64) {
 	for o := range next {
-		a.tell(engine.Dispatched{Key: key, Seq: uint64(o) + 1, Offset: o})
+		a.tell(dispatch.Dispatched{Key: key, Seq: uint64(o) + 1, Offset: o})
 	}
 }
 
 func (a *ages) remove(oldest int64) {
 	a.log(segment.Removed{Oldest: oldest})
-	a.tell(engine.RetentionRemoved{Key: key, Segments: 1, Records: 1, Oldest: oldest})
+	a.tell(event.RetentionRemoved{Key: key, Segments: 1, Records: 1, Oldest: oldest})
 }
 
 func (a *ages) pass(d time.Duration) { a.World.Env().Sleep(d) }
@@ -91,29 +93,29 @@ func TestRetentionViolations(t *testing.T) {
 		"a jump without a gap": func(a *ages) {
 			a.commit(0, 3)
 			a.tell(open(-1))
-			a.tell(engine.FrontierJumped{Key: key, From: -1, Oldest: 2})
+			a.tell(event.FrontierJumped{Key: key, From: -1, Oldest: 2})
 		},
 		"a jump to somewhere else": func(a *ages) {
 			a.gap()
-			a.tell(engine.FrontierJumped{Key: key, From: -1, Oldest: 1})
+			a.tell(event.FrontierJumped{Key: key, From: -1, Oldest: 1})
 		},
 		"a jump past the oldest": func(a *ages) {
 			a.gap()
-			a.tell(engine.FrontierJumped{Key: key, From: -1, Oldest: 3})
+			a.tell(event.FrontierJumped{Key: key, From: -1, Oldest: 3})
 		},
 		"a jump from somewhere else": func(a *ages) {
 			a.gap()
-			a.tell(engine.FrontierJumped{Key: key, From: 0, Oldest: 2})
+			a.tell(event.FrontierJumped{Key: key, From: 0, Oldest: 2})
 		},
 		"a jump twice": func(a *ages) {
 			a.gap()
-			a.tell(engine.FrontierJumped{Key: key, From: -1, Oldest: 2})
-			a.tell(engine.FrontierJumped{Key: key, From: 1, Oldest: 2})
+			a.tell(event.FrontierJumped{Key: key, From: -1, Oldest: 2})
+			a.tell(event.FrontierJumped{Key: key, From: 1, Oldest: 2})
 		},
 		"a jump that a graceful stop lost": func(a *ages) {
 			a.gap()
 			a.confirm(3)
-			a.tell(engine.FrontierJumped{Key: key, From: -1, Oldest: 2})
+			a.tell(event.FrontierJumped{Key: key, From: -1, Oldest: 2})
 			a.Stopped()
 			a.boot()
 			a.log(segment.Recovered{Oldest: 2, Next: 3})
@@ -158,23 +160,23 @@ func TestRetentionIsAllowed(t *testing.T) {
 		a.tell(log(wal.BatchSynced{First: 1, Next: 4}))
 		for i, m := range []int{id, second, other} {
 			a.Messages.list[m].accepted = true
-			a.tell(engine.Accepted{Key: key, Seq: uint64(i) + 1})
+			a.tell(event.Accepted{Key: key, Seq: uint64(i) + 1})
 			a.AcceptedAs("t", []int{m})
 		}
 		a.log(segment.Committed{Next: 2, StampMs: int64(a.Machine.Wall()) / int64(time.Millisecond)})
-		a.tell(engine.Dispatched{Key: key, Seq: 1, Offset: 0})
-		a.tell(engine.Dispatched{Key: key, Seq: 2, Offset: 1})
+		a.tell(dispatch.Dispatched{Key: key, Seq: 1, Offset: 0})
+		a.tell(dispatch.Dispatched{Key: key, Seq: 2, Offset: 1})
 		a.tell(open(-1))
-		a.tell(engine.Leased{Key: key, Lease: inflight.Lease{Nonce: spread(1), Expiry: env.Instant(time.Second)}, HW: 2})
+		a.tell(event.Leased{Key: key, Lease: inflight.Lease{Nonce: spread(1), Expiry: env.Instant(time.Second)}, HW: 2})
 		a.pass(61 * time.Minute)
 		a.Kept()
 		a.log(segment.Committed{Base: 2, Next: 3, StampMs: int64(a.Machine.Wall()) / int64(time.Millisecond)})
-		a.tell(engine.Dispatched{Key: key, Seq: 3, Offset: 2})
+		a.tell(dispatch.Dispatched{Key: key, Seq: 3, Offset: 2})
 		a.remove(2)
-		a.tell(engine.FrontierJumped{Key: key, From: -1, Oldest: 2})
+		a.tell(event.FrontierJumped{Key: key, From: -1, Oldest: 2})
 		now := a.World.Now()
-		a.tell(engine.Leased{Key: key, Lease: inflight.Lease{Offset: 2, Nonce: spread(2), Expiry: now.Add(time.Second)}, At: now, HW: 3, Oldest: 2})
-		a.tell(engine.Acked{Key: key, Offset: 2, Nonce: spread(2), Committed: 2, At: now})
+		a.tell(event.Leased{Key: key, Lease: inflight.Lease{Offset: 2, Nonce: spread(2), Expiry: now.Add(time.Second)}, At: now, HW: 3, Oldest: 2})
+		a.tell(event.Acked{Key: key, Offset: 2, Nonce: spread(2), Committed: 2, At: now})
 		a.Client(1, "t", inflight.Handle{Offset: 2, Nonce: spread(2)}, model.OpAck, int64(now), int64(now), model.OK)
 		a.pass(time.Second)
 		a.Stopped()

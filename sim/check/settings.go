@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"narad/engine"
+	"narad/engine/event"
 	"narad/sim/model"
 )
 
@@ -99,7 +100,7 @@ func (n *Node) settle(s *topicShadow, t engine.Topic) {
 }
 
 // limitsSet checks that the caps of a lease table are those of its topic.
-func (n *Node) limitsSet(v engine.LimitsSet) {
+func (n *Node) limitsSet(v event.LimitsSet) {
 	p := n.parts[v.Key]
 	p.topic.MaxInFlight, p.topic.MaxAckedAhead = int32(v.MaxInFlight), int32(v.MaxAckedAhead)
 	n.failPart(p, n.capsHold(p))

@@ -8,7 +8,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/committer"
+	"narad/dispatch"
 	"narad/engine"
+	"narad/engine/event"
 	"narad/env"
 	"narad/inflight"
 	"narad/segment"
@@ -21,13 +23,13 @@ import (
 var errBroken = errors.New("EIO")
 
 func refusedCommit() engine.Event {
-	return engine.DispatchFailed{Key: key, Err: &segment.PoisonedError{Cause: errBroken}}
+	return dispatch.DispatchFailed{Key: key, Err: &segment.PoisonedError{Cause: errBroken}}
 }
 
 // windowed primes the partition of the tests and writes a window of it at the instant 0.
 func windowed() []engine.Event {
 	return []engine.Event{
-		stored(5), open(-1), engine.ConsumerSnapshot{Key: key, State: inflight.State{Committed: -1}},
+		stored(5), open(-1), event.ConsumerSnapshot{Key: key, State: inflight.State{Committed: -1}},
 		consumer(committer.Primed{Key: ckey, Anchor: 1}), consumer(committer.WindowWritten{Key: ckey, Committed: -1}),
 	}
 }
@@ -98,10 +100,10 @@ func TestUpkeepViolations(t *testing.T) {
 	}{
 		// LOG-25
 		"a log that failed is not opened again for a commit": {"INV-04", func(_ *sim.World, _ *Node, see see) {
-			see(logged(segment.Recovered{}), logged(segment.Poisoned{}), engine.DispatchFailed{Key: key, Err: errBroken}, refusedCommit())
+			see(logged(segment.Recovered{}), logged(segment.Poisoned{}), dispatch.DispatchFailed{Key: key, Err: errBroken}, refusedCommit())
 		}},
 		"nor for retention": {"INV-04", func(_ *sim.World, _ *Node, see see) { // LOG-25
-			failed := engine.RetentionFailed{Key: key, Err: &segment.PoisonedError{Cause: errBroken}}
+			failed := event.RetentionFailed{Key: key, Err: &segment.PoisonedError{Cause: errBroken}}
 			see(logged(segment.Recovered{}), logged(segment.Poisoned{}), failed, failed)
 		}},
 		//
@@ -148,11 +150,11 @@ func TestUpkeepViolations(t *testing.T) {
 			n.Closing()
 			see(consumer(committer.Closed{Err: errBroken}))
 			n.Crashed(sim.ProcessCrash, disk.Report{})
-			n.Listen()(engine.Opened{Clean: true})
+			n.Listen()(event.Opened{Clean: true})
 		}},
 		"nobody goes on to remove what could not be removed": {"INV-32", func(w *sim.World, n *Node, see see) {
 			n.Excused = func(error) bool { return true }
-			see(found, engine.Opened{}, engine.TidyFailed{Name: "t.stale-1", Err: errBroken})
+			see(found, event.Opened{}, event.TidyFailed{Name: "t.stale-1", Err: errBroken})
 			w.Env().Sleep(900 * time.Millisecond)
 			n.Quiet(w.Now()) // not yet
 			w.Env().Sleep(200 * time.Millisecond)
@@ -161,15 +163,15 @@ func TestUpkeepViolations(t *testing.T) {
 		}},
 		// COM-36
 		"a window that does not hold all counts as written": {"INV-13", func(_ *sim.World, n *Node, see see) {
-			see(found, engine.Opened{}, stored(5), open(-1), leased(0, 1), leased(1, 2), engine.Acked{Key: key, Offset: 1, Nonce: spread(2), Committed: -1})
-			see(engine.ConsumerSnapshot{Key: key, State: inflight.State{Committed: -1, Ahead: []int64{1}}}, consumer(committer.Primed{Key: ckey, Anchor: 1}))
+			see(found, event.Opened{}, stored(5), open(-1), leased(0, 1), leased(1, 2), event.Acked{Key: key, Offset: 1, Nonce: spread(2), Committed: -1})
+			see(event.ConsumerSnapshot{Key: key, State: inflight.State{Committed: -1, Ahead: []int64{1}}}, consumer(committer.Primed{Key: ckey, Anchor: 1}))
 			see(consumer(committer.WindowWritten{Key: ckey, Committed: -1, Ahead: 1}))
 			n.MatchesDisk(says(engine.TopicView{Partitions: []engine.PartitionView{{Written: true}}}))
 		}},
 		"a window that was not written counts as written": {"INV-13", func(_ *sim.World, n *Node, see see) {
-			see(found, engine.Opened{}, stored(5), open(-1))
+			see(found, event.Opened{}, stored(5), open(-1))
 			see(ackedFirst(1)...)
-			see(engine.ConsumerSnapshot{Key: key, State: inflight.State{Committed: 0}}, consumer(committer.Primed{Key: ckey, Anchor: 1}))
+			see(event.ConsumerSnapshot{Key: key, State: inflight.State{Committed: 0}}, consumer(committer.Primed{Key: ckey, Anchor: 1}))
 			see(consumer(committer.WindowWritten{Key: ckey, Err: errBroken}))
 			n.MatchesDisk(says(engine.TopicView{Partitions: []engine.PartitionView{{Written: true}}}))
 		}},
@@ -184,16 +186,16 @@ func TestUpkeepViolations(t *testing.T) {
 		}},
 		"a topic that was purged is in its place and counts as not placed": {"INV-31", func(_ *sim.World, n *Node, see see) {
 			n.Excused = func(error) bool { return true }
-			see(found, engine.Opened{}, engine.TopicPurged{Topic: again()})
+			see(found, event.Opened{}, event.TopicPurged{Topic: again()})
 			root := aNextDirectory(t, n)
-			see(engine.RetireFailed{Name: "t", Err: errBroken})
+			see(event.RetireFailed{Name: "t", Err: errBroken})
 			n.MatchesDisk(says(engine.TopicView{Topic: again()})) // not yet
 			require.NoError(t, root.Rename("topics/t.next-second", "topics/t"))
 			n.MatchesDisk(says(engine.TopicView{Topic: again()}))
 		}},
 		"nobody goes on to move a directory to its place": {"INV-31", func(w *sim.World, n *Node, see see) {
 			n.Excused = func(error) bool { return true }
-			see(found, engine.Opened{}, engine.TopicPurged{Topic: again()}, engine.RetireFailed{Name: "t", Err: errBroken})
+			see(found, event.Opened{}, event.TopicPurged{Topic: again()}, event.RetireFailed{Name: "t", Err: errBroken})
 			w.Env().Sleep(900 * time.Millisecond)
 			n.MatchesDisk(says(engine.TopicView{Topic: again()})) // not yet
 			w.Env().Sleep(200 * time.Millisecond)
@@ -201,7 +203,7 @@ func TestUpkeepViolations(t *testing.T) {
 		}},
 		// WAL-27
 		"a commit that failed once waits too long": {"INV-31", func(w *sim.World, n *Node, see see) {
-			see(found, engine.Opened{}, engine.DispatchFailed{Key: key}, engine.Stored{Key: key}, engine.DispatchFailed{Key: key})
+			see(found, event.Opened{}, dispatch.DispatchFailed{Key: key}, dispatch.Stored{Key: key}, dispatch.DispatchFailed{Key: key})
 			w.Env().Sleep(60 * time.Millisecond)
 			n.Quiet(w.Now())
 		}},
@@ -214,13 +216,13 @@ func TestUpkeepViolations(t *testing.T) {
 // is therefore not tried again, and neither are commits that failed before the removal (WAL-27). (A
 // false alarm at seed 52151.)
 func TestFailureForATopicThatIsGone(t *testing.T) {
-	failed, purged := engine.DispatchFailed{Key: key}, engine.TopicPurged{Topic: again()}
+	failed, purged := dispatch.DispatchFailed{Key: key}, event.TopicPurged{Topic: again()}
 	for name, events := range map[string][]engine.Event{"after": {purged, failed}, "before": {failed, purged}, "both": {failed, purged, failed}} {
 		t.Run(name, func(t *testing.T) {
 			require.NoError(t, watched(t, func(w *sim.World, n *Node, see func(...engine.Event)) {
-				see(found, engine.Opened{})
+				see(found, event.Opened{})
 				see(events...)
-				see(engine.SetAside{Name: "t"}, engine.LeaseTableDropped{Key: key, Why: engine.DropRetired}, consumer(committer.Forgotten{Key: ckey}))
+				see(event.SetAside{Name: "t"}, event.LeaseTableDropped{Key: key, Why: event.DropRetired}, consumer(committer.Forgotten{Key: ckey}))
 				w.Env().Sleep(200 * time.Millisecond)
 				n.Quiet(w.Now())
 			}))
@@ -231,15 +233,15 @@ func TestFailureForATopicThatIsGone(t *testing.T) {
 // These events look similar and are correct.
 func TestUpkeepIsAllowed(t *testing.T) {
 	require.NoError(t, watched(t, func(w *sim.World, n *Node, see func(...engine.Event)) {
-		see(found, engine.Opened{})
+		see(found, event.Opened{})
 		// a log that fails each time after it was opened
 		for range 2 {
-			see(logged(segment.Recovered{}), logged(segment.Poisoned{}), engine.DispatchFailed{Key: key, Err: errBroken}, logged(segment.Closed{}))
+			see(logged(segment.Recovered{}), logged(segment.Poisoned{}), dispatch.DispatchFailed{Key: key, Err: errBroken}, logged(segment.Closed{}))
 		}
 		// the second failure in a row, which may wait longer than the first
 		w.Env().Sleep(60 * time.Millisecond)
 		n.Quiet(w.Now())
-		see(engine.Stored{Key: key})
+		see(dispatch.Stored{Key: key})
 		// a clock that stands still, and a log that lost all records with a commit time
 		see(logged(segment.Recovered{}), logged(segment.Committed{Next: 5, StampMs: 100}), logged(segment.Committed{Base: 5, Next: 6, StampMs: 100}))
 		see(logged(segment.Recovered{Oldest: 6, Next: 6}), logged(segment.Committed{Base: 6, Next: 7, StampMs: 50}))
@@ -253,19 +255,19 @@ func TestUpkeepIsAllowed(t *testing.T) {
 	// what the engine believes is so
 	require.NoError(t, watched(t, func(_ *sim.World, n *Node, see func(...engine.Event)) {
 		n.Excused = func(error) bool { return true }
-		see(found, engine.Opened{})
+		see(found, event.Opened{})
 		see(windowed()...)
-		see(engine.ConsumerSnapshot{Key: key, State: inflight.State{Committed: -1}}, consumer(committer.WindowWritten{Key: ckey, Committed: -1, Err: errBroken}))
+		see(event.ConsumerSnapshot{Key: key, State: inflight.State{Committed: -1}}, consumer(committer.WindowWritten{Key: ckey, Committed: -1, Err: errBroken}))
 		// one before it has the same state
 		n.MatchesDisk(says(engine.TopicView{Partitions: []engine.PartitionView{{Written: true}}}))
 		see(ackedFirst(1)...)
-		see(engine.ConsumerSnapshot{Key: key, State: inflight.State{Committed: 0}}, consumer(committer.WindowWritten{Key: ckey, Err: errBroken}))
+		see(event.ConsumerSnapshot{Key: key, State: inflight.State{Committed: 0}}, consumer(committer.WindowWritten{Key: ckey, Err: errBroken}))
 		n.MatchesDisk(says(engine.TopicView{Partitions: []engine.PartitionView{{}}}))
-		see(engine.TopicPurged{Topic: again()})
+		see(event.TopicPurged{Topic: again()})
 		root := aNextDirectory(t, n)
-		see(engine.RetireFailed{Name: "t", Err: errBroken})
+		see(event.RetireFailed{Name: "t", Err: errBroken})
 		require.NoError(t, root.Rename("topics/t.next-second", "topics/t"))
-		see(engine.TidyFailed{Name: "t", Err: errBroken}) // the sync behind it failed
+		see(event.TidyFailed{Name: "t", Err: errBroken}) // the sync behind it failed
 		n.MatchesDisk(says(engine.TopicView{Topic: again()}))
 		n.MatchesDisk(says(engine.TopicView{Topic: again(), Placed: true}))
 		require.Empty(t, n.expected.unplaced)
@@ -289,16 +291,16 @@ func TestUpkeepIsAllowed(t *testing.T) {
 // 53991.)
 func TestUsedUntilItsLeaseExpired(t *testing.T) {
 	require.NoError(t, watched(t, func(w *sim.World, n *Node, see func(...engine.Event)) {
-		see(found, engine.Opened{}, stored(5), open(-1), leased(0, 1))
+		see(found, event.Opened{}, stored(5), open(-1), leased(0, 1))
 		w.Env().Sleep(2 * time.Minute)
 		n.Idle(0, time.Second) // a lease keeps it open
-		see(engine.LeasesExpired{Key: key, Count: 1, At: w.Now()})
+		see(event.LeasesExpired{Key: key, Count: 1, At: w.Now()})
 		n.Idle(0, time.Second)
 	}))
 	notices(t, "INV-32", func(w *sim.World, n *Node, see func(...engine.Event)) {
-		see(found, engine.Opened{}, stored(5), open(-1), leased(0, 1))
+		see(found, event.Opened{}, stored(5), open(-1), leased(0, 1))
 		w.Env().Sleep(2 * time.Minute)
-		see(engine.LeasesExpired{Key: key, Count: 1, At: w.Now()})
+		see(event.LeasesExpired{Key: key, Count: 1, At: w.Now()})
 		w.Env().Sleep(2 * time.Minute)
 		n.Idle(0, time.Second)
 	})

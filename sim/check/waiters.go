@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"narad/engine"
+	"narad/engine/event"
 	"narad/env"
 	"narad/ident"
 	"narad/sim/model"
@@ -48,22 +49,22 @@ type topicKey struct {
 func (n *Node) seeWaiter(v engine.Event) {
 	n.waitedAt = n.now()
 	switch v := v.(type) {
-	case engine.WaiterJoined:
+	case event.WaiterJoined:
 		s := n.waitersOf(v.Waiter.Topic, v.Waiter.Incarnation)
 		s.live[v.Waiter.Partition] = append(s.live[v.Waiter.Partition], v.Waiter.Seq)
 		s.joined = v.Waiter.Seq
 		if n.cluster != nil {
 			s.joinedAt[s.joined] = n.World.Now()
 		}
-	case engine.WaiterLeft:
+	case event.WaiterLeft:
 		n.fail(n.waitersOf(v.Waiter.Topic, v.Waiter.Incarnation).leave(v.Waiter))
-	case engine.WaiterServed:
+	case event.WaiterServed:
 		n.fail(n.waitersOf(v.Waiter.Topic, v.Waiter.Incarnation).serve(v.Waiter, v.Err))
-	case engine.PumpPass:
+	case event.PumpPass:
 		s := n.waitersOf(v.Topic, v.Incarnation)
 		s.pass = s.joined
 		clear(s.tried)
-	case engine.PumpPutBack:
+	case event.PumpPutBack:
 		if v.Again {
 			n.Goal("S-01") // the pump put a waiter back, found the flag cleared and ran again
 		}
@@ -74,7 +75,7 @@ func (n *Node) seeWaiter(v engine.Event) {
 }
 
 // first checks that a request is the first of its queue.
-func (s *waitShadow) first(what string, w engine.WaiterID) error {
+func (s *waitShadow) first(what string, w event.WaiterID) error {
 	if queue := s.live[w.Partition]; len(queue) == 0 || queue[0] != w.Seq {
 		return model.Violate("INV-19", "waiter %d of %s (partition %d) was %s, the queue is %v", w.Seq, w.Topic, w.Partition, what, head(queue))
 	}
@@ -85,7 +86,7 @@ func head(queue []uint64) []uint64 { return queue[:min(len(queue), 5)] }
 
 // serve checks the turn of a served request. A request that found a record itself was never parked,
 // and may overtake.
-func (s *waitShadow) serve(w engine.WaiterID, err error) error {
+func (s *waitShadow) serve(w event.WaiterID, err error) error {
 	if verr := s.first("served", w); verr != nil {
 		return verr
 	}
@@ -100,7 +101,7 @@ func (s *waitShadow) serve(w engine.WaiterID, err error) error {
 	return nil
 }
 
-func (s *waitShadow) leave(w engine.WaiterID) error {
+func (s *waitShadow) leave(w event.WaiterID) error {
 	queue := s.live[w.Partition]
 	i := slices.Index(queue, w.Seq)
 	if i < 0 {
@@ -117,7 +118,7 @@ func (s *waitShadow) leave(w engine.WaiterID) error {
 }
 
 // delivered checks that a message leaves the engine once, under a live lease (INV-18, CON-19).
-func (n *Node) delivered(p *partition, v engine.Delivered) {
+func (n *Node) delivered(p *partition, v event.Delivered) {
 	nonce, reserved := p.unanswered[v.Offset]
 	lease, live := p.model.Lease(v.Offset)
 	switch {

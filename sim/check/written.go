@@ -6,6 +6,7 @@ import (
 
 	"narad/committer"
 	"narad/engine"
+	"narad/engine/event"
 	"narad/sim/disk"
 	"narad/sim/model"
 )
@@ -21,7 +22,7 @@ type asked struct {
 }
 
 // tellsState records the state of a lease table that a task received.
-func (n *Node) tellsState(v engine.ConsumerSnapshot) {
+func (n *Node) tellsState(v event.ConsumerSnapshot) {
 	if n.told == nil {
 		n.told = map[int64]asked{}
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"narad/engine"
+	"narad/engine/event"
 )
 
 // judgePatience bounds the drain of one image. No client holds a lease, so the drain never waits
@@ -40,7 +41,7 @@ func (i *Image) Judge(dir string) (Verdict, error) {
 func Judge(dir string, f *Facts, c Crash) (Verdict, error) {
 	// The judge adds what it sees to the facts. It needs its own copy, because another image of the
 	// same cut may hold another message at the same offset.
-	j := judge{facts: f.clone(), crash: c, recovered: map[engine.Key]engine.LeaseTableOpened{}, delivered: map[engine.Key]map[int64]int{}}
+	j := judge{facts: f.clone(), crash: c, recovered: map[engine.Key]event.LeaseTableOpened{}, delivered: map[engine.Key]map[int64]int{}}
 	if err := j.first(dir); err != nil {
 		return j.verdict, err
 	}
@@ -54,7 +55,7 @@ type judge struct {
 	delivered map[engine.Key]map[int64]int // delivered messages by offset
 
 	mu        sync.Mutex // guards the fields that the listener fills
-	recovered map[engine.Key]engine.LeaseTableOpened
+	recovered map[engine.Key]event.LeaseTableOpened
 	wrong     error
 }
 
@@ -64,7 +65,7 @@ func (j *judge) hear(v engine.Event) {
 	if j.wrong == nil {
 		j.wrong = unhealthy(v)
 	}
-	if v, ok := v.(engine.LeaseTableOpened); ok {
+	if v, ok := v.(event.LeaseTableOpened); ok {
 		j.recovered[v.Key] = v
 	}
 }

@@ -6,7 +6,9 @@ import (
 	"time"
 
 	"narad/committer"
+	"narad/dispatch"
 	"narad/engine"
+	"narad/engine/event"
 	"narad/env"
 	"narad/ident"
 	"narad/inflight"
@@ -143,21 +145,21 @@ func (l *Ledger) hear(v engine.Event) {
 		l.wrong = unhealthy(v)
 	}
 	switch v := v.(type) {
-	case engine.Dispatched:
+	case dispatch.Dispatched:
 		p := l.facts.part(v.Key)
 		p.Next = max(p.Next, v.Offset+1)
-	case engine.Recognised:
+	case dispatch.Recognised:
 		p := l.facts.part(v.Key)
 		p.Next = max(p.Next, v.Offset+1)
-	case engine.LeaseTableOpened:
+	case event.LeaseTableOpened:
 		p := l.facts.part(v.Key)
 		p.Written = union(p.Written, v.State)
 		if l.power {
 			p.Durable = p.Written
 		}
-	case engine.ConsumerSnapshot:
+	case event.ConsumerSnapshot:
 		l.facts.part(v.Key).taken = inflight.State{Committed: v.State.Committed, Ahead: slices.Clone(v.State.Ahead)}
-	case engine.Consumer:
+	case event.Consumer:
 		l.hearCommitter(v.Event)
 	}
 }
@@ -192,19 +194,19 @@ func (l *Ledger) hearCommitter(v committer.Event) {
 // are never deleted.
 func unhealthy(v engine.Event) error {
 	switch v := v.(type) {
-	case engine.CorruptSkipped:
+	case event.CorruptSkipped:
 		return violate("INV-02", "%v: offset %d was skipped as unreadable: %v", v.Key, v.Offset, v.Err)
-	case engine.FrontierClamped:
+	case event.FrontierClamped:
 		return violate("INV-11", "%v: the frontier was %d with a high watermark of %d", v.Key, v.Frontier, v.HW)
-	case engine.FrontierJumped:
+	case event.FrontierJumped:
 		return violate("INV-29", "%v: the frontier jumped from %d to %d without retention", v.Key, v.From, v.Oldest)
-	case engine.RecordDiscarded:
+	case dispatch.RecordDiscarded:
 		return violate("INV-02", "record %d of the ingress log was discarded", v.Seq)
-	case engine.RecordHeld:
+	case dispatch.RecordHeld:
 		return violate("INV-02", "record %d of the ingress log fits no topic: %v", v.Seq, v.Err)
-	case engine.DispatchFailed:
+	case dispatch.DispatchFailed:
 		return violate("INV-02", "%v: %d records were not committed: %v", v.Key, v.Records, v.Err)
-	case engine.CleanMarkIgnored:
+	case event.CleanMarkIgnored:
 		return violate("INV-10", "the mark of a graceful stop is damaged: %v", v.Err)
 	}
 	return nil

@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"narad/committer"
-	"narad/engine"
+	"narad/engine/event"
 	"narad/env"
 	"narad/ident"
 )
@@ -138,36 +138,36 @@ func (c *chart) step(series *[]point, at float64, v int64) {
 func (b *charts) see(e Event) {
 	at := seconds(e.At)
 	switch v := e.Event.Event.(type) {
-	case engine.Log:
+	case event.Log:
 		c := b.of(e.Node, v.Key.Topic, v.Key.Partition)
 		if hw, ok := highWatermark(v); ok {
 			c.step(&c.HW, at, hw)
 		}
-	case engine.LeaseTableOpened:
+	case event.LeaseTableOpened:
 		c := b.of(e.Node, v.Key.Topic, v.Key.Partition)
 		c.step(&c.Frontier, at, v.State.Committed)
-	case engine.Leased:
+	case event.Leased:
 		c := b.of(e.Node, v.Key.Topic, v.Key.Partition)
 		text := fmt.Sprintf("offset %d leased under nonce %s", v.Lease.Offset, nonce(v.Lease.Nonce))
 		c.Leases = append(c.Leases, held{From: at, To: at, Due: due(e, v.Lease.Expiry), Offset: v.Lease.Offset, How: "live", Text: text, expiry: v.Lease.Expiry, nonce: v.Lease.Nonce, open: true})
-	case engine.LeaseExtended:
+	case event.LeaseExtended:
 		if l := b.of(e.Node, v.Key.Topic, v.Key.Partition).lease(v.Lease.Offset, v.Lease.Nonce); l != nil {
 			l.expiry, l.Due = v.Lease.Expiry, due(e, v.Lease.Expiry)
 		}
-	case engine.Acked:
+	case event.Acked:
 		c := b.of(e.Node, v.Key.Topic, v.Key.Partition)
 		c.step(&c.Frontier, at, v.Committed)
 		c.end(v.Offset, v.Nonce, at, "acked")
-	case engine.LeaseEnded:
+	case event.LeaseEnded:
 		b.of(e.Node, v.Key.Topic, v.Key.Partition).end(v.Offset, v.Nonce, at, "given up")
-	case engine.LeasesExpired:
+	case event.LeasesExpired:
 		c := b.of(e.Node, v.Key.Topic, v.Key.Partition)
 		for i := range c.Leases {
 			if l := &c.Leases[i]; l.open && l.expiry <= v.At {
 				l.end(at, "expired")
 			}
 		}
-	case engine.Consumer:
+	case event.Consumer:
 		b.consumer(e, v.Event, at)
 	}
 }

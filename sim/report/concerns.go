@@ -6,7 +6,9 @@ import (
 	"strings"
 
 	"narad/committer"
+	"narad/dispatch"
 	"narad/engine"
+	"narad/engine/event"
 	"narad/ident"
 	"narad/segment"
 	"narad/sim"
@@ -17,12 +19,12 @@ import (
 // minor reports whether an event belongs to every start or to every pass of the pump.
 func minor(v engine.Event) bool {
 	switch v := v.(type) {
-	case engine.PumpPass, engine.PumpPutBack, engine.Opened, engine.LeaseTableOpened, engine.TopicCreated, engine.Stored, engine.ConsumerSnapshot, engine.LimitsSet:
+	case event.PumpPass, event.PumpPutBack, event.Opened, event.LeaseTableOpened, event.TopicCreated, dispatch.Stored, event.ConsumerSnapshot, event.LimitsSet:
 		return true
-	case engine.Log:
+	case event.Log:
 		_, recovered := v.Event.(segment.Recovered)
 		return recovered
-	case engine.WAL:
+	case event.WAL:
 		_, recovered := v.Event.(wal.Recovered)
 		return recovered
 	}
@@ -34,30 +36,30 @@ func (f *Focus) concerns(e Event) bool {
 	if f.Node != "" && e.Node != f.Node && !f.follows(e.Event.Event) {
 		return false
 	}
-	if _, ok := e.Event.Event.(engine.Opened); ok {
+	if _, ok := e.Event.Event.(event.Opened); ok {
 		return true
 	}
 	whole := f.whole()
 	if f.ofIngress() {
 		switch v := e.Event.Event.(type) {
-		case engine.WAL:
+		case event.WAL:
 			return f.concernsWAL(v.Event)
-		case engine.Accepted, engine.Checkpointed:
+		case event.Accepted, dispatch.Checkpointed:
 			return true
 		}
 		return false
 	}
 	switch v := e.Event.Event.(type) {
-	case engine.Accepted:
+	case event.Accepted:
 		return f.hasSeq(v.Seq, v.Seq+1) || f.wide && f.Key == v.Key || whole && f.isPart(v.Key)
-	case engine.Recognised:
+	case dispatch.Recognised:
 		return f.hasSeq(v.Seq, v.Seq+1) || f.wide && f.Key == v.Key || whole && f.isPart(v.Key)
-	case engine.Dispatched:
+	case dispatch.Dispatched:
 		// a checkpoint depends on the commits of all other records
 		return f.hasSeq(v.Seq, v.Seq+1) || f.wide && f.Key == v.Key || whole && f.isPart(v.Key) || f.Invariant == "INV-03"
-	case engine.WAL:
+	case event.WAL:
 		return f.concernsWAL(v.Event)
-	case engine.Log:
+	case event.Log:
 		switch c := v.Event.(type) {
 		case segment.Committed:
 			return f.isPart(v.Key) && (whole || f.wide || f.hasOffset(c.Base, c.Next))
@@ -65,25 +67,25 @@ func (f *Focus) concerns(e Event) bool {
 			return false
 		}
 		return f.isPart(v.Key)
-	case engine.Consumer:
+	case event.Consumer:
 		return f.concernsConsumer(v.Event)
-	case engine.LeaseTableOpened:
+	case event.LeaseTableOpened:
 		return f.isPart(v.Key)
-	case engine.WaiterJoined, engine.WaiterLeft, engine.WaiterServed, engine.PumpPass, engine.PumpPutBack:
+	case event.WaiterJoined, event.WaiterLeft, event.WaiterServed, event.PumpPass, event.PumpPutBack:
 		return f.Key.Topic == "" && whole || (f.Invariant == "INV-17" || f.Invariant == "INV-19") && f.Key.Topic == topicOf(v)
-	case engine.ConsumerSnapshot:
+	case event.ConsumerSnapshot:
 		return f.Key.Topic == "" && whole || f.Key == v.Key && f.ofCommitter()
-	case engine.Checkpointed:
+	case dispatch.Checkpointed:
 		return f.Key.Topic == "" && whole
-	case engine.Withheld:
+	case event.Withheld:
 		return f.Key.Topic == "" && whole || f.Key == v.Key && f.ofLeases()
-	case engine.LimitsSet:
+	case event.LimitsSet:
 		return f.Key == v.Key && f.ofLeases()
-	case engine.LeasesExpired:
+	case event.LeasesExpired:
 		return f.isPart(v.Key)
-	case engine.TopicCreated:
+	case event.TopicCreated:
 		return whole && (f.Key.Topic == "" || f.Key.Topic == v.Topic.Name)
-	case engine.TopicOpened:
+	case event.TopicOpened:
 		return false
 	}
 	key, offset, ok := about(e.Event.Event)
@@ -93,7 +95,7 @@ func (f *Focus) concerns(e Event) bool {
 // follows reports whether an event of another node is about the partition of the failure.
 func (f *Focus) follows(v engine.Event) bool {
 	key, _, ok := about(v)
-	if log, is := v.(engine.Log); is {
+	if log, is := v.(event.Log); is {
 		key, ok = log.Key, true
 	}
 	return f.cluster && ok && key == f.Key
@@ -102,15 +104,15 @@ func (f *Focus) follows(v engine.Event) bool {
 // topicOf returns the topic of an event about parked requests.
 func topicOf(v engine.Event) string {
 	switch v := v.(type) {
-	case engine.WaiterJoined:
+	case event.WaiterJoined:
 		return v.Waiter.Topic
-	case engine.WaiterLeft:
+	case event.WaiterLeft:
 		return v.Waiter.Topic
-	case engine.WaiterServed:
+	case event.WaiterServed:
 		return v.Waiter.Topic
-	case engine.PumpPass:
+	case event.PumpPass:
 		return v.Topic
-	case engine.PumpPutBack:
+	case event.PumpPutBack:
 		return v.Waiter.Topic
 	}
 	return ""
@@ -128,13 +130,13 @@ func ofTopic(c workload.Call) bool { return strings.HasSuffix(c.Name, " topic") 
 // check.
 func (f *Focus) core(v engine.Event) bool {
 	switch v := v.(type) {
-	case engine.Consumer:
+	case event.Consumer:
 		return f.ofCommitter()
-	case engine.Withheld:
+	case event.Withheld:
 		return true
-	case engine.ConsumerSnapshot:
+	case event.ConsumerSnapshot:
 		return f.ofCommitter() && !f.whole()
-	case engine.WAL:
+	case event.WAL:
 		if _, ok := v.Event.(wal.CheckpointStored); ok {
 			return f.Invariant == "INV-03"
 		}
@@ -148,11 +150,11 @@ func (f *Focus) whole() bool { return len(f.Offsets) == 0 && len(f.Seqs) == 0 }
 // named reports whether an event is about one of the offsets or records of the failure.
 func (f *Focus) named(v engine.Event) bool {
 	switch v := v.(type) {
-	case engine.Accepted:
+	case event.Accepted:
 		return f.hasSeq(v.Seq, v.Seq+1)
-	case engine.Dispatched:
+	case dispatch.Dispatched:
 		return f.hasSeq(v.Seq, v.Seq+1)
-	case engine.Recognised:
+	case dispatch.Recognised:
 		return f.hasSeq(v.Seq, v.Seq+1)
 	}
 	_, offset, ok := about(v)
@@ -226,21 +228,21 @@ func baseName(path string) string { return path[strings.LastIndexByte(path, '/')
 // about returns the partition and the offset of an event that is about one message.
 func about(v engine.Event) (engine.Key, int64, bool) {
 	switch v := v.(type) {
-	case engine.Leased:
+	case event.Leased:
 		return v.Key, v.Lease.Offset, true
-	case engine.Delivered:
+	case event.Delivered:
 		return v.Key, v.Offset, true
-	case engine.Replayed:
+	case event.Replayed:
 		return v.Key, v.Offset, true
-	case engine.Acked:
+	case event.Acked:
 		return v.Key, v.Offset, true
-	case engine.LeaseEnded:
+	case event.LeaseEnded:
 		return v.Key, v.Offset, true
-	case engine.LeaseExtended:
+	case event.LeaseExtended:
 		return v.Key, v.Lease.Offset, true
-	case engine.HandleRefused:
+	case event.HandleRefused:
 		return v.Key, v.Handle.Offset, true
-	case engine.CorruptSkipped:
+	case event.CorruptSkipped:
 		return v.Key, v.Offset, true
 	}
 	return engine.Key{}, 0, false

@@ -7,7 +7,9 @@ import (
 	"strconv"
 	"strings"
 
+	"narad/dispatch"
 	"narad/engine"
+	"narad/engine/event"
 	"narad/sim"
 	"narad/sim/model"
 	"narad/sim/workload"
@@ -170,13 +172,13 @@ func (r *Recording) link(f *Focus) {
 	seen := map[int64]int{} // records accepted by a task so far
 	for _, e := range r.Events {
 		switch v := e.Event.Event.(type) {
-		case engine.Accepted:
+		case event.Accepted:
 			id := e.Task.ID()
 			if i := seen[id]; i < len(tasks[id]) && (f.Node == "" || e.Node == f.Node) {
 				f.join(tasks[id][i], v.Seq)
 			}
 			seen[id]++
-		case engine.Dispatched:
+		case dispatch.Dispatched:
 			if f.Node != "" && e.Node != f.Node {
 				continue
 			}

@@ -13,7 +13,7 @@ import (
 	"strings"
 	"time"
 
-	"narad/engine"
+	"narad/engine/event"
 	"narad/env"
 	"narad/sim/workload"
 )
@@ -174,7 +174,7 @@ func (r *Recording) neededWords() string {
 // topicWords describes the settings with which the topic of the failure was created.
 func (r *Recording) topicWords(f Focus) string {
 	for _, e := range r.Events {
-		v, ok := e.Event.Event.(engine.TopicCreated)
+		v, ok := e.Event.Event.(event.TopicCreated)
 		if !ok || v.Topic.Name != f.Key.Topic || f.Node != "" && e.Node != f.Node {
 			continue
 		}

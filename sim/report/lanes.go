@@ -8,6 +8,7 @@ import (
 
 	"narad/committer"
 	"narad/engine"
+	"narad/engine/event"
 	"narad/env"
 	"narad/sim"
 	"narad/sim/workload"
@@ -92,7 +93,7 @@ func (r *Recording) lives() []*lane {
 		}
 	}
 	for _, e := range r.Events {
-		if _, ok := e.Event.Event.(engine.Opened); ok {
+		if _, ok := e.Event.Event.(event.Opened); ok {
 			changes = append(changes, change{e.At, e.Node, "serving"})
 		}
 	}
@@ -161,7 +162,7 @@ func (r *Recording) clients() []*lane {
 	for _, e := range r.Events {
 		id := e.Task.ID()
 		switch e.Event.Event.(type) {
-		case engine.Accepted, engine.Delivered, engine.Acked, engine.HandleRefused, engine.LeaseExtended, engine.LeaseEnded:
+		case event.Accepted, event.Delivered, event.Acked, event.HandleRefused, event.LeaseExtended, event.LeaseEnded:
 			if len(events[id]) < 20 {
 				events[id] = append(events[id], e.words())
 			}
@@ -220,7 +221,7 @@ func role(task string) string {
 
 func eventKind(v engine.Event) string {
 	switch v := v.(type) {
-	case engine.Consumer:
+	case event.Consumer:
 		switch v.Event.(type) {
 		case committer.WindowWritten:
 			return "window"
@@ -229,9 +230,9 @@ func eventKind(v engine.Event) string {
 		case committer.Primed:
 			return "prime"
 		}
-	case engine.Leased, engine.Delivered:
+	case event.Leased, event.Delivered:
 		return "lease"
-	case engine.Acked:
+	case event.Acked:
 		return "ack"
 	}
 	return "event"

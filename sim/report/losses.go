@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"narad/committer"
-	"narad/engine"
+	"narad/engine/event"
 	"narad/env"
 	"narad/sim"
 	"narad/sim/disk"
@@ -115,7 +115,7 @@ func (r *Recording) unwritten(f Focus) string {
 	}
 	acked, order := env.Instant(0), 0
 	for _, e := range r.Events {
-		if v, ok := e.Event.Event.(engine.Acked); ok && e.Node == f.Node && v.Key == f.Key && v.Offset == f.Offsets[0] {
+		if v, ok := e.Event.Event.(event.Acked); ok && e.Node == f.Node && v.Key == f.Key && v.Offset == f.Offsets[0] {
 			acked, order = e.At, e.Order
 		}
 	}
@@ -125,7 +125,7 @@ func (r *Recording) unwritten(f Focus) string {
 	}
 	crash := r.Crashes[at]
 	for _, e := range r.Events {
-		v, ok := e.Event.Event.(engine.Consumer)
+		v, ok := e.Event.Event.(event.Consumer)
 		if !ok || e.Node != f.Node || e.Order < order || e.Order > crash.Order {
 			continue
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/engine"
+	"narad/engine/event"
 	"narad/sim/model"
 	"narad/sim/workload"
 )
@@ -25,7 +26,7 @@ func failing(t *testing.T, seed uint64) *Recording {
 	require.NoError(t, r.Result.Err)
 	n := 0
 	for _, e := range r.Events {
-		v, ok := e.Event.Event.(engine.Acked)
+		v, ok := e.Event.Event.(event.Acked)
 		if n++; !ok || n < 40 {
 			continue
 		}

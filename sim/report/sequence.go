@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"narad/engine"
+	"narad/engine/event"
 	"narad/env"
 	"narad/sim/workload"
 )
@@ -302,13 +302,13 @@ func (r *Recording) stateOf(f Focus) (list []change) {
 		if f.Node != "" && e.Node != f.Node {
 			continue
 		}
-		if v, ok := e.Event.Event.(engine.LeaseTableOpened); ok && v.Key == f.Key {
+		if v, ok := e.Event.Event.(event.LeaseTableOpened); ok && v.Key == f.Key {
 			list = append(list, change{e.Order, false, v.HW}, change{e.Order, true, v.State.Committed})
 		}
-		if v, ok := e.Event.Event.(engine.Acked); ok && v.Key == f.Key {
+		if v, ok := e.Event.Event.(event.Acked); ok && v.Key == f.Key {
 			list = append(list, change{e.Order, true, v.Committed})
 		}
-		if v, ok := e.Event.Event.(engine.Log); ok && v.Key == f.Key {
+		if v, ok := e.Event.Event.(event.Log); ok && v.Key == f.Key {
 			if hw, ok := highWatermark(v); ok {
 				list = append(list, change{e.Order, false, hw})
 			}

@@ -10,6 +10,7 @@ import (
 
 	"narad/committer"
 	"narad/engine"
+	"narad/engine/event"
 	"narad/env"
 	"narad/ident"
 	"narad/sim"
@@ -98,16 +99,16 @@ func TestWords(t *testing.T) {
 	}
 	key := engine.Key{Topic: "topic0", Partition: 3}
 	for want, v := range map[string]engine.Event{ // order-free: each on its own
-		"the node serves again, after an unclean stop":                         engine.Opened{},
-		"retention failed: key topic0/3, err boom":                             engine.RetentionFailed{Key: key, Err: errBoom},
-		"record 7 of the ingress log: written and reported as synced":          engine.WAL{Event: wal.BatchSynced{First: 7, Next: 8}},
-		"records 7 to 9 of the ingress log: written and reported as synced":    engine.WAL{Event: wal.BatchSynced{First: 7, Next: 10}},
-		"the ingress log is recovered: no records, checkpoint 4":               engine.WAL{Event: wal.Recovered{First: 4, Next: 4, Checkpoint: 4}},
-		"the caps of topic0/3: 4 leased at a time, 2 acked ahead":              engine.LimitsSet{Key: key, MaxInFlight: 4, MaxAckedAhead: 2},
+		"the node serves again, after an unclean stop":                         event.Opened{},
+		"retention failed: key topic0/3, err boom":                             event.RetentionFailed{Key: key, Err: errBoom},
+		"record 7 of the ingress log: written and reported as synced":          event.WAL{Event: wal.BatchSynced{First: 7, Next: 8}},
+		"records 7 to 9 of the ingress log: written and reported as synced":    event.WAL{Event: wal.BatchSynced{First: 7, Next: 10}},
+		"the ingress log is recovered: no records, checkpoint 4":               event.WAL{Event: wal.Recovered{First: 4, Next: 4, Checkpoint: 4}},
+		"the caps of topic0/3: 4 leased at a time, 2 acked ahead":              event.LimitsSet{Key: key, MaxInFlight: 4, MaxAckedAhead: 2},
 		"offset 5 of topic0/3 is leased under nonce …0007 until 3.500000":      leased(key, 5, 7, env.Instant(1000e9+5e8)),
-		"a lease sweep of topic0/3 releases 1 expired lease":                   engine.LeasesExpired{Key: key, Count: 1},
-		"topic topic0 is gone, durably":                                        engine.TopicDeleted{Name: "topic0"},
-		"the ingress log accepts no records until it is opened again: " + boom: engine.WAL{Event: wal.Failed{Err: errBoom}},
+		"a lease sweep of topic0/3 releases 1 expired lease":                   event.LeasesExpired{Key: key, Count: 1},
+		"topic topic0 is gone, durably":                                        event.TopicDeleted{Name: "topic0"},
+		"the ingress log accepts no records until it is opened again: " + boom: event.WAL{Event: wal.Failed{Err: errBoom}},
 	} {
 		require.Equal(t, want, say(v))
 	}
@@ -122,7 +123,7 @@ func (boomError) Error() string { return boom }
 var errBoom error = boomError{}
 
 func leased(k engine.Key, offset ident.Offset, nonce ident.Nonce, until env.Instant) engine.Event {
-	v := engine.Leased{Key: k}
+	v := event.Leased{Key: k}
 	v.Lease.Offset, v.Lease.Nonce, v.Lease.Expiry = offset, nonce, until
 	return v
 }
@@ -175,7 +176,7 @@ func TestMissing(t *testing.T) {
 // The report explains an ack that came back because nothing was written until the crash.
 func TestUnwritten(t *testing.T) {
 	key := engine.Key{Topic: "topic0", Partition: 1}
-	event := func(order int, v engine.Event) Event {
+	add := func(order int, v engine.Event) Event {
 		return Event{Event: workload.Event{At: env.Instant(order * 1e6), Node: "n1", Event: v}, Order: order}
 	}
 	missing := func(events ...Event) string {
@@ -186,12 +187,12 @@ func TestUnwritten(t *testing.T) {
 	window := func(partition int32) engine.Event {
 		v := committer.WindowWritten{}
 		v.Key.Topic, v.Key.Partition = key.Topic, partition
-		return engine.Consumer{Event: v}
+		return event.Consumer{Event: v}
 	}
-	acked := event(2, engine.Acked{Key: key, Offset: 4})
+	acked := add(2, event.Acked{Key: key, Offset: 4})
 	want := "The ack of offset 4 was accepted at 0.002000. Until the crash at 0.009000, 7ms later, no window of topic0/1 was written."
 	require.Equal(t, want, missing(acked))
-	require.Equal(t, want, missing(event(1, window(1)), acked, event(3, window(0)), event(10, window(1))), "before, after, and of another partition")
-	require.Empty(t, missing(acked, event(3, window(1))))
+	require.Equal(t, want, missing(add(1, window(1)), acked, add(3, window(0)), add(10, window(1))), "before, after, and of another partition")
+	require.Empty(t, missing(acked, add(3, window(1))))
 	require.Empty(t, missing())
 }

@@ -7,7 +7,9 @@ import (
 	"unicode"
 
 	"narad/committer"
+	"narad/dispatch"
 	"narad/engine"
+	"narad/engine/event"
 	"narad/env"
 	"narad/ident"
 	"narad/inflight"
@@ -19,7 +21,7 @@ import (
 // true time, without the drift of that clock.
 func (e Event) words() string {
 	switch v := e.Event.Event.(type) {
-	case engine.Opened:
+	case event.Opened:
 		if v.Clean {
 			return "the node serves; the last stop was graceful"
 		}
@@ -27,80 +29,80 @@ func (e Event) words() string {
 			return "the node serves, for the first time"
 		}
 		return "the node serves again, after an unclean stop"
-	case engine.TopicCreated:
+	case event.TopicCreated:
 		return fmt.Sprintf("topic %s with %s exists, durably", v.Topic.Name, plural(int(v.Topic.Partitions), "partition"))
-	case engine.Accepted:
+	case event.Accepted:
 		return fmt.Sprintf("202 for record %d, meant for %s", v.Seq, part(v.Key))
-	case engine.Dispatched:
+	case dispatch.Dispatched:
 		return fmt.Sprintf("record %d is committed as offset %d of %s", v.Seq, v.Offset, part(v.Key))
-	case engine.Recognised:
+	case dispatch.Recognised:
 		return fmt.Sprintf("record %d is found to be offset %d of %s already", v.Seq, v.Offset, part(v.Key))
-	case engine.DispatchFailed:
+	case dispatch.DispatchFailed:
 		return fmt.Sprintf("the commit of %d records to %s is not confirmed: %v", v.Records, part(v.Key), v.Err)
-	case engine.Stored:
+	case dispatch.Stored:
 		return fmt.Sprintf("%s of %s can be consumed now", plural(v.Records, "record"), part(v.Key))
-	case engine.Withheld:
+	case event.Withheld:
 		return fmt.Sprintf("%s leases no message: %s", part(v.Key), whyNot(v.Outcome))
-	case engine.LimitsSet:
+	case event.LimitsSet:
 		return fmt.Sprintf("the caps of %s: %d leased at a time, %d acked ahead", part(v.Key), v.MaxInFlight, v.MaxAckedAhead)
-	case engine.Replayed:
+	case event.Replayed:
 		return fmt.Sprintf("offset %d of %s is read again, without a lease", v.Offset, part(v.Key))
-	case engine.CorruptSkipped:
+	case event.CorruptSkipped:
 		return fmt.Sprintf("offset %d of %s cannot be read and is skipped: %v; the frontier is %d", v.Offset, part(v.Key), v.Err, v.Committed)
-	case engine.FrontierJumped:
+	case event.FrontierJumped:
 		return fmt.Sprintf("the frontier of %s jumps from %d over what retention removed; the oldest offset is %d", part(v.Key), v.From, v.Oldest)
-	case engine.TopicDeleted:
+	case event.TopicDeleted:
 		return fmt.Sprintf("topic %s is gone, durably", v.Name)
-	case engine.TopicPurged:
+	case event.TopicPurged:
 		return fmt.Sprintf("topic %s is purged: its name belongs to a new incarnation %s, durably; the old one was %s", v.Topic.Name, v.Topic.ID, v.Old)
-	case engine.TopicAltered:
+	case event.TopicAltered:
 		return fmt.Sprintf("topic %s has other settings, durably", v.Topic.Name)
-	case engine.SetAside:
+	case event.SetAside:
 		return fmt.Sprintf("the directory of topic %s is set aside as %s", v.Name, v.Stale)
-	case engine.DirectoryKept:
+	case event.DirectoryKept:
 		return fmt.Sprintf("the directory of %s, which the metastore does not know, is kept as %s", v.Name, v.Path)
-	case engine.StaleRemoved:
+	case event.StaleRemoved:
 		return fmt.Sprintf("the directory %s, which was set aside, is gone", v.Stale)
-	case engine.LeaseTableDropped:
+	case event.LeaseTableDropped:
 		return fmt.Sprintf("the lease table of %s leaves the memory", part(v.Key))
-	case engine.Checkpointed:
+	case dispatch.Checkpointed:
 		return fmt.Sprintf("the checkpoint is %d: every record below it is committed", v.Seq)
-	case engine.WaiterJoined:
+	case event.WaiterJoined:
 		return fmt.Sprintf("request %d of %s finds no message and waits%s", v.Waiter.Seq, v.Waiter.Topic, queueText(v.Waiter))
-	case engine.WaiterLeft:
+	case event.WaiterLeft:
 		return fmt.Sprintf("request %d of %s leaves without a message", v.Waiter.Seq, v.Waiter.Topic)
-	case engine.WaiterServed:
+	case event.WaiterServed:
 		if v.Err != nil {
 			return fmt.Sprintf("the pump answers request %d of %s: %v", v.Waiter.Seq, v.Waiter.Topic, v.Err)
 		}
 		return fmt.Sprintf("the pump serves request %d of %s", v.Waiter.Seq, v.Waiter.Topic)
-	case engine.PumpPass:
+	case event.PumpPass:
 		return fmt.Sprintf("the pump looks for messages for the parked requests of %s", v.Topic)
-	case engine.PumpPutBack:
+	case event.PumpPutBack:
 		return fmt.Sprintf("the pump has no message for request %d of %s, which stays parked", v.Waiter.Seq, v.Waiter.Topic)
-	case engine.LeaseTableOpened:
+	case event.LeaseTableOpened:
 		return fmt.Sprintf("%s is opened: recovered frontier %d, acked ahead %v, high watermark %d", part(v.Key), v.State.Committed, v.State.Ahead, v.HW)
-	case engine.ConsumerSnapshot:
+	case event.ConsumerSnapshot:
 		return fmt.Sprintf("the committer takes %s: frontier %d, acked ahead %v", part(v.Key), v.State.Committed, v.State.Ahead)
-	case engine.Leased:
+	case event.Leased:
 		return fmt.Sprintf("offset %d of %s is leased under nonce %s until %v", v.Lease.Offset, part(v.Key), nonce(v.Lease.Nonce), e.instant(v.Lease.Expiry))
-	case engine.Delivered:
+	case event.Delivered:
 		return fmt.Sprintf("offset %d of %s goes to the consumer", v.Offset, part(v.Key))
-	case engine.Acked:
+	case event.Acked:
 		return fmt.Sprintf("ack of offset %d of %s under nonce %s accepted; the frontier is %d", v.Offset, part(v.Key), nonce(v.Nonce), v.Committed)
-	case engine.LeaseEnded:
+	case event.LeaseEnded:
 		return fmt.Sprintf("the lease of offset %d of %s ends: %v", v.Offset, part(v.Key), v.Cause)
-	case engine.LeasesExpired:
+	case event.LeasesExpired:
 		return fmt.Sprintf("a lease sweep of %s releases %s", part(v.Key), plural(v.Count, "expired lease"))
-	case engine.LeaseExtended:
+	case event.LeaseExtended:
 		return fmt.Sprintf("the lease of offset %d of %s is extended until %v", v.Lease.Offset, part(v.Key), e.instant(v.Lease.Expiry))
-	case engine.HandleRefused:
+	case event.HandleRefused:
 		return fmt.Sprintf("a handle of offset %d of %s with nonce %s is refused", v.Handle.Offset, part(v.Key), nonce(v.Handle.Nonce))
-	case engine.WAL:
+	case event.WAL:
 		return walWords(v.Event)
-	case engine.Log:
+	case event.Log:
 		return logWords(v)
-	case engine.Consumer:
+	case event.Consumer:
 		return consumerWords(v.Event)
 	}
 	return plain(e.Event.Event)
@@ -215,7 +217,7 @@ func walWords(v wal.Event) string {
 	return fmt.Sprintf("%T %+v", v, v)
 }
 
-func logWords(v engine.Log) string {
+func logWords(v event.Log) string {
 	at := part(v.Key)
 	switch e := v.Event.(type) {
 	case segment.Recovered:
@@ -235,7 +237,7 @@ func logWords(v engine.Log) string {
 }
 
 // highWatermark returns the high watermark that an event of a log reports.
-func highWatermark(v engine.Log) (hw int64, ok bool) {
+func highWatermark(v event.Log) (hw int64, ok bool) {
 	switch e := v.Event.(type) {
 	case segment.Recovered:
 		return e.Next, true
@@ -271,7 +273,7 @@ func slot(n int) string {
 }
 
 // queueText names the queue in which a parked request waits.
-func queueText(w engine.WaiterID) string {
+func queueText(w event.WaiterID) string {
 	if w.Partition == engine.AnyPartition {
 		return ", for any partition"
 	}
