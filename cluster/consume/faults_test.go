@@ -9,6 +9,7 @@ import (
 	"narad/cluster/wire"
 	"narad/engine"
 	"narad/env"
+	"narad/metastore"
 	"narad/node"
 	"narad/waitqueue"
 )
@@ -249,5 +250,28 @@ func TestClaimHasOneBudget(t *testing.T) {
 		s.Sleep(2 * hop)
 		freeLocal(1)
 		s.served(500*time.Millisecond, c)
+	})
+}
+
+// MOV-15: consumers that were parked before a move are served by the new owner.
+func TestParkedConsumersFollowAMove(t *testing.T) {
+	play(t, 1, func(s *stage) {
+		var all []*consumer
+		for _, m := range []*member{s.b1, s.a1, s.a2} {
+			all = append(all, s.park(m), s.start(m, &engine.ConsumeRequest{Wait: long}, 1).parked())
+		}
+		topic, _ := s.Quorum.State().Topic("t")
+		place := metastore.Place{Topic: "t", Incarnation: topic.ID, Epoch: 1}
+		s.NoError(s.a2.Try(func(n *node.Node) error {
+			return n.Store().Propose(func(*metastore.State) (metastore.Change, error) {
+				return metastore.SetTarget(place, s.a1.ID), nil
+			})
+		}))
+		s.Await("the flip", 10*time.Second, func() bool { return s.Owner("t", 0) == s.a1 })
+		s.Sleep(10 * hop)
+		for range all {
+			s.a1.Produce("t", 0, "m")
+		}
+		s.served(4*hop, all...)
 	})
 }

@@ -165,3 +165,14 @@ func TestStopEndsAllWaits(t *testing.T) {
 		pinned.fails(engine.ErrOwnerSilent)
 	})
 }
+
+// A long poll keeps the reply of a distant owner if there is no other, and claims otherwise.
+func TestDistantOwners(t *testing.T) {
+	for partitions, hops := range map[int]time.Duration{1: 2, 2: 5} {
+		play(t, partitions, func(s *stage) {
+			s.store(0, 1)
+			s.World.Net().Configure(delay(5 * hop))
+			s.served(hops*5*hop, s.ask(s.a1, long, 1))
+		})
+	}
+}

@@ -20,9 +20,7 @@ func (r *request) pinned() (ds []*engine.Delivery, err error) {
 	}
 	err = r.atOwner(r.topic, r.client.Partition, here, func(owner string) (err error) {
 		wait := r.left()
-		if wait > 0 && r.client.Waiting != nil {
-			r.client.Waiting()
-		}
+		r.watchClient()
 		c := r.call(owner, wire.Consume{Wait: wait}, wait+forwardBudget)
 		c.await(env.Forever)
 		ds, err = c.result()

@@ -10,7 +10,7 @@ import (
 )
 
 // probe asks the other owners in turn, until one has messages (CON-21). After [Patience] it goes on
-// to the next owner. In the end a patient probe waits for the slow owners; any other gives them up.
+// to the next owner. In the end it gives the slow owners up, unless it is patient or has no other.
 func (r *request) probe(patient bool) ([]*engine.Delivery, error) {
 	route := r.routes.of(r.topic)
 	var slow []*call
@@ -27,15 +27,18 @@ func (r *request) probe(patient bool) ([]*engine.Delivery, error) {
 		c := r.call(route.owners[(first+i)%n], wire.Consume{}, CallBudget)
 		if !c.await(r.env.Now().Add(Patience)) {
 			slow = append(slow, c)
+			r.watchClient()
 		} else if ds, err := c.result(); route.final(err) {
 			return ds, err
 		}
 	}
-	for patient && len(slow) > 0 {
-		c := slow[0]
-		slow = slow[1:]
-		c.await(env.Forever)
-		if ds, err := c.result(); route.final(err) {
+	until := r.env.Now()
+	if patient || route.single() {
+		until = env.Forever
+	}
+	for len(slow) > 0 && slow[0].await(until) {
+		ds, err := slow[0].result()
+		if slow = slow[1:]; route.final(err) {
 			return ds, err
 		}
 	}
@@ -46,7 +49,7 @@ func (r *request) probe(patient bool) ([]*engine.Delivery, error) {
 // owner is not, unless no other node could serve the topic (CON-18).
 func (r *route) final(err error) bool {
 	return err == nil || errors.Is(err, engine.ErrCancelled) ||
-		errors.Is(err, engine.ErrRefused) && !r.local && len(r.owners) == 1
+		errors.Is(err, engine.ErrRefused) && r.single()
 }
 
 // claim fetches the message that an owner holds for this node (TOK-42).

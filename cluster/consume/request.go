@@ -96,6 +96,13 @@ func (r *request) follow(w wakeUp) ([]*engine.Delivery, error) {
 	return ds, err
 }
 
+// watchClient has the front watch for a client that leaves. That is too costly for a quick request.
+func (r *request) watchClient() {
+	if r.client.Waiting != nil {
+		r.client.Waiting()
+	}
+}
+
 // onCancel has stop called when the client leaves. It replaces the previous function.
 func (r *request) onCancel(stop func()) {
 	r.client.Attach(hook(stop))

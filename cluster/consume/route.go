@@ -20,6 +20,9 @@ type route struct {
 // ownerless reports whether no live node owns a partition.
 func (r *route) ownerless() bool { return !r.local && len(r.owners) == 0 }
 
+// single reports whether one other node is the only source of messages.
+func (r *route) single() bool { return !r.local && len(r.owners) == 1 }
+
 // routes computes the route of a topic once for each state.
 type routes struct {
 	store metastore.Store
