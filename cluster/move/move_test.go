@@ -1,0 +1,307 @@
+package move_test
+
+import (
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/cluster"
+	"narad/cluster/clustertest"
+	"narad/cluster/move"
+	"narad/engine"
+	"narad/engine/event"
+	"narad/metastore"
+	"narad/node"
+	"narad/sim"
+)
+
+// MOV-01, MOV-03, MOV-04, MOV-06, MOV-08, DEL-12, FAIL-24: only the open lease comes back.
+func TestOnlyOpenLeasesComeBack(t *testing.T) {
+	tell(t, 1, func(s *stage) {
+		s.store(20)
+		s.settle(s.leader, 3)
+		open := s.take(s.leader, time.Second)
+		s.settle(s.leader, 4) // above the frontier, and in memory only
+		s.moveTo(s.target)
+		s.awaitDirs(s.source)
+		ahead, _ := s.target.Machine.Disk().DurableFile("data/topics/t/p00000/consumer.ahead")
+		require.Len(t, ahead, 4096)
+		require.ErrorIs(t, s.ack(s.source, open), engine.ErrLeaseGone)
+		powerOff(s.target)
+		s.target.Start()
+		require.Equal(t, 13, s.drain())
+		s.awaitDirs(s.source)
+		ended := clustertest.EventsOf[cluster.MoveEnded](s.target)
+		require.Len(t, ended, 1)
+		require.InDelta(t, move.Grace+50*time.Millisecond, ended[0].Frozen, float64(50*time.Millisecond))
+	})
+}
+
+// MOV-05, REC-09, Q-07: after a crash the two files of the source differ.
+func TestTheLargerFrontierTravels(t *testing.T) {
+	for _, lost := range []string{"consumer.offset", "consumer.ahead"} {
+		tell(t, 1, func(s *stage) {
+			s.store(5)
+			s.settle(s.source, 3)
+			s.source.Stop()
+			d := s.source.Machine.Disk()
+			require.NoError(t, d.Remove(d.Root(), "data/topics/t/p00000/"+lost))
+			s.source.Start()
+			s.moveTo(s.target)
+			require.Equal(t, 2, s.drain())
+		})
+	}
+}
+
+// MOV-07, FAIL-23: the partition goes round under load, and each message comes once.
+func TestThereAndBackUnderLoad(t *testing.T) {
+	for seed := range uint64(4) {
+		tell(t, seed, func(s *stage) {
+			s.moveTo(s.target) // it has no file yet
+			stop := s.load(s.leader, func() bool { return true })
+			for range 2 {
+				for _, to := range []*member{s.source, s.target, s.leader, s.target} {
+					s.moveTo(to)
+					s.Sleep(s.World.Duration(0, 100*time.Millisecond))
+				}
+			}
+			stop()
+			s.drain()
+			s.awaitDirs(s.source)
+			s.awaitDirs(s.target, "p00000")
+			s.awaitDirs(s.leader)
+		})
+	}
+}
+
+// A commit that began before the freeze belongs to the last reading.
+func TestSlowCommitAtTheFreeze(t *testing.T) {
+	tell(t, 1, func(s *stage) {
+		s.store(1)
+		slow := sim.DefaultLatency()
+		slow.Stalls, slow.Sync = 0, sim.Range{Min: 300 * time.Millisecond, Max: 300 * time.Millisecond}
+		s.source.Machine.SetLatency(slow)
+		s.begin(s.target)
+		for s.assignment().Target != "" {
+			s.produce(s.leader, 1)
+			s.Sleep(20 * time.Millisecond)
+		}
+		require.Equal(t, len(s.accepted), s.drain())
+	})
+}
+
+// MOV-15
+func TestParkedConsumersGetTheArrivingPartition(t *testing.T) {
+	tell(t, 1, func(s *stage) {
+		s.store(1)
+		require.NotNil(t, s.take(s.source, 0))
+		var gained, left error
+		wait := s.target.Go(func(n *node.Node) {
+			_, gained = n.Engine.Consume(&engine.ConsumeRequest{Topic: "t", Partition: engine.AnyPartition, Wait: time.Second})
+		})
+		s.source.Go(func(n *node.Node) {
+			_, left = n.Engine.Consume(&engine.ConsumeRequest{Topic: "t", Wait: 2 * time.Second})
+		})
+		s.moveTo(s.target)
+		require.Less(t, s.Took(wait), 200*time.Millisecond)
+		require.NoError(t, gained)
+		s.Sleep(200 * time.Millisecond)
+		require.ErrorIs(t, left, engine.ErrElsewhere)
+	})
+}
+
+// MOV-02, StopAcks, FlipNamesEpoch: a target that goes silent after the last reading costs a few
+// seconds and no lease. Its flip comes too late.
+func TestSealedSourceCallsOff(t *testing.T) {
+	tell(t, 1, func(s *stage) {
+		s.store(3)
+		open := s.take(s.source, 0)
+		first := s.place()
+		s.whenSealed(s.isolate(s.target))
+		require.ErrorIs(t, s.source.Try(func(n *node.Node) error { return n.Engine.Ack("t", open.Handle) }), engine.ErrFrozen)
+		_, err := s.source.Consume("t", 0, 0)
+		require.ErrorIs(t, err, engine.ErrEmpty)
+		s.produce(s.source, 1)
+		require.InDelta(t, move.Patience, s.end(), float64(time.Second))
+		s.settle(s.source, 2)
+		s.begin(s.target)
+		require.ErrorIs(t, s.propose(metastore.Flip(first)), metastore.ErrAssignmentChanged)
+		s.World.Net().Heal()
+		s.end()
+		require.Equal(t, s.target, s.owner())
+		require.Equal(t, 2, s.drain()) // CopyOfThisMove
+		s.awaitDirs(s.target, "p00000")
+	})
+}
+
+func TestCallingOffLeavesLeasesAlive(t *testing.T) {
+	tell(t, 1, func(s *stage) {
+		s.store(1)
+		open, first := s.take(s.source, 0), s.place()
+		s.whenSealed(s.isolate(s.target))
+		require.NoError(t, s.propose(metastore.CallOff(first)))
+		s.Sleep(100 * time.Millisecond)
+		late := s.source.Try(func(n *node.Node) error { return n.Seal(first, 0) })
+		require.ErrorIs(t, late, engine.ErrElsewhere) // RequestNamesEpoch
+		require.NoError(t, s.ack(s.source, open))
+	})
+}
+
+// OnlyEntriesThaw, NoteMove: the source never learns that the flip has landed.
+func TestNeitherTimeNorARestartThaws(t *testing.T) {
+	tell(t, 1, func(s *stage) {
+		s.store(3)
+		s.whenSealed(s.isolate(s.source))
+		s.end()
+		for range 2 {
+			s.produce(s.source, 1)
+			for range 3 {
+				require.Nil(t, s.take(s.source, 30*time.Second))
+			}
+			powerOff(s.source)
+			s.source.Start()
+		}
+		s.World.Net().Heal()
+		require.Equal(t, 5, s.drain())
+	})
+}
+
+// KeepCopy: the target learns late that its flip has landed, and restarts meanwhile.
+func TestFlipWithAnUnknownOutcome(t *testing.T) {
+	tell(t, 1, func(s *stage) {
+		s.store(9)
+		s.Quorum.OnCommit = func(_, after *metastore.State) {
+			if after.Assignments("t")[0].Copied {
+				s.Quorum.OnCommit = nil
+				s.Quorum.Stall(s.target.Machine, 20*time.Second)
+			}
+		}
+		s.moveTo(s.target)
+		s.Sleep(10 * time.Second)
+		require.Equal(t, []string{"p00000.old-0"}, dirs(s.source)) // AskBeforeDrop
+		require.Equal(t, "flip_pending", work(s.target).Moves[0].Phase)
+		powerOff(s.target)
+		s.target.Start()
+		require.Equal(t, 9, s.drain())
+	})
+}
+
+// MOV-14: the copy keeps to its rate, reports its progress, and goes on after a power loss.
+func TestThrottledCopyResumes(t *testing.T) {
+	tellAt(t, 1, 4000, func(s *stage) {
+		s.store(64)
+		s.begin(s.target)
+		s.Sleep(7 * time.Second)
+		p := work(s.target).Moves[0]
+		require.Equal(t, "copying", p.Phase)
+		require.InDelta(t, 4000, p.Rate, 400)
+		require.InDelta(t, 0.65, float64(p.Copied)/float64(p.Total), 0.1)
+		powerOff(s.target)
+		s.target.Start()
+		require.Less(t, s.end(), 6*time.Second)
+		require.Equal(t, 64, s.drain())
+	})
+}
+
+// The permit of a healthy source is renewed.
+func TestLongCopy(t *testing.T) {
+	tellAt(t, 1, 40, func(s *stage) {
+		s.store(8)
+		s.begin(s.target)
+		s.Sleep(move.Permit + 30*time.Second)
+		s.settle(s.source, 1)
+		s.end()
+		require.Equal(t, s.target, s.owner())
+	})
+}
+
+// A partition that grows faster than the throttle allows moves all the same.
+func TestHotPartitionMoves(t *testing.T) {
+	tellAt(t, 1, 2<<20, func(s *stage) {
+		write := func() {
+			s.source.Produce("t", 0, strings.Repeat("x", 300<<10))
+			s.Sleep(100 * time.Millisecond)
+		}
+		for range 5 {
+			write()
+		}
+		s.begin(s.target)
+		for i := 0; s.owner() != s.target; i++ {
+			require.Less(t, i, 40)
+			write()
+		}
+	})
+}
+
+// A copy that cannot be verified is made twice, and freezes nothing.
+func TestUnverifiableCopy(t *testing.T) {
+	tell(t, 1, func(s *stage) {
+		s.store(3)
+		d := s.source.Machine.Disk()
+		info, file, err := d.Lookup(d.Root(), "data/topics/t/p00000/00000000000000000000.log")
+		require.NoError(t, err)
+		require.NoError(t, errors.Join(d.Truncate(file, info.Size/3), d.Truncate(file, info.Size)))
+		s.begin(s.target)
+		s.Sleep(20 * time.Second)
+		require.Equal(t, "copy_unverifiable", work(s.target).Moves[0].Blocked)
+		require.Zero(t, entered(s.source, event.Frozen))
+		require.NoError(t, s.propose(metastore.CallOff(s.place())))
+		s.awaitDirs(s.target)
+	})
+}
+
+// RET-03: the clock of the target is ahead by more than the retention. The messages keep their age.
+// At the end the partition has no record left, and moves once more.
+func TestCopiesCarryAges(t *testing.T) {
+	tell(t, 1, func(s *stage) {
+		s.target.Kill()
+		s.target.Machine.Wipe() // it knows of no jump
+		s.target.Machine.JumpWall(3 * time.Hour)
+		s.target.Start()
+		s.store(3)
+		s.Sleep(30 * time.Minute)
+		s.moveTo(s.target)
+		s.Sleep(time.Second)
+		s.target.Stop()
+		s.target.Start()
+		s.Sleep(28 * time.Minute)
+		require.Empty(t, clustertest.EventsOf[event.RetentionRemoved](s.target))
+		s.Sleep(10 * time.Minute)
+		require.NotEmpty(t, clustertest.EventsOf[event.RetentionRemoved](s.target))
+		s.moveTo(s.leader)
+		s.produce(s.source, 1)
+		require.EqualValues(t, 3, s.take(s.leader, time.Second).Offset)
+	})
+}
+
+func TestTopicEndsDuringAMove(t *testing.T) {
+	tellAt(t, 1, 4000, func(s *stage) {
+		s.store(20)
+		s.begin(s.target)
+		s.Sleep(2 * time.Second)
+		require.NoError(t, s.leader.Try(func(n *node.Node) error { _, err := n.PurgeTopic("t"); return err }))
+		s.awaitDirs(s.target)
+		s.accepted = nil
+		s.store(1)
+		require.Equal(t, 1, s.drain())
+		require.Empty(t, work(s.target).Moves)
+	})
+}
+
+func TestStopDuringAMove(t *testing.T) {
+	tellAt(t, 1, 4000, func(s *stage) {
+		s.store(20)
+		s.begin(s.target)
+		s.Sleep(time.Second)
+		s.settle(s.source, 2)
+		for _, m := range []*member{s.target, s.source} {
+			require.Less(t, s.Took(m.Stop), time.Second)
+			m.Start()
+		}
+		s.end()
+		require.Equal(t, 18, s.drain())
+	})
+}

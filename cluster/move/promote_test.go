@@ -1,0 +1,203 @@
+package move_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/cluster"
+	"narad/cluster/clustertest"
+	"narad/cluster/move"
+	"narad/engine/event"
+	"narad/metastore"
+	"narad/node"
+	"narad/sim"
+)
+
+// promote cuts the source off when the target has 4 records. The source stores 3 more, and the
+// first 5 are acked there.
+func (s *stage) promote() {
+	s.store(4)
+	s.settle(s.source, 1)
+	s.whenCopied(s.isolate(s.source))
+	cut := s.World.Now()
+	s.store(3)
+	for range 3 {
+		require.NoError(s.T, s.ack(s.source, s.take(s.source, 0))) // DEL-15: the copy lacks these acks
+	}
+	s.settle(s.source, 1)
+	s.Sleep(time.Minute)
+	require.ErrorIs(s.T, s.propose(metastore.CallOff(s.place())), metastore.ErrSourceSilent) // WaitForDead
+	s.end()
+	require.Equal(s.T, s.target, s.owner())
+	require.InDelta(s.T, cluster.DeadAfter+move.PromoteAfter+5*time.Second, s.World.Now().Sub(cut), float64(10*time.Second))
+}
+
+// MOV-10, MOV-11, MOV-12, TIM-08, FAIL-25, FAIL-26, FAIL-27, FAIL-28, FAIL-29; Fence, ReplayTail,
+// EndInEntry
+func TestSourceReturnsAfterThePromotion(t *testing.T) {
+	tell(t, 1, func(s *stage) {
+		s.promote()
+		require.Nil(t, s.take(s.source, time.Second))
+		s.store(5)
+		s.World.Net().Heal()
+		require.Equal(t, 3+2+5, s.drain())
+		s.awaitDirs(s.source, "p00000.aside-0")
+		s.source.Kill()
+		s.source.Start()
+		require.Zero(t, s.drain())
+		asides := work(s.source).Asides
+		require.Len(t, asides, 1)
+		require.Equal(t, "topics/t/p00000.aside-0", asides[0].Dir)
+		require.Greater(t, asides[0].Bytes, int64(7*600))
+		require.True(t, clustertest.EventsOf[cluster.MoveEnded](s.target)[0].Promoted)
+	})
+}
+
+// AllEnds, TailFirst: the partition has moved on, and comes back to the source at once.
+func TestSourceReturnsAndBecomesTheTarget(t *testing.T) {
+	tell(t, 1, func(s *stage) {
+		s.promote()
+		s.store(5)
+		s.moveTo(s.leader)
+		s.World.Net().Heal()
+		s.Await("a move back", time.Minute, func() bool { return s.propose(metastore.SetTarget(s.place(), s.source.ID)) == nil })
+		s.end()
+		require.Equal(t, 10, s.drain())
+		s.awaitDirs(s.source, "p00000", "p00000.aside-0")
+	})
+}
+
+// A source that was removed meanwhile comes back to hand over.
+func TestRemovedSourceHandsOver(t *testing.T) {
+	tell(t, 1, func(s *stage) {
+		s.Add().Start()
+		s.promote()
+		s.source.Kill()
+		require.NoError(t, s.Leader().Try(func(n *node.Node) error { _, err := n.Forget(s.source.ID); return err }))
+		s.World.Net().Heal()
+		s.source.Start()
+		require.True(t, work(s.source).Owes)
+		require.Equal(t, 5, s.drain())
+		require.False(t, work(s.source).Owes)
+	})
+}
+
+// AsideLast: the source loses power at each file call of its return.
+func TestSourceDiesWhileItReturns(t *testing.T) {
+	for step, hit := 1, true; hit; step += stride(4) {
+		tell(t, 1, func(s *stage) {
+			s.promote()
+			struck := s.atStep(step, s.source, sim.PowerFailure, nil)
+			s.World.Net().Heal()
+			s.Sleep(15 * time.Second)
+			if hit = struck(); hit {
+				s.source.Start()
+			}
+			s.drain()
+			s.awaitDirs(s.source, "p00000.aside-0")
+		})
+	}
+}
+
+// EntryEndsFence: a source that is back in time keeps the partition.
+func TestSourceReturnsBeforeThePromotion(t *testing.T) {
+	tell(t, 1, func(s *stage) {
+		s.store(4)
+		first := s.place()
+		s.whenCopied(s.isolate(s.source))
+		s.Sleep(move.PromoteAfter)
+		require.Nil(t, s.take(s.source, 0))
+		s.target.Machine.Pause(20 * time.Second)
+		s.World.Net().Heal()
+		s.end()
+		require.ErrorIs(t, s.propose(metastore.Promote(first, 4)), metastore.ErrAssignmentChanged)
+		require.Equal(t, s.source, s.owner())
+		require.Equal(t, 4, s.drain())
+	})
+}
+
+// One clock that runs twice as fast promotes no sooner.
+func TestPromotionNeedsBothClocks(t *testing.T) {
+	for fast := range 2 {
+		tell(t, 1, func(s *stage) {
+			s.store(1)
+			s.whenCopied(s.source.Machine.CrashProcess)
+			s.Await("the dead mark", time.Minute, func() bool { m, _ := s.Quorum.State().Member(s.source.ID); return m.Dead })
+			[]*member{s.target, s.leader}[fast].Machine.SetRate(1_000_000)
+			require.Greater(t, s.end(), move.PromoteAfter-time.Second)
+		})
+	}
+}
+
+// CutAcks, MOV-11: the source dies in a later round. The target knows of more acks than records.
+func TestPromotedCopyHasNoAcksAboveItsEnd(t *testing.T) {
+	tellAt(t, 1, 4000, func(s *stage) {
+		s.store(1)
+		s.whenCopied(s.isolate(s.target))
+		s.store(30)
+		s.settle(s.source, 31)
+		s.target.Kill()
+		s.World.Net().Heal()
+		s.target.Start()
+		s.Sleep(3 * time.Second)
+		s.source.Kill()
+		s.end()
+		require.Less(t, s.Quorum.State().Common(metastore.Place{Topic: "t"}), int64(31))
+		s.store(3)
+		require.Equal(t, 3, s.drain())
+		require.Empty(t, clustertest.EventsOf[event.FrontierClamped](s.target), "the engine had to repair it")
+	})
+}
+
+// WholeCopy, HeirsByEntry: a part of a copy is not promoted. When the source returns with an empty
+// disk, the messages of that part are saved.
+func TestPartOfACopy(t *testing.T) {
+	tellAt(t, 1, 4000, func(s *stage) {
+		s.store(30)
+		s.settle(s.source, 2)
+		s.begin(s.target)
+		s.Sleep(3 * time.Second)
+		s.source.Kill()
+		s.Sleep(2 * move.PromoteAfter)
+		require.Equal(t, s.source, s.owner())
+		require.Equal(t, "source_dead_copy_behind", work(s.target).Moves[0].Blocked)
+		s.source.Machine.Wipe()
+		s.source.Start()
+		s.accepted = s.accepted[:14]
+		require.Equal(t, 12, s.drain())
+		s.awaitDirs(s.target, "p00000.aside-1")
+	})
+}
+
+// AskBeforeDrop: the new owner loses its volume before it has said that it has the partition.
+func TestNewOwnerLosesItsVolume(t *testing.T) {
+	tell(t, 1, func(s *stage) {
+		s.store(9)
+		s.settle(s.source, 2)
+		s.Sleep(time.Second)
+		s.target.Machine.ArmCrashAt(sim.PowerFailure, "engine: partitions closed, directories not arranged", 1)
+		s.moveTo(s.target)
+		s.Sleep(20 * time.Second)
+		s.target.Machine.Wipe()
+		s.target.Start()
+		require.Equal(t, 7, s.drain())
+	})
+}
+
+// NameVolumes, AVL-16: the source comes back with an older copy of its volume, which knows no move.
+func TestRestoredSourceServesNothing(t *testing.T) {
+	tell(t, 1, func(s *stage) {
+		s.store(3)
+		snapshot := s.source.Machine.Disk().Durable()
+		s.moveTo(s.target)
+		s.settle(s.target, 2)
+		s.source.Kill()
+		s.source.Machine.ReplaceDisk(snapshot)
+		s.source.Start()
+		s.settle(s.source, 1)
+		s.awaitDirs(s.source)
+		require.Zero(t, s.drain())
+	})
+}

@@ -1,0 +1,242 @@
+package move_test
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/cluster"
+	"narad/cluster/clustertest"
+	"narad/engine"
+	"narad/engine/event"
+	"narad/metastore"
+	"narad/node"
+	"narad/sim"
+)
+
+type member = clustertest.Member
+
+const visibility = 3 * time.Second
+
+// stage is a cluster with a topic t of one partition. The leader is neither source nor target. In
+// every story only the owner gives leases (MOV-13, INV-30).
+type stage struct {
+	*clustertest.Cluster
+	source, target, leader *member
+
+	rate     int64           // of nodes that start from now on
+	made     int             // messages
+	accepted []string        // their names
+	acked    map[string]bool // the ack was sent
+	final    map[string]bool // the ack must stand
+	onEvent  func(*member, engine.Event)
+}
+
+func tell(t testing.TB, seed uint64, story func(s *stage)) {
+	t.Helper()
+	tellAt(t, seed, 0, story)
+}
+
+func tellAt(t testing.TB, seed uint64, rate int64, story func(s *stage)) {
+	t.Helper()
+	s := &stage{rate: rate, acked: map[string]bool{}, final: map[string]bool{}}
+	clustertest.Run(t, clustertest.Config{Seed: seed, Options: s.options}, func(c *clustertest.Cluster) {
+		s.Cluster = c
+		c.Members[0].Create(engine.TopicSpec{Name: "t", Partitions: 1, Visibility: visibility, RetentionMs: 3_600_000})
+		for s.source = s.owner(); c.Leader() == s.source; c.Sleep(time.Second) {
+			c.Quorum.Depose()
+		}
+		s.leader = c.Leader()
+		s.target = c.Others(s.source, s.leader)[0]
+		story(s)
+	})
+}
+
+func (s *stage) options(m *member, o *node.Options) {
+	o.Engine.SegmentBytes, o.Move.Rate = 4096, s.rate
+	record := o.Engine.Listener
+	o.Engine.Listener = func(v engine.Event) {
+		record(v)
+		if v, ok := v.(event.Leased); ok && v.Key.Topic == "t" && s.assignment().Volume != s.Quorum.Volume(m.Machine) {
+			s.World.Fail(fmt.Errorf("%s gives a lease, and the owner is %s", m.ID, s.owner().ID))
+		}
+		if s.onEvent != nil {
+			s.onEvent(m, v)
+		}
+	}
+}
+
+func (s *stage) owner() *member { return s.Owner("t", 0) }
+
+func (s *stage) assignment() metastore.Assignment { return s.Quorum.State().Assignments("t")[0] }
+
+func (s *stage) place() metastore.Place {
+	t, _ := s.Quorum.State().Topic("t")
+	return metastore.Place{Topic: "t", Incarnation: t.ID, Epoch: s.assignment().Epoch}
+}
+
+func (s *stage) propose(c metastore.Change) error {
+	return s.Leader().Try(func(n *node.Node) error {
+		return n.Store().Propose(func(*metastore.State) (metastore.Change, error) { return c, nil })
+	})
+}
+
+func (s *stage) begin(to *member) {
+	require.NoError(s.T, s.propose(metastore.SetTarget(s.place(), to.ID)))
+}
+
+// end waits for the end of the move, and returns the time until then.
+func (s *stage) end() time.Duration {
+	s.T.Helper()
+	return s.Await("the end of the move", 5*time.Minute, func() bool { return s.assignment().Target == "" })
+}
+
+func (s *stage) moveTo(to *member) {
+	s.T.Helper()
+	s.begin(to)
+	s.end()
+	require.Equal(s.T, to.ID, s.owner().ID)
+}
+
+// once runs do at the next file call of a kind whose path ends so.
+func once(m *member, op sim.Op, ending string, do func()) {
+	m.Machine.AimCrash(sim.ProcessCrash, op, func(path string) bool {
+		if now := do; now != nil && strings.HasSuffix(path, ending) {
+			do = nil
+			now()
+		}
+		return false
+	})
+}
+
+// beginUntil begins the move, and returns when do has run at a file call of the target.
+func (s *stage) beginUntil(op sim.Op, ending string, do func()) {
+	s.T.Helper()
+	done := false
+	once(s.target, op, ending, func() { do(); done = true })
+	s.begin(s.target)
+	s.Await("a call to "+ending, time.Minute, func() bool { return done })
+}
+
+// whenCopied runs do when the target has a whole copy and the source still serves.
+func (s *stage) whenCopied(do func()) { s.beginUntil(sim.OpOpen, "bounds", do) }
+
+// whenSealed runs do between the last reading and the flip.
+func (s *stage) whenSealed(do func()) { s.beginUntil(sim.OpCreate, "consumer.ahead.tmp", do) }
+
+func (s *stage) isolate(m *member) func() { return func() { s.World.Net().Isolate(m.ID) } }
+
+// produce has a node accept messages. Seven of them fill a segment.
+func (s *stage) produce(m *member, count int) {
+	for range count {
+		s.made++
+		name := fmt.Sprintf("m%d", s.made)
+		m.Produce("t", 0, fmt.Sprintf("%-600s", name))
+		s.accepted = append(s.accepted, name)
+	}
+}
+
+// store produces messages at the owner, and waits until the partition has them.
+func (s *stage) store(count int) {
+	for range count {
+		s.produce(s.owner(), 1)
+		s.Sleep(60 * time.Millisecond)
+	}
+}
+
+func nameOf(d *engine.Delivery) string { return strings.TrimSpace(string(d.Payload)) }
+
+// take returns a message, or nil.
+func (s *stage) take(m *member, wait time.Duration) *engine.Delivery {
+	d, err := m.Consume("t", engine.AnyPartition, wait)
+	if err != nil {
+		return nil
+	}
+	require.False(s.T, s.final[nameOf(d)], "%s came again after its ack", nameOf(d))
+	return d
+}
+
+func (s *stage) ack(m *member, d *engine.Delivery) error {
+	err := m.Ack(d)
+	if !errors.Is(err, engine.ErrLeaseGone) && !errors.Is(err, engine.ErrFrozen) {
+		s.acked[nameOf(d)] = true
+	}
+	return err
+}
+
+// settle consumes messages, whose acks must stand.
+func (s *stage) settle(m *member, count int) {
+	for range count {
+		d := s.take(m, 5*time.Second)
+		require.NotNil(s.T, d)
+		require.NoError(s.T, s.ack(m, d))
+		s.final[nameOf(d)] = true
+	}
+}
+
+func (s *stage) missing() []string {
+	return slices.DeleteFunc(slices.Clone(s.accepted), func(name string) bool { return s.acked[name] })
+}
+
+// drain consumes at the owner until each accepted message is acked and no more come. It returns
+// the number of deliveries.
+func (s *stage) drain() (count int) {
+	s.T.Helper()
+	for until := s.World.Now().Add(time.Minute); ; s.Sleep(time.Millisecond) {
+		if d := s.take(s.owner(), visibility+2*time.Second); d != nil {
+			count++
+			_ = s.ack(s.owner(), d)
+		} else if len(s.missing()) == 0 {
+			return count
+		}
+		require.Less(s.T, s.World.Now(), until, "not delivered: %v", s.missing())
+	}
+}
+
+// dirs returns the directories that a member has of the topic.
+func dirs(m *member) (names []string) {
+	d := m.Machine.Disk()
+	if _, dir, err := d.Lookup(d.Root(), "data/topics/t"); err == nil {
+		entries, _ := d.List(dir)
+		for _, e := range entries {
+			if e.Dir {
+				names = append(names, e.Name)
+			}
+		}
+	}
+	return names
+}
+
+// awaitDirs waits until a member has exactly these directories of the topic.
+func (s *stage) awaitDirs(m *member, want ...string) {
+	s.T.Helper()
+	for until := s.World.Now().Add(time.Minute); s.World.Now() < until && !slices.Equal(dirs(m), want); {
+		s.Sleep(100 * time.Millisecond)
+	}
+	require.Equal(s.T, want, dirs(m), m.ID)
+}
+
+func work(m *member) (w cluster.Work) {
+	m.Do(func(n *node.Node) { w = n.Status().Work })
+	return w
+}
+
+func powerOff(m *member) {
+	m.Machine.PowerLoss()
+	m.Machine.Process().Wait()
+}
+
+// entered counts how often the partition has entered a phase at a member.
+func entered(m *member, phase event.Phase) (n int) {
+	for _, v := range clustertest.EventsOf[event.PhaseChanged](m) {
+		if v.To == phase {
+			n++
+		}
+	}
+	return n
+}

@@ -1,0 +1,198 @@
+package move_test
+
+import (
+	"fmt"
+	"os"
+	"regexp"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/cluster"
+	"narad/cluster/move"
+	"narad/engine"
+	"narad/metastore"
+	"narad/node"
+	"narad/sim"
+)
+
+// stride is the distance between two tried steps. With NARAD_LONG=1 every step is tried.
+func stride(short int) int {
+	if os.Getenv("NARAD_LONG") != "" {
+		return 1
+	}
+	return short
+}
+
+// A step is a call of source or target that changes one of these files or directories.
+var ofAMove = regexp.MustCompile(`owned|\.(incoming|old|spare|aside)-|topics/t$|p00000$`)
+
+// atStep crashes the victim, if there is one, at the n-th step from now on, and runs also there.
+// The result ends the counting and reports whether the step was reached.
+func (s *stage) atStep(n int, victim *member, kind sim.CrashKind, also func(at *member)) (struck func() bool) {
+	over := false
+	for _, m := range []*member{s.source, s.target} {
+		for _, op := range []sim.Op{sim.OpCreate, sim.OpWrite, sim.OpSync, sim.OpSyncDir, sim.OpRename, sim.OpRemove} {
+			m.Machine.AimCrash(kind, op, func(path string) bool {
+				if over || n == 0 || !ofAMove.MatchString(path) {
+					return false
+				}
+				switch n--; {
+				case n > 0:
+					return false
+				case also != nil:
+					also(m)
+				case victim != m && kind == sim.PowerFailure:
+					victim.Machine.PowerLoss()
+				case victim != m:
+					victim.Machine.CrashProcess()
+				}
+				return victim == m
+			})
+		}
+	}
+	return func() bool { over = true; return n == 0 }
+}
+
+// load produces and consumes at a node until stop is called. stands says whether an ack that was
+// just answered must stand.
+func (s *stage) load(m *member, stands func() bool) (stop func()) {
+	stopped, clients := false, s.World.Env().NewGroup()
+	clients.Go("producer", func() {
+		for ; !stopped; s.Sleep(15 * time.Millisecond) {
+			s.produce(m, 1)
+		}
+	})
+	clients.Go("consumer", func() {
+		for ; !stopped; s.Sleep(15 * time.Millisecond) {
+			if d := s.take(m, 50*time.Millisecond); d != nil && s.ack(m, d) == nil && stands() {
+				s.final[nameOf(d)] = true
+			}
+		}
+	})
+	return func() { stopped = true; clients.Wait() }
+}
+
+// blow is the harm that comes at one step.
+type blow struct {
+	victim string // source, target or leader
+	harm   string // kill, power, cut, or disk: the next call of the machine at work fails
+	away   time.Duration
+}
+
+const (
+	brief   = time.Second
+	long    = cluster.DeadAfter + move.PromoteAfter + 20*time.Second
+	forEver = long + time.Second
+)
+
+// INV-30, S-44: source, target and leader fail at each step of a move under load. They return soon,
+// late or never.
+func TestFailureAtEveryStep(t *testing.T) {
+	blows := []blow{{"target", "disk", brief}}
+	for _, victim := range []string{"source", "target", "leader"} {
+		blows = append(blows, blow{victim, "kill", brief}, blow{victim, "power", brief}, blow{victim, "cut", 8 * brief},
+			blow{victim, "power", forEver})
+	}
+	blows = append(blows, blow{"source", "power", long}, blow{"source", "cut", long}, blow{"target", "power", long})
+	outcomes := map[string]int{}
+	for i, b := range blows {
+		every := stride(7)
+		if b.away >= long {
+			every = stride(17)
+		}
+		for step, outcome := 1+i%every, ""; outcome != "not struck" && !t.Failed(); step += every {
+			outcome = "not struck" // also if the command line leaves the test out
+			t.Run(fmt.Sprintf("%s_%s_%v/%d", b.victim, b.harm, b.away, step), func(t *testing.T) {
+				tell(t, uint64(i), func(s *stage) { outcome = s.suffer(b, step) })
+			})
+			outcomes[outcome]++
+		}
+	}
+	t.Log(outcomes)
+	for _, outcome := range []string{"flipped", "called off", "promoted", "promoted for ever", "the owner is away"} {
+		require.Positive(t, outcomes[outcome], outcome)
+	}
+}
+
+func (s *stage) suffer(b blow, step int) (outcome string) {
+	victim := map[string]*member{"source": s.source, "target": s.target, "leader": s.leader}[b.victim]
+	client := s.Others(victim, s.source)[0]
+	s.store(10)
+	s.settle(s.source, 2)
+	s.Sleep(2 * time.Second) // these acks are durable
+	struck := s.arm(b, victim, step)
+	s.source.Go(func(n *node.Node) { n.Consume(&engine.ConsumeRequest{Topic: "t"}) })() // a lease stays open
+	stop := s.load(client, func() bool { return victim != s.source && s.owner() == s.source && b.harm != "disk" })
+	s.leader.Go(func(n *node.Node) {
+		n.Store().Propose(func(*metastore.State) (metastore.Change, error) {
+			return metastore.SetTarget(s.place(), s.target.ID), nil
+		})
+	})
+	s.Sleep(400 * time.Millisecond)
+	stop()
+	if s.Sleep(time.Second); !struck() {
+		return "not struck"
+	}
+	s.Sleep(b.away)
+	if b.away == forEver {
+		return s.goOnWithout(victim)
+	}
+	if s.World.Net().Heal(); !victim.Machine.Process().Alive() {
+		victim.Start()
+	}
+	s.end()
+	s.Sleep(3 * time.Second)
+	powerOff(s.owner()) // nothing rests on a sync that did not happen
+	s.owner().Start()
+	s.produce(client, 2)
+	s.drain()
+	return s.requireOrder()
+}
+
+func (s *stage) arm(b blow, victim *member, step int) (struck func() bool) {
+	switch b.harm {
+	case "kill":
+		return s.atStep(step, victim, sim.ProcessCrash, nil)
+	case "power":
+		return s.atStep(step, victim, sim.PowerFailure, nil)
+	case "cut":
+		return s.atStep(step, nil, 0, func(*member) { s.World.Net().Isolate(victim.ID) })
+	}
+	return s.atStep(step, nil, 0, func(at *member) { at.Machine.AimFault(sim.FailEIO, sim.OpAny, ofAMove.MatchString) })
+}
+
+// requireOrder requires that only the owner has the partition, and returns how the move has ended.
+func (s *stage) requireOrder() (outcome string) {
+	s.awaitDirs(s.owner(), "p00000")
+	switch a := s.assignment(); {
+	case !a.Copied:
+		s.awaitDirs(s.target)
+		return "called off"
+	case a.Lineage == 0:
+		s.awaitDirs(s.source)
+		return "flipped"
+	}
+	s.awaitDirs(s.source, "p00000.aside-0")
+	return "promoted"
+}
+
+func (s *stage) goOnWithout(victim *member) (outcome string) {
+	if s.owner() == victim {
+		if victim == s.source {
+			require.Equal(s.T, "source_dead_copy_behind", work(s.target).Moves[0].Blocked)
+		}
+		return "the owner is away"
+	}
+	require.Empty(s.T, s.assignment().Target)
+	outcome = "done without it"
+	if s.assignment().Lineage > 0 { // FAIL-27: only records behind the end of the copy are lost
+		end := s.Quorum.State().Common(metastore.Place{Topic: "t"})
+		require.GreaterOrEqual(s.T, end, int64(10))
+		s.accepted, outcome = s.accepted[:end], "promoted for ever"
+	}
+	s.produce(s.owner(), 2)
+	s.drain()
+	return outcome
+}
