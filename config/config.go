@@ -44,6 +44,7 @@ type Cluster struct {
 	SnapshotThreshold int           // entries of the Raft log between two snapshots
 	SnapshotInterval  time.Duration // time between two checks of the threshold
 	TrailingLogs      int           // entries that stay in the Raft log after a snapshot
+	MoveRate          int           // bytes a second
 }
 
 // Storage configures the data directory and how the engine uses it.

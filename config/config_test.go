@@ -46,7 +46,7 @@ func TestDefaults(t *testing.T) {
 			Addr: ":7942", ReadTimeout: 10 * time.Second, WriteTimeout: 30 * time.Second, IdleTimeout: time.Minute, ShutdownGrace: 10 * time.Second,
 			MaxConsumeWait: 10 * time.Second, MaxHeaderBytes: 65536, MaxConnections: 4096, Direct: true, MaxConsumes: 1024, MaxBatchBytes: 268435456,
 		},
-		Cluster: Cluster{NodeID: "node-1", Addr: ":7943", SnapshotThreshold: 8192, SnapshotInterval: 2 * time.Minute, TrailingLogs: 10240},
+		Cluster: Cluster{NodeID: "node-1", Addr: ":7943", SnapshotThreshold: 8192, SnapshotInterval: 2 * time.Minute, TrailingLogs: 10240, MoveRate: 32 << 20},
 		Storage: Storage{
 			DataDir: "data", Codec: "none", CompressionLevel: "fastest", IdleEviction: 30 * time.Minute, ColdWalk: 5 * time.Minute,
 			CommitInterval: time.Second, WriteoutInterval: 100 * time.Millisecond, WALPrealloc: true,

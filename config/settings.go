@@ -105,6 +105,9 @@ var settings = []setting{
 	number("cluster.raft_trailing_logs", "NARAD_CLUSTER_RAFT_TRAILING_LOGS",
 		func(c *Config) *int { return &c.Cluster.TrailingLogs }, 10240, 0, 1<<30, "").
 		means("Number of metadata changes that stay in the log after a snapshot."),
+	number("cluster.move_bytes_per_second", "NARAD_CLUSTER_MOVE_BYTES_PER_SECOND",
+		func(c *Config) *int { return &c.Cluster.MoveRate }, 32<<20, 1<<16, 1<<30, "").
+		means("Rate of all copies of moving partitions from and to this node."),
 
 	text("storage.data_dir", "NARAD_DATA_DIR",
 		func(c *Config) *string { return &c.Storage.DataDir },

@@ -35,7 +35,7 @@ func (e *Engine) Describe(name string) (TopicView, error) {
 func (p *partition) view() PartitionView {
 	p.queue.mu.Lock()
 	defer p.queue.mu.Unlock()
-	v := PartitionView{Partition: p.index, Elsewhere: !p.here(), Open: p.log != nil}
+	v := PartitionView{Partition: p.index, Elsewhere: !p.here(), Open: p.log != nil, Shift: p.shift}
 	if r := p.refusal.Load(); r != nil {
 		v.Refused = r.err.Error()
 	}

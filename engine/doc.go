@@ -69,7 +69,7 @@
 //	    incarnation only. The engine never removes a directory under the topic's name. It first sets
 //	    the directory aside (MOV-09), or empties it in place where it cannot be renamed. A directory
 //	    that may hold messages is removed only if the metastore is known to be newer than it;
-//	    otherwise the engine keeps it (aside.go).
+//	    otherwise the engine keeps it (package topicdir).
 //	E8  The memory of an incarnation is dropped after its directory was set aside, and before the
 //	    name gets another directory. By then the committer has forgotten the incarnation, and no
 //	    lease table seeded from the old directory is left (COM-38, COM-50, COM-51).
@@ -88,26 +88,10 @@
 //	      ──PurgeTopic──► a new incarnation of the same name and settings, in one step
 //	      ──DeleteTopic─► gone
 //
-// Each change commits with one record of the metastore. The steps before the record leave only
-// directories that the next start recognises, and the steps after it can be repeated (lifecycle.go,
-// directories.go). In this table │ is the commit point, and the second line is the effect of a
-// crash:
-//
-//	create  directories, synced │ record
-//	        crash before │: the next start removes a directory of no topic, without messages
-//	alter   directories of new partitions, synced │ record │ in memory: partitions, caps; waiting
-//	        requests look again
-//	        crash before │: empty directories, which the next alteration uses
-//	purge   topics/t.next-<new>, synced │ record: the name has the new ID │ retire the old
-//	        incarnation │ topics/t.next-<new> → topics/t
-//	        crash before │: topics/t.next-<new> is removed; after: the next start completes it
-//	delete  a file removal-<n> in the directory, synced │ record │ retire
-//	        crash after │: the next start sets the directory aside, because of that file
-//	retire  take the fences; detach the name; discard the topic's records of the ingress log; close
-//	        the logs; topics/t → topics/t.stale-<old>, synced; drop the lease tables and make the
-//	        committer forget them
-//	remove  delete a directory that was set aside, file by file, in the background; a start resumes
-//	        it
+// Each change commits with one record of the metastore. A lone node makes the directories before
+// the record (lifecycle.go). In a cluster the record comes first: each engine then follows its
+// replica, and makes the directories of its own partitions (follow.go). The other partitions are
+// known and not here (phase.go). Package topicdir has the crash-safety argument for both orders.
 //
 // A request that had found the old incarnation learns from the closed partition that it is gone,
 // and looks the name up again. Lease tables live in queue states, which are keyed by topic
@@ -116,18 +100,19 @@
 // (LOG-19).
 //
 // A partition that nobody has used for Options.IdleAfter is closed, log and lease table, as soon as
-// its files hold everything that is in memory (cleaner.go).
+// its files hold everything that is in memory (idle.go).
 //
 // # Files
 //
 //	start, stop  engine.go options.go meta.go cleanmark.go (the mark of a graceful stop) errors.go
-//	topics       topic.go lifecycle.go pendingchange.go (changes whose outcome is unknown)
-//	             directories.go aside.go (directories that no topic has) foreign.go refused.go
-//	partitions   partition.go queuestate.go logs.go describe.go
+//	topics       topic.go lifecycle.go alter.go pendingchange.go (changes whose outcome is unknown)
+//	             follower.go follow.go unserved.go, package topicdir
+//	partitions   partition.go phase.go source.go (of a move) refused.go queuestate.go logs.go
+//	             describe.go
 //	produce      produce.go produce_batch.go ingress.go space.go (a disk that is nearly full)
 //	dispatch     destination.go (partitions as destinations of the dispatcher)
 //	consume      consume.go batch.go replay.go pump.go (waiting requests, package waitqueue)
 //	leases       ack.go sweep.go
-//	background   cleaner.go retention.go agefile.go (the wall clock across restarts)
+//	background   idle.go retention.go agefile.go (the wall clock across restarts)
 //	events       aliases.go, package event
 package engine

@@ -139,7 +139,7 @@ func (e *Engine) forget(state *metastore.State) error {
 // partitions that are ready.
 func (t *topic) arrange(state *metastore.State, current bool) error {
 	e, all := t.engine, state.Assignments(t.info.Name)
-	if now, _ := state.Topic(t.info.Name); now.ID != t.info.ID || all == nil {
+	if now, _ := state.Topic(t.info.Name); now.ID != t.info.ID || len(all) < len(t.partitions()) {
 		return nil
 	}
 	err := t.find(current)

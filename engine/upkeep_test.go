@@ -2,6 +2,7 @@ package engine
 
 import (
 	"bytes"
+	"strings"
 	"testing"
 	"time"
 
@@ -94,6 +95,19 @@ func TestRemovalIsTriedAgain(t *testing.T) {
 		require.Equal(t, 1, count[event.TidyFailed](l))
 		require.Zero(t, count[event.StaleRemoved](l))
 		l.sleep(topicdir.Retry)
+		require.Equal(t, 1, count[event.StaleRemoved](l))
+	})
+}
+
+// Seed 2902: the rename succeeded and its sync failed. The next attempt found the old name gone.
+func TestRemovalAfterAFailedSync(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(one(0))
+		l.m.AimFault(sim.FailEIO, sim.OpSyncDir, func(path string) bool { return strings.HasSuffix(path, "topics") })
+		l.delete("t")
+		l.sleep(2 * topicdir.Retry)
+		require.Equal(t, 1, count[event.RetireFailed](l))
 		require.Equal(t, 1, count[event.StaleRemoved](l))
 	})
 }

@@ -5,6 +5,7 @@ import (
 	"math"
 
 	"narad/committer"
+	"narad/engine/topicdir"
 	"narad/segment"
 	"narad/vfs"
 )
@@ -48,6 +49,8 @@ func (x *inspector) partitionDirectory(d vfs.Dir, n *Node, entries []vfs.Info, o
 		case c.Kind == KindAhead:
 			ahead = c
 			x.aheadFile(d, c, o)
+		case e.Name == topicdir.ManifestName, e.Name == topicdir.ProgressName:
+			c.Kind, c.Summary = KindMoveNote, "a note of a move; not read"
 		case c.Kind == KindCursors:
 			x.cursorFile(d, c)
 		case c.Kind == KindOffset:

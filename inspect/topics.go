@@ -5,6 +5,7 @@ import (
 	"io"
 	"strings"
 
+	"narad/engine/topicdir"
 	"narad/ident"
 	"narad/metastore"
 	"narad/vfs"
@@ -26,6 +27,8 @@ func (x *inspector) dataDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 			x.sub(d, c, x.metastoreDirectory)
 		case e.Dir && e.Name == raftName:
 			x.raftDirectory(d, c)
+		case e.Dir && e.Name == topicdir.ListDir:
+			x.sub(d, c, x.listDirectory)
 		case x.beside(d, c):
 		case !e.Dir && c.Kind == KindClean:
 			x.cleanMarkFile(d, c)
@@ -137,7 +140,7 @@ func (x *inspector) topicsDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 	}
 	n.Summary = plural(int64(served), "topic", "topics")
 	for _, name := range x.topicNames() {
-		if !has(entries, name) {
+		if !has(entries, name) && len(x.expected(x.topics[name])) > 0 {
 			x.damage(n, -1, 0, "topic-missing", fmt.Sprintf("topic %s is in the metastore and has no directory", name),
 				"The broker refuses the topic and serves the others: all messages of the topic are gone.", "Restore topics/"+name+" from a snapshot of the volume, or delete the topic.")
 		}
@@ -179,7 +182,10 @@ func (x *inspector) topicDirectory(d vfs.Dir, n *Node, entries []vfs.Info, t *me
 	found := int32(0)
 	for _, e := range entries {
 		index, ok := parsePartitionName(e.Name)
+		moved, isCopy := topicdir.ParseCopy(e.Name)
 		switch {
+		case isCopy && e.Dir:
+			x.copyDirectory(d, x.child(n, e), moved)
 		case e.Name == incarnationName && !e.Dir:
 		case strings.HasPrefix(e.Name, removalMark) && !e.Dir:
 			c := x.child(n, e)
@@ -209,7 +215,7 @@ func (x *inspector) topicDirectory(d vfs.Dir, n *Node, entries []vfs.Info, t *me
 	if t == nil {
 		return
 	}
-	for i := range t.Partitions {
+	for _, i := range x.expected(*t) {
 		if name := fmt.Sprintf("p%05d", i); !has(entries, name) {
 			x.damage(n, -1, 0, "partition-missing", fmt.Sprintf("partition %d has no directory", i),
 				"All its messages are gone, and those that producers send to it cannot be dispatched.", "Restore "+name+" from a snapshot of the volume.")

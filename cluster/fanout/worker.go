@@ -4,6 +4,7 @@ import (
 	"errors"
 	"time"
 
+	"narad/engine/age"
 	"narad/env"
 	"narad/ident"
 	"narad/internal/cursorfile"
@@ -24,6 +25,7 @@ type worker struct {
 	// These belong to the loop.
 	retry       backoff
 	lingerUntil env.Instant
+	shift       age.Shift        // of the parent's partition
 	seen        *metastore.State // by the last round
 	grownSaved  bool             // this worker has made cursor.Grown durable
 
@@ -82,6 +84,7 @@ func (w *worker) step() (env.Instant, error) {
 	if !ok || err != nil {
 		return env.Forever, err
 	}
+	w.shift = log.Shift
 	end, err := w.followLayout(log.HighWatermark)
 	if err != nil || w.cursor.Next >= end {
 		return env.Forever, err
@@ -189,10 +192,10 @@ func (w *worker) read(link metastore.Link, end ident.Offset) (
 		}
 		if offset == from {
 			w.feed.mu.Lock()
-			w.headMs = r.CommittedMs
+			w.headMs = w.shift.Local(r.CommittedMs)
 			w.feed.mu.Unlock()
 		}
-		if untilDue(link, r.CommittedMs, now) > 0 {
+		if untilDue(link, w.shift.Local(r.CommittedMs), now) > 0 {
 			break
 		}
 		records, bytes = append(records, r), bytes+sizeOf(r)

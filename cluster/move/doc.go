@@ -13,7 +13,7 @@
 //
 // # Invariants
 //
-// The names in brackets are rules of the model in the folder model. Its tests print the shortest
+// The names in brackets are rules of the model in sim/movemodel. Its tests print the shortest
 // story of what breaks without each rule, and the tests of this package play these stories.
 //
 //	M1  The last reading is made while the source takes neither commits nor acks. [FreezeFirst,
@@ -33,7 +33,7 @@
 //	    its own end. The target never calls a move off. [WholeCopy, CutAcks, WaitForDead]
 //	M8  A node with a leftover copy produces again the unacked records above the lowest end of all
 //	    takeovers since. No new copy replaces a leftover. [ReplayTail, EndInEntry, AllEnds,
-//	    TailFirst, HeirsCompare]
+//	    TailFirst, HeirsProveNothing]
 //	M9  A leftover goes only after that, and after the owner has said that it has the partition.
 //	    After a takeover it is kept for the operator. [AsideLast, AskBeforeDrop]
 //

@@ -19,6 +19,9 @@ import (
 // syncEvery bounds the unsynced bytes of a copy. The sync of a produce may have to wait for them.
 const syncEvery = 2 << 20
 
+// A copy leaves a tenth of the disk free, or spareMax bytes: twice the default bound of produces.
+const spareMax = 512 << 20
+
 var errUnverifiable = errors.New("the copy cannot be verified")
 
 // incoming is the copy that a target makes. Bytes and names are synced before the manifest counts
@@ -85,6 +88,15 @@ func (c *incoming) lacks(goal topicdir.Manifest) (total, missing int64) {
 	return total, missing
 }
 
+// fits returns an error if the disk is known to lack room for more bytes.
+func (c *incoming) fits(bytes int64) error {
+	space, err := vfs.SpaceOf(c.dir)
+	if need := bytes + min(space.Total/10, spareMax); err == nil && bytes > 0 && space.Free < need {
+		return fmt.Errorf("the disk has no room for the copy: %d bytes are free, %d are needed", space.Free, need)
+	}
+	return nil
+}
+
 // trim makes the directory match the manifest.
 func (c *incoming) trim() error {
 	entries, err := c.dir.List()
@@ -97,7 +109,7 @@ func (c *incoming) trim() error {
 	}
 	for _, entry := range entries {
 		switch size, counted := sizes[entry.Name]; {
-		case entry.Name == topicdir.ManifestName, entry.Name == progressName:
+		case entry.Name == topicdir.ManifestName, entry.Name == topicdir.ProgressName:
 		case !counted:
 			err = c.dir.Remove(entry.Name)
 		case entry.Size > size:

@@ -277,6 +277,24 @@ func TestCopiesCarryAges(t *testing.T) {
 	})
 }
 
+// A copy must not take the room that the target needs for produces.
+func TestTargetWithoutRoom(t *testing.T) {
+	tell(t, 1, func(s *stage) {
+		for range 3 {
+			s.source.Produce("t", 0, strings.Repeat("x", 1<<20))
+		}
+		s.Sleep(time.Second)
+		s.target.Machine.Disk().SetCapacity(3 << 20)
+		s.begin(s.target)
+		s.Sleep(5 * time.Second)
+		require.Contains(t, work(s.target).Moves[0].LastError, "no room")
+		s.produce(s.target, 1)
+		s.target.Machine.Disk().SetCapacity(0)
+		s.end()
+		require.Equal(t, s.target, s.owner())
+	})
+}
+
 func TestTopicEndsDuringAMove(t *testing.T) {
 	tellAt(t, 1, 4000, func(s *stage) {
 		s.store(20)

@@ -135,11 +135,9 @@ func TestPromotionNeedsBothClocks(t *testing.T) {
 func TestPromotedCopyHasNoAcksAboveItsEnd(t *testing.T) {
 	tellAt(t, 1, 4000, func(s *stage) {
 		s.store(1)
-		s.whenCopied(s.isolate(s.target))
+		s.whenCopied(s.target.Machine.CrashProcess)
 		s.store(30)
 		s.settle(s.source, 31)
-		s.target.Kill()
-		s.World.Net().Heal()
 		s.target.Start()
 		s.Sleep(3 * time.Second)
 		s.source.Kill()

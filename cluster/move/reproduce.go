@@ -13,12 +13,8 @@ import (
 	"narad/vfs"
 )
 
-// The file in a leftover that lists the offsets that were produced again, as spans. It is written
-// after each batch, so a crash repeats at most one batch.
-const (
-	progressName               = "reproduced"
-	progressFile jsonfile.Kind = "NARADRPR"
-)
+// progressFile has spans. It is written after each batch, so a crash repeats at most one batch.
+const progressFile jsonfile.Kind = "NARADRPR"
 
 // A batch ends at this size, or after this many offsets.
 const (
@@ -50,6 +46,11 @@ type reproduction struct {
 // returns the end of the copy.
 func (l *leftover) reproduce(from int64) (end int64, err error) {
 	err = l.in(func(dir vfs.Dir) error {
+		if l.Kind == topicdir.Incoming && from == metastore.NoEnd { // damage does not matter then
+			m, err := readManifest(dir)
+			end = m.End
+			return err
+		}
 		r := &reproduction{leftover: l, dir: dir}
 		err := r.open()
 		if r.log != nil {
@@ -64,11 +65,17 @@ func (l *leftover) reproduce(from int64) (end int64, err error) {
 	return end, err
 }
 
+// readManifest returns an empty manifest for a copy that has no durable byte.
+func readManifest(dir vfs.Dir) (m topicdir.Manifest, err error) {
+	err = topicdir.ManifestFile.Read(dir, topicdir.ManifestName, &m)
+	return m, ignoreMissing(err)
+}
+
 func (r *reproduction) open() (err error) {
 	c := &incoming{dir: r.dir, identity: topicdir.Identity(r.at.Incarnation, r.Partition)}
 	if r.Kind == topicdir.Old {
 		c.Cursors, err = readCursors(r.dir)
-	} else if err = ignoreMissing(topicdir.ManifestFile.Read(r.dir, topicdir.ManifestName, &c.Manifest)); err == nil {
+	} else if c.Manifest, err = readManifest(r.dir); err == nil {
 		err = c.trim()
 	}
 	if err != nil {
@@ -81,7 +88,7 @@ func (r *reproduction) open() (err error) {
 	if r.acks = (committer.State{Committed: c.Committed, Ahead: c.Ahead}); r.Kind == topicdir.Old {
 		r.acks, _, err = committer.Recover(r.dir, c.identity, r.log.HighWatermark())
 	}
-	return errors.Join(err, ignoreMissing(progressFile.Read(r.dir, progressName, &r.done)))
+	return errors.Join(err, ignoreMissing(progressFile.Read(r.dir, topicdir.ProgressName, &r.done)))
 }
 
 // lowestCursor returns the first offset that a child may lack. A link without a readable cursor
@@ -159,5 +166,5 @@ func (r *reproduction) produce(batch Reproducing) error {
 	if err := r.node.Engine.ProduceBatch(r.at.Topic, batch.Messages); err != nil {
 		return err
 	}
-	return progressFile.Write(r.dir, progressName, r.done)
+	return progressFile.Write(r.dir, topicdir.ProgressName, r.done)
 }

@@ -47,7 +47,7 @@ func tellAt(t testing.TB, seed uint64, rate int64, story func(s *stage)) {
 	s := &stage{rate: rate, acked: map[string]bool{}, final: map[string]bool{}}
 	clustertest.Run(t, clustertest.Config{Seed: seed, Options: s.options}, func(c *clustertest.Cluster) {
 		s.Cluster = c
-		c.Members[0].Create(engine.TopicSpec{Name: "t", Partitions: 1, Visibility: visibility, RetentionMs: 3_600_000})
+		c.Members[0].Create(engine.TopicSpec{Name: "t", Partitions: 1, Visibility: visibility, RetentionMs: 3_660_000})
 		for s.source = s.owner(); c.Leader() == s.source; c.Sleep(time.Second) {
 			c.Quorum.Depose()
 		}
@@ -118,7 +118,7 @@ func once(m *member, op sim.Op, ending string, do func()) {
 func (s *stage) beginUntil(op sim.Op, ending string, do func()) {
 	s.T.Helper()
 	done := false
-	once(s.target, op, ending, func() { do(); done = true })
+	once(s.target, op, ending, func() { done = true; do() })
 	s.begin(s.target)
 	s.Await("a call to "+ending, time.Minute, func() bool { return done })
 }

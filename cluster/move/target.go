@@ -188,7 +188,13 @@ func (t *target) round(c *incoming, op wire.Op, urgent bool) (copied int64, err 
 	if !m.Sealed {
 		t.enter(copying)
 	}
+	if err := c.fits(missing); err != nil {
+		return 0, err
+	}
 	return missing, c.reach(goal, func(f segment.File, at int64) (wire.Chunk, error) {
+		if err := c.fits(f.Size - at); err != nil { // other copies take room, too
+			return wire.Chunk{}, err
+		}
 		return t.fetch(f, at, urgent || m.Sealed)
 	})
 }

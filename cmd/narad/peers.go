@@ -69,6 +69,7 @@ func (n *daemon) refuseLoneMember() error {
 func (n *daemon) nodeOptions() node.Options {
 	var o node.Options
 	o.Engine = n.engineOptions()
+	o.Move.Rate = int64(n.config.Cluster.MoveRate)
 	o.Fanout = fanout.Settings{
 		BatchRecords: n.config.Fanout.MaxBatchRecords, BatchBytes: n.config.Fanout.MaxBatchBytes,
 		Linger: time.Duration(orNegative(n.config.Fanout.LingerMs)) * time.Millisecond,

@@ -21,6 +21,11 @@ func (s Shift) Cutoff(cutoff int64) int64 {
 	return cutoff - max(s.ByMs, 0)
 }
 
+// Local returns a commit time on the clock of this node. In doubt it returns a later time.
+func (s Shift) Local(committedMs int64) int64 {
+	return max(committedMs, min(committedMs+s.ByMs, s.AtMs))
+}
+
 // Clone returns a copy for another task.
 func (c *Clock) Clone() *Clock {
 	clone := *c

@@ -197,5 +197,8 @@ func (t *Tree) removeEmpty(name string, id vfs.ID) error {
 	if err == nil {
 		err = t.root.Remove(Path(name))
 	}
-	return err
+	if err != nil {
+		return err
+	}
+	return t.Sync() // after a failed sync in empty, messages could return without their owner
 }

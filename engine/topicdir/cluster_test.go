@@ -332,7 +332,7 @@ func (s *stage) requireFollowed(keepsMessages bool) {
 		s.other.Produce("t", p, "new")
 	}
 	s.Sleep(2 * time.Second)
-	s.restartAfter(func() { s.m.Machine.Disk().PowerLossWith(s.World, disk.LoseAll) })
+	s.restartAfter(func() { s.m.Machine.Disk().PowerLoss(s.World) })
 	for p := range s.topic.Partitions {
 		if old := map[int32]string{0: "a", 3: "b"}[p]; old != "" && keepsMessages {
 			s.expect("t", p, old, "new")

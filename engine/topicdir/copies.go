@@ -76,6 +76,9 @@ func (c *Copy) take(topic vfs.Dir, from string) error {
 	}
 }
 
+// ProgressName is the file in a copy that lists the offsets that were produced again.
+const ProgressName = "reproduced"
+
 // The file of a [Manifest], in the directory of the copy.
 const (
 	ManifestName               = "manifest"

@@ -108,6 +108,13 @@ func (t *Tree) loneLists() (map[ident.Incarnation]*list, error) {
 	return lists, nil
 }
 
+// ReadList reads the file of a list, for a tool that runs no engine.
+func ReadList(dir vfs.Dir, name string) (topic string, held map[int32]Holding, err error) {
+	var l list
+	err = listFile.Read(dir, name, &l)
+	return l.Topic, l.Partitions, err
+}
+
 func (t *Tree) readList(id ident.Incarnation) {
 	l, path := &list{}, ListDir+"/"+string(id)
 	switch err := listFile.Read(t.root, path, l); {

@@ -5,6 +5,7 @@ package view
 import (
 	"narad/committer"
 	"narad/dispatch"
+	"narad/engine/age"
 	"narad/inflight"
 	"narad/metastore"
 	"narad/segment"
@@ -26,6 +27,8 @@ type Partition struct {
 	Elsewhere bool   // another node owns it, and only Parked is known here
 	Open      bool   // the log is
 	Refused   string // why the partition cannot be served; empty if the last use found it in order
+
+	Shift age.Shift // corrects the commit times of records that came by a move
 
 	// LogKnown reports whether the fields below are known: the log is open, was open since the
 	// start, or was examined by Learn.

@@ -41,13 +41,13 @@ vfs < engine/openfiles # descriptors are counted, whatever the files hold
 vfs < internal/jsonfile # a format of small files, whatever they hold
 engine/event, engine/age, internal/jsonfile < engine/topicdir # directories follow the metastore, and know no request
 metastore, inflight, waitqueue < engine/request # a request is checked without an engine
-dispatch, inflight, committer, metastore < engine/view # descriptions change nothing
+engine/age, dispatch, inflight, committer, metastore < engine/view # descriptions change nothing
 env < engine/gate # calls are counted, whatever they do
 engine/topicdir, internal/cleanmark < engine/datadir # a start checks the files before anything is served
 engine/event, engine/age < engine/retention # rounds and ages know no lock of a partition
 dispatch, waitqueue, engine/topicdir, engine/diskspace, engine/age, engine/openfiles, engine/request, engine/view, engine/gate, engine/datadir, engine/retention < engine # the engine runs inside the simulator: no socket, no simulator, no front
 metastore, internal/jsonfile < internal/cursorfile # the bytes of one small file
-internal/cursorfile, wal, segment, committer, metastore, internal/cleanmark, internal/agemark < inspect # files are read without a broker, in the words of their owners; it runs nothing
+engine/topicdir, internal/cursorfile, wal, segment, committer, metastore, internal/cleanmark, internal/agemark < inspect # files are read without a broker, in the words of their owners; it runs nothing
 segment < cluster/wire # bytes between nodes are fuzzed without any world
 env, cluster/wire < cluster/rpc # calls know no queue and no socket, so both worlds run them
 env < cluster/tcp # sockets and TLS carry bytes; the simulator replaces only this
@@ -72,7 +72,7 @@ env, sim/disk < sim # the kernel knows no engine, so that no engine is favoured
 sim, sim/disk < sim/choice, sim/shrink # tools of the kernel know no engine
 metastore, sim < sim/quorum # the model of the replicated metastore knows no engine
 NONE < sim/explore, sim/tokenmodel # a model of a protocol shares no code with the protocol
-sim/explore < sim/votermodel, sim/topicmodel # rules of the metadata are checked without its code
+sim/explore < sim/votermodel, sim/topicmodel, sim/movemodel # rules of the metadata are checked without its code
 NONE < sim/model # the reference queue shares no code with the queue that it judges
 node, sim, sim/model < sim/check # checkers see the engine through its events and its disk
 node, sim/quorum, sim/check, sim/shrink < sim/workload # worlds to break the engine in; production never knows of them

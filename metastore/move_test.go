@@ -1,0 +1,57 @@
+package metastore
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestChangesOfAMove(t *testing.T) {
+	s, topic := &State{}, Topic{Name: "t", ID: "00000000000000aa", Partitions: 1, VisibilityMs: 1, MaxInFlight: 1, MaxAckedAhead: 1}
+	at := func(epoch uint64) Place { return Place{"t", topic.ID, 0, epoch} }
+	put := func(id string, dead bool) Change {
+		return PutMember(Member{ID: id, Volume: id, Dead: dead, Level: Level})
+	}
+	for i, step := range []struct {
+		change Change
+		want   error
+	}{
+		{put("a", false), nil}, {put("b", false), nil}, {Change{Op: opCreate, Topic: &topic}, nil},
+		{Change{Op: opFlip}, ErrInvalid},
+		{Flip(at(1)), ErrAssignmentChanged},
+		{SetTarget(Place{"t", topic.ID, 1, 1}, "b"), ErrNotFound},
+		{SetTarget(Place{"t", "00000000000000bb", 0, 1}, "b"), ErrNotFound},
+		{SetTarget(at(1), "a"), ErrNoReceiver}, {SetTarget(at(1), "c"), ErrNoReceiver},
+		{SetTarget(at(1), "b"), nil}, {SetTarget(at(1), "b"), ErrAssignmentChanged},
+		{Promote(at(1), 5), ErrSourceAlive},
+		// an interrupted death voids the promotion
+		{put("a", true), nil}, {CallOff(at(1)), ErrSourceSilent}, {put("a", false), nil}, {put("a", true), nil},
+		{Promote(at(1), 5), ErrAssignmentChanged}, {SetTarget(at(2), "b"), ErrSourceSilent},
+		// two promotions and a flip
+		{put("a", false), nil}, {SetTarget(at(2), "b"), nil}, {Flip(at(1)), ErrAssignmentChanged},
+		{put("a", true), nil}, {Promote(at(2), 5), nil}, {put("a", false), nil},
+		{SetTarget(at(3), "a"), nil}, {put("b", true), nil}, {Promote(at(3), 9), nil}, {put("b", false), nil},
+		{SetTarget(at(4), "b"), nil}, {Flip(at(4)), nil},
+	} {
+		encoded, err := step.change.Encode()
+		require.NoError(t, err)
+		change, err := DecodeChange(encoded)
+		require.NoError(t, err)
+		next, err := s.Apply(change)
+		if require.ErrorIs(t, err, step.want, "step %d", i); err == nil {
+			s = next
+		}
+	}
+	records, err := s.Records()
+	require.NoError(t, err)
+	s, err = LoadState(s.Sequence(), slices.Values(records))
+	require.NoError(t, err)
+	require.Equal(t, Assignment{Owner: "b", Volume: "b", Epoch: 5, Since: 5, Copied: true, Lineage: 4}, s.Assignments("t")[0])
+	require.Equal(t, []int64{5, 9, NoEnd}, []int64{s.Common(at(0)), s.Common(at(3)), s.Common(at(4))})
+
+	s, err = s.Apply(PutMember(Member{ID: "b", Volume: "new", Level: Level}))
+	require.NoError(t, err)
+	require.Zero(t, s.Common(at(4)))
+	require.Len(t, s.entry("t").Takeovers, 1)
+}
