@@ -21,8 +21,9 @@ type Status struct {
 	// Silence is the time since the last heartbeat of each member. Only the leader has it.
 	Silence map[string]time.Duration
 
-	FailedBeats    int64 // heartbeats since the last answered one
-	VerdictRefused bool  // the event of this name still holds
+	NotReady       string // the error of Node.Ready
+	FailedBeats    int64  // heartbeats since the last answered one
+	VerdictRefused bool   // the event of this name still holds
 	Work           Work
 }
 
@@ -31,6 +32,9 @@ type Status struct {
 func (n *Node) Status() Status {
 	s := n.State()
 	status := Status{Volume: n.Volume(), Version: s.Sequence(), Leaving: n.leaves(s)}
+	if err := n.Ready(); err != nil {
+		status.NotReady = err.Error()
+	}
 	if n.work != nil {
 		status.Work = n.work()
 	}

@@ -192,7 +192,10 @@ func ageOf(p *engine.PartitionView, h head, nowMs int64) (seconds float64, ok bo
 	if p.Lag() == 0 {
 		return 0, true
 	}
-	return float64(max(nowMs-h.ms, 0)) / 1000, h.ms != 0
+	if h.ms == 0 {
+		return 0, false
+	}
+	return float64(max(nowMs-h.ms, 0)) / 1000, true
 }
 
 // Series of the node. Their values are read at the scrape, or come from a poller loop.

@@ -74,7 +74,7 @@ func (c *Cluster) lastBeat() float64 {
 	return float64(time.Now().Add(at.Sub(env.OS().Now())).Unix())
 }
 
-// collectMoves leaves the moves with a dead member to the leader, so that only one node counts them.
+// collectMoves leaves the moves with a dead member to the leader, so that one node counts them.
 func (p *polledCluster) collectMoves(to chan<- prometheus.Metric, all []cluster.Move) {
 	blocked := map[string]float64{}
 	for _, m := range p.Work.Moves {

@@ -205,3 +205,15 @@ func TestStatusNamesPartitionsThatTakeNothing(t *testing.T) {
 	require.Len(t, n.Troubles, parkedShown+1)
 	require.Equal(t, "2 more partitions take no messages.", n.Troubles[parkedShown].Text)
 }
+
+// The page shows no age before a poller has read the time of the oldest message.
+func TestAnUnknownAgeIsNotShown(t *testing.T) {
+	r := newRig(t, Config{})
+	r.topic("t", 3)
+	r.produce("t", 0, 1)
+	r.consume("t", 0)
+	q := statusQuery{order: "name", page: 1, size: 1, topic: "t"}
+	p := r.o.statusFor(q, func(_, _ string) bool { return true }).Topic.Parts[0]
+	require.EqualValues(t, 1, p.Lag)
+	require.Zero(t, p.AgeS)
+}

@@ -39,6 +39,7 @@ type joiningBody struct {
 type nodeStatusBody struct {
 	Node            string                 `json:"node"`
 	Draining        bool                   `json:"draining"`
+	NotReady        string                 `json:"not_ready,omitempty"`
 	ProduceInFlight int64                  `json:"produce_in_flight"`
 	DispatchBacklog uint64                 `json:"dispatch_backlog"`
 	Quarantine      quarantineBody         `json:"quarantine"`
@@ -92,7 +93,7 @@ func (s *Server) newMemberBody(v cluster.MemberView, detail bool) memberBody {
 func newNodeStatusBody(v cluster.MemberView) *nodeStatusBody {
 	work := v.Status.Work
 	return &nodeStatusBody{
-		Node: v.ID, Draining: v.Draining, Moves: listOf(work.Moves),
+		Node: v.ID, Draining: v.Draining, NotReady: v.Status.NotReady, Moves: listOf(work.Moves),
 		ProduceInFlight: v.Status.Producing, DispatchBacklog: v.Status.Backlog,
 		Quarantine: quarantineBody{
 			Copies: len(work.Asides), Bytes: work.AsideBytes(),

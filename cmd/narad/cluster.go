@@ -42,6 +42,9 @@ type listedMember struct {
 	Leader      bool     `json:"leader"`
 	Blocked     []reason `json:"decommission_blocked"`
 	StatusError string   `json:"status_error"`
+	Report      struct {
+		NotReady string `json:"not_ready"`
+	} `json:"node_status"`
 }
 
 // reason is an obstacle to a decommission.

@@ -13,7 +13,7 @@ func (a *app) clusterStatusCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "status", Short: "Ask each node, and say whether the cluster is healthy", Args: noArgs,
 		Long: `Ask each node, and say whether the cluster is healthy: it has a leader, and each member
-answers and has a vote. Otherwise the exit status is 1.`,
+is ready and has a vote. Otherwise the exit status is 1.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var list memberList
 			if _, err := a.askCluster(cmd.Context(), membersPath, true, &list); err != nil {
@@ -48,9 +48,15 @@ func (l memberList) troubles() (lines []string) {
 				"%s does not answer. Its messages wait for its return (%s).", m.ID, m.StatusError))
 		case m.Status != "alive":
 			lines = append(lines, m.ID+" answers, but its heartbeats do not reach the leader.")
-		case !m.Voter && !m.Draining:
+		case m.Draining: // it gives up its readiness and its vote
+		case m.Report.NotReady != "":
+			lines = append(lines, fmt.Sprintf("%s is not ready: %s.", m.ID, m.Report.NotReady))
+		case !m.Voter:
 			lines = append(lines, m.ID+" has no vote yet.")
 		}
+	}
+	if len(l.Members) == 2 {
+		lines = append(lines, "Two members lose their majority if one fails: add a node.")
 	}
 	for _, m := range l.Joining {
 		lines = append(lines, m.ID+" has begun to join and is not a member yet.")

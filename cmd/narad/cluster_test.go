@@ -66,6 +66,7 @@ func (c *processes) killAnother(second, survivor *fleet.Node) {
 		body, err := survivor.Get("/readyz")
 		return unless(err != nil && strings.Contains(body, "not ready"), body)
 	})
+	c.command(survivor, "cluster status", exitFailed, survivor.ID+" is not ready")
 	c.produce(survivor, "local", own)
 	c.drain(survivor, "local")
 	c.start(slices.DeleteFunc(slices.Clone(c.Nodes), (*fleet.Node).Running)...)
