@@ -77,22 +77,17 @@ func (s *stage) breakFirst() {
 }
 
 // reroutedPartition: one of two partitions refuses everything. Its messages must come from the other
-// one, and must not come again after a restart or the repair (WAL-21, Q-66).
+// one (WAL-21). The checks of copies judge the restart after the repair.
 func reroutedPartition(s *stage) {
-	r, n := s.run, s.node
 	s.breakFirst()
-	s.put(0)
-	s.ack(s.must("INV-31", 1))
-	r.e.Sleep(s.wait()) // the ack is durable
-	s.leave()
-	s.put(0)
-	s.must("INV-31", 1)
-	n.m.ClearFaults()
-	n.failing = false
-	s.leave() // the checkpoint may be below the last message
-	if h, err := s.take(0, 2*time.Second); err == nil {
-		r.fail("INV-15", "%s: a rerouted message came again as offset %d of its own partition", n.name, h.handle.Offset)
+	for range 2 {
+		s.put(0)
+		s.ack(s.must("INV-31", 1))
 	}
+	s.node.m.ClearFaults()
+	s.node.failing = false
+	s.leave() // the checkpoint may be below the last message
+	s.run.e.Sleep(time.Second)
 }
 
 // stuckPartition: the only partition refuses everything for a long time. Its messages must survive
