@@ -110,7 +110,7 @@ func TestEveryKey(t *testing.T) {
 		needed[key], other[key] = "a.pem", "b.pem"
 	}
 	for _, s := range settings {
-		if s.key == "" || s.missing != "" {
+		if s.key == "" {
 			continue
 		}
 		value := other[s.key]
@@ -259,19 +259,6 @@ func TestContradictions(t *testing.T) {
 	}
 }
 
-// Keys of features that this version lacks are refused, unless they have their default.
-func TestUnsupported(t *testing.T) {
-	for _, c := range []struct{ text, says string }{
-		{`{"remotes":{"allowed_ports":[443,8443]}}`, "does not support links to other clusters"},
-	} {
-		found := problems(t, file(c.text))
-		require.Len(t, found, 1, "%s: %q", c.text, found)
-		require.Contains(t, found[0], c.says)
-	}
-	_, err := load(file(`{"fanout":{"linger_ms":25},"remotes":{"allowed_ports":[443]},"cluster":{"peers":[]},"security":{"allow_plaintext_raft":false}}`))
-	require.NoError(t, err)
-}
-
 func TestWarnings(t *testing.T) {
 	l, err := load(Sources{Environ: []string{
 		"NARAD_HTP_ADDR=x", "NARAD_ADDR=http://x", "NARAD_SERVICE_HOST=10.0.0.1", "NARAD_CLUSTER_SECRET=s3cret", "NARAD_SECURITY_ENABLED=false",
@@ -317,7 +304,7 @@ func TestExample(t *testing.T) {
 	l, err := load(Sources{File: text})
 	require.NoError(t, err)
 	for _, s := range settings {
-		if s.key != "" && s.missing == "" && s.key != "cluster.node_id" {
+		if s.key != "" && s.key != "cluster.node_id" {
 			require.False(t, isDefault(l, s.key), "the example lacks %s", s.key)
 		}
 	}

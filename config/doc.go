@@ -10,9 +10,7 @@
 // because some platforms set such variables themselves: Kubernetes does for a service called
 // "narad".
 //
-// Some keys belong to features that this version does not have: fan-out and remotes.
-// Load refuses every value of them except the default, so that operators notice. It also refuses
-// keys of internal constants.
+// Load refuses keys of internal constants.
 //
 // The package itself reads neither files nor the environment: the caller passes their contents to
 // [Load].

@@ -29,13 +29,6 @@ type setting struct {
 	doc     string
 	set     func(c *Config, text string) bool // returns false if the value is not allowed
 	get     func(c *Config) string
-	missing string // feature that this version lacks; only the default is allowed then
-}
-
-// needs marks the key of a feature that this version does not have.
-func (s setting) needs(feature string) setting {
-	s.missing = feature
-	return s
 }
 
 // means sets the documentation of the key.

@@ -108,7 +108,6 @@ func Load(from Sources) (*Loaded, error) {
 	for _, f := range from.Flags {
 		l.flag(f)
 	}
-	l.unsupported()
 	if len(l.problems) == 0 {
 		l.rules()
 		l.cluster(from.Joining)
@@ -230,18 +229,6 @@ func (l *loader) flag(f Flag) {
 	host, _, err := net.SplitHostPort(s.get(&l.loaded.Config))
 	if err == nil {
 		l.apply(s, net.JoinHostPort(host, f.Value), origin)
-	}
-}
-
-// unsupported refuses keys of features that this version lacks, unless they have their default.
-func (l *loader) unsupported() {
-	for _, s := range settings {
-		if s.missing == "" || s.get(&l.loaded.Config) == s.initial || l.refused(s.key) {
-			continue
-		}
-		l.refuse(s.key, fmt.Sprintf("%q", s.get(&l.loaded.Config)), l.loaded.Origin(s.key),
-			fmt.Sprintf("this version does not support %s; remove the key, or set it to its default %q",
-				s.missing, s.initial))
 	}
 }
 

@@ -2,12 +2,11 @@ package config
 
 import "time"
 
-// Limits that several keys share, and the features that this version lacks.
+// Limits that several keys share.
 const (
-	year    = 365 * 24 * time.Hour
-	yearMs  = int64(year / time.Millisecond)
-	capMax  = 1 << 20 // for the leases and for the acks ahead of one partition
-	remotes = "links to other clusters"
+	year   = 365 * 24 * time.Hour
+	yearMs = int64(year / time.Millisecond)
+	capMax = 1 << 20 // for the leases and for the acks ahead of one partition
 )
 
 // settings lists all keys in the order in which they are documented and printed.
@@ -217,18 +216,23 @@ var settings = []setting{
 
 	list("remotes.allowed_hosts", "NARAD_REMOTES_ALLOWED_HOSTS",
 		func(c *Config) *[]string { return &c.Remotes.AllowedHosts },
-		"", "names of hosts", notEmpty).needs(remotes),
+		"", "names of hosts", notEmpty).
+		means("Hosts that a [remote](remotes.md) may name; `*.domain` names many. Empty allows all."),
 	list("remotes.allowed_ports", "NARAD_REMOTES_ALLOWED_PORTS",
 		func(c *Config) *[]string { return &c.Remotes.AllowedPorts },
-		"443", "ports from 1 to 65535", func(s string) bool { return isPort(s, 1) }).needs(remotes),
+		"443", "ports from 1 to 65535", func(s string) bool { return isPort(s, 1) }).
+		means("Ports that a remote may name."),
 	list("remotes.allow_addresses", "NARAD_REMOTES_ALLOW_ADDRESSES",
 		func(c *Config) *[]string { return &c.Remotes.AllowAddresses },
-		"", "addresses or networks", notEmpty).needs(remotes),
+		"", "addresses or networks", func(s string) bool { return network(s).IsValid() }).
+		means("Addresses that a remote may have although they are not public."),
 	number("remotes.max_held_bytes", "NARAD_REMOTES_MAX_HELD_BYTES",
 		func(c *Config) *int64 { return &c.Remotes.MaxHeldBytes },
-		256<<20, 1<<20, 1<<40, "").needs(remotes),
+		256<<20, 1<<20, 1<<40, "").
+		means("Limit for the records that wait for remotes in memory."),
 	boolean("remotes.api_hop_encrypted", "NARAD_REMOTES_API_HOP_ENCRYPTED",
-		func(c *Config) *bool { return &c.Remotes.APIHopEncrypted }, false).needs(remotes),
+		func(c *Config) *bool { return &c.Remotes.APIHopEncrypted }, false).
+		means("Says that clients reach this node through TLS. Setting a remote's password needs it."),
 
 	secret("NARAD_ADMIN_PASSWORD", func(c *Config) *Secret { return &c.Secrets.AdminPassword },
 		"1 to 72 bytes", func(s string) bool { return len(s) <= 72 }).

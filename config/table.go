@@ -11,9 +11,6 @@ func Table() string {
 	b.WriteString("| key | variable | default | allowed | meaning |\n|---|---|---|---|---|\n")
 	for _, s := range settings {
 		doc := s.doc
-		if s.missing != "" {
-			doc = "This version does not support " + s.missing + " and accepts only the default."
-		}
 		fmt.Fprintf(&b, "| %s | %s | %s | %s | %s |\n",
 			code(s.key), code(s.env), code(s.initial), strings.ReplaceAll(s.allowed, "|", "\\|"), doc)
 	}

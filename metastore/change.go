@@ -35,6 +35,7 @@ type Change struct {
 	User   *userRecord     `json:"user,omitempty"`
 	Move   *moveStep       `json:"move,omitempty"`
 	Member *Member         `json:"member,omitempty"`
+	Remote *Remote         `json:"remote,omitempty"`
 	Tie    *Tie            `json:"tie,omitempty"`
 	UpTo   uint64          `json:"up_to,omitempty"` // a sequence
 }

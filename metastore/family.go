@@ -85,7 +85,7 @@ func (s *State) createChild(c *Change) error {
 }
 
 func (s *State) attach(c *Change) error {
-	if c.Topic == nil || c.Tie == nil || c.Topic.Name != c.Tie.Child {
+	if c.Topic == nil || c.Tie == nil || c.Topic.Name != c.Tie.Child || c.Tie.Remote != nil {
 		return errNoTie
 	}
 	if err := s.checkParent(c.Tie); err != nil {
@@ -226,9 +226,11 @@ func (s *State) followInFamily(op string, before *entry) error {
 		case opUpdate:
 			err = l.fits(&s.entry(before.Name).Topic)
 		case opSchema:
-			err = s.adoptSchemas(s.entry(before.Name), s.editEntry(l.Child))
+			if l.Remote == nil {
+				err = s.adoptSchemas(s.entry(before.Name), s.editEntry(l.Child))
+			}
 		case opReplace: // the offsets of the parent begin at 0 again
-			s.editEntry(before.Name).Children[i].Starts = nil
+			s.editEntry(before.Name).Children[i].restart()
 		}
 		if err != nil {
 			return err

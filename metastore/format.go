@@ -123,11 +123,12 @@ type snapshotPayload struct {
 	Users   []*userRecord `json:"users"`
 	Members []Member      `json:"members,omitempty"`
 	Ends    []End         `json:"ends,omitempty"`
+	Remotes []*Remote     `json:"remotes,omitempty"`
 }
 
 // encodeSnapshot returns the bytes of a snapshot file.
 func encodeSnapshot(store identity, s *State) ([]byte, error) {
-	payload, err := encodeJSON(snapshotPayload{s.entries, s.users, s.members, s.ends})
+	payload, err := encodeJSON(snapshotPayload{s.entries, s.users, s.members, s.ends, s.remotes})
 	if err != nil {
 		return nil, err
 	}
@@ -169,7 +170,10 @@ func parseSnapshot(b []byte) (identity, *State, error) {
 	if len(p.Topics) != int(h.topics) {
 		return corrupt(40, fmt.Sprintf("%d topics, but the header has %d", len(p.Topics), h.topics))
 	}
-	read := State{sequence: h.sequence, entries: p.Topics, users: p.Users, members: p.Members, ends: p.Ends}
+	read := State{
+		sequence: h.sequence, entries: p.Topics, users: p.Users, members: p.Members, ends: p.Ends,
+		remotes: p.Remotes,
+	}
 	s, err := read.checked()
 	if err != nil {
 		return corrupt(headerSize, err.Error())

@@ -38,6 +38,14 @@ func (c *Change) wide() wideChange {
 		return wideChange{LevelChildren, (*State).attach}
 	case opDetach:
 		return wideChange{LevelChildren, (*State).detach}
+	case opPutRemote:
+		return wideChange{LevelChildren, (*State).putRemote}
+	case opDeleteRemote:
+		return wideChange{LevelChildren, (*State).deleteRemote}
+	case opAttachRemote:
+		return wideChange{LevelChildren, (*State).attachRemote}
+	case opSetRemoteChild:
+		return wideChange{LevelChildren, (*State).setRemoteChild}
 	case opPause:
 		return wideChange{LevelChildren, (*State).pause}
 	case opSetTarget, opCallOff, opFlip, opPromote:

@@ -1,6 +1,7 @@
 package metastore
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -27,6 +28,8 @@ type Link struct {
 	// Layout is the one at the time of the attach. The store sets it.
 	Layout Layout `json:"layout,omitzero"`
 	Pause  Pause  `json:"pause,omitzero"`
+	// Remote is set if the child is in another cluster. The link then has no layout.
+	Remote *RemoteLink `json:"remote,omitempty"`
 }
 
 // Start is the first record of a partition that a child gets.
@@ -111,12 +114,16 @@ func (l *Link) check() error {
 	case len(l.Pause.Reason) > PauseReasonMax:
 		return fmt.Errorf("%w link: the reason has more than %d bytes", ErrInvalid, PauseReasonMax)
 	}
-	return ValidateName(l.Child)
+	return cmp.Or(ValidateName(l.Child), l.Remote.check())
 }
 
 // fits returns an error if the parent would remove records before the child is sure to have them
 // (RET-09).
 func (l *Link) fits(parent *Topic) error {
+	if l.Remote != nil && parent.RetentionMs != 0 && parent.RetentionMs < RemoteRetentionMsMin {
+		return fmt.Errorf("%w: the remote child %s needs a retention of 24 hours or more in %s",
+			ErrFamily, l.Child, parent.Name)
+	}
 	needs := l.DelayMs + DelayMarginMs
 	if l.DelayMs == 0 || parent.RetentionMs == 0 || parent.RetentionMs >= needs {
 		return nil
@@ -135,7 +142,8 @@ func (s *State) checkLinks() error {
 			if err := l.check(); err != nil {
 				return fmt.Errorf("topic %s: %w", e.Name, err)
 			}
-			if s.Parent(l.Child) != e.Name || l.Layout.Partitions < 1 {
+			stub := l.Remote != nil && s.entry(l.Child) == nil
+			if !stub && (s.Parent(l.Child) != e.Name || l.Layout.Partitions < 1) {
 				return fmt.Errorf("topic %s is not a proper parent of %s", e.Name, l.Child)
 			}
 		}

@@ -14,12 +14,13 @@ const (
 	// key: topic name, a zero byte, the version as 4 bytes in big-endian. Value: the document
 	SchemaBucket = "schemas"
 	UserBucket   = "users"   // key: name. Value: the user as JSON, with its password hash
+	RemoteBucket = "remotes" // key: name. Value: the remote as JSON, with its sealed password
 	MemberBucket = "members" // key: ID. Value: the member as JSON
 	EndBucket    = "ends"    // key: topic name. Value: the end as JSON
 )
 
 // Buckets has all buckets in the order in which a state is loaded.
-var Buckets = []string{TopicBucket, SchemaBucket, UserBucket, MemberBucket, EndBucket}
+var Buckets = []string{TopicBucket, SchemaBucket, UserBucket, MemberBucket, EndBucket, RemoteBucket}
 
 // Record is a piece of a state, for stores that keep a state in pieces. A nil value removes the
 // record.
@@ -50,6 +51,7 @@ func (s *State) Changed(before *State) ([]Record, error) {
 	compare(before.users, s.users, func(u *userRecord) string { return u.Name }, d.user)
 	compare(before.members, s.members, func(m Member) string { return m.ID }, d.member)
 	compare(before.ends, s.ends, func(e End) string { return e.Topic }, d.end)
+	compare(before.remotes, s.remotes, func(r *Remote) string { return r.Name }, d.remote)
 	return d.records, d.err
 }
 
@@ -128,6 +130,14 @@ func (d *difference) end(topic string, _, now End) {
 	d.put(EndBucket, topic, now)
 }
 
+func (d *difference) remote(name string, _, now *Remote) {
+	if now == nil {
+		d.remove(RemoteBucket, []byte(name))
+		return
+	}
+	d.put(RemoteBucket, name, now)
+}
+
 // LoadState returns the state that consists of records, after sequence changes. The records must
 // come in the order of [State.Records]. LoadState keeps no reference to their memory.
 func LoadState(sequence uint64, records iter.Seq[Record]) (*State, error) {
@@ -170,6 +180,13 @@ func (s *State) load(r Record) error {
 		}
 		s.ends = append(s.ends, e)
 		return sameKey(r, e.Topic)
+	case RemoteBucket:
+		remote := &Remote{}
+		s.remotes = append(s.remotes, remote)
+		if err := decodeStrict(r.Value, remote); err != nil {
+			return err
+		}
+		return sameKey(r, remote.Name)
 	case SchemaBucket:
 		return s.loadSchema(r)
 	}

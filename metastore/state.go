@@ -15,6 +15,7 @@ type State struct {
 	users    []*userRecord // sorted by name; shared between states
 	members  []Member      // sorted by ID; shared between states
 	ends     []End         // sorted by name; shared between states
+	remotes  []*Remote     // sorted by name; shared between states
 	schemas  int64         // size of all documents in bytes
 }
 
@@ -85,7 +86,7 @@ func (s *State) checked() (*State, error) {
 		folded[foldName(e.Name)] = e.Name
 		s.schemas += schemaBytes(e.Schemas)
 	}
-	if err := errors.Join(s.checkMembers(), s.checkLinks()); err != nil {
+	if err := errors.Join(s.checkMembers(), errors.Join(s.checkLinks(), s.checkRemotes())); err != nil {
 		return nil, err
 	}
 	return s, nil
@@ -119,7 +120,8 @@ func (s *State) clash(name string) (string, bool) {
 			return e.Name, true
 		}
 	}
-	return "", false
+	stub, found := s.stubLike(name)
+	return stub.Child, found
 }
 
 func (s *State) schemaTotal() int64 { return s.schemas }
@@ -229,6 +231,9 @@ func newBuilder(s *State) *builder {
 	for _, e := range s.entries {
 		b.entries[e.Name] = e
 		b.folded[foldName(e.Name)] = e.Name
+	}
+	for _, t := range s.Stubs() {
+		b.folded[foldName(t.Child)] = t.Child
 	}
 	for _, u := range s.users {
 		b.users[u.Name] = u

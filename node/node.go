@@ -6,20 +6,23 @@ import (
 	"narad/cluster"
 	"narad/cluster/fanout"
 	"narad/cluster/move"
+	"narad/cluster/remote"
 )
 
 // Options configure a node.
 type Options struct {
 	cluster.Options
 	Fanout fanout.Settings
+	Remote remote.Settings
 	Move   move.Settings
 }
 
 // Node is a running node. Any task may call its methods.
 type Node struct {
 	*cluster.Node
-	Fanout *fanout.Fanout
-	mover  *move.Mover // nil on a lone node
+	Fanout  *fanout.Fanout
+	Remotes *remote.Remotes
+	mover   *move.Mover // nil on a lone node
 }
 
 // Open opens the data directory and starts all tasks. It waits for no other node.
@@ -29,10 +32,17 @@ func Open(dir string, o Options) (*Node, error) {
 		return nil, err
 	}
 	n := &Node{Node: member}
+	n.Remotes = remote.New(remote.Options{
+		Settings: o.Remote, Env: member.Env(), Engine: member.Engine, Calls: member.Calls(), Node: member.ID(),
+	})
+	if o.Fanout.Remote == nil {
+		o.Fanout.Remote = n.Remotes.NewSink
+	}
 	n.Fanout = fanout.Start(fanout.Options{
 		Settings: o.Fanout, Env: member.Env(), Engine: member.Engine, Calls: member.Calls(),
 		Node: member.ID(), Volume: member.Volume(), CreateTopic: member.CreateTopic,
 	})
+	n.Remotes.Start(n.Fanout)
 	if !member.Lone() {
 		n.mover = move.Start(member, o.Move)
 	}
@@ -46,5 +56,6 @@ func (n *Node) Close() error {
 		n.mover.Close()
 	}
 	n.Fanout.Close()
+	n.Remotes.Close()
 	return n.Node.Close()
 }

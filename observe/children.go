@@ -9,6 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"narad/cluster/fanout"
+	"narad/cluster/remote"
 )
 
 var (
@@ -136,6 +137,9 @@ func childLine(v fanout.Event) (level slog.Level, text string, attrs []any) {
 		if v.Records > 0 {
 			return slog.LevelWarn, "a child fell behind the retention of its parent", attrs
 		}
+	case remote.Skipped:
+		return slog.LevelWarn, "a remote child skipped a record that an administrator has given up",
+			[]any{"topic", v.Parent, "partition", v.Partition, "child", v.Child, "offset", v.Offset}
 	case fanout.Stalled:
 		return slog.LevelWarn, "copies do not reach a child; the node tries again",
 			about(v.Cursor, "error", v.Cause)

@@ -60,6 +60,7 @@ type Observer struct {
 	trace    *tracer // nil: off
 	rates    *rates
 	children *childCollector
+	remotes  *remoteCollector
 	fresh    freshViews
 
 	engine   atomic.Pointer[engine.Engine]
@@ -104,7 +105,8 @@ func New(c Config) (*Observer, error) {
 	o.rates = newRates(o)
 	o.vitals.o = o
 	o.children = newChildCollector()
-	o.registry.MustRegister(o.children)
+	o.remotes = newRemoteCollector(o.children)
+	o.registry.MustRegister(o.children, o.remotes)
 	o.registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	o.registry.MustRegister(o.node.collectors...)
 	o.registry.MustRegister(&topicCollector{o}, &vitalsCollector{o}, &requestCollector{&o.requests})

@@ -7,6 +7,7 @@ import (
 	"time"
 	"unicode"
 
+	"narad/cluster/remote"
 	"narad/engine"
 	"narad/metastore"
 )
@@ -21,9 +22,9 @@ func (s *Server) childRoutes() []route {
 	return []route{
 		{"POST /v1/topics/{topic}/children", s.patient(s.attachChild)},
 		{"GET /v1/topics/{topic}/children", s.listChildren},
-		{"DELETE /v1/topics/{topic}/children/{child}", s.detachChild},
+		{"DELETE /v1/topics/{topic}/children/{child}", s.patient(s.detachChild)},
 		{"POST /v1/topics/{topic}/children/{child}/pause", s.pauseChild},
-		{"POST /v1/topics/{topic}/children/{child}/resume", s.resumeChild},
+		{"POST /v1/topics/{topic}/children/{child}/resume", s.patient(s.resumeChild)},
 		{"POST /v1/topics/{topic}/children/{child}/skip", s.skipRecord},
 	}
 }
@@ -35,7 +36,7 @@ type attachRequest struct {
 	Remote      string  `json:"remote"`
 	RemoteTopic *string `json:"remote_topic"`
 	From        *string `json:"from"`
-	Lanes       *int64  `json:"lanes"`
+	Lanes       *int    `json:"lanes"`
 	DryRun      *bool   `json:"dry_run"`
 }
 
@@ -76,10 +77,7 @@ func (s *Server) attachChild(x *exchange) error {
 		return err
 	}
 	if req.Remote != "" {
-		if err := x.may(ActionAdmin, "", ""); err != nil {
-			return err
-		}
-		return errNoFanout
+		return s.attachRemote(x, parent, &req)
 	}
 	child, err := x.managed(req.Child)
 	if err != nil {
@@ -119,7 +117,10 @@ func (s *Server) detachChild(x *exchange) error {
 	child := x.r.PathValue("child")
 	parent, err := x.managed(x.topic)
 	if err == nil {
-		_, err = x.managed(child)
+		_, err = x.managed(child) // it asks the leader about an unknown name
+		if t, found := x.childStub(); found {
+			return x.detachStub(t)
+		}
 	}
 	if err != nil {
 		return err
@@ -173,11 +174,17 @@ func (s *Server) resumeChild(x *exchange) error {
 	if err != nil {
 		return err
 	}
+	if t, found := x.childStub(); found {
+		return x.editStub(t, func(m *remote.Remotes) error { return m.Resume(t, req.AcceptTarget) })
+	}
 	return s.setPause(x, parent, metastore.Pause{})
 }
 
 // setPause pauses or resumes a link, and answers with the child.
 func (s *Server) setPause(x *exchange, parent engine.Topic, pause metastore.Pause) error {
+	if t, found := x.childStub(); found {
+		return x.editStub(t, func(m *remote.Remotes) error { return m.Pause(t, pause) })
+	}
 	name := x.r.PathValue("child")
 	if err := s.opts.Children.SetPause(parent, name, pause); err != nil {
 		return err
@@ -202,7 +209,15 @@ func (s *Server) skipRecord(x *exchange) error {
 	if _, ok := s.queue.Metastore().State().Link(parent.Name, x.r.PathValue("child")); !ok {
 		return metastore.ErrNotAttached
 	}
-	return errNotBlocked
+	t, found := x.childStub()
+	switch {
+	case !found:
+		return errNotBlocked
+	case req.Partition == nil || req.Offset == nil:
+		return badf("skip needs partition and offset")
+	}
+	record := metastore.Skip{Partition: *req.Partition, Offset: *req.Offset}
+	return x.editStub(t, func(m *remote.Remotes) error { return m.Skip(t, record) })
 }
 
 // refuseDirect refuses a produce to a delay child, because the message would come without delay.

@@ -48,7 +48,7 @@ func (h handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 func (x *exchange) run(h handler) {
-	if err := h(x); err != nil {
+	if err := x.asStub(h(x)); err != nil {
 		x.fail(err)
 	}
 }

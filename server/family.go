@@ -5,6 +5,7 @@ import (
 	"net/http"
 
 	"narad/cluster/fanout"
+	"narad/cluster/remote"
 	"narad/ident"
 	"narad/metastore"
 )
@@ -18,6 +19,8 @@ type familyBody struct {
 	DelayMs       int64    `json:"fanout_delay_ms,omitempty"`
 	AttachOffsets []int64  `json:"attach_offsets,omitempty"` // by partition of the parent
 	Paused        bool     `json:"paused,omitempty"`
+
+	Remote *remoteLinkBody `json:"remote,omitempty"`
 }
 
 func familyOf(state *metastore.State, topic string) familyBody {
@@ -26,10 +29,15 @@ func familyOf(state *metastore.State, topic string) familyBody {
 		b.Role, b.Children = "parent", append(b.Children, l.Child)
 	}
 	if l, ok := state.Link(b.Parent, topic); ok {
-		b.Role, b.AttachEpoch, b.DelayMs, b.Paused = "child", l.Epoch, l.DelayMs, l.Pause.Paused
-		for _, start := range l.Starts {
-			b.AttachOffsets = append(b.AttachOffsets, start.Offset)
-		}
+		return childFamily(b.Parent, &l)
+	}
+	return b
+}
+
+func childFamily(parent string, l *metastore.Link) familyBody {
+	b := familyBody{Role: "child", Parent: parent, AttachEpoch: l.Epoch, DelayMs: l.DelayMs, Paused: l.Pause.Paused}
+	for _, start := range l.Starts {
+		b.AttachOffsets = append(b.AttachOffsets, start.Offset)
 	}
 	return b
 }
@@ -45,6 +53,10 @@ type childBody struct {
 	Paused      bool         `json:"paused,omitempty"`
 	PauseReason string       `json:"pause_reason,omitempty"`
 	Partitions  []cursorBody `json:"partitions,omitempty"`
+
+	// of a remote child
+	Remote *remoteLinkBody `json:"remote,omitempty"`
+	*remote.Status
 }
 
 // cursorBody is the progress of a link in one partition of the parent.
@@ -56,6 +68,8 @@ type cursorBody struct {
 	HighWatermark int64  `json:"high_watermark"`
 	AckFrontier   int64  `json:"ack_frontier"` // of the parent's own consumers
 	State         string `json:"state"`
+
+	*remote.Cursor // of a remote child
 }
 
 func (s *Server) listChildren(x *exchange) error {
@@ -71,6 +85,7 @@ func (s *Server) listChildren(x *exchange) error {
 	if s.opts.Children != nil {
 		for _, c := range s.opts.Children.Children(parent) {
 			b := s.childBodyOf(&c)
+			x.addRemote(&b, &c)
 			if !partitions {
 				b.Partitions = nil
 			}

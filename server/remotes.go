@@ -1,23 +1,281 @@
 package server
 
-import "net/http"
+import (
+	"crypto/sha512"
+	"errors"
+	"fmt"
+	"math"
+	"net/http"
+	"reflect"
+
+	"narad/cluster/remote"
+	"narad/metastore"
+)
+
+const bodyMaxRemote = 128 << 10
 
 func (s *Server) remoteRoutes() []route {
-	remotes := s.adminOnly(s.noRemotes)
-	return []route{
-		{"POST /v1/cluster/reencrypt-remotes", remotes},
-		{"POST /v1/remotes", remotes},
-		{"GET /v1/remotes", remotes},
-		{"GET /v1/remotes/{name}", remotes},
-		{"PATCH /v1/remotes/{name}", remotes},
-		{"DELETE /v1/remotes/{name}", remotes},
-		{"POST /v1/remotes/{name}/test", remotes},
+	routes := []route{
+		{"POST /v1/cluster/reencrypt-remotes", s.reencryptRemotes},
+		{"POST /v1/remotes", s.createRemote},
+		{"GET /v1/remotes", s.listRemotes},
+		{"GET /v1/remotes/{name}", s.getRemote},
+		{"PATCH /v1/remotes/{name}", s.patchRemote},
+		{"DELETE /v1/remotes/{name}", s.deleteRemote},
+		{"POST /v1/remotes/{name}/test", s.patient(s.testRemote)},
 	}
+	for i, r := range routes {
+		routes[i].handle = func(x *exchange) error {
+			if err := x.mayUseRemotes(); err != nil {
+				return err
+			}
+			return remoteError(r.handle(x))
+		}
+	}
+	return routes
 }
 
-var errNoRemotes = &Error{Status: http.StatusNotImplemented, Text: "remotes are not supported by this server"}
-
-func (s *Server) noRemotes(x *exchange) error {
+// mayUseRemotes requires an administrator, and therefore security.
+func (x *exchange) mayUseRemotes() error {
 	x.noStore()
-	return errNoRemotes
+	if err := x.may(ActionAdmin, "", ""); err != nil {
+		return err
+	}
+	if o := &x.s.opts; o.Auth == nil || o.Remotes == nil || !o.Remotes.Enabled() {
+		return &Error{Status: http.StatusPreconditionFailed, Text: remote.ErrInsecure.Why}
+	}
+	return nil
+}
+
+// remoteError gives an error of package remote its status and fields.
+func remoteError(err error) error {
+	var checks remote.Checks
+	var quota *remote.QuotaError
+	var unshipped *remote.UnshippedError
+	e := &Error{Status: http.StatusConflict}
+	switch {
+	case errors.As(err, &checks):
+		class := checks.Failure().Class
+		e.Status, e.Fields = checkStatus(class), map[string]any{"class": class, "checks": checks}
+	case errors.As(err, &quota):
+		e.Status, e.RetryAfter = http.StatusTooManyRequests, int(math.Ceil(quota.After.Seconds()))
+	case errors.As(err, &unshipped):
+		e.Fields = map[string]any{
+			"lag_messages": unshipped.Lag, "lag_complete": unshipped.Complete,
+			"dispatch_backlog": unshipped.Backlog,
+		}
+		if len(unshipped.Silent) > 0 {
+			e.Fields["not_answering"] = unshipped.Silent
+		}
+	case errors.Is(err, remote.ErrPrecondition), errors.Is(err, metastore.ErrOlderMember):
+		e.Status = http.StatusPreconditionFailed
+	case errors.Is(err, metastore.ErrRemoteNotFound):
+		e.Status = http.StatusNotFound
+	case errors.Is(err, metastore.ErrRemoteConflict), errors.Is(err, remote.ErrNotBlocked):
+	default:
+		return err
+	}
+	e.Text = err.Error()
+	return e
+}
+
+// checkStatus tells apart faults of this cluster, of the way to the other one, and of its setup.
+func checkStatus(c remote.Class) int {
+	switch c {
+	case remote.OldRelease, remote.Unreachable, remote.Stale, remote.TargetDisagreement,
+		remote.CredentialUnreadable, remote.NodeInsecure:
+		return http.StatusPreconditionFailed
+	case remote.Edge, remote.Unavailable, remote.Throttled, remote.TLSFailed, remote.Unknown:
+		return http.StatusBadGateway
+	}
+	return http.StatusConflict
+}
+
+// remoteBody is the wire form of a remote. It has no password, sealed or not.
+type remoteBody struct {
+	Name              string                 `json:"name"`
+	ID                string                 `json:"id"`
+	URL               string                 `json:"url"`
+	Username          string                 `json:"username"`
+	Password          sealedBody             `json:"password"`
+	CredentialVersion uint64                 `json:"credential_version"`
+	CASum             string                 `json:"ca_pem_sha512,omitempty"`
+	Limits            metastore.RemoteLimits `json:"limits"`
+	Revision          uint64                 `json:"revision"`
+	CreatedAt         int64                  `json:"created_at"`
+	CreatedBy         string                 `json:"created_by"`
+	Links             []string               `json:"links"` // parent/child
+	Nodes             []remote.Credential    `json:"nodes,omitempty"`
+}
+
+type sealedBody struct {
+	Fingerprint string `json:"fingerprint"`
+	SetAt       int64  `json:"set_at"`
+	SetBy       string `json:"set_by"`
+	KeyVersion  string `json:"key_version"`
+}
+
+func (s *Server) remoteBodyOf(r *metastore.Remote, nodes []remote.Report) remoteBody {
+	p := r.Password
+	b := remoteBody{
+		Name: r.Name, ID: r.ID, URL: r.URL, Username: r.Username, Limits: r.Limits, Links: []string{},
+		Password:          sealedBody{p.Fingerprint, p.SetAt, p.SetBy, p.KeyVersion},
+		CredentialVersion: r.CredentialVersion, Revision: r.Revision,
+		CreatedAt: r.CreatedAt, CreatedBy: r.CreatedBy,
+	}
+	if r.CAPEM != "" {
+		b.CASum = fmt.Sprintf("%x", sha512.Sum512([]byte(r.CAPEM)))
+	}
+	for _, t := range s.queue.Metastore().State().Stubs() {
+		if t.Remote.Name == r.Name {
+			b.Links = append(b.Links, t.Parent+"/"+t.Child)
+		}
+	}
+	for _, n := range nodes {
+		b.Nodes = append(b.Nodes, n.CredentialOf(r))
+	}
+	return b
+}
+
+func (x *exchange) remoteRequest(into any) error {
+	body, err := x.body(bodyMaxRemote)
+	if err != nil || len(body) == 0 {
+		return err
+	}
+	return decodeStrict(body, into)
+}
+
+func (s *Server) answerRemote(x *exchange, status int, name string, nodes []remote.Report) error {
+	r, err := s.opts.Remotes.Get(name)
+	if err != nil {
+		return err
+	}
+	return x.value(status, s.remoteBodyOf(r, nodes))
+}
+
+func (s *Server) createRemote(x *exchange) error {
+	var req struct {
+		Name string `json:"name"`
+		remote.Edit
+	}
+	if err := x.remoteRequest(&req); err != nil {
+		return err
+	}
+	if err := s.opts.Remotes.Create(req.Name, req.Edit, x.user); err != nil {
+		return err
+	}
+	s.opts.Logger.Info("a remote was added", "remote", req.Name, "url", *req.URL, "user", x.user)
+	return s.answerRemote(x, http.StatusCreated, req.Name, nil)
+}
+
+func (s *Server) patchRemote(x *exchange) error {
+	var edit remote.Edit
+	if err := x.remoteRequest(&edit); err != nil {
+		return err
+	}
+	if reflect.ValueOf(edit).IsZero() {
+		return badf("the request changes nothing")
+	}
+	name := x.r.PathValue("name")
+	if err := s.opts.Remotes.Update(name, edit, x.user); err != nil {
+		return err
+	}
+	s.opts.Logger.Info("a remote was changed", "remote", name, "user", x.user)
+	return s.answerRemote(x, http.StatusOK, name, nil)
+}
+
+func (s *Server) deleteRemote(x *exchange) error {
+	force, err := x.flagParam("force")
+	if err != nil {
+		return err
+	}
+	name := x.r.PathValue("name")
+	if err := s.opts.Remotes.Delete(name, force); err != nil {
+		return err
+	}
+	s.opts.Logger.Info("a remote was removed", "remote", name, "user", x.user)
+	return x.noContent()
+}
+
+// remoteNodes asks all nodes, unless the request has nodes=false.
+func (s *Server) remoteNodes(x *exchange) ([]remote.Report, error) {
+	q, err := x.query()
+	if err != nil {
+		return nil, err
+	}
+	if wanted, err := q.flag("nodes"); err != nil || !wanted && q.has("nodes") {
+		return nil, err
+	}
+	return s.opts.Remotes.Nodes(), nil
+}
+
+func (s *Server) getRemote(x *exchange) error {
+	nodes, err := s.remoteNodes(x)
+	if err != nil {
+		return err
+	}
+	return s.answerRemote(x, http.StatusOK, x.r.PathValue("name"), nodes)
+}
+
+// remoteList is the answer to GET /v1/remotes.
+type remoteList struct {
+	Allowlist string       `json:"allowlist"`
+	Key       remote.Key   `json:"key"`
+	Remotes   []remoteBody `json:"remotes"`
+	Lingering []string     `json:"lingering"` // node/remote: the node still has a removed remote
+	Silent    []string     `json:"not_answering"`
+}
+
+func (s *Server) listRemotes(x *exchange) error {
+	nodes, err := s.remoteNodes(x)
+	if err != nil {
+		return err
+	}
+	list := remoteList{"none", s.opts.Remotes.Key(), []remoteBody{}, []string{}, []string{}}
+	if s.opts.Remotes.Restricted() {
+		list.Allowlist = "set"
+	}
+	state := s.queue.Metastore().State()
+	for _, r := range state.Remotes() {
+		list.Remotes = append(list.Remotes, s.remoteBodyOf(r, nodes))
+	}
+	for _, n := range nodes {
+		if n.Silent {
+			list.Silent = append(list.Silent, n.Node)
+		}
+		for _, u := range n.Uses {
+			if state.Remote(u.Remote) == nil {
+				list.Lingering = append(list.Lingering, n.Node+"/"+u.Remote)
+			}
+		}
+	}
+	return x.value(http.StatusOK, list)
+}
+
+func (s *Server) testRemote(x *exchange) error {
+	var req struct {
+		Topic  string `json:"topic"`
+		Source string `json:"source"`
+	}
+	if err := x.remoteRequest(&req); err != nil {
+		return err
+	}
+	name := x.r.PathValue("name")
+	checks, err := s.opts.Remotes.Test(remote.Probe{Remote: name, Topic: req.Topic, Source: req.Source})
+	if err != nil {
+		return err
+	}
+	body := map[string]any{"remote": name, "result": "pass", "checks": checks}
+	if f := checks.Failure(); f != nil {
+		body["result"], body["class"] = "fail", f.Class
+	}
+	return x.value(http.StatusOK, body)
+}
+
+func (s *Server) reencryptRemotes(x *exchange) error {
+	done, err := s.opts.Remotes.Reencrypt()
+	if err != nil {
+		return err
+	}
+	return x.value(http.StatusOK, done)
 }

@@ -41,10 +41,12 @@ func Routes() (patterns []string) {
 }
 
 const (
-	patternProduce = "POST /v1/topics/{topic}/produce"
-	patternBatch   = "POST /v1/topics/{topic}/produce/batch"
-	patternConsume = "GET /v1/topics/{topic}/consume"
-	patternAck     = "POST /v1/topics/{topic}/ack"
+	patternProduce  = "POST /v1/topics/{topic}/produce"
+	patternBatch    = "POST /v1/topics/{topic}/produce/batch"
+	patternConsume  = "GET /v1/topics/{topic}/consume"
+	patternDescribe = "GET /v1/topics/{topic}"
+	patternDelete   = "DELETE /v1/topics/{topic}"
+	patternAck      = "POST /v1/topics/{topic}/ack"
 )
 
 func (s *Server) messageRoutes() []route {
@@ -114,9 +116,9 @@ func (s *Server) topicRoutes() []route {
 	return []route{
 		{"POST /v1/topics", s.patient(s.createTopic)},
 		{"GET /v1/topics", s.listTopics},
-		{"GET /v1/topics/{topic}", s.getTopic},
+		{patternDescribe, s.getTopic},
 		{"PATCH /v1/topics/{topic}", s.patchTopic},
-		{"DELETE /v1/topics/{topic}", s.patient(s.deleteTopic)},
+		{patternDelete, s.patient(s.deleteTopic)},
 	}
 }
 

@@ -114,7 +114,7 @@ func TestRights(t *testing.T) {
 		{"POST", "/v1/topics/orders/children/x/pause", "", "adm", 404},
 		{"GET", "/v1/cluster/members", "", "adm", 200},
 		{"GET", "/v1/cluster/moves", "", "adm", 200},
-		{"GET", "/v1/remotes", "", "adm", 501},
+		{"GET", "/v1/remotes", "", "adm", 412},
 		{"POST", "/v1/cluster/members/narad/decommission", "", "adm", 409},
 		{"GET", "/v1/topics/absent", "", "", 404},
 		// a change of what is not there

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"narad/cluster/fanout"
+	"narad/cluster/remote"
 	"narad/engine"
 	"narad/internal/plainhttp"
 )
@@ -59,6 +60,8 @@ type Options struct {
 	Auth     Auth
 	Schemas  Schemas
 	Children *fanout.Fanout
+	// Remotes copies to other clusters. If it is nil, its routes answer 412.
+	Remotes  *remote.Remotes
 	Observer Observer
 	// Metrics serves /metrics. It needs credentials, unless MetricsOpen is set. With MetricsAway
 	// this listener does not serve it, because [Server.OpsHandler] has a listener of its own.

@@ -212,7 +212,7 @@ func (s *Server) listTopics(x *exchange) error {
 	}
 	limit = min(limit, pageMax)
 	after, _ := q.first("page_token")
-	topics := s.queue.Topics(after, limit+1)
+	topics := x.topicsAfter(after, limit+1)
 	page := struct {
 		Topics []topicBody `json:"topics"`
 		Next   string      `json:"next_page_token"`
@@ -224,20 +224,26 @@ func (s *Server) listTopics(x *exchange) error {
 	}
 	for i := range topics {
 		if t := &topics[i]; x.may(ActionRead, t.Name, t.Owner) == nil {
-			page.Topics = append(page.Topics, s.topicBodyOf(t))
+			page.Topics = append(page.Topics, *t)
 		}
 	}
 	return x.value(http.StatusOK, page)
 }
 
-// deleteTopic deletes a topic with all its messages. It ignores the parameter force, which is for
-// topics with remote children.
+// deleteTopic deletes a topic with all its messages. Without the parameter force, its remote
+// children must have all of them.
 func (s *Server) deleteTopic(x *exchange) error {
-	if _, err := x.flagParam("force"); err != nil {
+	force, err := x.flagParam("force")
+	if err != nil {
 		return err
 	}
 	if _, err := x.found(ActionManage); err != nil {
 		return err
+	}
+	if !force && s.opts.Remotes != nil {
+		if err := s.opts.Remotes.Shipped(x.topic, ""); err != nil {
+			return remoteError(err)
+		}
 	}
 	if err := s.queue.DeleteTopic(x.topic); err != nil {
 		return err

@@ -25,6 +25,7 @@ import (
 type Config struct {
 	Nodes int // 0 means 3
 	Seed  uint64
+	Limit time.Duration // of virtual time; 0 means a day
 	// Options, if set, changes the options of a member before each start.
 	Options func(m *Member, o *node.Options)
 }
@@ -68,7 +69,7 @@ func Run(t testing.TB, config Config, story func(c *Cluster)) {
 		story(c)
 		c.World.Stop()
 	})
-	require.NoError(t, c.World.Run(24*time.Hour))
+	require.NoError(t, c.World.Run(cmp.Or(config.Limit, 24*time.Hour)))
 }
 
 // Add adds a machine with an empty disk. It joins the cluster when it is started.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -218,12 +219,15 @@ type childState struct {
 	Blocked json.RawMessage `json:"blocked_at"`
 }
 
+// passingStates are the states of a child that may end without an operator.
+var passingStates = []string{"", "running", "unknown", "throttled", "unavailable"}
+
 func (a *app) waitCommand() *cobra.Command {
 	var w childWait
 	cmd := &cobra.Command{
 		Use: "wait PARENT CHILD", Short: "Wait until a child has caught up with its parent",
-		Long: `Wait until a child topic has every message of its parent (--lag-zero), or until the parent has no
-more messages for it (--source-drained).
+		Long: `Wait until a child topic has every message of its parent (--lag-zero), or until the parent's
+consumers have acked all messages from before the attach of a remote child (--source-drained).
 
 Exit status:
   0  the child has caught up
@@ -248,8 +252,8 @@ Exit status:
 	}
 	f := cmd.Flags()
 	f.BoolVar(&w.lagZero, "lag-zero", false, "wait until the child has every message of its parent")
-	f.BoolVar(&w.drained, "source-drained", false, "wait until the parent has no more messages "+
-		"for the child")
+	f.BoolVar(&w.drained, "source-drained", false, "wait until all messages from before the attach "+
+		"are acked")
 	f.DurationVar(&w.stable, "stable", 0, "how long this state must last without interruption")
 	f.DurationVar(&w.timeout, "timeout", 30*time.Minute, "give up after this time")
 	f.DurationVar(&w.interval, "interval", 2*time.Second, "time between two checks")
@@ -267,6 +271,8 @@ func (w childWait) run(ctx context.Context, c *client.Client) error {
 			return exitError{fmt.Errorf("%s is paused", w.child), exitUsage}
 		case len(s.Blocked) > 0 && string(s.Blocked) != "null":
 			return exitError{fmt.Errorf("%s is blocked: %s", w.child, s.Blocked), exitUsage}
+		case !slices.Contains(passingStates, s.State):
+			return exitError{fmt.Errorf("%s needs an operator: %s", w.child, s.State), exitUsage}
 		}
 		now := time.Now()
 		switch {

@@ -184,6 +184,7 @@ func (n *daemon) openBroker() (err error) {
 	n.onClose("the data directory was not closed cleanly, so acked messages may be delivered again",
 		n.broker.Close)
 	n.observePeers()
+	n.observer.WatchRemotes(n.broker.Remotes)
 	n.observer.WatchChildren(n.broker.Fanout)
 	n.observer.Start(n.broker.Engine)
 	return nil
@@ -191,7 +192,7 @@ func (n *daemon) openBroker() (err error) {
 
 func (n *daemon) openServer() error {
 	o := n.serverOptions()
-	o.Children = n.broker.Fanout
+	o.Children, o.Remotes = n.broker.Fanout, n.broker.Remotes
 	checker := schema.NewChecker(schema.CheckerOptions{Observer: n.observer})
 	o.Schemas = server.NewSchemas(n.broker.Metastore(), checker) // a change waits for the peers
 	if n.users != nil {

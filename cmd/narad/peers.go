@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"narad/cluster/fanout"
+	"narad/cluster/remote"
+	"narad/cluster/remote/https"
 	"narad/cluster/tcp"
 	"narad/metastore/raft"
 	"narad/node"
@@ -75,6 +77,7 @@ func (n *daemon) nodeOptions() node.Options {
 		Linger: time.Duration(orNegative(n.config.Fanout.LingerMs)) * time.Millisecond,
 		Event:  n.observer.ListenChildren,
 	}
+	o.Remote = n.remoteSettings()
 	o.Store = n.meta
 	o.Listener = n.observer.ListenCluster
 	if c := n.config.Cluster; !c.Lone() {
@@ -96,6 +99,18 @@ func (n *daemon) observePeers() {
 	}
 	n.observer.SetCluster(c)
 	n.broker.Calls().Observe(n.observer.Called)
+}
+
+func (n *daemon) remoteSettings() remote.Settings {
+	r, secrets := n.config.Remotes, n.config.Secrets
+	s := remote.Settings{
+		Secret: string(secrets.ClusterSecret), PreviousSecret: string(secrets.ClusterSecretPrevious),
+		HopEncrypted: r.APIHopEncrypted, HeldBytes: r.MaxHeldBytes, Event: n.observer.ListenRemotes,
+	}
+	if n.config.Security.Enabled {
+		s.Connector = https.Policy{Hosts: r.AllowedHosts, Ports: r.AllowedPorts, Addresses: r.Networks()}
+	}
+	return s
 }
 
 // degraded names the expired certificates. Open connections outlive them, but new ones fail.

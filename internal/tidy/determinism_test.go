@@ -17,6 +17,7 @@ var simulated = []string{
 	"cluster",
 	"cluster/consume",
 	"cluster/fanout",
+	"cluster/remote",
 	"cluster/move",
 	"cluster/rpc",
 	"cluster/wire",

@@ -53,18 +53,20 @@ env, cluster/wire < cluster/rpc # calls know no queue and no socket, so both wor
 env < cluster/tcp # sockets and TLS carry bytes; the simulator replaces only this
 engine, cluster/rpc < cluster/consume # consumers need owners and calls, and nothing else of a node
 engine, cluster/rpc, internal/cursorfile < cluster/fanout # children need logs and calls; a sink hides other clusters
+cluster/fanout < cluster/remote # lanes and back-off know no socket, so both worlds run them
+cluster/remote < cluster/remote/https # sockets to other clusters; only programs know them
 cluster/consume < cluster # nodes meet above the engine of each; the front is above both
 NONE < internal/buffers # memory to use again, whoever uses it
 internal/buffers < internal/plainhttp # a faster net/http: it knows handlers and time-outs, and no queue
 cluster, internal/cursorfile < cluster/move # a node serves without knowing how partitions travel
-cluster, cluster/fanout, cluster/move < node # the parts of a broker meet in one place, for the program and for worlds
+cluster, cluster/fanout, cluster/move, cluster/remote < node # the parts of a broker meet in one place, for the program and for worlds
 node, sim/quorum < cluster/clustertest # a cluster for tests knows no checker
 node, schema, auth, internal/plainhttp < server # a front is thin and real: nothing of the simulator is in production
 server < observe # it hears the engine and the server; neither knows who listens
 NONE < conformance # a black box is judged by who knows nothing of its inside
 NONE < client # a client speaks HTTP and shares no code with what it talks to
 NONE < config # what an operator wrote is checked before anything of the node exists
-client, server, inspect, config, observe, metastore/raft, cluster/tcp < cmd/narad # the program that is shipped contains no simulator
+client, server, inspect, config, observe, metastore/raft, cluster/tcp, cluster/remote/https < cmd/narad # the program that is shipped contains no simulator
 
 vfs < sim/disk # a simulated disk is only a disk
 sim/disk < sim/recorder # what happens to real files is told to a simulated disk, whoever writes them
@@ -103,6 +105,7 @@ server, client, internal/plainhttp # the front: sockets
 schema # net/url decodes the places that references name; nothing is opened
 observe # handlers of the front; the variables that turn traces on
 metastore/raft # files of its libraries, sockets
+cluster/remote/https # sockets to other clusters
 cluster/tcp # sockets between nodes
 conformance # a client that judges
 config # the text of addresses, no sockets

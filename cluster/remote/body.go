@@ -1,0 +1,75 @@
+package remote
+
+import (
+	"bytes"
+	"encoding/base64"
+	"encoding/json"
+	"sync"
+	"unicode/utf8"
+
+	"github.com/klauspost/compress/zstd"
+
+	"narad/segment"
+)
+
+func topicPath(topic string) string { return "/v1/topics/" + topic }
+func batchPath(topic string) string { return topicPath(topic) + "/produce/batch" }
+
+// encode returns the body of a batch produce with the first n records. It has at most limit bytes,
+// unless the first record alone needs more.
+func encode(records []segment.Record, limit int) (body []byte, n int) {
+	const end = "]}"
+	body = []byte(`{"messages":[`)
+	for ; n < len(records); n++ {
+		longer := body
+		if n > 0 {
+			longer = append(longer, ',')
+		}
+		if longer = appendMessage(longer, &records[n]); n > 0 && len(longer)+len(end) > limit {
+			break
+		}
+		body = longer
+	}
+	return append(body, end...), n
+}
+
+func appendMessage(b []byte, r *segment.Record) []byte {
+	b = append(b, '{')
+	if len(r.Key) > 0 {
+		b = base64.StdEncoding.AppendEncode(append(b, `"key_encoding":"base64","key":"`...), r.Key)
+		b = append(b, `",`...)
+	}
+	if travelsAsJSON(r.Payload) {
+		return append(append(append(b, `"payload":`...), r.Payload...), '}')
+	}
+	b = append(b, `"payload_encoding":"base64","payload":"`...)
+	return append(base64.StdEncoding.AppendEncode(b, r.Payload), `"}`...)
+}
+
+// travelsAsJSON reports whether a payload arrives byte for byte without base64. A server drops space
+// around a value, and limits its depth.
+func travelsAsJSON(p []byte) bool {
+	const bracketsMax = 200
+	return len(p) > 1 && p[0] == '{' && p[len(p)-1] == '}' && utf8.Valid(p) && json.Valid(p) &&
+		bytes.Count(p, []byte("{"))+bytes.Count(p, []byte("[")) <= bracketsMax
+}
+
+// An encoder of its own for each caller starts no goroutine and waits for nobody.
+var encoders = sync.Pool{New: func() any {
+	return must(zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1),
+		zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithWindowSize(1<<20)))
+}}
+
+func pack(body []byte) []byte {
+	e := encoders.Get().(*zstd.Encoder)
+	defer encoders.Put(e)
+	return e.EncodeAll(body, nil)
+}
+
+// packIfWorthIt compresses a body if that saves a tenth.
+func packIfWorthIt(body []byte) (_ []byte, packed bool) {
+	if small := pack(body); len(small) <= len(body)*9/10 {
+		return small, true
+	}
+	return body, false
+}

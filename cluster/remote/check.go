@@ -1,0 +1,189 @@
+package remote
+
+import (
+	"encoding/json"
+	"reflect"
+
+	"narad/metastore"
+)
+
+// Capabilities describe the batch produce of another cluster.
+type Capabilities struct {
+	MaxMessages int  `json:"max_messages"`
+	Zstd        bool `json:"zstd"`
+}
+
+// Verdict is the result of a check by one node.
+type Verdict struct {
+	Node     string       `json:"node"`
+	Result   string       `json:"result"` // "pass" or "fail"
+	TargetID string       `json:"target_id,omitempty"`
+	Can      Capabilities `json:"capabilities,omitzero"`
+	*Failure
+}
+
+// check asks another cluster about itself and one topic. It stores nothing there.
+type check struct {
+	peer  *peer
+	scope *scope
+	topic string
+	Can   Capabilities // zero: not known yet
+	found struct {
+		ID       string
+		Children []string
+		DelayMs  int64 `json:"fanout_delay_ms"`
+		Remote   any
+		Schema   any
+	}
+}
+
+// firstFailure runs steps until one fails.
+func firstFailure(steps ...func() *Failure) *Failure {
+	for _, step := range steps {
+		if f := step(); f != nil {
+			return f
+		}
+	}
+	return nil
+}
+
+// routine is the check of a running link.
+func (c *check) routine(targetID string) *Failure {
+	same := func() *Failure {
+		if c.found.ID != targetID {
+			return Failf(TargetReplaced, "%s was deleted and created again; resume with accept_target", c.topic)
+		}
+		return nil
+	}
+	return firstFailure(c.describe, same, c.noLoop, c.produces)
+}
+
+// thorough is the check before an attach. source may be empty, and so may the topic.
+func (c *check) thorough(store metastore.Store, source string) *Failure {
+	if f := firstFailure(c.secured, c.modest); f != nil || c.topic == "" {
+		return f
+	}
+	fits := func() *Failure { return c.fits(store, source) }
+	return firstFailure(c.describe, fits, c.noLoop, c.produces)
+}
+
+// get decodes the answer 200 to a GET.
+func (c *check) get(path string, into any) *Failure {
+	m := c.peer.m
+	began := m.env.Now()
+	r, f := c.peer.do(c.scope, c.peer.request(path, nil))
+	if f != nil {
+		return f
+	}
+	m.mu.Lock()
+	c.peer.contact.RTTMs = m.env.Now().Sub(began).Seconds() * 1000
+	c.peer.contact.CertNotAfter = r.CertNotAfter
+	m.mu.Unlock()
+	if r.Status != 200 || json.Unmarshal(r.Body, into) != nil {
+		return r.failure()
+	}
+	return nil
+}
+
+// secured requires that the remote refuses a stranger.
+func (c *check) secured() *Failure {
+	r, f := c.peer.do(c.scope, Request{Path: "/v1/topics?limit=1"})
+	switch {
+	case f != nil || r.Status == 401:
+		return f
+	case r.Status == 200 && json.Valid(r.Body):
+		return Failf(TargetSecurityOff, "the remote answers without credentials")
+	}
+	return r.failure()
+}
+
+// modest requires a valid user that is no administrator. A stolen password then does little harm.
+func (c *check) modest() *Failure {
+	f := c.get("/v1/users", new(any))
+	switch {
+	case f == nil:
+		return Failf(AdminCredential, "%s is an administrator there; it needs only to produce", c.peer.Username)
+	case f.Class == Forbidden:
+		return nil
+	}
+	return f
+}
+
+func (c *check) describe() *Failure {
+	switch f := c.get(topicPath(c.topic), &c.found); {
+	case f != nil:
+		return f
+	case c.found.ID == "" || len(c.found.ID) > 64:
+		return Failf(Edge, "the answer does not describe a topic")
+	case c.found.Remote != nil:
+		return Failf(TargetIsStub, "%s is a remote child there", c.topic)
+	case c.found.DelayMs > 0:
+		return Failf(TargetIsDelayChild, "%s is a delay child there", c.topic)
+	}
+	return nil
+}
+
+// fits compares the target with the parent. A target without a schema takes all records.
+func (c *check) fits(store metastore.Store, source string) *Failure {
+	parent, found := store.Get(source)
+	var schema any
+	if all := store.Schemas(source); len(all) > 0 {
+		_ = json.Unmarshal(all[len(all)-1].Document, &schema) // a stored document is valid
+	}
+	switch {
+	case string(parent.ID) == c.found.ID:
+		return Failf(TargetIsSource, "%s there is %s here", c.topic, source)
+	case found && c.found.Schema != nil && !reflect.DeepEqual(schema, c.found.Schema):
+		return Failf(SchemaMismatch, "%s there has another schema than %s here", c.topic, source)
+	}
+	return nil
+}
+
+// noLoop refuses a target that sends its records on. They could come back, for ever.
+func (c *check) noLoop() *Failure {
+	if len(c.found.Children) == 0 {
+		return nil
+	}
+	var list struct{ Children []struct{ Remote any } }
+	if f := c.get(topicPath(c.topic)+"/children", &list); f != nil {
+		return f
+	}
+	for _, child := range list.Children {
+		if child.Remote != nil {
+			return Failf(TargetHasRemotes, "%s has remote children there", c.topic)
+		}
+	}
+	return nil
+}
+
+// produces sends empty batches. A server refuses one with 400 only after it has checked the grant.
+// If it refuses the compressed one with the same words, it knows zstd and batches of 1000.
+func (c *check) produces() *Failure {
+	if c.Can.MaxMessages > 0 {
+		return nil
+	}
+	empty, _ := encode(nil, 0)
+	q := c.peer.request(batchPath(c.topic), empty)
+	plain, f := c.peer.do(c.scope, q)
+	switch {
+	case f != nil:
+		return f
+	case plain.Status == 405, plain.Status == 404 && plain.errorText() == "":
+		return Failf(NoBatchProduce, "the remote has no route for batches")
+	case plain.Status != 400:
+		return plain.failure()
+	}
+	q.Body, q.Zstd = pack(empty), true
+	packed, f := c.peer.do(c.scope, q)
+	switch {
+	case f != nil:
+		return f
+	case packed.Status != 400 && packed.Status != 415:
+		return packed.failure()
+	case packed.errorText() == plain.errorText():
+		c.Can = Capabilities{1000, true}
+	default:
+		c.Can = Capabilities{100, false}
+	}
+	return nil
+}

@@ -1,0 +1,141 @@
+package remote
+
+import (
+	"encoding/json"
+	"fmt"
+	"slices"
+	"time"
+)
+
+// Class is the state of a link, or the result of a check. docs/remotes.md explains each.
+type Class string
+
+// The states of a link.
+const (
+	RemoteMissing        Class = "remote_missing"
+	CredentialUnreadable Class = "credential_unreadable"
+	NodeInsecure         Class = "node_insecure"
+	DestinationRefused   Class = "destination_refused"
+	TargetHasRemotes     Class = "target_has_remote_children"
+	TargetReplaced       Class = "target_replaced"
+	AuthFailed           Class = "auth_failed"
+	Forbidden            Class = "forbidden"
+	TargetMissing        Class = "target_missing"
+	NoBatchProduce       Class = "no_batch_produce"
+	RedirectRefused      Class = "redirect_refused"
+	TLSFailed            Class = "tls_failed"
+	RejectedRecord       Class = "rejected_record"
+	RecordTooLarge       Class = "record_too_large"
+	Unavailable          Class = "unavailable"
+	Throttled            Class = "throttled"
+	Unknown              Class = "unknown"
+	Paused               Class = "paused"
+	Running              Class = "running"
+)
+
+// Further results of a check.
+const (
+	OldRelease         Class = "old_release" // this and the next three are about our own nodes
+	Unreachable        Class = "unreachable"
+	Stale              Class = "stale"
+	TargetDisagreement Class = "target_disagreement"
+	TargetSecurityOff  Class = "target_security_off"
+	AdminCredential    Class = "admin_credential"
+	TargetIsSource     Class = "target_is_source"
+	TargetIsDelayChild Class = "target_is_delay_child"
+	TargetIsStub       Class = "target_is_stub"
+	SchemaMismatch     Class = "schema_mismatch"
+	Edge               Class = "edge" // the answer is not from a Narad server
+)
+
+var worstFirst = []Class{
+	RemoteMissing, CredentialUnreadable, NodeInsecure, DestinationRefused, TargetHasRemotes,
+	TargetReplaced, AuthFailed, Forbidden, TargetMissing, NoBatchProduce, RedirectRefused, TLSFailed,
+	RejectedRecord, RecordTooLarge, Unavailable, Throttled, Unknown, Paused, Running,
+}
+
+func worse(a, b Class) Class {
+	if slices.Index(worstFirst, b) < slices.Index(worstFirst, a) {
+		return b
+	}
+	return a
+}
+
+// state returns the state of a link that has met a failure of this class.
+func (c Class) state() Class {
+	switch {
+	case c == Edge:
+		return Unavailable
+	case !slices.Contains(worstFirst, c):
+		return Forbidden
+	}
+	return c
+}
+
+// wide reports whether a failure concerns all links of a remote.
+func (c Class) wide() bool {
+	switch c.state() {
+	case DestinationRefused, AuthFailed, RedirectRefused, TLSFailed, Unavailable, Throttled:
+		return true
+	}
+	return false
+}
+
+func (c Class) ofRecord() bool { return c == RejectedRecord || c == RecordTooLarge }
+
+// Failure is the reason why a remote cannot be used.
+type Failure struct {
+	Class    Class  `json:"class"`
+	Why      string `json:"message"`
+	TimedOut bool   `json:"-"`
+
+	after   time.Duration // the remote asks for this pause
+	message int           // 1 + the index of the refused message; 0: not known
+}
+
+// Failf returns a failure.
+func Failf(c Class, format string, args ...any) *Failure {
+	return &Failure{Class: c, Why: fmt.Sprintf(format, args...)}
+}
+
+func (f *Failure) Error() string { return string(f.Class) + ": " + f.Why }
+
+var errStopping = Failf(Unknown, "the link or the node stops")
+
+// errorText returns the error of a Narad server. The body of any other server is never shown.
+func (r *Response) errorText() string {
+	var body struct{ Error string }
+	_ = json.Unmarshal(r.Body, &body)
+	return body.Error
+}
+
+// failure classifies an answer that was not the expected one.
+func (r *Response) failure() *Failure {
+	text := r.errorText()
+	f := Failf(Edge, "the remote answers %d %.200q", r.Status, text)
+	if _, err := fmt.Sscanf(text, "message %d:", &f.message); err == nil {
+		f.message++
+	}
+	switch {
+	case r.Status/100 == 3:
+		f.Class = RedirectRefused
+	case r.Status == 401:
+		f.Class = AuthFailed
+	case r.Status == 413:
+		f.Class = RecordTooLarge
+	case r.Status == 429:
+		f.Class, f.after = Throttled, min(r.RetryAfter, time.Minute)
+	case r.Status >= 500, r.Status == 408, r.Status == 421:
+		f.Class = Unavailable
+	case text == "":
+	case r.Status == 400 && f.message > 0:
+		f.Class = RejectedRecord
+	case r.Status == 403, r.Status == 409:
+		f.Class = Forbidden
+	case r.Status == 404:
+		f.Class = TargetMissing
+	default:
+		f.Class = Unknown
+	}
+	return f
+}

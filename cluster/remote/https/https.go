@@ -1,0 +1,154 @@
+// Package https carries the requests of package remote. It uses TLS 1.2 or newer, follows no
+// redirect and uses no proxy. It connects only to destinations that the operator's [Policy] allows.
+package https
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"narad/cluster/remote"
+	"narad/metastore"
+)
+
+const (
+	answerBytesMax  = 4 << 20 // a topic with its schema and all partitions fits
+	pemBytesMax     = 64 << 10
+	certificatesMax = 16
+	connectTime     = 10 * time.Second
+)
+
+// Connect implements [remote.Connector].
+func (p Policy) Connect(r *metastore.Remote) (remote.Conn, error) {
+	if err := p.checkURL(r.URL); err != nil {
+		return nil, err
+	}
+	roots, err := authorities(r.CAPEM)
+	if err != nil {
+		return nil, err
+	}
+	return &conn{
+		base: strings.TrimRight(r.URL, "/"), limits: r.Limits, since: time.Now(),
+		pool: &http.Transport{
+			DialContext: (&net.Dialer{Timeout: connectTime, Control: p.control}).DialContext,
+			TLSClientConfig: &tls.Config{
+				RootCAs: roots, MinVersion: tls.VersionTLS12,
+				CurvePreferences: []tls.CurveID{tls.X25519MLKEM768, tls.X25519, tls.CurveP256},
+			},
+			TLSHandshakeTimeout: connectTime, IdleConnTimeout: millis(r.Limits.IdleConnTimeoutMs),
+			MaxIdleConnsPerHost: int(r.Limits.MaxInFlight), MaxResponseHeaderBytes: 64 << 10,
+			DisableCompression: true,
+		},
+	}, nil
+}
+
+func millis(ms int64) time.Duration { return time.Duration(ms) * time.Millisecond }
+
+// authorities returns nil, which means the authorities of the system, for an empty text.
+func authorities(text string) (*x509.CertPool, error) {
+	if text == "" {
+		return nil, nil
+	}
+	bad := fmt.Errorf("ca_pem must be 1 to %d certificates and nothing else, in at most %d bytes",
+		certificatesMax, pemBytesMax)
+	pool := x509.NewCertPool()
+	for n, rest := 0, []byte(text); n == 0 || len(bytes.TrimSpace(rest)) > 0; n++ {
+		var block *pem.Block
+		if block, rest = pem.Decode(rest); block == nil || n == certificatesMax || len(text) > pemBytesMax {
+			return nil, bad
+		}
+		certificate, err := x509.ParseCertificate(block.Bytes)
+		if err != nil {
+			return nil, bad
+		}
+		pool.AddCert(certificate)
+	}
+	return pool, nil
+}
+
+// conn has the connections to one remote.
+type conn struct {
+	base   string
+	limits metastore.RemoteLimits
+
+	mu    sync.Mutex // guards the fields below
+	pool  *http.Transport
+	since time.Time
+}
+
+// currentPool replaces all connections from time to time, so that a new address in DNS takes effect.
+func (c *conn) currentPool() *http.Transport {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if time.Since(c.since) >= millis(c.limits.ConnMaxAgeMs) {
+		go c.pool.CloseIdleConnections()
+		c.pool, c.since = c.pool.Clone(), time.Now()
+	}
+	return c.pool
+}
+
+// Close implements [remote.Conn]. The farewell of TLS may wait for the network.
+func (c *conn) Close() { go c.currentPool().CloseIdleConnections() }
+
+// Prepare implements [remote.Conn].
+func (c *conn) Prepare(q remote.Request) (do func() (remote.Response, error), cancel func()) {
+	ctx, cancel := context.WithTimeout(context.Background(), millis(c.limits.RequestTimeoutMs))
+	return func() (remote.Response, error) {
+		r, err := c.send(ctx, q)
+		if err != nil {
+			return remote.Response{}, classify(err)
+		}
+		return r, nil
+	}, cancel
+}
+
+func (c *conn) send(ctx context.Context, q remote.Request) (r remote.Response, err error) {
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, c.base+q.Path, bytes.NewReader(q.Body))
+	if err != nil {
+		return r, err
+	}
+	request.Header.Set("X-Narad-Client", "narad-remote-child")
+	if q.Body != nil {
+		request.Method = http.MethodPost
+		request.Header.Set("Content-Type", "application/json")
+	}
+	if q.Zstd {
+		request.Header.Set("Content-Encoding", "zstd")
+	}
+	if q.Username != "" {
+		request.SetBasicAuth(q.Username, q.Password)
+	}
+	answer, err := c.currentPool().RoundTrip(request)
+	if err != nil {
+		return r, err
+	}
+	defer answer.Body.Close()
+	seconds, _ := strconv.ParseUint(answer.Header.Get("Retry-After"), 10, 16)
+	r.Status, r.RetryAfter = answer.StatusCode, time.Duration(seconds)*time.Second
+	r.CertNotAfter = answer.TLS.PeerCertificates[0].NotAfter.Unix()
+	r.Body, err = io.ReadAll(io.LimitReader(answer.Body, answerBytesMax))
+	return r, err
+}
+
+func classify(err error) *remote.Failure {
+	f := remote.Failf(remote.Unavailable, "%.200v", err)
+	f.TimedOut = errors.Is(err, context.DeadlineExceeded)
+	switch {
+	case errors.Is(err, errAddress):
+		f.Class = remote.DestinationRefused
+	case strings.Contains(err.Error(), "tls: "): // most errors of a handshake have no type
+		f.Class = remote.TLSFailed
+	}
+	return f
+}

@@ -1,0 +1,82 @@
+package https
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net/netip"
+	"net/url"
+	"slices"
+	"strings"
+	"syscall"
+)
+
+const urlBytesMax = 2048
+
+// Policy is the operator's limit on destinations. Administrators choose URLs through the HTTP
+// interface, and must not reach the node's own network that way.
+type Policy struct {
+	Hosts     []string       // names, or *.domain; empty: any
+	Ports     []string       // empty: none
+	Addresses []netip.Prefix // allowed although they are not public
+}
+
+// Restricted implements [remote.Connector].
+func (p Policy) Restricted() bool { return len(p.Hosts) > 0 }
+
+// checkURL never repeats the URL in an error, because it may contain a password.
+func (p Policy) checkURL(text string) error {
+	u, err := url.Parse(text)
+	if err != nil || len(text) > urlBytesMax || u.Scheme != "https" || u.Hostname() == "" ||
+		u.User != nil || strings.ContainsAny(text, "?#") {
+		return fmt.Errorf("url must be https://host[:port][/path], in at most %d bytes", urlBytesMax)
+	}
+	host, port := strings.ToLower(u.Hostname()), cmp.Or(u.Port(), "443")
+	matches := func(pattern string) bool {
+		pattern = strings.ToLower(pattern)
+		return host == pattern || strings.HasPrefix(pattern, "*.") && strings.HasSuffix(host, pattern[1:])
+	}
+	if p.Restricted() && !slices.ContainsFunc(p.Hosts, matches) {
+		return fmt.Errorf("the host %s is not in remotes.allowed_hosts", host)
+	}
+	if !slices.Contains(p.Ports, port) {
+		return fmt.Errorf("the port %s is not in remotes.allowed_ports", port)
+	}
+	if addr, err := netip.ParseAddr(host); err == nil {
+		return p.checkAddress(addr)
+	}
+	return nil
+}
+
+var errAddress = errors.New("the address is not public, and not in remotes.allow_addresses")
+
+// special has the networks that are not public although package netip calls them global. The ones
+// of IPv6 can embed any address of IPv4.
+var special = func() (all []netip.Prefix) {
+	for _, text := range []string{
+		"0.0.0.0/8", "100.64.0.0/10", "192.0.0.0/24", "198.18.0.0/15", "240.0.0.0/4",
+		"::/96", "64:ff9b::/32", "2001::/32", "2002::/16", "fec0::/10",
+	} {
+		all = append(all, netip.MustParsePrefix(text))
+	}
+	return all
+}()
+
+func (p Policy) checkAddress(addr netip.Addr) error {
+	addr = addr.Unmap().WithZone("")
+	has := func(network netip.Prefix) bool { return network.Contains(addr) }
+	public := addr.IsGlobalUnicast() && !addr.IsPrivate() && !slices.ContainsFunc(special, has)
+	if public || slices.ContainsFunc(p.Addresses, has) {
+		return nil
+	}
+	return errAddress
+}
+
+// control checks the address of each connection, after DNS. So a name cannot point elsewhere later.
+func (p Policy) control(_, address string, _ syscall.RawConn) error {
+	at, err := netip.ParseAddrPort(address)
+	if err != nil {
+		return err
+	}
+	return p.checkAddress(at.Addr())
+}

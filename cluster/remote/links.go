@@ -1,0 +1,202 @@
+package remote
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"narad/cluster/fanout"
+	"narad/engine"
+	"narad/ident"
+	"narad/metastore"
+)
+
+// The rules for the first record that a child gets.
+const (
+	FromAttach     = "attach"
+	FromUnconsumed = "unconsumed"
+	FromEarliest   = "earliest"
+)
+
+const retentionMsAdvised = 72 * 3_600_000 // an outage over a weekend
+
+// Spec describes a new remote child.
+type Spec struct {
+	Child   string
+	DelayMs int64
+	DryRun  bool
+	// Attach sets TargetID and CreatedAt.
+	metastore.RemoteLink
+}
+
+// Attached is the result of an attach, or of its dry run.
+type Attached struct {
+	metastore.Tie
+	Checks   Checks
+	Warnings []string
+}
+
+// Attach adds a remote child, after each living node has checked the target. Errors: Checks,
+// *QuotaError, fanout.ErrNoAttachPoint, and those of [metastore.AttachRemote].
+func (m *Remotes) Attach(parent engine.Topic, spec Spec) (a Attached, err error) {
+	if !slices.Contains([]string{FromAttach, FromUnconsumed, FromEarliest}, spec.From) {
+		return a, fmt.Errorf("%w link: from is not attach, unconsumed or earliest", metastore.ErrInvalid)
+	}
+	a.Tie, a.Warnings = m.fanout.NewTie(parent, spec.Child, spec.DelayMs), m.warnings(parent)
+	a.Remote = &spec.RemoteLink
+	plan := func(*metastore.State) (metastore.Change, error) { return metastore.AttachRemote(a.Tie), nil }
+	if err := m.rehearse(plan); err != nil {
+		return a, err
+	}
+	limit := childWrites
+	if spec.DryRun {
+		limit = testsOf(spec.Name)
+	}
+	if err := m.spend(limit); err != nil {
+		return a, err
+	}
+	if a.Checks = m.checkAll(Probe{spec.Name, spec.Topic, parent.Name}); a.Checks.Failure() != nil {
+		return a, a.Checks
+	}
+	a.Remote.TargetID, a.Remote.CreatedAt = a.Checks[0].TargetID, m.unixNow()
+	ends, err := m.fanout.Ends(parent)
+	for _, p := range ends {
+		a.Starts = append(a.Starts, metastore.Start{Offset: startOf(p, spec.From), Lineage: p.Lineage})
+	}
+	if err != nil || spec.DryRun {
+		return a, err
+	}
+	return a, m.fanout.Change(plan)
+}
+
+func startOf(p *fanout.Partition, from string) ident.Offset {
+	switch from {
+	case FromEarliest:
+		return p.Oldest
+	case FromUnconsumed:
+		return max(p.Oldest, p.Frontier+1)
+	}
+	return p.End
+}
+
+func (m *Remotes) warnings(parent engine.Topic) []string {
+	all := []string{}
+	if parent.RetentionMs != 0 && parent.RetentionMs < retentionMsAdvised {
+		all = append(all, "the parent keeps records for less than 72 hours; a longer outage loses some")
+	}
+	if !m.Restricted() {
+		all = append(all, "remotes.allowed_hosts is empty, so administrators may copy to any public host")
+	}
+	return all
+}
+
+// Pause stops a link after its requests under way.
+func (m *Remotes) Pause(tie metastore.Tie, pause metastore.Pause) error {
+	return m.editChild(tie, func(p *metastore.Pause, _ *metastore.RemoteLink) { *p = pause })
+}
+
+// Resume lets a link go on, and has its target checked at once. With acceptTarget the link takes the
+// topic that has the name now. Errors: Checks, *QuotaError, metastore.ErrNotAttached.
+func (m *Remotes) Resume(tie metastore.Tie, acceptTarget bool) error {
+	var checks Checks
+	if acceptTarget {
+		if err := m.spend(childWrites); err != nil {
+			return err
+		}
+		if checks = m.checkAll(Probe{tie.Remote.Name, tie.Remote.Topic, tie.Parent}); checks.Failure() != nil {
+			return checks
+		}
+	}
+	return m.editChild(tie, func(p *metastore.Pause, l *metastore.RemoteLink) {
+		if *p = (metastore.Pause{}); acceptTarget {
+			l.TargetID = checks[0].TargetID
+		}
+	})
+}
+
+// ErrNotBlocked refuses to skip a record that the remote has not refused.
+var ErrNotBlocked = errors.New("this record does not block the child")
+
+// Skip gives up the record that blocks a cursor. Errors: ErrNotBlocked, *QuotaError,
+// metastore.ErrNotAttached.
+func (m *Remotes) Skip(tie metastore.Tie, record metastore.Skip) error {
+	parent, _ := m.store.Get(tie.Parent)
+	for _, child := range m.fanout.Children(parent) {
+		blocks := func(p fanout.Progress) bool {
+			at := CursorOf(&child, p).BlockedAt
+			return at != nil && at.Skip == record
+		}
+		if child.Epoch != tie.Epoch || !slices.ContainsFunc(child.Partitions, blocks) {
+			continue
+		}
+		return m.editChild(tie, func(_ *metastore.Pause, l *metastore.RemoteLink) {
+			l.Skips = append(l.Skips[max(0, len(l.Skips)+1-metastore.SkipsMax):], record)
+		})
+	}
+	return ErrNotBlocked
+}
+
+func (m *Remotes) editChild(tie metastore.Tie, edit func(*metastore.Pause, *metastore.RemoteLink)) error {
+	if err := m.spend(childWrites); err != nil {
+		return err
+	}
+	return m.fanout.Change(metastore.EditRemoteChild(tie, edit))
+}
+
+// Detach ends a remote child. Errors: metastore.ErrNotAttached, and those of [Remotes.Shipped].
+func (m *Remotes) Detach(tie metastore.Tie, force bool) error {
+	if !force {
+		if err := m.Shipped(tie.Parent, tie.Child); err != nil {
+			return err
+		}
+	}
+	if err := m.spend(childWrites); err != nil {
+		return err
+	}
+	return m.fanout.Change(metastore.Detach(tie.Parent, tie.Link))
+}
+
+// UnshippedError means that a remote child lacks accepted messages, or may lack some.
+type UnshippedError struct {
+	Lag      int64
+	Complete bool             // Lag covers all partitions
+	Backlog  map[string]int64 // by node: messages of any topic that are in no partition yet
+	Silent   []string         // nodes
+}
+
+func (e *UnshippedError) Error() string {
+	return fmt.Sprintf("a remote child may lack messages (lag %d, %d nodes with a backlog, %d silent): "+
+		"wait for it, or give them up with force", e.Lag, len(e.Backlog), len(e.Silent))
+}
+
+// Shipped returns nil if a remote child has all messages that the parent had accepted before the
+// call (M6). An empty child means all remote children. Errors: *UnshippedError, *QuotaError.
+func (m *Remotes) Shipped(parentName, child string) error {
+	meant := func(l metastore.Link) bool { return l.Remote != nil && (child == "" || l.Child == child) }
+	if !slices.ContainsFunc(m.store.State().Children(parentName), meant) {
+		return nil
+	}
+	if err := m.spend(refusalsOf(parentName)); err != nil {
+		return err
+	}
+	parent, _ := m.store.Get(parentName)
+	e := &UnshippedError{Complete: true, Backlog: map[string]int64{}}
+	flushed := m.fanout.Flush(parent, askTime) == nil
+	for _, r := range m.Nodes() {
+		if r.Silent {
+			e.Silent = append(e.Silent, r.Node)
+		} else if !flushed && r.Backlog > 0 {
+			e.Backlog[r.Node] = r.Backlog
+		}
+	}
+	for _, c := range m.fanout.Children(parent) {
+		if meant(c.Link) {
+			e.Lag, e.Complete = e.Lag+c.Lag, e.Complete && c.Complete
+		}
+	}
+	if !flushed || len(e.Silent) > 0 || e.Lag > 0 || !e.Complete {
+		return e
+	}
+	m.refund(refusalsOf(parentName))
+	return nil
+}

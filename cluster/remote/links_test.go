@@ -1,0 +1,177 @@
+package remote_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/cluster/remote"
+	"narad/metastore"
+	"narad/node"
+)
+
+func TestChecksRefuseAnAttach(t *testing.T) {
+	run(t, three, func(r *rig) {
+		refused := func(want remote.Class) {
+			t.Helper()
+			var checks remote.Checks
+			require.ErrorAs(t, r.tryAttach(1, ""), &checks)
+			require.Equal(t, want, checks.Failure().Class)
+			require.Empty(t, r.Quorum.State().Stubs())
+			r.topic, r.meddle = `{"id":"one"}`, nil
+		}
+		for class, topic := range map[remote.Class]string{
+			remote.TargetMissing: "", remote.Edge: "<html>", remote.TargetIsStub: `{"id":"x","remote":{}}`,
+			remote.TargetIsDelayChild: `{"id":"x","fanout_delay_ms":1}`,
+			remote.SchemaMismatch:     `{"id":"x","schema":{"type":"string"}}`,
+			remote.TargetHasRemotes:   `{"id":"x","children":["y"]}`,
+			remote.TargetIsSource:     fmt.Sprintf(`{"id":%q}`, r.parent.ID),
+		} {
+			r.topic = topic
+			refused(class)
+		}
+		for _, c := range []struct {
+			class  remote.Class
+			path   string
+			status int
+		}{
+			{remote.TargetSecurityOff, "limit=1", 200}, {remote.AdminCredential, "users", 200},
+			{remote.NoBatchProduce, "batch", 404}, {remote.RedirectRefused, "", 307},
+			{remote.Unavailable, "", 0}, {remote.TargetDisagreement, "copy", 200},
+		} {
+			n := 0
+			r.meddle = func(q remote.Request, serve func() remote.Response) remote.Response {
+				if n++; strings.HasSuffix(q.Path, c.path) {
+					return remote.Response{Status: c.status, Body: fmt.Appendf(nil, `{"id":"%d"}`, n)}
+				}
+				return serve()
+			}
+			refused(c.class)
+		}
+		r.Members[2].Stop()
+		r.Leader()
+		refused(remote.Unreachable)
+	})
+}
+
+func TestFirstRecord(t *testing.T) {
+	for from, want := range map[string]int{"attach": 0, "unconsumed": 8, "earliest": 9} {
+		run(t, three, func(r *rig) {
+			r.produce(9, 0)
+			d, err := r.first.Consume("orders", 1, time.Second)
+			require.NoError(t, err)
+			require.NoError(t, r.first.Ack(d))
+			require.NoError(t, r.tryAttach(1, from))
+			r.catchUp()
+			require.Len(t, r.stored, want)
+			_, s := r.status()
+			require.Equal(t, from != "attach", s.Drained)
+		})
+	}
+}
+
+// M6
+func TestDetachKeepsUnshippedRecords(t *testing.T) {
+	run(t, three, func(r *rig) {
+		detach := func(m *remote.Remotes) error { return m.Detach(r.tie, false) }
+		r.attach(1)
+		r.always(answer(503, "away"))
+		r.produce(9, 0)
+		var unshipped *remote.UnshippedError
+		require.ErrorAs(t, r.try(detach), &unshipped)
+		require.EqualValues(t, 9, unshipped.Lag)
+		require.ErrorAs(t, r.try(detach), new(*remote.QuotaError))
+		r.meddle = nil
+		r.level()
+
+		r.Members[2].Kill() // its ingress log may have messages
+		r.Sleep(time.Minute)
+		require.ErrorAs(t, r.try(detach), &unshipped)
+		require.Equal(t, []string{"n3"}, unshipped.Silent)
+		r.Members[2].Start()
+		r.Sleep(time.Minute)
+		r.must(detach)
+		before := r.requests
+		r.produce(9, 0)
+		r.Sleep(2 * time.Minute)
+		require.Equal(t, before, r.requests)
+	})
+}
+
+func TestRemoteRemovedAndAddedAgain(t *testing.T) {
+	run(t, one, func(r *rig) {
+		r.attach(1)
+		require.ErrorIs(t, r.try(func(m *remote.Remotes) error { return m.Delete("far", false) }), metastore.ErrRemoteConflict)
+		r.must(func(m *remote.Remotes) error { return m.Delete("far", true) })
+		r.produce(9, 0)
+		r.awaitState(remote.RemoteMissing)
+		e := remote.Edit{URL: new("https://far"), Username: new("u"), Password: new(password)}
+		r.must(func(m *remote.Remotes) error { return m.Create("far", e, "") })
+		require.Zero(t, r.level())
+		for range 7 {
+			require.NoError(t, r.update(e))
+		}
+		require.ErrorAs(t, r.update(e), new(*remote.QuotaError))
+	})
+}
+
+// M5
+func TestPasswordIsBoundToItsRemote(t *testing.T) {
+	run(t, one, func(r *rig) {
+		r.attach(1)
+		sealed := *r.Quorum.State().Remote("far")
+		require.NotContains(t, fmt.Sprint(sealed, string(sealed.Password.Box)), password)
+		require.ErrorContains(t, r.update(remote.Edit{URL: new("https://thief")}), "needs the password")
+		forged := sealed
+		for _, field := range []*string{&forged.URL, &forged.Username, &forged.CAPEM} {
+			forged = sealed
+			*field += "x"
+			require.NoError(t, r.first.Try(func(n *node.Node) error {
+				return n.Store().Propose(func(*metastore.State) (metastore.Change, error) {
+					return metastore.PutRemote(forged), nil
+				})
+			}))
+			r.awaitState(remote.CredentialUnreadable)
+		}
+		for _, s := range []remote.Settings{{Secret: secret}, {Secret: "weak", HopEncrypted: true}} {
+			r.settings = s
+			r.restart(r.first)
+			require.ErrorIs(t, r.update(remote.Edit{Password: new(password)}), remote.ErrPrecondition)
+		}
+	})
+}
+
+func TestNewClusterSecret(t *testing.T) {
+	run(t, three, func(r *rig) {
+		var done remote.Reencryption
+		reencrypt := func(m *remote.Remotes) (err error) {
+			done, err = m.Reencrypt()
+			return err
+		}
+		roll := func(previous string) {
+			r.settings.PreviousSecret = previous
+			for _, m := range r.Members {
+				r.restart(m)
+			}
+			r.Sleep(5 * time.Second)
+			r.must(reencrypt)
+		}
+		r.attach(1)
+		r.settings.Secret += " and more"
+		r.restart(r.first)
+		require.ErrorContains(t, r.try(reencrypt), "n2 lacks")
+		roll("")
+		require.Len(t, done.Failed, 1)
+		r.produce(9, 0)
+		r.awaitState(remote.CredentialUnreadable)
+		roll(secret)
+		require.Equal(t, []string{"far"}, done.Reencrypted)
+		roll("")
+		require.Equal(t, []string{"far"}, done.Current)
+		r.produce(9, 0)
+		r.level()
+	})
+}

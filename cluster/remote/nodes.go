@@ -1,0 +1,252 @@
+package remote
+
+import (
+	"cmp"
+	"encoding/json"
+	"slices"
+	"time"
+
+	"narad/cluster/rpc"
+	"narad/cluster/wire"
+	"narad/metastore"
+)
+
+const (
+	askTime   = 2 * time.Second
+	checkTime = 15 * time.Second // for all requests of a thorough check
+)
+
+// Probe names the subject of a thorough check. Topic and Source may be empty.
+type Probe struct {
+	Remote string `json:"remote"`
+	Topic  string `json:"topic"`  // in the other cluster
+	Source string `json:"source"` // in this one
+}
+
+type question struct {
+	Version uint64 `json:"version"` // of the metastore
+	Probe   *Probe `json:"probe,omitempty"`
+}
+
+// Report is one node's view of the remotes.
+type Report struct {
+	Node      string   `json:"node"`
+	Keys      []string `json:"keys"` // versions of the current and of the previous secret
+	Insecure  bool     `json:"insecure"`
+	Backlog   int64    `json:"backlog"` // accepted messages that are in no partition yet
+	HeldBytes int64    `json:"held_bytes"`
+	Uses      []Use    `json:"uses"`
+	Verdict   Verdict  `json:"verdict"` // of the probe
+
+	Silent bool `json:"-"` // only Node is known
+	dead   bool
+}
+
+// Use describes one remote on one node.
+type Use struct {
+	Remote string `json:"remote"`
+	Credential
+	Backoff    time.Duration `json:"backoff"`
+	ChunkBytes int           `json:"chunk_bytes"`
+}
+
+// Credential says whether a node can use a remote.
+type Credential struct {
+	Node string `json:"node"`
+	// State is ready, stale, credential_unreadable, node_insecure, missing or unknown.
+	State       Class  `json:"state"`
+	Version     uint64 `json:"credential_version,omitempty"`
+	KeyVersion  string `json:"key_version,omitempty"`
+	Fingerprint string `json:"fingerprint,omitempty"`
+	Contact
+}
+
+// Contact describes a node's last requests to a remote. Times are Unix seconds.
+type Contact struct {
+	LastOKAt     int64   `json:"last_ok_at,omitempty"`
+	LastError    string  `json:"last_error,omitempty"`
+	CertNotAfter int64   `json:"server_cert_not_after,omitempty"`
+	RTTMs        float64 `json:"rtt_ms,omitempty"`
+}
+
+// CredentialOf returns the state of a remote on the node of the report.
+func (r *Report) CredentialOf(remote *metastore.Remote) Credential {
+	at := slices.IndexFunc(r.Uses, func(u Use) bool { return u.Remote == remote.Name })
+	switch {
+	case r.Silent:
+		return Credential{Node: r.Node, State: Unknown}
+	case at < 0:
+		return Credential{Node: r.Node, State: "missing"}
+	}
+	c := r.Uses[at].Credential
+	if c.Version < remote.CredentialVersion {
+		c.State = Stale
+	}
+	return c
+}
+
+// Here returns the report of this node.
+func (m *Remotes) Here() Report {
+	r := Report{
+		Node: m.opts.Node, Insecure: !m.Enabled(), Backlog: m.opts.Engine.Backlog(),
+		Keys: []string{secret(m.opts.Secret).version(), secret(m.opts.PreviousSecret).version()},
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.followLocked()
+	r.HeldBytes = m.held
+	for _, p := range m.peers {
+		r.Uses = append(r.Uses, p.useLocked())
+	}
+	return r
+}
+
+func (p *peer) useLocked() Use {
+	u := Use{Remote: p.Name, ChunkBytes: p.chunkBytes, Credential: Credential{
+		p.m.opts.Node, "ready", p.CredentialVersion, p.Password.KeyVersion, p.Password.Fingerprint, p.contact,
+	}}
+	if p.gate.closedBy != nil {
+		u.Backoff = p.gate.pause
+	}
+	if f := p.unusable; f != nil {
+		if u.LastError = f.Error(); f.Class != DestinationRefused {
+			u.State = f.Class
+		}
+	}
+	return u
+}
+
+// Nodes returns a report for each member, in the order of their names.
+func (m *Remotes) Nodes() []Report { return m.askAll(nil) }
+
+func (m *Remotes) askAll(p *Probe) (all []Report) {
+	state := m.store.State()
+	q := question{state.Sequence(), p}
+	call := rpc.Call{Op: wire.OpRemotes, Body: &wire.AboutRemotes{JSON: must(json.Marshal(q))}, Budget: askTime}
+	if p != nil {
+		call.Budget += checkTime
+	}
+	var calls []*rpc.Pending
+	for _, member := range state.Members() {
+		if call.Peer = member.ID; m.opts.Calls != nil && member.ID != m.opts.Node && !member.Removed {
+			all, calls = append(all, Report{Node: member.ID, dead: member.Dead}), append(calls, nil)
+			if !member.Dead {
+				calls[len(calls)-1] = m.opts.Calls.Start(call)
+			}
+		}
+	}
+	all = append(all, m.answer(q))
+	for i, pending := range calls {
+		var reply wire.AboutRemotes
+		all[i].Silent = pending == nil || pending.Wait(&reply) != nil || json.Unmarshal(reply.JSON, &all[i]) != nil
+	}
+	slices.SortFunc(all, func(a, b Report) int { return cmp.Compare(a.Node, b.Node) })
+	return all
+}
+
+func (m *Remotes) serve() {
+	m.opts.Calls.Handle(wire.OpRemotes, rpc.Unbounded, func(r *rpc.Request) (wire.Message, error) {
+		var body wire.AboutRemotes
+		var q question
+		if err := r.Decode(&body); err != nil {
+			return nil, err
+		}
+		if err := json.Unmarshal(body.JSON, &q); err != nil {
+			return nil, err
+		}
+		m.opts.Engine.AwaitFollowed(q.Version, m.env.Now().Add(askTime/2))
+		return &wire.AboutRemotes{JSON: must(json.Marshal(m.answer(q)))}, nil
+	})
+}
+
+func (m *Remotes) answer(q question) Report {
+	r := m.Here()
+	if m.store.Version() < q.Version {
+		r.Verdict.Failure = Failf(Stale, "the node lacks the newest metadata")
+	} else if q.Probe != nil {
+		r.Verdict = m.probe(q.Probe)
+	}
+	return r
+}
+
+// probe runs a thorough check on this node.
+func (m *Remotes) probe(q *Probe) (v Verdict) {
+	m.mu.Lock()
+	m.followLocked()
+	p := m.peerLocked(q.Remote)
+	m.mu.Unlock()
+	if p == nil {
+		return Verdict{Failure: Failf(RemoteMissing, "there is no remote %s", q.Remote)}
+	}
+	if p.unusable != nil {
+		return Verdict{Failure: p.unusable}
+	}
+	c, ended, running := &check{peer: p, scope: new(scope), topic: q.Topic}, m.env.NewEvent(), m.env.NewGroup()
+	running.Go("remote probe", func() {
+		v.Failure = c.thorough(m.store, q.Source)
+		ended.Set()
+	})
+	m.scope.run(func() { ended.WaitUntil(m.env.Now().Add(checkTime)) }, ended.Set)
+	c.scope.close()
+	running.Wait()
+	if v.TargetID, v.Can = c.found.ID, c.Can; v.Failure == errStopping {
+		v.Failure = Failf(Unavailable, "the remote does not answer within %v", checkTime)
+	}
+	return v
+}
+
+// Checks has the verdict of each living node. It is never empty.
+type Checks []Verdict
+
+// Failure returns the first failure, or nil.
+func (all Checks) Failure() *Failure {
+	for _, v := range all {
+		if v.Failure != nil {
+			return v.Failure
+		}
+	}
+	return nil
+}
+
+// Error lets failed checks refuse a change.
+func (all Checks) Error() string { return "a check of the remote failed: " + all.Failure().Error() }
+
+// checkAll has each living node check a remote, because each may come to own a partition.
+func (m *Remotes) checkAll(p Probe) (all Checks) {
+	for _, r := range m.askAll(&p) {
+		v := r.Verdict
+		switch member, _ := m.store.State().Member(r.Node); {
+		case r.dead:
+			continue
+		case r.Silent && member.Level < metastore.LevelChildren:
+			v.Failure = Failf(OldRelease, "node %s runs an older program", r.Node)
+		case r.Silent:
+			v.Failure = Failf(Unreachable, "node %s does not answer", r.Node)
+		case v.Failure == nil && len(all) > 0 && all[0].Failure == nil && v.TargetID != all[0].TargetID:
+			v.Failure = Failf(TargetDisagreement, "%s and %s reach different topics", all[0].Node, r.Node)
+		}
+		if v.Node, v.Result = r.Node, "pass"; v.Failure != nil {
+			v.Result = "fail"
+		}
+		all = append(all, v)
+	}
+	return all
+}
+
+// Test checks a remote from each living node. Errors: *QuotaError, and metastore.ErrInvalid,
+// ErrRemoteNotFound and ErrNotFound.
+func (m *Remotes) Test(p Probe) (Checks, error) {
+	if err := metastore.ValidateName(p.Topic); err != nil && p.Topic != "" {
+		return nil, err
+	}
+	if _, err := m.Get(p.Remote); err != nil {
+		return nil, err
+	}
+	if _, found := m.store.Get(p.Source); !found && p.Source != "" {
+		return nil, metastore.ErrNotFound
+	}
+	if err := m.spend(testsOf(p.Remote)); err != nil {
+		return nil, err
+	}
+	return m.checkAll(p), nil
+}

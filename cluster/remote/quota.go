@@ -1,0 +1,68 @@
+package remote
+
+import (
+	"slices"
+	"sync"
+	"time"
+
+	"narad/env"
+)
+
+// quota limits one kind of request on this node. The limits keep a script from flooding the
+// metastore, and from using the cluster to scan or to guess passwords.
+type quota struct {
+	what   string
+	most   int
+	within time.Duration
+}
+
+var (
+	remoteWrites = quota{"changes of remotes", 10, time.Minute}
+	childWrites  = quota{"changes of remote children", 60, time.Minute}
+)
+
+func testsOf(remote string) quota { return quota{"checks of " + remote, 1, 5 * time.Second} }
+
+func refusalsOf(parent string) quota {
+	return quota{"checks for unshipped records of " + parent, 1, 10 * time.Second}
+}
+
+// QuotaError refuses a request that may be repeated after a while.
+type QuotaError struct {
+	What  string
+	After time.Duration
+}
+
+func (e *QuotaError) Error() string { return "too many " + e.What + "; try again later" }
+
+type use struct {
+	quota
+	until env.Instant
+}
+
+// quotas has the uses that still count.
+type quotas struct {
+	mu   sync.Mutex // guards uses
+	uses []use
+}
+
+// spend counts a use. The error is a [*QuotaError].
+func (m *Remotes) spend(q quota) error {
+	now, all := m.env.Now(), &m.quotas
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	all.uses = slices.DeleteFunc(all.uses, func(u use) bool { return u.until <= now })
+	same := slices.DeleteFunc(slices.Clone(all.uses), func(u use) bool { return u.quota != q })
+	if len(same) >= q.most {
+		return &QuotaError{q.what, same[0].until.Sub(now)}
+	}
+	all.uses = append(all.uses, use{q, now.Add(q.within)})
+	return nil
+}
+
+// refund forgets the uses of a quota.
+func (m *Remotes) refund(q quota) {
+	m.quotas.mu.Lock()
+	defer m.quotas.mu.Unlock()
+	m.quotas.uses = slices.DeleteFunc(m.quotas.uses, func(u use) bool { return u.quota == q })
+}

@@ -1,0 +1,264 @@
+package remote
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+
+	"narad/metastore"
+)
+
+// Limits of a password, in bytes.
+const (
+	passwordMin = 24
+	passwordMax = 72
+)
+
+// ErrPrecondition means that the cluster is not set up to keep a password.
+var ErrPrecondition = errors.New("the cluster cannot keep the password")
+
+// Edit has the fields of a remote that a request sets.
+type Edit struct {
+	URL      *string         `json:"url"`
+	Username *string         `json:"username"`
+	Password *string         `json:"password"`
+	CAPEM    *string         `json:"ca_pem"`
+	Limits   json.RawMessage `json:"limits"` // some fields of metastore.RemoteLimits
+}
+
+func invalid(format string, args ...any) error {
+	return fmt.Errorf("%w remote: %s", metastore.ErrInvalid, fmt.Sprintf(format, args...))
+}
+
+// Enabled reports whether this node may use remotes. If not, only reading and detaching work.
+func (m *Remotes) Enabled() bool { return m.opts.Connector != nil }
+
+// Restricted reports whether the operator has listed the allowed hosts.
+func (m *Remotes) Restricted() bool { return m.Enabled() && m.opts.Connector.Restricted() }
+
+// List returns all remotes. The caller must not write to the result.
+func (m *Remotes) List() []*metastore.Remote { return m.store.State().Remotes() }
+
+// Get returns a remote. It asks the leader before it returns metastore.ErrRemoteNotFound.
+func (m *Remotes) Get(name string) (*metastore.Remote, error) {
+	if m.store.State().Remote(name) == nil {
+		if err := m.store.Confirm(); err != nil {
+			return nil, err
+		}
+	}
+	if r := m.store.State().Remote(name); r != nil {
+		return r, nil
+	}
+	return nil, metastore.ErrRemoteNotFound
+}
+
+// Create adds a remote in the name of a user. It does not contact the other cluster. Errors:
+// ErrInsecure, ErrPrecondition, *QuotaError, and those of [metastore.PutRemote].
+func (m *Remotes) Create(name string, e Edit, by string) error {
+	if e.URL == nil || e.Username == nil || e.Password == nil {
+		return invalid("it needs url, username and password")
+	}
+	id := m.env.Seed("remote id")
+	fresh := &metastore.Remote{
+		Name: name, ID: hex.EncodeToString(id[:8]), Limits: metastore.DefaultRemoteLimits,
+		CreatedAt: m.unixNow(), CreatedBy: by,
+	}
+	return m.put(e, by, func(*metastore.State) *metastore.Remote { return fresh })
+}
+
+// Update changes a remote. Errors: those of Create, and metastore.ErrRemoteNotFound.
+func (m *Remotes) Update(name string, e Edit, by string) error {
+	return m.put(e, by, func(s *metastore.State) *metastore.Remote { return s.Remote(name) })
+}
+
+func (m *Remotes) put(e Edit, by string, base func(*metastore.State) *metastore.Remote) error {
+	switch {
+	case !m.Enabled():
+		return ErrInsecure
+	case e.Password != nil && !m.opts.HopEncrypted:
+		return fmt.Errorf("%w: put TLS in front of the node, and set remotes.api_hop_encrypted", ErrPrecondition)
+	case e.Password != nil:
+		if err := m.maySeal(); err != nil {
+			return err
+		}
+	}
+	err := m.write(func(s *metastore.State) (metastore.Change, error) {
+		if base(s) == nil {
+			return metastore.Change{}, metastore.ErrRemoteNotFound
+		}
+		r := *base(s)
+		err := m.edit(&r, e, by)
+		return metastore.PutRemote(r), err
+	})
+	if err == nil && e.Password != nil {
+		m.opts.Event(Sealed{})
+	}
+	return err
+}
+
+// write makes a change of a remote. A refused one does not count for the quota.
+func (m *Remotes) write(plan metastore.Plan) error {
+	if err := m.rehearse(plan); err != nil {
+		return err
+	}
+	if err := m.spend(remoteWrites); err != nil {
+		return err
+	}
+	return m.fanout.Change(plan)
+}
+
+// rehearse returns the refusal that a plan would get now.
+func (m *Remotes) rehearse(plan metastore.Plan) error {
+	if err := m.store.Confirm(); err != nil {
+		return err
+	}
+	state := m.store.State()
+	c, err := plan(state)
+	if err == nil {
+		_, err = state.Apply(c)
+	}
+	return err
+}
+
+func setIfGiven(field, given *string) {
+	if given != nil {
+		*field = *given
+	}
+}
+
+func (m *Remotes) edit(r *metastore.Remote, e Edit, by string) error {
+	before := binding(r)
+	setIfGiven(&r.URL, e.URL)
+	setIfGiven(&r.Username, e.Username)
+	setIfGiven(&r.CAPEM, e.CAPEM)
+	if e.Limits != nil {
+		d := json.NewDecoder(bytes.NewReader(e.Limits))
+		d.DisallowUnknownFields()
+		if d.Decode(&r.Limits) != nil {
+			return invalid("limits has an unknown field, or a value of the wrong type")
+		}
+	}
+	conn, err := m.opts.Connector.Connect(r)
+	if err != nil {
+		return invalid("%v", err)
+	}
+	conn.Close()
+	switch {
+	case e.Password == nil && bytes.Equal(before, binding(r)):
+		return nil
+	case e.Password == nil: // otherwise any administrator could send the password to any host
+		return invalid("a change of url, username or ca_pem needs the password")
+	case len(*e.Password) < passwordMin || len(*e.Password) > passwordMax:
+		return invalid("the password must have %d to %d bytes", passwordMin, passwordMax)
+	}
+	r.CredentialVersion++
+	r.Password.SetAt, r.Password.SetBy = m.unixNow(), by
+	m.seal(r, *e.Password)
+	return nil
+}
+
+func (m *Remotes) seal(r *metastore.Remote, password string) {
+	secret(m.opts.Secret).seal(r, password, m.env.Seed("remote salt"))
+	r.Password.SealedAt = m.unixNow()
+}
+
+// maySeal requires a strong secret that each answering node has.
+func (m *Remotes) maySeal() error {
+	if len(m.opts.Secret) < secretBytesMin {
+		return fmt.Errorf("%w: NARAD_CLUSTER_SECRET must have %d random characters or more",
+			ErrPrecondition, secretBytesMin)
+	}
+	for _, r := range m.Nodes() {
+		switch {
+		case r.Insecure:
+			return fmt.Errorf("%w: security is off on %s", ErrPrecondition, r.Node)
+		case !r.Silent && !slices.Contains(r.Keys, m.Key().Version):
+			return fmt.Errorf("%w: %s lacks this node's cluster secret", ErrPrecondition, r.Node)
+		}
+	}
+	return nil
+}
+
+// Delete removes a remote. Errors: *QuotaError, and those of [metastore.DeleteRemote].
+func (m *Remotes) Delete(name string, force bool) error {
+	return m.write(metastore.DeleteRemote(name, force))
+}
+
+// Key describes the current secret of this node.
+type Key struct {
+	Version string `json:"key_version"`
+	// FirstSealedAt is the Unix time of the oldest stored password under this secret.
+	FirstSealedAt int64 `json:"first_sealed_at,omitempty"`
+	AgeSeconds    int64 `json:"age_seconds"`
+	Seals         int   `json:"-"` // stored passwords
+}
+
+// Key describes the current secret.
+func (m *Remotes) Key() Key {
+	k := Key{Version: secret(m.opts.Secret).version()}
+	for _, r := range m.List() {
+		if r.Password.KeyVersion != k.Version {
+			continue
+		}
+		if k.Seals++; k.Seals == 1 || r.Password.SealedAt < k.FirstSealedAt {
+			k.FirstSealedAt, k.AgeSeconds = r.Password.SealedAt, max(m.unixNow()-r.Password.SealedAt, 0)
+		}
+	}
+	return k
+}
+
+// Reencryption lists the remotes by their outcome.
+type Reencryption struct {
+	KeyVersion  string     `json:"key_version"`
+	Reencrypted []string   `json:"reencrypted"`
+	Current     []string   `json:"already_current"`
+	Failed      []Unsealed `json:"failed"`
+}
+
+// Unsealed is a remote that Reencrypt has left as it was.
+type Unsealed struct {
+	Name   string `json:"name"`
+	Reason string `json:"reason"`
+}
+
+// Reencrypt seals each password with the current secret. It may be repeated. Errors:
+// ErrPrecondition, *QuotaError, metastore.ErrNoLeader.
+func (m *Remotes) Reencrypt() (Reencryption, error) {
+	done := Reencryption{m.Key().Version, []string{}, []string{}, []Unsealed{}}
+	if err := m.spend(remoteWrites); err != nil {
+		return done, err
+	}
+	if err := cmp.Or(m.maySeal(), m.store.Confirm()); err != nil {
+		return done, err
+	}
+	for _, r := range m.List() {
+		if r.Password.KeyVersion == done.KeyVersion {
+			done.Current = append(done.Current, r.Name)
+		} else if err := m.store.Propose(m.resealing(r.Name)); err != nil {
+			done.Failed = append(done.Failed, Unsealed{r.Name, err.Error()})
+		} else {
+			done.Reencrypted = append(done.Reencrypted, r.Name)
+			m.opts.Event(Sealed{Again: true})
+		}
+	}
+	return done, nil
+}
+
+func (m *Remotes) resealing(name string) metastore.Plan {
+	return func(s *metastore.State) (metastore.Change, error) {
+		if s.Remote(name) == nil {
+			return metastore.Change{}, metastore.ErrRemoteNotFound
+		}
+		r := *s.Remote(name)
+		password, f := m.unseal(&r)
+		if f != nil {
+			return metastore.Change{}, f
+		}
+		m.seal(&r, password)
+		return metastore.PutRemote(r), nil
+	}
+}

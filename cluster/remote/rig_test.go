@@ -1,0 +1,240 @@
+package remote_test
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/klauspost/compress/zstd"
+	"github.com/stretchr/testify/require"
+
+	"narad/cluster/clustertest"
+	"narad/cluster/fanout"
+	"narad/cluster/remote"
+	"narad/engine"
+	"narad/env"
+	"narad/metastore"
+	"narad/node"
+)
+
+const (
+	password = "a password of enough length"
+	secret   = "a cluster secret of enough length"
+	day      = 24 * time.Hour
+)
+
+type message struct {
+	Key     []byte
+	Payload json.RawMessage
+}
+
+// other is the model of another cluster with one topic.
+type other struct {
+	topic    string // its description
+	password string
+	stored   []message
+	// meddle, if set, stands between the nodes and the cluster. Status 0 is silence.
+	meddle func(q remote.Request, serve func() remote.Response) remote.Response
+
+	requests, packed, inFlight, mostInFlight int
+}
+
+func answer(status int, text string) remote.Response {
+	return remote.Response{Status: status, Body: fmt.Appendf(nil, `{"error":%q}`, text)}
+}
+
+func (o *other) serve(q remote.Request) remote.Response {
+	switch {
+	case q.Password != o.password:
+		return answer(401, "who?")
+	case q.Path == "/v1/users":
+		return answer(403, "no")
+	case o.topic == "":
+		return answer(404, "topic not found")
+	case strings.HasSuffix(q.Path, "/children"):
+		return remote.Response{Status: 200, Body: []byte(`{"children":[{"remote":{}}]}`)}
+	case q.Body == nil:
+		return remote.Response{Status: 200, Body: []byte(o.topic)}
+	}
+	batch := messagesOf(q)
+	if len(batch) == 0 || len(batch) > 1000 {
+		return answer(400, "allowed are 1 to 1000")
+	}
+	for i, m := range batch {
+		if strings.Contains(string(m.Payload), "poison") {
+			return answer(400, fmt.Sprintf("message %d: it fails the schema", i))
+		}
+	}
+	if o.stored = append(o.stored, batch...); q.Zstd {
+		o.packed++
+	}
+	return remote.Response{Status: 202, Body: fmt.Appendf(nil, `{"accepted":%d}`, len(batch))}
+}
+
+var decoder, _ = zstd.NewReader(nil, zstd.WithDecoderConcurrency(1))
+
+func messagesOf(q remote.Request) []message {
+	if q.Zstd {
+		q.Body, _ = decoder.DecodeAll(q.Body, nil)
+	}
+	var batch struct{ Messages []message }
+	_ = json.Unmarshal(q.Body, &batch)
+	return batch.Messages
+}
+
+// line connects one process to the other cluster.
+type line struct {
+	*other
+	env *env.Env
+}
+
+func (l line) Connect(*metastore.Remote) (remote.Conn, error) { return l, nil }
+func (l line) Restricted() bool                               { return true }
+func (l line) Close()                                         {}
+
+func (l line) Prepare(q remote.Request) (func() (remote.Response, error), func()) {
+	cancelled := l.env.NewEvent()
+	return func() (r remote.Response, err error) {
+		l.requests, l.inFlight = l.requests+1, l.inFlight+1
+		l.mostInFlight = max(l.mostInFlight, l.inFlight)
+		l.env.Sleep(20 * time.Millisecond)
+		if l.inFlight--; l.meddle == nil {
+			return l.serve(q), nil
+		}
+		if r = l.meddle(q, func() remote.Response { return l.serve(q) }); r.Status != 0 {
+			return r, nil
+		}
+		cancelled.WaitUntil(l.env.Now().Add(30 * time.Second))
+		return r, &remote.Failure{Class: remote.Unavailable, TimedOut: true}
+	}, cancelled.Set
+}
+
+// rig is a cluster with the topic orders and the remote far.
+type rig struct {
+	*clustertest.Cluster
+	other
+	first    *clustertest.Member
+	settings remote.Settings // for the next start of a node
+	parent   engine.Topic
+	tie      metastore.Tie
+	produced int
+}
+
+func run(t *testing.T, config clustertest.Config, story func(r *rig)) {
+	r := &rig{other: other{topic: `{"id":"one"}`, password: password}}
+	r.settings = remote.Settings{Secret: secret, HopEncrypted: true}
+	config.Options = func(m *clustertest.Member, o *node.Options) {
+		o.Remote = r.settings
+		o.Remote.Connector = line{&r.other, o.Engine.Env}
+		o.Remote.Event = func(v remote.Event) { m.Events = append(m.Events, v) }
+	}
+	clustertest.Run(t, config, func(c *clustertest.Cluster) {
+		r.Cluster, r.first = c, c.Members[0]
+		r.parent = r.first.Create(engine.TopicSpec{Name: "orders", Partitions: 3, RetentionMs: day.Milliseconds()})
+		r.must(func(m *remote.Remotes) error {
+			return m.Create("far", remote.Edit{URL: new("https://far"), Username: new("u"), Password: new(password)}, "")
+		})
+		story(r)
+	})
+}
+
+var one, three = clustertest.Config{Nodes: 1}, clustertest.Config{}
+
+func (r *rig) try(fn func(*remote.Remotes) error) error {
+	return r.first.Try(func(n *node.Node) error { return fn(n.Remotes) })
+}
+
+func (r *rig) must(fn func(*remote.Remotes) error) {
+	r.T.Helper()
+	require.NoError(r.T, r.try(fn))
+}
+
+func (r *rig) update(e remote.Edit) error {
+	return r.try(func(m *remote.Remotes) error { return m.Update("far", e, "") })
+}
+
+func (r *rig) tryAttach(lanes int, from string) error {
+	return r.try(func(m *remote.Remotes) error {
+		link := metastore.RemoteLink{Name: "far", Topic: "copy", Lanes: lanes, From: cmp.Or(from, "attach")}
+		a, err := m.Attach(r.parent, remote.Spec{Child: "stub", RemoteLink: link})
+		r.tie = a.Tie
+		return err
+	})
+}
+
+func (r *rig) attach(lanes int) {
+	require.NoError(r.T, r.tryAttach(lanes, ""))
+	r.awaitState(remote.Running)
+}
+
+func (r *rig) restart(m *clustertest.Member) {
+	m.Stop()
+	m.Start()
+	m.AwaitReady()
+}
+
+// produce produces numbered messages with 30 keys.
+func (r *rig) produce(count, padding int) {
+	batch := make([]engine.Message, count)
+	for i := range batch {
+		batch[i] = engine.Message{
+			Key: fmt.Append(nil, r.produced%30), Partition: int32(r.produced % 3),
+			Payload: fmt.Appendf(nil, `{"N":%d%*s}`, r.produced, padding, ""),
+		}
+		r.produced++
+	}
+	require.NoError(r.T, r.first.Try(func(n *node.Node) error { return n.ProduceBatch("orders", batch) }))
+}
+
+func (r *rig) status() (c fanout.Child, s remote.Status) {
+	r.first.Do(func(n *node.Node) {
+		c = n.Fanout.Children(r.parent)[0]
+		s = n.Remotes.StatusOf(&c)
+	})
+	return c, s
+}
+
+func (r *rig) await(holds func(fanout.Child, remote.Status) bool) {
+	r.T.Helper()
+	for range 400 {
+		if r.Sleep(time.Second); holds(r.status()) {
+			return
+		}
+	}
+	c, s := r.status()
+	r.T.Fatalf("lag %d, %+v", c.Lag, s)
+}
+
+func (r *rig) awaitState(want remote.Class) {
+	r.T.Helper()
+	r.await(func(_ fanout.Child, s remote.Status) bool { return s.State == want })
+}
+
+func (r *rig) catchUp() {
+	r.T.Helper()
+	r.await(func(c fanout.Child, s remote.Status) bool { return c.Lag == 0 && s.State == remote.Running })
+}
+
+// level waits for the child. It must have all messages, and their first copies in order per key.
+func (r *rig) level() (duplicates int) {
+	r.T.Helper()
+	r.catchUp()
+	seen := map[int]bool{}
+	for _, m := range r.stored {
+		var p struct{ N int }
+		require.NoError(r.T, json.Unmarshal(m.Payload, &p))
+		require.Equal(r.T, fmt.Sprint(p.N%30), string(m.Key))
+		require.True(r.T, p.N < 30 || seen[p.N-30], "%d came before its predecessor", p.N)
+		seen[p.N] = true
+	}
+	require.Equal(r.T, r.produced, len(seen))
+	return len(r.stored) - len(seen)
+}
+
+// always answers all requests alike.
+func (r *rig) always(a remote.Response) {
+	r.meddle = func(remote.Request, func() remote.Response) remote.Response { return a }
+}

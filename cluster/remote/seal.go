@@ -1,0 +1,77 @@
+package remote
+
+import (
+	"crypto/aes"
+	"crypto/cipher"
+	"crypto/hkdf"
+	"crypto/sha512"
+	"encoding/hex"
+	"fmt"
+
+	"narad/metastore"
+)
+
+const (
+	secretBytesMin = 32
+	saltBytes      = 32
+)
+
+// secret is a cluster secret. A box is a random salt, and the password under AES-256-GCM. The key
+// comes from the secret and the salt by HKDF-SHA-512. So each key seals once, and the nonce is zero.
+type secret string
+
+var zeroNonce [12]byte
+
+// must is for functions that fail only for wrong sizes. All sizes here are constant.
+func must[T any](v T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return v
+}
+
+func (s secret) derive(purpose string, salt []byte, size int) []byte {
+	return must(hkdf.Key(sha512.New, []byte(s), salt, "narad remote "+purpose, size))
+}
+
+// version names the secret in public.
+func (s secret) version() string {
+	if s == "" {
+		return ""
+	}
+	return hex.EncodeToString(s.derive("key version", nil, 8))
+}
+
+func (s secret) cipher(salt []byte) cipher.AEAD {
+	return must(cipher.NewGCM(must(aes.NewCipher(s.derive("password", salt, 32)))))
+}
+
+// binding has the fields that decide who gets the password (M5).
+func binding(r *metastore.Remote) (b []byte) {
+	for _, field := range []string{r.Name, r.ID, r.URL, r.Username, r.CAPEM} {
+		b = fmt.Appendf(b, "%d:%s", len(field), field)
+	}
+	return b
+}
+
+func (s secret) seal(r *metastore.Remote, password string, salt [saltBytes]byte) {
+	r.Password.Box = s.cipher(salt[:]).Seal(salt[:], zeroNonce[:], []byte(password), binding(r))
+	r.Password.KeyVersion = s.version()
+	r.Password.Fingerprint = hex.EncodeToString(s.derive("fingerprint "+password, []byte(r.ID), 8))
+}
+
+// unseal returns the password of a remote.
+func unseal(r *metastore.Remote, secrets ...secret) (string, *Failure) {
+	box := r.Password.Box
+	for _, s := range secrets {
+		if s == "" || s.version() != r.Password.KeyVersion || len(box) < saltBytes {
+			continue
+		}
+		password, err := s.cipher(box[:saltBytes]).Open(nil, zeroNonce[:], box[saltBytes:], binding(r))
+		if err != nil {
+			return "", Failf(CredentialUnreadable, "the password of %s does not fit its record", r.Name)
+		}
+		return string(password), nil
+	}
+	return "", Failf(CredentialUnreadable, "the password of %s was sealed with another cluster secret", r.Name)
+}

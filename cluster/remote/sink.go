@@ -1,0 +1,243 @@
+package remote
+
+import (
+	"cmp"
+	"encoding/json"
+	"hash/fnv"
+	"slices"
+
+	"narad/cluster/fanout"
+	"narad/engine"
+	"narad/ident"
+	"narad/metastore"
+	"narad/segment"
+)
+
+// sink sends one partition of a parent to a remote child.
+type sink struct {
+	m         *Remotes
+	target    *target
+	partition int32
+	scope     scope
+	ahead     []ident.Offset // above the cursor and done, in order (M2)
+
+	// Remotes.mu guards the rest.
+	failure   *Failure // of the record at the cursor
+	failedAt  ident.Offset
+	successAt int64
+}
+
+// NewSink is a [fanout.NewSink].
+func (m *Remotes) NewSink(parent engine.Address, link metastore.Link) fanout.Sink {
+	if link.Remote == nil {
+		return nil
+	}
+	defer m.loop.Wake()
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.followLocked()
+	at := slices.IndexFunc(m.targets, func(t *target) bool { return t.epoch == link.Epoch })
+	if at < 0 {
+		t := &target{m: m, name: LinkName{parent.Topic, link.Child}, epoch: link.Epoch, link: link.Remote}
+		t.followLocked()
+		at, m.targets = len(m.targets), append(m.targets, t)
+	}
+	m.targets[at].sinks++
+	return &sink{m: m, target: m.targets[at], partition: parent.Partition}
+}
+
+// Close implements [fanout.Sink].
+func (s *sink) Close() {
+	if !s.scope.close() {
+		return
+	}
+	s.m.mu.Lock()
+	defer s.m.mu.Unlock()
+	if s.target.sinks--; s.target.sinks == 0 {
+		s.m.targets = slices.DeleteFunc(s.m.targets, func(t *target) bool { return t == s.target })
+		s.m.opts.Event(LinkLeft{s.target.name})
+	}
+}
+
+// Holds implements [fanout.Sink].
+func (s *sink) Holds(from, below ident.Offset) (int64, error) {
+	s.m.mu.Lock()
+	s.failure = nil // its record is gone
+	s.m.mu.Unlock()
+	first, _ := slices.BinarySearch(s.ahead, from)
+	end, _ := slices.BinarySearch(s.ahead, below)
+	return int64(end - first), nil
+}
+
+var errMemory = Failf(Throttled, "other links hold remotes.max_held_bytes")
+
+// Send implements [fanout.Sink].
+func (s *sink) Send(b fanout.Batch) (taken int, err error) {
+	taken, f := s.ship(b)
+	s.m.mu.Lock()
+	defer s.m.mu.Unlock()
+	if s.failure, s.failedAt = nil, b.First+int64(taken); taken > 0 {
+		s.successAt = s.m.unixNow()
+	}
+	if f == nil {
+		return taken, nil
+	}
+	s.m.opts.Event(Reread{s.target.name})
+	retry := &fanout.RetryError{After: pauseLeast, Cause: f}
+	if !s.target.verified {
+		retry.After = max(s.target.pauseLocked(), pauseLeast)
+	} else if f != errStopping {
+		s.failure = f
+	}
+	if taken > 0 {
+		retry.After = 0 // the worker learns the age of the next record only by reading it
+	} else if f.Class.ofRecord() {
+		retry.After = pauseMost
+	}
+	return taken, retry
+}
+
+// ship returns the number of records before the first one that is not done, and its failure.
+func (s *sink) ship(b fanout.Batch) (taken int, f *Failure) {
+	bytes := int64(0)
+	for _, r := range b.Records {
+		bytes += int64(len(r.Key) + len(r.Payload))
+	}
+	if !s.m.hold(bytes) {
+		return 0, errMemory
+	}
+	defer s.m.hold(-bytes)
+	p, f := s.target.await(&s.scope)
+	if f != nil {
+		return 0, f
+	}
+	lanes, running := s.spread(b, p), s.m.env.NewGroup()
+	for _, l := range lanes {
+		running.Go("remote lane", l.run)
+	}
+	running.Wait()
+	next := b.First + int64(len(b.Records))
+	for _, l := range lanes {
+		s.ahead = append(s.ahead, l.offsets[:l.done]...)
+		if l.done < len(l.offsets) && l.offsets[l.done] < next {
+			next, f = l.offsets[l.done], l.failure
+		}
+	}
+	s.ahead = slices.DeleteFunc(s.ahead, func(o ident.Offset) bool { return o < next })
+	slices.Sort(s.ahead)
+	return int(next - b.First), f
+}
+
+// spread puts each record that is not done into its lane (M3).
+func (s *sink) spread(b fanout.Batch, p *peer) []*lane {
+	lanes := make([]*lane, b.Link.Remote.Lanes)
+	for i := range lanes {
+		lanes[i] = &lane{sink: s, peer: p, link: b.Link.Remote}
+	}
+	for i, r := range b.Records {
+		offset := b.First + int64(i)
+		if _, done := slices.BinarySearch(s.ahead, offset); !done {
+			l := lanes[laneOf(r.Key, offset)%uint32(len(lanes))]
+			l.records, l.offsets = append(l.records, r), append(l.offsets, offset)
+		}
+	}
+	return slices.DeleteFunc(lanes, func(l *lane) bool { return len(l.records) == 0 })
+}
+
+func laneOf(key []byte, offset ident.Offset) uint32 {
+	if len(key) == 0 {
+		return uint32(offset)
+	}
+	h := fnv.New32a()
+	h.Write(key)
+	// The low bits may have chosen the parent's partition, so they may be equal for all its keys.
+	return h.Sum32() * 0x9e3779b1 >> 16
+}
+
+// lane sends some records of a batch, in their order.
+type lane struct {
+	sink    *sink
+	peer    *peer
+	link    *metastore.RemoteLink
+	records []segment.Record
+	offsets []ident.Offset
+	done    int
+	failure *Failure // of the first record that is not done
+}
+
+// run sends until all records are done or one fails. The remote refuses a whole request for one
+// record, so run then narrows the request down to that record.
+func (l *lane) run() {
+	for end := len(l.records); l.done < len(l.records); {
+		sent, f := l.post(l.records[l.done:end])
+		head := metastore.Skip{Partition: l.sink.partition, Offset: l.offsets[l.done]}
+		switch {
+		case f == nil:
+			l.done, end = l.done+sent, len(l.records)
+		case f.Class.ofRecord() && sent > 1 && f.message > 0 && f.message <= sent:
+			end = l.done + max(f.message-1, 1)
+		case f.Class.ofRecord() && sent > 1:
+			end = l.done + sent/2
+		case f.Class.ofRecord() && slices.Contains(l.link.Skips, head):
+			l.sink.m.opts.Event(Skipped{l.sink.target.name, head.Partition, head.Offset})
+			l.done, end = l.done+1, len(l.records)
+		default:
+			l.failure = f
+			return
+		}
+	}
+}
+
+// post sends one request with the first of the records, and returns their number.
+func (l *lane) post(records []segment.Record) (sent int, f *Failure) {
+	s, p := l.sink, l.peer
+	queued := s.m.env.Now()
+	if !p.enter(&s.scope) {
+		return 0, errStopping
+	}
+	defer p.leave()
+	can, bytes, f := s.target.terms(p)
+	if f != nil {
+		return 0, f
+	}
+	began := s.m.env.Now()
+	body, sent := encode(records[:min(len(records), can.MaxMessages)], bytes)
+	q := p.request(batchPath(l.link.Topic), body)
+	if can.Zstd && p.Limits.Compression == "zstd" {
+		q.Body, q.Zstd = packIfWorthIt(body)
+	}
+	r, f := p.do(&s.scope, q)
+	if f == nil && !r.accepts(sent) {
+		f = r.failure()
+	}
+	v := Requested{p.Name, r.Status, began.Sub(queued), s.m.env.Now().Sub(began), len(body), len(q.Body), 0}
+	if f != nil && r.Status/100 != 4 {
+		v.Doubtful = sent
+	}
+	s.m.opts.Event(v)
+	s.target.note(p, f)
+	return sent, f
+}
+
+// accepts reports whether a Narad server has stored all messages of a request (M1).
+func (r *Response) accepts(messages int) bool {
+	var body struct{ Accepted int }
+	return r.Status == 202 && json.Unmarshal(r.Body, &body) == nil && body.Accepted == messages
+}
+
+// Detail implements [fanout.Sink]. It returns a [Cursor] as JSON.
+func (s *sink) Detail() []byte {
+	s.m.mu.Lock()
+	defer s.m.mu.Unlock()
+	s.m.followLocked()
+	c := Cursor{State: Running, LastSuccessAt: s.successAt, VerifiedAt: s.target.verifiedAt}
+	if f := cmp.Or(s.target.obstacleLocked(), s.failure); f != nil {
+		c.State = f.Class.state()
+	} else if c.VerifiedAt == 0 {
+		c.State = Unknown
+	}
+	if c.State.ofRecord() {
+		c.BlockedAt = &Block{metastore.Skip{Partition: s.partition, Offset: s.failedAt}, c.State}
+	}
+	return must(json.Marshal(c))
+}

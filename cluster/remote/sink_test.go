@@ -1,0 +1,244 @@
+package remote_test
+
+import (
+	"math/rand/v2"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/cluster/clustertest"
+	"narad/cluster/remote"
+	"narad/metastore"
+)
+
+// Without faults each record arrives once, also across graceful restarts. FAN-10
+func TestLanes(t *testing.T) {
+	run(t, one, func(r *rig) {
+		require.NoError(t, r.update(remote.Edit{Limits: []byte(`{"max_in_flight":5,"compression":"zstd"}`)}))
+		r.attach(8)
+		r.produce(900, 0)
+		require.Zero(t, r.level())
+		require.Equal(t, 5, r.mostInFlight)
+		require.Positive(t, r.packed)
+
+		r.settings.HeldBytes = 1
+		r.restart(r.first)
+		r.produce(900, 0)
+		require.Zero(t, r.level())
+		require.NotEmpty(t, clustertest.EventsOf[remote.Reread](r.first))
+	})
+}
+
+// Requests and answers get lost, and a proxy answers in the remote's place. Each duplicate belongs
+// to a lost answer, unless nodes crash. FAN-11, FAN-14, DEL-13, BUG-159
+func TestBadLine(t *testing.T) {
+	seeds := uint64(6)
+	if os.Getenv("NARAD_LONG") != "" {
+		seeds = 300
+	}
+	for seed := range seeds {
+		run(t, clustertest.Config{Seed: seed}, func(r *rig) {
+			t.Log("seed", seed)
+			dice, unanswered, crashes := rand.New(rand.NewPCG(seed, 1)), 0, seed%3 == 2
+			r.attach(1 + dice.IntN(8))
+			r.meddle = func(q remote.Request, serve func() remote.Response) remote.Response {
+				faults := []int{0, 0, 200, 202, 302, 404, 429, 503}
+				n := dice.IntN(40)
+				if n >= len(faults) {
+					return serve()
+				}
+				if n == 0 && serve().Status == 202 {
+					unanswered += len(messagesOf(q))
+				}
+				return remote.Response{Status: faults[n], Body: []byte("{}")}
+			}
+			for range 15 {
+				r.produce(1+dice.IntN(60), 0)
+				r.Sleep(time.Duration(1000+dice.IntN(8000)) * time.Millisecond)
+				if m := r.Members[dice.IntN(3)]; crashes && dice.IntN(3) == 0 {
+					m.Kill()
+					m.Start()
+					m.AwaitReady()
+					r.Sleep(5 * time.Second) // a reroute would change the order
+				}
+			}
+			r.meddle = nil
+			if duplicates := r.level(); !crashes {
+				require.Equal(t, unanswered, duplicates)
+			}
+		})
+	}
+}
+
+// During an outage the parent works as before, the remote gets few requests, and the headroom
+// shrinks. FAN-12, FAN-13, FAIL-33
+func TestOutage(t *testing.T) {
+	for _, status := range []int{0, 503} {
+		run(t, three, func(r *rig) {
+			r.attach(2)
+			r.always(answer(status, "away"))
+			r.produce(90, 0)
+			r.Sleep(2 * time.Minute)
+			before := r.requests
+			r.Sleep(9 * time.Minute)
+			require.LessOrEqual(t, r.requests-before, 3*19)
+			require.Less(t, r.Took(func() {
+				r.produce(1, 0)
+				d, err := r.first.Consume("orders", 1, 0)
+				require.NoError(t, err)
+				require.NoError(t, r.first.Ack(d))
+			}), 200*time.Millisecond)
+			c, s := r.status()
+			require.EqualValues(t, 91, c.Lag)
+			require.Equal(t, remote.Unavailable, s.State)
+			require.True(t, s.Unverified)
+			require.InDelta(t, (day - 11*time.Minute).Seconds(), *s.Headroom, 5)
+			require.Less(t, r.Took(func() { r.restart(r.first) }), 5*time.Second)
+			r.meddle = nil
+			require.Zero(t, r.level())
+		})
+	}
+}
+
+// Retention takes records that are blocked. Records that other lanes had sent are not counted as
+// lost. FAIL-34, FAN-13
+func TestRetentionOvertakes(t *testing.T) {
+	run(t, clustertest.Config{Nodes: 1, Limit: 3 * day}, func(r *rig) {
+		r.attach(4)
+		r.first.Produce("orders", 0, `{"poison":1}`)
+		r.produce(90, 0)
+		for c, _ := r.status(); c.Lag > 0; c, _ = r.status() {
+			r.Sleep(time.Hour)
+		}
+		r.produce(30, 0)
+		r.catchUp()
+		c, _ := r.status()
+		require.Greater(t, c.Dropped, int64(1))
+		require.EqualValues(t, 121-len(r.stored), c.Dropped)
+	})
+}
+
+// A refused record blocks its partition until an administrator gives up exactly that one.
+func TestBlockedAndSkipped(t *testing.T) {
+	for class, payload := range map[remote.Class]string{
+		remote.RejectedRecord: `{"poison":1}`, remote.RecordTooLarge: string(make([]byte, 5000)),
+	} {
+		run(t, three, func(r *rig) {
+			r.attach(2)
+			r.meddle = func(q remote.Request, serve func() remote.Response) remote.Response {
+				if len(q.Body) > 5000 {
+					return remote.Response{Status: 413}
+				}
+				return serve()
+			}
+			r.must(func(m *remote.Remotes) error { return m.Pause(r.tie, metastore.Pause{Paused: true}) })
+			r.produce(30, 0)
+			r.first.Produce("orders", 1, payload)
+			r.produce(60, 0)
+			r.awaitState(remote.Paused)
+			require.Empty(t, r.stored)
+			r.must(func(m *remote.Remotes) error { return m.Resume(r.tie, false) })
+			r.Sleep(time.Minute)
+			_, s := r.status()
+			at := metastore.Skip{Partition: 1, Offset: 10}
+			require.Equal(t, &remote.Block{Skip: at, State: class}, s.BlockedAt)
+			err := r.try(func(m *remote.Remotes) error { return m.Skip(r.tie, metastore.Skip{Partition: 1, Offset: 11}) })
+			require.ErrorIs(t, err, remote.ErrNotBlocked)
+			r.must(func(m *remote.Remotes) error { return m.Skip(r.tie, at) })
+			require.Less(t, r.Took(func() { require.Zero(t, r.level()) }), 5*time.Second)
+			require.Len(t, clustertest.EventsOf[remote.Skipped](r.Owner("orders", 1)), 1)
+		})
+	}
+}
+
+// A line that cannot carry a large request in time gets smaller ones. An older server gets at most
+// 100 messages, without compression.
+func TestSlowLineToAnOlderServer(t *testing.T) {
+	run(t, one, func(r *rig) {
+		r.meddle = func(q remote.Request, serve func() remote.Response) remote.Response {
+			switch {
+			case len(q.Body) > 70<<10:
+				return remote.Response{}
+			case q.Zstd || len(messagesOf(q)) > 100:
+				return answer(400, "what?")
+			}
+			return serve()
+		}
+		require.NoError(t, r.update(remote.Edit{Limits: []byte(`{"compression":"zstd"}`)}))
+		r.attach(1)
+		r.produce(90, 5000)
+		r.produce(900, 0)
+		require.Zero(t, r.level())
+	})
+}
+
+// A wrong password and an answer 429 slow the node down at once. A change of the remote ends that.
+func TestRefusalsAreRespected(t *testing.T) {
+	for class, a := range map[remote.Class]remote.Response{
+		remote.AuthFailed: {Status: 401}, remote.Throttled: {Status: 429, RetryAfter: 30 * time.Second},
+		remote.Forbidden: answer(403, "no"),
+	} {
+		run(t, one, func(r *rig) {
+			r.attach(1)
+			r.always(a)
+			r.produce(9, 0)
+			r.awaitState(class)
+			before := r.requests
+			r.Sleep(65 * time.Second)
+			require.Equal(t, 2, r.requests-before)
+			r.meddle, r.password = nil, password+"2"
+			require.NoError(t, r.update(remote.Edit{Password: &r.password}))
+			require.Less(t, r.Took(r.catchUp), 3*time.Second)
+		})
+	}
+}
+
+// A topic that was replaced during an outage gets nothing until an administrator accepts it.
+func TestTargetReplaced(t *testing.T) {
+	for _, status := range []int{404, 503} {
+		run(t, one, func(r *rig) {
+			r.attach(1)
+			r.always(answer(status, "away"))
+			r.produce(9, 0)
+			r.Sleep(5 * time.Second)
+			r.meddle, r.topic = nil, `{"id":"two"}`
+			r.awaitState(remote.TargetReplaced)
+			r.must(func(m *remote.Remotes) error { return m.Resume(r.tie, false) })
+			r.Sleep(time.Minute)
+			require.Empty(t, r.stored)
+			r.must(func(m *remote.Remotes) error { return m.Resume(r.tie, true) })
+			require.Zero(t, r.level())
+
+			r.topic = `{"id":"two","children":["onward"]}` // an idle link is checked, too
+			r.awaitState(remote.TargetHasRemotes)
+		})
+	}
+}
+
+// A topic that fails alone does not stop another link to the same remote.
+func TestLinksFailApart(t *testing.T) {
+	for _, status := range []int{404, 500} {
+		run(t, one, func(r *rig) {
+			r.attach(1)
+			r.must(func(m *remote.Remotes) error {
+				link := metastore.RemoteLink{Name: "far", Topic: "second", Lanes: 1, From: "attach"}
+				_, err := m.Attach(r.parent, remote.Spec{Child: "second", RemoteLink: link})
+				return err
+			})
+			r.meddle = func(q remote.Request, serve func() remote.Response) remote.Response {
+				if strings.Contains(q.Path, "copy") {
+					return answer(status, "broken")
+				}
+				return serve()
+			}
+			for range 3 {
+				r.produce(9, 0)
+				r.Sleep(time.Minute)
+				require.Len(t, r.stored, r.produced)
+			}
+		})
+	}
+}

@@ -1,0 +1,79 @@
+package remote
+
+import (
+	"cmp"
+	"encoding/json"
+
+	"narad/cluster/fanout"
+	"narad/metastore"
+)
+
+const unverifiedAfter = 10 * 60 // seconds without a good check
+
+// Block names a record that the other cluster refuses.
+type Block struct {
+	metastore.Skip
+	State Class `json:"state"`
+}
+
+// Cursor is the state of a remote child in one partition. Times are Unix seconds; 0 means never
+// since the cursor began to run on its node.
+type Cursor struct {
+	State         Class  `json:"state"`
+	BlockedAt     *Block `json:"blocked_at"`
+	LastSuccessAt int64  `json:"last_success_at,omitempty"`
+	VerifiedAt    int64  `json:"target_verified_at,omitempty"`
+}
+
+// CursorOf returns the state of a remote child in one of its partitions.
+func CursorOf(child *fanout.Child, p fanout.Progress) Cursor {
+	c := Cursor{State: Unknown}
+	_ = json.Unmarshal(p.Detail, &c) // a cursor that does not run yet has none
+	if child.Pause.Paused {
+		c.State = worse(c.State, Paused)
+	} else if p.Failing {
+		c.State = worse(c.State, Unknown)
+	}
+	return c
+}
+
+// Status is the state of a remote child in all partitions.
+type Status struct {
+	Cursor             // the worst state, the newest success and the oldest check
+	LagSeconds float64 `json:"lag_seconds"` // age of the oldest record that the child lacks
+	// Headroom is the time until retention may take that record. It is nil without a retention.
+	Headroom *float64 `json:"retention_headroom_seconds"`
+	// Drained means that the parent's consumers have acked all records before the attach points.
+	Drained    bool `json:"source_drained"`
+	Unverified bool `json:"unverified"`
+}
+
+// StatusOf sums up the partitions of a remote child.
+func (m *Remotes) StatusOf(child *fanout.Child) Status {
+	s := Status{Cursor: Cursor{State: Running}, Drained: child.Complete}
+	if !child.Complete {
+		s.State = Unknown
+	}
+	for i, p := range child.Partitions {
+		c := CursorOf(child, p)
+		s.State, s.BlockedAt = worse(s.State, c.State), cmp.Or(s.BlockedAt, c.BlockedAt)
+		s.LastSuccessAt = max(s.LastSuccessAt, c.LastSuccessAt)
+		if i == 0 || c.VerifiedAt < s.VerifiedAt {
+			s.VerifiedAt = c.VerifiedAt
+		}
+		s.LagSeconds = max(s.LagSeconds, float64(p.AgeMs)/1000)
+		s.Drained = s.Drained && startOf(p.Of, FromUnconsumed) >= child.Start(p.Of.Partition).Offset
+	}
+	s.Headroom = m.Headroom(child.Parent, s.LagSeconds)
+	s.Unverified = m.unixNow()-max(s.VerifiedAt, child.Remote.CreatedAt) > unverifiedAfter
+	return s
+}
+
+// Headroom returns the seconds until a parent may remove a record of some age, or nil for never.
+func (m *Remotes) Headroom(parent string, ageSeconds float64) *float64 {
+	t, _ := m.store.Get(parent)
+	if t.RetentionMs == 0 {
+		return nil
+	}
+	return new(max(float64(t.RetentionMs)/1000-ageSeconds, 0))
+}

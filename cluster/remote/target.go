@@ -1,0 +1,189 @@
+package remote
+
+import (
+	"cmp"
+	"time"
+
+	"narad/env"
+	"narad/metastore"
+)
+
+// target is one link on this node. All its sinks share it. Remotes.mu guards its fields.
+type target struct {
+	m     *Remotes
+	name  LinkName
+	epoch string
+	sinks int
+
+	link *metastore.RemoteLink
+	peer *peer // nil: the remote is missing
+
+	verified   bool     // records may go
+	failure    *Failure // of this link alone
+	can        Capabilities
+	verifiedAt int64 // Unix seconds
+	checkAt    env.Instant
+	checking   bool
+	waiters    []*env.Event // of sinks that wait for a check
+}
+
+// followLocked has the target checked anew after a change of its link or remote.
+func (t *target) followLocked() {
+	link := t.link
+	if l, _ := t.m.state.Link(t.name.Parent, t.name.Child); l.Epoch == t.epoch {
+		link = l.Remote
+	}
+	if p := t.m.peerLocked(link.Name); p != t.peer || link != t.link {
+		t.peer, t.link, t.verified, t.failure, t.checkAt = p, link, false, nil, 0
+		t.wakeLocked()
+	}
+}
+
+func (t *target) wakeLocked() {
+	for _, w := range t.waiters {
+		w.Set()
+	}
+	t.waiters = nil
+}
+
+func (t *target) usableLocked() bool { return t.peer != nil && t.peer.unusable == nil }
+
+// obstacleLocked returns the reason why no records go, or nil.
+func (t *target) obstacleLocked() *Failure {
+	if t.peer == nil {
+		return Failf(RemoteMissing, "there is no remote %s", t.link.Name)
+	}
+	return cmp.Or(t.peer.unusable, t.peer.gate.closedBy, t.failure)
+}
+
+// dueLocked returns the time of the next check.
+func (t *target) dueLocked() env.Instant {
+	if !t.usableLocked() || t.checking || t.peer.gate.probing {
+		return env.Forever
+	}
+	return max(t.checkAt, t.peer.gate.until)
+}
+
+// beginCheckLocked returns the check, for a task of its own.
+func (t *target) beginCheckLocked() func() {
+	p, link := t.peer, t.link
+	c := &check{peer: p, scope: &t.m.scope, topic: link.Topic}
+	if t.verified {
+		c.Can = t.can
+	}
+	probe := p.gate.closedBy != nil || !p.gate.proven
+	t.checking, p.gate.probing = true, probe
+	return func() {
+		f := c.routine(link.TargetID)
+		t.m.mu.Lock()
+		defer t.m.mu.Unlock()
+		t.checking, p.gate.probing = false, p.gate.probing && !probe
+		// A check that began before an outage says nothing about the time after it.
+		if t.peer == p && t.link == link && f != errStopping && (probe || p.gate.closedBy == nil) {
+			t.endCheckLocked(c.Can, f)
+		}
+		t.m.stirLocked()
+	}
+}
+
+// stirLocked has waiting sinks and the loop look again.
+func (m *Remotes) stirLocked() {
+	for _, t := range m.targets {
+		t.wakeLocked()
+	}
+	m.loop.Wake()
+}
+
+func (t *target) endCheckLocked(can Capabilities, f *Failure) {
+	p := t.peer
+	if p.touchLocked(f); f != nil {
+		t.m.opts.Event(Failed{t.name, p.Name, f.Class, true})
+	}
+	if f != nil && f.Class.wide() {
+		p.shutLocked(f)
+		// Another link makes the next probe. The trouble may be with this topic alone.
+		t.checkAt = p.gate.until.Add(time.Millisecond)
+		return
+	}
+	if p.gate.closedBy, p.gate.proven = nil, true; f != nil {
+		t.failLocked(f)
+		return
+	}
+	t.verified, t.failure, t.can, t.verifiedAt = true, nil, can, t.m.unixNow()
+	t.checkAt = t.m.env.Now().Add(time.Duration(p.Limits.CheckIntervalMs) * time.Millisecond)
+}
+
+func (t *target) failLocked(f *Failure) {
+	t.verified, t.failure, t.checkAt = false, f, t.m.env.Now().Add(pauseMost)
+}
+
+// note takes the outcome of a request with records.
+func (t *target) note(p *peer, f *Failure) {
+	if f == errStopping {
+		return
+	}
+	t.m.mu.Lock()
+	defer t.m.mu.Unlock()
+	if p.noteLocked(f); f == nil {
+		return
+	}
+	t.m.opts.Event(Failed{t.name, p.Name, f.Class, false})
+	if p == t.peer && !f.Class.wide() && !f.Class.ofRecord() {
+		t.failLocked(f)
+	}
+	t.m.stirLocked()
+}
+
+// pauseLocked returns the time until a check can let records go again. It is 0 or less while one is
+// due or runs.
+func (t *target) pauseLocked() time.Duration {
+	if !t.usableLocked() {
+		return pauseMost
+	}
+	return max(t.checkAt, t.peer.gate.until).Sub(t.m.env.Now())
+}
+
+// await returns the peer as soon as records may go. It waits for a check, but through no pause.
+func (t *target) await(in *scope) (*peer, *Failure) {
+	for {
+		p, f, checked := t.look()
+		if checked == nil {
+			return p, f
+		}
+		if !in.wait(checked) {
+			return nil, errStopping
+		}
+	}
+}
+
+// errUnverified gives records back because the target must be checked first.
+var errUnverified = Failf(Unknown, "the target is being checked")
+
+func (t *target) look() (_ *peer, _ *Failure, checked *env.Event) {
+	t.m.mu.Lock()
+	defer t.m.mu.Unlock()
+	switch t.m.followLocked(); {
+	case t.verified:
+		return t.peer, nil, nil
+	case t.pauseLocked() > 0:
+		return nil, cmp.Or(t.obstacleLocked(), errUnverified), nil
+	}
+	checked = t.m.env.NewEvent()
+	t.waiters = append(t.waiters, checked)
+	return nil, nil, checked
+}
+
+// terms returns the limits of the next request, if records may still go to the peer.
+func (t *target) terms(p *peer) (can Capabilities, bytes int, f *Failure) {
+	t.m.mu.Lock()
+	defer t.m.mu.Unlock()
+	t.m.followLocked()
+	l, _ := t.m.state.Link(t.name.Parent, t.name.Child)
+	switch {
+	case l.Epoch != t.epoch || l.Pause.Paused:
+		f = errStopping
+	case !t.verified || t.peer != p:
+		f = cmp.Or(t.obstacleLocked(), errUnverified)
+	}
+	return t.can, p.chunkBytes, f
+}

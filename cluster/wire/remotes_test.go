@@ -1,0 +1,3 @@
+package wire
+
+var _ = sample("about_remotes", &AboutRemotes{JSON: []byte(`{"version":7}`)})

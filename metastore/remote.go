@@ -1,0 +1,184 @@
+package metastore
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+const (
+	opPutRemote    = "put-remote"
+	opDeleteRemote = "delete-remote" // its remote has only the name
+)
+
+// RemotesMax is the largest number of remotes.
+const RemotesMax = 64
+
+// Remote is another cluster that children send records to. It is immutable in a state.
+type Remote struct {
+	Name     string `json:"name"`
+	ID       string `json:"id"` // random; a later remote of this name has another one
+	URL      string `json:"url"`
+	Username string `json:"username"`
+	CAPEM    string `json:"ca_pem,omitempty"` // empty: the authorities of the system
+	Password Sealed `json:"password"`
+	// CredentialVersion grows with each new password, and Revision with each change.
+	CredentialVersion uint64       `json:"credential_version"`
+	Revision          uint64       `json:"revision"`
+	Limits            RemoteLimits `json:"limits"`
+	CreatedAt         int64        `json:"created_at"` // Unix seconds, like the times below
+	CreatedBy         string       `json:"created_by"`
+}
+
+// Sealed is an encrypted password. The store does not interpret it.
+type Sealed struct {
+	Box         []byte `json:"box"`
+	KeyVersion  string `json:"key_version"` // names the secret that opens the box
+	SealedAt    int64  `json:"sealed_at"`
+	Fingerprint string `json:"fingerprint"`
+	SetAt       int64  `json:"set_at"`
+	SetBy       string `json:"set_by"`
+}
+
+// RemoteLimits bound the use of a remote by one node.
+type RemoteLimits struct {
+	MaxInFlight       int64  `json:"max_in_flight"`
+	RequestTimeoutMs  int64  `json:"request_timeout_ms"`
+	IdleConnTimeoutMs int64  `json:"idle_conn_timeout_ms"`
+	ConnMaxAgeMs      int64  `json:"conn_max_age_ms"`
+	CheckIntervalMs   int64  `json:"check_interval_ms"`
+	Compression       string `json:"compression"` // "none" or "zstd"
+}
+
+// DefaultRemoteLimits are the limits of a new remote.
+var DefaultRemoteLimits = RemoteLimits{16, 30_000, 30_000, 300_000, 60_000, "none"}
+
+var (
+	// ErrRemoteNotFound means that no remote has this name.
+	ErrRemoteNotFound = errors.New("remote not found")
+	// ErrRemoteConflict means that a remote exists already, is in use, or is one too many.
+	ErrRemoteConflict = errors.New("remote conflict")
+)
+
+// Remotes returns all remotes in the order of their names. The caller must not write to the result.
+func (s *State) Remotes() []*Remote { return s.remotes }
+
+// Remote returns a remote, or nil. The caller must not write to the result.
+func (s *State) Remote(name string) *Remote {
+	if at, found := s.findRemote(name); found {
+		return s.remotes[at]
+	}
+	return nil
+}
+
+func (s *State) findRemote(name string) (int, bool) {
+	return slices.BinarySearchFunc(s.remotes, name, func(r *Remote, name string) int {
+		return strings.Compare(r.Name, name)
+	})
+}
+
+// PutRemote returns the change that adds a remote, or replaces the one with its name and ID. The
+// store sets the revision. Errors of the change: ErrInvalid, ErrRemoteConflict.
+func PutRemote(r Remote) Change { return Change{Op: opPutRemote, Remote: &r} }
+
+// DeleteRemote returns the plan that removes a remote. With force its links stay, and wait for
+// another remote of the name. Errors: ErrRemoteNotFound, ErrRemoteConflict.
+func DeleteRemote(name string, force bool) Plan {
+	return func(s *State) (Change, error) {
+		for _, t := range s.Stubs() {
+			if t.Remote.Name == name && !force && s.Remote(name) != nil {
+				return Change{}, fmt.Errorf("%w: the child %s of %s uses %s",
+					ErrRemoteConflict, t.Child, t.Parent, name)
+			}
+		}
+		return Change{Op: opDeleteRemote, Remote: &Remote{Name: name}}, nil
+	}
+}
+
+var errNoRemote = fmt.Errorf("%w: the remote is missing", ErrInvalid)
+
+func (s *State) putRemote(c *Change) error {
+	if err := c.Remote.check(); err != nil {
+		return err
+	}
+	r := *c.Remote
+	at, found := s.findRemote(r.Name)
+	s.remotes = slices.Clone(s.remotes)
+	switch {
+	case found && s.remotes[at].ID != r.ID:
+		return fmt.Errorf("%w: %s exists", ErrRemoteConflict, r.Name)
+	case found:
+		r.Revision, s.remotes[at] = s.remotes[at].Revision+1, &r
+	case len(s.remotes) >= RemotesMax:
+		return fmt.Errorf("%w: there are %d remotes already", ErrRemoteConflict, RemotesMax)
+	default:
+		r.Revision, s.remotes = 1, slices.Insert(s.remotes, at, &r)
+	}
+	return nil
+}
+
+func (s *State) deleteRemote(c *Change) error {
+	if c.Remote == nil {
+		return errNoRemote
+	}
+	at, found := s.findRemote(c.Remote.Name)
+	if !found {
+		return ErrRemoteNotFound
+	}
+	s.remotes = slices.Delete(slices.Clone(s.remotes), at, at+1)
+	return nil
+}
+
+var remoteName = regexp.MustCompile(`^[a-z][a-z0-9-]{0,62}$`)
+
+func (r *Remote) check() error {
+	switch {
+	case r == nil:
+		return errNoRemote
+	case !remoteName.MatchString(r.Name):
+		return fmt.Errorf("%w remote: a name is a letter a-z and up to 62 of a-z 0-9 -", ErrInvalid)
+	case r.ID == "" || r.URL == "" || len(r.Password.Box) == 0:
+		return fmt.Errorf("%w remote: it needs an id, a url and a password", ErrInvalid)
+	}
+	if err := ValidateUserName(r.Username); err != nil {
+		return err
+	}
+	return r.Limits.check()
+}
+
+func (l *RemoteLimits) check() error {
+	for _, f := range []struct {
+		name               string
+		value, least, most int64
+	}{
+		{"max_in_flight", l.MaxInFlight, 1, 256},
+		{"request_timeout_ms", l.RequestTimeoutMs, 5000, 120_000},
+		{"idle_conn_timeout_ms", l.IdleConnTimeoutMs, 1000, 300_000},
+		{"conn_max_age_ms", l.ConnMaxAgeMs, 10_000, 3_600_000},
+		{"check_interval_ms", l.CheckIntervalMs, 10_000, 3_600_000},
+	} {
+		if f.value < f.least || f.value > f.most {
+			return fmt.Errorf("%w remote: %s is %d, allowed are %d to %d",
+				ErrInvalid, f.name, f.value, f.least, f.most)
+		}
+	}
+	if l.Compression != "none" && l.Compression != "zstd" {
+		return fmt.Errorf("%w remote: compression is neither none nor zstd", ErrInvalid)
+	}
+	return nil
+}
+
+// checkRemotes checks the remotes of a state that was read from a file.
+func (s *State) checkRemotes() error {
+	for i, r := range s.remotes {
+		if err := r.check(); err != nil {
+			return err
+		}
+		if i > 0 && s.remotes[i-1].Name >= r.Name {
+			return fmt.Errorf("remote %d is out of order", i)
+		}
+	}
+	return nil
+}

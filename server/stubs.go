@@ -1,0 +1,184 @@
+package server
+
+import (
+	"errors"
+	"net/http"
+	"slices"
+	"strings"
+
+	"narad/cluster/fanout"
+	"narad/cluster/remote"
+	"narad/engine"
+	"narad/ident"
+	"narad/metastore"
+)
+
+// Clients see a remote child as a stub: a topic without partitions. The engine does not know it.
+
+// remoteLinkBody is the wire form of the remote part of a link. Only administrators see user names.
+type remoteLinkBody struct {
+	Name        string            `json:"name"`
+	Topic       string            `json:"topic"`
+	TargetID    string            `json:"target_id"`
+	From        string            `json:"from"`
+	Lanes       int               `json:"lanes"`
+	Paused      bool              `json:"paused"`
+	PauseReason string            `json:"pause_reason,omitempty"`
+	PausedBy    string            `json:"paused_by,omitempty"`
+	PausedAtMs  int64             `json:"paused_at_ms,omitempty"`
+	Skip        map[int32][]int64 `json:"skip,omitempty"`
+	CreatedBy   string            `json:"created_by,omitempty"`
+}
+
+func (x *exchange) remoteLinkBodyOf(l *metastore.Link) *remoteLinkBody {
+	r := l.Remote
+	b := &remoteLinkBody{
+		Name: r.Name, Topic: r.Topic, TargetID: r.TargetID, From: r.From, Lanes: r.Lanes,
+		Paused: l.Pause.Paused, PauseReason: l.Pause.Reason, PausedAtMs: l.Pause.AtMs,
+		Skip: map[int32][]int64{},
+	}
+	for _, skip := range r.Skips {
+		b.Skip[skip.Partition] = append(b.Skip[skip.Partition], skip.Offset)
+	}
+	if x.may(ActionAdmin, "", "") == nil {
+		b.PausedBy, b.CreatedBy = l.Pause.By, r.CreatedBy
+	}
+	return b
+}
+
+func (x *exchange) stubBodyOf(t metastore.Tie) topicBody {
+	b := topicBody{Name: t.Child, ID: ident.Incarnation(t.Epoch), CreatedAt: t.Remote.CreatedAt}
+	b.familyBody = childFamily(t.Parent, &t.Link)
+	b.Remote = x.remoteLinkBodyOf(&t.Link)
+	return b
+}
+
+// stub returns the remote child with a name.
+func (s *Server) stub(name string) (metastore.Tie, bool) {
+	if s.opts.Remotes == nil {
+		return metastore.Tie{}, false
+	}
+	return s.queue.Metastore().State().Stub(name)
+}
+
+// childStub returns the child in the path of a request, if it is a remote one.
+func (x *exchange) childStub() (metastore.Tie, bool) {
+	t, found := x.s.stub(x.r.PathValue("child"))
+	return t, found && t.Parent == x.topic
+}
+
+// editStub makes a change of a remote child, and answers with the stub.
+func (x *exchange) editStub(t metastore.Tie, change func(*remote.Remotes) error) error {
+	if err := x.mayUseRemotes(); err != nil {
+		return err
+	}
+	if err := change(x.s.opts.Remotes); err != nil {
+		return remoteError(err)
+	}
+	now, found := x.s.stub(t.Child)
+	if !found {
+		return metastore.ErrNotAttached
+	}
+	return x.value(http.StatusOK, x.stubBodyOf(now))
+}
+
+func (x *exchange) detachStub(t metastore.Tie) error {
+	force, err := x.flagParam("force")
+	if err != nil {
+		return err
+	}
+	if _, err := x.managed(t.Parent); err != nil {
+		return err
+	}
+	if err := x.s.opts.Remotes.Detach(t, force); err != nil {
+		return remoteError(err)
+	}
+	x.s.opts.Logger.Info("a remote child was detached",
+		"topic", t.Parent, "child", t.Child, "force", force, "user", x.user)
+	return x.noContent()
+}
+
+// asStub answers a request for a topic that the engine does not know, if the topic is a stub.
+// Otherwise it returns err.
+func (x *exchange) asStub(err error) error {
+	if err == nil || !errors.Is(err, engine.ErrTopicNotFound) {
+		return err
+	}
+	t, found := x.s.stub(x.topic)
+	switch pattern := x.r.Pattern; {
+	case !found:
+		return err
+	case pattern == patternDelete:
+		return x.detachStub(t)
+	case x.may(ActionRead, t.Child, "") != nil:
+		return errForbidden
+	case pattern == patternDescribe:
+		return x.value(http.StatusOK, describedBody{topicBody: x.stubBodyOf(t), PartitionStats: []partitionBody{}})
+	case (pattern == patternProduce || pattern == patternBatch) && x.s.opts.Observer != nil:
+		x.s.opts.Observer.ProduceRefused(t.Parent, "remote_child")
+	}
+	return &Error{Status: http.StatusConflict, Text: t.Child + " is a remote child of " + t.Parent +
+		"; its messages are in another cluster"}
+}
+
+// topicsAfter returns up to limit topics and stubs, in the order of their names.
+func (x *exchange) topicsAfter(after string, limit int) (all []topicBody) {
+	for _, t := range x.s.queue.Topics(after, limit) {
+		all = append(all, x.s.topicBodyOf(&t))
+	}
+	for _, t := range x.s.queue.Metastore().State().Stubs() {
+		if t.Child > after {
+			all = append(all, x.stubBodyOf(t))
+		}
+	}
+	slices.SortFunc(all, func(a, b topicBody) int { return strings.Compare(a.Name, b.Name) })
+	return all[:min(len(all), limit)]
+}
+
+func givenOr[T any](given *T, standard T) T {
+	if given == nil {
+		return standard
+	}
+	return *given
+}
+
+func (s *Server) attachRemote(x *exchange, parent engine.Topic, q *attachRequest) error {
+	if err := x.mayUseRemotes(); err != nil {
+		return err
+	}
+	spec := remote.Spec{Child: q.Child, DelayMs: q.DelayMs, DryRun: givenOr(q.DryRun, false)}
+	spec.RemoteLink = metastore.RemoteLink{
+		Name: q.Remote, Topic: givenOr(q.RemoteTopic, parent.Name), CreatedBy: x.user,
+		From: givenOr(q.From, remote.FromAttach), Lanes: givenOr(q.Lanes, 1),
+	}
+	a, err := s.opts.Remotes.Attach(parent, spec)
+	if err != nil {
+		return remoteError(err)
+	}
+	stub := x.stubBodyOf(a.Tie)
+	if spec.DryRun {
+		return x.value(http.StatusOK, map[string]any{
+			"dry_run": true, "attach_offsets": stub.AttachOffsets, "checks": a.Checks,
+			"warnings": a.Warnings, "capabilities": a.Checks[0].Can,
+		})
+	}
+	s.opts.Logger.Info("a remote child was attached",
+		"topic", parent.Name, "child", q.Child, "remote", q.Remote, "user", x.user)
+	return x.value(http.StatusCreated, struct {
+		topicBody
+		Warnings []string `json:"warnings,omitempty"`
+	}{stub, a.Warnings})
+}
+
+// addRemote completes the wire form of a remote child.
+func (x *exchange) addRemote(b *childBody, c *fanout.Child) {
+	if c.Remote == nil || x.s.opts.Remotes == nil {
+		return
+	}
+	b.Remote, b.Status = x.remoteLinkBodyOf(&c.Link), new(x.s.opts.Remotes.StatusOf(c))
+	b.State = string(b.Status.State)
+	for i, p := range c.Partitions {
+		cursor := remote.CursorOf(c, p)
+		b.Partitions[i].Cursor, b.Partitions[i].State = &cursor, string(cursor.State)
+	}
+}
