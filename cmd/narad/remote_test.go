@@ -1,0 +1,178 @@
+package main
+
+import (
+	"encoding/json"
+	"encoding/pem"
+	"fmt"
+	"io"
+	"io/fs"
+	"log"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"narad/client"
+	"narad/internal/fleet"
+	"narad/internal/testprog"
+)
+
+const copierPassword = "the password of the copier"
+
+// region is a secured cluster of three processes.
+type region struct {
+	*fleet.Cluster
+	t *testing.T
+}
+
+func newRegion(t *testing.T, env ...string) region {
+	binary, err := testprog.Narad()
+	require.NoError(t, err)
+	env = append(env, "NARAD_SECURITY_ENABLED=true", "NARAD_ADMIN_PASSWORD=root",
+		"NARAD_CLUSTER_SECRET=a cluster secret of enough length")
+	c, err := fleet.Launch(fleet.Config{Binary: binary, Dir: t.TempDir(), Nodes: 3, Env: env})
+	require.NoError(t, err)
+	t.Cleanup(c.Close)
+	return region{c, t}
+}
+
+func (r region) run(stdin, line string) string {
+	r.t.Helper()
+	return persist(r.t, stdin, strings.Fields(line+" -u admin -p root -s "+r.Nodes[1].URL())...)
+}
+
+// expect repeats a request until the answer has a status and some texts.
+func (r region) expect(line, body string, status int, texts ...string) (answer string) {
+	r.t.Helper()
+	method, path, _ := strings.Cut(line, " ")
+	require.EventuallyWithT(r.t, func(t *assert.CollectT) {
+		q, _ := http.NewRequest(method, r.Nodes[2].URL()+path, strings.NewReader(body))
+		q.SetBasicAuth("admin", "root")
+		q.Header.Set("Content-Type", "application/json")
+		response, err := http.DefaultClient.Do(q)
+		require.NoError(t, err)
+		defer response.Body.Close()
+		b, _ := io.ReadAll(response.Body)
+		answer = string(b)
+		require.Equal(t, status, response.StatusCode, answer)
+		for _, text := range texts {
+			require.Contains(t, answer, text)
+		}
+	}, 2*time.Minute, 200*time.Millisecond, line)
+	return answer
+}
+
+// front puts a load balancer with TLS before the nodes.
+func (r region) front() (url, caFile string) {
+	var turn atomic.Uint32
+	s := httptest.NewTLSServer(&httputil.ReverseProxy{
+		ErrorLog: log.New(io.Discard, "", 0),
+		Rewrite: func(p *httputil.ProxyRequest) {
+			p.Out.URL.Scheme, p.Out.URL.Host = "http", r.Nodes[turn.Add(1)%3].API
+		},
+	})
+	r.t.Cleanup(s.Close)
+	caFile = filepath.Join(r.t.TempDir(), "ca.pem")
+	ca := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: s.Certificate().Raw})
+	require.NoError(r.t, os.WriteFile(caFile, ca, 0o600))
+	return s.URL, caFile
+}
+
+func (r region) kill() {
+	for _, n := range r.Nodes {
+		require.NoError(r.t, n.Kill())
+	}
+}
+
+// One cluster is away for a while and becomes level by itself. Then the other one is lost, and its
+// messages are there, byte for byte. FAN-10, FAN-12, FAN-13, FAIL-33
+func TestTwoClusters(t *testing.T) {
+	there := newRegion(t)
+	url, ca := there.front()
+	here := newRegion(t, "NARAD_REMOTES_API_HOP_ENCRYPTED=true", "NARAD_REMOTES_ALLOW_ADDRESSES=127.0.0.1",
+		"NARAD_REMOTES_ALLOWED_PORTS="+url[strings.LastIndex(url, ":")+1:])
+	there.run("", "topic add orders")
+	there.run(copierPassword+"\n", "user add copier --grant produce:orders --user-password-stdin")
+	here.run("", "topic add orders")
+	here.run(copierPassword+"\n", "remote add dr --username copier --remote-password-stdin "+
+		"--compression zstd --url "+url+" --ca-file "+ca)
+	const children = "/v1/topics/orders/children"
+	here.expect("POST "+children, `{"child":"far","remote":"dr","dry_run":true}`, 200, `"zstd":true`)
+	here.expect("POST "+children, `{"child":"far","remote":"dr","remote_topic":"x"}`, 409, `"forbidden"`)
+	here.run("", "topic attach orders far --remote dr --lanes 2")
+
+	missing := map[string]string{}
+	produce := func() {
+		for _, p := range []string{`{"a": "<&>"}`, ` {} `, "\xff\x00", "null", "{\"\xff\":1}", strings.Repeat("x", 1<<20)} {
+			key := fmt.Sprint(len(missing))
+			here.expect("POST /v1/topics/orders/produce?key=%FF"+key, p, 202)
+			missing["\xff"+key] = p
+		}
+	}
+	produce()
+	here.run("", "topic wait orders far --lag-zero --interval 100ms")
+	there.kill()
+	produce()
+	here.expect("GET "+children+"?partitions=true", "", 200, `"state":"unavailable"`, `_headroom_seconds":604`)
+	here.expect("DELETE /v1/topics/orders", "", 409, `"lag_messages"`)
+	require.NoError(t, fleet.StartAll(there.Nodes...))
+	here.expectRoutesOfRemotes()
+	here.expect("GET "+children, "", 200, `"lag_messages":0,"lag_complete":true`, `"state":"running"`)
+	here.expect("DELETE "+children+"/far", "", 204)
+	here.expect("DELETE /v1/remotes/dr", "", 204)
+	here.kill()
+	here.expectNoPassword()
+
+	c, err := client.New(there.Nodes[0].URL(), client.Options{User: "admin", Password: "root"})
+	require.NoError(t, err)
+	for end := time.Now().Add(2 * time.Minute); len(missing) > 0; {
+		require.True(t, time.Now().Before(end), "%d messages are missing", len(missing))
+		m, err := c.Consume(t.Context(), "orders", client.ConsumeOptions{Wait: time.Second})
+		if err == nil && missing[string(m.Key)] == string(m.Payload) {
+			delete(missing, string(m.Key))
+		}
+	}
+}
+
+func (r region) expectRoutesOfRemotes() {
+	r.expect("GET /v1/topics?limit=1", "", 200, `"partitions":0`, `"next_page_token":"far"`)
+	r.expect("GET /v1/topics/far", "", 200, `"parent":"orders"`, `"lanes":2`)
+	r.expect("POST /v1/topics/far/produce", "x", 409)
+	r.expect("GET /v1/topics/far/consume", "", 409)
+	r.expect("POST /v1/topics", `{"name":"far"}`, 409)
+	r.expect("PATCH /v1/topics/orders", `{"retention_ms":3600000}`, 409)
+	r.expect("POST /v1/topics/orders/children/far/pause", `{"reason":"x"}`, 200, `"paused_by":"admin"`)
+	r.expect("POST /v1/topics/orders/children/far/resume", "", 200, `"paused":false`)
+	r.expect("POST /v1/topics/orders/children/far/skip", `{"partition":0,"offset":0}`, 409)
+	r.expect("GET /v1/remotes", "", 200, `"links":["orders/far"]`, `"node":"n1","state":"ready"`)
+	r.expect("GET /v1/remotes/other", "", 404)
+	r.expect("DELETE /v1/remotes/dr", "", 409)
+	for _, bad := range []string{`{}`, `{"username":"x"}`, `{"password":"x"}`, `{"limits":{"max_in_flight":0}}`} {
+		r.expect("PATCH /v1/remotes/dr", bad, 400)
+	}
+	r.expect("PATCH /v1/remotes/dr", `{"limits":{"max_in_flight":3}}`, 200, `_flight":3`, `"zstd"`)
+	r.expect("POST /v1/remotes/dr/test", `{"topic":"orders"}`, 200, `"remote":"dr","result":"pass"`)
+	r.expect("POST /v1/cluster/reencrypt-remotes", "", 200, `"already_current":["dr"]`)
+	r.expect("GET /metrics", "", 200, "narad_fanout_remote_retention_headroom_seconds{",
+		`narad_remote_credential_key_current{remote="dr"} 1`)
+}
+
+// expectNoPassword searches the metastores and the logs.
+func (r region) expectNoPassword() {
+	for _, n := range r.Nodes {
+		require.NotContains(r.t, n.Process().Log(), copierPassword)
+		for _, file := range []string{"raft.db", "fsm.db"} {
+			b, err := os.ReadFile(filepath.Join(n.Dir, fleet.DataDir, "raft", file))
+			require.NoError(r.t, err)
+			require.False(r.t, strings.Contains(string(b), copierPassword))
+		}
+	}
+}
