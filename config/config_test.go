@@ -103,6 +103,8 @@ func TestEveryKey(t *testing.T) {
 		"storage.consumer_offset_writeout_interval_ms": "99", "http.read_timeout": "1s", "http.idle_timeout": "1s", "cluster.raft_snapshot_interval": "1s",
 	}
 	other["cluster.peers"], other["cluster.initial_members"] = "a@h:1,b@h:2,c@h:3", "a"
+	other["remotes.allowed_hosts"], other["remotes.allowed_ports"] = "*.example", "443,8443"
+	other["remotes.allow_addresses"] = "10.0.0.0/8,::1"
 	other["cluster.advertise_addr"] = "h:5"
 	needed := map[string]string{"NARAD_CLUSTER_SECRET": "secret", "cluster.advertise_addr": "h:4"}
 	for _, name := range []string{"cert", "key", "ca"} {

@@ -10,9 +10,8 @@ func Table() string {
 	var b strings.Builder
 	b.WriteString("| key | variable | default | allowed | meaning |\n|---|---|---|---|---|\n")
 	for _, s := range settings {
-		doc := s.doc
 		fmt.Fprintf(&b, "| %s | %s | %s | %s | %s |\n",
-			code(s.key), code(s.env), code(s.initial), strings.ReplaceAll(s.allowed, "|", "\\|"), doc)
+			code(s.key), code(s.env), code(s.initial), strings.ReplaceAll(s.allowed, "|", "\\|"), s.doc)
 	}
 	return b.String()
 }

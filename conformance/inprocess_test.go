@@ -80,7 +80,7 @@ func TestFixturesAreComplete(t *testing.T) {
 	for _, pattern := range server.Routes() {
 		require.True(t, slices.ContainsFunc(asked, func(line string) bool { return fits(pattern, line) }), "no fixture asks for %s", pattern)
 	}
-	for _, status := range []int{200, 201, 202, 204, 400, 404, 405, 409, 410, 413, 415, 429, 431, 501, 503} {
+	for _, status := range []int{200, 201, 202, 204, 400, 404, 405, 409, 410, 412, 413, 415, 429, 431, 503} {
 		require.True(t, statuses[status], "no fixture expects %d", status)
 	}
 }

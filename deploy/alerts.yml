@@ -137,6 +137,11 @@ groups:
         for: 0s
         labels: {severity: page}
         annotations: {summary: 'Find the reason for its lag in the log, or raise the retention of its parent.'}
+      - alert: A remote child is about to lose messages
+        expr: 'narad_fanout_remote_retention_headroom_seconds < 43200'
+        for: 5m
+        labels: {severity: page}
+        annotations: {summary: 'Look at its state (docs/remotes.md#states), or raise the retention of its parent.'}
       - alert: A child lags
         expr: 'narad_fanout_due_lag_seconds > 600'
         for: 5m

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"narad/cluster/fanout"
+	"narad/cluster/remote"
 	"narad/committer"
 	"narad/dispatch"
 	"narad/engine"
@@ -143,7 +144,7 @@ func lineOf(v engine.Event) (level slog.Level, text string, attrs []any) {
 		return v.level, v.text, v.attrs
 	case event.WAL:
 		return walLine(v.Event)
-	case fanout.Dropped, fanout.Stalled, fanout.CursorsFailed:
+	case fanout.Dropped, fanout.Stalled, fanout.CursorsFailed, remote.Skipped:
 		return childLine(v)
 	case event.Log:
 		return logLine(v.Key, v.Event)

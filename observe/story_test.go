@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -116,8 +117,10 @@ type documented struct {
 }
 
 // metricTable reads the table.
-func metricTable(t *testing.T) map[string]documented {
-	text, err := os.ReadFile("../docs/observability.md")
+func metricTable(t *testing.T) map[string]documented { return metricsOn(t, "observability.md") }
+
+func metricsOn(t *testing.T, page string) map[string]documented {
+	text, err := os.ReadFile("../docs/" + page)
 	require.NoError(t, err)
 	line := regexp.MustCompile("(?m)^\\| `(narad_[a-z_]+)` \\| ([a-z]+) \\| ([^|]*) \\|")
 	all := map[string]documented{}
@@ -327,6 +330,7 @@ func TestLint(t *testing.T) {
 // Every metric that the dashboard and the alerts ask for exists, with the labels that they use.
 func TestDashboard(t *testing.T) {
 	metrics := metricTable(t)
+	maps.Copy(metrics, metricsOn(t, "remotes.md"))
 	files, err := filepath.Glob("../deploy/grafana/*.json")
 	require.NoError(t, err)
 	require.NotEmpty(t, files)

@@ -102,7 +102,7 @@ func requireAnswers(t *testing.T, c net.Conn) {
 
 func requireKnownAnswer(t *testing.T, resp *http.Response, body []byte) {
 	t.Helper()
-	require.Contains(t, []int{200, 201, 202, 204, 301, 307, 400, 404, 405, 409, 410, 413, 415, 417, 429, 431, 501, 503, 505}, resp.StatusCode, "%q", body)
+	require.Contains(t, []int{200, 201, 202, 204, 301, 307, 400, 404, 405, 409, 410, 412, 413, 415, 417, 429, 431, 501, 503, 505}, resp.StatusCode, "%q", body)
 	if resp.StatusCode < 400 || resp.Header.Get("Content-Type") != "application/json" || len(body) == 0 {
 		return
 	}

@@ -1,9 +1,13 @@
 package remote
 
-import "time"
+import (
+	"time"
+
+	"narad/engine/event"
+)
 
 // Event is one of the types in this file.
-type Event = any
+type Event = event.Event
 
 // LinkName names a remote child.
 type LinkName struct{ Parent, Child string }
@@ -46,3 +50,12 @@ type LinkLeft struct{ LinkName }
 
 // Removed reports the end of a remote.
 type Removed struct{ Remote string }
+
+func (Requested) IsEvent() {}
+func (Failed) IsEvent()    {}
+func (Skipped) IsEvent()   {}
+func (Reread) IsEvent()    {}
+func (Sealed) IsEvent()    {}
+func (Opened) IsEvent()    {}
+func (LinkLeft) IsEvent()  {}
+func (Removed) IsEvent()   {}

@@ -2,6 +2,7 @@ package remote
 
 import (
 	"cmp"
+	"slices"
 	"time"
 
 	"narad/env"
@@ -102,7 +103,9 @@ func (t *target) endCheckLocked(can Capabilities, f *Failure) {
 	if f != nil && f.Class.wide() {
 		p.shutLocked(f)
 		// Another link makes the next probe. The trouble may be with this topic alone.
-		t.checkAt = p.gate.until.Add(time.Millisecond)
+		if at := slices.Index(t.m.targets, t); at >= 0 {
+			t.m.targets = append(slices.Delete(t.m.targets, at, at+1), t)
+		}
 		return
 	}
 	if p.gate.closedBy, p.gate.proven = nil, true; f != nil {

@@ -1,0 +1,42 @@
+package remote
+
+import (
+	"encoding/json"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"pgregory.net/rapid"
+
+	"narad/segment"
+)
+
+// A body keeps keys and payloads byte for byte, and keeps its limit.
+func TestBody(t *testing.T) {
+	payloads := rapid.StringMatching(` ?(\{\}|\{"a": 1\}|\{\},\{\}|null|"x"|.+) ?`)
+	rapid.Check(t, func(t *rapid.T) {
+		var records []segment.Record
+		for _, p := range rapid.SliceOfN(payloads, 1, 9).Draw(t, "payloads") {
+			records = append(records, segment.Record{Key: []byte(p[1:]), Payload: []byte(p)})
+		}
+		limit := rapid.IntRange(0, 900).Draw(t, "limit")
+		body, n := encode(records, limit)
+		require.True(t, n == 1 || n > 1 && len(body) <= limit)
+		var batch struct {
+			Messages []struct {
+				Key      []byte
+				Payload  json.RawMessage
+				Encoding string `json:"payload_encoding"`
+			}
+		}
+		require.NoError(t, json.Unmarshal(body, &batch))
+		require.Len(t, batch.Messages, n)
+		for i, m := range batch.Messages {
+			payload := []byte(m.Payload)
+			if m.Encoding != "" {
+				require.NoError(t, json.Unmarshal(m.Payload, &payload))
+			}
+			require.Equal(t, string(records[i].Key), string(m.Key))
+			require.Equal(t, records[i].Payload, payload)
+		}
+	})
+}
