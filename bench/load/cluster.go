@@ -15,7 +15,7 @@ import (
 // Placement says at which nodes the clients of a run are.
 type Placement string
 
-// The placements. The last two need a topic with one partition, and produce at a third node.
+// The placements. The last two send single messages to partition 0, through a third node.
 const (
 	Everywhere Placement = "at all nodes"
 	AtOneNode  Placement = "at one node" // the consumers; producers are at all nodes
@@ -34,6 +34,9 @@ type ClusterResult struct {
 // RunCluster runs a load against nodes that are ready.
 func RunCluster(s Spec, nodes []*fleet.Node, p Placement) (ClusterResult, error) {
 	t := &nodeSet{remote: remote{server: &Server{Host: nodes[0].API}}, nodes: nodes, placement: p}
+	if p == AtOwner || p == OffOwner {
+		t.produceQuery = "?partition=0"
+	}
 	r, err := run(s, t)
 	return ClusterResult{r, len(nodes), p, float64(t.foreign.Load()) / float64(max(t.delivered.Load(), 1))}, err
 }

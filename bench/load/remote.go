@@ -15,6 +15,7 @@ import (
 type remote struct {
 	server          *Server
 	hosts           []string // that the producers and then the consumers connect to, in turn
+	produceQuery    string   // ends the URL of each produce
 	asked           bool     // supportsBatches is known
 	supportsBatches bool
 }
@@ -60,7 +61,7 @@ func (t *remote) start(
 ) (wait func() error, abandon func(), err error) {
 	var all []session
 	for _, p := range ps {
-		p.template = produceTemplate(t.server.Host, topic, p.batch, s.Size)
+		p.template = produceTemplate(t.server.Host, topic, t.produceQuery, p.batch, s.Size)
 		all = append(all, p)
 	}
 	for _, c := range cs {

@@ -57,7 +57,7 @@ type template struct {
 }
 
 // produceTemplate returns a request that produces n messages, as a batch if n is more than 1.
-func produceTemplate(host, topic string, n, size int) template {
+func produceTemplate(host, topic, query string, n, size int) template {
 	payload := newPayload(size)
 	body, path := payload, "/produce"
 	if n > 1 {
@@ -68,7 +68,7 @@ func produceTemplate(host, topic string, n, size int) template {
 		}
 		body = fmt.Appendf(nil, `{"messages":[%s]}`, bytes.Join(parts, []byte(",")))
 	}
-	t := template{bytes: request("POST", "/v1/topics/"+topic+path, host, body)}
+	t := template{bytes: request("POST", "/v1/topics/"+topic+path+query, host, body)}
 	head := len(t.bytes) - len(body)
 	for at := 0; ; {
 		i := bytes.Index(body[at:], []byte(payloadFront))

@@ -112,7 +112,7 @@ func (b *clusterBench) flow() (report.Section, error) {
 func percent(share float64) string { return fmt.Sprintf("%.0f %%", 100*share) }
 
 func (b *clusterBench) latency() (report.Section, error) {
-	spec := load.Spec{Mode: load.Full, Clients: 2, Partitions: 1, Rate: 100, Duration: 4 * b.duration}
+	spec := load.Spec{Mode: load.Full, Clients: 2, Partitions: 3, Rate: 100, Duration: 4 * b.duration}
 	all, err := b.measure(3, clusterRun{spec, load.AtOwner}, clusterRun{spec, load.OffOwner})
 	s := report.Section{Title: "From produce to a parked consumer, 100 messages a second", Data: all}
 	s.Notes = []string{"Aim: at most 1.5 × the time at the owner. The producer is at a third node."}
