@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -53,6 +54,9 @@ func (n *Node) Survey(topic string, partition int32) (Survey, error) {
 	if partition < engine.AnyPartition || partition >= t.Partitions {
 		text := fmt.Sprintf("partition %d, topic %s has 0 to %d", partition, topic, t.Partitions-1)
 		return Survey{}, &textError{text, engine.ErrInvalid}
+	}
+	if _, err := n.Describe(topic); errors.Is(err, engine.ErrClosed) {
+		return Survey{}, err
 	}
 	owned := n.byOwner(t, partition)
 	parts := make([]Survey, len(owned))

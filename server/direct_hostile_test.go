@@ -2,12 +2,14 @@ package server
 
 import (
 	"bufio"
+	"errors"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
 	"net/http/httptest"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -37,6 +39,9 @@ func transcript(t *testing.T, addr string, pieces ...string) (answers []string) 
 			return answers
 		}
 		body, err := io.ReadAll(resp.Body)
+		if resp.ContentLength < 0 && errors.Is(err, syscall.ECONNRESET) {
+			err = nil // the close ends this body; it is a reset if a later piece came before it
+		}
 		resp.Header.Del("Date")
 		answers = append(answers, fmt.Sprint(resp.Status, resp.Header, resp.ContentLength, resp.Close, string(body), err))
 	}
