@@ -118,7 +118,7 @@ func TestSourceReturnsBeforeThePromotion(t *testing.T) {
 	})
 }
 
-// One clock that runs twice as fast promotes no sooner.
+// one clock that runs twice as fast promotes no sooner.
 func TestPromotionNeedsBothClocks(t *testing.T) {
 	for fast := range 2 {
 		tell(t, 1, func(s *stage) {
