@@ -157,6 +157,9 @@ func (n *Node) applyAck(a wire.Ack) (err error) {
 	default:
 		err = n.Engine.Ack(a.Lease.Topic, h)
 	}
+	if err != nil && errors.Is(err, engine.ErrLeaseGone) && !n.Sure() {
+		return errLagging // the lease may live at an owner that this node does not know yet
+	}
 	if err != nil && !n.Lone() && errors.Is(err, engine.ErrTopicNotFound) {
 		return errLagging // the node that was asked knows the topic, and no leader has denied it (C3)
 	}

@@ -215,3 +215,17 @@ func TestAckAtAnOwnerThatLags(t *testing.T) {
 		require.ErrorIs(t, s.front.Try(func(n *node.Node) error { return n.Ack("b", h) }), engine.ErrTopicNotFound)
 	})
 }
+
+// A node that is cut off settles its own leases. It cannot know that another lease is gone.
+func TestAckAtAnUnsureOwner(t *testing.T) {
+	withAcks(t, 0, func(s *ackStory) {
+		h := s.leases(0, 1)[0]
+		s.World.Net().Isolate(s.front.Machine.Name())
+		s.Sleep(cluster.DeadAfter)
+		require.NoError(t, s.ack(h)())
+		require.ErrorIs(t, s.ack(h)(), engine.ErrUnavailable)
+		s.World.Net().Heal()
+		s.front.AwaitReady()
+		require.ErrorIs(t, s.ack(h)(), engine.ErrLeaseGone)
+	})
+}

@@ -159,14 +159,18 @@ func (c *Nodes) owns(n *Node, p *partition) bool {
 // it (FAIL-27, MOV-12).
 func (n *Node) reproduces(v move.Reproducing) {
 	n.Goal("an old copy was produced again")
+	at := incKey{v.Place.Key(), v.Place.Incarnation}
 	for i, m := range v.Messages {
 		id, err := MessageID(m.Payload)
+		for _, k := range n.cluster.homes[at].ever[v.Offsets[i]] {
+			k.Behind = k.Behind || k.Message == id && k.Node.destroyed // it was handed over, and lost there
+		}
 		if err != nil || n.Messages.list[id].topic != v.Place.Topic {
 			continue // an observer judges it
 		}
 		e := &n.Messages.list[id]
 		e.again++
-		owned := n.cluster.shadow(incKey{v.Place.Key(), v.Place.Incarnation}).records
+		owned := n.cluster.shadow(at).records
 		if o := v.Offsets[i]; o < int64(len(owned)) && owned[o].since <= v.Place.Epoch && owned[o].Message == id {
 			n.fail(model.Violate("INV-30", "offset %d of %v is produced again, and its owner has it", v.Offsets[i], v.Place.Key()))
 		}

@@ -1,6 +1,8 @@
 package check
 
 import (
+	"strings"
+
 	"narad/engine"
 	"narad/env"
 	"narad/metastore"
@@ -94,4 +96,39 @@ func (c *Nodes) Outdated(name string, version uint64) {
 			l.outdated = min(l.outdated, c.now())
 		}
 	}
+}
+
+// Residue names a directory of a deleted topic, or of a partition that is elsewhere, or returns ""
+// (INV-32, MOV-09). A copy that a takeover has set aside stays for the operator.
+func (c *Nodes) Residue() string {
+	for _, n := range c.all {
+		if n.destroyed || n.retired {
+			continue
+		}
+		for _, topic := range n.list(topicsPath) {
+			all := c.state.Assignments(topic)
+			if all == nil {
+				return n.name + " has topics/" + topic
+			}
+			for _, name := range n.list(topicsPath + "/" + topic) {
+				key, plain := partitionAt(topicsPath + "/" + topic + "/" + name)
+				owned := plain && int(key.Partition) < len(all) && all[key.Partition].Volume == n.volume
+				if strings.HasPrefix(name, "p0") && !owned && !strings.Contains(name, ".aside-") {
+					return n.name + " has topics/" + topic + "/" + name
+				}
+			}
+		}
+	}
+	return ""
+}
+
+func (n *Node) list(dir string) (names []string) {
+	d := n.Machine.Disk()
+	if _, ino, err := d.Lookup(d.Root(), dir); err == nil {
+		entries, _ := d.List(ino)
+		for _, e := range entries {
+			names = append(names, e.Name)
+		}
+	}
+	return names
 }

@@ -42,6 +42,17 @@
 //	INV-34  no order is promised               order.go      each way of reordering is a goal
 //	ORD-02  no record overtakes another        partition.go  at each commit
 //
+// In a cluster each volume has a Node, and [Nodes] checks across them:
+//
+//	INV-01  the record at its offset           cluster_leases.go  at each delivery
+//	INV-02  each loss has a cause              cluster_loss.go    in the drain
+//	INV-03  a confirmed commit is stored       cluster_copies.go  at each confirmation
+//	INV-15  each copy has a cause              cluster_copies.go  at each commit
+//	INV-18  a forwarded lease arrives          cluster_leases.go  at each answer and redelivery
+//	INV-27  forwarded acks                     history.go         at the end; the budget in workload
+//	INV-30  one owner; moves keep everything   cluster_owners.go  at each lease, ack and commit
+//	INV-31  each error and reroute has a cause cluster_health.go  at each of them
+//
 // Single requirement lines have checks of their own:
 //
 //	COM-05, COM-06, COM-09  writeouts in turn, spread, one at a time       cadence.go

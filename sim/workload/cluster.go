@@ -47,6 +47,7 @@ var features = []func(*fleet) part{
 	func(f *fleet) part { return part{traffic: f.operate} },
 	withChildren,
 	members,
+	ambush,
 }
 
 // clusterTime bounds the simulated time of a world.
@@ -94,6 +95,7 @@ func (f *fleet) story() {
 	if f.playScene() {
 		f.drainAll()
 	}
+	f.await("INV-32", "a directory is left over", drainLimit, f.check.Residue)
 	f.restartInTurn()
 	f.w.Stop()
 }

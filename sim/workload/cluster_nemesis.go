@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"narad/metastore"
 	"narad/sim"
 )
 
@@ -27,6 +28,7 @@ var clusterStrikes = []clusterStrike{
 	{"bad links", (*fleet).spoilLinks},
 	{"replica", (*fleet).stallReplica},
 	{"disk", (*fleet).failDisk},
+	{"clock", func(f *fleet, n *node, _ time.Duration) { n.m.JumpWall(pick(f.w, time.Hour, -time.Hour)) }},
 	{"wipe", (*fleet).wipeVolume},
 	{"rolling restart", (*fleet).rollingRestart},
 	{"join", (*fleet).grow},
@@ -59,6 +61,29 @@ func (f *fleet) nemesis() {
 		at := slices.IndexFunc(clusterStrikes, func(s clusterStrike) bool { return s.name == name })
 		f.clients.Go("nemesis", func() { clusterStrikes[at].do(f, n, d) })
 	}
+}
+
+// ambush strikes just after changes of the metastore, in a quarter of the worlds. The nodes then
+// make, rename and remove directories, and a strike at a random time would miss that.
+func ambush(f *fleet) (p part) {
+	if !f.w.Chance(1, 4) {
+		return p
+	}
+	p.Committed = func(_, _ *metastore.State) {
+		if !f.nodes[0].topicsMade || f.stopping || f.draining || !f.w.Chance(1, 2) || !f.mayStrike() {
+			return
+		}
+		n := f.anyNode()
+		f.w.Logf("nemesis: ambush at %s", n.name)
+		f.clients.Go("nemesis", func() {
+			if f.e.Sleep(f.w.Duration(0, f.plan.Cluster.Lag)); f.w.Chance(1, 2) {
+				pick(f.w, f.failDisk, f.failDisk, f.cutOff, f.stallReplica, f.takeDown)(n, f.w.Duration(0, 2*time.Second))
+				return
+			}
+			n.m.ArmCrash(sim.CrashKind(f.w.Choose(2)), 1+f.w.Choose(60))
+		})
+	}
+	return p
 }
 
 // during ends some faults after d, or soon after the traffic.

@@ -7,6 +7,7 @@ import (
 
 	"narad/cluster"
 	"narad/cluster/fanout"
+	"narad/cluster/move"
 	"narad/cluster/rpc"
 	"narad/cluster/wire"
 	"narad/engine"
@@ -110,7 +111,7 @@ func (n *node) open(e *env.Env) (*engine.Engine, error) {
 	o.Listener = func(v cluster.Event) { listen(v) }
 	children := f.fanout
 	children.Event = func(v fanout.Event) { listen(v) }
-	member, err := broker.Open("data", broker.Options{Options: o, Fanout: children})
+	member, err := broker.Open("data", broker.Options{Options: o, Fanout: children, Move: move.Settings{Rate: f.plan.Cluster.MoveRate}})
 	if err != nil {
 		o.Store.Close()
 		return nil, err

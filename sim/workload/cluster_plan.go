@@ -2,6 +2,7 @@ package workload
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"narad/record"
@@ -18,7 +19,8 @@ type clusterPlan struct {
 	Roam      int           // percent of the calls before which a client picks another node
 	Skew      bool          // the wall clocks differ by hours
 	AckWindow int
-	Old       bool // the second node does not know batches of acks
+	MoveRate  int64 // bytes a second
+	Old       bool  // the second node does not know batches of acks
 }
 
 func (c *clusterPlan) describe() string {
@@ -50,6 +52,7 @@ func clustered(w *sim.World, p *plan) {
 		Net: soundNet, Lag: pick(w, 10*time.Millisecond, 10*time.Millisecond, 300*time.Millisecond),
 		Outage: pick(w, time.Second, 5*time.Second, 8*time.Second), Strikes: drawStrikes(w),
 		Roam: pick(w, 0, 30, 100, 100), Skew: w.Chance(1, 3), AckWindow: pick(w, 0, 1, 2), Old: w.Chance(1, 8),
+		MoveRate: pick[int64](w, 0, 0, 32<<10, 4<<10),
 	}
 	if w.Chance(1, 5) { // long enough for dead marks
 		p.Traffic, p.Cluster.Outage = 45*time.Second+p.Traffic, 50*time.Second
@@ -62,6 +65,7 @@ func clustered(w *sim.World, p *plan) {
 	if w.Chance(1, 3) {
 		p.Churn = p.Traffic / time.Duration(1+w.Choose(5))
 	}
+	p.IdleAfter, p.Files = pick(w, 0, 0, time.Second), pick(w, 0, 0, 2)
 	// about 30 to 200 produces
 	p.Think = p.Traffic * time.Duration(p.Producers) / time.Duration(15+w.Choose(85))
 	p.Habits.Batch = min(p.Habits.Batch, 20)
@@ -77,6 +81,9 @@ func drawDelays(w *sim.World, p *plan) {
 	if c.Prompt = starve(p.Policy) == 0; c.Prompt {
 		p.Latency = promptDisk()
 		return
+	}
+	if w.Chance(1, 2) {
+		p.Policy.Linger = pick(w, slices.Concat(clusterPoints, lifecyclePoints, []string{"metastore: change planned, not proposed"})...)
 	}
 	c.Net.Slow, c.Net.Break = pick(w, 0, 5000, 30_000), pick(w, 0, 2000, 20_000)
 	c.Net.SlowBy = sim.Range{Max: pick(w, 100*time.Millisecond, 3*time.Second)}

@@ -12,4 +12,6 @@
 // topics), nemesis.go, faults.go (disks that fail for a while), lyingdisk.go, drain.go, scene*.go,
 // campaign.go (many seeds on all cores); limits.go, shrink.go, fingerprint.go (smaller worlds that
 // fail in the same way), case.go (plan files), watch.go and view.go (observers of a run).
+//
+// The files cluster*.go have the worlds whose nodes form a cluster (docs/simulated-cluster.md).
 package workload

@@ -1,8 +1,19 @@
 package workload
 
+import "slices"
+
 // Points lists the named points of production code (env.Env.Point): places where the scheduler may
 // run other tasks and a crash may happen. A test compares the list with the source.
-func Points() []string { return points }
+func Points() []string { return slices.Concat(points, clusterPoints) }
+
+// clusterPoints are the points that only the worlds of a cluster pass.
+var clusterPoints = []string{
+	"consume: wait over, still in the lobby",
+	"engine: partitions closed, directories not arranged",
+	"fanout: copied, cursor not moved",
+	"fanout: log found, not read",
+	"waitqueue: token popped, not spent",
+}
 
 var points = []string{
 	"committer: prime not synced",
@@ -57,7 +68,12 @@ var points = []string{
 }
 
 // Beyond explains why no world of one node passes a point. It returns "" when some world can.
-func Beyond(point string) string { return beyond[point] }
+func Beyond(point string) string {
+	if slices.Contains(clusterPoints, point) {
+		return "only in the profile cluster"
+	}
+	return beyond[point]
+}
 
 // beyond contains the points of a metastore with several voters.
 var beyond = map[string]string{
