@@ -17,15 +17,16 @@ const ClusterProfile Profile = "cluster"
 // fleet is the state of a world whose nodes form a cluster.
 type fleet struct {
 	*run
-	quorum     *quorum.Quorum
-	check      *check.Nodes
-	topics     topicHistories
-	parts      []part
-	fanout     fanout.Settings
-	cuts       map[[2]string]int // number of faults that cut the way from one node to another
-	orphaned   bool              // a message was accepted while most nodes were down
-	diskFailed bool              // some disk has failed
-	staying    bool              // clients change their node only when it is down
+	quorum      *quorum.Quorum
+	check       *check.Nodes
+	topics      topicHistories
+	parts       []part
+	fanout      fanout.Settings
+	cuts        map[[2]string]int // number of faults that cut the way from one node to another
+	orphaned    bool              // a message was accepted while most nodes were down
+	diskFailed  bool              // some disk has failed
+	hasChildren bool
+	staying     bool // clients change their node only when it is down
 }
 
 // part is the share of one feature in a world of a cluster. Each field may be nil.

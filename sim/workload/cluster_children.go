@@ -28,6 +28,7 @@ func withChildren(f *fleet) part {
 	}
 	y := &family{fleet: f, parent: f.plan.Topics[0].Name, names: []string{"kid1", "kid2"}[:1+f.w.Choose(2)]}
 	y.children = check.NewChildren(f.check, y.parent, y.names)
+	f.hasChildren = true
 	f.fanout = fanout.Settings{BatchRecords: pick(f.w, 0, 1, 5), Linger: pick(f.w, 0, -1, time.Second)}
 	return part{
 		Observer: y.children.Observer(), pending: y.children.Pending,

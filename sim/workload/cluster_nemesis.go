@@ -28,7 +28,7 @@ var clusterStrikes = []clusterStrike{
 	{"bad links", (*fleet).spoilLinks},
 	{"replica", (*fleet).stallReplica},
 	{"disk", (*fleet).failDisk},
-	{"clock", func(f *fleet, n *node, _ time.Duration) { n.m.JumpWall(pick(f.w, time.Hour, -time.Hour)) }},
+	{"clock", (*fleet).jumpClock},
 	{"wipe", (*fleet).wipeVolume},
 	{"rolling restart", (*fleet).rollingRestart},
 	{"join", (*fleet).grow},
@@ -204,6 +204,14 @@ func (f *fleet) pauseNode(n *node, d time.Duration) {
 	n.check.Paused(f.e.Now().Add(d))
 	n.m.Pause(d)
 	f.e.Sleep(d)
+}
+
+// jumpClock sets a wall clock. A delay child rightly waits for a clock that was set back (TIM-03),
+// and no drain lasts for an hour.
+func (f *fleet) jumpClock(n *node, _ time.Duration) {
+	if !f.hasChildren {
+		n.m.JumpWall(pick(f.w, time.Hour, -time.Hour))
+	}
 }
 
 // stallReplica keeps a replica behind, or forces an election.
