@@ -10,7 +10,7 @@ import (
 	"narad/env"
 )
 
-// parkAt parks a consumer of the first topic, which acks its messages. served is set if it gets one.
+// parkAt parks a consumer of the first topic, which acks its messages. A message sets served.
 func (f *fleet) parkAt(at *node, count int) (q *question, served *env.Event) {
 	c, served := at.newConsumer(0), f.e.NewEvent()
 	q = c.question(8 * time.Second)
