@@ -46,8 +46,8 @@ func appendMessage(b []byte, r *segment.Record) []byte {
 	return append(base64.StdEncoding.AppendEncode(b, r.Payload), `"}`...)
 }
 
-// travelsAsJSON reports whether a payload arrives byte for byte without base64. A server drops space
-// around a value, and limits its depth.
+// travelsAsJSON reports whether a payload arrives byte for byte without base64. A server drops
+// space around a value, and limits its depth.
 func travelsAsJSON(p []byte) bool {
 	const bracketsMax = 200
 	return len(p) > 1 && p[0] == '{' && p[len(p)-1] == '}' && utf8.Valid(p) && json.Valid(p) &&

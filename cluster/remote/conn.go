@@ -19,8 +19,8 @@ type Connector interface {
 
 // Conn sends requests to one remote, within its limits of time. Any task may call its methods.
 type Conn interface {
-	// Prepare returns a function that sends the request, and one that makes it return soon. An error
-	// of do is a [*Failure]. cancel must not block.
+	// Prepare returns a function that sends the request, and one that makes it return soon. An
+	// error of do is a [*Failure]. cancel must not block.
 	Prepare(Request) (do func() (Response, error), cancel func())
 	// Close frees idle connections. Requests under way go on. It must not block.
 	Close()

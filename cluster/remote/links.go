@@ -95,8 +95,8 @@ func (m *Remotes) Pause(tie metastore.Tie, pause metastore.Pause) error {
 	return m.editChild(tie, func(p *metastore.Pause, _ *metastore.RemoteLink) { *p = pause })
 }
 
-// Resume lets a link go on, and has its target checked at once. With acceptTarget the link takes the
-// topic that has the name now. Errors: Checks, *QuotaError, metastore.ErrNotAttached.
+// Resume lets a link go on, and has its target checked at once. With acceptTarget the link takes
+// the topic that has the name now. Errors: Checks, *QuotaError, metastore.ErrNotAttached.
 func (m *Remotes) Resume(tie metastore.Tie, acceptTarget bool) error {
 	var checks Checks
 	if acceptTarget {

@@ -17,7 +17,8 @@ const (
 )
 
 // secret is a cluster secret. A box is a random salt, and the password under AES-256-GCM. The key
-// comes from the secret and the salt by HKDF-SHA-512. So each key seals once, and the nonce is zero.
+// comes from the secret and the salt by HKDF-SHA-512. So each key seals once, and the nonce is
+// zero.
 type secret string
 
 var zeroNonce [12]byte

@@ -122,7 +122,8 @@ func (c *cluster) wipe(i int) {
 	require.NoError(c.t, os.RemoveAll(c.dir(i)))
 }
 
-// backUp copies a volume while all goroutines wait. The result ends the node and puts the copy back.
+// backUp copies a volume while all goroutines wait. The result ends the node and puts the copy
+// back.
 func (c *cluster) backUp(i int) (restore func()) {
 	synctest.Wait()
 	backup := filepath.Join(c.root, randomName())

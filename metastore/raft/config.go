@@ -29,8 +29,8 @@ type Config struct {
 	// NodeID names this node. In a cluster it must never change. Default "node". A lone node keeps
 	// its first name, whatever NodeID is.
 	NodeID string
-	// Listener accepts the streams of other nodes, after it has authenticated them. Close closes it.
-	// nil makes a lone node, which ignores the next four fields.
+	// Listener accepts the streams of other nodes, after it has authenticated them. Close closes
+	// it. nil makes a lone node, which ignores the next four fields.
 	Listener net.Listener
 	// Dial opens an authenticated stream to another node.
 	Dial func(addr string, timeout time.Duration) (net.Conn, error)

@@ -76,8 +76,8 @@ type watched struct {
 	carrier
 	life *life
 	rpcs chan hraft.RPC
-	// newest is the highest commit index of any leader. Raft's own is limited by its log, so it does
-	// not show whether this node is behind.
+	// newest is the highest commit index of any leader. Raft's own is limited by its log, so it
+	// does not show whether this node is behind.
 	newest   atomic.Uint64
 	finished chan struct{}
 }

@@ -87,7 +87,8 @@ type conn struct {
 	since time.Time
 }
 
-// currentPool replaces all connections from time to time, so that a new address in DNS takes effect.
+// currentPool replaces all connections from time to time, so that a new address in DNS takes
+// effect.
 func (c *conn) currentPool() *http.Transport {
 	c.mu.Lock()
 	defer c.mu.Unlock()
