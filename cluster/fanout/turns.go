@@ -9,7 +9,7 @@ import (
 )
 
 const (
-	turnsMost = 8
+	turnsMost = 4
 	// A longer turn no longer counts: its worker waits for a child that does not answer.
 	turnLength = 100 * time.Millisecond
 )

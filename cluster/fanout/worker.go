@@ -15,6 +15,9 @@ import (
 // sleepMost bounds the sleep of a delay child, because the wall clock may be set meanwhile.
 const sleepMost = 30 * time.Second
 
+// lingerMost keeps a delay child within a second of its time, however many siblings it has.
+const lingerMost = 600 * time.Millisecond
+
 // worker copies one partition of a parent to one child.
 type worker struct {
 	feed *feed
@@ -158,7 +161,7 @@ func (w *worker) copy(link metastore.Link, end ident.Offset) error {
 		return w.skipLost(err)
 	}
 	if !full {
-		w.lingerUntil = f.env.Now().Add(f.opts.Linger)
+		w.lingerUntil = f.env.Now().Add(lingerOf(f.opts.Linger, len(w.seen.Children(w.name.Parent.Topic))))
 	}
 	f.opts.Event(Sending{w.name, from, from + int64(len(records))})
 	taken, err := w.sink.Send(Batch{link, w.cursor.Layout, from, records})
@@ -168,6 +171,12 @@ func (w *worker) copy(link metastore.Link, end ident.Offset) error {
 		f.opts.Event(Copied{w.name, from, w.cursor.Next, sizeOf(records[:taken]...)})
 	}
 	return err
+}
+
+// lingerOf returns the least time between two batches that are not full. Each batch costs a sync,
+// and producers wait behind it. So the children of a large family take fewer, larger batches.
+func lingerOf(least time.Duration, children int) time.Duration {
+	return max(least, min(least*time.Duration(children)/2, lingerMost))
 }
 
 // read returns the due records from the cursor on. full means that a limit of the batch ended it.
