@@ -59,6 +59,7 @@ func (t *turns) try() (*turn, env.Instant) {
 	return mine, 0
 }
 
+// end may be called twice.
 func (u *turn) end() {
 	t := u.of
 	t.mu.Lock()

@@ -101,7 +101,6 @@ func (w *worker) step() (env.Instant, error) {
 	if wait := untilDue(link, w.headMs, f.env.Wall()); w.headMs != 0 && wait > 0 {
 		return f.env.Now().Add(wait), nil
 	}
-	defer f.turns.take().end()
 	return env.Again, w.copy(link, end)
 }
 
@@ -156,7 +155,12 @@ func layoutOf(state *metastore.State, c Cursor) metastore.Layout {
 // copy sends one batch of the records below end.
 func (w *worker) copy(link metastore.Link, end ident.Offset) error {
 	f, from := w.feed.fanout, w.cursor.Next
+	turn := f.turns.take()
+	defer turn.end()
 	records, full, err := w.read(link, end)
+	if _, local := w.sink.(*localSink); !local {
+		turn.end() // the rest is a wait for another cluster
+	}
 	if len(records) == 0 {
 		return w.skipLost(err)
 	}
