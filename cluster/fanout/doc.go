@@ -22,7 +22,7 @@
 //	    only above the end of the log, and is durable before its first use.
 //	F5  A partition of the child gets the records of one partition of the parent in their order.
 //	F6  A worker sends a record only when the wall clock of its node has passed the commit time of
-//	    the record plus the delay.
+//	    the record plus the delay. After a move, a whole delay of waiting on this node does too.
 //	F7  An inbox takes records only for a link that its node knows. A detach is answered when each
 //	    node that answers has seen it and has finished its commits.
 //	F8  Workers take no lease and move no frontier.
@@ -32,6 +32,7 @@
 //	fanout.go   options; which feeds run on this node
 //	feed.go     one partition of a parent: its workers and its file of cursors
 //	worker.go   one cursor: read, send, advance
+//	delay.go    when a record is due
 //	sink.go     the interface to a child
 //	local.go    the sink for a topic of this cluster
 //	inbox.go    the receiving end of that sink

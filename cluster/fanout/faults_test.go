@@ -13,7 +13,6 @@ import (
 	"narad/cluster/wire"
 	"narad/engine"
 	"narad/internal/cursorfile"
-	"narad/metastore"
 	"narad/node"
 	"narad/sim"
 	"narad/vfs"
@@ -321,13 +320,7 @@ func TestCopiesGoOnAcrossMoves(t *testing.T) {
 			want := f.produce(0, 100)
 			f.Sleep(2 * time.Second)
 			target := f.Others(f.Owner(topic, 0))[0]
-			f.must(func(n *node.Node) error {
-				return n.Store().Propose(func(s *metastore.State) (metastore.Change, error) {
-					moved, _ := s.Topic(topic)
-					at := metastore.Place{Topic: topic, Incarnation: moved.ID, Epoch: 1}
-					return metastore.SetTarget(at, target.ID), nil
-				})
-			})
+			f.move(topic, target)
 			f.Await("the move", time.Minute, func() bool {
 				want = append(want, f.produce(0, 2)...)
 				return f.Owner(topic, 0) == target

@@ -201,3 +201,25 @@ func TestHeirIsCopiedFromItsBeginning(t *testing.T) {
 		f.requireChild(want)
 	})
 }
+
+// TIM-03: the parent moves to a node whose clock is an hour behind or ahead.
+func TestDelayIsKeptAcrossAMove(t *testing.T) {
+	for _, skew := range []time.Duration{-time.Hour, time.Hour} {
+		tell(t, three, func(f *family) {
+			target := f.Others(f.Owner("parent", 0))[0]
+			target.Machine.JumpWall(skew)
+			f.createChild(3, 5*time.Second)
+			for round := range 2 {
+				took := f.Took(func() {
+					if f.produce(0, 1); round == 0 {
+						f.Sleep(100 * time.Millisecond)
+						f.move("parent", target)
+					}
+					_, err := f.at.Consume("child", anyPartition, 10*time.Second)
+					require.NoError(t, err)
+				})
+				require.InDelta(t, 5.5, took.Seconds(), 0.5, skew)
+			}
+		})
+	}
+}

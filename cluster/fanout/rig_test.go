@@ -157,3 +157,14 @@ func sent(m *clustertest.Member) (records int64) {
 	}
 	return records
 }
+
+// move begins the first move of partition 0.
+func (f *family) move(topic string, target *clustertest.Member) {
+	f.must(func(n *node.Node) error {
+		return n.Store().Propose(func(s *metastore.State) (metastore.Change, error) {
+			moved, _ := s.Topic(topic)
+			at := metastore.Place{Topic: topic, Incarnation: moved.ID, Epoch: 1}
+			return metastore.SetTarget(at, target.ID), nil
+		})
+	})
+}

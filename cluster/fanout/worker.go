@@ -12,9 +12,6 @@ import (
 	"narad/segment"
 )
 
-// sleepMost bounds the sleep of a delay child, because the wall clock may be set meanwhile.
-const sleepMost = 30 * time.Second
-
 // lingerMost keeps a delay child within a second of its time, however many siblings it has.
 const lingerMost = 600 * time.Millisecond
 
@@ -27,6 +24,7 @@ type worker struct {
 
 	// These belong to the loop.
 	retry       backoff
+	sightings   sightings
 	lingerUntil env.Instant
 	shift       age.Shift        // of the parent's partition
 	seen        *metastore.State // by the last round
@@ -98,19 +96,10 @@ func (w *worker) step() (env.Instant, error) {
 		}
 		return env.Forever, nil
 	}
-	if wait := untilDue(link, w.headMs, f.env.Wall()); w.headMs != 0 && wait > 0 {
-		return f.env.Now().Add(wait), nil
+	if at, waits := w.headDue(link, log.HighWatermark); waits {
+		return at, nil
 	}
 	return env.Again, w.copy(link, end)
-}
-
-// untilDue returns how long to sleep for a record, or 0 if it is due (FAN-08).
-func untilDue(link metastore.Link, committedMs int64, now env.Wall) time.Duration {
-	if link.DelayMs == 0 {
-		return 0
-	}
-	ms := committedMs + 1 + link.DelayMs - now.UnixMilli() // the commit time is rounded down
-	return time.Duration(min(max(ms, 0), sleepMost.Milliseconds())) * time.Millisecond
 }
 
 // followLayout lets the cursor follow the growth of parent and child (F4). It returns the offset up
@@ -208,7 +197,7 @@ func (w *worker) read(link metastore.Link, end ident.Offset) (
 			w.headMs = w.shift.Local(r.CommittedMs)
 			w.feed.mu.Unlock()
 		}
-		if untilDue(link, w.shift.Local(r.CommittedMs), now) > 0 {
+		if offset >= w.sightings.ripe && untilDue(link, w.shift.Local(r.CommittedMs), now) > 0 {
 			break
 		}
 		records, bytes = append(records, r), bytes+sizeOf(r)

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"narad/cluster/fanout"
+	"narad/cluster/move"
 	"narad/env"
 	"narad/metastore"
 	"narad/sim/model"
@@ -19,8 +20,10 @@ type Children struct {
 	links  []*link // also the ones that have ended
 	kids   map[string]*kid
 	last   map[stream]uint64
+	born   map[*Copy]env.Instant // true time at which a record of the parent became visible
 	// A promoted copy may repeat records. A dead node may deliver old messages after an attach.
 	promoted, died bool
+	moved          bool // a partition of the parent has
 }
 
 // link is the truth about one attach.
@@ -37,6 +40,7 @@ type kid struct {
 	asked  env.Instant     // of the oldest attach that may still succeed; Forever: none
 	closed bool            // all nodes know that it has no link
 	copies map[int][]*Copy // by message
+	again  map[int]bool    // messages that a former owner produces again
 }
 
 // stream is the way from one partition of the parent to one of a child.
@@ -48,8 +52,9 @@ type stream struct {
 // NewChildren returns the checker for a parent and the names that its children may have.
 func NewChildren(nodes *Nodes, parent string, names []string) *Children {
 	c := &Children{nodes: nodes, parent: parent, kids: map[string]*kid{}, last: map[stream]uint64{}}
+	c.born = map[*Copy]env.Instant{}
 	for _, name := range names {
-		c.kids[name] = &kid{asked: env.Forever, copies: map[int][]*Copy{}}
+		c.kids[name] = &kid{asked: env.Forever, copies: map[int][]*Copy{}, again: map[int]bool{}}
 	}
 	return c
 }
@@ -97,6 +102,7 @@ func (c *Children) committed(_, state *metastore.State) {
 		}
 	}
 	for _, a := range state.Assignments(c.parent) {
+		c.moved = c.moved || a.Copied
 		c.promoted = c.promoted || a.Copied && a.Lineage == a.Since
 	}
 	for _, m := range state.Members() {
@@ -111,7 +117,7 @@ func (c *Children) stored(k *Copy) {
 	}
 	for _, l := range c.links {
 		if k.Key.Topic == c.parent && !l.ended {
-			l.owed = append(l.owed, k)
+			l.owed, c.born[k] = append(l.owed, k), c.nodes.now()
 		}
 	}
 }
@@ -129,7 +135,7 @@ func (c *Children) storedInChild(child *kid, k *Copy) {
 		return
 	}
 	twins, originals := child.copies[k.Message], c.nodes.Messages.list[k.Message].stored
-	if k.Behind || slices.ContainsFunc(twins, func(t *Copy) bool { return t.Behind }) {
+	if k.Behind || child.again[k.Message] || slices.ContainsFunc(twins, func(t *Copy) bool { return t.Behind }) {
 		return // its old owner produces it again (FAIL-27)
 	}
 	kept := slices.DeleteFunc(slices.Clone(twins), func(t *Copy) bool { return t.Node.destroyed })
@@ -149,6 +155,12 @@ func (c *Children) storedInChild(child *kid, k *Copy) {
 
 func (c *Children) see(n *Node, event any) {
 	switch v := event.(type) {
+	case move.Reproducing:
+		for _, m := range v.Messages {
+			if id, _ := MessageID(m.Payload); c.kids[v.Place.Topic] != nil {
+				c.kids[v.Place.Topic].again[id] = true
+			}
+		}
 	case fanout.Sending:
 		for _, k := range recordsAt(n, v.Cursor, v.From, v.Below) {
 			c.sending(n, c.link(v.Epoch), k)
@@ -181,7 +193,9 @@ func (c *Children) sending(n *Node, l *link, k *Copy) {
 	l.sent[k] = true
 	if l.DelayMs > 0 {
 		c.nodes.Goal("INV-33 delayed")
-		if age := n.Machine.Wall().UnixMilli() - k.Record.CommittedMs; age <= l.DelayMs {
+		// The commit time of a moved record is from another clock. Clocks also run a little fast.
+		waited := c.moved && c.nodes.now().Sub(c.born[k]).Milliseconds() >= l.DelayMs*99/100
+		if age := n.Machine.Wall().UnixMilli() - k.Record.CommittedMs; age <= l.DelayMs && !waited {
 			c.fail("%v goes to %s after %d ms; the delay is %d ms", k, l.Child, age, l.DelayMs)
 		}
 	}

@@ -1,0 +1,70 @@
+package fanout
+
+import (
+	"time"
+
+	"narad/env"
+	"narad/ident"
+	"narad/metastore"
+)
+
+// sleepMost bounds the sleep of a delay child, because the wall clock may be set meanwhile.
+const sleepMost = 30 * time.Second
+
+// untilDue returns how long to sleep for a record, or 0 if it is due (FAN-08).
+func untilDue(link metastore.Link, committedMs int64, now env.Wall) time.Duration {
+	if link.DelayMs == 0 {
+		return 0
+	}
+	ms := committedMs + 1 + link.DelayMs - now.UnixMilli() // the commit time is rounded down
+	return time.Duration(min(max(ms, 0), sleepMost.Milliseconds())) * time.Millisecond
+}
+
+// sightings time the delay where commit times are useless. A partition may come from a node whose
+// clock is ahead. Commit times never fall, so even new records then lie in the future. Such a
+// record is due one delay after the worker first saw it.
+type sightings struct {
+	ripe    ident.Offset // all records below it are due
+	waiting []sighting   // oldest first
+}
+
+type sighting struct {
+	below ident.Offset
+	due   env.Instant
+}
+
+// add notes that the records below end exist now. Rounding keeps the list at about 1000 entries.
+func (s *sightings) add(end ident.Offset, now env.Instant, delay time.Duration) {
+	step := env.Instant(max(delay/1000, 100*time.Millisecond))
+	due := (now.Add(delay)/step + 1) * step
+	if last := len(s.waiting) - 1; last >= 0 && (s.waiting[last].due == due || s.waiting[last].below == end) {
+		s.waiting[last].below = end
+	} else if end > s.ripe {
+		s.waiting = append(s.waiting, sighting{end, due})
+	}
+}
+
+// ripen raises ripe, and returns the time when it can rise again.
+func (s *sightings) ripen(now env.Instant) env.Instant {
+	for ; len(s.waiting) > 0; s.waiting = s.waiting[1:] {
+		if s.waiting[0].due > now {
+			return s.waiting[0].due
+		}
+		s.ripe = s.waiting[0].below
+	}
+	return env.Forever
+}
+
+// headDue returns the time to look again if the record at the cursor is known not to be due.
+func (w *worker) headDue(link metastore.Link, end ident.Offset) (at env.Instant, waits bool) {
+	now, wall := w.feed.fanout.env.Now(), w.feed.fanout.env.Wall()
+	wait := untilDue(link, w.headMs, wall)
+	if w.headMs == 0 || wait == 0 {
+		return now, false
+	}
+	if w.feed.assignment.Copied && w.headMs > wall.UnixMilli() {
+		w.sightings.add(end, now, time.Duration(link.DelayMs)*time.Millisecond)
+	}
+	at = min(now.Add(wait), w.sightings.ripen(now))
+	return at, w.cursor.Next >= w.sightings.ripe
+}
