@@ -31,6 +31,7 @@ type cleaner struct {
 type job struct {
 	name string
 	do   func(name string) error
+	met  bool // a new file has appeared during an attempt
 }
 
 // Start starts the cleaner.
@@ -42,10 +43,10 @@ func (t *Tree) Stop() { t.cleaner.loop.Stop() }
 func (t *Tree) stopped() bool { return t.cleaner.loop.Stopped() }
 
 // RemoveLater asks for the removal of a directory that was set aside.
-func (t *Tree) RemoveLater(name string) { t.cleaner.add(job{name, t.tryRemove}) }
+func (t *Tree) RemoveLater(name string) { t.cleaner.add(job{name: name, do: t.tryRemove}) }
 
 // TidyLater asks for [Tree.Tidy] of a directory that no topic has.
-func (t *Tree) TidyLater(name string) { t.cleaner.add(job{name, t.tryTidy}) }
+func (t *Tree) TidyLater(name string) { t.cleaner.add(job{name: name, do: t.tryTidy}) }
 
 func (c *cleaner) add(j job) {
 	c.mu.Lock()
@@ -79,6 +80,9 @@ func (t *Tree) clean() env.Instant {
 		t.opts.Emit(event.Tidied{Name: j.name})
 	case vfs.IsFixed(err): // a partition is a mount point, which the engine cannot remove
 		t.opts.Emit(event.TidyFailed{Name: j.name, Err: err})
+	case errors.Is(err, fs.ErrExist) && !j.met: // a move of the deleted topic has not ended yet
+		j.met, c.pause = true, t.opts.Env.Now().Add(Retry)
+		c.add(j)
 	default:
 		t.opts.Emit(event.TidyFailed{Name: j.name, Err: err})
 		c.pause = t.opts.Env.Now().Add(Retry)
