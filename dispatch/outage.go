@@ -7,7 +7,7 @@ import (
 	"narad/env"
 )
 
-// RerouteAfter is how long commits to a partition fail before its messages go to a sibling (TIM-07).
+// RerouteAfter is how long a partition fails before its messages go to a sibling (TIM-07).
 const RerouteAfter = 3 * time.Second
 
 const (

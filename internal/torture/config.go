@@ -28,10 +28,10 @@ type Config struct {
 	Stops      bool
 	FaultyDisk bool // make the disk fail now and then; needs FUSE (package faultdisk)
 
-	// Prompt makes consumers ack each message at once. Otherwise they also nack, forget and keep some.
+	// Prompt makes consumers ack each message at once. Otherwise they nack, forget or keep some.
 	Prompt bool
 
-	// Nodes is 3 or more for a cluster. Pauses and FaultyDisk are for a lone node, and the next three
+	// Nodes is 3 or more for a cluster. Pauses and FaultyDisk are for a lone node. The next three
 	// fields are for a cluster.
 	Nodes   int
 	Plan    Plan           // default Storm

@@ -76,7 +76,7 @@ func (s *stage) breakFirst() {
 	s.node.failing = true
 }
 
-// reroutedPartition: one of two partitions refuses everything. Its messages must come from the other
+// reroutedPartition: one of two partitions refuses everything. Its messages come from the other
 // one (WAL-21). The checks of copies judge the restart after the repair.
 func reroutedPartition(s *stage) {
 	s.breakFirst()
