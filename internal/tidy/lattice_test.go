@@ -60,7 +60,6 @@ NONE < internal/buffers # memory to use again, whoever uses it
 internal/buffers < internal/plainhttp # a faster net/http: it knows handlers and time-outs, and no queue
 cluster, internal/cursorfile < cluster/move # a node serves without knowing how partitions travel
 cluster, cluster/fanout, cluster/move, cluster/remote < node # the parts of a broker meet in one place, for the program and for worlds
-node, sim/quorum < cluster/clustertest # a cluster for tests knows no checker
 node, schema, auth, internal/plainhttp < server # a front is thin and real: nothing of the simulator is in production
 server < observe # it hears the engine and the server; neither knows who listens
 NONE < conformance # a black box is judged by who knows nothing of its inside
@@ -73,6 +72,7 @@ sim/disk < sim/recorder # what happens to real files is told to a simulated disk
 env, sim/disk < sim # the kernel knows no engine, so that no engine is favoured
 sim, sim/disk < sim/choice, sim/shrink # tools of the kernel know no engine
 metastore, sim < sim/quorum # the model of the replicated metastore knows no engine
+node, sim/quorum < cluster/clustertest # a cluster for tests knows no checker
 NONE < sim/explore, sim/tokenmodel # a model of a protocol shares no code with the protocol
 sim/explore < sim/votermodel, sim/topicmodel, sim/movemodel # rules of the metadata are checked without its code
 NONE < sim/model # the reference queue shares no code with the queue that it judges
