@@ -1,6 +1,7 @@
 package raft
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"sync"
@@ -60,17 +61,16 @@ func (l *life) follows(id hraft.ServerID) bool {
 	return id == l.id || time.Since(l.contacts.get(id).at) < l.config.timeouts
 }
 
-// locate returns the address of a server. The configuration of Raft comes last, because it changes
-// only with a quorum, and all nodes may have moved.
+// locate returns the address of a server. The configuration of Raft keeps only its first one: a
+// change there needs a quorum, and races with the replication inside the library. A server that has
+// moved hears of no leader, so it greets the others.
 func (l *life) locate(id hraft.ServerID) string {
-	if addr := l.contacts.get(id).addr; addr != "" {
-		return addr
+	if id == l.id {
+		return l.config.Addr
 	}
-	if addr := l.config.peerAddr(nodeOf(id)); addr != "" {
-		return addr
-	}
+	member, _ := l.store.State().Member(nodeOf(id))
 	server, _ := l.seats().find(id)
-	return addrOf(server)
+	return cmp.Or(l.contacts.get(id).addr, l.config.peerAddr(nodeOf(id)), member.Addr, addrOf(server))
 }
 
 // checkAge stops the store if a peer remembers more of this server than the volume has (V3).

@@ -62,15 +62,12 @@ func (j *joiner) report(obstacle error) {
 // round takes one step. It returns the obstacle that an operator should know of, if there is one.
 func (j *joiner) round(r *reign) error {
 	all := j.seats()
-	own, _ := all.find(j.id)
 	switch {
 	case r.leader == "" && all.votes(j.id) && time.Since(r.since) < j.config.timeouts:
 		return nil // an ordinary election
 	case r.leader == "":
 		return j.search(r)
-	case r.leader == j.id && addrOf(own) != j.config.Addr:
-		_ = attempt{j.life, r.ctx, r}.admit(j.greeting("", ""), request{}) // the next round repeats it
-	case !all.votes(j.id) || addrOf(own) != j.config.Addr:
+	case !all.votes(j.id):
 		return refusal(j.visit(r, []string{j.locate(r.leader)}))
 	case !j.store.settled.Load():
 		return j.settle()

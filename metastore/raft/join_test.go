@@ -1,6 +1,7 @@
 package raft
 
 import (
+	"os"
 	"testing"
 	"time"
 
@@ -101,6 +102,26 @@ func TestRemoval(t *testing.T) {
 		c.wipe(2)
 		c.start(2)
 		c.agree()
+	})
+}
+
+// A node returns at an address that no other one has among its peers.
+func TestOneAddressChanges(t *testing.T) {
+	withThree(t, func(t *testing.T, c *cluster) {
+		c.crash(2)
+		require.NoError(t, os.Rename(c.dir(2), c.dir(3)))
+		c.tune = func(_ int, cfg *Config) { cfg.NodeID = name(2) }
+		c.start(3)
+		c.create(3, "a")
+		require.Equal(t, c.addr(3), c.store(0).Servers()[2].Addr)
+		c.mark(2, func(m *metastore.Member) { m.Addr = c.addr(3) })
+		c.crash(1)
+		c.tune = func(int, *Config) {}
+		c.start(1)
+		c.agree()
+		require.Equal(t, c.addr(3), c.store(1).Servers()[2].Addr)
+		c.crash(0)
+		c.agree("a")
 	})
 }
 

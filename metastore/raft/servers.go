@@ -31,14 +31,27 @@ func (s *Store) Leader() (node string, term uint64) {
 
 // Servers implements [metastore.Replicated].
 func (s *Store) Servers() (all []metastore.Server) {
-	for _, one := range s.now().seats() {
+	l := s.now()
+	for _, one := range l.seats() {
 		node, volume := splitID(one.ID)
 		all = append(all, metastore.Server{
-			Node: node, Volume: volume, Addr: addrOf(one), Voter: one.Suffrage == hraft.Voter,
+			Node: node, Volume: volume, Addr: l.publish(one.ID), Voter: one.Suffrage == hraft.Voter,
 		})
 	}
 	slices.SortFunc(all, func(a, b metastore.Server) int { return cmp.Compare(a.Node, b.Node) })
 	return all
+}
+
+// publish returns the address of a server for the other parts of the node. Followers do not greet
+// each other, so they go by the member records, which the leader keeps current.
+func (l *life) publish(id hraft.ServerID) string {
+	node, volume := splitID(id)
+	m, _ := l.store.State().Member(node)
+	_, leader := l.raft.LeaderWithID()
+	if leader == "" || leader == l.id || leader == id || m.Volume != volume {
+		return l.locate(id)
+	}
+	return cmp.Or(m.Addr, l.locate(id))
 }
 
 // RemoveServer implements [metastore.Replicated]. It refuses with ErrNoLeader unless a majority of
@@ -94,18 +107,16 @@ func (a attempt) admit(joiner greeting, q request) error {
 	all := a.seats()
 	want := seat(all.cluster(), joiner.From, joiner.Addr)
 	has, seated := all.find(want.ID)
-	if !seated {
+	switch {
+	case !seated:
 		if err := a.makeRoom(joiner, q.Level); err != nil {
 			return err
 		}
-	}
-	switch {
-	case has.Address != want.Address: // a voter with a new address stays a voter
 		return a.reseat("a server has joined", want.ID,
 			a.raft.AddNonvoter(want.ID, want.Address, 0, enqueueTimeout))
 	case has.Suffrage != hraft.Voter && q.CaughtUp && a.deservesVote(want.ID):
 		return a.reseat("a server has got its vote", want.ID,
-			a.raft.AddVoter(want.ID, want.Address, 0, enqueueTimeout))
+			a.raft.AddVoter(has.ID, has.Address, 0, enqueueTimeout))
 	}
 	return nil
 }
@@ -136,7 +147,7 @@ func (l *life) makeRoom(joiner greeting, level int) error {
 	case !replaces:
 		return nil
 	case l.follows(old.ID):
-		return fmt.Errorf("another node with the name %s answers at %s", node, addrOf(old))
+		return fmt.Errorf("another node with the name %s answers at %s", node, l.locate(old.ID))
 	}
 	return l.unseat(old.ID)
 }
