@@ -55,6 +55,7 @@ func TestInProcess(t *testing.T) {
 	require.NotZero(t, play(t, Target{URL: serve(t, server.Options{}), Features: []string{"open"}}))
 }
 
+// The story children-rights checks Q-85.
 func TestInProcessSecured(t *testing.T) {
 	url := serveNode(t, server.Options{}, true)
 	require.NotZero(t, play(t, Target{URL: url, User: auth.RootName, Password: adminPassword, Features: []string{"secured"}}))

@@ -17,7 +17,8 @@ import (
 type Settings struct {
 	BatchRecords int // the most records that a worker reads at once; default 4096
 	BatchBytes   int // a batch ends with the record that reaches this size; default 4 MiB
-	// Linger is the least time between two batches that are not full. Default 25 ms; negative: none.
+	// Linger is the least time between two batches that are not full. It grows with the number
+	// of children. Default 25 ms; negative: none.
 	Linger time.Duration
 	// Remote makes the sinks of children in other clusters. It may be nil.
 	Remote NewSink

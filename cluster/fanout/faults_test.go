@@ -63,7 +63,7 @@ func TestNewLayoutSurvivesACrash(t *testing.T) {
 	})
 }
 
-// FAN-04
+// FAN-04, Q-86
 func TestCursorsOutliveTheProcess(t *testing.T) {
 	tell(t, lone, func(f *family) {
 		f.createChild(3, 0)

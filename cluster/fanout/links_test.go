@@ -20,7 +20,7 @@ import (
 
 const anyPartition = engine.AnyPartition
 
-// No step waits: messages are still in the ingress log of another node when the link changes.
+// messages are still in the ingress log of another node when the link changes.
 func TestChildGetsExactlyTheMessagesOfItsLinks(t *testing.T) {
 	tellBoth(t, func(f *family) {
 		change := func(fn func(*node.Node) error) {
