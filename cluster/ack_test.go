@@ -88,7 +88,7 @@ func (s *ackStory) batchSizes() (sizes []int) {
 	return sizes
 }
 
-// FWD-01, FWD-03, FWD-04, FWD-05, FWD-06, FWD-07, FWD-23
+// FWD-01, FWD-03, FWD-04, FWD-05, FWD-06, FWD-07, FWD-23; the constants of acks in CFG-09
 func TestAckWindow(t *testing.T) {
 	withAcks(t, 0, func(s *ackStory) {
 		require.Less(t, s.ackAll(s.leases(1, 128)), ackTrip*11/10)
@@ -153,7 +153,7 @@ func TestAckOfAClientThatLeft(t *testing.T) {
 	})
 }
 
-// FWD-15, FWD-16
+// FWD-15, FWD-16, Q-55
 func TestOwnerWithoutAckBatch(t *testing.T) {
 	withAcks(t, 1, func(s *ackStory) {
 		s.Owner("a", 1).Node.Calls().Handle(wire.OpAckBatch, rpc.Inline, func(*rpc.Request) (wire.Message, error) {

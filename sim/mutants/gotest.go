@@ -49,9 +49,8 @@ func (m Mutant) runTests(root string) (Outcome, error) {
 	if err != nil {
 		return o, err
 	}
-	test := exec.Command("go", "test", "-overlay", overlay, "-vet=off", "-count=1", "-timeout=5m",
+	test := goCommand(root, "test", overlay, "-vet=off", "-count=1", "-timeout=5m",
 		"-run", "^("+strings.Join(m.Tests, "|")+")$", m.Package)
-	test.Dir = root
 	var out bytes.Buffer
 	test.Stdout, test.Stderr = &out, &out
 	err = test.Run()

@@ -55,8 +55,7 @@ func (m Mutant) Run(root string, seeds int, first uint64, extra ...string) (Outc
 		return o, err
 	}
 	binary := filepath.Join(dir, "narad-sim")
-	build := exec.Command("go", "build", "-overlay", overlay, "-o", binary, "./cmd/narad-sim")
-	build.Dir = root
+	build := goCommand(root, "build", overlay, "-o", binary, "./cmd/narad-sim")
 	if out, err := build.CombinedOutput(); err != nil {
 		return o, fmt.Errorf("mutants: %s does not build: %w\n%s", m.Name, err, out)
 	}
@@ -103,4 +102,13 @@ func firstLine(s string) string {
 		}
 	}
 	return s
+}
+
+// goCommand builds or tests the source at root with an overlay. Building takes most of a mutant's
+// time, so the compiler writes no debug information and collects less garbage.
+func goCommand(root, verb, overlay string, args ...string) *exec.Cmd {
+	flags := []string{verb, "-overlay", overlay, "-gcflags=narad/...=-dwarf=false", "-ldflags=-s -w"}
+	cmd := exec.Command("go", append(flags, args...)...)
+	cmd.Dir, cmd.Env = root, append(os.Environ(), "GOGC=400")
+	return cmd
 }
