@@ -121,7 +121,7 @@ func (l *lobby) follow(r *route) {
 		}
 	}
 	l.route, l.tokens = r, tokens
-	if old != nil && old.ownerless() && r.local {
+	if old != nil && old.ownerless() && r.local && old.incarnation == r.incarnation {
 		for l.guests.Len() > 0 {
 			l.wake(wakeUp{order: goHome})
 		}

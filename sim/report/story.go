@@ -88,7 +88,7 @@ func (r *Recording) faultEntries(f Focus) (list []Entry) {
 		}
 	}
 	for _, l := range r.Lines {
-		if brief(l.Text) || f.Node != "" && !clusterLine(l.Text) && !strings.Contains(l.Text, f.Node) && !strings.HasPrefix(l.Text, "fault: ") {
+		if brief(l.Text) || f.Node != "" && !f.cluster && !strings.Contains(l.Text, f.Node) && !strings.HasPrefix(l.Text, "fault: ") {
 			continue
 		}
 		kind := "fault"
@@ -98,6 +98,9 @@ func (r *Recording) faultEntries(f Focus) (list []Entry) {
 		}
 		if strings.HasPrefix(l.Text, "starve ") {
 			kind, l.Text = "life", "the scheduler sets aside "+strings.TrimPrefix(l.Text, "starve ")
+		}
+		if strings.HasPrefix(l.Text, "metastore: ") {
+			kind = "engine"
 		}
 		who := l.Who
 		if process, ok := strings.CutPrefix(l.Text, "the process "); ok {

@@ -12,6 +12,7 @@ import (
 	"narad/cluster/wire"
 	"narad/engine"
 	"narad/env"
+	"narad/metastore"
 	broker "narad/node"
 )
 
@@ -19,7 +20,9 @@ import (
 type membership struct {
 	member *broker.Node // of the newest process; valid while node.engine is set
 	held   int          // number of faults that keep the machine from booting
-	gone   bool         // it never runs again
+	// by topic: when its replica last showed a partition here after a state without a live owner
+	adopted map[string]env.Instant
+	gone    bool // it never runs again
 }
 
 // enrol tells the checks of the cluster about the present volume of a node.
@@ -107,6 +110,7 @@ func (n *node) open(e *env.Env) (*engine.Engine, error) {
 		Engine: n.options(e), Store: f.quorum.Open(n.m), Net: n.m.Net(),
 		Expected: f.plan.Machines, AckWindow: f.plan.Cluster.AckWindow,
 	}
+	n.watchAdoptions(o.Store)
 	listen := n.check.ListenAbove()
 	o.Listener = func(v cluster.Event) { listen(v) }
 	children := f.fanout
@@ -137,3 +141,24 @@ func (n *node) close(eng *engine.Engine) error {
 
 // lingers reports whether a task has outlived the graceful stop of its process.
 func (n *node) lingers() bool { return n.stopping && n.proc.Alive() }
+
+// watchAdoptions follows a replica for membership.adopted. Waits end early then (CON-06).
+func (n *node) watchAdoptions(store metastore.Store) {
+	before := store.State()
+	if n.adopted == nil {
+		n.adopted = map[string]env.Instant{}
+	}
+	here := func(a metastore.Assignment) bool { return a.Owner == n.name }
+	served := func(a metastore.Assignment) bool {
+		owner, _ := before.Member(a.Owner)
+		return owner.Alive() || here(a)
+	}
+	store.Watch(func() {
+		for _, topic := range before.TopicNames() {
+			if !slices.ContainsFunc(before.Assignments(topic), served) && slices.ContainsFunc(store.State().Assignments(topic), here) {
+				n.adopted[topic] = n.run.e.Now()
+			}
+		}
+		before = store.State()
+	})
+}

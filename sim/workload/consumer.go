@@ -201,6 +201,9 @@ func (c *consumer) accept(q *question) (got []held) {
 func (c *consumer) judgeWait(q *question) {
 	n, r := c.node, c.node.run
 	prompt := !n.troubled && r.plan.Latency.Stalls <= sim.DefaultLatency().Stalls && r.plan.ReadErrors == 0
+	if at, ok := n.adopted[q.req.Topic]; ok && at.Add(starve(r.plan.Policy)) >= q.asked {
+		return // CON-06
+	}
 	if r.fleet != nil {
 		prompt = r.fleet.check.Calm(q.asked)
 	}
