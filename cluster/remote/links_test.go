@@ -57,6 +57,7 @@ func TestChecksRefuseAnAttach(t *testing.T) {
 	})
 }
 
+//
 func TestFirstRecord(t *testing.T) {
 	for from, want := range map[string]int{"attach": 0, "unconsumed": 8, "earliest": 9} {
 		run(t, three, func(r *rig) {
@@ -144,6 +145,7 @@ func TestPasswordIsBoundToItsRemote(t *testing.T) {
 	})
 }
 
+//
 func TestNewClusterSecret(t *testing.T) {
 	run(t, three, func(r *rig) {
 		var done remote.Reencryption

@@ -15,6 +15,7 @@ import (
 )
 
 // Without faults each record arrives once, also across graceful restarts. FAN-10
+// Q-154
 func TestLanes(t *testing.T) {
 	run(t, one, func(r *rig) {
 		require.NoError(t, r.update(remote.Edit{Limits: []byte(`{"max_in_flight":5,"compression":"zstd"}`)}))

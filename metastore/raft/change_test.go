@@ -80,6 +80,7 @@ func TestRollingRestart(t *testing.T) {
 }
 
 // A change whose leader crashes, at any step, is answered and is made once.
+//
 func TestChangeOutlivesItsLeader(t *testing.T) {
 	withThree(t, func(t *testing.T, c *cluster) {
 		c.create(0, "a")

@@ -47,6 +47,7 @@ func TestSilenceCountsAsData(t *testing.T) {
 
 // A joiner that knows only a follower finds the leader. It votes after it has a member record, and
 // is ready after all living members know that. (V1, V5)
+//
 func TestJoining(t *testing.T) {
 	withThree(t, func(t *testing.T, c *cluster) {
 		c.tune = func(_ int, cfg *Config) { cfg.Peers = cfg.Peers[1:2] }
