@@ -161,7 +161,8 @@ func (n *Node) applyAck(a wire.Ack) (err error) {
 		return errLagging // the lease may live at an owner that this node does not know yet
 	}
 	if err != nil && !n.Lone() && errors.Is(err, engine.ErrTopicNotFound) {
-		return errLagging // the node that was asked knows the topic, and no leader has denied it (C3)
+		// the node that was asked knows the topic, and no leader has denied it (C3)
+		return errLagging
 	}
 	if err != nil && errors.Is(err, engine.ErrElsewhere) { // a move: the client tries again
 		return fmt.Errorf("%w: %v", engine.ErrUnavailable, err)

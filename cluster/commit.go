@@ -79,7 +79,7 @@ func (s commitSender) Send(c engine.Commit) (engine.Receipt, error) {
 	return engine.Receipt(reply), nil
 }
 
-// commitFailure tells the dispatcher what a failed call means.
+// commitFailure translates a failed call for the dispatcher.
 func commitFailure(owner string, err error) error {
 	switch status := wire.StatusOf(err); {
 	case status == wire.Conflict:

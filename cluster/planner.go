@@ -35,7 +35,7 @@ type planner struct {
 	state     *metastore.State
 	receivers []metastore.Member // lightest first
 	weight    map[string]int     // partitions of each member after the present moves
-	moves     int                // that are under way
+	moves     int                // under way
 }
 
 // nextStep returns the next change of the planner, or none. It depends on the state alone, so a new

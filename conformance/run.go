@@ -24,7 +24,7 @@ type Target struct {
 	User, Password string       // credentials of an administrator; empty if security is off
 	Features       []string     // see "needs" in the package documentation
 	Client         *http.Client // nil: Run uses a new one
-	// Cluster says that the server has peers. A node passes over a slow peer, so each GET that
+	// Cluster means that the server has peers. A node passes over a slow peer, so each GET that
 	// expects 200 is retried.
 	Cluster bool
 }

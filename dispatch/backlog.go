@@ -20,8 +20,8 @@ func (d *Dispatcher) Flush(until env.Instant) bool {
 	return true
 }
 
-// Backlog counts the messages that may be on this node's disk alone: those above the checkpoint and
-// the parked ones. It is 0 only if there is none. It does no I/O.
+// Backlog counts the messages that may be on this node's disk alone: the messages above the
+// checkpoint and the parked ones. It is 0 only if there is none. It does no I/O.
 func (d *Dispatcher) Backlog() int64 {
 	done := d.needed() // first: a message enters a parked log before it is done
 	n := int64(d.log.Next() - done)

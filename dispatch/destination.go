@@ -56,7 +56,7 @@ var (
 	ErrLater = errors.New("the partition takes no commits for a moment")
 )
 
-// Reach says where a destination is.
+// Reach is the location of a destination.
 type Reach uint8
 
 // The places of a destination.

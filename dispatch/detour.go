@@ -15,9 +15,10 @@ const detourIdle = 5 * time.Second
 // errOwnerDead is the reason for a detour without a failed commit.
 var errOwnerDead = errors.New("the owner of the partition is marked dead")
 
-// detour says that messages for one partition went to a sibling. Its note on disk is durable before
-// the first of them is sent, and stays until no start can read one of them again. So the dispatcher
-// always knows which siblings to ask before it stores a message. Dispatcher.mu guards the fields.
+// detour records that messages for one partition went to a sibling. Its note on disk is durable
+// before the first of them is sent, and stays until no start can read one of them again. So the
+// dispatcher always knows which siblings to ask before it stores a message. Dispatcher.mu guards
+// the fields.
 type detour struct {
 	from, to   Address
 	noted      bool        // the note is durable

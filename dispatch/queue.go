@@ -35,12 +35,13 @@ type sendQueue struct {
 
 	started  env.Instant // of the commit in flight
 	lookAt   env.Instant // when findHung looks at that commit next
-	callee   Destination // that the commit waits for, since calledAt; nil: none
+	callee   Destination // the commit waits for it since calledAt; nil: none
 	calledAt env.Instant
 
-	latency   time.Duration // of commits, a moving average; 0: none has succeeded yet
-	hung      bool          // the commit in flight has lost its slot
-	failing   bool          // the last commit failed; one record is left, for the attempt at retryAt
+	latency time.Duration // of commits, a moving average; 0: none has succeeded yet
+	hung    bool          // the commit in flight has lost its slot
+	// the last commit failed; one record is left, for the attempt at retryAt
+	failing   bool
 	retryAt   env.Instant
 	pause     time.Duration
 	listed    bool // in Dispatcher.waiting

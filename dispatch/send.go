@@ -8,17 +8,17 @@ import (
 )
 
 // shipment is a run of messages from one ingress log on its way to a partition, from a queue or
-// from a parked log. One task works on it.
+// from a parked log. A single task works on it.
 type shipment struct {
 	records []segment.Record // not placed yet
-	queue   *sendQueue       // that has the records in flight; nil for a parked log
+	queue   *sendQueue       // has the records in flight; nil for a parked log
 
 	// The outcome. It counts only if the whole shipment succeeds.
 	placed  []placement
 	dropped []uint64 // their topic was deleted
 }
 
-// placement says which records of a shipment a partition has.
+// placement lists the records of a shipment that a partition has.
 type placement struct {
 	at Address
 	segment.Receipt

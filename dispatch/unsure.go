@@ -21,12 +21,12 @@ const unsureRetry = 250 * time.Millisecond
 type Authority interface {
 	// Confirm returns nil when the node knows all that a leader with a majority knew at the call.
 	Confirm() error
-	// Ended reports whether the node knows no such incarnation. That is certain only after Confirm.
-	// heir is a partition of the topic that has the name now, or zero.
+	// Ended reports whether the node knows no such incarnation. The answer is certain only after
+	// Confirm. heir is a partition of the topic that has the name now, or zero.
 	Ended(Address) (heir Address, ended bool)
 }
 
-// unsureSpan says that the unsure records for an address are in [from, to) of the ingress log.
+// unsureSpan records that the unsure records for an address are in [from, to) of the ingress log.
 type unsureSpan struct {
 	at       Address
 	from, to uint64

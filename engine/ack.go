@@ -43,7 +43,7 @@ func (e *Engine) withLease(topic string, h inflight.Handle, apply func(*partitio
 }
 
 // ack settles the offset under the lock and reports to the committer after it. A drop of the lease
-// table may come in between. That is safe because the committer reads the live state and takes
+// table may come in between. The drop is safe because the committer reads the live state and takes
 // nothing from here (INF-39, COM-37).
 func (p *partition) ack(h inflight.Handle) error {
 	e := p.topic.engine

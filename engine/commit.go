@@ -28,7 +28,7 @@ type Receipt struct {
 
 // Owners is the way to the partitions of other nodes.
 type Owners interface {
-	// Reach says whether the owner of a partition can be reached. It must not block.
+	// Reach reports whether the owner of a partition can be reached. It must not block.
 	Reach(Address) dispatch.Reach
 	// Send passes a commit to the owner. Its errors are those of a [dispatch.Destination].
 	Send(Commit) (Receipt, error)

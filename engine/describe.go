@@ -51,10 +51,10 @@ func (p *partition) view() PartitionView {
 	return v
 }
 
-// Learn reads the state of a partition from its files if Describe does not know it. That is needed
-// at most once between two starts. Learn opens the log as a first use would, and closes it again
-// unless another task has used it meanwhile. If another task is using the partition, Learn does not
-// wait and learns nothing. It delivers no message and leaves consumer state as it is.
+// Learn reads the state of a partition from its files if Describe does not know it. A partition
+// needs this at most once between two starts. Learn opens the log as a first use would, and closes
+// it again unless another task has used it meanwhile. If another task is using the partition, Learn
+// does not wait and learns nothing. It delivers no message and leaves consumer state as it is.
 func (e *Engine) Learn(topic string, partition int32) error {
 	if !e.gate.Enter() {
 		return ErrClosed
@@ -147,8 +147,8 @@ func (p *partition) headAt(offset int64) (ms int64, ok bool) {
 	return p.seen.CommittedAt(offset)
 }
 
-// QueueStates returns the number of queue states in memory: those of all topics, and for about a
-// second those of topics that are gone (PUMP-13). Use it to look for leaks.
+// QueueStates returns the number of queue states in memory. It counts all topics, and for about a
+// second also topics that are gone (PUMP-13). Use it to look for leaks.
 func (e *Engine) QueueStates() int {
 	e.queueStates.mu.Lock()
 	defer e.queueStates.mu.Unlock()

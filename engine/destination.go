@@ -149,7 +149,7 @@ func (p *partition) Address() dispatch.Address {
 }
 
 // Awaited reports whether consumers wait for messages of the topic. For a partition of another node
-// the answer is yes, unless the owner has just said no.
+// the answer is yes, unless the owner has just denied it.
 func (p *partition) Awaited(now env.Instant) bool {
 	return p.topic.awaited(now) || !p.here() && now >= env.Instant(p.quietUntil.Load())
 }
@@ -157,7 +157,7 @@ func (p *partition) Awaited(now env.Instant) bool {
 // Gathering counts the partitions of the topic for which records wait in the dispatcher.
 func (p *partition) Gathering(by int) { p.topic.gathering.Add(int32(by)) }
 
-// Reach says where the partition is.
+// Reach returns the location of the partition.
 func (p *partition) Reach() dispatch.Reach {
 	if p.here() {
 		return dispatch.Here

@@ -59,17 +59,18 @@
 //	E1  A nil error of Produce comes after an fsync that covers the message (WAL-02, INV-03).
 //	E2  The checkpoint never passes a message whose commit is not confirmed. Package dispatch has
 //	    this invariant, E9, E11 and E12 in full.
-//	E3  The engine reserves an offset before it reads the record, and delivers the record only while
-//	    the lease lives (INF-10, CON-19).
+//	E3  The engine reserves an offset before it reads the record, and delivers the record only
+//	    while the lease lives (INF-10, CON-19).
 //	E4  Each reservation ends as the answer to exactly one request, or is released (INV-18).
 //	E5  The committer writes the state that the live lease table has at the time of the write
 //	    (COM-37).
-//	E6  A log that failed is closed and recovered from disk before it takes another commit (LOG-25).
+//	E6  A log that failed is closed and recovered from disk before it takes another commit
+//	    (LOG-25).
 //	E7  Each topic directory is marked with its incarnation, and the engine serves it for that
-//	    incarnation only. The engine never removes a directory under the topic's name. It first sets
-//	    the directory aside (MOV-09), or empties it in place where it cannot be renamed. A directory
-//	    that may hold messages is removed only if the metastore is known to be newer than it;
-//	    otherwise the engine keeps it (package topicdir).
+//	    incarnation only. The engine never removes a directory under the topic's name. It first
+//	    sets the directory aside (MOV-09), or empties it in place where it cannot be renamed. A
+//	    directory that may hold messages is removed only if the metastore is known to be newer
+//	    than it; otherwise the engine keeps it (package topicdir).
 //	E8  The memory of an incarnation is dropped after its directory was set aside, and before the
 //	    name gets another directory. By then the committer has forgotten the incarnation, and no
 //	    lease table seeded from the old directory is left (COM-38, COM-50, COM-51).

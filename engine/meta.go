@@ -12,8 +12,8 @@ import (
 )
 
 // Metastore returns the metastore of the engine. Read and change schemas and users there, but
-// change topics through the engine only. The engine's own metastore is closed with the engine; one
-// from Options.Metastore is not.
+// change topics through the engine only. The engine's own metastore is closed with the engine; a
+// store from Options.Metastore is not.
 func (e *Engine) Metastore() metastore.Store { return e.meta }
 
 // openMetastore uses Options.Metastore or opens the engine's own metastore, and begins to serve its

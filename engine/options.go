@@ -21,8 +21,7 @@ const (
 
 // Options configure an engine. The zero value of a field means its default.
 type Options struct {
-	// Env gives the engine its clock, file system and tasks. Default: those of the operating
-	// system.
+	// Env gives the engine its clock, file system and tasks. Default: the operating system.
 	Env *env.Env
 	// Metastore holds the topics. The caller closes it after the engine. Its contents must be as
 	// new as those of the data directory, so a replica must have caught up. Nil: the engine opens a

@@ -117,7 +117,8 @@ func (p *partition) openLogLocked() (*segment.Log, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := e.dirs.Belongs(dir, p.key, p.topic.info.ID); err != nil { // before segment.Open repairs any file
+	if err := e.dirs.Belongs(dir, p.key, p.topic.info.ID); err != nil {
+		// before segment.Open repairs any file
 		dir.Close()
 		return nil, err
 	}

@@ -75,7 +75,7 @@ func (e *Engine) abandon(name, made string) {
 // resolve finds the outcome of all changes whose outcome is unknown. After an error some are still
 // unknown. It needs e.changing.
 //
-// A metastore that has failed takes no change until the next start. That start may show the change
+// A metastore that has failed takes no change until the next start. The start may show the change
 // at which the metastore failed, so the directory that was made for the change must keep its place.
 func (e *Engine) resolve() error {
 	e.space.MakeRoom()

@@ -11,7 +11,7 @@ import (
 // cursorsShown bounds the children that the summary of a file names.
 const cursorsShown = 5
 
-// cursorFile inspects the file that says how far each child has copied a partition.
+// cursorFile inspects the file that records how far each child has copied a partition.
 func (x *inspector) cursorFile(d vfs.Dir, n *Node) {
 	file, err := cursorfile.Read(d)
 	if err != nil && !errors.Is(err, cursorfile.ErrDamaged) {

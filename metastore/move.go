@@ -78,7 +78,7 @@ func CallOff(at Place) Change { return Change{Op: opCallOff, Move: &moveStep{Pla
 func Flip(at Place) Change { return Change{Op: opFlip, Move: &moveStep{Place: at}} }
 
 // Promote returns the change that makes the target the owner in place of a dead one. The target
-// durably has the records below end. Errors of the change: those of Flip, and ErrSourceAlive.
+// durably has the records below end. The change returns the errors of Flip, and ErrSourceAlive.
 func Promote(at Place, end int64) Change {
 	return Change{Op: opPromote, Move: &moveStep{Place: at, End: end}}
 }
@@ -105,7 +105,7 @@ func (s *State) Moves() (moves []Move) {
 }
 
 // Common returns the offset below which the present owner has the records of a copy from an earlier
-// epoch. That is the lowest end of all takeovers since, or NoEnd.
+// epoch. The result is the lowest end of all takeovers since, or NoEnd.
 func (s *State) Common(at Place) int64 {
 	end := int64(NoEnd)
 	if e := s.entry(at.Topic); e != nil {

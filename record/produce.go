@@ -47,8 +47,8 @@ type Produce struct {
 	Partition   int32  // never negative
 	CreatedMs   int64  // wall clock of the accepting node, unix milliseconds
 	Payload     []byte
-	// Unsure says that the node was out of touch with its cluster when it accepted the message. The
-	// incarnation may have ended before.
+	// Unsure means that the node was out of touch with its cluster when it accepted the message.
+	// The incarnation may have ended before.
 	Unsure bool
 }
 

@@ -14,7 +14,7 @@ var (
 	ErrAbandoned = errors.New("segment: the sender has given the commit up")
 )
 
-// Receipt says where the records of a commit are.
+// Receipt has the offsets of the records of a commit.
 type Receipt struct {
 	Had  []Stored // the records that the log had already, ordered by place
 	Base int64    // the other records follow each other from this offset on

@@ -109,7 +109,7 @@ func (q *attachRequest) check(parent string) error {
 	return nil
 }
 
-// detachChild ends a link. Like an attach, that needs rights on both topics.
+// detachChild ends a link. Like an attach, it needs rights on both topics.
 func (s *Server) detachChild(x *exchange) error {
 	if _, err := x.flagParam("force"); err != nil {
 		return err

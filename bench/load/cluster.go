@@ -12,7 +12,7 @@ import (
 	"narad/internal/fleet"
 )
 
-// Placement says at which nodes the clients of a run are.
+// Placement assigns the clients of a run to nodes.
 type Placement string
 
 // The placements. The last two send single messages to partition 0, through a third node.
@@ -28,7 +28,8 @@ type ClusterResult struct {
 	Result
 	Nodes     int       `json:"nodes"`
 	Placement Placement `json:"consumers"`
-	Remote    float64   `json:"remote_share"` // of the messages, consumed at a node that is not the owner
+	// of the messages, consumed at a node that is not the owner
+	Remote float64 `json:"remote_share"`
 }
 
 // RunCluster runs a load against nodes that are ready.

@@ -14,7 +14,7 @@ import (
 // remote is the target for a server.
 type remote struct {
 	server          *Server
-	hosts           []string // that the producers and then the consumers connect to, in turn
+	hosts           []string // the producers and then the consumers connect to them in turn
 	produceQuery    string   // ends the URL of each produce
 	asked           bool     // supportsBatches is known
 	supportsBatches bool

@@ -14,7 +14,7 @@ type call struct {
 	*request
 	owner string
 	body  wire.Consume
-	until env.Instant // one budget covers all forms of the request (TOK-38)
+	until env.Instant // the same budget covers all forms of the request (TOK-38)
 
 	pending *rpc.Pending
 	reply   wire.Deliveries

@@ -95,7 +95,8 @@ func (o owner) serveRegister(r *rpc.Request) (wire.Message, error) {
 	return reply, nil
 }
 
-// keep puts a token into its queue, also if no partition is here: one may be about to arrive.
+// keep puts a token into its queue, also if no partition is here: a partition may be about to
+// arrive.
 func (o owner) keep(peer string, t wire.Token) bool {
 	q, incarnation, err := o.engine.WaitQueue(t.Topic)
 	if err != nil || incarnation != t.Incarnation {

@@ -96,7 +96,8 @@ func (r *request) follow(w wakeUp) ([]*engine.Delivery, error) {
 	return ds, err
 }
 
-// watchClient has the front watch for a client that leaves. That is too costly for a quick request.
+// watchClient has the front watch for a client that leaves. The watch is too costly for a quick
+// request.
 func (r *request) watchClient() {
 	if r.client.Waiting != nil {
 		r.client.Waiting()

@@ -14,8 +14,8 @@
 //
 //	F1  A link starts at the offsets in its record of the metastore. They are read after each live
 //	    node has dispatched its accepted messages, and before the attach is answered.
-//	F2  A cursor passes a record only after the sink has taken it, or after an open log has said
-//	    that the record is gone. Records of the second kind are counted.
+//	F2  A cursor passes a record only after the sink has taken it, or after an open log has
+//	    reported that the record is gone. Records of the second kind are counted.
 //	F3  The file of cursors may lag behind, so a worker may send records again. Each copy has an
 //	    origin: link, partition and offset in the parent. The inbox stores no origin twice.
 //	F4  A record that is sent again goes to the same partition of the child. So a new layout holds

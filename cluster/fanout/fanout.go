@@ -34,7 +34,7 @@ type Options struct {
 	// Calls reaches the other nodes, and must not serve yet. It is nil on a lone node.
 	Calls        *rpc.Endpoint
 	Node, Volume string // of this node in a cluster
-	// CreateTopic creates a topic. Default: that method of the engine.
+	// CreateTopic creates a topic. Default: the engine's method.
 	CreateTopic func(engine.TopicSpec) (engine.Topic, error)
 }
 

@@ -212,7 +212,7 @@ func (d *feed) save() error {
 func (d *feed) stop() {
 	d.loop.Stop()
 	if d.found != nil && len(d.fanout.store.State().Children(d.at.Topic)) == 0 {
-		_ = d.follow() // takes the last cursors out of the file; one that stays does no harm
+		_ = d.follow() // takes the last cursors out of the file; a cursor that stays does no harm
 	}
 	stopWorkers(d.workers)
 	if !d.isUnsaved() || !d.current(d.fanout.store.State()) {

@@ -39,7 +39,7 @@ func (f *Fanout) Attach(parent, child engine.Topic, delayMs int64) error {
 	return f.Change(metastore.Attach(tie, child.ID))
 }
 
-// Create creates a topic and attaches it, both or neither. Errors: those of Attach and of
+// Create creates a topic and attaches it, both or neither. It returns the errors of Attach and of
 // [engine.Engine.CreateTopic].
 func (f *Fanout) Create(parent engine.Topic, spec engine.TopicSpec, delayMs int64) (engine.Topic, error) {
 	spec.Tie = new(f.NewTie(parent, spec.Name, delayMs))
@@ -88,7 +88,7 @@ func (f *Fanout) Ends(parent engine.Topic) ([]*Partition, error) {
 }
 
 // Detach ends a link. The child keeps its messages and gets no more (F7). A child without a delay
-// first gets a moment to catch up. Errors: those of [metastore.Detach].
+// first gets a moment to catch up. It returns the errors of [metastore.Detach].
 func (f *Fanout) Detach(parent engine.Topic, child string) error {
 	link, err := f.confirmedLink(parent, child)
 	if err != nil {
@@ -120,7 +120,7 @@ func behind(link metastore.Link, now, goals []*Partition) bool {
 }
 
 // SetPause stops a link, or resumes it with the zero pause. The parent's retention does not wait
-// for a paused child. Errors: those of [metastore.SetPause].
+// for a paused child. It returns the errors of [metastore.SetPause].
 func (f *Fanout) SetPause(parent engine.Topic, child string, pause metastore.Pause) error {
 	link, err := f.confirmedLink(parent, child)
 	if err != nil {

@@ -9,8 +9,8 @@ import (
 	"narad/segment"
 )
 
-// Sink takes the records of one partition of a parent for one child. One task calls Send and Holds.
-// Any task may call Detail and Close.
+// Sink takes the records of one partition of a parent for one child. A single task calls Send and
+// Holds. Any task may call Detail and Close.
 type Sink interface {
 	// Send returns how many of the first records the child has durably. With fewer than all it
 	// returns an error. The worker then pauses, reads the rest again and calls Send with that.

@@ -27,10 +27,11 @@ type Partition = wire.ParentPartition
 // Child describes a link and its progress.
 type Child struct {
 	metastore.Link
-	Parent     string
-	Lag        int64 // records of the parent that the cursors have not passed
-	Dropped    int64 // records that the parent lost before they were copied
-	Complete   bool  // the figures cover all partitions and all messages that live nodes have accepted
+	Parent  string
+	Lag     int64 // records of the parent that the cursors have not passed
+	Dropped int64 // records that the parent lost before they were copied
+	// the figures cover all partitions and all messages that live nodes have accepted
+	Complete   bool
 	Partitions []Progress
 }
 
@@ -98,7 +99,7 @@ func describe(parent string, links []metastore.Link, partitions []*Partition) (a
 	return all
 }
 
-// survey describes each partition of a parent. One that no node describes is nil.
+// survey describes each partition of a parent. An entry is nil if no node describes it.
 func (f *Fanout) survey(parent engine.Topic) []*Partition {
 	if now, _ := f.store.Get(parent.Name); now.ID == parent.ID {
 		parent = now // it may have grown

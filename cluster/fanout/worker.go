@@ -213,8 +213,9 @@ func sizeOf(records ...segment.Record) (bytes int) {
 	return bytes
 }
 
-// skipLost moves the cursor on if the error of a read says that records are gone for good. Only an
-// open log says so. skipLost returns any other error, also that of a closed log (FAN-06, FAN-07).
+// skipLost moves the cursor on if the error of a read proves that records are gone for good. Only
+// an open log can prove that. skipLost returns any other error, also that of a closed log (FAN-06,
+// FAN-07).
 func (w *worker) skipLost(readErr error) error {
 	lost := Dropped{Cursor: w.name, From: w.cursor.Next}
 	if floor, ok := errors.AsType[*segment.FloorError](readErr); ok {

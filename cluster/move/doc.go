@@ -26,16 +26,17 @@
 //	    FlipNamesEpoch]
 //	M5  A copy is durable before it is proposed. It then stays as it is until the epoch has ended.
 //	    [SyncFirst, KeepCopy]
-//	M6  After its first answer the source serves only within [Permit] of a moment at which a leader
-//	    confirmed that it was not marked dead. A promotion needs [PromoteAfter] since the dead mark,
-//	    on the clocks of both the target and the leader. So two nodes never serve at once. [Fence]
+//	M6  After its first answer the source serves only within [Permit] of a moment at which a
+//	    leader confirmed that it was not marked dead. A promotion needs [PromoteAfter] since the
+//	    dead mark, on the clocks of both the target and the leader. So two nodes never serve at
+//	    once. [Fence]
 //	M7  Only a copy that has once reached the end of its source is promoted. It has no acks above
 //	    its own end. The target never calls a move off. [WholeCopy, CutAcks, WaitForDead]
 //	M8  A node with a leftover copy produces again the unacked records above the lowest end of all
 //	    takeovers since. No new copy replaces a leftover. [ReplayTail, EndInEntry, AllEnds,
 //	    TailFirst, HeirsProveNothing]
-//	M9  A leftover goes only after that, and after the owner has said that it has the partition.
-//	    After a takeover it is kept for the operator. [AsideLast, AskBeforeDrop]
+//	M9  A leftover goes only after that, and after the owner has reported that it has the
+//	    partition. After a takeover it is kept for the operator. [AsideLast, AskBeforeDrop]
 //
 // # Files
 //

@@ -163,7 +163,7 @@ func ignoreMissing(err error) error {
 	return err
 }
 
-// serveChunk reads the bytes twice. One bad read would otherwise become lasting damage.
+// serveChunk reads the bytes twice. A single bad read would otherwise become lasting damage.
 func (m *Mover) serveChunk(r *rpc.Request) (wire.Message, error) {
 	var q wire.ChunkRequest
 	s, err := m.admit(r, &q, &q.Place)

@@ -45,7 +45,8 @@ const (
 	copyBehind       = "source_dead_copy_behind"
 )
 
-// target is the side of a move that gets the partition. One task runs its methods, except report.
+// target is the side of a move that gets the partition. A single task runs its methods, except
+// report.
 type target struct {
 	*move
 	began    env.Instant

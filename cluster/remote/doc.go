@@ -8,12 +8,13 @@
 //
 // # Invariants
 //
-//	M1  A record is taken only after an answer 202 that counts all messages of its request, or after
-//	    a refusal of a record that an administrator has given up.
+//	M1  A record is taken only after an answer 202 that counts all messages of its request, or
+//	    after a refusal of a record that an administrator has given up.
 //	M2  A running sink sends no accepted record again, also if another lane has failed.
-//	M3  Records with one key share a lane. A lane has one request at a time, and stops at a failure.
-//	M4  Records go only to a target whose last check was good. While a remote fails, a node sends it
-//	    one check at a time, and no records.
+//	M3  Records with one key share a lane. A lane has one request at a time, and stops at a
+//	    failure.
+//	M4  Records go only to a target whose last check was good. While a remote fails, a node sends
+//	    it one check at a time, and no records.
 //	M5  The metastore has passwords only in sealed form. A seal opens only for the name, ID, URL,
 //	    user and authorities that it was made for.
 //	M6  A link ends without force only if each member has dispatched its messages and, after that,

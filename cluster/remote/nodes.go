@@ -50,7 +50,7 @@ type Use struct {
 	ChunkBytes int           `json:"chunk_bytes"`
 }
 
-// Credential says whether a node can use a remote.
+// Credential reports whether a node can use a remote.
 type Credential struct {
 	Node string `json:"node"`
 	// State is ready, stale, credential_unreadable, node_insecure, missing or unknown.

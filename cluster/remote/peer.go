@@ -12,7 +12,8 @@ import (
 const (
 	pauseLeast = 250 * time.Millisecond
 	pauseMost  = 30 * time.Second // also the pause after a failure that needs an operator
-	strikesMax = 3                // requests in a row that may be unavailable before the gate closes
+	// requests in a row that may be unavailable before the gate closes
+	strikesMax = 3
 
 	// A request shrinks after a time-out, so that a slow line still makes progress.
 	chunkBytesMost  = 960 << 10

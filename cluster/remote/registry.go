@@ -70,7 +70,7 @@ func (m *Remotes) Create(name string, e Edit, by string) error {
 	return m.put(e, by, func(*metastore.State) *metastore.Remote { return fresh })
 }
 
-// Update changes a remote. Errors: those of Create, and metastore.ErrRemoteNotFound.
+// Update changes a remote. It returns the errors of Create, and metastore.ErrRemoteNotFound.
 func (m *Remotes) Update(name string, e Edit, by string) error {
 	return m.put(e, by, func(s *metastore.State) *metastore.Remote { return s.Remote(name) })
 }

@@ -41,7 +41,7 @@ func (m *Commit) Fields(c *Codec) {
 	})
 }
 
-// Committed says where the records of a [Commit] are.
+// Committed has the offsets of the records of a [Commit].
 type Committed struct {
 	segment.Receipt
 	Awaited bool // consumers or tokens waited for the topic

@@ -101,7 +101,7 @@ func (m *Chunk) Fields(c *Codec) {
 	Int(c, &m.Sum)
 }
 
-// Holds says that the owner has opened the partition, and where its log ends.
+// Holds reports that the owner has opened the partition, and where its log ends.
 type Holds struct{ End int64 }
 
 // Fields implements [Message].

@@ -118,7 +118,8 @@ func runTorture(args []string) int {
 	return v.write(os.Stdout)
 }
 
-// chooseNetwork finds a way to cut links. If it returns a command, that makes the run instead.
+// chooseNetwork finds a way to cut links. If it returns a command, the command makes the run
+// instead.
 func (f *tortureFlags) chooseNetwork() *exec.Cmd {
 	if f.config.Nodes == 1 || f.config.Plan != torture.Storm {
 		return nil

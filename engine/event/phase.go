@@ -28,7 +28,8 @@ func (p Phase) HasFiles() bool { return p == Serving || p == Frozen || p == Seal
 
 // Events about partitions that can or cannot be served.
 type (
-	// PartitionArrived reports that a node of a cluster begins to hold a partition, also at a start.
+	// PartitionArrived reports that a node of a cluster begins to hold a partition, also at a
+	// start.
 	PartitionArrived struct {
 		Key         ident.Key
 		Incarnation ident.Incarnation

@@ -14,7 +14,8 @@ const (
 	MaxPayload    = 1 << 20 // bytes of one message's payload
 	MaxKey        = 1 << 16 // bytes of one message's key
 	MaxPartitions = 108     // of one topic
-	MaxCap        = 1 << 20 // of the caps of a topic, so that the memory of a lease table stays bounded
+	// of the caps of a topic, so that the memory of a lease table stays bounded
+	MaxCap = 1 << 20
 )
 
 // AnyPartition stands for no particular partition.

@@ -1,6 +1,6 @@
-// Package retention is the task that removes expired messages (RET-03…RET-05). It looks at open logs once a
-// minute, and at closed logs in every fifth round. It opens a closed log only if a segment in it is
-// known to have expired, and closes it again.
+// Package retention is the task that removes expired messages (RET-03…RET-05). It looks at open
+// logs once a minute, and at closed logs in every fifth round. It opens a closed log only if a
+// segment in it is known to have expired, and closes it again.
 //
 // A message lives at least for the retention of its topic, and is gone at most about twice that
 // time after it was written. A segment can be removed when its last record is that old, and it is

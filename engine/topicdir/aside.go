@@ -45,11 +45,12 @@ func isOurs(name string) bool { return metastore.ValidateName(marks.ReplaceAllSt
 
 // remains describes a directory that belongs to no topic.
 type remains struct {
-	id      ident.Incarnation // incarnation, empty for none
-	holds   bool              // some partition has a file, or no engine made the directory and it is not empty
-	made    bool              // an engine made it
-	foreign bool              // no engine made it, and it is not empty
-	decided bool              // its incarnation is known to be gone
+	id ident.Incarnation // incarnation, empty for none
+	// some partition has a file, or no engine made the directory and it is not empty
+	holds   bool
+	made    bool // an engine made it
+	foreign bool // no engine made it, and it is not empty
+	decided bool // its incarnation is known to be gone
 }
 
 func (t *Tree) examine(name string) (r remains, err error) {

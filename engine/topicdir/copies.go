@@ -36,7 +36,7 @@ type Copy struct {
 	Kind      Kind
 	// Epoch is an epoch in which the owner of the time had the same records as the copy.
 	Epoch uint64
-	twin  int // tells copies apart whose other fields are equal
+	twin  int // distinguishes copies whose other fields are equal
 }
 
 var copyName = regexp.MustCompile(`^p(\d{5})\.(incoming|old|spare|aside)-(0|[1-9]\d{0,17})(\+*)$`)

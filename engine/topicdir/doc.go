@@ -57,10 +57,10 @@
 //
 // A replica shows committed changes only, in their order. But it may start with an older state than
 // the directories have seen. Such a state lacks topics that exist, and assigns partitions that have
-// left. So a node first serves only partitions that its list and its replica agree on. That needs
-// no quorum. After one Store.Confirm the replica is newer than anything on the disk, and it stays
-// newer while the process lives. Only then does the engine call [Tree.Arrange], [Tree.Forget],
-// [Tree.Clear] and [Tree.Start].
+// left. So a node first serves only partitions that its list and its replica agree on. The
+// comparison needs no quorum. After one Store.Confirm the replica is newer than anything on the
+// disk, and it stays newer while the process lives. Only then does the engine call [Tree.Arrange],
+// [Tree.Forget], [Tree.Clear] and [Tree.Start].
 //
 // A list also names its volume. The operator gives a restored directory a new volume, and the
 // metastore makes that the heir of the old one. The heir serves each partition as it finds it, and

@@ -97,7 +97,8 @@ func (t *Tree) Place(info metastore.Topic, from string) error {
 			t.RemoveLater(from)
 			return t.Sync()
 		}
-	case err == nil || errors.Is(err, fs.ErrNotExist): // a directory may have lost its file, or there is none
+	case err == nil || errors.Is(err, fs.ErrNotExist):
+		// a directory may have lost its file, or there is none
 		err = t.SetAside(info.Name, id)
 	}
 	if err != nil {
@@ -179,7 +180,8 @@ func (t *Tree) findMoved(info metastore.Topic) (found bool, err error) {
 		if err != nil || at != info.ID {
 			continue
 		}
-		if keptName.MatchString(from) { // what has the name may be of a metastore of another time
+		if keptName.MatchString(from) {
+			// a directory of this name may belong to an older or newer metastore
 			if err := t.Tidy(info.Name, anyone); err != nil {
 				return false, err
 			}

@@ -20,8 +20,8 @@ type Options struct {
 	Env   *env.Env
 	Root  vfs.Dir // the data directory
 	Store metastore.Store
-	// Changing serialises all changes of the tree. Callers hold it, unless a method says otherwise
-	// or the engine is still starting.
+	// Changing serialises all changes of the tree. Callers hold it, unless a method documents an
+	// exception or the engine is still starting.
 	Changing *env.Mutex
 	// Taken reports whether a topic has a name.
 	Taken func(name string) bool

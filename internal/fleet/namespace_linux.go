@@ -10,12 +10,12 @@ import (
 	"syscall"
 )
 
-// hubVariable tells a process that [InHub] has started it.
+// hubVariable marks a process that [InHub] has started.
 const hubVariable = "FLEET_HUB"
 
-// InHub returns a command that runs this program again, in a new network namespace. That namespace
-// is the router between the nodes, so the network of the machine is never touched. The error says
-// why the machine does not allow this.
+// InHub returns a command that runs this program again, in a new network namespace. The namespace
+// is the router between the nodes, so the network of the machine is never touched. The error
+// explains why the machine does not allow this.
 func InHub() (*exec.Cmd, error) {
 	if os.Getenv(hubVariable) != "" {
 		return nil, errors.New("fleet: the namespace of this process is not empty")

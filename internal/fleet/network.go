@@ -29,8 +29,8 @@ type Cuttable interface {
 // Place has the addresses of a node, each as host:port. They stay the same across restarts.
 type Place struct {
 	API      string   // for clients
-	Peer     string   // that other nodes dial
-	listen   string   // that the node listens on for them
+	Peer     string   // other nodes dial it
+	listen   string   // the node listens there for them
 	launcher []string // the command that runs a process at this place
 }
 

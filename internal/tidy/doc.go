@@ -7,8 +7,7 @@
 // way.
 //
 //   - lattice_test.go: which package may import which, and which may use the operating system.
-//   - determinism_test.go: what code that runs in the simulator must not use, and what it uses
-//     instead.
+//   - determinism_test.go: the names that simulated code must not use, and their replacements.
 //   - maps_test.go: no loop over a map whose order can be observed; needs type information.
 //   - text_test.go: package comments, formatting, forbidden marks, skipped tests, paths of one
 //     machine.

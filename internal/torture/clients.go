@@ -102,7 +102,8 @@ func (l *life) mayAnswer(what string, status int) bool {
 		if what != "produce" || l.ending.Load() {
 			return true
 		}
-		return l.unanswered.Add(1) <= 2 // a request can meet the server's closing of an unused connection
+		// a request can meet the server's closing of an unused connection
+		return l.unanswered.Add(1) <= 2
 	case http.StatusServiceUnavailable:
 		return what == "settle" || l.ending.Load()
 	}

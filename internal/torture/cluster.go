@@ -74,7 +74,7 @@ func (c *clusterRun) running() []*fleet.Node {
 	})
 }
 
-// publish tells the clients which nodes run.
+// publish gives the clients the list of running nodes.
 func (c *clusterRun) publish() { c.targets.Store(new(slices.Collect(maps.Values(c.lives)))) }
 
 // boot starts nodes, and lets clients use each one when it is ready.

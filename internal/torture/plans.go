@@ -10,7 +10,7 @@ import (
 	"narad/internal/fleet"
 )
 
-// Plan says what happens to a cluster under load.
+// Plan names the faults of a cluster under load.
 type Plan string
 
 // The plans.

@@ -20,7 +20,7 @@ type Report struct {
 	Troubles             map[string]int // number of failures of the disk, by kind
 	KilledStarting       int            // kills before the server served
 	Cuts                 int            // of links between nodes
-	Figures              [][2]string    // that the plan of a cluster has measured: name and text
+	Figures              [][2]string    // measured by the plan of a cluster: name and text
 	Pauses               int
 	Starts               int
 	SlowestStart         time.Duration

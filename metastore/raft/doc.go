@@ -44,8 +44,8 @@
 //	    name of an earlier one.
 //	V3  An older copy of a volume is a new server, too. Only the operator can know that for sure
 //	    ([Restored]). As a safety net, a server stops if a peer has seen more of it than it has.
-//	V4  Only the first initial member founds a cluster, after the others have said that they are
-//	    empty. Silence counts as data. All initial members vote from the first entry on.
+//	V4  Only the first initial member founds a cluster, after the others have reported that they
+//	    are empty. Silence counts as data. All initial members vote from the first entry on.
 //	V5  A new volume is ready when all living members know that it votes.
 //	V6  [Recover] begins a cluster with a new name. A log of another cluster never joins it.
 //

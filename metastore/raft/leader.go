@@ -134,7 +134,7 @@ func (l *life) outcome(f hraft.Future) error {
 	return cmp.Or(l.interrupted(), errOpen)
 }
 
-// announce tells the followers of the newest commit. The library would do so 50 to 100 ms later.
+// announce notifies the followers of the newest commit. The library would do so 50 to 100 ms later.
 func (l *life) announce() {
 	var last hraft.Log
 	if l.config.lone() || l.files.logs.GetLog(l.raft.CommitIndex(), &last) != nil ||

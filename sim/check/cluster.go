@@ -90,8 +90,8 @@ func (c *Nodes) State() *metastore.State { return c.state }
 // Goal records that a situation was reached.
 func (c *Nodes) Goal(name string) { c.all[0].Goal(name) }
 
-// Destroy records that the volume is gone for good. That excuses the loss of the messages whose
-// only copy it had (FAIL-17).
+// Destroy records that the volume is gone for good. A lost volume excuses the loss of the messages
+// whose only copy it had (FAIL-17).
 func (n *Node) Destroy() {
 	n.destroyed = true
 	for _, p := range n.order {
@@ -102,7 +102,8 @@ func (n *Node) Destroy() {
 // Destroyed reports whether the volume is gone for good.
 func (n *Node) Destroyed() bool { return n.destroyed }
 
-// Retire records that the node has left the cluster and is switched off. That excuses no loss.
+// Retire records that the node has left the cluster and is switched off. A departure excuses no
+// loss.
 func (n *Node) Retire() { n.retired = true }
 
 // ListenAbove returns the listener for the packages above the engine. Call it after [Node.Listen].

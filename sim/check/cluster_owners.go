@@ -31,7 +31,7 @@ type tenure struct {
 	moving      bool        // it had a target
 	left        bool        // the metastore names a later owner
 	ownState    bool        // this owner has primed the consumer state
-	flipped     bool        // that owner has got everything
+	flipped     bool        // the owner has got everything
 }
 
 // Records returns the records of a partition at its present owner.
@@ -52,7 +52,8 @@ func (c *Nodes) shadow(at incKey) *partition {
 	if p := c.withVolume(h.Volume).cycle.all[at]; p != nil {
 		return p
 	}
-	return newPart(at.Key, c.lives[topicKey{at.Topic, at.incarnation}].topic) // the owner never knew it
+	// the owner never knew it
+	return newPart(at.Key, c.lives[topicKey{at.Topic, at.incarnation}].topic)
 }
 
 func (c *Nodes) followOwners() {
@@ -163,7 +164,8 @@ func (n *Node) reproduces(v move.Reproducing) {
 	for i, m := range v.Messages {
 		id, err := MessageID(m.Payload)
 		for _, k := range n.cluster.homes[at].ever[v.Offsets[i]] {
-			k.Behind = k.Behind || k.Message == id && k.Node.destroyed // it was handed over, and lost there
+			// it was handed over, and lost there
+			k.Behind = k.Behind || k.Message == id && k.Node.destroyed
 		}
 		if err != nil || n.Messages.list[id].topic != v.Place.Topic {
 			continue // an observer judges it

@@ -283,7 +283,7 @@ func (n *Node) afterFailedCommit(p *partition, tail logTail, err error) {
 }
 
 // opensAgain checks that a log which takes no more commits is opened again before the engine uses
-// it (LOG-25). told selects the field that records whether the caller already knows.
+// it (LOG-25). The parameter told selects the field that records whether the caller already knows.
 func (n *Node) opensAgain(key engine.Key, err error, told func(*logTail) *bool) {
 	p := n.parts[key]
 	tail, known := n.tail.logs[p]

@@ -12,11 +12,11 @@ type Healing[S comparable] interface {
 	Start() S
 	// Steps names all that can happen next. Nobody may count on a fault to happen.
 	Steps(s S, tell func(to S, fault bool, story string))
-	// Broken says what no state may ever show, or "".
+	// Broken returns the rule that a state breaks, or "".
 	Broken(s S) string
 	// Good is where a run may end: all promises are kept.
 	Good(s S) bool
-	// Stuck says what is missing where no good end can be reached.
+	// Stuck describes a state from which no good end can be reached.
 	Stuck(s S) string
 }
 
@@ -88,7 +88,7 @@ func stuck[S comparable](m Healing[S], states []S, edges []uint32, first []int) 
 	}
 	bad := slices.Index(good, false)
 	for n, ok := range good {
-		if !ok && first[n] == first[n+1] { // the end of the road tells the story best
+		if !ok && first[n] == first[n+1] { // the last state of a dead end gives the clearest story
 			bad = n
 			break
 		}

@@ -73,7 +73,7 @@ func (w World) silence(s State, out next) {
 	out(s, !p.gone, story)
 }
 
-// thaw: what a source might do instead of waiting for an entry.
+// thaw: a source goes on by itself instead of waiting for an entry.
 func (w World) thaw(s State, n uint8, out next) {
 	p := &s.nodes[n]
 	if p.down || !s.owns(n) {
@@ -114,7 +114,7 @@ func (w World) wipe(s State, out next) {
 	out(s, true, "S loses its volume, and starts with an empty one")
 }
 
-// die: S never returns, and nobody says so. D or E must take over if it has a copy.
+// die: S never returns, and no operator reports that. D or E must take over if it has a copy.
 func (w World) die(s State, out next) {
 	t := s.truth()
 	if s.left.Deaths == 0 || t.owner != S || t.target == nobody {
@@ -142,7 +142,7 @@ func (s *State) lose(old store) {
 }
 
 // inherit: the owner's volume is struck off. Any node may get the partition, with the copy that it
-// has, or empty. Who has more than that produces it again.
+// has, or empty. A node with further records produces them again.
 func (w World) inherit(s State, n uint8, out next) {
 	p, v := &s.nodes[n], s.view(n)
 	if !s.linked(n, n) || s.nodes[home(v.owner)].volume == v.owner && w.NameVolumes {

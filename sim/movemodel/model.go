@@ -44,7 +44,7 @@ type Rules struct {
 	EndInEntry    bool // ... which is what lies above the end of the copy when it was promoted
 	AllEnds       bool // ... or above the lowest end, if there were more promotions since
 	TailFirst     bool // ... before it takes a new copy of the partition
-	AskBeforeDrop bool // ... and only when the owner says that it has the partition
+	AskBeforeDrop bool // ... and only when the owner confirms that it has the partition
 	AsideLast     bool // ... and sets the old copy aside afterwards
 
 	NameVolumes       bool // entries name volumes: a node that lost its own is another node
@@ -73,13 +73,13 @@ const (
 
 var names = [...]string{"S", "D", "E", "I", "the new S", "nobody"}
 
-// An entry of Raft says whose the partition is, and who shall get it.
+// An entry of Raft names the owner of the partition and its target.
 type entry struct {
 	epoch, owner, target uint8
 	since                uint8 // the epoch in which this owner got it
 }
 
-// What an owner does with its partition.
+// The phases of a partition at its owner.
 const (
 	serving = iota
 	fenced  // it misses the leader: no commits, no leases
@@ -89,7 +89,7 @@ const (
 
 var modes = [...]string{"serving", "fenced", "frozen", "stopped"}
 
-// What a node has on its volume.
+// The contents of a node's volume.
 const (
 	nothing = iota
 	part    // the beginning of a copy
@@ -110,7 +110,7 @@ type store struct {
 type node struct {
 	volume  uint8
 	down    bool
-	gone    bool  // it will never start again, and nobody has told the others
+	gone    bool  // it will never start again, and the others do not know
 	seen    uint8 // the last entry that it has applied
 	mode    uint8
 	note    uint8 // the epoch above which it is free of the move that it wrote down; 0: none
@@ -128,7 +128,7 @@ type proposal struct {
 type State struct {
 	log         [8]entry
 	last        uint8
-	ends        [8]uint8 // by epoch: what an owner had that came without the consent of the last
+	ends        [8]uint8 // by epoch: the copy of an owner that took over without consent
 	nodes       [3]node
 	ingress     uint8 // of I
 	cut         uint8 // the node that reaches neither leader nor peers; I and consumers reach it
@@ -189,7 +189,7 @@ func (w World) Good(s State) bool {
 	return s.serves(o) && s.truth().target == nobody && (s.done|s.excused)>>1 == below(w.Messages)
 }
 
-// Stuck says where everything is.
+// Stuck describes the whole state.
 func (w World) Stuck(s State) string {
 	var b strings.Builder
 	t := s.truth()
@@ -240,18 +240,18 @@ func (s *State) truth() entry       { return s.log[s.last] }
 func (s *State) view(n uint8) entry { return s.log[s.nodes[n].seen] }
 func (s *State) owns(n uint8) bool  { return s.view(n).owner == s.nodes[n].volume }
 
-// serves says whether a node takes commits and gives leases.
+// serves reports whether a node takes commits and gives leases.
 func (s *State) serves(n uint8) bool {
 	p := &s.nodes[n]
 	return !p.down && s.owns(n) && p.store.kind == live && p.mode == serving
 }
 
-// linked says whether two nodes reach each other and the leader.
+// linked reports whether two nodes reach each other and the leader.
 func (s *State) linked(n, m uint8) bool {
 	return !s.nodes[n].down && !s.nodes[m].down && s.cut != n && s.cut != m
 }
 
-// holds says whether the owner that an entry names has the partition.
+// holds reports whether the owner that an entry names has the partition.
 func (s *State) holds(e entry) bool {
 	o := &s.nodes[home(e.owner)]
 	return o.volume == e.owner && o.store.kind == live && o.store.epoch == e.since

@@ -163,7 +163,7 @@ func (w World) take(s State, n uint8, out next) {
 	}
 }
 
-// ask: what a target asks of the source. The source writes the move down before it answers.
+// ask: a target sends a request to the source. The source writes the move down before it answers.
 func (w World) ask(s State, n, o uint8, current bool, out next) {
 	from, have := &s.nodes[o], s.nodes[n].store
 	from.note = s.view(o).epoch + 1
@@ -198,7 +198,7 @@ func (w World) ask(s State, n, o uint8, current bool, out next) {
 	}
 }
 
-// decide: a proposal lands. It counts if the partition still is as it says.
+// decide: a proposal lands. It counts if the partition has not changed since.
 func (w World) decide(s State, out next) {
 	t := s.truth()
 	if t.target == nobody {
@@ -225,7 +225,7 @@ func (w World) decide(s State, out next) {
 
 // leave: a node has a partition or a copy that it does not own. It produces again what the owner
 // did not get: each record goes into its own ingress log, and counts as acked in the old copy. When
-// the owner has said that it has the partition, the copy is set aside.
+// the owner has reported that it has the partition, the copy is set aside.
 func (w World) leave(s State, n uint8, out next) {
 	p, v := &s.nodes[n], s.view(n)
 	if p.down || p.store.kind == nothing || s.owns(n) ||

@@ -48,7 +48,7 @@ type World struct {
 type Rule uint64
 
 const (
-	GateByHolds       Rule = 1 << iota // an owner tells no more nodes than it has records
+	GateByHolds       Rule = 1 << iota // an owner notifies no more nodes than it has records
 	ReserveByClaim                     // a notification reserves nothing
 	ReserveFirst                       // a claim reserves in the step that ends its hold
 	ClaimEndsHold                      // a claim ends its hold, also without a record
@@ -91,13 +91,13 @@ const (
 type Fault uint8
 
 const (
-	Lose    Fault = 1 << iota // a message is lost, and nobody is told
-	Break                     // a connection breaks: a message is lost, both ends are told
+	Lose    Fault = 1 << iota // a message is lost, and nobody notices
+	Break                     // a connection breaks: a message is lost, both ends notice
 	Delay                     // a message arrives at any later time
 	Restart                   // an owner starts again and has forgotten tokens, holds and leases
 	Drop                      // an owner drops a token
-	Die                       // a process with consumers dies, and its peers are told
-	Vanish                    // a machine with consumers is gone, and nobody is told
+	Die                       // a process with consumers dies, and its peers notice
+	Vanish                    // a machine with consumers is gone, and nobody notices
 )
 
 // State is all that the processes remember, and what is under way between them. Timers hold the
@@ -117,7 +117,7 @@ type Consumer struct {
 	Does       Doing
 	At         uint8 // the owner that it deals with
 	Wait, Call uint8 // timers: of the client, and of its call
-	Try        uint8 // calls that it gave up: tells a late answer from the right one
+	Try        uint8 // calls that it gave up: distinguishes a late answer from the right one
 	Over       uint8 // how often it was passed over in a calm stream
 }
 
@@ -128,7 +128,7 @@ const (
 	Away Doing = iota
 	Probing
 	Parked
-	Woken // told that a record is there, and has not acted yet
+	Woken // knows that a record is there, and has not acted yet
 	Claiming
 	Dead
 )
@@ -148,7 +148,7 @@ type Place uint8
 const (
 	Future   Place = iota
 	Ready          // committed, and nobody has it
-	Reserved       // for a node that was told; only without ReserveByClaim
+	Reserved       // for a node that was notified; only without ReserveByClaim
 	Sent           // leased, and the answer is under way
 	Held           // leased, and a client has it
 	Done
@@ -157,7 +157,7 @@ const (
 // Node is a process. Line and Holds are those of an owner; Tokens is what it believes about its
 // own tokens at others.
 type Node struct {
-	Line   [maxLine]Waiter // who waits, in order: local consumers and tokens of peers
+	Line   [maxLine]Waiter // the waiters, in order: local consumers and tokens of peers
 	Holds  [maxHolds]Waiter
 	Tokens [maxNodes]Token
 	Dead   bool
@@ -174,7 +174,7 @@ type Token struct{ Fresh, TTL uint8 }
 type Message struct {
 	Kind          Kind
 	From, To      uint8
-	Consumer, Try uint8 // who calls: 1 + its number
+	Consumer, Try uint8 // the caller: 1 + its number
 	Record, Nonce uint8 // 1 + its number; 0: nothing there
 	TTL           uint8
 	Refused, Late bool
@@ -193,6 +193,6 @@ const (
 	Notify
 	Pass
 	Release // a record goes back, named by its lease
-	Cancel  // a call is over: what it has reserved goes back
+	Cancel  // a call is over: its reservations go back
 	Retire  // a token is not needed; only without LetLapse
 )

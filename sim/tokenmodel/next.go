@@ -63,7 +63,7 @@ func (w *World) Next(s State, tell bool, emit func(State, string, string)) {
 	}
 }
 
-// stuck says what is wrong when nothing is under way any more, so that only a timer could help.
+// stuck describes the fault when nothing is under way any more, so that only a timer could help.
 func (r *run) stuck() string {
 	if r.busy() {
 		return ""

@@ -123,7 +123,7 @@ func (r *run) endHold(owner, peer int, anybody bool) {
 // token puts the token of a peer into the owner's line, or replaces the one that stands there.
 func (r *run) token(owner, peer int, ttl uint8) {
 	if r.off(DurationNotTime) {
-		if owner == 0 { // its clock is an hour ahead, that of B2 an hour behind
+		if owner == 0 { // its clock is an hour ahead, and the clock of B2 an hour behind
 			return
 		}
 		ttl = 0
@@ -226,7 +226,7 @@ var name = [...]string{Probe: "a probe", Claim: "a claim", Answer: "an answer",
 	Register: "a registration", Registered: "a confirmation", Notify: "a notification",
 	Pass: "a pass", Release: "a release", Cancel: "a cancel", Retire: "a removal"}
 
-// say tells the story: %n is a node, %c a consumer, %r a record.
+// say adds to the story: %n is a node, %c a consumer, %r a record.
 func (r *run) say(format string, who ...int) {
 	if !r.tell {
 		return

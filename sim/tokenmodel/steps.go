@@ -161,7 +161,7 @@ func (r *run) deliver(i int) {
 		if !r.off(PumpAfterHold) {
 			r.pump(to)
 		}
-	case Release, Cancel: // what is meant is this lease or call only, never a later one
+	case Release, Cancel: // means this lease or call only, never a later one
 		for i, record := range r.Records {
 			if record.Is == Sent && (m.Kind == Release && i+1 == int(m.Record) && record.Nonce == m.Nonce ||
 				m.Kind == Cancel && r.At[i] == to && record.For == m.Consumer && record.Try == m.Try) {
@@ -209,7 +209,7 @@ func (r *run) answer(m Message, record int) {
 	r.send(reply)
 }
 
-// answered: what an owner says to a probe or claim comes back.
+// answered: the answer of an owner to a probe or claim comes back.
 func (r *run) answered(m Message, owner, home int) {
 	c := int(m.Consumer) - 1
 	waits := r.Consumers[c].Try == m.Try && r.Consumers[c].Does != Dead
@@ -233,7 +233,7 @@ func (r *run) answered(m Message, owner, home int) {
 	}
 }
 
-// wake chooses one parked consumer, who will claim. With nobody parked the answer is a pass.
+// wake chooses one parked consumer for the claim. With nobody parked the answer is a pass.
 func (r *run) wake(home, owner int) {
 	if c := r.parked(home); c >= 0 {
 		r.say("%c is woken.", c)

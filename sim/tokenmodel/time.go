@@ -109,7 +109,7 @@ func (r *run) remains(n int) {
 	}
 }
 
-// unanswered: an owner has not answered in time. What it still may say comes too late.
+// unanswered: an owner has not answered in time. Any answer now comes too late.
 func (r *run) unanswered(c int) {
 	k := &r.Consumers[c]
 	owner := int(k.At)
@@ -203,7 +203,8 @@ func (r *run) doubt(m Message) {
 	}
 }
 
-// fails: the caller learns at once that its call has failed. What gives records back is repeated.
+// fails: the caller learns at once that its call has failed. A call that gives records back is
+// repeated.
 func (r *run) fails(m Message) {
 	c := int(m.Consumer) - 1
 	switch {
@@ -215,8 +216,8 @@ func (r *run) fails(m Message) {
 	}
 }
 
-// part: both ends see that their connection is gone. What belongs to it goes, too, and who has
-// somebody parked registers again.
+// part: both ends see that their connection is gone. Its state goes, too, and a node with a parked
+// consumer registers again.
 func (r *run) part(one, other int) {
 	if r.off(BelongToLink) {
 		return

@@ -31,8 +31,8 @@ func (w world) accept(s State, n int, emit explore.Emit[State]) {
 	emit(s, "node $a does not know the topic: 404", n+1, 0)
 }
 
-// leader returns the last entries that a leader may name. One that was replaced and does not know
-// it yet names an old one.
+// leader returns the last entries that a leader may name. A leader that was replaced and does not
+// know it yet names an old one.
 func (w world) leader(s *State) (views []uint8) {
 	if w.Verified {
 		return []uint8{s.last}
@@ -43,7 +43,8 @@ func (w world) leader(s *State) (views []uint8) {
 	return views
 }
 
-// over returns the topic as each leader may see it that tells node n that incarnation t is gone.
+// over returns the topic as a leader may see it when it confirms the end of incarnation t to node
+// n.
 func (w world) over(s *State, n int, t uint8) (topics []uint8) {
 	views := []uint8{s.applied[n]} // the node asks nobody
 	if w.Confirm {

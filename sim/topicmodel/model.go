@@ -4,7 +4,8 @@
 // Two nodes. Node 1 owns the one partition of the topic, node 2 does not. Both accept messages into
 // their ingress logs. The Raft log is one list; each node shows what it has applied of it. A node
 // that is slow, cut off or crashed is one that takes no part in the steps for a while; all that it
-// has is on disk. The leader is a third party. One message is enough: they do not touch each other.
+// has is on disk. The leader is a third party. A single message is enough: messages do not touch
+// each other.
 package topicmodel
 
 import "narad/sim/explore"
@@ -17,8 +18,8 @@ const (
 // Rules are those of the design. Each can be switched off.
 type Rules struct {
 	Wait     Wait
-	Creates  bool // that of a create waits until these have applied the delete before it
-	Ask      bool // a node that does not know the topic asks the leader before it says 404
+	Creates  bool // the answer of a create waits until these have applied the delete before it
+	Ask      bool // a node that does not know the topic asks the leader before it answers 404
 	Checked  bool // the owner takes a message only for the incarnation that it shows
 	Confirm  bool // the leader is asked before a message or a directory goes
 	Verified bool // the leader asks a majority whether it still leads before it answers
@@ -33,7 +34,7 @@ type Rules struct {
 	Strict   bool // no message from before a delete is in the successor, whoever accepted it
 }
 
-// Wait says for whom the answer of a delete or a purge waits.
+// Wait selects the nodes for which the answer of a delete or a purge waits.
 type Wait uint8
 
 const (
@@ -42,7 +43,7 @@ const (
 	Everybody
 )
 
-// Back says what a node does with a doubtful message whose incarnation is gone. A message is
+// Back selects the fate of a doubtful message whose incarnation is gone. A message is
 // doubtful if the node was unsure when it accepted it: it had not heard from the leader for a
 // while.
 type Back uint8
@@ -82,7 +83,7 @@ const (
 type State struct {
 	log     [longest]entry
 	last    uint8        // entry that is committed
-	applied [nodes]uint8 // what each node shows
+	applied [nodes]uint8 // the state of each replica
 	unsure  uint8        // nodes that do not know whether they are marked dead, as a set
 	dying   uint8        // nodes that the leader is about to mark dead
 	newest  uint8        // incarnation
@@ -176,7 +177,7 @@ func (w world) change(s State, emit explore.Emit[State]) {
 	emit(s, what, int(s.newest), 0)
 }
 
-// answer: the client is told that the change is done, or that it took too long: 503.
+// answer: the client learns that the change is done, or that it took too long: 503.
 func (w world) answer(s State, emit explore.Emit[State]) {
 	if s.asked == 0 {
 		return

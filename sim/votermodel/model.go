@@ -27,12 +27,13 @@ type Rules struct {
 	AllEmpty  bool // a cluster begins only when all initial members say that they are empty
 	OneBegins bool // only the first initial member begins it
 	Ready     Ready
-	Told      bool // the operator says that a volume is an older copy: it begins as a new server
-	Marks     Marks
-	All       bool // and everybody always hears of the marks of all at once, which is too good
+	// the operator declares that a volume is an older copy: it begins as a new server
+	Told  bool
+	Marks Marks
+	All   bool // and everybody always hears of the marks of all at once, which is too good
 }
 
-// Ready is when a machine with a new volume says that it is ready.
+// Ready is when a machine with a new volume reports that it is ready.
 type Ready uint8
 
 const (
@@ -81,8 +82,9 @@ type volume struct {
 	seen            [machines]mark // the highest mark of each other
 
 	leads, committed uint8
-	match            [2 * machines]uint8 // of a leader: how far each server says it has the log
-	empty            [machines]uint8     // of an empty one: server + 1 of each that said it is empty
+	// of a leader: the end of the log that each server has reported
+	match [2 * machines]uint8
+	empty [machines]uint8 // of an empty one: server + 1 of each server that answered "empty"
 }
 
 // State is the world.
@@ -92,7 +94,7 @@ type State struct {
 	owner uint8
 
 	lost, topics, restarts, restores uint8
-	confirmed                        [longest]entry // what was ever committed
+	confirmed                        [longest]entry // all entries that were ever committed
 	confirms                         uint8
 	wrong                            uint8
 }
@@ -135,7 +137,7 @@ func Model(r Rules, b Bounds, fresh bool) explore.Protocol[State] {
 	}}
 }
 
-// names says which machines are in a set.
+// names lists the machines of a set.
 func names(set uint8) (text string) {
 	for m := range uint8(machines) {
 		if has(set, m) {

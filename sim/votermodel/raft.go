@@ -107,8 +107,8 @@ func (w world) add(s *State, a int, e entry) {
 	w.commit(s, a)
 }
 
-// commit: what a majority of the latest configuration has is committed, if the last of it is of the
-// leader's own term. From then on it is confirmed to clients.
+// commit: an entry that a majority of the latest configuration has is committed, if the last of it
+// is of the leader's own term. From then on it is confirmed to clients.
 func (w world) commit(s *State, a int) {
 	v := &s.at[a]
 	conf, _ := v.members()

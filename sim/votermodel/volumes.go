@@ -171,8 +171,8 @@ func (w world) wrote(v *volume) {
 	}
 }
 
-// meet: two machines connect and show their marks. One that shows an older one than is known of it
-// forgets its Raft state and is a new server from then on.
+// meet: two machines connect and show their marks. A machine that shows an older mark than is known
+// of it forgets its Raft state and is a new server from then on.
 func (w world) meet(s *State, a, b int) bool {
 	if w.Marks == None {
 		return true

@@ -25,7 +25,7 @@ type membership struct {
 	gone    bool // it never runs again
 }
 
-// enrol tells the checks of the cluster about the present volume of a node.
+// enrol informs the checks of the cluster about the present volume of a node.
 func (f *fleet) enrol(n *node) {
 	f.check.Add(n.check, f.quorum.Volume(n.m))
 	if f.plan.Cluster.Skew {

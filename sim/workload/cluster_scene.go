@@ -151,7 +151,7 @@ func (f *fleet) leavingConsumers() {
 	}
 }
 
-// unsureProducer replaces a topic while a node is cut off. That node loses none of the messages
+// unsureProducer replaces a topic while a node is cut off. The node loses none of the messages
 // that it accepts afterwards.
 func (f *fleet) unsureProducer() {
 	spec, away := f.plan.Topics[0], f.anyNode()
