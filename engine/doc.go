@@ -103,17 +103,17 @@
 // A partition that nobody has used for Options.IdleAfter is closed, log and lease table, as soon as
 // its files hold everything that is in memory (idle.go).
 //
-// # Files
+// # Files, and the packages below this one
 //
-//	start, stop  engine.go options.go meta.go cleanmark.go (the mark of a graceful stop) errors.go
-//	topics       topic.go lifecycle.go alter.go pendingchange.go (changes whose outcome is unknown)
-//	             follower.go follow.go unserved.go, package topicdir
-//	partitions   partition.go phase.go source.go (of a move) refused.go queuestate.go logs.go
-//	             describe.go
-//	produce      produce.go produce_batch.go ingress.go space.go (a disk that is nearly full)
-//	dispatch     destination.go (partitions as destinations of the dispatcher)
-//	consume      consume.go batch.go replay.go pump.go (waiting requests, package waitqueue)
+//	start, stop  engine.go options.go meta.go cleanmark.go             datadir gate openfiles
+//	interface    aliases.go errors.go describe.go                      request view event
+//	topics       topic.go lifecycle.go alter.go pendingchange.go       topicdir
+//	             follower.go follow.go unserved.go
+//	partitions   partition.go phase.go refused.go queuestate.go logs.go
+//	produce      produce.go produce_batch.go ingress.go                diskspace
+//	dispatch     destination.go commit.go
+//	consume      consume.go batch.go scan.go take.go replay.go pump.go
 //	leases       ack.go sweep.go
-//	background   idle.go retention.go agefile.go (the wall clock across restarts)
-//	events       aliases.go, package event
+//	background   idle.go retention.go                                  retention age
+//	cluster      source.go (for moves) tap.go (for children)
 package engine

@@ -39,7 +39,8 @@
 // Package sim/votermodel shows the harm without each of the first five rules.
 //
 //	V1  Each volume is a server of its own. The leader removes the old server of a node, and adds
-//	    the new one without a vote. The vote needs a member record and a replica that has caught up.
+//	    the new one without a vote. The vote needs a member record and a replica that has caught
+//	    up.
 //	V2  Each stream names the server that it is meant for. So an empty volume never votes in the
 //	    name of an earlier one.
 //	V3  An older copy of a volume is a new server, too. Only the operator can know that for sure
