@@ -10,7 +10,7 @@ import (
 	"strings"
 )
 
-// goBench runs the Go benchmarks whose names begin with BenchmarkPERF. It returns nanoseconds and
+// goBench runs the Go benchmarks of the PERF requirements. It returns nanoseconds and
 // allocations for each operation, by the rest of the benchmark's name. Of several runs it takes the
 // smallest value, because disturbances only make a run slower. goBench needs the source code and
 // the go command.
