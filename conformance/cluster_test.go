@@ -4,6 +4,8 @@ import (
 	"errors"
 	"net/http"
 	"os"
+	"regexp"
+	"slices"
 	"sync/atomic"
 	"testing"
 
@@ -41,10 +43,35 @@ func TestCluster(t *testing.T) {
 	nodes := launch(t)
 	for i, s := range stories(t) {
 		target := Target{URL: nodes[i%len(nodes)].URL(), Features: []string{"open"}, Cluster: true}
-		if err := Run(t.Context(), target, s); !errors.Is(err, ErrSkipped) {
+		if err := runUndisturbed(t, nodes, target, s); !errors.Is(err, ErrSkipped) {
 			require.NoError(t, err)
 		}
 	}
+}
+
+// runUndisturbed repeats a failed story if a node has given up a call meanwhile. A consume leaves a
+// slow owner after 50 ms. Its message may then come after the next one, and stories expect order.
+func runUndisturbed(t *testing.T, nodes []*fleet.Node, target Target, s Story) (err error) {
+	for range 4 {
+		before := callsGivenUp(t, nodes)
+		err = Run(t.Context(), target, s)
+		if err == nil || errors.Is(err, ErrSkipped) || slices.Equal(before, callsGivenUp(t, nodes)) {
+			break
+		}
+		t.Log("a node was slow:", err)
+	}
+	return err
+}
+
+var givenUp = regexp.MustCompile(`narad_cluster_rpc_requests_total\{.*"(timeout|cancelled)"\} [1-9].*`)
+
+func callsGivenUp(t *testing.T, nodes []*fleet.Node) (series []string) {
+	for _, n := range nodes {
+		metrics, err := n.Get("/metrics")
+		require.NoError(t, err)
+		series = append(series, givenUp.FindAllString(metrics, -1)...)
+	}
+	return series
 }
 
 // TestClusterBehindABalancer runs each step at another node, with logins.

@@ -162,9 +162,10 @@ func TestJoinAndDecommission(t *testing.T) {
 	fourth.Env = []string{"NARAD_CLUSTER_PEERS=", "NARAD_CLUSTER_INITIAL_MEMBERS="}
 	c.start(fourth)
 	c.balanced(4, 1)
-	metrics, err := fourth.Get("/metrics")
-	require.NoError(t, err)
-	require.Contains(t, metrics, `narad_member_alive{node="n2"}`)
+	c.until(func() error { // the node polls its members for the metrics
+		metrics, err := fourth.Get("/metrics")
+		return errors.Join(err, unless(strings.Contains(metrics, `narad_member_alive{node="n2"}`), metrics))
+	})
 
 	c.command(first, "cluster decommission n2 --wait", exitOK, "n2 has left the cluster")
 	require.NoError(t, c.Nodes[1].Stop())

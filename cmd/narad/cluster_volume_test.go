@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"path/filepath"
 	"strings"
@@ -11,7 +12,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/internal/fleet"
-	"narad/internal/testprog"
 )
 
 // persist repeats a command until it succeeds, because a loaded machine may have an election.
@@ -29,32 +29,25 @@ func persist(t *testing.T, stdin string, args ...string) (stdout string) {
 // One volume is left, one comes from a backup, and one is gone. The first two serve their messages
 // again. AVL-16
 func TestRecoveryFromALostMajority(t *testing.T) {
-	binary, err := testprog.Narad()
-	require.NoError(t, err)
-	c, err := fleet.Launch(fleet.Config{Binary: binary, Dir: t.TempDir(), Nodes: 3})
-	require.NoError(t, err)
-	defer c.Close()
+	c := newProcesses(t, 3)
+	c.start(c.Nodes...)
+	c.healthy(c.Nodes[0])
 	data := func(i int) string { return "--data-dir=" + filepath.Join(c.Nodes[i].Dir, fleet.DataDir) }
 	server := "--server=" + c.Nodes[1].URL()
 	persist(t, "", server, "topic", "add", "orders")
-	readable := func(want int) {
-		require.Eventually(t, func() bool {
-			found := 0
-			for p := range 3 {
-				r := narad("", server, "replay", "orders", fmt.Sprint("--partition=", p))
-				if r.status != exitOK {
-					return false
-				}
-				found += min(strings.Count(r.stdout, "precious"), 1)
-			}
-			return found == want
-		}, time.Minute, 100*time.Millisecond)
+	readable := func(partition string) error {
+		r := narad("", server, "replay", "orders", partition)
+		return unless(r.status == exitOK && strings.Contains(r.stdout, "precious"), r)
 	}
-	readable(0)
-	for p := range 3 {
-		persist(t, "", server, "pub", "orders", "precious", fmt.Sprint("--partition=", p))
+	var partitions []string // by node
+	for _, n := range c.Nodes {
+		own := fmt.Sprint("--partition=", c.partitionOf(n, "orders"))
+		c.until(func() error { // a message takes another partition if this one is slow
+			persist(t, "", "--server="+c.Nodes[0].URL(), "pub", "orders", "precious", own)
+			return readable(own)
+		})
+		partitions = append(partitions, own)
 	}
-	readable(3)
 	require.Contains(t, narad("", "cluster", "restored", data(2)).stderr, "stop the node first")
 	for _, n := range c.Nodes {
 		require.NoError(t, n.Kill())
@@ -68,6 +61,8 @@ func TestRecoveryFromALostMajority(t *testing.T) {
 	require.Equal(t, exitOK, narad("y\n", "cluster", "recover", data(1)).status)
 	require.Equal(t, exitOK, narad("", "cluster", "restored", data(2)).status)
 	require.NoError(t, fleet.StartAll(c.Nodes...))
-	readable(2)
+	// The ingress log of the messages went with the first volume, so nobody dispatches them again.
+	c.until(func() error { return errors.Join(readable(partitions[1]), readable(partitions[2])) })
+	require.NotContains(t, persist(t, "", server, "replay", "orders", partitions[0]), "precious")
 	persist(t, "", "--server="+c.Nodes[0].URL(), "topic", "add", "after")
 }

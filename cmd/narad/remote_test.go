@@ -51,6 +51,7 @@ func (r region) run(stdin, line string) string {
 func (r region) expect(line, body string, status int, texts ...string) (answer string) {
 	r.t.Helper()
 	method, path, _ := strings.Cut(line, " ")
+	uncertain := false
 	require.EventuallyWithT(r.t, func(t *assert.CollectT) {
 		q, _ := http.NewRequest(method, r.Nodes[2].URL()+path, strings.NewReader(body))
 		q.SetBasicAuth("admin", "root")
@@ -60,6 +61,10 @@ func (r region) expect(line, body string, status int, texts ...string) (answer s
 		defer response.Body.Close()
 		b, _ := io.ReadAll(response.Body)
 		answer = string(b)
+		if uncertain && status == http.StatusNoContent && response.StatusCode == http.StatusNotFound {
+			return // an earlier try has worked
+		}
+		uncertain = uncertain || response.StatusCode == http.StatusServiceUnavailable
 		require.Equal(t, status, response.StatusCode, answer)
 		for _, text := range texts {
 			require.Contains(t, answer, text)

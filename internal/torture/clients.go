@@ -26,7 +26,7 @@ func (r *run) produceLoop(rng *rand.Rand) {
 	}
 }
 
-func (r *run) send(m client.Outgoing, number int) {
+func (r *run) send(m client.Outgoing, number int) outcome {
 	l := r.now()
 	err := l.client.Produce(context.Background(), m)
 	result := outcomeOf(err)
@@ -43,6 +43,7 @@ func (r *run) send(m client.Outgoing, number int) {
 		r.accepted++
 	}
 	r.noteStatus(l, "produce", err)
+	return result
 }
 
 // newMessage makes a unique message in one of three encodings and of random size.

@@ -41,7 +41,7 @@ func (r *run) runCluster() (*Report, error) {
 		return nil, err
 	}
 	load := func() error { return c.underLoad(func() error { return plan(c) }) }
-	for _, step := range []func() error{c.createTopics, c.learnOwners, c.addBallast, load, c.drainTwice} {
+	for _, step := range []func() error{c.spreadTopics, c.learnOwners, c.addBallast, load, c.drainTwice} {
 		if err := step(); err != nil {
 			return nil, err
 		}
@@ -155,15 +155,31 @@ func (c *clusterRun) eachPartition(visit func(topic string, p client.PartitionSt
 	return nil
 }
 
+// spreadTopics creates the topics, and waits until each node knows them. A busy machine may cause
+// an election at any time, and a node that lacks a topic then answers 503.
+func (c *clusterRun) spreadTopics() error {
+	return await("the topics", fleet.Patience, func() error {
+		err := c.createTopics()
+		for _, l := range c.lives {
+			for i := 0; i < c.Topics && err == nil; i++ {
+				_, err = l.client.Topic(context.Background(), topicName(i))
+			}
+		}
+		return err
+	})
+}
+
 // learnOwners waits until no partition moves, and notes where each one is.
 func (c *clusterRun) learnOwners() error {
 	if err := c.awaitBalance(); err != nil {
 		return err
 	}
 	c.known.owners = map[copyID]string{}
-	return c.eachPartition(func(topic string, p client.PartitionStats) error {
-		c.known.owners[copyID{topic: topic, partition: p.Index}] = p.Owner
-		return nil
+	return await("the owners", fleet.Patience, func() error {
+		return c.eachPartition(func(topic string, p client.PartitionStats) error {
+			c.known.owners[copyID{topic: topic, partition: p.Index}] = p.Owner
+			return nil
+		})
 	})
 }
 

@@ -91,16 +91,24 @@ func (c *clusterRun) outage() error {
 	return errors.Join(c.flow(0.5), c.boot(victims...))
 }
 
-// sendAround produces to a partition of a node that is down, and waits for the delivery.
-func (c *clusterRun) sendAround(down *fleet.Node) error {
+// sendTo produces a new message to a partition of a node.
+func (c *clusterRun) sendTo(down *fleet.Node) (number int, result outcome) {
 	m, number := c.newMessage(c.rng)
 	for p := range c.Partitions {
 		if c.known.ownerOf(copyID{topic: m.Topic, partition: p}) == down.ID {
 			m.Partition = &p
 		}
 	}
-	c.send(m, number)
+	return number, c.send(m, number)
+}
+
+// sendAround produces to a partition of a node that is down, and waits for the delivery.
+func (c *clusterRun) sendAround(down *fleet.Node) error {
+	number, result := c.sendTo(down)
 	return await("a rerouted message", fleet.Patience, func() error {
+		if result != ok { // send has judged the failure
+			number, result = c.sendTo(down)
+		}
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		if !slices.ContainsFunc(c.history.deliveries, func(d delivery) bool { return d.message == number }) {

@@ -105,7 +105,8 @@ func Run(ctx context.Context, c Config) (*Report, error) {
 func (r *run) createTopics() error {
 	for i := range r.Topics {
 		spec := client.TopicSpec{Name: topicName(i), Partitions: r.Partitions, VisibilityMs: r.Visibility.Milliseconds()}
-		if _, err := r.now().client.CreateTopic(context.Background(), spec); err != nil {
+		_, err := r.now().client.CreateTopic(context.Background(), spec)
+		if again := r.Nodes > 1 && errors.Is(err, client.ErrExists); err != nil && !again {
 			return fmt.Errorf("torture: %w", err)
 		}
 	}
