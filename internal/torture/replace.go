@@ -37,6 +37,24 @@ func (c *clusterRun) replace() error {
 	return errors.Join(c.flow(0.5), c.moveFigures())
 }
 
+// produceRates returns the produces a second while a move ran, and while none did, and how long
+// moves ran. It counts in steps of a tenth of a second.
+func (c *clusterRun) produceRates(moves [][2]time.Duration) (beside, without, seconds float64) {
+	const step = 100 * time.Millisecond
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	var sent, took [2]float64 // without a move, and with one
+	for rest, at := c.history.sentAt, c.history.sentAt[0]; len(rest) > 0; at += step {
+		i := 0
+		if slices.ContainsFunc(moves, func(m [2]time.Duration) bool { return m[0] <= at && at < m[1] }) {
+			i = 1
+		}
+		n, _ := slices.BinarySearch(rest, at+step)
+		sent[i], took[i], rest = sent[i]+float64(n), took[i]+step.Seconds(), rest[n:]
+	}
+	return sent[1] / took[1], sent[0] / took[0], took[1]
+}
+
 // addBallast fills the partitions with messages that are acked at once. A move must copy them.
 func (c *clusterRun) addBallast() error {
 	ctx, payload := context.Background(), make([]byte, ballastMessage)
@@ -108,10 +126,12 @@ func (c *clusterRun) awaitBalance() error {
 // moveFigures reads the lines that the targets of moves have logged.
 func (c *clusterRun) moveFigures() error {
 	var freezes []time.Duration
-	var bytes, seconds float64
+	var spans [][2]time.Duration
+	var bytes float64
 	for _, p := range c.logs {
 		for line := range strings.Lines(p.Log()) {
 			var move struct {
+				Time         time.Time
 				Bytes        float64
 				Took, Frozen string
 			}
@@ -120,14 +140,18 @@ func (c *clusterRun) moveFigures() error {
 			}
 			took, _ := time.ParseDuration(move.Took)
 			frozen, _ := time.ParseDuration(move.Frozen)
-			freezes, bytes, seconds = append(freezes, frozen), bytes+move.Bytes, seconds+took.Seconds()
+			end := move.Time.Sub(c.started)
+			spans = append(spans, [2]time.Duration{end - took, end})
+			freezes, bytes = append(freezes, frozen), bytes+move.Bytes
 		}
 	}
 	if len(freezes) == 0 {
 		return errors.New("torture: no node has logged a move")
 	}
 	slices.Sort(freezes)
-	c.figure("moves", "%d, %.0f MB, %.0f MB/s each", len(freezes), bytes/1e6, bytes/1e6/seconds)
+	beside, without, seconds := c.produceRates(spans)
+	c.figure("produces", "%.0f a second beside moves, %.0f without: %.2f", beside, without, beside/without)
+	c.figure("moves", "%d, %.0f MB, %.0f MB/s in all", len(freezes), bytes/1e6, bytes/1e6/seconds)
 	c.figure("freezes", "%v at the median, %v at most",
 		rounded(freezes[len(freezes)/2]), rounded(slices.Max(freezes)))
 	return nil
