@@ -18,7 +18,7 @@ const (
 
 // outage is the state of a partition whose last commit failed. Dispatcher.mu guards it.
 //
-//	         failure            3 s          a probe is answered
+//	         failure       one after 3 s     a probe is answered
 //	healthy ────────► failing ───────► away ─────────────────────► on probation
 //	   ▲                 │               ▲─────────── failure ──────────┤
 //	   └─────────────────┴──────────── a commit succeeds ───────────────┘
@@ -26,10 +26,15 @@ const (
 // An answered probe does not end the outage, because an empty commit succeeds on a full disk too.
 type outage struct {
 	since    env.Instant // when the first failed attempt began
+	failedAt env.Instant // when the last one ended
 	why      error
 	answered env.Instant // of the first answered probe after the last failure, or env.Forever
 	// doubtBelow bounds the sequence numbers that the partition may have stored unconfirmed.
 	doubtBelow uint64
+}
+
+func (o *outage) fail(now env.Instant, why error) {
+	o.failedAt, o.why, o.answered = now, why, env.Forever
 }
 
 // noteFailure begins or prolongs an outage. It returns nil if the error is no reason to reroute, or
@@ -44,7 +49,7 @@ func (d *Dispatcher) noteFailure(at Address, began env.Instant, why error) *outa
 		d.outages[at] = o
 		d.tasks.Go("probe", func() { d.probe(at, o) })
 	}
-	o.why, o.answered = why, env.Forever
+	o.fail(d.now(), why)
 	return o
 }
 
@@ -61,7 +66,7 @@ func (d *Dispatcher) hasSiblings(at Address) bool {
 func (d *Dispatcher) isAway(dest Destination) bool {
 	o := d.outages[dest.Address()]
 	return dest.Reach() == Dead ||
-		o != nil && o.answered == env.Forever && d.now() >= o.since.Add(RerouteAfter)
+		o != nil && o.answered == env.Forever && o.failedAt >= o.since.Add(RerouteAfter)
 }
 
 // isLive reports whether dest may take the messages of a sibling (WAL-22). It needs d.mu.
@@ -100,7 +105,7 @@ func (d *Dispatcher) probe(at Address, o *outage) {
 		if err == nil {
 			o.answered = min(o.answered, d.now())
 		} else {
-			o.why, o.answered = err, env.Forever
+			o.fail(d.now(), err)
 		}
 		d.mu.Unlock()
 	}

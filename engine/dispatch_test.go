@@ -92,7 +92,7 @@ func TestFailingDestination(t *testing.T) {
 		l.m.SetFaults(sim.FaultPlan{WriteEIO: 1_000_000, Only: only("p00000")})
 		l.sendTo(0, 20)
 		l.sendTo(1, 20)
-		l.sleep(parkAfter - 100*time.Millisecond)
+		l.sleep(parkAfter - 300*time.Millisecond)
 		require.Empty(t, l.dispatchedTo(0))
 		require.Len(t, l.dispatchedTo(1), 20)
 		failures := count[dispatch.DispatchFailed](l)

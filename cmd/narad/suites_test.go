@@ -35,7 +35,7 @@ func TestSuiteNothingBroken(t *testing.T) {
 	require.Equal(t, v.Produced.OK, v.Deliveries)
 }
 
-// CHK-02, FAIL-31: a rolling restart under load brings no acked message back.
+// CHK-02, FAIL-30, FAIL-31: a rolling restart under load brings no acked message back.
 func TestSuiteRollingRestart(t *testing.T) {
 	v := suite(t, torture.Config{Plan: torture.Rolling})
 	require.Equal(t, 3, v.Stops)
@@ -43,7 +43,8 @@ func TestSuiteRollingRestart(t *testing.T) {
 }
 
 // CHK-06, FAIL-09, FAIL-15, AVL-06, AVL-10, AVL-11: with one node killed, and with two, the others
-// accept each message and deliver new ones. The messages of the dead come when they return.
+// accept each message and deliver new ones. The messages of the dead come when they return
+// (FAIL-16).
 func TestSuiteNodesKilled(t *testing.T) {
 	require.Equal(t, 2, suite(t, torture.Config{Plan: torture.Outage}).Kills)
 }

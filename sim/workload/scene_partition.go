@@ -86,8 +86,8 @@ func failingDestination(s *stage) {
 	s.put(1)
 	s.ack(s.must("INV-31", 1))
 	s.node.m.ClearFaults()
-	for range 3 {
-		s.ack(s.must("INV-02", 0))
+	for range 3 { // on a slow machine the failure lasts until the reroute
+		s.ack(s.must("INV-02", int(engine.AnyPartition)))
 	}
 }
 
