@@ -294,7 +294,7 @@ func (n *daemon) serverOptions() server.Options {
 		MetricsAway:            h.MetricsAddr != "",
 		StatusPage:             n.observer.ServeStatus,
 		Degraded:               n.degraded,
-		Ready:                  n.broker.Ready,
+		Ready:                  func() error { return n.broker.Ready() },
 		Logger:                 n.logger,
 	}
 }
