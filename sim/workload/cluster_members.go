@@ -8,6 +8,7 @@ import (
 	"narad/cluster"
 	"narad/engine"
 	"narad/metastore"
+	"narad/sim"
 )
 
 // This file has the operator who adds and retires nodes, and moves partitions.
@@ -165,4 +166,16 @@ func (f *fleet) sourceAway() {
 	if a := f.quorum.State().Assignments(c.spec.Name)[0]; a.Owner == to.name && a.Lineage == a.Epoch {
 		f.check.Goal(fate)
 	}
+}
+
+// leaverWithBacklog retires a node that cannot read its ingress log for a while. The node must stay
+// until it has handed its messages over.
+func (f *fleet) leaverWithBacklog() {
+	n := f.anyNode()
+	n.troubled, n.failing, f.diskFailed = true, true, true
+	n.m.SetFaults(sim.FaultPlan{ReadEIO: 1_000_000, Only: isIngressLog})
+	defer f.check.Disturb(n.name)()
+	f.send(n, 0, 2)
+	f.decommission(n, 0)
+	f.e.Sleep(10 * time.Second)
 }

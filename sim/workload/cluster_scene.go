@@ -25,6 +25,7 @@ var clusterScenes = []clusterScene{
 	{"older owner", (*fleet).olderOwner},
 	{"leaving consumers", (*fleet).leavingConsumers},
 	{"unsure producer", (*fleet).unsureProducer},
+	{"leaver with a backlog", (*fleet).leaverWithBacklog},
 	{"source away", (*fleet).sourceAway},
 	{"source away", (*fleet).sourceAway}, // twice: only some of them end in a promotion
 }
