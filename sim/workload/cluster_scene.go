@@ -138,6 +138,7 @@ func (f *fleet) crowdOfAcks() {
 
 // leavingConsumers cancels forwarded batches while their replies travel (S-38).
 func (f *fleet) leavingConsumers() {
+	f.e.Sleep(7 * time.Second) // no earlier fault may excuse a lease that stays out
 	at := f.other(f.ownerOf(0))
 	f.awaitStored(time.Minute, f.send(at, 0, 12))
 	c := at.newConsumer(0)
