@@ -30,7 +30,7 @@ type MoveProgress struct {
 
 // Aside is a copy that a node keeps for its operator and does not serve.
 type Aside struct {
-	Kind      string    `json:"kind"` // partition, topic_incarnation or staging
+	Kind      string    `json:"kind"` // partition or topic_incarnation
 	Topic     string    `json:"topic"`
 	Partition int32     `json:"partition"` // -1: the whole topic
 	Dir       string    `json:"dir"`

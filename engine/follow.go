@@ -2,10 +2,12 @@ package engine
 
 import (
 	"errors"
+	"slices"
 
 	"narad/engine/event"
 	"narad/engine/topicdir"
 	"narad/env"
+	"narad/ident"
 	"narad/metastore"
 )
 
@@ -124,7 +126,11 @@ func (e *Engine) followAll(state *metastore.State, current bool) (err error) {
 
 // forget sets aside the directories of incarnations that a current state lacks.
 func (e *Engine) forget(state *metastore.State) error {
-	if err := e.dirs.Forget(state, topicdir.AddressedIn(e.wal)); err != nil || e.follower.cleared.Load() {
+	logged := topicdir.AddressedIn(e.wal)
+	addressed := func(id ident.Incarnation) bool { // in the order in which a message passes them
+		return logged(id) || slices.ContainsFunc(e.Parked(), func(p ParkedLog) bool { return p.Incarnation == id })
+	}
+	if err := e.dirs.Forget(state, addressed); err != nil || e.follower.cleared.Load() {
 		return err
 	}
 	if err := e.dirs.Clear(topicdir.Nobody); err != nil {

@@ -120,6 +120,15 @@ func (e *Engine) RefusedTopics() (n int) {
 	return n
 }
 
+// KeptDirectories describes the directories of topics that stay for the operator.
+func (e *Engine) KeptDirectories() []topicdir.KeptDirectory {
+	if !e.gate.Enter() {
+		return nil
+	}
+	defer e.gate.Leave()
+	return e.dirs.KeptDirectories()
+}
+
 // leaveName frees the name of a deleted topic. The caller holds e.changing.
 func (e *Engine) leaveName(t *topic) error {
 	if e.opts.Cluster != nil && !t.placed.Load() {

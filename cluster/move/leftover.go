@@ -2,6 +2,7 @@ package move
 
 import (
 	"errors"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -71,6 +72,13 @@ func (l *leftovers) work() cluster.Work {
 	last := l.last.Load()
 	w := last.work
 	w.Owes = w.Owes || last.version < l.node.State().Sequence()
+	w.Asides = slices.Clip(w.Asides) // other callers share the summary
+	for _, k := range l.node.KeptDirectories() {
+		w.Asides = append(w.Asides, cluster.Aside{
+			Kind: "topic_incarnation", Topic: k.Topic, Partition: -1,
+			Dir: k.Path, Bytes: k.Bytes, ModTime: time.Unix(0, k.MTime).UTC(),
+		})
+	}
 	return w
 }
 

@@ -236,6 +236,19 @@ func TestHotPartitionMoves(t *testing.T) {
 	})
 }
 
+// Retention removes the oldest files faster than the throttle lets the target copy them.
+func TestRetentionOutrunsTheCopy(t *testing.T) {
+	tellAt(t, 1, 16, func(s *stage) {
+		for range 15 {
+			s.store(7)
+			s.Sleep(time.Minute)
+		}
+		s.Sleep(46 * time.Minute)
+		s.moveTo(s.target)
+		require.NotNil(t, s.take(s.target, time.Second))
+	})
+}
+
 // A copy that cannot be verified is made twice, and freezes nothing.
 func TestUnverifiableCopy(t *testing.T) {
 	tell(t, 1, func(s *stage) {

@@ -23,6 +23,8 @@ const (
 	roundsMax   = 20
 	// A copy that cannot be verified is made this often in all.
 	copiesMax = 2
+	// The throttle ends when retention has removed the file in progress this often. Once is chance.
+	outrunMax = 2
 
 	// The pause after a failure doubles up to more than Patience. So a target that keeps failing
 	// does not keep its source sealed.
@@ -53,6 +55,8 @@ type target struct {
 	sealedAt env.Instant // of the first request to seal, or Forever
 	spoiled  int         // copies that could not be verified
 	whole    bool        // as in the manifest
+	missed   int64       // base of the file whose chunk failed in the last round, or NoEnd
+	outrun   int         // how often retention had removed that file
 
 	// Mover.mu guards these.
 	progress cluster.MoveProgress
@@ -60,7 +64,7 @@ type target struct {
 }
 
 func newTarget(mv *move) *target {
-	return &target{move: mv, began: mv.env.Now(), sealedAt: env.Forever, progress: cluster.MoveProgress{
+	return &target{move: mv, began: mv.env.Now(), sealedAt: env.Forever, missed: metastore.NoEnd, progress: cluster.MoveProgress{
 		Topic: mv.at.Topic, Partition: mv.at.Partition, Source: mv.from, Target: mv.node.ID(),
 		StartedAt: time.UnixMilli(mv.env.Wall().UnixMilli()).UTC(), Phase: copying,
 	}}
@@ -184,6 +188,10 @@ func (t *target) round(c *incoming, op wire.Op, urgent bool) (copied int64, err 
 		Files: m.Files, End: m.End, Committed: m.Committed, Ahead: m.Ahead, Cursors: m.Cursors,
 		Shift: age.Shift{AtMs: wallMs, ByMs: wallMs - m.PresentMs}, Whole: true, Sealed: m.Sealed,
 	}
+	if len(m.Files) > 0 && m.Files[0].Base > t.missed {
+		t.outrun++
+	}
+	t.missed, urgent = metastore.NoEnd, urgent || t.outrun >= outrunMax
 	total, missing := c.lacks(goal)
 	t.locked(func() { t.progress.Total, t.progress.Copied = total, total-missing })
 	if !m.Sealed {
@@ -209,6 +217,7 @@ func (t *target) fetch(f segment.File, at int64, urgent bool) (chunk wire.Chunk,
 		return chunk, errEnded
 	}
 	if err := t.call(rpc.Call{Peer: t.from, Op: wire.OpChunk, Body: q, Budget: chunkBudget, Bulk: true}, &chunk); err != nil {
+		t.missed = f.Base
 		return chunk, err
 	}
 	if int64(len(chunk.Data)) != q.Size {

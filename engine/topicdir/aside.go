@@ -46,7 +46,7 @@ func isOurs(name string) bool { return metastore.ValidateName(marks.ReplaceAllSt
 // remains describes a directory that belongs to no topic.
 type remains struct {
 	id ident.Incarnation // incarnation, empty for none
-	// some partition has a file, or no engine made the directory and it is not empty
+	// some partition has a file, or the directory is foreign, or it was kept before
 	holds   bool
 	made    bool // an engine made it
 	foreign bool // no engine made it, and it is not empty
@@ -66,6 +66,7 @@ func (t *Tree) examine(name string) (r remains, err error) {
 	if incarnationID.Match(id) {
 		r.id = ident.Incarnation(id)
 		r.decided = t.gone[r.id] || strings.HasSuffix(name, staleMark+string(r.id))
+		r.holds = strings.HasSuffix(name, keptMark+string(r.id)) // its messages may be parked
 	}
 	entries, err := dir.List()
 	if err != nil {
@@ -231,11 +232,11 @@ func (t *Tree) keep(name string, id ident.Incarnation) error {
 			kept = moved
 		}
 	}
-	if id != "" {
-		t.mu.Lock()
+	t.mu.Lock()
+	if t.keptNames[kept] = true; id != "" {
 		t.kept[id] = true
-		t.mu.Unlock()
 	}
+	t.mu.Unlock()
 	t.opts.Emit(event.DirectoryKept{Name: name, Path: Path(kept), Incarnation: id})
 	return nil
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/cluster"
 	"narad/cluster/clustertest"
 	"narad/engine"
 	"narad/engine/event"
@@ -237,6 +238,59 @@ func TestHeirs(t *testing.T) {
 		s.restartAfter(func() { s.m.Machine.ReplaceDisk(snapshot.Clone()) })
 		s.expect("t", 0)
 		require.Equal(t, []string{"t", "t.kept-" + string(old)}, s.names(s.m, "topics"))
+
+		asides := s.status().Work.Asides
+		require.Len(t, asides, 1)
+		require.Equal(t, "t", asides[0].Topic)
+		require.Equal(t, "topics/t.kept-"+string(old), asides[0].Dir)
+		require.Greater(t, asides[0].Bytes, int64(len(old)))
+		require.NoError(t, vfs.RemoveAll(s.data(s.m), asides[0].Dir))
+		require.Empty(t, s.status().Work.Asides)
+	})
+}
+
+func (s *stage) status() (status cluster.Status) {
+	s.m.Do(func(n *node.Node) { status = n.Status() })
+	return status
+}
+
+// T2: a restored volume has only a parked message of a topic that the metastore does not know.
+func TestHeirKeepsParkedMessages(t *testing.T) {
+	tell(t, func(s *stage) {
+		u := s.m.Create(engine.TopicSpec{Name: "u", Partitions: 1})
+		s.other = s.Owner("u", 0)
+		s.m = s.Others(s.other)[0]
+		s.other.Kill()
+		s.m.Produce("u", 0, "parked")
+		s.Sleep(time.Minute)
+		snapshot := s.m.Machine.Disk().Durable()
+		s.other.Start()
+		s.other.AwaitReady()
+		s.change(func(e *engine.Engine) (engine.Topic, error) { return u, e.DeleteTopic("u") })
+		for _, change := range []func(){func() { s.m.Machine.ReplaceDisk(snapshot) }, func() {}} {
+			s.restartAfter(change)
+			s.Sleep(20 * time.Second)
+			require.EqualValues(t, 1, s.status().Backlog)
+			require.Contains(t, s.names(s.m, "topics"), "u.kept-"+string(u.ID))
+		}
+	})
+}
+
+// MOV-09: the removal of a list is not synced, so the list may return when its name has a new topic.
+func TestOldListSparesTheSuccessor(t *testing.T) {
+	tell(t, func(s *stage) {
+		old := string(s.topic.ID)
+		list, _ := s.m.Machine.Disk().DurableFile("data/owned/" + old)
+		s.change(purge)
+		s.Sleep(time.Second)
+		s.m.Produce("t", 0, "c")
+		s.Sleep(2 * time.Second)
+		s.restartAfter(func() {
+			dir, err := s.data(s.m).OpenDir("owned")
+			require.NoError(t, err)
+			require.NoError(t, vfs.ReplaceFile(dir, old, list))
+		})
+		s.expect("t", 0, "c")
 	})
 }
 

@@ -41,15 +41,16 @@ type Tree struct {
 	volume string // empty on a lone node
 	lists  map[ident.Incarnation]*list
 
-	mu sync.Mutex // guards kept
+	mu sync.Mutex // guards the fields below
 	// incarnations that the metastore does not know, and whose directories are kept
-	kept map[ident.Incarnation]bool
+	kept      map[ident.Incarnation]bool
+	keptNames map[string]bool // in topics/
 }
 
 // New returns a tree. It removes nothing in the background before [Tree.Start].
 func New(o Options) *Tree {
 	t := &Tree{opts: o, root: o.Root, gone: map[ident.Incarnation]bool{}, kept: map[ident.Incarnation]bool{}}
-	t.cleaner.loop = o.Env.NewLoop()
+	t.cleaner.loop, t.keptNames = o.Env.NewLoop(), map[string]bool{}
 	return t
 }
 
