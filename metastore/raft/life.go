@@ -61,6 +61,9 @@ func (s *Store) begin() (*life, error) {
 	if err != nil {
 		return nil, err
 	}
+	if err := refuseTwin(found, s.config); err != nil {
+		return nil, err
+	}
 	if err := found.setAside(s.config.Logger); err != nil {
 		return nil, err
 	}

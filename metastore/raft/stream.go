@@ -139,6 +139,9 @@ func (l *life) hear(g greeting) error {
 	if g.To != "" && g.To != l.id { // V2
 		return fmt.Errorf("the stream is meant for %s", g.To)
 	}
+	if l.isTwin(g) {
+		return fmt.Errorf("%s answers at another address", g.From)
+	}
 	l.contacts.update(g.From, func(c *contact) { c.addr = g.Addr })
 	if g.To == l.id {
 		l.checkAge(g)
