@@ -42,7 +42,7 @@ func (s *Server) ack(x *exchange) error {
 		return badf("%s", err)
 	}
 	if err := s.queue.AckFor(x, x.topic, h, op); err != nil {
-		return err
+		return ackError(err)
 	}
 	return x.noContent()
 }
@@ -107,7 +107,7 @@ func (s *Server) settleAll(topic string, texts [][]byte, op engine.AckOp) []erro
 		places = append(places, i)
 	}
 	for i, err := range s.queue.AckBatch(topic, handles, op) {
-		results[places[i]] = err
+		results[places[i]] = ackError(err)
 	}
 	return results
 }

@@ -48,8 +48,6 @@ func statusOf(err error) int {
 	case errors.Is(err, engine.ErrClosed), errors.Is(err, engine.ErrDiskFull),
 		errors.Is(err, engine.ErrUnavailable):
 		return http.StatusServiceUnavailable
-	case errors.Is(err, engine.ErrOwnerSilent):
-		return http.StatusBadGateway
 	case errors.Is(err, engine.ErrElsewhere):
 		return http.StatusMisdirectedRequest
 	default:
@@ -66,8 +64,6 @@ func textOf(err error) string {
 		return err.Error()
 	case errors.Is(err, engine.ErrProduceFailed):
 		return engine.ErrProduceFailed.Error()
-	case errors.Is(err, engine.ErrOwnerSilent):
-		return engine.ErrOwnerSilent.Error()
 	case errors.Is(err, engine.ErrOffsetGone):
 		return engine.ErrOffsetGone.Error()
 	case errors.Is(err, engine.ErrDiskFull):
@@ -118,6 +114,7 @@ func (x *exchange) fail(err error) {
 		x.clientLeft(http.StatusServiceUnavailable)
 		return
 	}
+	err = ownerError(err)
 	status := statusOf(err)
 	x.logInternal(err)
 	own := &Error{}

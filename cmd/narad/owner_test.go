@@ -1,0 +1,43 @@
+package main
+
+import (
+	"net/http/httptest"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/client"
+	"narad/cluster"
+	"narad/engine"
+	"narad/inflight"
+	"narad/server"
+)
+
+// failingAcks is a queue whose acks fail with err.
+type failingAcks struct {
+	server.Queue
+	err error
+}
+
+func (q failingAcks) AckFor(cluster.Client, string, inflight.Handle, engine.AckOp) error {
+	return q.err
+}
+
+// The server has the texts by which the client knows that an ack had no effect. (API-07)
+func TestClientUnderstandsAbsentOwners(t *testing.T) {
+	e, err := engine.Open(t.TempDir(), engine.Options{})
+	require.NoError(t, err)
+	defer e.Close()
+	for cause, status := range map[error]int{
+		engine.ErrOwnerSilent: 502, engine.ErrOwnerDead: 503, engine.ErrUnavailable: 503,
+	} {
+		web := httptest.NewServer(server.New(failingAcks{cluster.Alone(e), cause}, server.Options{}))
+		defer web.Close()
+		api, err := client.New(web.URL, client.Options{Attempts: 1})
+		require.NoError(t, err)
+		var got *client.Error
+		require.ErrorAs(t, api.Ack(t.Context(), "t", "0:0:1"), &got)
+		require.Equal(t, status, got.Status)
+		require.Equal(t, status == 503, got.NotDone(), got.Text)
+	}
+}
