@@ -39,7 +39,7 @@ func (c *Client) Attach(ctx context.Context, parent, child string, delay time.Du
 
 // Detach ends a link. The child keeps its messages and gets no more.
 func (c *Client) Detach(ctx context.Context, parent, child string) error {
-	return c.delete(ctx, childPath(parent, child))
+	return c.delete(ctx, childPath(parent, child), 0)
 }
 
 // Pause stops the copies to a child until [Client.Resume]. Only administrators may call it.

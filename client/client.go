@@ -26,7 +26,8 @@ type Options struct {
 	// Backoff is the longest first pause between two tries. The bound doubles with each try, up to
 	// 32 times Backoff. Default 100 ms.
 	Backoff time.Duration
-	// Timeout limits one try. The waiting time of a consume is added to it. Default 30 s.
+	// Timeout limits one try. The waiting time of a consume is added to it, and 40 s for creating
+	// or deleting a topic. Default 30 s.
 	Timeout time.Duration
 	// Connections is the number of idle connections that the client keeps for each node. Set it to
 	// the number of requests that run at the same time. Default 256.

@@ -97,6 +97,14 @@ func TestTimeout(t *testing.T) {
 	})
 }
 
+// A second try would get 404 and report the delete before all nodes know of it.
+func TestDeleteOutlastsADeadMark(t *testing.T) {
+	slow := func(request) reply { return reply{status: 204, after: 35 * time.Second} }
+	virtual(t, oneNode, Options{Attempts: 1}, slow, func(t *testing.T, c *Client, _ *transport) {
+		require.NoError(t, c.DeleteTopic(t.Context(), "t"))
+	})
+}
+
 // Requests go to the nodes in turn. A second try goes to another node.
 func TestNodes(t *testing.T) {
 	down := func(q request) reply {

@@ -6,7 +6,12 @@ import (
 	"net/http"
 	"net/url"
 	"strconv"
+	"time"
 )
+
+// endWait is how long a cluster with a silent node may hold up the delete of a topic, or a create
+// of the same name.
+const endWait = 40 * time.Second
 
 // TopicSpec describes a topic to create. The server chooses a value for each field that is zero.
 type TopicSpec struct {
@@ -107,7 +112,7 @@ type SchemaVersion struct {
 // CreateTopic creates a topic. If a try has an unknown outcome and the topic exists at the next
 // try, CreateTopic returns [ErrExists] although it may have created the topic itself.
 func (c *Client) CreateTopic(ctx context.Context, spec TopicSpec) (t Topic, err error) {
-	op := call{method: http.MethodPost, path: "/v1/topics", want: http.StatusCreated}
+	op := call{method: http.MethodPost, path: "/v1/topics", want: http.StatusCreated, wait: endWait}
 	return t, c.change(ctx, op, spec, &t)
 }
 
@@ -120,7 +125,7 @@ func (c *Client) PatchTopic(ctx context.Context, name string, patch TopicPatch) 
 
 // DeleteTopic deletes a topic and its messages.
 func (c *Client) DeleteTopic(ctx context.Context, name string) error {
-	return c.delete(ctx, topicPath(name, ""))
+	return c.delete(ctx, topicPath(name, ""), endWait)
 }
 
 // Topic returns the description of a topic, including its partitions.
@@ -167,9 +172,9 @@ func (c *Client) get(ctx context.Context, path, query string, into any) error {
 
 // delete sends a DELETE request. If the object is absent after a try with an unknown outcome, the
 // try has deleted it.
-func (c *Client) delete(ctx context.Context, path string) error {
+func (c *Client) delete(ctx context.Context, path string, wait time.Duration) error {
 	return c.change(ctx, call{
-		method: http.MethodDelete, path: path, want: http.StatusNoContent,
+		method: http.MethodDelete, path: path, want: http.StatusNoContent, wait: wait,
 		mayBeDone: mayBeDone, provesDone: isAbsent,
 	}, nil, nil)
 }

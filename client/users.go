@@ -45,7 +45,7 @@ func (c *Client) User(ctx context.Context, name string) (u User, err error) {
 
 // DeleteUser deletes a user. The user's topics remain, without an owner.
 func (c *Client) DeleteUser(ctx context.Context, name string) error {
-	return c.delete(ctx, userPath(name, ""))
+	return c.delete(ctx, userPath(name, ""), 0)
 }
 
 // SetGrants replaces all grants of a user.

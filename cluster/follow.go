@@ -127,7 +127,7 @@ func (n *Node) AwaitMembers(version uint64) error {
 	}
 	until := n.env.Now().Add(EndWait)
 	rest := n.lagging(n.livePeers(), version)
-	for len(rest) > 0 && n.env.Now() < until && !n.stopping.Load() {
+	for len(rest) > 0 && n.env.Now() < until && !n.stopping.Load() && !n.hurried.Load() {
 		n.env.Sleep(spreadRetry)
 		live := n.livePeers()
 		rest = slices.DeleteFunc(rest, func(id string) bool { return !slices.Contains(live, id) })
@@ -137,11 +137,16 @@ func (n *Node) AwaitMembers(version uint64) error {
 		rest = append(rest, n.ID())
 	}
 	if len(rest) > 0 {
-		text := fmt.Sprintf("the members %v have not applied a change of the topic yet", rest)
+		text := fmt.Sprintf("the members %v have not applied the end of the topic yet; "+
+			"the change may still be applied", rest)
 		return &textError{text, metastore.ErrUncertain}
 	}
 	return nil
 }
+
+// Hurry announces a stop. From then on no request waits for the dead mark of a silent member,
+// because that takes longer than a stop may.
+func (n *Node) Hurry() { n.hurried.Store(true) }
 
 // Metastore returns the store for users and schemas. Each of their changes waits as [Node.Spread]
 // does, and so does Propose.

@@ -64,6 +64,7 @@ type Node struct {
 	store    metastore.Replicated
 	self     metastore.Server
 	stopping atomic.Bool
+	hurried  atomic.Bool // see Hurry
 
 	// A lone node has none of these.
 	calls      *rpc.Endpoint

@@ -9,6 +9,7 @@ import (
 	"narad/cluster"
 	"narad/cluster/clustertest"
 	"narad/engine"
+	"narad/metastore"
 	"narad/metastore/metastoretest"
 	"narad/node"
 	"narad/sim"
@@ -70,6 +71,20 @@ func TestDeleteWaitsForAllMembers(t *testing.T) {
 			require.False(t, isSure(away))
 		})
 	}
+}
+
+func TestStopEndsTheWaitOfADelete(t *testing.T) {
+	clustertest.Run(t, clustertest.Config{}, func(c *clustertest.Cluster) {
+		leader := c.Leader()
+		leader.Create(engine.TopicSpec{Name: "a"})
+		c.World.Net().Isolate(aFollower(c).ID)
+		leader.Go(func(n *node.Node) {
+			n.Env().Sleep(2 * time.Second)
+			n.Hurry()
+		})
+		took := c.Took(func() { require.ErrorIs(t, deleteAt(leader, "a"), metastore.ErrUncertain) })
+		require.Less(t, took, 5*time.Second)
+	})
 }
 
 func TestCreateWaitsForTheDeleteBeforeIt(t *testing.T) {

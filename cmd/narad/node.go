@@ -84,6 +84,7 @@ func (n *daemon) run(ctx context.Context) (err error) {
 	addr := n.listeners.main.Addr().String()
 	n.logger.Info("serving", "addr", addr, "status_page", statusPage(addr), "data_dir", n.shownDir,
 		"node", n.config.Cluster.NodeID, "security", n.config.Security.Enabled, "version", n.version)
+	context.AfterFunc(ctx, n.broker.Hurry)
 	err = n.server.Serve(ctx, n.listeners.main)
 	n.opening.close() // its last requests still use the other parts
 	n.logger.Info("stopping")
