@@ -54,7 +54,8 @@ func LoadCertificates(certFile, keyFile, caFile string) (*Certificates, error) {
 
 // verify checks that the authority has issued the certificate of the other end.
 func (c *Certificates) verify(state tls.ConnectionState) error {
-	if len(state.PeerCertificates) == 0 {
+	// A node without certificate files shows a blank one.
+	if len(state.PeerCertificates) == 0 || state.PeerCertificates[0].NotAfter.IsZero() {
 		return mismatch("the other end has no certificate")
 	}
 	o := x509.VerifyOptions{

@@ -63,6 +63,7 @@ func TestMutualCertificates(t *testing.T) {
 		require.Error(t, visit(t, bad, greeter(t, good).addr()), name)
 		require.Error(t, visit(t, good, greeter(t, bad).addr()), name)
 	}
+	require.ErrorContains(t, visit(t, good, greeter(t, member).addr()), "has no certificate")
 }
 
 func TestUnusableFilesAreNamed(t *testing.T) {

@@ -93,6 +93,8 @@ func TestChildrenInClientListAndInspect(t *testing.T) {
 	parent, err := api.Attach(ctx, "orders", "later", time.Hour)
 	require.NoError(t, err)
 	require.Equal(t, []string{"audit", "later"}, parent.Children)
+	require.Regexp(t, `children +audit, later`, command("topic info orders"))
+	require.Regexp(t, `parent +orders\ndelay +1h`, command("topic info later"))
 	require.NoError(t, api.Pause(ctx, "orders", "audit", "repair"))
 	command("pub orders 1 --partition 0")
 	list := regexp.MustCompile(`audit +\S+ +1 +0 +paused\nlater +1h\S* +1 +0 +running`)

@@ -41,6 +41,9 @@ func (l memberList) troubles() (lines []string) {
 	if !slices.ContainsFunc(l.Members, func(m listedMember) bool { return m.Leader }) {
 		lines = append(lines, "No node leads, so topics and users cannot be changed.")
 	}
+	if len(l.Members) == 0 {
+		lines = append(lines, "This node is not in a cluster yet. Its /readyz names the obstacle.")
+	}
 	for _, m := range l.Members {
 		switch {
 		case m.StatusError != "":

@@ -3,6 +3,7 @@ package main
 import (
 	"encoding/json"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -242,6 +243,13 @@ func (a *app) printTopic(t client.Topic) error {
 	w.row("visibility", millis(t.VisibilityMs))
 	w.row("max in flight", fmt.Sprintf("%d per partition", t.MaxInFlight))
 	w.row("max acked ahead", fmt.Sprintf("%d per partition", t.MaxAckedAhead))
+	if t.Parent != "" {
+		w.row("parent", t.Parent)
+		w.row("delay", millis(t.FanoutDelayMs))
+	}
+	if len(t.Children) > 0 {
+		w.row("children", strings.Join(t.Children, ", "))
+	}
 	if t.SchemaVersion > 0 {
 		w.row("schema", fmt.Sprintf("version %d", t.SchemaVersion))
 	}
