@@ -25,7 +25,8 @@ type commitStory struct {
 }
 
 func withCommits(t *testing.T, partitions int, story func(s commitStory)) {
-	clustertest.Run(t, clustertest.Config{}, func(c *clustertest.Cluster) {
+	roomy := func(_ *clustertest.Member, o *node.Options) { o.Engine.DispatchBytes = 8 * wire.MaxBody }
+	clustertest.Run(t, clustertest.Config{Options: roomy}, func(c *clustertest.Cluster) {
 		topic := c.Leader().Create(engine.TopicSpec{Name: "t", Partitions: partitions})
 		owner := c.Owner("t", 0)
 		story(commitStory{c, topic, owner, c.Others(owner, c.Leader())[0]})
