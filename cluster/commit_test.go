@@ -154,7 +154,12 @@ func TestCommitsFitIntoFrames(t *testing.T) {
 		for i := range batch {
 			batch[i].Payload = payload
 		}
+		s.World.Net().Partition(s.sender.ID, s.owner.ID)
+		s.sender.Produce("t", 0, "holds the others back")
+		s.Sleep(100 * time.Millisecond)
 		require.NoError(t, s.sender.Try(func(n *node.Node) error { return n.ProduceBatch("t", batch) }))
+		s.Sleep(500 * time.Millisecond)
+		s.World.Net().Heal()
 		s.awaitNoBacklog()
 		require.Empty(t, clustertest.EventsOf[dispatch.DispatchFailed](s.sender))
 	})
