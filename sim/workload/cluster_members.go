@@ -2,6 +2,7 @@ package workload
 
 import (
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -142,7 +143,8 @@ func (f *fleet) sourceAway() {
 	c := from.newConsumer(0)
 	held := c.receiveOnce(0)
 	f.beginMove(c.spec.Name, 0, to)
-	f.intoTheMove()
+	f.awaitFirstCopy(to, c.spec.Name)
+	f.e.Sleep(pick(f.w, 0, f.w.Duration(0, 50*time.Millisecond)))
 	defer f.isolate(from)()
 	defer from.keepDown()()
 	f.send(from, 0, 3)
@@ -159,7 +161,7 @@ func (f *fleet) sourceAway() {
 	c.sweep(0)
 	f.send(to, 0, 2)
 	fate := "S-44 returned"
-	if f.w.Chance(1, 3) {
+	if f.w.Chance(1, 2) {
 		f.wipe(from)
 		fate = "S-44 lost"
 	}
@@ -178,4 +180,16 @@ func (f *fleet) leaverWithBacklog() {
 	f.send(n, 0, 2)
 	f.decommission(n, 0)
 	f.e.Sleep(10 * time.Second)
+}
+
+// awaitFirstCopy waits a while for a target to have a copy of partition 0 that could be promoted.
+func (f *fleet) awaitFirstCopy(to *node, topic string) {
+	a, d := f.quorum.State().Assignments(topic)[0], to.m.Disk()
+	manifest := fmt.Sprintf("data/topics/%s/p00000.incoming-%d/manifest", topic, a.Epoch)
+	for range 1000 {
+		if _, _, err := d.Lookup(d.Root(), manifest); err == nil {
+			return
+		}
+		f.e.Sleep(3 * time.Millisecond)
+	}
 }

@@ -22,18 +22,19 @@ var clusterScenes = []clusterScene{
 	{"crowd of acks", (*fleet).crowdOfAcks},
 	{"sparse stream", (*fleet).sparseStream},
 	{"lost notification", (*fleet).lostNotification},
+	{"lost notification", (*fleet).lostNotification}, // twice: it has two endings
 	{"older owner", (*fleet).olderOwner},
 	{"leaving consumers", (*fleet).leavingConsumers},
 	{"unsure producer", (*fleet).unsureProducer},
 	{"leaver with a backlog", (*fleet).leaverWithBacklog},
 	{"source away", (*fleet).sourceAway},
-	{"source away", (*fleet).sourceAway}, // twice: only some of them end in a promotion
+	{"source away", (*fleet).sourceAway}, // twice: it has two endings
 }
 
-// playScene plays a scene in half of the worlds, and reports whether it did. Its clients stay at
-// their nodes.
+// playScene plays a scene in most worlds, and reports whether it did. Its clients stay at their
+// nodes.
 func (f *fleet) playScene() bool {
-	if !f.w.Chance(1, 2) || !f.mayPlay() {
+	if !f.w.Chance(5, 6) || !f.mayPlay() {
 		return false
 	}
 	s := pick(f.w, clusterScenes...)

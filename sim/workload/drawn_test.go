@@ -18,7 +18,7 @@ func TestWhatIsDrawnIsListed(t *testing.T) {
 	text, err := os.ReadFile("../../docs/simulator.md")
 	require.NoError(t, err)
 	listed := map[string]bool{}
-	for _, m := range regexp.MustCompile("(?m)^\\| `([A-Za-z.]+)` \\|").FindAllStringSubmatch(string(text), -1) {
+	for _, m := range regexp.MustCompile("(?m)^\\| `([A-Z][A-Za-z.]+)` \\|").FindAllStringSubmatch(string(text), -1) {
 		require.False(t, listed[m[1]], "%s is listed twice", m[1])
 		listed[m[1]] = true
 	}
