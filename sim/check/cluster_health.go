@@ -28,11 +28,20 @@ func (c *Nodes) Disturb(nodes ...string) (end func()) {
 				c.disturbed[name] = &disturbance{}
 			}
 			c.disturbed[name].open += count
-			c.disturbed[name].ended = c.now()
+			c.disturbed[name].ended = max(c.disturbed[name].ended, c.now())
 		}
 	}
 	add(1)
 	return func() { add(-1) }
+}
+
+// halfOpen is how long a peer may keep an idle session of a machine that has lost its power. Only
+// its next ping, or its next call, shows that the session has ended.
+const halfOpen = 11 * time.Second
+
+func (c *Nodes) lostPower(node string) {
+	c.Disturb(node)()
+	c.disturbed[node].ended = c.now().Add(halfOpen - aftermath)
 }
 
 // Runs reports whether the node has served without a delay of its own from since until now. Its

@@ -180,6 +180,9 @@ func (n *Node) Goal(name string) { n.Goals[name]++ }
 // Crashed ends a life: the process died and, with a power loss, the page cache is lost.
 func (n *Node) Crashed(kind sim.CrashKind, report disk.Report) {
 	power := kind == sim.PowerFailure
+	if power && n.cluster != nil {
+		n.cluster.lostPower(n.name)
+	}
 	n.life++
 	n.serving = false
 	for _, p := range n.order {
