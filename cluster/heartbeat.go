@@ -67,7 +67,7 @@ func (h *heart) beat() env.Instant {
 func (h *heart) send() (version uint64, err error) {
 	n := h.node
 	beat := wire.Heartbeat{
-		Volume: n.Volume(), APIAddr: n.opts.APIAddr, Level: n.opts.Level, Followed: n.Followed(),
+		Volume: n.Volume(), APIAddr: n.opts.APIAddr, Level: metastore.Level, Followed: n.Followed(),
 	}
 	leader, _ := n.store.Leader()
 	switch leader {

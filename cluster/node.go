@@ -14,6 +14,9 @@ import (
 	"narad/metastore"
 )
 
+// stopBudget is how long Close may spend on delivering accepted messages.
+const stopBudget = 5 * time.Second
+
 // Options configure a node.
 type Options struct {
 	Engine engine.Options
@@ -31,11 +34,6 @@ type Options struct {
 	Slots int
 	// AckWindow bounds the calls with acks in flight to one owner. 0 means twice the slots.
 	AckWindow int
-	// StopBudget is how long Close may spend on delivering accepted messages. 0 means 5 s.
-	StopBudget time.Duration
-	// Level is the level of changes that the node reports. 0 means metastore.Level. A lower one
-	// keeps the cluster from making changes that an older program does not know.
-	Level int
 	// Listener, if set, gets the events of this package. It must not block.
 	Listener func(Event)
 }
@@ -49,8 +47,6 @@ func (o Options) withDefaults() Options {
 	}
 	o.Slots = max(o.Slots, 64)
 	o.AckWindow = cmp.Or(o.AckWindow, 2*o.Slots)
-	o.StopBudget = cmp.Or(o.StopBudget, 5*time.Second)
-	o.Level = cmp.Or(o.Level, metastore.Level)
 	return o
 }
 
@@ -138,7 +134,7 @@ func (n *Node) Close() error {
 	if n.stopping.Swap(true) || n.Lone() {
 		return n.Engine.Close()
 	}
-	until := n.env.Now().Add(n.opts.StopBudget)
+	until := n.env.Now().Add(stopBudget)
 	_ = n.store.HandOver() // after a failure the others elect a leader
 	n.calls.Drain(rpc.Commits, until)
 	n.AwaitDispatched(until) // the rest stays in the ingress log

@@ -231,8 +231,3 @@ func (l *loader) flag(f Flag) {
 		l.apply(s, net.JoinHostPort(host, f.Value), origin)
 	}
 }
-
-// refused reports whether the key has a problem already.
-func (l *loader) refused(key string) bool {
-	return slices.ContainsFunc(l.problems, func(p Problem) bool { return p.Key == key })
-}

@@ -79,7 +79,7 @@ func remoteError(err error) error {
 	return e
 }
 
-// checkStatus tells apart faults of this cluster, of the way to the other one, and of its setup.
+// checkStatus distinguishes faults of this cluster, of the way to the other one, and of its setup.
 func checkStatus(c remote.Class) int {
 	switch c {
 	case remote.OldRelease, remote.Unreachable, remote.Stale, remote.TargetDisagreement,

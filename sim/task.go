@@ -39,8 +39,7 @@ type task struct {
 	at       *place // the place where a crash would hit it; nil: no place that is counted
 	call     *call  // the Process.Call that waits for the task; nil: none
 	stack    []byte
-	own      env.Waiter // for parks of the kernel itself, without a waiter of the caller
-	prev     *task      // neighbours in the list of the process
+	prev     *task // neighbours in the list of the process
 	next     *task
 }
 

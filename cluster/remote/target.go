@@ -79,7 +79,7 @@ func (t *target) beginCheckLocked() func() {
 		t.m.mu.Lock()
 		defer t.m.mu.Unlock()
 		t.checking, p.gate.probing = false, p.gate.probing && !probe
-		// A check that began before an outage says nothing about the time after it.
+		// A check that began before an outage proves nothing about the time after it.
 		if t.peer == p && t.link == link && f != errStopping && (probe || p.gate.closedBy == nil) {
 			t.endCheckLocked(c.Can, f)
 		}

@@ -64,8 +64,8 @@ docs/recovery.md.`,
 		if err != nil {
 			return err
 		}
-		err = a.print(fmt.Sprintf("node %s: term %d, entry %d, %d topics, servers %s\n",
-			s.Node, s.Term, s.Index, s.Topics, strings.Join(s.Servers, " ")))
+		err = a.print("node %s: term %d, entry %d, %d topics, servers %s\n",
+			s.Node, s.Term, s.Index, s.Topics, strings.Join(s.Servers, " "))
 		if err != nil || dryRun {
 			return err
 		}

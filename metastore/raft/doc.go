@@ -49,8 +49,8 @@
 //	    are empty. Silence counts as data. All initial members vote from the first entry on.
 //	V5  A new volume is ready when all living members know that it votes.
 //	V6  [Recover] begins a cluster with a new name. A log of another cluster never joins it.
-//	V7  A volume runs once. Only the operator can ensure that. As a safety net, a server gets no new
-//	    address while it answers at the old one.
+//	V7  A volume runs once. Only the operator can ensure that. As a safety net, a server gets no
+//	    new address while it answers at the old one.
 //
 // # If the disk fails
 //

@@ -81,9 +81,6 @@ func (c *Nodes) Add(n *Node, volume string) {
 // Observe adds an observer.
 func (c *Nodes) Observe(o Observer) { c.observers = append(c.observers, o) }
 
-// All returns the checkers of all volumes that ever existed.
-func (c *Nodes) All() []*Node { return c.all }
-
 // State returns the newest committed state of the metastore.
 func (c *Nodes) State() *metastore.State { return c.state }
 
@@ -98,9 +95,6 @@ func (n *Node) Destroy() {
 		p.endHistory(n.now())
 	}
 }
-
-// Destroyed reports whether the volume is gone for good.
-func (n *Node) Destroyed() bool { return n.destroyed }
 
 // Retire records that the node has left the cluster and is switched off. A departure excuses no
 // loss.

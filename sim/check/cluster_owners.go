@@ -34,15 +34,6 @@ type tenure struct {
 	flipped     bool        // the owner has got everything
 }
 
-// Records returns the records of a partition at its present owner.
-func (c *Nodes) Records(key engine.Key) []*Copy {
-	t, _ := c.state.Topic(key.Topic)
-	if at := (incKey{key, t.ID}); c.homes[at] != nil {
-		return c.shadow(at).records
-	}
-	return nil
-}
-
 // shadow returns the shadow of a partition at its present owner.
 func (c *Nodes) shadow(at incKey) *partition {
 	h := c.homes[at]

@@ -79,7 +79,7 @@ func (n *Node) seeConsumer(v committer.Event) {
 }
 
 func (n *Node) partOf(k ident.Key) *partition {
-	return n.parts[engine.Key{Topic: k.Topic, Partition: k.Partition}]
+	return n.parts[k]
 }
 
 func (n *Node) primed(p *partition, v committer.Primed) {

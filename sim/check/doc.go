@@ -52,6 +52,7 @@
 //	INV-27  forwarded acks                     history.go         at the end; the budget in workload
 //	INV-30  one owner; moves keep everything   cluster_owners.go  at each lease, ack and commit
 //	INV-31  each error and reroute has a cause cluster_health.go  at each of them
+//	INV-33  a child gets each record once      children.go        at each commit; in the drain
 //
 // Single requirement lines have checks of their own:
 //

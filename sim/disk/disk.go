@@ -81,9 +81,6 @@ func New(p Personality) *Disk {
 	return d
 }
 
-// Personality returns the personality the disk was made with.
-func (d *Disk) Personality() Personality { return d.personality }
-
 // Root returns the number of the root directory.
 func (d *Disk) Root() Ino { return rootIno }
 

@@ -166,7 +166,7 @@ func (l *Ledger) hear(v engine.Event) {
 
 func (l *Ledger) hearCommitter(v committer.Event) {
 	part := func(k ident.Key) *Part {
-		return l.facts.part(engine.Key{Topic: k.Topic, Partition: k.Partition})
+		return l.facts.part(k)
 	}
 	switch v := v.(type) {
 	case committer.Primed:
