@@ -143,11 +143,12 @@ const (
 	opStep
 	opJump
 	opLimits
+	opRebuild
 	opAppend
 )
 
 func (k opKind) String() string {
-	return [...]string{"reserve", "ack", "nack", "extend", "release", "skip", "expire", "step", "jump", "limits", "append"}[k]
+	return [...]string{"reserve", "ack", "nack", "extend", "release", "skip", "expire", "step", "jump", "limits", "rebuild", "append"}[k]
 }
 
 // op is one operation: on the handle (offset, nonce), or with the number n.
@@ -290,6 +291,8 @@ func (p *pair) apply(o op) error {
 		m.visibility, m.inFlight, m.ahead = o.limits.Visibility, o.limits.MaxInFlight, o.limits.MaxAckedAhead
 		p.inFlightMax, p.aheadMax = max(p.inFlightMax, m.inFlight), max(p.aheadMax, m.ahead)
 		want = effects(false, uncapped(), false)
+	case opRebuild: // a short history has too few stale deadlines to cause it
+		p.table.deadlines.rebuild(&p.table.leases)
 	case opAppend:
 		p.hw += o.n
 	}

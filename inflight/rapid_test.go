@@ -69,7 +69,7 @@ func TestManyRandomHistories(t *testing.T) {
 func (p *pair) draw(pick func(name string, n int) int, limits func() Options) op {
 	kinds := []opKind{
 		opReserve, opReserve, opReserve, opReserve, opAck, opAck, opAck, opNack, opExtend, opRelease, opSkip,
-		opExpire, opStep, opStep, opJump, opLimits, opAppend,
+		opExpire, opStep, opStep, opJump, opLimits, opRebuild, opAppend,
 	}
 	o := op{kind: kinds[pick("op", len(kinds))]}
 	switch o.kind {
