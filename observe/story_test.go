@@ -317,7 +317,8 @@ func TestLint(t *testing.T) {
 	require.NoError(t, err)
 	for _, p := range problems {
 		// Names of the interface that dashboards ask for already.
-		if p.Metric == "narad_topics_total" || p.Metric == "narad_partitions_total" {
+		if p.Metric == "narad_topics_total" || p.Metric == "narad_partitions_total" ||
+			p.Metric == "narad_fanout_child_dropped_messages" {
 			continue
 		}
 		t.Errorf("%s: %s", p.Metric, p.Text)

@@ -258,7 +258,7 @@ func TestReport(t *testing.T) {
 // A server that does not start is an error, not a verdict.
 func TestRunWithoutServer(t *testing.T) {
 	_, err := Run(t.Context(), Config{Binary: "false", Dir: t.TempDir()})
-	require.ErrorContains(t, err, "torture: ")
+	require.ErrorContains(t, err, "the server did not start")
 	_, err = Run(t.Context(), Config{Binary: "/nonexistent/narad", Dir: t.TempDir()})
 	require.ErrorContains(t, err, "no such file")
 }

@@ -200,7 +200,7 @@ func (r *Recording) decisive() string {
 	case r.Needed == nil:
 		return fmt.Sprintf("%s. Only worlds of up to %d calls are examined for the one that matters: shrink this world first (-shrink).", plural(faults, "fault"), exploreCalls)
 	case r.Needed.Spared["fault"] == Same:
-		return fmt.Sprintf("%s, and none is needed: without any the world fails alike.", plural(faults, "fault"))
+		return fmt.Sprintf("%s, and no random one is needed: without them the world fails alike.", plural(faults, "fault"))
 	case r.Needed.Fault != "":
 		return "Decisive is " + r.Needed.Fault + ": without it, and with all that came before it, this failure does not come."
 	}

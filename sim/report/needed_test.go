@@ -28,6 +28,7 @@ func smallFailing(t *testing.T) *Recording {
 	o := workload.Options{Profile: workload.NodeProfile}
 	for o.Seed = 1; o.Seed < 400; o.Seed++ {
 		o.Limits = &workload.Limits{Operations: 40, Strikes: 3, Traffic: 8 * time.Second, Producers: 2, Consumers: 2, Topics: 1, Partitions: 1, Size: 100, FaultsBelow: 1, Batch: 1}
+		o.Limits.ScenesBelow = 1 // a scene has crashes of its own
 		if p := planted(o); p.Err != nil && p.Operations <= exploreCalls {
 			c := workload.NewCase(o, p)
 			r := Record(c, c.Options())
