@@ -28,8 +28,7 @@ func smallFailing(t *testing.T) *Recording {
 	o := workload.Options{Profile: workload.NodeProfile}
 	for o.Seed = 1; o.Seed < 400; o.Seed++ {
 		o.Limits = &workload.Limits{Operations: 40, Strikes: 3, Traffic: 8 * time.Second, Producers: 2, Consumers: 2, Topics: 1, Partitions: 1, Size: 100, FaultsBelow: 1, Batch: 1}
-		o.Limits.ScenesBelow = 1 // a scene has crashes of its own
-		if p := planted(o); p.Err != nil && p.Operations <= exploreCalls {
+		if p := planted(o); p.Err != nil && p.Operations <= exploreCalls && !crashesAnyway(o, p) {
 			c := workload.NewCase(o, p)
 			r := Record(c, c.Options())
 			r.Result.Err = p.Err
@@ -38,6 +37,16 @@ func smallFailing(t *testing.T) *Recording {
 	}
 	t.Fatal("no seed has the planted failure")
 	return nil
+}
+
+// crashesAnyway reports whether a world has a crash even without strikes. Scenes and the healing
+// restart nodes too.
+func crashesAnyway(o workload.Options, r workload.Result) bool {
+	calm := r.Used
+	calm.Strikes, calm.FaultsBelow = 0, 1
+	o.Choices, o.Limits = r.Choices, &calm
+	again := workload.Run(o)
+	return again.Faults() > 0
 }
 
 func none(workload.Case, shrink.NeighbourOptions) ([]shrink.Decision, error) { return nil, nil }

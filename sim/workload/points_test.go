@@ -52,7 +52,7 @@ func TestPointsAreListed(t *testing.T) {
 func TestPointsArePassed(t *testing.T) {
 	passed := map[string]int64{}
 	cut := 0
-	for _, c := range []Campaign{{First: 1, Seeds: 40}, {Profile: ChurnProfile, First: 1, Seeds: 20}, {Profile: DiskFaultProfile, First: 1, Seeds: 20}, {Profile: GapProfile, First: 1, Seeds: 10}} {
+	for _, c := range []Campaign{{First: 1, Seeds: 40}, {Profile: ChurnProfile, First: 1, Seeds: 20}, {Profile: DiskFaultProfile, First: 1, Seeds: 20}, {Profile: GapProfile, First: 1, Seeds: 10}, {Profile: ClusterProfile, First: 1, Seeds: 20}} {
 		s := c.Run(func(r Result) { require.NoError(t, r.Err, "%s seed %d", c.Profile, r.Seed) })
 		for p, n := range s.Total.Stats.Points { // order-free: sums
 			passed[p] += n.Passed
