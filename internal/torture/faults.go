@@ -50,11 +50,17 @@ func (h *clusterHistory) leaseEnds(leases []*lease, until time.Duration) (ends [
 		case f.to < from || f.from > until || f.kind == cutOff:
 		case f.kind == moving:
 			ends = append(ends, slices.Repeat([]fault{f}, len(leases))...)
-		case f.node == h.ownerOf(leases[0].delivery.copy):
+		case f.node == h.ownerOf(leases[0].delivery.copy) && !h.movedBefore(f):
 			ends = append(ends, f)
 		}
 	}
 	return ends
+}
+
+// movedBefore reports whether the node of a fault may have given its partitions away by then. Their
+// leases outlive the fault.
+func (h *clusterHistory) movedBefore(f fault) bool {
+	return slices.ContainsFunc(h.faults, func(m fault) bool { return m.kind == moving && m.from <= f.from })
 }
 
 // redeliveredInCluster requires a kill of the owner between an ack and the next delivery.

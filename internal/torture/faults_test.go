@@ -47,3 +47,13 @@ func TestFaultsExplainRepetitions(t *testing.T) {
 		require.Equal(t, c.legal, v.Passed(), "%s: %v", name, v.Violations)
 	}
 }
+
+// The model ends each lease at a stop of the owner. A node that was emptied is no owner.
+func TestStopOfAFormerOwnerEndsNoLease(t *testing.T) {
+	move := fault{moving, "", 0, time.Minute}
+	h := clusterHistory{
+		owners: map[copyID]string{{}: "a"},
+		faults: []fault{{stopped, "a", time.Second, 2 * time.Second}, move},
+	}
+	require.Equal(t, []fault{move}, h.leaseEnds([]*lease{{delivery: &delivery{}}}, time.Minute))
+}

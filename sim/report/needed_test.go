@@ -42,7 +42,7 @@ func smallFailing(t *testing.T) *Recording {
 // crashesAnyway reports whether a world has a crash even without strikes. Scenes and the healing
 // restart nodes too.
 func crashesAnyway(o workload.Options, r workload.Result) bool {
-	calm := r.Used
+	calm := *o.Limits
 	calm.Strikes, calm.FaultsBelow = 0, 1
 	o.Choices, o.Limits = r.Choices, &calm
 	again := workload.Run(o)
@@ -63,7 +63,7 @@ func TestExplore(t *testing.T) {
 	require.Positive(t, n.neededCalls())
 	require.Less(t, n.neededCalls(), len(n.Calls), "not every call of a drawn world matters")
 	for _, c := range n.Calls {
-		l := r.Result.Used
+		l := *r.Case.Limits
 		l.Without = append(slices.Clone(l.Without), c.Number)
 		slices.Sort(l.Without)
 		o := r.Case.Options()
