@@ -11,7 +11,9 @@ package recorder
 
 import (
 	"cmp"
+	"errors"
 	"io"
+	"io/fs"
 	"sync"
 
 	"narad/sim/disk"
@@ -250,18 +252,22 @@ func (d *dir) Lock(name string) (io.Closer, error) {
 }
 
 // Close implements vfs.Dir.
-func (d *dir) Close() error {
-	err := d.twin.Close()
-	return cmp.Or(d.real.Close(), err)
+func (d *dir) Close() error { return closeBoth(d.real, d.twin) }
+
+// closeBoth lets the twin choose among concurrent callers. Otherwise one caller could close the
+// twin and another one the real handle, and both would fail.
+func closeBoth(real, twin io.Closer) error {
+	err := twin.Close()
+	if errors.Is(err, fs.ErrClosed) {
+		return err
+	}
+	return cmp.Or(real.Close(), err)
 }
 
 type locks struct{ real, twin io.Closer }
 
 // Close implements io.Closer.
-func (l locks) Close() error {
-	err := l.twin.Close()
-	return cmp.Or(l.real.Close(), err)
-}
+func (l locks) Close() error { return closeBoth(l.real, l.twin) }
 
 // file does not implement vfs.DeviceSyncer: every sync writes the data of the file too.
 type file struct {
@@ -342,7 +348,4 @@ func (f *file) Sync() error {
 }
 
 // Close implements vfs.File.
-func (f *file) Close() error {
-	err := f.twin.Close()
-	return cmp.Or(f.real.Close(), err)
-}
+func (f *file) Close() error { return closeBoth(f.real, f.twin) }
