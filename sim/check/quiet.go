@@ -76,7 +76,7 @@ func (n *Node) Empty(topic string, partition int32, asked env.Instant) error {
 // of the request. The wait must not be shorter than requested, and hardly longer while the disk is
 // prompt.
 func (n *Node) Waited(asked env.Instant, wait time.Duration, prompt bool) error {
-	const late = 4 * time.Second // a file call may hang for this long
+	const late = 7 * time.Second // two file calls of one consume may hang for 3 s each
 	waited, drift := n.World.Now().Sub(asked), wait/1_000_000*driftPPM+time.Microsecond
 	disturbed := !prompt || !n.serving || n.closing || asked < n.booted || asked < n.pausedUntil
 	if waited < wait-drift || !disturbed && waited > wait+drift+late+n.slack() {
