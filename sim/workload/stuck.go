@@ -82,7 +82,11 @@ func reroutedPartition(s *stage) {
 	s.breakFirst()
 	for range 2 {
 		s.put(0)
-		s.ack(s.must("INV-31", 1))
+		h, err := s.take(1, patience)
+		if err != nil { // a choice of 0 spares a file call, so fuzzed worlds may have no failure
+			h = s.must("INV-31", 0)
+		}
+		s.ack(h)
 	}
 	s.node.m.ClearFaults()
 	s.node.failing = false
