@@ -385,6 +385,22 @@ func TestParseSegmentName(t *testing.T) {
 	}
 }
 
+// readAround returns the records around damaged places. The segment must have their frames.
+func readAround(t *testing.T, l *Log, segment []byte) (payloads []string) {
+	r := l.NewReader(1)
+	defer r.Close()
+	for {
+		seq, payload, ok, err := r.Next()
+		require.NoError(t, err)
+		if !ok {
+			return payloads
+		}
+		_, segment, ok = bytes.Cut(segment, segmentOf(seq, string(payload)))
+		require.True(t, ok, "record %d is invented", seq)
+		payloads = append(payloads, string(payload))
+	}
+}
+
 func FuzzOpen(f *testing.F) {
 	payloads := samplePayloads()
 	f.Add(segmentOf(1, payloads...), binary.BigEndian.AppendUint64(nil, 3))
@@ -405,10 +421,16 @@ func FuzzOpen(f *testing.F) {
 			require.Equal(t, before, r.contents())
 			return
 		}
-		got, next := readAll(t, l, 1)
-		require.Equal(t, l.Next(), next)
+		got, next := readAround(t, l, segment), l.Next()
 		require.NoError(t, l.Close())
 		kept := segmentOf(1, got...)
+		if uint64(len(got))+1 < next { // damage costs only the records that it hit (W7)
+			l, err = r.tryOpen(Options{})
+			require.NoError(t, err)
+			require.Equal(t, got, readAround(t, l, segment))
+			require.NoError(t, l.Close())
+			return
+		}
 		require.True(t, bytes.HasPrefix(segment, kept), "nothing is invented")
 		require.Equal(t, string(kept), r.contents()[segmentName(1)])
 		requireSame(t, r, got)
