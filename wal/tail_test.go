@@ -386,8 +386,8 @@ func TestParseSegmentName(t *testing.T) {
 }
 
 // readAround returns the records around damaged places. The segment must have their frames.
-func readAround(t *testing.T, l *Log, segment []byte) (payloads []string) {
-	r := l.NewReader(1)
+func readAround(t *testing.T, l *Log, from uint64, segment []byte) (payloads []string) {
+	r := l.NewReader(from)
 	defer r.Close()
 	for {
 		seq, payload, ok, err := r.Next()
@@ -421,16 +421,23 @@ func FuzzOpen(f *testing.F) {
 			require.Equal(t, before, r.contents())
 			return
 		}
-		got, next := readAround(t, l, segment), l.Next()
-		require.NoError(t, l.Close())
-		kept := segmentOf(1, got...)
-		if uint64(len(got))+1 < next { // damage costs only the records that it hit (W7)
+		l.mu.Lock()
+		damaged := l.segments[0].first > 1 || len(l.segments[0].damaged()) > 0
+		l.mu.Unlock()
+		if damaged { // damage costs only the records that it hit (W7)
+			from, _ := l.Checkpoint()
+			got := readAround(t, l, from, segment)
+			require.NoError(t, l.Close())
 			l, err = r.tryOpen(Options{})
 			require.NoError(t, err)
-			require.Equal(t, got, readAround(t, l, segment))
+			require.Equal(t, got, readAround(t, l, from, segment))
 			require.NoError(t, l.Close())
 			return
 		}
+		got, next := readAll(t, l, 1)
+		require.Equal(t, l.Next(), next)
+		require.NoError(t, l.Close())
+		kept := segmentOf(1, got...)
 		require.True(t, bytes.HasPrefix(segment, kept), "nothing is invented")
 		require.Equal(t, string(kept), r.contents()[segmentName(1)])
 		requireSame(t, r, got)
