@@ -152,24 +152,6 @@ func (l *life) newRaft(c *hraft.Config) (r *hraft.Raft, err error) {
 	return r, err
 }
 
-// await returns the answer of the library. The library may never answer if it ends, so await stops
-// then.
-func (l *life) await(f hraft.Future) error {
-	answer := make(chan error, 1)
-	go func() { answer <- f.Error() }()
-	select {
-	case err := <-answer:
-		return err
-	case <-l.gone:
-	}
-	select {
-	case err := <-answer:
-		return err
-	default:
-		return hraft.ErrRaftShutdown
-	}
-}
-
 // end leaves Raft and closes the files.
 func (l *life) end() error {
 	l.over.Do(func() {
