@@ -134,8 +134,8 @@ func (n *Node) Close() error {
 	if n.stopping.Swap(true) || n.Lone() {
 		return n.Engine.Close()
 	}
-	until := n.env.Now().Add(stopBudget)
 	_ = n.store.HandOver() // after a failure the others elect a leader
+	until := n.env.Now().Add(stopBudget)
 	n.calls.Drain(rpc.Commits, until)
 	n.AwaitDispatched(until) // the rest stays in the ingress log
 	n.calls.Close()

@@ -206,6 +206,21 @@ func TestThrottledCopyResumes(t *testing.T) {
 	})
 }
 
+// The lower rate of the two nodes counts, and no chunk waits so long that its call fails.
+func TestSlowSource(t *testing.T) {
+	tell(t, 1, func(s *stage) {
+		s.store(24)
+		s.source.Stop()
+		s.rate = 100
+		s.source.Start()
+		s.source.AwaitReady()
+		s.begin(s.target)
+		require.Greater(t, s.end(), 2*time.Minute)
+		require.Equal(t, s.target.ID, s.owner().ID)
+		require.Equal(t, 24, s.drain())
+	})
+}
+
 // The permit of a healthy source is renewed.
 func TestLongCopy(t *testing.T) {
 	tellAt(t, 1, 40, func(s *stage) {

@@ -171,9 +171,10 @@ func (mv *move) lasts() bool {
 // pause waits, but not beyond the end of the move.
 func (mv *move) pause(d time.Duration) { mv.ended.WaitUntil(mv.env.Now().Add(d)) }
 
-// awaitTurn waits until the throttle admits a chunk.
+// awaitTurn cuts a chunk to the size that the throttle allows, and waits for its turn.
 func (mv *move) awaitTurn(q *wire.ChunkRequest) {
 	if !q.Urgent {
+		q.Size = min(q.Size, mv.throttle.chunk())
 		mv.ended.WaitUntil(mv.throttle.turn(mv.env.Now(), q.Size))
 	}
 }

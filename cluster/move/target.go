@@ -210,9 +210,6 @@ func (t *target) round(c *incoming, op wire.Op, urgent bool) (copied int64, err 
 
 func (t *target) fetch(f segment.File, at int64, urgent bool) (chunk wire.Chunk, err error) {
 	q := &wire.ChunkRequest{Place: wire.Place(t.at), Base: f.Base, At: at, Size: min(f.Size-at, wire.MaxChunk), Urgent: urgent}
-	if !urgent {
-		q.Size = min(q.Size, t.throttle.chunk())
-	}
 	if t.awaitTurn(q); !t.lasts() {
 		return chunk, errEnded
 	}
@@ -220,10 +217,11 @@ func (t *target) fetch(f segment.File, at int64, urgent bool) (chunk wire.Chunk,
 		t.missed = f.Base
 		return chunk, err
 	}
-	if int64(len(chunk.Data)) != q.Size {
-		return chunk, fmt.Errorf("the source sent %d bytes in place of %d", len(chunk.Data), q.Size)
+	got := int64(len(chunk.Data))
+	if got == 0 || got > q.Size {
+		return chunk, fmt.Errorf("the source sent %d bytes in place of %d", got, q.Size)
 	}
-	t.locked(func() { t.progress.Copied, t.fetched = t.progress.Copied+q.Size, t.fetched+q.Size })
+	t.locked(func() { t.progress.Copied, t.fetched = t.progress.Copied+got, t.fetched+got })
 	return chunk, nil
 }
 

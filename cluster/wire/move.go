@@ -72,7 +72,7 @@ func (m *Manifest) Fields(c *Codec) {
 	Bool(c, &m.Sealed)
 }
 
-// ChunkRequest asks for bytes of a file of a [Manifest].
+// ChunkRequest asks for bytes of a file of a [Manifest]. The source may send fewer, at least one.
 type ChunkRequest struct {
 	Place
 	Base, At, Size int64
