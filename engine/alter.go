@@ -20,14 +20,8 @@ func (e *Engine) AlterTopic(name string, patch TopicPatch) (Topic, error) {
 	}
 	e.changing.Lock()
 	defer e.changing.Unlock()
-	if err := e.resolve(); err != nil {
-		return Topic{}, err
-	}
-	t, err := e.topic(name)
+	t, err := e.changeable(name)
 	if err != nil {
-		return Topic{}, err
-	}
-	if err := e.readmit(t); err != nil {
 		return Topic{}, err
 	}
 	before := t.view()

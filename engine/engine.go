@@ -134,7 +134,7 @@ func (e *Engine) recover() (err error) {
 		return err
 	}
 	if e.opts.Cluster == nil {
-		if err := e.dirs.Clear(topicdir.AddressedIn(e.wal)); err != nil {
+		if err := e.dirs.Clear(e.addressed()); err != nil {
 			return err
 		}
 	}

@@ -124,13 +124,17 @@ func (e *Engine) followAll(state *metastore.State, current bool) (err error) {
 	return err
 }
 
-// forget sets aside the directories of incarnations that a current state lacks.
-func (e *Engine) forget(state *metastore.State) error {
+// addressed asks the ingress log and then the parked logs: a message passes them in that order.
+func (e *Engine) addressed() topicdir.Addressed {
 	logged := topicdir.AddressedIn(e.wal)
-	addressed := func(id ident.Incarnation) bool { // in the order in which a message passes them
+	return func(id ident.Incarnation) bool {
 		return logged(id) || slices.ContainsFunc(e.Parked(), func(p ParkedLog) bool { return p.Incarnation == id })
 	}
-	if err := e.dirs.Forget(state, addressed); err != nil || e.follower.cleared.Load() {
+}
+
+// forget sets aside the directories of incarnations that a current state lacks.
+func (e *Engine) forget(state *metastore.State) error {
+	if err := e.dirs.Forget(state, e.addressed()); err != nil || e.follower.cleared.Load() {
 		return err
 	}
 	if err := e.dirs.Clear(topicdir.Nobody); err != nil {

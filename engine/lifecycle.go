@@ -143,14 +143,8 @@ func (e *Engine) PurgeTopic(name string) (Topic, error) {
 	}
 	e.changing.Lock()
 	defer e.changing.Unlock()
-	if err := e.resolve(); err != nil {
-		return Topic{}, err
-	}
-	t, err := e.topic(name)
+	t, err := e.changeable(name)
 	if err != nil {
-		return Topic{}, err
-	}
-	if err := e.readmit(t); err != nil {
 		return Topic{}, err
 	}
 	if !t.placed.Load() {
@@ -166,6 +160,18 @@ func (e *Engine) PurgeTopic(name string) (Topic, error) {
 		return Topic{}, e.failed("purge", name, pendingChange{t.info.ID, topicdir.NextName(next)}, err)
 	}
 	return next, e.follow(e.meta.State(), name)
+}
+
+// changeable returns a topic that is in service, with no change pending. It needs e.changing.
+func (e *Engine) changeable(name string) (*topic, error) {
+	if err := e.resolve(); err != nil {
+		return nil, err
+	}
+	t, err := e.topic(name)
+	if err != nil {
+		return nil, err
+	}
+	return t, e.readmit(t)
 }
 
 // retire ends an incarnation that the metastore no longer has, and puts its successor, if there is
@@ -241,11 +247,11 @@ func (e *Engine) place(t *topic) error {
 //
 // The metastore shows only durable changes, and a topic exists durably before the engine accepts a
 // message for it. So an incarnation that the metastore lacks was deleted, and that cannot be
-// undone. The exception is an incarnation whose directory is kept: it may be newer than the
+// undone. The exception is an incarnation whose directory may be kept: it may be newer than the
 // metastore, and does not count as deleted. Old releases wrote records without an ID; for those the
 // name decides. A replica that has not caught up since the start proves nothing.
 func (e *Engine) isDeleted(r record.Produce) bool {
-	if !e.follower.cleared.Load() || e.dirs.Kept(r.Incarnation) {
+	if !e.follower.cleared.Load() || e.dirs.MayKeep(r.Topic, r.Incarnation) {
 		return false
 	}
 	now, found := e.meta.Get(r.Topic)

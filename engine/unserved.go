@@ -18,8 +18,8 @@ import (
 //   - Consumes, produces to a named partition, alterations and purges fail with the reason.
 //   - The engine makes, moves and removes nothing there. An empty new directory would hide the
 //     loss.
-//   - A deletion gives the messages up. The directory is kept unless it is empty, because it may
-//     hold messages of another topic.
+//   - A deletion gives the messages up. The directory is kept if it may belong to another
+//     incarnation, and so are the messages for that one.
 //
 // The engine examines the directory again every lookAgain, and before each change of the topic. So
 // the topic is served soon after a repair, or after the disk works again.
@@ -72,6 +72,9 @@ func (t *topic) refuse(cause error) {
 	if last := t.whyRefused(); last != nil && last.Error() == err.Error() {
 		return
 	}
+	if t.engine.opts.Cluster == nil {
+		t.engine.dirs.Unidentified(t.info.Name)
+	}
 	r := &refusal{err: err}
 	t.refusal.Store(r)
 	for _, p := range t.partitions() {
@@ -100,6 +103,7 @@ func (e *Engine) readmit(t *topic) error {
 // all partitions. The caller holds e.changing.
 func (t *topic) inPlace() {
 	t.placed.Store(true)
+	t.engine.dirs.Identified(t.info.Name)
 	for _, p := range t.partitions() {
 		if t.engine.opts.Cluster == nil {
 			p.hold(metastore.Assignment{}, topicdir.Holding{})
@@ -135,6 +139,7 @@ func (e *Engine) leaveName(t *topic) error {
 		return nil // the directory may be newer than the replica; the follower looks later
 	}
 	if t.whyRefused() != nil { // the directory may belong to another topic
+		e.dirs.Ended(t.info.ID)
 		return e.dirs.Tidy(t.info.Name, topicdir.Nobody)
 	}
 	id := t.info.ID

@@ -20,8 +20,9 @@ import (
 //     In a cluster the list of the topic is the proof.
 //   - The metastore had confirmed that the incarnation is gone, and the engine set the directory
 //     aside. The name of the directory holds the incarnation.
-//   - No message was accepted for it: no partition has a file, and the ingress log has no message
-//     for it. A creation or a purge that stopped before its commit point leaves such a directory.
+//   - No message was accepted for it: no partition has a file, and neither the ingress log nor a
+//     parked log has a message for it. A creation or a purge that stopped before its commit point
+//     leaves such a directory.
 //
 // The engine leaves a directory alone that no engine made. If a topic takes its name, the directory
 // is kept.
@@ -111,13 +112,6 @@ func (t *Tree) Foretell(name string) error {
 
 // Ended notes that an incarnation has ended whose directory could not be set aside.
 func (t *Tree) Ended(id ident.Incarnation) { t.gone[id] = true }
-
-// Kept reports whether the directory of an incarnation is kept. It needs no lock.
-func (t *Tree) Kept(id ident.Incarnation) bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.kept[id]
-}
 
 func (t *Tree) markRemoval(path string) error {
 	dir, err := t.root.OpenDir(path)
@@ -221,15 +215,17 @@ func (t *Tree) emptyInPlace(name string) error {
 
 // keep sets a directory aside for good, because it may hold messages, and reports it. A directory
 // that cannot be renamed keeps its name.
-func (t *Tree) keep(name string, id ident.Incarnation) error {
+func (t *Tree) keep(name string, id ident.Incarnation) (err error) {
 	kept := name
 	if !keptName.MatchString(name) {
-		moved, err := t.moveAway(name, keptMark, id)
-		if err != nil && !vfs.IsFixed(err) {
-			return err
-		}
-		if moved != "" {
+		var moved string
+		switch moved, err = t.moveAway(name, keptMark, id); {
+		case moved != "": // also after a failed sync: the next attempt finds the old name gone
 			kept = moved
+		case vfs.IsFixed(err):
+			err = nil
+		case err != nil:
+			return err
 		}
 	}
 	t.mu.Lock()
@@ -238,19 +234,23 @@ func (t *Tree) keep(name string, id ident.Incarnation) error {
 	}
 	t.mu.Unlock()
 	t.opts.Emit(event.DirectoryKept{Name: name, Path: Path(kept), Incarnation: id})
-	return nil
+	return err
 }
 
 // Tidy frees the name of the directory topics/name, which belongs to no topic.
 func (t *Tree) Tidy(name string, addressed Addressed) error {
 	r, err := t.examine(name)
 	switch {
-	case errors.Is(err, fs.ErrNotExist):
-		return nil
 	case err != nil:
-		return err
-	case !r.decided && (r.holds || addressed(r.id)):
-		return t.keep(name, r.id)
+		err = ignoreMissing(err)
+	case !r.decided && (r.holds || addressed(r.id) || t.postponed(name)(r.id)):
+		err = t.keep(name, r.id)
+	default:
+		t.Identified(name)
+		return t.SetAside(name, r.id)
 	}
-	return t.SetAside(name, r.id)
+	if err == nil {
+		t.Identified(name)
+	}
+	return err
 }

@@ -13,7 +13,7 @@ import (
 	"narad/wal"
 )
 
-// Addressed reports whether the ingress log may have messages for an incarnation.
+// Addressed reports whether accepted messages may still be on their way to an incarnation.
 type Addressed func(ident.Incarnation) bool
 
 // Nobody is for a directory whose incarnation has no messages, or is known to be gone.
@@ -88,12 +88,14 @@ func (t *Tree) Clear(addressed Addressed) error {
 		case err == nil && r.foreign:
 			continue
 		case errors.Is(err, fs.ErrPermission): // only the operator can change that
+			t.postpone(name, addressed)
 			t.opts.Emit(event.TidyFailed{Name: name, Err: err})
 			continue
 		case err == nil && r.decided && staleName.MatchString(name):
 			t.RemoveLater(name)
 			continue
 		}
+		t.postpone(name, addressed)
 		if err := t.Tidy(name, addressed); err != nil {
 			t.opts.Emit(event.TidyFailed{Name: name, Err: err})
 			t.TidyLater(name)

@@ -45,12 +45,15 @@ type Tree struct {
 	// incarnations that the metastore does not know, and whose directories are kept
 	kept      map[ident.Incarnation]bool
 	keptNames map[string]bool // in topics/
+	// by name in topics/, with the question that decides whether the directory is kept
+	unidentified map[string]Addressed
 }
 
 // New returns a tree. It removes nothing in the background before [Tree.Start].
 func New(o Options) *Tree {
 	t := &Tree{opts: o, root: o.Root, gone: map[ident.Incarnation]bool{}, kept: map[ident.Incarnation]bool{}}
 	t.cleaner.loop, t.keptNames = o.Env.NewLoop(), map[string]bool{}
+	t.unidentified = map[string]Addressed{}
 	return t
 }
 

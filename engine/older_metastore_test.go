@@ -1,0 +1,129 @@
+package engine
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/engine/datadir"
+	"narad/internal/cleanmark"
+	"narad/sim"
+	"narad/sim/disk"
+	"narad/vfs"
+)
+
+// backUpMetastore copies the metastore of a stopped engine. The result puts the copy back.
+func (l *lab) backUpMetastore() (restore func()) {
+	open := func(path string) vfs.Dir {
+		dir, err := disk.FS(l.m.Disk()).OpenRoot(path, false)
+		require.NoError(l.t, err)
+		return dir
+	}
+	dir, files := open("data/"+datadir.Metastore), map[string][]byte{}
+	defer dir.Close()
+	entries, err := dir.List()
+	require.NoError(l.t, err)
+	for _, entry := range entries {
+		files[entry.Name], err = vfs.ReadFile(dir, entry.Name, 1<<24)
+		require.NoError(l.t, err)
+	}
+	return func() {
+		root, dir := open("data"), open("data/"+datadir.Metastore)
+		defer root.Close()
+		defer dir.Close()
+		for _, entry := range entries {
+			require.NoError(l.t, vfs.ReplaceFile(dir, entry.Name, files[entry.Name]))
+		}
+		require.NoError(l.t, cleanmark.Remove(root))
+	}
+}
+
+// hide makes each attempt fail to open a path, or anything below it.
+func (l *lab) hide(path string) {
+	below := func(p string) bool { return strings.HasPrefix(p, "data/"+path) }
+	l.m.SetFaults(sim.FaultPlan{OpenEIO: 1_000_000, Only: below})
+}
+
+// relapse is a story in which the engine starts once with a metastore that does not know the
+// incarnation of topic t. No message of that incarnation has reached its partition.
+type relapse struct {
+	purged bool          // the older metastore knows an earlier incarnation
+	wait   time.Duration // between the produces and the stop
+	fault  func(*lab)    // before the start with the older metastore
+	change func(*lab)    // after that start
+}
+
+// play demands all messages when the newer metastore is back.
+func (r relapse) play(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		spec := TopicSpec{Name: "t", Partitions: 1}
+		l.mustBoot()
+		l.topic(TopicSpec{Name: "other"})
+		if r.purged {
+			l.topic(spec)
+		}
+		l.close()
+		older := l.backUpMetastore()
+		if l.mustBoot(); r.purged {
+			l.purge("t")
+		} else {
+			l.topic(spec)
+		}
+		l.sleep(time.Second)
+		l.hide("topics/t/p00000")
+		l.sendNumbered("t", 0, 0, 10)
+		l.sleep(r.wait)
+		require.Equal(t, r.wait > parkAfter, len(l.engine.Parked()) == 1)
+		l.m.CrashProcess()
+		l.m.ClearFaults()
+		newer := l.backUpMetastore()
+
+		if older(); r.fault != nil {
+			r.fault(l)
+		}
+		if l.boot(Options{}) == nil {
+			if l.m.ClearFaults(); r.change != nil {
+				r.change(l)
+			}
+			l.sleep(lookAgain + 2*parkAfter)
+		}
+		l.m.CrashProcess()
+		l.m.ClearFaults()
+
+		newer()
+		l.mustBoot()
+		l.sleep(time.Minute)
+		require.Equal(t, numbered(0, 10), l.drained("t", 0))
+	})
+}
+
+// A start with an older metastore discards no message, in the ingress log or in a parked log. That
+// holds after a purge too, and if any call on the directories of topics fails.
+func TestOlderMetastoreDiscardsNothing(t *testing.T) {
+	create := func(l *lab) { l.topic(TopicSpec{Name: "t"}) }
+	stories := map[string]relapse{
+		"created":            {},
+		"created twice":      {change: create},
+		"purged":             {purged: true},
+		"purged and deleted": {purged: true, change: func(l *lab) { l.delete("t") }},
+	}
+	for name, r := range stories {
+		for _, r.wait = range []time.Duration{0, 2 * parkAfter} {
+			name := fmt.Sprint(name, " ", r.wait)
+			t.Run(name, r.play)
+			for _, path := range []string{"topics", "topics/t", "topics/t/incarnation"} {
+				for call := 1; call <= 8; call++ {
+					r := r
+					r.fault = func(l *lab) { l.m.ArmFault(sim.FailEIO, sim.OpAny, "data/"+path, call) }
+					t.Run(fmt.Sprint(name, " ", path, " ", call), r.play)
+				}
+			}
+			r := r
+			r.fault = func(l *lab) { l.hide("topics/t") }
+			t.Run(name+" unreadable", r.play)
+		}
+	}
+}
