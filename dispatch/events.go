@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"narad/ident"
+	"narad/wal"
 )
 
 // Event is something that the dispatcher did. It has one of the types of this file.
@@ -137,6 +138,13 @@ type (
 		Key         Key
 		Incarnation ident.Incarnation
 	}
+	// ParkedDamaged reports a damaged place in the parked log in Dir. Its messages are lost. The
+	// file with their bytes becomes <Dir>.<Kept> when the parked log is removed.
+	ParkedDamaged struct {
+		Key    Key
+		Dir    string
+		Damage wal.Damaged
+	}
 	// ParkingFailed reports a parked log that cannot be opened, read or removed. It is tried again.
 	ParkingFailed struct {
 		Key Key
@@ -201,6 +209,9 @@ func (ParkingEnded) IsEvent() {}
 
 // IsEvent implements [Event].
 func (ParkingFailed) IsEvent() {}
+
+// IsEvent implements [Event].
+func (ParkedDamaged) IsEvent() {}
 
 // IsEvent implements [Event].
 func (ParkedDiscarded) IsEvent() {}

@@ -221,8 +221,13 @@ func (p *parkedLog) openIn(dir vfs.Dir, end uint64) (*wal.Log, error) {
 	first := uint64(0)
 	o := wal.Options{SegmentBytes: p.d.opts.SegmentBytes, BatchBytes: parkedBatch}
 	o.Event = func(v wal.Event) {
-		if r, ok := v.(wal.Recovered); ok {
-			first = r.First
+		switch v := v.(type) {
+		case wal.Recovered:
+			first = v.First
+		case wal.Damaged:
+			if v.Lost > 0 {
+				p.d.emit(ParkedDamaged{p.at.key(), p.at.path(), v})
+			}
 		}
 	}
 	log, err := wal.Open(p.d.env, dir, o)

@@ -12,6 +12,7 @@ import (
 	"narad/ident"
 	"narad/internal/cleanmark"
 	"narad/vfs"
+	"narad/wal"
 )
 
 // parkedDir has a directory for each parked log, <topic>.<incarnation>.p<partition>. It is made
@@ -169,6 +170,9 @@ func (s parkedDirs) removeLocked(a Address) error {
 	if err != nil {
 		return err
 	}
+	if others, err = s.saveLost(a, others); err != nil {
+		return err
+	}
 	last := max(len(segments)-1, 0)
 	for _, names := range [][]string{segments[:last], segments[last:], others} {
 		if err := removeAll(dir, names); err != nil {
@@ -176,6 +180,19 @@ func (s parkedDirs) removeLocked(a Address) error {
 		}
 	}
 	return s.removeEmpty(a)
+}
+
+// saveLost moves the files with damaged messages beside the directory of their parked log, where
+// they stay for the operator. It returns the other names.
+func (s parkedDirs) saveLost(a Address, names []string) (others []string, err error) {
+	for _, name := range names {
+		if !wal.IsLost(name) {
+			others = append(others, name)
+		} else if err := s.root.Rename(a.path()+"/"+name, a.path()+"."+name); err != nil {
+			return nil, err
+		}
+	}
+	return others, nil
 }
 
 // removeEmpty removes the empty directory of a parked log durably.

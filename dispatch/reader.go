@@ -54,8 +54,10 @@ func (d *Dispatcher) readFresh() (more bool, err error) {
 		if !room {
 			return false, nil
 		}
+		from := d.reader.fresh.Position()
 		seq, payload, ok, err := d.reader.fresh.Next()
 		if err != nil || !ok {
+			d.passDamage(from)
 			return false, err
 		}
 		var placed int
@@ -63,6 +65,16 @@ func (d *Dispatcher) readFresh() (more bool, err error) {
 		left -= placed
 	}
 	return true, nil
+}
+
+// passDamage lets the checkpoint pass the damaged records that the reader has skipped since from.
+// Damage at the end of the log would otherwise count as a backlog until the next produce.
+func (d *Dispatcher) passDamage(from uint64) {
+	if next := d.reader.fresh.Position(); next > from {
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		d.window.passTo(next)
+	}
 }
 
 // placeRun places a new record and the records that were read from the disk along with it, at most

@@ -17,9 +17,15 @@ type window struct {
 
 func (w *window) size() int { return w.committed.Len() }
 
-// add notes that a record was read. The records between the last one and it are damaged for good,
-// and count as done: the ingress log named them when it was opened.
+// add notes that a record was read.
 func (w *window) add(seq uint64) {
+	w.passTo(seq)
+	w.committed.Push(false)
+}
+
+// passTo notes that seq is the next record. The records between the last one and it are damaged for
+// good, and count as done: the ingress log has named them.
+func (w *window) passTo(seq uint64) {
 	if seq < w.base+uint64(w.size()) {
 		panic(fmt.Sprintf("dispatch: ingress record %d follows %d", seq, w.base+uint64(w.size())-1))
 	}
@@ -30,7 +36,6 @@ func (w *window) add(seq uint64) {
 		}
 		w.committed.Push(true)
 	}
-	w.committed.Push(false)
 }
 
 // done notes that a record is done, and moves the base over all records that are.

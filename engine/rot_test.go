@@ -11,6 +11,7 @@ import (
 	"narad/engine/datadir"
 	"narad/engine/event"
 	"narad/sim"
+	"narad/vfs"
 	"narad/wal"
 )
 
@@ -24,7 +25,7 @@ func TestIngressRecordRotsWhileServing(t *testing.T) {
 			l.m.SetFaults(sim.FaultPlan{WriteEIO: 1_000_000, Only: only("p00000")})
 			l.sendNumbered("t", 0, 0, 100)
 			l.sleep(time.Second)
-			rot(t, l, "0005", "0050", "0099")
+			rot(t, l, datadir.Produce, "0005", "0050", "0099")
 			l.m.ClearFaults()
 			l.sendNumbered("t", 1, 0, 10)
 			l.sleep(emptyRetryMax)
@@ -51,11 +52,72 @@ func TestIngressRecordRotsWhileServing(t *testing.T) {
 	}
 }
 
-// rot alters payloads in the ingress log.
-func rot(t *testing.T, l *lab, payloads ...string) {
+// A cut of the ingress log stalls nothing, and the checkpoint passes the lost end.
+func TestIngressLogIsCutWhileServing(t *testing.T) {
+	for _, window := range []int{0, 4} { // read before, or not yet
+		inWorld(t, func(l *lab) {
+			require.NoError(t, l.boot(Options{DispatchWindow: window}))
+			l.topic(TopicSpec{Name: "t", Partitions: 1})
+			l.m.SetFaults(sim.FaultPlan{WriteEIO: 1_000_000, Only: only("p00000")})
+			l.sendNumbered("t", 0, 0, 100)
+			l.sleep(time.Second)
+			root := openData(l.m.Disk())
+			defer root.Close()
+			f, err := root.Open(datadir.Produce + firstSegment)
+			require.NoError(t, err)
+			defer f.Close()
+			size, err := f.Size()
+			require.NoError(t, err)
+			require.NoError(t, f.Truncate(size*8/10))
+			l.m.ClearFaults()
+			l.sleep(emptyRetryMax)
+			require.Zero(t, count[dispatch.DispatchStalled](l))
+			require.Equal(t, numbered(0, 80), l.drained("t", 0))
+			require.Zero(t, l.engine.Backlog())
+
+			stops["graceful"](l)
+			l.sendNumbered("t", 0, 100, 110)
+			l.sleep(time.Second)
+			require.Equal(t, numbered(100, 110), l.drained("t", 0))
+			l.close()
+		})
+	}
+}
+
+// A message that rots in a parked log is reported, and its bytes outlive that log.
+func TestParkedRecordRots(t *testing.T) {
+	for _, stop := range []string{"none", "graceful", "killed"} {
+		inWorld(t, func(l *lab) {
+			l.mustBoot()
+			l.topic(TopicSpec{Name: "t", Partitions: 1})
+			l.hide("topics/t/p00000")
+			l.sendNumbered("t", 0, 0, 10)
+			l.sleep(2 * parkAfter)
+			dir := l.engine.Parked()[0].Dir
+			rot(t, l, dir, "0005")
+			l.m.ClearFaults()
+			stops[stop](l)
+			l.sleep(2 * emptyRetryMax)
+			require.Equal(t, append(numbered(0, 5), numbered(6, 10)...), l.drained("t", 0))
+			require.Empty(t, l.engine.Parked())
+			root := openData(l.m.Disk())
+			defer root.Close()
+			kept, err := vfs.ReadFile(root, dir+".00000000000000000006.lost", 1<<10)
+			require.NoError(t, err)
+			require.Contains(t, string(kept), "1005")
+			require.Equal(t, 1, count[dispatch.ParkedDamaged](l))
+			l.close()
+		})
+	}
+}
+
+const firstSegment = "/00000000000000000001.wal"
+
+// rot alters payloads in the ingress log or in a parked log.
+func rot(t *testing.T, l *lab, dir string, payloads ...string) {
 	root := openData(l.m.Disk())
 	defer root.Close()
-	f, err := root.Open(datadir.Produce + "/00000000000000000001.wal")
+	f, err := root.Open(dir + firstSegment)
 	require.NoError(t, err)
 	defer f.Close()
 	size, err := f.Size()

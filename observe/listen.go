@@ -161,6 +161,8 @@ func (o *Observer) countTrouble(v engine.Event) {
 		}
 	case dispatch.DispatchStalled:
 		o.node.fail(errStalled)
+	case dispatch.ParkedDamaged:
+		o.node.fail(errDamaged)
 	case dispatch.ParkingFailed:
 		o.node.fail(errParking)
 	case event.RetentionFailed:

@@ -123,7 +123,7 @@ func everyOne(v engine.Event) bool {
 	switch v := v.(type) {
 	case event.CorruptSkipped, event.FrontierJumped, event.FrontierClamped, event.PartitionRefused, event.TopicRefused:
 		return true
-	case fanout.Dropped:
+	case fanout.Dropped, dispatch.ParkedDamaged:
 		return true
 	case event.WAL:
 		_, damaged := v.Event.(wal.Damaged)
@@ -197,7 +197,8 @@ func lineOf(v engine.Event) (level slog.Level, text string, attrs []any) {
 		return slog.LevelError, "a message of the ingress log fits no topic; it is kept", []any{"record", v.Seq, "error", v.Err}
 	case event.TopicCreated, event.TopicDeleted, event.TopicPurged, event.TopicAltered, event.RetireFailed, event.DirectoryKept, event.TidyFailed:
 		return topicLine(v)
-	case dispatch.ParkingBegan, dispatch.Parked, dispatch.ParkedDelivered, dispatch.ParkingEnded, dispatch.ParkingFailed, dispatch.ParkedDiscarded:
+	case dispatch.ParkingBegan, dispatch.Parked, dispatch.ParkedDelivered, dispatch.ParkingEnded,
+		dispatch.ParkingFailed, dispatch.ParkedDiscarded, dispatch.ParkedDamaged:
 		return parkedLine(v)
 	case event.FollowFailed:
 		return slog.LevelError, "the directories cannot be brought in step with the metastore; the node tries again", []any{"error", v.Err}
@@ -255,6 +256,10 @@ func parkedLine(v engine.Event) (level slog.Level, text string, attrs []any) {
 			partitionAttrs(v.Key, "dir", v.Dir, "error", v.Err)
 	case dispatch.ParkingEnded:
 		return slog.LevelInfo, "a partition has taken all messages that were parked for it", partitionAttrs(v.Key)
+	case dispatch.ParkedDamaged:
+		v.Damage.File = v.Dir + "/" + v.Damage.File
+		_, _, damage := damageLine(v.Damage)
+		return slog.LevelError, "parked messages are damaged and lost; all others are delivered", partitionAttrs(v.Key, damage...)
 	case dispatch.ParkingFailed:
 		return slog.LevelError, "a parked log failed; the node tries again", partitionAttrs(v.Key, "error", v.Err)
 	case dispatch.ParkedDiscarded:

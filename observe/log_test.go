@@ -65,6 +65,7 @@ func TestLogLines(t *testing.T) {
 		{dispatch.DispatchStalled{Err: planted}, "ERROR", []string{"planted"}},
 		{dispatch.ParkingBegan{Key: k, Dir: "ingress/parked/x", Err: planted}, "ERROR", []string{"topic=orders partition=4", "repair", "dir=ingress/parked/x", "planted"}},
 		{dispatch.ParkingBegan{Key: k, Dir: "ingress/parked/x"}, "WARN", []string{"topic=orders partition=4", "dir=ingress/parked/x"}},
+		{dispatch.ParkedDamaged{Key: k, Dir: "d", Damage: wal.Damaged{File: "f", Lost: 2}}, "ERROR", []string{"file=d/f", "messages=2"}},
 		{dispatch.ParkingFailed{Key: k, Err: planted}, "ERROR", []string{"topic=orders partition=4", "planted"}},
 		{event.TopicRefused{Topic: engine.Topic{Name: "orders"}, Err: planted}, "ERROR", []string{"topic=orders", "planted"}},
 		{event.TopicServed{Topic: engine.Topic{Name: "orders"}}, "INFO", []string{"topic=orders"}},

@@ -8,6 +8,7 @@ import (
 	"hash/crc32"
 	"io"
 	"slices"
+	"strings"
 
 	"narad/record"
 	"narad/vfs"
@@ -36,6 +37,9 @@ const (
 	// do not belong together.
 	lostMost = 1 << 26
 )
+
+// IsLost reports whether a file of a log's directory holds damaged bytes: see [Damaged].
+func IsLost(name string) bool { return strings.HasSuffix(name, lostSuffix) }
 
 // hole is a damaged place in a segment: its bytes, and the numbers of its records.
 type hole struct {
@@ -178,13 +182,14 @@ func (l *Log) goBehind(inv *inventory, next uint64) error {
 	return nil
 }
 
-// readRest returns size bytes from the known end of the segment on.
+// readRest returns size bytes from the known end of the segment on, or fewer if the file ends.
 func readRest(file vfs.File, seg *segment, size int64) ([]byte, error) {
 	b := make([]byte, size)
-	if _, err := file.ReadAt(b, seg.size); err != nil && !errors.Is(err, io.EOF) {
+	n, err := file.ReadAt(b, seg.size)
+	if err != nil && !errors.Is(err, io.EOF) {
 		return nil, fmt.Errorf("read the damaged part of %s: %w", seg.name(), err)
 	}
-	return b, nil
+	return b[:n], nil
 }
 
 // reportDamage reports every damaged place that Open has passed over. It copies the bytes of
@@ -212,6 +217,9 @@ func (l *Log) reportHole(seg *segment, h hole, point uint64) {
 // seq. After a nil error it must look there again: a second read may have found the record whole.
 func (r *Reader) passOver(seq uint64, damage error) error {
 	l, seg, at := r.log, r.seg, r.scan.offset()
+	if l.isReplaced(seg, r.file) {
+		return l.missing(seg)
+	}
 	l.mu.Lock()
 	next, size := seg.next, seg.size
 	l.mu.Unlock()

@@ -164,7 +164,7 @@
 //     waits for writers; roll.go: the next segment
 //   - prepare.go: segments made ahead; rest.go: bytes behind the frames of a segment
 //   - checkpoint.go: the checkpoint and its task; compact.go: removal of segments
-//   - full.go: a disk without space; damage.go: damaged places
+//   - full.go: a disk without space; damage.go: damaged places; missing.go: files that vanish
 //   - reader.go: Reader; scan.go: frames of a file, one after the other
 //   - names.go: the names of the log, which make up the origins of its records
 //   - load.go: the order of an open; inventory.go: the files and the checkpoint; verify.go:

@@ -24,6 +24,7 @@ var (
 	errNumber      = errors.New("a whole frame has a number that does not belong here")
 	errUndecided   = errors.New("too many possible frames follow a damaged one")
 	errEmpty       = errors.New("the file is empty")
+	errCut         = errors.New("the file was cut short")
 	errTail        = errors.New("sealed segment does not end with a whole frame")
 	errChain       = errors.New("segment does not continue the one before it")
 	errName        = errors.New("name is not that of a segment")

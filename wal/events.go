@@ -39,7 +39,7 @@ type NamesLost struct {
 	Err  error
 }
 
-// Damaged reports that opening the log passed over a damaged place in synced bytes, with the
+// Damaged reports that Open or a reader passed over a damaged place in synced bytes, with the
 // records First … Next-1. Lost is the number of records among them that were not done. The ones
 // below the checkpoint were done, so losing them costs nothing.
 type Damaged struct {

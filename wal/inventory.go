@@ -40,7 +40,7 @@ func (l *Log) takeInventory() (*inventory, error) {
 		case isSegment && !e.Dir:
 			inv.segments = append(inv.segments, newSegment(first))
 		case e.Dir:
-		case strings.HasSuffix(e.Name, lostSuffix):
+		case IsLost(e.Name):
 			if seq, err := strconv.ParseUint(strings.TrimSuffix(e.Name, lostSuffix), 10, 64); err == nil {
 				inv.kept[seq] = true
 			}

@@ -60,7 +60,7 @@ func (r *Reader) Next() (seq uint64, payload []byte, ok bool, err error) {
 			r.scan.skipTo(h.to)
 			continue
 		}
-		_, payload, damage, err := r.scan.next(r.pos)
+		payload, damage, err := r.scanRecord(r.pos)
 		if err == nil && damage == nil {
 			r.pos++
 			return r.pos - 1, payload, true, nil
@@ -76,6 +76,19 @@ func (r *Reader) Next() (seq uint64, payload []byte, ok bool, err error) {
 		r.leave()
 		return 0, nil, false, err
 	}
+}
+
+// scanRecord reads record seq. A file that ends before its durable bytes is damaged from its last
+// whole frame on.
+func (r *Reader) scanRecord(seq uint64) (payload []byte, damage, err error) {
+	_, payload, damage, err = r.scan.next(seq)
+	if err != io.ErrUnexpectedEOF {
+		return payload, damage, err
+	}
+	if payload, ok := r.scan.buffered(seq); ok {
+		return payload, nil, nil
+	}
+	return nil, errCut, nil
 }
 
 // Buffered returns the next record if an earlier read of the file already brought it into memory.
@@ -113,7 +126,7 @@ func (r *Reader) enter() error {
 	}
 	file, err := r.log.dir.Open(seg.name())
 	if errors.Is(err, fs.ErrNotExist) {
-		return ErrCompacted
+		return r.log.missing(seg)
 	}
 	if err != nil {
 		return fmt.Errorf("read record %d: %w", r.pos, err)
@@ -127,7 +140,7 @@ func (r *Reader) enter() error {
 			r.scan.skipTo(h.to)
 			continue
 		}
-		_, _, damage, err := r.scan.next(seq)
+		_, damage, err := r.scanRecord(seq)
 		switch {
 		case err != nil:
 			return r.failure(err)
@@ -168,7 +181,7 @@ func (r *Reader) failure(err error) error {
 	if r.log.isRemoved(r.seg) {
 		return ErrCompacted // the log may have given the file another use
 	}
-	if err == io.EOF || errors.Is(err, io.ErrUnexpectedEOF) {
+	if err == io.EOF {
 		return &CorruptError{File: r.seg.name(), Offset: r.scan.offset(), Cause: record.ErrShort}
 	}
 	return fmt.Errorf("read record %d: %w", r.pos, err)

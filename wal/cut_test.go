@@ -1,0 +1,96 @@
+package wal
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/vfs"
+)
+
+// survivors returns the payloads that a reader finds, from a record on.
+func survivors(t *testing.T, l *Log, from uint64) []string {
+	r, got := l.NewReader(from), []string{}
+	defer r.Close()
+	for {
+		_, payload, ok, err := r.Next()
+		require.NoError(t, err)
+		if !ok {
+			return got
+		}
+		got = append(got, string(payload))
+	}
+}
+
+// A cut at any byte of an open log costs only the records behind it, also after the next open.
+func TestCutWhileOpen(t *testing.T) {
+	payloads := []string{"one", "ends with zeros\x00\x00", "three"}
+	whole := segmentOf(1, payloads...)
+	for _, sealed := range []bool{false, true} {
+		for size := range whole {
+			files := map[string][]byte{segmentName(1): whole}
+			if sealed {
+				files[segmentName(4)] = nil
+			}
+			r := writeLog(t, files)
+			l := r.open(Options{})
+			file, err := l.dir.Open(segmentName(1))
+			require.NoError(t, err)
+			require.NoError(t, file.Truncate(int64(size)))
+			require.NoError(t, file.Close())
+
+			left := recordAt(payloads, size) - 1
+			require.Empty(t, survivors(t, l, 3))
+			require.Equal(t, payloads[:left], survivors(t, l, 1))
+			require.Len(t, eventsOf[Damaged](r), 1)
+			require.Equal(t, 3-left, eventsOf[Damaged](r)[0].Lost)
+			_, err = l.Append([]byte("later"))
+			require.NoError(t, err)
+			require.Equal(t, append(payloads[:left:left], "later"), survivors(t, l, 1))
+			require.NoError(t, l.Close())
+
+			l, err = r.tryOpen(Options{})
+			if sealed && left > 0 && size == len(segmentOf(1, payloads[:left]...)) {
+				require.ErrorIs(t, err, errChain, "a cut between frames looks like a missing file")
+				continue
+			}
+			require.NoError(t, err)
+			require.Equal(t, []string{"later"}, survivors(t, l, 4), "cut at %d", size)
+			require.NoError(t, l.Close())
+		}
+	}
+}
+
+// No open would find the records in a file without a name, so the log must stop accepting them.
+func TestActiveSegmentLosesItsName(t *testing.T) {
+	name := segmentName(1)
+	for _, lose := range []func(vfs.Dir) error{
+		func(d vfs.Dir) error { return d.Remove(name) },
+		func(d vfs.Dir) error { return vfs.ReplaceFile(d, name, nil) },
+	} {
+		r := writeLog(t, map[string][]byte{name: segmentOf(1, "one")})
+		l := r.open(Options{})
+		require.NoError(t, lose(l.dir))
+		for range 2 {
+			_, _, _, err := l.NewReader(1).Next()
+			require.ErrorContains(t, err, name)
+		}
+		_, err := l.Append([]byte("two"))
+		require.ErrorAs(t, err, new(*FailedError))
+		require.Len(t, eventsOf[Failed](r), 1)
+		require.NoError(t, l.Close())
+	}
+}
+
+// A missing segment may be somewhere else. The reader names it and gives up no record.
+func TestSealedSegmentIsAwayWhileOpen(t *testing.T) {
+	name := segmentName(1)
+	l := writeLog(t, map[string][]byte{name: segmentOf(1, "one"), segmentName(2): nil}).open(Options{})
+	require.NoError(t, l.dir.Rename(name, "away"))
+	_, _, _, err := l.NewReader(1).Next()
+	require.ErrorContains(t, err, name)
+	require.NoError(t, l.dir.Rename("away", name))
+	require.Equal(t, []string{"one"}, survivors(t, l, 1))
+	require.NoError(t, l.Err())
+	require.NoError(t, l.Close())
+}
