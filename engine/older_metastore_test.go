@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/engine/datadir"
+	"narad/engine/topicdir"
 	"narad/internal/cleanmark"
 	"narad/sim"
 	"narad/sim/disk"
@@ -126,4 +127,30 @@ func TestOlderMetastoreDiscardsNothing(t *testing.T) {
 			t.Run(name+" unreadable", r.play)
 		}
 	}
+}
+
+// A failed deletion leaves its removal file. Later changes of an older metastore do not turn that
+// file into a proof.
+func TestOlderMetastoreOutgrowsAFailedDeletion(t *testing.T) {
+	relapse{
+		fault: func(l *lab) {
+			name := fmt.Sprint("t/removal-", l.engine.meta.Version())
+			l.onDisk(func(topics vfs.Dir) { require.NoError(t, vfs.ReplaceFile(topics, name, nil)) })
+		},
+		change: func(l *lab) {
+			for _, name := range []string{"a", "b", "c"} {
+				l.topic(TopicSpec{Name: name})
+			}
+			stops["graceful"](l)
+		},
+	}.play(t)
+}
+
+// The directory of a purge was not in place yet. It is kept, and the newer metastore finds it.
+func TestOlderMetastoreMeetsAnIncompletePurge(t *testing.T) {
+	relapse{purged: true, fault: func(l *lab) {
+		info, _ := l.engine.meta.Get("t")
+		next := topicdir.NextName(info)
+		l.onDisk(func(topics vfs.Dir) { require.NoError(t, topics.Rename("t", next)) })
+	}}.play(t)
 }

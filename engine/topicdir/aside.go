@@ -17,6 +17,7 @@ import (
 //
 //   - The topic was deleted. The file removal-<n> in the directory proves that the metastore had
 //     the topic after n changes. A metastore with more changes and without the topic is newer.
+//     That does not hold for a kept directory: an older metastore may have changed since.
 //     In a cluster the list of the topic is the proof.
 //   - The metastore had confirmed that the incarnation is gone, and the engine set the directory
 //     aside. The name of the directory holds the incarnation.
@@ -81,7 +82,7 @@ func (t *Tree) examine(name string) (r remains, err error) {
 			}
 			r.holds = r.holds || !empty
 		}
-		r.decided = r.decided || t.outlived(entry.Name)
+		r.decided = r.decided || t.outlived(entry.Name) && !keptName.MatchString(name)
 		r.foreign = r.foreign || entry.Name != vfs.LostFound
 	}
 	r.made = metastore.IsTopicDir(entries)

@@ -171,7 +171,8 @@ func (t *Tree) locateOnce(info metastore.Topic) error {
 // findMoved puts the directory of a topic in its place if a purge or keep had given it another
 // name.
 func (t *Tree) findMoved(info metastore.Topic) (found bool, err error) {
-	for _, from := range []string{NextName(info), info.Name + keptMark + string(info.ID)} {
+	kept := keptMark + string(info.ID)
+	for _, from := range []string{NextName(info), info.Name + kept, NextName(info) + kept} {
 		at, err := t.IncarnationAt(from)
 		// an error of the disk does not prove that the directory is missing
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {

@@ -40,7 +40,7 @@ func (t *Tree) postponed(name string) Addressed {
 func (t *Tree) MayKeep(topic string, id ident.Incarnation) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.kept[id] || t.unidentified[topic] != nil ||
-		t.unidentified[topic+keptMark+string(id)] != nil ||
-		t.unidentified[topic+nextMark+string(id)] != nil
+	next, kept := topic+nextMark+string(id), keptMark+string(id)
+	return t.kept[id] || t.unidentified[topic] != nil || t.unidentified[topic+kept] != nil ||
+		t.unidentified[next] != nil || t.unidentified[next+kept] != nil
 }
