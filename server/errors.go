@@ -11,6 +11,7 @@ import (
 	"narad/cluster/fanout"
 	"narad/engine"
 	"narad/metastore"
+	"narad/vfs"
 )
 
 // badRequest is an error that the server finds without the engine. The client gets its text.
@@ -50,6 +51,8 @@ func statusOf(err error) int {
 		return http.StatusServiceUnavailable
 	case errors.Is(err, engine.ErrElsewhere):
 		return http.StatusMisdirectedRequest
+	case vfs.IsOutOfFiles(err) && !errors.Is(err, engine.ErrProduceFailed):
+		return http.StatusServiceUnavailable
 	default:
 		return metastoreStatus(err)
 	}
@@ -62,6 +65,8 @@ func textOf(err error) string {
 	switch {
 	case errors.As(err, &own):
 		return err.Error()
+	case vfs.IsOutOfFiles(err):
+		return outOfFilesText(err)
 	case errors.Is(err, engine.ErrProduceFailed):
 		return engine.ErrProduceFailed.Error()
 	case errors.Is(err, engine.ErrOffsetGone):
@@ -77,6 +82,18 @@ func textOf(err error) string {
 	default:
 		return err.Error()
 	}
+}
+
+// outOfFilesText names the limit of open files, and the possible effect of the request.
+func outOfFilesText(err error) string {
+	const text = "the node has too many open files: its operator must raise the limit (ulimit -n)"
+	switch {
+	case errors.Is(err, engine.ErrProduceFailed):
+		return engine.ErrProduceFailed.Error() + ": " + text
+	case errors.Is(err, engine.ErrRefused):
+		return text
+	}
+	return text + "; a change may still be made"
 }
 
 // metastoreStatus returns the status for a change that failed in the metastore.
@@ -148,8 +165,8 @@ func (x *exchange) logInternal(err error) {
 			return
 		}
 	}
-	// the engine logs this one itself
-	if statusOf(err) == http.StatusInternalServerError && !errors.Is(err, engine.ErrRefused) {
+	hidden := statusOf(err) == http.StatusInternalServerError || vfs.IsOutOfFiles(err)
+	if hidden && !errors.Is(err, engine.ErrRefused) { // the engine logs a refusal itself
 		x.s.opts.Logger.Error("a request failed", "method", x.r.Method, "route", x.r.Pattern, "topic", x.topic, "error", err)
 	}
 }

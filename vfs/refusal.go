@@ -12,3 +12,8 @@ func IsFixed(err error) bool { return errors.Is(err, syscall.EBUSY) || errors.Is
 
 // IsFull reports whether there is no space left: on the disk (ENOSPC) or for this user (EDQUOT).
 func IsFull(err error) bool { return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) }
+
+// IsOutOfFiles reports whether the process (EMFILE) or the system (ENFILE) may open no more files.
+func IsOutOfFiles(err error) bool {
+	return errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)
+}

@@ -1,0 +1,26 @@
+package server
+
+import (
+	"errors"
+	"io/fs"
+	"syscall"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/engine"
+)
+
+// The answer names the limit of open files, and no file. A produce stays a 500: a part of its batch
+// may be stored.
+func TestOutOfFiles(t *testing.T) {
+	for _, limit := range []error{syscall.EMFILE, syscall.ENFILE} {
+		cause := &fs.PathError{Op: "open", Path: "secret", Err: limit}
+		for kind, status := range map[error]int{nil: 503, engine.ErrRefused: 503, engine.ErrProduceFailed: 500} {
+			err := errors.Join(kind, cause)
+			require.Equal(t, status, statusOf(err))
+			require.Contains(t, textOf(err), "too many open files")
+			require.NotContains(t, textOf(err), "secret")
+		}
+	}
+}
