@@ -27,6 +27,7 @@ type Report struct {
 // Recover reads the settled offsets of the partition in dir from both state files. It takes the
 // larger frontier, clamped to hw-1, and the offsets above it in the newest usable slot. hw is the
 // high watermark (exclusive). Recover changes nothing. Slots with another identity never count.
+// A usable slot wins over a consumer.offset that is beyond the log.
 //
 // Torn, foreign or impossible contents count as absent and appear in the report. An error means
 // that the disk failed, so the settled offsets are unknown.
@@ -41,10 +42,14 @@ func Recover(dir vfs.Dir, identity uint64, hw int64) (State, Report, error) {
 	}
 	s := State{Committed: rep.OffsetFrontier, Dir: dir.ID()}
 	if n := rep.Slots.Newest; n != noSlot {
+		if rep.OffsetFrontier >= hw {
+			// The file has no checksum. One flipped bit must not settle the whole log.
+			s.Committed, rep.Clamped = -1, true
+		}
 		s.Committed = max(s.Committed, rep.Slots.Slot[n].State.Committed)
 		s.Ahead = rep.Slots.Slot[n].State.Ahead
 	}
-	rep.Frontier = s.Committed
+	rep.Frontier = max(s.Committed, rep.OffsetFrontier)
 	rep.clamp(&s, hw)
 	return s, rep, nil
 }

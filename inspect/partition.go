@@ -152,6 +152,9 @@ func (x *inspector) clamped(ahead, offset *Node, p *Partition, r committer.Repor
 		}
 	}
 	if offset != nil && r.OffsetFrontier >= p.HighWatermark {
+		if r.Slots.Newest >= 0 {
+			effect = "The file is damaged, or the end of the log is missing. The broker uses consumer.ahead."
+		}
 		x.damage(offset, 0, 8, "settled-above-log", fmt.Sprintf("offsets up to %d are settled, the log ends before offset %d", r.OffsetFrontier, p.HighWatermark), effect, adviceLost)
 	}
 }

@@ -167,7 +167,7 @@ func lineOf(v engine.Event) (level slog.Level, text string, attrs []any) {
 	case event.RetentionFailed:
 		return slog.LevelWarn, "could not remove expired messages; the node tries again", partitionAttrs(v.Key, "error", v.Err)
 	case event.FrontierClamped:
-		return slog.LevelError, "consumer state was ahead of its partition log and was cut back: the disk has lost synced data",
+		return slog.LevelError, "consumer state was ahead of its partition log and was cut back: the disk has lost synced data, or consumer.offset is damaged",
 			partitionAttrs(v.Key, "frontier", v.Frontier, "high_watermark", v.HW)
 	case event.CleanMarkIgnored:
 		return slog.LevelWarn, "the mark of the last graceful stop is damaged; the node recovers as after a crash", []any{"error", v.Err}
