@@ -17,10 +17,11 @@ type parkedShadow struct {
 	dirs map[incKey]string // directories of the parked logs
 	left map[uint64]incKey // parked records that are not committed yet
 	ever map[uint64]bool   // every record that was ever parked
+	done map[uint64]bool   // records that were committed in any life, once a log was parked
 }
 
 func newParkedShadow() parkedShadow {
-	return parkedShadow{map[incKey]string{}, map[uint64]incKey{}, map[uint64]bool{}}
+	return parkedShadow{map[incKey]string{}, map[uint64]incKey{}, map[uint64]bool{}, map[uint64]bool{}}
 }
 
 // seeParked handles the events of parked logs.
@@ -32,9 +33,9 @@ func (n *Node) seeParked(v engine.Event) {
 	case dispatch.Parked:
 		n.messagesParked(incKey{v.Key, v.Incarnation}, v.Seqs)
 	case dispatch.Dispatched:
-		delete(s.left, v.Seq)
+		s.committed(v.Seq)
 	case dispatch.Recognised:
-		delete(s.left, v.Seq)
+		s.committed(v.Seq)
 	case dispatch.RecordDiscarded:
 		delete(s.left, v.Seq)
 	case dispatch.ParkedDelivered:
@@ -59,10 +60,17 @@ func (n *Node) messagesParked(at incKey, seqs []uint64) {
 	for _, seq := range seqs {
 		n.log.dispatched(seq)
 		n.parked.ever[seq] = true
-		// the parked log may deliver a message before the event of its parking
-		if !n.log.sent[seq] {
+		// the parked log may deliver a message before the event of its parking, in any life
+		if !n.log.sent[seq] && !n.parked.done[seq] {
 			n.parked.left[seq] = at
 		}
+	}
+}
+
+func (s *parkedShadow) committed(seq uint64) {
+	delete(s.left, seq)
+	if len(s.dirs) > 0 {
+		s.done[seq] = true
 	}
 }
 

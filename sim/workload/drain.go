@@ -44,6 +44,8 @@ func (r *run) drain() bool {
 		for _, n := range r.nodes {
 			if ok, why := n.check.Drained(); !ok {
 				pending += why + "; "
+			} else if n.engine == nil { // the checks see the start before Open returns
+				pending += n.name + " is still starting; "
 			}
 		}
 		if pending == "" {
