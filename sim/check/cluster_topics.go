@@ -65,6 +65,16 @@ func (c *Nodes) end(key topicKey) {
 	}
 }
 
+// hasLeft reports whether the node was removed from its cluster. It owns no partition then, and
+// keeps newer states of the metastore in memory only. So a start may show older topics.
+func (n *Node) hasLeft() bool {
+	if n.cluster == nil {
+		return false
+	}
+	m, _ := n.cluster.state.Member(n.name)
+	return m.Removed && m.Volume == n.volume
+}
+
 // isGone reports whether an incarnation is durably removed.
 func (n *Node) isGone(key topicKey) bool {
 	if n.cluster != nil {

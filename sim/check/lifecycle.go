@@ -181,6 +181,11 @@ func (n *Node) seeTopic(v engine.Event) bool {
 }
 
 func (n *Node) topicOpened(t engine.Topic) {
+	if n.hasLeft() {
+		n.settle(n.topic(t, -1), t)
+		n.refuseAll(t.Name, false)
+		return
+	}
 	if s := n.cycle.known[topicKey{t.Name, t.ID}]; s != nil && s.gone {
 		n.fail(model.Violate("INV-25", "topic %s, incarnation %s, was deleted durably and exists again", t.Name, t.ID))
 	}
@@ -215,7 +220,7 @@ func (n *Node) refusedTopic(v event.TopicRefused) {
 // cause.
 func (n *Node) opened() {
 	for _, s := range n.cycle.order {
-		if !s.gone && s.life != n.life {
+		if !s.gone && s.life != n.life && (!n.hasLeft() || n.isGone(s.key)) {
 			n.vanished(s)
 		}
 	}
