@@ -181,11 +181,15 @@ func (n *Node) seeTopic(v engine.Event) bool {
 }
 
 func (n *Node) topicOpened(t engine.Topic) {
-	if n.hasLeft() {
-		n.settle(n.topic(t, -1), t)
-		n.refuseAll(t.Name, false)
-		return
+	if !n.hasLeft() {
+		n.foundNewest(t)
 	}
+	n.settingsReopened(n.topic(t, -1), t)
+	n.refuseAll(t.Name, false) // as far as this life knows
+}
+
+// foundNewest checks that a start has found no ended incarnation, and ends all others of the name.
+func (n *Node) foundNewest(t engine.Topic) {
 	if s := n.cycle.known[topicKey{t.Name, t.ID}]; s != nil && s.gone {
 		n.fail(model.Violate("INV-25", "topic %s, incarnation %s, was deleted durably and exists again", t.Name, t.ID))
 	}
@@ -194,8 +198,6 @@ func (n *Node) topicOpened(t engine.Topic) {
 			n.vanished(s)
 		}
 	}
-	n.settingsReopened(n.topic(t, -1), t)
-	n.refuseAll(t.Name, false) // as far as this life knows
 }
 
 // refuseAll notes of all partitions of a topic whether they are refused.
