@@ -10,9 +10,9 @@ import (
 // F_FULLFSYNC, which os.File.Sync uses, also empties that cache.
 
 func (f *osFile) SyncToDevice() error { return toDevice(f.f) }
-func (f *osFile) FlushDevice() error  { return f.f.Sync() }
+func (f *osFile) FlushDevice() error  { return f.Sync() }
 func (d *osDir) SyncToDevice() error  { return toDevice(d.self) }
-func (d *osDir) FlushDevice() error   { return d.self.Sync() }
+func (d *osDir) FlushDevice() error   { return d.Sync() }
 
 var (
 	_ DeviceSyncer = (*osFile)(nil)

@@ -23,6 +23,18 @@ func (OS) OpenFileLimit() int {
 	return int(min(uint64(limit.Cur), math.MaxInt32)) // some systems report infinity
 }
 
+// CanOpen reports whether the process has at least n unused file descriptors. It inspects the
+// descriptor table instead of opening files, which could take the last ones from real work.
+func (o OS) CanOpen(n int) bool {
+	limit := o.OpenFileLimit()
+	for fd := limit - 1; fd >= 0 && n > 0; fd-- { // the kernel allocates the highest ones last
+		if _, err := unix.FcntlInt(uintptr(fd), unix.F_GETFD, 0); err != nil {
+			n--
+		}
+	}
+	return limit == 0 || n <= 0
+}
+
 // openNoFollow opens the regular file at name.
 func (d *osDir) openNoFollow(name string) (*os.File, error) {
 	var f *os.File

@@ -104,3 +104,6 @@ func (d *osDir) statBelow(string) (info Info, ok bool) { return Info{}, false }
 
 // OpenFileLimit returns 0, because this system has no such limit.
 func (OS) OpenFileLimit() int { return 0 }
+
+// CanOpen reports true: Windows has no practical limit on open files.
+func (OS) CanOpen(int) bool { return true }

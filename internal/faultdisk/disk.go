@@ -9,6 +9,7 @@
 package faultdisk
 
 import (
+	"cmp"
 	"fmt"
 	"sync"
 	"syscall"
@@ -40,6 +41,7 @@ type Disk struct {
 	mu     sync.Mutex // guards the fields below
 	rule   func(Op) syscall.Errno
 	full   bool
+	hung   chan struct{} // syncs wait until it is closed; nil: they do not
 	failed map[Op]int
 }
 
@@ -96,11 +98,21 @@ func (d *Disk) Fill() {
 	d.full = true
 }
 
+// Hang blocks every sync until [Disk.Heal].
+func (d *Disk) Hang() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.hung = cmp.Or(d.hung, make(chan struct{}))
+}
+
 // Heal ends all faults.
 func (d *Disk) Heal() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.rule, d.full = nil, false
+	if d.hung != nil {
+		close(d.hung)
+	}
+	d.rule, d.full, d.hung = nil, false, nil
 }
 
 // Failed returns how many calls of each kind were made to fail so far.
@@ -126,6 +138,11 @@ func (d *Disk) isFull() bool {
 func (d *Disk) judge(op Op, needsSpace bool) fuse.Status {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	if hung := d.hung; hung != nil && op == Sync {
+		d.mu.Unlock()
+		<-hung
+		d.mu.Lock()
+	}
 	errno := syscall.Errno(0)
 	if d.rule != nil {
 		errno = d.rule(op)
