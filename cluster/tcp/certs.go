@@ -11,8 +11,11 @@ import (
 	"time"
 )
 
-// protocol is the name of this handshake in TLS. Another handshake needs another name.
-const protocol = "narad-cluster-1"
+// ALPN names of the handshake. Version 2 adds the exchange of a [Verifier] to sessions.
+const (
+	protocol       = "narad-cluster-2"
+	legacyProtocol = "narad-cluster-1"
+)
 
 // Certificates are the files of mutual TLS. Each certificate of the authority counts as a node's,
 // whatever host it names, so the authority should serve this cluster only.
@@ -74,7 +77,7 @@ func (c *Certificates) verify(state tls.ConnectionState) error {
 // tlsConfig returns the settings for both ends of a connection.
 func tlsConfig(c *Certificates) (*tls.Config, error) {
 	config := &tls.Config{
-		MinVersion: tls.VersionTLS13, NextProtos: []string{protocol},
+		MinVersion: tls.VersionTLS13, NextProtos: []string{protocol, legacyProtocol},
 		SessionTicketsDisabled: true, DynamicRecordSizingDisabled: true,
 		InsecureSkipVerify: true, // the proof of the secret and verify take its place
 	}

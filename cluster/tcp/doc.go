@@ -10,6 +10,8 @@
 // worthless in another session, and a false listener cannot echo it. The listener sends nothing
 // after the TLS handshake until it has seen a valid proof.
 //
+// A session then runs the [Verifier], which checks the cluster and the volume.
+//
 // Trust rests on the secret. Without certificate files a node makes a certificate at its start, and
 // nobody checks its issuer or its dates. With them both ends must also show a valid certificate of
 // the given authority.
@@ -18,5 +20,5 @@
 // bounded, and the oldest one gives way, so idle strangers cannot lock a member out.
 //
 // Files: port.go (listening and dialling), handshake.go (proofs), certs.go (TLS), net.go (the two
-// views of a port).
+// views of a port), resolver.go (DNS).
 package tcp

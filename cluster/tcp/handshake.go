@@ -43,7 +43,10 @@ const (
 	errOtherNode   mismatch = "a node with another name listens at this address"
 )
 
-var errNotServing = errors.New("the node is starting or stopping")
+var (
+	errNotServing  = errors.New("the node is starting or stopping")
+	errClosedEarly = errors.New("connection closed by the peer")
+)
 
 // sessionKey completes the TLS handshake. It returns a key that only the two ends know.
 func (c *conn) sessionKey() ([]byte, error) {
@@ -92,7 +95,7 @@ func (p *Port) introduce(c *conn, use purpose) error {
 	}
 	answer, err := c.take(proofSize + 1)
 	if errors.Is(err, io.EOF) {
-		return errHungUp
+		return errClosedEarly
 	} else if err != nil {
 		return err
 	}

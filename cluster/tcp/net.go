@@ -3,6 +3,7 @@ package tcp
 import (
 	"context"
 	"crypto/tls"
+	"io"
 	"net"
 	"sync/atomic"
 	"time"
@@ -13,14 +14,34 @@ import (
 // conn is a connection to another node.
 type conn struct {
 	*tls.Conn
-	peer string
+	peer     string
+	verified io.Closer // from the Verifier; may be nil
+}
+
+// Verifier checks a peer's identity beyond its name. It runs at both ends of a new session and may
+// exchange messages on conn, unless legacy is set. addr is the dialled address, or "" at the
+// accepting end. The session closes the result when it ends.
+type Verifier func(conn net.Conn, node, addr string, legacy bool) (io.Closer, error)
+
+// verify runs the service's verifier, if it has one.
+func (s *service) verify(c *conn, addr string) (err error) {
+	if s.verifier != nil {
+		legacy := c.ConnectionState().NegotiatedProtocol != protocol
+		c.verified, err = s.verifier(&conn{Conn: c.Conn}, c.peer, addr, legacy)
+	}
+	return err
 }
 
 // Peer implements [env.Session].
 func (c *conn) Peer() string { return c.peer }
 
 // Close closes the socket. It skips the farewell of TLS, which waits for a stalled peer.
-func (c *conn) Close() error { return c.NetConn().Close() }
+func (c *conn) Close() error {
+	if c.verified != nil {
+		defer c.verified.Close()
+	}
+	return c.NetConn().Close()
+}
 
 // service passes the connections of one purpose to their user.
 type service struct {
@@ -28,6 +49,7 @@ type service struct {
 	end      context.CancelFunc
 	started  atomic.Bool
 	arrivals chan *conn
+	verifier Verifier // set before the service is used
 }
 
 func newService() *service {
@@ -64,6 +86,9 @@ func (s *service) Close() error {
 	s.end()
 	return nil
 }
+
+// Verify sets the verifier of sessions. Call it before the first use of [Port.Net].
+func (p *Port) Verify(v Verifier) { p.services[forCalls].verifier = v }
 
 // Net returns the sessions of the port. Closing it leaves the streams alone.
 func (p *Port) Net() env.Net { return sessions{p.services[forCalls], p} }

@@ -19,6 +19,7 @@ const (
 	handshakeTime = 5 * time.Second
 	maxHandshakes = 256 // connections that have not been admitted yet
 	warnEvery     = 10 * time.Second
+	hangUpGrace   = time.Second           // see Port.diagnose
 	acceptPause   = 50 * time.Millisecond // after a failed accept, as without free descriptors
 )
 
@@ -30,7 +31,7 @@ type Config struct {
 	// PreviousSecret, if set, is offered and admitted too, so that nodes can change one by one.
 	PreviousSecret string
 	Certificates   *Certificates // nil: no mutual TLS
-	Logger         *slog.Logger  // hears of failed handshakes; may be nil
+	Logger         *slog.Logger  // hears of failed handshakes and lookups; may be nil
 }
 
 // Port accepts and dials the connections of one node.
@@ -40,12 +41,14 @@ type Port struct {
 	tls      *tls.Config
 	listener net.Listener
 	services [purposes]*service
+	resolver *resolver
 	tasks    sync.WaitGroup
 	refused  atomic.Uint64
 
 	mu       sync.Mutex // guards the fields below
 	greeting []net.Conn // not admitted yet, the oldest first
 	warned   time.Time
+	hangUps  map[string]time.Time // by address: the first of consecutive hang-ups
 }
 
 // Open serves the listener, and closes it in [Port.Close].
@@ -57,7 +60,8 @@ func Open(listener net.Listener, c Config) (*Port, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &Port{config: c, tls: config, listener: listener}
+	p := &Port{config: c, tls: config, listener: listener, hangUps: map[string]time.Time{}}
+	p.resolver = newResolver(cmp.Or(c.Logger, slog.New(slog.DiscardHandler)))
 	p.secrets = [2]string{c.Secret, cmp.Or(c.PreviousSecret, c.Secret)}
 	for use := range purposes {
 		p.services[use] = newService()
@@ -131,30 +135,48 @@ func (p *Port) admit(raw net.Conn) {
 		raw.Close()
 		return
 	}
-	raw.SetDeadline(time.Time{})
-	if s == nil || !s.offer(c) {
-		raw.Close()
+	if s == nil || s.verify(c, "") != nil || raw.SetDeadline(time.Time{}) != nil || !s.offer(c) {
+		c.Close()
 	}
 }
 
 func (p *Port) dial(use purpose, node, addr string, timeout time.Duration) (*conn, error) {
 	ctx, cancel := context.WithTimeout(p.services[use].open, timeout)
 	defer cancel()
-	raw, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
+	raw, err := p.resolver.dial(ctx, addr)
 	if err != nil {
-		return nil, err
+		return nil, p.diagnose(addr, err)
 	}
 	inTime := context.AfterFunc(ctx, func() { raw.Close() })
 	c := &conn{Conn: tls.Client(raw, p.tls), peer: node}
-	if err = p.introduce(c, use); !inTime() {
+	if err = p.diagnose(addr, p.introduce(c, use)); err == nil {
+		err = p.services[use].verify(c, addr)
+	}
+	if !inTime() {
 		err = ctx.Err()
 	}
 	if err != nil {
 		p.warn(raw, err)
-		raw.Close()
+		c.Close()
 		return nil, fmt.Errorf("handshake with %s: %w", addr, err)
 	}
 	return c, nil
+}
+
+// diagnose records the result of a dial and returns it. A peer with another secret hangs up, but so
+// does one that is exiting, so only hang-ups that persist become errHungUp.
+func (p *Port) diagnose(addr string, err error) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	switch since, repeated := p.hangUps[addr]; {
+	case !errors.Is(err, errClosedEarly):
+		delete(p.hangUps, addr)
+	case !repeated:
+		p.hangUps[addr] = time.Now()
+	case time.Since(since) >= hangUpGrace:
+		return errHungUp
+	}
+	return err
 }
 
 // warn logs a failed handshake that points to a wrong configuration. It does so seldom, so that a

@@ -2,12 +2,18 @@ package tcp
 
 import (
 	"bytes"
+	"cmp"
+	"context"
 	"crypto/rand"
 	"crypto/tls"
+	"errors"
+	"fmt"
 	"io"
+	"log/slog"
 	"net"
 	"os"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -92,7 +98,7 @@ func TestNodesNeedOneCommonSecret(t *testing.T) {
 		want error
 	}{
 		{old, changing, nil}, {changing, changed, nil},
-		{old, changed, errHungUp}, {Config{}, old, errHungUp},
+		{old, changed, errClosedEarly}, {Config{}, old, errClosedEarly},
 	} {
 		require.ErrorIs(t, visit(t, c.a, greeter(t, c.b).addr()), c.want)
 		require.ErrorIs(t, visit(t, c.b, greeter(t, c.a).addr()), c.want)
@@ -171,4 +177,57 @@ func TestIdleStrangersLockNobodyOut(t *testing.T) {
 func TestADialToASilentListenerEnds(t *testing.T) {
 	_, err := open(t, "a", member).DialStream(listen(t).Addr().String(), 20*time.Millisecond)
 	require.Error(t, err)
+}
+
+func TestOnlyPersistentHangUpsBlameTheSecret(t *testing.T) {
+	a, addr := open(t, "a", member), greeter(t, Config{Secret: "other"}).addr()
+	_, err := a.DialStream(addr, time.Minute)
+	require.NotContains(t, err.Error(), "secret", "the peer may just be exiting")
+	a.hangUps[addr] = a.hangUps[addr].Add(-hangUpGrace)
+	_, err = a.DialStream(addr, time.Minute)
+	require.ErrorIs(t, err, errHungUp)
+}
+
+func TestVerifierDecidesOnSessions(t *testing.T) {
+	for _, older := range []bool{false, true} {
+		a, b := open(t, "a", member), open(t, "b", member)
+		if older {
+			a.tls.NextProtos = []string{legacyProtocol}
+		}
+		verified := make(chan string, 1)
+		b.Verify(func(_ net.Conn, node, _ string, legacy bool) (io.Closer, error) {
+			verified <- fmt.Sprint(node, legacy)
+			return nil, os.ErrPermission
+		})
+		b.services[forCalls].started.Store(true)
+		s, err := a.Net().Dial("b", b.addr(), env.Forever)
+		require.NoError(t, err)
+		require.Empty(t, rest(t, s.(net.Conn)))
+		require.Equal(t, fmt.Sprint("a", older), <-verified)
+	}
+}
+
+func TestResolverOutlastsDialTimeout(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, results := newResolver(slog.New(slog.DiscardHandler)), make(chan error)
+		defer close(results)
+		r.lookup = func(ctx context.Context, _ string) ([]string, error) {
+			if err := cmp.Or(<-results, ctx.Err()); err != nil {
+				return nil, err
+			}
+			return []string{"192.0.2.1"}, nil
+		}
+		resolve := func() string {
+			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+			defer cancel()
+			return fmt.Sprint(r.resolve(ctx, "peer"))
+		}
+		require.Equal(t, "[] <nil>", resolve())
+		results <- nil
+		synctest.Wait()
+		require.Equal(t, "[192.0.2.1] <nil>", resolve())
+		results <- errors.New("no such host")
+		synctest.Wait()
+		require.Equal(t, "[192.0.2.1] no such host", resolve())
+	})
 }

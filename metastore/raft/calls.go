@@ -37,10 +37,11 @@ type request struct {
 }
 
 type reply struct {
-	Outcome string `json:"outcome"`
-	Why     string `json:"why,omitempty"` // of a refusal
-	Version uint64 `json:"version,omitempty"`
-	Leader  string `json:"leader,omitempty"` // address, if another server leads
+	Outcome   string `json:"outcome"`
+	Why       string `json:"why,omitempty"` // of a refusal
+	Version   uint64 `json:"version,omitempty"`
+	Leader    string `json:"leader,omitempty"`    // address, if another server leads
+	Duplicate bool   `json:"duplicate,omitempty"` // the refusal is an errDuplicate
 }
 
 func replyFor(version uint64, err error) reply {
@@ -52,7 +53,7 @@ func replyFor(version uint64, err error) reply {
 	case err == errOpen, errors.Is(err, metastore.ErrUncertain), errors.Is(err, metastore.ErrFailed):
 		return reply{Outcome: outcomeOpen}
 	}
-	return reply{Outcome: outcomeRefused, Why: err.Error()}
+	return reply{Outcome: outcomeRefused, Why: err.Error(), Duplicate: errors.Is(err, errDuplicate)}
 }
 
 func (r reply) err() error {

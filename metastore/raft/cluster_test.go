@@ -72,6 +72,7 @@ func (c *cluster) start(machines ...int) {
 			require.NoError(c.t, err)
 			c.stores[i].Store(s)
 			go c.writeRecords(s)
+			synctest.Wait() // until it accepts connections
 		}
 	}
 }

@@ -56,6 +56,11 @@ type Config struct {
 	// OnStop is called once, in a goroutine of its own, if the store stops for good before Close.
 	// The node should then end. The error is the reason.
 	OnStop func(error)
+	// Stalled, if set, reports whether a disk operation is hanging. A node of a cluster leaves Raft
+	// for as long as it does. It must not block.
+	Stalled func() bool
+	// MakeRoom, if set, may free disk space. It runs before the store opens or reopens its files.
+	MakeRoom func()
 
 	forTests
 }
@@ -88,6 +93,12 @@ func (c Config) withDefaults() Config {
 	c.retryFirst = cmp.Or(c.retryFirst, 100*time.Millisecond)
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
+	}
+	if c.Stalled == nil {
+		c.Stalled = func() bool { return false }
+	}
+	if c.MakeRoom == nil {
+		c.MakeRoom = func() {}
 	}
 	if c.lone() { // the library checks the lease less often if it is long
 		c.timeouts = cmp.Or(c.timeouts, time.Second)

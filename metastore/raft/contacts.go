@@ -4,9 +4,12 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"narad/metastore"
 
 	hraft "github.com/hashicorp/raft"
 )
@@ -25,8 +28,9 @@ func (m *mark) raise(term, index uint64) { m.Term, m.Index = max(m.Term, term), 
 
 // contact is this process's knowledge of another server.
 type contact struct {
-	addr string // from its last greeting
-	seen mark
+	addr    string   // from its last greeting
+	process *process // that holds the volume; nil if none is known
+	seen    mark
 
 	// The last call in which it accepted this server as its leader:
 	term   uint64
@@ -34,12 +38,21 @@ type contact struct {
 	at     time.Time // of the answer; zero after a call has failed
 }
 
+// retire closes all connections to the server's process, and forgets it.
+func (c *contact) retire() {
+	if c.process != nil {
+		c.process.retire()
+		c.process = nil
+	}
+}
+
 // contacts has a contact for each server.
 type contacts struct {
 	tickets atomic.Uint64
 
-	mu  sync.Mutex // guards all
-	all map[hraft.ServerID]contact
+	mu      sync.Mutex // guards the fields below
+	all     map[hraft.ServerID]contact
+	checked *metastore.State // by the last Store.retireReplaced
 }
 
 func (c *contacts) get(id hraft.ServerID) contact {
@@ -71,6 +84,26 @@ func (l *life) locate(id hraft.ServerID) string {
 	member, _ := l.store.State().Member(nodeOf(id))
 	server, _ := l.seats().find(id)
 	return cmp.Or(l.contacts.get(id).addr, l.config.peerAddr(nodeOf(id)), member.Addr, addrOf(server))
+}
+
+// knownAddresses returns every address at which a member may be found, and the given ones. Any one
+// source may be stale: the configured peers after a node has moved, the others after all have.
+func knownAddresses(c Config, servers seats, state *metastore.State, all ...string) []string {
+	for _, p := range c.Peers {
+		all = append(all, p.Addr)
+	}
+	for _, s := range servers {
+		if m, _ := state.Member(nodeOf(s.ID)); m.Addr == "" {
+			all = append(all, addrOf(s))
+		}
+	}
+	for _, m := range state.Members() {
+		if !m.Removed && m.Addr != "" {
+			all = append(all, m.Addr)
+		}
+	}
+	slices.Sort(all)
+	return slices.Compact(all)
 }
 
 // checkAge stops the store if a peer remembers more of this server than the volume has (V3).

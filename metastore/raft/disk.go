@@ -160,7 +160,10 @@ func openDisk(path string, from replicaFile, noSync bool) (*disk, error) {
 		return nil, err
 	}
 	s, err := attach(path, noSync)
-	return &disk{s}, err
+	if err != nil {
+		return nil, err
+	}
+	return &disk{s}, nil
 }
 
 // write durably stores changed records and the new position in one transaction.

@@ -11,7 +11,7 @@
 //	meta.Close()
 //
 // A lone node is the only voter. It opens no port, and is the leader when Open returns. A node of a
-// cluster gets authenticated streams from its caller, and Open waits for no other node.
+// cluster gets authenticated streams from its caller, and Open needs no other node.
 //
 // # Reads and changes
 //
@@ -48,13 +48,16 @@
 //	V4  Only the first initial member founds a cluster, after the others have reported that they
 //	    are empty. Silence counts as data. All initial members vote from the first entry on.
 //	V5  A new volume is ready when all living members know that it votes.
-//	V6  [Recover] begins a cluster with a new name. A log of another cluster never joins it.
-//	V7  A volume runs once. Only the operator can ensure that. As a safety net, a server gets no
-//	    new address while it answers at the old one.
+//	V6  Nodes of different clusters refuse each other's connections. [Recover] begins a cluster
+//	    with a new name.
+//	V7  A volume runs once. A second process is fenced if the first one still responds.
+//	V8  A volume is fenced once the member record of its node has moved on to another volume.
+//	V9  A new volume replaces a member's volume only at the same address, or after the member is
+//	    marked dead. One that has found its node name in use never joins.
 //
 // # If the disk fails
 //
-// Raft runs in lives. A life ends when the disk refuses a write, or returns a damaged entry. The
+// Raft runs in lives. A life ends when the disk stalls, fails a write or returns a bad entry. The
 // node then leaves Raft and closes its files. Changes return a [*BrokenError], and reads go on.
 // After a second, then after longer pauses, the store reads all files and writes them again. The
 // next life begins as after a restart of the process.
@@ -122,6 +125,7 @@
 //	join.go, servers.go     founding, joining and readiness; the leader's part
 //	volume.go, renew.go     names of servers; growing, restoring, recovering
 //	stream.go, contacts.go  connections to other servers; their progress
+//	identity.go             peer identity and fencing
 //	transport.go            the calls of the library
 //	status.go, news.go      status; log lines
 //	log.go                  log lines of the library

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"sync"
 	"syscall"
+	"time"
 
 	"narad/metastore"
 )
@@ -38,7 +39,25 @@ func answerOf(err error) error {
 	if errors.As(err, &answer) {
 		return answer
 	}
+	if errors.Is(err, errStalled) {
+		return errStalled
+	}
 	return errors.New("the log of the node has the cause")
+}
+
+var errStalled = errors.New("the disk is stalled")
+
+// stallPoll is the interval between two calls of Config.Stalled.
+const stallPoll = 250 * time.Millisecond
+
+// watchDisk shuts Raft down when the disk stalls. Heartbeats do not touch the disk, so a stalled
+// leader would otherwise keep its role without committing anything.
+func (l *life) watchDisk() {
+	for sleep(l.ctx, stallPoll) {
+		if l.config.Stalled() {
+			l.fail(errStalled)
+		}
+	}
 }
 
 // health records whether a life of the store can go on.
@@ -84,8 +103,8 @@ func (h *health) answer(underWay bool) error {
 }
 
 // forGood reports whether a new life would fail for the same cause. This is true for an entry of a
-// newer program, and for an older copy of the volume.
+// newer program, for an older copy of the volume, and for a fenced one.
 func forGood(err error) bool {
 	var unknown *metastore.UnknownChangeError
-	return errors.As(err, &unknown) || errors.Is(err, ErrOlderCopy)
+	return errors.As(err, &unknown) || errors.Is(err, ErrOlderCopy) || errors.Is(err, ErrFenced)
 }

@@ -1,6 +1,7 @@
 package raft
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -23,7 +24,8 @@ const (
 // joiner makes this server a voter of its cluster, and founds the cluster if there is none.
 type joiner struct {
 	*life
-	hints []string // addresses of leaders that peers have named, newest last
+	hints     []string // addresses of leaders that peers have named, newest last
+	duplicate string   // as in the volume file
 
 	since  time.Time // of the last round without an obstacle
 	logged string    // the last obstacle in the log
@@ -33,11 +35,12 @@ type joiner struct {
 type sighting struct {
 	greeting
 	reply
+	failure error // of the dial; greeting and reply are then empty
 }
 
 // keepSeat runs the joiner until the life ends.
 func (l *life) keepSeat() {
-	j := &joiner{life: l, since: time.Now()}
+	j := &joiner{life: l, since: time.Now(), duplicate: l.store.volume.Duplicate}
 	for pause := joinPauseMin; l.ctx.Err() == nil; {
 		r := l.currentReign()
 		j.report(j.round(r))
@@ -63,6 +66,8 @@ func (j *joiner) report(obstacle error) {
 func (j *joiner) round(r *reign) error {
 	all := j.seats()
 	switch {
+	case j.duplicate != "":
+		return errors.New(j.duplicate)
 	case r.leader == "" && all.votes(j.id) && time.Since(r.since) < j.config.timeouts:
 		return nil // an ordinary election
 	case r.leader == "":
@@ -80,15 +85,30 @@ func (j *joiner) round(r *reign) error {
 // search asks all known addresses for a leader.
 func (j *joiner) search(r *reign) error {
 	seen := j.visit(r, j.addresses())
+	var failures []string
 	for _, s := range seen {
-		if s.Leader != "" && !slices.Contains(j.hints, s.Leader) {
+		switch {
+		case s.failure != nil && r.ctx.Err() == nil:
+			failures = append(failures, s.failure.Error())
+		case s.Duplicate && j.raft.LastIndex() == 0:
+			// Retrying would displace the other node during its next outage.
+			j.duplicate = s.Why
+			return errors.Join(s.err(), j.store.noteVolume(func(v *volume) { v.Duplicate = s.Why }))
+		case s.Leader != "" && !slices.Contains(j.hints, s.Leader):
 			j.hints = append(j.hints[max(0, len(j.hints)+1-hintsMax):], s.Leader)
 		}
 	}
-	if err := refusal(seen); err != nil || j.raft.LastIndex() > 0 {
+	err := refusal(seen)
+	if err == nil && j.raft.LastIndex() == 0 {
+		err = j.found(seen)
+	}
+	if len(failures) == 0 {
 		return err
 	}
-	return j.found(seen)
+	if err != nil {
+		failures = slices.Insert(failures, 0, err.Error())
+	}
+	return errors.New(strings.Join(failures, "; "))
 }
 
 func refusal(seen []sighting) error {
@@ -102,33 +122,55 @@ func refusal(seen []sighting) error {
 
 func (j *joiner) addresses() []string {
 	all := slices.Clone(j.hints)
-	for _, p := range j.config.Peers {
-		all = append(all, p.Addr)
-	}
 	for _, s := range j.seats() {
 		all = append(all, j.locate(s.ID))
 	}
-	slices.Sort(all)
-	return slices.DeleteFunc(slices.Compact(all), func(a string) bool { return a == j.config.Addr })
+	all = knownAddresses(j.config, j.seats(), j.store.State(), all...)
+	return slices.DeleteFunc(all, func(a string) bool { return a == j.config.Addr })
 }
 
-// visit asks the servers at some addresses, all at once, to admit this one.
+// visit greets the servers at some addresses concurrently, and then asks them to admit this one.
 func (j *joiner) visit(r *reign, addresses []string) []sighting {
-	ctx, cancel := context.WithTimeout(r.ctx, greetingTime)
+	ctx, cancel := context.WithTimeout(r.ctx, 3*greetingTime) // to dial, to greet and to ask
 	defer cancel()
-	q := request{Call: callJoin, Level: j.config.level, CaughtUp: j.isCaughtUp()}
-	seen := make([]sighting, len(addresses))
-	var visits sync.WaitGroup
+	seen, streams := make([]sighting, len(addresses)), make([]*stream, len(addresses))
+	var calls sync.WaitGroup
 	for i, addr := range addresses {
-		visits.Go(func() {
-			if s, err := j.dial(ctx, useCalls, "", addr); err == nil {
-				seen[i].greeting = s.peer
-				_ = s.exchange(ctx, q, &seen[i].reply) // the greeting counts without a reply, too
+		calls.Go(func() {
+			if s, err := j.dial(ctx, useCalls, "", addr); err != nil {
+				seen[i].failure = fmt.Errorf("peer %s: %w", addr, err)
+			} else if s.peer.From != j.id {
+				seen[i].greeting, streams[i] = s.peer, s
 			}
 		})
 	}
-	visits.Wait()
-	return slices.DeleteFunc(seen, func(s sighting) bool { return s.From == "" || s.From == j.id })
+	calls.Wait()
+	if err := oneCluster(seen); err != nil {
+		return append(seen, sighting{failure: err})
+	}
+	q := request{Call: callJoin, Level: j.config.level, CaughtUp: j.isCaughtUp()}
+	for i, s := range streams {
+		if s != nil { // the greeting counts without a reply, too
+			calls.Go(func() { _ = s.exchange(ctx, q, &seen[i].reply) })
+		}
+	}
+	calls.Wait()
+	return seen
+}
+
+// oneCluster returns an error if two working clusters respond: an empty volume cannot tell which is
+// its own.
+func oneCluster(seen []sighting) error {
+	var first greeting
+	for _, s := range seen {
+		if !s.HasLeader || s.Cluster == "" {
+			continue
+		}
+		if first = cmp.Or(first, s.greeting); s.Cluster != first.Cluster {
+			return fmt.Errorf("%s and %s belong to different clusters: correct cluster.peers", first.Addr, s.Addr)
+		}
+	}
+	return nil
 }
 
 // found begins a cluster if this is the first initial member and the others are empty (V4).
@@ -185,8 +227,8 @@ func (j *joiner) settle() error {
 // findRival looks for a second leader. Two lone nodes that got peers at one moment both lead.
 func (j *joiner) findRival(r *reign) error {
 	for _, s := range j.visit(r, j.addresses()) {
-		if s.Outcome == outcomeRefused {
-			return rivalError(nodeOf(s.From))
+		if r, ok := errors.AsType[*rejection](s.failure); ok && r.rival != "" {
+			return rivalError(r.rival)
 		}
 	}
 	return nil

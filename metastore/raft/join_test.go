@@ -126,27 +126,6 @@ func TestOneAddressChanges(t *testing.T) {
 	})
 }
 
-// A copy of a volume starts at another address while the original runs. (V7)
-func TestTwin(t *testing.T) {
-	withThree(t, func(t *testing.T, c *cluster) {
-		c.mark(2, func(m *metastore.Member) { m.Addr = c.addr(2) })
-		c.agree()
-		c.stop(2)
-		require.NoError(t, os.CopyFS(c.dir(3), os.DirFS(c.dir(2))))
-		c.start(2)
-		c.agree()
-		c.tune = func(_ int, cfg *Config) { cfg.NodeID = name(2) }
-		_, err := Open(c.dir(3), c.config(3))
-		require.ErrorContains(t, err, "already runs at "+c.addr(2))
-
-		c.partition(func(from, to int) bool { return from != 3 || to != 2 })
-		c.start(3)
-		time.Sleep(aWhile)
-		require.Error(t, c.store(3).Ready())
-		require.Equal(t, c.addr(2), c.store(0).Servers()[2].Addr)
-	})
-}
-
 func TestAllAddressesChange(t *testing.T) {
 	withThree(t, func(t *testing.T, c *cluster) {
 		c.crash(0, 1, 2)

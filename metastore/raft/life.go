@@ -32,7 +32,7 @@ type life struct {
 	ctx      context.Context // ends when the node begins to leave Raft, for any reason
 	leave    context.CancelFunc
 	closing  <-chan struct{} // of ctx
-	gone     chan struct{}   // closed when Raft has ended
+	gone     chan struct{}   // closed when Raft has been told to shut down
 	over     sync.Once
 	overErr  error
 	watchers sync.WaitGroup
@@ -61,8 +61,10 @@ func (s *Store) begin() (*life, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := refuseTwin(found, s.config); err != nil {
-		return nil, err
+	if s.now() == nil && !s.config.lone() {
+		if err := s.checkFenced(found); err != nil {
+			return nil, err
+		}
 	}
 	if err := found.setAside(s.config.Logger); err != nil {
 		return nil, err
@@ -127,6 +129,7 @@ func (l *life) join(restore bool) (err error) {
 	}
 	if !l.config.lone() {
 		l.watchers.Go(l.keepSeat)
+		l.watchers.Go(l.watchDisk)
 	}
 	return nil
 }
@@ -156,8 +159,9 @@ func (l *life) newRaft(c *hraft.Config) (r *hraft.Raft, err error) {
 func (l *life) end() error {
 	l.over.Do(func() {
 		l.leave()
-		err := l.raft.Shutdown().Error()
-		close(l.gone)
+		shutdown := l.raft.Shutdown()
+		close(l.gone) // first, because the shutdown waits for a stalled write
+		err := shutdown.Error()
 		l.watchers.Wait()
 		l.fsm.mu.Lock()
 		defer l.fsm.mu.Unlock()

@@ -6,6 +6,7 @@ import (
 	"net"
 	"os"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 )
@@ -58,12 +59,14 @@ type listener struct {
 	machine int
 	conns   chan net.Conn
 	closed  chan struct{}
+	started atomic.Bool // as the real port, it refuses connections before the first Accept
 }
 
 func (l *listener) Addr() net.Addr { return nil }
 func (l *listener) Close() error   { close(l.closed); return nil }
 
 func (l *listener) Accept() (net.Conn, error) {
+	l.started.Store(true)
 	select {
 	case c := <-l.conns:
 		return c, nil
@@ -75,7 +78,7 @@ func (l *listener) Accept() (net.Conn, error) {
 func (n *network) attach(machine int) (net.Listener, func(string, time.Duration) (net.Conn, error)) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	l := &listener{machine, make(chan net.Conn), make(chan struct{})}
+	l := &listener{machine: machine, conns: make(chan net.Conn), closed: make(chan struct{})}
 	n.listeners[n.addr(machine)] = l
 	return l, func(addr string, limit time.Duration) (net.Conn, error) { return n.dial(machine, addr, limit) }
 }
@@ -83,7 +86,7 @@ func (n *network) attach(machine int) (net.Listener, func(string, time.Duration)
 func (n *network) dial(from int, addr string, limit time.Duration) (net.Conn, error) {
 	n.mu.Lock()
 	l := n.listeners[addr]
-	if l == nil {
+	if l == nil || !l.started.Load() {
 		n.mu.Unlock()
 		return nil, syscall.ECONNREFUSED
 	}

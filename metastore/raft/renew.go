@@ -232,6 +232,8 @@ func adopt(dataDir string, c Config) (volume, error) {
 	switch {
 	case err != nil || c.lone():
 		return v, err
+	case v.Fenced != "":
+		err = fencedError(v.Fenced)
 	case v.lone():
 		err = grow(dataDir, c)
 	case v.Node == "":

@@ -11,7 +11,6 @@ import (
 	"runtime/debug"
 	"slices"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"narad/metastore"
@@ -134,9 +133,8 @@ func refresh(path string, p *pages, buckets []string, noSync bool, finish edit) 
 		return syncDir(filepath.Dir(path))
 	}
 	os.Remove(fresh)
-	full := errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
-	if full && p != nil && p.path == path && p.sealed {
-		return nil
+	if vfs.IsNoSpace(err) && p != nil && p.path == path && p.sealed {
+		return unlock(p.file) // attach needs the exclusive lock on this same file
 	}
 	return fmt.Errorf("rewrite %s: %w", path, err)
 }
@@ -238,6 +236,7 @@ func (s *sealed) update(change edit) (err error) {
 		return errStuck
 	}
 	defer guard(s.path, &err)()
+	defer vfs.BeginIO().End()
 	returned := false // other goroutines may write at the same time, so only a panic sets stuck
 	defer func() {
 		if !returned {

@@ -136,9 +136,6 @@ func (l *life) makeRoom(joiner greeting, level int) error {
 	switch {
 	case node == "" || volume == "" || joiner.Addr == "":
 		return errors.New("the server lacks its name or address")
-	case joiner.Cluster != "" && joiner.Cluster != all.cluster(): // V6
-		return errors.New("the volume belongs to another cluster, or to this one before it was " +
-			"recovered; in that case stop the node and run `narad cluster restored`")
 	case m.Volume == volume && (m.Removed || m.Draining):
 		return fmt.Errorf("%w; it can join again with an empty data directory",
 			metastore.ErrMemberRemoved)
@@ -146,8 +143,34 @@ func (l *life) makeRoom(joiner greeting, level int) error {
 		return errors.New("the node runs an older program than all members: upgrade it")
 	case !replaces:
 		return nil
-	case l.follows(old.ID):
-		return fmt.Errorf("another node with the name %s answers at %s", node, l.locate(old.ID))
+	}
+	if err := l.mayReplace(joiner, old.ID, m); err != nil {
+		return err
 	}
 	return l.unseat(old.ID)
+}
+
+var errDuplicate = errors.New("to join, empty this data directory and choose another cluster.node_id")
+
+// mayReplace returns nil if there is good evidence that a node's old volume is gone (V9): the
+// joiner listens at its address, or the member has been marked dead. Silence may be a restart.
+func (l *life) mayReplace(joiner greeting, old hraft.ServerID, m metastore.Member) error {
+	node, volume := splitID(old)
+	addr := cmp.Or(m.Addr, l.locate(old))
+	switch {
+	case old == l.id, l.follows(old) && l.store.responds(l.contacts.get(old).process):
+		return fmt.Errorf("another node with the name %s answers at %s; %w", node, addr, errDuplicate)
+	case l.follows(old):
+		return errAgain
+	case m.Volume != volume:
+		return nil // the old volume never became a member, so it holds no partitions
+	case joiner.Cluster != "": // an older release, which life.vet cannot fence
+		return errors.New("this volume was replaced; run `narad cluster restored` to bring it back")
+	case m.Alive() && joiner.Addr != addr:
+		return fmt.Errorf("node %s at %s may only be restarting; this volume will replace it once it "+
+			"is marked dead", node, addr)
+	case !l.store.responds(l.contacts.get(joiner.From).process):
+		return fmt.Errorf("this node is not reachable at its advertised address %s", joiner.Addr)
+	}
+	return nil
 }

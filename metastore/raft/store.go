@@ -1,6 +1,7 @@
 package raft
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -31,9 +32,15 @@ type Store struct {
 	contacts contacts
 	authors  authors
 
-	closing chan struct{} // closed by Close
-	keeper  sync.WaitGroup
-	serving sync.WaitGroup // goroutines of incoming streams
+	instance string          // names this process in greetings
+	fenced   *health         // fails when a peer fences this volume
+	ctx      context.Context // of connections that outlast a life
+	cancel   context.CancelFunc
+
+	closing  chan struct{} // closed by Close
+	notified sync.Once     // calls Config.OnStop
+	keeper   sync.WaitGroup
+	serving  sync.WaitGroup // goroutines of incoming streams
 
 	// change admits one change at a time, in the order of arrival. It is a channel and not a mutex,
 	// because it is held while other nodes answer.
@@ -44,7 +51,8 @@ var _ metastore.Replicated = (*Store)(nil)
 
 // Open opens the metastore in a data directory, or creates one. A lone node shows all its changes
 // when Open returns. A node of a cluster shows its own replica, and looks for the others in the
-// background. If another process has the store open, Open fails with [vfs.ErrLocked].
+// background. If another process has the store open, Open fails with [vfs.ErrLocked]. It fails
+// with [ErrFenced] if the directory is fenced, and gives the peers up to two seconds to say so.
 func Open(dataDir string, c Config) (*Store, error) {
 	s, err := start(dataDir, c)
 	if err != nil {
@@ -86,19 +94,24 @@ func start(dataDir string, c Config) (*Store, error) {
 		return nil, err
 	}
 	defer root.Close()
+	c.MakeRoom()
 	if err := boot(root, dataDir, c); err != nil {
 		return nil, err
 	}
 	s := &Store{
 		config: c, dir: filepath.Join(dataDir, raftDir), counts: &counts{},
 		closing: make(chan struct{}), change: make(chan struct{}, 1),
+		instance: randomName(), fenced: newHealth(),
 	}
+	s.ctx, s.cancel = context.WithCancel(context.Background())
 	if s.volume, err = adopt(dataDir, c); err != nil {
 		return nil, err
 	}
 	s.settled.Store(s.volume.Settled || c.lone())
 	s.contacts.all = map[hraft.ServerID]contact{}
 	s.Replica = metastore.NewReplica(s.commit)
+	s.contacts.checked = s.State()
+	s.Watch(s.retireReplaced)
 	if s.lock, err = lockDir(root); err != nil {
 		return nil, err
 	}
@@ -110,6 +123,7 @@ func start(dataDir string, c Config) (*Store, error) {
 	s.keeper.Go(s.keep)
 	if !c.lone() {
 		s.serving.Go(s.accept)
+		s.keeper.Go(s.stopIfFenced)
 	}
 	return s, nil
 }
@@ -174,7 +188,11 @@ func (s *Store) mend(l *life, pause *time.Duration) bool {
 		case <-s.closing:
 			return false
 		}
+		if s.config.Stalled() {
+			continue
+		}
 		*pause = min(2**pause, mendMost)
+		s.config.MakeRoom()
 		next, err := s.begin()
 		if err == nil {
 			s.life.Store(next)
@@ -204,8 +222,12 @@ func (s *Store) halt(l *life, cause error) {
 	if err := l.end(); err != nil {
 		s.config.Logger.Debug("metastore: files were not closed cleanly", "error", err)
 	}
+	s.notifyStop(cause)
+}
+
+func (s *Store) notifyStop(cause error) {
 	if s.config.OnStop != nil {
-		go s.config.OnStop(cause)
+		s.notified.Do(func() { go s.config.OnStop(cause) })
 	}
 }
 
@@ -234,6 +256,7 @@ func (s *Store) quit() bool {
 // release ends the goroutines and closes the files, after quit.
 func (s *Store) release() error {
 	s.keeper.Wait()
+	s.cancel()
 	err := s.now().end()
 	if !s.config.lone() {
 		s.config.Listener.Close()

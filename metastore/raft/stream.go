@@ -22,6 +22,7 @@ const (
 const (
 	useRaft  = "raft"  // the calls of the library follow
 	useCalls = "calls" // requests and replies follow (calls.go)
+	useProbe = "probe" // each further greeting gets a response, even while Raft is down
 )
 
 // greeting is the first message of a stream, in both directions.
@@ -35,24 +36,42 @@ type greeting struct {
 	Votes   bool           `json:"votes,omitempty"`   // To is a voter in the sender's configuration
 	// Restored means that the sender has messages of a cluster, with or without entries.
 	Restored bool `json:"restored,omitempty"`
+
+	// Older releases send none of the fields below.
+
+	Instance string `json:"instance,omitempty"` // random for each process
+	// MemberAt is the version of the sender's replica if that lists its volume as a member, or 0.
+	MemberAt  uint64     `json:"member_at,omitempty"`
+	HasLeader bool       `json:"has_leader,omitempty"`
+	Rejection *rejection `json:"rejection,omitempty"` // in a response; the stream then ends
 }
 
 // stream is a connection to another server. A message is its length, as 4 bytes in big-endian, and
 // JSON. A reader ignores unknown fields, so that newer programs can add some.
 type stream struct {
 	net.Conn
-	peer   greeting
-	forget func() bool
+	peer greeting
+	open context.Context // ends when the stream is closed
+	end  context.CancelFunc
 }
 
 // newStream returns a stream that closes when ctx ends.
 func newStream(ctx context.Context, c net.Conn) *stream {
-	return &stream{Conn: c, forget: context.AfterFunc(ctx, func() { c.Close() })}
+	s := &stream{Conn: c}
+	s.open, s.end = context.WithCancel(context.Background())
+	s.closeWith(ctx)
+	return s
+}
+
+// closeWith closes the stream when ctx ends.
+func (s *stream) closeWith(ctx context.Context) {
+	stop := context.AfterFunc(ctx, func() { s.Close() })
+	context.AfterFunc(s.open, func() { stop() })
 }
 
 // Close closes the connection.
 func (s *stream) Close() error {
-	s.forget()
+	s.end()
 	return s.Conn.Close()
 }
 
@@ -128,21 +147,18 @@ func inCluster(c Config, addr string) bool {
 // greeting returns the greeting of this server for another one.
 func (l *life) greeting(use string, to hraft.ServerID) greeting {
 	all := l.seats()
-	return greeting{
-		Use: use, From: l.id, Addr: l.config.Addr, Cluster: all.cluster(), To: to,
-		Seen: l.contacts.get(to).seen, Votes: all.votes(to), Restored: l.store.volume.Restored,
-	}
+	g := l.store.identify(all, l.store.State())
+	_, leader := l.raft.LeaderWithID()
+	g.Use, g.To, g.Seen, g.Votes = use, to, l.contacts.get(to).seen, all.votes(to)
+	g.Restored, g.HasLeader = l.store.volume.Restored, leader != ""
+	return g
 }
 
-// hear checks the greeting of another server. After an error the stream must not be used.
+// hear acts on the greeting of a vetted server. After an error the stream must not be used.
 func (l *life) hear(g greeting) error {
 	if g.To != "" && g.To != l.id { // V2
 		return fmt.Errorf("the stream is meant for %s", g.To)
 	}
-	if l.isTwin(g) {
-		return fmt.Errorf("%s answers at another address", g.From)
-	}
-	l.contacts.update(g.From, func(c *contact) { c.addr = g.Addr })
 	if g.To == l.id {
 		l.checkAge(g)
 	}
@@ -155,7 +171,10 @@ func (l *life) dial(ctx context.Context, use string, to hraft.ServerID, addr str
 	if err != nil {
 		return nil, err
 	}
-	if err := l.hear(s.peer); err != nil {
+	if err = l.vetResponse(s); err == nil {
+		err = l.hear(s.peer)
+	}
+	if err != nil {
 		s.Close()
 		return nil, err
 	}
@@ -166,7 +185,7 @@ func (l *life) dial(ctx context.Context, use string, to hraft.ServerID, addr str
 func (l *life) ask(id hraft.ServerID) (greeting, error) {
 	ctx, cancel := context.WithTimeout(l.ctx, greetingTime)
 	defer cancel()
-	s, err := l.dial(ctx, "", id, l.locate(id))
+	s, err := l.dial(ctx, "", id, l.publish(id))
 	if err != nil {
 		return greeting{}, err
 	}
@@ -188,15 +207,35 @@ func (s *Store) accept() {
 	}
 }
 
-func (l *life) serve(c net.Conn) {
-	s := newStream(l.ctx, c)
+// respond is the accepting end's part of the exchange of greetings.
+func (l *life) respond(s *stream) error {
 	s.SetDeadline(time.Now().Add(greetingTime))
-	if s.receive(&s.peer) != nil || l.hear(s.peer) != nil || s.send(l.greeting("", s.peer.From)) != nil {
+	defer s.SetDeadline(time.Time{})
+	if err := s.receive(&s.peer); err != nil {
+		return err
+	}
+	if r := l.vet(s); r != nil {
+		return l.reject(s, r)
+	}
+	if s.peer.Use != useProbe {
+		s.closeWith(l.ctx)
+		if err := l.hear(s.peer); err != nil {
+			return err
+		}
+	}
+	return s.send(l.greeting("", s.peer.From))
+}
+
+func (l *life) serve(c net.Conn) {
+	s := newStream(l.store.ctx, c)
+	if l.respond(s) != nil {
 		s.Close()
 		return
 	}
-	s.SetDeadline(time.Time{})
 	switch s.peer.Use {
+	case useProbe:
+		for s.receive(new(greeting)) == nil && s.send(l.greeting("", "")) == nil {
+		}
 	case useRaft:
 		select {
 		case l.incoming <- s:

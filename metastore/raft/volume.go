@@ -29,6 +29,10 @@ type volume struct {
 	Settled bool `json:"settled,omitempty"`
 	// Outdated means that a peer has recognised an old copy. The next start makes a new server.
 	Outdated bool `json:"outdated,omitempty"`
+	// Fenced is the reason why this volume must never serve again (V7, V8), or empty.
+	Fenced string `json:"fenced,omitempty"`
+	// Duplicate is the reason why this volume must never join: its node name was in use (V9).
+	Duplicate string `json:"duplicate,omitempty"`
 }
 
 func randomName() string {

@@ -70,21 +70,6 @@ func TestUndeclaredCopy(t *testing.T) {
 	}
 }
 
-// A volume was not lost, only not mounted.
-func TestFirstVolumeReturns(t *testing.T) {
-	withThree(t, func(t *testing.T, c *cluster) {
-		c.crash(2)
-		mount := c.backUp(2)
-		c.wipe(2)
-		c.start(2)
-		c.agree()
-		c.create(2, "a")
-		mount()
-		c.start(2)
-		c.agree("a")
-	})
-}
-
 // After a recovery, a volume of the former cluster returns only as a new server. (V6)
 func TestRecover(t *testing.T) {
 	withThree(t, func(t *testing.T, c *cluster) {

@@ -1,0 +1,327 @@
+package raft
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"sync"
+	"time"
+
+	hraft "github.com/hashicorp/raft"
+
+	"narad/metastore"
+)
+
+// Every connection between nodes, whether for Raft or for calls, begins with an exchange of
+// greetings that name the cluster, the node, the volume and the process. life.vet decides on all
+// of them (V6 to V8).
+
+// probeTimeout bounds a liveness probe. A peer is waiting for a greeting meanwhile.
+const probeTimeout = greetingTime / 2
+
+// ErrFenced means that the data directory must not serve again: another volume has replaced it, or
+// it is a copy of a running one. The verdict is durable, and only [Restored] or [Recover] lifts it.
+var ErrFenced = errors.New("this data directory is fenced")
+
+func fencedError(reason string) error {
+	return fmt.Errorf("%w: %s; its messages are kept, see \"A fenced volume\" in docs/recovery.md",
+		ErrFenced, reason)
+}
+
+// rejection is the reason for refusing a greeting. The response carries it.
+type rejection struct {
+	Reason string `json:"reason"`
+	Fence  bool   `json:"fence,omitempty"` // the rejected volume must stop for good
+
+	rival string // the node that sent the rejection, if its cluster has a leader
+}
+
+func (r *rejection) Error() string { return r.Reason }
+
+// identify returns the identity part of this server's greeting.
+func (s *Store) identify(all seats, state *metastore.State) greeting {
+	g := greeting{From: s.volume.id(), Addr: s.config.Addr, Cluster: all.cluster(), Instance: s.instance}
+	if m, _ := state.Member(s.volume.Node); m.Volume == s.volume.Name {
+		g.MemberAt = state.Sequence()
+	}
+	return g
+}
+
+// vet checks the identity of a connection's other end. On success it ties the connection to that
+// process, so that it is closed if the process is superseded.
+func (l *life) vet(c *stream) *rejection {
+	g, state, cluster := c.peer, l.store.State(), l.seats().cluster()
+	node, volume := splitID(g.From)
+	switch m, _ := state.Member(node); {
+	case g.From == "" || g.Instance == l.store.instance:
+		return nil // a probe, or this process under another of its addresses
+	case g.Cluster != "" && cluster != "" && g.Cluster != cluster:
+		return &rejection{Reason: fmt.Sprintf("%s and %s belong to different clusters; if the cluster "+
+			"was recovered, stop the node that was not and run `narad cluster restored`", node, nodeOf(l.id))}
+	case g.MemberAt > 0 && g.MemberAt < state.Sequence() && m.Volume != volume:
+		// Both replicas are prefixes of one history, so this needs no leader and no tombstone.
+		return &rejection{Fence: true, Reason: fmt.Sprintf(
+			"volume %s of node %s was replaced by volume %s", volume, node, m.Volume)}
+	case g.From == l.id:
+		return &rejection{Reason: copyReason(l.id, g.Addr)}
+	}
+	p := l.store.register(g)
+	if !p.sent(g) {
+		return &rejection{Fence: true, Reason: copyReason(g.From, p.addr)}
+	}
+	c.closeWith(p.ctx)
+	return nil
+}
+
+func copyReason(id hraft.ServerID, addr string) string {
+	return fmt.Sprintf("node %s already runs at %s with a copy of this data directory", nodeOf(id), addr)
+}
+
+// vetResponse is vet for the dialling end, which may have been rejected itself.
+func (l *life) vetResponse(c *stream) error {
+	if r := c.peer.Rejection; r != nil {
+		if r.Fence {
+			l.store.fenced.fail(r)
+		} else if c.peer.HasLeader {
+			r.rival = nodeOf(c.peer.From)
+		}
+		return r
+	}
+	if r := l.vet(c); r != nil {
+		return r
+	}
+	return nil
+}
+
+// reject responds to a greeting with a rejection.
+func (l *life) reject(c *stream, r *rejection) error {
+	g := l.greeting("", "")
+	g.Rejection = r
+	return errors.Join(r, c.send(g))
+}
+
+// fence records the verdict on disk, and returns it as an error.
+func (s *Store) fence(reason string) error {
+	return errors.Join(fencedError(reason), s.noteVolume(func(v *volume) { v.Fenced = reason }))
+}
+
+// stopIfFenced waits for a verdict. It stops the node before it writes, as the disk may be stalled.
+func (s *Store) stopIfFenced() {
+	select {
+	case <-s.fenced.ended:
+		reason := s.fenced.why().Error()
+		s.cancel()
+		s.notifyStop(fencedError(reason))
+		s.now().fail(s.fence(reason))
+	case <-s.closing:
+	}
+}
+
+// checkFenced asks every known address about this volume before the node serves anything. Silence
+// is no verdict, because a node must be able to start without its peers (AVL-04).
+func (s *Store) checkFenced(found *survey) error {
+	if len(found.servers) == 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(s.ctx, greetingTime)
+	defer cancel()
+	hello := s.identify(found.servers, found.replica.state)
+	var calls sync.WaitGroup
+	for _, addr := range knownAddresses(s.config, found.servers, found.replica.state, s.config.Addr) {
+		calls.Go(func() {
+			switch c, err := greet(ctx, s.config, addr, hello); {
+			case err != nil:
+			case c.peer.From == hello.From: // this process accepts no connections yet
+				s.fenced.fail(errors.New(copyReason(hello.From, addr)))
+			case c.peer.Rejection != nil && c.peer.Rejection.Fence:
+				s.fenced.fail(c.peer.Rejection)
+			}
+		})
+	}
+	calls.Wait()
+	if reason := s.fenced.why(); reason != nil {
+		return s.fence(reason.Error())
+	}
+	return nil
+}
+
+// process is one run of a peer on its volume.
+type process struct {
+	id             hraft.ServerID
+	instance, addr string
+
+	ctx    context.Context // ends when the process is superseded
+	retire context.CancelFunc
+	// probe holds an idle connection, or nil. It still reaches the process after a copy has taken
+	// over the address.
+	probe chan *stream
+}
+
+func (p *process) sent(g greeting) bool {
+	return g.From == p.id && g.Instance == p.instance && g.Addr == p.addr
+}
+
+// register returns the process that holds the volume of a greeting. That is the sender, unless an
+// earlier process still responds.
+func (s *Store) register(g greeting) *process {
+	for {
+		known := s.contacts.get(g.From).process
+		if known != nil && known.sent(g) {
+			if len(known.probe) > 0 {
+				go s.responds(known) // whatever made it reconnect may have broken the probe connection
+			}
+			return known
+		}
+		if s.responds(known) {
+			return known
+		}
+		s.contacts.update(g.From, func(c *contact) {
+			if c.process == known {
+				c.retire()
+				c.addr, c.process = g.Addr, &process{id: g.From, instance: g.Instance, addr: g.Addr, probe: places(1)}
+				c.process.ctx, c.process.retire = context.WithCancel(s.ctx)
+			}
+		})
+	}
+}
+
+// responds reports whether p, which may be nil, answers a probe.
+func (s *Store) responds(p *process) bool {
+	if p == nil {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(p.ctx, probeTimeout)
+	defer cancel()
+	var c *stream
+	select {
+	case c = <-p.probe:
+		defer func() { p.probe <- c }()
+	case <-ctx.Done():
+		return false
+	}
+	ping := func() bool {
+		var pong greeting
+		if c.exchange(ctx, greeting{Use: useProbe}, &pong) != nil || !p.sent(pong) {
+			c.Close()
+			c = nil
+		}
+		return c != nil
+	}
+	if c != nil && ping() {
+		return true
+	}
+	deadline, _ := ctx.Deadline()
+	conn, err := s.config.Dial(p.addr, time.Until(deadline))
+	if err != nil {
+		return false
+	}
+	c = newStream(p.ctx, conn)
+	return ping()
+}
+
+// retireReplaced closes all connections to a node's other volumes when its member record changes
+// to a new one.
+func (s *Store) retireReplaced() {
+	s.contacts.mu.Lock()
+	defer s.contacts.mu.Unlock()
+	before, now := s.contacts.checked, s.State()
+	s.contacts.checked = now
+	for id, c := range s.contacts.all {
+		node, volume := splitID(id)
+		was, _ := before.Member(node)
+		if m, _ := now.Member(node); m.Volume != was.Volume && m.Volume != volume {
+			c.retire()
+			s.contacts.all[id] = c
+		}
+	}
+}
+
+// VerifySession checks that an authenticated connection for calls leads to the current volume of
+// the named node, in this cluster. Both ends must call it before they use conn, and it may block
+// until conn's deadline. addr is the address that was dialled, or "" at the accepting end. legacy
+// marks a peer of a release that sends no greeting on such connections.
+//
+// The store closes conn if the peer is superseded later. The caller must close it through the
+// result. VerifySession keeps working while the disk fails Raft, and is safe for concurrent use.
+func (s *Store) VerifySession(conn net.Conn, node, addr string, legacy bool) (_ io.Closer, err error) {
+	l, c := s.now(), newStream(s.ctx, conn)
+	switch {
+	case legacy:
+		err = l.verifyLegacy(c, node, addr)
+	case addr != "":
+		err = l.verifyDialled(c, node)
+	default:
+		err = l.verifyAccepted(c, node)
+	}
+	if err != nil {
+		c.Close()
+		return nil, err
+	}
+	return c, nil
+}
+
+func (l *life) verifyDialled(c *stream, node string) error {
+	if err := c.exchange(l.store.ctx, l.greeting("", ""), &c.peer); err != nil {
+		return err
+	}
+	if err := l.vetResponse(c); err != nil {
+		return err
+	}
+	return l.checkCurrent(c.peer, node)
+}
+
+func (l *life) verifyAccepted(c *stream, node string) error {
+	if err := c.receive(&c.peer); err != nil {
+		return err
+	}
+	if r := l.vet(c); r != nil {
+		return l.reject(c, r)
+	}
+	if err := l.checkCurrent(c.peer, node); err != nil {
+		return l.reject(c, &rejection{Reason: err.Error()})
+	}
+	return c.send(l.greeting("", ""))
+}
+
+// verifyLegacy fetches the missing greeting from the node's Raft port.
+func (l *life) verifyLegacy(c *stream, node, addr string) error {
+	if addr == "" {
+		m, _ := l.store.State().Member(node)
+		server, _ := l.seats().ofNode(node)
+		addr = l.publish(cmp.Or(server.ID, volume{Node: node, Name: m.Volume}.id()))
+	}
+	ctx, cancel := context.WithTimeout(l.store.ctx, greetingTime)
+	defer cancel()
+	probe, err := greet(ctx, l.config, addr, greeting{Use: useProbe})
+	if err != nil {
+		return err
+	}
+	if c.peer = probe.peer; c.peer.Instance != "" {
+		return fmt.Errorf("node %s runs a newer release than this connection's other end", node)
+	}
+	if err := l.vetResponse(c); err != nil {
+		return err
+	}
+	return l.checkCurrent(c.peer, node)
+}
+
+// checkCurrent returns nil if a vetted peer may act as the node. Calls are addressed by node name,
+// so unlike Raft they must exclude volumes that are still waiting to join.
+func (l *life) checkCurrent(g greeting, node string) error {
+	state, all := l.store.State(), l.seats()
+	m, isMember := state.Member(node)
+	server, seated := all.ofNode(node)
+	switch sender, volume := splitID(g.From); {
+	case g.Cluster == "" || all.cluster() == "":
+		return errors.New("one of the nodes has not joined a cluster yet")
+	case sender != node:
+	case server.ID == g.From, m.Volume == volume:
+		return nil
+	case !isMember && !seated, g.MemberAt > state.Sequence(): // this replica is behind
+		return nil
+	}
+	return fmt.Errorf("%s is not the current volume of node %s", g.From, node)
+}
