@@ -95,15 +95,23 @@ func (n *Node) livePeers() (ids []string) {
 	return ids
 }
 
-// lagging asks members at the same time to act on a version. It returns the ones that did not.
-func (n *Node) lagging(ids []string, version uint64) (rest []string) {
+// askToFollow asks members concurrently to act on a version, and returns the result of each call.
+func (n *Node) askToFollow(ids []string, version uint64, timeout time.Duration) (errs []error) {
 	body := &wire.Version{Sequence: version}
 	calls := make([]*rpc.Pending, len(ids))
 	for i, id := range ids {
-		calls[i] = n.calls.Start(rpc.Call{Peer: id, Op: wire.OpFollow, Body: body, Budget: spreadWait})
+		calls[i] = n.calls.Start(rpc.Call{Peer: id, Op: wire.OpFollow, Body: body, Budget: timeout})
 	}
-	for i, call := range calls {
-		if call.Wait(nil) != nil {
+	for _, call := range calls {
+		errs = append(errs, call.Wait(nil))
+	}
+	return errs
+}
+
+// lagging asks members to act on a version. It returns the ones that did not.
+func (n *Node) lagging(ids []string, version uint64) (rest []string) {
+	for i, err := range n.askToFollow(ids, version, spreadWait) {
+		if err != nil {
 			rest = append(rest, ids[i])
 		}
 	}

@@ -35,7 +35,7 @@ func (n *Node) produce(accept func() error) error {
 }
 
 func (n *Node) takesProduces() error {
-	if n.leaves(n.State()) {
+	if me, _ := n.State().Member(n.ID()); me.Volume == n.Volume() && (me.Draining || me.Removed) {
 		return errLeaving
 	}
 	return nil

@@ -15,15 +15,19 @@ const reportWait = 2 * time.Second
 type Status struct {
 	Volume    string
 	Version   uint64 // of its replica
-	Leaving   bool   // it refuses produces, as the last step of its decommission
+	Leaving   bool   // it has reached the last step of its decommission
 	Producing int64  // produces in progress
 	Backlog   uint64 // accepted messages that may not be in their partitions yet
 	// Silence is the time since the last heartbeat of each member. Only the leader has it.
 	Silence map[string]time.Duration
 
-	NotReady       string // the error of Node.Ready
-	FailedBeats    int64  // heartbeats since the last answered one
-	VerdictRefused bool   // the event of this name still holds
+	NotReady       string   // the error of Node.Ready
+	Faulty         bool     // NotReady has a cause other than a full disk or a decommission
+	DiskFull       bool     // it is below its free-space floor
+	Degraded       []string // see Node.Degraded
+	Refused        int      // partitions that it owns and cannot serve
+	FailedBeats    int64    // heartbeats since the last answered one
+	VerdictRefused bool     // the event of this name still holds
 	Work           Work
 }
 
@@ -34,8 +38,12 @@ func (n *Node) Status() Status {
 	status := Status{Volume: n.Volume(), Version: s.Sequence(), Leaving: n.leaves(s)}
 	if err := n.Ready(); err != nil {
 		status.NotReady = err.Error()
+		status.Faulty = err != errFull && err != errLeaving
 	}
-	if n.work != nil {
+	status.DiskFull, status.Degraded, status.Refused = n.diskFull(), n.Degraded(), n.RefusedPartitions()
+	if n.Stalled() {
+		status.Work.Owes = true // unknown, because the report needs the disk
+	} else if n.work != nil {
 		status.Work = n.work()
 	}
 	status.Producing = n.producing.Load()
@@ -81,9 +89,10 @@ type MemberView struct {
 	Unreachable   bool // this node's last dial failed
 
 	// Only AskMembers fills these.
-	Silence   time.Duration // since its last heartbeat; 0 if the leader did not answer
-	Status    *Status       // nil if the member was not asked or did not answer
-	StatusErr error
+	Silence     time.Duration // since its last heartbeat; 0 if the leader did not answer
+	Status      *Status       // nil if the member was not asked or did not answer
+	StatusErr   error
+	BrokenLinks []BrokenLink // only if all members were asked
 }
 
 // Members describes the members from this node's replica, without the removed ones. A lone node has
@@ -123,6 +132,9 @@ func (n *Node) AskMembers(all bool) []MemberView {
 	for i := range views {
 		if v := &views[i]; all || v.Leader || v.Draining {
 			asking.Go("status of "+v.ID, func() { n.ask(v) })
+		}
+		if v := &views[i]; all {
+			asking.Go("links of "+v.ID, func() { v.BrokenLinks = n.brokenLinksOf(v.ID) })
 		}
 	}
 	asking.Wait()

@@ -59,8 +59,9 @@ type Storage struct {
 	// WriteoutInterval is how often consumer state is written to the page cache. If CommitInterval
 	// is shorter, it applies instead.
 	WriteoutInterval time.Duration
-	WALPrealloc      bool  // create the files of the ingress log in advance
-	MinFree          int64 // smallest free disk space in bytes; 0: the default of the engine
+	WALPrealloc      bool          // create the files of the ingress log in advance
+	MinFree          int64         // smallest free disk space in bytes; 0: the default of the engine
+	StallTimeout     time.Duration // 0 disables stall detection
 }
 
 // Topic has the defaults and limits for new topics.

@@ -142,6 +142,10 @@ var settings = []setting{
 		0, 1<<20, 1<<50, "a twentieth of the disk, at most 256 MiB").
 		means("Free disk space below which the node answers produces with 503. They succeed again " +
 			"as soon as there is more space."),
+	millis("storage.stall_timeout_ms", "NARAD_STALL_TIMEOUT_MS",
+		func(c *Config) *time.Duration { return &c.Storage.StallTimeout }, 5000, 1000, 600_000, "never").
+		means("How long a disk operation may take before the node reports unready, refuses writes " +
+			"and gives up leadership. Keep it below 15 s in a cluster."),
 	boolean("storage.ingress_wal_prealloc", "",
 		func(c *Config) *bool { return &c.Storage.WALPrealloc }, true).
 		means("Create the files of the ingress log in advance. Produces become faster; up to 128 " +

@@ -12,6 +12,11 @@ groups:
         for: 0s
         labels: {severity: page}
         annotations: {summary: 'Make space (docs/operators.md#the-disk-is-full). Produces are answered 503 and succeed again as soon as there is room. Consumers go on.'}
+      - alert: The disk is stalled
+        expr: 'narad_disk_stalled == 1'
+        for: 0s
+        labels: {severity: page}
+        annotations: {summary: 'Check the disk (docs/operators.md#the-disk-is-stalled). Produces are answered 503, and the node recovers when the disk does.'}
       - alert: A partition is refused
         expr: 'narad_partitions_refused > 0'
         for: 1m

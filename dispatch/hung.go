@@ -2,6 +2,7 @@ package dispatch
 
 import (
 	"errors"
+	"slices"
 
 	"narad/env"
 )
@@ -18,6 +19,14 @@ func (d *Dispatcher) call(dest Destination, s *shipment) env.Instant {
 		s.queue.callee, s.queue.calledAt = dest, now
 	}
 	return now
+}
+
+// hasOverdueCall reports whether a call to a remote dest has been waiting for RerouteAfter. It
+// needs d.mu.
+func (d *Dispatcher) hasOverdueCall(dest Destination) bool {
+	return dest.Reach() != Here && slices.ContainsFunc(d.inFlight, func(q *sendQueue) bool {
+		return q.callee == dest && d.now() >= q.calledAt.Add(RerouteAfter)
+	})
 }
 
 // findHung looks at the commits that have run for too long.

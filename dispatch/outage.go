@@ -23,7 +23,7 @@ const (
 //	   ▲                 │               ▲─────────── failure ──────────┤
 //	   └─────────────────┴──────────── a commit succeeds ───────────────┘
 //
-// An answered probe does not end the outage, because an empty commit succeeds on a full disk too.
+// An answered probe does not end the outage, because an empty commit does not touch the disk.
 type outage struct {
 	since    env.Instant // when the first failed attempt began
 	failedAt env.Instant // when the last one ended
@@ -102,6 +102,9 @@ func (d *Dispatcher) probe(at Address, o *outage) {
 		}
 		_, err := dest.Commit(nil)
 		d.mu.Lock()
+		if err == nil && d.hasOverdueCall(dest) {
+			err = errSilent // the probe needs no disk, so it proves nothing while a commit hangs
+		}
 		if err == nil {
 			o.answered = min(o.answered, d.now())
 		} else {

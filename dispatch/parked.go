@@ -145,6 +145,13 @@ func (d *Dispatcher) parkedAll(q *sendQueue) {
 // take makes records durable in the parked log. It leaves out the records that the log has already:
 // a crash, or a write that failed, can have left them in both logs.
 func (p *parkedLog) take(records []segment.Record) error {
+	if with := p.d.opts.WithSpace; with != nil {
+		return with(records, func() error { return p.write(records) })
+	}
+	return p.write(records)
+}
+
+func (p *parkedLog) write(records []segment.Record) error {
 	p.file.Lock()
 	defer p.file.Unlock()
 	log, err := p.open()

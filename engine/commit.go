@@ -36,7 +36,7 @@ type Owners interface {
 
 // CommitHere stores records in a partition of this node. After a nil error they are durable and
 // visible. Nothing was stored after ErrTopicNotFound, ErrTopicChanged (another incarnation),
-// ErrElsewhere (another owner or epoch), ErrFrozen and ErrClosed.
+// ErrElsewhere (another owner or epoch), ErrFrozen, ErrDiskFull, ErrDiskStalled and ErrClosed.
 func (e *Engine) CommitHere(c Commit) (Receipt, error) {
 	if !e.gate.Enter() {
 		return Receipt{}, ErrClosed
@@ -45,6 +45,13 @@ func (e *Engine) CommitHere(c Commit) (Receipt, error) {
 	p, err := (&router{engine: e}).find(c.At)
 	if err != nil {
 		return Receipt{}, err
+	}
+	if !c.Find || e.Stalled() { // an empty commit is a probe, and must fail as a real one would
+		size := diskSize(c.Records)
+		if err := e.acquire(size); err != nil {
+			return Receipt{}, err
+		}
+		defer e.space.Release(size)
 	}
 	awaited := p.topic.awaited(e.env.Now()) // the commit ends the wait
 	receipt, err := p.commit(c)
@@ -77,10 +84,22 @@ func (p *partition) commit(c Commit) (r segment.Receipt, err error) {
 	return r, err
 }
 
+// commitAccepted is commit for records of this node's ingress log.
+func (p *partition) commitAccepted(c Commit) (r segment.Receipt, err error) {
+	if c.Find {
+		return p.commit(c)
+	}
+	err = p.topic.engine.writeAccepted(c.Records, func() (err error) {
+		r, err = p.commit(c)
+		return err
+	})
+	return r, err
+}
+
 // send passes a commit of this node's dispatcher to the partition, wherever it is.
 func (p *partition) send(c Commit) (segment.Receipt, error) {
 	if p.here() {
-		receipt, err := p.commit(c)
+		receipt, err := p.commitAccepted(c)
 		if errors.Is(err, ErrFrozen) {
 			err = fmt.Errorf("%w: %w", dispatch.ErrLater, err)
 		}

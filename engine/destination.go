@@ -18,7 +18,7 @@ func (e *Engine) newDispatcher() *dispatch.Dispatcher {
 	o := dispatch.Options{
 		Env: e.env, Root: e.root, Router: &router{engine: e},
 		Window: e.opts.DispatchWindow, Bytes: e.opts.DispatchBytes,
-		SegmentBytes: e.opts.WALSegmentBytes, Coarse: e.opts.Coarse,
+		SegmentBytes: e.opts.WALSegmentBytes, Coarse: e.opts.Coarse, WithSpace: e.writeAccepted,
 	}
 	o.Files = openfiles.Divide(e.opts.OpenFiles).Parked
 	if e.opts.Cluster != nil {

@@ -38,6 +38,8 @@ var (
 	ErrProduceFailed = errors.New("produce failed")
 	// ErrDiskFull reports a message that was not stored for lack of free space. (503)
 	ErrDiskFull = diskspace.ErrFull
+	// ErrDiskStalled is an ErrUnavailable: nothing was stored, because the disk does not respond.
+	ErrDiskStalled = fmt.Errorf("%w: the disk is stalled", ErrUnavailable)
 	// ErrClosed reports a call to an engine that is closing or closed. Nothing was done. (503)
 	ErrClosed = topicdir.ErrClosed
 )

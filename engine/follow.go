@@ -17,6 +17,7 @@ import (
 // recordFirst changes a topic of a cluster, and waits until this engine has followed. change gets
 // the newest record of the topic, and runs again if another node has changed that meanwhile.
 func (e *Engine) recordFirst(doing, name string, change func(now Topic) (Topic, error)) (Topic, error) {
+	e.space.MakeRoom()
 	if err := e.meta.Confirm(); err != nil {
 		return Topic{}, metaError(doing, name, err)
 	}
@@ -29,7 +30,7 @@ func (e *Engine) recordFirst(doing, name string, change func(now Topic) (Topic, 
 		asked.Name = name
 		after, err := change(asked)
 		if err == nil {
-			e.AwaitFollowed(e.meta.Version(), env.Forever)
+			e.awaitFollower(e.meta.Version())
 			return after, nil
 		}
 		refused := errors.Is(err, metastore.ErrNotFound) || errors.Is(err, metastore.ErrInvalid)

@@ -2,10 +2,13 @@ package engine
 
 import (
 	"errors"
+	"fmt"
 	"math"
 
+	"narad/dispatch"
 	"narad/engine/diskspace"
 	"narad/env"
+	"narad/segment"
 	"narad/vfs"
 	"narad/wal"
 )
@@ -58,6 +61,37 @@ func isFull(err error) bool {
 	return vfs.IsNoSpace(err) && !errors.As(err, &failed)
 }
 
-// MakeRoom removes the reserve file of a data directory if its disk is full. Call it before you
-// open anything in the directory that writes, ahead of the engine.
-func MakeRoom(fsys vfs.FS, dir string, o Options) { diskspace.MakeRoom(fsys, dir, o.MinFreeBytes) }
+// Stalled reports whether the disk is stalled; see Options.Stalled.
+func (e *Engine) Stalled() bool { return e.opts.Stalled != nil && e.opts.Stalled() }
+
+// acquire admits a write of new messages, or returns ErrDiskStalled or ErrDiskFull. After a nil
+// error the caller must call e.space.Release.
+func (e *Engine) acquire(size int64) error {
+	if e.Stalled() {
+		return ErrDiskStalled
+	}
+	return e.space.Acquire(size, false)
+}
+
+func diskSize(records []segment.Record) int64 {
+	bytes := 0
+	for i := range records {
+		bytes += len(records[i].Key) + len(records[i].Payload)
+	}
+	return diskspace.Size(len(records), bytes)
+}
+
+// writeAccepted runs write, which copies records of this node's ingress log, if there is room.
+func (e *Engine) writeAccepted(records []segment.Record, write func() error) error {
+	size := diskSize(records)
+	if err := e.space.Acquire(size, true); err != nil {
+		return fmt.Errorf("%w: %w", dispatch.ErrNotStored, err)
+	}
+	defer e.space.Release(size)
+	return write()
+}
+
+// MakeRoom releases part of a data directory's reserve file if its disk is full. It is for other
+// writers in the directory, such as the metastore, and works whether or not an engine is open.
+// minFreeBytes is Options.MinFreeBytes.
+func MakeRoom(dir string, minFreeBytes int64) { diskspace.MakeRoom(env.OS(), dir, minFreeBytes) }

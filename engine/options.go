@@ -49,6 +49,9 @@ type Options struct {
 	// MinFreeBytes is the free space of the disk below which produces are refused with ErrDiskFull.
 	// Default: a twentieth of the disk, at most 256 MiB. Negative: no bound.
 	MinFreeBytes int64
+	// Stalled, if set, reports whether a disk operation is hanging. While it does, produces and
+	// commits from peers fail with ErrDiskStalled instead of waiting. It must not block.
+	Stalled func() bool
 	// OpenFiles is the limit of open files that the engine plans with; package openfiles divides
 	// it. Default: the limit of the process. Negative: none.
 	OpenFiles int

@@ -172,3 +172,24 @@ func TestNoSpaceAnywhereIsNotForEver(t *testing.T) {
 		})
 	}
 }
+
+// Another program takes every byte that becomes free. Acks still reach the disk.
+func TestReserveIsReleasedInSteps(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.m.Disk().SetCapacity(64 * mib)
+		require.NoError(t, l.boot(Options{SegmentBytes: mib, WALSegmentBytes: mib}))
+		l.topic(TopicSpec{Name: "old", Partitions: 1})
+		l.topic(one(time.Minute))
+		l.produce("t", "a")
+		l.sleep(5 * time.Second)
+		empty := l.fill()
+		l.call(func(e *Engine) { require.NoError(t, e.DeleteTopic("old")) })
+		l.sleep(5 * time.Second)
+		empty()
+		l.fill()
+		require.NoError(t, l.ack(l.mustConsume("t")))
+		l.sleep(5 * time.Second)
+		require.Equal(t, 2, count[event.ReserveRemoved](l))
+		l.close()
+	})
+}

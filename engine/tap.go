@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"narad/engine/diskspace"
 	"narad/segment"
 	"narad/vfs"
 )
@@ -34,8 +35,16 @@ func (e *Engine) at(a Address, fn func(*partition) error) error {
 	return fn(p)
 }
 
-// Admit returns ErrDiskFull if the disk has no room for records that no producer sent.
-func (e *Engine) Admit(records, bytes int) error { return e.space.Admit(records, bytes) }
+// Admit returns ErrDiskFull or ErrDiskStalled if the disk cannot take new records now. It is for
+// writers that bypass CommitHere.
+func (e *Engine) Admit(records, bytes int) error {
+	size := diskspace.Size(records, bytes)
+	err := e.acquire(size)
+	if err == nil {
+		e.space.Release(size)
+	}
+	return err
+}
 
 // LogAt opens the log of a partition for reading. The engine may close it at any time.
 func (e *Engine) LogAt(a Address) (log *segment.Log, err error) {

@@ -205,6 +205,7 @@ var (
 	descParkedLogs = describe("parked_logs", "Parked logs: accepted messages whose partition takes none or is not known. 0 is normal.")
 	descRefused    = describe("partitions_refused", "Partitions that cannot be served because of their files. The log has the reason.")
 	descProduce    = describe("produce_refused_disk_full", "1 while produces are answered 503 because the disk is nearly full.")
+	descStalled    = describe("disk_stalled", "1 while a disk operation has been running for longer than storage.stall_timeout_ms.")
 	descOpenLogs   = describe("open_partition_logs", "Partitions whose log is open.")
 	descCapacity   = describe("data_dir_capacity_bytes", "Size of the disk of the data directory.")
 	descAvailable  = describe("data_dir_available_bytes", "Free bytes for this process on the disk of the data directory.")
@@ -222,7 +223,7 @@ type vitalsCollector struct{ o *Observer }
 // Describe implements prometheus.Collector.
 func (c *vitalsCollector) Describe(to chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
-		descWALFailed, descRefused, descProduce, descBacklog, descParkedLogs, descOpenLogs, descAvailable, descCapacity, descDataDir, descOrphans, descTopics, descPartitions, descWaiting, descAuthQueued,
+		descWALFailed, descRefused, descProduce, descStalled, descBacklog, descParkedLogs, descOpenLogs, descAvailable, descCapacity, descDataDir, descOrphans, descTopics, descPartitions, descWaiting, descAuthQueued,
 	} {
 		to <- d
 	}
@@ -258,6 +259,11 @@ func (c *vitalsCollector) Collect(to chan<- prometheus.Metric) {
 		full = 1
 	}
 	level(to, descProduce, full)
+	stalled := 0.0
+	if ask := c.o.config.Stalled; ask != nil && ask() {
+		stalled = 1
+	}
+	level(to, descStalled, stalled)
 	level(to, descTopics, float64(len(views)))
 	level(to, descPartitions, float64(partitions))
 	cache, disk := c.o.unpersisted()

@@ -32,6 +32,8 @@ type Config struct {
 	Raft func() RaftStatus
 	// AuthQueued returns how many logins wait for verification. Nil: none.
 	AuthQueued func() int
+	// Stalled reports whether the disk is stalled. It must not wait. Nil: never.
+	Stalled func() bool
 	// LogDropped returns how many lines the output of the log has dropped, for
 	// log_lines_dropped_total. Nil: none.
 	LogDropped func() uint64

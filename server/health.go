@@ -28,26 +28,15 @@ func (s *Server) health(x *exchange) error {
 	return x.json(http.StatusOK, bodyHealthy[:len(bodyHealthy):len(bodyHealthy)])
 }
 
-// ready answers 200 if the node can do all its work.
+// ready answers 200 if a load balancer should send requests here.
 func (s *Server) ready(x *exchange) error {
 	if s.isStopping() {
 		return &Error{Status: http.StatusServiceUnavailable, Text: "shutting down"}
 	}
-	switch in := s.queue.Ingress(); {
-	case in.Failed != nil: // the log has the cause, which names files
-		return &Error{Status: http.StatusServiceUnavailable, Text: "not ready: the ingress log has failed; produces fail until the server is restarted"}
-	case in.Full:
-		return &Error{Status: http.StatusServiceUnavailable, Text: "not ready: the disk is nearly full; produces fail until there is room"}
+	if err := s.queue.Ready(); err != nil {
+		return &Error{Status: http.StatusServiceUnavailable, Text: "not ready: " + err.Error()}
 	}
-	if s.opts.Ready != nil {
-		if err := s.opts.Ready(); err != nil {
-			return &Error{Status: http.StatusServiceUnavailable, Text: "not ready: " + err.Error()}
-		}
-	}
-	body := readyBody{Status: "ready", TopicsRefused: s.queue.RefusedTopics()}
-	if s.opts.Degraded != nil {
-		body.Degraded = s.opts.Degraded()
-	}
+	body := readyBody{Status: "ready", TopicsRefused: s.queue.RefusedTopics(), Degraded: s.queue.Degraded()}
 	return x.value(http.StatusOK, body)
 }
 

@@ -16,11 +16,11 @@ var errOnlyMember = cluster.Refusal{
 }
 
 func (l lone) Members() []cluster.MemberView {
-	o, log := &l.s.opts, l.s.queue.Ingress()
+	o, status := &l.s.opts, l.s.queue.Status()
+	status.Producing = l.s.producing.Load()
 	v := cluster.MemberView{
 		Member: metastore.Member{ID: o.NodeID, Addr: o.NodeAddr},
-		Voter:  true, Leader: o.Ready == nil || o.Ready() == nil,
-		Status: &cluster.Status{Producing: l.s.producing.Load(), Backlog: log.Next - log.Checkpoint},
+		Voter:  true, Leader: !status.Faulty, Status: &status,
 	}
 	for _, t := range l.s.queue.Topics("", 0) {
 		v.Owned += int(t.Partitions)

@@ -40,6 +40,10 @@ type nodeStatusBody struct {
 	Node            string                 `json:"node"`
 	Draining        bool                   `json:"draining"`
 	NotReady        string                 `json:"not_ready,omitempty"`
+	Faulty          bool                   `json:"faulty,omitempty"`
+	Degraded        []string               `json:"degraded,omitempty"`
+	Refused         int                    `json:"partitions_refused,omitempty"`
+	BrokenLinks     []cluster.BrokenLink   `json:"broken_links,omitempty"`
 	ProduceInFlight int64                  `json:"produce_in_flight"`
 	DispatchBacklog uint64                 `json:"dispatch_backlog"`
 	Quarantine      quarantineBody         `json:"quarantine"`
@@ -94,6 +98,8 @@ func newNodeStatusBody(v cluster.MemberView) *nodeStatusBody {
 	work := v.Status.Work
 	return &nodeStatusBody{
 		Node: v.ID, Draining: v.Draining, NotReady: v.Status.NotReady, Moves: listOf(work.Moves),
+		Faulty: v.Status.Faulty, Degraded: v.Status.Degraded, Refused: v.Status.Refused,
+		BrokenLinks:     v.BrokenLinks,
 		ProduceInFlight: v.Status.Producing, DispatchBacklog: v.Status.Backlog,
 		Quarantine: quarantineBody{
 			Copies: len(work.Asides), Bytes: work.AsideBytes(),

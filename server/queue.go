@@ -13,7 +13,10 @@ type Queue interface {
 	Messages
 	Topics
 
-	Ingress() engine.Ingress
+	// Ready and Degraded answer /readyz; see [cluster.Node.Ready].
+	Ready() error
+	Degraded() []string
+	Status() cluster.Status
 	Metastore() metastore.Store
 }
 

@@ -14,6 +14,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/cluster"
 	"narad/engine"
 	"narad/metastore"
 )
@@ -349,7 +350,11 @@ func TestSchemasAreAsked(t *testing.T) {
 // A node is not ready while its metastore is not, and gives the reason. (API-10, AVL-05, FAIL-21)
 func TestReadiness(t *testing.T) {
 	var trouble error
-	n := newNode(t, Options{Ready: func() error { return trouble }, Metrics: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "up 1\n") })})
+	n := newNode(t, Options{Metrics: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "up 1\n") })})
+	checked, err := cluster.Open(t.TempDir(), cluster.Options{Check: func() error { return trouble }})
+	require.NoError(t, err)
+	defer checked.Close()
+	n.server.queue = checked
 	require.Equal(t, `{"status":"ready"}`+"\n", n.get("/readyz").body)
 	trouble = errors.New("no leader is known")
 	r := n.get("/readyz")

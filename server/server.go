@@ -68,11 +68,6 @@ type Options struct {
 	Metrics                  http.Handler
 	MetricsOpen, MetricsAway bool
 	StatusPage               StatusPage
-	// Ready returns the reason why the node cannot do all its work, for /readyz. Nil: it always
-	// can.
-	Ready func() error
-	// Degraded, if set, names troubles that leave the node ready, for /readyz.
-	Degraded func() []string
 	// Logger gets internal errors, and connections that a stop cut. Default: discarded.
 	Logger *slog.Logger
 }

@@ -42,9 +42,6 @@ func (in *inbox) serve(calls *rpc.Endpoint) {
 func (in *inbox) store(m *wire.Copy) (had wire.Copied, err error) {
 	defer in.leave(in.enter())
 	at, err := in.addressOf(m.To)
-	if err == nil { // copies can wait in the parent, and must not use up the last space
-		err = in.fanout.engine.Admit(len(m.Records), sizeOf(m.Records...))
-	}
 	if err != nil {
 		return had, err
 	}

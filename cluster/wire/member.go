@@ -9,6 +9,7 @@ var (
 	OpStatus    = newOp(3, "status")    // nothing → Report
 	OpSurvey    = newOp(4, "survey")    // Survey → Report
 	OpState     = newOp(5, "state")     // StateRequest → State
+	OpLinks     = newOp(6, "links")     // nothing → Report
 )
 
 // Heartbeat shows the leader that a member is alive. It carries no time (TOK-35).

@@ -13,6 +13,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"narad/cluster"
 	"narad/config"
 )
 
@@ -43,7 +44,11 @@ type listedMember struct {
 	Blocked     []reason `json:"decommission_blocked"`
 	StatusError string   `json:"status_error"`
 	Report      struct {
-		NotReady string `json:"not_ready"`
+		NotReady    string               `json:"not_ready"`
+		Faulty      bool                 `json:"faulty"`
+		Degraded    []string             `json:"degraded"`
+		Refused     int                  `json:"partitions_refused"`
+		BrokenLinks []cluster.BrokenLink `json:"broken_links"`
 	} `json:"node_status"`
 }
 

@@ -13,7 +13,8 @@ func (a *app) clusterStatusCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "status", Short: "Ask each node, and say whether the cluster is healthy", Args: noArgs,
 		Long: `Ask each node, and say whether the cluster is healthy: it has a leader, and each member
-is ready and has a vote. Otherwise the exit status is 1.`,
+is ready, has a vote, has disk space, serves all its partitions and reaches every other member.
+Otherwise the exit status is 1.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var list memberList
 			if _, err := a.askCluster(cmd.Context(), membersPath, true, &list); err != nil {
@@ -51,11 +52,20 @@ func (l memberList) troubles() (lines []string) {
 				"%s does not answer. Its messages wait for its return (%s).", m.ID, m.StatusError))
 		case m.Status != "alive":
 			lines = append(lines, m.ID+" answers, but its heartbeats do not reach the leader.")
-		case m.Draining: // it gives up its readiness and its vote
+		case m.Draining && !m.Report.Faulty: // it gives up its readiness and its vote
 		case m.Report.NotReady != "":
 			lines = append(lines, fmt.Sprintf("%s is not ready: %s.", m.ID, m.Report.NotReady))
 		case !m.Voter:
 			lines = append(lines, m.ID+" has no vote yet.")
+		}
+		for _, code := range m.Report.Degraded {
+			lines = append(lines, fmt.Sprintf("%s is degraded: %s.", m.ID, strings.ReplaceAll(code, "_", " ")))
+		}
+		if n := m.Report.Refused; n > 0 {
+			lines = append(lines, fmt.Sprintf("%s cannot serve %d of its partitions; see its log.", m.ID, n))
+		}
+		for _, link := range m.Report.BrokenLinks {
+			lines = append(lines, fmt.Sprintf("%s cannot reach %s: %s.", m.ID, link.Peer, link.Error))
 		}
 	}
 	if len(l.Members) == 2 {

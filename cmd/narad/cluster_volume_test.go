@@ -3,6 +3,7 @@ package main
 import (
 	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -65,4 +66,27 @@ func TestRecoveryFromALostMajority(t *testing.T) {
 	c.until(func() error { return errors.Join(readable(partitions[1]), readable(partitions[2])) })
 	require.NotContains(t, persist(t, "", server, "replay", "orders", partitions[0]), "precious")
 	persist(t, "", "--server="+c.Nodes[0].URL(), "topic", "add", "after")
+}
+
+// The steps of "A fenced volume" in docs/recovery.md, after a start without the real disk.
+func TestSalvageOfFencedVolume(t *testing.T) {
+	t.Parallel()
+	c := newProcesses(t, 4)
+	c.start(c.Nodes...)
+	peer, n := c.Nodes[0], c.Nodes[3]
+	c.create(peer, "jobs", 4)
+	p := c.partitionOf(n, "jobs")
+	data, unmounted := filepath.Join(n.Dir, fleet.DataDir), filepath.Join(n.Dir, "unmounted")
+	c.produce(n, "jobs", p, p)
+	require.NoError(t, errors.Join(n.Stop(), os.Rename(data, unmounted)))
+	c.start(n)
+	c.produce(n, "jobs", p, p, p)
+	c.command(peer, "cluster decommission n4 --wait", exitOK, "")
+	require.NoError(t, errors.Join(n.Stop(), n.Wipe(), os.Rename(unmounted, data)))
+
+	require.ErrorContains(t, fleet.StartAll(n), "this data directory is fenced")
+	require.NotContains(t, n.Process().Log(), `"serving"`)
+	require.Equal(t, exitOK, narad("", "cluster", "restored", "--data-dir", data).status)
+	c.start(n)
+	c.drain(peer, "jobs")
 }

@@ -3,12 +3,19 @@
 package main
 
 import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"golang.org/x/sys/unix"
 
 	"narad/internal/faultdisk"
+	"narad/internal/fleet"
 	"narad/internal/testprog"
 	"narad/internal/torture"
 )
@@ -32,4 +39,78 @@ func TestDiskFails(t *testing.T) {
 	t.Log("\n" + v.Text())
 	require.Empty(t, v.Violations[:min(len(v.Violations), 20)])
 	require.True(t, v.Passed())
+}
+
+// faultyDisk puts the data directory of a node on a disk that fails on demand.
+func (c *processes) faultyDisk(n *fleet.Node) *faultdisk.Disk {
+	dir := filepath.Join(n.Dir, fleet.DataDir)
+	require.NoError(c.t, os.Mkdir(dir, 0o700))
+	disk, err := faultdisk.Mount(c.t.TempDir(), dir)
+	if err != nil {
+		c.t.Skip("this machine mounts no FUSE file system:", err)
+	}
+	c.t.Cleanup(func() {
+		disk.Heal()
+		require.NoError(c.t, errors.Join(n.Kill(), disk.Close()))
+	})
+	return disk
+}
+
+// unready waits until /readyz fails with a reason.
+func (c *processes) unready(n *fleet.Node, reason string) {
+	c.t.Helper()
+	c.until(func() error {
+		body, err := n.Get("/readyz")
+		return unless(err != nil && strings.Contains(body, reason), body)
+	})
+}
+
+func TestHungDiskFailsOnlyItsNode(t *testing.T) {
+	t.Parallel()
+	c := newProcesses(t, 3)
+	sick, peer := c.Nodes[0], c.Nodes[1] // the founder is the first leader
+	disk := c.faultyDisk(sick)
+	c.start(c.Nodes...)
+	c.create(peer, "jobs", 3)
+	p := c.partitionOf(sick, "jobs")
+
+	disk.Hang()
+	c.create(peer, "during", 3)
+	c.unready(sick, "the disk is stalled")
+	c.command(sick, "pub jobs x", exitFailed, "the disk is stalled")
+	c.command(peer, "cluster status", exitFailed, "the disk is stalled")
+	c.produce(peer, "jobs", p)
+	c.drain(peer, "jobs")
+
+	disk.Heal()
+	c.healthy(sick)
+}
+
+func TestStartOnFullDisk(t *testing.T) {
+	c := newProcesses(t, 1)
+	n := c.Nodes[0]
+	disk := c.faultyDisk(n)
+	c.start(n)
+	require.NoError(t, n.Stop())
+	disk.Fill()
+	if fleet.StartAll(n) != nil {
+		require.Contains(t, n.Process().Log(), "no space left")
+	}
+	require.NotContains(t, n.Process().Log(), "panic")
+}
+
+func TestFileLimitShowsInReadiness(t *testing.T) {
+	c := newProcesses(t, 1)
+	n := c.Nodes[0]
+	c.start(n)
+	pid := n.Process().Pid()
+	open, err := os.ReadDir(fmt.Sprintf("/proc/%d/fd", pid))
+	require.NoError(t, err)
+	var limit unix.Rlimit
+	require.NoError(t, unix.Prlimit(pid, unix.RLIMIT_NOFILE, nil, &limit))
+	low := unix.Rlimit{Cur: uint64(len(open) + 3), Max: limit.Max}
+	require.NoError(t, unix.Prlimit(pid, unix.RLIMIT_NOFILE, &low, nil))
+	c.unready(n, "too many open files")
+	require.NoError(t, unix.Prlimit(pid, unix.RLIMIT_NOFILE, &limit, nil))
+	require.NoError(t, n.AwaitReady())
 }

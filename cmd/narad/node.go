@@ -12,6 +12,7 @@ import (
 	"net/http/pprof"
 	"net/netip"
 	"path/filepath"
+	"sync/atomic"
 	"time"
 
 	"narad/auth"
@@ -40,6 +41,8 @@ type daemon struct {
 
 	listeners    struct{ main, peers, metrics, pprof net.Listener }
 	opening      *opening
+	opsOpening   *opening // nil without a metrics listener
+	watchdog     watchdog
 	port         *tcp.Port         // nil on a lone node
 	certificates *tcp.Certificates // nil: no mutual TLS
 	observer     *observe.Observer
@@ -48,6 +51,7 @@ type daemon struct {
 	broker       *node.Node
 	server       *server.Server
 	closers      []closer
+	recovered    atomic.Bool // meta and broker are open
 }
 
 // closer closes a part of the node.
@@ -67,12 +71,17 @@ func (n *daemon) run(ctx context.Context) (err error) {
 	openMetastore := func() error { return n.openMetastore(fail) }
 	openAuth := func() error { return n.openAuth(ctx) }
 	for _, open := range []func() error{
-		n.listen, n.beginOpening, n.openPort, n.openObserver, openMetastore, n.refuseLoneMember,
-		n.openBroker, openAuth, n.openServer,
+		n.listen, n.beginOpening, n.startWatchdog, n.openPort, n.openObserver, openMetastore,
+		n.refuseLoneMember, n.openBroker, openAuth, n.openServer,
 	} {
 		if err := open(); errors.Is(err, context.Canceled) {
 			return failureOf(ctx)
 		} else if err != nil {
+			return err
+		}
+	}
+	if n.opsOpening != nil {
+		if err := n.opsOpening.handOver(n.server.OpsHandler()); err != nil {
 			return err
 		}
 	}
@@ -108,10 +117,25 @@ func statusPage(addr string) string {
 	return "http://" + addr + "/status"
 }
 
-// beginOpening answers health checks on the main listener while the node is not open yet.
+// beginOpening answers health checks while the node is not open yet.
 func (n *daemon) beginOpening() error {
-	n.opening = newOpening(n.listeners.main, n.config.HTTP.MaxHeaderBytes)
+	n.opening = newOpening(n.listeners.main, n.config.HTTP.MaxHeaderBytes, n.startBlocker)
 	n.onClose("", n.opening.close)
+	if ln := n.listeners.metrics; ln != nil {
+		n.opsOpening = newOpening(ln, n.config.HTTP.MaxHeaderBytes, n.startBlocker)
+		n.onClose("", n.opsOpening.close)
+	}
+	return nil
+}
+
+// startBlocker returns what the start is waiting for, or nil while it makes progress on its own.
+func (n *daemon) startBlocker() error {
+	switch {
+	case n.watchdog.stalled.Load():
+		return engine.ErrDiskStalled
+	case n.recovered.Load():
+		return n.meta.Ready()
+	}
 	return nil
 }
 
@@ -123,6 +147,7 @@ func (n *daemon) openObserver() (err error) {
 		WriteoutInterval: n.config.Storage.WriteoutInterval, Logger: n.logger,
 		Version: n.version, Node: n.config.Cluster.NodeID, Started: n.started,
 		Raft: n.raftStatus, AuthQueued: n.authQueued, LogDropped: n.logDropped,
+		Stalled: n.watchdog.stalled.Load,
 	})
 	if err != nil {
 		return err
@@ -134,7 +159,6 @@ func (n *daemon) openObserver() (err error) {
 // openMetastore opens the store of topics and users. If the metastore stops because of an error, it
 // calls fail, which ends the node.
 func (n *daemon) openMetastore(fail context.CancelCauseFunc) error {
-	engine.MakeRoom(vfs.OS{}, n.config.Storage.DataDir, n.engineOptions())
 	c := n.raftConfig()
 	c.OnStop = func(err error) { fail(fmt.Errorf("the metastore has stopped: %w", err)) }
 	meta, err := raft.Open(n.config.Storage.DataDir, c)
@@ -142,6 +166,9 @@ func (n *daemon) openMetastore(fail context.CancelCauseFunc) error {
 		return n.openError(err)
 	}
 	n.meta = meta
+	if n.port != nil {
+		n.port.Verify(meta.VerifySession)
+	}
 	n.onClose("the metastore was not closed cleanly", meta.Close)
 	return nil
 }
@@ -188,6 +215,7 @@ func (n *daemon) openBroker() (err error) {
 	n.observer.WatchRemotes(n.broker.Remotes)
 	n.observer.WatchChildren(n.broker.Fanout)
 	n.observer.Start(n.broker.Engine)
+	n.recovered.Store(true)
 	return nil
 }
 
@@ -242,6 +270,7 @@ func (n *daemon) engineOptions() engine.Options {
 		WriteoutInterval:      s.WriteoutInterval,
 		WALPreallocate:        s.WALPrealloc,
 		MinFreeBytes:          s.MinFree,
+		Stalled:               n.watchdog.stalled.Load,
 		IdleAfter:             orNever(s.IdleEviction),
 		ColdRetentionInterval: orNever(s.ColdWalk),
 		CompressionLevel:      levels[s.CompressionLevel],
@@ -294,8 +323,6 @@ func (n *daemon) serverOptions() server.Options {
 		MetricsOpen:            h.MetricsOpen,
 		MetricsAway:            h.MetricsAddr != "",
 		StatusPage:             n.observer.ServeStatus,
-		Degraded:               n.degraded,
-		Ready:                  func() error { return n.broker.Ready() },
 		Logger:                 n.logger,
 	}
 }

@@ -30,7 +30,7 @@ func TestConfigurationReachesTheParts(t *testing.T) {
 	defer n.observer.Close()
 
 	e := n.engineOptions()
-	e.Listener, e.Metastore = nil, nil
+	e.Listener, e.Metastore, e.Stalled = nil, nil, nil
 	require.Equal(t, engine.Options{
 		CommitInterval: 2 * time.Second, WriteoutInterval: 50 * time.Millisecond, WALPreallocate: true, IdleAfter: 60001 * time.Millisecond,
 		ColdRetentionInterval: 2 * time.Minute, Codec: record.CodecZstd, CompressionLevel: record.LevelBetter, Coarse: e.Coarse,

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"io"
 	"net"
@@ -14,9 +15,13 @@ import (
 // get 503.
 const openingRequests = 4096
 
-// opening serves the main listener while the node recovers its data. It answers /healthz, so that a
-// supervisor does not kill the process, and lets all other requests wait. Then it hands the
-// listener over to the node.
+// openingRecheck is how often a waiting request checks whether the start is blocked. It is longer
+// than an election.
+const openingRecheck = 3 * time.Second
+
+// opening serves a listener while the node recovers its data. It answers /healthz, so that a
+// supervisor does not kill the process, and lets other requests wait unless the start is blocked.
+// Then it hands the listener over to the node.
 type opening struct {
 	ln      net.Listener
 	web     *http.Server
@@ -24,12 +29,13 @@ type opening struct {
 	done    chan struct{} // closed after web has stopped accepting
 	open    chan struct{} // closed after node is set
 	node    http.Handler
+	blocker func() error // see daemon.startBlocker
 	waiting atomic.Int64 // number of requests that wait for the node
 }
 
 // newOpening starts to serve ln.
-func newOpening(ln net.Listener, headerBytes int) *opening {
-	o := &opening{ln: ln, done: make(chan struct{}), open: make(chan struct{})}
+func newOpening(ln net.Listener, headerBytes int, blocker func() error) *opening {
+	o := &opening{ln: ln, blocker: blocker, done: make(chan struct{}), open: make(chan struct{})}
 	o.web = &http.Server{Handler: o, ReadHeaderTimeout: 5 * time.Second, MaxHeaderBytes: headerBytes}
 	go func() {
 		defer close(o.done)
@@ -67,11 +73,7 @@ func (o *opening) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	defer o.waiting.Add(-1)
 	isReady := r.URL.Path == "/readyz"
 	if waiting <= openingRequests && !isReady {
-		select {
-		case <-o.open:
-		case <-r.Context().Done():
-			return
-		}
+		o.wait(r.Context())
 	}
 	select {
 	case <-o.open:
@@ -80,7 +82,24 @@ func (o *opening) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
 		w.Header().Set("Retry-After", "1")
 		w.WriteHeader(http.StatusServiceUnavailable)
-		io.WriteString(w, "{\"error\":\"the node is starting\"}\n")
+		text := "the node is starting"
+		if err := o.blocker(); err != nil {
+			text += ": " + err.Error()
+		}
+		json.NewEncoder(w).Encode(map[string]string{"error": text})
+	}
+}
+
+// wait returns when the node is open, its start is blocked, or ctx ends.
+func (o *opening) wait(ctx context.Context) {
+	for blocked := false; !blocked; blocked = o.blocker() != nil {
+		select {
+		case <-time.After(openingRecheck):
+		case <-o.open:
+			return
+		case <-ctx.Done():
+			return
+		}
 	}
 }
 

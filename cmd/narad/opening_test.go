@@ -1,12 +1,17 @@
 package main
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"testing"
+	"testing/synctest"
 	"time"
+
+	"narad/metastore"
 
 	"github.com/stretchr/testify/require"
 )
@@ -17,7 +22,7 @@ func TestOpening(t *testing.T) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	defer ln.Close()
-	o := newOpening(ln, 1<<16)
+	o := newOpening(ln, 1<<16, func() error { return nil })
 	get := func(path string) (int, string) {
 		resp, err := http.Get("http://" + ln.Addr().String() + path)
 		if err != nil {
@@ -55,7 +60,7 @@ func TestOpening(t *testing.T) {
 func TestOpeningFails(t *testing.T) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
-	o := newOpening(ln, 1<<16)
+	o := newOpening(ln, 1<<16, func() error { return nil })
 	gone := make(chan error)
 	go func() {
 		resp, err := http.Get("http://" + ln.Addr().String() + "/v1/topics")
@@ -68,4 +73,17 @@ func TestOpeningFails(t *testing.T) {
 	require.NoError(t, o.close())
 	require.Error(t, <-gone)
 	ln.Close()
+}
+
+func TestBlockedStartRespondsWithReason(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		o := &opening{blocker: func() error { return metastore.ErrNoLeader }}
+		w := httptest.NewRecorder()
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+		defer cancel()
+		o.ServeHTTP(w, httptest.NewRequestWithContext(ctx, "POST", "/v1/topics/t/produce", nil))
+		require.NoError(t, ctx.Err())
+		require.Equal(t, 503, w.Code)
+		require.Contains(t, w.Body.String(), metastore.ErrNoLeader.Error())
+	})
 }

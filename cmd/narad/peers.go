@@ -10,6 +10,7 @@ import (
 	"narad/cluster/remote"
 	"narad/cluster/remote/https"
 	"narad/cluster/tcp"
+	"narad/engine"
 	"narad/metastore/raft"
 	"narad/node"
 	"narad/observe"
@@ -46,6 +47,8 @@ func (n *daemon) raftConfig() raft.Config {
 	r := raft.Config{
 		NodeID: c.NodeID, Logger: n.logger, TrailingLogs: uint64(c.TrailingLogs),
 		SnapshotThreshold: uint64(c.SnapshotThreshold), SnapshotInterval: c.SnapshotInterval,
+		Stalled:  n.watchdog.stalled.Load,
+		MakeRoom: func() { engine.MakeRoom(n.config.Storage.DataDir, n.config.Storage.MinFree) },
 	}
 	if c.Lone() {
 		return r
@@ -78,7 +81,7 @@ func (n *daemon) nodeOptions() node.Options {
 		Event:  n.observer.ListenChildren,
 	}
 	o.Remote = n.remoteSettings()
-	o.Store = n.meta
+	o.Store, o.Check, o.Degraded = n.meta, n.watchdog.filesErr, n.degraded
 	o.Listener = n.observer.ListenCluster
 	if c := n.config.Cluster; !c.Lone() {
 		o.Net, o.APIAddr = n.port.Net(), c.ForClients(n.listeners.main.Addr().String())

@@ -1,10 +1,12 @@
 // Package diskspace keeps the disk of an engine from running full.
 //
-// When the disk runs full, the engine stops producers before the ingress log fails. Below a floor
-// of free space it refuses produces and names the reason; above the floor it accepts them again by
-// itself. The space below the floor is for the rest: messages on their way to their partitions,
-// consumer state, and the changes that make room. Other programs may use up that space, too. So the
-// engine also keeps a reserve file, and removes it when the disk is full.
+// There are two thresholds. Below the floor the engine refuses new data: produces, commits from
+// peers and fan-out copies. Messages that it has already accepted may still move to their
+// partitions, until only the headroom is left. The headroom is for consumer state and for the
+// metadata changes that free space. Writes resume automatically once space is freed.
+//
+// Other programs can use up the headroom, so the engine also keeps a reserve file of the same size
+// and releases it on demand.
 package diskspace
 
 import (
@@ -28,8 +30,8 @@ const (
 	floorMost   = 256 << 20
 	floorPart   = 20 // the default floor is 1/floorPart of the disk
 	spaceEvery  = time.Second
-	// number of looks at the disk while producers write as many bytes as the floor has
-	spaceLooks   = 16
+	// number of looks at the disk while producers write as many bytes as the headroom has
+	spaceLooks   = 8
 	recordExtras = 128
 )
 
@@ -42,10 +44,12 @@ type Watch struct {
 	loop    *env.Loop
 	io      *env.Mutex // spans changes of the reserve file
 
-	low   atomic.Bool  // produces are refused
-	free  atomic.Int64 // free bytes at the last look
-	floor atomic.Int64 // 0 if there is no floor, or the free space cannot be determined
-	taken atomic.Int64 // bytes produced since the last look
+	low    atomic.Bool  // produces are refused
+	free   atomic.Int64 // free bytes at the last look
+	floor  atomic.Int64 // 0 if there is no floor, or the free space cannot be determined
+	taken  atomic.Int64 // bytes written since the last look
+	wanted atomic.Bool  // see RequestRoom
+	held   atomic.Int64 // bytes of the writes between Acquire and Release
 }
 
 // New returns a watch of the disk under root. minFree is the floor in bytes: 0 for the default,
@@ -71,6 +75,9 @@ func (w *Watch) Start() {
 	if w.floor.Load() > 0 {
 		w.loop.Start("space", func() env.Instant {
 			w.look()
+			if w.wanted.Swap(false) {
+				w.MakeRoom()
+			}
 			w.reserve()
 			return w.env.Now().Add(spaceEvery)
 		})
@@ -105,77 +112,100 @@ func (w *Watch) look() {
 	}
 }
 
-// Admit returns the error for a produce of the given size if it is refused, or nil.
-func (w *Watch) Admit(records, bytes int) error {
-	floor := w.floor.Load()
+// headroom returns the number of bytes that messages may never use.
+func headroom(floor int64) int64 { return min(reserveMost, floor/2) }
+
+// Size estimates the disk space for records whose keys and payloads total the given bytes.
+func Size(records, bytes int) int64 { return int64(bytes + records*recordExtras) }
+
+// Acquire claims space for a write of size bytes, or returns an error that wraps [ErrFull]. Set
+// accepted for messages that are already on this disk: they may use the space below the floor.
+// After a nil error the caller must call Release when the write has ended.
+func (w *Watch) Acquire(size int64, accepted bool) error {
+	held, floor := w.held.Add(size), w.floor.Load()
 	if floor == 0 {
 		return nil
 	}
-	if size := int64(bytes + records*recordExtras); w.taken.Add(size) >= floor/spaceLooks {
+	if w.taken.Load()+size >= headroom(floor)/spaceLooks {
 		w.look()
 	}
-	if !w.low.Load() {
+	free := w.free.Load()
+	if free-held >= headroom(floor) && (accepted || !w.low.Load()) {
 		return nil
 	}
-	const mib = 1 << 20
-	return fmt.Errorf("%w: %d MiB are free, %d MiB must stay free; produces go on by themselves when there is room", ErrFull, w.free.Load()/mib, floor/mib)
+	w.held.Add(-size)
+	return fmt.Errorf("%w: %d MiB free, minimum %d MiB; writes resume automatically once space is freed",
+		ErrFull, free>>20, floor>>20)
 }
 
-// reserve makes the reserve file if there is plenty of room for it.
+// Release ends a write that Acquire allowed.
+func (w *Watch) Release(size int64) {
+	w.taken.Add(size)
+	w.held.Add(-size)
+}
+
+// reserve creates or refills the reserve file if there is plenty of room for it.
 func (w *Watch) reserve() {
 	floor := w.floor.Load()
-	size := min(reserveMost, floor/2)
+	size := headroom(floor)
 	if w.free.Load() < 2*floor+size {
 		return
 	}
 	w.io.Lock()
 	defer w.io.Unlock()
-	root := w.root
-	if _, err := root.Stat(reserveFile); !errors.Is(err, fs.ErrNotExist) {
+	open := w.root.Create
+	if info, err := w.root.Stat(reserveFile); err == nil && info.Size < size {
+		open = w.root.Open
+	} else if !errors.Is(err, fs.ErrNotExist) {
 		return
 	}
-	file, err := root.Create(reserveFile)
+	file, err := open(reserveFile)
 	if err != nil {
-		return // the next round tries again
+		return // the next round retries
 	}
 	err = file.Preallocate(size)
 	file.Close()
 	if err != nil {
-		root.Remove(reserveFile)
+		w.root.Remove(reserveFile)
 	}
 }
 
-// MakeRoom removes the reserve file if the disk is full, so that there is space for a change that
-// makes room, or for the state at a stop.
-func (w *Watch) MakeRoom() {
+// MakeRoom releases half of the reserve if the disk is about to run out, so that a metadata change
+// or a consumer-state write can succeed. It keeps the rest because whatever filled the disk may
+// take the released space too.
+func (w *Watch) MakeRoom() { w.shrinkReserve(2) }
+
+// RequestRoom schedules MakeRoom, for callers that must not block.
+func (w *Watch) RequestRoom() { w.wanted.Store(true) }
+
+// ReleaseReserve is MakeRoom for a shutdown. It keeps only a quarter, for the next start.
+func (w *Watch) ReleaseReserve() { w.shrinkReserve(4) }
+
+// shrinkReserve divides the size of the reserve, unless more than that would release is free.
+func (w *Watch) shrinkReserve(divisor int64) {
 	if w.look(); !w.low.Load() {
 		return
 	}
 	w.io.Lock()
 	defer w.io.Unlock()
-	if size := removeReserve(w.root); size > 0 {
-		w.emit(event.ReserveRemoved{Bytes: size})
+	file, err := w.root.Open(reserveFile)
+	if err != nil {
+		return
+	}
+	defer file.Close()
+	size, err := file.Size()
+	keep := size / divisor
+	if err == nil && w.free.Load() < size-keep && file.Truncate(keep) == nil {
+		w.emit(event.ReserveRemoved{Bytes: size - keep})
 	}
 }
 
-// removeReserve removes the reserve file and returns its size.
-func removeReserve(root vfs.Dir) int64 {
-	info, err := root.Stat(reserveFile)
-	if err != nil || info.Dir || root.Remove(reserveFile) != nil {
-		return 0
-	}
-	return info.Size
-}
-
-// MakeRoom removes the reserve file of a data directory if its disk is full. Call it before you
-// open anything in the directory that writes, ahead of the engine.
-func MakeRoom(fsys vfs.FS, dir string, minFree int64) {
-	root, err := fsys.OpenRoot(dir, false)
+// MakeRoom is [Watch.MakeRoom] for writers outside the engine, which may not be open yet.
+func MakeRoom(e *env.Env, dir string, minFree int64) {
+	root, err := e.FS().OpenRoot(dir, false)
 	if err != nil {
 		return // the caller gets the reason when it opens the directory
 	}
 	defer root.Close()
-	if now, err := vfs.SpaceOf(root); err == nil && now.Free < floorOf(minFree, now.Total) {
-		removeReserve(root)
-	}
+	New(e, root, minFree, func(event.Event) {}).MakeRoom()
 }

@@ -7,8 +7,7 @@ type (
 	DiskFull struct{ Free, Floor int64 }
 	// DiskHasRoom reports that produces are accepted again.
 	DiskHasRoom struct{ Free, Floor int64 }
-	// ReserveRemoved reports that the reserve file was removed, so that changes which make room
-	// can be stored.
+	// ReserveRemoved reports that Bytes of the reserve file were released.
 	ReserveRemoved struct{ Bytes int64 }
 )
 

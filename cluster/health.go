@@ -1,0 +1,123 @@
+package cluster
+
+import (
+	"errors"
+	"slices"
+
+	"narad/cluster/rpc"
+	"narad/cluster/wire"
+	"narad/engine"
+	"narad/metastore"
+	"narad/vfs"
+)
+
+// Readiness is decided here and nowhere else: /readyz and "narad cluster status" report the same.
+
+// pingTimeout leaves a link check enough of reportWait to send its response.
+const pingTimeout = reportWait * 3 / 4
+
+var (
+	// The cause names files, so it goes to the log only.
+	errIngressFailed = errors.New("the ingress log has failed; produces fail until the server is restarted")
+	errFull          = &textError{"the disk is nearly full; produces fail until there is room", engine.ErrDiskFull}
+	errNoHeartbeat   = errors.New("the leader has not answered a heartbeat of this node")
+)
+
+// Ready returns nil if a load balancer should send requests to this node, or else the reason. It
+// does not block.
+//
+// A node with a full disk is unready only while a peer can take its traffic. Otherwise nobody could
+// reach the consumes, acks and deletes that free space.
+func (n *Node) Ready() error {
+	if err := n.fault(); err != nil {
+		return err
+	}
+	if n.diskFull() && n.peerHasRoom.Load() {
+		return errFull
+	}
+	return n.takesProduces()
+}
+
+// fault returns a reason to be unready other than a full disk or a decommission in progress.
+func (n *Node) fault() error {
+	switch {
+	case n.stopping.Load():
+		return engine.ErrClosed
+	case n.Stalled():
+		return engine.ErrDiskStalled
+	case n.Ingress().Failed != nil:
+		return errIngressFailed
+	}
+	if n.opts.Check != nil {
+		if err := n.opts.Check(); err != nil {
+			return err
+		}
+	}
+	if n.store == nil {
+		return nil
+	}
+	if isRemoved(n.State(), n.ID(), n.Volume()) {
+		return metastore.ErrMemberRemoved
+	}
+	switch err := n.store.Ready(); {
+	case vfs.IsNoSpace(err) && n.diskFull():
+	case err != nil:
+		return err
+	case !n.Sure():
+		return errNoHeartbeat
+	}
+	return nil
+}
+
+func (n *Node) diskFull() bool { return n.Ingress().Full }
+
+// Degraded returns codes for the conditions that need an operator but may leave the node ready. It
+// does not block.
+func (n *Node) Degraded() (codes []string) {
+	if n.opts.Degraded != nil {
+		codes = n.opts.Degraded()
+	}
+	if n.diskFull() {
+		codes = append(codes, "disk_full")
+	}
+	return codes
+}
+
+func (n *Node) pollPeerSpace() {
+	n.peerHasRoom.Store(n.diskFull() && slices.ContainsFunc(n.livePeers(), func(id string) bool {
+		s, err := n.StatusOf(id)
+		return err == nil && s.NotReady == "" && !s.DiskFull
+	}))
+}
+
+// BrokenLink names a live member that a node cannot reach.
+type BrokenLink struct {
+	Peer  string `json:"peer"`
+	Error string `json:"error"`
+}
+
+// checkLinks pings every live peer. Heartbeats only cover the links to the leader.
+func (n *Node) checkLinks() (broken []BrokenLink) {
+	peers := n.livePeers()
+	for i, err := range n.askToFollow(peers, 0, pingTimeout) {
+		if err != nil {
+			broken = append(broken, BrokenLink{peers[i], err.Error()})
+		}
+	}
+	return broken
+}
+
+func (n *Node) serveLinks(*rpc.Request) (wire.Message, error) {
+	return &wire.Report{Value: new(n.checkLinks())}, nil
+}
+
+// brokenLinksOf asks a member to check its links. It returns nil if the member runs an older
+// release or does not respond; the status request reports the latter.
+func (n *Node) brokenLinksOf(id string) (broken []BrokenLink) {
+	if id == n.ID() {
+		return n.checkLinks()
+	}
+	call := rpc.Call{Peer: id, Op: wire.OpLinks, Budget: reportWait}
+	_ = n.calls.Call(call, &wire.Report{Value: &broken})
+	return broken
+}

@@ -1,0 +1,119 @@
+package cluster_test
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/cluster/clustertest"
+	"narad/cluster/rpc"
+	"narad/cluster/wire"
+	"narad/engine"
+	"narad/node"
+	"narad/sim/disk"
+	"narad/vfs"
+)
+
+const floor = 4 << 20
+
+// smallDisks gives every node a disk of 16 MiB.
+var smallDisks = clustertest.Config{Options: func(m *clustertest.Member, o *node.Options) {
+	m.Machine.Disk().SetCapacity(4 * floor)
+	o.Engine.MinFreeBytes, o.Engine.WALSegmentBytes = floor, 1<<20
+}}
+
+func freeBytes(t *testing.T, m *clustertest.Member) int64 {
+	root, err := disk.FS(m.Machine.Disk()).OpenRoot("data", false)
+	require.NoError(t, err)
+	defer root.Close()
+	space, err := vfs.SpaceOf(root)
+	require.NoError(t, err)
+	return space.Free
+}
+
+func TestPeerCommitsRespectTheFloor(t *testing.T) {
+	clustertest.Run(t, smallDisks, func(c *clustertest.Cluster) {
+		c.Leader().Create(engine.TopicSpec{Name: "t", Partitions: 3})
+		owner, sender := c.Owner("t", 0), c.Owner("t", 2)
+		for range 64 {
+			sender.Produce("t", 0, strings.Repeat("x", 1<<18))
+			c.Sleep(time.Second)
+		}
+		require.Greater(t, freeBytes(t, owner), int64(floor*3/4))
+		for range 64 {
+			d, err := owner.Consume("t", engine.AnyPartition, 5*time.Second)
+			require.NoError(t, err)
+			require.NoError(t, owner.Ack(d))
+		}
+		owner.Stop()
+	})
+}
+
+func TestFullNodeIsReadyOnlyAsLastResort(t *testing.T) {
+	clustertest.Run(t, smallDisks, func(c *clustertest.Cluster) {
+		first := c.Members[0]
+		for i, m := range c.Members {
+			m.Machine.Disk().SetCapacity(floor)
+			if c.Sleep(3 * time.Second); i < 2 {
+				require.ErrorIs(t, first.Try((*node.Node).Ready), engine.ErrDiskFull)
+			}
+		}
+		first.Do(func(n *node.Node) {
+			for _, v := range n.AskMembers(true) {
+				require.Empty(t, v.Status.NotReady)
+				require.Equal(t, []string{"disk_full"}, v.Status.Degraded)
+			}
+		})
+	})
+}
+
+// The owner's disk hangs while its process keeps answering probes.
+func TestRerouteLastsWhileACommitHangs(t *testing.T) {
+	clustertest.Run(t, clustertest.Config{}, func(c *clustertest.Cluster) {
+		c.Leader().Create(engine.TopicSpec{Name: "t", Partitions: 3})
+		sender := c.Owner("t", 1)
+		c.Owner("t", 0).Do(func(n *node.Node) {
+			class, serve := n.Calls().Handler(wire.OpCommit)
+			n.Calls().Handle(wire.OpCommit, class, func(r *rpc.Request) (wire.Message, error) {
+				if m := new(wire.Commit); r.Decode(m) == nil && len(m.Records) > 0 {
+					n.Env().Sleep(time.Hour)
+				}
+				return serve(r)
+			})
+		})
+		sender.Produce("t", 0, "stuck")
+		c.Sleep(4 * time.Second)
+		for range 20 {
+			sender.Produce("t", 0, "later")
+			_, err := sender.Consume("t", 1, time.Second)
+			require.NoError(t, err)
+			c.Sleep(time.Second)
+		}
+	})
+}
+
+func TestStatusReportsBrokenFollowerLink(t *testing.T) {
+	clustertest.Run(t, clustertest.Config{}, func(c *clustertest.Cluster) {
+		followers := c.Others(c.Leader())
+		c.World.Net().Partition(followers[0].ID, followers[1].ID)
+		c.Leader().Do(func(n *node.Node) {
+			for _, v := range n.AskMembers(true) {
+				require.Equal(t, v.Leader, len(v.BrokenLinks) == 0, v.ID)
+			}
+		})
+	})
+}
+
+func TestDrainingNodeRefusesProducesAtOnce(t *testing.T) {
+	clustertest.Run(t, clustertest.Config{Nodes: 4}, func(c *clustertest.Cluster) {
+		c.Leader().Create(engine.TopicSpec{Name: "t", Partitions: 8})
+		c.Members[3].Do(func(n *node.Node) {
+			require.NoError(t, n.Decommission(n.ID()))
+			require.True(t, n.State().Names(n.ID()))
+			require.ErrorIs(t, n.Ready(), engine.ErrUnavailable)
+			require.ErrorIs(t, n.Produce(engine.Message{Topic: "t", Payload: []byte("x")}), engine.ErrUnavailable)
+		})
+	})
+}
