@@ -199,3 +199,26 @@ func (e *entry) takeOver(partition int32, end int64) {
 	})
 	e.Takeovers = append(e.Takeovers, takeover{partition, a.Epoch, end})
 }
+
+// recoveryGap is more epochs than a partition can plausibly use between a backup and its recovery.
+const recoveryGap = 1 << 32
+
+// Recovered returns the first state of a cluster that is recovered from s, at nowMs (Unix
+// milliseconds). The lost cluster may have gone on after s, so every partition skips the epochs it
+// could have used and starts with a takeover: no earlier copy passes as a prefix of the new log.
+// The clock separates two recoveries from the same backup.
+func (s *State) Recovered(nowMs int64) *State {
+	next := *s
+	next.entries = slices.Clone(s.entries)
+	for i, e := range s.entries {
+		edited := *e
+		edited.Assignments = slices.Clone(e.Assignments)
+		for p, a := range e.Assignments {
+			epoch := max(a.Epoch+recoveryGap, uint64(max(nowMs, 0)))
+			edited.Assignments[p] = Assignment{Owner: a.Owner, Volume: a.Volume, Epoch: epoch}
+			edited.takeOver(int32(p), 0)
+		}
+		next.entries[i] = &edited
+	}
+	return &next
+}

@@ -54,4 +54,11 @@ func TestChangesOfAMove(t *testing.T) {
 	require.NoError(t, err)
 	require.Zero(t, s.Common(at(4)))
 	require.Len(t, s.entry("t").Takeovers, 1)
+
+	// The lost cluster went on to epoch 1000, or was itself recovered from this state before.
+	const nowMs = 1_800_000_000_000
+	require.Zero(t, s.Recovered(0).Common(at(1000)))
+	earlier := s.Recovered(nowMs).Assignments("t")[0].Epoch
+	require.Zero(t, s.Recovered(nowMs+60_000).Common(at(earlier+1000)))
+	require.EqualValues(t, NoEnd, s.Recovered(nowMs).Common(at(earlier)))
 }

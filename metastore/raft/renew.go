@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"time"
 
 	"narad/metastore"
 	"narad/vfs"
@@ -107,7 +108,8 @@ func Recover(dataDir string) (kept Summary, err error) {
 			return blueprint{}, errors.New("the volume has no metadata: recover another node")
 		}
 		old, _ := kept.seats.ofNode(kept.Node)
-		return firstServer(kept.Node, addrOf(old), kept.state), nil
+		state := kept.state.Recovered(time.Now().UnixMilli())
+		return firstServer(kept.Node, addrOf(old), state), nil
 	})
 	return kept, err
 }
