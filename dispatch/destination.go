@@ -33,7 +33,8 @@ func (a Address) produce() record.Produce {
 //
 // Route returns an error that wraps [ErrDiscard] when the topic, or that incarnation of it, was
 // deleted for good: the dispatcher then discards the messages for the address. Any other error
-// means that there is no destination yet: the dispatcher keeps the messages and asks again.
+// means that there is no destination yet: the dispatcher keeps the messages and asks again. It
+// reports them with [RecordHeld], unless the error wraps [ErrLater].
 //
 // The dispatcher holds its lock during each call. So a router does no I/O and does not call the
 // dispatcher, and two calls never overlap.

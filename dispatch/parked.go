@@ -50,6 +50,9 @@ const (
 // errParkedEnded reports a parked log that takes nothing any more.
 var errParkedEnded = errors.New("dispatch: the parked log has ended")
 
+// errParkedLost reports a parked log that only the operator can bring back.
+var errParkedLost = errors.New("parked messages are missing")
+
 // parkedLog is the parked log of one queue, in ingress/parked/<address>. It holds records of the
 // ingress log, each with its origin: see [record.ParseParked].
 type parkedLog struct {
@@ -227,6 +230,7 @@ func (p *parkedLog) open() (*wal.Log, error) {
 func (p *parkedLog) openIn(dir vfs.Dir, end uint64) (*wal.Log, error) {
 	first := uint64(0)
 	o := wal.Options{SegmentBytes: p.d.opts.SegmentBytes, BatchBytes: parkedBatch}
+	o.Location = vfs.Location{Root: p.d.opts.Root, Path: p.at.path()}
 	o.Event = func(v wal.Event) {
 		switch v := v.(type) {
 		case wal.Recovered:
@@ -253,9 +257,9 @@ func (p *parkedLog) openIn(dir vfs.Dir, end uint64) (*wal.Log, error) {
 func (p *parkedLog) recall(log *wal.Log, first, end uint64) error {
 	next := log.Next()
 	if next < end {
-		return fmt.Errorf("it ended before record %d and ends before %d now: restore it, or stop "+
+		return fmt.Errorf("%w: it ended before record %d and ends before %d now: restore it, or stop "+
 			"the engine and remove the file %s to go on without what is missing",
-			end, next, cleanmark.Name)
+			errParkedLost, end, next, cleanmark.Name)
 	}
 	done, _ := log.Checkpoint()
 	p.mu.Lock()

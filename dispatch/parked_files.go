@@ -77,9 +77,9 @@ func (s parkedDirs) open(a Address, must bool) (vfs.Dir, error) {
 		}
 	}
 	if must {
-		return nil, fmt.Errorf("the log was there when the engine stopped and is missing: restore "+
+		return nil, fmt.Errorf("%w: the log is missing: restore "+
 			"it, or stop the engine and remove the file %s to go on without its messages",
-			cleanmark.Name)
+			errParkedLost, cleanmark.Name)
 	}
 	return s.make(a)
 }

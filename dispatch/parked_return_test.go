@@ -29,7 +29,7 @@ func TestReturnWaitsForTheCommitInFlight(t *testing.T) {
 			for d.failing = nil; len(r.d.Parked()) > 0; {
 				send()
 			}
-			r.env.Sleep(time.Second)
+			require.True(t, r.d.Flush(r.env.Now().Add(time.Minute))) // the disk may stall
 			require.Equal(t, sent, d.payloads())
 		}
 	})

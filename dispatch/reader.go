@@ -113,7 +113,7 @@ func (d *Dispatcher) place(seq uint64, payload []byte, now env.Instant) {
 	case errors.Is(err, ErrDiscard):
 		d.drop(seq)
 	default:
-		if err != nil {
+		if err != nil && !errors.Is(err, ErrLater) {
 			d.emit(RecordHeld{seq, addressOf(p), err})
 		}
 		to := unplaced{d, addressOf(p)}

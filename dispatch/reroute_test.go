@@ -100,7 +100,7 @@ func TestSilentCommitIsOvertaken(t *testing.T) {
 			require.Equal(t, []string{"b"}, p[1].payloads())
 			r.env.Sleep(20 * time.Second)
 			require.Equal(t, []string{"b", "a"}, append(p[1].payloads(), p[0].payloads()...))
-			require.Zero(t, r.d.Backlog())
+			require.Zero(t, r.d.Backlog(nil))
 			require.Equal(t, 1, r.d.State().Queues)
 		})
 	}
@@ -115,11 +115,11 @@ func TestParkedMessagesAreRerouted(t *testing.T) {
 		r.send(to(0), "a")
 		require.False(t, r.d.Flush(r.env.Now().Add(time.Second)))
 		require.True(t, r.d.Flush(r.env.Now().Add(time.Minute)))
-		require.EqualValues(t, 1, r.d.Backlog())
+		require.EqualValues(t, 1, r.d.Backlog(nil))
 		p[2].failing = nil
 		r.env.Sleep(10 * time.Second)
 		require.Equal(t, []string{"a"}, p[2].payloads())
-		require.Zero(t, r.d.Backlog())
+		require.Zero(t, r.d.Backlog(nil))
 	})
 }
 
@@ -131,7 +131,7 @@ func TestSiblingWithoutAnswerIsAsked(t *testing.T) {
 		r.env.Sleep(time.Second)
 		require.Equal(t, []string{"a"}, p[1].payloads())
 		require.Zero(t, p[2].offered)
-		require.Zero(t, r.d.Backlog())
+		require.Zero(t, r.d.Backlog(nil))
 	})
 }
 
@@ -161,6 +161,6 @@ func TestRestartAfterReroute(t *testing.T) {
 		r.env.Sleep(time.Second)
 		require.Empty(t, p[0].got)
 		require.Equal(t, []string{"a"}, p[1].payloads())
-		require.Zero(t, r.d.Backlog())
+		require.Zero(t, r.d.Backlog(nil))
 	})
 }

@@ -16,6 +16,7 @@ type shipment struct {
 	// The outcome. It counts only if the whole shipment succeeds.
 	placed  []placement
 	dropped []uint64 // their topic was deleted
+	parked  bool     // all records went to the parked log
 }
 
 // placement lists the records of a shipment that a partition has.

@@ -46,7 +46,17 @@ func (r *router) Route(a dispatch.Address) (dispatch.Destination, error) {
 	if r.engine.opts.Cluster == nil && r.engine.isDeleted(record.Produce{Topic: a.Topic, Incarnation: a.Incarnation}) {
 		return nil, fmt.Errorf("%w: %w", dispatch.ErrDiscard, err)
 	}
+	if r.engine.awaitsLeader(a) {
+		return nil, fmt.Errorf("%w: %w", dispatch.ErrLater, err)
+	}
 	return nil, err
+}
+
+// awaitsLeader reports whether an address has no partition for a routine reason in a cluster: the
+// replica is catching up after a start, or the leader has yet to confirm the topic's deletion.
+func (e *Engine) awaitsLeader(a Address) bool {
+	return e.opts.Cluster != nil && (!e.follower.cleared.Load() ||
+		e.isDeleted(record.Produce{Topic: a.Topic, Incarnation: a.Incarnation}))
 }
 
 // Partitions returns the number of partitions of an incarnation that is in service.

@@ -73,12 +73,14 @@ func (e *Engine) follow(state *metastore.State, name string) error {
 	case err != nil && !found:
 	case err != nil:
 		e.adoptTopic(now, event.TopicCreated{Topic: now})
+		e.recordVersion()
 	case !found:
 		e.emit(event.TopicDeleted{Name: name, Incarnation: t.info.ID})
 		failed = e.retire(t, nil)
 	case now.ID != t.info.ID:
 		e.emit(event.TopicPurged{Old: t.info.ID, Topic: now})
 		failed = e.retire(t, newTopic(e, now, false))
+		e.recordVersion()
 	case now != *t.settings.Load():
 		if err := e.makeGrown(t, now); err != nil {
 			return metaError("alter", name, err)
@@ -135,6 +137,11 @@ func (e *Engine) addressed() topicdir.Addressed {
 
 // forget sets aside the directories of incarnations that a current state lacks.
 func (e *Engine) forget(state *metastore.State) error {
+	if !e.follower.cleared.Load() && e.dirs.Restored() {
+		if err := e.quarantineUnknown(); err != nil {
+			return err
+		}
+	}
 	if err := e.dirs.Forget(state, e.addressed()); err != nil || e.follower.cleared.Load() {
 		return err
 	}

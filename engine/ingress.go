@@ -3,11 +3,11 @@ package engine
 import (
 	"errors"
 	"fmt"
-	"math"
 
 	"narad/dispatch"
 	"narad/engine/diskspace"
 	"narad/env"
+	"narad/record"
 	"narad/segment"
 	"narad/vfs"
 	"narad/wal"
@@ -33,8 +33,14 @@ func (e *Engine) Ingress() Ingress {
 }
 
 // Backlog counts the accepted messages that may be in no partition yet, parked ones included. It is
-// 0 only if there is none. It does not block on I/O.
-func (e *Engine) Backlog() int64 { return e.dispatcher.Backlog() }
+// 0 only if there is none. Messages that are parked for a quarantined topic do not count, because
+// no node can take them. Backlog does not block on I/O.
+func (e *Engine) Backlog() int64 {
+	return e.dispatcher.Backlog(func(p ParkedLog) bool {
+		now, _ := e.meta.Get(p.Topic)
+		return now.ID != p.Incarnation && e.dirs.Keeps(p.Incarnation)
+	})
+}
 
 // AwaitDispatched waits until each message that was accepted before the call is committed, parked
 // or discarded. It reports false if the clock reaches until first, or if the engine closes.
@@ -44,14 +50,12 @@ func (e *Engine) AwaitDispatched(until env.Instant) bool { return e.dispatcher.F
 // asks before it looks the topic up: in between the node may catch up and become sure.
 func (e *Engine) isUnsure() bool { return e.opts.Cluster != nil && !e.opts.Cluster.Sure() }
 
-// settled returns the lowest place of an ingress log from which records may still be sent to a
-// partition, also after a power loss.
-func (e *Engine) settled(source uint32) uint64 {
+// mayResend reports whether this node's ingress log may send records below a ceiling again, also
+// after a power loss. A ceiling beyond the end of the log dates from before a restore: those
+// records are gone, and the checkpoint might never reach it.
+func (e *Engine) mayResend(c record.Ceiling) bool {
 	_, durable := e.wal.Checkpoint()
-	if e.wal.Origin(durable).Source() != source {
-		return math.MaxUint64 // of another node, or a log that this one replaced
-	}
-	return durable
+	return e.wal.Origin(durable).Source() == c.Source && durable < c.Next && c.Next <= e.wal.Next()
 }
 
 // isFull reports whether err means that the disk or a quota has no space left, in a case that needs

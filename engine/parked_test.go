@@ -240,7 +240,7 @@ func TestParkedLogFails(t *testing.T) {
 }
 
 // A parked log that is missing, or shorter than when the engine stopped, is not passed over in
-// silence, and stops only its partition.
+// silence. Later messages overtake it, so that they do not hold back the ingress log.
 func TestParkedLogIsMissing(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -268,13 +268,13 @@ func TestParkedLogIsMissing(t *testing.T) {
 		l.sendNumbered("u", 1, 0, 10)
 		l.sleep(5 * time.Second)
 		require.Equal(t, numbered(0, 10), l.drained("u", 1))
-		require.Empty(t, l.drained("t", 0))
+		require.Equal(t, numbered(20, 30), l.drained("t", 0))
 		require.ErrorContains(t, l.engine.Parked()[0].Err, "restore it")
 		l.close()
 		move(was)
 		l.mustBoot()
 		l.sleep(5 * time.Second)
-		require.Equal(t, numbered(0, 30), l.drained("t", 0))
+		require.Equal(t, numbered(0, 20), l.drained("t", 0))
 		l.close()
 	})
 }

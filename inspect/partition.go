@@ -89,7 +89,11 @@ func (x *inspector) partitionLog(d vfs.Dir, n *Node, bases []int64, at int, stam
 // log.
 func (x *inspector) settled(d vfs.Dir, n, ahead, offset *Node, o owner) {
 	p := n.Partition
-	s, r, err := committer.Recover(d, o.identity(), p.HighWatermark)
+	read := committer.Recover
+	if x.clean {
+		read = committer.RecoverClean
+	}
+	s, r, err := read(d, o.identity(), p.HighWatermark)
 	if err != nil {
 		return // the file that could not be read has its own finding
 	}
@@ -104,6 +108,12 @@ func (x *inspector) settled(d vfs.Dir, n, ahead, offset *Node, o owner) {
 	if offset != nil && offset.Frontier != nil {
 		c.OffsetFrontier = offset.Frontier
 		switch {
+		case r.OffsetIgnored && !r.Clamped:
+			x.damage(offset, 0, offset.Size, "offset",
+				fmt.Sprintf("its frontier %d is above that of consumer.ahead, %d, after a graceful stop",
+					r.OffsetFrontier, r.AheadFrontier),
+				"The broker repairs it from consumer.ahead. No message is lost.", adviceState)
+			return
 		case c.AheadFrontier == nil || *c.AheadFrontier < *c.OffsetFrontier:
 			c.Wins = offsetName
 		case *c.AheadFrontier == *c.OffsetFrontier:

@@ -109,6 +109,7 @@ const (
 	KindIncarnation  Kind = "incarnation"
 	KindSnapshot     Kind = "metastore_snapshot"
 	KindJournal      Kind = "metastore_journal"
+	KindVersion      Kind = "metastore_version"
 	KindClean        Kind = "clean_mark"
 	KindClock        Kind = "clock"
 	KindLock         Kind = "lock"

@@ -1,12 +1,15 @@
 package inspect
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"strings"
 
+	"narad/engine/datadir"
 	"narad/engine/topicdir"
 	"narad/ident"
+	"narad/internal/jsonfile"
 	"narad/metastore"
 	"narad/vfs"
 )
@@ -73,6 +76,23 @@ func has(entries []vfs.Info, name string) bool {
 	return false
 }
 
+// versionFile inspects the file by which a single node detects an older metastore.
+func (x *inspector) versionFile(d vfs.Dir, n *Node) {
+	n.Kind = KindVersion
+	var version uint64
+	switch err := datadir.VersionFile.Read(d, datadir.VersionName, &version); {
+	case errors.Is(err, jsonfile.ErrDamaged):
+		n.Summary = "damaged"
+		x.damage(n, 0, n.Size, "metastore-version", err.Error(),
+			"Undispatched messages of deleted topics are quarantined instead of discarded.",
+			"None is needed: the broker writes the file anew.")
+	case err != nil:
+		x.unread(n, err)
+	default:
+		n.Summary = fmt.Sprintf("needs metastore version %d or later", version)
+	}
+}
+
 // ingressParent inspects the directory above the ingress log.
 func (x *inspector) ingressParent(d vfs.Dir, n *Node, entries []vfs.Info) {
 	n.Kind = KindIngressDir
@@ -81,6 +101,10 @@ func (x *inspector) ingressParent(d vfs.Dir, n *Node, entries []vfs.Info) {
 		if e.Dir && e.Name == produceName {
 			x.sub(d, c, x.ingressDirectory)
 			n.Summary = c.Summary
+			continue
+		}
+		if !e.Dir && e.Name == datadir.VersionName {
+			x.versionFile(d, c)
 			continue
 		}
 		if e.Dir && e.Name == detoursName {

@@ -37,7 +37,7 @@
 //	    shorter when it is opened, or has another frame at its end, was damaged, and Open refuses
 //	    it. No crash, failed commit or failed sync leaves such a log.
 //	G11 The log recognises each record that it has from an ingress log by its origin (Stored).
-//	    Retention keeps records that may be sent again (Options.ResendFrom).
+//	    Retention keeps records that may be sent again (Options.MayResend).
 //
 // # Files
 //

@@ -87,9 +87,9 @@ func TestStoredStopsEarly(t *testing.T) {
 func TestRetainKeepsWhatMayComeAgain(t *testing.T) {
 	dir, _ := realDir(t)
 	settled := uint64(1)
-	o := Options{SegmentBytes: 1, ResendFrom: func(source uint32) uint64 {
-		require.EqualValues(t, 1, source)
-		return settled
+	o := Options{SegmentBytes: 1, MayResend: func(c record.Ceiling) bool {
+		require.EqualValues(t, 1, c.Source)
+		return c.Next > settled
 	}}
 	l := open(t, dir, o)
 	for seq := range uint64(4) {

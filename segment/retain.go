@@ -26,7 +26,7 @@ const NeverMs = math.MaxInt64
 // Retain removes, oldest first, the segments whose records were all committed before cutoffMs (unix
 // milliseconds, on the clock that stamps them). So a record lives at least until the cutoff passes
 // it, and is removed with the last record of its segment. Records that may be sent again stay
-// longer (Options.ResendFrom). On a quiet log Retain seals the active segment once its first record
+// longer (Options.MayResend). On a quiet log Retain seals the active segment once its first record
 // is old enough. If all records are removed, an empty segment remains, whose name keeps the next
 // offset.
 //
@@ -228,14 +228,14 @@ func (l *Log) unlinkOne(base int64) error {
 // neverResent reports whether no record of a sealed segment can be sent again. lastOf must have
 // read the segment's end.
 func (l *Log) neverResent(s *segment) bool {
-	if l.opt.ResendFrom == nil {
+	if l.opt.MayResend == nil {
 		return true
 	}
 	l.mu.Lock()
 	sources := s.sources
 	l.mu.Unlock()
 	for _, c := range sources {
-		if c.Next > l.opt.ResendFrom(c.Source) {
+		if l.opt.MayResend(c) {
 			return false
 		}
 	}

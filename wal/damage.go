@@ -223,7 +223,7 @@ func (r *Reader) passOver(seq uint64, damage error) error {
 	l.mu.Lock()
 	next, size := seg.next, seg.size
 	l.mu.Unlock()
-	known := &segment{first: seg.first, next: seq, size: at}
+	known := &segment{file: seg.file, first: seg.first, next: seq, size: at}
 	rest, err := readRest(r.file, known, size-at)
 	if err != nil {
 		return err

@@ -8,7 +8,7 @@ import (
 
 // Somebody can remove or replace a segment while the log is open. The file may be somewhere else,
 // so a reader gives up none of its records. If it is the active segment, the log latches: no open
-// would find further records in that file.
+// would find further records in that file. Each append checks that too (Options.Location).
 
 var errMissing = errors.New("the file was removed or replaced: stop, restore it, and start again")
 

@@ -3,6 +3,8 @@ package wal
 import (
 	"fmt"
 	"time"
+
+	"narad/vfs"
 )
 
 // Options tune a log. The zero value of a field means its default.
@@ -32,6 +34,10 @@ type Options struct {
 	// last closed. Damage among these records is never taken for an unfinished write, and a
 	// checkpoint above End is ignored. Default: not known.
 	End uint64
+	// Location is where the next Open will look for the directory. The log fails with
+	// [vfs.ErrUnlinked] instead of acknowledging records in a file that is no longer there.
+	// Default: appends do not check.
+	Location vfs.Location
 	// OnDurable is called after the durable end has advanced. The caller is the committing task,
 	// which can be an appending one, so OnDurable must not block.
 	OnDurable func()

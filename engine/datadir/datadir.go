@@ -11,6 +11,7 @@ import (
 	"narad/engine/topicdir"
 	"narad/ident"
 	"narad/internal/cleanmark"
+	"narad/internal/jsonfile"
 	"narad/vfs"
 )
 
@@ -91,4 +92,27 @@ func newestSegment(dir vfs.Dir) (name string, size int64) {
 		}
 	}
 	return name, size
+}
+
+// VersionName is the file in [Ingress] with a version of the metastore that has seen the topics of
+// all accepted messages. Only a single node has it.
+const VersionName = "metastore.version"
+
+// VersionFile is the format of that file.
+const VersionFile jsonfile.Kind = "NARADMSV"
+
+// ReadVersion reads the file [VersionName]. Errors: jsonfile.ErrDamaged, or one of the file system.
+func ReadVersion(root vfs.Dir) (version uint64, err error) {
+	err = VersionFile.Read(root, Ingress+"/"+VersionName, &version)
+	return version, err
+}
+
+// WriteVersion durably replaces the file [VersionName].
+func WriteVersion(root vfs.Dir, version uint64) error {
+	dir, err := root.OpenDir(Ingress)
+	if err != nil {
+		return err
+	}
+	defer dir.Close()
+	return VersionFile.Write(dir, VersionName, version)
 }

@@ -66,6 +66,19 @@ type (
 		Frontier int64 // in the files
 		HW       int64
 	}
+	// OffsetFileRepaired reports a consumer.offset that was ahead of consumer.ahead after a
+	// graceful stop. The engine has rewritten it, and skips no message.
+	OffsetFileRepaired struct {
+		Key             ident.Key
+		Found, Frontier int64
+	}
+	// CursorClamped reports that a child's cursor was beyond the end of its parent's log, which has
+	// lost records. The engine moved it back, so the child gets the records that reuse the offsets.
+	CursorClamped struct {
+		Key      ident.Key // of the parent
+		Child    string
+		From, To int64
+	}
 	// ConsumerSnapshot reports that the committer took the live state of a partition in order to
 	// write it.
 	ConsumerSnapshot struct {
@@ -268,3 +281,6 @@ func (WaiterJoined) IsEvent()     {}
 func (WaiterLeft) IsEvent()       {}
 func (WaiterServed) IsEvent()     {}
 func (PumpPass) IsEvent()         {}
+
+func (OffsetFileRepaired) IsEvent() {}
+func (CursorClamped) IsEvent()      {}

@@ -41,6 +41,9 @@ type (
 		Path        string            // its present path, below the data directory
 		Incarnation ident.Incarnation // empty: not known
 	}
+	// PartitionKept reports a directory with data beyond the partition count of its topic. Path is
+	// below the data directory.
+	PartitionKept struct{ Path string }
 	// StaleRemoved reports that a directory which was set aside has been removed.
 	StaleRemoved struct{ Stale string }
 	// Tidied reports that the cleaner has ended its work on a directory.
@@ -92,6 +95,7 @@ func (TopicPurged) IsEvent()       {}
 func (RetireFailed) IsEvent()      {}
 func (SetAside) IsEvent()          {}
 func (DirectoryKept) IsEvent()     {}
+func (PartitionKept) IsEvent()     {}
 func (StaleRemoved) IsEvent()      {}
 func (Tidied) IsEvent()            {}
 func (TidyFailed) IsEvent()        {}

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"slices"
 
 	"narad/ident"
@@ -64,6 +65,8 @@ func (t *Tree) Arrange(info metastore.Topic, all []metastore.Assignment) error {
 			return err
 		}
 		r := arrangement{info.Name, dir, entries, t.holdings(info.ID)}
+		// A recovered metastore may have fewer partitions. If they return, their epochs start anew.
+		maps.DeleteFunc(r.held, func(p int32, _ Holding) bool { return int(p) >= len(all) })
 		var failed error
 		for i, a := range all {
 			switch p := int32(i); {

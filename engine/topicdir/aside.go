@@ -74,6 +74,13 @@ func (t *Tree) examine(name string) (r remains, err error) {
 	if err != nil {
 		return r, err
 	}
+	if suffix := keptName.FindString(name); suffix != "" && r.id == "" {
+		// a placeholder of Quarantine, or a kept directory whose file is damaged
+		id := ident.Incarnation(strings.TrimPrefix(suffix, keptMark))
+		if info, _ := t.opts.Store.Get(strings.TrimSuffix(name, suffix)); info.ID != id {
+			r.id, r.holds = id, true
+		}
+	}
 	for _, entry := range entries {
 		if entry.Dir && entry.Name != vfs.LostFound {
 			empty, err := vfs.IsEmptyDir(dir, entry.Name)

@@ -173,6 +173,16 @@ func (t *Tree) Holds(id ident.Incarnation, partition int32, a metastore.Assignme
 // restored reports whether a list was written under an earlier name of this volume.
 func (t *Tree) restored(l *list) bool { return l.Volume != "" && l.Volume != t.volume }
 
+// Restored reports whether any list was written under an earlier name of this volume.
+func (t *Tree) Restored() bool {
+	for _, l := range t.lists { // order-free: any one decides
+		if t.restored(l) {
+			return true
+		}
+	}
+	return false
+}
+
 // NoteOffer durably notes that a target may copy a listed partition in an epoch.
 func (t *Tree) NoteOffer(info metastore.Topic, partition int32, epoch uint64) error {
 	held := t.holdings(info.ID)

@@ -23,34 +23,30 @@ func anyone(ident.Incarnation) bool { return true }
 
 // AddressedIn asks an ingress log. It reads the undispatched messages once, at the first question.
 func AddressedIn(log *wal.Log) Addressed {
-	var ids map[ident.Incarnation]bool
+	var topics map[ident.Incarnation]string
+	var err error
 	return func(id ident.Incarnation) bool {
-		if ids == nil {
-			ids = addressees(log)
+		if topics == nil {
+			topics, err = Addressees(log)
 		}
-		return ids[id] || ids[anybody]
+		return topics[id] != "" || err != nil // the unread rest may be for anybody
 	}
 }
 
-// anybody stands for all incarnations, where the ingress log cannot be read to its end.
-const anybody = "*"
-
-// addressees returns the incarnations for which the ingress log has undispatched messages.
-func addressees(log *wal.Log) map[ident.Incarnation]bool {
-	ids := map[ident.Incarnation]bool{}
+// Addressees returns the incarnations for which an ingress log has undispatched messages, with the
+// names of their topics. After an error the result is incomplete.
+func Addressees(log *wal.Log) (map[ident.Incarnation]string, error) {
+	topics := map[ident.Incarnation]string{}
 	from, _ := log.Checkpoint()
 	r := log.NewReader(from)
 	defer r.Close()
 	for {
 		_, payload, ok, err := r.Next()
-		if err != nil {
-			ids[anybody] = true
-		}
 		if err != nil || !ok {
-			return ids
+			return topics, err
 		}
 		if p, err := record.ParseProduce(payload); err == nil {
-			ids[p.Incarnation] = true
+			topics[p.Incarnation] = p.Topic
 		}
 	}
 }
@@ -101,6 +97,7 @@ func (t *Tree) Clear(addressed Addressed) error {
 			t.TidyLater(name)
 		}
 	}
+	t.findExtraPartitions()
 	return nil
 }
 

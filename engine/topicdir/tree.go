@@ -45,6 +45,7 @@ type Tree struct {
 	// incarnations that the metastore does not know, and whose directories are kept
 	kept      map[ident.Incarnation]bool
 	keptNames map[string]bool // in topics/
+	extra     []KeptDirectory // partitions that the metastore does not know
 	// by name in topics/, with the question that decides whether the directory is kept
 	unidentified map[string]Addressed
 }

@@ -41,6 +41,11 @@ type Cursor struct {
 	GrownFrom ident.Offset     `json:"grown_from,omitempty"`
 }
 
+// AtStart returns the cursor of a link that has copied nothing of a partition yet.
+func AtStart(l metastore.Link, partition int32) Cursor {
+	return Cursor{Child: l.Child, Epoch: l.Epoch, Next: l.Start(partition).Offset, Layout: l.Layout}
+}
+
 // Write replaces the file in a directory, durably.
 func (f File) Write(dir vfs.Dir) error { return kind.Write(dir, Name, f) }
 

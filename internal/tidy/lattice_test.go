@@ -45,9 +45,9 @@ engine/age, dispatch, inflight, committer, metastore < engine/view # description
 env < engine/gate # calls are counted, whatever they do
 engine/topicdir, internal/cleanmark < engine/datadir # a start checks the files before anything is served
 engine/event, engine/age < engine/retention # rounds and ages know no lock of a partition
-dispatch, waitqueue, engine/topicdir, engine/diskspace, engine/age, engine/openfiles, engine/request, engine/view, engine/gate, engine/datadir, engine/retention < engine # the engine runs inside the simulator: no socket, no simulator, no front
 metastore, internal/jsonfile < internal/cursorfile # the bytes of one small file
-engine/topicdir, internal/cursorfile, wal, segment, committer, metastore, internal/cleanmark, internal/agemark < inspect # files are read without a broker, in the words of their owners; it runs nothing
+internal/cursorfile, dispatch, waitqueue, engine/topicdir, engine/diskspace, engine/age, engine/openfiles, engine/request, engine/view, engine/gate, engine/datadir, engine/retention < engine # the engine runs inside the simulator: no socket, no simulator, no front
+engine/datadir, internal/cursorfile, wal, segment, committer, metastore, internal/cleanmark, internal/agemark < inspect # files are read without a broker, in the words of their owners; it runs nothing
 segment < cluster/wire # bytes between nodes are fuzzed without any world
 env, cluster/wire < cluster/rpc # calls know no queue and no socket, so both worlds run them
 env < cluster/tcp # sockets and TLS carry bytes; the simulator replaces only this

@@ -1,0 +1,199 @@
+package engine
+
+import (
+	"encoding/binary"
+	"fmt"
+	"path"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/engine/event"
+	"narad/record"
+	"narad/segment"
+	"narad/sim/disk"
+	"narad/vfs"
+)
+
+// tamper changes a file or directory of the data directory behind the engine's back.
+func (l *lab) tamper(name string, change func(parent vfs.Dir, base string) error) {
+	dir, err := disk.FS(l.m.Disk()).OpenRoot(path.Dir("data/"+name), false)
+	require.NoError(l.t, err)
+	defer dir.Close()
+	require.NoError(l.t, change(dir, path.Base(name)))
+}
+
+func replaceBy(content []byte) func(vfs.Dir, string) error {
+	return func(d vfs.Dir, name string) error { return vfs.ReplaceFile(d, name, content) }
+}
+
+func replaceByCopy(d vfs.Dir, name string) error {
+	content, err := vfs.ReadFile(d, name, 1<<24)
+	if err != nil {
+		return err
+	}
+	return vfs.ReplaceFile(d, name, content)
+}
+
+func moveAway(d vfs.Dir, name string) error { return d.Rename(name, "moved away") }
+
+// eachUnlink runs a test for each way in which an open file can lose its name.
+func eachUnlink(t *testing.T, test func(l *lab, unlink func(file string))) {
+	for name, unlink := range map[string]func(*lab, string){
+		"removed":           func(l *lab, file string) { l.tamper(file, vfs.RemoveAll) },
+		"replaced":          func(l *lab, file string) { l.tamper(file, replaceByCopy) },
+		"directory removed": func(l *lab, file string) { l.tamper(path.Dir(file), vfs.RemoveAll) },
+		"directory renamed": func(l *lab, file string) { l.tamper(path.Dir(file), moveAway) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			inWorld(t, func(l *lab) {
+				l.mustBoot()
+				test(l, func(file string) { unlink(l, file) })
+			})
+		})
+	}
+}
+
+func TestUnlinkedIngressLogAcceptsNothing(t *testing.T) {
+	eachUnlink(t, func(l *lab, unlink func(string)) {
+		l.topic(one(time.Minute))
+		l.produce("t", "first")
+		l.sleep(time.Second)
+		unlink("ingress/produce/00000000000000000001.wal")
+		l.call(func(e *Engine) {
+			require.Error(l.t, e.Produce(Message{Topic: "t", Payload: []byte("second")}))
+			require.ErrorIs(l.t, e.Ingress().Failed, vfs.ErrUnlinked)
+		})
+	})
+}
+
+func TestUnlinkedPartitionLogConfirmsNothing(t *testing.T) {
+	eachUnlink(t, func(l *lab, unlink func(string)) {
+		l.topic(TopicSpec{Name: "t", Partitions: 2})
+		l.sendNumbered("t", 0, 0, 5)
+		l.sleep(time.Second)
+		l.mustConsume("t")
+		unlink("topics/t/p00000/00000000000000000000.log")
+		l.sendNumbered("t", 0, 5, 10)
+		l.sleep(3 * parkAfter)
+		for range 9 { // the open file still serves its records
+			l.mustConsume("t")
+		}
+		stops["killed"](l)
+		var got []string
+		for d, err := l.consume("t", 0); err == nil; d, err = l.consume("t", 0) {
+			got = append(got, string(d.Payload))
+		}
+		require.Subset(l.t, got, numbered(5, 10))
+	})
+}
+
+func TestUnlinkedParkedLogTakesNothing(t *testing.T) {
+	eachUnlink(t, func(l *lab, unlink func(string)) {
+		l.topic(one(time.Minute))
+		l.hide("topics/t/p00000")
+		l.sendNumbered("t", 0, 0, 5)
+		l.sleep(2 * parkAfter)
+		unlink(l.engine.Parked()[0].Dir + "/00000000000000000001.wal")
+		l.sendNumbered("t", 0, 5, 10)
+		l.sleep(parkAfter)
+		l.m.ClearFaults()
+		l.sleep(time.Minute)
+		require.Subset(l.t, l.drained("t", 0), numbered(5, 10))
+	})
+}
+
+// COM-32: the larger frontier wins, unless a graceful stop proves consumer.offset wrong.
+func TestOffsetFileAhead(t *testing.T) {
+	for _, graceful := range []bool{true, false} {
+		inWorld(t, func(l *lab) {
+			l.mustBoot()
+			l.topic(one(time.Minute))
+			l.sendNumbered("t", 0, 0, 10)
+			require.NoError(t, l.ack(l.mustConsume("t")))
+			if l.sleep(5 * time.Second); graceful {
+				l.close()
+			} else {
+				l.m.CrashProcess()
+			}
+			l.tamper("topics/t/p00000/consumer.offset", replaceBy(binary.BigEndian.AppendUint64(nil, 4)))
+			l.mustBoot()
+			if !graceful {
+				require.Equal(t, numbered(5, 10), l.drained("t", 0))
+				return
+			}
+			l.mustConsume("t")
+			stops["power"](l) // the repair outlives the proof
+			require.Equal(t, numbered(1, 10), l.drained("t", 0))
+			require.Equal(t, 1, count[event.OffsetFileRepaired](l))
+		})
+	}
+}
+
+// The directory cannot vouch for the topic, and the older metastore outgrows the newer one.
+func TestOlderMetastoreWithoutTheDirectory(t *testing.T) {
+	for _, incarnation := range []string{"", "damaged", "0123456789abcdef"} {
+		for _, wait := range []time.Duration{0, 2 * parkAfter} {
+			t.Run(fmt.Sprint(incarnation, wait), relapse{
+				wait: wait,
+				fault: func(l *lab) {
+					if l.tamper("topics/t", moveAway); incarnation != "" {
+						l.tamper("topics/t", vfs.Dir.Mkdir)
+						l.tamper("topics/t/incarnation", replaceBy([]byte(incarnation)))
+					}
+				},
+				change: func(l *lab) {
+					l.topic(TopicSpec{Name: "a"})
+					l.topic(TopicSpec{Name: "b"})
+					stops["graceful"](l)
+					l.sleep(3 * parkAfter)
+					require.Len(l.t, l.engine.Parked(), 1)
+					require.Zero(l.t, l.engine.Backlog(), "quarantine must not block a decommission")
+					l.onDisk(func(d vfs.Dir) { require.NoError(l.t, d.Rename("moved away", "t")) })
+				},
+			}.play)
+		}
+	}
+}
+
+func TestOlderMetastoreReportsExtraPartitions(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		grow := func(e *Engine) {
+			_, err := e.AlterTopic("t", TopicPatch{Partitions: new(3)})
+			require.NoError(t, err)
+			require.Empty(t, e.KeptDirectories())
+		}
+		l.mustBoot()
+		l.topic(one(time.Minute))
+		older := l.backUpMetastore()
+		l.call(grow)
+		l.sendNumbered("t", 1, 0, 5)
+		l.sleep(time.Second)
+		l.close()
+		older()
+		l.mustBoot()
+		l.call(func(e *Engine) { require.Len(t, e.KeptDirectories(), 1) })
+		l.call(grow)
+		require.Equal(t, numbered(0, 5), l.drained("t", 1))
+	})
+}
+
+// The partition has a record that this node accepted before it was restored from a backup.
+func TestRetentionAfterARestoredIngressLog(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(one(time.Minute))
+		l.call(func(e *Engine) {
+			info, _ := e.Topic("t")
+			log, err := e.LogAt(Address{Topic: "t", Incarnation: info.ID})
+			require.NoError(t, err)
+			origin := record.Origin{Log: e.wal.Origin(1).Log ^ 1, Seq: 50}
+			_, err = log.Commit([]segment.Record{{Payload: []byte("x"), Origin: origin}})
+			require.NoError(t, err)
+			removed, err := log.Retain(segment.NeverMs)
+			require.NoError(t, err)
+			require.EqualValues(t, 1, removed.Records)
+		})
+	})
+}
