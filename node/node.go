@@ -7,6 +7,7 @@ import (
 	"narad/cluster/fanout"
 	"narad/cluster/move"
 	"narad/cluster/remote"
+	"narad/engine"
 )
 
 // Options configure a node.
@@ -44,10 +45,25 @@ func Open(dir string, o Options) (*Node, error) {
 	})
 	n.Remotes.Start(n.Fanout)
 	if !member.Lone() {
+		o.Move.FinalCursors = n.Fanout.FinalCursors
 		n.mover = move.Start(member, o.Move)
 	}
 	member.Start()
 	return n, nil
+}
+
+// DeleteTopic is [cluster.Node.DeleteTopic], after the topic's children have caught up.
+func (n *Node) DeleteTopic(name string) error {
+	return n.Fanout.EndParent(name, func() error { return n.Node.DeleteTopic(name) })
+}
+
+// PurgeTopic is [cluster.Node.PurgeTopic], after the topic's children have caught up.
+func (n *Node) PurgeTopic(name string) (t engine.Topic, err error) {
+	err = n.Fanout.EndParent(name, func() (err error) {
+		t, err = n.Node.PurgeTopic(name)
+		return err
+	})
+	return t, err
 }
 
 // Close stops gracefully.

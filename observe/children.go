@@ -137,6 +137,13 @@ func childLine(v fanout.Event) (level slog.Level, text string, attrs []any) {
 		if v.Records > 0 {
 			return slog.LevelWarn, "a child fell behind the retention of its parent", attrs
 		}
+	case fanout.Replaying:
+		return slog.LevelWarn, "a child may get records of its parent again",
+			about(v.Cursor, "from", v.From, "reason", v.Reason)
+	case fanout.Abandoned:
+		return slog.LevelWarn, "a child had not caught up when its parent was deleted, purged or " +
+				"detached; the remaining messages are dropped",
+			[]any{"topic", v.Parent, "child", v.Child, "lag", v.Records, "lag_complete", v.Complete}
 	case remote.Skipped:
 		return slog.LevelWarn, "a remote child skipped a record that an administrator has given up",
 			[]any{"topic", v.Parent, "partition", v.Partition, "child", v.Child, "offset", v.Offset}

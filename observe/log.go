@@ -123,7 +123,9 @@ func everyOne(v engine.Event) bool {
 	switch v := v.(type) {
 	case event.CorruptSkipped, event.FrontierJumped, event.FrontierClamped, event.PartitionRefused, event.TopicRefused:
 		return true
-	case fanout.Dropped, dispatch.ParkedDamaged:
+	case fanout.Dropped, fanout.Abandoned, fanout.Replaying, dispatch.ParkedDamaged:
+		return true
+	case event.OffsetFileRepaired, event.CursorClamped, event.PartitionKept:
 		return true
 	case event.WAL:
 		_, damaged := v.Event.(wal.Damaged)
@@ -140,7 +142,8 @@ func lineOf(v engine.Event) (level slog.Level, text string, attrs []any) {
 		return v.level, v.text, v.attrs
 	case event.WAL:
 		return walLine(v.Event)
-	case fanout.Dropped, fanout.Stalled, fanout.CursorsFailed, remote.Skipped:
+	case fanout.Dropped, fanout.Stalled, fanout.CursorsFailed, fanout.Abandoned, fanout.Replaying,
+		remote.Skipped:
 		return childLine(v)
 	case event.Log:
 		return logLine(v.Key, v.Event)
@@ -169,6 +172,15 @@ func lineOf(v engine.Event) (level slog.Level, text string, attrs []any) {
 	case event.FrontierClamped:
 		return slog.LevelError, "consumer state was ahead of its partition log and was cut back: the disk has lost synced data, or consumer.offset is damaged",
 			partitionAttrs(v.Key, "frontier", v.Frontier, "high_watermark", v.HW)
+	case event.OffsetFileRepaired:
+		return slog.LevelWarn, "consumer.offset was damaged and is repaired from consumer.ahead",
+			partitionAttrs(v.Key, "found", v.Found, "frontier", v.Frontier)
+	case event.CursorClamped:
+		return slog.LevelWarn, "a parent's log has lost its end; the child's cursor was moved back",
+			partitionAttrs(v.Key, "child", v.Child, "from", v.From, "to", v.To)
+	case event.PartitionKept:
+		return slog.LevelWarn, "the metastore is older than this partition, which is quarantined: " +
+			"raise the topic's partition count to deliver its messages", []any{"path", v.Path}
 	case event.CleanMarkIgnored:
 		return slog.LevelWarn, "the mark of the last graceful stop is damaged; the node recovers as after a crash", []any{"error", v.Err}
 	case event.ClockMarkIgnored:

@@ -9,6 +9,7 @@ import (
 	"narad/engine/event"
 	"narad/ident"
 	"narad/segment"
+	"narad/vfs"
 	"narad/wal"
 )
 
@@ -80,6 +81,10 @@ func logLine(k engine.Key, v segment.Event) (level slog.Level, text string, attr
 			return slog.LevelInfo, "partition log: an unfinished write at its end was cut off", partitionAttrs(k, "bytes", v.TailCut, "next", v.Next)
 		}
 	case segment.CommitFailed:
+		if errors.Is(v.Err, vfs.ErrUnlinked) {
+			return slog.LevelError, "partition log: its open file was removed or replaced; " +
+				"put it back, or consume its messages before a restart", partitionAttrs(k, "error", v.Err)
+		}
 		return slog.LevelWarn, "partition log: a commit was not confirmed", partitionAttrs(k, "error", v.Err)
 	case segment.Poisoned:
 		return slog.LevelError, "partition log: the disk may have lost writes; the log is closed and recovered from disk", partitionAttrs(k, "error", v.Err)
@@ -97,6 +102,11 @@ func consumerDamage(v event.LeaseTableOpened) (level slog.Level, text string, at
 		if slot.Err != nil && !errors.Is(slot.Err, committer.ErrBlank) {
 			damage = errors.Join(damage, slot.Err)
 		}
+	}
+	if damage == nil && v.Report.OffsetAhead() {
+		return slog.LevelWarn, "consumer.offset is unexpectedly ahead of consumer.ahead and is " +
+				"used; if it is damaged, unacked messages are skipped: replay them",
+			partitionAttrs(v.Key, "from", v.Report.AheadFrontier+1, "to", v.Report.OffsetFrontier)
 	}
 	if damage = errors.Join(damage, v.Report.OffsetErr); damage == nil {
 		return slog.LevelDebug, "", nil

@@ -26,6 +26,10 @@
 //	F7  An inbox takes records only for a link that its node knows. A detach is answered when each
 //	    node that answers has seen it and has finished its commits.
 //	F8  Workers take no lease and move no frontier.
+//	F9  Children catch up before a detach, and before their parent is deleted or purged. Whatever
+//	    they still lack is reported.
+//	F10 No cursor is beyond the end of a log that takes commits. The engine clamps the file when it
+//	    opens the log, and a feed reads the file only after that.
 //
 // # Files
 //

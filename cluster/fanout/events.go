@@ -36,6 +36,20 @@ type Dropped struct {
 	Damaged     bool  // otherwise retention removed the range
 }
 
+// Replaying reports that a child may get records a second time, from an offset on.
+type Replaying struct {
+	Cursor
+	From   ident.Offset
+	Reason string
+}
+
+// Abandoned reports that a detach, deletion or purge has left a child without some records.
+type Abandoned struct {
+	Parent, Child string
+	Records       int64 // the child's lag just before the change
+	Complete      bool  // otherwise a node was silent, and the child may lack more
+}
+
 // Stalled reports that a worker has failed for a while. It keeps trying.
 type Stalled struct {
 	Cursor
@@ -52,5 +66,7 @@ type CursorsFailed struct {
 func (Sending) IsEvent()       {}
 func (Copied) IsEvent()        {}
 func (Dropped) IsEvent()       {}
+func (Replaying) IsEvent()     {}
+func (Abandoned) IsEvent()     {}
 func (Stalled) IsEvent()       {}
 func (CursorsFailed) IsEvent() {}

@@ -10,6 +10,7 @@ import (
 	"narad/engine"
 	"narad/env"
 	"narad/ident"
+	"narad/internal/cursorfile"
 	"narad/metastore"
 )
 
@@ -49,7 +50,8 @@ type Fanout struct {
 
 	loop    *env.Loop
 	unwatch func()
-	running []*feed // belongs to the loop
+	running []*feed          // belongs to the loop
+	last    *metastore.State // that the loop has followed
 	// the same by partition, for the commits of the engine; replaced, never changed
 	feeds atomic.Pointer[map[ident.Key]*feed]
 }
@@ -68,7 +70,7 @@ func Start(o Options) *Fanout {
 		opts: o, env: o.Env, engine: o.Engine, store: o.Engine.Metastore(),
 		turns: newTurns(o.Env), loop: o.Env.NewLoop(),
 	}
-	f.inbox.fanout = f
+	f.inbox.fanout, f.last = f, f.store.State()
 	f.feeds.Store(new(map[ident.Key]*feed))
 	if o.Calls != nil {
 		f.inbox.serve(o.Calls)
@@ -85,6 +87,20 @@ func (f *Fanout) Close() {
 	f.unwatch()
 	f.loop.Stop()
 	f.stopFeeds(func(*feed) bool { return true })
+}
+
+// FinalCursors stops sending a sealed partition to remote children for the rest of its epoch, and
+// returns the cursors for its next owner. It waits up to a second for requests in flight. ok is
+// false if no cursor runs, so that the partition's file is up to date.
+func (f *Fanout) FinalCursors(at metastore.Place) (cursors cursorfile.File, ok bool) {
+	d := f.feedOf(at.Key())
+	if d == nil || d.at.Incarnation != at.Incarnation || d.assignment.Epoch != at.Epoch {
+		return cursorfile.File{}, false
+	}
+	d.drain()
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.fileLocked(), len(d.workers) > 0
 }
 
 func (f *Fanout) feedOf(k ident.Key) *feed { return (*f.feeds.Load())[k] }
@@ -117,6 +133,7 @@ func (f *Fanout) follow() env.Instant {
 		}
 	}
 	f.feeds.Store(&feeds)
+	f.last = state
 	for _, d := range f.running {
 		d.loop.Wake() // its links may have changed, and commits could not wake a new one so far
 	}

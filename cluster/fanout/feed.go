@@ -5,6 +5,7 @@ import (
 	"io/fs"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"narad/engine"
@@ -17,6 +18,13 @@ import (
 // saveEvery bounds how far the file lags behind the cursors. A crash repeats that much work.
 const saveEvery = time.Second
 
+// A moving partition is frozen while its feed drains, so the timeout must stay well below the 5 s
+// after which a source aborts the move.
+const (
+	drainTimeout = time.Second
+	drainPoll    = 2 * time.Millisecond
+)
+
 var errForeign = errors.New("the file belongs to another partition")
 
 // feed serves the links of one partition of a parent, during one epoch of its assignment. Its task
@@ -25,7 +33,9 @@ type feed struct {
 	fanout     *Fanout
 	at         engine.Address
 	assignment metastore.Assignment
+	before     *metastore.State // the last state that fan-out followed without this feed
 	loop       *env.Loop
+	hurryUntil atomic.Int64 // env.Instant until which the workers do not linger
 
 	// These belong to the loop.
 	found    *cursorfile.File // the file at the start; nil until it is read
@@ -35,14 +45,16 @@ type feed struct {
 
 	saving *env.Mutex // one write of the file at a time
 
-	mu      sync.Mutex // guards the fields below, and the progress of the workers
-	workers []*worker  // replaced, never changed
-	version uint64     // of followed
-	unsaved bool
+	mu       sync.Mutex // guards the fields below, and the progress of the workers
+	workers  []*worker  // replaced, never changed
+	version  uint64     // of followed
+	unsaved  bool
+	draining bool // no worker starts a batch for a remote child any more
 }
 
 func startFeed(f *Fanout, at engine.Address, a metastore.Assignment) *feed {
 	d := &feed{fanout: f, at: at, assignment: a, loop: f.env.NewLoop(), saving: f.env.NewMutex()}
+	d.before = f.last
 	d.loop.Start("fan-out feed", d.round)
 	return d
 }
@@ -126,6 +138,10 @@ func (d *feed) load() error {
 	if !d.fanout.followed(d.fanout.store.Version(), d.fanout.env.Now().Add(pauseMost)) {
 		return errBehind // the directory may still be that of an earlier epoch
 	}
+	// Opening the log clamps the file. Until it opens, the operator may replace the directory.
+	if _, err := d.fanout.engine.Glance(d.at); err != nil {
+		return err
+	}
 	var file cursorfile.File
 	err := d.fanout.engine.InDirectory(d.at, func(dir vfs.Dir) (err error) {
 		file, err = d.read(dir)
@@ -159,9 +175,8 @@ func (d *feed) read(dir vfs.Dir) (cursorfile.File, error) {
 // firstCursor returns the cursor of a link from the file, or else the attach point. A log that has
 // lost its end gives offsets again. The cursor then goes back: a repetition is better than a gap.
 func (d *feed) firstCursor(s *metastore.State, l metastore.Link, log engine.PartitionView) cursorfile.Cursor {
-	start := l.Start(d.at.Partition)
-	c := cursorfile.Cursor{Child: l.Child, Epoch: l.Epoch, Next: start.Offset, Layout: l.Layout}
-	lineage, saved := start.Lineage, false
+	c := cursorfile.AtStart(l, d.at.Partition)
+	lineage, saved := l.Start(d.at.Partition).Lineage, false
 	for _, found := range d.found.Cursors {
 		if found.Epoch == l.Epoch {
 			c, lineage, saved = found, d.found.Lineage, true
@@ -177,7 +192,21 @@ func (d *feed) firstCursor(s *metastore.State, l metastore.Link, log engine.Part
 	if c.Next > log.HighWatermark {
 		c.Next = log.Oldest
 	}
+	switch name := (Cursor{d.at, l.Child, l.Epoch}); {
+	case c.Next == log.HighWatermark:
+	case lineage != d.assignment.Lineage:
+		d.fanout.opts.Event(Replaying{name, c.Next, "the partition was restored or promoted"})
+	case !saved && l.Remote != nil && d.ranBefore(l): // a local child recognises repeated records
+		d.fanout.opts.Event(Replaying{name, c.Next, "its cursor is missing"})
+	}
 	return c
+}
+
+// ranBefore reports whether an earlier feed, on any node, served a link for this partition.
+func (d *feed) ranBefore(l metastore.Link) bool {
+	t, _ := d.before.Topic(d.at.Topic)
+	was, _ := d.before.Link(d.at.Topic, l.Child)
+	return was.Epoch == l.Epoch && t.ID == d.at.Incarnation && d.at.Partition < t.Partitions
 }
 
 func (d *feed) isUnsaved() bool {
@@ -186,18 +215,24 @@ func (d *feed) isUnsaved() bool {
 	return d.unsaved
 }
 
+func (d *feed) fileLocked() cursorfile.File {
+	file := cursorfile.File{
+		Incarnation: d.at.Incarnation, Partition: d.at.Partition, Lineage: d.assignment.Lineage,
+		Version: d.version,
+	}
+	for _, w := range d.workers {
+		file.Cursors = append(file.Cursors, w.cursor)
+	}
+	return file
+}
+
 // save makes the cursors durable as they are now.
 func (d *feed) save() error {
 	d.saving.Lock()
 	defer d.saving.Unlock()
-	file := cursorfile.File{
-		Incarnation: d.at.Incarnation, Partition: d.at.Partition, Lineage: d.assignment.Lineage,
-	}
 	d.mu.Lock()
-	file.Version, d.unsaved = d.version, false
-	for _, w := range d.workers {
-		file.Cursors = append(file.Cursors, w.cursor)
-	}
+	file := d.fileLocked()
+	d.unsaved = false
 	d.mu.Unlock()
 	err := d.fanout.engine.InDirectory(d.at, file.Write)
 	if err != nil {
@@ -214,12 +249,44 @@ func (d *feed) stop() {
 	if d.found != nil && len(d.fanout.store.State().Children(d.at.Topic)) == 0 {
 		_ = d.follow() // takes the last cursors out of the file; a cursor that stays does no harm
 	}
+	d.drain()
 	stopWorkers(d.workers)
-	if !d.isUnsaved() || !d.current(d.fanout.store.State()) {
+	for _, w := range d.workers {
+		w.reportUnfinished()
+	}
+	if !d.isUnsaved() || !d.stillHere() {
 		return
 	}
 	if err := d.save(); err != nil {
 		d.fanout.opts.Event(CursorsFailed{d.at, err})
+	}
+}
+
+// stillHere reports whether this node still has the directory that the feed was started for. An
+// aborted move ends the epoch, and with it the feed, but the next feed reads the same file.
+func (d *feed) stillHere() bool {
+	state := d.fanout.store.State()
+	t, _ := state.Topic(d.at.Topic)
+	return t.ID == d.at.Incarnation && assignmentOf(state, keyOf(d.at)).Since == d.assignment.Since
+}
+
+// drain brings the cursors of remote children to rest for good, because another cluster cannot
+// recognise a repeated record. Batches in flight get drainTimeout to finish.
+func (d *feed) drain() {
+	e := d.fanout.env
+	for until := e.Now().Add(drainTimeout); ; e.Sleep(drainPoll) {
+		d.mu.Lock()
+		d.draining = true
+		busy := slices.DeleteFunc(slices.Clone(d.workers), func(w *worker) bool { return !w.sending })
+		d.mu.Unlock()
+		if len(busy) == 0 {
+			return
+		}
+		if e.Now() >= until {
+			for _, w := range busy {
+				w.sink.Close()
+			}
+		}
 	}
 }
 

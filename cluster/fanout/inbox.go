@@ -1,6 +1,8 @@
 package fanout
 
 import (
+	"bytes"
+	"hash/crc32"
 	"slices"
 	"sync"
 
@@ -9,6 +11,7 @@ import (
 	"narad/engine"
 	"narad/env"
 	"narad/metastore"
+	"narad/segment"
 )
 
 // inbox stores copies in the partitions of children that this node owns.
@@ -46,7 +49,39 @@ func (in *inbox) store(m *wire.Copy) (had wire.Copied, err error) {
 		return had, err
 	}
 	receipt, err := in.fanout.engine.CommitHere(engine.Commit{At: at, Records: m.Records})
+	if err == nil && len(receipt.Had) > 0 {
+		err = in.storeCollisions(at, m.Records, receipt.Had)
+	}
 	return wire.Copied{Count: int64(len(receipt.Had))}, err
+}
+
+// storeCollisions stores the records that the partition mistook for repetitions. A parent that has
+// lost its end reuses offsets, and after a quick repair or a clock step, the second in the origin
+// too. Such a record gets an origin that depends on its content, so a retry still stores it once.
+func (in *inbox) storeCollisions(at engine.Address, sent []segment.Record, had []segment.Stored) error {
+	log, err := in.fanout.engine.LogAt(at)
+	if err != nil {
+		return err
+	}
+	var fresh []segment.Record
+	for _, r := range sent {
+		offset, found := segment.FindStored(had, r.Origin)
+		if !found {
+			continue
+		}
+		stored, err := log.View(offset)
+		if err != nil {
+			return err
+		}
+		if !bytes.Equal(stored.Key, r.Key) || !bytes.Equal(stored.Payload, r.Payload) {
+			r.Origin.Log ^= uint64(crc32.ChecksumIEEE(slices.Concat(r.Key, r.Payload)) | 1<<31)
+			fresh = append(fresh, r)
+		}
+	}
+	if len(fresh) > 0 {
+		_, err = in.fanout.engine.CommitHere(engine.Commit{At: at, Records: fresh})
+	}
+	return err
 }
 
 func (in *inbox) count(m *wire.CountCopies) (had wire.Copied, err error) {

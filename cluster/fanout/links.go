@@ -1,11 +1,13 @@
 package fanout
 
 import (
+	"cmp"
 	"encoding/hex"
 	"errors"
 	"fmt"
 	"time"
 
+	"narad/cluster/wire"
 	"narad/engine"
 	"narad/metastore"
 )
@@ -13,10 +15,12 @@ import (
 // ErrNoAttachPoint means that a node could not say where the parent ends. Nothing was changed.
 var ErrNoAttachPoint = errors.New("the attach point is not known; nothing was linked")
 
-// Before a detach a child gets catchUpMost to copy the last messages.
+// Timeouts for children that catch up before their link ends.
 const (
-	catchUpMost = 2 * time.Second
-	catchUpPoll = 20 * time.Millisecond
+	catchUpMost  = 15 * time.Second // half of the default HTTP write timeout
+	catchUpStall = 2 * time.Second  // without progress
+	catchUpPoll  = 20 * time.Millisecond
+	hurryFor     = 250 * time.Millisecond // how long one request suspends the linger
 )
 
 // Attach makes child a child of parent. The child gets each message that is produced after Attach
@@ -87,36 +91,72 @@ func (f *Fanout) Ends(parent engine.Topic) ([]*Partition, error) {
 	return partitions, nil
 }
 
-// Detach ends a link. The child keeps its messages and gets no more (F7). A child without a delay
-// first gets a moment to catch up. It returns the errors of [metastore.Detach].
+// Detach ends a link. The child keeps its messages and gets no more (F7). It first catches up, as
+// in [Fanout.EndParent]. Detach returns the errors of [metastore.Detach].
 func (f *Fanout) Detach(parent engine.Topic, child string) error {
 	link, err := f.confirmedLink(parent, child)
 	if err != nil {
 		return err
 	}
-	if link.DelayMs == 0 && !link.Pause.Paused {
-		f.catchUp(parent, link)
-	}
-	return f.Change(metastore.Detach(parent.Name, link))
+	return f.afterCatchUp(parent, []metastore.Link{link}, func() error {
+		return f.Change(metastore.Detach(parent.Name, link))
+	})
 }
 
-// catchUp waits a little for a child to get the messages that the parent has accepted so far.
-func (f *Fanout) catchUp(parent engine.Topic, link metastore.Link) {
-	until := f.env.Now().Add(catchUpMost)
-	_ = f.Flush(parent, catchUpMost) // a detach must work while nodes are away
+// EndParent lets the children of a topic catch up, and then calls end, which deletes or purges the
+// topic. It waits up to 15 s, and reports a child that is still behind with [Abandoned]. The error
+// is that of end.
+func (f *Fanout) EndParent(name string, end func() error) error {
+	state := f.store.State()
+	parent, _ := state.Topic(name)
+	if links := state.Children(name); len(links) > 0 {
+		return f.afterCatchUp(parent, links, end)
+	}
+	return end()
+}
+
+// afterCatchUp makes a change that cuts children off from their parent's records (F9). It first
+// waits for them to copy the due messages that were accepted so far, as long as they make progress.
+func (f *Fanout) afterCatchUp(parent engine.Topic, links []metastore.Link, change func() error) error {
+	deadline := f.env.Now().Add(catchUpMost)
+	flushed := f.Flush(parent, catchUpStall) == nil // the change must work while nodes are away
+	stalled := f.env.Now().Add(catchUpStall)
 	goals := f.survey(parent)
-	for now := goals; behind(link, now, goals) && f.env.Now() < until; now = f.survey(parent) {
+	now, least := goals, dueLag(links, goals, goals)
+	for lag := least; lag > 0 && f.env.Now() < min(stalled, deadline); {
+		_, _ = f.askAll(wire.OpHurry, parent, hurryFor) // an older node lingers as usual
 		f.env.Sleep(catchUpPoll)
-	}
-}
-
-func behind(link metastore.Link, now, goals []*Partition) bool {
-	for i, goal := range goals[:min(len(now), len(goals))] {
-		if goal != nil && now[i] != nil && progressOf(link, now[i]).Next < goal.End {
-			return true
+		now = f.survey(parent)
+		if lag = dueLag(links, now, goals); lag < least {
+			least, stalled = lag, f.env.Now().Add(catchUpStall)
 		}
 	}
-	return false
+	if err := change(); err != nil {
+		return err
+	}
+	for _, c := range describe(parent.Name, links, now) {
+		if complete := c.Complete && flushed; c.Lag > 0 || !complete {
+			f.opts.Event(Abandoned{parent.Name, c.Child, c.Lag, complete})
+		}
+	}
+	return nil
+}
+
+// dueLag counts the records below the goals for all cursors that wait for neither a resume nor a
+// delay.
+func dueLag(links []metastore.Link, now, goals []*Partition) (lag int64) {
+	for i, goal := range goals[:min(len(now), len(goals))] {
+		if goal == nil {
+			continue
+		}
+		for _, link := range links {
+			at := progressOf(link, cmp.Or(now[i], goal))
+			if early := at.AgeMs > 0 && at.AgeMs < link.DelayMs; !early && !link.Pause.Paused {
+				lag += max(goal.End-at.Next, 0)
+			}
+		}
+	}
+	return lag
 }
 
 // SetPause stops a link, or resumes it with the zero pause. The parent's retention does not wait

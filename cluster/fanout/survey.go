@@ -153,7 +153,7 @@ func (f *Fanout) askAll(op wire.Op, parent engine.Topic, budget time.Duration) (
 }
 
 func (f *Fanout) serveSurveys(calls *rpc.Endpoint) {
-	for _, op := range []wire.Op{wire.OpSettle, wire.OpFlush, wire.OpCursors} {
+	for _, op := range []wire.Op{wire.OpSettle, wire.OpFlush, wire.OpCursors, wire.OpHurry} {
 		calls.Handle(op, rpc.Unbounded, func(r *rpc.Request) (wire.Message, error) {
 			var q wire.AboutParent
 			if err := r.Decode(&q); err != nil {
@@ -187,6 +187,13 @@ func (f *Fanout) answer(op wire.Op, q *wire.AboutParent, until env.Instant) ([]P
 		ofParent := func(p engine.ParkedLog) bool { return p.Incarnation == q.ID }
 		if !f.engine.AwaitDispatched(until) || slices.ContainsFunc(f.engine.Parked(), ofParent) {
 			return nil, errUndispatched
+		}
+	case wire.OpHurry:
+		for _, at := range f.partitionsHere(f.store.State(), q.Parent) {
+			if d := f.feedOf(keyOf(at)); d != nil {
+				d.hurryUntil.Store(int64(f.env.Now().Add(hurryFor)))
+				d.loop.Wake()
+			}
 		}
 	case wire.OpCursors:
 		state := f.store.State()

@@ -36,7 +36,8 @@
 //	    takeovers since. No new copy replaces a leftover. [ReplayTail, EndInEntry, AllEnds,
 //	    TailFirst, HeirsProveNothing]
 //	M9  A leftover goes only after that, and after the owner has reported that it has the
-//	    partition. After a takeover it is kept for the operator. [AsideLast, AskBeforeDrop]
+//	    partition, with the same last record. Otherwise, and after a takeover, it is kept for the
+//	    operator. [AsideLast, AskBeforeDrop]
 //
 // # Files
 //

@@ -1,6 +1,7 @@
 package move
 
 import (
+	"bytes"
 	"errors"
 	"slices"
 	"sync/atomic"
@@ -9,11 +10,13 @@ import (
 	"narad/cluster"
 	"narad/cluster/rpc"
 	"narad/cluster/wire"
+	"narad/engine"
 	"narad/engine/topicdir"
 	"narad/env"
 	"narad/ident"
 	"narad/internal/jsonfile"
 	"narad/metastore"
+	"narad/segment"
 	"narad/vfs"
 )
 
@@ -74,8 +77,12 @@ func (l *leftovers) work() cluster.Work {
 	w.Owes = w.Owes || last.version < l.node.State().Sequence()
 	w.Asides = slices.Clip(w.Asides) // other callers share the summary
 	for _, k := range l.node.KeptDirectories() {
+		kind := "topic_incarnation"
+		if k.Partition >= 0 {
+			kind = "partition"
+		}
 		w.Asides = append(w.Asides, cluster.Aside{
-			Kind: "topic_incarnation", Topic: k.Topic, Partition: -1,
+			Kind: kind, Topic: k.Topic, Partition: k.Partition,
 			Dir: k.Path, Bytes: k.Bytes, ModTime: time.Unix(0, k.MTime).UTC(),
 		})
 	}
@@ -149,6 +156,10 @@ type leftover struct {
 	topicdir.Copy
 	at   metastore.Place
 	owes bool
+
+	// Set by reproduce.
+	tail   *segment.Record // the last record of the copy, if it was read
+	damage error           // of a record that could not be produced again
 }
 
 func (l *leftover) path() string { return topicdir.Path(l.at.Topic) + "/" + l.Name() }
@@ -186,6 +197,11 @@ func (l *leftover) settle() error {
 	if l.Epoch >= a.Epoch { // the metastore was recovered from an older replica
 		common = 0
 	}
+	return l.settleFrom(common, a)
+}
+
+// settleFrom settles a copy whose records below common should be at the owner.
+func (l *leftover) settleFrom(common int64, a metastore.Assignment) error {
 	end, err := l.reproduce(common)
 	if errors.Is(err, errUnverifiable) || errors.Is(err, jsonfile.ErrDamaged) {
 		return l.setAside(err)
@@ -197,13 +213,38 @@ func (l *leftover) settle() error {
 	switch {
 	case err != nil:
 		return err
-	case end > 0 && common != metastore.NoEnd, theirs < end:
-		return l.setAside(nil)
+	case end > 0 && common != metastore.NoEnd:
+		return l.setAside(l.damage)
+	}
+	switch differs, err := l.ownerDiffers(a, end-1); {
+	case err != nil:
+		return err
+	case differs, theirs < end:
+		return l.settleFrom(0, a)
 	}
 	if err := l.become(topicdir.Spare); err != nil {
 		return err
 	}
 	return l.remove()
+}
+
+// ownerDiffers reports whether the owner has another record at the copy's last offset. Epochs and
+// lengths do not show that if the owner's directory was put back from a backup, or if a recovered
+// cluster created the partition a second time.
+func (l *leftover) ownerDiffers(a metastore.Assignment, last int64) (bool, error) {
+	if l.tail == nil {
+		return false, nil
+	}
+	d, err := l.node.Replay(l.at.Topic, l.Partition, last)
+	switch now, _ := l.node.State().Assignment(l.at); {
+	case now.Epoch != a.Epoch:
+		return false, metastore.ErrAssignmentChanged
+	case errors.Is(err, engine.ErrOffsetGone), errors.Is(err, engine.ErrEmpty):
+		return false, nil
+	case err != nil:
+		return false, err
+	}
+	return d.TimestampMs != l.tail.CommittedMs || !bytes.Equal(d.Payload, l.tail.Payload), nil
 }
 
 // askOwner returns the end of the owner's log. The metastore may name an owner that has lost it.

@@ -12,6 +12,7 @@ import (
 	"narad/cluster/rpc"
 	"narad/cluster/wire"
 	"narad/env"
+	"narad/internal/cursorfile"
 	"narad/metastore"
 )
 
@@ -24,11 +25,14 @@ const (
 // DefaultRate is the default of [Settings.Rate].
 const DefaultRate = 32 << 20
 
-// Settings are the operator's choices.
+// Settings configure a [Mover].
 type Settings struct {
 	// Rate bounds the bytes a second of all copies from and to this node. 0 means DefaultRate. The
 	// last rounds of a move ignore it.
 	Rate int64
+	// FinalCursors returns the cursors of a sealed partition's children. If it is nil or reports
+	// false, the move takes them from their file, which lags behind.
+	FinalCursors func(metastore.Place) (cursorfile.File, bool)
 }
 
 var errEnded = errors.New("the move is not under way at this node")
@@ -42,6 +46,7 @@ type Mover struct {
 	loop      *env.Loop
 	tasks     *env.Group
 	unwatch   func()
+	cursors   func(metastore.Place) (cursorfile.File, bool)
 
 	mu    sync.Mutex // guards moves
 	moves map[metastore.Place]*move
@@ -66,7 +71,7 @@ func Start(n *cluster.Node, s Settings) *Mover {
 	e := n.Env()
 	m := &Mover{node: n, env: e, loop: e.NewLoop(), tasks: e.NewGroup(), moves: map[metastore.Place]*move{}}
 	m.throttle.rate = cmp.Or(max(s.Rate, 0), DefaultRate)
-	m.leftovers = newLeftovers(m)
+	m.leftovers, m.cursors = newLeftovers(m), s.FinalCursors
 	n.Calls().Handle(wire.OpManifest, rpc.Unbounded, m.serveManifest)
 	n.Calls().Handle(wire.OpSeal, rpc.Unbounded, m.serveSeal)
 	n.Calls().Handle(wire.OpChunk, rpc.Transfers, m.serveChunk)

@@ -13,6 +13,8 @@ import (
 	"narad/metastore"
 	"narad/node"
 	"narad/sim"
+	"narad/sim/disk"
+	"narad/vfs"
 )
 
 // promote cuts the source off when the target has 4 records. The source stores 3 more, and the
@@ -197,5 +199,26 @@ func TestRestoredSourceServesNothing(t *testing.T) {
 		s.settle(s.source, 1)
 		s.awaitDirs(s.source)
 		require.Zero(t, s.drain())
+	})
+}
+
+// M9: the new owner's log is replaced by a longer one before the source has removed its copy.
+func TestLongerLogIsNoProof(t *testing.T) {
+	tell(t, 1, func(s *stage) {
+		s.store(3)
+		s.whenSealed(s.isolate(s.source))
+		s.end()
+		s.Sleep(time.Second)
+		s.target.Kill()
+		dir, err := disk.FS(s.target.Machine.Disk()).OpenRoot("data/topics/t", false)
+		require.NoError(t, err)
+		require.NoError(t, vfs.RemoveAll(dir, "p00000"))
+		require.NoError(t, dir.Mkdir("p00000"))
+		s.target.Start()
+		s.target.AwaitReady()
+		s.store(5)
+		s.World.Net().Heal()
+		require.Equal(t, 8, s.drain())
+		s.awaitDirs(s.source, "p00000.aside-0")
 	})
 }

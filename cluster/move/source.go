@@ -130,6 +130,13 @@ func (s *source) manifest() (wire.Message, error) {
 	if err != nil {
 		return nil, err
 	}
+	if m.Sealed && s.cursors != nil {
+		if final, ok := s.cursors(s.at); ok {
+			if cursors, err = json.Marshal(final); err != nil {
+				return nil, err
+			}
+		}
+	}
 	return &wire.Manifest{
 		Files: m.Files, End: m.End, Committed: m.Committed, Ahead: m.Ahead, Sealed: m.Sealed,
 		Cursors: cursors, PresentMs: presentMs,

@@ -13,6 +13,7 @@ var (
 	OpSettle      = newOp(62, "fanout_settle")  // AboutParent → an empty ParentPartitions
 	OpFlush       = newOp(63, "fanout_flush")   // AboutParent → an empty ParentPartitions
 	OpCursors     = newOp(64, "fanout_cursors") // AboutParent → ParentPartitions
+	OpHurry       = newOp(65, "fanout_hurry")   // AboutParent → an empty ParentPartitions
 )
 
 // Bounds of lists.

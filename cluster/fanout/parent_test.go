@@ -1,0 +1,134 @@
+package fanout_test
+
+import (
+	"errors"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/cluster/clustertest"
+	"narad/cluster/fanout"
+	"narad/dispatch"
+	"narad/engine"
+	"narad/engine/event"
+	"narad/internal/cursorfile"
+	"narad/node"
+	"narad/sim/disk"
+	"narad/vfs"
+)
+
+// F10: the parent's log is put back while it is refused, and grows past the old cursor at once.
+func TestChildFollowsARepairedParent(t *testing.T) {
+	const name = "00000000000000000000.log"
+	for _, keepCursors := range []bool{true, false} {
+		tell(t, lone, func(f *family) {
+			f.produce(0, 5)
+			f.Sleep(2 * time.Second)
+			dir, err := disk.FS(f.at.Machine.Disk()).OpenRoot("data/topics/parent/p00000", false)
+			require.NoError(t, err)
+			backup, err := vfs.ReadFile(dir, name, 1<<20)
+			require.NoError(t, err)
+			f.produce(0, 5)
+			f.createChild(1, 0)
+			before := f.produce(0, 10)
+			f.Sleep(5 * time.Second)
+			f.at.Kill()
+			dir, err = disk.FS(f.at.Machine.Disk()).OpenRoot("data/topics/parent/p00000", false)
+			require.NoError(t, errors.Join(err, vfs.ReplaceFile(dir, name, backup)))
+			f.at.Start()
+			f.Sleep(10 * time.Second)
+			require.NoError(t, dir.Remove("bounds"))
+			if !keepCursors {
+				require.NoError(t, dir.Remove(cursorfile.Name))
+			}
+			after := f.produce(0, 30)
+			f.Sleep(5 * time.Second)
+			f.requireChild(before, after)
+			require.Len(t, clustertest.EventsOf[event.CursorClamped](f.at), 1)
+		})
+	}
+}
+
+// The parent loses all its records, and new ones get the same offsets in the same second.
+func TestChildTellsEqualOriginsApart(t *testing.T) {
+	tell(t, lone, func(f *family) {
+		f.createChild(1, 0)
+		var want []int
+		for range 3 {
+			f.at.Machine.JumpWall(-f.Took(func() {
+				want = append(want, f.produce(0, 5)...)
+				f.awaitLevel()
+				f.Sleep(2 * time.Second)
+				f.at.Kill()
+				dir, err := disk.FS(f.at.Machine.Disk()).OpenRoot("data/topics/parent", false)
+				require.NoError(t, errors.Join(err, vfs.RemoveAll(dir, "p00000"), dir.Mkdir("p00000")))
+				f.at.Start()
+			}))
+		}
+		f.requireChild(want)
+	})
+}
+
+var endings = map[string]func(*node.Node) error{
+	"delete": func(n *node.Node) error { return n.DeleteTopic("parent") },
+	"purge": func(n *node.Node) error {
+		_, err := n.PurgeTopic("parent")
+		return err
+	},
+}
+
+// F9
+func TestChildCatchesUpBeforeItsParentEnds(t *testing.T) {
+	config := clustertest.Config{Options: func(_ *clustertest.Member, o *node.Options) {
+		o.Fanout.Linger = time.Minute
+	}}
+	for name, end := range endings {
+		for _, delay := range []time.Duration{0, time.Second, time.Hour} {
+			t.Run(fmt.Sprint(name, delay), func(t *testing.T) {
+				tell(t, config, func(f *family) {
+					f.createChild(3, delay)
+					first := f.produce(anyPartition, 30)
+					f.Sleep(2 * time.Second)
+					second := f.produce(anyPartition, 30)
+					f.Sleep(2 * min(delay, time.Second))
+					f.must(end)
+					reported := clustertest.EventsOf[fanout.Abandoned](f.at)
+					if delay == time.Hour {
+						require.Len(t, reported, 1)
+						require.EqualValues(t, 60, reported[0].Records)
+						return
+					}
+					f.requireChild(first, second)
+					require.Empty(t, reported)
+				})
+			})
+		}
+	}
+}
+
+func TestTopicEndsQuietlyUnderProducers(t *testing.T) {
+	for _, end := range endings {
+		tell(t, three, func(f *family) {
+			ended := false
+			for i := range 12 {
+				f.Members[i%3].Go(func(n *node.Node) {
+					for m := (engine.Message{Topic: "parent", Payload: []byte("x")}); !ended; {
+						_ = n.Produce(m)
+						n.Env().Sleep(100 * time.Microsecond)
+					}
+				})
+			}
+			f.Sleep(50 * time.Millisecond)
+			f.must(end)
+			ended = true
+			f.Sleep(10 * time.Second)
+			for _, m := range f.Members {
+				require.Empty(t, clustertest.EventsOf[dispatch.RecordHeld](m))
+				require.Empty(t, clustertest.EventsOf[dispatch.ParkingBegan](m))
+				require.Zero(t, m.Node.Backlog())
+			}
+		})
+	}
+}

@@ -1,0 +1,61 @@
+package remote_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/cluster/clustertest"
+	"narad/cluster/fanout"
+	"narad/engine"
+	"narad/internal/cursorfile"
+	"narad/metastore"
+	"narad/node"
+	"narad/vfs"
+)
+
+func (r *rig) propose(c metastore.Change) {
+	require.NoError(r.T, r.first.Try(func(n *node.Node) error {
+		return n.Store().Propose(func(*metastore.State) (metastore.Change, error) { return c, nil })
+	}))
+}
+
+func TestMoveRepeatsNoRecord(t *testing.T) {
+	for _, aborted := range []bool{false, true} {
+		run(t, three, func(r *rig) {
+			traffic := func() {
+				for range 50 {
+					r.produce(3, 0)
+					r.Sleep(10 * time.Millisecond)
+				}
+			}
+			r.attach(1)
+			traffic()
+			at := metastore.Place{Topic: "orders", Incarnation: r.parent.ID, Epoch: 1}
+			target := r.Others(r.Owner("orders", 0))[0]
+			if r.propose(metastore.SetTarget(at, target.ID)); aborted {
+				r.propose(metastore.CallOff(at))
+			}
+			traffic()
+			require.Zero(t, r.level())
+			require.Equal(t, !aborted, r.Owner("orders", 0) == target)
+			require.Empty(t, clustertest.EventsOf[fanout.Replaying](target))
+		})
+	}
+}
+
+func TestMissingCursorIsReported(t *testing.T) {
+	run(t, one, func(r *rig) {
+		r.attach(1)
+		r.produce(30, 0)
+		r.Sleep(5 * time.Second)
+		require.NoError(t, r.first.Try(func(n *node.Node) error {
+			at := engine.Address{Topic: "orders", Incarnation: r.parent.ID}
+			return n.InDirectory(at, func(d vfs.Dir) error { return d.Remove(cursorfile.Name) })
+		}))
+		r.restart(r.first)
+		require.Equal(t, 10, r.level())
+		require.Len(t, clustertest.EventsOf[fanout.Replaying](r.first), 1)
+	})
+}
