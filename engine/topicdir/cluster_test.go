@@ -235,7 +235,14 @@ func TestHeirs(t *testing.T) {
 		s.expect("t", 0, "d")
 
 		s.change(purge)
-		s.restartAfter(func() { s.m.Machine.ReplaceDisk(snapshot.Clone()) })
+		// The replica skips the purge, as with a Raft snapshot. Replaying it would prove the deletion.
+		s.m.Kill()
+		s.m.Machine.ReplaceDisk(snapshot.Clone())
+		s.older = &older{state: s.Quorum.State()}
+		s.m.Start()
+		s.Sleep(5 * time.Second)
+		s.older.state = nil
+		s.m.AwaitReady()
 		s.expect("t", 0)
 		require.Equal(t, []string{"t", "t.kept-" + string(old)}, s.names(s.m, "topics"))
 
@@ -270,7 +277,8 @@ func TestHeirKeepsParkedMessages(t *testing.T) {
 		for _, change := range []func(){func() { s.m.Machine.ReplaceDisk(snapshot) }, func() {}} {
 			s.restartAfter(change)
 			s.Sleep(20 * time.Second)
-			require.EqualValues(t, 1, s.status().Backlog)
+			require.Len(t, s.m.Node.Parked(), 1)
+			require.Zero(t, s.status().Backlog, "quarantine must not block a decommission")
 			require.Contains(t, s.names(s.m, "topics"), "u.kept-"+string(u.ID))
 		}
 	})
