@@ -86,7 +86,7 @@ func (n *Node) Degraded() (codes []string) {
 func (n *Node) pollPeerSpace() {
 	n.peerHasRoom.Store(n.diskFull() && slices.ContainsFunc(n.livePeers(), func(id string) bool {
 		s, err := n.StatusOf(id)
-		return err == nil && s.NotReady == "" && !s.DiskFull
+		return err == nil && s.NotReady == "" && s.HasRoom
 	}))
 }
 

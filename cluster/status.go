@@ -24,6 +24,7 @@ type Status struct {
 	NotReady       string   // the error of Node.Ready
 	Faulty         bool     // NotReady has a cause other than a full disk or a decommission
 	DiskFull       bool     // it is below its free-space floor
+	HasRoom        bool     // the opposite; an older release reports neither
 	Degraded       []string // see Node.Degraded
 	Refused        int      // partitions that it owns and cannot serve
 	FailedBeats    int64    // heartbeats since the last answered one
@@ -41,6 +42,7 @@ func (n *Node) Status() Status {
 		status.Faulty = err != errFull && err != errLeaving
 	}
 	status.DiskFull, status.Degraded, status.Refused = n.diskFull(), n.Degraded(), n.RefusedPartitions()
+	status.HasRoom = !status.DiskFull
 	if n.Stalled() {
 		status.Work.Owes = true // unknown, because the report needs the disk
 	} else if n.work != nil {

@@ -108,6 +108,9 @@ func (p *partition) send(c Commit) (segment.Receipt, error) {
 	e := p.topic.engine
 	c.At = p.Address()
 	receipt, err := e.opts.Cluster.Send(c)
+	if err == nil && !c.Find {
+		e.space.Owe(-diskSize(c.Records))
+	}
 	until := e.env.Now()
 	if err == nil && !receipt.Awaited {
 		until = until.Add(wantedFor)

@@ -92,10 +92,37 @@ func (e *Engine) writeAccepted(records []segment.Record, write func() error) err
 		return fmt.Errorf("%w: %w", dispatch.ErrNotStored, err)
 	}
 	defer e.space.Release(size)
-	return write()
+	err := write()
+	if err == nil {
+		e.space.Owe(-size)
+	}
+	return err
 }
 
-// MakeRoom releases part of a data directory's reserve file if its disk is full. It is for other
-// writers in the directory, such as the metastore, and works whether or not an engine is open.
+// acquireProduce is acquire for the ingress log. It also claims the space that the messages will
+// need in their partitions, so that an accepted message can always be delivered.
+func (e *Engine) acquireProduce(size int64) error {
+	e.space.Owe(size)
+	err := e.acquire(size)
+	if err != nil {
+		e.space.Owe(-size)
+	}
+	return err
+}
+
+// CheckHeadroom returns ErrDiskFull if only the space for acks and deletions is left.
+func (e *Engine) CheckHeadroom() error { return e.space.CheckHeadroom() }
+
+// MakeRoom releases a little of the reserve file if the disk is full, for a metastore in the same
+// data directory.
+func (e *Engine) MakeRoom() { e.space.MakeRoom() }
+
+// ReleaseReserve releases the reserve file of a data directory if its disk is full. Call it before
+// opening anything that writes there ahead of the engine, which takes back what is left.
 // minFreeBytes is Options.MinFreeBytes.
-func MakeRoom(dir string, minFreeBytes int64) { diskspace.MakeRoom(env.OS(), dir, minFreeBytes) }
+func ReleaseReserve(dir string, minFreeBytes int64) {
+	if root, err := (vfs.OS{}).OpenRoot(dir, false); err == nil {
+		defer root.Close()
+		diskspace.New(env.OS(), root, minFreeBytes, func(Event) {}).ReleaseReserve()
+	}
+}

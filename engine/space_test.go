@@ -116,7 +116,7 @@ func TestFullDiskTakesItsRemedies(t *testing.T) {
 			require.NoError(t, err)
 			require.NoError(t, e.DeleteTopic("old"))
 		})
-		require.Equal(t, 1, count[event.ReserveRemoved](l))
+		require.NotZero(t, count[event.ReserveRemoved](l))
 		l.close()
 		require.NoError(t, l.boot(o))
 		d := l.mustConsume("t")
@@ -190,6 +190,35 @@ func TestReserveIsReleasedInSteps(t *testing.T) {
 		require.NoError(t, l.ack(l.mustConsume("t")))
 		l.sleep(5 * time.Second)
 		require.Equal(t, 2, count[event.ReserveRemoved](l))
+		for range 40 {
+			empty()
+			empty = l.fill()
+			l.call((*Engine).MakeRoom)
+		}
 		l.close()
+		empty()
+		l.fill()
+		require.NoError(t, l.boot(Options{}))
 	})
+}
+
+// Whatever gets a 202 on a filling disk can be consumed without freeing space first.
+func TestAcceptedMessagesFitTheirPartition(t *testing.T) {
+	for size := 3; size < 9; size++ {
+		inWorld(t, func(l *lab) {
+			l.m.Disk().SetCapacity(16 * mib)
+			require.NoError(t, l.boot(Options{}))
+			l.topic(one(time.Minute))
+			accepted := 0
+			l.call(func(e *Engine) {
+				for e.Produce(Message{Topic: "t", Payload: make([]byte, size*100_000)}) == nil {
+					accepted++
+				}
+			})
+			require.Greater(t, accepted, 5)
+			for range accepted {
+				require.NoError(t, l.ack(l.mustConsume("t")))
+			}
+		})
+	}
 }

@@ -223,7 +223,7 @@ func lineOf(v engine.Event) (level slog.Level, text string, attrs []any) {
 	case event.PartitionServed:
 		return slog.LevelInfo, "a partition is served again", partitionAttrs(v.Key)
 	case event.DiskFull:
-		return slog.LevelError, "the disk is nearly full: produces are answered 503 until there is room", []any{"free_bytes", v.Free, "floor_bytes", v.Floor}
+		return slog.LevelError, "the disk is nearly full: produces are answered 503 until there is room", []any{"free_bytes", v.Free, "floor_bytes", v.Floor, "out_of_inodes", v.NoInodes}
 	case event.DiskHasRoom:
 		return slog.LevelInfo, "the disk has room again: produces are taken", []any{"free_bytes", v.Free, "floor_bytes", v.Floor}
 	case event.ReserveRemoved:

@@ -16,6 +16,8 @@ func IsNoSpace(err error) bool { return errors.Is(err, ErrNoSpace) || errors.Is(
 type Space struct {
 	Free  int64 // available to an ordinary process
 	Total int64
+	// FreeInodes and Inodes count files. Both are 0 if the file system has no such limit.
+	FreeInodes, Inodes int64
 }
 
 // SpaceTeller is an optional interface of a [Dir] whose file system reports its free space.

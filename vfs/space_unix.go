@@ -14,6 +14,7 @@ func (d *osDir) Space() (s Space, err error) {
 				continue
 			}
 			s = Space{Free: int64(f.Bavail) * int64(f.Bsize), Total: int64(f.Blocks) * int64(f.Bsize)}
+			s.FreeInodes, s.Inodes = int64(f.Ffree), int64(f.Files)
 			return err
 		}
 	})

@@ -30,6 +30,8 @@ type Options struct {
 	// The price is a second write of every byte and twice SegmentBytes of disk space, used or not.
 	// The option changes only how files are written: a log reads both kinds.
 	Preallocate bool
+	// KeepFree is the free disk space, in bytes, that preallocation must not count on.
+	KeepFree int64
 	// End is the number below which every record is known to have been durable when the log was
 	// last closed. Damage among these records is never taken for an unfinished write, and a
 	// checkpoint above End is ignored. Default: not known.

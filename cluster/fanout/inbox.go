@@ -2,6 +2,7 @@ package fanout
 
 import (
 	"bytes"
+	"errors"
 	"hash/crc32"
 	"slices"
 	"sync"
@@ -70,10 +71,10 @@ func (in *inbox) storeCollisions(at engine.Address, sent []segment.Record, had [
 			continue
 		}
 		stored, err := log.View(offset)
-		if err != nil {
+		if _, damaged := errors.AsType[*segment.CorruptError](err); err != nil && !damaged {
 			return err
 		}
-		if !bytes.Equal(stored.Key, r.Key) || !bytes.Equal(stored.Payload, r.Payload) {
+		if err != nil || !bytes.Equal(stored.Key, r.Key) || !bytes.Equal(stored.Payload, r.Payload) {
 			r.Origin.Log ^= uint64(crc32.ChecksumIEEE(slices.Concat(r.Key, r.Payload)) | 1<<31)
 			fresh = append(fresh, r)
 		}

@@ -3,7 +3,6 @@ package tcp
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"log/slog"
 	"net"
 	"sync"
@@ -55,7 +54,7 @@ func (r *resolver) dial(ctx context.Context, addr string) (net.Conn, error) {
 		}
 		err = cmp.Or(err, failed)
 	}
-	return nil, cmp.Or(err, fmt.Errorf("lookup %s: no response from the resolver yet", host))
+	return nil, cmp.Or[error](err, &net.DNSError{Name: host, Err: "no response yet", IsTimeout: true})
 }
 
 // resolve returns the newest known addresses of host, and the error of the last finished lookup.

@@ -68,7 +68,7 @@ func (n *daemon) run(ctx context.Context) (err error) {
 	defer fail(nil)
 	defer func() { err = errors.Join(err, n.closeAll()) }()
 	n.memory = n.limitMemory()
-	openMetastore := func() error { return n.openMetastore(fail) }
+	openMetastore := func() error { return n.openMetastore(ctx, fail) }
 	openAuth := func() error { return n.openAuth(ctx) }
 	for _, open := range []func() error{
 		n.listen, n.beginOpening, n.startWatchdog, n.openPort, n.openObserver, openMetastore,
@@ -158,8 +158,10 @@ func (n *daemon) openObserver() (err error) {
 
 // openMetastore opens the store of topics and users. If the metastore stops because of an error, it
 // calls fail, which ends the node.
-func (n *daemon) openMetastore(fail context.CancelCauseFunc) error {
+func (n *daemon) openMetastore(ctx context.Context, fail context.CancelCauseFunc) error {
+	engine.ReleaseReserve(n.config.Storage.DataDir, n.config.Storage.MinFree)
 	c := n.raftConfig()
+	c.Cancel = ctx.Done()
 	c.OnStop = func(err error) { fail(fmt.Errorf("the metastore has stopped: %w", err)) }
 	meta, err := raft.Open(n.config.Storage.DataDir, c)
 	if err != nil {

@@ -10,7 +10,6 @@ import (
 	"narad/cluster/remote"
 	"narad/cluster/remote/https"
 	"narad/cluster/tcp"
-	"narad/engine"
 	"narad/metastore/raft"
 	"narad/node"
 	"narad/observe"
@@ -47,8 +46,18 @@ func (n *daemon) raftConfig() raft.Config {
 	r := raft.Config{
 		NodeID: c.NodeID, Logger: n.logger, TrailingLogs: uint64(c.TrailingLogs),
 		SnapshotThreshold: uint64(c.SnapshotThreshold), SnapshotInterval: c.SnapshotInterval,
-		Stalled:  n.watchdog.stalled.Load,
-		MakeRoom: func() { engine.MakeRoom(n.config.Storage.DataDir, n.config.Storage.MinFree) },
+		Stalled: n.watchdog.stalled.Load,
+		MakeRoom: func() {
+			if n.recovered.Load() {
+				n.broker.MakeRoom()
+			}
+		},
+		CheckSpace: func() error {
+			if !n.recovered.Load() {
+				return nil
+			}
+			return n.broker.CheckHeadroom()
+		},
 	}
 	if c.Lone() {
 		return r

@@ -6,7 +6,7 @@
 // metadata changes that free space. Writes resume automatically once space is freed.
 //
 // Other programs can use up the headroom, so the engine also keeps a reserve file of the same size
-// and releases it on demand.
+// and releases it in small steps. A stop or start gets all of it, and returns what it did not use.
 package diskspace
 
 import (
@@ -33,6 +33,13 @@ const (
 	// number of looks at the disk while producers write as many bytes as the headroom has
 	spaceLooks   = 8
 	recordExtras = 128
+	minInodes    = 1024 // or 1/floorPart of all, if that is less
+
+	// The reserve is released in steps. Consumer state leaves some for deletions, and those leave
+	// some for a graceful stop.
+	reserveSteps    = 16
+	keptFromAcks    = 12
+	keptFromChanges = 6
 )
 
 // Watch follows the free space of a disk. Any number of tasks may use it at once.
@@ -49,6 +56,7 @@ type Watch struct {
 	floor  atomic.Int64 // 0 if there is no floor, or the free space cannot be determined
 	taken  atomic.Int64 // bytes written since the last look
 	wanted atomic.Bool  // see RequestRoom
+	owed   atomic.Int64 // bytes of accepted messages that are not dispatched yet
 	held   atomic.Int64 // bytes of the writes between Acquire and Release
 }
 
@@ -69,14 +77,18 @@ func floorOf(minFree, total int64) int64 {
 	return min(floorMost, total/floorPart)
 }
 
-// Start looks at the disk for the first time, and starts the task if there is a floor.
-func (w *Watch) Start() {
-	w.look()
+// Start looks at the disk for the first time, and starts the task if there is a floor. dispatched
+// reports whether the ingress log has no backlog.
+func (w *Watch) Start(dispatched func() bool) {
+	w.Reclaim()
 	if w.floor.Load() > 0 {
 		w.loop.Start("space", func() env.Instant {
 			w.look()
 			if w.wanted.Swap(false) {
-				w.MakeRoom()
+				w.releaseStep(keptFromAcks)
+			}
+			if dispatched() && w.held.Load() == 0 {
+				w.owed.Store(0) // discarded messages are never paid back
 			}
 			w.reserve()
 			return w.env.Now().Add(spaceEvery)
@@ -100,10 +112,10 @@ func (w *Watch) look() {
 	w.taken.Store(0)
 	w.free.Store(now.Free)
 	w.floor.Store(floor)
-	switch {
-	case now.Free < floor:
+	switch noInodes := floor > 0 && now.FreeInodes < min(minInodes, now.Inodes/floorPart); {
+	case now.Free < floor, noInodes:
 		if !w.low.Swap(true) {
-			w.emit(event.DiskFull{Free: now.Free, Floor: floor})
+			w.emit(event.DiskFull{Free: now.Free, Floor: floor, NoInodes: noInodes})
 		}
 	case now.Free >= floor+floor/8: // the margin keeps the state from changing with every segment
 		if w.low.Swap(false) {
@@ -130,7 +142,9 @@ func (w *Watch) Acquire(size int64, accepted bool) error {
 		w.look()
 	}
 	free := w.free.Load()
-	if free-held >= headroom(floor) && (accepted || !w.low.Load()) {
+	left := free - held - headroom(floor)
+	// New data leaves a margin for the error in these estimates.
+	if accepted && left >= 0 || !w.low.Load() && left-w.owed.Load() >= headroom(floor)/4 {
 		return nil
 	}
 	w.held.Add(-size)
@@ -142,6 +156,19 @@ func (w *Watch) Acquire(size int64, accepted bool) error {
 func (w *Watch) Release(size int64) {
 	w.taken.Add(size)
 	w.held.Add(-size)
+}
+
+// Owe adds size, which may be negative, to the space that is kept for dispatching.
+func (w *Watch) Owe(size int64) {
+	if now := w.owed.Add(size); now < 0 { // messages from before the start, or from a parked log
+		w.owed.CompareAndSwap(now, 0)
+	}
+}
+
+// CheckHeadroom returns an error that wraps [ErrFull] if no more than the headroom is free.
+func (w *Watch) CheckHeadroom() error {
+	w.look()
+	return w.Acquire(0, true)
 }
 
 // reserve creates or refills the reserve file if there is plenty of room for it.
@@ -170,19 +197,41 @@ func (w *Watch) reserve() {
 	}
 }
 
-// MakeRoom releases half of the reserve if the disk is about to run out, so that a metadata change
-// or a consumer-state write can succeed. It keeps the rest because whatever filled the disk may
-// take the released space too.
-func (w *Watch) MakeRoom() { w.shrinkReserve(2) }
+// MakeRoom releases one step of the reserve if the disk is about to run out, so that a metadata
+// change can succeed. It keeps the rest because whatever filled the disk may take that space too.
+func (w *Watch) MakeRoom() { w.releaseStep(keptFromChanges) }
 
-// RequestRoom schedules MakeRoom, for callers that must not block.
+// RequestRoom schedules the release of one step for consumer state. It does not block.
 func (w *Watch) RequestRoom() { w.wanted.Store(true) }
 
-// ReleaseReserve is MakeRoom for a shutdown. It keeps only a quarter, for the next start.
-func (w *Watch) ReleaseReserve() { w.shrinkReserve(4) }
+func (w *Watch) releaseStep(keptSteps int64) {
+	w.resizeReserve(func(size, free, step int64) int64 {
+		if free >= step || size-step < keptSteps*step {
+			return size
+		}
+		return size - step
+	})
+}
 
-// shrinkReserve divides the size of the reserve, unless more than that would release is free.
-func (w *Watch) shrinkReserve(divisor int64) {
+// ReleaseReserve releases the whole reserve if the disk is full, for a stop or a start.
+func (w *Watch) ReleaseReserve() {
+	w.resizeReserve(func(size, free, step int64) int64 {
+		if free >= reserveSteps*step {
+			return size
+		}
+		return 0
+	})
+}
+
+// Reclaim takes back the unused space after ReleaseReserve, leaving one step free.
+func (w *Watch) Reclaim() {
+	w.resizeReserve(func(size, free, step int64) int64 {
+		return max(size, min(reserveSteps*step, size+free-step))
+	})
+}
+
+// resizeReserve sets the size of an existing reserve file while the disk is below the floor.
+func (w *Watch) resizeReserve(choose func(size, free, step int64) int64) {
 	if w.look(); !w.low.Load() {
 		return
 	}
@@ -194,18 +243,11 @@ func (w *Watch) shrinkReserve(divisor int64) {
 	}
 	defer file.Close()
 	size, err := file.Size()
-	keep := size / divisor
-	if err == nil && w.free.Load() < size-keep && file.Truncate(keep) == nil {
-		w.emit(event.ReserveRemoved{Bytes: size - keep})
+	switch want := choose(size, w.free.Load(), headroom(w.floor.Load())/reserveSteps); {
+	case err != nil:
+	case want > size:
+		_ = file.Preallocate(want) // the task refills it once there is room
+	case want < size && file.Truncate(want) == nil:
+		w.emit(event.ReserveRemoved{Bytes: size - want})
 	}
-}
-
-// MakeRoom is [Watch.MakeRoom] for writers outside the engine, which may not be open yet.
-func MakeRoom(e *env.Env, dir string, minFree int64) {
-	root, err := e.FS().OpenRoot(dir, false)
-	if err != nil {
-		return // the caller gets the reason when it opens the directory
-	}
-	defer root.Close()
-	New(e, root, minFree, func(event.Event) {}).MakeRoom()
 }

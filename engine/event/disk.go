@@ -3,8 +3,11 @@ package event
 // Events of the free space of the disk.
 type (
 	// DiskFull reports that produces are refused from now on, because fewer than Floor bytes are
-	// free.
-	DiskFull struct{ Free, Floor int64 }
+	// free, or too few inodes.
+	DiskFull struct {
+		Free, Floor int64
+		NoInodes    bool
+	}
 	// DiskHasRoom reports that produces are accepted again.
 	DiskHasRoom struct{ Free, Floor int64 }
 	// ReserveRemoved reports that Bytes of the reserve file were released.

@@ -9,6 +9,9 @@ import (
 	"narad/metastore"
 )
 
+// smallEntry is the size in bytes up to which a change may use the last free space.
+const smallEntry = 4 << 10
+
 // errOpen means that an entry may be in a log.
 var errOpen = errors.New("the fate of the entry is not known")
 
@@ -113,11 +116,16 @@ func (p *proposal) prepare(s *Store) (done bool, err error) {
 	if err != nil || c.IsNone() {
 		return true, err
 	}
-	if _, err = now.Apply(c); err != nil {
+	next, err := now.Apply(c)
+	if err != nil {
 		return true, err
 	}
 	p.after = now.Sequence()
 	p.entry, err = encode(p.after, p.author, c)
+	grows := next.Topics() > now.Topics() || len(p.entry) > smallEntry
+	if err == nil && grows && s.config.CheckSpace != nil {
+		err = s.config.CheckSpace()
+	}
 	return err != nil, err
 }
 

@@ -59,8 +59,12 @@ type Config struct {
 	// Stalled, if set, reports whether a disk operation is hanging. A node of a cluster leaves Raft
 	// for as long as it does. It must not block.
 	Stalled func() bool
-	// MakeRoom, if set, may free disk space. It runs before the store opens or reopens its files.
+	// MakeRoom, if set, may free disk space. It runs before the store reopens its files.
 	MakeRoom func()
+	// CheckSpace, if set, may refuse a change made at this node that adds a topic or a large record.
+	CheckSpace func() error
+	// Cancel, if closed, ends Open's wait for peers. Open then returns context.Canceled.
+	Cancel <-chan struct{}
 
 	forTests
 }

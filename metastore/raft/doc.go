@@ -49,8 +49,9 @@
 //	    are empty. Silence counts as data. All initial members vote from the first entry on.
 //	V5  A new volume is ready when all living members know that it votes.
 //	V6  Nodes of different clusters refuse each other's connections. [Recover] begins a cluster
-//	    with a new name.
-//	V7  A volume runs once. A second process is fenced if the first one still responds.
+//	    with a new name, which fences the volumes of the former one.
+//	V7  A volume runs once. A second process is fenced if the first one responds or returns, and
+//	    waits for the dead mark if the first one is silent.
 //	V8  A volume is fenced once the member record of its node has moved on to another volume.
 //	V9  A new volume replaces a member's volume only at the same address, or after the member is
 //	    marked dead. One that has found its node name in use never joins.

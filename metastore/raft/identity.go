@@ -7,7 +7,9 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	hraft "github.com/hashicorp/raft"
@@ -19,8 +21,14 @@ import (
 // greetings that name the cluster, the node, the volume and the process. life.vet decides on all
 // of them (V6 to V8).
 
-// probeTimeout bounds a liveness probe. A peer is waiting for a greeting meanwhile.
-const probeTimeout = greetingTime / 2
+const (
+	// probeTimeout bounds a liveness probe. A peer is waiting for a greeting meanwhile.
+	probeTimeout = greetingTime / 2
+	// silenceTimeout is how long a silent process keeps its volume. It matches the dead mark.
+	silenceTimeout = 30 * time.Second
+	// lookupWait is how long a start waits for DNS: three name servers at the usual 5 s each.
+	lookupWait = 15 * time.Second
+)
 
 // ErrFenced means that the data directory must not serve again: another volume has replaced it, or
 // it is a copy of a running one. The verdict is durable, and only [Restored] or [Recover] lifts it.
@@ -35,6 +43,9 @@ func fencedError(reason string) error {
 type rejection struct {
 	Reason string `json:"reason"`
 	Fence  bool   `json:"fence,omitempty"` // the rejected volume must stop for good
+	Wait   bool   `json:"wait,omitempty"`  // undecided: the volume's previous process is silent
+	// Successor is the instance that was taken for a restart of the rejected process.
+	Successor string `json:"successor,omitempty"`
 
 	rival string // the node that sent the rejection, if its cluster has a leader
 }
@@ -44,6 +55,7 @@ func (r *rejection) Error() string { return r.Reason }
 // identify returns the identity part of this server's greeting.
 func (s *Store) identify(all seats, state *metastore.State) greeting {
 	g := greeting{From: s.volume.id(), Addr: s.config.Addr, Cluster: all.cluster(), Instance: s.instance}
+	g.Outlived, _ = s.outlived.Load().(string)
 	if m, _ := state.Member(s.volume.Node); m.Volume == s.volume.Name {
 		g.MemberAt = state.Sequence()
 	}
@@ -59,8 +71,11 @@ func (l *life) vet(c *stream) *rejection {
 	case g.From == "" || g.Instance == l.store.instance:
 		return nil // a probe, or this process under another of its addresses
 	case g.Cluster != "" && cluster != "" && g.Cluster != cluster:
-		return &rejection{Reason: fmt.Sprintf("%s and %s belong to different clusters; if the cluster "+
-			"was recovered, stop the node that was not and run `narad cluster restored`", node, nodeOf(l.id))}
+		if recoveredFrom(cluster, g.Cluster) && !g.HasLeader { // spare a cluster that still works
+			return &rejection{Fence: true, Reason: "its cluster was recovered without it; " +
+				"run `narad cluster restored` to rejoin"}
+		}
+		return &rejection{Reason: fmt.Sprintf("%s and %s belong to different clusters", node, nodeOf(l.id))}
 	case g.MemberAt > 0 && g.MemberAt < state.Sequence() && m.Volume != volume:
 		// Both replicas are prefixes of one history, so this needs no leader and no tombstone.
 		return &rejection{Fence: true, Reason: fmt.Sprintf(
@@ -68,12 +83,11 @@ func (l *life) vet(c *stream) *rejection {
 	case g.From == l.id:
 		return &rejection{Reason: copyReason(l.id, g.Addr)}
 	}
-	p := l.store.register(g)
-	if !p.sent(g) {
-		return &rejection{Fence: true, Reason: copyReason(g.From, p.addr)}
+	p, r := l.store.register(g)
+	if r == nil {
+		c.closeWith(p.ctx)
 	}
-	c.closeWith(p.ctx)
-	return nil
+	return r
 }
 
 func copyReason(id hraft.ServerID, addr string) string {
@@ -85,6 +99,8 @@ func (l *life) vetResponse(c *stream) error {
 	if r := c.peer.Rejection; r != nil {
 		if r.Fence {
 			l.store.fenced.fail(r)
+		} else if r.Successor != "" {
+			l.store.outlived.Store(r.Successor)
 		} else if c.peer.HasLeader {
 			r.rival = nodeOf(c.peer.From)
 		}
@@ -126,100 +142,174 @@ func (s *Store) checkFenced(found *survey) error {
 	if len(found.servers) == 0 {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(s.ctx, greetingTime)
-	defer cancel()
 	hello := s.identify(found.servers, found.replica.state)
+	addresses := knownAddresses(s.config, found.servers, found.replica.state, s.config.Addr)
+	for began := time.Now(); ; {
+		retryFor := s.askPeers(hello, addresses)
+		if reason := s.fenced.why(); reason != nil {
+			return s.fence(reason.Error())
+		}
+		if time.Since(began) >= retryFor {
+			return nil
+		}
+		select {
+		case <-time.After(probeTimeout / 4):
+		case <-s.config.Cancel:
+			return context.Canceled
+		}
+	}
+}
+
+// askPeers is one round of checkFenced. It returns how long a pending verdict is worth waiting for.
+func (s *Store) askPeers(hello greeting, addresses []string) time.Duration {
+	ctx, cancel := context.WithCancel(s.ctx)
+	defer cancel()
+	waits := make([]time.Duration, len(addresses))
 	var calls sync.WaitGroup
-	for _, addr := range knownAddresses(s.config, found.servers, found.replica.state, s.config.Addr) {
+	for i, addr := range addresses {
 		calls.Go(func() {
-			switch c, err := greet(ctx, s.config, addr, hello); {
+			c, err := greet(ctx, s.config, addr, hello)
+			switch dns, ok := errors.AsType[*net.DNSError](err); {
+			case ok && dns.IsTimeout:
+				waits[i] = lookupWait
 			case err != nil:
 			case c.peer.From == hello.From: // this process accepts no connections yet
 				s.fenced.fail(errors.New(copyReason(hello.From, addr)))
-			case c.peer.Rejection != nil && c.peer.Rejection.Fence:
+			case c.peer.Rejection == nil:
+			case c.peer.Rejection.Fence:
 				s.fenced.fail(c.peer.Rejection)
+			case c.peer.Rejection.Wait:
+				s.config.Logger.Warn("metastore: delaying the start", "reason", c.peer.Rejection.Reason)
+				waits[i] = 2 * silenceTimeout
 			}
 		})
 	}
 	calls.Wait()
-	if reason := s.fenced.why(); reason != nil {
-		return s.fence(reason.Error())
-	}
-	return nil
+	return slices.Max(waits)
 }
 
 // process is one run of a peer on its volume.
 type process struct {
 	id             hraft.ServerID
 	instance, addr string
+	// predecessor is the instance that seemed to have exited when this one appeared, and outlived
+	// the one that this process has proved to be a copy. A machine that takes over an IP address
+	// resets its connections just as a reboot does, so only the original's return exposes it.
+	predecessor, outlived string
 
 	ctx    context.Context // ends when the process is superseded
 	retire context.CancelFunc
 	// probe holds an idle connection, or nil. It still reaches the process after a copy has taken
-	// over the address.
-	probe chan *stream
+	// over its DNS name or proxy.
+	probe       chan *stream
+	silentSince atomic.Pointer[time.Time] // nil if it answered the last probe
 }
 
 func (p *process) sent(g greeting) bool {
 	return g.From == p.id && g.Instance == p.instance && g.Addr == p.addr
 }
 
-// register returns the process that holds the volume of a greeting. That is the sender, unless an
-// earlier process still responds.
-func (s *Store) register(g greeting) *process {
+// register makes the sender of a greeting the holder of its volume, unless another process is.
+func (s *Store) register(g greeting) (*process, *rejection) {
 	for {
 		known := s.contacts.get(g.From).process
 		if known != nil && known.sent(g) {
 			if len(known.probe) > 0 {
-				go s.responds(known) // whatever made it reconnect may have broken the probe connection
+				go s.probe(known) // whatever made it reconnect may have broken the probe connection
 			}
-			return known
+			return known, nil
 		}
-		if s.responds(known) {
-			return known
+		next := &process{id: g.From, instance: g.Instance, addr: g.Addr, outlived: g.Outlived, probe: places(1)}
+		if r := s.maySucceed(known, next); r != nil {
+			return nil, r
 		}
 		s.contacts.update(g.From, func(c *contact) {
 			if c.process == known {
 				c.retire()
-				c.addr, c.process = g.Addr, &process{id: g.From, instance: g.Instance, addr: g.Addr, probe: places(1)}
-				c.process.ctx, c.process.retire = context.WithCancel(s.ctx)
+				next.ctx, next.retire = context.WithCancel(s.ctx)
+				c.addr, c.process = g.Addr, next
 			}
 		})
 	}
 }
 
-// responds reports whether p, which may be nil, answers a probe.
-func (s *Store) responds(p *process) bool {
-	if p == nil {
-		return false
+// maySucceed decides whether next is a restart of known, which may be nil, or a copy (V7).
+func (s *Store) maySucceed(known, next *process) *rejection {
+	if known == nil {
+		return nil
 	}
-	ctx, cancel := context.WithTimeout(p.ctx, probeTimeout)
+	reason := copyReason(known.id, known.addr)
+	switch {
+	case known.instance == "" || next.instance == "": // an older release
+	case known.outlived == next.instance:
+		return &rejection{Reason: reason, Fence: true}
+	case next.outlived == known.instance:
+		return nil
+	case known.predecessor == next.instance: // the greeting may just be a delayed one
+		return &rejection{Reason: reason, Successor: known.instance}
+	}
+	m, _ := s.State().Member(nodeOf(known.id))
+	switch result, since := s.probe(known), known.silentSince.Load(); {
+	case result == running:
+		return &rejection{Reason: reason, Fence: true}
+	case m.Dead:
+	case result == exited:
+		next.predecessor = known.instance
+	case since == nil || time.Since(*since) < silenceTimeout:
+		return &rejection{Wait: true, Reason: fmt.Sprintf(
+			"this volume's previous process at %s is silent, but may still be running", known.addr)}
+	}
+	return nil
+}
+
+// liveness is the result of a probe.
+type liveness int
+
+const (
+	running liveness = iota
+	exited           // its connection was closed or refused, or another process answered
+	silent           // the probe timed out: it may be paused or partitioned
+)
+
+// responds reports whether the process that holds a server's volume answers a probe.
+func (s *Store) responds(id hraft.ServerID) bool {
+	p := s.contacts.get(id).process
+	return p != nil && s.probe(p) == running
+}
+
+func (s *Store) probe(p *process) liveness {
+	deadline := time.Now().Add(probeTimeout)
+	ctx, cancel := context.WithDeadline(p.ctx, deadline)
 	defer cancel()
 	var c *stream
 	select {
 	case c = <-p.probe:
 		defer func() { p.probe <- c }()
 	case <-ctx.Done():
-		return false
+		return silent
 	}
-	ping := func() bool {
-		var pong greeting
-		if c.exchange(ctx, greeting{Use: useProbe}, &pong) != nil || !p.sent(pong) {
+	result := silent
+	for fresh := false; !fresh && time.Now().Before(deadline); {
+		if fresh = c == nil; fresh {
+			if conn, err := s.config.Dial(p.addr, time.Until(deadline)); err == nil {
+				c = newStream(p.ctx, conn)
+			}
+		}
+		if c != nil {
+			var pong greeting
+			if c.exchange(ctx, greeting{Use: useProbe}, &pong) == nil && p.sent(pong) {
+				p.silentSince.Store(nil)
+				return running
+			}
 			c.Close()
 			c = nil
 		}
-		return c != nil
+		if time.Now().Before(deadline) {
+			result = exited
+		}
 	}
-	if c != nil && ping() {
-		return true
-	}
-	deadline, _ := ctx.Deadline()
-	conn, err := s.config.Dial(p.addr, time.Until(deadline))
-	if err != nil {
-		return false
-	}
-	c = newStream(p.ctx, conn)
-	return ping()
+	p.silentSince.CompareAndSwap(nil, &deadline)
+	return result
 }
 
 // retireReplaced closes all connections to a node's other volumes when its member record changes

@@ -96,17 +96,28 @@ func TestRunningCopyIsFenced(t *testing.T) {
 	sameAddr := func(cfg *Config) { cfg.Addr = "host2" }
 	for test, prepare := range map[string]func(c *cluster){
 		"another address": func(c *cluster) { c.impersonate(func(*Config) {}) },
+		"the original is paused": func(c *cluster) {
+			c.impersonate(func(*Config) {})
+			c.isolate(2)
+			time.AfterFunc(aWhile, c.heal)
+		},
+		"DNS is slow": func(c *cluster) {
+			c.impersonate(func(cfg *Config) {
+				dial, began := cfg.Dial, time.Now()
+				cfg.Dial = func(addr string, timeout time.Duration) (net.Conn, error) {
+					if time.Since(began) < aWhile {
+						return nil, &net.DNSError{IsTimeout: true}
+					}
+					return dial(addr, timeout)
+				}
+			})
+		},
 		"only the original is reachable": func(c *cluster) {
 			c.impersonate(sameAddr)
 			c.crash(0, 1)
 		},
 		"the address leads to the copy": func(c *cluster) {
-			c.impersonate(func(cfg *Config) {
-				sameAddr(cfg)
-				c.mu.Lock()
-				defer c.mu.Unlock()
-				c.listeners["host2"] = c.listeners["host3"]
-			})
+			c.impersonate(func(cfg *Config) { cfg.Addr = c.takeAddress(3, 2) })
 		},
 	} {
 		t.Run(test, func(t *testing.T) {
@@ -121,6 +132,35 @@ func TestRunningCopyIsFenced(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A clone takes the IP address and resets the original's connections, like a reboot. (V7)
+func TestCloneIsFencedWhenOriginalReturns(t *testing.T) {
+	withThree(t, func(t *testing.T, c *cluster) {
+		time.Sleep(time.Second)
+		require.NoError(t, os.CopyFS(c.dir(3), os.DirFS(c.dir(2))))
+		c.isolate(2)
+		c.reset()
+		c.impersonate(func(cfg *Config) { cfg.Addr = c.takeAddress(3, 2) })
+		c.start(3)
+		c.await(c.store(3).Ready)
+		c.heal()
+		time.Sleep(2 * aWhile)
+		require.ErrorIs(t, c.store(3).Ready(), ErrFenced)
+		require.NotErrorIs(t, c.store(2).Ready(), ErrFenced)
+	})
+}
+
+// The machine died without closing its connections, and its volume was attached elsewhere.
+func TestVolumeMovesAfterSilence(t *testing.T) {
+	withThree(t, func(t *testing.T, c *cluster) {
+		time.Sleep(time.Second)
+		require.NoError(t, os.CopyFS(c.dir(3), os.DirFS(c.dir(2))))
+		c.isolate(2)
+		c.impersonate(func(*Config) {})
+		c.start(3)
+		c.await(c.store(3).Ready)
+	})
 }
 
 // V9
@@ -218,6 +258,14 @@ func TestStalledLeaderStepsDownAndRecovers(t *testing.T) {
 		require.ErrorIs(t, <-result, metastore.ErrUncertain)
 		require.ErrorContains(t, c.store(0).Ready(), "stalled")
 		c.create(1, "a")
+
+		c.mark(0, func(m *metastore.Member) { m.Dead = true })
+		c.tune = func(_ int, cfg *Config) { cfg.NodeID = name(0) }
+		c.start(3)
+		time.Sleep(aWhile)
+		require.ErrorContains(t, c.store(3).Ready(), "n0 is still running")
+		c.crash(3)
+
 		hang.Store(false)
 		c.agree("a")
 	})

@@ -30,6 +30,14 @@ func newNetwork() *network {
 
 func (n *network) addr(machine int) string { return fmt.Sprint(n.prefix, machine) }
 
+// takeAddress routes the address of another machine to taker, and returns it.
+func (n *network) takeAddress(taker, other int) string {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.listeners[n.addr(other)] = n.listeners[n.addr(taker)]
+	return n.addr(other)
+}
+
 func (n *network) heal() { n.partition(func(int, int) bool { return true }) }
 
 func (n *network) isolate(one int) {

@@ -109,7 +109,7 @@ func Recover(dataDir string) (kept Summary, err error) {
 		}
 		old, _ := kept.seats.ofNode(kept.Node)
 		state := kept.state.Recovered(time.Now().UnixMilli())
-		return firstServer(kept.Node, addrOf(old), state), nil
+		return firstServer(kept.seats.cluster(), kept.Node, addrOf(old), state), nil
 	})
 	return kept, err
 }
@@ -130,7 +130,7 @@ func grow(dataDir string, c Config) error {
 				return blueprint{}, rivalError(p.ID)
 			}
 		}
-		return firstServer(c.NodeID, c.Addr, had.state), nil
+		return firstServer("", c.NodeID, c.Addr, had.state), nil
 	})
 }
 
@@ -140,9 +140,9 @@ func rivalError(peer string) error {
 		"after `narad cluster restored` if they were members before", peer)
 }
 
-func firstServer(node, addr string, state *metastore.State) blueprint {
+func firstServer(formerCluster, node, addr string, state *metastore.State) blueprint {
 	v := volume{Node: node, Name: randomName(), Settled: true}
-	return blueprint{v, seats{seat(randomName(), v.id(), addr)}, state}
+	return blueprint{v, seats{seat(newClusterName(formerCluster), v.id(), addr)}, state}
 }
 
 // renew replaces the directory raft in one step. plan runs while no process uses the directory.

@@ -150,7 +150,8 @@ func (l *life) makeRoom(joiner greeting, level int) error {
 	return l.unseat(old.ID)
 }
 
-var errDuplicate = errors.New("to join, empty this data directory and choose another cluster.node_id")
+var errDuplicate = errors.New("this volume will not retry: start a new node under another cluster.node_id, " +
+	"or run `narad cluster restored` on this one once the name is free")
 
 // mayReplace returns nil if there is good evidence that a node's old volume is gone (V9): the
 // joiner listens at its address, or the member has been marked dead. Silence may be a restart.
@@ -158,7 +159,7 @@ func (l *life) mayReplace(joiner greeting, old hraft.ServerID, m metastore.Membe
 	node, volume := splitID(old)
 	addr := cmp.Or(m.Addr, l.locate(old))
 	switch {
-	case old == l.id, l.follows(old) && l.store.responds(l.contacts.get(old).process):
+	case old == l.id, l.follows(old) && l.store.responds(old):
 		return fmt.Errorf("another node with the name %s answers at %s; %w", node, addr, errDuplicate)
 	case l.follows(old):
 		return errAgain
@@ -169,7 +170,9 @@ func (l *life) mayReplace(joiner greeting, old hraft.ServerID, m metastore.Membe
 	case m.Alive() && joiner.Addr != addr:
 		return fmt.Errorf("node %s at %s may only be restarting; this volume will replace it once it "+
 			"is marked dead", node, addr)
-	case !l.store.responds(l.contacts.get(joiner.From).process):
+	case l.store.responds(old): // out of Raft, because its disk is stalled or failing
+		return fmt.Errorf("node %s is still running at %s; stop it if this volume is to replace it", node, addr)
+	case !l.store.responds(joiner.From):
 		return fmt.Errorf("this node is not reachable at its advertised address %s", joiner.Addr)
 	}
 	return nil

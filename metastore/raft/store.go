@@ -33,6 +33,7 @@ type Store struct {
 	authors  authors
 
 	instance string          // names this process in greetings
+	outlived atomic.Value    // string; see greeting.Outlived
 	fenced   *health         // fails when a peer fences this volume
 	ctx      context.Context // of connections that outlast a life
 	cancel   context.CancelFunc
@@ -52,7 +53,8 @@ var _ metastore.Replicated = (*Store)(nil)
 // Open opens the metastore in a data directory, or creates one. A lone node shows all its changes
 // when Open returns. A node of a cluster shows its own replica, and looks for the others in the
 // background. If another process has the store open, Open fails with [vfs.ErrLocked]. It fails
-// with [ErrFenced] if the directory is fenced, and gives the peers up to two seconds to say so.
+// with [ErrFenced] if the directory is fenced, and asks the peers first. That takes two seconds if
+// one is silent, and up to a minute if DNS is slow or the previous process may still be running.
 func Open(dataDir string, c Config) (*Store, error) {
 	s, err := start(dataDir, c)
 	if err != nil {
@@ -94,7 +96,6 @@ func start(dataDir string, c Config) (*Store, error) {
 		return nil, err
 	}
 	defer root.Close()
-	c.MakeRoom()
 	if err := boot(root, dataDir, c); err != nil {
 		return nil, err
 	}

@@ -123,6 +123,15 @@ func (all seats) cluster() string {
 	return ""
 }
 
+// newClusterName returns a random name. That of a recovered cluster ends in its predecessor's.
+func newClusterName(predecessor string) string {
+	return strings.TrimSuffix(randomName()+"."+predecessor, ".")
+}
+
+func recoveredFrom(cluster, predecessor string) bool {
+	return strings.HasSuffix(cluster, "."+predecessor)
+}
+
 // ofNode returns the server of a node, whatever its volume is.
 func (all seats) ofNode(node string) (hraft.Server, bool) {
 	for _, s := range all {

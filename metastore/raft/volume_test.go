@@ -87,11 +87,9 @@ func TestRecover(t *testing.T) {
 		require.NoError(t, err)
 		require.Greater(t, longer.Index, kept.Index)
 
-		c.start(0, 1, 2)
+		c.start(0, 1)
 		c.create(1, "after")
-		time.Sleep(aWhile)
-		require.ErrorContains(t, c.store(2).Ready(), "narad cluster restored")
-		c.stop(2)
+		c.requireFenced(2, "narad cluster restored")
 		require.NoError(t, Restored(c.dir(2)))
 		c.start(2)
 		c.agree()

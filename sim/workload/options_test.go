@@ -17,6 +17,8 @@ func TestWorldsSetTheOptionsOfTheBroker(t *testing.T) {
 	require.Contains(t, broker, "Coarse", "the options of the broker were not found")
 	// no effect in a world: a simulated disk does not report its free space
 	delete(broker, "MinFreeBytes")
+	// never true in a world: a simulated call stalls for 3 s at most, which is below the timeout
+	delete(broker, "Stalled")
 	for name := range broker { // order-free: each on its own
 		require.Contains(t, drawn, name, "the broker sets engine.Options.%s, and no world does", name)
 	}
