@@ -39,6 +39,13 @@ func (a *Authenticator) May(user string, action Action, topic, owner string) boo
 	return exists && may(&account.user, action, topic, owner)
 }
 
+// MayIn is [Authenticator.May] for the users and topic owners of the given state.
+func MayIn(s *metastore.State, user string, action Action, topic string) bool {
+	u, exists := s.User(user)
+	t, _ := s.Topic(topic)
+	return exists && may(&u, action, topic, t.Owner)
+}
+
 func may(u *metastore.User, action Action, topic, owner string) bool {
 	if IsAdmin(u) {
 		return true

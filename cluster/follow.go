@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -12,7 +11,6 @@ import (
 	"narad/cluster/wire"
 	"narad/engine"
 	"narad/env"
-	"narad/ident"
 	"narad/metastore"
 )
 
@@ -162,31 +160,7 @@ func (n *Node) Metastore() metastore.Store {
 	if n.Lone() {
 		return n.Engine.Metastore()
 	}
-	return spreading{n.store, n}
-}
-
-type spreading struct {
-	metastore.Store
-	node *Node
-}
-
-func (s spreading) Propose(p metastore.Plan) error { return s.node.Spread(s.Store.Propose(p)) }
-
-func (s spreading) CreateUser(u metastore.User) error { return s.node.Spread(s.Store.CreateUser(u)) }
-
-func (s spreading) DeleteUser(name string) error { return s.node.Spread(s.Store.DeleteUser(name)) }
-
-func (s spreading) SetPassword(name string, hash []byte, atMs int64) error {
-	return s.node.Spread(s.Store.SetPassword(name, hash, atMs))
-}
-
-func (s spreading) SetGrants(name string, grants []metastore.Grant, atMs int64) error {
-	return s.node.Spread(s.Store.SetGrants(name, grants, atMs))
-}
-
-func (s spreading) AppendSchema(
-	name string, id ident.Incarnation, base int, document json.RawMessage,
-) (int, error) {
-	version, err := s.Store.AppendSchema(name, id, base, document)
-	return version, s.node.Spread(err)
+	return metastore.Intercept(n.store, func(p metastore.Plan) error {
+		return n.Spread(n.store.Propose(p))
+	})
 }

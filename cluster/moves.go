@@ -28,7 +28,9 @@ func movesOf(s *metastore.State) (moves []Move) {
 // AbortMove calls the move of a partition off, and stops the balancing towards its target. The
 // planner moves the partition of a draining member again. A target that is not empty must be the
 // one of the move. Errors: engine.ErrTopicNotFound, [Refusal].
-func (n *Node) AbortMove(topic string, partition int32, target string) (Move, error) {
+func (n *Node) AbortMove(
+	topic string, partition int32, target string, guards ...metastore.Guard,
+) (Move, error) {
 	if err := n.CatchUp(); err != nil {
 		return Move{}, err
 	}
@@ -36,14 +38,16 @@ func (n *Node) AbortMove(topic string, partition int32, target string) (Move, er
 	if err != nil {
 		return Move{}, err
 	}
-	err = n.editMember(move.To.ID, func(_ *metastore.State, m *metastore.Member) error {
+	err = n.editMember(move.To.ID, func(s *metastore.State, m *metastore.Member) error {
 		m.Filling = false
-		return nil
-	})
+		_, err := abortable(s, topic, partition, move.To.ID)
+		return err
+	}, guards...)
 	if err != nil {
 		return Move{}, err
 	}
-	return move, n.Metastore().Propose(func(s *metastore.State) (metastore.Change, error) {
+	store := metastore.Guarded(n.Metastore(), guards...)
+	return move, store.Propose(func(s *metastore.State) (metastore.Change, error) {
 		now, err := abortable(s, topic, partition, move.To.ID)
 		return metastore.CallOff(now.Place), err
 	})

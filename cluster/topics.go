@@ -21,7 +21,7 @@ func (n *Node) Topic(name string) (t engine.Topic, err error) {
 
 // CreateTopic is [engine.Engine.CreateTopic] for the cluster. It can take up to [EndWait] if a
 // topic of that name was just deleted and a member is silent.
-func (n *Node) CreateTopic(spec engine.TopicSpec) (engine.Topic, error) {
+func (n *Node) CreateTopic(spec engine.TopicSpec, guards ...metastore.Guard) (engine.Topic, error) {
 	if err := n.CatchUp(); err != nil {
 		return engine.Topic{}, err
 	}
@@ -30,7 +30,7 @@ func (n *Node) CreateTopic(spec engine.TopicSpec) (engine.Topic, error) {
 	if err := n.awaitEnd(spec.Name); err != nil {
 		return engine.Topic{}, err
 	}
-	t, err := n.Engine.CreateTopic(spec)
+	t, err := n.Engine.CreateTopic(spec, guards...)
 	if err == nil {
 		err = n.awaitEnd(spec.Name) // a delete may have come in between
 	}
@@ -49,32 +49,34 @@ func (n *Node) awaitForming() {
 }
 
 // AlterTopic is [engine.Engine.AlterTopic] for the cluster.
-func (n *Node) AlterTopic(name string, patch engine.TopicPatch) (engine.Topic, error) {
+func (n *Node) AlterTopic(
+	name string, patch engine.TopicPatch, guards ...metastore.Guard,
+) (engine.Topic, error) {
 	if err := n.CatchUp(); err != nil {
 		return engine.Topic{}, err
 	}
-	t, err := n.Engine.AlterTopic(name, patch)
+	t, err := n.Engine.AlterTopic(name, patch, guards...)
 	return t, n.Spread(err)
 }
 
 // DeleteTopic is [engine.Engine.DeleteTopic] for the cluster. After a nil error no live member
 // takes a message for the topic. It can take up to [EndWait] if a member is silent.
-func (n *Node) DeleteTopic(name string) error {
+func (n *Node) DeleteTopic(name string, guards ...metastore.Guard) error {
 	if err := n.CatchUp(); err != nil {
 		return err
 	}
-	if err := n.Engine.DeleteTopic(name); err != nil {
+	if err := n.Engine.DeleteTopic(name, guards...); err != nil {
 		return err
 	}
 	return n.awaitEnd(name)
 }
 
 // PurgeTopic is [engine.Engine.PurgeTopic] for the cluster. It waits as [Node.DeleteTopic] does.
-func (n *Node) PurgeTopic(name string) (engine.Topic, error) {
+func (n *Node) PurgeTopic(name string, guards ...metastore.Guard) (engine.Topic, error) {
 	if err := n.CatchUp(); err != nil {
 		return engine.Topic{}, err
 	}
-	t, err := n.Engine.PurgeTopic(name)
+	t, err := n.Engine.PurgeTopic(name, guards...)
 	if err != nil {
 		return t, err
 	}

@@ -4,19 +4,23 @@ import (
 	"fmt"
 
 	"narad/engine/event"
+	"narad/metastore"
 )
 
 // AlterTopic changes the settings of a topic, all of the patch or nothing, and returns the new
 // settings. They are durable when it returns nil. After an error other than ErrInvalid and
 // ErrTopicNotFound, the next start may show that the change was made. Waiting consumers look again:
 // a higher cap or a new partition may have a message for them.
-func (e *Engine) AlterTopic(name string, patch TopicPatch) (Topic, error) {
+func (e *Engine) AlterTopic(
+	name string, patch TopicPatch, guards ...metastore.Guard,
+) (Topic, error) {
 	if !e.gate.Enter() {
 		return Topic{}, ErrClosed
 	}
 	defer e.gate.Leave()
+	meta := metastore.Guarded(e.meta, guards...)
 	if e.opts.Cluster != nil {
-		return e.recordFirst("alter", name, func(now Topic) (Topic, error) { return e.meta.Update(name, now.ID, patch.Edit) })
+		return e.recordFirst("alter", name, func(now Topic) (Topic, error) { return meta.Update(name, now.ID, patch.Edit) })
 	}
 	e.changing.Lock()
 	defer e.changing.Unlock()
@@ -32,7 +36,7 @@ func (e *Engine) AlterTopic(name string, patch TopicPatch) (Topic, error) {
 	if err := e.makeGrown(t, after); err != nil {
 		return Topic{}, fmt.Errorf("engine: alter topic %s: %w", name, err)
 	}
-	after, err = e.meta.Update(name, t.info.ID, patch.Edit)
+	after, err = meta.Update(name, t.info.ID, patch.Edit)
 	if err != nil {
 		return Topic{}, e.failed("alter", name, pendingChange{id: t.info.ID}, err)
 	}

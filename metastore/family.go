@@ -116,7 +116,7 @@ func (s *State) checkParent(t *Tie) error {
 	case parent == nil:
 		return fmt.Errorf("%w: %s", ErrNotFound, t.Parent)
 	case parent.ID != t.ParentID:
-		return fmt.Errorf("%w: topic %s changed since it was read", ErrFamily, t.Parent)
+		return fmt.Errorf("%w: %w: %s", ErrFamily, ErrTopicChanged, t.Parent)
 	case parent.Parent != "":
 		return fmt.Errorf("%w: %s is a child, and cannot have children", ErrFamily, t.Parent)
 	case len(parent.Children) >= ChildrenMax:
@@ -132,7 +132,7 @@ func (s *State) checkChild(t *Topic) error {
 	case child == nil:
 		return fmt.Errorf("%w: %s", ErrNotFound, t.Name)
 	case child.ID != t.ID:
-		return fmt.Errorf("%w: topic %s changed since it was read", ErrFamily, t.Name)
+		return fmt.Errorf("%w: %w: %s", ErrFamily, ErrTopicChanged, t.Name)
 	case child.Parent != "":
 		return fmt.Errorf("%w: %s is a child of %s already", ErrFamily, t.Name, child.Parent)
 	case len(child.Children) > 0:

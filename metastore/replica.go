@@ -24,16 +24,19 @@ type Propose func(Plan) error
 // and plans changes against the newest one. The implementation decides how a change is made.
 type Replica struct {
 	// state points to a durable, immutable state. So readers may use it without a lock.
-	state   atomic.Pointer[State]
-	propose Propose
+	state atomic.Pointer[State]
+	proposer
 
 	mu       sync.Mutex // guards watchers
 	watchers []*func()  // replaced, never changed
 }
 
+// proposer implements the methods of a [Store] that make changes.
+type proposer struct{ propose Propose }
+
 // NewReplica returns a replica with an empty state.
 func NewReplica(propose Propose) *Replica {
-	r := &Replica{propose: propose}
+	r := &Replica{proposer: proposer{propose}}
 	r.state.Store(&State{})
 	return r
 }
@@ -67,7 +70,7 @@ func (r *Replica) Watch(fn func()) (cancel func()) {
 }
 
 // Propose implements [Store].
-func (r *Replica) Propose(plan Plan) error { return r.propose(plan) }
+func (r proposer) Propose(plan Plan) error { return r.propose(plan) }
 
 // Confirm implements [Store]. A plan sees the newest state, even if it changes nothing.
 func (r *Replica) Confirm() error { return r.propose(Change{}.always) }
@@ -107,8 +110,11 @@ func (r *Replica) Schemas(name string) []Schema {
 }
 
 // User implements [Store].
-func (r *Replica) User(name string) (User, bool) {
-	if u := r.State().user(name); u != nil {
+func (r *Replica) User(name string) (User, bool) { return r.State().User(name) }
+
+// User returns a copy of the user with this name.
+func (s *State) User(name string) (User, bool) {
+	if u := s.user(name); u != nil {
 		return User(*u).clone(), true
 	}
 	return User{}, false
@@ -125,10 +131,10 @@ func (r *Replica) Users() []User {
 }
 
 // Create implements [Store].
-func (r *Replica) Create(t Topic) error { return r.CreateWithSchema(t, nil) }
+func (r proposer) Create(t Topic) error { return r.CreateWithSchema(t, nil) }
 
 // CreateWithSchema implements [Store].
-func (r *Replica) CreateWithSchema(t Topic, document json.RawMessage) error {
+func (r proposer) CreateWithSchema(t Topic, document json.RawMessage) error {
 	c := Change{Op: opCreate, Topic: &t}
 	var err error
 	if document != nil {
@@ -141,7 +147,7 @@ func (r *Replica) CreateWithSchema(t Topic, document json.RawMessage) error {
 }
 
 // Update implements [Store].
-func (r *Replica) Update(name string, id ident.Incarnation, fn func(*Topic) error) (Topic, error) {
+func (r proposer) Update(name string, id ident.Incarnation, fn func(*Topic) error) (Topic, error) {
 	var after Topic
 	var refused error // error of fn, returned unchanged
 	err := r.propose(func(s *State) (Change, error) {
@@ -175,7 +181,7 @@ func (r *Replica) Update(name string, id ident.Incarnation, fn func(*Topic) erro
 }
 
 // Replace implements [Store].
-func (r *Replica) Replace(id ident.Incarnation, t Topic) error {
+func (r proposer) Replace(id ident.Incarnation, t Topic) error {
 	return about("replace topic", t.Name, r.propose(func(s *State) (Change, error) {
 		if now := s.entry(t.Name); now != nil && now.ID != id {
 			return Change{}, ErrOtherIncarnation
@@ -185,13 +191,13 @@ func (r *Replica) Replace(id ident.Incarnation, t Topic) error {
 }
 
 // Delete implements [Store].
-func (r *Replica) Delete(name string, id ident.Incarnation) error {
+func (r proposer) Delete(name string, id ident.Incarnation) error {
 	c := Change{Op: opDelete, Topic: &Topic{Name: name, ID: id}}
 	return about("delete topic", name, r.propose(c.always))
 }
 
 // AppendSchema implements [Store].
-func (r *Replica) AppendSchema(name string, id ident.Incarnation, base int, document json.RawMessage) (int, error) {
+func (r proposer) AppendSchema(name string, id ident.Incarnation, base int, document json.RawMessage) (int, error) {
 	document, err := compactDocument(document)
 	if err == nil {
 		c := Change{Op: opSchema, Topic: &Topic{Name: name, ID: id}, Base: base, Schema: document}
@@ -204,26 +210,26 @@ func (r *Replica) AppendSchema(name string, id ident.Incarnation, base int, docu
 }
 
 // CreateUser implements [Store].
-func (r *Replica) CreateUser(u User) error {
+func (r proposer) CreateUser(u User) error {
 	record := userRecord(u.clone())
 	c := Change{Op: opCreateUser, User: &record}
 	return about("create user", u.Name, r.propose(c.always))
 }
 
 // SetPassword implements [Store].
-func (r *Replica) SetPassword(name string, hash []byte, atMs int64) error {
+func (r proposer) SetPassword(name string, hash []byte, atMs int64) error {
 	c := Change{Op: opSetPassword, User: &userRecord{Name: name, PasswordHash: bytes.Clone(hash), UpdatedAtMs: atMs}}
 	return about("set password of user", name, r.propose(c.always))
 }
 
 // SetGrants implements [Store].
-func (r *Replica) SetGrants(name string, grants []Grant, atMs int64) error {
+func (r proposer) SetGrants(name string, grants []Grant, atMs int64) error {
 	c := Change{Op: opSetGrants, User: &userRecord{Name: name, Grants: cloneGrants(grants), UpdatedAtMs: atMs}}
 	return about("set grants of user", name, r.propose(c.always))
 }
 
 // DeleteUser implements [Store].
-func (r *Replica) DeleteUser(name string) error {
+func (r proposer) DeleteUser(name string) error {
 	c := Change{Op: opDeleteUser, User: &userRecord{Name: name}}
 	return about("delete user", name, r.propose(c.always))
 }

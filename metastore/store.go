@@ -100,6 +100,9 @@ var (
 	ErrNotFound = errors.New("topic not found")
 	// ErrOtherIncarnation is an ErrNotFound: the name belongs to another incarnation now.
 	ErrOtherIncarnation = fmt.Errorf("%w: its name belongs to another incarnation", ErrNotFound)
+	// ErrTopicChanged means that a request was checked against an earlier incarnation of its topic.
+	// Clients match the text.
+	ErrTopicChanged = errors.New("topic changed since it was read")
 	// ErrInvalid means that the settings, or the change, are not allowed for any topic or user.
 	ErrInvalid = errors.New("invalid")
 	// ErrUserExists means that a user with this name exists.
@@ -129,8 +132,10 @@ type CaseClashError struct {
 	Existing string
 }
 
+// Error contains "differs only in letter case", which clients match.
 func (e *CaseClashError) Error() string {
-	return fmt.Sprintf("topic %q differs from the existing topic %q only in case", e.Name, e.Existing)
+	return fmt.Sprintf("topic %q differs only in letter case from the existing topic %q",
+		e.Name, e.Existing)
 }
 
 // CorruptError reports damage that no crash can cause.

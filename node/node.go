@@ -8,6 +8,7 @@ import (
 	"narad/cluster/move"
 	"narad/cluster/remote"
 	"narad/engine"
+	"narad/metastore"
 )
 
 // Options configure a node.
@@ -53,14 +54,14 @@ func Open(dir string, o Options) (*Node, error) {
 }
 
 // DeleteTopic is [cluster.Node.DeleteTopic], after the topic's children have caught up.
-func (n *Node) DeleteTopic(name string) error {
-	return n.Fanout.EndParent(name, func() error { return n.Node.DeleteTopic(name) })
+func (n *Node) DeleteTopic(name string, guards ...metastore.Guard) error {
+	return n.Fanout.EndParent(name, func() error { return n.Node.DeleteTopic(name, guards...) })
 }
 
 // PurgeTopic is [cluster.Node.PurgeTopic], after the topic's children have caught up.
-func (n *Node) PurgeTopic(name string) (t engine.Topic, err error) {
+func (n *Node) PurgeTopic(name string, guards ...metastore.Guard) (t engine.Topic, err error) {
 	err = n.Fanout.EndParent(name, func() (err error) {
-		t, err = n.Node.PurgeTopic(name)
+		t, err = n.Node.PurgeTopic(name, guards...)
 		return err
 	})
 	return t, err

@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/engine"
+	"narad/metastore"
 	"narad/server"
 )
 
@@ -217,3 +218,5 @@ func TestAnUnknownAgeIsNotShown(t *testing.T) {
 	require.EqualValues(t, 1, p.Lag)
 	require.Zero(t, p.AgeS)
 }
+
+func (onlyAnn) MayIn(*metastore.State, string, server.Action, string) bool { return false }

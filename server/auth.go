@@ -6,6 +6,7 @@ import (
 	"net/http"
 
 	"narad/auth"
+	"narad/metastore"
 )
 
 // NewAuth returns an [Auth] that uses a.
@@ -51,4 +52,9 @@ var authActions = [...]auth.Action{
 // May implements [Auth].
 func (a *userAuth) May(user string, action Action, topic, owner string) bool {
 	return a.users.May(user, authActions[action], topic, owner)
+}
+
+// MayIn implements [Auth].
+func (a *userAuth) MayIn(s *metastore.State, user string, action Action, topic string) bool {
+	return auth.MayIn(s, user, authActions[action], topic)
 }

@@ -55,15 +55,6 @@ func (x *exchange) childRequest(into any) error {
 	return decodeStrict(body, into)
 }
 
-// managed returns a topic if the user may manage it.
-func (x *exchange) managed(name string) (engine.Topic, error) {
-	t, err := x.s.queue.Topic(name)
-	if err != nil {
-		return t, err
-	}
-	return t, x.may(ActionManage, t.Name, t.Owner)
-}
-
 func (s *Server) attachChild(x *exchange) error {
 	var req attachRequest
 	if err := x.childRequest(&req); err != nil {
@@ -80,13 +71,16 @@ func (s *Server) attachChild(x *exchange) error {
 		return s.attachRemote(x, parent, &req)
 	}
 	child, err := x.managed(req.Child)
+	if err == nil {
+		err = x.mayLink(parent.Name, child.Name)
+	}
 	if err != nil {
 		return err
 	}
 	if s.opts.Children == nil {
 		return errNoFanout
 	}
-	if err := s.opts.Children.Attach(parent, child, req.DelayMs); err != nil {
+	if err := s.opts.Children.Attach(parent, child, req.DelayMs, x.guard); err != nil {
 		return err
 	}
 	return x.value(http.StatusOK, s.topicBodyOf(&parent))
@@ -128,7 +122,7 @@ func (s *Server) detachChild(x *exchange) error {
 	if s.opts.Children == nil {
 		return metastore.ErrNotAttached
 	}
-	if err := s.opts.Children.Detach(parent, child); err != nil {
+	if err := s.opts.Children.Detach(parent, child, x.guard); err != nil {
 		return err
 	}
 	return x.noContent()
@@ -175,7 +169,9 @@ func (s *Server) resumeChild(x *exchange) error {
 		return err
 	}
 	if t, found := x.childStub(); found {
-		return x.editStub(t, func(m *remote.Remotes) error { return m.Resume(t, req.AcceptTarget) })
+		return x.editStub(t, func(m *remote.Remotes) error {
+			return m.Resume(t, req.AcceptTarget, x.guard)
+		})
 	}
 	return s.setPause(x, parent, metastore.Pause{})
 }
@@ -183,10 +179,10 @@ func (s *Server) resumeChild(x *exchange) error {
 // setPause pauses or resumes a link, and answers with the child.
 func (s *Server) setPause(x *exchange, parent engine.Topic, pause metastore.Pause) error {
 	if t, found := x.childStub(); found {
-		return x.editStub(t, func(m *remote.Remotes) error { return m.Pause(t, pause) })
+		return x.editStub(t, func(m *remote.Remotes) error { return m.Pause(t, pause, x.guard) })
 	}
 	name := x.r.PathValue("child")
-	if err := s.opts.Children.SetPause(parent, name, pause); err != nil {
+	if err := s.opts.Children.SetPause(parent, name, pause, x.guard); err != nil {
 		return err
 	}
 	child, err := s.queue.Topic(name)
@@ -217,7 +213,7 @@ func (s *Server) skipRecord(x *exchange) error {
 		return badf("skip needs partition and offset")
 	}
 	record := metastore.Skip{Partition: *req.Partition, Offset: *req.Offset}
-	return x.editStub(t, func(m *remote.Remotes) error { return m.Skip(t, record) })
+	return x.editStub(t, func(m *remote.Remotes) error { return m.Skip(t, record, x.guard) })
 }
 
 // refuseDirect refuses a produce to a delay child, because the message would come without delay.

@@ -15,12 +15,14 @@ type Cluster interface {
 	AskMembers(all bool) []cluster.MemberView
 	Joining() []metastore.Server
 	Blocked(v cluster.MemberView) []cluster.Reason
-	Decommission(id string) error
+	Decommission(id string, guards ...metastore.Guard) error
 	MayDecommission(id string) error
-	CancelDecommission(id string) error
-	Forget(id string) (voter bool, err error)
+	CancelDecommission(id string, guards ...metastore.Guard) error
+	Forget(id string, guards ...metastore.Guard) (voter bool, err error)
 	Moves() []cluster.Move
-	AbortMove(topic string, partition int32, target string) (cluster.Move, error)
+	AbortMove(
+		topic string, partition int32, target string, guards ...metastore.Guard,
+	) (cluster.Move, error)
 }
 
 func (s *Server) clusterRoutes() []route {
@@ -89,7 +91,7 @@ func (s *Server) decommission(x *exchange) error {
 	if dry {
 		return s.tryDecommission(x)
 	}
-	if err := s.opts.Cluster.Decommission(x.r.PathValue("id")); err != nil {
+	if err := s.opts.Cluster.Decommission(x.r.PathValue("id"), x.guard); err != nil {
 		return err
 	}
 	return x.noContent()
@@ -121,7 +123,7 @@ func (s *Server) cancelDecommission(x *exchange) error {
 	if q.has("dry_run") {
 		return badf("dry_run does not go with a cancellation")
 	}
-	if err := s.opts.Cluster.CancelDecommission(x.r.PathValue("id")); err != nil {
+	if err := s.opts.Cluster.CancelDecommission(x.r.PathValue("id"), x.guard); err != nil {
 		return err
 	}
 	return x.noContent()
@@ -134,7 +136,7 @@ func (s *Server) forget(x *exchange) error {
 	if findMember(s.opts.Cluster.Members(), id).Leader {
 		return errForgetLeader
 	}
-	voter, err := s.opts.Cluster.Forget(id)
+	voter, err := s.opts.Cluster.Forget(id, x.guard)
 	if err != nil {
 		return err
 	}

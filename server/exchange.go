@@ -10,6 +10,7 @@ import (
 
 	"narad/engine"
 	"narad/internal/plainhttp"
+	"narad/metastore"
 )
 
 // exchange is one request and its answer. It is the only wrapper around the ResponseWriter of
@@ -21,6 +22,9 @@ type exchange struct {
 	s     *Server
 	topic string // from the path
 	user  string // empty if security is off
+
+	changing bool              // the route may change metadata
+	guards   []metastore.Guard // the checks that it has passed so far
 
 	status  int
 	in, out int64
@@ -136,10 +140,14 @@ func (x *exchange) value(status int, v any) error {
 
 // may returns a 403 if the user may not do this to the topic.
 func (x *exchange) may(a Action, topic, owner string) error {
-	if x.s.opts.Auth == nil || x.s.opts.Auth.May(x.user, a, topic, owner) {
-		return nil
+	switch auth := x.s.opts.Auth; {
+	case auth == nil:
+	case x.changing:
+		return x.requireRight(a, topic)
+	case !auth.May(x.user, a, topic, owner):
+		return errForbidden
 	}
-	return errForbidden
+	return nil
 }
 
 // mayDo returns a 403 if the user may not do this to the topic of the path. It is for actions that
@@ -147,17 +155,14 @@ func (x *exchange) may(a Action, topic, owner string) error {
 func (x *exchange) mayDo(a Action) error { return x.may(a, x.topic, "") }
 
 // found returns the topic of the path if the user may do this to it. If the topic does not exist,
-// its owner is unknown. A user who could not do this to any topic of that name gets 403; a user who
-// asks to manage it gets 404.
+// its owner is unknown. A user who could not do this to any topic of that name gets 403.
 func (x *exchange) found(a Action) (engine.Topic, error) {
 	t, err := x.s.queue.Topic(x.topic)
 	if err == nil {
 		return t, x.may(a, t.Name, t.Owner)
 	}
-	if a != ActionManage {
-		if denied := x.may(a, x.topic, ""); denied != nil {
-			return t, denied
-		}
+	if denied := x.may(a, x.topic, ""); denied != nil {
+		return t, denied
 	}
 	return t, err
 }

@@ -33,10 +33,15 @@ func (lone) Joining() []metastore.Server                 { return nil }
 func (lone) Blocked(cluster.MemberView) []cluster.Reason { return nil }
 func (lone) Moves() []cluster.Move                       { return nil }
 
-func (l lone) Decommission(id string) error       { return l.answer(id, errOnlyMember) }
-func (l lone) MayDecommission(id string) error    { return l.answer(id, errOnlyMember) }
-func (l lone) CancelDecommission(id string) error { return l.answer(id, nil) }
-func (l lone) Forget(id string) (bool, error)     { return true, l.answer(id, errForgetLeader) }
+func (l lone) MayDecommission(id string) error { return l.answer(id, errOnlyMember) }
+
+func (l lone) Decommission(id string, _ ...metastore.Guard) error { return l.MayDecommission(id) }
+
+func (l lone) CancelDecommission(id string, _ ...metastore.Guard) error { return l.answer(id, nil) }
+
+func (l lone) Forget(id string, _ ...metastore.Guard) (bool, error) {
+	return true, l.answer(id, errForgetLeader)
+}
 
 // answer returns the result for this node's name, and refuses each other name.
 func (l lone) answer(id string, result error) error {
@@ -46,7 +51,9 @@ func (l lone) answer(id string, result error) error {
 	return result
 }
 
-func (l lone) AbortMove(topic string, _ int32, _ string) (cluster.Move, error) {
+func (l lone) AbortMove(
+	topic string, _ int32, _ string, _ ...metastore.Guard,
+) (cluster.Move, error) {
 	_, err := l.s.queue.Topic(topic)
 	if err == nil {
 		err = &Error{Status: http.StatusNotFound, Text: "this partition is not being moved"}

@@ -86,7 +86,7 @@ func (s *Server) abortMove(x *exchange) error {
 	if err != nil {
 		return err
 	}
-	move, err := s.opts.Cluster.AbortMove(x.topic, int32(partition), target)
+	move, err := s.opts.Cluster.AbortMove(x.topic, int32(partition), target, x.guard)
 	if err != nil {
 		return err
 	}

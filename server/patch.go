@@ -37,12 +37,12 @@ func (s *Server) patchTopic(x *exchange) error {
 	if err != nil {
 		return err
 	}
-	t, err := x.found(ActionManage)
+	t, err := x.managed(x.topic)
 	if err != nil {
 		return err
 	}
 	for _, patch := range steps {
-		if t, err = s.queue.AlterTopic(x.topic, patch); err != nil {
+		if t, err = s.queue.AlterTopic(x.topic, patch, x.guard); err != nil {
 			return err
 		}
 	}
@@ -50,7 +50,7 @@ func (s *Server) patchTopic(x *exchange) error {
 		if s.opts.Schemas == nil {
 			return errNoSchemas
 		}
-		if err := s.opts.Schemas.Append(x.r.Context(), &t, req.SchemaBase, req.Schema); err != nil {
+		if err := s.opts.Schemas.Append(x.r.Context(), &t, req.SchemaBase, req.Schema, x.guard); err != nil {
 			return err
 		}
 	}

@@ -17,6 +17,7 @@ type Queue interface {
 	Ready() error
 	Degraded() []string
 	Status() cluster.Status
+	CatchUp() error
 	Metastore() metastore.Store
 }
 
@@ -37,9 +38,9 @@ type Topics interface {
 	Topic(name string) (engine.Topic, error)
 	Topics(after string, limit int) []engine.Topic
 	RefusedTopics() int
-	CreateTopic(spec engine.TopicSpec) (engine.Topic, error)
-	AlterTopic(name string, patch engine.TopicPatch) (engine.Topic, error)
-	DeleteTopic(name string) error
+	CreateTopic(spec engine.TopicSpec, guards ...metastore.Guard) (engine.Topic, error)
+	AlterTopic(name string, patch engine.TopicPatch, guards ...metastore.Guard) (engine.Topic, error)
+	DeleteTopic(name string, guards ...metastore.Guard) error
 	Survey(topic string, partition int32) (cluster.Survey, error)
 }
 

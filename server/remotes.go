@@ -161,7 +161,7 @@ func (s *Server) createRemote(x *exchange) error {
 	if err := x.remoteRequest(&req); err != nil {
 		return err
 	}
-	if err := s.opts.Remotes.Create(req.Name, req.Edit, x.user); err != nil {
+	if err := s.opts.Remotes.Create(req.Name, req.Edit, x.user, x.guard); err != nil {
 		return err
 	}
 	s.opts.Logger.Info("a remote was added", "remote", req.Name, "url", *req.URL, "user", x.user)
@@ -177,7 +177,7 @@ func (s *Server) patchRemote(x *exchange) error {
 		return badf("the request changes nothing")
 	}
 	name := x.r.PathValue("name")
-	if err := s.opts.Remotes.Update(name, edit, x.user); err != nil {
+	if err := s.opts.Remotes.Update(name, edit, x.user, x.guard); err != nil {
 		return err
 	}
 	s.opts.Logger.Info("a remote was changed", "remote", name, "user", x.user)
@@ -190,7 +190,7 @@ func (s *Server) deleteRemote(x *exchange) error {
 		return err
 	}
 	name := x.r.PathValue("name")
-	if err := s.opts.Remotes.Delete(name, force); err != nil {
+	if err := s.opts.Remotes.Delete(name, force, x.guard); err != nil {
 		return err
 	}
 	s.opts.Logger.Info("a remote was removed", "remote", name, "user", x.user)
@@ -273,7 +273,7 @@ func (s *Server) testRemote(x *exchange) error {
 }
 
 func (s *Server) reencryptRemotes(x *exchange) error {
-	done, err := s.opts.Remotes.Reencrypt()
+	done, err := s.opts.Remotes.Reencrypt(x.guard)
 	if err != nil {
 		return err
 	}

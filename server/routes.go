@@ -20,6 +20,9 @@ type route struct {
 func (s *Server) newMux() *http.ServeMux {
 	mux := http.NewServeMux()
 	for _, r := range s.table() {
+		if changesMetadata(r.pattern) {
+			r.handle = changing(r.handle)
+		}
 		mux.Handle(r.pattern, r.handle)
 	}
 	_, consume, _ := strings.Cut(patternConsume, " ")

@@ -76,7 +76,9 @@ func (s *topicSchemas) CheckFirst(ctx context.Context, topic string, doc json.Ra
 
 // Append implements [Schemas]. If the schema has changed in the meantime, it checks the document
 // once more against the new one. It does not if the client named the version that it knows.
-func (s *topicSchemas) Append(ctx context.Context, t *engine.Topic, base *int64, doc json.RawMessage) error {
+func (s *topicSchemas) Append(
+	ctx context.Context, t *engine.Topic, base *int64, doc json.RawMessage, guards ...metastore.Guard,
+) error {
 	for tries := 1; ; tries++ {
 		var history [][]byte
 		for _, version := range s.store.Schemas(t.Name) {
@@ -86,7 +88,7 @@ func (s *topicSchemas) Append(ctx context.Context, t *engine.Topic, base *int64,
 		if err != nil || next == nil {
 			return err
 		}
-		_, err = s.store.AppendSchema(t.Name, t.ID, len(history), next)
+		_, err = metastore.Guarded(s.store, guards...).AppendSchema(t.Name, t.ID, len(history), next)
 		if !errors.Is(err, metastore.ErrSchemaConflict) || base != nil || tries == 2 {
 			return err
 		}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"narad/engine"
+	"narad/metastore"
 )
 
 // This file has the interfaces to other parts of the node. Options connects them. Each may be nil,
@@ -37,6 +38,8 @@ type Auth interface {
 	// May reports whether the user may do this to the topic. owner is empty if the topic does not
 	// exist or has no owner. May must not do I/O.
 	May(user string, action Action, topic, owner string) bool
+	// MayIn is May for the users and topic owners of the given state.
+	MayIn(s *metastore.State, user string, action Action, topic string) bool
 }
 
 // Schemas checks messages and new schemas. Without one, topics have no schemas, and new ones are
@@ -51,7 +54,9 @@ type Schemas interface {
 	CheckFirst(ctx context.Context, topic string, doc json.RawMessage) (json.RawMessage, error)
 	// Append makes doc the newest schema of t, unless it equals the newest one. base is the version
 	// that the client knows, or nil if the client named none.
-	Append(ctx context.Context, t *engine.Topic, base *int64, doc json.RawMessage) error
+	Append(
+		ctx context.Context, t *engine.Topic, base *int64, doc json.RawMessage, guards ...metastore.Guard,
+	) error
 	// Current returns the newest schema of t and its version, or 0 and nil. The description of the
 	// topic shows it.
 	Current(t *engine.Topic) (version int, doc json.RawMessage)

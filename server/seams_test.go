@@ -40,6 +40,11 @@ func (a wordAuth) May(user string, action Action, topic, owner string) bool {
 		a.grants[fmt.Sprintf("%s %d %s", user, action, topic)]
 }
 
+func (a wordAuth) MayIn(s *metastore.State, user string, action Action, topic string) bool {
+	t, _ := s.Topic(topic)
+	return a.May(user, action, topic, t.Owner)
+}
+
 // users makes the metastore know them.
 func (n *node) users(names ...string) {
 	n.t.Helper()
@@ -313,7 +318,9 @@ func (p *pickySchemas) CheckFirst(_ context.Context, _ string, doc json.RawMessa
 	return doc, nil
 }
 
-func (p *pickySchemas) Append(_ context.Context, t *engine.Topic, base *int64, doc json.RawMessage) error {
+func (p *pickySchemas) Append(
+	_ context.Context, t *engine.Topic, base *int64, doc json.RawMessage, guards ...metastore.Guard,
+) error {
 	if base != nil && *base != 1 {
 		return fmt.Errorf("append: %w", metastore.ErrSchemaConflict)
 	}

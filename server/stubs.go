@@ -90,7 +90,7 @@ func (x *exchange) detachStub(t metastore.Tie) error {
 	if _, err := x.managed(t.Parent); err != nil {
 		return err
 	}
-	if err := x.s.opts.Remotes.Detach(t, force); err != nil {
+	if err := x.s.opts.Remotes.Detach(t, force, x.guard); err != nil {
 		return remoteError(err)
 	}
 	x.s.opts.Logger.Info("a remote child was detached",
@@ -151,7 +151,7 @@ func (s *Server) attachRemote(x *exchange, parent engine.Topic, q *attachRequest
 		Name: q.Remote, Topic: givenOr(q.RemoteTopic, parent.Name), CreatedBy: x.user,
 		From: givenOr(q.From, remote.FromAttach), Lanes: givenOr(q.Lanes, 1),
 	}
-	a, err := s.opts.Remotes.Attach(parent, spec)
+	a, err := s.opts.Remotes.Attach(parent, spec, x.guard)
 	if err != nil {
 		return remoteError(err)
 	}

@@ -113,9 +113,12 @@ func (q *createRequest) hasParent() bool { return q.Parent != nil && *q.Parent !
 // create creates the topic of a request, as a child if the request names a parent.
 func (s *Server) create(x *exchange, req *createRequest, spec engine.TopicSpec) (engine.Topic, error) {
 	if !req.hasParent() {
-		return s.queue.CreateTopic(spec)
+		return s.queue.CreateTopic(spec, x.guard)
 	}
 	parent, err := x.managed(*req.Parent)
+	if err == nil {
+		err = x.mayLink(parent.Name, spec.Name)
+	}
 	if err != nil {
 		return engine.Topic{}, err
 	}
@@ -125,7 +128,7 @@ func (s *Server) create(x *exchange, req *createRequest, spec engine.TopicSpec) 
 	if req.Partitions == nil {
 		spec.Partitions = int(parent.Partitions)
 	}
-	return s.opts.Children.Create(parent, spec, req.FanoutDelayMs)
+	return s.opts.Children.Create(parent, spec, req.FanoutDelayMs, x.guard)
 }
 
 // decodeStrict decodes one JSON value. It refuses unknown fields, and anything behind the value.
@@ -237,7 +240,7 @@ func (s *Server) deleteTopic(x *exchange) error {
 	if err != nil {
 		return err
 	}
-	if _, err := x.found(ActionManage); err != nil {
+	if _, err := x.managed(x.topic); err != nil {
 		return err
 	}
 	if !force && s.opts.Remotes != nil {
@@ -245,7 +248,7 @@ func (s *Server) deleteTopic(x *exchange) error {
 			return remoteError(err)
 		}
 	}
-	if err := s.queue.DeleteTopic(x.topic); err != nil {
+	if err := s.queue.DeleteTopic(x.topic, x.guard); err != nil {
 		return err
 	}
 	return x.noContent()

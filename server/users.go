@@ -132,7 +132,7 @@ func (s *Server) createUser(x *exchange) error {
 	}
 	now := time.Now().UnixMilli()
 	u := metastore.User{Name: req.Username, PasswordHash: hash, Grants: req.Grants, CreatedAtMs: now, UpdatedAtMs: now}
-	if err := s.users().CreateUser(u); err != nil {
+	if err := x.store().CreateUser(u); err != nil {
 		return err
 	}
 	x.changedUser("a user was created", u.Name)
@@ -204,7 +204,7 @@ func (s *Server) deleteUser(x *exchange) error {
 	case x.isSelf():
 		return errOwnDeletion
 	}
-	if err := s.users().DeleteUser(u.Name); err != nil {
+	if err := x.store().DeleteUser(u.Name); err != nil {
 		return err
 	}
 	x.changedUser("a user was deleted", u.Name)
@@ -236,7 +236,7 @@ func (s *Server) putGrants(x *exchange) error {
 	case x.isSelf():
 		return errOwnGrants
 	}
-	if err := s.users().SetGrants(u.Name, *req.Grants, time.Now().UnixMilli()); err != nil {
+	if err := x.store().SetGrants(u.Name, *req.Grants, time.Now().UnixMilli()); err != nil {
 		return err
 	}
 	x.changedUser("the grants of a user were changed", u.Name)
@@ -278,7 +278,7 @@ func (s *Server) putPassword(x *exchange) error {
 	if err != nil {
 		return err
 	}
-	if err := s.users().SetPassword(u.Name, hash, time.Now().UnixMilli()); err != nil {
+	if err := x.store().SetPassword(u.Name, hash, time.Now().UnixMilli()); err != nil {
 		return err
 	}
 	x.changedUser("the password of a user was changed", u.Name)

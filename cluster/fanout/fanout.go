@@ -36,7 +36,7 @@ type Options struct {
 	Calls        *rpc.Endpoint
 	Node, Volume string // of this node in a cluster
 	// CreateTopic creates a topic. Default: the engine's method.
-	CreateTopic func(engine.TopicSpec) (engine.Topic, error)
+	CreateTopic func(engine.TopicSpec, ...metastore.Guard) (engine.Topic, error)
 }
 
 // Fanout is the part of one node in all links. Any task may call its methods.

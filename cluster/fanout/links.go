@@ -26,7 +26,9 @@ const (
 // Attach makes child a child of parent. The child gets each message that is produced after Attach
 // has returned nil, and no message that a live node had accepted before the call. Errors:
 // ErrNoAttachPoint, and those of [metastore.Attach].
-func (f *Fanout) Attach(parent, child engine.Topic, delayMs int64) error {
+func (f *Fanout) Attach(
+	parent, child engine.Topic, delayMs int64, guards ...metastore.Guard,
+) error {
 	tie := f.NewTie(parent, child.Name, delayMs)
 	if err := f.store.Confirm(); err != nil {
 		return err
@@ -40,12 +42,14 @@ func (f *Fanout) Attach(parent, child engine.Topic, delayMs int64) error {
 	if err := f.startAtEnds(&tie, parent); err != nil {
 		return err
 	}
-	return f.Change(metastore.Attach(tie, child.ID))
+	return f.Change(metastore.Attach(tie, child.ID), guards...)
 }
 
 // Create creates a topic and attaches it, both or neither. It returns the errors of Attach and of
 // [engine.Engine.CreateTopic].
-func (f *Fanout) Create(parent engine.Topic, spec engine.TopicSpec, delayMs int64) (engine.Topic, error) {
+func (f *Fanout) Create(
+	parent engine.Topic, spec engine.TopicSpec, delayMs int64, guards ...metastore.Guard,
+) (engine.Topic, error) {
 	spec.Tie = new(f.NewTie(parent, spec.Name, delayMs))
 	if err := f.store.Confirm(); err != nil {
 		return engine.Topic{}, err
@@ -53,7 +57,7 @@ func (f *Fanout) Create(parent engine.Topic, spec engine.TopicSpec, delayMs int6
 	if err := f.startAtEnds(spec.Tie, parent); err != nil {
 		return engine.Topic{}, err
 	}
-	child, err := f.opts.CreateTopic(spec)
+	child, err := f.opts.CreateTopic(spec, guards...)
 	if err == nil {
 		f.settle()
 	}
@@ -93,13 +97,13 @@ func (f *Fanout) Ends(parent engine.Topic) ([]*Partition, error) {
 
 // Detach ends a link. The child keeps its messages and gets no more (F7). It first catches up, as
 // in [Fanout.EndParent]. Detach returns the errors of [metastore.Detach].
-func (f *Fanout) Detach(parent engine.Topic, child string) error {
+func (f *Fanout) Detach(parent engine.Topic, child string, guards ...metastore.Guard) error {
 	link, err := f.confirmedLink(parent, child)
 	if err != nil {
 		return err
 	}
 	return f.afterCatchUp(parent, []metastore.Link{link}, func() error {
-		return f.Change(metastore.Detach(parent.Name, link))
+		return f.Change(metastore.Detach(parent.Name, link), guards...)
 	})
 }
 
@@ -161,12 +165,14 @@ func dueLag(links []metastore.Link, now, goals []*Partition) (lag int64) {
 
 // SetPause stops a link, or resumes it with the zero pause. The parent's retention does not wait
 // for a paused child. It returns the errors of [metastore.SetPause].
-func (f *Fanout) SetPause(parent engine.Topic, child string, pause metastore.Pause) error {
+func (f *Fanout) SetPause(
+	parent engine.Topic, child string, pause metastore.Pause, guards ...metastore.Guard,
+) error {
 	link, err := f.confirmedLink(parent, child)
 	if err != nil {
 		return err
 	}
-	return f.Change(metastore.SetPause(parent.Name, link, pause))
+	return f.Change(metastore.SetPause(parent.Name, link, pause), guards...)
 }
 
 func (f *Fanout) confirmedLink(parent engine.Topic, child string) (metastore.Link, error) {
@@ -182,8 +188,8 @@ func (f *Fanout) confirmedLink(parent engine.Topic, child string) (metastore.Lin
 }
 
 // Change changes a link, and waits until each node that answers goes by the change.
-func (f *Fanout) Change(plan metastore.Plan) error {
-	err := f.store.Propose(plan)
+func (f *Fanout) Change(plan metastore.Plan, guards ...metastore.Guard) error {
+	err := metastore.Guarded(f.store, guards...).Propose(plan)
 	if err == nil {
 		f.settle()
 	}

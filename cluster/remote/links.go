@@ -38,7 +38,9 @@ type Attached struct {
 
 // Attach adds a remote child, after each living node has checked the target. Errors: Checks,
 // *QuotaError, fanout.ErrNoAttachPoint, and those of [metastore.AttachRemote].
-func (m *Remotes) Attach(parent engine.Topic, spec Spec) (a Attached, err error) {
+func (m *Remotes) Attach(
+	parent engine.Topic, spec Spec, guards ...metastore.Guard,
+) (a Attached, err error) {
 	if !slices.Contains([]string{FromAttach, FromUnconsumed, FromEarliest}, spec.From) {
 		return a, fmt.Errorf("%w link: from is not attach, unconsumed or earliest", metastore.ErrInvalid)
 	}
@@ -66,7 +68,7 @@ func (m *Remotes) Attach(parent engine.Topic, spec Spec) (a Attached, err error)
 	if err != nil || spec.DryRun {
 		return a, err
 	}
-	return a, m.fanout.Change(plan)
+	return a, m.fanout.Change(plan, guards...)
 }
 
 func startOf(p *fanout.Partition, from string) ident.Offset {
@@ -91,13 +93,14 @@ func (m *Remotes) warnings(parent engine.Topic) []string {
 }
 
 // Pause stops a link after its requests under way.
-func (m *Remotes) Pause(tie metastore.Tie, pause metastore.Pause) error {
-	return m.editChild(tie, func(p *metastore.Pause, _ *metastore.RemoteLink) { *p = pause })
+func (m *Remotes) Pause(tie metastore.Tie, pause metastore.Pause, guards ...metastore.Guard) error {
+	edit := func(p *metastore.Pause, _ *metastore.RemoteLink) { *p = pause }
+	return m.editChild(tie, edit, guards...)
 }
 
 // Resume lets a link go on, and has its target checked at once. With acceptTarget the link takes
 // the topic that has the name now. Errors: Checks, *QuotaError, metastore.ErrNotAttached.
-func (m *Remotes) Resume(tie metastore.Tie, acceptTarget bool) error {
+func (m *Remotes) Resume(tie metastore.Tie, acceptTarget bool, guards ...metastore.Guard) error {
 	var checks Checks
 	if acceptTarget {
 		if err := m.spend(childWrites); err != nil {
@@ -111,7 +114,7 @@ func (m *Remotes) Resume(tie metastore.Tie, acceptTarget bool) error {
 		if *p = (metastore.Pause{}); acceptTarget {
 			l.TargetID = checks[0].TargetID
 		}
-	})
+	}, guards...)
 }
 
 // ErrNotBlocked refuses to skip a record that the remote has not refused.
@@ -119,7 +122,7 @@ var ErrNotBlocked = errors.New("this record does not block the child")
 
 // Skip gives up the record that blocks a cursor. Errors: ErrNotBlocked, *QuotaError,
 // metastore.ErrNotAttached.
-func (m *Remotes) Skip(tie metastore.Tie, record metastore.Skip) error {
+func (m *Remotes) Skip(tie metastore.Tie, record metastore.Skip, guards ...metastore.Guard) error {
 	parent, _ := m.store.Get(tie.Parent)
 	for _, child := range m.fanout.Children(parent) {
 		blocks := func(p fanout.Progress) bool {
@@ -131,20 +134,22 @@ func (m *Remotes) Skip(tie metastore.Tie, record metastore.Skip) error {
 		}
 		return m.editChild(tie, func(_ *metastore.Pause, l *metastore.RemoteLink) {
 			l.Skips = append(l.Skips[max(0, len(l.Skips)+1-metastore.SkipsMax):], record)
-		})
+		}, guards...)
 	}
 	return ErrNotBlocked
 }
 
-func (m *Remotes) editChild(tie metastore.Tie, edit func(*metastore.Pause, *metastore.RemoteLink)) error {
+func (m *Remotes) editChild(
+	tie metastore.Tie, edit func(*metastore.Pause, *metastore.RemoteLink), guards ...metastore.Guard,
+) error {
 	if err := m.spend(childWrites); err != nil {
 		return err
 	}
-	return m.fanout.Change(metastore.EditRemoteChild(tie, edit))
+	return m.fanout.Change(metastore.EditRemoteChild(tie, edit), guards...)
 }
 
 // Detach ends a remote child. Errors: metastore.ErrNotAttached, and those of [Remotes.Shipped].
-func (m *Remotes) Detach(tie metastore.Tie, force bool) error {
+func (m *Remotes) Detach(tie metastore.Tie, force bool, guards ...metastore.Guard) error {
 	if !force {
 		if err := m.Shipped(tie.Parent, tie.Child); err != nil {
 			return err
@@ -153,7 +158,7 @@ func (m *Remotes) Detach(tie metastore.Tie, force bool) error {
 	if err := m.spend(childWrites); err != nil {
 		return err
 	}
-	return m.fanout.Change(metastore.Detach(tie.Parent, tie.Link))
+	return m.fanout.Change(metastore.Detach(tie.Parent, tie.Link), guards...)
 }
 
 // UnshippedError means that a remote child lacks accepted messages, or may lack some.

@@ -58,7 +58,7 @@ func (m *Remotes) Get(name string) (*metastore.Remote, error) {
 
 // Create adds a remote in the name of a user. It does not contact the other cluster. Errors:
 // ErrInsecure, ErrPrecondition, *QuotaError, and those of [metastore.PutRemote].
-func (m *Remotes) Create(name string, e Edit, by string) error {
+func (m *Remotes) Create(name string, e Edit, by string, guards ...metastore.Guard) error {
 	if e.URL == nil || e.Username == nil || e.Password == nil {
 		return invalid("it needs url, username and password")
 	}
@@ -67,15 +67,18 @@ func (m *Remotes) Create(name string, e Edit, by string) error {
 		Name: name, ID: hex.EncodeToString(id[:8]), Limits: metastore.DefaultRemoteLimits,
 		CreatedAt: m.unixNow(), CreatedBy: by,
 	}
-	return m.put(e, by, func(*metastore.State) *metastore.Remote { return fresh })
+	return m.put(e, by, func(*metastore.State) *metastore.Remote { return fresh }, guards...)
 }
 
 // Update changes a remote. It returns the errors of Create, and metastore.ErrRemoteNotFound.
-func (m *Remotes) Update(name string, e Edit, by string) error {
-	return m.put(e, by, func(s *metastore.State) *metastore.Remote { return s.Remote(name) })
+func (m *Remotes) Update(name string, e Edit, by string, guards ...metastore.Guard) error {
+	current := func(s *metastore.State) *metastore.Remote { return s.Remote(name) }
+	return m.put(e, by, current, guards...)
 }
 
-func (m *Remotes) put(e Edit, by string, base func(*metastore.State) *metastore.Remote) error {
+func (m *Remotes) put(
+	e Edit, by string, base func(*metastore.State) *metastore.Remote, guards ...metastore.Guard,
+) error {
 	switch {
 	case !m.Enabled():
 		return ErrInsecure
@@ -93,7 +96,7 @@ func (m *Remotes) put(e Edit, by string, base func(*metastore.State) *metastore.
 		r := *base(s)
 		err := m.edit(&r, e, by)
 		return metastore.PutRemote(r), err
-	})
+	}, guards...)
 	if err == nil && e.Password != nil {
 		m.opts.Event(Sealed{})
 	}
@@ -101,14 +104,14 @@ func (m *Remotes) put(e Edit, by string, base func(*metastore.State) *metastore.
 }
 
 // write makes a change of a remote. A refused one does not count for the quota.
-func (m *Remotes) write(plan metastore.Plan) error {
+func (m *Remotes) write(plan metastore.Plan, guards ...metastore.Guard) error {
 	if err := m.rehearse(plan); err != nil {
 		return err
 	}
 	if err := m.spend(remoteWrites); err != nil {
 		return err
 	}
-	return m.fanout.Change(plan)
+	return m.fanout.Change(plan, guards...)
 }
 
 // rehearse returns the refusal that a plan would get now.
@@ -184,8 +187,8 @@ func (m *Remotes) maySeal() error {
 }
 
 // Delete removes a remote. Errors: *QuotaError, and those of [metastore.DeleteRemote].
-func (m *Remotes) Delete(name string, force bool) error {
-	return m.write(metastore.DeleteRemote(name, force))
+func (m *Remotes) Delete(name string, force bool, guards ...metastore.Guard) error {
+	return m.write(metastore.DeleteRemote(name, force), guards...)
 }
 
 // Key describes the current secret of this node.
@@ -227,7 +230,7 @@ type Unsealed struct {
 
 // Reencrypt seals each password with the current secret. It may be repeated. Errors:
 // ErrPrecondition, *QuotaError, metastore.ErrNoLeader.
-func (m *Remotes) Reencrypt() (Reencryption, error) {
+func (m *Remotes) Reencrypt(guards ...metastore.Guard) (Reencryption, error) {
 	done := Reencryption{m.Key().Version, []string{}, []string{}, []Unsealed{}}
 	if err := m.spend(remoteWrites); err != nil {
 		return done, err
@@ -235,10 +238,17 @@ func (m *Remotes) Reencrypt() (Reencryption, error) {
 	if err := cmp.Or(m.maySeal(), m.store.Confirm()); err != nil {
 		return done, err
 	}
+	var veto error
+	store := metastore.Guarded(m.store, func(s *metastore.State) error {
+		veto = s.Check(guards...)
+		return veto
+	})
 	for _, r := range m.List() {
 		if r.Password.KeyVersion == done.KeyVersion {
 			done.Current = append(done.Current, r.Name)
-		} else if err := m.store.Propose(m.resealing(r.Name)); err != nil {
+		} else if err := store.Propose(m.resealing(r.Name)); veto != nil {
+			return done, veto
+		} else if err != nil {
 			done.Failed = append(done.Failed, Unsealed{r.Name, err.Error()})
 		} else {
 			done.Reencrypted = append(done.Reencrypted, r.Name)

@@ -35,7 +35,9 @@ func (m moving) Moves() (moves []cluster.Move) {
 	return moves
 }
 
-func (m moving) AbortMove(_ string, partition int32, target string) (cluster.Move, error) {
+func (m moving) AbortMove(
+	_ string, partition int32, target string, guards ...metastore.Guard,
+) (cluster.Move, error) {
 	if move := m.Moves()[partition]; move.To.ID == target {
 		return move, nil
 	}

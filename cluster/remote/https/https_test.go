@@ -32,8 +32,12 @@ func TestURLs(t *testing.T) {
 		require.NotContains(t, err.Error(), "hidden")
 	}
 	require.Error(t, open.checkURL("http://a.example"))
-	open.Hosts = []string{"a.example", "*.b.example"}
-	for host, good := range map[string]bool{"A.example": true, "x.b.example": true, "xb.example": false} {
+	open.Hosts = []string{"a.example", "*.b.example", "*.i.example", "*.113.1", "2a00:0::2"}
+	for host, good := range map[string]bool{
+		"A.example": true, "x.b.example": true, "x.b.example.": true, "[2A00::2]": true,
+		"xb.example": false, ".b.example": false, "[2a00::1%25.b.example]": false,
+		"x.İ.example": false, "203.0.113.1": false,
+	} {
 		require.Equal(t, good, open.checkURL("https://"+host) == nil, host)
 	}
 }

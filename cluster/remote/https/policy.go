@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/netip"
 	"net/url"
+	"regexp"
 	"slices"
 	"strings"
 	"syscall"
@@ -31,11 +32,8 @@ func (p Policy) checkURL(text string) error {
 		u.User != nil || strings.ContainsAny(text, "?#") {
 		return fmt.Errorf("url must be https://host[:port][/path], in at most %d bytes", urlBytesMax)
 	}
-	host, port := strings.ToLower(u.Hostname()), cmp.Or(u.Port(), "443")
-	matches := func(pattern string) bool {
-		pattern = strings.ToLower(pattern)
-		return host == pattern || strings.HasPrefix(pattern, "*.") && strings.HasSuffix(host, pattern[1:])
-	}
+	host, port := u.Hostname(), cmp.Or(u.Port(), "443")
+	matches := func(pattern string) bool { return hostMatches(host, pattern) }
 	if p.Restricted() && !slices.ContainsFunc(p.Hosts, matches) {
 		return fmt.Errorf("the host %s is not in remotes.allowed_hosts", host)
 	}
@@ -46,6 +44,24 @@ func (p Policy) checkURL(text string) error {
 		return p.checkAddress(addr)
 	}
 	return nil
+}
+
+// dnsName matches the names that net/http dials as written. It maps non-ASCII names to others.
+var dnsName = regexp.MustCompile(`^[\w-]+(\.[\w-]+)*\.?$`)
+
+// hostMatches compares the host that would be dialled with an entry of the allowlist. An IP address
+// matches only the same address, never a wildcard, because its zone can be any text.
+func hostMatches(host, pattern string) bool {
+	if addr, err := netip.ParseAddr(host); err == nil {
+		allowed, err := netip.ParseAddr(strings.Trim(pattern, "[]"))
+		return err == nil && allowed.Unmap() == addr.Unmap()
+	}
+	if !dnsName.MatchString(host) {
+		return false
+	}
+	canonical := func(name string) string { return strings.ToLower(strings.TrimSuffix(name, ".")) }
+	host, pattern = canonical(host), canonical(pattern)
+	return host == pattern || strings.HasPrefix(pattern, "*.") && strings.HasSuffix(host, pattern[1:])
 }
 
 var errAddress = errors.New("the address is not public, and not in remotes.allow_addresses")

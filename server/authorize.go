@@ -1,0 +1,116 @@
+package server
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"narad/engine"
+	"narad/metastore"
+)
+
+// A metadata change is authorized against the state it is applied to. The exchange records every
+// check that a handler makes, and the handler passes exchange.guard along with its change, which
+// repeats them. TestChangesAreGuarded fails for a route that does not.
+
+// changesMetadata reports whether a route is neither a read nor part of the data plane.
+func changesMetadata(pattern string) bool {
+	return !strings.HasPrefix(pattern, "GET ") && !slices.Contains(hotPatterns[:], pattern)
+}
+
+// changing wraps a handler that may change metadata. It catches up first, because handlers also act
+// before they propose: they contact remotes, wait for children, or find nothing to change.
+func changing(h handler) handler {
+	return func(x *exchange) error {
+		x.changing = true
+		if err := x.s.queue.CatchUp(); err != nil {
+			return err
+		}
+		if err := x.requireCredentials(); err != nil {
+			return err
+		}
+		err := h(x)
+		if veto, ok := errors.AsType[*Error](err); ok {
+			return veto // without the context that lower layers added
+		}
+		return err
+	}
+}
+
+// require checks a condition now, and again when the request's change is applied.
+func (x *exchange) require(g metastore.Guard) error {
+	err := g(x.s.users().State())
+	if err == nil {
+		x.guards = append(x.guards, g)
+	}
+	return err
+}
+
+// guard is the [metastore.Guard] for every change that the request makes.
+func (x *exchange) guard(s *metastore.State) error { return s.Check(x.guards...) }
+
+// store returns the metastore for the request's changes.
+func (x *exchange) store() metastore.Store { return metastore.Guarded(x.s.users(), x.guard) }
+
+// requireCredentials ties the request to the password hash that it authenticates against. Hashes
+// are salted, so this also rejects a new user of the same name.
+func (x *exchange) requireCredentials() error {
+	if x.s.opts.Auth == nil {
+		return nil
+	}
+	verified, _ := x.s.users().User(x.user)
+	if _, err := x.s.opts.Auth.Authenticate(x.r); err != nil {
+		return err
+	}
+	return x.require(func(s *metastore.State) error {
+		if now, _ := s.User(x.user); !bytes.Equal(now.PasswordHash, verified.PasswordHash) {
+			return errCredentials
+		}
+		return nil
+	})
+}
+
+func (x *exchange) mayIn(s *metastore.State, a Action, topic string) bool {
+	return x.s.opts.Auth == nil || x.s.opts.Auth.MayIn(s, x.user, a, topic)
+}
+
+func (x *exchange) requireRight(a Action, topic string) error {
+	return x.require(func(s *metastore.State) error {
+		if !x.mayIn(s, a, topic) {
+			return errForbidden
+		}
+		return nil
+	})
+}
+
+// managed returns a topic if the user may manage it, and ties the request to that incarnation.
+func (x *exchange) managed(name string) (engine.Topic, error) {
+	t, err := x.s.queue.Topic(name)
+	if err != nil {
+		return t, err
+	}
+	return t, x.require(func(s *metastore.State) error {
+		switch now, found := s.Topic(name); {
+		case !found:
+			return metastore.ErrNotFound
+		case !x.mayIn(s, ActionManage, name):
+			return errForbidden
+		case now.ID != t.ID:
+			return metastore.ErrTopicChanged
+		}
+		return nil
+	})
+}
+
+// mayLink refuses a link through which the user could read a parent without the consume grant.
+func (x *exchange) mayLink(parent, child string) error {
+	return x.require(func(s *metastore.State) error {
+		if x.mayIn(s, ActionConsume, child) && !x.mayIn(s, ActionConsume, parent) {
+			return denied(fmt.Sprintf("user %q may consume %q but lacks the consume grant on %q",
+				x.user, child, parent))
+		}
+		return nil
+	})
+}

@@ -1,0 +1,227 @@
+package server
+
+import (
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/cluster"
+	"narad/cluster/clustertest"
+	"narad/cluster/remote"
+	"narad/engine"
+	"narad/env"
+	"narad/metastore"
+	broker "narad/node"
+	"narad/schema"
+)
+
+// hookedStore is a replica whose changes go through Store.
+type hookedStore struct {
+	metastore.Store
+	replicated
+}
+
+type replicated struct{ metastore.Replicated }
+
+// revocable grants everything, except to plans that run while it is revoked.
+type revocable struct {
+	wordAuth
+	revoked, planning bool
+}
+
+func (a *revocable) MayIn(*metastore.State, string, Action, string) bool {
+	return !a.revoked || !a.planning
+}
+
+func (a *revocable) hook(store metastore.Replicated) metastore.Replicated {
+	return hookedStore{metastore.Intercept(store, func(plan metastore.Plan) error {
+		return store.Propose(func(s *metastore.State) (metastore.Change, error) {
+			a.planning = true
+			defer func() { a.planning = false }()
+			return plan(s)
+		})
+	}), replicated{store}}
+}
+
+// pickyRemote passes the checks of an attach, and rejects every record.
+type pickyRemote struct{}
+
+func (r pickyRemote) Connect(*metastore.Remote) (remote.Conn, error) { return r, nil }
+func (pickyRemote) Restricted() bool                                 { return true }
+func (pickyRemote) Close()                                           {}
+
+func (pickyRemote) Prepare(q remote.Request) (func() (remote.Response, error), func()) {
+	r := remote.Response{Status: 400, Body: []byte(`{"error":"message 0: no"}`)}
+	switch {
+	case q.Password == "":
+		r.Status = 401
+	case q.Path == "/v1/users":
+		r.Status = 403
+	case q.Body == nil:
+		r = remote.Response{Status: 200, Body: []byte(`{"id":"one"}`)}
+	}
+	return func() (remote.Response, error) { return r, nil }, func() {}
+}
+
+// Every route that changes metadata is called twice. The first time, the caller loses all rights
+// between the handler's checks and the change. A new route must be added here.
+func TestChangesAreGuarded(t *testing.T) {
+	auth := &revocable{}
+	remotes := remote.Settings{Connector: pickyRemote{}, Secret: strings.Repeat("1", 32), HopEncrypted: true}
+	config := clustertest.Config{Nodes: 5, Options: func(_ *clustertest.Member, o *broker.Options) {
+		o.Store, o.Remote, o.Move.Rate = auth.hook(o.Store), remotes, 1
+	}}
+	covered := map[string]bool{"POST /v1/remotes/{name}/test": true} // it changes nothing
+	clustertest.Run(t, config, func(c *clustertest.Cluster) {
+		m := c.Members[0]
+		send := func(request, body string) *httptest.ResponseRecorder {
+			method, path, _ := strings.Cut(request, " ")
+			w, r := httptest.NewRecorder(), httptest.NewRequest(method, "/v1"+path, strings.NewReader(body))
+			r.Header.Set(clientHeader, "test")
+			r.Header.Set("X-User", "root")
+			m.Do(func(n *broker.Node) {
+				schemas := NewSchemas(n.Metastore(), schema.NewChecker(schema.CheckerOptions{}))
+				o := Options{Auth: auth, Cluster: n, Children: n.Fanout, Remotes: n.Remotes, Schemas: schemas}
+				New(n, o).ServeHTTP(w, r)
+			})
+			covered[r.Pattern] = true
+			return w
+		}
+		check := func(request, body string) {
+			before := c.Quorum.State().Sequence()
+			auth.revoked = true
+			w := send(request, body)
+			require.Equal(t, 403, w.Code, "%s %s: %s", request, body, w.Body)
+			require.Equal(t, before, c.Quorum.State().Sequence(), request)
+			auth.revoked = false
+			w = send(request, body)
+			require.Less(t, w.Code, 300, "%s %s: %s", request, body, w.Body)
+			c.Sleep(15 * time.Second) // for quotas and the planner
+		}
+		check("POST /users", `{"username":"root","password":"p"}`)
+		require.Equal(t, 201, send("POST /users", `{"username":"ann","password":"p"}`).Code)
+		check("PUT /users/ann/grants", `{"grants":[]}`)
+		check("PUT /users/ann/password", `{"new_password":"q"}`)
+		check("DELETE /users/ann", "")
+
+		check("POST /topics", `{"name":"t"}`)
+		check("POST /topics", `{"name":"c","parent":"t"}`)
+		check("POST /topics/t/children/c/pause", "")
+		check("POST /topics/t/children/c/resume", "")
+		check("DELETE /topics/t/children/c", "")
+		check("POST /topics/t/children", `{"child":"c"}`)
+		check("PATCH /topics/c", `{"partitions":4}`)
+		check("DELETE /topics/c", "")
+
+		check("POST /remotes", `{"name":"r","url":"https://r","username":"u","password":"`+remotes.Secret+`"}`)
+		check("PATCH /remotes/r", `{"limits":{"max_in_flight":2}}`)
+		check("POST /topics/t/children", `{"child":"s","remote":"r"}`)
+		check("DELETE /topics/s", "")
+		check("POST /topics/t/children", `{"child":"s","remote":"r"}`)
+		m.Produce("t", 0, "1")
+		check("POST /topics/t/children/s/pause", "")
+		check("POST /topics/t/children/s/resume", "")
+		check("POST /topics/t/children/s/skip", `{"partition":0,"offset":0}`)
+		check("DELETE /topics/t/children/s?force=true", "")
+		remotes.Secret, remotes.PreviousSecret = strings.Repeat("2", 32), remotes.Secret
+		for _, m := range c.Members {
+			m.Stop()
+			m.Start()
+			m.AwaitReady()
+		}
+		check("POST /cluster/reencrypt-remotes", "")
+		check("DELETE /remotes/r", "")
+		check("PATCH /topics/t", `{"schema":true}`)
+
+		owner := c.Owner("t", 0).ID
+		check("POST /cluster/members/"+owner+"/decommission", "")
+		check("DELETE /cluster/members/"+owner+"/decommission", "")
+		check("POST /cluster/moves/t/0/abort", "")
+		c.Member("n5").Kill()
+		c.Sleep(time.Minute)
+		check("POST /cluster/members/n5/forget", "")
+	})
+	require.Empty(t, slices.DeleteFunc(Routes(), func(r string) bool { return covered[r] || !changesMetadata(r) }))
+}
+
+// Another change commits while eve's request waits for its turn.
+func TestChangeIsOvertaken(t *testing.T) {
+	recreate := func(owner string) func(metastore.Store) error {
+		return func(s metastore.Store) error {
+			topic, _ := s.Get("t")
+			require.NoError(t, s.Delete("t", topic.ID))
+			topic.ID, topic.Owner = "00000000000000ff", owner
+			return s.Create(topic)
+		}
+	}
+	for _, c := range []struct {
+		other        func(metastore.Store) error
+		method, path string
+		status       int
+		text         string
+	}{
+		{func(s metastore.Store) error { return s.DeleteUser("eve") }, "DELETE", "/t", 401, "credentials"},
+		{func(s metastore.Store) error { return s.SetPassword("eve", []byte("x"), 1) }, "DELETE", "/t", 401, ""},
+		{func(s metastore.Store) error { return s.SetGrants("eve", nil, 1) }, "POST", "", 403, ""},
+		{recreate("admin"), "DELETE", "/t", 403, ""},
+		{recreate("eve"), "DELETE", "/t", 409, "topic changed since it was read"},
+	} {
+		var other func(metastore.Store) error
+		store := metastore.NewQuorum().Open(env.OS(), nil)
+		e, err := engine.Open(t.TempDir(), engine.Options{
+			Metastore: metastore.Intercept(store, func(plan metastore.Plan) error {
+				if other != nil {
+					require.NoError(t, other(store))
+				}
+				return store.Propose(plan)
+			}),
+		})
+		require.NoError(t, err)
+		n := newNode(t, Options{})
+		n.engine, n.server.queue = e, cluster.Alone(e)
+		eve := withEve(n)
+		other = c.other
+		r := n.do(c.method, "/v1/topics"+c.path, []byte(`{"name":"u"}`), asClient, eve)
+		require.Equal(t, c.status, r.status, r.body)
+		require.Contains(t, r.body, c.text)
+		require.Equal(t, []string{"t"}, store.State().TopicNames())
+		require.NoError(t, e.Close())
+	}
+}
+
+// withEve adds a user who owns the topic t and may consume only open*. It returns her credentials.
+func withEve(n *node) string {
+	secure(n.t, n)
+	user := `{"username":"eve","password":"p","grants":[
+		{"action":"create","patterns":["*"]},{"action":"consume","patterns":["open*"]}]}`
+	require.Equal(n.t, 201, n.do("POST", "/v1/users", []byte(user), asClient, basic("admin", "root-secret")).status)
+	eve := basic("eve", "p")
+	require.Equal(n.t, 201, n.do("POST", "/v1/topics", []byte(`{"name":"t"}`), asClient, eve).status)
+	return eve
+}
+
+func TestOwnerCannotReadThroughAChild(t *testing.T) {
+	n := newNode(t, Options{})
+	eve := withEve(n)
+	post := func(path, body string) int {
+		return n.do("POST", "/v1/topics"+path, []byte(body), asClient, eve).status
+	}
+	require.Equal(t, 403, post("", `{"name":"open","parent":"t"}`))
+	require.Equal(t, 201, post("", `{"name":"open"}`))
+	require.Equal(t, 403, post("/t/children", `{"child":"open"}`))
+	// These are authorized, but this server has no fan-out.
+	require.Equal(t, 501, post("", `{"name":"closed","parent":"t"}`))
+	require.Equal(t, 501, post("", `{"name":"open2","parent":"open"}`))
+}
+
+func TestCaseClashText(t *testing.T) {
+	n := newNode(t, Options{})
+	n.topic(`"name":"t"`)
+	r := n.post("/v1/topics", `{"name":"T"}`)
+	require.Equal(t, 409, r.status)
+	require.Contains(t, r.body, "differs only in letter case")
+}
