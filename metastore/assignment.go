@@ -78,7 +78,7 @@ func (s *State) receivers() []Member {
 }
 
 // assign gives an owner to each partition of e that has none. No state may have e yet.
-func (s *State) assign(e *entry) error {
+func (s *State) assign(e *entry, avoidTargets bool) error {
 	missing := int(e.Partitions) - len(e.Assignments)
 	if len(s.members) == 0 || missing == 0 {
 		return nil
@@ -90,6 +90,9 @@ func (s *State) assign(e *entry) error {
 	e.Assignments = slices.Clip(e.Assignments)
 	for i := range missing {
 		m := s.awayFromParent(e, turn, turn[i%len(turn)])
+		if avoidTargets {
+			m = s.awayFromTarget(e, turn, m)
+		}
 		e.Assignments = append(e.Assignments, Assignment{Owner: m.ID, Volume: m.Volume, Epoch: 1})
 	}
 	return nil
@@ -103,7 +106,7 @@ func (s *State) assignAll() error {
 			continue
 		}
 		assigned := *e
-		if err := s.assign(&assigned); err != nil {
+		if err := s.assign(&assigned, false); err != nil {
 			return err
 		}
 		entries[i] = &assigned

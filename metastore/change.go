@@ -38,6 +38,9 @@ type Change struct {
 	Remote *Remote         `json:"remote,omitempty"`
 	Tie    *Tie            `json:"tie,omitempty"`
 	UpTo   uint64          `json:"up_to,omitempty"` // a sequence
+	// AvoidTargets keeps the new partitions of a child off the targets of its parent's moves. It is
+	// part of the change so that entries from older releases replay as before.
+	AvoidTargets bool `json:"avoid_targets,omitempty"`
 }
 
 // UnknownChangeError reports a change from a newer program. Skipping it would make this state

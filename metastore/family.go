@@ -30,8 +30,9 @@ type Tie struct {
 // parent's (FAN-02). schema may be nil. It returns the errors of [Store.CreateWithSchema] and of
 // [Attach].
 func CreateChild(tie Tie, child Topic, schema json.RawMessage) Plan {
-	return func(*State) (c Change, err error) {
+	return func(s *State) (c Change, err error) {
 		c = Change{Op: opCreateChild, Topic: &child, Tie: &tie}
+		c.AvoidTargets = s.hasTargetsToAvoid(tie.Parent)
 		if schema != nil {
 			c.Schema, err = compactDocument(schema)
 		}
@@ -81,7 +82,7 @@ func (s *State) createChild(c *Change) error {
 	}
 	child := s.editEntry(c.Topic.Name)
 	child.Assignments = nil // the create did not know the parent yet
-	return s.assign(child)
+	return s.assign(child, c.AvoidTargets)
 }
 
 func (s *State) attach(c *Change) error {
@@ -255,4 +256,24 @@ func (s *State) awayFromParent(child *entry, turn []Member, usual Member) Member
 	}
 	shift := 1 + linkIndex(parent.Children, child.Name)%(len(turn)-1)
 	return turn[(at+shift)%len(turn)]
+}
+
+// hasTargetsToAvoid returns the value of [Change.AvoidTargets] for a child of parent.
+func (s *State) hasTargetsToAvoid(parent string) bool {
+	moving := func(a Assignment) bool { return a.Target != "" }
+	return slices.ContainsFunc(s.Assignments(parent), moving) && s.Knows(LevelOperations) == nil
+}
+
+// awayFromTarget replaces the owner chosen for a child's next partition if the parent's partition
+// is moving there. It avoids the source too if it can, because the move may be called off.
+func (s *State) awayFromTarget(child *entry, turn []Member, chosen Member) Member {
+	parent, partition := s.Assignments(child.Parent), len(child.Assignments)
+	if partition >= len(parent) || parent[partition].Target != chosen.ID {
+		return chosen
+	}
+	next := slices.Index(turn, chosen) + 1
+	if len(turn) > 2 && turn[next%len(turn)].ID == parent[partition].Owner {
+		next++
+	}
+	return turn[next%len(turn)]
 }

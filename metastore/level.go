@@ -8,12 +8,13 @@ import (
 // Levels of changes. A program knows all changes up to its level. A change of an unknown kind stops
 // a replica, so a cluster makes no change above the level of its oldest member.
 const (
-	LevelMembers  = 1 // topics, users, members
-	LevelMoves    = 2
-	LevelChildren = 3 // children and remotes
+	LevelMembers    = 1 // topics, users, members
+	LevelMoves      = 2
+	LevelChildren   = 3 // children and remotes
+	LevelOperations = 4 // Change.AvoidTargets
 
 	// Level is the level of this program.
-	Level = LevelChildren
+	Level = LevelOperations
 )
 
 // ErrOlderMember means that a member runs a program that does not know the change.

@@ -169,7 +169,8 @@ func (r proposer) Update(name string, id ident.Incarnation, fn func(*Topic) erro
 			return Change{}, err
 		}
 		proposed := after
-		return Change{Op: opUpdate, Topic: &proposed}, nil
+		avoid := after.Partitions > now.Partitions && s.hasTargetsToAvoid(now.Parent)
+		return Change{Op: opUpdate, Topic: &proposed, AvoidTargets: avoid}, nil
 	})
 	if err == nil {
 		return after, nil

@@ -166,7 +166,7 @@ func (s *State) applyTopic(c *Change) error {
 	}
 	entries := append(make([]*entry, 0, len(s.entries)+1), s.entries[:at]...)
 	if after = c.topicAfter(before); after != nil {
-		if err := s.assign(after); err != nil {
+		if err := s.assign(after, c.AvoidTargets); err != nil {
 			return err
 		}
 		entries = append(entries, after)
