@@ -137,13 +137,12 @@ func TestForgottenMemberHandsOver(t *testing.T) {
 
 // MOV-14
 func TestAbortMove(t *testing.T) {
-	clustertest.Run(t, clustertest.Config{}, func(c *clustertest.Cluster) {
+	clustertest.Run(t, throttled(3, 100), func(c *clustertest.Cluster) {
 		leader := c.Leader()
-		leader.Create(engine.TopicSpec{Name: "a", Partitions: 4})
+		load(c, "a", 4, 10_000)
 		fresh := c.Add()
 		fresh.Start()
 		c.Await("the member", time.Minute, func() bool { return memberRecord(c, fresh).Filling })
-		fresh.Kill()
 		c.Sleep(5 * time.Second)
 		leader.Do(func(n *node.Node) {
 			require.Len(t, n.Moves(), 1)

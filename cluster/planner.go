@@ -5,61 +5,129 @@ import (
 	"iter"
 	"slices"
 
+	"narad/env"
 	"narad/metastore"
 )
 
-// MovesMax is the largest number of moves at a time in a cluster.
+// MovesMax is the largest number of moves at a time in a cluster. Moves that are stuck because
+// their source is down do not count.
 const MovesMax = 8
+
+// planRound plans moves and removes drained members. It has its own task because it waits for
+// reports, which must not delay a dead mark.
+func (c *controller) planRound() env.Instant {
+	term, leads := c.leading()
+	if term != c.trackedTerm || !leads || !needsPlanning(c.node.State()) {
+		c.tracker, c.trackedTerm = moveTracker{}, term
+		c.stuck.Store(nil)
+	}
+	if leads {
+		c.plan(term)
+		c.dismiss(term)
+	}
+	return c.node.env.Now().Add(controllerTick)
+}
+
+func needsPlanning(s *metastore.State) bool {
+	changing := func(m metastore.Member) bool { return m.Alive() && (m.Draining || m.Filling) }
+	return slices.ContainsFunc(s.Members(), changing) || len(s.Moves()) > 0
+}
 
 // plan writes the steps that the planner finds. It asks the store only if there is one.
 func (c *controller) plan(term uint64) {
-	for c.leadsIn(term) {
-		s := c.node.State()
-		if s == c.planned {
-			return
-		}
-		if nextStep(s).IsNone() {
-			c.planned = s
-			return
-		}
-		step := func(s *metastore.State) (metastore.Change, error) { return nextStep(s), nil }
-		if c.node.store.Propose(step) != nil {
+	n, t := c.node, &c.tracker
+	s := n.State()
+	if !needsPlanning(s) {
+		return
+	}
+	reports := n.liveReports()
+	for _, m := range t.update(s, reports, n.env.Now()) {
+		n.Emit(m)
+	}
+	c.stuck.Store(new(t.stuckMoves(s)))
+	step := func(s *metastore.State) (metastore.Change, error) { return nextStep(s, t), nil }
+	// The bound keeps the reports fresh while short moves finish as fast as they are planned.
+	for until := t.now.Add(controllerTick); c.leadsIn(term) && n.env.Now() < until; {
+		if nextStep(n.State(), t).IsNone() || n.store.Propose(step) != nil {
 			return
 		}
 	}
+}
+
+// liveReports returns the status of each member, or nil if it is dead or does not respond.
+func (n *Node) liveReports() map[string]*Status {
+	views, asking := n.Members(), n.env.NewGroup()
+	for i := range views {
+		if v := &views[i]; !v.Dead {
+			asking.Go("status of "+v.ID, func() { n.ask(v) })
+		}
+	}
+	asking.Wait()
+	reports := map[string]*Status{}
+	for _, v := range views {
+		reports[v.ID] = v.Status
+	}
+	return reports
 }
 
 // planner chooses moves. It empties draining members and fills members that have arrived. It moves
 // nothing else, because each move ends leases. Package move carries the moves out.
 type planner struct {
+	*moveTracker
 	state     *metastore.State
 	receivers []metastore.Member // lightest first
 	weight    map[string]int     // partitions of each member after the present moves
-	moves     int                // under way
+	moves     []Move
+	// Routes in backoff, by topic and by the target that may be at fault.
+	topicFailures, targetFailures map[string]int
 }
 
-// nextStep returns the next change of the planner, or none. It depends on the state alone, so a new
-// leader goes on where the old one stopped.
-func nextStep(s *metastore.State) metastore.Change {
-	p := newPlanner(s)
-	if change := p.callOff(); !change.IsNone() {
-		return change
+// nextStep returns the next change of the planner, or none. All work to do follows from the state,
+// so a new leader continues where the old one stopped. The tracker only guides the choices.
+func nextStep(s *metastore.State, t *moveTracker) metastore.Change {
+	p := newPlanner(s, t)
+	slots, evict := MovesMax, metastore.Change{}
+	for _, m := range p.moves {
+		switch {
+		case p.shouldCallOff(m):
+			return metastore.CallOff(m.Place)
+		case p.stuckReason(m) == "":
+			slots--
+		case m.From.Alive() && !p.down(m.From.ID):
+			slots--
+			evict = metastore.CallOff(m.Place)
+		}
 	}
-	if p.moves >= MovesMax || len(p.receivers) == 0 || s.Knows(metastore.LevelMoves) != nil {
+	if len(p.receivers) == 0 || s.Knows(metastore.LevelMoves) != nil {
 		return metastore.Change{}
 	}
-	if change := p.empty(); !change.IsNone() {
-		return change
+	change, retry := p.empty()
+	if change.IsNone() || retry {
+		if fill := p.fill(); !fill.IsNone() {
+			change, retry = fill, false
+		}
 	}
-	return p.fill()
+	switch {
+	case slots > 0, change.Move == nil:
+		return change
+	case retry:
+		return metastore.Change{}
+	}
+	return evict // a stuck move keeps its slot only until a better move needs it
 }
 
-func newPlanner(s *metastore.State) *planner {
-	p := &planner{state: s, weight: map[string]int{}}
+func newPlanner(s *metastore.State, t *moveTracker) *planner {
+	p := &planner{
+		moveTracker: t, state: s, moves: movesOf(s), weight: map[string]int{},
+		topicFailures: map[string]int{}, targetFailures: map[string]int{},
+	}
 	for _, a := range places(s) {
 		p.weight[home(a)]++
-		if a.Target != "" {
-			p.moves++
+	}
+	for _, h := range t.routes {
+		if t.now < h.retryAt {
+			p.topicFailures[h.Topic]++
+			p.targetFailures[h.To] += rank(h.Code != SourceFailing && h.Code != CopyUnverifiable)
 		}
 	}
 	for _, m := range s.Members() {
@@ -94,26 +162,84 @@ func (p *planner) member(id string) metastore.Member {
 	return m
 }
 
-// callOff ends a move whose target is dead or leaves. The move of a dead source stays: the target
-// may have the only copy.
-func (p *planner) callOff() metastore.Change {
-	for at, a := range places(p.state) {
-		if a.Target != "" && !p.member(a.Target).Receives() && p.member(a.Owner).Alive() {
-			return metastore.CallOff(at)
-		}
+// shouldCallOff reports whether a move's target is gone, or is failing and can be replaced. The
+// move of a source that is down stays: the target may have the only copy.
+func (p *planner) shouldCallOff(m Move) bool {
+	if !m.To.Receives() || !m.From.Alive() {
+		return m.From.Alive()
 	}
-	return metastore.Change{}
+	reason := p.stuckReason(m)
+	if p.down(m.From.ID) || reason == SourceFailing {
+		return false
+	}
+	colocates := p.hasTwin(m.To.ID, m.Place) // the link may be newer than the move
+	if !m.From.Draining {
+		return reason != "" || colocates && m.To.Filling
+	}
+	to := p.bestTarget(m.Place)
+	return !p.avoids(to, m.Place) && (reason != "" || colocates && !p.hasTwin(to, m.Place))
 }
 
-// empty moves a partition of a draining member to the lightest receiver that suits it.
-func (p *planner) empty() metastore.Change {
-	for at, a := range places(p.state) {
-		if owner := p.member(a.Owner); a.Target == "" && owner.Draining && owner.Alive() {
-			to := slices.IndexFunc(p.receivers, func(m metastore.Member) bool { return !p.hasTwin(m.ID, at) })
-			return metastore.SetTarget(at, p.receivers[max(to, 0)].ID)
+// avoids reports whether a move to a member is expected to fail.
+func (p *planner) avoids(to string, at metastore.Place) bool {
+	return p.report(to).DiskFull || p.now < p.history(at, to).retryAt
+}
+
+func (p *planner) unhealthy(id string) bool {
+	return p.down(id) || p.report(id).Faulty || p.report(id).DiskFull
+}
+
+// rank sorts false before true.
+func rank(b bool) int {
+	if b {
+		return 1
+	}
+	return 0
+}
+
+// bestTarget ranks the receivers for a partition that must move. It excludes none: if all are bad,
+// the move shows why, and continues once the cause is fixed.
+func (p *planner) bestTarget(at metastore.Place) string {
+	cost := func(id string) []int {
+		return []int{
+			rank(p.avoids(id, at)),
+			rank(p.hasTwin(id, at)),
+			rank(p.unhealthy(id)),
+			p.history(at, id).failures,
+			rank(!p.hasPartialCopy(id, at)),
+			rank(p.targetFailures[id] > 0),
+			p.weight[id],
 		}
 	}
-	return metastore.Change{}
+	return slices.MinFunc(p.receivers, func(a, b metastore.Member) int {
+		return slices.Compare(cost(a.ID), cost(b.ID))
+	}).ID
+}
+
+// empty moves the partition of a draining member that is most likely to succeed. retry reports that
+// even this one is expected to fail.
+func (p *planner) empty() (change metastore.Change, retry bool) {
+	var least []int
+	for at, a := range places(p.state) {
+		owner := p.member(a.Owner)
+		if a.Target != "" || !owner.Draining || !owner.Alive() || p.down(a.Owner) {
+			continue
+		}
+		to, failures := p.bestTarget(at), 0
+		doomed := p.avoids(to, at)
+		for _, m := range p.receivers {
+			h := p.history(at, m.ID)
+			failures += h.failures
+			doomed = doomed || h.Code == SourceFailing && p.now < h.retryAt
+		}
+		cost := []int{
+			rank(doomed), failures, rank(!p.hasPartialCopy(to, at)), p.topicFailures[at.Topic],
+		}
+		if least == nil || slices.Compare(cost, least) < 0 {
+			least, change, retry = cost, metastore.SetTarget(at, to), doomed
+		}
+	}
+	return change, retry
 }
 
 // fill gives a filling member a partition of the heaviest one, as long as that brings them closer.
@@ -122,15 +248,18 @@ func (p *planner) fill() metastore.Change {
 		if !m.Filling {
 			continue
 		}
+		postponed := false
 		for _, from := range slices.Backward(p.receivers) {
 			if p.weight[from.ID]-p.weight[m.ID] < 2 {
 				break
 			}
-			if at, found := p.choose(from.ID, m.ID); found {
+			at, found := p.choose(from.ID, m.ID)
+			if found && !p.avoids(m.ID, at) && !p.unhealthy(m.ID) && !p.down(from.ID) {
 				return metastore.SetTarget(at, m.ID)
 			}
+			postponed = postponed || found
 		}
-		if p.state.Load(m.ID).Inbound == 0 { // a move may still be called off
+		if !postponed && p.state.Load(m.ID).Inbound == 0 { // a move may still be called off
 			m.Filling = false
 			return metastore.PutMember(m)
 		}
@@ -138,7 +267,8 @@ func (p *planner) fill() metastore.Change {
 	return metastore.Change{}
 }
 
-// choose returns a partition of the topic that the two members share most unevenly.
+// choose returns a partition of the topic that the two members share most unevenly. It prefers
+// one that has not failed, and then one whose copy can resume.
 func (p *planner) choose(from, to string) (best metastore.Place, found bool) {
 	excess := map[string]int{}
 	for at, a := range places(p.state) {
@@ -149,9 +279,17 @@ func (p *planner) choose(from, to string) (best metastore.Place, found bool) {
 			excess[at.Topic]--
 		}
 	}
+	cost := func(at metastore.Place) []int {
+		return []int{
+			rank(p.avoids(to, at)), rank(!p.hasPartialCopy(to, at)),
+			p.topicFailures[at.Topic], -excess[at.Topic],
+		}
+	}
 	for at, a := range places(p.state) {
-		better := !found || excess[at.Topic] > excess[best.Topic]
-		if a.Owner == from && a.Target == "" && better && !p.hasTwin(to, at) {
+		if a.Owner != from || a.Target != "" || p.hasTwin(to, at) {
+			continue
+		}
+		if !found || slices.Compare(cost(at), cost(best)) < 0 {
 			best, found = at, true
 		}
 	}
@@ -159,11 +297,13 @@ func (p *planner) choose(from, to string) (best metastore.Place, found bool) {
 }
 
 // hasTwin reports whether a member has the same partition of the topic's parent or of a child. A
-// replica beside its parent would be no second copy (FAN-02).
+// replica beside its parent would be no second copy (FAN-02). Both ends of a move count, because it
+// may be called off.
 func (p *planner) hasTwin(member string, at metastore.Place) bool {
 	has := func(topic string) bool {
 		all := p.state.Assignments(topic)
-		return int(at.Partition) < len(all) && home(all[at.Partition]) == member
+		return int(at.Partition) < len(all) &&
+			(all[at.Partition].Owner == member || all[at.Partition].Target == member)
 	}
 	return has(p.state.Parent(at.Topic)) ||
 		slices.ContainsFunc(p.state.Children(at.Topic), func(l metastore.Link) bool { return has(l.Child) })

@@ -32,7 +32,7 @@ func TestPlannerSettles(t *testing.T) {
 			topic.Partitions = rapid.Int32Range(1, 12).Draw(t, "partitions")
 			require.NoError(t, store.Create(topic))
 		}
-		require.True(t, nextStep(store.State()).IsNone(), "nothing moves without a cause")
+		require.True(t, nextStep(store.State(), &moveTracker{}).IsNone(), "nothing moves without a cause")
 		for _, m := range store.State().Members() {
 			m.Dead, m.Draining = rapid.Bool().Draw(t, "dead"), rapid.Bool().Draw(t, "draining")
 			apply(metastore.PutMember(m))
@@ -43,7 +43,7 @@ func TestPlannerSettles(t *testing.T) {
 			require.Less(t, steps, 200)
 			moves := movesOf(store.State())
 			require.LessOrEqual(t, len(moves), 8)
-			if step := nextStep(store.State()); !step.IsNone() {
+			if step := nextStep(store.State(), &moveTracker{}); !step.IsNone() {
 				apply(step)
 			} else if len(moves) > 0 {
 				m := rapid.SampledFrom(moves).Draw(t, "done")
@@ -57,7 +57,7 @@ func TestPlannerSettles(t *testing.T) {
 }
 
 func requireSettled(t *rapid.T, before, after *metastore.State) {
-	p := newPlanner(after)
+	p := newPlanner(after, &moveTracker{})
 	most := p.weight[p.receivers[len(p.receivers)-1].ID]
 	for _, m := range before.Members() {
 		require.False(t, p.member(m.ID).Filling)

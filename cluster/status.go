@@ -20,6 +20,7 @@ type Status struct {
 	Backlog   uint64 // accepted messages that may not be in their partitions yet
 	// Silence is the time since the last heartbeat of each member. Only the leader has it.
 	Silence map[string]time.Duration
+	Stuck   []StuckMove // only the leader has it
 
 	NotReady       string   // the error of Node.Ready
 	Faulty         bool     // NotReady has a cause other than a full disk or a decommission
@@ -52,6 +53,9 @@ func (n *Node) Status() Status {
 	status.Backlog = uint64(n.Backlog())
 	if !n.Lone() {
 		status.Silence = n.controller.silences()
+		if stuck := n.controller.stuck.Load(); stuck != nil {
+			status.Stuck = *stuck
+		}
 		status.FailedBeats = n.heart.failures.Load()
 		status.VerdictRefused = status.Silence != nil && n.controller.refused.Load()
 	}
@@ -94,6 +98,7 @@ type MemberView struct {
 	Silence     time.Duration // since its last heartbeat; 0 if the leader did not answer
 	Status      *Status       // nil if the member was not asked or did not answer
 	StatusErr   error
+	Stuck       []StuckMove  // of its partitions, according to the leader
 	BrokenLinks []BrokenLink // only if all members were asked
 }
 
@@ -144,6 +149,11 @@ func (n *Node) AskMembers(all bool) []MemberView {
 		if v.Leader && v.Status != nil {
 			for i := range views {
 				views[i].Silence = v.Status.Silence[views[i].ID]
+				for _, m := range v.Status.Stuck {
+					if m.From == views[i].ID {
+						views[i].Stuck = append(views[i].Stuck, m)
+					}
+				}
 			}
 		}
 	}

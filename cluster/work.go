@@ -1,13 +1,20 @@
 package cluster
 
-import "time"
+import (
+	"time"
+
+	"narad/metastore"
+)
 
 // Work is the part of a node's status that package move provides. Operators see its JSON.
 type Work struct {
 	Moves  []MoveProgress // towards this node
 	Asides []Aside
 	// Owes is set while an old copy may have records that must be produced again.
-	Owes bool
+	Owes      bool
+	OwesError string // the last failure to produce them, if any
+	// Partial lists the unfinished copies from which a move to this node could resume.
+	Partial []metastore.Place
 }
 
 // MoveProgress is the target's report of a move.
@@ -26,6 +33,10 @@ type MoveProgress struct {
 	Rate      int64  `json:"bytes_per_second"`
 	// Blocked is empty, copy_unverifiable or source_dead_copy_behind.
 	Blocked string `json:"blocked,omitempty"`
+	// Failures counts the failed attempts since the copy last advanced. Failure is the code of the
+	// last one, such as TargetFull.
+	Failures int    `json:"failures,omitempty"`
+	Failure  string `json:"failure,omitempty"`
 }
 
 // Aside is a copy that a node keeps for its operator and does not serve.

@@ -46,7 +46,7 @@ groups:
         expr: 'narad_moves_blocked > 0'
         for: 10m
         labels: {severity: ticket}
-        annotations: {summary: 'Run `narad cluster moves`: it names the trouble. Start the dead node, or abort the move.'}
+        annotations: {summary: 'Run `narad cluster status`: it names the trouble. Start the dead node, free space, or repair the source.'}
       - alert: A decommission is blocked
         expr: 'narad_decommission_blocked == 1'
         for: 1h

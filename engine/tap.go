@@ -46,6 +46,9 @@ func (e *Engine) Admit(records, bytes int) error {
 	return err
 }
 
+// SpaceFloor returns the free bytes below which the engine refuses new data, or 0 for no limit.
+func (e *Engine) SpaceFloor() int64 { return e.space.Floor() }
+
 // LogAt opens the log of a partition for reading. The engine may close it at any time.
 func (e *Engine) LogAt(a Address) (log *segment.Log, err error) {
 	err = e.at(a, func(p *partition) (err error) {

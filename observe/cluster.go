@@ -117,6 +117,9 @@ func (o *Observer) ListenCluster(v cluster.Event) {
 	case cluster.VerdictRefused:
 		o.say(slog.LevelError, "most voters send no heartbeats, so none is marked dead; "+
 			"check the links of this node", "silent", v.Silent)
+	case cluster.StuckMove:
+		o.say(slog.LevelWarn, "a partition move is stuck", "topic", v.Topic, "partition", v.Partition,
+			"from", v.From, "to", v.To, "reason", v.Code, "error", v.Message)
 	case cluster.MoveEnded:
 		o.moveEnded(v)
 	case move.Reproducing:

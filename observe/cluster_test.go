@@ -32,7 +32,10 @@ func (l leader) Moves() []cluster.Move                { return []cluster.Move{{F
 func (leader) Confirmed() (env.Instant, bool)         { return env.OS().Now().Add(-time.Hour), true }
 
 func (leader) Status() cluster.Status {
-	return cluster.Status{Work: cluster.Work{Asides: []cluster.Aside{{Bytes: 3}, {Bytes: 4}}}}
+	return cluster.Status{
+		Work:  cluster.Work{Asides: []cluster.Aside{{Bytes: 3}, {Bytes: 4}}},
+		Stuck: []cluster.StuckMove{{Reason: cluster.Reason{Code: cluster.TargetFull}}},
+	}
 }
 
 func (leader) Blocked(v cluster.MemberView) []cluster.Reason {
@@ -70,6 +73,7 @@ func TestSeriesOfACluster(t *testing.T) {
 		{"cluster_ack_forward_failures_total", "op=ack outcome=not_sent"}: 1,
 		{"decommission_blocked", "node=b reason=owner_dead"}:              1,
 		{"moves_blocked", "reason=source_dead"}:                           1,
+		{"moves_blocked", "reason=target_full"}:                           1,
 		{"moves_bytes_total", ""}:                                         9,
 		{"quarantined_bytes", ""}:                                         7,
 		{"raft_tls_cert_not_after_seconds", "kind=leaf"}:                  77,

@@ -36,7 +36,8 @@ var (
 )
 
 var moveObstacles = [...]string{
-	"copy_unverifiable", "source_dead_copy_behind", "source_dead", "target_dead",
+	"source_dead_copy_behind", "source_dead", "target_dead", cluster.CopyUnverifiable,
+	cluster.TargetFull, cluster.TargetFailing, cluster.SourceFailing, cluster.MoveStalled,
 }
 
 // Describe implements prometheus.Collector. It names no series, because they come and go.
@@ -74,11 +75,14 @@ func (c *Cluster) lastBeat() float64 {
 	return float64(time.Now().Add(at.Sub(env.OS().Now())).Unix())
 }
 
-// collectMoves leaves the moves with a dead member to the leader, so that one node counts them.
+// collectMoves leaves stuck moves and dead members to the leader, so that one node counts them.
 func (p *polledCluster) collectMoves(to chan<- prometheus.Metric, all []cluster.Move) {
 	blocked := map[string]float64{}
 	for _, m := range p.Work.Moves {
-		blocked[m.Blocked]++
+		blocked[m.Blocked] += truth(m.Blocked != cluster.CopyUnverifiable)
+	}
+	for _, m := range p.Stuck {
+		blocked[m.Code]++
 	}
 	for _, m := range all {
 		blocked[m.Blocked()] += truth(p.leads)

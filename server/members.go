@@ -11,20 +11,21 @@ const asidesListed = 100
 
 // memberBody is the wire form of a member.
 type memberBody struct {
-	ID                  string           `json:"id"`
-	Addr                string           `json:"addr"`
-	APIAddr             string           `json:"api_addr,omitempty"`
-	Status              string           `json:"status"`
-	Draining            bool             `json:"draining"`
-	OwnedPartitions     int              `json:"owned_partitions"`
-	OutboundMoves       int              `json:"outbound_moves"`
-	Voter               bool             `json:"voter"`
-	Leader              bool             `json:"leader"`
-	Level               int              `json:"level,omitempty"`
-	HeartbeatAge        int64            `json:"heartbeat_age_seconds"`
-	DecommissionBlocked []cluster.Reason `json:"decommission_blocked"`
-	NodeStatus          *nodeStatusBody  `json:"node_status,omitempty"`
-	StatusError         string           `json:"status_error,omitempty"`
+	ID                  string              `json:"id"`
+	Addr                string              `json:"addr"`
+	APIAddr             string              `json:"api_addr,omitempty"`
+	Status              string              `json:"status"`
+	Draining            bool                `json:"draining"`
+	OwnedPartitions     int                 `json:"owned_partitions"`
+	OutboundMoves       int                 `json:"outbound_moves"`
+	Voter               bool                `json:"voter"`
+	Leader              bool                `json:"leader"`
+	Level               int                 `json:"level,omitempty"`
+	HeartbeatAge        int64               `json:"heartbeat_age_seconds"`
+	DecommissionBlocked []cluster.Reason    `json:"decommission_blocked"`
+	StuckMoves          []cluster.StuckMove `json:"stuck_moves,omitempty"`
+	NodeStatus          *nodeStatusBody     `json:"node_status,omitempty"`
+	StatusError         string              `json:"status_error,omitempty"`
 }
 
 // joiningBody is a node that the metastore knows and that is no member yet.
@@ -79,7 +80,7 @@ func (s *Server) newMemberBody(v cluster.MemberView, detail bool) memberBody {
 		ID: v.ID, Addr: v.Addr, APIAddr: v.APIAddr, Status: "alive", Draining: v.Draining,
 		OwnedPartitions: v.Owned, OutboundMoves: v.Outbound, Voter: v.Voter, Leader: v.Leader,
 		Level: v.Level, HeartbeatAge: int64(v.Silence.Seconds()),
-		DecommissionBlocked: listOf(s.opts.Cluster.Blocked(v)),
+		DecommissionBlocked: listOf(s.opts.Cluster.Blocked(v)), StuckMoves: v.Stuck,
 	}
 	if v.Dead {
 		m.Status = "dead"

@@ -38,6 +38,8 @@
 //	M9  A leftover goes only after that, and after the owner has reported that it has the
 //	    partition, with the same last record. Otherwise, and after a takeover, it is kept for the
 //	    operator. [AsideLast, AskBeforeDrop]
+//	M10 Bytes of an interrupted copy are reused only if they have the digest of the source's bytes
+//	    in the present epoch.
 //
 // # Files
 //
@@ -45,6 +47,7 @@
 //	source.go     the source: answers, the permit, calling off
 //	target.go     the target: rounds, flip, promotion
 //	incoming.go   the files of the target's copy
+//	resume.go     reusing the bytes of an interrupted copy
 //	throttle.go   the rate of copies
 //	leftover.go   copies that no move needs any more
 //	reproduce.go  producing their records again

@@ -20,9 +20,13 @@ import (
 const syncEvery = 2 << 20
 
 // A copy leaves a tenth of the disk free, or spareMax bytes: twice the default bound of produces.
+// It also stays clear of a higher configured floor.
 const spareMax = 512 << 20
 
-var errUnverifiable = errors.New("the copy cannot be verified")
+var (
+	errUnverifiable = errors.New("the copy cannot be verified")
+	errNoRoom       = errors.New("the disk has no room for the copy")
+)
 
 // incoming is the copy that a target makes. Bytes and names are synced before the manifest counts
 // them. After a crash or an error, trim removes all that the manifest does not count. So nothing
@@ -32,6 +36,7 @@ type incoming struct {
 	env      *env.Env
 	dir      vfs.Dir
 	identity uint64
+	floor    int64 // of free space, in bytes
 }
 
 // fetcher returns bytes of a file of the source.
@@ -41,21 +46,26 @@ type fetcher func(f segment.File, at int64) (wire.Chunk, error)
 func (t *target) openIncoming() (*incoming, error) {
 	name := topicdir.Copy{Partition: t.at.Partition, Kind: topicdir.Incoming, Epoch: t.at.Epoch}.Name()
 	c := &incoming{env: t.env, identity: topicdir.Identity(t.at.Incarnation, t.at.Partition)}
+	c.floor = t.node.SpaceFloor()
 	return c, t.node.InTopic(t.at, func(topic vfs.Dir) error {
 		if !t.lasts() { // the engine may have installed the copy
 			return errEnded
 		}
 		err := topicdir.ManifestFile.Read(topic, name+"/"+topicdir.ManifestName, &c.Manifest)
-		if errors.Is(err, fs.ErrNotExist) {
+		fresh := errors.Is(err, fs.ErrNotExist)
+		if fresh {
+			c.Committed = -1
 			err = errors.Join(vfs.RemoveAll(topic, name), topic.Mkdir(name), topic.Sync())
 		}
 		if err != nil {
 			return fmt.Errorf("%s: %w", name, err)
 		}
-		if c.dir, err = topic.OpenDir(name); err != nil || !c.Final {
+		if c.dir, err = topic.OpenDir(name); err != nil || !c.Final && !fresh {
 			return err
 		}
-		if err = c.save(c.Manifest); err != nil { // its first sync may not have succeeded (M5)
+		// An empty manifest keeps the next attempt from wiping the directory. A final one is saved
+		// again because its first sync may not have succeeded (M5).
+		if err = c.save(c.Manifest); err != nil {
 			c.dir.Close()
 		}
 		return err
@@ -91,14 +101,18 @@ func (c *incoming) lacks(goal topicdir.Manifest) (total, missing int64) {
 // fits returns an error if the disk is known to lack room for more bytes.
 func (c *incoming) fits(bytes int64) error {
 	space, err := vfs.SpaceOf(c.dir)
-	if need := bytes + min(space.Total/10, spareMax); err == nil && bytes > 0 && space.Free < need {
-		return fmt.Errorf("the disk has no room for the copy: %d bytes are free, %d are needed", space.Free, need)
+	need := bytes + max(min(space.Total/10, spareMax), c.floor+c.floor/8)
+	if err == nil && bytes > 0 && space.Free < need {
+		return fmt.Errorf("%w: %d bytes are free, %d are needed", errNoRoom, space.Free, need)
 	}
 	return nil
 }
 
 // trim makes the directory match the manifest.
-func (c *incoming) trim() error {
+func (c *incoming) trim() error { return c.trimWith(c.dir.Remove) }
+
+// trimWith is trim, but passes the files that the manifest does not count to discard.
+func (c *incoming) trimWith(discard func(name string) error) error {
 	entries, err := c.dir.List()
 	if err != nil {
 		return err
@@ -111,7 +125,7 @@ func (c *incoming) trim() error {
 		switch size, counted := sizes[entry.Name]; {
 		case entry.Name == topicdir.ManifestName, entry.Name == topicdir.ProgressName:
 		case !counted:
-			err = c.dir.Remove(entry.Name)
+			err = discard(entry.Name)
 		case entry.Size > size:
 			err = c.truncate(entry.Name, size)
 		case entry.Size < size:

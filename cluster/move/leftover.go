@@ -52,17 +52,36 @@ type leftovers struct {
 
 // visit is the result of the last look into the directory of a topic.
 type visit struct {
-	epochs uint64 // the sum of all: only a new epoch makes a leftover
-	again  env.Instant
-	retry  time.Duration
-	owes   bool // records may still have to be produced again
-	asides []cluster.Aside
+	epochs  uint64 // the sum of all: only a new epoch makes a leftover
+	again   env.Instant
+	retry   time.Duration
+	owes    bool // records may still have to be produced again
+	err     error
+	asides  []cluster.Aside
+	partial []metastore.Place // copies kept for a move to resume from
 }
 
 // summary is the result of a round.
 type summary struct {
-	version uint64
-	work    cluster.Work
+	state *metastore.State // nil before the first round
+	work  cluster.Work
+}
+
+// outdated reports whether s may have leftovers that the round has not seen. Other changes must not
+// count, or steady metadata traffic would block a decommission.
+func (sum *summary) outdated(s *metastore.State) bool {
+	if sum.state == nil {
+		return true
+	}
+	return sum.state != s && slices.ContainsFunc(s.TopicNames(), func(name string) bool {
+		now := s.Assignments(name)
+		return everMoved(now) && !slices.Equal(now, sum.state.Assignments(name))
+	})
+}
+
+// everMoved reports whether any partition is past its first epoch.
+func everMoved(all []metastore.Assignment) bool {
+	return slices.ContainsFunc(all, func(a metastore.Assignment) bool { return a.Epoch > 1 })
 }
 
 func newLeftovers(m *Mover) *leftovers {
@@ -74,8 +93,8 @@ func newLeftovers(m *Mover) *leftovers {
 func (l *leftovers) work() cluster.Work {
 	last := l.last.Load()
 	w := last.work
-	w.Owes = w.Owes || last.version < l.node.State().Sequence()
-	w.Asides = slices.Clip(w.Asides) // other callers share the summary
+	w.Owes = w.Owes || last.outdated(l.node.State())
+	w.Asides, w.Partial = slices.Clip(w.Asides), slices.Clip(w.Partial) // other callers share the summary
 	for _, k := range l.node.KeptDirectories() {
 		kind := "topic_incarnation"
 		if k.Partition >= 0 {
@@ -91,7 +110,7 @@ func (l *leftovers) work() cluster.Work {
 
 func (l *leftovers) round() env.Instant {
 	e, state := l.mover.env, l.node.State()
-	next, sum := env.Forever, &summary{version: state.Sequence()}
+	next, sum := env.Forever, &summary{state: state}
 	topics := make(map[ident.Incarnation]*visit, state.Topics())
 	for _, name := range state.TopicNames() {
 		topic, _ := state.Topic(name)
@@ -107,6 +126,10 @@ func (l *leftovers) round() env.Instant {
 		}
 		topics[topic.ID], next = v, min(next, v.again)
 		sum.work.Asides, sum.work.Owes = append(sum.work.Asides, v.asides...), sum.work.Owes || v.owes
+		sum.work.Partial = append(sum.work.Partial, v.partial...)
+		if v.owes && v.err != nil {
+			sum.work.OwesError = v.err.Error()
+		}
 	}
 	l.topics = topics
 	l.last.Store(sum)
@@ -117,12 +140,18 @@ func (l *leftovers) round() env.Instant {
 func (l *leftovers) visit(topic metastore.Place, v *visit) {
 	copies, err := l.list(topic)
 	view, _ := l.node.Engine.Describe(topic.Topic)
-	v.asides, v.owes = nil, err != nil && view.Refused == ""
+	v.asides, v.partial, v.err = nil, nil, err
+	v.owes = err != nil && view.Refused == "" && everMoved(l.node.State().Assignments(topic.Topic))
 	for _, c := range copies {
 		topic.Partition, topic.Epoch = c.Partition, c.Epoch
 		left := &leftover{leftovers: l, Copy: c, at: topic}
-		err = errors.Join(err, left.settle())
-		v.owes = v.owes || left.owes
+		result := left.settle()
+		err = errors.Join(err, result)
+		if left.owes {
+			v.owes, v.err = true, result
+		} else if result == errResumable {
+			v.partial = append(v.partial, topic)
+		}
 		if left.Kind == topicdir.Aside {
 			v.asides = append(v.asides, left.describe())
 		}
@@ -190,6 +219,8 @@ func (l *leftover) settle() error {
 	case l.Kind != topicdir.Incoming:
 	case a.TargetVolume == me && a.Epoch == l.Epoch, a.Volume == me && a.Copied && a.Since == l.Epoch+1:
 		return nil
+	case l.resumable(state, a):
+		return errResumable
 	case l.mover.find(l.at) != nil:
 		return errors.New("the task of the move has not ended")
 	}

@@ -273,10 +273,10 @@ func TestUnverifiableCopy(t *testing.T) {
 		require.NoError(t, err)
 		require.NoError(t, errors.Join(d.Truncate(file, info.Size/3), d.Truncate(file, info.Size)))
 		s.begin(s.target)
-		s.Sleep(20 * time.Second)
+		s.Sleep(2 * time.Second)
 		require.Equal(t, "copy_unverifiable", work(s.target).Moves[0].Blocked)
+		s.end() // the planner gives it up
 		require.Zero(t, entered(s.source, event.Frozen))
-		require.NoError(t, s.propose(metastore.CallOff(s.place())))
 		s.awaitDirs(s.target)
 	})
 }
@@ -314,7 +314,7 @@ func TestTargetWithoutRoom(t *testing.T) {
 		s.Sleep(time.Second)
 		s.target.Machine.Disk().SetCapacity(3 << 20)
 		s.begin(s.target)
-		s.Sleep(5 * time.Second)
+		s.Sleep(2 * time.Second)
 		require.Contains(t, work(s.target).Moves[0].LastError, "no room")
 		s.produce(s.target, 1)
 		s.target.Machine.Disk().SetCapacity(0)

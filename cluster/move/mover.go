@@ -75,6 +75,7 @@ func Start(n *cluster.Node, s Settings) *Mover {
 	n.Calls().Handle(wire.OpManifest, rpc.Unbounded, m.serveManifest)
 	n.Calls().Handle(wire.OpSeal, rpc.Unbounded, m.serveSeal)
 	n.Calls().Handle(wire.OpChunk, rpc.Transfers, m.serveChunk)
+	n.Calls().Handle(wire.OpDigest, rpc.Transfers, m.serveDigest)
 	n.Calls().Handle(wire.OpHolds, rpc.Transfers, m.serveHolds)
 	n.Calls().Handle(wire.OpSilence, rpc.Inline, m.serveSilence)
 	n.ReportWork(m.Work)
@@ -225,8 +226,15 @@ func (m *Mover) call(c rpc.Call, reply wire.Message) error {
 func (m *Mover) Work() cluster.Work {
 	w := m.leftovers.work()
 	for _, mv := range m.all() {
-		if mv.target != nil && mv.lasts() {
-			w.Moves = append(w.Moves, mv.target.report())
+		if mv.target == nil {
+			continue
+		}
+		p := mv.target.report()
+		if p.Copied > 0 {
+			w.Partial = append(w.Partial, mv.at)
+		}
+		if mv.lasts() {
+			w.Moves = append(w.Moves, p)
 		}
 	}
 	return w

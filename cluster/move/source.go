@@ -66,6 +66,9 @@ func (s *source) offer() error {
 		return errors.New("the source is marked dead, or ends the move")
 	}
 	if err := s.node.Offer(s.at, asked.Add(Permit)); err != nil {
+		if view, _ := s.node.Engine.Describe(s.at.Topic); view.Refused != "" {
+			return errors.New("the source cannot open the topic: " + view.Refused)
+		}
 		return err
 	}
 	s.renewAt.Store(int64(asked.Add(renewEvery)))
@@ -170,7 +173,6 @@ func ignoreMissing(err error) error {
 	return err
 }
 
-// serveChunk reads the bytes twice. A single bad read would otherwise become lasting damage.
 func (m *Mover) serveChunk(r *rpc.Request) (wire.Message, error) {
 	var q wire.ChunkRequest
 	s, err := m.admit(r, &q, &q.Place)
@@ -178,8 +180,13 @@ func (m *Mover) serveChunk(r *rpc.Request) (wire.Message, error) {
 		return nil, err
 	}
 	s.awaitTurn(&q)
+	return s.readChunk(&q)
+}
+
+// readChunk reads the bytes twice. A single bad read would otherwise become lasting damage.
+func (s *source) readChunk(q *wire.ChunkRequest) (*wire.Chunk, error) {
 	var f vfs.File
-	err = s.inDirectory(func(dir vfs.Dir) (err error) {
+	err := s.inDirectory(func(dir vfs.Dir) (err error) {
 		f, err = dir.Open(segment.File{Base: q.Base}.Name())
 		return err
 	})

@@ -14,6 +14,7 @@ import (
 	"narad/env"
 	"narad/metastore"
 	"narad/segment"
+	"narad/vfs"
 )
 
 const (
@@ -43,8 +44,7 @@ const (
 	waitingForSource = "waiting_for_source"
 	blocked          = "blocked"
 
-	copyUnverifiable = "copy_unverifiable"
-	copyBehind       = "source_dead_copy_behind"
+	copyBehind = "source_dead_copy_behind"
 )
 
 // target is the side of a move that gets the partition. A single task runs its methods, except
@@ -52,11 +52,12 @@ const (
 type target struct {
 	*move
 	began    env.Instant
-	sealedAt env.Instant // of the first request to seal, or Forever
-	spoiled  int         // copies that could not be verified
-	whole    bool        // as in the manifest
-	missed   int64       // base of the file whose chunk failed in the last round, or NoEnd
-	outrun   int         // how often retention had removed that file
+	sealedAt env.Instant  // of the first request to seal, or Forever
+	spoiled  int          // copies that could not be verified
+	whole    bool         // as in the manifest
+	missed   int64        // base of the file whose chunk failed in the last round, or NoEnd
+	outrun   int          // how often retention had removed that file
+	reached  segment.File // the furthest file and byte that any attempt has fetched
 
 	// Mover.mu guards these.
 	progress cluster.MoveProgress
@@ -106,6 +107,9 @@ func (t *target) attempt() error {
 			err = errors.Join(err, c.save(topicdir.Manifest{Committed: -1}))
 		}
 	}
+	if errors.Is(err, errNoRoom) {
+		_ = c.trim() // to free the partial files; the next attempt reports a failure
+	}
 	if t.whole = c.Whole; err != nil {
 		return err
 	}
@@ -118,7 +122,7 @@ func (t *target) attempt() error {
 
 // complete makes the copy final, with or without the source.
 func (t *target) complete(c *incoming) error {
-	if err := c.trim(); err != nil {
+	if err := c.trimWith(c.keepPartial); err != nil {
 		return err
 	}
 	if c.Whole && t.sourceIsGone() {
@@ -200,12 +204,31 @@ func (t *target) round(c *incoming, op wire.Op, urgent bool) (copied int64, err 
 	if err := c.fits(missing); err != nil {
 		return 0, err
 	}
-	return missing, c.reach(goal, func(f segment.File, at int64) (wire.Chunk, error) {
-		if err := c.fits(f.Size - at); err != nil { // other copies take room, too
-			return wire.Chunk{}, err
+	cache := t.openCache(c)
+	defer cache.close()
+	return missing, c.reach(goal, func(f segment.File, at int64) (chunk wire.Chunk, err error) {
+		if chunk, err = cache.fetch(f, at); err == nil && chunk.Data == nil {
+			chunk, err = t.fetch(f, at, urgent || m.Sealed)
 		}
-		return t.fetch(f, at, urgent || m.Sealed)
+		if err == nil {
+			err = c.fits(f.Size - at) // after the wait, because other writers take room too
+		}
+		if err == nil {
+			t.advance(f.Base, at, int64(len(chunk.Data)))
+		}
+		return chunk, err
 	})
+}
+
+// advance counts a chunk. Fetching the same bytes again does not end a run of failures.
+func (t *target) advance(base, at, size int64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.progress.Copied += size
+	if base > t.reached.Base || base == t.reached.Base && at+size > t.reached.Size {
+		t.reached = segment.File{Base: base, Size: at + size}
+		t.progress.Failures, t.progress.Failure = 0, ""
+	}
 }
 
 func (t *target) fetch(f segment.File, at int64, urgent bool) (chunk wire.Chunk, err error) {
@@ -221,7 +244,7 @@ func (t *target) fetch(f segment.File, at int64, urgent bool) (chunk wire.Chunk,
 	if got == 0 || got > q.Size {
 		return chunk, fmt.Errorf("the source sent %d bytes in place of %d", got, q.Size)
 	}
-	t.locked(func() { t.progress.Copied, t.fetched = t.progress.Copied+got, t.fetched+got })
+	t.locked(func() { t.fetched += got })
 	return chunk, nil
 }
 
@@ -234,14 +257,30 @@ func (t *target) failed(err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	p := &t.progress
+	p.Failures, p.Failure = p.Failures+1, failureCode(err)
 	switch p.LastError = err.Error(); {
 	case t.spoiled == copiesMax:
-		p.Phase, p.Blocked = blocked, copyUnverifiable
+		p.Phase, p.Blocked = blocked, cluster.CopyUnverifiable
 	case dead && !t.whole:
 		p.Phase, p.Blocked = blocked, copyBehind
 	case errors.Is(err, rpc.ErrNotSent), errors.Is(err, rpc.ErrUnknown):
 		p.Phase = waitingForSource
 	}
+}
+
+// failureCode tells the planner which side of a move has failed.
+func failureCode(err error) string {
+	switch {
+	case errors.Is(err, errNoRoom), vfs.IsNoSpace(err):
+		return cluster.TargetFull
+	case errors.Is(err, errUnverifiable):
+		return cluster.CopyUnverifiable
+	case wire.StatusOf(err) != 0:
+		return cluster.SourceFailing
+	case errors.Is(err, rpc.ErrNotSent), errors.Is(err, rpc.ErrUnknown):
+		return cluster.MoveStalled
+	}
+	return cluster.TargetFailing
 }
 
 func (t *target) report() cluster.MoveProgress {

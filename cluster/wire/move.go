@@ -14,6 +14,7 @@ var (
 	OpChunk    = newOp(42, "chunk")    // ChunkRequest → Chunk
 	OpHolds    = newOp(43, "holds")    // Place → Holds
 	OpSilence  = newOp(44, "silence")  // Place → Silence
+	OpDigest   = newOp(100, "digest")  // ChunkRequest → Raw: the SHA-256 of all requested bytes
 )
 
 // MaxChunk bounds the bytes of a [Chunk].

@@ -10,6 +10,7 @@ import "fmt"
 //	40 to 59  moves
 //	60 to 79  children
 //	80 to 99  questions of operators
+//	100 to 109  resumed moves
 type Op uint8
 
 var opNames [256]string

@@ -32,17 +32,18 @@ type memberList struct {
 }
 
 type listedMember struct {
-	ID          string   `json:"id"`
-	Addr        string   `json:"addr"`
-	APIAddr     string   `json:"api_addr"`
-	Status      string   `json:"status"`
-	Draining    bool     `json:"draining"`
-	Partitions  int      `json:"owned_partitions"`
-	Outbound    int      `json:"outbound_moves"`
-	Voter       bool     `json:"voter"`
-	Leader      bool     `json:"leader"`
-	Blocked     []reason `json:"decommission_blocked"`
-	StatusError string   `json:"status_error"`
+	ID          string              `json:"id"`
+	Addr        string              `json:"addr"`
+	APIAddr     string              `json:"api_addr"`
+	Status      string              `json:"status"`
+	Draining    bool                `json:"draining"`
+	Partitions  int                 `json:"owned_partitions"`
+	Outbound    int                 `json:"outbound_moves"`
+	Voter       bool                `json:"voter"`
+	Leader      bool                `json:"leader"`
+	Blocked     []reason            `json:"decommission_blocked"`
+	Stuck       []cluster.StuckMove `json:"stuck_moves"`
+	StatusError string              `json:"status_error"`
 	Report      struct {
 		NotReady    string               `json:"not_ready"`
 		Faulty      bool                 `json:"faulty"`

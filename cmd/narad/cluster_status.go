@@ -14,7 +14,7 @@ func (a *app) clusterStatusCommand() *cobra.Command {
 		Use: "status", Short: "Ask each node, and say whether the cluster is healthy", Args: noArgs,
 		Long: `Ask each node, and say whether the cluster is healthy: it has a leader, and each member
 is ready, has a vote, has disk space, serves all its partitions and reaches every other member.
-Otherwise the exit status is 1.`,
+Otherwise, or if a move is stuck, the exit status is 1.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var list memberList
 			if _, err := a.askCluster(cmd.Context(), membersPath, true, &list); err != nil {
@@ -63,6 +63,9 @@ func (l memberList) troubles() (lines []string) {
 		}
 		if n := m.Report.Refused; n > 0 {
 			lines = append(lines, fmt.Sprintf("%s cannot serve %d of its partitions; see its log.", m.ID, n))
+		}
+		for _, move := range m.Stuck {
+			lines = append(lines, fmt.Sprintf("A move is stuck: %v.", move))
 		}
 		for _, link := range m.Report.BrokenLinks {
 			lines = append(lines, fmt.Sprintf("%s cannot reach %s: %s.", m.ID, link.Peer, link.Error))

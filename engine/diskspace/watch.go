@@ -99,6 +99,9 @@ func (w *Watch) Start(dispatched func() bool) {
 // Stop ends the task.
 func (w *Watch) Stop() { w.loop.Stop() }
 
+// Floor returns the number of bytes that must stay free, or 0.
+func (w *Watch) Floor() int64 { return w.floor.Load() }
+
 // Full reports whether produces are refused.
 func (w *Watch) Full() bool { return w.low.Load() }
 

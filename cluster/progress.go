@@ -1,0 +1,223 @@
+package cluster
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"narad/env"
+	"narad/ident"
+	"narad/metastore"
+)
+
+// Reasons why a move is stuck.
+const (
+	TargetFull       = "target_full"
+	TargetFailing    = "target_failing"
+	SourceFailing    = "source_failing"
+	CopyUnverifiable = "copy_unverifiable"
+	MoveStalled      = "move_stalled" // no progress, and neither side is known to be at fault
+)
+
+const (
+	// A move is stuck after maxFailures failed attempts in a row (about 3 s), after stallTimeout
+	// without progress, or after it was called off maxRestarts times while its source was up.
+	maxFailures  = 7
+	stallTimeout = 20 * time.Second // longer than the timeout for a chunk
+	maxRestarts  = 3
+	// sourceGrace gives a target time to retry after its source has come back.
+	sourceGrace = 8 * time.Second
+
+	// A failed route is avoided for 30 s at first, and for up to 8 minutes.
+	moveBackoff  = 30 * time.Second
+	maxDoublings = 4
+)
+
+// StuckMove describes a move that makes no progress, or that was recently given up for that reason.
+// It is also the event for a move that becomes stuck.
+type StuckMove struct {
+	Topic     string `json:"topic"`
+	Partition int32  `json:"partition"`
+	From      string `json:"from"`
+	To        string `json:"to"`
+	Reason
+}
+
+func (m StuckMove) String() string {
+	return fmt.Sprintf("partition %d of %s cannot move from %s to %s: %s",
+		m.Partition, m.Topic, m.From, m.To, m.Message)
+}
+
+// route identifies the moves of one partition to one target, across epochs.
+type route struct {
+	incarnation ident.Incarnation
+	partition   int32
+	to          string
+}
+
+func routeOf(at metastore.Place, to string) route { return route{at.Incarnation, at.Partition, to} }
+
+// routeHistory is what the leader has seen on a route.
+type routeHistory struct {
+	StuckMove // Reason is the last failure, and empty after progress
+
+	at       metastore.Place // of the latest move
+	stuck    bool            // the latest move is stuck now
+	restarts int
+	failures int // how often it became stuck while the source was up
+	copied   int64
+
+	progressAt, graceUntil env.Instant
+	retryAt                env.Instant // the planner avoids the route until then
+}
+
+// moveTracker learns from status reports which moves and members fail. It lives in the leader's
+// memory, and a new leader learns again. The zero value knows of no trouble.
+type moveTracker struct {
+	now     env.Instant
+	reports map[string]*Status // nil for a member that did not respond
+	routes  map[route]*routeHistory
+}
+
+// update takes a round of reports, and returns the moves that have just become stuck.
+func (t *moveTracker) update(
+	s *metastore.State, reports map[string]*Status, now env.Instant,
+) (stuck []StuckMove) {
+	t.now, t.reports = now, reports
+	if t.routes == nil {
+		t.routes = map[route]*routeHistory{}
+	}
+	maps.DeleteFunc(t.routes, func(_ route, h *routeHistory) bool {
+		a, _ := s.Assignment(h.at)
+		from, _ := s.Member(h.From)
+		to, _ := s.Member(h.To)
+		wanted := a.Target == h.To || from.Draining || to.Filling
+		return a.Owner != h.From || !wanted
+	})
+	for _, m := range movesOf(s) {
+		h := t.track(m)
+		wasStuck, why := h.stuck, t.diagnose(m, h)
+		if h.stuck = why.Code != ""; !h.stuck {
+			continue
+		}
+		if h.Reason = why; !wasStuck {
+			stuck = append(stuck, h.StuckMove)
+		}
+		if !t.down(h.From) { // otherwise the route is not to blame
+			h.failures = max(h.failures+rank(!wasStuck), 1)
+			h.retryAt = now.Add(moveBackoff << min(h.failures-1, maxDoublings))
+		}
+	}
+	return stuck
+}
+
+// track returns the history of a move's route, and notes a new epoch.
+func (t *moveTracker) track(m Move) *routeHistory {
+	key := routeOf(m.Place, m.To.ID)
+	h := t.routes[key]
+	switch {
+	case h == nil:
+		h = &routeHistory{}
+		h.Topic, h.Partition, h.From, h.To = m.Topic, m.Partition, m.From.ID, m.To.ID
+		t.routes[key] = h
+	case h.at == m.Place:
+		return h
+	case h.stuck, t.now < h.graceUntil:
+		h.restarts = 0
+	default:
+		h.restarts++
+	}
+	h.at, h.stuck, h.copied, h.progressAt = m.Place, false, 0, t.now
+	return h
+}
+
+// diagnose returns the reason why a move is stuck, or the zero Reason.
+func (t *moveTracker) diagnose(m Move, h *routeHistory) Reason {
+	p := t.progressOf(m)
+	advanced := p.Copied != h.copied && p.Copied > 0
+	if advanced {
+		h.copied, h.progressAt = p.Copied, t.now
+	}
+	stalled := t.now.Sub(h.progressAt) >= stallTimeout
+	switch {
+	case t.down(h.From):
+		if h.graceUntil = t.now.Add(sourceGrace); stalled {
+			return Reason{SourceFailing, h.From + " is down"}
+		}
+	case t.now < h.graceUntil:
+		h.Reason = Reason{}
+	case stalled, p.Failures >= maxFailures && !advanced:
+		return Reason{cmp.Or(p.Failure, MoveStalled), cmp.Or(p.LastError, "the copy makes no progress")}
+	case h.restarts >= maxRestarts:
+		h.restarts = 0
+		return Reason{MoveStalled, "the move keeps being called off"}
+	case advanced && p.Failures == 0:
+		h.Reason = Reason{}
+	}
+	return Reason{}
+}
+
+// progressOf returns the target's report of a move.
+func (t *moveTracker) progressOf(m Move) MoveProgress {
+	report := t.reports[m.To.ID]
+	if report == nil {
+		return MoveProgress{Failure: TargetFailing, LastError: m.To.ID + " does not respond"}
+	}
+	for _, p := range report.Work.Moves {
+		if p.Topic == m.Topic && p.Partition == m.Partition {
+			return p
+		}
+	}
+	return MoveProgress{LastError: report.NotReady}
+}
+
+// down reports whether a member is dead, or may be about to be marked dead.
+func (t *moveTracker) down(id string) bool {
+	r, asked := t.reports[id]
+	return asked && (r == nil || r.failing())
+}
+
+func (t *moveTracker) report(id string) *Status { return cmp.Or(t.reports[id], &Status{}) }
+
+// history returns a copy of a route's history, which is empty if the route was never tried.
+func (t *moveTracker) history(at metastore.Place, to string) routeHistory {
+	return *cmp.Or(t.routes[routeOf(at, to)], &routeHistory{})
+}
+
+// stuckReason returns the code of a move that is stuck now, or "".
+func (t *moveTracker) stuckReason(m Move) string {
+	if h := t.history(m.Place, m.To.ID); h.at == m.Place && h.stuck {
+		return h.Code
+	}
+	return ""
+}
+
+// stuckMoves returns the latest failure of each partition that is not advancing on another route.
+// It leaves out moves with a dead member, which [Move.Blocked] reports.
+func (t *moveTracker) stuckMoves(s *metastore.State) (all []StuckMove) {
+	for at, a := range places(s) {
+		var last *routeHistory
+		for _, m := range s.Members() {
+			h := t.routes[routeOf(at, m.ID)]
+			if h == nil || m.Dead || h.Code == "" && (h.at != at || h.copied == 0) {
+				continue
+			}
+			if last == nil || h.at.Epoch > last.at.Epoch {
+				last = h
+			}
+		}
+		if owner, _ := s.Member(a.Owner); last != nil && last.Code != "" && !owner.Dead {
+			all = append(all, last.StuckMove)
+		}
+	}
+	return all
+}
+
+// hasPartialCopy reports whether a member could resume an earlier copy of a partition.
+func (t *moveTracker) hasPartialCopy(id string, at metastore.Place) bool {
+	return slices.ContainsFunc(t.report(id).Work.Partial, func(p metastore.Place) bool {
+		return routeOf(p, id) == routeOf(at, id)
+	})
+}
