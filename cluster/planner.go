@@ -124,7 +124,7 @@ func newPlanner(s *metastore.State, t *moveTracker) *planner {
 	for _, a := range places(s) {
 		p.weight[home(a)]++
 	}
-	for _, h := range t.routes {
+	for _, h := range t.routes { // order-free: it only counts
 		if t.now < h.retryAt {
 			p.topicFailures[h.Topic]++
 			p.targetFailures[h.To] += rank(h.Code != SourceFailing && h.Code != CopyUnverifiable)

@@ -91,9 +91,10 @@ func TestDecommissionAvoidsAnUnreachableTarget(t *testing.T) {
 	clustertest.Run(t, clustertest.Config{Nodes: 5}, func(c *clustertest.Cluster) {
 		load(c, "a", 20, 10)
 		pair := c.Others(c.Leader())
-		c.World.Net().Cut(pair[0].ID, pair[1].ID)
+		c.World.Net().Partition(pair[0].ID, pair[1].ID)
 		require.NoError(t, decommission(c, pair[0].ID))
 		awaitServers(c, 4)
+		require.NotEmpty(t, clustertest.EventsOf[cluster.StuckMove](c.Leader()))
 	})
 }
 

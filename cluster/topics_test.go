@@ -116,3 +116,15 @@ func TestControllerDropsForgottenEnds(t *testing.T) {
 		c.Await("no end", 10*time.Second, func() bool { return len(c.Quorum.State().Ends()) == 0 })
 	})
 }
+
+func TestConsumeWaitsLongerThan30s(t *testing.T) {
+	clustertest.Run(t, clustertest.Config{}, func(c *clustertest.Cluster) {
+		c.Leader().Create(engine.TopicSpec{Name: "a", Partitions: 1})
+		for _, m := range c.Members {
+			for _, partition := range []int32{0, engine.AnyPartition} {
+				took := c.Took(func() { _, _ = m.Consume("a", partition, 45*time.Second) })
+				require.InDelta(t, 45, took.Seconds(), 1)
+			}
+		}
+	})
+}

@@ -165,7 +165,7 @@ func TestRanges(t *testing.T) {
 		{"http.addr", `":1" "localhost:0" "[::]:65535"`, `"7942" ":65536" "http://x:1" "" "a@b:1"`, "host:port"},
 		{"http.max_header_bytes", "4096", "4095 0", "from 4096"},
 		{"http.max_connections", "0 1", "-1", "0 (no limit), or"},
-		{"http.max_consume_wait", `"0s" "10s"`, `"31s" "-1s" "10"`, `"0s" (30s), or a duration like "10s"`},
+		{"http.max_consume_wait", `"0s" "10s"`, `"61m" "-1s" "10"`, `"0s" (30s), or a duration like "10s"`},
 		{"http.read_timeout", `"1ms"`, `"0s" "x" ""`, `a duration like "10s", from 1ms to 24h`},
 		{"cluster.raft_snapshot_interval", `"5ms"`, `"4ms"`, "from 5ms"},
 		{"cluster.node_id", `"a.b-c_D9"`, `"" "a@b" "ä"`, "1 to 255 characters of A-Z a-z 0-9 . _ -"},

@@ -34,7 +34,7 @@ var settings = []setting{
 			"`http.max_consume_wait`."),
 	duration("http.max_consume_wait", "NARAD_HTTP_MAX_CONSUME_WAIT",
 		func(c *Config) *time.Duration { return &c.HTTP.MaxConsumeWait },
-		10*time.Second, time.Millisecond, 30*time.Second, "30s").
+		10*time.Second, time.Millisecond, time.Hour, "30s").
 		means("How long a consume may wait for a message."),
 	number("http.max_header_bytes", "NARAD_HTTP_MAX_HEADER_BYTES",
 		func(c *Config) *int { return &c.HTTP.MaxHeaderBytes }, 64<<10, 4096, 16<<20, "").

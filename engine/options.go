@@ -16,7 +16,7 @@ const (
 	MaxPayload    = request.MaxPayload    // bytes of one message's payload
 	MaxKey        = request.MaxKey        // bytes of one message's key
 	MaxPartitions = request.MaxPartitions // of one topic
-	MaxWait       = 30 * time.Second
+	MaxWait       = time.Hour             // of one consume
 )
 
 // Options configure an engine. The zero value of a field means its default.

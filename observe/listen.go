@@ -95,10 +95,6 @@ func (o *Observer) ended(topic string, how, n int) {
 func (o *Observer) stored(v dispatch.Stored) {
 	o.node.commitSeconds.took(v.Took)
 	o.node.commitRecords.observe(int64(v.Records))
-	if p := o.topics.part(v.Key); p != nil {
-		p.produced.Add(uint64(v.Records))
-		p.producedBytes.Add(uint64(v.Bytes))
-	}
 }
 
 // countRare counts events that do not happen for every message.
@@ -216,6 +212,8 @@ func (o *Observer) countLog(key engine.Key, v segment.Event) {
 	switch v := v.(type) {
 	case segment.Committed:
 		if p := o.topics.part(key); p != nil {
+			p.produced.Add(uint64(v.Records))
+			p.producedBytes.Add(uint64(v.DataBytes))
 			p.flushedBytes.Add(uint64(v.Bytes))
 			p.flush.took(v.Took)
 			if v.Syncs > 0 {

@@ -123,8 +123,11 @@ func (c *comparison) covers(older, newer *jsonschema.Schema) bool {
 // compare does the work of covers for a pair without a verdict.
 func (c *comparison) compare(older, newer *jsonschema.Schema) bool {
 	switch {
-	case acceptsAll(newer) || acceptsNone(older):
+	case acceptsNone(older):
 		return true
+	case acceptsAll(newer):
+		// The compiler turns {} into true, but only an explicit true may drop properties.
+		return rawOf(c.newer.document, newer) == true || c.keepsProperties(newer, conjuncts(older), nil)
 	case acceptsNone(newer):
 		return c.refuse(newer, "it accepts nothing any more")
 	case older.Bool == nil && older.DraftVersion != newer.DraftVersion:

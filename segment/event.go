@@ -20,6 +20,7 @@ type (
 		Base, Next int64
 		Records    int
 		Bytes      int64         // of frames
+		DataBytes  int64         // of keys and payloads
 		StampMs    int64         // commit time of the records, unix milliseconds
 		Took       time.Duration // from the first write to the last read-back
 		Syncs      int
