@@ -151,6 +151,25 @@ func TestDecommissionUnderMetadataTraffic(t *testing.T) {
 	})
 }
 
+// During every report the decommission is briefly cancelled, so the member may have new messages.
+func TestCancellationVoidsADrainedReport(t *testing.T) {
+	clustertest.Run(t, clustertest.Config{Nodes: 4}, func(c *clustertest.Cluster) {
+		m, flapping := c.Others(c.Leader())[0], true
+		m.Node.ReportWork(func() cluster.Work {
+			if flapping {
+				require.NoError(t, m.Node.CancelDecommission(m.ID))
+				require.NoError(t, m.Node.Decommission(m.ID))
+			}
+			return cluster.Work{}
+		})
+		require.NoError(t, decommission(c, m.ID))
+		c.Sleep(10 * time.Second)
+		require.False(t, memberRecord(c, m).Removed)
+		flapping = false
+		awaitServers(c, 3)
+	})
+}
+
 func TestInterruptedCopyResumes(t *testing.T) {
 	abort := func(c *clustertest.Cluster) {
 		require.NoError(t, c.Leader().Try(func(n *node.Node) error { _, err := n.AbortMove("a", 0, ""); return err }))
