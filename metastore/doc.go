@@ -34,6 +34,7 @@
 //	M10 No change is above the level of a member.
 //	M11 A child has one parent and no children, and both name each other. It has the schema
 //	    versions of its parent. The parent's retention is an hour longer than its delay.
+//	M12 A guarded change is applied only to a state that its guards have accepted.
 //
 // # Files
 //
