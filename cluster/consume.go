@@ -15,7 +15,7 @@ func newConsumers(n *Node) *consume.Service {
 // Consume is [engine.Engine.Consume] for the partitions of all nodes. A request that is pinned to
 // another node's partition may fail with ErrOwnerSilent, ErrOwnerDead or ErrUnavailable.
 func (n *Node) Consume(r *engine.ConsumeRequest) (*engine.Delivery, error) {
-	if n.Lone() {
+	if n.Lone() && !n.Stalled() {
 		return n.Engine.Consume(r)
 	}
 	ds, err := n.ConsumeBatch(r, 1)
@@ -28,6 +28,9 @@ func (n *Node) Consume(r *engine.ConsumeRequest) (*engine.Delivery, error) {
 // ConsumeBatch is like [Node.Consume] for up to count messages. It never fills a batch from several
 // other nodes.
 func (n *Node) ConsumeBatch(r *engine.ConsumeRequest, count int) (ds []*engine.Delivery, err error) {
+	if n.Stalled() { // the scan could hang, and the client should use another node
+		return nil, engine.ErrDiskStalled
+	}
 	if n.Lone() {
 		return n.Engine.ConsumeBatch(r, count)
 	}

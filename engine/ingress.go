@@ -126,3 +126,6 @@ func ReleaseReserve(dir string, minFreeBytes int64) {
 		diskspace.New(env.OS(), root, minFreeBytes, func(Event) {}).ReleaseReserve()
 	}
 }
+
+// SpaceFloor returns the free bytes below which the engine refuses new data, or 0 for no limit.
+func (e *Engine) SpaceFloor() int64 { return e.space.Floor() }

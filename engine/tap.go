@@ -1,7 +1,6 @@
 package engine
 
 import (
-	"narad/engine/diskspace"
 	"narad/segment"
 	"narad/vfs"
 )
@@ -34,20 +33,6 @@ func (e *Engine) at(a Address, fn func(*partition) error) error {
 	}
 	return fn(p)
 }
-
-// Admit returns ErrDiskFull or ErrDiskStalled if the disk cannot take new records now. It is for
-// writers that bypass CommitHere.
-func (e *Engine) Admit(records, bytes int) error {
-	size := diskspace.Size(records, bytes)
-	err := e.acquire(size)
-	if err == nil {
-		e.space.Release(size)
-	}
-	return err
-}
-
-// SpaceFloor returns the free bytes below which the engine refuses new data, or 0 for no limit.
-func (e *Engine) SpaceFloor() int64 { return e.space.Floor() }
 
 // LogAt opens the log of a partition for reading. The engine may close it at any time.
 func (e *Engine) LogAt(a Address) (log *segment.Log, err error) {

@@ -78,6 +78,8 @@ func TestHungDiskFailsOnlyItsNode(t *testing.T) {
 	c.create(peer, "during", 3)
 	c.unready(sick, "the disk is stalled")
 	c.command(sick, "pub jobs x", exitFailed, "the disk is stalled")
+	_, err := sick.Get("/v1/topics/jobs/consume")
+	require.ErrorContains(t, err, "the disk is stalled")
 	c.command(peer, "cluster status", exitFailed, "the disk is stalled")
 	c.produce(peer, "jobs", p)
 	c.drain(peer, "jobs")

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -93,6 +94,8 @@ func (n *daemon) listen() (err error) {
 // openError explains an error of the data directory. It shows the path as the user has written it.
 func (n *daemon) openError(err error) error {
 	switch {
+	case errors.Is(err, context.Canceled):
+		return err
 	case errors.Is(err, vfs.ErrLocked):
 		return fmt.Errorf("the data directory %s is in use by another narad process", n.shownDir)
 	case isAbout(err, n.config.Storage.DataDir) &&

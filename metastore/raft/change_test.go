@@ -12,6 +12,7 @@ import (
 
 	"narad/metastore"
 	"narad/metastore/metastoretest"
+	"narad/vfs"
 )
 
 // All times in these tests are virtual. A message takes 1 ms.
@@ -196,4 +197,15 @@ func TestDiskFailsInACluster(t *testing.T) {
 		c.agree("a")
 		require.Nil(t, c.stopped.Load())
 	})
+}
+
+func TestFullDiskRefusesOnlyGrowth(t *testing.T) {
+	var full error
+	s := open(t, t.TempDir(), Config{CheckSpace: func() error { return full }})
+	defer s.Close()
+	topic := metastoretest.Topic("a", 1)
+	require.NoError(t, s.Create(topic))
+	full = vfs.ErrNoSpace
+	require.ErrorIs(t, s.Create(metastoretest.Topic("b", 2)), full)
+	require.NoError(t, s.Delete(topic.Name, topic.ID))
 }

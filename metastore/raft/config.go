@@ -61,7 +61,7 @@ type Config struct {
 	Stalled func() bool
 	// MakeRoom, if set, may free disk space. It runs before the store reopens its files.
 	MakeRoom func()
-	// CheckSpace, if set, may refuse a change made at this node that adds a topic or a large record.
+	// CheckSpace, if set, may refuse a local change that adds a topic or a large record.
 	CheckSpace func() error
 	// Cancel, if closed, ends Open's wait for peers. Open then returns context.Canceled.
 	Cancel <-chan struct{}
