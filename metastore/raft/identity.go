@@ -10,6 +10,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	hraft "github.com/hashicorp/raft"
@@ -54,7 +55,10 @@ func (r *rejection) Error() string { return r.Reason }
 
 // identify returns the identity part of this server's greeting.
 func (s *Store) identify(all seats, state *metastore.State) greeting {
-	g := greeting{From: s.volume.id(), Addr: s.config.Addr, Cluster: all.cluster(), Instance: s.instance}
+	g := greeting{
+		From: s.volume.id(), Addr: s.config.Addr, Cluster: all.cluster(),
+		Instance: s.instance, DirBirth: s.dirBirth,
+	}
 	g.Outlived, _ = s.outlived.Load().(string)
 	if m, _ := state.Member(s.volume.Node); m.Volume == s.volume.Name {
 		g.MemberAt = state.Sequence()
@@ -192,8 +196,9 @@ func (s *Store) askPeers(hello greeting, addresses []string) time.Duration {
 type process struct {
 	id             hraft.ServerID
 	instance, addr string
+	dirBirth       int64
 	// predecessor is the instance that seemed to have exited when this one appeared, and outlived
-	// the one that this process has proved to be a copy. A machine that takes over an IP address
+	// the one that this process has proved to be a copy. A cloned VM that takes the IP address
 	// resets its connections just as a reboot does, so only the original's return exposes it.
 	predecessor, outlived string
 
@@ -219,7 +224,10 @@ func (s *Store) register(g greeting) (*process, *rejection) {
 			}
 			return known, nil
 		}
-		next := &process{id: g.From, instance: g.Instance, addr: g.Addr, outlived: g.Outlived, probe: places(1)}
+		next := &process{
+			id: g.From, instance: g.Instance, addr: g.Addr, dirBirth: g.DirBirth,
+			outlived: g.Outlived, probe: places(1),
+		}
 		if r := s.maySucceed(known, next); r != nil {
 			return nil, r
 		}
@@ -249,11 +257,14 @@ func (s *Store) maySucceed(known, next *process) *rejection {
 		return &rejection{Reason: reason, Successor: known.instance}
 	}
 	m, _ := s.State().Member(nodeOf(known.id))
+	copied := known.dirBirth != next.dirBirth && known.dirBirth != 0 && next.dirBirth != 0
 	switch result, since := s.probe(known), known.silentSince.Load(); {
 	case result == running:
 		return &rejection{Reason: reason, Fence: true}
 	case m.Dead:
-	case result == exited:
+	case result == reset && copied:
+		return &rejection{Reason: reason, Fence: true}
+	case result != silent:
 		next.predecessor = known.instance
 	case since == nil || time.Since(*since) < silenceTimeout:
 		return &rejection{Wait: true, Reason: fmt.Sprintf(
@@ -268,6 +279,7 @@ type liveness int
 const (
 	running liveness = iota
 	exited           // its connection was closed or refused, or another process answered
+	reset            // its machine rebooted, or another one has its IP address
 	silent           // the probe timed out: it may be paused or partitioned
 )
 
@@ -297,14 +309,17 @@ func (s *Store) probe(p *process) liveness {
 		}
 		if c != nil {
 			var pong greeting
-			if c.exchange(ctx, greeting{Use: useProbe}, &pong) == nil && p.sent(pong) {
+			switch err := c.exchange(ctx, greeting{Use: useProbe}, &pong); {
+			case err == nil && p.sent(pong):
 				p.silentSince.Store(nil)
 				return running
+			case errors.Is(err, syscall.ECONNRESET) && !fresh:
+				result = reset
 			}
 			c.Close()
 			c = nil
 		}
-		if time.Now().Before(deadline) {
+		if result == silent && time.Now().Before(deadline) {
 			result = exited
 		}
 	}

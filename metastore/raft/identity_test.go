@@ -101,6 +101,18 @@ func TestRunningCopyIsFenced(t *testing.T) {
 			c.isolate(2)
 			time.AfterFunc(aWhile, c.heal)
 		},
+		"the copy takes the IP address": func(c *cluster) {
+			c.impersonate(func(cfg *Config) { cfg.Addr = c.takeAddress(3, 2) })
+			c.isolate(2)
+			c.mu.Lock()
+			defer c.mu.Unlock()
+			for e := range c.ends {
+				e.refused = e.other.machine == 2
+			}
+			if c.store(2).dirBirth == 0 {
+				c.t.Skip("this file system records no creation times")
+			}
+		},
 		"DNS is slow": func(c *cluster) {
 			c.impersonate(func(cfg *Config) {
 				dial, began := cfg.Dial, time.Now()

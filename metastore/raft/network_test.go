@@ -122,6 +122,7 @@ type end struct {
 	woken    chan struct{}
 	inbox    []byte
 	closed   bool
+	refused  bool // the other machine does not know this connection
 	deadline time.Time
 }
 
@@ -159,6 +160,8 @@ func (e *end) take(b []byte) (int, error) {
 	switch {
 	case e.closed:
 		return 0, net.ErrClosed
+	case e.refused:
+		return 0, syscall.ECONNRESET
 	case !e.net.reach(e.other.machine, e.machine):
 		return 0, nil
 	case len(e.inbox) == 0 && e.other.closed:

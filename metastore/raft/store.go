@@ -33,6 +33,7 @@ type Store struct {
 	authors  authors
 
 	instance string          // names this process in greetings
+	dirBirth int64           // see greeting.DirBirth
 	outlived atomic.Value    // string; see greeting.Outlived
 	fenced   *health         // fails when a peer fences this volume
 	ctx      context.Context // of connections that outlast a life
@@ -115,6 +116,9 @@ func start(dataDir string, c Config) (*Store, error) {
 	s.Watch(s.retireReplaced)
 	if s.lock, err = lockDir(root); err != nil {
 		return nil, err
+	}
+	if info, err := root.Stat(raftDir); err == nil {
+		s.dirBirth = info.ID.Birth
 	}
 	l, err := s.begin()
 	if err != nil {

@@ -40,6 +40,8 @@ type greeting struct {
 	// Older releases send none of the fields below.
 
 	Instance string `json:"instance,omitempty"` // random for each process
+	// DirBirth is the creation time of raft/ in Unix nanoseconds, or 0. A file copy changes it.
+	DirBirth int64 `json:"dir_birth,omitempty"`
 	// Outlived echoes rejection.Successor, which proves that both processes ran at the same time.
 	Outlived string `json:"outlived,omitempty"`
 	// MemberAt is the version of the sender's replica if that lists its volume as a member, or 0.
