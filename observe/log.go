@@ -2,6 +2,7 @@ package observe
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"sync"
@@ -263,6 +264,11 @@ func parkedLine(v engine.Event) (level slog.Level, text string, attrs []any) {
 	case dispatch.ParkingBegan:
 		if v.Err == nil {
 			return slog.LevelWarn, "parked messages from before the start wait for their partition", partitionAttrs(v.Key, "dir", v.Dir)
+		}
+		// The owner is restarting, handing the partition over, or reporting its own trouble.
+		if errors.Is(v.Err, dispatch.ErrNotStored) || errors.Is(v.Err, dispatch.ErrLater) {
+			return slog.LevelWarn, "a partition is unavailable; its messages are parked until it returns",
+				partitionAttrs(v.Key, "dir", v.Dir, "error", v.Err)
 		}
 		return slog.LevelError, "a partition takes no messages; they wait in a log of their own: repair the partition",
 			partitionAttrs(v.Key, "dir", v.Dir, "error", v.Err)

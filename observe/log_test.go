@@ -64,6 +64,8 @@ func TestLogLines(t *testing.T) {
 		{dispatch.DispatchFailed{Key: k, Records: 5, Err: planted}, "WARN", []string{"messages=5", "planted"}},
 		{dispatch.DispatchStalled{Err: planted}, "ERROR", []string{"planted"}},
 		{dispatch.ParkingBegan{Key: k, Dir: "ingress/parked/x", Err: planted}, "ERROR", []string{"topic=orders partition=4", "repair", "dir=ingress/parked/x", "planted"}},
+		{dispatch.ParkingBegan{Key: k, Err: dispatch.ErrNotStored}, "WARN", []string{"unavailable"}},
+		{dispatch.ParkingBegan{Key: k, Err: dispatch.ErrLater}, "WARN", []string{"unavailable"}},
 		{dispatch.ParkingBegan{Key: k, Dir: "ingress/parked/x"}, "WARN", []string{"topic=orders partition=4", "dir=ingress/parked/x"}},
 		{dispatch.ParkedDamaged{Key: k, Dir: "d", Damage: wal.Damaged{File: "f", Lost: 2}}, "ERROR", []string{"file=d/f", "messages=2"}},
 		{dispatch.ParkingFailed{Key: k, Err: planted}, "ERROR", []string{"topic=orders partition=4", "planted"}},
