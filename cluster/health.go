@@ -80,6 +80,9 @@ func (n *Node) Degraded() (codes []string) {
 	if n.diskFull() {
 		codes = append(codes, "disk_full")
 	}
+	if len(n.Parked()) > 0 {
+		codes = append(codes, "messages_parked")
+	}
 	return codes
 }
 

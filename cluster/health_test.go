@@ -69,6 +69,23 @@ func TestFullNodeIsReadyOnlyAsLastResort(t *testing.T) {
 	})
 }
 
+func TestParkedMessagesDegradeANode(t *testing.T) {
+	clustertest.Run(t, clustertest.Config{}, func(c *clustertest.Cluster) {
+		c.Leader().Create(engine.TopicSpec{Name: "t", Partitions: 1})
+		owner, sender := c.Owner("t", 0), c.Members[0]
+		if sender == owner {
+			sender = c.Members[1]
+		}
+		owner.Stop()
+		sender.Produce("t", 0, "x")
+		c.Sleep(10 * time.Second)
+		sender.Do(func(n *node.Node) { require.Equal(t, []string{"messages_parked"}, n.Degraded()) })
+		owner.Start()
+		c.Sleep(30 * time.Second)
+		sender.Do(func(n *node.Node) { require.Empty(t, n.Degraded()) })
+	})
+}
+
 // The owner's disk hangs while its process keeps answering probes.
 func TestRerouteLastsWhileACommitHangs(t *testing.T) {
 	clustertest.Run(t, clustertest.Config{}, func(c *clustertest.Cluster) {

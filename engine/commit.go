@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"narad/dispatch"
+	"narad/engine/event"
 	"narad/segment"
 )
 
@@ -70,6 +71,9 @@ func (p *partition) commit(c Commit) (r segment.Receipt, err error) {
 	}
 	defer p.endCommit()
 	log, err := p.openLog()
+	if refuses(err) {
+		p.topic.engine.emit(event.OpenFailed{Key: p.key, Err: err})
+	}
 	if err != nil {
 		return r, err
 	}

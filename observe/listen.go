@@ -155,6 +155,8 @@ func (o *Observer) countTrouble(v engine.Event) {
 		if t := o.topics.topic(v.Key.Topic); t != nil {
 			t.dispatchs.Add(1)
 		}
+	case event.OpenFailed:
+		o.node.fail(errCommit)
 	case dispatch.DispatchStalled:
 		o.node.fail(errStalled)
 	case dispatch.ParkedDamaged:

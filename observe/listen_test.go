@@ -3,9 +3,12 @@ package observe
 import (
 	"context"
 	"fmt"
+	"os"
+	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -199,6 +202,26 @@ func TestFailedIngressLogShows(t *testing.T) {
 	r.open(engine.Options{})
 	r.poll()
 	require.Equal(t, 0.0, value(t, gather(t, r), "narad_ingress_wal_failed", ""))
+}
+
+func TestWritesFailing(t *testing.T) {
+	r := newRig(t, Config{})
+	r.topic("t", 3)
+	r.o.Listen(dispatch.DispatchFailed{Err: planted})
+	require.False(t, r.o.WritesFailing(), "the fault may be another node's")
+
+	require.NoError(t, os.RemoveAll(filepath.Join(r.dir, "topics", "t", "p00000")))
+	r.produce("t", 0, 1)
+	require.Eventually(t, r.o.WritesFailing, time.Minute, time.Millisecond)
+	r.close()
+
+	synctest.Test(t, func(t *testing.T) {
+		o := &Observer{node: newNodeMetrics(nil)}
+		o.countConsumer(committer.Primed{Err: planted})
+		require.True(t, o.WritesFailing())
+		time.Sleep(writeErrorWindow)
+		require.False(t, o.WritesFailing())
+	})
 }
 
 func everything(string, string) bool { return true }

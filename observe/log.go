@@ -215,6 +215,8 @@ func lineOf(v engine.Event) (level slog.Level, text string, attrs []any) {
 		return parkedLine(v)
 	case event.FollowFailed:
 		return slog.LevelError, "the directories cannot be brought in step with the metastore; the node tries again", []any{"error", v.Err}
+	case event.OpenFailed:
+		return slog.LevelWarn, "a commit could not open its partition", partitionAttrs(v.Key, "error", v.Err)
 	case event.PartitionRefused:
 		return slog.LevelError, "a partition cannot be served; the others go on, and the node tries again", partitionAttrs(v.Key, "error", v.Err)
 	case event.TopicRefused:

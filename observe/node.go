@@ -1,7 +1,9 @@
 package observe
 
 import (
+	"slices"
 	"sync/atomic"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 )
@@ -28,6 +30,7 @@ type nodeMetrics struct {
 	inFlight, schemaInFlight prometheus.Gauge
 	poller                   *prometheus.GaugeVec
 	errors, schemaRejections *prometheus.CounterVec
+	lastWriteError           atomic.Pointer[time.Time]
 
 	collectors []prometheus.Collector
 }
@@ -158,5 +161,25 @@ var (
 	}
 )
 
+// writeErrors keep messages or acks from reaching this node's disk. The node retries after each.
+var writeErrors = []errorKind{
+	errCommit, errStalled, errParking, errOffsetsPrime, errOffsetsWrite, errOffsetsSync,
+}
+
+// writeErrorWindow outlasts the pause between two retries, so that a lasting fault shows
+// continuously.
+const writeErrorWindow = 10 * time.Second
+
 // fail counts an error. It looks up the labels each time, so it is too slow for frequent events.
-func (m *nodeMetrics) fail(k errorKind) { m.errors.WithLabelValues(k.component, k.kind).Inc() }
+func (m *nodeMetrics) fail(k errorKind) {
+	m.errors.WithLabelValues(k.component, k.kind).Inc()
+	if slices.Contains(writeErrors, k) {
+		m.lastWriteError.Store(new(time.Now()))
+	}
+}
+
+// WritesFailing reports whether the node has recently failed to store messages or acks.
+func (o *Observer) WritesFailing() bool {
+	last := o.node.lastWriteError.Load()
+	return last != nil && time.Since(*last) < writeErrorWindow
+}

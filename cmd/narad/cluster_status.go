@@ -13,8 +13,8 @@ func (a *app) clusterStatusCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "status", Short: "Ask each node, and say whether the cluster is healthy", Args: noArgs,
 		Long: `Ask each node, and say whether the cluster is healthy: it has a leader, and each member
-is ready, has a vote, has disk space, serves all its partitions and reaches every other member.
-Otherwise, or if a move is stuck, the exit status is 1.`,
+is ready, has a vote, has disk space, can store its messages and acks, serves all its partitions
+and reaches every other member. Otherwise, or if a move is stuck, the exit status is 1.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var list memberList
 			if _, err := a.askCluster(cmd.Context(), membersPath, true, &list); err != nil {

@@ -125,11 +125,15 @@ func (n *daemon) remoteSettings() remote.Settings {
 	return s
 }
 
-// degraded names the expired certificates. Open connections outlive them, but new ones fail.
+// degraded names the faults that only the process knows of.
 func (n *daemon) degraded() (reasons []string) {
-	if n.certificates == nil {
-		return nil
+	if n.observer.WritesFailing() {
+		reasons = append(reasons, "writes_failing")
 	}
+	if n.certificates == nil {
+		return reasons
+	}
+	// Open connections outlive a certificate, but new ones fail.
 	if time.Now().After(n.certificates.NotAfter) {
 		reasons = append(reasons, "raft_tls_certificate_expired")
 	}

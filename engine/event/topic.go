@@ -62,6 +62,11 @@ type (
 		Key                        ident.Key
 		MaxInFlight, MaxAckedAhead int
 	}
+	// OpenFailed reports a commit that could not open its partition's log.
+	OpenFailed struct {
+		Key ident.Key
+		Err error
+	}
 	// OpenRefused reports a partition that was retired while a task waited to open it (COM-51).
 	OpenRefused struct {
 		Key         ident.Key
@@ -102,5 +107,6 @@ func (TidyFailed) IsEvent()        {}
 func (ChangePending) IsEvent()     {}
 func (LeaseTableDropped) IsEvent() {}
 func (LimitsSet) IsEvent()         {}
+func (OpenFailed) IsEvent()        {}
 func (OpenRefused) IsEvent()       {}
 func (ReportedLate) IsEvent()      {}
