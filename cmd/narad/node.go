@@ -128,13 +128,16 @@ func (n *daemon) beginOpening() error {
 	return nil
 }
 
-// startBlocker returns what the start is waiting for, or nil while it makes progress on its own.
+// startBlocker returns why requests should not wait for the start any longer, or nil. A member's
+// start can depend on DNS and on its peers, and clients have other nodes to try.
 func (n *daemon) startBlocker() error {
 	switch {
 	case n.watchdog.stalled.Load():
 		return engine.ErrDiskStalled
 	case n.recovered.Load():
 		return n.meta.Ready()
+	case !n.config.Cluster.Lone():
+		return errors.New("it is contacting its peers and recovering its data")
 	}
 	return nil
 }

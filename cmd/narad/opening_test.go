@@ -11,7 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"narad/metastore"
+	"narad/config"
 
 	"github.com/stretchr/testify/require"
 )
@@ -75,15 +75,19 @@ func TestOpeningFails(t *testing.T) {
 	ln.Close()
 }
 
+// A member's start may wait for DNS or for its previous process, while other nodes could serve.
 func TestBlockedStartRespondsWithReason(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		o := &opening{blocker: func() error { return metastore.ErrNoLeader }}
+		member := &daemon{config: &config.Loaded{}}
+		require.NoError(t, member.startBlocker(), "a single node lets requests wait")
+		member.config.Cluster.Peers = []string{"a@a:1"}
+		o := &opening{blocker: member.startBlocker}
 		w := httptest.NewRecorder()
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
 		o.ServeHTTP(w, httptest.NewRequestWithContext(ctx, "POST", "/v1/topics/t/produce", nil))
 		require.NoError(t, ctx.Err())
 		require.Equal(t, 503, w.Code)
-		require.Contains(t, w.Body.String(), metastore.ErrNoLeader.Error())
+		require.Contains(t, w.Body.String(), "contacting its peers")
 	})
 }
