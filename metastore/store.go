@@ -110,7 +110,7 @@ var (
 	// ErrUserNotFound means that no user has this name.
 	ErrUserNotFound = errors.New("user not found")
 	// ErrSchemaConflict means that the schema of the topic has changed since it was read.
-	ErrSchemaConflict = errors.New("the schema changed since it was read")
+	ErrSchemaConflict = fmt.Errorf("%w: it has a newer schema", ErrTopicChanged)
 	// ErrSchemaBudget means that there is no room for another version of a schema.
 	ErrSchemaBudget = errors.New("schema budget exceeded")
 	// ErrNoLeader means that no leader is known, so no change can be made now. Nothing was changed.

@@ -218,7 +218,9 @@ func TestOwnerCannotReadThroughAChild(t *testing.T) {
 	require.Equal(t, 501, post("", `{"name":"open2","parent":"open"}`))
 }
 
-func TestCaseClashText(t *testing.T) {
+// Clients recognize these conflicts by their text.
+func TestConflictTexts(t *testing.T) {
+	require.Contains(t, textOf(metastore.ErrSchemaConflict), "topic changed since it was read")
 	n := newNode(t, Options{})
 	n.topic(`"name":"t"`)
 	r := n.post("/v1/topics", `{"name":"T"}`)
