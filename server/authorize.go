@@ -39,6 +39,15 @@ func changing(h handler) handler {
 	}
 }
 
+// reauthorize catches up again and repeats the checks so far. A client can delay its body until
+// after a revocation, and no guard stops a handler that acts without a proposal.
+func (x *exchange) reauthorize() error {
+	if err := x.s.queue.CatchUp(); err != nil {
+		return err
+	}
+	return x.guard(x.s.users().State())
+}
+
 // require checks a condition now, and again when the request's change is applied.
 func (x *exchange) require(g metastore.Guard) error {
 	err := g(x.s.users().State())

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"io"
 	"net/http/httptest"
 	"slices"
 	"strings"
@@ -191,6 +192,25 @@ func TestChangeIsOvertaken(t *testing.T) {
 		require.Equal(t, []string{"t"}, store.State().TopicNames())
 		require.NoError(t, e.Close())
 	}
+}
+
+type readerFunc func([]byte) (int, error)
+
+func (f readerFunc) Read(p []byte) (int, error) { return f(p) }
+
+// A request that proposes nothing is refused too if its password changes before its body arrives.
+func TestRevocationDuringTheBody(t *testing.T) {
+	n := newNode(t, Options{})
+	withEve(n)
+	body := readerFunc(func(p []byte) (int, error) {
+		require.NoError(t, n.engine.Metastore().SetPassword("eve", []byte("x"), 1))
+		return copy(p, `{"partitions":3}`), io.EOF
+	})
+	w, r := httptest.NewRecorder(), httptest.NewRequest("PATCH", "/v1/topics/t", body)
+	r.Header.Set(clientHeader, "test")
+	r.SetBasicAuth("eve", "p")
+	n.server.ServeHTTP(w, r)
+	require.Equal(t, 401, w.Code, w.Body.String())
 }
 
 // withEve adds a user who owns the topic t and may consume only open*. It returns her credentials.

@@ -34,7 +34,13 @@ var (
 // body returns the body of the request, of at most limit bytes. Memory grows with the bytes that
 // arrive. So a client cannot occupy memory by declaring a large body and sending little. The result
 // belongs to the exchange and must not be used after its end.
-func (x *exchange) body(limit int64) ([]byte, error) { return x.readBody(limit, nil) }
+func (x *exchange) body(limit int64) ([]byte, error) {
+	body, err := x.readBody(limit, nil)
+	if err == nil && x.changing {
+		err = x.reauthorize()
+	}
+	return body, err
+}
 
 // readBody is like body, but charges bytes beyond 1 MiB to b. A nil budget has no limit. If there
 // is no memory for the body, readBody reads the rest and drops it, because most clients read the
