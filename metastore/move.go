@@ -206,7 +206,7 @@ const recoveryGap = 1 << 32
 // Recovered returns the first state of a cluster that is recovered from s, at nowMs (Unix
 // milliseconds). The lost cluster may have gone on after s, so every partition skips the epochs it
 // could have used and starts with a takeover: no earlier copy passes as a prefix of the new log.
-// The clock separates two recoveries from the same backup.
+// The clock separates two recoveries from the same backup, however high its epochs are.
 func (s *State) Recovered(nowMs int64) *State {
 	next := *s
 	next.entries = slices.Clone(s.entries)
@@ -214,7 +214,7 @@ func (s *State) Recovered(nowMs int64) *State {
 		edited := *e
 		edited.Assignments = slices.Clone(e.Assignments)
 		for p, a := range e.Assignments {
-			epoch := max(a.Epoch+recoveryGap, uint64(max(nowMs, 0)))
+			epoch := a.Epoch + uint64(max(nowMs, recoveryGap))
 			edited.Assignments[p] = Assignment{Owner: a.Owner, Volume: a.Volume, Epoch: epoch}
 			edited.takeOver(int32(p), 0)
 		}

@@ -61,4 +61,9 @@ func TestChangesOfAMove(t *testing.T) {
 	earlier := s.Recovered(nowMs).Assignments("t")[0].Epoch
 	require.Zero(t, s.Recovered(nowMs+60_000).Common(at(earlier+1000)))
 	require.EqualValues(t, NoEnd, s.Recovered(nowMs).Common(at(earlier)))
+
+	// The same holds for a backup of a cluster that was recovered a moment ago.
+	s = s.Recovered(nowMs)
+	earlier = s.Recovered(nowMs + 60_000).Assignments("t")[0].Epoch
+	require.Zero(t, s.Recovered(nowMs+120_000).Common(at(earlier+1000)))
 }
