@@ -137,7 +137,7 @@ func (e *Engine) addressed() topicdir.Addressed {
 
 // forget sets aside the directories of incarnations that a current state lacks.
 func (e *Engine) forget(state *metastore.State) error {
-	if !e.follower.cleared.Load() && e.dirs.Restored() {
+	if !e.follower.cleared.Load() && e.dirs.MayBeNewer() {
 		if err := e.quarantineUnknown(); err != nil {
 			return err
 		}

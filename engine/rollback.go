@@ -12,7 +12,7 @@ import (
 // A topic that the metastore lacks was deleted, unless the metastore was rolled back. Usually the
 // topic's directory shows the difference, but it may be damaged, or rolled back too. So a single
 // node records the metastore's version beside the accepted messages whenever it creates an
-// incarnation. In a cluster, a rollback always comes with a new volume.
+// incarnation. In a cluster, the lists of package topicdir reveal a rollback.
 
 // checkRollback quarantines the messages for unknown topics if the metastore of a single node is
 // older than its ingress log.

@@ -26,6 +26,7 @@ type Replica struct {
 	// state points to a durable, immutable state. So readers may use it without a lock.
 	state atomic.Pointer[State]
 	proposer
+	initial atomic.Pointer[uint64] // version of the first state that was shown
 
 	mu       sync.Mutex // guards watchers
 	watchers []*func()  // replaced, never changed
@@ -46,6 +47,9 @@ func (r *Replica) State() *State { return r.state.Load() }
 
 // Show replaces the state that reads use. Only the code that applies changes may call it.
 func (r *Replica) Show(s *State) {
+	if r.initial.Load() == nil {
+		r.initial.Store(new(s.sequence))
+	}
 	if r.state.Swap(s) == s {
 		return
 	}
@@ -56,6 +60,9 @@ func (r *Replica) Show(s *State) {
 		(*fn)()
 	}
 }
+
+// InitialVersion implements [Replicated].
+func (r *Replica) InitialVersion() uint64 { return *r.initial.Load() }
 
 // Watch implements [Store].
 func (r *Replica) Watch(fn func()) (cancel func()) {

@@ -29,6 +29,8 @@ type Replicated interface {
 	HandOver() error
 	// Ready returns nil if the replica has caught up and is in touch with a leader.
 	Ready() error
+	// InitialVersion returns the version that this replica had on disk when it was opened.
+	InitialVersion() uint64
 	// Show replaces the state that reads use, in memory. It is for a removed server, which gets no
 	// entries any more.
 	Show(*State)

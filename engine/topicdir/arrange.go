@@ -46,14 +46,16 @@ func (t *Tree) Provide(info metastore.Topic) error {
 	return t.Make(info.Name, info)
 }
 
-// Arranged reports whether the list has exactly the partitions that are assigned to this volume.
+// Arranged reports whether the list has exactly the partitions that are assigned to this volume. A
+// topic that has grown needs a round even if no new partition is here: it may have had them before
+// a recovery, and their unlisted directories must be handed over.
 func (t *Tree) Arranged(id ident.Incarnation, all []metastore.Assignment) bool {
 	for p, a := range all {
 		if _, listed := t.Holding(id, int32(p)); (listed || a.Volume == t.volume) && !t.Holds(id, int32(p), a) {
 			return false
 		}
 	}
-	return t.lists[id] != nil && t.lists[id].Volume == t.volume
+	return t.upToDate(t.lists[id], len(all))
 }
 
 // Arrange lets partitions arrive and leave until the topic is [Tree.Arranged]. The caller has
@@ -82,7 +84,7 @@ func (t *Tree) Arrange(info metastore.Topic, all []metastore.Assignment) error {
 		if err := dir.Sync(); err != nil {
 			return err
 		}
-		return errors.Join(failed, t.writeList(info, r.held))
+		return errors.Join(failed, t.writeList(info, len(all), r.held))
 	})
 }
 

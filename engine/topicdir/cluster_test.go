@@ -42,6 +42,7 @@ type older struct {
 
 func (o *older) State() *metastore.State { return cmp.Or(o.state, o.Replicated.State()) }
 func (o *older) Version() uint64         { return o.State().Sequence() }
+func (o *older) InitialVersion() uint64  { return o.Version() }
 
 func (o *older) Get(name string) (metastore.Topic, bool) { return o.State().Topic(name) }
 
@@ -212,6 +213,58 @@ func TestOlderReplicaDestroysNothing(t *testing.T) {
 		s.expect("t", 0)
 		s.older.state = nil
 		s.expect("t", 0, "stored", "accepted")
+	})
+}
+
+// T2: the metadata of all nodes was rolled back without `narad cluster recover`, so the volume is
+// the same. To the node, the cluster then looks as if it had deleted the topic.
+func TestRolledBackReplicaProvesNoDeletion(t *testing.T) {
+	tell(t, func(s *stage) {
+		backup := s.Quorum.State()
+		u := s.m.Create(engine.TopicSpec{Name: "u", Partitions: 3})
+		for p := range u.Partitions {
+			s.m.Produce("u", p, "stored")
+		}
+		s.Sleep(2 * time.Second)
+		s.m.Kill()
+		s.Leader()
+		s.other.Go(func(n *node.Node) { require.NoError(t, n.Engine.DeleteTopic("u")) })()
+
+		// The evidence must survive a crash, because the replica outgrows it.
+		s.older = &older{state: backup}
+		s.m.Start()
+		s.Sleep(5 * time.Second)
+		s.restartAfter(func() { s.older = nil })
+		require.Equal(t, []string{"t", "u.kept-" + string(u.ID)}, s.names(s.m, "topics"))
+		s.expect("t", 0, "a")
+	})
+}
+
+// A recovered topic may have fewer partitions than its directories. When it grows again, they are
+// assigned anew, and a node must hand over its directory even if it gets no new partition.
+func TestExtraPartitionIsHandedOver(t *testing.T) {
+	tell(t, func(s *stage) {
+		grow := func(to int) {
+			s.change(func(e *engine.Engine) (engine.Topic, error) {
+				return e.AlterTopic("t", engine.TopicPatch{Partitions: &to})
+			})
+		}
+		grow(7) // so that the next partition goes to another node
+		s.m = s.Owner("t", 6)
+		s.Sleep(time.Second)
+		s.m.Produce("t", 6, "extra")
+		s.Sleep(2 * time.Second)
+		s.restartAfter(func() {
+			dir, err := s.data(s.m).OpenDir("topics/t")
+			require.NoError(t, err)
+			require.NoError(t, dir.Rename("p00006", "p00007"))
+			require.NoError(t, dir.Mkdir("p00006"))
+			require.NoError(t, dir.Remove("p00007/bounds")) // it names the partition
+		})
+		require.Len(t, s.status().Work.Asides, 1)
+		grow(8)
+		require.NotSame(t, s.m, s.Owner("t", 7))
+		s.expect("t", 7, "extra")
 	})
 }
 

@@ -65,5 +65,6 @@
 // A list also names its volume. The operator gives a restored directory a new volume, and the
 // metastore makes that the heir of the old one. The heir serves each partition as it finds it, and
 // makes the missing ones (AVL-16). A list of another volume proves no deletion, because the
-// metastore may have been restored, too.
+// metastore may have been restored, too. Neither does a list that was newer than the replica at a
+// start: the replicas of the other nodes may have been rolled back as well.
 package topicdir

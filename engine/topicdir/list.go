@@ -26,6 +26,12 @@ type list struct {
 	// Volume is empty until the metastore has assigned the partitions of a former lone node.
 	Volume     string            `json:"volume"`
 	Partitions map[int32]Holding `json:"partitions"`
+	// Count is the number of partitions that the topic had when its directory was arranged.
+	Count int `json:"count,omitempty"`
+	// Version is a version of the metastore that had seen the topic.
+	Version uint64 `json:"version,omitempty"`
+	// RolledBack is set from a start with an older replica until the metastore shows the topic.
+	RolledBack bool `json:"rolled_back,omitempty"`
 
 	unread error // why the file could not be read
 }
@@ -56,10 +62,22 @@ func (t *Tree) Join(volume string) error {
 		for _, entry := range entries {
 			if incarnationID.MatchString(entry.Name) {
 				t.readList(ident.Incarnation(entry.Name))
+				t.checkRollback(ident.Incarnation(entry.Name))
 			}
 		}
 		return dir.Sync() // an earlier process may have died before its sync
 	})
+}
+
+// checkRollback marks a list that is newer than the replica was at the start. The mark goes to disk
+// because the replica soon outgrows the list. A failure is ignored, so that a full disk does not
+// stop the start.
+func (t *Tree) checkRollback(id ident.Incarnation) {
+	replica, ok := t.opts.Store.(metastore.Replicated)
+	if l := t.lists[id]; ok && l != nil && !l.RolledBack && l.Version > replica.InitialVersion() {
+		l.RolledBack = true
+		_ = t.writeIn(ListDir, id, l)
+	}
 }
 
 // listLoneNode lists everything that the node has made alone, in one step.
@@ -143,12 +161,24 @@ func (t *Tree) holdings(id ident.Incarnation) map[int32]Holding {
 	return held
 }
 
-// writeList durably replaces the list of a topic, unless it is the same.
-func (t *Tree) writeList(info metastore.Topic, held map[int32]Holding) error {
-	if l := t.lists[info.ID]; l != nil && l.Volume == t.volume && maps.Equal(l.Partitions, held) {
+// upToDate reports whether a list was written by this volume for count partitions, and the
+// metastore has not been rolled back since.
+func (t *Tree) upToDate(l *list, count int) bool {
+	return l != nil && t.provesDeletion(l) && l.Count == count
+}
+
+// provesDeletion reports whether a current state without the list's topic has deleted it.
+func (t *Tree) provesDeletion(l *list) bool { return l.Volume == t.volume && !l.RolledBack }
+
+// writeList durably replaces the list of a topic with count partitions, unless it is the same.
+func (t *Tree) writeList(info metastore.Topic, count int, held map[int32]Holding) error {
+	if l := t.lists[info.ID]; t.upToDate(l, count) && maps.Equal(l.Partitions, held) {
 		return nil
 	}
-	l := &list{Topic: info.Name, Volume: t.volume, Partitions: held}
+	l := &list{
+		Topic: info.Name, Volume: t.volume, Partitions: held,
+		Count: count, Version: t.opts.Store.Version(),
+	}
 	if err := t.writeIn(ListDir, info.ID, l); err != nil {
 		return err
 	}
@@ -173,10 +203,11 @@ func (t *Tree) Holds(id ident.Incarnation, partition int32, a metastore.Assignme
 // restored reports whether a list was written under an earlier name of this volume.
 func (t *Tree) restored(l *list) bool { return l.Volume != "" && l.Volume != t.volume }
 
-// Restored reports whether any list was written under an earlier name of this volume.
-func (t *Tree) Restored() bool {
+// MayBeNewer reports whether the directories may be newer than the metastore: the volume was
+// restored, or its replica was rolled back.
+func (t *Tree) MayBeNewer() bool {
 	for _, l := range t.lists { // order-free: any one decides
-		if t.restored(l) {
+		if t.restored(l) || l.RolledBack {
 			return true
 		}
 	}
@@ -189,7 +220,7 @@ func (t *Tree) NoteOffer(info metastore.Topic, partition int32, epoch uint64) er
 	h := held[partition]
 	h.Offered = epoch
 	held[partition] = h
-	return t.writeList(info, held)
+	return t.writeList(info, t.lists[info.ID].Count, held)
 }
 
 // Forget sets aside the directory of each listed incarnation that a state lacks, and removes its
@@ -211,7 +242,7 @@ func (t *Tree) forget(id ident.Incarnation, addressed Addressed) error {
 	if l == nil || err != nil && !errors.Is(err, jsonfile.ErrDamaged) {
 		return err
 	}
-	if l.Volume == t.volume {
+	if t.provesDeletion(l) {
 		t.gone[id] = true
 	}
 	if l.Topic != "" {
