@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 
 	"narad/metastore"
+	"narad/vfs"
 
 	"github.com/hashicorp/go-msgpack/v2/codec"
 	hraft "github.com/hashicorp/raft"
@@ -59,6 +60,9 @@ func (s *logs) write(change func(*changes) error) error {
 	}
 	if err == nil {
 		err = s.file.update(change)
+	}
+	if err == nil && vfs.Unlinked(s.file.path, s.file.file) {
+		err = vfs.ErrUnlinked // Raft restarts on the files that have the names now
 	}
 	return s.met(err)
 }

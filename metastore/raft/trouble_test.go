@@ -86,6 +86,24 @@ func TestDiskRefuses(t *testing.T) {
 	}
 }
 
+// A change that is confirmed must be in the files that the next start finds.
+func TestReplacedDirectoryLosesNoChange(t *testing.T) {
+	var c Config
+	quick(&c)
+	dir := t.TempDir()
+	s := open(t, dir, c)
+	populate(t, s)
+	at, away := filepath.Join(dir, raftDir), filepath.Join(dir, "away")
+	require.NoError(t, os.Rename(at, away))
+	require.NoError(t, os.CopyFS(at, os.DirFS(away)))
+	require.Eventually(t, func() bool {
+		return s.Create(metastoretest.Topic("after", 1)) == nil
+	}, 20*time.Second, time.Millisecond)
+	want := contents(s)
+	require.NoError(t, s.Close())
+	require.Equal(t, want, contents(open(t, dir, Config{})))
+}
+
 // A disk that refuses a moment only is not noticed.
 func TestDiskHesitates(t *testing.T) {
 	var failures atomic.Int64
