@@ -6,6 +6,9 @@ import (
 	"narad/vfs"
 )
 
+// Unclean reports whether the engine was opened without the mark of a graceful stop.
+func (e *Engine) Unclean() bool { return e.unclean }
+
 // expect compares the ingress log with the mark and gives each partition the high watermark that it
 // must reach. If the ingress log is too short, the engine does not open, and keeps the mark.
 func (e *Engine) expect(m *cleanmark.Mark) error {

@@ -52,7 +52,8 @@ type Fanout struct {
 	unwatch func()
 	running []*feed          // belongs to the loop
 	last    *metastore.State // that the loop has followed
-	// the same by partition, for the commits of the engine; replaced, never changed
+	crashed bool             // the last stop was not graceful; reset by the loop's first round
+	// running by partition, for the commits of the engine; replaced, never changed
 	feeds atomic.Pointer[map[ident.Key]*feed]
 }
 
@@ -70,7 +71,7 @@ func Start(o Options) *Fanout {
 		opts: o, env: o.Env, engine: o.Engine, store: o.Engine.Metastore(),
 		turns: newTurns(o.Env), loop: o.Env.NewLoop(),
 	}
-	f.inbox.fanout, f.last = f, f.store.State()
+	f.inbox.fanout, f.last, f.crashed = f, f.store.State(), f.engine.Unclean()
 	f.feeds.Store(new(map[ident.Key]*feed))
 	if o.Calls != nil {
 		f.inbox.serve(o.Calls)
@@ -133,7 +134,7 @@ func (f *Fanout) follow() env.Instant {
 		}
 	}
 	f.feeds.Store(&feeds)
-	f.last = state
+	f.last, f.crashed = state, false
 	for _, d := range f.running {
 		d.loop.Wake() // its links may have changed, and commits could not wake a new one so far
 	}

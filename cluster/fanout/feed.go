@@ -34,6 +34,7 @@ type feed struct {
 	at         engine.Address
 	assignment metastore.Assignment
 	before     *metastore.State // the last state that fan-out followed without this feed
+	afterCrash bool             // it takes over from a process that did not stop gracefully
 	loop       *env.Loop
 	hurryUntil atomic.Int64 // env.Instant until which the workers do not linger
 
@@ -54,7 +55,7 @@ type feed struct {
 
 func startFeed(f *Fanout, at engine.Address, a metastore.Assignment) *feed {
 	d := &feed{fanout: f, at: at, assignment: a, loop: f.env.NewLoop(), saving: f.env.NewMutex()}
-	d.before = f.last
+	d.before, d.afterCrash = f.last, f.crashed
 	d.loop.Start("fan-out feed", d.round)
 	return d
 }
@@ -192,12 +193,20 @@ func (d *feed) firstCursor(s *metastore.State, l metastore.Link, log engine.Part
 	if c.Next > log.HighWatermark {
 		c.Next = log.Oldest
 	}
-	switch name := (Cursor{d.at, l.Child, l.Epoch}); {
+	name := Cursor{d.at, l.Child, l.Epoch}
+	// An older metastore may lack partitions of the child, and copies for them would fail forever.
+	if now := layoutOf(s, name); max(c.Layout.Partitions, c.Grown.Partitions) > now.Partitions {
+		c.Layout, c.Grown, c.GrownFrom = now, metastore.Layout{}, 0
+	}
+	switch {
 	case c.Next == log.HighWatermark:
 	case lineage != d.assignment.Lineage:
 		d.fanout.opts.Event(Replaying{name, c.Next, "the partition was restored or promoted"})
-	case !saved && l.Remote != nil && d.ranBefore(l): // a local child recognises repeated records
+	case !d.ranBefore(l):
+	case !saved: // even a local child, if it has grown, was purged, or its copies have expired
 		d.fanout.opts.Event(Replaying{name, c.Next, "its cursor is missing"})
+	case d.afterCrash && l.Remote != nil:
+		d.fanout.opts.Event(Replaying{name, c.Next, "the node did not stop gracefully"})
 	}
 	return c
 }

@@ -71,6 +71,45 @@ func TestChildTellsEqualOriginsApart(t *testing.T) {
 	})
 }
 
+// A local child recognises repeated records only in the partition that got them first.
+func TestMissingCursorOfALocalChildIsReported(t *testing.T) {
+	tellBoth(t, func(f *family) {
+		f.createChild(2, 0)
+		f.alter("child", engine.TopicPatch{Partitions: new(5)})
+		f.produce(0, 20)
+		f.Sleep(2 * time.Second)
+		f.restart(f.at)
+		f.awaitLevel()
+		require.Empty(t, clustertest.EventsOf[fanout.Replaying](f.at))
+		f.inParent(func(dir vfs.Dir) error {
+			return errors.Join(dir.Remove(cursorfile.Name), dir.Sync())
+		})
+		f.restart(f.at)
+		f.awaitLevel()
+		require.Len(t, clustertest.EventsOf[fanout.Replaying](f.at), 1)
+	})
+}
+
+// The child grew after the metastore was backed up, so its cursor names partitions that it lacks.
+func TestCursorFollowsAnOlderMetastore(t *testing.T) {
+	tell(t, lone, func(f *family) {
+		f.createChild(2, 0)
+		f.pause(true)
+		want := f.produce(0, 20)
+		f.Sleep(2 * time.Second)
+		f.inParent(func(dir vfs.Dir) error {
+			file, err := cursorfile.Read(dir)
+			require.NoError(t, err)
+			file.Cursors[0].Layout.Partitions = 5
+			return file.Write(dir)
+		})
+		f.restart(f.at)
+		f.pause(false)
+		f.awaitLevel()
+		f.requireChild(want)
+	})
+}
+
 var endings = map[string]func(*node.Node) error{
 	"delete": func(n *node.Node) error { return n.DeleteTopic("parent") },
 	"purge": func(n *node.Node) error {

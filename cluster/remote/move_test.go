@@ -59,3 +59,25 @@ func TestMissingCursorIsReported(t *testing.T) {
 		require.Len(t, clustertest.EventsOf[fanout.Replaying](r.first), 1)
 	})
 }
+
+// After a crash the file may be older than the cursor: it is written once a second, and a repair
+// may have put back one from a backup.
+func TestOlderCursorIsReported(t *testing.T) {
+	run(t, one, func(r *rig) {
+		inParent := func(fn func(vfs.Dir) error) {
+			at := engine.Address{Topic: "orders", Incarnation: r.parent.ID}
+			require.NoError(t, r.first.Try(func(n *node.Node) error { return n.InDirectory(at, fn) }))
+		}
+		r.attach(1)
+		r.Sleep(5 * time.Second)
+		var backup cursorfile.File
+		inParent(func(d vfs.Dir) (err error) { backup, err = cursorfile.Read(d); return err })
+		r.produce(30, 0)
+		r.Sleep(5 * time.Second)
+		inParent(backup.Write)
+		r.first.Kill()
+		r.first.Start()
+		require.Equal(t, 10, r.level())
+		require.Len(t, clustertest.EventsOf[fanout.Replaying](r.first), 1)
+	})
+}
