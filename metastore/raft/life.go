@@ -66,6 +66,11 @@ func (s *Store) begin() (*life, error) {
 			return nil, err
 		}
 	}
+	if s.now() != nil && s.config.lone() { // a member of a cluster catches up instead
+		if state, err := found.state(); err == nil && state.Sequence() < s.Version() {
+			return nil, fmt.Errorf("%s was replaced by an older copy: put it back, or restart", s.dir)
+		}
+	}
 	if err := found.setAside(s.config.Logger); err != nil {
 		return nil, err
 	}

@@ -15,6 +15,7 @@ import (
 
 	"narad/metastore"
 	"narad/metastore/metastoretest"
+	"narad/vfs"
 
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/bbolt"
@@ -102,6 +103,29 @@ func TestReplacedDirectoryLosesNoChange(t *testing.T) {
 	want := contents(s)
 	require.NoError(t, s.Close())
 	require.Equal(t, want, contents(open(t, dir, Config{})))
+}
+
+// A single node cannot catch up from an older copy, so it waits for its own files.
+func TestOlderDirectoryIsRefusedWhileOpen(t *testing.T) {
+	var c Config
+	quick(&c)
+	dir := t.TempDir()
+	s := open(t, dir, c)
+	at, other := filepath.Join(dir, raftDir), filepath.Join(dir, "other")
+	swap := func() {
+		require.NoError(t, errors.Join(os.Rename(at, at+"~"), os.Rename(other, at), os.Rename(at+"~", other)))
+	}
+	require.NoError(t, s.Create(metastoretest.Topic("first", 9)))
+	require.NoError(t, os.CopyFS(other, os.DirFS(at)))
+	populate(t, s)
+	swap()
+	require.Error(t, s.Create(metastoretest.Topic("refused", 1)))
+	time.Sleep(300 * time.Millisecond) // the store retries
+	require.ErrorIs(t, s.Ready(), vfs.ErrUnlinked)
+	swap()
+	require.Eventually(t, func() bool {
+		return s.Create(metastoretest.Topic("after", 1)) == nil
+	}, 20*time.Second, time.Millisecond)
 }
 
 // A disk that refuses a moment only is not noticed.
