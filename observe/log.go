@@ -127,6 +127,8 @@ func everyOne(v engine.Event) bool {
 		return true
 	case event.OffsetFileRepaired, event.CursorClamped, event.PartitionKept:
 		return true
+	case event.LeaseTableOpened:
+		return v.Report.OffsetAhead()
 	case event.WAL:
 		_, damaged := v.Event.(wal.Damaged)
 		return damaged

@@ -181,6 +181,17 @@ func TestLogRepeats(t *testing.T) {
 	}
 }
 
+// The warning is the only record of the offsets that a damaged consumer.offset has skipped.
+func TestLogNamesEachSkippedRange(t *testing.T) {
+	var events []engine.Event
+	for p := range int32(2 * repeatAll) {
+		report := committer.Report{AheadFrontier: 4, OffsetFrontier: 68}
+		events = append(events, event.LeaseTableOpened{Key: ident.Key{Partition: p}, Report: report})
+	}
+	got := lines(slog.LevelWarn, events...)
+	require.Equal(t, len(events), strings.Count(got, "from=5 to=68\n"))
+}
+
 // Deleting a topic in use is ordinary work. It causes no log line and no alert about a missing
 // directory.
 func TestDeletedTopicIsNoTrouble(t *testing.T) {
