@@ -25,6 +25,9 @@ func changesMetadata(pattern string) bool {
 func changing(h handler) handler {
 	return func(x *exchange) error {
 		x.changing = true
+		if x.s.queue.Stalled() { // a single node would wait for its disk without a timeout
+			return engine.ErrDiskStalled
+		}
 		if err := x.s.queue.CatchUp(); err != nil {
 			return err
 		}

@@ -16,6 +16,7 @@ type Queue interface {
 	// Ready and Degraded answer /readyz; see [cluster.Node.Ready].
 	Ready() error
 	Degraded() []string
+	Stalled() bool
 	Status() cluster.Status
 	CatchUp() error
 	Metastore() metastore.Store

@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 
+	"narad/client"
 	"narad/internal/faultdisk"
 	"narad/internal/fleet"
 	"narad/internal/testprog"
@@ -86,6 +87,24 @@ func TestHungDiskFailsOnlyItsNode(t *testing.T) {
 
 	disk.Heal()
 	c.healthy(sick)
+}
+
+func TestHungSingleNodeRefusesChanges(t *testing.T) {
+	t.Parallel()
+	c := newProcesses(t, 1)
+	n := c.Nodes[0]
+	disk := c.faultyDisk(n)
+	c.start(n)
+	c.create(n, "jobs", 3)
+
+	disk.Hang()
+	go c.at(n).CreateTopic(t.Context(), client.TopicSpec{Name: "hangs"}) // an idle node has no I/O
+	c.unready(n, "the disk is stalled")
+	c.command(n, "topic add during", exitFailed, "the disk is stalled")
+
+	disk.Heal()
+	require.NoError(t, n.AwaitReady())
+	c.create(n, "during", 3)
 }
 
 func TestStartOnFullDisk(t *testing.T) {
