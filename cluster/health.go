@@ -48,10 +48,8 @@ func (n *Node) fault() error {
 	case n.Ingress().Failed != nil:
 		return errIngressFailed
 	}
-	if n.opts.Check != nil {
-		if err := n.opts.Check(); err != nil {
-			return err
-		}
+	if err := n.opts.Check(); err != nil {
+		return err
 	}
 	if n.store == nil {
 		return nil
@@ -84,10 +82,16 @@ func (n *Node) Degraded() (codes []string) {
 }
 
 func (n *Node) pollPeerSpace() {
-	n.peerHasRoom.Store(n.diskFull() && slices.ContainsFunc(n.livePeers(), func(id string) bool {
+	hasRoom := func(s Status) bool { return s.NotReady == "" && s.HasRoom }
+	n.peerHasRoom.Store(n.diskFull() && n.anyPeer(hasRoom))
+}
+
+// anyPeer reports whether the status of some live peer satisfies ok.
+func (n *Node) anyPeer(ok func(Status) bool) bool {
+	return slices.ContainsFunc(n.livePeers(), func(id string) bool {
 		s, err := n.StatusOf(id)
-		return err == nil && s.NotReady == "" && s.HasRoom
-	}))
+		return err == nil && ok(s)
+	})
 }
 
 // BrokenLink names a live member that a node cannot reach.

@@ -1,6 +1,7 @@
 package cluster_test
 
 import (
+	"errors"
 	"strings"
 	"testing"
 	"time"
@@ -115,5 +116,31 @@ func TestDrainingNodeRefusesProducesAtOnce(t *testing.T) {
 			require.ErrorIs(t, n.Ready(), engine.ErrUnavailable)
 			require.ErrorIs(t, n.Produce(engine.Message{Topic: "t", Payload: []byte("x")}), engine.ErrUnavailable)
 		})
+	})
+}
+
+// A leader without file descriptors keeps its connections, but accepts no new ones.
+func TestFaultyLeaderHandsOver(t *testing.T) {
+	faulty := map[string]bool{}
+	config := clustertest.Config{Options: func(m *clustertest.Member, o *node.Options) {
+		o.Check = func() error {
+			if faulty[m.ID] {
+				return errors.New("too many open files")
+			}
+			return nil
+		}
+	}}
+	clustertest.Run(t, config, func(c *clustertest.Cluster) {
+		first := c.Leader()
+		for _, m := range c.Members {
+			faulty[m.ID] = true
+		}
+		for range 5 {
+			c.Sleep(time.Second)
+			require.Equal(t, first.ID, c.Leader().ID, "no peer would do better")
+		}
+		faulty = map[string]bool{first.ID: true}
+		c.Sleep(3 * time.Second)
+		require.NotEqual(t, first.ID, c.Leader().ID)
 	})
 }

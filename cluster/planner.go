@@ -24,8 +24,19 @@ func (c *controller) planRound() env.Instant {
 	if leads {
 		c.plan(term)
 		c.dismiss(term)
+		c.stepDownIfFaulty()
 	}
 	return c.node.env.Now().Add(controllerTick)
+}
+
+// stepDownIfFaulty hands the leadership over if Options.Check fails and a peer is ready. A leader
+// without file descriptors keeps its Raft connections, so nobody would replace it, but it cannot
+// accept the connections on which followers send their changes.
+func (c *controller) stepDownIfFaulty() {
+	n := c.node
+	if n.opts.Check() != nil && n.anyPeer(func(s Status) bool { return !s.Faulty }) {
+		_ = n.store.HandOver()
+	}
 }
 
 func needsPlanning(s *metastore.State) bool {
