@@ -193,12 +193,10 @@ func (p *planner) shouldCallOff(m Move) bool {
 
 // avoids reports whether a move to a member is expected to fail.
 func (p *planner) avoids(to string, at metastore.Place) bool {
-	return p.report(to).DiskFull || p.now < p.history(at, to).retryAt
+	return p.full(to) || p.now < p.history(at, to).retryAt
 }
 
-func (p *planner) unhealthy(id string) bool {
-	return p.down(id) || p.report(id).Faulty || p.report(id).DiskFull
-}
+func (p *planner) unhealthy(id string) bool { return p.down(id) || p.report(id).Faulty }
 
 // rank sorts false before true.
 func rank(b bool) int {

@@ -30,7 +30,8 @@ const (
 	// sourceGrace gives a target time to retry after its source has come back.
 	sourceGrace = 8 * time.Second
 
-	// A failed route is avoided for 30 s at first, and for up to 8 minutes.
+	// A failed route is avoided for 30 s at first, and for up to 8 minutes, unless its target was
+	// full and has gained enough room.
 	moveBackoff  = 30 * time.Second
 	maxDoublings = 4
 )
@@ -68,6 +69,7 @@ type routeHistory struct {
 	restarts int
 	failures int // how often it became stuck while the source was up
 	copied   int64
+	needs    int64 // the bytes left to copy, if the target's reported room was too small for them
 
 	progressAt, graceUntil env.Instant
 	retryAt                env.Instant // the planner avoids the route until then
@@ -96,6 +98,11 @@ func (t *moveTracker) update(
 		wanted := a.Target == h.To || from.Draining || to.Filling
 		return a.Owner != h.From || !wanted
 	})
+	for _, h := range t.routes { // order-free: each route changes only itself
+		if h.needs > 0 && h.needs <= t.report(h.To).MoveRoom { // space was freed
+			h.needs, h.retryAt = 0, now
+		}
+	}
 	for _, m := range movesOf(s) {
 		h := t.track(m)
 		wasStuck, why := h.stuck, t.diagnose(m, h)
@@ -108,6 +115,10 @@ func (t *moveTracker) update(
 		if !t.down(h.From) { // otherwise the route is not to blame
 			h.failures = max(h.failures+rank(!wasStuck), 1)
 			h.retryAt = now.Add(moveBackoff << min(h.failures-1, maxDoublings))
+			p := t.progressOf(m)
+			if h.needs = p.Total - p.Copied; h.needs <= t.report(h.To).MoveRoom {
+				h.needs = 0
+			}
 		}
 	}
 	return stuck
@@ -143,7 +154,7 @@ func (t *moveTracker) diagnose(m Move, h *routeHistory) Reason {
 	stalled := t.now.Sub(h.progressAt) >= stallTimeout
 	switch {
 	case t.down(h.From):
-		if h.graceUntil = t.now.Add(sourceGrace); stalled {
+		if h.graceUntil = t.now.Add(sourceGrace); stalled || m.From.Dead {
 			return Reason{SourceFailing, h.From + " is down"}
 		}
 	case t.now < h.graceUntil:
@@ -171,6 +182,11 @@ func (t *moveTracker) progressOf(m Move) MoveProgress {
 		}
 	}
 	return MoveProgress{LastError: report.NotReady}
+}
+
+// full reports whether a member has no room for any copy.
+func (t *moveTracker) full(id string) bool {
+	return t.report(id).DiskFull || t.report(id).MoveRoom < 0
 }
 
 // down reports whether a member is dead, or may be about to be marked dead.

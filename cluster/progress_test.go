@@ -60,7 +60,8 @@ func damage(t *testing.T, m *clustertest.Member, dir, name string, at int64) {
 const tightFloor, tightDisk = 64 << 20, 72<<20 + 900<<10
 
 func withFloor(nodes int) clustertest.Config {
-	return clustertest.Config{Nodes: nodes, Options: func(_ *clustertest.Member, o *node.Options) {
+	return clustertest.Config{Nodes: nodes, Options: func(m *clustertest.Member, o *node.Options) {
+		m.Machine.Disk().SetCapacity(tightDisk)
 		o.Engine.MinFreeBytes = tightFloor
 	}}
 }
@@ -69,21 +70,29 @@ func TestDecommissionFindsTheTargetWithRoom(t *testing.T) {
 	clustertest.Run(t, withFloor(4), func(c *clustertest.Cluster) {
 		load(c, "a", 1, 1<<20)
 		source := c.Owner("a", 0)
-		targets := c.Others(source)
-		for _, m := range targets {
-			m.Machine.Disk().SetCapacity(tightDisk)
-		}
-		c.Sleep(2 * time.Second)
 		require.NoError(t, decommission(c, source.ID))
-		for range 20 {
+		for range 20 { // long enough for minutes of backoff
 			c.Sleep(7 * time.Second)
 			require.Equal(t, []string{cluster.TargetFull}, blockers(c, source))
 		}
 		require.NotEmpty(t, clustertest.EventsOf[cluster.StuckMove](c.Leader()))
 		roomy := c.Others(source, c.Member(c.Quorum.State().Assignments("a")[0].Target))[0]
 		roomy.Machine.Disk().SetCapacity(1 << 30)
-		c.Await("the move", 10*time.Minute, func() bool { return c.Owner("a", 0) == roomy })
+		c.Await("the move", 10*time.Second, func() bool { return c.Owner("a", 0) == roomy })
 		awaitServers(c, 3)
+	})
+}
+
+// The member is above its floor and ready, but a copy would have to leave more space free.
+func TestNoMoveToANearlyFullMember(t *testing.T) {
+	clustertest.Run(t, withFloor(4), func(c *clustertest.Cluster) {
+		load(c, "a", 12, 10)
+		pair := c.Others(c.Leader())
+		pair[0].Machine.Disk().SetCapacity(tightFloor + 6<<20)
+		c.Sleep(2 * time.Second)
+		require.NoError(t, decommission(c, pair[1].ID))
+		awaitServers(c, 3)
+		require.Empty(t, clustertest.EventsOf[cluster.StuckMove](c.Leader()))
 	})
 }
 
@@ -132,6 +141,15 @@ func TestDeadSourceHoldsNoSlots(t *testing.T) {
 		fresh.Start()
 		c.Await("its share", 2*time.Minute, func() bool { return c.Quorum.State().Load(fresh.ID).Owned >= 7 })
 		require.Subset(t, c.Quorum.State().Moves(), moves)
+
+		leader := c.Leader()
+		leader.Do(func(n *node.Node) { require.NoError(t, n.Store().HandOver()) })
+		require.NotEqual(t, leader.ID, c.Leader().ID)
+		fresh = c.Add()
+		fresh.Start()
+		c.Await("a move under the new leader", 10*time.Second, func() bool {
+			return c.Quorum.State().Load(fresh.ID).Inbound > 0
+		})
 	})
 }
 

@@ -26,6 +26,7 @@ type Status struct {
 	Faulty         bool     // NotReady has a cause other than a full disk or a decommission
 	DiskFull       bool     // it is below its free-space floor
 	HasRoom        bool     // the opposite; an older release reports neither
+	MoveRoom       int64    // see engine.Engine.MoveRoom
 	Degraded       []string // see Node.Degraded
 	Refused        int      // partitions that it owns and cannot serve
 	FailedBeats    int64    // heartbeats since the last answered one
@@ -43,7 +44,7 @@ func (n *Node) Status() Status {
 		status.Faulty = err != errFull && err != errLeaving
 	}
 	status.DiskFull, status.Degraded, status.Refused = n.diskFull(), n.Degraded(), n.RefusedPartitions()
-	status.HasRoom = !status.DiskFull
+	status.HasRoom, status.MoveRoom = !status.DiskFull, n.MoveRoom()
 	if n.Stalled() {
 		status.Work.Owes = true // unknown, because the report needs the disk
 	} else if n.work != nil {

@@ -127,5 +127,9 @@ func ReleaseReserve(dir string, minFreeBytes int64) {
 	}
 }
 
-// SpaceFloor returns the free bytes below which the engine refuses new data, or 0 for no limit.
-func (e *Engine) SpaceFloor() int64 { return e.space.Floor() }
+// MoveSpare returns how many bytes a moving partition must leave free on a disk of the given size.
+func (e *Engine) MoveSpare(total int64) int64 { return e.space.Spare(total) }
+
+// MoveRoom returns how many bytes of moving partitions fit into the data directory: negative if
+// none do, and 0 if that is unknown. It does not block.
+func (e *Engine) MoveRoom() int64 { return e.space.Room() }

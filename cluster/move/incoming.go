@@ -19,10 +19,6 @@ import (
 // syncEvery bounds the unsynced bytes of a copy. The sync of a produce may have to wait for them.
 const syncEvery = 2 << 20
 
-// A copy leaves a tenth of the disk free, or spareMax bytes: twice the default bound of produces.
-// It also stays clear of a higher configured floor.
-const spareMax = 512 << 20
-
 var (
 	errUnverifiable = errors.New("the copy cannot be verified")
 	errNoRoom       = errors.New("the disk has no room for the copy")
@@ -36,7 +32,6 @@ type incoming struct {
 	env      *env.Env
 	dir      vfs.Dir
 	identity uint64
-	floor    int64 // of free space, in bytes
 }
 
 // fetcher returns bytes of a file of the source.
@@ -46,7 +41,6 @@ type fetcher func(f segment.File, at int64) (wire.Chunk, error)
 func (t *target) openIncoming() (*incoming, error) {
 	name := topicdir.Copy{Partition: t.at.Partition, Kind: topicdir.Incoming, Epoch: t.at.Epoch}.Name()
 	c := &incoming{env: t.env, identity: topicdir.Identity(t.at.Incarnation, t.at.Partition)}
-	c.floor = t.node.SpaceFloor()
 	return c, t.node.InTopic(t.at, func(topic vfs.Dir) error {
 		if !t.lasts() { // the engine may have installed the copy
 			return errEnded
@@ -99,9 +93,9 @@ func (c *incoming) lacks(goal topicdir.Manifest) (total, missing int64) {
 }
 
 // fits returns an error if the disk is known to lack room for more bytes.
-func (c *incoming) fits(bytes int64) error {
+func (t *target) fits(c *incoming, bytes int64) error {
 	space, err := vfs.SpaceOf(c.dir)
-	need := bytes + max(min(space.Total/10, spareMax), c.floor+c.floor/8)
+	need := bytes + t.node.MoveSpare(space.Total)
 	if err == nil && bytes > 0 && space.Free < need {
 		return fmt.Errorf("%w: %d bytes are free, %d are needed", errNoRoom, space.Free, need)
 	}

@@ -201,7 +201,7 @@ func (t *target) round(c *incoming, op wire.Op, urgent bool) (copied int64, err 
 	if !m.Sealed {
 		t.enter(copying)
 	}
-	if err := c.fits(missing); err != nil {
+	if err := t.fits(c, missing); err != nil {
 		return 0, err
 	}
 	cache := t.openCache(c)
@@ -211,7 +211,7 @@ func (t *target) round(c *incoming, op wire.Op, urgent bool) (copied int64, err 
 			chunk, err = t.fetch(f, at, urgent || m.Sealed)
 		}
 		if err == nil {
-			err = c.fits(f.Size - at) // after the wait, because other writers take room too
+			err = t.fits(c, f.Size-at) // after the wait, because other writers take room too
 		}
 		if err == nil {
 			t.advance(f.Base, at, int64(len(chunk.Data)))

@@ -30,6 +30,8 @@ const (
 	floorMost   = 256 << 20
 	floorPart   = 20 // the default floor is 1/floorPart of the disk
 	spaceEvery  = time.Second
+	// A move leaves a tenth of the disk free, or spareMost bytes: twice the default floor.
+	spareMost = 2 * floorMost
 	// number of looks at the disk while producers write as many bytes as the headroom has
 	spaceLooks   = 8
 	recordExtras = 128
@@ -54,6 +56,7 @@ type Watch struct {
 	low    atomic.Bool  // produces are refused
 	free   atomic.Int64 // free bytes at the last look
 	floor  atomic.Int64 // 0 if there is no floor, or the free space cannot be determined
+	total  atomic.Int64 // size of the disk
 	taken  atomic.Int64 // bytes written since the last look
 	wanted atomic.Bool  // see RequestRoom
 	owed   atomic.Int64 // bytes of accepted messages that are not dispatched yet
@@ -99,8 +102,20 @@ func (w *Watch) Start(dispatched func() bool) {
 // Stop ends the task.
 func (w *Watch) Stop() { w.loop.Stop() }
 
-// Floor returns the number of bytes that must stay free, or 0.
-func (w *Watch) Floor() int64 { return w.floor.Load() }
+// Spare returns how many bytes a moving partition must leave free on a disk of the given size.
+func (w *Watch) Spare(total int64) int64 {
+	floor := w.floor.Load()
+	return max(min(total/10, spareMost), floor+floor/8)
+}
+
+// Room returns the free bytes above Spare at the last look, which may be negative. It returns 0 if
+// the free space is not watched.
+func (w *Watch) Room() int64 {
+	if w.floor.Load() == 0 {
+		return 0
+	}
+	return w.free.Load() - w.Spare(w.total.Load())
+}
 
 // Full reports whether produces are refused.
 func (w *Watch) Full() bool { return w.low.Load() }
@@ -114,6 +129,7 @@ func (w *Watch) look() {
 	floor := floorOf(w.minFree, now.Total)
 	w.taken.Store(0)
 	w.free.Store(now.Free)
+	w.total.Store(now.Total)
 	w.floor.Store(floor)
 	switch noInodes := floor > 0 && now.FreeInodes < min(minInodes, now.Inodes/floorPart); {
 	case now.Free < floor, noInodes:
