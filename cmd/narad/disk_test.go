@@ -107,6 +107,21 @@ func TestHungSingleNodeRefusesChanges(t *testing.T) {
 	c.create(n, "during", 3)
 }
 
+func TestStartOnHungDisk(t *testing.T) {
+	t.Parallel()
+	c := newProcesses(t, 1)
+	n := c.Nodes[0]
+	disk := c.faultyDisk(n)
+	c.start(n)
+	require.NoError(t, n.Stop())
+
+	disk.Hang()
+	require.NoError(t, n.Start())
+	c.unready(n, "the disk is stalled")
+	disk.Heal()
+	require.NoError(t, n.AwaitReady())
+}
+
 func TestStartOnFullDisk(t *testing.T) {
 	c := newProcesses(t, 1)
 	n := c.Nodes[0]

@@ -161,6 +161,7 @@ func write(fresh string, p *pages, buckets []string, noSync bool, finish edit) (
 	if err = errors.Join(err, s.update(finish), s.settle()); err != nil || noSync {
 		return err
 	}
+	defer vfs.BeginIO().End()
 	return s.db.Sync()
 }
 
@@ -193,6 +194,7 @@ func (s *sealed) settle() error { return s.update(func(*changes) error { return 
 // attach opens a file that refresh has written.
 func attach(path string, noSync bool) (s *sealed, err error) {
 	defer guard(path, &err)()
+	defer vfs.BeginIO().End()
 	s = &sealed{path: path}
 	o := &bbolt.Options{Timeout: lockWait, FreelistType: bbolt.FreelistMapType, NoSync: noSync}
 	o.OpenFile = func(name string, flags int, mode os.FileMode) (*os.File, error) {
