@@ -98,11 +98,6 @@ func (t *moveTracker) update(
 		wanted := a.Target == h.To || from.Draining || to.Filling
 		return a.Owner != h.From || !wanted
 	})
-	for _, h := range t.routes { // order-free: each route changes only itself
-		if h.needs > 0 && h.needs <= t.report(h.To).MoveRoom { // space was freed
-			h.needs, h.retryAt = 0, now
-		}
-	}
 	for _, m := range movesOf(s) {
 		h := t.track(m)
 		wasStuck, why := h.stuck, t.diagnose(m, h)
@@ -115,10 +110,14 @@ func (t *moveTracker) update(
 		if !t.down(h.From) { // otherwise the route is not to blame
 			h.failures = max(h.failures+rank(!wasStuck), 1)
 			h.retryAt = now.Add(moveBackoff << min(h.failures-1, maxDoublings))
-			p := t.progressOf(m)
-			if h.needs = p.Total - p.Copied; h.needs <= t.report(h.To).MoveRoom {
-				h.needs = 0
+			if p := t.progressOf(m); p.Total-p.Copied > t.report(h.To).MoveRoom {
+				h.needs = p.Total - p.Copied
 			}
+		}
+	}
+	for _, h := range t.routes { // order-free: each route changes only itself
+		if h.needs > 0 && h.needs <= t.report(h.To).MoveRoom { // space was freed
+			h.retryAt = now
 		}
 	}
 	return stuck
@@ -140,7 +139,7 @@ func (t *moveTracker) track(m Move) *routeHistory {
 	default:
 		h.restarts++
 	}
-	h.at, h.stuck, h.copied, h.progressAt = m.Place, false, 0, t.now
+	h.at, h.stuck, h.copied, h.needs, h.progressAt = m.Place, false, 0, 0, t.now
 	return h
 }
 

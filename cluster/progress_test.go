@@ -83,6 +83,23 @@ func TestDecommissionFindsTheTargetWithRoom(t *testing.T) {
 	})
 }
 
+// Space is freed while moves to the member are stuck and may be evicted before they retry.
+func TestFreedSpaceEndsEveryBackoff(t *testing.T) {
+	for wait := range 6 {
+		clustertest.Run(t, withFloor(4), func(c *clustertest.Cluster) {
+			load(c, "a", 48, 10)
+			source := c.Others(c.Leader())[0]
+			for _, m := range c.Others(source) {
+				m.Machine.Disk().SetCapacity(tightFloor + 6<<20)
+			}
+			require.NoError(t, decommission(c, source.ID))
+			c.Sleep(time.Duration(40+wait) * time.Second)
+			c.Leader().Machine.Disk().SetCapacity(tightDisk)
+			c.Await("the removal", 20*time.Second, func() bool { return memberRecord(c, source).Removed })
+		})
+	}
+}
+
 // The member is above its floor and ready, but a copy would have to leave more space free.
 func TestNoMoveToANearlyFullMember(t *testing.T) {
 	clustertest.Run(t, withFloor(4), func(c *clustertest.Cluster) {
