@@ -95,7 +95,8 @@ func TestFreedSpaceEndsEveryBackoff(t *testing.T) {
 			require.NoError(t, decommission(c, source.ID))
 			c.Sleep(time.Duration(40+wait) * time.Second)
 			c.Leader().Machine.Disk().SetCapacity(tightDisk)
-			c.Await("the removal", 20*time.Second, func() bool { return memberRecord(c, source).Removed })
+			removed := func() bool { return memberRecord(c, source).Removed }
+			c.Await("the removal", 20*time.Second, removed)
 		})
 	}
 }
