@@ -30,7 +30,8 @@ const (
 	// sourceGrace gives a target time to retry after its source has come back.
 	sourceGrace = 8 * time.Second
 
-	// A failed route is avoided for 30 s at first, and for up to 8 minutes.
+	// A failed route is avoided for 30 s at first, and for up to 8 minutes, unless its target was
+	// full and has gained enough room.
 	moveBackoff  = 30 * time.Second
 	maxDoublings = 4
 )
@@ -68,6 +69,7 @@ type routeHistory struct {
 	restarts int
 	failures int // how often it became stuck while the source was up
 	copied   int64
+	needs    int64 // the bytes left to copy, if the target's reported room was too small for them
 
 	progressAt, graceUntil env.Instant
 	retryAt                env.Instant // the planner avoids the route until then
@@ -108,6 +110,14 @@ func (t *moveTracker) update(
 		if !t.down(h.From) { // otherwise the route is not to blame
 			h.failures = max(h.failures+rank(!wasStuck), 1)
 			h.retryAt = now.Add(moveBackoff << min(h.failures-1, maxDoublings))
+			if p := t.progressOf(m); p.Total-p.Copied > t.report(h.To).MoveRoom {
+				h.needs = p.Total - p.Copied
+			}
+		}
+	}
+	for _, h := range t.routes { // order-free: each route changes only itself
+		if h.needs > 0 && h.needs <= t.report(h.To).MoveRoom { // space was freed
+			h.retryAt = now
 		}
 	}
 	return stuck
@@ -129,7 +139,7 @@ func (t *moveTracker) track(m Move) *routeHistory {
 	default:
 		h.restarts++
 	}
-	h.at, h.stuck, h.copied, h.progressAt = m.Place, false, 0, t.now
+	h.at, h.stuck, h.copied, h.needs, h.progressAt = m.Place, false, 0, 0, t.now
 	return h
 }
 
@@ -143,7 +153,7 @@ func (t *moveTracker) diagnose(m Move, h *routeHistory) Reason {
 	stalled := t.now.Sub(h.progressAt) >= stallTimeout
 	switch {
 	case t.down(h.From):
-		if h.graceUntil = t.now.Add(sourceGrace); stalled {
+		if h.graceUntil = t.now.Add(sourceGrace); stalled || m.From.Dead {
 			return Reason{SourceFailing, h.From + " is down"}
 		}
 	case t.now < h.graceUntil:
@@ -171,6 +181,11 @@ func (t *moveTracker) progressOf(m Move) MoveProgress {
 		}
 	}
 	return MoveProgress{LastError: report.NotReady}
+}
+
+// full reports whether a member has no room for any copy.
+func (t *moveTracker) full(id string) bool {
+	return t.report(id).DiskFull || t.report(id).MoveRoom < 0
 }
 
 // down reports whether a member is dead, or may be about to be marked dead.
