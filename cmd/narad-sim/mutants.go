@@ -3,11 +3,13 @@ package main
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"flag"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"text/tabwriter"
 	"time"
@@ -26,6 +28,8 @@ func runMutants(args []string) int {
 	first := set.Uint64("first", 1, "the first seed")
 	only := set.String("only", "", "run the mutants whose name contains this")
 	part := set.String("part", "", "run every n-th mutant, beginning with the k-th: k/n")
+	undetected := set.Bool("undetected", false, "run the mutants that no check catches yet, instead of the others")
+	refresh := set.Bool("refresh", false, "adapt stale patches to moved and renamed code, and run nothing")
 	list := set.Bool("list", false, "list the catalogue and run nothing")
 	asJSON := set.Bool("json", false, "print the outcomes as JSON")
 	tables := set.Bool("tables", false, "print all outcomes as a table at the end")
@@ -36,7 +40,7 @@ func runMutants(args []string) int {
 	if set.NArg() > 0 {
 		return usageError(fmt.Errorf("unexpected argument %q", set.Arg(0)))
 	}
-	all, err := chosen(*only, *part)
+	all, err := chosen(*only, *part, *undetected)
 	if err != nil {
 		return usageError(err)
 	}
@@ -49,6 +53,9 @@ func runMutants(args []string) int {
 	root, err := moduleRoot()
 	if err != nil {
 		return usageError(err)
+	}
+	if *refresh {
+		return refreshMutants(root, *only)
 	}
 	start := time.Now()
 	ctx, stop := untilInterrupt()
@@ -67,6 +74,45 @@ func runMutants(args []string) int {
 	case *tables:
 		fmt.Print(mutantTable(outcomes))
 	}
+	return v.write(os.Stdout)
+}
+
+// refreshMutants rewrites and refiles the stale patches whose name contains only. A patch that no
+// longer compiles is written all the same, since it is then one small edit away.
+func refreshMutants(root, only string) int {
+	start, dir := time.Now(), filepath.Join(root, mutants.Dir)
+	tree, err := mutants.ReadTree(root)
+	if err != nil {
+		return usageError(err)
+	}
+	var v verdict
+	refreshed := 0
+	err = mutants.Walk(os.DirFS(dir), func(file string, old mutants.Mutant) error {
+		if !strings.Contains(old.Name, only) {
+			return nil
+		}
+		m, err := tree.Refresh(old)
+		if err == nil && (m.String() != old.String() || m.Path() != file) {
+			fmt.Fprintln(os.Stderr, "refreshing", m.Path())
+			refreshed++
+			to := filepath.Join(dir, m.Path())
+			if err := errors.Join(os.MkdirAll(filepath.Dir(to), 0o755), os.Rename(filepath.Join(dir, file), to)); err != nil {
+				return err
+			}
+			if m.String() != old.String() {
+				err = errors.Join(os.WriteFile(to, []byte(m.String()), 0o644), m.Compile(root))
+			}
+		}
+		if err != nil {
+			fmt.Fprintln(os.Stderr, err)
+			v.failures = append(v.failures, old.Name+" needs a manual edit")
+		}
+		return nil
+	})
+	if err != nil {
+		return usageError(err)
+	}
+	v.what, v.took = plural(refreshed, "mutant")+" refreshed", time.Since(start)
 	return v.write(os.Stdout)
 }
 
@@ -93,11 +139,12 @@ func usageError(err error) int {
 }
 
 // chosen returns the mutants whose name contains only, reduced to the requested part.
-func chosen(only, part string) (picked []mutants.Mutant, err error) {
+func chosen(only, part string, undetected bool) (picked []mutants.Mutant, err error) {
 	all, err := mutants.Load()
 	if err != nil {
 		return nil, err
 	}
+	all = slices.DeleteFunc(all, func(m mutants.Mutant) bool { return m.Undetected != undetected })
 	k, n := 0, 1
 	if part != "" {
 		if _, err := fmt.Sscanf(part, "%d/%d", &k, &n); err != nil || k < 0 || k >= n {

@@ -1,9 +1,9 @@
 // Package mutants keeps known bugs as small patches and measures whether the simulator, or a named
 // test, finds them.
 //
-// Each patch in this directory puts one bug into the production source. Its header gives the bug,
-// the symptom that an observer sees, the rule that it breaks, and the checks that are expected to
-// catch it:
+// Each patch under testdata/PACKAGE plants one bug in that package. Its header gives the bug, the
+// symptom that an observer sees, the rule that it breaks, and the checks that are expected to catch
+// it:
 //
 //	mutant: BUG-99 the committer writes the anchor slot
 //	symptom: after a power loss the frontier falls back to consumer.offset
@@ -16,8 +16,10 @@
 //
 //	test: ./committer TestFlipWaitsForTheFlush
 //
+// A bug that no check catches yet has "expect: undetected". It is kept up to date but not run.
+//
 // [Mutant.Overlay] applies a patch to copies of the source files. The lines of the patch may have
 // moved, but they must still exist exactly once; otherwise the patch is stale, which is an error.
 // The copies replace the originals in a build with "go build -overlay". Production source therefore
-// never contains a switch for a bug.
+// never contains a switch for a bug. After a refactoring, [Tree.Refresh] adapts stale patches.
 package mutants

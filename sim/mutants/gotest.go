@@ -1,10 +1,8 @@
 package mutants
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
-	"os"
 	"os/exec"
 	"regexp"
 	"strings"
@@ -40,24 +38,16 @@ var (
 // failing build is an error.
 func (m Mutant) runTests(root string) (Outcome, error) {
 	o := Outcome{Name: m.Name, Title: m.Title, Files: m.Files()}
-	dir, err := os.MkdirTemp("", "narad-mutant-")
-	if err != nil {
-		return o, err
-	}
-	defer os.RemoveAll(dir)
-	overlay, err := m.Overlay(root, dir)
-	if err != nil {
-		return o, err
-	}
-	test := goCommand(root, "test", overlay, "-vet=off", "-count=1", "-timeout=5m",
-		"-run", "^("+strings.Join(m.Tests, "|")+")$", m.Package)
-	var out bytes.Buffer
-	test.Stdout, test.Stderr = &out, &out
-	err = test.Run()
-	if test.ProcessState != nil {
-		o.CPUSeconds = (test.ProcessState.UserTime() + test.ProcessState.SystemTime()).Round(time.Millisecond).Seconds()
-	}
-	return o, o.judge(m, out.String(), err)
+	err := m.withOverlay(root, func(overlay string) error {
+		test := goCommand(root, "test", overlay, "-vet=off", "-count=1", "-timeout=5m",
+			"-run", "^("+strings.Join(m.Tests, "|")+")$", m.Package)
+		out, err := test.CombinedOutput()
+		if test.ProcessState != nil {
+			o.CPUSeconds = (test.ProcessState.UserTime() + test.ProcessState.SystemTime()).Round(time.Millisecond).Seconds()
+		}
+		return o.judge(m, string(out), err)
+	})
+	return o, err
 }
 
 // judge interprets the output of go test.

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"path"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -14,7 +15,10 @@ import (
 	"github.com/bluekeyes/go-gitdiff/gitdiff"
 )
 
-//go:embed *.patch
+// Dir is the directory of the catalogue, relative to the module root.
+const Dir = "sim/mutants/testdata"
+
+//go:embed testdata
 var patches embed.FS
 
 // Mutant is one bug, with the patch that plants it.
@@ -28,29 +32,45 @@ type Mutant struct {
 	Tests   []string
 	// the worlds that show the bug soonest; empty: the default profile, which draws all kinds
 	Profile string
-	files   []*gitdiff.File
+	// Undetected marks a bug that no check catches yet. Runs skip it by default.
+	Undetected bool
+
+	text, header string // the patch file, and its part before the diff
+	files        []*gitdiff.File
 }
 
 // Load reads all mutants, sorted by name.
 func Load() ([]Mutant, error) {
-	names, err := fs.Glob(patches, "*.patch")
+	catalogue, err := fs.Sub(patches, path.Base(Dir))
 	if err != nil {
 		return nil, err
 	}
-	slices.Sort(names)
 	var all []Mutant
-	for _, name := range names {
-		text, err := patches.ReadFile(name)
-		if err != nil {
-			return nil, err
-		}
-		m, err := Parse(strings.TrimSuffix(name, ".patch"), text)
-		if err != nil {
-			return nil, err
-		}
+	err = Walk(catalogue, func(_ string, m Mutant) error {
 		all = append(all, m)
-	}
-	return all, nil
+		return nil
+	})
+	slices.SortFunc(all, func(a, b Mutant) int { return strings.Compare(a.Name, b.Name) })
+	return all, err
+}
+
+// Walk calls visit for each patch file in a catalogue, and stops at the first error.
+func Walk(catalogue fs.FS, visit func(file string, m Mutant) error) error {
+	return fs.WalkDir(catalogue, ".", func(file string, _ fs.DirEntry, err error) error {
+		name, isPatch := strings.CutSuffix(path.Base(file), ".patch")
+		if err != nil || !isPatch {
+			return err
+		}
+		text, err := fs.ReadFile(catalogue, file)
+		if err != nil {
+			return err
+		}
+		m, err := Parse(name, text)
+		if err != nil {
+			return err
+		}
+		return visit(file, m)
+	})
 }
 
 // Parse reads a mutant from the text of its patch.
@@ -60,6 +80,7 @@ func Parse(name string, text []byte) (Mutant, error) {
 	if err != nil {
 		return m, fmt.Errorf("mutants: %s: %w", name, err)
 	}
+	m.text, m.header, m.files = string(text), header, files
 	for line := range strings.Lines(header) {
 		key, value, _ := strings.Cut(strings.TrimSpace(line), ": ")
 		switch key {
@@ -70,7 +91,7 @@ func Parse(name string, text []byte) (Mutant, error) {
 		case "rule":
 			m.Rule = value
 		case "expect":
-			m.Expect = strings.Fields(value)
+			m.Expect, m.Undetected = strings.Fields(value), value == "undetected"
 		case "profile":
 			m.Profile = value
 		case "test":
@@ -82,12 +103,17 @@ func Parse(name string, text []byte) (Mutant, error) {
 			return m, fmt.Errorf("mutants: %s: unknown header line %q", name, strings.TrimSpace(line))
 		}
 	}
-	m.files = files
 	if m.Title == "" || m.Symptom == "" || m.Rule == "" || len(m.Expect)+len(m.Tests) == 0 || len(files) == 0 {
 		return m, fmt.Errorf("mutants: %s: the header needs mutant, symptom, rule, and expect or test; a patch must follow it", name)
 	}
 	return m, nil
 }
+
+// String returns the text of the patch file.
+func (m Mutant) String() string { return m.text }
+
+// Path returns where the patch belongs in the catalogue: under the package that it changes first.
+func (m Mutant) Path() string { return path.Join(path.Dir(m.files[0].NewName), m.Name+".patch") }
 
 // Files returns the source files that the mutant changes, relative to the root of the module.
 func (m Mutant) Files() (names []string) {
@@ -118,19 +144,24 @@ func (m Mutant) Mutated(root string) (map[string][]byte, error) {
 // apply replaces the lines that a fragment removes or keeps by the lines that it adds or keeps. The
 // old lines may have moved, but they must occur in the source exactly once.
 func apply(source []byte, f *gitdiff.TextFragment) ([]byte, error) {
-	var before, after bytes.Buffer
-	for _, line := range f.Lines {
-		if line.Op != gitdiff.OpAdd {
-			before.WriteString(line.Line)
+	before, after := sides(f.Lines)
+	if n := bytes.Count(source, before); n != 1 {
+		return nil, fmt.Errorf("the hunk at line %d matches %d places; run `make refresh-mutants`", f.OldPosition, n)
+	}
+	return bytes.Replace(source, before, after, 1), nil
+}
+
+// sides returns the text of diff lines before and after the change.
+func sides(lines []gitdiff.Line) (before, after []byte) {
+	for _, line := range lines {
+		if line.Old() {
+			before = append(before, line.Line...)
 		}
-		if line.Op != gitdiff.OpDelete {
-			after.WriteString(line.Line)
+		if line.New() {
+			after = append(after, line.Line...)
 		}
 	}
-	if n := bytes.Count(source, before.Bytes()); n != 1 {
-		return nil, fmt.Errorf("the source must have the lines at %d of the patch once, it has them %d times", f.OldPosition, n)
-	}
-	return bytes.Replace(source, before.Bytes(), after.Bytes(), 1), nil
+	return before, after
 }
 
 // Overlay writes the changed files, and the overlay file for "go build -overlay", into dir. It
@@ -152,6 +183,38 @@ func (m Mutant) Overlay(root, dir string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	path := filepath.Join(dir, "overlay.json")
-	return path, os.WriteFile(path, overlay, 0o600)
+	file := filepath.Join(dir, "overlay.json")
+	return file, os.WriteFile(file, overlay, 0o600)
+}
+
+// Compile builds the packages that the mutant changes, and returns the compiler's errors.
+func (m Mutant) Compile(root string) error {
+	var packages []string
+	for _, name := range m.Files() {
+		packages = append(packages, "./"+path.Dir(name))
+	}
+	return m.withOverlay(root, func(overlay string) error {
+		return m.build(root, overlay, append([]string{"-o", os.DevNull}, packages...)...)
+	})
+}
+
+// withOverlay calls use with an overlay file in a temporary directory.
+func (m Mutant) withOverlay(root string, use func(overlay string) error) error {
+	dir, err := os.MkdirTemp("", "narad-mutant-")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(dir)
+	overlay, err := m.Overlay(root, dir)
+	if err != nil {
+		return err
+	}
+	return use(overlay)
+}
+
+func (m Mutant) build(root, overlay string, args ...string) error {
+	if out, err := goCommand(root, "build", overlay, args...).CombinedOutput(); err != nil {
+		return fmt.Errorf("mutants: %s does not build: %w\n%s", m.Name, err, out)
+	}
+	return nil
 }

@@ -34,6 +34,16 @@ func TestPatchesApply(t *testing.T) {
 	}
 }
 
+func TestPatchesAreFiledByPackage(t *testing.T) {
+	names := map[string]bool{}
+	require.NoError(t, Walk(os.DirFS("testdata"), func(file string, m Mutant) error {
+		require.Equal(t, m.Path(), file, "run `make refresh-mutants`")
+		require.False(t, names[m.Name], "two patches are called %s", m.Name)
+		names[m.Name] = true
+		return nil
+	}))
+}
+
 func TestStalePatchIsAnError(t *testing.T) {
 	m, err := Parse("stale", []byte(`mutant: x
 symptom: x

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -45,25 +44,18 @@ var invariant = regexp.MustCompile(`\b(INV|AVL|API|ORD|COM|CON|INF|LOG|PUMP|REC|
 // module; extra are further arguments for the simulator.
 func (m Mutant) Run(root string, seeds int, first uint64, extra ...string) (Outcome, error) {
 	o := Outcome{Name: m.Name, Title: m.Title, Files: m.Files()}
-	dir, err := os.MkdirTemp("", "narad-mutant-")
-	if err != nil {
-		return o, err
-	}
-	defer os.RemoveAll(dir)
-	overlay, err := m.Overlay(root, dir)
-	if err != nil {
-		return o, err
-	}
-	binary := filepath.Join(dir, "narad-sim")
-	build := goCommand(root, "build", overlay, "-o", binary, "./cmd/narad-sim")
-	if out, err := build.CombinedOutput(); err != nil {
-		return o, fmt.Errorf("mutants: %s does not build: %w\n%s", m.Name, err, out)
-	}
 	args := append([]string{"-json", "-failfast", "-seeds", strconv.Itoa(seeds), "-first", strconv.FormatUint(first, 10)}, extra...)
 	if m.Profile != "" {
 		args = append(args, "-profile", m.Profile)
 	}
-	return o, o.simulate(m, exec.Command(binary, args...))
+	err := m.withOverlay(root, func(overlay string) error {
+		binary := filepath.Join(filepath.Dir(overlay), "narad-sim")
+		if err := m.build(root, overlay, "-o", binary, "./cmd/narad-sim"); err != nil {
+			return err
+		}
+		return o.simulate(m, exec.Command(binary, args...))
+	})
+	return o, err
 }
 
 func (o *Outcome) simulate(m Mutant, sim *exec.Cmd) error {
