@@ -27,6 +27,7 @@ symptom: a power loss drops accepted messages
 rule: WAL-02
 test: ./wal TestCommit
 
+diff --git a/wal/commit.go b/wal/commit.go
 --- a/wal/commit.go
 +++ b/wal/commit.go
 @@ -3,6 +3,6 @@
