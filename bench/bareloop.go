@@ -3,7 +3,7 @@ package bench
 import (
 	"errors"
 
-	"narad/vfs"
+	"narad/env/vfs"
 )
 
 // bareLoop writes the same block again and again and syncs each write. A durable log must do at

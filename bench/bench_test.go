@@ -13,7 +13,7 @@ import (
 	"narad/bench/report"
 	"narad/engine"
 	"narad/env"
-	"narad/vfs"
+	"narad/env/vfs"
 )
 
 // For each write, the meter counts the time since the oldest ack in it. Acks after the snapshot
@@ -67,7 +67,7 @@ func TestDesigns(t *testing.T) {
 
 func TestMeasure(t *testing.T) {
 	o := Options{Dir: t.TempDir(), Quick: true, Progress: t.Logf}
-	c := base(eachTick)
+	c := baseline(eachTick)
 	c.Dirty = 4
 	c, err := o.measure(c)
 	require.NoError(t, err)

@@ -7,7 +7,7 @@ import (
 
 	"narad/bench/report"
 	"narad/env"
-	"narad/vfs"
+	"narad/env/vfs"
 	"narad/wal"
 )
 

@@ -7,11 +7,11 @@ import (
 	"os/exec"
 	"time"
 
+	"narad/bench/internal/tap"
 	"narad/bench/load"
 	"narad/bench/report"
-	"narad/bench/tap"
 	"narad/env"
-	"narad/vfs"
+	"narad/env/vfs"
 )
 
 // Options configure the benchmarks of this package.
@@ -224,8 +224,8 @@ func Cadence(o Options) ([]report.Section, error) {
 
 func (o Options) dirtyCounts() []int { return pick(o, []int{12, 64}, []int{12, 64, 256, 1024}) }
 
-// base returns the default parameters. Each measurement varies one of them.
-func base(d Design) Cell { return Cell{Design: d, Dirty: 64, Payload: 1024, Writers: 1} }
+// baseline returns the default parameters. Each measurement varies one of them.
+func baseline(d Design) Cell { return Cell{Design: d, Dirty: 64, Payload: 1024, Writers: 1} }
 
 // compareDesigns compares the designs for several numbers of partitions (PERF-07, PERF-09).
 func (o Options) compareDesigns() (report.Section, error) {
@@ -238,7 +238,7 @@ func (o Options) compareDesigns() (report.Section, error) {
 	syncs := report.Plot{Title: "Syncs of consumer state", X: x, Y: "a second", LogX: true, LogY: true}
 	for _, n := range o.dirtyCounts() {
 		for _, d := range []Design{twoCadences, eachTick, parallelTick} {
-			c := base(d)
+			c := baseline(d)
 			c.Dirty = n
 			c, err := o.measure(c)
 			if err != nil {
@@ -332,7 +332,7 @@ func (o Options) sweep(
 	s *report.Section, designs []Design, set func(*Cell, Design),
 ) (cells []Cell, err error) {
 	for _, d := range designs {
-		c := base(d)
+		c := baseline(d)
 		set(&c, d)
 		if c, err = o.measure(c); err != nil {
 			return cells, err

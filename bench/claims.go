@@ -130,7 +130,7 @@ func (o Options) diskClaims() ([]Claim, error) {
 		{"two/64", twoCadences, 64}, {"two/256", twoCadences, pick(o, 64, 256)},
 		{"parallel/12", parallelTick, 12},
 	} {
-		c := base(want.d)
+		c := baseline(want.d)
 		c.Dirty = want.dirty
 		c, err := o.measure(c)
 		if err != nil {

@@ -8,8 +8,8 @@ import (
 
 	"narad/committer"
 	"narad/env"
-	"narad/ident"
-	"narad/vfs"
+	"narad/env/vfs"
+	"narad/internal/base"
 )
 
 // Design is a way to persist the settled offsets of partitions.
@@ -72,8 +72,8 @@ type real struct{ *committer.Committer }
 func startCommitter(e *env.Env, root vfs.Dir, m *meter, d Design) (persister, error) {
 	c, err := committer.Start(e, committer.Options{
 		Interval: d.D, Root: root, MaxOpen: 4096,
-		Path: func(k ident.Key) string { return partitionDir(int(k.Partition)) },
-		State: func(k ident.Key, _ []int64) (committer.State, uint64, bool) {
+		Path: func(k base.Key) string { return partitionDir(int(k.Partition)) },
+		State: func(k base.Key, _ []int64) (committer.State, uint64, bool) {
 			return committer.State{Committed: m.snapshot(int(k.Partition))}, 1, true
 		},
 		Event: func(v committer.Event) {
@@ -92,7 +92,7 @@ func startCommitter(e *env.Env, root vfs.Dir, m *meter, d Design) (persister, er
 	return real{c}, err
 }
 
-func (r real) Dirty(i int) { r.Committer.Dirty(ident.Key{Topic: "t", Partition: int32(i)}) }
+func (r real) Dirty(i int) { r.Committer.Dirty(base.Key{Topic: "t", Partition: int32(i)}) }
 
 // model imitates the committer. In each tick it writes one sector for each changed partition. It
 // syncs the file of each partition once in D, and distributes these syncs over the ticks.

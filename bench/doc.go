@@ -11,8 +11,8 @@
 // minute, so the things to compare are measured in turns.
 //
 // Related packages: bench/load sends messages through an engine or a server, bench/floor is a
-// minimal server for comparison, bench/tap counts file operations, and bench/report prints the
-// results.
+// minimal server for comparison, bench/internal/tap counts file operations, and bench/report prints
+// the results.
 //
 // Files:
 //

@@ -10,8 +10,8 @@ import (
 
 	"narad/bench/load"
 	"narad/bench/report"
+	"narad/cluster/node"
 	"narad/engine"
-	"narad/node"
 )
 
 // The traffic of the parent.

@@ -12,9 +12,9 @@ import (
 	"narad/bench/load"
 	"narad/bench/report"
 	"narad/engine"
-	"narad/engine/openfiles"
 	"narad/env"
-	"narad/vfs"
+	"narad/env/vfs"
+	"narad/internal/openfiles"
 )
 
 // Titles of the sections with many partitions in use. The data of each section is a list of

@@ -8,7 +8,7 @@ import (
 
 	"narad/bench/report"
 	"narad/engine"
-	"narad/vfs"
+	"narad/env/vfs"
 )
 
 // RawBatchTitle is the title of the section that RawBatches returns.

@@ -7,8 +7,8 @@ import (
 
 	"narad/bench/report"
 	"narad/engine"
-	"narad/record"
-	"narad/vfs"
+	"narad/env/vfs"
+	"narad/internal/record"
 )
 
 // RawLoopTitle is the title of the section that RawLoop returns.

@@ -11,13 +11,13 @@ import (
 	"sync/atomic"
 	"time"
 
+	"narad/bench/internal/tap"
 	"narad/bench/report"
-	"narad/bench/tap"
 	"narad/committer"
 	"narad/engine"
 	"narad/engine/event"
 	"narad/env"
-	"narad/vfs"
+	"narad/env/vfs"
 )
 
 // Returned describes the acks that a crash has undone, so that their messages were delivered again.

@@ -14,11 +14,11 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/cluster/rpc"
-	"narad/cluster/tcp"
-	"narad/cluster/wire"
 	"narad/engine"
 	"narad/env"
+	"narad/internal/transport/rpc"
+	"narad/internal/transport/tcp"
+	"narad/internal/transport/wire"
 )
 
 // BenchmarkForwardedAck forwards acks of live leases over TLS, with both ends in this process. A

@@ -9,27 +9,27 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/cluster"
-	"narad/cluster/clustertest"
-	"narad/cluster/rpc"
-	"narad/cluster/wire"
+	"narad/cluster/node"
 	"narad/engine"
 	"narad/inflight"
-	"narad/node"
+	"narad/internal/transport/rpc"
+	"narad/internal/transport/wire"
 	"narad/sim"
+	"narad/sim/simcluster"
 )
 
 const ackTrip = 100 * time.Millisecond // there and back
 
 // ackStory has a topic of three partitions. Acks come in at the owner of partition 0.
 type ackStory struct {
-	*clustertest.Cluster
-	front *clustertest.Member
+	*simcluster.Cluster
+	front *simcluster.Member
 	calls map[wire.Op]int // of the front
 }
 
 func withAcks(t *testing.T, window int, story func(s *ackStory)) {
-	options := func(_ *clustertest.Member, o *node.Options) { o.AckWindow = window }
-	clustertest.Run(t, clustertest.Config{Options: options}, func(c *clustertest.Cluster) {
+	options := func(_ *simcluster.Member, o *node.Options) { o.AckWindow = window }
+	simcluster.Run(t, simcluster.Config{Options: options}, func(c *simcluster.Cluster) {
 		c.Members[0].Create(engine.TopicSpec{Name: "a", Partitions: 3, Visibility: time.Hour})
 		s := &ackStory{c, c.Owner("a", 0), map[wire.Op]int{}}
 		s.batch(inflight.Handle{Partition: 1}, inflight.Handle{Partition: 2}) // opens the sessions
@@ -82,7 +82,7 @@ func (s *ackStory) batch(handles ...inflight.Handle) (results []error) {
 }
 
 func (s *ackStory) batchSizes() (sizes []int) {
-	for _, v := range clustertest.EventsOf[cluster.AckBatchSent](s.front) {
+	for _, v := range simcluster.EventsOf[cluster.AckBatchSent](s.front) {
 		sizes = append(sizes, len(v.Results))
 	}
 	return sizes

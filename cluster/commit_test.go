@@ -7,26 +7,26 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/cluster/clustertest"
-	"narad/cluster/rpc"
-	"narad/cluster/wire"
-	"narad/dispatch"
+	"narad/cluster/node"
 	"narad/engine"
-	"narad/node"
-	"narad/record"
+	"narad/internal/dispatch"
+	"narad/internal/record"
+	"narad/internal/transport/rpc"
+	"narad/internal/transport/wire"
 	"narad/segment"
+	"narad/sim/simcluster"
 )
 
 // commitStory has a topic t. Partition 0 is at owner, and sender is a follower.
 type commitStory struct {
-	*clustertest.Cluster
+	*simcluster.Cluster
 	topic         engine.Topic
-	owner, sender *clustertest.Member
+	owner, sender *simcluster.Member
 }
 
 func withCommits(t *testing.T, partitions int, story func(s commitStory)) {
-	roomy := func(_ *clustertest.Member, o *node.Options) { o.Engine.DispatchBytes = 8 * wire.MaxBody }
-	clustertest.Run(t, clustertest.Config{Options: roomy}, func(c *clustertest.Cluster) {
+	roomy := func(_ *simcluster.Member, o *node.Options) { o.Engine.DispatchBytes = 8 * wire.MaxBody }
+	simcluster.Run(t, simcluster.Config{Options: roomy}, func(c *simcluster.Cluster) {
 		topic := c.Leader().Create(engine.TopicSpec{Name: "t", Partitions: partitions})
 		owner := c.Owner("t", 0)
 		story(commitStory{c, topic, owner, c.Others(owner, c.Leader())[0]})
@@ -109,7 +109,7 @@ func TestLostAnswerOfACommit(t *testing.T) {
 		s.sender.Produce("t", 0, "b")
 		s.awaitStored(0, 2)
 		s.Sleep(20 * time.Second)
-		require.NotEmpty(t, clustertest.EventsOf[dispatch.Parked](s.sender))
+		require.NotEmpty(t, simcluster.EventsOf[dispatch.Parked](s.sender))
 		s.owner.Kill()
 		s.sender.Kill()
 		s.World.Net().Heal()
@@ -161,7 +161,7 @@ func TestCommitsFitIntoFrames(t *testing.T) {
 		s.Sleep(500 * time.Millisecond)
 		s.World.Net().Heal()
 		s.awaitNoBacklog()
-		require.Empty(t, clustertest.EventsOf[dispatch.DispatchFailed](s.sender))
+		require.Empty(t, simcluster.EventsOf[dispatch.DispatchFailed](s.sender))
 	})
 }
 
@@ -176,7 +176,7 @@ func TestOwnerSaysWhoWaits(t *testing.T) {
 				s.Sleep(10 * time.Millisecond)
 			}
 			s.Sleep(time.Second)
-			return len(clustertest.EventsOf[dispatch.Stored](s.sender))
+			return len(simcluster.EventsOf[dispatch.Stored](s.sender))
 		}
 		for range messages {
 			s.Others(s.owner, s.sender)[0].Go(func(n *node.Node) {
@@ -247,9 +247,9 @@ func TestDiscardNeedsTheLeader(t *testing.T) {
 		s.Await("the deletion", time.Minute, func() bool { return s.sender.Node.State().Topics() == 0 })
 		s.World.Net().Isolate(s.sender.ID)
 		s.Sleep(time.Minute)
-		require.Empty(t, clustertest.EventsOf[dispatch.RecordDiscarded](s.sender))
+		require.Empty(t, simcluster.EventsOf[dispatch.RecordDiscarded](s.sender))
 		s.World.Net().Heal()
 		s.awaitNoBacklog()
-		require.Len(t, clustertest.EventsOf[dispatch.RecordDiscarded](s.sender), 1)
+		require.Len(t, simcluster.EventsOf[dispatch.RecordDiscarded](s.sender), 1)
 	})
 }

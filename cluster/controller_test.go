@@ -5,7 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/cluster/wire"
+	"narad/internal/transport/wire"
 )
 
 func TestHeartbeatRacesTheDeadMark(t *testing.T) {

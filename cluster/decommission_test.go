@@ -9,17 +9,17 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/cluster"
-	"narad/cluster/clustertest"
+	"narad/cluster/node"
 	"narad/engine"
-	"narad/metastore"
-	"narad/node"
+	"narad/internal/metastore"
+	"narad/sim/simcluster"
 )
 
-func decommission(c *clustertest.Cluster, id string) error {
+func decommission(c *simcluster.Cluster, id string) error {
 	return c.Leader().Try(func(n *node.Node) error { return n.Decommission(id) })
 }
 
-func forget(c *clustertest.Cluster, id string) error {
+func forget(c *simcluster.Cluster, id string) error {
 	return c.Leader().Try(func(n *node.Node) error {
 		_, err := n.Forget(id)
 		return err
@@ -33,13 +33,13 @@ func requireRefusal(t *testing.T, code string, err error) {
 	require.Equal(t, code, r[0].Code)
 }
 
-func awaitServers(c *clustertest.Cluster, count int) {
+func awaitServers(c *simcluster.Cluster, count int) {
 	c.T.Helper()
 	c.Await("the removal", 2*time.Minute, func() bool { return len(c.Quorum.Servers()) == count })
 }
 
 func TestAllMembersAreReplaced(t *testing.T) {
-	clustertest.Run(t, clustertest.Config{}, func(c *clustertest.Cluster) {
+	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
 		c.Members[0].Create(engine.TopicSpec{Name: "a", Partitions: 12})
 		var sent, got []string
 		for _, old := range c.Members[:3] {
@@ -74,8 +74,8 @@ func TestAllMembersAreReplaced(t *testing.T) {
 }
 
 // withBacklog has a member without partitions. Its one message cannot reach the owner.
-func withBacklog(t *testing.T, story func(c *clustertest.Cluster, m, owner *clustertest.Member)) {
-	clustertest.Run(t, clustertest.Config{Nodes: 5}, func(c *clustertest.Cluster) {
+func withBacklog(t *testing.T, story func(c *simcluster.Cluster, m, owner *simcluster.Member)) {
+	simcluster.Run(t, simcluster.Config{Nodes: 5}, func(c *simcluster.Cluster) {
 		c.Members[0].Create(engine.TopicSpec{Name: "a", Partitions: 1})
 		owner := c.Owner("a", 0)
 		owner.Stop()
@@ -86,7 +86,7 @@ func withBacklog(t *testing.T, story func(c *clustertest.Cluster, m, owner *clus
 }
 
 func TestDecommissionWaitsForTheBacklog(t *testing.T) {
-	withBacklog(t, func(c *clustertest.Cluster, m, owner *clustertest.Member) {
+	withBacklog(t, func(c *simcluster.Cluster, m, owner *simcluster.Member) {
 		require.NoError(t, decommission(c, m.ID))
 		c.Sleep(time.Minute)
 		require.False(t, memberRecord(c, m).Removed)
@@ -112,7 +112,7 @@ func TestDecommissionWaitsForTheBacklog(t *testing.T) {
 }
 
 func TestForgottenMemberHandsOver(t *testing.T) {
-	withBacklog(t, func(c *clustertest.Cluster, m, owner *clustertest.Member) {
+	withBacklog(t, func(c *simcluster.Cluster, m, owner *simcluster.Member) {
 		requireRefusal(t, "member_alive", forget(c, m.ID))
 		m.Kill()
 		awaitDead(c, m)
@@ -137,7 +137,7 @@ func TestForgottenMemberHandsOver(t *testing.T) {
 
 // MOV-14
 func TestAbortMove(t *testing.T) {
-	clustertest.Run(t, throttled(3, 100), func(c *clustertest.Cluster) {
+	simcluster.Run(t, throttled(3, 100), func(c *simcluster.Cluster) {
 		leader := c.Leader()
 		load(c, "a", 4, 10_000)
 		fresh := c.Add()

@@ -4,8 +4,8 @@ import (
 	"errors"
 	"fmt"
 
-	"narad/cluster/wire"
 	"narad/engine"
+	"narad/internal/transport/wire"
 )
 
 // statuses pairs the errors of an owner with their statuses on the wire. The first match counts.

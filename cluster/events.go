@@ -1,6 +1,6 @@
 package cluster
 
-import "narad/metastore"
+import "narad/internal/metastore"
 
 // Event is something that a node did. Logs, metrics and checkers listen to events.
 type Event any

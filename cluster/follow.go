@@ -7,11 +7,11 @@ import (
 	"sync/atomic"
 	"time"
 
-	"narad/cluster/rpc"
-	"narad/cluster/wire"
 	"narad/engine"
 	"narad/env"
-	"narad/metastore"
+	"narad/internal/metastore"
+	"narad/internal/transport/rpc"
+	"narad/internal/transport/wire"
 )
 
 // EndWait is the longest wait for all members after a delete or purge. It covers the election of a

@@ -4,11 +4,11 @@ import (
 	"errors"
 	"slices"
 
-	"narad/cluster/rpc"
-	"narad/cluster/wire"
 	"narad/engine"
-	"narad/metastore"
-	"narad/vfs"
+	"narad/env/vfs"
+	"narad/internal/metastore"
+	"narad/internal/transport/rpc"
+	"narad/internal/transport/wire"
 )
 
 // Readiness is decided here and nowhere else: /readyz and "narad cluster status" report the same.

@@ -8,24 +8,24 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/cluster/clustertest"
-	"narad/cluster/rpc"
-	"narad/cluster/wire"
+	"narad/cluster/node"
 	"narad/engine"
-	"narad/node"
+	"narad/env/vfs"
+	"narad/internal/transport/rpc"
+	"narad/internal/transport/wire"
 	"narad/sim/disk"
-	"narad/vfs"
+	"narad/sim/simcluster"
 )
 
 const floor = 4 << 20
 
 // smallDisks gives every node a disk of 16 MiB.
-var smallDisks = clustertest.Config{Options: func(m *clustertest.Member, o *node.Options) {
+var smallDisks = simcluster.Config{Options: func(m *simcluster.Member, o *node.Options) {
 	m.Machine.Disk().SetCapacity(4 * floor)
 	o.Engine.MinFreeBytes, o.Engine.WALSegmentBytes = floor, 1<<20
 }}
 
-func freeBytes(t *testing.T, m *clustertest.Member) int64 {
+func freeBytes(t *testing.T, m *simcluster.Member) int64 {
 	root, err := disk.FS(m.Machine.Disk()).OpenRoot("data", false)
 	require.NoError(t, err)
 	defer root.Close()
@@ -35,7 +35,7 @@ func freeBytes(t *testing.T, m *clustertest.Member) int64 {
 }
 
 func TestPeerCommitsRespectTheFloor(t *testing.T) {
-	clustertest.Run(t, smallDisks, func(c *clustertest.Cluster) {
+	simcluster.Run(t, smallDisks, func(c *simcluster.Cluster) {
 		c.Leader().Create(engine.TopicSpec{Name: "t", Partitions: 3})
 		owner, sender := c.Owner("t", 0), c.Owner("t", 2)
 		for range 64 {
@@ -53,7 +53,7 @@ func TestPeerCommitsRespectTheFloor(t *testing.T) {
 }
 
 func TestFullNodeIsReadyOnlyAsLastResort(t *testing.T) {
-	clustertest.Run(t, smallDisks, func(c *clustertest.Cluster) {
+	simcluster.Run(t, smallDisks, func(c *simcluster.Cluster) {
 		first := c.Members[0]
 		for i, m := range c.Members {
 			m.Machine.Disk().SetCapacity(floor)
@@ -71,7 +71,7 @@ func TestFullNodeIsReadyOnlyAsLastResort(t *testing.T) {
 }
 
 func TestParkedMessagesDegradeANode(t *testing.T) {
-	clustertest.Run(t, clustertest.Config{}, func(c *clustertest.Cluster) {
+	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
 		c.Leader().Create(engine.TopicSpec{Name: "t", Partitions: 1})
 		owner, sender := c.Owner("t", 0), c.Members[0]
 		if sender == owner {
@@ -89,7 +89,7 @@ func TestParkedMessagesDegradeANode(t *testing.T) {
 
 // The owner's disk hangs while its process keeps answering probes.
 func TestRerouteLastsWhileACommitHangs(t *testing.T) {
-	clustertest.Run(t, clustertest.Config{}, func(c *clustertest.Cluster) {
+	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
 		c.Leader().Create(engine.TopicSpec{Name: "t", Partitions: 3})
 		sender := c.Owner("t", 1)
 		c.Owner("t", 0).Do(func(n *node.Node) {
@@ -113,7 +113,7 @@ func TestRerouteLastsWhileACommitHangs(t *testing.T) {
 }
 
 func TestStatusReportsBrokenFollowerLink(t *testing.T) {
-	clustertest.Run(t, clustertest.Config{}, func(c *clustertest.Cluster) {
+	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
 		followers := c.Others(c.Leader())
 		c.World.Net().Partition(followers[0].ID, followers[1].ID)
 		c.Leader().Do(func(n *node.Node) {
@@ -125,7 +125,7 @@ func TestStatusReportsBrokenFollowerLink(t *testing.T) {
 }
 
 func TestDrainingNodeRefusesProducesAtOnce(t *testing.T) {
-	clustertest.Run(t, clustertest.Config{Nodes: 4}, func(c *clustertest.Cluster) {
+	simcluster.Run(t, simcluster.Config{Nodes: 4}, func(c *simcluster.Cluster) {
 		c.Leader().Create(engine.TopicSpec{Name: "t", Partitions: 8})
 		c.Members[3].Do(func(n *node.Node) {
 			require.NoError(t, n.Decommission(n.ID()))
@@ -139,7 +139,7 @@ func TestDrainingNodeRefusesProducesAtOnce(t *testing.T) {
 // A leader without file descriptors keeps its connections, but accepts no new ones.
 func TestFaultyLeaderHandsOver(t *testing.T) {
 	faulty := map[string]bool{}
-	config := clustertest.Config{Options: func(m *clustertest.Member, o *node.Options) {
+	config := simcluster.Config{Options: func(m *simcluster.Member, o *node.Options) {
 		o.Check = func() error {
 			if faulty[m.ID] {
 				return errors.New("too many open files")
@@ -147,7 +147,7 @@ func TestFaultyLeaderHandsOver(t *testing.T) {
 			return nil
 		}
 	}}
-	clustertest.Run(t, config, func(c *clustertest.Cluster) {
+	simcluster.Run(t, config, func(c *simcluster.Cluster) {
 		first := c.Leader()
 		for _, m := range c.Members {
 			faulty[m.ID] = true

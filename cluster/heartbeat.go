@@ -4,10 +4,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"narad/cluster/rpc"
-	"narad/cluster/wire"
 	"narad/env"
-	"narad/metastore"
+	"narad/internal/metastore"
+	"narad/internal/transport/rpc"
+	"narad/internal/transport/wire"
 )
 
 // Times of membership (AVL-09). The gap between sureFor and DeadAfter covers clocks that run at

@@ -7,39 +7,39 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/cluster"
-	"narad/cluster/clustertest"
+	"narad/cluster/node"
 	"narad/engine"
-	"narad/metastore"
-	"narad/node"
+	"narad/internal/metastore"
+	"narad/sim/simcluster"
 )
 
-func memberRecord(c *clustertest.Cluster, m *clustertest.Member) metastore.Member {
+func memberRecord(c *simcluster.Cluster, m *simcluster.Member) metastore.Member {
 	r, _ := c.Quorum.State().Member(m.ID)
 	return r
 }
 
-func awaitDead(c *clustertest.Cluster, m *clustertest.Member) time.Duration {
+func awaitDead(c *simcluster.Cluster, m *simcluster.Member) time.Duration {
 	c.T.Helper()
 	return c.Await("the dead mark", time.Minute, func() bool { return memberRecord(c, m).Dead })
 }
 
-func isSure(m *clustertest.Member) (sure bool) {
+func isSure(m *simcluster.Member) (sure bool) {
 	m.Do(func(n *node.Node) { sure = n.Sure() })
 	return sure
 }
 
-func aFollower(c *clustertest.Cluster) *clustertest.Member { return c.Others(c.Leader())[0] }
+func aFollower(c *simcluster.Cluster) *simcluster.Member { return c.Others(c.Leader())[0] }
 
 // AVL-09, TOK-35
 func TestDeadMark(t *testing.T) {
-	clustertest.Run(t, clustertest.Config{}, func(c *clustertest.Cluster) {
+	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
 		m := aFollower(c)
 		version := c.Quorum.State().Sequence()
 		m.Machine.JumpWall(-time.Hour)
 		c.Leader().Machine.JumpWall(time.Hour)
 		c.Sleep(2 * time.Minute)
 		require.Equal(t, version, c.Quorum.State().Sequence(), "heartbeats and wall clocks change nothing")
-		require.Empty(t, clustertest.EventsOf[cluster.VerdictRefused](c.Leader()))
+		require.Empty(t, simcluster.EventsOf[cluster.VerdictRefused](c.Leader()))
 
 		c.World.Net().Isolate(m.ID)
 		unsure := c.Await("doubt", time.Minute, func() bool { return !isSure(m) })
@@ -55,7 +55,7 @@ func TestDeadMark(t *testing.T) {
 
 // A leader that comes back has old heartbeats in memory, and must not judge by them.
 func TestNewLeaderWaitsInFull(t *testing.T) {
-	clustertest.Run(t, clustertest.Config{}, func(c *clustertest.Cluster) {
+	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
 		m := aFollower(c)
 		m.Kill()
 		for range 4 {
@@ -69,19 +69,19 @@ func TestNewLeaderWaitsInFull(t *testing.T) {
 
 // The calls of the leader fail while its Raft works.
 func TestDeadMarksLeaveAMajority(t *testing.T) {
-	clustertest.Run(t, clustertest.Config{}, func(c *clustertest.Cluster) {
+	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
 		leader := c.Leader()
 		leader.Do(func(n *node.Node) { n.Calls().Close() })
 		c.Sleep(2 * time.Minute)
 		others := c.Others(leader)
 		require.False(t, memberRecord(c, others[0]).Dead && memberRecord(c, others[1]).Dead)
-		require.Len(t, clustertest.EventsOf[cluster.VerdictRefused](leader), 1)
+		require.Len(t, simcluster.EventsOf[cluster.VerdictRefused](leader), 1)
 	})
 }
 
 // AVL-10, AVL-11, AVL-15, FAIL-21, FAIL-22
 func TestOneAndTwoNodesDown(t *testing.T) {
-	clustertest.Run(t, clustertest.Config{}, func(c *clustertest.Cluster) {
+	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
 		c.Members[0].Create(engine.TopicSpec{Name: "a", Partitions: 3})
 		survivor := c.Owner("a", 0)
 		others := c.Others(survivor)
@@ -107,7 +107,7 @@ func TestOneAndTwoNodesDown(t *testing.T) {
 
 // FAIL-17, FAIL-18
 func TestWipedMemberInherits(t *testing.T) {
-	clustertest.Run(t, clustertest.Config{}, func(c *clustertest.Cluster) {
+	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
 		c.Members[0].Create(engine.TopicSpec{Name: "a", Partitions: 3})
 		m := c.Owner("a", 1)
 		m.Produce("a", 1, "lost")
@@ -124,7 +124,7 @@ func TestWipedMemberInherits(t *testing.T) {
 }
 
 func TestReportsForOperators(t *testing.T) {
-	clustertest.Run(t, clustertest.Config{}, func(c *clustertest.Cluster) {
+	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
 		c.Members[0].Create(engine.TopicSpec{Name: "a", Partitions: 3})
 		asked, down := c.Owner("a", 0), c.Owner("a", 2)
 		c.Owner("a", 1).Produce("a", 1, "x")

@@ -4,7 +4,7 @@ import (
 	"fmt"
 
 	"narad/engine"
-	"narad/metastore"
+	"narad/internal/metastore"
 )
 
 // Move describes a partition that has a target.

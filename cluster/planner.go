@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"narad/env"
-	"narad/metastore"
+	"narad/internal/metastore"
 )
 
 // MovesMax is the largest number of moves at a time in a cluster. Moves that are stuck because

@@ -8,8 +8,8 @@ import (
 	"pgregory.net/rapid"
 
 	"narad/env"
-	"narad/metastore"
-	"narad/metastore/metastoretest"
+	"narad/internal/metastore"
+	"narad/internal/metastore/metastoretest"
 )
 
 // The planner ends for any cluster. Then draining members are empty, new members have their share,

@@ -2,7 +2,7 @@ package cluster
 
 import (
 	"narad/engine"
-	"narad/metastore"
+	"narad/internal/metastore"
 )
 
 // errLeaving has the text from which clients learn that nothing was stored.

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"narad/env"
-	"narad/ident"
-	"narad/metastore"
+	"narad/internal/base"
+	"narad/internal/metastore"
 )
 
 // Reasons why a move is stuck.
@@ -53,7 +53,7 @@ func (m StuckMove) String() string {
 
 // route identifies the moves of one partition to one target, across epochs.
 type route struct {
-	incarnation ident.Incarnation
+	incarnation base.Incarnation
 	partition   int32
 	to          string
 }

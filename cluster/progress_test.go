@@ -10,20 +10,20 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/cluster"
-	"narad/cluster/clustertest"
+	"narad/cluster/node"
 	"narad/engine"
-	"narad/metastore"
-	"narad/node"
+	"narad/internal/metastore"
+	"narad/sim/simcluster"
 )
 
-func throttled(nodes int, rate int64) clustertest.Config {
-	return clustertest.Config{Nodes: nodes, Options: func(_ *clustertest.Member, o *node.Options) {
+func throttled(nodes int, rate int64) simcluster.Config {
+	return simcluster.Config{Nodes: nodes, Options: func(_ *simcluster.Member, o *node.Options) {
 		o.Move.Rate = rate
 	}}
 }
 
 // load creates a topic with one message in each partition.
-func load(c *clustertest.Cluster, name string, partitions, bytes int) engine.Topic {
+func load(c *simcluster.Cluster, name string, partitions, bytes int) engine.Topic {
 	topic := c.Leader().Create(engine.TopicSpec{Name: name, Partitions: partitions})
 	for p := range int32(partitions) {
 		c.Owner(name, p).Produce(name, p, strings.Repeat("x", bytes))
@@ -33,7 +33,7 @@ func load(c *clustertest.Cluster, name string, partitions, bytes int) engine.Top
 }
 
 // blockers asks a follower why a member cannot leave.
-func blockers(c *clustertest.Cluster, m *clustertest.Member) (codes []string) {
+func blockers(c *simcluster.Cluster, m *simcluster.Member) (codes []string) {
 	c.Others(m, c.Leader())[0].Do(func(n *node.Node) {
 		for _, r := range n.Blocked(n.AskMembers(false)[slices.Index(c.Members, m)]) {
 			codes = append(codes, r.Code)
@@ -43,7 +43,7 @@ func blockers(c *clustertest.Cluster, m *clustertest.Member) (codes []string) {
 }
 
 // damage overwrites a byte of a file.
-func damage(t *testing.T, m *clustertest.Member, dir, name string, at int64) {
+func damage(t *testing.T, m *simcluster.Member, dir, name string, at int64) {
 	m.Do(func(n *node.Node) {
 		root, err := n.Env().FS().OpenRoot("data/topics/"+dir, false)
 		require.NoError(t, err)
@@ -59,15 +59,15 @@ func damage(t *testing.T, m *clustertest.Member, dir, name string, at int64) {
 // tightFloor leaves a disk of tightDisk bytes room to run, but not for a copy of a megabyte.
 const tightFloor, tightDisk = 64 << 20, 72<<20 + 900<<10
 
-func withFloor(nodes int) clustertest.Config {
-	return clustertest.Config{Nodes: nodes, Options: func(m *clustertest.Member, o *node.Options) {
+func withFloor(nodes int) simcluster.Config {
+	return simcluster.Config{Nodes: nodes, Options: func(m *simcluster.Member, o *node.Options) {
 		m.Machine.Disk().SetCapacity(tightDisk)
 		o.Engine.MinFreeBytes = tightFloor
 	}}
 }
 
 func TestDecommissionFindsTheTargetWithRoom(t *testing.T) {
-	clustertest.Run(t, withFloor(4), func(c *clustertest.Cluster) {
+	simcluster.Run(t, withFloor(4), func(c *simcluster.Cluster) {
 		load(c, "a", 1, 1<<20)
 		source := c.Owner("a", 0)
 		require.NoError(t, decommission(c, source.ID))
@@ -75,7 +75,7 @@ func TestDecommissionFindsTheTargetWithRoom(t *testing.T) {
 			c.Sleep(7 * time.Second)
 			require.Equal(t, []string{cluster.TargetFull}, blockers(c, source))
 		}
-		require.NotEmpty(t, clustertest.EventsOf[cluster.StuckMove](c.Leader()))
+		require.NotEmpty(t, simcluster.EventsOf[cluster.StuckMove](c.Leader()))
 		roomy := c.Others(source, c.Member(c.Quorum.State().Assignments("a")[0].Target))[0]
 		roomy.Machine.Disk().SetCapacity(1 << 30)
 		c.Await("the move", 10*time.Second, func() bool { return c.Owner("a", 0) == roomy })
@@ -86,7 +86,7 @@ func TestDecommissionFindsTheTargetWithRoom(t *testing.T) {
 // Space is freed while moves to the member are stuck and may be evicted before they retry.
 func TestFreedSpaceEndsEveryBackoff(t *testing.T) {
 	for wait := range 6 {
-		clustertest.Run(t, withFloor(4), func(c *clustertest.Cluster) {
+		simcluster.Run(t, withFloor(4), func(c *simcluster.Cluster) {
 			load(c, "a", 48, 10)
 			source := c.Others(c.Leader())[0]
 			for _, m := range c.Others(source) {
@@ -103,30 +103,30 @@ func TestFreedSpaceEndsEveryBackoff(t *testing.T) {
 
 // The member is above its floor and ready, but a copy would have to leave more space free.
 func TestNoMoveToANearlyFullMember(t *testing.T) {
-	clustertest.Run(t, withFloor(4), func(c *clustertest.Cluster) {
+	simcluster.Run(t, withFloor(4), func(c *simcluster.Cluster) {
 		load(c, "a", 12, 10)
 		pair := c.Others(c.Leader())
 		pair[0].Machine.Disk().SetCapacity(tightFloor + 6<<20)
 		c.Sleep(2 * time.Second)
 		require.NoError(t, decommission(c, pair[1].ID))
 		awaitServers(c, 3)
-		require.Empty(t, clustertest.EventsOf[cluster.StuckMove](c.Leader()))
+		require.Empty(t, simcluster.EventsOf[cluster.StuckMove](c.Leader()))
 	})
 }
 
 func TestDecommissionAvoidsAnUnreachableTarget(t *testing.T) {
-	clustertest.Run(t, clustertest.Config{Nodes: 5}, func(c *clustertest.Cluster) {
+	simcluster.Run(t, simcluster.Config{Nodes: 5}, func(c *simcluster.Cluster) {
 		load(c, "a", 20, 10)
 		pair := c.Others(c.Leader())
 		c.World.Net().Partition(pair[0].ID, pair[1].ID)
 		require.NoError(t, decommission(c, pair[0].ID))
 		awaitServers(c, 4)
-		require.NotEmpty(t, clustertest.EventsOf[cluster.StuckMove](c.Leader()))
+		require.NotEmpty(t, simcluster.EventsOf[cluster.StuckMove](c.Leader()))
 	})
 }
 
 func TestStuckMovesYieldTheirSlots(t *testing.T) {
-	clustertest.Run(t, clustertest.Config{Nodes: 4}, func(c *clustertest.Cluster) {
+	simcluster.Run(t, simcluster.Config{Nodes: 4}, func(c *simcluster.Cluster) {
 		load(c, "bad", 100, 10)
 		load(c, "good", 8, 10)
 		m := c.Others(c.Leader())[0]
@@ -147,7 +147,7 @@ func TestStuckMovesYieldTheirSlots(t *testing.T) {
 
 // The moves of a dead source stay, because their copies may be all that is left.
 func TestDeadSourceHoldsNoSlots(t *testing.T) {
-	clustertest.Run(t, throttled(6, 2000), func(c *clustertest.Cluster) {
+	simcluster.Run(t, throttled(6, 2000), func(c *simcluster.Cluster) {
 		load(c, "a", 48, 5000)
 		pair := c.Others(c.Leader())
 		require.NoError(t, decommission(c, pair[0].ID))
@@ -172,7 +172,7 @@ func TestDeadSourceHoldsNoSlots(t *testing.T) {
 }
 
 func TestDecommissionUnderMetadataTraffic(t *testing.T) {
-	clustertest.Run(t, clustertest.Config{Nodes: 4}, func(c *clustertest.Cluster) {
+	simcluster.Run(t, simcluster.Config{Nodes: 4}, func(c *simcluster.Cluster) {
 		load(c, "a", 4, 10)
 		m := c.Others(c.Leader())[0]
 		for _, other := range c.Others(m) {
@@ -189,7 +189,7 @@ func TestDecommissionUnderMetadataTraffic(t *testing.T) {
 
 // During every report the decommission is briefly cancelled, so the member may have new messages.
 func TestCancellationVoidsADrainedReport(t *testing.T) {
-	clustertest.Run(t, clustertest.Config{Nodes: 4}, func(c *clustertest.Cluster) {
+	simcluster.Run(t, simcluster.Config{Nodes: 4}, func(c *simcluster.Cluster) {
 		m, flapping := c.Others(c.Leader())[0], true
 		m.Node.ReportWork(func() cluster.Work {
 			if flapping {
@@ -207,17 +207,17 @@ func TestCancellationVoidsADrainedReport(t *testing.T) {
 }
 
 func TestInterruptedCopyResumes(t *testing.T) {
-	abort := func(c *clustertest.Cluster) {
+	abort := func(c *simcluster.Cluster) {
 		require.NoError(t, c.Leader().Try(func(n *node.Node) error { _, err := n.AbortMove("a", 0, ""); return err }))
 	}
 	for _, how := range []string{"abort", "source restart", "target restart", "different bytes"} {
-		clustertest.Run(t, throttled(4, 1000), func(c *clustertest.Cluster) {
+		simcluster.Run(t, throttled(4, 1000), func(c *simcluster.Cluster) {
 			load(c, "a", 1, 100_000)
 			source := c.Owner("a", 0)
 			require.NoError(t, decommission(c, source.ID))
 			c.Sleep(80 * time.Second)
 			target := c.Member(c.Quorum.State().Assignments("a")[0].Target)
-			restart := func(m *clustertest.Member) { m.Kill(); c.Sleep(10 * time.Second); m.Start() }
+			restart := func(m *simcluster.Member) { m.Kill(); c.Sleep(10 * time.Second); m.Start() }
 			switch how {
 			case "abort":
 				abort(c)
@@ -233,7 +233,7 @@ func TestInterruptedCopyResumes(t *testing.T) {
 			d, err := target.Consume("a", 0, time.Second)
 			require.NoError(t, err)
 			require.Equal(t, strings.Repeat("x", 100_000), string(d.Payload))
-			require.Len(t, clustertest.EventsOf[cluster.MoveEnded](target), 1)
+			require.Len(t, simcluster.EventsOf[cluster.MoveEnded](target), 1)
 			c.Sleep(10 * time.Second)
 			target.Do(func(n *node.Node) { require.Zero(t, n.Status().Work) })
 		})
@@ -242,7 +242,7 @@ func TestInterruptedCopyResumes(t *testing.T) {
 
 // FAN-02
 func TestReplicaAvoidsMovesInProgress(t *testing.T) {
-	clustertest.Run(t, throttled(4, 1000), func(c *clustertest.Cluster) {
+	simcluster.Run(t, throttled(4, 1000), func(c *simcluster.Cluster) {
 		parent := load(c, "a", 12, 5000)
 		require.NoError(t, decommission(c, "n4"))
 		c.Sleep(2 * time.Second)

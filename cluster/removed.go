@@ -7,9 +7,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"narad/cluster/rpc"
-	"narad/cluster/wire"
-	"narad/metastore"
+	"narad/internal/metastore"
+	"narad/internal/transport/rpc"
+	"narad/internal/transport/wire"
 )
 
 // lookAroundEvery is how often a node without a leader asks whether it was removed.

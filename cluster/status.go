@@ -3,9 +3,9 @@ package cluster
 import (
 	"time"
 
-	"narad/cluster/rpc"
-	"narad/cluster/wire"
-	"narad/metastore"
+	"narad/internal/metastore"
+	"narad/internal/transport/rpc"
+	"narad/internal/transport/wire"
 )
 
 // reportWait is how long an operator's question waits for other nodes.

@@ -6,9 +6,9 @@ import (
 	"maps"
 	"slices"
 
-	"narad/cluster/rpc"
-	"narad/cluster/wire"
 	"narad/engine"
+	"narad/internal/transport/rpc"
+	"narad/internal/transport/wire"
 )
 
 // Reasons why a survey lacks the figures of a partition.

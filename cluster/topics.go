@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"narad/engine"
-	"narad/metastore"
+	"narad/internal/metastore"
 )
 
 // formingWait is how long the first topic waits for the initial members.

@@ -7,25 +7,25 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/cluster"
-	"narad/cluster/clustertest"
+	"narad/cluster/node"
 	"narad/engine"
-	"narad/metastore"
-	"narad/metastore/metastoretest"
-	"narad/node"
+	"narad/internal/metastore"
+	"narad/internal/metastore/metastoretest"
 	"narad/sim"
+	"narad/sim/simcluster"
 )
 
-func deleteAt(m *clustertest.Member, topic string) error {
+func deleteAt(m *simcluster.Member, topic string) error {
 	return m.Try(func(n *node.Node) error { return n.DeleteTopic(topic) })
 }
 
-func produceAt(m *clustertest.Member, topic string) error {
+func produceAt(m *simcluster.Member, topic string) error {
 	return m.Try(func(n *node.Node) error { return n.Produce(engine.Message{Topic: topic, Payload: []byte("x")}) })
 }
 
 // AVL-12
 func TestChangesShowEverywhere(t *testing.T) {
-	clustertest.Run(t, clustertest.Config{}, func(c *clustertest.Cluster) {
+	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
 		c.Quorum.Lag = sim.Range{Min: time.Millisecond, Max: 300 * time.Millisecond}
 		all := func(topics, users int) {
 			for _, m := range c.Members {
@@ -48,7 +48,7 @@ func TestChangesShowEverywhere(t *testing.T) {
 }
 
 func TestLeaderIsAskedBeforeNotFound(t *testing.T) {
-	clustertest.Run(t, clustertest.Config{}, func(c *clustertest.Cluster) {
+	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
 		slow := aFollower(c)
 		c.Quorum.Stall(slow.Machine, 1500*time.Millisecond)
 		c.Leader().Create(engine.TopicSpec{Name: "a"})
@@ -60,7 +60,7 @@ func TestLeaderIsAskedBeforeNotFound(t *testing.T) {
 // A member that is cut off, or that applies nothing, holds a delete up until it is unsure.
 func TestDeleteWaitsForAllMembers(t *testing.T) {
 	for _, cut := range []bool{true, false} {
-		clustertest.Run(t, clustertest.Config{}, func(c *clustertest.Cluster) {
+		simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
 			away := aFollower(c)
 			c.Leader().Create(engine.TopicSpec{Name: "a"})
 			if c.Quorum.Stall(away.Machine, time.Hour); cut {
@@ -74,7 +74,7 @@ func TestDeleteWaitsForAllMembers(t *testing.T) {
 }
 
 func TestStopEndsTheWaitOfADelete(t *testing.T) {
-	clustertest.Run(t, clustertest.Config{}, func(c *clustertest.Cluster) {
+	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
 		leader := c.Leader()
 		leader.Create(engine.TopicSpec{Name: "a"})
 		c.World.Net().Isolate(aFollower(c).ID)
@@ -88,7 +88,7 @@ func TestStopEndsTheWaitOfADelete(t *testing.T) {
 }
 
 func TestCreateWaitsForTheDeleteBeforeIt(t *testing.T) {
-	clustertest.Run(t, clustertest.Config{}, func(c *clustertest.Cluster) {
+	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
 		leader, away := c.Leader(), aFollower(c)
 		leader.Create(engine.TopicSpec{Name: "a"})
 		c.World.Net().Isolate(away.ID)
@@ -109,7 +109,7 @@ func TestCreateWaitsForTheDeleteBeforeIt(t *testing.T) {
 }
 
 func TestControllerDropsForgottenEnds(t *testing.T) {
-	clustertest.Run(t, clustertest.Config{}, func(c *clustertest.Cluster) {
+	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
 		c.Members[0].Create(engine.TopicSpec{Name: "a"})
 		require.NoError(t, c.Members[0].Try(func(n *node.Node) error { return n.Engine.DeleteTopic("a") }))
 		require.Len(t, c.Quorum.State().Ends(), 1)
@@ -118,7 +118,7 @@ func TestControllerDropsForgottenEnds(t *testing.T) {
 }
 
 func TestConsumeWaitsLongerThan30s(t *testing.T) {
-	clustertest.Run(t, clustertest.Config{}, func(c *clustertest.Cluster) {
+	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
 		c.Leader().Create(engine.TopicSpec{Name: "a", Partitions: 1})
 		for _, m := range c.Members {
 			for _, partition := range []int32{0, engine.AnyPartition} {

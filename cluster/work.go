@@ -3,7 +3,7 @@ package cluster
 import (
 	"time"
 
-	"narad/metastore"
+	"narad/internal/metastore"
 )
 
 // Work is the part of a node's status that package move provides. Operators see its JSON.

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"sort"
 
-	"narad/vfs"
+	"narad/env/vfs"
 )
 
 // finishRounds is the number of times that Close tries failed operations.

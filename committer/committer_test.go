@@ -11,8 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/env"
+	"narad/env/vfs"
 	"narad/sim/disk"
-	"narad/vfs"
 )
 
 // COM-02, COM-04, COM-10, Q-11: T is the smaller of D and 100 ms, and an interval has floor(D/T)

@@ -1,6 +1,6 @@
 package committer
 
-import "narad/vfs"
+import "narad/env/vfs"
 
 // consumerFile is the state that the committer keeps for a partition from its prime to its Forget.
 // It belongs to the task while the partition is the current one. Committer.mu guards each change of

@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/vfs"
+	"narad/env/vfs"
 )
 
 // nothing is an open file that no test calls.

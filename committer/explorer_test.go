@@ -13,8 +13,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/env/vfs"
 	"narad/sim/disk"
-	"narad/vfs"
 )
 
 // view is the part of a disk image that belongs to the partition: everything by which a later

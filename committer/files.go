@@ -7,7 +7,7 @@ import (
 	"io"
 	"io/fs"
 
-	"narad/vfs"
+	"narad/env/vfs"
 )
 
 // Names of the state files in a partition's directory.

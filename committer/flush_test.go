@@ -9,8 +9,8 @@ import (
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
+	"narad/env/vfs"
 	"narad/sim/disk"
-	"narad/vfs"
 )
 
 // drives lets the disk of a rig be two, each with a cache that only FlushDevice empties: partitions

@@ -6,8 +6,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/env"
+	"narad/env/vfs"
 	"narad/sim/disk"
-	"narad/vfs"
 )
 
 // losingNames has every sync of a directory fail, and take the names that wait for it along.

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 
-	"narad/vfs"
+	"narad/env/vfs"
 )
 
 // offsetFileStep writes consumer.offset of a quiet partition.

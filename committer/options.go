@@ -6,12 +6,12 @@ import (
 	"time"
 
 	"narad/env"
-	"narad/ident"
-	"narad/vfs"
+	"narad/env/vfs"
+	"narad/internal/base"
 )
 
 // Key names a partition of this node.
-type Key = ident.Key
+type Key = base.Key
 
 // State is the settled part of a partition: no consumer will get these offsets again.
 type State struct {

@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/env"
-	"narad/vfs"
+	"narad/env/vfs"
 )
 
 // COM-01, COM-31, COM-39: the real task on the real file system, with acks and forgets from many

@@ -15,7 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
-	"narad/vfs"
+	"narad/env/vfs"
 )
 
 var update = flag.Bool("update", false, "rewrite golden files")

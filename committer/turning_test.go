@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/env"
-	"narad/vfs"
+	"narad/env/vfs"
 )
 
 // turning is a directory in which something happens before and after a file is found in it.

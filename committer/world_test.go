@@ -11,8 +11,8 @@ import (
 	"pgregory.net/rapid"
 
 	"narad/env"
+	"narad/env/vfs"
 	"narad/sim"
-	"narad/vfs"
 )
 
 // ledger is the knowledge of the outside world about one partition: each ack, its consumer and its

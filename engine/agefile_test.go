@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/internal/agemark"
+	"narad/internal/age"
 )
 
 // RET-03: whatever the wall clock does, while the node is up or down, and however the node stops,
@@ -66,7 +66,7 @@ func TestDamagedClockFile(t *testing.T) {
 		l.produce("t", "a")
 		l.sleep(10 * time.Minute)
 		l.close()
-		path := fmt.Sprint("data/", agemark.Name)
+		path := fmt.Sprint("data/", age.MarkName)
 		_, ino, err := l.m.Disk().Lookup(l.m.Disk().Root(), path)
 		require.NoError(t, err)
 		err = l.m.Disk().WriteAt(ino, []byte("x"), 20)

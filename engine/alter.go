@@ -4,7 +4,7 @@ import (
 	"fmt"
 
 	"narad/engine/event"
-	"narad/metastore"
+	"narad/internal/metastore"
 )
 
 // AlterTopic changes the settings of a topic, all of the patch or nothing, and returns the new

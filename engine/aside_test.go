@@ -12,11 +12,10 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/engine/datadir"
 	"narad/engine/event"
 	"narad/env"
+	"narad/env/vfs"
 	"narad/sim"
-	"narad/vfs"
 )
 
 // copyDir copies the files of a directory without subdirectories.
@@ -42,7 +41,7 @@ func TestOlderMetastoreKeepsTopics(t *testing.T) {
 	for _, dispatched := range []bool{true, false} {
 		t.Run(fmt.Sprint("dispatched ", dispatched), func(t *testing.T) {
 			dir, old, newer := t.TempDir(), filepath.Join(t.TempDir(), "old"), filepath.Join(t.TempDir(), "new")
-			meta := filepath.Join(dir, datadir.Metastore)
+			meta := filepath.Join(dir, metastoreDirName)
 			e := openReal(t, dir)
 			_, err := e.CreateTopic(TopicSpec{Name: "a"})
 			require.NoError(t, err)

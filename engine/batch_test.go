@@ -10,11 +10,10 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/dispatch"
 	"narad/engine/event"
-	"narad/engine/request"
 	"narad/inflight"
-	"narad/record"
+	"narad/internal/dispatch"
+	"narad/internal/record"
 )
 
 // batch asks for a batch and returns it.
@@ -62,7 +61,7 @@ func TestEncodedBatch(t *testing.T) {
 	require.NoError(t, err)
 	topic, err := e.topic("t")
 	require.NoError(t, err)
-	b := request.NewBatch()
+	b := newEncodedBatch()
 	for _, n := range []int{100, 3, 1, 1000} {
 		messages := make([]Message, n)
 		for i := range messages {

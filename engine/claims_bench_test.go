@@ -10,8 +10,8 @@ import (
 
 	"narad/engine/event"
 	"narad/env"
+	"narad/internal/waitqueue"
 	"narad/sim/disk"
-	"narad/waitqueue"
 )
 
 // Figures that the specification claims, each beside the design that it replaced. `narad-bench

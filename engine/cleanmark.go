@@ -1,9 +1,8 @@
 package engine
 
 import (
-	"narad/engine/datadir"
-	"narad/internal/cleanmark"
-	"narad/vfs"
+	"narad/env/vfs"
+	"narad/internal/statefile"
 )
 
 // Unclean reports whether the engine was opened without the mark of a graceful stop.
@@ -11,21 +10,21 @@ func (e *Engine) Unclean() bool { return e.unclean }
 
 // expect compares the ingress log with the mark and gives each partition the high watermark that it
 // must reach. If the ingress log is too short, the engine does not open, and keeps the mark.
-func (e *Engine) expect(m *cleanmark.Mark) error {
+func (e *Engine) expect(m *statefile.CleanMark) error {
 	if m == nil {
 		return nil
 	}
-	if err := datadir.CheckIngress(m, e.wal.Next()); err != nil {
+	if err := checkIngressEnd(m, e.wal.Next()); err != nil {
 		return err
 	}
-	ends := make(map[cleanmark.End]int64, len(m.Partitions))
+	ends := make(map[statefile.LogEnd]int64, len(m.Partitions))
 	for _, p := range m.Partitions {
-		ends[cleanmark.End{ID: p.ID, Partition: p.Partition}] = p.HighWatermark
+		ends[statefile.LogEnd{ID: p.ID, Partition: p.Partition}] = p.HighWatermark
 	}
 	for _, t := range e.allTopics() {
 		for _, p := range t.partitions() {
 			p.queue.mu.Lock()
-			p.end = ends[cleanmark.End{ID: t.info.ID, Partition: p.index}]
+			p.end = ends[statefile.LogEnd{ID: t.info.ID, Partition: p.index}]
 			p.queue.mu.Unlock()
 		}
 	}
@@ -37,7 +36,7 @@ func (p *partition) reaches(dir vfs.Dir, hw int64) error {
 	p.queue.mu.Lock()
 	end := p.end
 	p.queue.mu.Unlock()
-	return datadir.CheckLog(dir, p.path(), hw, end)
+	return checkLogEnd(dir, p.path(), hw, end)
 }
 
 // markClean durably notes that everything is on disk, and the end of each log.
@@ -46,16 +45,16 @@ func (e *Engine) markClean() error {
 	if err != nil {
 		return err
 	}
-	m := cleanmark.Mark{WALNext: e.wal.Next(), Metastore: e.meta.Version(), Parked: parked}
+	m := statefile.CleanMark{WALNext: e.wal.Next(), Metastore: e.meta.Version(), Parked: parked}
 	for _, t := range e.allTopics() {
 		for _, p := range t.partitions() {
 			p.queue.mu.Lock()
 			end := p.end
 			p.queue.mu.Unlock()
 			if end > 0 {
-				m.Partitions = append(m.Partitions, cleanmark.End{ID: t.info.ID, Partition: p.index, HighWatermark: end})
+				m.Partitions = append(m.Partitions, statefile.LogEnd{ID: t.info.ID, Partition: p.index, HighWatermark: end})
 			}
 		}
 	}
-	return cleanmark.Write(e.root, m)
+	return statefile.WriteCleanMark(e.root, m)
 }

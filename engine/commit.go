@@ -4,8 +4,8 @@ import (
 	"errors"
 	"fmt"
 
-	"narad/dispatch"
 	"narad/engine/event"
+	"narad/internal/dispatch"
 	"narad/segment"
 )
 

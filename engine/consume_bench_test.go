@@ -9,7 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/waitqueue"
+	"narad/internal/waitqueue"
 )
 
 // BenchmarkNotify is the wake notifier on a topic that nobody waits for (PERF-14).

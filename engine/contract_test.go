@@ -12,10 +12,10 @@ import (
 
 	"narad/engine/event"
 	"narad/env"
+	"narad/env/vfs"
 	"narad/segment"
 	"narad/sim"
 	"narad/sim/disk"
-	"narad/vfs"
 )
 
 // Clauses of the delivery contract that no other test pins, each as one short story.

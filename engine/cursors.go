@@ -6,9 +6,9 @@ import (
 	"slices"
 
 	"narad/engine/event"
-	"narad/internal/cursorfile"
+	"narad/env/vfs"
+	"narad/internal/topicdir"
 	"narad/segment"
-	"narad/vfs"
 )
 
 // clampCursors durably moves the cursors of children back to the end of a log that has lost
@@ -25,22 +25,22 @@ func (p *partition) clampCursors(dir vfs.Dir, log *segment.Log) error {
 	if all := state.Assignments(p.key.Topic); int(p.index) < len(all) {
 		lineage = all[p.index].Lineage
 	}
-	file, err := cursorfile.Read(dir)
+	file, err := topicdir.ReadCursors(dir)
 	to := end
-	if errors.Is(err, cursorfile.ErrDamaged) {
+	if errors.Is(err, topicdir.ErrDamaged) {
 		to = log.Oldest() // the file may have recorded an earlier clamp
 	} else if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	if file.Incarnation != p.topic.info.ID || file.Partition != p.index {
-		file = cursorfile.File{Incarnation: p.topic.info.ID, Partition: p.index, Lineage: lineage}
+		file = topicdir.Cursors{Incarnation: p.topic.info.ID, Partition: p.index, Lineage: lineage}
 	}
 	// A link without a cursor is at its attach point. Fan-out corrects one from another lineage.
 	for _, l := range links {
-		ofLink := func(c cursorfile.Cursor) bool { return c.Epoch == l.Epoch }
+		ofLink := func(c topicdir.Cursor) bool { return c.Epoch == l.Epoch }
 		start := l.Start(p.index)
 		if start.Lineage == lineage && !slices.ContainsFunc(file.Cursors, ofLink) {
-			file.Cursors = append(file.Cursors, cursorfile.AtStart(l, p.index))
+			file.Cursors = append(file.Cursors, topicdir.InitialCursor(l, p.index))
 		}
 	}
 	for i, c := range file.Cursors {

@@ -6,8 +6,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/dispatch"
 	"narad/engine/event"
+	"narad/internal/dispatch"
 )
 
 // OBS-10: lag can be seen without a consumer, and without opening anything.

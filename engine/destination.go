@@ -4,12 +4,12 @@ import (
 	"fmt"
 	"time"
 
-	"narad/dispatch"
-	"narad/engine/openfiles"
 	"narad/env"
-	"narad/internal/cleanmark"
-	"narad/metastore"
-	"narad/record"
+	"narad/internal/dispatch"
+	"narad/internal/metastore"
+	"narad/internal/openfiles"
+	"narad/internal/record"
+	"narad/internal/statefile"
 	"narad/segment"
 )
 
@@ -194,7 +194,7 @@ type ParkedLog = dispatch.ParkedLog
 func (e *Engine) Parked() []ParkedLog { return e.dispatcher.Parked() }
 
 // findParked looks for the parked logs of an earlier life. mark is nil after an unclean stop.
-func (e *Engine) findParked(mark *cleanmark.Mark) error {
+func (e *Engine) findParked(mark *statefile.CleanMark) error {
 	if mark == nil {
 		return e.dispatcher.FindParked(nil)
 	}

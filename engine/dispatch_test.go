@@ -7,8 +7,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/dispatch"
-	"narad/record"
+	"narad/internal/dispatch"
+	"narad/internal/record"
 	"narad/sim"
 )
 

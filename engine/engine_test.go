@@ -14,15 +14,14 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/dispatch"
 	"narad/engine/event"
-	"narad/engine/gate"
 	"narad/env"
+	"narad/env/vfs"
 	"narad/inflight"
-	"narad/internal/cleanmark"
+	"narad/internal/dispatch"
+	"narad/internal/statefile"
 	"narad/segment"
 	"narad/sim"
-	"narad/vfs"
 	"narad/wal"
 )
 
@@ -459,7 +458,7 @@ func TestConsumerStateBeyondTheLog(t *testing.T) {
 	require.Contains(t, damaged.File, "topics/t/p00000")
 	require.NoError(t, e.Close())
 	// an operator accepts the loss
-	require.NoError(t, os.Remove(filepath.Join(dir, cleanmark.Name)))
+	require.NoError(t, os.Remove(filepath.Join(dir, statefile.CleanMarkName)))
 
 	var clamped []event.FrontierClamped
 	e, err = Open(dir, Options{Listener: func(v Event) {
@@ -497,19 +496,19 @@ func TestCleanMark(t *testing.T) {
 	// the partition is not opened, what is known of it is kept
 	require.NoError(t, openReal(t, dir).Close())
 
-	mark := filepath.Join(dir, cleanmark.Name)
+	mark := filepath.Join(dir, statefile.CleanMarkName)
 	raw, err := os.ReadFile(mark)
 	require.NoError(t, err)
-	m, err := cleanmark.Decode(raw)
+	m, err := statefile.DecodeCleanMark(raw)
 	require.NoError(t, err)
 	require.Len(t, m.Partitions, 1)
 	require.EqualValues(t, 1, m.Partitions[0].HighWatermark)
 	require.EqualValues(t, 2, m.WALNext)
 	for i := range raw { // damaged anywhere, it is no mark
 		raw[i] ^= 1
-		_, err := cleanmark.Decode(raw)
+		_, err := statefile.DecodeCleanMark(raw)
 		require.Error(t, err, "byte %d", i)
-		_, err = cleanmark.Decode(raw[:i])
+		_, err = statefile.DecodeCleanMark(raw[:i])
 		require.Error(t, err)
 		raw[i] ^= 1
 	}
@@ -531,7 +530,7 @@ func TestCleanMark(t *testing.T) {
 // Once the gate is closed and waited for, nobody is inside, and nobody comes in.
 func TestGate(t *testing.T) {
 	for range 50 {
-		var g gate.Gate
+		var g callGate
 		g.Init(env.OS())
 		var inside atomic.Int64
 		var group sync.WaitGroup

@@ -4,18 +4,16 @@ import (
 	"errors"
 	"fmt"
 
-	"narad/engine/diskspace"
-	"narad/engine/request"
-	"narad/engine/topicdir"
+	"narad/internal/topicdir"
 )
 
 // Errors that callers can distinguish. The server maps each to a status; any other error is an
 // internal one (500).
 var (
 	// ErrInvalid reports an argument that the operation does not accept. (400)
-	ErrInvalid = request.ErrInvalid
+	ErrInvalid = errors.New("invalid argument")
 	// ErrTooLarge reports a payload or key above its limit. (413)
-	ErrTooLarge = request.ErrTooLarge
+	ErrTooLarge = errors.New("message too large")
 	// ErrTopicNotFound reports a topic that does not exist. (404)
 	ErrTopicNotFound = errors.New("topic not found")
 	// ErrTopicExists reports a name that is taken, perhaps by a topic whose name differs only in
@@ -23,7 +21,7 @@ var (
 	ErrTopicExists = errors.New("topic exists")
 	// ErrTopicChanged reports a message that was checked for another incarnation of its topic.
 	// Nothing was stored. Check the message again.
-	ErrTopicChanged = request.ErrTopicChanged
+	ErrTopicChanged = errors.New("the topic was replaced meanwhile")
 	// ErrEmpty reports that no message was available within the wait. (204)
 	ErrEmpty = errors.New("nothing to consume")
 	// ErrOffsetGone reports an offset that retention has deleted or that cannot be read any more.
@@ -37,7 +35,7 @@ var (
 	// not. The log takes no further message until the engine is opened again. (500)
 	ErrProduceFailed = errors.New("produce failed")
 	// ErrDiskFull reports a message that was not stored for lack of free space. (503)
-	ErrDiskFull = diskspace.ErrFull
+	ErrDiskFull = errors.New("the disk is nearly full")
 	// ErrDiskStalled is an ErrUnavailable: nothing was stored, because the disk does not respond.
 	ErrDiskStalled = fmt.Errorf("%w: the disk is stalled", ErrUnavailable)
 	// ErrClosed reports a call to an engine that is closing or closed. Nothing was done. (503)

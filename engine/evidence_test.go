@@ -10,10 +10,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/engine/event"
-	"narad/record"
+	"narad/env/vfs"
+	"narad/internal/record"
 	"narad/segment"
 	"narad/sim/disk"
-	"narad/vfs"
 )
 
 // tamper changes a file or directory of the data directory behind the engine's back.

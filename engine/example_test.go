@@ -32,7 +32,7 @@ func Example() {
 	}
 
 	// Consume leases the message for the topic's visibility timeout. Cancel the request from
-	// another task, for example with context.AfterFunc(ctx, request.Cancel).
+	// another task, for example with context.AfterFunc(ctx, engine.Cancel).
 	request := &engine.ConsumeRequest{Topic: "orders", Partition: engine.AnyPartition, Wait: 5 * time.Second}
 	d, err := e.Consume(request)
 	if err != nil {

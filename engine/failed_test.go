@@ -5,7 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/metastore"
+	"narad/internal/metastore"
 	"narad/sim"
 )
 

@@ -5,10 +5,10 @@ import (
 	"slices"
 
 	"narad/engine/event"
-	"narad/engine/topicdir"
 	"narad/env"
-	"narad/ident"
-	"narad/metastore"
+	"narad/internal/base"
+	"narad/internal/metastore"
+	"narad/internal/topicdir"
 )
 
 // The functions of this file bring topics and directories to a state of the metastore. Package
@@ -130,7 +130,7 @@ func (e *Engine) followAll(state *metastore.State, current bool) (err error) {
 // addressed asks the ingress log and then the parked logs: a message passes them in that order.
 func (e *Engine) addressed() topicdir.Addressed {
 	logged := topicdir.AddressedIn(e.wal)
-	return func(id ident.Incarnation) bool {
+	return func(id base.Incarnation) bool {
 		return logged(id) || slices.ContainsFunc(e.Parked(), func(p ParkedLog) bool { return p.Incarnation == id })
 	}
 }

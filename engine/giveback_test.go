@@ -6,10 +6,10 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/dispatch"
 	"narad/engine/event"
 	"narad/inflight"
-	"narad/record"
+	"narad/internal/dispatch"
+	"narad/internal/record"
 	"narad/sim"
 )
 

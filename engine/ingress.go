@@ -4,12 +4,11 @@ import (
 	"errors"
 	"fmt"
 
-	"narad/dispatch"
-	"narad/engine/diskspace"
 	"narad/env"
-	"narad/record"
+	"narad/env/vfs"
+	"narad/internal/dispatch"
+	"narad/internal/record"
 	"narad/segment"
-	"narad/vfs"
 	"narad/wal"
 )
 
@@ -82,7 +81,7 @@ func diskSize(records []segment.Record) int64 {
 	for i := range records {
 		bytes += len(records[i].Key) + len(records[i].Payload)
 	}
-	return diskspace.Size(len(records), bytes)
+	return spaceFor(len(records), bytes)
 }
 
 // writeAccepted runs write, which copies records of this node's ingress log, if there is room.
@@ -123,7 +122,7 @@ func (e *Engine) MakeRoom() { e.space.MakeRoom() }
 func ReleaseReserve(dir string, minFreeBytes int64) {
 	if root, err := (vfs.OS{}).OpenRoot(dir, false); err == nil {
 		defer root.Close()
-		diskspace.New(env.OS(), root, minFreeBytes, func(Event) {}).ReleaseReserve()
+		newSpaceMonitor(env.OS(), root, minFreeBytes, func(Event) {}).ReleaseReserve()
 	}
 }
 

@@ -14,12 +14,11 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/committer"
-	"narad/dispatch"
 	"narad/engine/event"
-	"narad/engine/request"
-	"narad/engine/topicdir"
 	"narad/env"
 	"narad/inflight"
+	"narad/internal/dispatch"
+	"narad/internal/topicdir"
 	"narad/segment"
 	"narad/sim"
 )
@@ -301,7 +300,7 @@ func TestAlterTopicRefuses(t *testing.T) {
 		l.call(func(e *Engine) {
 			for _, bad := range []TopicPatch{
 				{}, {Partitions: number(2)}, {Partitions: number(MaxPartitions + 1)}, {MaxInFlight: number(-1)},
-				{MaxAckedAhead: number(request.MaxCap + 1)}, {RetentionMs: &short}, {RetentionMs: &negative},
+				{MaxAckedAhead: number(MaxCap + 1)}, {RetentionMs: &short}, {RetentionMs: &negative},
 			} {
 				_, err := e.AlterTopic("t", bad)
 				require.ErrorIs(t, err, ErrInvalid, "%+v", bad)

@@ -4,11 +4,10 @@ import (
 	"errors"
 	"fmt"
 
-	"narad/engine/datadir"
 	"narad/engine/event"
-	"narad/engine/topicdir"
-	"narad/internal/cleanmark"
-	"narad/metastore"
+	"narad/internal/metastore"
+	"narad/internal/statefile"
+	"narad/internal/topicdir"
 )
 
 // Metastore returns the metastore of the engine. Read and change schemas and users there, but
@@ -18,11 +17,11 @@ func (e *Engine) Metastore() metastore.Store { return e.meta }
 
 // openMetastore uses Options.Metastore or opens the engine's own metastore, and begins to serve its
 // topics.
-func (e *Engine) openMetastore(mark *cleanmark.Mark) error {
+func (e *Engine) openMetastore(mark *statefile.CleanMark) error {
 	fresh := false
 	if e.meta = e.opts.Metastore; e.meta == nil {
 		var err error
-		if e.metaDir, err = e.root.OpenDir(datadir.Metastore); err != nil {
+		if e.metaDir, err = e.root.OpenDir(metastoreDirName); err != nil {
 			return err
 		}
 		if e.meta, err = metastore.OpenLocal(e.env, e.metaDir); err != nil {
@@ -32,7 +31,7 @@ func (e *Engine) openMetastore(mark *cleanmark.Mark) error {
 		fresh = local && l.Recovery().Created
 	}
 	// the replica of a cluster catches up
-	if err := datadir.CheckMetastore(mark, e.meta.Version()); err != nil && e.opts.Cluster == nil {
+	if err := checkMetastoreVersion(mark, e.meta.Version()); err != nil && e.opts.Cluster == nil {
 		return err
 	}
 	e.dirs = topicdir.New(topicdir.Options{
@@ -52,7 +51,7 @@ func (e *Engine) openMetastore(mark *cleanmark.Mark) error {
 	case len(e.meta.State().Members()) > 1:
 		return errors.New("the data directory belongs to a cluster, and cannot be served alone")
 	case fresh:
-		return e.dirs.RefuseStrangers(datadir.Metastore)
+		return e.dirs.RefuseStrangers(metastoreDirName)
 	}
 	return nil
 }

@@ -6,10 +6,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/engine/datadir"
 	"narad/env"
-	"narad/metastore"
-	"narad/vfs"
+	"narad/env/vfs"
+	"narad/internal/metastore"
 )
 
 // TestMetastoreOlderThanMessages: after a graceful stop a metastore of before is refused, and
@@ -32,14 +31,14 @@ func TestMetastoreOlderThanMessages(t *testing.T) {
 	life("early")
 	files := map[string][]byte{}
 	for _, name := range []string{metastore.SnapshotFile, metastore.JournalFile} {
-		d, err := root.OpenDir(datadir.Metastore)
+		d, err := root.OpenDir(metastoreDirName)
 		require.NoError(t, err)
 		files[name], err = vfs.ReadFile(d, name, 1<<20)
 		require.NoError(t, err)
 		require.NoError(t, d.Close())
 	}
 	life("late")
-	d, err := root.OpenDir(datadir.Metastore)
+	d, err := root.OpenDir(metastoreDirName)
 	require.NoError(t, err)
 	late := map[string][]byte{}
 	for name, b := range files {
@@ -50,7 +49,7 @@ func TestMetastoreOlderThanMessages(t *testing.T) {
 	_, err = Open(dir, Options{})
 	var corrupt *CorruptError
 	require.ErrorAs(t, err, &corrupt)
-	require.Equal(t, datadir.Metastore, corrupt.File)
+	require.Equal(t, metastoreDirName, corrupt.File)
 	_, err = Open(dir, Options{Metastore: metastore.NewQuorum().Open(env.OS(), nil)})
 	require.ErrorAs(t, err, &corrupt)
 

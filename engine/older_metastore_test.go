@@ -8,12 +8,11 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/engine/datadir"
-	"narad/engine/topicdir"
-	"narad/internal/cleanmark"
+	"narad/env/vfs"
+	"narad/internal/statefile"
+	"narad/internal/topicdir"
 	"narad/sim"
 	"narad/sim/disk"
-	"narad/vfs"
 )
 
 // backUpMetastore copies the metastore of a stopped engine. The result puts the copy back.
@@ -23,7 +22,7 @@ func (l *lab) backUpMetastore() (restore func()) {
 		require.NoError(l.t, err)
 		return dir
 	}
-	dir, files := open("data/"+datadir.Metastore), map[string][]byte{}
+	dir, files := open("data/"+metastoreDirName), map[string][]byte{}
 	defer dir.Close()
 	entries, err := dir.List()
 	require.NoError(l.t, err)
@@ -32,13 +31,13 @@ func (l *lab) backUpMetastore() (restore func()) {
 		require.NoError(l.t, err)
 	}
 	return func() {
-		root, dir := open("data"), open("data/"+datadir.Metastore)
+		root, dir := open("data"), open("data/"+metastoreDirName)
 		defer root.Close()
 		defer dir.Close()
 		for _, entry := range entries {
 			require.NoError(l.t, vfs.ReplaceFile(dir, entry.Name, files[entry.Name]))
 		}
-		require.NoError(l.t, cleanmark.Remove(root))
+		require.NoError(l.t, statefile.RemoveCleanMark(root))
 	}
 }
 

@@ -4,19 +4,10 @@ import (
 	"cmp"
 	"time"
 
-	"narad/engine/openfiles"
-	"narad/engine/request"
 	"narad/env"
-	"narad/metastore"
-	"narad/record"
-)
-
-// Limits that are part of the contract.
-const (
-	MaxPayload    = request.MaxPayload    // bytes of one message's payload
-	MaxKey        = request.MaxKey        // bytes of one message's key
-	MaxPartitions = request.MaxPartitions // of one topic
-	MaxWait       = time.Hour             // of one consume
+	"narad/internal/metastore"
+	"narad/internal/openfiles"
+	"narad/internal/record"
 )
 
 // Options configure an engine. The zero value of a field means its default.
@@ -139,31 +130,31 @@ func (o Options) Validate() error {
 	o = o.withDefaults()
 	switch {
 	case o.CommitInterval < 10*time.Millisecond || o.CommitInterval > 60*time.Second:
-		return request.OutOfRange("CommitInterval", o.CommitInterval, "10ms to 60s")
+		return outOfRange("CommitInterval", o.CommitInterval, "10ms to 60s")
 	case o.WriteoutInterval < 10*time.Millisecond || o.WriteoutInterval > 100*time.Millisecond:
-		return request.OutOfRange("WriteoutInterval", o.WriteoutInterval, "10ms to 100ms")
+		return outOfRange("WriteoutInterval", o.WriteoutInterval, "10ms to 100ms")
 	case o.SegmentBytes < 4096:
-		return request.OutOfRange("SegmentBytes", o.SegmentBytes, "at least 4096")
+		return outOfRange("SegmentBytes", o.SegmentBytes, "at least 4096")
 	case o.WALSegmentBytes < 4096:
-		return request.OutOfRange("WALSegmentBytes", o.WALSegmentBytes, "at least 4096")
+		return outOfRange("WALSegmentBytes", o.WALSegmentBytes, "at least 4096")
 	case o.MaxConsumerFiles < 1:
-		return request.OutOfRange("MaxConsumerFiles", o.MaxConsumerFiles, "at least 1")
+		return outOfRange("MaxConsumerFiles", o.MaxConsumerFiles, "at least 1")
 	case o.IdleAfter < time.Second:
-		return request.OutOfRange("IdleAfter", o.IdleAfter, "at least 1s")
+		return outOfRange("IdleAfter", o.IdleAfter, "at least 1s")
 	case o.RetentionInterval < time.Second || o.RetentionInterval > 10*time.Minute:
-		return request.OutOfRange("RetentionInterval", o.RetentionInterval, "1s to 10m")
+		return outOfRange("RetentionInterval", o.RetentionInterval, "1s to 10m")
 	case o.ColdRetentionInterval < o.RetentionInterval:
-		return request.OutOfRange("ColdRetentionInterval", o.ColdRetentionInterval, "at least RetentionInterval")
+		return outOfRange("ColdRetentionInterval", o.ColdRetentionInterval, "at least RetentionInterval")
 	case o.Codec > record.CodecZstd:
-		return request.OutOfRange("Codec", o.Codec, "none or zstd")
+		return outOfRange("Codec", o.Codec, "none or zstd")
 	case o.CompressionLevel > record.LevelBest:
-		return request.OutOfRange("CompressionLevel", o.CompressionLevel, "fastest, default, better or best")
+		return outOfRange("CompressionLevel", o.CompressionLevel, "fastest, default, better or best")
 	case o.DispatchWindow < 0:
-		return request.OutOfRange("DispatchWindow", o.DispatchWindow, "at least 1, or 0 for the default")
+		return outOfRange("DispatchWindow", o.DispatchWindow, "at least 1, or 0 for the default")
 	case o.DispatchBytes < 1:
-		return request.OutOfRange("DispatchBytes", o.DispatchBytes, "at least 1, or 0 for the default")
+		return outOfRange("DispatchBytes", o.DispatchBytes, "at least 1, or 0 for the default")
 	case o.CacheBytes < 0:
-		return request.OutOfRange("CacheBytes", o.CacheBytes, "at least 1, or 0 for the default")
+		return outOfRange("CacheBytes", o.CacheBytes, "at least 1, or 0 for the default")
 	}
 	return nil
 }

@@ -8,7 +8,7 @@ import (
 
 	"narad/committer"
 	"narad/engine/event"
-	"narad/record"
+	"narad/internal/record"
 )
 
 // How often closed partitions are looked at is counted in rounds of retention.

@@ -13,8 +13,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/dispatch"
 	"narad/env"
+	"narad/internal/dispatch"
 	"narad/sim"
 	"narad/sim/disk"
 )

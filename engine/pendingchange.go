@@ -7,9 +7,9 @@ import (
 	"slices"
 
 	"narad/engine/event"
-	"narad/engine/topicdir"
-	"narad/ident"
-	"narad/metastore"
+	"narad/internal/base"
+	"narad/internal/metastore"
+	"narad/internal/topicdir"
 )
 
 // A replicated metastore may lose its leader in the middle of a change. Then the outcome is
@@ -20,8 +20,8 @@ import (
 
 // pendingChange is a change whose outcome is unknown.
 type pendingChange struct {
-	id   ident.Incarnation // the incarnation that exists, or would exist after the change
-	made string            // the directory in topics/ that was made for the change; empty for none
+	id   base.Incarnation // the incarnation that exists, or would exist after the change
+	made string           // the directory in topics/ that was made for the change; empty for none
 }
 
 // failed handles the error of the metastore for a change of a topic, and returns the error for the

@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/env"
-	"narad/metastore"
+	"narad/internal/metastore"
 )
 
 // replicated boots an engine on a replica of a quorum.

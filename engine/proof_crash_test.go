@@ -9,8 +9,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/dispatch"
 	"narad/inflight"
+	"narad/internal/dispatch"
 	"narad/sim/disk"
 )
 

@@ -14,11 +14,11 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/committer"
-	"narad/metastore"
-	"narad/record"
+	"narad/env/vfs"
+	"narad/internal/metastore"
+	"narad/internal/record"
 	"narad/segment"
 	"narad/sim/disk"
-	"narad/vfs"
 	"narad/wal"
 )
 

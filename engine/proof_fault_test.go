@@ -12,12 +12,12 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/dispatch"
 	"narad/engine/event"
 	"narad/env"
+	"narad/env/vfs"
 	"narad/inflight"
+	"narad/internal/dispatch"
 	"narad/sim"
-	"narad/vfs"
 	"narad/wal"
 )
 

@@ -14,8 +14,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/env"
+	"narad/env/vfs"
 	"narad/sim/disk"
-	"narad/vfs"
 )
 
 // mirrorFS carries out every call on a real file system and on a simulated disk, one call at a

@@ -12,14 +12,14 @@ import (
 	"testing"
 	"time"
 
-	"narad/dispatch"
 	"narad/engine/event"
 	"narad/env"
+	"narad/env/vfs"
 	"narad/inflight"
+	"narad/internal/dispatch"
 	"narad/segment"
 	"narad/sim"
 	"narad/sim/disk"
-	"narad/vfs"
 	"narad/wal"
 )
 

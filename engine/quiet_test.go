@@ -13,11 +13,11 @@ import (
 	"narad/committer"
 	"narad/engine/event"
 	"narad/env"
+	"narad/env/vfs"
 	"narad/inflight"
 	"narad/segment"
 	"narad/sim"
 	"narad/sim/disk"
-	"narad/vfs"
 )
 
 // Quiet partitions, the retention gap, and what consumer state is rebuilt from: on the engine, in

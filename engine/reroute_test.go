@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/dispatch"
+	"narad/internal/dispatch"
 	"narad/sim"
 	"narad/sim/disk"
 )

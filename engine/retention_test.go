@@ -9,7 +9,7 @@ import (
 
 	"narad/engine/event"
 	"narad/env"
-	"narad/record"
+	"narad/internal/record"
 	"narad/segment"
 	"narad/sim"
 )

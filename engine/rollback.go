@@ -4,9 +4,8 @@ import (
 	"errors"
 	"io/fs"
 
-	"narad/engine/datadir"
-	"narad/engine/topicdir"
-	"narad/internal/jsonfile"
+	"narad/internal/statefile"
+	"narad/internal/topicdir"
 )
 
 // A topic that the metastore lacks was deleted, unless the metastore was rolled back. Usually the
@@ -17,10 +16,10 @@ import (
 // checkRollback quarantines the messages for unknown topics if the metastore of a single node is
 // older than its ingress log.
 func (e *Engine) checkRollback() error {
-	version, err := datadir.ReadVersion(e.root)
+	version, err := readVersionFile(e.root)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-	case errors.Is(err, jsonfile.ErrDamaged), err == nil && version > e.meta.Version():
+	case errors.Is(err, statefile.ErrDamaged), err == nil && version > e.meta.Version():
 		if err := e.quarantineUnknown(); err != nil {
 			return err
 		}
@@ -37,7 +36,7 @@ func (e *Engine) checkRollback() error {
 // topic's directory still protects its messages, and the next start retries.
 func (e *Engine) recordVersion() {
 	if e.opts.Cluster == nil {
-		_ = datadir.WriteVersion(e.root, e.meta.Version())
+		_ = writeVersionFile(e.root, e.meta.Version())
 	}
 }
 

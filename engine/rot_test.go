@@ -7,11 +7,10 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/dispatch"
-	"narad/engine/datadir"
 	"narad/engine/event"
+	"narad/env/vfs"
+	"narad/internal/dispatch"
 	"narad/sim"
-	"narad/vfs"
 	"narad/wal"
 )
 
@@ -25,7 +24,7 @@ func TestIngressRecordRotsWhileServing(t *testing.T) {
 			l.m.SetFaults(sim.FaultPlan{WriteEIO: 1_000_000, Only: only("p00000")})
 			l.sendNumbered("t", 0, 0, 100)
 			l.sleep(time.Second)
-			rot(t, l, datadir.Produce, "0005", "0050", "0099")
+			rot(t, l, walDirName, "0005", "0050", "0099")
 			l.m.ClearFaults()
 			l.sendNumbered("t", 1, 0, 10)
 			l.sleep(emptyRetryMax)
@@ -63,7 +62,7 @@ func TestIngressLogIsCutWhileServing(t *testing.T) {
 			l.sleep(time.Second)
 			root := openData(l.m.Disk())
 			defer root.Close()
-			f, err := root.Open(datadir.Produce + firstSegment)
+			f, err := root.Open(walDirName + firstSegment)
 			require.NoError(t, err)
 			defer f.Close()
 			size, err := f.Size()

@@ -6,10 +6,10 @@ import (
 	"time"
 
 	"narad/engine/event"
-	"narad/engine/topicdir"
 	"narad/env"
-	"narad/metastore"
-	"narad/vfs"
+	"narad/env/vfs"
+	"narad/internal/metastore"
+	"narad/internal/topicdir"
 )
 
 // This file is the engine's share of a move; package cluster/move has the protocol. Each call names

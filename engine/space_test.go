@@ -8,9 +8,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/engine/event"
+	"narad/env/vfs"
 	"narad/sim"
 	"narad/sim/disk"
-	"narad/vfs"
 	"narad/wal"
 )
 

@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/internal/cleanmark"
+	"narad/internal/statefile"
 	"narad/sim"
 )
 
@@ -26,7 +26,7 @@ func TestStopBeforeConsumerStateIsDurable(t *testing.T) {
 		l.call(func(e *Engine) { require.ErrorContains(t, e.Close(), "not exact on the disk") })
 		l.proc.Wait()
 		l.m.ClearFaults()
-		_, _, err := l.m.Disk().Lookup(l.m.Disk().Root(), "data/"+cleanmark.Name)
+		_, _, err := l.m.Disk().Lookup(l.m.Disk().Root(), "data/"+statefile.CleanMarkName)
 		require.Error(t, err)
 		l.mustBoot()
 		l.sleep(2 * time.Second)

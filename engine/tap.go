@@ -1,8 +1,8 @@
 package engine
 
 import (
+	"narad/env/vfs"
 	"narad/segment"
-	"narad/vfs"
 )
 
 // This file serves readers that follow a partition without leases, such as fan-out. The methods

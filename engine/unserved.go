@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"narad/engine/event"
-	"narad/engine/topicdir"
-	"narad/metastore"
+	"narad/internal/metastore"
+	"narad/internal/topicdir"
 )
 
 // The engine refuses a whole topic when nothing proves that the directory with its name is its own:

@@ -7,11 +7,11 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/engine/event"
-	"narad/engine/topicdir"
-	"narad/ident"
-	"narad/metastore"
+	"narad/env/vfs"
+	"narad/internal/base"
+	"narad/internal/metastore"
+	"narad/internal/topicdir"
 	"narad/sim/disk"
-	"narad/vfs"
 )
 
 // onDisk does something to the topics of a machine whose engine is stopped.
@@ -24,7 +24,7 @@ func (l *lab) onDisk(do func(topics vfs.Dir)) {
 }
 
 // setID gives a file incarnation other contents.
-func setID(t *testing.T, topics vfs.Dir, topic string, id ident.Incarnation) {
+func setID(t *testing.T, topics vfs.Dir, topic string, id base.Incarnation) {
 	dir, err := topics.OpenDir(topic)
 	require.NoError(t, err)
 	require.NoError(t, vfs.ReplaceFile(dir, metastore.IncarnationFile, []byte(id)))
@@ -38,12 +38,12 @@ func TestRefusedTopic(t *testing.T) {
 	type how struct{ harm, mend func(topics vfs.Dir) }
 	id := "" // of the topic
 	set := func(to string) func(vfs.Dir) {
-		return func(topics vfs.Dir) { setID(t, topics, "t", ident.Incarnation(to)) }
+		return func(topics vfs.Dir) { setID(t, topics, "t", base.Incarnation(to)) }
 	}
 	move := func(from, to string) func(vfs.Dir) {
 		return func(topics vfs.Dir) { require.NoError(t, topics.Rename(from, to)) }
 	}
-	mend := func(topics vfs.Dir) { setID(t, topics, "t", ident.Incarnation(id)) }
+	mend := func(topics vfs.Dir) { setID(t, topics, "t", base.Incarnation(id)) }
 	for name, h := range map[string]how{
 		"emptied":                {set(""), mend},
 		"one bit":                {set("0123456789abcdeg"), mend},

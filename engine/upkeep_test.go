@@ -9,8 +9,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/engine/event"
-	"narad/engine/topicdir"
-	"narad/record"
+	"narad/internal/record"
+	"narad/internal/topicdir"
 	"narad/sim"
 )
 

@@ -6,8 +6,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/dispatch"
 	"narad/engine/event"
+	"narad/internal/dispatch"
 	"narad/sim"
 )
 

@@ -4,7 +4,7 @@ import (
 	crand "crypto/rand"
 	"time"
 
-	"narad/vfs"
+	"narad/env/vfs"
 )
 
 // Env is the world as one process of one machine sees it. The zero value is not usable: call [OS],

@@ -9,7 +9,7 @@ import (
 
 	"narad/env"
 	"narad/env/envtest"
-	"narad/vfs"
+	"narad/env/vfs"
 )
 
 // The real world as production sees it, where a busy machine may delay any task.

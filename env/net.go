@@ -2,8 +2,8 @@ package env
 
 import "io"
 
-// Net connects one node with its peers. Package sim provides a simulated one, package cluster/tcp
-// the real one. Any task may call its methods.
+// Net connects one node with its peers. Package sim provides a simulated one, package
+// internal/transport/tcp the real one. Any task may call its methods.
 type Net interface {
 	// Dial opens a session to the node that listens at addr. It fails if that node has another
 	// name, or when the clock reaches until.

@@ -10,8 +10,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/env/vfs"
 	"narad/sim/mutants"
-	"narad/vfs"
 )
 
 // canaryVariable makes FuzzCanary run.

@@ -10,10 +10,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/engine"
-	"narad/record"
+	"narad/env/vfs"
+	"narad/internal/record"
 	"narad/sim/disk"
 	"narad/sim/realfs"
-	"narad/vfs"
 )
 
 // Bounds of a program for an engine. Each crash opens another engine, each judgement two.

@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/env"
-	"narad/ident"
+	"narad/internal/base"
 )
 
 // TestEverySequence runs every sequence of operations up to a length over three offsets against the
@@ -106,7 +106,7 @@ func (p *pair) clone() *pair {
 	// shared: nonces differ between branches and the fingerprint renames them
 	p.table.nonces = s.nonces
 	c.table, c.model, c.handles = &s, p.model.clone(), slices.Clone(p.handles)
-	c.nonces = map[ident.Nonce]bool{}
+	c.nonces = map[base.Nonce]bool{}
 	for _, l := range c.handles {
 		c.nonces[l.Nonce] = true
 	}
@@ -122,7 +122,7 @@ func (p *pair) fingerprint() string {
 			b = binary.AppendVarint(b, n)
 		}
 	}
-	ordinal := func(nonce ident.Nonce) int64 {
+	ordinal := func(nonce base.Nonce) int64 {
 		return int64(slices.IndexFunc(p.handles, func(l Lease) bool { return l.Nonce == nonce }))
 	}
 	s := p.table

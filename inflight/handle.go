@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"strings"
 
-	"narad/ident"
+	"narad/internal/base"
 )
 
 // Handle is the receipt that a consumer gets for one message. It has no topic, so it is only valid
@@ -18,8 +18,8 @@ import (
 // Signs, spaces and leading zeros are refused, so that a lease has exactly one handle.
 type Handle struct {
 	Partition int32
-	Offset    ident.Offset
-	Nonce     ident.Nonce
+	Offset    base.Offset
+	Nonce     base.Nonce
 }
 
 // String returns the handle's text.
@@ -64,7 +64,7 @@ func ParseHandle(text string) (Handle, error) {
 	if n == 0 {
 		return Handle{}, &HandleError{"nonce", "is zero"}
 	}
-	return Handle{Partition: int32(p), Offset: o, Nonce: ident.Nonce(n)}, nil
+	return Handle{Partition: int32(p), Offset: o, Nonce: base.Nonce(n)}, nil
 }
 
 // parseNumber parses a number up to limit in canonical decimal digits.

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"narad/env"
-	"narad/ident"
+	"narad/internal/base"
 )
 
 // model is the specification of a table in plain maps: no cursor, no heap, no bitmap, every
@@ -96,7 +96,7 @@ func (m *model) reserve(hw int64) (int64, Outcome) {
 	return 0, AllReserved
 }
 
-func (m *model) live(offset ident.Offset, nonce ident.Nonce) bool {
+func (m *model) live(offset base.Offset, nonce base.Nonce) bool {
 	l, ok := m.leases[offset]
 	return ok && l.Nonce == nonce
 }
@@ -155,7 +155,7 @@ func (k opKind) String() string {
 type op struct {
 	kind   opKind
 	offset int64
-	nonce  ident.Nonce
+	nonce  base.Nonce
 	n      int64
 	limits Options
 }
@@ -171,14 +171,14 @@ type pair struct {
 	now     env.Instant
 	hw      int64
 	handles []Lease // all that were ever given out
-	nonces  map[ident.Nonce]bool
+	nonces  map[base.Nonce]bool
 	// the largest limits so far, and the highest offset handed out
 	inFlightMax, aheadMax int
 	highest               int64
 }
 
 func newPair(o Options, s State, hw int64) *pair {
-	p := &pair{table: New(o, s), model: newModel(o, s), hw: hw, nonces: map[ident.Nonce]bool{}, highest: -1}
+	p := &pair{table: New(o, s), model: newModel(o, s), hw: hw, nonces: map[base.Nonce]bool{}, highest: -1}
 	p.inFlightMax, p.aheadMax = p.model.inFlight, p.model.ahead
 	return p
 }

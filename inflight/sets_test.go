@@ -8,7 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/ident"
+	"narad/internal/base"
 )
 
 // TestBitsAgainstMap exercises the ring: windows of up to 300 words (several summary words), moving
@@ -66,7 +66,7 @@ func TestTableAgainstMap(t *testing.T) {
 			x := r.Int64N(span)
 			switch _, found := m[x]; {
 			case !found:
-				l := Lease{Offset: x, Nonce: ident.Nonce(i + 1)}
+				l := Lease{Offset: x, Nonce: base.Nonce(i + 1)}
 				table.put(l)
 				m[x] = l
 			case r.IntN(3) > 0:

@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/env"
-	"narad/ident"
+	"narad/internal/base"
 )
 
 const (
@@ -90,7 +90,7 @@ func TestForgedAck(t *testing.T) {
 	s := newTable(Options{})
 	l := reserve(t, s, start, 1, 0)
 	version := s.Version()
-	for _, nonce := range []ident.Nonce{0, 1, -1, l.Nonce + 1, math.MaxInt64} {
+	for _, nonce := range []base.Nonce{0, 1, -1, l.Nonce + 1, math.MaxInt64} {
 		for _, offset := range []int64{0, 1, -1, math.MaxInt64, math.MinInt64} {
 			ok, effect := s.Ack(start, offset, nonce)
 			require.False(t, ok)

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"narad/env"
-	"narad/record"
+	"narad/internal/record"
 )
 
 // BenchmarkCommit commits on the real file system, so it measures mostly the sync.

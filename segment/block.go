@@ -6,8 +6,8 @@ import (
 	"io"
 	"sort"
 
-	"narad/record"
-	"narad/vfs"
+	"narad/env/vfs"
+	"narad/internal/record"
 )
 
 // block is a decoded extent. It never changes once it is shared.

@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"hash/crc32"
 
-	"narad/record"
-	"narad/vfs"
+	"narad/env/vfs"
+	"narad/internal/record"
 )
 
 // The file bounds records how far a log durably goes. Without it, a log that lost whole frames at

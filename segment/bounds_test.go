@@ -14,10 +14,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/env"
-	"narad/record"
+	"narad/env/vfs"
+	"narad/internal/record"
 	"narad/sim"
 	"narad/sim/disk"
-	"narad/vfs"
 )
 
 var goldenBounds = Bounds{Identity: 0x0123456789abcdef, Oldest: 4711, End: 9000, HasCRC: true, CRC: 0xdeadbeef}

@@ -13,8 +13,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/env"
-	"narad/record"
-	"narad/vfs"
+	"narad/env/vfs"
+	"narad/internal/record"
 )
 
 func TestCommitAndRead(t *testing.T) { // LOG-07

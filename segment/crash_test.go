@@ -16,8 +16,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/env"
+	"narad/env/vfs"
 	"narad/sim/disk"
-	"narad/vfs"
 )
 
 // state is the world at the moment of a power loss: the disk, and the promises of the log.

@@ -1,8 +1,8 @@
 package segment
 
 import (
-	"narad/record"
-	"narad/vfs"
+	"narad/env/vfs"
+	"narad/internal/record"
 )
 
 // ending is the content of the last readable frame of a segment.

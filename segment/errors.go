@@ -4,7 +4,7 @@ import (
 	"errors"
 	"fmt"
 
-	"narad/record"
+	"narad/internal/record"
 )
 
 var (

@@ -1,6 +1,6 @@
 package segment
 
-import "narad/vfs"
+import "narad/env/vfs"
 
 // pin returns a segment's open file and keeps it open until releaseUse. It opens the file if
 // necessary.

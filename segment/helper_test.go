@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/env"
-	"narad/vfs"
+	"narad/env/vfs"
 )
 
 // hooked puts a hook before every call of a directory and its files that reaches the disk.

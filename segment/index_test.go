@@ -10,9 +10,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/record"
+	"narad/env/vfs"
+	"narad/internal/record"
 	"narad/sim/disk"
-	"narad/vfs"
 )
 
 var goldenIndex = Index{

@@ -3,7 +3,7 @@ package segment
 import (
 	"errors"
 
-	"narad/vfs"
+	"narad/env/vfs"
 )
 
 // distrustIndex drops an index that came from its file, and reports whether there was one.

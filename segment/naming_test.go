@@ -8,8 +8,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/env"
+	"narad/env/vfs"
 	"narad/sim/disk"
-	"narad/vfs"
 )
 
 // D4: a log has the directory's turn whenever it syncs it, and whenever it makes a name that it

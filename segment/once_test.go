@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/env"
-	"narad/record"
+	"narad/internal/record"
 	"narad/sim"
 )
 

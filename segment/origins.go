@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"slices"
 
-	"narad/record"
+	"narad/internal/record"
 )
 
 // sourcesMost bounds the number of ingress logs whose ceilings a log keeps. Above it the log

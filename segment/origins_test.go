@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
-	"narad/record"
+	"narad/internal/record"
 )
 
 // whatever was committed, in whatever order, from several ingress logs and with the log

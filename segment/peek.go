@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"math"
 
-	"narad/record"
-	"narad/vfs"
+	"narad/env/vfs"
+	"narad/internal/record"
 )
 
 // Peek returns the value that Retain would return as Next, without opening the log and without

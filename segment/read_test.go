@@ -11,7 +11,7 @@ import (
 	"pgregory.net/rapid"
 
 	"narad/env"
-	"narad/record"
+	"narad/internal/record"
 	"narad/sim/disk"
 )
 

@@ -15,9 +15,9 @@ import (
 	"pgregory.net/rapid"
 
 	"narad/env"
-	"narad/record"
+	"narad/env/vfs"
+	"narad/internal/record"
 	"narad/sim/disk"
-	"narad/vfs"
 )
 
 // memDir returns a directory of a simulated disk, behind a hook.

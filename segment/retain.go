@@ -6,7 +6,7 @@ import (
 	"io/fs"
 	"math"
 
-	"narad/vfs"
+	"narad/env/vfs"
 )
 
 // Retained is the result of Retain, and the time of its next work.

@@ -12,8 +12,8 @@ import (
 	"pgregory.net/rapid"
 
 	"narad/env"
-	"narad/record"
-	"narad/vfs"
+	"narad/env/vfs"
+	"narad/internal/record"
 )
 
 // timed is a log whose wall clock the test turns, in milliseconds.

@@ -7,8 +7,8 @@ import (
 	"io"
 	"math"
 
-	"narad/record"
-	"narad/vfs"
+	"narad/env/vfs"
+	"narad/internal/record"
 )
 
 // damage is a run of bytes without a readable frame, and the offsets that were lost with it.

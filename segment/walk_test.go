@@ -8,8 +8,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/env"
-	"narad/record"
-	"narad/vfs"
+	"narad/env/vfs"
+	"narad/internal/record"
 )
 
 // bigSegment writes a whole segment of frames of n records of 1 KiB each and returns the offset

@@ -5,8 +5,8 @@ import (
 	"errors"
 	"net/http"
 
-	"narad/auth"
-	"narad/metastore"
+	"narad/internal/auth"
+	"narad/internal/metastore"
 )
 
 // NewAuth returns an [Auth] that uses a.

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"narad/engine"
-	"narad/metastore"
+	"narad/internal/metastore"
 )
 
 // A metadata change is authorized against the state it is applied to. The exchange records every

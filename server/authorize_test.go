@@ -11,13 +11,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/cluster"
-	"narad/cluster/clustertest"
+	broker "narad/cluster/node"
 	"narad/cluster/remote"
 	"narad/engine"
 	"narad/env"
-	"narad/metastore"
-	broker "narad/node"
-	"narad/schema"
+	"narad/internal/metastore"
+	"narad/internal/schema"
+	"narad/sim/simcluster"
 )
 
 // hookedStore is a replica whose changes go through Store.
@@ -73,11 +73,11 @@ func (pickyRemote) Prepare(q remote.Request) (func() (remote.Response, error), f
 func TestChangesAreGuarded(t *testing.T) {
 	auth := &revocable{}
 	remotes := remote.Settings{Connector: pickyRemote{}, Secret: strings.Repeat("1", 32), HopEncrypted: true}
-	config := clustertest.Config{Nodes: 5, Options: func(_ *clustertest.Member, o *broker.Options) {
+	config := simcluster.Config{Nodes: 5, Options: func(_ *simcluster.Member, o *broker.Options) {
 		o.Store, o.Remote, o.Move.Rate = auth.hook(o.Store), remotes, 1
 	}}
 	covered := map[string]bool{"POST /v1/remotes/{name}/test": true} // it changes nothing
-	clustertest.Run(t, config, func(c *clustertest.Cluster) {
+	simcluster.Run(t, config, func(c *simcluster.Cluster) {
 		m := c.Members[0]
 		send := func(request, body string) *httptest.ResponseRecorder {
 			method, path, _ := strings.Cut(request, " ")

@@ -8,8 +8,7 @@ import (
 	"runtime"
 	"sync/atomic"
 
-	"narad/internal/buffers"
-	"narad/internal/plainhttp"
+	"narad/server/internal/plainhttp"
 )
 
 // Limits of request bodies, in bytes.
@@ -61,8 +60,8 @@ func (x *exchange) readBody(limit int64, b *budget) ([]byte, error) {
 
 // forgetBody reads the rest of the body, at most limit bytes, and drops it.
 func (x *exchange) forgetBody(limit int64) {
-	room := buffers.Take(bodyFirst)
-	defer buffers.Free(room)
+	room := plainhttp.GetBuffer(bodyFirst)
+	defer plainhttp.PutBuffer(room)
 	// if it fails, the client is gone
 	_, _ = io.CopyBuffer(io.Discard, onlyReader{io.LimitReader(x.r.Body, limit)}, (*room)[:cap(*room)])
 }
@@ -250,10 +249,10 @@ func (x *exchange) charge(b *budget, size int64) error {
 // buffer returns an empty buffer with room for at least size bytes. It must not be used after the
 // end of the exchange.
 func (x *exchange) buffer(size int64) []byte {
-	if size > buffers.Largest {
+	if size > plainhttp.MaxPooledBuffer {
 		return make([]byte, 0, size)
 	}
-	b := buffers.Take(size)
+	b := plainhttp.GetBuffer(size)
 	x.held = append(x.held, b)
 	return (*b)[:0]
 }
@@ -262,7 +261,7 @@ func (x *exchange) buffer(size int64) []byte {
 func (x *exchange) discard(buf []byte) {
 	for i, b := range x.held {
 		if cap(*b) == cap(buf) && cap(buf) > 0 && &(*b)[:1][0] == &buf[:1][0] {
-			buffers.Free(b)
+			plainhttp.PutBuffer(b)
 			x.held = append(x.held[:i], x.held[i+1:]...)
 			return
 		}
@@ -272,7 +271,7 @@ func (x *exchange) discard(buf []byte) {
 // releaseAll frees all buffers and memory of the exchange.
 func (x *exchange) releaseAll() {
 	for _, b := range x.held {
-		buffers.Free(b)
+		plainhttp.PutBuffer(b)
 	}
 	x.needsOnly(0)
 	if x.charged > 0 {

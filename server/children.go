@@ -9,7 +9,7 @@ import (
 
 	"narad/cluster/remote"
 	"narad/engine"
-	"narad/metastore"
+	"narad/internal/metastore"
 )
 
 var (

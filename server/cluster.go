@@ -5,7 +5,7 @@ import (
 	"net/http"
 
 	"narad/cluster"
-	"narad/metastore"
+	"narad/internal/metastore"
 )
 
 // Cluster serves the routes below /v1/cluster. A [*cluster.Node] with peers is one. The methods are

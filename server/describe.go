@@ -7,20 +7,20 @@ import (
 
 	"narad/cluster"
 	"narad/engine"
-	"narad/ident"
+	"narad/internal/base"
 )
 
 // topicBody is the wire form of a topic.
 type topicBody struct {
-	Name          string            `json:"name"`
-	ID            ident.Incarnation `json:"id"`
-	Partitions    int32             `json:"partitions"`
-	RetentionMs   int64             `json:"retention_ms"`
-	VisibilityMs  int64             `json:"visibility_timeout_ms"`
-	MaxInFlight   int32             `json:"max_in_flight_per_partition"`
-	MaxAckedAhead int32             `json:"max_acked_ahead_per_partition"`
-	CreatedAt     int64             `json:"created_at"` // Unix seconds
-	Owner         string            `json:"owner,omitempty"`
+	Name          string           `json:"name"`
+	ID            base.Incarnation `json:"id"`
+	Partitions    int32            `json:"partitions"`
+	RetentionMs   int64            `json:"retention_ms"`
+	VisibilityMs  int64            `json:"visibility_timeout_ms"`
+	MaxInFlight   int32            `json:"max_in_flight_per_partition"`
+	MaxAckedAhead int32            `json:"max_acked_ahead_per_partition"`
+	CreatedAt     int64            `json:"created_at"` // Unix seconds
+	Owner         string           `json:"owner,omitempty"`
 	familyBody
 }
 

@@ -10,8 +10,8 @@ import (
 
 	"narad/cluster/fanout"
 	"narad/engine"
-	"narad/metastore"
-	"narad/vfs"
+	"narad/env/vfs"
+	"narad/internal/metastore"
 )
 
 // badRequest is an error that the server finds without the engine. The client gets its text.

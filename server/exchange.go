@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"narad/engine"
-	"narad/internal/plainhttp"
-	"narad/metastore"
+	"narad/internal/metastore"
+	"narad/server/internal/plainhttp"
 )
 
 // exchange is one request and its answer. It is the only wrapper around the ResponseWriter of

@@ -6,8 +6,8 @@ import (
 
 	"narad/cluster/fanout"
 	"narad/cluster/remote"
-	"narad/ident"
-	"narad/metastore"
+	"narad/internal/base"
+	"narad/internal/metastore"
 )
 
 // familyBody is the part of a topic's wire form about its parent or its children.
@@ -93,9 +93,9 @@ func (s *Server) listChildren(x *exchange) error {
 		}
 	}
 	return x.value(http.StatusOK, struct {
-		Parent   string            `json:"parent"`
-		ParentID ident.Incarnation `json:"parent_id"`
-		Children []childBody       `json:"children"`
+		Parent   string           `json:"parent"`
+		ParentID base.Incarnation `json:"parent_id"`
+		Children []childBody      `json:"children"`
 	}{parent.Name, parent.ID, children})
 }
 

@@ -16,7 +16,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/conformance"
+	"narad/server/conformance"
 )
 
 // rawSeeds are requests that no fixture of package conformance can express.
@@ -39,7 +39,7 @@ func FuzzHandlers(f *testing.F) {
 	for _, raw := range rawSeeds {
 		f.Add([]byte(raw))
 	}
-	stories, err := conformance.Load(os.DirFS("../conformance/testdata"))
+	stories, err := conformance.Load(os.DirFS("conformance/testdata"))
 	require.NoError(f, err)
 	for _, s := range stories {
 		for _, step := range s.Steps {

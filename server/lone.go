@@ -4,7 +4,7 @@ import (
 	"net/http"
 
 	"narad/cluster"
-	"narad/metastore"
+	"narad/internal/metastore"
 )
 
 // lone shows a node without peers as a [Cluster] of one member, which is the leader.

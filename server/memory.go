@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"narad/internal/plainhttp"
+	"narad/server/internal/plainhttp"
 )
 
 // memory limits the memory of all request and answer bodies together, in bytes. So clients cannot

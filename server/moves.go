@@ -5,7 +5,7 @@ import (
 	"strconv"
 
 	"narad/cluster"
-	"narad/metastore"
+	"narad/internal/metastore"
 )
 
 // moveBody is the wire form of a move.

@@ -20,8 +20,8 @@ import (
 	"narad/engine"
 	"narad/engine/event"
 	"narad/env"
-	"narad/internal/plainhttp"
-	"narad/vfs"
+	"narad/env/vfs"
+	"narad/server/internal/plainhttp"
 )
 
 // node is a real engine on the real disk behind the handler under test.

@@ -4,7 +4,7 @@ import (
 	"narad/cluster"
 	"narad/engine"
 	"narad/inflight"
-	"narad/metastore"
+	"narad/internal/metastore"
 )
 
 // Queue is the queue that a server offers over HTTP. A [*cluster.Node] is one, with or without

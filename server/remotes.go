@@ -9,7 +9,7 @@ import (
 	"reflect"
 
 	"narad/cluster/remote"
-	"narad/metastore"
+	"narad/internal/metastore"
 )
 
 const bodyMaxRemote = 128 << 10

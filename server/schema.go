@@ -9,8 +9,8 @@ import (
 	"sync/atomic"
 
 	"narad/engine"
-	"narad/metastore"
-	"narad/schema"
+	"narad/internal/metastore"
+	"narad/internal/schema"
 )
 
 // NewSchemas returns [Schemas] that are stored in store and checked by checker.

@@ -9,9 +9,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/engine"
-	"narad/ident"
-	"narad/metastore"
-	"narad/schema"
+	"narad/internal/base"
+	"narad/internal/metastore"
+	"narad/internal/schema"
 )
 
 func newSchemas(n *node, o schema.CheckerOptions) *topicSchemas {
@@ -55,7 +55,7 @@ type overtaken struct {
 	others []string
 }
 
-func (o *overtaken) AppendSchema(name string, id ident.Incarnation, base int, document json.RawMessage) (int, error) {
+func (o *overtaken) AppendSchema(name string, id base.Incarnation, base int, document json.RawMessage) (int, error) {
 	if len(o.others) > 0 {
 		other := o.others[0]
 		o.others = o.others[1:]

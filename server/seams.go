@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"narad/engine"
-	"narad/metastore"
+	"narad/internal/metastore"
 )
 
 // This file has the interfaces to other parts of the node. Options connects them. Each may be nil,

@@ -16,7 +16,7 @@ import (
 
 	"narad/cluster"
 	"narad/engine"
-	"narad/metastore"
+	"narad/internal/metastore"
 )
 
 // wordAuth is a simple security: the header X-User names the user, and grants has the rights.

@@ -13,7 +13,7 @@ import (
 	"narad/cluster/fanout"
 	"narad/cluster/remote"
 	"narad/engine"
-	"narad/internal/plainhttp"
+	"narad/server/internal/plainhttp"
 )
 
 // Options configures a server. The zero value of a field means its default.

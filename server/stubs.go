@@ -9,8 +9,8 @@ import (
 	"narad/cluster/fanout"
 	"narad/cluster/remote"
 	"narad/engine"
-	"narad/ident"
-	"narad/metastore"
+	"narad/internal/base"
+	"narad/internal/metastore"
 )
 
 // Clients see a remote child as a stub: a topic without partitions. The engine does not know it.
@@ -47,7 +47,7 @@ func (x *exchange) remoteLinkBodyOf(l *metastore.Link) *remoteLinkBody {
 }
 
 func (x *exchange) stubBodyOf(t metastore.Tie) topicBody {
-	b := topicBody{Name: t.Child, ID: ident.Incarnation(t.Epoch), CreatedAt: t.Remote.CreatedAt}
+	b := topicBody{Name: t.Child, ID: base.Incarnation(t.Epoch), CreatedAt: t.Remote.CreatedAt}
 	b.familyBody = childFamily(t.Parent, &t.Link)
 	b.Remote = x.remoteLinkBodyOf(&t.Link)
 	return b

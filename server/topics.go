@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"narad/engine"
-	"narad/metastore"
+	"narad/internal/metastore"
 )
 
 // partitionsMin is the smallest number of partitions of a topic over HTTP. The engine allows fewer.

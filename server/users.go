@@ -6,8 +6,8 @@ import (
 	"sync"
 	"time"
 
-	"narad/auth"
-	"narad/metastore"
+	"narad/internal/auth"
+	"narad/internal/metastore"
 )
 
 // The routes of users. All need an administrator, except a user's change of the own password. If

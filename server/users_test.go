@@ -12,12 +12,12 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/crypto/bcrypt"
 
-	"narad/auth"
 	"narad/cluster"
 	"narad/engine"
 	"narad/env"
-	"narad/metastore"
-	"narad/schema"
+	"narad/internal/auth"
+	"narad/internal/metastore"
+	"narad/internal/schema"
 )
 
 // syncBuffer is a log that may be written by several goroutines.

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"io/fs"
 
-	"narad/vfs"
+	"narad/env/vfs"
 )
 
 // fsAccess is one call in progress.

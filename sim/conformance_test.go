@@ -9,9 +9,9 @@ import (
 
 	"narad/env"
 	"narad/env/envtest"
+	"narad/env/vfs"
+	"narad/env/vfs/vfstest"
 	"narad/sim/disk"
-	"narad/vfs"
-	"narad/vfs/vfstest"
 )
 
 func TestOuterEnvConforms(t *testing.T) {

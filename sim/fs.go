@@ -4,8 +4,8 @@ import (
 	"io"
 	"io/fs"
 
+	"narad/env/vfs"
 	"narad/sim/disk"
-	"narad/vfs"
 )
 
 // noDisk is the file system of the outer world.

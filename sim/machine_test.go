@@ -11,8 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/env"
+	"narad/env/vfs"
 	"narad/sim/disk"
-	"narad/vfs"
 )
 
 // run runs body as a task of the outer world, and fails the test when the run fails.

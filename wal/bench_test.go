@@ -12,8 +12,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/env"
-	"narad/record"
-	"narad/vfs"
+	"narad/env/vfs"
+	"narad/internal/record"
 )
 
 // An append to a steady log allocates nothing, whichever task commits it.

@@ -5,7 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/vfs"
+	"narad/env/vfs"
 )
 
 // survivors returns the payloads that a reader finds, from a record on.

@@ -10,8 +10,8 @@ import (
 	"slices"
 	"strings"
 
-	"narad/record"
-	"narad/vfs"
+	"narad/env/vfs"
+	"narad/internal/record"
 )
 
 // Damage to synced bytes costs only the records that it hit. Open passes over them and names them

@@ -10,8 +10,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/record"
-	"narad/vfs"
+	"narad/env/vfs"
+	"narad/internal/record"
 )
 
 // requireLost opens a damaged log again and again, and appends one more record each time. It

@@ -3,7 +3,7 @@ package wal
 import (
 	"time"
 
-	"narad/ident"
+	"narad/internal/base"
 )
 
 // Event is something that a log did. It has one of the types of this file. Logs, metrics and the
@@ -107,14 +107,14 @@ type SegmentRemoved struct {
 // CheckpointStored reports a checkpoint in the page cache: it survives the end of the process, but
 // not a power failure.
 type CheckpointStored struct {
-	Seq ident.Seq
+	Seq base.Seq
 	Err error
 }
 
 // CheckpointSynced reports a checkpoint that survives a power failure, or a failed sync. After a
 // failure the log writes the checkpoint anew and tries again.
 type CheckpointSynced struct {
-	Seq ident.Seq
+	Seq base.Seq
 	Err error
 }
 

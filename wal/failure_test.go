@@ -12,7 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/record"
+	"narad/internal/record"
 	"narad/sim/disk"
 )
 

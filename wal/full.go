@@ -3,7 +3,7 @@ package wal
 import (
 	"errors"
 
-	"narad/vfs"
+	"narad/env/vfs"
 )
 
 // A write that fails for lack of space, on the disk or in a quota, is not a failure of the disk.

@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"strings"
 
-	"narad/record"
+	"narad/internal/record"
 )
 
 // inventory lists the contents of a log's directory.

@@ -3,7 +3,7 @@ package wal
 import (
 	"errors"
 
-	"narad/vfs"
+	"narad/env/vfs"
 )
 
 // Somebody can remove or replace a segment while the log is open. The file may be somewhere else,

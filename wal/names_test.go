@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/record"
+	"narad/internal/record"
 	"narad/sim/disk"
 )
 

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	"narad/vfs"
+	"narad/env/vfs"
 )
 
 // Options tune a log. The zero value of a field means its default.

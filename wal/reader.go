@@ -7,8 +7,8 @@ import (
 	"io/fs"
 	"sort"
 
-	"narad/record"
-	"narad/vfs"
+	"narad/env/vfs"
+	"narad/internal/record"
 )
 
 // readChunk is the number of bytes that a reader reads from the file at once.

@@ -4,7 +4,7 @@ import (
 	"errors"
 	"io"
 
-	"narad/record"
+	"narad/internal/record"
 )
 
 // Rest describes the bytes behind the last good frame of a segment. Sizes are in bytes from there

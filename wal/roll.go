@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 
-	"narad/vfs"
+	"narad/env/vfs"
 )
 
 // rollFor rolls in the middle of b. The next frame to be written has number first and takes need

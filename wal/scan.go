@@ -4,8 +4,8 @@ import (
 	"errors"
 	"io"
 
-	"narad/record"
-	"narad/vfs"
+	"narad/env/vfs"
+	"narad/internal/record"
 )
 
 // minBuffer is the least memory that a scanner takes.

@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"narad/internal/fleet"
+	"narad/internal/testcluster"
 )
 
 // Placement assigns the clients of a run to nodes.
@@ -33,7 +33,7 @@ type ClusterResult struct {
 }
 
 // RunCluster runs a load against nodes that are ready.
-func RunCluster(s Spec, nodes []*fleet.Node, p Placement) (ClusterResult, error) {
+func RunCluster(s Spec, nodes []*testcluster.Node, p Placement) (ClusterResult, error) {
 	t := &nodeSet{remote: remote{server: &Server{Host: nodes[0].API}}, nodes: nodes, placement: p}
 	if p == AtOwner || p == OffOwner {
 		t.produceQuery = "?partition=0"
@@ -45,7 +45,7 @@ func RunCluster(s Spec, nodes []*fleet.Node, p Placement) (ClusterResult, error)
 // nodeSet is the target for a cluster.
 type nodeSet struct {
 	remote
-	nodes              []*fleet.Node
+	nodes              []*testcluster.Node
 	placement          Placement
 	delivered, foreign atomic.Int64
 }
@@ -78,7 +78,7 @@ func (t *nodeSet) owners(topic string) (owners []int, err error) {
 	text, err := t.nodes[0].Get("/v1/topics/" + topic)
 	err = errors.Join(err, json.Unmarshal([]byte(text), &described))
 	for _, p := range described.Partitions {
-		i := slices.IndexFunc(t.nodes, func(n *fleet.Node) bool { return n.ID == p.Owner })
+		i := slices.IndexFunc(t.nodes, func(n *testcluster.Node) bool { return n.ID == p.Owner })
 		owners = append(owners, max(i, 0))
 	}
 	return owners, err

@@ -9,11 +9,11 @@ import (
 	"sync/atomic"
 	"time"
 
-	"narad/bench/tap"
+	"narad/bench/internal/tap"
 	"narad/engine"
 	"narad/env"
+	"narad/env/vfs"
 	"narad/inflight"
-	"narad/vfs"
 )
 
 // embedded is an engine in this process. It counts the operations on its files.

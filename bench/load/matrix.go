@@ -6,8 +6,8 @@ import (
 	"os"
 	"time"
 
+	"narad/bench/internal/tap"
 	"narad/bench/report"
-	"narad/bench/tap"
 )
 
 // MatrixOptions configure Matrix.

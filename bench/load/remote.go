@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"narad/bench/tap"
+	"narad/bench/internal/tap"
 )
 
 // remote is the target for a server.

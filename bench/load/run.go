@@ -6,8 +6,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"narad/bench/internal/tap"
 	"narad/bench/report"
-	"narad/bench/tap"
 )
 
 // target receives the messages: a server or an embedded engine.

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	"narad/vfs"
+	"narad/env/vfs"
 )
 
 // SyncLatency is the latency of a bare write of 1 KiB with a sync.

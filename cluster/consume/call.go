@@ -3,10 +3,10 @@ package consume
 import (
 	"time"
 
-	"narad/cluster/rpc"
-	"narad/cluster/wire"
 	"narad/engine"
 	"narad/env"
+	"narad/internal/transport/rpc"
+	"narad/internal/transport/wire"
 )
 
 // call is one consume at another owner. Each call ends with result or with abandon.

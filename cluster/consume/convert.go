@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"strings"
 
-	"narad/cluster/wire"
 	"narad/engine"
 	"narad/inflight"
+	"narad/internal/transport/wire"
 )
 
 // toWire returns the reply for a result of the engine. The engine bounds a batch by 4 MiB plus one

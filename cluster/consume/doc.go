@@ -1,5 +1,5 @@
 // Package consume gives a consumer at any node the messages of all nodes. DESIGN.md explains the
-// protocol, and package sim/tokenmodel tries it in all orders of events.
+// protocol, and package sim/internal/modelcheck/token tries it in all orders of events.
 //
 // A consume scans the partitions of its own node, and then probes each other owner once. If all are
 // empty, it parks in two places: in the wait queue of its engine, and in the lobby of its topic.

@@ -5,13 +5,13 @@ import (
 	"testing"
 	"time"
 
-	"narad/cluster/rpc"
-	"narad/cluster/wire"
+	"narad/cluster/node"
 	"narad/engine"
 	"narad/env"
-	"narad/metastore"
-	"narad/node"
-	"narad/waitqueue"
+	"narad/internal/metastore"
+	"narad/internal/transport/rpc"
+	"narad/internal/transport/wire"
+	"narad/internal/waitqueue"
 )
 
 // TOK-03, TOK-12, Q-25. Rule LapsedToBack is in package waitqueue.

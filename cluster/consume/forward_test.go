@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"narad/cluster/consume"
-	"narad/cluster/wire"
+	"narad/cluster/node"
 	"narad/engine"
-	"narad/node"
+	"narad/internal/transport/wire"
 )
 
 // CON-01, CON-02, CON-20, CON-21, CON-23, CON-33, CON-34, CON-36, CON-40

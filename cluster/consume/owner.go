@@ -4,10 +4,10 @@ import (
 	"errors"
 	"time"
 
-	"narad/cluster/rpc"
-	"narad/cluster/wire"
 	"narad/engine"
-	"narad/waitqueue"
+	"narad/internal/transport/rpc"
+	"narad/internal/transport/wire"
+	"narad/internal/waitqueue"
 )
 
 // owner serves the consumers of other nodes. Their tokens and holds live in the wait queues.

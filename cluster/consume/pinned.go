@@ -4,10 +4,10 @@ import (
 	"errors"
 	"fmt"
 
-	"narad/cluster/rpc"
-	"narad/cluster/wire"
 	"narad/engine"
 	"narad/env"
+	"narad/internal/transport/rpc"
+	"narad/internal/transport/wire"
 )
 
 // pinned consumes from one partition. The request waits at the owner, without a token.

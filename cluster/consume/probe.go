@@ -3,10 +3,10 @@ package consume
 import (
 	"errors"
 
-	"narad/cluster/rpc"
-	"narad/cluster/wire"
 	"narad/engine"
 	"narad/env"
+	"narad/internal/transport/rpc"
+	"narad/internal/transport/wire"
 )
 
 // probe asks the other owners in turn, until one has messages (CON-21). After [Patience] it goes on

@@ -4,9 +4,9 @@ import (
 	"slices"
 	"time"
 
-	"narad/cluster/rpc"
-	"narad/cluster/wire"
 	"narad/env"
+	"narad/internal/transport/rpc"
+	"narad/internal/transport/wire"
 )
 
 // frame holds the registrations that go to one owner in one call (TOK-31).

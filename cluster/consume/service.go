@@ -3,10 +3,10 @@ package consume
 import (
 	"time"
 
-	"narad/cluster/rpc"
 	"narad/engine"
 	"narad/env"
-	"narad/metastore"
+	"narad/internal/metastore"
+	"narad/internal/transport/rpc"
 )
 
 // The times of the protocol (CFG-09, Q-90).

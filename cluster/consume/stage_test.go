@@ -6,16 +6,16 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/cluster/clustertest"
 	"narad/cluster/consume"
-	"narad/cluster/rpc"
-	"narad/cluster/wire"
+	"narad/cluster/node"
 	"narad/engine"
 	"narad/engine/event"
 	"narad/env"
-	"narad/node"
+	"narad/internal/transport/rpc"
+	"narad/internal/transport/wire"
+	"narad/internal/waitqueue"
 	"narad/sim"
-	"narad/waitqueue"
+	"narad/sim/simcluster"
 )
 
 const (
@@ -23,12 +23,12 @@ const (
 	long = 30 * time.Second
 )
 
-type member = clustertest.Member
+type member = simcluster.Member
 
-// stage is a cluster of four nodes with the topic "t". The names are those of sim/tokenmodel: b1
+// stage is a cluster of four nodes with the topic "t". The names are those of sim/internal/modelcheck/token: b1
 // owns partition 0, b2 owns partition 1 if there is one, and a1 and a2 are gateways.
 type stage struct {
-	*clustertest.Cluster
+	*simcluster.Cluster
 	*require.Assertions
 	b1, b2, a1, a2 *member
 	calls          map[wire.Op]int // that have ended, at any node
@@ -39,7 +39,7 @@ func play(t *testing.T, partitions int, story func(s *stage)) {
 }
 
 func playOn(t *testing.T, spec engine.TopicSpec, story func(s *stage)) {
-	clustertest.Run(t, clustertest.Config{Nodes: 4}, func(c *clustertest.Cluster) {
+	simcluster.Run(t, simcluster.Config{Nodes: 4}, func(c *simcluster.Cluster) {
 		s := &stage{Cluster: c, Assertions: require.New(t), calls: map[wire.Op]int{}}
 		spec.Name, spec.Visibility = "t", time.Hour
 		c.Members[0].Create(spec)
@@ -158,7 +158,7 @@ func (s *stage) leases() (n int) {
 
 // atOwner counts the steps of one kind in the wait queues of a member.
 func atOwner(m *member, step waitqueue.Step) (n int) {
-	for _, v := range clustertest.EventsOf[event.Token](m) {
+	for _, v := range simcluster.EventsOf[event.Token](m) {
 		if v.Event.Step == step {
 			n++
 		}
@@ -168,7 +168,7 @@ func atOwner(m *member, step waitqueue.Step) (n int) {
 
 // atHome counts the steps of one kind that a member took for its consumers.
 func atHome(m *member, step consume.Step) (n int) {
-	for _, v := range clustertest.EventsOf[consume.Event](m) {
+	for _, v := range simcluster.EventsOf[consume.Event](m) {
 		if v.Step == step {
 			n++
 		}

@@ -5,14 +5,14 @@ import (
 	"time"
 
 	"narad/cluster/consume"
-	"narad/cluster/rpc"
-	"narad/cluster/wire"
+	"narad/cluster/node"
 	"narad/engine"
-	"narad/node"
-	"narad/waitqueue"
+	"narad/internal/transport/rpc"
+	"narad/internal/transport/wire"
+	"narad/internal/waitqueue"
 )
 
-// These tests play the stories of sim/tokenmodel on real nodes. "Rule X" names a rule of the model.
+// These tests play the stories of sim/internal/modelcheck/token on real nodes. "Rule X" names a rule of the model.
 // A notification, a claim and its answer take three hops.
 
 // CON-16, CON-23, TOK-01, TOK-10, TOK-13, TOK-20, TOK-21, TOK-42.

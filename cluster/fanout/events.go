@@ -2,7 +2,7 @@ package fanout
 
 import (
 	"narad/engine"
-	"narad/ident"
+	"narad/internal/base"
 )
 
 // Event is one of the types in this file.
@@ -18,20 +18,20 @@ type Cursor struct {
 // Sending reports that a worker gives a range of the parent to its sink.
 type Sending struct {
 	Cursor
-	From, Below ident.Offset
+	From, Below base.Offset
 }
 
 // Copied reports that the child has a range of the parent durably.
 type Copied struct {
 	Cursor
-	From, Below ident.Offset
+	From, Below base.Offset
 	Bytes       int
 }
 
 // Dropped reports that the parent lost a range before the cursor had passed it.
 type Dropped struct {
 	Cursor
-	From, Below ident.Offset
+	From, Below base.Offset
 	Records     int64 // of the range that the child lacks
 	Damaged     bool  // otherwise retention removed the range
 }
@@ -39,7 +39,7 @@ type Dropped struct {
 // Replaying reports that a child may get records a second time, from an offset on.
 type Replaying struct {
 	Cursor
-	From   ident.Offset
+	From   base.Offset
 	Reason string
 }
 

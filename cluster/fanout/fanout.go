@@ -6,12 +6,12 @@ import (
 	"sync/atomic"
 	"time"
 
-	"narad/cluster/rpc"
 	"narad/engine"
 	"narad/env"
-	"narad/ident"
-	"narad/internal/cursorfile"
-	"narad/metastore"
+	"narad/internal/base"
+	"narad/internal/metastore"
+	"narad/internal/topicdir"
+	"narad/internal/transport/rpc"
 )
 
 // Settings are the choices of an operator.
@@ -54,7 +54,7 @@ type Fanout struct {
 	last    *metastore.State // that the loop has followed
 	crashed bool             // the last stop was not graceful; reset by the loop's first round
 	// running by partition, for the commits of the engine; replaced, never changed
-	feeds atomic.Pointer[map[ident.Key]*feed]
+	feeds atomic.Pointer[map[base.Key]*feed]
 }
 
 // Start begins to feed the children of the partitions that this node owns.
@@ -72,7 +72,7 @@ func Start(o Options) *Fanout {
 		turns: newTurns(o.Env), loop: o.Env.NewLoop(),
 	}
 	f.inbox.fanout, f.last, f.crashed = f, f.store.State(), f.engine.Unclean()
-	f.feeds.Store(new(map[ident.Key]*feed))
+	f.feeds.Store(new(map[base.Key]*feed))
 	if o.Calls != nil {
 		f.inbox.serve(o.Calls)
 		f.serveSurveys(o.Calls)
@@ -93,10 +93,10 @@ func (f *Fanout) Close() {
 // FinalCursors stops sending a sealed partition to remote children for the rest of its epoch, and
 // returns the cursors for its next owner. It waits up to a second for requests in flight. ok is
 // false if no cursor runs, so that the partition's file is up to date.
-func (f *Fanout) FinalCursors(at metastore.Place) (cursors cursorfile.File, ok bool) {
+func (f *Fanout) FinalCursors(at metastore.Place) (cursors topicdir.Cursors, ok bool) {
 	d := f.feedOf(at.Key())
 	if d == nil || d.at.Incarnation != at.Incarnation || d.assignment.Epoch != at.Epoch {
-		return cursorfile.File{}, false
+		return topicdir.Cursors{}, false
 	}
 	d.drain()
 	d.mu.Lock()
@@ -104,9 +104,9 @@ func (f *Fanout) FinalCursors(at metastore.Place) (cursors cursorfile.File, ok b
 	return d.fileLocked(), len(d.workers) > 0
 }
 
-func (f *Fanout) feedOf(k ident.Key) *feed { return (*f.feeds.Load())[k] }
+func (f *Fanout) feedOf(k base.Key) *feed { return (*f.feeds.Load())[k] }
 
-func (f *Fanout) logAdvanced(k ident.Key) {
+func (f *Fanout) logAdvanced(k base.Key) {
 	if d := f.feedOf(k); d != nil {
 		d.loop.Wake()
 	}
@@ -118,7 +118,7 @@ func (f *Fanout) follow() env.Instant {
 	f.stopFeeds(func(d *feed) bool {
 		return !d.current(state) || len(state.Children(d.at.Topic)) == 0
 	})
-	feeds := make(map[ident.Key]*feed)
+	feeds := make(map[base.Key]*feed)
 	for _, d := range f.running {
 		feeds[keyOf(d.at)] = d
 	}
@@ -170,13 +170,13 @@ func (f *Fanout) isHere(a metastore.Assignment) bool {
 }
 
 // assignmentOf returns the assignment of a partition. It is zero on a lone node.
-func assignmentOf(state *metastore.State, k ident.Key) metastore.Assignment {
+func assignmentOf(state *metastore.State, k base.Key) metastore.Assignment {
 	if all := state.Assignments(k.Topic); int(k.Partition) < len(all) {
 		return all[k.Partition]
 	}
 	return metastore.Assignment{}
 }
 
-func keyOf(at engine.Address) ident.Key {
-	return ident.Key{Topic: at.Topic, Partition: at.Partition}
+func keyOf(at engine.Address) base.Key {
+	return base.Key{Topic: at.Topic, Partition: at.Partition}
 }

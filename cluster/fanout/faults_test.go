@@ -8,14 +8,14 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/cluster/clustertest"
 	"narad/cluster/fanout"
-	"narad/cluster/wire"
+	"narad/cluster/node"
 	"narad/engine"
-	"narad/internal/cursorfile"
-	"narad/node"
+	"narad/env/vfs"
+	"narad/internal/topicdir"
+	"narad/internal/transport/wire"
 	"narad/sim"
-	"narad/vfs"
+	"narad/sim/simcluster"
 )
 
 // FAN-04, FAN-14: the power fails at each step of a copy. The child grows before the repetition.
@@ -95,14 +95,14 @@ func TestDamagedCursorsCostOnlyWork(t *testing.T) {
 		want = append(want, f.produce(0, 5)...)
 		f.Sleep(2 * time.Second)
 		f.inParent(func(dir vfs.Dir) error {
-			b, _ := vfs.ReadFile(dir, cursorfile.Name, 1<<20)
-			return vfs.ReplaceFile(dir, cursorfile.Name, bytes.Replace(b, []byte(":20"), []byte(":25"), 1))
+			b, _ := vfs.ReadFile(dir, topicdir.CursorsName, 1<<20)
+			return vfs.ReplaceFile(dir, topicdir.CursorsName, bytes.Replace(b, []byte(":20"), []byte(":25"), 1))
 		})
 		f.restart(f.at)
 		f.pause(false)
 		f.awaitLevel()
 		f.requireChild(want)
-		require.ErrorIs(t, clustertest.EventsOf[fanout.CursorsFailed](f.at)[0].Cause, cursorfile.ErrDamaged)
+		require.ErrorIs(t, simcluster.EventsOf[fanout.CursorsFailed](f.at)[0].Cause, topicdir.ErrDamaged)
 	})
 }
 
@@ -168,7 +168,7 @@ func TestChildRemembersEachPartitionOfItsParent(t *testing.T) {
 		f.Sleep(10 * time.Second)
 		for p := range int32(engine.MaxPartitions) {
 			at := engine.Address{Topic: "parent", Incarnation: f.parent.ID, Partition: p}
-			f.must(func(n *node.Node) error { return n.InDirectory(at, cursorfile.File{}.Write) })
+			f.must(func(n *node.Node) error { return n.InDirectory(at, topicdir.Cursors{}.Write) })
 		}
 		f.restart(f.at)
 		f.awaitLevel()
@@ -179,7 +179,7 @@ func TestChildRemembersEachPartitionOfItsParent(t *testing.T) {
 
 func TestCopiesWaitWhileTheDiskIsNearlyFull(t *testing.T) {
 	config := lone
-	config.Options = func(m *clustertest.Member, o *node.Options) {
+	config.Options = func(m *simcluster.Member, o *node.Options) {
 		alone(m, o)
 		m.Machine.Disk().SetCapacity(64 << 20)
 		o.Engine.MinFreeBytes = 1 << 20
@@ -213,7 +213,7 @@ func TestRetentionThatOvertakesIsCountedToTheRecord(t *testing.T) {
 		f.pause(false)
 		f.awaitLevel()
 		f.requireChild(before, after)
-		dropped := clustertest.EventsOf[fanout.Dropped](f.at)
+		dropped := simcluster.EventsOf[fanout.Dropped](f.at)
 		require.Equal(t, []fanout.Dropped{{Cursor: dropped[0].Cursor, From: 3, Below: 15, Records: 7}}, dropped)
 		require.EqualValues(t, 7, f.child().Dropped)
 	})
@@ -222,7 +222,7 @@ func TestRetentionThatOvertakesIsCountedToTheRecord(t *testing.T) {
 // FAN-06, FAN-07: the log closes between the moment when the worker gets it and its read.
 func TestClosedLogIsNoGap(t *testing.T) {
 	config := lone
-	config.Options = func(m *clustertest.Member, o *node.Options) {
+	config.Options = func(m *simcluster.Member, o *node.Options) {
 		alone(m, o)
 		o.Engine.IdleAfter = time.Minute
 	}
@@ -237,7 +237,7 @@ func TestClosedLogIsNoGap(t *testing.T) {
 				failed = failed || c.Partitions[0].Failing
 				f.Sleep(10 * time.Second)
 			}
-			require.Empty(t, clustertest.EventsOf[fanout.Dropped](f.at))
+			require.Empty(t, simcluster.EventsOf[fanout.Dropped](f.at))
 		}
 		f.requireChild(want)
 	})
@@ -258,7 +258,7 @@ func TestOnlyTheFailedPartitionGetsItsRecordsAgain(t *testing.T) {
 		want := f.produce(0, 30)
 		f.Sleep(20 * time.Second)
 		require.Equal(t, 1, answered)
-		require.Len(t, clustertest.EventsOf[fanout.Stalled](f.at), 1)
+		require.Len(t, simcluster.EventsOf[fanout.Stalled](f.at), 1)
 		f.restart(away)
 		f.awaitLevel()
 		f.requireChild(want)
@@ -328,7 +328,7 @@ func TestCopiesGoOnAcrossMoves(t *testing.T) {
 			f.Sleep(5 * time.Second)
 			f.awaitLevel()
 			f.requireChild(want)
-			for _, v := range clustertest.EventsOf[fanout.Sending](target) {
+			for _, v := range simcluster.EventsOf[fanout.Sending](target) {
 				stayedBehind := topic == "parent" && v.Parent.Partition == 0 && v.From < 100
 				require.False(t, stayedBehind, "the cursor did not travel")
 			}

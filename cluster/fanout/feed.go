@@ -10,9 +10,9 @@ import (
 
 	"narad/engine"
 	"narad/env"
-	"narad/internal/cursorfile"
-	"narad/metastore"
-	"narad/vfs"
+	"narad/env/vfs"
+	"narad/internal/metastore"
+	"narad/internal/topicdir"
 )
 
 // saveEvery bounds how far the file lags behind the cursors. A crash repeats that much work.
@@ -39,8 +39,8 @@ type feed struct {
 	hurryUntil atomic.Int64 // env.Instant until which the workers do not linger
 
 	// These belong to the loop.
-	found    *cursorfile.File // the file at the start; nil until it is read
-	followed *metastore.State // the workers fit its links
+	found    *topicdir.Cursors // the file at the start; nil until it is read
+	followed *metastore.State  // the workers fit its links
 	retry    backoff
 	saveAt   env.Instant
 
@@ -143,12 +143,12 @@ func (d *feed) load() error {
 	if _, err := d.fanout.engine.Glance(d.at); err != nil {
 		return err
 	}
-	var file cursorfile.File
+	var file topicdir.Cursors
 	err := d.fanout.engine.InDirectory(d.at, func(dir vfs.Dir) (err error) {
 		file, err = d.read(dir)
 		return err
 	})
-	if errors.Is(err, cursorfile.ErrDamaged) || err == errForeign {
+	if errors.Is(err, topicdir.ErrDamaged) || err == errForeign {
 		d.fanout.opts.Event(CursorsFailed{d.at, err})
 		err = nil
 	}
@@ -162,21 +162,21 @@ func (d *feed) load() error {
 	return err
 }
 
-func (d *feed) read(dir vfs.Dir) (cursorfile.File, error) {
-	file, err := cursorfile.Read(dir)
+func (d *feed) read(dir vfs.Dir) (topicdir.Cursors, error) {
+	file, err := topicdir.ReadCursors(dir)
 	if errors.Is(err, fs.ErrNotExist) {
-		return cursorfile.File{}, nil
+		return topicdir.Cursors{}, nil
 	}
 	if err == nil && (file.Incarnation != d.at.Incarnation || file.Partition != d.at.Partition) {
-		return cursorfile.File{}, errForeign
+		return topicdir.Cursors{}, errForeign
 	}
 	return file, err
 }
 
 // firstCursor returns the cursor of a link from the file, or else the attach point. A log that has
 // lost its end gives offsets again. The cursor then goes back: a repetition is better than a gap.
-func (d *feed) firstCursor(s *metastore.State, l metastore.Link, log engine.PartitionView) cursorfile.Cursor {
-	c := cursorfile.AtStart(l, d.at.Partition)
+func (d *feed) firstCursor(s *metastore.State, l metastore.Link, log engine.PartitionView) topicdir.Cursor {
+	c := topicdir.InitialCursor(l, d.at.Partition)
 	lineage, saved := l.Start(d.at.Partition).Lineage, false
 	for _, found := range d.found.Cursors {
 		if found.Epoch == l.Epoch {
@@ -224,8 +224,8 @@ func (d *feed) isUnsaved() bool {
 	return d.unsaved
 }
 
-func (d *feed) fileLocked() cursorfile.File {
-	file := cursorfile.File{
+func (d *feed) fileLocked() topicdir.Cursors {
+	file := topicdir.Cursors{
 		Incarnation: d.at.Incarnation, Partition: d.at.Partition, Lineage: d.assignment.Lineage,
 		Version: d.version,
 	}

@@ -7,11 +7,11 @@ import (
 	"slices"
 	"sync"
 
-	"narad/cluster/rpc"
-	"narad/cluster/wire"
 	"narad/engine"
 	"narad/env"
-	"narad/metastore"
+	"narad/internal/metastore"
+	"narad/internal/transport/rpc"
+	"narad/internal/transport/wire"
 	"narad/segment"
 )
 

@@ -7,9 +7,9 @@ import (
 	"fmt"
 	"time"
 
-	"narad/cluster/wire"
 	"narad/engine"
-	"narad/metastore"
+	"narad/internal/metastore"
+	"narad/internal/transport/wire"
 )
 
 // ErrNoAttachPoint means that a node could not say where the parent ends. Nothing was changed.

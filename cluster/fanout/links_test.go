@@ -8,14 +8,13 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/cluster/clustertest"
 	"narad/cluster/fanout"
+	"narad/cluster/node"
 	"narad/engine"
-	"narad/engine/request"
 	"narad/env"
-	"narad/internal/cursorfile"
-	"narad/node"
-	"narad/vfs"
+	"narad/env/vfs"
+	"narad/internal/topicdir"
+	"narad/sim/simcluster"
 )
 
 const anyPartition = engine.AnyPartition
@@ -55,7 +54,7 @@ func TestKeysKeepTheirOrderAndTheParentItsConsumers(t *testing.T) {
 				key := keyOf(number)
 				byKey[key] = append(byKey[key], number)
 				require.True(f.T, key == "" || slices.IsSorted(byKey[key]), byKey[key])
-				require.True(f.T, key == "" || request.PartitionOfKey([]byte(key), 5) == p)
+				require.True(f.T, key == "" || engine.PartitionOfKey([]byte(key), 5) == p)
 			}
 		}
 		require.Len(f.T, byKey, 8)
@@ -143,7 +142,7 @@ func TestDelayChildIsNeitherEarlyNorLate(t *testing.T) {
 // Neither a level child nor one that waits for a year keeps the parent's log open.
 func TestIdleParentCloses(t *testing.T) {
 	config := lone
-	config.Options = func(m *clustertest.Member, o *node.Options) {
+	config.Options = func(m *simcluster.Member, o *node.Options) {
 		alone(m, o)
 		o.Engine.IdleAfter = time.Minute
 	}
@@ -166,9 +165,9 @@ func TestSecondAttachIgnoresTheOldCursor(t *testing.T) {
 		f.createChild(3, 0)
 		first := f.produce(0, 5)
 		f.Sleep(2 * time.Second)
-		var old cursorfile.File
+		var old topicdir.Cursors
 		f.inParent(func(dir vfs.Dir) (err error) {
-			old, err = cursorfile.Read(dir)
+			old, err = topicdir.ReadCursors(dir)
 			return err
 		})
 		f.must(f.detach)
@@ -194,7 +193,7 @@ func TestHeirIsCopiedFromItsBeginning(t *testing.T) {
 		f.restart(f.at)
 		want := f.produce(0, 9)
 		f.Sleep(2 * time.Second)
-		f.inParent(func(dir vfs.Dir) error { return errors.Join(dir.Remove(cursorfile.Name), dir.Sync()) })
+		f.inParent(func(dir vfs.Dir) error { return errors.Join(dir.Remove(topicdir.CursorsName), dir.Sync()) })
 		f.restart(f.at)
 		f.pause(false)
 		f.awaitLevel()

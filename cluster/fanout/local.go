@@ -8,12 +8,12 @@ import (
 	"sync"
 	"time"
 
-	"narad/cluster/rpc"
-	"narad/cluster/wire"
-	"narad/engine/request"
-	"narad/ident"
-	"narad/metastore"
-	"narad/record"
+	"narad/engine"
+	"narad/internal/base"
+	"narad/internal/metastore"
+	"narad/internal/record"
+	"narad/internal/transport/rpc"
+	"narad/internal/transport/wire"
 	"narad/segment"
 )
 
@@ -31,7 +31,7 @@ type localSink struct {
 	source uint32 // of the origins
 	// has is, by partition of the child, the offset below which that partition lacks no record. So
 	// after a failure only the failed partitions get their records again.
-	has []ident.Offset
+	has []base.Offset
 
 	mu     sync.Mutex // guards the fields below
 	calls  []*rpc.Pending
@@ -48,16 +48,16 @@ func newLocalSink(f *Fanout, name Cursor, lineage uint64) *localSink {
 
 // origin names the copy of a record. It includes the second of the commit: a parent that is put
 // back from a backup gives the same offsets to other records, and those are no repetitions.
-func (s *localSink) origin(offset ident.Offset, committedMs int64) record.Origin {
+func (s *localSink) origin(offset base.Offset, committedMs int64) record.Origin {
 	second := uint32(committedMs / 1000)
 	return record.Origin{Log: uint64(s.source)<<32 | uint64(second), Seq: uint64(offset)}
 }
 
 // partitionOf returns the partition of the child for a record. It gives the same answer each time.
-func (s *localSink) partitionOf(l metastore.Layout, offset ident.Offset, key []byte) int32 {
+func (s *localSink) partitionOf(l metastore.Layout, offset base.Offset, key []byte) int32 {
 	switch own := s.name.Parent.Partition; {
 	case len(key) > 0:
-		return request.PartitionOfKey(key, l.Partitions)
+		return engine.PartitionOfKey(key, l.Partitions)
 	case l.Aligned && own < l.Partitions:
 		return own
 	default:
@@ -95,12 +95,12 @@ func (s *localSink) Send(b Batch) (taken int, err error) {
 	return taken, err
 }
 
-func offsetOf(o record.Origin) ident.Offset { return ident.Offset(o.Seq) }
+func offsetOf(o record.Origin) base.Offset { return base.Offset(o.Seq) }
 
 // split returns the buckets of a batch that are not empty.
 func (s *localSink) split(b Batch) []*bucket {
 	buckets := make([]*bucket, b.Layout.Partitions)
-	s.has = append(s.has, make([]ident.Offset, max(len(buckets)-len(s.has), 0))...)
+	s.has = append(s.has, make([]base.Offset, max(len(buckets)-len(s.has), 0))...)
 	homes, sizes := make([]int32, len(b.Records)), make([]int, len(buckets))
 	for i := range b.Records {
 		homes[i] = s.partitionOf(b.Layout, b.First+int64(i), b.Records[i].Key)
@@ -142,7 +142,7 @@ func (s *localSink) target(partition int32) wire.ChildPartition {
 }
 
 // Holds implements [Sink].
-func (s *localSink) Holds(from, below ident.Offset) (held int64, err error) {
+func (s *localSink) Holds(from, below base.Offset) (held int64, err error) {
 	child, ok := s.fanout.store.Get(s.name.Child)
 	if !ok {
 		return 0, metastore.ErrNotAttached
@@ -165,7 +165,7 @@ func (s *localSink) ask(
 	to wire.ChildPartition, op wire.Op, m wire.Message, here func() (wire.Copied, error),
 ) (had wire.Copied, err error) {
 	f := s.fanout
-	home := assignmentOf(f.store.State(), ident.Key{Topic: to.Child, Partition: to.Partition})
+	home := assignmentOf(f.store.State(), base.Key{Topic: to.Child, Partition: to.Partition})
 	if f.isHere(home) {
 		return here()
 	}

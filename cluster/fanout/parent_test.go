@@ -8,15 +8,15 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/cluster/clustertest"
 	"narad/cluster/fanout"
-	"narad/dispatch"
+	"narad/cluster/node"
 	"narad/engine"
 	"narad/engine/event"
-	"narad/internal/cursorfile"
-	"narad/node"
+	"narad/env/vfs"
+	"narad/internal/dispatch"
+	"narad/internal/topicdir"
 	"narad/sim/disk"
-	"narad/vfs"
+	"narad/sim/simcluster"
 )
 
 // F10: the parent's log is put back while it is refused, and grows past the old cursor at once.
@@ -41,12 +41,12 @@ func TestChildFollowsARepairedParent(t *testing.T) {
 			f.Sleep(10 * time.Second)
 			require.NoError(t, dir.Remove("bounds"))
 			if !keepCursors {
-				require.NoError(t, dir.Remove(cursorfile.Name))
+				require.NoError(t, dir.Remove(topicdir.CursorsName))
 			}
 			after := f.produce(0, 30)
 			f.Sleep(5 * time.Second)
 			f.requireChild(before, after)
-			require.Len(t, clustertest.EventsOf[event.CursorClamped](f.at), 1)
+			require.Len(t, simcluster.EventsOf[event.CursorClamped](f.at), 1)
 		})
 	}
 }
@@ -80,13 +80,13 @@ func TestMissingCursorOfALocalChildIsReported(t *testing.T) {
 		f.Sleep(2 * time.Second)
 		f.restart(f.at)
 		f.awaitLevel()
-		require.Empty(t, clustertest.EventsOf[fanout.Replaying](f.at))
+		require.Empty(t, simcluster.EventsOf[fanout.Replaying](f.at))
 		f.inParent(func(dir vfs.Dir) error {
-			return errors.Join(dir.Remove(cursorfile.Name), dir.Sync())
+			return errors.Join(dir.Remove(topicdir.CursorsName), dir.Sync())
 		})
 		f.restart(f.at)
 		f.awaitLevel()
-		require.Len(t, clustertest.EventsOf[fanout.Replaying](f.at), 1)
+		require.Len(t, simcluster.EventsOf[fanout.Replaying](f.at), 1)
 	})
 }
 
@@ -98,7 +98,7 @@ func TestCursorFollowsAnOlderMetastore(t *testing.T) {
 		want := f.produce(0, 20)
 		f.Sleep(2 * time.Second)
 		f.inParent(func(dir vfs.Dir) error {
-			file, err := cursorfile.Read(dir)
+			file, err := topicdir.ReadCursors(dir)
 			require.NoError(t, err)
 			file.Cursors[0].Layout.Partitions = 5
 			return file.Write(dir)
@@ -120,7 +120,7 @@ var endings = map[string]func(*node.Node) error{
 
 // F9
 func TestChildCatchesUpBeforeItsParentEnds(t *testing.T) {
-	config := clustertest.Config{Options: func(_ *clustertest.Member, o *node.Options) {
+	config := simcluster.Config{Options: func(_ *simcluster.Member, o *node.Options) {
 		o.Fanout.Linger = time.Minute
 	}}
 	for name, end := range endings {
@@ -133,7 +133,7 @@ func TestChildCatchesUpBeforeItsParentEnds(t *testing.T) {
 					second := f.produce(anyPartition, 30)
 					f.Sleep(2 * min(delay, time.Second))
 					f.must(end)
-					reported := clustertest.EventsOf[fanout.Abandoned](f.at)
+					reported := simcluster.EventsOf[fanout.Abandoned](f.at)
 					if delay == time.Hour {
 						require.Len(t, reported, 1)
 						require.EqualValues(t, 60, reported[0].Records)
@@ -164,8 +164,8 @@ func TestTopicEndsQuietlyUnderProducers(t *testing.T) {
 			ended = true
 			f.Sleep(10 * time.Second)
 			for _, m := range f.Members {
-				require.Empty(t, clustertest.EventsOf[dispatch.RecordHeld](m))
-				require.Empty(t, clustertest.EventsOf[dispatch.ParkingBegan](m))
+				require.Empty(t, simcluster.EventsOf[dispatch.RecordHeld](m))
+				require.Empty(t, simcluster.EventsOf[dispatch.ParkingBegan](m))
 				require.Zero(t, m.Node.Backlog())
 			}
 		})

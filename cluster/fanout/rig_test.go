@@ -9,30 +9,30 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/cluster/clustertest"
 	"narad/cluster/fanout"
+	"narad/cluster/node"
 	"narad/engine"
-	"narad/metastore"
-	"narad/node"
+	"narad/internal/metastore"
+	"narad/sim/simcluster"
 )
 
 // family is a story about the topics "parent" and "child". Payloads are the numbers from 0 on.
 type family struct {
-	*clustertest.Cluster
-	at       *clustertest.Member // takes the requests
+	*simcluster.Cluster
+	at       *simcluster.Member // takes the requests
 	parent   engine.Topic
 	produced int
 }
 
 var (
-	three = clustertest.Config{}
-	lone  = clustertest.Config{Nodes: 1, Options: alone}
+	three = simcluster.Config{}
+	lone  = simcluster.Config{Nodes: 1, Options: alone}
 )
 
-func alone(_ *clustertest.Member, o *node.Options) { o.Net, o.Store = nil, nil }
+func alone(_ *simcluster.Member, o *node.Options) { o.Net, o.Store = nil, nil }
 
-func tell(t *testing.T, config clustertest.Config, story func(f *family)) {
-	clustertest.Run(t, config, func(c *clustertest.Cluster) {
+func tell(t *testing.T, config simcluster.Config, story func(f *family)) {
+	simcluster.Run(t, config, func(c *simcluster.Cluster) {
 		f := &family{Cluster: c, at: c.Members[0]}
 		f.parent = f.at.Create(engine.TopicSpec{Name: "parent", Partitions: 3})
 		story(f)
@@ -141,7 +141,7 @@ func (f *family) requireChild(want ...[]int) {
 	require.Equal(f.T, slices.Concat(want...), slices.Sorted(slices.Values(got)))
 }
 
-func (f *family) restart(m *clustertest.Member) {
+func (f *family) restart(m *simcluster.Member) {
 	if p := m.Machine.Process(); p != nil {
 		m.Machine.PowerLoss()
 		p.Wait()
@@ -151,15 +151,15 @@ func (f *family) restart(m *clustertest.Member) {
 }
 
 // sent counts the records that the workers of a node gave to their sinks.
-func sent(m *clustertest.Member) (records int64) {
-	for _, v := range clustertest.EventsOf[fanout.Sending](m) {
+func sent(m *simcluster.Member) (records int64) {
+	for _, v := range simcluster.EventsOf[fanout.Sending](m) {
 		records += v.Below - v.From
 	}
 	return records
 }
 
 // move begins the first move of partition 0.
-func (f *family) move(topic string, target *clustertest.Member) {
+func (f *family) move(topic string, target *simcluster.Member) {
 	f.must(func(n *node.Node) error {
 		return n.Store().Propose(func(s *metastore.State) (metastore.Change, error) {
 			moved, _ := s.Topic(topic)

@@ -4,8 +4,8 @@ import (
 	"time"
 
 	"narad/engine"
-	"narad/ident"
-	"narad/metastore"
+	"narad/internal/base"
+	"narad/internal/metastore"
 	"narad/segment"
 )
 
@@ -17,7 +17,7 @@ type Sink interface {
 	Send(b Batch) (taken int, err error)
 	// Holds counts the records in a range that the child has although the cursor is before them.
 	// The worker asks when the parent has lost the range. A sink that cannot know returns 0.
-	Holds(from, below ident.Offset) (int64, error)
+	Holds(from, below base.Offset) (int64, error)
 	// Detail returns the state of the sink for [Progress], or nil. It must not block.
 	Detail() []byte
 	// Close makes a running call, and each later one, return soon. It must not block.
@@ -32,7 +32,7 @@ type NewSink func(parent engine.Address, link metastore.Link) Sink
 type Batch struct {
 	Link    metastore.Link // as it is now
 	Layout  metastore.Layout
-	First   ident.Offset
+	First   base.Offset
 	Records []segment.Record
 }
 

@@ -7,11 +7,11 @@ import (
 	"slices"
 	"time"
 
-	"narad/cluster/rpc"
-	"narad/cluster/wire"
 	"narad/engine"
 	"narad/env"
-	"narad/metastore"
+	"narad/internal/metastore"
+	"narad/internal/transport/rpc"
+	"narad/internal/transport/wire"
 )
 
 // How long a question to all nodes may take. A stuck partition holds the ingress log for 3 s.

@@ -7,8 +7,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/cluster/node"
 	"narad/engine"
-	"narad/node"
 )
 
 func (s *stage) createChild(delay time.Duration) {

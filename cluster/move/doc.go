@@ -13,8 +13,9 @@
 //
 // # Invariants
 //
-// The names in brackets are rules of the model in sim/movemodel. Its tests print the shortest
-// story of what breaks without each rule, and the tests of this package play these stories.
+// The names in brackets are rules of the model in sim/internal/modelcheck/move. Its tests print the
+// shortest story of what breaks without each rule, and the tests of this package play these
+// stories.
 //
 //	M1  The last reading is made while the source takes neither commits nor acks. [FreezeFirst,
 //	    StopAcks]

@@ -8,12 +8,12 @@ import (
 	"io/fs"
 	"slices"
 
-	"narad/cluster/wire"
 	"narad/committer"
-	"narad/engine/topicdir"
 	"narad/env"
+	"narad/env/vfs"
+	"narad/internal/topicdir"
+	"narad/internal/transport/wire"
 	"narad/segment"
-	"narad/vfs"
 )
 
 // syncEvery bounds the unsynced bytes of a copy. The sync of a produce may have to wait for them.

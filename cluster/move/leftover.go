@@ -8,16 +8,16 @@ import (
 	"time"
 
 	"narad/cluster"
-	"narad/cluster/rpc"
-	"narad/cluster/wire"
 	"narad/engine"
-	"narad/engine/topicdir"
 	"narad/env"
-	"narad/ident"
-	"narad/internal/jsonfile"
-	"narad/metastore"
+	"narad/env/vfs"
+	"narad/internal/base"
+	"narad/internal/metastore"
+	"narad/internal/statefile"
+	"narad/internal/topicdir"
+	"narad/internal/transport/rpc"
+	"narad/internal/transport/wire"
 	"narad/segment"
-	"narad/vfs"
 )
 
 const (
@@ -46,7 +46,7 @@ type leftovers struct {
 	mover  *Mover
 	node   *cluster.Node
 	loop   *env.Loop
-	topics map[ident.Incarnation]*visit
+	topics map[base.Incarnation]*visit
 	last   atomic.Pointer[summary]
 }
 
@@ -111,7 +111,7 @@ func (l *leftovers) work() cluster.Work {
 func (l *leftovers) round() env.Instant {
 	e, state := l.mover.env, l.node.State()
 	next, sum := env.Forever, &summary{state: state}
-	topics := make(map[ident.Incarnation]*visit, state.Topics())
+	topics := make(map[base.Incarnation]*visit, state.Topics())
 	for _, name := range state.TopicNames() {
 		topic, _ := state.Topic(name)
 		v, epochs := l.topics[topic.ID], uint64(0)
@@ -234,7 +234,7 @@ func (l *leftover) settle() error {
 // settleFrom settles a copy whose records below common should be at the owner.
 func (l *leftover) settleFrom(common int64, a metastore.Assignment) error {
 	end, err := l.reproduce(common)
-	if errors.Is(err, errUnverifiable) || errors.Is(err, jsonfile.ErrDamaged) {
+	if errors.Is(err, errUnverifiable) || errors.Is(err, statefile.ErrDamaged) {
 		return l.setAside(err)
 	}
 	if l.owes = err != nil; l.owes {

@@ -9,13 +9,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/cluster"
-	"narad/cluster/clustertest"
 	"narad/cluster/move"
+	"narad/cluster/node"
 	"narad/engine"
 	"narad/engine/event"
-	"narad/metastore"
-	"narad/node"
+	"narad/internal/metastore"
 	"narad/sim"
+	"narad/sim/simcluster"
 )
 
 // MOV-01, MOV-03, MOV-04, MOV-06, MOV-08, DEL-12, FAIL-24: only the open lease comes back.
@@ -34,7 +34,7 @@ func TestOnlyOpenLeasesComeBack(t *testing.T) {
 		s.target.Start()
 		require.Equal(t, 13, s.drain())
 		s.awaitDirs(s.source)
-		ended := clustertest.EventsOf[cluster.MoveEnded](s.target)
+		ended := simcluster.EventsOf[cluster.MoveEnded](s.target)
 		require.Len(t, ended, 1)
 		require.InDelta(t, move.Grace+50*time.Millisecond, ended[0].Frozen, float64(50*time.Millisecond))
 	})
@@ -296,9 +296,9 @@ func TestCopiesCarryAges(t *testing.T) {
 		s.target.Stop()
 		s.target.Start()
 		s.Sleep(28 * time.Minute)
-		require.Empty(t, clustertest.EventsOf[event.RetentionRemoved](s.target))
+		require.Empty(t, simcluster.EventsOf[event.RetentionRemoved](s.target))
 		s.Sleep(10 * time.Minute)
-		require.NotEmpty(t, clustertest.EventsOf[event.RetentionRemoved](s.target))
+		require.NotEmpty(t, simcluster.EventsOf[event.RetentionRemoved](s.target))
 		s.moveTo(s.leader)
 		s.produce(s.source, 1)
 		require.EqualValues(t, 3, s.take(s.leader, time.Second).Offset)

@@ -9,11 +9,11 @@ import (
 	"time"
 
 	"narad/cluster"
-	"narad/cluster/rpc"
-	"narad/cluster/wire"
 	"narad/env"
-	"narad/internal/cursorfile"
-	"narad/metastore"
+	"narad/internal/metastore"
+	"narad/internal/topicdir"
+	"narad/internal/transport/rpc"
+	"narad/internal/transport/wire"
 )
 
 // Times of the protocol (M6).
@@ -32,7 +32,7 @@ type Settings struct {
 	Rate int64
 	// FinalCursors returns the cursors of a sealed partition's children. If it is nil or reports
 	// false, the move takes them from their file, which lags behind.
-	FinalCursors func(metastore.Place) (cursorfile.File, bool)
+	FinalCursors func(metastore.Place) (topicdir.Cursors, bool)
 }
 
 var errEnded = errors.New("the move is not under way at this node")
@@ -46,7 +46,7 @@ type Mover struct {
 	loop      *env.Loop
 	tasks     *env.Group
 	unwatch   func()
-	cursors   func(metastore.Place) (cursorfile.File, bool)
+	cursors   func(metastore.Place) (topicdir.Cursors, bool)
 
 	mu    sync.Mutex // guards moves
 	moves map[metastore.Place]*move

@@ -7,14 +7,14 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/cluster"
-	"narad/cluster/clustertest"
 	"narad/cluster/move"
+	"narad/cluster/node"
 	"narad/engine/event"
-	"narad/metastore"
-	"narad/node"
+	"narad/env/vfs"
+	"narad/internal/metastore"
 	"narad/sim"
 	"narad/sim/disk"
-	"narad/vfs"
+	"narad/sim/simcluster"
 )
 
 // promote cuts the source off when the target has 4 records. The source stores 3 more, and the
@@ -53,7 +53,7 @@ func TestSourceReturnsAfterThePromotion(t *testing.T) {
 		require.Len(t, asides, 1)
 		require.Equal(t, "topics/t/p00000.aside-0", asides[0].Dir)
 		require.Greater(t, asides[0].Bytes, int64(7*600))
-		require.True(t, clustertest.EventsOf[cluster.MoveEnded](s.target)[0].Promoted)
+		require.True(t, simcluster.EventsOf[cluster.MoveEnded](s.target)[0].Promoted)
 	})
 }
 
@@ -147,7 +147,7 @@ func TestPromotedCopyHasNoAcksAboveItsEnd(t *testing.T) {
 		require.Less(t, s.Quorum.State().Common(metastore.Place{Topic: "t"}), int64(31))
 		s.store(3)
 		require.Equal(t, 3, s.drain())
-		require.Empty(t, clustertest.EventsOf[event.FrontierClamped](s.target), "the engine had to repair it")
+		require.Empty(t, simcluster.EventsOf[event.FrontierClamped](s.target), "the engine had to repair it")
 	})
 }
 

@@ -9,12 +9,12 @@ import (
 	"strings"
 
 	"narad/cluster"
-	"narad/cluster/rpc"
-	"narad/cluster/wire"
-	"narad/engine/topicdir"
-	"narad/metastore"
+	"narad/env/vfs"
+	"narad/internal/metastore"
+	"narad/internal/topicdir"
+	"narad/internal/transport/rpc"
+	"narad/internal/transport/wire"
 	"narad/segment"
-	"narad/vfs"
 )
 
 // An interrupted copy cannot simply be continued: its tail may be unsynced, and between two epochs

@@ -8,14 +8,14 @@ import (
 	"sync/atomic"
 	"time"
 
-	"narad/cluster/rpc"
-	"narad/cluster/wire"
 	"narad/engine"
 	"narad/env"
-	"narad/internal/cursorfile"
-	"narad/metastore"
+	"narad/env/vfs"
+	"narad/internal/metastore"
+	"narad/internal/topicdir"
+	"narad/internal/transport/rpc"
+	"narad/internal/transport/wire"
 	"narad/segment"
-	"narad/vfs"
 )
 
 const (
@@ -149,9 +149,9 @@ func (s *source) manifest() (wire.Message, error) {
 // readCursors returns the cursors of the children as JSON, or nil. Without them the next owner
 // starts each link anew, as this one would.
 func readCursors(dir vfs.Dir) ([]byte, error) {
-	cursors, err := cursorfile.Read(dir)
+	cursors, err := topicdir.ReadCursors(dir)
 	switch {
-	case errors.Is(err, cursorfile.ErrDamaged):
+	case errors.Is(err, topicdir.ErrDamaged):
 		return nil, nil
 	case err != nil:
 		return nil, ignoreMissing(err)
@@ -159,9 +159,9 @@ func readCursors(dir vfs.Dir) ([]byte, error) {
 	return json.Marshal(cursors)
 }
 
-func parseCursors(b []byte) (cursors cursorfile.File, found bool) {
+func parseCursors(b []byte) (cursors topicdir.Cursors, found bool) {
 	if json.Unmarshal(b, &cursors) != nil {
-		return cursorfile.File{}, false
+		return topicdir.Cursors{}, false
 	}
 	return cursors, true
 }

@@ -11,22 +11,22 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/cluster"
-	"narad/cluster/clustertest"
+	"narad/cluster/node"
 	"narad/engine"
 	"narad/engine/event"
-	"narad/metastore"
-	"narad/node"
+	"narad/internal/metastore"
 	"narad/sim"
+	"narad/sim/simcluster"
 )
 
-type member = clustertest.Member
+type member = simcluster.Member
 
 const visibility = 3 * time.Second
 
 // stage is a cluster with a topic t of one partition. The leader is neither source nor target. In
 // every story only the owner gives leases (MOV-13, INV-30).
 type stage struct {
-	*clustertest.Cluster
+	*simcluster.Cluster
 	source, target, leader *member
 
 	rate     int64           // of nodes that start from now on
@@ -45,7 +45,7 @@ func tell(t testing.TB, seed uint64, story func(s *stage)) {
 func tellAt(t testing.TB, seed uint64, rate int64, story func(s *stage)) {
 	t.Helper()
 	s := &stage{rate: rate, acked: map[string]bool{}, final: map[string]bool{}}
-	clustertest.Run(t, clustertest.Config{Seed: seed, Options: s.options}, func(c *clustertest.Cluster) {
+	simcluster.Run(t, simcluster.Config{Seed: seed, Options: s.options}, func(c *simcluster.Cluster) {
 		s.Cluster = c
 		c.Members[0].Create(engine.TopicSpec{Name: "t", Partitions: 1, Visibility: visibility, RetentionMs: 3_660_000})
 		for s.source = s.owner(); c.Leader() == s.source; c.Sleep(time.Second) {
@@ -233,7 +233,7 @@ func powerOff(m *member) {
 
 // entered counts how often the partition has entered a phase at a member.
 func entered(m *member, phase event.Phase) (n int) {
-	for _, v := range clustertest.EventsOf[event.PhaseChanged](m) {
+	for _, v := range simcluster.EventsOf[event.PhaseChanged](m) {
 		if v.To == phase {
 			n++
 		}

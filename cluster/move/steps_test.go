@@ -11,9 +11,9 @@ import (
 
 	"narad/cluster"
 	"narad/cluster/move"
+	"narad/cluster/node"
 	"narad/engine"
-	"narad/metastore"
-	"narad/node"
+	"narad/internal/metastore"
 	"narad/sim"
 )
 

@@ -7,14 +7,14 @@ import (
 	"time"
 
 	"narad/cluster"
-	"narad/cluster/rpc"
-	"narad/cluster/wire"
-	"narad/engine/age"
-	"narad/engine/topicdir"
 	"narad/env"
-	"narad/metastore"
+	"narad/env/vfs"
+	"narad/internal/age"
+	"narad/internal/metastore"
+	"narad/internal/topicdir"
+	"narad/internal/transport/rpc"
+	"narad/internal/transport/wire"
 	"narad/segment"
-	"narad/vfs"
 )
 
 const (

@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"narad/cluster"
-	"narad/cluster/wire"
 	"narad/env"
+	"narad/internal/transport/wire"
 )
 
 // throttle shares one rate among all copies from and to a node.

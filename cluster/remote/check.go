@@ -4,7 +4,7 @@ import (
 	"encoding/json"
 	"reflect"
 
-	"narad/metastore"
+	"narad/internal/metastore"
 )
 
 // Capabilities describe the batch produce of another cluster.

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"narad/env"
-	"narad/metastore"
+	"narad/internal/metastore"
 )
 
 // Connector reaches other clusters.

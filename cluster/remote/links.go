@@ -7,8 +7,8 @@ import (
 
 	"narad/cluster/fanout"
 	"narad/engine"
-	"narad/ident"
-	"narad/metastore"
+	"narad/internal/base"
+	"narad/internal/metastore"
 )
 
 // The rules for the first record that a child gets.
@@ -71,7 +71,7 @@ func (m *Remotes) Attach(
 	return a, m.fanout.Change(plan, guards...)
 }
 
-func startOf(p *fanout.Partition, from string) ident.Offset {
+func startOf(p *fanout.Partition, from string) base.Offset {
 	switch from {
 	case FromEarliest:
 		return p.Oldest

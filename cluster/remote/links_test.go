@@ -8,9 +8,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/cluster/node"
 	"narad/cluster/remote"
-	"narad/metastore"
-	"narad/node"
+	"narad/internal/metastore"
 )
 
 func TestChecksRefuseAnAttach(t *testing.T) {

@@ -6,13 +6,13 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/cluster/clustertest"
 	"narad/cluster/fanout"
+	"narad/cluster/node"
 	"narad/engine"
-	"narad/internal/cursorfile"
-	"narad/metastore"
-	"narad/node"
-	"narad/vfs"
+	"narad/env/vfs"
+	"narad/internal/metastore"
+	"narad/internal/topicdir"
+	"narad/sim/simcluster"
 )
 
 func (r *rig) propose(c metastore.Change) {
@@ -40,7 +40,7 @@ func TestMoveRepeatsNoRecord(t *testing.T) {
 			traffic()
 			require.Zero(t, r.level())
 			require.Equal(t, !aborted, r.Owner("orders", 0) == target)
-			require.Empty(t, clustertest.EventsOf[fanout.Replaying](target))
+			require.Empty(t, simcluster.EventsOf[fanout.Replaying](target))
 		})
 	}
 }
@@ -52,11 +52,11 @@ func TestMissingCursorIsReported(t *testing.T) {
 		r.Sleep(5 * time.Second)
 		require.NoError(t, r.first.Try(func(n *node.Node) error {
 			at := engine.Address{Topic: "orders", Incarnation: r.parent.ID}
-			return n.InDirectory(at, func(d vfs.Dir) error { return d.Remove(cursorfile.Name) })
+			return n.InDirectory(at, func(d vfs.Dir) error { return d.Remove(topicdir.CursorsName) })
 		}))
 		r.restart(r.first)
 		require.Equal(t, 10, r.level())
-		require.Len(t, clustertest.EventsOf[fanout.Replaying](r.first), 1)
+		require.Len(t, simcluster.EventsOf[fanout.Replaying](r.first), 1)
 	})
 }
 
@@ -70,14 +70,14 @@ func TestOlderCursorIsReported(t *testing.T) {
 		}
 		r.attach(1)
 		r.Sleep(5 * time.Second)
-		var backup cursorfile.File
-		inParent(func(d vfs.Dir) (err error) { backup, err = cursorfile.Read(d); return err })
+		var backup topicdir.Cursors
+		inParent(func(d vfs.Dir) (err error) { backup, err = topicdir.ReadCursors(d); return err })
 		r.produce(30, 0)
 		r.Sleep(5 * time.Second)
 		inParent(backup.Write)
 		r.first.Kill()
 		r.first.Start()
 		require.Equal(t, 10, r.level())
-		require.Len(t, clustertest.EventsOf[fanout.Replaying](r.first), 1)
+		require.Len(t, simcluster.EventsOf[fanout.Replaying](r.first), 1)
 	})
 }

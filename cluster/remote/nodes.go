@@ -6,9 +6,9 @@ import (
 	"slices"
 	"time"
 
-	"narad/cluster/rpc"
-	"narad/cluster/wire"
-	"narad/metastore"
+	"narad/internal/metastore"
+	"narad/internal/transport/rpc"
+	"narad/internal/transport/wire"
 )
 
 const (

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"narad/env"
-	"narad/metastore"
+	"narad/internal/metastore"
 )
 
 const (

@@ -9,7 +9,7 @@ import (
 	"fmt"
 	"slices"
 
-	"narad/metastore"
+	"narad/internal/metastore"
 )
 
 // Limits of a password, in bytes.

@@ -6,10 +6,10 @@ import (
 	"sync"
 
 	"narad/cluster/fanout"
-	"narad/cluster/rpc"
 	"narad/engine"
 	"narad/env"
-	"narad/metastore"
+	"narad/internal/metastore"
+	"narad/internal/transport/rpc"
 )
 
 // Settings are the choices of an operator.

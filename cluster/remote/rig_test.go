@@ -11,13 +11,13 @@ import (
 	"github.com/klauspost/compress/zstd"
 	"github.com/stretchr/testify/require"
 
-	"narad/cluster/clustertest"
 	"narad/cluster/fanout"
+	"narad/cluster/node"
 	"narad/cluster/remote"
 	"narad/engine"
 	"narad/env"
-	"narad/metastore"
-	"narad/node"
+	"narad/internal/metastore"
+	"narad/sim/simcluster"
 )
 
 const (
@@ -114,24 +114,24 @@ func (l line) Prepare(q remote.Request) (func() (remote.Response, error), func()
 
 // rig is a cluster with the topic orders and the remote far.
 type rig struct {
-	*clustertest.Cluster
+	*simcluster.Cluster
 	other
-	first    *clustertest.Member
+	first    *simcluster.Member
 	settings remote.Settings // for the next start of a node
 	parent   engine.Topic
 	tie      metastore.Tie
 	produced int
 }
 
-func run(t *testing.T, config clustertest.Config, story func(r *rig)) {
+func run(t *testing.T, config simcluster.Config, story func(r *rig)) {
 	r := &rig{other: other{topic: `{"id":"one"}`, password: password}}
 	r.settings = remote.Settings{Secret: secret, HopEncrypted: true}
-	config.Options = func(m *clustertest.Member, o *node.Options) {
+	config.Options = func(m *simcluster.Member, o *node.Options) {
 		o.Remote = r.settings
 		o.Remote.Connector = line{&r.other, o.Engine.Env}
 		o.Remote.Event = func(v remote.Event) { m.Events = append(m.Events, v) }
 	}
-	clustertest.Run(t, config, func(c *clustertest.Cluster) {
+	simcluster.Run(t, config, func(c *simcluster.Cluster) {
 		r.Cluster, r.first = c, c.Members[0]
 		r.parent = r.first.Create(engine.TopicSpec{Name: "orders", Partitions: 3, RetentionMs: day.Milliseconds()})
 		r.must(func(m *remote.Remotes) error {
@@ -141,7 +141,7 @@ func run(t *testing.T, config clustertest.Config, story func(r *rig)) {
 	})
 }
 
-var one, three = clustertest.Config{Nodes: 1}, clustertest.Config{}
+var one, three = simcluster.Config{Nodes: 1}, simcluster.Config{}
 
 func (r *rig) try(fn func(*remote.Remotes) error) error {
 	return r.first.Try(func(n *node.Node) error { return fn(n.Remotes) })
@@ -170,7 +170,7 @@ func (r *rig) attach(lanes int) {
 	r.awaitState(remote.Running)
 }
 
-func (r *rig) restart(m *clustertest.Member) {
+func (r *rig) restart(m *simcluster.Member) {
 	m.Stop()
 	m.Start()
 	m.AwaitReady()

@@ -8,7 +8,7 @@ import (
 	"encoding/hex"
 	"fmt"
 
-	"narad/metastore"
+	"narad/internal/metastore"
 )
 
 const (

@@ -9,9 +9,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/cluster/clustertest"
 	"narad/cluster/remote"
-	"narad/metastore"
+	"narad/internal/metastore"
+	"narad/sim/simcluster"
 )
 
 // Without faults each record arrives once, also across graceful restarts. FAN-10
@@ -29,7 +29,7 @@ func TestLanes(t *testing.T) {
 		r.restart(r.first)
 		r.produce(900, 0)
 		require.Zero(t, r.level())
-		require.NotEmpty(t, clustertest.EventsOf[remote.Reread](r.first))
+		require.NotEmpty(t, simcluster.EventsOf[remote.Reread](r.first))
 	})
 }
 
@@ -41,7 +41,7 @@ func TestBadLine(t *testing.T) {
 		seeds = 300
 	}
 	for seed := range seeds {
-		run(t, clustertest.Config{Seed: seed}, func(r *rig) {
+		run(t, simcluster.Config{Seed: seed}, func(r *rig) {
 			t.Log("seed", seed)
 			dice, unanswered, crashes := rand.New(rand.NewPCG(seed, 1)), 0, seed%3 == 2
 			r.attach(1 + dice.IntN(8))
@@ -107,7 +107,7 @@ func TestOutage(t *testing.T) {
 // Retention takes records that are blocked. Records that other lanes had sent are not counted as
 // lost. FAIL-34, FAN-13
 func TestRetentionOvertakes(t *testing.T) {
-	run(t, clustertest.Config{Nodes: 1, Limit: 3 * day}, func(r *rig) {
+	run(t, simcluster.Config{Nodes: 1, Limit: 3 * day}, func(r *rig) {
 		r.attach(4)
 		r.first.Produce("orders", 0, `{"poison":1}`)
 		r.produce(90, 0)
@@ -150,7 +150,7 @@ func TestBlockedAndSkipped(t *testing.T) {
 			require.ErrorIs(t, err, remote.ErrNotBlocked)
 			r.must(func(m *remote.Remotes) error { return m.Skip(r.tie, at) })
 			require.Less(t, r.Took(func() { require.Zero(t, r.level()) }), 5*time.Second)
-			require.Len(t, clustertest.EventsOf[remote.Skipped](r.Owner("orders", 1)), 1)
+			require.Len(t, simcluster.EventsOf[remote.Skipped](r.Owner("orders", 1)), 1)
 		})
 	}
 }

@@ -5,7 +5,7 @@ import (
 	"encoding/json"
 
 	"narad/cluster/fanout"
-	"narad/metastore"
+	"narad/internal/metastore"
 )
 
 const unverifiedAfter = 10 * 60 // seconds without a good check

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"narad/env"
-	"narad/metastore"
+	"narad/internal/metastore"
 )
 
 // target is one link on this node. All its sinks share it. Remotes.mu guards its fields.

@@ -9,7 +9,7 @@ import (
 
 	"narad/bench/load"
 	"narad/bench/report"
-	"narad/internal/fleet"
+	"narad/internal/testcluster"
 )
 
 // clusterBench starts real nodes on loopback for each question.
@@ -64,7 +64,7 @@ func (b *clusterBench) measure(nodes int, runs ...clusterRun) (all []load.Cluste
 		return nil, err
 	}
 	defer removeAll(dir)
-	c, err := fleet.Launch(fleet.Config{Binary: b.narad, Dir: dir, Nodes: nodes})
+	c, err := testcluster.Launch(testcluster.Config{Binary: b.narad, Dir: dir, Nodes: nodes})
 	if err != nil {
 		return nil, err
 	}

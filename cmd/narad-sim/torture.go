@@ -10,9 +10,9 @@ import (
 	"path/filepath"
 	"time"
 
-	"narad/internal/fleet"
-	"narad/internal/torture"
+	"narad/internal/testcluster"
 	"narad/sim/mutants"
+	"narad/sim/torture"
 )
 
 type tortureFlags struct {
@@ -124,13 +124,13 @@ func (f *tortureFlags) chooseNetwork() *exec.Cmd {
 	if f.config.Nodes == 1 || f.config.Plan != torture.Storm {
 		return nil
 	}
-	if f.config.Network = fleet.Namespaces(); f.config.Network != nil {
+	if f.config.Network = testcluster.Namespaces(); f.config.Network != nil {
 		return nil
 	}
-	if hub, err := fleet.InHub(); err == nil && !f.proxy {
+	if hub, err := testcluster.InHub(); err == nil && !f.proxy {
 		return hub
 	}
-	f.config.Network = fleet.Proxies()
+	f.config.Network = testcluster.Proxies()
 	return nil
 }
 

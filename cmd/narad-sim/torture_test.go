@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/internal/torture"
+	"narad/sim/torture"
 )
 
 func TestTortureFlags(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/internal/testprog"
+	"narad/internal/testcluster"
 )
 
 const onlyHeads = "TOPIC  PARTS  RETENTION  VISIBILITY\n"
@@ -42,7 +42,7 @@ func TestBenchLeavesOthersAlone(t *testing.T) {
 // topic in both cases.
 func TestBenchEndsEarly(t *testing.T) {
 	s := served(t)
-	path, err := testprog.Narad()
+	path, err := testcluster.Binary()
 	require.NoError(t, err)
 
 	cmd := exec.Command(path, s, "bench", "--count=1000000000")

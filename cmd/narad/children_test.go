@@ -14,18 +14,17 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/client"
-	"narad/internal/fleet"
-	"narad/internal/testprog"
-	"narad/node"
+	"narad/cluster/node"
+	"narad/internal/testcluster"
 	"narad/server"
 )
 
 // FAIL-36, FAN-03: the steps of "When a volume of the parent is lost" in docs/children.md, with
 // three real processes.
 func TestConsumersMoveToTheReplica(t *testing.T) {
-	binary, err := testprog.Narad()
+	binary, err := testcluster.Binary()
 	require.NoError(t, err)
-	c, err := fleet.Launch(fleet.Config{Binary: binary, Dir: t.TempDir(), Nodes: 3})
+	c, err := testcluster.Launch(testcluster.Config{Binary: binary, Dir: t.TempDir(), Nodes: 3})
 	require.NoError(t, err)
 	defer c.Close()
 	server, lost := c.Nodes[0].URL(), c.Nodes[2]
@@ -56,7 +55,7 @@ func TestConsumersMoveToTheReplica(t *testing.T) {
 	require.NoError(t, lost.Kill())
 	require.NoError(t, lost.Wipe())
 	require.Contains(t, command("topic children orders", ""), "or more")
-	require.NoError(t, fleet.StartAll(lost))
+	require.NoError(t, testcluster.StartAll(lost))
 	publish()
 	command(catchUp, "")
 

@@ -19,9 +19,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/cluster"
-	"narad/config"
+	"narad/cmd/narad/internal/config"
 	"narad/engine"
-	"narad/internal/testprog"
+	"narad/internal/testcluster"
 	"narad/server"
 )
 
@@ -123,7 +123,7 @@ func TestSubEnds(t *testing.T) {
 	s := served(t)
 	require.Equal(t, 0, narad("", s, "topic", "add", "orders", "--visibility=1h").status)
 	require.Equal(t, 0, narad("", s, "pub", "orders", "printed").status)
-	path, err := testprog.Narad()
+	path, err := testcluster.Binary()
 	require.NoError(t, err)
 	cmd := exec.Command(path, s, "sub", "orders", "--raw")
 	out, err := cmd.StdoutPipe()
@@ -245,7 +245,7 @@ func TestHelpAndVersion(t *testing.T) {
 // endsWith runs the server command in dir until it ends. It returns the status and the output.
 func endsWith(t *testing.T, dir string, args ...string) (int, string) {
 	t.Helper()
-	path, err := testprog.Narad()
+	path, err := testcluster.Binary()
 	require.NoError(t, err)
 	cmd := exec.Command(path, args...)
 	cmd.Dir = dir
@@ -388,7 +388,7 @@ func TestCloseFails(t *testing.T) {
 // The development server listens on a loopback address, logs as text, and stores its data in the
 // home directory, as documented.
 func TestDevelopmentServer(t *testing.T) {
-	path, err := testprog.Narad()
+	path, err := testcluster.Binary()
 	require.NoError(t, err)
 	home := t.TempDir()
 	cmd := exec.Command(path, "server", "start", "--dev", "--port=0")

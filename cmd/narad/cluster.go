@@ -14,7 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"narad/cluster"
-	"narad/config"
+	"narad/cmd/narad/internal/config"
 )
 
 const membersPath = "/v1/cluster/members"

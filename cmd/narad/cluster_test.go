@@ -15,9 +15,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/auth"
 	"narad/client"
-	"narad/internal/fleet"
+	"narad/internal/auth"
+	"narad/internal/testcluster"
 )
 
 func statusIn(err error) int {
@@ -46,7 +46,7 @@ func TestThreeProcesses(t *testing.T) {
 }
 
 // AVL-10
-func (c *processes) killOne(leader, survivor *fleet.Node) {
+func (c *processes) killOne(leader, survivor *testcluster.Node) {
 	pinned := client.ConsumeOptions{Partition: new(c.partitionOf(leader, "local"))}
 	require.NoError(c.t, leader.Kill())
 	c.t.Log("the first change after the crash of the leader took", c.create(survivor, "kept", 3))
@@ -57,7 +57,7 @@ func (c *processes) killOne(leader, survivor *fleet.Node) {
 }
 
 // AVL-01, AVL-03, AVL-04, AVL-05, AVL-07, AVL-11, AVL-15, FAIL-21, FAIL-22
-func (c *processes) killAnother(second, survivor *fleet.Node) {
+func (c *processes) killAnother(second, survivor *testcluster.Node) {
 	own := c.partitionOf(survivor, "local")
 	require.NoError(c.t, second.Kill())
 	_, err := c.at(survivor).CreateTopic(c.t.Context(), client.TopicSpec{Name: "refused"})
@@ -69,12 +69,12 @@ func (c *processes) killAnother(second, survivor *fleet.Node) {
 	c.command(survivor, "cluster status", exitFailed, survivor.ID+" is not ready")
 	c.produce(survivor, "local", own)
 	c.drain(survivor, "local")
-	c.start(slices.DeleteFunc(slices.Clone(c.Nodes), (*fleet.Node).Running)...)
+	c.start(slices.DeleteFunc(slices.Clone(c.Nodes), (*testcluster.Node).Running)...)
 	c.drain(second, "kept")
 }
 
 // AVL-13, FAIL-17
-func (c *processes) wipe(n *fleet.Node) {
+func (c *processes) wipe(n *testcluster.Node) {
 	c.healthy(n)
 	require.NoError(c.t, n.Kill())
 	require.NoError(c.t, n.Wipe())
@@ -134,7 +134,7 @@ func TestOneNodeBecomesThree(t *testing.T) {
 
 	require.NoError(t, old.Stop())
 	old.Env = withoutPeers
-	require.ErrorContains(t, fleet.StartAll(old), "belongs to a cluster")
+	require.ErrorContains(t, testcluster.StartAll(old), "belongs to a cluster")
 }
 
 // balanced waits for a number of voters with the same number of partitions.
@@ -185,7 +185,7 @@ func TestASecuredClusterHasOnePassword(t *testing.T) {
 	})
 	require.NoError(t, waiting.Stop(), "a node that waits for its peers stops gracefully")
 	c.start(c.Nodes...)
-	files, err := filepath.Glob(filepath.Join(waiting.Dir, "..", "*", fleet.DataDir, auth.PasswordFile))
+	files, err := filepath.Glob(filepath.Join(waiting.Dir, "..", "*", testcluster.DataDir, auth.PasswordFile))
 	require.NoError(t, err)
 	require.Len(t, files, 1)
 	password, err := os.ReadFile(files[0])
@@ -196,7 +196,7 @@ func TestASecuredClusterHasOnePassword(t *testing.T) {
 }
 
 // roll restarts each node after change, the leader first. Topics and messages flow meanwhile.
-func (c *processes) roll(round string, change func(*fleet.Node)) {
+func (c *processes) roll(round string, change func(*testcluster.Node)) {
 	nodes := c.leaderFirst()
 	for i, n := range nodes {
 		other, topic := nodes[(i+1)%len(nodes)], round+"-"+n.ID
@@ -214,13 +214,13 @@ func TestRollingChangeOfTheSecret(t *testing.T) {
 	c := newProcesses(t, 3, "NARAD_CLUSTER_SECRET=old")
 	c.start(c.Nodes...)
 	both := []string{"NARAD_CLUSTER_SECRET=new", "NARAD_CLUSTER_SECRET_PREVIOUS=old"}
-	c.roll("both", func(n *fleet.Node) { n.Env = both })
-	c.roll("new", func(n *fleet.Node) { n.Env = both[:1] })
+	c.roll("both", func(n *testcluster.Node) { n.Env = both })
+	c.roll("new", func(n *testcluster.Node) { n.Env = both[:1] })
 }
 
 // olderProgram builds a narad that knows neither moves nor children. Their entries would stop it.
 func olderProgram(t *testing.T) string {
-	source, err := filepath.Abs("../../metastore/level.go")
+	source, err := filepath.Abs("../../internal/metastore/level.go")
 	require.NoError(t, err)
 	text, err := os.ReadFile(source)
 	require.NoError(t, err)
@@ -250,8 +250,8 @@ func TestRollingUpgrade(t *testing.T) {
 	c.create(c.Nodes[0], "parent", 3)
 	c.create(c.Nodes[0], "child", 3)
 	const attach = "topic attach parent child"
-	var upgraded *fleet.Node
-	c.roll("upgrade", func(n *fleet.Node) {
+	var upgraded *testcluster.Node
+	c.roll("upgrade", func(n *testcluster.Node) {
 		if upgraded != nil {
 			c.start(n) // once more with the older program, beside the newer one
 			c.command(upgraded, attach, exitFailed, "older program")

@@ -9,8 +9,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"narad/metastore/raft"
-	"narad/vfs"
+	"narad/env/vfs"
+	"narad/internal/metastore/raft"
 )
 
 // onVolume completes a command that works on the data directory of a stopped node.

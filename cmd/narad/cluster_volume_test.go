@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"narad/internal/fleet"
+	"narad/internal/testcluster"
 )
 
 // persist repeats a command until it succeeds, because a loaded machine may have an election.
@@ -33,7 +33,7 @@ func TestRecoveryFromALostMajority(t *testing.T) {
 	c := newProcesses(t, 3)
 	c.start(c.Nodes...)
 	c.healthy(c.Nodes[0])
-	data := func(i int) string { return "--data-dir=" + filepath.Join(c.Nodes[i].Dir, fleet.DataDir) }
+	data := func(i int) string { return "--data-dir=" + filepath.Join(c.Nodes[i].Dir, testcluster.DataDir) }
 	server := "--server=" + c.Nodes[1].URL()
 	persist(t, "", server, "topic", "add", "orders")
 	readable := func(partition string) error {
@@ -61,7 +61,7 @@ func TestRecoveryFromALostMajority(t *testing.T) {
 	require.Contains(t, narad("", "cluster", "recover", "--dry-run", data(1)).stdout, "servers n1 n2 n3")
 	require.Equal(t, exitOK, narad("y\n", "cluster", "recover", data(1)).status)
 	require.Equal(t, exitOK, narad("", "cluster", "restored", data(2)).status)
-	require.NoError(t, fleet.StartAll(c.Nodes...))
+	require.NoError(t, testcluster.StartAll(c.Nodes...))
 	// The ingress log of the messages went with the first volume, so nobody dispatches them again.
 	c.until(func() error { return errors.Join(readable(partitions[1]), readable(partitions[2])) })
 	require.NotContains(t, persist(t, "", server, "replay", "orders", partitions[0]), "precious")
@@ -76,7 +76,7 @@ func TestSalvageOfFencedVolume(t *testing.T) {
 	peer, n := c.Nodes[0], c.Nodes[3]
 	c.create(peer, "jobs", 4)
 	p := c.partitionOf(n, "jobs")
-	data, unmounted := filepath.Join(n.Dir, fleet.DataDir), filepath.Join(n.Dir, "unmounted")
+	data, unmounted := filepath.Join(n.Dir, testcluster.DataDir), filepath.Join(n.Dir, "unmounted")
 	c.produce(n, "jobs", p, p)
 	require.NoError(t, errors.Join(n.Stop(), os.Rename(data, unmounted)))
 	c.start(n)
@@ -84,7 +84,7 @@ func TestSalvageOfFencedVolume(t *testing.T) {
 	c.command(peer, "cluster decommission n4 --wait", exitOK, "")
 	require.NoError(t, errors.Join(n.Stop(), n.Wipe(), os.Rename(unmounted, data)))
 
-	require.ErrorContains(t, fleet.StartAll(n), "this data directory is fenced")
+	require.ErrorContains(t, testcluster.StartAll(n), "this data directory is fenced")
 	require.NotContains(t, n.Process().Log(), `"serving"`)
 	require.Equal(t, exitOK, narad("", "cluster", "restored", "--data-dir", data).status)
 	c.start(n)

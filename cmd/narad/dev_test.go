@@ -11,8 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/internal/fleet"
-	"narad/internal/testprog"
+	"narad/internal/testcluster"
 )
 
 func listening(port int) bool {
@@ -35,8 +34,8 @@ func unusedPorts() int {
 }
 
 // startDevCluster returns the supervisor, and the nodes and process IDs that it prints.
-func startDevCluster(t *testing.T, home string, port int) (*exec.Cmd, []*fleet.Node, []int) {
-	binary, err := testprog.Narad()
+func startDevCluster(t *testing.T, home string, port int) (*exec.Cmd, []*testcluster.Node, []int) {
+	binary, err := testcluster.Binary()
 	require.NoError(t, err)
 	cmd := exec.Command(binary, "server", "start", "--dev", "--nodes", "3", "--port", fmt.Sprint(port))
 	cmd.Env, cmd.Stderr = []string{"HOME=" + home}, t.Output()
@@ -47,7 +46,7 @@ func startDevCluster(t *testing.T, home string, port int) (*exec.Cmd, []*fleet.N
 		cmd.Process.Signal(syscall.SIGTERM)
 		cmd.Wait()
 	})
-	nodes, pids, table := []*fleet.Node{{}, {}, {}}, make([]int, 3), bufio.NewScanner(out)
+	nodes, pids, table := []*testcluster.Node{{}, {}, {}}, make([]int, 3), bufio.NewScanner(out)
 	table.Scan()
 	for i, n := range nodes {
 		table.Scan()

@@ -16,9 +16,8 @@ import (
 
 	"narad/client"
 	"narad/internal/faultdisk"
-	"narad/internal/fleet"
-	"narad/internal/testprog"
-	"narad/internal/torture"
+	"narad/internal/testcluster"
+	"narad/sim/torture"
 )
 
 // A real server works on a disk that fails single calls, fails each sync for a while, and fills up.
@@ -30,7 +29,7 @@ func TestDiskFails(t *testing.T) {
 		t.Skip("this machine mounts no FUSE file system:", err)
 	}
 	require.NoError(t, disk.Close())
-	path, err := testprog.Narad()
+	path, err := testcluster.Binary()
 	require.NoError(t, err)
 	v, err := torture.Run(t.Context(), torture.Config{
 		Binary: path, Dir: t.TempDir(), Seed: uint64(time.Now().UnixNano()), Kills: 6, Topics: 2,
@@ -43,8 +42,8 @@ func TestDiskFails(t *testing.T) {
 }
 
 // faultyDisk puts the data directory of a node on a disk that fails on demand.
-func (c *processes) faultyDisk(n *fleet.Node) *faultdisk.Disk {
-	dir := filepath.Join(n.Dir, fleet.DataDir)
+func (c *processes) faultyDisk(n *testcluster.Node) *faultdisk.Disk {
+	dir := filepath.Join(n.Dir, testcluster.DataDir)
 	require.NoError(c.t, os.Mkdir(dir, 0o700))
 	disk, err := faultdisk.Mount(c.t.TempDir(), dir)
 	if err != nil {
@@ -58,7 +57,7 @@ func (c *processes) faultyDisk(n *fleet.Node) *faultdisk.Disk {
 }
 
 // unready waits until /readyz fails with a reason.
-func (c *processes) unready(n *fleet.Node, reason string) {
+func (c *processes) unready(n *testcluster.Node, reason string) {
 	c.t.Helper()
 	c.until(func() error {
 		body, err := n.Get("/readyz")
@@ -129,7 +128,7 @@ func TestStartOnFullDisk(t *testing.T) {
 	c.start(n)
 	require.NoError(t, n.Stop())
 	disk.Fill()
-	if fleet.StartAll(n) != nil {
+	if testcluster.StartAll(n) != nil {
 		require.Contains(t, n.Process().Log(), "no space left")
 	}
 	require.NotContains(t, n.Process().Log(), "panic")

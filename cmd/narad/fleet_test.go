@@ -13,22 +13,21 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/client"
-	"narad/internal/fleet"
-	"narad/internal/testprog"
+	"narad/internal/testcluster"
 )
 
 // processes is a cluster of real servers that belongs to one test. A loaded machine may cause an
 // election at any time, so its methods try again.
 type processes struct {
-	*fleet.Cluster
+	*testcluster.Cluster
 	t    *testing.T
 	sent map[string][]string // the accepted payloads of each topic that nobody has received yet
 }
 
 func newProcesses(t *testing.T, nodes int, env ...string) *processes {
-	binary, err := testprog.Narad()
+	binary, err := testcluster.Binary()
 	require.NoError(t, err)
-	c, err := fleet.New(fleet.Config{Binary: binary, Dir: t.TempDir(), Nodes: nodes, Env: env})
+	c, err := testcluster.New(testcluster.Config{Binary: binary, Dir: t.TempDir(), Nodes: nodes, Env: env})
 	require.NoError(t, err)
 	t.Cleanup(func() {
 		c.Close()
@@ -41,12 +40,12 @@ func newProcesses(t *testing.T, nodes int, env ...string) *processes {
 	return &processes{c, t, map[string][]string{}}
 }
 
-func (c *processes) start(nodes ...*fleet.Node) {
+func (c *processes) start(nodes ...*testcluster.Node) {
 	c.t.Helper()
-	require.NoError(c.t, fleet.StartAll(nodes...))
+	require.NoError(c.t, testcluster.StartAll(nodes...))
 }
 
-func (c *processes) add() *fleet.Node {
+func (c *processes) add() *testcluster.Node {
 	n, err := c.Add()
 	require.NoError(c.t, err)
 	return n
@@ -56,7 +55,7 @@ func (c *processes) add() *fleet.Node {
 func (c *processes) until(try func() error) {
 	c.t.Helper()
 	err := try()
-	for end := time.Now().Add(fleet.Patience); err != nil && time.Now().Before(end); err = try() {
+	for end := time.Now().Add(testcluster.Patience); err != nil && time.Now().Before(end); err = try() {
 		time.Sleep(50 * time.Millisecond)
 	}
 	require.NoError(c.t, err)
@@ -69,15 +68,15 @@ func unless(ok bool, trouble any) error {
 	return fmt.Errorf("not yet: %+v", trouble)
 }
 
-func (c *processes) at(n *fleet.Node) *client.Client {
-	api, err := client.New(n.URL(), client.Options{Attempts: 1, Timeout: fleet.Patience})
+func (c *processes) at(n *testcluster.Node) *client.Client {
+	api, err := client.New(n.URL(), client.Options{Attempts: 1, Timeout: testcluster.Patience})
 	require.NoError(c.t, err)
 	c.t.Cleanup(api.Close)
 	return api
 }
 
 // command repeats a command line until it ends with the status and its output has the text.
-func (c *processes) command(n *fleet.Node, line string, status int, text string) {
+func (c *processes) command(n *testcluster.Node, line string, status int, text string) {
 	c.t.Helper()
 	c.until(func() error {
 		r := narad("", append(strings.Fields(line), "--server", n.URL())...)
@@ -85,13 +84,13 @@ func (c *processes) command(n *fleet.Node, line string, status int, text string)
 	})
 }
 
-func (c *processes) healthy(n *fleet.Node) {
+func (c *processes) healthy(n *testcluster.Node) {
 	c.t.Helper()
 	c.command(n, "cluster status", exitOK, "The cluster is healthy.")
 }
 
 // members waits until the list of members at n pleases ok.
-func (c *processes) members(n *fleet.Node, ok func([]listedMember) bool) {
+func (c *processes) members(n *testcluster.Node, ok func([]listedMember) bool) {
 	c.t.Helper()
 	c.until(func() error {
 		var list memberList
@@ -102,7 +101,7 @@ func (c *processes) members(n *fleet.Node, ok func([]listedMember) bool) {
 }
 
 // leaderFirst returns the nodes, beginning with the leader.
-func (c *processes) leaderFirst() []*fleet.Node {
+func (c *processes) leaderFirst() []*testcluster.Node {
 	at := 0
 	c.members(c.Nodes[0], func(all []listedMember) bool {
 		at = slices.IndexFunc(all, func(m listedMember) bool { return m.Leader })
@@ -112,7 +111,7 @@ func (c *processes) leaderFirst() []*fleet.Node {
 }
 
 // create makes a topic, and returns the time that it took.
-func (c *processes) create(n *fleet.Node, topic string, partitions int) time.Duration {
+func (c *processes) create(n *testcluster.Node, topic string, partitions int) time.Duration {
 	c.t.Helper()
 	api, began := c.at(n), time.Now()
 	c.until(func() error {
@@ -124,7 +123,7 @@ func (c *processes) create(n *fleet.Node, topic string, partitions int) time.Dur
 }
 
 // describe fails at once if the node does not know the topic.
-func (c *processes) describe(n *fleet.Node, name string) (topic client.Topic) {
+func (c *processes) describe(n *testcluster.Node, name string) (topic client.Topic) {
 	c.t.Helper()
 	api := c.at(n)
 	c.until(func() (err error) {
@@ -136,7 +135,7 @@ func (c *processes) describe(n *fleet.Node, name string) (topic client.Topic) {
 }
 
 // partitionOf returns a partition that n owns.
-func (c *processes) partitionOf(n *fleet.Node, topic string) int {
+func (c *processes) partitionOf(n *testcluster.Node, topic string) int {
 	c.t.Helper()
 	stats := c.describe(n, topic).PartitionStats
 	at := slices.IndexFunc(stats, func(p client.PartitionStats) bool { return p.Owner == n.ID })
@@ -145,7 +144,7 @@ func (c *processes) partitionOf(n *fleet.Node, topic string) int {
 }
 
 // produce sends one message to each of the partitions.
-func (c *processes) produce(n *fleet.Node, topic string, partitions ...int) {
+func (c *processes) produce(n *testcluster.Node, topic string, partitions ...int) {
 	c.t.Helper()
 	api := c.at(n)
 	for _, p := range partitions {
@@ -157,7 +156,7 @@ func (c *processes) produce(n *fleet.Node, topic string, partitions ...int) {
 }
 
 // drain consumes and acks until each accepted message of the topic has come.
-func (c *processes) drain(n *fleet.Node, topic string) {
+func (c *processes) drain(n *testcluster.Node, topic string) {
 	c.t.Helper()
 	api := c.at(n)
 	c.until(func() error {

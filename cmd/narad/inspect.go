@@ -8,9 +8,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"narad/cmd/narad/internal/inspect"
 	worldenv "narad/env"
-	"narad/inspect"
-	"narad/metastore/raft"
+	"narad/internal/metastore/raft"
 )
 
 const inspectLong = `Read a file or a directory of a Narad server, describe its content, and locate damage to the byte.

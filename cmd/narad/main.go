@@ -47,7 +47,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"narad/observe"
+	"narad/cmd/narad/internal/observe"
 )
 
 // Exit statuses.

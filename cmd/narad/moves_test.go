@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/cluster"
-	"narad/metastore"
+	"narad/internal/metastore"
 	"narad/server"
 )
 

@@ -15,17 +15,17 @@ import (
 	"sync/atomic"
 	"time"
 
-	"narad/auth"
-	"narad/cluster/tcp"
-	"narad/config"
+	"narad/cluster/node"
+	"narad/cmd/narad/internal/config"
+	"narad/cmd/narad/internal/observe"
 	"narad/engine"
-	"narad/metastore/raft"
-	"narad/node"
-	"narad/observe"
-	"narad/record"
-	"narad/schema"
+	"narad/env/vfs"
+	"narad/internal/auth"
+	"narad/internal/metastore/raft"
+	"narad/internal/record"
+	"narad/internal/schema"
+	"narad/internal/transport/tcp"
 	"narad/server"
-	"narad/vfs"
 )
 
 // daemon is one server, from its start to its stop. The method run opens its parts in order and

@@ -7,10 +7,10 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/config"
+	"narad/cmd/narad/internal/config"
+	"narad/cmd/narad/internal/observe"
 	"narad/engine"
-	"narad/observe"
-	"narad/record"
+	"narad/internal/record"
 )
 
 // Every key of the configuration sets an option of the right part. (CFG-01, CFG-06)

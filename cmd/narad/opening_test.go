@@ -11,7 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"narad/config"
+	"narad/cmd/narad/internal/config"
 
 	"github.com/stretchr/testify/require"
 )

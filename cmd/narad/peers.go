@@ -7,12 +7,12 @@ import (
 	"time"
 
 	"narad/cluster/fanout"
+	"narad/cluster/node"
 	"narad/cluster/remote"
 	"narad/cluster/remote/https"
-	"narad/cluster/tcp"
-	"narad/metastore/raft"
-	"narad/node"
-	"narad/observe"
+	"narad/cmd/narad/internal/observe"
+	"narad/internal/metastore/raft"
+	"narad/internal/transport/tcp"
 )
 
 // openPort serves the listener for other nodes. A lone node has none.

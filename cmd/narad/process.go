@@ -14,9 +14,9 @@ import (
 	"syscall"
 	"time"
 
-	"narad/config"
-	"narad/observe"
-	"narad/vfs"
+	"narad/cmd/narad/internal/config"
+	"narad/cmd/narad/internal/observe"
+	"narad/env/vfs"
 )
 
 // serve runs a server until a signal. It replaces a.stderr by a buffered output that drops lines,

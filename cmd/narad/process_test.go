@@ -8,21 +8,20 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/client"
-	"narad/internal/fleet"
-	"narad/internal/testprog"
+	"narad/internal/testcluster"
 )
 
 // patience limits every wait for an expected event. It only serves to detect a hang.
-const patience = fleet.Patience
+const patience = testcluster.Patience
 
 // pollEvery is the time between two checks for an expected event.
 const pollEvery = 5 * time.Millisecond
 
-func TestMain(m *testing.M) { testprog.Main(m) }
+func TestMain(m *testing.M) { testcluster.Main(m) }
 
 // process is a running server that belongs to one test.
 type process struct {
-	*fleet.Process
+	*testcluster.Process
 	t    *testing.T
 	addr string // set by serving
 }
@@ -37,9 +36,9 @@ func start(t *testing.T, dir string, more ...string) *process {
 // startWith is like start, but also sets environment variables.
 func startWith(t *testing.T, dir string, env []string, more ...string) *process {
 	t.Helper()
-	path, err := testprog.Narad()
+	path, err := testcluster.Binary()
 	require.NoError(t, err)
-	p, err := fleet.Start(path, dir, env, more...)
+	p, err := testcluster.Start(path, dir, env, more...)
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, p.Kill()) })
 	return &process{Process: p, t: t}

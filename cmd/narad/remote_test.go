@@ -19,24 +19,23 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/client"
-	"narad/internal/fleet"
-	"narad/internal/testprog"
+	"narad/internal/testcluster"
 )
 
 const copierPassword = "the password of the copier"
 
 // region is a secured cluster of three processes.
 type region struct {
-	*fleet.Cluster
+	*testcluster.Cluster
 	t *testing.T
 }
 
 func newRegion(t *testing.T, env ...string) region {
-	binary, err := testprog.Narad()
+	binary, err := testcluster.Binary()
 	require.NoError(t, err)
 	env = append(env, "NARAD_SECURITY_ENABLED=true", "NARAD_ADMIN_PASSWORD=root",
 		"NARAD_CLUSTER_SECRET=a cluster secret of enough length")
-	c, err := fleet.Launch(fleet.Config{Binary: binary, Dir: t.TempDir(), Nodes: 3, Env: env})
+	c, err := testcluster.Launch(testcluster.Config{Binary: binary, Dir: t.TempDir(), Nodes: 3, Env: env})
 	require.NoError(t, err)
 	t.Cleanup(c.Close)
 	return region{c, t}
@@ -126,7 +125,7 @@ func TestTwoClusters(t *testing.T) {
 	produce()
 	here.expect("GET "+children+"?partitions=true", "", 200, `"state":"unavailable"`, `_headroom_seconds":604`)
 	here.expect("DELETE /v1/topics/orders", "", 409, `"lag_messages"`)
-	require.NoError(t, fleet.StartAll(there.Nodes...))
+	require.NoError(t, testcluster.StartAll(there.Nodes...))
 	here.expectRoutesOfRemotes()
 	here.expect("GET "+children, "", 200, `"lag_messages":0,"lag_complete":true`, `"state":"running"`)
 	here.expect("DELETE "+children+"/far", "", 204)
@@ -177,7 +176,7 @@ func (r region) expectNoPassword() {
 	for _, n := range r.Nodes {
 		require.NotContains(r.t, n.Process().Log(), copierPassword)
 		for _, file := range []string{"raft.db", "fsm.db"} {
-			b, err := os.ReadFile(filepath.Join(n.Dir, fleet.DataDir, "raft", file))
+			b, err := os.ReadFile(filepath.Join(n.Dir, testcluster.DataDir, "raft", file))
 			require.NoError(r.t, err)
 			require.False(r.t, strings.Contains(string(b), copierPassword))
 		}

@@ -13,7 +13,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"narad/config"
+	"narad/cmd/narad/internal/config"
 )
 
 // configFileMax is the largest configuration file, in bytes.

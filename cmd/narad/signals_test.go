@@ -16,14 +16,14 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/internal/testprog"
+	"narad/internal/testcluster"
 )
 
 // startLogging runs a server that writes its log to a pipe, and waits until it serves. It returns
 // the reading end of the pipe and the URL of the server.
 func startLogging(t *testing.T, more ...string) (cmd *exec.Cmd, log *os.File, url string) {
 	t.Helper()
-	path, err := testprog.Narad()
+	path, err := testcluster.Binary()
 	require.NoError(t, err)
 	log, w, err := os.Pipe()
 	require.NoError(t, err)
@@ -106,7 +106,7 @@ func TestHangupWithoutATerminal(t *testing.T) {
 // A command ends quietly when the reader of its output ends, as head(1) does. It does not fail when
 // nobody reads standard error.
 func TestCommandsWithoutReaders(t *testing.T) {
-	path, err := testprog.Narad()
+	path, err := testcluster.Binary()
 	require.NoError(t, err)
 	gone := func() *os.File {
 		r, w, err := os.Pipe()

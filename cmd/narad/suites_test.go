@@ -7,9 +7,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/internal/fleet"
-	"narad/internal/testprog"
-	"narad/internal/torture"
+	"narad/internal/testcluster"
+	"narad/sim/torture"
 )
 
 // suite runs a plan on three real processes. Each request goes to any node. The run fails on a
@@ -17,7 +16,7 @@ import (
 // checks each history (CHK-05). The suites are ordinary tests, so each change meets them (CHK-04).
 func suite(t *testing.T, c torture.Config) *torture.Report {
 	t.Parallel()
-	path, err := testprog.Narad()
+	path, err := testcluster.Binary()
 	require.NoError(t, err)
 	c.Binary, c.Dir, c.Seed = path, t.TempDir(), uint64(time.Now().UnixNano())
 	c.Nodes, c.Topics, c.Partitions, c.Producers, c.Consumers, c.Rate = 3, 2, 3, 4, 8, 150
@@ -59,5 +58,5 @@ func TestSuiteStorm(t *testing.T) {
 	if os.Getenv("NARAD_LONG") == "" {
 		t.Skip("it kills nodes and cuts links for minutes; NARAD_LONG=1 runs it")
 	}
-	suite(t, torture.Config{Plan: torture.Storm, Kills: 10, Stops: true, Network: fleet.Proxies()})
+	suite(t, torture.Config{Plan: torture.Storm, Kills: 10, Stops: true, Network: testcluster.Proxies()})
 }

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"narad/env"
-	"narad/vfs"
+	"narad/env/vfs"
 )
 
 const (

@@ -7,9 +7,9 @@ import (
 
 	"narad/committer"
 	"narad/env"
-	"narad/ident"
 	"narad/inflight"
-	"narad/metastore"
+	"narad/internal/base"
+	"narad/internal/metastore"
 	"narad/segment"
 	"narad/wal"
 )
@@ -25,7 +25,7 @@ type Event interface {
 // their queues.
 type WaiterID struct {
 	Topic       string
-	Incarnation ident.Incarnation
+	Incarnation base.Incarnation
 	Partition   int32 // engine.AnyPartition: in the shared queue
 	Seq         uint64
 }
@@ -44,16 +44,16 @@ type (
 	ClockMarkIgnored struct{ Err error }
 	// Accepted reports that Produce is about to return nil for a message.
 	Accepted struct {
-		Key         ident.Key
-		Incarnation ident.Incarnation
+		Key         base.Key
+		Incarnation base.Incarnation
 		Seq         uint64 // in the ingress log
 	}
 	// TopicCreated reports a topic that exists durably from now on.
 	TopicCreated struct{ Topic metastore.Topic }
 	// LeaseTableOpened reports that the lease table of a partition was seeded from disk.
 	LeaseTableOpened struct {
-		Key         ident.Key
-		Incarnation ident.Incarnation
+		Key         base.Key
+		Incarnation base.Incarnation
 		State       inflight.State
 		Report      committer.Report
 		HW          int64
@@ -62,36 +62,36 @@ type (
 	// to the end of the log, so that new messages are delivered. This means that files on the
 	// volume are missing or older than others.
 	FrontierClamped struct {
-		Key      ident.Key
+		Key      base.Key
 		Frontier int64 // in the files
 		HW       int64
 	}
 	// OffsetFileRepaired reports a consumer.offset that was ahead of consumer.ahead after a
 	// graceful stop. The engine has rewritten it, and skips no message.
 	OffsetFileRepaired struct {
-		Key             ident.Key
+		Key             base.Key
 		Found, Frontier int64
 	}
 	// CursorClamped reports that a child's cursor was beyond the end of its parent's log, which has
 	// lost records. The engine moved it back, so the child gets the records that reuse the offsets.
 	CursorClamped struct {
-		Key      ident.Key // of the parent
+		Key      base.Key // of the parent
 		Child    string
 		From, To int64
 	}
 	// ConsumerSnapshot reports that the committer took the live state of a partition in order to
 	// write it.
 	ConsumerSnapshot struct {
-		Key   ident.Key
+		Key   base.Key
 		State inflight.State
 	}
 	// Leased reports a reservation. The record has not been read yet.
 	Leased struct {
-		Key ident.Key
+		Key base.Key
 		// Incarnation is the incarnation of the log from which the record will be read. The lease
 		// table may already belong to its successor. Then the log is closed, and the reservation is
 		// released (LOG-19).
-		Incarnation ident.Incarnation
+		Incarnation base.Incarnation
 		Lease       inflight.Lease
 		At          env.Instant
 		HW          int64
@@ -100,69 +100,69 @@ type (
 	}
 	// Withheld reports that a partition had no available message although it has unsettled ones.
 	Withheld struct {
-		Key     ident.Key
+		Key     base.Key
 		Outcome inflight.Outcome
 	}
 	// Delivered reports that a leased message is about to be returned to a consumer.
 	Delivered struct {
-		Key    ident.Key
-		Offset ident.Offset
-		Nonce  ident.Nonce
+		Key    base.Key
+		Offset base.Offset
+		Nonce  base.Nonce
 		Bytes  int // of key and payload
 		At     env.Instant
 	}
 	// Replayed reports a message that is about to be returned without a lease.
 	Replayed struct {
-		Key    ident.Key
-		Offset ident.Offset
+		Key    base.Key
+		Offset base.Offset
 	}
 	// Acked reports an accepted ack.
 	Acked struct {
-		Key       ident.Key
-		Offset    ident.Offset
-		Nonce     ident.Nonce
+		Key       base.Key
+		Offset    base.Offset
+		Nonce     base.Nonce
 		Committed int64 // the frontier after it
 		At        env.Instant
 	}
 	// LeaseEnded reports a lease that ended without an ack.
 	LeaseEnded struct {
-		Key    ident.Key
-		Offset ident.Offset
-		Nonce  ident.Nonce
+		Key    base.Key
+		Offset base.Offset
+		Nonce  base.Nonce
 		Cause  Cause
 		At     env.Instant
 	}
 	// LeasesExpired reports leases that ended because they expired.
 	LeasesExpired struct {
-		Key   ident.Key
+		Key   base.Key
 		Count int
 		At    env.Instant
 	}
 	// LeaseExtended reports a lease with a new expiry.
 	LeaseExtended struct {
-		Key   ident.Key
+		Key   base.Key
 		Lease inflight.Lease
 		At    env.Instant
 	}
 	// HandleRefused reports an ack, extend or nack whose handle names no live lease.
 	HandleRefused struct {
-		Key    ident.Key
+		Key    base.Key
 		Handle inflight.Handle
 		At     env.Instant
 	}
 	// CorruptSkipped reports an offset whose record can never be read. The offset is settled, and
 	// the message is lost.
 	CorruptSkipped struct {
-		Key       ident.Key
-		Offset    ident.Offset
+		Key       base.Key
+		Offset    base.Offset
 		Committed int64 // the frontier after it
 		Err       error
 	}
 	// RetentionRemoved reports segments that retention removed from a partition, acked or not.
 	// Oldest is the lowest offset that is left.
 	RetentionRemoved struct {
-		Key         ident.Key
-		Incarnation ident.Incarnation
+		Key         base.Key
+		Incarnation base.Incarnation
 		Segments    int
 		Records     int64
 		Bytes       int64
@@ -171,7 +171,7 @@ type (
 	// RetentionFailed reports that expired segments of a partition could not be examined or
 	// removed. Retention retries.
 	RetentionFailed struct {
-		Key ident.Key
+		Key base.Key
 		Err error
 	}
 	// RetentionRun reports the end of one round over all partitions.
@@ -183,14 +183,14 @@ type (
 	// FrontierJumped reports that retention removed messages before they were consumed, and the
 	// frontier moved over them.
 	FrontierJumped struct {
-		Key    ident.Key
+		Key    base.Key
 		From   int64 // the frontier before it
 		Oldest int64 // the next offset that a consumer gets
 	}
 	// JumpLost reports a consume that found its record removed by retention when another consume
 	// had moved the frontier already. It reserves again (INF-34).
 	JumpLost struct {
-		Key    ident.Key
+		Key    base.Key
 		Oldest int64
 	}
 	// WaiterJoined reports a request that found nothing and joined its queue.
@@ -206,7 +206,7 @@ type (
 	// PumpPass reports that the pump begins to serve a topic.
 	PumpPass struct {
 		Topic       string
-		Incarnation ident.Incarnation
+		Incarnation base.Incarnation
 	}
 	// PumpPutBack reports a waiter that the pump could not serve. Again means that the topic had
 	// seemed to have no waiters meanwhile, so that it is pumped once more (PUMP-07).
@@ -218,8 +218,8 @@ type (
 	WAL struct{ Event wal.Event }
 	// Log carries an event of a partition log.
 	Log struct {
-		Key         ident.Key
-		Incarnation ident.Incarnation
+		Key         base.Key
+		Incarnation base.Incarnation
 		Event       segment.Event
 	}
 	// Consumer carries an event of the offset committer.

@@ -1,8 +1,8 @@
 package event
 
 import (
-	"narad/ident"
-	"narad/metastore"
+	"narad/internal/base"
+	"narad/internal/metastore"
 )
 
 // Phase is the state of a partition on this node. Package engine draws the changes.
@@ -31,21 +31,21 @@ type (
 	// PartitionArrived reports that a node of a cluster begins to hold a partition, also at a
 	// start.
 	PartitionArrived struct {
-		Key         ident.Key
-		Incarnation ident.Incarnation
+		Key         base.Key
+		Incarnation base.Incarnation
 		Epoch       uint64
 		Assignment  metastore.Assignment
 	}
 	// PartitionLeft reports that a partition was closed because another volume has got it.
 	PartitionLeft struct {
-		Key         ident.Key
-		Incarnation ident.Incarnation
+		Key         base.Key
+		Incarnation base.Incarnation
 		Epoch       uint64 // the last one here
 	}
 	// PhaseChanged reports that a partition was frozen, sealed or thawed.
 	PhaseChanged struct {
-		Key         ident.Key
-		Incarnation ident.Incarnation
+		Key         base.Key
+		Incarnation base.Incarnation
 		To          Phase
 		Epoch       uint64
 	}
@@ -54,11 +54,11 @@ type (
 	FollowFailed struct{ Err error }
 	// PartitionRefused reports a partition that cannot be served, once for each reason.
 	PartitionRefused struct {
-		Key ident.Key
+		Key base.Key
 		Err error
 	}
 	// PartitionServed reports that a refused partition is served again.
-	PartitionServed struct{ Key ident.Key }
+	PartitionServed struct{ Key base.Key }
 	// TopicRefused reports a topic that cannot be served, once for each reason.
 	TopicRefused struct {
 		Topic metastore.Topic

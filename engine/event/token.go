@@ -1,14 +1,14 @@
 package event
 
 import (
-	"narad/ident"
-	"narad/waitqueue"
+	"narad/internal/base"
+	"narad/internal/waitqueue"
 )
 
 // Token carries an event of a token or a hold in the wait queue of a topic.
 type Token struct {
 	Topic       string
-	Incarnation ident.Incarnation
+	Incarnation base.Incarnation
 	Event       waitqueue.Event
 }
 

@@ -1,8 +1,8 @@
 package event
 
 import (
-	"narad/ident"
-	"narad/metastore"
+	"narad/internal/base"
+	"narad/internal/metastore"
 )
 
 // Events of the life cycle of topics.
@@ -14,12 +14,12 @@ type (
 	// TopicDeleted reports a topic that is durably gone. Its partitions are closed a little later.
 	TopicDeleted struct {
 		Name        string
-		Incarnation ident.Incarnation
+		Incarnation base.Incarnation
 	}
 	// TopicPurged reports that a topic's name durably belongs to a new incarnation. The partitions
 	// of the old one are closed a little later.
 	TopicPurged struct {
-		Old   ident.Incarnation // incarnation
+		Old   base.Incarnation // incarnation
 		Topic metastore.Topic
 	}
 	// RetireFailed reports that the directory of an ended incarnation could not be set aside, or
@@ -27,7 +27,7 @@ type (
 	// from the old directory, and retries.
 	RetireFailed struct {
 		Name        string
-		Incarnation ident.Incarnation
+		Incarnation base.Incarnation
 		Err         error
 	}
 	// SetAside reports that a directory in topics/ was renamed and belongs to no topic any more.
@@ -37,9 +37,9 @@ type (
 	// has the topic again, the next start uses the directory again. Otherwise the operator decides,
 	// and removes it.
 	DirectoryKept struct {
-		Name        string            // the name that it had
-		Path        string            // its present path, below the data directory
-		Incarnation ident.Incarnation // empty: not known
+		Name        string           // the name that it had
+		Path        string           // its present path, below the data directory
+		Incarnation base.Incarnation // empty: not known
 	}
 	// PartitionKept reports a directory with data beyond the partition count of its topic. Path is
 	// below the data directory.
@@ -59,26 +59,26 @@ type (
 	ChangePending struct{ Err error }
 	// LimitsSet reports new caps of a lease table.
 	LimitsSet struct {
-		Key                        ident.Key
+		Key                        base.Key
 		MaxInFlight, MaxAckedAhead int
 	}
 	// OpenFailed reports a commit that could not open its partition's log.
 	OpenFailed struct {
-		Key ident.Key
+		Key base.Key
 		Err error
 	}
 	// OpenRefused reports a partition that was retired while a task waited to open it (COM-51).
 	OpenRefused struct {
-		Key         ident.Key
-		Incarnation ident.Incarnation
+		Key         base.Key
+		Incarnation base.Incarnation
 	}
 	// ReportedLate reports an ack whose lease table was dropped before the report to the committer
 	// (INF-39).
-	ReportedLate struct{ Key ident.Key }
+	ReportedLate struct{ Key base.Key }
 	// LeaseTableDropped reports that the lease table of a partition was dropped from memory.
 	LeaseTableDropped struct {
-		Key         ident.Key
-		Incarnation ident.Incarnation
+		Key         base.Key
+		Incarnation base.Incarnation
 		Why         Drop
 	}
 )

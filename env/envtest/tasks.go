@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/assert"
 
 	"narad/env"
-	"narad/vfs"
+	"narad/env/vfs"
 )
 
 var tasks = []test{

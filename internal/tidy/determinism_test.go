@@ -17,36 +17,27 @@ var simulated = []string{
 	"cluster",
 	"cluster/consume",
 	"cluster/fanout",
-	"cluster/remote",
 	"cluster/move",
-	"cluster/rpc",
-	"cluster/wire",
+	"cluster/node",
+	"cluster/remote",
 	"committer",
-	"dispatch",
 	"engine",
-	"engine/age",
-	"engine/diskspace",
 	"engine/event",
-	"engine/openfiles",
-	"engine/request",
-	"engine/view",
-	"engine/gate",
-	"engine/datadir",
-	"engine/retention",
-	"ident",
 	"inflight",
-	"internal/agemark",
-	"internal/cleanmark",
+	"internal/age",
+	"internal/base",
+	"internal/dispatch",
 	"internal/fifo",
+	"internal/metastore",
 	"internal/minheap",
-	"engine/topicdir",
-	"internal/jsonfile",
-	"internal/cursorfile",
-	"metastore",
-	"node",
-	"record",
+	"internal/openfiles",
+	"internal/record",
+	"internal/statefile",
+	"internal/topicdir",
+	"internal/transport/rpc",
+	"internal/transport/wire",
+	"internal/waitqueue",
 	"segment",
-	"waitqueue",
 	"wal",
 }
 
@@ -231,7 +222,7 @@ func TestSimulatedListIsComplete(t *testing.T) {
 	for _, f := range read(t).production() {
 		for _, p := range imports(f) {
 			dep, ours := strings.CutPrefix(p, modulePath+"/")
-			world := dep == "env" || dep == "vfs"
+			world := dep == "env" || dep == "env/vfs"
 			if ours && !world && slices.Contains(simulated, f.pkg()) && !slices.Contains(simulated, dep) {
 				t.Errorf("%s imports %s: add that package to the list simulated", f.path, dep)
 			}

@@ -8,7 +8,7 @@ import (
 
 	"narad/committer"
 	"narad/env"
-	"narad/ident"
+	"narad/internal/base"
 	"narad/sim/model"
 )
 
@@ -21,12 +21,12 @@ type cadence struct {
 	life    int
 	ticks   int         // number of ticks that ended
 	lastEnd env.Instant // end of the last prime or writeout
-	outs    map[ident.Key]*out
+	outs    map[base.Key]*out
 
 	ended      env.Instant // end of the last tick
 	tick, late warning
 	// phases is the turn of each partition, as far as it is known. It is kept across lives.
-	phases map[ident.Key]int
+	phases map[base.Key]int
 }
 
 // out is the state of a partition between its window write and its writeout.
@@ -65,7 +65,7 @@ func (w *warning) due(at env.Instant) bool { return !w.given || at.Sub(w.last) >
 func (n *Node) seeCadence(v committer.Event) {
 	c := &n.rhythm
 	if c.life != n.life {
-		*c = cadence{life: n.life, outs: map[ident.Key]*out{}, phases: c.phases}
+		*c = cadence{life: n.life, outs: map[base.Key]*out{}, phases: c.phases}
 	}
 	if _, other := v.(committer.Forgotten); !other {
 		n.warned(v)
@@ -108,7 +108,7 @@ func (n *Node) seeCadence(v committer.Event) {
 	}
 }
 
-func keyOf(v committer.Event) ident.Key {
+func keyOf(v committer.Event) base.Key {
 	if s, ok := v.(committer.Abandoned); ok {
 		return s.Key
 	}
@@ -121,7 +121,7 @@ func keyOf(v committer.Event) ident.Key {
 func (n *Node) overdue(v committer.TickDone) {
 	c := &n.rhythm
 	for _, p := range n.order {
-		k := ident.Key{Topic: p.key.Topic, Partition: p.key.Partition}
+		k := base.Key{Topic: p.key.Topic, Partition: p.key.Partition}
 		o := c.outs[k]
 		if _, open := p.model.Committed(); o == nil || !open || p.gone || n.parts[p.key] != p || !o.unsynced || o.doubt || o.tried == c.ticks {
 			continue
@@ -135,7 +135,7 @@ func (n *Node) overdue(v committer.TickDone) {
 	}
 }
 
-func (c *cadence) out(k ident.Key) *out {
+func (c *cadence) out(k base.Key) *out {
 	o := c.outs[k]
 	if o == nil {
 		o = &out{tried: -1}
@@ -145,7 +145,7 @@ func (c *cadence) out(k ident.Key) *out {
 }
 
 // alone checks that syncs of consumer state never overlap (COM-09).
-func (n *Node) alone(k ident.Key, start, end env.Instant) {
+func (n *Node) alone(k base.Key, start, end env.Instant) {
 	if start < n.rhythm.lastEnd {
 		n.fail(model.Violate("COM-09", "the sync for %v began at %d, the one before it ended at %d", k, start, n.rhythm.lastEnd))
 	}
@@ -175,7 +175,7 @@ func (n *Node) onItsTurn(v committer.WrittenOut) {
 		return
 	}
 	if c.phases == nil {
-		c.phases = map[ident.Key]int{}
+		c.phases = map[base.Key]int{}
 	}
 	c.phases[v.Key] = turn
 	if n.ticksAnInterval() < 10 || len(c.phases) < crowd {

@@ -6,10 +6,10 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/dispatch"
 	"narad/engine"
 	"narad/engine/event"
 	"narad/inflight"
+	"narad/internal/dispatch"
 	"narad/segment"
 	"narad/sim"
 	"narad/sim/disk"

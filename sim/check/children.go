@@ -8,7 +8,7 @@ import (
 	"narad/cluster/fanout"
 	"narad/cluster/move"
 	"narad/env"
-	"narad/metastore"
+	"narad/internal/metastore"
 	"narad/sim/model"
 )
 

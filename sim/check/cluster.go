@@ -8,9 +8,9 @@ import (
 	"narad/cluster/move"
 	"narad/engine"
 	"narad/env"
-	"narad/ident"
-	"narad/metastore"
-	"narad/record"
+	"narad/internal/base"
+	"narad/internal/metastore"
+	"narad/internal/record"
 	"narad/sim"
 )
 
@@ -33,7 +33,7 @@ type Nodes struct {
 	homes     map[incKey]*home
 	origins   map[record.Origin][]*Copy
 	detours   map[stray]bool
-	leases    map[ident.Nonce]*grant
+	leases    map[base.Nonce]*grant
 	newest    map[keyOfTopic]*Copy // the stored message of each key that was sent last
 	disturbed map[string]*disturbance
 
@@ -57,7 +57,7 @@ func NewNodes(w *sim.World, messages *Messages) *Nodes {
 	return &Nodes{
 		World: w, Messages: messages, state: &metastore.State{},
 		lives: map[topicKey]*life{}, names: map[string]*nameShadow{}, homes: map[incKey]*home{},
-		origins: map[record.Origin][]*Copy{}, detours: map[stray]bool{}, leases: map[ident.Nonce]*grant{},
+		origins: map[record.Origin][]*Copy{}, detours: map[stray]bool{}, leases: map[base.Nonce]*grant{},
 		newest: map[keyOfTopic]*Copy{}, disturbed: map[string]*disturbance{},
 		requesters: map[string]*requester{},
 	}

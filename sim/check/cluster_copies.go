@@ -5,11 +5,11 @@ import (
 	"fmt"
 	"slices"
 
-	"narad/dispatch"
 	"narad/engine"
 	"narad/engine/event"
-	"narad/ident"
-	"narad/record"
+	"narad/internal/base"
+	"narad/internal/dispatch"
+	"narad/internal/record"
 	"narad/segment"
 	"narad/sim/model"
 )
@@ -20,7 +20,7 @@ import (
 // Copy is a record of a partition. It stays the same Copy when its partition moves.
 type Copy struct {
 	Key         engine.Key
-	Incarnation ident.Incarnation
+	Incarnation base.Incarnation
 	Offset      int64
 	Record      record.Record
 	Origin      record.Origin

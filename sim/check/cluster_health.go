@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"narad/env"
-	"narad/metastore"
+	"narad/internal/metastore"
 	"narad/sim/model"
 )
 

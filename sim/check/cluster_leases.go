@@ -8,8 +8,8 @@ import (
 	"narad/cluster"
 	"narad/engine"
 	"narad/env"
-	"narad/ident"
 	"narad/inflight"
+	"narad/internal/base"
 	"narad/sim/model"
 )
 
@@ -35,7 +35,7 @@ func (c *Nodes) granted(n *Node, p *partition, l inflight.Lease, why model.Endin
 }
 
 // givenBack reports whether a nack comes from a node: no client has the handle.
-func (c *Nodes) givenBack(nonce ident.Nonce) bool {
+func (c *Nodes) givenBack(nonce base.Nonce) bool {
 	g := c.leases[nonce]
 	if g == nil || g.returned {
 		return false

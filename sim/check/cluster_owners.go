@@ -7,7 +7,7 @@ import (
 	"narad/engine"
 	"narad/engine/event"
 	"narad/env"
-	"narad/metastore"
+	"narad/internal/metastore"
 	"narad/segment"
 	"narad/sim/model"
 )

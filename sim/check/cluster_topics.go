@@ -5,7 +5,7 @@ import (
 
 	"narad/engine"
 	"narad/env"
-	"narad/metastore"
+	"narad/internal/metastore"
 	"narad/sim/model"
 )
 

@@ -9,7 +9,7 @@ import (
 	"narad/engine"
 	"narad/engine/event"
 	"narad/env"
-	"narad/ident"
+	"narad/internal/base"
 	"narad/sim/model"
 )
 
@@ -78,7 +78,7 @@ func (n *Node) seeConsumer(v committer.Event) {
 	}
 }
 
-func (n *Node) partOf(k ident.Key) *partition {
+func (n *Node) partOf(k base.Key) *partition {
 	return n.parts[k]
 }
 

@@ -4,7 +4,7 @@ import (
 	"maps"
 	"slices"
 
-	"narad/dispatch"
+	"narad/internal/dispatch"
 	"narad/segment"
 	"narad/sim/model"
 )

@@ -7,14 +7,14 @@ import (
 	"path"
 	"strings"
 
-	"narad/dispatch"
 	"narad/engine"
 	"narad/engine/event"
-	"narad/ident"
-	"narad/record"
+	"narad/env/vfs"
+	"narad/internal/base"
+	"narad/internal/dispatch"
+	"narad/internal/record"
 	"narad/segment"
 	"narad/sim/model"
-	"narad/vfs"
 	"narad/wal"
 )
 
@@ -51,7 +51,7 @@ type walTail struct {
 	// the segment whose removal failed last; its return does no harm, because it lies below the
 	// checkpoint
 	failed uint64
-	torn   map[ident.Key]bool // partitions whose last window write, or a sync of it, failed
+	torn   map[base.Key]bool // partitions whose last window write, or a sync of it, failed
 	// a write or a sync of the ingress log failed in this life (WAL-11)
 	latched bool
 	logs    map[*partition]logTail
@@ -156,7 +156,7 @@ func (n *Node) newest(dir, suffix string, most uint64) (path string, size int64)
 func (n *Node) durableWAL(v wal.Event) {
 	switch v := v.(type) {
 	case wal.Recovered:
-		n.tail.torn, n.tail.logs, n.tail.latched = map[ident.Key]bool{}, map[*partition]logTail{}, false
+		n.tail.torn, n.tail.logs, n.tail.latched = map[base.Key]bool{}, map[*partition]logTail{}, false
 		n.tail.file, n.tail.end = n.newest(ingressPath, walSuffix, v.Next)
 		n.survives("INV-03", "the ingress log is open", n.tail.file, n.frameAt(v.Checkpoint), wholeFile)
 		n.survives("INV-03", "the ingress log is open", pointPath, 0, wholeFile)

@@ -9,7 +9,7 @@ import (
 
 	"narad/committer"
 	"narad/engine"
-	"narad/ident"
+	"narad/internal/base"
 	"narad/sim/model"
 )
 
@@ -18,7 +18,7 @@ func (n *Node) durableConsumer(v committer.Event) {
 	switch v := v.(type) {
 	case committer.WindowWritten:
 		if n.tail.torn == nil { // no log of this life was opened before
-			n.tail.torn = map[ident.Key]bool{}
+			n.tail.torn = map[base.Key]bool{}
 		}
 		if v.Err == nil || failedAt(v.Err, "write") {
 			n.tail.torn[v.Key] = v.Err != nil

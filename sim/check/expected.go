@@ -10,7 +10,7 @@ import (
 	"narad/committer"
 	"narad/engine"
 	"narad/engine/event"
-	"narad/ident"
+	"narad/internal/base"
 	"narad/sim/model"
 )
 
@@ -62,7 +62,7 @@ func (n *Node) unplaced(name string) {
 }
 
 // nextPath is the path of an incarnation's directory until the topic's name is free.
-func nextPath(name string, incarnation ident.Incarnation) string {
+func nextPath(name string, incarnation base.Incarnation) string {
 	return topicsPath + "/" + name + ".next-" + string(incarnation)
 }
 

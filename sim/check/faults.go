@@ -6,7 +6,7 @@ import (
 
 	"narad/committer"
 	"narad/engine/event"
-	"narad/ident"
+	"narad/internal/base"
 	"narad/sim/model"
 	"narad/wal"
 )
@@ -129,7 +129,7 @@ func (n *Node) reach(v committer.Event) {
 
 // reachedBy returns the progress of partition k. err is the result of the partition's latest file
 // call.
-func (n *Node) reachedBy(k ident.Key, err error) *reached {
+func (n *Node) reachedBy(k base.Key, err error) *reached {
 	p := n.partOf(k)
 	if p == nil {
 		return new(reached)

@@ -7,18 +7,18 @@ import (
 	"syscall"
 	"time"
 
-	"narad/dispatch"
 	"narad/engine"
 	"narad/engine/event"
 	"narad/env"
-	"narad/ident"
+	"narad/internal/base"
+	"narad/internal/dispatch"
 	"narad/sim/model"
 )
 
 // incKey identifies a partition of one incarnation.
 type incKey struct {
 	engine.Key
-	incarnation ident.Incarnation
+	incarnation base.Incarnation
 }
 
 // topicShadow is the knowledge of one incarnation of a topic, across lives.
@@ -327,7 +327,7 @@ func (n *Node) acceptedFor(v event.Accepted) {
 }
 
 // Incarnation returns the ID of the newest known incarnation of a name, "" for none.
-func (n *Node) Incarnation(name string) ident.Incarnation {
+func (n *Node) Incarnation(name string) base.Incarnation {
 	for _, s := range slices.Backward(n.cycle.order) {
 		if s.key.name == name {
 			return s.key.incarnation

@@ -6,12 +6,12 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/committer"
-	"narad/dispatch"
 	"narad/engine"
 	"narad/engine/event"
 	"narad/env"
-	"narad/ident"
 	"narad/inflight"
+	"narad/internal/base"
+	"narad/internal/dispatch"
 	"narad/segment"
 	"narad/sim"
 	"narad/sim/disk"
@@ -25,11 +25,11 @@ func again() engine.Topic {
 	return engine.Topic{Name: "t", ID: second, Partitions: 1, VisibilityMs: 1000, MaxInFlight: 10, MaxAckedAhead: 10}
 }
 
-func seeded(incarnation ident.Incarnation) engine.Event {
+func seeded(incarnation base.Incarnation) engine.Event {
 	return event.LeaseTableOpened{Key: key, Incarnation: incarnation, State: inflight.State{Committed: -1}}
 }
 
-func leasedBy(incarnation ident.Incarnation, nonce, offset int64) engine.Event {
+func leasedBy(incarnation base.Incarnation, nonce, offset int64) engine.Event {
 	return event.Leased{Key: key, Incarnation: incarnation, Lease: inflight.Lease{Nonce: spread(nonce), Offset: offset, Expiry: env.Instant(1e9)}, HW: 5}
 }
 

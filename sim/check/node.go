@@ -5,11 +5,11 @@ import (
 	"fmt"
 	"time"
 
-	"narad/dispatch"
 	"narad/engine"
 	"narad/engine/event"
 	"narad/env"
-	"narad/ident"
+	"narad/internal/base"
+	"narad/internal/dispatch"
 	"narad/sim"
 	"narad/sim/disk"
 	"narad/sim/model"
@@ -70,7 +70,7 @@ type Node struct {
 	// mayBeClean is set once a graceful stop has begun.
 	overflows  int
 	mayBeClean bool
-	lastNonce  ident.Nonce
+	lastNonce  base.Nonce
 	meddled    map[engine.Key]bool
 
 	// Removed counts the effects of retention.

@@ -8,12 +8,12 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/committer"
-	"narad/dispatch"
 	"narad/engine"
 	"narad/engine/event"
 	"narad/env"
-	"narad/ident"
 	"narad/inflight"
+	"narad/internal/base"
+	"narad/internal/dispatch"
 	"narad/segment"
 	"narad/sim"
 	"narad/sim/disk"
@@ -48,7 +48,7 @@ func notices(t *testing.T, invariant string, feed func(w *sim.World, n *Node, se
 
 var (
 	key  = engine.Key{Topic: "t"}
-	ckey = ident.Key{Topic: "t"}
+	ckey = base.Key{Topic: "t"}
 )
 
 func stored(n int64) engine.Event {
@@ -300,4 +300,4 @@ func TestBatch(t *testing.T) {
 }
 
 // spread makes a nonce from a small number, so that no nonce reveals the next one.
-func spread(number int64) ident.Nonce { return ident.Nonce(number << 32) }
+func spread(number int64) base.Nonce { return base.Nonce(number << 32) }

@@ -4,10 +4,10 @@ import (
 	"slices"
 	"time"
 
-	"narad/dispatch"
 	"narad/engine"
 	"narad/engine/event"
 	"narad/inflight"
+	"narad/internal/dispatch"
 	"narad/segment"
 	"narad/sim/model"
 )

@@ -4,10 +4,10 @@ import (
 	"math"
 	"time"
 
-	"narad/dispatch"
 	"narad/engine"
 	"narad/engine/event"
 	"narad/env"
+	"narad/internal/dispatch"
 	"narad/segment"
 	"narad/sim/model"
 )

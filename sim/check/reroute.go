@@ -3,8 +3,8 @@ package check
 import (
 	"slices"
 
-	"narad/dispatch"
 	"narad/engine"
+	"narad/internal/dispatch"
 	"narad/sim/model"
 )
 

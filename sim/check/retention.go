@@ -4,9 +4,9 @@ import (
 	"slices"
 	"time"
 
-	"narad/dispatch"
 	"narad/engine"
 	"narad/engine/event"
+	"narad/internal/dispatch"
 	"narad/segment"
 	"narad/sim/model"
 )

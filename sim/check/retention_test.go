@@ -6,11 +6,11 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/dispatch"
 	"narad/engine"
 	"narad/engine/event"
 	"narad/env"
 	"narad/inflight"
+	"narad/internal/dispatch"
 	"narad/segment"
 	"narad/sim"
 	"narad/sim/disk"

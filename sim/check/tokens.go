@@ -8,8 +8,8 @@ import (
 	"narad/engine"
 	"narad/engine/event"
 	"narad/env"
+	"narad/internal/waitqueue"
 	"narad/sim/model"
-	"narad/waitqueue"
 )
 
 // A message reaches a consumer on another node without a timer (INV-22) if three things hold. Each

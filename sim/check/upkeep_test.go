@@ -8,15 +8,15 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/committer"
-	"narad/dispatch"
 	"narad/engine"
 	"narad/engine/event"
 	"narad/env"
+	"narad/env/vfs"
 	"narad/inflight"
+	"narad/internal/dispatch"
 	"narad/segment"
 	"narad/sim"
 	"narad/sim/disk"
-	"narad/vfs"
 	"narad/wal"
 )
 

@@ -8,7 +8,7 @@ import (
 	"narad/engine"
 	"narad/engine/event"
 	"narad/env"
-	"narad/ident"
+	"narad/internal/base"
 	"narad/sim/model"
 )
 
@@ -28,7 +28,7 @@ func newWaitShadow() *waitShadow {
 	return &waitShadow{live: map[int32][]uint64{}, tried: map[int32]bool{}, joinedAt: map[uint64]env.Instant{}}
 }
 
-func (n *Node) waitersOf(topic string, incarnation ident.Incarnation) *waitShadow {
+func (n *Node) waitersOf(topic string, incarnation base.Incarnation) *waitShadow {
 	key := topicKey{topic, incarnation}
 	s := n.waiters[key]
 	if s == nil {
@@ -42,7 +42,7 @@ func (n *Node) waitersOf(topic string, incarnation ident.Incarnation) *waitShado
 // topicKey identifies an incarnation of a topic.
 type topicKey struct {
 	name        string
-	incarnation ident.Incarnation
+	incarnation base.Incarnation
 }
 
 // seeWaiter handles the events of parked requests.

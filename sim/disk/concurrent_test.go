@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/vfs"
+	"narad/env/vfs"
 )
 
 // Several goroutines use a disk while others clone it and enumerate its images. The race detector

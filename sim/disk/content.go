@@ -4,7 +4,7 @@ import (
 	"encoding/binary"
 	"math/bits"
 
-	"narad/vfs"
+	"narad/env/vfs"
 )
 
 const (

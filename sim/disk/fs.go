@@ -8,7 +8,7 @@ import (
 	"sync"
 	"syscall"
 
-	"narad/vfs"
+	"narad/env/vfs"
 )
 
 // OpKind is the kind of a call to a vfs.FS, Dir or File.

@@ -10,8 +10,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/vfs"
-	"narad/vfs/vfstest"
+	"narad/env/vfs"
+	"narad/env/vfs/vfstest"
 )
 
 var personalities = []Personality{Adversarial, Ordered}

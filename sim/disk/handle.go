@@ -7,7 +7,7 @@ import (
 	"sync"
 	"syscall"
 
-	"narad/vfs"
+	"narad/env/vfs"
 )
 
 // handle is the common part of files and directories.

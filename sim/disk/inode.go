@@ -7,7 +7,7 @@ import (
 	"slices"
 	"syscall"
 
-	"narad/vfs"
+	"narad/env/vfs"
 )
 
 // owner is an identity. A disk may change inodes and leaves in place when they carry its owner.

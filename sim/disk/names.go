@@ -6,7 +6,7 @@ import (
 	"strings"
 	"syscall"
 
-	"narad/vfs"
+	"narad/env/vfs"
 )
 
 // Lookup describes the file or directory at path, relative to dir.

@@ -238,7 +238,8 @@ func (h hunk) apply(src source, at int) []byte {
 	return slices.Concat(src.text[:start], added, src.text[end:])
 }
 
-// formatHunk returns the difference between two texts as one hunk, with enough context to be unique.
+// formatHunk returns the difference between two texts as one hunk, with enough context to be
+// unique.
 func formatHunk(before, after []byte) string {
 	a, b := slices.Collect(strings.Lines(string(before))), slices.Collect(strings.Lines(string(after)))
 	var head, tail int // common lines

@@ -7,8 +7,8 @@ import (
 	"os"
 	"path/filepath"
 
+	"narad/env/vfs"
 	"narad/sim/disk"
-	"narad/vfs"
 )
 
 // fileMax bounds the size of a file in an image, in bytes.

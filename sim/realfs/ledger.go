@@ -6,12 +6,12 @@ import (
 	"time"
 
 	"narad/committer"
-	"narad/dispatch"
 	"narad/engine"
 	"narad/engine/event"
 	"narad/env"
-	"narad/ident"
 	"narad/inflight"
+	"narad/internal/base"
+	"narad/internal/dispatch"
 )
 
 // Ledger records the facts during a life. It records an attempt before the client makes it, and an
@@ -165,7 +165,7 @@ func (l *Ledger) hear(v engine.Event) {
 }
 
 func (l *Ledger) hearCommitter(v committer.Event) {
-	part := func(k ident.Key) *Part {
+	part := func(k base.Key) *Part {
 		return l.facts.part(k)
 	}
 	switch v := v.(type) {

@@ -11,10 +11,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/engine"
+	"narad/env/vfs"
 	"narad/inflight"
 	"narad/sim/disk"
 	"narad/sim/model"
-	"narad/vfs"
 )
 
 // Real files recover from crashes, on both models of the disk. (INV-01, INV-02, INV-04,

@@ -10,8 +10,8 @@ import (
 	"sync"
 	"time"
 
+	"narad/env/vfs"
 	"narad/sim/disk"
-	"narad/vfs"
 )
 
 // Config sets the amount of work. A zero field means its default.

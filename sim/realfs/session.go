@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"narad/engine"
+	"narad/env/vfs"
 	"narad/inflight"
 	"narad/sim/disk"
 	"narad/sim/recorder"
-	"narad/vfs"
 )
 
 // recordRoot is the directory on the recorded disk that corresponds to the real data directory.

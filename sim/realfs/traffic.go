@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"narad/engine"
-	"narad/record"
+	"narad/internal/record"
 )
 
 // shape is the random configuration of the engine and the clients of a round.

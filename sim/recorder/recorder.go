@@ -16,8 +16,8 @@ import (
 	"io/fs"
 	"sync"
 
+	"narad/env/vfs"
 	"narad/sim/disk"
-	"narad/vfs"
 )
 
 // FS is the recording file system. It keeps the contents of all files in memory. It is safe for

@@ -7,9 +7,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/env/vfs"
+	"narad/env/vfs/vfstest"
 	"narad/sim/disk"
-	"narad/vfs"
-	"narad/vfs/vfstest"
 )
 
 func open(t *testing.T, files vfs.FS) vfs.Dir {

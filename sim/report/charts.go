@@ -8,7 +8,7 @@ import (
 	"narad/committer"
 	"narad/engine/event"
 	"narad/env"
-	"narad/ident"
+	"narad/internal/base"
 )
 
 // partDoc is the chart of one partition.
@@ -36,7 +36,7 @@ type held struct {
 	Text   string  `json:"x"`
 
 	expiry env.Instant
-	nonce  ident.Nonce
+	nonce  base.Nonce
 	open   bool
 }
 
@@ -176,7 +176,7 @@ func (b *charts) see(e Event) {
 // clock.
 func due(e Event, expiry env.Instant) float64 { return seconds(e.At + expiry - e.Clock) }
 
-func (c *chart) lease(offset ident.Offset, nonce ident.Nonce) *held {
+func (c *chart) lease(offset base.Offset, nonce base.Nonce) *held {
 	for i := len(c.Leases) - 1; i >= 0; i-- {
 		if l := &c.Leases[i]; l.open && l.Offset == offset && l.nonce == nonce {
 			return l
@@ -187,7 +187,7 @@ func (c *chart) lease(offset ident.Offset, nonce ident.Nonce) *held {
 
 // end ends the lease with this offset and nonce. When there is no such lease, which may be the bug,
 // the chart shows a mark.
-func (c *chart) end(offset int64, nonceOf ident.Nonce, at float64, how string) {
+func (c *chart) end(offset int64, nonceOf base.Nonce, at float64, how string) {
 	if l := c.lease(offset, nonceOf); l != nil {
 		l.end(at, how)
 		return

@@ -6,10 +6,10 @@ import (
 	"strings"
 
 	"narad/committer"
-	"narad/dispatch"
 	"narad/engine"
 	"narad/engine/event"
-	"narad/ident"
+	"narad/internal/base"
+	"narad/internal/dispatch"
 	"narad/segment"
 	"narad/sim"
 	"narad/sim/workload"
@@ -278,7 +278,7 @@ func (f *Focus) ofIngress() bool {
 }
 
 func (f *Focus) concernsConsumer(v committer.Event) bool {
-	var k ident.Key
+	var k base.Key
 	switch v := v.(type) {
 	case committer.Primed:
 		k = v.Key

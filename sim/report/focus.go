@@ -7,9 +7,9 @@ import (
 	"strconv"
 	"strings"
 
-	"narad/dispatch"
 	"narad/engine"
 	"narad/engine/event"
+	"narad/internal/dispatch"
 	"narad/sim"
 	"narad/sim/model"
 	"narad/sim/workload"

@@ -11,9 +11,9 @@ import (
 	"narad/committer"
 	"narad/engine/event"
 	"narad/env"
+	"narad/env/vfs"
 	"narad/sim"
 	"narad/sim/disk"
-	"narad/vfs"
 )
 
 // losses compares a disk before and after a power loss, file by file. Each result begins with the

@@ -12,7 +12,7 @@ import (
 	"narad/engine"
 	"narad/engine/event"
 	"narad/env"
-	"narad/ident"
+	"narad/internal/base"
 	"narad/sim"
 	"narad/sim/model"
 	"narad/sim/workload"
@@ -122,7 +122,7 @@ func (boomError) Error() string { return boom }
 
 var errBoom error = boomError{}
 
-func leased(k engine.Key, offset ident.Offset, nonce ident.Nonce, until env.Instant) engine.Event {
+func leased(k engine.Key, offset base.Offset, nonce base.Nonce, until env.Instant) engine.Event {
 	v := event.Leased{Key: k}
 	v.Lease.Offset, v.Lease.Nonce, v.Lease.Expiry = offset, nonce, until
 	return v

@@ -7,12 +7,12 @@ import (
 	"unicode"
 
 	"narad/committer"
-	"narad/dispatch"
 	"narad/engine"
 	"narad/engine/event"
 	"narad/env"
-	"narad/ident"
 	"narad/inflight"
+	"narad/internal/base"
+	"narad/internal/dispatch"
 	"narad/segment"
 	"narad/wal"
 )
@@ -179,7 +179,7 @@ func span(what string, from, to int64) string {
 func part(k engine.Key) string { return fmt.Sprintf("%s/%d", k.Topic, k.Partition) }
 
 // nonce shortens a nonce. The result only has to distinguish it from others.
-func nonce(n ident.Nonce) string { return fmt.Sprintf("…%04x", uint16(n)) }
+func nonce(n base.Nonce) string { return fmt.Sprintf("…%04x", uint16(n)) }
 
 func failed(what string, err error) string {
 	if err != nil {

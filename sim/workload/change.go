@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"narad/engine"
-	"narad/metastore"
+	"narad/internal/metastore"
 )
 
 // change is the outcome of a change of a topic on a failing disk.

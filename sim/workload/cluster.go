@@ -8,7 +8,7 @@ import (
 	"narad/env"
 	"narad/sim"
 	"narad/sim/check"
-	"narad/sim/quorum"
+	"narad/sim/internal/quorum"
 )
 
 // ClusterProfile is three to five nodes with one metastore. Clients ask any of them.

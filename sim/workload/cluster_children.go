@@ -5,9 +5,9 @@ import (
 	"time"
 
 	"narad/cluster/fanout"
+	broker "narad/cluster/node"
 	"narad/engine"
-	"narad/metastore"
-	broker "narad/node"
+	"narad/internal/metastore"
 	"narad/sim"
 	"narad/sim/check"
 	"narad/sim/model"

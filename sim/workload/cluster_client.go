@@ -9,7 +9,7 @@ import (
 	"narad/engine"
 	"narad/env"
 	"narad/inflight"
-	"narad/record"
+	"narad/internal/record"
 	"narad/sim/model"
 )
 

@@ -8,7 +8,7 @@ import (
 
 	"narad/cluster"
 	"narad/engine"
-	"narad/metastore"
+	"narad/internal/metastore"
 	"narad/sim"
 )
 

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"narad/metastore"
+	"narad/internal/metastore"
 	"narad/sim"
 )
 

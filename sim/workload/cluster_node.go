@@ -8,12 +8,12 @@ import (
 	"narad/cluster"
 	"narad/cluster/fanout"
 	"narad/cluster/move"
-	"narad/cluster/rpc"
-	"narad/cluster/wire"
+	broker "narad/cluster/node"
 	"narad/engine"
 	"narad/env"
-	"narad/metastore"
-	broker "narad/node"
+	"narad/internal/metastore"
+	"narad/internal/transport/rpc"
+	"narad/internal/transport/wire"
 )
 
 // membership is the part of a node that only a cluster needs.

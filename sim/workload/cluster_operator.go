@@ -4,10 +4,10 @@ import (
 	"errors"
 	"time"
 
+	broker "narad/cluster/node"
 	"narad/engine"
 	"narad/env"
-	"narad/metastore"
-	broker "narad/node"
+	"narad/internal/metastore"
 	"narad/sim/model"
 )
 

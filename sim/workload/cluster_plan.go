@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"narad/record"
+	"narad/internal/record"
 	"narad/sim"
 )
 

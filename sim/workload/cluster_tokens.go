@@ -4,10 +4,10 @@ import (
 	"time"
 
 	"narad/cluster/consume"
-	"narad/cluster/rpc"
-	"narad/cluster/wire"
 	"narad/engine"
 	"narad/env"
+	"narad/internal/transport/rpc"
+	"narad/internal/transport/wire"
 )
 
 // parkAt parks a consumer of the first topic, which acks its messages. A message sets served.

@@ -8,7 +8,7 @@ import (
 	"syscall"
 	"time"
 
-	"narad/record"
+	"narad/internal/record"
 	"narad/sim"
 )
 

@@ -7,8 +7,8 @@ import (
 
 	"narad/committer"
 	"narad/engine"
-	"narad/metastore"
-	"narad/record"
+	"narad/internal/metastore"
+	"narad/internal/record"
 	"narad/segment"
 	"narad/sim"
 	"narad/sim/disk"

@@ -6,7 +6,7 @@ import (
 
 	"narad/engine"
 	"narad/env"
-	"narad/metastore"
+	"narad/internal/metastore"
 	"narad/sim"
 	"narad/sim/check"
 	"narad/sim/disk"

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"narad/engine"
-	"narad/record"
+	"narad/internal/record"
 	"narad/sim"
 	"narad/sim/disk"
 )

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"narad/env"
-	"narad/metastore"
+	"narad/internal/metastore"
 	"narad/sim"
 )
 

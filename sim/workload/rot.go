@@ -7,11 +7,11 @@ import (
 	"time"
 
 	"narad/engine"
-	"narad/record"
+	"narad/env/vfs"
+	"narad/internal/record"
 	"narad/sim"
 	"narad/sim/check"
 	"narad/sim/disk"
-	"narad/vfs"
 )
 
 // rot flips a bit of a stored frame now and then, for good. Only the messages of that frame may be

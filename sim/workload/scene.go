@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"narad/engine"
+	"narad/env/vfs"
 	"narad/sim"
 	"narad/sim/disk"
-	"narad/vfs"
 )
 
 // A scene is a short sequence with a known result, played on a topic of its own when the rest of

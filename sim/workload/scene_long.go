@@ -8,9 +8,9 @@ import (
 
 	"narad/committer"
 	"narad/engine"
+	"narad/env/vfs"
 	"narad/sim"
 	"narad/sim/model"
-	"narad/vfs"
 )
 
 // This file contains scenes about situations that need a long life, and about nodes that must

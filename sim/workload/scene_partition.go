@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"narad/engine"
+	"narad/env/vfs"
 	"narad/segment"
 	"narad/sim"
-	"narad/vfs"
 )
 
 // This file contains scenes in which one partition is in trouble and the others are healthy.

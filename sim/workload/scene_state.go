@@ -9,9 +9,9 @@ import (
 
 	"narad/committer"
 	"narad/engine"
+	"narad/env/vfs"
 	"narad/sim"
 	"narad/sim/disk"
-	"narad/vfs"
 )
 
 // This file contains scenes about consumer state.

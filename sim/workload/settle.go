@@ -7,8 +7,8 @@ import (
 
 	"narad/engine"
 	"narad/env"
-	"narad/ident"
 	"narad/inflight"
+	"narad/internal/base"
 	"narad/sim/model"
 )
 
@@ -43,7 +43,7 @@ func (c *consumer) treat(h held) {
 		c.ack(h)
 	case under(habit.Forge):
 		forged := h
-		forged.handle.Nonce = ident.Nonce(1 + int64(r.w.Choose(1<<30)))
+		forged.handle.Nonce = base.Nonce(1 + int64(r.w.Choose(1<<30)))
 		c.settle(forged, model.OpAck, queue.Ack)
 		c.ack(h)
 	default:

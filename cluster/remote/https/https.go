@@ -19,7 +19,7 @@ import (
 	"time"
 
 	"narad/cluster/remote"
-	"narad/metastore"
+	"narad/internal/metastore"
 )
 
 const (

@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/cluster/remote"
-	"narad/metastore"
+	"narad/internal/metastore"
 )
 
 func TestURLs(t *testing.T) {

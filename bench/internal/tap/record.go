@@ -1,0 +1,42 @@
+package tap
+
+import (
+	"errors"
+
+	"narad/env/vfs"
+	"narad/sim/disk"
+	"narad/sim/recorder"
+)
+
+// ErrNoRecord reports a call of CutPower on a file system that was not created with Recording.
+var ErrNoRecord = errors.New("tap: the file system keeps no record")
+
+// Recording returns a file system that passes all calls to below, counts them, and records them.
+// All files must be created through it. It keeps their contents in memory.
+func Recording(below vfs.FS) *FS {
+	r := recorder.New(below, disk.New(disk.Adversarial), nil)
+	return &FS{below: r, record: r}
+}
+
+// Cut is the state of the disk at a simulated power loss.
+type Cut struct{ disk *disk.Disk }
+
+// CutPower simulates a power loss and returns the state of the disk. The real files do not change.
+// The power loss happens at some moment during the call.
+func (t *FS) CutPower() (Cut, error) {
+	if t.record == nil {
+		return Cut{}, ErrNoRecord
+	}
+	return Cut{t.record.Cut()}, nil
+}
+
+// Least returns the disk after the power loss if only synced data has survived.
+func (c Cut) Least() vfs.FS { return disk.FS(c.disk.Durable()) }
+
+// Image returns one possible content of the disk after the power loss. choose decides which
+// unsynced sectors, file sizes and names have survived.
+func (c Cut) Image(choose disk.Chooser) vfs.FS {
+	d := c.disk.Clone()
+	d.PowerLoss(choose)
+	return disk.FS(d)
+}

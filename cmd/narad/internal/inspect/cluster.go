@@ -1,0 +1,66 @@
+package inspect
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"narad/env/vfs"
+	"narad/internal/base"
+	"narad/internal/metastore"
+	"narad/internal/statefile"
+	"narad/internal/topicdir"
+)
+
+// expected returns the partitions of a topic that must have a directory: all on a lone node, and
+// the listed ones in a cluster.
+func (x *inspector) expected(t metastore.Topic) (partitions []int32) {
+	if root := x.dataDir(); root != nil {
+		defer root.Close()
+		if _, err := root.Stat(topicdir.ListDir); err == nil {
+			_, held, _ := topicdir.ReadList(root, topicdir.ListDir+"/"+string(t.ID))
+			return slices.Sorted(maps.Keys(held))
+		}
+	}
+	for p := range t.Partitions {
+		partitions = append(partitions, p)
+	}
+	return partitions
+}
+
+// listDirectory inspects the lists of the partitions that a member of a cluster has.
+func (x *inspector) listDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
+	n.Kind, n.Summary = KindListDir, "lists of the partitions that are on this node"
+	for _, e := range entries {
+		c := x.child(n, e)
+		if e.Dir || !validID(e.Name) {
+			x.stray(d, c)
+			continue
+		}
+		c.Kind, c.ID = KindList, base.Incarnation(e.Name)
+		switch topic, held, err := topicdir.ReadList(d, e.Name); {
+		case errors.Is(err, statefile.ErrDamaged):
+			c.Summary = "damaged list"
+			x.damage(c, 0, c.Size, "list", err.Error(), "The node refuses its partitions of the topic.",
+				"Remove the file. The node then serves the partitions as they are, and makes missing ones.")
+		case err != nil:
+			x.unread(c, err)
+		default:
+			c.Summary = fmt.Sprintf("partitions %v of topic %q", slices.Sorted(maps.Keys(held)), topic)
+		}
+	}
+}
+
+// copyDirectory reports a copy that a move has made or left.
+func (x *inspector) copyDirectory(d vfs.Dir, n *Node, c topicdir.Copy) {
+	n.Kind, n.Size = KindCopyDir, x.sizeBelow(d, n.Name)
+	n.Summary = fmt.Sprintf("%s copy of partition %d, from epoch %d; not read", c.Kind, c.Partition, c.Epoch)
+	if c.Kind == topicdir.Aside {
+		x.warn(n, -1, "aside", "a copy of a partition that was set aside after a takeover",
+			"It is not served. It takes "+bytesText(n.Size)+" until you remove it.")
+		return
+	}
+	x.note(n, -1, "move", "a copy of a partition that moves or has moved",
+		"None. Do not remove it: it may hold messages that no other node has.")
+}

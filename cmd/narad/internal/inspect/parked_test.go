@@ -1,0 +1,52 @@
+package inspect
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/internal/record"
+	"narad/internal/statefile"
+)
+
+// A parked log is read, and the report gives the number of its messages. When the mark of the
+// graceful stop lists a parked log that is missing, that is damage.
+func TestParkedLog(t *testing.T) {
+	m := fixture(t)
+	var frames []byte
+	for seq := range uint64(3) {
+		message := record.Produce{Topic: "orders", Incarnation: "0123456789abcdef", Partition: 1, Payload: []byte("parked")}
+		frames = record.AppendWALFrame(frames, seq+1, record.AppendParked(nil, record.Origin{Log: 1, Seq: seq}, message))
+	}
+	const dir = "ingress/parked/orders.0123456789abcdef.p00001"
+	parked := m.with("ingress/parked/", nil).with(dir+"/", nil).with(dir+"/00000000000000000001.wal", frames).with(dir+"/checkpoint", point(2))
+	r := parked.verify()
+	require.Zero(t, r.Totals.Damage, "%+v", r.Findings)
+	require.Equal(t, 1, findingsOf(r, "parked"))
+	noted := parked.with("ingress/detours/", nil).with("ingress/detours/orders.01.p00001.to00002", []byte{})
+	require.Len(t, noted.verify().Findings, len(r.Findings), "the note of a reroute is no stranger")
+	visit(r.Root, 0, func(n *Node, _ int) {
+		if n.file == dir {
+			require.Contains(t, n.Summary, "2 messages")
+		}
+	})
+
+	require.Equal(t, 1, findingsOf(cut(parked, dir+"/00000000000000000001.wal", len(frames)-1).verify(), "wal-tail-after-clean-stop"))
+	mark, err := statefile.DecodeCleanMark(m.bytes(cleanName))
+	require.NoError(t, err)
+	mark.Parked = []statefile.Parked{{Log: "orders.0123456789abcdef.p00001", Next: 4}}
+	b, err := statefile.EncodeCleanMark(mark)
+	require.NoError(t, err)
+	require.Zero(t, parked.with(cleanName, b).verify().Totals.Damage)
+	require.Equal(t, 1, findingsOf(m.with(cleanName, b).verify(), "parked-missing"))
+}
+
+// findingsOf counts the findings with a code.
+func findingsOf(r *Report, code string) (n int) {
+	for _, f := range r.Findings {
+		if f.Code == code {
+			n++
+		}
+	}
+	return n
+}

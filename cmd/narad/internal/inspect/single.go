@@ -1,0 +1,112 @@
+package inspect
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+	"io/fs"
+
+	"narad/env/vfs"
+	"narad/internal/record"
+)
+
+// single inspects one file. Files beside it give the context.
+func (x *inspector) single(d vfs.Dir, info vfs.Info) (*Node, error) {
+	f, err := d.Open(info.Name)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	if info.Size, err = f.Size(); err != nil {
+		return nil, err
+	}
+	x.meter.total = info.Size
+	n := &Node{Name: info.Name, file: ".", Size: info.Size}
+	n.Kind = kindOfFile(info.Name)
+	if n.Kind == KindUnknown {
+		n.Kind = sniff(f)
+	}
+	beside, err := d.List()
+	if err != nil {
+		beside = []vfs.Info{info} // the file can be inspected without its neighbours
+	}
+	x.meetTopics()
+	x.count(n)
+	switch n.Kind {
+	case KindWAL:
+		x.singleWAL(d, n, f, beside)
+	case KindLog:
+		x.singleLog(n, f, beside)
+	case KindNames:
+		x.names(d, n)
+	case KindCheckpoint:
+		x.checkpointFile(d, n)
+	case KindAhead:
+		x.aheadFile(alias{d, aheadName, n.Name}, n, x.ownerAbove())
+	case KindOffset:
+		x.offsetFile(alias{d, offsetName, n.Name}, n)
+	case KindIncarnation:
+		x.incarnationFile(d, n, "")
+	case KindSnapshot:
+		x.snapshotFile(n, x.slurp(d, n))
+	case KindJournal:
+		x.journalFile(n, x.slurp(d, n))
+	case KindIndex:
+		x.indexFile(d, n)
+	case KindBounds:
+		x.boundsFile(d, n, owner{})
+	case KindClean:
+		x.cleanMarkFile(d, n)
+	case KindCursors:
+		x.cursorFile(d, n)
+	case KindClock:
+		x.clockFile(d, n)
+	case KindLock:
+		x.markFile(n)
+	case KindLeftover:
+		x.leftover(n)
+	case KindOther:
+		n.Summary = "file of another release of Narad; not read"
+	default:
+		return nil, fmt.Errorf("%s: neither its name nor its first bytes are those of a file of Narad", x.path)
+	}
+	return n, nil
+}
+
+// sniff derives the kind of a renamed file from its first bytes.
+func sniff(f vfs.File) Kind {
+	b := make([]byte, record.FrameHeaderSize)
+	n, err := f.ReadAt(b, 0)
+	if err != nil && err != io.EOF {
+		return KindUnknown
+	}
+	b = b[:n]
+	switch {
+	case bytes.HasPrefix(b, []byte("NWAL")):
+		return KindWAL
+	case bytes.HasPrefix(b, record.FrameMagic[:]):
+		return KindLog
+	case bytes.HasPrefix(b, []byte("NAAH")):
+		return KindAhead
+	case bytes.HasPrefix(b, []byte("NARADMSS")):
+		return KindSnapshot
+	case bytes.HasPrefix(b, []byte("NARADMSJ")):
+		return KindJournal
+	}
+	return KindUnknown
+}
+
+// alias is a directory in which the file `file` appears under another name. It serves copies of
+// Narad's files, which may have any name.
+type alias struct {
+	vfs.Dir
+	name, file string
+}
+
+// Open implements vfs.Dir.
+func (a alias) Open(name string) (vfs.File, error) {
+	if name != a.name {
+		return nil, &fs.PathError{Op: "open", Path: name, Err: fs.ErrNotExist}
+	}
+	return a.Dir.Open(a.file)
+}

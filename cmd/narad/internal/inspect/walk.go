@@ -1,0 +1,332 @@
+package inspect
+
+import (
+	"fmt"
+	"io"
+	"path"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"time"
+
+	"narad/committer"
+	"narad/env/vfs"
+	"narad/internal/age"
+	"narad/internal/base"
+	"narad/internal/metastore"
+	"narad/internal/statefile"
+	"narad/internal/topicdir"
+	"narad/segment"
+	"narad/wal"
+)
+
+// Names in a data directory.
+const (
+	topicsName      = "topics"
+	ingressName     = "ingress"
+	produceName     = "produce"
+	detoursName     = "detours"
+	parkedName      = "parked"
+	metastoreName   = "metastore"
+	lockName        = "lock"
+	cleanName       = "clean"
+	checkpointName  = "checkpoint"
+	incarnationName = "incarnation"
+	aheadName       = committer.AheadFile
+	offsetName      = committer.OffsetFile
+	logSuffix       = ".log"
+	logDigits       = 20
+	tmpSuffix       = ".tmp"
+	staleMark       = ".stale-"
+	keptMark        = ".kept-"
+	removalMark     = "removal-" // prefix of a file in a topic's directory
+)
+
+// parseLogName returns the first offset of the partition segment with this name.
+func parseLogName(name string) (base int64, ok bool) {
+	digits, ok := strings.CutSuffix(name, logSuffix)
+	if !ok || len(digits) != logDigits {
+		return 0, false
+	}
+	return parseDigits(digits)
+}
+
+// parseIndexName returns the first offset of the segment whose index has this name.
+func parseIndexName(name string) (base int64, ok bool) {
+	digits, ok := strings.CutSuffix(name, ".idx")
+	if !ok {
+		return 0, false
+	}
+	return parseLogName(digits + logSuffix)
+}
+
+// parsePartitionName returns the number of the partition whose directory has this name.
+func parsePartitionName(name string) (index int32, ok bool) {
+	digits, ok := strings.CutPrefix(name, "p")
+	if !ok || len(digits) != 5 {
+		return 0, false
+	}
+	n, ok := parseDigits(digits)
+	return int32(n), ok
+}
+
+func parseDigits(s string) (int64, bool) {
+	for i := range len(s) {
+		if s[i] < '0' || s[i] > '9' {
+			return 0, false
+		}
+	}
+	n, err := strconv.ParseInt(s, 10, 64)
+	return n, err == nil
+}
+
+// kindOfFile derives the kind of a file from its name.
+func kindOfFile(name string) Kind {
+	_, isWAL := wal.ParseSegmentName(name)
+	_, isLog := parseLogName(name)
+	_, isIndex := parseIndexName(name)
+	switch {
+	case isWAL:
+		return KindWAL
+	case isLog:
+		return KindLog
+	case isIndex:
+		return KindIndex
+	case strings.HasSuffix(name, tmpSuffix) || name == "next-segment.prep":
+		return KindLeftover
+	case name == "hwm" || name == "move.marker" || strings.HasPrefix(name, "fanout-") && strings.HasSuffix(name, ".offset"):
+		return KindOther
+	}
+	switch name {
+	case checkpointName:
+		return KindCheckpoint
+	case wal.NamesFile:
+		return KindNames
+	case segment.BoundsFile:
+		return KindBounds
+	case aheadName:
+		return KindAhead
+	case offsetName:
+		return KindOffset
+	case topicdir.CursorsName:
+		return KindCursors
+	case incarnationName:
+		return KindIncarnation
+	case metastore.SnapshotFile:
+		return KindSnapshot
+	case metastore.JournalFile:
+		return KindJournal
+	case cleanName:
+		return KindClean
+	case age.MarkName:
+		return KindClock
+	case lockName:
+		return KindLock
+	}
+	return KindUnknown
+}
+
+// child makes the node of a directory's entry.
+func (x *inspector) child(parent *Node, e vfs.Info) *Node {
+	n := &Node{Name: e.Name, Size: e.Size, dir: e.Dir, file: path.Join(parent.file, e.Name)}
+	if !e.Dir {
+		n.Kind = kindOfFile(e.Name)
+		x.count(n)
+	}
+	parent.Children = append(parent.Children, n)
+	return n
+}
+
+func (x *inspector) count(n *Node) {
+	x.report.Totals.Files++
+	x.report.Totals.Bytes += n.Size
+}
+
+func (x *inspector) markFile(n *Node) {
+	switch n.Kind {
+	case KindLock:
+		n.Summary = "held while a broker runs; it stays behind"
+	}
+	if n.Size > 0 {
+		x.warn(n, 0, "mark-not-empty", fmt.Sprintf("the file has %d bytes; Narad leaves it empty", n.Size), "None: only that it exists counts.")
+	}
+}
+
+// cleanMarkFile inspects the mark of a graceful stop, which holds the ends of the logs.
+func (x *inspector) cleanMarkFile(d vfs.Dir, n *Node) {
+	b := x.slurp(d, n)
+	if b == nil {
+		return
+	}
+	m, err := statefile.DecodeCleanMark(b)
+	if err != nil {
+		n.Summary = "damaged mark of a graceful stop"
+		x.damage(n, 0, n.Size, "clean-mark", err.Error(), "The last stop counts as unclean: every consumer.ahead is synced again, and a truncated log is not noticed.", adviceKeep)
+		return
+	}
+	n.Summary = fmt.Sprintf("the last stop was graceful; the ingress log ended before record %d, the ends of %s are known", m.WALNext, plural(int64(len(m.Partitions)), "partition log", "partition logs"))
+}
+
+// clockFile inspects the broker's record of its wall clock.
+func (x *inspector) clockFile(d vfs.Dir, n *Node) {
+	b := x.slurp(d, n)
+	if b == nil {
+		return
+	}
+	m, err := age.DecodeMark(b)
+	if err != nil {
+		n.Summary = "damaged record of the wall clock"
+		x.damage(n, 0, n.Size, "clock", err.Error(), "Once, retention treats every message as a new one, and removes it later than usual.", "None is needed: the broker writes the file anew.")
+		return
+	}
+	n.Summary = fmt.Sprintf("the wall clock was read last at %s; %s are known", time.UnixMilli(m.WallMs).UTC().Format(time.RFC3339), plural(int64(len(m.Jumps)), "jump", "jumps"))
+}
+
+// sub opens a directory below d and passes it to look.
+func (x *inspector) sub(d vfs.Dir, n *Node, look func(d vfs.Dir, n *Node, entries []vfs.Info)) {
+	sub, err := d.OpenDir(n.Name)
+	if err != nil {
+		x.unread(n, err)
+		return
+	}
+	defer sub.Close()
+	entries, err := sub.List()
+	if err != nil {
+		x.unread(n, err)
+		return
+	}
+	look(sub, n, entries)
+}
+
+// open opens a file and passes it to look.
+func (x *inspector) open(d vfs.Dir, n *Node, look func(s *source)) {
+	f, err := d.Open(n.Name)
+	if err != nil {
+		x.unread(n, err)
+		return
+	}
+	defer f.Close()
+	x.with(f, n, look)
+}
+
+func (x *inspector) with(f vfs.File, n *Node, look func(s *source)) {
+	size, err := f.Size()
+	if err != nil {
+		x.unread(n, err)
+		return
+	}
+	x.report.Totals.Bytes += size - n.Size // the file may have grown since it was listed
+	n.Size = size
+	x.meter.begin(n.file, size)
+	defer x.meter.end()
+	look(&source{file: f, size: size, meter: &x.meter})
+}
+
+// slurp returns the contents of a file that is read as a whole. It returns nil, and reports the
+// reason, when the file could not be read.
+func (x *inspector) slurp(d vfs.Dir, n *Node) (b []byte) {
+	x.open(d, n, func(s *source) {
+		if s.size > metaBytesMax {
+			x.add(n, Finding{
+				Severity: SeverityUnread, Offset: -1, Code: "too-large",
+				What:   fmt.Sprintf("the file has %s, more than this tool reads as a whole (%s)", bytesText(s.size), bytesText(metaBytesMax)),
+				Effect: "It was not read. A broker may be able to read it.",
+			})
+			return
+		}
+		b = make([]byte, s.size)
+		got, err := s.file.ReadAt(b, 0)
+		if err != nil && (err != io.EOF || got < len(b)) {
+			x.unread(n, &readError{int64(got), err})
+			b = nil
+		}
+	})
+	return b
+}
+
+// measure adds up the bytes to read, for reports of progress.
+func (x *inspector) measure(d vfs.Dir, entries []vfs.Info) {
+	if x.o.Progress == nil {
+		return
+	}
+	for _, e := range entries {
+		if e.Dir {
+			x.meter.total += x.sizeBelow(d, e.Name)
+		} else {
+			x.meter.total += e.Size
+		}
+	}
+}
+
+// sizeBelow returns the size of the files in a directory below d, as far as they can be listed.
+func (x *inspector) sizeBelow(d vfs.Dir, name string) int64 { return sizeBelow(d, name, 0) }
+
+// depthMax bounds the depth to which unknown directories are measured.
+const depthMax = 16
+
+func sizeBelow(d vfs.Dir, name string, depth int) (size int64) {
+	sub, err := d.OpenDir(name)
+	if err != nil || depth == depthMax {
+		return 0
+	}
+	defer sub.Close()
+	entries, err := sub.List()
+	if err != nil {
+		return 0
+	}
+	for _, e := range entries {
+		if e.Dir {
+			size += sizeBelow(sub, e.Name, depth+1)
+		} else {
+			size += e.Size
+		}
+	}
+	return size
+}
+
+// room reports whether the report may take one more record of a file that has `have` records in it.
+func (x *inspector) room(have int) bool {
+	if !x.o.Records || have >= x.o.Limit || x.records >= recordsMax {
+		return false
+	}
+	x.records++
+	return true
+}
+
+// owner is the partition that consumer state belongs to.
+type owner struct {
+	known       bool
+	incarnation base.Incarnation
+	partition   int32
+}
+
+// ownerAbove determines the partition of the path from the directories above it.
+func (x *inspector) ownerAbove() owner {
+	for _, at := range []string{x.path, filepath.Dir(x.path)} {
+		index, ok := parsePartitionName(filepath.Base(at))
+		if !ok {
+			continue
+		}
+		topic, err := x.fs.OpenRoot(filepath.Dir(at), false)
+		if err != nil {
+			return owner{}
+		}
+		defer topic.Close()
+		id, err := vfs.ReadFile(topic, incarnationName, 64)
+		if err != nil || !validID(string(id)) {
+			return owner{}
+		}
+		return owner{known: true, incarnation: base.Incarnation(id), partition: index}
+	}
+	return owner{}
+}
+
+// validID reports whether s is an incarnation: 16 lower-case hexadecimal digits.
+func validID(s string) bool {
+	for i := range len(s) {
+		if c := s[i]; (c < '0' || c > '9') && (c < 'a' || c > 'f') {
+			return false
+		}
+	}
+	return len(s) == 16
+}

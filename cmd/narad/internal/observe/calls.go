@@ -1,0 +1,84 @@
+package observe
+
+import (
+	"errors"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"narad/internal/transport/rpc"
+	"narad/internal/transport/wire"
+)
+
+var (
+	descCalls = describe("cluster_rpc_requests_total", "Calls to other nodes.", "op", "outcome")
+	descCall  = describe("cluster_rpc_request_seconds", "Time of a call to another node.", "op")
+)
+
+// The outcomes of a call.
+const (
+	callOK       = iota
+	callRejected // the peer answered with a status of 4xx
+	callFailed   // the peer answered with a status of 5xx
+	callTimeout
+	callCancelled
+	callError // the session failed, or there was none
+)
+
+var callOutcomes = [...]string{"ok", "rejected", "failed", "timeout", "cancelled", "error"}
+
+// callTable has the series of each operation that this node has called. It takes no lock.
+type callTable [256]atomic.Pointer[callSeries]
+
+type callSeries struct {
+	outcomes [len(callOutcomes)]atomic.Uint64
+	seconds  *hist
+}
+
+// Called is an [rpc.Observer].
+func (o *Observer) Called(op wire.Op, took time.Duration, err error) {
+	slot := &o.peers.calls[op]
+	if slot.Load() == nil {
+		slot.CompareAndSwap(nil, &callSeries{seconds: newSeconds(diskBounds)})
+	}
+	series := slot.Load()
+	series.outcomes[outcomeOf(err)].Add(1)
+	series.seconds.took(took)
+	switch {
+	case op != wire.OpAck && op != wire.OpExtend && op != wire.OpNack && op != wire.OpAckBatch:
+	case errors.Is(err, rpc.ErrNotSent):
+		o.peers.ackFailures.WithLabelValues(op.String(), "not_sent").Inc()
+	case errors.Is(err, rpc.ErrUnknown):
+		o.peers.ackFailures.WithLabelValues(op.String(), "unknown").Inc()
+	}
+}
+
+func outcomeOf(err error) int {
+	switch status := wire.StatusOf(err); {
+	case status == wire.OK:
+		return callOK
+	case status >= wire.Failed:
+		return callFailed
+	case status != 0:
+		return callRejected
+	case errors.Is(err, rpc.ErrTimeout):
+		return callTimeout
+	case errors.Is(err, rpc.ErrCancelled):
+		return callCancelled
+	}
+	return callError
+}
+
+func (t *callTable) collect(to chan<- prometheus.Metric) {
+	for op := range t {
+		series, name := t[op].Load(), wire.Op(op).String()
+		if series == nil {
+			continue
+		}
+		for i, outcome := range callOutcomes {
+			count(to, descCalls, series.outcomes[i].Load(), name, outcome)
+		}
+		spread(to, descCall, series.seconds, name)
+	}
+}

@@ -1,0 +1,255 @@
+package observe
+
+import (
+	"context"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"go.opentelemetry.io/otel/attribute"
+	sdktrace "go.opentelemetry.io/otel/sdk/trace"
+	"go.opentelemetry.io/otel/trace"
+
+	"narad/engine"
+	"narad/engine/event"
+	"narad/internal/base"
+	"narad/internal/dispatch"
+)
+
+// Limits of the tracer.
+const (
+	traceQueue    = 8192  // events that wait to become spans; further ones are lost
+	tracedMax     = 16384 // messages in progress; beyond it, the tracer drops the oldest
+	traceStopTime = 5 * time.Second
+)
+
+// tracer follows messages from their accept to their ack. A message is one trace:
+//
+//	message       accepted … acked
+//	├─ dispatch   accepted … visible in its partition
+//	├─ wait       visible or given back … delivered
+//	└─ process    delivered … acked, given back or delivered again; one for each delivery
+//
+// Topic, partition and offset identify a stored message, and every span has them. After a restart,
+// the trace of an older message begins with its next event. The sampler decides at the beginning of
+// a trace whether it is recorded.
+type tracer struct {
+	provider *sdktrace.TracerProvider
+	spans    trace.Tracer
+	queue    chan tracedEvent
+	lost     atomic.Int64
+	done     sync.WaitGroup
+	mu       sync.RWMutex // guards closed and the close of queue
+	closed   bool
+
+	// Only run uses the fields below.
+	accepted map[uint64]*tracedMessage // by sequence number in the ingress log
+	early    map[uint64]bool           // dispatched before the tracer received Accepted
+	stored   map[place]*tracedMessage
+	order    []*tracedMessage // oldest first
+}
+
+type tracedEvent struct {
+	event engine.Event
+	at    time.Time
+}
+
+// place identifies a stored message.
+type place struct {
+	key    engine.Key
+	offset int64
+}
+
+type tracedMessage struct {
+	ctx      context.Context // of the root span
+	root     trace.Span
+	step     trace.Span // dispatch, wait or process; nil between them
+	leased   bool       // step is a process span
+	nonce    base.Nonce
+	attempts int
+	seq      uint64
+	at       place
+	over     bool
+}
+
+// startTracer starts a tracer that sends its spans to provider.
+func startTracer(provider *sdktrace.TracerProvider) *tracer {
+	t := &tracer{
+		provider: provider, spans: provider.Tracer("narad"), queue: make(chan tracedEvent, traceQueue),
+		accepted: map[uint64]*tracedMessage{}, early: map[uint64]bool{}, stored: map[place]*tracedMessage{},
+	}
+	t.done.Go(t.run)
+	return t
+}
+
+// listen takes an event; it never blocks.
+func (t *tracer) listen(v engine.Event) {
+	switch v.(type) {
+	case event.Accepted, dispatch.Dispatched, event.Delivered, event.Acked, event.LeaseEnded:
+	default:
+		return
+	}
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	if t.closed {
+		return
+	}
+	select {
+	case t.queue <- tracedEvent{v, time.Now()}:
+	default:
+		t.lost.Add(1)
+	}
+}
+
+// close ends open spans and sends the remaining ones. It does nothing on a nil tracer.
+func (t *tracer) close() error {
+	if t == nil {
+		return nil
+	}
+	t.mu.Lock()
+	if !t.closed {
+		t.closed = true
+		close(t.queue)
+	}
+	t.mu.Unlock()
+	t.done.Wait()
+	ctx, cancel := context.WithTimeout(context.Background(), traceStopTime)
+	defer cancel()
+	return t.provider.Shutdown(ctx)
+}
+
+func (t *tracer) run() {
+	for v := range t.queue {
+		t.follow(v.event, v.at)
+	}
+	now := time.Now()
+	for _, m := range t.order {
+		m.end("unfinished", now)
+	}
+}
+
+func (t *tracer) follow(v engine.Event, at time.Time) {
+	switch v := v.(type) {
+	case event.Accepted:
+		if t.early[v.Seq] {
+			delete(t.early, v.Seq)
+			return
+		}
+		if m := t.begin(v.Key, at); m != nil {
+			m.seq = v.Seq
+			t.accepted[v.Seq] = m
+			m.step = t.child(m, "dispatch", at)
+		}
+	case dispatch.Dispatched:
+		t.dispatched(v, at)
+	case event.Delivered:
+		t.delivered(v, at)
+	case event.Acked:
+		if m := t.stored[place{v.Key, v.Offset}]; m != nil {
+			m.end("ack", at)
+			delete(t.stored, m.at)
+		}
+	case event.LeaseEnded:
+		if m := t.stored[place{v.Key, v.Offset}]; m != nil && m.leased && m.nonce == v.Nonce {
+			m.endStep(endingNames[v.Cause], at)
+			m.step = t.child(m, "wait", at)
+		}
+	}
+}
+
+func (t *tracer) dispatched(v dispatch.Dispatched, at time.Time) {
+	m := t.accepted[v.Seq]
+	delete(t.accepted, v.Seq)
+	if m == nil {
+		if len(t.early) < tracedMax {
+			t.early[v.Seq] = true
+		}
+		if m = t.begin(v.Key, at); m == nil {
+			return
+		}
+	}
+	m.at = place{v.Key, v.Offset}
+	m.root.SetAttributes(offsetOf(v.Offset))
+	m.endStep("stored", at)
+	m.step = t.child(m, "wait", at)
+	t.stored[m.at] = m
+}
+
+func (t *tracer) delivered(v event.Delivered, at time.Time) {
+	m := t.stored[place{v.Key, v.Offset}]
+	if m == nil {
+		if m = t.begin(v.Key, at); m == nil {
+			return
+		}
+		m.at = place{v.Key, v.Offset}
+		m.root.SetAttributes(offsetOf(v.Offset))
+		t.stored[m.at] = m
+	}
+	m.attempts++
+	if m.leased {
+		m.endStep("expired", at) // only an expired lease allows a second delivery
+	} else {
+		m.endStep("delivered", at)
+	}
+	m.step, m.leased, m.nonce = t.child(m, "process", at), true, v.Nonce
+	m.step.SetAttributes(offsetOf(v.Offset), attribute.Int("narad.delivery", m.attempts), attribute.Int("messaging.message.body.size", v.Bytes))
+}
+
+// begin starts the trace of a message, or returns nil if the sampler refuses it.
+func (t *tracer) begin(key engine.Key, at time.Time) *tracedMessage {
+	ctx, root := t.spans.Start(context.Background(), "message "+key.Topic, trace.WithTimestamp(at), trace.WithAttributes(
+		attribute.String("messaging.system", "narad"), attribute.String("messaging.destination.name", key.Topic),
+		attribute.String("messaging.destination.partition.id", strconv.Itoa(int(key.Partition)))))
+	if !root.IsRecording() {
+		root.End()
+		return nil
+	}
+	m := &tracedMessage{ctx: ctx, root: root}
+	t.order = append(t.order, m)
+	t.letGo(at)
+	return m
+}
+
+// letGo drops finished messages, and the oldest ones if there are too many.
+func (t *tracer) letGo(at time.Time) {
+	for len(t.order) > 0 && (t.order[0].over || len(t.order) > tracedMax) {
+		m := t.order[0]
+		t.order[0] = nil
+		t.order = t.order[1:]
+		if t.stored[m.at] == m {
+			delete(t.stored, m.at)
+		}
+		if t.accepted[m.seq] == m {
+			delete(t.accepted, m.seq)
+		}
+		m.end("let_go", at)
+	}
+}
+
+func (t *tracer) child(m *tracedMessage, name string, at time.Time) trace.Span {
+	_, s := t.spans.Start(m.ctx, name, trace.WithTimestamp(at))
+	return s
+}
+
+func (m *tracedMessage) endStep(outcome string, at time.Time) {
+	if m.step != nil {
+		m.step.SetAttributes(attribute.String("narad.outcome", outcome))
+		m.step.End(trace.WithTimestamp(at))
+	}
+	m.step, m.leased = nil, false
+}
+
+func (m *tracedMessage) end(outcome string, at time.Time) {
+	if m.over {
+		return
+	}
+	m.over = true
+	m.endStep(outcome, at)
+	m.root.SetAttributes(attribute.String("narad.outcome", outcome), attribute.Int("narad.deliveries", m.attempts))
+	m.root.End(trace.WithTimestamp(at))
+}
+
+func offsetOf(offset int64) attribute.KeyValue {
+	return attribute.Int64("messaging.message.offset", offset)
+}

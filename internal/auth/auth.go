@@ -1,0 +1,169 @@
+package auth
+
+import (
+	"context"
+	"crypto/hmac"
+	"crypto/rand"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"hash"
+	"io"
+	"sync"
+	"time"
+
+	"golang.org/x/crypto/bcrypt"
+
+	"narad/internal/metastore"
+)
+
+// PasswordBytesMax is the length of the longest password, in bytes: bcrypt ignores the rest.
+const PasswordBytesMax = 72
+
+// How many calls of bcrypt may run at once. Each keeps a CPU busy for about 50 ms.
+const (
+	verifySlots = 4
+	hashSlots   = 2
+)
+
+var (
+	// ErrCredentials reports credentials that are missing, malformed or wrong. It does not reveal
+	// which, so that an attacker learns nothing.
+	ErrCredentials = errors.New("wrong or missing credentials")
+	// ErrTooMany reports too many failed logins. The credentials were not checked.
+	ErrTooMany = errors.New("too many failed logins; try again later")
+	// ErrPassword reports a new password of a length that is not allowed.
+	ErrPassword = fmt.Errorf("a password has 1 to %d bytes", PasswordBytesMax)
+)
+
+// Users is the part of the metastore that an authenticator reads.
+type Users interface {
+	User(name string) (metastore.User, bool)
+	// Version grows with every change of the metastore.
+	Version() uint64
+}
+
+// Options configure an authenticator. The zero value of a field means its default.
+type Options struct {
+	// Cost is the bcrypt cost of new hashes. Default 10: about 50 ms for each hash.
+	Cost int
+}
+
+// Authenticator verifies passwords and decides what users may do. It is safe for concurrent use.
+type Authenticator struct {
+	users Users
+	cost  int
+	key   []byte // for the keyed hashes of credentials
+	dummy []byte // bcrypt hash that passwords of unknown users are compared with
+	macs  sync.Pool
+
+	verifying *slots
+	hashing   *slots
+	budget    *budget
+
+	mu      sync.Mutex
+	known   map[string]*account // cache of the users, by name
+	flights map[credential]*flight
+}
+
+// New returns an authenticator for the given users. It hashes one password, which takes about 50 ms
+// at the default cost.
+func New(users Users, o Options) (*Authenticator, error) {
+	if o.Cost == 0 {
+		o.Cost = bcrypt.DefaultCost
+	}
+	secret := make([]byte, sha256.Size+32)
+	rand.Read(secret) // never fails: the process ends if the system has no random numbers
+	dummy, err := bcrypt.GenerateFromPassword(secret[sha256.Size:], o.Cost)
+	if err != nil {
+		return nil, fmt.Errorf("auth: %w", err)
+	}
+	a := &Authenticator{
+		users: users, cost: o.Cost, key: secret[:sha256.Size], dummy: dummy,
+		verifying: newSlots(verifySlots), hashing: newSlots(hashSlots), budget: newBudget(time.Now),
+		known: map[string]*account{}, flights: map[credential]*flight{},
+	}
+	a.macs.New = func() any { return hmac.New(sha256.New, a.key) }
+	return a, nil
+}
+
+// Hash returns the bcrypt hash of a new password. It waits while two others are being hashed.
+// Errors: ErrPassword, or the error of ctx if it ends first.
+func (a *Authenticator) Hash(ctx context.Context, password string) ([]byte, error) {
+	if err := CheckPassword(password); err != nil {
+		return nil, err
+	}
+	if err := a.hashing.take(ctx, true); err != nil {
+		return nil, err
+	}
+	defer a.hashing.give()
+	return bcrypt.GenerateFromPassword([]byte(password), a.cost)
+}
+
+// CheckPassword returns ErrPassword if the length of a password is not allowed.
+func CheckPassword(password string) error {
+	if password == "" || len(password) > PasswordBytesMax {
+		return ErrPassword
+	}
+	return nil
+}
+
+// Queued returns the number of verifications that wait for others to finish.
+func (a *Authenticator) Queued() int { return a.verifying.queued() }
+
+// account is a user as read from the metastore at some version, with the credentials that bcrypt
+// accepted.
+type account struct {
+	version  uint64
+	user     metastore.User
+	verified credential // zero for none; it depends on user.PasswordHash
+}
+
+// account returns the user of a name. The result is shared with other callers: do not modify it.
+func (a *Authenticator) account(name string) (account, bool) {
+	// The version is read before the user. If the user changes in between, the cached user is newer
+	// than the version beside it, never older.
+	version := a.users.Version()
+	a.mu.Lock()
+	known, ok := a.known[name]
+	if ok && known.version == version {
+		found := *known
+		a.mu.Unlock()
+		return found, true
+	}
+	a.mu.Unlock()
+	user, exists := a.users.User(name)
+
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if !exists {
+		delete(a.known, name)
+		return account{}, false
+	}
+	fresh := &account{version: version, user: user}
+	if old := a.known[name]; old != nil {
+		if old.version > version { // another call has cached a newer one
+			return *old, true
+		}
+		fresh.verified = old.verified // if the password hash has changed, this never matches again
+	}
+	a.known[name] = fresh
+	return *fresh, true
+}
+
+// credential is the keyed hash of a user name, the stored bcrypt hash and a password.
+type credential [sha256.Size]byte
+
+func (a *Authenticator) credential(name string, stored []byte, password string) (c credential) {
+	mac := a.macs.Get().(hash.Hash)
+	mac.Reset()
+	var length [2]byte
+	for _, field := range [...]string{name, string(stored), password} {
+		length[0], length[1] = byte(len(field)>>8), byte(len(field))
+		mac.Write(length[:])
+		io.WriteString(mac, field)
+	}
+	mac.Sum(c[:0])
+	a.macs.Put(mac)
+	return c
+}

@@ -1,0 +1,94 @@
+package auth
+
+import (
+	"strings"
+
+	"narad/internal/metastore"
+)
+
+// Action is an operation on a topic or on the node that needs a permission.
+type Action uint8
+
+// The actions. Administrators may do all of them.
+const (
+	Produce Action = iota // store messages
+	Consume               // lease, settle and replay messages
+	Create                // create a topic of this name
+	Read                  // describe a topic
+	Manage                // alter, delete, attach, detach
+	Admin                 // manage users, cluster and remotes; concerns no topic
+)
+
+// granted maps the actions that a grant can name to their names there.
+var granted = map[Action]string{
+	Produce: metastore.ActionProduce, Consume: metastore.ActionConsume, Create: metastore.ActionCreate,
+}
+
+// May reports whether a user may perform an action on a topic. Owner is the user who owns the
+// topic, or empty.
+//
+//   - An administrator may do everything.
+//   - Produce, Consume and Create need a grant for that action with a pattern that matches the name
+//     of the topic.
+//   - Read needs ownership or any grant with a matching pattern.
+//   - Manage needs ownership. Ownership alone permits neither Produce nor Consume.
+//
+// May reads only memory.
+func (a *Authenticator) May(user string, action Action, topic, owner string) bool {
+	account, exists := a.account(user)
+	return exists && may(&account.user, action, topic, owner)
+}
+
+// MayIn is [Authenticator.May] for the users and topic owners of the given state.
+func MayIn(s *metastore.State, user string, action Action, topic string) bool {
+	u, exists := s.User(user)
+	t, _ := s.Topic(topic)
+	return exists && may(&u, action, topic, t.Owner)
+}
+
+func may(u *metastore.User, action Action, topic, owner string) bool {
+	if IsAdmin(u) {
+		return true
+	}
+	owns := owner != "" && owner == u.Name
+	switch action {
+	case Produce, Consume, Create:
+		return matches(u.Grants, granted[action], topic)
+	case Read:
+		return owns || matches(u.Grants, "", topic)
+	case Manage:
+		return owns
+	default:
+		return false
+	}
+}
+
+// IsAdmin reports whether a user may do everything: the root user, or a user with an admin grant.
+func IsAdmin(u *metastore.User) bool {
+	if u.Root {
+		return true
+	}
+	for i := range u.Grants {
+		if u.Grants[i].Action == metastore.ActionAdmin {
+			return true
+		}
+	}
+	return false
+}
+
+// matches reports whether a grant for an action ("" for any action) has a pattern that matches a
+// topic.
+func matches(grants []metastore.Grant, action, topic string) bool {
+	for i := range grants {
+		if action != "" && grants[i].Action != action {
+			continue
+		}
+		for _, pattern := range grants[i].Patterns {
+			start, isPrefix := strings.CutSuffix(pattern, "*")
+			if isPrefix && strings.HasPrefix(topic, start) || pattern == topic {
+				return true
+			}
+		}
+	}
+	return false
+}

@@ -1,0 +1,252 @@
+package dispatch
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/env"
+	"narad/env/vfs"
+	"narad/internal/record"
+	"narad/segment"
+	"narad/sim"
+	"narad/wal"
+)
+
+// The window grows with the destinations and always has room for four full queues.
+func TestLimits(t *testing.T) {
+	for _, c := range []struct{ option, queues, window, each int }{
+		{0, 1, 16384, 4096},
+		{0, 256, 16384, 4096},
+		{0, 512, 32768, 8192},
+		{0, 5000, 65536, 16384},
+		{100, 5000, 100, 25},
+		{1, 1, 1, 1},
+	} {
+		d := &Dispatcher{opts: Options{Window: c.option}, all: make([]*sendQueue, c.queues)}
+		window, each := d.limits()
+		require.Equal(t, []int{c.window, c.each}, []int{window, each}, "%+v", c)
+	}
+}
+
+// target is a destination in memory.
+type target struct {
+	rig       *rig
+	at        Address
+	awaited   bool
+	takes     time.Duration // a commit
+	failing   error
+	mute      bool // a commit stores its records and fails
+	reach     Reach
+	offered   int // records of all attempts
+	gathering int
+	got       []segment.Record
+}
+
+func (d *target) Address() Address         { return d.at }
+func (d *target) Awaited(env.Instant) bool { return d.awaited }
+func (d *target) Gathering(by int)         { d.gathering += by }
+func (d *target) Reach() Reach             { return d.reach }
+
+func (d *target) Find(records []segment.Record) (had []segment.Stored, err error) {
+	for _, r := range records {
+		same := func(got segment.Record) bool { return got.Origin == r.Origin }
+		if i := slices.IndexFunc(d.got, same); i >= 0 {
+			had = append(had, segment.Stored{Origin: r.Origin, Offset: int64(i)})
+		}
+	}
+	return had, d.failing
+}
+
+func (d *target) Commit(records []segment.Record) (segment.Receipt, error) {
+	d.offered += len(records)
+	d.rig.inside++
+	d.rig.most = max(d.rig.most, d.rig.inside)
+	d.rig.env.Sleep(d.takes)
+	d.rig.inside--
+	had, err := d.Find(records)
+	if err != nil {
+		return segment.Receipt{}, err
+	}
+	receipt := segment.Receipt{Had: had, Base: int64(len(d.got))}
+	for _, r := range segment.Without(records, had) {
+		r.Payload = slices.Clone(r.Payload)
+		d.got = append(d.got, r)
+	}
+	if d.mute {
+		return segment.Receipt{}, errors.New("no answer")
+	}
+	return receipt, nil
+}
+
+func (d *target) payloads() (got []string) {
+	for _, r := range d.got {
+		got = append(got, string(r.Payload))
+	}
+	return got
+}
+
+// rig is a dispatcher between a real ingress log, on a simulated disk, and destinations in memory.
+type rig struct {
+	t       *testing.T
+	env     *env.Env
+	log     *wal.Log
+	d       *Dispatcher
+	targets map[Address]*target
+	deleted map[string]bool // incarnations
+	inside  int             // commits that run, and the most at a time
+	most    int
+	// partitions is the number that the router reports. With 0 nothing is rerouted.
+	partitions int32
+}
+
+func (r *rig) Partitions(Address) int32 { return r.partitions }
+
+func (r *rig) Route(a Address) (Destination, error) {
+	if d := r.targets[a]; d != nil {
+		return d, nil
+	}
+	if r.deleted[string(a.Incarnation)] {
+		return nil, fmt.Errorf("%w: %s", ErrDiscard, a.Incarnation)
+	}
+	return nil, errors.New("nothing is there yet")
+}
+
+func withRig(t *testing.T, story func(r *rig)) {
+	w := sim.New(sim.Options{Seed: 1})
+	m := w.Machine("n1", sim.MachineConfig{})
+	w.Go("story", func() {
+		ended := w.Env().NewEvent()
+		m.Boot(func(e *env.Env) {
+			r := &rig{t: t, env: e, targets: map[Address]*target{}, deleted: map[string]bool{}}
+			r.start()
+			story(r)
+			r.d.Stop()
+			require.NoError(t, r.log.Close())
+			ended.Set()
+		})
+		ended.Wait()
+		w.Stop()
+	})
+	require.NoError(t, w.Run(time.Hour))
+}
+
+func (r *rig) start() {
+	root, err := r.env.FS().OpenRoot("data", true)
+	require.NoError(r.t, err)
+	require.NoError(r.t, vfs.MakeDir(root, "ingress"))
+	require.NoError(r.t, vfs.MakeDir(root, "ingress/produce"))
+	dir, err := root.OpenDir("ingress/produce")
+	require.NoError(r.t, err)
+	r.d = New(Options{Env: r.env, Root: root, Router: r, Bytes: 64 << 20, SegmentBytes: 1 << 20})
+	r.log, err = wal.Open(r.env, dir, wal.Options{OnDurable: r.d.Durable})
+	require.NoError(r.t, err)
+	require.NoError(r.t, r.d.FindParked(nil))
+	r.d.Start(r.log)
+}
+
+func to(partition int32) Address { return Address{"t", "1", partition} }
+
+func (r *rig) target(at Address) *target {
+	d := &target{rig: r, at: at, awaited: true, takes: time.Millisecond}
+	r.targets[at] = d
+	return d
+}
+
+func (r *rig) send(at Address, payload string) {
+	p := at.produce()
+	p.Payload = []byte(payload)
+	_, err := r.log.Append(record.AppendProduce(nil, p))
+	require.NoError(r.t, err)
+}
+
+func (r *rig) checkpoint() uint64 {
+	seq, _ := r.log.Checkpoint()
+	return seq
+}
+
+// At most 16 commits run at a time, and at most one of a destination.
+func TestCommitSlots(t *testing.T) {
+	withRig(t, func(r *rig) {
+		for i := range int32(40) {
+			r.target(to(i)).takes = 100 * time.Millisecond
+		}
+		for i := range int32(120) {
+			r.send(to(i%40), "x")
+		}
+		r.env.Sleep(3 * time.Second)
+		require.Equal(t, commitSlots, r.most)
+		for _, d := range r.targets {
+			require.Len(t, d.got, 3)
+			require.Zero(t, d.gathering)
+		}
+		require.Equal(t, r.log.Next(), r.checkpoint())
+		require.Zero(t, r.d.State().Queued)
+	})
+}
+
+// Messages for an address without a destination are kept, and go there first once there is one.
+// Messages for a deleted topic are discarded. (WAL-19, WAL-27)
+func TestRouting(t *testing.T) {
+	withRig(t, func(r *rig) {
+		first := r.log.Next()
+		r.deleted["0"] = true
+		r.send(Address{"t", "0", 0}, "old")
+		r.send(to(0), "early")
+		r.env.Sleep(time.Second)
+		require.Equal(t, first+1, r.checkpoint(), "the first is discarded, the second is kept")
+		require.Equal(t, 1, r.d.State().Unplaced)
+		d := r.target(to(0))
+		r.send(to(0), "late")
+		r.env.Sleep(2 * time.Second)
+		require.Equal(t, []string{"early", "late"}, d.payloads())
+		require.Zero(t, r.d.State().Unplaced)
+		require.Equal(t, r.log.Next(), r.checkpoint())
+	})
+}
+
+// A destination that fails holds up no other one, but the checkpoint, until its messages are
+// parked. It gets them in order, once. (WAL-19, ORD-02)
+func TestFailingTarget(t *testing.T) {
+	withRig(t, func(r *rig) {
+		first, bad, good := r.log.Next(), r.target(to(0)), r.target(to(1))
+		bad.failing = errors.New("broken")
+		r.send(to(0), "a")
+		r.send(to(1), "x")
+		r.env.Sleep(time.Second)
+		require.Equal(t, []string{"x"}, good.payloads())
+		require.Equal(t, first, r.checkpoint())
+		r.env.Sleep(ParkAfter + time.Second)
+		require.Equal(t, r.log.Next(), r.checkpoint())
+		require.EqualValues(t, 1, r.d.Parked()[0].Messages)
+		r.send(to(0), "b")
+		bad.failing = nil
+		r.env.Sleep(emptyRetryMax + time.Second)
+		r.send(to(0), "c")
+		r.env.Sleep(time.Second)
+		require.Equal(t, []string{"a", "b", "c"}, bad.payloads())
+		require.Empty(t, r.d.Parked())
+	})
+}
+
+// Nothing is left of a topic that was deleted, and its messages do not hold back the checkpoint.
+func TestRetire(t *testing.T) {
+	withRig(t, func(r *rig) {
+		d := r.target(to(0))
+		d.failing = errors.New("broken")
+		r.send(to(0), "a")
+		r.env.Sleep(time.Second)
+		require.Equal(t, 1, r.d.State().Queues)
+		delete(r.targets, to(0))
+		r.deleted["1"] = true
+		r.d.Retire([]Destination{d})
+		r.env.Sleep(time.Second)
+		require.Zero(t, r.d.State().Queues)
+		require.Zero(t, d.gathering)
+		require.Equal(t, r.log.Next(), r.checkpoint())
+	})
+}

@@ -1,9 +1,0 @@
-//go:build !linux
-
-package fleet
-
-import "syscall"
-
-// ownGroup puts the server into a process group of its own, so that Ctrl-C in a terminal does not
-// end it.
-func ownGroup() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setpgid: true} }

@@ -1,0 +1,279 @@
+package metastore
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"reflect"
+	"slices"
+
+	"narad/internal/base"
+)
+
+// This file has the changes of links, and the effects of other changes on parents and children.
+
+const (
+	opCreateChild = "create-child" // a create and an attach in one step
+	opAttach      = "attach"       // has name and ID of the child as its topic
+	opDetach      = "detach"       // its link has only child and epoch
+	opPause       = "pause"        // its link has only child, epoch and pause
+)
+
+// Tie is a link together with its parent.
+type Tie struct {
+	Parent   string           `json:"parent"`
+	ParentID base.Incarnation `json:"parent_id,omitempty"` // the incarnation of the attach points
+	Link
+}
+
+// CreateChild returns the plan that adds a topic as a child. Its partitions avoid the owners of the
+// parent's (FAN-02). schema may be nil. It returns the errors of [Store.CreateWithSchema] and of
+// [Attach].
+func CreateChild(tie Tie, child Topic, schema json.RawMessage) Plan {
+	return func(s *State) (c Change, err error) {
+		c = Change{Op: opCreateChild, Topic: &child, Tie: &tie}
+		c.AvoidTargets = s.hasTargetsToAvoid(tie.Parent)
+		if schema != nil {
+			c.Schema, err = compactDocument(schema)
+		}
+		return c, err
+	}
+}
+
+// Attach returns the plan that makes an incarnation of a topic a child. A child without a schema
+// gets the parent's versions. Errors: ErrNotFound, ErrInvalid, ErrFamily, ErrSchemaBudget.
+func Attach(tie Tie, childID base.Incarnation) Plan {
+	return Change{Op: opAttach, Topic: &Topic{Name: tie.Child, ID: childID}, Tie: &tie}.always
+}
+
+// Detach returns the plan that ends a link. Errors: ErrNotAttached.
+func Detach(parent string, l Link) Plan {
+	l = Link{Child: l.Child, Epoch: l.Epoch}
+	return Change{Op: opDetach, Tie: &Tie{Parent: parent, Link: l}}.always
+}
+
+// SetPause returns the plan that stops or resumes a link. Errors: ErrNotAttached, ErrInvalid.
+func SetPause(parent string, l Link, p Pause) Plan {
+	l = Link{Child: l.Child, Epoch: l.Epoch, Pause: p}
+	return Change{Op: opPause, Tie: &Tie{Parent: parent, Link: l}}.always
+}
+
+var errNoTie = fmt.Errorf("%w: the change lacks its link or topic", ErrInvalid)
+
+// editEntry replaces the entry of an existing topic by a copy, and returns that for writing.
+func (s *State) editEntry(name string) *entry {
+	at, _ := s.find(name)
+	e := *s.entries[at]
+	e.Children = slices.Clone(e.Children)
+	s.entries = slices.Clone(s.entries)
+	s.entries[at] = &e
+	return &e
+}
+
+func (s *State) createChild(c *Change) error {
+	if c.Topic == nil {
+		return errNoTie
+	}
+	if err := s.apply(&Change{Op: opCreate, Topic: c.Topic, Schema: c.Schema}); err != nil {
+		return err
+	}
+	if err := s.attach(c); err != nil {
+		return err
+	}
+	child := s.editEntry(c.Topic.Name)
+	child.Assignments = nil // the create did not know the parent yet
+	return s.assign(child, c.AvoidTargets)
+}
+
+func (s *State) attach(c *Change) error {
+	if c.Topic == nil || c.Tie == nil || c.Topic.Name != c.Tie.Child || c.Tie.Remote != nil {
+		return errNoTie
+	}
+	if err := s.checkParent(c.Tie); err != nil {
+		return err
+	}
+	if err := s.checkChild(c.Topic); err != nil {
+		return err
+	}
+	parent, child := s.editEntry(c.Tie.Parent), s.editEntry(c.Tie.Child)
+	if len(child.Schemas) > 0 && !slices.EqualFunc(parent.Schemas, child.Schemas, sameSchema) {
+		return fmt.Errorf("%w: %s has another schema than %s", ErrFamily, child.Name, parent.Name)
+	}
+	link := c.Tie.Link
+	link.Layout = LayoutOf(parent.Topic, child.Topic)
+	parent.Children, child.Parent = append(parent.Children, link), parent.Name
+	return s.adoptSchemas(parent, child)
+}
+
+// checkParent returns the reason why a topic cannot get one more link, or nil.
+func (s *State) checkParent(t *Tie) error {
+	if err := t.check(); err != nil {
+		return err
+	}
+	parent := s.entry(t.Parent)
+	switch {
+	case t.Parent == t.Child:
+		return fmt.Errorf("%w link: a topic cannot be its own child", ErrInvalid)
+	case parent == nil:
+		return fmt.Errorf("%w: %s", ErrNotFound, t.Parent)
+	case parent.ID != t.ParentID:
+		return fmt.Errorf("%w: %w: %s", ErrFamily, ErrTopicChanged, t.Parent)
+	case parent.Parent != "":
+		return fmt.Errorf("%w: %s is a child, and cannot have children", ErrFamily, t.Parent)
+	case len(parent.Children) >= ChildrenMax:
+		return fmt.Errorf("%w: %s has %d children already", ErrFamily, t.Parent, ChildrenMax)
+	}
+	return t.fits(&parent.Topic)
+}
+
+// checkChild returns the reason why an incarnation of a topic cannot become a child, or nil.
+func (s *State) checkChild(t *Topic) error {
+	child := s.entry(t.Name)
+	switch {
+	case child == nil:
+		return fmt.Errorf("%w: %s", ErrNotFound, t.Name)
+	case child.ID != t.ID:
+		return fmt.Errorf("%w: %w: %s", ErrFamily, ErrTopicChanged, t.Name)
+	case child.Parent != "":
+		return fmt.Errorf("%w: %s is a child of %s already", ErrFamily, t.Name, child.Parent)
+	case len(child.Children) > 0:
+		return fmt.Errorf("%w: %s has children, and cannot be a child", ErrFamily, t.Name)
+	}
+	return nil
+}
+
+// sameSchema compares two documents as JSON values. The order of members does not count.
+func sameSchema(a, b Schema) bool {
+	value := func(s Schema) (v any) {
+		d := json.NewDecoder(bytes.NewReader(s.Document))
+		d.UseNumber()
+		_ = d.Decode(&v) // a stored document is valid
+		return v
+	}
+	return reflect.DeepEqual(value(a), value(b))
+}
+
+// adoptSchemas gives a child the versions of its parent that it lacks.
+func (s *State) adoptSchemas(parent, child *entry) error {
+	more := parent.Schemas[len(child.Schemas):]
+	child.Schemas = append(slices.Clip(child.Schemas), more...)
+	if s.schemas += schemaBytes(more); s.schemas > SchemaTotalBytesMax {
+		return fmt.Errorf("%w: with the copies of children, all schemas would take more than %d bytes",
+			ErrSchemaBudget, SchemaTotalBytesMax)
+	}
+	return nil
+}
+
+// editLink returns the link that a change names, for writing.
+func (s *State) editLink(c *Change) (*Link, error) {
+	if c.Tie == nil {
+		return nil, errNoTie
+	}
+	if l, ok := s.Link(c.Tie.Parent, c.Tie.Child); !ok || l.Epoch != c.Tie.Epoch {
+		return nil, ErrNotAttached
+	}
+	links := s.editEntry(c.Tie.Parent).Children
+	return &links[linkIndex(links, c.Tie.Child)], nil
+}
+
+func (s *State) pause(c *Change) error {
+	l, err := s.editLink(c)
+	if err != nil {
+		return err
+	}
+	l.Pause = c.Tie.Pause
+	return l.check()
+}
+
+func (s *State) detach(c *Change) error {
+	_, err := s.editLink(c)
+	if err == nil {
+		s.unlink(c.Tie.Parent, c.Tie.Child)
+	}
+	return err
+}
+
+// unlink removes a link from both topics. Either topic may be gone.
+func (s *State) unlink(parent, child string) {
+	if s.entry(parent) != nil {
+		e := s.editEntry(parent)
+		e.Children = slices.DeleteFunc(e.Children, func(l Link) bool { return l.Child == child })
+	}
+	if s.Parent(child) == parent {
+		s.editEntry(child).Parent = ""
+	}
+}
+
+// inFamily reports whether a topic exists and is a parent or a child.
+func (e *entry) inFamily() bool { return e != nil && (e.Parent != "" || len(e.Children) > 0) }
+
+// followInFamily completes or refuses a change of one topic that s shows already. before is the
+// topic as it was.
+func (s *State) followInFamily(op string, before *entry) error {
+	switch {
+	case !before.inFamily():
+		return nil
+	case before.Parent != "" && op == opSchema:
+		return fmt.Errorf("%w: %s takes its schema from its parent %s",
+			ErrFamily, before.Name, before.Parent)
+	case before.Parent != "" && op == opDelete:
+		s.unlink(before.Parent, before.Name)
+	}
+	for i, l := range before.Children {
+		var err error
+		switch op {
+		case opDelete:
+			s.unlink(before.Name, l.Child)
+		case opUpdate:
+			err = l.fits(&s.entry(before.Name).Topic)
+		case opSchema:
+			if l.Remote == nil {
+				err = s.adoptSchemas(s.entry(before.Name), s.editEntry(l.Child))
+			}
+		case opReplace: // the offsets of the parent begin at 0 again
+			s.editEntry(before.Name).Children[i].restart()
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// awayFromParent returns the owner for the next partition of a topic. The result is usual, unless
+// the topic is a child: then it is another member than the owner of the parent's partition, if
+// there is one. All partitions of one child shift by the same number of members, so the child is as
+// evenly spread as its parent.
+func (s *State) awayFromParent(child *entry, turn []Member, usual Member) Member {
+	parent, partition := s.entry(child.Parent), len(child.Assignments)
+	if parent == nil || partition >= len(parent.Assignments) || len(turn) < 2 {
+		return usual
+	}
+	owner := parent.Assignments[partition].Owner
+	at := slices.IndexFunc(turn, func(m Member) bool { return m.ID == owner })
+	if at < 0 {
+		return usual
+	}
+	shift := 1 + linkIndex(parent.Children, child.Name)%(len(turn)-1)
+	return turn[(at+shift)%len(turn)]
+}
+
+// hasTargetsToAvoid returns the value of [Change.AvoidTargets] for a child of parent.
+func (s *State) hasTargetsToAvoid(parent string) bool {
+	moving := func(a Assignment) bool { return a.Target != "" }
+	return slices.ContainsFunc(s.Assignments(parent), moving) && s.Knows(LevelOperations) == nil
+}
+
+// awayFromTarget replaces the owner chosen for a child's next partition if the parent's partition
+// is moving there. It avoids the source too if it can, because the move may be called off.
+func (s *State) awayFromTarget(child *entry, turn []Member, chosen Member) Member {
+	parent, partition := s.Assignments(child.Parent), len(child.Assignments)
+	if partition >= len(parent) || parent[partition].Target != chosen.ID {
+		return chosen
+	}
+	next := slices.Index(turn, chosen) + 1
+	if len(turn) > 2 && turn[next%len(turn)].ID == parent[partition].Owner {
+		next++
+	}
+	return turn[next%len(turn)]
+}

@@ -1,0 +1,112 @@
+package metastore
+
+import (
+	"fmt"
+
+	"narad/env"
+	"narad/env/vfs"
+)
+
+// Local is the store of one node, with two files in one directory. All methods may be called
+// concurrently.
+type Local struct {
+	*Replica // its state is replaced only under the change lock
+
+	env      *env.Env
+	dir      vfs.Dir
+	store    identity
+	recovery Recovery
+
+	change       *env.Mutex // held across the I/O of a change; guards the fields below
+	journal      vfs.File
+	journalSize  int64  // position of the next entry
+	journalStart uint64 // the change before its first entry
+	snapshotSize int64
+	compactMin   int64
+	failure      error // set once: the reason why no further change is accepted
+	buf          []byte
+}
+
+var _ Store = (*Local)(nil)
+
+// Recovery returns the findings of the open.
+func (l *Local) Recovery() Recovery { return l.recovery }
+
+// Close implements [Store]. Reads still work afterwards; changes are refused.
+func (l *Local) Close() error {
+	l.change.Lock()
+	defer l.change.Unlock()
+	if l.journal == nil {
+		return nil
+	}
+	err := l.journal.Close()
+	l.journal = nil
+	return err
+}
+
+// commit makes the planned change durable and then visible.
+func (l *Local) commit(plan Plan) error {
+	l.change.Lock()
+	defer l.change.Unlock()
+	now := l.State()
+	c, err := plan(now)
+	if err != nil || c.IsNone() {
+		return err
+	}
+	next, err := now.Apply(c)
+	if err != nil {
+		return err
+	}
+	payload, err := c.Encode()
+	if err != nil {
+		return err
+	}
+	if l.journal == nil {
+		return ErrClosed
+	}
+	if l.failure != nil {
+		return l.failure
+	}
+	if err := l.appendLocked(now, payload); err != nil {
+		l.failure = fmt.Errorf("%w: %w", ErrFailed, err)
+		return l.failure
+	}
+	l.Show(next)
+	return nil
+}
+
+// appendLocked writes and syncs the entry of a change to the state now. It first compacts the
+// journal if it is long. At the end it confirms the entry in the header of the journal. So a later
+// damage of the entry is not taken for an unfinished write.
+func (l *Local) appendLocked(now *State, payload []byte) error {
+	if l.journalSize >= max(l.compactMin, l.snapshotSize) {
+		if err := l.compact(now); err != nil {
+			return err
+		}
+	}
+	entry := appendEntry(l.buf[:0], l.store, now.sequence+1, payload)
+	l.buf = entry
+	if _, err := l.journal.WriteAt(entry, l.journalSize); err != nil {
+		return fmt.Errorf("write %s: %w", journalName, err)
+	}
+	l.env.Point("metastore: change written, not synced")
+	if err := l.journal.Sync(); err != nil {
+		return fmt.Errorf("sync %s: %w", journalName, err)
+	}
+	l.journalSize += int64(len(entry))
+	return l.confirmLocked(now.sequence + 1)
+}
+
+// confirmLocked durably confirms all changes up to last. The cell of the previous change stays, in
+// case this write is not finished.
+func (l *Local) confirmLocked(last uint64) error {
+	l.env.Point("metastore: change synced, not confirmed")
+	cell := header{store: l.store, sequence: l.journalStart}.cell(last)
+	if _, err := l.journal.WriteAt(cell[:], int64(cellsAt+last%2*cellSize)); err != nil {
+		return fmt.Errorf("confirm a change in %s: %w", journalName, err)
+	}
+	if err := l.journal.Sync(); err != nil {
+		return fmt.Errorf("sync header of %s: %w", journalName, err)
+	}
+	return nil
+}

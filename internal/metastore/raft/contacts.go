@@ -1,0 +1,119 @@
+package raft
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"narad/internal/metastore"
+
+	hraft "github.com/hashicorp/raft"
+)
+
+// ErrOlderCopy stops a store whose volume has less than it had before. The next start joins the
+// cluster as a new server.
+var ErrOlderCopy = errors.New("the data directory is an older copy")
+
+// mark is progress that a server never gives up.
+type mark struct {
+	Term  uint64 `json:"term"`
+	Index uint64 `json:"index"` // of a committed entry in its log
+}
+
+func (m *mark) raise(term, index uint64) { m.Term, m.Index = max(m.Term, term), max(m.Index, index) }
+
+// contact is this process's knowledge of another server.
+type contact struct {
+	addr    string   // from its last greeting
+	process *process // that holds the volume; nil if none is known
+	seen    mark
+
+	// The last call in which it accepted this server as its leader:
+	term   uint64
+	ticket uint64    // drawn before the call was sent
+	at     time.Time // of the answer; zero after a call has failed
+}
+
+// retire closes all connections to the server's process, and forgets it.
+func (c *contact) retire() {
+	if c.process != nil {
+		c.process.retire()
+		c.process = nil
+	}
+}
+
+// contacts has a contact for each server.
+type contacts struct {
+	tickets atomic.Uint64
+
+	mu      sync.Mutex // guards the fields below
+	all     map[hraft.ServerID]contact
+	checked *metastore.State // by the last Store.retireReplaced
+}
+
+func (c *contacts) get(id hraft.ServerID) contact {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.all[id]
+}
+
+func (c *contacts) update(id hraft.ServerID, change func(*contact)) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	one := c.all[id]
+	change(&one)
+	c.all[id] = one
+}
+
+// follows reports whether a server answers this leader at present. The leader follows itself.
+func (l *life) follows(id hraft.ServerID) bool {
+	return id == l.id || time.Since(l.contacts.get(id).at) < l.config.timeouts
+}
+
+// locate returns the address of a server. The configuration of Raft keeps only its first one: a
+// change there needs a quorum, and races with the replication inside the library. A server that has
+// moved hears of no leader, so it greets the others.
+func (l *life) locate(id hraft.ServerID) string {
+	if id == l.id {
+		return l.config.Addr
+	}
+	member, _ := l.store.State().Member(nodeOf(id))
+	server, _ := l.seats().find(id)
+	return cmp.Or(l.contacts.get(id).addr, l.config.peerAddr(nodeOf(id)), member.Addr, addrOf(server))
+}
+
+// knownAddresses returns every address at which a member may be found, and the given ones. Any one
+// source may be stale: the configured peers after a node has moved, the others after all have.
+func knownAddresses(c Config, servers seats, state *metastore.State, all ...string) []string {
+	for _, p := range c.Peers {
+		all = append(all, p.Addr)
+	}
+	for _, s := range servers {
+		if m, _ := state.Member(nodeOf(s.ID)); m.Addr == "" {
+			all = append(all, addrOf(s))
+		}
+	}
+	for _, m := range state.Members() {
+		if !m.Removed && m.Addr != "" {
+			all = append(all, m.Addr)
+		}
+	}
+	slices.Sort(all)
+	return slices.Compact(all)
+}
+
+// checkAge stops the store if a peer remembers more of this server than the volume has (V3).
+func (l *life) checkAge(g greeting) {
+	has := mark{l.raft.CurrentTerm(), l.raft.LastIndex()}
+	if has.Term >= g.Seen.Term && has.Index >= g.Seen.Index || l.ctx.Err() != nil {
+		return
+	}
+	found := fmt.Errorf("%w: it ends at entry %d in term %d, and %s has seen it at entry %d in "+
+		"term %d; start the node again, and it joins as a new server",
+		ErrOlderCopy, has.Index, has.Term, nodeOf(g.From), g.Seen.Index, g.Seen.Term)
+	l.fail(errors.Join(found, l.store.noteVolume(func(v *volume) { v.Outdated = true })))
+}

@@ -1,0 +1,224 @@
+package raft
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+
+	"narad/internal/metastore"
+
+	"go.etcd.io/bbolt"
+)
+
+const (
+	formatVersion = 2 // format 1 has no checksums
+	metaBucket    = "meta"
+)
+
+var replicaBuckets = append([]string{metaBucket}, metastore.Buckets...)
+
+// position is the last entry of the log that is applied.
+type position struct {
+	index, term, sequence uint64
+
+	// voters is the number of servers in the newest known configuration. It is 0 if an older
+	// version did not store it.
+	voters uint64
+}
+
+// records returns the records that store the position.
+func (p position) records() []metastore.Record {
+	record := func(key string, value uint64) metastore.Record {
+		return metastore.Record{
+			Bucket: metaBucket, Key: []byte(key), Value: binary.BigEndian.AppendUint64(nil, value),
+		}
+	}
+	return []metastore.Record{
+		record("format", formatVersion), record("index", p.index), record("term", p.term),
+		record("sequence", p.sequence), record("voters", p.voters),
+	}
+}
+
+// replicaFile is the content of a replica file.
+type replicaFile struct {
+	pages *pages // nil: the file does not exist
+	state *metastore.State
+	at    position
+}
+
+func (r replicaFile) close() error {
+	if r.pages == nil {
+		return nil
+	}
+	return r.pages.close()
+}
+
+// readReplica reads a whole file without changing it. Errors: vfs.ErrLocked,
+// *metastore.CorruptError.
+func readReplica(path string) (r replicaFile, err error) {
+	r.state = &metastore.State{}
+	if r.pages, err = openPages(path); err != nil || r.pages == nil {
+		return r, err
+	}
+	defer func() {
+		if err != nil {
+			r.close()
+		}
+	}()
+	var meta []metastore.Record
+	err = r.pages.records(replicaBuckets, func(bucket string, key, payload []byte) error {
+		if bucket == metaBucket {
+			meta = append(meta, metastore.Record{Bucket: bucket, Key: key, Value: payload})
+		}
+		return nil
+	})
+	if err != nil {
+		return r, err
+	}
+	if r.at, err = positionOf(meta, r.pages.sealed); err == nil {
+		r.state, err = r.pages.loadState(r.at.sequence)
+	}
+	var newer *newerError
+	if errors.As(err, &newer) {
+		return r, fmt.Errorf("%s: %w", path, err)
+	}
+	if err != nil {
+		return r, r.pages.damaged("%v", err)
+	}
+	return r, nil
+}
+
+// newerError refuses a file of a newer program. Such a file is not damaged.
+type newerError struct{ format uint64 }
+
+func (e *newerError) Error() string {
+	return fmt.Sprintf("it has format %d, and this program knows formats up to %d: start the newer program",
+		e.format, formatVersion)
+}
+
+// loadState loads the state from a file whose checksums are correct. It never holds the whole state
+// twice.
+func (p *pages) loadState(sequence uint64) (*metastore.State, error) {
+	var failed error
+	s, err := metastore.LoadState(sequence, func(yield func(metastore.Record) bool) {
+		for _, bucket := range metastore.Buckets {
+			failed = errors.Join(failed, p.each(bucket, func(_ string, key, value []byte) error {
+				if p.sealed {
+					value = value[:len(value)-sumBytes]
+				}
+				if !yield(metastore.Record{Bucket: bucket, Key: key, Value: value}) {
+					return errEnough
+				}
+				return nil
+			}))
+			if failed != nil {
+				return
+			}
+		}
+	})
+	if failed != nil && !errors.Is(failed, errEnough) {
+		return nil, failed
+	}
+	return s, err
+}
+
+var errEnough = errors.New("no more is wanted")
+
+func positionOf(meta []metastore.Record, sealed bool) (position, error) {
+	values := map[string]uint64{}
+	for _, r := range meta {
+		if len(r.Value) != 8 {
+			return position{}, fmt.Errorf("meta: %s has %d bytes", r.Key, len(r.Value))
+		}
+		values[string(r.Key)] = binary.BigEndian.Uint64(r.Value)
+	}
+	format, count := uint64(formatVersion), 5
+	if !sealed {
+		format, count = 1, 4
+	}
+	if sealed && values["format"] > formatVersion && len(values) >= count {
+		return position{}, &newerError{values["format"]}
+	}
+	if values["format"] != format || len(values) != count {
+		return position{}, fmt.Errorf("format %d with %d values, expected is %d with %d",
+			values["format"], len(values), format, count)
+	}
+	return position{values["index"], values["term"], values["sequence"], values["voters"]}, nil
+}
+
+// disk is the replica in its file.
+type disk struct{ *sealed }
+
+// openDisk writes the content of from into a new file and opens it.
+func openDisk(path string, from replicaFile, noSync bool) (*disk, error) {
+	note := func(c *changes) error { return c.putAll(from.at.records()) }
+	err := refresh(path, from.pages, replicaBuckets, noSync, note)
+	if err != nil {
+		return nil, err
+	}
+	s, err := attach(path, noSync)
+	if err != nil {
+		return nil, err
+	}
+	return &disk{s}, nil
+}
+
+// write durably stores changed records and the new position in one transaction.
+func (d *disk) write(changed []metastore.Record, p position) error {
+	return d.update(func(c *changes) error {
+		return errors.Join(c.putAll(changed), c.putAll(p.records()))
+	})
+}
+
+// verify checks all records of a transaction, so that a copy contains no damage. Errors:
+// *metastore.CorruptError.
+func (d *disk) verify(tx *bbolt.Tx) (err error) {
+	defer guard(d.path, &err)()
+	var all totals
+	var want []byte
+	err = tx.ForEach(func(name []byte, b *bbolt.Bucket) error {
+		bucket := string(name)
+		return b.ForEach(func(key, value []byte) error {
+			payload, ok := payloadOf(bucket, key, value)
+			if !ok {
+				return fmt.Errorf("record %.40q of %s fails its checksum", key, bucket)
+			}
+			if bucket == sumBucket {
+				want = payload
+			} else {
+				all.add(value)
+			}
+			return nil
+		})
+	})
+	if err == nil && !bytes.Equal(want, all.bytes()) {
+		err = errors.New("records are missing")
+	}
+	if err != nil {
+		return &metastore.CorruptError{File: d.path, Why: err.Error()}
+	}
+	return nil
+}
+
+// size returns the size of the file in bytes.
+func (d *disk) size() int64 {
+	var n int64
+	_ = d.view(func(tx *bbolt.Tx) error { n = tx.Size(); return nil })
+	return n
+}
+
+// receive writes a stream into a file and syncs it.
+func receive(path string, from io.Reader) error {
+	f, err := os.OpenFile(path, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
+	if err != nil {
+		return err
+	}
+	_, err = io.Copy(f, from)
+	if err == nil {
+		err = f.Sync()
+	}
+	return errors.Join(err, f.Close())
+}

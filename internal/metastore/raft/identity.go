@@ -1,0 +1,432 @@
+package raft
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	hraft "github.com/hashicorp/raft"
+
+	"narad/internal/metastore"
+)
+
+// Every connection between nodes, whether for Raft or for calls, begins with an exchange of
+// greetings that name the cluster, the node, the volume and the process. life.vet decides on all
+// of them (V6 to V8).
+
+const (
+	// probeTimeout bounds a liveness probe. A peer is waiting for a greeting meanwhile.
+	probeTimeout = greetingTime / 2
+	// silenceTimeout is how long a silent process keeps its volume. It matches the dead mark.
+	silenceTimeout = 30 * time.Second
+	// lookupWait is how long a start waits for DNS: three name servers at the usual 5 s each.
+	lookupWait = 15 * time.Second
+)
+
+// ErrFenced means that the data directory must not serve again: another volume has replaced it, or
+// it is a copy of a running one. The verdict is durable, and only [Restored] or [Recover] lifts it.
+var ErrFenced = errors.New("this data directory is fenced")
+
+func fencedError(reason string) error {
+	return fmt.Errorf("%w: %s; its messages are kept, see \"A fenced volume\" in docs/recovery.md",
+		ErrFenced, reason)
+}
+
+// rejection is the reason for refusing a greeting. The response carries it.
+type rejection struct {
+	Reason string `json:"reason"`
+	Fence  bool   `json:"fence,omitempty"` // the rejected volume must stop for good
+	Wait   bool   `json:"wait,omitempty"`  // undecided: the volume's previous process is silent
+	// Successor is the instance that was taken for a restart of the rejected process.
+	Successor string `json:"successor,omitempty"`
+
+	rival string // the node that sent the rejection, if its cluster has a leader
+}
+
+func (r *rejection) Error() string { return r.Reason }
+
+// identify returns the identity part of this server's greeting.
+func (s *Store) identify(all seats, state *metastore.State) greeting {
+	g := greeting{
+		From: s.volume.id(), Addr: s.config.Addr, Cluster: all.cluster(),
+		Instance: s.instance, DirBirth: s.dirBirth,
+	}
+	g.Outlived, _ = s.outlived.Load().(string)
+	if m, _ := state.Member(s.volume.Node); m.Volume == s.volume.Name {
+		g.MemberAt = state.Sequence()
+	}
+	return g
+}
+
+// vet checks the identity of a connection's other end. On success it ties the connection to that
+// process, so that it is closed if the process is superseded.
+func (l *life) vet(c *stream) *rejection {
+	g, state, cluster := c.peer, l.store.State(), l.seats().cluster()
+	node, volume := splitID(g.From)
+	switch m, _ := state.Member(node); {
+	case g.From == "" || g.Instance == l.store.instance:
+		return nil // a probe, or this process under another of its addresses
+	case g.Cluster != "" && cluster != "" && g.Cluster != cluster:
+		if recoveredFrom(cluster, g.Cluster) && !g.HasLeader { // spare a cluster that still works
+			return &rejection{Fence: true, Reason: "its cluster was recovered without it; " +
+				"run `narad cluster restored` to rejoin"}
+		}
+		return &rejection{Reason: fmt.Sprintf("%s and %s belong to different clusters", node, nodeOf(l.id))}
+	case g.MemberAt > 0 && g.MemberAt < state.Sequence() && m.Volume != volume:
+		// Both replicas are prefixes of one history, so this needs no leader and no tombstone.
+		return &rejection{Fence: true, Reason: fmt.Sprintf(
+			"volume %s of node %s was replaced by volume %s", volume, node, m.Volume)}
+	case g.From == l.id:
+		return &rejection{Reason: copyReason(l.id, g.Addr)}
+	}
+	p, r := l.store.register(g)
+	if r == nil {
+		c.closeWith(p.ctx)
+	}
+	return r
+}
+
+func copyReason(id hraft.ServerID, addr string) string {
+	return fmt.Sprintf("node %s already runs at %s with a copy of this data directory", nodeOf(id), addr)
+}
+
+// vetResponse is vet for the dialling end, which may have been rejected itself.
+func (l *life) vetResponse(c *stream) error {
+	if r := c.peer.Rejection; r != nil {
+		if r.Fence {
+			l.store.fenced.fail(r)
+		} else if r.Successor != "" {
+			l.store.outlived.Store(r.Successor)
+		} else if c.peer.HasLeader {
+			r.rival = nodeOf(c.peer.From)
+		}
+		return r
+	}
+	if r := l.vet(c); r != nil {
+		return r
+	}
+	return nil
+}
+
+// reject responds to a greeting with a rejection.
+func (l *life) reject(c *stream, r *rejection) error {
+	g := l.greeting("", "")
+	g.Rejection = r
+	return errors.Join(r, c.send(g))
+}
+
+// fence records the verdict on disk, and returns it as an error.
+func (s *Store) fence(reason string) error {
+	return errors.Join(fencedError(reason), s.noteVolume(func(v *volume) { v.Fenced = reason }))
+}
+
+// stopIfFenced waits for a verdict. It stops the node before it writes, as the disk may be stalled.
+func (s *Store) stopIfFenced() {
+	select {
+	case <-s.fenced.ended:
+		reason := s.fenced.why().Error()
+		s.cancel()
+		s.notifyStop(fencedError(reason))
+		s.now().fail(s.fence(reason))
+	case <-s.closing:
+	}
+}
+
+// checkFenced asks every known address about this volume before the node serves anything. Silence
+// is no verdict, because a node must be able to start without its peers (AVL-04).
+func (s *Store) checkFenced(found *survey) error {
+	if len(found.servers) == 0 {
+		return nil
+	}
+	hello := s.identify(found.servers, found.replica.state)
+	addresses := knownAddresses(s.config, found.servers, found.replica.state, s.config.Addr)
+	for began := time.Now(); ; {
+		retryFor := s.askPeers(hello, addresses)
+		if reason := s.fenced.why(); reason != nil {
+			return s.fence(reason.Error())
+		}
+		if time.Since(began) >= retryFor {
+			return nil
+		}
+		select {
+		case <-time.After(probeTimeout / 4):
+		case <-s.config.Cancel:
+			return context.Canceled
+		}
+	}
+}
+
+// askPeers is one round of checkFenced. It returns how long a pending verdict is worth waiting for.
+func (s *Store) askPeers(hello greeting, addresses []string) time.Duration {
+	ctx, cancel := context.WithCancel(s.ctx)
+	defer cancel()
+	waits := make([]time.Duration, len(addresses))
+	var calls sync.WaitGroup
+	for i, addr := range addresses {
+		calls.Go(func() {
+			c, err := greet(ctx, s.config, addr, hello)
+			switch dns, ok := errors.AsType[*net.DNSError](err); {
+			case ok && dns.IsTimeout:
+				waits[i] = lookupWait
+			case err != nil:
+			case c.peer.From == hello.From: // this process accepts no connections yet
+				s.fenced.fail(errors.New(copyReason(hello.From, addr)))
+			case c.peer.Rejection == nil:
+			case c.peer.Rejection.Fence:
+				s.fenced.fail(c.peer.Rejection)
+			case c.peer.Rejection.Wait:
+				s.config.Logger.Warn("metastore: delaying the start", "reason", c.peer.Rejection.Reason)
+				waits[i] = 2 * silenceTimeout
+			}
+		})
+	}
+	calls.Wait()
+	return slices.Max(waits)
+}
+
+// process is one run of a peer on its volume.
+type process struct {
+	id             hraft.ServerID
+	instance, addr string
+	dirBirth       int64
+	// predecessor is the instance that seemed to have exited when this one appeared, and outlived
+	// the one that this process has proved to be a copy. A cloned VM that takes the IP address
+	// resets its connections just as a reboot does, so only the original's return exposes it.
+	predecessor, outlived string
+
+	ctx    context.Context // ends when the process is superseded
+	retire context.CancelFunc
+	// probe holds an idle connection, or nil. It still reaches the process after a copy has taken
+	// over its DNS name or proxy.
+	probe       chan *stream
+	silentSince atomic.Pointer[time.Time] // nil if it answered the last probe
+}
+
+func (p *process) sent(g greeting) bool {
+	return g.From == p.id && g.Instance == p.instance && g.Addr == p.addr
+}
+
+// register makes the sender of a greeting the holder of its volume, unless another process is.
+func (s *Store) register(g greeting) (*process, *rejection) {
+	for {
+		known := s.contacts.get(g.From).process
+		if known != nil && known.sent(g) {
+			if len(known.probe) > 0 {
+				go s.probe(known) // whatever made it reconnect may have broken the probe connection
+			}
+			return known, nil
+		}
+		next := &process{
+			id: g.From, instance: g.Instance, addr: g.Addr, dirBirth: g.DirBirth,
+			outlived: g.Outlived, probe: places(1),
+		}
+		if r := s.maySucceed(known, next); r != nil {
+			return nil, r
+		}
+		s.contacts.update(g.From, func(c *contact) {
+			if c.process == known {
+				c.retire()
+				next.ctx, next.retire = context.WithCancel(s.ctx)
+				c.addr, c.process = g.Addr, next
+			}
+		})
+	}
+}
+
+// maySucceed decides whether next is a restart of known, which may be nil, or a copy (V7).
+func (s *Store) maySucceed(known, next *process) *rejection {
+	if known == nil {
+		return nil
+	}
+	reason := copyReason(known.id, known.addr)
+	switch {
+	case known.instance == "" || next.instance == "": // an older release
+	case known.outlived == next.instance:
+		return &rejection{Reason: reason, Fence: true}
+	case next.outlived == known.instance:
+		return nil
+	case known.predecessor == next.instance: // the greeting may just be a delayed one
+		return &rejection{Reason: reason, Successor: known.instance}
+	}
+	m, _ := s.State().Member(nodeOf(known.id))
+	copied := known.dirBirth != next.dirBirth && known.dirBirth != 0 && next.dirBirth != 0
+	switch result, since := s.probe(known), known.silentSince.Load(); {
+	case result == running:
+		return &rejection{Reason: reason, Fence: true}
+	case m.Dead:
+	case result == reset && copied:
+		return &rejection{Reason: reason, Fence: true}
+	case result != silent:
+		next.predecessor = known.instance
+	case since == nil || time.Since(*since) < silenceTimeout:
+		return &rejection{Wait: true, Reason: fmt.Sprintf(
+			"this volume's previous process at %s is silent, but may still be running", known.addr)}
+	}
+	return nil
+}
+
+// liveness is the result of a probe.
+type liveness int
+
+const (
+	running liveness = iota
+	exited           // its connection was closed or refused, or another process answered
+	reset            // its machine rebooted, or another one has its IP address
+	silent           // the probe timed out: it may be paused or partitioned
+)
+
+// responds reports whether the process that holds a server's volume answers a probe.
+func (s *Store) responds(id hraft.ServerID) bool {
+	p := s.contacts.get(id).process
+	return p != nil && s.probe(p) == running
+}
+
+func (s *Store) probe(p *process) liveness {
+	deadline := time.Now().Add(probeTimeout)
+	ctx, cancel := context.WithDeadline(p.ctx, deadline)
+	defer cancel()
+	var c *stream
+	select {
+	case c = <-p.probe:
+		defer func() { p.probe <- c }()
+	case <-ctx.Done():
+		return silent
+	}
+	result := silent
+	for fresh := false; !fresh && time.Now().Before(deadline); {
+		if fresh = c == nil; fresh {
+			if conn, err := s.config.Dial(p.addr, time.Until(deadline)); err == nil {
+				c = newStream(p.ctx, conn)
+			}
+		}
+		if c != nil {
+			var pong greeting
+			switch err := c.exchange(ctx, greeting{Use: useProbe}, &pong); {
+			case err == nil && p.sent(pong):
+				p.silentSince.Store(nil)
+				return running
+			case errors.Is(err, syscall.ECONNRESET) && !fresh:
+				result = reset
+			}
+			c.Close()
+			c = nil
+		}
+		if result == silent && time.Now().Before(deadline) {
+			result = exited
+		}
+	}
+	p.silentSince.CompareAndSwap(nil, &deadline)
+	return result
+}
+
+// retireReplaced closes all connections to a node's other volumes when its member record changes
+// to a new one.
+func (s *Store) retireReplaced() {
+	s.contacts.mu.Lock()
+	defer s.contacts.mu.Unlock()
+	before, now := s.contacts.checked, s.State()
+	s.contacts.checked = now
+	for id, c := range s.contacts.all {
+		node, volume := splitID(id)
+		was, _ := before.Member(node)
+		if m, _ := now.Member(node); m.Volume != was.Volume && m.Volume != volume {
+			c.retire()
+			s.contacts.all[id] = c
+		}
+	}
+}
+
+// VerifySession checks that an authenticated connection for calls leads to the current volume of
+// the named node, in this cluster. Both ends must call it before they use conn, and it may block
+// until conn's deadline. addr is the address that was dialled, or "" at the accepting end. legacy
+// marks a peer of a release that sends no greeting on such connections.
+//
+// The store closes conn if the peer is superseded later. The caller must close it through the
+// result. VerifySession keeps working while the disk fails Raft, and is safe for concurrent use.
+func (s *Store) VerifySession(conn net.Conn, node, addr string, legacy bool) (_ io.Closer, err error) {
+	l, c := s.now(), newStream(s.ctx, conn)
+	switch {
+	case legacy:
+		err = l.verifyLegacy(c, node, addr)
+	case addr != "":
+		err = l.verifyDialled(c, node)
+	default:
+		err = l.verifyAccepted(c, node)
+	}
+	if err != nil {
+		c.Close()
+		return nil, err
+	}
+	return c, nil
+}
+
+func (l *life) verifyDialled(c *stream, node string) error {
+	if err := c.exchange(l.store.ctx, l.greeting("", ""), &c.peer); err != nil {
+		return err
+	}
+	if err := l.vetResponse(c); err != nil {
+		return err
+	}
+	return l.checkCurrent(c.peer, node)
+}
+
+func (l *life) verifyAccepted(c *stream, node string) error {
+	if err := c.receive(&c.peer); err != nil {
+		return err
+	}
+	if r := l.vet(c); r != nil {
+		return l.reject(c, r)
+	}
+	if err := l.checkCurrent(c.peer, node); err != nil {
+		return l.reject(c, &rejection{Reason: err.Error()})
+	}
+	return c.send(l.greeting("", ""))
+}
+
+// verifyLegacy fetches the missing greeting from the node's Raft port.
+func (l *life) verifyLegacy(c *stream, node, addr string) error {
+	if addr == "" {
+		m, _ := l.store.State().Member(node)
+		server, _ := l.seats().ofNode(node)
+		addr = l.publish(cmp.Or(server.ID, volume{Node: node, Name: m.Volume}.id()))
+	}
+	ctx, cancel := context.WithTimeout(l.store.ctx, greetingTime)
+	defer cancel()
+	probe, err := greet(ctx, l.config, addr, greeting{Use: useProbe})
+	if err != nil {
+		return err
+	}
+	if c.peer = probe.peer; c.peer.Instance != "" {
+		return fmt.Errorf("node %s runs a newer release than this connection's other end", node)
+	}
+	if err := l.vetResponse(c); err != nil {
+		return err
+	}
+	return l.checkCurrent(c.peer, node)
+}
+
+// checkCurrent returns nil if a vetted peer may act as the node. Calls are addressed by node name,
+// so unlike Raft they must exclude volumes that are still waiting to join.
+func (l *life) checkCurrent(g greeting, node string) error {
+	state, all := l.store.State(), l.seats()
+	m, isMember := state.Member(node)
+	server, seated := all.ofNode(node)
+	switch sender, volume := splitID(g.From); {
+	case g.Cluster == "" || all.cluster() == "":
+		return errors.New("one of the nodes has not joined a cluster yet")
+	case sender != node:
+	case server.ID == g.From, m.Volume == volume:
+		return nil
+	case !isMember && !seated, g.MemberAt > state.Sequence(): // this replica is behind
+		return nil
+	}
+	return fmt.Errorf("%s is not the current volume of node %s", g.From, node)
+}

@@ -1,0 +1,247 @@
+package raft
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/fnv"
+	"io"
+	"os"
+
+	"narad/internal/metastore"
+)
+
+// pages reads a bbolt file without bbolt. bbolt maps a file and trusts it, so a damaged page could
+// end the process or cause an endless loop. This code checks all bounds, and reads each page at
+// most once in a walk.
+type pages struct {
+	file *os.File
+	path string
+	size int64  // size of a page
+	root uint64 // page of the root bucket, which has the other buckets
+	end  uint64 // number of pages
+
+	sealed bool // the records have checksums; known after a call of records
+}
+
+const (
+	boltMagic   = 0xED0CDAED
+	boltVersion = 2
+
+	pageHeader   = 16
+	metaBytes    = 64 // size behind the header of pages 0 and 1
+	elementBytes = 16
+
+	branchPage  = 0x01
+	leafPage    = 0x02
+	bucketValue = 0x01 // flag of an element whose value is a bucket
+)
+
+// openPages opens a file for reading. It returns nil if the file is missing or empty. Errors:
+// vfs.ErrLocked if a process has the file open for writing, *metastore.CorruptError if it is not a
+// bbolt file.
+func openPages(path string) (p *pages, err error) {
+	f, err := os.Open(path)
+	if errors.Is(err, os.ErrNotExist) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	defer func() {
+		if p == nil {
+			f.Close()
+		}
+	}()
+	if err := share(f); err != nil {
+		return nil, fmt.Errorf("%s: %w", path, err)
+	}
+	info, err := f.Stat()
+	if err != nil || info.Size() == 0 {
+		return nil, err
+	}
+	found := &pages{file: f, path: path}
+	if err := found.readMeta(); err != nil {
+		return nil, err
+	}
+	return found, nil
+}
+
+func (p *pages) close() error { return p.file.Close() }
+
+func (p *pages) damaged(format string, a ...any) error {
+	return &metastore.CorruptError{File: p.path, Why: fmt.Sprintf(format, a...)}
+}
+
+// readMeta chooses the newer one of the two meta pages. The other one belongs to the previous
+// transaction.
+func (p *pages) readMeta() error {
+	newest, found := uint64(0), false
+	look := func(at int64) {
+		b := make([]byte, pageHeader+metaBytes)
+		if _, err := p.file.ReadAt(b, at); err != nil {
+			return
+		}
+		m := b[pageHeader:]
+		sum := fnv.New64a()
+		sum.Write(m[:56])
+		size, tx := int64(binary.NativeEndian.Uint32(m[8:])), binary.NativeEndian.Uint64(m[48:])
+		switch {
+		case binary.NativeEndian.Uint32(m) != boltMagic,
+			binary.NativeEndian.Uint32(m[4:]) != boltVersion,
+			binary.NativeEndian.Uint64(m[56:]) != sum.Sum64(),
+			at != 0 && at != size,
+			found && tx < newest:
+			return
+		}
+		newest, found = tx, true
+		p.size, p.root = size, binary.NativeEndian.Uint64(m[16:])
+		p.end = binary.NativeEndian.Uint64(m[40:])
+	}
+	look(0)
+	for size := int64(1 << 10); size <= 1<<16; size *= 2 {
+		look(size)
+	}
+	if !found {
+		return p.damaged("both of its first pages are damaged, or it is no file of this store")
+	}
+	return nil
+}
+
+// element is a key in a page. It has a value, or the number of the next page.
+type element struct {
+	flags      uint32
+	page       uint64
+	key, value []byte
+}
+
+// walk is one pass through the pages of a file.
+type walk struct {
+	*pages
+	seen map[uint64]bool
+}
+
+// each calls visit for the records of the bucket only, or of all buckets if only is empty. They
+// come in order of bucket and key. visit may keep key and value.
+func (p *pages) each(only string, visit func(bucket string, key, value []byte) error) error {
+	w := &walk{p, map[uint64]bool{}}
+	return w.tree(p.root, ordered(p, func(e element) error {
+		if e.flags != bucketValue || len(e.value) < 16 {
+			return p.damaged("record %.40q is none of a bucket", e.key)
+		}
+		if only != "" && string(e.key) != only {
+			return nil
+		}
+		inside := ordered(p, func(r element) error {
+			if r.flags != 0 {
+				return p.damaged("bucket %.40q has a bucket in it", e.key)
+			}
+			return visit(string(e.key), r.key, r.value)
+		})
+		if root := binary.NativeEndian.Uint64(e.value); root != 0 {
+			return w.tree(root, inside)
+		}
+		return w.elements(e.value[16:], inside)
+	}))
+}
+
+// ordered refuses keys that do not ascend.
+func ordered(p *pages, visit func(element) error) func(element) error {
+	var last []byte
+	return func(e element) error {
+		if last != nil && bytes.Compare(last, e.key) >= 0 || len(e.key) == 0 {
+			return p.damaged("key %.40q is out of order", e.key)
+		}
+		last = e.key
+		return visit(e)
+	}
+}
+
+// tree calls visit for the elements of all leaves below a page.
+func (w *walk) tree(id uint64, visit func(element) error) error {
+	b, err := w.read(id)
+	if err != nil {
+		return err
+	}
+	return w.elements(b, visit)
+}
+
+// read returns a page with its overflow pages.
+func (w *walk) read(id uint64) ([]byte, error) {
+	head := make([]byte, pageHeader)
+	if id < 2 || id >= w.end {
+		return nil, w.damaged("it leads to page %d of %d", id, w.end)
+	}
+	if err := w.readAt(head, id); err != nil {
+		return nil, err
+	}
+	more := uint64(binary.NativeEndian.Uint32(head[12:]))
+	if binary.NativeEndian.Uint64(head) != id || more >= w.end-id {
+		return nil, w.damaged("page %d is another, or too long", id)
+	}
+	for i := id; i <= id+more; i++ {
+		if w.seen[i] {
+			return nil, w.damaged("page %d is used twice", i)
+		}
+		w.seen[i] = true
+	}
+	if more > 0 { // a damaged page must not cause a large allocation
+		if err := w.readAt(head, id+more); err != nil {
+			return nil, err
+		}
+	}
+	b := make([]byte, int64(more+1)*w.size)
+	return b, w.readAt(b, id)
+}
+
+func (w *walk) readAt(b []byte, id uint64) error {
+	_, err := w.file.ReadAt(b, int64(id)*w.size)
+	if errors.Is(err, io.EOF) {
+		return w.damaged("it ends before page %d", id)
+	}
+	return err
+}
+
+// elements calls visit for the elements of a page, or of the pages below it.
+func (w *walk) elements(b []byte, visit func(element) error) error {
+	if len(b) < pageHeader {
+		return w.damaged("a page is cut short")
+	}
+	kind, count := binary.NativeEndian.Uint16(b[8:]), int(binary.NativeEndian.Uint16(b[10:]))
+	if kind != branchPage && kind != leafPage || len(b) < pageHeader+count*elementBytes {
+		return w.damaged("a page of kind %#x with %d elements", kind, count)
+	}
+	for i := range count {
+		e, ok := elementAt(b[pageHeader+i*elementBytes:], kind)
+		if !ok {
+			return w.damaged("element %d of a page ends behind it", i)
+		}
+		err := error(nil)
+		if kind == branchPage {
+			err = w.tree(e.page, visit)
+		} else {
+			err = visit(e)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// elementAt returns the element at the start of b. Its key and value follow somewhere in b.
+func elementAt(b []byte, kind uint16) (e element, ok bool) {
+	u32 := func(at int) uint64 { return uint64(binary.NativeEndian.Uint32(b[at:])) }
+	var at, key, value uint64
+	if kind == branchPage {
+		at, key, e.page = u32(0), u32(4), binary.NativeEndian.Uint64(b[8:])
+	} else {
+		e.flags, at, key, value = uint32(u32(0)), u32(4), u32(8), u32(12)
+	}
+	if at+key+value > uint64(len(b)) {
+		return e, false
+	}
+	e.key, e.value = b[at:at+key:at+key], b[at+key:at+key+value:at+key+value]
+	return e, true
+}

@@ -1,0 +1,70 @@
+package raft
+
+import (
+	"fmt"
+	"path/filepath"
+
+	"narad/internal/metastore"
+
+	hraft "github.com/hashicorp/raft"
+)
+
+// Read returns the topics that a node finds when it starts on a data directory, and the number of
+// changes. It needs no running node and changes nothing. A damaged file that the node rebuilds from
+// the others is reported in rebuilt. Errors: vfs.ErrLocked if a node has the files open,
+// *metastore.CorruptError for damage that keeps the node from starting.
+func Read(dataDir string) (topics []metastore.Topic, sequence uint64, rebuilt []error, err error) {
+	dir := filepath.Join(dataDir, raftDir)
+	found, err := look(dir, &snapshots{dir: filepath.Join(dir, snapshotsDir)})
+	if err != nil {
+		return nil, 0, nil, err
+	}
+	defer found.close()
+	state, err := found.state()
+	if err != nil {
+		return nil, 0, nil, err
+	}
+	for _, name := range []string{logFile, fsmFile} {
+		if damage := found.damage[name]; damage != nil {
+			rebuilt = append(rebuilt, damage)
+		}
+	}
+	shown := metastore.NewReplica(nil)
+	shown.Show(state)
+	return shown.List("", 0), state.Sequence(), rebuilt, nil
+}
+
+// state returns the state that the replica, the newest snapshot and the log lead to.
+func (s *survey) state() (*metastore.State, error) {
+	b := &batch{state: s.replica.state, at: s.replica.at, counts: new(counts)}
+	if s.restore() {
+		path := filepath.Join(s.dir, snapshotsDir, s.newest().ID, stateFile)
+		restored, err := readReplica(path)
+		if err != nil {
+			return nil, err
+		}
+		defer restored.close()
+		b.state, b.at = restored.state, restored.at
+	}
+	if s.log.pages == nil || s.standIn {
+		return b.state, nil
+	}
+	err := s.log.pages.records(logBuckets, func(bucket string, _, payload []byte) error {
+		var entry hraft.Log
+		if bucket != entryBucket {
+			return nil
+		}
+		if err := decodeEntry(payload, &entry); err != nil {
+			return err
+		}
+		if entry.Type != hraft.LogCommand {
+			return nil
+		}
+		_, err := b.add(&entry)
+		return err
+	})
+	if err != nil {
+		return nil, fmt.Errorf("read the log: %w", err)
+	}
+	return b.state, nil
+}

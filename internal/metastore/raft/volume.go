@@ -1,0 +1,170 @@
+package raft
+
+import (
+	"crypto/rand"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"narad/env/vfs"
+	"narad/internal/metastore"
+
+	hraft "github.com/hashicorp/raft"
+)
+
+const volumeFile = "volume" // in raft/; a lone node has none
+
+// volume is the JSON content of the file volume. It makes the directory a server of a cluster.
+type volume struct {
+	Node string `json:"node"` // empty until the first start
+	Name string `json:"name"` // random
+	// Restored means that the data directory has messages of a cluster. It never founds another.
+	Restored bool `json:"restored,omitempty"`
+	// Settled means that all living members have known of this server's vote (V5).
+	Settled bool `json:"settled,omitempty"`
+	// Outdated means that a peer has recognised an old copy. The next start makes a new server.
+	Outdated bool `json:"outdated,omitempty"`
+	// Fenced is the reason why this volume must never serve again (V7, V8), or empty.
+	Fenced string `json:"fenced,omitempty"`
+	// Duplicate is the reason why this volume must never join: its node name was in use (V9).
+	Duplicate string `json:"duplicate,omitempty"`
+}
+
+func randomName() string {
+	var b [8]byte
+	rand.Read(b[:])
+	return hex.EncodeToString(b[:])
+}
+
+// readVolume returns the zero value for the directory of a lone node.
+func readVolume(dir string) (v volume, err error) {
+	path := filepath.Join(dir, volumeFile)
+	b, err := os.ReadFile(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return v, nil
+	}
+	if err == nil && (json.Unmarshal(b, &v) != nil || v.lone()) {
+		return volume{}, &metastore.CorruptError{File: path, Why: "it names no volume"}
+	}
+	return v, err
+}
+
+// write durably replaces the file.
+func (v volume) write(dir string) error {
+	b, err := json.Marshal(v)
+	if err != nil {
+		return err
+	}
+	d, err := vfs.OS{}.OpenRoot(dir, false)
+	if err != nil {
+		return err
+	}
+	defer d.Close()
+	return vfs.ReplaceFile(d, volumeFile, b)
+}
+
+// noteVolume changes the file of an open store.
+func (s *Store) noteVolume(change func(*volume)) error {
+	s.volumeMu.Lock()
+	defer s.volumeMu.Unlock()
+	v, err := readVolume(s.dir)
+	if err != nil {
+		return err
+	}
+	change(&v)
+	return v.write(s.dir)
+}
+
+func (v volume) lone() bool { return v.Name == "" }
+
+// id returns the name of the server for the library (V1).
+func (v volume) id() hraft.ServerID { return hraft.ServerID(v.Node + "/" + v.Name) }
+
+// splitID returns the parts of a server's name. A lone node has no volume.
+func splitID(id hraft.ServerID) (node, volume string) {
+	node, volume, _ = strings.Cut(string(id), "/")
+	return node, volume
+}
+
+func nodeOf(id hraft.ServerID) string {
+	node, _ := splitID(id)
+	return node
+}
+
+// seat returns a voter for a configuration. The library treats its address as a unique text. So the
+// text also carries the name of the cluster, which then reaches each server with its first entry.
+func seat(cluster string, id hraft.ServerID, addr string) hraft.Server {
+	_, volume := splitID(id)
+	text := fmt.Sprintf("%s/%s@%s", cluster, volume, addr)
+	return hraft.Server{ID: id, Address: hraft.ServerAddress(text)}
+}
+
+// addrOf returns the host and port of a server.
+func addrOf(s hraft.Server) string {
+	_, addr, _ := strings.Cut(string(s.Address), "@")
+	return addr
+}
+
+// seats is a configuration of Raft.
+type seats []hraft.Server
+
+// cluster returns the name of the cluster, or "" for a lone node and for an empty volume.
+func (all seats) cluster() string {
+	for _, s := range all {
+		if name, _, found := strings.Cut(string(s.Address), "/"); found {
+			return name
+		}
+	}
+	return ""
+}
+
+// newClusterName returns a random name. That of a recovered cluster ends in its predecessor's.
+func newClusterName(predecessor string) string {
+	return strings.TrimSuffix(randomName()+"."+predecessor, ".")
+}
+
+func recoveredFrom(cluster, predecessor string) bool {
+	return strings.HasSuffix(cluster, "."+predecessor)
+}
+
+// ofNode returns the server of a node, whatever its volume is.
+func (all seats) ofNode(node string) (hraft.Server, bool) {
+	for _, s := range all {
+		if nodeOf(s.ID) == node {
+			return s, true
+		}
+	}
+	return hraft.Server{}, false
+}
+
+func (all seats) find(id hraft.ServerID) (hraft.Server, bool) {
+	if s, found := all.ofNode(nodeOf(id)); found && s.ID == id {
+		return s, true
+	}
+	return hraft.Server{}, false
+}
+
+func (all seats) votes(id hraft.ServerID) bool {
+	s, found := all.find(id)
+	return found && s.Suffrage == hraft.Voter
+}
+
+// majority reports whether more than half of the voters meet a condition.
+func (all seats) majority(meets func(hraft.ServerID) bool) bool {
+	lead := 0
+	for _, s := range all {
+		switch {
+		case s.Suffrage != hraft.Voter:
+		case meets(s.ID):
+			lead++
+		default:
+			lead--
+		}
+	}
+	return lead > 0
+}

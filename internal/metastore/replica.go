@@ -1,0 +1,256 @@
+package metastore
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"narad/internal/base"
+)
+
+// Plan looks at the newest state and returns the change to make. An empty Change makes none. The
+// error is the reason for a refusal. A Plan may be called again with a newer state.
+type Plan func(*State) (Change, error)
+
+// Propose makes the change of a plan, one plan at a time. When it returns nil, reads show the new
+// state.
+type Propose func(Plan) error
+
+// Replica is the part of a [Store] that all implementations share. It reads from an immutable state
+// and plans changes against the newest one. The implementation decides how a change is made.
+type Replica struct {
+	// state points to a durable, immutable state. So readers may use it without a lock.
+	state atomic.Pointer[State]
+	proposer
+	initial atomic.Pointer[uint64] // version of the first state that was shown
+
+	mu       sync.Mutex // guards watchers
+	watchers []*func()  // replaced, never changed
+}
+
+// proposer implements the methods of a [Store] that make changes.
+type proposer struct{ propose Propose }
+
+// NewReplica returns a replica with an empty state.
+func NewReplica(propose Propose) *Replica {
+	r := &Replica{proposer: proposer{propose}}
+	r.state.Store(&State{})
+	return r
+}
+
+// State returns the state that reads use.
+func (r *Replica) State() *State { return r.state.Load() }
+
+// Show replaces the state that reads use. Only the code that applies changes may call it.
+func (r *Replica) Show(s *State) {
+	if r.initial.Load() == nil {
+		r.initial.Store(new(s.sequence))
+	}
+	if r.state.Swap(s) == s {
+		return
+	}
+	r.mu.Lock()
+	watchers := r.watchers
+	r.mu.Unlock()
+	for _, fn := range watchers {
+		(*fn)()
+	}
+}
+
+// InitialVersion implements [Replicated].
+func (r *Replica) InitialVersion() uint64 { return *r.initial.Load() }
+
+// Watch implements [Store].
+func (r *Replica) Watch(fn func()) (cancel func()) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.watchers = append(slices.Clip(r.watchers), &fn)
+	return func() {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.watchers = slices.DeleteFunc(slices.Clone(r.watchers), func(w *func()) bool { return w == &fn })
+	}
+}
+
+// Propose implements [Store].
+func (r proposer) Propose(plan Plan) error { return r.propose(plan) }
+
+// Confirm implements [Store]. A plan sees the newest state, even if it changes nothing.
+func (r *Replica) Confirm() error { return r.propose(Change{}.always) }
+
+// Get implements [Store].
+func (r *Replica) Get(name string) (Topic, bool) { return r.State().Topic(name) }
+
+// List implements [Store].
+func (r *Replica) List(after string, limit int) []Topic {
+	s := r.State()
+	at, found := s.find(after)
+	if found {
+		at++
+	}
+	rest := s.entries[at:]
+	if limit > 0 && limit < len(rest) {
+		rest = rest[:limit]
+	}
+	topics := make([]Topic, len(rest))
+	for i, e := range rest {
+		topics[i] = e.Topic
+	}
+	return topics
+}
+
+// Version implements [Store]. It counts the changes since the store was created, also across
+// restarts.
+func (r *Replica) Version() uint64 { return r.State().sequence }
+
+// Schemas implements [Store].
+func (r *Replica) Schemas(name string) []Schema {
+	e := r.State().entry(name)
+	if e == nil {
+		return nil
+	}
+	return append([]Schema(nil), e.Schemas...)
+}
+
+// User implements [Store].
+func (r *Replica) User(name string) (User, bool) { return r.State().User(name) }
+
+// User returns a copy of the user with this name.
+func (s *State) User(name string) (User, bool) {
+	if u := s.user(name); u != nil {
+		return User(*u).clone(), true
+	}
+	return User{}, false
+}
+
+// Users implements [Store].
+func (r *Replica) Users() []User {
+	s := r.State()
+	users := make([]User, len(s.users))
+	for i, u := range s.users {
+		users[i] = User(*u).clone()
+	}
+	return users
+}
+
+// Create implements [Store].
+func (r proposer) Create(t Topic) error { return r.CreateWithSchema(t, nil) }
+
+// CreateWithSchema implements [Store].
+func (r proposer) CreateWithSchema(t Topic, document json.RawMessage) error {
+	c := Change{Op: opCreate, Topic: &t}
+	var err error
+	if document != nil {
+		c.Schema, err = compactDocument(document)
+	}
+	if err == nil {
+		err = r.propose(c.always)
+	}
+	return about("create topic", t.Name, err)
+}
+
+// Update implements [Store].
+func (r proposer) Update(name string, id base.Incarnation, fn func(*Topic) error) (Topic, error) {
+	var after Topic
+	var refused error // error of fn, returned unchanged
+	err := r.propose(func(s *State) (Change, error) {
+		now := s.entry(name)
+		switch {
+		case now == nil:
+			return Change{}, ErrNotFound
+		case now.ID != id:
+			return Change{}, ErrOtherIncarnation
+		}
+		after = now.Topic
+		if refused = fn(&after); refused != nil {
+			return Change{}, refused
+		}
+		if after == now.Topic {
+			return Change{}, nil
+		}
+		if err := now.checkChange(&after); err != nil {
+			return Change{}, err
+		}
+		proposed := after
+		avoid := after.Partitions > now.Partitions && s.hasTargetsToAvoid(now.Parent)
+		return Change{Op: opUpdate, Topic: &proposed, AvoidTargets: avoid}, nil
+	})
+	if err == nil {
+		return after, nil
+	}
+	if refused != nil {
+		return Topic{}, refused
+	}
+	return Topic{}, about("update topic", name, err)
+}
+
+// Replace implements [Store].
+func (r proposer) Replace(id base.Incarnation, t Topic) error {
+	return about("replace topic", t.Name, r.propose(func(s *State) (Change, error) {
+		if now := s.entry(t.Name); now != nil && now.ID != id {
+			return Change{}, ErrOtherIncarnation
+		}
+		return Change{Op: opReplace, Topic: &t}, nil
+	}))
+}
+
+// Delete implements [Store].
+func (r proposer) Delete(name string, id base.Incarnation) error {
+	c := Change{Op: opDelete, Topic: &Topic{Name: name, ID: id}}
+	return about("delete topic", name, r.propose(c.always))
+}
+
+// AppendSchema implements [Store].
+func (r proposer) AppendSchema(name string, id base.Incarnation, base int, document json.RawMessage) (int, error) {
+	document, err := compactDocument(document)
+	if err == nil {
+		c := Change{Op: opSchema, Topic: &Topic{Name: name, ID: id}, Base: base, Schema: document}
+		err = r.propose(c.always)
+	}
+	if err != nil {
+		return 0, about("append a schema to topic", name, err)
+	}
+	return base + 1, nil
+}
+
+// CreateUser implements [Store].
+func (r proposer) CreateUser(u User) error {
+	record := userRecord(u.clone())
+	c := Change{Op: opCreateUser, User: &record}
+	return about("create user", u.Name, r.propose(c.always))
+}
+
+// SetPassword implements [Store].
+func (r proposer) SetPassword(name string, hash []byte, atMs int64) error {
+	c := Change{Op: opSetPassword, User: &userRecord{Name: name, PasswordHash: bytes.Clone(hash), UpdatedAtMs: atMs}}
+	return about("set password of user", name, r.propose(c.always))
+}
+
+// SetGrants implements [Store].
+func (r proposer) SetGrants(name string, grants []Grant, atMs int64) error {
+	c := Change{Op: opSetGrants, User: &userRecord{Name: name, Grants: cloneGrants(grants), UpdatedAtMs: atMs}}
+	return about("set grants of user", name, r.propose(c.always))
+}
+
+// DeleteUser implements [Store].
+func (r proposer) DeleteUser(name string) error {
+	c := Change{Op: opDeleteUser, User: &userRecord{Name: name}}
+	return about("delete user", name, r.propose(c.always))
+}
+
+// always is the plan that proposes c for any state.
+func (c Change) always(*State) (Change, error) { return c, nil }
+
+// about adds the operation and the name to an error. The error of a name clash has the name
+// already.
+func about(what, name string, err error) error {
+	var clash *CaseClashError
+	if err == nil || errors.As(err, &clash) {
+		return err
+	}
+	return fmt.Errorf("%s %q: %w", what, name, err)
+}

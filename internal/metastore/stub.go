@@ -1,0 +1,158 @@
+package metastore
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"narad/internal/base"
+)
+
+// A remote child is a stub: a link that reserves the name of a topic. It has no entry and no
+// partitions, so the engine never meets it.
+
+const (
+	opAttachRemote   = "attach-remote"
+	opSetRemoteChild = "set-remote-child" // its link has only child, epoch, pause and remote
+)
+
+// Limits of remote children.
+const (
+	RemoteChildrenMax    = 16 // of one parent
+	LanesMax             = 8
+	SkipsMax             = 4000
+	RemoteRetentionMsMin = 24 * 3_600_000 // of the parent
+)
+
+// RemoteLink is the part of a link that only a remote child has. It is immutable in a state.
+type RemoteLink struct {
+	Name      string `json:"name"`      // of the remote
+	Topic     string `json:"topic"`     // in the other cluster
+	TargetID  string `json:"target_id"` // the incarnation of that topic
+	From      string `json:"from"`      // the rule that chose the attach points
+	Lanes     int    `json:"lanes"`
+	Skips     []Skip `json:"skips,omitempty"` // oldest first
+	CreatedAt int64  `json:"created_at"`      // Unix seconds
+	CreatedBy string `json:"created_by,omitempty"`
+}
+
+// Skip names a record of the parent that a child gives up if the other cluster refuses it.
+type Skip struct {
+	Partition int32       `json:"partition"`
+	Offset    base.Offset `json:"offset"`
+}
+
+// Stubs returns all remote children. Its cost grows with the number of topics.
+func (s *State) Stubs() (all []Tie) {
+	for _, e := range s.entries {
+		for _, l := range e.Children {
+			if l.Remote != nil {
+				all = append(all, Tie{e.Name, e.ID, l})
+			}
+		}
+	}
+	return all
+}
+
+// Stub returns the remote child with a name.
+func (s *State) Stub(name string) (Tie, bool) {
+	if s.entry(name) != nil {
+		return Tie{}, false
+	}
+	t, found := s.stubLike(name)
+	return t, found && t.Child == name
+}
+
+// stubLike finds a remote child whose name differs at most in case.
+func (s *State) stubLike(name string) (Tie, bool) {
+	for _, t := range s.Stubs() {
+		if strings.EqualFold(t.Child, name) {
+			return t, true
+		}
+	}
+	return Tie{}, false
+}
+
+// AttachRemote returns the change that adds a remote child. Errors of the change: ErrNotFound,
+// ErrRemoteNotFound, ErrInvalid, ErrFamily.
+func AttachRemote(tie Tie) Change { return Change{Op: opAttachRemote, Tie: &tie} }
+
+// EditRemoteChild returns the plan that lets edit change the pause and the remote part of a link.
+// Errors: ErrNotAttached, ErrInvalid.
+func EditRemoteChild(tie Tie, edit func(*Pause, *RemoteLink)) Plan {
+	return func(s *State) (Change, error) {
+		now, found := s.Stub(tie.Child)
+		if !found || now.Epoch != tie.Epoch || now.ParentID != tie.ParentID {
+			return Change{}, ErrNotAttached
+		}
+		l := Link{Child: now.Child, Epoch: now.Epoch, Pause: now.Pause, Remote: new(*now.Remote)}
+		l.Remote.Skips = slices.Clone(l.Remote.Skips)
+		edit(&l.Pause, l.Remote)
+		return Change{Op: opSetRemoteChild, Tie: &Tie{Parent: now.Parent, Link: l}}, nil
+	}
+}
+
+func (s *State) attachRemote(c *Change) error {
+	t := c.Tie
+	if t == nil || t.Remote == nil {
+		return errNoTie
+	}
+	if err := s.checkParent(t); err != nil {
+		return err
+	}
+	if s.Remote(t.Remote.Name) == nil {
+		return ErrRemoteNotFound
+	}
+	if existing, taken := s.clash(t.Child); taken {
+		return fmt.Errorf("%w: the topic %s exists, and a remote child needs a new name", ErrFamily, existing)
+	}
+	siblings := 0
+	for _, l := range s.Children(t.Parent) {
+		if l.Remote == nil {
+			continue
+		}
+		if l.Remote.Name == t.Remote.Name && l.Remote.Topic == t.Remote.Topic {
+			return fmt.Errorf("%w: %s copies to that topic already", ErrFamily, l.Child)
+		}
+		siblings++
+	}
+	if siblings >= RemoteChildrenMax {
+		return fmt.Errorf("%w: %s has %d remote children already", ErrFamily, t.Parent, siblings)
+	}
+	parent := s.editEntry(t.Parent)
+	parent.Children = append(parent.Children, t.Link)
+	return nil
+}
+
+func (s *State) setRemoteChild(c *Change) error {
+	l, err := s.editLink(c)
+	if err != nil {
+		return err
+	}
+	if l.Remote == nil || c.Tie.Remote == nil {
+		return errNoTie
+	}
+	l.Pause, l.Remote = c.Tie.Pause, c.Tie.Remote
+	return l.check()
+}
+
+// check accepts nil, which stands for a local child.
+func (r *RemoteLink) check() error {
+	switch {
+	case r == nil:
+		return nil
+	case r.Lanes < 1 || r.Lanes > LanesMax:
+		return fmt.Errorf("%w link: %d lanes, allowed are 1 to %d", ErrInvalid, r.Lanes, LanesMax)
+	case len(r.Skips) > SkipsMax:
+		return fmt.Errorf("%w link: more than %d skipped records", ErrInvalid, SkipsMax)
+	}
+	return ValidateName(r.Topic)
+}
+
+// restart prepares a link for a parent whose offsets begin at 0 again.
+func (l *Link) restart() {
+	if l.Starts = nil; l.Remote != nil {
+		l.Remote = new(*l.Remote)
+		l.Remote.Skips = nil
+	}
+}

@@ -1,0 +1,304 @@
+package record
+
+import (
+	"encoding/binary"
+	"fmt"
+	"math"
+	"slices"
+
+	"narad/internal/base"
+)
+
+// Origin is the place in an ingress log from which a record of a partition log came. No two
+// accepted messages have the same origin. So a partition recognises a record that it is sent twice.
+// The zero Origin means that the place is unknown.
+type Origin struct {
+	// Log names the ingress log in its upper half. Its lower half names the start of the log that
+	// accepted the record. If an older copy replaces a log, it assigns the same numbers again, but
+	// under another name.
+	Log uint64
+	Seq base.Seq // sequence number in that log
+}
+
+// IsZero reports whether the origin is unknown.
+func (o Origin) IsZero() bool { return o.Log == 0 }
+
+// Source returns the part of the name that an ingress log keeps through all its starts.
+func (o Origin) Source() uint32 { return uint32(o.Log >> 32) }
+
+// Ceiling means that a partition log has no record of an ingress log at place Next or later.
+type Ceiling struct {
+	Source uint32 // Origin.Source
+	Next   uint64
+}
+
+// The origins of the records of a frame are the value of [FieldOrigins] in the first record:
+//
+//	uvarint   runs
+//	run       of records that follow each other
+//	  uvarint   records, at least 1
+//	  u64 BE    name of the ingress log; 0: the records have no origin, and the run ends here
+//	  uvarint   lowest sequence number
+//	  u8        width: 0: the numbers are dense; otherwise 1, 2, 4 or 8
+//	  width BE  for each record, the difference between its number and the lowest
+//	then, to the end, the ceilings that the records of the frame do not show
+//	  u32 BE    source
+//	  uvarint   next
+//
+// So every frame has the ceilings of all ingress logs up to there. A search for the records from
+// some place on begins at the end of the log, and the ceilings show where to stop.
+
+// AppendOrigins appends the origins of the records of a frame, and the ceilings after the frame. It
+// leaves out ceilings that follow from the records themselves.
+func AppendOrigins(dst []byte, origins []Origin, ceilings []Ceiling) []byte {
+	runs := 0
+	for rest := origins; len(rest) > 0; runs++ {
+		rest = rest[runOf(rest):]
+	}
+	dst = binary.AppendUvarint(dst, uint64(runs))
+	for rest := origins; len(rest) > 0; {
+		n := runOf(rest)
+		dst = appendRun(dst, rest[:n])
+		rest = rest[n:]
+	}
+	for _, c := range ceilings {
+		if highest(origins, c.Source) != c.Next {
+			dst = binary.BigEndian.AppendUint32(dst, c.Source)
+			dst = binary.AppendUvarint(dst, c.Next)
+		}
+	}
+	return dst
+}
+
+// runOf returns how many of the first records are from the same log.
+func runOf(origins []Origin) int {
+	for i, o := range origins {
+		if o.Log != origins[0].Log {
+			return i
+		}
+	}
+	return len(origins)
+}
+
+// highest returns one more than the highest sequence number of a source, or 0 if there is none.
+func highest(origins []Origin, source uint32) (next uint64) {
+	for _, o := range origins {
+		if !o.IsZero() && o.Source() == source {
+			next = max(next, o.Seq+1)
+		}
+	}
+	return next
+}
+
+func appendRun(dst []byte, run []Origin) []byte {
+	dst = binary.AppendUvarint(dst, uint64(len(run)))
+	dst = binary.BigEndian.AppendUint64(dst, run[0].Log)
+	if run[0].IsZero() {
+		return dst
+	}
+	lowest, top, dense := run[0].Seq, run[0].Seq, true
+	for i, o := range run {
+		lowest, top = min(lowest, o.Seq), max(top, o.Seq)
+		dense = dense && o.Seq == run[0].Seq+uint64(i)
+	}
+	dst = binary.AppendUvarint(dst, lowest)
+	width := widthOf(top-lowest, dense)
+	dst = append(dst, byte(width))
+	for _, o := range run {
+		var b [8]byte
+		binary.BigEndian.PutUint64(b[:], o.Seq-lowest)
+		dst = append(dst, b[8-width:]...)
+	}
+	return dst
+}
+
+func widthOf(span uint64, dense bool) int {
+	switch {
+	case dense:
+		return 0
+	case span < 1<<8:
+		return 1
+	case span < 1<<16:
+		return 2
+	case span < 1<<32:
+		return 4
+	}
+	return 8
+}
+
+// Origins is the decoded value of [FieldOrigins]. The zero value is that of a frame without one:
+// nothing is known.
+type Origins struct {
+	runs     []originRun
+	Ceilings []Ceiling // of every ingress log with records in the partition log, up to this frame
+}
+
+type originRun struct {
+	records int
+	log     uint64
+	lowest  uint64
+	width   int
+	above   []byte // width bytes for each record; aliases what was parsed
+}
+
+// ParseOrigins decodes b. records is the number of records in the frame. Errors: ErrShort,
+// ErrFormat, ErrCount.
+func ParseOrigins(b []byte, records int) (o Origins, err error) {
+	n, b, err := cutUvarint(b)
+	if err != nil {
+		return Origins{}, err
+	}
+	if n > uint64(records) {
+		return Origins{}, fmt.Errorf("origins in %d runs of %d records: %w", n, records, ErrCount)
+	}
+	o.runs = make([]originRun, n)
+	left := records
+	for i := range o.runs {
+		if o.runs[i], b, err = parseRun(b, left); err != nil {
+			return Origins{}, err
+		}
+		left -= o.runs[i].records
+	}
+	if left != 0 {
+		return Origins{}, fmt.Errorf("origins of %d records, the frame has %d: %w", records-left, records, ErrCount)
+	}
+	for len(b) > 0 {
+		var c Ceiling
+		if len(b) < 4 {
+			return Origins{}, fmt.Errorf("origins end inside a ceiling: %w", ErrShort)
+		}
+		c.Source = binary.BigEndian.Uint32(b)
+		if c.Next, b, err = cutUvarint(b[4:]); err != nil {
+			return Origins{}, err
+		}
+		o.Ceilings = append(o.Ceilings, c)
+	}
+	o.addCeilings()
+	return o, nil
+}
+
+// OriginAt returns the origin of the i-th record from the value b of [FieldOrigins], without
+// decoding all of it.
+func OriginAt(b []byte, i int) Origin {
+	if len(b) == 0 {
+		return Origin{}
+	}
+	n, b, err := cutUvarint(b)
+	for ; n > 0 && err == nil; n-- {
+		var r originRun
+		if r, b, err = parseRun(b, math.MaxInt32); err == nil && i < r.records {
+			return r.at(i)
+		}
+		i -= r.records
+	}
+	return Origin{}
+}
+
+func parseRun(b []byte, most int) (r originRun, rest []byte, err error) {
+	n, b, err := cutUvarint(b)
+	if err != nil {
+		return r, nil, err
+	}
+	if n == 0 || n > uint64(most) {
+		return r, nil, fmt.Errorf("origins of %d records, %d are left: %w", n, most, ErrCount)
+	}
+	if len(b) < 8 {
+		return r, nil, fmt.Errorf("origins end inside a run: %w", ErrShort)
+	}
+	r.records, r.log, b = int(n), binary.BigEndian.Uint64(b), b[8:]
+	if r.log == 0 {
+		return r, b, nil
+	}
+	if r.lowest, b, err = cutUvarint(b); err != nil {
+		return r, nil, err
+	}
+	if len(b) == 0 {
+		return r, nil, fmt.Errorf("origins end inside a run: %w", ErrShort)
+	}
+	r.width, b = int(b[0]), b[1:]
+	if !slices.Contains([]int{0, 1, 2, 4, 8}, r.width) {
+		return r, nil, fmt.Errorf("origins of %d bytes each: %w", r.width, ErrFormat)
+	}
+	size := r.width * r.records
+	if len(b) < size {
+		return r, nil, fmt.Errorf("origins end inside a run: %w", ErrShort)
+	}
+	r.above = b[:size:size]
+	return r, b[size:], nil
+}
+
+// cutUvarint splits b behind the number at its start.
+func cutUvarint(b []byte) (v uint64, rest []byte, err error) {
+	v, n := binary.Uvarint(b)
+	switch {
+	case n == 0:
+		return 0, nil, fmt.Errorf("bytes end inside a number: %w", ErrShort)
+	case n < 0 || n > 1 && b[n-1] == 0:
+		return 0, nil, fmt.Errorf("number not in its shortest form: %w", ErrFormat)
+	}
+	return v, b[n:], nil
+}
+
+func (r originRun) at(i int) Origin {
+	if r.log == 0 {
+		return Origin{}
+	}
+	if r.width == 0 {
+		return Origin{r.log, r.lowest + uint64(i)}
+	}
+	above := uint64(0)
+	for _, c := range r.above[i*r.width : (i+1)*r.width] {
+		above = above<<8 | uint64(c)
+	}
+	return Origin{r.log, r.lowest + above}
+}
+
+// At returns the origin of the i-th record of the frame, counted from 0. Its time depends only on
+// the number of runs.
+func (o Origins) At(i int) Origin {
+	for _, r := range o.runs {
+		if i < r.records {
+			return r.at(i)
+		}
+		i -= r.records
+	}
+	return Origin{}
+}
+
+// addCeilings adds the ceilings that follow from the records of the frame.
+func (o *Origins) addCeilings() {
+	for _, r := range o.runs {
+		next := uint64(0)
+		for i := range r.records {
+			if r.log == 0 {
+				break
+			}
+			next = max(next, r.at(i).Seq+1)
+		}
+		o.Ceilings = RaiseCeiling(o.Ceilings, uint32(r.log>>32), next)
+	}
+}
+
+// RaiseCeiling makes the ceiling of a source at least next. If next is 0 it does nothing.
+func RaiseCeiling(ceilings []Ceiling, source uint32, next uint64) []Ceiling {
+	if next == 0 {
+		return ceilings
+	}
+	for i := range ceilings {
+		if ceilings[i].Source == source {
+			ceilings[i].Next = max(ceilings[i].Next, next)
+			return ceilings
+		}
+	}
+	return append(ceilings, Ceiling{source, next})
+}
+
+// CeilingOf returns the ceiling of a source, or 0 if there is none.
+func CeilingOf(ceilings []Ceiling, source uint32) uint64 {
+	for _, c := range ceilings {
+		if c.Source == source {
+			return c.Next
+		}
+	}
+	return 0
+}

@@ -1,0 +1,202 @@
+package testcluster
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"time"
+)
+
+// Config describes a cluster.
+type Config struct {
+	Binary  string   // the narad command
+	Dir     string   // gets a working directory for each node
+	Nodes   int      // founders; 1 gives a lone node
+	Env     []string // for all nodes; security is off unless an entry turns it on
+	Network Network  // nil: [Loopback]; the cluster closes it
+}
+
+// Cluster is a set of nodes that know each other.
+type Cluster struct {
+	Nodes  []*Node // n1, n2, …
+	config Config
+}
+
+// Node is one member, through all its processes. The caller may change Binary and Env between them.
+type Node struct {
+	ID     string
+	Dir    string // working directory; the data is in DataDir below it
+	Binary string
+	Env    []string // overrides the variables of the cluster
+	Args   []string // of Binary; at first "serve"
+	Place
+
+	cluster *Cluster
+	process atomic.Pointer[Process]
+}
+
+// New returns a cluster whose nodes do not run yet.
+func New(config Config) (*Cluster, error) {
+	if config.Network == nil {
+		config.Network = Loopback()
+	}
+	if strings.ContainsRune(config.Binary, filepath.Separator) { // a node has its own directory
+		config.Binary, _ = filepath.Abs(config.Binary)
+	}
+	c := &Cluster{config: config}
+	for range config.Nodes {
+		if _, err := c.Add(); err != nil {
+			c.Close()
+			return nil, err
+		}
+	}
+	return c, nil
+}
+
+// Launch returns a cluster whose nodes are ready.
+func Launch(config Config) (*Cluster, error) {
+	c, err := New(config)
+	if err != nil {
+		return nil, err
+	}
+	if err := StartAll(c.Nodes...); err != nil {
+		c.Close()
+		return nil, err
+	}
+	return c, nil
+}
+
+// Add adds a node. It joins the cluster when it is started.
+func (c *Cluster) Add() (n *Node, err error) {
+	id := fmt.Sprintf("n%d", len(c.Nodes)+1)
+	n = &Node{ID: id, Dir: filepath.Join(c.config.Dir, id), Binary: c.config.Binary, cluster: c}
+	n.Args = []string{"serve"}
+	if n.Place, err = c.config.Network.Attach(n); err != nil {
+		return nil, err
+	}
+	c.Nodes = append(c.Nodes, n)
+	return n, os.MkdirAll(n.Dir, 0o700)
+}
+
+// Close kills all nodes. Their directories stay.
+func (c *Cluster) Close() {
+	for _, n := range c.Nodes {
+		if n.Running() {
+			n.Kill() // it fails only for a process that has ended
+		}
+	}
+	c.config.Network.Close()
+}
+
+// StartAll starts nodes and waits until all of them are ready.
+func StartAll(nodes ...*Node) error {
+	for _, step := range []func(*Node) error{(*Node).Start, (*Node).AwaitReady} {
+		for _, n := range nodes {
+			if err := step(n); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// URL returns the address of the node for clients.
+func (n *Node) URL() string { return "http://" + n.API }
+
+// Process returns the newest process of the node, or nil before the first start.
+func (n *Node) Process() *Process { return n.process.Load() }
+
+// Running reports whether the node has a process that has not ended.
+func (n *Node) Running() bool { return n.Process() != nil && !n.Process().Ended() }
+
+// Start starts a process and does not wait for it.
+func (n *Node) Start() error {
+	p, err := run(n.Dir, n.environ(), slices.Concat(n.launcher, []string{n.Binary}, n.Args))
+	if err == nil {
+		n.process.Store(p)
+	}
+	return err
+}
+
+func (n *Node) environ() []string {
+	c := n.cluster
+	own := []string{
+		"NARAD_NODE_ID=" + n.ID, "NARAD_DATA_DIR=" + DataDir, "NARAD_HTTP_ADDR=" + n.API,
+		"NARAD_SECURITY_ENABLED=false",
+	}
+	var peers, founders []string
+	for i, peer := range c.Nodes {
+		peers = append(peers, peer.ID+"@"+peer.Peer)
+		if i < c.config.Nodes {
+			founders = append(founders, peer.ID)
+		}
+	}
+	if len(peers) > 1 {
+		own = append(own, "NARAD_CLUSTER_ADDR="+n.listen, "NARAD_CLUSTER_SECRET=the secret of a test",
+			"NARAD_CLUSTER_PEERS="+strings.Join(peers, ","))
+	}
+	if len(peers) > len(founders) {
+		own = append(own, "NARAD_CLUSTER_INITIAL_MEMBERS="+strings.Join(founders, ","))
+	}
+	return slices.Concat(own, c.config.Env, n.Env)
+}
+
+var asker = &http.Client{Timeout: Patience, Transport: &http.Transport{DisableKeepAlives: true}}
+
+// Get returns the body of an answer with the status 200.
+func (n *Node) Get(path string) (string, error) {
+	answer, err := asker.Get(n.URL() + path)
+	if err != nil {
+		return "", err
+	}
+	defer answer.Body.Close()
+	body, err := io.ReadAll(answer.Body)
+	if err == nil && answer.StatusCode != http.StatusOK {
+		err = fmt.Errorf("GET %s at %s: %s: %s", path, n.ID, answer.Status, body)
+	}
+	return string(body), err
+}
+
+// AwaitReady waits until /readyz answers 200.
+func (n *Node) AwaitReady() error {
+	for deadline := time.Now().Add(Patience); ; time.Sleep(25 * time.Millisecond) {
+		_, err := n.Get("/readyz")
+		if err == nil {
+			return nil
+		}
+		if !n.Running() || time.Now().After(deadline) {
+			return fmt.Errorf("fleet: %s is not ready: %w\n%s", n.ID, err, n.Process().Log())
+		}
+	}
+}
+
+// Stop sends SIGTERM and waits for the end of the process, whose exit status must be 0.
+func (n *Node) Stop() error {
+	p := n.Process()
+	if err := p.Signal(syscall.SIGTERM); err != nil {
+		return fmt.Errorf("fleet: %s: %w\n%s", n.ID, err, p.Log())
+	}
+	code, err := p.Wait()
+	if err == nil && code != 0 {
+		err = fmt.Errorf("fleet: the graceful stop of %s ended with %d:\n%s", n.ID, code, p.Log())
+	}
+	return err
+}
+
+// Kill sends SIGKILL and waits for the end of the process.
+func (n *Node) Kill() error { return n.Process().Kill() }
+
+// Wipe gives a node that does not run a new, empty volume.
+func (n *Node) Wipe() error {
+	if n.Running() {
+		return errors.New("fleet: " + n.ID + " still runs")
+	}
+	return os.RemoveAll(filepath.Join(n.Dir, DataDir))
+}

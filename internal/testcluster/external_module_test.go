@@ -1,0 +1,20 @@
+package testcluster
+
+import (
+	"os"
+	"os/exec"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+// A program in another module uses the engine, the client and the simulator as docs/library.md says.
+func TestOutsideProgram(t *testing.T) {
+	for _, args := range [][]string{{"vet", "./..."}, {"test", "-count=1", "./..."}, {"run", "."}} {
+		c := exec.Command("go", args...)
+		c.Dir = "../../docs/examples/embedded"
+		c.Env = append(os.Environ(), "GOFLAGS=-mod=readonly")
+		out, err := c.CombinedOutput()
+		require.NoError(t, err, "go %v:\n%s", args, out)
+	}
+}

@@ -1,0 +1,103 @@
+package testcluster
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"os/exec"
+	"strconv"
+	"syscall"
+)
+
+// hubVariable marks a process that [InHub] has started.
+const hubVariable = "FLEET_HUB"
+
+// InHub returns a command that runs this program again, in a new network namespace. The namespace
+// is the router between the nodes, so the network of the machine is never touched. The error
+// explains why the machine does not allow this.
+func InHub() (*exec.Cmd, error) {
+	if os.Getenv(hubVariable) != "" {
+		return nil, errors.New("fleet: the namespace of this process is not empty")
+	}
+	trial := unshared("sh", "-ec", `ip link add name v1 type veth peer name v2
+		ip rule add from 10.0.0.1 blackhole; nsenter -t $$ -n true
+		echo 1 >/proc/sys/net/ipv4/ip_forward`)
+	if out, err := trial.CombinedOutput(); err != nil {
+		return nil, fmt.Errorf("fleet: no network namespaces: %w: %s", err, out)
+	}
+	cmd := unshared("/proc/self/exe", os.Args[1:]...)
+	cmd.Env, cmd.Stdout, cmd.Stderr = append(os.Environ(), hubVariable+"=1"), os.Stdout, os.Stderr
+	return cmd, nil
+}
+
+func unshared(name string, args ...string) *exec.Cmd {
+	cmd := exec.Command(name, args...)
+	cmd.SysProcAttr = &syscall.SysProcAttr{
+		Cloneflags: syscall.CLONE_NEWUSER | syscall.CLONE_NEWNET, Setpgid: true, Pdeathsig: syscall.SIGKILL,
+		UidMappings: []syscall.SysProcIDMap{{HostID: os.Getuid(), Size: 1}},
+		GidMappings: []syscall.SysProcIDMap{{HostID: os.Getgid(), Size: 1}},
+	}
+	return cmd
+}
+
+// Namespaces returns a network with a namespace for each node, whose cuts drop packets. It returns
+// nil unless [InHub] has started this process.
+func Namespaces() Cuttable {
+	// A new namespace has no address at all. A stray variable must not change a real network.
+	if addrs, err := net.InterfaceAddrs(); os.Getenv(hubVariable) == "" || err != nil || len(addrs) > 0 {
+		return nil
+	}
+	return &namespaces{}
+}
+
+// namespaces gives node i the address 10.77.i.2. The hub has 10.77.i.1.
+type namespaces struct {
+	keepers []*exec.Cmd // each keeps a namespace alive while its node is down
+}
+
+func (s *namespaces) String() string { return "network namespaces" }
+
+func (s *namespaces) Attach(*Node) (Place, error) {
+	keeper := exec.Command("sleep", "2147483647")
+	keeper.SysProcAttr = ownGroup()
+	keeper.SysProcAttr.Cloneflags = syscall.CLONE_NEWNET
+	if err := keeper.Start(); err != nil {
+		return Place{}, fmt.Errorf("fleet: %w", err)
+	}
+	s.keepers = append(s.keepers, keeper)
+	i, pid := strconv.Itoa(len(s.keepers)), strconv.Itoa(keeper.Process.Pid)
+	err := shell(`echo 1 >/proc/sys/net/ipv4/ip_forward
+		ip link add name hub$1 type veth peer name eth0 netns $2
+		ip addr add 10.77.$1.1/24 dev hub$1; ip link set hub$1 up
+		nsenter -t $2 -n sh -ec "ip addr add 10.77.$1.2/24 dev eth0; ip link set eth0 up
+			ip link set lo up; ip route add default via 10.77.$1.1"`, i, pid)
+	host := "10.77." + i + ".2"
+	return Place{
+		API: host + ":7942", Peer: host + ":7943", listen: host + ":7943",
+		launcher: []string{"nsenter", "-t", pid, "-n"},
+	}, err
+}
+
+func (s *namespaces) SetCut(from, to *Node, cut bool) error {
+	verb := "del"
+	if cut {
+		verb = "add"
+	}
+	return shell(`ip rule $1 from ${2%:*} to ${3%:*} blackhole`, verb, from.Peer, to.Peer)
+}
+
+func (s *namespaces) Close() {
+	for _, keeper := range s.keepers {
+		keeper.Process.Kill()
+		keeper.Wait()
+	}
+}
+
+func shell(script string, args ...string) error {
+	out, err := exec.Command("sh", append([]string{"-ec", script, "sh"}, args...)...).CombinedOutput()
+	if err != nil {
+		return fmt.Errorf("fleet: set up the network: %w: %s", err, out)
+	}
+	return nil
+}

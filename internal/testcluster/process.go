@@ -1,0 +1,171 @@
+package testcluster
+
+import (
+	"bufio"
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+)
+
+// Patience is the longest wait for an event that must happen. Only a hang exceeds it.
+const Patience = 60 * time.Second
+
+// DataDir is the data directory of a server, below its working directory.
+const DataDir = "data"
+
+// Process is a running server.
+type Process struct {
+	cmd  *exec.Cmd
+	addr string        // valid once the server serves
+	up   chan struct{} // closed when addr is known
+	gone chan struct{} // closed when the process has ended
+
+	mu     sync.Mutex // guards stderr
+	stderr bytes.Buffer
+}
+
+// Start runs "narad serve" in dir, with its data below dir, on a free port. It adds environ to a
+// minimal environment, and more to the arguments.
+func Start(binary, dir string, environ []string, more ...string) (*Process, error) {
+	command := []string{binary, "serve", "--addr", "127.0.0.1:0", "--data-dir", DataDir}
+	return run(dir, environ, append(command, more...))
+}
+
+func run(dir string, environ, command []string) (*Process, error) {
+	p := &Process{up: make(chan struct{}), gone: make(chan struct{})}
+	p.cmd = exec.Command(command[0], command[1:]...)
+	p.cmd.Dir = dir
+	p.cmd.SysProcAttr = ownGroup()
+	p.cmd.Env = append([]string{"PATH=" + os.Getenv("PATH"), "HOME=" + dir}, environ...)
+	pipe, err := p.cmd.StderrPipe()
+	if err == nil {
+		err = p.cmd.Start()
+	}
+	if err != nil {
+		return nil, fmt.Errorf("fleet: %w", err)
+	}
+	go func() {
+		defer close(p.gone)
+		lines := bufio.NewScanner(pipe)
+		lines.Buffer(nil, 1<<20)
+		for lines.Scan() {
+			p.read(lines.Bytes())
+		}
+		p.cmd.Wait() // the exit status holds the result
+	}()
+	return p, nil
+}
+
+// read handles one line of the log.
+func (p *Process) read(line []byte) {
+	var entry struct{ Msg, Addr string }
+	if json.Unmarshal(line, &entry) == nil && entry.Msg == "serving" {
+		p.addr = entry.Addr
+		close(p.up)
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.stderr.Write(line)
+	p.stderr.WriteByte('\n')
+}
+
+// Serving waits until the server serves. It returns the address, host:port.
+func (p *Process) Serving() (string, error) {
+	select {
+	case <-p.up:
+		return p.addr, nil
+	case <-p.gone:
+		return "", fmt.Errorf("fleet: the server did not start:\n%s", p.Log())
+	case <-time.After(Patience):
+		return "", fmt.Errorf("fleet: the server does not serve after %v:\n%s", Patience, p.Log())
+	}
+}
+
+// Kill sends SIGKILL, if the server still runs, and waits for its end.
+func (p *Process) Kill() error {
+	if err := p.cmd.Process.Kill(); err != nil && !errors.Is(err, os.ErrProcessDone) {
+		return fmt.Errorf("fleet: %w", err)
+	}
+	_, err := p.Wait()
+	return err
+}
+
+// Pid returns the number of the process.
+func (p *Process) Pid() int { return p.cmd.Process.Pid }
+
+// Signal sends one signal.
+func (p *Process) Signal(s os.Signal) error { return p.cmd.Process.Signal(s) }
+
+// Wait waits for the end of the process and returns the exit status.
+func (p *Process) Wait() (int, error) {
+	select {
+	case <-p.gone:
+		return p.cmd.ProcessState.ExitCode(), nil
+	case <-time.After(Patience):
+		return 0, fmt.Errorf("fleet: the server does not end within %v:\n%s", Patience, p.stacks())
+	}
+}
+
+// stacks ends the server and returns its log, with what each of its goroutines was doing.
+func (p *Process) stacks() string {
+	p.Signal(syscall.SIGQUIT)
+	select {
+	case <-p.gone:
+	case <-time.After(Patience):
+	}
+	return p.Log()
+}
+
+// Log returns the log of the server so far.
+func (p *Process) Log() string {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.stderr.String()
+}
+
+// SaveLog writes the log so far into the working directory, as <pid>.log.
+func (p *Process) SaveLog() error {
+	name := filepath.Join(p.cmd.Dir, fmt.Sprintf("%d.log", p.Pid()))
+	return os.WriteFile(name, []byte(p.Log()), 0o600)
+}
+
+// Listener returns the address of an additional listener, "" when there is none.
+func (p *Process) Listener(name string) string {
+	for line := range strings.Lines(p.Log()) {
+		var entry struct{ Msg, Listener, Addr string }
+		if json.Unmarshal([]byte(line), &entry) == nil && entry.Msg == "listening" && entry.Listener == name {
+			return entry.Addr
+		}
+	}
+	return ""
+}
+
+// Ended reports whether the process has ended.
+func (p *Process) Ended() bool {
+	select {
+	case <-p.gone:
+		return true
+	default:
+		return false
+	}
+}
+
+// ErrorLines returns the lines that a healthy server does not write: entries of level ERROR, unless
+// failures are expected, and lines that are no log entry, such as a panic.
+func (p *Process) ErrorLines(expected bool) (lines []string) {
+	for line := range strings.Lines(p.Log()) {
+		failed := strings.Contains(line, `"level":"ERROR"`)
+		if failed && !expected || !strings.HasPrefix(line, "{") {
+			lines = append(lines, line)
+		}
+	}
+	return lines
+}

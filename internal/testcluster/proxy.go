@@ -1,0 +1,136 @@
+package testcluster
+
+import (
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+)
+
+// proxies is a network with a proxy before the cluster port of each node. A cut holds bytes back,
+// as TCP does. They arrive late when the cut ends.
+type proxies struct {
+	*loopback
+
+	mu        sync.Mutex // guards the fields below
+	changed   *sync.Cond
+	nodes     []*Node
+	listeners []net.Listener
+	cuts      map[[2]*Node]bool
+}
+
+// Proxies returns a network that needs no privileges. A proxy learns from /proc which node has
+// dialled. Without /proc each cut of a node stops all connections to that node.
+func Proxies() Cuttable {
+	p := &proxies{loopback: newLoopback(), cuts: map[[2]*Node]bool{}}
+	p.changed = sync.NewCond(&p.mu)
+	return p
+}
+
+func (p *proxies) String() string { return "proxies" }
+
+func (p *proxies) Attach(n *Node) (Place, error) {
+	place, err := p.loopback.Attach(n)
+	if err != nil {
+		return place, err
+	}
+	listener, err := net.Listen("tcp", net.JoinHostPort(p.host, "0"))
+	if err != nil {
+		return place, err
+	}
+	place.Peer = listener.Addr().String()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.nodes, p.listeners = append(p.nodes, n), append(p.listeners, listener)
+	go func() {
+		for conn, err := listener.Accept(); err == nil; conn, err = listener.Accept() {
+			go p.connect(conn, n, place.listen)
+		}
+	}()
+	return place, nil
+}
+
+func (p *proxies) SetCut(from, to *Node, cut bool) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.cuts[[2]*Node{from, to}], p.cuts[[2]*Node{nil, to}] = cut, cut
+	p.changed.Broadcast()
+	return nil
+}
+
+func (p *proxies) Close() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, listener := range p.listeners {
+		listener.Close()
+	}
+	clear(p.cuts)
+	p.changed.Broadcast()
+}
+
+func (p *proxies) connect(in net.Conn, to *Node, addr string) {
+	defer in.Close()
+	out, err := net.Dial("tcp", addr)
+	if err != nil {
+		return
+	}
+	defer out.Close()
+	from := p.dialler(in)
+	var both sync.WaitGroup
+	both.Go(func() { p.relay(in, out, [2]*Node{from, to}) })
+	p.relay(out, in, [2]*Node{to, from})
+	both.Wait()
+}
+
+// relay copies one direction of a connection, and then its end.
+func (p *proxies) relay(src, dst net.Conn, link [2]*Node) {
+	defer dst.(*net.TCPConn).CloseWrite()
+	for buf := make([]byte, 32<<10); ; {
+		n, err := src.Read(buf)
+		p.mu.Lock()
+		for p.cuts[link] {
+			p.changed.Wait()
+		}
+		p.mu.Unlock()
+		if _, werr := dst.Write(buf[:n]); err != nil || werr != nil {
+			return
+		}
+	}
+}
+
+// dialler returns the node whose process has the other end of a connection, or nil.
+func (p *proxies) dialler(conn net.Conn) *Node {
+	p.mu.Lock()
+	nodes := slices.Clone(p.nodes)
+	p.mu.Unlock()
+	socket := socketOf(conn.RemoteAddr(), conn.LocalAddr())
+	for _, n := range nodes {
+		if !n.Running() {
+			continue
+		}
+		files, _ := filepath.Glob(fmt.Sprintf("/proc/%d/fd/*", n.Process().Pid()))
+		for _, file := range files {
+			if target, err := os.Readlink(file); err == nil && target == socket {
+				return n
+			}
+		}
+	}
+	return nil
+}
+
+// socketOf returns the name that /proc has for a socket, or "".
+func socketOf(local, remote net.Addr) string {
+	hasPort := func(field string, addr net.Addr) bool {
+		return strings.HasSuffix(field, fmt.Sprintf(":%04X", addr.(*net.TCPAddr).Port))
+	}
+	table, _ := os.ReadFile("/proc/net/tcp")
+	for line := range strings.Lines(string(table)) {
+		if f := strings.Fields(line); len(f) > 9 && hasPort(f[1], local) && hasPort(f[2], remote) {
+			return "socket:[" + f[9] + "]"
+		}
+	}
+	return ""
+}

@@ -1,0 +1,149 @@
+package topicdir
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"slices"
+
+	"narad/env/vfs"
+	"narad/internal/base"
+	"narad/internal/metastore"
+)
+
+// Found reports whether a topic is listed and its directory is in place. It changes nothing.
+func (t *Tree) Found(info metastore.Topic) (bool, error) {
+	if l, err := t.list(info.ID); l == nil || err != nil {
+		return false, err
+	}
+	id, err := t.IncarnationAt(info.Name)
+	return id == info.ID, ignoreMissing(err)
+}
+
+// Provide makes sure that a topic of a cluster has its directory. It makes one only if no partition
+// is lost with the missing one.
+func (t *Tree) Provide(info metastore.Topic) error {
+	l, err := t.list(info.ID)
+	if err != nil {
+		return err
+	}
+	if l != nil && len(l.Partitions) > 0 && !t.restored(l) {
+		return t.Locate(info)
+	}
+	r, err := t.examine(info.Name)
+	if ignoreMissing(err) != nil || r.id == info.ID && r.holds {
+		return err
+	}
+	if found, err := t.findMoved(info); found || err != nil {
+		return err
+	}
+	// An empty directory of an earlier attempt goes too, because its sync may have failed (vfs D4).
+	if err := t.Tidy(info.Name, Nobody); err != nil {
+		return err
+	}
+	info.Partitions = 0
+	return t.Make(info.Name, info)
+}
+
+// Arranged reports whether the list has exactly the partitions that are assigned to this volume. A
+// topic that has grown needs a round even if no new partition is here: it may have had them before
+// a recovery, and their unlisted directories must be handed over.
+func (t *Tree) Arranged(id base.Incarnation, all []metastore.Assignment) bool {
+	for p, a := range all {
+		if _, listed := t.Holding(id, int32(p)); (listed || a.Volume == t.volume) && !t.Holds(id, int32(p), a) {
+			return false
+		}
+	}
+	return t.upToDate(t.lists[id], len(all))
+}
+
+// Arrange lets partitions arrive and leave until the topic is [Tree.Arranged]. The caller has
+// closed all partitions that the tree does not hold. A partition that fails stops no other one.
+func (t *Tree) Arrange(info metastore.Topic, all []metastore.Assignment) error {
+	return t.In(info.Name, func(dir vfs.Dir) error {
+		entries, err := dir.List()
+		if err != nil {
+			return err
+		}
+		r := arrangement{info.Name, dir, entries, t.holdings(info.ID)}
+		// A recovered metastore may have fewer partitions. If they return, their epochs start anew.
+		maps.DeleteFunc(r.held, func(p int32, _ Holding) bool { return int(p) >= len(all) })
+		var failed error
+		for i, a := range all {
+			switch p := int32(i); {
+			case t.Holds(info.ID, p, a):
+			case a.Volume != t.volume:
+				failed = errors.Join(failed, r.leave(p))
+			case a.Copied:
+				failed = errors.Join(failed, r.install(p, a.Since))
+			default:
+				failed = errors.Join(failed, r.make(p, a.Since))
+			}
+		}
+		if err := dir.Sync(); err != nil {
+			return err
+		}
+		return errors.Join(failed, t.writeList(info, len(all), r.held))
+	})
+}
+
+// arrangement is one round of changes in the directory of a topic.
+type arrangement struct {
+	topic   string
+	dir     vfs.Dir
+	entries []vfs.Info        // before the round
+	held    map[int32]Holding // the list after the round
+}
+
+func (r *arrangement) had(name string) bool {
+	return slices.ContainsFunc(r.entries, func(e vfs.Info) bool { return e.Name == name })
+}
+
+// make makes a new partition. An heir keeps the files that it finds.
+func (r *arrangement) make(p int32, since uint64) error {
+	if err := vfs.MakeDir(r.dir, partitionName(p)); err != nil {
+		return err
+	}
+	r.held[p] = Holding{Since: since, Shift: r.held[p].Shift}
+	return nil
+}
+
+// leave turns a partition into an old copy, which the engine never serves (MOV-08, MOV-12).
+func (r *arrangement) leave(p int32) error {
+	if r.had(partitionName(p)) {
+		old := Copy{Partition: p, Kind: Old, Epoch: r.held[p].Since}
+		if err := old.take(r.dir, partitionName(p)); err != nil {
+			return err
+		}
+	}
+	delete(r.held, p)
+	return nil
+}
+
+// install gives the copy of a move the name of the partition. It never replaces a directory.
+func (r *arrangement) install(p int32, since uint64) (err error) {
+	name, incoming := partitionName(p), Copy{Partition: p, Kind: Incoming, Epoch: since - 1}.Name()
+	switch _, listed := r.held[p]; {
+	case r.had(incoming):
+		err = r.leave(p)
+	case r.had(name) && !listed:
+		// The sync of an earlier attempt may have failed, so the rename is made anew (vfs D4).
+		err = r.dir.Rename(name, incoming)
+	default:
+		err = &CorruptError{File: Path(r.topic) + "/" + incoming,
+			Cause: fmt.Errorf("the copy that this node took over is missing: %w", fs.ErrNotExist)}
+	}
+	if err != nil {
+		return err
+	}
+	var m Manifest
+	if err := ignoreMissing(ManifestFile.Read(r.dir, incoming+"/"+ManifestName, &m)); err != nil {
+		return fmt.Errorf("%s/%s/%s: %w", Path(r.topic), incoming, ManifestName, err)
+	}
+	if err := r.dir.Rename(incoming, name); err != nil {
+		return err
+	}
+	r.held[p] = Holding{Since: since, Shift: m.Shift}
+	return nil
+}

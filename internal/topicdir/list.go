@@ -1,0 +1,282 @@
+package topicdir
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"slices"
+
+	"narad/env/vfs"
+	"narad/internal/age"
+	"narad/internal/base"
+	"narad/internal/metastore"
+	"narad/internal/statefile"
+)
+
+// ListDir is the directory of the lists, in the data directory. It is outside topics/, so that a
+// list outlives the loss of its topic's directory.
+const ListDir = "owned"
+
+const listFile statefile.Kind = "NARADOWN"
+
+// list has the partitions of one incarnation that were made or installed here.
+type list struct {
+	Topic string `json:"topic"`
+	// Volume is empty until the metastore has assigned the partitions of a former lone node.
+	Volume     string            `json:"volume"`
+	Partitions map[int32]Holding `json:"partitions"`
+	// Count is the number of partitions that the topic had when its directory was arranged.
+	Count int `json:"count,omitempty"`
+	// Version is a version of the metastore that had seen the topic.
+	Version uint64 `json:"version,omitempty"`
+	// RolledBack is set from a start with an older replica until the metastore shows the topic.
+	RolledBack bool `json:"rolled_back,omitempty"`
+
+	unread error // why the file could not be read
+}
+
+// Holding is the entry of a partition in the list.
+type Holding struct {
+	Since uint64 `json:"since,omitempty"` // as in the assignment that brought it here
+	// Offered is the last epoch in which a target may have copied the partition, or 0.
+	Offered uint64    `json:"offered,omitempty"`
+	Shift   age.Shift `json:"shift,omitzero"`
+}
+
+// Join reads the lists of a node in a cluster. At the first start in a cluster it writes them.
+func (t *Tree) Join(volume string) error {
+	t.volume, t.lists = volume, map[base.Incarnation]*list{}
+	_, err := t.root.Stat(ListDir)
+	if errors.Is(err, fs.ErrNotExist) {
+		err = t.listLoneNode()
+	}
+	if err != nil {
+		return err
+	}
+	return t.in(ListDir, func(dir vfs.Dir) error {
+		entries, err := dir.List()
+		if err != nil {
+			return err
+		}
+		for _, entry := range entries {
+			if incarnationID.MatchString(entry.Name) {
+				t.readList(base.Incarnation(entry.Name))
+				t.checkRollback(base.Incarnation(entry.Name))
+			}
+		}
+		return dir.Sync() // an earlier process may have died before its sync
+	})
+}
+
+// checkRollback marks a list that is newer than the replica was at the start. The mark goes to disk
+// because the replica soon outgrows the list. A failure is ignored, so that a full disk does not
+// stop the start.
+func (t *Tree) checkRollback(id base.Incarnation) {
+	replica, ok := t.opts.Store.(metastore.Replicated)
+	if l := t.lists[id]; ok && l != nil && !l.RolledBack && l.Version > replica.InitialVersion() {
+		l.RolledBack = true
+		_ = t.writeIn(ListDir, id, l)
+	}
+}
+
+// listLoneNode lists everything that the node has made alone, in one step.
+func (t *Tree) listLoneNode() error {
+	lists, err := t.loneLists()
+	if err != nil {
+		return err
+	}
+	const temp = ListDir + ".tmp"
+	if err := errors.Join(vfs.RemoveAll(t.root, temp), t.root.Mkdir(temp)); err != nil {
+		return err
+	}
+	for _, id := range slices.Sorted(maps.Keys(lists)) {
+		if err := t.writeIn(temp, id, lists[id]); err != nil {
+			return err
+		}
+	}
+	if err := t.root.Rename(temp, ListDir); err != nil {
+		return err
+	}
+	return t.root.Sync()
+}
+
+func (t *Tree) loneLists() (map[base.Incarnation]*list, error) {
+	names, err := t.directories()
+	if err != nil || len(names) == 0 {
+		return nil, err
+	}
+	lists := map[base.Incarnation]*list{}
+	for _, name := range names {
+		if id, err := t.IncarnationAt(name); err == nil && incarnationID.MatchString(string(id)) {
+			lists[id] = &list{Topic: name}
+		}
+	}
+	state := t.opts.Store.State()
+	if len(state.Members()) > 0 {
+		return lists, nil
+	}
+	for _, name := range state.TopicNames() {
+		info, _ := state.Topic(name)
+		lists[info.ID] = &list{Topic: name, Partitions: map[int32]Holding{}}
+		for p := range info.Partitions {
+			lists[info.ID].Partitions[p] = Holding{}
+		}
+	}
+	return lists, nil
+}
+
+// ReadList reads the file of a list, for a tool that runs no engine.
+func ReadList(dir vfs.Dir, name string) (topic string, held map[int32]Holding, err error) {
+	var l list
+	err = listFile.Read(dir, name, &l)
+	return l.Topic, l.Partitions, err
+}
+
+func (t *Tree) readList(id base.Incarnation) {
+	l, path := &list{}, ListDir+"/"+string(id)
+	switch err := listFile.Read(t.root, path, l); {
+	case errors.Is(err, fs.ErrNotExist):
+		delete(t.lists, id)
+		return
+	case errors.Is(err, statefile.ErrDamaged):
+		l = &list{unread: &CorruptError{File: path, Cause: fmt.Errorf(
+			"%w: remove it to serve the partitions of its topic as they are", err)}}
+	case err != nil:
+		l = &list{unread: err}
+	}
+	t.lists[id] = l
+}
+
+func (t *Tree) writeIn(path string, id base.Incarnation, l *list) error {
+	return t.in(path, func(dir vfs.Dir) error { return listFile.Write(dir, string(id), l) })
+}
+
+// holdings returns a copy of the entries of an incarnation.
+func (t *Tree) holdings(id base.Incarnation) map[int32]Holding {
+	held := map[int32]Holding{}
+	if l := t.lists[id]; l != nil {
+		maps.Copy(held, l.Partitions)
+	}
+	return held
+}
+
+// upToDate reports whether a list was written by this volume for count partitions, and the
+// metastore has not been rolled back since.
+func (t *Tree) upToDate(l *list, count int) bool {
+	return l != nil && t.provesDeletion(l) && l.Count == count
+}
+
+// provesDeletion reports whether a current state without the list's topic has deleted it.
+func (t *Tree) provesDeletion(l *list) bool { return l.Volume == t.volume && !l.RolledBack }
+
+// writeList durably replaces the list of a topic with count partitions, unless it is the same.
+func (t *Tree) writeList(info metastore.Topic, count int, held map[int32]Holding) error {
+	if l := t.lists[info.ID]; t.upToDate(l, count) && maps.Equal(l.Partitions, held) {
+		return nil
+	}
+	l := &list{
+		Topic: info.Name, Volume: t.volume, Partitions: held,
+		Count: count, Version: t.opts.Store.Version(),
+	}
+	if err := t.writeIn(ListDir, info.ID, l); err != nil {
+		return err
+	}
+	t.lists[info.ID] = l
+	return nil
+}
+
+// Holding returns the entry of a partition in the list.
+func (t *Tree) Holding(id base.Incarnation, partition int32) (h Holding, listed bool) {
+	if l := t.lists[id]; l != nil {
+		h, listed = l.Partitions[partition]
+	}
+	return h, listed
+}
+
+// Holds reports whether the list has a partition for this very assignment.
+func (t *Tree) Holds(id base.Incarnation, partition int32, a metastore.Assignment) bool {
+	h, listed := t.Holding(id, partition)
+	return listed && a.Volume == t.volume && h.Since == a.Since && !t.restored(t.lists[id])
+}
+
+// restored reports whether a list was written under an earlier name of this volume.
+func (t *Tree) restored(l *list) bool { return l.Volume != "" && l.Volume != t.volume }
+
+// MayBeNewer reports whether the directories may be newer than the metastore: the volume was
+// restored, or its replica was rolled back.
+func (t *Tree) MayBeNewer() bool {
+	for _, l := range t.lists { // order-free: any one decides
+		if t.restored(l) || l.RolledBack {
+			return true
+		}
+	}
+	return false
+}
+
+// NoteOffer durably notes that a target may copy a listed partition in an epoch.
+func (t *Tree) NoteOffer(info metastore.Topic, partition int32, epoch uint64) error {
+	held := t.holdings(info.ID)
+	h := held[partition]
+	h.Offered = epoch
+	held[partition] = h
+	return t.writeList(info, t.lists[info.ID].Count, held)
+}
+
+// Forget sets aside the directory of each listed incarnation that a state lacks, and removes its
+// list. The state must be newer than the lists.
+func (t *Tree) Forget(state *metastore.State, addressed Addressed) (err error) {
+	ended := maps.Clone(t.lists)
+	for _, name := range state.TopicNames() {
+		info, _ := state.Topic(name)
+		delete(ended, info.ID)
+	}
+	for _, id := range slices.Sorted(maps.Keys(ended)) {
+		err = errors.Join(err, t.forget(id, addressed))
+	}
+	return err
+}
+
+func (t *Tree) forget(id base.Incarnation, addressed Addressed) error {
+	l, err := t.list(id)
+	if l == nil || err != nil && !errors.Is(err, statefile.ErrDamaged) {
+		return err
+	}
+	if t.provesDeletion(l) {
+		t.gone[id] = true
+	}
+	if l.Topic != "" {
+		at, err := t.IncarnationAt(l.Topic)
+		if at == id {
+			err = t.Tidy(l.Topic, addressed)
+		}
+		if ignoreMissing(err) != nil {
+			return err
+		}
+	}
+	// This needs no sync: a list that comes back is forgotten again.
+	if err := ignoreMissing(t.root.Remove(ListDir + "/" + string(id))); err != nil {
+		return err
+	}
+	delete(t.lists, id)
+	delete(t.gone, id)
+	return nil
+}
+
+// list returns the list of an incarnation, or nil. It tries an unread file again.
+func (t *Tree) list(id base.Incarnation) (*list, error) {
+	if l := t.lists[id]; l != nil && l.unread != nil {
+		t.readList(id)
+	}
+	if l := t.lists[id]; l != nil {
+		return l, l.unread
+	}
+	return nil, nil
+}
+
+func ignoreMissing(err error) error {
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	return err
+}

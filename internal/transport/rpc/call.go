@@ -1,0 +1,170 @@
+package rpc
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"narad/env"
+	"narad/internal/transport/wire"
+)
+
+// DefaultBudget is the budget of a call that names none.
+const DefaultBudget = 5 * time.Second
+
+// A call fails with the [wire.Error] of its handler, or with an error that wraps one of these two.
+var (
+	// no handler has seen it, and none will
+	ErrNotSent = errors.New("the request was not delivered")
+	ErrUnknown = errors.New("the outcome is unknown") // a handler may have run, or may still
+)
+
+// Causes that [ErrNotSent] and [ErrUnknown] come with.
+var (
+	ErrTimeout   = errors.New("no answer in time")
+	ErrCancelled = errors.New("the call was cancelled")
+	ErrClosed    = errors.New("the node is stopping")
+)
+
+// Call describes a request to a peer.
+type Call struct {
+	Peer   string
+	Op     wire.Op
+	Body   wire.Message  // may be nil; the caller may change it as soon as the call has started
+	Budget time.Duration // 0 means DefaultBudget; a call with a negative one is not sent
+	Bulk   bool          // use the lane of large copies
+	// Late, if set, runs once if the caller gives up a request that was sent. It gets the reply, or
+	// an error when the session ends and no reply can come any more. The session waits for Late.
+	Late func(Reply)
+}
+
+// Reply is the result of a call.
+type Reply struct {
+	body []byte
+	err  error
+}
+
+// Decode returns the error of the call, or fills m. A nil m ignores the body.
+func (r Reply) Decode(m wire.Message) error {
+	if r.err != nil || m == nil {
+		return r.err
+	}
+	if err := wire.Decode(r.body, m); err != nil {
+		// The status of err stays hidden: it would read as a refusal, but the handler has run.
+		return fmt.Errorf("%w: unreadable reply: %v", ErrUnknown, err)
+	}
+	return nil
+}
+
+// Pending is a call under way. Only one task waits for it; any task may cancel it.
+type Pending struct {
+	link     *link
+	op       wire.Op
+	body     []byte
+	late     func(Reply)
+	started  env.Instant
+	deadline env.Instant
+	waiter   env.Waiter
+
+	// The lock of the link guards changes of these fields.
+	number uint64 // 0 until the request is sent
+	reply  Reply  // valid once done is set
+	done   atomic.Bool
+}
+
+// Call sends a request, waits for the reply and decodes it into reply, which may be nil.
+func (e *Endpoint) Call(c Call, reply wire.Message) error {
+	p, _ := e.spare.Get().(*Pending)
+	if p == nil {
+		p = e.newPending()
+	}
+	e.start(p, c)
+	err := p.Wait(reply)
+	// A used waiter may hold a permit, so a pool would make a simulated run unrepeatable.
+	if err == nil && e.env.Real() {
+		p.number, p.reply, p.late, p.body = 0, Reply{}, nil, reusable(p.body)
+		p.done.Store(false)
+		e.spare.Put(p)
+	}
+	return err
+}
+
+// Start begins a call and never waits. A caller that needs no reply may drop the result.
+func (e *Endpoint) Start(c Call) *Pending {
+	p := e.newPending()
+	e.start(p, c)
+	return p
+}
+
+func (e *Endpoint) newPending() *Pending {
+	p := &Pending{}
+	p.waiter.Init(e.env)
+	return p
+}
+
+func (e *Endpoint) start(p *Pending, c Call) {
+	p.link, p.op, p.late = e.link(route{c.Peer, c.Bulk}), c.Op, c.Late
+	p.body = wire.Append(p.body, c.Body)
+	p.started = e.env.Now()
+	p.deadline = p.started.Add(cmp.Or(c.Budget, DefaultBudget))
+	if len(p.body) > wire.MaxBody {
+		p.fail(ErrNotSent, wire.ErrTooLarge)
+		return
+	}
+	p.link.submit(p)
+}
+
+// Wait waits for the end of the call and decodes the answer into reply, which may be nil.
+func (p *Pending) Wait(reply wire.Message) error {
+	p.Await(env.Forever)
+	err := p.reply.Decode(reply)
+	e := p.link.e
+	if observe := e.observer.Load(); observe != nil {
+		(*observe)(p.op, e.env.Now().Sub(p.started), err)
+	}
+	return err
+}
+
+// Await waits until the call has ended or the clock reaches until. It reports whether the call has
+// ended; Wait then returns at once.
+func (p *Pending) Await(until env.Instant) bool {
+	for !p.done.Load() {
+		if p.waiter.ParkUntil(min(until, p.deadline)) {
+			continue
+		}
+		if until < p.deadline {
+			break
+		}
+		p.link.giveUp(p, ErrTimeout)
+	}
+	return p.done.Load()
+}
+
+// Cancel gives the call up and notifies the peer. It never waits. It does nothing if the reply has
+// come already: Wait still returns that reply.
+func (p *Pending) Cancel() { p.link.giveUp(p, ErrCancelled) }
+
+func (p *Pending) end(r Reply) {
+	p.reply = r
+	p.done.Store(true)
+	p.waiter.Unpark()
+}
+
+func (p *Pending) fail(outcome, cause error) { p.end(p.failure(outcome, cause)) }
+
+func (p *Pending) failure(outcome, cause error) Reply {
+	return Reply{err: fmt.Errorf("%v at node %s: %w: %w", p.op, p.link.peer, outcome, cause)}
+}
+
+// answer turns a frame into the result of the call.
+func (p *Pending) answer(status wire.Status, body []byte) Reply {
+	switch status {
+	case wire.OK:
+		return Reply{body: body}
+	case wire.NotRun:
+		return p.failure(ErrNotSent, errors.New(string(body)))
+	}
+	return Reply{err: &wire.Error{Status: status, Text: string(body)}}
+}

@@ -1,0 +1,290 @@
+package rpc
+
+import (
+	"bufio"
+	"bytes"
+	"errors"
+	"io"
+	"slices"
+	"sync"
+	"time"
+
+	"narad/env"
+	"narad/internal/transport/wire"
+)
+
+const (
+	// The dialling node pings a silent peer: soon while calls wait, and seldom otherwise.
+	busyPing = time.Second
+	idlePing = 10 * time.Second
+	// patience is the time for the answer to a ping, and for the write of one chunk.
+	patience = 5 * time.Second
+	// idleLimit is how long the serving node keeps a silent session.
+	idleLimit = 30 * time.Second
+
+	readBuffer = 16 << 10
+	chunk      = 256 << 10
+	maxBacklog = 4 * wire.MaxBody // bytes that may wait for the writer
+	maxReused  = 1 << 20          // a larger buffer goes to the garbage collector
+
+	bulkLane = 1 // the code of the hello frame
+)
+
+var (
+	errSilent  = errors.New("the peer is silent")
+	errStalled = errors.New("the peer does not read")
+)
+
+// conn sends and receives frames on one session, and closes the session if the peer seems gone.
+type conn struct {
+	e       *Endpoint
+	session env.Session
+	dialled bool
+	in      *bufio.Reader
+	header  [wire.HeaderSize]byte
+	writer  *env.Waiter
+	watcher *env.Waiter
+	ended   *env.Event
+
+	mu        sync.Mutex // guards the fields below
+	out       []byte     // frames that wait for the writer
+	err       error      // why the session has ended
+	finishing bool       // the writer closes the session when out is empty
+	heard     env.Instant
+	nextLook  env.Instant // of the watcher
+	// Each of these is the beginning of a wait, or env.Forever.
+	expecting env.Instant // for replies
+	pinged    env.Instant // for any byte after a ping
+	writing   env.Instant // for the write of a chunk
+}
+
+// open starts the writer and the watcher of a session. The caller reads until an error comes.
+func (e *Endpoint) open(s env.Session, dialled bool) *conn {
+	c := &conn{
+		e: e, session: s, dialled: dialled,
+		writer: e.env.NewWaiter(), watcher: e.env.NewWaiter(), ended: e.env.NewEvent(),
+		heard: e.env.Now(), expecting: env.Forever, pinged: env.Forever, writing: env.Forever,
+	}
+	c.in = bufio.NewReaderSize(c, readBuffer)
+	e.mu.Lock()
+	c.finishing = e.closed
+	e.conns = append(e.conns, c)
+	e.mu.Unlock()
+	e.tasks.Go("rpc write", c.write)
+	e.tasks.Go("rpc watch", c.watch)
+	return c
+}
+
+// close ends the session. It returns the first cause that it was given.
+func (c *conn) close(cause error) error {
+	c.mu.Lock()
+	if c.err != nil {
+		defer c.mu.Unlock()
+		return c.err
+	}
+	c.err, c.out = cause, nil
+	c.mu.Unlock()
+	c.session.Close()
+	c.writer.Unpark()
+	c.watcher.Unpark()
+	c.ended.Set()
+	c.e.mu.Lock()
+	defer c.e.mu.Unlock()
+	c.e.conns = slices.DeleteFunc(c.e.conns, func(other *conn) bool { return other == c })
+	return cause
+}
+
+// finish ends the session after the frames that wait.
+func (c *conn) finish() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.finishing = true
+	c.writer.Unpark()
+}
+
+// send gives a frame to the writer and never waits. After an error no byte of the frame leaves.
+func (c *conn) send(h wire.Header, body []byte) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	switch {
+	case c.err != nil:
+		return c.err
+	case c.finishing:
+		return ErrClosed
+	case len(c.out) > maxBacklog && h.Kind != wire.FrameCancel: // a call has one cancel at most
+		return errStalled
+	}
+	c.appendLocked(h, body)
+	return nil
+}
+
+func (c *conn) appendLocked(h wire.Header, body []byte) {
+	if len(c.out) == 0 {
+		c.writer.Unpark()
+	}
+	c.out = wire.AppendFrame(c.out, h, body)
+}
+
+// signal sends a frame without a body, if the session takes it.
+func (c *conn) signal(kind wire.FrameKind, call uint64) {
+	_ = c.send(wire.Header{Kind: kind, Call: call}, nil)
+}
+
+func (c *conn) write() {
+	var batch []byte
+	for {
+		c.mu.Lock()
+		batch, c.out, c.writing = c.out, reusable(batch), env.Forever
+		over := c.err != nil || c.finishing
+		c.mu.Unlock()
+		for part := range slices.Chunk(batch, chunk) {
+			c.beginWrite()
+			if _, err := c.session.Write(part); err != nil {
+				c.close(err)
+				return
+			}
+		}
+		if over {
+			c.close(ErrClosed)
+			return
+		}
+		if len(batch) == 0 {
+			c.writer.Park()
+			c.e.env.Yield() // tasks that are ready add their frames to this write
+		}
+	}
+}
+
+func (c *conn) beginWrite() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.writing = c.e.env.Now()
+	c.lookByLocked(c.writing.Add(patience))
+}
+
+// reusable returns b emptied, unless it is too large to keep.
+func reusable(b []byte) []byte {
+	if cap(b) > maxReused {
+		return nil
+	}
+	return b[:0]
+}
+
+// Read feeds the buffer of the reader, and notes that the peer lives.
+func (c *conn) Read(p []byte) (int, error) {
+	n, err := c.session.Read(p)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.heard, c.pinged = c.e.env.Now(), env.Forever
+	return n, err
+}
+
+// read returns the next frame. The body is valid until the next read, unless it is passed to
+// [keep]. An error has closed the session.
+func (c *conn) read() (h wire.Header, body []byte, err error) {
+	if _, err := io.ReadFull(c.in, c.header[:]); err != nil {
+		return h, nil, c.close(err)
+	}
+	h, size, err := wire.ParseHeader(&c.header)
+	if err == nil {
+		body, err = c.readBody(size)
+	}
+	if err != nil {
+		return h, nil, c.close(err)
+	}
+	return h, body, nil
+}
+
+func (c *conn) readBody(size int) ([]byte, error) {
+	if size <= readBuffer {
+		body, err := c.in.Peek(size)
+		if err == nil {
+			_, err = c.in.Discard(size)
+		}
+		return body, err
+	}
+	body := make([]byte, size)
+	told := c.e.env.Now()
+	for part := range slices.Chunk(body, chunk) {
+		if _, err := io.ReadFull(c.in, part); err != nil {
+			return nil, err
+		}
+		// On a slow link the peer's ping waits behind this frame.
+		if now := c.e.env.Now(); now.Sub(told) >= busyPing {
+			c.signal(wire.FramePong, 0)
+			told = now
+		}
+	}
+	return body, nil
+}
+
+// keep returns the body of a frame in memory of its own.
+func keep(body []byte) []byte {
+	if len(body) > readBuffer {
+		return body
+	}
+	return bytes.Clone(body)
+}
+
+// expect notes since when calls wait for replies; env.Forever means that none does.
+func (c *conn) expect(since env.Instant) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.expecting = since
+	c.lookByLocked(since.Add(busyPing))
+}
+
+func (c *conn) lookByLocked(at env.Instant) {
+	if at < c.nextLook {
+		c.nextLook = at
+		c.watcher.Unpark()
+	}
+}
+
+func (c *conn) watch() {
+	for {
+		next, err := c.look(c.e.env.Now())
+		if err != nil {
+			c.close(err)
+			return
+		}
+		c.watcher.ParkUntil(next)
+	}
+}
+
+// look sends a ping if one is due. It returns the time of the next look, or a reason to close.
+func (c *conn) look(now env.Instant) (env.Instant, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	silent, stalled := min(c.heard.Add(idleLimit), c.pinged.Add(patience)), c.writing.Add(patience)
+	switch {
+	case c.err != nil:
+		return 0, c.err
+	case now >= silent:
+		return 0, errSilent
+	case now >= stalled:
+		return 0, errStalled
+	}
+	next := min(silent, stalled)
+	if c.dialled {
+		next = min(next, c.pingLocked(now))
+	}
+	// An earlier look that is planned stays. Otherwise each call would wake the watcher again.
+	if c.nextLook <= now || next < c.nextLook {
+		c.nextLook = next
+	}
+	return c.nextLook, nil
+}
+
+// pingLocked sends a ping if one is due, and returns when to ask again.
+func (c *conn) pingLocked(now env.Instant) env.Instant {
+	due := min(c.heard.Add(idlePing), max(c.heard, c.expecting).Add(busyPing))
+	if now < due {
+		return due
+	}
+	if c.pinged == env.Forever {
+		c.pinged = now
+		c.appendLocked(wire.Header{Kind: wire.FramePing}, nil)
+	}
+	return now.Add(busyPing)
+}

@@ -1,0 +1,243 @@
+package rpc
+
+import (
+	"errors"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"narad/env"
+	"narad/internal/transport/wire"
+)
+
+const (
+	dialTime = 2 * time.Second
+	// After a failed dial the link waits between these two times. A call shortens the wait.
+	minBackoff = 25 * time.Millisecond
+	maxBackoff = 2 * time.Second
+)
+
+var errNoAddress = errors.New("the node has no known address")
+
+// link carries the calls of this node to one peer in one lane. Its task dials, and then reads the
+// replies. No caller takes part in a dial, so no caller can spoil it for the others.
+type link struct {
+	e *Endpoint
+	route
+	wake *env.Waiter
+
+	mu      sync.Mutex // guards the fields below; taken before the lock of conn
+	stopped bool
+	conn    *conn               // nil between sessions
+	queued  []*Pending          // wait for a session
+	sent    map[uint64]*Pending // have no reply yet, including the calls that were given up
+	orphans []uint64            // calls that lost their session; the next one carries their cancels
+	failure error               // of the last dial
+	retryAt env.Instant         // until then calls fail at once with failure
+}
+
+func (l *link) submit(p *Pending) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	switch {
+	case l.stopped:
+		p.fail(ErrNotSent, ErrClosed)
+	case l.conn != nil:
+		l.sendLocked(p, p.started)
+	case l.failure != nil && p.started < l.retryAt:
+		p.fail(ErrNotSent, l.failure)
+	default:
+		l.queued = append(l.queued, p)
+		l.wake.Unpark()
+	}
+}
+
+func (l *link) sendLocked(p *Pending, now env.Instant) {
+	if p.deadline <= now {
+		p.fail(ErrNotSent, ErrTimeout)
+		return
+	}
+	h := wire.Header{
+		Kind: wire.FrameRequest, Code: uint16(p.op),
+		Call: l.e.lastCall.Add(1), Budget: p.deadline.Sub(now),
+	}
+	if err := l.conn.send(h, p.body); err != nil {
+		p.fail(ErrNotSent, err)
+		return
+	}
+	p.number, l.sent[h.Call] = h.Call, p
+	if len(l.sent) == 1 {
+		l.conn.expect(now)
+	}
+}
+
+// giveUp ends a call for its caller. The session goes on.
+func (l *link) giveUp(p *Pending, cause error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	switch {
+	case p.done.Load():
+	case p.number == 0:
+		l.queued = slices.DeleteFunc(l.queued, func(q *Pending) bool { return q == p })
+		p.fail(ErrNotSent, cause)
+	default:
+		l.conn.signal(wire.FrameCancel, p.number)
+		p.fail(ErrUnknown, cause)
+	}
+}
+
+func (l *link) unreachable() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.failure != nil
+}
+
+// retry makes the link dial at once, because the peer has shown that it is back.
+func (l *link) retry() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.conn == nil {
+		l.retryAt = 0
+		l.wake.Unpark()
+	}
+}
+
+func (l *link) stop() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.stopped = true
+	l.failQueuedLocked(ErrClosed)
+	l.wake.Unpark()
+}
+
+func (l *link) isStopped() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.stopped
+}
+
+func (l *link) failQueuedLocked(cause error) {
+	for _, p := range l.queued {
+		p.fail(ErrNotSent, cause)
+	}
+	l.queued = nil
+}
+
+// run keeps the link connected, so that watchers learn of a peer's return without a call.
+func (l *link) run() {
+	backoff := minBackoff
+	for l.wake.Park(); !l.isStopped(); {
+		began := l.e.env.Now()
+		s, err := l.dial(began.Add(dialTime))
+		if err == nil {
+			l.use(s)
+		} else {
+			l.dialFailed(err, began)
+		}
+		now := l.e.env.Now()
+		if now.Sub(began) >= maxBackoff {
+			backoff = minBackoff
+		}
+		if l.bulk || errors.Is(err, errNoAddress) {
+			l.wake.Park()
+		} else {
+			l.wake.ParkUntil(now.Add(backoff))
+		}
+		backoff = min(2*backoff, maxBackoff)
+	}
+}
+
+func (l *link) dial(until env.Instant) (env.Session, error) {
+	addr := l.e.addr(l.peer)
+	if addr == "" {
+		return nil, errNoAddress
+	}
+	return l.e.net.Dial(l.peer, addr, until)
+}
+
+func (l *link) dialFailed(err error, began env.Instant) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	now := l.e.env.Now()
+	l.failure, l.retryAt = err, now.Add(minBackoff)
+	if now.Sub(began) >= dialTime && !l.bulk {
+		l.retryAt = env.Forever // the peer is silent: a call would only waste its budget
+	}
+	l.failQueuedLocked(err)
+}
+
+// use carries calls over a session until it ends.
+func (l *link) use(s env.Session) {
+	c := l.e.open(s, true)
+	l.attach(c)
+	l.e.announce(l.route, Change{Up: true})
+	for {
+		h, body, err := c.read()
+		if err != nil {
+			l.detach(err)
+			break
+		}
+		if h.Kind == wire.FrameReply {
+			l.replied(h, keep(body))
+		}
+	}
+	l.e.announce(l.route, Change{})
+}
+
+func (l *link) attach(c *conn) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.conn, l.failure, l.sent = c, nil, map[uint64]*Pending{}
+	hello := wire.Header{Kind: wire.FrameHello}
+	if l.bulk {
+		hello.Code = bulkLane
+	}
+	_ = c.send(hello, nil) // the reader learns of a failure
+	for _, number := range l.orphans {
+		c.signal(wire.FrameCancel, number)
+	}
+	for _, p := range l.queued {
+		l.sendLocked(p, l.e.env.Now())
+	}
+	l.orphans, l.queued = nil, nil
+}
+
+func (l *link) replied(h wire.Header, body []byte) {
+	l.mu.Lock()
+	p := l.sent[h.Call]
+	if p == nil {
+		l.mu.Unlock()
+		return
+	}
+	if delete(l.sent, h.Call); len(l.sent) == 0 {
+		l.conn.expect(env.Forever)
+	}
+	reply, givenUp := p.answer(wire.Status(h.Code), body), p.done.Load()
+	if !givenUp {
+		p.end(reply)
+	}
+	l.mu.Unlock()
+	if givenUp && p.late != nil {
+		p.late(reply)
+	}
+}
+
+// detach ends the calls of a session that has ended.
+func (l *link) detach(cause error) {
+	var late []*Pending
+	l.mu.Lock()
+	l.orphans = slices.Sorted(maps.Keys(l.sent))
+	for _, number := range l.orphans {
+		if p := l.sent[number]; !p.done.Load() {
+			p.fail(ErrUnknown, cause)
+		} else if p.late != nil {
+			late = append(late, p)
+		}
+	}
+	l.conn, l.sent = nil, nil
+	l.mu.Unlock()
+	for _, p := range late {
+		p.late(p.failure(ErrUnknown, cause))
+	}
+}

@@ -1,0 +1,108 @@
+package rpc
+
+import (
+	"cmp"
+	"errors"
+
+	"narad/env"
+	"narad/internal/transport/wire"
+)
+
+// Handler serves a request. It returns the body of the reply, which may be nil, or an error. The
+// caller gets the text of that error with the status of its [wire.Error], or with [wire.Failed].
+type Handler func(r *Request) (wire.Message, error)
+
+type handler struct {
+	class Class
+	run   Handler
+}
+
+// Request is a call of a peer. An [Inline] handler must keep neither the request nor decoded bytes.
+type Request struct {
+	Peer     string
+	Deadline env.Instant // the end of the caller's budget, on this node's clock
+
+	from    *inbound
+	number  uint64
+	handler *handler
+	body    []byte
+	out     []byte // the body of the reply
+	undo    func()
+
+	// The lock of from guards these fields.
+	cancelled bool
+	onCancel  func()
+}
+
+// Decode fills m from the request. The handler should return an error of Decode as it is.
+func (r *Request) Decode(m wire.Message) error { return wire.Decode(r.body, m) }
+
+// Cancelled reports whether the caller has given up, or its session has ended.
+func (r *Request) Cancelled() bool {
+	r.from.mu.Lock()
+	defer r.from.mu.Unlock()
+	return r.cancelled
+}
+
+// OnCancel sets the function that wakes the handler when the request is cancelled. It runs at once
+// if that has happened already. It must not wait, and it may run just after the handler's return.
+func (r *Request) OnCancel(fn func()) {
+	r.from.mu.Lock()
+	cancelled := r.cancelled
+	if !cancelled {
+		r.onCancel = fn
+	}
+	r.from.mu.Unlock()
+	if cancelled {
+		fn()
+	}
+}
+
+// Undo sets the function that takes the effect of the handler back. It runs at most once, after the
+// handler, and only if the caller certainly does not get the reply: the reply cannot be sent, or a
+// cancel comes before it or within [UndoWindow] after it. The session waits for fn.
+func (r *Request) Undo(fn func()) { r.undo = fn }
+
+// reply ends the request.
+func (r *Request) reply(m wire.Message, err error) {
+	if err == nil {
+		r.out = wire.Append(r.out, m)
+	}
+	lost := false
+	switch cancelled := r.retire(); {
+	case len(r.out) > wire.MaxBody:
+		lost, err = true, wire.ErrTooLarge
+	case cancelled && r.undo != nil:
+		lost, err = true, wire.Errorf(wire.Undone, "%v", ErrCancelled)
+	}
+	if sent := r.send(err); r.undo != nil && (lost || !sent) {
+		r.from.e.undos.run(callID{r.Peer, r.number}, 0)
+	}
+}
+
+// retire turns a running request into an answered one in one step, so that a cancel finds either.
+func (r *Request) retire() (cancelled bool) {
+	in := r.from
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	delete(in.running, r.number)
+	if r.undo != nil {
+		in.e.undos.add(callID{r.Peer, r.number}, r.undo, in.e.env.Now())
+	}
+	return r.cancelled
+}
+
+// send gives the reply to the session, and reports whether the session took it.
+func (r *Request) send(failure error) bool {
+	if failure != nil {
+		r.out = append(r.out[:0], failure.Error()...)
+		r.out = r.out[:min(len(r.out), wire.MaxBody)]
+	}
+	status := cmp.Or(wire.StatusOf(failure), wire.Failed)
+	h := wire.Header{Kind: wire.FrameReply, Code: uint16(status), Call: r.number}
+	err := r.from.conn.send(h, r.out)
+	if errors.Is(err, errStalled) {
+		r.from.conn.close(err) // the caller must not wait for this reply
+	}
+	return err == nil
+}

@@ -1,0 +1,60 @@
+package wire
+
+import "narad/internal/base"
+
+// Operations on leases.
+var (
+	OpAck      = newOp(10, "ack")        // Lease → nothing
+	OpExtend   = newOp(11, "extend_ack") // Lease → nothing
+	OpNack     = newOp(12, "nack")       // Lease → nothing
+	OpAckBatch = newOp(13, "ack_batch")  // AckBatch → AckResults
+)
+
+// MaxAcks is the largest number of records in an [AckBatch].
+const MaxAcks = 100
+
+// Lease names a lease at the owner of its partition. It has no epoch, because a lease outlives a
+// move that is called off.
+type Lease struct {
+	Topic     string
+	Partition int32
+	Offset    base.Offset
+	Nonce     base.Nonce
+}
+
+// Fields implements [Message].
+func (m *Lease) Fields(c *Codec) {
+	String(c, &m.Topic)
+	Int(c, &m.Partition)
+	Int(c, &m.Offset)
+	Int(c, &m.Nonce)
+}
+
+// Ack is one record of a batch.
+type Ack struct {
+	Op    Op // OpAck, OpExtend or OpNack
+	Lease Lease
+}
+
+// AckBatch holds operations that the owner applies in their order.
+type AckBatch struct{ Acks []Ack }
+
+// Fields implements [Message].
+func (m *AckBatch) Fields(c *Codec) {
+	List(c, &m.Acks, MaxAcks, func(c *Codec, a *Ack) {
+		Int(c, &a.Op)
+		c.Check(a.Op == OpAck || a.Op == OpExtend || a.Op == OpNack)
+		a.Lease.Fields(c)
+	})
+}
+
+// AckResults has one result for each record of a batch. A success has the status OK.
+type AckResults struct{ Results []Error }
+
+// Fields implements [Message].
+func (m *AckResults) Fields(c *Codec) {
+	List(c, &m.Results, MaxAcks, func(c *Codec, r *Error) {
+		Int(c, &r.Status)
+		String(c, &r.Text)
+	})
+}

@@ -1,0 +1,141 @@
+package wire
+
+import (
+	"narad/internal/base"
+	"narad/internal/record"
+	"narad/segment"
+)
+
+// The operations of fan-out.
+var (
+	OpCopy        = newOp(60, "fanout_copy")    // Copy → Copied
+	OpCountCopies = newOp(61, "fanout_count")   // CountCopies → Copied
+	OpSettle      = newOp(62, "fanout_settle")  // AboutParent → an empty ParentPartitions
+	OpFlush       = newOp(63, "fanout_flush")   // AboutParent → an empty ParentPartitions
+	OpCursors     = newOp(64, "fanout_cursors") // AboutParent → ParentPartitions
+	OpHurry       = newOp(65, "fanout_hurry")   // AboutParent → an empty ParentPartitions
+)
+
+// Bounds of lists.
+const (
+	CopyRecordsMax = 1 << 16
+	familyMax      = 1 << 10 // partitions of a parent, or its children
+)
+
+// ChildPartition names a partition of a child, and the link that feeds it.
+type ChildPartition struct {
+	Child     string
+	Epoch     string
+	Partition int32
+}
+
+func (m *ChildPartition) fields(c *Codec) {
+	String(c, &m.Child)
+	String(c, &m.Epoch)
+	Int(c, &m.Partition)
+}
+
+// Copy has records of one partition of a parent, in their order. The owner of the child's partition
+// stores each record whose origin it lacks.
+type Copy struct {
+	To      ChildPartition
+	Records []segment.Record
+}
+
+// Fields implements [Message].
+func (m *Copy) Fields(c *Codec) {
+	m.To.fields(c)
+	List(c, &m.Records, CopyRecordsMax, func(c *Codec, r *segment.Record) {
+		copyOrigin(c, &r.Origin)
+		Bytes(c, &r.Key)
+		Bytes(c, &r.Payload)
+	})
+	c.Check(len(m.Records) > 0)
+}
+
+func copyOrigin(c *Codec, o *record.Origin) {
+	Int(c, &o.Log)
+	Int(c, &o.Seq)
+}
+
+// CountCopies asks how many records of a range of the parent a partition of the child has.
+type CountCopies struct {
+	In    ChildPartition
+	From  record.Origin
+	Below base.Offset
+}
+
+// Fields implements [Message].
+func (m *CountCopies) Fields(c *Codec) {
+	m.In.fields(c)
+	copyOrigin(c, &m.From)
+	Int(c, &m.Below)
+}
+
+// Copied is the number of the records of a request that the partition had before it.
+type Copied struct{ Count int64 }
+
+// Fields implements [Message].
+func (m *Copied) Fields(c *Codec) { Int(c, &m.Count) }
+
+// AboutParent is a request about a parent. The node first waits for a version of the metastore.
+type AboutParent struct {
+	Parent  string
+	ID      base.Incarnation
+	Version uint64
+}
+
+// Fields implements [Message].
+func (m *AboutParent) Fields(c *Codec) {
+	String(c, &m.Parent)
+	String(c, &m.ID)
+	Int(c, &m.Version)
+}
+
+// ParentPartitions has the partitions of a parent that a node owns and can read.
+type ParentPartitions struct {
+	Partitions []ParentPartition
+}
+
+// ParentPartition describes a partition of a parent.
+type ParentPartition struct {
+	Partition int32
+	Node      string
+	Lineage   uint64
+	Oldest    base.Offset
+	End       base.Offset // the high watermark
+	Frontier  base.Offset // of the parent's own consumers; -1 for none, or if it is not known
+	Cursors   []ChildCursor
+}
+
+// ChildCursor describes the progress of one link in one partition.
+type ChildCursor struct {
+	Epoch   string
+	Next    base.Offset
+	Dropped int64
+	AgeMs   int64  // of the record at Next; 0 if there is none
+	Failing bool   // the last attempt failed
+	Detail  []byte // from the sink of a remote child
+}
+
+// Fields implements [Message].
+func (m *ParentPartitions) Fields(c *Codec) {
+	List(c, &m.Partitions, familyMax, func(c *Codec, p *ParentPartition) {
+		Int(c, &p.Partition)
+		String(c, &p.Node)
+		Int(c, &p.Lineage)
+		Int(c, &p.Oldest)
+		Int(c, &p.End)
+		Int(c, &p.Frontier)
+		List(c, &p.Cursors, familyMax, childCursor)
+	})
+}
+
+func childCursor(c *Codec, m *ChildCursor) {
+	String(c, &m.Epoch)
+	Int(c, &m.Next)
+	Int(c, &m.Dropped)
+	Int(c, &m.AgeMs)
+	Bool(c, &m.Failing)
+	Bytes(c, &m.Detail)
+}

@@ -1,0 +1,70 @@
+package wire
+
+import (
+	"narad/internal/base"
+	"narad/internal/record"
+	"narad/segment"
+)
+
+// OpCommit stores accepted messages at the owner of their partition: [Commit], [Committed].
+var OpCommit = newOp(20, "commit")
+
+// MaxCommitRecords bounds the records of one commit.
+const MaxCommitRecords = 1 << 16
+
+// Commit carries records of one ingress log to one partition. Without records it is a probe.
+type Commit struct {
+	Topic       string
+	Incarnation base.Incarnation
+	Partition   int32
+	Epoch       uint64
+	Version     uint64 // of the sender's metastore; an owner that lags waits for it
+	Find        bool   // store nothing; only the origins of the records travel
+	Records     []segment.Record
+}
+
+// Fields implements [Message].
+func (m *Commit) Fields(c *Codec) {
+	String(c, &m.Topic)
+	String(c, &m.Incarnation)
+	Int(c, &m.Partition)
+	Int(c, &m.Epoch)
+	Int(c, &m.Version)
+	Bool(c, &m.Find)
+	var last record.Origin
+	List(c, &m.Records, MaxCommitRecords, func(c *Codec, r *segment.Record) {
+		originAfter(c, &last, &r.Origin)
+		if !m.Find {
+			Bytes(c, &r.Key)
+			Bytes(c, &r.Payload)
+		}
+	})
+}
+
+// Committed has the offsets of the records of a [Commit].
+type Committed struct {
+	segment.Receipt
+	Awaited bool // consumers or tokens waited for the topic
+}
+
+// Fields implements [Message].
+func (m *Committed) Fields(c *Codec) {
+	Int(c, &m.Base)
+	Bool(c, &m.Awaited)
+	var last record.Origin
+	List(c, &m.Had, MaxCommitRecords, func(c *Codec, s *segment.Stored) {
+		originAfter(c, &last, &s.Origin)
+		Int(c, &s.Offset)
+	})
+}
+
+// originAfter codes an origin as its difference from the last one, which usually takes two bytes.
+func originAfter(c *Codec, last, o *record.Origin) {
+	log, seq := o.Log-last.Log, o.Seq-last.Seq
+	Int(c, &log)
+	Int(c, &seq)
+	*last = record.Origin{Log: last.Log + log, Seq: last.Seq + seq}
+	if c.Decoding() {
+		*o = *last
+	}
+}

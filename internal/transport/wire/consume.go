@@ -1,0 +1,135 @@
+package wire
+
+import (
+	"time"
+
+	"narad/internal/base"
+)
+
+// Operations of consumers.
+var (
+	OpConsume  = newOp(30, "consume")        // Consume → Deliveries; never waits
+	OpLongPoll = newOp(31, "long_poll")      // Consume → Deliveries
+	OpReplay   = newOp(32, "replay")         // Replay → Deliveries
+	OpRegister = newOp(33, "token_register") // Register → Registered
+	OpNotify   = newOp(34, "token_notify")   // Hold → Notified
+	OpPass     = newOp(35, "token_pass")     // Hold → nothing
+)
+
+// Bounds of lists.
+const (
+	MaxDeliveries = 100
+	MaxTokens     = 4096
+)
+
+// Consume asks an owner for messages. Claim and Max are optional, in this order (CON-41).
+type Consume struct {
+	Topic     string
+	Partition int32         // -1: any
+	Wait      time.Duration // for OpLongPoll
+	Claim     uint64        // the hold that this request ends; 0 in a plain probe
+	Max       int32         // 0 means one message
+}
+
+// Fields implements [Message].
+func (m *Consume) Fields(c *Codec) {
+	String(c, &m.Topic)
+	Int(c, &m.Partition)
+	Int(c, &m.Wait)
+	if c.More(m.Claim != 0 || m.Max > 1) {
+		Int(c, &m.Claim)
+	}
+	if c.More(m.Max > 1) {
+		Int(c, &m.Max)
+		c.Check(m.Max > 1)
+	}
+}
+
+// Replay asks an owner for a stored message.
+type Replay struct {
+	Topic     string
+	Partition int32
+	Offset    base.Offset
+}
+
+// Fields implements [Message].
+func (m *Replay) Fields(c *Codec) {
+	String(c, &m.Topic)
+	Int(c, &m.Partition)
+	Int(c, &m.Offset)
+}
+
+// Delivery is a message on its way to a consumer.
+type Delivery struct {
+	Partition    int32
+	Offset       base.Offset
+	Nonce        base.Nonce // of the lease; 0 in a replay
+	TimestampMs  int64
+	Key, Payload []byte
+}
+
+// Deliveries is the answer of an owner. It is empty if the owner has no message.
+type Deliveries struct{ Items []Delivery }
+
+// Fields implements [Message].
+func (m *Deliveries) Fields(c *Codec) {
+	List(c, &m.Items, MaxDeliveries, func(c *Codec, d *Delivery) {
+		Int(c, &d.Partition)
+		Int(c, &d.Offset)
+		Int(c, &d.Nonce)
+		Int(c, &d.TimestampMs)
+		Bytes(c, &d.Key)
+		Bytes(c, &d.Payload)
+	})
+}
+
+// Token asks for one notification when a topic has a message.
+type Token struct {
+	Topic       string
+	Incarnation base.Incarnation
+	TTL         time.Duration // 0 withdraws the token (TOK-37)
+}
+
+// Register leaves tokens at an owner.
+type Register struct{ Tokens []Token }
+
+// Fields implements [Message].
+func (m *Register) Fields(c *Codec) {
+	List(c, &m.Tokens, MaxTokens, func(c *Codec, t *Token) {
+		String(c, &t.Topic)
+		String(c, &t.Incarnation)
+		Int(c, &t.TTL)
+	})
+}
+
+// Registered carries only bad news: a token may be spent before the answer arrives (TOK-26).
+type Registered struct {
+	Unknown     []string // topics of which the owner has another incarnation, or none
+	Unreachable bool     // the owner cannot call the sender
+}
+
+// Fields implements [Message].
+func (m *Registered) Fields(c *Codec) {
+	List(c, &m.Unknown, MaxTokens, String)
+	Bool(c, &m.Unreachable)
+}
+
+// Hold names the promise of one message.
+type Hold struct {
+	Topic string
+	ID    uint64
+}
+
+// Fields implements [Message].
+func (m *Hold) Fields(c *Codec) {
+	String(c, &m.Topic)
+	Int(c, &m.ID)
+}
+
+// Notified is the answer to a notification.
+type Notified struct {
+	Woken bool // a consumer will claim; false is a pass
+}
+
+// Fields implements [Message].
+func (m *Notified) Fields(c *Codec) { Bool(c, &m.Woken) }

@@ -1,0 +1,262 @@
+package plainhttp
+
+import (
+	"errors"
+	"io"
+	"net/http"
+	"strconv"
+	"sync/atomic"
+	"time"
+)
+
+// body is the body of a plain request. A part may have come with the head; the rest is still
+// to come.
+type body struct {
+	conn *conn
+	left int64 // bytes that the handler has not read
+}
+
+// buffered returns how many unread bytes are in the buffer of the connection.
+func (b *body) buffered() int64 { return min(b.left, int64(len(b.conn.buf)-b.conn.at)) }
+
+// missing returns how many bytes the client has not sent yet.
+func (b *body) missing() int64 { return b.left - b.buffered() }
+
+// skip drops the unread bytes. Call it when none is missing.
+func (b *body) skip() {
+	b.conn.at += int(b.left)
+	b.left = 0
+}
+
+func (b *body) Read(p []byte) (n int, err error) {
+	switch c := b.conn; {
+	case b.left == 0:
+		return 0, io.EOF
+	case b.buffered() > 0:
+		n = copy(p, c.buf[c.at:c.at+int(b.buffered())])
+		c.at += n
+	default:
+		c.readBy.want(c.since, c.server.web.ReadTimeout)
+		p = p[:min(int64(len(p)), b.left)]
+		n, err = c.Read(p)
+		if n == 0 && c.readBy.early(err) {
+			n, err = c.Read(p)
+		}
+		if errors.Is(err, io.EOF) {
+			err = io.ErrUnexpectedEOF
+		}
+	}
+	b.left -= int64(n)
+	if b.left == 0 {
+		b.conn.bodyRead()
+	}
+	return n, err
+}
+
+func (b *body) Close() error { return nil }
+
+// DrainedMost limits how many bytes are read of a body that the handler did not read to its end, so
+// that the connection can take the next request. net/http has the same limit.
+const DrainedMost = 256 << 10
+
+// drain reads the missing bytes. It returns false if there are too many, or if they do not come.
+func (b *body) drain() bool {
+	if b.missing() == 0 {
+		return true
+	}
+	if b.left >= DrainedMost {
+		return false
+	}
+	buf := GetBuffer(b.left)
+	defer PutBuffer(buf)
+	for b.left > 0 {
+		if n, err := b.Read((*buf)[:cap(*buf)]); n == 0 && err != nil {
+			return false
+		}
+	}
+	return true
+}
+
+// bodyRead notes that the whole body has come. From now on a read on the connection can show that
+// the client leaves.
+func (c *conn) bodyRead() {
+	c.mu.Lock()
+	c.inside = true
+	c.mu.Unlock()
+}
+
+// Answer is the ResponseWriter of a plain request. The answer is sent when the handler returns.
+// [Answer.JSON] sends it at once.
+type Answer struct {
+	conn    *conn
+	header  http.Header
+	status  int
+	body    []byte
+	isJSON  bool // body is JSON
+	sent    bool
+	failed  error // error of the write
+	closes  bool  // the connection ends after this answer
+	noStore bool  // no cache may keep it
+}
+
+// answerKept limits the memory for answers that an idle connection keeps.
+const answerKept = 4 << 10
+
+func (a *Answer) reset() {
+	clear(a.header)
+	if a.body = a.body[:0]; cap(a.body) > answerKept {
+		a.body = nil
+	}
+	a.status, a.isJSON, a.sent, a.failed, a.closes, a.noStore = 0, false, false, nil, false, false
+}
+
+// Header implements [http.ResponseWriter].
+func (a *Answer) Header() http.Header {
+	if a.header == nil {
+		a.header = http.Header{}
+	}
+	return a.header
+}
+
+// WriteHeader implements [http.ResponseWriter].
+func (a *Answer) WriteHeader(status int) {
+	if a.status == 0 && status >= http.StatusOK {
+		a.status = status
+	}
+}
+
+// Write implements [http.ResponseWriter].
+func (a *Answer) Write(p []byte) (int, error) {
+	a.WriteHeader(http.StatusOK)
+	switch {
+	case !hasBody(a.status):
+		return 0, http.ErrBodyNotAllowed
+	case a.sent:
+		return 0, http.ErrContentLength
+	}
+	a.body = append(a.body, p...)
+	return len(p), nil
+}
+
+func hasBody(status int) bool {
+	return status != http.StatusNoContent && status != http.StatusNotModified
+}
+
+// JSON answers with a JSON body, and with the headers that belong to one. It does not keep body.
+// The answer is sent at once, so that the handler learns whether it could be sent. The exception is
+// a request whose body has not come completely: JSON then returns nil.
+func (a *Answer) JSON(status int, body []byte) error {
+	a.WriteHeader(status)
+	// the rest of the body comes after the handler, which then holds no memory any more
+	if a.conn.body.missing() > 0 {
+		a.body, a.isJSON = append(a.body, body...), true
+		return nil
+	}
+	return a.send(body, true)
+}
+
+// NoStore forbids caches to keep the answer. It is cheaper than setting the header.
+func (a *Answer) NoStore() { a.noStore = true }
+
+// ExtendRead gives the client d more time to send the body.
+func (a *Answer) ExtendRead(d time.Duration) { a.conn.since = a.conn.since.Add(d) }
+
+// finish sends the answer, unless it is sent already. After an error the client may have a part of
+// it, so the connection must not be used again.
+func (a *Answer) finish() error {
+	if a.sent {
+		return a.failed
+	}
+	a.WriteHeader(http.StatusOK)
+	return a.send(a.body, a.isJSON)
+}
+
+// oneWrite is the largest body that is copied behind its head, so that both need only one write.
+const oneWrite = 32 << 10
+
+func (a *Answer) send(body []byte, isJSON bool) error {
+	a.sent = true
+	a.closes = len(a.header["Connection"]) > 0 || a.conn.server.stopping.Load() || !a.conn.body.drain()
+	a.conn.unwatch()
+	a.failed = a.sendNow(body, isJSON)
+	return a.failed
+}
+
+func (a *Answer) sendNow(body []byte, isJSON bool) error {
+	size := answerHead
+	if len(body) <= oneWrite {
+		size += len(body)
+	}
+	buf := GetBuffer(int64(size))
+	defer PutBuffer(buf)
+	out := a.appendHead((*buf)[:0], len(body), isJSON)
+	if len(body) <= oneWrite {
+		return a.conn.write(append(out, body...))
+	}
+	if err := a.conn.write(out); err != nil {
+		return err
+	}
+	return a.conn.write(body)
+}
+
+// answerHead is enough room for most heads.
+const answerHead = 512
+
+// appendHead appends the status line and the headers, in the form of net/http.
+func (a *Answer) appendHead(dst []byte, length int, isJSON bool) []byte {
+	dst = append(dst, "HTTP/1.1 "...)
+	dst = strconv.AppendInt(dst, int64(a.status), 10)
+	dst = append(append(dst, ' '), http.StatusText(a.status)...)
+	dst = append(dst, "\r\nDate: "...)
+	dst = append(dst, dateOf(time.Now())...)
+	switch {
+	case isJSON:
+		dst = append(dst, "\r\nContent-Type: application/json\r\nX-Content-Type-Options: nosniff"...)
+	case length > 0 && a.header["Content-Type"] == nil:
+		dst = append(append(dst, "\r\nContent-Type: "...), http.DetectContentType(a.body)...)
+	}
+	if a.noStore {
+		dst = append(dst, "\r\nCache-Control: no-store"...)
+	}
+	if hasBody(a.status) {
+		dst = append(dst, "\r\nContent-Length: "...)
+		dst = strconv.AppendInt(dst, int64(length), 10)
+	}
+	if a.closes {
+		dst = append(dst, "\r\nConnection: close"...)
+	}
+	dst = append(dst, "\r\n"...)
+	if len(a.header) > 0 {
+		w := sliceWriter(dst)
+		_ = a.header.WriteSubset(&w, headWritten) // writing to a slice cannot fail
+		dst = w
+	}
+	return append(dst, "\r\n"...)
+}
+
+// headWritten has the headers that appendHead writes itself.
+var headWritten = map[string]bool{"Content-Length": true, "Connection": true, "Date": true}
+
+type sliceWriter []byte
+
+func (w *sliceWriter) Write(p []byte) (int, error) {
+	*w = append(*w, p...)
+	return len(p), nil
+}
+
+// date is the text of the Date header for one second.
+type date struct {
+	second int64
+	text   string
+}
+
+var lastDate atomic.Pointer[date]
+
+func dateOf(at time.Time) string {
+	d := lastDate.Load()
+	if d == nil || d.second != at.Unix() {
+		d = &date{at.Unix(), at.UTC().Format(http.TimeFormat)}
+		lastDate.Store(d)
+	}
+	return d.text
+}

@@ -1,0 +1,134 @@
+package modelcheck
+
+import (
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"time"
+)
+
+// Healing is a model whose runs must be able to end well when the faults stop.
+type Healing[S comparable] interface {
+	Start() S
+	// Steps names all that can happen next. Nobody may count on a fault to happen.
+	Steps(s S, tell func(to S, fault bool, story string))
+	// Broken returns the rule that a state breaks, or "".
+	Broken(s S) string
+	// Good is where a run may end: all promises are kept.
+	Good(s S) bool
+	// Stuck describes a state from which no good end can be reached.
+	Stuck(s S) string
+}
+
+// Heals visits each state once, nearest first. It reports the shortest way to a broken state. If
+// there is none, it reports a state from which no good end can be reached without further faults.
+func Heals[S comparable](m Healing[S]) (r Result) {
+	defer func(start time.Time) { r.Took = time.Since(start) }(time.Now())
+	states, parent := []S{m.Start()}, []uint32{0}
+	number := map[S]uint32{states[0]: 0}
+	var edges []uint32 // the steps without a fault, of one state after the other
+	first := []int{0}  // where those of each state begin
+	story := func(n uint32) (lines []string) {
+		for ; n != 0; n = parent[n] {
+			lines = append(lines, "")
+			m.Steps(states[parent[n]], func(to S, _ bool, line string) {
+				if to == states[n] {
+					lines[len(lines)-1] = line
+				}
+			})
+		}
+		slices.Reverse(lines)
+		return lines
+	}
+	for at, level := 0, 1; at < len(states); at++ {
+		if at == level { // all states of one depth are done
+			r.Depth, level = r.Depth+1, len(states)
+		}
+		r.States = at + 1
+		if r.Wrong = m.Broken(states[at]); r.Wrong != "" {
+			r.Story = story(uint32(at))
+			return r
+		}
+		m.Steps(states[at], func(to S, fault bool, _ string) {
+			n, known := number[to]
+			if !known {
+				n = uint32(len(states))
+				number[to] = n
+				states, parent = append(states, to), append(parent, uint32(at))
+			}
+			if !fault && n != uint32(at) {
+				edges = append(edges, n)
+			}
+		})
+		first = append(first, len(edges))
+	}
+	r.Complete = true
+	if bad := stuck(m, states, edges, first); bad >= 0 {
+		r.Wrong = "no good end can be reached: " + m.Stuck(states[bad])
+		r.Story = story(uint32(bad))
+	}
+	return r
+}
+
+// stuck returns a state from which no edges lead to a good one, or -1.
+func stuck[S comparable](m Healing[S], states []S, edges []uint32, first []int) int {
+	good := make([]bool, len(states)) // a good end can be reached
+	for n, s := range states {
+		good[n] = m.Good(s)
+	}
+	for changed := true; changed; {
+		changed = false
+		for n := len(good) - 1; n >= 0; n-- {
+			if !good[n] && slices.ContainsFunc(edges[first[n]:first[n+1]], func(to uint32) bool {
+				return good[to]
+			}) {
+				good[n], changed = true, true
+			}
+		}
+	}
+	bad := slices.Index(good, false)
+	for n, ok := range good {
+		if !ok && first[n] == first[n+1] { // the last state of a dead end gives the clearest story
+			bad = n
+			break
+		}
+	}
+	return bad
+}
+
+// HealsOnWalks takes random walks. After some steps the faults stop, and a good end must come.
+func HealsOnWalks[S comparable](m Healing[S], seed uint64, walks int) (r Result) {
+	defer func(start time.Time) { r.Took = time.Since(start) }(time.Now())
+	random := rand.New(rand.NewPCG(seed, 0))
+	for range walks {
+		s := m.Start()
+		r.Story = nil
+		for calm := random.IntN(100); calm > -10_000 && (calm > 0 || !m.Good(s)); calm-- {
+			var next S
+			choices, line := 0, ""
+			m.Steps(s, func(to S, fault bool, story string) {
+				if to != s && (!fault || calm > 0 && random.IntN(4) == 0) {
+					if choices++; random.IntN(choices) == 0 {
+						next, line = to, story
+					}
+				}
+			})
+			if choices == 0 {
+				break
+			}
+			s = next
+			r.States++
+			r.Story = append(r.Story, line)
+			r.Depth = max(r.Depth, len(r.Story))
+			if r.Wrong = m.Broken(s); r.Wrong != "" {
+				return r
+			}
+		}
+		if !m.Good(s) {
+			r.Wrong = "no good end came: " + strings.TrimSpace(m.Stuck(s))
+			return r
+		}
+	}
+	r.Story = nil
+	return r
+}

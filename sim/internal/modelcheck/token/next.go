@@ -1,0 +1,181 @@
+package token
+
+// Start is a world in which nobody has asked and nothing is stored.
+func (w *World) Start() State { return State{} }
+
+// Next takes each step that is possible now.
+func (w *World) Next(s State, tell bool, emit func(State, string, string)) {
+	r := &run{World: w, tell: tell}
+	step := func(possible bool, what func()) {
+		if !possible {
+			return
+		}
+		r.State, r.story, r.wrong = s, "", ""
+		what()
+		if w.Twins {
+			r.sortTwins()
+		}
+		if r.wrong == "" && !w.Timed {
+			r.wrong = r.stuck()
+		}
+		emit(r.State, r.wrong, r.story)
+	}
+	extra := int(s.Extra) < w.Extras
+	for c, home := range w.Home {
+		does := s.Consumers[c].Does
+		step(does == Away && s.more(w), func() { r.arrive(c) })
+		step(does == Woken, func() { r.act(c) })
+		step(does != Away && does != Dead && int(s.Left) < w.Leaves, func() { r.Left++; r.leave(c) })
+		step(does == Parked && home >= w.Owners && extra, func() {
+			r.say("%c looks again.", c)
+			r.Extra++
+			r.probe(c, 0)
+		})
+	}
+	for i, m := range s.Net {
+		step(m.Kind != None && (i == 0 || m != s.Net[i-1]), func() { r.deliver(i) })
+	}
+	calm := w.Fair > 0 && s.calm(w)
+	for i := range w.At {
+		is := s.Records[i].Is
+		step(is == Future && (calm || w.Fair == 0), func() { r.commit(i) })
+		step(is == Held, func() { r.ack(i) })
+		step(is == Held && int(s.Returned) < w.Returns, func() { r.Returned++; r.back(i) })
+	}
+	// A node may register again at any moment: a consumer may park there later than the window
+	// after the last registration.
+	for home := range maxNodes {
+		r.State = s
+		c := r.parked(home)
+		for owner := range w.Owners {
+			live := s.Nodes[home].Tokens[owner].Fresh > 0
+			step(c >= 0 && live && (extra || calm && len(w.Home) > 1), func() {
+				r.say("%n registers again at %n.", home, owner)
+				if !calm {
+					r.Extra++
+				}
+				r.register(home, owner, c)
+			})
+		}
+	}
+	if w.Timed {
+		w.time(r, s, step)
+	}
+}
+
+// stuck describes the fault when nothing is under way any more, so that only a timer could help.
+func (r *run) stuck() string {
+	if r.busy() {
+		return ""
+	}
+	waits, acks := false, false
+	for _, k := range r.Consumers {
+		waits = waits || k.Does == Parked
+	}
+	for _, record := range r.Records {
+		acks = acks || record.Is == Held && r.Cap > 0
+	}
+	for _, record := range r.Records {
+		if record.Is == Ready && waits && !acks {
+			return "a record is there, a consumer is parked, and only a timer will help"
+		}
+		if record.Is == Sent || record.Is == Reserved {
+			return "a record is leased, and nobody has it"
+		}
+	}
+	for owner := range r.Owners {
+		if r.holds(owner) > 0 {
+			return "a hold stays, and no claim is under way"
+		}
+	}
+	return ""
+}
+
+// busy: something is under way that takes no time, or a call is.
+func (s *State) busy() bool {
+	for _, k := range s.Consumers {
+		if k.Does == Probing || k.Does == Woken || k.Does == Claiming {
+			return true
+		}
+	}
+	return s.moves()
+}
+
+func (s *State) moves() bool {
+	for _, m := range s.Net {
+		if m.Kind != None && !m.Late {
+			return true
+		}
+	}
+	for _, k := range s.Consumers {
+		if k.Does == Woken {
+			return true
+		}
+	}
+	return false
+}
+
+// calm: everybody is parked, and nothing is under way.
+func (s *State) calm(w *World) bool {
+	for c := range w.Home {
+		if s.Consumers[c].Does != Parked {
+			return false
+		}
+	}
+	return !s.busy()
+}
+
+// more: something can still be had. Afterwards nobody needs to ask.
+func (s *State) more(w *World) bool {
+	for i := range w.At {
+		if s.Records[i].Is != Done {
+			return true
+		}
+	}
+	return false
+}
+
+// sortTwins names the consumers of one node anew, in the order of what they do.
+func (r *run) sortTwins() {
+	key := func(c int) int {
+		k, at := r.Consumers[c], 0
+		for i, m := range r.Net {
+			if int(m.Consumer) == c+1 {
+				at = at*10 + i + 1
+			}
+		}
+		for i, waiter := range r.Nodes[r.Home[c]].Line {
+			if int(waiter.Who) == 10+c {
+				at = at*10 + i + 1
+			}
+		}
+		return (int(k.Does)*10+int(k.At))*1_000_000 + at
+	}
+	for c := 1; c < len(r.Home); c++ {
+		for d := c; d > 0 && r.Home[d-1] == r.Home[d] && key(d-1) > key(d); d-- {
+			r.swap(d-1, d)
+		}
+	}
+}
+
+func (r *run) swap(a, b int) {
+	r.Consumers[a], r.Consumers[b] = r.Consumers[b], r.Consumers[a]
+	rename := func(who *uint8, first int) {
+		switch int(*who) - first {
+		case a:
+			*who = uint8(first + b)
+		case b:
+			*who = uint8(first + a)
+		}
+	}
+	for i := range r.Net {
+		rename(&r.Net[i].Consumer, 1)
+	}
+	for i := range r.Records {
+		rename(&r.Records[i].For, 1)
+	}
+	for i := range r.Nodes[r.Home[a]].Line {
+		rename(&r.Nodes[r.Home[a]].Line[i].Who, 10)
+	}
+	r.sort()
+}

@@ -1,0 +1,101 @@
+package token
+
+import (
+	"testing"
+
+	"narad/sim/internal/modelcheck"
+)
+
+// worst is the longest time, in ticks of 250 ms, that a record waits while a consumer does.
+func worst(t *testing.T, w World) int {
+	ticks := 0
+	w.Timed, w.Bound, w.Worst = true, 99, &ticks
+	if result := modelcheck.All(&w, 8_000_000); !result.Complete || result.Wrong != "" {
+		t.Error(result)
+	}
+	return ticks
+}
+
+// After one fault of each kind, a record waits for these ticks at most.
+func TestFaults(t *testing.T) {
+	for name, test := range map[string]struct {
+		fault Fault
+		ticks int
+	}{
+		"a message is lost in silence": {Lose, refresh},
+		"a message is late":            {Delay, refresh},
+		"an owner drops a token":       {Drop, refresh},
+		"a machine vanishes":           {Vanish, hold},
+		"a connection breaks":          {Break, 0},
+		"an owner starts again":        {Restart, 0},
+		"a process dies":               {Die, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := World{Owners: 1, Home: []int{0, 1}, At: []int{0}, Faults: 1, Fault: test.fault}
+			if long {
+				w.Owners, w.Home = 2, []int{1, 2}
+			}
+			if ticks := worst(t, w); ticks != test.ticks {
+				t.Error(ticks, "ticks")
+			}
+		})
+	}
+}
+
+// Faults that both ends are told of cost nothing, even two of them.
+func TestTwoFaults(t *testing.T) {
+	onlyLong(t)
+	w := World{Owners: 1, Home: []int{1, 2}, At: []int{0}, Faults: 2, Fault: Break | Restart | Die}
+	if ticks := worst(t, w); ticks > 0 {
+		t.Error(ticks, "ticks")
+	}
+}
+
+// Each rule for faults is switched off, and a record waits longer.
+func TestRulesForFaults(t *testing.T) {
+	one := World{Owners: 1, Home: []int{1}, At: []int{0}, Faults: 1}
+	two := World{Owners: 1, Home: []int{1, 2}, At: []int{0}, Faults: 1}
+	for name, test := range map[string]struct {
+		off            Rule
+		world          World
+		fault          Fault
+		hit            Kind
+		ticks, without int
+	}{
+		// The answer to A1a's probe is lost, with a record that B1 has leased.
+		"CancelCalls": {CancelCalls, one, Lose, Answer, 2, lease},
+		// A probe is late. A1a parks. The probe gets the record, and nobody waits for its answer.
+		"GiveBack": {GiveBack, one, Delay, Probe, 0, lease},
+		// A1a probes B1, which is silent. The record is at B2.
+		"GoOn": {GoOn, World{Owners: 2, Home: []int{2}, At: []int{1}, Faults: 1}, Lose, Probe, 0, budget},
+		// A registration is lost.
+		"DoubtAfterFailure": {DoubtAfterFailure, one, Lose, Register, budget, refresh},
+		// B1 starts again.
+		"BelongToLink": {BelongToLink, two, Restart, None, 0, refresh},
+		// A1 has been told, has registered again, and vanishes. A2 waits for two holds.
+		"LapsedToBack": {LapsedToBack, two, Vanish, None, hold, 2 * hold},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := test.world
+			w.Fault, w.Hit = test.fault, test.hit
+			with := worst(t, w)
+			w.Off = test.off
+			if without := worst(t, w); with != test.ticks || without != test.without {
+				t.Errorf("%d ticks, and without the rule %d", with, without)
+			}
+		})
+	}
+}
+
+// BUG-72: B1 is of an older release and refuses claims. A refused claim is sent again as a probe;
+// the hold runs to its deadline. Without that, the record is never delivered.
+func TestOldOwner(t *testing.T) {
+	w := World{Owners: 1, Home: []int{1, 2}, At: []int{0, 0}, Old: 1}
+	if ticks := worst(t, w); ticks != hold {
+		t.Error(ticks, "ticks")
+	}
+	w.Off, w.Timed, w.Bound = RetryPlain, true, hold
+	if result := modelcheck.All(&w, 1_000_000); result.Wrong != "a record waits too long" {
+		t.Error(result)
+	}
+}

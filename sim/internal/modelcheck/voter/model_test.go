@@ -1,0 +1,209 @@
+package voter
+
+import (
+	"os"
+	"testing"
+
+	"narad/sim/internal/modelcheck"
+)
+
+const statesMax = 20_000_000
+
+// long skips a test that visits many states.
+func long(t *testing.T) {
+	if os.Getenv("NARAD_LONG") == "" {
+		t.Skip("needs NARAD_LONG=1")
+	}
+}
+
+var designed = Rules{NewID: true, Named: true, RemoveOld: true, CaughtUp: true, AllEmpty: true,
+	OneBegins: true, Ready: Known, Told: true}
+
+var (
+	replaced = Bounds{Term: 4, Topics: 1, Lost: 2}
+	restored = Bounds{Term: 4, Topics: 1, Copies: 1, Restarts: 1}
+	begun    = Bounds{Term: 3, Topics: 1, Lost: 2}
+)
+
+func holds(t *testing.T, r Rules, b Bounds, fresh bool) {
+	t.Helper()
+	result := modelcheck.All(Model(r, b, fresh), statesMax)
+	if t.Logf("%+v %v", b, result); result.Wrong != "" || !result.Complete {
+		t.Fail()
+	}
+}
+
+// breaks expects that the design is wrong without a rule.
+func breaks(t *testing.T, wrong int, b Bounds, fresh bool, without func(*Rules)) {
+	t.Helper()
+	r := designed
+	without(&r)
+	result := modelcheck.All(Model(r, b, fresh), statesMax)
+	if t.Log(result); result.Wrong != wrongs[wrong] {
+		t.Errorf("expected: %s", wrongs[wrong])
+	}
+}
+
+func TestDesign(t *testing.T) {
+	holds(t, designed, Bounds{Term: 3, Topics: 1, Lost: 1}, false)
+	holds(t, designed, Bounds{Term: 2, Lost: 1}, true)
+}
+
+func TestDesignWidely(t *testing.T) {
+	long(t)
+	holds(t, designed, replaced, false)
+	holds(t, designed, restored, false)
+	holds(t, designed, Bounds{Term: 4, Topics: 1, Lost: 1, Copies: 1}, false)
+	holds(t, designed, begun, true)
+	holds(t, designed, Bounds{Term: 4, Topics: 1, Lost: 1, Back: 1}, false)
+}
+
+// A restored volume is known by the count of its starts.
+//
+//  1. leader 1 writes the creation of topic 1
+//  2. the volume of machine 2 is copied
+//  3. leader 1 sends its log to machine 2
+//  4. machine 2 starts with the copy of its volume
+//  5. machine 2 is elected, with the votes of itself and of 3
+//  6. leader 2 sends its log to machine 1
+func TestStartsDoNotTell(t *testing.T) {
+	long(t)
+	breaks(t, 1, restored, false, func(r *Rules) { r.Told, r.Marks = false, Lower })
+}
+
+// Even if all were always connected, so that everybody knew the newest count of each.
+//
+//  1. leader 1 writes the creation of topic 1
+//  2. the volume of machine 2 is copied
+//  3. leader 1 sends its log to machine 2
+//  4. machine 2 starts with the copy of its volume
+//  5. machine 2 is elected, with the votes of itself and of 3
+//  6. leader 2 sends its log to machine 1
+func TestStartsDoNotTellAll(t *testing.T) {
+	long(t)
+	breaks(t, 1, restored, false, func(r *Rules) { r.Told, r.Marks, r.All = false, Equal, true })
+}
+
+// Even if a volume counted all that it writes. Machine 3 cannot know what only machine 1 has seen:
+// no mark can do it, so somebody has to say it.
+//
+//  1. leader 1 writes the creation of topic 1
+//  2. the volume of machine 2 is copied
+//  3. leader 1 sends its log to machine 2
+//  4. machine 2 starts with the copy of its volume
+//  5. machine 2 is elected, with the votes of itself and of 3
+//  6. leader 2 sends its log to machine 1
+func TestWritesDoNotTell(t *testing.T) {
+	breaks(t, 1, restored, false, func(r *Rules) { r.Told, r.Marks = false, Writes })
+}
+
+// That count is enough only if all are always connected.
+func TestWritesTellAll(t *testing.T) {
+	long(t)
+	r := designed
+	r.Told, r.Marks, r.All = false, Writes, true
+	holds(t, r, Bounds{Term: 3, Topics: 1, Copies: 1}, false)
+}
+
+// 1. leader 1 writes the creation of topic 1
+// 2. leader 1 sends its log to machine 2
+// 3. the volume of machine 1 is lost, it starts with an empty one
+// 4. machine 3 is elected, with the votes of itself and of 1
+// 5. leader 3 sends its log to machine 1
+func TestWithoutNewID(t *testing.T) {
+	breaks(t, 1, replaced, false, func(r *Rules) { r.NewID = false })
+}
+
+// 1. leader 1 writes the creation of topic 1
+// 2. leader 1 sends its log to machine 2
+// 3. the volume of machine 1 is lost, it starts with an empty one
+// 4. machine 3 is elected, with the votes of itself and of 1
+// 5. leader 3 sends its log to machine 1
+func TestWithoutNamed(t *testing.T) {
+	breaks(t, 1, replaced, false, func(r *Rules) { r.Named = false })
+}
+
+// 1. the volume of machine 1 is lost, it starts with an empty one
+// 2. machine 1 begins a cluster of 1 servers
+// 3. machine 1 is elected, with its own vote only
+func TestWithoutAllEmpty(t *testing.T) {
+	breaks(t, 1, replaced, false, func(r *Rules) { r.AllEmpty = false })
+}
+
+// Each initial member begins the cluster when all are empty.
+//
+//  1. machine 1 hears from machine 2 that it is empty
+//  2. machine 1 hears from machine 3 that it is empty
+//  3. machine 2 hears from machine 1 that it is empty
+//  4. machine 1 begins a cluster of 3 servers
+//  5. machine 1 is elected, with the votes of itself and of 3
+//  6. the volume of machine 3 is lost, it starts with an empty one
+//  7. machine 2 hears from machine 3 that it is empty
+//  8. machine 2 begins a cluster of 3 servers
+//  9. leader 1 sends its log to machine 2
+func TestWithoutOneBegins(t *testing.T) {
+	breaks(t, 2, begun, true, func(r *Rules) { r.OneBegins = false })
+}
+
+// A node that is ready as soon as it has a leader and the data.
+//
+//  1. the volume of machine 2 is lost, it starts with an empty one
+//  2. leader 1 removes the old server of machine 2
+//  3. leader 1 sends its log to machine 3
+//  4. leader 1 adds the new server of machine 2 without a vote
+//  5. leader 1 sends its log to machine 2
+func TestReadyWithData(t *testing.T) {
+	breaks(t, 4, replaced, false, func(r *Rules) { r.Ready = HasData })
+}
+
+// A server of hashicorp/raft refuses its vote to a candidate that has none in its own, older log.
+//
+//  1. the volume of machine 2 is lost, it starts with an empty one
+//  2. leader 1 removes the old server of machine 2
+//  3. leader 1 sends its log to machine 3
+//  4. leader 1 adds the new server of machine 2 without a vote
+//  5. leader 1 sends its log to machine 2
+//  6. leader 1 sends its log to machine 3
+//  7. leader 1 gives the new server of machine 2 a vote
+//  8. leader 1 sends its log to machine 2
+func TestReadyWithVote(t *testing.T) {
+	breaks(t, 4, replaced, false, func(r *Rules) { r.Ready = HasVote })
+}
+
+// Nothing is lost without this rule. It only keeps the time short in which all have to be up.
+func TestCaughtUpIsForSpeed(t *testing.T) {
+	long(t)
+	r := designed
+	r.CaughtUp = false
+	holds(t, r, replaced, false)
+}
+
+// The group becomes whole again after a loss, and never if the old server stays in it: then it is
+// one of four forever, and none of the others may be down.
+func TestRemoveOld(t *testing.T) {
+	for _, remove := range []bool{true, false} {
+		r := designed
+		r.RemoveOld = remove
+		m := Model(r, Bounds{Term: 4, Topics: 1, Lost: 1}, false)
+		m.Wrong = func(s State) string {
+			if s.lost != 0 && (world{Rules: r}).ready(&s) {
+				return "whole again"
+			}
+			return ""
+		}
+		if result := modelcheck.All(m, statesMax); (result.Wrong != "") != remove {
+			t.Error(remove, result)
+		}
+	}
+}
+
+// Three servers, one lost and one down: nobody can be elected, and so the lost one cannot be
+// removed until the other is back.
+func TestOneLostOneDown(t *testing.T) {
+	m := Model(designed, replaced, false)
+	m.Steps(m.First, func(s State, what string, a, _ int) {
+		if s.lost != 0 && a == 3 && (s.electable(1) || !s.electable(-1)) {
+			t.Error(what)
+		}
+	})
+}

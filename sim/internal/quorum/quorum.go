@@ -1,0 +1,189 @@
+package quorum
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"narad/env"
+	"narad/internal/metastore"
+	"narad/sim"
+	"narad/sim/disk"
+)
+
+const (
+	// lease is how long a leader without a majority keeps its office.
+	lease = 500 * time.Millisecond
+	// A follower gives a silent leader up after one to three times this long.
+	silence = 500 * time.Millisecond
+	// patience is how long a change waits for a leader, and then for its answer.
+	patience = 4 * time.Second
+)
+
+// Quorum is the metadata of one simulated cluster. It outlives all processes.
+type Quorum struct {
+	// Trip is the time that a question to the leader takes. Lag is the time until a replica applies
+	// an entry. Both may be changed at any time.
+	Trip, Lag sim.Range
+	// OnCommit, if set, sees each change before any replica does. It must not park.
+	OnCommit func(before, after *metastore.State)
+
+	w       *sim.World
+	log     []entry // the committed entries; the first one is empty
+	volumes []*volume
+	leader  *Store // of the newest term; it may be dead
+	term    uint64
+	pending []*proposal // sent to that leader, and not decided
+}
+
+// entry is the result of one entry of the log. It is immutable.
+type entry struct {
+	state   *metastore.State
+	servers []metastore.Server // in the order of the nodes
+}
+
+// volume is the durable part of a server.
+type volume struct {
+	id      string
+	machine *sim.Machine
+	disk    *disk.Disk
+	stored  int // index of the last entry in its log
+	applied int
+	voteAt  int         // index of the entry that gave it its vote; 0 before
+	known   bool        // all living members have applied that entry
+	stalled env.Instant // it applies nothing before
+	store   *Store      // of the latest process
+}
+
+// New returns the quorum of a new cluster. The disks of the founders are its voters. Without
+// founders, the first disk that is opened is the only voter.
+func New(w *sim.World, founders ...*sim.Machine) *Quorum {
+	q := &Quorum{
+		w: w, log: []entry{{state: &metastore.State{}}},
+		Trip: sim.Range{Min: 200 * time.Microsecond, Max: 5 * time.Millisecond},
+		Lag:  sim.Range{Min: 100 * time.Microsecond, Max: 10 * time.Millisecond},
+	}
+	if len(founders) > 0 {
+		q.found(founders...)
+	}
+	return q
+}
+
+func (q *Quorum) found(founders ...*sim.Machine) {
+	var servers []metastore.Server
+	for _, m := range founders {
+		v := q.volumeOf(m)
+		v.stored, v.applied, v.voteAt = 1, 1, 1
+		server, _ := v.in(nil)
+		server.Voter = true
+		servers = append(servers, server)
+	}
+	q.log = append(q.log, entry{q.State(), sorted(servers)})
+}
+
+func sorted(servers []metastore.Server) []metastore.Server {
+	slices.SortFunc(servers, func(a, b metastore.Server) int { return strings.Compare(a.Node, b.Node) })
+	return servers
+}
+
+// State returns the newest committed state.
+func (q *Quorum) State() *metastore.State { return q.log[q.last()].state }
+
+// Servers returns the newest committed configuration. The caller must not write to it.
+func (q *Quorum) Servers() []metastore.Server { return q.log[q.last()].servers }
+
+// Leader returns the node that could commit an entry now, or "".
+func (q *Quorum) Leader() string {
+	if q.leader == nil || !q.leader.commands() {
+		return ""
+	}
+	return q.leader.node()
+}
+
+// Volume returns the name of the disk that a machine has now.
+func (q *Quorum) Volume(m *sim.Machine) string { return q.volumeOf(m).id }
+
+// Depose makes the leader step down, as a slow disk does to a real one. An election follows.
+func (q *Quorum) Depose() {
+	if l := q.leader; l != nil && l.leads() {
+		l.follow(nil)
+	}
+}
+
+// Stall keeps the replica of a machine from applying entries for d. It still votes.
+func (q *Quorum) Stall(m *sim.Machine, d time.Duration) {
+	q.volumeOf(m).stalled = q.w.Now().Add(d)
+	q.stir()
+}
+
+func (q *Quorum) last() int { return len(q.log) - 1 }
+
+func (q *Quorum) volumeOf(m *sim.Machine) *volume {
+	for _, v := range q.volumes {
+		if v.disk == m.Disk() {
+			return v
+		}
+	}
+	v := &volume{id: fmt.Sprintf("%016x", len(q.volumes)+1), machine: m, disk: m.Disk()}
+	q.volumes = append(q.volumes, v)
+	return v
+}
+
+// in returns the server of the volume in a configuration.
+func (v *volume) in(servers []metastore.Server) (metastore.Server, bool) {
+	at := slices.IndexFunc(servers, func(s metastore.Server) bool { return s.Volume == v.id })
+	if at < 0 {
+		return metastore.Server{Node: v.machine.Name(), Volume: v.id, Addr: v.machine.Name()}, false
+	}
+	return servers[at], true
+}
+
+// majority reports whether more than half of the voters among servers agree.
+func (q *Quorum) majority(servers []metastore.Server, agrees func(*Store) bool) bool {
+	balance := 0
+	for _, v := range q.volumes {
+		switch server, _ := v.in(servers); {
+		case !server.Voter:
+		case agrees(v.store):
+			balance++
+		default:
+			balance--
+		}
+	}
+	return balance > 0
+}
+
+// commit appends an entry. Each server that the leader reaches has stored it.
+func (q *Quorum) commit(e entry) {
+	before := q.log[q.last()]
+	q.log = append(q.log, e)
+	for _, v := range q.volumes {
+		_, was := v.in(before.servers)
+		server, is := v.in(e.servers)
+		if (was || is) && q.leader.reaches(v.store) {
+			v.stored = q.last()
+		}
+		if server.Voter && v.voteAt == 0 {
+			v.voteAt = q.last()
+		}
+	}
+	if e.state == before.state {
+		q.w.Logf("metastore: the servers are %v", e.servers)
+	} else if q.OnCommit != nil {
+		q.OnCommit(before.state, e.state)
+	}
+	q.stir()
+}
+
+// stir makes each task of the model look at the world again.
+func (q *Quorum) stir() {
+	for _, v := range q.volumes {
+		if s := v.store; s != nil {
+			s.wake.Unpark()
+		}
+	}
+}
+
+// after draws an instant of true time.
+func (q *Quorum) after(r sim.Range) env.Instant { return q.w.Now().Add(q.w.Duration(r.Min, r.Max)) }

@@ -1,0 +1,177 @@
+package quorum
+
+import (
+	"slices"
+
+	"narad/env"
+	"narad/internal/metastore"
+	"narad/sim"
+)
+
+// run is the task of a server. It belongs to the process, so it pauses and dies with it.
+func (s *Store) run() {
+	defer s.wakeCallers()
+	for !s.closed {
+		next := min(s.watchLeader(), s.decide(), s.apply())
+		s.admit()
+		s.wakeCallers()
+		s.wake.ParkUntil(next)
+	}
+}
+
+func (s *Store) node() string { return s.machine.Name() }
+
+func (s *Store) runs() bool {
+	return s != nil && !s.closed && s.process.Alive() && !s.machine.Paused()
+}
+
+// reaches reports whether a question to another server would be answered.
+func (s *Store) reaches(other *Store) bool {
+	net := s.q.w.Net()
+	return s.runs() && other.runs() && !net.Cut(s.node(), other.node()) && !net.Cut(other.node(), s.node())
+}
+
+// leads reports whether the server takes itself for the leader.
+func (s *Store) leads() bool { return s != nil && s.leader == s }
+
+// commands reports whether the server could commit an entry.
+func (s *Store) commands() bool {
+	return s.q.leader == s && s.leads() && s.q.majority(s.q.Servers(), s.reaches)
+}
+
+// hearsLeader reports whether the leader of the newest term sends its log to the server.
+func (s *Store) hearsLeader() bool {
+	_, listed := s.in(s.q.Servers())
+	return listed && s.q.leader.leads() && s.q.leader.reaches(s)
+}
+
+// follow changes the server's opinion about the leader.
+func (s *Store) follow(leader *Store) {
+	if s.leader != nil {
+		s.ledAt = s.q.w.Now()
+	}
+	s.leader, s.giveUp = leader, env.Forever
+	if leader != nil {
+		s.term = s.q.term
+		if s.goal == 0 {
+			s.goal = s.q.last()
+		}
+	}
+	s.q.stir()
+}
+
+// watchLeader finds the leader, gives it up, or stands for election. It returns when to look again.
+func (s *Store) watchLeader() env.Instant {
+	q := s.q
+	switch {
+	case s.commands() || q.leader != s && s.hearsLeader():
+		s.stored, s.giveUp = q.last(), env.Forever
+		if s.leader != q.leader || s.term != q.term {
+			s.follow(q.leader)
+		}
+	case q.term == 0 && s.electable():
+		q.elect(s) // no test waits for the first election
+	case s.giveUp == env.Forever && s.leads():
+		s.giveUp = q.w.Now().Add(lease)
+	case s.giveUp == env.Forever && (s.leader != nil || s.electable()):
+		s.giveUp = q.after(sim.Range{Min: silence, Max: 3 * silence})
+	case q.w.Now() < s.giveUp:
+	case s.electable():
+		q.elect(s)
+	default:
+		s.follow(nil)
+	}
+	return s.giveUp
+}
+
+func (s *Store) electable() bool {
+	server, _ := s.in(s.q.Servers())
+	return server.Voter && s.stored == s.q.last() &&
+		s.q.majority(s.q.Servers(), func(v *Store) bool { return s.reaches(v) && !v.hearsLeader() })
+}
+
+// elect begins a term. The winner's log may have proposals of the last one.
+func (q *Quorum) elect(winner *Store) {
+	q.leader = winner
+	q.term++
+	q.w.Logf("metastore: %s leads term %d", winner.node(), q.term)
+	winner.follow(winner)
+	for _, p := range q.pending {
+		if q.w.Chance(1, 2) {
+			q.settle(p)
+		}
+	}
+	q.pending = nil
+}
+
+// decide settles the proposals that have reached the leader. It returns when the next one comes.
+func (s *Store) decide() env.Instant {
+	q, next := s.q, env.Forever
+	if !s.commands() {
+		return next
+	}
+	q.pending = slices.DeleteFunc(q.pending, func(p *proposal) bool {
+		if q.w.Now() < p.arrives {
+			next = min(next, p.arrives)
+		} else if !q.w.Net().Cut(p.from, s.node()) {
+			q.settle(p)
+			return true
+		}
+		return false
+	})
+	return next
+}
+
+// apply shows some or all of the stored entries when the lag is over. It returns when to go on.
+func (s *Store) apply() env.Instant {
+	q := s.q
+	if s.applied == s.stored {
+		return env.Forever
+	}
+	if s.applyAt == 0 {
+		if s.leader == nil {
+			return env.Forever // it never learns that the entries are committed
+		}
+		s.applyAt = q.after(q.Lag)
+	}
+	if at := max(s.applyAt, s.stalled); q.w.Now() < at {
+		return at
+	}
+	s.applied, s.applyAt = s.stored-q.w.Choose(s.stored-s.applied), 0
+	q.w.Logf("metastore: %s shows version %d", s.node(), q.log[s.applied].state.Sequence())
+	s.Show(q.log[s.applied].state)
+	q.stir()
+	return env.Forever
+}
+
+// admit brings each server that the leader reaches one step nearer to its vote.
+func (s *Store) admit() {
+	q := s.q
+	for _, v := range q.volumes {
+		server, listed := v.in(q.Servers())
+		if server.Voter || !s.commands() || !s.reaches(v.store) {
+			continue
+		}
+		member, _ := q.State().Member(server.Node)
+		recorded := member.Volume == v.id
+		switch {
+		case recorded && (member.Removed || member.Draining && !listed):
+		case !listed || recorded:
+			server.Voter = listed
+			s.configure(server.Node, server)
+		}
+	}
+}
+
+// configure replaces the server of a node by at most one other. It reports whether the new
+// configuration has a majority, without which nothing happens.
+func (s *Store) configure(node string, by ...metastore.Server) bool {
+	q := s.q
+	servers := slices.DeleteFunc(slices.Clone(q.Servers()), func(x metastore.Server) bool { return x.Node == node })
+	servers = sorted(append(servers, by...))
+	if !q.majority(servers, s.reaches) {
+		return false
+	}
+	q.commit(entry{q.State(), servers})
+	return true
+}

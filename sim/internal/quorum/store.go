@@ -1,0 +1,130 @@
+package quorum
+
+import (
+	"errors"
+	"slices"
+
+	"narad/env"
+	"narad/internal/metastore"
+	"narad/sim"
+)
+
+// Store is the metastore of one process. Its instants are true time.
+type Store struct {
+	*metastore.Replica
+	*volume
+	q       *Quorum
+	process *sim.Process
+	wake    *env.Waiter   // of the server's task
+	callers []*env.Waiter // of the changes that wait
+
+	leader  *Store // in this server's opinion
+	term    uint64
+	giveUp  env.Instant // when a silent leader is given up, or an election is held
+	applyAt env.Instant // the end of the lag; 0 while none is drawn
+	goal    int         // the replica has caught up when it has applied this entry
+	ledAt   env.Instant // when it last had a leader, or started
+	closed  bool
+}
+
+var _ metastore.Replicated = (*Store)(nil)
+
+// Open starts the server of a machine's disk in the machine's process. The name of the machine is
+// the ID and the address of the node.
+func (q *Quorum) Open(m *sim.Machine) *Store {
+	s := &Store{volume: q.volumeOf(m), q: q, process: m.Process(), giveUp: env.Forever}
+	s.store, s.wake = s, q.w.Env().NewWaiter()
+	s.Replica = metastore.NewReplica(s.propose)
+	s.Show(q.log[s.applied].state)
+	if s.ledAt = q.w.Now(); q.last() == 0 {
+		q.found(m)
+	}
+	s.process.WatchReach(s.wake)
+	s.process.Env().Go("metastore", s.run)
+	q.stir()
+	return s
+}
+
+// Self implements [metastore.Replicated].
+func (s *Store) Self() metastore.Server {
+	server, _ := s.in(s.q.log[s.stored].servers)
+	return server
+}
+
+// Leader implements [metastore.Replicated].
+func (s *Store) Leader() (node string, term uint64) {
+	if s.leader == nil {
+		return "", s.term
+	}
+	return s.leader.node(), s.term
+}
+
+// Servers implements [metastore.Replicated].
+func (s *Store) Servers() []metastore.Server { return slices.Clone(s.q.log[s.stored].servers) }
+
+// RemoveServer implements [metastore.Replicated].
+func (s *Store) RemoveServer(node string) error {
+	if !s.leads() {
+		return metastore.ErrNoLeader
+	}
+	s.travel()
+	if !s.commands() || !s.configure(node) {
+		return metastore.ErrUncertain
+	}
+	if node == s.node() {
+		s.follow(nil)
+	}
+	return nil
+}
+
+// HandOver implements [metastore.Replicated].
+func (s *Store) HandOver() error {
+	if !s.leads() {
+		return nil
+	}
+	s.travel()
+	var err error
+	for _, v := range s.q.volumes {
+		if server, _ := v.in(s.q.Servers()); !server.Voter || v == s.volume {
+			continue
+		}
+		if s.commands() && s.reaches(v.store) && s.q.majority(s.q.Servers(), v.store.reaches) {
+			v.stored = s.q.last()
+			s.q.elect(v.store)
+			s.follow(v.store)
+			return nil
+		}
+		err = errors.New("no other voter can take the leadership")
+	}
+	return err
+}
+
+// Ready implements [metastore.Replicated].
+func (s *Store) Ready() error {
+	switch {
+	case s.closed:
+		return metastore.ErrClosed
+	case s.leader == nil:
+		return metastore.ErrNoLeader
+	case s.applied < s.goal:
+		return errors.New("the replica has not caught up")
+	case !s.voteIsKnown():
+		return errors.New("not all members know that this volume votes")
+	}
+	return nil
+}
+
+func (s *Store) voteIsKnown() bool {
+	s.known = s.known || s.voteAt > 0 && !slices.ContainsFunc(s.q.volumes, func(v *volume) bool {
+		member, _ := s.State().Member(v.machine.Name())
+		return (v == s.volume || member.Volume == v.id && member.Alive()) && v.applied < s.voteAt
+	})
+	return s.known
+}
+
+// Close implements [metastore.Store].
+func (s *Store) Close() error {
+	s.closed = true
+	s.follow(nil)
+	return nil
+}

@@ -1,0 +1,264 @@
+package torture
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	"narad/client"
+	"narad/internal/testcluster"
+)
+
+// clusterRun is a run on several nodes. Each request of a client goes to any node that runs.
+type clusterRun struct {
+	*run
+	cluster *testcluster.Cluster
+	lives   map[*testcluster.Node]*life // of the nodes that run
+	known   clusterHistory
+	figures [][2]string
+	logs    []*testcluster.Process // all that ever ran
+}
+
+// runCluster is Run for more than one node.
+func (r *run) runCluster() (*Report, error) {
+	plan := plans[r.Plan]
+	if plan == nil {
+		return nil, fmt.Errorf("torture: there is no plan %q", r.Plan)
+	}
+	nodes, err := testcluster.New(testcluster.Config{Binary: r.Binary, Dir: r.Dir, Nodes: r.Nodes, Network: r.Network})
+	if err != nil {
+		return nil, err
+	}
+	c := &clusterRun{run: r, cluster: nodes, lives: map[*testcluster.Node]*life{}}
+	c.known.once, r.history.cluster = r.Plan == Calm, &c.known
+	defer c.cleanUp()
+	if err := c.boot(nodes.Nodes...); err != nil {
+		return nil, err
+	}
+	load := func() error { return c.underLoad(func() error { return plan(c) }) }
+	for _, step := range []func() error{c.spreadTopics, c.learnOwners, c.addBallast, load, c.drainTwice} {
+		if err := step(); err != nil {
+			return nil, err
+		}
+	}
+	r.say("judging")
+	v := r.judge(r.clock())
+	v.Shape, v.Figures = fmt.Sprintf("%d nodes, plan %s, %s", r.Nodes, r.Plan, v.Shape), c.figures
+	return v, nil
+}
+
+// cleanUp leaves the logs of all processes beside the data.
+func (c *clusterRun) cleanUp() {
+	c.cluster.Close()
+	for _, l := range c.lives {
+		l.client.Close()
+	}
+	for _, p := range c.logs {
+		p.SaveLog() // only a help for the reader of a failure
+	}
+}
+
+func (c *clusterRun) figure(name, format string, args ...any) {
+	c.figures = append(c.figures, [2]string{name, fmt.Sprintf(format, args...)})
+}
+
+// running returns the nodes that run, in their order.
+func (c *clusterRun) running() []*testcluster.Node {
+	return slices.DeleteFunc(slices.Clone(c.cluster.Nodes), func(n *testcluster.Node) bool {
+		return c.lives[n] == nil
+	})
+}
+
+// publish gives the clients the list of running nodes.
+func (c *clusterRun) publish() { c.targets.Store(new(slices.Collect(maps.Values(c.lives)))) }
+
+// boot starts nodes, and lets clients use each one when it is ready.
+func (c *clusterRun) boot(nodes ...*testcluster.Node) error {
+	began := time.Now()
+	for _, n := range nodes {
+		if err := n.Start(); err != nil {
+			return err
+		}
+		c.logs = append(c.logs, n.Process())
+	}
+	for _, n := range nodes {
+		if err := n.AwaitReady(); err != nil {
+			return err
+		}
+		to, err := c.connect(n.API)
+		if err != nil {
+			return err
+		}
+		c.lives[n] = &life{process: n.Process(), client: to}
+		c.boots = append(c.boots, time.Since(began))
+		c.publish()
+	}
+	return nil
+}
+
+// end stops or kills a node. Clients send to it until it is gone.
+func (c *clusterRun) end(n *testcluster.Node, how faultKind) (err error) {
+	l, from := c.lives[n], c.clock()
+	if !n.Running() {
+		return fmt.Errorf("torture: %s ended by itself:\n%s", n.ID, l.process.Log())
+	}
+	if l.ending.Store(true); how == killed {
+		c.killed++
+		err = n.Kill()
+	} else {
+		c.stopped++
+		err = n.Stop()
+	}
+	c.noteFault(how, n.ID, from)
+	delete(c.lives, n)
+	c.publish()
+	l.client.Close()
+	if lines := l.process.ErrorLines(true); err == nil && len(lines) > 0 {
+		err = fmt.Errorf("torture: %s wrote more than its log: %s", n.ID, strings.Join(lines, ""))
+	}
+	return err
+}
+
+// noteFault records a fault that ends now.
+func (c *clusterRun) noteFault(kind faultKind, node string, from time.Duration) {
+	c.known.faults = append(c.known.faults, fault{kind, node, from, c.clock()})
+	c.say("under load")
+}
+
+// await waits until check returns nil.
+func await(what string, patience time.Duration, check func() error) error {
+	for deadline := time.Now().Add(patience); ; time.Sleep(50 * time.Millisecond) {
+		if err := check(); err == nil {
+			return nil
+		} else if time.Now().After(deadline) {
+			return fmt.Errorf("torture: waited %v for %s: %w", patience, what, err)
+		}
+	}
+}
+
+// eachPartition asks any node about the partitions of all topics.
+func (c *clusterRun) eachPartition(visit func(topic string, p client.PartitionStats) error) error {
+	for i := range c.Topics {
+		t, err := c.now().client.Topic(context.Background(), topicName(i))
+		for _, p := range t.PartitionStats {
+			err = errors.Join(err, visit(t.Name, p))
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// spreadTopics creates the topics, and waits until each node knows them. A busy machine may cause
+// an election at any time, and a node that lacks a topic then answers 503.
+func (c *clusterRun) spreadTopics() error {
+	return await("the topics", testcluster.Patience, func() error {
+		err := c.createTopics()
+		for _, l := range c.lives {
+			for i := 0; i < c.Topics && err == nil; i++ {
+				_, err = l.client.Topic(context.Background(), topicName(i))
+			}
+		}
+		return err
+	})
+}
+
+// learnOwners waits until no partition moves, and notes where each one is.
+func (c *clusterRun) learnOwners() error {
+	if err := c.awaitBalance(); err != nil {
+		return err
+	}
+	c.known.owners = map[copyID]string{}
+	return await("the owners", testcluster.Patience, func() error {
+		return c.eachPartition(func(topic string, p client.PartitionStats) error {
+			c.known.owners[copyID{topic: topic, partition: p.Index}] = p.Owner
+			return nil
+		})
+	})
+}
+
+// drainTwice empties the queue, restarts all nodes, and takes what has come back (REC-07).
+func (c *clusterRun) drainTwice() error {
+	c.say("draining")
+	if err := c.drain(); err != nil {
+		return err
+	}
+	nodes, underLoad := c.running(), c.stopped
+	for _, n := range nodes {
+		if err := c.end(n, stopped); err != nil {
+			return err
+		}
+	}
+	c.stopped = underLoad
+	if err := c.boot(nodes...); err != nil {
+		return err
+	}
+	return c.drain()
+}
+
+// drain consumes until the nodes say that they have no message left.
+func (c *clusterRun) drain() error {
+	c.halt.Store(false)
+	defer c.clients.Wait()
+	defer c.halt.Store(true)
+	for i := range max(c.Consumers, c.Topics) {
+		c.clients.Go(func() {
+			for drainer := (consumer{run: c.run}); !c.halt.Load(); {
+				if d, got := drainer.consume(context.Background(), topicName(i%c.Topics), drainWait); got {
+					c.ackSurely(d)
+				}
+			}
+		})
+	}
+	return await("an empty queue", testcluster.Patience+c.Visibility, c.isEmpty)
+}
+
+const drainWait = 200 * time.Millisecond
+
+func (c *clusterRun) isEmpty() error {
+	members, err := c.members()
+	if err != nil {
+		return err
+	}
+	for _, m := range members {
+		if m.Status == nil || m.Status.Backlog > 0 {
+			return fmt.Errorf("%s has not dispatched all messages", m.ID)
+		}
+	}
+	return c.eachPartition(func(topic string, p client.PartitionStats) error {
+		if p.Backlog == nil || p.FirstUnconsumed < p.HighWatermark {
+			return fmt.Errorf("%s/%d has messages: %+v", topic, p.Index, p.Backlog)
+		}
+		return nil
+	})
+}
+
+// member is the part of GET /v1/cluster/members that a run reads.
+type member struct {
+	ID       string `json:"id"`
+	Owned    int    `json:"owned_partitions"`
+	Outbound int    `json:"outbound_moves"`
+	Voter    bool   `json:"voter"`
+	Status   *struct {
+		Backlog int `json:"dispatch_backlog"`
+	} `json:"node_status"`
+}
+
+// members asks the newest node, which never is the one that leaves.
+func (c *clusterRun) members() ([]member, error) {
+	var answer struct{ Members []member }
+	err := c.newest().Call(context.Background(), "GET", "/v1/cluster/members",
+		url.Values{"detail": {"true"}}, nil, &answer)
+	return answer.Members, err
+}
+
+func (c *clusterRun) newest() *client.Client {
+	nodes := c.running()
+	return c.lives[nodes[len(nodes)-1]].client
+}

@@ -1,0 +1,178 @@
+package torture
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"narad/client"
+	"narad/internal/testcluster"
+)
+
+// Plan names the faults of a cluster under load.
+type Plan string
+
+// The plans.
+const (
+	Calm    Plan = "calm"    // nothing; consumers ack at once, so no message may come twice
+	Rolling Plan = "rolling" // one node after the other is stopped for a second
+	Outage  Plan = "outage"  // one node after the other is killed, but the last; then all return
+	Storm   Plan = "storm"   // Config.Kills random kills, stops and cuts
+	Replace Plan = "replace" // for each founder a new node joins, and the founder is decommissioned
+)
+
+var plans = map[Plan]func(*clusterRun) error{
+	Calm: (*clusterRun).calm, Rolling: (*clusterRun).rolling, Outage: (*clusterRun).outage,
+	Storm: (*clusterRun).storm, Replace: (*clusterRun).replace,
+}
+
+// Valid reports whether there is such a plan.
+func (p Plan) Valid() bool { return plans[p] != nil }
+
+// flow waits until clients have acked the messages of so many seconds. So a slow machine does not
+// make a test weaker.
+func (c *clusterRun) flow(seconds float64) error {
+	acked := func() int {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		return c.acked
+	}
+	want := acked() + int(seconds*float64(c.Rate))
+	return await("messages to flow", 2*testcluster.Patience, func() error {
+		if left := want - acked(); left > 0 {
+			return fmt.Errorf("%d acks are missing", left)
+		}
+		return nil
+	})
+}
+
+func (c *clusterRun) calm() error { return c.flow(2) }
+
+func (c *clusterRun) rolling() error {
+	for _, n := range c.running() {
+		if err := errors.Join(c.flow(0.5), c.bounce(stopped, time.Second, n)); err != nil {
+			return err
+		}
+	}
+	return c.flow(0.5)
+}
+
+// bounce ends nodes, and starts them again after a while.
+func (c *clusterRun) bounce(how faultKind, down time.Duration, nodes ...*testcluster.Node) error {
+	for _, n := range nodes {
+		if err := c.end(n, how); err != nil {
+			return err
+		}
+	}
+	time.Sleep(down)
+	return c.boot(nodes...)
+}
+
+// shuffled returns the nodes that run, in a random order.
+func (c *clusterRun) shuffled() []*testcluster.Node {
+	nodes := c.running()
+	c.rng.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
+	return nodes
+}
+
+func (c *clusterRun) outage() error {
+	victims := c.shuffled()[1:]
+	for _, n := range victims {
+		if err := errors.Join(c.flow(0.5), c.end(n, killed)); err != nil {
+			return err
+		}
+		began := time.Now()
+		if err := c.sendAround(n); err != nil {
+			return err
+		}
+		c.figure(n.ID+" killed", "a new message for its partition came after %v", rounded(time.Since(began)))
+	}
+	return errors.Join(c.flow(0.5), c.boot(victims...))
+}
+
+// sendTo produces a new message to a partition of a node.
+func (c *clusterRun) sendTo(down *testcluster.Node) (number int, result outcome) {
+	m, number := c.newMessage(c.rng)
+	for p := range c.Partitions {
+		if c.known.ownerOf(copyID{topic: m.Topic, partition: p}) == down.ID {
+			m.Partition = &p
+		}
+	}
+	return number, c.send(m, number)
+}
+
+// sendAround produces to a partition of a node that is down, and waits for the delivery.
+func (c *clusterRun) sendAround(down *testcluster.Node) error {
+	number, result := c.sendTo(down)
+	return await("a rerouted message", testcluster.Patience, func() error {
+		if result != ok { // send has judged the failure
+			number, result = c.sendTo(down)
+		}
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		if !slices.ContainsFunc(c.history.deliveries, func(d delivery) bool { return d.message == number }) {
+			return client.ErrEmpty
+		}
+		return nil
+	})
+}
+
+func (c *clusterRun) storm() (err error) {
+	for i := 0; i < c.Kills && err == nil && c.ctx.Err() == nil; i++ {
+		time.Sleep(c.below(2 * c.Window))
+		nodes := c.shuffled()
+		switch n := c.rng.IntN(10); {
+		case n < 4 && c.Network != nil:
+			err = c.cut(nodes[0], nodes[1:2+c.rng.IntN(len(nodes)-1)])
+		case n < 6 && c.Stops:
+			err = c.bounce(stopped, c.lasting(), nodes[0])
+		case n < 7:
+			err = c.bounce(killed, c.lasting(), nodes[:2]...)
+		default:
+			err = c.bounce(killed, c.lasting(), nodes[0])
+		}
+	}
+	if c.Network != nil {
+		c.figure("cuts", "%d, by %v", c.cuts, c.Network)
+	}
+	return err
+}
+
+func (c *clusterRun) below(d time.Duration) time.Duration {
+	return time.Duration(c.rng.Int64N(int64(d)))
+}
+
+// lasting draws the length of a fault: before a reroute, past it, or past the dead mark.
+func (c *clusterRun) lasting() time.Duration {
+	switch n := c.rng.IntN(20); {
+	case n == 0:
+		return 35 * time.Second
+	case n < 10:
+		return c.below(10 * time.Second)
+	}
+	return c.below(time.Second)
+}
+
+// cut stops the traffic between a node and others for a while, in one direction or in both.
+func (c *clusterRun) cut(n *testcluster.Node, others []*testcluster.Node) error {
+	defer c.noteFault(cutOff, n.ID, c.clock())
+	c.cuts++
+	way := c.rng.IntN(4)
+	set := func(cut bool) (err error) {
+		for _, other := range others {
+			if way != 0 {
+				err = errors.Join(err, c.Network.SetCut(n, other, cut))
+			}
+			if way != 1 {
+				err = errors.Join(err, c.Network.SetCut(other, n, cut))
+			}
+		}
+		return err
+	}
+	if err := set(true); err != nil {
+		return err
+	}
+	time.Sleep(c.lasting())
+	return set(false)
+}

@@ -1,0 +1,299 @@
+package torture
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"narad/client"
+	"narad/internal/faultdisk"
+	"narad/internal/testcluster"
+)
+
+// life is one server process as its clients see it.
+type life struct {
+	number     int
+	process    *testcluster.Process
+	client     *client.Client
+	ending     atomic.Bool  // a node of a cluster is about to go, so its requests may fail
+	unanswered atomic.Int32 // produces before that
+}
+
+// run is the state of one call of Run. Clients append their observations under mu.
+type run struct {
+	Config
+	ctx     context.Context
+	rng     *rand.Rand // used by the killer
+	started time.Time
+	current atomic.Pointer[life]
+	targets atomic.Pointer[[]*life] // in place of current: the nodes of a cluster that run
+	halt    atomic.Bool             // ends producers and consumers
+	clients sync.WaitGroup
+	backlog atomic.Int64
+
+	mu       sync.Mutex // guards the fields below
+	history  history
+	payloads map[string]int // number of the message with a payload
+	messages []sent         // by message number
+	strays   []string       // deliveries of messages that nobody produced
+	statuses map[string]int // unexpected answers
+	acked    int
+	accepted int
+
+	disk     *faultdisk.Disk // nil: the disk does not fail
+	troubled atomic.Bool     // the disk failed in this life, so answers may report it
+	stopping atomic.Bool     // the server was asked to stop, so it may answer 503
+
+	killed   int // kills while the server served
+	stopped  int // stops by SIGTERM, under load
+	starting int // kills before the server served
+	pauses   int
+	cuts     int
+	troubles map[string]int // failures of the disk
+	boots    []time.Duration
+	ports    map[string]bool
+}
+
+// sent is the destination and the key of a produced message.
+type sent struct {
+	topic string
+	key   string
+}
+
+// Run kills a server as often as the configuration asks for, and returns a report. Rule violations
+// that clients observed are in the report. The error is for a run that cannot be judged, and for a
+// server that does not start or does not end. When ctx ends, Run stops killing, then drains and
+// judges as usual.
+func Run(ctx context.Context, c Config) (*Report, error) {
+	r := &run{
+		Config: c.withDefaults(), ctx: ctx, rng: rand.New(rand.NewPCG(c.Seed, 0)), started: time.Now(),
+		payloads: map[string]int{}, statuses: map[string]int{}, ports: map[string]bool{},
+		troubles: map[string]int{},
+	}
+	if r.Nodes > 1 {
+		return r.runCluster()
+	}
+	if err := r.mountDisk(); err != nil {
+		return nil, err
+	}
+	defer r.cleanUp()
+	if err := r.boot(); err != nil {
+		return nil, err
+	}
+	if err := r.createTopics(); err != nil {
+		return nil, err
+	}
+	err := r.underLoad(r.killAll)
+	if err != nil {
+		return nil, err
+	}
+	r.say("draining")
+	r.drain()
+	drained := r.clock()
+	if err := r.stopAndLook(); err != nil {
+		return nil, err
+	}
+	r.say("judging")
+	return r.judge(drained), nil
+}
+
+func (r *run) createTopics() error {
+	for i := range r.Topics {
+		spec := client.TopicSpec{Name: topicName(i), Partitions: r.Partitions, VisibilityMs: r.Visibility.Milliseconds()}
+		_, err := r.now().client.CreateTopic(context.Background(), spec)
+		if again := r.Nodes > 1 && errors.Is(err, client.ErrExists); err != nil && !again {
+			return fmt.Errorf("torture: %w", err)
+		}
+	}
+	return nil
+}
+
+func topicName(i int) string { return fmt.Sprintf("torture-%d", i) }
+
+// now returns the server for the next request.
+func (r *run) now() *life {
+	if nodes := r.targets.Load(); nodes != nil {
+		return (*nodes)[rand.IntN(len(*nodes))]
+	}
+	return r.current.Load()
+}
+
+func (r *run) connect(addr string) (*client.Client, error) {
+	o := client.Options{Name: "torture", Attempts: 1, Connections: r.Producers + r.Consumers}
+	return client.New("http://"+addr, o)
+}
+
+func (r *run) clock() time.Duration { return time.Since(r.started) }
+
+func (r *run) cleanUp() {
+	r.halt.Store(true)
+	if l := r.now(); l != nil {
+		l.process.Kill() // the only possible error: the process has ended
+		l.client.Close()
+	}
+	r.clients.Wait()
+	if r.disk != nil {
+		r.disk.Close() // the disk is temporary, like the process
+	}
+}
+
+func (r *run) say(phase string) {
+	if r.Progress == nil {
+		return
+	}
+	r.mu.Lock()
+	p := Progress{phase, r.killed, r.Kills, r.accepted, r.acked, r.starting, r.clock()}
+	r.mu.Unlock()
+	r.Progress(p)
+}
+
+func (r *run) start() (*testcluster.Process, error) {
+	return testcluster.Start(r.Binary, r.Dir, []string{"NARAD_SECURITY_ENABLED=false"})
+}
+
+// boot starts a server and makes it the current one.
+func (r *run) boot() error {
+	begin := time.Now()
+	p, err := r.start()
+	if err != nil {
+		return err
+	}
+	addr, err := p.Serving()
+	if err != nil {
+		return errors.Join(err, p.Kill())
+	}
+	r.boots = append(r.boots, time.Since(begin))
+	if r.ports[addr] {
+		return r.bootElsewhere(p)
+	}
+	return r.serve(p, addr)
+}
+
+// bootElsewhere starts the server again when the kernel chose a port that an earlier life had. A
+// late request to that life would otherwise reach the new one.
+func (r *run) bootElsewhere(p *testcluster.Process) error {
+	if err := p.Kill(); err != nil {
+		return err
+	}
+	return r.boot()
+}
+
+func (r *run) serve(p *testcluster.Process, addr string) error {
+	r.ports[addr] = true
+	c, err := r.connect(addr)
+	if err != nil {
+		return errors.Join(err, p.Kill())
+	}
+	number := 0
+	if l := r.now(); l != nil {
+		number = l.number + 1
+		l.client.Close()
+	}
+	r.current.Store(&life{number: number, process: p, client: c})
+	return nil
+}
+
+// underLoad runs the clients until faults returns.
+func (r *run) underLoad(faults func() error) error {
+	for i := range r.Producers {
+		rng := rand.New(rand.NewPCG(r.Seed, uint64(1+i)))
+		r.clients.Go(func() { r.produceLoop(rng) })
+	}
+	for i := range r.Consumers {
+		c := consumer{run: r, rng: rand.New(rand.NewPCG(r.Seed, uint64(1+r.Producers+i)))}
+		r.clients.Go(c.loop)
+	}
+	defer r.clients.Wait()
+	defer r.halt.Store(true)
+	return faults()
+}
+
+// drain consumes until no message arrives for longer than any lease can last and every message with
+// a 202 was acked, or until Patience has passed.
+func (r *run) drain() {
+	quietFor := r.Visibility + 2*time.Second
+	for deadline := time.Now().Add(testcluster.Patience); ; {
+		var drainers sync.WaitGroup
+		for i := range r.Consumers {
+			c := consumer{run: r, rng: rand.New(rand.NewPCG(r.Seed, uint64(1<<20+i)))}
+			drainers.Go(func() {
+				for quiet := time.Now(); time.Since(quiet) < quietFor; {
+					if d, got := c.consume(context.Background(), topicName(i%r.Topics), quietFor); got {
+						r.settle(d, ack)
+						quiet = time.Now()
+					}
+				}
+			})
+		}
+		drainers.Wait()
+		if r.missing() == 0 || time.Now().After(deadline) {
+			return
+		}
+	}
+}
+
+// missing counts the messages with a 202 of which no copy was acked, as far as the clients know.
+func (r *run) missing() (n int) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	byHandle := map[string]int{}
+	for _, d := range r.history.deliveries {
+		byHandle[d.handle] = d.message
+	}
+	acked := map[int]bool{}
+	for _, s := range r.history.settled {
+		if s.verb == ack && s.outcome != refused {
+			acked[byHandle[s.handle]] = true
+		}
+	}
+	for _, p := range r.history.produced {
+		if p.outcome == ok && !acked[p.message] {
+			n++
+		}
+	}
+	return n
+}
+
+// stopAndLook stops the last server gracefully and starts another one. No message may be left to
+// consume (REC-07).
+func (r *run) stopAndLook() error {
+	p, at := r.now().process, r.clock()
+	if _, err := r.terminate(); err != nil {
+		return err
+	}
+	if lines := p.ErrorLines(false); len(lines) > 0 {
+		return fmt.Errorf("torture: the graceful stop logged errors:\n%s", p.Log())
+	}
+	r.died(death{at: at, graceful: true})
+	if err := r.boot(); err != nil {
+		return err
+	}
+	c := consumer{run: r, rng: r.rng}
+	for i := range r.Topics {
+		for got := true; got; {
+			_, got = c.consume(context.Background(), topicName(i), time.Second)
+		}
+	}
+	return nil
+}
+
+// judge checks the history with both sets of rules.
+func (r *run) judge(drained time.Duration) *Report {
+	r.history.visibility, r.history.undoneMax = r.Visibility, r.Window
+	v := &Report{
+		Kills: r.killed, Cuts: r.cuts, Stops: r.stopped, Troubles: r.troubles, KilledStarting: r.starting, Pauses: r.pauses, Starts: len(r.boots), SlowestStart: slices.Max(r.boots),
+		Window: r.Window, Visibility: r.Visibility, Seed: r.Seed, Shape: fmt.Sprintf("%d topics × %d partitions, %d producers, %d consumers", r.Topics, r.Partitions, r.Producers, r.Consumers),
+	}
+	v.judge(&r.history, drained)
+	v.Violations = append(v.Violations, r.strays...)
+	for what, n := range r.statuses {
+		v.Violations = append(v.Violations, fmt.Sprintf("%d times an answer that no client should get: %s", n, what))
+	}
+	v.Took = r.clock()
+	return v
+}

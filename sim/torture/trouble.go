@@ -1,0 +1,95 @@
+package torture
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"syscall"
+	"time"
+
+	"narad/client"
+	"narad/internal/faultdisk"
+	"narad/internal/testcluster"
+)
+
+// mountDisk puts a disk that can fail below the server's data, if the configuration asks for it.
+func (r *run) mountDisk() (err error) {
+	if !r.FaultyDisk {
+		return nil
+	}
+	below, at := filepath.Join(r.Dir, "below"), filepath.Join(r.Dir, testcluster.DataDir)
+	if err := errors.Join(os.Mkdir(below, 0o700), os.Mkdir(at, 0o700)); err != nil {
+		return fmt.Errorf("torture: %w", err)
+	}
+	r.disk, err = faultdisk.Mount(below, at)
+	return err
+}
+
+// trouble makes the disk fail for a while under load. It returns how long acks may not have reached
+// the disk.
+func (r *run) trouble() time.Duration {
+	r.troubled.Store(true)
+	// it may stand still; an error would say that it is gone
+	r.now().process.Signal(syscall.SIGCONT)
+	began := time.Now()
+	lasts := 100*time.Millisecond + time.Duration(r.rng.Int64N(int64(time.Second)))
+	what := ""
+	switch r.rng.IntN(4) {
+	case 0:
+		what = "full"
+		r.disk.Fill()
+	case 1:
+		what = "no sync succeeds"
+		r.disk.FailWhile(func(op faultdisk.Op) syscall.Errno {
+			if op == faultdisk.Sync {
+				return syscall.EIO
+			}
+			return 0
+		})
+	default:
+		op := faultdisk.Ops[r.rng.IntN(len(faultdisk.Ops))]
+		what = fmt.Sprintf("one %s fails", op)
+		r.disk.FailOnce(op, 1+r.rng.IntN(50), syscall.EIO)
+	}
+	r.troubles[what]++
+	time.Sleep(lasts)
+	r.disk.Heal()
+	if what == "full" {
+		r.awaitProduce()
+	}
+	return time.Since(began)
+}
+
+// awaitProduce checks that a server accepts messages again after its disk was full, without a
+// restart.
+func (r *run) awaitProduce() {
+	l := r.now()
+	for deadline := time.Now().Add(testcluster.Patience); ; time.Sleep(20 * time.Millisecond) {
+		m, number := r.newMessage(r.rng)
+		err := l.client.Produce(context.Background(), m)
+		r.mu.Lock()
+		r.history.produced = append(r.history.produced, produceOp{number, outcomeOf(err)})
+		if err != nil && time.Now().After(deadline) {
+			r.strays = append(r.strays, fmt.Sprintf("the disk has had room for %v, and produces fail: %v",
+				testcluster.Patience, err))
+		}
+		r.mu.Unlock()
+		if err == nil || time.Now().After(deadline) {
+			return
+		}
+	}
+}
+
+// outcomeOf returns the outcome of a produce.
+func outcomeOf(err error) outcome {
+	var e *client.Error
+	switch {
+	case err == nil:
+		return ok
+	case errors.As(err, &e) && e.Unsent:
+		return refused
+	}
+	return unknown
+}
