@@ -91,7 +91,7 @@ func (o Options) runFamily(r *FamilyRun) error {
 }
 
 func (r *FamilyRun) produce(n *node.Node, d time.Duration) error {
-	m := engine.Message{Topic: "parent", Partition: engine.AnyPartition, Payload: make([]byte, familyPayload)}
+	m := engine.Message{Topic: "parent", Payload: make([]byte, familyPayload)}
 	took, errs := make([][]int64, familyProducers), make([]error, familyProducers)
 	start := time.Now()
 	var producers sync.WaitGroup

@@ -24,7 +24,7 @@ var growthPayload = []byte(strings.Repeat("x", 256))
 
 // through produces a message to a partition, and consumes and acks one.
 func through(e *engine.Engine, topic string, partition int32) error {
-	m := engine.Message{Topic: topic, Partition: partition, Payload: growthPayload}
+	m := engine.Message{Topic: topic, Partition: engine.Pin(partition), Payload: growthPayload}
 	if err := e.Produce(m); err != nil {
 		return err
 	}
@@ -33,7 +33,7 @@ func through(e *engine.Engine, topic string, partition int32) error {
 
 // takeOne consumes and acks a message.
 func takeOne(e *engine.Engine, topic string, partition int32) error {
-	d, err := e.Consume(&engine.ConsumeRequest{Topic: topic, Partition: partition, Wait: 20 * time.Second})
+	d, err := e.Consume(&engine.ConsumeRequest{Topic: topic, Partition: engine.Pin(partition), Wait: 20 * time.Second})
 	if err != nil {
 		return err
 	}
@@ -121,7 +121,7 @@ func manyParked(n int, same bool) (*subject, error) {
 			if !same {
 				return through(e, "used", engine.AnyPartition)
 			}
-			m := engine.Message{Topic: "used", Partition: engine.AnyPartition, Payload: growthPayload}
+			m := engine.Message{Topic: "used", Payload: growthPayload}
 			if err := e.Produce(m); err != nil {
 				return err
 			}
@@ -140,7 +140,7 @@ type parked struct {
 func parkConsumers(e *engine.Engine, topic string, n int) *parked {
 	p := &parked{acked: make(chan error, 1), requests: make([]*engine.ConsumeRequest, n)}
 	for i := range p.requests {
-		r := &engine.ConsumeRequest{Topic: topic, Partition: engine.AnyPartition, Wait: engine.MaxWait}
+		r := &engine.ConsumeRequest{Topic: topic, Wait: engine.MaxWait}
 		p.requests[i] = r
 		p.group.Go(func() {
 			for {
@@ -170,14 +170,14 @@ func fillTopic(e *engine.Engine, topic string, n int) error {
 	const batch = 1000
 	messages := make([]engine.Message, batch)
 	for i := range messages {
-		messages[i] = engine.Message{Partition: engine.AnyPartition, Payload: growthPayload}
+		messages[i] = engine.Message{Payload: growthPayload}
 	}
 	for done := 0; done < n; done += batch {
 		if err := e.ProduceBatch(topic, messages[:min(batch, n-done)]); err != nil {
 			return err
 		}
 	}
-	for i := e.Ingress(); i.Checkpoint < i.Next; i = e.Ingress() {
+	for i := e.Internals().Ingress(); i.Checkpoint < i.Next; i = e.Internals().Ingress() {
 		if i.Failed != nil {
 			return i.Failed
 		}

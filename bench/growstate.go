@@ -86,11 +86,11 @@ func (o Options) aheadCost(n int) (cost, error) {
 		spec := engine.TopicSpec{Name: "t", Partitions: 3, MaxInFlight: 8192, MaxAckedAhead: 8192}
 		_, err = e.CreateTopic(spec)
 		if err == nil {
-			err = e.Produce(engine.Message{Topic: "t", Partition: 0, Payload: growthPayload})
+			err = e.Produce(engine.Message{Topic: "t", Partition: engine.Pin(0), Payload: growthPayload})
 		}
 		if err == nil {
 			// Lease the first message and never ack it.
-			_, err = e.Consume(&engine.ConsumeRequest{Topic: "t", Partition: 0, Wait: 20 * time.Second})
+			_, err = e.Consume(&engine.ConsumeRequest{Topic: "t", Partition: engine.Pin(0), Wait: 20 * time.Second})
 		}
 		for i := 0; i < n && err == nil; i++ {
 			err = through(e, "t", 0)
@@ -249,7 +249,7 @@ func timeStart(data string) (time.Duration, error) {
 	if err != nil {
 		return 0, err
 	}
-	_, err = e.Consume(&engine.ConsumeRequest{Topic: "t", Partition: engine.AnyPartition, Wait: 20 * time.Second})
+	_, err = e.Consume(&engine.ConsumeRequest{Topic: "t", Wait: 20 * time.Second})
 	took := time.Since(begin)
 	return took, errors.Join(err, e.Close())
 }

@@ -70,7 +70,7 @@ func inWorld(t *testing.T, partitions int, story func(w *sim.World, call func(fu
 }
 
 func produce(t *testing.T, e *engine.Engine, partition int32) {
-	require.NoError(t, e.Produce(engine.Message{Topic: "t", Partition: partition, Payload: []byte("x")}))
+	require.NoError(t, e.Produce(engine.Message{Topic: "t", Partition: engine.Pin(partition), Payload: []byte("x")}))
 }
 
 // A single writer causes one sync of the ingress log for each message, or for each batch.
@@ -83,7 +83,7 @@ func TestSyncsOfOneWriter(t *testing.T) {
 		call(func(e *engine.Engine) {
 			batch := make([]engine.Message, 100)
 			for i := range batch {
-				batch[i] = engine.Message{Partition: engine.AnyPartition, Payload: []byte("x")}
+				batch[i] = engine.Message{Payload: []byte("x")}
 			}
 			require.NoError(t, e.ProduceBatch("t", batch))
 		})

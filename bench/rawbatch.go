@@ -98,7 +98,7 @@ func batchesFor(d time.Duration, e *engine.Engine) (rate float64, err error) {
 	payload := make([]byte, rawBatchSize)
 	batch := make([]engine.Message, rawBatch)
 	for i := range batch {
-		batch[i] = engine.Message{Partition: engine.AnyPartition, Payload: payload}
+		batch[i] = engine.Message{Payload: payload}
 	}
 	var group sync.WaitGroup
 	var count atomic.Int64

@@ -105,7 +105,7 @@ func (o Options) takeTurns(
 	t *RawTurns, e *engine.Engine, payload []byte, bare, growing *bareLoop,
 ) error {
 	produce := func() error {
-		return e.Produce(engine.Message{Topic: "t", Partition: engine.AnyPartition, Payload: payload})
+		return e.Produce(engine.Message{Topic: "t", Payload: payload})
 	}
 	var ofAppends, ratios []float64
 	var produced, appended, looped slice
@@ -138,7 +138,7 @@ func (o Options) takeTurns(
 
 // awaitDispatch waits until all accepted messages are stored in partitions.
 func awaitDispatch(e *engine.Engine) {
-	for i := e.Ingress(); i.Next > i.Checkpoint; i = e.Ingress() {
+	for i := e.Internals().Ingress(); i.Next > i.Checkpoint; i = e.Internals().Ingress() {
 		time.Sleep(time.Millisecond)
 	}
 }

@@ -53,7 +53,7 @@ func traffic(e *engine.Engine, stop *atomic.Bool, onAck func(place)) error {
 func produceTraffic(e *engine.Engine, stop *atomic.Bool) error {
 	batch := make([]engine.Message, trafficConsumers*trafficBatch)
 	for i := range batch {
-		batch[i] = engine.Message{Partition: engine.AnyPartition, Payload: []byte("some message")}
+		batch[i] = engine.Message{Payload: []byte("some message")}
 	}
 	for !stop.Load() {
 		if err := e.ProduceBatch(trafficTopic, batch); err != nil {
@@ -82,7 +82,7 @@ func consumeTraffic(e *engine.Engine, stop *atomic.Bool, onAck func(place)) erro
 }
 
 func trafficRequest(wait time.Duration) *engine.ConsumeRequest {
-	return &engine.ConsumeRequest{Topic: trafficTopic, Partition: engine.AnyPartition, Wait: wait}
+	return &engine.ConsumeRequest{Topic: trafficTopic, Wait: wait}
 }
 
 // Traffic runs an engine with traffic in dir until the process is killed. For each ack it writes a

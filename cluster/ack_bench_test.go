@@ -85,12 +85,12 @@ func leaseForAcks(b *testing.B, n *Node) (acks []wire.Ack) {
 	n.Engine = e
 	_, err = e.CreateTopic(engine.TopicSpec{Name: "a", Partitions: 8, Visibility: time.Hour, MaxInFlight: 1_000_000})
 	require.NoError(b, err)
-	batch := slices.Repeat([]engine.Message{{Partition: engine.AnyPartition, Payload: []byte("x")}}, 100)
+	batch := slices.Repeat([]engine.Message{{Payload: []byte("x")}}, 100)
 	for range b.N/len(batch) + 1 {
 		require.NoError(b, e.ProduceBatch("a", batch))
 	}
 	for len(acks) < b.N {
-		d, err := e.Consume(&engine.ConsumeRequest{Topic: "a", Partition: engine.AnyPartition, Wait: 10 * time.Second})
+		d, err := e.Consume(&engine.ConsumeRequest{Topic: "a", Wait: 10 * time.Second})
 		require.NoError(b, err)
 		acks = append(acks, newAck(engine.OpAck, "a", d.Handle))
 	}

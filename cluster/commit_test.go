@@ -180,7 +180,7 @@ func TestOwnerSaysWhoWaits(t *testing.T) {
 		}
 		for range messages {
 			s.Others(s.owner, s.sender)[0].Go(func(n *node.Node) {
-				n.Consume(&engine.ConsumeRequest{Topic: "t", Partition: engine.AnyPartition, Wait: 5 * time.Second})
+				n.Consume(&engine.ConsumeRequest{Topic: "t", Wait: 5 * time.Second})
 			})
 		}
 		s.Sleep(time.Second)

@@ -50,7 +50,7 @@ func TestAllMembersAreReplaced(t *testing.T) {
 			c.Await("its share", time.Minute, func() bool { return c.Quorum.State().Load(fresh.ID).Owned == 3 })
 			require.NoError(t, decommission(c, old.ID))
 			c.Await("a refused produce", time.Minute, func() bool {
-				m := engine.Message{Topic: "a", Partition: engine.AnyPartition, Payload: fmt.Append(nil, len(sent))}
+				m := engine.Message{Topic: "a", Payload: fmt.Append(nil, len(sent))}
 				err := old.Try(func(n *node.Node) error { return n.Produce(m) })
 				if err == nil {
 					sent = append(sent, string(m.Payload))

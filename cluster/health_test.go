@@ -131,7 +131,7 @@ func TestDrainingNodeRefusesProducesAtOnce(t *testing.T) {
 			require.NoError(t, n.Decommission(n.ID()))
 			require.True(t, n.State().Names(n.ID()))
 			require.ErrorIs(t, n.Ready(), engine.ErrUnavailable)
-			require.ErrorIs(t, n.Produce(engine.Message{Topic: "t", Payload: []byte("x")}), engine.ErrUnavailable)
+			require.ErrorIs(t, n.Produce(engine.Message{Topic: "t", Partition: engine.Pin(0), Payload: []byte("x")}), engine.ErrUnavailable)
 		})
 	})
 }

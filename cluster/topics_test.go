@@ -20,7 +20,9 @@ func deleteAt(m *simcluster.Member, topic string) error {
 }
 
 func produceAt(m *simcluster.Member, topic string) error {
-	return m.Try(func(n *node.Node) error { return n.Produce(engine.Message{Topic: topic, Payload: []byte("x")}) })
+	return m.Try(func(n *node.Node) error {
+		return n.Produce(engine.Message{Topic: topic, Partition: engine.Pin(0), Payload: []byte("x")})
+	})
 }
 
 // AVL-12

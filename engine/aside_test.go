@@ -54,10 +54,10 @@ func TestOlderMetastoreKeepsTopics(t *testing.T) {
 			if !dispatched {
 				e.dispatcher.Stop()
 			}
-			require.NoError(t, e.Produce(Message{Topic: "orders", Payload: []byte("one")}))
+			require.NoError(t, e.Produce(Message{Topic: "orders", Partition: Pin(0), Payload: []byte("one")}))
 			if dispatched {
 				require.Eventually(t, func() bool {
-					d, err := e.Consume(&ConsumeRequest{Topic: "orders", Partition: AnyPartition, Wait: time.Second})
+					d, err := e.Consume(&ConsumeRequest{Topic: "orders", Wait: time.Second})
 					return err == nil && e.Nack("orders", d.Handle) == nil
 				}, time.Minute, time.Millisecond)
 				require.NoError(t, e.Close())
@@ -84,7 +84,7 @@ func TestOlderMetastoreKeepsTopics(t *testing.T) {
 			os.Remove(filepath.Join(dir, "clean"))
 			copyDir(t, newer, meta)
 			e = openReal(t, dir)
-			d, err := e.Consume(&ConsumeRequest{Topic: "orders", Partition: AnyPartition, Wait: 30 * time.Second})
+			d, err := e.Consume(&ConsumeRequest{Topic: "orders", Wait: 30 * time.Second})
 			require.NoError(t, err)
 			require.Equal(t, "one", string(d.Payload))
 			require.NoDirExists(t, kept)

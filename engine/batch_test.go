@@ -30,7 +30,7 @@ func (l *lab) into(partition int32, payloads ...[]byte) {
 	l.call(func(e *Engine) {
 		var ms []Message
 		for _, p := range payloads {
-			ms = append(ms, Message{Partition: partition, Payload: p})
+			ms = append(ms, Message{Partition: Pin(partition), Payload: p})
 		}
 		require.NoError(l.t, e.ProduceBatch("t", ms))
 	})
@@ -65,7 +65,7 @@ func TestEncodedBatch(t *testing.T) {
 	for _, n := range []int{100, 3, 1, 1000} {
 		messages := make([]Message, n)
 		for i := range messages {
-			messages[i] = Message{Partition: int32(i % 7), Key: fmt.Appendf(nil, "key %d", i)[:i%8%6], Payload: bytes.Repeat([]byte{byte(i + n)}, 1+i%300)}
+			messages[i] = Message{Partition: Pin(int32(i % 7)), Key: fmt.Appendf(nil, "key %d", i)[:i%8%6], Payload: bytes.Repeat([]byte{byte(i + n)}, 1+i%300)}
 		}
 		b.Encode(messages, record.Produce{Topic: "t", Incarnation: topic.info.ID, CreatedMs: int64(n)}, topic.choose)
 		require.Len(t, b.Records, n)
@@ -74,10 +74,10 @@ func TestEncodedBatch(t *testing.T) {
 			got, err := record.ParseProduce(b.Records[i])
 			require.NoError(t, err)
 			want := record.Produce{
-				Topic: "t", Incarnation: topic.info.ID, Key: m.Key, Partition: m.Partition, CreatedMs: int64(n), Payload: m.Payload,
+				Topic: "t", Incarnation: topic.info.ID, Key: m.Key, Partition: m.Partition.Index(), CreatedMs: int64(n), Payload: m.Payload,
 			}
 			require.Equal(t, want, got)
-			require.Equal(t, m.Partition, b.Partitions[i])
+			require.Equal(t, m.Partition.Index(), b.Partitions[i])
 		}
 		require.Zero(t, testing.AllocsPerRun(10, func() { b.Encode(messages, record.Produce{}, topic.choose) }))
 	}
@@ -92,7 +92,7 @@ func TestBatchExhaustsOnePartitionFirst(t *testing.T) {
 		for p := range int32(3) {
 			l.into(p, texts(4)...)
 		}
-		got, err := l.batch(&ConsumeRequest{Partition: AnyPartition}, 10)
+		got, err := l.batch(&ConsumeRequest{}, 10)
 		require.NoError(t, err)
 		require.Len(t, got, 10)
 		require.Equal(t, []int64{0, 1, 2, 3, 0, 1, 2, 3, 0, 1}, offsets(got))
@@ -114,10 +114,10 @@ func TestBatchStopsAtTheCap(t *testing.T) {
 		l.topic(TopicSpec{Name: "t", Partitions: 2, MaxInFlight: 3})
 		l.into(0, texts(5)...)
 		l.into(1, texts(5)...)
-		got, err := l.batch(&ConsumeRequest{Partition: AnyPartition}, 100)
+		got, err := l.batch(&ConsumeRequest{}, 100)
 		require.NoError(t, err)
 		require.Equal(t, []int64{0, 1, 2, 0, 1, 2}, offsets(got))
-		_, err = l.batch(&ConsumeRequest{Partition: AnyPartition}, 100)
+		_, err = l.batch(&ConsumeRequest{}, 100)
 		require.ErrorIs(t, err, ErrEmpty)
 	})
 }
@@ -156,7 +156,7 @@ func TestBatchIsCut(t *testing.T) {
 		got, err := l.batch(&ConsumeRequest{Fit: func(d *Delivery) bool {
 			asked = append(asked, d.Offset)
 			return d.Offset != 0 && d.Offset < 3
-		}}, 5)
+		}, Partition: Pin(0)}, 5)
 		require.NoError(t, err)
 		require.Equal(t, []int64{0, 1, 2}, offsets(got))
 		require.Equal(t, []int64{0, 1, 2, 3}, asked)
@@ -186,7 +186,7 @@ func TestBatchIsToppedUp(t *testing.T) {
 		var got []*Delivery
 		var err error
 		done := l.start(func(e *Engine) {
-			got, err = e.ConsumeBatch(&ConsumeRequest{Topic: "t", Wait: 10 * time.Second}, 10)
+			got, err = e.ConsumeBatch(&ConsumeRequest{Topic: "t", Partition: Pin(0), Wait: 10 * time.Second}, 10)
 		})
 		l.sleep(100 * time.Millisecond)
 		l.into(0, texts(4)...) // one commit: all of them are there when the first is handed over
@@ -274,21 +274,21 @@ func TestRefusedPartitionStopsNobody(t *testing.T) {
 				bad.enter(event.Awaited)
 				topic.hindrance.Store(&broken)
 				bad.queue.mu.Unlock()
-				require.NoError(t, e.Produce(Message{Topic: "t", Partition: 0, Payload: []byte("x")}))
+				require.NoError(t, e.Produce(Message{Topic: "t", Partition: Pin(0), Payload: []byte("x")}))
 				e.env.Sleep(200 * time.Millisecond)
 				topic.start.Store(uint32(partitions - 1)) // the next scan begins at 0
-				d, err := e.Consume(&ConsumeRequest{Topic: "t", Partition: AnyPartition})
+				d, err := e.Consume(&ConsumeRequest{Topic: "t"})
 				require.NoError(t, err)
 				require.EqualValues(t, 0, d.Partition)
 				topic.start.Store(uint32(partitions - 1))
 				for range 3 {
 					before := e.env.Now()
-					_, err = e.Consume(&ConsumeRequest{Topic: "t", Partition: AnyPartition, Wait: 3 * time.Second})
+					_, err = e.Consume(&ConsumeRequest{Topic: "t", Wait: 3 * time.Second})
 					require.ErrorIs(t, err, ErrEmpty)
 					require.GreaterOrEqual(t, e.env.Now().Sub(before), 3*time.Second, "it waits")
-					_, err = e.ConsumeBatch(&ConsumeRequest{Topic: "t", Partition: AnyPartition}, 10)
+					_, err = e.ConsumeBatch(&ConsumeRequest{Topic: "t"}, 10)
 					require.ErrorIs(t, err, ErrEmpty)
-					_, err = e.Consume(&ConsumeRequest{Topic: "t", Partition: 1, Wait: 3 * time.Second})
+					_, err = e.Consume(&ConsumeRequest{Topic: "t", Partition: Pin(1), Wait: 3 * time.Second})
 					require.ErrorIs(t, err, broken)
 					require.ErrorIs(t, err, ErrRefused)
 					_, err = e.Replay("t", 1, 0)
@@ -305,14 +305,14 @@ func TestRefusedPartitionStopsNobody(t *testing.T) {
 				require.Contains(t, view.Partitions[1].Refused, "planted")
 				require.NoError(t, e.Nack("t", d.Handle))
 				topic.start.Store(uint32(partitions - 1))
-				got, err := e.ConsumeBatch(&ConsumeRequest{Topic: "t", Partition: AnyPartition}, 10)
+				got, err := e.ConsumeBatch(&ConsumeRequest{Topic: "t"}, 10)
 				require.NoError(t, err)
 				require.Len(t, got, 1)
 				bad.queue.mu.Lock()
 				bad.enter(event.Serving)
 				bad.queue.mu.Unlock()
-				require.NoError(t, e.Produce(Message{Topic: "t", Partition: 1, Payload: []byte("x")}))
-				d, err = e.Consume(&ConsumeRequest{Topic: "t", Partition: AnyPartition, Wait: 5 * time.Second})
+				require.NoError(t, e.Produce(Message{Topic: "t", Partition: Pin(1), Payload: []byte("x")}))
+				d, err = e.Consume(&ConsumeRequest{Topic: "t", Wait: 5 * time.Second})
 				require.NoError(t, err)
 				require.EqualValues(t, 1, d.Partition, "who waits sees that it is mended")
 				require.Equal(t, 1, count[event.PartitionServed](l))
@@ -331,7 +331,7 @@ func TestScanOpensOnlyTheFirst(t *testing.T) {
 			topic, err := e.topic("t")
 			require.NoError(t, err)
 			topic.start.Store(1) // the next scan begins at 2
-			_, err = e.Consume(&ConsumeRequest{Topic: "t", Partition: AnyPartition})
+			_, err = e.Consume(&ConsumeRequest{Topic: "t"})
 			require.NoError(t, err)
 			for i, p := range topic.partitions() {
 				log, _, err := p.opened()
@@ -447,13 +447,13 @@ func TestProduceBatch(t *testing.T) {
 					require.ErrorContains(t, err, fmt.Sprintf("message %d: ", index))
 				}
 			}
-			ok := Message{Partition: AnyPartition, Payload: []byte("x")}
+			ok := Message{Payload: []byte("x")}
 			refused(ErrInvalid, -1)
 			refused(ErrInvalid, -1, make([]Message, MaxProduceBatch+1)...)
-			refused(ErrInvalid, 1, ok, Message{Partition: AnyPartition})
-			refused(ErrTooLarge, 2, ok, ok, Message{Partition: AnyPartition, Payload: make([]byte, MaxPayload+1)})
-			refused(ErrInvalid, 0, Message{Partition: 2, Payload: []byte("x")})
-			refused(ErrInvalid, 1, ok, Message{Topic: "u", Payload: []byte("x")})
+			refused(ErrInvalid, 1, ok, Message{})
+			refused(ErrTooLarge, 2, ok, ok, Message{Payload: make([]byte, MaxPayload+1)})
+			refused(ErrInvalid, 0, Message{Partition: Pin(2), Payload: []byte("x")})
+			refused(ErrInvalid, 1, ok, Message{Topic: "u", Partition: Pin(0), Payload: []byte("x")})
 			require.ErrorIs(t, e.ProduceBatch("u", []Message{ok}), ErrTopicNotFound)
 		})
 		require.Zero(t, count[event.Accepted](l), "nothing was stored")

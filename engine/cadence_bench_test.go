@@ -31,7 +31,7 @@ func BenchmarkProduceBesideAcks(b *testing.B) {
 			for p := range partitions {
 				batch := make([]Message, backlog)
 				for i := range batch {
-					batch[i] = Message{Topic: "acked", Partition: int32(p), Payload: fmt.Append(nil, i)}
+					batch[i] = Message{Topic: "acked", Partition: Pin(int32(p)), Payload: fmt.Append(nil, i)}
 				}
 				require.NoError(b, e.ProduceBatch("acked", batch))
 			}
@@ -41,7 +41,7 @@ func BenchmarkProduceBesideAcks(b *testing.B) {
 				defer close(done)
 				for !stop.Load() && c.acks {
 					for p := range partitions {
-						d, err := e.Consume(&ConsumeRequest{Topic: "acked", Partition: int32(p), Wait: 10 * time.Second})
+						d, err := e.Consume(&ConsumeRequest{Topic: "acked", Partition: Pin(int32(p)), Wait: 10 * time.Second})
 						if err != nil {
 							return
 						}
@@ -53,7 +53,7 @@ func BenchmarkProduceBesideAcks(b *testing.B) {
 			payload := make([]byte, 1024)
 			b.ResetTimer()
 			for range b.N {
-				if err := e.Produce(Message{Topic: "produced", Partition: 0, Payload: payload}); err != nil {
+				if err := e.Produce(Message{Topic: "produced", Partition: Pin(0), Payload: payload}); err != nil {
 					b.Fatal(err)
 				}
 			}

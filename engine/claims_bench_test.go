@@ -97,7 +97,7 @@ func BenchmarkPERF03(b *testing.B) {
 	for _, partitions := range []int{8, 12} {
 		e := memoryBench(b, TopicSpec{Name: "t", Partitions: partitions})
 		// opens everything
-		_, err := e.Consume(&ConsumeRequest{Topic: "t", Partition: AnyPartition})
+		_, err := e.Consume(&ConsumeRequest{Topic: "t"})
 		require.ErrorIs(b, err, ErrEmpty)
 		t, err := e.topic("t")
 		require.NoError(b, err)
@@ -132,7 +132,7 @@ func BenchmarkPERF13(b *testing.B) {
 			requests := make([]*ConsumeRequest, parked)
 			var consumers sync.WaitGroup
 			for i := range requests {
-				requests[i] = &ConsumeRequest{Topic: "t", Partition: AnyPartition, Wait: MaxWait}
+				requests[i] = &ConsumeRequest{Topic: "t", Wait: MaxWait}
 				consumers.Go(func() { consumeAll(e, requests[i], delivered) })
 			}
 			topic, err := e.topic("t")
@@ -144,7 +144,7 @@ func BenchmarkPERF13(b *testing.B) {
 			b.ReportAllocs()
 			b.ResetTimer()
 			for range b.N {
-				require.NoError(b, e.Produce(Message{Topic: "t", Partition: 0, Payload: payload}))
+				require.NoError(b, e.Produce(Message{Topic: "t", Partition: Pin(0), Payload: payload}))
 				<-delivered
 			}
 			b.StopTimer()

@@ -6,51 +6,26 @@ import (
 
 	"narad/engine/event"
 	"narad/internal/dispatch"
+	"narad/internal/routing"
 	"narad/segment"
 )
-
-// Commit asks a partition to store records that were accepted before, here or on another node.
-type Commit struct {
-	At    Address
-	Epoch uint64 // of the assignment that the sender knows; 0: any
-	// Records come from one ingress log. The partition leaves out each origin that it has.
-	Records []segment.Record
-	// Find stores nothing: the receipt only lists the records that the partition has.
-	Find bool
-	// Abandoned, if set, reports whether the sender has given up. Nothing is stored then.
-	Abandoned func() bool
-}
-
-// Receipt is the answer to a [Commit].
-type Receipt struct {
-	segment.Receipt
-	Awaited bool // consumers waited for the topic at the owner
-}
-
-// Owners is the way to the partitions of other nodes.
-type Owners interface {
-	// Reach reports whether the owner of a partition can be reached. It must not block.
-	Reach(Address) dispatch.Reach
-	// Send passes a commit to the owner. Its errors are those of a [dispatch.Destination].
-	Send(Commit) (Receipt, error)
-}
 
 // CommitHere stores records in a partition of this node. After a nil error they are durable and
 // visible. Nothing was stored after ErrTopicNotFound, ErrTopicChanged (another incarnation),
 // ErrElsewhere (another owner or epoch), ErrFrozen, ErrDiskFull, ErrDiskStalled and ErrClosed.
-func (e *Engine) CommitHere(c Commit) (Receipt, error) {
+func (e Internals) CommitHere(c routing.Commit) (routing.Receipt, error) {
 	if !e.gate.Enter() {
-		return Receipt{}, ErrClosed
+		return routing.Receipt{}, ErrClosed
 	}
 	defer e.gate.Leave()
-	p, err := (&router{engine: e}).find(c.At)
+	p, err := (&router{engine: e.Engine}).find(c.At)
 	if err != nil {
-		return Receipt{}, err
+		return routing.Receipt{}, err
 	}
 	if !c.Find || e.Stalled() { // an empty commit is a probe, and must fail as a real one would
 		size := diskSize(c.Records)
 		if err := e.acquire(size); err != nil {
-			return Receipt{}, err
+			return routing.Receipt{}, err
 		}
 		defer e.space.Release(size)
 	}
@@ -59,13 +34,13 @@ func (e *Engine) CommitHere(c Commit) (Receipt, error) {
 	if errors.Is(err, errRetired) {
 		err = ErrTopicChanged
 	}
-	return Receipt{receipt, awaited}, err
+	return routing.Receipt{receipt, awaited}, err
 }
 
 // commit is the only way into a partition log. No freeze or move comes between the check of the
 // epoch and the end of the commit. A log whose failure is lasting is dropped, so that the next
 // attempt recovers it from disk.
-func (p *partition) commit(c Commit) (r segment.Receipt, err error) {
+func (p *partition) commit(c routing.Commit) (r segment.Receipt, err error) {
 	if err := p.beginCommit(c.Epoch); err != nil {
 		return r, err
 	}
@@ -89,7 +64,7 @@ func (p *partition) commit(c Commit) (r segment.Receipt, err error) {
 }
 
 // commitAccepted is commit for records of this node's ingress log.
-func (p *partition) commitAccepted(c Commit) (r segment.Receipt, err error) {
+func (p *partition) commitAccepted(c routing.Commit) (r segment.Receipt, err error) {
 	if c.Find {
 		return p.commit(c)
 	}
@@ -101,7 +76,7 @@ func (p *partition) commitAccepted(c Commit) (r segment.Receipt, err error) {
 }
 
 // send passes a commit of this node's dispatcher to the partition, wherever it is.
-func (p *partition) send(c Commit) (segment.Receipt, error) {
+func (p *partition) send(c routing.Commit) (segment.Receipt, error) {
 	if p.here() {
 		receipt, err := p.commitAccepted(c)
 		if errors.Is(err, ErrFrozen) {

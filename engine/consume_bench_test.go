@@ -27,7 +27,7 @@ func BenchmarkEmptyConsume(b *testing.B) {
 	for _, partitions := range []int{1, 8, 12, 16, 17} {
 		b.Run(fmt.Sprint(partitions), func(b *testing.B) {
 			e := openBench(b, TopicSpec{Name: "t", Partitions: partitions})
-			r := &ConsumeRequest{Topic: "t", Partition: AnyPartition}
+			r := &ConsumeRequest{Topic: "t"}
 			_, err := e.Consume(r) // opens everything
 			require.ErrorIs(b, err, ErrEmpty)
 			b.ReportAllocs()
@@ -49,19 +49,19 @@ func BenchmarkDeliverParked(b *testing.B) {
 			var consumers sync.WaitGroup
 			requests := make([]*ConsumeRequest, parked)
 			for i := range requests {
-				requests[i] = &ConsumeRequest{Topic: "t", Partition: AnyPartition, Wait: MaxWait}
+				requests[i] = &ConsumeRequest{Topic: "t", Wait: MaxWait}
 				consumers.Go(func() { consumeAll(e, requests[i], delivered) })
 			}
 			time.Sleep(time.Duration(parked) * 20 * time.Microsecond) // they are parked
 			b.ReportAllocs()
 			b.ResetTimer()
 			for range b.N {
-				require.NoError(b, e.Produce(Message{Topic: "t", Partition: 0, Payload: []byte("x")}))
+				require.NoError(b, e.Produce(Message{Topic: "t", Partition: Pin(0), Payload: []byte("x")}))
 				if parked > 0 {
 					<-delivered
 					continue
 				}
-				d, err := e.Consume(&ConsumeRequest{Topic: "t", Partition: 0, Wait: MaxWait})
+				d, err := e.Consume(&ConsumeRequest{Topic: "t", Partition: Pin(0), Wait: MaxWait})
 				require.NoError(b, err)
 				require.NoError(b, e.Ack("t", d.Handle))
 			}
@@ -123,14 +123,14 @@ func BenchmarkProduceConsumeAck(b *testing.B) {
 				e := openBench(b, one(0))
 				messages := make([]Message, batch)
 				for i := range messages {
-					messages[i] = Message{Partition: 0, Payload: make([]byte, size)}
+					messages[i] = Message{Partition: Pin(0), Payload: make([]byte, size)}
 				}
 				b.SetBytes(int64(size))
 				b.ResetTimer()
 				for done := 0; done < b.N; done += batch {
 					require.NoError(b, e.ProduceBatch("t", messages))
 					for got := 0; got < batch; {
-						ds, err := e.ConsumeBatch(&ConsumeRequest{Topic: "t", Partition: 0, Wait: MaxWait}, batch)
+						ds, err := e.ConsumeBatch(&ConsumeRequest{Topic: "t", Partition: Pin(0), Wait: MaxWait}, batch)
 						require.NoError(b, err)
 						for _, d := range ds {
 							require.NoError(b, e.Ack("t", d.Handle))

@@ -110,7 +110,7 @@ func TestCopiesAreIndependent(t *testing.T) {
 		l.topic(one(time.Minute))
 		l.call(func(e *Engine) {
 			for range 2 {
-				require.NoError(t, e.Produce(Message{Topic: "t", Partition: 0, Payload: []byte("m")}))
+				require.NoError(t, e.Produce(Message{Topic: "t", Partition: Pin(0), Payload: []byte("m")}))
 			}
 		})
 		l.sleep(time.Second)
@@ -136,7 +136,7 @@ func TestProduceWithoutAnAnswer(t *testing.T) {
 			l.topic(one(0))
 			l.m.ArmCrash(sim.ProcessCrash, n)
 			answered := l.proc.Call("produce", env.Forever, func() {
-				require.NoError(t, l.engine.Produce(Message{Topic: "t", Partition: 0, Payload: []byte("m")}))
+				require.NoError(t, l.engine.Produce(Message{Topic: "t", Partition: Pin(0), Payload: []byte("m")}))
 			}) == sim.Done
 			struck = !answered
 			if !struck {
@@ -175,7 +175,7 @@ func TestBatchWithoutAnAnswer(t *testing.T) {
 				for i := range size {
 					payload := fmt.Sprintf("%d %02000d", i, i)
 					sent[payload] = true
-					batch = append(batch, Message{Partition: 0, Payload: []byte(payload)})
+					batch = append(batch, Message{Partition: Pin(0), Payload: []byte(payload)})
 				}
 				l.m.ArmCrash(sim.PowerFailure, n)
 				struck = l.proc.Call("produce", env.Forever, func() { require.NoError(t, l.engine.ProduceBatch("t", batch)) }) != sim.Done
@@ -207,7 +207,7 @@ func TestOneDirectoryForAPartition(t *testing.T) {
 		l.topic(TopicSpec{Name: "t", Partitions: 3})
 		for p := range int32(3) {
 			l.call(func(e *Engine) {
-				require.NoError(t, e.Produce(Message{Topic: "t", Partition: p, Payload: fmt.Appendf(nil, "message %d", p)}))
+				require.NoError(t, e.Produce(Message{Topic: "t", Partition: Pin(p), Payload: fmt.Appendf(nil, "message %d", p)}))
 			})
 		}
 		l.sleep(time.Second)
@@ -400,7 +400,7 @@ func TestOnePump(t *testing.T) {
 		got := 0
 		for i := range consumers {
 			l.proc.Env().Go("consumer", func() {
-				if _, err := l.engine.Consume(&ConsumeRequest{Topic: fmt.Sprint("t", i%topics), Partition: AnyPartition, Wait: MaxWait}); err == nil {
+				if _, err := l.engine.Consume(&ConsumeRequest{Topic: fmt.Sprint("t", i%topics), Wait: MaxWait}); err == nil {
 					got++
 				}
 			})
@@ -482,7 +482,7 @@ func TestPumpCannotRead(t *testing.T) {
 		var other *Delivery
 		served := l.start(func(e *Engine) {
 			var err error
-			other, err = e.Consume(&ConsumeRequest{Topic: "u", Partition: AnyPartition, Wait: 20 * time.Second})
+			other, err = e.Consume(&ConsumeRequest{Topic: "u", Wait: 20 * time.Second})
 			require.NoError(t, err)
 		})
 		l.m.SetFaults(sim.FaultPlan{ReadEIO: 1_000_000, Only: only("p00000")})
@@ -511,7 +511,7 @@ func TestSkipsAreCountedAgain(t *testing.T) {
 		}})
 		require.NoError(t, err)
 		for _, want := range []string{"message 0", "message 2"} { // neither is acked
-			d, err := e.Consume(&ConsumeRequest{Topic: "t", Partition: 0})
+			d, err := e.Consume(&ConsumeRequest{Topic: "t", Partition: Pin(0)})
 			require.NoError(t, err)
 			require.Equal(t, want, string(d.Payload))
 		}

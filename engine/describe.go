@@ -24,7 +24,7 @@ func (e *Engine) Describe(name string) (TopicView, error) {
 	for i, p := range parts {
 		v.Partitions[i] = p.view()
 	}
-	for _, parked := range e.Parked() {
+	for _, parked := range e.Internals().Parked() {
 		if p := int(parked.Partition); parked.Topic == name && parked.Incarnation == t.info.ID && p < len(parts) {
 			v.Partitions[p].Parked = &parked
 		}
@@ -55,7 +55,7 @@ func (p *partition) view() PartitionView {
 // needs this at most once between two starts. Learn opens the log as a first use would, and closes
 // it again unless another task has used it meanwhile. If another task is using the partition, Learn
 // does not wait and learns nothing. It delivers no message and leaves consumer state as it is.
-func (e *Engine) Learn(topic string, partition int32) error {
+func (e Internals) Learn(topic string, partition int32) error {
 	if !e.gate.Enter() {
 		return ErrClosed
 	}
@@ -120,7 +120,7 @@ func (p *partition) learnConsumer(log *segment.Log) error {
 // clock of this node. It reads the record, but opens no log and does not count as a use. For a
 // closed log it knows only the lowest unsettled record, and only after Learn. ok is false if the
 // time is not known or the record cannot be read.
-func (e *Engine) CommittedAt(topic string, partition int32, offset int64) (ms int64, ok bool) {
+func (e Internals) CommittedAt(topic string, partition int32, offset int64) (ms int64, ok bool) {
 	if !e.gate.Enter() {
 		return 0, false
 	}
@@ -149,11 +149,11 @@ func (p *partition) headAt(offset int64) (ms int64, ok bool) {
 
 // QueueStates returns the number of queue states in memory. It counts all topics, and for about a
 // second also topics that are gone (PUMP-13). Use it to look for leaks.
-func (e *Engine) QueueStates() int {
+func (e Internals) QueueStates() int {
 	e.queueStates.mu.Lock()
 	defer e.queueStates.mu.Unlock()
 	return len(e.queueStates.byKey)
 }
 
 // Now returns the time on the clock of the events.
-func (e *Engine) Now() env.Instant { return e.env.Now() }
+func (e Internals) Now() env.Instant { return e.env.Now() }

@@ -9,6 +9,7 @@ import (
 	"narad/internal/metastore"
 	"narad/internal/openfiles"
 	"narad/internal/record"
+	"narad/internal/routing"
 	"narad/internal/statefile"
 	"narad/segment"
 )
@@ -177,12 +178,12 @@ func (p *partition) Reach() dispatch.Reach {
 
 // Commit stores the records that the partition does not have yet.
 func (p *partition) Commit(records []segment.Record) (segment.Receipt, error) {
-	return p.send(Commit{Records: records})
+	return p.send(routing.Commit{Records: records})
 }
 
 // Find returns the records that the partition has.
 func (p *partition) Find(records []segment.Record) ([]segment.Stored, error) {
-	receipt, err := p.send(Commit{Records: records, Find: true})
+	receipt, err := p.send(routing.Commit{Records: records, Find: true})
 	return receipt.Had, err
 }
 
@@ -191,7 +192,7 @@ type ParkedLog = dispatch.ParkedLog
 
 // Parked describes all parked logs, ordered by the names of their directories. It does no I/O. So
 // the size of a log from an earlier life is known only when its partition has been asked once.
-func (e *Engine) Parked() []ParkedLog { return e.dispatcher.Parked() }
+func (e Internals) Parked() []ParkedLog { return e.dispatcher.Parked() }
 
 // findParked looks for the parked logs of an earlier life. mark is nil after an unclean stop.
 func (e *Engine) findParked(mark *statefile.CleanMark) error {

@@ -33,7 +33,7 @@ func (l *lab) sendTo(partition int32, n int) {
 	l.t.Helper()
 	l.call(func(e *Engine) {
 		for range n {
-			require.NoError(l.t, e.Produce(Message{Topic: "t", Partition: partition, Payload: []byte("x")}))
+			require.NoError(l.t, e.Produce(Message{Topic: "t", Partition: Pin(partition), Payload: []byte("x")}))
 		}
 	})
 }
@@ -138,7 +138,7 @@ func TestFullLaneKeepsOrder(t *testing.T) {
 			l.call(func(e *Engine) {
 				var ms []Message
 				for i := range 9 {
-					ms = append(ms, Message{Partition: int32(i % 3), Payload: []byte("x")})
+					ms = append(ms, Message{Partition: Pin(int32(i % 3)), Payload: []byte("x")})
 				}
 				require.NoError(t, e.ProduceBatch("t", ms))
 			})
@@ -184,7 +184,7 @@ func testHeldRecord(t *testing.T, parked bool) {
 			l.sleep(2 * time.Second)
 			stored, _ = l.engine.wal.Checkpoint()
 			require.EqualValues(t, 54, stored)
-			require.Len(t, l.engine.Parked(), 2)
+			require.Len(t, l.engine.Internals().Parked(), 2)
 		}
 		l.call(func(e *Engine) {
 			three := 3
@@ -196,7 +196,7 @@ func testHeldRecord(t *testing.T, parked bool) {
 		require.Equal(t, []uint64{1, 2, 54}, l.dispatchedTo(2))
 		stored, _ = l.engine.wal.Checkpoint()
 		require.EqualValues(t, 55, stored)
-		left := l.engine.Parked()
+		left := l.engine.Internals().Parked()
 		require.Len(t, left, 1, "what nobody can read is never dropped")
 		require.Equal(t, "ingress/parked/unreadable", left[0].Dir)
 		require.EqualValues(t, 1, left[0].Messages)
@@ -216,7 +216,7 @@ func TestWantedTopicGathersNoFurther(t *testing.T) {
 			topic, err := e.topic("t")
 			require.NoError(t, err)
 			require.EqualValues(t, 1, topic.gathering.Load(), "nothing gathers: the test proves nothing")
-			_, err = e.Consume(&ConsumeRequest{Topic: "t", Partition: 1})
+			_, err = e.Consume(&ConsumeRequest{Topic: "t", Partition: Pin(1)})
 			require.ErrorIs(t, err, ErrEmpty)
 			e.env.Sleep(10 * time.Millisecond)
 			require.Zero(t, topic.gathering.Load())
@@ -243,7 +243,7 @@ func TestPollingDispatcherHearsTheAwaited(t *testing.T) {
 					e.env.Sleep(time.Millisecond)
 				}
 				require.True(t, e.dispatcher.Polling(), "it hears: the test proves nothing")
-				require.NoError(t, e.Produce(Message{Topic: "t", Partition: 0, Payload: []byte("x")}))
+				require.NoError(t, e.Produce(Message{Topic: "t", Partition: Pin(0), Payload: []byte("x")}))
 				require.NotEqual(t, e.wal.Next(), next(e), "it was read: the test proves nothing")
 				fn(e)
 				e.env.Sleep(time.Millisecond)
@@ -254,17 +254,17 @@ func TestPollingDispatcherHearsTheAwaited(t *testing.T) {
 		}
 		served := l.w.Env().NewEvent()
 		l.start(func(e *Engine) {
-			_, err := e.Consume(&ConsumeRequest{Topic: "u", Partition: AnyPartition, Wait: 10 * time.Second})
+			_, err := e.Consume(&ConsumeRequest{Topic: "u", Wait: 10 * time.Second})
 			require.NoError(t, err)
 			served.Set()
 		})
 		l.sleep(time.Second)
 		kept("parked", func(e *Engine) {
-			require.NoError(t, e.Produce(Message{Topic: "u", Partition: AnyPartition, Payload: []byte("x")}))
+			require.NoError(t, e.Produce(Message{Topic: "u", Payload: []byte("x")}))
 		})
 		served.Wait()
 		kept("asked for", func(e *Engine) {
-			_, err := e.Consume(&ConsumeRequest{Topic: "u", Partition: AnyPartition})
+			_, err := e.Consume(&ConsumeRequest{Topic: "u"})
 			require.ErrorIs(t, err, ErrEmpty)
 		})
 	})

@@ -106,7 +106,7 @@ func TestCrashAtEveryOperation(t *testing.T) {
 				l.m.ArmCrash(kind, n)
 				accepted := false
 				l.proc.Call("produce", env.Forever, func() {
-					accepted = l.engine.Produce(Message{Topic: "t", Partition: 0, Payload: []byte("m")}) == nil
+					accepted = l.engine.Produce(Message{Topic: "t", Partition: Pin(0), Payload: []byte("m")}) == nil
 				})
 				l.proc.WaitUntil(l.w.Now().Add(100 * time.Millisecond)) // let it be dispatched
 				struck = !l.proc.Alive()
@@ -178,7 +178,7 @@ func TestIngressLogFails(t *testing.T) {
 		l.produce("t", "second")
 		failed := func() (err error) {
 			l.call(func(e *Engine) {
-				in := e.Ingress()
+				in := e.Internals().Ingress()
 				err = in.Failed
 				require.LessOrEqual(t, in.Checkpoint, in.Next)
 				require.EqualValues(t, 3, in.Next)
@@ -188,18 +188,18 @@ func TestIngressLogFails(t *testing.T) {
 		require.NoError(t, failed())
 		l.m.SetFaults(sim.FaultPlan{SyncLost: 1_000_000, Only: named(".wal")})
 		l.call(func(e *Engine) {
-			require.ErrorIs(t, e.Produce(Message{Topic: "t", Payload: []byte("x")}), ErrProduceFailed)
+			require.ErrorIs(t, e.Produce(Message{Topic: "t", Partition: Pin(0), Payload: []byte("x")}), ErrProduceFailed)
 		})
 		l.m.SetFaults(sim.FaultPlan{})
 		l.call(func(e *Engine) {
-			require.ErrorIs(t, e.Produce(Message{Topic: "t", Payload: []byte("y")}), ErrProduceFailed, "freeing the disk does not help")
+			require.ErrorIs(t, e.Produce(Message{Topic: "t", Partition: Pin(0), Payload: []byte("y")}), ErrProduceFailed, "freeing the disk does not help")
 		})
 		var latched *wal.FailedError
 		require.ErrorAs(t, failed(), &latched)
 		require.Equal(t, "second", string(l.mustConsume("t").Payload))
 		l.m.CrashProcess()
 		l.mustBoot()
-		l.call(func(e *Engine) { require.NoError(t, e.Ingress().Failed) })
+		l.call(func(e *Engine) { require.NoError(t, e.Internals().Ingress().Failed) })
 		l.produce("t", "after")
 		seen := map[string]bool{}
 		for range 3 {
@@ -265,11 +265,11 @@ func TestPartitionChoice(t *testing.T) {
 				require.NoError(t, e.Produce(m))
 			}
 			for i := range 8 {
-				send(Message{Partition: AnyPartition, Key: []byte("k"), Payload: fmt.Append(nil, "key", i)})
-				send(Message{Partition: int32(i % 4), Key: []byte("k"), Payload: fmt.Append(nil, "explicit", i)})
-				send(Message{Partition: AnyPartition, Payload: fmt.Append(nil, "free", i)})
+				send(Message{Key: []byte("k"), Payload: fmt.Append(nil, "key", i)})
+				send(Message{Partition: Pin(int32(i % 4)), Key: []byte("k"), Payload: fmt.Append(nil, "explicit", i)})
+				send(Message{Payload: fmt.Append(nil, "free", i)})
 			}
-			require.ErrorIs(t, e.Produce(Message{Topic: "t", Partition: 4, Payload: []byte("x")}), ErrInvalid)
+			require.ErrorIs(t, e.Produce(Message{Topic: "t", Partition: Pin(4), Payload: []byte("x")}), ErrInvalid)
 		})
 		for range 24 {
 			d := l.mustConsume("t")
@@ -290,11 +290,11 @@ func TestProduceBounds(t *testing.T) {
 		l.mustBoot()
 		l.topic(one(0))
 		l.call(func(e *Engine) {
-			require.ErrorIs(t, e.Produce(Message{Topic: "t"}), ErrInvalid)
-			require.ErrorIs(t, e.Produce(Message{Topic: "t", Payload: make([]byte, MaxPayload+1)}), ErrTooLarge)
-			require.ErrorIs(t, e.Produce(Message{Topic: "t", Key: make([]byte, MaxKey+1), Payload: []byte("x")}), ErrTooLarge)
-			require.ErrorIs(t, e.Produce(Message{Topic: "none", Payload: []byte("x")}), ErrTopicNotFound)
-			require.NoError(t, e.Produce(Message{Topic: "t", Payload: make([]byte, MaxPayload)}))
+			require.ErrorIs(t, e.Produce(Message{Topic: "t", Partition: Pin(0)}), ErrInvalid)
+			require.ErrorIs(t, e.Produce(Message{Topic: "t", Partition: Pin(0), Payload: make([]byte, MaxPayload+1)}), ErrTooLarge)
+			require.ErrorIs(t, e.Produce(Message{Topic: "t", Partition: Pin(0), Key: make([]byte, MaxKey+1), Payload: []byte("x")}), ErrTooLarge)
+			require.ErrorIs(t, e.Produce(Message{Topic: "none", Partition: Pin(0), Payload: []byte("x")}), ErrTopicNotFound)
+			require.NoError(t, e.Produce(Message{Topic: "t", Partition: Pin(0), Payload: make([]byte, MaxPayload)}))
 		})
 		require.Len(t, l.mustConsume("t").Payload, MaxPayload)
 	})
@@ -356,7 +356,7 @@ func TestOpenTwice(t *testing.T) {
 	require.ErrorIs(t, err, vfs.ErrLocked)
 	require.NoError(t, e.Close())
 	require.ErrorIs(t, e.Close(), ErrClosed)
-	require.ErrorIs(t, e.Produce(Message{Topic: "t", Payload: []byte("x")}), ErrClosed)
+	require.ErrorIs(t, e.Produce(Message{Topic: "t", Partition: Pin(0), Payload: []byte("x")}), ErrClosed)
 	require.NoError(t, openReal(t, dir).Close())
 }
 
@@ -381,7 +381,7 @@ func rottenMiddle(t *testing.T, spec TopicSpec) (dir string) {
 	_, err := e.CreateTopic(spec)
 	require.NoError(t, err)
 	for i := range 3 { // one commit each: wait until it is visible
-		require.NoError(t, e.Produce(Message{Topic: "t", Payload: fmt.Append(nil, "message ", i)}))
+		require.NoError(t, e.Produce(Message{Topic: "t", Partition: Pin(0), Payload: fmt.Append(nil, "message ", i)}))
 		require.Eventually(t, func() bool {
 			s, err := e.Stats("t")
 			return err == nil && s[0].HighWatermark == int64(i+1)
@@ -409,7 +409,7 @@ func TestCorruptRecordIsSkipped(t *testing.T) {
 	require.NoError(t, err)
 	var got []string
 	for {
-		d, err := e.Consume(&ConsumeRequest{Topic: "t", Partition: 0})
+		d, err := e.Consume(&ConsumeRequest{Topic: "t", Partition: Pin(0)})
 		if errors.Is(err, ErrEmpty) {
 			break
 		}
@@ -434,10 +434,10 @@ func TestConsumerStateBeyondTheLog(t *testing.T) {
 	_, err := e.CreateTopic(TopicSpec{Name: "t", Partitions: 1})
 	require.NoError(t, err)
 	for i := range 5 {
-		require.NoError(t, e.Produce(Message{Topic: "t", Payload: fmt.Append(nil, "old ", i)}))
+		require.NoError(t, e.Produce(Message{Topic: "t", Partition: Pin(0), Payload: fmt.Append(nil, "old ", i)}))
 	}
 	for range 5 {
-		d, err := e.Consume(&ConsumeRequest{Topic: "t", Partition: 0, Wait: 10 * time.Second})
+		d, err := e.Consume(&ConsumeRequest{Topic: "t", Partition: Pin(0), Wait: 10 * time.Second})
 		require.NoError(t, err)
 		require.NoError(t, e.Ack("t", d.Handle))
 	}
@@ -446,14 +446,14 @@ func TestConsumerStateBeyondTheLog(t *testing.T) {
 
 	e = openReal(t, dir) // the bounds of the log say how far it went
 	var short *segment.DamageError
-	_, err = e.Consume(&ConsumeRequest{Topic: "t", Partition: 0})
+	_, err = e.Consume(&ConsumeRequest{Topic: "t", Partition: Pin(0)})
 	require.ErrorAs(t, err, &short)
 	require.NoError(t, e.Close())
 	require.NoError(t, os.Remove(filepath.Join(dir, "topics", "t", "p00000", segment.BoundsFile)))
 
 	e = openReal(t, dir) // and so did the graceful stop
 	var damaged *CorruptError
-	_, err = e.Consume(&ConsumeRequest{Topic: "t", Partition: 0})
+	_, err = e.Consume(&ConsumeRequest{Topic: "t", Partition: Pin(0)})
 	require.ErrorAs(t, err, &damaged)
 	require.Contains(t, damaged.File, "topics/t/p00000")
 	require.NoError(t, e.Close())
@@ -468,13 +468,13 @@ func TestConsumerStateBeyondTheLog(t *testing.T) {
 	}})
 	require.NoError(t, err)
 	for i := range 5 {
-		require.NoError(t, e.Produce(Message{Topic: "t", Payload: fmt.Append(nil, "new ", i)}))
+		require.NoError(t, e.Produce(Message{Topic: "t", Partition: Pin(0), Payload: fmt.Append(nil, "new ", i)}))
 	}
 	log, err := e.topics["t"].partitions()[0].openLog()
 	require.NoError(t, err)
 	require.Eventually(t, func() bool { return log.HighWatermark() == 5 }, time.Minute, time.Millisecond)
 	for i := range 5 {
-		d, err := e.Consume(&ConsumeRequest{Topic: "t", Partition: 0})
+		d, err := e.Consume(&ConsumeRequest{Topic: "t", Partition: Pin(0)})
 		require.NoError(t, err)
 		require.Equal(t, fmt.Sprint("new ", i), string(d.Payload))
 	}
@@ -489,8 +489,8 @@ func TestCleanMark(t *testing.T) {
 	e := openReal(t, dir)
 	_, err := e.CreateTopic(TopicSpec{Name: "t", Partitions: 2})
 	require.NoError(t, err)
-	require.NoError(t, e.Produce(Message{Topic: "t", Partition: 0, Payload: []byte("kept")}))
-	_, err = e.Consume(&ConsumeRequest{Topic: "t", Partition: 0, Wait: 10 * time.Second})
+	require.NoError(t, e.Produce(Message{Topic: "t", Partition: Pin(0), Payload: []byte("kept")}))
+	_, err = e.Consume(&ConsumeRequest{Topic: "t", Partition: Pin(0), Wait: 10 * time.Second})
 	require.NoError(t, err)
 	require.NoError(t, e.Close())
 	// the partition is not opened, what is known of it is kept

@@ -62,8 +62,8 @@ func TestUnlinkedIngressLogAcceptsNothing(t *testing.T) {
 		l.sleep(time.Second)
 		unlink("ingress/produce/00000000000000000001.wal")
 		l.call(func(e *Engine) {
-			require.Error(l.t, e.Produce(Message{Topic: "t", Payload: []byte("second")}))
-			require.ErrorIs(l.t, e.Ingress().Failed, vfs.ErrUnlinked)
+			require.Error(l.t, e.Produce(Message{Topic: "t", Partition: Pin(0), Payload: []byte("second")}))
+			require.ErrorIs(l.t, e.Internals().Ingress().Failed, vfs.ErrUnlinked)
 		})
 	})
 }
@@ -95,7 +95,7 @@ func TestUnlinkedParkedLogTakesNothing(t *testing.T) {
 		l.hide("topics/t/p00000")
 		l.sendNumbered("t", 0, 0, 5)
 		l.sleep(2 * parkAfter)
-		unlink(l.engine.Parked()[0].Dir + "/00000000000000000001.wal")
+		unlink(l.engine.Internals().Parked()[0].Dir + "/00000000000000000001.wal")
 		l.sendNumbered("t", 0, 5, 10)
 		l.sleep(parkAfter)
 		l.m.ClearFaults()
@@ -148,8 +148,8 @@ func TestOlderMetastoreWithoutTheDirectory(t *testing.T) {
 					l.topic(TopicSpec{Name: "b"})
 					stops["graceful"](l)
 					l.sleep(3 * parkAfter)
-					require.Len(l.t, l.engine.Parked(), 1)
-					require.Zero(l.t, l.engine.Backlog(), "quarantine must not block a decommission")
+					require.Len(l.t, l.engine.Internals().Parked(), 1)
+					require.Zero(l.t, l.engine.Internals().Backlog(), "quarantine must not block a decommission")
 					l.onDisk(func(d vfs.Dir) { require.NoError(l.t, d.Rename("moved away", "t")) })
 				},
 			}.play)
@@ -162,7 +162,7 @@ func TestOlderMetastoreReportsExtraPartitions(t *testing.T) {
 		grow := func(e *Engine) {
 			_, err := e.AlterTopic("t", TopicPatch{Partitions: new(3)})
 			require.NoError(t, err)
-			require.Empty(t, e.KeptDirectories())
+			require.Empty(t, e.Internals().KeptDirectories())
 		}
 		l.mustBoot()
 		l.topic(one(time.Minute))
@@ -173,7 +173,7 @@ func TestOlderMetastoreReportsExtraPartitions(t *testing.T) {
 		l.close()
 		older()
 		l.mustBoot()
-		l.call(func(e *Engine) { require.Len(t, e.KeptDirectories(), 1) })
+		l.call(func(e *Engine) { require.Len(t, e.Internals().KeptDirectories(), 1) })
 		l.call(grow)
 		require.Equal(t, numbered(0, 5), l.drained("t", 1))
 	})
@@ -186,7 +186,7 @@ func TestRetentionAfterARestoredIngressLog(t *testing.T) {
 		l.topic(one(time.Minute))
 		l.call(func(e *Engine) {
 			info, _ := e.Topic("t")
-			log, err := e.LogAt(Address{Topic: "t", Incarnation: info.ID})
+			log, err := e.Internals().LogAt(Address{Topic: "t", Incarnation: info.ID})
 			require.NoError(t, err)
 			origin := record.Origin{Log: e.wal.Origin(1).Log ^ 1, Seq: 50}
 			_, err = log.Commit([]segment.Record{{Payload: []byte("x"), Origin: origin}})

@@ -19,9 +19,9 @@ func ExampleEngine_ProduceBatch() {
 	defer done()
 
 	orders := []engine.Message{
-		{Partition: 0, Payload: []byte("two coffees")},
-		{Partition: 0, Payload: []byte("one tea")},
-		{Partition: 0}, // no payload: the batch is refused
+		{Partition: engine.Pin(0), Payload: []byte("two coffees")},
+		{Partition: engine.Pin(0), Payload: []byte("one tea")},
+		{Partition: engine.Pin(0)}, // no payload: the batch is refused
 	}
 	var refused *engine.BatchError
 	if err := e.ProduceBatch("orders", orders); errors.As(err, &refused) {
@@ -31,7 +31,7 @@ func ExampleEngine_ProduceBatch() {
 
 	// It answers with what is there; it does not wait for a full batch.
 	for got := 0; got < 2; {
-		request := &engine.ConsumeRequest{Topic: "orders", Partition: engine.AnyPartition, Wait: 5 * time.Second}
+		request := &engine.ConsumeRequest{Topic: "orders", Wait: 5 * time.Second}
 		deliveries, err := e.ConsumeBatch(request, 100)
 		must(err)
 		for _, d := range deliveries {
@@ -54,7 +54,7 @@ func ExampleConsumeRequest_Cancel() {
 
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Millisecond)
 	defer cancel()
-	request := &engine.ConsumeRequest{Topic: "orders", Partition: engine.AnyPartition, Wait: time.Minute}
+	request := &engine.ConsumeRequest{Topic: "orders", Wait: time.Minute}
 	defer context.AfterFunc(ctx, request.Cancel)()
 
 	_, err := e.Consume(request)
@@ -66,7 +66,7 @@ func ExampleConsumeRequest_Cancel() {
 func ExampleEngine_Nack() {
 	e, done := openExample(engine.Options{})
 	defer done()
-	must(e.Produce(engine.Message{Topic: "orders", Partition: 1, Payload: []byte("two coffees")}))
+	must(e.Produce(engine.Message{Topic: "orders", Partition: engine.Pin(1), Payload: []byte("two coffees")}))
 
 	first := take(e)
 	must(e.Extend("orders", first.Handle)) // one visibility timeout from now
@@ -85,7 +85,7 @@ func ExampleEngine_Nack() {
 func ExampleEngine_Replay() {
 	e, done := openExample(engine.Options{})
 	defer done()
-	must(e.Produce(engine.Message{Topic: "orders", Partition: 0, Payload: []byte("two coffees")}))
+	must(e.Produce(engine.Message{Topic: "orders", Partition: engine.Pin(0), Payload: []byte("two coffees")}))
 	must(e.Ack("orders", take(e).Handle))
 
 	d, err := e.Replay("orders", 0, 0)
@@ -102,7 +102,7 @@ func ExampleEngine_Replay() {
 func ExampleEngine_Stats() {
 	e, done := openExample(engine.Options{})
 	defer done()
-	must(e.Produce(engine.Message{Topic: "orders", Partition: 2, Payload: []byte("two coffees")}))
+	must(e.Produce(engine.Message{Topic: "orders", Partition: engine.Pin(2), Payload: []byte("two coffees")}))
 	take(e)
 
 	stats, err := e.Stats("orders")
@@ -148,7 +148,7 @@ func ExampleOptions_listener() {
 			accepted++
 		}
 	}})
-	must(e.Produce(engine.Message{Topic: "orders", Partition: engine.AnyPartition, Payload: []byte("two coffees")}))
+	must(e.Produce(engine.Message{Topic: "orders", Payload: []byte("two coffees")}))
 	done()
 	fmt.Println("accepted:", accepted)
 	// Output: accepted: 1
@@ -171,7 +171,7 @@ func openExample(o engine.Options) (e *engine.Engine, done func()) {
 
 // take leases the next message of the topic.
 func take(e *engine.Engine) *engine.Delivery {
-	d, err := e.Consume(&engine.ConsumeRequest{Topic: "orders", Partition: engine.AnyPartition, Wait: 5 * time.Second})
+	d, err := e.Consume(&engine.ConsumeRequest{Topic: "orders", Wait: 5 * time.Second})
 	must(err)
 	return d
 }

@@ -26,14 +26,14 @@ func Example() {
 	}
 
 	// When Produce returns nil, the message survives any crash.
-	m := engine.Message{Topic: "orders", Partition: engine.AnyPartition, Key: []byte("customer-42"), Payload: []byte("two coffees")}
+	m := engine.Message{Topic: "orders", Key: []byte("customer-42"), Payload: []byte("two coffees")}
 	if err := e.Produce(m); err != nil {
 		log.Fatal(err)
 	}
 
 	// Consume leases the message for the topic's visibility timeout. Cancel the request from
 	// another task, for example with context.AfterFunc(ctx, engine.Cancel).
-	request := &engine.ConsumeRequest{Topic: "orders", Partition: engine.AnyPartition, Wait: 5 * time.Second}
+	request := &engine.ConsumeRequest{Topic: "orders", Wait: 5 * time.Second}
 	d, err := e.Consume(request)
 	if err != nil {
 		log.Fatal(err)

@@ -131,7 +131,7 @@ func (e *Engine) followAll(state *metastore.State, current bool) (err error) {
 func (e *Engine) addressed() topicdir.Addressed {
 	logged := topicdir.AddressedIn(e.wal)
 	return func(id base.Incarnation) bool {
-		return logged(id) || slices.ContainsFunc(e.Parked(), func(p ParkedLog) bool { return p.Incarnation == id })
+		return logged(id) || slices.ContainsFunc(e.Internals().Parked(), func(p ParkedLog) bool { return p.Incarnation == id })
 	}
 }
 

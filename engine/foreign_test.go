@@ -18,8 +18,8 @@ func TestForeignPartitionIsRefused(t *testing.T) {
 		_, err := e.CreateTopic(TopicSpec{Name: name, Partitions: 2})
 		require.NoError(t, err)
 		for p := range int32(2) {
-			require.NoError(t, e.Produce(Message{Topic: name, Partition: p, Payload: []byte(name)}))
-			d, err := e.Consume(&ConsumeRequest{Topic: name, Partition: p, Wait: 30 * time.Second})
+			require.NoError(t, e.Produce(Message{Topic: name, Partition: Pin(p), Payload: []byte(name)}))
+			d, err := e.Consume(&ConsumeRequest{Topic: name, Partition: Pin(p), Wait: 30 * time.Second})
 			require.NoError(t, err)
 			require.NoError(t, e.Nack(name, d.Handle))
 		}
@@ -35,7 +35,7 @@ func TestForeignPartitionIsRefused(t *testing.T) {
 		partition int32
 		owner     string
 	}{{"menu", 0, "partition 0 of topic salaries"}, {"salaries", 1, "partition 0 of topic salaries"}, {"menu", 1, ""}, {"salaries", 0, ""}} {
-		d, err := e.Consume(&ConsumeRequest{Topic: c.topic, Partition: c.partition, Wait: time.Second})
+		d, err := e.Consume(&ConsumeRequest{Topic: c.topic, Partition: Pin(c.partition), Wait: time.Second})
 		if c.owner == "" {
 			require.NoError(t, err)
 			require.Equal(t, c.topic, string(d.Payload))

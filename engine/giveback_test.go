@@ -89,7 +89,7 @@ func TestCancelledBeforeItWaits(t *testing.T) {
 		l.mustBoot()
 		l.topic(one(0))
 		l.call(func(e *Engine) {
-			req := &ConsumeRequest{Topic: "t", Partition: AnyPartition, Wait: 20 * time.Second}
+			req := &ConsumeRequest{Topic: "t", Wait: 20 * time.Second}
 			req.Cancel()
 			start := e.env.Now()
 			_, err := e.Consume(req)
@@ -106,7 +106,7 @@ func TestClosedBeforeItWaits(t *testing.T) {
 		l.topic(one(0))
 		l.call(func(e *Engine) {
 			start := e.env.Now()
-			_, err := e.Consume(&ConsumeRequest{Topic: "t", Partition: AnyPartition, Wait: 20 * time.Second, Waiting: func() {
+			_, err := e.Consume(&ConsumeRequest{Topic: "t", Wait: 20 * time.Second, Waiting: func() {
 				require.True(t, e.gate.Close())
 				e.wakeAllWaiters()
 			}})
@@ -132,7 +132,7 @@ func TestSuccessorIsWoken(t *testing.T) {
 			old = topic.partitions()[0]
 			_, err = e.PurgeTopic("t")
 			require.NoError(t, err)
-			require.NoError(t, e.Produce(Message{Topic: "t", Partition: 0, Payload: []byte("new")}))
+			require.NoError(t, e.Produce(Message{Topic: "t", Partition: Pin(0), Payload: []byte("new")}))
 			s, err := e.Stats("t")
 			for ; s[0].HighWatermark == 0; s, err = e.Stats("t") {
 				require.NoError(t, err)

@@ -26,7 +26,7 @@ type Ingress struct {
 }
 
 // Ingress describes the ingress log. It does not block on I/O.
-func (e *Engine) Ingress() Ingress {
+func (e Internals) Ingress() Ingress {
 	stored, _ := e.wal.Checkpoint() // before Next, so that the difference is not negative
 	return Ingress{Failed: e.wal.Err(), Full: e.space.Full(), Next: e.wal.Next(), Checkpoint: stored}
 }
@@ -34,7 +34,7 @@ func (e *Engine) Ingress() Ingress {
 // Backlog counts the accepted messages that may be in no partition yet, parked ones included. It is
 // 0 only if there is none. Messages that are parked for a quarantined topic do not count, because
 // no node can take them. Backlog does not block on I/O.
-func (e *Engine) Backlog() int64 {
+func (e Internals) Backlog() int64 {
 	return e.dispatcher.Backlog(func(p ParkedLog) bool {
 		now, _ := e.meta.Get(p.Topic)
 		return now.ID != p.Incarnation && e.dirs.Keeps(p.Incarnation)
@@ -43,7 +43,7 @@ func (e *Engine) Backlog() int64 {
 
 // AwaitDispatched waits until each message that was accepted before the call is committed, parked
 // or discarded. It reports false if the clock reaches until first, or if the engine closes.
-func (e *Engine) AwaitDispatched(until env.Instant) bool { return e.dispatcher.Flush(until) }
+func (e Internals) AwaitDispatched(until env.Instant) bool { return e.dispatcher.Flush(until) }
 
 // isUnsure reports whether a topic may have ended without the knowledge of this node. A produce
 // asks before it looks the topic up: in between the node may catch up and become sure.
@@ -65,12 +65,12 @@ func isFull(err error) bool {
 }
 
 // Stalled reports whether the disk is stalled; see Options.Stalled.
-func (e *Engine) Stalled() bool { return e.opts.Stalled != nil && e.opts.Stalled() }
+func (e Internals) Stalled() bool { return e.opts.Stalled != nil && e.opts.Stalled() }
 
 // acquire admits a write of new messages, or returns ErrDiskStalled or ErrDiskFull. After a nil
 // error the caller must call e.space.Release.
 func (e *Engine) acquire(size int64) error {
-	if e.Stalled() {
+	if e.Internals().Stalled() {
 		return ErrDiskStalled
 	}
 	return e.space.Acquire(size, false)
@@ -110,11 +110,11 @@ func (e *Engine) acquireProduce(size int64) error {
 }
 
 // CheckHeadroom returns ErrDiskFull if only the space for acks and deletions is left.
-func (e *Engine) CheckHeadroom() error { return e.space.CheckHeadroom() }
+func (e Internals) CheckHeadroom() error { return e.space.CheckHeadroom() }
 
 // MakeRoom releases a little of the reserve file if the disk is full, for a metastore in the same
 // data directory.
-func (e *Engine) MakeRoom() { e.space.MakeRoom() }
+func (e Internals) MakeRoom() { e.space.MakeRoom() }
 
 // ReleaseReserve releases the reserve file of a data directory if its disk is full. Call it before
 // opening anything that writes there ahead of the engine, which takes back what is left.

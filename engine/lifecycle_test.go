@@ -77,7 +77,7 @@ func TestDeleteTopic(t *testing.T) {
 		l.delete("t")
 		l.call(func(e *Engine) {
 			require.ErrorIs(t, e.DeleteTopic("t"), ErrTopicNotFound)
-			require.ErrorIs(t, e.Produce(Message{Topic: "t", Payload: []byte("x")}), ErrTopicNotFound)
+			require.ErrorIs(t, e.Produce(Message{Topic: "t", Partition: Pin(0), Payload: []byte("x")}), ErrTopicNotFound)
 			require.ErrorIs(t, e.Ack("t", old.Handle), ErrTopicNotFound)
 			_, err := e.Replay("t", 0, 0)
 			require.ErrorIs(t, err, ErrTopicNotFound)
@@ -113,7 +113,7 @@ func TestPurgeTopic(t *testing.T) {
 		var before, after Topic
 		l.call(func(e *Engine) {
 			before, _ = e.Topic("t")
-			require.NoError(t, e.Produce(Message{Topic: "t", Payload: []byte("not dispatched")}))
+			require.NoError(t, e.Produce(Message{Topic: "t", Partition: Pin(0), Payload: []byte("not dispatched")}))
 			var err error
 			after, err = e.PurgeTopic("t")
 			require.NoError(t, err)
@@ -205,7 +205,7 @@ func TestRecreateTopicCrashAtEveryOperation(t *testing.T) {
 		if _, err := e.CreateTopic(one(0)); err != nil {
 			return err
 		}
-		return e.Produce(Message{Topic: "t", Payload: []byte("new")})
+		return e.Produce(Message{Topic: "t", Partition: Pin(0), Payload: []byte("new")})
 	}, func(l *lab) {
 		l.topic(one(0))
 		l.produce("t", "a", "b", "c", "d")
@@ -284,7 +284,7 @@ func TestAlterTopicCrashAtEveryOperation(t *testing.T) {
 			require.NoError(l.t, err)
 			require.Equal(l.t, after, got)
 			for i := range int32(4) {
-				require.NoError(l.t, e.Produce(Message{Topic: "t", Partition: i, Payload: fmt.Append(nil, i)}))
+				require.NoError(l.t, e.Produce(Message{Topic: "t", Partition: Pin(i), Payload: fmt.Append(nil, i)}))
 			}
 		})
 		require.ElementsMatch(l.t, []string{"old", "0", "1", "2", "3"}, l.all("t"))
@@ -328,7 +328,7 @@ func TestAlterTopicWakes(t *testing.T) {
 		var d *Delivery
 		var err error
 		wait := l.start(func(e *Engine) {
-			d, err = e.Consume(&ConsumeRequest{Topic: "t", Partition: AnyPartition, Wait: 20 * time.Second})
+			d, err = e.Consume(&ConsumeRequest{Topic: "t", Wait: 20 * time.Second})
 		})
 		l.sleep(time.Second)
 		two := 2
@@ -339,13 +339,13 @@ func TestAlterTopicWakes(t *testing.T) {
 		require.Equal(t, "b", string(d.Payload))
 		require.Less(t, l.w.Now().Sub(began), 100*time.Millisecond)
 		wait = l.start(func(e *Engine) {
-			d, err = e.Consume(&ConsumeRequest{Topic: "t", Partition: AnyPartition, Wait: 20 * time.Second})
+			d, err = e.Consume(&ConsumeRequest{Topic: "t", Wait: 20 * time.Second})
 		})
 		l.sleep(time.Second)
 		l.call(func(e *Engine) {
 			_, err := e.AlterTopic("t", TopicPatch{Partitions: &two})
 			require.NoError(t, err)
-			require.NoError(t, e.Produce(Message{Topic: "t", Partition: 1, Payload: []byte("c")}))
+			require.NoError(t, e.Produce(Message{Topic: "t", Partition: Pin(1), Payload: []byte("c")}))
 		})
 		wait()
 		require.NoError(t, err)
@@ -363,7 +363,9 @@ func TestWaitersOfAChangedTopic(t *testing.T) {
 		var d *Delivery
 		var err error
 		park := func() func() {
-			wait := l.start(func(e *Engine) { d, err = e.Consume(&ConsumeRequest{Topic: "t", Partition: 0, Wait: 20 * time.Second}) })
+			wait := l.start(func(e *Engine) {
+				d, err = e.Consume(&ConsumeRequest{Topic: "t", Partition: Pin(0), Wait: 20 * time.Second})
+			})
 			l.sleep(time.Second)
 			return wait
 		}
@@ -391,7 +393,7 @@ func TestWaitersKeepATopicOpen(t *testing.T) {
 		require.NoError(t, l.boot(Options{IdleAfter: time.Second}))
 		l.topic(one(0))
 		wait := l.start(func(e *Engine) {
-			_, err := e.Consume(&ConsumeRequest{Topic: "t", Partition: 0, Wait: 20 * time.Second})
+			_, err := e.Consume(&ConsumeRequest{Topic: "t", Partition: Pin(0), Wait: 20 * time.Second})
 			require.ErrorIs(t, err, ErrEmpty)
 		})
 		l.sleep(10 * time.Second)
@@ -419,7 +421,7 @@ func TestReservationOnASuccessor(t *testing.T) {
 			require.NoError(t, err)
 			_, err = e.PurgeTopic("t")
 			require.NoError(t, err)
-			require.NoError(t, e.Produce(Message{Topic: "t", Partition: 0, Payload: []byte("new 0")}))
+			require.NoError(t, e.Produce(Message{Topic: "t", Partition: Pin(0), Payload: []byte("new 0")}))
 			now, _ := e.topic("t")
 			next := now.partitions()[0]
 			fresh, err := next.open()
@@ -564,7 +566,7 @@ func TestLifeCycleRaces(t *testing.T) {
 			got := func(e *Engine, wait time.Duration) error {
 				var d *Delivery
 				var err error
-				id := sure(e, func() { d, err = e.Consume(&ConsumeRequest{Topic: "t", Partition: AnyPartition, Wait: wait}) })
+				id := sure(e, func() { d, err = e.Consume(&ConsumeRequest{Topic: "t", Wait: wait}) })
 				if err != nil {
 					require.True(t, errors.Is(err, ErrEmpty) || errors.Is(err, ErrTopicNotFound) || errors.Is(err, ErrClosed), "%v", err)
 					return err
@@ -598,7 +600,7 @@ func TestLifeCycleRaces(t *testing.T) {
 					n++
 					payload := fmt.Sprint("message ", n)
 					var err error
-					id := sure(e, func() { err = e.Produce(Message{Topic: "t", Partition: int32(n % 2), Payload: []byte(payload)}) })
+					id := sure(e, func() { err = e.Produce(Message{Topic: "t", Partition: Pin(int32(n % 2)), Payload: []byte(payload)}) })
 					if err == nil {
 						accepted[payload] = id
 					}
@@ -679,7 +681,7 @@ func TestNameChurn(t *testing.T) {
 			}
 			wait := l.start(func(e *Engine) {
 				for range 3 { // until there is nothing, and the topic goes
-					_, _ = e.Consume(&ConsumeRequest{Topic: name, Partition: AnyPartition, Wait: time.Minute})
+					_, _ = e.Consume(&ConsumeRequest{Topic: name, Wait: time.Minute})
 				}
 			})
 			l.delete(name)
@@ -810,7 +812,7 @@ func TestScanStampsWhatItUses(t *testing.T) {
 		l.topic(TopicSpec{Name: "t", Partitions: 3})
 		l.call(func(e *Engine) {
 			for i := range int32(3) {
-				require.NoError(t, e.Produce(Message{Topic: "t", Partition: i, Payload: []byte("x")}))
+				require.NoError(t, e.Produce(Message{Topic: "t", Partition: Pin(i), Payload: []byte("x")}))
 			}
 		})
 		l.sleep(time.Second)
@@ -945,12 +947,12 @@ func TestLifeCycleRacesForReal(t *testing.T) {
 	}
 	for range 2 {
 		client(func(i int) error {
-			return e.Produce(Message{Topic: "t", Partition: AnyPartition, Payload: fmt.Append(nil, i)})
+			return e.Produce(Message{Topic: "t", Payload: fmt.Append(nil, i)})
 		})
 	}
 	for pin := range int32(3) {
 		client(func(int) error {
-			d, err := e.Consume(&ConsumeRequest{Topic: "t", Partition: pin - 1, Wait: 20 * time.Millisecond})
+			d, err := e.Consume(&ConsumeRequest{Topic: "t", Partition: Pin(pin - 1), Wait: 20 * time.Millisecond})
 			if err == nil {
 				err = e.Ack("t", d.Handle)
 			}

@@ -55,8 +55,8 @@ func TestMorePartitionsThanFiles(t *testing.T) {
 		for round := range 2 {
 			for i := range partitions {
 				topic, payload := fmt.Sprintf("t%d", i/80), fmt.Sprintf("%d in %d of %d", i, round, life)
-				require.NoError(t, e.Produce(Message{Topic: topic, Partition: int32(i % 80), Payload: []byte(payload)}))
-				d, err := e.Consume(&ConsumeRequest{Topic: topic, Partition: int32(i % 80), Wait: 20 * time.Second})
+				require.NoError(t, e.Produce(Message{Topic: topic, Partition: Pin(int32(i % 80)), Payload: []byte(payload)}))
+				d, err := e.Consume(&ConsumeRequest{Topic: topic, Partition: Pin(int32(i % 80)), Wait: 20 * time.Second})
 				require.NoError(t, err)
 				require.Equal(t, payload, string(d.Payload), "what was acked does not come again, also in the second life")
 				require.NoError(t, e.Ack(topic, d.Handle))

@@ -3,8 +3,6 @@ package engine
 import (
 	"fmt"
 	"time"
-
-	"narad/internal/waitqueue"
 )
 
 // Limits that are part of the contract.
@@ -16,10 +14,6 @@ const (
 	// of the caps of a topic, so that the memory of a lease table stays bounded
 	MaxCap = 1 << 20
 )
-
-// AnyPartition lets the engine choose the partition of a produce, and makes a consume take from all
-// partitions.
-const AnyPartition = waitqueue.Any
 
 // outOfRange returns an ErrInvalid that names a field, its value and its range.
 func outOfRange(field string, value any, allowed string) error {

@@ -19,14 +19,14 @@ func TestLittleMemory(t *testing.T) {
 	payload := bytes.Repeat([]byte("x"), 10_000)
 	const messages = 50
 	for range messages {
-		require.NoError(t, e.Produce(Message{Topic: "orders", Partition: AnyPartition, Payload: payload}))
+		require.NoError(t, e.Produce(Message{Topic: "orders", Payload: payload}))
 	}
 	for range messages {
-		d, err := e.Consume(&ConsumeRequest{Topic: "orders", Partition: AnyPartition, Wait: MaxWait})
+		d, err := e.Consume(&ConsumeRequest{Topic: "orders", Wait: MaxWait})
 		require.NoError(t, err)
 		require.Equal(t, payload, d.Payload)
 		require.NoError(t, e.Ack("orders", d.Handle))
 	}
-	_, err = e.Consume(&ConsumeRequest{Topic: "orders", Partition: AnyPartition, Wait: time.Millisecond})
+	_, err = e.Consume(&ConsumeRequest{Topic: "orders", Wait: time.Millisecond})
 	require.ErrorIs(t, err, ErrEmpty)
 }

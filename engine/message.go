@@ -13,9 +13,9 @@ import (
 // Message is a message from a producer.
 type Message struct {
 	Topic string
-	// Partition is the number of a partition, or AnyPartition: then the hash of the key decides,
-	// or, without a key, the partitions take turns.
-	Partition int32
+	// Partition pins the message to a partition; see [Pin]. Default: the hash of Key decides, or
+	// round-robin if Key is empty.
+	Partition PartitionSelector
 	Key       []byte // may be empty
 	Payload   []byte // 1 byte to MaxPayload
 	// Incarnation, if not empty, is the incarnation for which the caller has checked the message.
@@ -90,7 +90,7 @@ func (b *encodedBatch) Encode(messages []Message, rec record.Produce, choose fun
 	b.Records, b.Partitions = b.Records[:0], b.Partitions[:0]
 	for i := range messages {
 		m := &messages[i]
-		rec.Key, rec.Payload, rec.Partition = m.Key, m.Payload, choose(m.Partition, m.Key)
+		rec.Key, rec.Payload, rec.Partition = m.Key, m.Payload, choose(m.Partition.Index(), m.Key)
 		begin := len(buf)
 		buf = record.AppendProduce(buf, rec)
 		b.Records, b.Partitions = append(b.Records, buf[begin:len(buf):len(buf)]), append(b.Partitions, rec.Partition)

@@ -24,7 +24,7 @@ func TestMetastoreOlderThanMessages(t *testing.T) {
 		for _, name := range topics {
 			_, err := e.CreateTopic(TopicSpec{Name: name})
 			require.NoError(t, err)
-			require.NoError(t, e.Produce(Message{Topic: name, Partition: AnyPartition, Payload: []byte(name)}))
+			require.NoError(t, e.Produce(Message{Topic: name, Payload: []byte(name)}))
 		}
 		require.NoError(t, e.Close())
 	}
@@ -60,7 +60,7 @@ func TestMetastoreOlderThanMessages(t *testing.T) {
 	e, err := Open(dir, Options{})
 	require.NoError(t, err)
 	for _, name := range []string{"early", "late"} {
-		got, err := e.Consume(&ConsumeRequest{Topic: name, Partition: AnyPartition, Wait: 10 * time.Second})
+		got, err := e.Consume(&ConsumeRequest{Topic: name, Wait: 10 * time.Second})
 		require.NoError(t, err)
 		require.Equal(t, name, string(got.Payload))
 	}

@@ -54,12 +54,12 @@ func primesBesideRolls(seed uint64) (committed int, err error) {
 			for p := range int32(partitions) {
 				g.Go("producer", func() {
 					for range 12 {
-						engine.Produce(Message{Topic: "t", Partition: p, Payload: make([]byte, 4200)})
+						engine.Produce(Message{Topic: "t", Partition: Pin(p), Payload: make([]byte, 4200)})
 					}
 				})
 				g.Go("consumer", func() {
 					for range 12 {
-						d, err := engine.Consume(&ConsumeRequest{Topic: "t", Partition: p, Wait: time.Second})
+						d, err := engine.Consume(&ConsumeRequest{Topic: "t", Partition: Pin(p), Wait: time.Second})
 						if err == nil && d != nil {
 							engine.Ack(d.Topic, d.Handle)
 						}
@@ -166,7 +166,7 @@ func TestAlterAfterALostName(t *testing.T) {
 				_, err = e.AlterTopic("t", TopicPatch{Partitions: &three})
 				require.NoError(t, err)
 				for p := range int32(3) {
-					require.NoError(t, e.Produce(Message{Topic: "t", Partition: p, Payload: []byte("m")}))
+					require.NoError(t, e.Produce(Message{Topic: "t", Partition: Pin(p), Payload: []byte("m")}))
 				}
 			})
 			l.sleep(time.Second) // until their commits are checkpointed

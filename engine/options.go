@@ -8,6 +8,7 @@ import (
 	"narad/internal/metastore"
 	"narad/internal/openfiles"
 	"narad/internal/record"
+	"narad/internal/routing"
 )
 
 // Options configure an engine. The zero value of a field means its default.
@@ -20,7 +21,7 @@ type Options struct {
 	Metastore metastore.Store
 	// Cluster makes the engine one of several that share Metastore, whose replica may then lag. The
 	// engine serves the partitions whose assignments name its volume. Nil: all partitions are here.
-	Cluster Cluster
+	Cluster routing.Cluster
 	// CommitInterval is the durability interval D of consumer state. After a power loss the acks of
 	// at most about the last D + T + one sync are lost, with T = min(WriteoutInterval, D), and
 	// their messages are delivered again. Default 1 s, from 10 ms to 60 s (CFG-01).
@@ -88,15 +89,6 @@ type Options struct {
 	// which saves a copy. The caller must not change them, and should drop them soon. Default: each
 	// delivery has its own memory.
 	SharedReads bool
-}
-
-// Cluster is the view that an engine has of its cluster.
-type Cluster interface {
-	Owners
-	// Volume returns the name that assignments use for this data directory.
-	Volume() string
-	// Sure reports whether the node knows of every deletion and purge that was answered.
-	Sure() bool
 }
 
 // Tally counts messages. The rules for a Listener hold for it, too.

@@ -20,12 +20,12 @@ func TestGracefulStopBringsNothingBack(t *testing.T) {
 		}
 		send := func(topic, text string) {
 			l.call(func(e *Engine) {
-				require.NoError(t, e.Produce(Message{Topic: topic, Partition: AnyPartition, Payload: []byte(text)}))
+				require.NoError(t, e.Produce(Message{Topic: topic, Payload: []byte(text)}))
 			})
 		}
 		settle := func(want string) {
 			l.call(func(e *Engine) {
-				d, err := e.Consume(&ConsumeRequest{Topic: "busy", Partition: AnyPartition, Wait: 5 * time.Second})
+				d, err := e.Consume(&ConsumeRequest{Topic: "busy", Wait: 5 * time.Second})
 				require.NoError(t, err)
 				require.Equal(t, want, string(d.Payload))
 				require.NoError(t, e.Ack("busy", d.Handle))
@@ -38,11 +38,11 @@ func TestGracefulStopBringsNothingBack(t *testing.T) {
 		settle("second")
 		l.close()
 		l.mustBoot()
-		require.Less(t, l.engine.Ingress().Checkpoint, l.engine.Ingress().Next, "the message that nobody waits for was not dispatched")
+		require.Less(t, l.engine.Internals().Ingress().Checkpoint, l.engine.Internals().Ingress().Next, "the message that nobody waits for was not dispatched")
 		l.call(func(e *Engine) {
-			_, err := e.Consume(&ConsumeRequest{Topic: "busy", Partition: AnyPartition, Wait: time.Second})
+			_, err := e.Consume(&ConsumeRequest{Topic: "busy", Wait: time.Second})
 			require.ErrorIs(t, err, ErrEmpty)
-			d, err := e.Consume(&ConsumeRequest{Topic: "quiet", Partition: AnyPartition, Wait: time.Second})
+			d, err := e.Consume(&ConsumeRequest{Topic: "quiet", Wait: time.Second})
 			require.NoError(t, err)
 			require.Equal(t, "nobody waits for it", string(d.Payload))
 		})
@@ -61,7 +61,7 @@ func TestFailedCommitIsRecognised(t *testing.T) {
 		l.sleep(time.Second)
 		l.m.ClearFaults()
 		l.sleep(2 * time.Second)
-		require.EqualValues(t, 6, l.engine.Ingress().Checkpoint)
+		require.EqualValues(t, 6, l.engine.Internals().Ingress().Checkpoint)
 		require.Less(t, len(l.dispatchedTo(0)), 5, "some were recognised")
 		require.Len(t, l.unsettled(), 5)
 	})

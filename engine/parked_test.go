@@ -29,7 +29,7 @@ func (l *lab) sendNumbered(topic string, partition int32, from, to int) {
 	l.t.Helper()
 	l.call(func(e *Engine) {
 		for i := from; i < to; i++ {
-			require.NoError(l.t, e.Produce(Message{Topic: topic, Partition: partition, Payload: fmt.Appendf(nil, "%04d", i)}))
+			require.NoError(l.t, e.Produce(Message{Topic: topic, Partition: Pin(partition), Payload: fmt.Appendf(nil, "%04d", i)}))
 		}
 	})
 }
@@ -39,7 +39,7 @@ func (l *lab) drained(topic string, partition int32) (got []string) {
 	l.t.Helper()
 	l.call(func(e *Engine) {
 		for {
-			d, err := e.Consume(&ConsumeRequest{Topic: topic, Partition: partition})
+			d, err := e.Consume(&ConsumeRequest{Topic: topic, Partition: Pin(partition)})
 			if err != nil {
 				require.ErrorIs(l.t, err, ErrEmpty)
 				return
@@ -86,7 +86,7 @@ func TestParked(t *testing.T) {
 				require.Equal(t, next, done)
 				require.Equal(t, 1, count[dispatch.ParkingBegan](l))
 				require.Equal(t, numbered(0, 10), l.drained("u", 1))
-				parked := l.engine.Parked()
+				parked := l.engine.Internals().Parked()
 				require.Len(t, parked, 1)
 				require.EqualValues(t, 20, parked[0].Messages)
 				require.NotZero(t, parked[0].SinceMs)
@@ -100,7 +100,7 @@ func TestParked(t *testing.T) {
 				require.Equal(t, numbered(10, 20), l.drained("u", 1), "acked messages stay away")
 				done, next = l.checkpoint()
 				require.Equal(t, next, done)
-				require.EqualValues(t, 30, l.engine.Parked()[0].Messages)
+				require.EqualValues(t, 30, l.engine.Internals().Parked()[0].Messages)
 				stops[name](l)
 
 				l.m.ClearFaults()
@@ -108,7 +108,7 @@ func TestParked(t *testing.T) {
 				l.sendNumbered("t", 0, 40, 50)
 				l.sleep(time.Second)
 				require.Equal(t, numbered(0, 50), l.drained("t", 0))
-				require.Empty(t, l.engine.Parked())
+				require.Empty(t, l.engine.Internals().Parked())
 				require.Empty(t, l.parkedDirs())
 				require.Equal(t, 1, count[dispatch.ParkingEnded](l))
 				l.close()
@@ -186,7 +186,7 @@ func TestParkedOfDeletedTopic(t *testing.T) {
 				}
 				l.sleep(2 * time.Second)
 				require.Empty(t, l.parkedDirs())
-				require.Empty(t, l.engine.Parked())
+				require.Empty(t, l.engine.Internals().Parked())
 				if how == "purge" {
 					l.sendNumbered("t", 0, 10, 20)
 					l.sleep(time.Second)
@@ -269,7 +269,7 @@ func TestParkedLogIsMissing(t *testing.T) {
 		l.sleep(5 * time.Second)
 		require.Equal(t, numbered(0, 10), l.drained("u", 1))
 		require.Equal(t, numbered(20, 30), l.drained("t", 0))
-		require.ErrorContains(t, l.engine.Parked()[0].Err, "restore it")
+		require.ErrorContains(t, l.engine.Internals().Parked()[0].Err, "restore it")
 		l.close()
 		move(was)
 		l.mustBoot()

@@ -130,7 +130,7 @@ func (l *lab) isAs(q *metastore.Quorum) {
 			got, err := e.Topic(now.Name)
 			require.NoError(l.t, err)
 			require.Equal(l.t, now, got)
-			require.NoError(l.t, e.Produce(Message{Topic: now.Name, Partition: now.Partitions - 1, Payload: []byte("probe")}))
+			require.NoError(l.t, e.Produce(Message{Topic: now.Name, Partition: Pin(now.Partitions - 1), Payload: []byte("probe")}))
 		}
 		for _, t := range e.allTopics() {
 			served = append(served, t.view())

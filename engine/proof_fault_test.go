@@ -278,7 +278,7 @@ func (t *trial) produce(n, size int) {
 		id := fmt.Sprintf("m%02d", t.next)
 		t.next++
 		t.ledger.trying([]string{id})
-		err := t.engine.Produce(Message{Topic: "t", Partition: int32(t.next % 2), Payload: payload(id, size)})
+		err := t.engine.Produce(Message{Topic: "t", Partition: Pin(int32(t.next % 2)), Payload: payload(id, size)})
 		t.ledger.produced([]string{id}, err)
 		var failed *wal.FailedError
 		switch {
@@ -297,7 +297,7 @@ func (t *trial) produce(n, size int) {
 // consume leases up to n messages.
 func (t *trial) consume(n int, wait time.Duration) {
 	for range n {
-		d, err := t.engine.Consume(&ConsumeRequest{Topic: "t", Partition: AnyPartition, Wait: wait})
+		d, err := t.engine.Consume(&ConsumeRequest{Topic: "t", Wait: wait})
 		if errors.Is(err, ErrTopicNotFound) && t.kind != sim.OpAny && !t.healed {
 			return
 		}
@@ -570,11 +570,11 @@ func TestProofFailedCommitMeetsFirstConsume(t *testing.T) {
 			}
 			m.SetFaults(sim.FaultPlan{SyncLost: 1_000_000, Only: named(".log")})
 			if err == nil {
-				err = engine.Produce(Message{Topic: "t", Payload: []byte("m")})
+				err = engine.Produce(Message{Topic: "t", Partition: Pin(0), Payload: []byte("m")})
 			}
 			e.Sleep(time.Duration(seed%100) * 100 * time.Microsecond)
 			for end := e.Now().Add(200 * time.Millisecond); err == nil && e.Now() < end; e.Sleep(time.Millisecond) {
-				if _, err = engine.Consume(&ConsumeRequest{Topic: "t"}); errors.Is(err, ErrEmpty) || ioError(err) {
+				if _, err = engine.Consume(&ConsumeRequest{Topic: "t", Partition: Pin(0)}); errors.Is(err, ErrEmpty) || ioError(err) {
 					err = nil
 				}
 			}

@@ -325,7 +325,7 @@ func explore(e *env.Env, o Options) (*found, *Engine) {
 		return f, nil
 	}
 	for end := e.Now().Add(5 * time.Second); e.Now() < end; e.Sleep(5 * time.Millisecond) {
-		if stored, _ := engine.wal.Checkpoint(); stored == engine.wal.Next() && len(engine.Parked()) == 0 {
+		if stored, _ := engine.wal.Checkpoint(); stored == engine.wal.Next() && len(engine.Internals().Parked()) == 0 {
 			break
 		}
 	}
@@ -342,7 +342,7 @@ func explore(e *env.Env, o Options) (*found, *Engine) {
 
 func (f *found) drain(e *Engine, k Key) {
 	for {
-		list, err := e.ConsumeBatch(&ConsumeRequest{Topic: k.Topic, Partition: k.Partition}, MaxConsumeBatch)
+		list, err := e.ConsumeBatch(&ConsumeRequest{Topic: k.Topic, Partition: Pin(k.Partition)}, MaxConsumeBatch)
 		if err != nil {
 			if !errors.Is(err, ErrEmpty) {
 				f.refused[k] = err
@@ -477,7 +477,7 @@ func (s *teller) produce(n, size int) error {
 	var batch []Message
 	for range n {
 		id := fmt.Sprintf("m%02d", *s.next)
-		batch = append(batch, Message{Topic: "t", Partition: int32(*s.next % 2), Payload: payload(id, size)})
+		batch = append(batch, Message{Topic: "t", Partition: Pin(int32(*s.next % 2)), Payload: payload(id, size)})
 		ids = append(ids, id)
 		*s.next++
 	}
@@ -490,7 +490,7 @@ func (s *teller) produce(n, size int) error {
 // consume leases n messages.
 func (s *teller) consume(n int) error {
 	for range n {
-		d, err := s.engine.Consume(&ConsumeRequest{Topic: "t", Partition: AnyPartition, Wait: 10 * time.Second})
+		d, err := s.engine.Consume(&ConsumeRequest{Topic: "t", Wait: 10 * time.Second})
 		if err != nil {
 			return fmt.Errorf("consume: %w", err)
 		}

@@ -250,7 +250,7 @@ func TestConsumesMeetAtTheGap(t *testing.T) {
 			got := make([]int64, consumers)
 			for i := range consumers {
 				waits = append(waits, l.start(func(e *Engine) {
-					d, err := e.Consume(&ConsumeRequest{Topic: "t", Partition: AnyPartition, Wait: 2 * time.Second})
+					d, err := e.Consume(&ConsumeRequest{Topic: "t", Wait: 2 * time.Second})
 					if err != nil {
 						t.Errorf("INF-34: a consume at the gap answered %v", err)
 						return
@@ -295,7 +295,7 @@ func TestClaimComesBeforeRead(t *testing.T) {
 		var waits []func()
 		for range 8 {
 			waits = append(waits, l.start(func(e *Engine) {
-				d, err := e.Consume(&ConsumeRequest{Topic: "t", Partition: AnyPartition})
+				d, err := e.Consume(&ConsumeRequest{Topic: "t"})
 				if errors.Is(err, ErrEmpty) {
 					empty++
 					return
@@ -395,7 +395,7 @@ func TestConsumerStateIsReadAtFirstTouch(t *testing.T) {
 		l.topic(TopicSpec{Name: "t", Partitions: 3})
 		for p := range int32(3) {
 			l.call(func(e *Engine) {
-				require.NoError(t, e.Produce(Message{Topic: "t", Partition: p, Payload: []byte("x")}))
+				require.NoError(t, e.Produce(Message{Topic: "t", Partition: Pin(p), Payload: []byte("x")}))
 			})
 		}
 		for range 3 {
@@ -409,13 +409,13 @@ func TestConsumerStateIsReadAtFirstTouch(t *testing.T) {
 		l.sleep(3 * time.Second)
 		require.Zero(t, count[event.LeaseTableOpened](l))
 		l.call(func(e *Engine) {
-			_, err := e.Consume(&ConsumeRequest{Topic: "t", Partition: 1})
+			_, err := e.Consume(&ConsumeRequest{Topic: "t", Partition: Pin(1)})
 			require.Error(t, err, "a consume reads it")
 			require.False(t, errors.Is(err, ErrEmpty))
 		})
 		l.m.SetFaults(sim.FaultPlan{})
 		l.call(func(e *Engine) {
-			_, err := e.Consume(&ConsumeRequest{Topic: "t", Partition: 1})
+			_, err := e.Consume(&ConsumeRequest{Topic: "t", Partition: Pin(1)})
 			require.ErrorIs(t, err, ErrEmpty)
 		})
 		require.Equal(t, 1, count[event.LeaseTableOpened](l), "of the partition that was touched, and no other")
@@ -454,7 +454,7 @@ func TestSlowStateHoldsUpNobody(t *testing.T) {
 		l.topic(TopicSpec{Name: "t", Partitions: 4})
 		for p := range int32(4) {
 			l.call(func(e *Engine) {
-				require.NoError(t, e.Produce(Message{Topic: "t", Partition: p, Payload: []byte("x")}))
+				require.NoError(t, e.Produce(Message{Topic: "t", Partition: Pin(p), Payload: []byte("x")}))
 			})
 		}
 		for range 4 {
@@ -467,7 +467,7 @@ func TestSlowStateHoldsUpNobody(t *testing.T) {
 		l.mustBoot()
 		l.m.SetLatency(slow)
 		first := l.start(func(e *Engine) { // its reads of consumer.ahead take seconds
-			_, err := e.Consume(&ConsumeRequest{Topic: "t", Partition: 0})
+			_, err := e.Consume(&ConsumeRequest{Topic: "t", Partition: Pin(0)})
 			require.NoError(t, err)
 		})
 		l.sleep(500 * time.Millisecond)
@@ -477,7 +477,7 @@ func TestSlowStateHoldsUpNobody(t *testing.T) {
 		start := l.w.Now()
 		for p := int32(1); p < 4; p++ {
 			l.call(func(e *Engine) {
-				_, err := e.Consume(&ConsumeRequest{Topic: "t", Partition: p})
+				_, err := e.Consume(&ConsumeRequest{Topic: "t", Partition: Pin(p)})
 				require.NoError(t, err)
 			})
 		}

@@ -31,7 +31,7 @@ func (d *Delivery) Lease() inflight.Lease {
 // ConsumeRequest asks for messages. Use it for one call of the engine.
 type ConsumeRequest struct {
 	Topic     string
-	Partition int32 // the partition to take from, or AnyPartition
+	Partition PartitionSelector // default: all partitions
 	// how long to wait for a message; 0 answers at once; at most MaxWait
 	Wait time.Duration
 	// Fit reports whether a message fits into the answer beside the messages before it. Set it if

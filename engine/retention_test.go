@@ -272,7 +272,7 @@ func TestRetentionUnderConsumers(t *testing.T) {
 			waits := []func(){}
 			for range 2 {
 				waits = append(waits, l.start(func(e *Engine) {
-					d, err := e.Consume(&ConsumeRequest{Topic: "t", Partition: AnyPartition})
+					d, err := e.Consume(&ConsumeRequest{Topic: "t"})
 					if err != nil {
 						require.ErrorIs(t, err, ErrEmpty)
 						return

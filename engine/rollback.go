@@ -46,7 +46,7 @@ func (e *Engine) quarantineUnknown() error {
 	if err != nil {
 		return err
 	}
-	for _, p := range e.Parked() {
+	for _, p := range e.Internals().Parked() {
 		topics[p.Incarnation] = p.Topic
 	}
 	return e.dirs.Quarantine(topics)

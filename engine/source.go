@@ -9,6 +9,7 @@ import (
 	"narad/env"
 	"narad/env/vfs"
 	"narad/internal/metastore"
+	"narad/internal/routing"
 	"narad/internal/topicdir"
 )
 
@@ -17,11 +18,6 @@ import (
 
 // drainPoll is the pause between two looks at the leases and commits of a frozen partition.
 const drainPoll = time.Millisecond
-
-// AddressOf returns the address of a place, which is the same in all epochs.
-func AddressOf(at metastore.Place) Address {
-	return Address{Topic: at.Topic, Incarnation: at.Incarnation, Partition: at.Partition}
-}
 
 // inEpoch runs do under p.queue.mu if the partition is here in an epoch.
 func (p *partition) inEpoch(epoch uint64, do func()) error {
@@ -36,8 +32,8 @@ func (p *partition) inEpoch(epoch uint64, do func()) error {
 
 // Offer durably notes that a target may copy a partition, and sets or renews the permit: for the
 // rest of the epoch the partition serves only until then. A permit that has run out is not renewed.
-func (e *Engine) Offer(at metastore.Place, permit env.Instant) error {
-	return e.at(AddressOf(at), func(p *partition) error {
+func (e Internals) Offer(at metastore.Place, permit env.Instant) error {
+	return e.at(routing.AddressOf(at), func(p *partition) error {
 		e.changing.Lock()
 		defer e.changing.Unlock()
 		err := p.inEpoch(at.Epoch, func() {
@@ -53,16 +49,16 @@ func (e *Engine) Offer(at metastore.Place, permit env.Instant) error {
 }
 
 // Halted reports whether a partition serves no more in this epoch.
-func (e *Engine) Halted(at metastore.Place) (halted bool) {
-	e.at(AddressOf(at), func(p *partition) error { return p.inEpoch(at.Epoch, func() { halted = p.halted() }) })
+func (e Internals) Halted(at metastore.Place) (halted bool) {
+	e.at(routing.AddressOf(at), func(p *partition) error { return p.inEpoch(at.Epoch, func() { halted = p.halted() }) })
 	return halted
 }
 
 // Seal freezes an offered partition. It waits for the commits in progress, and for at most grace
 // for the open leases. Then it stops acks, too. Only a higher epoch undoes this, never the time.
-func (e *Engine) Seal(at metastore.Place, grace time.Duration) error {
+func (e Internals) Seal(at metastore.Place, grace time.Duration) error {
 	until := e.env.Now().Add(grace)
-	return e.at(AddressOf(at), func(p *partition) error {
+	return e.at(routing.AddressOf(at), func(p *partition) error {
 		for ; !e.gate.IsClosed(); e.env.Sleep(drainPoll) {
 			err := p.inEpoch(at.Epoch, func() {
 				p.enter(max(p.phase(), event.Frozen))
@@ -82,9 +78,9 @@ func (e *Engine) Seal(at metastore.Place, grace time.Duration) error {
 // Manifest describes a partition for a copy. The consumer state comes from the lease table, and
 // from the same moment as the end of the log (MOV-04, MOV-05). presentMs is the commit time that
 // counts as "now" for the ages of its records.
-func (e *Engine) Manifest(at metastore.Place) (m topicdir.Manifest, presentMs int64, err error) {
+func (e Internals) Manifest(at metastore.Place) (m topicdir.Manifest, presentMs int64, err error) {
 	clock := e.retention.Clock()
-	err = e.at(AddressOf(at), func(p *partition) (err error) {
+	err = e.at(routing.AddressOf(at), func(p *partition) (err error) {
 		for read := false; !read && err == nil; {
 			p.stamp(e.env.Now())
 			if _, err := p.open(); err != nil {
@@ -107,9 +103,9 @@ func (e *Engine) Manifest(at metastore.Place) (m topicdir.Manifest, presentMs in
 // InTopic runs do on the directory of a partition's topic, in any epoch. No other task changes
 // names there meanwhile, so do must be short. InTopic fails until the replica has caught up since
 // the start, and while a partition that has left still has its name.
-func (e *Engine) InTopic(at metastore.Place, do func(vfs.Dir) error) error {
+func (e Internals) InTopic(at metastore.Place, do func(vfs.Dir) error) error {
 	e.AwaitFollowed(e.meta.Version(), env.Forever)
-	return e.at(AddressOf(at), func(p *partition) error {
+	return e.at(routing.AddressOf(at), func(p *partition) error {
 		e.changing.Lock()
 		defer e.changing.Unlock()
 		lingers := slices.ContainsFunc(p.topic.partitions(), func(p *partition) bool {

@@ -63,7 +63,7 @@ func TestProducersStopAboveTheFloor(t *testing.T) {
 		produce := func(topic string) (n int, err error) {
 			l.call(func(e *Engine) {
 				for ; err == nil && n < 200; n++ {
-					err = e.Produce(Message{Topic: topic, Partition: AnyPartition, Payload: make([]byte, mib/2)})
+					err = e.Produce(Message{Topic: topic, Payload: make([]byte, mib/2)})
 				}
 			})
 			return n, err
@@ -73,8 +73,8 @@ func TestProducersStopAboveTheFloor(t *testing.T) {
 		require.ErrorIs(t, err, ErrDiskFull)
 		require.Greater(t, n, 50)
 		l.call(func(e *Engine) {
-			require.True(t, e.Ingress().Full)
-			require.ErrorIs(t, e.ProduceBatch("t", []Message{{Partition: AnyPartition, Payload: []byte("x")}}), ErrDiskFull)
+			require.True(t, e.Internals().Ingress().Full)
+			require.ErrorIs(t, e.ProduceBatch("t", []Message{{Payload: []byte("x")}}), ErrDiskFull)
 			room, err := vfs.SpaceOf(e.root)
 			require.NoError(t, err)
 			require.Greater(t, room.Free, int64(4*mib), "something is left for everything else")
@@ -107,7 +107,7 @@ func TestFullDiskTakesItsRemedies(t *testing.T) {
 			room, err := vfs.SpaceOf(e.root)
 			require.NoError(t, err)
 			require.Zero(t, room.Free)
-			require.ErrorIs(t, e.Produce(Message{Topic: "t", Partition: 0, Payload: make([]byte, mib/2)}), ErrDiskFull)
+			require.ErrorIs(t, e.Produce(Message{Topic: "t", Partition: Pin(0), Payload: make([]byte, mib/2)}), ErrDiskFull)
 		})
 		require.NoError(t, l.ack(l.mustConsume("t")))
 		l.call(func(e *Engine) {
@@ -143,13 +143,13 @@ func TestNoSpaceAnywhereIsNotForEver(t *testing.T) {
 				l.m.SetFaults(sim.FaultPlan{NoSpace: rate})
 				for range 20 {
 					l.call(func(e *Engine) {
-						err := e.Produce(Message{Topic: "t", Partition: AnyPartition, Payload: make([]byte, 700)})
+						err := e.Produce(Message{Topic: "t", Payload: make([]byte, 700)})
 						if err == nil {
 							stored++
 						} else {
 							require.ErrorIs(t, err, ErrDiskFull)
 						}
-						if d, err := e.Consume(&ConsumeRequest{Topic: "t", Partition: AnyPartition}); err == nil {
+						if d, err := e.Consume(&ConsumeRequest{Topic: "t"}); err == nil {
 							require.NoError(t, e.Ack("t", d.Handle))
 							stored--
 						}
@@ -193,7 +193,7 @@ func TestReserveIsReleasedInSteps(t *testing.T) {
 		for range 40 {
 			empty()
 			empty = l.fill()
-			l.call((*Engine).MakeRoom)
+			l.call(func(e *Engine) { e.Internals().MakeRoom() })
 		}
 		l.close()
 		empty()
@@ -211,7 +211,7 @@ func TestAcceptedMessagesFitTheirPartition(t *testing.T) {
 			l.topic(one(time.Minute))
 			accepted := 0
 			l.call(func(e *Engine) {
-				for e.Produce(Message{Topic: "t", Payload: make([]byte, size*100_000)}) == nil {
+				for e.Produce(Message{Topic: "t", Partition: Pin(0), Payload: make([]byte, size*100_000)}) == nil {
 					accepted++
 				}
 			})

@@ -36,8 +36,8 @@ func TestForeignNames(t *testing.T) {
 	places = places[:8]
 	scatter()
 	e = openReal(t, dir)
-	require.NoError(t, e.Produce(Message{Topic: "t", Payload: []byte("x")}))
-	_, err = e.Consume(&ConsumeRequest{Topic: "t", Partition: AnyPartition, Wait: 30 * time.Second})
+	require.NoError(t, e.Produce(Message{Topic: "t", Partition: Pin(0), Payload: []byte("x")}))
+	_, err = e.Consume(&ConsumeRequest{Topic: "t", Wait: 30 * time.Second})
 	require.NoError(t, err)
 	require.NoError(t, e.Close())
 	e = openReal(t, dir)

@@ -51,11 +51,11 @@ func TestTally(t *testing.T) {
 	}
 	var batch []Message
 	for i := range 20 {
-		batch = append(batch, Message{Partition: int32(i / 10), Key: []byte("k"), Payload: make([]byte, 1+i)})
+		batch = append(batch, Message{Partition: Pin(int32(i / 10)), Key: []byte("k"), Payload: make([]byte, 1+i)})
 	}
 	require.NoError(t, e.ProduceBatch("t", batch))
 	for left := 20; left > 3; {
-		ds, err := e.ConsumeBatch(&ConsumeRequest{Topic: "t", Partition: AnyPartition, Wait: 10 * time.Second}, min(7, left-3))
+		ds, err := e.ConsumeBatch(&ConsumeRequest{Topic: "t", Wait: 10 * time.Second}, min(7, left-3))
 		require.NoError(t, err)
 		left -= len(ds)
 		for _, err := range e.AckBatch("t", see(ds...), OpAck) {
@@ -63,7 +63,7 @@ func TestTally(t *testing.T) {
 		}
 	}
 	for range 3 {
-		d, err := e.Consume(&ConsumeRequest{Topic: "t", Partition: AnyPartition})
+		d, err := e.Consume(&ConsumeRequest{Topic: "t"})
 		require.NoError(t, err)
 		see(d)
 		require.NoError(t, e.Ack("t", d.Handle))
@@ -84,10 +84,10 @@ func TestSharedReads(t *testing.T) {
 		require.NoError(t, err)
 		_, err = e.CreateTopic(TopicSpec{Name: "t", Partitions: 1})
 		require.NoError(t, err)
-		require.NoError(t, e.ProduceBatch("t", []Message{{Key: []byte("a"), Payload: []byte("one")}, {Key: []byte("b"), Payload: []byte("two")}}))
+		require.NoError(t, e.ProduceBatch("t", []Message{{Key: []byte("a"), Partition: Pin(0), Payload: []byte("one")}, {Key: []byte("b"), Partition: Pin(0), Payload: []byte("two")}}))
 		var first *byte
 		for range 2 {
-			d, err := e.Consume(&ConsumeRequest{Topic: "t", Partition: AnyPartition, Wait: 10 * time.Second})
+			d, err := e.Consume(&ConsumeRequest{Topic: "t", Wait: 10 * time.Second})
 			require.NoError(t, err)
 			require.Equal(t, "a one", string(d.Key)+" "+string(d.Payload))
 			if first != nil {

@@ -9,7 +9,7 @@ import (
 // fail as [Engine.CommitHere] does if the partition is not here.
 
 // WatchLogs names the one function that hears when a log may have grown. It must not block.
-func (e *Engine) WatchLogs(fn func(Key)) { e.logWatcher.Store(&fn) }
+func (e Internals) WatchLogs(fn func(Key)) { e.logWatcher.Store(&fn) }
 
 func (p *partition) tellWatcher() {
 	if fn := p.topic.engine.logWatcher.Load(); fn != nil {
@@ -35,7 +35,7 @@ func (e *Engine) at(a Address, fn func(*partition) error) error {
 }
 
 // LogAt opens the log of a partition for reading. The engine may close it at any time.
-func (e *Engine) LogAt(a Address) (log *segment.Log, err error) {
+func (e Internals) LogAt(a Address) (log *segment.Log, err error) {
 	err = e.at(a, func(p *partition) (err error) {
 		log, err = p.openLog()
 		return err
@@ -44,7 +44,7 @@ func (e *Engine) LogAt(a Address) (log *segment.Log, err error) {
 }
 
 // Glance describes a partition, with its log known. It leaves an idle log closed if it can.
-func (e *Engine) Glance(a Address) (v PartitionView, err error) {
+func (e Internals) Glance(a Address) (v PartitionView, err error) {
 	err = e.at(a, func(p *partition) (err error) {
 		_, _, err = p.opened()
 		for v = p.view(); err == nil && !v.LogKnown; v = p.view() {
@@ -57,7 +57,7 @@ func (e *Engine) Glance(a Address) (v PartitionView, err error) {
 
 // InDirectory lets fn keep a file of its own in the directory of a partition. The directory stays
 // in its place meanwhile, and no other task changes names there.
-func (e *Engine) InDirectory(a Address, fn func(vfs.Dir) error) error {
+func (e Internals) InDirectory(a Address, fn func(vfs.Dir) error) error {
 	return e.at(a, func(p *partition) error {
 		p.queue.fence.Lock()
 		defer p.queue.fence.Unlock()

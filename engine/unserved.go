@@ -115,7 +115,7 @@ func (t *topic) inPlace() {
 }
 
 // RefusedTopics returns how many topics are refused as a whole.
-func (e *Engine) RefusedTopics() (n int) {
+func (e Internals) RefusedTopics() (n int) {
 	for _, t := range e.allTopics() {
 		if t.whyRefused() != nil {
 			n++
@@ -125,7 +125,7 @@ func (e *Engine) RefusedTopics() (n int) {
 }
 
 // KeptDirectories describes the directories of topics that stay for the operator.
-func (e *Engine) KeptDirectories() []topicdir.KeptDirectory {
+func (e Internals) KeptDirectories() []topicdir.KeptDirectory {
 	if !e.gate.Enter() {
 		return nil
 	}

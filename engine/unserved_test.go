@@ -81,7 +81,7 @@ func TestRefusedTopic(t *testing.T) {
 					l.sleep(lookAgain + emptyRetryMax + time.Second)
 					require.Equal(t, numbered(0, 21), append(l.drained("t", 0), l.drained("t", 1)...))
 					require.Equal(t, numbered(0, 10), l.drained("u", 0))
-					require.Empty(t, l.engine.Parked())
+					require.Empty(t, l.engine.Internals().Parked())
 					view, err := l.engine.Describe("t")
 					require.NoError(t, err)
 					require.Empty(t, view.Refused)
@@ -103,11 +103,11 @@ func (l *lab) refusedTopic(both bool) {
 			require.ErrorContains(t, err, "topics/t")
 			require.ErrorContains(t, err, "restore")
 		}
-		_, err := e.Consume(&ConsumeRequest{Topic: "t", Partition: AnyPartition, Wait: time.Second})
+		_, err := e.Consume(&ConsumeRequest{Topic: "t", Wait: time.Second})
 		named(err)
-		_, err = e.Consume(&ConsumeRequest{Topic: "t", Partition: 0, Wait: time.Second})
+		_, err = e.Consume(&ConsumeRequest{Topic: "t", Partition: Pin(0), Wait: time.Second})
 		named(err)
-		named(e.Produce(Message{Topic: "t", Partition: 0, Payload: []byte("x")}))
+		named(e.Produce(Message{Topic: "t", Partition: Pin(0), Payload: []byte("x")}))
 		_, err = e.PurgeTopic("t")
 		named(err)
 		more := 3
@@ -127,7 +127,7 @@ func (l *lab) refusedTopic(both bool) {
 	require.Zero(t, count[event.PartitionRefused](l))
 	done, next := l.checkpoint()
 	require.Equal(t, next, done)
-	require.NotEmpty(t, l.engine.Parked())
+	require.NotEmpty(t, l.engine.Internals().Parked())
 }
 
 // Whoever deletes a refused topic gives up its messages, and not those of the topic whose directory

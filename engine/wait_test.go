@@ -13,7 +13,7 @@ import (
 
 // waiting starts a consume that parks, and returns a function that waits for its answer.
 func (l *lab) waiting(partition int32, wait time.Duration) (req *ConsumeRequest, answer func() (*Delivery, error)) {
-	req = &ConsumeRequest{Topic: "t", Partition: partition, Wait: wait}
+	req = &ConsumeRequest{Topic: "t", Partition: Pin(partition), Wait: wait}
 	var d *Delivery
 	var err error
 	done := l.start(func(e *Engine) { d, err = e.Consume(req) })
@@ -174,7 +174,7 @@ func TestPinnedWaiterBlocksNobody(t *testing.T) {
 		_, pinned := l.waiting(1, 5*time.Second)
 		_, free := l.waiting(AnyPartition, 5*time.Second)
 		l.call(func(e *Engine) {
-			require.NoError(t, e.Produce(Message{Topic: "t", Partition: 0, Payload: []byte("zero")}))
+			require.NoError(t, e.Produce(Message{Topic: "t", Partition: Pin(0), Payload: []byte("zero")}))
 		})
 		d, err := free()
 		require.NoError(t, err)
@@ -192,7 +192,7 @@ func TestPinnedWaitersComeFirst(t *testing.T) {
 		_, free := l.waiting(AnyPartition, 5*time.Second)
 		_, pinned := l.waiting(1, 5*time.Second)
 		l.call(func(e *Engine) {
-			require.NoError(t, e.Produce(Message{Topic: "t", Partition: 1, Payload: []byte("one")}))
+			require.NoError(t, e.Produce(Message{Topic: "t", Partition: Pin(1), Payload: []byte("one")}))
 		})
 		_, err := pinned()
 		require.NoError(t, err)
@@ -254,7 +254,7 @@ func TestLapsedAnswerIsNotGiven(t *testing.T) {
 			w.ready.Init(e.env)
 			require.True(t, topic.waiting.Join(&w.Entry, func() {}))
 			require.Same(t, &w.Entry, topic.waiting.Pop(AnyPartition))
-			require.NoError(t, e.Produce(Message{Topic: "t", Partition: 0, Payload: []byte("a")}))
+			require.NoError(t, e.Produce(Message{Topic: "t", Partition: Pin(0), Payload: []byte("a")}))
 			e.env.Sleep(200 * time.Millisecond)
 			d, err := topic.try(AnyPartition, event.HandoutPump)
 			require.NoError(t, err)
@@ -307,7 +307,7 @@ func TestParkedConsumersCostNothing(t *testing.T) {
 					partition = int32(i % 4)
 				}
 				l.proc.Env().Go("parked", func() {
-					l.engine.Consume(&ConsumeRequest{Topic: "t", Partition: partition, Wait: MaxWait})
+					l.engine.Consume(&ConsumeRequest{Topic: "t", Partition: Pin(partition), Wait: MaxWait})
 				})
 			}
 			l.sleep(5 * time.Second)
@@ -328,7 +328,7 @@ func TestCommitCostsWhatItDelivers(t *testing.T) {
 		l.topic(one(0))
 		for range 1000 {
 			l.proc.Env().Go("parked", func() {
-				l.engine.Consume(&ConsumeRequest{Topic: "t", Partition: AnyPartition, Wait: MaxWait})
+				l.engine.Consume(&ConsumeRequest{Topic: "t", Wait: MaxWait})
 			})
 		}
 		l.sleep(time.Second)

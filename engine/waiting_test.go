@@ -17,7 +17,7 @@ func TestWaiting(t *testing.T) {
 	for _, count := range []int{0, 2} {
 		calls := 0
 		consume := func(wait time.Duration, then func(*ConsumeRequest)) error {
-			r := &ConsumeRequest{Topic: "orders", Partition: AnyPartition, Wait: wait}
+			r := &ConsumeRequest{Topic: "orders", Wait: wait}
 			r.Waiting = func() { calls++; then(r) }
 			if count == 0 {
 				_, err := e.Consume(r)
@@ -31,7 +31,7 @@ func TestWaiting(t *testing.T) {
 		require.Zero(t, calls, "it does not wait")
 		require.ErrorIs(t, consume(time.Minute, (*ConsumeRequest).Cancel), ErrCancelled)
 		require.Equal(t, 1, calls, "a cancellation from within is not lost")
-		require.NoError(t, e.Produce(Message{Topic: "orders", Partition: 0, Payload: []byte("x")}))
+		require.NoError(t, e.Produce(Message{Topic: "orders", Partition: Pin(0), Payload: []byte("x")}))
 		require.Eventually(t, func() bool {
 			v, err := e.Describe("orders")
 			return err == nil && v.Partitions[0].HighWatermark > v.Partitions[0].Committed+1+int64(v.Partitions[0].Leases)

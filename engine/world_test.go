@@ -92,7 +92,7 @@ func (l *lab) produce(topic string, payloads ...string) {
 	l.t.Helper()
 	l.call(func(e *Engine) {
 		for _, p := range payloads {
-			require.NoError(l.t, e.Produce(Message{Topic: topic, Partition: AnyPartition, Payload: []byte(p)}))
+			require.NoError(l.t, e.Produce(Message{Topic: topic, Payload: []byte(p)}))
 		}
 	})
 }
@@ -100,7 +100,7 @@ func (l *lab) produce(topic string, payloads ...string) {
 func (l *lab) consume(topic string, wait time.Duration) (d *Delivery, err error) {
 	l.t.Helper()
 	l.call(func(e *Engine) {
-		d, err = e.Consume(&ConsumeRequest{Topic: topic, Partition: AnyPartition, Wait: wait})
+		d, err = e.Consume(&ConsumeRequest{Topic: topic, Wait: wait})
 	})
 	return d, err
 }

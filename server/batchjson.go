@@ -230,7 +230,9 @@ func (m *rawMessage) decode(index int) (engine.Message, error) {
 	}
 	out.Payload, err = m.decodePayload()
 	if err == nil {
-		out.Partition, err = decodePartition(m.partition)
+		var partition int32
+		partition, err = decodePartition(m.partition)
+		out.Partition = engine.Pin(partition)
 	}
 	switch {
 	case err != nil:

@@ -86,7 +86,7 @@ func expectBatch(body []byte) ([]engine.Message, bool) {
 	}
 	var out []engine.Message
 	for _, m := range b.Messages {
-		e := engine.Message{Partition: engine.AnyPartition, Key: []byte(m.Key), Payload: m.Payload}
+		e := engine.Message{Key: []byte(m.Key), Payload: m.Payload}
 		ok := true
 		switch m.KeyEncoding {
 		case "":
@@ -109,8 +109,8 @@ func expectBatch(body []byte) ([]engine.Message, bool) {
 			ok = false
 		}
 		if m.Partition != nil {
-			e.Partition = *m.Partition
-			ok = ok && e.Partition >= 0
+			e.Partition = engine.Pin(*m.Partition)
+			ok = ok && e.Partition.Index() >= 0
 		}
 		if !ok || len(e.Payload) == 0 || len(e.Payload) > engine.MaxPayload || len(e.Key) > engine.MaxKey {
 			return nil, false
@@ -150,7 +150,7 @@ func requireSameBatch(t *testing.T, body []byte) {
 	}
 	require.Len(t, got, len(want))
 	for i := range want {
-		require.Equal(t, want[i].Partition, got[i].Partition, "%.200q", body)
+		require.Equal(t, want[i].Partition.Index(), got[i].Partition.Index(), "%.200q", body)
 		require.Equal(t, string(want[i].Key), string(got[i].Key), "%.200q", body)
 		require.Equal(t, string(want[i].Payload), string(got[i].Payload), "%.200q", body)
 	}

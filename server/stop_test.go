@@ -154,7 +154,7 @@ func TestGiveBackToNobody(t *testing.T) {
 		{httptest.NewRecorder(), gone},
 		{&brokenWriter{*httptest.NewRecorder()}, context.Background()},
 	} {
-		d, err := n.engine.Consume(&engine.ConsumeRequest{Topic: "orders", Partition: engine.AnyPartition, Wait: 10 * time.Second})
+		d, err := n.engine.Consume(&engine.ConsumeRequest{Topic: "orders", Wait: 10 * time.Second})
 		require.NoError(t, err)
 		r := httptest.NewRequest("GET", "/", nil).WithContext(c.ctx)
 		n.server.deliver(&exchange{ResponseWriter: c.w, r: r, s: n.server}, d)

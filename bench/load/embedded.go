@@ -44,7 +44,7 @@ func (t *embedded) produce(group *clients, p *producer, topic string, size int) 
 		}
 		batch := make([]engine.Message, p.batch)
 		for i := range batch {
-			batch[i] = engine.Message{Topic: topic, Partition: engine.AnyPartition, Payload: newPayload(size)}
+			batch[i] = engine.Message{Topic: topic, Payload: newPayload(size)}
 		}
 		for {
 			again, ok := p.may()
@@ -111,7 +111,7 @@ func (t *embedded) consume(group *clients, c *consumer, wait time.Duration, batc
 }
 
 func (t *embedded) take(c *consumer, wait time.Duration, batch int) ([]*engine.Delivery, error) {
-	r := &engine.ConsumeRequest{Topic: c.topic, Partition: engine.AnyPartition, Wait: wait}
+	r := &engine.ConsumeRequest{Topic: c.topic, Wait: wait}
 	c.asked.Store(r)
 	if !c.phase.consume.Load() { // cancel may have run before the request was stored
 		return nil, engine.ErrCancelled
@@ -151,7 +151,7 @@ func (t *embedded) park(n int) (stop func(), err error) {
 		group.Go(func() {
 			for !over.Load() {
 				r := &engine.ConsumeRequest{
-					Topic: idleTopic(i), Partition: engine.AnyPartition, Wait: engine.MaxWait,
+					Topic: idleTopic(i), Wait: engine.MaxWait,
 				}
 				requests[i].Store(r)
 				if over.Load() { // stop may have run before the request was stored
@@ -188,7 +188,7 @@ func (t *inProcess) counts() tap.Counts { return t.files.Counts() }
 func (t *inProcess) awaitIdle() time.Duration {
 	begin := time.Now()
 	for time.Since(begin) < idleLimit {
-		if i := t.engine.Ingress(); i.Next == i.Checkpoint {
+		if i := t.engine.Internals().Ingress(); i.Next == i.Checkpoint {
 			break
 		}
 		time.Sleep(time.Millisecond)

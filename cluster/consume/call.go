@@ -23,7 +23,7 @@ type call struct {
 
 // call sends the request to an owner. The body brings the wait or the claim, if there is one.
 func (r *request) call(owner string, body wire.Consume, budget time.Duration) *call {
-	body.Topic, body.Partition, body.Max = r.topic, r.client.Partition, int32(r.count)
+	body.Topic, body.Partition, body.Max = r.topic, r.client.Partition.Index(), int32(r.count)
 	if body.Max > 1 && r.calls.Refuses(owner, featureMax) {
 		body.Max = 1
 	}

@@ -203,7 +203,7 @@ func (s *stage) age() *[]wire.Consume {
 			refused = append(refused, m)
 			return nil, wire.ErrTrailing
 		}
-		d, err := s.b1.Node.Engine.Consume(&engine.ConsumeRequest{Topic: "t", Partition: m.Partition})
+		d, err := s.b1.Node.Engine.Consume(&engine.ConsumeRequest{Topic: "t", Partition: engine.Pin(m.Partition)})
 		if err != nil {
 			return &wire.Deliveries{}, nil
 		}
@@ -258,7 +258,7 @@ func TestParkedConsumersFollowAMove(t *testing.T) {
 	play(t, 1, func(s *stage) {
 		var all []*consumer
 		for _, m := range []*member{s.b1, s.a1, s.a2} {
-			all = append(all, s.park(m), s.start(m, &engine.ConsumeRequest{Wait: long}, 1).parked())
+			all = append(all, s.park(m), s.start(m, &engine.ConsumeRequest{Wait: long, Partition: engine.Pin(0)}, 1).parked())
 		}
 		topic, _ := s.Quorum.State().Topic("t")
 		place := metastore.Place{Topic: "t", Incarnation: topic.ID, Epoch: 1}

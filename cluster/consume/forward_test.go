@@ -37,7 +37,7 @@ func TestBoundsOfAForwardedBatch(t *testing.T) {
 		s.store(0, 103)
 		s.ask(s.a1, 0, 1000).gets(100)
 		noRoom := func(*engine.Delivery) bool { return false }
-		s.start(s.a1, &engine.ConsumeRequest{Fit: noRoom}, 10).gets(1)
+		s.start(s.a1, &engine.ConsumeRequest{Fit: noRoom, Partition: engine.Pin(0)}, 10).gets(1)
 		s.ask(s.b1, 0, 10).gets(2) // they were back before the answer
 
 		for range 5 {
@@ -54,13 +54,13 @@ func TestPinnedConsumeWaitsAtTheOwner(t *testing.T) {
 	play(t, 2, func(s *stage) {
 		free := s.stock(0, 3)
 		s.store(1, 1)
-		c := s.start(s.b2, &engine.ConsumeRequest{Wait: long}, 10)
+		c := s.start(s.b2, &engine.ConsumeRequest{Wait: long, Partition: engine.Pin(0)}, 10)
 		s.Sleep(20 * time.Second)
 		free(3)
 		s.Less(s.Took(func() { c.gets(3) }), 2*hop)
 		s.Zero(s.calls[wire.OpRegister])
-		s.start(s.b2, &engine.ConsumeRequest{Wait: long}, 1).fails(engine.ErrEmpty)
-		s.start(s.b2, &engine.ConsumeRequest{Partition: 2}, 1).fails(engine.ErrInvalid)
+		s.start(s.b2, &engine.ConsumeRequest{Wait: long, Partition: engine.Pin(0)}, 1).fails(engine.ErrEmpty)
+		s.start(s.b2, &engine.ConsumeRequest{Partition: engine.Pin(2)}, 1).fails(engine.ErrInvalid)
 		s.ask(s.a1, 0, 0).fails(engine.ErrInvalid)
 	})
 }
@@ -88,7 +88,7 @@ func TestReplayAnywhere(t *testing.T) {
 func TestSilentAndDeadOwner(t *testing.T) {
 	play(t, 1, func(s *stage) {
 		both := func(want error) {
-			pinned := s.start(s.a1, &engine.ConsumeRequest{Wait: long}, 1)
+			pinned := s.start(s.a1, &engine.ConsumeRequest{Wait: long, Partition: engine.Pin(0)}, 1)
 			s.Less(s.Took(func() { pinned.fails(want) }), 7*time.Second)
 			_, err := s.replay(s.a1, 0)
 			s.ErrorIs(err, want)
@@ -121,7 +121,7 @@ func TestClientLeavesWhileTheReplyTravels(t *testing.T) {
 		play(t, 1, func(s *stage) {
 			s.store(0, 5)
 			s.World.Net().Partition(s.b1.ID, s.a1.ID)
-			c := s.start(s.a1, &engine.ConsumeRequest{Partition: partition, Wait: long}, 10)
+			c := s.start(s.a1, &engine.ConsumeRequest{Partition: engine.Pin(partition), Wait: long}, 10)
 			s.Sleep(3 * hop / 2)
 			s.Equal(5, s.leases())
 			c.Cancel()
@@ -137,7 +137,7 @@ func TestLateReplyGoesBack(t *testing.T) {
 	play(t, 1, func(s *stage) {
 		s.store(0, 5)
 		s.World.Net().Partition(s.b1.ID, s.a1.ID)
-		c := s.start(s.a1, &engine.ConsumeRequest{Wait: long}, 10)
+		c := s.start(s.a1, &engine.ConsumeRequest{Wait: long, Partition: engine.Pin(0)}, 10)
 		s.Sleep(3 * time.Second)
 		c.Cancel()
 		s.Sleep(2 * hop)
@@ -159,7 +159,7 @@ func TestProbingEndsWhenTheClientLeaves(t *testing.T) {
 
 func TestStopEndsAllWaits(t *testing.T) {
 	play(t, 2, func(s *stage) {
-		here, pinned := s.park(s.b1), s.start(s.a1, &engine.ConsumeRequest{Wait: long}, 1).parked()
+		here, pinned := s.park(s.b1), s.start(s.a1, &engine.ConsumeRequest{Wait: long, Partition: engine.Pin(0)}, 1).parked()
 		s.Less(s.Took(s.b1.Stop), 2*time.Second)
 		here.fails(engine.ErrClosed)
 		pinned.fails(engine.ErrOwnerSilent)

@@ -21,7 +21,7 @@ func (o owner) handle() {
 	o.calls.Handle(wire.OpPass, rpc.Inline, o.servePass)
 	o.calls.Watch(func(c rpc.Change) {
 		if c.Inbound && !c.Up {
-			o.engine.DropTokens(func(holder string) bool { return holder == c.Peer })
+			o.engine.Internals().DropTokens(func(holder string) bool { return holder == c.Peer })
 		}
 	})
 }
@@ -47,7 +47,7 @@ func (o owner) lease(r *rpc.Request, m *wire.Consume) ([]*engine.Delivery, error
 			count = min(count, max(q.Unpromised(), 0)+1) // the other holders get theirs
 		}
 	}
-	local := &engine.ConsumeRequest{Topic: m.Topic, Partition: m.Partition, Wait: m.Wait}
+	local := &engine.ConsumeRequest{Topic: m.Topic, Partition: engine.Pin(m.Partition), Wait: m.Wait}
 	r.OnCancel(local.Cancel)
 	ds, err := take(o.engine, local, count)
 	if err == nil {
@@ -62,7 +62,7 @@ func (o owner) hold(peer, topic string, id uint64) (*waitqueue.Queue, *waitqueue
 	if id == 0 {
 		return nil, nil
 	}
-	q, _, err := o.engine.WaitQueue(topic)
+	q, _, err := o.engine.Internals().WaitQueue(topic)
 	if err != nil {
 		return nil, nil
 	}
@@ -98,7 +98,7 @@ func (o owner) serveRegister(r *rpc.Request) (wire.Message, error) {
 // keep puts a token into its queue, also if no partition is here: a partition may be about to
 // arrive.
 func (o owner) keep(peer string, t wire.Token) bool {
-	q, incarnation, err := o.engine.WaitQueue(t.Topic)
+	q, incarnation, err := o.engine.Internals().WaitQueue(t.Topic)
 	if err != nil || incarnation != t.Incarnation {
 		return false
 	}

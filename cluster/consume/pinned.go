@@ -18,7 +18,7 @@ func (r *request) pinned() (ds []*engine.Delivery, err error) {
 		ds, err = take(r.engine, local, r.count)
 		return err
 	}
-	err = r.atOwner(r.topic, r.client.Partition, here, func(owner string) (err error) {
+	err = r.atOwner(r.topic, r.client.Partition.Index(), here, func(owner string) (err error) {
 		wait := r.left()
 		r.watchClient()
 		c := r.call(owner, wire.Consume{Wait: wait}, wait+forwardBudget)

@@ -80,7 +80,7 @@ func (s *stage) store(partition int32, n int) {
 func (s *stage) stock(partition int32, n int) (free func(n int)) {
 	s.store(partition, n)
 	owner := s.Owner("t", partition)
-	ds := s.start(owner, &engine.ConsumeRequest{Partition: partition}, n).gets(n)
+	ds := s.start(owner, &engine.ConsumeRequest{Partition: engine.Pin(partition)}, n).gets(n)
 	return func(n int) {
 		owner.Do(func(at *node.Node) {
 			for ; n > 0; n, ds = n-1, ds[1:] {
@@ -113,7 +113,7 @@ func (s *stage) start(m *member, r *engine.ConsumeRequest, count int) *consumer 
 }
 
 func (s *stage) ask(m *member, wait time.Duration, count int) *consumer {
-	return s.start(m, &engine.ConsumeRequest{Partition: engine.AnyPartition, Wait: wait}, count)
+	return s.start(m, &engine.ConsumeRequest{Wait: wait}, count)
 }
 
 // park returns a consumer whose tokens stand.

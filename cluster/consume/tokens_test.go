@@ -212,7 +212,7 @@ func TestWakeUpIsPassedOn(t *testing.T) {
 		play(t, 2, func(s *stage) {
 			free, freeLocal := s.stock(0, 1), s.stock(1, 1)
 			slow := func(*engine.Delivery) bool { s.b2.Node.Env().Sleep(2 * hop); return true }
-			s.start(s.b2, &engine.ConsumeRequest{Partition: engine.AnyPartition, Wait: long, Fit: slow}, 2).parked()
+			s.start(s.b2, &engine.ConsumeRequest{Wait: long, Fit: slow}, 2).parked()
 			home, within := s.a1, 6*hop
 			if neighbour {
 				home, within = s.b2, 4*hop

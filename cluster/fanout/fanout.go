@@ -77,7 +77,7 @@ func Start(o Options) *Fanout {
 		f.inbox.serve(o.Calls)
 		f.serveSurveys(o.Calls)
 	}
-	f.engine.WatchLogs(f.logAdvanced)
+	f.engine.Internals().WatchLogs(f.logAdvanced)
 	f.unwatch = f.store.Watch(f.loop.Wake)
 	f.loop.Start("fan-out", f.follow)
 	return f

@@ -106,7 +106,7 @@ func (d *feed) follow() error {
 	if state == d.followed || !d.current(state) {
 		return nil
 	}
-	log, err := d.fanout.engine.Glance(d.at)
+	log, err := d.fanout.engine.Internals().Glance(d.at)
 	if err != nil {
 		return err
 	}
@@ -140,11 +140,11 @@ func (d *feed) load() error {
 		return errBehind // the directory may still be that of an earlier epoch
 	}
 	// Opening the log clamps the file. Until it opens, the operator may replace the directory.
-	if _, err := d.fanout.engine.Glance(d.at); err != nil {
+	if _, err := d.fanout.engine.Internals().Glance(d.at); err != nil {
 		return err
 	}
 	var file topicdir.Cursors
-	err := d.fanout.engine.InDirectory(d.at, func(dir vfs.Dir) (err error) {
+	err := d.fanout.engine.Internals().InDirectory(d.at, func(dir vfs.Dir) (err error) {
 		file, err = d.read(dir)
 		return err
 	})
@@ -243,7 +243,7 @@ func (d *feed) save() error {
 	file := d.fileLocked()
 	d.unsaved = false
 	d.mu.Unlock()
-	err := d.fanout.engine.InDirectory(d.at, file.Write)
+	err := d.fanout.engine.Internals().InDirectory(d.at, file.Write)
 	if err != nil {
 		d.mu.Lock()
 		d.unsaved = true

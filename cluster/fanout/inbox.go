@@ -10,6 +10,7 @@ import (
 	"narad/engine"
 	"narad/env"
 	"narad/internal/metastore"
+	"narad/internal/routing"
 	"narad/internal/transport/rpc"
 	"narad/internal/transport/wire"
 	"narad/segment"
@@ -49,7 +50,7 @@ func (in *inbox) store(m *wire.Copy) (had wire.Copied, err error) {
 	if err != nil {
 		return had, err
 	}
-	receipt, err := in.fanout.engine.CommitHere(engine.Commit{At: at, Records: m.Records})
+	receipt, err := in.fanout.engine.Internals().CommitHere(routing.Commit{At: at, Records: m.Records})
 	if err == nil && len(receipt.Had) > 0 {
 		err = in.storeCollisions(at, m.Records, receipt.Had)
 	}
@@ -60,7 +61,7 @@ func (in *inbox) store(m *wire.Copy) (had wire.Copied, err error) {
 // lost its end reuses offsets, and after a quick repair or a clock step, the second in the origin
 // too. Such a record gets an origin that depends on its content, so a retry still stores it once.
 func (in *inbox) storeCollisions(at engine.Address, sent []segment.Record, had []segment.Stored) error {
-	log, err := in.fanout.engine.LogAt(at)
+	log, err := in.fanout.engine.Internals().LogAt(at)
 	if err != nil {
 		return err
 	}
@@ -80,7 +81,7 @@ func (in *inbox) storeCollisions(at engine.Address, sent []segment.Record, had [
 		}
 	}
 	if len(fresh) > 0 {
-		_, err = in.fanout.engine.CommitHere(engine.Commit{At: at, Records: fresh})
+		_, err = in.fanout.engine.Internals().CommitHere(routing.Commit{At: at, Records: fresh})
 	}
 	return err
 }
@@ -90,7 +91,7 @@ func (in *inbox) count(m *wire.CountCopies) (had wire.Copied, err error) {
 	if err != nil {
 		return had, err
 	}
-	log, err := in.fanout.engine.LogAt(at)
+	log, err := in.fanout.engine.Internals().LogAt(at)
 	if err != nil {
 		return had, err
 	}

@@ -153,7 +153,7 @@ func TestTopicEndsQuietlyUnderProducers(t *testing.T) {
 			ended := false
 			for i := range 12 {
 				f.Members[i%3].Go(func(n *node.Node) {
-					for m := (engine.Message{Topic: "parent", Payload: []byte("x")}); !ended; {
+					for m := (engine.Message{Topic: "parent", Partition: engine.Pin(0), Payload: []byte("x")}); !ended; {
 						_ = n.Produce(m)
 						n.Env().Sleep(100 * time.Microsecond)
 					}

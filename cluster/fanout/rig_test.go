@@ -90,7 +90,7 @@ func (f *family) produce(partition int32, count int) (numbers []int) {
 	var batch []engine.Message
 	for range count {
 		batch = append(batch, engine.Message{
-			Partition: partition, Key: []byte(keyOf(f.produced)), Payload: fmt.Append(nil, f.produced),
+			Partition: engine.Pin(partition), Key: []byte(keyOf(f.produced)), Payload: fmt.Append(nil, f.produced),
 		})
 		numbers = append(numbers, f.produced)
 		f.produced++

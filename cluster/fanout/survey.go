@@ -172,7 +172,7 @@ var (
 
 // followed waits until the engine has acted on a version of the metastore.
 func (f *Fanout) followed(version uint64, until env.Instant) bool {
-	return f.opts.Calls == nil || f.engine.AwaitFollowed(version, until)
+	return f.opts.Calls == nil || f.engine.Internals().AwaitFollowed(version, until)
 }
 
 // answer is the part of this node in askAll.
@@ -185,7 +185,7 @@ func (f *Fanout) answer(op wire.Op, q *wire.AboutParent, until env.Instant) ([]P
 		f.inbox.settle(until)
 	case wire.OpFlush:
 		ofParent := func(p engine.ParkedLog) bool { return p.Incarnation == q.ID }
-		if !f.engine.AwaitDispatched(until) || slices.ContainsFunc(f.engine.Parked(), ofParent) {
+		if !f.engine.Internals().AwaitDispatched(until) || slices.ContainsFunc(f.engine.Internals().Parked(), ofParent) {
 			return nil, errUndispatched
 		}
 	case wire.OpHurry:
@@ -207,8 +207,8 @@ func (f *Fanout) answer(op wire.Op, q *wire.AboutParent, until env.Instant) ([]P
 // partitionsOf describes the partitions of a topic that are here and can be read.
 func (f *Fanout) partitionsOf(state *metastore.State, name string) (all []Partition) {
 	for _, at := range f.partitionsHere(state, name) {
-		_ = f.engine.Learn(name, at.Partition) // for the frontier; Glance finds the same errors
-		log, err := f.engine.Glance(at)
+		_ = f.engine.Internals().Learn(name, at.Partition) // for the frontier; Glance finds the same errors
+		log, err := f.engine.Internals().Glance(at)
 		if err != nil {
 			continue
 		}

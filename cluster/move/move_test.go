@@ -100,10 +100,10 @@ func TestParkedConsumersGetTheArrivingPartition(t *testing.T) {
 		require.NotNil(t, s.take(s.source, 0))
 		var gained, left error
 		wait := s.target.Go(func(n *node.Node) {
-			_, gained = n.Engine.Consume(&engine.ConsumeRequest{Topic: "t", Partition: engine.AnyPartition, Wait: time.Second})
+			_, gained = n.Engine.Consume(&engine.ConsumeRequest{Topic: "t", Wait: time.Second})
 		})
 		s.source.Go(func(n *node.Node) {
-			_, left = n.Engine.Consume(&engine.ConsumeRequest{Topic: "t", Wait: 2 * time.Second})
+			_, left = n.Engine.Consume(&engine.ConsumeRequest{Topic: "t", Partition: engine.Pin(0), Wait: 2 * time.Second})
 		})
 		s.moveTo(s.target)
 		require.Less(t, s.Took(wait), 200*time.Millisecond)

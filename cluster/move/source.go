@@ -8,10 +8,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"narad/engine"
 	"narad/env"
 	"narad/env/vfs"
 	"narad/internal/metastore"
+	"narad/internal/routing"
 	"narad/internal/topicdir"
 	"narad/internal/transport/rpc"
 	"narad/internal/transport/wire"
@@ -116,7 +116,7 @@ func (m *Mover) serveSeal(r *rpc.Request) (wire.Message, error) {
 }
 
 func (s *source) inDirectory(do func(vfs.Dir) error) error {
-	return s.node.InDirectory(engine.AddressOf(s.at), do)
+	return s.node.InDirectory(routing.AddressOf(s.at), do)
 }
 
 // manifest reads the cursors first, so that none is above the end.

@@ -88,7 +88,7 @@ func (r *Report) CredentialOf(remote *metastore.Remote) Credential {
 // Here returns the report of this node.
 func (m *Remotes) Here() Report {
 	r := Report{
-		Node: m.opts.Node, Insecure: !m.Enabled(), Backlog: m.opts.Engine.Backlog(),
+		Node: m.opts.Node, Insecure: !m.Enabled(), Backlog: m.opts.Engine.Internals().Backlog(),
 		Keys: []string{secret(m.opts.Secret).version(), secret(m.opts.PreviousSecret).version()},
 	}
 	m.mu.Lock()
@@ -154,7 +154,7 @@ func (m *Remotes) serve() {
 		if err := json.Unmarshal(body.JSON, &q); err != nil {
 			return nil, err
 		}
-		m.opts.Engine.AwaitFollowed(q.Version, m.env.Now().Add(askTime/2))
+		m.opts.Engine.Internals().AwaitFollowed(q.Version, m.env.Now().Add(askTime/2))
 		return &wire.AboutRemotes{JSON: must(json.Marshal(m.answer(q)))}, nil
 	})
 }

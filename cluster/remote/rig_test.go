@@ -181,7 +181,7 @@ func (r *rig) produce(count, padding int) {
 	batch := make([]engine.Message, count)
 	for i := range batch {
 		batch[i] = engine.Message{
-			Key: fmt.Append(nil, r.produced%30), Partition: int32(r.produced % 3),
+			Key: fmt.Append(nil, r.produced%30), Partition: engine.Pin(int32(r.produced % 3)),
 			Payload: fmt.Appendf(nil, `{"N":%d%*s}`, r.produced, padding, ""),
 		}
 		r.produced++

@@ -19,7 +19,7 @@ func TestInspectCommand(t *testing.T) {
 	require.NoError(t, err)
 	_, err = e.CreateTopic(engine.TopicSpec{Name: "orders"})
 	require.NoError(t, err)
-	require.NoError(t, e.Produce(engine.Message{Topic: "orders", Partition: 1, Payload: []byte("two coffees")}))
+	require.NoError(t, e.Produce(engine.Message{Topic: "orders", Partition: engine.Pin(1), Payload: []byte("two coffees")}))
 
 	// A server is running.
 	r := narad("", "inspect", dir)

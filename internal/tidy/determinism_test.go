@@ -32,6 +32,7 @@ var simulated = []string{
 	"internal/minheap",
 	"internal/openfiles",
 	"internal/record",
+	"internal/routing",
 	"internal/statefile",
 	"internal/topicdir",
 	"internal/transport/rpc",
@@ -73,7 +74,8 @@ var bannedNames = map[string]map[string]string{
 
 func isDeterministic(m *module) (broken []string) {
 	for _, f := range m.production() {
-		if !slices.Contains(simulated, f.pkg()) {
+		// engine/context.go adapts the API for applications; no simulated code calls it.
+		if !slices.Contains(simulated, f.pkg()) || f.path == "engine/context.go" {
 			continue
 		}
 		say := func(n ast.Node, what, instead string) {

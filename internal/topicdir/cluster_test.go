@@ -133,12 +133,12 @@ func TestEachOwnerMakesItsOwnDirectories(t *testing.T) {
 	tell(t, func(s *stage) {
 		require.Equal(t, []string{"incarnation", "p00000", "p00003"}, s.names(s.m, "topics/t"))
 		s.other.Do(func(n *node.Node) {
-			_, err := n.Engine.Consume(&engine.ConsumeRequest{Topic: "t"})
+			_, err := n.Engine.Consume(&engine.ConsumeRequest{Topic: "t", Partition: engine.Pin(0)})
 			require.ErrorIs(t, err, engine.ErrElsewhere)
 			_, err = n.Engine.Replay("t", 0, 0)
 			require.ErrorIs(t, err, engine.ErrElsewhere)
 			require.ErrorIs(t, n.Engine.Ack("t", inflight.Handle{}), engine.ErrElsewhere)
-			_, err = n.Engine.Consume(&engine.ConsumeRequest{Topic: "t", Partition: engine.AnyPartition})
+			_, err = n.Engine.Consume(&engine.ConsumeRequest{Topic: "t"})
 			require.ErrorIs(t, err, engine.ErrEmpty)
 			require.ErrorIs(t, n.DeleteTopic("none"), engine.ErrTopicNotFound)
 		})

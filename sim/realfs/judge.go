@@ -124,7 +124,7 @@ func (j *judge) second(dir string) error {
 
 func (j *judge) nothingLeft(e *engine.Engine) error {
 	for name := range j.facts.Topics {
-		ds, err := e.ConsumeBatch(&engine.ConsumeRequest{Topic: name, Partition: engine.AnyPartition}, 1)
+		ds, err := e.ConsumeBatch(&engine.ConsumeRequest{Topic: name}, 1)
 		if err == nil {
 			return violate("INV-10", "%s/%d offset %d is delivered again after it was acked and the engine stopped gracefully", name, ds[0].Partition, ds[0].Offset)
 		}
@@ -175,7 +175,7 @@ func (j *judge) take(e *engine.Engine, topic string) (int, error) {
 	if _, err := e.Topic(topic); err != nil {
 		return 0, violate("INV-02", "topic %s, whose creation was answered: %v", topic, err)
 	}
-	ds, err := e.ConsumeBatch(&engine.ConsumeRequest{Topic: topic, Partition: engine.AnyPartition}, engine.MaxConsumeBatch)
+	ds, err := e.ConsumeBatch(&engine.ConsumeRequest{Topic: topic}, engine.MaxConsumeBatch)
 	if err != nil && !errors.Is(err, engine.ErrEmpty) {
 		return 0, violate("INV-02", "consume: %v", err)
 	}
@@ -202,7 +202,7 @@ func (j *judge) take(e *engine.Engine, topic string) (int, error) {
 
 // left describes the messages that are not delivered and acked yet, "" when there are none.
 func (j *judge) left(e *engine.Engine) string {
-	if in := e.Ingress(); in.Checkpoint < in.Next {
+	if in := e.Internals().Ingress(); in.Checkpoint < in.Next {
 		return fmt.Sprintf("%d records of the ingress log wait from %d on", in.Next-in.Checkpoint, in.Checkpoint)
 	}
 	for name := range j.facts.Topics {

@@ -133,7 +133,7 @@ func (s *Session) Produce(topic string, partition int32, sizes ...int) error {
 	first := s.ledger.trying(topic, sizes)
 	batch := make([]engine.Message, len(sizes))
 	for i, size := range sizes {
-		batch[i] = engine.Message{Topic: topic, Partition: partition, Key: key(first + i), Payload: payload(first+i, size)}
+		batch[i] = engine.Message{Topic: topic, Partition: engine.Pin(partition), Key: key(first + i), Payload: payload(first+i, size)}
 	}
 	var err error
 	if len(batch) == 1 {
@@ -150,7 +150,7 @@ func (s *Session) Produce(topic string, partition int32, sizes ...int) error {
 
 // Consume leases up to count messages. It returns no error when none arrives within wait.
 func (s *Session) Consume(topic string, partition int32, wait time.Duration, count int) (leases []Lease, err error) {
-	ds, err := s.engine.ConsumeBatch(&engine.ConsumeRequest{Topic: topic, Partition: partition, Wait: wait}, count)
+	ds, err := s.engine.ConsumeBatch(&engine.ConsumeRequest{Topic: topic, Partition: engine.Pin(partition), Wait: wait}, count)
 	if err != nil && !errors.Is(err, engine.ErrEmpty) {
 		return nil, violate("INV-02", "a consume on a healthy disk fails: %v", err)
 	}

@@ -209,14 +209,14 @@ func (m *Member) Create(spec engine.TopicSpec) (t engine.Topic) {
 // Produce has this node accept a message.
 func (m *Member) Produce(topic string, partition int32, payload string) {
 	m.cluster.T.Helper()
-	message := engine.Message{Topic: topic, Partition: partition, Payload: []byte(payload)}
+	message := engine.Message{Topic: topic, Partition: engine.Pin(partition), Payload: []byte(payload)}
 	require.NoError(m.cluster.T, m.Try(func(n *node.Node) error { return n.Produce(message) }))
 }
 
 // Consume asks this node for a message.
 func (m *Member) Consume(topic string, partition int32, wait time.Duration) (d *engine.Delivery, err error) {
 	m.Do(func(n *node.Node) {
-		d, err = n.Consume(&engine.ConsumeRequest{Topic: topic, Partition: partition, Wait: wait})
+		d, err = n.Consume(&engine.ConsumeRequest{Topic: topic, Partition: engine.Pin(partition), Wait: wait})
 	})
 	return d, err
 }

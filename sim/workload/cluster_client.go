@@ -119,7 +119,7 @@ func (f *fleet) serving() (count int) {
 // of a whole topic (INV-31, CON-18).
 func (f *fleet) consumed(q *question, knew bool) {
 	f.check.Returned(q.node.check, q.answers)
-	if knew && q.req.Partition == engine.AnyPartition && isAway(q.err) {
+	if knew && !q.req.Partition.Pinned() && isAway(q.err) {
 		f.fail("INV-31", "%s: a consume of all of %s failed: %v", q.node.name, q.req.Topic, q.err)
 	}
 }

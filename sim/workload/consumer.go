@@ -108,7 +108,7 @@ type question struct {
 func (c *consumer) question(wait time.Duration) *question {
 	n := c.node
 	return &question{
-		asked: n.run.e.Now(), req: engine.ConsumeRequest{Topic: c.spec.Name, Partition: c.partition, Wait: wait},
+		asked: n.run.e.Now(), req: engine.ConsumeRequest{Topic: c.spec.Name, Partition: engine.Pin(c.partition), Wait: wait},
 		node: n,
 	}
 }

@@ -28,7 +28,7 @@ func (n *node) leftAreGone() {
 func (n *node) leaks() {
 	seats, partitions := 0, 0
 	if n.call("seats", time.Minute, func(eng *engine.Engine) {
-		seats = eng.QueueStates()
+		seats = eng.Internals().QueueStates()
 		for _, t := range eng.Topics("", 1000) {
 			partitions += int(t.Partitions)
 		}

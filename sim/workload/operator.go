@@ -207,7 +207,7 @@ func (o *operator) caps(spec engine.TopicSpec) engine.TopicPatch {
 // before must get it (PUMP-19).
 func (o *operator) fill(spec engine.TopicSpec, partition int32) {
 	id, m := o.node.newMessage(spec)
-	m.Key, m.Partition = nil, partition
+	m.Key, m.Partition = nil, engine.Pin(partition)
 	o.node.produce([]int{id}, []engine.Message{m})
 }
 

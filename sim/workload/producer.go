@@ -32,12 +32,12 @@ func (n *node) produceLoop() {
 func (n *node) newMessage(spec engine.TopicSpec) (id int, m engine.Message) {
 	r := n.run
 	id, payload := r.messages.New(n.site(), spec.Name, r.w.Choose(r.plan.Size))
-	m = engine.Message{Topic: spec.Name, Partition: engine.AnyPartition, Payload: payload}
+	m = engine.Message{Topic: spec.Name, Payload: payload}
 	switch r.w.Choose(3) {
 	case 0:
 		m.Key = fmt.Appendf(nil, "key%d", r.w.Choose(10))
 	case 1:
-		m.Partition = int32(r.w.Choose(spec.Partitions))
+		m.Partition = engine.Pin(int32(r.w.Choose(spec.Partitions)))
 	}
 	return id, m
 }
@@ -124,7 +124,7 @@ const grownMost = 2
 
 // address returns the partitions in which a message may arrive.
 func (n *node) address(m engine.Message) check.Address {
-	a := check.Address{Key: m.Key, Partition: m.Partition}
+	a := check.Address{Key: m.Key, Partition: m.Partition.Index()}
 	for _, spec := range n.run.plan.Topics {
 		if spec.Name == m.Topic {
 			a.Fewest, a.Most = spec.Partitions, spec.Partitions

@@ -95,7 +95,7 @@ func (n *node) backlog(spec engine.TopicSpec) {
 	var messages []engine.Message
 	for i := range spec.Partitions {
 		id, m := n.newMessage(spec)
-		m.Key, m.Partition = nil, int32(i)
+		m.Key, m.Partition = nil, engine.Pin(int32(i))
 		ids, messages = append(ids, id), append(messages, m)
 	}
 	n.produce(ids, messages)

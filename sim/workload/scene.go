@@ -115,7 +115,7 @@ func (s *stage) dir(partition int) string {
 // put produces a message to a partition.
 func (s *stage) put(partition int) {
 	id, m := s.node.newMessage(s.spec)
-	m.Key, m.Partition = nil, int32(partition)
+	m.Key, m.Partition = nil, engine.Pin(int32(partition))
 	s.send([]int{id}, []engine.Message{m})
 }
 
@@ -126,7 +126,7 @@ func (s *stage) putMany(partition, n int) {
 		var messages []engine.Message
 		for range min(n, 100) {
 			id, payload := s.run.messages.New(s.node.name, s.spec.Name, 0)
-			ids, messages = append(ids, id), append(messages, engine.Message{Topic: s.spec.Name, Partition: int32(partition), Payload: payload})
+			ids, messages = append(ids, id), append(messages, engine.Message{Topic: s.spec.Name, Partition: engine.Pin(int32(partition)), Payload: payload})
 		}
 		s.send(ids, messages)
 	}

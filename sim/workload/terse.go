@@ -135,10 +135,10 @@ func (c *customers) comeBack() {
 func (c *customers) send() {
 	r := c.run
 	id, payload := c.messages.New(c.node.name, c.spec.Name, r.w.Choose(300))
-	m := engine.Message{Topic: c.spec.Name, Partition: int32(r.w.Choose(c.spec.Partitions)), Payload: payload}
-	c.messages.Addressed(id, check.Address{Partition: m.Partition, Most: c.spec.Partitions})
+	m := engine.Message{Topic: c.spec.Name, Partition: engine.Pin(int32(r.w.Choose(c.spec.Partitions))), Payload: payload}
+	c.messages.Addressed(id, check.Address{Partition: m.Partition.Index(), Most: c.spec.Partitions})
 	c.messages.Attempted(id)
-	c.there = append(c.there, there{ever, m.Partition})
+	c.there = append(c.there, there{ever, m.Partition.Index()})
 	var err error
 	if c.node.call("produce", time.Minute, func(eng *engine.Engine) { err = eng.Produce(m) }) != answered || err != nil {
 		r.fail("AVL-02", "%s: a produce failed on a disk that works: %v", c.node.name, err)
@@ -192,7 +192,7 @@ func (c *customers) settle(d *engine.Delivery, do func(*engine.Engine, string, i
 // ask consumes one message, or a batch when count is not 0, and checks the answer.
 func (c *customers) ask(partition int32, wait time.Duration, count int) []*engine.Delivery {
 	r := c.run
-	q := question{asked: r.e.Now(), req: engine.ConsumeRequest{Topic: c.spec.Name, Partition: partition, Wait: wait}, count: count}
+	q := question{asked: r.e.Now(), req: engine.ConsumeRequest{Topic: c.spec.Name, Partition: engine.Pin(partition), Wait: wait}, count: count}
 	if count > 0 {
 		q.limit(r.w.Choose(4))
 	}

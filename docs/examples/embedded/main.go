@@ -48,7 +48,7 @@ const topic = "orders"
 // send returns nil when the order is on disk.
 func send(queue *engine.Engine, order string) error {
 	return queue.Produce(engine.Message{
-		Topic: topic, Partition: engine.AnyPartition, Payload: []byte(order),
+		Topic: topic, Payload: []byte(order),
 	})
 }
 
@@ -58,7 +58,7 @@ var errIdle = errors.New("no order")
 // work serves one order. The order comes again if the program dies before the ack.
 func work(queue *engine.Engine, serve func(order string)) error {
 	d, err := queue.Consume(&engine.ConsumeRequest{
-		Topic: topic, Partition: engine.AnyPartition, Wait: 5 * time.Second,
+		Topic: topic, Wait: 5 * time.Second,
 	})
 	if errors.Is(err, engine.ErrEmpty) {
 		return errIdle

@@ -31,11 +31,11 @@ func makeStore(t *testing.T) (crashed, stopped string) {
 		require.NoError(t, err)
 	}
 	for i := range 60 {
-		require.NoError(t, e.Produce(engine.Message{Topic: "orders", Partition: int32(i % 2), Payload: fmt.Appendf(nil, "order %d %s", i, strings.Repeat("x", 200))}))
+		require.NoError(t, e.Produce(engine.Message{Topic: "orders", Partition: engine.Pin(int32(i % 2)), Payload: fmt.Appendf(nil, "order %d %s", i, strings.Repeat("x", 200))}))
 	}
 	var second *engine.Delivery
 	for i := range 20 {
-		d, err := e.Consume(&engine.ConsumeRequest{Topic: "orders", Partition: int32(i % 2), Wait: 5 * time.Second})
+		d, err := e.Consume(&engine.ConsumeRequest{Topic: "orders", Partition: engine.Pin(int32(i % 2)), Wait: 5 * time.Second})
 		require.NoError(t, err)
 		if i == 4 {
 			second = d // not acked: the later messages are settled ahead of it
@@ -185,7 +185,7 @@ func TestExchangedPartitions(t *testing.T) {
 	e, err := engine.Open(dir, engine.Options{})
 	require.NoError(t, err)
 	for i := range 2 {
-		_, err = e.Consume(&engine.ConsumeRequest{Topic: "orders", Partition: int32(i)})
+		_, err = e.Consume(&engine.ConsumeRequest{Topic: "orders", Partition: engine.Pin(int32(i))})
 		require.ErrorContains(t, err, said[i])
 	}
 	require.NoError(t, e.Close())

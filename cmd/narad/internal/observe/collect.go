@@ -293,7 +293,7 @@ func (o *Observer) unpersisted() (cache, disk time.Duration) {
 	if e == nil {
 		return 0, 0
 	}
-	now := e.Now()
+	now := e.Internals().Now()
 	for _, t := range o.topics.all() {
 		for _, p := range *t.parts.Load() {
 			c, d := p.late.waiting(now)

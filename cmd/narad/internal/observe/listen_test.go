@@ -189,7 +189,7 @@ func TestFailedIngressLogShows(t *testing.T) {
 	r.poll()
 	require.Equal(t, 0.0, value(t, gather(t, r), "narad_ingress_wal_failed", ""))
 	disk.fails.Store(true)
-	require.ErrorIs(t, r.e.Produce(engine.Message{Topic: "t", Payload: []byte("p")}), engine.ErrProduceFailed)
+	require.ErrorIs(t, r.e.Produce(engine.Message{Topic: "t", Partition: engine.Pin(0), Payload: []byte("p")}), engine.ErrProduceFailed)
 	disk.fails.Store(false)
 	r.poll()
 	families := gather(t, r)

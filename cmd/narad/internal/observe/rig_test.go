@@ -78,13 +78,13 @@ func (r *rig) topic(name string, partitions int) {
 func (r *rig) produce(topic string, partition int32, n int) {
 	messages := make([]engine.Message, n)
 	for i := range messages {
-		messages[i] = engine.Message{Topic: topic, Partition: partition, Key: []byte("key"), Payload: fmt.Appendf(nil, "payload %d", i)}
+		messages[i] = engine.Message{Topic: topic, Partition: engine.Pin(partition), Key: []byte("key"), Payload: fmt.Appendf(nil, "payload %d", i)}
 	}
 	require.NoError(r.t, r.e.ProduceBatch(topic, messages))
 }
 
 func (r *rig) consume(topic string, partition int32) *engine.Delivery {
-	d, err := r.e.Consume(&engine.ConsumeRequest{Topic: topic, Partition: partition, Wait: 10 * time.Second})
+	d, err := r.e.Consume(&engine.ConsumeRequest{Topic: topic, Partition: engine.Pin(partition), Wait: 10 * time.Second})
 	require.NoError(r.t, err)
 	return d
 }

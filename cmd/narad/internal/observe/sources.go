@@ -51,7 +51,7 @@ type head struct {
 
 // ingress reads the state of the ingress log. It never waits.
 func (v *vitals) ingress(e *engine.Engine) {
-	in := e.Ingress()
+	in := e.Internals().Ingress()
 	v.walFailed.Store(in.Failed != nil)
 	v.diskFull.Store(in.Full)
 	if in.Failed != nil {
@@ -89,7 +89,7 @@ func (o *Observer) reconcile(e *engine.Engine) {
 		}
 	}
 	o.vitals.views.Store(&views)
-	parked := e.Parked()
+	parked := e.Internals().Parked()
 	o.vitals.parked.Store(&parked)
 }
 
@@ -138,7 +138,7 @@ func (v *vitals) learn(ctx context.Context, e *engine.Engine) (err error) {
 			if time.Now().After(until) || ctx.Err() != nil {
 				return err
 			}
-			failed := e.Learn(t.Topic.Name, p.Partition)
+			failed := e.Internals().Learn(t.Topic.Name, p.Partition)
 			if errors.Is(failed, engine.ErrClosed) {
 				return nil
 			}
@@ -166,7 +166,7 @@ func (v *vitals) ages(ctx context.Context, e *engine.Engine) error {
 			case was.offset == h.offset && was.ms != 0 || ctx.Err() != nil:
 				h.ms = was.ms
 			default:
-				h.ms, _ = e.CommittedAt(key.Topic, key.Partition, h.offset)
+				h.ms, _ = e.Internals().CommittedAt(key.Topic, key.Partition, h.offset)
 			}
 			fresh[key] = h
 		}

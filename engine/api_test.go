@@ -1,0 +1,53 @@
+package engine_test
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/engine"
+)
+
+func openWithTopic(t *testing.T) *engine.Engine {
+	e, err := engine.Open(t.TempDir(), engine.Options{})
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, e.Close()) })
+	_, err = e.CreateTopic(engine.TopicSpec{Name: "t", Visibility: time.Hour})
+	require.NoError(t, err)
+	return e
+}
+
+func TestOmittedPartitionMeansAny(t *testing.T) {
+	e := openWithTopic(t)
+	for i := range 30 {
+		key := fmt.Append(nil, "key-", i)
+		require.NoError(t, e.Produce(engine.Message{Topic: "t", Key: key, Payload: key}))
+	}
+	partitions := map[int32]bool{}
+	for range 30 {
+		d, err := e.Consume(&engine.ConsumeRequest{Topic: "t", Wait: time.Minute})
+		require.NoError(t, err)
+		require.Equal(t, engine.PartitionOfKey(d.Key, 3), d.Partition)
+		partitions[d.Partition] = true
+	}
+	require.Len(t, partitions, 3)
+}
+
+func TestConsumeContext(t *testing.T) {
+	e := openWithTopic(t)
+	ctx, cancel := context.WithCancel(t.Context())
+	_, err := e.ConsumeContext(ctx, &engine.ConsumeRequest{Topic: "t", Wait: time.Hour, Waiting: cancel})
+	require.ErrorIs(t, err, context.Canceled)
+	require.ErrorIs(t, err, engine.ErrCancelled)
+
+	// A context that is already done leases nothing, even if a message is available.
+	require.NoError(t, e.Produce(engine.Message{Topic: "t", Payload: []byte("x")}))
+	_, err = e.ConsumeBatchContext(ctx, &engine.ConsumeRequest{Topic: "t", Wait: time.Minute}, 10)
+	require.ErrorIs(t, err, context.Canceled)
+	got, err := e.ConsumeBatchContext(t.Context(), &engine.ConsumeRequest{Topic: "t", Wait: time.Minute}, 10)
+	require.NoError(t, err)
+	require.Len(t, got, 1)
+}
