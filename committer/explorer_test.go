@@ -2,7 +2,6 @@ package committer
 
 import (
 	"fmt"
-	"os"
 	"runtime"
 	"slices"
 	"strings"
@@ -14,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/env/vfs"
+	"narad/internal/testsize"
 	"narad/sim/disk"
 )
 
@@ -580,7 +580,7 @@ func (x *explorer) sequences(from int32, depth int) (total uint64) {
 }
 
 func depth(short, long int) int {
-	if os.Getenv("NARAD_LONG") == "1" {
+	if testsize.AtLeast(testsize.Soak) {
 		return long
 	}
 	return short

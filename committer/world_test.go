@@ -3,7 +3,6 @@ package committer
 import (
 	"fmt"
 	"maps"
-	"os"
 	"testing"
 	"time"
 
@@ -12,6 +11,7 @@ import (
 
 	"narad/env"
 	"narad/env/vfs"
+	"narad/internal/testsize"
 	"narad/sim"
 )
 
@@ -396,7 +396,7 @@ func (u *universe) onEvent(v Event) {
 // writes and syncs.
 func TestWorlds(t *testing.T) {
 	seeds := 150
-	if os.Getenv("NARAD_LONG") == "1" {
+	if testsize.AtLeast(testsize.Soak) {
 		seeds = 5000
 	}
 	for _, faulty := range []bool{false, true} {

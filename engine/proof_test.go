@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"os"
 	"slices"
 	"sort"
 	"strings"
@@ -17,6 +16,7 @@ import (
 	"narad/env/vfs"
 	"narad/inflight"
 	"narad/internal/dispatch"
+	"narad/internal/testsize"
 	"narad/segment"
 	"narad/sim"
 	"narad/sim/disk"
@@ -27,7 +27,7 @@ import (
 // ledger of what an engine promised meanwhile, and the recovery of a disk, held against it.
 
 // long reports whether the proofs run at full depth.
-func long() bool { return os.Getenv("NARAD_LONG") == "1" }
+func long() bool { return testsize.AtLeast(testsize.Soak) }
 
 // pick returns the normal or the long extent of a proof.
 func pick(normal, deep int) int {

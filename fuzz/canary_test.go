@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/env/vfs"
+	"narad/internal/testsize"
 	"narad/sim/mutants"
 )
 
@@ -71,9 +72,7 @@ func TestCanary(t *testing.T) {
 
 // FuzzWorld finds a planted bug of the engine.
 func TestCanaryWorld(t *testing.T) {
-	if os.Getenv("NARAD_LONG") == "" {
-		t.Skip("it builds the engine with a bug; NARAD_LONG=1 runs it")
-	}
+	testsize.Require(t, testsize.Soak) // it builds the engine with a bug
 	all, err := mutants.Load()
 	require.NoError(t, err)
 	for _, m := range all {

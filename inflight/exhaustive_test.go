@@ -2,7 +2,6 @@ package inflight
 
 import (
 	"encoding/binary"
-	"os"
 	"slices"
 	"testing"
 
@@ -10,6 +9,7 @@ import (
 
 	"narad/env"
 	"narad/internal/base"
+	"narad/internal/testsize"
 )
 
 // TestEverySequence runs every sequence of operations up to a length over three offsets against the
@@ -21,7 +21,7 @@ import (
 // INV-07
 func TestEverySequence(t *testing.T) {
 	depth := 8
-	if os.Getenv("NARAD_LONG") != "" {
+	if testsize.AtLeast(testsize.Soak) {
 		depth = 10
 	}
 	fresh, states := State{Committed: -1}, 0

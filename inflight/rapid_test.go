@@ -2,12 +2,13 @@ package inflight
 
 import (
 	"math/rand/v2"
-	"os"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
+
+	"narad/internal/testsize"
 )
 
 // TestRandomHistories drives a table and the model of model_test.go with long histories of every
@@ -43,7 +44,7 @@ func TestRandomHistories(t *testing.T) {
 // caps.
 func TestManyRandomHistories(t *testing.T) {
 	runs := 3000
-	if os.Getenv("NARAD_LONG") != "" {
+	if testsize.AtLeast(testsize.Soak) {
 		runs *= 100
 	}
 	applied := 0

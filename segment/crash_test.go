@@ -17,6 +17,7 @@ import (
 
 	"narad/env"
 	"narad/env/vfs"
+	"narad/internal/testsize"
 	"narad/sim/disk"
 )
 
@@ -454,7 +455,7 @@ var programs = [][]string{
 }
 
 // long reports whether deep runs are asked for.
-func long() bool { return os.Getenv("NARAD_LONG") == "1" }
+func long() bool { return testsize.AtLeast(testsize.Soak) }
 
 // After every call of small programs, every image a power loss may leave recovers: nothing that was
 // visible is gone or changed, offsets are dense, and this holds again for a second crash at every

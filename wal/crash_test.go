@@ -14,6 +14,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/internal/testsize"
 	"narad/sim/disk"
 )
 
@@ -23,7 +24,7 @@ import (
 
 // depth scales the number of programs and images.
 func depth(normal, long int) int {
-	if os.Getenv("NARAD_LONG") == "1" {
+	if testsize.AtLeast(testsize.Soak) {
 		return long
 	}
 	return normal
@@ -335,7 +336,7 @@ func TestCrashAtEveryMoment(t *testing.T) {
 			delays := []time.Duration{atOnce, time.Hour}
 			for i, program := range randomPrograms(depth(60, 400), 12) {
 				examine(program, delays[i%2], false)
-				if os.Getenv("NARAD_LONG") == "1" {
+				if testsize.AtLeast(testsize.Soak) {
 					examine(strings.ReplaceAll(program, "b", "bp"), delays[i%2], true)
 				}
 			}

@@ -2,7 +2,6 @@ package move_test
 
 import (
 	"fmt"
-	"os"
 	"regexp"
 	"testing"
 	"time"
@@ -14,12 +13,13 @@ import (
 	"narad/cluster/node"
 	"narad/engine"
 	"narad/internal/metastore"
+	"narad/internal/testsize"
 	"narad/sim"
 )
 
-// stride is the distance between two tried steps. With NARAD_LONG=1 every step is tried.
+// stride is the distance between two tried steps. With NARAD_TEST_SIZE=soak every step is tried.
 func stride(short int) int {
-	if os.Getenv("NARAD_LONG") != "" {
+	if testsize.AtLeast(testsize.Soak) {
 		return 1
 	}
 	return short

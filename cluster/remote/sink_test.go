@@ -2,7 +2,6 @@ package remote_test
 
 import (
 	"math/rand/v2"
-	"os"
 	"strings"
 	"testing"
 	"time"
@@ -11,6 +10,7 @@ import (
 
 	"narad/cluster/remote"
 	"narad/internal/metastore"
+	"narad/internal/testsize"
 	"narad/sim/simcluster"
 )
 
@@ -37,7 +37,7 @@ func TestLanes(t *testing.T) {
 // to a lost answer, unless nodes crash. FAN-11, FAN-14, DEL-13, BUG-159
 func TestBadLine(t *testing.T) {
 	seeds := uint64(6)
-	if os.Getenv("NARAD_LONG") != "" {
+	if testsize.AtLeast(testsize.Soak) {
 		seeds = 300
 	}
 	for seed := range seeds {

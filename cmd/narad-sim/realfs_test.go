@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"narad/internal/testsize"
 )
 
 func TestRealfs(t *testing.T) {
@@ -26,8 +28,6 @@ func TestWithout(t *testing.T) {
 // A bug of the catalogue that only a power loss shows is found on real files, in a build with that
 // bug.
 func TestRealfsFindsAMutant(t *testing.T) {
-	if os.Getenv("NARAD_LONG") == "" {
-		t.Skip("it builds the program again; NARAD_LONG=1 runs it")
-	}
+	testsize.Require(t, testsize.Soak) // it builds the program again
 	require.Equal(t, 1, runRealfs([]string{"-mutant", "roll-without-directory-sync", "-rounds", "30", "-dir", t.TempDir()}))
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/internal/testsize"
 	"narad/sim/torture"
 )
 
@@ -44,9 +45,7 @@ func TestTortureVerdict(t *testing.T) {
 // Two bugs of the catalogue are found in the server: a start that ignores acks ahead of a gap, and
 // acks that only compare the offset.
 func TestTortureFindsMutants(t *testing.T) {
-	if os.Getenv("NARAD_LONG") == "" {
-		t.Skip("it kills servers for a minute; NARAD_LONG=1 runs it")
-	}
+	testsize.Require(t, testsize.Soak) // it kills servers for a minute
 	for _, name := range []string{"bug-135-ahead-ignored", "bug-024-ack-by-offset"} {
 		require.Equal(t, 1, runTorture([]string{"-kills", "6", "-seed", "3", "-dir", t.TempDir(), "-mutant", name}), name)
 	}

@@ -18,6 +18,7 @@ import (
 	"narad/client"
 	"narad/internal/auth"
 	"narad/internal/testcluster"
+	"narad/internal/testsize"
 )
 
 func statusIn(err error) int {
@@ -238,9 +239,7 @@ func olderProgram(t *testing.T) string {
 }
 
 func TestRollingUpgrade(t *testing.T) {
-	if os.Getenv("NARAD_LONG") == "" {
-		t.Skip("it builds a second program; set NARAD_LONG=1")
-	}
+	testsize.Require(t, testsize.Soak) // it builds a second program
 	c := newProcesses(t, 3)
 	newer, older := c.Nodes[0].Binary, olderProgram(t)
 	for _, n := range c.Nodes {

@@ -37,6 +37,7 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -141,11 +142,13 @@ func (a *app) root() *cobra.Command {
 		Short:         "A durable, at-least-once work queue",
 		Long:          "Narad is a durable, at-least-once work queue on partitioned logs.\n\n" + exitSection,
 		Example:       firstSteps,
+		Version:       version(),
 		SilenceUsage:  true,
 		SilenceErrors: true,
 		Args:          noArgs,
 		RunE:          showHelp,
 	}
+	root.SetVersionTemplate("narad {{.Version}}\n")
 	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return usageError{err} })
 	a.global.add(root.PersistentFlags())
 	root.AddCommand(
@@ -224,6 +227,9 @@ func (a *app) versionCommand() *cobra.Command {
 	}
 }
 
+// release is set by the linker in release builds; see .ci/dist.
+var release string
+
 // version returns the version of the module, the commit, "(modified)" for uncommitted changes, the
 // time of the commit, and the version of Go.
 func version() string {
@@ -231,7 +237,7 @@ func version() string {
 	if !ok {
 		return "(unknown)"
 	}
-	text := info.Main.Version
+	text := cmp.Or(release, info.Main.Version)
 	settings := map[string]string{}
 	for _, s := range info.Settings {
 		settings[s.Key] = s.Value

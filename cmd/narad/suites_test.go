@@ -1,13 +1,13 @@
 package main
 
 import (
-	"os"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"narad/internal/testcluster"
+	"narad/internal/testsize"
 	"narad/sim/torture"
 )
 
@@ -55,8 +55,6 @@ func TestSuiteNodeReplaced(t *testing.T) {
 }
 
 func TestSuiteStorm(t *testing.T) {
-	if os.Getenv("NARAD_LONG") == "" {
-		t.Skip("it kills nodes and cuts links for minutes; NARAD_LONG=1 runs it")
-	}
+	testsize.Require(t, testsize.Soak) // it kills nodes and cuts links for minutes
 	suite(t, torture.Config{Plan: torture.Storm, Kills: 10, Stops: true, Network: testcluster.Proxies()})
 }

@@ -14,6 +14,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
+
+	"narad/internal/testsize"
 )
 
 var updateFrames = flag.Bool("update-frames", false, "rewrite the golden files of frames and envelopes")
@@ -303,9 +305,7 @@ func TestLargestFrame(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes 768 MiB")
 	}
-	if os.Getenv("NARAD_LONG") != "1" {
-		t.Skip("takes 768 MiB; set NARAD_LONG=1")
-	}
+	testsize.Require(t, testsize.Soak) // takes 768 MiB
 	var w FrameWriter
 	w.Reset(nil, 0, CodecNone)
 	rec := make([]byte, MaxFrameRecord)

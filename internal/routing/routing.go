@@ -1,5 +1,5 @@
-// Package routing defines how an engine sends commits to partitions on other nodes. The engine calls
-// these interfaces and package cluster implements them.
+// Package routing defines how an engine sends commits to partitions on other nodes. The engine
+// calls these interfaces and package cluster implements them.
 package routing
 
 import (

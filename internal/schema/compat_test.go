@@ -5,12 +5,13 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
-	"os"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"narad/internal/testsize"
 )
 
 func TestCompatible(t *testing.T) {
@@ -145,7 +146,7 @@ func TestCompatibleIsQuickEnough(t *testing.T) {
 // from a few values, so that they often concern each other.
 func TestCompatibleIsSound(t *testing.T) {
 	seeds := uint64(3000)
-	if os.Getenv("NARAD_LONG") != "" {
+	if testsize.AtLeast(testsize.Soak) {
 		seeds = 300_000
 	}
 	changed, accepted, judged := 0, 0, 0

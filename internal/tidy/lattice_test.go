@@ -82,6 +82,7 @@ engine, bench/report, bench/internal/tap, internal/testcluster < bench/load # it
 bench/load, cluster/node < bench # it measures the engine without HTTP
 bench, bench/floor, sim/workload < cmd/narad-bench # it shares no code with the server that it starts
 engine < fuzz # cross-package targets, without HTTP
+NONE < internal/testsize # only tests import it
 NONE < internal/tidy, internal/habits # they read source files
 `
 
@@ -101,6 +102,7 @@ sim/realfs # real directories
 internal/faultdisk # mounts a file system
 internal/testcluster, sim/torture # start, load and kill processes
 internal/habits # reads source files
+internal/testsize # reads the environment
 `
 
 type layer struct {

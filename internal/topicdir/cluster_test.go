@@ -3,7 +3,6 @@ package topicdir_test
 import (
 	"cmp"
 	"fmt"
-	"os"
 	"regexp"
 	"testing"
 	"time"
@@ -17,6 +16,7 @@ import (
 	"narad/env/vfs"
 	"narad/inflight"
 	"narad/internal/metastore"
+	"narad/internal/testsize"
 	"narad/sim"
 	"narad/sim/disk"
 	"narad/sim/simcluster"
@@ -390,7 +390,7 @@ func TestFailureAtEveryStep(t *testing.T) {
 	}
 	for name, change := range map[string]func(*engine.Engine) (engine.Topic, error){"purge": purge, "delete": remove, "grow": grow} {
 		harms := []string{"power", "disk"}
-		if os.Getenv("NARAD_LONG") != "" {
+		if testsize.AtLeast(testsize.Soak) {
 			harms = append(harms, "kill")
 		}
 		for _, harm := range harms {

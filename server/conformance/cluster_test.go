@@ -3,7 +3,6 @@ package conformance
 import (
 	"errors"
 	"net/http"
-	"os"
 	"regexp"
 	"slices"
 	"sync/atomic"
@@ -12,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/internal/testcluster"
+	"narad/internal/testsize"
 )
 
 // balancer sends each request to the next node.
@@ -75,9 +75,7 @@ func callsGivenUp(t *testing.T, nodes []*testcluster.Node) (series []string) {
 
 // TestClusterBehindABalancer runs each step at another node, with logins.
 func TestClusterBehindABalancer(t *testing.T) {
-	if os.Getenv("NARAD_LONG") == "" {
-		t.Skip("a change must reach all nodes within a second, so it needs a quiet machine; NARAD_LONG=1 runs it")
-	}
+	testsize.Require(t, testsize.Soak) // a change must reach all nodes within a second, so it needs a quiet machine
 	nodes := launch(t, "NARAD_SECURITY_ENABLED=true", "NARAD_ADMIN_PASSWORD="+adminPassword)
 	require.NotZero(t, play(t, Target{
 		URL: nodes[0].URL(), User: "admin", Password: adminPassword, Features: []string{"secured"},

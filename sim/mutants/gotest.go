@@ -41,6 +41,7 @@ func (m Mutant) runTests(root string) (Outcome, error) {
 	err := m.withOverlay(root, func(overlay string) error {
 		test := goCommand(root, "test", overlay, "-vet=off", "-count=1", "-timeout=5m",
 			"-run", "^("+strings.Join(m.Tests, "|")+")$", m.Package)
+		test.Env = append(test.Env, "NARAD_TEST_SIZE=long")
 		out, err := test.CombinedOutput()
 		if test.ProcessState != nil {
 			o.CPUSeconds = (test.ProcessState.UserTime() + test.ProcessState.SystemTime()).Round(time.Millisecond).Seconds()

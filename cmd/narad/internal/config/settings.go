@@ -281,5 +281,5 @@ var inert = map[string]bool{"storage.high_watermark_sync_interval_ms": true}
 // ignores them without a warning.
 var foreign = map[string]bool{
 	"NARAD_ADDR": true, "NARAD_USER": true, "NARAD_PASS": true, "NARAD_CONFIG_DIR": true,
-	"NARAD_KILLS": true, "NARAD_LONG": true, "NARAD_BINARY": true, "NARAD_CONFORMANCE_URL": true,
+	"NARAD_KILLS": true, "NARAD_TEST_SIZE": true, "NARAD_BINARY": true, "NARAD_CONFORMANCE_URL": true,
 }

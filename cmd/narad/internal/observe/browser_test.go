@@ -14,6 +14,7 @@ import (
 	"github.com/chromedp/chromedp"
 	"github.com/stretchr/testify/require"
 
+	"narad/internal/testsize"
 	"narad/server"
 )
 
@@ -116,7 +117,7 @@ func TestPageInABrowser(t *testing.T) {
 	r := newRig(t, Config{Node: evil, Version: "1.4.0"})
 	names := []string{"orders.created", "payments.settled", "emails.outgoing", "thumbnails", "audit-log", "search.reindex", "webhooks"}
 	topics := 160 // creating one takes a few syncs
-	if os.Getenv("NARAD_LONG") != "" || os.Getenv("NARAD_SCREENSHOTS") != "" {
+	if testsize.AtLeast(testsize.Soak) || os.Getenv("NARAD_SCREENSHOTS") != "" {
 		topics = 1000
 	}
 	for i := range topics - len(names) {

@@ -1,16 +1,16 @@
 package move
 
 import (
-	"os"
 	"reflect"
 	"strings"
 	"testing"
 
+	"narad/internal/testsize"
 	"narad/sim/internal/modelcheck"
 )
 
 // long adds worlds that take minutes and 2.5 GB.
-var long = os.Getenv("NARAD_LONG") != ""
+func soak() bool { return testsize.AtLeast(testsize.Soak) }
 
 // designed has all rules in force, except the named ones.
 func designed(off ...string) (r Rules) {
@@ -36,7 +36,7 @@ func TestDesignHolds(t *testing.T) {
 		{Nodes: 3, Messages: 1, Moves: 2, Crashes: 1, Cuts: 1, Deaths: 1},
 		{Nodes: 3, Messages: 1, Moves: 2, Crashes: 1, Wipes: 1},
 	} {
-		if i >= 2 && !long {
+		if i >= 2 && !soak() {
 			return
 		}
 		r := modelcheck.Heals(World{designed(), b})
@@ -51,7 +51,7 @@ func TestDesignHolds(t *testing.T) {
 func TestDesignHoldsOnWalks(t *testing.T) {
 	b := Bounds{Nodes: 3, Messages: 3, Moves: 3, Crashes: 3, Cuts: 3, LostAnswers: 1, Wipes: 1}
 	walks := 500
-	if long {
+	if soak() {
 		walks = 100_000
 	}
 	r := modelcheck.HealsOnWalks(World{designed(), b}, 1, walks)
@@ -65,7 +65,7 @@ func TestDesignHoldsOnWalks(t *testing.T) {
 // rule stays for the cost of that, which may be a whole partition.
 func TestPartOfACopyIsEnough(t *testing.T) {
 	b := Bounds{Nodes: 2, Messages: 2, Moves: 1, Cuts: 1}
-	if long {
+	if soak() {
 		b.Moves, b.Crashes = 2, 1
 	}
 	if r := modelcheck.Heals(World{designed("WholeCopy"), b}); r.Wrong != "" {
@@ -138,7 +138,7 @@ func TestEachRuleIsNeeded(t *testing.T) {
 		// and D the partition. Both have one record, but not the same.
 		{"HeirsProveNothing", lost, Bounds{Nodes: 2, Messages: 1, Moves: 2, Crashes: 1, Wipes: 1}},
 	} {
-		if !long && (x.world.Nodes > 2 || x.world.Moves > 1 && x.world.Wipes > 0) {
+		if !soak() && (x.world.Nodes > 2 || x.world.Moves > 1 && x.world.Wipes > 0) {
 			continue
 		}
 		r := modelcheck.Heals(World{designed(x.rule), x.world})

@@ -3,7 +3,7 @@
 // the tests print the shortest story that goes wrong without it:
 //
 //	go test ./sim/internal/modelcheck/token -v -run Rules
-//	NARAD_LONG=1 go test ./sim/internal/modelcheck/token    # larger worlds
+//	NARAD_TEST_SIZE=soak go test ./sim/internal/modelcheck/token    # larger worlds
 //
 // A test requires that each rule has a story on the real code, too.
 //

@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/internal/testsize"
 	"narad/sim/internal/modelcheck"
 )
 
@@ -21,11 +22,11 @@ const (
 	forEver = "this can go on for ever"
 )
 
-var long = os.Getenv("NARAD_LONG") != ""
+func soak() bool { return testsize.AtLeast(testsize.Soak) }
 
 func onlyLong(t *testing.T) {
-	if !long {
-		t.Skip("set NARAD_LONG=1")
+	if !soak() {
+		t.Skip("set NARAD_TEST_SIZE=soak")
 	}
 }
 
@@ -37,7 +38,7 @@ func TestHolds(t *testing.T) {
 		{Owners: 1, Home: []int{0, 1}, At: []int{0, 0}, Cap: 1, Returns: 1, Extras: 1},
 		{Owners: 2, Home: []int{0, 2}, At: []int{0, 1}},
 	}
-	if long {
+	if soak() {
 		worlds = []World{
 			{Owners: 1, Home: []int{0, 1, 1, 2, 2}, At: []int{0, 0}},
 			{Owners: 1, Home: []int{0, 1, 2}, At: []int{0, 0}, Leaves: 1, Returns: 1},
@@ -82,7 +83,7 @@ func TestWalks(t *testing.T) {
 	w := World{Owners: 2, Home: []int{0, 2, 2, 3, 3}, At: []int{0, 1, 0},
 		Leaves: 3, Returns: 2, Extras: 3}
 	walks := 300
-	if long {
+	if soak() {
 		walks = 30_000
 	}
 	result := modelcheck.Walk(&w, 1, walks, 400)

@@ -32,7 +32,7 @@ func TestFaults(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := World{Owners: 1, Home: []int{0, 1}, At: []int{0}, Faults: 1, Fault: test.fault}
-			if long {
+			if soak() {
 				w.Owners, w.Home = 2, []int{1, 2}
 			}
 			if ticks := worst(t, w); ticks != test.ticks {

@@ -1,9 +1,9 @@
 package voter
 
 import (
-	"os"
 	"testing"
 
+	"narad/internal/testsize"
 	"narad/sim/internal/modelcheck"
 )
 
@@ -11,9 +11,7 @@ const statesMax = 20_000_000
 
 // long skips a test that visits many states.
 func long(t *testing.T) {
-	if os.Getenv("NARAD_LONG") == "" {
-		t.Skip("needs NARAD_LONG=1")
-	}
+	testsize.Require(t, testsize.Soak)
 }
 
 var designed = Rules{NewID: true, Named: true, RemoveOld: true, CaughtUp: true, AllEmpty: true,

@@ -1,0 +1,85 @@
+# Run "make" for the list of targets. They need Go and nothing else.
+SHELL := bash
+.SHELLFLAGS := -euo pipefail -c
+MAKEFLAGS += --no-print-directory
+
+PKG ?= ./...
+# DAY selects the seeds and mutants that the sampled targets run, so coverage rotates daily.
+DAY ?= $(shell echo $$(( $$(date +%s) / 86400 )))
+SEEDS ?= 1500
+PART ?= 0/1
+FUZZTIME ?= 3s
+VERSION ?= $(shell git describe --tags --always --dirty)
+PLATFORMS ?= linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64
+
+SIM := bin/narad-sim
+# The packages whose tests depend on the test size.
+SIZED = $(shell go list -f '{{.ImportPath}} {{.TestImports}} {{.XTestImports}}' $(PKG) | \
+	awk '/ .*internal\/testsize/ {print $$1}')
+
+.PHONY: help build short test long soak lint race sim determinism mutants refresh-mutants fuzz \
+	bench bench-smoke dist
+
+help: ## list the targets
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  %-16s %s\n", $$1, $$2}' Makefile
+
+build: ## build the three binaries into bin/
+	go build -o bin/ ./cmd/...
+
+short: ## run the quick tests; PKG=./wal selects a package, here and below
+	go test -short $(PKG)
+
+test: ## run the tests
+	go test $(PKG)
+
+long: ## run the tests with their full enumerations
+	NARAD_TEST_SIZE=long go test -timeout 30m $(SIZED)
+
+soak: ## run the deepest enumerations and the real-process suites (hours)
+	NARAD_TEST_SIZE=soak go test -timeout 0 $(SIZED)
+
+lint: ## run gofmt, vet and staticcheck
+	test -z "$$(gofmt -l . | tee /dev/stderr)"
+	go vet $(PKG)
+	go tool staticcheck $(PKG)
+	go mod verify
+
+# Simulated tasks run one at a time, so enumerations and models give the detector nothing to find.
+race: ## run the tests under the race detector
+	go test -race -timeout 30m $$(go list ./... | \
+		grep -vE '^narad/(engine|wal|segment|cluster/move|sim/workload|sim/internal/modelcheck/.*)$$')
+	go test -race -timeout 30m ./engine ./wal ./segment \
+		-skip 'Proof|Enumer|Crash|Every|Lives|Histories|Program|Flip'
+
+sim: build ## simulate SEEDS new seeds, clusters, and crashes on real files
+	$(SIM) -first $(DAY)00000 -seeds $(SEEDS)
+	$(SIM) -profile cluster
+	$(SIM) -profile cluster -first $(DAY)00000 -seeds $$(( $(SEEDS) / 3 ))
+	$(SIM) realfs -rounds 5 -seed $(DAY)000
+
+determinism: build ## compare trace hashes across runs, core counts and the race detector
+	$(SIM) -twice -seeds 50
+	$(SIM) -profile cluster -twice -seeds 50
+	go build -race -o $(SIM)-race ./cmd/narad-sim
+	$(SIM) -hashes -seeds 30 >bin/hashes
+	GOMAXPROCS=1 $(SIM) -hashes -seeds 30 | cmp bin/hashes -
+	$(SIM)-race -hashes -seeds 30 | cmp bin/hashes -
+
+mutants: build ## check that every planted bug is caught; PART=k/n runs a share
+	$(SIM) mutants -seeds 2000 -part $(PART)
+
+refresh-mutants: ## adapt the mutant patches after a refactoring
+	go run ./cmd/narad-sim mutants -refresh
+
+fuzz: ## fuzz a rotating share of the targets; TARGETS=all FUZZTIME=60s runs them all
+	.ci/fuzz $(FUZZTIME) $(TARGETS)
+
+bench: ## measure everything into figures/ (35 minutes on an idle machine)
+	go run ./cmd/narad-bench all --out figures
+
+bench-smoke: build ## run every benchmark once, without looking at the results
+	go test -short -run '^$$' -bench . -benchtime 1x $(PKG) >/dev/null
+	bin/narad-bench all --quick --out bin/figures >/dev/null
+
+dist: ## cross-compile release archives into dist/
+	.ci/dist $(VERSION) $(PLATFORMS)
