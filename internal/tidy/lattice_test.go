@@ -83,7 +83,7 @@ bench/load, cluster/node < bench # it measures the engine without HTTP
 bench, bench/floor, sim/workload < cmd/narad-bench # it shares no code with the server that it starts
 engine < fuzz # cross-package targets, without HTTP
 NONE < internal/testsize # only tests import it
-NONE < internal/tidy, internal/habits # they read source files
+NONE < internal/tidy # it reads source files
 `
 
 // outside lists the packages that may use the operating system's files, processes or sockets:
@@ -101,7 +101,6 @@ sim/mutants # builds and runs mutated binaries
 sim/realfs # real directories
 internal/faultdisk # mounts a file system
 internal/testcluster, sim/torture # start, load and kill processes
-internal/habits # reads source files
 internal/testsize # reads the environment
 `
 
