@@ -6,8 +6,7 @@ import (
 	"narad/env/vfs"
 )
 
-// bareLoop writes the same block again and again and syncs each write. A durable log must do at
-// least this.
+// bareLoop repeatedly writes and syncs one block, the minimum that a durable log must do.
 type bareLoop struct {
 	file  vfs.File
 	block []byte
@@ -15,8 +14,8 @@ type bareLoop struct {
 	at    int64 // where the next block is written
 }
 
-// newBareLoop creates the file name in root. If size is not 0, it fills the file with that many
-// bytes before; when the loop reaches the end, it starts again at the beginning.
+// newBareLoop creates the file name in root. If size is not 0, it prewrites that many bytes and the
+// loop wraps around at the end.
 func newBareLoop(root vfs.Dir, name string, block []byte, size int64) (*bareLoop, error) {
 	f, err := root.Create(name)
 	if err != nil {

@@ -14,6 +14,7 @@ import (
 	"narad/engine"
 	"narad/env"
 	"narad/env/vfs"
+	"narad/internal/testsize"
 )
 
 // For each write, the meter counts the time since the oldest ack in it. Acks after the snapshot
@@ -83,13 +84,13 @@ func TestMeasure(t *testing.T) {
 // The judge finds an undone ack with its age, and notices that it is older than promised.
 func TestReturnedJudge(t *testing.T) {
 	r := Returned{Promised: 100}
-	acks := map[place]int64{{0, 1}: 1000, {0, 2}: 1900, {1, 1}: 1950}
-	r.judge(acks, 2000, map[place]bool{{0, 2}: true, {1, 1}: true, {1, 2}: true})
+	acks := map[messageID]int64{{0, 1}: 1000, {0, 2}: 1900, {1, 1}: 1950}
+	r.judge(acks, 2000, map[messageID]bool{{0, 2}: true, {1, 1}: true, {1, 2}: true})
 	require.Equal(t, 2, r.Back)
 	require.Equal(t, 3, r.Acks)
 	require.EqualValues(t, 100, r.Oldest)
 	require.True(t, r.Kept())
-	r.judge(acks, 2000, map[place]bool{{0, 1}: true})
+	r.judge(acks, 2000, map[messageID]bool{{0, 1}: true})
 	require.EqualValues(t, 1000, r.Oldest)
 	require.False(t, r.Kept())
 	require.Equal(t, 1.5, r.Mean)
@@ -136,32 +137,29 @@ func (lyingFile) Sync() error { return nil }
 // After a power loss, a correct disk undoes at most the promised acks. A disk that ignores syncs
 // undoes more, and the benchmark notices it.
 func TestPowerCut(t *testing.T) {
+	testsize.Require(t, testsize.Default)
 	o := Options{Dir: t.TempDir(), Quick: true, Progress: t.Logf}
 	r, err := o.powerCut(50 * time.Millisecond)
 	require.NoError(t, err)
 	require.Positive(t, r.Acks)
 	require.True(t, r.Kept(), "%+v", r)
 	require.Less(t, r.Back, r.Acks)
-	o.spoil = func(below vfs.FS) vfs.FS { return lyingFS{below} }
+	o.injectFaults = func(below vfs.FS) vfs.FS { return lyingFS{below} }
 	r, err = o.powerCut(50 * time.Millisecond)
 	require.NoError(t, err)
 	require.False(t, r.Kept(), "%+v", r)
 }
 
 func TestParseBench(t *testing.T) {
-	name, ns, allocs, ok := parseBench("BenchmarkPERF02/scan-2   \t 100\t 550.1 ns/op\t 8 B/op\t 3 allocs/op")
-	require.True(t, ok)
-	require.Equal(t, "02/scan", name)
-	require.Equal(t, 550.1, ns)
-	require.Equal(t, 3.0, allocs)
-	// With one processor the name has no suffix.
-	name, _, _, ok = parseBench("BenchmarkPERF13/10000 5 1 ns/op")
-	require.True(t, ok)
-	require.Equal(t, "13/10000", name)
-	for _, bad := range []string{"", "ok narad/engine 1s", "BenchmarkOther-2 1 1 ns/op", "BenchmarkPERF02-2 1 x ns/op"} {
-		_, _, _, ok := parseBench(bad)
-		require.False(t, ok, bad)
-	}
+	ns, allocs := parseBench([]byte(`goos: linux
+BenchmarkPERF02/scan-2    100   600 ns/op   8 B/op   3 allocs/op
+BenchmarkPERF02/scan-2    100   550.1 ns/op   8 B/op   4 allocs/op
+BenchmarkPERF13/10000 5 1 ns/op
+BenchmarkPERF14 5 fast ns/op
+PASS
+`))
+	require.InDeltaMapValues(t, map[string]float64{"02/scan": 550.1, "13/10000": 1}, ns, 1e-6)
+	require.Equal(t, map[string]float64{"02/scan": 3}, allocs)
 }
 
 func TestJudge(t *testing.T) {
@@ -177,13 +175,13 @@ func TestJudge(t *testing.T) {
 // failure.
 func TestCompare(t *testing.T) {
 	r := compare(costs{{cpu: 10}, {cpu: 20}, {cpu: 30}, {cpu: 40}}, costs{{cpu: 15}, {cpu: 50}, {cpu: 70}}, false)
-	require.Equal(t, beside{cost{cpu: 25}, cost{cpu: 50}, 2, []report.Ratio{1, 2, 2}}, r)
+	require.Equal(t, comparison{cost{cpu: 25}, cost{cpu: 50}, 2, []report.Ratio{1, 2, 2}}, r)
 	require.Equal(t, "2.00 (1.00–2.00)", Point{Of10: r.ratio, Rounds: r.ratios}.relative())
 	require.Equal(t, "2.00 (1.25–3.00)", Point{Of10: 2, Rounds: []report.Ratio{1, 1.25, 2, 3, 9}}.relative())
 	require.Equal(t, "1.50", Point{Of10: 1.5}.relative())
 
 	r = compare(costs{{cpu: 10, wall: 2}, {cpu: 30, wall: 4}, {cpu: 10, wall: 2}}, costs{{cpu: 20, wall: 3}, {cpu: 60, wall: 5}}, true)
-	require.Equal(t, beside{cost{20, 3}, cost{40, 4}, 2, []report.Ratio{1, 3}}, r)
+	require.Equal(t, comparison{cost{20, 3}, cost{40, 4}, 2, []report.Ratio{1, 3}}, r)
 
 	r = compare(costs{{}, {}}, costs{{cpu: 1}}, false)
 	require.Equal(t, "– (–––)", Point{Of10: r.ratio, Rounds: r.ratios}.relative())
@@ -222,15 +220,16 @@ func TestGrowthParts(t *testing.T) {
 	require.EqualError(t, err, `growth has no part "e"; the parts are a, b, c, d`)
 }
 
-// This test runs Growth with small sizes and checks that every section has figures.
+// This test runs Growth with small sizes and checks that every section has numbers.
 func TestGrowthSections(t *testing.T) {
+	testsize.Require(t, testsize.Long)
 	o := Options{Dir: t.TempDir(), Quick: true, Progress: t.Logf}
 	narad, err := load.FindServer("", t.TempDir())
 	require.NoError(t, err)
 	o.Server = func(dir string) (*load.Server, error) { return load.StartNarad(narad, dir) }
 	for _, part := range []func() error{
 		func() error {
-			_, err := o.besideTen(5, o.brief(), func(n int) (*subject, error) { return manyParked(n, true) })
+			_, err := o.compareWithTen(5, o.brief(), func(n int) (*subject, error) { return manyParked(n, true) })
 			return err
 		},
 		func() error { _, err := o.aheadCost(3); return err },

@@ -19,7 +19,7 @@ type Options struct {
 	// Dir is a directory on the disk to measure. The benchmarks remove everything that they create
 	// in it.
 	Dir string
-	// Quick runs everything only briefly, as a test of the benchmarks. The figures are meaningless.
+	// Quick runs a smoke test, whose results are meaningless.
 	Quick bool
 	// Progress prints the current step.
 	Progress func(format string, args ...any)
@@ -32,7 +32,7 @@ type Options struct {
 	// Only is the name of the only part of Growth to run. Empty: all parts.
 	Only string
 
-	spoil func(vfs.FS) vfs.FS // for tests: adds a faulty disk above the recorded one
+	injectFaults func(vfs.FS) vfs.FS // for tests: injects faults above the recorder
 }
 
 // pick returns the value for a quick run or for a full one.
@@ -52,15 +52,14 @@ type Cell struct {
 
 	Tick     report.Latency `json:"tick"`     // duration of a tick
 	Writeout report.Latency `json:"writeout"` // duration of the sync of one partition
-	// LatePage is the time from an ack until it is in the page cache. A crash of the process undoes
-	// acks of this age.
+	// LatePage is the time from an ack until it reaches the page cache, during which a process
+	// crash undoes it.
 	LatePage report.Latency `json:"late_page"`
-	// LateDisk is the time from an ack until it is on the disk. A power loss undoes acks of this
-	// age.
+	// LateDisk is the time from an ack until it is synced, during which a power loss undoes it.
 	LateDisk report.Latency `json:"late_disk"`
 	Produce  report.Latency `json:"produce"`
-	Commits  float64        `json:"commits_per_second"`  // produces beside the acks
-	Idle     float64        `json:"commits_beside_idle"` // produces without acks, before and after
+	Commits  float64        `json:"commits_per_second"`  // produce rate with concurrent acks
+	Idle     float64        `json:"commits_beside_idle"` // produce rate without acks, before and after
 	Syncs    float64        `json:"syncs_per_second"`
 	OwnSyncs float64        `json:"committer_syncs_per_second"` // syncs of consumer state
 	First    time.Duration  `json:"first_tick_ns"`              // longest tick with first writes
@@ -70,7 +69,7 @@ type Cell struct {
 	OwnBytes float64       `json:"committer_bytes_per_second"` // bytes of consumer state
 }
 
-// OfIdle returns the rate of produces beside acks, relative to the rate without acks.
+// OfIdle returns the produce rate with concurrent acks, relative to the rate without.
 func (c Cell) OfIdle() float64 { return c.Commits / c.Idle }
 
 // ackEvery is the time between two acks in the same partition.
@@ -115,7 +114,7 @@ func (o Options) measure(c Cell) (Cell, error) {
 	return c, err
 }
 
-// fill measures produces alone, then beside acks, then alone again, and stores the results in c.
+// fill measures produces alone, with concurrent acks, and alone again, and stores the results in c.
 func (o Options) fill(c *Cell, m *meter, design persister, prod *producers, files *tap.FS) error {
 	beside := max(pick(o, 300*time.Millisecond, 2*time.Second), c.Design.D+c.Design.D/4)
 	alone := pick(o, 100*time.Millisecond, 400*time.Millisecond)
@@ -196,7 +195,7 @@ func primed(m *meter, n int) error {
 	return ticked(m)
 }
 
-// ticked waits until a tick has ended since the last reset of the meter.
+// ticked waits until a tick has finished since the last reset of the meter.
 func ticked(m *meter) error {
 	for start := time.Now(); m.longestTick() == 0; time.Sleep(time.Millisecond) {
 		if time.Since(start) > primeLimit {
@@ -232,10 +231,10 @@ func (o Options) compareDesigns() (report.Section, error) {
 	const x = "partitions with acks"
 	s := cellSection("Designs, by the number of partitions with acks")
 	var cells []Cell
-	produce := report.Plot{Title: "Produces beside acks, relative to produces alone", X: x, Y: "ratio", LogX: true}
+	produce := report.Plot{Title: "Produce rate with acks, relative to without", X: x, Y: "ratio", LogX: true}
 	tick := report.Plot{Title: "Longest tick", X: x, Y: "ms", LogX: true, LogY: true}
 	tail := report.Plot{Title: "99th percentile of a produce", X: x, Y: "ms", LogX: true}
-	syncs := report.Plot{Title: "Syncs of consumer state", X: x, Y: "a second", LogX: true, LogY: true}
+	syncs := report.Plot{Title: "Consumer state syncs", X: x, Y: "per second", LogX: true, LogY: true}
 	for _, n := range o.dirtyCounts() {
 		for _, d := range []Design{twoCadences, eachTick, parallelTick} {
 			c := baseline(d)
@@ -346,7 +345,7 @@ func (o Options) sweep(
 
 func ofIdle(x string, cells []Cell, at func(Cell) float64) report.Plot {
 	p := report.Plot{
-		Title: "Produces beside acks, relative to produces alone", X: x, Y: "ratio", LogX: true,
+		Title: "Produce rate with acks, relative to without", X: x, Y: "ratio", LogX: true,
 	}
 	for _, c := range cells {
 		p.Add(c.Design.Name, at(c), c.OfIdle())

@@ -7,7 +7,7 @@ import (
 	"narad/bench/report"
 )
 
-// Claim is a figure in the specification with the figure measured in this run.
+// Claim pairs a number from the specification with this run's measurement.
 type Claim struct {
 	ID       string       `json:"id"`
 	Claim    string       `json:"says"`
@@ -36,7 +36,7 @@ func judge(ratio, wanted float64) string {
 	return refuted
 }
 
-// judgeFlat judges the claim that a cost does not grow: the ratio must be at most most.
+// judgeFlat checks a claim that a cost does not grow: ratio must not exceed most.
 func judgeFlat(ratio, most float64) string {
 	if ratio <= most {
 		return reproduced
@@ -69,7 +69,7 @@ func Claims(o Options) ([]report.Section, error) {
 		"“Reproduced” means at least 0.8 of the claimed ratio, or a growth of at most 1.2. “Direction "+
 			"only” means better, but by less than that.",
 		"PERF-01, PERF-10, PERF-11, PERF-12 and PERF-15 concern several nodes: see "+
-			"narad-bench cluster and the Go benchmarks below the folder cluster.")
+			"narad-bench cluster and the Go benchmarks under cluster/.")
 	return []report.Section{s}, nil
 }
 

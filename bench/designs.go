@@ -20,9 +20,8 @@ type Design struct {
 	T        time.Duration `json:"t_ns"`
 	D        time.Duration `json:"d_ns"`     // time between two syncs of the same partition
 	Parallel int           `json:"parallel"` // number of concurrent syncs
-	// Real selects the committer of this module, which derives T from D. Other designs are models:
-	// they make the same writes and syncs, but without the committer's safety. They allow to
-	// measure parameters that the committer does not offer.
+	// Real selects the real committer, which derives T from D. Other designs are models that issue
+	// the same writes and syncs without its safety, so that other parameters can be measured.
 	Real bool `json:"real"`
 }
 

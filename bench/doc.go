@@ -7,8 +7,10 @@
 //	RawLoop     How much slower is a produce than a bare write and sync?
 //	RawBatches  The same for batches.
 //
-// Results are ratios within one run. On a shared machine the speed of a disk changes from minute to
-// minute, so the things to compare are measured in turns.
+// Results are ratios within one run. A shared disk's speed changes from minute to minute, so the
+// alternatives are measured in alternating rounds.
+//
+// This package is not a stable API.
 //
 // Related packages: bench/load sends messages through an engine or a server, bench/floor is a
 // minimal server for comparison, bench/internal/tap counts file operations, and bench/report prints
@@ -16,8 +18,8 @@
 //
 // Files:
 //
-//	cadence.go, designs.go, meter.go, beside.go  consumer state: measurements, compared designs,
-//	                                             delays, and the effect on produces
+//	cadence.go, designs.go, meter.go, producers.go  consumer state: measurements, compared designs,
+//	                                                delays, and the effect on produces
 //	returned.go, traffic.go                      acks that a crash undoes
 //	claims.go, gobench.go                        figures in the specification
 //	growth.go                                    the parts of Growth and their tables

@@ -1,13 +1,13 @@
 package bench
 
 import (
-	"bufio"
 	"bytes"
 	"fmt"
 	"os/exec"
-	"slices"
-	"strconv"
+	"regexp"
 	"strings"
+
+	"golang.org/x/perf/benchfmt"
 )
 
 // goBench runs the Go benchmarks of the PERF requirements. It returns nanoseconds and
@@ -24,51 +24,29 @@ func goBench(o Options, packages ...string) (ns, allocs map[string]float64, err 
 	if err != nil {
 		return nil, nil, fmt.Errorf("go %s: %w: %s", strings.Join(args, " "), err, bytes.TrimSpace(out))
 	}
-	all, allAllocs := map[string][]float64{}, map[string][]float64{}
-	for lines := bufio.NewScanner(bytes.NewReader(out)); lines.Scan(); {
-		name, per, perAllocs, ok := parseBench(lines.Text())
+	ns, allocs = parseBench(out)
+	return ns, allocs, nil
+}
+
+// parseBench returns the best ns/op and allocs/op of each PERF benchmark in go test's output.
+func parseBench(out []byte) (ns, allocs map[string]float64) {
+	ns, allocs = map[string]float64{}, map[string]float64{}
+	for r := benchfmt.NewReader(bytes.NewReader(out), "go test"); r.Scan(); {
+		result, ok := r.Result().(*benchfmt.Result)
 		if !ok {
 			continue
 		}
-		all[name] = append(all[name], per)
-		allAllocs[name] = append(allAllocs[name], perAllocs)
+		name := gomaxprocs.ReplaceAllString(strings.TrimPrefix(result.Name.String(), "PERF"), "")
+		keepMin := func(best map[string]float64, unit string, scale float64) {
+			v, ok := result.Value(unit)
+			if old, seen := best[name]; ok && (!seen || v*scale < old) {
+				best[name] = v * scale
+			}
+		}
+		keepMin(ns, "sec/op", 1e9)
+		keepMin(allocs, "allocs/op", 1)
 	}
-	return least(all), least(allAllocs), nil
+	return ns, allocs
 }
 
-func least(lists map[string][]float64) map[string]float64 {
-	m := map[string]float64{}
-	for name, list := range lists {
-		m[name] = slices.Min(list)
-	}
-	return m
-}
-
-// parseBench parses a line like
-//
-//	BenchmarkPERF02/scan-2   100   550.1 ns/op   0 B/op   0 allocs/op
-func parseBench(line string) (name string, ns, allocs float64, ok bool) {
-	fields := strings.Fields(line)
-	if len(fields) < 4 || !strings.HasPrefix(fields[0], "BenchmarkPERF") {
-		return "", 0, 0, false
-	}
-	name = strings.TrimPrefix(fields[0], "BenchmarkPERF")
-	if i := strings.LastIndexByte(name, '-'); i >= 0 {
-		if _, err := strconv.Atoi(name[i+1:]); err == nil {
-			name = name[:i]
-		}
-	}
-	for i := 2; i+1 < len(fields); i += 2 {
-		v, err := strconv.ParseFloat(fields[i], 64)
-		if err != nil {
-			return "", 0, 0, false
-		}
-		switch fields[i+1] {
-		case "ns/op":
-			ns, ok = v, true
-		case "allocs/op":
-			allocs = v
-		}
-	}
-	return name, ns, allocs, ok
-}
+var gomaxprocs = regexp.MustCompile(`-\d+$`)

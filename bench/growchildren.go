@@ -16,12 +16,12 @@ import (
 
 // The traffic of the parent.
 const (
-	familyProducers = 16
-	familyPayload   = 100  // bytes
-	familyPace      = 5000 // messages a second, where the producers do not run flat out
+	fanoutProducers = 16
+	fanoutPayload   = 100  // bytes
+	fanoutPace      = 5000 // messages per second, where the producers do not run flat out
 )
 
-// FamilyRun has the figures of a parent with some number of children.
+// FanoutRun holds the measurements of a parent with a given number of children.
 type FamilyRun struct {
 	Children int            `json:"children"`
 	Paced    bool           `json:"paced"`
@@ -33,20 +33,20 @@ type FamilyRun struct {
 	CPU      float64        `json:"cpu_us"`       // for a message and all its copies
 }
 
-// growChildren measures what children cost their parent on a lone node.
+// growChildren measures what children cost their parent on a single node.
 func (o Options) growChildren() (report.Section, error) {
 	s := report.Section{Title: "Number of children", Table: report.Table{Columns: []string{
 		"producers", "children", "produces/s", "p50", "p99", "lag at the end", "level after", "CPU µs/copy",
 	}}}
 	s.Notes = []string{fmt.Sprintf("%d producers send single messages of %d bytes to 3 partitions. "+
-		"The CPU time of a copy is the difference to the run without children.", familyProducers, familyPayload)}
+		"The CPU time of a copy is the difference to the run without children.", fanoutProducers, fanoutPayload)}
 	var all []FamilyRun
 	for _, producers := range []string{"paced", "flat out"} {
 		var alone float64
 		for _, children := range pick(o, []int{0, 2}, []int{0, 1, 10, 100}) {
 			o.Progress("%d children, %s", children, producers)
 			r := FamilyRun{Children: children, Paced: producers == "paced"}
-			if err := o.runFamily(&r); err != nil {
+			if err := o.runFanout(&r); err != nil {
 				return s, err
 			}
 			if children == 0 {
@@ -61,7 +61,7 @@ func (o Options) growChildren() (report.Section, error) {
 	return s, nil
 }
 
-func (o Options) runFamily(r *FamilyRun) error {
+func (o Options) runFanout(r *FamilyRun) error {
 	dir, err := os.MkdirTemp(o.Dir, "children")
 	if err != nil {
 		return err
@@ -91,15 +91,15 @@ func (o Options) runFamily(r *FamilyRun) error {
 }
 
 func (r *FamilyRun) produce(n *node.Node, d time.Duration) error {
-	m := engine.Message{Topic: "parent", Payload: make([]byte, familyPayload)}
-	took, errs := make([][]int64, familyProducers), make([]error, familyProducers)
+	m := engine.Message{Topic: "parent", Payload: make([]byte, fanoutPayload)}
+	took, errs := make([][]int64, fanoutProducers), make([]error, fanoutProducers)
 	start := time.Now()
 	var producers sync.WaitGroup
-	for p := range familyProducers {
+	for p := range fanoutProducers {
 		producers.Go(func() {
-			for i := p; errs[p] == nil && (i == p || time.Since(start) < d); i += familyProducers {
+			for i := p; errs[p] == nil && (i == p || time.Since(start) < d); i += fanoutProducers {
 				if r.Paced {
-					time.Sleep(time.Duration(i)*time.Second/familyPace - time.Since(start))
+					time.Sleep(time.Duration(i)*time.Second/fanoutPace - time.Since(start))
 				}
 				began := time.Now()
 				errs[p] = n.Produce(m)

@@ -40,7 +40,7 @@ func measureCost(n int, each func(i int) error) (cost, error) {
 	return best, nil
 }
 
-// pace is the schedule of besideTen.
+// pace is the schedule of compareWithTen.
 type pace struct {
 	warm   time.Duration // time to warm up the larger size with messages
 	rest   time.Duration // pause after the warm-up, so that the committer becomes idle
@@ -48,8 +48,8 @@ type pace struct {
 	after  time.Duration // pause after a round, for its deferred work
 	rounds int           // number of rounds of the larger size, each between two rounds of ten
 	skip   int           // number of first rounds that do not count
-	// bursts means that some work comes in bursts of half a minute. Then the mean of the rounds
-	// counts and not their median.
+	// bursts means that some work happens every 30 s. The mean of the rounds is then used, because
+	// a median would omit it.
 	bursts bool
 }
 
@@ -58,10 +58,10 @@ type pace struct {
 // one.
 const afterRound = 1200 * time.Millisecond
 
-// restAfter is how long a committer still works after the last message.
+// restAfter is how long the committer stays busy after the last message.
 const restAfter = 2500 * time.Millisecond
 
-// brief is the pace for costs that are the same in each second.
+// brief is the pace for costs that are steady over time.
 func (o Options) brief() pace {
 	return pick(o,
 		pace{round: 10 * time.Millisecond, rounds: 6, skip: 1},
@@ -95,8 +95,8 @@ type subject struct {
 	close func() error
 }
 
-// round sends messages for the time d and returns the cost of one. It waits for the time after, so
-// that the cost includes deferred work.
+// round sends messages for d and returns the cost per message. It then waits for after, so that the
+// cost includes deferred work.
 func (s *subject) round(d, after time.Duration) (cost, error) {
 	begin, cpu, first := time.Now(), s.cpu(), s.done
 	for ; time.Since(begin) < d; s.done++ {
@@ -113,8 +113,8 @@ func (s *subject) round(d, after time.Duration) (cost, error) {
 // flat is the smallest size. All others are compared with it.
 const flat = 10
 
-// beside compares the cost of a message at size ten with that at another size.
-type beside struct {
+// comparison holds the cost of a message at size ten and at another size.
+type comparison struct {
 	ten, size cost
 	ratio     report.Ratio   // of the CPU times
 	ratios    []report.Ratio // the ratio in each round, ascending
@@ -139,12 +139,12 @@ func (all costs) mean() (c cost) {
 	return c
 }
 
-// besideTen measures the cost of a message at size n and at size ten in turns, so that disturbances
-// of the machine concern both. It compares each round with the mean of the rounds of ten before and
-// after it. The spread of the ratios shows the noise.
-func (o Options) besideTen(
+// compareWithTen alternates between size n and size ten, so that machine noise affects both. Each
+// round is compared with the mean of the size-ten rounds around it, and the spread of the ratios
+// shows the noise.
+func (o Options) compareWithTen(
 	n int, p pace, build func(n int) (*subject, error),
-) (r beside, err error) {
+) (r comparison, err error) {
 	small, err := build(flat)
 	if err != nil {
 		return r, err
@@ -180,17 +180,17 @@ func (o Options) besideTen(
 }
 
 // compare compares the rounds of a size with the rounds of ten before, between and after them.
-func compare(tens, sizes costs, bursts bool) beside {
-	beside10 := make(costs, len(sizes))
+func compare(tens, sizes costs, bursts bool) comparison {
+	tensAround := make(costs, len(sizes))
 	var ratios []float64
 	for i, c := range sizes {
-		beside10[i] = cost{(tens[i].cpu + tens[i+1].cpu) / 2, (tens[i].wall + tens[i+1].wall) / 2}
-		ratios = append(ratios, c.cpu/beside10[i].cpu)
+		tensAround[i] = cost{(tens[i].cpu + tens[i+1].cpu) / 2, (tens[i].wall + tens[i+1].wall) / 2}
+		ratios = append(ratios, c.cpu/tensAround[i].cpu)
 	}
 	slices.Sort(ratios)
-	r := beside{ten: beside10.median(), size: sizes.median(), ratio: report.Ratio(report.Median(ratios))}
+	r := comparison{ten: tensAround.median(), size: sizes.median(), ratio: report.Ratio(report.Median(ratios))}
 	if bursts {
-		r = beside{ten: beside10.mean(), size: sizes.mean()}
+		r = comparison{ten: tensAround.mean(), size: sizes.mean()}
 		r.ratio = report.Ratio(r.size.cpu / r.ten.cpu)
 	}
 	for _, v := range ratios {

@@ -33,8 +33,8 @@ const (
 // stateSlot is the size of one of the two slots in a file with consumer state, in bytes (COM-12).
 const stateSlot = 4096
 
-// room returns how many partitions in use this process, or a server that it starts, can have. Each
-// needs one open file all the time and shares others.
+// room returns how many active partitions this process, or a server that it starts, can keep open.
+// Each needs one descriptor of its own.
 func room() int {
 	limit := (vfs.OS{}).OpenFileLimit()
 	if limit == 0 {

@@ -134,7 +134,7 @@ func (o Options) grow(g *growth, p pace, sizes []int, all ...series) error {
 	for _, s := range all {
 		for i, n := range sizes {
 			o.Progress("growth: %d %s, %s", n, g.cpu.X, s.name)
-			r, err := o.besideTen(n, p, s.build)
+			r, err := o.compareWithTen(n, p, s.build)
 			if err != nil {
 				return err
 			}
@@ -147,8 +147,8 @@ func (o Options) grow(g *growth, p pace, sizes []int, all ...series) error {
 	return nil
 }
 
-const inTurns = "On a simulated disk without delays, so that only the work of the engine counts. " +
-	"Each size is measured in turns with ten. The range in brackets is the middle half of the rounds. "
+const inTurns = "Measured on a simulated disk without delays, so that only the engine's work counts. " +
+	"Each size alternates with size ten. Brackets show the interquartile range of the rounds. "
 
 // growTopics measures a topic among N topics.
 func (o Options) growTopics() (report.Section, error) {

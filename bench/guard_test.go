@@ -20,7 +20,7 @@ import (
 
 // ledger counts events of an engine.
 type ledger struct {
-	batches, records int // syncs of the ingress log, and the records in them
+	batches, records int // syncs of the ingress WAL, and the records in them
 	writeouts        int // syncs of consumer state
 }
 
@@ -73,7 +73,7 @@ func produce(t *testing.T, e *engine.Engine, partition int32) {
 	require.NoError(t, e.Produce(engine.Message{Topic: "t", Partition: engine.Pin(partition), Payload: []byte("x")}))
 }
 
-// A single writer causes one sync of the ingress log for each message, or for each batch.
+// A single writer causes one sync of the ingress WAL for each message, or for each batch.
 func TestSyncsOfOneWriter(t *testing.T) {
 	inWorld(t, 3, func(w *sim.World, call func(func(*engine.Engine)), l *ledger) {
 		for i := range 50 {

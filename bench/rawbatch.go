@@ -32,8 +32,8 @@ type RawBatchTurns struct {
 }
 
 // RawBatches compares batches produced to an embedded engine with a bare loop that writes 1 MiB to
-// a prewritten file and syncs it. The engine writes each message twice, to the ingress log and to
-// its partition, and the time counts until both are done. Engine and loop are measured in turns.
+// a prewritten file and syncs it. The engine writes each message twice, to the ingress WAL and to
+// its partition, and the time counts until both are done. Engine and loop are measured alternately.
 func RawBatches(o Options) (s report.Section, err error) {
 	s = report.Section{Title: RawBatchTitle, Table: report.Table{
 		Columns: []string{"", "messages/s", "MB/s of payload, twice", "bare loop, MB/s", "engine ÷ bare"},
@@ -92,8 +92,8 @@ func (o Options) rawBatchTurns(t *RawBatchTurns) error {
 	return nil
 }
 
-// batchesFor produces batches for the time d and returns the number of messages a second. The time
-// includes the wait until all messages are stored in partitions.
+// batchesFor produces batches for the time d and returns the number of messages per second. The
+// time includes the wait until all messages are stored in partitions.
 func batchesFor(d time.Duration, e *engine.Engine) (rate float64, err error) {
 	payload := make([]byte, rawBatchSize)
 	batch := make([]engine.Message, rawBatch)

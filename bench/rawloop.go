@@ -16,7 +16,7 @@ const RawLoopTitle = "Embedded produce by one writer, compared with a bare write
 
 // RawLoop compares the produces of one writer to an embedded engine with two bare loops that write
 // and sync the same frame. The first loop appends to a growing file. The other writes to a
-// prewritten file, which is faster. All three are measured in turns.
+// prewritten file, which is faster. All three are measured alternately.
 func RawLoop(o Options, size int) (s report.Section, err error) {
 	s = report.Section{Title: RawLoopTitle, Table: report.Table{Columns: []string{
 		"ingress log", "produces/s", "append loop/s", "engine ÷ append", "prewritten loop/s",
@@ -42,7 +42,7 @@ func RawLoop(o Options, size int) (s report.Section, err error) {
 
 // RawTurns is the result of RawLoop for one kind of files.
 type RawTurns struct {
-	// Prepared means that the engine creates the files of its ingress log in advance.
+	// Prepared means that the engine creates the files of its ingress WAL in advance.
 	Prepared  bool           `json:"prepared"`
 	Produces  []float64      `json:"produces_per_second"`
 	Appends   []float64      `json:"appends_per_second"` // rate of the loop that appends
@@ -100,7 +100,7 @@ func openRaw(dir string, prepared bool) (*engine.Engine, error) {
 	return e, nil
 }
 
-// takeTurns measures the two loops and the produces in turns.
+// takeTurns measures the two loops and the produces alternately.
 func (o Options) takeTurns(
 	t *RawTurns, e *engine.Engine, payload []byte, bare, growing *bareLoop,
 ) error {
@@ -143,7 +143,7 @@ func awaitDispatch(e *engine.Engine) {
 	}
 }
 
-// loopFor calls do again and again for the time d.
+// loopFor calls do repeatedly for d.
 func loopFor(d time.Duration, do func() error) (s slice, err error) {
 	begin := time.Now()
 	var took []int64

@@ -20,8 +20,8 @@ import (
 	"narad/env/vfs"
 )
 
-// Returned describes the acks that a crash has undone, so that their messages were delivered again.
-// After a power loss the disk can have several contents, called images. Each is examined.
+// Returned describes the acks that a crash undid. A power loss can leave several disk images, and
+// each is examined.
 type Returned struct {
 	Crash    string        `json:"crash"`
 	Interval time.Duration `json:"d_ns"`
@@ -31,27 +31,27 @@ type Returned struct {
 	Images   int           `json:"images"` // number of images
 	// Oldest is the age of the oldest undone ack at the time of the crash.
 	Oldest   time.Duration `json:"oldest"`
-	Promised time.Duration `json:"promised"` // greatest age that the engine promises
+	Promised time.Duration `json:"promised"` // maximum age that the engine guarantees
 	TookPart time.Duration `json:"took"`     // longest tick or sync, which is part of Promised
 }
 
-// Kept reports whether all undone acks were at most as old as promised.
+// Kept reports whether every undone ack was within the guaranteed window.
 func (r Returned) Kept() bool { return r.Oldest <= r.Promised }
 
 // acksSeen has the time at which each ack returned, in nanoseconds of the wall clock.
 type acksSeen struct {
 	mu   sync.Mutex
-	acks map[place]int64
+	acks map[messageID]int64
 }
 
-func (a *acksSeen) add(p place, at int64) {
+func (a *acksSeen) add(p messageID, at int64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.acks[p] = at
 }
 
 // judge compares the messages that are delivered after a crash with the acks before it.
-func (r *Returned) judge(acks map[place]int64, crash int64, again map[place]bool) {
+func (r *Returned) judge(acks map[messageID]int64, crash int64, again map[messageID]bool) {
 	back := 0
 	for p, at := range acks {
 		if again[p] {
@@ -125,12 +125,12 @@ func (o Options) killed(d time.Duration) (r Returned, err error) {
 	if err := child.Start(); err != nil {
 		return r, err
 	}
-	seen := acksSeen{acks: map[place]int64{}}
+	seen := acksSeen{acks: map[messageID]int64{}}
 	first, ended := make(chan struct{}), make(chan struct{})
 	go func() {
 		defer close(ended)
 		for lines := bufio.NewScanner(pipe); lines.Scan(); {
-			var p place
+			var p messageID
 			var at int64
 			// The last line may be incomplete.
 			if n, _ := fmt.Sscan(lines.Text(), &p.partition, &p.offset, &at); n == 3 {
@@ -183,8 +183,8 @@ func (o Options) powerCut(d time.Duration) (r Returned, err error) {
 	data := filepath.Join(dir, "data")
 	files := tap.Recording(vfs.OS{})
 	world := env.OS().WithFS(files)
-	if o.spoil != nil {
-		world = env.OS().WithFS(o.spoil(files))
+	if o.injectFaults != nil {
+		world = env.OS().WithFS(o.injectFaults(files))
 	}
 	var longest atomic.Int64
 	e, err := engine.Open(data, engine.Options{
@@ -200,16 +200,16 @@ func (o Options) powerCut(d time.Duration) (r Returned, err error) {
 	if err != nil {
 		return r, err
 	}
-	seen := acksSeen{acks: map[place]int64{}}
+	seen := acksSeen{acks: map[messageID]int64{}}
 	var stop atomic.Bool
 	ended := make(chan error, 1)
 	go func() {
-		ended <- traffic(e, &stop, func(p place) { seen.add(p, time.Now().UnixNano()) })
+		ended <- traffic(e, &stop, func(p messageID) { seen.add(p, time.Now().UnixNano()) })
 	}()
 	time.Sleep(o.crashRun(d))
 	// Only acks that are in the list now were certainly made before the power loss.
 	seen.mu.Lock()
-	acks := make(map[place]int64, len(seen.acks))
+	acks := make(map[messageID]int64, len(seen.acks))
 	for p, at := range seen.acks {
 		acks[p] = at
 	}

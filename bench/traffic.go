@@ -22,15 +22,15 @@ const (
 	trafficConsumers = 4
 )
 
-// place identifies a stored message.
-type place struct {
+// messageID identifies a stored message.
+type messageID struct {
 	partition int32
 	offset    int64
 }
 
 // traffic produces, consumes and acks messages until stop is set. It calls onAck after each ack,
 // from several goroutines.
-func traffic(e *engine.Engine, stop *atomic.Bool, onAck func(place)) error {
+func traffic(e *engine.Engine, stop *atomic.Bool, onAck func(messageID)) error {
 	_, err := e.CreateTopic(engine.TopicSpec{Name: trafficTopic, Partitions: trafficPartitions})
 	if err != nil {
 		return err
@@ -64,7 +64,7 @@ func produceTraffic(e *engine.Engine, stop *atomic.Bool) error {
 	return nil
 }
 
-func consumeTraffic(e *engine.Engine, stop *atomic.Bool, onAck func(place)) error {
+func consumeTraffic(e *engine.Engine, stop *atomic.Bool, onAck func(messageID)) error {
 	for !stop.Load() {
 		ds, err := e.ConsumeBatch(trafficRequest(100*time.Millisecond), trafficBatch)
 		if err != nil && !errors.Is(err, engine.ErrEmpty) {
@@ -74,7 +74,7 @@ func consumeTraffic(e *engine.Engine, stop *atomic.Bool, onAck func(place)) erro
 			if err := e.Ack(trafficTopic, d.Handle); err != nil {
 				return err
 			}
-			onAck(place{d.Partition, d.Offset})
+			onAck(messageID{d.Partition, d.Offset})
 		}
 		time.Sleep(trafficPause)
 	}
@@ -94,7 +94,7 @@ func Traffic(dir string, interval time.Duration, w io.Writer) error {
 	}
 	var mu sync.Mutex
 	out := bufio.NewWriter(w)
-	return traffic(e, new(atomic.Bool), func(p place) {
+	return traffic(e, new(atomic.Bool), func(p messageID) {
 		mu.Lock()
 		defer mu.Unlock()
 		fmt.Fprintf(out, "%d %d %d\n", p.partition, p.offset, time.Now().UnixNano())
@@ -103,12 +103,12 @@ func Traffic(dir string, interval time.Duration, w io.Writer) error {
 }
 
 // delivered opens the data after a crash and returns all messages that are delivered.
-func delivered(dir string, o engine.Options) (map[place]bool, error) {
+func delivered(dir string, o engine.Options) (map[messageID]bool, error) {
 	e, err := engine.Open(dir, o)
 	if err != nil {
 		return nil, err
 	}
-	all := map[place]bool{}
+	all := map[messageID]bool{}
 	for {
 		// Accepted messages that were not dispatched before the crash arrive a moment later.
 		ds, err := e.ConsumeBatch(trafficRequest(200*time.Millisecond), 1000)
@@ -119,7 +119,7 @@ func delivered(dir string, o engine.Options) (map[place]bool, error) {
 			return nil, errors.Join(err, e.Close())
 		}
 		for _, d := range ds {
-			all[place{d.Partition, d.Offset}] = true
+			all[messageID{d.Partition, d.Offset}] = true
 			if err := e.Ack(trafficTopic, d.Handle); err != nil {
 				return nil, errors.Join(err, e.Close())
 			}

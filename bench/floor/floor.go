@@ -1,9 +1,10 @@
-// Package floor is a minimal server that keeps the promise of a produce: it answers 202 only after
-// the body of the request is on the disk. It exists to be compared with Narad's produce.
+// Package floor is a baseline for produce benchmarks: a minimal server that returns 202 only after
+// the request body is on disk.
 //
-// The server appends each body to one file that was filled with zeros before. Requests that arrive
-// together share one sync. It uses Go's net/http and has no topics, no partitions, and no way to
-// read the stored data.
+// The server appends each body to one zero-filled file, and concurrent requests share one sync. It
+// uses net/http and has no topics, partitions or reads.
+//
+// This package is not a stable API.
 package floor
 
 import (
@@ -28,11 +29,11 @@ type Log struct {
 	waiting chan struct{} // closed when the staged data is on the disk
 	failed  error
 	wake    chan struct{} // wakes up run when there is staged data
-	done    chan struct{} // closed when run has ended
+	done    chan struct{} // closed when run has finished
 }
 
-// Open creates a file with size zero bytes and syncs it. When the file is full, the log starts
-// again at the beginning.
+// Open creates and syncs a zero-filled file of the given size. The log wraps around when it is
+// full.
 func Open(path string, size int64) (*Log, error) {
 	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {

@@ -5,7 +5,7 @@ import (
 	"syscall"
 )
 
-// fdatasync syncs the data of a file, like Narad's ingress log. It does not use f.Fd, which would
+// fdatasync syncs the data of a file, like Narad's ingress WAL. It does not use f.Fd, which would
 // switch the file to blocking mode for good.
 func fdatasync(f *os.File) error {
 	raw, err := f.SyscallConn()

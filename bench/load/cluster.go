@@ -28,7 +28,7 @@ type ClusterResult struct {
 	Result
 	Nodes     int       `json:"nodes"`
 	Placement Placement `json:"consumers"`
-	// of the messages, consumed at a node that is not the owner
+	// fraction of messages consumed at a node other than the owner
 	Remote float64 `json:"remote_share"`
 }
 

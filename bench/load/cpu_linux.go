@@ -8,9 +8,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// processCPU returns the CPU time of a process, including threads that have ended. It reads the CPU
-// clock of the process, whose number is derived from the process ID as in clock_getcpuclockid(3).
-// The times in /proc are less exact: they have steps of 10 ms.
+// processCPU returns the CPU time of a process, including threads that have finished. It reads the
+// CPU clock of the process, whose number is derived from the process ID as in
+// clock_getcpuclockid(3). The times in /proc are less exact: they have steps of 10 ms.
 func processCPU(pid int) (time.Duration, bool) {
 	const allThreads = 2 // CPUCLOCK_SCHED for the whole process
 	var t unix.Timespec
@@ -29,7 +29,7 @@ func OwnCPU() time.Duration {
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
-// endWithParent makes the system end a server when the benchmark is killed.
-func endWithParent(cmd *exec.Cmd) {
+// killWithParent makes the kernel kill a server when the benchmark dies.
+func killWithParent(cmd *exec.Cmd) {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGTERM}
 }

@@ -12,4 +12,4 @@ func processCPU(int) (time.Duration, bool) { return 0, false }
 // OwnCPU returns the CPU time of this process, or 0 on systems where it is unknown.
 func OwnCPU() time.Duration { return 0 }
 
-func endWithParent(*exec.Cmd) {}
+func killWithParent(*exec.Cmd) {}

@@ -226,7 +226,7 @@ func (c *clients) fail(err error) {
 	c.err = errors.Join(c.err, err)
 }
 
-// wait waits until all clients have ended and returns their errors.
+// wait waits until all clients have finished and returns their errors.
 func (c *clients) wait() error {
 	c.Wait()
 	c.mu.Lock()

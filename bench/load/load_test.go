@@ -12,6 +12,7 @@ import (
 
 	"narad/cluster"
 	"narad/engine"
+	"narad/internal/testsize"
 	"narad/server"
 )
 
@@ -32,7 +33,7 @@ func host(t *testing.T, spoil func(http.Handler) http.Handler) *Server {
 	return &Server{Host: strings.TrimPrefix(s.URL, "http://")}
 }
 
-// brief returns a short run for tests that do not look at the figures.
+// brief returns a short run for tests that do not look at the numbers.
 func brief(m Mode) Spec {
 	return Spec{Mode: m, Clients: 4, Size: 200, Partitions: 3, Duration: 400 * time.Millisecond, Messages: 200}
 }
@@ -48,6 +49,7 @@ func clean(t *testing.T, r Result) {
 // Every mode keeps account of every message: over HTTP and embedded, with single messages and
 // batches, in closed and in open loops.
 func TestModes(t *testing.T) {
+	testsize.Require(t, testsize.Default)
 	s := host(t, nil)
 	for _, mode := range []Mode{Produce, Drain, Full} {
 		for _, batch := range []int{1, 10} {
@@ -159,18 +161,19 @@ func TestOpenLoop(t *testing.T) {
 	require.Equal(t, first+int64(time.Millisecond), s.next())
 	require.Equal(t, first+int64(2*time.Millisecond), s.next())
 	require.Nil(t, newSchedule(0, 1))
-	p := &producer{book: new(book), phase: new(phase), schedule: s, batch: 1, template: produceTemplate("h", "t", "", 1, 0)}
+	p := &producer{ledger: new(ledger), phase: new(phase), schedule: s, batch: 1, template: produceTemplate("h", "t", "", 1, 0)}
 	p.phase.produce.Store(true)
 	p.phase.measuring.Store(true)
 	s.start -= int64(time.Second) // the producer is a second late
 	request, _ := p.next()
 	require.NotNil(t, request)
-	require.NoError(t, p.reply(answer{status: 202}))
+	require.NoError(t, p.reply(response{status: 202}))
 	require.GreaterOrEqual(t, p.samples.produce[0], int64(900*time.Millisecond))
 }
 
 // StartNarad starts the real server, and its CPU time is known.
 func TestProcess(t *testing.T) {
+	testsize.Require(t, testsize.Long)
 	path, err := FindServer("", t.TempDir())
 	require.NoError(t, err)
 	s, err := StartNarad(path, t.TempDir())

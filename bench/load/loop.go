@@ -23,7 +23,7 @@ func startLoop(hosts []string, all []session) (*loop, error) {
 	return l, driveAll(l, hosts, all)
 }
 
-// wait waits until all sessions have ended. It returns the first error.
+// wait waits until all sessions have finished. It returns the first error.
 func (l *loop) wait() error {
 	l.group.Wait()
 	select {
@@ -41,9 +41,8 @@ func (l *loop) fail(err error) {
 	}
 }
 
-// dialAll opens n connections, to the hosts in turn.
-// Connections to a server on loopback come from different addresses,
-// because the server limits the requests of each client and recognises clients by their address.
+// dialAll opens n connections, round-robin over hosts. Loopback connections use different source
+// addresses, because the server applies its per-client limits by address.
 func dialAll(hosts []string, n int) ([]net.Conn, error) {
 	conns := make([]net.Conn, 0, n)
 	for i := range n {
@@ -63,7 +62,7 @@ func dialFrom(host string, i int) (net.Conn, error) {
 		from := d
 		from.LocalAddr = &net.TCPAddr{IP: net.IPv4(127, 0, 0, byte(1+i%250))}
 		if c, err := from.Dial("tcp", host); err == nil {
-			return c, nil // other systems than Linux have only one loopback address
+			return c, nil // only Linux has more than one loopback address
 		}
 	}
 	return d.Dial("tcp", host)
@@ -90,9 +89,9 @@ func drive(s session, c net.Conn) error {
 		if _, err := c.Write(out); err != nil {
 			return err
 		}
-		a, n, err := answer{}, 0, error(nil)
+		a, n, err := response{}, 0, error(nil)
 		for n == 0 {
-			if a, n, err = parseAnswer(in); err != nil {
+			if a, n, err = parseResponse(in); err != nil {
 				return err
 			}
 			if n == 0 {
@@ -111,7 +110,7 @@ func drive(s session, c net.Conn) error {
 	}
 }
 
-var errClosing = errors.New("load: the server closes the connection")
+var errClosing = errors.New("load: the server closed the connection")
 
 // readMore reads from a connection and appends to in.
 func readMore(c net.Conn, in []byte) ([]byte, error) {

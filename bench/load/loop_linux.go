@@ -248,7 +248,7 @@ func (p *poller) ready(q *polled, events uint32) {
 		return
 	}
 	q.in = q.in[:len(q.in)+n]
-	a, used, err := parseAnswer(q.in)
+	a, used, err := parseResponse(q.in)
 	if err == nil && used == 0 {
 		return
 	}
@@ -266,7 +266,7 @@ func (p *poller) ready(q *polled, events uint32) {
 	p.ask(q)
 }
 
-// sleepUntil blocks the thread until a time. It is more exact than time.Sleep.
+// sleepUntil blocks the thread until a deadline, more precisely than time.Sleep.
 func sleepUntil(at int64) {
 	for left := at - now(); left > 0; left = at - now() {
 		ts := unix.NsecToTimespec(left)

@@ -26,7 +26,7 @@ const (
 	IdleTitle     = "Idle, with parked consumers"
 )
 
-// Matrix makes all runs for the benchmark report.
+// Matrix executes all runs of the benchmark report.
 func Matrix(o MatrixOptions) ([]report.Section, error) {
 	var all []report.Section
 	for _, part := range []func() (report.Section, error){o.embedded, o.overHTTP, o.latency, o.idle} {
@@ -176,7 +176,7 @@ func (o MatrixOptions) idle() (report.Section, error) {
 	return s, err
 }
 
-// served makes several runs against one new server.
+// served executes several runs against one new server.
 func (o MatrixOptions) served(s *report.Section, specs []Spec) (err error) {
 	server, err := o.Server()
 	if err != nil {
@@ -195,7 +195,7 @@ func (o MatrixOptions) served(s *report.Section, specs []Spec) (err error) {
 
 var errSkip = errors.New("load: run skipped")
 
-// runs makes several runs with the function one and adds the results to a section.
+// runs executes each spec with one and adds the results to a section.
 func (o MatrixOptions) runs(
 	s *report.Section, specs []Spec, one func(Spec) (Result, error),
 ) error {

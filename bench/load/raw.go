@@ -9,7 +9,7 @@ import (
 
 // RawStats is the result of Raw.
 type RawStats struct {
-	Rate    float64        `json:"per_second"` // requests a second
+	Rate    float64        `json:"per_second"` // requests per second
 	Latency report.Latency `json:"latency"`
 	CPU     float64        `json:"cpu_us"` // µs of the server's CPU time for a request
 }
@@ -68,7 +68,7 @@ func (p *poster) next() ([]byte, int64) {
 	return p.request, 0
 }
 
-func (p *poster) reply(a answer) error {
+func (p *poster) reply(a response) error {
 	if a.status != 202 {
 		return fmt.Errorf("load: a POST got status %d", a.status)
 	}

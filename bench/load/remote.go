@@ -110,7 +110,7 @@ type idler []byte
 
 func (i idler) next() ([]byte, int64) { return i, 0 }
 
-func (i idler) reply(a answer) error {
+func (i idler) reply(a response) error {
 	if a.status != http.StatusNoContent && a.status != http.StatusOK {
 		return errors.New("load: a parked consumer got status " + strconv.Itoa(a.status))
 	}

@@ -13,8 +13,8 @@ import (
 // target receives the messages: a server or an embedded engine.
 type target interface {
 	createTopic(name string, partitions int) error
-	// start starts the clients. The function wait returns when all clients have ended. The function
-	// abandon ends consumers that are waiting for a message.
+	// start starts the clients. wait returns when all of them have exited, and abandon cancels
+	// waiting consumers.
 	start(
 		topic string, s Spec, ps []*producer, cs []*consumer, batch int,
 	) (wait func() error, abandon func(), err error)
@@ -42,13 +42,13 @@ var topicNumber atomic.Int64
 
 // runner holds the state of one run.
 type runner struct {
-	s     Spec
-	t     target
-	topic string
-	book  book
-	phase phase
-	ps    []*producer
-	cs    []*consumer
+	s      Spec
+	t      target
+	topic  string
+	ledger ledger
+	phase  phase
+	ps     []*producer
+	cs     []*consumer
 }
 
 // RunServer runs a load against a server.
@@ -100,7 +100,7 @@ func (r *runner) producers(n int) []*producer {
 	plan := newSchedule(r.s.Rate, r.s.Batch)
 	list := make([]*producer, n)
 	for i := range list {
-		list[i] = &producer{book: &r.book, phase: &r.phase, schedule: plan, batch: r.s.Batch}
+		list[i] = &producer{ledger: &r.ledger, phase: &r.phase, schedule: plan, batch: r.s.Batch}
 	}
 	return list
 }
@@ -108,7 +108,7 @@ func (r *runner) producers(n int) []*producer {
 func (r *runner) consumers(n int) []*consumer {
 	list := make([]*consumer, n)
 	for i := range list {
-		list[i] = &consumer{book: &r.book, phase: &r.phase, topic: r.topic}
+		list[i] = &consumer{ledger: &r.ledger, phase: &r.phase, topic: r.topic}
 	}
 	return list
 }
@@ -124,12 +124,12 @@ type reading struct {
 
 func (r *runner) read() reading {
 	return reading{
-		now(), r.t.cpu(), OwnCPU(), r.t.counts(), r.book.accepted.Load(), r.book.settled.Load(),
+		now(), r.t.cpu(), OwnCPU(), r.t.counts(), r.ledger.accepted.Load(), r.ledger.settled.Load(),
 	}
 }
 
-// measure waits for the measured time while the clients run. It returns the readings at the
-// beginning and at the end.
+// measure lets the clients run for the measured duration, and returns the readings before and
+// after.
 func (r *runner) measure() (begin, end reading) {
 	time.Sleep(min(warmUp, r.s.Duration))
 	r.phase.measuring.Store(true)
@@ -177,8 +177,8 @@ func (r *runner) empty(clients, batch int) error {
 func (r *runner) drained() error {
 	last, since := int64(-1), time.Now()
 	for {
-		sending, settled := r.book.sending.Load(), r.book.settled.Load()
-		if sending == 0 && settled >= r.book.accepted.Load() {
+		sending, settled := r.ledger.sending.Load(), r.ledger.settled.Load()
+		if sending == 0 && settled >= r.ledger.accepted.Load() {
 			return nil
 		}
 		if settled != last {
@@ -186,7 +186,7 @@ func (r *runner) drained() error {
 		}
 		if time.Since(since) > stuckLimit {
 			return fmt.Errorf("load: %d of %d accepted messages were not delivered",
-				r.book.accepted.Load()-settled, r.book.accepted.Load())
+				r.ledger.accepted.Load()-settled, r.ledger.accepted.Load())
 		}
 		time.Sleep(time.Millisecond)
 	}
@@ -231,7 +231,7 @@ func (r *runner) fill(s Spec) error {
 		return err
 	}
 	begin := time.Now()
-	for r.book.accepted.Load() < int64(r.s.Messages) && time.Since(begin) < stuckLimit {
+	for r.ledger.accepted.Load() < int64(r.s.Messages) && time.Since(begin) < stuckLimit {
 		time.Sleep(time.Millisecond)
 	}
 	r.phase.produce.Store(false)
@@ -241,7 +241,7 @@ func (r *runner) fill(s Spec) error {
 // full runs mode Full.
 func (r *runner) full() (Result, error) {
 	if r.s.Rate == 0 {
-		r.book.window = int64(max(1024, 4*r.s.Clients*r.s.Batch))
+		r.ledger.window = int64(max(1024, 4*r.s.Clients*r.s.Batch))
 	}
 	producing := r.s.Clients / 2
 	r.ps, r.cs = r.producers(producing), r.consumers(r.s.Clients-producing+r.s.Parked)
@@ -306,6 +306,6 @@ func (r *runner) result(begin, end reading) Result {
 
 // checked adds the account of all messages to a result. Lost messages are an error.
 func (r *runner) checked(res Result, err error) (Result, error) {
-	res.Account = r.book.account(err == nil)
+	res.Account = r.ledger.account(err == nil)
 	return res, errors.Join(err, res.Account.err())
 }

@@ -10,14 +10,13 @@ import (
 	"narad/engine"
 )
 
-// session is one client with one connection, as a state machine. A loop calls its methods one after
-// the other.
+// session is a client on one connection, written as a state machine that a loop drives.
 type session interface {
-	// next returns the next request. If there is none now, request is nil, and again is the time at
-	// which the loop must call next again, or one of soon and never.
+	// next returns the next request. If none is ready, request is nil and again is when to call
+	// next again, or soon or never.
 	next() (request []byte, again int64)
-	// reply handles the answer to the last request. An error ends the session.
-	reply(answer) error
+	// reply handles the response to the last request. An error ends the session.
+	reply(response) error
 }
 
 // Special times that session.next returns.
@@ -61,7 +60,7 @@ type samples struct {
 // producer is a session that produces messages. In a closed loop it sends as soon as it has an
 // answer, in an open loop when messages are due.
 type producer struct {
-	book     *book
+	ledger   *ledger
 	phase    *phase
 	schedule *schedule // nil: closed loop
 	template template
@@ -83,14 +82,14 @@ func (p *producer) next() ([]byte, int64) {
 	return p.template.numbered(p.first), 0
 }
 
-// may reports whether the next request may start now, and starts it. Otherwise it returns the time
-// to ask again. It increases book.sending before it checks the phase. So when the runner ends the
-// phase and then finds sending at 0, no producer can start a request any more.
+// may starts the next request if it is allowed now, and otherwise returns when to retry. It
+// increments ledger.sending before checking the phase, so once the runner has finished the phase
+// and sees sending at 0, no producer can start another request.
 func (p *producer) may() (again int64, ok bool) {
-	p.book.sending.Add(1)
+	p.ledger.sending.Add(1)
 	defer func() {
 		if !ok {
-			p.book.sending.Add(-1)
+			p.ledger.sending.Add(-1)
 		}
 	}()
 	if !p.phase.produce.Load() {
@@ -104,7 +103,7 @@ func (p *producer) may() (again int64, ok bool) {
 		if p.due > at {
 			return p.due, false
 		}
-	} else if p.book.full() {
+	} else if p.ledger.full() {
 		return soon, false
 	}
 	p.begin(at)
@@ -122,10 +121,10 @@ func (p *producer) begin(at int64) {
 		}
 		p.sent, p.due = due, 0
 	}
-	p.first = p.book.take(p.batch, due)
+	p.first = p.ledger.take(p.batch, due)
 }
 
-func (p *producer) reply(a answer) error {
+func (p *producer) reply(a response) error {
 	if a.status != 202 {
 		p.failed()
 		return fmt.Errorf("load: a produce got status %d: %.200s", a.status, a.body)
@@ -136,14 +135,14 @@ func (p *producer) reply(a answer) error {
 
 // failed records a failed produce, whose messages may be stored or not.
 func (p *producer) failed() {
-	p.book.unanswered.Add(int64(p.batch))
-	p.book.sending.Add(-1)
+	p.ledger.unanswered.Add(int64(p.batch))
+	p.ledger.sending.Add(-1)
 }
 
 // done records that the messages were accepted.
 func (p *producer) done() {
-	p.book.accept(p.first, p.batch)
-	p.book.sending.Add(-1)
+	p.ledger.accept(p.first, p.batch)
+	p.ledger.sending.Add(-1)
 	if p.counted && p.phase.measuring.Load() {
 		p.samples.produce = append(p.samples.produce, now()-p.sent)
 	}
@@ -151,13 +150,13 @@ func (p *producer) done() {
 
 // consumer is a session that consumes and acks messages.
 type consumer struct {
-	book  *book
-	phase *phase
-	host  string
-	topic string
-	ask   []byte                                // consume request for a server
-	asked atomic.Pointer[engine.ConsumeRequest] // current request to an embedded engine
-	seen  func([]received)                      // if set, it gets each delivery of a server
+	ledger *ledger
+	phase  *phase
+	host   string
+	topic  string
+	ask    []byte                                // consume request for a server
+	asked  atomic.Pointer[engine.ConsumeRequest] // current request to an embedded engine
+	seen   func([]received)                      // if set, it gets each delivery of a server
 
 	samples samples
 	leased  []received // messages that are not acked yet
@@ -186,7 +185,7 @@ func (c *consumer) next() ([]byte, int64) {
 	return c.ask, 0
 }
 
-func (c *consumer) reply(a answer) error {
+func (c *consumer) reply(a response) error {
 	if c.acking {
 		return c.acked(a)
 	}
@@ -203,7 +202,7 @@ func (c *consumer) reply(a answer) error {
 		return err
 	}
 	if len(c.leased) > 0 {
-		// Build the ack now: the receipt handles point into the answer, which is not valid later.
+		// Build the ack now: the receipt handles point into the response, which is not valid later.
 		c.out = ackRequest(c.out[:0], c.host, c.topic, c.leased)
 	}
 	c.record(now())
@@ -217,7 +216,7 @@ func (c *consumer) reply(a answer) error {
 func (c *consumer) record(at int64) {
 	counted := c.phase.measuring.Load()
 	for _, m := range c.leased {
-		due, ok := c.book.deliver(m.id)
+		due, ok := c.ledger.deliver(m.id)
 		if ok && counted {
 			c.samples.through = append(c.samples.through, at-due)
 		}
@@ -229,9 +228,9 @@ func (c *consumer) record(at int64) {
 
 var statusField = []byte(`"status":`)
 
-// acked handles the answer to an ack. For one message the status of the answer is the result; for
-// several, the body has a list of results.
-func (c *consumer) acked(a answer) error {
+// acked handles the response to an ack. For one message the status of the response is the result;
+// for several, the body has a list of results.
+func (c *consumer) acked(a response) error {
 	switch {
 	case a.status == 204 || a.status == 410:
 		c.recordAcks(func(int) bool { return a.status == 204 })
@@ -258,11 +257,11 @@ func (c *consumer) recordAcks(done func(i int) bool) {
 	n := int64(0)
 	for i, m := range c.leased {
 		if done(i) {
-			c.book.ack(m.id)
+			c.ledger.ack(m.id)
 			n++
 		}
 	}
-	c.book.refused.Add(int64(len(c.leased)) - n)
+	c.ledger.refused.Add(int64(len(c.leased)) - n)
 	c.leased = c.leased[:0]
 	if c.phase.measuring.Load() {
 		c.samples.ack = append(c.samples.ack, now()-c.sent)

@@ -11,8 +11,8 @@ import (
 type Single struct {
 	host    string
 	conn    net.Conn
-	closed  bool      // the server closes the connection after the last answer
-	used    time.Time // time of the last answer
+	closed  bool      // the server closes the connection after the last response
+	used    time.Time // time of the last response
 	in, out []byte
 }
 
@@ -25,9 +25,9 @@ func (s *Server) Dial() (*Single, error) {
 	return &Single{host: s.Host, conn: conn, used: time.Now()}, nil
 }
 
-// idleMost is how long a connection may be idle before the client opens a new one. A server closes
+// maxIdle is how long a connection may be idle before the client replaces it. The server closes
 // idle connections after a minute.
-const idleMost = 10 * time.Second
+const maxIdle = 10 * time.Second
 
 // Close closes the connection.
 func (c *Single) Close() error { return c.conn.Close() }
@@ -55,10 +55,10 @@ func (c *Single) Through(topic string, partition, size int) error {
 	return err
 }
 
-// call sends a request and returns the body of the answer, which is valid until the next call.
+// call sends a request and returns the body of the response, which is valid until the next call.
 func (c *Single) call(want int, request []byte) ([]byte, error) {
 	// The server closes connections that were opened while it was recovering its data.
-	if c.closed || time.Since(c.used) > idleMost {
+	if c.closed || time.Since(c.used) > maxIdle {
 		conn, err := net.Dial("tcp", c.host)
 		if err != nil {
 			return nil, err
@@ -71,7 +71,7 @@ func (c *Single) call(want int, request []byte) ([]byte, error) {
 	}
 	c.in = c.in[:0]
 	for {
-		a, n, err := parseAnswer(c.in)
+		a, n, err := parseResponse(c.in)
 		if err == nil && n == 0 {
 			if c.in, err = readMore(c.conn, c.in); err == nil {
 				continue

@@ -37,7 +37,7 @@ func TestSingleAfterRest(t *testing.T) {
 	require.NoError(t, err)
 	_, err = c.call(204, ask)
 	require.ErrorContains(t, err, "GET /v1/topics/x/consume")
-	c.used = time.Now().Add(-2 * idleMost)
+	c.used = time.Now().Add(-2 * maxIdle)
 	_, err = c.call(204, ask)
 	require.NoError(t, err)
 	require.NoError(t, c.Close())

@@ -85,7 +85,7 @@ func TestAckRequest(t *testing.T) {
 	require.Equal(t, []string{"a", "b"}, body.Handles)
 }
 
-// parseAnswer waits until an answer is complete, however it is split.
+// parseResponse waits until a response is complete, however it is split.
 func TestParseAnswer(t *testing.T) {
 	for _, c := range []struct {
 		text   string
@@ -99,11 +99,11 @@ func TestParseAnswer(t *testing.T) {
 		{"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n1\r\n!\r\n0\r\n\r\n", 200, "hello!", false},
 	} {
 		for cut := range len(c.text) {
-			_, n, err := parseAnswer([]byte(c.text[:cut]))
+			_, n, err := parseResponse([]byte(c.text[:cut]))
 			require.NoError(t, err)
 			require.Zero(t, n)
 		}
-		a, n, err := parseAnswer([]byte(c.text + "HTTP/1.1 500"))
+		a, n, err := parseResponse([]byte(c.text + "HTTP/1.1 500"))
 		require.NoError(t, err)
 		require.Equal(t, len(c.text), n)
 		require.Equal(t, c.status, a.status)
@@ -111,7 +111,7 @@ func TestParseAnswer(t *testing.T) {
 		require.Equal(t, c.closes, a.closes)
 	}
 	for _, bad := range []string{"HTTP/1.0 200 OK\r\n\r\n", "garbage\r\n\r\n", "HTTP/1.1 2x0 OK\r\n\r\n", "HTTP/1.1 200 OK\r\nContent-Length: -1\r\n\r\n"} {
-		_, _, err := parseAnswer([]byte(bad))
+		_, _, err := parseResponse([]byte(bad))
 		require.Error(t, err, bad)
 	}
 }
@@ -120,7 +120,7 @@ func FuzzParseAnswer(f *testing.F) {
 	f.Add([]byte("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n0\r\n\r\n"))
 	f.Add([]byte("HTTP/1.1 204 No Content\r\n\r\n"))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		_, n, err := parseAnswer(b)
+		_, n, err := parseResponse(b)
 		if n < 0 || n > len(b) || err != nil && n == 0 && len(b) == 0 {
 			t.Fatal(n, err)
 		}

@@ -21,7 +21,7 @@ type Latency struct {
 	Curve [][2]float64 `json:"curve,omitempty"`
 }
 
-// Limits of the histogram. Durations outside of them count as the limit.
+// The histogram's range. Durations outside it are clamped.
 const (
 	shortest = int64(time.Microsecond / 10)
 	longest  = int64(10 * time.Minute)

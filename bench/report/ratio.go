@@ -5,9 +5,9 @@ import (
 	"math"
 )
 
-// Ratio is the quotient of two measured values. In a very short run a value may be too small to be
-// measured; then the ratio is NaN or infinite. It appears as null in JSON and as a dash in tables,
-// and it never meets a target.
+// Ratio is the quotient of two measurements. It is NaN or infinite if a run was too short to
+// measure one of them; it then appears as null in JSON and as a dash in tables, and meets no
+// target.
 type Ratio float64
 
 // MarshalJSON returns a number, or null if the ratio is unknown.

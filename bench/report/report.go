@@ -1,10 +1,7 @@
-// Package report formats the results of benchmarks: as text, as Markdown, as JSON, and as a single
-// HTML page with plots that loads nothing from the network. Each report also describes the machine,
-// because figures are meaningless without it.
+// Package report renders benchmark results as text, Markdown, JSON, or a self-contained HTML page
+// with plots. Each report also describes the machine, because the numbers mean nothing without it.
 //
-// Files: report.go (Report and its parts), ratio.go (quotients that may be unknown), text.go (text
-// and Markdown), html.go and plot.go (the page), machine.go and machine_linux.go (description of
-// the machine), yardstick.go (latency of a bare write and sync), histogram.go (latencies).
+// This package is not a stable API.
 package report
 
 import (
@@ -31,10 +28,10 @@ type Section struct {
 	Notes []string `json:"notes,omitempty"`
 	Table Table    `json:"table"`
 	Plots []Plot   `json:"plots,omitempty"`
-	Data  any      `json:"data,omitempty"` // the exact figures in the table
+	Data  any      `json:"data,omitempty"` // the exact numbers in the table
 }
 
-// Table has rows of text, with rounded figures.
+// Table has rows of text, with rounded numbers.
 type Table struct {
 	Columns []string   `json:"columns"`
 	Rows    [][]string `json:"rows"`

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"time"
 	"unicode/utf8"
+
+	"github.com/dustin/go-humanize"
 )
 
 // Number rounds a number to three digits and groups thousands: 1234567 becomes "1,230,000" and
@@ -20,21 +22,9 @@ func Number(v float64) string {
 		return "0"
 	case math.Abs(v) >= 1000:
 		digits := math.Pow(10, math.Floor(math.Log10(math.Abs(v)))-2)
-		return group(strconv.FormatFloat(math.Round(v/digits)*digits, 'f', 0, 64))
+		return humanize.Commaf(math.Round(v/digits) * digits)
 	}
 	return strconv.FormatFloat(v, 'f', max(0, 2-int(math.Floor(math.Log10(math.Abs(v))))), 64)
-}
-
-// group inserts a comma before each group of three digits.
-func group(s string) string {
-	sign := ""
-	if s[0] == '-' {
-		sign, s = "-", s[1:]
-	}
-	for i := len(s) - 3; i > 0; i -= 3 {
-		s = s[:i] + "," + s[i:]
-	}
-	return sign + s
 }
 
 // Duration formats a duration with three digits in the best unit. Zero is a dash.

@@ -142,7 +142,7 @@ func (a *app) part(ctx context.Context, name string, args []string, file, dir, n
 // partial is the suffix of incomplete results.
 const partial = ".part"
 
-// found returns the results of a part, if this program has measured them. If the part has failed,
+// found returns the results of a part, if this binary has measured them. If the part has failed,
 // it returns the results up to the failure, with a note. It returns nil if there are none.
 func found(file, program string, quick bool) *report.Report {
 	whole := isCurrent(file, program, quick)
@@ -172,14 +172,14 @@ func readReport(file string) (*report.Report, error) {
 	return report.Read(f)
 }
 
-// isCurrent reports whether a file has complete results of this program, measured with the same
+// isCurrent reports whether a file has complete results of this binary, measured with the same
 // value of --quick.
 func isCurrent(file, program string, quick bool) bool {
 	r, err := readReport(file)
 	return err == nil && r.Program == program && strings.Contains(r.Command, "--quick") == quick
 }
 
-// data returns the exact figures of a section in a report, by the name of the report and the title
+// data returns the exact numbers of a section in a report, by the name of the report and the title
 // of the section.
 func data[T any](reports []*report.Report, name, title string) (all []T) {
 	for _, r := range reports {

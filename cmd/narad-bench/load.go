@@ -59,7 +59,7 @@ messages are due at a constant rate, and their latency counts from the time when
 	f := c.Flags()
 	f.StringVar(&server.url, "url", "", "URL of a running server, like http://127.0.0.1:7942")
 	f.BoolVar(&embedded, "embedded", false, "use an engine in this process instead of a server")
-	f.BoolVar(&matrix, "matrix", false, "make all runs for the benchmark report")
+	f.BoolVar(&matrix, "matrix", false, "run every configuration of the benchmark report")
 	f.StringVar(&mode, "mode", "full", "operations to measure: produce, drain (consume and "+
 		"ack), full (all three) or idle")
 	f.IntVar(&s.Clients, "clients", 64, "number of connections; in mode full half of them produce")
@@ -68,7 +68,7 @@ messages are due at a constant rate, and their latency counts from the time when
 	f.IntVar(&s.Partitions, "partitions", 12, "number of partitions of the topic")
 	f.IntVar(&s.Parked, "parked", 0, "number of additional consumers of the topic, in mode full")
 	f.IntVar(&s.Elsewhere, "elsewhere", 0, "number of consumers that wait at other topics")
-	f.Float64Var(&s.Rate, "rate", 0, "messages a second; 0 for as fast as possible")
+	f.Float64Var(&s.Rate, "rate", 0, "messages per second; 0 for as fast as possible")
 	f.DurationVar(&s.Duration, "duration", 3*time.Second, "measured time")
 	f.IntVar(&s.Messages, "messages", 0, "number of messages in mode drain (default: chosen by "+
 		"the program)")

@@ -86,9 +86,9 @@ func (a *app) root() *cobra.Command {
 	}
 	f := root.PersistentFlags()
 	f.StringVar(&a.dir, "dir", ".",
-		"directory on the disk to measure; the program removes everything that it creates there")
+		"directory on the disk to measure; everything created there is removed afterwards")
 	f.BoolVar(&a.quick, "quick", false,
-		"run everything only briefly, as a test; the figures are meaningless")
+		"run a brief smoke test; the results are meaningless")
 	f.StringVar(&a.json, "json", "", "write the results as JSON to this file")
 	f.StringVar(&a.html, "html", "", "write a page with plots to this file")
 	f.StringVar(&a.profile, "cpuprofile", "",
@@ -100,7 +100,7 @@ func (a *app) root() *cobra.Command {
 }
 
 // naradUsage is the help for the flag --narad.
-const naradUsage = "narad command that starts servers; default: the one beside this program, " +
+const naradUsage = "narad binary for servers; default: the one next to this binary, " +
 	"or a new build"
 
 // options returns the options for package bench.
@@ -155,8 +155,8 @@ func (a *app) report(
 
 var errStopped = errors.New("stopped")
 
-// untilDone calls run. If ctx ends first, it returns without waiting for run: then this process and
-// its servers are about to end.
+// untilDone calls run, but returns as soon as ctx is done, because the process is then about to
+// exit.
 func untilDone(
 	ctx context.Context, run func() ([]report.Section, error),
 ) ([]report.Section, error) {
@@ -221,7 +221,7 @@ func commandLine() string {
 	return strings.Join(words, " ")
 }
 
-// toFile creates a file and lets write write to it. Without a name it does nothing.
+// toFile creates the named file and passes it to write. It does nothing if the name is empty.
 func toFile(name string, write func(io.Writer) error) error {
 	if name == "" {
 		return nil

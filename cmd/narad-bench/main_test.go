@@ -17,6 +17,7 @@ import (
 	"narad/bench"
 	"narad/bench/load"
 	"narad/bench/report"
+	"narad/internal/testsize"
 )
 
 func execute(t *testing.T, args ...string) (string, error) {
@@ -33,6 +34,7 @@ func execute(t *testing.T, args ...string) (string, error) {
 
 // A run prints a table and writes JSON and a page. It removes all other files.
 func TestOutputs(t *testing.T) {
+	testsize.Require(t, testsize.Default)
 	dir, out := t.TempDir(), t.TempDir()
 	text, err := execute(t, "load", "--embedded", "--mode", "full", "--clients", "4", "--duration", "50ms", "--dir", dir,
 		"--json", filepath.Join(out, "r.json"), "--html", filepath.Join(out, "r.html"))
@@ -51,6 +53,7 @@ func TestOutputs(t *testing.T) {
 }
 
 func TestSim(t *testing.T) {
+	testsize.Require(t, testsize.Default)
 	text, err := execute(t, "sim", "--quick", "--dir", t.TempDir())
 	require.NoError(t, err)
 	require.Contains(t, text, "seeds/min")
@@ -125,6 +128,7 @@ func TestFound(t *testing.T) {
 
 // After an interrupt, a command ends at once and leaves no files.
 func TestStopped(t *testing.T) {
+	testsize.Require(t, testsize.Default)
 	a := &app{stdout: io.Discard, stderr: io.Discard, dir: t.TempDir()}
 	ctx, stop := context.WithCancel(t.Context())
 	err := a.report(ctx, "x", func(dir string) ([]report.Section, error) {

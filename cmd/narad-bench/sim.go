@@ -11,7 +11,7 @@ import (
 	"narad/sim/workload"
 )
 
-// simSpeed is the speed of the simulator for one kind of simulated world.
+// simSpeed is the simulator's speed for one profile.
 type simSpeed struct {
 	Profile   workload.Profile `json:"profile"`
 	Workers   int              `json:"workers"`
@@ -37,7 +37,7 @@ a second. The simulator checks each world as usual; the command fails if a world
 		},
 	}
 	c.Flags().DurationVar(&each, "time", 6*time.Second, "real time for each row")
-	c.Flags().BoolVar(&all, "all", false, "measure all kinds of worlds, not only the common ones")
+	c.Flags().BoolVar(&all, "all", false, "measure all profiles, not only the common ones")
 	return c
 }
 
@@ -69,12 +69,12 @@ func (a *app) simSpeeds(each time.Duration, all bool) (report.Section, error) {
 		}
 	}
 	s.Data = data
-	s.Notes = []string{"A world of the kind “long” has three nodes, no faults, and lasts ten " +
+	s.Notes = []string{"The “long” profile has three nodes, no faults, and lasts ten " +
 		"simulated minutes."}
 	return s, nil
 }
 
-// simSpeedOf runs worlds of one kind in campaigns of growing size until the time is over.
+// simSpeedOf runs one profile in campaigns of growing size until the time is up.
 func simSpeedOf(kind workload.Profile, workers int, each time.Duration) (simSpeed, error) {
 	old := runtime.GOMAXPROCS(workers)
 	defer runtime.GOMAXPROCS(old)

@@ -9,7 +9,7 @@ import (
 	"narad/bench/report"
 )
 
-// targetTable compares measured figures with their targets.
+// targetTable compares measured numbers with their targets.
 type targetTable struct{ report.Section }
 
 // atLeast adds a row for a figure that should be at least want.

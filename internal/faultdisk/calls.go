@@ -6,7 +6,7 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 )
 
-// faulty hands each call on to the directory below, unless the disk makes it fail.
+// faulty forwards each call to the underlying directory, unless a fault is injected.
 type faulty struct {
 	fuse.RawFileSystem
 	disk *Disk
@@ -21,8 +21,8 @@ func (f *faulty) Read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (
 	return f.RawFileSystem.Read(cancel, in, buf)
 }
 
-// Writev is each write. It needs space only behind the end of the file: a full disk lets a process
-// write again where bytes are already.
+// Writev handles all writes. Only extending a file needs space: a full disk still allows
+// overwrites.
 func (f *faulty) Writev(cancel <-chan struct{}, in *fuse.WriteIn, data [][]byte) (
 	uint32, fuse.Status,
 ) {

@@ -1,11 +1,10 @@
 //go:build linux
 
-// Package faultdisk mounts a directory that fails on demand: a real process works on real
-// files, and single calls, or all calls of a kind, answer an error. It needs /dev/fuse and the
-// right to mount; [Mount] says so when they are missing.
+// Package faultdisk mounts a FUSE passthrough that injects errors, so that a real process can be
+// tested against a failing disk. It needs /dev/fuse and permission to mount; [Mount] reports if
+// either is missing.
 //
-// What reaches the directory below is kept by the system as usual: a power loss is the subject of
-// the simulator and of package sim/realfs.
+// It does not simulate power loss; see package sim/realfs for that.
 package faultdisk
 
 import (
@@ -24,7 +23,7 @@ type Op string
 // The kinds of calls that can fail.
 const (
 	Read   Op = "read"
-	Write  Op = "write" // also what makes a file longer
+	Write  Op = "write" // including any call that extends a file
 	Sync   Op = "sync"  // of files and directories
 	Create Op = "create"
 	Rename Op = "rename"
@@ -34,18 +33,18 @@ const (
 // Ops are all kinds.
 var Ops = []Op{Read, Write, Sync, Create, Rename, Remove}
 
-// Disk is a mounted directory. Its methods may be called at any time, by any goroutine.
+// Disk is a mounted directory. It is safe for concurrent use.
 type Disk struct {
 	server *fuse.Server
 
 	mu     sync.Mutex // guards the fields below
 	rule   func(Op) syscall.Errno
 	full   bool
-	hung   chan struct{} // syncs wait until it is closed; nil: they do not
+	hung   chan struct{} // if not nil, syncs block until it is closed
 	failed map[Op]int
 }
 
-// Mount shows the directory below at the directory at, both of which exist, until [Disk.Close].
+// Mount exposes the directory below at the mount point at, until [Disk.Close]. Both must exist.
 func Mount(below, at string) (*Disk, error) {
 	root, err := fs.NewLoopbackRoot(below)
 	if err != nil {
@@ -67,18 +66,18 @@ func Mount(below, at string) (*Disk, error) {
 	return d, nil
 }
 
-// Close unmounts the directory. No process may use it any more.
+// Close unmounts the directory, which must no longer be in use.
 func (d *Disk) Close() error { return d.server.Unmount() }
 
-// FailWhile makes each call fail for which the rule returns an error number, until [Disk.Heal].
-// The rule is called for one call at a time.
+// FailWhile fails every call for which rule returns an errno, until [Disk.Heal]. Calls to rule are
+// serialized.
 func (d *Disk) FailWhile(rule func(Op) syscall.Errno) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.rule = rule
 }
 
-// FailOnce makes the n-th call of a kind from now on fail, counted from 1, and no other.
+// FailOnce fails only the n-th next call of a kind, counting from 1.
 func (d *Disk) FailOnce(op Op, n int, errno syscall.Errno) {
 	d.FailWhile(func(called Op) syscall.Errno {
 		if called != op {
@@ -91,7 +90,7 @@ func (d *Disk) FailOnce(op Op, n int, errno syscall.Errno) {
 	})
 }
 
-// Fill makes the disk a full one: it has no free space, and what needs some fails with ENOSPC.
+// Fill makes the disk report no free space, and fail allocating calls with ENOSPC.
 func (d *Disk) Fill() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -115,7 +114,7 @@ func (d *Disk) Heal() {
 	d.rule, d.full, d.hung = nil, false, nil
 }
 
-// Failed returns how many calls of each kind were made to fail so far.
+// Failed returns the number of injected failures by kind.
 func (d *Disk) Failed() map[Op]int {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -133,8 +132,8 @@ func (d *Disk) isFull() bool {
 	return d.full
 }
 
-// judge returns how a call ends that must fail, and fuse.OK for one that may go on. needsSpace is
-// set for calls that a full disk refuses.
+// judge returns the error to inject into a call, or fuse.OK. needsSpace is set for calls that fail
+// on a full disk.
 func (d *Disk) judge(op Op, needsSpace bool) fuse.Status {
 	d.mu.Lock()
 	defer d.mu.Unlock()

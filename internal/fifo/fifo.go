@@ -1,17 +1,17 @@
-// Package fifo is a queue in one slice, so that a run of its items can be read without a copy.
+// Package fifo implements a queue in a single slice, so that its items can be read without copying.
 package fifo
 
-// Queue is a first-in, first-out queue. The zero value is empty. It has no lock.
+// Queue is a FIFO queue. The zero value is empty. It is not safe for concurrent use.
 type Queue[T any] struct {
 	items []T
-	head  int // the items before it have left
+	head  int // index of the oldest item
 }
 
 // Len returns the number of items.
 func (q *Queue[T]) Len() int { return len(q.items) - q.head }
 
-// Items returns the items, the oldest first. The slice is the queue's own memory, and is valid
-// until the next Push.
+// Items returns the items, oldest first. The slice aliases the queue and is valid until the next
+// Push.
 func (q *Queue[T]) Items() []T { return q.items[q.head:] }
 
 // Push appends an item, in amortised constant time.

@@ -1,5 +1,5 @@
-// Package minheap is a binary heap of values, ordered by a key. Unlike container/heap it allocates
-// nothing for an entry and calls no function to compare, which matters once for each lease.
+// Package minheap implements a binary min-heap. Unlike container/heap, it neither allocates per
+// entry nor calls a comparison function, which matters on the lease path.
 package minheap
 
 import "cmp"
@@ -14,7 +14,7 @@ type Entry[K cmp.Ordered, V any] struct {
 // changes the slice itself must call Init afterwards.
 type Heap[K cmp.Ordered, V any] []Entry[K, V]
 
-// Init puts the entries in order, in linear time.
+// Init establishes the heap order in linear time.
 func (h Heap[K, V]) Init() {
 	for i := len(h)/2 - 1; i >= 0; i-- {
 		h.down(i, h[i])
@@ -45,7 +45,7 @@ func (h *Heap[K, V]) Pop() Entry[K, V] {
 	return first
 }
 
-// down puts e at i or below it.
+// down sifts e down from index i.
 func (h Heap[K, V]) down(i int, e Entry[K, V]) {
 	for child := 2*i + 1; child < len(h); child = 2*i + 1 {
 		if child+1 < len(h) && h[child+1].Key < h[child].Key {

@@ -8,12 +8,10 @@ import (
 	"sync"
 )
 
-// This file gives the tests of a package the real narad command, built once a run.
+var built string // the temporary build directory, if any
 
-var built string // the directory, once there is one
-
-// Binary returns the path of the command. NARAD_BINARY names one to use instead. The package's
-// TestMain must be [Main].
+// Binary builds narad once per test run and returns its path. NARAD_BINARY overrides it. The
+// package's TestMain must call [Main].
 var Binary = sync.OnceValues(func() (string, error) {
 	if path := os.Getenv("NARAD_BINARY"); path != "" {
 		return path, nil
@@ -30,7 +28,7 @@ var Binary = sync.OnceValues(func() (string, error) {
 	return path, nil
 })
 
-// Main runs the tests and removes what was built.
+// Main runs the tests and removes the built binary.
 func Main(m interface{ Run() int }) {
 	code := m.Run()
 	if built != "" {

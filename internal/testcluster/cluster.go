@@ -16,9 +16,9 @@ import (
 
 // Config describes a cluster.
 type Config struct {
-	Binary  string   // the narad command
+	Binary  string   // path of the narad binary
 	Dir     string   // gets a working directory for each node
-	Nodes   int      // founders; 1 gives a lone node
+	Nodes   int      // initial members; 1 means a single node
 	Env     []string // for all nodes; security is off unless an entry turns it on
 	Network Network  // nil: [Loopback]; the cluster closes it
 }
@@ -29,20 +29,20 @@ type Cluster struct {
 	config Config
 }
 
-// Node is one member, through all its processes. The caller may change Binary and Env between them.
+// Node is one member, across restarts. The caller may change Binary and Env between processes.
 type Node struct {
 	ID     string
 	Dir    string // working directory; the data is in DataDir below it
 	Binary string
 	Env    []string // overrides the variables of the cluster
-	Args   []string // of Binary; at first "serve"
+	Args   []string // arguments of Binary; initially "serve"
 	Place
 
 	cluster *Cluster
 	process atomic.Pointer[Process]
 }
 
-// New returns a cluster whose nodes do not run yet.
+// New returns a cluster without starting its nodes.
 func New(config Config) (*Cluster, error) {
 	if config.Network == nil {
 		config.Network = Loopback()
@@ -85,11 +85,11 @@ func (c *Cluster) Add() (n *Node, err error) {
 	return n, os.MkdirAll(n.Dir, 0o700)
 }
 
-// Close kills all nodes. Their directories stay.
+// Close kills all nodes and keeps their directories.
 func (c *Cluster) Close() {
 	for _, n := range c.Nodes {
 		if n.Running() {
-			n.Kill() // it fails only for a process that has ended
+			n.Kill() // fails only if the process has already exited
 		}
 	}
 	c.config.Network.Close()
@@ -113,7 +113,7 @@ func (n *Node) URL() string { return "http://" + n.API }
 // Process returns the newest process of the node, or nil before the first start.
 func (n *Node) Process() *Process { return n.process.Load() }
 
-// Running reports whether the node has a process that has not ended.
+// Running reports whether the node's process is alive.
 func (n *Node) Running() bool { return n.Process() != nil && !n.Process().Ended() }
 
 // Start starts a process and does not wait for it.
@@ -150,7 +150,7 @@ func (n *Node) environ() []string {
 
 var asker = &http.Client{Timeout: Patience, Transport: &http.Transport{DisableKeepAlives: true}}
 
-// Get returns the body of an answer with the status 200.
+// Get returns the body of a response, which must have status 200.
 func (n *Node) Get(path string) (string, error) {
 	answer, err := asker.Get(n.URL() + path)
 	if err != nil {
@@ -172,31 +172,31 @@ func (n *Node) AwaitReady() error {
 			return nil
 		}
 		if !n.Running() || time.Now().After(deadline) {
-			return fmt.Errorf("fleet: %s is not ready: %w\n%s", n.ID, err, n.Process().Log())
+			return fmt.Errorf("testcluster: %s is not ready: %w\n%s", n.ID, err, n.Process().Log())
 		}
 	}
 }
 
-// Stop sends SIGTERM and waits for the end of the process, whose exit status must be 0.
+// Stop sends SIGTERM and waits for the process to exit with status 0.
 func (n *Node) Stop() error {
 	p := n.Process()
 	if err := p.Signal(syscall.SIGTERM); err != nil {
-		return fmt.Errorf("fleet: %s: %w\n%s", n.ID, err, p.Log())
+		return fmt.Errorf("testcluster: %s: %w\n%s", n.ID, err, p.Log())
 	}
 	code, err := p.Wait()
 	if err == nil && code != 0 {
-		err = fmt.Errorf("fleet: the graceful stop of %s ended with %d:\n%s", n.ID, code, p.Log())
+		err = fmt.Errorf("testcluster: the graceful stop of %s ended with %d:\n%s", n.ID, code, p.Log())
 	}
 	return err
 }
 
-// Kill sends SIGKILL and waits for the end of the process.
+// Kill sends SIGKILL and waits for the process to exit.
 func (n *Node) Kill() error { return n.Process().Kill() }
 
-// Wipe gives a node that does not run a new, empty volume.
+// Wipe gives a stopped node an empty volume.
 func (n *Node) Wipe() error {
 	if n.Running() {
-		return errors.New("fleet: " + n.ID + " still runs")
+		return errors.New("testcluster: " + n.ID + " still runs")
 	}
 	return os.RemoveAll(filepath.Join(n.Dir, DataDir))
 }

@@ -1,5 +1,5 @@
-// Package testcluster runs real narad processes for tests, tortures and benchmarks: one server, or
-// the nodes of a cluster. A node is configured by environment variables only.
+// Package testcluster runs real narad processes, singly or as a cluster, for tests and benchmarks.
+// Nodes are configured through environment variables only.
 //
 // The processes listen on loopback addresses, or in network namespaces of their own. On Linux they
 // die with the process that started them.

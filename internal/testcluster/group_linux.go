@@ -2,8 +2,8 @@ package testcluster
 
 import "syscall"
 
-// ownGroup puts the server into a process group of its own, so that Ctrl-C in a terminal does not
-// end it. The server dies together with this process.
+// ownGroup gives the server its own process group, so that Ctrl-C in a terminal does not reach it.
+// The server is killed when this process exits.
 func ownGroup() *syscall.SysProcAttr {
 	return &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 }

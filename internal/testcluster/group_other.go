@@ -4,6 +4,5 @@ package testcluster
 
 import "syscall"
 
-// ownGroup puts the server into a process group of its own, so that Ctrl-C in a terminal does not
-// end it.
+// ownGroup gives the server its own process group, so that Ctrl-C in a terminal does not reach it.
 func ownGroup() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setpgid: true} }

@@ -13,18 +13,18 @@ import (
 // hubVariable marks a process that [InHub] has started.
 const hubVariable = "FLEET_HUB"
 
-// InHub returns a command that runs this program again, in a new network namespace. The namespace
-// is the router between the nodes, so the network of the machine is never touched. The error
-// explains why the machine does not allow this.
+// InHub returns a command that re-executes this binary in a new network namespace. That namespace
+// routes between the nodes, so the host's network is never touched. It fails if the host does not
+// allow namespaces.
 func InHub() (*exec.Cmd, error) {
 	if os.Getenv(hubVariable) != "" {
-		return nil, errors.New("fleet: the namespace of this process is not empty")
+		return nil, errors.New("testcluster: the namespace of this process is not empty")
 	}
 	trial := unshared("sh", "-ec", `ip link add name v1 type veth peer name v2
 		ip rule add from 10.0.0.1 blackhole; nsenter -t $$ -n true
 		echo 1 >/proc/sys/net/ipv4/ip_forward`)
 	if out, err := trial.CombinedOutput(); err != nil {
-		return nil, fmt.Errorf("fleet: no network namespaces: %w: %s", err, out)
+		return nil, fmt.Errorf("testcluster: no network namespaces: %w: %s", err, out)
 	}
 	cmd := unshared("/proc/self/exe", os.Args[1:]...)
 	cmd.Env, cmd.Stdout, cmd.Stderr = append(os.Environ(), hubVariable+"=1"), os.Stdout, os.Stderr
@@ -63,7 +63,7 @@ func (s *namespaces) Attach(*Node) (Place, error) {
 	keeper.SysProcAttr = ownGroup()
 	keeper.SysProcAttr.Cloneflags = syscall.CLONE_NEWNET
 	if err := keeper.Start(); err != nil {
-		return Place{}, fmt.Errorf("fleet: %w", err)
+		return Place{}, fmt.Errorf("testcluster: %w", err)
 	}
 	s.keepers = append(s.keepers, keeper)
 	i, pid := strconv.Itoa(len(s.keepers)), strconv.Itoa(keeper.Process.Pid)
@@ -97,7 +97,7 @@ func (s *namespaces) Close() {
 func shell(script string, args ...string) error {
 	out, err := exec.Command("sh", append([]string{"-ec", script, "sh"}, args...)...).CombinedOutput()
 	if err != nil {
-		return fmt.Errorf("fleet: set up the network: %w: %s", err, out)
+		return fmt.Errorf("testcluster: set up the network: %w: %s", err, out)
 	}
 	return nil
 }

@@ -8,7 +8,7 @@ import (
 )
 
 // InHub fails: only Linux has network namespaces.
-func InHub() (*exec.Cmd, error) { return nil, errors.New("fleet: network namespaces need Linux") }
+func InHub() (*exec.Cmd, error) { return nil, errors.New("testcluster: network namespaces need Linux") }
 
 // Namespaces returns nil.
 func Namespaces() Cuttable { return nil }

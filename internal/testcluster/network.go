@@ -11,30 +11,30 @@ import (
 
 // Network connects the nodes of one cluster.
 type Network interface {
-	// Attach finds a place for a new node.
+	// Attach allocates addresses for a new node.
 	Attach(*Node) (Place, error)
-	// Close frees the places.
+	// Close releases the addresses.
 	Close()
 }
 
-// Cuttable is a network whose links can fall silent. Clients reach all nodes at all times.
+// Cuttable is a network that can be partitioned. Clients can always reach every node.
 type Cuttable interface {
 	Network
-	// SetCut stops the traffic from one node to another, or lets it pass again.
+	// SetCut blocks or unblocks the traffic from one node to another.
 	SetCut(from, to *Node, cut bool) error
-	// String names the means.
+	// String describes the mechanism.
 	String() string
 }
 
-// Place has the addresses of a node, each as host:port. They stay the same across restarts.
+// Endpoint holds a node's addresses as host:port. They are stable across restarts.
 type Place struct {
 	API      string   // for clients
 	Peer     string   // other nodes dial it
-	listen   string   // the node listens there for them
-	launcher []string // the command that runs a process at this place
+	listen   string   // where the node listens for peers
+	launcher []string // command prefix that runs a process at this endpoint
 }
 
-// loopback gives out ports below the range that the kernel picks from. So no other program gets the
+// loopback allocates ports below the kernel's ephemeral range, so that no other process takes the
 // port of a node that is down.
 type loopback struct {
 	host string
@@ -46,7 +46,7 @@ func Loopback() Network { return newLoopback() }
 
 func newLoopback() *loopback {
 	l := &loopback{host: "127.0.0.1", port: 10_000 + rand.IntN(20_000)}
-	if runtime.GOOS == "linux" { // an own address keeps clusters that run at the same time apart
+	if runtime.GOOS == "linux" { // a separate address isolates concurrent clusters
 		l.host = fmt.Sprintf("127.%d.%d.1", 1+rand.IntN(250), rand.IntN(256))
 	}
 	return l
@@ -60,8 +60,8 @@ func (l *loopback) Attach(*Node) (Place, error) {
 
 func (l *loopback) Close() {}
 
-// free returns the next address that nobody listens on. It dials, because a process that is forked
-// meanwhile would keep a trial listener open for a moment.
+// free returns the next unused address. It probes by dialling, because a concurrent fork would
+// briefly keep a trial listener open.
 func (l *loopback) free() (string, error) {
 	for range 100 {
 		l.port++
@@ -72,5 +72,5 @@ func (l *loopback) free() (string, error) {
 		}
 		conn.Close()
 	}
-	return "", errors.New("fleet: no port is free")
+	return "", errors.New("testcluster: no port is free")
 }

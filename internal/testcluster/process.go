@@ -15,7 +15,7 @@ import (
 	"time"
 )
 
-// Patience is the longest wait for an event that must happen. Only a hang exceeds it.
+// Timeout bounds the wait for an event that must happen. Only a hang exceeds it.
 const Patience = 60 * time.Second
 
 // DataDir is the data directory of a server, below its working directory.
@@ -32,8 +32,8 @@ type Process struct {
 	stderr bytes.Buffer
 }
 
-// Start runs "narad serve" in dir, with its data below dir, on a free port. It adds environ to a
-// minimal environment, and more to the arguments.
+// Start runs "narad serve" in dir on a free port. environ extends a minimal environment, and more
+// extends the arguments.
 func Start(binary, dir string, environ []string, more ...string) (*Process, error) {
 	command := []string{binary, "serve", "--addr", "127.0.0.1:0", "--data-dir", DataDir}
 	return run(dir, environ, append(command, more...))
@@ -50,7 +50,7 @@ func run(dir string, environ, command []string) (*Process, error) {
 		err = p.cmd.Start()
 	}
 	if err != nil {
-		return nil, fmt.Errorf("fleet: %w", err)
+		return nil, fmt.Errorf("testcluster: %w", err)
 	}
 	go func() {
 		defer close(p.gone)
@@ -77,44 +77,44 @@ func (p *Process) read(line []byte) {
 	p.stderr.WriteByte('\n')
 }
 
-// Serving waits until the server serves. It returns the address, host:port.
+// Serving waits until the server is serving, and returns its host:port.
 func (p *Process) Serving() (string, error) {
 	select {
 	case <-p.up:
 		return p.addr, nil
 	case <-p.gone:
-		return "", fmt.Errorf("fleet: the server did not start:\n%s", p.Log())
+		return "", fmt.Errorf("testcluster: the server did not start:\n%s", p.Log())
 	case <-time.After(Patience):
-		return "", fmt.Errorf("fleet: the server does not serve after %v:\n%s", Patience, p.Log())
+		return "", fmt.Errorf("testcluster: the server does not serve after %v:\n%s", Patience, p.Log())
 	}
 }
 
-// Kill sends SIGKILL, if the server still runs, and waits for its end.
+// Kill sends SIGKILL if the server is still running, and waits for it to exit.
 func (p *Process) Kill() error {
 	if err := p.cmd.Process.Kill(); err != nil && !errors.Is(err, os.ErrProcessDone) {
-		return fmt.Errorf("fleet: %w", err)
+		return fmt.Errorf("testcluster: %w", err)
 	}
 	_, err := p.Wait()
 	return err
 }
 
-// Pid returns the number of the process.
+// Pid returns the process ID.
 func (p *Process) Pid() int { return p.cmd.Process.Pid }
 
 // Signal sends one signal.
 func (p *Process) Signal(s os.Signal) error { return p.cmd.Process.Signal(s) }
 
-// Wait waits for the end of the process and returns the exit status.
+// Wait waits for the process to exit and returns its status.
 func (p *Process) Wait() (int, error) {
 	select {
 	case <-p.gone:
 		return p.cmd.ProcessState.ExitCode(), nil
 	case <-time.After(Patience):
-		return 0, fmt.Errorf("fleet: the server does not end within %v:\n%s", Patience, p.stacks())
+		return 0, fmt.Errorf("testcluster: the server does not end within %v:\n%s", Patience, p.stacks())
 	}
 }
 
-// stacks ends the server and returns its log, with what each of its goroutines was doing.
+// stacks terminates the server and returns its log, including a goroutine dump.
 func (p *Process) stacks() string {
 	p.Signal(syscall.SIGQUIT)
 	select {
@@ -148,7 +148,7 @@ func (p *Process) Listener(name string) string {
 	return ""
 }
 
-// Ended reports whether the process has ended.
+// Ended reports whether the process has exited.
 func (p *Process) Ended() bool {
 	select {
 	case <-p.gone:
@@ -158,8 +158,8 @@ func (p *Process) Ended() bool {
 	}
 }
 
-// ErrorLines returns the lines that a healthy server does not write: entries of level ERROR, unless
-// failures are expected, and lines that are no log entry, such as a panic.
+// ErrorLines returns the lines that a healthy server does not write: ERROR entries, unless failures
+// are expected, and unstructured output such as a panic.
 func (p *Process) ErrorLines(expected bool) (lines []string) {
 	for line := range strings.Lines(p.Log()) {
 		failed := strings.Contains(line, `"level":"ERROR"`)

@@ -10,8 +10,8 @@ import (
 	"sync"
 )
 
-// proxies is a network with a proxy before the cluster port of each node. A cut holds bytes back,
-// as TCP does. They arrive late when the cut ends.
+// proxies is a network with a proxy in front of each node's cluster port. Like TCP, it holds bytes
+// back during a partition and delivers them afterwards.
 type proxies struct {
 	*loopback
 
@@ -22,8 +22,8 @@ type proxies struct {
 	cuts      map[[2]*Node]bool
 }
 
-// Proxies returns a network that needs no privileges. A proxy learns from /proc which node has
-// dialled. Without /proc each cut of a node stops all connections to that node.
+// Proxies returns a network that needs no privileges. A proxy identifies the dialling node through
+// /proc; without it, any cut to a node blocks all connections to that node.
 func Proxies() Cuttable {
 	p := &proxies{loopback: newLoopback(), cuts: map[[2]*Node]bool{}}
 	p.changed = sync.NewCond(&p.mu)
@@ -85,7 +85,7 @@ func (p *proxies) connect(in net.Conn, to *Node, addr string) {
 	both.Wait()
 }
 
-// relay copies one direction of a connection, and then its end.
+// relay copies one direction of a connection, including its EOF.
 func (p *proxies) relay(src, dst net.Conn, link [2]*Node) {
 	defer dst.(*net.TCPConn).CloseWrite()
 	for buf := make([]byte, 32<<10); ; {

@@ -18,8 +18,10 @@
 //
 // A bug that no check catches yet has "expect: undetected". It is kept up to date but not run.
 //
-// [Mutant.Overlay] applies a patch to copies of the source files. The lines of the patch may have
-// moved, but they must still exist exactly once; otherwise the patch is stale, which is an error.
-// The copies replace the originals in a build with "go build -overlay". Production source therefore
-// never contains a switch for a bug. After a refactoring, [Tree.Refresh] adapts stale patches.
+// [Mutant.Overlay] applies a patch to copies of the source files, which replace the originals
+// through "go build -overlay". Production code therefore never contains a switch for a bug. A hunk
+// may have moved but must still match exactly once; otherwise the patch is stale, which is an
+// error. After a refactoring, [Tree.Refresh] adapts stale patches.
+//
+// This package is not a stable API.
 package mutants

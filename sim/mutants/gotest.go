@@ -9,8 +9,7 @@ import (
 	"time"
 )
 
-// Hunt looks for the bug with the tests that the mutant names, or else in simulated worlds with
-// [Mutant.Run].
+// Hunt tries to catch the bug with the tests that the mutant names, or else with [Mutant.Run].
 func (m Mutant) Hunt(root string, seeds int, first uint64) (Outcome, error) {
 	if len(m.Tests) == 0 {
 		return m.Run(root, seeds, first)

@@ -30,7 +30,7 @@ type Mutant struct {
 	Expect  []string // the checks that may catch the bug, the likeliest first
 	Package string   // the package of Tests; empty: the simulator finds the bug
 	Tests   []string
-	// the worlds that show the bug soonest; empty: the default profile, which draws all kinds
+	// Profile is the profile that exposes the bug soonest. Empty means the default.
 	Profile string
 	// Undetected marks a bug that no check catches yet. Runs skip it by default.
 	Undetected bool

@@ -8,7 +8,7 @@ import (
 	"narad/sim/recorder"
 )
 
-// ErrNoRecord reports a call of CutPower on a file system that was not created with Recording.
+// ErrNoRecord is returned by CutPower if the file system was not created with Recording.
 var ErrNoRecord = errors.New("tap: the file system keeps no record")
 
 // Recording returns a file system that passes all calls to below, counts them, and records them.
@@ -30,7 +30,7 @@ func (t *FS) CutPower() (Cut, error) {
 	return Cut{t.record.Cut()}, nil
 }
 
-// Least returns the disk after the power loss if only synced data has survived.
+// Least returns the disk with only the synced data.
 func (c Cut) Least() vfs.FS { return disk.FS(c.disk.Durable()) }
 
 // Image returns one possible content of the disk after the power loss. choose decides which

@@ -20,8 +20,8 @@ type Kind int
 
 // The kinds of files. Directory counts the syncs of directories.
 const (
-	Ingress    Kind = iota // segments of the ingress log
-	Checkpoint             // checkpoint of the ingress log
+	Ingress    Kind = iota // segments of the ingress WAL
+	Checkpoint             // checkpoint of the ingress WAL
 	Partition              // segments of partition logs
 	Ahead                  // consumer.ahead
 	Offset                 // consumer.offset

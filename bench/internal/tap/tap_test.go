@@ -8,6 +8,7 @@ import (
 
 	"narad/env/vfs"
 	"narad/env/vfs/vfstest"
+	"narad/internal/testsize"
 )
 
 type chooser struct{ *rand.Rand }
@@ -24,6 +25,7 @@ func open(t *testing.T, files vfs.FS) vfs.Dir {
 
 // The file system behaves like the one below it, with and without a record.
 func TestConformance(t *testing.T) {
+	testsize.Require(t, testsize.Default)
 	vfstest.Run(t, func(t *testing.T) vfs.Dir { return open(t, New(vfs.OS{})) })
 	vfstest.Run(t, func(t *testing.T) vfs.Dir { return open(t, Recording(vfs.OS{})) })
 	vfstest.RunFS(t, func(t *testing.T) (vfs.FS, string) { return New(vfs.OS{}), t.TempDir() })

@@ -11,8 +11,8 @@ import (
 	"narad/wal"
 )
 
-// producers append to a separate ingress log as fast as possible, like the produces of a node. They
-// show how much the persisting of consumer state slows down produces.
+// producers append to a separate WAL as fast as possible, to show how much persisting consumer
+// state slows down produces.
 type producers struct {
 	log     *wal.Log
 	payload []byte
@@ -48,7 +48,7 @@ func (s slice) rate() float64 { return float64(s.count) / s.seconds }
 
 func (s slice) distribution() report.Latency { return report.Distribution(s.latency...) }
 
-// run lets all writers append for the time d.
+// run appends from all writers for d.
 func (p *producers) run(d time.Duration) (s slice, err error) {
 	s.latency = make([][]int64, p.writers)
 	errs := make([]error, p.writers)

@@ -7,13 +7,12 @@ import (
 	"time"
 )
 
-// book keeps account of every message in a run. Each message has a number, which is part of its
-// payload.
-type book struct {
+// ledger tracks every message of a run by a number that is embedded in its payload.
+type ledger struct {
 	next     atomic.Int64 // number of the next message
 	accepted atomic.Int64 // messages that the server has accepted
 	settled  atomic.Int64 // different messages that were acked
-	sending  atomic.Int64 // producers with a request in progress
+	sending  atomic.Int64 // producers with a request in flight
 	// window limits the messages that are accepted but not acked. Producers wait when it is
 	// reached. 0: no limit.
 	window int64
@@ -21,8 +20,8 @@ type book struct {
 	mu    sync.Mutex // guards the growth of pages
 	pages atomic.Pointer[[]*page]
 
-	unanswered atomic.Int64 // messages of failed produces, which may be stored or not
-	strange    atomic.Int64 // deliveries of messages that were never produced
+	unanswered atomic.Int64 // messages of failed produces, whose outcome is unknown
+	unknown    atomic.Int64 // deliveries of messages that were never produced
 	refused    atomic.Int64 // acks without a valid lease
 }
 
@@ -37,7 +36,7 @@ type page struct {
 const pageSize = 1 << 14
 
 // page returns the page with a message, and creates it if necessary.
-func (b *book) page(id int64) *page {
+func (b *ledger) page(id int64) *page {
 	at := int(id / pageSize)
 	if list := b.pages.Load(); list != nil && at < len(*list) {
 		return (*list)[at]
@@ -56,7 +55,7 @@ func (b *book) page(id int64) *page {
 }
 
 // take reserves numbers for n messages that are due at the given time. It returns the first number.
-func (b *book) take(n int, due int64) int64 {
+func (b *ledger) take(n int, due int64) int64 {
 	first := b.next.Add(int64(n)) - int64(n)
 	for i := range int64(n) {
 		b.page(first + i).due[(first+i)%pageSize] = due
@@ -65,7 +64,7 @@ func (b *book) take(n int, due int64) int64 {
 }
 
 // accept records that the server has accepted n messages.
-func (b *book) accept(first int64, n int) {
+func (b *ledger) accept(first int64, n int) {
 	for i := range int64(n) {
 		b.page(first + i).ok[(first+i)%pageSize].Store(true)
 	}
@@ -74,9 +73,9 @@ func (b *book) accept(first int64, n int) {
 
 // deliver records a delivery and returns the time when the message was due. ok is false if the
 // message was never produced.
-func (b *book) deliver(id int64) (due int64, ok bool) {
+func (b *ledger) deliver(id int64) (due int64, ok bool) {
 	if id < 0 || id >= b.next.Load() {
-		b.strange.Add(1)
+		b.unknown.Add(1)
 		return 0, false
 	}
 	p := b.page(id)
@@ -85,14 +84,14 @@ func (b *book) deliver(id int64) (due int64, ok bool) {
 }
 
 // ack records an ack.
-func (b *book) ack(id int64) {
+func (b *ledger) ack(id int64) {
 	if id >= 0 && id < b.next.Load() && !b.page(id).end[id%pageSize].Swap(true) {
 		b.settled.Add(1)
 	}
 }
 
 // full reports whether producers must wait.
-func (b *book) full() bool {
+func (b *ledger) full() bool {
 	return b.window > 0 && b.accepted.Load()-b.settled.Load() >= b.window
 }
 
@@ -107,11 +106,11 @@ type Account struct {
 	Strange    int64 `json:"strange"`    // deliveries of messages that were never produced
 }
 
-// account returns the account. If drained is true, the queue is empty, so accepted messages without
-// a delivery are lost.
-func (b *book) account(drained bool) (a Account) {
+// account summarizes the run. If drained is true the queue is empty, so undelivered messages are
+// lost.
+func (b *ledger) account(drained bool) (a Account) {
 	a.Accepted, a.Unanswered = b.accepted.Load(), b.unanswered.Load()
-	a.Refused, a.Strange = b.refused.Load(), b.strange.Load()
+	a.Refused, a.Strange = b.refused.Load(), b.unknown.Load()
 	for id := range b.next.Load() {
 		p := b.page(id)
 		got := int64(p.got[id%pageSize].Load())
