@@ -12,8 +12,8 @@ func newConsumers(n *Node) *consume.Service {
 	})
 }
 
-// Consume is [engine.Engine.Consume] for the partitions of all nodes. A request that is pinned to
-// another node's partition may fail with ErrOwnerSilent, ErrOwnerDead or ErrUnavailable.
+// Consume is [engine.Engine.Consume] across all nodes. A request pinned to a remote partition may
+// fail with ErrOwnerSilent, ErrOwnerDead or ErrUnavailable.
 func (n *Node) Consume(r *engine.ConsumeRequest) (*engine.Delivery, error) {
 	if n.Lone() && !n.Stalled() {
 		return n.Engine.Consume(r)
@@ -25,8 +25,8 @@ func (n *Node) Consume(r *engine.ConsumeRequest) (*engine.Delivery, error) {
 	return ds[0], nil
 }
 
-// ConsumeBatch is like [Node.Consume] for up to count messages. It never fills a batch from several
-// other nodes.
+// ConsumeBatch is like [Node.Consume] for up to count messages. A batch never combines messages
+// from several remote nodes.
 func (n *Node) ConsumeBatch(r *engine.ConsumeRequest, count int) (ds []*engine.Delivery, err error) {
 	if n.Stalled() { // the scan could hang, and the client should use another node
 		return nil, engine.ErrDiskStalled
@@ -42,7 +42,7 @@ func (n *Node) ConsumeBatch(r *engine.ConsumeRequest, count int) (ds []*engine.D
 	return ds, err
 }
 
-// Replay is [engine.Engine.Replay] at the owner of the partition. It can fail as a pinned consume.
+// Replay is [engine.Engine.Replay] at the partition's owner. It fails like a pinned consume.
 func (n *Node) Replay(topic string, partition int32, offset int64) (d *engine.Delivery, err error) {
 	if n.Lone() {
 		return n.Engine.Replay(topic, partition, offset)

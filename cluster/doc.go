@@ -1,18 +1,21 @@
-// Package cluster makes one queue of the engines of several nodes. A [Node] takes any request. It
-// serves its own partitions with its engine, and calls the owner for all others.
+// Package cluster combines the engines of several nodes into one queue. A [Node] accepts any
+// request. It serves its own partitions from its engine and forwards the rest to their owners.
 //
 // Each partition has one owner, and messages are not replicated. Topics, users, members and
-// assignments are in the metastore, of which each node has a replica. So messages flow without a
-// majority of the nodes, and changes need one.
+// assignments live in the metastore, which every node replicates. Messages therefore keep flowing
+// without a quorum, but metadata changes need one.
+//
+// This package is not a stable API.
 //
 // # Invariants
 //
-//	C1  A delete or purge returns nil only after each member has acted on it or is marked dead. A
-//	    create waits in the same way for the end of an earlier topic of that name.
-//	C2  A member is unsure before the leader can mark it dead. It is sure for 25 s after it sent a
-//	    heartbeat, if it has acted on the version in the answer. The leader waits for 30 s.
-//	C3  A node reports a topic as missing only after the leader has confirmed that.
-//	C4  Dead marks always leave a majority of the voters alive.
+//	C1  A delete or purge returns nil only after every member has applied it or is marked dead. A
+//	    create waits in the same way for the deletion of an earlier topic with that name.
+//	C2  A member's membership lease expires before the leader can mark it dead. The lease lasts
+//	    25 s from sending a heartbeat, provided that the member has applied the version in the
+//	    response. The leader waits 30 s.
+//	C3  A node reports a topic as missing only after the leader has confirmed it.
+//	C4  Marking members dead always leaves a majority of the voters alive.
 //	C5  An ack that fails with ErrUnavailable was not applied, and never will be.
 //	C6  A member is removed only if it owns no partition. A live member must also have dispatched
 //	    all its messages.
@@ -20,10 +23,10 @@
 //
 // # Files
 //
-//	start, stop  node.go errors.go events.go
-//	members      heartbeat.go (each node) controller.go (the leader) status.go removed.go
-//	placement    planner.go (chooses moves) moves.go decommission.go
-//	topics       topics.go follow.go (waits for replicas) survey.go
-//	produce      produce.go
-//	acks         ack.go ackqueue.go (the acks for one owner)
+//	lifecycle  node.go health.go errors.go events.go
+//	members    heartbeat.go (every node) controller.go (the leader) status.go removed.go
+//	placement  planner.go (chooses moves) progress.go (detects stuck ones) moves.go
+//	           decommission.go
+//	topics     topics.go follow.go (waits for replicas) stats.go
+//	messages   produce.go commit.go consume.go ack.go ackqueue.go (forwards acks)
 package cluster

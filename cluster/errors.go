@@ -8,7 +8,7 @@ import (
 	"narad/internal/transport/wire"
 )
 
-// statuses pairs the errors of an owner with their statuses on the wire. The first match counts.
+// statuses maps engine errors to wire statuses. The first match wins.
 var statuses = []struct {
 	err    error
 	status wire.Status
@@ -21,7 +21,7 @@ var statuses = []struct {
 	{engine.ErrClosed, wire.Unavailable},
 }
 
-// statusOf returns the status with which an owner reports an error of its engine.
+// statusOf returns the wire status for an engine error.
 func statusOf(err error) wire.Status {
 	for _, s := range statuses {
 		if errors.Is(err, s.err) {
@@ -31,7 +31,7 @@ func statusOf(err error) wire.Status {
 	return wire.Failed
 }
 
-// toPeer turns an error of the engine, or nil, into the result of a handler.
+// toPeer converts an engine error, which may be nil, to a handler result.
 func toPeer(err error) error {
 	if err == nil {
 		return nil
@@ -39,8 +39,8 @@ func toPeer(err error) error {
 	return &wire.Error{Status: statusOf(err), Text: err.Error()}
 }
 
-// fromOwner turns the result of a call back into the error of the owner's engine. A call without an
-// answer gives ErrOwnerSilent, also if the connection was refused (AVL-08).
+// fromOwner converts the result of a call back to the owner's engine error. A call with no response
+// yields ErrOwnerSilent, even if the connection was refused (AVL-08).
 func fromOwner(err error) error {
 	status := wire.StatusOf(err)
 	switch status {
@@ -57,7 +57,7 @@ func fromOwner(err error) error {
 	return err
 }
 
-// textError is an error of a known kind with a text of its own.
+// textError wraps a sentinel error but replaces its message.
 type textError struct {
 	text string
 	kind error

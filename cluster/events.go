@@ -2,24 +2,24 @@ package cluster
 
 import "narad/internal/metastore"
 
-// Event is something that a node did. Logs, metrics and checkers listen to events.
+// Event is something that a node did. Logs, metrics and checkers consume events.
 type Event any
 
 // MemberChanged reports that this node has written a member record.
 type MemberChanged struct{ Before, After metastore.Member }
 
-// VerdictRefused reports silent voters that the leader does not mark dead, because no majority
-// would be left. The leader's own links are the likely cause.
+// VerdictRefused reports silent voters that the leader will not mark dead because no majority would
+// remain. The likely cause is the leader's own connectivity.
 type VerdictRefused struct{ Silent []string }
 
-// AckBatchSent reports the end of a call with several acks.
+// AckBatchSent reports the completion of a batched ack call.
 type AckBatchSent struct {
 	Owner   string
-	Results []error // one for each record
+	Results []error // one per ack
 }
 
-// AckBatchRefused reports an owner that takes single acks only.
+// AckBatchRefused reports an owner that does not support batched acks.
 type AckBatchRefused struct{ Owner string }
 
-// AckGivenUp reports an ack that left the queue of its owner before it was sent.
+// AckGivenUp reports a queued ack that was withdrawn before it was sent.
 type AckGivenUp struct{ Owner string }

@@ -14,33 +14,33 @@ import (
 	"narad/internal/transport/wire"
 )
 
-// EndWait is the longest wait for all members after a delete or purge. It covers the election of a
-// new leader and a dead mark.
+// EndWait bounds the wait for all members after a delete or purge. It allows time to elect a new
+// leader and mark a member dead.
 const EndWait = DeadAfter + 10*time.Second
 
 const (
 	followWait  = 3 * time.Second        // for this node's engine
 	spreadWait  = time.Second            // for the other members, after an ordinary change
-	spreadRetry = 250 * time.Millisecond // before a member is asked again
+	spreadRetry = 250 * time.Millisecond // between retries to a member
 )
 
 var errLagging = fmt.Errorf("%w: this node has not caught up with the metastore", engine.ErrUnavailable)
 
-// confirmer lets many requests share one question to the leader.
+// confirmer lets concurrent requests share one round trip to the leader.
 type confirmer struct {
-	turn  *env.Mutex    // held during a question; guards err
-	asked atomic.Uint64 // questions that have begun
+	turn  *env.Mutex    // held during a round trip; guards err
+	asked atomic.Uint64 // round trips started
 	err   error         // result of the last one
 }
 
-// CatchUp returns nil when this node has acted on each change that was answered before the call.
-// Its errors wrap ErrUnavailable.
+// CatchUp returns nil once this node has applied every change acknowledged before the call. Its
+// errors wrap ErrUnavailable.
 func (n *Node) CatchUp() error {
 	if n.Lone() {
 		return nil
 	}
 	c := n.confirmer
-	earlier := c.asked.Load() // these may have begun too early for this caller
+	earlier := c.asked.Load() // these may have started too early for this caller
 	c.turn.Lock()
 	defer c.turn.Unlock()
 	if c.asked.CompareAndSwap(earlier, earlier+1) {
@@ -59,8 +59,8 @@ func (n *Node) confirm() error {
 	return nil
 }
 
-// informed runs a request. If the topic is unknown here, it asks the leader and runs the request
-// once more (C3).
+// withCatchUp runs request. If the topic is unknown locally, it catches up with the leader and
+// retries once (C3).
 func (n *Node) informed(request func() error) error {
 	err := request()
 	if err == nil || n.Lone() || !errors.Is(err, engine.ErrTopicNotFound) {
@@ -93,7 +93,7 @@ func (n *Node) livePeers() (ids []string) {
 	return ids
 }
 
-// askToFollow asks members concurrently to act on a version, and returns the result of each call.
+// askToFollow concurrently asks members to apply a version, and returns each call's result.
 func (n *Node) askToFollow(ids []string, version uint64, timeout time.Duration) (errs []error) {
 	body := &wire.Version{Sequence: version}
 	calls := make([]*rpc.Pending, len(ids))
@@ -106,7 +106,7 @@ func (n *Node) askToFollow(ids []string, version uint64, timeout time.Duration) 
 	return errs
 }
 
-// lagging asks members to act on a version. It returns the ones that did not.
+// lagging asks members to apply a version and returns those that did not.
 func (n *Node) lagging(ids []string, version uint64) (rest []string) {
 	for i, err := range n.askToFollow(ids, version, spreadWait) {
 		if err != nil {
@@ -116,8 +116,8 @@ func (n *Node) lagging(ids []string, version uint64) (rest []string) {
 	return rest
 }
 
-// Spread takes the result of a change and returns it. After a success it first waits for a moment
-// until the other members have acted on the change, so that a client sees it at any node.
+// Spread returns result, the outcome of a metadata change. On success it first waits briefly for
+// the other members to apply the change, so that a client sees it on any node.
 func (n *Node) Spread(result error) error {
 	if result == nil && !n.Lone() {
 		n.lagging(slices.DeleteFunc(n.livePeers(), n.calls.Unreachable), n.store.Version())
@@ -125,8 +125,8 @@ func (n *Node) Spread(result error) error {
 	return result
 }
 
-// AwaitMembers waits until each member has acted on a version or is marked dead. This node must
-// have the version. After [EndWait] it returns an error that wraps metastore.ErrUncertain.
+// AwaitMembers waits until every member has applied version or is marked dead. This node must
+// already have that version. After [EndWait] it returns an error wrapping metastore.ErrUncertain.
 func (n *Node) AwaitMembers(version uint64) error {
 	if n.Lone() {
 		return nil
@@ -143,19 +143,19 @@ func (n *Node) AwaitMembers(version uint64) error {
 		rest = append(rest, n.ID())
 	}
 	if len(rest) > 0 {
-		text := fmt.Sprintf("the members %v have not applied the end of the topic yet; "+
+		text := fmt.Sprintf("the members %v have not applied the topic's deletion yet; "+
 			"the change may still be applied", rest)
 		return &textError{text, metastore.ErrUncertain}
 	}
 	return nil
 }
 
-// Hurry announces a stop. From then on no request waits for the dead mark of a silent member,
-// because that takes longer than a stop may.
+// BeginShutdown announces that the node is about to stop. Requests then no longer wait for a silent
+// member to be marked dead, which takes longer than a shutdown may.
 func (n *Node) Hurry() { n.hurried.Store(true) }
 
-// Metastore returns the store for users and schemas. Each of their changes waits as [Node.Spread]
-// does, and so does Propose.
+// Metastore returns the store for users and schemas. Changes to them, and Propose, wait as in
+// [Node.Spread].
 func (n *Node) Metastore() metastore.Store {
 	if n.Lone() {
 		return n.Engine.Metastore()

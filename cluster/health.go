@@ -18,16 +18,16 @@ const pingTimeout = reportWait * 3 / 4
 
 var (
 	// The cause names files, so it goes to the log only.
-	errIngressFailed = errors.New("the ingress log has failed; produces fail until the server is restarted")
-	errFull          = &textError{"the disk is nearly full; produces fail until there is room", engine.ErrDiskFull}
-	errNoHeartbeat   = errors.New("the leader has not answered a heartbeat of this node")
+	errIngressFailed = errors.New("the ingress WAL has failed; produces fail until the server is restarted")
+	errFull          = &textError{"the disk is nearly full; produces fail until space is freed", engine.ErrDiskFull}
+	errNoHeartbeat   = errors.New("the leader has not acknowledged a heartbeat from this node")
 )
 
 // Ready returns nil if a load balancer should send requests to this node, or else the reason. It
 // does not block.
 //
-// A node with a full disk is unready only while a peer can take its traffic. Otherwise nobody could
-// reach the consumes, acks and deletes that free space.
+// A node with a full disk is unready only while a peer can take its traffic. Otherwise clients
+// could not send the consumes, acks and deletes that free space.
 func (n *Node) Ready() error {
 	if err := n.fault(); err != nil {
 		return err

@@ -10,26 +10,25 @@ import (
 	"narad/internal/transport/wire"
 )
 
-// Times of membership (AVL-09). The gap between sureFor and DeadAfter covers clocks that run at
-// different rates.
+// Membership timing (AVL-09). The gap between membershipLease and DeadAfter allows for clock drift.
 const (
 	DeadAfter = 30 * time.Second // silence after which the leader marks a member dead
 
 	sureFor        = 25 * time.Second
 	heartbeatEvery = 5 * time.Second
 	heartbeatRetry = 250 * time.Millisecond
-	heartbeatWait  = 3 * time.Second // for the answer
+	heartbeatWait  = 3 * time.Second // response timeout
 )
 
-// heart is the task that sends this node's heartbeats to the leader.
+// heartbeater sends this node's heartbeats to the leader.
 type heart struct {
 	node      *Node
 	replica   *replica
 	loop      *env.Loop
-	lookout   *env.Loop                   // asks other members while the leader does not answer
-	failing   atomic.Bool                 // the last heartbeat got no answer
+	lookout   *env.Loop                   // polls other members while the leader is not responding
+	failing   atomic.Bool                 // the last heartbeat failed
 	confirmed atomic.Pointer[env.Instant] // see Node.Confirmed
-	failures  atomic.Int64                // since then
+	failures  atomic.Int64                // since the last confirmed heartbeat
 }
 
 func newHeart(n *Node, r *replica) *heart {
@@ -40,7 +39,7 @@ func (h *heart) start() {
 	h.loop.Start("heartbeat", h.beat)
 	h.lookout.Every("lookout", lookAroundEvery, func() {
 		if h.failing.Load() {
-			_ = h.replica.copyState() // it fails unless this node was removed
+			_ = h.replica.copyState() // fails unless this node was removed
 		}
 	})
 }
@@ -52,7 +51,7 @@ func (h *heart) stop() {
 
 func (h *heart) beat() env.Instant {
 	n := h.node
-	sent := n.env.Now() // the leader hears it later, so its count of the silence ends later
+	sent := n.env.Now() // the leader receives it later, so its timeout also expires later
 	version, err := h.send()
 	h.failing.Store(err != nil)
 	if err != nil || !n.AwaitFollowed(version, n.env.Now().Add(time.Second)) {
@@ -82,9 +81,9 @@ func (h *heart) send() (version uint64, err error) {
 	return answer.Sequence, err
 }
 
-// Confirmed returns the time at which the node sent its newest answered heartbeat. The node has
-// acted on all changes before that time, and no leader marks it dead within [DeadAfter] of it. ok
-// is false until the first answer after a start.
+// Confirmed returns when the node sent its latest acknowledged heartbeat. The node has applied all
+// changes made before that time, and no leader will mark it dead within [DeadAfter] of it. ok is
+// false until the first acknowledgement after startup.
 func (n *Node) Confirmed() (at env.Instant, ok bool) {
 	if n.Lone() {
 		return n.env.Now(), true
@@ -95,8 +94,9 @@ func (n *Node) Confirmed() (at env.Instant, ok bool) {
 	return 0, false
 }
 
-// Sure reports whether the node knows that it is not marked dead. While it is sure, no delete or
-// purge is answered before this node has acted on it.
+// MembershipValid reports whether the node holds an unexpired membership lease, and so knows that
+// it is not marked dead. While it does, no delete or purge completes before this node has applied
+// it.
 func (n *Node) Sure() bool {
 	at, ok := n.Confirmed()
 	return ok && n.env.Now() < at.Add(sureFor)

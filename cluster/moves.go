@@ -13,7 +13,7 @@ type Move struct {
 	From, To metastore.Member
 }
 
-// Moves returns the moves in this node's replica, in the order of topics and partitions (MOV-14).
+// Moves returns the moves in the local replica, sorted by topic and partition (MOV-14).
 func (n *Node) Moves() []Move { return movesOf(n.State()) }
 
 func movesOf(s *metastore.State) (moves []Move) {
@@ -25,9 +25,9 @@ func movesOf(s *metastore.State) (moves []Move) {
 	return moves
 }
 
-// AbortMove calls the move of a partition off, and stops the balancing towards its target. The
-// planner moves the partition of a draining member again. A target that is not empty must be the
-// one of the move. Errors: engine.ErrTopicNotFound, [Refusal].
+// AbortMove cancels a partition's move and stops rebalancing onto its target. If the source is
+// draining, the planner will move the partition again. target, if not empty, must match the move's.
+// The error may be engine.ErrTopicNotFound or a [Refusal].
 func (n *Node) AbortMove(
 	topic string, partition int32, target string, guards ...metastore.Guard,
 ) (Move, error) {
@@ -61,12 +61,12 @@ func abortable(s *metastore.State, topic string, partition int32, target string)
 		switch {
 		case m.Topic != topic || m.Partition != partition:
 		case target != "" && target != m.To.ID:
-			return Move{}, refusal("other_target", "the partition moves to %s", m.To.ID)
+			return Move{}, refusal("other_target", "the partition is moving to %s", m.To.ID)
 		case !m.From.Alive() && m.To.Alive():
 			return Move{}, refusal("source_dead", "%s is dead, and %s may have the only copy", m.From.ID, m.To.ID)
 		default:
 			return m, nil
 		}
 	}
-	return Move{}, refusal("no_move", "the partition does not move")
+	return Move{}, refusal("no_move", "the partition is not moving")
 }

@@ -9,12 +9,12 @@ import (
 	"narad/internal/metastore"
 )
 
-// MovesMax is the largest number of moves at a time in a cluster. Moves that are stuck because
-// their source is down do not count.
+// MaxMoves limits concurrent moves in a cluster. Moves that are stuck because their source is down
+// do not count.
 const MovesMax = 8
 
 // planRound plans moves and removes drained members. It has its own task because it waits for
-// reports, which must not delay a dead mark.
+// status reports, which must not delay failure detection.
 func (c *controller) planRound() env.Instant {
 	term, leads := c.leading()
 	if term != c.trackedTerm || !leads || !needsPlanning(c.node.State()) {
@@ -29,9 +29,9 @@ func (c *controller) planRound() env.Instant {
 	return c.node.env.Now().Add(controllerTick)
 }
 
-// stepDownIfFaulty hands the leadership over if Options.Check fails and a peer is ready. A leader
-// without file descriptors keeps its Raft connections, so nobody would replace it, but it cannot
-// accept the connections on which followers send their changes.
+// stepDownIfFaulty transfers leadership if Options.Check fails and a peer is ready. A leader that
+// is out of file descriptors keeps its Raft connections, so it would never be replaced, but it
+// cannot accept the connections on which followers forward their changes.
 func (c *controller) stepDownIfFaulty() {
 	n := c.node
 	if n.opts.Check() != nil && n.anyPeer(func(s Status) bool { return !s.Faulty }) {
@@ -44,7 +44,7 @@ func needsPlanning(s *metastore.State) bool {
 	return slices.ContainsFunc(s.Members(), changing) || len(s.Moves()) > 0
 }
 
-// plan writes the steps that the planner finds. It asks the store only if there is one.
+// plan proposes the planner's steps. It contacts the store only if there is one.
 func (c *controller) plan(term uint64) {
 	n, t := c.node, &c.tracker
 	s := n.State()
@@ -81,19 +81,19 @@ func (n *Node) liveReports() map[string]*Status {
 	return reports
 }
 
-// planner chooses moves. It empties draining members and fills members that have arrived. It moves
-// nothing else, because each move ends leases. Package move carries the moves out.
+// planner chooses moves. It drains decommissioned members and fills new ones. It moves nothing
+// else, because every move drops leases. Package move executes the moves.
 type planner struct {
 	*moveTracker
 	state     *metastore.State
 	receivers []metastore.Member // lightest first
-	weight    map[string]int     // partitions of each member after the present moves
+	weight    map[string]int     // partitions per member once current moves finish
 	moves     []Move
 	// Routes in backoff, by topic and by the target that may be at fault.
 	topicFailures, targetFailures map[string]int
 }
 
-// nextStep returns the next change of the planner, or none. All work to do follows from the state,
+// nextStep returns the planner's next change, if any. All remaining work is derived from the state,
 // so a new leader continues where the old one stopped. The tracker only guides the choices.
 func nextStep(s *metastore.State, t *moveTracker) metastore.Change {
 	p := newPlanner(s, t)
@@ -165,7 +165,7 @@ func places(s *metastore.State) iter.Seq2[metastore.Place, metastore.Assignment]
 	}
 }
 
-// home returns the owner of a partition after its move.
+// home returns a partition's owner once any current move finishes.
 func home(a metastore.Assignment) string { return cmp.Or(a.Target, a.Owner) }
 
 func (p *planner) member(id string) metastore.Member {
@@ -173,8 +173,8 @@ func (p *planner) member(id string) metastore.Member {
 	return m
 }
 
-// shouldCallOff reports whether a move's target is gone, or is failing and can be replaced. The
-// move of a source that is down stays: the target may have the only copy.
+// shouldCallOff reports whether a move's target is gone, or is failing and can be replaced. A move
+// whose source is down is kept, because the target may have the only copy.
 func (p *planner) shouldCallOff(m Move) bool {
 	if !m.To.Receives() || !m.From.Alive() {
 		return m.From.Alive()
@@ -225,8 +225,8 @@ func (p *planner) bestTarget(at metastore.Place) string {
 	}).ID
 }
 
-// empty moves the partition of a draining member that is most likely to succeed. retry reports that
-// even this one is expected to fail.
+// drain moves the draining partition that is most likely to succeed. retry reports that even this
+// move is expected to fail.
 func (p *planner) empty() (change metastore.Change, retry bool) {
 	var least []int
 	for at, a := range places(p.state) {
@@ -251,7 +251,7 @@ func (p *planner) empty() (change metastore.Change, retry bool) {
 	return change, retry
 }
 
-// fill gives a filling member a partition of the heaviest one, as long as that brings them closer.
+// fill moves a partition from the most loaded member to a filling one, if that narrows the gap.
 func (p *planner) fill() metastore.Change {
 	for _, m := range p.receivers {
 		if !m.Filling {
@@ -268,7 +268,7 @@ func (p *planner) fill() metastore.Change {
 			}
 			postponed = postponed || found
 		}
-		if !postponed && p.state.Load(m.ID).Inbound == 0 { // a move may still be called off
+		if !postponed && p.state.Load(m.ID).Inbound == 0 { // an inbound move may still be cancelled
 			m.Filling = false
 			return metastore.PutMember(m)
 		}
@@ -306,8 +306,8 @@ func (p *planner) choose(from, to string) (best metastore.Place, found bool) {
 }
 
 // hasTwin reports whether a member has the same partition of the topic's parent or of a child. A
-// replica beside its parent would be no second copy (FAN-02). Both ends of a move count, because it
-// may be called off.
+// replica on the same node as its parent adds no redundancy (FAN-02). Both ends of a move count,
+// because it may be cancelled.
 func (p *planner) hasTwin(member string, at metastore.Place) bool {
 	has := func(topic string) bool {
 		all := p.state.Assignments(topic)

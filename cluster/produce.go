@@ -5,14 +5,14 @@ import (
 	"narad/internal/metastore"
 )
 
-// errLeaving has the text from which clients learn that nothing was stored.
+// Clients rely on errLeaving's text to learn that nothing was stored.
 var errLeaving = &textError{
 	"this node is being decommissioned and takes no new produce; send it to another node",
 	engine.ErrUnavailable,
 }
 
-// Produce is [engine.Engine.Produce]. It needs no other node for a topic that is known here: the
-// dispatcher finds the owner later.
+// Produce is [engine.Engine.Produce]. If the topic is known locally it involves no other node,
+// because the dispatcher finds the owner later.
 func (n *Node) Produce(m engine.Message) error {
 	return n.produce(func() error { return n.Engine.Produce(m) })
 }
@@ -41,8 +41,8 @@ func (n *Node) takesProduces() error {
 	return nil
 }
 
-// leaves reports whether this node is in the last step of a decommission, or past it. Its ingress
-// log must then run empty.
+// leaves reports whether this node has reached the last step of a decommission, in which its WAL
+// must drain.
 func (n *Node) leaves(s *metastore.State) bool {
 	me, _ := s.Member(n.ID())
 	return me.Volume == n.Volume() && (me.Removed || me.Draining && !s.Names(me.ID))

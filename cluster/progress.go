@@ -22,8 +22,8 @@ const (
 )
 
 const (
-	// A move is stuck after maxFailures failed attempts in a row (about 3 s), after stallTimeout
-	// without progress, or after it was called off maxRestarts times while its source was up.
+	// A move is stuck after maxFailures consecutive failures (about 3 s), after stallTimeout
+	// without progress, or after being cancelled maxRestarts times while its source was up.
 	maxFailures  = 7
 	stallTimeout = 20 * time.Second // longer than the timeout for a chunk
 	maxRestarts  = 3
@@ -36,8 +36,8 @@ const (
 	maxDoublings = 4
 )
 
-// StuckMove describes a move that makes no progress, or that was recently given up for that reason.
-// It is also the event for a move that becomes stuck.
+// StuckMove describes a move that is making no progress, or was recently abandoned for that reason.
+// It is also the event emitted when a move becomes stuck.
 type StuckMove struct {
 	Topic     string `json:"topic"`
 	Partition int32  `json:"partition"`
@@ -75,8 +75,8 @@ type routeHistory struct {
 	retryAt                env.Instant // the planner avoids the route until then
 }
 
-// moveTracker learns from status reports which moves and members fail. It lives in the leader's
-// memory, and a new leader learns again. The zero value knows of no trouble.
+// moveTracker infers from status reports which moves and members are failing. It exists only in the
+// leader's memory, so a new leader starts afresh. The zero value is ready to use.
 type moveTracker struct {
 	now     env.Instant
 	reports map[string]*Status // nil for a member that did not respond
@@ -159,10 +159,10 @@ func (t *moveTracker) diagnose(m Move, h *routeHistory) Reason {
 	case t.now < h.graceUntil:
 		h.Reason = Reason{}
 	case stalled, p.Failures >= maxFailures && !advanced:
-		return Reason{cmp.Or(p.Failure, MoveStalled), cmp.Or(p.LastError, "the copy makes no progress")}
+		return Reason{cmp.Or(p.Failure, MoveStalled), cmp.Or(p.LastError, "the copy is making no progress")}
 	case h.restarts >= maxRestarts:
 		h.restarts = 0
-		return Reason{MoveStalled, "the move keeps being called off"}
+		return Reason{MoveStalled, "the move keeps being cancelled"}
 	case advanced && p.Failures == 0:
 		h.Reason = Reason{}
 	}

@@ -12,16 +12,16 @@ import (
 	"narad/internal/transport/wire"
 )
 
-// lookAroundEvery is how often a node without a leader asks whether it was removed.
+// removalCheckEvery is how often a node without a leader asks whether it was removed.
 const lookAroundEvery = 3 * time.Second
 
-// replica is the store of a member, also after its removal. The leader sends no entries to a
-// removed node. Yet the node may hold accepted messages, and must know the present owners to hand
-// them over. So it copies the state of a member, into memory only.
+// replica is a member's store, which keeps working after the member is removed. The leader sends no
+// entries to a removed node, yet that node may hold accepted messages and needs the current owners
+// to hand them over. It therefore fetches an in-memory copy of the state from a member.
 type replica struct {
 	metastore.Replicated
 	node  *Node
-	guide atomic.Uint32 // picks the member to ask; it grows after a failure
+	guide atomic.Uint32 // selects the member to ask; incremented on failure
 
 	mu sync.Mutex // keeps an older copy from replacing a newer one
 }
@@ -39,7 +39,7 @@ func isRemoved(s *metastore.State, id, volume string) bool {
 	return m.Removed && m.Volume == volume
 }
 
-// copyState asks one member for the confirmed state. Only a removed node gets it.
+// copyState fetches the confirmed state from one member. It succeeds only on a removed node.
 func (r *replica) copyState() error {
 	peers := slices.DeleteFunc(slices.Clone(r.State().Members()), func(m metastore.Member) bool {
 		return m.Removed || m.ID == r.node.ID()
@@ -77,14 +77,15 @@ func (r *replica) show(got wire.State) error {
 	return err
 }
 
-// serveState gives a removed node the state without schemas: it takes no produces.
+// serveState sends the state to a removed node. Schemas are omitted, because it accepts no
+// produces.
 func (n *Node) serveState(r *rpc.Request) (wire.Message, error) {
 	var q wire.StateRequest
 	if err := r.Decode(&q); err != nil {
 		return nil, err
 	}
 	if s := n.State(); !isRemoved(s, r.Peer, q.Volume) || isRemoved(s, n.ID(), n.Volume()) {
-		return nil, wire.Errorf(wire.Conflict, "only a member answers, and only a removed node asks")
+		return nil, wire.Errorf(wire.Conflict, "only a removed node may request the state, and only from a member")
 	}
 	if err := n.CatchUp(); err != nil {
 		return nil, toPeer(err)

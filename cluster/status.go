@@ -8,19 +8,19 @@ import (
 	"narad/internal/transport/wire"
 )
 
-// reportWait is how long an operator's question waits for other nodes.
+// reportWait is how long an operator's query waits for other nodes.
 const reportWait = 2 * time.Second
 
-// Status is the report of a node about itself.
+// Status is a node's report on itself.
 type Status struct {
 	Volume    string
 	Version   uint64 // of its replica
 	Leaving   bool   // it has reached the last step of its decommission
 	Producing int64  // produces in progress
 	Backlog   uint64 // accepted messages that may not be in their partitions yet
-	// Silence is the time since the last heartbeat of each member. Only the leader has it.
+	// Silence is the time since each member's last heartbeat. It is set only on the leader.
 	Silence map[string]time.Duration
-	Stuck   []StuckMove // only the leader has it
+	Stuck   []StuckMove // set only on the leader
 
 	NotReady       string   // the error of Node.Ready
 	Faulty         bool     // NotReady has a cause other than a full disk or a decommission
@@ -29,13 +29,13 @@ type Status struct {
 	MoveRoom       int64    // see engine.Engine.MoveRoom
 	Degraded       []string // see Node.Degraded
 	Refused        int      // partitions that it owns and cannot serve
-	FailedBeats    int64    // heartbeats since the last answered one
-	VerdictRefused bool     // the event of this name still holds
+	FailedBeats    int64    // heartbeats since the last acknowledged one
+	VerdictRefused bool     // the condition behind the VerdictRefused event persists
 	Work           Work
 }
 
-// Status returns the report of this node. It reads the figures in the order in which a message
-// passes them. So a node that is leaving and reports two zeros holds no message.
+// Status returns this node's report. It reads the counters in the order in which a message passes
+// through them, so a leaving node that reports zero Producing and Backlog holds no messages.
 func (n *Node) Status() Status {
 	s := n.State()
 	status := Status{Volume: n.Volume(), Version: s.Sequence(), Leaving: n.leaves(s)}
@@ -96,15 +96,15 @@ type MemberView struct {
 	Unreachable   bool // this node's last dial failed
 
 	// Only AskMembers fills these.
-	Silence     time.Duration // since its last heartbeat; 0 if the leader did not answer
-	Status      *Status       // nil if the member was not asked or did not answer
+	Silence     time.Duration // since its last heartbeat; 0 if the leader did not respond
+	Status      *Status       // nil if the member was not asked or did not respond
 	StatusErr   error
 	Stuck       []StuckMove  // of its partitions, according to the leader
 	BrokenLinks []BrokenLink // only if all members were asked
 }
 
-// Members describes the members from this node's replica, without the removed ones. A lone node has
-// no members.
+// Members describes the current members according to the local replica. It returns nil in
+// single-node mode.
 func (n *Node) Members() (views []MemberView) {
 	if n.Lone() {
 		return nil
@@ -122,7 +122,7 @@ func (n *Node) Members() (views []MemberView) {
 	return views
 }
 
-// Joining returns the servers of the metastore that are no members yet. The node must have peers.
+// Joining returns the Raft servers that are not members yet. The node must have peers.
 func (n *Node) Joining() (joining []metastore.Server) {
 	for _, s := range n.store.Servers() {
 		if m, found := n.State().Member(s.Node); !found || m.Removed && m.Volume != s.Volume {
@@ -132,8 +132,8 @@ func (n *Node) Joining() (joining []metastore.Server) {
 	return joining
 }
 
-// AskMembers is like Members. It also asks the leader and the draining members for their reports,
-// or all members if all is set. It takes two seconds at most.
+// AskMembers is like Members, but also fetches the status of the leader and of draining members, or
+// of every member if all is set. It takes at most two seconds.
 func (n *Node) AskMembers(all bool) []MemberView {
 	views := n.Members()
 	asking := n.env.NewGroup()

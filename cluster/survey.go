@@ -11,41 +11,42 @@ import (
 	"narad/internal/transport/wire"
 )
 
-// Reasons why a survey lacks the figures of a partition.
+// Reasons why a partition's statistics are missing.
 const (
 	OwnerDead        = "dead"
 	OwnerUnreachable = "unreachable"
-	OwnerUnknown     = "unknown" // the owner answered, and cannot read the partition now
+	OwnerUnknown     = "unknown" // the owner responded but cannot read the partition
 	OwnerUnassigned  = "unassigned"
 )
 
-// Survey describes a topic with the figures of its owners.
+// TopicStats describes a topic, with statistics gathered from its partitions' owners.
 type Survey struct {
 	Topic      engine.Topic
-	Waiting    int // consumes that wait, at this node and at the owners
+	Waiting    int // parked consumers, on this node and the owners
 	Partitions []PartitionSurvey
 }
 
-// PartitionSurvey describes one partition.
+// PartitionStats describes one partition.
 type PartitionSurvey struct {
 	engine.PartitionView
-	Owner          string // empty on a lone node
-	Missing        string // why there are no figures; empty if there are
+	Owner          string // empty in single-node mode
+	Missing        string // why statistics are missing, or empty
 	ParkedMessages int64  // at the owner
-	// OldestAgeMs is the age of the first unconsumed message by the owner's clock; 0: none.
+	// OldestAgeMs is the age of the first unconsumed message by the owner's clock, or 0 if none.
 	OldestAgeMs int64
 }
 
 // FirstUnconsumed returns the lowest retained offset that is not settled.
 func (p *PartitionSurvey) FirstUnconsumed() int64 { return max(p.Committed+1, p.Oldest) }
 
-// Unsettled returns the number of messages that wait or are leased.
+// Unsettled returns the number of messages that are ready or leased.
 func (p *PartitionSurvey) Unsettled() int64 {
 	return p.HighWatermark - p.FirstUnconsumed() - int64(p.AckedAhead)
 }
 
-// Survey describes one partition of a topic, or all for engine.AnyPartition. It asks all owners at
-// the same time and waits two seconds at most. It leaves no partition log open that was closed.
+// TopicStats describes one partition of a topic, or all of them for engine.AnyPartition. It queries
+// the owners concurrently and waits at most two seconds. Partition logs that were closed stay
+// closed.
 func (n *Node) Survey(topic string, partition int32) (Survey, error) {
 	t, err := n.Topic(topic)
 	if err != nil {
@@ -75,7 +76,8 @@ func (n *Node) Survey(topic string, partition int32) (Survey, error) {
 	return all, nil
 }
 
-// byOwner groups the wanted partitions. This node always has a group, because consumes wait here.
+// byOwner groups the requested partitions by owner. This node always has an entry, because
+// consumers may be parked here.
 func (n *Node) byOwner(t engine.Topic, only int32) map[string][]int32 {
 	owned := map[string][]int32{n.ID(): nil}
 	assignments := n.State().Assignments(t.Name)

@@ -10,7 +10,7 @@ import (
 // formingWait is how long the first topic waits for the initial members.
 const formingWait = 2 * time.Second
 
-// Topic returns the settings of a topic. For an unknown name it asks the leader.
+// Topic returns a topic's settings. If the name is unknown locally, it checks with the leader.
 func (n *Node) Topic(name string) (t engine.Topic, err error) {
 	err = n.informed(func() error {
 		t, err = n.Engine.Topic(name)
@@ -20,7 +20,7 @@ func (n *Node) Topic(name string) (t engine.Topic, err error) {
 }
 
 // CreateTopic is [engine.Engine.CreateTopic] for the cluster. It can take up to [EndWait] if a
-// topic of that name was just deleted and a member is silent.
+// topic with that name was just deleted and a member is not responding.
 func (n *Node) CreateTopic(spec engine.TopicSpec, guards ...metastore.Guard) (engine.Topic, error) {
 	if err := n.CatchUp(); err != nil {
 		return engine.Topic{}, err
@@ -37,7 +37,7 @@ func (n *Node) CreateTopic(spec engine.TopicSpec, guards ...metastore.Guard) (en
 	return t, n.Spread(err)
 }
 
-// awaitForming gives the initial members of a new cluster a moment to arrive.
+// awaitForming waits briefly for a new cluster's initial members to join.
 func (n *Node) awaitForming() {
 	until := n.env.Now().Add(formingWait)
 	for !n.Lone() && n.env.Now() < until {
@@ -59,8 +59,8 @@ func (n *Node) AlterTopic(
 	return t, n.Spread(err)
 }
 
-// DeleteTopic is [engine.Engine.DeleteTopic] for the cluster. After a nil error no live member
-// takes a message for the topic. It can take up to [EndWait] if a member is silent.
+// DeleteTopic is [engine.Engine.DeleteTopic] for the cluster. Once it returns nil, no live member
+// accepts messages for the topic. It can take up to [EndWait] if a member is not responding.
 func (n *Node) DeleteTopic(name string, guards ...metastore.Guard) error {
 	if err := n.CatchUp(); err != nil {
 		return err
@@ -83,7 +83,8 @@ func (n *Node) PurgeTopic(name string, guards ...metastore.Guard) (engine.Topic,
 	return t, n.awaitEnd(name)
 }
 
-// awaitEnd waits until no sure member takes messages for an earlier topic of this name (C1).
+// awaitEnd waits until no member with a valid membership lease accepts messages for an earlier
+// topic with this name (C1).
 func (n *Node) awaitEnd(name string) error {
 	end, open := n.State().End(name)
 	if !open || n.Lone() {
@@ -92,6 +93,6 @@ func (n *Node) awaitEnd(name string) error {
 	if err := n.AwaitMembers(end.Sequence); err != nil {
 		return err
 	}
-	_ = n.store.Propose(metastore.EndsKnown(end.Sequence)) // after a failure the controller does it
+	_ = n.store.Propose(metastore.EndsKnown(end.Sequence)) // if this fails, the controller does it
 	return nil
 }

@@ -8,11 +8,11 @@ import (
 
 // Work is the part of a node's status that package move provides. Operators see its JSON.
 type Work struct {
-	Moves  []MoveProgress // towards this node
+	Moves  []MoveProgress // inbound moves
 	Asides []Aside
-	// Owes is set while an old copy may have records that must be produced again.
+	// Owes is set while an old copy may hold records that must be reingested.
 	Owes      bool
-	OwesError string // the last failure to produce them, if any
+	OwesError string // the last reingest failure, if any
 	// Partial lists the unfinished copies from which a move to this node could resume.
 	Partial []metastore.Place
 }
@@ -39,7 +39,7 @@ type MoveProgress struct {
 	Failure  string `json:"failure,omitempty"`
 }
 
-// Aside is a copy that a node keeps for its operator and does not serve.
+// QuarantinedCopy is a copy that a node keeps for the operator and does not serve.
 type Aside struct {
 	Kind      string    `json:"kind"` // partition or topic_incarnation
 	Topic     string    `json:"topic"`
@@ -49,7 +49,7 @@ type Aside struct {
 	ModTime   time.Time `json:"mod_time,omitzero"`
 }
 
-// AsideBytes returns the size of all copies that are set aside.
+// QuarantinedBytes returns the total size of the quarantined copies.
 func (w Work) AsideBytes() (sum int64) {
 	for _, a := range w.Asides {
 		sum += a.Bytes
@@ -57,7 +57,7 @@ func (w Work) AsideBytes() (sum int64) {
 	return sum
 }
 
-// ReportWork names the source of [Status.Work]. Call it before [Node.Start].
+// ReportWork sets the source of [Status.Work]. Call it before [Node.Start].
 func (n *Node) ReportWork(read func() Work) { n.work = read }
 
 // MoveEnded reports that this node has become the owner of a partition.
@@ -68,7 +68,7 @@ type MoveEnded struct {
 	Promoted bool          // the source was dead
 }
 
-// Blocked returns the code of the member that keeps the move from going on, or "".
+// Blocked returns a code that identifies the member blocking the move, or "".
 func (m Move) Blocked() string {
 	switch {
 	case present(m.To) != nil:

@@ -9,19 +9,19 @@ import (
 	"narad/internal/transport/wire"
 )
 
-// call is one consume at another owner. Each call ends with result or with abandon.
+// call is one consume forwarded to another owner. It must end with result or abandon.
 type call struct {
 	*request
 	owner string
 	body  wire.Consume
-	until env.Instant // the same budget covers all forms of the request (TOK-38)
+	until env.Instant // one budget covers the call and its downgraded retries (TOK-38)
 
 	pending *rpc.Pending
 	reply   wire.Deliveries
 	err     error
 }
 
-// call sends the request to an owner. The body brings the wait or the claim, if there is one.
+// call sends the request to an owner. body carries the wait or claim, if any.
 func (r *request) call(owner string, body wire.Consume, budget time.Duration) *call {
 	body.Topic, body.Partition, body.Max = r.topic, r.client.Partition.Index(), int32(r.count)
 	if body.Max > 1 && r.calls.Refuses(owner, featureMax) {
@@ -46,7 +46,7 @@ func (c *call) send() {
 	})
 }
 
-// await reports whether the call has ended before until. A client that leaves ends it.
+// await reports whether the call finished by until. It is cancelled if the client disconnects.
 func (c *call) await(until env.Instant) bool {
 	for {
 		c.onCancel(c.pending.Cancel)
@@ -60,7 +60,7 @@ func (c *call) await(until env.Instant) bool {
 	}
 }
 
-// downgrade drops the newest field if the owner has refused the request (CON-43, CON-44).
+// downgrade drops the newest optional field if the owner rejected the request (CON-43, CON-44).
 func (c *call) downgrade() bool {
 	switch {
 	case c.body.Max > 1 && c.calls.NoteRefusal(c.owner, featureMax, c.err):
@@ -75,8 +75,8 @@ func (c *call) downgrade() bool {
 	return true
 }
 
-// result returns the messages of a call that has ended. The messages that do not fit into the
-// answer are back at their owner by then (CON-32).
+// result returns a finished call's messages. Any that do not fit in the response are first returned
+// to their owner (CON-32).
 func (c *call) result() ([]*engine.Delivery, error) {
 	switch {
 	case c.client.Cancelled():
@@ -90,12 +90,12 @@ func (c *call) result() ([]*engine.Delivery, error) {
 	ds := fromWire(c.topic, c.reply.Items)
 	n := c.fitting(ds, 1)
 	for _, nack := range c.giveBack(c.reply.Items[n:]) {
-		_ = nack.Wait(nil) // after a failure the lease lapses
+		_ = nack.Wait(nil) // if this fails, the lease expires
 	}
 	return ds[:n], nil
 }
 
-// abandon gives up a call whose end nobody has seen.
+// abandon cancels a call whose result has not been consumed.
 func (c *call) abandon() {
 	c.pending.Cancel()
 	if c.pending.Wait(&c.reply) == nil {
@@ -103,7 +103,7 @@ func (c *call) abandon() {
 	}
 }
 
-// late gets a reply that crossed the cancel. The cancel may come too late for the owner's undo.
+// late handles a reply that raced with the cancel, which may arrive too late for the owner to undo.
 func (c *call) late(r rpc.Reply) {
 	var reply wire.Deliveries
 	if r.Decode(&reply) == nil {
@@ -111,7 +111,7 @@ func (c *call) late(r rpc.Reply) {
 	}
 }
 
-// giveBack starts a nack for each message. It never waits.
+// giveBack starts a nack for each message. It never blocks.
 func (c *call) giveBack(items []wire.Delivery) (nacks []*rpc.Pending) {
 	for _, d := range items {
 		lease := &wire.Lease{Topic: c.topic, Partition: d.Partition, Offset: d.Offset, Nonce: d.Nonce}

@@ -10,8 +10,8 @@ import (
 	"narad/internal/transport/wire"
 )
 
-// toWire returns the reply for a result of the engine. The engine bounds a batch by 4 MiB plus one
-// message, so a reply stays below 8 MiB (CON-38, CON-39).
+// toWire converts an engine result to a reply. The engine limits a batch to 4 MiB plus one message,
+// so a reply stays below 8 MiB (CON-38, CON-39).
 func toWire(ds []*engine.Delivery, err error) (wire.Message, error) {
 	if err != nil && !errors.Is(err, engine.ErrEmpty) {
 		return nil, &wire.Error{Status: statusOf(err), Text: err.Error()}
@@ -49,8 +49,9 @@ func handles(ds []*engine.Delivery) []inflight.Handle {
 	return hs
 }
 
-// statusOf returns the status for an error of the owner's engine. The caller has checked topic and
-// partition against its own replica. If the owner knows neither, one of the two replicas lags.
+// statusOf returns the wire status for an error from the owner's engine. The caller has checked the
+// topic and partition against its own replica, so if the owner does not know them, one of the two
+// replicas is lagging.
 func statusOf(err error) wire.Status {
 	is := func(kind error) bool { return errors.Is(err, kind) }
 	switch {
@@ -64,7 +65,7 @@ func statusOf(err error) wire.Status {
 	return wire.Unavailable
 }
 
-// fromOwner returns the error for the client of a call that failed (CON-11).
+// fromOwner converts a failed call's error to the one that the client sees (CON-11).
 func fromOwner(err error) error {
 	kind := engine.ErrUnavailable
 	switch wire.StatusOf(err) {

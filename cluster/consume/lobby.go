@@ -9,21 +9,21 @@ import (
 	"narad/env"
 )
 
-// lobby holds the consumers that are parked on one topic, and this node's record of their tokens.
-// keeper.mu guards it, with its guests and tokens.
+// topicWaiters holds the consumers parked on one topic and this node's view of their tokens.
+// keeper.mu guards it, including its waiters and tokens.
 type lobby struct {
 	topic  string
-	guests list.List   // of *guest, the oldest first
-	until  env.Instant // the latest deadline since the lobby was last empty
+	guests list.List   // of *waiter, oldest first
+	until  env.Instant // the latest deadline since waiters was last empty
 	route  *route
-	tokens []*token // one for each owner of the route
-	marked bool     // the keeper will look at it
+	tokens []*token // one per owner in route
+	marked bool     // scheduled for the keeper's next round
 
-	probed env.Instant   // when a guest last probed the owners
-	pause  time.Duration // between two polls
+	probed env.Instant   // when a waiter last probed the owners
+	pause  time.Duration // current poll interval
 }
 
-// guest is a parked consumer. It waits in the queue of its engine, until a wake-up ends that wait.
+// waiter is a parked consumer. It blocks in its engine's wait queue until a wake-up ends the wait.
 type guest struct {
 	local    *engine.ConsumeRequest
 	deadline env.Instant
@@ -33,10 +33,10 @@ type guest struct {
 	woken wakeUp
 }
 
-// wakeUp is the reason why a guest was taken out of its lobby.
+// wakeUp is the reason that a waiter was woken.
 type wakeUp struct {
 	order order
-	owner string // for goClaim, like hold
+	owner string // owner and hold are set for wakeClaim
 	hold  uint64
 }
 
@@ -44,25 +44,25 @@ type order uint8
 
 const (
 	goClaim order = iota + 1
-	goProbe       // the safety net of a gateway (CON-24)
+	goProbe       // a gateway's periodic fallback (CON-24)
 	goPoll        // an owner cannot notify this node (CON-25, CON-26)
-	goHome        // answer that there is nothing (CON-06)
+	goHome        // respond that there are no messages (CON-06)
 )
 
-// token is the record of one registration. It counts from the moment of sending, because the
-// notification can overtake the answer.
+// token tracks one registration. It counts as registered from the moment it is sent, because the
+// notification can overtake the response.
 type token struct {
 	owner    string
 	standing bool // as far as this node knows
 	sent     env.Instant
-	until    env.Instant // the end of its time to live
+	until    env.Instant // when its TTL expires
 
-	notBefore env.Instant   // after a failure
-	retry     time.Duration // the last such pause
-	useless   bool          // the owner knows no tokens, or cannot call this node
+	notBefore env.Instant   // earliest retry after a failure
+	retry     time.Duration // current backoff
+	useless   bool          // the owner does not support tokens or cannot call this node
 }
 
-// due returns the time of the next registration.
+// due returns when the token must next be registered.
 func (t *token) due() env.Instant {
 	if t.standing {
 		return t.sent.Add(Refresh)
@@ -70,7 +70,7 @@ func (t *token) due() env.Instant {
 	return t.notBefore
 }
 
-// token returns the record for an owner, or nil. A nil lobby has none.
+// token returns an owner's token, or nil. l may be nil.
 func (l *lobby) token(owner string) *token {
 	if l == nil {
 		return nil
@@ -83,7 +83,7 @@ func (l *lobby) token(owner string) *token {
 	return nil
 }
 
-// add parks a guest. A guest that returns from an empty claim or probe keeps its turn.
+// add parks a waiter. One that returns from an empty claim or probe keeps its place at the front.
 func (l *lobby) add(g *guest, returns bool, now env.Instant) {
 	if l.guests.Len() == 0 {
 		l.until = 0
@@ -97,7 +97,7 @@ func (l *lobby) add(g *guest, returns bool, now env.Instant) {
 	}
 }
 
-// wake takes the first guest out. It reports false if there is none.
+// wake removes and wakes the first waiter. It returns false if there is none.
 func (l *lobby) wake(w wakeUp) bool {
 	if l == nil || l.guests.Len() == 0 {
 		return false
@@ -108,7 +108,7 @@ func (l *lobby) wake(w wakeUp) bool {
 	return true
 }
 
-// follow adopts the present route. A token is worthless for another incarnation of the topic.
+// follow switches to the current route. Tokens do not carry over to a new topic incarnation.
 func (l *lobby) follow(r *route) {
 	old := l.route
 	if r == old {
@@ -128,7 +128,8 @@ func (l *lobby) follow(r *route) {
 	}
 }
 
-// scout sends one guest to probe for all, if that is due. It returns when to ask again.
+// scout wakes one waiter to probe on behalf of all, if a probe is due. It returns when the next one
+// is.
 func (l *lobby) scout(now env.Instant) env.Instant {
 	order, every := goProbe, Refresh
 	if slices.ContainsFunc(l.tokens, func(t *token) bool { return t.useless }) {

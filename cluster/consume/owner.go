@@ -10,7 +10,7 @@ import (
 	"narad/internal/waitqueue"
 )
 
-// owner serves the consumers of other nodes. Their tokens and holds live in the wait queues.
+// owner serves consumers on other nodes. Their tokens and holds live in the wait queues.
 type owner struct{ *Service }
 
 func (o owner) handle() {
@@ -26,7 +26,7 @@ func (o owner) handle() {
 	})
 }
 
-// consumeWithin returns the handler of consumes that wait for maxWait at most.
+// consumeWithin returns a consume handler that waits at most maxWait.
 func (o owner) consumeWithin(maxWait time.Duration) rpc.Handler {
 	return func(r *rpc.Request) (wire.Message, error) {
 		var m wire.Consume
@@ -38,13 +38,14 @@ func (o owner) consumeWithin(maxWait time.Duration) rpc.Handler {
 	}
 }
 
-// lease takes messages for a peer. They come back if the reply finds no caller (CON-46).
+// lease leases messages for a peer. They are nacked if the reply does not reach the caller
+// (CON-46).
 func (o owner) lease(r *rpc.Request, m *wire.Consume) ([]*engine.Delivery, error) {
 	count := max(int(m.Max), 1)
 	if q, hold := o.hold(r.Peer, m.Topic, m.Claim); hold != nil {
 		defer hold.Claimed()
 		if count > 1 && q.Holds() > 1 {
-			count = min(count, max(q.Unpromised(), 0)+1) // the other holders get theirs
+			count = min(count, max(q.Unpromised(), 0)+1) // leave one for each other holder
 		}
 	}
 	local := &engine.ConsumeRequest{Topic: m.Topic, Partition: engine.Pin(m.Partition), Wait: m.Wait}
@@ -57,7 +58,7 @@ func (o owner) lease(r *rpc.Request, m *wire.Consume) ([]*engine.Delivery, error
 	return ds, err
 }
 
-// hold returns a hold of a peer with its queue, or a nil hold.
+// hold looks up a peer's hold and its queue. The hold is nil if it does not exist.
 func (o owner) hold(peer, topic string, id uint64) (*waitqueue.Queue, *waitqueue.Hold) {
 	if id == 0 {
 		return nil, nil
@@ -95,8 +96,8 @@ func (o owner) serveRegister(r *rpc.Request) (wire.Message, error) {
 	return reply, nil
 }
 
-// keep puts a token into its queue, also if no partition is here: a partition may be about to
-// arrive.
+// keep registers a token in its topic's queue, even if no partition is local, because one may be
+// about to arrive.
 func (o owner) keep(peer string, t wire.Token) bool {
 	q, incarnation, err := o.engine.Internals().WaitQueue(t.Topic)
 	if err != nil || incarnation != t.Incarnation {
@@ -115,7 +116,7 @@ func (o owner) keep(peer string, t wire.Token) bool {
 	})
 }
 
-// awaitClaim sees a hold to its end. A notification that fails counts as a pass.
+// awaitClaim waits for a hold to end. A failed notification counts as a pass.
 func awaitClaim(h *waitqueue.Hold, notify *rpc.Pending) {
 	var reply wire.Notified
 	if err := notify.Wait(&reply); !reply.Woken && !errors.Is(err, rpc.ErrTimeout) {

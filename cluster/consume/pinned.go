@@ -29,7 +29,7 @@ func (r *request) pinned() (ds []*engine.Delivery, err error) {
 	return ds, err
 }
 
-// Replay reads a stored message at the owner of its partition.
+// Replay reads a stored message from its partition's owner.
 func (s *Service) Replay(topic string, partition int32, offset int64) (d *engine.Delivery, err error) {
 	here := func() (err error) {
 		d, err = s.engine.Replay(topic, partition, offset)
@@ -51,8 +51,8 @@ func (s *Service) Replay(topic string, partition int32, offset int64) (d *engine
 	return d, err
 }
 
-// atOwner runs a request here, or else at the owner of the partition. It follows a partition that
-// moves: the replicas of two nodes then disagree for a moment.
+// atOwner runs a request locally, or else at the partition's owner. It retries while the partition
+// is moving, when two nodes' replicas may briefly disagree.
 func (s *Service) atOwner(
 	topic string, partition int32, here func() error, there func(owner string) error,
 ) error {
@@ -74,7 +74,7 @@ func (s *Service) forward(topic string, partition int32, there func(owner string
 	state := s.opts.Store.State()
 	all := state.Assignments(topic)
 	if int(partition) >= len(all) || all[partition].Owner == s.opts.Self {
-		return engine.ErrElsewhere // the engine has not acted on this state yet
+		return engine.ErrElsewhere // the engine has not applied this state yet
 	}
 	owner := all[partition].Owner
 	if m, _ := state.Member(owner); !m.Alive() {

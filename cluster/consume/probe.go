@@ -9,8 +9,9 @@ import (
 	"narad/internal/transport/wire"
 )
 
-// probe asks the other owners in turn, until one has messages (CON-21). After [Patience] it goes on
-// to the next owner. In the end it gives the slow owners up, unless it is patient or has no other.
+// probe asks the remote owners in turn until one has messages (CON-21), moving on to the next after
+// [ProbeTimeout]. It finally abandons the slow owners, unless waitForSlow is set or there is only
+// one owner.
 func (r *request) probe(patient bool) ([]*engine.Delivery, error) {
 	route := r.routes.of(r.topic)
 	var slow []*call
@@ -45,8 +46,8 @@ func (r *request) probe(patient bool) ([]*engine.Delivery, error) {
 	return nil, engine.ErrEmpty
 }
 
-// final reports whether the result of a probe is the answer for the client. The failure of one
-// owner is not, unless no other node could serve the topic (CON-18).
+// final reports whether a probe's result should be returned to the client. One owner's failure is
+// not, unless no other node could serve the topic (CON-18).
 func (r *route) final(err error) bool {
 	return err == nil || errors.Is(err, engine.ErrCancelled) ||
 		errors.Is(err, engine.ErrRefused) && r.single()
@@ -73,17 +74,18 @@ func (r *request) claim(owner string, hold uint64) ([]*engine.Delivery, error) {
 	return nil, engine.ErrEmpty
 }
 
-// pass ends a hold that this node will not claim. If the call is lost, the hold lapses.
+// pass releases a hold that this node will not claim. If the call is lost, the hold expires.
 func (s *Service) pass(owner, topic string, hold uint64) {
 	body := &wire.Hold{Topic: topic, ID: hold}
 	s.calls.Start(rpc.Call{Peer: owner, Op: wire.OpPass, Body: body, Budget: CallBudget})
 }
 
-// topUp adds messages of this node to the single message of an older owner (CON-35).
+// topUp adds local messages to the single message returned by an owner on an older release
+// (CON-35).
 func (r *request) topUp(ds []*engine.Delivery) []*engine.Delivery {
 	local := r.local(0)
 	local.Fit = nil
-	more, _ := take(r.engine, local, r.count-len(ds)) // the client has its answer in any case
+	more, _ := take(r.engine, local, r.count-len(ds)) // the client already has a message
 	n := r.fitting(more, 0)
 	r.engine.AckBatch(r.topic, handles(more[n:]), engine.OpNack)
 	return append(ds, more[:n]...)

@@ -9,7 +9,7 @@ import (
 	"narad/internal/transport/wire"
 )
 
-// frame holds the registrations that go to one owner in one call (TOK-31).
+// frame batches the registrations for one owner into one call (TOK-31).
 type frame struct {
 	owner string
 	body  wire.Register
@@ -27,8 +27,8 @@ func (fs *frames) add(owner string, t wire.Token) {
 	*fs = append(*fs, &frame{owner, wire.Register{Tokens: []wire.Token{t}}})
 }
 
-// renew records a registration and adds it to out. The time to live covers all guests, and the
-// guests that will share it (TOK-17). renew needs k.mu.
+// renew records a registration and adds it to out. The TTL covers all current waiters and those
+// that will share it (TOK-17). It needs k.mu.
 func (k *keeper) renew(l *lobby, t *token, now env.Instant, out *frames) {
 	step := Registered
 	if t.standing {
@@ -44,7 +44,8 @@ func (k *keeper) renew(l *lobby, t *token, now env.Instant, out *frames) {
 	out.add(t.owner, wire.Token{Topic: l.topic, Incarnation: l.route.incarnation, TTL: ttl})
 }
 
-// register sends a frame. Another task waits for the answer, so a silent owner delays no other.
+// register sends a frame. A separate task awaits the response, so that an unresponsive owner does
+// not delay the others.
 func (k *keeper) register(f *frame) {
 	c := k.calls.Start(rpc.Call{Peer: f.owner, Op: wire.OpRegister, Body: &f.body, Budget: CallBudget})
 	k.tasks.Go("registration", func() {
@@ -57,7 +58,8 @@ func (k *keeper) register(f *frame) {
 	})
 }
 
-// registered acts on the answer to a frame. No answer makes a token stand (TOK-26).
+// registered handles the response to a frame. A response never marks a token as registered
+// (TOK-26).
 func (k *keeper) registered(f *frame, reply wire.Registered, err error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -76,7 +78,7 @@ func (k *keeper) registered(f *frame, reply wire.Registered, err error) {
 	}
 }
 
-// retryAfter needs k.mu.
+// retryAfter schedules t to be registered again after pause. It needs k.mu.
 func (k *keeper) retryAfter(l *lobby, t *token, pause time.Duration) {
 	t.standing, t.notBefore = false, k.env.Now().Add(pause)
 	k.emit(CallFailed, l.topic, t.owner)

@@ -9,25 +9,25 @@ import (
 	"narad/internal/transport/rpc"
 )
 
-// The times of the protocol (CFG-09, Q-90).
+// Protocol timing (CFG-09, Q-90).
 const (
 	// ShareWindow is how long after a registration a new consumer can rely on it.
 	ShareWindow = 250 * time.Millisecond
-	// Refresh is the time between two registrations of a token, and two probes of a gateway.
+	// Refresh is the interval between a token's registrations, and between a gateway's probes.
 	Refresh = 2 * time.Second
 	// CallBudget bounds a probe, a claim and a registration.
 	CallBudget = 500 * time.Millisecond
-	// Patience is how long a silent owner keeps a consumer from probing the next one.
+	// ProbeTimeout is how long a consumer waits for one owner before it probes the next.
 	Patience = 50 * time.Millisecond
 
-	minRetry, maxRetry = 25 * time.Millisecond, 500 * time.Millisecond // of a registration
+	minRetry, maxRetry = 25 * time.Millisecond, 500 * time.Millisecond // registration backoff
 	minPoll, maxPoll   = 100 * time.Millisecond, time.Second
 
-	forwardBudget = 2 * time.Second       // of a pinned consume beyond its wait, and of a replay
-	lookAgain     = 50 * time.Millisecond // while two nodes disagree about an owner
+	forwardBudget = 2 * time.Second       // for a replay, or a pinned consume beyond its wait
+	lookAgain     = 50 * time.Millisecond // retry interval while nodes disagree about an owner
 )
 
-// The features that an older owner may refuse.
+// Features that an owner on an older release may reject.
 const (
 	featureTokens rpc.Feature = "tokens"
 	featureClaim  rpc.Feature = "claim"
@@ -45,13 +45,13 @@ type Options struct {
 	Listener func(Event)              // must not block, and must not call the service
 }
 
-// Service serves the consumers of one node, and the consumes of its peers.
+// Service serves a node's own consumers and the consumes that its peers forward.
 type Service struct {
 	opts   Options
 	env    *env.Env
 	engine *engine.Engine
 	calls  *rpc.Endpoint
-	tasks  *env.Group // one for each hold and each registration under way
+	tasks  *env.Group // one per hold and in-flight registration
 	routes routes
 	keeper *keeper
 }
@@ -65,14 +65,14 @@ func New(o Options) *Service {
 	return s
 }
 
-// Close waits for the tasks of the service. Close the endpoint first. Parked consumers stay until
-// the engine closes.
+// Close waits for the service's tasks. Close the endpoint first. Parked consumers remain until the
+// engine closes.
 func (s *Service) Close() {
 	s.keeper.stop()
 	s.tasks.Wait()
 }
 
-// Event reports a step of the protocol at the node of the consumer.
+// Event reports a protocol step on the consumer's node.
 type Event struct {
 	Step  Step
 	Topic string
@@ -83,16 +83,16 @@ type Event struct {
 // Step is the kind of an [Event].
 type Step string
 
-// The steps.
+// Protocol steps.
 const (
 	Registered   Step = "registered"
-	Refreshed    Step = "refreshed" // a registration of a token that should still be there
+	Refreshed    Step = "refreshed" // renewal of a token that should still be registered
 	ShareRefused Step = "share refused"
 	PassedOn     Step = "passed on" // a woken consumer gave its notification to the next one
 	Scouted      Step = "scouted"   // a parked consumer found a message by probing again
 	MaxRefused   Step = "max refused"
 	ClaimRefused Step = "claim refused"
-	CallFailed   Step = "call failed" // a claim or a registration; the next registration waits
+	CallFailed   Step = "call failed" // a claim or registration failed; the next registration is delayed
 	GivenBack    Step = "given back"
 )
 

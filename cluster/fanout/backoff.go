@@ -7,23 +7,23 @@ import (
 	"narad/env"
 )
 
-// The pause after a failure doubles from pauseLeast to pauseMost. Short failures are normal: a node
-// learns of a new link or owner a moment after another one.
+// Backoff doubles from minBackoff to maxBackoff. Brief failures are normal, because nodes learn of
+// a new link or owner at slightly different times.
 const (
 	pauseLeast = 20 * time.Millisecond
 	pauseMost  = time.Second
 	tellAfter  = 3 * time.Second
 )
 
-// backoff spaces the attempts during a run of failures.
+// backoff spaces out retries during a run of failures.
 type backoff struct {
-	until env.Instant // of the pause
+	until env.Instant // earliest next attempt
 	pause time.Duration
 	since env.Instant // the first failure
 	told  bool
 }
 
-// note takes the result of an attempt. It returns true once, when the failures are worth a report.
+// note records an attempt's result. It returns true once per run of failures, after reportAfter.
 func (b *backoff) note(now env.Instant, err error) (tell bool) {
 	if err == nil {
 		*b = backoff{}

@@ -1,46 +1,48 @@
-// Package fanout copies the records of a parent topic to its children. docs/children.md describes
-// that for users.
+// Package fanout copies a parent topic's records to its children. docs/children.md is the user
+// guide.
 //
-//	owner of a partition of the parent                   owner of a partition of the child
+// This package is not a stable API.
+//
+//	owner of a parent partition                          owner of a child partition
 //
 //	log ──► feed ─┬► worker ──► sink ──── OpCopy ──────► inbox ──► log
 //	          │   ├► worker ──► sink
 //	          │   └► …  one for each link
 //	    fanout.cursors
 //
-// A commit of the parent only wakes the feed. All other work happens in tasks of this package.
+// A commit to the parent only wakes the feed. All other work happens in this package's tasks.
 //
 // # Invariants
 //
-//	F1  A link starts at the offsets in its record of the metastore. They are read after each live
-//	    node has dispatched its accepted messages, and before the attach is answered.
+//	F1  A link starts at the offsets in its metastore record. They are read after every live node
+//	    has dispatched its accepted messages, and before the attach returns.
 //	F2  A cursor passes a record only after the sink has taken it, or after an open log has
-//	    reported that the record is gone. Records of the second kind are counted.
-//	F3  The file of cursors may lag behind, so a worker may send records again. Each copy has an
-//	    origin: link, partition and offset in the parent. The inbox stores no origin twice.
-//	F4  A record that is sent again goes to the same partition of the child. So a new layout holds
-//	    only above the end of the log, and is durable before its first use.
-//	F5  A partition of the child gets the records of one partition of the parent in their order.
-//	F6  A worker sends a record only when the wall clock of its node has passed the commit time of
-//	    the record plus the delay. After a move, a whole delay of waiting on this node does too.
-//	F7  An inbox takes records only for a link that its node knows. A detach is answered when each
-//	    node that answers has seen it and has finished its commits.
+//	    reported that the record is gone. The latter are counted as dropped.
+//	F3  The cursor file may lag, so a worker may resend records. Each copy has an origin (the link
+//	    and the parent's partition and offset), by which the inbox deduplicates.
+//	F4  A resent record goes to the same child partition. A new layout therefore applies only above
+//	    the end of the log, and is durable before its first use.
+//	F5  A child partition receives the records of each parent partition in order.
+//	F6  A worker sends a record only once its node's wall clock has passed the record's commit time
+//	    plus the delay. After a move, waiting a full delay on this node also suffices.
+//	F7  An inbox accepts records only for links that its node knows. A detach returns once every
+//	    responsive node has seen it and has finished its commits.
 //	F8  Workers take no lease and move no frontier.
 //	F9  Children catch up before a detach, and before their parent is deleted or purged. Whatever
 //	    they still lack is reported.
-//	F10 No cursor is beyond the end of a log that takes commits. The engine clamps the file when it
+//	F10 No cursor is past the end of a log that accepts commits. The engine clamps the file when it
 //	    opens the log, and a feed reads the file only after that.
 //
 // # Files
 //
 //	fanout.go   options; which feeds run on this node
-//	feed.go     one partition of a parent: its workers and its file of cursors
+//	feed.go     one parent partition: its workers and its cursor file
 //	worker.go   one cursor: read, send, advance
 //	delay.go    when a record is due
 //	sink.go     the interface to a child
 //	local.go    the sink for a topic of this cluster
 //	inbox.go    the receiving end of that sink
-//	turns.go    bounds the workers that copy at the same time
+//	turns.go    limits the workers that copy concurrently
 //	links.go    attach, detach, pause
-//	survey.go   questions to all nodes: ends of logs, lag
+//	status.go   queries to all nodes: log ends, lag
 package fanout

@@ -8,20 +8,20 @@ import (
 // Event is one of the types in this file.
 type Event = engine.Event
 
-// Cursor names the work of one link on one partition of its parent.
+// Cursor identifies one link's progress on one parent partition.
 type Cursor struct {
 	Parent engine.Address
 	Child  string
 	Epoch  string
 }
 
-// Sending reports that a worker gives a range of the parent to its sink.
+// Sending reports that a worker is passing a range of the parent to its sink.
 type Sending struct {
 	Cursor
 	From, Below base.Offset
 }
 
-// Copied reports that the child has a range of the parent durably.
+// Copied reports that a range of the parent is durable in the child.
 type Copied struct {
 	Cursor
 	From, Below base.Offset
@@ -32,11 +32,11 @@ type Copied struct {
 type Dropped struct {
 	Cursor
 	From, Below base.Offset
-	Records     int64 // of the range that the child lacks
+	Records     int64 // how many of the range's records the child lacks
 	Damaged     bool  // otherwise retention removed the range
 }
 
-// Replaying reports that a child may get records a second time, from an offset on.
+// Replaying reports that a child may receive duplicates, starting at an offset.
 type Replaying struct {
 	Cursor
 	From   base.Offset
@@ -47,17 +47,17 @@ type Replaying struct {
 type Abandoned struct {
 	Parent, Child string
 	Records       int64 // the child's lag just before the change
-	Complete      bool  // otherwise a node was silent, and the child may lack more
+	Complete      bool  // if false, a node did not respond and the child may lack more
 }
 
-// Stalled reports that a worker has failed for a while. It keeps trying.
+// Stalled reports that a worker has been failing for a while. It keeps retrying.
 type Stalled struct {
 	Cursor
 	Cause error
 }
 
-// CursorsFailed reports a file of cursors that cannot be read or written. After damage the cursors
-// begin at their attach points again. After any other error the feed tries again.
+// CursorsFailed reports that a cursor file cannot be read or written. If it is corrupt, the cursors
+// restart at their attach points. Other errors are retried.
 type CursorsFailed struct {
 	Parent engine.Address
 	Cause  error

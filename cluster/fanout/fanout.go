@@ -14,16 +14,16 @@ import (
 	"narad/internal/transport/rpc"
 )
 
-// Settings are the choices of an operator.
+// Settings are the operator-configurable options.
 type Settings struct {
-	BatchRecords int // the most records that a worker reads at once; default 4096
+	BatchRecords int // maximum records per batch; default 4096
 	BatchBytes   int // a batch ends with the record that reaches this size; default 4 MiB
-	// Linger is the least time between two batches that are not full. It grows with the number
-	// of children. Default 25 ms; negative: none.
+	// Linger is the minimum interval between partial batches, scaled by the number of children. The
+	// default is 25 ms, and a negative value disables it.
 	Linger time.Duration
-	// Remote makes the sinks of children in other clusters. It may be nil.
+	// Remote creates the sinks for remote children. It may be nil.
 	Remote NewSink
-	// Event hears each [Event]. It must not block, and may be nil.
+	// Event, if set, receives each [Event]. It must not block.
 	Event func(Event)
 }
 
@@ -32,14 +32,14 @@ type Options struct {
 	Settings
 	Env    *env.Env
 	Engine *engine.Engine
-	// Calls reaches the other nodes, and must not serve yet. It is nil on a lone node.
+	// Calls must not be serving yet. It is nil in single-node mode.
 	Calls        *rpc.Endpoint
-	Node, Volume string // of this node in a cluster
-	// CreateTopic creates a topic. Default: the engine's method.
+	Node, Volume string // identify this node in a cluster
+	// CreateTopic defaults to the engine's method.
 	CreateTopic func(engine.TopicSpec, ...metastore.Guard) (engine.Topic, error)
 }
 
-// Fanout is the part of one node in all links. Any task may call its methods.
+// Fanout runs one node's share of all fan-out links. It is safe for concurrent use.
 type Fanout struct {
 	opts   Options
 	env    *env.Env
@@ -50,14 +50,14 @@ type Fanout struct {
 
 	loop    *env.Loop
 	unwatch func()
-	running []*feed          // belongs to the loop
-	last    *metastore.State // that the loop has followed
+	running []*feed          // owned by the loop
+	last    *metastore.State // the last state that the loop applied
 	crashed bool             // the last stop was not graceful; reset by the loop's first round
-	// running by partition, for the commits of the engine; replaced, never changed
+	// feeds is a copy-on-write index of running, read on the engine's commit path.
 	feeds atomic.Pointer[map[base.Key]*feed]
 }
 
-// Start begins to feed the children of the partitions that this node owns.
+// Start begins feeding the children of the partitions that this node owns.
 func Start(o Options) *Fanout {
 	o.BatchRecords, o.BatchBytes = cmp.Or(o.BatchRecords, 4096), cmp.Or(o.BatchBytes, 4<<20)
 	o.Linger = max(cmp.Or(o.Linger, 25*time.Millisecond), 0)
@@ -91,8 +91,8 @@ func (f *Fanout) Close() {
 }
 
 // FinalCursors stops sending a sealed partition to remote children for the rest of its epoch, and
-// returns the cursors for its next owner. It waits up to a second for requests in flight. ok is
-// false if no cursor runs, so that the partition's file is up to date.
+// returns the cursors for its next owner. It waits up to a second for in-flight requests. ok is
+// false if no cursor is running, in which case the partition's file is up to date.
 func (f *Fanout) FinalCursors(at metastore.Place) (cursors topicdir.Cursors, ok bool) {
 	d := f.feedOf(at.Key())
 	if d == nil || d.at.Incarnation != at.Incarnation || d.assignment.Epoch != at.Epoch {
@@ -112,7 +112,7 @@ func (f *Fanout) logAdvanced(k base.Key) {
 	}
 }
 
-// follow makes one feed run for each partition of a parent that is here.
+// follow ensures that exactly one feed runs for each local parent partition.
 func (f *Fanout) follow() env.Instant {
 	state := f.store.State()
 	f.stopFeeds(func(d *feed) bool {
@@ -136,7 +136,7 @@ func (f *Fanout) follow() env.Instant {
 	f.feeds.Store(&feeds)
 	f.last, f.crashed = state, false
 	for _, d := range f.running {
-		d.loop.Wake() // its links may have changed, and commits could not wake a new one so far
+		d.loop.Wake() // its links may have changed, and a new feed may have missed commits
 	}
 	return env.Forever
 }
@@ -169,7 +169,7 @@ func (f *Fanout) isHere(a metastore.Assignment) bool {
 	return f.opts.Calls == nil || a.Volume == f.opts.Volume
 }
 
-// assignmentOf returns the assignment of a partition. It is zero on a lone node.
+// assignmentOf returns a partition's assignment, which is zero in single-node mode.
 func assignmentOf(state *metastore.State, k base.Key) metastore.Assignment {
 	if all := state.Assignments(k.Topic); int(k.Partition) < len(all) {
 		return all[k.Partition]

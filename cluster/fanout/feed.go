@@ -15,7 +15,7 @@ import (
 	"narad/internal/topicdir"
 )
 
-// saveEvery bounds how far the file lags behind the cursors. A crash repeats that much work.
+// saveEvery bounds how far the cursor file lags, and so how much work a crash repeats.
 const saveEvery = time.Second
 
 // A moving partition is frozen while its feed drains, so the timeout must stay well below the 5 s
@@ -27,30 +27,30 @@ const (
 
 var errForeign = errors.New("the file belongs to another partition")
 
-// feed serves the links of one partition of a parent, during one epoch of its assignment. Its task
-// starts, wakes and stops the workers, and writes their cursors.
+// feed serves the links of one parent partition for one assignment epoch. Its task starts, wakes
+// and stops the workers, and saves their cursors.
 type feed struct {
 	fanout     *Fanout
 	at         engine.Address
 	assignment metastore.Assignment
-	before     *metastore.State // the last state that fan-out followed without this feed
-	afterCrash bool             // it takes over from a process that did not stop gracefully
+	before     *metastore.State // the last state applied before this feed started
+	afterCrash bool             // the previous run did not stop gracefully
 	loop       *env.Loop
 	hurryUntil atomic.Int64 // env.Instant until which the workers do not linger
 
-	// These belong to the loop.
-	found    *topicdir.Cursors // the file at the start; nil until it is read
-	followed *metastore.State  // the workers fit its links
+	// Owned by the loop.
+	found    *topicdir.Cursors // the cursor file at startup; nil until read
+	followed *metastore.State  // the state whose links the workers reflect
 	retry    backoff
 	saveAt   env.Instant
 
-	saving *env.Mutex // one write of the file at a time
+	saving *env.Mutex // serializes writes to the cursor file
 
-	mu       sync.Mutex // guards the fields below, and the progress of the workers
-	workers  []*worker  // replaced, never changed
+	mu       sync.Mutex // guards the fields below and the workers' progress
+	workers  []*worker  // copy-on-write
 	version  uint64     // of followed
 	unsaved  bool
-	draining bool // no worker starts a batch for a remote child any more
+	draining bool // workers start no more batches for remote children
 }
 
 func startFeed(f *Fanout, at engine.Address, a metastore.Assignment) *feed {
@@ -134,7 +134,7 @@ func (d *feed) follow() error {
 	return nil
 }
 
-// load reads the file of cursors.
+// load reads the cursor file.
 func (d *feed) load() error {
 	if !d.fanout.followed(d.fanout.store.Version(), d.fanout.env.Now().Add(pauseMost)) {
 		return errBehind // the directory may still be that of an earlier epoch
@@ -173,8 +173,8 @@ func (d *feed) read(dir vfs.Dir) (topicdir.Cursors, error) {
 	return file, err
 }
 
-// firstCursor returns the cursor of a link from the file, or else the attach point. A log that has
-// lost its end gives offsets again. The cursor then goes back: a repetition is better than a gap.
+// firstCursor returns a link's saved cursor, or else its attach point. A log that has lost its tail
+// reuses offsets, so the cursor is then rewound: duplicates are better than a gap.
 func (d *feed) firstCursor(s *metastore.State, l metastore.Link, log engine.PartitionView) topicdir.Cursor {
 	c := topicdir.InitialCursor(l, d.at.Partition)
 	lineage, saved := l.Start(d.at.Partition).Lineage, false
@@ -186,7 +186,7 @@ func (d *feed) firstCursor(s *metastore.State, l metastore.Link, log engine.Part
 	agreed := s.Common(metastore.Place{
 		Topic: d.at.Topic, Incarnation: d.at.Incarnation, Partition: d.at.Partition, Epoch: lineage,
 	})
-	// The metastore does not know where a restored log ends, but its own file fits it.
+	// The metastore does not know where a restored log ends, but its own cursor file matches it.
 	if restored := saved && agreed == 0 && !d.assignment.Copied; !restored {
 		c.Next = min(c.Next, max(agreed, log.Oldest))
 	}
@@ -235,7 +235,7 @@ func (d *feed) fileLocked() topicdir.Cursors {
 	return file
 }
 
-// save makes the cursors durable as they are now.
+// save makes the current cursors durable.
 func (d *feed) save() error {
 	d.saving.Lock()
 	defer d.saving.Unlock()
@@ -252,11 +252,11 @@ func (d *feed) save() error {
 	return err
 }
 
-// stop ends all tasks of the feed. It saves the cursors if the partition is still here.
+// stop stops the feed's tasks, and saves the cursors if the partition is still local.
 func (d *feed) stop() {
 	d.loop.Stop()
 	if d.found != nil && len(d.fanout.store.State().Children(d.at.Topic)) == 0 {
-		_ = d.follow() // takes the last cursors out of the file; a cursor that stays does no harm
+		_ = d.follow() // removes the last cursors from the file; a stale one is harmless
 	}
 	d.drain()
 	stopWorkers(d.workers)
@@ -279,8 +279,8 @@ func (d *feed) stillHere() bool {
 	return t.ID == d.at.Incarnation && assignmentOf(state, keyOf(d.at)).Since == d.assignment.Since
 }
 
-// drain brings the cursors of remote children to rest for good, because another cluster cannot
-// recognise a repeated record. Batches in flight get drainTimeout to finish.
+// drain permanently stops the cursors of remote children, because another cluster cannot
+// deduplicate resent records. In-flight batches get drainTimeout to finish.
 func (d *feed) drain() {
 	e := d.fanout.env
 	for until := e.Now().Add(drainTimeout); ; e.Sleep(drainPoll) {

@@ -16,12 +16,12 @@ import (
 	"narad/segment"
 )
 
-// inbox stores copies in the partitions of children that this node owns.
+// inbox stores copies in the child partitions that this node owns.
 type inbox struct {
 	fanout *Fanout
 
 	mu   sync.Mutex   // guards busy
-	busy []*env.Event // one for each commit under way
+	busy []*env.Event // one per in-flight commit
 }
 
 func (in *inbox) serve(calls *rpc.Endpoint) {
@@ -43,7 +43,7 @@ func (in *inbox) serve(calls *rpc.Endpoint) {
 	})
 }
 
-// store commits the records that the partition lacks. After nil it has all of them durably.
+// store commits the records that the partition lacks. On success, all of them are durable.
 func (in *inbox) store(m *wire.Copy) (had wire.Copied, err error) {
 	defer in.leave(in.enter())
 	at, err := in.addressOf(m.To)
@@ -57,9 +57,10 @@ func (in *inbox) store(m *wire.Copy) (had wire.Copied, err error) {
 	return wire.Copied{Count: int64(len(receipt.Had))}, err
 }
 
-// storeCollisions stores the records that the partition mistook for repetitions. A parent that has
-// lost its end reuses offsets, and after a quick repair or a clock step, the second in the origin
-// too. Such a record gets an origin that depends on its content, so a retry still stores it once.
+// storeCollisions stores the records that the partition mistook for duplicates. A parent that has
+// lost its tail reuses offsets, and after a quick repair or a clock step the timestamp in the
+// origin can repeat too. Such a record gets an origin derived from its content, so a retry still
+// stores it only once.
 func (in *inbox) storeCollisions(at engine.Address, sent []segment.Record, had []segment.Stored) error {
 	log, err := in.fanout.engine.Internals().LogAt(at)
 	if err != nil {
@@ -104,7 +105,7 @@ func (in *inbox) count(m *wire.CountCopies) (had wire.Copied, err error) {
 	return had, err
 }
 
-// addressOf refuses a link that this node does not know, or not yet.
+// addressOf rejects links that this node does not know, or does not know yet.
 func (in *inbox) addressOf(to wire.ChildPartition) (engine.Address, error) {
 	state := in.fanout.store.State()
 	if link, ok := state.Link(state.Parent(to.Child), to.Child); !ok || link.Epoch != to.Epoch {
@@ -129,7 +130,7 @@ func (in *inbox) leave(done *env.Event) {
 	done.Set()
 }
 
-// settle waits for the commits that are under way, or until the clock reaches until.
+// settle waits for the in-flight commits or the deadline.
 func (in *inbox) settle(until env.Instant) {
 	in.mu.Lock()
 	busy := slices.Clone(in.busy)

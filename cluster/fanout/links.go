@@ -12,7 +12,7 @@ import (
 	"narad/internal/transport/wire"
 )
 
-// ErrNoAttachPoint means that a node could not say where the parent ends. Nothing was changed.
+// ErrNoAttachPoint means that a node could not report where the parent ends. Nothing was changed.
 var ErrNoAttachPoint = errors.New("the attach point is not known; nothing was linked")
 
 // Timeouts for children that catch up before their link ends.
@@ -23,9 +23,9 @@ const (
 	hurryFor     = 250 * time.Millisecond // how long one request suspends the linger
 )
 
-// Attach makes child a child of parent. The child gets each message that is produced after Attach
-// has returned nil, and no message that a live node had accepted before the call. Errors:
-// ErrNoAttachPoint, and those of [metastore.Attach].
+// Attach links child to parent. The child receives every message produced after Attach returns nil,
+// and none that a live node had accepted before the call. It returns ErrNoAttachPoint or the errors
+// of [metastore.Attach].
 func (f *Fanout) Attach(
 	parent, child engine.Topic, delayMs int64, guards ...metastore.Guard,
 ) error {
@@ -33,7 +33,7 @@ func (f *Fanout) Attach(
 	if err := f.store.Confirm(); err != nil {
 		return err
 	}
-	// A refusal should not depend on the other nodes, nor wait for them.
+	// Validate locally first, so that a rejection neither depends on nor waits for other nodes.
 	state := f.store.State()
 	trial, _ := metastore.Attach(tie, child.ID)(state)
 	if _, err := state.Apply(trial); err != nil {
@@ -45,7 +45,7 @@ func (f *Fanout) Attach(
 	return f.Change(metastore.Attach(tie, child.ID), guards...)
 }
 
-// Create creates a topic and attaches it, both or neither. It returns the errors of Attach and of
+// Create atomically creates a topic and attaches it. It returns the errors of Attach and
 // [engine.Engine.CreateTopic].
 func (f *Fanout) Create(
 	parent engine.Topic, spec engine.TopicSpec, delayMs int64, guards ...metastore.Guard,
@@ -79,8 +79,8 @@ func (f *Fanout) startAtEnds(tie *metastore.Tie, parent engine.Topic) error {
 	return err
 }
 
-// Ends describes all partitions of a parent, at a time when they have the messages that were
-// accepted before the call (F1). Errors: ErrNoAttachPoint.
+// Ends describes all of a parent's partitions once they contain the messages accepted before the
+// call (F1). It may fail with ErrNoAttachPoint.
 func (f *Fanout) Ends(parent engine.Topic) ([]*Partition, error) {
 	if err := f.Flush(parent, flushBudget); err != nil {
 		return nil, fmt.Errorf("%w: %v", ErrNoAttachPoint, err)
@@ -95,8 +95,8 @@ func (f *Fanout) Ends(parent engine.Topic) ([]*Partition, error) {
 	return partitions, nil
 }
 
-// Detach ends a link. The child keeps its messages and gets no more (F7). It first catches up, as
-// in [Fanout.EndParent]. Detach returns the errors of [metastore.Detach].
+// Detach removes a link. The child first catches up, as in [Fanout.EndParent], then keeps its
+// messages and receives no more (F7). It returns the errors of [metastore.Detach].
 func (f *Fanout) Detach(parent engine.Topic, child string, guards ...metastore.Guard) error {
 	link, err := f.confirmedLink(parent, child)
 	if err != nil {
@@ -107,9 +107,9 @@ func (f *Fanout) Detach(parent engine.Topic, child string, guards ...metastore.G
 	})
 }
 
-// EndParent lets the children of a topic catch up, and then calls end, which deletes or purges the
-// topic. It waits up to 15 s, and reports a child that is still behind with [Abandoned]. The error
-// is that of end.
+// EndParent lets a topic's children catch up and then returns the result of end, which deletes or
+// purges the topic. It waits up to 15 s, and reports children that are still behind with
+// [Abandoned].
 func (f *Fanout) EndParent(name string, end func() error) error {
 	state := f.store.State()
 	parent, _ := state.Topic(name)
@@ -123,7 +123,7 @@ func (f *Fanout) EndParent(name string, end func() error) error {
 // waits for them to copy the due messages that were accepted so far, as long as they make progress.
 func (f *Fanout) afterCatchUp(parent engine.Topic, links []metastore.Link, change func() error) error {
 	deadline := f.env.Now().Add(catchUpMost)
-	flushed := f.Flush(parent, catchUpStall) == nil // the change must work while nodes are away
+	flushed := f.Flush(parent, catchUpStall) == nil // the change must succeed even if nodes are down
 	stalled := f.env.Now().Add(catchUpStall)
 	goals := f.survey(parent)
 	now, least := goals, dueLag(links, goals, goals)
@@ -146,8 +146,7 @@ func (f *Fanout) afterCatchUp(parent engine.Topic, links []metastore.Link, chang
 	return nil
 }
 
-// dueLag counts the records below the goals for all cursors that wait for neither a resume nor a
-// delay.
+// dueLag counts the records below goals for all cursors that are neither paused nor delayed.
 func dueLag(links []metastore.Link, now, goals []*Partition) (lag int64) {
 	for i, goal := range goals[:min(len(now), len(goals))] {
 		if goal == nil {
@@ -163,8 +162,8 @@ func dueLag(links []metastore.Link, now, goals []*Partition) (lag int64) {
 	return lag
 }
 
-// SetPause stops a link, or resumes it with the zero pause. The parent's retention does not wait
-// for a paused child. It returns the errors of [metastore.SetPause].
+// SetPause pauses a link, or resumes it if pause is zero. The parent's retention does not wait for
+// a paused child. It returns the errors of [metastore.SetPause].
 func (f *Fanout) SetPause(
 	parent engine.Topic, child string, pause metastore.Pause, guards ...metastore.Guard,
 ) error {
@@ -187,7 +186,7 @@ func (f *Fanout) confirmedLink(parent engine.Topic, child string) (metastore.Lin
 	return link, nil
 }
 
-// Change changes a link, and waits until each node that answers goes by the change.
+// Change modifies a link and waits until every responsive node has applied the change.
 func (f *Fanout) Change(plan metastore.Plan, guards ...metastore.Guard) error {
 	err := metastore.Guarded(f.store, guards...).Propose(plan)
 	if err == nil {

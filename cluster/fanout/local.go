@@ -18,19 +18,19 @@ import (
 )
 
 const (
-	sendersMost = 16      // partitions of a child that get records of one batch at the same time
+	sendersMost = 16      // child partitions written concurrently per batch
 	copyBytes   = 2 << 20 // a call ends with the record that reaches this size
 	copyBudget  = 10 * time.Second
 )
 
-// localSink is the sink for a topic of this cluster. It never sends a record to another partition
-// than its own, so one partition that takes nothing stops the cursor.
+// localSink is the sink for a child in this cluster. It never reroutes a record, so one unavailable
+// child partition stops the cursor.
 type localSink struct {
 	fanout *Fanout
 	name   Cursor
-	source uint32 // of the origins
-	// has is, by partition of the child, the offset below which that partition lacks no record. So
-	// after a failure only the failed partitions get their records again.
+	source uint32 // identifies this sink in origins
+	// has holds, per child partition, the offset below which it has every record. After a failure,
+	// records are therefore resent only to the partitions that failed.
 	has []base.Offset
 
 	mu     sync.Mutex // guards the fields below
@@ -41,19 +41,19 @@ type localSink struct {
 func newLocalSink(f *Fanout, name Cursor, lineage uint64) *localSink {
 	h := fnv.New32a()
 	fmt.Fprint(h, name.Epoch, name.Parent.Incarnation, lineage)
-	// The sum keeps the partitions of a parent apart for certain. The high bit avoids source 0.
+	// Adding the partition guarantees distinct sources within a parent. The high bit avoids 0.
 	source := (h.Sum32() + uint32(name.Parent.Partition)) | 1<<31
 	return &localSink{fanout: f, name: name, source: source}
 }
 
-// origin names the copy of a record. It includes the second of the commit: a parent that is put
-// back from a backup gives the same offsets to other records, and those are no repetitions.
+// origin identifies a record's copy. It includes the commit time in seconds, because a parent
+// restored from a backup reuses offsets for different records, which are not duplicates.
 func (s *localSink) origin(offset base.Offset, committedMs int64) record.Origin {
 	second := uint32(committedMs / 1000)
 	return record.Origin{Log: uint64(s.source)<<32 | uint64(second), Seq: uint64(offset)}
 }
 
-// partitionOf returns the partition of the child for a record. It gives the same answer each time.
+// partitionOf deterministically maps a record to a child partition.
 func (s *localSink) partitionOf(l metastore.Layout, offset base.Offset, key []byte) int32 {
 	switch own := s.name.Parent.Partition; {
 	case len(key) > 0:
@@ -65,7 +65,7 @@ func (s *localSink) partitionOf(l metastore.Layout, offset base.Offset, key []by
 	}
 }
 
-// bucket is the part of a batch for one partition of the child.
+// bucket is the part of a batch that goes to one child partition.
 type bucket struct {
 	partition int32
 	records   []segment.Record // not stored yet
@@ -75,7 +75,7 @@ type bucket struct {
 // Send implements [Sink].
 func (s *localSink) Send(b Batch) (taken int, err error) {
 	if b.Layout.Partitions == 0 {
-		return 0, fmt.Errorf("%s is no topic of this cluster", s.name.Child)
+		return 0, fmt.Errorf("%s is not a topic in this cluster", s.name.Child)
 	}
 	buckets := s.split(b)
 	for some := range slices.Chunk(buckets, sendersMost) {
@@ -97,7 +97,7 @@ func (s *localSink) Send(b Batch) (taken int, err error) {
 
 func offsetOf(o record.Origin) base.Offset { return base.Offset(o.Seq) }
 
-// split returns the buckets of a batch that are not empty.
+// split returns a batch's non-empty buckets.
 func (s *localSink) split(b Batch) []*bucket {
 	buckets := make([]*bucket, b.Layout.Partitions)
 	s.has = append(s.has, make([]base.Offset, max(len(buckets)-len(s.has), 0))...)
@@ -160,7 +160,7 @@ func (s *localSink) Holds(from, below base.Offset) (held int64, err error) {
 	return held, nil
 }
 
-// ask sends a request to the owner of a partition. If that is this node, it calls here instead.
+// ask sends a request to a partition's owner, or calls here if that is this node.
 func (s *localSink) ask(
 	to wire.ChildPartition, op wire.Op, m wire.Message, here func() (wire.Copied, error),
 ) (had wire.Copied, err error) {

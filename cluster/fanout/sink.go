@@ -9,35 +9,35 @@ import (
 	"narad/segment"
 )
 
-// Sink takes the records of one partition of a parent for one child. A single task calls Send and
-// Holds. Any task may call Detail and Close.
+// Sink receives one parent partition's records for one child. Send and Holds are called from a
+// single task, while Detail and Close may be called concurrently.
 type Sink interface {
-	// Send returns how many of the first records the child has durably. With fewer than all it
-	// returns an error. The worker then pauses, reads the rest again and calls Send with that.
+	// Send returns how many leading records of b are durable in the child, and an error if that is
+	// not all of them. The worker then backs off, rereads the rest and calls Send again.
 	Send(b Batch) (taken int, err error)
-	// Holds counts the records in a range that the child has although the cursor is before them.
-	// The worker asks when the parent has lost the range. A sink that cannot know returns 0.
+	// Holds counts the records in a range that the child has even though the cursor has not passed
+	// them. It is called when the parent has lost the range. A sink that cannot tell returns 0.
 	Holds(from, below base.Offset) (int64, error)
-	// Detail returns the state of the sink for [Progress], or nil. It must not block.
+	// Detail returns the sink's state for [Progress], or nil. It must not block.
 	Detail() []byte
-	// Close makes a running call, and each later one, return soon. It must not block.
+	// Close makes current and future calls return promptly. It must not block.
 	Close()
 }
 
-// NewSink returns the sink for a link and a partition of its parent. It returns nil if the child is
-// a topic of this cluster.
+// NewSink returns the sink for a link and a parent partition, or nil if the child is local to this
+// cluster.
 type NewSink func(parent engine.Address, link metastore.Link) Sink
 
-// Batch is a run of records of the parent. A sink must not write to the records.
+// Batch holds consecutive parent records, which a sink must not modify.
 type Batch struct {
-	Link    metastore.Link // as it is now
+	Link    metastore.Link // the link's current state
 	Layout  metastore.Layout
 	First   base.Offset
 	Records []segment.Record
 }
 
-// RetryError lets a sink choose the pause before the next attempt. A change of the metastore ends
-// the pause early.
+// RetryError lets a sink choose the backoff before the next attempt. A metastore change ends the
+// backoff early.
 type RetryError struct {
 	After time.Duration
 	Cause error

@@ -14,14 +14,14 @@ import (
 	"narad/internal/transport/wire"
 )
 
-// How long a question to all nodes may take. A stuck partition holds the ingress log for 3 s.
+// Timeouts for queries to all nodes. A stuck partition holds back the WAL for 3 s.
 const (
 	flushBudget  = 10 * time.Second
 	settleBudget = 5 * time.Second
 	surveyBudget = 2 * time.Second
 )
 
-// Partition describes a partition of a parent, with the cursors that run there.
+// Partition describes a parent partition and its running cursors.
 type Partition = wire.ParentPartition
 
 // Child describes a link and its progress.
@@ -30,7 +30,8 @@ type Child struct {
 	Parent  string
 	Lag     int64 // records of the parent that the cursors have not passed
 	Dropped int64 // records that the parent lost before they were copied
-	// the figures cover all partitions and all messages that live nodes have accepted
+	// Complete is set if the counts cover all partitions and every message that live nodes have
+	// accepted.
 	Complete   bool
 	Partitions []Progress
 }
@@ -44,7 +45,7 @@ type Progress struct {
 // Lag returns the number of records that the cursor has not passed.
 func (p Progress) Lag() int64 { return max(p.Of.End-p.Next, 0) }
 
-// progressOf returns the cursor of a link. A cursor that does not run yet is at its attach point.
+// progressOf returns a link's cursor. One that is not running yet is at its attach point.
 func progressOf(link metastore.Link, p *Partition) Progress {
 	for _, c := range p.Cursors {
 		if c.Epoch == link.Epoch {
@@ -54,11 +55,11 @@ func progressOf(link metastore.Link, p *Partition) Progress {
 	return Progress{p, wire.ChildCursor{Next: link.Start(p.Partition).Offset}}
 }
 
-// lagFlush is how long a list of children waits for accepted messages. Without the wait a lag of 0
-// right after a produce would mean nothing.
+// lagFlush is how long Children waits for accepted messages to be dispatched. Without it, a lag of
+// 0 right after a produce would be meaningless.
 const lagFlush = time.Second
 
-// Children describes the links of a parent. It asks all nodes.
+// Children queries all nodes and describes a parent's links.
 func (f *Fanout) Children(parent engine.Topic) []Child {
 	links := f.store.State().Children(parent.Name)
 	if len(links) == 0 {
@@ -72,7 +73,7 @@ func (f *Fanout) Children(parent engine.Topic) []Child {
 	return all
 }
 
-// Here describes all links, with the partitions that this node owns.
+// Here describes all links, counting only the partitions that this node owns.
 func (f *Fanout) Here() (all []Child) {
 	state := f.store.State()
 	for _, name := range state.TopicNames() {
@@ -99,7 +100,7 @@ func describe(parent string, links []metastore.Link, partitions []*Partition) (a
 	return all
 }
 
-// survey describes each partition of a parent. An entry is nil if no node describes it.
+// partitionStatus describes each of a parent's partitions. An entry is nil if no node reported it.
 func (f *Fanout) survey(parent engine.Topic) []*Partition {
 	if now, _ := f.store.Get(parent.Name); now.ID == parent.ID {
 		parent = now // it may have grown
@@ -124,11 +125,11 @@ func (f *Fanout) Flush(parent engine.Topic, budget time.Duration) error {
 	return err
 }
 
-// settle waits until the nodes go by the present links. The change is made, so a silent node is no
-// reason to fail.
+// settle waits until all nodes have applied the current links. The change is already committed, so
+// an unresponsive node is not an error.
 func (f *Fanout) settle() { _, _ = f.askAll(wire.OpSettle, engine.Topic{}, settleBudget) }
 
-// askAll puts a question to each live node. It returns all answers, and the first error.
+// askAll queries every live node. It returns all responses and the first error.
 func (f *Fanout) askAll(op wire.Op, parent engine.Topic, budget time.Duration) ([]Partition, error) {
 	state := f.store.State()
 	q := &wire.AboutParent{Parent: parent.Name, ID: parent.ID, Version: state.Sequence()}
@@ -166,16 +167,16 @@ func (f *Fanout) serveSurveys(calls *rpc.Endpoint) {
 }
 
 var (
-	errBehind       = errors.New("the node lacks the newest metadata")
+	errBehind       = errors.New("the node has not applied the latest metadata")
 	errUndispatched = errors.New("accepted messages have not reached their partitions yet")
 )
 
-// followed waits until the engine has acted on a version of the metastore.
+// followed waits until the engine has applied a metastore version.
 func (f *Fanout) followed(version uint64, until env.Instant) bool {
 	return f.opts.Calls == nil || f.engine.Internals().AwaitFollowed(version, until)
 }
 
-// answer is the part of this node in askAll.
+// respond handles one node's part of askAll.
 func (f *Fanout) answer(op wire.Op, q *wire.AboutParent, until env.Instant) ([]Partition, error) {
 	if !f.followed(q.Version, until) {
 		return nil, errBehind
@@ -204,10 +205,10 @@ func (f *Fanout) answer(op wire.Op, q *wire.AboutParent, until env.Instant) ([]P
 	return nil, nil
 }
 
-// partitionsOf describes the partitions of a topic that are here and can be read.
+// partitionsOf describes a topic's readable local partitions.
 func (f *Fanout) partitionsOf(state *metastore.State, name string) (all []Partition) {
 	for _, at := range f.partitionsHere(state, name) {
-		_ = f.engine.Internals().Learn(name, at.Partition) // for the frontier; Glance finds the same errors
+		_ = f.engine.Internals().Learn(name, at.Partition) // loads the frontier; the next call reports the same errors
 		log, err := f.engine.Internals().Glance(at)
 		if err != nil {
 			continue

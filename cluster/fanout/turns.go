@@ -10,15 +10,15 @@ import (
 
 const (
 	turnsMost = 4
-	// A longer turn no longer counts: its worker waits for a child that does not answer.
+	// A turn expires after turnLength, because its worker is waiting for an unresponsive child.
 	turnLength = 100 * time.Millisecond
 )
 
-// turns bounds the workers of a node that copy at the same time. Without a bound, hundreds of them
-// would stand before a producer in the queues of the processor and the disk.
+// turns limits how many of a node's workers copy concurrently. Otherwise hundreds of them would
+// queue ahead of producers for the CPU and the disk.
 type turns struct {
 	env  *env.Env
-	line *env.Mutex  // held by the first worker that waits
+	line *env.Mutex  // held by the first waiting worker
 	room *env.Waiter // wakes that worker
 
 	mu     sync.Mutex // guards active
@@ -45,7 +45,7 @@ func (t *turns) take() *turn {
 	}
 }
 
-// try returns a turn, or the time when the oldest one runs out.
+// try returns a turn, or else the time at which the oldest one expires.
 func (t *turns) try() (*turn, env.Instant) {
 	now := t.env.Now()
 	t.mu.Lock()
@@ -59,7 +59,7 @@ func (t *turns) try() (*turn, env.Instant) {
 	return mine, 0
 }
 
-// end may be called twice.
+// end releases the turn. It is idempotent.
 func (u *turn) end() {
 	t := u.of
 	t.mu.Lock()

@@ -16,17 +16,17 @@ import (
 	"narad/segment"
 )
 
-// syncEvery bounds the unsynced bytes of a copy. The sync of a produce may have to wait for them.
+// syncEvery bounds a copy's unsynced bytes, which a produce's sync may have to wait for.
 const syncEvery = 2 << 20
 
 var (
 	errUnverifiable = errors.New("the copy cannot be verified")
-	errNoRoom       = errors.New("the disk has no room for the copy")
+	errNoRoom       = errors.New("not enough disk space for the copy")
 )
 
-// incoming is the copy that a target makes. Bytes and names are synced before the manifest counts
-// them. After a crash or an error, trim removes all that the manifest does not count. So nothing
-// relies on a sync that follows a failed one (vfs D4).
+// incoming is the copy that a target builds. Data and directory entries are synced before the
+// manifest lists them, and after a crash or error, trim removes everything that it does not list.
+// Nothing therefore relies on a sync that follows a failed one (vfs D4).
 type incoming struct {
 	topicdir.Manifest
 	env      *env.Env
@@ -34,10 +34,10 @@ type incoming struct {
 	identity uint64
 }
 
-// fetcher returns bytes of a file of the source.
+// fetcher reads a chunk of one of the source's files.
 type fetcher func(f segment.File, at int64) (wire.Chunk, error)
 
-// openIncoming opens the copy of this epoch, or makes an empty one.
+// openIncoming opens this epoch's copy, creating it if necessary.
 func (t *target) openIncoming() (*incoming, error) {
 	name := topicdir.Copy{Partition: t.at.Partition, Kind: topicdir.Incoming, Epoch: t.at.Epoch}.Name()
 	c := &incoming{env: t.env, identity: topicdir.Identity(t.at.Incarnation, t.at.Partition)}
@@ -83,7 +83,7 @@ func (c *incoming) has(base int64) (size int64, found bool) {
 	return c.Files[i].Size, true
 }
 
-// lacks returns the size of the files of a manifest, and how many of these bytes are missing.
+// lacks returns the total size of goal's files and how much of it is missing from the copy.
 func (c *incoming) lacks(goal topicdir.Manifest) (total, missing int64) {
 	for _, f := range goal.Files {
 		size, _ := c.has(f.Base)
@@ -92,7 +92,7 @@ func (c *incoming) lacks(goal topicdir.Manifest) (total, missing int64) {
 	return total, missing
 }
 
-// fits returns an error if the disk is known to lack room for more bytes.
+// fits returns an error if the disk is known not to have room for bytes more.
 func (t *target) fits(c *incoming, bytes int64) error {
 	space, err := vfs.SpaceOf(c.dir)
 	need := bytes + t.node.MoveSpare(space.Total)
@@ -105,7 +105,7 @@ func (t *target) fits(c *incoming, bytes int64) error {
 // trim makes the directory match the manifest.
 func (c *incoming) trim() error { return c.trimWith(c.dir.Remove) }
 
-// trimWith is trim, but passes the files that the manifest does not count to discard.
+// trimWith is like trim, but passes unlisted files to discard.
 func (c *incoming) trimWith(discard func(name string) error) error {
 	entries, err := c.dir.List()
 	if err != nil {
@@ -145,7 +145,7 @@ func (c *incoming) truncate(name string, size int64) error {
 	return errors.Join(f.Truncate(size), f.Sync())
 }
 
-// reach copies all that is missing. It saves the progress after each new file.
+// reach copies everything in goal that is missing, saving progress after each new file.
 func (c *incoming) reach(goal topicdir.Manifest, fetch fetcher) error {
 	for i, f := range goal.Files {
 		size, found := c.has(f.Base)
@@ -169,8 +169,8 @@ func (c *incoming) reach(goal topicdir.Manifest, fetch fetcher) error {
 	return c.save(goal)
 }
 
-// cutAt returns the manifest of the records below end. An ack above the end would hide the record
-// that gets its offset after a promotion (MOV-11).
+// cutAt returns a manifest truncated to the records below end. An ack above end would hide the
+// record that reuses its offset after a promotion (MOV-11).
 func cutAt(m topicdir.Manifest, files []segment.File, end int64) topicdir.Manifest {
 	below, _ := slices.BinarySearch(m.Ahead, end)
 	m.Files, m.End, m.Sealed = files, end, false
@@ -178,7 +178,7 @@ func cutAt(m topicdir.Manifest, files []segment.File, end int64) topicdir.Manife
 	return m
 }
 
-// extend brings one file to its size, durably.
+// extend durably copies one file up to its goal size.
 func (c *incoming) extend(goal segment.File, fetch fetcher) error {
 	at, found := c.has(goal.Base)
 	open := c.dir.Create
@@ -208,7 +208,7 @@ func (c *incoming) extend(goal segment.File, fetch fetcher) error {
 	return c.dir.Sync()
 }
 
-// writeChunk writes a chunk, reads it back and compares it with the checksum of the source.
+// writeChunk writes a chunk, reads it back and verifies it against the source's checksum.
 func writeChunk(f vfs.File, at int64, chunk wire.Chunk) error {
 	if _, err := f.WriteAt(chunk.Data, at); err != nil {
 		return err
@@ -224,7 +224,7 @@ func writeChunk(f vfs.File, at int64, chunk wire.Chunk) error {
 
 // recovered opens the copy as the engine will, and returns the extent of its log.
 func (c *incoming) recovered() (files []segment.File, end int64, err error) {
-	if err := c.trim(); err != nil { // of files that retention has removed at the source
+	if err := c.trim(); err != nil { // drops files that retention has removed at the source
 		return nil, 0, err
 	}
 	log, err := openLog(c.env, c.dir, c.identity)
@@ -243,7 +243,7 @@ func openLog(e *env.Env, dir vfs.Dir, identity uint64) (*segment.Log, error) {
 	return log, err
 }
 
-// verify requires that the copy ends where its source did.
+// verify checks that the copy ends where its source did.
 func (c *incoming) verify() error {
 	_, end, err := c.recovered()
 	if err == nil && end != c.End {
@@ -252,7 +252,7 @@ func (c *incoming) verify() error {
 	return err
 }
 
-// salvage makes the copy final for a promotion, with the records that it really has.
+// salvage finalizes the copy for a promotion, with the records that it actually has.
 func (c *incoming) salvage() error {
 	files, end, err := c.recovered()
 	if err != nil {
@@ -261,7 +261,7 @@ func (c *incoming) salvage() error {
 	return c.finish(cutAt(c.Manifest, files, end))
 }
 
-// finish writes the consumer state and the cursors. The directory is a partition then (M5).
+// finish writes the consumer state and cursors, making the directory a complete partition (M5).
 func (c *incoming) finish(m topicdir.Manifest) error {
 	if err := committer.Seed(c.dir, c.identity, committer.State{Committed: m.Committed, Ahead: m.Ahead}); err != nil {
 		return err

@@ -21,27 +21,27 @@ import (
 )
 
 const (
-	// The pause between attempts at a leftover doubles, because each attempt opens its log.
+	// Retries back off exponentially, because each attempt opens the leftover's log.
 	leftoverRetryMin = 250 * time.Millisecond
 	leftoverRetryMax = 8 * time.Second
-	// asideEvery is how soon the node notices that the operator has removed a copy.
+	// quarantinePoll is how soon the node notices that the operator has removed a quarantined copy.
 	asideEvery = 30 * time.Second
 )
 
-// Events of leftover copies. Dir is below the data directory.
+// Events for leftover copies. Dir is relative to the data directory.
 type (
-	// CopySetAside reports a copy that stays for the operator (MOV-12).
+	// CopyQuarantined reports a copy that is kept for the operator (MOV-12).
 	CopySetAside struct {
 		Dir string
-		// Damage is the reason why the records of the copy could not be produced again, or nil.
+		// Damage is why the copy's records could not be reingested, or nil.
 		Damage error
 	}
 	// CopyRemoved reports the removal of a copy whose records the owner has.
 	CopyRemoved struct{ Dir string }
 )
 
-// leftovers is the task that deals with old copies, and with incoming copies whose move has ended.
-// The directories are its only state.
+// leftovers is the task that cleans up old copies, and incoming copies whose move has ended. The
+// directories are its only state.
 type leftovers struct {
 	mover  *Mover
 	node   *cluster.Node
@@ -50,12 +50,12 @@ type leftovers struct {
 	last   atomic.Pointer[summary]
 }
 
-// visit is the result of the last look into the directory of a topic.
+// visit is the result of the last scan of a topic's directory.
 type visit struct {
-	epochs  uint64 // the sum of all: only a new epoch makes a leftover
+	epochs  uint64 // sum over all partitions; only a new epoch creates a leftover
 	again   env.Instant
 	retry   time.Duration
-	owes    bool // records may still have to be produced again
+	owes    bool // records may still have to be reingested
 	err     error
 	asides  []cluster.Aside
 	partial []metastore.Place // copies kept for a move to resume from
@@ -136,7 +136,7 @@ func (l *leftovers) round() env.Instant {
 	return next
 }
 
-// visit deals with the copies in the directory of a topic, and sets the time of the next visit.
+// visit processes the copies in a topic's directory and schedules the next visit.
 func (l *leftovers) visit(topic metastore.Place, v *visit) {
 	copies, err := l.list(topic)
 	view, _ := l.node.Engine.Describe(topic.Topic)
@@ -186,14 +186,14 @@ type leftover struct {
 	at   metastore.Place
 	owes bool
 
-	// Set by reproduce.
+	// Set by reingest.
 	tail   *segment.Record // the last record of the copy, if it was read
-	damage error           // of a record that could not be produced again
+	damage error           // why a record could not be reingested
 }
 
 func (l *leftover) path() string { return topicdir.Path(l.at.Topic) + "/" + l.Name() }
 
-// in runs do on the directory of the copy, without a lock.
+// in calls do on the copy's directory, without holding a lock.
 func (l *leftover) in(do func(vfs.Dir) error) error {
 	var dir vfs.Dir
 	err := l.node.InTopic(l.at, func(topic vfs.Dir) (err error) {
@@ -207,7 +207,7 @@ func (l *leftover) in(do func(vfs.Dir) error) error {
 	return do(dir)
 }
 
-// settle removes the copy or sets it aside, unless a move needs it (M8, M9).
+// settle removes or quarantines the copy, unless a move needs it (M8, M9).
 func (l *leftover) settle() error {
 	state := l.node.State() // after the listing, so that it is not older than the copy
 	a, found := state.Assignment(l.at)
@@ -222,7 +222,7 @@ func (l *leftover) settle() error {
 	case l.resumable(state, a):
 		return errResumable
 	case l.mover.find(l.at) != nil:
-		return errors.New("the task of the move has not ended")
+		return errors.New("the move's task has not exited")
 	}
 	common := state.Common(l.at)
 	if l.Epoch >= a.Epoch { // the metastore was recovered from an older replica
@@ -259,9 +259,9 @@ func (l *leftover) settleFrom(common int64, a metastore.Assignment) error {
 	return l.remove()
 }
 
-// ownerDiffers reports whether the owner has another record at the copy's last offset. Epochs and
-// lengths do not show that if the owner's directory was put back from a backup, or if a recovered
-// cluster created the partition a second time.
+// ownerDiffers reports whether the owner has a different record at the copy's last offset. Epochs
+// and lengths do not reveal this if the owner's directory was restored from a backup, or if a
+// recovered cluster recreated the partition.
 func (l *leftover) ownerDiffers(a metastore.Assignment, last int64) (bool, error) {
 	if l.tail == nil {
 		return false, nil
@@ -331,7 +331,7 @@ func (l *leftover) remove() error {
 	return err
 }
 
-// describe reports a copy that is set aside. Its size stays 0 if the disk fails.
+// describe reports a quarantined copy. Its size is 0 if the directory cannot be read.
 func (l *leftover) describe() cluster.Aside {
 	a := cluster.Aside{Kind: "partition", Topic: l.at.Topic, Partition: l.Partition, Dir: l.path()}
 	_ = l.in(func(dir vfs.Dir) error {

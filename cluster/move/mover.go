@@ -16,7 +16,7 @@ import (
 	"narad/internal/transport/wire"
 )
 
-// Times of the protocol (M6).
+// Protocol timing (M6).
 const (
 	Permit       = time.Minute
 	PromoteAfter = 2 * time.Minute // TIM-08
@@ -27,17 +27,17 @@ const DefaultRate = 32 << 20
 
 // Settings configure a [Mover].
 type Settings struct {
-	// Rate bounds the bytes a second of all copies from and to this node. 0 means DefaultRate. The
-	// last rounds of a move ignore it.
+	// Rate limits all copies from and to this node, in bytes per second. 0 means DefaultRate. A
+	// move's final rounds ignore it.
 	Rate int64
 	// FinalCursors returns the cursors of a sealed partition's children. If it is nil or reports
 	// false, the move takes them from their file, which lags behind.
 	FinalCursors func(metastore.Place) (topicdir.Cursors, bool)
 }
 
-var errEnded = errors.New("the move is not under way at this node")
+var errEnded = errors.New("the move is not in progress on this node")
 
-// Mover does one node's share of all moves.
+// Mover runs one node's share of all moves.
 type Mover struct {
 	node      *cluster.Node
 	env       *env.Env
@@ -52,21 +52,21 @@ type Mover struct {
 	moves map[metastore.Place]*move
 }
 
-// move is a move of the cluster as this node sees it.
+// move is this node's view of a move.
 type move struct {
 	*Mover
 	at     metastore.Place
 	from   string
-	ended  *env.Event // the epoch has ended, or the node stops
-	source *source    // nil unless the partition leaves this node
-	target *target    // nil unless it comes here
+	ended  *env.Event // set when the epoch ends or the node stops
+	source *source    // nil unless this node is the source
+	target *target    // nil unless this node is the target
 
 	// Mover.mu guards these.
-	deadSince env.Instant // when this node first saw the dead mark of the source, or Forever
-	running   bool        // the task of source or target
+	deadSince env.Instant // when this node first saw the source marked dead, or Forever
+	running   bool        // the source or target task is running
 }
 
-// Start adds the handlers of moves to a node with peers, before its own Start.
+// Start registers the move handlers on a node with peers. Call it before the node's own Start.
 func Start(n *cluster.Node, s Settings) *Mover {
 	e := n.Env()
 	m := &Mover{node: n, env: e, loop: e.NewLoop(), tasks: e.NewGroup(), moves: map[metastore.Place]*move{}}
@@ -85,7 +85,7 @@ func Start(n *cluster.Node, s Settings) *Mover {
 	return m
 }
 
-// Close stops all tasks. The next start goes on with each move, or calls it off.
+// Close stops all tasks. After a restart, each move is resumed or cancelled.
 func (m *Mover) Close() {
 	m.unwatch()
 	m.loop.Stop()
@@ -106,14 +106,14 @@ func (m *Mover) all() []*move {
 	})
 }
 
-// find returns a move that is under way or whose task still runs, or nil.
+// find returns a move that is in progress or whose task is still running, or nil.
 func (m *Mover) find(at metastore.Place) *move {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.moves[at]
 }
 
-// look brings the moves in step with the replica.
+// reconcile starts and ends moves to match the replica.
 func (m *Mover) look() env.Instant {
 	state := m.node.State()
 	for _, found := range state.Moves() {
@@ -168,16 +168,16 @@ func (m *Mover) begin(found metastore.Move) *move {
 	return mv
 }
 
-// lasts reports whether the replica still shows the epoch of the move, and the node runs.
+// active reports whether the replica still shows the move's epoch and the node is running.
 func (mv *move) lasts() bool {
 	a, _ := mv.node.State().Assignment(mv.at)
 	return a.Epoch == mv.at.Epoch && !mv.loop.Stopped()
 }
 
-// pause waits, but not beyond the end of the move.
+// pause sleeps for d or until the move ends.
 func (mv *move) pause(d time.Duration) { mv.ended.WaitUntil(mv.env.Now().Add(d)) }
 
-// awaitTurn cuts a chunk to the size that the throttle allows, and waits for its turn.
+// awaitTurn shrinks a chunk request to the size that the throttle allows, and waits for its turn.
 func (mv *move) awaitTurn(q *wire.ChunkRequest) {
 	if !q.Urgent {
 		q.Size = min(q.Size, mv.throttle.chunk())
@@ -189,7 +189,7 @@ func (mv *move) propose(c metastore.Change) error {
 	return mv.node.Store().Propose(func(*metastore.State) (metastore.Change, error) { return c, nil })
 }
 
-// silence returns how long this node has seen the dead mark of the source.
+// silence returns how long ago this node first saw the source marked dead.
 func (mv *move) silence() time.Duration {
 	mv.mu.Lock()
 	defer mv.mu.Unlock()
@@ -208,10 +208,10 @@ func (m *Mover) serveSilence(r *rpc.Request) (wire.Message, error) {
 	return nil, errEnded
 }
 
-// stopPoll is how often a task that waits for a peer looks whether the node stops.
+// stopPoll is how often a task that is waiting for a peer checks for shutdown.
 const stopPoll = 100 * time.Millisecond
 
-// call calls a peer. A silent peer does not delay a stop.
+// call makes an RPC that is cancelled at shutdown, so that an unresponsive peer cannot delay it.
 func (m *Mover) call(c rpc.Call, reply wire.Message) error {
 	pending := m.node.Calls().Start(c)
 	for !pending.Await(m.env.Now().Add(stopPoll)) {
@@ -222,7 +222,7 @@ func (m *Mover) call(c rpc.Call, reply wire.Message) error {
 	return pending.Wait(reply)
 }
 
-// Work returns the progress of the moves to this node, and the copies that are set aside here.
+// Work returns the progress of inbound moves and this node's quarantined copies.
 func (m *Mover) Work() cluster.Work {
 	w := m.leftovers.work()
 	for _, mv := range m.all() {

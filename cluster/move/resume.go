@@ -24,8 +24,8 @@ import (
 const (
 	// partialSuffix marks a segment file that an attempt did not finish.
 	partialSuffix = ".partial"
-	// cacheSpeedup is how much faster than the throttle cached chunks are copied. They spare the
-	// network, but not the disks.
+	// cacheSpeedup is how much faster than the throttle cached chunks are copied. They save network
+	// bandwidth but still load the disks.
 	cacheSpeedup = 32
 )
 
@@ -102,7 +102,7 @@ func (m *Mover) needsRoom() bool {
 	})
 }
 
-// chunkCache reads chunks from what earlier attempts have left. A local error is a cache miss.
+// chunkCache reads chunks left by earlier attempts. A local error is a cache miss.
 type chunkCache struct {
 	target  *target
 	own     vfs.Dir
@@ -129,7 +129,7 @@ func (c *chunkCache) close() {
 	}
 }
 
-// fetch returns the next chunk of a file, or a chunk without data after a miss.
+// fetch returns a file's next chunk, or an empty chunk on a miss.
 func (c *chunkCache) fetch(f segment.File, at int64) (wire.Chunk, error) {
 	if f.Base == c.skip {
 		return wire.Chunk{}, nil

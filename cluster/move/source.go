@@ -19,9 +19,9 @@ import (
 )
 
 const (
-	// Grace is how long a freeze waits for the acks of open leases.
+	// Grace is how long a freeze waits for outstanding leases to be acked.
 	Grace = 100 * time.Millisecond
-	// Patience is how long a sealed source waits for its target before it calls the move off.
+	// SealTimeout is how long a sealed source waits for its target before it cancels the move.
 	Patience = 5 * time.Second
 
 	sourcePoll = 500 * time.Millisecond
@@ -41,8 +41,8 @@ type source struct {
 	askedAt atomic.Int64 // env.Instant of the target's last request
 }
 
-// run renews the permit while the partition serves. A partition that has halted needs a new epoch
-// (M2). If no flip is about to bring one, run calls the move off. Failures are repeated.
+// run renews the permit while the partition is serving. A halted partition needs a new epoch (M2),
+// so run cancels the move unless a flip is about to provide one. Failures are retried.
 func (s *source) run() {
 	for ; s.lasts(); s.pause(sourcePoll) {
 		switch now := s.env.Now(); {
@@ -56,14 +56,14 @@ func (s *source) run() {
 	}
 }
 
-// offer notes the move and gets a permit (M3, M6).
+// offer records the move and obtains a permit (M3, M6).
 func (s *source) offer() error {
-	asked := s.env.Now() // a dead mark that Confirm does not show comes after this
+	asked := s.env.Now() // any dead mark that Confirm misses is later than this
 	if err := s.node.Store().Confirm(); err != nil {
 		return err
 	}
 	if me, _ := s.node.State().Member(s.from); me.Dead || !s.lasts() || s.node.Halted(s.at) {
-		return errors.New("the source is marked dead, or ends the move")
+		return errors.New("the source is marked dead or is cancelling the move")
 	}
 	if err := s.node.Offer(s.at, asked.Add(Permit)); err != nil {
 		if view, _ := s.node.Engine.Describe(s.at.Topic); view.Refused != "" {
@@ -76,7 +76,7 @@ func (s *source) offer() error {
 	return nil
 }
 
-// admit decodes a request into q, which contains at, and returns the source that it is for (M4).
+// admit decodes a request into q, which contains at, and returns the source that it addresses (M4).
 func (m *Mover) admit(r *rpc.Request, q wire.Message, at *wire.Place) (*source, error) {
 	if err := r.Decode(q); err != nil {
 		return nil, err
@@ -146,8 +146,8 @@ func (s *source) manifest() (wire.Message, error) {
 	}, nil
 }
 
-// readCursors returns the cursors of the children as JSON, or nil. Without them the next owner
-// starts each link anew, as this one would.
+// readCursors returns the children's cursors as JSON, or nil. Without them the next owner restarts
+// each link from its attach point, as this one would.
 func readCursors(dir vfs.Dir) ([]byte, error) {
 	cursors, err := topicdir.ReadCursors(dir)
 	switch {
@@ -183,7 +183,8 @@ func (m *Mover) serveChunk(r *rpc.Request) (wire.Message, error) {
 	return s.readChunk(&q)
 }
 
-// readChunk reads the bytes twice. A single bad read would otherwise become lasting damage.
+// readChunk reads the bytes twice, because a single bad read would otherwise become permanent
+// corruption.
 func (s *source) readChunk(q *wire.ChunkRequest) (*wire.Chunk, error) {
 	var f vfs.File
 	err := s.inDirectory(func(dir vfs.Dir) (err error) {

@@ -18,17 +18,18 @@ import (
 )
 
 const (
-	// The target seals the source after a round that has copied at most closeEnough bytes, or after
-	// roundsMax rounds.
+	// The target seals the source after a round that copies at most closeEnough bytes, or after
+	// maxRounds rounds.
 	closeEnough = 1 << 20
 	roundsMax   = 20
-	// A copy that cannot be verified is made this often in all.
+	// maxCopies limits the attempts at a copy that fails verification.
 	copiesMax = 2
-	// The throttle ends when retention has removed the file in progress this often. Once is chance.
+	// Throttling stops once retention has removed the file being copied maxOutrun times. Once may
+	// be a coincidence.
 	outrunMax = 2
 
-	// The pause after a failure doubles up to more than Patience. So a target that keeps failing
-	// does not keep its source sealed.
+	// Backoff grows beyond SealTimeout, so that a target that keeps failing does not keep its
+	// source sealed.
 	retryMin = 50 * time.Millisecond
 	retryMax = Patience + 2*sourcePoll
 
@@ -47,8 +48,7 @@ const (
 	copyBehind = "source_dead_copy_behind"
 )
 
-// target is the side of a move that gets the partition. A single task runs its methods, except
-// report.
+// target is the receiving side of a move. Its methods, except report, run on a single task.
 type target struct {
 	*move
 	began    env.Instant
@@ -61,7 +61,7 @@ type target struct {
 
 	// Mover.mu guards these.
 	progress cluster.MoveProgress
-	fetched  int64 // bytes, by this process
+	fetched  int64 // bytes fetched by this process
 }
 
 func newTarget(mv *move) *target {
@@ -92,7 +92,7 @@ func (t *target) run() {
 	})
 }
 
-// attempt goes on from the durable part of the copy up to the proposal.
+// attempt resumes from the durable part of the copy and continues through the proposal.
 func (t *target) attempt() error {
 	c, err := t.openIncoming()
 	if err != nil {
@@ -120,7 +120,7 @@ func (t *target) attempt() error {
 	return t.propose(metastore.Promote(t.at, c.End))
 }
 
-// complete makes the copy final, with or without the source.
+// complete finalizes the copy, with or without the source.
 func (t *target) complete(c *incoming) error {
 	if err := c.trimWith(c.keepPartial); err != nil {
 		return err
@@ -161,8 +161,8 @@ func (t *target) sourceIsGone() bool {
 	return err == nil && theirs.For >= PromoteAfter
 }
 
-// catchUp copies while the source serves. It verifies the first round, so that a copy that cannot
-// be used freezes nothing. It drops the throttle when the rounds no longer halve.
+// catchUp copies while the source is serving. It verifies the first round, so that an unusable copy
+// never causes a freeze. It stops throttling when the rounds no longer halve in size.
 func (t *target) catchUp(c *incoming) error {
 	last, urgent := int64(math.MaxInt64), false
 	for i := range roundsMax {
@@ -178,7 +178,7 @@ func (t *target) catchUp(c *incoming) error {
 	return nil
 }
 
-// round asks for the manifest of the source, and makes the copy durably equal to it.
+// round fetches the source's manifest and durably brings the copy up to it.
 func (t *target) round(c *incoming, op wire.Op, urgent bool) (copied int64, err error) {
 	var m wire.Manifest
 	if err := t.call(rpc.Call{Peer: t.from, Op: op, Body: new(wire.Place(t.at))}, &m); err != nil {
@@ -211,7 +211,7 @@ func (t *target) round(c *incoming, op wire.Op, urgent bool) (copied int64, err 
 			chunk, err = t.fetch(f, at, urgent || m.Sealed)
 		}
 		if err == nil {
-			err = t.fits(c, f.Size-at) // after the wait, because other writers take room too
+			err = t.fits(c, f.Size-at) // checked after the wait, because other writers also use space
 		}
 		if err == nil {
 			t.advance(f.Base, at, int64(len(chunk.Data)))
@@ -242,7 +242,7 @@ func (t *target) fetch(f segment.File, at int64, urgent bool) (chunk wire.Chunk,
 	}
 	got := int64(len(chunk.Data))
 	if got == 0 || got > q.Size {
-		return chunk, fmt.Errorf("the source sent %d bytes in place of %d", got, q.Size)
+		return chunk, fmt.Errorf("the source sent %d bytes instead of %d", got, q.Size)
 	}
 	t.locked(func() { t.fetched += got })
 	return chunk, nil

@@ -9,9 +9,9 @@ import (
 	"narad/internal/transport/wire"
 )
 
-// throttle shares one rate among all copies from and to a node.
+// throttle is a rate limit shared by all copies from and to a node.
 type throttle struct {
-	rate int64 // bytes a second
+	rate int64 // bytes per second
 
 	mu   sync.Mutex  // guards free
 	free env.Instant // the end of the last turn
@@ -26,5 +26,5 @@ func (t *throttle) turn(now env.Instant, bytes int64) env.Instant {
 	return start
 }
 
-// chunk returns the size of a chunk with which no move waits more than a second for its turn.
+// chunk returns a chunk size small enough that no move waits more than a second for its turn.
 func (t *throttle) chunk() int64 { return min(max(t.rate/cluster.MovesMax, 1), wire.MaxChunk) }

@@ -1,5 +1,7 @@
-// Package node puts together all parts of a broker that run in the simulator too. The program and
-// the simulated worlds open the same [Node].
+// Package node assembles the parts of a broker that also run in the simulator. The daemon and the
+// simulator open the same [Node].
+//
+// This package is not a stable API.
 package node
 
 import (
@@ -19,12 +21,12 @@ type Options struct {
 	Move   move.Settings
 }
 
-// Node is a running node. Any task may call its methods.
+// Node is a running node. It is safe for concurrent use.
 type Node struct {
 	*cluster.Node
 	Fanout  *fanout.Fanout
 	Remotes *remote.Remotes
-	mover   *move.Mover // nil on a lone node
+	mover   *move.Mover // nil in single-node mode
 }
 
 // Open opens the data directory and starts all tasks. It waits for no other node.

@@ -15,8 +15,8 @@ import (
 func topicPath(topic string) string { return "/v1/topics/" + topic }
 func batchPath(topic string) string { return topicPath(topic) + "/produce/batch" }
 
-// encode returns the body of a batch produce with the first n records. It has at most limit bytes,
-// unless the first record alone needs more.
+// encode returns a batch produce body holding the first n records. It is at most limit bytes long,
+// unless the first record alone is larger.
 func encode(records []segment.Record, limit int) (body []byte, n int) {
 	const end = "]}"
 	body = []byte(`{"messages":[`)
@@ -46,15 +46,15 @@ func appendMessage(b []byte, r *segment.Record) []byte {
 	return append(base64.StdEncoding.AppendEncode(b, r.Payload), `"}`...)
 }
 
-// travelsAsJSON reports whether a payload arrives byte for byte without base64. A server drops
-// space around a value, and limits its depth.
+// travelsAsJSON reports whether a payload survives byte for byte without base64. Servers strip
+// whitespace around a JSON value and limit its depth.
 func travelsAsJSON(p []byte) bool {
 	const bracketsMax = 200
 	return len(p) > 1 && p[0] == '{' && p[len(p)-1] == '}' && utf8.Valid(p) && json.Valid(p) &&
 		bytes.Count(p, []byte("{"))+bytes.Count(p, []byte("[")) <= bracketsMax
 }
 
-// An encoder of its own for each caller starts no goroutine and waits for nobody.
+// Each caller gets its own encoder, which starts no goroutines and never blocks.
 var encoders = sync.Pool{New: func() any {
 	return must(zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1),
 		zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithWindowSize(1<<20)))
@@ -66,7 +66,7 @@ func pack(body []byte) []byte {
 	return e.EncodeAll(body, nil)
 }
 
-// packIfWorthIt compresses a body if that saves a tenth.
+// compressIfSmaller compresses a body if that saves at least 10%.
 func packIfWorthIt(body []byte) (_ []byte, packed bool) {
 	if small := pack(body); len(small) <= len(body)*9/10 {
 		return small, true

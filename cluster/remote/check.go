@@ -7,13 +7,13 @@ import (
 	"narad/internal/metastore"
 )
 
-// Capabilities describe the batch produce of another cluster.
+// Capabilities describes what a remote cluster's batch produce supports.
 type Capabilities struct {
 	MaxMessages int  `json:"max_messages"`
 	Zstd        bool `json:"zstd"`
 }
 
-// Verdict is the result of a check by one node.
+// Verdict is the result of one node's check.
 type Verdict struct {
 	Node     string       `json:"node"`
 	Result   string       `json:"result"` // "pass" or "fail"
@@ -22,12 +22,12 @@ type Verdict struct {
 	*Failure
 }
 
-// check asks another cluster about itself and one topic. It stores nothing there.
+// check queries a remote cluster about itself and one topic. It stores nothing there.
 type check struct {
 	peer  *peer
 	scope *scope
 	topic string
-	Can   Capabilities // zero: not known yet
+	Can   Capabilities // zero if not known yet
 	found struct {
 		ID       string
 		Children []string
@@ -47,18 +47,18 @@ func firstFailure(steps ...func() *Failure) *Failure {
 	return nil
 }
 
-// routine is the check of a running link.
+// routine is the periodic check of a running link.
 func (c *check) routine(targetID string) *Failure {
 	same := func() *Failure {
 		if c.found.ID != targetID {
-			return Failf(TargetReplaced, "%s was deleted and created again; resume with accept_target", c.topic)
+			return Failf(TargetReplaced, "%s was deleted and recreated; resume with accept_target", c.topic)
 		}
 		return nil
 	}
 	return firstFailure(c.describe, same, c.noLoop, c.produces)
 }
 
-// thorough is the check before an attach. source may be empty, and so may the topic.
+// thorough is the check before an attach. source and the topic may be empty.
 func (c *check) thorough(store metastore.Store, source string) *Failure {
 	if f := firstFailure(c.secured, c.modest); f != nil || c.topic == "" {
 		return f
@@ -67,7 +67,7 @@ func (c *check) thorough(store metastore.Store, source string) *Failure {
 	return firstFailure(c.describe, fits, c.noLoop, c.produces)
 }
 
-// get decodes the answer 200 to a GET.
+// get sends a GET and decodes its 200 response.
 func (c *check) get(path string, into any) *Failure {
 	m := c.peer.m
 	began := m.env.Now()
@@ -85,24 +85,25 @@ func (c *check) get(path string, into any) *Failure {
 	return nil
 }
 
-// secured requires that the remote refuses a stranger.
+// requiresAuth checks that the remote rejects unauthenticated requests.
 func (c *check) secured() *Failure {
 	r, f := c.peer.do(c.scope, Request{Path: "/v1/topics?limit=1"})
 	switch {
 	case f != nil || r.Status == 401:
 		return f
 	case r.Status == 200 && json.Valid(r.Body):
-		return Failf(TargetSecurityOff, "the remote answers without credentials")
+		return Failf(TargetSecurityOff, "the remote accepts requests without credentials")
 	}
 	return r.failure()
 }
 
-// modest requires a valid user that is no administrator. A stolen password then does little harm.
+// nonAdmin checks that the user is valid but not an administrator, which limits the damage that a
+// stolen password can do.
 func (c *check) modest() *Failure {
 	f := c.get("/v1/users", new(any))
 	switch {
 	case f == nil:
-		return Failf(AdminCredential, "%s is an administrator there; it needs only to produce", c.peer.Username)
+		return Failf(AdminCredential, "%s is an administrator on the remote; it only needs the produce grant", c.peer.Username)
 	case f.Class == Forbidden:
 		return nil
 	}
@@ -114,16 +115,17 @@ func (c *check) describe() *Failure {
 	case f != nil:
 		return f
 	case c.found.ID == "" || len(c.found.ID) > 64:
-		return Failf(Edge, "the answer does not describe a topic")
+		return Failf(Edge, "the response does not describe a topic")
 	case c.found.Remote != nil:
-		return Failf(TargetIsStub, "%s is a remote child there", c.topic)
+		return Failf(TargetIsStub, "%s is itself a remote child", c.topic)
 	case c.found.DelayMs > 0:
-		return Failf(TargetIsDelayChild, "%s is a delay child there", c.topic)
+		return Failf(TargetIsDelayChild, "%s is a delay child on the remote", c.topic)
 	}
 	return nil
 }
 
-// fits compares the target with the parent. A target without a schema takes all records.
+// fits checks that the target is compatible with the parent. A target without a schema accepts all
+// records.
 func (c *check) fits(store metastore.Store, source string) *Failure {
 	parent, found := store.Get(source)
 	var schema any
@@ -132,14 +134,14 @@ func (c *check) fits(store metastore.Store, source string) *Failure {
 	}
 	switch {
 	case string(parent.ID) == c.found.ID:
-		return Failf(TargetIsSource, "%s there is %s here", c.topic, source)
+		return Failf(TargetIsSource, "the remote topic %s is the local topic %s", c.topic, source)
 	case found && c.found.Schema != nil && !reflect.DeepEqual(schema, c.found.Schema):
-		return Failf(SchemaMismatch, "%s there has another schema than %s here", c.topic, source)
+		return Failf(SchemaMismatch, "the remote topic %s has a different schema from the local topic %s", c.topic, source)
 	}
 	return nil
 }
 
-// noLoop refuses a target that sends its records on. They could come back, for ever.
+// noLoop rejects a target that forwards its records, because they could loop forever.
 func (c *check) noLoop() *Failure {
 	if len(c.found.Children) == 0 {
 		return nil
@@ -150,14 +152,14 @@ func (c *check) noLoop() *Failure {
 	}
 	for _, child := range list.Children {
 		if child.Remote != nil {
-			return Failf(TargetHasRemotes, "%s has remote children there", c.topic)
+			return Failf(TargetHasRemotes, "%s has remote children of its own", c.topic)
 		}
 	}
 	return nil
 }
 
-// produces sends empty batches. A server refuses one with 400 only after it has checked the grant.
-// If it refuses the compressed one with the same words, it knows zstd and batches of 1000.
+// produces sends empty batches, which a server rejects with 400 only after checking the grant. If
+// it rejects the compressed one with the same message, it supports zstd and batches of 1000.
 func (c *check) produces() *Failure {
 	if c.Can.MaxMessages > 0 {
 		return nil
@@ -169,7 +171,7 @@ func (c *check) produces() *Failure {
 	case f != nil:
 		return f
 	case plain.Status == 405, plain.Status == 404 && plain.errorText() == "":
-		return Failf(NoBatchProduce, "the remote has no route for batches")
+		return Failf(NoBatchProduce, "the remote has no batch produce endpoint")
 	case plain.Status != 400:
 		return plain.failure()
 	}

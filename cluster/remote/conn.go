@@ -9,24 +9,24 @@ import (
 	"narad/internal/metastore"
 )
 
-// Connector reaches other clusters.
+// Connector connects to other clusters.
 type Connector interface {
-	// Connect checks the URL and the authorities of a remote. It does not use the network yet.
+	// Connect validates a remote's URL and CA certificates. It does not use the network.
 	Connect(r *metastore.Remote) (Conn, error)
-	// Restricted reports whether the operator has listed the allowed hosts.
+	// Restricted reports whether the operator has configured a host allowlist.
 	Restricted() bool
 }
 
-// Conn sends requests to one remote, within its limits of time. Any task may call its methods.
+// Conn sends requests to one remote, subject to its timeouts. It is safe for concurrent use.
 type Conn interface {
-	// Prepare returns a function that sends the request, and one that makes it return soon. An
-	// error of do is a [*Failure]. cancel must not block.
+	// Prepare returns a function that sends the request and one that cancels it. Errors from do are
+	// of type [*Failure]. cancel must not block.
 	Prepare(Request) (do func() (Response, error), cancel func())
-	// Close frees idle connections. Requests under way go on. It must not block.
+	// Close closes idle connections. In-flight requests continue. It must not block.
 	Close()
 }
 
-// Request is a request of the HTTP interface. It is a POST if it has a body.
+// Request is an HTTP API request. It is a POST if it has a body.
 type Request struct {
 	Path               string
 	Username, Password string // empty: no credentials
@@ -34,15 +34,15 @@ type Request struct {
 	Zstd               bool // Body is compressed
 }
 
-// Response is the answer to a request.
+// Response is the response to a [Request].
 type Response struct {
 	Status       int
 	Body         []byte
 	RetryAfter   time.Duration
-	CertNotAfter int64 // of the server, in Unix seconds
+	CertNotAfter int64 // expiry of the server's certificate, in Unix seconds
 }
 
-// scope lets one task interrupt the requests and waits of others.
+// scope lets one task cancel the requests and waits of others.
 type scope struct {
 	mu      sync.Mutex // guards the fields below
 	closed  bool
@@ -66,7 +66,7 @@ func (s *scope) run(do, cancel func()) (open bool) {
 // wait waits for an event that has no other waiter.
 func (s *scope) wait(v *env.Event) (open bool) { return s.run(v.Wait, v.Set) }
 
-// close returns false if the scope was closed before.
+// close cancels everything in the scope. It returns false if the scope was already closed.
 func (s *scope) close() (first bool) {
 	s.mu.Lock()
 	cancels := slices.Clone(s.cancels)

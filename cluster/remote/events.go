@@ -12,13 +12,13 @@ type Event = event.Event
 // LinkName names a remote child.
 type LinkName struct{ Parent, Child string }
 
-// Requested reports one request with records.
+// Requested reports one produce request.
 type Requested struct {
 	Remote               string
-	Status               int // 0: no answer
+	Status               int // 0 if there was no response
 	Waited, Took         time.Duration
 	BodyBytes, WireBytes int
-	Doubtful             int // records that may have arrived, and that are sent again
+	Doubtful             int // records that may have arrived and will be resent
 }
 
 // Failed reports a failed request or check.
@@ -29,26 +29,26 @@ type Failed struct {
 	Check  bool
 }
 
-// Skipped reports that a cursor has passed a record that an administrator had given up.
+// Skipped reports that a cursor has passed a record that an administrator chose to skip.
 type Skipped struct {
 	LinkName
 	Partition int32
 	Offset    int64
 }
 
-// Reread reports that a sink gave records back. The worker reads them again later.
+// Reread reports that a sink did not take some records. The worker rereads them later.
 type Reread struct{ LinkName }
 
-// Sealed reports that this node has sealed a password.
+// Sealed reports that this node has encrypted a password.
 type Sealed struct{ Again bool }
 
-// Opened reports that this node has opened a password for use.
+// Opened reports that this node has decrypted a password.
 type Opened struct{ Remote string }
 
-// LinkLeft reports that this node has no cursor of a link any more.
+// LinkLeft reports that this node no longer runs any of a link's cursors.
 type LinkLeft struct{ LinkName }
 
-// Removed reports the end of a remote.
+// Removed reports that a remote was deleted.
 type Removed struct{ Remote string }
 
 func (Requested) IsEvent() {}

@@ -10,7 +10,7 @@ import (
 // Class is the state of a link, or the result of a check. docs/remotes.md explains each.
 type Class string
 
-// The states of a link.
+// Link states.
 const (
 	RemoteMissing        Class = "remote_missing"
 	CredentialUnreadable Class = "credential_unreadable"
@@ -33,9 +33,9 @@ const (
 	Running              Class = "running"
 )
 
-// Further results of a check.
+// Additional check results.
 const (
-	OldRelease         Class = "old_release" // this and the next three are about our own nodes
+	OldRelease         Class = "old_release" // this and the next three concern local nodes
 	Unreachable        Class = "unreachable"
 	Stale              Class = "stale"
 	TargetDisagreement Class = "target_disagreement"
@@ -45,7 +45,7 @@ const (
 	TargetIsDelayChild Class = "target_is_delay_child"
 	TargetIsStub       Class = "target_is_stub"
 	SchemaMismatch     Class = "schema_mismatch"
-	Edge               Class = "edge" // the answer is not from a Narad server
+	Edge               Class = "edge" // the response is not from a Narad server
 )
 
 var worstFirst = []Class{
@@ -61,7 +61,7 @@ func worse(a, b Class) Class {
 	return a
 }
 
-// state returns the state of a link that has met a failure of this class.
+// state returns the state of a link after a failure of this class.
 func (c Class) state() Class {
 	switch {
 	case c == Edge:
@@ -72,7 +72,7 @@ func (c Class) state() Class {
 	return c
 }
 
-// wide reports whether a failure concerns all links of a remote.
+// wide reports whether a failure affects all of a remote's links.
 func (c Class) wide() bool {
 	switch c.state() {
 	case DestinationRefused, AuthFailed, RedirectRefused, TLSFailed, Unavailable, Throttled:
@@ -83,14 +83,14 @@ func (c Class) wide() bool {
 
 func (c Class) ofRecord() bool { return c == RejectedRecord || c == RecordTooLarge }
 
-// Failure is the reason why a remote cannot be used.
+// Failure explains why a remote cannot be used.
 type Failure struct {
 	Class    Class  `json:"class"`
 	Why      string `json:"message"`
 	TimedOut bool   `json:"-"`
 
-	after   time.Duration // the remote asks for this pause
-	message int           // 1 + the index of the refused message; 0: not known
+	after   time.Duration // the backoff that the remote requested
+	message int           // 1-based index of the rejected message; 0 if unknown
 }
 
 // Failf returns a failure.
@@ -100,19 +100,19 @@ func Failf(c Class, format string, args ...any) *Failure {
 
 func (f *Failure) Error() string { return string(f.Class) + ": " + f.Why }
 
-var errStopping = Failf(Unknown, "the link or the node stops")
+var errStopping = Failf(Unknown, "the link or the node is stopping")
 
-// errorText returns the error of a Narad server. The body of any other server is never shown.
+// errorText returns a Narad server's error message. Other servers' bodies are never exposed.
 func (r *Response) errorText() string {
 	var body struct{ Error string }
 	_ = json.Unmarshal(r.Body, &body)
 	return body.Error
 }
 
-// failure classifies an answer that was not the expected one.
+// failure classifies an unexpected response.
 func (r *Response) failure() *Failure {
 	text := r.errorText()
-	f := Failf(Edge, "the remote answers %d %.200q", r.Status, text)
+	f := Failf(Edge, "the remote responded with %d %.200q", r.Status, text)
 	if _, err := fmt.Sscanf(text, "message %d:", &f.message); err == nil {
 		f.message++
 	}

@@ -11,14 +11,14 @@ import (
 	"narad/internal/metastore"
 )
 
-// The rules for the first record that a child gets.
+// Start positions for a new child.
 const (
 	FromAttach     = "attach"
 	FromUnconsumed = "unconsumed"
 	FromEarliest   = "earliest"
 )
 
-const retentionMsAdvised = 72 * 3_600_000 // an outage over a weekend
+const retentionMsAdvised = 72 * 3_600_000 // covers a weekend outage
 
 // Spec describes a new remote child.
 type Spec struct {
@@ -29,20 +29,20 @@ type Spec struct {
 	metastore.RemoteLink
 }
 
-// Attached is the result of an attach, or of its dry run.
+// Attached is the result of an attach or a dry run.
 type Attached struct {
 	metastore.Tie
 	Checks   Checks
 	Warnings []string
 }
 
-// Attach adds a remote child, after each living node has checked the target. Errors: Checks,
-// *QuotaError, fanout.ErrNoAttachPoint, and those of [metastore.AttachRemote].
+// Attach adds a remote child after every live node has checked the target. It may fail with Checks,
+// *QuotaError, fanout.ErrNoAttachPoint or the errors of [metastore.AttachRemote].
 func (m *Remotes) Attach(
 	parent engine.Topic, spec Spec, guards ...metastore.Guard,
 ) (a Attached, err error) {
 	if !slices.Contains([]string{FromAttach, FromUnconsumed, FromEarliest}, spec.From) {
-		return a, fmt.Errorf("%w link: from is not attach, unconsumed or earliest", metastore.ErrInvalid)
+		return a, fmt.Errorf("%w link: from must be attach, unconsumed or earliest", metastore.ErrInvalid)
 	}
 	a.Tie, a.Warnings = m.fanout.NewTie(parent, spec.Child, spec.DelayMs), m.warnings(parent)
 	a.Remote = &spec.RemoteLink
@@ -92,14 +92,15 @@ func (m *Remotes) warnings(parent engine.Topic) []string {
 	return all
 }
 
-// Pause stops a link after its requests under way.
+// Pause pauses a link once its in-flight requests finish.
 func (m *Remotes) Pause(tie metastore.Tie, pause metastore.Pause, guards ...metastore.Guard) error {
 	edit := func(p *metastore.Pause, _ *metastore.RemoteLink) { *p = pause }
 	return m.editChild(tie, edit, guards...)
 }
 
-// Resume lets a link go on, and has its target checked at once. With acceptTarget the link takes
-// the topic that has the name now. Errors: Checks, *QuotaError, metastore.ErrNotAttached.
+// Resume resumes a link and rechecks its target immediately. If acceptTarget is set, the link
+// adopts whichever remote topic now has the name. It may fail with Checks, *QuotaError or
+// metastore.ErrNotAttached.
 func (m *Remotes) Resume(tie metastore.Tie, acceptTarget bool, guards ...metastore.Guard) error {
 	var checks Checks
 	if acceptTarget {
@@ -117,10 +118,10 @@ func (m *Remotes) Resume(tie metastore.Tie, acceptTarget bool, guards ...metasto
 	}, guards...)
 }
 
-// ErrNotBlocked refuses to skip a record that the remote has not refused.
+// ErrNotBlocked is returned when skipping a record that the remote has not rejected.
 var ErrNotBlocked = errors.New("this record does not block the child")
 
-// Skip gives up the record that blocks a cursor. Errors: ErrNotBlocked, *QuotaError,
+// Skip drops the record that is blocking a cursor. It may fail with ErrNotBlocked, *QuotaError or
 // metastore.ErrNotAttached.
 func (m *Remotes) Skip(tie metastore.Tie, record metastore.Skip, guards ...metastore.Guard) error {
 	parent, _ := m.store.Get(tie.Parent)
@@ -148,7 +149,8 @@ func (m *Remotes) editChild(
 	return m.fanout.Change(metastore.EditRemoteChild(tie, edit), guards...)
 }
 
-// Detach ends a remote child. Errors: metastore.ErrNotAttached, and those of [Remotes.Shipped].
+// Detach removes a remote child. It may fail with metastore.ErrNotAttached or the errors of
+// [Remotes.Shipped].
 func (m *Remotes) Detach(tie metastore.Tie, force bool, guards ...metastore.Guard) error {
 	if !force {
 		if err := m.Shipped(tie.Parent, tie.Child); err != nil {
@@ -161,21 +163,22 @@ func (m *Remotes) Detach(tie metastore.Tie, force bool, guards ...metastore.Guar
 	return m.fanout.Change(metastore.Detach(tie.Parent, tie.Link), guards...)
 }
 
-// UnshippedError means that a remote child lacks accepted messages, or may lack some.
+// UnshippedError means that a remote child lacks, or may lack, accepted messages.
 type UnshippedError struct {
 	Lag      int64
 	Complete bool             // Lag covers all partitions
-	Backlog  map[string]int64 // by node: messages of any topic that are in no partition yet
-	Silent   []string         // nodes
+	Backlog  map[string]int64 // per node: undispatched messages of any topic
+	Silent   []string         // nodes that did not respond
 }
 
 func (e *UnshippedError) Error() string {
 	return fmt.Sprintf("a remote child may lack messages (lag %d, %d nodes with a backlog, %d silent): "+
-		"wait for it, or give them up with force", e.Lag, len(e.Backlog), len(e.Silent))
+		"wait for it to catch up, or use force to abandon them", e.Lag, len(e.Backlog), len(e.Silent))
 }
 
-// Shipped returns nil if a remote child has all messages that the parent had accepted before the
-// call (M6). An empty child means all remote children. Errors: *UnshippedError, *QuotaError.
+// Shipped returns nil if a remote child has every message that the parent had accepted before the
+// call (M6). If child is empty, it checks all remote children. It may fail with *UnshippedError or
+// *QuotaError.
 func (m *Remotes) Shipped(parentName, child string) error {
 	meant := func(l metastore.Link) bool { return l.Remote != nil && (child == "" || l.Child == child) }
 	if !slices.ContainsFunc(m.store.State().Children(parentName), meant) {

@@ -19,8 +19,8 @@ const (
 // Probe names the subject of a thorough check. Topic and Source may be empty.
 type Probe struct {
 	Remote string `json:"remote"`
-	Topic  string `json:"topic"`  // in the other cluster
-	Source string `json:"source"` // in this one
+	Topic  string `json:"topic"`  // in the remote cluster
+	Source string `json:"source"` // in this cluster
 }
 
 type question struct {
@@ -31,14 +31,14 @@ type question struct {
 // Report is one node's view of the remotes.
 type Report struct {
 	Node      string   `json:"node"`
-	Keys      []string `json:"keys"` // versions of the current and of the previous secret
+	Keys      []string `json:"keys"` // versions of the current and previous secrets
 	Insecure  bool     `json:"insecure"`
-	Backlog   int64    `json:"backlog"` // accepted messages that are in no partition yet
+	Backlog   int64    `json:"backlog"` // accepted but undispatched messages
 	HeldBytes int64    `json:"held_bytes"`
 	Uses      []Use    `json:"uses"`
 	Verdict   Verdict  `json:"verdict"` // of the probe
 
-	Silent bool `json:"-"` // only Node is known
+	Silent bool `json:"-"` // no response; only Node is set
 	dead   bool
 }
 
@@ -69,7 +69,7 @@ type Contact struct {
 	RTTMs        float64 `json:"rtt_ms,omitempty"`
 }
 
-// CredentialOf returns the state of a remote on the node of the report.
+// CredentialOf returns a remote's state on the reporting node.
 func (r *Report) CredentialOf(remote *metastore.Remote) Credential {
 	at := slices.IndexFunc(r.Uses, func(u Use) bool { return u.Remote == remote.Name })
 	switch {
@@ -85,7 +85,7 @@ func (r *Report) CredentialOf(remote *metastore.Remote) Credential {
 	return c
 }
 
-// Here returns the report of this node.
+// Here returns this node's report.
 func (m *Remotes) Here() Report {
 	r := Report{
 		Node: m.opts.Node, Insecure: !m.Enabled(), Backlog: m.opts.Engine.Internals().Backlog(),
@@ -116,7 +116,7 @@ func (p *peer) useLocked() Use {
 	return u
 }
 
-// Nodes returns a report for each member, in the order of their names.
+// Nodes returns each member's report, sorted by name.
 func (m *Remotes) Nodes() []Report { return m.askAll(nil) }
 
 func (m *Remotes) askAll(p *Probe) (all []Report) {
@@ -162,7 +162,7 @@ func (m *Remotes) serve() {
 func (m *Remotes) answer(q question) Report {
 	r := m.Here()
 	if m.store.Version() < q.Version {
-		r.Verdict.Failure = Failf(Stale, "the node lacks the newest metadata")
+		r.Verdict.Failure = Failf(Stale, "the node has not applied the latest metadata")
 	} else if q.Probe != nil {
 		r.Verdict = m.probe(q.Probe)
 	}
@@ -190,12 +190,12 @@ func (m *Remotes) probe(q *Probe) (v Verdict) {
 	c.scope.close()
 	running.Wait()
 	if v.TargetID, v.Can = c.found.ID, c.Can; v.Failure == errStopping {
-		v.Failure = Failf(Unavailable, "the remote does not answer within %v", checkTime)
+		v.Failure = Failf(Unavailable, "the remote did not respond within %v", checkTime)
 	}
 	return v
 }
 
-// Checks has the verdict of each living node. It is never empty.
+// Checks holds each live node's verdict. It is never empty.
 type Checks []Verdict
 
 // Failure returns the first failure, or nil.
@@ -208,10 +208,10 @@ func (all Checks) Failure() *Failure {
 	return nil
 }
 
-// Error lets failed checks refuse a change.
+// Error implements error, so that failed checks can reject a change.
 func (all Checks) Error() string { return "a check of the remote failed: " + all.Failure().Error() }
 
-// checkAll has each living node check a remote, because each may come to own a partition.
+// checkAll checks a remote from every live node, because any of them may come to own a partition.
 func (m *Remotes) checkAll(p Probe) (all Checks) {
 	for _, r := range m.askAll(&p) {
 		v := r.Verdict
@@ -219,9 +219,9 @@ func (m *Remotes) checkAll(p Probe) (all Checks) {
 		case r.dead:
 			continue
 		case r.Silent && member.Level < metastore.LevelChildren:
-			v.Failure = Failf(OldRelease, "node %s runs an older program", r.Node)
+			v.Failure = Failf(OldRelease, "node %s runs an older release", r.Node)
 		case r.Silent:
-			v.Failure = Failf(Unreachable, "node %s does not answer", r.Node)
+			v.Failure = Failf(Unreachable, "node %s is not responding", r.Node)
 		case v.Failure == nil && len(all) > 0 && all[0].Failure == nil && v.TargetID != all[0].TargetID:
 			v.Failure = Failf(TargetDisagreement, "%s and %s reach different topics", all[0].Node, r.Node)
 		}
@@ -233,8 +233,8 @@ func (m *Remotes) checkAll(p Probe) (all Checks) {
 	return all
 }
 
-// Test checks a remote from each living node. Errors: *QuotaError, and metastore.ErrInvalid,
-// ErrRemoteNotFound and ErrNotFound.
+// Test checks a remote from every live node. It may fail with *QuotaError or metastore's
+// ErrInvalid, ErrRemoteNotFound or ErrNotFound.
 func (m *Remotes) Test(p Probe) (Checks, error) {
 	if err := metastore.ValidateName(p.Topic); err != nil && p.Topic != "" {
 		return nil, err

@@ -11,17 +11,18 @@ import (
 
 const (
 	pauseLeast = 250 * time.Millisecond
-	pauseMost  = 30 * time.Second // also the pause after a failure that needs an operator
-	// requests in a row that may be unavailable before the gate closes
+	pauseMost  = 30 * time.Second // also used for failures that need an operator
+	// maxStrikes is how many consecutive requests may find the remote unavailable before the gate
+	// closes.
 	strikesMax = 3
 
-	// A request shrinks after a time-out, so that a slow line still makes progress.
+	// Requests shrink after a timeout, so that a slow link still makes progress.
 	chunkBytesMost  = 960 << 10
 	chunkBytesLeast = 64 << 10
 	growAfter       = 20 // accepted requests
 )
 
-// ErrInsecure refuses all use of remotes on a node without security.
+// ErrInsecure is returned for any use of remotes on a node with security disabled.
 var ErrInsecure = Failf(NodeInsecure, "remotes need security.enabled")
 
 // peer is one revision of a remote on this node.
@@ -30,25 +31,25 @@ type peer struct {
 	m        *Remotes
 	conn     Conn
 	password string
-	unusable *Failure // set: there is no conn
+	unusable *Failure // if set, conn is nil
 
 	// Remotes.mu guards the rest.
 	gate       gate
 	inFlight   int64
-	line       []*env.Event // of lanes that wait for a place
+	line       []*env.Event // lanes waiting for an in-flight slot
 	chunkBytes int
 	accepted   int // since chunkBytes changed
 	contact    Contact
 }
 
-// gate keeps records from a remote that fails (M4).
+// gate is a circuit breaker that stops records from going to a failing remote (M4).
 type gate struct {
-	closedBy *Failure // nil: open
+	closedBy *Failure // nil while records may pass
 	until    env.Instant
 	pause    time.Duration
 	strikes  int
 	probing  bool
-	proven   bool // a check has passed; until then checks take turns, as the password may be wrong
+	proven   bool // a check has passed; until then checks run serially, in case the password is wrong
 }
 
 func (m *Remotes) newPeer(r *metastore.Remote) *peer {
@@ -73,12 +74,12 @@ func (p *peer) close() {
 	}
 }
 
-// request returns a request with the credentials.
+// request returns an authenticated request.
 func (p *peer) request(path string, body []byte) Request {
 	return Request{Path: path, Username: p.Username, Password: p.password, Body: body}
 }
 
-// do sends a request. A failure means that there was no answer.
+// do sends a request. It returns a failure only if there was no response.
 func (p *peer) do(in *scope, q Request) (r Response, f *Failure) {
 	do, cancel := p.conn.Prepare(q)
 	defer cancel()
@@ -95,7 +96,7 @@ func (p *peer) do(in *scope, q Request) (r Response, f *Failure) {
 	return r, Failf(Unavailable, "%v", err)
 }
 
-// enter waits for a place among the requests in flight. After true the caller must call leave.
+// enter waits for an in-flight slot. If it returns true, the caller must call leave.
 func (p *peer) enter(in *scope) bool {
 	mine := p.m.env.NewEvent()
 	p.m.mu.Lock()
@@ -130,7 +131,7 @@ func (p *peer) admitLocked() {
 	}
 }
 
-// noteLocked takes the outcome of a request with records.
+// noteLocked records the outcome of a produce request.
 func (p *peer) noteLocked(f *Failure) {
 	p.touchLocked(f)
 	switch {
@@ -159,17 +160,17 @@ func (p *peer) touchLocked(f *Failure) {
 	}
 }
 
-// shutLocked closes the gate. Only accepted records reset its pause, because a remote may pass its
-// checks and still refuse them.
+// shutLocked closes the gate. Only accepted records reset its backoff, because a remote may pass
+// its checks and still reject them.
 func (p *peer) shutLocked(f *Failure) {
 	g := &p.gate
 	if g.pause = min(max(2*g.pause, pauseLeast), pauseMost); f.Class == AuthFailed {
-		g.pause = pauseMost // quicker tries would lock the user out
+		g.pause = pauseMost // faster retries would lock the user out
 	}
 	g.closedBy, g.until = f, p.m.env.Now().Add(max(g.pause, f.after))
 	for _, t := range p.m.targets {
 		if t.peer == p {
-			t.verified, t.checkAt = false, 0 // the topic may be another one after the outage
+			t.verified, t.checkAt = false, 0 // the topic may have been replaced during the outage
 		}
 	}
 }

@@ -8,8 +8,8 @@ import (
 	"narad/env"
 )
 
-// quota limits one kind of request on this node. The limits keep a script from flooding the
-// metastore, and from using the cluster to scan or to guess passwords.
+// quota rate-limits one kind of request on this node. This stops a script from flooding the
+// metastore, or from using the cluster to scan hosts or guess passwords.
 type quota struct {
 	what   string
 	most   int
@@ -17,8 +17,8 @@ type quota struct {
 }
 
 var (
-	remoteWrites = quota{"changes of remotes", 10, time.Minute}
-	childWrites  = quota{"changes of remote children", 60, time.Minute}
+	remoteWrites = quota{"changes to remotes", 10, time.Minute}
+	childWrites  = quota{"changes to remote children", 60, time.Minute}
 )
 
 func testsOf(remote string) quota { return quota{"checks of " + remote, 1, 5 * time.Second} }
@@ -27,7 +27,7 @@ func refusalsOf(parent string) quota {
 	return quota{"checks for unshipped records of " + parent, 1, 10 * time.Second}
 }
 
-// QuotaError refuses a request that may be repeated after a while.
+// QuotaError reports a rate-limited request, which may be retried later.
 type QuotaError struct {
 	What  string
 	After time.Duration
@@ -40,7 +40,7 @@ type use struct {
 	until env.Instant
 }
 
-// quotas has the uses that still count.
+// quotas holds the uses that have not expired.
 type quotas struct {
 	mu   sync.Mutex // guards uses
 	uses []use

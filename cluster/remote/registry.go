@@ -12,22 +12,22 @@ import (
 	"narad/internal/metastore"
 )
 
-// Limits of a password, in bytes.
+// Password length limits, in bytes.
 const (
 	passwordMin = 24
 	passwordMax = 72
 )
 
-// ErrPrecondition means that the cluster is not set up to keep a password.
-var ErrPrecondition = errors.New("the cluster cannot keep the password")
+// ErrPrecondition means that the cluster is not configured to store passwords.
+var ErrPrecondition = errors.New("the cluster cannot store the password")
 
-// Edit has the fields of a remote that a request sets.
+// Edit holds the fields of a remote that a request sets.
 type Edit struct {
 	URL      *string         `json:"url"`
 	Username *string         `json:"username"`
 	Password *string         `json:"password"`
 	CAPEM    *string         `json:"ca_pem"`
-	Limits   json.RawMessage `json:"limits"` // some fields of metastore.RemoteLimits
+	Limits   json.RawMessage `json:"limits"` // a subset of metastore.RemoteLimits
 }
 
 func invalid(format string, args ...any) error {
@@ -37,13 +37,13 @@ func invalid(format string, args ...any) error {
 // Enabled reports whether this node may use remotes. If not, only reading and detaching work.
 func (m *Remotes) Enabled() bool { return m.opts.Connector != nil }
 
-// Restricted reports whether the operator has listed the allowed hosts.
+// Restricted reports whether the operator has configured a host allowlist.
 func (m *Remotes) Restricted() bool { return m.Enabled() && m.opts.Connector.Restricted() }
 
-// List returns all remotes. The caller must not write to the result.
+// List returns all remotes. The caller must not modify the result.
 func (m *Remotes) List() []*metastore.Remote { return m.store.State().Remotes() }
 
-// Get returns a remote. It asks the leader before it returns metastore.ErrRemoteNotFound.
+// Get returns a remote. It checks with the leader before returning metastore.ErrRemoteNotFound.
 func (m *Remotes) Get(name string) (*metastore.Remote, error) {
 	if m.store.State().Remote(name) == nil {
 		if err := m.store.Confirm(); err != nil {
@@ -56,11 +56,11 @@ func (m *Remotes) Get(name string) (*metastore.Remote, error) {
 	return nil, metastore.ErrRemoteNotFound
 }
 
-// Create adds a remote in the name of a user. It does not contact the other cluster. Errors:
-// ErrInsecure, ErrPrecondition, *QuotaError, and those of [metastore.PutRemote].
+// Create adds a remote on behalf of the user by. It does not contact the other cluster. It may fail
+// with ErrInsecure, ErrPrecondition, *QuotaError or the errors of [metastore.PutRemote].
 func (m *Remotes) Create(name string, e Edit, by string, guards ...metastore.Guard) error {
 	if e.URL == nil || e.Username == nil || e.Password == nil {
-		return invalid("it needs url, username and password")
+		return invalid("url, username and password are required")
 	}
 	id := m.env.Seed("remote id")
 	fresh := &metastore.Remote{
@@ -103,7 +103,7 @@ func (m *Remotes) put(
 	return err
 }
 
-// write makes a change of a remote. A refused one does not count for the quota.
+// write applies a change to a remote. A rejected change does not count against the quota.
 func (m *Remotes) write(plan metastore.Plan, guards ...metastore.Guard) error {
 	if err := m.rehearse(plan); err != nil {
 		return err
@@ -114,7 +114,7 @@ func (m *Remotes) write(plan metastore.Plan, guards ...metastore.Guard) error {
 	return m.fanout.Change(plan, guards...)
 }
 
-// rehearse returns the refusal that a plan would get now.
+// dryRun returns the error that plan would get now.
 func (m *Remotes) rehearse(plan metastore.Plan) error {
 	if err := m.store.Confirm(); err != nil {
 		return err
@@ -154,9 +154,9 @@ func (m *Remotes) edit(r *metastore.Remote, e Edit, by string) error {
 	case e.Password == nil && bytes.Equal(before, binding(r)):
 		return nil
 	case e.Password == nil: // otherwise any administrator could send the password to any host
-		return invalid("a change of url, username or ca_pem needs the password")
+		return invalid("changing url, username or ca_pem requires the password")
 	case len(*e.Password) < passwordMin || len(*e.Password) > passwordMax:
-		return invalid("the password must have %d to %d bytes", passwordMin, passwordMax)
+		return invalid("the password must be %d to %d bytes long", passwordMin, passwordMax)
 	}
 	r.CredentialVersion++
 	r.Password.SetAt, r.Password.SetBy = m.unixNow(), by
@@ -169,10 +169,10 @@ func (m *Remotes) seal(r *metastore.Remote, password string) {
 	r.Password.SealedAt = m.unixNow()
 }
 
-// maySeal requires a strong secret that each answering node has.
+// maySeal checks that the cluster secret is strong and that every responsive node has it.
 func (m *Remotes) maySeal() error {
 	if len(m.opts.Secret) < secretBytesMin {
-		return fmt.Errorf("%w: NARAD_CLUSTER_SECRET must have %d random characters or more",
+		return fmt.Errorf("%w: NARAD_CLUSTER_SECRET must be at least %d random characters",
 			ErrPrecondition, secretBytesMin)
 	}
 	for _, r := range m.Nodes() {
@@ -186,12 +186,12 @@ func (m *Remotes) maySeal() error {
 	return nil
 }
 
-// Delete removes a remote. Errors: *QuotaError, and those of [metastore.DeleteRemote].
+// Delete removes a remote. It may fail with *QuotaError or the errors of [metastore.DeleteRemote].
 func (m *Remotes) Delete(name string, force bool, guards ...metastore.Guard) error {
 	return m.write(metastore.DeleteRemote(name, force), guards...)
 }
 
-// Key describes the current secret of this node.
+// Key describes this node's current secret.
 type Key struct {
 	Version string `json:"key_version"`
 	// FirstSealedAt is the Unix time of the oldest stored password under this secret.
@@ -214,7 +214,7 @@ func (m *Remotes) Key() Key {
 	return k
 }
 
-// Reencryption lists the remotes by their outcome.
+// Reencryption lists the remotes by outcome.
 type Reencryption struct {
 	KeyVersion  string     `json:"key_version"`
 	Reencrypted []string   `json:"reencrypted"`
@@ -222,14 +222,14 @@ type Reencryption struct {
 	Failed      []Unsealed `json:"failed"`
 }
 
-// Unsealed is a remote that Reencrypt has left as it was.
+// Unsealed is a remote that Reencrypt could not update.
 type Unsealed struct {
 	Name   string `json:"name"`
 	Reason string `json:"reason"`
 }
 
-// Reencrypt seals each password with the current secret. It may be repeated. Errors:
-// ErrPrecondition, *QuotaError, metastore.ErrNoLeader.
+// Reencrypt seals every password with the current secret. It is idempotent. It may fail with
+// ErrPrecondition, *QuotaError or metastore.ErrNoLeader.
 func (m *Remotes) Reencrypt(guards ...metastore.Guard) (Reencryption, error) {
 	done := Reencryption{m.Key().Version, []string{}, []string{}, []Unsealed{}}
 	if err := m.spend(remoteWrites); err != nil {

@@ -12,17 +12,18 @@ import (
 	"narad/internal/transport/rpc"
 )
 
-// Settings are the choices of an operator.
+// Settings are the operator-configurable options.
 type Settings struct {
-	// Connector is nil while security is off. The node then opens no password and sends nothing.
+	// Connector is nil if security is disabled. The node then decrypts no passwords and sends
+	// nothing.
 	Connector Connector
-	// Secret seals and opens passwords. PreviousSecret only opens them.
+	// Secret encrypts and decrypts passwords. PreviousSecret only decrypts them.
 	Secret, PreviousSecret string
-	// HopEncrypted is the operator's word that clients reach this node through TLS.
+	// HopEncrypted is the operator's assertion that clients reach this node over TLS.
 	HopEncrypted bool
-	// HeldBytes bounds the records that wait for all remotes in memory. Default 256 MiB.
+	// HeldBytes limits the records buffered for all remotes. The default is 256 MiB.
 	HeldBytes int64
-	// Event hears each [Event]. It must not block, and may be nil.
+	// Event, if set, receives each [Event]. It must not block.
 	Event func(Event)
 }
 
@@ -31,12 +32,12 @@ type Options struct {
 	Settings
 	Env    *env.Env
 	Engine *engine.Engine
-	// Calls reaches the other nodes, and must not serve yet. It is nil on a lone node.
+	// Calls must not be serving yet. It is nil in single-node mode.
 	Calls *rpc.Endpoint
 	Node  string
 }
 
-// Remotes is the part of one node in all remote children. Any task may call its methods.
+// Remotes runs one node's share of all remote children. It is safe for concurrent use.
 type Remotes struct {
 	opts   Options
 	env    *env.Env
@@ -49,8 +50,8 @@ type Remotes struct {
 	checks  *env.Group
 	scope   scope // of checks
 
-	mu      sync.Mutex       // guards the fields below, and the state of peers, targets and sinks
-	state   *metastore.State // peers and targets fit it
+	mu      sync.Mutex       // guards the fields below and the state of peers, targets and sinks
+	state   *metastore.State // the state that peers and targets reflect
 	peers   []*peer
 	targets []*target
 	held    int64
@@ -67,7 +68,7 @@ func New(o Options) *Remotes {
 	}
 }
 
-// Start begins to check the targets of this node's cursors.
+// Start begins checking the targets of this node's cursors.
 func (m *Remotes) Start(f *fanout.Fanout) {
 	m.fanout = f
 	if m.opts.Calls != nil {
@@ -77,7 +78,7 @@ func (m *Remotes) Start(f *fanout.Fanout) {
 	m.loop.Start("remote checks", m.round)
 }
 
-// Close ends all checks. Call it after fan-out has closed.
+// Close stops all checks. Call it after fan-out has closed.
 func (m *Remotes) Close() {
 	m.unwatch()
 	m.loop.Stop()
@@ -90,7 +91,7 @@ func (m *Remotes) Close() {
 	}
 }
 
-// followLocked makes peers and targets fit the metastore. A change begins without back-off.
+// followLocked updates peers and targets to match the metastore. A change resets the backoff.
 func (m *Remotes) followLocked() {
 	state := m.store.State()
 	if state == m.state {
@@ -144,7 +145,8 @@ func (m *Remotes) round() env.Instant {
 	return next
 }
 
-// hold counts records in memory. It refuses them above the budget, unless they are the only ones.
+// hold reserves memory for records. It fails if that exceeds the budget, unless nothing else is
+// held.
 func (m *Remotes) hold(bytes int64) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()

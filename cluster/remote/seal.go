@@ -16,14 +16,14 @@ const (
 	saltBytes      = 32
 )
 
-// secret is a cluster secret. A box is a random salt, and the password under AES-256-GCM. The key
-// comes from the secret and the salt by HKDF-SHA-512. So each key seals once, and the nonce is
-// zero.
+// secret is a cluster secret. A box is a random salt followed by the password encrypted with
+// AES-256-GCM. The key is derived from the secret and the salt with HKDF-SHA-512. Each key is
+// therefore used only once, and the nonce is zero.
 type secret string
 
 var zeroNonce [12]byte
 
-// must is for functions that fail only for wrong sizes. All sizes here are constant.
+// must wraps functions that fail only on invalid sizes. All sizes here are constant.
 func must[T any](v T, err error) T {
 	if err != nil {
 		panic(err)
@@ -35,7 +35,7 @@ func (s secret) derive(purpose string, salt []byte, size int) []byte {
 	return must(hkdf.Key(sha512.New, []byte(s), salt, "narad remote "+purpose, size))
 }
 
-// version names the secret in public.
+// version returns a public identifier for the secret.
 func (s secret) version() string {
 	if s == "" {
 		return ""
@@ -47,7 +47,8 @@ func (s secret) cipher(salt []byte) cipher.AEAD {
 	return must(cipher.NewGCM(must(aes.NewCipher(s.derive("password", salt, 32)))))
 }
 
-// binding has the fields that decide who gets the password (M5).
+// binding returns the additional authenticated data: the fields that determine who receives the
+// password (M5).
 func binding(r *metastore.Remote) (b []byte) {
 	for _, field := range []string{r.Name, r.ID, r.URL, r.Username, r.CAPEM} {
 		b = fmt.Appendf(b, "%d:%s", len(field), field)
@@ -61,7 +62,7 @@ func (s secret) seal(r *metastore.Remote, password string, salt [saltBytes]byte)
 	r.Password.Fingerprint = hex.EncodeToString(s.derive("fingerprint "+password, []byte(r.ID), 8))
 }
 
-// unseal returns the password of a remote.
+// unseal decrypts a remote's password.
 func unseal(r *metastore.Remote, secrets ...secret) (string, *Failure) {
 	box := r.Password.Box
 	for _, s := range secrets {
@@ -70,7 +71,7 @@ func unseal(r *metastore.Remote, secrets ...secret) (string, *Failure) {
 		}
 		password, err := s.cipher(box[:saltBytes]).Open(nil, zeroNonce[:], box[saltBytes:], binding(r))
 		if err != nil {
-			return "", Failf(CredentialUnreadable, "the password of %s does not fit its record", r.Name)
+			return "", Failf(CredentialUnreadable, "the password of %s does not match its record", r.Name)
 		}
 		return string(password), nil
 	}

@@ -8,16 +8,16 @@ import (
 	"narad/internal/metastore"
 )
 
-const unverifiedAfter = 10 * 60 // seconds without a good check
+const unverifiedAfter = 10 * 60 // seconds without a successful check
 
-// Block names a record that the other cluster refuses.
+// Block identifies a record that the remote rejects.
 type Block struct {
 	metastore.Skip
 	State Class `json:"state"`
 }
 
-// Cursor is the state of a remote child in one partition. Times are Unix seconds; 0 means never
-// since the cursor began to run on its node.
+// Cursor is a remote child's state in one partition. Times are Unix seconds, and 0 means not since
+// the cursor started on its node.
 type Cursor struct {
 	State         Class  `json:"state"`
 	BlockedAt     *Block `json:"blocked_at"`
@@ -28,7 +28,7 @@ type Cursor struct {
 // CursorOf returns the state of a remote child in one of its partitions.
 func CursorOf(child *fanout.Child, p fanout.Progress) Cursor {
 	c := Cursor{State: Unknown}
-	_ = json.Unmarshal(p.Detail, &c) // a cursor that does not run yet has none
+	_ = json.Unmarshal(p.Detail, &c) // empty if the cursor is not running yet
 	if child.Pause.Paused {
 		c.State = worse(c.State, Paused)
 	} else if p.Failing {
@@ -41,14 +41,15 @@ func CursorOf(child *fanout.Child, p fanout.Progress) Cursor {
 type Status struct {
 	Cursor             // the worst state, the newest success and the oldest check
 	LagSeconds float64 `json:"lag_seconds"` // age of the oldest record that the child lacks
-	// Headroom is the time until retention may take that record. It is nil without a retention.
+	// Headroom is the time until retention may remove that record, or nil if retention is
+	// unlimited.
 	Headroom *float64 `json:"retention_headroom_seconds"`
 	// Drained means that the parent's consumers have acked all records before the attach points.
 	Drained    bool `json:"source_drained"`
 	Unverified bool `json:"unverified"`
 }
 
-// StatusOf sums up the partitions of a remote child.
+// StatusOf aggregates a remote child's partitions.
 func (m *Remotes) StatusOf(child *fanout.Child) Status {
 	s := Status{Cursor: Cursor{State: Running}, Drained: child.Complete}
 	if !child.Complete {
@@ -69,7 +70,8 @@ func (m *Remotes) StatusOf(child *fanout.Child) Status {
 	return s
 }
 
-// Headroom returns the seconds until a parent may remove a record of some age, or nil for never.
+// Headroom returns the seconds until a parent may remove a record of the given age, or nil for
+// never.
 func (m *Remotes) Headroom(parent string, ageSeconds float64) *float64 {
 	t, _ := m.store.Get(parent)
 	if t.RetentionMs == 0 {

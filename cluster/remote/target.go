@@ -9,7 +9,7 @@ import (
 	"narad/internal/metastore"
 )
 
-// target is one link on this node. All its sinks share it. Remotes.mu guards its fields.
+// target is one link's state on this node, shared by all its sinks. Remotes.mu guards its fields.
 type target struct {
 	m     *Remotes
 	name  LinkName
@@ -19,16 +19,16 @@ type target struct {
 	link *metastore.RemoteLink
 	peer *peer // nil: the remote is missing
 
-	verified   bool     // records may go
-	failure    *Failure // of this link alone
+	verified   bool     // records may be sent
+	failure    *Failure // specific to this link
 	can        Capabilities
 	verifiedAt int64 // Unix seconds
 	checkAt    env.Instant
 	checking   bool
-	waiters    []*env.Event // of sinks that wait for a check
+	waiters    []*env.Event // sinks waiting for a check
 }
 
-// followLocked has the target checked anew after a change of its link or remote.
+// followLocked schedules a new check if the link or its remote has changed.
 func (t *target) followLocked() {
 	link := t.link
 	if l, _ := t.m.state.Link(t.name.Parent, t.name.Child); l.Epoch == t.epoch {
@@ -49,7 +49,7 @@ func (t *target) wakeLocked() {
 
 func (t *target) usableLocked() bool { return t.peer != nil && t.peer.unusable == nil }
 
-// obstacleLocked returns the reason why no records go, or nil.
+// obstacleLocked returns the reason that records cannot be sent, or nil.
 func (t *target) obstacleLocked() *Failure {
 	if t.peer == nil {
 		return Failf(RemoteMissing, "there is no remote %s", t.link.Name)
@@ -65,7 +65,7 @@ func (t *target) dueLocked() env.Instant {
 	return max(t.checkAt, t.peer.gate.until)
 }
 
-// beginCheckLocked returns the check, for a task of its own.
+// beginCheckLocked returns a check to be run in its own task.
 func (t *target) beginCheckLocked() func() {
 	p, link := t.peer, t.link
 	c := &check{peer: p, scope: &t.m.scope, topic: link.Topic}
@@ -87,7 +87,7 @@ func (t *target) beginCheckLocked() func() {
 	}
 }
 
-// stirLocked has waiting sinks and the loop look again.
+// wakeAllLocked wakes the waiting sinks and the loop.
 func (m *Remotes) stirLocked() {
 	for _, t := range m.targets {
 		t.wakeLocked()
@@ -102,7 +102,7 @@ func (t *target) endCheckLocked(can Capabilities, f *Failure) {
 	}
 	if f != nil && f.Class.wide() {
 		p.shutLocked(f)
-		// Another link makes the next probe. The trouble may be with this topic alone.
+		// Let another link make the next probe, in case only this topic is affected.
 		if at := slices.Index(t.m.targets, t); at >= 0 {
 			t.m.targets = append(slices.Delete(t.m.targets, at, at+1), t)
 		}
@@ -120,7 +120,7 @@ func (t *target) failLocked(f *Failure) {
 	t.verified, t.failure, t.checkAt = false, f, t.m.env.Now().Add(pauseMost)
 }
 
-// note takes the outcome of a request with records.
+// note records the outcome of a produce request.
 func (t *target) note(p *peer, f *Failure) {
 	if f == errStopping {
 		return
@@ -137,8 +137,8 @@ func (t *target) note(p *peer, f *Failure) {
 	t.m.stirLocked()
 }
 
-// pauseLocked returns the time until a check can let records go again. It is 0 or less while one is
-// due or runs.
+// pauseLocked returns the time until a check can re-enable sending. It is 0 or less while one is
+// due or running.
 func (t *target) pauseLocked() time.Duration {
 	if !t.usableLocked() {
 		return pauseMost
@@ -146,7 +146,7 @@ func (t *target) pauseLocked() time.Duration {
 	return max(t.checkAt, t.peer.gate.until).Sub(t.m.env.Now())
 }
 
-// await returns the peer as soon as records may go. It waits for a check, but through no pause.
+// await returns the peer once records may be sent. It waits for a check, but not through a backoff.
 func (t *target) await(in *scope) (*peer, *Failure) {
 	for {
 		p, f, checked := t.look()
@@ -159,7 +159,7 @@ func (t *target) await(in *scope) (*peer, *Failure) {
 	}
 }
 
-// errUnverified gives records back because the target must be checked first.
+// errUnverified rejects records because the target must be checked first.
 var errUnverified = Failf(Unknown, "the target is being checked")
 
 func (t *target) look() (_ *peer, _ *Failure, checked *env.Event) {
@@ -176,7 +176,7 @@ func (t *target) look() (_ *peer, _ *Failure, checked *env.Event) {
 	return nil, nil, checked
 }
 
-// terms returns the limits of the next request, if records may still go to the peer.
+// requestLimits returns the limits for the next request, or a failure if p can no longer be used.
 func (t *target) terms(p *peer) (can Capabilities, bytes int, f *Failure) {
 	t.m.mu.Lock()
 	defer t.m.mu.Unlock()

@@ -12,8 +12,8 @@ import (
 // Key names a partition.
 type Key = base.Key
 
-// Address names the partition of one incarnation of a topic that a message was accepted for. The
-// zero Address stands for records that this program cannot read.
+// Address identifies the partition and topic incarnation that a message was accepted for. The zero
+// Address is used for records that this binary cannot decode.
 type Address struct {
 	Topic       string
 	Incarnation base.Incarnation
@@ -24,69 +24,68 @@ func addressOf(p record.Produce) Address { return Address{p.Topic, p.Incarnation
 
 func (a Address) key() Key { return Key{Topic: a.Topic, Partition: a.Partition} }
 
-// produce returns a record for the address without its contents.
+// produce returns an empty record addressed to a.
 func (a Address) produce() record.Produce {
 	return record.Produce{Topic: a.Topic, Incarnation: a.Incarnation, Partition: a.Partition}
 }
 
-// Router finds the destination of an address.
+// Router maps an address to its destination.
 //
-// Route returns an error that wraps [ErrDiscard] when the topic, or that incarnation of it, was
-// deleted for good: the dispatcher then discards the messages for the address. Any other error
-// means that there is no destination yet: the dispatcher keeps the messages and asks again. It
-// reports them with [RecordHeld], unless the error wraps [ErrLater].
+// Route returns an error wrapping [ErrDiscard] if the topic incarnation has been permanently
+// deleted, and the dispatcher then discards the address's messages. Any other error means that
+// there is no destination yet: the dispatcher keeps the messages and retries. It reports them with
+// [RecordHeld] unless the error wraps [ErrLater].
 //
-// The dispatcher holds its lock during each call. So a router does no I/O and does not call the
-// dispatcher, and two calls never overlap.
+// The dispatcher holds its lock during every call, so calls never overlap, and a router must not do
+// I/O or call back into the dispatcher.
 type Router interface {
 	Route(Address) (Destination, error)
-	// Partitions returns the number of partitions of the incarnation, or 0 if it is not in service.
+	// Partitions returns the incarnation's partition count, or 0 if it is not in service.
 	Partitions(Address) int32
 }
 
 // ErrDiscard reports an address that no message will ever reach. See [Router].
 var ErrDiscard = errors.New("the topic was deleted")
 
-// errUnreadable reports an accepted record of the ingress log that this program cannot read.
+// errUnreadable reports an accepted WAL record that this binary cannot decode.
 var errUnreadable = errors.New("dispatch: this program cannot read the record")
 
-// An error of a destination may wrap one of these. Both mean that the call has stored nothing.
+// A destination may wrap one of these errors to report that the call stored nothing.
 var (
 	ErrNotStored = errors.New("nothing was stored")
-	// ErrLater is no failure of the partition, and so no reason to reroute.
-	ErrLater = errors.New("the partition takes no commits for a moment")
+	// ErrLater is transient. It does not count as a partition failure and triggers no reroute.
+	ErrLater = errors.New("the partition is temporarily not accepting commits")
 )
 
-// Reach is the location of a destination.
+// Reach describes where a destination is and whether it can be reached.
 type Reach uint8
 
-// The places of a destination.
+// Values of [Reach].
 const (
 	Here        Reach = iota // on this node
 	Remote                   // on another node
-	Unreachable              // on a node that the last attempt to connect did not reach
+	Unreachable              // on a node whose last dial failed
 	Dead                     // on a node that is marked dead
 )
 
-// Destination takes the messages for one partition, of this node or of another one. Destinations
-// are compared with ==, so a router returns the same one each time. Commit and Find may be called
-// by several tasks at once. The other methods are called under the dispatcher's lock and must not
-// block.
+// Destination stores messages in one partition, local or remote. Destinations are compared with ==,
+// so a router must return the same value each time. Commit and Find may be called concurrently. The
+// other methods are called under the dispatcher's lock and must not block.
 type Destination interface {
-	// Commit stores records of one ingress log in their order, except those whose origin it has
-	// already. After a nil error they are fsynced, read back and visible (LOG-05). After an error
-	// they may or may not have been stored. The dispatcher reuses their memory afterwards. A commit
-	// without records finds out whether the destination takes any.
+	// Commit stores records from one WAL in order, skipping those whose origin it already has. On
+	// success they have been fsynced, read back and made visible (LOG-05). On error they may or may
+	// not have been stored. The dispatcher reuses their memory afterwards. An empty commit probes
+	// whether the destination is accepting records.
 	Commit(records []segment.Record) (segment.Receipt, error)
-	// Find returns the records that the destination has already, ordered by place.
+	// Find returns the records that the destination already has, in input order.
 	Find(records []segment.Record) ([]segment.Stored, error)
 	// Reach returns where the destination is now.
 	Reach() Reach
-	// Address returns what the destination was made for.
+	// Address returns the address that the destination serves.
 	Address() Address
-	// Awaited reports whether consumers wait for messages of the destination.
+	// Awaited reports whether consumers are waiting for this destination's messages.
 	Awaited(now env.Instant) bool
-	// Gathering adds by to the number of queues whose records wait for a commit to the destination.
+	// Gathering adjusts the number of queues with records waiting to be committed here.
 	Gathering(by int)
 }
 
@@ -98,7 +97,7 @@ func (d *Dispatcher) route(at Address) (Destination, error) {
 	return d.opts.Router.Route(at)
 }
 
-// lookUp is route for a caller without the lock.
+// lookUp is like route but acquires d.mu.
 func (d *Dispatcher) lookUp(at Address) (Destination, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

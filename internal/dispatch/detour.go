@@ -9,30 +9,30 @@ import (
 	"narad/env"
 )
 
-// detourIdle is how long a detour stays after its last use.
+// rerouteIdle is how long a reroute is remembered after its last use.
 const detourIdle = 5 * time.Second
 
-// errOwnerDead is the reason for a detour without a failed commit.
+// errOwnerDead is the cause of a reroute that no failed commit preceded.
 var errOwnerDead = errors.New("the owner of the partition is marked dead")
 
-// detour records that messages for one partition went to a sibling. Its note on disk is durable
-// before the first of them is sent, and stays until no start can read one of them again. So the
-// dispatcher always knows which siblings to ask before it stores a message. Dispatcher.mu guards
-// the fields.
+// reroute records that a partition's messages were sent to a sibling. Its marker file is durable
+// before the first message is sent and remains until no restart can replay any of them, so the
+// dispatcher always knows which siblings to check before it stores a message. The fields are
+// guarded by Dispatcher.mu.
 type detour struct {
 	from, to   Address
-	noted      bool        // the note is durable
-	usedAt     env.Instant // of the last attempt
-	sentBelow  uint64      // bounds the sequence numbers that were sent
-	doubtBelow uint64      // bounds those that the sibling may have stored unconfirmed
+	noted      bool        // the marker is durable
+	usedAt     env.Instant // time of the last attempt
+	sentBelow  uint64      // exclusive bound on the sequence numbers sent
+	doubtBelow uint64      // exclusive bound on those the sibling may have stored unconfirmed
 }
 
-// reroute commits a shipment to a sibling of its partition.
+// reroute commits a batch to a sibling partition.
 func (d *Dispatcher) reroute(from Address, to Destination, s *shipment) error {
 	_, next := s.span()
 	t, err := d.openDetour(from, to.Address(), next)
 	if err != nil {
-		return fmt.Errorf("note a reroute in %s: %w", detourDir, err)
+		return fmt.Errorf("write reroute marker in %s: %w", detourDir, err)
 	}
 	d.emit(Rerouted{from, t.to, s.seqs()})
 	if err = d.commitAt(to, s); mayBeStored(err) {
@@ -43,7 +43,7 @@ func (d *Dispatcher) reroute(from Address, to Destination, s *shipment) error {
 	return err
 }
 
-// openDetour returns a detour whose note is durable, and stays so for records below next.
+// openReroute returns a reroute with a durable marker that covers the records below next.
 func (d *Dispatcher) openDetour(from, to Address, next uint64) (*detour, error) {
 	t, noted := d.useDetour(from, to, next)
 	if noted {
@@ -78,7 +78,7 @@ func (d *Dispatcher) useDetour(from, to Address, next uint64) (t *detour, noted 
 	return t, t.noted
 }
 
-// addDetour starts the task that ends a detour. It needs d.mu.
+// addReroute registers t and starts the task that expires it. It needs d.mu.
 func (d *Dispatcher) addDetour(t *detour) {
 	d.detours[t.from] = append(d.detours[t.from], t)
 	d.tasks.Go("detour", func() {
@@ -87,7 +87,8 @@ func (d *Dispatcher) addDetour(t *detour) {
 	})
 }
 
-// startDetours takes over the detours of earlier lives. Any record of those may have taken them.
+// startReroutes adopts the reroutes of previous runs. Any record from those runs may have used
+// them.
 func (d *Dispatcher) startDetours() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -98,7 +99,7 @@ func (d *Dispatcher) startDetours() {
 	d.notes.found = nil
 }
 
-// closeDetour ends a detour if it is not needed any more, and reports whether it did.
+// closeReroute removes t if it is no longer needed, and reports whether it did.
 func (d *Dispatcher) closeDetour(t *detour) bool {
 	d.notes.names.Lock()
 	defer d.notes.names.Unlock()
@@ -113,7 +114,7 @@ func (d *Dispatcher) forgetDetour(t *detour) bool {
 	_, durable := d.log.Checkpoint()
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	parked := d.isParked(t.from) // a parked log sends records from below the checkpoint
+	parked := d.isParked(t.from) // a spill log sends records from below the checkpoint
 	if parked || durable < t.sentBelow || d.now() < t.usedAt.Add(detourIdle) {
 		return false
 	}
@@ -127,8 +128,8 @@ func (d *Dispatcher) forgetDetour(t *detour) bool {
 	return true
 }
 
-// doubted returns the partitions other than to that may have records of a shipment for home. It
-// leaves out the partitions of other nodes that are away. It needs d.mu.
+// inDoubt returns the partitions, other than to, that may already hold records of a batch for home.
+// Unavailable remote partitions are omitted. It needs d.mu.
 func (d *Dispatcher) doubted(home, to Destination, s *shipment) (all []Destination) {
 	at := home.Address()
 	if to == home && len(d.detours[at]) == 0 {

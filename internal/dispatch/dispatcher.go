@@ -14,75 +14,73 @@ import (
 const (
 	commitHung   = time.Second           // a commit that takes longer loses its slot
 	pollInterval = 10 * time.Millisecond // while polling
-	walRetry     = time.Second           // pause after a failure of the ingress log
+	walRetry     = time.Second           // backoff after a WAL error
 )
 
 // Options configure a dispatcher. Env, Root, Router, Bytes and SegmentBytes are required.
 type Options struct {
 	Env    *env.Env
-	Root   vfs.Dir // the data directory; parked logs are below it
+	Root   vfs.Dir // the data directory, which contains the spill logs
 	Router Router
-	// Authority is set on a node of a cluster. There it alone lets the dispatcher discard a
-	// message: the router never returns [ErrDiscard].
+	// Authority is set on cluster members. It alone then decides whether a message may be
+	// discarded, and the router never returns [ErrDiscard].
 	Authority Authority
-	// Window is how many records may be queued. 0: it grows with the number of destinations.
+	// Window limits the number of queued records. If 0, it scales with the number of destinations.
 	Window int
-	// Bytes bounds the keys and payloads of queued records. Each destination gets a quarter of it.
+	// Bytes limits the total size of queued keys and payloads. One destination may use a quarter.
 	Bytes int
-	// SegmentBytes is the size of the segments of parked logs.
+	// SegmentBytes is the segment size for spill logs.
 	SegmentBytes int64
-	// Files is how many files parked logs may hold open, 0 for no limit.
+	// Files limits the files that spill logs keep open. 0 means no limit.
 	Files int
-	// WithSpace, if set, wraps each write to a parked log, and may refuse it for lack of space.
+	// WithSpace, if set, wraps each spill log write and may reject it for lack of space.
 	WithSpace func(records []segment.Record, write func() error) error
-	// Event, if set, receives all events, in their order. It is called under locks: it must not
-	// block, and must not call the dispatcher.
+	// Event, if set, receives all events in order. It is called with locks held, so it must not
+	// block or call back into the dispatcher.
 	Event func(Event)
-	// Coarse leaves out Dispatched and Recognised, the events of single messages.
+	// Coarse suppresses the per-message events Dispatched and Recognised.
 	Coarse bool
 }
 
-// Dispatcher moves accepted messages from the ingress log to their destinations. See the package's
-// documentation. All methods may be called from any number of tasks at once, from Start on.
+// Dispatcher moves accepted messages from the WAL to their destinations. After Start, all methods
+// are safe for concurrent use.
 type Dispatcher struct {
 	opts   Options
 	env    *env.Env
-	log    *wal.Log // the ingress log
+	log    *wal.Log // the ingress WAL
 	dirs   parkedDirs
 	wake   *env.Waiter // unparks run: records became durable, a commit ended, or Stop
 	tasks  *env.Group
 	notes  detourNotes
 	halted *env.Event // set by Stop
-	// inherited is the end of the ingress log at the start. An earlier life may have sent any
-	// record below it.
+	// startSeq is the end of the WAL at startup. A previous run may have sent any record below it.
 	inherited uint64
-	// polling: run looks at the ingress log every pollInterval, so records that become durable need
+	// polling is set while run polls the WAL every pollInterval, so that newly durable records need
 	// not wake it.
 	polling atomic.Bool
 
-	mu       sync.Mutex // guards the fields below; taken before the locks that a Router takes
+	mu       sync.Mutex // guards the fields below; taken before any Router lock
 	stopping bool
 	queues   map[Destination]*sendQueue
 	all      []*sendQueue
 	waiting  []*sendQueue // with records and no commit in flight
 	inFlight []*sendQueue // with a commit in flight
 	pacing   pacing
-	behind   int          // queues that have passed over records
-	unplaced int          // queues of addresses without a destination
-	parked   []*parkedLog // of queues, and those that are being removed
-	emptying int          // parked logs that have a commit in memory
+	behind   int          // queues with skipped records
+	unplaced int          // queues whose address has no destination
+	parked   []*parkedLog // active spill logs and those being removed
+	emptying int          // spill logs with a batch in memory
 	unsure   unsureRecords
 	outages  map[Address]*outage
-	detours  map[Address][]*detour // by the partition that the messages were accepted for
+	detours  map[Address][]*detour // keyed by the original partition
 	window   window
-	queued   int // records in queues, except those of hung commits
-	bytes    int // of these records
+	queued   int // queued records, excluding queues with a hung commit
+	bytes    int // size of those records
 
 	reader logReader // used by run only
 }
 
-// New returns a dispatcher that does nothing until Start. Between the two, Durable, Wake and
-// Polling may be called.
+// New returns an idle dispatcher. Durable, Wake and Polling may be called before Start.
 func New(o Options) *Dispatcher {
 	return &Dispatcher{
 		opts: o, env: o.Env, wake: o.Env.NewWaiter(), tasks: o.Env.NewGroup(),
@@ -93,7 +91,7 @@ func New(o Options) *Dispatcher {
 	}
 }
 
-// Start begins to dispatch the records of an ingress log from its checkpoint on.
+// Start begins dispatching from the WAL's checkpoint.
 func (d *Dispatcher) Start(ingress *wal.Log) {
 	d.log, d.inherited = ingress, ingress.Next()
 	stored, _ := ingress.Checkpoint()
@@ -104,22 +102,22 @@ func (d *Dispatcher) Start(ingress *wal.Log) {
 	d.tasks.Go("dispatcher", d.run)
 }
 
-// Wake makes the dispatcher look for work: new records, and queues whose destination is awaited
-// now. It never blocks.
+// Wake makes the dispatcher check for new records and for queues that consumers are now waiting on.
+// It never blocks.
 func (d *Dispatcher) Wake() { d.wake.Unpark() }
 
-// Polling reports whether the dispatcher ignores Durable for a moment, because no consumer waits
-// for anything that is queued. Call Wake when a consumer does.
+// Polling reports whether the dispatcher is temporarily ignoring Durable because no consumer is
+// waiting for a queued record. Call Wake when one starts waiting.
 func (d *Dispatcher) Polling() bool { return d.polling.Load() }
 
-// Durable notes that records of the ingress log became durable. It never blocks.
+// Durable signals that new WAL records are durable. It never blocks.
 func (d *Dispatcher) Durable() {
 	if !d.Polling() {
 		d.Wake()
 	}
 }
 
-// Stop ends all tasks. Commits in flight end first. Records in queues stay in the ingress log.
+// Stop waits for in-flight commits and stops all tasks. Queued records remain in the WAL.
 func (d *Dispatcher) Stop() {
 	d.mu.Lock()
 	d.stopping = true
@@ -144,7 +142,7 @@ func (d *Dispatcher) run() {
 			if cerr := d.storeCheckpoint(); err == nil {
 				err = cerr
 			}
-			if err != nil { // of the ingress log: nothing can go on
+			if err != nil { // a WAL error blocks all progress
 				d.emit(DispatchStalled{err})
 				failedUntil = d.now().Add(walRetry)
 			}
@@ -158,8 +156,8 @@ func (d *Dispatcher) run() {
 	}
 }
 
-// nextDeadline returns when run has something to do although nothing wakes it: never, when the
-// dispatcher is idle. It turns polling on when no consumer waits for any of the queues.
+// nextDeadline returns when run must wake up by itself, or env.Forever if the dispatcher is idle.
+// It enables polling if no consumer is waiting on any queue.
 func (d *Dispatcher) nextDeadline(failedUntil env.Instant) env.Instant {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -197,7 +195,7 @@ func (d *Dispatcher) checkpoint() uint64 {
 	return d.window.base
 }
 
-// storeCheckpoint moves the checkpoint of the ingress log up to the lowest record that is needed.
+// storeCheckpoint advances the WAL's checkpoint to the lowest record that is still needed.
 func (d *Dispatcher) storeCheckpoint() error {
 	seq := d.needed()
 	if stored, _ := d.log.Checkpoint(); seq == stored {
@@ -219,20 +217,20 @@ func (d *Dispatcher) emit(v Event) {
 // listening reports whether building an event is worth its cost.
 func (d *Dispatcher) listening() bool { return d.opts.Event != nil }
 
-// detailed reports whether the listener receives the events that Options.Coarse leaves out.
+// detailed reports whether the listener wants per-message events.
 func (d *Dispatcher) detailed() bool { return d.listening() && !d.opts.Coarse }
 
-// State describes a dispatcher at one moment.
+// State is a snapshot of a dispatcher.
 type State struct {
 	Checkpoint uint64 // the lowest record that is not done
-	Next       uint64 // the next record that is read for the first time
+	Next       uint64 // the first record not yet read
 	Queues     int    // addresses that have a queue
-	Unplaced   int    // of these, how many have no destination
+	Unplaced   int    // queues without a destination
 	Queued     int    // records in queues
 	Running    int    // commits that hold a slot
 }
 
-// State returns the state now. It never blocks on I/O.
+// State returns a snapshot. It never blocks on I/O.
 func (d *Dispatcher) State() State {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -1,83 +1,81 @@
-// Package dispatch moves accepted messages from the ingress log to the partitions that they are
-// for.
+// Package dispatch moves accepted messages from the ingress WAL to their partitions.
 //
-// The dispatcher reads the ingress log in order, keeps a queue for each destination, and commits
-// the queues in batches. A destination that fails, hangs or is full holds up no other one. The
-// dispatcher moves the checkpoint of the ingress log, so that the log can remove old files.
+// The dispatcher reads the WAL in order, keeps a queue per destination, and commits each queue in
+// batches. A destination that is failing, hung or full does not hold up the others. The dispatcher
+// also advances the WAL's checkpoint, which lets the WAL remove old segments.
 //
-// It knows records and logs, but no topics: a [Router] finds the [Destination] of each record.
-// The engine's partitions are destinations, also those that another node owns.
+// The package deals in records and logs, not topics: a [Router] maps each record to a
+// [Destination]. The engine's partitions are destinations, including those owned by other nodes.
 //
 //	d := New(Options{Env: e, Root: root, Router: router, …})
 //	log, err := wal.Open(e, dir, wal.Options{OnDurable: d.Durable})
-//	err = d.FindParked(nil)  // logs that an earlier life left
+//	err = d.FindSpillLogs(nil) // left by a previous run
 //	d.Start(log)
 //
-// # The life of a record
+// # Record lifecycle
 //
-//	ingress log ─► Route ─┬─ a destination ─► send queue ─► commit ─► done
-//	                      ├─ none yet ──────► a queue that waits for a destination
-//	                      └─ deleted ───────► discarded ─► done
+//	WAL ─► Route ─┬─ a destination ─► send queue ─► commit ─► done
+//	              ├─ none yet ──────► a queue that waits for a destination
+//	              └─ deleted ───────► discarded ─► done
 //
-//	while the destination              the records of its queue
-//	fails, hangs or has a full queue   are skipped ─► read again from the ingress log, in order
+//	if the destination                 its records
+//	fails, hangs or has a full queue   are skipped ─► reread from the WAL, in order
 //	fails for 3 s, or is marked dead   ─► a live sibling ─► done
-//	… and has no live sibling          ─► parked log ─► done ─► destination, once it works
+//	… and has no live sibling          ─► spill log ─► done ─► destination, once it recovers
 //
-// A queue takes no further records while its destination fails or hangs, or when it is full. It
-// skips them: it keeps only their numbers, and reads them again when there is room (queue.go). The
-// dispatcher reads a limited number of records past the checkpoint, so a destination that takes
-// nothing would stop all others in the end. Therefore its records go to a sibling, another
-// partition of the topic, after [RerouteAfter] (outage.go). If there is none, they move to a parked
-// log, a log of their own, after [ParkAfter] (parked.go).
+// A queue that is full, or whose destination is failing or hung, skips new records: it keeps only
+// their sequence numbers and rereads them when there is room (queue.go). The dispatcher reads only
+// a bounded distance past the checkpoint, so a destination that accepts nothing would eventually
+// block all the others. Its records are therefore rerouted to a sibling, another partition of the
+// same topic, after [RerouteAfter] (outage.go). If there is no sibling, they move to a spill log
+// after [SpillAfter] (spill.go).
 //
-// A commit is in flight from its begin to its end, and a queue has at most one. While it runs, its
-// records are never sent a second time. A commit that takes longer than a second loses its slot, so
-// that others can run, but the dispatcher still waits for its end. Later records may pass a commit
-// that another node does not answer (hung.go).
+// A queue has at most one commit in flight, and its records are never resent while it runs. A
+// commit that takes longer than a second gives up its slot so that others can run, but the
+// dispatcher still waits for its result. Later records may overtake a commit to an unresponsive
+// node (hung.go).
 //
-// Commits wait for more records while that helps and harms no consumer (pacing.go).
+// Commits linger to form larger batches when that does not hurt consumers (pacing.go).
 //
 // # The checkpoint
 //
 // The checkpoint is the lowest record that is not done. A record is done when
 //
 //   - its destination has confirmed its commit,
-//   - a sync covers it in a parked log,
+//   - it is synced in a spill log,
 //   - or its topic was deleted.
 //
-// Records above the checkpoint can be done as well. Only memory knows of them (window.go). After
-// a crash the dispatcher reads them again. Each record carries its origin, its place in the ingress
-// log, and a destination stores an origin once. The dispatcher first asks each sibling that may
-// have the record from a reroute (detour.go).
+// Records above the checkpoint can be done too, but that is tracked only in memory (window.go), so
+// they are dispatched again after a crash. Each record carries its origin, which is its position in
+// the WAL, and destinations deduplicate by origin. The dispatcher first checks every sibling that
+// may have received the record through a reroute (reroute.go).
 //
-// In a cluster the checkpoint also waits for records that were accepted while the node was out of
-// touch (unsure.go).
+// In a cluster the checkpoint also waits for provisional records, which were accepted while the
+// node's membership lease was expired (provisional.go).
 //
 // # Invariants
 //
-// The numbers are those of package engine, whose list these belong to.
+// These are part of package engine's list and share its numbering.
 //
-//	E2  The checkpoint never passes a message whose commit is not confirmed, by its partition or
-//	    by the parked log of that partition (WAL-19). The checkpoint of a parked log passes only
-//	    messages that the partition has confirmed.
-//	E9  A record of the ingress log is stored in the incarnation that it was accepted for, or
-//	    nowhere. It is discarded only if the router reports that this incarnation was deleted.
-//	    In a cluster the leader must confirm that, and an unsure record goes to the successor.
-//	E11 Between two starts, records of a partition are committed in the order of the ingress log.
-//	    A skipped record holds back the later records of its partition. Behind a parked record,
-//	    the later ones are parked too. A reroute ends this order.
-//	E12 An accepted message is stored once, whatever stopped or failed between its commit and the
-//	    checkpoint that passes it. Only damage of the stored copy, or its removal by hand,
-//	    leads to a second copy in a partition. A sibling gets a second copy only if the partition
-//	    with the first one is away (WAL-20).
+//	E2  The checkpoint never passes a message that neither its partition nor that partition's
+//	    spill log has confirmed (WAL-19). A spill log's checkpoint passes only messages that the
+//	    partition has confirmed.
+//	E9  A WAL record is stored in the incarnation that it was accepted for, or nowhere. It is
+//	    discarded only if the router reports that this incarnation was deleted. In a cluster the
+//	    leader must confirm the deletion, and a provisional record goes to the successor.
+//	E11 Within one run, a partition's records are committed in WAL order. A skipped record holds
+//	    back the partition's later records, and once a record is spilled, later ones are spilled
+//	    too. A reroute breaks this order.
+//	E12 An accepted message is stored once, whatever crashes or fails between its commit and the
+//	    checkpoint that passes it. Only corruption or manual removal of the stored copy
+//	    leads to a duplicate within a partition. A sibling gets a duplicate only if the partition
+//	    with the first copy is unavailable (WAL-20).
 //
 // # Files
 //
-//	interface   destination.go events.go
-//	tasks       dispatcher.go (reads, and starts commits) commit.go hung.go backlog.go
-//	where to    send.go outage.go detour.go detour_files.go unsure.go
-//	reading     reader.go unplaced.go (addresses without a destination) window.go
-//	queues      queues.go (all of them) queue.go (one) slab.go (its memory) pacing.go
-//	parked logs parked.go parked_return.go (delivers them) parked_start.go parked_files.go
+//	interface  destination.go events.go
+//	tasks      dispatcher.go (reads, and starts commits) commit.go hung.go
+//	routing    send.go outage.go reroute.go provisional.go spill.go
+//	reading    reader.go unplaced.go (addresses without a destination) window.go
+//	queues     queues.go (all of them) queue.go (one) slab.go (its memory) pacing.go
 package dispatch

@@ -8,13 +8,13 @@ import (
 	"narad/wal"
 )
 
-// Event is something that the dispatcher did. It has one of the types of this file.
+// Event is implemented by the event types in this file.
 type Event interface {
 	// IsEvent marks the type.
 	IsEvent()
 }
 
-// Events of records on their way to a destination.
+// Events on the normal dispatch path.
 type (
 	// Dispatched reports that the destination confirmed the commit of one accepted message.
 	Dispatched struct {
@@ -23,135 +23,136 @@ type (
 		Offset      base.Offset
 		Incarnation base.Incarnation
 	}
-	// Recognised reports an accepted message that the destination had already, from a commit whose
-	// end was lost in a crash or a failure. It is not stored again.
+	// Recognised reports an accepted message that the destination already had, because a crash or
+	// failure lost the outcome of an earlier commit. It is not stored again.
 	Recognised struct {
 		Key         Key
 		Seq         base.Seq // in the ingress log
 		Offset      base.Offset
 		Incarnation base.Incarnation
 	}
-	// Stored reports that the destination confirmed a commit: its messages can be consumed from now
-	// on. There are none if the destination had all of them already.
+	// Stored reports a confirmed commit, whose messages can now be consumed. Records is 0 if the
+	// destination already had them all.
 	Stored struct {
 		Key     Key
 		Records int
 		Bytes   int64 // of keys and payloads
 		Took    time.Duration
 	}
-	// DispatchFailed reports a commit that the destination did not confirm. It is tried again after
-	// a pause, unless Gone is set.
+	// DispatchFailed reports a commit that the destination did not confirm. It is retried with
+	// backoff unless Gone is set.
 	DispatchFailed struct {
 		Key     Key
 		Records int
 		Err     error
 		Gone    bool // the topic's incarnation was deleted: the records are discarded
 	}
-	// DispatchStalled reports that the ingress log cannot be read or does not take a checkpoint, so
-	// that no further message can be dispatched. It is tried again every second.
+	// DispatchStalled reports that reading or checkpointing the WAL failed, which blocks all
+	// dispatch. The dispatcher retries every second.
 	DispatchStalled struct{ Err error }
-	// DestinationHung reports a commit that has taken more than a second. It no longer counts among
-	// the commits that may run at a time. The destination accepts nothing until the commit ends.
+	// DestinationHung reports a commit that has run for more than a second. It no longer counts
+	// against the concurrency limit. The destination gets no more records until the commit ends.
 	DestinationHung struct {
 		Key     Key
 		Records int
 	}
-	// DestinationBehind reports that messages for a destination are skipped from Seq on, because it
-	// fails, hangs or has a full queue. They stay in the ingress log and are read again.
+	// DestinationBehind reports that a destination's messages are being skipped, starting at Seq,
+	// because it is failing, hung or has a full queue. They stay in the WAL and are reread later.
 	DestinationBehind struct {
 		Key Key
 		Seq base.Seq
 	}
-	// DestinationCaughtUp reports that no messages for the destination are skipped any more.
+	// DestinationCaughtUp reports that a destination has no skipped messages left.
 	DestinationCaughtUp struct{ Key Key }
-	// RecordHeld reports a record of the ingress log that has no destination now. It is kept.
+	// RecordHeld reports a WAL record that is retained because it has no destination yet.
 	RecordHeld struct {
 		Seq base.Seq
-		At  Address // zero for a record that this program cannot read
+		At  Address // zero if this binary cannot decode the record
 		Err error
 	}
-	// RecordDiscarded reports a record of the ingress log that will never be dispatched, because
-	// its topic was deleted. If it was [Inherited], it lives on in the successor.
+	// RecordDiscarded reports a WAL record that will never be dispatched because its topic was
+	// deleted. If it was [Redirected], the successor has a copy.
 	RecordDiscarded struct{ Seq base.Seq }
-	// Checkpointed reports that all messages below Seq are done, and that the checkpoint of the
-	// ingress log is Seq.
+	// Checkpointed reports that the WAL checkpoint has advanced to Seq: all earlier messages are
+	// done.
 	Checkpointed struct{ Seq base.Seq }
 )
 
-// Events of records that go elsewhere than they were accepted for. [Dispatched], [Recognised] and
-// [Stored] name the partition that has them in the end.
+// Events for rerouted and redirected records. [Dispatched], [Recognised] and [Stored] name the
+// partition that finally holds them.
 type (
-	// Rerouted reports an attempt to commit records to a sibling of their partition.
+	// Rerouted reports an attempt to commit records to a sibling partition.
 	Rerouted struct {
 		From, To Address
 		Seqs     []uint64
 	}
-	// Inherited reports an attempt to commit records to the successor of their topic. The node had
-	// accepted them while it was unsure.
+	// Redirected reports an attempt to commit provisional records to their topic's successor.
 	Inherited struct {
 		From, To Address
 		Seqs     []uint64
 	}
-	// InheritanceFailed reports that the successor took no records. It is tried again.
+	// RedirectFailed reports that the successor did not accept the records. The redirect is
+	// retried.
 	InheritanceFailed struct {
 		Key Key
 		Err error
 	}
-	// DetourBegan reports that messages for a partition go to the sibling To. Err is the reason.
+	// RerouteBegan reports that a partition's messages are going to the sibling To because of Err.
 	DetourBegan struct {
 		Key Key
 		To  int32
 		Err error
 	}
-	// DetourEnded reports that no message has gone that way for some seconds.
+	// RerouteEnded reports that a reroute has been unused for several seconds.
 	DetourEnded struct {
 		Key Key
 		To  int32
 	}
 )
 
-// Events of parked logs.
+// Spill log events.
 type (
-	// ParkingBegan reports that the messages for a partition that takes none go to a parked log
-	// from now on. Err is the reason, nil for a parked log that was found at the start.
+	// SpillBegan reports that an unavailable partition's messages now go to a spill log. Err is the
+	// cause, or nil if the log was found at startup.
 	ParkingBegan struct {
 		Key         Key
 		Incarnation base.Incarnation
-		Dir         string // of the log, below the data directory
+		Dir         string // relative to the data directory
 		Err         error
 	}
-	// Parked reports messages that are durable in a parked log, by their numbers in the ingress
-	// log, which is done with them.
+	// Spilled reports messages, by WAL sequence number, that are durable in a spill log and no
+	// longer needed in the WAL.
 	Parked struct {
 		Key         Key
 		Incarnation base.Incarnation
 		Seqs        []uint64
 	}
-	// ParkedDelivered reports messages of a parked log that the partition has confirmed.
+	// SpillDelivered reports spilled messages that the partition has confirmed.
 	ParkedDelivered struct {
 		Key     Key
 		Records int
 	}
-	// ParkingEnded reports that a partition has taken all parked messages. New messages go to the
+	// SpillEnded reports that a spill log has been drained. New messages go directly to the
 	// partition again.
 	ParkingEnded struct {
 		Key         Key
 		Incarnation base.Incarnation
 	}
-	// ParkedDamaged reports a damaged place in the parked log in Dir. Its messages are lost. The
-	// file with their bytes becomes <Dir>.<Kept> when the parked log is removed.
+	// SpillDamaged reports corruption in the spill log in Dir. The affected messages are lost. The
+	// file that holds their bytes is renamed to <Dir>.<Kept> when the spill log is removed.
 	ParkedDamaged struct {
 		Key    Key
 		Dir    string
 		Damage wal.Damaged
 	}
-	// ParkingFailed reports a parked log that cannot be opened, read or removed. It is tried again.
+	// SpillFailed reports that a spill log cannot be opened, read or removed. The operation is
+	// retried.
 	ParkingFailed struct {
 		Key Key
 		Err error
 	}
-	// ParkedDiscarded reports a parked log that is removed with its messages: the topic was deleted
-	// or purged.
+	// SpillDiscarded reports that a spill log and its messages were removed because the topic was
+	// deleted or purged.
 	ParkedDiscarded struct {
 		Key         Key
 		Incarnation base.Incarnation
@@ -159,7 +160,7 @@ type (
 	}
 )
 
-// Postponed reports that nothing is wrong: the partition is moving.
+// Postponed reports whether the failure is benign, because the partition is moving.
 func (v DispatchFailed) Postponed() bool { return errors.Is(v.Err, ErrLater) }
 
 // IsEvent implements [Event].

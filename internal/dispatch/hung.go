@@ -7,10 +7,10 @@ import (
 	"narad/env"
 )
 
-// errSilent is the reason for an outage that began with a call without an answer.
-var errSilent = errors.New("the owner of the partition does not answer")
+// errSilent is the cause of an outage that began with a call that got no response.
+var errSilent = errors.New("the owner of the partition is not responding")
 
-// call notes that a shipment begins to wait for dest, and returns the time.
+// call records that a batch has started waiting for dest, and returns the current time.
 func (d *Dispatcher) call(dest Destination, s *shipment) env.Instant {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -29,7 +29,7 @@ func (d *Dispatcher) hasOverdueCall(dest Destination) bool {
 	})
 }
 
-// findHung looks at the commits that have run for too long.
+// findHung handles commits that have been running for too long.
 func (d *Dispatcher) findHung() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -45,8 +45,8 @@ func (d *Dispatcher) findHung() {
 	}
 }
 
-// takeSlot takes its slot from a hung commit. The records that are queued behind it make room for
-// those of other destinations. It needs d.mu.
+// takeSlot reclaims a hung commit's slot, and evicts the records queued after it to make room for
+// other destinations. It needs d.mu.
 func (d *Dispatcher) takeSlot(q *sendQueue) {
 	d.change(q, func() {
 		q.requeue(q.inFlight)
@@ -56,12 +56,12 @@ func (d *Dispatcher) takeSlot(q *sendQueue) {
 	d.emit(DestinationHung{q.key, q.inFlight})
 }
 
-// overtake lets later records pass a call that another node has not answered for RerouteAfter. They
-// get a new queue. The records in flight stay in the old one, because their answer can still come.
-// overtake returns when to look at the call again. It needs d.mu.
+// overtake lets later records bypass a remote call that has had no response for RerouteAfter, by
+// giving them a new queue. The in-flight records stay in the old queue because the response may
+// still arrive. It returns when to check the call again. It needs d.mu.
 func (d *Dispatcher) overtake(q *sendQueue, now env.Instant) env.Instant {
 	if q.callee == nil || q.callee.Reach() == Here {
-		return env.Forever // a slow disk of this node is no failure
+		return env.Forever // a slow local disk is not a failure
 	}
 	if due := q.calledAt.Add(RerouteAfter); now < due {
 		return due
@@ -77,8 +77,8 @@ func (d *Dispatcher) overtake(q *sendQueue, now env.Instant) env.Instant {
 	return env.Forever
 }
 
-// handOn moves all records of an overtaken queue that are not in flight to the present queue of its
-// destination. It needs d.mu.
+// handOff moves an overtaken queue's records, except those in flight, to its destination's current
+// queue. It needs d.mu.
 func (d *Dispatcher) handOn(q *sendQueue) {
 	var seqs []uint64
 	d.change(q, func() {

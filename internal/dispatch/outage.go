@@ -7,28 +7,28 @@ import (
 	"narad/env"
 )
 
-// RerouteAfter is how long a partition fails before its messages go to a sibling (TIM-07).
+// RerouteAfter is how long a partition must fail before its messages go to a sibling (TIM-07).
 const RerouteAfter = 3 * time.Second
 
 const (
 	probeEvery = time.Second
-	// probation is how long a partition must answer probes before its outage ends without a commit.
+	// probation is how long probes must succeed before an outage ends without a real commit.
 	probation = 5 * time.Second
 )
 
 // outage is the state of a partition whose last commit failed. Dispatcher.mu guards it.
 //
-//	         failure       one after 3 s     a probe is answered
-//	healthy ────────► failing ───────► away ─────────────────────► on probation
-//	   ▲                 │               ▲─────────── failure ──────────┤
+//	         failure       one after 3 s        a probe succeeds
+//	healthy ────────► failing ───────► unavailable ──────────────► on probation
+//	   ▲                 │                  ▲───────── failure ─────────┤
 //	   └─────────────────┴──────────── a commit succeeds ───────────────┘
 //
-// An answered probe does not end the outage, because an empty commit does not touch the disk.
+// A successful probe does not end the outage, because an empty commit does not touch the disk.
 type outage struct {
 	since    env.Instant // when the first failed attempt began
 	failedAt env.Instant // when the last one ended
 	why      error
-	answered env.Instant // of the first answered probe after the last failure, or env.Forever
+	answered env.Instant // first successful probe since the last failure, or env.Forever
 	// doubtBelow bounds the sequence numbers that the partition may have stored unconfirmed.
 	doubtBelow uint64
 }
@@ -37,8 +37,8 @@ func (o *outage) fail(now env.Instant, why error) {
 	o.failedAt, o.why, o.answered = now, why, env.Forever
 }
 
-// noteFailure begins or prolongs an outage. It returns nil if the error is no reason to reroute, or
-// if the partition has no siblings. It needs d.mu.
+// noteFailure starts or extends an outage. It returns nil if the error does not justify a reroute
+// or the partition has no siblings. It needs d.mu.
 func (d *Dispatcher) noteFailure(at Address, began env.Instant, why error) *outage {
 	if errors.Is(why, ErrLater) || !d.hasSiblings(at) {
 		return nil
@@ -53,30 +53,31 @@ func (d *Dispatcher) noteFailure(at Address, began env.Instant, why error) *outa
 	return o
 }
 
-// endOutage needs d.mu.
+// endOutage marks a partition as healthy. It needs d.mu.
 func (d *Dispatcher) endOutage(at Address) { delete(d.outages, at) }
 
-// hasSiblings needs d.mu.
+// hasSiblings reports whether the topic has other partitions. It needs d.mu.
 func (d *Dispatcher) hasSiblings(at Address) bool {
 	n := d.opts.Router.Partitions(at)
 	return n > 1 && at.Partition < n
 }
 
-// isAway reports whether the messages for dest should go elsewhere (WAL-21). It needs d.mu.
+// isUnavailable reports whether dest's messages should be rerouted (WAL-21). It needs d.mu.
 func (d *Dispatcher) isAway(dest Destination) bool {
 	o := d.outages[dest.Address()]
 	return dest.Reach() == Dead ||
 		o != nil && o.answered == env.Forever && o.failedAt >= o.since.Add(RerouteAfter)
 }
 
-// isLive reports whether dest may take the messages of a sibling (WAL-22). It needs d.mu.
+// isLive reports whether dest may receive rerouted messages (WAL-22). It needs d.mu.
 func (d *Dispatcher) isLive(dest Destination) bool {
 	o, q, reach := d.outages[dest.Address()], d.queues[dest], dest.Reach()
 	return (reach == Here || reach == Remote) &&
 		(o == nil || o.answered != env.Forever) && (q == nil || !q.hung && !q.postponed)
 }
 
-// choose returns home, or the next live sibling if home is away and has one. It needs d.mu.
+// choose returns the next live sibling if home is unavailable and has one, and otherwise home. It
+// needs d.mu.
 func (d *Dispatcher) choose(home Destination) Destination {
 	if !d.isAway(home) {
 		return home
@@ -92,7 +93,8 @@ func (d *Dispatcher) choose(home Destination) Destination {
 	return home
 }
 
-// probe is the task of an outage. It sends empty commits, so no message waits for their answer.
+// probe runs for the duration of an outage. It sends empty commits, so that no message has to wait
+// for the response.
 func (d *Dispatcher) probe(at Address, o *outage) {
 	// The first reroute comes before the first probe.
 	for next := o.since.Add(RerouteAfter); !d.halted.WaitUntil(next.Add(probeEvery)); next = d.now() {

@@ -15,73 +15,73 @@ import (
 	"narad/wal"
 )
 
-// A destination can fail for weeks: a partition that is damaged, a directory that may not be read,
-// a topic that is missing. Its messages got a 202, so they must stay. But the checkpoint of the
-// ingress log cannot pass them, and the log would grow without end. So after ParkAfter they move to
-// a log of their own, the parked log. All later messages for the same address follow, in order,
-// until the destination works again and has taken all of them.
+// A destination can fail for weeks, because a partition is corrupt, a directory is unreadable or a
+// topic is missing. Its messages were acknowledged with a 202 and must be kept, but they would pin
+// the WAL checkpoint and the WAL would grow without bound. After SpillAfter they therefore move to
+// a per-destination spill log. All later messages for that address follow them, in order, until the
+// destination recovers and the spill log has been drained.
 //
-//	queue ──► destination                  while it works, and for ParkAfter after it failed
-//	queue ──► parked log ──► destination   until the parked log is empty
-//	queue ──► destination                  the parked log is removed
+//	queue ──► destination                 while it works, and for SpillAfter after it fails
+//	queue ──► spill log ──► destination   until the spill log is empty
+//	queue ──► destination                 the spill log is removed
 //
-// A message is done for the ingress log when a sync covers it in the parked log, and for the parked
-// log when the destination has confirmed it. It keeps its origin all the way.
+// The WAL is done with a message once it is synced in the spill log, and the spill log is done with
+// it once the destination confirms it. The message keeps its origin throughout.
 //
-//	crash after          what the next start finds
-//	parked, synced       the message in both logs: the parked log does not take it again
-//	checkpoint passed    the message in the parked log
-//	delivered            the message in the parked log and in the partition, which knows its origin
-//	parked log empty     an empty parked log, which it removes
+//	crash after          state at restart
+//	spilled, synced      in both logs; the spill log does not append it again
+//	checkpoint passed    in the spill log
+//	delivered            in the spill log and the partition, which deduplicates by origin
+//	spill log drained    an empty spill log, which is removed
 
-// ParkAfter is how long a destination fails before its messages go to a parked log, if no sibling
-// takes them.
+// SpillAfter is how long a destination must fail before its messages are spilled, if no sibling can
+// take them.
 const ParkAfter = 3 * time.Second
 
-// Bounds of parked logs.
+// Spill log limits.
 const (
-	// parkedMost is how many parked logs there may be, because each of them takes files, a task and
-	// memory. Further destinations that fail keep their messages in the ingress log.
+	// maxSpillLogs limits the number of spill logs, because each one costs files, a task and
+	// memory. Beyond it, failing destinations keep their messages in the WAL.
 	parkedMost    = 256
-	parkedBatch   = 64 << 10 // bytes of the buffer for the next write of a parked log
-	parkedHandles = 4        // files that one parked log holds open
+	parkedBatch   = 64 << 10 // write buffer size in bytes
+	parkedHandles = 4        // open files per spill log
 )
 
-// errParkedEnded reports a parked log that takes nothing any more.
-var errParkedEnded = errors.New("dispatch: the parked log has ended")
+// errSpillEnded is returned by a spill log that is permanently closed.
+var errParkedEnded = errors.New("dispatch: the spill log is closed")
 
-// errParkedLost reports a parked log that only the operator can bring back.
-var errParkedLost = errors.New("parked messages are missing")
+// errSpillLost reports a spill log that only the operator can restore.
+var errParkedLost = errors.New("spilled messages are missing")
 
-// parkedLog is the parked log of one queue, in ingress/parked/<address>. It holds records of the
-// ingress log, each with its origin: see [record.ParseParked].
+// spillLog is one queue's spill log, stored in ingress/parked/<address>. It holds WAL records, each
+// prefixed with its origin.
 type parkedLog struct {
 	d     *Dispatcher
 	queue *sendQueue
 	at    Address
-	wake  *env.Waiter // of its task
+	wake  *env.Waiter // wakes run
 
-	file   *env.Mutex // spans I/O; guards the fields below
-	log    *wal.Log   // nil: not open
-	ended  bool       // it is never opened again
-	used   bool       // there may be something in it
+	file   *env.Mutex // held across I/O; guards the fields below
+	log    *wal.Log   // nil if not open
+	ended  bool       // never to be reopened
+	used   bool       // may contain records
 	parked map[record.Origin]struct{}
-	below  uint64 // an ingress record from here on is not in parked
+	below  uint64 // WAL records at or above this are not in spilled
 
 	mu        sync.Mutex // guards the fields below
-	discarded bool       // its topic is gone
-	end       uint64     // how far the log goes, or went when it was last known
-	done      uint64     // records below have been delivered
-	sinceMs   int64      // when the oldest record was parked, in unix milliseconds; 0: not known
-	why       error      // the last error of the destination or of this log
-	closed    error      // of closing the log at Stop
+	discarded bool       // the topic was deleted
+	end       uint64     // last known end of the log
+	done      uint64     // records below this have been delivered
+	sinceMs   int64      // when the oldest record was spilled, in Unix milliseconds; 0 if unknown
+	why       error      // last error from the destination or this log
+	closed    error      // result of closing the log in Stop
 }
 
 func newParkedLog(d *Dispatcher, q *sendQueue, at Address) *parkedLog {
 	return &parkedLog{d: d, queue: q, at: at, wake: d.env.NewWaiter(), file: d.env.NewMutex()}
 }
 
-// divert gives a queue a parked log if its destination has failed for too long. It needs d.mu.
+// divert starts spilling a queue whose destination has been failing for too long. It needs d.mu.
 func (d *Dispatcher) divert(q *sendQueue, now env.Instant, why error) {
 	if q.parked != nil || q.retired || now < q.since.Add(ParkAfter) {
 		return
@@ -90,12 +90,12 @@ func (d *Dispatcher) divert(q *sendQueue, now env.Instant, why error) {
 	if back, ok := parseAddress(at.dirName()); !ok || back != at {
 		return
 	}
-	if d.isParked(at) { // an earlier log of it is still being removed
+	if d.isParked(at) { // its previous spill log is still being removed
 		return
 	}
 	if most := d.parkedMost(); len(d.parked) >= most {
-		err := fmt.Errorf("there are %d parked logs already; its messages hold back "+
-			"the ingress log: %w", most, why)
+		err := fmt.Errorf("the limit of %d spill logs is reached; its messages are holding back "+
+			"the ingress WAL: %w", most, why)
 		d.emit(ParkingFailed{q.key, err})
 		return
 	}
@@ -104,14 +104,15 @@ func (d *Dispatcher) divert(q *sendQueue, now env.Instant, why error) {
 	d.park(q.parked, emptyFirst)
 }
 
-// park starts the task of a parked log, which asks the destination after the pause. It needs d.mu.
+// startSpill starts a spill log's task, which first probes the destination after pause. It needs
+// d.mu.
 func (d *Dispatcher) park(p *parkedLog, pause time.Duration) {
 	d.parked = append(d.parked, p)
 	d.emit(ParkingBegan{p.at.key(), p.at.Incarnation, p.at.path(), p.why})
 	d.tasks.Go("parked log", func() { p.run(pause) })
 }
 
-// forgetParked forgets a parked log whose files are gone.
+// forgetSpill unregisters a spill log whose files have been removed.
 func (d *Dispatcher) forgetParked(p *parkedLog) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -127,7 +128,6 @@ func (d *Dispatcher) isParked(at Address) bool {
 	return false
 }
 
-// parkedMost returns how many parked logs there may be.
 func (d *Dispatcher) parkedMost() int {
 	if d.opts.Files > 0 {
 		return min(max(d.opts.Files/parkedHandles, 4), parkedMost)
@@ -135,7 +135,7 @@ func (d *Dispatcher) parkedMost() int {
 	return parkedMost
 }
 
-// parkedAll marks the records in flight, which are in the parked log, as done. It needs d.mu.
+// markSpilled marks the in-flight records as done once they are in the spill log. It needs d.mu.
 func (d *Dispatcher) parkedAll(q *sendQueue) {
 	seqs := make([]uint64, 0, q.inFlight)
 	for _, r := range q.batch() {
@@ -145,8 +145,8 @@ func (d *Dispatcher) parkedAll(q *sendQueue) {
 	d.emit(Parked{q.key, q.dest.Address().Incarnation, seqs})
 }
 
-// take makes records durable in the parked log. It leaves out the records that the log has already:
-// a crash, or a write that failed, can have left them in both logs.
+// take durably appends records, skipping those that the log already has. A crash or a failed write
+// can leave records in both logs.
 func (p *parkedLog) take(records []segment.Record) error {
 	if with := p.d.opts.WithSpace; with != nil {
 		return with(records, func() error { return p.write(records) })
@@ -164,8 +164,8 @@ func (p *parkedLog) write(records []segment.Record) error {
 	if payloads := p.encode(records); len(payloads) > 0 {
 		p.used = true
 		if _, err := log.Append(payloads...); err != nil {
-			p.close() // it takes nothing until it is opened again
-			return fmt.Errorf("write parked log %s: %w", p.at.path(), err)
+			p.close() // it rejects appends until reopened
+			return fmt.Errorf("write spill log %s: %w", p.at.path(), err)
 		}
 	}
 	p.mu.Lock()
@@ -177,7 +177,7 @@ func (p *parkedLog) write(records []segment.Record) error {
 	return nil
 }
 
-// encode returns the payloads for the records that are not parked yet. It needs p.file.
+// encode returns the payloads of the records that have not been spilled yet. It needs p.file.
 func (p *parkedLog) encode(records []segment.Record) (payloads [][]byte) {
 	size, now := 0, p.d.env.Wall().UnixMilli()
 	for _, r := range records {
@@ -193,19 +193,19 @@ func (p *parkedLog) encode(records []segment.Record) (payloads [][]byte) {
 		payloads = append(payloads, buf[begin:])
 	}
 	if last := records[len(records)-1]; last.Origin.Seq >= p.below {
-		p.parked = nil // the rest was never parked
+		p.parked = nil // later records cannot be duplicates
 	}
 	return payloads
 }
 
-// produce returns the message of a record in the form in which the parked log stores it.
+// produce converts a record to the form stored in the spill log.
 func (p *parkedLog) produce(r segment.Record, nowMs int64) record.Produce {
 	m := p.at.produce()
 	m.Key, m.Payload, m.CreatedMs = r.Key, r.Payload, nowMs
 	return m
 }
 
-// open returns the log, which it opens when needed. It needs p.file.
+// open returns the log, opening it if necessary. It needs p.file.
 func (p *parkedLog) open() (*wal.Log, error) {
 	if p.ended {
 		return nil, errParkedEnded
@@ -218,15 +218,15 @@ func (p *parkedLog) open() (*wal.Log, error) {
 	p.mu.Unlock()
 	dir, err := p.d.dirs.open(p.at, end > 0)
 	if err != nil {
-		return nil, fmt.Errorf("open parked log %s: %w", p.at.path(), err)
+		return nil, fmt.Errorf("open spill log %s: %w", p.at.path(), err)
 	}
 	if p.log, err = p.openIn(dir, end); err != nil {
-		return nil, fmt.Errorf("parked log %s: %w", p.at.path(), err)
+		return nil, fmt.Errorf("spill log %s: %w", p.at.path(), err)
 	}
 	return p.log, nil
 }
 
-// openIn opens the log in its directory. It must go as far as end.
+// openIn opens the log in dir and checks that it extends to end.
 func (p *parkedLog) openIn(dir vfs.Dir, end uint64) (*wal.Log, error) {
 	first := uint64(0)
 	o := wal.Options{SegmentBytes: p.d.opts.SegmentBytes, BatchBytes: parkedBatch}
@@ -252,13 +252,12 @@ func (p *parkedLog) openIn(dir vfs.Dir, end uint64) (*wal.Log, error) {
 	return log, nil
 }
 
-// recall reads the state of a log that was just opened and has records from first on. It needs
-// p.file.
+// load reads the state of a newly opened log whose first record is first. It needs p.file.
 func (p *parkedLog) recall(log *wal.Log, first, end uint64) error {
 	next := log.Next()
 	if next < end {
-		return fmt.Errorf("%w: it ended before record %d and ends before %d now: restore it, or stop "+
-			"the engine and remove the file %s to go on without what is missing",
+		return fmt.Errorf("%w: the log ended at record %d but now ends at %d: restore it, or stop "+
+			"the engine and remove the file %s to continue without the missing messages",
 			errParkedLost, end, next, statefile.CleanMarkName)
 	}
 	done, _ := log.Checkpoint()
@@ -278,7 +277,7 @@ func (p *parkedLog) recall(log *wal.Log, first, end uint64) error {
 	return nil
 }
 
-// parkedAt returns when a record was parked, in unix milliseconds, 0 when there is none at seq.
+// spilledAt returns when record seq was spilled, in Unix milliseconds, or 0 if it does not exist.
 func parkedAt(log *wal.Log, seq uint64) (ms int64, err error) {
 	reader := log.NewReader(seq)
 	defer reader.Close()
@@ -290,8 +289,8 @@ func parkedAt(log *wal.Log, seq uint64) (ms int64, err error) {
 	return r.CreatedMs, err
 }
 
-// recallOrigins reads the origins of the records that the ingress log may have as well. These are
-// at most as many as there are above its checkpoint, and they were parked last.
+// loadOrigins reads the origins of records that may also be in the WAL. They are the most recently
+// spilled ones, and no more numerous than the WAL records above the checkpoint.
 func (p *parkedLog) recallOrigins(log *wal.Log, first uint64) error {
 	ingress := p.d.log
 	checkpoint, _ := ingress.Checkpoint()
@@ -302,7 +301,7 @@ func (p *parkedLog) recallOrigins(log *wal.Log, first uint64) error {
 	defer reader.Close()
 	for {
 		_, payload, ok, err := reader.Next()
-		if errors.Is(err, wal.ErrCompacted) { // segments below the checkpoint can go at any time
+		if errors.Is(err, wal.ErrCompacted) { // segments below the checkpoint can be removed at any time
 			from, _ = log.Checkpoint()
 			reader.Seek(from)
 			continue
@@ -314,14 +313,13 @@ func (p *parkedLog) recallOrigins(log *wal.Log, first uint64) error {
 		if err != nil {
 			return err
 		}
-		if origin.Seq >= checkpoint { // the others are never handed out again
+		if origin.Seq >= checkpoint { // earlier records are never dispatched again
 			p.parked[origin] = struct{}{}
 		}
 	}
 }
 
-// close closes the log, if it is open. After a nil error its checkpoint is durable. It needs
-// p.file.
+// close closes the log if it is open. On success its checkpoint is durable. It needs p.file.
 func (p *parkedLog) close() error {
 	log := p.log
 	p.log = nil
@@ -331,7 +329,7 @@ func (p *parkedLog) close() error {
 	return log.Close()
 }
 
-// finish closes the log for good. After an error it can be opened again.
+// finish closes the log permanently. If it fails, the log can be reopened.
 func (p *parkedLog) finish() error {
 	p.file.Lock()
 	defer p.file.Unlock()

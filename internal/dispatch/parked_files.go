@@ -15,11 +15,11 @@ import (
 	"narad/wal"
 )
 
-// parkedDir has a directory for each parked log, <topic>.<incarnation>.p<partition>. It is made
-// with the first one.
+// spillDir holds one directory per spill log, named <topic>.<incarnation>.p<partition>. It is
+// created on first use.
 const (
 	parkedDir      = "ingress/parked"
-	unreadableName = "unreadable" // the parked log of records that no program could read so far
+	unreadableName = "unreadable" // the spill log for records that cannot be decoded
 )
 
 func (a Address) dirName() string {
@@ -31,7 +31,7 @@ func (a Address) dirName() string {
 
 func (a Address) path() string { return parkedDir + "/" + a.dirName() }
 
-// parseAddress returns the address whose parked log has the name.
+// parseAddress parses a spill log's directory name.
 func parseAddress(name string) (a Address, ok bool) {
 	if name == unreadableName {
 		return Address{}, true
@@ -53,14 +53,14 @@ func cutLast(s, sep string) (before, after string, found bool) {
 	return s, "", false
 }
 
-// parkedDirs makes, finds and removes the directories of parked logs.
+// spillDirs manages the spill log directories.
 type parkedDirs struct {
 	root  vfs.Dir    // the data directory
-	names *env.Mutex // spans I/O; guards the names in parkedDir
+	names *env.Mutex // held across I/O; guards the entries of spillDir
 }
 
-// open opens the directory of a parked log. If must is false and the directory is missing, or was
-// being removed, open makes a new one durably.
+// open opens a spill log's directory. If it is missing or was partly removed, open durably creates
+// a new one, or fails if must is set.
 func (s parkedDirs) open(a Address, must bool) (vfs.Dir, error) {
 	dir, err := s.root.OpenDir(a.path())
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -78,7 +78,7 @@ func (s parkedDirs) open(a Address, must bool) (vfs.Dir, error) {
 	}
 	if must {
 		return nil, fmt.Errorf("%w: the log is missing: restore "+
-			"it, or stop the engine and remove the file %s to go on without its messages",
+			"it, or stop the engine and remove the file %s to continue without its messages",
 			errParkedLost, statefile.CleanMarkName)
 	}
 	return s.make(a)
@@ -107,7 +107,7 @@ func (s parkedDirs) make(a Address) (vfs.Dir, error) {
 	return all.OpenDir(a.dirName())
 }
 
-// makeDurably makes a directory below root if it is missing, and makes its name durable.
+// makeDurably creates a directory under root if necessary and syncs its parent.
 func makeDurably(root vfs.Dir, name string) error {
 	parent, err := root.OpenDir(path.Dir(name))
 	if err != nil {
@@ -120,7 +120,7 @@ func makeDurably(root vfs.Dir, name string) error {
 	return parent.Sync()
 }
 
-// listDir lists a directory below root. A missing one is empty.
+// listDir lists a directory under root, treating a missing one as empty.
 func listDir(root vfs.Dir, name string) ([]vfs.Info, error) {
 	dir, err := root.OpenDir(name)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -133,8 +133,7 @@ func listDir(root vfs.Dir, name string) ([]vfs.Info, error) {
 	return dir.List()
 }
 
-// parkedFiles returns the names of the segments in a parked log's directory, in order, and of the
-// other files.
+// spillFiles lists a spill log's directory: its segments, in order, and all other files.
 func parkedFiles(dir vfs.Dir) (segments, others []string, err error) {
 	entries, err := dir.List()
 	for _, f := range entries {
@@ -147,16 +146,15 @@ func parkedFiles(dir vfs.Dir) (segments, others []string, err error) {
 	return segments, others, err
 }
 
-// remove removes the directory of a parked log that is closed.
+// remove removes a closed spill log's directory.
 func (s parkedDirs) remove(a Address) error {
 	s.names.Lock()
 	defer s.names.Unlock()
 	return s.removeLocked(a)
 }
 
-// removeLocked removes the last segment after the others are durably gone, and the checkpoint after
-// all segments are. So a crash leaves an empty log or none, and nothing is ever delivered from it
-// again. It needs s.names.
+// removeLocked durably removes the older segments, then the last segment, then the checkpoint. A
+// crash therefore leaves an empty log or none, and nothing is redelivered. It needs s.names.
 func (s parkedDirs) removeLocked(a Address) error {
 	dir, err := s.root.OpenDir(a.path())
 	if errors.Is(err, fs.ErrNotExist) {
@@ -182,8 +180,8 @@ func (s parkedDirs) removeLocked(a Address) error {
 	return s.removeEmpty(a)
 }
 
-// saveLost moves the files with damaged messages beside the directory of their parked log, where
-// they stay for the operator. It returns the other names.
+// saveLost quarantines the files that hold corrupt messages next to the spill log's directory, and
+// returns the remaining names.
 func (s parkedDirs) saveLost(a Address, names []string) (others []string, err error) {
 	for _, name := range names {
 		if !wal.IsLost(name) {
@@ -195,7 +193,7 @@ func (s parkedDirs) saveLost(a Address, names []string) (others []string, err er
 	return others, nil
 }
 
-// removeEmpty removes the empty directory of a parked log durably.
+// removeEmpty durably removes a spill log's empty directory.
 func (s parkedDirs) removeEmpty(a Address) error {
 	all, err := s.root.OpenDir(parkedDir)
 	if err != nil {

@@ -9,21 +9,21 @@ import (
 	"narad/wal"
 )
 
-// Steps of emptying a parked log.
+// Parameters for draining a spill log.
 const (
-	emptyRetryMin = 500 * time.Millisecond // pauses after a failure
+	emptyRetryMin = 500 * time.Millisecond // backoff after a failure
 	emptyRetryMax = 10 * time.Second
-	emptyFirst    = 2 * time.Second // by then the queue has tried to park something
-	emptyRecords  = 256             // of one commit, after the first
+	emptyFirst    = 2 * time.Second // long enough for the queue to have tried to spill
+	emptyRecords  = 256             // per commit, after the first
 	emptyBytes    = 1 << 20
-	emptyAtOnce   = 16 // parked logs that have a commit in memory at a time
+	emptyAtOnce   = 16 // spill logs that may hold a batch in memory at once
 )
 
-// errManyEmpty reports that as many parked logs are being emptied as may be.
-var errManyEmpty = errors.New("dispatch: other parked logs are emptied first")
+// errDrainLimit reports that maxDraining spill logs are already being drained.
+var errManyEmpty = errors.New("dispatch: waiting for other spill logs to drain")
 
-// run is the task of a parked log. After a pause it asks the destination, again and again, until
-// that takes records, and then delivers the parked ones. It ends with the parked log.
+// run is the spill log's task. It probes the destination with backoff until it accepts records,
+// then delivers the spilled ones and removes the log.
 func (p *parkedLog) run(pause time.Duration) {
 	for ; ; pause = min(max(2*pause, emptyRetryMin), p.longestPause()) {
 		p.rest(pause)
@@ -48,7 +48,8 @@ func (p *parkedLog) run(pause time.Duration) {
 	}
 }
 
-// longestPause is short in a cluster, where a partition usually fails because its node restarts.
+// maxPause is short for remote partitions, which usually fail only because their node is
+// restarting.
 func (p *parkedLog) longestPause() time.Duration {
 	if p.target().Reach() != Here {
 		return probeEvery
@@ -56,7 +57,7 @@ func (p *parkedLog) longestPause() time.Duration {
 	return emptyRetryMax
 }
 
-// rest waits until the pause is over or the log has to end.
+// sleep waits for pause, or until the log is discarded or the dispatcher stops.
 func (p *parkedLog) rest(pause time.Duration) {
 	until := p.d.now().Add(pause)
 	for p.d.now() < until && !p.isEnding() {
@@ -64,7 +65,7 @@ func (p *parkedLog) rest(pause time.Duration) {
 	}
 }
 
-// discard has the parked records thrown away. It needs d.mu.
+// discard asks run to delete the spilled records. It needs d.mu.
 func (p *parkedLog) discard() {
 	p.mu.Lock()
 	p.discarded = true
@@ -80,7 +81,7 @@ func (p *parkedLog) isDiscarded() bool {
 
 func (p *parkedLog) isEnding() bool { return p.isDiscarded() || p.d.stopped() }
 
-// note keeps an error for Dispatcher.Parked.
+// note records an error for Dispatcher.SpillLogs.
 func (p *parkedLog) note(err error) {
 	if p.isEnding() {
 		return
@@ -90,16 +91,15 @@ func (p *parkedLog) note(err error) {
 	p.why = err
 }
 
-// target returns the destination of the messages. It changes when an unplaced address gets one.
+// target returns the current destination, which changes when an unplaced address is resolved.
 func (p *parkedLog) target() Destination {
 	p.d.mu.Lock()
 	defer p.d.mu.Unlock()
 	return p.queue.dest
 }
 
-// empty delivers all that is parked, in order, and then lets the queue send to its destination
-// again. After an error it has to be called again. It asks whether the destination is ready before
-// it reads anything.
+// tryDrain delivers all spilled records in order, then switches the queue back to its destination.
+// It probes the destination before reading anything. The caller must retry on error.
 func (p *parkedLog) empty() error {
 	if err := p.d.send(p.target(), &shipment{}); err != nil {
 		return err
@@ -115,15 +115,15 @@ func (p *parkedLog) empty() error {
 	}
 	if log != nil {
 		if err = p.drain(log); err == nil {
-			err = p.finish() // its checkpoint is durable: no start hands anything out again
+			err = p.finish() // makes the checkpoint durable, so a restart redelivers nothing
 		}
 	}
 	p.d.resume(p, err == nil)
 	return err
 }
 
-// openToEmpty returns the log. If nothing was ever written to it, it returns nil, and the log is
-// never opened any more.
+// openForDrain returns the log. If it was never written to, openForDrain closes it permanently and
+// returns nil.
 func (p *parkedLog) openToEmpty() (*wal.Log, error) {
 	p.file.Lock()
 	defer p.file.Unlock()
@@ -150,14 +150,14 @@ func (d *Dispatcher) endEmptying() {
 	d.emptying--
 }
 
-// drain delivers until nothing is left and nothing can come.
+// drain delivers records until the log is empty and no more can arrive.
 func (p *parkedLog) drain(log *wal.Log) error {
 	p.mu.Lock()
 	reader := log.NewReader(p.done)
 	p.mu.Unlock()
 	defer reader.Close()
-	halted := false                        // the queue begins no commit, so nothing more can come
-	for most := 1; ; most = emptyRecords { // one message alone is at stake first
+	halted := false                        // the queue starts no commits, so no more records can arrive
+	for most := 1; ; most = emptyRecords { // risk only one message on the first attempt
 		if p.isEnding() {
 			return errParkedEnded
 		}
@@ -179,27 +179,27 @@ func (p *parkedLog) drain(log *wal.Log) error {
 	}
 }
 
-// parkedRun is a run of messages from a parked log.
+// spillBatch is a batch read from a spill log.
 type parkedRun struct {
 	shipment
 	bytes int
-	next  uint64 // the record behind it
+	next  uint64 // the first record after the batch
 }
 
-// readParked reads at most so many messages, none at the end of the log.
+// readSpilled reads up to limit messages. It returns none at the end of the log.
 func readParked(reader *wal.Reader, most int) (b parkedRun, err error) {
 	for len(b.records) < most && b.bytes < emptyBytes {
 		seq, payload, ok, err := reader.Next()
 		if err != nil || !ok {
 			return b, err
 		}
-		buf := append([]byte(nil), payload...) // the reader uses its own again
+		buf := append([]byte(nil), payload...) // the reader reuses its buffer
 		origin, r, err := record.ParseParked(buf)
 		if err != nil {
 			return b, err
 		}
 		if len(b.records) > 0 && origin.Source() != b.records[0].Origin.Source() {
-			reader.Seek(seq) // the ingress log was replaced here
+			reader.Seek(seq) // the WAL was replaced at this point
 			break
 		}
 		b.records = append(b.records, segment.Record{Key: r.Key, Payload: r.Payload, Origin: origin})
@@ -209,7 +209,7 @@ func readParked(reader *wal.Reader, most int) (b parkedRun, err error) {
 	return b, nil
 }
 
-// deliver commits a run and moves the checkpoint of the parked log behind it.
+// deliver commits a batch and advances the spill log's checkpoint past it.
 func (p *parkedLog) deliver(log *wal.Log, b parkedRun) error {
 	d := p.d
 	start, n := d.now(), len(b.records)
@@ -224,20 +224,19 @@ func (p *parkedLog) deliver(log *wal.Log, b parkedRun) error {
 	return log.SetCheckpoint(b.next)
 }
 
-// halt lets the queue of a parked log begin no more commits, and waits for a commit in flight. It
-// reports whether there was none.
+// halt stops p's queue from starting commits. If one is in flight, halt waits and returns false.
 func (d *Dispatcher) halt(p *parkedLog) bool {
 	d.mu.Lock()
 	p.queue.returning = true
 	busy := p.queue.inFlight > 0
 	d.mu.Unlock()
 	if busy {
-		p.wake.Park() // commitDone wakes it, and so do discard and Stop
+		p.wake.Park() // woken by commitDone, discard and Stop
 	}
 	return !busy
 }
 
-// resume lets the queue of a parked log go on: to its destination, or as before.
+// resume undoes halt. If the log is empty, the queue switches back to its destination.
 func (d *Dispatcher) resume(p *parkedLog, empty bool) {
 	d.mu.Lock()
 	p.queue.returning = false
@@ -252,7 +251,7 @@ func (d *Dispatcher) resume(p *parkedLog, empty bool) {
 	d.Wake()
 }
 
-// stop closes the log with the engine.
+// stop closes the log at shutdown.
 func (p *parkedLog) stop() {
 	err := p.finish()
 	p.mu.Lock()
@@ -260,7 +259,7 @@ func (p *parkedLog) stop() {
 	p.closed = err
 }
 
-// remove removes the files of an empty log. It tries again after a failure, which harms nothing.
+// remove deletes an empty log's files, retrying on failure.
 func (p *parkedLog) remove() {
 	for pause := emptyRetryMin; ; pause = min(2*pause, emptyRetryMax) {
 		err := p.d.dirs.remove(p.at)
@@ -272,14 +271,14 @@ func (p *parkedLog) remove() {
 		until := p.d.now().Add(pause)
 		for p.d.now() < until {
 			if p.d.stopped() {
-				return // the next start finds an empty log
+				return // the next run finds an empty log
 			}
 			p.wake.ParkUntil(until)
 		}
 	}
 }
 
-// throwAway removes a log with what is in it: its topic is gone.
+// destroy removes the log and its contents after the topic was deleted.
 func (p *parkedLog) throwAway() {
 	p.file.Lock()
 	p.close()

@@ -9,10 +9,10 @@ import (
 	"narad/internal/statefile"
 )
 
-// FindParked looks for the parked logs that an earlier life left. Call it before Start. ends is the
-// result of [Dispatcher.ParkedEnds] if the last stop was graceful: these logs must exist and go as
-// far. FindParked opens none of them, so a damaged one affects only its partition. It also
-// reads the notes of detours.
+// FindSpillLogs discovers the spill logs and reroute markers left by a previous run. Call it before
+// Start. After a graceful stop, ends is the result of [Dispatcher.SpillEnds]: those logs must exist
+// and be at least that long. No log is opened here, so a corrupt one affects only its own
+// partition.
 func (d *Dispatcher) FindParked(ends []statefile.Parked) error {
 	names, err := d.dirs.list()
 	if err != nil {
@@ -25,14 +25,14 @@ func (d *Dispatcher) FindParked(ends []statefile.Parked) error {
 	}
 	slices.Sort(names)
 	for _, name := range slices.Compact(names) {
-		if at, ok := parseAddress(name); ok { // nothing else is ever made there
+		if at, ok := parseAddress(name); ok { // other names are not ours
 			d.addParked(at, next[name])
 		}
 	}
 	return d.notes.find()
 }
 
-// list returns the names of all directories of parked logs.
+// list returns the names of all spill log directories.
 func (s parkedDirs) list() (names []string, err error) {
 	entries, err := listDir(s.root, parkedDir)
 	for _, entry := range entries {
@@ -43,7 +43,7 @@ func (s parkedDirs) list() (names []string, err error) {
 	return names, err
 }
 
-// addParked makes the queue of a parked log that an earlier life left.
+// addSpill creates the queue for a spill log left by a previous run.
 func (d *Dispatcher) addParked(at Address, end uint64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -57,7 +57,7 @@ func (d *Dispatcher) addParked(at Address, end uint64) {
 	d.parked = append(d.parked, q.parked)
 }
 
-// startParked starts the tasks of the parked logs that were found.
+// startSpills starts the tasks of the logs that FindSpillLogs discovered.
 func (d *Dispatcher) startParked() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -68,8 +68,8 @@ func (d *Dispatcher) startParked() {
 	}
 }
 
-// ParkedEnds returns how far the parked logs go that hold messages, and an error if one of them
-// could not be closed. Call it after Stop.
+// SpillEnds returns the end of each non-empty spill log, and any errors from closing them. Call it
+// after Stop.
 func (d *Dispatcher) ParkedEnds() (ends []statefile.Parked, err error) {
 	for _, p := range d.parked {
 		err = errors.Join(err, p.closed)
@@ -80,19 +80,19 @@ func (d *Dispatcher) ParkedEnds() (ends []statefile.Parked, err error) {
 	return ends, err
 }
 
-// ParkedLog describes the messages that wait in a parked log because their partition takes none.
+// SpillLog describes the messages that are spilled because their partition is unavailable.
 type ParkedLog struct {
-	Topic       string // empty: for messages that this program cannot read
+	Topic       string // empty for messages that this binary cannot decode
 	Incarnation base.Incarnation
 	Partition   int32
-	Dir         string // below the data directory
+	Dir         string // relative to the data directory
 	Messages    int64
-	SinceMs     int64 // when the oldest was parked, in unix milliseconds; 0: not known yet
-	Err         error // why the partition, or the parked log, fails
+	SinceMs     int64 // when the oldest was spilled, in Unix milliseconds; 0 if not known yet
+	Err         error // why the partition or the spill log is failing
 }
 
-// Parked describes all parked logs, ordered by the names of their directories. It does no I/O. So
-// the size of a log from an earlier life is known only when its partition has been asked once.
+// SpillLogs describes all spill logs, sorted by directory. It does no I/O, so the size of a log
+// from a previous run is unknown until its partition has been probed once.
 func (d *Dispatcher) Parked() (all []ParkedLog) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -8,7 +8,7 @@ import (
 	"narad/internal/fifo"
 )
 
-// Bounds of one commit, and of the pauses after a failed one.
+// Commit size limits and retry backoff.
 const (
 	commitRecords  = 1024
 	commitBytes    = 4 << 20
@@ -16,31 +16,31 @@ const (
 	commitRetryMax = time.Second
 )
 
-// sendQueue holds the records that a destination has still to get. Dispatcher.mu guards it.
+// sendQueue holds the records still to be committed to a destination. Dispatcher.mu guards it.
 //
 //	   records, in memory              skipped, numbers only
 //	├─ in flight ─┼─ waiting ─┤├─ to be read again from the log ─┤
 //
-// All of it is in the order of the ingress log. While anything is skipped, new records are skipped
-// too, so no record overtakes an earlier one (E11).
+// Records are in WAL order. While any record is skipped, new ones are skipped too, so that none
+// overtakes an earlier one (E11).
 type sendQueue struct {
 	key  Key
 	dest Destination
 
 	records  fifo.Queue[pending] // the first inFlight of them are in flight
 	inFlight int
-	bytes    int      // of the records
-	slab     *slab    // the memory for the next records; nil: none yet
+	bytes    int      // total size of records
+	slab     *slab    // memory for the next records; may be nil
 	skipped  []uint64 // ascending
 
-	started  env.Instant // of the commit in flight
-	lookAt   env.Instant // when findHung looks at that commit next
-	callee   Destination // the commit waits for it since calledAt; nil: none
+	started  env.Instant // start of the in-flight commit
+	lookAt   env.Instant // when findHung next checks that commit
+	callee   Destination // what the commit has been waiting for since calledAt, or nil
 	calledAt env.Instant
 
-	latency time.Duration // of commits, a moving average; 0: none has succeeded yet
+	latency time.Duration // moving average of commit latency; 0 before the first success
 	hung    bool          // the commit in flight has lost its slot
-	// the last commit failed; one record is left, for the attempt at retryAt
+	// failing means that the last commit failed. One record is kept for the retry at retryAt.
 	failing   bool
 	retryAt   env.Instant
 	pause     time.Duration
@@ -48,12 +48,12 @@ type sendQueue struct {
 	retired   bool // the topic is gone, and the records are discarded
 	postponed bool // the last commit ended with ErrLater
 	overtaken bool // a new queue takes the later records for dest (hung.go)
-	passing   bool // the queue ends as soon as it is empty
+	passing   bool // the queue is removed as soon as it is empty
 
 	since env.Instant // while failing: when the first commit failed
-	// parked, if set, takes the records in place of dest, until dest has taken all that is in it.
+	// spill, if set, receives the records instead of dest until it has been drained.
 	parked    *parkedLog
-	returning bool // no commit begins: the parked log is about to be empty
+	returning bool // no commit may start, because the spill log is almost drained
 }
 
 // pending is a message between its 202 and its commit.
@@ -61,7 +61,7 @@ type pending struct {
 	seq          uint64
 	at           env.Instant // when it was queued
 	key, payload []byte
-	slab         *slab // the memory of key and payload
+	slab         *slab // backs key and payload
 }
 
 func (r pending) bytes() int { return len(r.key) + len(r.payload) }
@@ -69,8 +69,8 @@ func (r pending) bytes() int { return len(r.key) + len(r.payload) }
 // size returns the number of records in memory.
 func (q *sendQueue) size() int { return q.records.Len() }
 
-// load returns how much the queue counts in the dispatcher's totals. A queue with a hung commit
-// counts nothing: otherwise a few of them would stop all other destinations.
+// load returns the queue's contribution to the dispatcher's totals. A queue with a hung commit
+// contributes nothing, or a few of them would block all other destinations.
 func (q *sendQueue) load() (records, bytes int) {
 	if q.hung {
 		return 0, 0
@@ -78,12 +78,12 @@ func (q *sendQueue) load() (records, bytes int) {
 	return q.size(), q.bytes
 }
 
-// accepts reports whether the queue, bounded in records and in bytes, takes another record.
+// accepts reports whether the queue can take another record within the given limits.
 func (q *sendQueue) accepts(records, bytes int) bool {
 	return !q.hung && !q.failing && q.size() < records && q.bytes < max(bytes, 1)
 }
 
-// oldest returns when the first record came into the queue, which must not be empty.
+// oldest returns when the first record was queued. The queue must not be empty.
 func (q *sendQueue) oldest() env.Instant { return q.records.Items()[0].at }
 
 // push queues a copy of a record.
@@ -104,7 +104,7 @@ func (q *sendQueue) pop(n int) {
 	}
 }
 
-// begin puts as many records in flight as one commit takes.
+// begin marks as many records in flight as fit in one commit.
 func (q *sendQueue) begin(now env.Instant) {
 	n, size := 0, 0
 	for n < q.size() && n < commitRecords && (n == 0 || size < commitBytes) {
@@ -117,7 +117,7 @@ func (q *sendQueue) begin(now env.Instant) {
 // batch returns the records in flight. The slice is valid while the lock is held.
 func (q *sendQueue) batch() []pending { return q.records.Items()[:q.inFlight] }
 
-// requeue gives the records from the n-th on back to the ingress log: they will be read again.
+// requeue evicts the records from index n onwards, to be reread from the WAL.
 func (q *sendQueue) requeue(n int) {
 	back := q.records.Items()[n:]
 	if len(back) == 0 {
@@ -132,26 +132,25 @@ func (q *sendQueue) requeue(n int) {
 	q.skipAll(seqs)
 }
 
-// skipAll notes records that are to be read again. They are the first ones, unless a commit was
+// skipAll marks records to be reread. They precede those already skipped, unless a commit was
 // overtaken.
 func (q *sendQueue) skipAll(seqs []uint64) {
 	q.skipped = append(seqs, q.skipped...)
 	slices.Sort(q.skipped)
 }
 
-// isOver reports whether a passing queue has nothing left to do.
+// isOver reports whether a transient queue has nothing left to do.
 func (q *sendQueue) isOver() bool {
 	return q.passing && q.size() == 0 && len(q.skipped) == 0 && q.parked == nil
 }
 
-// skip notes a record that is to be read again. It is the last one, unless it had no destination
-// before.
+// skip marks a record to be reread. It sorts last, unless it previously had no destination.
 func (q *sendQueue) skip(seq uint64) {
 	i, _ := slices.BinarySearch(q.skipped, seq)
 	q.skipped = slices.Insert(q.skipped, i, seq)
 }
 
-// succeeded notes how long a commit took.
+// succeeded resets the backoff and updates the latency estimate.
 func (q *sendQueue) succeeded(took time.Duration) {
 	q.failing, q.pause = false, 0
 	took = max(took, 1)
@@ -161,8 +160,8 @@ func (q *sendQueue) succeeded(took time.Duration) {
 	q.latency = (7*q.latency + took) / 8
 }
 
-// failed backs off. One record stays for the next attempt (WAL-27). The others make room for
-// records of other destinations.
+// failed backs off. It keeps one record for the retry (WAL-27) and evicts the rest to make room for
+// other destinations.
 func (q *sendQueue) failed(now env.Instant) {
 	if !q.failing {
 		q.since = now

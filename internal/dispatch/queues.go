@@ -2,14 +2,14 @@ package dispatch
 
 import "slices"
 
-// Bounds of the records that are queued or passed over.
+// Limits on queued and skipped records.
 const (
 	windowMin = 4096
 	windowMax = 65536
 	lookAhead = 16 // windows that the dispatcher reads past the checkpoint
 )
 
-// limits returns how many records may be queued in all and for one destination. It needs d.mu.
+// limits returns how many records may be queued in total and per destination. It needs d.mu.
 func (d *Dispatcher) limits() (window, each int) {
 	if n := d.opts.Window; n > 0 {
 		return n, max(1, n/4)
@@ -31,7 +31,7 @@ func (d *Dispatcher) takes(q *sendQueue) bool {
 	return q.accepts(each, d.opts.Bytes/4)
 }
 
-// queueFor returns the queue of a destination, which it makes if there is none. It needs d.mu.
+// queueFor returns a destination's queue, creating it if necessary. It needs d.mu.
 func (d *Dispatcher) queueFor(key Key, dest Destination) *sendQueue {
 	q := d.queues[dest]
 	if q == nil {
@@ -45,8 +45,7 @@ func (d *Dispatcher) queueFor(key Key, dest Destination) *sendQueue {
 	return q
 }
 
-// change applies fn to a queue and keeps the totals, and the list of queues that wait for a commit.
-// It needs d.mu.
+// change calls fn, which modifies q, and then updates the totals and d.waiting. It needs d.mu.
 func (d *Dispatcher) change(q *sendQueue, fn func()) {
 	records, bytes := q.load()
 	behind := len(q.skipped) > 0
@@ -69,17 +68,18 @@ func (d *Dispatcher) change(q *sendQueue, fn func()) {
 	}
 }
 
-// unlist notes that a queue is not in d.waiting any more. It needs d.mu.
+// unlist records that q was removed from d.waiting. It needs d.mu.
 func (q *sendQueue) unlist() {
 	q.listed = false
 	q.dest.Gathering(-1)
 }
 
-// Retire forgets the destinations of a topic that was deleted, and discards all messages for them,
-// so that they do not hold back the checkpoint. A commit in flight ends first, with or without
-// success. The router must not return these destinations any more.
+// Retire drops a deleted topic's destinations and discards their messages, so that they do not hold
+// back the checkpoint. An in-flight commit is allowed to finish first. The router must no longer
+// return these destinations.
 //
-// With an [Authority] the messages stay until their next commit fails and the leader confirms.
+// With an [Authority], the messages are kept until their next commit fails and the leader confirms
+// the deletion.
 func (d *Dispatcher) Retire(gone []Destination) {
 	d.mu.Lock()
 	for _, dest := range gone {
@@ -97,7 +97,7 @@ func (d *Dispatcher) Retire(gone []Destination) {
 	d.Wake()
 }
 
-// abandon retires a queue whose topic is gone, with its parked log. It needs d.mu.
+// abandon retires a deleted topic's queue and spill log. It needs d.mu.
 func (d *Dispatcher) abandon(q *sendQueue) {
 	q.retired = true
 	if q.parked != nil {
@@ -127,7 +127,7 @@ func (d *Dispatcher) forget(q *sendQueue) {
 	d.unregister(q)
 }
 
-// unregister lets new records no longer find a queue. It needs d.mu.
+// unregister stops new records from being routed to q. It needs d.mu.
 func (d *Dispatcher) unregister(q *sendQueue) {
 	if d.queues[q.dest] != q {
 		return
@@ -138,7 +138,7 @@ func (d *Dispatcher) unregister(q *sendQueue) {
 	}
 }
 
-// drop marks a record as done that will never be dispatched. It needs d.mu.
+// drop marks a discarded record as done. It needs d.mu.
 func (d *Dispatcher) drop(seq uint64) {
 	d.window.done(seq)
 	d.emit(RecordDiscarded{seq})

@@ -10,14 +10,14 @@ import (
 	"narad/wal"
 )
 
-// Steps of reading.
+// Read batching.
 const (
 	readChunk  = 1024 // records read before commits are started
-	readNear   = 256  // a skipped record so close is reached by reading, a farther one by seeking
-	runRecords = 64   // records that are placed under one lock
+	readNear   = 256  // scan to a skipped record this close; seek to a more distant one
+	runRecords = 64   // records placed per lock acquisition
 )
 
-// logReader reads the ingress log: new records, and skipped ones again.
+// logReader reads new WAL records and rereads skipped ones.
 type logReader struct {
 	fresh *wal.Reader
 	again *wal.Reader
@@ -34,8 +34,8 @@ func (in *logReader) close() {
 	in.again.Close()
 }
 
-// read queues durable records: first the skipped ones that have room now, because they are older,
-// then new ones. It reports whether there may be more to do at once.
+// read queues durable records: first skipped ones that now fit, because they are older, then new
+// ones. It reports whether more work may be available immediately.
 func (d *Dispatcher) read() (more bool, err error) {
 	skippedMore, err := d.readSkipped()
 	if err != nil {
@@ -45,7 +45,7 @@ func (d *Dispatcher) read() (more bool, err error) {
 	return skippedMore || freshMore, err
 }
 
-// readFresh reads new records until there is none, the chunk is full, or the window is.
+// readFresh reads new records until it reaches the end of the WAL, readChunk or the window limit.
 func (d *Dispatcher) readFresh() (more bool, err error) {
 	d.mu.Lock()
 	room := d.mayRead()
@@ -67,8 +67,8 @@ func (d *Dispatcher) readFresh() (more bool, err error) {
 	return true, nil
 }
 
-// passDamage lets the checkpoint pass the damaged records that the reader has skipped since from.
-// Damage at the end of the log would otherwise count as a backlog until the next produce.
+// passDamage lets the checkpoint advance over corrupt records that the reader has skipped since
+// from. Otherwise corruption at the tail would count as backlog until the next produce.
 func (d *Dispatcher) passDamage(from uint64) {
 	if next := d.reader.fresh.Position(); next > from {
 		d.mu.Lock()
@@ -77,9 +77,8 @@ func (d *Dispatcher) passDamage(from uint64) {
 	}
 }
 
-// placeRun places a new record and the records that were read from the disk along with it, at most
-// so many in all, under one lock and at one instant. It reports how many, and whether another one
-// may be read.
+// placeRun places a new record and those already buffered after it, up to limit in total, under a
+// single lock acquisition and timestamp. It returns the count and whether more may be read.
 func (d *Dispatcher) placeRun(seq uint64, payload []byte, most int) (placed int, room bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -121,14 +120,14 @@ func (d *Dispatcher) place(seq uint64, payload []byte, now env.Instant) {
 	}
 }
 
-// isUnplaced reports whether earlier records for the same address wait for a destination. It needs
-// d.mu.
+// isUnplaced reports whether earlier records for p's address are waiting for a destination. It
+// needs d.mu.
 func (d *Dispatcher) isUnplaced(p record.Produce) bool {
 	return d.unplaced > 0 && d.queues[unplaced{d, addressOf(p)}] != nil
 }
 
-// resolve finds out where a new record goes. A record that cannot be parsed is kept whole, as the
-// payload of a message without an address. It needs d.mu.
+// resolve parses and routes a new record. An unparsable record is kept whole, as the payload of a
+// message with no address. It needs d.mu.
 func (d *Dispatcher) resolve(payload []byte) (record.Produce, Destination, error) {
 	p, err := record.ParseProduceLike(payload, d.reader.like)
 	if err != nil {
@@ -139,7 +138,7 @@ func (d *Dispatcher) resolve(payload []byte) (record.Produce, Destination, error
 	return p, dest, err
 }
 
-// admit queues a record, or skips it when its queue takes none now or has skipped earlier ones. It
+// admit queues a record, or skips it if the queue cannot take it or has skipped earlier ones. It
 // needs d.mu.
 func (d *Dispatcher) admit(q *sendQueue, seq uint64, rec record.Produce, now env.Instant) {
 	d.change(q, func() {
@@ -151,7 +150,7 @@ func (d *Dispatcher) admit(q *sendQueue, seq uint64, rec record.Produce, now env
 	})
 }
 
-// readSkipped reads skipped records that have room now, in the order of the log.
+// readSkipped rereads, in WAL order, the skipped records that now fit in their queues.
 func (d *Dispatcher) readSkipped() (more bool, err error) {
 	for range readChunk {
 		seq, ok := d.nextSkipped()
@@ -168,11 +167,11 @@ func (d *Dispatcher) readSkipped() (more bool, err error) {
 		}
 		rec, err := record.ParseProduce(payload)
 		if err != nil {
-			rec = record.Produce{Payload: payload} // as when it was placed
+			rec = record.Produce{Payload: payload} // matches resolve
 		}
 		if !d.readmit(seq, rec) {
-			return false, fmt.Errorf("dispatch: ingress record %d is for another topic than when "+
-				"it was read first", seq)
+			return false, fmt.Errorf("dispatch: ingress record %d names a different topic than when "+
+				"it was first read", seq)
 		}
 	}
 	return true, nil
@@ -193,8 +192,8 @@ func (d *Dispatcher) nextSkipped() (lowest uint64, ok bool) {
 	return lowest, ok
 }
 
-// readmit queues a record that was skipped. It returns false if the record is for another topic
-// than the queue that skipped it.
+// readmit queues a skipped record. It returns false if the record's topic does not match the queue
+// that skipped it.
 func (d *Dispatcher) readmit(seq uint64, rec record.Produce) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -211,13 +210,14 @@ func (d *Dispatcher) readmit(seq uint64, rec record.Produce) bool {
 		})
 		return true
 	}
-	return true // its queue was retired meanwhile
+	return true // its queue has since been retired
 }
 
-// errRotten reports a record that was damaged after it was read. The ingress log has named it.
-var errRotten = errors.New("dispatch: the ingress record is damaged for good")
+// errCorrupt reports a record that was corrupted after it was first read. The WAL has already
+// reported it.
+var errRotten = errors.New("dispatch: the ingress record is permanently corrupt")
 
-// lose forgets a skipped record that cannot be read any more.
+// lose drops a skipped record that can no longer be read.
 func (d *Dispatcher) lose(seq uint64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -230,7 +230,7 @@ func (d *Dispatcher) lose(seq uint64) {
 	}
 }
 
-// reread reads a record again. The ingress log keeps it, as everything from the checkpoint on. The
+// reread reads a skipped record, which the WAL retains because it is not below the checkpoint. The
 // payload is valid until the next call.
 func (in *logReader) reread(seq, checkpoint uint64) ([]byte, error) {
 	if seq < in.pos || seq > in.pos+readNear || in.pos < checkpoint {
@@ -247,7 +247,7 @@ func (in *logReader) reread(seq, checkpoint uint64) ([]byte, error) {
 			return nil, errRotten
 		}
 		if !ok {
-			return nil, fmt.Errorf("dispatch: ingress record %d is not there any more", seq)
+			return nil, fmt.Errorf("dispatch: ingress record %d no longer exists", seq)
 		}
 		in.pos = got + 1
 		if got == seq {

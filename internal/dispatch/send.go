@@ -7,26 +7,26 @@ import (
 	"narad/segment"
 )
 
-// shipment is a run of messages from one ingress log on its way to a partition, from a queue or
-// from a parked log. A single task works on it.
+// commitBatch is a batch of messages from one WAL, taken from a queue or a spill log, on its way to
+// a partition. It is owned by a single task.
 type shipment struct {
 	records []segment.Record // not placed yet
-	queue   *sendQueue       // has the records in flight; nil for a parked log
+	queue   *sendQueue       // holds the in-flight records; nil when draining a spill log
 
-	// The outcome. It counts only if the whole shipment succeeds.
+	// The outcome, valid only if the whole batch succeeds.
 	placed  []placement
 	dropped []uint64 // their topic was deleted
 	parked  bool     // all records went to the parked log
 }
 
-// placement lists the records of a shipment that a partition has.
+// placement lists the records of a batch that one partition holds.
 type placement struct {
 	at Address
 	segment.Receipt
-	stored []segment.Record // from Base on
+	stored []segment.Record // starting at offset Base
 }
 
-// span returns the lowest sequence number of the records, and the number behind the highest.
+// span returns the half-open range of the batch's sequence numbers.
 func (s *shipment) span() (lowest, next uint64) {
 	lowest = ^uint64(0)
 	for _, r := range s.records {
@@ -43,8 +43,8 @@ func (s *shipment) seqs() []uint64 {
 	return seqs
 }
 
-// send stores the records of a shipment in their home or in a sibling of it, or drops them because
-// their topic is gone. An empty shipment finds out whether that would work.
+// send stores a batch in its home partition or a sibling, or drops it if the topic was deleted. An
+// empty batch probes whether that would succeed.
 func (d *Dispatcher) send(home Destination, s *shipment) error {
 	err := d.sendInTopic(home, s)
 	if err == nil || !d.mayDiscard(home.Address()) {
@@ -76,8 +76,8 @@ func (d *Dispatcher) sendInTopic(home Destination, s *shipment) error {
 	return d.commitAt(to, s)
 }
 
-// findAt takes the records that dest has out of the shipment. A destination that is away is not
-// waited for: its records may be stored twice (WAL-20).
+// findAt removes the records that dest already has from the batch. It does not wait for an
+// unavailable destination, whose records may then be stored twice (WAL-20).
 func (d *Dispatcher) findAt(dest Destination, s *shipment) error {
 	began := d.call(dest, s)
 	had, err := dest.Find(s.records)
@@ -94,7 +94,7 @@ func (d *Dispatcher) findAt(dest Destination, s *shipment) error {
 	return err
 }
 
-// commitAt makes one attempt, and keeps the health of the destination up to date.
+// commitAt makes one commit attempt and updates the destination's health.
 func (d *Dispatcher) commitAt(dest Destination, s *shipment) error {
 	at, began := dest.Address(), d.call(dest, s)
 	receipt, err := dest.Commit(s.records)
@@ -118,7 +118,7 @@ func mayBeStored(err error) bool {
 	return err != nil && !errors.Is(err, ErrNotStored) && !errors.Is(err, ErrLater)
 }
 
-// report emits the events of a shipment that has succeeded.
+// report emits the events for a successful batch.
 func (d *Dispatcher) report(s *shipment, took time.Duration) {
 	if !d.listening() {
 		return

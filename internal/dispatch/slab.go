@@ -2,21 +2,21 @@ package dispatch
 
 import "sync"
 
-// slab is memory for the keys and payloads of several records of one queue. The records are
-// committed in their order, so a slab lives little longer than its first record.
+// slab backs the keys and payloads of consecutive records in one queue. Records are committed in
+// order, so a slab does not long outlive its first record.
 type slab struct {
 	buf     []byte
-	records int // how many records of the queue are in it
+	records int // queued records that use it
 }
 
-// slabSize is the size of the slabs that are pooled. A queue with few bytes gets smaller ones, so
-// that it takes little more memory than its records do. A larger record gets a slab of its own.
+// slabSize is the size of pooled slabs. Short queues get smaller slabs to limit waste, and a larger
+// record gets a slab of its own.
 const slabSize = 32 << 10
 
-// slabs holds free slabs. Nothing that a program can observe depends on which slab a queue gets.
+// slabs pools free slabs. No observable behaviour depends on which slab a queue gets.
 var slabs = sync.Pool{New: func() any { return &slab{buf: make([]byte, 0, slabSize)} }}
 
-// slabFor returns the size of the next slab of a queue that holds so many bytes.
+// slabFor returns the next slab size for a queue that holds the given number of bytes.
 func slabFor(bytes int) int {
 	if bytes >= slabSize/2 {
 		return slabSize
@@ -38,7 +38,7 @@ func (s *slab) free() {
 	}
 }
 
-// copyIn copies the bytes of a record into memory of the queue: the log's reader reuses its buffer.
+// copyIn copies a record into the queue's memory, because the WAL reader reuses its buffer.
 func (q *sendQueue) copyIn(r *pending) {
 	size := r.bytes()
 	if q.slab == nil || cap(q.slab.buf)-len(q.slab.buf) < size {
@@ -52,7 +52,7 @@ func (q *sendQueue) copyIn(r *pending) {
 	r.slab = s
 }
 
-// leaveSlab puts nothing more into the current slab.
+// leaveSlab stops appending to the current slab.
 func (q *sendQueue) leaveSlab() {
 	if q.slab != nil && q.slab.records == 0 {
 		q.slab.free()
@@ -60,12 +60,12 @@ func (q *sendQueue) leaveSlab() {
 	q.slab = nil
 }
 
-// free forgets a record of the queue, and frees its slab if it was the last record there.
+// free releases a record, and its slab if no other record uses it.
 func (q *sendQueue) free(r *pending) {
 	q.bytes -= r.bytes()
 	r.slab.records--
 	if r.slab.records == 0 && r.slab != q.slab {
 		r.slab.free()
 	}
-	*r = pending{} // the array must not keep it
+	*r = pending{} // drop the backing array's references
 }

@@ -7,11 +7,11 @@ import (
 	"narad/segment"
 )
 
-// unplaced is the destination of messages whose address has no destination now: a partition that is
-// still to come, or a topic that the metastore has and that is not in service. They got a 202, so
-// the dispatcher never drops them for that. Their queue keeps them in order like any other, and its
-// commits fail until the router knows the address. From then on it is the queue of that
-// destination.
+// unplaced is a placeholder destination for an address that cannot be routed yet, such as a
+// partition that is still being created or a topic that is in the metastore but not in service. Its
+// messages were acknowledged with a 202, so they are never dropped for that reason. They are queued
+// in order as usual, and commits fail until the router resolves the address, at which point the
+// real destination takes over the queue.
 type unplaced struct {
 	d  *Dispatcher
 	at Address
@@ -38,8 +38,8 @@ func (n unplaced) Find(records []segment.Record) ([]segment.Stored, error) {
 	return dest.Find(records)
 }
 
-// tryPlace asks the router again where an address is. If there is a destination now, the queue of
-// the address becomes its queue. If the topic was deleted, the queue is retired.
+// tryPlace retries routing an address. On success the destination takes over the address's queue.
+// If the topic was deleted, the queue is retired.
 func (d *Dispatcher) tryPlace(n unplaced) (Destination, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -55,7 +55,7 @@ func (d *Dispatcher) tryPlace(n unplaced) (Destination, error) {
 	return dest, err
 }
 
-// rename makes a queue the queue of another destination, which has none. It needs d.mu.
+// rename reassigns q to a destination that has no queue. It needs d.mu.
 func (d *Dispatcher) rename(q *sendQueue, to Destination) {
 	d.unregister(q)
 	if q.listed {

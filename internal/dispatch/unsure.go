@@ -9,36 +9,38 @@ import (
 	"narad/wal"
 )
 
-// A node that is out of touch with its cluster may accept messages for an incarnation that has
-// ended. It dispatches them like any others, so its consumers get them. But their partition may
-// vanish when the node returns. So the ingress log keeps these unsure records until the leader has
-// been asked. If their incarnation has ended, they go to the topic that has the name now.
+// A node whose membership lease has expired may accept messages for an incarnation that has already
+// ended. It dispatches them normally, so that its consumers receive them, but their partition may
+// vanish when the node reconnects. The WAL therefore retains these provisional records until the
+// leader has been consulted. If their incarnation has ended, they are redirected to its successor,
+// the topic that now has the name.
 
-// unsureRetry is the pause between two questions to the leader.
+// provisionalRetry is the interval between queries to the leader.
 const unsureRetry = 250 * time.Millisecond
 
-// Authority knows which incarnations of a cluster have ended.
+// Authority knows which topic incarnations in a cluster have ended.
 type Authority interface {
-	// Confirm returns nil when the node knows all that a leader with a majority knew at the call.
+	// Confirm returns nil once the node has caught up with everything that a leader with a quorum
+	// knew at the time of the call.
 	Confirm() error
-	// Ended reports whether the node knows no such incarnation. The answer is certain only after
-	// Confirm. heir is a partition of the topic that has the name now, or zero.
+	// Ended reports whether the incarnation is unknown to the node, which is conclusive only after
+	// Confirm. successor is a partition of the topic that now has the name, or zero.
 	Ended(Address) (heir Address, ended bool)
 }
 
-// unsureSpan records that the unsure records for an address are in [from, to) of the ingress log.
+// provisionalSpan is the WAL range [from, to) that contains an address's provisional records.
 type unsureSpan struct {
 	at       Address
 	from, to uint64
 }
 
-// unsureRecords are the records that wait for the word of the leader. Dispatcher.mu guards them.
+// provisionalRecords tracks the records that await the leader's decision. Dispatcher.mu guards it.
 type unsureRecords struct {
 	spans     []*unsureSpan
-	byAddress map[Address]*unsureSpan // nil while no task asks the leader
+	byAddress map[Address]*unsureSpan // nil unless resolveProvisional is running
 }
 
-// keepUnsure notes a new record. It needs d.mu.
+// keepProvisional tracks a new provisional record. It needs d.mu.
 func (d *Dispatcher) keepUnsure(at Address, seq uint64) {
 	u := &d.unsure
 	if u.byAddress == nil {
@@ -53,9 +55,9 @@ func (d *Dispatcher) keepUnsure(at Address, seq uint64) {
 	span.to = seq + 1
 }
 
-// clearUnsure is the task that runs while there are unsure records.
+// resolveProvisional is the task that runs while there are provisional records.
 func (d *Dispatcher) clearUnsure() {
-	// An answer counts only for records that were accepted before the question.
+	// A confirmation covers only records accepted before it was requested.
 	for spans := d.unsureSpans(); len(spans) > 0; spans = d.unsureSpans() {
 		if d.opts.Authority.Confirm() == nil {
 			for _, span := range spans {
@@ -68,7 +70,7 @@ func (d *Dispatcher) clearUnsure() {
 	}
 }
 
-// unsureSpans returns copies of the spans. If there is none, the task must end.
+// provisionalSpans returns copies of the spans. If there are none, the task must exit.
 func (d *Dispatcher) unsureSpans() (spans []unsureSpan) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -81,7 +83,7 @@ func (d *Dispatcher) unsureSpans() (spans []unsureSpan) {
 	return spans
 }
 
-// decide releases a span, after its records have gone to the heir if there is one.
+// decide releases a span, first redirecting its records to the successor if there is one.
 func (d *Dispatcher) decide(span unsureSpan) {
 	heir, _ := d.opts.Authority.Ended(span.at)
 	if heir == (Address{}) {
@@ -91,8 +93,8 @@ func (d *Dispatcher) decide(span unsureSpan) {
 	}
 }
 
-// bequeath commits the records of a span to the heir. They keep their origins, so a repetition
-// after a crash stores nothing twice.
+// redirect commits a span's records to the successor. They keep their origins, so repeating it
+// after a crash stores no duplicates.
 func (d *Dispatcher) bequeath(span unsureSpan, heir Address) error {
 	dest, err := d.lookUp(heir)
 	if err != nil {
@@ -116,7 +118,7 @@ func (d *Dispatcher) bequeath(span unsureSpan, heir Address) error {
 	return nil
 }
 
-// readUnsure takes the records for one commit from the front of a span.
+// readProvisional consumes one batch of records from the front of a span.
 func (d *Dispatcher) readUnsure(reader *wal.Reader, span *unsureSpan) (s shipment, err error) {
 	for bytes := 0; len(s.records) < emptyRecords && bytes < emptyBytes; {
 		seq, payload, ok, err := reader.Next()
@@ -135,7 +137,7 @@ func (d *Dispatcher) readUnsure(reader *wal.Reader, span *unsureSpan) (s shipmen
 	return s, nil
 }
 
-// release lets the checkpoint pass the unsure records for an address that are below a number.
+// release lets the checkpoint pass an address's provisional records up to, but excluding, below.
 func (d *Dispatcher) release(at Address, below uint64) {
 	defer d.Wake()
 	d.mu.Lock()
@@ -159,8 +161,9 @@ func (d *Dispatcher) needed() uint64 {
 	return seq
 }
 
-// mayDiscard reports whether the incarnation of an address has certainly ended, and its unsure
-// records are with the heir. A replica may be older than the ingress log, so the leader is asked.
+// mayDiscard reports whether an address's incarnation has definitely ended and its provisional
+// records have been redirected. It asks the leader, because the local replica may be older than the
+// WAL.
 func (d *Dispatcher) mayDiscard(at Address) bool {
 	d.mu.Lock()
 	undecided := d.unsure.byAddress[at] != nil

@@ -6,13 +6,13 @@ import (
 	"narad/internal/fifo"
 )
 
-// window knows which records are done, from the lowest one that is not to the last one read.
+// window tracks which records are done, from the checkpoint to the last record read.
 //
 //	base          the checkpoint: all records below are done
 //	├─ ✗ ✓ ✓ ✗ ✓ ✗ ─┤
 type window struct {
 	base      uint64           // the lowest record that is not done
-	committed fifo.Queue[bool] // of base, base+1, …
+	committed fifo.Queue[bool] // for base, base+1, …
 }
 
 func (w *window) size() int { return w.committed.Len() }
@@ -23,8 +23,8 @@ func (w *window) add(seq uint64) {
 	w.committed.Push(false)
 }
 
-// passTo notes that seq is the next record. The records between the last one and it are damaged for
-// good, and count as done: the ingress log has named them.
+// passTo advances the window so that seq is the next record. Any gap consists of permanently
+// corrupt records, which the WAL has already reported and which count as done.
 func (w *window) passTo(seq uint64) {
 	if seq < w.base+uint64(w.size()) {
 		panic(fmt.Sprintf("dispatch: ingress record %d follows %d", seq, w.base+uint64(w.size())-1))
@@ -38,7 +38,7 @@ func (w *window) passTo(seq uint64) {
 	}
 }
 
-// done notes that a record is done, and moves the base over all records that are.
+// done marks a record as done and advances base over the completed prefix.
 func (w *window) done(seq uint64) {
 	w.committed.Items()[seq-w.base] = true
 	for w.size() > 0 && w.committed.Items()[0] {

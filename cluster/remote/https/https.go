@@ -1,5 +1,8 @@
-// Package https carries the requests of package remote. It uses TLS 1.2 or newer, follows no
-// redirect and uses no proxy. It connects only to destinations that the operator's [Policy] allows.
+// Package https is the transport for package remote. It requires TLS 1.2 or later, follows no
+// redirects and uses no proxy. It connects only to destinations that the operator's [Policy]
+// allows.
+//
+// This package is not a stable API.
 package https
 
 import (
@@ -23,7 +26,7 @@ import (
 )
 
 const (
-	answerBytesMax  = 4 << 20 // a topic with its schema and all partitions fits
+	answerBytesMax  = 4 << 20 // enough for a topic with its schema and all partitions
 	pemBytesMax     = 64 << 10
 	certificatesMax = 16
 	connectTime     = 10 * time.Second
@@ -55,12 +58,13 @@ func (p Policy) Connect(r *metastore.Remote) (remote.Conn, error) {
 
 func millis(ms int64) time.Duration { return time.Duration(ms) * time.Millisecond }
 
-// authorities returns nil, which means the authorities of the system, for an empty text.
+// authorities parses PEM CA certificates. For empty text it returns nil, which selects the system
+// roots.
 func authorities(text string) (*x509.CertPool, error) {
 	if text == "" {
 		return nil, nil
 	}
-	bad := fmt.Errorf("ca_pem must be 1 to %d certificates and nothing else, in at most %d bytes",
+	bad := fmt.Errorf("ca_pem must contain only 1 to %d certificates and be at most %d bytes",
 		certificatesMax, pemBytesMax)
 	pool := x509.NewCertPool()
 	for n, rest := 0, []byte(text); n == 0 || len(bytes.TrimSpace(rest)) > 0; n++ {
@@ -77,7 +81,7 @@ func authorities(text string) (*x509.CertPool, error) {
 	return pool, nil
 }
 
-// conn has the connections to one remote.
+// conn holds the connections to one remote.
 type conn struct {
 	base   string
 	limits metastore.RemoteLimits
@@ -87,8 +91,7 @@ type conn struct {
 	since time.Time
 }
 
-// currentPool replaces all connections from time to time, so that a new address in DNS takes
-// effect.
+// currentPool periodically replaces all connections, so that DNS changes take effect.
 func (c *conn) currentPool() *http.Transport {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -99,7 +102,7 @@ func (c *conn) currentPool() *http.Transport {
 	return c.pool
 }
 
-// Close implements [remote.Conn]. The farewell of TLS may wait for the network.
+// Close implements [remote.Conn]. It uses a goroutine because sending close_notify may block.
 func (c *conn) Close() { go c.currentPool().CloseIdleConnections() }
 
 // Prepare implements [remote.Conn].
@@ -148,7 +151,7 @@ func classify(err error) *remote.Failure {
 	switch {
 	case errors.Is(err, errAddress):
 		f.Class = remote.DestinationRefused
-	case strings.Contains(err.Error(), "tls: "): // most errors of a handshake have no type
+	case strings.Contains(err.Error(), "tls: "): // most handshake errors are untyped
 		f.Class = remote.TLSFailed
 	}
 	return f

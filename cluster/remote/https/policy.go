@@ -14,12 +14,12 @@ import (
 
 const urlBytesMax = 2048
 
-// Policy is the operator's limit on destinations. Administrators choose URLs through the HTTP
-// interface, and must not reach the node's own network that way.
+// Policy is the operator's restriction on destinations. Administrators set URLs through the HTTP
+// API, and must not be able to reach the node's own network that way.
 type Policy struct {
 	Hosts     []string       // names, or *.domain; empty: any
 	Ports     []string       // empty: none
-	Addresses []netip.Prefix // allowed although they are not public
+	Addresses []netip.Prefix // allowed even though they are not public
 }
 
 // Restricted implements [remote.Connector].
@@ -66,8 +66,8 @@ func hostMatches(host, pattern string) bool {
 
 var errAddress = errors.New("the address is not public, and not in remotes.allow_addresses")
 
-// special has the networks that are not public although package netip calls them global. The ones
-// of IPv6 can embed any address of IPv4.
+// special lists the networks that package netip considers global but that are not public. The IPv6
+// ones can embed any IPv4 address.
 var special = func() (all []netip.Prefix) {
 	for _, text := range []string{
 		"0.0.0.0/8", "100.64.0.0/10", "192.0.0.0/24", "198.18.0.0/15", "240.0.0.0/4",
@@ -88,7 +88,7 @@ func (p Policy) checkAddress(addr netip.Addr) error {
 	return errAddress
 }
 
-// control checks the address of each connection, after DNS. So a name cannot point elsewhere later.
+// control checks each connection's address after DNS resolution, which defeats DNS rebinding.
 func (p Policy) control(_, address string, _ syscall.RawConn) error {
 	at, err := netip.ParseAddrPort(address)
 	if err != nil {

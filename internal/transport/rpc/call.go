@@ -11,19 +11,19 @@ import (
 	"narad/internal/transport/wire"
 )
 
-// DefaultBudget is the budget of a call that names none.
+// DefaultBudget is the timeout of a call that does not set one.
 const DefaultBudget = 5 * time.Second
 
-// A call fails with the [wire.Error] of its handler, or with an error that wraps one of these two.
+// A call fails with its handler's [wire.Error], or with an error that wraps one of these.
 var (
-	// no handler has seen it, and none will
+	// ErrNotSent means that no handler has seen the request, and none will.
 	ErrNotSent = errors.New("the request was not delivered")
 	ErrUnknown = errors.New("the outcome is unknown") // a handler may have run, or may still
 )
 
-// Causes that [ErrNotSent] and [ErrUnknown] come with.
+// Causes that accompany [ErrNotSent] and [ErrUnknown].
 var (
-	ErrTimeout   = errors.New("no answer in time")
+	ErrTimeout   = errors.New("timed out waiting for a response")
 	ErrCancelled = errors.New("the call was cancelled")
 	ErrClosed    = errors.New("the node is stopping")
 )
@@ -32,11 +32,11 @@ var (
 type Call struct {
 	Peer   string
 	Op     wire.Op
-	Body   wire.Message  // may be nil; the caller may change it as soon as the call has started
-	Budget time.Duration // 0 means DefaultBudget; a call with a negative one is not sent
-	Bulk   bool          // use the lane of large copies
-	// Late, if set, runs once if the caller gives up a request that was sent. It gets the reply, or
-	// an error when the session ends and no reply can come any more. The session waits for Late.
+	Body   wire.Message  // may be nil; may be modified once the call has started
+	Budget time.Duration // 0 means DefaultBudget; if negative, the call is not sent
+	Bulk   bool          // use the lane for large transfers
+	// Late, if set, runs once if the caller abandons a request that was already sent. It receives
+	// the reply, or an error if the session ends first. It blocks the session while it runs.
 	Late func(Reply)
 }
 
@@ -46,19 +46,19 @@ type Reply struct {
 	err  error
 }
 
-// Decode returns the error of the call, or fills m. A nil m ignores the body.
+// Decode returns the call's error, or decodes the body into m unless m is nil.
 func (r Reply) Decode(m wire.Message) error {
 	if r.err != nil || m == nil {
 		return r.err
 	}
 	if err := wire.Decode(r.body, m); err != nil {
-		// The status of err stays hidden: it would read as a refusal, but the handler has run.
+		// Hide err's status, which would look like a rejection even though the handler has run.
 		return fmt.Errorf("%w: unreadable reply: %v", ErrUnknown, err)
 	}
 	return nil
 }
 
-// Pending is a call under way. Only one task waits for it; any task may cancel it.
+// Pending is an in-flight call. Only one task may wait for it, but any task may cancel it.
 type Pending struct {
 	link     *link
 	op       wire.Op
@@ -68,7 +68,7 @@ type Pending struct {
 	deadline env.Instant
 	waiter   env.Waiter
 
-	// The lock of the link guards changes of these fields.
+	// Writes to these fields are guarded by link.mu.
 	number uint64 // 0 until the request is sent
 	reply  Reply  // valid once done is set
 	done   atomic.Bool
@@ -82,7 +82,7 @@ func (e *Endpoint) Call(c Call, reply wire.Message) error {
 	}
 	e.start(p, c)
 	err := p.Wait(reply)
-	// A used waiter may hold a permit, so a pool would make a simulated run unrepeatable.
+	// A used waiter may hold a permit, so pooling would make a simulated run nondeterministic.
 	if err == nil && e.env.Real() {
 		p.number, p.reply, p.late, p.body = 0, Reply{}, nil, reusable(p.body)
 		p.done.Store(false)
@@ -91,7 +91,7 @@ func (e *Endpoint) Call(c Call, reply wire.Message) error {
 	return err
 }
 
-// Start begins a call and never waits. A caller that needs no reply may drop the result.
+// Start begins a call without blocking. A caller that needs no reply may drop the result.
 func (e *Endpoint) Start(c Call) *Pending {
 	p := e.newPending()
 	e.start(p, c)
@@ -116,7 +116,7 @@ func (e *Endpoint) start(p *Pending, c Call) {
 	p.link.submit(p)
 }
 
-// Wait waits for the end of the call and decodes the answer into reply, which may be nil.
+// Wait waits for the call to finish and decodes the response into reply, which may be nil.
 func (p *Pending) Wait(reply wire.Message) error {
 	p.Await(env.Forever)
 	err := p.reply.Decode(reply)
@@ -127,8 +127,7 @@ func (p *Pending) Wait(reply wire.Message) error {
 	return err
 }
 
-// Await waits until the call has ended or the clock reaches until. It reports whether the call has
-// ended; Wait then returns at once.
+// Await reports whether the call finishes by until. If it does, Wait returns immediately.
 func (p *Pending) Await(until env.Instant) bool {
 	for !p.done.Load() {
 		if p.waiter.ParkUntil(min(until, p.deadline)) {
@@ -142,8 +141,8 @@ func (p *Pending) Await(until env.Instant) bool {
 	return p.done.Load()
 }
 
-// Cancel gives the call up and notifies the peer. It never waits. It does nothing if the reply has
-// come already: Wait still returns that reply.
+// Cancel abandons the call and notifies the peer, without blocking. If the reply has already
+// arrived, Cancel does nothing and Wait still returns it.
 func (p *Pending) Cancel() { p.link.giveUp(p, ErrCancelled) }
 
 func (p *Pending) end(r Reply) {
@@ -158,7 +157,7 @@ func (p *Pending) failure(outcome, cause error) Reply {
 	return Reply{err: fmt.Errorf("%v at node %s: %w: %w", p.op, p.link.peer, outcome, cause)}
 }
 
-// answer turns a frame into the result of the call.
+// parseReply converts a reply frame to the call's result.
 func (p *Pending) answer(status wire.Status, body []byte) Reply {
 	switch status {
 	case wire.OK:

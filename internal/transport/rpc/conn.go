@@ -14,28 +14,28 @@ import (
 )
 
 const (
-	// The dialling node pings a silent peer: soon while calls wait, and seldom otherwise.
+	// The dialling node pings a silent peer: quickly while calls are pending, and rarely otherwise.
 	busyPing = time.Second
 	idlePing = 10 * time.Second
-	// patience is the time for the answer to a ping, and for the write of one chunk.
+	// ioTimeout bounds the wait for a pong, and the write of one chunk.
 	patience = 5 * time.Second
 	// idleLimit is how long the serving node keeps a silent session.
 	idleLimit = 30 * time.Second
 
 	readBuffer = 16 << 10
 	chunk      = 256 << 10
-	maxBacklog = 4 * wire.MaxBody // bytes that may wait for the writer
-	maxReused  = 1 << 20          // a larger buffer goes to the garbage collector
+	maxBacklog = 4 * wire.MaxBody // bytes that may be queued for the writer
+	maxReused  = 1 << 20          // larger buffers are not reused
 
 	bulkLane = 1 // the code of the hello frame
 )
 
 var (
-	errSilent  = errors.New("the peer is silent")
-	errStalled = errors.New("the peer does not read")
+	errSilent  = errors.New("the peer is not responding")
+	errStalled = errors.New("the peer is not reading")
 )
 
-// conn sends and receives frames on one session, and closes the session if the peer seems gone.
+// conn sends and receives frames on one session, and closes it if the peer appears to be gone.
 type conn struct {
 	e       *Endpoint
 	session env.Session
@@ -47,18 +47,18 @@ type conn struct {
 	ended   *env.Event
 
 	mu        sync.Mutex // guards the fields below
-	out       []byte     // frames that wait for the writer
+	out       []byte     // frames queued for the writer
 	err       error      // why the session has ended
 	finishing bool       // the writer closes the session when out is empty
 	heard     env.Instant
-	nextLook  env.Instant // of the watcher
-	// Each of these is the beginning of a wait, or env.Forever.
+	nextLook  env.Instant // when the watcher next wakes
+	// Each of these is the start of a wait, or env.Forever.
 	expecting env.Instant // for replies
 	pinged    env.Instant // for any byte after a ping
 	writing   env.Instant // for the write of a chunk
 }
 
-// open starts the writer and the watcher of a session. The caller reads until an error comes.
+// open starts a session's writer and watcher. The caller must read until it gets an error.
 func (e *Endpoint) open(s env.Session, dialled bool) *conn {
 	c := &conn{
 		e: e, session: s, dialled: dialled,
@@ -94,7 +94,7 @@ func (c *conn) close(cause error) error {
 	return cause
 }
 
-// finish ends the session after the frames that wait.
+// finish ends the session once the queued frames are written.
 func (c *conn) finish() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -102,7 +102,7 @@ func (c *conn) finish() {
 	c.writer.Unpark()
 }
 
-// send gives a frame to the writer and never waits. After an error no byte of the frame leaves.
+// send queues a frame without blocking. On error, no part of the frame is sent.
 func (c *conn) send(h wire.Header, body []byte) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -111,7 +111,7 @@ func (c *conn) send(h wire.Header, body []byte) error {
 		return c.err
 	case c.finishing:
 		return ErrClosed
-	case len(c.out) > maxBacklog && h.Kind != wire.FrameCancel: // a call has one cancel at most
+	case len(c.out) > maxBacklog && h.Kind != wire.FrameCancel: // at most one cancel per call
 		return errStalled
 	}
 	c.appendLocked(h, body)
@@ -125,7 +125,7 @@ func (c *conn) appendLocked(h wire.Header, body []byte) {
 	c.out = wire.AppendFrame(c.out, h, body)
 }
 
-// signal sends a frame without a body, if the session takes it.
+// signal sends a frame with no body, ignoring errors.
 func (c *conn) signal(kind wire.FrameKind, call uint64) {
 	_ = c.send(wire.Header{Kind: kind, Call: call}, nil)
 }
@@ -150,7 +150,7 @@ func (c *conn) write() {
 		}
 		if len(batch) == 0 {
 			c.writer.Park()
-			c.e.env.Yield() // tasks that are ready add their frames to this write
+			c.e.env.Yield() // let runnable tasks add their frames to this write
 		}
 	}
 }
@@ -170,7 +170,7 @@ func reusable(b []byte) []byte {
 	return b[:0]
 }
 
-// Read feeds the buffer of the reader, and notes that the peer lives.
+// Read fills the read buffer and records that the peer is alive.
 func (c *conn) Read(p []byte) (int, error) {
 	n, err := c.session.Read(p)
 	c.mu.Lock()
@@ -180,7 +180,7 @@ func (c *conn) Read(p []byte) (int, error) {
 }
 
 // read returns the next frame. The body is valid until the next read, unless it is passed to
-// [keep]. An error has closed the session.
+// [keep]. On error the session is closed.
 func (c *conn) read() (h wire.Header, body []byte, err error) {
 	if _, err := io.ReadFull(c.in, c.header[:]); err != nil {
 		return h, nil, c.close(err)
@@ -209,7 +209,7 @@ func (c *conn) readBody(size int) ([]byte, error) {
 		if _, err := io.ReadFull(c.in, part); err != nil {
 			return nil, err
 		}
-		// On a slow link the peer's ping waits behind this frame.
+		// On a slow link the peer's ping is queued after this frame.
 		if now := c.e.env.Now(); now.Sub(told) >= busyPing {
 			c.signal(wire.FramePong, 0)
 			told = now
@@ -218,7 +218,7 @@ func (c *conn) readBody(size int) ([]byte, error) {
 	return body, nil
 }
 
-// keep returns the body of a frame in memory of its own.
+// keep returns a frame body that does not alias the read buffer.
 func keep(body []byte) []byte {
 	if len(body) > readBuffer {
 		return body
@@ -226,7 +226,7 @@ func keep(body []byte) []byte {
 	return bytes.Clone(body)
 }
 
-// expect notes since when calls wait for replies; env.Forever means that none does.
+// expect records since when calls have been waiting for replies, or env.Forever if none are.
 func (c *conn) expect(since env.Instant) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -252,7 +252,7 @@ func (c *conn) watch() {
 	}
 }
 
-// look sends a ping if one is due. It returns the time of the next look, or a reason to close.
+// check sends a ping if one is due. It returns the time of the next check, or a reason to close.
 func (c *conn) look(now env.Instant) (env.Instant, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -269,14 +269,14 @@ func (c *conn) look(now env.Instant) (env.Instant, error) {
 	if c.dialled {
 		next = min(next, c.pingLocked(now))
 	}
-	// An earlier look that is planned stays. Otherwise each call would wake the watcher again.
+	// Keep an earlier scheduled check, or every call would wake the watcher again.
 	if c.nextLook <= now || next < c.nextLook {
 		c.nextLook = next
 	}
 	return c.nextLook, nil
 }
 
-// pingLocked sends a ping if one is due, and returns when to ask again.
+// pingLocked sends a ping if one is due, and returns when to check again.
 func (c *conn) pingLocked(now env.Instant) env.Instant {
 	due := min(c.heard.Add(idlePing), max(c.heard, c.expecting).Add(busyPing))
 	if now < due {

@@ -11,7 +11,7 @@ import (
 	"narad/internal/transport/wire"
 )
 
-// flushTime is how long Close waits for the last frames to leave.
+// flushTimeout is how long Close waits for the last frames to be written.
 const flushTime = time.Second
 
 // Options configure an endpoint.
@@ -20,29 +20,28 @@ type Options struct {
 	Net env.Net // the endpoint closes it
 	// Addr returns the address of a node, or "" for an unknown one.
 	Addr func(node string) string
-	// Slots bounds the running handlers of [Messaging], and those of [Commits]. It is 64 at least.
+	// Slots limits concurrent handlers in each of [Messaging] and [Commits]. The minimum is 64.
 	Slots int
 }
 
-// Change reports that a session for ordinary calls began or ended. For one peer and direction, up
-// and down alternate. An inbound session is up before its first request and down after its last
-// one.
+// Change reports that a non-bulk session started or ended. Up and down alternate for each peer and
+// direction. An inbound session is up before its first request and down after its last.
 type Change struct {
 	Peer    string
 	Up      bool
-	Inbound bool // the session carries the calls of the peer; otherwise those of this node
+	Inbound bool // the session carries the peer's calls rather than this node's
 }
 
-// Observer hears the end of each call of this node.
+// Observer is called when one of this node's calls finishes.
 type Observer func(op wire.Op, took time.Duration, err error)
 
-// route names the sessions with one peer in one lane.
+// route identifies one lane to one peer.
 type route struct {
 	peer string
 	bulk bool
 }
 
-// Endpoint makes the calls of one node and serves those of its peers.
+// Endpoint makes one node's calls and serves those of its peers.
 type Endpoint struct {
 	env      *env.Env
 	net      env.Net
@@ -58,14 +57,14 @@ type Endpoint struct {
 	mu       sync.Mutex // guards the fields below
 	closed   bool
 	links    map[route]*link
-	ordered  []*link // the same links, by age
+	ordered  []*link // the values of links, oldest first
 	inbound  map[route]*inbound
 	conns    []*conn
 	watchers []func(Change)
-	refusals map[refusal]env.Instant // when the memory of each one ends
+	refusals map[refusal]env.Instant // when each one expires
 }
 
-// New returns an endpoint that can call. It serves peers after [Endpoint.Serve].
+// New returns an endpoint that is ready to make calls. It serves peers after [Endpoint.Serve].
 func New(o Options) *Endpoint {
 	e := &Endpoint{
 		env: o.Env, net: o.Net, addr: o.Addr, tasks: o.Env.NewGroup(),
@@ -75,24 +74,24 @@ func New(o Options) *Endpoint {
 	for class := range classes {
 		e.gates[class].slots = class.slots(o.Slots)
 	}
-	// A cancel must not hit a call of this node's previous process.
+	// Start at a random number, so that a cancel cannot hit a call from a previous run.
 	seed := o.Env.Seed("rpc calls")
 	e.lastCall.Store(binary.BigEndian.Uint64(seed[:]) >> 1)
 	return e
 }
 
-// Handle names the handler of an operation. Call it before Serve: a peer remembers a refusal.
+// Handle registers an operation's handler. Call it before Serve, because peers remember rejections.
 func (e *Endpoint) Handle(op wire.Op, class Class, h Handler) {
 	e.handlers[op].Store(&handler{class, h})
 }
 
-// Handler returns the arguments of the last Handle for an operation, so that a world can wrap them.
+// Handler returns an operation's registered class and handler, so that a simulation can wrap them.
 func (e *Endpoint) Handler(op wire.Op) (Class, Handler) {
 	h := e.handlers[op].Load()
 	return h.class, h.run
 }
 
-// Watch adds a function that hears each [Change]. The session waits for fn, so fn may start calls
+// Watch registers fn to be called on each [Change]. fn blocks the session, so it may start calls
 // but must not wait for them.
 func (e *Endpoint) Watch(fn func(Change)) {
 	e.mu.Lock()
@@ -100,10 +99,10 @@ func (e *Endpoint) Watch(fn func(Change)) {
 	e.watchers = append(e.watchers, fn)
 }
 
-// Observe sets the observer of calls.
+// Observe sets the call observer.
 func (e *Endpoint) Observe(o Observer) { e.observer.Store(&o) }
 
-// Serve begins to accept the sessions of peers, and returns.
+// Serve starts accepting peer sessions in the background.
 func (e *Endpoint) Serve() {
 	e.tasks.Go("rpc accept", func() {
 		for order := 0; ; order++ {
@@ -162,7 +161,7 @@ func (e *Endpoint) findLink(r route) *link {
 	return e.links[r]
 }
 
-// link returns the link of a route, and makes it at the first use.
+// link returns a route's link, creating it on first use.
 func (e *Endpoint) link(r route) *link {
 	e.mu.Lock()
 	defer e.mu.Unlock()

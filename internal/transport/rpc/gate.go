@@ -8,16 +8,16 @@ import (
 	"narad/internal/transport/wire"
 )
 
-// Class decides where a handler runs. Each class has a bound of its own, so a probe never waits
-// behind the syncs of commits.
+// Class determines where a handler runs. Each class has its own concurrency limit, so a probe never
+// waits for commit syncs.
 type Class uint8
 
-// The classes of handlers. All but Inline run in a task of their own.
+// Handler classes. All but Inline run in their own task.
 const (
-	Inline    Class = iota // in the task that reads the session; for work in memory only
+	Inline    Class = iota // on the session's reader; for in-memory work only
 	Messaging              // short work for consumers
 	Commits                // writes and syncs
-	Transfers              // copies of partitions
+	Transfers              // partition copies
 	Unbounded              // long polls, and handlers that call other nodes
 	classes
 )
@@ -25,14 +25,14 @@ const (
 const (
 	minSlots      = 64
 	transferSlots = 8
-	// maxWaiting bounds the memory of the requests that wait at one gate, in bytes.
+	// maxWaiting limits the bytes of requests queued at one gate.
 	maxWaiting  = 256 << 20
-	requestCost = 1 << 10 // counted for a request beside its body
+	requestCost = 1 << 10 // per-request overhead, in addition to its body
 )
 
 var (
 	errDraining = wire.Errorf(wire.NotRun, "the peer is stopping")
-	errBusy     = wire.Errorf(wire.NotRun, "too many requests wait at the peer")
+	errBusy     = wire.Errorf(wire.NotRun, "too many requests are queued at the peer")
 	errExpired  = wire.Errorf(wire.NotRun, "the request waited too long at the peer")
 )
 
@@ -46,7 +46,7 @@ func (c Class) slots(configured int) int {
 	return max(configured, minSlots)
 }
 
-// gate bounds the running handlers of one class. Further requests wait in order.
+// gate limits one class's concurrent handlers. Further requests queue in order.
 type gate struct {
 	slots int
 
@@ -54,11 +54,11 @@ type gate struct {
 	running int
 	waiting []*Request
 	cost    int        // of waiting
-	drained *env.Event // not nil: the gate admits no request
+	drained *env.Event // if set, the gate admits no requests
 }
 
-// Drain refuses new requests of a class other than [Inline]; their callers get [ErrNotSent]. It
-// reports whether the requests under way were answered before the clock reached until.
+// Drain rejects new requests of a class other than [Inline]; their callers get [ErrNotSent]. It
+// reports whether the in-flight requests finished by until.
 func (e *Endpoint) Drain(class Class, until env.Instant) bool {
 	g := &e.gates[class]
 	g.mu.Lock()
@@ -91,7 +91,7 @@ func (g *gate) enter(r *Request) {
 	}
 }
 
-// work serves r, and then the requests that wait.
+// work serves r and then any queued requests.
 func (g *gate) work(r *Request) {
 	for ; r != nil; r = g.next() {
 		if r.Cancelled() || r.from.e.env.Now() >= r.Deadline {
@@ -102,7 +102,7 @@ func (g *gate) work(r *Request) {
 	}
 }
 
-// next returns the first waiting request, or frees the slot.
+// next returns the first queued request, or frees the slot.
 func (g *gate) next() *Request {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -13,28 +13,28 @@ import (
 
 const (
 	dialTime = 2 * time.Second
-	// After a failed dial the link waits between these two times. A call shortens the wait.
+	// Backoff after a failed dial. A new call shortens the wait.
 	minBackoff = 25 * time.Millisecond
 	maxBackoff = 2 * time.Second
 )
 
 var errNoAddress = errors.New("the node has no known address")
 
-// link carries the calls of this node to one peer in one lane. Its task dials, and then reads the
-// replies. No caller takes part in a dial, so no caller can spoil it for the others.
+// link carries this node's calls to one peer on one lane. Its task dials and then reads replies.
+// Callers never dial, so one caller's timeout cannot abort a dial that others need.
 type link struct {
 	e *Endpoint
 	route
 	wake *env.Waiter
 
-	mu      sync.Mutex // guards the fields below; taken before the lock of conn
+	mu      sync.Mutex // guards the fields below; taken before conn.mu
 	stopped bool
 	conn    *conn               // nil between sessions
-	queued  []*Pending          // wait for a session
-	sent    map[uint64]*Pending // have no reply yet, including the calls that were given up
+	queued  []*Pending          // waiting for a session
+	sent    map[uint64]*Pending // awaiting a reply, including abandoned calls
 	orphans []uint64            // calls that lost their session; the next one carries their cancels
 	failure error               // of the last dial
-	retryAt env.Instant         // until then calls fail at once with failure
+	retryAt env.Instant         // until then, calls fail immediately with failure
 }
 
 func (l *link) submit(p *Pending) {
@@ -72,7 +72,7 @@ func (l *link) sendLocked(p *Pending, now env.Instant) {
 	}
 }
 
-// giveUp ends a call for its caller. The session goes on.
+// giveUp abandons a call without affecting the session.
 func (l *link) giveUp(p *Pending, cause error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -93,7 +93,7 @@ func (l *link) unreachable() bool {
 	return l.failure != nil
 }
 
-// retry makes the link dial at once, because the peer has shown that it is back.
+// retry makes the link dial immediately, because the peer has shown that it is back.
 func (l *link) retry() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -162,7 +162,7 @@ func (l *link) dialFailed(err error, began env.Instant) {
 	now := l.e.env.Now()
 	l.failure, l.retryAt = err, now.Add(minBackoff)
 	if now.Sub(began) >= dialTime && !l.bulk {
-		l.retryAt = env.Forever // the peer is silent: a call would only waste its budget
+		l.retryAt = env.Forever // the peer is unresponsive, so a call would only time out
 	}
 	l.failQueuedLocked(err)
 }
@@ -193,7 +193,7 @@ func (l *link) attach(c *conn) {
 	if l.bulk {
 		hello.Code = bulkLane
 	}
-	_ = c.send(hello, nil) // the reader learns of a failure
+	_ = c.send(hello, nil) // the reader sees any failure
 	for _, number := range l.orphans {
 		c.signal(wire.FrameCancel, number)
 	}
@@ -223,7 +223,7 @@ func (l *link) replied(h wire.Header, body []byte) {
 	}
 }
 
-// detach ends the calls of a session that has ended.
+// detach fails the calls of a session that has ended.
 func (l *link) detach(cause error) {
 	var late []*Pending
 	l.mu.Lock()

@@ -8,8 +8,8 @@ import (
 	"narad/internal/transport/wire"
 )
 
-// Handler serves a request. It returns the body of the reply, which may be nil, or an error. The
-// caller gets the text of that error with the status of its [wire.Error], or with [wire.Failed].
+// Handler serves a request. It returns the reply body, which may be nil, or an error. The caller
+// receives the error's text, with the status of its [wire.Error] or else [wire.Failed].
 type Handler func(r *Request) (wire.Message, error)
 
 type handler struct {
@@ -17,10 +17,10 @@ type handler struct {
 	run   Handler
 }
 
-// Request is a call of a peer. An [Inline] handler must keep neither the request nor decoded bytes.
+// Request is a call from a peer. An [Inline] handler must not retain it or any decoded bytes.
 type Request struct {
 	Peer     string
-	Deadline env.Instant // the end of the caller's budget, on this node's clock
+	Deadline env.Instant // when the caller times out, on this node's clock
 
 	from    *inbound
 	number  uint64
@@ -29,12 +29,12 @@ type Request struct {
 	out     []byte // the body of the reply
 	undo    func()
 
-	// The lock of from guards these fields.
+	// Guarded by from.mu.
 	cancelled bool
 	onCancel  func()
 }
 
-// Decode fills m from the request. The handler should return an error of Decode as it is.
+// Decode decodes the request into m. Handlers should return its error unchanged.
 func (r *Request) Decode(m wire.Message) error { return wire.Decode(r.body, m) }
 
 // Cancelled reports whether the caller has given up, or its session has ended.
@@ -44,8 +44,8 @@ func (r *Request) Cancelled() bool {
 	return r.cancelled
 }
 
-// OnCancel sets the function that wakes the handler when the request is cancelled. It runs at once
-// if that has happened already. It must not wait, and it may run just after the handler's return.
+// OnCancel sets a function to wake the handler when the request is cancelled. It runs immediately
+// if that has already happened. It must not block, and may run just after the handler returns.
 func (r *Request) OnCancel(fn func()) {
 	r.from.mu.Lock()
 	cancelled := r.cancelled
@@ -58,12 +58,12 @@ func (r *Request) OnCancel(fn func()) {
 	}
 }
 
-// Undo sets the function that takes the effect of the handler back. It runs at most once, after the
-// handler, and only if the caller certainly does not get the reply: the reply cannot be sent, or a
-// cancel comes before it or within [UndoWindow] after it. The session waits for fn.
+// Undo sets a function that reverts the handler's effect. It runs at most once, after the handler,
+// and only if the caller definitely does not get the reply: the reply cannot be sent, or a cancel
+// arrives before it or within [UndoWindow] after it. fn blocks the session.
 func (r *Request) Undo(fn func()) { r.undo = fn }
 
-// reply ends the request.
+// reply completes the request.
 func (r *Request) reply(m wire.Message, err error) {
 	if err == nil {
 		r.out = wire.Append(r.out, m)
@@ -80,7 +80,8 @@ func (r *Request) reply(m wire.Message, err error) {
 	}
 }
 
-// retire turns a running request into an answered one in one step, so that a cancel finds either.
+// retire atomically moves a request from running to undoable, so that a cancel finds it in one or
+// the other.
 func (r *Request) retire() (cancelled bool) {
 	in := r.from
 	in.mu.Lock()
@@ -92,7 +93,7 @@ func (r *Request) retire() (cancelled bool) {
 	return r.cancelled
 }
 
-// send gives the reply to the session, and reports whether the session took it.
+// send queues the reply and reports whether the session accepted it.
 func (r *Request) send(failure error) bool {
 	if failure != nil {
 		r.out = append(r.out[:0], failure.Error()...)

@@ -7,10 +7,10 @@ import (
 	"narad/env"
 )
 
-// UndoWindow is how long after a reply a cancel still takes it back.
+// UndoWindow is how long after a reply a cancel can still undo it.
 const UndoWindow = 2 * time.Second
 
-// callID names a call across the sessions of its peer.
+// callID identifies a call across its peer's sessions.
 type callID struct {
 	peer   string
 	number uint64
@@ -21,8 +21,8 @@ type undo struct {
 	until env.Instant
 }
 
-// undos remembers how to take recent replies back. It drops a whole generation of entries at a
-// time, so a reply costs the same at any rate (CON-47).
+// undos holds the undo functions of recent replies. It drops a whole generation of entries at once,
+// so the cost per reply is constant at any rate (CON-47).
 type undos struct {
 	mu         sync.Mutex // guards the fields below
 	young, old map[callID]undo
@@ -39,7 +39,7 @@ func (u *undos) add(id callID, run func(), now env.Instant) {
 	u.young[id] = undo{run, until}
 }
 
-// run takes a reply back, unless that is done or the window has ended before now.
+// run undoes a reply, unless it was already undone or its window ended before now.
 func (u *undos) run(id callID, now env.Instant) {
 	u.mu.Lock()
 	found, ok := u.young[id]

@@ -11,23 +11,23 @@ import (
 	"time"
 )
 
-// ALPN names of the handshake. Version 2 adds the exchange of a [Verifier] to sessions.
+// ALPN protocol names. Version 2 adds the [Verifier] exchange to sessions.
 const (
 	protocol       = "narad-cluster-2"
 	legacyProtocol = "narad-cluster-1"
 )
 
-// Certificates are the files of mutual TLS. Each certificate of the authority counts as a node's,
-// whatever host it names, so the authority should serve this cluster only.
+// Certificates holds the mutual TLS credentials. Any certificate issued by the CA is accepted as a
+// node's, whatever host it names, so the CA should be dedicated to this cluster.
 type Certificates struct {
-	NotAfter          time.Time // of this node's certificate
-	AuthorityNotAfter time.Time // of the authority that lasts longest
+	NotAfter          time.Time // expiry of this node's certificate
+	AuthorityNotAfter time.Time // latest expiry among the CA certificates
 
 	own       tls.Certificate
 	authority *x509.CertPool
 }
 
-// LoadCertificates reads three files in PEM.
+// LoadCertificates reads three PEM files.
 func LoadCertificates(certFile, keyFile, caFile string) (*Certificates, error) {
 	own, err := tls.LoadX509KeyPair(certFile, keyFile)
 	if err != nil {
@@ -55,11 +55,11 @@ func LoadCertificates(certFile, keyFile, caFile string) (*Certificates, error) {
 	return c, nil
 }
 
-// verify checks that the authority has issued the certificate of the other end.
+// verify checks that the CA issued the peer's certificate.
 func (c *Certificates) verify(state tls.ConnectionState) error {
-	// A node without certificate files shows a blank one.
+	// A node without certificate files presents a blank one.
 	if len(state.PeerCertificates) == 0 || state.PeerCertificates[0].NotAfter.IsZero() {
-		return mismatch("the other end has no certificate")
+		return mismatch("the peer has no certificate")
 	}
 	o := x509.VerifyOptions{
 		Roots: c.authority, Intermediates: x509.NewCertPool(),
@@ -69,7 +69,7 @@ func (c *Certificates) verify(state tls.ConnectionState) error {
 		o.Intermediates.AddCert(cert)
 	}
 	if _, err := state.PeerCertificates[0].Verify(o); err != nil {
-		return mismatch("the certificate of the other end is not valid: " + err.Error())
+		return mismatch("the peer's certificate is not valid: " + err.Error())
 	}
 	return nil
 }
@@ -79,7 +79,7 @@ func tlsConfig(c *Certificates) (*tls.Config, error) {
 	config := &tls.Config{
 		MinVersion: tls.VersionTLS13, NextProtos: []string{protocol, legacyProtocol},
 		SessionTicketsDisabled: true, DynamicRecordSizingDisabled: true,
-		InsecureSkipVerify: true, // the proof of the secret and verify take its place
+		InsecureSkipVerify: true, // replaced by the proof of the secret, and by verify
 	}
 	if c != nil {
 		config.Certificates = []tls.Certificate{c.own}
@@ -90,7 +90,7 @@ func tlsConfig(c *Certificates) (*tls.Config, error) {
 	if err != nil {
 		return nil, err
 	}
-	blank := &x509.Certificate{} // no name and no dates: a stranger learns nothing from it
+	blank := &x509.Certificate{} // no name or dates, so it reveals nothing to an outsider
 	der, err := x509.CreateCertificate(rand.Reader, blank, blank, public, private)
 	config.Certificates = []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: private}}
 	return config, err

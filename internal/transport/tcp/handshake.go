@@ -16,7 +16,7 @@ const (
 	listenerRole = "listener"
 )
 
-// purpose is the service of a port that a connection is for.
+// purpose selects which of a port's services a connection is for.
 type purpose byte
 
 const (
@@ -25,22 +25,22 @@ const (
 	purposes
 )
 
-// The verdicts of the listener.
+// The listener's verdicts.
 const (
 	admitted byte = iota
 	otherNode
 	notServing
 )
 
-// mismatch is a failure that an operator can mend in the configuration.
+// mismatch is a failure that the operator can fix in the configuration.
 type mismatch string
 
 func (m mismatch) Error() string { return string(m) }
 
 const (
-	errWrongSecret mismatch = "the other end does not have this node's NARAD_CLUSTER_SECRET"
-	errHungUp      mismatch = "the other end hung up; its cluster secret may differ from this node's"
-	errOtherNode   mismatch = "a node with another name listens at this address"
+	errWrongSecret mismatch = "the peer does not have this node's NARAD_CLUSTER_SECRET"
+	errHungUp      mismatch = "the peer hung up; its cluster secret may differ from this node's"
+	errOtherNode   mismatch = "a node with a different name is listening at this address"
 )
 
 var (
@@ -48,7 +48,7 @@ var (
 	errClosedEarly = errors.New("connection closed by the peer")
 )
 
-// sessionKey completes the TLS handshake. It returns a key that only the two ends know.
+// sessionKey completes the TLS handshake and returns a key that only the two ends know.
 func (c *conn) sessionKey() ([]byte, error) {
 	if err := c.Handshake(); err != nil {
 		return nil, err
@@ -64,7 +64,7 @@ func proof(secret, role string, sessionKey []byte) []byte {
 	return mac.Sum(nil)
 }
 
-// proven returns the secret of this node that one of the proofs is made with.
+// matchProof returns the local secret that one of the proofs was made with.
 func (p *Port) proven(proofs []byte, role string, sessionKey []byte) (secret string, ok bool) {
 	for _, secret := range p.secrets {
 		for given := range slices.Chunk(proofs, proofSize) {
@@ -76,7 +76,7 @@ func (p *Port) proven(proofs []byte, role string, sessionKey []byte) (secret str
 	return "", false
 }
 
-// introduction returns the first bytes of a dialler. An empty wanted name fits each node.
+// clientHello returns the dialler's first message. An empty wanted name matches any node.
 func (p *Port) introduction(sessionKey []byte, use purpose, wanted string) []byte {
 	return slices.Concat(
 		proof(p.secrets[0], diallerRole, sessionKey), proof(p.secrets[1], diallerRole, sessionKey),
@@ -84,7 +84,7 @@ func (p *Port) introduction(sessionKey []byte, use purpose, wanted string) []byt
 		[]byte(p.config.Node), []byte(wanted))
 }
 
-// introduce is the dialler's part of the handshake.
+// clientHandshake runs the dialler's side of the handshake.
 func (p *Port) introduce(c *conn, use purpose) error {
 	key, err := c.sessionKey()
 	if err != nil {
@@ -111,8 +111,8 @@ func (p *Port) introduce(c *conn, use purpose) error {
 	return errNotServing
 }
 
-// answer is the listener's part of the handshake. It returns the service that takes the connection,
-// or nil if it has turned a member away.
+// serverHandshake runs the listener's side of the handshake. It returns the service for the
+// connection, or nil if it rejected an authenticated member.
 func (p *Port) answer(c *conn) (*service, error) {
 	key, err := c.sessionKey()
 	if err != nil {

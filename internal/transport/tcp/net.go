@@ -35,7 +35,7 @@ func (s *service) verify(c *conn, addr string) (err error) {
 // Peer implements [env.Session].
 func (c *conn) Peer() string { return c.peer }
 
-// Close closes the socket. It skips the farewell of TLS, which waits for a stalled peer.
+// Close closes the socket. It skips TLS close_notify, which would block on a stalled peer.
 func (c *conn) Close() error {
 	if c.verified != nil {
 		defer c.verified.Close()
@@ -43,9 +43,9 @@ func (c *conn) Close() error {
 	return c.NetConn().Close()
 }
 
-// service passes the connections of one purpose to their user.
+// service hands the connections for one purpose to their user.
 type service struct {
-	open     context.Context // ends with Close
+	open     context.Context // cancelled by Close
 	end      context.CancelFunc
 	started  atomic.Bool
 	arrivals chan *conn
@@ -58,8 +58,8 @@ func newService() *service {
 	return s
 }
 
-// serving reports whether the user accepts connections. A node that still recovers its data
-// refuses them, so a caller knows that its request was not delivered.
+// serving reports whether the user is accepting connections. A node that is still recovering
+// rejects them, so callers know that their requests were not delivered.
 func (s *service) serving() bool { return s.started.Load() && s.open.Err() == nil }
 
 func (s *service) offer(c *conn) bool {
@@ -87,10 +87,10 @@ func (s *service) Close() error {
 	return nil
 }
 
-// Verify sets the verifier of sessions. Call it before the first use of [Port.Net].
+// Verify sets the session verifier. Call it before the first use of [Port.Net].
 func (p *Port) Verify(v Verifier) { p.services[forCalls].verifier = v }
 
-// Net returns the sessions of the port. Closing it leaves the streams alone.
+// Net returns the port's sessions. Closing it does not affect the streams.
 func (p *Port) Net() env.Net { return sessions{p.services[forCalls], p} }
 
 type sessions struct {
@@ -113,11 +113,11 @@ func (s sessions) Accept() (env.Session, error) {
 	return nil, net.ErrClosed
 }
 
-// Streams returns the listener for the connections of [Port.DialStream]. Closing it ends these
-// dials too, and leaves the sessions alone.
+// Streams returns the listener for [Port.DialStream] connections. Closing it also cancels those
+// dials, but does not affect the sessions.
 func (p *Port) Streams() net.Listener { return streams{p.services[forStreams], p} }
 
-// DialStream connects with whichever node of the cluster listens at addr.
+// DialStream connects to whichever cluster node is listening at addr.
 func (p *Port) DialStream(addr string, timeout time.Duration) (net.Conn, error) {
 	c, err := p.dial(forStreams, "", addr, timeout)
 	if err != nil {

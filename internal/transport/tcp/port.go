@@ -20,21 +20,22 @@ const (
 	maxHandshakes = 256 // connections that have not been admitted yet
 	warnEvery     = 10 * time.Second
 	hangUpGrace   = time.Second           // see Port.diagnose
-	acceptPause   = 50 * time.Millisecond // after a failed accept, as without free descriptors
+	acceptPause   = 50 * time.Millisecond // after a failed accept, e.g. when out of file descriptors
 )
 
-// Config describes the port of one node.
+// Config configures a node's port.
 type Config struct {
 	Node string
-	// Secret is shared by all nodes. An empty one admits everybody who uses an empty one.
+	// Secret is shared by all nodes. An empty secret admits anyone whose secret is also empty.
 	Secret string
-	// PreviousSecret, if set, is offered and admitted too, so that nodes can change one by one.
+	// PreviousSecret, if set, is also offered and accepted, so that the secret can be rotated one
+	// node at a time.
 	PreviousSecret string
 	Certificates   *Certificates // nil: no mutual TLS
-	Logger         *slog.Logger  // hears of failed handshakes and lookups; may be nil
+	Logger         *slog.Logger  // logs failed handshakes and lookups; may be nil
 }
 
-// Port accepts and dials the connections of one node.
+// Port accepts and dials one node's connections.
 type Port struct {
 	config   Config
 	secrets  [2]string
@@ -46,7 +47,7 @@ type Port struct {
 	refused  atomic.Uint64
 
 	mu       sync.Mutex // guards the fields below
-	greeting []net.Conn // not admitted yet, the oldest first
+	greeting []net.Conn // not admitted yet, oldest first
 	warned   time.Time
 	hangUps  map[string]time.Time // by address: the first of consecutive hang-ups
 }
@@ -54,7 +55,7 @@ type Port struct {
 // Open serves the listener, and closes it in [Port.Close].
 func Open(listener net.Listener, c Config) (*Port, error) {
 	if c.Node == "" || len(c.Node) > math.MaxUint8 {
-		return nil, fmt.Errorf("the name %q of the node must have 1 to 255 bytes", c.Node)
+		return nil, fmt.Errorf("the node name %q must be 1 to 255 bytes long", c.Node)
 	}
 	config, err := tlsConfig(c.Certificates)
 	if err != nil {
@@ -73,7 +74,7 @@ func Open(listener net.Listener, c Config) (*Port, error) {
 // Refused returns the number of incoming connections whose handshake failed.
 func (p *Port) Refused() uint64 { return p.refused.Load() }
 
-// Close stops accepting and dialling. The users of open connections close those.
+// Close stops accepting and dialling. Open connections must be closed by their users.
 func (p *Port) Close() error {
 	for _, s := range p.services {
 		s.Close()
@@ -179,8 +180,8 @@ func (p *Port) diagnose(addr string, err error) error {
 	return err
 }
 
-// warn logs a failed handshake that points to a wrong configuration. It does so seldom, so that a
-// stranger cannot fill the log.
+// warn logs a failed handshake that indicates a misconfiguration. It is rate-limited so that an
+// outsider cannot flood the log.
 func (p *Port) warn(raw net.Conn, err error) {
 	if _, wrong := errors.AsType[mismatch](err); !wrong || p.config.Logger == nil {
 		return
@@ -189,7 +190,7 @@ func (p *Port) warn(raw net.Conn, err error) {
 	defer p.mu.Unlock()
 	if time.Since(p.warned) >= warnEvery {
 		p.warned = time.Now()
-		p.config.Logger.Warn("a connection between nodes was refused",
+		p.config.Logger.Warn("peer connection rejected",
 			"other_end", raw.RemoteAddr().String(), "error", err)
 	}
 }

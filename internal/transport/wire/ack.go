@@ -13,8 +13,8 @@ var (
 // MaxAcks is the largest number of records in an [AckBatch].
 const MaxAcks = 100
 
-// Lease names a lease at the owner of its partition. It has no epoch, because a lease outlives a
-// move that is called off.
+// Lease identifies a lease at its partition's owner. It has no epoch, because a lease survives a
+// cancelled move.
 type Lease struct {
 	Topic     string
 	Partition int32
@@ -36,7 +36,7 @@ type Ack struct {
 	Lease Lease
 }
 
-// AckBatch holds operations that the owner applies in their order.
+// AckBatch holds operations that the owner applies in order.
 type AckBatch struct{ Acks []Ack }
 
 // Fields implements [Message].
@@ -48,7 +48,7 @@ func (m *AckBatch) Fields(c *Codec) {
 	})
 }
 
-// AckResults has one result for each record of a batch. A success has the status OK.
+// AckResults has one result per record in a batch. Success is status OK.
 type AckResults struct{ Results []Error }
 
 // Fields implements [Message].

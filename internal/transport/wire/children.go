@@ -6,7 +6,7 @@ import (
 	"narad/segment"
 )
 
-// The operations of fan-out.
+// Fan-out operations.
 var (
 	OpCopy        = newOp(60, "fanout_copy")    // Copy → Copied
 	OpCountCopies = newOp(61, "fanout_count")   // CountCopies → Copied
@@ -16,13 +16,13 @@ var (
 	OpHurry       = newOp(65, "fanout_hurry")   // AboutParent → an empty ParentPartitions
 )
 
-// Bounds of lists.
+// List length limits.
 const (
 	CopyRecordsMax = 1 << 16
 	familyMax      = 1 << 10 // partitions of a parent, or its children
 )
 
-// ChildPartition names a partition of a child, and the link that feeds it.
+// ChildPartition identifies a child partition and the link that feeds it.
 type ChildPartition struct {
 	Child     string
 	Epoch     string
@@ -35,8 +35,8 @@ func (m *ChildPartition) fields(c *Codec) {
 	Int(c, &m.Partition)
 }
 
-// Copy has records of one partition of a parent, in their order. The owner of the child's partition
-// stores each record whose origin it lacks.
+// Copy carries records from one parent partition, in order. The child partition's owner stores
+// those whose origin it lacks.
 type Copy struct {
 	To      ChildPartition
 	Records []segment.Record
@@ -58,7 +58,7 @@ func copyOrigin(c *Codec, o *record.Origin) {
 	Int(c, &o.Seq)
 }
 
-// CountCopies asks how many records of a range of the parent a partition of the child has.
+// CountCopies asks how many records from a range of the parent a child partition has.
 type CountCopies struct {
 	In    ChildPartition
 	From  record.Origin
@@ -72,13 +72,13 @@ func (m *CountCopies) Fields(c *Codec) {
 	Int(c, &m.Below)
 }
 
-// Copied is the number of the records of a request that the partition had before it.
+// Copied is the number of a request's records that the partition already had.
 type Copied struct{ Count int64 }
 
 // Fields implements [Message].
 func (m *Copied) Fields(c *Codec) { Int(c, &m.Count) }
 
-// AboutParent is a request about a parent. The node first waits for a version of the metastore.
+// AboutParent is a query about a parent. The node first waits for the given metastore version.
 type AboutParent struct {
 	Parent  string
 	ID      base.Incarnation
@@ -92,7 +92,7 @@ func (m *AboutParent) Fields(c *Codec) {
 	Int(c, &m.Version)
 }
 
-// ParentPartitions has the partitions of a parent that a node owns and can read.
+// ParentPartitions lists the parent partitions that a node owns and can read.
 type ParentPartitions struct {
 	Partitions []ParentPartition
 }
@@ -104,7 +104,7 @@ type ParentPartition struct {
 	Lineage   uint64
 	Oldest    base.Offset
 	End       base.Offset // the high watermark
-	Frontier  base.Offset // of the parent's own consumers; -1 for none, or if it is not known
+	Frontier  base.Offset // of the parent's own consumers; -1 if none or unknown
 	Cursors   []ChildCursor
 }
 

@@ -7,7 +7,7 @@ import (
 
 // Message is the body of a request or of a reply.
 type Message interface {
-	// Fields passes each field to c, in the order of the wire.
+	// Fields passes each field to c, in wire order.
 	Fields(c *Codec)
 }
 
@@ -17,7 +17,7 @@ var (
 	ErrMalformed = &Error{Refused, "malformed message"}
 )
 
-// Codec writes the fields of a message or reads them. After a failure it reads nothing more.
+// Codec encodes or decodes a message's fields. After a failure it decodes nothing more.
 type Codec struct {
 	data     []byte // the output so far, or the rest of the input
 	decoding bool
@@ -26,7 +26,7 @@ type Codec struct {
 
 var codecs = sync.Pool{New: func() any { return new(Codec) }}
 
-// run passes the fields of m to a codec that begins as start, and returns its final state.
+// run passes m's fields to a codec initialized to start, and returns its final state.
 func run(start Codec, m Message) Codec {
 	if m == nil {
 		return start
@@ -40,10 +40,10 @@ func run(start Codec, m Message) Codec {
 	return end
 }
 
-// Append appends the bytes of m to b. A nil message has no bytes.
+// Append appends the encoding of m to b. A nil message encodes to nothing.
 func Append(b []byte, m Message) []byte { return run(Codec{data: b}, m).data }
 
-// Decode fills the zero message m from b. Fields of type []byte point into b.
+// Decode decodes b into m, which must be zero. []byte fields alias b.
 func Decode(b []byte, m Message) error {
 	switch c := run(Codec{data: b, decoding: true}, m); {
 	case c.failed:
@@ -54,10 +54,10 @@ func Decode(b []byte, m Message) error {
 	return nil
 }
 
-// Decoding reports whether c reads.
+// Decoding reports whether c is decoding.
 func (c *Codec) Decoding() bool { return c.decoding }
 
-// Check makes the decoding fail unless ok holds.
+// Check makes decoding fail unless ok is true.
 func (c *Codec) Check(ok bool) {
 	if c.decoding && !ok {
 		c.failed, c.data = true, nil
@@ -87,8 +87,8 @@ type integer interface {
 	~int | ~int8 | ~int16 | ~int32 | ~int64 | ~uint | ~uint8 | ~uint16 | ~uint32 | ~uint64
 }
 
-// Int codes an integer or a duration as a signed varint. The decoder refuses a value that does not
-// fit into T.
+// Int encodes or decodes an integer or duration as a signed varint. The decoder rejects values that
+// overflow T.
 func Int[T integer](c *Codec, v *T) {
 	if !c.decoding {
 		c.data = binary.AppendVarint(c.data, int64(*v))
@@ -100,7 +100,7 @@ func Int[T integer](c *Codec, v *T) {
 	}
 }
 
-// Bool codes a truth value as one byte.
+// Bool encodes or decodes a bool as one byte.
 func Bool(c *Codec, v *bool) {
 	switch {
 	case c.decoding:
@@ -114,7 +114,7 @@ func Bool(c *Codec, v *bool) {
 	}
 }
 
-// length codes a number of items. Each item takes a byte at least.
+// length encodes or decodes an item count. Each item takes at least one byte.
 func (c *Codec) length(n int) int {
 	Int(c, &n)
 	if c.Check(n >= 0 && n <= len(c.data)); c.failed {
@@ -123,7 +123,7 @@ func (c *Codec) length(n int) int {
 	return n
 }
 
-// String codes a length and a text.
+// String encodes or decodes a length-prefixed string.
 func String[T ~string](c *Codec, v *T) {
 	if n := c.length(len(*v)); c.decoding {
 		*v = T(c.take(n))
@@ -132,7 +132,8 @@ func String[T ~string](c *Codec, v *T) {
 	}
 }
 
-// Bytes codes a length and bytes. The decoded slice points into the input; an empty one is nil.
+// Bytes encodes or decodes a length-prefixed byte slice. The decoded slice aliases the input, and
+// is nil if empty.
 func Bytes[T ~[]byte](c *Codec, v *T) {
 	if n := c.length(len(*v)); c.decoding {
 		*v = c.take(n)
@@ -141,7 +142,7 @@ func Bytes[T ~[]byte](c *Codec, v *T) {
 	}
 }
 
-// Fixed codes the bytes of an array, without a length.
+// Fixed encodes or decodes a fixed-size byte array, with no length prefix.
 func Fixed(c *Codec, v []byte) {
 	if c.decoding {
 		copy(v, c.take(len(v)))
@@ -150,7 +151,7 @@ func Fixed(c *Codec, v []byte) {
 	}
 }
 
-// List codes a count and each item. The decoder refuses more than limit items.
+// List encodes or decodes a count followed by each item. The decoder rejects more than limit items.
 func List[T any](c *Codec, v *[]T, limit int, item func(*Codec, *T)) {
 	n := c.length(len(*v))
 	if c.Check(n <= limit); c.decoding && !c.failed && n > 0 {
@@ -161,7 +162,7 @@ func List[T any](c *Codec, v *[]T, limit int, item func(*Codec, *T)) {
 	}
 }
 
-// Raw is a message of bytes that another layer encodes.
+// Raw is an opaque message that another layer encodes.
 type Raw []byte
 
 // Fields implements [Message].

@@ -6,20 +6,20 @@ import (
 	"narad/segment"
 )
 
-// OpCommit stores accepted messages at the owner of their partition: [Commit], [Committed].
+// OpCommit stores accepted messages at their partition's owner: [Commit] → [Committed].
 var OpCommit = newOp(20, "commit")
 
 // MaxCommitRecords bounds the records of one commit.
 const MaxCommitRecords = 1 << 16
 
-// Commit carries records of one ingress log to one partition. Without records it is a probe.
+// Commit carries records from one WAL to one partition. An empty commit is a probe.
 type Commit struct {
 	Topic       string
 	Incarnation base.Incarnation
 	Partition   int32
 	Epoch       uint64
-	Version     uint64 // of the sender's metastore; an owner that lags waits for it
-	Find        bool   // store nothing; only the origins of the records travel
+	Version     uint64 // the sender's metastore version; a lagging owner waits for it
+	Find        bool   // store nothing; only the records' origins are sent
 	Records     []segment.Record
 }
 
@@ -41,10 +41,10 @@ func (m *Commit) Fields(c *Codec) {
 	})
 }
 
-// Committed has the offsets of the records of a [Commit].
+// Committed holds the offsets of a [Commit]'s records.
 type Committed struct {
 	segment.Receipt
-	Awaited bool // consumers or tokens waited for the topic
+	Awaited bool // consumers or tokens were waiting for the topic
 }
 
 // Fields implements [Message].
@@ -58,7 +58,7 @@ func (m *Committed) Fields(c *Codec) {
 	})
 }
 
-// originAfter codes an origin as its difference from the last one, which usually takes two bytes.
+// originAfter delta-encodes an origin against the previous one, which usually takes two bytes.
 func originAfter(c *Codec, last, o *record.Origin) {
 	log, seq := o.Log-last.Log, o.Seq-last.Seq
 	Int(c, &log)

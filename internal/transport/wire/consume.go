@@ -6,7 +6,7 @@ import (
 	"narad/internal/base"
 )
 
-// Operations of consumers.
+// Consume operations.
 var (
 	OpConsume  = newOp(30, "consume")        // Consume → Deliveries; never waits
 	OpLongPoll = newOp(31, "long_poll")      // Consume → Deliveries
@@ -16,7 +16,7 @@ var (
 	OpPass     = newOp(35, "token_pass")     // Hold → nothing
 )
 
-// Bounds of lists.
+// List length limits.
 const (
 	MaxDeliveries = 100
 	MaxTokens     = 4096
@@ -68,7 +68,7 @@ type Delivery struct {
 	Key, Payload []byte
 }
 
-// Deliveries is the answer of an owner. It is empty if the owner has no message.
+// Deliveries is an owner's response. It is empty if the owner has no messages.
 type Deliveries struct{ Items []Delivery }
 
 // Fields implements [Message].
@@ -102,9 +102,10 @@ func (m *Register) Fields(c *Codec) {
 	})
 }
 
-// Registered carries only bad news: a token may be spent before the answer arrives (TOK-26).
+// Registered reports only failures, because a token may be spent before the response arrives
+// (TOK-26).
 type Registered struct {
-	Unknown     []string // topics of which the owner has another incarnation, or none
+	Unknown     []string // topics that the owner lacks, or has a different incarnation of
 	Unreachable bool     // the owner cannot call the sender
 }
 
@@ -114,7 +115,7 @@ func (m *Registered) Fields(c *Codec) {
 	Bool(c, &m.Unreachable)
 }
 
-// Hold names the promise of one message.
+// Hold identifies the reservation of one message.
 type Hold struct {
 	Topic string
 	ID    uint64
@@ -126,7 +127,7 @@ func (m *Hold) Fields(c *Codec) {
 	Int(c, &m.ID)
 }
 
-// Notified is the answer to a notification.
+// Notified is the response to a notification.
 type Notified struct {
 	Woken bool // a consumer will claim; false is a pass
 }

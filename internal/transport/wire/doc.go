@@ -1,15 +1,14 @@
-// Package wire holds the bytes that nodes exchange: frames, operations, statuses and messages. It
-// knows no sockets and no clocks.
+// Package wire defines the format that nodes exchange: frames, operations, statuses and messages.
+// It does no I/O and reads no clocks.
 //
-// A message lists its fields once, in [Message.Fields]. The list both encodes and decodes it, so
-// the two directions cannot differ.
+// A message lists its fields once, in [Message.Fields]. The same list both encodes and decodes it,
+// so the two cannot diverge.
 //
-// Releases work beside each other by these rules:
+// Different releases interoperate by these rules:
 //
-//   - The number of an operation and the fields of a message never change. The files in testdata
-//     hold their bytes.
-//   - A request may gain optional fields at its end ([Codec.More]). An older node refuses them, and
-//     unknown operations, with [Refused]. The sender then uses the older form.
+//   - Operation numbers and message fields never change. The files in testdata pin their encoding.
+//   - A request may gain optional trailing fields ([Codec.More]). An older node rejects them, and
+//     unknown operations, with [Refused]. The sender then falls back to the older form.
 //   - A reply has a new field only if the request asked for it.
 //
 // Decoding never panics. It allocates memory in proportion to its input.

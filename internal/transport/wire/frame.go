@@ -14,19 +14,19 @@ const (
 	MaxBody    = 16 << 20 // API-14
 )
 
-// ErrTooLarge reports a body above [MaxBody].
+// ErrTooLarge reports a body larger than [MaxBody].
 var ErrTooLarge = errors.New("the frame is larger than 16 MiB")
 
 // FrameKind is the purpose of a frame. A node skips frames of unknown kinds.
 type FrameKind uint8
 
-// The kinds of frames.
+// Frame kinds.
 const (
 	FrameHello   FrameKind = iota + 1 // the first frame of the dialling node; the code is the lane
 	FrameRequest                      // the code is an Op
 	// the code is a Status; the body is a message or an error text
 	FrameReply
-	FrameCancel // the caller waits no longer
+	FrameCancel // the caller has stopped waiting
 	FramePing
 	FramePong
 )
@@ -35,8 +35,8 @@ const (
 type Header struct {
 	Kind   FrameKind
 	Code   uint16
-	Call   uint64        // the number that the caller gave to the call
-	Budget time.Duration // how long the caller still waits
+	Call   uint64        // the call number, assigned by the caller
+	Budget time.Duration // the caller's remaining timeout
 }
 
 // AppendFrame appends a frame to b. The body must not exceed [MaxBody].
@@ -49,7 +49,7 @@ func AppendFrame(b []byte, h Header, body []byte) []byte {
 	return append(b, body...)
 }
 
-// ParseHeader reads a header and the size of the body behind it.
+// ParseHeader parses a header and returns the size of the body that follows.
 func ParseHeader(b *[HeaderSize]byte) (h Header, size int, err error) {
 	n := binary.BigEndian.Uint32(b[:])
 	if n > MaxBody {

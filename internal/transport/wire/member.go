@@ -4,8 +4,8 @@ import "encoding/json"
 
 // Operations between members.
 var (
-	OpHeartbeat = newOp(1, "heartbeat") // Heartbeat → Version; only the leader answers
-	OpFollow    = newOp(2, "follow")    // Version → nothing, when the node has acted on it
+	OpHeartbeat = newOp(1, "heartbeat") // Heartbeat → Version; leader only
+	OpFollow    = newOp(2, "follow")    // Version → nothing, once the node has applied it
 	OpStatus    = newOp(3, "status")    // nothing → Report
 	OpSurvey    = newOp(4, "survey")    // Survey → Report
 	OpState     = newOp(5, "state")     // StateRequest → State
@@ -17,7 +17,7 @@ type Heartbeat struct {
 	Volume   string
 	APIAddr  string
 	Level    int
-	Followed uint64 // the version of the metastore that the member has acted on
+	Followed uint64 // the metastore version that the member has applied
 }
 
 // Fields implements [Message].
@@ -28,13 +28,13 @@ func (m *Heartbeat) Fields(c *Codec) {
 	Int(c, &m.Followed)
 }
 
-// Version is a version of the metastore.
+// Version is a metastore version.
 type Version struct{ Sequence uint64 }
 
 // Fields implements [Message].
 func (m *Version) Fields(c *Codec) { Int(c, &m.Sequence) }
 
-// StateRequest is the question of a removed node for the metastore.
+// StateRequest is a removed node's request for the metastore state.
 type StateRequest struct {
 	Volume string
 	Has    uint64 // the version that it has
@@ -46,13 +46,13 @@ func (m *StateRequest) Fields(c *Codec) {
 	Int(c, &m.Has)
 }
 
-// State is a state of the metastore. It has no records if the caller has this version.
+// State is a metastore snapshot. It has no records if the caller already has this version.
 type State struct {
 	Sequence uint64
 	Records  []StateRecord
 }
 
-// StateRecord is a piece of a state.
+// StateRecord is one record in a [State].
 type StateRecord struct {
 	Bucket     string
 	Key, Value []byte
@@ -68,7 +68,7 @@ func (m *State) Fields(c *Codec) {
 	})
 }
 
-// Survey asks an owner for the figures of some partitions.
+// StatsRequest asks an owner for statistics on some partitions.
 type Survey struct {
 	Topic      string
 	Partitions []int32
@@ -80,15 +80,15 @@ func (m *Survey) Fields(c *Codec) {
 	List(c, &m.Partitions, 1<<20, Int[int32])
 }
 
-// Report carries figures for operators as JSON, so that a release can add some. Value is a pointer
-// to a type that JSON can encode.
+// Report carries operator statistics as JSON, so that new releases can add fields. Value must be a
+// pointer to a JSON-encodable type.
 type Report struct{ Value any }
 
 // Fields implements [Message].
 func (m *Report) Fields(c *Codec) {
 	var text []byte
 	if !c.Decoding() {
-		text, _ = json.Marshal(m.Value) // after a failure the decoder refuses the empty text
+		text, _ = json.Marshal(m.Value) // on failure, the decoder rejects the empty text
 	}
 	Bytes(c, &text)
 	if c.Decoding() {

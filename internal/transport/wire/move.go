@@ -7,7 +7,7 @@ import (
 	"narad/segment"
 )
 
-// The operations of moves.
+// Move operations.
 var (
 	OpManifest = newOp(40, "manifest") // Place → Manifest
 	OpSeal     = newOp(41, "seal")     // Place → Manifest
@@ -46,8 +46,8 @@ type Manifest struct {
 	Committed int64
 	Ahead     []int64
 	Cursors   []byte // of the children, as JSON
-	PresentMs int64  // a record with this commit time has the age 0
-	Sealed    bool   // the partition changes no more
+	PresentMs int64  // the commit time that corresponds to age 0
+	Sealed    bool   // the partition no longer changes
 }
 
 // Fields implements [Message].
@@ -73,7 +73,8 @@ func (m *Manifest) Fields(c *Codec) {
 	Bool(c, &m.Sealed)
 }
 
-// ChunkRequest asks for bytes of a file of a [Manifest]. The source may send fewer, at least one.
+// ChunkRequest asks for bytes from a file in a [Manifest]. The source may send fewer, but at least
+// one.
 type ChunkRequest struct {
 	Place
 	Base, At, Size int64
@@ -90,7 +91,7 @@ func (m *ChunkRequest) Fields(c *Codec) {
 	c.Check(m.Base >= 0 && m.At >= 0 && m.Size > 0 && m.Size <= MaxChunk)
 }
 
-// Chunk is a part of a file, with the CRC-32C of a second reading of it.
+// Chunk is part of a file, with the CRC-32C of a separate read of the same bytes.
 type Chunk struct {
 	Data []byte
 	Sum  uint32
@@ -108,7 +109,7 @@ type Holds struct{ End int64 }
 // Fields implements [Message].
 func (m *Holds) Fields(c *Codec) { Int(c, &m.End) }
 
-// Silence is how long a node has seen the dead mark of a move's source.
+// Silence is how long ago a node first saw a move's source marked dead.
 type Silence struct{ For time.Duration }
 
 // Fields implements [Message].

@@ -2,14 +2,15 @@ package wire
 
 import "fmt"
 
-// Op names an operation. Each one is declared beside its messages. The numbers come in blocks:
+// Op identifies an operation. Each is declared next to its messages. Numbers are assigned in
+// blocks:
 //
 //	 1 to 19  members, topics, acks
 //	20 to 29  commits
 //	30 to 39  consumes and tokens
 //	40 to 59  moves
 //	60 to 79  children
-//	80 to 99  questions of operators
+//	80 to 99  operator queries
 //	100 to 109  resumed moves
 type Op uint8
 

@@ -8,7 +8,7 @@ import (
 // Status is the outcome of a request. The numbers follow HTTP.
 type Status uint16
 
-// The statuses of replies.
+// Reply statuses.
 const (
 	OK          Status = 200
 	Refused     Status = 400 // the node does not know the operation or one of its fields
@@ -16,14 +16,14 @@ const (
 	NotRun      Status = 408 // no handler has seen the request
 	Conflict    Status = 409
 	Gone        Status = 410
-	Elsewhere   Status = 421 // another node is in charge: look again
-	Invalid     Status = 422 // the node understands the request, and the request is wrong
-	Undone      Status = 499 // the node took the effect back, because the caller had left
+	Elsewhere   Status = 421 // another node is responsible; look it up again
+	Invalid     Status = 422 // the request is well-formed but invalid
+	Undone      Status = 499 // the node reverted the effect because the caller had gone
 	Failed      Status = 500
 	Unavailable Status = 503
 )
 
-// Error is a reply with another status than [OK].
+// Error is a reply with a status other than [OK].
 type Error struct {
 	Status Status
 	Text   string
@@ -37,7 +37,7 @@ func Errorf(status Status, format string, args ...any) error {
 	return &Error{status, fmt.Sprintf(format, args...)}
 }
 
-// StatusOf returns the status in err: [OK] for nil, and 0 for an error that is no reply.
+// StatusOf returns err's status: [OK] for nil, and 0 for an error that is not a reply.
 func StatusOf(err error) Status {
 	if err == nil {
 		return OK
