@@ -18,32 +18,32 @@ import (
 	"narad/sim/simcluster"
 )
 
-const ackTrip = 100 * time.Millisecond // there and back
+const ackTrip = 100 * time.Millisecond // round trip
 
-// ackStory has a topic of three partitions. Acks come in at the owner of partition 0.
-type ackStory struct {
+// ackScenario has a topic with three partitions. Acks arrive at the owner of partition 0.
+type ackScenario struct {
 	*simcluster.Cluster
 	front *simcluster.Member
 	calls map[wire.Op]int // of the front
 }
 
-func withAcks(t *testing.T, window int, story func(s *ackStory)) {
+func withAcks(t *testing.T, window int, scenario func(s *ackScenario)) {
 	options := func(_ *simcluster.Member, o *node.Options) { o.AckWindow = window }
 	simcluster.Run(t, simcluster.Config{Options: options}, func(c *simcluster.Cluster) {
 		c.Members[0].Create(engine.TopicSpec{Name: "a", Partitions: 3, Visibility: time.Hour})
-		s := &ackStory{c, c.Owner("a", 0), map[wire.Op]int{}}
+		s := &ackScenario{c, c.Owner("a", 0), map[wire.Op]int{}}
 		s.batch(inflight.Handle{Partition: 1}, inflight.Handle{Partition: 2}) // opens the sessions
 		s.front.Node.Calls().Observe(func(op wire.Op, _ time.Duration, _ error) { s.calls[op]++ })
 		s.delay(ackTrip / 2)
-		story(s)
+		scenario(s)
 	})
 }
 
-func (s *ackStory) delay(d time.Duration) {
+func (s *ackScenario) delay(d time.Duration) {
 	s.World.Net().Configure(sim.NetConfig{Delay: sim.Range{Min: d, Max: d}})
 }
 
-func (s *ackStory) leases(partition int32, count int) (handles []inflight.Handle) {
+func (s *ackScenario) leases(partition int32, count int) (handles []inflight.Handle) {
 	owner := s.Owner("a", partition)
 	for range count {
 		owner.Produce("a", partition, "x")
@@ -54,17 +54,19 @@ func (s *ackStory) leases(partition int32, count int) (handles []inflight.Handle
 	return handles
 }
 
-// start begins an operation behind the earlier ones.
-func (s *ackStory) start(client cluster.Client, h inflight.Handle, op engine.AckOp) (result func() error) {
+// start begins an operation after the earlier ones.
+func (s *ackScenario) start(client cluster.Client, h inflight.Handle, op engine.AckOp) (result func() error) {
 	var err error
 	wait := s.front.Go(func(n *node.Node) { err = n.AckFor(client, "a", h, op) })
 	s.Sleep(10 * time.Microsecond)
 	return func() error { wait(); return err }
 }
 
-func (s *ackStory) ack(h inflight.Handle) (result func() error) { return s.start(nil, h, engine.OpAck) }
+func (s *ackScenario) ack(h inflight.Handle) (result func() error) {
+	return s.start(nil, h, engine.OpAck)
+}
 
-func (s *ackStory) ackAll(handles []inflight.Handle) time.Duration {
+func (s *ackScenario) ackAll(handles []inflight.Handle) time.Duration {
 	return s.Took(func() {
 		var results []func() error
 		for _, h := range handles {
@@ -76,12 +78,12 @@ func (s *ackStory) ackAll(handles []inflight.Handle) time.Duration {
 	})
 }
 
-func (s *ackStory) batch(handles ...inflight.Handle) (results []error) {
+func (s *ackScenario) batch(handles ...inflight.Handle) (results []error) {
 	s.front.Do(func(n *node.Node) { results = n.AckBatch("a", handles, engine.OpAck) })
 	return results
 }
 
-func (s *ackStory) batchSizes() (sizes []int) {
+func (s *ackScenario) batchSizes() (sizes []int) {
 	for _, v := range simcluster.EventsOf[cluster.AckBatchSent](s.front) {
 		sizes = append(sizes, len(v.Results))
 	}
@@ -90,7 +92,7 @@ func (s *ackStory) batchSizes() (sizes []int) {
 
 // FWD-01, FWD-03, FWD-04, FWD-05, FWD-06, FWD-07, FWD-23; the constants of acks in CFG-09
 func TestAckWindow(t *testing.T) {
-	withAcks(t, 0, func(s *ackStory) {
+	withAcks(t, 0, func(s *ackScenario) {
 		require.Less(t, s.ackAll(s.leases(1, 128)), ackTrip*11/10)
 		require.Equal(t, 128, s.calls[wire.OpAck])
 
@@ -103,7 +105,7 @@ func TestAckWindow(t *testing.T) {
 
 // FWD-10, FWD-11, FWD-13, FWD-14, FWD-24, Q-41
 func TestAckBatchKeepsOrderAndResults(t *testing.T) {
-	withAcks(t, 1, func(s *ackStory) {
+	withAcks(t, 1, func(s *ackScenario) {
 		h := s.leases(1, 3)
 		s.ack(h[0])
 		extend, ack, again := s.start(nil, h[1], engine.OpExtend), s.ack(h[1]), s.ack(h[1])
@@ -120,7 +122,7 @@ func TestAckBatchKeepsOrderAndResults(t *testing.T) {
 
 // FWD-08, FWD-22, Q-39
 func TestAckBudget(t *testing.T) {
-	withAcks(t, 1, func(s *ackStory) {
+	withAcks(t, 1, func(s *ackScenario) {
 		h := s.leases(1, 3)
 		s.delay(600 * time.Millisecond)
 		first, sent := s.ack(h[0]), s.ack(h[1])
@@ -141,8 +143,8 @@ func (c *leavingClient) OnLeave(fn func()) func() bool {
 }
 
 // FWD-09, FWD-12, Q-100
-func TestAckOfAClientThatLeft(t *testing.T) {
-	withAcks(t, 1, func(s *ackStory) {
+func TestAckFromDisconnectedClient(t *testing.T) {
+	withAcks(t, 1, func(s *ackScenario) {
 		h, client := s.leases(1, 2), &leavingClient{}
 		s.ack(h[0])
 		queued := s.start(client, h[1], engine.OpAck)
@@ -155,7 +157,7 @@ func TestAckOfAClientThatLeft(t *testing.T) {
 
 // FWD-15, FWD-16, Q-55
 func TestOwnerWithoutAckBatch(t *testing.T) {
-	withAcks(t, 1, func(s *ackStory) {
+	withAcks(t, 1, func(s *ackScenario) {
 		s.Owner("a", 1).Node.Calls().Handle(wire.OpAckBatch, rpc.Inline, func(*rpc.Request) (wire.Message, error) {
 			return nil, wire.Errorf(wire.Refused, "unsupported rpc operation")
 		})
@@ -170,7 +172,7 @@ func TestOwnerWithoutAckBatch(t *testing.T) {
 
 // FWD-17, FWD-18, FWD-21, Q-38
 func TestClientBatchIsSplitByOwner(t *testing.T) {
-	withAcks(t, 0, func(s *ackStory) {
+	withAcks(t, 0, func(s *ackScenario) {
 		handles := slices.Concat(s.leases(2, 1), s.leases(0, 2), s.leases(1, 96), []inflight.Handle{{Partition: -1}})
 		var results []error
 		require.Less(t, s.Took(func() { results = s.batch(handles...) }), ackTrip*11/10)
@@ -182,8 +184,8 @@ func TestClientBatchIsSplitByOwner(t *testing.T) {
 }
 
 // FWD-02, FWD-19, FWD-20, AVL-08, API-07
-func TestAcksOfAnOwnerThatIsAway(t *testing.T) {
-	withAcks(t, 1, func(s *ackStory) {
+func TestAckToUnavailableOwner(t *testing.T) {
+	withAcks(t, 1, func(s *ackScenario) {
 		away, healthy := s.leases(1, 2), s.leases(2, 3)
 		s.World.Net().Isolate(s.Owner("a", 1).ID)
 		hanging := s.ack(away[0])
@@ -202,9 +204,9 @@ func TestAcksOfAnOwnerThatIsAway(t *testing.T) {
 	})
 }
 
-// An owner with an empty replica does not know the topic. That is no reason for a 404 (C3).
-func TestAckAtAnOwnerThatLags(t *testing.T) {
-	withAcks(t, 0, func(s *ackStory) {
+// An owner with an empty replica does not know the topic, but that must not cause a 404 (C3).
+func TestAckAtLaggingOwner(t *testing.T) {
+	withAcks(t, 0, func(s *ackScenario) {
 		h, owner := s.leases(1, 1)[0], s.Owner("a", 1)
 		owner.Kill()
 		owner.Machine.Wipe()
@@ -216,9 +218,9 @@ func TestAckAtAnOwnerThatLags(t *testing.T) {
 	})
 }
 
-// A node that is cut off settles its own leases. It cannot know that another lease is gone.
-func TestAckAtAnUnsureOwner(t *testing.T) {
-	withAcks(t, 0, func(s *ackStory) {
+// A partitioned node settles its own leases, but cannot know that another lease is gone.
+func TestAckAfterMembershipLeaseExpires(t *testing.T) {
+	withAcks(t, 0, func(s *ackScenario) {
 		h := s.leases(0, 1)[0]
 		s.World.Net().Isolate(s.front.Machine.Name())
 		s.Sleep(cluster.DeadAfter)

@@ -17,24 +17,24 @@ import (
 	"narad/sim/simcluster"
 )
 
-// commitStory has a topic t. Partition 0 is at owner, and sender is a follower.
-type commitStory struct {
+// commitScenario has a topic t. Partition 0 is on owner, and sender is a follower.
+type commitScenario struct {
 	*simcluster.Cluster
 	topic         engine.Topic
 	owner, sender *simcluster.Member
 }
 
-func withCommits(t *testing.T, partitions int, story func(s commitStory)) {
+func withCommits(t *testing.T, partitions int, scenario func(s commitScenario)) {
 	roomy := func(_ *simcluster.Member, o *node.Options) { o.Engine.DispatchBytes = 8 * wire.MaxBody }
 	simcluster.Run(t, simcluster.Config{Options: roomy}, func(c *simcluster.Cluster) {
 		topic := c.Leader().Create(engine.TopicSpec{Name: "t", Partitions: partitions})
 		owner := c.Owner("t", 0)
-		story(commitStory{c, topic, owner, c.Others(owner, c.Leader())[0]})
+		scenario(commitScenario{c, topic, owner, c.Others(owner, c.Leader())[0]})
 	})
 }
 
 // stored returns the payloads of a partition of t.
-func (s commitStory) stored(partition int32) (payloads []string) {
+func (s commitScenario) stored(partition int32) (payloads []string) {
 	s.Owner("t", partition).Do(func(n *node.Node) {
 		for {
 			d, err := n.Engine.Replay("t", partition, int64(len(payloads)))
@@ -47,12 +47,12 @@ func (s commitStory) stored(partition int32) (payloads []string) {
 	return payloads
 }
 
-func (s commitStory) awaitStored(partition int32, n int) time.Duration {
+func (s commitScenario) awaitStored(partition int32, n int) time.Duration {
 	s.T.Helper()
 	return s.Await("the commit", time.Minute, func() bool { return len(s.stored(partition)) >= n })
 }
 
-func (s commitStory) awaitNoBacklog() {
+func (s commitScenario) awaitNoBacklog() {
 	s.T.Helper()
 	s.Await("an empty ingress log", time.Minute, func() (empty bool) {
 		s.sender.Do(func(n *node.Node) { empty = n.Backlog() == 0 })
@@ -60,10 +60,11 @@ func (s commitStory) awaitNoBacklog() {
 	})
 }
 
-// WAL-26, FAIL-15, TIM-07, ORD-07: it takes 3 s, whether the owner refuses or is silent.
+// WAL-26, FAIL-15, TIM-07, ORD-07: a reroute takes 3 s, whether the owner rejects or ignores
+// commits.
 func TestRerouteAroundAnOwner(t *testing.T) {
 	for _, silent := range []bool{false, true} {
-		withCommits(t, 3, func(s commitStory) {
+		withCommits(t, 3, func(s commitScenario) {
 			s.sender.Produce("t", 0, "before")
 			s.awaitNoBacklog()
 			if silent {
@@ -91,7 +92,7 @@ func TestRerouteAroundAnOwner(t *testing.T) {
 
 // WAL-21, Q-49
 func TestRerouteAtTheDeadMark(t *testing.T) {
-	withCommits(t, 3, func(s commitStory) {
+	withCommits(t, 3, func(s commitScenario) {
 		s.owner.Kill()
 		awaitDead(s.Cluster, s.owner)
 		s.Sleep(time.Second)
@@ -100,9 +101,9 @@ func TestRerouteAtTheDeadMark(t *testing.T) {
 	})
 }
 
-// WAL-20, Q-66: the owner stores a commit, its answer is lost, and both nodes restart.
-func TestLostAnswerOfACommit(t *testing.T) {
-	withCommits(t, 1, func(s commitStory) {
+// WAL-20, Q-66: the owner stores a commit, its response is lost, and both nodes restart.
+func TestLostCommitResponse(t *testing.T) {
+	withCommits(t, 1, func(s commitScenario) {
 		s.sender.Produce("t", 0, "a")
 		s.awaitNoBacklog()
 		s.World.Net().Partition(s.owner.ID, s.sender.ID)
@@ -121,7 +122,7 @@ func TestLostAnswerOfACommit(t *testing.T) {
 }
 
 func TestOwnerChecksACommit(t *testing.T) {
-	withCommits(t, 3, func(s commitStory) {
+	withCommits(t, 3, func(s commitScenario) {
 		status := func(change func(*wire.Commit)) wire.Status {
 			m := wire.Commit{Topic: "t", Incarnation: s.topic.ID, Epoch: 1, Records: []segment.Record{
 				{Origin: record.Origin{Log: 7 << 32, Seq: 1}, Payload: []byte("a")},
@@ -146,9 +147,9 @@ func TestOwnerChecksACommit(t *testing.T) {
 	})
 }
 
-// API-14: a backlog of the largest messages travels in commits that fit into a frame.
+// API-14: a backlog of maximum-size messages is sent in commits that fit in a frame.
 func TestCommitsFitIntoFrames(t *testing.T) {
-	withCommits(t, 1, func(s commitStory) {
+	withCommits(t, 1, func(s commitScenario) {
 		batch := make([]engine.Message, wire.MaxBody/engine.MaxPayload+1)
 		payload := []byte(strings.Repeat("x", engine.MaxPayload))
 		for i := range batch {
@@ -165,9 +166,9 @@ func TestCommitsFitIntoFrames(t *testing.T) {
 	})
 }
 
-// WAL-23: messages gather only while no consumer waits at the owner.
-func TestOwnerSaysWhoWaits(t *testing.T) {
-	withCommits(t, 1, func(s commitStory) {
+// WAL-23: messages linger only while no consumer is waiting at the owner.
+func TestOwnerReportsWaitingConsumers(t *testing.T) {
+	withCommits(t, 1, func(s commitScenario) {
 		const messages = 40
 		commits := func() int {
 			s.sender.Events = nil
@@ -190,9 +191,9 @@ func TestOwnerSaysWhoWaits(t *testing.T) {
 	})
 }
 
-// FAIL-31: a node that stops hands its backlog over first, and does not wait for ever.
+// FAIL-31: a stopping node first dispatches its backlog, but does not wait forever.
 func TestStopDeliversTheBacklog(t *testing.T) {
-	withCommits(t, 3, func(s commitStory) {
+	withCommits(t, 3, func(s commitScenario) {
 		s.World.Net().Partition(s.sender.ID, s.owner.ID)
 		s.sender.Produce("t", 0, "a")
 		s.Sleep(100 * time.Millisecond)
@@ -212,13 +213,12 @@ func TestStopDeliversTheBacklog(t *testing.T) {
 	})
 }
 
-// A node that was cut off gives its unsure messages to the successor of their topic, and no others.
-// With one partition it had parked them; with three it had stored them in its own partition.
-//
-func TestUnsureMessagesGoToTheSuccessor(t *testing.T) {
+// a node that was partitioned redirects its provisional messages, and no others, to their
+// topic's successor. With one partition it had spilled them; with three it had stored them locally.
+func TestProvisionalMessagesGoToTheSuccessor(t *testing.T) {
 	for i := range 4 {
 		partitions, restart := 1+i&2, i&1 == 1
-		withCommits(t, partitions, func(s commitStory) {
+		withCommits(t, partitions, func(s commitScenario) {
 			s.World.Net().Isolate(s.sender.ID)
 			s.sender.Produce("t", 0, "sure")
 			awaitDead(s.Cluster, s.sender)
@@ -239,7 +239,7 @@ func TestUnsureMessagesGoToTheSuccessor(t *testing.T) {
 
 // A replica that shows a deletion is not enough to discard a message.
 func TestDiscardNeedsTheLeader(t *testing.T) {
-	withCommits(t, 1, func(s commitStory) {
+	withCommits(t, 1, func(s commitScenario) {
 		s.owner.Kill()
 		s.sender.Produce("t", 0, "a")
 		s.Sleep(20 * time.Second)

@@ -35,7 +35,7 @@ func (n *Node) ConsumeBatch(r *engine.ConsumeRequest, count int) (ds []*engine.D
 		return n.Engine.ConsumeBatch(r, count)
 	}
 	deadline := n.env.Now().Add(min(max(r.Wait, 0), engine.MaxWait))
-	err = n.informed(func() (err error) {
+	err = n.withCatchUp(func() (err error) {
 		ds, err = n.consumers.Consume(r, count, deadline)
 		return err
 	})
@@ -47,7 +47,7 @@ func (n *Node) Replay(topic string, partition int32, offset int64) (d *engine.De
 	if n.Lone() {
 		return n.Engine.Replay(topic, partition, offset)
 	}
-	err = n.informed(func() (err error) {
+	err = n.withCatchUp(func() (err error) {
 		d, err = n.consumers.Replay(topic, partition, offset)
 		return err
 	})

@@ -9,7 +9,7 @@ import (
 )
 
 func TestHeartbeatRacesTheDeadMark(t *testing.T) {
-	p := pulse{heard: 1, judged: true}
-	require.ErrorIs(t, p.hear(wire.Heartbeat{}, 2), errJudged)
-	require.EqualValues(t, 1, p.heard)
+	p := liveness{lastSeen: 1, condemned: true}
+	require.ErrorIs(t, p.onHeartbeat(wire.Heartbeat{}, 2), errMarkingDead)
+	require.EqualValues(t, 1, p.lastSeen)
 }

@@ -74,14 +74,14 @@ func TestAllMembersAreReplaced(t *testing.T) {
 }
 
 // withBacklog has a member without partitions. Its one message cannot reach the owner.
-func withBacklog(t *testing.T, story func(c *simcluster.Cluster, m, owner *simcluster.Member)) {
+func withBacklog(t *testing.T, scenario func(c *simcluster.Cluster, m, owner *simcluster.Member)) {
 	simcluster.Run(t, simcluster.Config{Nodes: 5}, func(c *simcluster.Cluster) {
 		c.Members[0].Create(engine.TopicSpec{Name: "a", Partitions: 1})
 		owner := c.Owner("a", 0)
 		owner.Stop()
 		m := c.Others(owner, c.Leader())[0]
 		m.Produce("a", 0, "x")
-		story(c, m, owner)
+		scenario(c, m, owner)
 	})
 }
 

@@ -61,7 +61,7 @@ func (n *Node) confirm() error {
 
 // withCatchUp runs request. If the topic is unknown locally, it catches up with the leader and
 // retries once (C3).
-func (n *Node) informed(request func() error) error {
+func (n *Node) withCatchUp(request func() error) error {
 	err := request()
 	if err == nil || n.Lone() || !errors.Is(err, engine.ErrTopicNotFound) {
 		return err
@@ -133,7 +133,7 @@ func (n *Node) AwaitMembers(version uint64) error {
 	}
 	until := n.env.Now().Add(EndWait)
 	rest := n.lagging(n.livePeers(), version)
-	for len(rest) > 0 && n.env.Now() < until && !n.stopping.Load() && !n.hurried.Load() {
+	for len(rest) > 0 && n.env.Now() < until && !n.stopping.Load() && !n.shuttingDown.Load() {
 		n.env.Sleep(spreadRetry)
 		live := n.livePeers()
 		rest = slices.DeleteFunc(rest, func(id string) bool { return !slices.Contains(live, id) })
@@ -152,7 +152,7 @@ func (n *Node) AwaitMembers(version uint64) error {
 
 // BeginShutdown announces that the node is about to stop. Requests then no longer wait for a silent
 // member to be marked dead, which takes longer than a shutdown may.
-func (n *Node) Hurry() { n.hurried.Store(true) }
+func (n *Node) Hurry() { n.shuttingDown.Store(true) }
 
 // Metastore returns the store for users and schemas. Changes to them, and Propose, wait as in
 // [Node.Spread].

@@ -70,7 +70,7 @@ func TestFullNodeIsReadyOnlyAsLastResort(t *testing.T) {
 	})
 }
 
-func TestParkedMessagesDegradeANode(t *testing.T) {
+func TestSpilledMessagesDegradeANode(t *testing.T) {
 	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
 		c.Leader().Create(engine.TopicSpec{Name: "t", Partitions: 1})
 		owner, sender := c.Owner("t", 0), c.Members[0]
@@ -87,7 +87,7 @@ func TestParkedMessagesDegradeANode(t *testing.T) {
 	})
 }
 
-// The owner's disk hangs while its process keeps answering probes.
+// The owner's disk hangs while its process keeps responding to probes.
 func TestRerouteLastsWhileACommitHangs(t *testing.T) {
 	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
 		c.Leader().Create(engine.TopicSpec{Name: "t", Partitions: 3})

@@ -14,42 +14,42 @@ import (
 const (
 	DeadAfter = 30 * time.Second // silence after which the leader marks a member dead
 
-	sureFor        = 25 * time.Second
-	heartbeatEvery = 5 * time.Second
-	heartbeatRetry = 250 * time.Millisecond
-	heartbeatWait  = 3 * time.Second // response timeout
+	membershipLease = 25 * time.Second
+	heartbeatEvery  = 5 * time.Second
+	heartbeatRetry  = 250 * time.Millisecond
+	heartbeatWait   = 3 * time.Second // response timeout
 )
 
 // heartbeater sends this node's heartbeats to the leader.
-type heart struct {
-	node      *Node
-	replica   *replica
-	loop      *env.Loop
-	lookout   *env.Loop                   // polls other members while the leader is not responding
-	failing   atomic.Bool                 // the last heartbeat failed
-	confirmed atomic.Pointer[env.Instant] // see Node.Confirmed
-	failures  atomic.Int64                // since the last confirmed heartbeat
+type heartbeater struct {
+	node         *Node
+	replica      *replica
+	loop         *env.Loop
+	removalCheck *env.Loop                   // polls other members while the leader is not responding
+	failing      atomic.Bool                 // the last heartbeat failed
+	confirmed    atomic.Pointer[env.Instant] // see Node.Confirmed
+	failures     atomic.Int64                // since the last confirmed heartbeat
 }
 
-func newHeart(n *Node, r *replica) *heart {
-	return &heart{node: n, replica: r, loop: n.env.NewLoop(), lookout: n.env.NewLoop()}
+func newHeartbeater(n *Node, r *replica) *heartbeater {
+	return &heartbeater{node: n, replica: r, loop: n.env.NewLoop(), removalCheck: n.env.NewLoop()}
 }
 
-func (h *heart) start() {
+func (h *heartbeater) start() {
 	h.loop.Start("heartbeat", h.beat)
-	h.lookout.Every("lookout", lookAroundEvery, func() {
+	h.removalCheck.Every("lookout", removalCheckEvery, func() {
 		if h.failing.Load() {
 			_ = h.replica.copyState() // fails unless this node was removed
 		}
 	})
 }
 
-func (h *heart) stop() {
+func (h *heartbeater) stop() {
 	h.loop.Stop()
-	h.lookout.Stop()
+	h.removalCheck.Stop()
 }
 
-func (h *heart) beat() env.Instant {
+func (h *heartbeater) beat() env.Instant {
 	n := h.node
 	sent := n.env.Now() // the leader receives it later, so its timeout also expires later
 	version, err := h.send()
@@ -63,7 +63,7 @@ func (h *heart) beat() env.Instant {
 	return sent.Add(heartbeatEvery)
 }
 
-func (h *heart) send() (version uint64, err error) {
+func (h *heartbeater) send() (version uint64, err error) {
 	n := h.node
 	beat := wire.Heartbeat{
 		Volume: n.Volume(), APIAddr: n.opts.APIAddr, Level: metastore.Level, Followed: n.Followed(),
@@ -73,12 +73,12 @@ func (h *heart) send() (version uint64, err error) {
 	case "":
 		return 0, metastore.ErrNoLeader
 	case n.ID():
-		return n.controller.hear(n.ID(), beat)
+		return n.controller.onHeartbeat(n.ID(), beat)
 	}
-	var answer wire.Version
+	var reply wire.Version
 	call := rpc.Call{Peer: leader, Op: wire.OpHeartbeat, Body: &beat, Budget: heartbeatWait}
-	err = n.calls.Call(call, &answer)
-	return answer.Sequence, err
+	err = n.calls.Call(call, &reply)
+	return reply.Sequence, err
 }
 
 // Confirmed returns when the node sent its latest acknowledged heartbeat. The node has applied all
@@ -88,7 +88,7 @@ func (n *Node) Confirmed() (at env.Instant, ok bool) {
 	if n.Lone() {
 		return n.env.Now(), true
 	}
-	if sent := n.heart.confirmed.Load(); sent != nil {
+	if sent := n.heartbeater.confirmed.Load(); sent != nil {
 		return *sent, true
 	}
 	return 0, false
@@ -99,5 +99,5 @@ func (n *Node) Confirmed() (at env.Instant, ok bool) {
 // it.
 func (n *Node) Sure() bool {
 	at, ok := n.Confirmed()
-	return ok && n.env.Now() < at.Add(sureFor)
+	return ok && n.env.Now() < at.Add(membershipLease)
 }

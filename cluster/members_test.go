@@ -53,7 +53,7 @@ func TestDeadMark(t *testing.T) {
 	})
 }
 
-// A leader that comes back has old heartbeats in memory, and must not judge by them.
+// A re-elected leader has stale heartbeats in memory, and must not act on them.
 func TestNewLeaderWaitsInFull(t *testing.T) {
 	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
 		m := aFollower(c)
@@ -67,7 +67,7 @@ func TestNewLeaderWaitsInFull(t *testing.T) {
 	})
 }
 
-// The calls of the leader fail while its Raft works.
+// The leader's RPCs fail while its Raft connections work.
 func TestDeadMarksLeaveAMajority(t *testing.T) {
 	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
 		leader := c.Leader()
@@ -106,7 +106,7 @@ func TestOneAndTwoNodesDown(t *testing.T) {
 }
 
 // FAIL-17, FAIL-18
-func TestWipedMemberInherits(t *testing.T) {
+func TestWipedMemberTakesOverItsPartitions(t *testing.T) {
 	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
 		c.Members[0].Create(engine.TopicSpec{Name: "a", Partitions: 3})
 		m := c.Owner("a", 1)

@@ -23,7 +23,7 @@ func (c *controller) planRound() env.Instant {
 	}
 	if leads {
 		c.plan(term)
-		c.dismiss(term)
+		c.removeDrained(term)
 		c.stepDownIfFaulty()
 	}
 	return c.node.env.Now().Add(controllerTick)
@@ -112,7 +112,7 @@ func nextStep(s *metastore.State, t *moveTracker) metastore.Change {
 	if len(p.receivers) == 0 || s.Knows(metastore.LevelMoves) != nil {
 		return metastore.Change{}
 	}
-	change, retry := p.empty()
+	change, retry := p.drain()
 	if change.IsNone() || retry {
 		if fill := p.fill(); !fill.IsNone() {
 			change, retry = fill, false
@@ -227,7 +227,7 @@ func (p *planner) bestTarget(at metastore.Place) string {
 
 // drain moves the draining partition that is most likely to succeed. retry reports that even this
 // move is expected to fail.
-func (p *planner) empty() (change metastore.Change, retry bool) {
+func (p *planner) drain() (change metastore.Change, retry bool) {
 	var least []int
 	for at, a := range places(p.state) {
 		owner := p.member(a.Owner)

@@ -12,8 +12,8 @@ import (
 	"narad/internal/metastore/metastoretest"
 )
 
-// The planner ends for any cluster. Then draining members are empty, new members have their share,
-// and dead members have all their partitions.
+// The planner terminates for any cluster. Draining members are then empty, new members have their
+// share, and dead members keep all their partitions.
 func TestPlannerSettles(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		store := metastore.NewQuorum().Open(env.OS(), nil)

@@ -31,7 +31,7 @@ func (n *Node) produce(accept func() error) error {
 	if err := n.takesProduces(); err != nil {
 		return err
 	}
-	return n.informed(accept)
+	return n.withCatchUp(accept)
 }
 
 func (n *Node) takesProduces() error {

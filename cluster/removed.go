@@ -13,15 +13,15 @@ import (
 )
 
 // removalCheckEvery is how often a node without a leader asks whether it was removed.
-const lookAroundEvery = 3 * time.Second
+const removalCheckEvery = 3 * time.Second
 
 // replica is a member's store, which keeps working after the member is removed. The leader sends no
 // entries to a removed node, yet that node may hold accepted messages and needs the current owners
 // to hand them over. It therefore fetches an in-memory copy of the state from a member.
 type replica struct {
 	metastore.Replicated
-	node  *Node
-	guide atomic.Uint32 // selects the member to ask; incremented on failure
+	node     *Node
+	nextPeer atomic.Uint32 // selects the member to ask; incremented on failure
 
 	mu sync.Mutex // keeps an older copy from replacing a newer one
 }
@@ -47,14 +47,14 @@ func (r *replica) copyState() error {
 	if len(peers) == 0 {
 		return metastore.ErrNoLeader
 	}
-	turn := r.guide.Load()
+	turn := r.nextPeer.Load()
 	var got wire.State
 	call := rpc.Call{
 		Peer: peers[int(turn)%len(peers)].ID, Op: wire.OpState, Budget: reportWait,
 		Body: &wire.StateRequest{Volume: r.node.Volume(), Has: r.Version()},
 	}
 	if err := r.node.calls.Call(call, &got); err != nil {
-		r.guide.Store(turn + 1)
+		r.nextPeer.Store(turn + 1)
 		return errors.Join(metastore.ErrNoLeader, err)
 	}
 	return r.show(got)

@@ -57,7 +57,7 @@ func (n *Node) Status() Status {
 		if stuck := n.controller.stuck.Load(); stuck != nil {
 			status.Stuck = *stuck
 		}
-		status.FailedBeats = n.heart.failures.Load()
+		status.FailedBeats = n.heartbeater.failures.Load()
 		status.VerdictRefused = status.Silence != nil && n.controller.refused.Load()
 	}
 	return status

@@ -12,7 +12,7 @@ const formingWait = 2 * time.Second
 
 // Topic returns a topic's settings. If the name is unknown locally, it checks with the leader.
 func (n *Node) Topic(name string) (t engine.Topic, err error) {
-	err = n.informed(func() error {
+	err = n.withCatchUp(func() error {
 		t, err = n.Engine.Topic(name)
 		return err
 	})

@@ -59,7 +59,8 @@ func TestLeaderIsAskedBeforeNotFound(t *testing.T) {
 	})
 }
 
-// A member that is cut off, or that applies nothing, holds a delete up until it is unsure.
+// A member that is partitioned, or applies nothing, delays a delete until its membership lease
+// expires.
 func TestDeleteWaitsForAllMembers(t *testing.T) {
 	for _, cut := range []bool{true, false} {
 		simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {

@@ -461,7 +461,7 @@ func TestProduceFailed(t *testing.T) {
 	}
 	ready := n.get("/readyz")
 	require.Equal(t, 503, ready.status, "it takes no message")
-	require.Contains(t, ready.body, "the ingress log has failed")
+	require.Contains(t, ready.body, "the ingress WAL has failed")
 	require.NotContains(t, ready.body, "/secret/path")
 	require.Equal(t, 204, n.post("/v1/topics/orders/ack?receipt_handle="+kept.Handle, "").status)
 	require.Equal(t, 1, strings.Count(logged.String(), "/secret/path"), logged.String())

@@ -16,7 +16,7 @@ import (
 
 // TOK-03, TOK-12, Q-25. Rule LapsedToBack is in package waitqueue.
 func TestVanishedHolderCostsOneHold(t *testing.T) {
-	play(t, 1, func(s *stage) {
+	run(t, 1, func(s *stage) {
 		free := s.stock(0, 1)
 		s.park(s.a1)
 		c := s.park(s.a2)
@@ -29,7 +29,7 @@ func TestVanishedHolderCostsOneHold(t *testing.T) {
 
 //
 func TestFailedNotificationIsAPass(t *testing.T) {
-	play(t, 1, func(s *stage) {
+	run(t, 1, func(s *stage) {
 		free := s.stock(0, 1)
 		s.park(s.a1)
 		c := s.park(s.a2)
@@ -41,7 +41,7 @@ func TestFailedNotificationIsAPass(t *testing.T) {
 
 // TOK-18. Rule BelongToLink.
 func TestTokensEndWithTheirSession(t *testing.T) {
-	play(t, 1, func(s *stage) {
+	run(t, 1, func(s *stage) {
 		free := s.stock(0, 2)
 		s.park(s.a1)
 		first, second := s.park(s.a2), s.park(s.a2)
@@ -59,7 +59,7 @@ func TestTokensEndWithTheirSession(t *testing.T) {
 
 // TOK-06, TOK-33, TOK-22: the token alone makes the owner read the state of a closed partition.
 func TestOwnerReturnsWithABacklog(t *testing.T) {
-	play(t, 2, func(s *stage) {
+	run(t, 2, func(s *stage) {
 		s.stock(0, 1)
 		s.store(0, 1)
 		s.NoError(s.b1.Ack(s.ask(s.b1, 0, 1).gets(1)[0]))
@@ -75,7 +75,7 @@ func TestOwnerReturnsWithABacklog(t *testing.T) {
 
 // TOK-23, TOK-41
 func TestKeeperRepairsALostToken(t *testing.T) {
-	play(t, 2, func(s *stage) {
+	run(t, 2, func(s *stage) {
 		free := s.stock(0, 1)
 		c := s.park(s.b2)
 		loseTokens(s.b1)
@@ -86,7 +86,7 @@ func TestKeeperRepairsALostToken(t *testing.T) {
 
 // CON-24, CON-36
 func TestGatewayProbesAgain(t *testing.T) {
-	play(t, 1, func(s *stage) {
+	run(t, 1, func(s *stage) {
 		free := s.stock(0, 3)
 		fake(s.b1, wire.OpRegister, &wire.Registered{}, nil)
 		first, second := s.ask(s.a1, long, 2).parked(), s.park(s.a1)
@@ -97,8 +97,8 @@ func TestGatewayProbesAgain(t *testing.T) {
 }
 
 // Rule DoubtAfterFailure.
-func TestFailedRegistrationIsRepeated(t *testing.T) {
-	play(t, 1, func(s *stage) {
+func TestFailedRegistrationIsRetried(t *testing.T) {
+	run(t, 1, func(s *stage) {
 		fake(s.b1, wire.OpRegister, nil, errors.New("broken"))
 		s.ask(s.a1, 1900*time.Millisecond, 1).fails(engine.ErrEmpty)
 		s.InDelta(7, s.calls[wire.OpRegister], 1)
@@ -106,7 +106,7 @@ func TestFailedRegistrationIsRepeated(t *testing.T) {
 }
 
 func TestFailingClaimsDoNotSpin(t *testing.T) {
-	play(t, 1, func(s *stage) {
+	run(t, 1, func(s *stage) {
 		s.store(0, 50)
 		s.b1.Do(func(n *node.Node) { n.Calls().Drain(rpc.Messaging, env.Forever) })
 		s.ask(s.a1, 1900*time.Millisecond, 1).fails(engine.ErrEmpty)
@@ -117,7 +117,7 @@ func TestFailingClaimsDoNotSpin(t *testing.T) {
 // TOK-41: the two nodes learn of a new incarnation at different times.
 func TestTokensFollowAPurge(t *testing.T) {
 	for late := range 2 {
-		play(t, 2, func(s *stage) {
+		run(t, 2, func(s *stage) {
 			c := s.park(s.b2)
 			s.Quorum.Stall([]*member{s.b1, s.b2}[late].Machine, 200*time.Millisecond)
 			s.NoError(s.a1.Try(func(n *node.Node) error { _, err := n.PurgeTopic("t"); return err }))
@@ -133,7 +133,7 @@ func TestTokensFollowAPurge(t *testing.T) {
 
 // TOK-22
 func TestTokensReachNewOwners(t *testing.T) {
-	play(t, 1, func(s *stage) {
+	run(t, 1, func(s *stage) {
 		c := s.park(s.b1)
 		s.grow(2)
 		s.NotEqual(s.b1.ID, s.Owner("t", 1).ID)
@@ -159,7 +159,7 @@ func (s *stage) awaitDead(m *member) {
 
 // CON-04, CON-05, CON-06, CON-18, Q-34, Q-35
 func TestTopicWithoutALiveOwner(t *testing.T) {
-	play(t, 1, func(s *stage) {
+	run(t, 1, func(s *stage) {
 		s.store(0, 1)
 		s.b1.Kill()
 		s.awaitDead(s.b1)
@@ -181,7 +181,7 @@ func TestTopicWithoutALiveOwner(t *testing.T) {
 // CON-25, CON-26, TOK-43
 func TestPollingWhereTokensCannotWork(t *testing.T) {
 	for _, refusal := range []error{wire.ErrTrailing, nil} {
-		play(t, 2, func(s *stage) {
+		run(t, 2, func(s *stage) {
 			free := s.stock(0, 1)
 			fake(s.b1, wire.OpRegister, &wire.Registered{Unreachable: true}, refusal)
 			c := s.ask(s.b2, long, 1)
@@ -194,7 +194,7 @@ func TestPollingWhereTokensCannotWork(t *testing.T) {
 	}
 }
 
-// age makes b1 an owner that knows neither Claim nor Max. It returns the refused requests.
+// age makes b1 an old owner that supports neither Claim nor Max. It returns the rejected requests.
 func (s *stage) age() *[]wire.Consume {
 	var refused []wire.Consume
 	s.b1.Node.Calls().Handle(wire.OpConsume, rpc.Messaging, func(r *rpc.Request) (wire.Message, error) {
@@ -214,7 +214,7 @@ func (s *stage) age() *[]wire.Consume {
 
 // CON-35, CON-43, CON-44, CON-45, TOK-14, TOK-15, Q-31, Q-32. Rule RetryPlain.
 func TestOlderOwner(t *testing.T) {
-	play(t, 2, func(s *stage) {
+	run(t, 2, func(s *stage) {
 		free, freeLocal := s.stock(0, 4), s.stock(1, 2)
 		c := s.ask(s.b2, long, 10).parked()
 		refused := s.age()
@@ -241,7 +241,7 @@ func TestOlderOwner(t *testing.T) {
 
 // TOK-38
 func TestClaimHasOneBudget(t *testing.T) {
-	play(t, 2, func(s *stage) {
+	run(t, 2, func(s *stage) {
 		free, freeLocal := s.stock(0, 1), s.stock(1, 1)
 		c := s.ask(s.b2, long, 10).parked()
 		s.age()
@@ -255,7 +255,7 @@ func TestClaimHasOneBudget(t *testing.T) {
 
 // MOV-15: consumers that were parked before a move are served by the new owner.
 func TestParkedConsumersFollowAMove(t *testing.T) {
-	play(t, 1, func(s *stage) {
+	run(t, 1, func(s *stage) {
 		var all []*consumer
 		for _, m := range []*member{s.b1, s.a1, s.a2} {
 			all = append(all, s.park(m), s.start(m, &engine.ConsumeRequest{Wait: long, Partition: engine.Pin(0)}, 1).parked())

@@ -13,7 +13,7 @@ import (
 
 // CON-01, CON-02, CON-20, CON-21, CON-23, CON-33, CON-34, CON-36, CON-40
 func TestOwnPartitionsThenProbes(t *testing.T) {
-	play(t, 2, func(s *stage) {
+	run(t, 2, func(s *stage) {
 		s.store(0, 1)
 		s.store(1, 1)
 		s.served(0, s.ask(s.b2, long, 10))
@@ -32,13 +32,13 @@ func TestOwnPartitionsThenProbes(t *testing.T) {
 }
 
 // CON-37, CON-38, CON-39
-func TestBoundsOfAForwardedBatch(t *testing.T) {
-	play(t, 1, func(s *stage) {
+func TestForwardedBatchLimits(t *testing.T) {
+	run(t, 1, func(s *stage) {
 		s.store(0, 103)
 		s.ask(s.a1, 0, 1000).gets(100)
 		noRoom := func(*engine.Delivery) bool { return false }
 		s.start(s.a1, &engine.ConsumeRequest{Fit: noRoom, Partition: engine.Pin(0)}, 10).gets(1)
-		s.ask(s.b1, 0, 10).gets(2) // they were back before the answer
+		s.ask(s.b1, 0, 10).gets(2) // they were returned before the response
 
 		for range 5 {
 			s.b1.Produce("t", 0, strings.Repeat("x", engine.MaxPayload))
@@ -51,7 +51,7 @@ func TestBoundsOfAForwardedBatch(t *testing.T) {
 
 // CON-22, CON-48, Q-33
 func TestPinnedConsumeWaitsAtTheOwner(t *testing.T) {
-	play(t, 2, func(s *stage) {
+	run(t, 2, func(s *stage) {
 		free := s.stock(0, 3)
 		s.store(1, 1)
 		c := s.start(s.b2, &engine.ConsumeRequest{Wait: long, Partition: engine.Pin(0)}, 10)
@@ -71,7 +71,7 @@ func (s *stage) replay(m *member, offset int64) (d *engine.Delivery, err error) 
 }
 
 func TestReplayAnywhere(t *testing.T) {
-	play(t, 1, func(s *stage) {
+	run(t, 1, func(s *stage) {
 		s.store(0, 2)
 		want, _ := s.replay(s.b1, 1)
 		got, err := s.replay(s.a1, 1)
@@ -86,7 +86,7 @@ func TestReplayAnywhere(t *testing.T) {
 
 // CON-11, AVL-08, API-07, Q-34
 func TestSilentAndDeadOwner(t *testing.T) {
-	play(t, 1, func(s *stage) {
+	run(t, 1, func(s *stage) {
 		both := func(want error) {
 			pinned := s.start(s.a1, &engine.ConsumeRequest{Wait: long, Partition: engine.Pin(0)}, 1)
 			s.Less(s.Took(func() { pinned.fails(want) }), 7*time.Second)
@@ -102,7 +102,7 @@ func TestSilentAndDeadOwner(t *testing.T) {
 
 // CON-18, AVL-06. Rule GoOn.
 func TestSlowOwnerHidesNoOther(t *testing.T) {
-	play(t, 2, func(s *stage) {
+	run(t, 2, func(s *stage) {
 		s.store(0, 1)
 		s.store(1, 2)
 		s.World.Net().ConfigureLink(s.b1.ID, s.a1.ID, delay(10*hop))
@@ -111,14 +111,14 @@ func TestSlowOwnerHidesNoOther(t *testing.T) {
 		}
 		s.Sleep(2 * hop)
 		s.Zero(s.leases(), "the slow probe was given up")
-		s.ask(s.a1, 0, 1).gets(1) // a request without a wait has patience with the last hope
+		s.ask(s.a1, 0, 1).gets(1) // a request with no wait still waits for the last remaining owner
 	})
 }
 
 // CON-46, INV-18. Rule CancelCalls: the cancel alone takes a whole batch back.
-func TestClientLeavesWhileTheReplyTravels(t *testing.T) {
+func TestClientLeavesWithReplyInFlight(t *testing.T) {
 	for _, partition := range []int32{0, engine.AnyPartition} {
-		play(t, 1, func(s *stage) {
+		run(t, 1, func(s *stage) {
 			s.store(0, 5)
 			s.World.Net().Partition(s.b1.ID, s.a1.ID)
 			c := s.start(s.a1, &engine.ConsumeRequest{Partition: engine.Pin(partition), Wait: long}, 10)
@@ -134,7 +134,7 @@ func TestClientLeavesWhileTheReplyTravels(t *testing.T) {
 
 // Rule GiveBack: the owner has forgotten the reply when the cancel comes.
 func TestLateReplyGoesBack(t *testing.T) {
-	play(t, 1, func(s *stage) {
+	run(t, 1, func(s *stage) {
 		s.store(0, 5)
 		s.World.Net().Partition(s.b1.ID, s.a1.ID)
 		c := s.start(s.a1, &engine.ConsumeRequest{Wait: long, Partition: engine.Pin(0)}, 10)
@@ -148,7 +148,7 @@ func TestLateReplyGoesBack(t *testing.T) {
 }
 
 func TestProbingEndsWhenTheClientLeaves(t *testing.T) {
-	play(t, 2, func(s *stage) {
+	run(t, 2, func(s *stage) {
 		c := s.ask(s.a1, long, 1)
 		s.Sleep(hop)
 		c.Cancel()
@@ -158,7 +158,7 @@ func TestProbingEndsWhenTheClientLeaves(t *testing.T) {
 }
 
 func TestStopEndsAllWaits(t *testing.T) {
-	play(t, 2, func(s *stage) {
+	run(t, 2, func(s *stage) {
 		here, pinned := s.park(s.b1), s.start(s.a1, &engine.ConsumeRequest{Wait: long, Partition: engine.Pin(0)}, 1).parked()
 		s.Less(s.Took(s.b1.Stop), 2*time.Second)
 		here.fails(engine.ErrClosed)
@@ -169,7 +169,7 @@ func TestStopEndsAllWaits(t *testing.T) {
 // A long poll keeps the reply of a distant owner if there is no other, and claims otherwise.
 func TestDistantOwners(t *testing.T) {
 	for partitions, hops := range map[int]time.Duration{1: 2, 2: 5} {
-		play(t, partitions, func(s *stage) {
+		run(t, partitions, func(s *stage) {
 			s.store(0, 1)
 			s.World.Net().Configure(delay(5 * hop))
 			s.served(hops*5*hop, s.ask(s.a1, long, 1))

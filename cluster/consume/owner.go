@@ -21,7 +21,7 @@ func (o owner) handle() {
 	o.calls.Handle(wire.OpPass, rpc.Inline, o.servePass)
 	o.calls.Watch(func(c rpc.Change) {
 		if c.Inbound && !c.Up {
-			o.engine.Internals().DropTokens(func(holder string) bool { return holder == c.Peer })
+			o.engine.DropTokens(func(holder string) bool { return holder == c.Peer })
 		}
 	})
 }
@@ -63,7 +63,7 @@ func (o owner) hold(peer, topic string, id uint64) (*waitqueue.Queue, *waitqueue
 	if id == 0 {
 		return nil, nil
 	}
-	q, _, err := o.engine.Internals().WaitQueue(topic)
+	q, _, err := o.engine.WaitQueue(topic)
 	if err != nil {
 		return nil, nil
 	}
@@ -99,7 +99,7 @@ func (o owner) serveRegister(r *rpc.Request) (wire.Message, error) {
 // keep registers a token in its topic's queue, even if no partition is local, because one may be
 // about to arrive.
 func (o owner) keep(peer string, t wire.Token) bool {
-	q, incarnation, err := o.engine.Internals().WaitQueue(t.Topic)
+	q, incarnation, err := o.engine.WaitQueue(t.Topic)
 	if err != nil || incarnation != t.Incarnation {
 		return false
 	}

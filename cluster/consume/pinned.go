@@ -56,7 +56,7 @@ func (s *Service) Replay(topic string, partition int32, offset int64) (d *engine
 func (s *Service) atOwner(
 	topic string, partition int32, here func() error, there func(owner string) error,
 ) error {
-	for range forwardBudget / lookAgain {
+	for range forwardBudget / ownerRetry {
 		err := here()
 		if errors.Is(err, engine.ErrElsewhere) {
 			err = s.forward(topic, partition, there)
@@ -64,7 +64,7 @@ func (s *Service) atOwner(
 		if !errors.Is(err, engine.ErrElsewhere) {
 			return err
 		}
-		s.env.Sleep(lookAgain)
+		s.env.Sleep(ownerRetry)
 	}
 	return fmt.Errorf("%w: the nodes disagree about the owner of partition %d of %s",
 		engine.ErrUnavailable, partition, topic)

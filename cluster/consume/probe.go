@@ -12,7 +12,7 @@ import (
 // probe asks the remote owners in turn until one has messages (CON-21), moving on to the next after
 // [ProbeTimeout]. It finally abandons the slow owners, unless waitForSlow is set or there is only
 // one owner.
-func (r *request) probe(patient bool) ([]*engine.Delivery, error) {
+func (r *request) probe(waitForSlow bool) ([]*engine.Delivery, error) {
 	route := r.routes.of(r.topic)
 	var slow []*call
 	defer func() {
@@ -34,7 +34,7 @@ func (r *request) probe(patient bool) ([]*engine.Delivery, error) {
 		}
 	}
 	until := r.env.Now()
-	if patient || route.single() {
+	if waitForSlow || route.single() {
 		until = env.Forever
 	}
 	for len(slow) > 0 && slow[0].await(until) {

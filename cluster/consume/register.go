@@ -28,16 +28,16 @@ func (fs *frames) add(owner string, t wire.Token) {
 }
 
 // renew records a registration and adds it to out. The TTL covers all current waiters and those
-// that will share it (TOK-17). It needs k.mu.
-func (k *keeper) renew(l *lobby, t *token, now env.Instant, out *frames) {
+// that will share it (TOK-17). k.mu must be held.
+func (k *keeper) renew(l *topicWaiters, t *token, now env.Instant, out *frames) {
 	step := Registered
-	if t.standing {
+	if t.registered {
 		step = Refreshed
 	}
 	ttl := max(l.until.Sub(now), 0) + ShareWindow
-	t.standing, t.sent, t.until = true, now, now.Add(ttl)
+	t.registered, t.sent, t.until = true, now, now.Add(ttl)
 	if k.calls.Refuses(t.owner, featureTokens) {
-		t.useless = true
+		t.unsupported = true
 		return
 	}
 	k.opts.Listener(Event{step, l.topic, t.owner, ttl})
@@ -71,16 +71,16 @@ func (k *keeper) registered(f *frame, reply wire.Registered, err error) {
 			t.retry = min(max(2*t.retry, minRetry), maxRetry)
 			k.retryAfter(l, t, t.retry)
 		default:
-			if t.retry, t.useless = 0, reply.Unreachable; t.useless {
+			if t.retry, t.unsupported = 0, reply.Unreachable; t.unsupported {
 				k.mark(l)
 			}
 		}
 	}
 }
 
-// retryAfter schedules t to be registered again after pause. It needs k.mu.
-func (k *keeper) retryAfter(l *lobby, t *token, pause time.Duration) {
-	t.standing, t.notBefore = false, k.env.Now().Add(pause)
+// retryAfter schedules t to be registered again after pause. k.mu must be held.
+func (k *keeper) retryAfter(l *topicWaiters, t *token, pause time.Duration) {
+	t.registered, t.notBefore = false, k.env.Now().Add(pause)
 	k.emit(CallFailed, l.topic, t.owner)
 	k.mark(l)
 }

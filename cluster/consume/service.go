@@ -24,7 +24,7 @@ const (
 	minPoll, maxPoll   = 100 * time.Millisecond, time.Second
 
 	forwardBudget = 2 * time.Second       // for a replay, or a pinned consume beyond its wait
-	lookAgain     = 50 * time.Millisecond // retry interval while nodes disagree about an owner
+	ownerRetry    = 50 * time.Millisecond // retry interval while nodes disagree about an owner
 )
 
 // Features that an owner on an older release may reject.
@@ -49,7 +49,7 @@ type Options struct {
 type Service struct {
 	opts   Options
 	env    *env.Env
-	engine *engine.Engine
+	engine engine.Internals
 	calls  *rpc.Endpoint
 	tasks  *env.Group // one per hold and in-flight registration
 	routes routes
@@ -58,7 +58,7 @@ type Service struct {
 
 // New starts a service and adds its handlers to the endpoint.
 func New(o Options) *Service {
-	s := &Service{opts: o, env: o.Env, engine: o.Engine, calls: o.Calls, tasks: o.Env.NewGroup()}
+	s := &Service{opts: o, env: o.Env, engine: o.Engine.Internals(), calls: o.Calls, tasks: o.Env.NewGroup()}
 	s.routes.store, s.routes.self = o.Store, o.Self
 	s.keeper = startKeeper(s)
 	owner{s}.handle()

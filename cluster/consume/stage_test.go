@@ -19,7 +19,7 @@ import (
 )
 
 const (
-	hop  = 20 * time.Millisecond // one way between two nodes; all else takes almost no time
+	hop  = 20 * time.Millisecond // one-way latency between nodes; everything else is nearly instant
 	long = 30 * time.Second
 )
 
@@ -34,11 +34,11 @@ type stage struct {
 	calls          map[wire.Op]int // that have ended, at any node
 }
 
-func play(t *testing.T, partitions int, story func(s *stage)) {
-	playOn(t, engine.TopicSpec{Partitions: partitions}, story)
+func run(t *testing.T, partitions int, scenario func(s *stage)) {
+	runOn(t, engine.TopicSpec{Partitions: partitions}, scenario)
 }
 
-func playOn(t *testing.T, spec engine.TopicSpec, story func(s *stage)) {
+func runOn(t *testing.T, spec engine.TopicSpec, scenario func(s *stage)) {
 	simcluster.Run(t, simcluster.Config{Nodes: 4}, func(c *simcluster.Cluster) {
 		s := &stage{Cluster: c, Assertions: require.New(t), calls: map[wire.Op]int{}}
 		spec.Name, spec.Visibility = "t", time.Hour
@@ -51,11 +51,11 @@ func playOn(t *testing.T, spec engine.TopicSpec, story func(s *stage)) {
 		}
 		c.World.Net().Configure(delay(hop))
 		clear(s.calls)
-		story(s)
+		scenario(s)
 	})
 }
 
-// prepare takes the time of disks and dials out of the stories.
+// prepare takes disk and dial latency out of the scenarios.
 func (s *stage) prepare(m *member) {
 	m.Machine.SetLatency(sim.Latency{})
 	m.Do(func(n *node.Node) {
@@ -76,7 +76,7 @@ func (s *stage) store(partition int32, n int) {
 	s.Sleep(time.Second)
 }
 
-// stock stores n messages and leases them. The result makes some of them available in no time.
+// stock stores and leases n messages. The returned function releases some of them instantly.
 func (s *stage) stock(partition int32, n int) (free func(n int)) {
 	s.store(partition, n)
 	owner := s.Owner("t", partition)
@@ -90,7 +90,7 @@ func (s *stage) stock(partition int32, n int) (free func(n int)) {
 	}
 }
 
-// consumer is a request under way.
+// consumer is an in-flight request.
 type consumer struct {
 	*engine.ConsumeRequest
 	s     *stage
@@ -116,7 +116,7 @@ func (s *stage) ask(m *member, wait time.Duration, count int) *consumer {
 	return s.start(m, &engine.ConsumeRequest{Wait: wait}, count)
 }
 
-// park returns a consumer whose tokens stand.
+// park returns a consumer whose tokens are registered.
 func (s *stage) park(m *member) *consumer { return s.ask(m, long, 1).parked() }
 
 func (c *consumer) parked() *consumer {
@@ -176,12 +176,12 @@ func atHome(m *member, step consume.Step) (n int) {
 	return n
 }
 
-// fake replaces the handler of an operation by a fixed answer.
+// fake replaces an operation's handler with a fixed response.
 func fake(m *member, op wire.Op, reply wire.Message, err error) {
 	m.Node.Calls().Handle(op, rpc.Inline, func(*rpc.Request) (wire.Message, error) { return reply, err })
 }
 
-// loseTokens makes an owner forget all tokens without a word.
+// loseTokens makes an owner silently forget all tokens.
 func loseTokens(m *member) {
 	m.Do(func(n *node.Node) { n.DropTokens(func(string) bool { return true }) })
 }

@@ -12,13 +12,13 @@ import (
 	"narad/internal/waitqueue"
 )
 
-// These tests play the stories of sim/internal/modelcheck/token on real nodes. "Rule X" names a rule of the model.
-// A notification, a claim and its answer take three hops.
+// These tests replay the traces of sim/internal/modelcheck/token on real nodes. "Rule X" names a
+// rule of that model. A notification, a claim and its response take three hops.
 
 // CON-16, CON-23, TOK-01, TOK-10, TOK-13, TOK-20, TOK-21, TOK-42.
 // Rule ClaimEndsHold, Rule ForgetSpent, Rule ForgetOnlyThat, Rule RenewOnNotify, Rule ReleasePumps.
 func TestSparseStream(t *testing.T) {
-	play(t, 2, func(s *stage) {
+	run(t, 2, func(s *stage) {
 		free, freeOther := s.stock(0, 3), s.stock(1, 1)
 		line := []*consumer{s.park(s.a1), s.park(s.a1), s.park(s.a1), s.park(s.a1)}
 		before := atOwner(s.b2, waitqueue.TokenReplaced)
@@ -36,7 +36,7 @@ func TestSparseStream(t *testing.T) {
 
 // TOK-40
 func TestBurstReachesAll(t *testing.T) {
-	play(t, 1, func(s *stage) {
+	run(t, 1, func(s *stage) {
 		free := s.stock(0, 3)
 		line := []*consumer{s.park(s.a1), s.park(s.a1), s.park(s.a1)}
 		free(3)
@@ -47,7 +47,7 @@ func TestBurstReachesAll(t *testing.T) {
 // TOK-02, TOK-04, TOK-05, TOK-07, TOK-09.
 // Rule GateByHolds, Rule ReserveByClaim, Rule ReserveFirst, Rule CountLeased.
 func TestOneMessageWakesOneNode(t *testing.T) {
-	play(t, 1, func(s *stage) {
+	run(t, 1, func(s *stage) {
 		s.stock(0, 1) // stays leased, so that the next one is acked ahead
 		s.store(0, 1)
 		s.NoError(s.b1.Ack(s.ask(s.b1, 0, 1).gets(1)[0]))
@@ -67,7 +67,7 @@ func TestOneMessageWakesOneNode(t *testing.T) {
 
 // TOK-11, TOK-39, Q-26. Rule ProbeKeepsHold, Rule RegisterOnPark.
 func TestProbeTakesAHeldMessage(t *testing.T) {
-	play(t, 1, func(s *stage) {
+	run(t, 1, func(s *stage) {
 		free := s.stock(0, 2)
 		c := s.park(s.a1)
 		free(1)
@@ -84,7 +84,7 @@ func TestProbeTakesAHeldMessage(t *testing.T) {
 
 // TOK-08, TOK-16, TOK-28, TOK-36. Rule PassEndsHold, Rule PumpAfterHold, Rule LetLapse.
 func TestStaleTokenPasses(t *testing.T) {
-	play(t, 1, func(s *stage) {
+	run(t, 1, func(s *stage) {
 		free := s.stock(0, 2)
 		s.park(s.a1).Cancel()
 		c := s.park(s.a2)
@@ -98,7 +98,7 @@ func TestStaleTokenPasses(t *testing.T) {
 
 // PUMP-21, TOK-19. Rule LocalWaitsForHold, Rule KeepPlace, Rule ReplaceToken.
 func TestTokensAndLocalConsumersTakeTurns(t *testing.T) {
-	play(t, 1, func(s *stage) {
+	run(t, 1, func(s *stage) {
 		free := s.stock(0, 3)
 		first, second, third := s.park(s.b1), s.park(s.a1), s.park(s.b1)
 		s.Sleep(5 * time.Second)
@@ -111,8 +111,8 @@ func TestTokensAndLocalConsumersTakeTurns(t *testing.T) {
 }
 
 // Rule CountCap, Rule AckPumps.
-func TestNoPromiseBeyondTheCap(t *testing.T) {
-	playOn(t, engine.TopicSpec{Partitions: 1, MaxInFlight: 1}, func(s *stage) {
+func TestNoHoldBeyondTheCap(t *testing.T) {
+	runOn(t, engine.TopicSpec{Partitions: 1, MaxInFlight: 1}, func(s *stage) {
 		s.store(0, 2)
 		d := s.ask(s.b1, 0, 1).gets(1)[0]
 		c := s.park(s.a1)
@@ -124,7 +124,7 @@ func TestNoPromiseBeyondTheCap(t *testing.T) {
 
 // TOK-30, TOK-32. Rule RegisterPumps.
 func TestMessageBetweenProbeAndRegistration(t *testing.T) {
-	play(t, 1, func(s *stage) {
+	run(t, 1, func(s *stage) {
 		free := s.stock(0, 1)
 		c := s.ask(s.a1, long, 1)
 		s.Sleep(3 * hop / 2)
@@ -134,9 +134,9 @@ func TestMessageBetweenProbeAndRegistration(t *testing.T) {
 	})
 }
 
-// TOK-26. Rule MarkWhenSent: the owner spends the token before it answers the registration.
-func TestNotificationOvertakesTheAnswer(t *testing.T) {
-	play(t, 1, func(s *stage) {
+// TOK-26. Rule MarkWhenSent: the owner spends the token before it responds to the registration.
+func TestNotificationOvertakesTheResponse(t *testing.T) {
+	run(t, 1, func(s *stage) {
 		s.b1.Node.Calls().Handle(wire.OpRegister, rpc.Unbounded, func(*rpc.Request) (wire.Message, error) {
 			notify := rpc.Call{Peer: s.a1.ID, Op: wire.OpNotify, Body: &wire.Hold{Topic: "t", ID: 1}}
 			s.b1.Node.Calls().Start(notify)
@@ -150,27 +150,27 @@ func TestNotificationOvertakesTheAnswer(t *testing.T) {
 
 // TOK-17, TOK-24, TOK-25, Q-30. Rule WindowInTTL, Rule ShareOnlyIfLong, Rule LongestTTL.
 func TestSharing(t *testing.T) {
-	play(t, 1, func(s *stage) {
+	run(t, 1, func(s *stage) {
 		free := s.stock(0, 2)
 		first := s.ask(s.a1, 500*time.Millisecond, 1)
 		s.Sleep(hop)
 		s.ask(s.a1, 500*time.Millisecond, 1).parked()
 		s.Equal(1, atHome(s.a1, consume.Registered))
-		patient := s.park(s.a1)
+		waitForSlow := s.park(s.a1)
 		s.Equal(2, atHome(s.a1, consume.Registered))
 		s.ask(s.a1, 300*time.Millisecond, 1).parked()
 		free(1)
 		s.served(3*hop, first)
 		s.Sleep(time.Second)
 		free(1)
-		s.served(3*hop, patient)
+		s.served(3*hop, waitForSlow)
 	})
 }
 
 // TOK-34, TOK-17. Rule DurationNotTime.
 func TestClockSkew(t *testing.T) {
 	for _, skew := range []time.Duration{-time.Hour, time.Hour} {
-		play(t, 1, func(s *stage) {
+		run(t, 1, func(s *stage) {
 			free := s.stock(0, 2)
 			s.a1.Machine.JumpWall(skew)
 			c := s.park(s.a1)
@@ -187,7 +187,7 @@ func TestClockSkew(t *testing.T) {
 
 // TOK-37. Rule NeverShorten.
 func TestShorterRegistrationAndWithdrawal(t *testing.T) {
-	play(t, 1, func(s *stage) {
+	run(t, 1, func(s *stage) {
 		topic, _ := s.Quorum.State().Topic("t")
 		register := func(ttl time.Duration) {
 			body := &wire.Register{Tokens: []wire.Token{{Topic: "t", Incarnation: topic.ID, TTL: ttl}}}
@@ -209,7 +209,7 @@ func TestShorterRegistrationAndWithdrawal(t *testing.T) {
 // TOK-27. Rule PassOn: the notification comes while its consumer takes a local batch.
 func TestWakeUpIsPassedOn(t *testing.T) {
 	for _, neighbour := range []bool{true, false} {
-		play(t, 2, func(s *stage) {
+		run(t, 2, func(s *stage) {
 			free, freeLocal := s.stock(0, 1), s.stock(1, 1)
 			slow := func(*engine.Delivery) bool { s.b2.Node.Env().Sleep(2 * hop); return true }
 			s.start(s.b2, &engine.ConsumeRequest{Wait: long, Fit: slow}, 2).parked()
@@ -226,8 +226,8 @@ func TestWakeUpIsPassedOn(t *testing.T) {
 }
 
 //
-func TestClaimOfABatchLeavesOtherPromises(t *testing.T) {
-	play(t, 1, func(s *stage) {
+func TestBatchClaimRespectsOtherHolds(t *testing.T) {
+	run(t, 1, func(s *stage) {
 		free := s.stock(0, 5)
 		first, second := s.ask(s.a1, long, 100).parked(), s.ask(s.a2, long, 100).parked()
 		s.World.Net().ConfigureLink(s.a2.ID, s.b1.ID, delay(2*hop))
@@ -239,7 +239,7 @@ func TestClaimOfABatchLeavesOtherPromises(t *testing.T) {
 
 // CON-03, TOK-23, TOK-31, Q-90: the cost of waiting does not grow with the number of consumers.
 func TestParkedConsumersDoNotPoll(t *testing.T) {
-	play(t, 2, func(s *stage) {
+	run(t, 2, func(s *stage) {
 		for range 50 {
 			s.ask(s.a1, long, 1)
 			s.ask(s.b1, long, 1)

@@ -10,21 +10,21 @@ import (
 // Backoff doubles from minBackoff to maxBackoff. Brief failures are normal, because nodes learn of
 // a new link or owner at slightly different times.
 const (
-	pauseLeast = 20 * time.Millisecond
-	pauseMost  = time.Second
-	tellAfter  = 3 * time.Second
+	minBackoff  = 20 * time.Millisecond
+	maxBackoff  = time.Second
+	reportAfter = 3 * time.Second
 )
 
 // backoff spaces out retries during a run of failures.
 type backoff struct {
-	until env.Instant // earliest next attempt
-	pause time.Duration
-	since env.Instant // the first failure
-	told  bool
+	until    env.Instant // earliest next attempt
+	pause    time.Duration
+	since    env.Instant // the first failure
+	reported bool
 }
 
 // note records an attempt's result. It returns true once per run of failures, after reportAfter.
-func (b *backoff) note(now env.Instant, err error) (tell bool) {
+func (b *backoff) note(now env.Instant, err error) (report bool) {
 	if err == nil {
 		*b = backoff{}
 		return false
@@ -32,12 +32,12 @@ func (b *backoff) note(now env.Instant, err error) (tell bool) {
 	if b.pause == 0 {
 		b.since = now
 	}
-	b.pause = min(max(2*b.pause, pauseLeast), pauseMost)
+	b.pause = min(max(2*b.pause, minBackoff), maxBackoff)
 	b.until = now.Add(b.pause)
 	if retry, ok := errors.AsType[*RetryError](err); ok {
 		b.until = now.Add(retry.After)
 	}
-	tell = !b.told && now.Sub(b.since) >= tellAfter
-	b.told = b.told || tell
-	return tell
+	report = !b.reported && now.Sub(b.since) >= reportAfter
+	b.reported = b.reported || report
+	return report
 }

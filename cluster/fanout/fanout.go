@@ -43,7 +43,7 @@ type Options struct {
 type Fanout struct {
 	opts   Options
 	env    *env.Env
-	engine *engine.Engine
+	engine engine.Internals
 	store  metastore.Store
 	inbox  inbox
 	turns  *turns
@@ -68,16 +68,16 @@ func Start(o Options) *Fanout {
 		o.CreateTopic = o.Engine.CreateTopic
 	}
 	f := &Fanout{
-		opts: o, env: o.Env, engine: o.Engine, store: o.Engine.Metastore(),
+		opts: o, env: o.Env, engine: o.Engine.Internals(), store: o.Engine.Metastore(),
 		turns: newTurns(o.Env), loop: o.Env.NewLoop(),
 	}
 	f.inbox.fanout, f.last, f.crashed = f, f.store.State(), f.engine.Unclean()
 	f.feeds.Store(new(map[base.Key]*feed))
 	if o.Calls != nil {
 		f.inbox.serve(o.Calls)
-		f.serveSurveys(o.Calls)
+		f.serveQueries(o.Calls)
 	}
-	f.engine.Internals().WatchLogs(f.logAdvanced)
+	f.engine.WatchLogs(f.logAdvanced)
 	f.unwatch = f.store.Watch(f.loop.Wake)
 	f.loop.Start("fan-out", f.follow)
 	return f

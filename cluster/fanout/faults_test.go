@@ -18,20 +18,20 @@ import (
 	"narad/sim/simcluster"
 )
 
-// FAN-04, FAN-14: the power fails at each step of a copy. The child grows before the repetition.
+// FAN-04, FAN-14: power is lost at each step of a copy. The child grows before the retry.
 func TestPowerLossAtEachStepOfACopy(t *testing.T) {
 	repeated := 0
 	for step := 1; step <= 90; step++ {
 		config := lone
 		config.Seed = uint64(step)
-		tell(t, config, func(f *family) {
+		report(t, config, func(f *rig) {
 			f.createChild(2, time.Second)
 			want := f.produce(0, 12)
 			f.Sleep(900 * time.Millisecond)
 			f.at.Machine.ArmCrash(sim.PowerFailure, step)
 			f.Sleep(500 * time.Millisecond)
 			f.at.Machine.Disarm()
-			f.at.Machine.JumpWall(-2 * time.Second) // so the repetition waits
+			f.at.Machine.JumpWall(-2 * time.Second) // so that the retry waits
 			f.restart(f.at)
 			f.alter("child", engine.TopicPatch{Partitions: new(5)})
 			f.Sleep(time.Second)
@@ -50,7 +50,7 @@ func TestPowerLossAtEachStepOfACopy(t *testing.T) {
 
 // F4: the first records under a new layout are sent again after a crash.
 func TestNewLayoutSurvivesACrash(t *testing.T) {
-	tell(t, lone, func(f *family) {
+	report(t, lone, func(f *rig) {
 		f.createChild(2, 0)
 		f.Sleep(100 * time.Millisecond)
 		f.alter("child", engine.TopicPatch{Partitions: new(5)})
@@ -65,7 +65,7 @@ func TestNewLayoutSurvivesACrash(t *testing.T) {
 
 // FAN-04, Q-86
 func TestCursorsOutliveTheProcess(t *testing.T) {
-	tell(t, lone, func(f *family) {
+	report(t, lone, func(f *rig) {
 		f.createChild(3, 0)
 		f.produce(0, 10)
 		f.Sleep(2 * time.Second)
@@ -79,14 +79,14 @@ func TestCursorsOutliveTheProcess(t *testing.T) {
 	})
 }
 
-func (f *family) inParent(fn func(vfs.Dir) error) {
+func (f *rig) inParent(fn func(vfs.Dir) error) {
 	f.must(func(n *node.Node) error {
 		return n.InDirectory(engine.Address{Topic: "parent", Incarnation: f.parent.ID}, fn)
 	})
 }
 
 func TestDamagedCursorsCostOnlyWork(t *testing.T) {
-	tell(t, lone, func(f *family) {
+	report(t, lone, func(f *rig) {
 		f.produce(0, 10)
 		f.createChild(3, 0)
 		want := f.produce(0, 10)
@@ -106,10 +106,10 @@ func TestDamagedCursorsCostOnlyWork(t *testing.T) {
 	})
 }
 
-// An operator puts the files of one partition back, and tells nobody. New records get the offsets
-// of records that the child has.
-func TestReusedOffsetsAreNoRepetition(t *testing.T) {
-	tell(t, lone, func(f *family) {
+// An operator silently restores one partition's files. New records reuse the offsets of records
+// that the child already has.
+func TestReusedOffsetsAreNotDuplicates(t *testing.T) {
+	report(t, lone, func(f *rig) {
 		f.createChild(1, 0)
 		first := f.produce(0, 5)
 		f.Sleep(5 * time.Second)
@@ -136,7 +136,7 @@ func TestReusedOffsetsAreNoRepetition(t *testing.T) {
 }
 
 func TestDamagedRecordsAreCounted(t *testing.T) {
-	tell(t, lone, func(f *family) {
+	report(t, lone, func(f *rig) {
 		f.createChild(3, 0)
 		f.pause(true)
 		f.produce(0, 3)
@@ -156,9 +156,9 @@ func TestDamagedRecordsAreCounted(t *testing.T) {
 	})
 }
 
-// Each partition of the widest parent is a source of its own for one partition of the child.
+// Each partition of a maximum-size parent is a distinct source for a child partition.
 func TestChildRemembersEachPartitionOfItsParent(t *testing.T) {
-	tell(t, lone, func(f *family) {
+	report(t, lone, func(f *rig) {
 		f.alter("parent", engine.TopicPatch{Partitions: new(engine.MaxPartitions)})
 		f.createChild(1, 0)
 		var want []int
@@ -184,7 +184,7 @@ func TestCopiesWaitWhileTheDiskIsNearlyFull(t *testing.T) {
 		m.Machine.Disk().SetCapacity(64 << 20)
 		o.Engine.MinFreeBytes = 1 << 20
 	}
-	tell(t, config, func(f *family) {
+	report(t, config, func(f *rig) {
 		f.createChild(3, 20*time.Second)
 		want := f.produce(0, 5)
 		f.at.Machine.Disk().SetCapacity(1 << 20)
@@ -197,8 +197,8 @@ func TestCopiesWaitWhileTheDiskIsNearlyFull(t *testing.T) {
 }
 
 // RET-08, FAN-05: after a crash the cursor is behind copied records. Those are not lost.
-func TestRetentionThatOvertakesIsCountedToTheRecord(t *testing.T) {
-	tell(t, lone, func(f *family) {
+func TestRetentionLossIsCountedExactly(t *testing.T) {
+	report(t, lone, func(f *rig) {
 		f.alter("parent", engine.TopicPatch{RetentionMs: new(time.Hour.Milliseconds())})
 		f.produce(0, 3)
 		f.createChild(3, 0)
@@ -219,14 +219,14 @@ func TestRetentionThatOvertakesIsCountedToTheRecord(t *testing.T) {
 	})
 }
 
-// FAN-06, FAN-07: the log closes between the moment when the worker gets it and its read.
-func TestClosedLogIsNoGap(t *testing.T) {
+// FAN-06, FAN-07: the log closes after the worker obtains it but before the worker reads.
+func TestClosedLogIsNotAGap(t *testing.T) {
 	config := lone
 	config.Options = func(m *simcluster.Member, o *node.Options) {
 		alone(m, o)
 		o.Engine.IdleAfter = time.Minute
 	}
-	tell(t, config, func(f *family) {
+	report(t, config, func(f *rig) {
 		f.createChild(3, 0)
 		f.World.Linger("fanout: log found, not read", 10*time.Minute)
 		var want []int
@@ -245,7 +245,7 @@ func TestClosedLogIsNoGap(t *testing.T) {
 
 // FAN-14
 func TestOnlyTheFailedPartitionGetsItsRecordsAgain(t *testing.T) {
-	tell(t, three, func(f *family) {
+	report(t, three, func(f *rig) {
 		f.createChild(3, 0)
 		f.at = f.Owner("parent", 0)
 		away, answered := f.Owner("child", 0), 0
@@ -265,10 +265,10 @@ func TestOnlyTheFailedPartitionGetsItsRecordsAgain(t *testing.T) {
 	})
 }
 
-// FAN-02, FAN-03: the replica has all that the lost volume had. The heir's records arrive too,
-// although their offsets lie below the attach point or were used before.
+// FAN-02, FAN-03: the replica has everything that the lost volume had. The replacement's records
+// arrive too, although their offsets are below the attach point or were used before.
 func TestReplicaOutlivesTheVolumeOfItsParent(t *testing.T) {
-	tell(t, three, func(f *family) {
+	report(t, three, func(f *rig) {
 		f.produce(anyPartition, 30)
 		f.createChild(3, 0)
 		lost := f.Owner("parent", 0)
@@ -290,9 +290,9 @@ func TestReplicaOutlivesTheVolumeOfItsParent(t *testing.T) {
 	})
 }
 
-// The parent's volume goes back to a snapshot, and its offsets are given again.
+// The parent's volume is rolled back to a snapshot, and its offsets are reused.
 func TestRestoredParentFeedsItsChild(t *testing.T) {
-	tell(t, three, func(f *family) {
+	report(t, three, func(f *rig) {
 		f.produce(0, 10)
 		f.createChild(1, 0)
 		owner := f.Owner("parent", 0)
@@ -313,9 +313,9 @@ func TestRestoredParentFeedsItsChild(t *testing.T) {
 	})
 }
 
-func TestCopiesGoOnAcrossMoves(t *testing.T) {
+func TestCopiesContinueAcrossMoves(t *testing.T) {
 	for _, topic := range []string{"parent", "child"} {
-		tell(t, three, func(f *family) {
+		report(t, three, func(f *rig) {
 			f.createChild(3, 0)
 			want := f.produce(0, 100)
 			f.Sleep(2 * time.Second)

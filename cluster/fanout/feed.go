@@ -30,13 +30,13 @@ var errForeign = errors.New("the file belongs to another partition")
 // feed serves the links of one parent partition for one assignment epoch. Its task starts, wakes
 // and stops the workers, and saves their cursors.
 type feed struct {
-	fanout     *Fanout
-	at         engine.Address
-	assignment metastore.Assignment
-	before     *metastore.State // the last state applied before this feed started
-	afterCrash bool             // the previous run did not stop gracefully
-	loop       *env.Loop
-	hurryUntil atomic.Int64 // env.Instant until which the workers do not linger
+	fanout        *Fanout
+	at            engine.Address
+	assignment    metastore.Assignment
+	before        *metastore.State // the last state applied before this feed started
+	afterCrash    bool             // the previous run did not stop gracefully
+	loop          *env.Loop
+	noLingerUntil atomic.Int64 // env.Instant until which the workers do not linger
 
 	// Owned by the loop.
 	found    *topicdir.Cursors // the cursor file at startup; nil until read
@@ -106,7 +106,7 @@ func (d *feed) follow() error {
 	if state == d.followed || !d.current(state) {
 		return nil
 	}
-	log, err := d.fanout.engine.Internals().Glance(d.at)
+	log, err := d.fanout.engine.Glance(d.at)
 	if err != nil {
 		return err
 	}
@@ -136,15 +136,15 @@ func (d *feed) follow() error {
 
 // load reads the cursor file.
 func (d *feed) load() error {
-	if !d.fanout.followed(d.fanout.store.Version(), d.fanout.env.Now().Add(pauseMost)) {
+	if !d.fanout.followed(d.fanout.store.Version(), d.fanout.env.Now().Add(maxBackoff)) {
 		return errBehind // the directory may still be that of an earlier epoch
 	}
 	// Opening the log clamps the file. Until it opens, the operator may replace the directory.
-	if _, err := d.fanout.engine.Internals().Glance(d.at); err != nil {
+	if _, err := d.fanout.engine.Glance(d.at); err != nil {
 		return err
 	}
 	var file topicdir.Cursors
-	err := d.fanout.engine.Internals().InDirectory(d.at, func(dir vfs.Dir) (err error) {
+	err := d.fanout.engine.InDirectory(d.at, func(dir vfs.Dir) (err error) {
 		file, err = d.read(dir)
 		return err
 	})
@@ -243,7 +243,7 @@ func (d *feed) save() error {
 	file := d.fileLocked()
 	d.unsaved = false
 	d.mu.Unlock()
-	err := d.fanout.engine.Internals().InDirectory(d.at, file.Write)
+	err := d.fanout.engine.InDirectory(d.at, file.Write)
 	if err != nil {
 		d.mu.Lock()
 		d.unsaved = true

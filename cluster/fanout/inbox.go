@@ -50,7 +50,7 @@ func (in *inbox) store(m *wire.Copy) (had wire.Copied, err error) {
 	if err != nil {
 		return had, err
 	}
-	receipt, err := in.fanout.engine.Internals().CommitHere(routing.Commit{At: at, Records: m.Records})
+	receipt, err := in.fanout.engine.CommitHere(routing.Commit{At: at, Records: m.Records})
 	if err == nil && len(receipt.Had) > 0 {
 		err = in.storeCollisions(at, m.Records, receipt.Had)
 	}
@@ -62,7 +62,7 @@ func (in *inbox) store(m *wire.Copy) (had wire.Copied, err error) {
 // origin can repeat too. Such a record gets an origin derived from its content, so a retry still
 // stores it only once.
 func (in *inbox) storeCollisions(at engine.Address, sent []segment.Record, had []segment.Stored) error {
-	log, err := in.fanout.engine.Internals().LogAt(at)
+	log, err := in.fanout.engine.LogAt(at)
 	if err != nil {
 		return err
 	}
@@ -82,7 +82,7 @@ func (in *inbox) storeCollisions(at engine.Address, sent []segment.Record, had [
 		}
 	}
 	if len(fresh) > 0 {
-		_, err = in.fanout.engine.Internals().CommitHere(routing.Commit{At: at, Records: fresh})
+		_, err = in.fanout.engine.CommitHere(routing.Commit{At: at, Records: fresh})
 	}
 	return err
 }
@@ -92,7 +92,7 @@ func (in *inbox) count(m *wire.CountCopies) (had wire.Copied, err error) {
 	if err != nil {
 		return had, err
 	}
-	log, err := in.fanout.engine.Internals().LogAt(at)
+	log, err := in.fanout.engine.LogAt(at)
 	if err != nil {
 		return had, err
 	}

@@ -17,10 +17,10 @@ var ErrNoAttachPoint = errors.New("the attach point is not known; nothing was li
 
 // Timeouts for children that catch up before their link ends.
 const (
-	catchUpMost  = 15 * time.Second // half of the default HTTP write timeout
+	maxCatchUp   = 15 * time.Second // half of the default HTTP write timeout
 	catchUpStall = 2 * time.Second  // without progress
 	catchUpPoll  = 20 * time.Millisecond
-	hurryFor     = 250 * time.Millisecond // how long one request suspends the linger
+	noLingerFor  = 250 * time.Millisecond // how long one request suspends the linger
 )
 
 // Attach links child to parent. The child receives every message produced after Attach returns nil,
@@ -85,7 +85,7 @@ func (f *Fanout) Ends(parent engine.Topic) ([]*Partition, error) {
 	if err := f.Flush(parent, flushBudget); err != nil {
 		return nil, fmt.Errorf("%w: %v", ErrNoAttachPoint, err)
 	}
-	partitions := f.survey(parent)
+	partitions := f.partitionStatus(parent)
 	for i, p := range partitions {
 		if p == nil {
 			return nil, fmt.Errorf("%w: partition %d of %s is not available",
@@ -122,15 +122,15 @@ func (f *Fanout) EndParent(name string, end func() error) error {
 // afterCatchUp makes a change that cuts children off from their parent's records (F9). It first
 // waits for them to copy the due messages that were accepted so far, as long as they make progress.
 func (f *Fanout) afterCatchUp(parent engine.Topic, links []metastore.Link, change func() error) error {
-	deadline := f.env.Now().Add(catchUpMost)
+	deadline := f.env.Now().Add(maxCatchUp)
 	flushed := f.Flush(parent, catchUpStall) == nil // the change must succeed even if nodes are down
 	stalled := f.env.Now().Add(catchUpStall)
-	goals := f.survey(parent)
+	goals := f.partitionStatus(parent)
 	now, least := goals, dueLag(links, goals, goals)
 	for lag := least; lag > 0 && f.env.Now() < min(stalled, deadline); {
-		_, _ = f.askAll(wire.OpHurry, parent, hurryFor) // an older node lingers as usual
+		_, _ = f.askAll(wire.OpHurry, parent, noLingerFor) // an older node lingers as usual
 		f.env.Sleep(catchUpPoll)
-		now = f.survey(parent)
+		now = f.partitionStatus(parent)
 		if lag = dueLag(links, now, goals); lag < least {
 			least, stalled = lag, f.env.Now().Add(catchUpStall)
 		}

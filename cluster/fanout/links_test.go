@@ -19,9 +19,9 @@ import (
 
 const anyPartition = engine.AnyPartition
 
-// messages are still in the ingress log of another node when the link changes.
+// messages are still in the WAL of another node when the link changes.
 func TestChildGetsExactlyTheMessagesOfItsLinks(t *testing.T) {
-	tellBoth(t, func(f *family) {
+	runBoth(t, func(f *rig) {
 		change := func(fn func(*node.Node) error) {
 			require.NoError(f.T, f.Members[len(f.Members)-1].Try(fn))
 		}
@@ -42,7 +42,7 @@ func TestChildGetsExactlyTheMessagesOfItsLinks(t *testing.T) {
 
 // FAN-01, FAN-15
 func TestKeysKeepTheirOrderAndTheParentItsConsumers(t *testing.T) {
-	tellBoth(t, func(f *family) {
+	runBoth(t, func(f *rig) {
 		f.createChild(5, 0)
 		for range 10 {
 			f.produce(anyPartition, 10)
@@ -66,7 +66,7 @@ func TestKeysKeepTheirOrderAndTheParentItsConsumers(t *testing.T) {
 }
 
 func TestAttachNeedsEachOwnerAndDetachDoesNot(t *testing.T) {
-	tell(t, three, func(f *family) {
+	report(t, three, func(f *rig) {
 		f.createChild(3, 0)
 		f.at = f.Leader()
 		f.Others(f.at)[0].Kill()
@@ -79,9 +79,9 @@ func TestAttachNeedsEachOwnerAndDetachDoesNot(t *testing.T) {
 	})
 }
 
-// The owner of a partition hears of the attach long after it, or of the detach.
+// A partition's owner learns of the attach, or the detach, much later.
 func TestOwnerWithOldMetadata(t *testing.T) {
-	tell(t, three, func(f *family) {
+	report(t, three, func(f *rig) {
 		f.createChild(3, 0)
 		f.at = f.Leader()
 		late := f.Others(f.at)[0]
@@ -95,7 +95,7 @@ func TestOwnerWithOldMetadata(t *testing.T) {
 }
 
 func TestChildFollowsAParentThatGrowsOrIsPurged(t *testing.T) {
-	tellBoth(t, func(f *family) {
+	runBoth(t, func(f *rig) {
 		f.produce(anyPartition, 30)
 		f.createChild(3, 0)
 		f.alter("parent", engine.TopicPatch{Partitions: new(5)})
@@ -117,7 +117,7 @@ func TestChildFollowsAParentThatGrowsOrIsPurged(t *testing.T) {
 
 // FAN-08, TIM-03: only the clock of the parent's owner counts, also across its restart.
 func TestDelayChildIsNeitherEarlyNorLate(t *testing.T) {
-	tell(t, three, func(f *family) {
+	report(t, three, func(f *rig) {
 		f.createChild(3, 45*time.Second)
 		owner := f.Owner("parent", 0)
 		owner.Machine.JumpWall(-time.Hour)
@@ -139,7 +139,7 @@ func TestDelayChildIsNeitherEarlyNorLate(t *testing.T) {
 	})
 }
 
-// Neither a level child nor one that waits for a year keeps the parent's log open.
+// Neither a caught-up child nor one with a year's delay keeps the parent's log open.
 func TestIdleParentCloses(t *testing.T) {
 	config := lone
 	config.Options = func(m *simcluster.Member, o *node.Options) {
@@ -147,7 +147,7 @@ func TestIdleParentCloses(t *testing.T) {
 		o.Engine.IdleAfter = time.Minute
 	}
 	for _, delay := range []time.Duration{0, 365 * 24 * time.Hour} {
-		tell(t, config, func(f *family) {
+		report(t, config, func(f *rig) {
 			f.createChild(3, delay)
 			f.produce(0, 5)
 			f.Sleep(5 * time.Minute)
@@ -161,7 +161,7 @@ func TestIdleParentCloses(t *testing.T) {
 
 // The file still has the cursor of the first link when the second one begins.
 func TestSecondAttachIgnoresTheOldCursor(t *testing.T) {
-	tell(t, lone, func(f *family) {
+	report(t, lone, func(f *rig) {
 		f.createChild(3, 0)
 		first := f.produce(0, 5)
 		f.Sleep(2 * time.Second)
@@ -181,9 +181,9 @@ func TestSecondAttachIgnoresTheOldCursor(t *testing.T) {
 	})
 }
 
-// The log of an heir grows beyond the attach point before its first cursor runs.
-func TestHeirIsCopiedFromItsBeginning(t *testing.T) {
-	tell(t, three, func(f *family) {
+// A replacement owner's log grows past the attach point before its first cursor runs.
+func TestReplacementLogIsCopiedFromItsStart(t *testing.T) {
+	report(t, three, func(f *rig) {
 		f.produce(0, 5)
 		f.createChild(3, 0)
 		f.pause(true)
@@ -204,7 +204,7 @@ func TestHeirIsCopiedFromItsBeginning(t *testing.T) {
 // TIM-03: the parent moves to a node whose clock is an hour behind or ahead.
 func TestDelayIsKeptAcrossAMove(t *testing.T) {
 	for _, skew := range []time.Duration{-time.Hour, time.Hour} {
-		tell(t, three, func(f *family) {
+		report(t, three, func(f *rig) {
 			target := f.Others(f.Owner("parent", 0))[0]
 			target.Machine.JumpWall(skew)
 			f.createChild(3, 5*time.Second)

@@ -18,9 +18,9 @@ import (
 )
 
 const (
-	sendersMost = 16      // child partitions written concurrently per batch
-	copyBytes   = 2 << 20 // a call ends with the record that reaches this size
-	copyBudget  = 10 * time.Second
+	maxSenders = 16      // child partitions written concurrently per batch
+	copyBytes  = 2 << 20 // a call ends with the record that reaches this size
+	copyBudget = 10 * time.Second
 )
 
 // localSink is the sink for a child in this cluster. It never reroutes a record, so one unavailable
@@ -78,7 +78,7 @@ func (s *localSink) Send(b Batch) (taken int, err error) {
 		return 0, fmt.Errorf("%s is not a topic in this cluster", s.name.Child)
 	}
 	buckets := s.split(b)
-	for some := range slices.Chunk(buckets, sendersMost) {
+	for some := range slices.Chunk(buckets, maxSenders) {
 		senders := s.fanout.env.NewGroup()
 		for _, k := range some[1:] {
 			senders.Go("fan-out copy", func() { s.sendBucket(k) })

@@ -19,11 +19,12 @@ import (
 	"narad/sim/simcluster"
 )
 
-// F10: the parent's log is put back while it is refused, and grows past the old cursor at once.
+// F10: the parent's log is restored while it is out of service, and immediately grows past the old
+// cursor.
 func TestChildFollowsARepairedParent(t *testing.T) {
 	const name = "00000000000000000000.log"
 	for _, keepCursors := range []bool{true, false} {
-		tell(t, lone, func(f *family) {
+		report(t, lone, func(f *rig) {
 			f.produce(0, 5)
 			f.Sleep(2 * time.Second)
 			dir, err := disk.FS(f.at.Machine.Disk()).OpenRoot("data/topics/parent/p00000", false)
@@ -53,7 +54,7 @@ func TestChildFollowsARepairedParent(t *testing.T) {
 
 // The parent loses all its records, and new ones get the same offsets in the same second.
 func TestChildTellsEqualOriginsApart(t *testing.T) {
-	tell(t, lone, func(f *family) {
+	report(t, lone, func(f *rig) {
 		f.createChild(1, 0)
 		var want []int
 		for range 3 {
@@ -73,7 +74,7 @@ func TestChildTellsEqualOriginsApart(t *testing.T) {
 
 // A local child recognises repeated records only in the partition that got them first.
 func TestMissingCursorOfALocalChildIsReported(t *testing.T) {
-	tellBoth(t, func(f *family) {
+	runBoth(t, func(f *rig) {
 		f.createChild(2, 0)
 		f.alter("child", engine.TopicPatch{Partitions: new(5)})
 		f.produce(0, 20)
@@ -92,7 +93,7 @@ func TestMissingCursorOfALocalChildIsReported(t *testing.T) {
 
 // The child grew after the metastore was backed up, so its cursor names partitions that it lacks.
 func TestCursorFollowsAnOlderMetastore(t *testing.T) {
-	tell(t, lone, func(f *family) {
+	report(t, lone, func(f *rig) {
 		f.createChild(2, 0)
 		f.pause(true)
 		want := f.produce(0, 20)
@@ -126,7 +127,7 @@ func TestChildCatchesUpBeforeItsParentEnds(t *testing.T) {
 	for name, end := range endings {
 		for _, delay := range []time.Duration{0, time.Second, time.Hour} {
 			t.Run(fmt.Sprint(name, delay), func(t *testing.T) {
-				tell(t, config, func(f *family) {
+				report(t, config, func(f *rig) {
 					f.createChild(3, delay)
 					first := f.produce(anyPartition, 30)
 					f.Sleep(2 * time.Second)
@@ -149,7 +150,7 @@ func TestChildCatchesUpBeforeItsParentEnds(t *testing.T) {
 
 func TestTopicEndsQuietlyUnderProducers(t *testing.T) {
 	for _, end := range endings {
-		tell(t, three, func(f *family) {
+		report(t, three, func(f *rig) {
 			ended := false
 			for i := range 12 {
 				f.Members[i%3].Go(func(n *node.Node) {

@@ -16,8 +16,8 @@ import (
 	"narad/sim/simcluster"
 )
 
-// family is a story about the topics "parent" and "child". Payloads are the numbers from 0 on.
-type family struct {
+// rig is a scenario with the topics "parent" and "child". Payloads are consecutive numbers from 0.
+type rig struct {
 	*simcluster.Cluster
 	at       *simcluster.Member // takes the requests
 	parent   engine.Topic
@@ -31,26 +31,26 @@ var (
 
 func alone(_ *simcluster.Member, o *node.Options) { o.Net, o.Store = nil, nil }
 
-func tell(t *testing.T, config simcluster.Config, story func(f *family)) {
+func report(t *testing.T, config simcluster.Config, scenario func(f *rig)) {
 	simcluster.Run(t, config, func(c *simcluster.Cluster) {
-		f := &family{Cluster: c, at: c.Members[0]}
+		f := &rig{Cluster: c, at: c.Members[0]}
 		f.parent = f.at.Create(engine.TopicSpec{Name: "parent", Partitions: 3})
-		story(f)
+		scenario(f)
 	})
 }
 
-// tellBoth tells a story on a lone node and in a cluster.
-func tellBoth(t *testing.T, story func(f *family)) {
-	t.Run("lone", func(t *testing.T) { tell(t, lone, story) })
-	t.Run("cluster", func(t *testing.T) { tell(t, three, story) })
+// runBoth runs a scenario on a single node and in a cluster.
+func runBoth(t *testing.T, scenario func(f *rig)) {
+	t.Run("lone", func(t *testing.T) { report(t, lone, scenario) })
+	t.Run("cluster", func(t *testing.T) { report(t, three, scenario) })
 }
 
-func (f *family) must(fn func(n *node.Node) error) {
+func (f *rig) must(fn func(n *node.Node) error) {
 	f.T.Helper()
 	require.NoError(f.T, f.at.Try(fn))
 }
 
-func (f *family) createChild(partitions int, delay time.Duration) {
+func (f *rig) createChild(partitions int, delay time.Duration) {
 	f.must(func(n *node.Node) error {
 		spec := engine.TopicSpec{Name: "child", Partitions: partitions}
 		_, err := n.Fanout.Create(f.parent, spec, delay.Milliseconds())
@@ -58,20 +58,20 @@ func (f *family) createChild(partitions int, delay time.Duration) {
 	})
 }
 
-func (f *family) attach(n *node.Node) error {
+func (f *rig) attach(n *node.Node) error {
 	child, _ := n.Topic("child")
 	return n.Fanout.Attach(f.parent, child, 0)
 }
 
-func (f *family) detach(n *node.Node) error { return n.Fanout.Detach(f.parent, "child") }
+func (f *rig) detach(n *node.Node) error { return n.Fanout.Detach(f.parent, "child") }
 
-func (f *family) pause(paused bool) {
+func (f *rig) pause(paused bool) {
 	f.must(func(n *node.Node) error {
 		return n.Fanout.SetPause(f.parent, "child", metastore.Pause{Paused: paused})
 	})
 }
 
-func (f *family) alter(topic string, patch engine.TopicPatch) {
+func (f *rig) alter(topic string, patch engine.TopicPatch) {
 	f.must(func(n *node.Node) error {
 		_, err := n.AlterTopic(topic, patch)
 		return err
@@ -85,8 +85,8 @@ func keyOf(number int) string {
 	return fmt.Sprint("key", number%7)
 }
 
-// produce has the parent accept the next numbers, and returns them.
-func (f *family) produce(partition int32, count int) (numbers []int) {
+// produce produces the next numbers to the parent and returns them.
+func (f *rig) produce(partition int32, count int) (numbers []int) {
 	var batch []engine.Message
 	for range count {
 		batch = append(batch, engine.Message{
@@ -99,12 +99,12 @@ func (f *family) produce(partition int32, count int) (numbers []int) {
 	return numbers
 }
 
-func (f *family) child() (c fanout.Child) {
+func (f *rig) child() (c fanout.Child) {
 	f.at.Do(func(n *node.Node) { c = n.Fanout.Children(f.parent)[0] })
 	return c
 }
 
-func (f *family) awaitLevel() {
+func (f *rig) awaitLevel() {
 	f.T.Helper()
 	f.Await("the child to catch up", time.Minute, func() bool {
 		c := f.child()
@@ -113,7 +113,7 @@ func (f *family) awaitLevel() {
 }
 
 // stored returns the numbers in one partition of the child, and checks their keys.
-func (f *family) stored(partition int32) (numbers []int) {
+func (f *rig) stored(partition int32) (numbers []int) {
 	for {
 		var d *engine.Delivery
 		err := f.at.Try(func(n *node.Node) (err error) {
@@ -131,7 +131,7 @@ func (f *family) stored(partition int32) (numbers []int) {
 }
 
 // requireChild requires that the child has exactly these numbers, each once.
-func (f *family) requireChild(want ...[]int) {
+func (f *rig) requireChild(want ...[]int) {
 	f.T.Helper()
 	child, _ := f.at.Node.State().Topic("child")
 	var got []int
@@ -141,7 +141,7 @@ func (f *family) requireChild(want ...[]int) {
 	require.Equal(f.T, slices.Concat(want...), slices.Sorted(slices.Values(got)))
 }
 
-func (f *family) restart(m *simcluster.Member) {
+func (f *rig) restart(m *simcluster.Member) {
 	if p := m.Machine.Process(); p != nil {
 		m.Machine.PowerLoss()
 		p.Wait()
@@ -159,7 +159,7 @@ func sent(m *simcluster.Member) (records int64) {
 }
 
 // move begins the first move of partition 0.
-func (f *family) move(topic string, target *simcluster.Member) {
+func (f *rig) move(topic string, target *simcluster.Member) {
 	f.must(func(n *node.Node) error {
 		return n.Store().Propose(func(s *metastore.State) (metastore.Change, error) {
 			moved, _ := s.Topic(topic)

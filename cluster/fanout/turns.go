@@ -9,7 +9,7 @@ import (
 )
 
 const (
-	turnsMost = 4
+	maxTurns = 4
 	// A turn expires after turnLength, because its worker is waiting for an unresponsive child.
 	turnLength = 100 * time.Millisecond
 )
@@ -51,7 +51,7 @@ func (t *turns) try() (*turn, env.Instant) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.active = slices.DeleteFunc(t.active, func(a *turn) bool { return a.until <= now })
-	if len(t.active) == turnsMost {
+	if len(t.active) == maxTurns {
 		return nil, t.active[0].until
 	}
 	mine := &turn{t, now.Add(turnLength)}

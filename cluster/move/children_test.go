@@ -21,7 +21,7 @@ func (s *stage) createChild(delay time.Duration) {
 
 // FAN-08: the clock of the target is ahead, and the delay is not cut short.
 func TestDelaySurvivesAMove(t *testing.T) {
-	tell(t, 1, func(s *stage) {
+	run(t, 1, func(s *stage) {
 		s.createChild(25 * time.Second)
 		s.target.Machine.JumpWall(10 * time.Minute)
 		took := s.Took(func() {
@@ -37,7 +37,7 @@ func TestDelaySurvivesAMove(t *testing.T) {
 
 // The source had acked a record that neither the promoted copy nor the child has.
 func TestChildGetsTheRecordsOfAReturningSource(t *testing.T) {
-	tell(t, 1, func(s *stage) {
+	run(t, 1, func(s *stage) {
 		s.createChild(0)
 		s.promote()
 		s.World.Net().Heal()

@@ -42,7 +42,7 @@ func (t *target) openIncoming() (*incoming, error) {
 	name := topicdir.Copy{Partition: t.at.Partition, Kind: topicdir.Incoming, Epoch: t.at.Epoch}.Name()
 	c := &incoming{env: t.env, identity: topicdir.Identity(t.at.Incarnation, t.at.Partition)}
 	return c, t.node.InTopic(t.at, func(topic vfs.Dir) error {
-		if !t.lasts() { // the engine may have installed the copy
+		if !t.active() { // the engine may have installed the copy
 			return errEnded
 		}
 		err := topicdir.ManifestFile.Read(topic, name+"/"+topicdir.ManifestName, &c.Manifest)

@@ -22,10 +22,10 @@ import (
 
 const (
 	// Retries back off exponentially, because each attempt opens the leftover's log.
-	leftoverRetryMin = 250 * time.Millisecond
-	leftoverRetryMax = 8 * time.Second
+	minLeftoverRetry = 250 * time.Millisecond
+	maxLeftoverRetry = 8 * time.Second
 	// quarantinePoll is how soon the node notices that the operator has removed a quarantined copy.
-	asideEvery = 30 * time.Second
+	quarantinePoll = 30 * time.Second
 )
 
 // Events for leftover copies. Dir is relative to the data directory.
@@ -52,13 +52,13 @@ type leftovers struct {
 
 // visit is the result of the last scan of a topic's directory.
 type visit struct {
-	epochs  uint64 // sum over all partitions; only a new epoch creates a leftover
-	again   env.Instant
-	retry   time.Duration
-	owes    bool // records may still have to be reingested
-	err     error
-	asides  []cluster.Aside
-	partial []metastore.Place // copies kept for a move to resume from
+	epochs      uint64 // sum over all partitions; only a new epoch creates a leftover
+	again       env.Instant
+	retry       time.Duration
+	owes        bool // records may still have to be reingested
+	err         error
+	quarantined []cluster.Aside
+	partial     []metastore.Place // copies kept for a move to resume from
 }
 
 // summary is the result of a round.
@@ -119,13 +119,13 @@ func (l *leftovers) round() env.Instant {
 			epochs += a.Epoch
 		}
 		if v == nil || v.epochs != epochs {
-			v = &visit{epochs: epochs, again: e.Now(), retry: leftoverRetryMin, owes: true}
+			v = &visit{epochs: epochs, again: e.Now(), retry: minLeftoverRetry, owes: true}
 		}
 		if e.Now() >= v.again && !l.loop.Stopped() {
 			l.visit(metastore.Place{Topic: name, Incarnation: topic.ID}, v)
 		}
 		topics[topic.ID], next = v, min(next, v.again)
-		sum.work.Asides, sum.work.Owes = append(sum.work.Asides, v.asides...), sum.work.Owes || v.owes
+		sum.work.Asides, sum.work.Owes = append(sum.work.Asides, v.quarantined...), sum.work.Owes || v.owes
 		sum.work.Partial = append(sum.work.Partial, v.partial...)
 		if v.owes && v.err != nil {
 			sum.work.OwesError = v.err.Error()
@@ -140,7 +140,7 @@ func (l *leftovers) round() env.Instant {
 func (l *leftovers) visit(topic metastore.Place, v *visit) {
 	copies, err := l.list(topic)
 	view, _ := l.node.Engine.Describe(topic.Topic)
-	v.asides, v.partial, v.err = nil, nil, err
+	v.quarantined, v.partial, v.err = nil, nil, err
 	v.owes = err != nil && view.Refused == "" && everMoved(l.node.State().Assignments(topic.Topic))
 	for _, c := range copies {
 		topic.Partition, topic.Epoch = c.Partition, c.Epoch
@@ -153,14 +153,14 @@ func (l *leftovers) visit(topic metastore.Place, v *visit) {
 			v.partial = append(v.partial, topic)
 		}
 		if left.Kind == topicdir.Aside {
-			v.asides = append(v.asides, left.describe())
+			v.quarantined = append(v.quarantined, left.describe())
 		}
 	}
 	switch now := l.mover.env.Now(); {
 	case err != nil:
-		v.again, v.retry = now.Add(v.retry), min(2*v.retry, leftoverRetryMax)
-	case len(v.asides) > 0:
-		v.again = now.Add(asideEvery)
+		v.again, v.retry = now.Add(v.retry), min(2*v.retry, maxLeftoverRetry)
+	case len(v.quarantined) > 0:
+		v.again = now.Add(quarantinePoll)
 	default:
 		v.again = env.Forever
 	}
@@ -233,9 +233,9 @@ func (l *leftover) settle() error {
 
 // settleFrom settles a copy whose records below common should be at the owner.
 func (l *leftover) settleFrom(common int64, a metastore.Assignment) error {
-	end, err := l.reproduce(common)
+	end, err := l.reingest(common)
 	if errors.Is(err, errUnverifiable) || errors.Is(err, statefile.ErrDamaged) {
-		return l.setAside(err)
+		return l.quarantine(err)
 	}
 	if l.owes = err != nil; l.owes {
 		return err
@@ -245,7 +245,7 @@ func (l *leftover) settleFrom(common int64, a metastore.Assignment) error {
 	case err != nil:
 		return err
 	case end > 0 && common != metastore.NoEnd:
-		return l.setAside(l.damage)
+		return l.quarantine(l.damage)
 	}
 	switch differs, err := l.ownerDiffers(a, end-1); {
 	case err != nil:
@@ -304,7 +304,7 @@ func (l *leftover) become(kind topicdir.Kind) error {
 	return l.node.InTopic(l.at, func(topic vfs.Dir) error { return l.Become(topic, kind) })
 }
 
-func (l *leftover) setAside(damage error) error {
+func (l *leftover) quarantine(damage error) error {
 	err := l.become(topicdir.Aside)
 	if l.Kind == topicdir.Aside {
 		l.node.Emit(CopySetAside{l.path(), damage})

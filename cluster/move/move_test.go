@@ -20,7 +20,7 @@ import (
 
 // MOV-01, MOV-03, MOV-04, MOV-06, MOV-08, DEL-12, FAIL-24: only the open lease comes back.
 func TestOnlyOpenLeasesComeBack(t *testing.T) {
-	tell(t, 1, func(s *stage) {
+	run(t, 1, func(s *stage) {
 		s.store(20)
 		s.settle(s.leader, 3)
 		open := s.take(s.leader, time.Second)
@@ -41,9 +41,9 @@ func TestOnlyOpenLeasesComeBack(t *testing.T) {
 }
 
 // MOV-05, REC-09, Q-07: after a crash the two files of the source differ.
-func TestTheLargerFrontierTravels(t *testing.T) {
+func TestMoveCopiesTheLargerFrontier(t *testing.T) {
 	for _, lost := range []string{"consumer.offset", "consumer.ahead"} {
-		tell(t, 1, func(s *stage) {
+		run(t, 1, func(s *stage) {
 			s.store(5)
 			s.settle(s.source, 3)
 			s.source.Stop()
@@ -56,10 +56,10 @@ func TestTheLargerFrontierTravels(t *testing.T) {
 	}
 }
 
-// MOV-07, FAIL-23: the partition goes round under load, and each message comes once.
+// MOV-07, FAIL-23: the partition moves around under load, and each message is delivered once.
 func TestThereAndBackUnderLoad(t *testing.T) {
 	for seed := range uint64(4) {
-		tell(t, seed, func(s *stage) {
+		run(t, seed, func(s *stage) {
 			s.moveTo(s.target) // it has no file yet
 			stop := s.load(s.leader, func() bool { return true })
 			for range 2 {
@@ -77,9 +77,9 @@ func TestThereAndBackUnderLoad(t *testing.T) {
 	}
 }
 
-// A commit that began before the freeze belongs to the last reading.
+// A commit that began before the freeze is included in the final read.
 func TestSlowCommitAtTheFreeze(t *testing.T) {
-	tell(t, 1, func(s *stage) {
+	run(t, 1, func(s *stage) {
 		s.store(1)
 		slow := sim.DefaultLatency()
 		slow.Stalls, slow.Sync = 0, sim.Range{Min: 300 * time.Millisecond, Max: 300 * time.Millisecond}
@@ -95,7 +95,7 @@ func TestSlowCommitAtTheFreeze(t *testing.T) {
 
 // MOV-15
 func TestParkedConsumersGetTheArrivingPartition(t *testing.T) {
-	tell(t, 1, func(s *stage) {
+	run(t, 1, func(s *stage) {
 		s.store(1)
 		require.NotNil(t, s.take(s.source, 0))
 		var gained, left error
@@ -113,10 +113,10 @@ func TestParkedConsumersGetTheArrivingPartition(t *testing.T) {
 	})
 }
 
-// MOV-02, StopAcks, FlipNamesEpoch: a target that goes silent after the last reading costs a few
-// seconds and no lease. Its flip comes too late.
-func TestSealedSourceCallsOff(t *testing.T) {
-	tell(t, 1, func(s *stage) {
+// MOV-02, StopAcks, FlipNamesEpoch: a target that goes silent after the final read costs a few
+// seconds and no leases. Its flip arrives too late.
+func TestSealedSourceCancelsMove(t *testing.T) {
+	run(t, 1, func(s *stage) {
 		s.store(3)
 		open := s.take(s.source, 0)
 		first := s.place()
@@ -137,8 +137,8 @@ func TestSealedSourceCallsOff(t *testing.T) {
 	})
 }
 
-func TestCallingOffLeavesLeasesAlive(t *testing.T) {
-	tell(t, 1, func(s *stage) {
+func TestCancelledMoveKeepsLeases(t *testing.T) {
+	run(t, 1, func(s *stage) {
 		s.store(1)
 		open, first := s.take(s.source, 0), s.place()
 		s.whenSealed(s.isolate(s.target))
@@ -152,7 +152,7 @@ func TestCallingOffLeavesLeasesAlive(t *testing.T) {
 
 // OnlyEntriesThaw, NoteMove: the source never learns that the flip has landed.
 func TestNeitherTimeNorARestartThaws(t *testing.T) {
-	tell(t, 1, func(s *stage) {
+	run(t, 1, func(s *stage) {
 		s.store(3)
 		s.whenSealed(s.isolate(s.source))
 		s.end()
@@ -171,7 +171,7 @@ func TestNeitherTimeNorARestartThaws(t *testing.T) {
 
 // KeepCopy: the target learns late that its flip has landed, and restarts meanwhile.
 func TestFlipWithAnUnknownOutcome(t *testing.T) {
-	tell(t, 1, func(s *stage) {
+	run(t, 1, func(s *stage) {
 		s.store(9)
 		s.Quorum.OnCommit = func(_, after *metastore.State) {
 			if after.Assignments("t")[0].Copied {
@@ -189,9 +189,9 @@ func TestFlipWithAnUnknownOutcome(t *testing.T) {
 	})
 }
 
-// MOV-14: the copy keeps to its rate, reports its progress, and goes on after a power loss.
+// MOV-14: the copy respects its rate, reports its progress, and continues after a power loss.
 func TestThrottledCopyResumes(t *testing.T) {
-	tellAt(t, 1, 4000, func(s *stage) {
+	runAt(t, 1, 4000, func(s *stage) {
 		s.store(64)
 		s.begin(s.target)
 		s.Sleep(7 * time.Second)
@@ -206,9 +206,9 @@ func TestThrottledCopyResumes(t *testing.T) {
 	})
 }
 
-// The lower rate of the two nodes counts, and no chunk waits so long that its call fails.
+// The lower of the two nodes' rates applies, and no chunk waits so long that its call fails.
 func TestSlowSource(t *testing.T) {
-	tell(t, 1, func(s *stage) {
+	run(t, 1, func(s *stage) {
 		s.store(24)
 		s.source.Stop()
 		s.rate = 100
@@ -223,7 +223,7 @@ func TestSlowSource(t *testing.T) {
 
 // The permit of a healthy source is renewed.
 func TestLongCopy(t *testing.T) {
-	tellAt(t, 1, 40, func(s *stage) {
+	runAt(t, 1, 40, func(s *stage) {
 		s.store(8)
 		s.begin(s.target)
 		s.Sleep(move.Permit + 30*time.Second)
@@ -233,9 +233,9 @@ func TestLongCopy(t *testing.T) {
 	})
 }
 
-// A partition that grows faster than the throttle allows moves all the same.
+// A partition that grows faster than the throttle allows still moves.
 func TestHotPartitionMoves(t *testing.T) {
-	tellAt(t, 1, 2<<20, func(s *stage) {
+	runAt(t, 1, 2<<20, func(s *stage) {
 		write := func() {
 			s.source.Produce("t", 0, strings.Repeat("x", 300<<10))
 			s.Sleep(100 * time.Millisecond)
@@ -253,7 +253,7 @@ func TestHotPartitionMoves(t *testing.T) {
 
 // Retention removes the oldest files faster than the throttle lets the target copy them.
 func TestRetentionOutrunsTheCopy(t *testing.T) {
-	tellAt(t, 1, 16, func(s *stage) {
+	runAt(t, 1, 16, func(s *stage) {
 		for range 15 {
 			s.store(7)
 			s.Sleep(time.Minute)
@@ -266,7 +266,7 @@ func TestRetentionOutrunsTheCopy(t *testing.T) {
 
 // A copy that cannot be verified is made twice, and freezes nothing.
 func TestUnverifiableCopy(t *testing.T) {
-	tell(t, 1, func(s *stage) {
+	run(t, 1, func(s *stage) {
 		s.store(3)
 		d := s.source.Machine.Disk()
 		info, file, err := d.Lookup(d.Root(), "data/topics/t/p00000/00000000000000000000.log")
@@ -284,7 +284,7 @@ func TestUnverifiableCopy(t *testing.T) {
 // RET-03: the clock of the target is ahead by more than the retention. The messages keep their age.
 // At the end the partition has no record left, and moves once more.
 func TestCopiesCarryAges(t *testing.T) {
-	tell(t, 1, func(s *stage) {
+	run(t, 1, func(s *stage) {
 		s.target.Kill()
 		s.target.Machine.Wipe() // it knows of no jump
 		s.target.Machine.JumpWall(3 * time.Hour)
@@ -307,7 +307,7 @@ func TestCopiesCarryAges(t *testing.T) {
 
 // A copy must not take the room that the target needs for produces.
 func TestTargetWithoutRoom(t *testing.T) {
-	tell(t, 1, func(s *stage) {
+	run(t, 1, func(s *stage) {
 		for range 3 {
 			s.source.Produce("t", 0, strings.Repeat("x", 1<<20))
 		}
@@ -315,7 +315,7 @@ func TestTargetWithoutRoom(t *testing.T) {
 		s.target.Machine.Disk().SetCapacity(3 << 20)
 		s.begin(s.target)
 		s.Sleep(2 * time.Second)
-		require.Contains(t, work(s.target).Moves[0].LastError, "no room")
+		require.Contains(t, work(s.target).Moves[0].LastError, "not enough disk space")
 		s.produce(s.target, 1)
 		s.target.Machine.Disk().SetCapacity(0)
 		s.end()
@@ -324,7 +324,7 @@ func TestTargetWithoutRoom(t *testing.T) {
 }
 
 func TestTopicEndsDuringAMove(t *testing.T) {
-	tellAt(t, 1, 4000, func(s *stage) {
+	runAt(t, 1, 4000, func(s *stage) {
 		s.store(20)
 		s.begin(s.target)
 		s.Sleep(2 * time.Second)
@@ -338,7 +338,7 @@ func TestTopicEndsDuringAMove(t *testing.T) {
 }
 
 func TestStopDuringAMove(t *testing.T) {
-	tellAt(t, 1, 4000, func(s *stage) {
+	runAt(t, 1, 4000, func(s *stage) {
 		s.store(20)
 		s.begin(s.target)
 		s.Sleep(time.Second)

@@ -80,7 +80,7 @@ func Start(n *cluster.Node, s Settings) *Mover {
 	n.Calls().Handle(wire.OpSilence, rpc.Inline, m.serveSilence)
 	n.ReportWork(m.Work)
 	m.unwatch = n.Store().Watch(m.loop.Wake)
-	m.loop.Start("mover", m.look)
+	m.loop.Start("mover", m.reconcile)
 	m.leftovers.loop.Start("leftover copies", m.leftovers.round)
 	return m
 }
@@ -114,7 +114,7 @@ func (m *Mover) find(at metastore.Place) *move {
 }
 
 // reconcile starts and ends moves to match the replica.
-func (m *Mover) look() env.Instant {
+func (m *Mover) reconcile() env.Instant {
 	state := m.node.State()
 	for _, found := range state.Moves() {
 		mv := m.find(found.Place)
@@ -126,7 +126,7 @@ func (m *Mover) look() env.Instant {
 		}
 	}
 	for _, mv := range m.all() {
-		if mv.lasts() {
+		if mv.active() {
 			continue
 		}
 		mv.ended.Set()
@@ -169,7 +169,7 @@ func (m *Mover) begin(found metastore.Move) *move {
 }
 
 // active reports whether the replica still shows the move's epoch and the node is running.
-func (mv *move) lasts() bool {
+func (mv *move) active() bool {
 	a, _ := mv.node.State().Assignment(mv.at)
 	return a.Epoch == mv.at.Epoch && !mv.loop.Stopped()
 }
@@ -233,7 +233,7 @@ func (m *Mover) Work() cluster.Work {
 		if p.Copied > 0 {
 			w.Partial = append(w.Partial, mv.at)
 		}
-		if mv.lasts() {
+		if mv.active() {
 			w.Moves = append(w.Moves, p)
 		}
 	}

@@ -39,7 +39,7 @@ func (s *stage) promote() {
 // MOV-10, MOV-11, MOV-12, TIM-08, FAIL-25, FAIL-26, FAIL-27, FAIL-28, FAIL-29; Fence, ReplayTail,
 // EndInEntry
 func TestSourceReturnsAfterThePromotion(t *testing.T) {
-	tell(t, 1, func(s *stage) {
+	run(t, 1, func(s *stage) {
 		s.promote()
 		require.Nil(t, s.take(s.source, time.Second))
 		s.store(5)
@@ -59,7 +59,7 @@ func TestSourceReturnsAfterThePromotion(t *testing.T) {
 
 // AllEnds, TailFirst: the partition has moved on, and comes back to the source at once.
 func TestSourceReturnsAndBecomesTheTarget(t *testing.T) {
-	tell(t, 1, func(s *stage) {
+	run(t, 1, func(s *stage) {
 		s.promote()
 		s.store(5)
 		s.moveTo(s.leader)
@@ -73,7 +73,7 @@ func TestSourceReturnsAndBecomesTheTarget(t *testing.T) {
 
 // A source that was removed meanwhile comes back to hand over.
 func TestRemovedSourceHandsOver(t *testing.T) {
-	tell(t, 1, func(s *stage) {
+	run(t, 1, func(s *stage) {
 		s.Add().Start()
 		s.promote()
 		s.source.Kill()
@@ -89,7 +89,7 @@ func TestRemovedSourceHandsOver(t *testing.T) {
 // AsideLast: the source loses power at each file call of its return.
 func TestSourceDiesWhileItReturns(t *testing.T) {
 	for step, hit := 1, true; hit; step += stride(4) {
-		tell(t, 1, func(s *stage) {
+		run(t, 1, func(s *stage) {
 			s.promote()
 			struck := s.atStep(step, s.source, sim.PowerFailure, nil)
 			s.World.Net().Heal()
@@ -105,7 +105,7 @@ func TestSourceDiesWhileItReturns(t *testing.T) {
 
 // EntryEndsFence: a source that is back in time keeps the partition.
 func TestSourceReturnsBeforeThePromotion(t *testing.T) {
-	tell(t, 1, func(s *stage) {
+	run(t, 1, func(s *stage) {
 		s.store(4)
 		first := s.place()
 		s.whenCopied(s.isolate(s.source))
@@ -123,7 +123,7 @@ func TestSourceReturnsBeforeThePromotion(t *testing.T) {
 // one clock that runs twice as fast promotes no sooner.
 func TestPromotionNeedsBothClocks(t *testing.T) {
 	for fast := range 2 {
-		tell(t, 1, func(s *stage) {
+		run(t, 1, func(s *stage) {
 			s.store(1)
 			s.whenCopied(s.source.Machine.CrashProcess)
 			s.Await("the dead mark", time.Minute, func() bool { m, _ := s.Quorum.State().Member(s.source.ID); return m.Dead })
@@ -133,9 +133,9 @@ func TestPromotionNeedsBothClocks(t *testing.T) {
 	}
 }
 
-// CutAcks, MOV-11: the source dies in a later round. The target knows of more acks than records.
+// CutAcks, MOV-11: the source dies in a later round. The target has more acks than records.
 func TestPromotedCopyHasNoAcksAboveItsEnd(t *testing.T) {
-	tellAt(t, 1, 4000, func(s *stage) {
+	runAt(t, 1, 4000, func(s *stage) {
 		s.store(1)
 		s.whenCopied(s.target.Machine.CrashProcess)
 		s.store(30)
@@ -151,10 +151,10 @@ func TestPromotedCopyHasNoAcksAboveItsEnd(t *testing.T) {
 	})
 }
 
-// WholeCopy, HeirsByEntry: a part of a copy is not promoted. When the source returns with an empty
-// disk, the messages of that part are saved.
-func TestPartOfACopy(t *testing.T) {
-	tellAt(t, 1, 4000, func(s *stage) {
+// WholeCopy, HeirsByEntry: a partial copy is not promoted. When the source returns with an empty
+// disk, the messages in that copy are recovered.
+func TestPartialCopyIsNotPromoted(t *testing.T) {
+	runAt(t, 1, 4000, func(s *stage) {
 		s.store(30)
 		s.settle(s.source, 2)
 		s.begin(s.target)
@@ -173,7 +173,7 @@ func TestPartOfACopy(t *testing.T) {
 
 // AskBeforeDrop: the new owner loses its volume before it has said that it has the partition.
 func TestNewOwnerLosesItsVolume(t *testing.T) {
-	tell(t, 1, func(s *stage) {
+	run(t, 1, func(s *stage) {
 		s.store(9)
 		s.settle(s.source, 2)
 		s.Sleep(time.Second)
@@ -188,7 +188,7 @@ func TestNewOwnerLosesItsVolume(t *testing.T) {
 
 // NameVolumes, AVL-16: the source comes back with an older copy of its volume, which knows no move.
 func TestRestoredSourceServesNothing(t *testing.T) {
-	tell(t, 1, func(s *stage) {
+	run(t, 1, func(s *stage) {
 		s.store(3)
 		snapshot := s.source.Machine.Disk().Durable()
 		s.moveTo(s.target)
@@ -204,7 +204,7 @@ func TestRestoredSourceServesNothing(t *testing.T) {
 
 // M9: the new owner's log is replaced by a longer one before the source has removed its copy.
 func TestLongerLogIsNoProof(t *testing.T) {
-	tell(t, 1, func(s *stage) {
+	run(t, 1, func(s *stage) {
 		s.store(3)
 		s.whenSealed(s.isolate(s.source))
 		s.end()

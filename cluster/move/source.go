@@ -44,7 +44,7 @@ type source struct {
 // run renews the permit while the partition is serving. A halted partition needs a new epoch (M2),
 // so run cancels the move unless a flip is about to provide one. Failures are retried.
 func (s *source) run() {
-	for ; s.lasts(); s.pause(sourcePoll) {
+	for ; s.active(); s.pause(sourcePoll) {
 		switch now := s.env.Now(); {
 		case !s.node.Halted(s.at):
 			if s.offered.Load() && now >= env.Instant(s.renewAt.Load()) {
@@ -62,7 +62,7 @@ func (s *source) offer() error {
 	if err := s.node.Store().Confirm(); err != nil {
 		return err
 	}
-	if me, _ := s.node.State().Member(s.from); me.Dead || !s.lasts() || s.node.Halted(s.at) {
+	if me, _ := s.node.State().Member(s.from); me.Dead || !s.active() || s.node.Halted(s.at) {
 		return errors.New("the source is marked dead or is cancelling the move")
 	}
 	if err := s.node.Offer(s.at, asked.Add(Permit)); err != nil {
@@ -82,7 +82,7 @@ func (m *Mover) admit(r *rpc.Request, q wire.Message, at *wire.Place) (*source, 
 		return nil, err
 	}
 	mv := m.find(metastore.Place(*at))
-	if mv == nil || mv.source == nil || mv.source.to != r.Peer || !mv.lasts() {
+	if mv == nil || mv.source == nil || mv.source.to != r.Peer || !mv.active() {
 		return nil, errEnded
 	}
 	s := mv.source

@@ -23,8 +23,8 @@ type member = simcluster.Member
 
 const visibility = 3 * time.Second
 
-// stage is a cluster with a topic t of one partition. The leader is neither source nor target. In
-// every story only the owner gives leases (MOV-13, INV-30).
+// stage is a cluster with a single-partition topic t. The leader is neither source nor target.
+// Every scenario checks that only the owner grants leases (MOV-13, INV-30).
 type stage struct {
 	*simcluster.Cluster
 	source, target, leader *member
@@ -33,16 +33,16 @@ type stage struct {
 	made     int             // messages
 	accepted []string        // their names
 	acked    map[string]bool // the ack was sent
-	final    map[string]bool // the ack must stand
+	final    map[string]bool // the ack must be durable
 	onEvent  func(*member, engine.Event)
 }
 
-func tell(t testing.TB, seed uint64, story func(s *stage)) {
+func run(t testing.TB, seed uint64, scenario func(s *stage)) {
 	t.Helper()
-	tellAt(t, seed, 0, story)
+	runAt(t, seed, 0, scenario)
 }
 
-func tellAt(t testing.TB, seed uint64, rate int64, story func(s *stage)) {
+func runAt(t testing.TB, seed uint64, rate int64, scenario func(s *stage)) {
 	t.Helper()
 	s := &stage{rate: rate, acked: map[string]bool{}, final: map[string]bool{}}
 	simcluster.Run(t, simcluster.Config{Seed: seed, Options: s.options}, func(c *simcluster.Cluster) {
@@ -53,7 +53,7 @@ func tellAt(t testing.TB, seed uint64, rate int64, story func(s *stage)) {
 		}
 		s.leader = c.Leader()
 		s.target = c.Others(s.source, s.leader)[0]
-		story(s)
+		scenario(s)
 	})
 }
 
@@ -103,7 +103,7 @@ func (s *stage) moveTo(to *member) {
 	require.Equal(s.T, to.ID, s.owner().ID)
 }
 
-// once runs do at the next file call of a kind whose path ends so.
+// once runs do at the next file operation of the given kind whose path has the given suffix.
 func once(m *member, op sim.Op, ending string, do func()) {
 	m.Machine.AimCrash(sim.ProcessCrash, op, func(path string) bool {
 		if now := do; now != nil && strings.HasSuffix(path, ending) {
@@ -126,7 +126,7 @@ func (s *stage) beginUntil(op sim.Op, ending string, do func()) {
 // whenCopied runs do when the target has a whole copy and the source still serves.
 func (s *stage) whenCopied(do func()) { s.beginUntil(sim.OpOpen, "bounds", do) }
 
-// whenSealed runs do between the last reading and the flip.
+// whenSealed runs do between the final read and the flip.
 func (s *stage) whenSealed(do func()) { s.beginUntil(sim.OpCreate, "consumer.ahead.tmp", do) }
 
 func (s *stage) isolate(m *member) func() { return func() { s.World.Net().Isolate(m.ID) } }
@@ -169,7 +169,7 @@ func (s *stage) ack(m *member, d *engine.Delivery) error {
 	return err
 }
 
-// settle consumes messages, whose acks must stand.
+// settle consumes and acks messages. The acks must be durable.
 func (s *stage) settle(m *member, count int) {
 	for range count {
 		d := s.take(m, 5*time.Second)

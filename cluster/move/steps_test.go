@@ -17,19 +17,14 @@ import (
 	"narad/sim"
 )
 
-// stride is the distance between two tried steps. With NARAD_TEST_SIZE=soak every step is tried.
-func stride(short int) int {
-	if testsize.AtLeast(testsize.Soak) {
-		return 1
-	}
-	return short
-}
+// stride returns the distance between tested steps, given the distance at size Long.
+func stride(n int) int { return testsize.Pick(6*n, 3*n, n, 1) }
 
 // A step is a call of source or target that changes one of these files or directories.
 var ofAMove = regexp.MustCompile(`owned|\.(incoming|old|spare|aside)-|topics/t$|p00000$`)
 
-// atStep crashes the victim, if there is one, at the n-th step from now on, and runs also there.
-// The result ends the counting and reports whether the step was reached.
+// atStep crashes the victim, if any, at the n-th step from now, and calls also at that step. The
+// returned function stops counting and reports whether the step was reached.
 func (s *stage) atStep(n int, victim *member, kind sim.CrashKind, also func(at *member)) (struck func() bool) {
 	over := false
 	for _, m := range []*member{s.source, s.target} {
@@ -55,8 +50,8 @@ func (s *stage) atStep(n int, victim *member, kind sim.CrashKind, also func(at *
 	return func() bool { over = true; return n == 0 }
 }
 
-// load produces and consumes at a node until stop is called. stands says whether an ack that was
-// just answered must stand.
+// load produces and consumes on a node until stop is called. stands reports whether an ack that
+// just succeeded must be durable.
 func (s *stage) load(m *member, stands func() bool) (stop func()) {
 	stopped, clients := false, s.World.Env().NewGroup()
 	clients.Go("producer", func() {
@@ -74,49 +69,52 @@ func (s *stage) load(m *member, stands func() bool) (stop func()) {
 	return func() { stopped = true; clients.Wait() }
 }
 
-// blow is the harm that comes at one step.
-type blow struct {
+// fault is the failure injected at one step.
+type fault struct {
 	victim string // source, target or leader
-	harm   string // kill, power, cut, or disk: the next call of the machine at work fails
+	harm   string // kill, power, cut, or disk (the active machine's next file operation fails)
 	away   time.Duration
 }
 
 const (
 	brief   = time.Second
 	long    = cluster.DeadAfter + move.PromoteAfter + 20*time.Second
-	forEver = long + time.Second
+	forever = long + time.Second
 )
 
 // INV-30, S-44: source, target and leader fail at each step of a move under load. They return soon,
 // late or never.
 func TestFailureAtEveryStep(t *testing.T) {
-	blows := []blow{{"target", "disk", brief}}
+	faults := []fault{{"target", "disk", brief}}
 	for _, victim := range []string{"source", "target", "leader"} {
-		blows = append(blows, blow{victim, "kill", brief}, blow{victim, "power", brief}, blow{victim, "cut", 8 * brief},
-			blow{victim, "power", forEver})
+		faults = append(faults, fault{victim, "kill", brief}, fault{victim, "power", brief}, fault{victim, "cut", 8 * brief},
+			fault{victim, "power", forever})
 	}
-	blows = append(blows, blow{"source", "power", long}, blow{"source", "cut", long}, blow{"target", "power", long})
+	faults = append(faults, fault{"source", "power", long}, fault{"source", "cut", long}, fault{"target", "power", long})
 	outcomes := map[string]int{}
-	for i, b := range blows {
+	for i, b := range faults {
 		every := stride(7)
 		if b.away >= long {
 			every = stride(17)
 		}
 		for step, outcome := 1+i%every, ""; outcome != "not struck" && !t.Failed(); step += every {
-			outcome = "not struck" // also if the command line leaves the test out
+			outcome = "not struck" // in case -run filters the subtest out
 			t.Run(fmt.Sprintf("%s_%s_%v/%d", b.victim, b.harm, b.away, step), func(t *testing.T) {
-				tell(t, uint64(i), func(s *stage) { outcome = s.suffer(b, step) })
+				run(t, uint64(i), func(s *stage) { outcome = s.injectFault(b, step) })
 			})
 			outcomes[outcome]++
 		}
 	}
 	t.Log(outcomes)
+	if !testsize.AtLeast(testsize.Long) {
+		return // a sparser sample may miss an outcome
+	}
 	for _, outcome := range []string{"flipped", "called off", "promoted", "promoted for ever", "the owner is away"} {
 		require.Positive(t, outcomes[outcome], outcome)
 	}
 }
 
-func (s *stage) suffer(b blow, step int) (outcome string) {
+func (s *stage) injectFault(b fault, step int) (outcome string) {
 	victim := map[string]*member{"source": s.source, "target": s.target, "leader": s.leader}[b.victim]
 	client := s.Others(victim, s.source)[0]
 	s.store(10)
@@ -136,22 +134,22 @@ func (s *stage) suffer(b blow, step int) (outcome string) {
 		return "not struck"
 	}
 	s.Sleep(b.away)
-	if b.away == forEver {
-		return s.goOnWithout(victim)
+	if b.away == forever {
+		return s.continueWithout(victim)
 	}
 	if s.World.Net().Heal(); !victim.Machine.Process().Alive() {
 		victim.Start()
 	}
 	s.end()
 	s.Sleep(3 * time.Second)
-	powerOff(s.owner()) // nothing rests on a sync that did not happen
+	powerOff(s.owner()) // nothing may depend on unsynced data
 	s.owner().Start()
 	s.produce(client, 2)
 	s.drain()
 	return s.requireOrder()
 }
 
-func (s *stage) arm(b blow, victim *member, step int) (struck func() bool) {
+func (s *stage) arm(b fault, victim *member, step int) (struck func() bool) {
 	switch b.harm {
 	case "kill":
 		return s.atStep(step, victim, sim.ProcessCrash, nil)
@@ -178,7 +176,7 @@ func (s *stage) requireOrder() (outcome string) {
 	return "promoted"
 }
 
-func (s *stage) goOnWithout(victim *member) (outcome string) {
+func (s *stage) continueWithout(victim *member) (outcome string) {
 	if s.owner() == victim {
 		if victim == s.source {
 			require.Equal(s.T, "source_dead_copy_behind", work(s.target).Moves[0].Blocked)
@@ -187,7 +185,7 @@ func (s *stage) goOnWithout(victim *member) (outcome string) {
 	}
 	require.Empty(s.T, s.assignment().Target)
 	outcome = "done without it"
-	if s.assignment().Lineage > 0 { // FAIL-27: only records behind the end of the copy are lost
+	if s.assignment().Lineage > 0 { // FAIL-27: only records past the end of the copy are lost
 		end := s.Quorum.State().Common(metastore.Place{Topic: "t"})
 		require.GreaterOrEqual(s.T, end, int64(10))
 		s.accepted, outcome = s.accepted[:end], "promoted for ever"

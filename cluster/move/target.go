@@ -21,17 +21,17 @@ const (
 	// The target seals the source after a round that copies at most closeEnough bytes, or after
 	// maxRounds rounds.
 	closeEnough = 1 << 20
-	roundsMax   = 20
+	maxRounds   = 20
 	// maxCopies limits the attempts at a copy that fails verification.
-	copiesMax = 2
+	maxCopies = 2
 	// Throttling stops once retention has removed the file being copied maxOutrun times. Once may
 	// be a coincidence.
-	outrunMax = 2
+	maxOutrun = 2
 
 	// Backoff grows beyond SealTimeout, so that a target that keeps failing does not keep its
 	// source sealed.
-	retryMin = 50 * time.Millisecond
-	retryMax = Patience + 2*sourcePoll
+	minRetry = 50 * time.Millisecond
+	maxRetry = Patience + 2*sourcePoll
 
 	chunkBudget = 15 * time.Second
 	installWait = 5 * time.Second
@@ -51,13 +51,13 @@ const (
 // target is the receiving side of a move. Its methods, except report, run on a single task.
 type target struct {
 	*move
-	began    env.Instant
-	sealedAt env.Instant  // of the first request to seal, or Forever
-	spoiled  int          // copies that could not be verified
-	whole    bool         // as in the manifest
-	missed   int64        // base of the file whose chunk failed in the last round, or NoEnd
-	outrun   int          // how often retention had removed that file
-	reached  segment.File // the furthest file and byte that any attempt has fetched
+	began     env.Instant
+	sealedAt  env.Instant  // of the first request to seal, or Forever
+	badCopies int          // copies that could not be verified
+	whole     bool         // as in the manifest
+	missed    int64        // base of the file whose chunk failed in the last round, or NoEnd
+	outrun    int          // how often retention had removed that file
+	reached   segment.File // the furthest file and byte that any attempt has fetched
 
 	// Mover.mu guards these.
 	progress cluster.MoveProgress
@@ -72,9 +72,9 @@ func newTarget(mv *move) *target {
 }
 
 func (t *target) run() {
-	for retry := retryMin; t.lasts(); retry = min(2*retry, retryMax) {
+	for retry := minRetry; t.active(); retry = min(2*retry, maxRetry) {
 		t.locked(func() { t.progress.Attempts++ })
-		if err := t.attempt(); err != nil && t.lasts() {
+		if err := t.attempt(); err != nil && t.active() {
 			t.failed(err)
 			t.pause(retry)
 		}
@@ -102,8 +102,8 @@ func (t *target) attempt() error {
 	if !c.Final {
 		err = t.complete(c)
 	}
-	if errors.Is(err, errUnverifiable) && t.spoiled < copiesMax && t.silence() == 0 {
-		if t.spoiled++; t.spoiled < copiesMax {
+	if errors.Is(err, errUnverifiable) && t.badCopies < maxCopies && t.silence() == 0 {
+		if t.badCopies++; t.badCopies < maxCopies {
 			err = errors.Join(err, c.save(topicdir.Manifest{Committed: -1}))
 		}
 	}
@@ -128,7 +128,7 @@ func (t *target) complete(c *incoming) error {
 	if c.Whole && t.sourceIsGone() {
 		return c.salvage()
 	}
-	if t.spoiled == copiesMax {
+	if t.badCopies == maxCopies {
 		return errUnverifiable
 	}
 	if !c.Sealed {
@@ -165,7 +165,7 @@ func (t *target) sourceIsGone() bool {
 // never causes a freeze. It stops throttling when the rounds no longer halve in size.
 func (t *target) catchUp(c *incoming) error {
 	last, urgent := int64(math.MaxInt64), false
-	for i := range roundsMax {
+	for i := range maxRounds {
 		copied, err := t.round(c, wire.OpManifest, urgent)
 		if err == nil && i == 0 {
 			err = c.verify()
@@ -195,7 +195,7 @@ func (t *target) round(c *incoming, op wire.Op, urgent bool) (copied int64, err 
 	if len(m.Files) > 0 && m.Files[0].Base > t.missed {
 		t.outrun++
 	}
-	t.missed, urgent = metastore.NoEnd, urgent || t.outrun >= outrunMax
+	t.missed, urgent = metastore.NoEnd, urgent || t.outrun >= maxOutrun
 	total, missing := c.lacks(goal)
 	t.locked(func() { t.progress.Total, t.progress.Copied = total, total-missing })
 	if !m.Sealed {
@@ -233,7 +233,7 @@ func (t *target) advance(base, at, size int64) {
 
 func (t *target) fetch(f segment.File, at int64, urgent bool) (chunk wire.Chunk, err error) {
 	q := &wire.ChunkRequest{Place: wire.Place(t.at), Base: f.Base, At: at, Size: min(f.Size-at, wire.MaxChunk), Urgent: urgent}
-	if t.awaitTurn(q); !t.lasts() {
+	if t.awaitTurn(q); !t.active() {
 		return chunk, errEnded
 	}
 	if err := t.call(rpc.Call{Peer: t.from, Op: wire.OpChunk, Body: q, Budget: chunkBudget, Bulk: true}, &chunk); err != nil {
@@ -259,7 +259,7 @@ func (t *target) failed(err error) {
 	p := &t.progress
 	p.Failures, p.Failure = p.Failures+1, failureCode(err)
 	switch p.LastError = err.Error(); {
-	case t.spoiled == copiesMax:
+	case t.badCopies == maxCopies:
 		p.Phase, p.Blocked = blocked, cluster.CopyUnverifiable
 	case dead && !t.whole:
 		p.Phase, p.Blocked = blocked, copyBehind

@@ -49,9 +49,9 @@ func appendMessage(b []byte, r *segment.Record) []byte {
 // travelsAsJSON reports whether a payload survives byte for byte without base64. Servers strip
 // whitespace around a JSON value and limit its depth.
 func travelsAsJSON(p []byte) bool {
-	const bracketsMax = 200
+	const maxBrackets = 200
 	return len(p) > 1 && p[0] == '{' && p[len(p)-1] == '}' && utf8.Valid(p) && json.Valid(p) &&
-		bytes.Count(p, []byte("{"))+bytes.Count(p, []byte("[")) <= bracketsMax
+		bytes.Count(p, []byte("{"))+bytes.Count(p, []byte("[")) <= maxBrackets
 }
 
 // Each caller gets its own encoder, which starts no goroutines and never blocks.
@@ -60,15 +60,15 @@ var encoders = sync.Pool{New: func() any {
 		zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithWindowSize(1<<20)))
 }}
 
-func pack(body []byte) []byte {
+func compress(body []byte) []byte {
 	e := encoders.Get().(*zstd.Encoder)
 	defer encoders.Put(e)
 	return e.EncodeAll(body, nil)
 }
 
 // compressIfSmaller compresses a body if that saves at least 10%.
-func packIfWorthIt(body []byte) (_ []byte, packed bool) {
-	if small := pack(body); len(small) <= len(body)*9/10 {
+func compressIfSmaller(body []byte) (_ []byte, packed bool) {
+	if small := compress(body); len(small) <= len(body)*9/10 {
 		return small, true
 	}
 	return body, false

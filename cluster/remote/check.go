@@ -60,7 +60,7 @@ func (c *check) routine(targetID string) *Failure {
 
 // thorough is the check before an attach. source and the topic may be empty.
 func (c *check) thorough(store metastore.Store, source string) *Failure {
-	if f := firstFailure(c.secured, c.modest); f != nil || c.topic == "" {
+	if f := firstFailure(c.requiresAuth, c.nonAdmin); f != nil || c.topic == "" {
 		return f
 	}
 	fits := func() *Failure { return c.fits(store, source) }
@@ -86,7 +86,7 @@ func (c *check) get(path string, into any) *Failure {
 }
 
 // requiresAuth checks that the remote rejects unauthenticated requests.
-func (c *check) secured() *Failure {
+func (c *check) requiresAuth() *Failure {
 	r, f := c.peer.do(c.scope, Request{Path: "/v1/topics?limit=1"})
 	switch {
 	case f != nil || r.Status == 401:
@@ -99,7 +99,7 @@ func (c *check) secured() *Failure {
 
 // nonAdmin checks that the user is valid but not an administrator, which limits the damage that a
 // stolen password can do.
-func (c *check) modest() *Failure {
+func (c *check) nonAdmin() *Failure {
 	f := c.get("/v1/users", new(any))
 	switch {
 	case f == nil:
@@ -175,7 +175,7 @@ func (c *check) produces() *Failure {
 	case plain.Status != 400:
 		return plain.failure()
 	}
-	q.Body, q.Zstd = pack(empty), true
+	q.Body, q.Zstd = compress(empty), true
 	packed, f := c.peer.do(c.scope, q)
 	switch {
 	case f != nil:

@@ -18,7 +18,7 @@ const (
 	FromEarliest   = "earliest"
 )
 
-const retentionMsAdvised = 72 * 3_600_000 // covers a weekend outage
+const advisedRetentionMs = 72 * 3_600_000 // covers a weekend outage
 
 // Spec describes a new remote child.
 type Spec struct {
@@ -47,7 +47,7 @@ func (m *Remotes) Attach(
 	a.Tie, a.Warnings = m.fanout.NewTie(parent, spec.Child, spec.DelayMs), m.warnings(parent)
 	a.Remote = &spec.RemoteLink
 	plan := func(*metastore.State) (metastore.Change, error) { return metastore.AttachRemote(a.Tie), nil }
-	if err := m.rehearse(plan); err != nil {
+	if err := m.dryRun(plan); err != nil {
 		return a, err
 	}
 	limit := childWrites
@@ -83,7 +83,7 @@ func startOf(p *fanout.Partition, from string) base.Offset {
 
 func (m *Remotes) warnings(parent engine.Topic) []string {
 	all := []string{}
-	if parent.RetentionMs != 0 && parent.RetentionMs < retentionMsAdvised {
+	if parent.RetentionMs != 0 && parent.RetentionMs < advisedRetentionMs {
 		all = append(all, "the parent keeps records for less than 72 hours; a longer outage loses some")
 	}
 	if !m.Restricted() {
@@ -180,8 +180,8 @@ func (e *UnshippedError) Error() string {
 // call (M6). If child is empty, it checks all remote children. It may fail with *UnshippedError or
 // *QuotaError.
 func (m *Remotes) Shipped(parentName, child string) error {
-	meant := func(l metastore.Link) bool { return l.Remote != nil && (child == "" || l.Child == child) }
-	if !slices.ContainsFunc(m.store.State().Children(parentName), meant) {
+	selected := func(l metastore.Link) bool { return l.Remote != nil && (child == "" || l.Child == child) }
+	if !slices.ContainsFunc(m.store.State().Children(parentName), selected) {
 		return nil
 	}
 	if err := m.spend(refusalsOf(parentName)); err != nil {
@@ -189,7 +189,7 @@ func (m *Remotes) Shipped(parentName, child string) error {
 	}
 	parent, _ := m.store.Get(parentName)
 	e := &UnshippedError{Complete: true, Backlog: map[string]int64{}}
-	flushed := m.fanout.Flush(parent, askTime) == nil
+	flushed := m.fanout.Flush(parent, askTimeout) == nil
 	for _, r := range m.Nodes() {
 		if r.Silent {
 			e.Silent = append(e.Silent, r.Node)
@@ -198,7 +198,7 @@ func (m *Remotes) Shipped(parentName, child string) error {
 		}
 	}
 	for _, c := range m.fanout.Children(parent) {
-		if meant(c.Link) {
+		if selected(c.Link) {
 			e.Lag, e.Complete = e.Lag+c.Lag, e.Complete && c.Complete
 		}
 	}

@@ -21,7 +21,7 @@ func TestChecksRefuseAnAttach(t *testing.T) {
 			require.ErrorAs(t, r.tryAttach(1, ""), &checks)
 			require.Equal(t, want, checks.Failure().Class)
 			require.Empty(t, r.Quorum.State().Stubs())
-			r.topic, r.meddle = `{"id":"one"}`, nil
+			r.topic, r.intercept = `{"id":"one"}`, nil
 		}
 		for class, topic := range map[remote.Class]string{
 			remote.TargetMissing: "", remote.Edge: "<html>", remote.TargetIsStub: `{"id":"x","remote":{}}`,
@@ -43,7 +43,7 @@ func TestChecksRefuseAnAttach(t *testing.T) {
 			{remote.Unavailable, "", 0}, {remote.TargetDisagreement, "copy", 200},
 		} {
 			n := 0
-			r.meddle = func(q remote.Request, serve func() remote.Response) remote.Response {
+			r.intercept = func(q remote.Request, serve func() remote.Response) remote.Response {
 				if n++; strings.HasSuffix(q.Path, c.path) {
 					return remote.Response{Status: c.status, Body: fmt.Appendf(nil, `{"id":"%d"}`, n)}
 				}
@@ -85,10 +85,10 @@ func TestDetachKeepsUnshippedRecords(t *testing.T) {
 		require.ErrorAs(t, r.try(detach), &unshipped)
 		require.EqualValues(t, 9, unshipped.Lag)
 		require.ErrorAs(t, r.try(detach), new(*remote.QuotaError))
-		r.meddle = nil
+		r.intercept = nil
 		r.level()
 
-		r.Members[2].Kill() // its ingress log may have messages
+		r.Members[2].Kill() // its WAL may have messages
 		r.Sleep(time.Minute)
 		require.ErrorAs(t, r.try(detach), &unshipped)
 		require.Equal(t, []string{"n3"}, unshipped.Silent)
@@ -125,7 +125,7 @@ func TestPasswordIsBoundToItsRemote(t *testing.T) {
 		r.attach(1)
 		sealed := *r.Quorum.State().Remote("far")
 		require.NotContains(t, fmt.Sprint(sealed, string(sealed.Password.Box)), password)
-		require.ErrorContains(t, r.update(remote.Edit{URL: new("https://thief")}), "needs the password")
+		require.ErrorContains(t, r.update(remote.Edit{URL: new("https://thief")}), "requires the password")
 		forged := sealed
 		for _, field := range []*string{&forged.URL, &forged.Username, &forged.CAPEM} {
 			forged = sealed

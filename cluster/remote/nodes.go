@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	askTime   = 2 * time.Second
-	checkTime = 15 * time.Second // for all requests of a thorough check
+	askTimeout   = 2 * time.Second
+	checkTimeout = 15 * time.Second // for all requests of a thorough check
 )
 
 // Probe names the subject of a thorough check. Topic and Source may be empty.
@@ -23,7 +23,7 @@ type Probe struct {
 	Source string `json:"source"` // in this cluster
 }
 
-type question struct {
+type query struct {
 	Version uint64 `json:"version"` // of the metastore
 	Probe   *Probe `json:"probe,omitempty"`
 }
@@ -121,10 +121,10 @@ func (m *Remotes) Nodes() []Report { return m.askAll(nil) }
 
 func (m *Remotes) askAll(p *Probe) (all []Report) {
 	state := m.store.State()
-	q := question{state.Sequence(), p}
-	call := rpc.Call{Op: wire.OpRemotes, Body: &wire.AboutRemotes{JSON: must(json.Marshal(q))}, Budget: askTime}
+	q := query{state.Sequence(), p}
+	call := rpc.Call{Op: wire.OpRemotes, Body: &wire.AboutRemotes{JSON: must(json.Marshal(q))}, Budget: askTimeout}
 	if p != nil {
-		call.Budget += checkTime
+		call.Budget += checkTimeout
 	}
 	var calls []*rpc.Pending
 	for _, member := range state.Members() {
@@ -135,7 +135,7 @@ func (m *Remotes) askAll(p *Probe) (all []Report) {
 			}
 		}
 	}
-	all = append(all, m.answer(q))
+	all = append(all, m.respond(q))
 	for i, pending := range calls {
 		var reply wire.AboutRemotes
 		all[i].Silent = pending == nil || pending.Wait(&reply) != nil || json.Unmarshal(reply.JSON, &all[i]) != nil
@@ -147,19 +147,19 @@ func (m *Remotes) askAll(p *Probe) (all []Report) {
 func (m *Remotes) serve() {
 	m.opts.Calls.Handle(wire.OpRemotes, rpc.Unbounded, func(r *rpc.Request) (wire.Message, error) {
 		var body wire.AboutRemotes
-		var q question
+		var q query
 		if err := r.Decode(&body); err != nil {
 			return nil, err
 		}
 		if err := json.Unmarshal(body.JSON, &q); err != nil {
 			return nil, err
 		}
-		m.opts.Engine.Internals().AwaitFollowed(q.Version, m.env.Now().Add(askTime/2))
-		return &wire.AboutRemotes{JSON: must(json.Marshal(m.answer(q)))}, nil
+		m.opts.Engine.Internals().AwaitFollowed(q.Version, m.env.Now().Add(askTimeout/2))
+		return &wire.AboutRemotes{JSON: must(json.Marshal(m.respond(q)))}, nil
 	})
 }
 
-func (m *Remotes) answer(q question) Report {
+func (m *Remotes) respond(q query) Report {
 	r := m.Here()
 	if m.store.Version() < q.Version {
 		r.Verdict.Failure = Failf(Stale, "the node has not applied the latest metadata")
@@ -186,11 +186,11 @@ func (m *Remotes) probe(q *Probe) (v Verdict) {
 		v.Failure = c.thorough(m.store, q.Source)
 		ended.Set()
 	})
-	m.scope.run(func() { ended.WaitUntil(m.env.Now().Add(checkTime)) }, ended.Set)
+	m.scope.run(func() { ended.WaitUntil(m.env.Now().Add(checkTimeout)) }, ended.Set)
 	c.scope.close()
 	running.Wait()
 	if v.TargetID, v.Can = c.found.ID, c.Can; v.Failure == errStopping {
-		v.Failure = Failf(Unavailable, "the remote did not respond within %v", checkTime)
+		v.Failure = Failf(Unavailable, "the remote did not respond within %v", checkTimeout)
 	}
 	return v
 }

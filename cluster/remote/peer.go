@@ -10,16 +10,16 @@ import (
 )
 
 const (
-	pauseLeast = 250 * time.Millisecond
-	pauseMost  = 30 * time.Second // also used for failures that need an operator
+	minBackoff = 250 * time.Millisecond
+	maxBackoff = 30 * time.Second // also used for failures that need an operator
 	// maxStrikes is how many consecutive requests may find the remote unavailable before the gate
 	// closes.
-	strikesMax = 3
+	maxStrikes = 3
 
 	// Requests shrink after a timeout, so that a slow link still makes progress.
-	chunkBytesMost  = 960 << 10
-	chunkBytesLeast = 64 << 10
-	growAfter       = 20 // accepted requests
+	maxChunkBytes = 960 << 10
+	minChunkBytes = 64 << 10
+	growAfter     = 20 // accepted requests
 )
 
 // ErrInsecure is returned for any use of remotes on a node with security disabled.
@@ -36,7 +36,7 @@ type peer struct {
 	// Remotes.mu guards the rest.
 	gate       gate
 	inFlight   int64
-	line       []*env.Event // lanes waiting for an in-flight slot
+	waiters    []*env.Event // lanes waiting for an in-flight slot
 	chunkBytes int
 	accepted   int // since chunkBytes changed
 	contact    Contact
@@ -53,7 +53,7 @@ type gate struct {
 }
 
 func (m *Remotes) newPeer(r *metastore.Remote) *peer {
-	p := &peer{Remote: r, m: m, chunkBytes: chunkBytesMost, unusable: ErrInsecure}
+	p := &peer{Remote: r, m: m, chunkBytes: maxChunkBytes, unusable: ErrInsecure}
 	if m.opts.Connector == nil {
 		return p
 	}
@@ -100,7 +100,7 @@ func (p *peer) do(in *scope, q Request) (r Response, f *Failure) {
 func (p *peer) enter(in *scope) bool {
 	mine := p.m.env.NewEvent()
 	p.m.mu.Lock()
-	p.line = append(p.line, mine)
+	p.waiters = append(p.waiters, mine)
 	p.admitLocked()
 	p.m.mu.Unlock()
 	if in.wait(mine) {
@@ -108,8 +108,8 @@ func (p *peer) enter(in *scope) bool {
 	}
 	p.m.mu.Lock()
 	defer p.m.mu.Unlock()
-	if at := slices.Index(p.line, mine); at >= 0 {
-		p.line = slices.Delete(p.line, at, at+1)
+	if at := slices.Index(p.waiters, mine); at >= 0 {
+		p.waiters = slices.Delete(p.waiters, at, at+1)
 	} else {
 		p.inFlight--
 		p.admitLocked()
@@ -125,9 +125,9 @@ func (p *peer) leave() {
 }
 
 func (p *peer) admitLocked() {
-	if len(p.line) > 0 && p.inFlight < p.Limits.MaxInFlight {
-		p.line[0].Set()
-		p.line, p.inFlight = p.line[1:], p.inFlight+1
+	if len(p.waiters) > 0 && p.inFlight < p.Limits.MaxInFlight {
+		p.waiters[0].Set()
+		p.waiters, p.inFlight = p.waiters[1:], p.inFlight+1
 	}
 }
 
@@ -137,17 +137,17 @@ func (p *peer) noteLocked(f *Failure) {
 	switch {
 	case f == nil:
 		if p.accepted++; p.accepted == growAfter {
-			p.chunkBytes, p.accepted = min(2*p.chunkBytes, chunkBytesMost), 0
+			p.chunkBytes, p.accepted = min(2*p.chunkBytes, maxChunkBytes), 0
 		}
 		p.gate.strikes, p.gate.pause = 0, 0
 		return
 	case f.TimedOut, f.Class == RecordTooLarge && f.message == 0:
-		p.chunkBytes, p.accepted = max(p.chunkBytes/2, chunkBytesLeast), 0
+		p.chunkBytes, p.accepted = max(p.chunkBytes/2, minChunkBytes), 0
 	}
 	if !f.Class.wide() || p.gate.closedBy != nil {
 		return
 	}
-	if p.gate.strikes++; f.Class.state() != Unavailable || p.gate.strikes >= strikesMax {
+	if p.gate.strikes++; f.Class.state() != Unavailable || p.gate.strikes >= maxStrikes {
 		p.shutLocked(f)
 	}
 }
@@ -164,8 +164,8 @@ func (p *peer) touchLocked(f *Failure) {
 // its checks and still reject them.
 func (p *peer) shutLocked(f *Failure) {
 	g := &p.gate
-	if g.pause = min(max(2*g.pause, pauseLeast), pauseMost); f.Class == AuthFailed {
-		g.pause = pauseMost // faster retries would lock the user out
+	if g.pause = min(max(2*g.pause, minBackoff), maxBackoff); f.Class == AuthFailed {
+		g.pause = maxBackoff // faster retries would lock the user out
 	}
 	g.closedBy, g.until = f, p.m.env.Now().Add(max(g.pause, f.after))
 	for _, t := range p.m.targets {

@@ -12,7 +12,7 @@ import (
 // metastore, or from using the cluster to scan hosts or guess passwords.
 type quota struct {
 	what   string
-	most   int
+	limit  int
 	within time.Duration
 }
 
@@ -53,7 +53,7 @@ func (m *Remotes) spend(q quota) error {
 	defer all.mu.Unlock()
 	all.uses = slices.DeleteFunc(all.uses, func(u use) bool { return u.until <= now })
 	same := slices.DeleteFunc(slices.Clone(all.uses), func(u use) bool { return u.quota != q })
-	if len(same) >= q.most {
+	if len(same) >= q.limit {
 		return &QuotaError{q.what, same[0].until.Sub(now)}
 	}
 	all.uses = append(all.uses, use{q, now.Add(q.within)})

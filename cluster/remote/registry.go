@@ -14,8 +14,8 @@ import (
 
 // Password length limits, in bytes.
 const (
-	passwordMin = 24
-	passwordMax = 72
+	minPassword = 24
+	maxPassword = 72
 )
 
 // ErrPrecondition means that the cluster is not configured to store passwords.
@@ -105,7 +105,7 @@ func (m *Remotes) put(
 
 // write applies a change to a remote. A rejected change does not count against the quota.
 func (m *Remotes) write(plan metastore.Plan, guards ...metastore.Guard) error {
-	if err := m.rehearse(plan); err != nil {
+	if err := m.dryRun(plan); err != nil {
 		return err
 	}
 	if err := m.spend(remoteWrites); err != nil {
@@ -115,7 +115,7 @@ func (m *Remotes) write(plan metastore.Plan, guards ...metastore.Guard) error {
 }
 
 // dryRun returns the error that plan would get now.
-func (m *Remotes) rehearse(plan metastore.Plan) error {
+func (m *Remotes) dryRun(plan metastore.Plan) error {
 	if err := m.store.Confirm(); err != nil {
 		return err
 	}
@@ -155,8 +155,8 @@ func (m *Remotes) edit(r *metastore.Remote, e Edit, by string) error {
 		return nil
 	case e.Password == nil: // otherwise any administrator could send the password to any host
 		return invalid("changing url, username or ca_pem requires the password")
-	case len(*e.Password) < passwordMin || len(*e.Password) > passwordMax:
-		return invalid("the password must be %d to %d bytes long", passwordMin, passwordMax)
+	case len(*e.Password) < minPassword || len(*e.Password) > maxPassword:
+		return invalid("the password must be %d to %d bytes long", minPassword, maxPassword)
 	}
 	r.CredentialVersion++
 	r.Password.SetAt, r.Password.SetBy = m.unixNow(), by
@@ -171,9 +171,9 @@ func (m *Remotes) seal(r *metastore.Remote, password string) {
 
 // maySeal checks that the cluster secret is strong and that every responsive node has it.
 func (m *Remotes) maySeal() error {
-	if len(m.opts.Secret) < secretBytesMin {
+	if len(m.opts.Secret) < minSecretBytes {
 		return fmt.Errorf("%w: NARAD_CLUSTER_SECRET must be at least %d random characters",
-			ErrPrecondition, secretBytesMin)
+			ErrPrecondition, minSecretBytes)
 	}
 	for _, r := range m.Nodes() {
 		switch {

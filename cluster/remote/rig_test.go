@@ -31,13 +31,13 @@ type message struct {
 	Payload json.RawMessage
 }
 
-// other is the model of another cluster with one topic.
+// other models a remote cluster with one topic.
 type other struct {
 	topic    string // its description
 	password string
 	stored   []message
-	// meddle, if set, stands between the nodes and the cluster. Status 0 is silence.
-	meddle func(q remote.Request, serve func() remote.Response) remote.Response
+	// intercept, if set, sits between the nodes and the cluster. Status 0 means no response.
+	intercept func(q remote.Request, serve func() remote.Response) remote.Response
 
 	requests, packed, inFlight, mostInFlight int
 }
@@ -101,10 +101,10 @@ func (l line) Prepare(q remote.Request) (func() (remote.Response, error), func()
 		l.requests, l.inFlight = l.requests+1, l.inFlight+1
 		l.mostInFlight = max(l.mostInFlight, l.inFlight)
 		l.env.Sleep(20 * time.Millisecond)
-		if l.inFlight--; l.meddle == nil {
+		if l.inFlight--; l.intercept == nil {
 			return l.serve(q), nil
 		}
-		if r = l.meddle(q, func() remote.Response { return l.serve(q) }); r.Status != 0 {
+		if r = l.intercept(q, func() remote.Response { return l.serve(q) }); r.Status != 0 {
 			return r, nil
 		}
 		cancelled.WaitUntil(l.env.Now().Add(30 * time.Second))
@@ -123,7 +123,7 @@ type rig struct {
 	produced int
 }
 
-func run(t *testing.T, config simcluster.Config, story func(r *rig)) {
+func run(t *testing.T, config simcluster.Config, scenario func(r *rig)) {
 	r := &rig{other: other{topic: `{"id":"one"}`, password: password}}
 	r.settings = remote.Settings{Secret: secret, HopEncrypted: true}
 	config.Options = func(m *simcluster.Member, o *node.Options) {
@@ -137,7 +137,7 @@ func run(t *testing.T, config simcluster.Config, story func(r *rig)) {
 		r.must(func(m *remote.Remotes) error {
 			return m.Create("far", remote.Edit{URL: new("https://far"), Username: new("u"), Password: new(password)}, "")
 		})
-		story(r)
+		scenario(r)
 	})
 }
 
@@ -234,7 +234,7 @@ func (r *rig) level() (duplicates int) {
 	return len(r.stored) - len(seen)
 }
 
-// always answers all requests alike.
+// always gives every request the same response.
 func (r *rig) always(a remote.Response) {
-	r.meddle = func(remote.Request, func() remote.Response) remote.Response { return a }
+	r.intercept = func(remote.Request, func() remote.Response) remote.Response { return a }
 }

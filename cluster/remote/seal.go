@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	secretBytesMin = 32
+	minSecretBytes = 32
 	saltBytes      = 32
 )
 

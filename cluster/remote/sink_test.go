@@ -33,9 +33,9 @@ func TestLanes(t *testing.T) {
 	})
 }
 
-// Requests and answers get lost, and a proxy answers in the remote's place. Each duplicate belongs
-// to a lost answer, unless nodes crash. FAN-11, FAN-14, DEL-13, BUG-159
-func TestBadLine(t *testing.T) {
+// FAN-11, FAN-14, DEL-13, BUG-159: requests and responses are lost, and a proxy responds in the
+// remote's place. Unless nodes crash, every duplicate is due to a lost response.
+func TestUnreliableNetwork(t *testing.T) {
 	seeds := uint64(6)
 	if testsize.AtLeast(testsize.Soak) {
 		seeds = 300
@@ -45,7 +45,7 @@ func TestBadLine(t *testing.T) {
 			t.Log("seed", seed)
 			dice, unanswered, crashes := rand.New(rand.NewPCG(seed, 1)), 0, seed%3 == 2
 			r.attach(1 + dice.IntN(8))
-			r.meddle = func(q remote.Request, serve func() remote.Response) remote.Response {
+			r.intercept = func(q remote.Request, serve func() remote.Response) remote.Response {
 				faults := []int{0, 0, 200, 202, 302, 404, 429, 503}
 				n := dice.IntN(40)
 				if n >= len(faults) {
@@ -66,7 +66,7 @@ func TestBadLine(t *testing.T) {
 					r.Sleep(5 * time.Second) // a reroute would change the order
 				}
 			}
-			r.meddle = nil
+			r.intercept = nil
 			if duplicates := r.level(); !crashes {
 				require.Equal(t, unanswered, duplicates)
 			}
@@ -98,7 +98,7 @@ func TestOutage(t *testing.T) {
 			require.True(t, s.Unverified)
 			require.InDelta(t, (day - 11*time.Minute).Seconds(), *s.Headroom, 5)
 			require.Less(t, r.Took(func() { r.restart(r.first) }), 5*time.Second)
-			r.meddle = nil
+			r.intercept = nil
 			require.Zero(t, r.level())
 		})
 	}
@@ -107,6 +107,7 @@ func TestOutage(t *testing.T) {
 // Retention takes records that are blocked. Records that other lanes had sent are not counted as
 // lost. FAIL-34, FAN-13
 func TestRetentionOvertakes(t *testing.T) {
+	testsize.Require(t, testsize.Default)
 	run(t, simcluster.Config{Nodes: 1, Limit: 3 * day}, func(r *rig) {
 		r.attach(4)
 		r.first.Produce("orders", 0, `{"poison":1}`)
@@ -122,14 +123,14 @@ func TestRetentionOvertakes(t *testing.T) {
 	})
 }
 
-// A refused record blocks its partition until an administrator gives up exactly that one.
+// A rejected record blocks its partition until an administrator skips exactly that record.
 func TestBlockedAndSkipped(t *testing.T) {
 	for class, payload := range map[remote.Class]string{
 		remote.RejectedRecord: `{"poison":1}`, remote.RecordTooLarge: string(make([]byte, 5000)),
 	} {
 		run(t, three, func(r *rig) {
 			r.attach(2)
-			r.meddle = func(q remote.Request, serve func() remote.Response) remote.Response {
+			r.intercept = func(q remote.Request, serve func() remote.Response) remote.Response {
 				if len(q.Body) > 5000 {
 					return remote.Response{Status: 413}
 				}
@@ -155,11 +156,11 @@ func TestBlockedAndSkipped(t *testing.T) {
 	}
 }
 
-// A line that cannot carry a large request in time gets smaller ones. An older server gets at most
-// 100 messages, without compression.
-func TestSlowLineToAnOlderServer(t *testing.T) {
+// A link too slow for a large request gets smaller ones. An older server gets at most 100 messages,
+// uncompressed.
+func TestSlowLinkToAnOlderServer(t *testing.T) {
 	run(t, one, func(r *rig) {
-		r.meddle = func(q remote.Request, serve func() remote.Response) remote.Response {
+		r.intercept = func(q remote.Request, serve func() remote.Response) remote.Response {
 			switch {
 			case len(q.Body) > 70<<10:
 				return remote.Response{}
@@ -176,7 +177,7 @@ func TestSlowLineToAnOlderServer(t *testing.T) {
 	})
 }
 
-// A wrong password and an answer 429 slow the node down at once. A change of the remote ends that.
+// A wrong password or a 429 makes the node back off immediately. Editing the remote resets that.
 func TestRefusalsAreRespected(t *testing.T) {
 	for class, a := range map[remote.Class]remote.Response{
 		remote.AuthFailed: {Status: 401}, remote.Throttled: {Status: 429, RetryAfter: 30 * time.Second},
@@ -190,7 +191,7 @@ func TestRefusalsAreRespected(t *testing.T) {
 			before := r.requests
 			r.Sleep(65 * time.Second)
 			require.Equal(t, 2, r.requests-before)
-			r.meddle, r.password = nil, password+"2"
+			r.intercept, r.password = nil, password+"2"
 			require.NoError(t, r.update(remote.Edit{Password: &r.password}))
 			require.Less(t, r.Took(r.catchUp), 3*time.Second)
 		})
@@ -205,7 +206,7 @@ func TestTargetReplaced(t *testing.T) {
 			r.always(answer(status, "away"))
 			r.produce(9, 0)
 			r.Sleep(5 * time.Second)
-			r.meddle, r.topic = nil, `{"id":"two"}`
+			r.intercept, r.topic = nil, `{"id":"two"}`
 			r.awaitState(remote.TargetReplaced)
 			r.must(func(m *remote.Remotes) error { return m.Resume(r.tie, false) })
 			r.Sleep(time.Minute)
@@ -220,7 +221,7 @@ func TestTargetReplaced(t *testing.T) {
 }
 
 // A topic that fails alone does not stop another link to the same remote.
-func TestLinksFailApart(t *testing.T) {
+func TestLinksFailIndependently(t *testing.T) {
 	for _, status := range []int{404, 500} {
 		run(t, one, func(r *rig) {
 			r.attach(1)
@@ -229,7 +230,7 @@ func TestLinksFailApart(t *testing.T) {
 				_, err := m.Attach(r.parent, remote.Spec{Child: "second", RemoteLink: link})
 				return err
 			})
-			r.meddle = func(q remote.Request, serve func() remote.Response) remote.Response {
+			r.intercept = func(q remote.Request, serve func() remote.Response) remote.Response {
 				if strings.Contains(q.Path, "copy") {
 					return answer(status, "broken")
 				}

@@ -83,12 +83,12 @@ func (t *target) beginCheckLocked() func() {
 		if t.peer == p && t.link == link && f != errStopping && (probe || p.gate.closedBy == nil) {
 			t.endCheckLocked(c.Can, f)
 		}
-		t.m.stirLocked()
+		t.m.wakeAllLocked()
 	}
 }
 
 // wakeAllLocked wakes the waiting sinks and the loop.
-func (m *Remotes) stirLocked() {
+func (m *Remotes) wakeAllLocked() {
 	for _, t := range m.targets {
 		t.wakeLocked()
 	}
@@ -117,7 +117,7 @@ func (t *target) endCheckLocked(can Capabilities, f *Failure) {
 }
 
 func (t *target) failLocked(f *Failure) {
-	t.verified, t.failure, t.checkAt = false, f, t.m.env.Now().Add(pauseMost)
+	t.verified, t.failure, t.checkAt = false, f, t.m.env.Now().Add(maxBackoff)
 }
 
 // note records the outcome of a produce request.
@@ -134,14 +134,14 @@ func (t *target) note(p *peer, f *Failure) {
 	if p == t.peer && !f.Class.wide() && !f.Class.ofRecord() {
 		t.failLocked(f)
 	}
-	t.m.stirLocked()
+	t.m.wakeAllLocked()
 }
 
 // pauseLocked returns the time until a check can re-enable sending. It is 0 or less while one is
 // due or running.
 func (t *target) pauseLocked() time.Duration {
 	if !t.usableLocked() {
-		return pauseMost
+		return maxBackoff
 	}
 	return max(t.checkAt, t.peer.gate.until).Sub(t.m.env.Now())
 }
@@ -149,7 +149,7 @@ func (t *target) pauseLocked() time.Duration {
 // await returns the peer once records may be sent. It waits for a check, but not through a backoff.
 func (t *target) await(in *scope) (*peer, *Failure) {
 	for {
-		p, f, checked := t.look()
+		p, f, checked := t.tryAwait()
 		if checked == nil {
 			return p, f
 		}
@@ -162,7 +162,7 @@ func (t *target) await(in *scope) (*peer, *Failure) {
 // errUnverified rejects records because the target must be checked first.
 var errUnverified = Failf(Unknown, "the target is being checked")
 
-func (t *target) look() (_ *peer, _ *Failure, checked *env.Event) {
+func (t *target) tryAwait() (_ *peer, _ *Failure, checked *env.Event) {
 	t.m.mu.Lock()
 	defer t.m.mu.Unlock()
 	switch t.m.followLocked(); {
@@ -177,7 +177,7 @@ func (t *target) look() (_ *peer, _ *Failure, checked *env.Event) {
 }
 
 // requestLimits returns the limits for the next request, or a failure if p can no longer be used.
-func (t *target) terms(p *peer) (can Capabilities, bytes int, f *Failure) {
+func (t *target) requestLimits(p *peer) (can Capabilities, bytes int, f *Failure) {
 	t.m.mu.Lock()
 	defer t.m.mu.Unlock()
 	t.m.followLocked()

@@ -89,7 +89,7 @@ type Destination interface {
 	Gathering(by int)
 }
 
-// route asks the router where the messages for an address go. It needs d.mu.
+// route asks the router where the messages for an address go. d.mu must be held.
 func (d *Dispatcher) route(at Address) (Destination, error) {
 	if at.Topic == "" {
 		return nil, errUnreadable

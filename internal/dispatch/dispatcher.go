@@ -45,37 +45,37 @@ type Options struct {
 // Dispatcher moves accepted messages from the WAL to their destinations. After Start, all methods
 // are safe for concurrent use.
 type Dispatcher struct {
-	opts   Options
-	env    *env.Env
-	log    *wal.Log // the ingress WAL
-	dirs   parkedDirs
-	wake   *env.Waiter // unparks run: records became durable, a commit ended, or Stop
-	tasks  *env.Group
-	notes  detourNotes
-	halted *env.Event // set by Stop
+	opts    Options
+	env     *env.Env
+	log     *wal.Log // the ingress WAL
+	dirs    spillDirs
+	wake    *env.Waiter // unparks run: records became durable, a commit ended, or Stop
+	tasks   *env.Group
+	markers rerouteMarkers
+	halted  *env.Event // set by Stop
 	// startSeq is the end of the WAL at startup. A previous run may have sent any record below it.
-	inherited uint64
+	startSeq uint64
 	// polling is set while run polls the WAL every pollInterval, so that newly durable records need
 	// not wake it.
 	polling atomic.Bool
 
-	mu       sync.Mutex // guards the fields below; taken before any Router lock
-	stopping bool
-	queues   map[Destination]*sendQueue
-	all      []*sendQueue
-	waiting  []*sendQueue // with records and no commit in flight
-	inFlight []*sendQueue // with a commit in flight
-	pacing   pacing
-	behind   int          // queues with skipped records
-	unplaced int          // queues whose address has no destination
-	parked   []*parkedLog // active spill logs and those being removed
-	emptying int          // spill logs with a batch in memory
-	unsure   unsureRecords
-	outages  map[Address]*outage
-	detours  map[Address][]*detour // keyed by the original partition
-	window   window
-	queued   int // queued records, excluding queues with a hung commit
-	bytes    int // size of those records
+	mu          sync.Mutex // guards the fields below; taken before any Router lock
+	stopping    bool
+	queues      map[Destination]*sendQueue
+	all         []*sendQueue
+	waiting     []*sendQueue // with records and no commit in flight
+	inFlight    []*sendQueue // with a commit in flight
+	pacing      pacing
+	behind      int         // queues with skipped records
+	unplaced    int         // queues whose address has no destination
+	spills      []*spillLog // active spill logs and those being removed
+	draining    int         // spill logs with a batch in memory
+	provisional provisionalRecords
+	outages     map[Address]*outage
+	reroutes    map[Address][]*reroute // keyed by the original partition
+	window      window
+	queued      int // queued records, excluding queues with a hung commit
+	bytes       int // size of those records
 
 	reader logReader // used by run only
 }
@@ -84,21 +84,21 @@ type Dispatcher struct {
 func New(o Options) *Dispatcher {
 	return &Dispatcher{
 		opts: o, env: o.Env, wake: o.Env.NewWaiter(), tasks: o.Env.NewGroup(),
-		dirs:  parkedDirs{o.Root, o.Env.NewMutex()},
-		notes: detourNotes{root: o.Root, names: o.Env.NewMutex()}, halted: o.Env.NewEvent(),
-		outages: make(map[Address]*outage), detours: make(map[Address][]*detour),
+		dirs:    spillDirs{o.Root, o.Env.NewMutex()},
+		markers: rerouteMarkers{root: o.Root, names: o.Env.NewMutex()}, halted: o.Env.NewEvent(),
+		outages: make(map[Address]*outage), reroutes: make(map[Address][]*reroute),
 		queues: make(map[Destination]*sendQueue), pacing: pacing{ended: always},
 	}
 }
 
 // Start begins dispatching from the WAL's checkpoint.
 func (d *Dispatcher) Start(ingress *wal.Log) {
-	d.log, d.inherited = ingress, ingress.Next()
+	d.log, d.startSeq = ingress, ingress.Next()
 	stored, _ := ingress.Checkpoint()
 	d.window.base = stored
 	d.reader.open(ingress, stored)
-	d.startDetours()
-	d.startParked()
+	d.startReroutes()
+	d.startSpills()
 	d.tasks.Go("dispatcher", d.run)
 }
 
@@ -121,7 +121,7 @@ func (d *Dispatcher) Durable() {
 func (d *Dispatcher) Stop() {
 	d.mu.Lock()
 	d.stopping = true
-	for _, p := range d.parked {
+	for _, p := range d.spills {
 		p.wake.Unpark()
 	}
 	d.mu.Unlock()
@@ -166,7 +166,7 @@ func (d *Dispatcher) nextDeadline(failedUntil env.Instant) env.Instant {
 		next = failedUntil
 	}
 	for _, q := range d.inFlight {
-		next = min(next, q.lookAt)
+		next = min(next, q.checkAt)
 	}
 	awaited := len(d.waiting) == 0
 	for _, q := range d.waiting {
@@ -238,4 +238,32 @@ func (d *Dispatcher) State() State {
 		Checkpoint: d.window.base, Next: d.window.base + uint64(d.window.size()),
 		Queues: len(d.all), Unplaced: d.unplaced, Queued: d.queued, Running: d.pacing.running,
 	}
+}
+
+// flushPoll is how often Flush polls the checkpoint.
+const flushPoll = 5 * time.Millisecond
+
+// Flush waits until every record that was durable when it was called has been committed, spilled or
+// discarded. It returns false if the deadline passes or the dispatcher stops first.
+func (d *Dispatcher) Flush(until env.Instant) bool {
+	for end := d.log.Next(); d.checkpoint() < end; {
+		if now := d.now(); now >= until || d.halted.WaitUntil(min(until, now.Add(flushPoll))) {
+			return false
+		}
+	}
+	return true
+}
+
+// Backlog counts the messages that may exist only on this node's disk: those above the checkpoint
+// and those in spill logs for which ignore, if not nil, returns false. It returns 0 only if there
+// are none. Backlog does no I/O.
+func (d *Dispatcher) Backlog(ignore func(ParkedLog) bool) int64 {
+	done := d.needed() // read first, because a message is spilled before it is marked done
+	n := int64(d.log.Next() - done)
+	for _, p := range d.Parked() {
+		if ignore == nil || !ignore(p) {
+			n += max(p.Messages, 1) // the size of a log from a previous run may be unknown
+		}
+	}
+	return n
 }

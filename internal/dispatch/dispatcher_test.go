@@ -90,7 +90,7 @@ func (d *target) payloads() (got []string) {
 	return got
 }
 
-// rig is a dispatcher between a real ingress log, on a simulated disk, and destinations in memory.
+// rig is a dispatcher between a real WAL, on a simulated disk, and destinations in memory.
 type rig struct {
 	t       *testing.T
 	env     *env.Env
@@ -116,15 +116,15 @@ func (r *rig) Route(a Address) (Destination, error) {
 	return nil, errors.New("nothing is there yet")
 }
 
-func withRig(t *testing.T, story func(r *rig)) {
+func withRig(t *testing.T, scenario func(r *rig)) {
 	w := sim.New(sim.Options{Seed: 1})
 	m := w.Machine("n1", sim.MachineConfig{})
-	w.Go("story", func() {
+	w.Go("scenario", func() {
 		ended := w.Env().NewEvent()
 		m.Boot(func(e *env.Env) {
 			r := &rig{t: t, env: e, targets: map[Address]*target{}, deleted: map[string]bool{}}
 			r.start()
-			story(r)
+			scenario(r)
 			r.d.Stop()
 			require.NoError(t, r.log.Close())
 			ended.Set()
@@ -209,8 +209,8 @@ func TestRouting(t *testing.T) {
 	})
 }
 
-// A destination that fails holds up no other one, but the checkpoint, until its messages are
-// parked. It gets them in order, once. (WAL-19, ORD-02)
+// WAL-19, ORD-02: a failing destination blocks no other, but holds back the checkpoint until its
+// messages are spilled. It receives them once, in order.
 func TestFailingTarget(t *testing.T) {
 	withRig(t, func(r *rig) {
 		first, bad, good := r.log.Next(), r.target(to(0)), r.target(to(1))
@@ -225,7 +225,7 @@ func TestFailingTarget(t *testing.T) {
 		require.EqualValues(t, 1, r.d.Parked()[0].Messages)
 		r.send(to(0), "b")
 		bad.failing = nil
-		r.env.Sleep(emptyRetryMax + time.Second)
+		r.env.Sleep(maxDrainRetry + time.Second)
 		r.send(to(0), "c")
 		r.env.Sleep(time.Second)
 		require.Equal(t, []string{"a", "b", "c"}, bad.payloads())

@@ -19,7 +19,7 @@ type (
 	// Dispatched reports that the destination confirmed the commit of one accepted message.
 	Dispatched struct {
 		Key         Key
-		Seq         base.Seq // in the ingress log
+		Seq         base.Seq // in the WAL
 		Offset      base.Offset
 		Incarnation base.Incarnation
 	}
@@ -27,7 +27,7 @@ type (
 	// failure lost the outcome of an earlier commit. It is not stored again.
 	Recognised struct {
 		Key         Key
-		Seq         base.Seq // in the ingress log
+		Seq         base.Seq // in the WAL
 		Offset      base.Offset
 		Incarnation base.Incarnation
 	}

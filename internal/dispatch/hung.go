@@ -11,7 +11,7 @@ import (
 var errSilent = errors.New("the owner of the partition is not responding")
 
 // call records that a batch has started waiting for dest, and returns the current time.
-func (d *Dispatcher) call(dest Destination, s *shipment) env.Instant {
+func (d *Dispatcher) call(dest Destination, s *commitBatch) env.Instant {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	now := d.now()
@@ -21,8 +21,8 @@ func (d *Dispatcher) call(dest Destination, s *shipment) env.Instant {
 	return now
 }
 
-// hasOverdueCall reports whether a call to a remote dest has been waiting for RerouteAfter. It
-// needs d.mu.
+// hasOverdueCall reports whether a call to a remote dest has been waiting for RerouteAfter. d.mu
+// must be held.
 func (d *Dispatcher) hasOverdueCall(dest Destination) bool {
 	return dest.Reach() != Here && slices.ContainsFunc(d.inFlight, func(q *sendQueue) bool {
 		return q.callee == dest && d.now() >= q.calledAt.Add(RerouteAfter)
@@ -35,18 +35,18 @@ func (d *Dispatcher) findHung() {
 	defer d.mu.Unlock()
 	now := d.now()
 	for _, q := range d.inFlight {
-		if now < q.lookAt {
+		if now < q.checkAt {
 			continue
 		}
 		if !q.hung {
 			d.takeSlot(q)
 		}
-		q.lookAt = d.overtake(q, now)
+		q.checkAt = d.overtake(q, now)
 	}
 }
 
 // takeSlot reclaims a hung commit's slot, and evicts the records queued after it to make room for
-// other destinations. It needs d.mu.
+// other destinations. d.mu must be held.
 func (d *Dispatcher) takeSlot(q *sendQueue) {
 	d.change(q, func() {
 		q.requeue(q.inFlight)
@@ -58,7 +58,7 @@ func (d *Dispatcher) takeSlot(q *sendQueue) {
 
 // overtake lets later records bypass a remote call that has had no response for RerouteAfter, by
 // giving them a new queue. The in-flight records stay in the old queue because the response may
-// still arrive. It returns when to check the call again. It needs d.mu.
+// still arrive. It returns when to check the call again. d.mu must be held.
 func (d *Dispatcher) overtake(q *sendQueue, now env.Instant) env.Instant {
 	if q.callee == nil || q.callee.Reach() == Here {
 		return env.Forever // a slow local disk is not a failure
@@ -67,19 +67,19 @@ func (d *Dispatcher) overtake(q *sendQueue, now env.Instant) env.Instant {
 		return due
 	}
 	d.noteFailure(q.callee.Address(), q.calledAt, errSilent)
-	if q.passing || !d.isAway(q.callee) || d.choose(q.dest) == q.callee {
+	if q.transient || !d.isUnavailable(q.callee) || d.choose(q.dest) == q.callee {
 		return now.Add(commitHung)
 	}
 	d.unregister(q)
-	q.overtaken, q.passing = true, true
-	d.handOn(q)
+	q.overtaken, q.transient = true, true
+	d.handOff(q)
 	d.Wake()
 	return env.Forever
 }
 
 // handOff moves an overtaken queue's records, except those in flight, to its destination's current
-// queue. It needs d.mu.
-func (d *Dispatcher) handOn(q *sendQueue) {
+// queue. d.mu must be held.
+func (d *Dispatcher) handOff(q *sendQueue) {
 	var seqs []uint64
 	d.change(q, func() {
 		q.requeue(q.inFlight)

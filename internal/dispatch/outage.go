@@ -28,24 +28,24 @@ type outage struct {
 	since    env.Instant // when the first failed attempt began
 	failedAt env.Instant // when the last one ended
 	why      error
-	answered env.Instant // first successful probe since the last failure, or env.Forever
+	probedAt env.Instant // first successful probe since the last failure, or env.Forever
 	// doubtBelow bounds the sequence numbers that the partition may have stored unconfirmed.
 	doubtBelow uint64
 }
 
 func (o *outage) fail(now env.Instant, why error) {
-	o.failedAt, o.why, o.answered = now, why, env.Forever
+	o.failedAt, o.why, o.probedAt = now, why, env.Forever
 }
 
 // noteFailure starts or extends an outage. It returns nil if the error does not justify a reroute
-// or the partition has no siblings. It needs d.mu.
+// or the partition has no siblings. d.mu must be held.
 func (d *Dispatcher) noteFailure(at Address, began env.Instant, why error) *outage {
 	if errors.Is(why, ErrLater) || !d.hasSiblings(at) {
 		return nil
 	}
 	o := d.outages[at]
 	if o == nil {
-		o = &outage{since: began, doubtBelow: d.inherited}
+		o = &outage{since: began, doubtBelow: d.startSeq}
 		d.outages[at] = o
 		d.tasks.Go("probe", func() { d.probe(at, o) })
 	}
@@ -53,33 +53,33 @@ func (d *Dispatcher) noteFailure(at Address, began env.Instant, why error) *outa
 	return o
 }
 
-// endOutage marks a partition as healthy. It needs d.mu.
+// endOutage marks a partition as healthy. d.mu must be held.
 func (d *Dispatcher) endOutage(at Address) { delete(d.outages, at) }
 
-// hasSiblings reports whether the topic has other partitions. It needs d.mu.
+// hasSiblings reports whether the topic has other partitions. d.mu must be held.
 func (d *Dispatcher) hasSiblings(at Address) bool {
 	n := d.opts.Router.Partitions(at)
 	return n > 1 && at.Partition < n
 }
 
-// isUnavailable reports whether dest's messages should be rerouted (WAL-21). It needs d.mu.
-func (d *Dispatcher) isAway(dest Destination) bool {
+// isUnavailable reports whether dest's messages should be rerouted (WAL-21). d.mu must be held.
+func (d *Dispatcher) isUnavailable(dest Destination) bool {
 	o := d.outages[dest.Address()]
 	return dest.Reach() == Dead ||
-		o != nil && o.answered == env.Forever && o.failedAt >= o.since.Add(RerouteAfter)
+		o != nil && o.probedAt == env.Forever && o.failedAt >= o.since.Add(RerouteAfter)
 }
 
-// isLive reports whether dest may receive rerouted messages (WAL-22). It needs d.mu.
+// isLive reports whether dest may receive rerouted messages (WAL-22). d.mu must be held.
 func (d *Dispatcher) isLive(dest Destination) bool {
 	o, q, reach := d.outages[dest.Address()], d.queues[dest], dest.Reach()
 	return (reach == Here || reach == Remote) &&
-		(o == nil || o.answered != env.Forever) && (q == nil || !q.hung && !q.postponed)
+		(o == nil || o.probedAt != env.Forever) && (q == nil || !q.hung && !q.postponed)
 }
 
-// choose returns the next live sibling if home is unavailable and has one, and otherwise home. It
-// needs d.mu.
+// choose returns the next live sibling if home is unavailable and has one, and otherwise home. d.mu
+// must be held.
 func (d *Dispatcher) choose(home Destination) Destination {
-	if !d.isAway(home) {
+	if !d.isUnavailable(home) {
 		return home
 	}
 	at := home.Address()
@@ -108,7 +108,7 @@ func (d *Dispatcher) probe(at Address, o *outage) {
 			err = errSilent // the probe needs no disk, so it proves nothing while a commit hangs
 		}
 		if err == nil {
-			o.answered = min(o.answered, d.now())
+			o.probedAt = min(o.probedAt, d.now())
 		} else {
 			o.fail(d.now(), err)
 		}
@@ -124,7 +124,7 @@ func (d *Dispatcher) toProbe(at Address, o *outage) Destination {
 		return nil
 	}
 	dest, err := d.route(at)
-	if err != nil || d.now().Add(-probation) >= o.answered {
+	if err != nil || d.now().Add(-probation) >= o.probedAt {
 		d.endOutage(at)
 		return nil
 	}

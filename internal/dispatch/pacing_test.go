@@ -9,7 +9,7 @@ import (
 	"narad/env"
 )
 
-// WAL-23, CFG-10: how long records gather before a commit begins.
+// WAL-23, CFG-10: how long records linger before a commit starts.
 func TestPacing(t *testing.T) {
 	// when the oldest record came; now, unless a case says more
 	const came = env.Instant(time.Second)

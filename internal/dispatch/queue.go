@@ -12,8 +12,8 @@ import (
 const (
 	commitRecords  = 1024
 	commitBytes    = 4 << 20
-	commitRetryMin = 50 * time.Millisecond
-	commitRetryMax = time.Second
+	minCommitRetry = 50 * time.Millisecond
+	maxCommitRetry = time.Second
 )
 
 // sendQueue holds the records still to be committed to a destination. Dispatcher.mu guards it.
@@ -34,7 +34,7 @@ type sendQueue struct {
 	skipped  []uint64 // ascending
 
 	started  env.Instant // start of the in-flight commit
-	lookAt   env.Instant // when findHung next checks that commit
+	checkAt  env.Instant // when findHung next checks that commit
 	callee   Destination // what the commit has been waiting for since calledAt, or nil
 	calledAt env.Instant
 
@@ -48,11 +48,11 @@ type sendQueue struct {
 	retired   bool // the topic is gone, and the records are discarded
 	postponed bool // the last commit ended with ErrLater
 	overtaken bool // a new queue takes the later records for dest (hung.go)
-	passing   bool // the queue is removed as soon as it is empty
+	transient bool // the queue is removed as soon as it is empty
 
 	since env.Instant // while failing: when the first commit failed
 	// spill, if set, receives the records instead of dest until it has been drained.
-	parked    *parkedLog
+	spill     *spillLog
 	returning bool // no commit may start, because the spill log is almost drained
 }
 
@@ -111,7 +111,7 @@ func (q *sendQueue) begin(now env.Instant) {
 		size += q.records.Items()[n].bytes()
 		n++
 	}
-	q.inFlight, q.started, q.lookAt = n, now, now.Add(commitHung)
+	q.inFlight, q.started, q.checkAt = n, now, now.Add(commitHung)
 }
 
 // batch returns the records in flight. The slice is valid while the lock is held.
@@ -141,7 +141,7 @@ func (q *sendQueue) skipAll(seqs []uint64) {
 
 // isOver reports whether a transient queue has nothing left to do.
 func (q *sendQueue) isOver() bool {
-	return q.passing && q.size() == 0 && len(q.skipped) == 0 && q.parked == nil
+	return q.transient && q.size() == 0 && len(q.skipped) == 0 && q.spill == nil
 }
 
 // skip marks a record to be reread. It sorts last, unless it previously had no destination.
@@ -167,7 +167,7 @@ func (q *sendQueue) failed(now env.Instant) {
 		q.since = now
 	}
 	q.failing = true
-	q.pause = min(max(2*q.pause, commitRetryMin), commitRetryMax)
+	q.pause = min(max(2*q.pause, minCommitRetry), maxCommitRetry)
 	q.retryAt = now.Add(q.pause)
 	q.requeue(1)
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// The records and the skipped ones of a queue stay in the order of the log through everything.
+// A queue's records and skipped records always stay in WAL order.
 func TestSendQueue(t *testing.T) {
 	q := &sendQueue{}
 	for seq := range uint64(10) {
@@ -40,12 +40,12 @@ func TestSendQueue(t *testing.T) {
 	require.Equal(t, 1, q.inFlight, "a commit is bounded in bytes, and has one record at least")
 }
 
-// WAL-19: a queue holds copies. Their memory follows the queued bytes, and is used again only when
-// none of its records is queued any more.
+// WAL-19: a queue holds copies. Their memory is proportional to the queued bytes, and is reused
+// only when no queued record refers to it.
 func TestQueueCopiesRecords(t *testing.T) {
-	buf := make([]byte, 64) // the reader's, used again for each record
+	buf := make([]byte, 64) // the reader's buffer, reused for each record
 	want := func(seq uint64) string { return strings.Repeat(string(rune('a'+seq%26)), int(1+seq%61)) }
-	queues, next := []*sendQueue{{}, {}, {}}, uint64(0) // beside each other: they share the pool
+	queues, next := []*sendQueue{{}, {}, {}}, uint64(0) // interleaved, so they share the pool
 	push := func(q *sendQueue) {
 		n, before := copy(buf, want(next)), q.slab
 		q.push(pending{seq: next, key: buf[:next%2], payload: buf[next%2 : n]})

@@ -4,34 +4,34 @@ import "slices"
 
 // Limits on queued and skipped records.
 const (
-	windowMin = 4096
-	windowMax = 65536
+	minWindow = 4096
+	maxWindow = 65536
 	lookAhead = 16 // windows that the dispatcher reads past the checkpoint
 )
 
-// limits returns how many records may be queued in total and per destination. It needs d.mu.
+// limits returns how many records may be queued in total and per destination. d.mu must be held.
 func (d *Dispatcher) limits() (window, each int) {
 	if n := d.opts.Window; n > 0 {
 		return n, max(1, n/4)
 	}
-	window = min(max(64*len(d.all), windowMin), windowMax)
-	each = max(windowMin, window/4)
+	window = min(max(64*len(d.all), minWindow), maxWindow)
+	each = max(minWindow, window/4)
 	return max(window, 4*each), each
 }
 
-// hasRoom reports whether another record may be queued. It needs d.mu.
+// hasRoom reports whether another record may be queued. d.mu must be held.
 func (d *Dispatcher) hasRoom() bool {
 	window, _ := d.limits()
 	return !d.stopping && d.queued < window && d.bytes < d.opts.Bytes
 }
 
-// takes reports whether a queue has room for another record. It needs d.mu.
+// takes reports whether a queue has room for another record. d.mu must be held.
 func (d *Dispatcher) takes(q *sendQueue) bool {
 	_, each := d.limits()
 	return q.accepts(each, d.opts.Bytes/4)
 }
 
-// queueFor returns a destination's queue, creating it if necessary. It needs d.mu.
+// queueFor returns a destination's queue, creating it if necessary. d.mu must be held.
 func (d *Dispatcher) queueFor(key Key, dest Destination) *sendQueue {
 	q := d.queues[dest]
 	if q == nil {
@@ -45,7 +45,7 @@ func (d *Dispatcher) queueFor(key Key, dest Destination) *sendQueue {
 	return q
 }
 
-// change calls fn, which modifies q, and then updates the totals and d.waiting. It needs d.mu.
+// change calls fn, which modifies q, and then updates the totals and d.waiting. d.mu must be held.
 func (d *Dispatcher) change(q *sendQueue, fn func()) {
 	records, bytes := q.load()
 	behind := len(q.skipped) > 0
@@ -68,7 +68,7 @@ func (d *Dispatcher) change(q *sendQueue, fn func()) {
 	}
 }
 
-// unlist records that q was removed from d.waiting. It needs d.mu.
+// unlist records that q was removed from d.waiting. d.mu must be held.
 func (q *sendQueue) unlist() {
 	q.listed = false
 	q.dest.Gathering(-1)
@@ -88,7 +88,7 @@ func (d *Dispatcher) Retire(gone []Destination) {
 		case d.opts.Authority == nil:
 			d.abandon(q)
 		default:
-			if q.passing = true; q.isOver() {
+			if q.transient = true; q.isOver() {
 				d.forget(q)
 			}
 		}
@@ -97,17 +97,17 @@ func (d *Dispatcher) Retire(gone []Destination) {
 	d.Wake()
 }
 
-// abandon retires a deleted topic's queue and spill log. It needs d.mu.
+// abandon retires a deleted topic's queue and spill log. d.mu must be held.
 func (d *Dispatcher) abandon(q *sendQueue) {
 	q.retired = true
-	if q.parked != nil {
-		q.parked.discard()
+	if q.spill != nil {
+		q.spill.discard()
 	}
 	d.forget(q)
 }
 
 // forget discards the records of a retired queue, and the queue itself unless a commit is in
-// flight. It needs d.mu.
+// flight. d.mu must be held.
 func (d *Dispatcher) forget(q *sendQueue) {
 	d.change(q, func() {
 		q.requeue(q.inFlight)
@@ -127,7 +127,7 @@ func (d *Dispatcher) forget(q *sendQueue) {
 	d.unregister(q)
 }
 
-// unregister stops new records from being routed to q. It needs d.mu.
+// unregister stops new records from being routed to q. d.mu must be held.
 func (d *Dispatcher) unregister(q *sendQueue) {
 	if d.queues[q.dest] != q {
 		return
@@ -138,7 +138,7 @@ func (d *Dispatcher) unregister(q *sendQueue) {
 	}
 }
 
-// drop marks a discarded record as done. It needs d.mu.
+// drop marks a discarded record as done. d.mu must be held.
 func (d *Dispatcher) drop(seq uint64) {
 	d.window.done(seq)
 	d.emit(RecordDiscarded{seq})

@@ -79,32 +79,32 @@ func (d *Dispatcher) passDamage(from uint64) {
 
 // placeRun places a new record and those already buffered after it, up to limit in total, under a
 // single lock acquisition and timestamp. It returns the count and whether more may be read.
-func (d *Dispatcher) placeRun(seq uint64, payload []byte, most int) (placed int, room bool) {
+func (d *Dispatcher) placeRun(seq uint64, payload []byte, limit int) (placed int, room bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	now := d.now()
 	for ok := true; ok; seq, payload, ok = d.reader.fresh.Buffered() {
 		d.place(seq, payload, now)
 		placed++
-		if room = d.mayRead(); !room || placed == most {
+		if room = d.mayRead(); !room || placed == limit {
 			return placed, room
 		}
 	}
 	return placed, room
 }
 
-// mayRead reports whether a new record may be read. It needs d.mu.
+// mayRead reports whether a new record may be read. d.mu must be held.
 func (d *Dispatcher) mayRead() bool {
 	window, _ := d.limits()
 	return d.hasRoom() && d.window.size() < lookAhead*window
 }
 
-// place decides where a new record goes. It needs d.mu.
+// place decides where a new record goes. d.mu must be held.
 func (d *Dispatcher) place(seq uint64, payload []byte, now env.Instant) {
 	p, dest, err := d.resolve(payload)
 	d.window.add(seq)
 	if p.Unsure && d.opts.Authority != nil {
-		d.keepUnsure(addressOf(p), seq)
+		d.keepProvisional(addressOf(p), seq)
 	}
 	switch {
 	case err == nil && !d.isUnplaced(p):
@@ -120,14 +120,14 @@ func (d *Dispatcher) place(seq uint64, payload []byte, now env.Instant) {
 	}
 }
 
-// isUnplaced reports whether earlier records for p's address are waiting for a destination. It
-// needs d.mu.
+// isUnplaced reports whether earlier records for p's address are waiting for a destination. d.mu
+// must be held.
 func (d *Dispatcher) isUnplaced(p record.Produce) bool {
 	return d.unplaced > 0 && d.queues[unplaced{d, addressOf(p)}] != nil
 }
 
 // resolve parses and routes a new record. An unparsable record is kept whole, as the payload of a
-// message with no address. It needs d.mu.
+// message with no address. d.mu must be held.
 func (d *Dispatcher) resolve(payload []byte) (record.Produce, Destination, error) {
 	p, err := record.ParseProduceLike(payload, d.reader.like)
 	if err != nil {
@@ -138,8 +138,8 @@ func (d *Dispatcher) resolve(payload []byte) (record.Produce, Destination, error
 	return p, dest, err
 }
 
-// admit queues a record, or skips it if the queue cannot take it or has skipped earlier ones. It
-// needs d.mu.
+// admit queues a record, or skips it if the queue cannot take it or has skipped earlier ones. d.mu
+// must be held.
 func (d *Dispatcher) admit(q *sendQueue, seq uint64, rec record.Produce, now env.Instant) {
 	d.change(q, func() {
 		if len(q.skipped) == 0 && d.takes(q) {
@@ -158,7 +158,7 @@ func (d *Dispatcher) readSkipped() (more bool, err error) {
 			return false, nil
 		}
 		payload, err := d.reader.reread(seq, d.checkpoint())
-		if err == errRotten {
+		if err == errCorrupt {
 			d.lose(seq)
 			continue
 		}
@@ -215,7 +215,7 @@ func (d *Dispatcher) readmit(seq uint64, rec record.Produce) bool {
 
 // errCorrupt reports a record that was corrupted after it was first read. The WAL has already
 // reported it.
-var errRotten = errors.New("dispatch: the ingress record is permanently corrupt")
+var errCorrupt = errors.New("dispatch: the ingress record is permanently corrupt")
 
 // lose drops a skipped record that can no longer be read.
 func (d *Dispatcher) lose(seq uint64) {
@@ -244,7 +244,7 @@ func (in *logReader) reread(seq, checkpoint uint64) ([]byte, error) {
 		}
 		if in.again.Position() > seq && (!ok || got != seq) {
 			in.pos = in.again.Position()
-			return nil, errRotten
+			return nil, errCorrupt
 		}
 		if !ok {
 			return nil, fmt.Errorf("dispatch: ingress record %d no longer exists", seq)

@@ -10,15 +10,15 @@ import (
 
 var errBroken = errors.New("broken")
 
-// withSiblings runs a story on a topic with four partitions of other nodes.
-func withSiblings(t *testing.T, story func(r *rig, p []*target)) {
+// withSiblings runs a scenario on a topic with four remote partitions.
+func withSiblings(t *testing.T, scenario func(r *rig, p []*target)) {
 	withRig(t, func(r *rig) {
 		var p []*target
 		for r.partitions = 0; r.partitions < 4; r.partitions++ {
 			p = append(p, r.target(to(r.partitions)))
 			p[r.partitions].reach = Remote
 		}
-		story(r, p)
+		scenario(r, p)
 	})
 }
 
@@ -41,18 +41,18 @@ func TestRerouteAfterFailures(t *testing.T) {
 		p[3].failing = nil
 		r.env.Sleep(probeEvery + 100*time.Millisecond)
 		r.send(to(3), "c")
-		r.env.Sleep(3 * detourIdle)
+		r.env.Sleep(3 * rerouteIdle)
 		require.Equal(t, []string{"c"}, p[3].payloads())
 		require.Empty(t, r.d.outages)
-		require.Empty(t, r.d.detours)
-		notes, err := listDir(r.d.opts.Root, detourDir)
+		require.Empty(t, r.d.reroutes)
+		notes, err := listDir(r.d.opts.Root, rerouteDir)
 		require.NoError(t, err)
 		require.Empty(t, notes)
 	})
 }
 
 // WAL-21, WAL-22: a dead mark reroutes at once, and only to a live sibling.
-func TestRerouteFromTheDead(t *testing.T) {
+func TestRerouteFromDeadOwner(t *testing.T) {
 	withSiblings(t, func(r *rig, p []*target) {
 		p[0].reach, p[1].reach, p[2].reach = Dead, Dead, Unreachable
 		r.send(to(0), "a")
@@ -76,7 +76,7 @@ func TestOutageEndsWithoutTraffic(t *testing.T) {
 	})
 }
 
-func TestFreezeIsNoFailure(t *testing.T) {
+func TestFreezeIsNotAFailure(t *testing.T) {
 	withSiblings(t, func(r *rig, p []*target) {
 		p[0].failing = ErrLater
 		r.send(to(0), "a")
@@ -88,7 +88,8 @@ func TestFreezeIsNoFailure(t *testing.T) {
 	})
 }
 
-// WAL-20, Q-76: later messages pass a commit without an answer. Its own records wait for its end.
+// WAL-20, Q-76: later messages overtake a commit that gets no response. Its own records wait for
+// it.
 func TestSilentCommitIsOvertaken(t *testing.T) {
 	for _, end := range []error{nil, errBroken} {
 		withSiblings(t, func(r *rig, p []*target) {
@@ -106,8 +107,8 @@ func TestSilentCommitIsOvertaken(t *testing.T) {
 	}
 }
 
-// WAL-27: without a live sibling messages are parked. They leave by the first one that returns.
-func TestParkedMessagesAreRerouted(t *testing.T) {
+// WAL-27: without a live sibling, messages are spilled. They drain to the first one that recovers.
+func TestSpilledMessagesAreRerouted(t *testing.T) {
 	withSiblings(t, func(r *rig, p []*target) {
 		for _, d := range p {
 			d.failing = ErrNotStored
@@ -123,8 +124,8 @@ func TestParkedMessagesAreRerouted(t *testing.T) {
 	})
 }
 
-// the dispatcher asks a sibling that did not answer, before it returns to the partition.
-func TestSiblingWithoutAnswerIsAsked(t *testing.T) {
+// before returning to the partition, the dispatcher checks a sibling that did not respond.
+func TestUnresponsiveSiblingIsChecked(t *testing.T) {
 	withSiblings(t, func(r *rig, p []*target) {
 		p[0].reach, p[1].mute = Dead, true
 		r.send(to(0), "a")
@@ -136,7 +137,7 @@ func TestSiblingWithoutAnswerIsAsked(t *testing.T) {
 }
 
 // a partition of this node is asked before its records go to a sibling.
-func TestFailingPartitionHereIsAsked(t *testing.T) {
+func TestFailingLocalPartitionIsChecked(t *testing.T) {
 	withSiblings(t, func(r *rig, p []*target) {
 		p[0].reach, p[0].mute = Here, true
 		r.send(to(0), "a")
@@ -146,7 +147,7 @@ func TestFailingPartitionHereIsAsked(t *testing.T) {
 	})
 }
 
-// the note of a detour stays while the checkpoint is below its records.
+// a reroute's marker stays while the checkpoint is below its records.
 func TestRestartAfterReroute(t *testing.T) {
 	withSiblings(t, func(r *rig, p []*target) {
 		p[0].reach = Dead

@@ -9,14 +9,14 @@ import (
 
 // commitBatch is a batch of messages from one WAL, taken from a queue or a spill log, on its way to
 // a partition. It is owned by a single task.
-type shipment struct {
+type commitBatch struct {
 	records []segment.Record // not placed yet
 	queue   *sendQueue       // holds the in-flight records; nil when draining a spill log
 
 	// The outcome, valid only if the whole batch succeeds.
 	placed  []placement
 	dropped []uint64 // their topic was deleted
-	parked  bool     // all records went to the parked log
+	spilled bool     // all records went to the spill log
 }
 
 // placement lists the records of a batch that one partition holds.
@@ -27,7 +27,7 @@ type placement struct {
 }
 
 // span returns the half-open range of the batch's sequence numbers.
-func (s *shipment) span() (lowest, next uint64) {
+func (s *commitBatch) span() (lowest, next uint64) {
 	lowest = ^uint64(0)
 	for _, r := range s.records {
 		lowest, next = min(lowest, r.Origin.Seq), max(next, r.Origin.Seq+1)
@@ -35,7 +35,7 @@ func (s *shipment) span() (lowest, next uint64) {
 	return lowest, next
 }
 
-func (s *shipment) seqs() []uint64 {
+func (s *commitBatch) seqs() []uint64 {
 	seqs := make([]uint64, len(s.records))
 	for i, r := range s.records {
 		seqs[i] = r.Origin.Seq
@@ -45,7 +45,7 @@ func (s *shipment) seqs() []uint64 {
 
 // send stores a batch in its home partition or a sibling, or drops it if the topic was deleted. An
 // empty batch probes whether that would succeed.
-func (d *Dispatcher) send(home Destination, s *shipment) error {
+func (d *Dispatcher) send(home Destination, s *commitBatch) error {
 	err := d.sendInTopic(home, s)
 	if err == nil || !d.mayDiscard(home.Address()) {
 		return err
@@ -54,18 +54,18 @@ func (d *Dispatcher) send(home Destination, s *shipment) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if q := d.queues[home]; q != nil {
-		q.passing = true
+		q.transient = true
 	}
 	return nil
 }
 
 // sendInTopic commits the records that no earlier attempt has left in another partition.
-func (d *Dispatcher) sendInTopic(home Destination, s *shipment) error {
+func (d *Dispatcher) sendInTopic(home Destination, s *commitBatch) error {
 	d.mu.Lock()
 	to := d.choose(home)
-	doubted := d.doubted(home, to, s)
+	inDoubt := d.inDoubt(home, to, s)
 	d.mu.Unlock()
-	for _, dest := range doubted {
+	for _, dest := range inDoubt {
 		if err := d.findAt(dest, s); err != nil || len(s.records) == 0 {
 			return err
 		}
@@ -78,7 +78,7 @@ func (d *Dispatcher) sendInTopic(home Destination, s *shipment) error {
 
 // findAt removes the records that dest already has from the batch. It does not wait for an
 // unavailable destination, whose records may then be stored twice (WAL-20).
-func (d *Dispatcher) findAt(dest Destination, s *shipment) error {
+func (d *Dispatcher) findAt(dest Destination, s *commitBatch) error {
 	began := d.call(dest, s)
 	had, err := dest.Find(s.records)
 	if err == nil {
@@ -88,14 +88,14 @@ func (d *Dispatcher) findAt(dest Destination, s *shipment) error {
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.noteFailure(dest.Address(), began, err); d.isAway(dest) {
+	if d.noteFailure(dest.Address(), began, err); d.isUnavailable(dest) {
 		return nil
 	}
 	return err
 }
 
 // commitAt makes one commit attempt and updates the destination's health.
-func (d *Dispatcher) commitAt(dest Destination, s *shipment) error {
+func (d *Dispatcher) commitAt(dest Destination, s *commitBatch) error {
 	at, began := dest.Address(), d.call(dest, s)
 	receipt, err := dest.Commit(s.records)
 	d.mu.Lock()
@@ -119,7 +119,7 @@ func mayBeStored(err error) bool {
 }
 
 // report emits the events for a successful batch.
-func (d *Dispatcher) report(s *shipment, took time.Duration) {
+func (d *Dispatcher) report(s *commitBatch, took time.Duration) {
 	if !d.listening() {
 		return
 	}

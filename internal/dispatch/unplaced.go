@@ -55,7 +55,7 @@ func (d *Dispatcher) tryPlace(n unplaced) (Destination, error) {
 	return dest, err
 }
 
-// rename reassigns q to a destination that has no queue. It needs d.mu.
+// rename reassigns q to a destination that has no queue. d.mu must be held.
 func (d *Dispatcher) rename(q *sendQueue, to Destination) {
 	d.unregister(q)
 	if q.listed {

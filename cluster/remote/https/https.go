@@ -26,10 +26,10 @@ import (
 )
 
 const (
-	answerBytesMax  = 4 << 20 // enough for a topic with its schema and all partitions
-	pemBytesMax     = 64 << 10
-	certificatesMax = 16
-	connectTime     = 10 * time.Second
+	maxResponseBytes = 4 << 20 // enough for a topic with its schema and all partitions
+	maxPEMBytes      = 64 << 10
+	maxCertificates  = 16
+	connectTimeout   = 10 * time.Second
 )
 
 // Connect implements [remote.Connector].
@@ -44,12 +44,12 @@ func (p Policy) Connect(r *metastore.Remote) (remote.Conn, error) {
 	return &conn{
 		base: strings.TrimRight(r.URL, "/"), limits: r.Limits, since: time.Now(),
 		pool: &http.Transport{
-			DialContext: (&net.Dialer{Timeout: connectTime, Control: p.control}).DialContext,
+			DialContext: (&net.Dialer{Timeout: connectTimeout, Control: p.control}).DialContext,
 			TLSClientConfig: &tls.Config{
 				RootCAs: roots, MinVersion: tls.VersionTLS12,
 				CurvePreferences: []tls.CurveID{tls.X25519MLKEM768, tls.X25519, tls.CurveP256},
 			},
-			TLSHandshakeTimeout: connectTime, IdleConnTimeout: millis(r.Limits.IdleConnTimeoutMs),
+			TLSHandshakeTimeout: connectTimeout, IdleConnTimeout: millis(r.Limits.IdleConnTimeoutMs),
 			MaxIdleConnsPerHost: int(r.Limits.MaxInFlight), MaxResponseHeaderBytes: 64 << 10,
 			DisableCompression: true,
 		},
@@ -65,11 +65,11 @@ func authorities(text string) (*x509.CertPool, error) {
 		return nil, nil
 	}
 	bad := fmt.Errorf("ca_pem must contain only 1 to %d certificates and be at most %d bytes",
-		certificatesMax, pemBytesMax)
+		maxCertificates, maxPEMBytes)
 	pool := x509.NewCertPool()
 	for n, rest := 0, []byte(text); n == 0 || len(bytes.TrimSpace(rest)) > 0; n++ {
 		var block *pem.Block
-		if block, rest = pem.Decode(rest); block == nil || n == certificatesMax || len(text) > pemBytesMax {
+		if block, rest = pem.Decode(rest); block == nil || n == maxCertificates || len(text) > maxPEMBytes {
 			return nil, bad
 		}
 		certificate, err := x509.ParseCertificate(block.Bytes)
@@ -133,15 +133,15 @@ func (c *conn) send(ctx context.Context, q remote.Request) (r remote.Response, e
 	if q.Username != "" {
 		request.SetBasicAuth(q.Username, q.Password)
 	}
-	answer, err := c.currentPool().RoundTrip(request)
+	resp, err := c.currentPool().RoundTrip(request)
 	if err != nil {
 		return r, err
 	}
-	defer answer.Body.Close()
-	seconds, _ := strconv.ParseUint(answer.Header.Get("Retry-After"), 10, 16)
-	r.Status, r.RetryAfter = answer.StatusCode, time.Duration(seconds)*time.Second
-	r.CertNotAfter = answer.TLS.PeerCertificates[0].NotAfter.Unix()
-	r.Body, err = io.ReadAll(io.LimitReader(answer.Body, answerBytesMax))
+	defer resp.Body.Close()
+	seconds, _ := strconv.ParseUint(resp.Header.Get("Retry-After"), 10, 16)
+	r.Status, r.RetryAfter = resp.StatusCode, time.Duration(seconds)*time.Second
+	r.CertNotAfter = resp.TLS.PeerCertificates[0].NotAfter.Unix()
+	r.Body, err = io.ReadAll(io.LimitReader(resp.Body, maxResponseBytes))
 	return r, err
 }
 

@@ -25,7 +25,7 @@ func TestURLs(t *testing.T) {
 	for _, bad := range []string{
 		"", "u:hidden@a.example", "a.example?x", "a.example#", "a.example:22", "127.0.0.1", "10.2.0.1",
 		"169.254.169.254", "100.100.100.200", "0.0.0.0", "[::1]", "[::ffff:100.64.0.1]", "[fd00::1]",
-		"[64:ff9b::7f00:1]", "[2002::1%25x]", strings.Repeat("a", urlBytesMax),
+		"[64:ff9b::7f00:1]", "[2002::1%25x]", strings.Repeat("a", maxURLBytes),
 	} {
 		err := open.checkURL("https://" + bad)
 		require.Error(t, err, bad)
@@ -92,7 +92,7 @@ func TestRequests(t *testing.T) {
 	far.URL, policy.Addresses = "https://localhost:"+port, nil
 	_, f = get(connect(), "/")
 	require.Equal(t, remote.DestinationRefused, f.Class)
-	for _, far.CAPEM = range []string{" ", ca + "x", strings.Repeat(ca, certificatesMax+1)} {
+	for _, far.CAPEM = range []string{" ", ca + "x", strings.Repeat(ca, maxCertificates+1)} {
 		_, err := policy.Connect(far)
 		require.ErrorContains(t, err, "ca_pem")
 	}

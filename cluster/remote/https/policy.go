@@ -12,7 +12,7 @@ import (
 	"syscall"
 )
 
-const urlBytesMax = 2048
+const maxURLBytes = 2048
 
 // Policy is the operator's restriction on destinations. Administrators set URLs through the HTTP
 // API, and must not be able to reach the node's own network that way.
@@ -28,9 +28,9 @@ func (p Policy) Restricted() bool { return len(p.Hosts) > 0 }
 // checkURL never repeats the URL in an error, because it may contain a password.
 func (p Policy) checkURL(text string) error {
 	u, err := url.Parse(text)
-	if err != nil || len(text) > urlBytesMax || u.Scheme != "https" || u.Hostname() == "" ||
+	if err != nil || len(text) > maxURLBytes || u.Scheme != "https" || u.Hostname() == "" ||
 		u.User != nil || strings.ContainsAny(text, "?#") {
-		return fmt.Errorf("url must be https://host[:port][/path], in at most %d bytes", urlBytesMax)
+		return fmt.Errorf("url must be https://host[:port][/path], in at most %d bytes", maxURLBytes)
 	}
 	host, port := u.Hostname(), cmp.Or(u.Port(), "443")
 	matches := func(pattern string) bool { return hostMatches(host, pattern) }

@@ -158,7 +158,7 @@ func (p *Pending) failure(outcome, cause error) Reply {
 }
 
 // parseReply converts a reply frame to the call's result.
-func (p *Pending) answer(status wire.Status, body []byte) Reply {
+func (p *Pending) parseReply(status wire.Status, body []byte) Reply {
 	switch status {
 	case wire.OK:
 		return Reply{body: body}

@@ -12,7 +12,7 @@ import (
 	"narad/internal/transport/wire"
 )
 
-func TestAHandlerKnowsItsCallerAndBudget(t *testing.T) {
+func TestHandlerSeesCallerAndDeadline(t *testing.T) {
 	inWorlds(t, func(r *rig) {
 		r.b.Handle(opTest, Messaging, func(q *Request) (wire.Message, error) {
 			left := q.Deadline.Sub(r.b.env.Now()).Round(100 * time.Millisecond)
@@ -52,7 +52,7 @@ func TestUnknownOperationsAndFieldsAreRefusedAndRemembered(t *testing.T) {
 	})
 }
 
-func TestACallWithoutABudgetEndsAndItsReplyComesLate(t *testing.T) {
+func TestDefaultBudgetAndLateReply(t *testing.T) {
 	inWorlds(t, func(r *rig) {
 		r.slow(opTest, Commits, time.Minute)
 		var late []error
@@ -73,7 +73,7 @@ func TestACallWithoutABudgetEndsAndItsReplyComesLate(t *testing.T) {
 	})
 }
 
-func TestACancelWakesItsHandlerAndHarmsNoOtherCall(t *testing.T) {
+func TestCancelWakesOnlyItsHandler(t *testing.T) {
 	inWorlds(t, func(r *rig) {
 		woken := 0
 		r.b.Handle(opTest, Unbounded, func(q *Request) (wire.Message, error) {
@@ -99,7 +99,7 @@ func TestACancelWakesItsHandlerAndHarmsNoOtherCall(t *testing.T) {
 	})
 }
 
-func TestAReplyIsUndoneOnlyIfItsCallerMissedIt(t *testing.T) {
+func TestUndoRunsOnlyIfReplyWasMissed(t *testing.T) {
 	const handling = 100 * time.Millisecond
 	for name, c := range map[string]struct {
 		cancelAfter  time.Duration
@@ -134,7 +134,7 @@ func TestAReplyIsUndoneOnlyIfItsCallerMissedIt(t *testing.T) {
 }
 
 // CON-47
-func TestUndosLastForTheirWindowAndNotMuchLonger(t *testing.T) {
+func TestUndoWindow(t *testing.T) {
 	var u undos
 	undone := 0
 	for i := range uint64(10_000) {
@@ -149,7 +149,7 @@ func TestUndosLastForTheirWindowAndNotMuchLonger(t *testing.T) {
 }
 
 // API-14
-func TestALargeOrLateCallHarmsNoOther(t *testing.T) {
+func TestLargeOrLateCallIsIsolated(t *testing.T) {
 	inWorld(t, 1, func(r *rig) {
 		const largest = 16<<20 - 4 // four bytes hold the length
 		tooLarge := bytesOf(largest + 1)
@@ -166,7 +166,7 @@ func TestALargeOrLateCallHarmsNoOther(t *testing.T) {
 	})
 }
 
-func TestCommitsAndMessagingHaveBoundsOfTheirOwn(t *testing.T) {
+func TestHandlerClassesHaveSeparateLimits(t *testing.T) {
 	inWorlds(t, func(r *rig) {
 		commits := r.slow(opTest, Commits, time.Second)
 		r.slow(opOther, Messaging, 0)
@@ -184,7 +184,7 @@ func TestCommitsAndMessagingHaveBoundsOfTheirOwn(t *testing.T) {
 	})
 }
 
-func TestAStoppingNodeAnswersRunningRequestsAndRefusesNewOnes(t *testing.T) {
+func TestDrainFinishesRunningRequestsAndRejectsNewOnes(t *testing.T) {
 	inWorlds(t, func(r *rig) {
 		runs := r.slow(opTest, Commits, time.Second)
 		running := r.start(opTest, 0)

@@ -18,7 +18,7 @@ const (
 	busyPing = time.Second
 	idlePing = 10 * time.Second
 	// ioTimeout bounds the wait for a pong, and the write of one chunk.
-	patience = 5 * time.Second
+	ioTimeout = 5 * time.Second
 	// idleLimit is how long the serving node keeps a silent session.
 	idleLimit = 30 * time.Second
 
@@ -51,7 +51,7 @@ type conn struct {
 	err       error      // why the session has ended
 	finishing bool       // the writer closes the session when out is empty
 	heard     env.Instant
-	nextLook  env.Instant // when the watcher next wakes
+	nextCheck env.Instant // when the watcher next wakes
 	// Each of these is the start of a wait, or env.Forever.
 	expecting env.Instant // for replies
 	pinged    env.Instant // for any byte after a ping
@@ -159,7 +159,7 @@ func (c *conn) beginWrite() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.writing = c.e.env.Now()
-	c.lookByLocked(c.writing.Add(patience))
+	c.checkByLocked(c.writing.Add(ioTimeout))
 }
 
 // reusable returns b emptied, unless it is too large to keep.
@@ -231,19 +231,19 @@ func (c *conn) expect(since env.Instant) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.expecting = since
-	c.lookByLocked(since.Add(busyPing))
+	c.checkByLocked(since.Add(busyPing))
 }
 
-func (c *conn) lookByLocked(at env.Instant) {
-	if at < c.nextLook {
-		c.nextLook = at
+func (c *conn) checkByLocked(at env.Instant) {
+	if at < c.nextCheck {
+		c.nextCheck = at
 		c.watcher.Unpark()
 	}
 }
 
 func (c *conn) watch() {
 	for {
-		next, err := c.look(c.e.env.Now())
+		next, err := c.check(c.e.env.Now())
 		if err != nil {
 			c.close(err)
 			return
@@ -253,10 +253,10 @@ func (c *conn) watch() {
 }
 
 // check sends a ping if one is due. It returns the time of the next check, or a reason to close.
-func (c *conn) look(now env.Instant) (env.Instant, error) {
+func (c *conn) check(now env.Instant) (env.Instant, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	silent, stalled := min(c.heard.Add(idleLimit), c.pinged.Add(patience)), c.writing.Add(patience)
+	silent, stalled := min(c.heard.Add(idleLimit), c.pinged.Add(ioTimeout)), c.writing.Add(ioTimeout)
 	switch {
 	case c.err != nil:
 		return 0, c.err
@@ -270,10 +270,10 @@ func (c *conn) look(now env.Instant) (env.Instant, error) {
 		next = min(next, c.pingLocked(now))
 	}
 	// Keep an earlier scheduled check, or every call would wake the watcher again.
-	if c.nextLook <= now || next < c.nextLook {
-		c.nextLook = next
+	if c.nextCheck <= now || next < c.nextCheck {
+		c.nextCheck = next
 	}
-	return c.nextLook, nil
+	return c.nextCheck, nil
 }
 
 // pingLocked sends a ping if one is due, and returns when to check again.

@@ -12,7 +12,7 @@ import (
 )
 
 // flushTimeout is how long Close waits for the last frames to be written.
-const flushTime = time.Second
+const flushTimeout = time.Second
 
 // Options configure an endpoint.
 type Options struct {
@@ -134,7 +134,7 @@ func (e *Endpoint) Close() {
 	for _, c := range conns {
 		c.finish()
 	}
-	until := e.env.Now().Add(flushTime)
+	until := e.env.Now().Add(flushTimeout)
 	for _, c := range conns {
 		c.ended.WaitUntil(until)
 		c.close(ErrClosed)

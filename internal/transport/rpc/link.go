@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	dialTime = 2 * time.Second
+	dialTimeout = 2 * time.Second
 	// Backoff after a failed dial. A new call shortens the wait.
 	minBackoff = 25 * time.Millisecond
 	maxBackoff = 2 * time.Second
@@ -129,7 +129,7 @@ func (l *link) run() {
 	backoff := minBackoff
 	for l.wake.Park(); !l.isStopped(); {
 		began := l.e.env.Now()
-		s, err := l.dial(began.Add(dialTime))
+		s, err := l.dial(began.Add(dialTimeout))
 		if err == nil {
 			l.use(s)
 		} else {
@@ -161,7 +161,7 @@ func (l *link) dialFailed(err error, began env.Instant) {
 	defer l.mu.Unlock()
 	now := l.e.env.Now()
 	l.failure, l.retryAt = err, now.Add(minBackoff)
-	if now.Sub(began) >= dialTime && !l.bulk {
+	if now.Sub(began) >= dialTimeout && !l.bulk {
 		l.retryAt = env.Forever // the peer is unresponsive, so a call would only time out
 	}
 	l.failQueuedLocked(err)
@@ -213,7 +213,7 @@ func (l *link) replied(h wire.Header, body []byte) {
 	if delete(l.sent, h.Call); len(l.sent) == 0 {
 		l.conn.expect(env.Forever)
 	}
-	reply, givenUp := p.answer(wire.Status(h.Code), body), p.done.Load()
+	reply, givenUp := p.parseReply(wire.Status(h.Code), body), p.done.Load()
 	if !givenUp {
 		p.end(reply)
 	}

@@ -23,7 +23,7 @@ func (r *rig) changes(e *Endpoint, peer string, inbound bool) *int {
 	return n
 }
 
-func TestALinkReturnsWithoutACall(t *testing.T) {
+func TestLinkReconnectsWithoutACall(t *testing.T) {
 	inWorlds(t, func(r *rig) {
 		changes := r.changes(r.a, "b", false)
 		r.slow(opTest, Messaging, time.Hour)
@@ -65,7 +65,7 @@ func TestBothEndsNoticeACutInEitherDirection(t *testing.T) {
 	}
 }
 
-func TestASlowBulkCopyDelaysNoCall(t *testing.T) {
+func TestSlowBulkCopyDelaysNoCall(t *testing.T) {
 	inWorld(t, 1, func(r *rig) {
 		r.w.Net().Configure(sim.NetConfig{BytesPerSecond: 128 << 10})
 		bulk := r.a.Start(Call{
@@ -78,7 +78,7 @@ func TestASlowBulkCopyDelaysNoCall(t *testing.T) {
 	})
 }
 
-func TestAPeerThatDoesNotReadLosesItsSession(t *testing.T) {
+func TestStalledPeerLosesItsSession(t *testing.T) {
 	inWorld(t, 1, func(r *rig) {
 		request := wire.Header{Kind: wire.FrameRequest, Code: uint16(opEcho)}
 		frame := wire.AppendFrame(nil, request, wire.Append(nil, bytesOf(400<<10)))
@@ -93,7 +93,7 @@ func TestAPeerThatDoesNotReadLosesItsSession(t *testing.T) {
 }
 
 // API-14
-func TestAFrameOfFourGiBEndsTheSessionAtOnce(t *testing.T) {
+func TestOversizedFrameEndsSession(t *testing.T) {
 	inWorld(t, 1, func(r *rig) {
 		s, began := r.raw(), r.Now()
 		s.Write(bytes.Repeat([]byte{0xff}, wire.HeaderSize))
@@ -103,7 +103,7 @@ func TestAFrameOfFourGiBEndsTheSessionAtOnce(t *testing.T) {
 	})
 }
 
-// No bytes of a peer make an endpoint panic, hang, or fail the next session.
+// No input from a peer makes an endpoint panic, hang or fail the next session.
 func FuzzSession(f *testing.F) {
 	for kind := range wire.FramePong + 2 {
 		for _, op := range []uint16{uint16(opEcho), uint16(opTest), 1 << 15} {
@@ -127,15 +127,15 @@ type numbered struct{ n int }
 
 func (m *numbered) Fields(c *wire.Codec) { wire.Int(c, &m.n) }
 
-// fate is the story of one call in a storm.
-type fate struct {
+// callOutcome records what happened to one call in a stress test.
+type callOutcome struct {
 	err         error
 	ran, undone int
 }
 
-// storm makes calls while links break, and returns their fates.
-func (r *rig) storm() []fate {
-	fates, lastInline := make([]fate, 200), -1
+// stress makes calls while links break, and returns their outcomes.
+func (r *rig) stress() []callOutcome {
+	fates, lastInline := make([]callOutcome, 200), -1
 	r.changes(r.a, "b", false)
 	r.changes(r.b, "a", true)
 	serve := func(q *Request) (wire.Message, error) {
@@ -173,14 +173,14 @@ func (r *rig) storm() []fate {
 	return fates
 }
 
-func TestOutcomesAreTrueInStorms(t *testing.T) {
+func TestOutcomesAreAccurateUnderStress(t *testing.T) {
 	seen := map[string]bool{}
 	judge := func(r *rig) {
-		for _, f := range r.storm() {
+		for _, f := range r.stress() {
 			switch {
 			case f.err == nil:
 				seen["done"] = true
-				require.Equal(t, fate{ran: 1}, f)
+				require.Equal(t, callOutcome{ran: 1}, f)
 			case errors.Is(f.err, ErrNotSent):
 				seen["not sent"] = true
 				require.Zero(t, f.ran, "%v", f.err)

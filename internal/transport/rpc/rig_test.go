@@ -17,7 +17,7 @@ const (
 	opOther
 )
 
-// rig is a world with two nodes. The test runs in a, and b serves.
+// rig is a simulation with two nodes. The test runs on a, and b serves.
 type rig struct {
 	*testing.T
 	*env.Env // of a
@@ -90,7 +90,7 @@ func (r *rig) slow(op wire.Op, class Class, d time.Duration) *int {
 	return runs
 }
 
-// undoable makes b answer opTest with m after d. It returns the count of the undos.
+// undoable makes b respond to opTest with m after d. It returns the undo count.
 func (r *rig) undoable(d time.Duration, m wire.Message) *int {
 	undone := new(int)
 	r.b.Handle(opTest, Messaging, func(q *Request) (wire.Message, error) {

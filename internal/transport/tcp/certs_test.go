@@ -20,7 +20,7 @@ type issued struct {
 	certFile, keyFile string
 }
 
-// issue makes a certificate. Without a parent it is that of an authority.
+// issue creates a certificate, or a CA certificate if there is no parent.
 func issue(t *testing.T, parent *issued, life time.Duration) *issued {
 	public, private, err := ed25519.GenerateKey(rand.Reader)
 	require.NoError(t, err)

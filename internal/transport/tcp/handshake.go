@@ -65,7 +65,7 @@ func proof(secret, role string, sessionKey []byte) []byte {
 }
 
 // matchProof returns the local secret that one of the proofs was made with.
-func (p *Port) proven(proofs []byte, role string, sessionKey []byte) (secret string, ok bool) {
+func (p *Port) matchProof(proofs []byte, role string, sessionKey []byte) (secret string, ok bool) {
 	for _, secret := range p.secrets {
 		for given := range slices.Chunk(proofs, proofSize) {
 			if hmac.Equal(given, proof(secret, role, sessionKey)) {
@@ -77,7 +77,7 @@ func (p *Port) proven(proofs []byte, role string, sessionKey []byte) (secret str
 }
 
 // clientHello returns the dialler's first message. An empty wanted name matches any node.
-func (p *Port) introduction(sessionKey []byte, use purpose, wanted string) []byte {
+func (p *Port) clientHello(sessionKey []byte, use purpose, wanted string) []byte {
 	return slices.Concat(
 		proof(p.secrets[0], diallerRole, sessionKey), proof(p.secrets[1], diallerRole, sessionKey),
 		[]byte{byte(use), byte(len(p.config.Node)), byte(len(wanted))},
@@ -85,24 +85,24 @@ func (p *Port) introduction(sessionKey []byte, use purpose, wanted string) []byt
 }
 
 // clientHandshake runs the dialler's side of the handshake.
-func (p *Port) introduce(c *conn, use purpose) error {
+func (p *Port) clientHandshake(c *conn, use purpose) error {
 	key, err := c.sessionKey()
 	if err != nil {
 		return err
 	}
-	if _, err := c.Write(p.introduction(key, use, c.peer)); err != nil {
+	if _, err := c.Write(p.clientHello(key, use, c.peer)); err != nil {
 		return err
 	}
-	answer, err := c.take(proofSize + 1)
+	reply, err := c.take(proofSize + 1)
 	if errors.Is(err, io.EOF) {
 		return errClosedEarly
 	} else if err != nil {
 		return err
 	}
-	if _, ok := p.proven(answer[:proofSize], listenerRole, key); !ok {
+	if _, ok := p.matchProof(reply[:proofSize], listenerRole, key); !ok {
 		return errWrongSecret
 	}
-	switch answer[proofSize] {
+	switch reply[proofSize] {
 	case admitted:
 		return nil
 	case otherNode:
@@ -113,7 +113,7 @@ func (p *Port) introduce(c *conn, use purpose) error {
 
 // serverHandshake runs the listener's side of the handshake. It returns the service for the
 // connection, or nil if it rejected an authenticated member.
-func (p *Port) answer(c *conn) (*service, error) {
+func (p *Port) serverHandshake(c *conn) (*service, error) {
 	key, err := c.sessionKey()
 	if err != nil {
 		return nil, err
@@ -122,7 +122,7 @@ func (p *Port) answer(c *conn) (*service, error) {
 	if err != nil {
 		return nil, err
 	}
-	secret, ok := p.proven(proofs, diallerRole, key)
+	secret, ok := p.matchProof(proofs, diallerRole, key)
 	if !ok {
 		return nil, errWrongSecret
 	}

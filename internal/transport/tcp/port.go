@@ -16,11 +16,11 @@ import (
 )
 
 const (
-	handshakeTime = 5 * time.Second
-	maxHandshakes = 256 // connections that have not been admitted yet
-	warnEvery     = 10 * time.Second
-	hangUpGrace   = time.Second           // see Port.diagnose
-	acceptPause   = 50 * time.Millisecond // after a failed accept, e.g. when out of file descriptors
+	handshakeTimeout = 5 * time.Second
+	maxHandshakes    = 256 // connections that have not been admitted yet
+	warnEvery        = 10 * time.Second
+	hangUpGrace      = time.Second           // see Port.diagnose
+	acceptPause      = 50 * time.Millisecond // after a failed accept, e.g. when out of file descriptors
 )
 
 // Config configures a node's port.
@@ -46,10 +46,10 @@ type Port struct {
 	tasks    sync.WaitGroup
 	refused  atomic.Uint64
 
-	mu       sync.Mutex // guards the fields below
-	greeting []net.Conn // not admitted yet, oldest first
-	warned   time.Time
-	hangUps  map[string]time.Time // by address: the first of consecutive hang-ups
+	mu          sync.Mutex // guards the fields below
+	handshaking []net.Conn // not admitted yet, oldest first
+	warned      time.Time
+	hangUps     map[string]time.Time // by address: the first of consecutive hang-ups
 }
 
 // Open serves the listener, and closes it in [Port.Close].
@@ -89,47 +89,47 @@ func (p *Port) accept() {
 		raw, err := p.listener.Accept()
 		switch {
 		case errors.Is(err, net.ErrClosed):
-			p.dropGreetings()
+			p.dropHandshakes()
 			return
 		case err != nil:
 			time.Sleep(acceptPause)
 		default:
-			p.beginGreeting(raw)
+			p.beginHandshake(raw)
 			p.tasks.Go(func() { p.admit(raw) })
 		}
 	}
 }
 
-func (p *Port) beginGreeting(raw net.Conn) {
+func (p *Port) beginHandshake(raw net.Conn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if len(p.greeting) == maxHandshakes {
-		p.greeting[0].Close()
-		p.greeting = slices.Delete(p.greeting, 0, 1)
+	if len(p.handshaking) == maxHandshakes {
+		p.handshaking[0].Close()
+		p.handshaking = slices.Delete(p.handshaking, 0, 1)
 	}
-	p.greeting = append(p.greeting, raw)
+	p.handshaking = append(p.handshaking, raw)
 }
 
-func (p *Port) endGreeting(raw net.Conn) {
+func (p *Port) endHandshake(raw net.Conn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.greeting = slices.DeleteFunc(p.greeting, func(c net.Conn) bool { return c == raw })
+	p.handshaking = slices.DeleteFunc(p.handshaking, func(c net.Conn) bool { return c == raw })
 }
 
-func (p *Port) dropGreetings() {
+func (p *Port) dropHandshakes() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for _, raw := range p.greeting {
+	for _, raw := range p.handshaking {
 		raw.Close()
 	}
 }
 
 // admit passes a connection to its service, or closes it.
 func (p *Port) admit(raw net.Conn) {
-	raw.SetDeadline(time.Now().Add(handshakeTime))
+	raw.SetDeadline(time.Now().Add(handshakeTimeout))
 	c := &conn{Conn: tls.Server(raw, p.tls)}
-	s, err := p.answer(c)
-	p.endGreeting(raw)
+	s, err := p.serverHandshake(c)
+	p.endHandshake(raw)
 	if err != nil {
 		p.refused.Add(1)
 		p.warn(raw, err)
@@ -150,7 +150,7 @@ func (p *Port) dial(use purpose, node, addr string, timeout time.Duration) (*con
 	}
 	inTime := context.AfterFunc(ctx, func() { raw.Close() })
 	c := &conn{Conn: tls.Client(raw, p.tls), peer: node}
-	if err = p.diagnose(addr, p.introduce(c, use)); err == nil {
+	if err = p.diagnose(addr, p.clientHandshake(c, use)); err == nil {
 		err = p.services[use].verify(c, addr)
 	}
 	if !inTime() {

@@ -105,8 +105,8 @@ func TestNodesNeedOneCommonSecret(t *testing.T) {
 	}
 }
 
-// stranger completes the TLS handshake, which needs no secret.
-func stranger(t *testing.T, p *Port) (_ *conn, sessionKey []byte) {
+// outsider completes the TLS handshake, which needs no secret.
+func outsider(t *testing.T, p *Port) (_ *conn, sessionKey []byte) {
 	secured, err := tls.Dial("tcp", p.addr(), &tls.Config{InsecureSkipVerify: true})
 	require.NoError(t, err)
 	c := &conn{Conn: secured}
@@ -115,10 +115,10 @@ func stranger(t *testing.T, p *Port) (_ *conn, sessionKey []byte) {
 	return c, sessionKey
 }
 
-func TestAStrangerGetsNoByte(t *testing.T) {
+func TestUnauthenticatedClientGetsNoData(t *testing.T) {
 	b := greeter(t, member)
-	c, key := stranger(t, b)
-	captured := b.introduction(key, forStreams, "")
+	c, key := outsider(t, b)
+	captured := b.clientHello(key, forStreams, "")
 	c.Write(captured)
 	require.Contains(t, string(rest(t, c)), "welcome", "the bytes are valid in their own session")
 
@@ -129,14 +129,14 @@ func TestAStrangerGetsNoByte(t *testing.T) {
 		"a frame of 4 GiB":        bytes.Repeat([]byte{0xff}, 1<<10),
 		"garbage":                 garbage,
 	} {
-		c, _ := stranger(t, b)
+		c, _ := outsider(t, b)
 		c.Write(first)
 		require.Empty(t, rest(t, c), name)
 	}
 	require.EqualValues(t, 3, b.Refused())
 }
 
-func TestThePortSpeaksOnlyTLS13(t *testing.T) {
+func TestPortRequiresTLS13(t *testing.T) {
 	b := greeter(t, member)
 	older := &tls.Config{InsecureSkipVerify: true, MaxVersion: tls.VersionTLS12}
 	_, err := tls.Dial("tcp", b.addr(), older)
@@ -147,7 +147,7 @@ func TestThePortSpeaksOnlyTLS13(t *testing.T) {
 	require.Empty(t, rest(t, plain))
 }
 
-func TestAFalseListenerCannotEchoTheProof(t *testing.T) {
+func TestFakeListenerCannotEchoTheProof(t *testing.T) {
 	config, err := tlsConfig(nil)
 	require.NoError(t, err)
 	ln := tls.NewListener(listen(t), config)
@@ -161,7 +161,7 @@ func TestAFalseListenerCannotEchoTheProof(t *testing.T) {
 	require.ErrorIs(t, visit(t, member, ln.Addr().String()), errWrongSecret)
 }
 
-func TestIdleStrangersLockNobodyOut(t *testing.T) {
+func TestIdleClientsCannotLockOutMembers(t *testing.T) {
 	b := greeter(t, member)
 	for range maxHandshakes + 20 {
 		idle, err := net.Dial("tcp", b.addr())
@@ -171,10 +171,10 @@ func TestIdleStrangersLockNobodyOut(t *testing.T) {
 	require.NoError(t, visit(t, member, b.addr()))
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	require.LessOrEqual(t, len(b.greeting), maxHandshakes)
+	require.LessOrEqual(t, len(b.handshaking), maxHandshakes)
 }
 
-func TestADialToASilentListenerEnds(t *testing.T) {
+func TestDialToSilentListenerTimesOut(t *testing.T) {
 	_, err := open(t, "a", member).DialStream(listen(t).Addr().String(), 20*time.Millisecond)
 	require.Error(t, err)
 }

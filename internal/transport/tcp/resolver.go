@@ -18,7 +18,7 @@ const (
 
 // resolver looks up peer names in the background, so that a lookup slower than the dial timeout
 // still serves the next dial. Falling back on stale addresses is safe, because the handshake
-// verifies who answers.
+// verifies the peer.
 type resolver struct {
 	lookup func(ctx context.Context, host string) ([]string, error)
 	logger *slog.Logger

@@ -19,7 +19,7 @@ var (
 // List length limits.
 const (
 	CopyRecordsMax = 1 << 16
-	familyMax      = 1 << 10 // partitions of a parent, or its children
+	maxFanoutItems = 1 << 10 // partitions of a parent, or its children
 )
 
 // ChildPartition identifies a child partition and the link that feeds it.
@@ -120,14 +120,14 @@ type ChildCursor struct {
 
 // Fields implements [Message].
 func (m *ParentPartitions) Fields(c *Codec) {
-	List(c, &m.Partitions, familyMax, func(c *Codec, p *ParentPartition) {
+	List(c, &m.Partitions, maxFanoutItems, func(c *Codec, p *ParentPartition) {
 		Int(c, &p.Partition)
 		String(c, &p.Node)
 		Int(c, &p.Lineage)
 		Int(c, &p.Oldest)
 		Int(c, &p.End)
 		Int(c, &p.Frontier)
-		List(c, &p.Cursors, familyMax, childCursor)
+		List(c, &p.Cursors, maxFanoutItems, childCursor)
 	})
 }
 

@@ -49,7 +49,7 @@ func TestMalformedMessagesAreRefused(t *testing.T) {
 	require.ErrorIs(t, Decode(append(good, 2, 0), &everything{}), ErrTrailing)
 }
 
-func TestFramesKeepTheirBytes(t *testing.T) {
+func TestFrameEncodingIsStable(t *testing.T) {
 	var all []byte
 	for _, kind := range []FrameKind{
 		FrameHello, FrameRequest, FrameReply, FrameCancel, FramePing, FramePong,

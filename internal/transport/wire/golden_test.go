@@ -38,7 +38,7 @@ func requireGolden(t *testing.T, name string, b []byte) {
 	require.Equal(t, string(want), hex.Dump(b), "older nodes expect these bytes")
 }
 
-func TestMessagesKeepTheirBytes(t *testing.T) {
+func TestMessageEncodingIsStable(t *testing.T) {
 	for name, m := range samples {
 		t.Run(name, func(t *testing.T) {
 			b, got := Append(nil, m), blank(m)
@@ -49,7 +49,7 @@ func TestMessagesKeepTheirBytes(t *testing.T) {
 	}
 }
 
-// Any bytes are either refused or give a message that survives another round.
+// Any input is either rejected or decodes to a message that round-trips.
 func FuzzMessages(f *testing.F) {
 	names := slices.Sorted(maps.Keys(samples))
 	for i, name := range names {

@@ -7,7 +7,7 @@ var (
 	OpHeartbeat = newOp(1, "heartbeat") // Heartbeat → Version; leader only
 	OpFollow    = newOp(2, "follow")    // Version → nothing, once the node has applied it
 	OpStatus    = newOp(3, "status")    // nothing → Report
-	OpSurvey    = newOp(4, "survey")    // Survey → Report
+	OpSurvey    = newOp(4, "survey")    // StatsRequest → Report
 	OpState     = newOp(5, "state")     // StateRequest → State
 	OpLinks     = newOp(6, "links")     // nothing → Report
 )

@@ -16,7 +16,7 @@ import (
 // the topic that now has the name.
 
 // provisionalRetry is the interval between queries to the leader.
-const unsureRetry = 250 * time.Millisecond
+const provisionalRetry = 250 * time.Millisecond
 
 // Authority knows which topic incarnations in a cluster have ended.
 type Authority interface {
@@ -25,78 +25,78 @@ type Authority interface {
 	Confirm() error
 	// Ended reports whether the incarnation is unknown to the node, which is conclusive only after
 	// Confirm. successor is a partition of the topic that now has the name, or zero.
-	Ended(Address) (heir Address, ended bool)
+	Ended(Address) (successor Address, ended bool)
 }
 
 // provisionalSpan is the WAL range [from, to) that contains an address's provisional records.
-type unsureSpan struct {
+type provisionalSpan struct {
 	at       Address
 	from, to uint64
 }
 
 // provisionalRecords tracks the records that await the leader's decision. Dispatcher.mu guards it.
-type unsureRecords struct {
-	spans     []*unsureSpan
-	byAddress map[Address]*unsureSpan // nil unless resolveProvisional is running
+type provisionalRecords struct {
+	spans     []*provisionalSpan
+	byAddress map[Address]*provisionalSpan // nil unless resolveProvisional is running
 }
 
-// keepProvisional tracks a new provisional record. It needs d.mu.
-func (d *Dispatcher) keepUnsure(at Address, seq uint64) {
-	u := &d.unsure
+// keepProvisional tracks a new provisional record. d.mu must be held.
+func (d *Dispatcher) keepProvisional(at Address, seq uint64) {
+	u := &d.provisional
 	if u.byAddress == nil {
-		u.byAddress = make(map[Address]*unsureSpan)
-		d.tasks.Go("unsure records", d.clearUnsure)
+		u.byAddress = make(map[Address]*provisionalSpan)
+		d.tasks.Go("unsure records", d.resolveProvisional)
 	}
 	span := u.byAddress[at]
 	if span == nil {
-		span = &unsureSpan{at: at, from: seq}
+		span = &provisionalSpan{at: at, from: seq}
 		u.spans, u.byAddress[at] = append(u.spans, span), span
 	}
 	span.to = seq + 1
 }
 
 // resolveProvisional is the task that runs while there are provisional records.
-func (d *Dispatcher) clearUnsure() {
+func (d *Dispatcher) resolveProvisional() {
 	// A confirmation covers only records accepted before it was requested.
-	for spans := d.unsureSpans(); len(spans) > 0; spans = d.unsureSpans() {
+	for spans := d.provisionalSpans(); len(spans) > 0; spans = d.provisionalSpans() {
 		if d.opts.Authority.Confirm() == nil {
 			for _, span := range spans {
 				d.decide(span)
 			}
 		}
-		if d.halted.WaitUntil(d.now().Add(unsureRetry)) {
+		if d.halted.WaitUntil(d.now().Add(provisionalRetry)) {
 			return
 		}
 	}
 }
 
 // provisionalSpans returns copies of the spans. If there are none, the task must exit.
-func (d *Dispatcher) unsureSpans() (spans []unsureSpan) {
+func (d *Dispatcher) provisionalSpans() (spans []provisionalSpan) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	for _, span := range d.unsure.spans {
+	for _, span := range d.provisional.spans {
 		spans = append(spans, *span)
 	}
 	if len(spans) == 0 {
-		d.unsure = unsureRecords{}
+		d.provisional = provisionalRecords{}
 	}
 	return spans
 }
 
 // decide releases a span, first redirecting its records to the successor if there is one.
-func (d *Dispatcher) decide(span unsureSpan) {
-	heir, _ := d.opts.Authority.Ended(span.at)
-	if heir == (Address{}) {
+func (d *Dispatcher) decide(span provisionalSpan) {
+	successor, _ := d.opts.Authority.Ended(span.at)
+	if successor == (Address{}) {
 		d.release(span.at, span.to)
-	} else if err := d.bequeath(span, heir); err != nil {
-		d.emit(InheritanceFailed{heir.key(), err})
+	} else if err := d.redirect(span, successor); err != nil {
+		d.emit(InheritanceFailed{successor.key(), err})
 	}
 }
 
 // redirect commits a span's records to the successor. They keep their origins, so repeating it
 // after a crash stores no duplicates.
-func (d *Dispatcher) bequeath(span unsureSpan, heir Address) error {
-	dest, err := d.lookUp(heir)
+func (d *Dispatcher) redirect(span provisionalSpan, successor Address) error {
+	dest, err := d.lookUp(successor)
 	if err != nil {
 		return err
 	}
@@ -104,9 +104,9 @@ func (d *Dispatcher) bequeath(span unsureSpan, heir Address) error {
 	defer reader.Close()
 	for span.from < span.to && !d.stopped() {
 		start := d.now()
-		s, err := d.readUnsure(reader, &span)
+		s, err := d.readProvisional(reader, &span)
 		if err == nil && len(s.records) > 0 {
-			d.emit(Inherited{span.at, heir, s.seqs()})
+			d.emit(Inherited{span.at, successor, s.seqs()})
 			err = d.sendInTopic(dest, &s)
 		}
 		if err != nil {
@@ -119,8 +119,8 @@ func (d *Dispatcher) bequeath(span unsureSpan, heir Address) error {
 }
 
 // readProvisional consumes one batch of records from the front of a span.
-func (d *Dispatcher) readUnsure(reader *wal.Reader, span *unsureSpan) (s shipment, err error) {
-	for bytes := 0; len(s.records) < emptyRecords && bytes < emptyBytes; {
+func (d *Dispatcher) readProvisional(reader *wal.Reader, span *provisionalSpan) (s commitBatch, err error) {
+	for bytes := 0; len(s.records) < drainRecords && bytes < drainBytes; {
 		seq, payload, ok, err := reader.Next()
 		if err != nil || !ok || seq >= span.to {
 			span.from = span.to
@@ -142,20 +142,20 @@ func (d *Dispatcher) release(at Address, below uint64) {
 	defer d.Wake()
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	u := &d.unsure
+	u := &d.provisional
 	span := u.byAddress[at]
 	if span.from = below; span.from >= span.to {
 		delete(u.byAddress, at)
-		u.spans = slices.DeleteFunc(u.spans, func(s *unsureSpan) bool { return s == span })
+		u.spans = slices.DeleteFunc(u.spans, func(s *provisionalSpan) bool { return s == span })
 	}
 }
 
-// needed returns the lowest record that the ingress log must keep.
+// needed returns the lowest record that the WAL must keep.
 func (d *Dispatcher) needed() uint64 {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	seq := d.window.base
-	for _, span := range d.unsure.spans {
+	for _, span := range d.provisional.spans {
 		seq = min(seq, span.from)
 	}
 	return seq
@@ -166,7 +166,7 @@ func (d *Dispatcher) needed() uint64 {
 // WAL.
 func (d *Dispatcher) mayDiscard(at Address) bool {
 	d.mu.Lock()
-	undecided := d.unsure.byAddress[at] != nil
+	undecided := d.provisional.byAddress[at] != nil
 	d.mu.Unlock()
 	a := d.opts.Authority
 	if a == nil || at.Topic == "" || undecided {

@@ -11,67 +11,67 @@ import (
 
 // topicWaiters holds the consumers parked on one topic and this node's view of their tokens.
 // keeper.mu guards it, including its waiters and tokens.
-type lobby struct {
-	topic  string
-	guests list.List   // of *waiter, oldest first
-	until  env.Instant // the latest deadline since waiters was last empty
-	route  *route
-	tokens []*token // one per owner in route
-	marked bool     // scheduled for the keeper's next round
+type topicWaiters struct {
+	topic   string
+	waiters list.List   // of *waiter, oldest first
+	until   env.Instant // the latest deadline since waiters was last empty
+	route   *route
+	tokens  []*token // one per owner in route
+	marked  bool     // scheduled for the keeper's next round
 
 	probed env.Instant   // when a waiter last probed the owners
 	pause  time.Duration // current poll interval
 }
 
 // waiter is a parked consumer. It blocks in its engine's wait queue until a wake-up ends the wait.
-type guest struct {
+type waiter struct {
 	local    *engine.ConsumeRequest
 	deadline env.Instant
 
-	lobby *lobby
-	place *list.Element
-	woken wakeUp
+	parent *topicWaiters
+	elem   *list.Element
+	woken  wakeUp
 }
 
 // wakeUp is the reason that a waiter was woken.
 type wakeUp struct {
-	order order
-	owner string // owner and hold are set for wakeClaim
-	hold  uint64
+	action action
+	owner  string // owner and hold are set for wakeClaim
+	hold   uint64
 }
 
-type order uint8
+type action uint8
 
 const (
-	goClaim order = iota + 1
-	goProbe       // a gateway's periodic fallback (CON-24)
-	goPoll        // an owner cannot notify this node (CON-25, CON-26)
-	goHome        // respond that there are no messages (CON-06)
+	wakeClaim action = iota + 1
+	wakeProbe        // a gateway's periodic fallback (CON-24)
+	wakePoll         // an owner cannot notify this node (CON-25, CON-26)
+	wakeEmpty        // respond that there are no messages (CON-06)
 )
 
 // token tracks one registration. It counts as registered from the moment it is sent, because the
 // notification can overtake the response.
 type token struct {
-	owner    string
-	standing bool // as far as this node knows
-	sent     env.Instant
-	until    env.Instant // when its TTL expires
+	owner      string
+	registered bool // as far as this node knows
+	sent       env.Instant
+	until      env.Instant // when its TTL expires
 
-	notBefore env.Instant   // earliest retry after a failure
-	retry     time.Duration // current backoff
-	useless   bool          // the owner does not support tokens or cannot call this node
+	notBefore   env.Instant   // earliest retry after a failure
+	retry       time.Duration // current backoff
+	unsupported bool          // the owner does not support tokens or cannot call this node
 }
 
 // due returns when the token must next be registered.
 func (t *token) due() env.Instant {
-	if t.standing {
+	if t.registered {
 		return t.sent.Add(Refresh)
 	}
 	return t.notBefore
 }
 
 // token returns an owner's token, or nil. l may be nil.
-func (l *lobby) token(owner string) *token {
+func (l *topicWaiters) token(owner string) *token {
 	if l == nil {
 		return nil
 	}
@@ -84,32 +84,32 @@ func (l *lobby) token(owner string) *token {
 }
 
 // add parks a waiter. One that returns from an empty claim or probe keeps its place at the front.
-func (l *lobby) add(g *guest, returns bool, now env.Instant) {
-	if l.guests.Len() == 0 {
+func (l *topicWaiters) add(g *waiter, returns bool, now env.Instant) {
+	if l.waiters.Len() == 0 {
 		l.until = 0
 	}
-	g.lobby, l.until = l, max(l.until, g.deadline)
+	g.parent, l.until = l, max(l.until, g.deadline)
 	if returns {
-		g.place = l.guests.PushFront(g)
+		g.elem = l.waiters.PushFront(g)
 	} else {
-		g.place = l.guests.PushBack(g)
+		g.elem = l.waiters.PushBack(g)
 		l.probed, l.pause = now, minPoll
 	}
 }
 
 // wake removes and wakes the first waiter. It returns false if there is none.
-func (l *lobby) wake(w wakeUp) bool {
-	if l == nil || l.guests.Len() == 0 {
+func (l *topicWaiters) wake(w wakeUp) bool {
+	if l == nil || l.waiters.Len() == 0 {
 		return false
 	}
-	g := l.guests.Remove(l.guests.Front()).(*guest)
+	g := l.waiters.Remove(l.waiters.Front()).(*waiter)
 	g.woken = w
 	g.local.EndWait()
 	return true
 }
 
 // follow switches to the current route. Tokens do not carry over to a new topic incarnation.
-func (l *lobby) follow(r *route) {
+func (l *topicWaiters) follow(r *route) {
 	old := l.route
 	if r == old {
 		return
@@ -122,24 +122,24 @@ func (l *lobby) follow(r *route) {
 	}
 	l.route, l.tokens = r, tokens
 	if old != nil && old.ownerless() && r.local && old.incarnation == r.incarnation {
-		for l.guests.Len() > 0 {
-			l.wake(wakeUp{order: goHome})
+		for l.waiters.Len() > 0 {
+			l.wake(wakeUp{action: wakeEmpty})
 		}
 	}
 }
 
 // scout wakes one waiter to probe on behalf of all, if a probe is due. It returns when the next one
 // is.
-func (l *lobby) scout(now env.Instant) env.Instant {
-	order, every := goProbe, Refresh
-	if slices.ContainsFunc(l.tokens, func(t *token) bool { return t.useless }) {
-		order, every = goPoll, l.pause
+func (l *topicWaiters) scout(now env.Instant) env.Instant {
+	order, every := wakeProbe, Refresh
+	if slices.ContainsFunc(l.tokens, func(t *token) bool { return t.unsupported }) {
+		order, every = wakePoll, l.pause
 	} else if l.route.local || len(l.tokens) == 0 {
 		return env.Forever
 	}
 	if now >= l.probed.Add(every) {
 		l.probed, l.pause = now, min(2*l.pause, maxPoll)
-		l.wake(wakeUp{order: order})
+		l.wake(wakeUp{action: order})
 	}
 	return l.probed.Add(every)
 }

@@ -18,7 +18,7 @@ import (
 const (
 	flushBudget  = 10 * time.Second
 	settleBudget = 5 * time.Second
-	surveyBudget = 2 * time.Second
+	statusBudget = 2 * time.Second
 )
 
 // Partition describes a parent partition and its running cursors.
@@ -66,7 +66,7 @@ func (f *Fanout) Children(parent engine.Topic) []Child {
 		return nil
 	}
 	flushed := f.Flush(parent, lagFlush) == nil
-	all := describe(parent.Name, links, f.survey(parent))
+	all := describe(parent.Name, links, f.partitionStatus(parent))
 	for i := range all {
 		all[i].Complete = all[i].Complete && flushed
 	}
@@ -101,11 +101,11 @@ func describe(parent string, links []metastore.Link, partitions []*Partition) (a
 }
 
 // partitionStatus describes each of a parent's partitions. An entry is nil if no node reported it.
-func (f *Fanout) survey(parent engine.Topic) []*Partition {
+func (f *Fanout) partitionStatus(parent engine.Topic) []*Partition {
 	if now, _ := f.store.Get(parent.Name); now.ID == parent.ID {
 		parent = now // it may have grown
 	}
-	found, _ := f.askAll(wire.OpCursors, parent, surveyBudget)
+	found, _ := f.askAll(wire.OpCursors, parent, statusBudget)
 	return inOrder(parent, found)
 }
 
@@ -141,7 +141,7 @@ func (f *Fanout) askAll(op wire.Op, parent engine.Topic, budget time.Duration) (
 			peers, calls = append(peers, m.ID), append(calls, call)
 		}
 	}
-	found, failure := f.answer(op, q, f.env.Now().Add(budget))
+	found, failure := f.respond(op, q, f.env.Now().Add(budget))
 	for i, call := range calls {
 		var reply wire.ParentPartitions
 		if err := call.Wait(&reply); err != nil {
@@ -153,14 +153,14 @@ func (f *Fanout) askAll(op wire.Op, parent engine.Topic, budget time.Duration) (
 	return found, failure
 }
 
-func (f *Fanout) serveSurveys(calls *rpc.Endpoint) {
+func (f *Fanout) serveQueries(calls *rpc.Endpoint) {
 	for _, op := range []wire.Op{wire.OpSettle, wire.OpFlush, wire.OpCursors, wire.OpHurry} {
 		calls.Handle(op, rpc.Unbounded, func(r *rpc.Request) (wire.Message, error) {
 			var q wire.AboutParent
 			if err := r.Decode(&q); err != nil {
 				return nil, err
 			}
-			found, err := f.answer(op, &q, r.Deadline)
+			found, err := f.respond(op, &q, r.Deadline)
 			return &wire.ParentPartitions{Partitions: found}, err
 		})
 	}
@@ -173,11 +173,11 @@ var (
 
 // followed waits until the engine has applied a metastore version.
 func (f *Fanout) followed(version uint64, until env.Instant) bool {
-	return f.opts.Calls == nil || f.engine.Internals().AwaitFollowed(version, until)
+	return f.opts.Calls == nil || f.engine.AwaitFollowed(version, until)
 }
 
 // respond handles one node's part of askAll.
-func (f *Fanout) answer(op wire.Op, q *wire.AboutParent, until env.Instant) ([]Partition, error) {
+func (f *Fanout) respond(op wire.Op, q *wire.AboutParent, until env.Instant) ([]Partition, error) {
 	if !f.followed(q.Version, until) {
 		return nil, errBehind
 	}
@@ -186,13 +186,13 @@ func (f *Fanout) answer(op wire.Op, q *wire.AboutParent, until env.Instant) ([]P
 		f.inbox.settle(until)
 	case wire.OpFlush:
 		ofParent := func(p engine.ParkedLog) bool { return p.Incarnation == q.ID }
-		if !f.engine.Internals().AwaitDispatched(until) || slices.ContainsFunc(f.engine.Internals().Parked(), ofParent) {
+		if !f.engine.AwaitDispatched(until) || slices.ContainsFunc(f.engine.Parked(), ofParent) {
 			return nil, errUndispatched
 		}
 	case wire.OpHurry:
 		for _, at := range f.partitionsHere(f.store.State(), q.Parent) {
 			if d := f.feedOf(keyOf(at)); d != nil {
-				d.hurryUntil.Store(int64(f.env.Now().Add(hurryFor)))
+				d.noLingerUntil.Store(int64(f.env.Now().Add(noLingerFor)))
 				d.loop.Wake()
 			}
 		}
@@ -208,8 +208,8 @@ func (f *Fanout) answer(op wire.Op, q *wire.AboutParent, until env.Instant) ([]P
 // partitionsOf describes a topic's readable local partitions.
 func (f *Fanout) partitionsOf(state *metastore.State, name string) (all []Partition) {
 	for _, at := range f.partitionsHere(state, name) {
-		_ = f.engine.Internals().Learn(name, at.Partition) // loads the frontier; the next call reports the same errors
-		log, err := f.engine.Internals().Glance(at)
+		_ = f.engine.Learn(name, at.Partition) // loads the frontier; errors resurface below
+		log, err := f.engine.Glance(at)
 		if err != nil {
 			continue
 		}

@@ -1,0 +1,216 @@
+package dispatch
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"slices"
+	"strconv"
+	"time"
+
+	"narad/env"
+	"narad/env/vfs"
+)
+
+// rerouteIdle is how long a reroute is remembered after its last use.
+const rerouteIdle = 5 * time.Second
+
+// errOwnerDead is the cause of a reroute that no failed commit preceded.
+var errOwnerDead = errors.New("the owner of the partition is marked dead")
+
+// reroute records that a partition's messages were sent to a sibling. Its marker file is durable
+// before the first message is sent and remains until no restart can replay any of them, so the
+// dispatcher always knows which siblings to check before it stores a message. The fields are
+// guarded by Dispatcher.mu.
+type reroute struct {
+	from, to   Address
+	marked     bool        // the marker is durable
+	usedAt     env.Instant // time of the last attempt
+	sentBelow  uint64      // exclusive bound on the sequence numbers sent
+	doubtBelow uint64      // exclusive bound on those the sibling may have stored unconfirmed
+}
+
+// reroute commits a batch to a sibling partition.
+func (d *Dispatcher) reroute(from Address, to Destination, s *commitBatch) error {
+	_, next := s.span()
+	t, err := d.openReroute(from, to.Address(), next)
+	if err != nil {
+		return fmt.Errorf("write reroute marker in %s: %w", rerouteDir, err)
+	}
+	d.emit(Rerouted{from, t.to, s.seqs()})
+	if err = d.commitAt(to, s); mayBeStored(err) {
+		d.mu.Lock()
+		t.doubtBelow = max(t.doubtBelow, next)
+		d.mu.Unlock()
+	}
+	return err
+}
+
+// openReroute returns a reroute with a durable marker that covers the records below next.
+func (d *Dispatcher) openReroute(from, to Address, next uint64) (*reroute, error) {
+	t, marked := d.useReroute(from, to, next)
+	if marked {
+		return t, nil
+	}
+	d.markers.names.Lock()
+	defer d.markers.names.Unlock()
+	if err := d.markers.write(t); err != nil {
+		return nil, err
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	t.marked = true
+	why := errOwnerDead
+	if o := d.outages[from]; o != nil {
+		why = o.why
+	}
+	d.emit(DetourBegan{from.key(), to.Partition, why})
+	return t, nil
+}
+
+func (d *Dispatcher) useReroute(from, to Address, next uint64) (t *reroute, marked bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if i := slices.IndexFunc(d.reroutes[from], func(t *reroute) bool { return t.to == to }); i >= 0 {
+		t = d.reroutes[from][i]
+	} else {
+		t = &reroute{from: from, to: to}
+		d.addReroute(t)
+	}
+	t.usedAt, t.sentBelow = d.now(), max(t.sentBelow, next)
+	return t, t.marked
+}
+
+// addReroute registers t and starts the task that expires it. d.mu must be held.
+func (d *Dispatcher) addReroute(t *reroute) {
+	d.reroutes[t.from] = append(d.reroutes[t.from], t)
+	d.tasks.Go("detour", func() {
+		for !d.halted.WaitUntil(d.now().Add(rerouteIdle)) && !d.closeReroute(t) {
+		}
+	})
+}
+
+// startReroutes adopts the reroutes of previous runs. Any record from those runs may have used
+// them.
+func (d *Dispatcher) startReroutes() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for _, t := range d.markers.found {
+		t.usedAt, t.sentBelow, t.doubtBelow = d.now(), d.startSeq, d.startSeq
+		d.addReroute(t)
+	}
+	d.markers.found = nil
+}
+
+// closeReroute removes t if it is no longer needed, and reports whether it did.
+func (d *Dispatcher) closeReroute(t *reroute) bool {
+	d.markers.names.Lock()
+	defer d.markers.names.Unlock()
+	if !d.forgetReroute(t) {
+		return false
+	}
+	d.markers.remove(t)
+	return true
+}
+
+func (d *Dispatcher) forgetReroute(t *reroute) bool {
+	_, durable := d.log.Checkpoint()
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	spill := d.isSpilling(t.from) // a spill log sends records from below the checkpoint
+	if spill || durable < t.sentBelow || d.now() < t.usedAt.Add(rerouteIdle) {
+		return false
+	}
+	d.reroutes[t.from] = slices.DeleteFunc(d.reroutes[t.from], func(o *reroute) bool { return o == t })
+	if len(d.reroutes[t.from]) == 0 {
+		delete(d.reroutes, t.from)
+	}
+	if t.marked {
+		d.emit(DetourEnded{t.from.key(), t.to.Partition})
+	}
+	return true
+}
+
+// inDoubt returns the partitions, other than to, that may already hold records of a batch for home.
+// Unavailable remote partitions are omitted. d.mu must be held.
+func (d *Dispatcher) inDoubt(home, to Destination, s *commitBatch) (all []Destination) {
+	at := home.Address()
+	if to == home && len(d.reroutes[at]) == 0 {
+		return nil
+	}
+	lowest, _ := s.span()
+	if o := d.outages[at]; o != nil && lowest < o.doubtBelow {
+		all = append(all, home)
+	}
+	for _, t := range d.reroutes[at] {
+		if sibling, err := d.route(t.to); err == nil && lowest < t.doubtBelow {
+			all = append(all, sibling)
+		}
+	}
+	return slices.DeleteFunc(all, func(dest Destination) bool {
+		return dest == to || dest.Reach() != Here && d.isUnavailable(dest)
+	})
+}
+
+// rerouteDir holds an empty marker file per reroute, named
+// <topic>.<incarnation>.p<partition>.to<sibling>. It is created on first use.
+const rerouteDir = "ingress/detours"
+
+func (t *reroute) fileName() string {
+	return fmt.Sprintf("%s.to%05d", t.from.dirName(), t.to.Partition)
+}
+
+// parseReroute parses the name of a marker file.
+func parseReroute(name string) (*reroute, bool) {
+	home, number, _ := cutLast(name, ".to")
+	from, ok := parseAddress(home)
+	n, err := strconv.ParseUint(number, 10, 31)
+	t := &reroute{from: from, to: Address{from.Topic, from.Incarnation, int32(n)}}
+	return t, ok && err == nil && t.fileName() == name
+}
+
+// rerouteMarkers manages the marker files.
+type rerouteMarkers struct {
+	root  vfs.Dir    // the data directory
+	names *env.Mutex // held across I/O; required by write and remove; taken before Dispatcher.mu
+	found []*reroute // set by find, consumed when the dispatcher starts
+}
+
+// find loads the markers left by previous runs.
+func (s *rerouteMarkers) find() error {
+	entries, err := listDir(s.root, rerouteDir)
+	for _, entry := range entries {
+		if t, ok := parseReroute(entry.Name); ok {
+			s.found = append(s.found, t)
+		}
+	}
+	return err
+}
+
+// write durably creates t's marker.
+func (s *rerouteMarkers) write(t *reroute) error {
+	if err := makeDurably(s.root, rerouteDir); err != nil {
+		return err
+	}
+	dir, err := s.root.OpenDir(rerouteDir)
+	if err != nil {
+		return err
+	}
+	defer dir.Close()
+	file, err := dir.Create(t.fileName())
+	if err == nil {
+		err = errors.Join(file.Sync(), file.Close())
+	}
+	if err != nil && !errors.Is(err, fs.ErrExist) {
+		return err
+	}
+	return dir.Sync()
+}
+
+// remove deletes a marker without syncing. A leftover marker only costs the next run one lookup.
+func (s *rerouteMarkers) remove(t *reroute) {
+	if dir, err := s.root.OpenDir(rerouteDir); err == nil {
+		dir.Remove(t.fileName())
+		dir.Close()
+	}
+}
