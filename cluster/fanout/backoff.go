@@ -7,24 +7,24 @@ import (
 	"narad/env"
 )
 
-// The pause after a failure doubles from pauseLeast to pauseMost. Short failures are normal: a node
-// learns of a new link or owner a moment after another one.
+// Backoff doubles from minBackoff to maxBackoff. Brief failures are normal, because nodes learn of
+// a new link or owner at slightly different times.
 const (
-	pauseLeast = 20 * time.Millisecond
-	pauseMost  = time.Second
-	tellAfter  = 3 * time.Second
+	minBackoff  = 20 * time.Millisecond
+	maxBackoff  = time.Second
+	reportAfter = 3 * time.Second
 )
 
-// backoff spaces the attempts during a run of failures.
+// backoff spaces out retries during a run of failures.
 type backoff struct {
-	until env.Instant // of the pause
-	pause time.Duration
-	since env.Instant // the first failure
-	told  bool
+	until    env.Instant // earliest next attempt
+	pause    time.Duration
+	since    env.Instant // the first failure
+	reported bool
 }
 
-// note takes the result of an attempt. It returns true once, when the failures are worth a report.
-func (b *backoff) note(now env.Instant, err error) (tell bool) {
+// note records an attempt's result. It returns true once per run of failures, after reportAfter.
+func (b *backoff) note(now env.Instant, err error) (report bool) {
 	if err == nil {
 		*b = backoff{}
 		return false
@@ -32,12 +32,12 @@ func (b *backoff) note(now env.Instant, err error) (tell bool) {
 	if b.pause == 0 {
 		b.since = now
 	}
-	b.pause = min(max(2*b.pause, pauseLeast), pauseMost)
+	b.pause = min(max(2*b.pause, minBackoff), maxBackoff)
 	b.until = now.Add(b.pause)
 	if retry, ok := errors.AsType[*RetryError](err); ok {
 		b.until = now.Add(retry.After)
 	}
-	tell = !b.told && now.Sub(b.since) >= tellAfter
-	b.told = b.told || tell
-	return tell
+	report = !b.reported && now.Sub(b.since) >= reportAfter
+	b.reported = b.reported || report
+	return report
 }

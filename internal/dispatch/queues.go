@@ -2,36 +2,36 @@ package dispatch
 
 import "slices"
 
-// Bounds of the records that are queued or passed over.
+// Limits on queued and skipped records.
 const (
-	windowMin = 4096
-	windowMax = 65536
+	minWindow = 4096
+	maxWindow = 65536
 	lookAhead = 16 // windows that the dispatcher reads past the checkpoint
 )
 
-// limits returns how many records may be queued in all and for one destination. It needs d.mu.
+// limits returns how many records may be queued in total and per destination. d.mu must be held.
 func (d *Dispatcher) limits() (window, each int) {
 	if n := d.opts.Window; n > 0 {
 		return n, max(1, n/4)
 	}
-	window = min(max(64*len(d.all), windowMin), windowMax)
-	each = max(windowMin, window/4)
+	window = min(max(64*len(d.all), minWindow), maxWindow)
+	each = max(minWindow, window/4)
 	return max(window, 4*each), each
 }
 
-// hasRoom reports whether another record may be queued. It needs d.mu.
+// hasRoom reports whether another record may be queued. d.mu must be held.
 func (d *Dispatcher) hasRoom() bool {
 	window, _ := d.limits()
 	return !d.stopping && d.queued < window && d.bytes < d.opts.Bytes
 }
 
-// takes reports whether a queue has room for another record. It needs d.mu.
+// takes reports whether a queue has room for another record. d.mu must be held.
 func (d *Dispatcher) takes(q *sendQueue) bool {
 	_, each := d.limits()
 	return q.accepts(each, d.opts.Bytes/4)
 }
 
-// queueFor returns the queue of a destination, which it makes if there is none. It needs d.mu.
+// queueFor returns a destination's queue, creating it if necessary. d.mu must be held.
 func (d *Dispatcher) queueFor(key Key, dest Destination) *sendQueue {
 	q := d.queues[dest]
 	if q == nil {
@@ -45,8 +45,7 @@ func (d *Dispatcher) queueFor(key Key, dest Destination) *sendQueue {
 	return q
 }
 
-// change applies fn to a queue and keeps the totals, and the list of queues that wait for a commit.
-// It needs d.mu.
+// change calls fn, which modifies q, and then updates the totals and d.waiting. d.mu must be held.
 func (d *Dispatcher) change(q *sendQueue, fn func()) {
 	records, bytes := q.load()
 	behind := len(q.skipped) > 0
@@ -69,17 +68,18 @@ func (d *Dispatcher) change(q *sendQueue, fn func()) {
 	}
 }
 
-// unlist notes that a queue is not in d.waiting any more. It needs d.mu.
+// unlist records that q was removed from d.waiting. d.mu must be held.
 func (q *sendQueue) unlist() {
 	q.listed = false
 	q.dest.Gathering(-1)
 }
 
-// Retire forgets the destinations of a topic that was deleted, and discards all messages for them,
-// so that they do not hold back the checkpoint. A commit in flight ends first, with or without
-// success. The router must not return these destinations any more.
+// Retire drops a deleted topic's destinations and discards their messages, so that they do not hold
+// back the checkpoint. An in-flight commit is allowed to finish first. The router must no longer
+// return these destinations.
 //
-// With an [Authority] the messages stay until their next commit fails and the leader confirms.
+// With an [Authority], the messages are kept until their next commit fails and the leader confirms
+// the deletion.
 func (d *Dispatcher) Retire(gone []Destination) {
 	d.mu.Lock()
 	for _, dest := range gone {
@@ -88,7 +88,7 @@ func (d *Dispatcher) Retire(gone []Destination) {
 		case d.opts.Authority == nil:
 			d.abandon(q)
 		default:
-			if q.passing = true; q.isOver() {
+			if q.transient = true; q.isOver() {
 				d.forget(q)
 			}
 		}
@@ -97,17 +97,17 @@ func (d *Dispatcher) Retire(gone []Destination) {
 	d.Wake()
 }
 
-// abandon retires a queue whose topic is gone, with its parked log. It needs d.mu.
+// abandon retires a deleted topic's queue and spill log. d.mu must be held.
 func (d *Dispatcher) abandon(q *sendQueue) {
 	q.retired = true
-	if q.parked != nil {
-		q.parked.discard()
+	if q.spill != nil {
+		q.spill.discard()
 	}
 	d.forget(q)
 }
 
 // forget discards the records of a retired queue, and the queue itself unless a commit is in
-// flight. It needs d.mu.
+// flight. d.mu must be held.
 func (d *Dispatcher) forget(q *sendQueue) {
 	d.change(q, func() {
 		q.requeue(q.inFlight)
@@ -127,7 +127,7 @@ func (d *Dispatcher) forget(q *sendQueue) {
 	d.unregister(q)
 }
 
-// unregister lets new records no longer find a queue. It needs d.mu.
+// unregister stops new records from being routed to q. d.mu must be held.
 func (d *Dispatcher) unregister(q *sendQueue) {
 	if d.queues[q.dest] != q {
 		return
@@ -138,7 +138,7 @@ func (d *Dispatcher) unregister(q *sendQueue) {
 	}
 }
 
-// drop marks a record as done that will never be dispatched. It needs d.mu.
+// drop marks a discarded record as done. d.mu must be held.
 func (d *Dispatcher) drop(seq uint64) {
 	d.window.done(seq)
 	d.emit(RecordDiscarded{seq})

@@ -1,5 +1,8 @@
-// Package https carries the requests of package remote. It uses TLS 1.2 or newer, follows no
-// redirect and uses no proxy. It connects only to destinations that the operator's [Policy] allows.
+// Package https is the transport for package remote. It requires TLS 1.2 or later, follows no
+// redirects and uses no proxy. It connects only to destinations that the operator's [Policy]
+// allows.
+//
+// This package is not a stable API.
 package https
 
 import (
@@ -23,10 +26,10 @@ import (
 )
 
 const (
-	answerBytesMax  = 4 << 20 // a topic with its schema and all partitions fits
-	pemBytesMax     = 64 << 10
-	certificatesMax = 16
-	connectTime     = 10 * time.Second
+	maxResponseBytes = 4 << 20 // enough for a topic with its schema and all partitions
+	maxPEMBytes      = 64 << 10
+	maxCertificates  = 16
+	connectTimeout   = 10 * time.Second
 )
 
 // Connect implements [remote.Connector].
@@ -41,12 +44,12 @@ func (p Policy) Connect(r *metastore.Remote) (remote.Conn, error) {
 	return &conn{
 		base: strings.TrimRight(r.URL, "/"), limits: r.Limits, since: time.Now(),
 		pool: &http.Transport{
-			DialContext: (&net.Dialer{Timeout: connectTime, Control: p.control}).DialContext,
+			DialContext: (&net.Dialer{Timeout: connectTimeout, Control: p.control}).DialContext,
 			TLSClientConfig: &tls.Config{
 				RootCAs: roots, MinVersion: tls.VersionTLS12,
 				CurvePreferences: []tls.CurveID{tls.X25519MLKEM768, tls.X25519, tls.CurveP256},
 			},
-			TLSHandshakeTimeout: connectTime, IdleConnTimeout: millis(r.Limits.IdleConnTimeoutMs),
+			TLSHandshakeTimeout: connectTimeout, IdleConnTimeout: millis(r.Limits.IdleConnTimeoutMs),
 			MaxIdleConnsPerHost: int(r.Limits.MaxInFlight), MaxResponseHeaderBytes: 64 << 10,
 			DisableCompression: true,
 		},
@@ -55,17 +58,18 @@ func (p Policy) Connect(r *metastore.Remote) (remote.Conn, error) {
 
 func millis(ms int64) time.Duration { return time.Duration(ms) * time.Millisecond }
 
-// authorities returns nil, which means the authorities of the system, for an empty text.
+// authorities parses PEM CA certificates. For empty text it returns nil, which selects the system
+// roots.
 func authorities(text string) (*x509.CertPool, error) {
 	if text == "" {
 		return nil, nil
 	}
-	bad := fmt.Errorf("ca_pem must be 1 to %d certificates and nothing else, in at most %d bytes",
-		certificatesMax, pemBytesMax)
+	bad := fmt.Errorf("ca_pem must contain only 1 to %d certificates and be at most %d bytes",
+		maxCertificates, maxPEMBytes)
 	pool := x509.NewCertPool()
 	for n, rest := 0, []byte(text); n == 0 || len(bytes.TrimSpace(rest)) > 0; n++ {
 		var block *pem.Block
-		if block, rest = pem.Decode(rest); block == nil || n == certificatesMax || len(text) > pemBytesMax {
+		if block, rest = pem.Decode(rest); block == nil || n == maxCertificates || len(text) > maxPEMBytes {
 			return nil, bad
 		}
 		certificate, err := x509.ParseCertificate(block.Bytes)
@@ -77,7 +81,7 @@ func authorities(text string) (*x509.CertPool, error) {
 	return pool, nil
 }
 
-// conn has the connections to one remote.
+// conn holds the connections to one remote.
 type conn struct {
 	base   string
 	limits metastore.RemoteLimits
@@ -87,8 +91,7 @@ type conn struct {
 	since time.Time
 }
 
-// currentPool replaces all connections from time to time, so that a new address in DNS takes
-// effect.
+// currentPool periodically replaces all connections, so that DNS changes take effect.
 func (c *conn) currentPool() *http.Transport {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -99,7 +102,7 @@ func (c *conn) currentPool() *http.Transport {
 	return c.pool
 }
 
-// Close implements [remote.Conn]. The farewell of TLS may wait for the network.
+// Close implements [remote.Conn]. It uses a goroutine because sending close_notify may block.
 func (c *conn) Close() { go c.currentPool().CloseIdleConnections() }
 
 // Prepare implements [remote.Conn].
@@ -130,15 +133,15 @@ func (c *conn) send(ctx context.Context, q remote.Request) (r remote.Response, e
 	if q.Username != "" {
 		request.SetBasicAuth(q.Username, q.Password)
 	}
-	answer, err := c.currentPool().RoundTrip(request)
+	resp, err := c.currentPool().RoundTrip(request)
 	if err != nil {
 		return r, err
 	}
-	defer answer.Body.Close()
-	seconds, _ := strconv.ParseUint(answer.Header.Get("Retry-After"), 10, 16)
-	r.Status, r.RetryAfter = answer.StatusCode, time.Duration(seconds)*time.Second
-	r.CertNotAfter = answer.TLS.PeerCertificates[0].NotAfter.Unix()
-	r.Body, err = io.ReadAll(io.LimitReader(answer.Body, answerBytesMax))
+	defer resp.Body.Close()
+	seconds, _ := strconv.ParseUint(resp.Header.Get("Retry-After"), 10, 16)
+	r.Status, r.RetryAfter = resp.StatusCode, time.Duration(seconds)*time.Second
+	r.CertNotAfter = resp.TLS.PeerCertificates[0].NotAfter.Unix()
+	r.Body, err = io.ReadAll(io.LimitReader(resp.Body, maxResponseBytes))
 	return r, err
 }
 
@@ -148,7 +151,7 @@ func classify(err error) *remote.Failure {
 	switch {
 	case errors.Is(err, errAddress):
 		f.Class = remote.DestinationRefused
-	case strings.Contains(err.Error(), "tls: "): // most errors of a handshake have no type
+	case strings.Contains(err.Error(), "tls: "): // most handshake errors are untyped
 		f.Class = remote.TLSFailed
 	}
 	return f

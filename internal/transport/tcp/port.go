@@ -16,25 +16,26 @@ import (
 )
 
 const (
-	handshakeTime = 5 * time.Second
-	maxHandshakes = 256 // connections that have not been admitted yet
-	warnEvery     = 10 * time.Second
-	hangUpGrace   = time.Second           // see Port.diagnose
-	acceptPause   = 50 * time.Millisecond // after a failed accept, as without free descriptors
+	handshakeTimeout = 5 * time.Second
+	maxHandshakes    = 256 // connections that have not been admitted yet
+	warnEvery        = 10 * time.Second
+	hangUpGrace      = time.Second           // see Port.diagnose
+	acceptPause      = 50 * time.Millisecond // after a failed accept, e.g. when out of file descriptors
 )
 
-// Config describes the port of one node.
+// Config configures a node's port.
 type Config struct {
 	Node string
-	// Secret is shared by all nodes. An empty one admits everybody who uses an empty one.
+	// Secret is shared by all nodes. An empty secret admits anyone whose secret is also empty.
 	Secret string
-	// PreviousSecret, if set, is offered and admitted too, so that nodes can change one by one.
+	// PreviousSecret, if set, is also offered and accepted, so that the secret can be rotated one
+	// node at a time.
 	PreviousSecret string
 	Certificates   *Certificates // nil: no mutual TLS
-	Logger         *slog.Logger  // hears of failed handshakes and lookups; may be nil
+	Logger         *slog.Logger  // logs failed handshakes and lookups; may be nil
 }
 
-// Port accepts and dials the connections of one node.
+// Port accepts and dials one node's connections.
 type Port struct {
 	config   Config
 	secrets  [2]string
@@ -45,16 +46,16 @@ type Port struct {
 	tasks    sync.WaitGroup
 	refused  atomic.Uint64
 
-	mu       sync.Mutex // guards the fields below
-	greeting []net.Conn // not admitted yet, the oldest first
-	warned   time.Time
-	hangUps  map[string]time.Time // by address: the first of consecutive hang-ups
+	mu          sync.Mutex // guards the fields below
+	handshaking []net.Conn // not admitted yet, oldest first
+	warned      time.Time
+	hangUps     map[string]time.Time // by address: the first of consecutive hang-ups
 }
 
 // Open serves the listener, and closes it in [Port.Close].
 func Open(listener net.Listener, c Config) (*Port, error) {
 	if c.Node == "" || len(c.Node) > math.MaxUint8 {
-		return nil, fmt.Errorf("the name %q of the node must have 1 to 255 bytes", c.Node)
+		return nil, fmt.Errorf("the node name %q must be 1 to 255 bytes long", c.Node)
 	}
 	config, err := tlsConfig(c.Certificates)
 	if err != nil {
@@ -73,7 +74,7 @@ func Open(listener net.Listener, c Config) (*Port, error) {
 // Refused returns the number of incoming connections whose handshake failed.
 func (p *Port) Refused() uint64 { return p.refused.Load() }
 
-// Close stops accepting and dialling. The users of open connections close those.
+// Close stops accepting and dialling. Open connections must be closed by their users.
 func (p *Port) Close() error {
 	for _, s := range p.services {
 		s.Close()
@@ -88,47 +89,47 @@ func (p *Port) accept() {
 		raw, err := p.listener.Accept()
 		switch {
 		case errors.Is(err, net.ErrClosed):
-			p.dropGreetings()
+			p.dropHandshakes()
 			return
 		case err != nil:
 			time.Sleep(acceptPause)
 		default:
-			p.beginGreeting(raw)
+			p.beginHandshake(raw)
 			p.tasks.Go(func() { p.admit(raw) })
 		}
 	}
 }
 
-func (p *Port) beginGreeting(raw net.Conn) {
+func (p *Port) beginHandshake(raw net.Conn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if len(p.greeting) == maxHandshakes {
-		p.greeting[0].Close()
-		p.greeting = slices.Delete(p.greeting, 0, 1)
+	if len(p.handshaking) == maxHandshakes {
+		p.handshaking[0].Close()
+		p.handshaking = slices.Delete(p.handshaking, 0, 1)
 	}
-	p.greeting = append(p.greeting, raw)
+	p.handshaking = append(p.handshaking, raw)
 }
 
-func (p *Port) endGreeting(raw net.Conn) {
+func (p *Port) endHandshake(raw net.Conn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.greeting = slices.DeleteFunc(p.greeting, func(c net.Conn) bool { return c == raw })
+	p.handshaking = slices.DeleteFunc(p.handshaking, func(c net.Conn) bool { return c == raw })
 }
 
-func (p *Port) dropGreetings() {
+func (p *Port) dropHandshakes() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for _, raw := range p.greeting {
+	for _, raw := range p.handshaking {
 		raw.Close()
 	}
 }
 
 // admit passes a connection to its service, or closes it.
 func (p *Port) admit(raw net.Conn) {
-	raw.SetDeadline(time.Now().Add(handshakeTime))
+	raw.SetDeadline(time.Now().Add(handshakeTimeout))
 	c := &conn{Conn: tls.Server(raw, p.tls)}
-	s, err := p.answer(c)
-	p.endGreeting(raw)
+	s, err := p.serverHandshake(c)
+	p.endHandshake(raw)
 	if err != nil {
 		p.refused.Add(1)
 		p.warn(raw, err)
@@ -149,7 +150,7 @@ func (p *Port) dial(use purpose, node, addr string, timeout time.Duration) (*con
 	}
 	inTime := context.AfterFunc(ctx, func() { raw.Close() })
 	c := &conn{Conn: tls.Client(raw, p.tls), peer: node}
-	if err = p.diagnose(addr, p.introduce(c, use)); err == nil {
+	if err = p.diagnose(addr, p.clientHandshake(c, use)); err == nil {
 		err = p.services[use].verify(c, addr)
 	}
 	if !inTime() {
@@ -179,8 +180,8 @@ func (p *Port) diagnose(addr string, err error) error {
 	return err
 }
 
-// warn logs a failed handshake that points to a wrong configuration. It does so seldom, so that a
-// stranger cannot fill the log.
+// warn logs a failed handshake that indicates a misconfiguration. It is rate-limited so that an
+// outsider cannot flood the log.
 func (p *Port) warn(raw net.Conn, err error) {
 	if _, wrong := errors.AsType[mismatch](err); !wrong || p.config.Logger == nil {
 		return
@@ -189,7 +190,7 @@ func (p *Port) warn(raw net.Conn, err error) {
 	defer p.mu.Unlock()
 	if time.Since(p.warned) >= warnEvery {
 		p.warned = time.Now()
-		p.config.Logger.Warn("a connection between nodes was refused",
+		p.config.Logger.Warn("peer connection rejected",
 			"other_end", raw.RemoteAddr().String(), "error", err)
 	}
 }

@@ -1,0 +1,145 @@
+package consume
+
+import (
+	"container/list"
+	"slices"
+	"time"
+
+	"narad/engine"
+	"narad/env"
+)
+
+// topicWaiters holds the consumers parked on one topic and this node's view of their tokens.
+// keeper.mu guards it, including its waiters and tokens.
+type topicWaiters struct {
+	topic   string
+	waiters list.List   // of *waiter, oldest first
+	until   env.Instant // the latest deadline since waiters was last empty
+	route   *route
+	tokens  []*token // one per owner in route
+	marked  bool     // scheduled for the keeper's next round
+
+	probed env.Instant   // when a waiter last probed the owners
+	pause  time.Duration // current poll interval
+}
+
+// waiter is a parked consumer. It blocks in its engine's wait queue until a wake-up ends the wait.
+type waiter struct {
+	local    *engine.ConsumeRequest
+	deadline env.Instant
+
+	parent *topicWaiters
+	elem   *list.Element
+	woken  wakeUp
+}
+
+// wakeUp is the reason that a waiter was woken.
+type wakeUp struct {
+	action action
+	owner  string // owner and hold are set for wakeClaim
+	hold   uint64
+}
+
+type action uint8
+
+const (
+	wakeClaim action = iota + 1
+	wakeProbe        // a gateway's periodic fallback (CON-24)
+	wakePoll         // an owner cannot notify this node (CON-25, CON-26)
+	wakeEmpty        // respond that there are no messages (CON-06)
+)
+
+// token tracks one registration. It counts as registered from the moment it is sent, because the
+// notification can overtake the response.
+type token struct {
+	owner      string
+	registered bool // as far as this node knows
+	sent       env.Instant
+	until      env.Instant // when its TTL expires
+
+	notBefore   env.Instant   // earliest retry after a failure
+	retry       time.Duration // current backoff
+	unsupported bool          // the owner does not support tokens or cannot call this node
+}
+
+// due returns when the token must next be registered.
+func (t *token) due() env.Instant {
+	if t.registered {
+		return t.sent.Add(Refresh)
+	}
+	return t.notBefore
+}
+
+// token returns an owner's token, or nil. l may be nil.
+func (l *topicWaiters) token(owner string) *token {
+	if l == nil {
+		return nil
+	}
+	for _, t := range l.tokens {
+		if t.owner == owner {
+			return t
+		}
+	}
+	return nil
+}
+
+// add parks a waiter. One that returns from an empty claim or probe keeps its place at the front.
+func (l *topicWaiters) add(g *waiter, returns bool, now env.Instant) {
+	if l.waiters.Len() == 0 {
+		l.until = 0
+	}
+	g.parent, l.until = l, max(l.until, g.deadline)
+	if returns {
+		g.elem = l.waiters.PushFront(g)
+	} else {
+		g.elem = l.waiters.PushBack(g)
+		l.probed, l.pause = now, minPoll
+	}
+}
+
+// wake removes and wakes the first waiter. It returns false if there is none.
+func (l *topicWaiters) wake(w wakeUp) bool {
+	if l == nil || l.waiters.Len() == 0 {
+		return false
+	}
+	g := l.waiters.Remove(l.waiters.Front()).(*waiter)
+	g.woken = w
+	g.local.EndWait()
+	return true
+}
+
+// follow switches to the current route. Tokens do not carry over to a new topic incarnation.
+func (l *topicWaiters) follow(r *route) {
+	old := l.route
+	if r == old {
+		return
+	}
+	tokens := make([]*token, len(r.owners))
+	for i, owner := range r.owners {
+		if tokens[i] = l.token(owner); tokens[i] == nil || r.incarnation != old.incarnation {
+			tokens[i] = &token{owner: owner}
+		}
+	}
+	l.route, l.tokens = r, tokens
+	if old != nil && old.ownerless() && r.local && old.incarnation == r.incarnation {
+		for l.waiters.Len() > 0 {
+			l.wake(wakeUp{action: wakeEmpty})
+		}
+	}
+}
+
+// scout wakes one waiter to probe on behalf of all, if a probe is due. It returns when the next one
+// is.
+func (l *topicWaiters) scout(now env.Instant) env.Instant {
+	order, every := wakeProbe, Refresh
+	if slices.ContainsFunc(l.tokens, func(t *token) bool { return t.unsupported }) {
+		order, every = wakePoll, l.pause
+	} else if l.route.local || len(l.tokens) == 0 {
+		return env.Forever
+	}
+	if now >= l.probed.Add(every) {
+		l.probed, l.pause = now, min(2*l.pause, maxPoll)
+		l.wake(wakeUp{action: order})
+	}
+	return l.probed.Add(every)
+}

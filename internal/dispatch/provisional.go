@@ -1,0 +1,180 @@
+package dispatch
+
+import (
+	"slices"
+	"time"
+
+	"narad/internal/record"
+	"narad/segment"
+	"narad/wal"
+)
+
+// A node whose membership lease has expired may accept messages for an incarnation that has already
+// ended. It dispatches them normally, so that its consumers receive them, but their partition may
+// vanish when the node reconnects. The WAL therefore retains these provisional records until the
+// leader has been consulted. If their incarnation has ended, they are redirected to its successor,
+// the topic that now has the name.
+
+// provisionalRetry is the interval between queries to the leader.
+const provisionalRetry = 250 * time.Millisecond
+
+// Authority knows which topic incarnations in a cluster have ended.
+type Authority interface {
+	// Confirm returns nil once the node has caught up with everything that a leader with a quorum
+	// knew at the time of the call.
+	Confirm() error
+	// Ended reports whether the incarnation is unknown to the node, which is conclusive only after
+	// Confirm. successor is a partition of the topic that now has the name, or zero.
+	Ended(Address) (successor Address, ended bool)
+}
+
+// provisionalSpan is the WAL range [from, to) that contains an address's provisional records.
+type provisionalSpan struct {
+	at       Address
+	from, to uint64
+}
+
+// provisionalRecords tracks the records that await the leader's decision. Dispatcher.mu guards it.
+type provisionalRecords struct {
+	spans     []*provisionalSpan
+	byAddress map[Address]*provisionalSpan // nil unless resolveProvisional is running
+}
+
+// keepProvisional tracks a new provisional record. d.mu must be held.
+func (d *Dispatcher) keepProvisional(at Address, seq uint64) {
+	u := &d.provisional
+	if u.byAddress == nil {
+		u.byAddress = make(map[Address]*provisionalSpan)
+		d.tasks.Go("unsure records", d.resolveProvisional)
+	}
+	span := u.byAddress[at]
+	if span == nil {
+		span = &provisionalSpan{at: at, from: seq}
+		u.spans, u.byAddress[at] = append(u.spans, span), span
+	}
+	span.to = seq + 1
+}
+
+// resolveProvisional is the task that runs while there are provisional records.
+func (d *Dispatcher) resolveProvisional() {
+	// A confirmation covers only records accepted before it was requested.
+	for spans := d.provisionalSpans(); len(spans) > 0; spans = d.provisionalSpans() {
+		if d.opts.Authority.Confirm() == nil {
+			for _, span := range spans {
+				d.decide(span)
+			}
+		}
+		if d.halted.WaitUntil(d.now().Add(provisionalRetry)) {
+			return
+		}
+	}
+}
+
+// provisionalSpans returns copies of the spans. If there are none, the task must exit.
+func (d *Dispatcher) provisionalSpans() (spans []provisionalSpan) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for _, span := range d.provisional.spans {
+		spans = append(spans, *span)
+	}
+	if len(spans) == 0 {
+		d.provisional = provisionalRecords{}
+	}
+	return spans
+}
+
+// decide releases a span, first redirecting its records to the successor if there is one.
+func (d *Dispatcher) decide(span provisionalSpan) {
+	successor, _ := d.opts.Authority.Ended(span.at)
+	if successor == (Address{}) {
+		d.release(span.at, span.to)
+	} else if err := d.redirect(span, successor); err != nil {
+		d.emit(InheritanceFailed{successor.key(), err})
+	}
+}
+
+// redirect commits a span's records to the successor. They keep their origins, so repeating it
+// after a crash stores no duplicates.
+func (d *Dispatcher) redirect(span provisionalSpan, successor Address) error {
+	dest, err := d.lookUp(successor)
+	if err != nil {
+		return err
+	}
+	reader := d.log.NewReader(span.from)
+	defer reader.Close()
+	for span.from < span.to && !d.stopped() {
+		start := d.now()
+		s, err := d.readProvisional(reader, &span)
+		if err == nil && len(s.records) > 0 {
+			d.emit(Inherited{span.at, successor, s.seqs()})
+			err = d.sendInTopic(dest, &s)
+		}
+		if err != nil {
+			return err
+		}
+		d.report(&s, d.now().Sub(start))
+		d.release(span.at, span.from)
+	}
+	return nil
+}
+
+// readProvisional consumes one batch of records from the front of a span.
+func (d *Dispatcher) readProvisional(reader *wal.Reader, span *provisionalSpan) (s commitBatch, err error) {
+	for bytes := 0; len(s.records) < drainRecords && bytes < drainBytes; {
+		seq, payload, ok, err := reader.Next()
+		if err != nil || !ok || seq >= span.to {
+			span.from = span.to
+			return s, err
+		}
+		span.from = seq + 1
+		if p, err := record.ParseProduce(payload); err == nil && p.Unsure && addressOf(p) == span.at {
+			s.records = append(s.records, segment.Record{
+				Key: slices.Clone(p.Key), Payload: slices.Clone(p.Payload), Origin: d.log.Origin(seq),
+			})
+			bytes += len(payload)
+		}
+	}
+	return s, nil
+}
+
+// release lets the checkpoint pass an address's provisional records up to, but excluding, below.
+func (d *Dispatcher) release(at Address, below uint64) {
+	defer d.Wake()
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	u := &d.provisional
+	span := u.byAddress[at]
+	if span.from = below; span.from >= span.to {
+		delete(u.byAddress, at)
+		u.spans = slices.DeleteFunc(u.spans, func(s *provisionalSpan) bool { return s == span })
+	}
+}
+
+// needed returns the lowest record that the WAL must keep.
+func (d *Dispatcher) needed() uint64 {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	seq := d.window.base
+	for _, span := range d.provisional.spans {
+		seq = min(seq, span.from)
+	}
+	return seq
+}
+
+// mayDiscard reports whether an address's incarnation has definitely ended and its provisional
+// records have been redirected. It asks the leader, because the local replica may be older than the
+// WAL.
+func (d *Dispatcher) mayDiscard(at Address) bool {
+	d.mu.Lock()
+	undecided := d.provisional.byAddress[at] != nil
+	d.mu.Unlock()
+	a := d.opts.Authority
+	if a == nil || at.Topic == "" || undecided {
+		return false
+	}
+	if _, ended := a.Ended(at); !ended || a.Confirm() != nil {
+		return false
+	}
+	_, ended := a.Ended(at)
+	return ended
+}
