@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/env"
+	"narad/internal/testsize"
 )
 
 // dirtyCounts are the numbers of changed partitions that PERF-06, PERF-08 and COM-33 speak of, and
@@ -71,7 +72,7 @@ func (r *realCommitter) writeouts() {
 func forDirty(b *testing.B, measure func(b *testing.B, r *realCommitter)) {
 	for _, n := range dirtyCounts {
 		b.Run(fmt.Sprintf("dirty=%d", n), func(b *testing.B) {
-			if n > 1024 && testing.Short() {
+			if n > 1024 && !testsize.AtLeast(testsize.Default) {
 				b.Skip("priming so many takes a while")
 			}
 			measure(b, newRealCommitter(b, n))
@@ -106,7 +107,7 @@ func BenchmarkWriteout(b *testing.B) {
 func BenchmarkClose(b *testing.B) {
 	for _, n := range dirtyCounts {
 		b.Run(fmt.Sprintf("dirty=%d", n), func(b *testing.B) {
-			if n > 1024 && testing.Short() {
+			if n > 1024 && !testsize.AtLeast(testsize.Default) {
 				b.Skip("priming so many takes a while")
 			}
 			for b.Loop() {

@@ -8,10 +8,10 @@ import (
 	"narad/env/vfs"
 )
 
-// finishRounds is the number of times that Close tries failed operations.
+// finishRounds is the number of ticks that Close runs before giving up on failed operations.
 const finishRounds = 3
 
-// finish does the work that Close promises.
+// finish flushes all state on behalf of Close.
 func (c *Committer) finish() error {
 	c.force = true
 	var failed error
@@ -31,24 +31,24 @@ func (c *Committer) finish() error {
 	}
 	err := errors.Join(failed, c.abandonedErr(left))
 	if err == nil {
-		err = errors.New("acks went on")
+		err = errors.New("acks continued during shutdown")
 	}
-	return fmt.Errorf("committer: stopped with partitions %v not exact on the disk: %w", left, err)
+	return fmt.Errorf("committer: stopped with unpersisted state in partitions %v: %w", left, err)
 }
 
-// anyLeft reports whether a partition waits to be primed or written.
+// anyLeft reports whether any partition is waiting to be primed or written.
 func (c *Committer) anyLeft() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return len(c.schedule.dirty)+len(c.schedule.resyncs) > 0
 }
 
-// leftovers returns the partitions whose files are not exact, in order.
+// leftovers returns the partitions whose files are not durably up to date, sorted.
 func (c *Committer) leftovers() []Key {
 	c.mu.Lock()
 	var left []Key
 	var unwritten []Key
-	// As far as is known, the state that an unclean stop left is in the page cache only.
+	// State left by an unclean shutdown may exist only in the page cache.
 	for _, t := range c.schedule.resyncs {
 		left = append(left, t.key)
 	}
@@ -85,7 +85,7 @@ func (c *Committer) abandonedErr(keys []Key) error {
 	return nil
 }
 
-// stop makes Dirty and Resync ineffective, and returns the descriptors to close.
+// stop turns Dirty and Resync into no-ops, and returns the descriptors to close.
 func (c *Committer) stop() (handles []vfs.File) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -48,7 +48,7 @@ func TestOptions(t *testing.T) {
 		func(o *Options) { o.Interval = -1 },
 		func(o *Options) { o.Tick = 9 * time.Millisecond },
 		func(o *Options) { o.Tick = maxTick + 1 },
-		func(o *Options) { o.MaxOpen = 0 },
+		func(o *Options) { o.MaxOpen = -1 },
 		func(o *Options) { o.Root = nil },
 		func(o *Options) { o.Path = nil },
 		func(o *Options) { o.State = nil },
@@ -432,9 +432,9 @@ func TestUpgrade(t *testing.T) {
 	}
 }
 
-// COM-28..COM-30, INV-14, Q-13: consumer.offset is brought level at a writeout, or on a quiet
-// partition's turn, at most every 30 s, and never leads.
-func TestLevel(t *testing.T) {
+// COM-28..COM-30, INV-14, Q-13: consumer.offset is updated after a writeout, or on a quiet
+// partition's turn, at most every 30 s, and is never ahead.
+func TestOffsetFile(t *testing.T) {
 	r := newRig(t, 2, nil)
 	busy, quiet := part0(0), part0(1)
 	r.ack(quiet, 0)
@@ -477,7 +477,7 @@ func (r *rig) offset(k Key) int64 {
 
 // Q-03, BUG-132: a consumer.offset of a wrong size is replaced as a whole, so that no crash ever
 // shows a frontier that was never reached.
-func TestLevelReplacesAWrongSize(t *testing.T) {
+func TestOffsetFileWrongSizeIsReplaced(t *testing.T) {
 	for _, old := range [][]byte{nil, {}, {1}, {0, 0, 0, 0, 0, 0, 0, 9, 9}, make([]byte, 40)} {
 		r := newRig(t, 1, nil)
 		k := part0(0)
@@ -499,9 +499,8 @@ func TestLevelReplacesAWrongSize(t *testing.T) {
 	}
 }
 
-// A consumer.offset that an older release brought further than the slots is not taken back by a
-// level.
-func TestLevelNeverTakesBack(t *testing.T) {
+// A higher frontier that an older release wrote to consumer.offset is not overwritten.
+func TestOffsetFileNeverRegresses(t *testing.T) {
 	r := newRig(t, 1, nil)
 	k := part0(0)
 	r.place(k, AheadFile, append(slotBytes(1, 3, 5), make([]byte, aheadSize-512)...))
@@ -518,7 +517,7 @@ func TestLevelNeverTakesBack(t *testing.T) {
 }
 
 // The same if no window follows the prime, because the lease table is gone or its writes fail.
-func TestNoLevelBeforeAWindow(t *testing.T) {
+func TestOffsetFileWaitsForWindow(t *testing.T) {
 	for _, gone := range []bool{true, false} {
 		r := newRig(t, 1, nil)
 		k := part0(0)
@@ -774,8 +773,8 @@ func TestReopenIsRefused(t *testing.T) {
 	}
 }
 
-// COM-43, COM-45: a descriptor that was opened again was checked by that: the writeout that follows
-// does not look once more, and every later one does.
+// COM-43, COM-45: reopening verifies a descriptor, so the next writeout skips the check and later
+// ones do not.
 func TestReopenedIsConfirmedOnce(t *testing.T) {
 	r := newRig(t, 2, func(o *Options) { o.MaxOpen = 1 })
 	k := part0(0)
@@ -835,7 +834,7 @@ func TestReopenedAndFailedIsCheckedAgain(t *testing.T) {
 
 // COM-45, COM-49, BUG-117, S-17: if a directory is replaced under an open descriptor, the writeout
 // abandons the partition. Forget brings it back, in the new directory.
-func TestStrandedUntilForget(t *testing.T) {
+func TestAbandonedUntilForget(t *testing.T) {
 	r := newRig(t, 2, nil)
 	k := part0(0)
 	r.ack(k, 0)
@@ -951,7 +950,7 @@ func TestReplacedWhilePinned(t *testing.T) {
 
 // COM-47, COM-48, BUG-121, S-18: EIO of a stat is an ordinary error: reported, retried, and the
 // identities are checked again before anything is written.
-func TestStatErrorDoesNotStrand(t *testing.T) {
+func TestStatErrorDoesNotAbandon(t *testing.T) {
 	r := newRig(t, 1, nil)
 	k := part0(0)
 	r.ack(k, 0)
@@ -999,7 +998,7 @@ func TestOverflow(t *testing.T) {
 }
 
 // COM-37: without a lease table there is no write and no error, and the mark is gone.
-func TestNoShardNoWrite(t *testing.T) {
+func TestNoLeaseTableNoWrite(t *testing.T) {
 	r := newRig(t, 2, nil)
 	r.ack(part0(0), 0)
 	r.flush()
@@ -1095,7 +1094,7 @@ func TestForgetDuringPrime(t *testing.T) {
 }
 
 // COM-61: a fresh prime after a Forget continues the sequence of the file.
-func TestSequenceGoesOn(t *testing.T) {
+func TestSequenceContinuesAfterForget(t *testing.T) {
 	r := newRig(t, 1, nil)
 	k := part0(0)
 	lastSeq := uint64(0)
@@ -1116,7 +1115,7 @@ func TestSequenceGoesOn(t *testing.T) {
 }
 
 // COM-62: one partition's error neither stops the others nor makes its own changes clean.
-func TestErrorsStayAlone(t *testing.T) {
+func TestErrorsAreIsolated(t *testing.T) {
 	r := newRig(t, 3, nil)
 	for i := range 3 {
 		r.ack(part0(i), 0)
@@ -1157,7 +1156,7 @@ func TestTornWriteNeverFlips(t *testing.T) {
 	r.durable(k, 0, r.shards[k].Ahead...)
 }
 
-// writeoutDue requires the answer of the roles for a writeout of k far beyond the interval.
+// writeoutDue checks whether k would be due for a writeout long after the interval.
 func (r *rig) writeoutDue(k Key, want bool) {
 	p := r.c.schedule.files[k]
 	require.Equal(r.t, want, p.due(r.still.now.Add(time.Hour), time.Second, true))
@@ -1245,7 +1244,7 @@ func TestResync(t *testing.T) {
 	}
 }
 
-// a touch creates nothing, and fails like a prime.
+// a resync creates nothing, and fails like a prime.
 func TestResyncWithoutAFile(t *testing.T) {
 	r := newRig(t, 2, nil)
 	r.shards = map[Key]*shard{}
@@ -1321,7 +1320,7 @@ func TestRecover(t *testing.T) {
 	}
 }
 
-// An answer that the disk refuses is not an empty state: that would deliver everything again.
+// An I/O error must not be reported as an empty state, which would redeliver everything.
 func TestRecoverReportsErrors(t *testing.T) {
 	for _, kind := range []disk.OpKind{disk.OpOpen, disk.OpRead, disk.OpSize} {
 		for _, name := range []string{AheadFile, OffsetFile} {

@@ -1,31 +1,30 @@
-// Package committer persists what consumers have acked. Per partition it stores a frontier and the
-// offsets acked above it. All offsets up to the frontier are settled: no consumer will get them
-// again. The package knows nothing of leases.
+// Package committer persists consumer progress. For each partition it stores a frontier, at or
+// below which every offset is settled and will not be delivered again, and the offsets acked above
+// it. It knows nothing about leases.
 //
-// A single task per node does all writes. It takes the state from the live lease table through a
-// callback, so nothing is written for a partition whose lease table is gone.
+// One background task does all the writing. It reads state from the live lease tables through a
+// callback, so nothing is written for a partition whose table is gone.
 //
 //	c, err := committer.Start(e, options)
-//	c.Dirty(key)     // after each ack: the next tick writes the partition's state
-//	c.Forget(key)    // after the lease table was dropped
-//	err = c.Close()  // both files of every partition are exact and durable
-//	s, report, err := committer.Recover(dir, identity, hw)  // after a start
+//	c.Dirty(key)    // after each ack; the next tick writes the partition's state
+//	c.Forget(key)   // after dropping the lease table
+//	err = c.Close() // makes everything durable
+//	s, report, err := committer.Recover(dir, identity, hw) // on restart
 //
-// # Cadences
+// # Timing
 //
-//	T   tick, 100 ms    each partition that changed gets a fresh record in its consumer.ahead, in
-//	    (Options.Tick,  the page cache: it survives a crash of the process
-//	    at most D)
-//	D   1 s             each partition written since is written out once: synced, so that it
-//	    (Options.       survives a power failure. One partition at a time is synced, on the tick
-//	    Interval)       that its hash picks, or when its oldest write has waited D
-//	    30 s            consumer.offset, for operators and older releases, is written at most this
-//	                    often, first 30 s after the prime
+//   - Every tick T ([Options.Tick], 100 ms), each changed partition gets a new record in its
+//     consumer.ahead file. The record is in the page cache and survives a process crash.
+//   - Every durability interval D ([Options.Interval], 1 s), each changed partition is synced once
+//     and then survives a power loss. This is called a writeout. Writeouts are staggered: each runs
+//     on the tick that the partition's hash selects, or once its oldest write has waited D.
+//   - At most every 30 s, starting 30 s after the prime, the frontier is copied to consumer.offset
+//     for operators and older releases.
 //
-// While a partition is in use its consumer.offset is written without a sync. It is synced once the
-// partition has been quiet for 30 s after such a write, and by Close.
+// consumer.offset is not synced while its partition is busy. It is synced after 30 s without a
+// change, and by Close.
 //
-// # The states of a partition
+// # Partition states
 //
 //	          Dirty              prime           window write
 //	unknown ────────► not primed ─────► idle ───────────────────► unsynced
@@ -37,115 +36,113 @@
 //	any state, directory gone or replaced ──► abandoned: nothing is written until Forget
 //	any state, Forget                     ──► unknown
 //
+// Priming makes the file that is already on disk durable, so that later writes can rely on it.
+//
 // # Invariants
 //
-//	C1  A record holds settled offsets only, all from one snapshot of the live lease table
+//	C1  A record holds only settled offsets, all from one snapshot of the live lease table
 //	    (COM-18, COM-63).
-//	C2  One of the two slots of consumer.ahead is the anchor: it holds the newest record known to
-//	    be durable, and is not written. Ticks write the other slot, the window. The roles swap
-//	    exactly when a sync succeeded that began after the last window write (COM-13 to COM-16).
-//	C3  No window is written before the partition's prime has made the newest record and the name
-//	    of the file durable (COM-20 to COM-25).
-//	C4  Bytes go only into files opened inside a directory that the prime had open, while the path
-//	    led to it. The committer never makes a directory (COM-40 to COM-45).
-//	C5  After Forget has returned, no snapshot taken before it is written (COM-39).
+//	C2  One of the two slots in consumer.ahead is the anchor: it holds the newest record known to
+//	    be durable and is never written. Ticks write the other slot, the window. They swap roles
+//	    exactly when a sync that began after the last window write succeeds (COM-13 to COM-16).
+//	C3  No window is written until the prime has made the newest record and the file's directory
+//	    entry durable (COM-20 to COM-25).
+//	C4  Writes go only to files opened within the primed directory while its path still resolved
+//	    to it. The committer never creates a directory (COM-40 to COM-45).
+//	C5  Once Forget returns, no earlier snapshot is written (COM-39).
 //	C6  A descriptor is evicted only when everything written through it is durable (COM-34).
-//	C7  A failed partition stays dirty, and no other partition fails because of it (COM-62).
+//	C7  A partition that fails stays dirty, and does not affect the others (COM-62).
 //
 // # consumer.ahead
 //
-// Two slots of 4096 bytes, slot i at i*4096. A slot is zeros, or one record, little-endian:
+// The file has two slots of 4096 bytes. Each is either all zeros or one little-endian record:
 //
 //	offset size
 //	     0    4 magic "NAAH"
 //	     4    1 version, 2
-//	     5    1 encoding of the payload: 1 bitmap, 2 runs
+//	     5    1 payload encoding: 1 bitmap, 2 runs
 //	     6    2 zero
-//	     8    8 identity of partition and incarnation, given by the caller
-//	    16    8 sequence, from 1; the valid slot with the higher one wins
-//	    24    8 frontier, the last offset up to which all are settled; -1: none
-//	    32    4 count of offsets above the frontier in the payload, at most 1<<20
-//	    36    4 length of the payload in bytes, at most 4052
+//	     8    8 identity of the partition and incarnation, supplied by the caller
+//	    16    8 sequence number, from 1; the valid slot with the higher one wins
+//	    24    8 frontier, inclusive; -1 if nothing is settled
+//	    32    4 number of offsets in the payload, at most 1<<20
+//	    36    4 payload length in bytes, at most 4052
 //	    40    4 CRC-32C over bytes 0 to 39 and the payload
 //	    44      payload
 //
-// Only the record is written, padded with zeros to whole sectors. Bytes behind it, from an older
-// and longer record, mean nothing.
+// Only the record is written, zero-padded to a sector boundary. Any bytes left after it by an
+// older, longer record are ignored.
 //
-//	bitmap  Bit i, from the least significant of the first byte, is the offset frontier+1+i.
-//	        The last byte is not zero. A bitmap spans 32,416 offsets, so the default caps of
-//	        1024 + 1024 always fit.
-//	runs    Pairs of uvarints: the number of offsets to skip, then the number of settled offsets.
-//	        The first skip starts at frontier+1, each later one behind the last run.
+//	bitmap  Bit i, counting from the least significant bit of the first byte, stands for offset
+//	        frontier+1+i. The last byte is nonzero. A bitmap spans 32,416 offsets, so the default
+//	        caps of 1024 + 1024 always fit.
+//	runs    Pairs of uvarints: how many offsets to skip, then how many are settled. The first skip
+//	        starts at frontier+1, and each later one at the end of the previous run.
 //
-// The writer takes the shorter encoding. If neither holds all offsets, it takes the one that holds
-// more of the lowest (COM-36). All constants are frozen; a change is a new version.
+// The writer picks the shorter encoding. If neither can hold all the offsets, it picks the one that
+// holds more of the lowest (COM-36). These constants are frozen; changing one requires a new
+// version.
 //
-// The copy that a move makes may hold slot 0 only. A short file reads as if its missing part were
-// zeros.
+// A copy installed by a partition move may contain only slot 0. The missing part of a short file
+// reads as zeros.
 //
 // # consumer.offset
 //
-// The frontier as 8 bytes, big-endian, overwritten in place by one write within one sector. A file
-// of another size counts as absent, and so does a number below -1. A missing file, or one of a
-// wrong size, is replaced through consumer.offset.tmp, because a size that becomes durable before
-// its contents would read as frontier 0. Every reader of a persisted frontier takes the larger one
-// of the two files: use [Recover].
+// The file holds the frontier as 8 big-endian bytes, overwritten in place with a single-sector
+// write. It counts as absent if it has any other size or holds a value below -1. A missing or
+// wrongly sized file is replaced via consumer.offset.tmp, because a size that became durable before
+// the contents would read as frontier 0. Readers must take the larger frontier of the two files, as
+// [Recover] does.
 //
 // # Crash safety
 //
-//   - Tick: after a power failure the window is torn or whole. A torn one fails its checksum, and
-//     the anchor counts. The death of the process cannot tear it, because a slot is one page of the
-//     cache.
-//   - Device: an ordinary sync may leave bytes in the drive's own cache (macOS,
-//     [vfs.DeviceSyncer]). There, "sync" in this list means two steps: each file of a tick is
-//     synced, then each device is flushed once. Roles swap, and a prime counts, only after the
-//     flush. A failed flush fails the partitions on that device and no others.
-//   - Writeout: the sync is the commit point. Before it both records are possible, and both are
-//     right. After a failed sync the anchor stands, and the next tick writes the whole window
-//     again, because a sync after a failed one proves nothing about the pages that were dirty
-//     before (D4).
-//   - Prime: the newest record may be only in the page cache of a dead process, while the slot of
-//     the first window write is the durable one. So before any window write the prime writes the
-//     newest record again, unchanged, and syncs file and directory. Rewriting changes no byte on a
-//     disk that has the record (D5). It makes the sync real if a failed sync of the dead process
-//     left lost pages clean. After a failed sync of a prime the file is rebuilt under a new name
-//     and renamed over the old one.
-//   - Resync: after an unclean start the same prime runs within an interval, even without an ack.
-//     For a partition without a lease table the committer keeps nothing afterwards. Forget requests
-//     a resync by itself if something was not durable yet.
+//   - Tick: a power loss may tear the window, which then fails its checksum, and recovery falls back
+//     to the anchor. A process crash cannot tear it, because a slot is a single page.
+//   - Device cache: on macOS an ordinary sync may leave data in the drive's cache (see
+//     [vfs.DeviceSyncer]). There, each sync in this list has two steps: every file in the tick is
+//     synced, and then each device is flushed once. Roles swap and primes complete only after the
+//     flush. A failed flush affects only the partitions on that device.
+//   - Writeout: the sync is the commit point. Before it, recovery may find either record, and both
+//     are correct. After a failed sync the anchor stands and the next tick rewrites the whole
+//     window, because a later sync says nothing about pages that were dirty before (rule D4 in
+//     package vfs).
+//   - Prime: the newest record may exist only in the page cache, left there by a crashed process,
+//     while the slot about to become the window holds the only durable one. The prime therefore
+//     rewrites the newest record unchanged and syncs the file and directory. This is harmless if the
+//     record is already on disk (D5), and forces it out if an earlier failed sync left its pages
+//     marked clean. If the prime's own sync fails, the file is rebuilt and renamed into place.
+//   - Resync: after an unclean shutdown, the same prime runs within one interval even if there are
+//     no acks. No state is kept for a partition without a lease table. Forget schedules a resync
+//     itself if anything was unsynced.
 //   - consumer.offset is written after the writeout, so it is never ahead of the settled offsets. A
-//     power loss may bring back an older one. Nothing is lost by that, because consumer.ahead has a
-//     higher frontier.
-//   - Clamping: when a recovered frontier is above the log ([Report].Clamped), [Reseed] must make
-//     the files hold the clamped state before new records get those offsets.
+//     power loss may roll it back, which is harmless because consumer.ahead has a higher frontier.
+//   - Clamping: if the recovered state extends past the end of the log ([Report.Clamped]), [Reseed]
+//     must persist the clamped state before new records reuse those offsets.
 //
 // # Directories and descriptors
 //
-// A prime opens the partition's directory, opens consumer.ahead in it, and confirms that the path
-// still leads to that directory. It keeps the identities of both, and the file's descriptor, but
-// not the directory's. So the committer has one descriptor per partition, at most Options.MaxOpen,
-// plus two for the running operation. To write consumer.offset it opens the directory again.
+// A prime opens the partition's directory, opens consumer.ahead within it, and confirms that the
+// path still resolves to that directory. It remembers both identities but keeps only the file open,
+// so the committer holds one descriptor per partition, up to [Options.MaxOpen], plus two for the
+// operation in progress. Writing consumer.offset reopens the directory.
 //
-// A writeout checks by path that directory and file are still those of the prime. A window write
-// through an open descriptor checks that only after an error, because it can reach no other file
-// than the primed one.
+// Each writeout checks that the paths still resolve to the primed directory and file. A window
+// write through an open descriptor cannot reach any other file, so it checks only after an error.
 //
-// If a path is gone or leads elsewhere, the committer abandons the partition: it writes nothing
-// until the partition's Forget. Every other error is reported, and the next tick tries again.
+// If a path is gone or resolves to something else, the committer abandons the partition and writes
+// nothing for it until Forget. Any other error is reported and retried on the next tick.
 //
-// A directory that is gone at the prime has the same effect. Waiting for the path to come back
-// could put the acks of one incarnation into the directory of the next one. If State names the
-// directory that seeded the lease table, a prime refuses every other one.
+// A partition whose directory is missing at prime time is abandoned too, because waiting for the
+// path to reappear could write one incarnation's acks into the next one's directory. If [State.Dir]
+// is set, a prime rejects any other directory.
 //
-// # Files of the package
+// # Source layout
 //
-//   - committer.go: Committer, its task and its methods; tick.go: the steps of a tick; close.go:
-//     the last tick; current.go: the partition that the task works on
-//   - roles.go, schedule.go, eviction.go: decisions without I/O: which slot is written, which
-//     partitions are due, which descriptor is closed
-//   - prime.go, window.go, offsetfile.go: the three kinds of writes; flush.go: devices with a cache
-//     of their own; identity.go: access by path
-//   - slot.go: the bytes of a slot; files.go: reading both files; recover.go: Recover, Reseed
-//   - options.go, event.go, exact.go
+//   - committer.go, options.go, event.go, recover.go: the API
+//   - tick.go, close.go: the task's steps, and its exclusion with Forget
+//   - roles.go, schedule.go, eviction.go: I/O-free decisions about which slot to write, which
+//     partitions are due and which descriptor to close
+//   - prime.go, window.go, offsetfile.go, flush.go: the writes and device flushes
+//   - identity.go: verified access by path
+//   - slot.go, files.go: encoding and reading the state files
 package committer

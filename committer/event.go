@@ -6,45 +6,47 @@ import (
 	"narad/env"
 )
 
-// Texts of the log lines that a listener writes for [TickLate], [WriteoutLate] and [Abandoned].
+// Log messages for the [TickLate], [WriteoutLate] and [Abandoned] events.
 const (
-	// TickLateText has the attributes partitions, flush_took and interval (the tick).
+	// TickLateText is logged with the attributes partitions, flush_took and interval (the tick).
 	TickLateText = "consumer offset commits cannot keep to their interval: persisted offsets lag acks by about the flush time"
-	// WriteoutLateText has the attributes partitions, oldest and durability_interval.
+	// WriteoutLateText is logged with the attributes partitions, oldest and durability_interval.
 	WriteoutLateText = "consumer offsets wait longer than their durability interval for a device flush: a power loss would redeliver more acks than it promises"
-	// AbandonedText has the attributes topic and partition.
+	// AbandonedText is logged with the attributes topic and partition.
 	AbandonedText = "consumer offsets: partition directory removed or replaced under its persisted state; its acks are not persisted until the partition is dropped"
 )
 
-// Event is something that the committer did or found. It has one of the types below.
+// Event is a notification passed to [Options.Event]. It is one of [Primed], [WindowWritten],
+// [WrittenOut], [OffsetFileWritten], [Evicted], [Reopened], [Abandoned], [Forgotten], [TickDone],
+// [TickLate], [WriteoutLate] and [Closed].
 type Event interface{ event() }
 
-// Primed reports an attempt to prime a partition. After an error the next tick tries again; nothing
-// else changes for later ticks.
+// Primed reports an attempt to prime a partition. A failed attempt is retried on the next tick.
 type Primed struct {
 	Key     Key
 	Created bool // consumer.ahead was created
-	Anchor  int  // slot of the newest record; -1: none
+	Anchor  int  // slot holding the newest record, or -1
 	Start   env.Instant
 	End     env.Instant
 	Err     error
 }
 
-// WindowWritten reports a write into the window. The record is in the page cache from End on.
+// WindowWritten reports a write to the window slot. If Err is nil, the record is in the page cache
+// as of End.
 type WindowWritten struct {
 	Key        Key
 	Slot       int
 	Sequence   uint64
 	Committed  int64 // frontier in the record
-	Ahead      int   // number of offsets above the frontier in the snapshot
-	Stored     int   // number of these offsets that fit into the record: the lowest
+	Ahead      int   // offsets above the frontier in the snapshot
+	Stored     int   // how many of those fit in the record, lowest first
 	SnapshotAt env.Instant
 	End        env.Instant
 	Err        error
 }
 
-// WrittenOut reports a writeout. Without Err the last written record is durable, and its slot is
-// the anchor.
+// WrittenOut reports a writeout. If Err is nil, the last record written is durable and its slot is
+// now the anchor.
 type WrittenOut struct {
 	Key       Key
 	Slot      int
@@ -55,65 +57,63 @@ type WrittenOut struct {
 	Err       error
 }
 
-// OffsetFileWritten reports that consumer.offset was written with the durable frontier.
+// OffsetFileWritten reports a write of the durable frontier to consumer.offset.
 type OffsetFileWritten struct {
 	Key      Key
 	Frontier int64
 	Created  bool // the file was created, or replaced because its size was wrong
-	Durable  bool // the file was synced; readers see the frontier in any case
+	Durable  bool // the file was also synced
 	End      env.Instant
 	Err      error
 }
 
-// Evicted reports that the descriptor of a partition was closed to make room for another one.
+// Evicted reports that a partition's descriptor was closed to make room for another.
 type Evicted struct{ Key Key }
 
-// Reopened reports that consumer.ahead of a primed partition was opened again. OneOff means that it
-// was opened for one operation only, because no other descriptor could be closed.
+// Reopened reports that a primed partition's consumer.ahead was reopened. OneOff is set if no
+// descriptor could be evicted, so that the file was opened for a single operation.
 type Reopened struct {
 	Key    Key
 	OneOff bool
 	Err    error
 }
 
-// Abandoned reports that a partition's directory was removed or replaced although its lease table
-// lives.
+// Abandoned reports that a partition's directory was removed or replaced while its lease table was
+// live.
 type Abandoned struct {
 	Key Key
-	// Retired means that the topic is being deleted or purged at this moment: its directory goes
-	// first, and nothing is wrong.
+	// Retired is set if this is expected, because the topic is being deleted or purged.
 	Retired bool
 }
 
-// Forgotten reports that the committer keeps nothing for a partition any more.
+// Forgotten reports that the committer no longer keeps any state for a partition.
 type Forgotten struct{ Key Key }
 
 // TickDone reports the end of a tick.
 type TickDone struct {
-	Partitions int // number of partitions that the tick wrote, or tried to write
+	Partitions int // partitions written or attempted
 	Start      env.Instant
 	Took       time.Duration
-	Primed     int   // number of attempts to prime
-	Failed     int   // number of failed operations
-	Err        error // error of the first one
+	Primed     int   // primes attempted
+	Failed     int   // operations that failed
+	Err        error // the first failure
 }
 
-// TickLate is the warning of [TickLateText], sent at most once a minute.
+// TickLate warns, at most once a minute, that a tick took longer than the tick interval.
 type TickLate struct {
 	Partitions int
 	Took       time.Duration
 	Interval   time.Duration // the tick
 }
 
-// WriteoutLate is the warning of [WriteoutLateText], sent at most once a minute.
+// WriteoutLate warns, at most once a minute, that writeouts are falling behind.
 type WriteoutLate struct {
-	Partitions int           // number of partitions that wait longer than twice the interval
+	Partitions int           // partitions that have waited more than twice the interval
 	Oldest     time.Duration // the longest wait
 	Interval   time.Duration // the durability interval
 }
 
-// Closed reports that the committer has stopped. Without Err both files of every partition are
-// exact and durable.
+// Closed reports that the committer has stopped. Err is the result of [Committer.Close].
 type Closed struct{ Err error }
 
 func (Primed) event()            {}

@@ -2,24 +2,22 @@ package committer
 
 import "narad/internal/minheap"
 
-// evictionHeap holds the descriptors that may be closed. The one whose partition was written
-// longest ago comes first (COM-34).
+// evictionHeap orders the evictable descriptors, least recently written first (COM-34).
 //
-// An entry becomes stale when its partition is written again or loses its descriptor. Nearly every
-// partition does so before its turn comes. Searching the heap each time would cost more than
-// skipping stale entries at the end, so they stay until then.
+// An entry goes stale when its partition is written again or loses its descriptor, as nearly all do
+// before reaching the top. Stale entries are skipped lazily, which is cheaper than finding and
+// removing them.
 //
-// The key of an entry is lastWrite, which no two partitions share.
+// Entries are keyed by lastWrite, which is unique.
 type evictionHeap struct {
 	entries minheap.Heap[uint64, *consumerFile]
 }
 
 type evictionEntry minheap.Entry[uint64, *consumerFile]
 
-// isValid reports whether the entry is not stale.
 func (v evictionEntry) isValid() bool { return v.Value.lastWrite == v.Key && v.Value.evictable() }
 
-// offer adds p unless it has an entry.
+// offer adds p unless it already has a current entry. held is the number of open descriptors.
 func (vs *evictionHeap) offer(p *consumerFile, held int) {
 	if p.offered == p.lastWrite {
 		return
@@ -31,10 +29,10 @@ func (vs *evictionHeap) offer(p *consumerFile, held int) {
 	}
 }
 
-// minEvictions is the number of entries below which a sweep for stale ones is not worth its cost.
+// minEvictions is the heap size below which sweeping is not worthwhile.
 const minEvictions = 64
 
-// take removes and returns the first partition with a valid entry, or nil if there is none.
+// take removes and returns the least recently written evictable partition, or nil.
 func (vs *evictionHeap) take() *consumerFile {
 	for len(vs.entries) > 0 {
 		first := evictionEntry(vs.entries.Pop())
@@ -46,7 +44,7 @@ func (vs *evictionHeap) take() *consumerFile {
 	return nil
 }
 
-// withdraw allows a new entry for the partition.
+// withdraw allows the partition to be offered again.
 func (v evictionEntry) withdraw() {
 	if v.Value.offered == v.Key {
 		v.Value.offered = 0

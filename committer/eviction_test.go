@@ -9,8 +9,8 @@ import (
 	"narad/env/vfs"
 )
 
-// nothing is an open file that no test calls.
-type nothing struct{ vfs.File }
+// unusedFile is an open file that is never called.
+type unusedFile struct{ vfs.File }
 
 // COM-34: the evicted descriptor is always that of the partition written longest ago, among those
 // that may be closed. There is one exactly when any may be closed, and the memory for all others is
@@ -19,7 +19,7 @@ func TestVictims(t *testing.T) {
 	took, swept := 0, false
 	for seed := range uint64(20) {
 		rng := rand.New(rand.NewPCG(seed, 1))
-		r := newRoster(Options{Interval: 1e9, Tick: 1e8, MaxOpen: 1 << 20})
+		r := newSchedule(Options{Interval: 1e9, Tick: 1e8, MaxOpen: 1 << 20})
 		parts := make([]*consumerFile, 1+rng.IntN(60))
 		for i := range parts {
 			parts[i] = &consumerFile{key: part0(i)}
@@ -50,7 +50,7 @@ func TestVictims(t *testing.T) {
 				}
 			case what < 5:
 				if p.handle == nil {
-					r.keepOpen(p, nothing{})
+					r.keepOpen(p, unusedFile{})
 				}
 				r.relist(p)
 			case what < 8:
@@ -69,7 +69,7 @@ func TestVictims(t *testing.T) {
 	require.True(t, swept)
 }
 
-// longestAgo is the victim by looking at all.
+// longestAgo finds the eviction victim by linear search.
 func longestAgo(parts []*consumerFile) (victim *consumerFile) {
 	for _, p := range parts {
 		if p.evictable() && p.lastWrite > 0 && (victim == nil || p.lastWrite < victim.lastWrite) {
@@ -81,7 +81,7 @@ func longestAgo(parts []*consumerFile) (victim *consumerFile) {
 
 // COM-39, COM-45: the committer leaves a partition alone that is being forgotten, was forgotten, or
 // is abandoned.
-func TestWithPart(t *testing.T) {
+func TestWithFile(t *testing.T) {
 	r := newRig(t, 1, nil)
 	k := part0(0)
 	r.ack(k, 0)

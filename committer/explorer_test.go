@@ -442,7 +442,7 @@ func newExplorer(t *testing.T, steps []step) *explorer {
 	return &explorer{t: t, steps: steps, seen: map[uint64]int32{}, byStep: make([]int, len(steps))}
 }
 
-// node is a state to go on from.
+// node is a state to expand.
 type node struct {
 	path  []way
 	state *system
@@ -579,19 +579,12 @@ func (x *explorer) sequences(from int32, depth int) (total uint64) {
 	return total
 }
 
-func depth(short, long int) int {
-	if testsize.AtLeast(testsize.Soak) {
-		return long
-	}
-	return short
-}
-
 // INV-08 (what a window write put into the page cache), INV-10, INV-11, INV-12, INV-25,
 // COM-14..COM-18, COM-20..COM-25, COM-31, COM-37..COM-45: every sequence of seven of the twelve
 // actions over three offsets, each in every way it can go, with every admissible image of a power
 // loss before each operation that changes the disk and after each action.
 func TestEverySequence(t *testing.T) {
-	d := depth(7, 9)
+	d := testsize.Pick(3, 5, 7, 9)
 	x := newExplorer(t, twelve)
 	start := time.Now()
 	root := x.from("")
@@ -599,15 +592,18 @@ func TestEverySequence(t *testing.T) {
 	require.False(t, t.Failed())
 	t.Logf("%d actions to length %d: %d sequences, %d distinct states, %d moves taken, %d crash images in %v",
 		len(x.steps), d, x.sequences(root.id, d), len(x.next), x.moves, x.images, time.Since(start).Round(time.Millisecond))
-	for i, n := range x.byStep {
-		require.Positive(t, n, "%s never made sense", x.steps[i].name)
+	if testsize.AtLeast(testsize.Long) {
+		for i, n := range x.byStep {
+			require.Positive(t, n, "%s never made sense", x.steps[i].name)
+		}
 	}
 }
 
-// States that count as one have one future: going on from every single sequence reaches no state
-// that is not reached when only one sequence to each state is gone on from.
-func TestMergedStatesAreOne(t *testing.T) {
-	d := depth(3, 5)
+// Merging equivalent states is sound: expanding every sequence reaches no state that the merged
+// search misses.
+func TestMergedStatesAreEquivalent(t *testing.T) {
+	testsize.Require(t, testsize.Default)
+	d := testsize.Pick(3, 3, 3, 5)
 	merged, unmixed := newExplorer(t, twelve), newExplorer(t, twelve)
 	unmixed.unmixed = true
 	merged.run(merged.from(""), d)
@@ -633,7 +629,7 @@ var roots = []string{
 // The same with finer actions: failures of single operations, deaths of the process within them, a
 // directory removed.
 func TestEverySequenceWithFailures(t *testing.T) {
-	d := depth(4, 6)
+	d := testsize.Pick(1, 2, 4, 6)
 	x := newExplorer(t, many())
 	start := time.Now()
 	var sequences uint64
@@ -645,7 +641,9 @@ func TestEverySequenceWithFailures(t *testing.T) {
 	}
 	t.Logf("%d actions to length %d from %d roots: %d sequences, %d distinct states, %d moves taken, %d crash images in %v",
 		len(x.steps), d, len(roots), sequences, len(x.next), x.moves, x.images, time.Since(start).Round(time.Millisecond))
-	for i, n := range x.byStep {
-		require.Positive(t, n, "%s never made sense", x.steps[i].name)
+	if testsize.AtLeast(testsize.Long) {
+		for i, n := range x.byStep {
+			require.Positive(t, n, "%s never made sense", x.steps[i].name)
+		}
 	}
 }

@@ -18,10 +18,10 @@ const (
 
 const offsetSize = 8
 
-// CorruptError reports an unusable place in a state file. Readers go on without it.
+// CorruptError describes an unusable slot or state file. Recovery treats it as absent.
 type CorruptError struct {
-	File   string // name below the partition's directory
-	Offset int64  // of the slot in the file
+	File   string // name within the partition's directory
+	Offset int64  // byte offset of the slot
 	Cause  error
 }
 
@@ -31,26 +31,26 @@ func (e *CorruptError) Error() string {
 
 func (e *CorruptError) Unwrap() error { return e.Cause }
 
-// SlotReport is the content of one slot of consumer.ahead.
+// SlotReport describes one slot of consumer.ahead.
 type SlotReport struct {
 	Identity uint64
 	Sequence uint64
 	State    State
-	// Err is the reason why the slot is unusable: a [CorruptError]. The fields above are zero then,
-	// except for a slot with a foreign identity.
+	// Err is a *[CorruptError] if the slot is unusable. The fields above are then zero, unless the
+	// cause is [ErrForeign].
 	Err error
-	// Lost is the reason why a usable slot does not win; empty if it wins.
+	// Lost explains why a usable slot was not chosen. It is empty for the chosen one.
 	Lost string
 
 	raw []byte // the record's bytes, padded to whole sectors
 }
 
-// Slots is the content of consumer.ahead.
+// Slots describes a consumer.ahead file.
 type Slots struct {
 	Exists bool
 	Size   int64
 	Slot   [slotCount]SlotReport
-	// Newest is the slot that recovery takes; -1: no slot is usable.
+	// Newest is the index of the slot that recovery uses, or -1 if neither is usable.
 	Newest int
 }
 
@@ -64,9 +64,9 @@ func (s *Slots) unwritten() bool {
 	return true
 }
 
-// ReadSlots reads consumer.ahead in dir, without changing anything. The result names the winning
-// slot, and the reason why the other one lost. If identity is zero, slots of any identity are
-// usable. A missing file is no error.
+// ReadSlots reads consumer.ahead in dir without modifying it. If identity is zero, slots with any
+// identity are usable. A missing or corrupt file is described in the result; only I/O errors are
+// returned.
 func ReadSlots(dir vfs.Dir, identity uint64) (Slots, error) {
 	f, err := dir.Open(AheadFile)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -94,8 +94,7 @@ func readSlots(f vfs.File, identity uint64) (Slots, error) {
 	return s, nil
 }
 
-// chooseSlots decodes the bytes of consumer.ahead, which may be cut short, and chooses the newest
-// slot.
+// chooseSlots decodes the possibly truncated contents of consumer.ahead and picks the newest slot.
 func chooseSlots(data []byte, identity uint64) Slots {
 	s := Slots{Newest: noSlot}
 	for i := range s.Slot {
@@ -134,7 +133,7 @@ func reportSlot(slot []byte, index int, identity uint64) SlotReport {
 	return report
 }
 
-// newer reports whether a wins over b: by sequence, and by frontier between equal sequences.
+// newer reports whether a supersedes b: by sequence number, then by frontier.
 func newer(a, b SlotReport) bool {
 	if a.Sequence != b.Sequence {
 		return a.Sequence > b.Sequence
@@ -149,12 +148,12 @@ func lostTo(loser, winner SlotReport) string {
 	return fmt.Sprintf("sequence %d is below %d", loser.Sequence, winner.Sequence)
 }
 
-// Reasons why consumer.offset holds no frontier.
+// Causes of a [CorruptError] for consumer.offset.
 var (
-	// ErrSize reports a consumer.offset that is not 8 bytes long.
-	ErrSize = errors.New("consumer.offset has a wrong size")
-	// ErrFrontier reports a consumer.offset that holds a number below -1.
-	ErrFrontier = errors.New("consumer.offset holds no frontier")
+	// ErrSize means that the file is not 8 bytes long.
+	ErrSize = errors.New("consumer.offset has the wrong size")
+	// ErrFrontier means that the file holds a value below -1.
+	ErrFrontier = errors.New("consumer.offset holds an invalid frontier")
 )
 
 func decodeOffset(b []byte) (int64, error) {
@@ -172,8 +171,8 @@ func encodeOffset(frontier int64) []byte {
 	return binary.BigEndian.AppendUint64(nil, uint64(frontier))
 }
 
-// readOffset reads consumer.offset in dir. The frontier is -1 if the file is missing, or if its
-// contents count as absent; absent is then the reason.
+// readOffset reads consumer.offset in dir. The frontier is -1 if the file is missing or invalid; in
+// the latter case absent says why.
 func readOffset(dir vfs.Dir) (frontier int64, absent error, err error) {
 	f, err := dir.Open(OffsetFile)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -183,7 +182,7 @@ func readOffset(dir vfs.Dir) (frontier int64, absent error, err error) {
 		return -1, nil, fmt.Errorf("committer: open %s: %w", OffsetFile, err)
 	}
 	defer f.Close()
-	data := make([]byte, offsetSize+1) // one more byte, to notice a file that is too long
+	data := make([]byte, offsetSize+1) // the extra byte detects an oversized file
 	n, err := f.ReadAt(data, 0)
 	if err != nil && err != io.EOF {
 		return -1, nil, fmt.Errorf("committer: read %s: %w", OffsetFile, err)

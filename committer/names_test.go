@@ -10,7 +10,7 @@ import (
 	"narad/sim/disk"
 )
 
-// losingNames has every sync of a directory fail, and take the names that wait for it along.
+// losingNames makes every directory sync fail and drop its unsynced entries.
 func (r *rig) losingNames() {
 	r.hook = func(op disk.Op) error {
 		if op.Kind == disk.OpSyncDir {
@@ -39,7 +39,7 @@ func TestPrimeAfterALostName(t *testing.T) {
 
 // D4: a prime failed before its sync of the directory and left a name, and the sync of another task
 // lost it.
-func TestPrimeAfterSomebodyLostItsName(t *testing.T) {
+func TestPrimeAfterAnotherTaskLostItsName(t *testing.T) {
 	r := newRig(t, 1, nil)
 	k := part0(0)
 	r.ack(k, 0)
@@ -55,7 +55,7 @@ func TestPrimeAfterSomebodyLostItsName(t *testing.T) {
 }
 
 // D4, COM-28: a consumer.offset whose name is not known to be durable is put in place once more.
-func TestLevelAfterALostName(t *testing.T) {
+func TestOffsetFileAfterLostName(t *testing.T) {
 	r := newRig(t, 1, nil)
 	k := part0(0)
 	r.ack(k, 0)
@@ -78,9 +78,9 @@ func TestLevelAfterALostName(t *testing.T) {
 	}
 }
 
-// D4: the committer has the directory's turn whenever it syncs it, and whenever it has made a name
-// that is not synced.
-func TestNamesAreMadeInTurn(t *testing.T) {
+// D4: the committer holds the Naming lock whenever it syncs the directory or has an unsynced entry
+// in it.
+func TestDirectoryChangesHoldNamingLock(t *testing.T) {
 	var turn *env.Mutex
 	r := newRig(t, 1, func(o *Options) { o.Naming = func(Key) *env.Mutex { return turn } })
 	turn = r.c.env.NewMutex()

@@ -8,7 +8,7 @@ import (
 	"narad/env/vfs"
 )
 
-// offsetFileStep writes consumer.offset of a quiet partition.
+// offsetFileStep brings a quiet partition's consumer.offset up to date.
 func (c *Committer) offsetFileStep(p *consumerFile) {
 	c.withFile(p, func(p *consumerFile) {
 		if p.offsetFileBehind() {
@@ -17,13 +17,12 @@ func (c *Committer) offsetFileStep(p *consumerFile) {
 	})
 }
 
-// writeOffsetFile writes the durable frontier into consumer.offset.
+// writeOffsetFile writes the durable frontier to consumer.offset.
 //
-// While a partition is in use its consumer.offset is written without a sync. It is synced once,
-// after 30 s without change, and at Close. These syncs suffice, because every reader takes
-// the larger frontier of both files, and consumer.ahead has it (COM-32).
+// The file is synced only after 30 s without a change, and on Close. That is enough because
+// readers take the larger frontier of the two files, and consumer.ahead has it (COM-32).
 //
-// p.offsetExact means that the file already holds the frontier, so that only the sync is missing.
+// If p.offsetExact is set, the file already holds the frontier and only the sync is outstanding.
 func (c *Committer) writeOffsetFile(p *consumerFile) {
 	ev := OffsetFileWritten{Key: p.key, Frontier: p.durable, Durable: c.force || p.offsetExact}
 	done, err := c.overwriteQuickly(p, ev.Durable)
@@ -49,9 +48,8 @@ func (c *Committer) writeOffsetFile(p *consumerFile) {
 	c.o.Event(ev)
 }
 
-// overwriteQuickly does the same as writeOffsetFileByPath for the usual case: the file exists and
-// only needs to be overwritten, and the file system opens a directory and a file in it at once.
-// Otherwise done is false, and nothing has changed.
+// overwriteQuickly is the fast path of writeOffsetFileByPath, for when the file exists and the file
+// system can open it and its directory in one call. If done is false, nothing was modified.
 func (c *Committer) overwriteQuickly(p *consumerFile, durably bool) (done bool, err error) {
 	w, ok := c.o.Root.(vfs.Walker)
 	if !ok || p.unnamed {
@@ -103,8 +101,8 @@ func (c *Committer) writeOffsetFileIn(p *consumerFile, dir vfs.Dir, durably bool
 			return false, overwrite(f, p.durable, durably)
 		}
 	}
-	// If the size of a new file became durable before its contents, readers would see a frontier of
-	// zero. So the whole file is replaced.
+	// Replace the file atomically. If a new file's size became durable before its contents, readers
+	// would see frontier 0.
 	turn := c.o.Naming(p.key)
 	turn.Lock()
 	defer turn.Unlock()
@@ -113,7 +111,7 @@ func (c *Committer) writeOffsetFileIn(p *consumerFile, dir vfs.Dir, durably bool
 	return true, err
 }
 
-// overwrite sets consumer.offset in place, by one write within one sector.
+// overwrite updates consumer.offset in place with a single-sector write.
 func overwrite(f vfs.File, frontier int64, durably bool) error {
 	_, err := f.WriteAt(encodeOffset(frontier), 0)
 	if err == nil && durably {

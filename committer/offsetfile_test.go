@@ -12,8 +12,8 @@ import (
 // seconds is how many ticks they take.
 const seconds = 10
 
-// levels are the frontiers that consumer.offset of k was brought to, and whether each was synced.
-func (r *rig) levels(k Key) (frontiers []int64, durable []bool) {
+// offsetWrites returns the frontiers written to k's consumer.offset, and whether each was synced.
+func (r *rig) offsetWrites(k Key) (frontiers []int64, durable []bool) {
 	for _, l := range all[OffsetFileWritten](r) {
 		if l.Key == k {
 			require.NoError(r.t, l.Err)
@@ -35,9 +35,9 @@ func (r *rig) lasting(k Key, v int64) {
 	}
 }
 
-// COM-29, COM-31, Q-12: consumer.offset of a partition in use is not synced, that of one that
-// became quiet is, half a minute after its last level, and then nothing more is done.
-func TestLevelIsSyncedWhenQuiet(t *testing.T) {
+// COM-29, COM-31, Q-12: consumer.offset is not synced while its partition is busy. It is synced
+// once, 30 s after its last write, when the partition goes quiet.
+func TestOffsetFileSyncedWhenQuiet(t *testing.T) {
 	r := newRig(t, 1, nil)
 	k := part0(0)
 	r.place(k, OffsetFile, encodeOffset(-1))
@@ -57,17 +57,17 @@ func TestLevelIsSyncedWhenQuiet(t *testing.T) {
 		}
 	}
 	use(100 * seconds)
-	_, durable := r.levels(k)
+	_, durable := r.offsetWrites(k)
 	require.Equal(t, []bool{false, false, false}, durable)
 	require.Zero(t, syncs)
 
 	r.ticks(32 * seconds) // it trailed, and is brought level
-	frontiers, durable := r.levels(k)
+	frontiers, durable := r.offsetWrites(k)
 	require.Equal(t, next-1, frontiers[3])
 	require.False(t, durable[3])
 	require.False(t, r.c.Exact(k))
 	r.ticks(32 * seconds)
-	frontiers, durable = r.levels(k)
+	frontiers, durable = r.offsetWrites(k)
 	require.Equal(t, []int64{next - 1, next - 1}, frontiers[3:])
 	require.True(t, durable[4])
 	require.Equal(t, 1, syncs)
@@ -77,14 +77,14 @@ func TestLevelIsSyncedWhenQuiet(t *testing.T) {
 	require.Len(t, all[OffsetFileWritten](r), 5)
 
 	use(40 * seconds) // beginning again
-	_, durable = r.levels(k)
+	_, durable = r.offsetWrites(k)
 	require.False(t, durable[len(durable)-1])
 	require.NoError(t, r.c.finish())
 	r.lasting(k, next-1)
 }
 
 // COM-31, INV-10: Close also syncs a consumer.offset that was up to date already.
-func TestCloseSyncsWhatWasLevel(t *testing.T) {
+func TestCloseSyncsCurrentOffsetFile(t *testing.T) {
 	r := newRig(t, 3, nil)
 	for i := range 3 {
 		r.place(part0(i), OffsetFile, encodeOffset(-1))
@@ -92,7 +92,7 @@ func TestCloseSyncsWhatWasLevel(t *testing.T) {
 	}
 	r.ticks(32 * seconds)
 	for i := range 3 {
-		frontiers, durable := r.levels(part0(i))
+		frontiers, durable := r.offsetWrites(part0(i))
 		require.Equal(t, []int64{0}, frontiers)
 		require.Equal(t, []bool{false}, durable)
 	}
@@ -104,7 +104,7 @@ func TestCloseSyncsWhatWasLevel(t *testing.T) {
 
 // After a failed sync the content of consumer.offset is unknown. If Close cannot sync it, it
 // returns an error.
-func TestLevelWhoseSyncFails(t *testing.T) {
+func TestOffsetFileSyncFails(t *testing.T) {
 	r := newRig(t, 1, nil)
 	k := part0(0)
 	r.place(k, OffsetFile, encodeOffset(-1))
@@ -135,7 +135,7 @@ func TestLevelWhoseSyncFails(t *testing.T) {
 
 // D4: a failed sync of consumer.offset loses the written bytes and leaves the page clean. A later
 // sync alone would do nothing.
-func TestLevelThatASyncLost(t *testing.T) {
+func TestOffsetFileRewrittenAfterFailedSync(t *testing.T) {
 	r := newRig(t, 1, nil)
 	k := part0(0)
 	r.place(k, OffsetFile, encodeOffset(-1))
@@ -158,8 +158,7 @@ func TestLevelThatASyncLost(t *testing.T) {
 	r.lasting(k, 0)
 }
 
-// A mark that comes while the partition is primed, when it has no part yet, is the same as one that
-// comes after.
+// A partition marked dirty during its prime is treated like one marked afterwards.
 func TestMarkDuringThePrime(t *testing.T) {
 	r := newRig(t, 1, nil)
 	k := part0(0)

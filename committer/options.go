@@ -10,64 +10,71 @@ import (
 	"narad/internal/base"
 )
 
-// Key names a partition of this node.
+// Key identifies a partition by its Topic (a string) and Partition (an integer).
 type Key = base.Key
 
-// State is the settled part of a partition: no consumer will get these offsets again.
+// State is the set of a partition's settled offsets, which will not be delivered again.
 type State struct {
-	// Committed is the frontier: every offset up to and including it is settled; -1: none.
+	// Committed is the frontier: every offset up to and including it is settled. It is -1, not 0,
+	// if nothing is settled.
 	Committed int64
-	// Ahead holds the settled offsets above the frontier, ascending.
+	// Ahead holds the settled offsets above the frontier, in strictly ascending order.
 	Ahead []int64
-	// Dir is the directory that seeded the lease table, or the zero ID if its owner does not know
-	// it. If set, the state is never written into another directory.
+	// Dir optionally identifies the directory that the lease table was recovered from. If it is
+	// set, the state is never written to any other directory.
 	Dir vfs.ID
 }
 
-// Bounds and default of [Options.Interval], and the longest tick, which is its default.
+// The default and bounds of [Options.Interval].
 const (
 	DefaultInterval = time.Second
 	MinInterval     = 10 * time.Millisecond
 	MaxInterval     = time.Minute
-	maxTick         = 100 * time.Millisecond
 )
 
-// OffsetFileEvery is the shortest time between two writes of a partition's consumer.offset.
+// maxTick is both the default and the upper bound of Options.Tick.
+const maxTick = 100 * time.Millisecond
+
+// DefaultMaxOpen is the default for [Options.MaxOpen].
+const DefaultMaxOpen = 128
+
+// OffsetFileEvery is the minimum time between writes of a partition's consumer.offset.
 // [Committer.Close] ignores it.
 const OffsetFileEvery = 30 * time.Second
 
-// Options configure a committer.
+// Options configures a [Committer]. Root, Path and State are required. The zero value of any other
+// field selects its default.
 type Options struct {
-	// Interval is the durability interval D: 1 s when zero, otherwise 10 ms to 60 s.
+	// Interval is the durability interval D: how long an ack can remain unsynced. It ranges from 10
+	// ms to 60 s. The default is 1 s.
 	Interval time.Duration
-	// Tick bounds the tick T, which is the smaller one of D and Tick: 100 ms when zero, otherwise
-	// 10 ms to 100 ms.
+	// Tick is how often changes are written to the page cache. It ranges from 10 ms to 100 ms and
+	// is capped at Interval. The default is 100 ms.
 	Tick time.Duration
-	// Root is the data directory. Each operation by path resolves the path below it anew. The
-	// committer never closes it.
+	// Root is the data directory, against which paths are resolved on every use. The committer does
+	// not close it.
 	Root vfs.Dir
-	// Path returns the directory of a partition, relative to Root. It must always return the same
-	// path for a key.
+	// Path returns a partition's directory relative to Root. It must always return the same path
+	// for the same key, and the directory must exist.
 	Path func(Key) string
-	// State returns the settled offsets of the live lease table of a partition, and the identity
-	// for its slots, which is not zero. It appends the offsets above the frontier to dst, which is
-	// empty.
+	// State returns the settled offsets from a partition's live lease table, and the nonzero
+	// identity to store with them, which [Recover] must later be given. It should build s.Ahead by
+	// appending to dst, which is empty. The committer reuses that slice.
 	//
-	// If ok is false, the partition has no lease table, and its state is not written. The identity
-	// then names the slots that a [Committer.Resync] may sync; zero: none.
+	// If ok is false, the partition has no lease table and nothing is written. identity then
+	// selects the slots that [Committer.Resync] may sync, or is zero for none.
 	//
-	// The committer's task calls State without holding a lock of the committer. State must not
-	// park.
+	// State is called from the committer's task, with no committer lock held. It must not park.
 	State func(k Key, dst []int64) (s State, identity uint64, ok bool)
-	// Naming returns the lock of a partition's directory. The committer holds it from each change
-	// of a name in the directory until the sync of the directory has returned, and every other task
-	// that changes names there must do the same. Otherwise a failed sync may lose the name of
-	// another task without an error there (vfs D4). Nil if no other task does so.
+	// Naming returns the lock for a partition's directory. Every task that changes the directory,
+	// including the committer, must hold it from the change until the directory sync returns.
+	// Otherwise one task's failed sync could silently drop another's entry (rule D4 in package
+	// vfs). Leave it nil if nothing else modifies these directories.
 	Naming func(Key) *env.Mutex
-	// MaxOpen is the number of consumer.ahead descriptors that stay open, at least 1.
+	// MaxOpen is the number of consumer.ahead files kept open. The default is [DefaultMaxOpen].
 	MaxOpen int
-	// Event, if set, receives the committer's events. The committer's task calls it, and for a
-	// [Forgotten] the caller of Forget. It must neither park nor call the committer.
+	// Event, if set, receives the committer's events. It is called from the committer's task, or
+	// from Forget for a [Forgotten]. It must not park or call into the committer.
 	Event func(Event)
 }
 
@@ -77,6 +84,9 @@ func (o Options) withDefaults() Options {
 	}
 	if o.Tick == 0 {
 		o.Tick = maxTick
+	}
+	if o.MaxOpen == 0 {
+		o.MaxOpen = DefaultMaxOpen
 	}
 	if o.Event == nil {
 		o.Event = func(Event) {}
@@ -91,7 +101,7 @@ func (o Options) validate() error {
 	case o.Tick < MinInterval || o.Tick > maxTick:
 		return fmt.Errorf("committer: tick %v is outside %v to %v", o.Tick, MinInterval, maxTick)
 	case o.MaxOpen < 1:
-		return fmt.Errorf("committer: %d descriptors to hold, want at least 1", o.MaxOpen)
+		return fmt.Errorf("committer: MaxOpen is %d, want at least 1", o.MaxOpen)
 	case o.Root == nil || o.Path == nil || o.State == nil:
 		return errors.New("committer: Root, Path and State must be set")
 	}

@@ -17,7 +17,7 @@ import (
 
 // COM-01, COM-31, COM-39: the real task on the real file system, with acks and forgets from many
 // goroutines.
-func TestRealWorld(t *testing.T) {
+func TestRealFS(t *testing.T) {
 	const partitions = 6
 	e := env.OS()
 	root, err := vfs.OS{}.OpenRoot(t.TempDir(), true)
@@ -107,7 +107,7 @@ func TestRealWorld(t *testing.T) {
 // COM-28, COM-29, COM-41, COM-45: on the real file system consumer.offset is made once and
 // overwritten in place from then on; a wrong size is replaced, and neither a directory in the place
 // of the primed one nor a link is written to.
-func TestLevelOnTheSystem(t *testing.T) {
+func TestOffsetFileOnRealFS(t *testing.T) {
 	path := t.TempDir()
 	root, err := vfs.OS{}.OpenRoot(path, false)
 	require.NoError(t, err)

@@ -14,7 +14,7 @@ import (
 	"narad/sim/disk"
 )
 
-// still is a world with one task. Its clock moves only when the test moves it.
+// still is a single-task environment with a manual clock.
 type still struct{ now env.Instant }
 
 func (s *still) Now() env.Instant                   { return s.now }
@@ -234,8 +234,10 @@ func all[T Event](r *rig) (out []T) {
 }
 
 func last[T Event](r *rig) (e T, ok bool) {
-	if es := all[T](r); len(es) > 0 {
-		return es[len(es)-1], true
+	for _, v := range slices.Backward(r.events) {
+		if e, ok := v.(T); ok {
+			return e, true
+		}
 	}
 	return e, false
 }

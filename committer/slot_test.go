@@ -169,14 +169,14 @@ func TestSlotCapacity(t *testing.T) {
 		far.Ahead = append(far.Ahead, 1+i*1000)
 	}
 	_, stored = appendRecord(nil, record{identity: 1, seq: 1, state: far})
-	require.Equal(t, 1+(payloadMax-2)/3, stored, "the first takes two bytes, each gap of 998 and run of 1 three")
+	require.Equal(t, 1+(maxPayload-2)/3, stored, "the first takes two bytes, each gap of 998 and run of 1 three")
 
 	one := State{Committed: -1}
-	for i := range int64(countMax + 10) {
+	for i := range int64(maxCount + 10) {
 		one.Ahead = append(one.Ahead, 1+i)
 	}
 	_, stored = appendRecord(nil, record{identity: 1, seq: 1, state: one})
-	require.Equal(t, countMax, stored)
+	require.Equal(t, maxCount, stored)
 }
 
 // The last run is cut where the slot ends, also when its length would take one byte more.
@@ -188,7 +188,7 @@ func TestRunsEndInsideARun(t *testing.T) {
 	for spare := range 4 {
 		s := State{Committed: -1}
 		next := int64(100)
-		for size := 0; size+3 <= payloadMax-2-spare; size += 3 {
+		for size := 0; size+3 <= maxPayload-2-spare; size += 3 {
 			s.Ahead = append(s.Ahead, next)
 			next += 1000
 		}
@@ -202,7 +202,7 @@ func TestRunsEndInsideARun(t *testing.T) {
 	}
 }
 
-// C1: a state that is none is a bug of the caller, not a record.
+// C1: an invalid state is a bug in the caller, and panics.
 func TestStateIsAsserted(t *testing.T) {
 	for _, s := range []State{{Committed: -2}, {Committed: 3, Ahead: []int64{3}}, {Committed: 3, Ahead: []int64{6, 5}}} {
 		require.Panics(t, func() { encode(record{seq: 1, state: s}) })
@@ -230,8 +230,8 @@ func TestDecodeOffset(t *testing.T) {
 	require.Equal(t, int64(-1), v)
 }
 
-// COM-61, REC-10: the higher sequence wins, the larger frontier between equals; damage and
-// foreigners never.
+// COM-61, REC-10: the higher sequence number wins, then the larger frontier. Corrupt and foreign
+// slots never do.
 func TestChooseSlots(t *testing.T) {
 	file := func(a, b []byte) []byte {
 		f := make([]byte, aheadSize)

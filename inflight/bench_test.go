@@ -21,7 +21,7 @@ type traffic struct {
 
 func newTraffic(inFlight int) *traffic {
 	// Acks go round the ring of leases, each a quarter of it behind or ahead of its neighbours.
-	tr := &traffic{table: New(Options{MaxInFlight: inFlight, MaxAckedAhead: inFlight}, State{Committed: -1}), out: make([]Lease, inFlight)}
+	tr := &traffic{table: New(Options{MaxInFlight: inFlight, MaxAckedAhead: inFlight}), out: make([]Lease, inFlight)}
 	for i := range tr.out {
 		tr.out[i], _, _ = tr.table.Reserve(tr.now, 1<<60)
 	}
@@ -89,7 +89,7 @@ func BenchmarkReserveAck(b *testing.B) {
 
 // BenchmarkGapCloses is the worst ack: it moves the frontier over a full acked-ahead set.
 func BenchmarkGapCloses(b *testing.B) {
-	s := New(Options{MaxInFlight: 2048, MaxAckedAhead: 2048}, State{Committed: -1})
+	s := New(Options{MaxInFlight: 2048, MaxAckedAhead: 2048})
 	leases := make([]Lease, 2048)
 	for b.Loop() {
 		for i := range leases {
@@ -118,7 +118,7 @@ func BenchmarkAckAhead(b *testing.B) {
 	const ahead = 1024
 	for n := 0; n < b.N; n += ahead {
 		b.StopTimer()
-		s := New(Options{MaxInFlight: 2 * ahead, MaxAckedAhead: 2 * ahead}, State{Committed: -1})
+		s := New(Options{MaxInFlight: 2 * ahead, MaxAckedAhead: 2 * ahead})
 		leases := make([]Lease, 2*ahead+1)
 		for i := range leases[:2*ahead] {
 			leases[i], _, _ = s.Reserve(0, 1<<60)
@@ -135,7 +135,7 @@ func BenchmarkAckAhead(b *testing.B) {
 
 // BenchmarkExpire releases 1,000 leases that expire at once.
 func BenchmarkExpire(b *testing.B) {
-	s := New(Options{Visibility: time.Second}, State{Committed: -1})
+	s := New(Options{Visibility: time.Second})
 	b.ReportAllocs()
 	now := env.Instant(0)
 	for b.Loop() {

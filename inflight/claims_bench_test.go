@@ -24,7 +24,7 @@ func BenchmarkPERF04(b *testing.B) {
 		}
 	})
 	b.Run("table", func(b *testing.B) {
-		s := New(Options{Visibility: leases * time.Microsecond, MaxInFlight: 2 * leases, MaxAckedAhead: leases}, State{Committed: -1})
+		s := New(Options{Visibility: leases * time.Microsecond, MaxInFlight: 2 * leases, MaxAckedAhead: leases})
 		now := env.Instant(0)
 		for range leases {
 			now = now.Add(time.Microsecond)

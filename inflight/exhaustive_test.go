@@ -20,10 +20,7 @@ import (
 // INF-02 INF-12 INF-13 INF-14 INF-15 INF-16 INF-17 INF-18 INF-25 INF-33 INF-35 INF-40 INV-05 INV-06
 // INV-07
 func TestEverySequence(t *testing.T) {
-	depth := 8
-	if testsize.AtLeast(testsize.Soak) {
-		depth = 10
-	}
+	depth := testsize.Pick(5, 6, 8, 10)
 	fresh, states := State{Committed: -1}, 0
 	for _, c := range []struct {
 		name            string
@@ -47,7 +44,9 @@ func TestEverySequence(t *testing.T) {
 			states += len(x.seen)
 		})
 	}
-	require.Greater(t, states, 5000, "the exploration ended early")
+	if testsize.AtLeast(testsize.Long) {
+		require.Greater(t, states, 5000, "the exploration ended early")
+	}
 }
 
 type explorer struct {

@@ -5,21 +5,20 @@ import (
 	"math"
 	"strconv"
 	"strings"
-
-	"narad/internal/base"
 )
 
-// Handle is the receipt that a consumer gets for one message. It has no topic, so it is only valid
-// together with one. Its text is
+// Handle is the receipt that a consumer gets for one message. It does not name a topic, and is
+// meaningful only together with one. Its text form is
 //
 //	partition ":" offset ":" nonce
 //
-// in decimal digits: partition at most 2^31-1, offset and nonce at most 2^63-1, nonce not zero.
-// Signs, spaces and leading zeros are refused, so that a lease has exactly one handle.
+// in decimal. The partition is at most 2^31-1, the offset and nonce are at most 2^63-1, and the
+// nonce is nonzero. Signs, spaces and leading zeros are rejected, so each lease has exactly one
+// handle.
 type Handle struct {
 	Partition int32
-	Offset    base.Offset
-	Nonce     base.Nonce
+	Offset    int64
+	Nonce     Nonce
 }
 
 // String returns the handle's text.
@@ -34,15 +33,15 @@ func (h Handle) Append(dst []byte) []byte {
 	return strconv.AppendInt(dst, int64(h.Nonce), 10)
 }
 
-// HandleError reports a text that is not a receipt handle.
+// HandleError reports a malformed receipt handle.
 type HandleError struct {
-	Part string // wrong part: "handle", "partition", "offset" or "nonce"
+	Part string // the malformed part: "handle", "partition", "offset" or "nonce"
 	Why  string
 }
 
 func (e *HandleError) Error() string { return fmt.Sprintf("receipt handle: %s %s", e.Part, e.Why) }
 
-// ParseHandle parses the text of a handle. Errors are [*HandleError].
+// ParseHandle parses the text form of a [Handle]. Any error is a *[HandleError].
 func ParseHandle(text string) (Handle, error) {
 	partition, rest, ok := strings.Cut(text, ":")
 	offset, nonce, ok2 := strings.Cut(rest, ":")
@@ -64,10 +63,10 @@ func ParseHandle(text string) (Handle, error) {
 	if n == 0 {
 		return Handle{}, &HandleError{"nonce", "is zero"}
 	}
-	return Handle{Partition: int32(p), Offset: o, Nonce: base.Nonce(n)}, nil
+	return Handle{Partition: int32(p), Offset: o, Nonce: Nonce(n)}, nil
 }
 
-// parseNumber parses a number up to limit in canonical decimal digits.
+// parseNumber parses a canonical decimal number no greater than limit.
 func parseNumber(part, text string, limit int64) (int64, error) {
 	if text == "" {
 		return 0, &HandleError{part, "is missing"}

@@ -2,17 +2,17 @@ package inflight
 
 import mathbits "math/bits"
 
-// leaseMap holds leases by offset, with open addressing and linear probing, at most half full. A
-// removal moves later entries of the probe run back, so there are no tombstones and no rehashing.
+// leaseMap is a hash table of leases by offset, using linear probing and a load factor of at most
+// one half. Deletion shifts later entries back, so there are no tombstones.
 type leaseMap struct {
-	slots []Lease // a power of two of them, or none; a zero nonce marks a free slot
+	slots []Lease // length is zero or a power of two; a zero nonce marks a free slot
 	count int
 }
 
-const leaseSlotsMin = 8
+const minLeaseSlots = 8
 
-// home returns the slot where the probe for an offset begins. The multiplication spreads runs of
-// offsets, which are common.
+// home returns the slot where probing for offset starts. Fibonacci hashing spreads out consecutive
+// offsets, which are the common case.
 func (t *leaseMap) home(offset int64) int {
 	return int(uint64(offset) * 0x9e3779b97f4a7c15 >> (64 - uint(mathbits.TrailingZeros(uint(len(t.slots))))))
 }
@@ -32,10 +32,10 @@ func (t *leaseMap) get(offset int64) *Lease {
 	}
 }
 
-// put adds a lease for an offset without one.
+// put adds a lease. Its offset must not already have one.
 func (t *leaseMap) put(l Lease) {
 	if 2*(t.count+1) > len(t.slots) {
-		t.resize(max(leaseSlotsMin, 2*len(t.slots)))
+		t.resize(max(minLeaseSlots, 2*len(t.slots)))
 	}
 	i := t.home(l.Offset)
 	for t.slots[i].Nonce != 0 {
@@ -45,7 +45,7 @@ func (t *leaseMap) put(l Lease) {
 	t.count++
 }
 
-// remove deletes the lease of an offset. There must be one.
+// remove deletes the lease of an offset, which must have one.
 func (t *leaseMap) remove(offset int64) {
 	mask := len(t.slots) - 1
 	hole := t.home(offset)
@@ -66,7 +66,7 @@ func (t *leaseMap) remove(offset int64) {
 // removeBelow deletes the leases of all offsets below bound.
 func (t *leaseMap) removeBelow(bound int64) {
 	for i := range t.slots {
-		// A removal may move a later entry here, so look again.
+		// A removal may shift another entry into this slot.
 		for t.slots[i].Nonce != 0 && t.slots[i].Offset < bound {
 			t.remove(t.slots[i].Offset)
 		}

@@ -178,7 +178,7 @@ type pair struct {
 }
 
 func newPair(o Options, s State, hw int64) *pair {
-	p := &pair{table: New(o, s), model: newModel(o, s), hw: hw, nonces: map[base.Nonce]bool{}, highest: -1}
+	p := &pair{table: Restore(o, s), model: newModel(o, s), hw: hw, nonces: map[base.Nonce]bool{}, highest: -1}
 	p.inFlightMax, p.aheadMax = p.model.inFlight, p.model.ahead
 	return p
 }
@@ -341,7 +341,7 @@ func (p *pair) invariants() error {
 	if s.next <= s.committed {
 		return fmt.Errorf("next %d is not above the frontier %d", s.next, s.committed)
 	}
-	if stale := len(s.deadlines.entries) - s.leases.count; stale > max(staleMin, len(s.leases.slots)) {
+	if stale := len(s.deadlines.entries) - s.leases.count; stale > max(minStale, len(s.leases.slots)) {
 		return fmt.Errorf("%d stale deadlines", stale)
 	}
 	if got := s.leases.count; got > p.inFlightMax {

@@ -43,10 +43,7 @@ func TestRandomHistories(t *testing.T) {
 // TestManyRandomHistories is the same with plain random numbers, for many more histories and larger
 // caps.
 func TestManyRandomHistories(t *testing.T) {
-	runs := 3000
-	if testsize.AtLeast(testsize.Soak) {
-		runs *= 100
-	}
+	runs := testsize.Pick(100, 600, 3000, 300_000)
 	applied := 0
 	for seed := range uint64(runs) {
 		r := rand.New(rand.NewPCG(seed, 1))

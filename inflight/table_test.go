@@ -19,7 +19,7 @@ const (
 
 func newTable(o Options) *Table {
 	o.Seed = [32]byte{1}
-	return New(o, State{Committed: -1})
+	return New(o)
 }
 
 func reserve(t *testing.T, s *Table, now env.Instant, hw, offset int64) Lease {
@@ -61,7 +61,7 @@ func TestEmptyAndOneRecord(t *testing.T) {
 
 // INF-31, CFG-03, CFG-04, CFG-05
 func TestDefaults(t *testing.T) {
-	s := New(Options{}, State{Committed: -1})
+	s := New(Options{})
 	require.Equal(t, Options{Visibility: 30 * time.Second, MaxInFlight: 1024, MaxAckedAhead: 1024}, s.opts)
 	l := reserve(t, s, start, 1, 0)
 	require.Equal(t, start.Add(30*time.Second), l.Expiry)
@@ -324,7 +324,7 @@ func TestCorruptSkip(t *testing.T) {
 
 // LOG-17, LOG-19, INF-37: a give-back leaves frontier and skips alone and the offset is next at
 // once.
-func TestGiveBack(t *testing.T) {
+func TestRelease(t *testing.T) {
 	s := newTable(Options{})
 	l := reserve(t, s, start, 5, 0)
 	version := s.Version()
@@ -354,14 +354,14 @@ func TestLowestFirst(t *testing.T) {
 // REC-03, REC-11: restored offsets are settled. Offsets below the frontier, or next to it, leave
 // the set.
 func TestRestore(t *testing.T) {
-	s := New(Options{}, State{Committed: 4, Ahead: []int64{1, 4, 5, 6, 8, 9, 1 << 50}})
+	s := Restore(Options{}, State{Committed: 4, Ahead: []int64{1, 4, 5, 6, 8, 9, 1 << 50}})
 	require.Equal(t, State{Committed: 6, Ahead: []int64{8, 9}}, s.Snapshot(nil))
 	require.Zero(t, s.Leases())
 	l := reserve(t, s, start, 12, 7)
 	reserve(t, s, start, 12, 10)
 	ack(t, s, start, l, true)
 	require.EqualValues(t, 9, s.Committed())
-	require.EqualValues(t, -1, New(Options{}, State{Committed: -7}).Committed())
+	require.EqualValues(t, -1, Restore(Options{}, State{Committed: -7}).Committed())
 }
 
 // INF-23: nonces of one stream do not repeat and are not near each other. INF-24, INF-42: a table
@@ -381,8 +381,8 @@ func TestNonces(t *testing.T) {
 		last = int64(l.Nonce)
 	}
 	require.Less(t, near, int64(3))
-	old := reserve(t, New(Options{Seed: [32]byte{1}}, State{Committed: -1}), start, 1, 0)
-	restarted := New(Options{Seed: [32]byte{2}}, State{Committed: -1})
+	old := reserve(t, New(Options{Seed: [32]byte{1}}), start, 1, 0)
+	restarted := New(Options{Seed: [32]byte{2}})
 	ack(t, restarted, start, old, false) // before the offset is leased again
 	reserve(t, restarted, start, 1, 0)
 	ack(t, restarted, start, old, false)
@@ -408,7 +408,7 @@ func TestStaleDeadlinesAreBounded(t *testing.T) {
 	for i := range int64(20_000) {
 		_, _, _ = s.Extend(start+env.Instant(i), l.Offset, l.Nonce)
 	}
-	require.LessOrEqual(t, len(s.deadlines.entries), s.leases.count+max(staleMin, len(s.leases.slots))+1)
+	require.LessOrEqual(t, len(s.deadlines.entries), s.leases.count+max(minStale, len(s.leases.slots))+1)
 	released, _ := s.Expire(start.Add(visibility) + 20_000)
 	require.Equal(t, 1, released)
 }

@@ -27,10 +27,8 @@ func BenchmarkCommit(b *testing.B) {
 	}
 }
 
-// BenchmarkBounds measures the cost of writing the bounds for a commit; compare it with
-// BenchmarkCommit. BenchmarkCommitOrigins commits records with an origin, as the engine does, for a
-// partition that gets every record of the ingress log, or every 50th. bytes/record is the size that
-// the origins add to the file.
+// BenchmarkCommitOrigins commits records with origins, as the engine does, to a partition that gets
+// every WAL record or every 50th. bytes/record is the space that the origins add.
 func BenchmarkCommitOrigins(b *testing.B) {
 	for _, step := range []uint64{0, 1, 50} {
 		b.Run(fmt.Sprintf("step=%d", step), func(b *testing.B) {
@@ -66,7 +64,7 @@ func BenchmarkBounds(b *testing.B) {
 	for end := int64(2); b.Loop(); end++ {
 		l.bounds.reach(end, true, 1)
 	}
-	l.bounds.now.End, l.bounds.late = 1, false
+	l.bounds.now.End, l.bounds.dirty = 1, false
 }
 
 // BenchmarkCommitParallel commits one record each from many callers, which share syncs.
@@ -119,7 +117,7 @@ func BenchmarkSequentialRead(b *testing.B) {
 	}
 }
 
-// BenchmarkOpen shows that opening costs the newest segment, not the log.
+// BenchmarkOpen shows that the cost of Open depends on the newest segment, not on the whole log.
 func BenchmarkOpen(b *testing.B) {
 	for _, segments := range []int{1, 16, 64} {
 		b.Run(fmt.Sprintf("segments=%d", segments), func(b *testing.B) {

@@ -10,18 +10,18 @@ import (
 	"narad/internal/record"
 )
 
-// block is a decoded extent. It never changes once it is shared.
+// block is a decoded extent. It is immutable once shared.
 type block struct {
 	extent
 	file    string
 	frames  []decoded
-	records [][]byte // of all frames
+	records [][]byte // the records of all frames
 	damages []damage
 	bytes   int
-	shared  bool // other reads may see it, so callers of Read get copies
+	shared  bool // visible to other reads, so Read must copy
 }
 
-// block reads and decodes the part of the segment that holds the offset, according to its index.
+// block reads and decodes the extent of s that holds offset.
 func (l *Log) block(s *segment, file vfs.File, offset int64) (*block, error) {
 	x := l.locate(s, offset)
 	if x.lost {
@@ -30,22 +30,22 @@ func (l *Log) block(s *segment, file vfs.File, offset int64) (*block, error) {
 	return readBlock(file, s.name(), x.extent)
 }
 
-// extent is a run of whole frames in a segment.
+// extent is a contiguous sequence of frames in a segment.
 type extent struct {
-	at, endAt int64 // bytes
-	from, to  int64 // offsets
+	at, endAt int64 // byte range
+	from, to  int64 // offset range
 }
 
-// located is the place of an offset: in an extent, or in known damage.
+// located is the result of locate: an extent, or a known corrupt range.
 type located struct {
 	extent
 	lost   bool
 	damage damage
 }
 
-// locate finds the extent to read for an offset: from one index entry to the next. It stops before
-// known damage. If a reader that follows the tail has just read the beginning, the extent starts
-// behind that.
+// locate returns the extent to read for offset. It spans from one index entry to the next, stopping
+// short of known corruption. If a cached block ends exactly at offset, as it does for a tailing
+// reader, the extent starts there.
 func (l *Log) locate(s *segment, offset int64) located {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -76,12 +76,12 @@ func (l *Log) locate(s *segment, offset int64) located {
 type decoded struct {
 	base    int64
 	records [][]byte
-	// origins is record.FieldOrigins; empty: the frame has none.
+	// origins is the value of record.FieldOrigins, if the frame has one.
 	origins []byte
 }
 
-// readBlock reads an extent and verifies its frames. If something looks damaged, it reads the
-// extent a second time before it reports damage.
+// readBlock reads an extent and verifies its frames. It rereads the extent once before reporting
+// corruption.
 func readBlock(file io.ReaderAt, name string, x extent) (*block, error) {
 	buf, err := readExtent(file, x)
 	if err != nil {
@@ -100,7 +100,7 @@ func readBlock(file io.ReaderAt, name string, x extent) (*block, error) {
 	return salvage(buf, name, x)
 }
 
-// readExtent returns the bytes of an extent; fewer if the file ends earlier.
+// readExtent returns the bytes of an extent, or fewer if the file ends early.
 func readExtent(file io.ReaderAt, x extent) ([]byte, error) {
 	buf := make([]byte, x.endAt-x.at)
 	n, err := file.ReadAt(buf, x.at)
@@ -110,17 +110,16 @@ func readExtent(file io.ReaderAt, x extent) ([]byte, error) {
 	return buf[:n], nil
 }
 
-// newBlock returns a block without frames for an extent that was read.
+// newBlock returns an empty block sized for buf.
 func newBlock(buf []byte, name string, x extent) *block {
-	records := min(x.to-x.from, int64(len(buf))/leastRecord)
+	records := min(x.to-x.from, int64(len(buf))/typicalRecordSize)
 	return &block{extent: x, file: name, bytes: len(buf), records: make([][]byte, 0, records)}
 }
 
-// leastRecord is the assumed size of a record in a block. It sets the memory that is reserved;
-// smaller records make it grow.
-const leastRecord = 32
+// typicalRecordSize is the record size assumed when preallocating a block's record slice.
+const typicalRecordSize = 32
 
-// decode decodes an intact extent, and reports whether it is intact.
+// decode decodes an extent. It returns false if any frame is corrupt.
 func decode(buf []byte, name string, x extent) (*block, bool) {
 	b := newBlock(buf, name, x)
 	next := x.from
@@ -151,7 +150,7 @@ func (b *block) add(f record.Frame) {
 	b.bytes += 24 * len(d.records)
 }
 
-// salvage decodes the intact frames of a damaged extent.
+// salvage decodes the intact frames of a corrupt extent.
 func salvage(buf []byte, name string, x extent) (*block, error) {
 	b := newBlock(buf, name, x)
 	s := scanner{file: bytes.NewReader(buf), size: int64(len(buf)), limit: x.to, sums: true}
@@ -170,8 +169,7 @@ func salvage(buf []byte, name string, x extent) (*block, error) {
 	return b, err
 }
 
-// record returns the record at an offset, or the reason why it is unreadable. The record shares the
-// memory of the block.
+// record returns the record at offset, which aliases the block's memory.
 func (b *block) record(offset int64) (Record, error) {
 	i := sort.Search(len(b.frames), func(i int) bool { return b.frames[i].base > offset })
 	if i == 0 {
@@ -186,8 +184,7 @@ func (b *block) record(offset int64) (Record, error) {
 	return Record{Key: r.Key, Payload: r.Payload, CommittedMs: r.CommittedMs, Origin: record.OriginAt(f.origins, int(n))}, err
 }
 
-// corrupt returns the error for an unreadable record. If the block knows of damage at the offset,
-// the damage is the cause.
+// corrupt returns the error for an unreadable record. Known corruption at offset overrides cause.
 func (b *block) corrupt(offset int64, cause error) *CorruptError {
 	at := b.at
 	for _, d := range b.damages {
@@ -198,7 +195,7 @@ func (b *block) corrupt(offset int64, cause error) *CorruptError {
 	return &CorruptError{File: b.file, At: at, Offset: offset, Cause: cause}
 }
 
-// cloneRecord copies a record out of a block, key and payload in one allocation.
+// cloneRecord copies a record's key and payload into a single allocation.
 func cloneRecord(r Record) Record {
 	b := make([]byte, 0, len(r.Key)+len(r.Payload))
 	b = append(append(b, r.Key...), r.Payload...)

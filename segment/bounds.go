@@ -10,27 +10,27 @@ import (
 	"narad/internal/record"
 )
 
-// The file bounds records how far a log durably goes. Without it, a log that lost whole frames at
-// its end, or its oldest file, would look healthy. The file has two cells, at bytes 0 and 512. They
-// are in different sectors, so a torn write damages only one. A cell, big-endian:
+// The bounds file records the durable extent of a log. Without it, a log that lost whole frames
+// from its end, or its oldest file, would look healthy. The file has two cells, at bytes 0 and 512,
+// in separate sectors so that a torn write corrupts at most one. Each cell is big-endian:
 //
 //	offset  size  field
 //	     0     8  magic "NARADBND"
 //	     8     2  version, 1
-//	    10     2  1 when the checksum of the last frame is known, else 0
-//	    12     4  checksum of the frame that ends at end, as in its header
+//	    10     2  1 if the checksum of the last frame is known, else 0
+//	    12     4  header checksum of the frame that ends at end
 //	    16     8  identity of the log (Options.Identity)
-//	    24     8  oldest: base of the oldest segment that retention has left
+//	    24     8  oldest: base of the oldest retained segment
 //	    32     8  end: offset after the last record that was synced, read back and verified
 //	    40     4  CRC-32C (Castagnoli) over bytes [0:40)
 //
-// Both numbers were true when the cell was written, and neither ever falls: the larger ones of both
-// cells count. A file or cell that is missing, damaged, older, or from another log proves nothing
-// and is no error.
+// Both offsets were true when the cell was written and never decrease, so the maximum over the two
+// cells applies. A file or cell that is missing, corrupt, stale or from another log is not an
+// error; it just proves less.
 const (
-	// BoundsFile is the name of the file in the directory of a log.
+	// BoundsFile is the name of the bounds file in a log's directory.
 	BoundsFile = "bounds"
-	// BoundsCellAt is the distance between its two cells, in bytes.
+	// BoundsCellAt is the byte offset of the second cell.
 	BoundsCellAt = vfs.SectorSize
 	// BoundsCellSize is the size of a cell, in bytes.
 	BoundsCellSize = 44
@@ -40,15 +40,15 @@ const (
 	boundsFileSize = BoundsCellAt + BoundsCellSize
 )
 
-// Bounds is the content of a cell.
+// Bounds is a decoded cell of the bounds file: the log durably held offsets [Oldest, End).
 type Bounds struct {
 	Identity    uint64
 	Oldest, End int64
-	HasCRC      bool   // CRC is known
-	CRC         uint32 // of the frame that ends at End
+	HasCRC      bool   // whether CRC is known
+	CRC         uint32 // checksum of the frame that ends at End
 }
 
-// PutBounds encodes a cell into dst, which has at least BoundsCellSize bytes.
+// PutBounds encodes a cell into dst, which must be at least [BoundsCellSize] bytes long.
 func PutBounds(dst []byte, b Bounds) {
 	copy(dst, boundsMagic)
 	binary.BigEndian.PutUint16(dst[8:], boundsVersion)
@@ -64,7 +64,7 @@ func PutBounds(dst []byte, b Bounds) {
 	binary.BigEndian.PutUint32(dst[40:], crc32.Checksum(dst[:40], castagnoli))
 }
 
-// ParseBounds decodes the cell at the start of src. Errors are those of package record.
+// ParseBounds decodes and validates the cell at the start of src.
 func ParseBounds(src []byte) (b Bounds, err error) {
 	switch {
 	case len(src) < BoundsCellSize:
@@ -90,18 +90,18 @@ func ParseBounds(src []byte) (b Bounds, err error) {
 	return b, nil
 }
 
-// StoredBounds is the combined content of both cells of a bounds file.
+// StoredBounds is the result of combining both cells of a bounds file. Cells holds, for each cell,
+// the reason it was ignored, or nil.
 type StoredBounds struct {
 	Bounds
-	Found  bool // at least one cell counts; otherwise only Identity is set
-	Newest int  // the cell with the larger End
+	Found  bool // at least one cell is valid; otherwise only Identity is set
+	Newest int  // index of the cell with the larger End
 	Cells  [2]error
 }
 
-// errOtherLog is the reason why a cell of another log does not count.
-var errOtherLog = errors.New("segment: bounds of another log")
+var errOtherLog = errors.New("segment: bounds belong to another log")
 
-// CombineBounds decodes the cells of a bounds file. Only cells with the given identity count.
+// CombineBounds decodes the contents of a bounds file, ignoring cells with a different identity.
 func CombineBounds(file []byte, identity uint64) (s StoredBounds) {
 	s.Identity = identity
 	for i := range s.Cells {
@@ -119,4 +119,89 @@ func CombineBounds(file []byte, identity uint64) (s StoredBounds) {
 		s.Found = true
 	}
 	return s
+}
+
+var (
+	// ErrEndMissing is the cause of a [DamageError] when the log ends before its recorded bounds.
+	ErrEndMissing = errors.New("segment: end of the log is missing")
+	// ErrOldestMissing is the cause of a [DamageError] when the oldest segment is missing.
+	ErrOldestMissing = errors.New("segment: the oldest segment is missing")
+	// ErrOtherFrame is the cause of a [DamageError] when an intact frame is not the one that was
+	// committed at its position.
+	ErrOtherFrame = errors.New("segment: frame differs from the one committed")
+)
+
+// acceptLoss is the remedy suggested by every bounds error.
+const acceptLoss = "restore it, or delete the " + BoundsFile + " file to accept the loss"
+
+// checkOldest splits off the segments below oldest, which an interrupted removal left behind. A
+// segment starting at oldest must exist, unless the log never had one.
+func (l *Log) checkOldest(oldest int64) (leftovers []*segment, err error) {
+	n := 0
+	for n < len(l.segs) && l.segs[n].base < oldest {
+		n++
+	}
+	if n < len(l.segs) && l.segs[n].base == oldest || len(l.segs) == 0 && oldest == 0 {
+		leftovers, l.segs = l.segs[:n:n], l.segs[n:]
+		return leftovers, nil
+	}
+	return nil, &DamageError{File: fileName(oldest), Cause: fmt.Errorf("%w: log should start at offset %d; %s", ErrOldestMissing, oldest, acceptLoss)}
+}
+
+// boundary observes a scan of the newest segment to check it against the recorded end.
+type boundary struct {
+	Bounds
+	found *scanned // the frame that ends at End
+	over  *scanned // a frame that straddles End
+}
+
+func (b *boundary) frame(f scanned) {
+	switch {
+	case f.Next() == b.End:
+		b.found = f.keep(b.found)
+	case f.Base < b.End && f.Next() > b.End:
+		b.over = f.keep(b.over)
+	}
+}
+
+// check returns an error if the segment, which ends at byte at and offset next, stops short of the
+// recorded end or has a different frame there. A corrupt frame there loses only its own offsets.
+func (b *boundary) check(name string, at, next int64) error {
+	switch {
+	case next < b.End:
+		return &DamageError{File: name, At: at, Cause: fmt.Errorf("%w: next offset was %d and is now %d; %s", ErrEndMissing, b.End, next, acceptLoss)}
+	case b.over != nil:
+		return &DamageError{File: name, At: b.over.at, Cause: fmt.Errorf("%w: expected a frame boundary at offset %d; %s", ErrOtherFrame, b.End, acceptLoss)}
+	case b.found != nil && b.HasCRC && b.found.CRC != b.CRC:
+		return &DamageError{File: name, At: b.found.at, Cause: fmt.Errorf("%w: checksum is %08x, expected %08x; %s", ErrOtherFrame, b.found.CRC, b.CRC, acceptLoss)}
+	}
+	return nil
+}
+
+// checkSealed checks the last frame of sealed segment s against the recorded end. It is used when
+// the newest segment is empty.
+func (l *Log) checkSealed(s *segment, b Bounds) error {
+	if !b.HasCRC || b.End != s.end {
+		return nil
+	}
+	file, err := l.dir.Open(s.name())
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	if x, _ := l.loadIndex(s, file); x != nil && x.LastCRC == b.CRC {
+		return nil
+	}
+	last := boundary{Bounds: b}
+	scan := scanner{file: file, name: s.name(), size: s.size, limit: s.end}
+	if _, _, _, err := scan.scan(s.base, last.frame); err != nil {
+		return err
+	}
+	if last.found == nil {
+		return nil // corrupt, which reads will report
+	}
+	if intact, err := scan.intact(*last.found); err != nil || !intact {
+		return err
+	}
+	return last.check(s.name(), s.size, s.end)
 }

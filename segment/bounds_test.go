@@ -28,7 +28,7 @@ func boundsCell(b Bounds) []byte {
 	return cell
 }
 
-// The format is frozen: these bytes are read and written for ever.
+// The format is frozen.
 func TestBoundsGolden(t *testing.T) {
 	text, err := os.ReadFile("testdata/bounds.hex")
 	require.NoError(t, err)
@@ -40,7 +40,7 @@ func TestBoundsGolden(t *testing.T) {
 	require.Equal(t, goldenBounds, b)
 }
 
-// Every bit counts, and no cell that is cut short is taken.
+// Every flipped bit and every truncation is detected.
 func TestBoundsDamage(t *testing.T) {
 	cell := boundsCell(goldenBounds)
 	for i := range len(cell) * 8 {
@@ -55,7 +55,7 @@ func TestBoundsDamage(t *testing.T) {
 	}
 }
 
-// Contradictions are found under a good checksum too.
+// Inconsistent fields are rejected even if the checksum matches.
 func TestBoundsContradictions(t *testing.T) {
 	for _, b := range []Bounds{{Oldest: -1}, {Oldest: 2, End: 1}, {End: -1}} {
 		_, err := ParseBounds(boundsCell(b))
@@ -70,7 +70,7 @@ func TestBoundsContradictions(t *testing.T) {
 	}
 }
 
-// The larger numbers of both cells count, and a cell of another log counts for nothing.
+// The maximum over both cells applies, and a cell from another log is ignored.
 func TestBoundsOfTwoCells(t *testing.T) {
 	file := make([]byte, boundsFileSize)
 	older, newer := goldenBounds, goldenBounds
@@ -139,7 +139,7 @@ func boundedLog(t testing.TB, dir vfs.Dir, files *FileShare) (o Options, next in
 	return o, next
 }
 
-// requireRefused opens a log that must be refused, untouched.
+// requireRefused requires Open to fail without modifying anything.
 func requireRefused(t testing.TB, dir vfs.Dir, o Options, cause error) {
 	t.Helper()
 	before := dump(t, dir)
@@ -235,7 +235,7 @@ func TestBoundsOfASealedEnd(t *testing.T) {
 	}
 }
 
-// LOG-11, LOG-12: a last frame that rotted costs its offsets and no more, with bounds too.
+// LOG-11, LOG-12: bit rot in the last frame loses only its offsets, even with bounds.
 func TestBoundsAtARottenFrame(t *testing.T) {
 	dir, _ := memDir(t)
 	l := open(t, dir, Options{})
@@ -254,9 +254,9 @@ func TestBoundsAtARottenFrame(t *testing.T) {
 	commit(t, l, 2, rec(2, 100))
 }
 
-// a file that is missing, older, damaged or of another log proves nothing, and is made good.
-// A cell that is damaged leaves the other one.
-func TestBoundsThatProveNothing(t *testing.T) {
+// a bounds file that is missing, stale, corrupt or from another log is ignored and rewritten.
+// If one cell is corrupt, the other still applies.
+func TestUnusableBoundsAreIgnored(t *testing.T) {
 	dir, _ := memDir(t)
 	o, next := boundedLog(t, dir.Dir, nil)
 	good, err := vfs.ReadFile(dir.Dir, BoundsFile, 1<<20)
@@ -341,7 +341,7 @@ func TestRetainWithoutBounds(t *testing.T) {
 	})
 }
 
-// LOG-06, LOG-25: a commit that failed moves nothing, and neither does a sync that did.
+// LOG-06, LOG-25: neither a failed commit nor a failed sync advances the bounds.
 func TestBoundsAfterAFailedCommit(t *testing.T) {
 	eachShare(t, func(t *testing.T, files *FileShare) {
 		for _, op := range []string{"write", "sync", "read"} {
@@ -365,9 +365,9 @@ func TestBoundsAfterAFailedCommit(t *testing.T) {
 	})
 }
 
-// LOG-09: a lying disk lost writes after it had reported their sync, or wrote them in another
-// place. Open refuses such a log, or the state is one that an honest power loss may leave, because
-// bounds is not synced. Without a lie Open never refuses.
+// LOG-09: a lying disk drops or misdirects writes that it reported as synced. Either Open rejects
+// the log, or the state is one that an honest power loss could leave, since bounds is not synced.
+// With an honest disk Open always succeeds.
 func TestLyingDisk(t *testing.T) {
 	eachShare(t, func(t *testing.T, files *FileShare) {
 		honest, refused, unseen := 0, 0, 0

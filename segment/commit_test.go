@@ -314,8 +314,8 @@ func TestFailedCutPoisons(t *testing.T) { // LOG-25
 	}
 }
 
-// A segment that cannot be created fails its commit and latches nothing; one whose name cannot be
-// synced poisons the log.
+// A failure to create a segment fails only that commit; a failure to sync its directory entry
+// poisons the log.
 func TestFailedRoll(t *testing.T) { // LOG-25
 	for _, op := range []string{"create", "syncdir"} {
 		for _, applied := range []bool{false, true} {
@@ -345,7 +345,7 @@ func TestFailedRoll(t *testing.T) { // LOG-25
 				}
 				commit(t, l, 1, rec(1, 200))
 				requireAll(t, l, recs(0, 2, 200))
-				// the name whose sync failed is given again, not only synced again
+				// The directory entry is recreated, not just synced again.
 				if op == "syncdir" {
 					require.Equal(t, "rename "+fileName(1), h.ops()[2])
 				}
@@ -356,7 +356,7 @@ func TestFailedRoll(t *testing.T) { // LOG-25
 	}
 }
 
-func TestFullDiskIsNoReasonToLatch(t *testing.T) {
+func TestFullDiskDoesNotPoison(t *testing.T) {
 	dir, h := realDir(t)
 	l := open(t, dir, Options{})
 	commit(t, l, 0, rec(0, 10))

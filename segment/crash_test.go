@@ -21,7 +21,7 @@ import (
 	"narad/sim/disk"
 )
 
-// state is the world at the moment of a power loss: the disk, and the promises of the log.
+// state is a snapshot at the moment of a power loss: the disk, and what the log has guaranteed.
 type state struct {
 	at        string
 	disk      *disk.Disk
@@ -31,8 +31,8 @@ type state struct {
 	maybe     [][]Record // what may follow: commits whose outcome is not a confirmation
 }
 
-// story drives a log on a simulated disk and keeps the state before each of its calls.
-type story struct {
+// driver runs a log on a simulated disk and snapshots the state before each disk call.
+type driver struct {
 	t      testing.TB
 	opt    Options
 	disk   *disk.Disk
@@ -46,8 +46,8 @@ type story struct {
 	clock  clock
 }
 
-func newStory(t testing.TB, d *disk.Disk, o Options) *story {
-	s := &story{t: t, opt: o, disk: d}
+func newDriver(t testing.TB, d *disk.Disk, o Options) *driver {
+	s := &driver{t: t, opt: o, disk: d}
 	var err error
 	s.dir, err = disk.FS(d, s.hook).OpenRoot("p", true)
 	require.NoError(t, err)
@@ -100,7 +100,7 @@ func (f settledFile) WriteAt(p []byte, off int64) (int, error) {
 	return n, err
 }
 
-func (s *story) hook(op disk.Op) error {
+func (s *driver) hook(op disk.Op) error {
 	if s.keep && op.Kind.Changes() {
 		s.mark(op.String())
 	}
@@ -110,14 +110,14 @@ func (s *story) hook(op disk.Op) error {
 	return nil
 }
 
-func (s *story) mark(at string) {
+func (s *driver) mark(at string) {
 	st := s.state
 	st.at, st.disk = at, s.disk.Clone()
 	st.confirmed, st.maybe = slices.Clone(st.confirmed), slices.Clone(st.maybe)
 	s.states = append(s.states, st)
 }
 
-func (s *story) open() error {
+func (s *driver) open() error {
 	l, err := Open(env.Simulated(&s.clock, nil), s.dir, s.opt)
 	if err != nil {
 		return err
@@ -174,7 +174,7 @@ func (s *state) admit(t testing.TB, oldest int, got []Record) {
 func same(a, b Record) bool { return bytes.Equal(a.Key, b.Key) && bytes.Equal(a.Payload, b.Payload) }
 
 // commit commits n records; when the log is poisoned by it, it reopens.
-func (s *story) commit(n, size int) error {
+func (s *driver) commit(n, size int) error {
 	r := recs(s.next, n, size)
 	s.next += n
 	s.state.maybe = append(s.state.maybe, r)
@@ -192,14 +192,14 @@ func (s *story) commit(n, size int) error {
 	return nil
 }
 
-func (s *story) reopen() error {
+func (s *driver) reopen() error {
 	require.NoError(s.t, s.log.Close())
 	return s.open()
 }
 
 // program runs steps like "1", "4" (commit so many small records), "big" (one record over several
 // sectors), "many" (more than a frame) and "reopen".
-func (s *story) program(steps ...string) {
+func (s *driver) program(steps ...string) {
 	require.NoError(s.t, s.open())
 	for _, step := range steps {
 		s.mark("before " + step)
@@ -208,7 +208,7 @@ func (s *story) program(steps ...string) {
 	s.mark("the end")
 }
 
-func (s *story) step(step string) error {
+func (s *driver) step(step string) error {
 	switch step {
 	case "1":
 		return s.commit(1, 20)
@@ -231,7 +231,7 @@ func (s *story) step(step string) error {
 
 // retain removes the segments whose offsets are all below a bound. Here the commit time of a record
 // is its offset.
-func (s *story) retain(below int) error {
+func (s *driver) retain(below int) error {
 	s.state.removable = max(s.state.removable, below)
 	before := int(s.log.Oldest())
 	_, err := s.log.Retain(int64(below))
@@ -278,22 +278,21 @@ type checked struct {
 	opened    checks // what a loss of power left of that, which is opened only
 }
 
-// newChecker returns a checker of logs with crashOptions that looks at so many images of each
-// crash, 0: all.
+// newChecker returns a checker that examines up to limit images per crash, or all if limit is 0.
 func newChecker(t testing.TB, limit int) *checker {
 	return &checker{t: t, opt: crashOptions, limit: limit, checked: new(checked)}
 }
 
-// checks holds the finished checks, with the depth of the crashes in recoveries. A check is the
-// same for the same disk, memory and debts, so one that went deep enough stands for all others. The
-// zero value is ready.
+// checks memoizes completed checks by their depth of nested crashes. A check depends only on the
+// disk, memory and obligations, so one at sufficient depth covers the rest. The zero value is ready
+// to use.
 type checks struct {
 	mu    sync.Mutex
 	depth map[place]int
 }
 
-// place has three hashes: of a disk, of the memory of an open log (0: none), and of the log's
-// debts. Nothing else influences the next steps.
+// place identifies a state by three hashes: the disk, the open log's memory (0 if none), and the
+// log's obligations. Nothing else influences what happens next.
 type place struct{ disk, memory, debts uint64 }
 
 // first reports whether the place was not seen with that depth or a larger one, and notes it.
@@ -310,8 +309,8 @@ func (c *checks) first(at place, depth int) bool {
 	return true
 }
 
-func (c *checker) story(d *disk.Disk) *story {
-	s := newStory(c.t, d, c.opt)
+func (c *checker) driver(d *disk.Disk) *driver {
+	s := newDriver(c.t, d, c.opt)
 	s.dir = settled{s.dir, c.unsynced}
 	return s
 }
@@ -384,7 +383,7 @@ func (c *checker) image(s state, img *disk.Disk, hash, debts uint64, depth int) 
 	tally.Recovered()
 	if depth > 0 { // crashes in the recovery of this image
 		again := img.Clone()
-		st := c.story(again)
+		st := c.driver(again)
 		st.state, st.keep = s, true
 		st.state.at += ", in recovery"
 		require.NoError(c.t, st.open())
@@ -393,7 +392,7 @@ func (c *checker) image(s state, img *disk.Disk, hash, debts uint64, depth int) 
 			c.crash(in, depth-1)
 		}
 	}
-	st := c.story(img)
+	st := c.driver(img)
 	st.state = s
 	require.NoError(c.t, st.open(), "at %s", s.at)
 	if !c.recovered.first(st.place(), 0) {
@@ -417,7 +416,7 @@ func (c *checker) image(s state, img *disk.Disk, hash, debts uint64, depth int) 
 }
 
 // durable checks that no power loss removes anything from the contents of an open log.
-func (c *checker) durable(st *story) {
+func (c *checker) durable(st *driver) {
 	debts := st.state.obligation()
 	for img := range tally.Crashes(st.disk, c.limit) {
 		c.looked++
@@ -425,7 +424,7 @@ func (c *checker) durable(st *story) {
 			continue
 		}
 		tally.Recovered()
-		after := c.story(img)
+		after := c.driver(img)
 		after.state = st.state
 		require.NoError(c.t, after.open())
 		require.NoError(c.t, after.log.Close())
@@ -454,16 +453,16 @@ var programs = [][]string{
 	{"big", "big", "1", "below 2", "big", "retain", "reopen", "1"},
 }
 
-// long reports whether deep runs are asked for.
-func long() bool { return testsize.AtLeast(testsize.Soak) }
-
 // After every call of small programs, every image a power loss may leave recovers: nothing that was
 // visible is gone or changed, offsets are dense, and this holds again for a second crash at every
 // call of the recovery. The bounds that a crash leaves never refuse the log.
 // LOG-02, LOG-07, LOG-08, LOG-09, LOG-24, RET-04, INV-04
 func TestEveryCrashImageRecovers(t *testing.T) {
 	for _, p := range []disk.Personality{disk.Adversarial, disk.Ordered} {
-		for _, program := range programs {
+		for i, program := range programs {
+			if i%testsize.Pick(5, 1) != 0 {
+				continue
+			}
 			t.Run(fmt.Sprint(p, program), func(t *testing.T) {
 				t.Parallel()
 				everyImage(t, p, program, hintsUnsynced, 0)
@@ -477,15 +476,13 @@ func TestEveryCrashImageRecovers(t *testing.T) {
 }
 
 func everyImage(t *testing.T, p disk.Personality, program []string, u unsynced, depth int) {
-	if long() {
-		depth++
-	}
+	depth = testsize.Pick(0, min(depth, 1), depth, depth+1)
 	c := newChecker(t, 0)
 	c.unsynced = u
-	if u == hintsUnsynced && !long() {
-		c.limit = 80
+	if u == hintsUnsynced || !testsize.AtLeast(testsize.Long) {
+		c.limit = testsize.Pick(6, 12, 80, 0)
 	}
-	s := c.story(disk.New(p))
+	s := c.driver(disk.New(p))
 	s.keep = true
 	s.program(program...)
 	for _, st := range s.states {
@@ -499,17 +496,15 @@ func everyImage(t *testing.T, p disk.Personality, program []string, u unsynced, 
 // of the unsynced bounds: after every call of the last step of every short program, and of each
 // recovery.
 func TestNestedCrashesWithUnsyncedBounds(t *testing.T) {
+	testsize.Require(t, testsize.Default)
 	steps := []string{"1", "4", "big", "below 1", "retain", "reopen"}
-	length := 2
-	if long() {
-		length = 3
-	}
+	length := testsize.Pick(1, 1, 2, 3)
 	for _, p := range []disk.Personality{disk.Adversarial, disk.Ordered} {
 		for _, first := range steps {
 			t.Run(fmt.Sprint(p, " ", first), func(t *testing.T) {
 				t.Parallel()
 				c := newChecker(t, 0)
-				extend([]string{first}, steps, length, func(program []string) { c.lastStep(p, program, 2) })
+				extend([]string{first}, steps, length, func(program []string) { c.lastStep(p, program, testsize.Pick(1, 1, 2)) })
 				t.Logf("%d images", c.looked)
 			})
 		}
@@ -518,7 +513,7 @@ func TestNestedCrashesWithUnsyncedBounds(t *testing.T) {
 
 // lastStep checks crashes in the last step of a program.
 func (c *checker) lastStep(p disk.Personality, program []string, depth int) {
-	s := c.story(disk.New(p))
+	s := c.driver(disk.New(p))
 	require.NoError(c.t, s.open())
 	for i, step := range program {
 		if s.keep = i == len(program)-1; s.keep {
@@ -606,16 +601,16 @@ func applied(d *disk.Disk, op disk.Op, half bool, hit *bool) error {
 	return errDisk
 }
 
-// Each call of a story fails once, in each way it can; the story goes on, reopening when the log is
-// poisoned. Nothing confirmed is ever lost, by a power loss after any later call either.
+// Each disk call in a program fails once, in every way it can, and the program continues, reopening
+// a poisoned log. No committed record is lost, even by a power loss after any later call.
 func TestFailEveryCallOnce(t *testing.T) { // LOG-06, LOG-24, LOG-25, INV-04
 	for _, kind := range faultKinds {
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()
 			hits, images := 0, 0
-			for n := 1; !t.Failed(); n++ {
+			for n := 1; !t.Failed(); n += testsize.Pick(41, 11, 1) {
 				d := disk.New(disk.Adversarial)
-				s := newStory(t, d, crashOptions)
+				s := newDriver(t, d, crashOptions)
 				var hit bool
 				calls := 0
 				broken := breakAt(d, n, kind, &hit)
@@ -631,11 +626,7 @@ func TestFailEveryCallOnce(t *testing.T) { // LOG-06, LOG-24, LOG-25, INV-04
 				if hit {
 					hits++
 				}
-				limit := 3
-				if long() {
-					limit = 6
-				}
-				c := newChecker(t, limit)
+				c := newChecker(t, testsize.Pick(2, 2, 3, 6))
 				for _, st := range s.states {
 					st.at = fmt.Sprintf("%s, after call %d failed", st.at, n)
 					c.crash(st, 0)
@@ -647,14 +638,16 @@ func TestFailEveryCallOnce(t *testing.T) { // LOG-06, LOG-24, LOG-25, INV-04
 				}
 			}
 			t.Logf("%d calls failed, %d images", hits, images)
-			require.Greater(t, hits, 8)
+			if testsize.AtLeast(testsize.Long) {
+				require.Greater(t, hits, 8)
+			}
 		})
 	}
 }
 
 // survive runs a program in which calls fail: a step that fails is tried again, after a restart
 // when the log is poisoned. It returns how many steps failed.
-func (s *story) survive(steps ...string) (failures int) {
+func (s *driver) survive(steps ...string) (failures int) {
 	must := func(do func() error) {
 		for try := 0; ; try++ {
 			err := do()

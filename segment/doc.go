@@ -1,66 +1,61 @@
-// Package segment is the partition log: an append-only sequence of records in segment files. The
-// records below the high watermark are stored, synced, verified and visible. No reader sees
-// anything above it.
+// Package segment implements a partition log: an append-only sequence of records, addressed by
+// offset and stored in segment files. Readers see only the records below the high watermark, all of
+// which have been synced and verified.
 //
 //	log, err := segment.Open(e, dir, segment.Options{})
-//	base, err := log.Commit(records)       // returns when they are durable and visible
-//	r, err := log.Read(base)               // any offset in [Oldest, HighWatermark)
-//	done, err := log.Retain(cutoffMs)      // removes old segments
+//	base, err := log.Commit(records)  // returns once they are durable and visible
+//	r, err := log.Read(base)          // any offset in [Oldest, HighWatermark)
+//	done, err := log.Retain(cutoffMs) // removes expired segments
 //
-// The log owns these files in a partition's directory and touches no others: %020d.log (and
-// %020d.log.tmp while one is created), %020d.idx and bounds. It knows nothing of leases, consumers
-// or topics.
+// The log can share its directory with other files. It touches only %020d.log, %020d.log.tmp,
+// %020d.idx and bounds, and knows nothing about leases, consumers or topics.
 //
 // # Invariants
 //
-//	G1  A record is below the high watermark only after its frame was written, synced, read back
-//	    and verified, in this order. There is no other mode.
-//	G2  The high watermark never decreases while the log is open. After a restart or a power
-//	    failure it is at least as high as before. Offsets below it are dense, in commit order, and
-//	    never name another record.
-//	G3  Every frame is synced before the next one is written, so at most the last frame of the log
-//	    is not durable. A power failure can therefore tear only the end of the newest file. Damage
-//	    that intact frames follow has another cause.
-//	G4  A frame is written only into a file whose name is durable. So a power failure may remove
-//	    or empty the newest file, and no record is lost by it.
-//	G5  After a failed sync the log trusts no later one. It is poisoned: commits fail until it is
-//	    closed and opened again, and Open writes again every byte that it is going to trust.
-//	G6  A closed log answers all reads and commits with ErrClosed. It still returns its oldest
-//	    offset and its high watermark.
-//	G7  A damaged frame costs its own offsets and no others. A read returns CorruptError for them,
-//	    and only after it has read the bytes twice.
+//	G1  A record falls below the high watermark only after its frame has been written, synced,
+//	    read back and verified, in that order. There is no relaxed mode.
+//	G2  The high watermark never decreases, even across a restart or power loss. The offsets below
+//	    it are dense, in commit order, and never reassigned.
+//	G3  Each frame is synced before the next is written, so a power loss can tear only the last
+//	    frame of the newest file. A bad frame followed by intact ones is corruption.
+//	G4  Frames are written only to files whose directory entry is durable. A power loss may
+//	    remove or empty a newly created file, but that loses no records.
+//	G5  A failed sync poisons the log: commits fail until it is reopened, and Open rewrites every
+//	    possibly unsynced byte that it is going to trust.
+//	G6  On a closed log, all reads and commits return ErrClosed. Oldest and HighWatermark remain
+//	    valid.
+//	G7  A corrupt frame loses only its own offsets. Reading one returns a CorruptError, and only
+//	    after the bytes have been read twice.
 //	G8  Commit times never decrease from one offset to the next.
-//	G9  Retention removes a prefix: the offsets of the log are one range [oldest, high watermark),
-//	    also after a crash in the middle of a removal. A removed offset gives FloorError, never
-//	    an error of damage.
-//	G10 The file bounds holds only facts that were durable before it was written. A log that is
-//	    shorter when it is opened, or has another frame at its end, was damaged, and Open refuses
-//	    it. No crash, failed commit or failed sync leaves such a log.
-//	G11 The log recognises each record that it has from an ingress log by its origin (Stored).
-//	    Retention keeps records that may be sent again (Options.MayResend).
+//	G9  Retention removes a prefix, so the log is always one range [oldest, high watermark), even
+//	    after a crash during removal. Reading a removed offset returns a FloorError, never a
+//	    corruption error.
+//	G10 The bounds file records only what was already durable. If Open finds a shorter log, or a
+//	    different frame at the recorded end, it rejects the log. No crash, failed commit or
+//	    failed sync produces that state.
+//	G11 Each record that came from a WAL can be found by its origin (Stored). Retention keeps
+//	    records that may still be resent (Options.MayResend).
 //
-// # Files
+// # On-disk format
 //
-//	00000000000000000000.log    frames of the offsets [0, 4711)        sealed, immutable
-//	00000000000000004711.log    frames of the offsets [4711, 9000)     sealed, immutable
-//	00000000000000009000.log    frames from offset 9000 on             active
-//	00000000000000000000.idx    where frames begin in [0, 4711)        hint, drawn in index.go
-//	bounds                      the log begins at 0 or later and        two cells, drawn in
-//	                            ended before 9321 or later              bounds.go
+//	00000000000000000000.log   offsets [0, 4711)       sealed, immutable
+//	00000000000000004711.log   offsets [4711, 9000)    sealed, immutable
+//	00000000000000009000.log   offsets 9000 and up     active
+//	00000000000000000000.idx   index of [0, 4711)      a hint; see index.go
+//	bounds                     the durable range       two cells; see bounds.go
 //
-// The name of a file is the offset of its first record. A sealed file ends at the offset in its
-// successor's name. A file holds frames back to back from byte 0, without header or footer; package
-// record draws the frame and the record inside it, with the bytes that the checksums cover. A
-// commit begins a new segment when the active one has Options.SegmentBytes or more, so a file can
-// exceed that size by one commit.
+// A segment is named after the offset of its first record, and a sealed one ends where its
+// successor starts. It holds consecutive frames from byte 0, with no header or footer. The frame
+// and record layouts are documented in internal/record. A commit starts a new segment if the active
+// one has reached [Options.SegmentBytes], so a file can exceed that size by one commit.
 //
-// The oldest offset is in the name of the oldest file, and is at least the one in bounds. When
-// retention has removed every record, one empty file remains; its name is the next offset.
+// The oldest offset is the name of the oldest file, and is never below the one in bounds. If
+// retention removes every record, an empty file named after the next offset remains.
 //
-// No file holds the high watermark. Open computes it, after a sync, from the end of the last intact
-// frame. By G1 the result is never below an earlier watermark.
+// The high watermark is not stored. Open derives it from the last intact frame, after syncing. By
+// G1 the result is never below an earlier watermark.
 //
-// # The life of a segment file
+// # Segment lifecycle
 //
 //	create, sync the directory      active          at SegmentBytes, or for retention: sealed
 //	──────────────────────────► frames are added ─────────────────────────────► immutable ─┐
@@ -69,99 +64,89 @@
 //
 // # Crash safety
 //
-// Commit takes these steps for each frame of about Options.FrameBytes:
+// Commit performs these steps for each frame of about [Options.FrameBytes]:
 //
-//	write      a crash leaves a torn tail, or the whole frame in the page cache or on the disk
-//	sync       from here the frame survives
-//	read back  compares and verifies the bytes. This finds a wrong place, a short write and
-//	           damaged memory. It does not find a lying disk, because the page cache normally
-//	           answers.
+//	write      a crash leaves a torn tail, or the whole frame in the page cache or on disk
+//	sync       from here on the frame survives
+//	read back  compares and verifies the bytes. This catches misdirected and short writes and
+//	           memory corruption. It cannot catch a lying disk, because the read is normally
+//	           served from the page cache.
 //
-// Then, once for all frames:
+// and then, once per commit:
 //
-//	bounds     the new end is written without a sync. A log without a share of Options.Files does
-//	           this each half minute and when it is closed.
-//	publish    the high watermark rises: from here readers see the records
-//	return     after the event and the wake-up
+//	bounds     writes the new end, unsynced. A log that gets no slot in Options.Files does this
+//	           only every 30 seconds and on Close.
+//	publish    advances the high watermark, making the records visible
+//	return     after emitting the event and calling OnAdvance
 //
-// Recovery after any of these steps keeps every intact frame. Stored records whose commit never
-// returned become visible, and their sender may send them again. If a commit fails, but not in a
-// sync, its bytes are cut off the file, and the cut is synced, before the error returns. Its
-// offsets were never visible and are used again.
+// Recovery keeps every intact frame, so records whose commit never returned can become visible, and
+// their sender may resend them. If a commit fails other than in a sync, its bytes are durably
+// truncated before the error is returned. Its offsets were never visible and are reused.
 //
-// New segment: create, sync the directory, write. After a crash before the sync the file may be
-// missing or empty. An empty file is kept for the offset in its name. The sync that its creator
-// made may have failed, so before the first frame a new file is renamed over it and the directory
-// is synced. The same happens before retention leaves it as the only segment, because bounds then
-// promises that there is one.
+// A new segment is created, its directory is synced, and only then is it written. A crash before
+// the sync leaves the file missing or empty. Open keeps an empty file for the offset in its name.
+// Because the original directory sync may have failed, a new file is durably renamed over it before
+// the first write, and also before retention leaves it as the only segment, since bounds then
+// promises that one exists.
 //
-// Open: every step may be interrupted and repeated. Open reads one segment, whatever the log holds.
+// Open reads only the newest segment, however long the log is. Each step is safe to interrupt and
+// repeat:
 //
-// 1. Scan the newest file with all checksums, and compare its end with bounds. 2. Cut the bytes
-// behind the last intact frame. A frame of full length that must have been whole once is not cut:
-// it becomes a gap. 3. Write the last frame over itself and sync. It may be in the page cache only,
-// and may even look clean there after a failed sync. 4. Sync the directory, and only then set the
-// high watermark.
+//  1. Scan the newest file, verifying all checksums, and compare its end with bounds.
+//  2. Truncate after the last intact frame. A full-length frame that must once have been intact is
+//     kept, as a gap.
+//  3. Rewrite the last frame in place and sync. It may exist only in the page cache, and may even
+//     be marked clean there after a failed sync.
+//  4. Sync the directory, and only then set the high watermark.
 //
-// When intact frames follow damage, nothing is cut: the offsets between become a gap. Open refuses
-// the log with a DamageError, and changes nothing, if it finds a state that no crash leaves:
+// If intact frames follow a corrupt one, nothing is truncated and the offsets in between become a
+// gap. Open returns a [DamageError], without modifying anything, for states that no crash can
+// produce:
 //
-//   - an intact frame in the wrong place;
-//   - an index of the newest segment, because it proves that there was a later one;
-//   - a log that ends before its bounds, begins behind them, or has another frame at their end.
+//   - an intact frame at the wrong position;
+//   - an index for the newest segment, which proves that a later segment existed;
+//   - a log that ends before its bounds, starts after them, or has a different frame at their end.
 //
-// Bounds that are missing, torn or older, as after a power failure, prove nothing. To accept a
-// loss, an operator removes the file bounds.
+// Bounds that are missing, torn or stale, as they may be after a power loss, are not an error. To
+// accept a loss, the operator deletes the bounds file.
 //
-// Retain: take the oldest segments out of memory and raise the oldest offset. Write that offset
-// into both cells of bounds and sync them; if that fails, remove the file durably. Then for each
-// segment, oldest first: unlink it, sync the directory, go on to the next one. Files that come back
-// after a crash lie below the oldest offset in bounds; the next Open removes them, after it has
-// synced the bounds once more.
+// Retain first detaches the oldest segments in memory and advances the oldest offset. It writes
+// that offset to both cells of bounds and syncs them, or durably deletes the file if that fails. It
+// then unlinks the segments oldest first, syncing the directory after each. Files that reappear
+// after a crash lie below the oldest offset in bounds, and the next Open removes them after syncing
+// bounds again.
 //
-// An index file is written when its segment is sealed or first scanned, once the name of the next
-// segment is known to be durable. It is never synced. If it is torn or missing, a scan replaces it.
-// If it is whole but does not match an intact segment, one of the two files was exchanged: reads of
-// that segment return a DamageError until an operator restores the segment or removes the index.
+// An index file is written when its segment is sealed or first scanned, once the next segment's
+// directory entry is known to be durable. It is never synced, and is rebuilt by a scan if torn or
+// missing. A valid index that does not match an intact segment means that one of the two files was
+// swapped. Reads of that segment then return a DamageError until the operator restores the segment
+// or deletes the index.
 //
-// # Origins
+// # Deduplication
 //
-// A frame holds the origin of each of its records. It also holds, for every ingress log, the place
-// up to which the partition log has that log's records: the ceiling. Stored reads the log backwards
-// until a ceiling is not above the requested place. Mostly the last frame is enough, and Open has
-// read it already. Records may arrive out of order, from several ingress logs or in the place of
-// others; the rule holds all the same. A damaged frame has no records: they are stored anew when
-// they are sent again.
+// A frame stores the [Origin] of each of its records and, for every source WAL, a [Ceiling]: one
+// past the highest sequence number that the log holds from it so far. [Log.Stored] scans backwards
+// until it reaches a ceiling at or below the requested sequence number. Usually the last frame,
+// which Open has already read, is enough. This works even if records arrive out of order, from
+// several WALs, or with reused sequence numbers. Records in a corrupt frame count as absent, and
+// are stored again if resent.
 //
 // # Reads
 //
-// A segment is indexed as it grows, with one entry per 32 KiB. The first read of a sealed segment
-// takes the index from its file, or builds it by a scan of the frame headers. Two sealed segments
-// at a time keep their index in memory. A read decodes and verifies the frames between two entries
-// and keeps them in a bounded cache, so a sequential reader decodes each frame once. No lock is
-// held during a file call.
+// Segments are indexed as they grow, with one entry per 32 KiB. The first read of a sealed segment
+// loads its index file, or builds the index by scanning frame headers. Two sealed segments at a
+// time keep their index in memory. A read decodes and verifies the frames between two index entries
+// and puts them in a bounded cache, so a sequential reader decodes each frame once. The log's mutex
+// is never held during I/O.
 //
-// # Files of the package
+// # Source layout
 //
-//	log.go       Log, Options, Close, segments and their index entries
-//	commit.go    the queue of commits, publishing, failures
-//	writer.go    write, sync, read back
-//	create.go    new segments and their names
-//	recover.go   Open
-//	scan.go      reading frame after frame, the search for intact ones behind damage
-//	read.go      Read and View
-//	block.go     decoding a part of a segment
-//	files.go     open files of sealed segments
-//	cache.go     decoded blocks
-//	bounds.go    how far the log durably goes: the format of the file
-//	keeper.go    writing the bounds file
-//	boundary.go  comparing the log with its bounds
-//	origins.go   which records of an ingress log are there
-//	index.go     index files of sealed segments
-//	indexing.go  the index of a sealed segment in memory
-//	retain.go    Retain
-//	ending.go    the first and last commit times of a segment
-//	peek.go      Peek
-//	event.go     events
-//	errors.go    errors
+//   - log.go, event.go, errors.go: Log, its options, events and errors
+//   - commit.go, writer.go, create.go: the commit queue, frame writes and new segments
+//   - once.go, origins.go: deduplication by origin
+//   - read.go, block.go, cache.go, files.go: reads, the block cache and open files
+//   - index.go: indexes of sealed segments
+//   - recover.go, scan.go: Open, and scanning past corruption
+//   - bounds.go, keeper.go: the bounds file's format, checks and writer
+//   - retain.go, stamps.go: retention and commit times
 package segment

@@ -8,30 +8,28 @@ import (
 )
 
 var (
-	// ErrClosed is the answer of a closed log to every read and commit, whatever the offset.
+	// ErrClosed is returned by every read and commit on a closed log.
 	ErrClosed = errors.New("segment: log is closed")
-	// ErrAboveHW reports an offset at or above the high watermark: no confirmed commit has reached
-	// it yet.
+	// ErrAboveHW is returned when reading at or above the high watermark.
 	ErrAboveHW = errors.New("segment: offset is not below the high watermark")
-	// ErrTooLarge reports a record that no frame can hold.
+	// ErrTooLarge is returned when committing a record larger than [MaxRecordSize].
 	ErrTooLarge = errors.New("segment: record is too large")
-	// ErrReadBack reports a commit whose bytes were different when they were read back.
+	// ErrReadBack is returned when a commit reads back different bytes than it wrote.
 	ErrReadBack = errors.New("segment: read-back differs from what was written")
-	// ErrSuccessor is the cause of a DamageError for an index of the newest segment. It proves that
-	// there was a later one.
-	ErrSuccessor = errors.New("segment: the file of a later segment is missing")
-	// ErrOtherSegment is the cause of a DamageError for a sealed segment that does not match its
+	// ErrSuccessor is the cause of a [DamageError] when the newest segment has an index, which
+	// proves that a later segment existed.
+	ErrSuccessor = errors.New("segment: a later segment file is missing")
+	// ErrOtherSegment is the cause of a [DamageError] when a sealed segment does not match its
 	// index.
-	ErrOtherSegment = errors.New("segment: the file is another one than was sealed here")
-	// errUndecided is the cause of a DamageError when too many places behind damage look like
-	// frames to try them all.
-	errUndecided = errors.New("segment: too many possible frames follow damage")
-	// ErrMissing is the cause of a CorruptError for an offset that no readable frame holds.
+	ErrOtherSegment = errors.New("segment: file differs from the one that was sealed")
+	// errUndecided is the cause of a DamageError when the search for an intact frame exhausts its
+	// budget.
+	errUndecided = errors.New("segment: too many candidate frames follow a corrupt one")
+	// ErrMissing is the cause of a [CorruptError] when no readable frame holds the offset.
 	ErrMissing = errors.New("segment: no readable frame holds the offset")
 )
 
-// FloorError reports an offset below the oldest one that the log still holds. Only an open log
-// returns it.
+// FloorError is returned when reading below the oldest retained offset of an open log.
 type FloorError struct {
 	Offset int64 // requested offset
 	Oldest int64 // oldest offset of the log
@@ -41,53 +39,54 @@ func (e *FloorError) Error() string {
 	return fmt.Sprintf("segment: offset %d is below the oldest retained offset %d", e.Offset, e.Oldest)
 }
 
-// CorruptError reports an offset that is permanently unreadable: its bytes were read twice and are
-// damaged. Its neighbours are not affected.
+// CorruptError reports that an offset is permanently unreadable: its bytes failed verification
+// twice. Offsets in other frames are unaffected.
 type CorruptError struct {
 	File   string
-	At     int64 // position in the file where the damage begins, in bytes
+	At     int64 // byte position where the corruption starts
 	Offset int64 // requested offset
 	Cause  error
 }
 
 func (e *CorruptError) Error() string {
-	return fmt.Sprintf("segment: offset %d is unreadable, %s is damaged at byte %d: %v", e.Offset, e.File, e.At, e.Cause)
+	return fmt.Sprintf("segment: offset %d is unreadable: %s is corrupt at byte %d: %v", e.Offset, e.File, e.At, e.Cause)
 }
 
 // Unwrap returns the cause.
 func (e *CorruptError) Unwrap() error { return e.Cause }
 
-// DamageError reports that the files of a log contradict each other or themselves, in a way that no
-// crash leaves. Open refuses such a log, because it would assign offsets again that records had. A
-// read returns the error, with ErrOtherSegment, for a sealed segment. The files are unchanged.
+// DamageError reports that a log's files are inconsistent in a way that no crash can produce. Open
+// rejects such a log, because continuing would reassign offsets that were already used. Reads
+// return it, with cause [ErrOtherSegment], for a sealed segment that was swapped. The files are
+// left unmodified.
 type DamageError struct {
-	File  string // name within the directory of the log
-	At    int64  // position in the file, in bytes
+	File  string // name within the log's directory
+	At    int64  // byte position in the file
 	Cause error
 }
 
 func (e *DamageError) Error() string {
-	return fmt.Sprintf("segment: %s is damaged at byte %d: %v", e.File, e.At, e.Cause)
+	return fmt.Sprintf("segment: %s is corrupt at byte %d: %v", e.File, e.At, e.Cause)
 }
 
 // Unwrap returns the cause.
 func (e *DamageError) Unwrap() error { return e.Cause }
 
-// goneError reports that the last frame was intact at the first look and is damaged now.
+// goneError reports that the last frame passed the recovery scan but is now corrupt.
 type goneError struct {
-	at  int64 // byte where it begins
+	at  int64 // byte position of the frame
 	end int64 // offset after it
 }
 
 func (e *goneError) Error() string {
-	return fmt.Sprintf("frame at byte %d, before offset %d, was intact and is not any more: %v", e.at, e.end, record.ErrChecksum)
+	return fmt.Sprintf("frame at byte %d, ending at offset %d, became corrupt during recovery: %v", e.at, e.end, record.ErrChecksum)
 }
 
 // Unwrap returns record.ErrChecksum.
 func (e *goneError) Unwrap() error { return record.ErrChecksum }
 
-// PoisonedError reports a log whose disk may have lost writes, because a sync failed. It takes no
-// more commits until it is closed and opened again. Confirmed records stay readable.
+// PoisonedError reports that the disk may have lost writes, typically because a sync failed. The
+// log rejects commits until it is reopened. Committed records remain readable.
 type PoisonedError struct {
 	Cause error
 }

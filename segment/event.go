@@ -2,53 +2,51 @@ package segment
 
 import "time"
 
-// Event is something that happened to a log. Options.Event receives it; metrics, logs and traces
-// are listeners.
+// Event is a notification passed to [Options.Event]. It is one of [Recovered], [Committed],
+// [CommitFailed], [Rolled], [Removed], [Poisoned], [Closed] and [CorruptRead].
 type Event interface{ event() }
 
 type (
 	// Recovered reports a successful Open.
 	Recovered struct {
 		Next    int64 // the high watermark
-		Oldest  int64 // lowest offset of the log
-		TailCut int64 // bytes of a torn tail that were cut off
-		Gap     int64 // unreadable offsets in the newest segment
+		Oldest  int64 // oldest retained offset
+		TailCut int64 // bytes truncated from a torn tail
+		Gap     int64 // number of unreadable offsets in the newest segment
 	}
-	// Committed reports that the records with offsets in [Base, Next) are stored, verified and
-	// visible.
+	// Committed reports that offsets [Base, Next) are durable, verified and visible.
 	Committed struct {
 		Base, Next int64
 		Records    int
-		Bytes      int64         // of frames
-		DataBytes  int64         // of keys and payloads
-		StampMs    int64         // commit time of the records, unix milliseconds
+		Bytes      int64         // encoded size
+		DataBytes  int64         // size of the keys and payloads
+		StampMs    int64         // commit time, in Unix milliseconds
 		Took       time.Duration // from the first write to the last read-back
 		Syncs      int
-		SyncTook   time.Duration // of all syncs together
+		SyncTook   time.Duration // total time spent syncing
 	}
-	// CommitFailed reports a commit that was not confirmed. Its records are hidden.
+	// CommitFailed reports a failed commit. Its records are not visible.
 	CommitFailed struct{ Err error }
-	// Rolled reports a new segment that begins at offset Base. Older segments are immutable from
-	// now on.
+	// Rolled reports a new segment starting at offset Base. All older segments are now immutable.
 	Rolled struct{ Base int64 }
-	// Removed reports that retention removed the oldest segments. Oldest is the lowest offset from
-	// now on. The files are deleted a little later.
+	// Removed reports that retention removed the oldest segments, making Oldest the lowest offset.
+	// The files are deleted shortly afterwards.
 	Removed struct {
 		Segments int
-		Records  int64 // offsets
+		Records  int64 // number of offsets removed
 		Bytes    int64
 		Oldest   int64
-		LastMs   int64 // commit time of the newest of the records, unix milliseconds
+		LastMs   int64 // commit time of the newest removed record, in Unix milliseconds
 	}
-	// Poisoned reports that the log takes no more commits until it is reopened.
+	// Poisoned reports that the log rejects commits until it is reopened.
 	Poisoned struct{ Err error }
-	// Closed reports that the log was closed. Only events of calls that overlapped the close may
+	// Closed reports that the log was closed. Only events from calls that overlapped Close can
 	// follow.
 	Closed struct{ Next int64 }
 	// CorruptRead reports a read of a permanently unreadable offset.
 	CorruptRead struct {
 		File   string
-		At     int64 // position in the file, in bytes
+		At     int64 // byte position in the file
 		Offset int64
 		Cause  error
 	}

@@ -2,8 +2,7 @@ package segment
 
 import "narad/env/vfs"
 
-// pin returns a segment's open file and keeps it open until releaseUse. It opens the file if
-// necessary.
+// pin returns a segment's file, opening it if necessary, and keeps it open until unpin.
 func (l *Log) pin(s *segment) (vfs.File, error) {
 	l.mu.Lock()
 	s.warm(l.env)
@@ -26,7 +25,7 @@ func (l *Log) pin(s *segment) (vfs.File, error) {
 			l.hot = append(l.hot, s)
 		}
 	} else {
-		evicted = append(evicted, file) // another reader was faster
+		evicted = append(evicted, file) // lost the race to another reader
 	}
 	s.users++
 	evicted = append(evicted, l.evictLocked()...)
@@ -42,11 +41,11 @@ func (l *Log) unpin(s *segment) {
 	file := s.abandonedLocked()
 	l.mu.Unlock()
 	if file != nil {
-		file.Close() // it was only read
+		file.Close() // read-only, so the error is irrelevant
 	}
 }
 
-// abandonedLocked takes the file of a removed segment, once its last read has ended.
+// abandonedLocked detaches and returns the file of a removed segment that has no users left.
 func (s *segment) abandonedLocked() (file vfs.File) {
 	if s.gone && s.users == 0 {
 		file, s.file = s.file, nil
@@ -69,8 +68,8 @@ func (l *Log) touchLocked(s *segment) {
 // hotSegments is the number of sealed segments that keep an open file and an index.
 const hotSegments = 2
 
-// evictLocked drops the file and index of the least recently used sealed segments without readers.
-// It returns the files; the caller closes them after releasing the lock.
+// evictLocked drops the file and index of the least recently used idle sealed segments. The caller
+// must close the returned files after releasing the lock.
 func (l *Log) evictLocked() (evicted []vfs.File) {
 	for i := 0; i < len(l.hot) && len(l.hot) > hotSegments; {
 		s := l.hot[i]
@@ -86,7 +85,7 @@ func (l *Log) evictLocked() (evicted []vfs.File) {
 	return evicted
 }
 
-// closeAll closes files that were only read, or whose writes are synced. So an error means nothing.
+// closeAll closes files that have no unsynced writes, ignoring errors.
 func closeAll(files []vfs.File) {
 	for _, f := range files {
 		f.Close()

@@ -258,7 +258,7 @@ func writeFile(t testing.TB, dir vfs.Dir, name string, b []byte) {
 	require.NoError(t, err)
 }
 
-// clock is a world with clocks to turn and nothing else; its tasks may not wait.
+// clock is an environment with a manual clock. Its tasks must not block.
 type clock struct {
 	wall env.Wall
 	now  env.Instant
@@ -274,7 +274,7 @@ func (c *clock) Seed(string) [32]byte               { return [32]byte{} }
 
 var errDisk = fmt.Errorf("injected: %w", syscall.EIO)
 
-// failOn makes every call fail whose op is given, from now on.
+// failOn returns a hook that fails every call with one of the given ops.
 func failOn(ops ...string) func(call) error {
 	return func(c call) error {
 		if slices.Contains(ops, c.op) {

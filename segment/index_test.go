@@ -20,7 +20,7 @@ var goldenIndex = Index{
 	Entries: []IndexEntry{{4711, 0}, {4800, 32_768}, {8999, 67_100_000}},
 }
 
-// The format is frozen: these bytes are read and written for ever.
+// The format is frozen.
 func TestIndexGolden(t *testing.T) {
 	text, err := os.ReadFile("testdata/index.hex")
 	require.NoError(t, err)
@@ -32,7 +32,7 @@ func TestIndexGolden(t *testing.T) {
 	require.Equal(t, goldenIndex, x)
 }
 
-// Every bit counts, and no cut-off or grown file is taken.
+// Every flipped bit, truncation and extension is detected.
 func TestIndexDamage(t *testing.T) {
 	b := AppendIndex(nil, goldenIndex)
 	for i := range len(b) * 8 {
@@ -52,7 +52,7 @@ func TestIndexDamage(t *testing.T) {
 	require.ErrorIs(t, err, record.ErrLength)
 }
 
-// Contradictions are found under a good checksum too.
+// Inconsistent fields are rejected even if the checksum matches.
 func TestIndexContradictions(t *testing.T) {
 	for name, change := range map[string]func(x *Index){
 		"first offset": func(x *Index) { x.Entries[0].Offset++ },
@@ -104,8 +104,7 @@ func sealedLog(t testing.TB, dir vfs.Dir) (n int) {
 	return n
 }
 
-// A sealed segment is not walked when its index counts, and is walked, and indexed again, when it
-// does not.
+// A sealed segment is scanned and reindexed only if its index is unusable.
 func TestIndexIsUsedOrRebuilt(t *testing.T) {
 	with := func(change func(x *Index)) func([]byte) []byte {
 		return func(good []byte) []byte {
@@ -204,8 +203,8 @@ func TestSealedWithDamage(t *testing.T) { // LOG-11, LOG-12
 	}
 }
 
-// Indexes without a segment go when the log is opened.
-func TestStrayIndexes(t *testing.T) { // INV-32
+// Open deletes indexes that have no segment.
+func TestOrphanIndexes(t *testing.T) { // INV-32
 	dir, _ := memDir(t)
 	sealedLog(t, dir.Dir)
 	bases := logFiles(t, dir.Dir)
@@ -296,11 +295,11 @@ func TestSealedSegmentExchanged(t *testing.T) {
 	}
 }
 
-// RET-04, LOG-25: a read makes no index of a segment whose successor may lose its name, or that
-// index would say after a power failure that a file is missing.
+// RET-04, LOG-25: a read does not index a segment whose successor's directory entry may not be
+// durable, or a power loss would make the successor look lost.
 func TestNoIndexBeforeALostName(t *testing.T) {
 	d := disk.New(disk.Adversarial)
-	s := newStory(t, d, crashOptions)
+	s := newDriver(t, d, crashOptions)
 	require.NoError(t, s.open())
 	s.operation("1")
 	s.operation(namesLost) // closes and opens, and reads everything

@@ -12,10 +12,9 @@ import (
 	"narad/sim/disk"
 )
 
-// D4: a log has the directory's turn whenever it syncs it, and whenever it makes a name that it
-// counts on: in a roll, a removal and an open, also of an empty segment, whose name is made once
-// more.
-func TestNamesAreMadeInTurn(t *testing.T) {
+// D4: the log holds the Naming lock whenever it syncs the directory or creates an entry that it
+// relies on: in a roll, a removal, and an Open, including when it recreates an empty segment.
+func TestDirectoryChangesHoldNamingLock(t *testing.T) {
 	e := env.OS()
 	turn := e.NewMutex()
 	seen := map[disk.OpKind]int{}

@@ -8,24 +8,23 @@ import (
 	"narad/internal/record"
 )
 
-// sourcesMost bounds the number of ingress logs whose ceilings a log keeps. Above it the log
-// forgets the ingress log that has not committed for the longest time. If that one sends a record
-// twice, the record is stored twice. Each of the 108 partitions of a parent topic counts as an
-// ingress log of its child.
-const sourcesMost = 128
+// maxSources bounds the number of source WALs whose ceilings a log tracks. Beyond it the least
+// recently used source is forgotten, and its resent records are stored twice. Each of a parent
+// topic's up to 108 partitions counts as a source for its child.
+const maxSources = 128
 
-// statementMost is more than the bytes of a frame of one record that describe origins.
-const statementMost = 2 << 10
+// maxOriginBytes is an upper bound on the origin metadata in a single-record frame.
+const maxOriginBytes = 2 << 10
 
-// statement encodes the origins of a frame, as fields of its first record. Its buffers are reused.
-type statement struct {
-	origins       []record.Origin
+// originEncoder encodes a frame's origins as fields of its first record, reusing its buffers.
+type originEncoder struct {
+	origins       []Origin
 	value, fields []byte
 }
 
-// of returns the fields for a frame of these records, and raises sources by them. It returns nil if
-// the log has never had a record with an origin.
-func (s *statement) of(recs []Record, sources *[]record.Ceiling) record.Fields {
+// encode returns the fields for a frame holding recs, and raises the ceilings in sources to cover
+// them. It returns nil if the log has never held a record with an origin.
+func (s *originEncoder) encode(recs []Record, sources *[]record.Ceiling) record.Fields {
 	s.origins = s.origins[:0]
 	for i := range recs {
 		o := recs[i].Origin
@@ -42,8 +41,8 @@ func (s *statement) of(recs []Record, sources *[]record.Ceiling) record.Fields {
 	return s.fields
 }
 
-// raiseSource notes that the log has the record of origin o.
-func raiseSource(sources []record.Ceiling, o record.Origin) []record.Ceiling {
+// raiseSource raises the ceiling of o's source to cover o, and marks it most recently used.
+func raiseSource(sources []record.Ceiling, o Origin) []record.Ceiling {
 	last := len(sources) - 1
 	i := last
 	for i >= 0 && sources[i].Source != o.Source() {
@@ -54,7 +53,7 @@ func raiseSource(sources []record.Ceiling, o record.Origin) []record.Ceiling {
 	case i >= 0:
 		c.Next = max(c.Next, sources[i].Next)
 		copy(sources[i:], sources[i+1:])
-	case len(sources) == sourcesMost:
+	case len(sources) == maxSources:
 		copy(sources, sources[1:])
 	default:
 		return append(sources, c)
@@ -63,19 +62,19 @@ func raiseSource(sources []record.Ceiling, o record.Origin) []record.Ceiling {
 	return sources
 }
 
-// Stored is a record that a log has, with its origin.
+// Stored is the origin and offset of a record in the log.
 type Stored struct {
-	Origin record.Origin
+	Origin Origin
 	Offset int64
 }
 
-// compare orders by place, then by name of the ingress log.
-func (s Stored) compare(o record.Origin) int {
+// compare orders by sequence number, then by WAL name.
+func (s Stored) compare(o Origin) int {
 	return cmp.Or(cmp.Compare(s.Origin.Seq, o.Seq), cmp.Compare(s.Origin.Log, o.Log))
 }
 
-// FindStored returns the offset of a record in the result of [Log.Stored].
-func FindStored(all []Stored, o record.Origin) (offset int64, ok bool) {
+// FindStored looks up an origin in all, which must be ordered as by [Log.Stored].
+func FindStored(all []Stored, o Origin) (offset int64, ok bool) {
 	i, ok := slices.BinarySearchFunc(all, o, Stored.compare)
 	if !ok {
 		return 0, false
@@ -83,21 +82,21 @@ func FindStored(all []Stored, o record.Origin) (offset int64, ok bool) {
 	return all[i].Offset, true
 }
 
-// Stored returns the records that came from one ingress log, at the place of from or later, ordered
-// by place. All names of that ingress log count. Stored reads the log backwards from its end, only
-// as far as such records are possible. An unreadable record counts as missing, because storing it
-// again loses nothing. Errors: ErrClosed, or one of the disk.
-func (l *Log) Stored(from record.Origin) (all []Stored, err error) {
+// Stored returns the log's records from the same WAL as from, under any of that WAL's names, with
+// sequence numbers of at least from.Seq, in ascending order. It scans backwards only as far as such
+// records can exist. Unreadable records count as absent, because storing them again is harmless. It
+// returns [ErrClosed] or an I/O error.
+func (l *Log) Stored(from Origin) (all []Stored, err error) {
 	l.mu.Lock()
 	next, known := l.hw.Load(), record.CeilingOf(l.sources, from.Source())
 	l.mu.Unlock()
 	for known > from.Seq && next > l.oldest.Load() {
 		b, err := l.blockAt(next - 1)
 		if err != nil {
-			return nil, fmt.Errorf("segment: look for records of an ingress log: %w", err)
+			return nil, fmt.Errorf("segment: find records by origin: %w", err)
 		}
 		if b == nil {
-			break // retention was faster
+			break // removed by retention
 		}
 		var ended bool
 		if all, ended = b.stored(all, next, from); ended {
@@ -123,7 +122,7 @@ func (l *Log) blockAt(offset int64) (*block, error) {
 		return b, nil
 	}
 	if b, err = l.load(s, offset); err != nil {
-		err = l.verdict(offset, err)
+		err = l.readError(offset, err)
 		if _, gone := err.(*FloorError); gone {
 			return nil, nil
 		}
@@ -131,16 +130,16 @@ func (l *Log) blockAt(offset int64) (*block, error) {
 	return b, err
 }
 
-// stored adds the records below offset next that come from that ingress log. ended means that
-// earlier frames have none.
-func (b *block) stored(all []Stored, next int64, from record.Origin) (_ []Stored, ended bool) {
+// stored appends the block's matching records below offset next to all. ended reports that earlier
+// frames have none.
+func (b *block) stored(all []Stored, next int64, from Origin) (_ []Stored, ended bool) {
 	for i := len(b.frames) - 1; i >= 0; i-- {
 		f := b.frames[i]
 		if f.base >= next {
 			continue
 		}
 		if len(f.origins) == 0 {
-			return all, true // an older release wrote this frame and all before it
+			return all, true // written by an older release, as were all earlier frames
 		}
 		o, err := record.ParseOrigins(f.origins, len(f.records))
 		if err != nil {

@@ -9,8 +9,8 @@ import (
 	"narad/internal/record"
 )
 
-// whatever was committed, in whatever order, from several ingress logs and with the log
-// opened anew in between, a log knows each place that it has, and nothing else.
+// Stored finds exactly the committed origins, whatever the commit order, across several WALs
+// and restarts.
 func TestStored(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		dir, _ := realDir(t)
@@ -84,7 +84,7 @@ func TestStoredStopsEarly(t *testing.T) {
 
 // Retention keeps records that may be sent again, because otherwise the log would take them for new
 // ones.
-func TestRetainKeepsWhatMayComeAgain(t *testing.T) {
+func TestRetainKeepsResendableRecords(t *testing.T) {
 	dir, _ := realDir(t)
 	settled := uint64(1)
 	o := Options{SegmentBytes: 1, MayResend: func(c record.Ceiling) bool {

@@ -13,12 +13,13 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/internal/testsize"
 	"narad/sim/disk"
 )
 
-// operations are what programs are made of: all that may happen to the files of a log. An append
-// and its sync are one operation, as they are one call; a power loss may come between them. Where
-// the log durably ends is written into its bounds by each of them.
+// operations are the steps of a program: everything that can happen to a log's files. An append and
+// its sync are one operation because they are one call, though a power loss can fall between them.
+// Each operation updates the bounds.
 var operations = []string{
 	// append and sync: within a sector, over a whole segment, and several frames
 	"1", "big", "many",
@@ -31,19 +32,17 @@ var operations = []string{
 	"reopen",
 }
 
-// namesLost is an operation that is only in short programs, since it multiplies the places of all
-// others: the sync of the name of a new segment fails, and no later sync makes it durable; close,
-// open.
+// namesLost fails the directory sync for a new segment, so that no later sync makes it durable, and
+// then reopens the log. It multiplies the state space, so only short programs use it.
 const namesLost = "names lost"
 
-// later is an operation of programs without a share of files: it is time to tell of the next commit
-// in the bounds.
+// later advances the clock so that a log without a FileShare slot writes its bounds on the next
+// commit.
 const later = "later"
 
-// operation carries one out. Records are told apart by their offset and by whether their commit was
-// meant to succeed, and by nothing else that happened, so that programs which come to the same logs
-// come to the same files.
-func (s *story) operation(op string) {
+// operation performs op. Records differ only by offset and by whether their commit was meant to
+// succeed, so programs that reach the same log also reach the same files.
+func (s *driver) operation(op string) {
 	next := len(s.state.confirmed)
 	s.next = next
 	switch op {
@@ -79,10 +78,10 @@ func (s *story) operation(op string) {
 	}
 }
 
-func (s *story) segments() int { return len(s.log.segs) }
+func (s *driver) segments() int { return len(s.log.segs) }
 
 // failing makes a commit of n records fail, at the first call to a segment that is the one.
-func (s *story) failing(n, size int, one func(disk.OpKind) bool, with func(disk.Op) error) {
+func (s *driver) failing(n, size int, one func(disk.OpKind) bool, with func(disk.Op) error) {
 	s.next += 500
 	failed := false
 	s.fault = func(op disk.Op) error {
@@ -101,7 +100,7 @@ func (s *story) failing(n, size int, one func(disk.OpKind) bool, with func(disk.
 
 // loseName makes the next segment begin with a name that is not durable, unless the newest one is
 // empty.
-func (s *story) loseName() {
+func (s *driver) loseName() {
 	n := s.segments()
 	if n > 0 && s.log.segs[n-1].size == 0 {
 		return
@@ -135,13 +134,13 @@ func third(kind disk.OpKind) func(disk.OpKind) bool {
 	}
 }
 
-// memory is a hash of all that an open log that nobody uses knows, but for decoded blocks: those
-// are of segments that programs read only when they open a log, and then all of them.
+// memory hashes the in-memory state of an idle log. It omits the block cache, because programs read
+// only when they open the log, and then read everything.
 func (l *Log) memory() uint64 {
 	var h sum
 	k := &l.bounds
 	h.add(int(l.hw.Load()), int(l.oldest.Load()), int(l.floor), len(l.doomed))
-	h.bools(l.poison != nil, k.there, k.named, k.blank, k.late, k.now.HasCRC)
+	h.bools(l.poison != nil, k.exists, k.named, k.blank, k.dirty, k.now.HasCRC)
 	if k.share != nil {
 		h.bools(k.file != nil, k.env.Now().Sub(k.stored) >= storeEvery)
 	}
@@ -169,22 +168,20 @@ func (u *usage) addTo(h *sum) {
 	}
 }
 
-// reached is where programs lead, with one that does.
+// reached is a state, and one program that leads to it.
 type reached struct {
 	place
 	program []string
 }
 
-// explorer walks through all programs of a personality up to a length. It looks at crashes in the
-// last operation of each: what comes before it is another program. Two programs that lead to the
-// same place go on in the same way, so only one of them is made longer.
+// explorer enumerates all programs up to a given length. It examines crashes only in each program's
+// last operation, since the prefix is another program. Of the programs that reach the same state,
+// only one is extended.
 //
-// That is sound because a log is a deterministic function of its disk and its memory, and what it
-// owes is compared with it as well: an operation from one place makes the same calls, passes the
-// same states of the disk and ends in the same place, whichever way led there. An operation that
-// does nothing leads to where it began and needs no rule of its own. A place is made longer at the
-// length of the shortest program that leads to it, so no program is longer than it was counted for.
-// TestReductionsLoseNothing compares.
+// This is sound because a log is a deterministic function of its disk and memory, and the state
+// includes its obligations too: from a given state, an operation makes the same calls and reaches
+// the same state regardless of history. The search is breadth first, so each state is extended from
+// its shortest program. TestReductionsLoseNothing checks the reduction.
 type explorer struct {
 	p disk.Personality
 	unsynced
@@ -198,16 +195,16 @@ type explorer struct {
 	examined, passed atomic.Int64   // operations, and states in them
 }
 
-func (x *explorer) story(t testing.TB) *story {
+func (x *explorer) story(t testing.TB) *driver {
 	o := crashOptions
 	o.Files = x.files
-	s := newStory(t, disk.New(x.p), o)
+	s := newDriver(t, disk.New(x.p), o)
 	s.dir = settled{s.dir, x.unsynced}
 	require.NoError(t, s.open())
 	return s
 }
 
-func (s *story) place() place {
+func (s *driver) place() place {
 	return place{s.disk.StateHash(), s.log.memory(), s.state.obligation()}
 }
 
@@ -220,7 +217,7 @@ func (x *explorer) start(t testing.TB) []reached {
 	return []reached{at}
 }
 
-// longer adds each of the operations to each program, and returns the places that are new.
+// longer extends each program by each operation, and returns the new states.
 func (x *explorer) longer(t *testing.T, from []reached, workers int) (to []reached) {
 	// in an order that does not depend on the speed of the tasks
 	ends := make([]reached, len(from)*len(x.operations))
@@ -248,8 +245,8 @@ func (x *explorer) longer(t *testing.T, from []reached, workers int) (to []reach
 	return to
 }
 
-// operation carries out one more operation after a program, with all that is to be done about the
-// states in it, and returns where it leads.
+// operation runs one more operation after a program, checks the states it passes through, and
+// returns the state it reaches.
 func (x *explorer) operation(t *testing.T, worker int, from reached, op string) reached {
 	s := x.story(t)
 	for _, earlier := range from.program {
@@ -276,10 +273,10 @@ func (x *explorer) operation(t *testing.T, worker int, from reached, op string) 
 	return to
 }
 
-// LOG-02, LOG-06, LOG-07, LOG-08, LOG-09, LOG-24, LOG-25, RET-04, INV-04: after every call of every
-// program of up to so many operations, every image that a power loss may leave recovers to a log
-// that holds what it owes, recovers to the same once more, and goes on; and so it does when the
-// power is lost once more after every call of the recovery, and again.
+// LOG-02, LOG-06, LOG-07, LOG-08, LOG-09, LOG-24, LOG-25, RET-04, INV-04: after every disk call of
+// every short program, each possible power-loss image recovers to a log that meets its obligations,
+// recovers identically a second time, and accepts commits. The same holds for nested power losses
+// during recovery.
 func TestCrashInEveryProgram(t *testing.T) {
 	withNamesLost := append([]string{namesLost}, operations...)
 	withLater := append([]string{later}, withNamesLost...)
@@ -296,7 +293,7 @@ func TestCrashInEveryProgram(t *testing.T) {
 		{indexUnsynced, notHeld, withLater, []int{1, 0, 0}},
 		{hintsUnsynced, notHeld, withLater, []int{1, 0}},
 	}
-	if long() {
+	if testsize.AtLeast(testsize.Soak) {
 		plans[0].nested = []int{2, 2, 2, 1, 0, 0}
 		plans[1].nested = []int{2, 2, 1, 0, 0}
 		plans[2].nested = []int{2, 1, 0, 0}
@@ -307,7 +304,7 @@ func TestCrashInEveryProgram(t *testing.T) {
 				workers := runtime.GOMAXPROCS(0)
 				checkers := make([]*checker, workers)
 				for i := range checkers {
-					checkers[i] = newChecker(t, 40)
+					checkers[i] = newChecker(t, testsize.Pick(6, 12, 40))
 					checkers[i].unsynced, checkers[i].opt.Files = plan.unsynced, plan.files
 					checkers[i].checked = checkers[0].checked
 				}
@@ -318,7 +315,10 @@ func TestCrashInEveryProgram(t *testing.T) {
 				}}
 				places, programs, begin := x.start(t), 0, time.Now()
 				for length, nested := range plan.nested {
-					depth = nested
+					if length == testsize.Pick(1, 2, len(plan.nested)) {
+						break
+					}
+					depth = testsize.Pick(0, 0, nested)
 					places = x.longer(t, places, workers)
 					if t.Failed() {
 						return
@@ -329,7 +329,7 @@ func TestCrashInEveryProgram(t *testing.T) {
 						looked += c.looked
 					}
 					t.Logf("up to length %d: %d programs in %d places, %d operations examined with %d states, %d images; %d crashes in recoveries; %s so far",
-						length+1, programs, len(x.known), x.examined.Load(), x.passed.Load(), looked, nested, time.Since(begin).Round(time.Millisecond))
+						length+1, programs, len(x.known), x.examined.Load(), x.passed.Load(), looked, depth, time.Since(begin).Round(time.Millisecond))
 				}
 			})
 		}
@@ -339,7 +339,7 @@ func TestCrashInEveryProgram(t *testing.T) {
 // D4, RET-04: a process found a segment in the page cache after the sync of its name had failed.
 // Then retention left only that segment. After a power failure it was gone, while the bounds still
 // promised it.
-func TestNothingLeftButALostName(t *testing.T) {
+func TestRetainLeavesOnlyUnsyncedSegment(t *testing.T) {
 	for _, p := range []disk.Personality{disk.Adversarial, disk.Ordered} {
 		for _, removal := range []string{"compact", "retain"} {
 			t.Run(fmt.Sprint(p, " ", removal), func(t *testing.T) {
@@ -365,10 +365,8 @@ func power(base, exponent int) int {
 // The reductions skip no image: examining all programs one by one gives the same images and the
 // same debts.
 func TestReductionsLoseNothing(t *testing.T) {
-	length := 2
-	if long() {
-		length = 3
-	}
+	testsize.Require(t, testsize.Long)
+	length := testsize.Pick(2, 2, 2, 3)
 	with := append([]string{namesLost}, operations...)
 	for _, c := range []struct {
 		unsynced

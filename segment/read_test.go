@@ -15,7 +15,7 @@ import (
 	"narad/sim/disk"
 )
 
-// A read error that may pass is not corruption, and passes.
+// A transient read error is not reported as corruption, and a retry succeeds.
 func TestTransientReadErrors(t *testing.T) { // LOG-13, BUG-43
 	dir, h := memDir(t)
 	var ev events
@@ -51,7 +51,7 @@ func TestTransientReadErrors(t *testing.T) { // LOG-13, BUG-43
 	}
 }
 
-// Bytes that come back wrong once are not called corrupt.
+// A single bad read is not reported as corruption.
 func TestOneBadReadIsNotCorruption(t *testing.T) { // LOG-13, BUG-43
 	dir, h := memDir(t)
 	l := open(t, dir, Options{})
@@ -70,7 +70,7 @@ func TestOneBadReadIsNotCorruption(t *testing.T) { // LOG-13, BUG-43
 }
 
 // Each read that finds damage reports it once, with its place.
-func TestCorruptReadIsTold(t *testing.T) { // LOG-11
+func TestCorruptReadEmitsEvent(t *testing.T) { // LOG-11
 	s := newSample(t, record.CodecNone)
 	middle := s.bases[1]
 	b := bytes.Clone(s.files[middle])
@@ -148,7 +148,7 @@ func TestViewShares(t *testing.T) { // LOG-14
 	}
 }
 
-// An unused segment takes memory only for its place.
+// A cold segment allocates no usage state.
 func TestSealedSegmentsStayCold(t *testing.T) {
 	dir, _ := memDir(t)
 	o := Options{SegmentBytes: 1000}
@@ -245,8 +245,8 @@ func TestCacheBounds(t *testing.T) {
 				sum += b.bytes
 			}
 			require.Equal(t, sum, c.bytes)
-			require.LessOrEqual(t, len(c.blocks), cacheBlocksMax)
-			require.True(t, c.bytes <= cacheBytesMax || len(c.blocks) == 1)
+			require.LessOrEqual(t, len(c.blocks), maxCacheBlocks)
+			require.True(t, c.bytes <= maxCacheBytes || len(c.blocks) == 1)
 			off := rapid.Int64Range(0, 540).Draw(t, "offset")
 			if got := c.get(off); got != nil {
 				require.True(t, got.from <= off && off < got.to)

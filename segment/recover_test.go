@@ -274,9 +274,8 @@ func TestMessageThatLooksLikeTheLog(t *testing.T) { // LOG-09
 	require.Equal(t, rotten, fileBytes(t, dir, 0))
 }
 
-// An intact frame that does not continue the log, an old one or one from elsewhere, is not the work
-// of a crash: Open refuses the log and does not change the file. Behind damage such a frame may be
-// anything, and is cut.
+// No crash leaves an intact frame that does not continue the log, so Open rejects it without
+// modifying the file. After a corrupt frame, such a frame could be payload, and is truncated.
 func TestIntactFramesThatDoNotBelong(t *testing.T) { // LOG-07, LOG-09
 	first := record.AppendFrame(nil, 0, record.AppendRecord(nil, nil, 1, []byte("a")))
 	frame := func(base int64) []byte {
@@ -344,7 +343,7 @@ func TestSearchIsBounded(t *testing.T) {
 }
 
 // A segment under another one's name is refused.
-func TestSegmentOfAnotherPlace(t *testing.T) {
+func TestMisnamedSegment(t *testing.T) {
 	s := newSample(t, record.CodecNone)
 	newest := s.bases[len(s.bases)-1]
 	for _, base := range s.bases[:len(s.bases)-1] {
@@ -378,8 +377,8 @@ func TestNewestSegmentIsMissing(t *testing.T) {
 	require.ErrorIs(t, err, ErrSuccessor, "no segment is left")
 }
 
-// A frame whose checksum fits and whose inside does not decode costs its offsets only; so does a
-// retired record layout.
+// A frame with a valid checksum but undecodable contents, or a retired record layout, loses only
+// its own offsets.
 func TestUndecodableFrames(t *testing.T) { // LOG-11, LOG-12
 	good := func(base int64) []byte {
 		return record.AppendFrame(nil, base, record.AppendRecord(nil, nil, 1, []byte("x")))
@@ -572,16 +571,16 @@ func TestFrameThatReadsDifferentlyUnderRecovery(t *testing.T) { // LOG-24, LOG-2
 	}
 }
 
-// A frame whose sync failed may be readable until its pages are evicted, and that may be while it
-// is being recovered, between any two calls: the log ends before it then, and opens. So it does
-// when the disk had written some of its sectors.
+// A frame whose sync failed stays readable until its pages are evicted, which can happen between
+// any two calls of recovery. The log then opens without it, even if some of its sectors reached the
+// disk.
 func TestFrameThatVanishesUnderRecovery(t *testing.T) { // LOG-24, LOG-25, LOG-09
 	for seed := range uint64(8) {
 		for _, size := range []int{10, 1200} {
 			vanished, evictions := 0, 0
 			for n := 0; ; n++ {
 				d := disk.New(disk.Adversarial)
-				s := newStory(t, d, Options{})
+				s := newDriver(t, d, Options{})
 				require.NoError(t, s.open())
 				require.NoError(t, s.commit(1, 700))
 				s.fault = failSyncVisibly(d, seed)
@@ -629,17 +628,17 @@ func failSyncVisibly(d *disk.Disk, seed uint64) disk.Hook {
 			return nil
 		}
 		if seed > 0 {
-			d.Background(draws{rand.New(rand.NewPCG(seed, 0))})
+			d.Background(randChooser{rand.New(rand.NewPCG(seed, 0))})
 		}
 		d.SyncFails(op.Ino, true)
 		return errDisk
 	}
 }
 
-// draws is a disk.Chooser.
-type draws struct{ *rand.Rand }
+// randChooser is a random disk.Chooser.
+type randChooser struct{ *rand.Rand }
 
-func (d draws) Choose(n int) int { return d.IntN(n) }
+func (d randChooser) Choose(n int) int { return d.IntN(n) }
 
 func inoOf(t testing.TB, d *disk.Disk, name string) disk.Ino {
 	_, ino, err := d.Lookup(d.Root(), "p/"+name)

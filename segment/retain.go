@@ -7,37 +7,36 @@ import (
 	"math"
 
 	"narad/env/vfs"
+	"narad/internal/record"
 )
 
-// Retained is the result of Retain, and the time of its next work.
+// Retained reports what [Log.Retain] removed, and when it will next have work.
 type Retained struct {
 	Segments int
-	Records  int64 // removed offsets
+	Records  int64 // number of offsets removed
 	Bytes    int64
-	Oldest   int64 // lowest offset that the log holds now
-	// Next is a commit time, in unix milliseconds. A Retain with a cutoff at or below it has
-	// nothing to do, unless records were committed since. NeverMs if the log is empty.
+	Oldest   int64 // lowest offset still in the log
+	// Next is a commit time in Unix milliseconds. Barring new commits, Retain has nothing to do
+	// until its cutoff exceeds Next. It is [NeverMs] if the log is empty.
 	Next int64
 }
 
 // NeverMs is later than every commit time.
 const NeverMs = math.MaxInt64
 
-// Retain removes, oldest first, the segments whose records were all committed before cutoffMs (unix
-// milliseconds, on the clock that stamps them). So a record lives at least until the cutoff passes
-// it, and is removed with the last record of its segment. Records that may be sent again stay
-// longer (Options.MayResend). On a quiet log Retain seals the active segment once its first record
-// is old enough. If all records are removed, an empty segment remains, whose name keeps the next
-// offset.
+// Retain removes, oldest first, the segments whose records were all committed before cutoffMs, in
+// Unix milliseconds on the log's wall clock. A record thus lives until the cutoff passes the last
+// record in its segment, or longer if it may be resent (see [Options.MayResend]). So that a quiet
+// log expires too, Retain seals the active segment once its first record is older than the cutoff.
+// If every record is removed, an empty segment remains to preserve the next offset.
 //
-// From the removal on, offsets below the new Oldest give *FloorError; running reads return their
-// record or that error. When Retain returns nil, the removal is durable. On error the next call
-// completes it. Errors: ErrClosed, *PoisonedError, or one of the disk.
+// Reading a removed offset returns a *[FloorError]; a concurrent read returns either that or the
+// record. When Retain returns nil the removal is durable, and after an error the next call
+// completes it. Retain returns [ErrClosed], a *[PoisonedError] or an I/O error.
 //
-// Crash safety: a new segment is durable before the one before it is removed, so offsets never
-// start again (G2). Files are unlinked oldest first, and each unlink is synced before the next one,
-// so a crash leaves a contiguous end of the log. Until Retain returns, a crash may undo some of the
-// removals.
+// A new segment is durable before its predecessor is removed, so offsets never restart (G2). Files
+// are unlinked oldest first, with a sync after each, so a crash leaves a contiguous suffix of the
+// log. A crash before Retain returns may undo some of the removals.
 func (l *Log) Retain(cutoffMs int64) (Retained, error) {
 	l.retaining.Lock()
 	defer l.retaining.Unlock()
@@ -46,7 +45,7 @@ func (l *Log) Retain(cutoffMs int64) (Retained, error) {
 		l.mu.Unlock()
 		return Retained{}, err
 	}
-	l.readers++ // Close waits for it
+	l.readers++ // make Close wait
 	l.mu.Unlock()
 	defer l.leave()
 
@@ -78,7 +77,7 @@ func (l *Log) retain(cutoff int64, r *Retained) error {
 		if err := l.removeExpired(cutoff, r); err != nil {
 			return err
 		}
-		if first, err = l.firstOfActive(); err != nil { // commits may have come in the meantime
+		if first, err = l.firstOfActive(); err != nil { // there may have been concurrent commits
 			return err
 		}
 	}
@@ -99,7 +98,7 @@ func (l *Log) next(firstOfActive int64) (int64, error) {
 	return NeverMs, nil
 }
 
-// sealed returns the sealed segments as they are now.
+// sealed returns a snapshot of the sealed segments.
 func (l *Log) sealed() []*segment {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -109,8 +108,8 @@ func (l *Log) sealed() []*segment {
 	return append([]*segment(nil), l.segs[:len(l.segs)-1]...)
 }
 
-// removeExpired removes the sealed segments whose last record is older than the cutoff. A segment
-// without a readable record is removed together with its successor.
+// removeExpired removes the sealed segments whose last record is older than cutoff. A segment with
+// no readable record is removed along with its successor.
 func (l *Log) removeExpired(cutoff int64, r *Retained) error {
 	n, newest := 0, int64(unknownMs)
 	for i, s := range l.sealed() {
@@ -138,7 +137,7 @@ func (l *Log) removeExpired(cutoff int64, r *Retained) error {
 	return l.unlink()
 }
 
-// detach takes the n oldest segments out of the log. From then on no read finds them.
+// detach removes the n oldest segments from memory, making them unreachable to reads.
 func (l *Log) detach(n int, lastMs int64) Removed {
 	l.mu.Lock()
 	v := Removed{Segments: n, Oldest: l.segs[n].base, LastMs: lastMs}
@@ -169,9 +168,8 @@ func (l *Log) detach(n int, lastMs int64) Removed {
 	return v
 }
 
-// unlink removes the files of detached segments, after the new oldest offset is durable in the
-// bounds. It continues where an earlier call failed, and always in order, so that a crash leaves a
-// contiguous log.
+// unlink makes the new oldest offset durable and then deletes the files of detached segments. It
+// resumes where a failed call left off, always in order, so that a crash leaves a contiguous log.
 func (l *Log) unlink() error {
 	if len(l.doomed) > 0 {
 		if err := l.nameLast(); err != nil {
@@ -192,9 +190,9 @@ func (l *Log) unlink() error {
 	return nil
 }
 
-// nameLast makes the name of the only remaining segment durable if that is empty. If an open found
-// the segment, the sync of its name may have failed. After a power failure no segment might be
-// left, while the bounds still promise one.
+// nameLast makes the directory entry of the only remaining segment durable, if it is empty and was
+// found by Open. Its original sync may have failed, and a power loss could then leave no segment
+// although the bounds promise one.
 func (l *Log) nameLast() error {
 	l.mu.Lock()
 	last := l.segs[len(l.segs)-1]
@@ -212,7 +210,7 @@ func (l *Log) raise() error {
 	return l.bounds.raise(l.oldest.Load())
 }
 
-// unlinkOne removes the files of one segment durably.
+// unlinkOne durably deletes one segment's files.
 func (l *Log) unlinkOne(base int64) error {
 	l.naming.Lock()
 	defer l.naming.Unlock()
@@ -225,8 +223,8 @@ func (l *Log) unlinkOne(base int64) error {
 	return l.dir.Sync()
 }
 
-// neverResent reports whether no record of a sealed segment can be sent again. lastOf must have
-// read the segment's end.
+// neverResent reports whether none of a sealed segment's records can be resent. lastOf must have
+// been called for it.
 func (l *Log) neverResent(s *segment) bool {
 	if l.opt.MayResend == nil {
 		return true
@@ -240,4 +238,69 @@ func (l *Log) neverResent(s *segment) bool {
 		}
 	}
 	return true
+}
+
+// Peek returns what [Log.Retain] would report as [Retained.Next], without opening or modifying the
+// log in dir. known is false if that cannot be determined without opening it.
+func Peek(dir vfs.Dir) (next int64, known bool, err error) {
+	entries, err := dir.List()
+	if err != nil {
+		return 0, false, fmt.Errorf("segment: peek: %w", err)
+	}
+	var segs []*segment
+	for _, info := range entries {
+		if base, ok := parseName(info.Name, fileSuffix); ok && !info.Dir {
+			if n := len(segs); n > 0 {
+				segs[n-1].end = base
+			}
+			segs = append(segs, &segment{base: base, end: base, size: info.Size})
+		}
+	}
+	if len(segs) == 0 || len(segs) == 1 && segs[0].size == 0 {
+		return NeverMs, true, nil
+	}
+	if len(segs) > 1 {
+		var e ending
+		e, err = (&Log{dir: dir}).readEnding(segs[0])
+		next = e.stamp
+	} else {
+		next, err = peekFirst(dir, segs[0])
+	}
+	if err != nil {
+		return 0, false, fmt.Errorf("segment: peek: %w", err)
+	}
+	return next, next != unknownMs, nil
+}
+
+// peekFirst returns the first commit time in a segment.
+func peekFirst(dir vfs.Dir, s *segment) (int64, error) {
+	file, err := dir.Open(s.name())
+	if err != nil {
+		return 0, err
+	}
+	defer file.Close()
+	scan := scanner{file: file, size: s.size, limit: math.MaxInt64}
+	f, cause, err := scan.frameAt(0, s.base)
+	if err != nil || cause != nil {
+		return unknownMs, err
+	}
+	b, err := readFrame(file, f)
+	if err != nil {
+		return 0, err
+	}
+	return firstStamp(b), nil
+}
+
+// firstStamp returns the commit time of the first readable record in a frame.
+func firstStamp(frame []byte) int64 {
+	f, _, err := record.ParseFrame(frame)
+	if err != nil {
+		return unknownMs
+	}
+	for _, b := range f.Records() {
+		if r, err := record.ParseRecord(b); err == nil {
+			return r.CommittedMs
+		}
+	}
+	return unknownMs
 }

@@ -9,13 +9,12 @@ import (
 	"narad/sim/disk"
 )
 
-// RET-04, LOG-07: on a full disk the bounds cannot be written, and do not show any more which
-// segments are gone. Then only the order of the removals keeps the rest free of holes, whatever a
-// power loss leaves.
+// RET-04, LOG-07: on a full disk the bounds cannot record which segments were removed, so only the
+// order of removal keeps the log contiguous across a power loss.
 func TestRetainOnAFullDiskCrash(t *testing.T) {
 	for _, p := range []disk.Personality{disk.Adversarial, disk.Ordered} {
 		c := newChecker(t, 8)
-		s := c.story(disk.New(p))
+		s := c.driver(disk.New(p))
 		s.program("big", "big", "big", "1")
 		s.states = nil
 		s.fault = func(op disk.Op) error {

@@ -16,7 +16,7 @@ import (
 	"narad/internal/record"
 )
 
-// timed is a log whose wall clock the test turns, in milliseconds.
+// timed is a log with a manual wall clock, in milliseconds.
 type timed struct {
 	*Log
 	clock  *clock
@@ -120,8 +120,8 @@ func TestRetainRemovesWholeSegments(t *testing.T) {
 	require.Len(t, entries, 2, "indexes go with their segments, bounds stay")
 }
 
-// The active segment is sealed when its first record is old, goes when its last one is, and leaves
-// the next offset behind, also over a restart. RET-05, Q-52
+// The active segment is sealed when its first record expires and removed when its last one does.
+// The next offset is preserved, even across a restart. RET-05, Q-52
 func TestRetainRollsTheActiveSegment(t *testing.T) {
 	for _, restarts := range []bool{false, true} {
 		t.Run(fmt.Sprint("restarts=", restarts), func(t *testing.T) {
@@ -181,7 +181,8 @@ func TestRetainOfNothing(t *testing.T) {
 	require.ErrorIs(t, err, ErrClosed)
 }
 
-// A wall clock that went back stamps with the newest time there was, so nothing goes early. RET-03
+// If the wall clock goes backwards, records keep the newest timestamp so far, so nothing expires
+// early. RET-03
 func TestRetainAfterTheClockWentBack(t *testing.T) {
 	l := newTimed(t, pairs)
 	for _, ms := range []int64{1000, 100, 200, 300} {
@@ -255,8 +256,8 @@ func TestRetainOfDamagedSegments(t *testing.T) {
 	require.Equal(t, int64(6), r.Oldest)
 }
 
-// A read that is under way when its segment goes gets its record or learns the floor; the file is
-// closed behind it.
+// A read in progress when its segment is removed returns the record or a FloorError, and the file
+// is closed afterwards.
 func TestReadsThatOverlapRetain(t *testing.T) {
 	for _, at := range []string{"open", "read"} {
 		t.Run(at, func(t *testing.T) {
@@ -306,7 +307,7 @@ func TestReadsThatOverlapRetain(t *testing.T) {
 
 // A removal that fails half-way is completed by the next call; the offsets are gone at once all the
 // same.
-func TestRetainGoesOnAfterAFailure(t *testing.T) {
+func TestRetainResumesAfterFailure(t *testing.T) {
 	for _, op := range []string{"remove", "syncdir"} {
 		t.Run(op, func(t *testing.T) {
 			l := newTimed(t, pairs)
@@ -412,8 +413,8 @@ func TestRetainAgainstAModel(t *testing.T) {
 	})
 }
 
-// Commits, reads, Close and Retain from many tasks at once: nothing but the documented errors.
-func TestRetainBesideEverybody(t *testing.T) {
+// Concurrent commits, reads, Close and Retain return only the documented errors.
+func TestRetainConcurrently(t *testing.T) {
 	dir, _ := realDir(t)
 	for range 2 {
 		l := open(t, dir, Options{SegmentBytes: 2000})

@@ -11,10 +11,10 @@ import (
 	"narad/internal/record"
 )
 
-// damage is a run of bytes without a readable frame, and the offsets that were lost with it.
+// damage is a byte range with no readable frame, and the offsets lost with it.
 type damage struct {
 	at       int64 // first byte
-	from, to int64 // offsets, exclusive end
+	from, to int64 // offsets [from, to)
 	cause    error
 }
 
@@ -26,7 +26,7 @@ type scanned struct {
 
 func (f scanned) endAt() int64 { return f.at + f.Size() }
 
-// keep returns a copy of f in place, which may be nil.
+// keep copies f into in, allocating it if nil, and returns it.
 func (f scanned) keep(in *scanned) *scanned {
 	if in == nil {
 		in = new(scanned)
@@ -35,48 +35,46 @@ func (f scanned) keep(in *scanned) *scanned {
 	return in
 }
 
-// scanner reads the frames of a segment file, one after the other. It keeps a window of the file in
-// memory, so it needs one file call per window, and its memory does not grow with the frames.
+// scanner reads the frames of a segment file sequentially through a fixed-size window, so its
+// memory use is independent of frame size.
 type scanner struct {
 	file  io.ReaderAt
-	name  string // of the file, for errors
+	name  string // file name, for errors
 	size  int64  // bytes to scan
-	limit int64  // offset that no frame may pass: the successor's base, or MaxInt64
-	// sums verifies every checksum. Otherwise the scan verifies only where the chain of headers
-	// breaks.
+	limit int64  // upper bound on offsets: the successor's base, or MaxInt64
+	// sums verifies every checksum. Otherwise checksums are verified only where the chain of
+	// headers breaks.
 	sums bool
 
 	window []byte
 	start  int64 // position of the window
 
-	hashed    int64 // bytes of possible frames that searches have hashed
+	hashed    int64 // bytes of candidate frames checksummed by searches
 	exhausted bool  // a search gave up
 }
 
-// searchLeast is the smallest budget for the searches of a scan, however small the file.
-const searchLeast = 64 << 20
+// minSearchBudget is the search budget for small files.
+const minSearchBudget = 64 << 20
 
-// searchBudget bounds the bytes that the searches of a scan may hash. Only bytes behind damage that
-// are made to look like very many long frames exhaust it.
-func (s *scanner) searchBudget() int64 { return max(4*s.size, searchLeast) }
+// searchBudget bounds the bytes that one scan's searches may checksum. Only data crafted to look
+// like many long frames can exhaust it.
+func (s *scanner) searchBudget() int64 { return max(4*s.size, minSearchBudget) }
 
 const (
 	windowBytes = 128 << 10
-	// frameRecordsMax bounds the number of offsets that one damaged frame header can have stood
-	// for.
-	frameRecordsMax = record.MaxFrame / 4
+	// maxFrameRecords bounds the number of offsets that one corrupt frame can have held.
+	maxFrameRecords = record.MaxFrame / 4
 )
 
-// scan reads the file from the start, where the frame with offset base should begin, and calls keep
-// for every accepted frame, in order. A frame is accepted if its offset continues the chain. Where
-// the chain breaks, scan searches for the next intact frame by magic and checksum; the bytes
-// between are damage.
+// scan reads the file from the start, expecting offset base, and calls keep for each frame whose
+// offset continues the chain. Where the chain breaks, it searches for the next intact frame by
+// magic and checksum, and reports the range in between as lost.
 //
-// end is the byte after the last accepted frame and next the offset after it. No intact frame
-// follows end. An error comes from the file.
+// end and next are the byte position and the offset after the last accepted frame. No intact frame
+// follows end.
 func (s *scanner) scan(base int64, keep func(scanned)) (end, next int64, lost []damage, err error) {
-	var pending scanned // accepted by its header alone, not yet given to keep
-	hasPending := false // pending is set
+	var pending scanned // accepted on its header alone; not yet passed to keep
+	hasPending := false
 	flush := func() {
 		if hasPending {
 			keep(pending)
@@ -106,7 +104,7 @@ func (s *scanner) scan(base int64, keep func(scanned)) (end, next int64, lost []
 		}
 		at, from := end, next
 		if hasPending && !s.sums {
-			// The header that led here was trusted, and may be damaged itself.
+			// The header that led here was not verified, and may itself be corrupt.
 			intact, err := s.intact(pending)
 			if err != nil {
 				return 0, 0, nil, err
@@ -121,7 +119,7 @@ func (s *scanner) scan(base int64, keep func(scanned)) (end, next int64, lost []
 		if err != nil {
 			return 0, 0, nil, err
 		}
-		if s.exhausted && s.limit == math.MaxInt64 { // cutting could lose frames
+		if s.exhausted && s.limit == math.MaxInt64 { // truncating could lose frames
 			return 0, 0, nil, &DamageError{File: s.name, At: at, Cause: errUndecided}
 		}
 		if !found && s.limit == math.MaxInt64 {
@@ -145,16 +143,17 @@ func (s *scanner) scan(base int64, keep func(scanned)) (end, next int64, lost []
 	}
 }
 
-// Rotten returns how many offsets were lost with the last frame of the newest segment, or 0 if the
-// frame is torn. The frame would begin at byte at of a file of that size, with offset from.
+// Rotten distinguishes bit rot from a torn write in the last frame of the newest segment. It
+// returns the number of offsets lost to bit rot, or 0 if the frame is torn. The frame is expected
+// at byte at of a file of the given size, starting with offset from.
 //
-// A crash tears a frame in one of two ways. The frame ends beyond the file, or one of its sectors
-// was not written. Such a sector reads as zeros, because the file grew, or was durably cut to there
-// before (rules D1 and D5 of package vfs).
+// A torn frame either extends past the end of the file or has an unwritten sector. Such a sector
+// reads as zeros, because the file was growing or had been durably truncated (rules D1 and D5 in
+// package vfs).
 //
-// A frame is rotten if it is all there, with lengths that fit each other, and fails its checksum:
-// it was whole once, and some of its bytes have changed since. If the damage is in the lengths, the
-// number of records is unknown, and the frame counts as torn.
+// A frame that is complete, has consistent lengths and fails its checksum was once intact and has
+// since changed. If the lengths themselves are corrupt, the number of records is unknown and the
+// frame counts as torn.
 func Rotten(file io.ReaderAt, at, from, size int64) (offsets int64, err error) {
 	s := scanner{file: file, size: size, limit: math.MaxInt64}
 	f, cause, err := s.header(at)
@@ -185,9 +184,9 @@ func isZero(b []byte) bool {
 	return true
 }
 
-// misplaced returns a DamageError for an intact frame of the newest segment that directly follows
-// another one, or begins the file, but has the wrong offset. No crash leaves that: the frame
-// belongs to another file, or the frames before it are missing.
+// misplaced returns a DamageError if a frame in the newest segment is intact and at a frame
+// boundary, but has the wrong offset. No crash produces that: the frame belongs to another file, or
+// earlier frames are missing.
 func (s *scanner) misplaced(f scanned, cause error) error {
 	if !errors.Is(cause, record.ErrSequence) {
 		return nil
@@ -199,15 +198,15 @@ func (s *scanner) misplaced(f scanned, cause error) error {
 	return err
 }
 
-// frameAt returns the frame at a position if it continues the chain with offset next. Otherwise
-// cause is the reason why it does not.
+// frameAt returns the frame at a byte position if it starts with offset next. Otherwise cause says
+// why not.
 func (s *scanner) frameAt(at, next int64) (f scanned, cause, err error) {
 	f, cause, err = s.header(at)
 	if cause != nil || err != nil {
 		return f, cause, err
 	}
 	if f.Base != next {
-		return f, fmt.Errorf("frame of offset %d where %d belongs: %w", f.Base, next, record.ErrSequence), nil
+		return f, fmt.Errorf("frame has offset %d, expected %d: %w", f.Base, next, record.ErrSequence), nil
 	}
 	if s.sums {
 		intact, err := s.intact(f)
@@ -233,7 +232,7 @@ func (s *scanner) header(at int64) (f scanned, cause, err error) {
 		return f, fmt.Errorf("frame of %d bytes, %d left: %w", h.Size(), s.size-at, record.ErrShort), nil
 	}
 	if h.Next() > s.limit {
-		return f, fmt.Errorf("frame up to offset %d, the next segment begins at %d: %w", h.Next(), s.limit, record.ErrSequence), nil
+		return f, fmt.Errorf("frame ends at offset %d, but the next segment starts at %d: %w", h.Next(), s.limit, record.ErrSequence), nil
 	}
 	return f, nil, nil
 }
@@ -257,13 +256,13 @@ func (s *scanner) intact(f scanned) (bool, error) {
 	return crc == f.CRC, nil
 }
 
-// search finds the first intact frame behind the damage that begins at byte at, in the place of
-// offset from.
+// search finds the first intact frame after the corruption at byte at, where offset from was
+// expected.
 //
-// If the damaged frame has no good header, every magic is a candidate. But a plain frame holds its
-// length twice. So search trusts a header that is in its place and agrees with itself about where
-// the frame ends, provided that an intact frame or nothing follows there. Otherwise the payload of
-// a torn last frame, which a producer chooses, could be mistaken for a frame.
+// If the corrupt frame has no valid header, every magic is a candidate. But an uncompressed frame
+// stores its length twice, so if its header has the expected offset and is self-consistent, search
+// trusts it, provided that an intact frame or nothing follows. Otherwise a producer's payload in a
+// torn last frame could be mistaken for a frame.
 func (s *scanner) search(at, from int64) (scanned, bool, error) {
 	b, err := s.read(at, record.FrameHeaderSize)
 	if err != nil {
@@ -271,7 +270,7 @@ func (s *scanner) search(at, from int64) (scanned, bool, error) {
 	}
 	if h, cause := record.ParseFrameHeader(b); cause == nil && h.Codec == record.CodecNone && h.Base == from {
 		end := at + h.Size()
-		// a sealed file has no torn tail
+		// A sealed file cannot have a torn tail.
 		if end == s.size || end > s.size && s.limit == math.MaxInt64 {
 			return scanned{}, false, nil
 		}
@@ -286,7 +285,7 @@ func (s *scanner) search(at, from int64) (scanned, bool, error) {
 		}
 		i := bytes.Index(b, record.FrameMagic[:])
 		if i < 0 {
-			next += int64(max(len(b)-2, 0)) // the magic may begin in the last byte
+			next += int64(max(len(b)-2, 0)) // the magic may straddle the window's end
 			continue
 		}
 		next += int64(i)
@@ -297,13 +296,13 @@ func (s *scanner) search(at, from int64) (scanned, bool, error) {
 	return scanned{}, false, nil
 }
 
-// candidate returns the frame at a position if it is intact and may follow the damage.
+// candidate returns the frame at byte next if it is intact and can plausibly follow the corruption.
 func (s *scanner) candidate(next, at, from int64) (scanned, bool, error) {
 	f, cause, err := s.header(next)
 	if cause != nil || err != nil {
 		return f, false, err
 	}
-	if f.Base < from || f.Base-from > (next-at)/record.FrameHeaderSize*frameRecordsMax {
+	if f.Base < from || f.Base-from > (next-at)/record.FrameHeaderSize*maxFrameRecords {
 		return f, false, nil
 	}
 	if s.hashed += f.Size(); s.hashed > s.searchBudget() {
@@ -314,15 +313,14 @@ func (s *scanner) candidate(next, at, from int64) (scanned, bool, error) {
 	return f, intact, err
 }
 
-// read returns n bytes at a position, at most the window's size; fewer at the end of the file. The
-// slice is valid until the next call.
+// read returns n bytes at a position, or fewer at the end of the file. n must not exceed the window
+// size. The slice is valid until the next call.
 func (s *scanner) read(at int64, n int) ([]byte, error) {
 	b, err := s.some(at, n)
 	return b[:min(n, len(b))], err
 }
 
-// some returns the bytes of the window from a position on: at least n, unless the file ends
-// earlier.
+// some returns the buffered bytes from a position onward: at least n, unless the file ends first.
 func (s *scanner) some(at int64, n int) ([]byte, error) {
 	n = int(min(int64(n), s.size-at))
 	if n <= 0 {

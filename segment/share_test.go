@@ -26,9 +26,9 @@ func shareDir(t testing.TB, d *disk.Disk, name string) (hooked, *hook) {
 	return hooked{dir, h}, h
 }
 
-// No more bounds files stay open than the share allows. A returned place goes to the next log that
-// writes, and all places come back in the end.
-func TestShareIsTheMost(t *testing.T) {
+// No more bounds files stay open than the share allows. A freed slot goes to the next log that
+// writes, and all slots are returned in the end.
+func TestFileShareLimitsOpenFiles(t *testing.T) {
 	const share, n = 2, 5
 	d := disk.New(disk.Adversarial)
 	o := Options{SegmentBytes: 100, Files: NewFileShare(share)}
@@ -64,9 +64,8 @@ func TestShareIsTheMost(t *testing.T) {
 	require.EqualValues(t, share, o.Files.left.Load())
 }
 
-// Whichever call fails, alone or with all after it, nothing stays open and the share is whole when
-// a log is closed, or was not opened.
-func TestShareComesBackFromFailures(t *testing.T) {
+// Whichever call fails, once or permanently, Close and a failed Open leak no files and no slots.
+func TestFileShareReleasedAfterFailures(t *testing.T) {
 	before := disk.New(disk.Adversarial)
 	dir, _ := shareDir(t, before, "p")
 	boundedLog(t, dir, nil)
@@ -111,9 +110,8 @@ func TestShareComesBackFromFailures(t *testing.T) {
 	require.Greater(t, refused, 40)
 }
 
-// Bounds that cannot be written are not held any more when they are removed, and the next segment
-// begins a file that is.
-func TestShareAfterADrop(t *testing.T) {
+// An unwritable bounds file releases its slot when deleted, and the next segment creates a new one.
+func TestFileShareAfterBoundsDeleted(t *testing.T) {
 	for _, files := range []*FileShare{nil, NewFileShare(1)} {
 		d := disk.New(disk.Adversarial)
 		dir, h := shareDir(t, d, "p")
@@ -141,7 +139,7 @@ func TestShareAfterADrop(t *testing.T) {
 }
 
 // A log with a share writes its bounds at every commit.
-func TestShareTellsAtOnce(t *testing.T) {
+func TestFileShareWritesBoundsOnCommit(t *testing.T) {
 	for _, files := range []*FileShare{nil, NewFileShare(1)} {
 		d := disk.New(disk.Adversarial)
 		dir, _ := shareDir(t, d, "p")
@@ -158,8 +156,8 @@ func TestShareTellsAtOnce(t *testing.T) {
 	}
 }
 
-// However many take at once, there are never more than the share.
-func TestShareIsTakenAtOnce(t *testing.T) {
+// Concurrent takers never exceed the share.
+func TestFileShareConcurrentTakes(t *testing.T) {
 	const share = 3
 	s := NewFileShare(share)
 	var out atomic.Int64
@@ -182,7 +180,7 @@ func TestShareIsTakenAtOnce(t *testing.T) {
 }
 
 // A log that is refused for damage gives its share back.
-func TestShareComesBackFromARefusal(t *testing.T) {
+func TestFileShareReleasedAfterFailedOpen(t *testing.T) {
 	d := disk.New(disk.Adversarial)
 	dir, _ := shareDir(t, d, "p")
 	o, _ := boundedLog(t, dir, NewFileShare(1))
@@ -194,7 +192,7 @@ func TestShareComesBackFromARefusal(t *testing.T) {
 }
 
 // Many logs use one share at once.
-func TestShareOfManyLogs(t *testing.T) {
+func TestFileShareManyLogs(t *testing.T) {
 	const share, n, rounds = 3, 8, 5
 	d := disk.New(disk.Adversarial)
 	o := Options{SegmentBytes: 100, Files: NewFileShare(share)}
@@ -246,8 +244,8 @@ func TestShareOfManyLogs(t *testing.T) {
 	}
 }
 
-// teller is a log without a share, in a world whose clock the test turns.
-type teller struct {
+// unsharedLog is a log without a FileShare slot, on a manual clock.
+type unsharedLog struct {
 	t     *testing.T
 	disk  *disk.Disk
 	clock clock
@@ -257,22 +255,22 @@ type teller struct {
 	log   *Log
 }
 
-func newTeller(t *testing.T, o Options) *teller {
-	l := &teller{t: t, disk: disk.New(disk.Adversarial), o: o}
+func newTeller(t *testing.T, o Options) *unsharedLog {
+	l := &unsharedLog{t: t, disk: disk.New(disk.Adversarial), o: o}
 	l.dir, l.hook = shareDir(t, l.disk, "p")
 	l.o.Files = NewFileShare(0)
 	l.open()
 	return l
 }
 
-func (l *teller) open() {
+func (l *unsharedLog) open() {
 	var err error
 	l.log, err = Open(env.Simulated(&l.clock, nil), l.dir, l.o)
 	require.NoError(l.t, err)
 }
 
 // commit makes one commit and requires the end that the file then holds.
-func (l *teller) commit(says int64) {
+func (l *unsharedLog) commit(says int64) {
 	l.t.Helper()
 	next := l.log.HighWatermark()
 	commit(l.t, l.log, next, rec(int(next), 200))
@@ -281,14 +279,14 @@ func (l *teller) commit(says int64) {
 }
 
 // says returns the content of the file.
-func (l *teller) says() StoredBounds {
+func (l *unsharedLog) says() StoredBounds {
 	b, err := vfs.ReadFile(l.dir.Dir, BoundsFile, 1<<20)
 	require.NoError(l.t, err)
 	return CombineBounds(b, 0)
 }
 
 // writes counts the writes of the file since the last look.
-func (l *teller) writes() (n int) {
+func (l *unsharedLog) writes() (n int) {
 	for _, op := range l.hook.ops() {
 		if op == "write "+BoundsFile {
 			n++
@@ -300,7 +298,7 @@ func (l *teller) writes() (n int) {
 
 // Without a share the log writes its bounds at the first commit, then once each half minute, and
 // when it is closed.
-func TestTellsEachHalfMinute(t *testing.T) {
+func TestBoundsWrittenPeriodically(t *testing.T) {
 	l := newTeller(t, Options{})
 	l.commit(1)
 	require.Equal(t, 2, l.writes(), "both cells of a new file")
@@ -352,7 +350,7 @@ func fileCRC(t testing.TB, dir vfs.Dir, offset int64) (crc uint32) {
 
 // If a process dies before it has written the bounds, the next open writes them, whatever the clock
 // showed before.
-func TestTellsWhenOpened(t *testing.T) {
+func TestBoundsWrittenOnOpen(t *testing.T) {
 	l := newTeller(t, Options{})
 	l.commit(1)
 	l.commit(1)
@@ -372,7 +370,7 @@ func TestTellsWhenOpened(t *testing.T) {
 
 // Retention writes the end of all commits into both cells and syncs them, before any file is
 // removed.
-func TestTellsWhenRetained(t *testing.T) {
+func TestBoundsWrittenOnRetain(t *testing.T) {
 	l := newTeller(t, Options{SegmentBytes: 100})
 	l.commit(1)
 	l.commit(1)
@@ -461,7 +459,7 @@ func TestBoundsRemovedUnderALog(t *testing.T) {
 }
 
 // After a failed write of the bounds the next commit writes them, and not only half a minute later.
-func TestTellsAfterAFailure(t *testing.T) {
+func TestBoundsWriteIsRetried(t *testing.T) {
 	l := newTeller(t, Options{SegmentBytes: 100})
 	l.hook.before = func(c call) error {
 		if c.name == BoundsFile {

@@ -16,7 +16,7 @@ import (
 	"narad/internal/record"
 )
 
-// An append to a steady log allocates nothing, whichever task commits it.
+// Appends do not allocate in steady state, whichever task commits them.
 func TestAppendDoesNotAllocate(t *testing.T) {
 	if poolsLeak {
 		t.Skip("the race detector empties pools at random")
@@ -56,21 +56,21 @@ func TestReadDoesNotAllocate(t *testing.T) {
 	require.NoError(t, l.Close())
 }
 
-// BenchmarkGroupCommit measures how near the log comes to the ideal of group commit, which is all
-// writers in every sync. The yardsticks are bare loops of a write and an fdatasync, on the same
-// file system and in short turns with the log, so that whatever else uses the disk slows all of
-// them. The figures are medians over the turns of
+// BenchmarkGroupCommit measures how close the log comes to ideal group commit, in which every
+// writer is in every sync. The baselines are bare write+fdatasync loops on the same file system,
+// interleaved with the log in short rounds so that other disk activity slows them all equally. Each
+// metric is a median over the rounds:
 //
-//	of-ideal     seconds of a bare sync ÷ seconds in which every writer appends once, a bare write holding a record of
-//	             each writer as a batch does and going to the end of a growing file
-//	of-prepared  the same over zeros that are on the disk, which is as fast as the disk can be
-//	of-bare      as of-ideal, with a single record in a bare write
-//	of-barrier   seconds in which the same number of goroutines meet so often at a barrier, the last of them
-//	             writing and syncing such a batch by itself before it lets the others go, ÷ seconds of the log
-//	barrier      seconds of a bare sync ÷ seconds of that barrier: what is left of the ideal when all writers are woken and run
-//	             between two syncs, but do nothing
+//	of-ideal     time of a bare sync ÷ time for every writer to append once, where the bare write
+//	             appends one record per writer to a growing file
+//	of-prepared  the same, overwriting zeros: the fastest the disk can go
+//	of-bare      as of-ideal, with one record per bare write
+//	of-barrier   time for as many goroutines to meet at a barrier, where the last to arrive writes
+//	             and syncs the batch, ÷ time of the log
+//	barrier      time of a bare sync ÷ time of that barrier: what remains of the ideal once all
+//	             writers must be woken between syncs
 //
-// With prepared segments the time goes also into preparing them.
+// With preallocation, the log's time includes preparing segments.
 func BenchmarkGroupCommit(b *testing.B) {
 	for _, prepared := range []bool{false, true} {
 		for _, size := range []int{100, 1024} {
@@ -146,7 +146,7 @@ func groupCommit(b *testing.B, writers int, payload []byte, o Options) {
 	b.ReportMetric(records/spent.Seconds(), "records/s")
 	b.ReportMetric(float64(allocs)/records, "allocs/record")
 	require.NoError(b, l.Close())
-	for _, y := range []*yardstick{bare, ideal, zeros, meeting} {
+	for _, y := range []*baseline{bare, ideal, zeros, meeting} {
 		y.close()
 	}
 }
@@ -158,7 +158,7 @@ func mallocs() uint64 {
 	return s[0].Value.Uint64()
 }
 
-// benchWriters are goroutines that do the same again and again, turn by turn.
+// benchWriters is a set of goroutines that repeat an operation in rounds.
 type benchWriters struct {
 	begin []chan struct{}
 	done  sync.WaitGroup
@@ -199,8 +199,8 @@ func (w *benchWriters) stop() {
 	}
 }
 
-// barrier lets goroutines go on when all of them are there and the last one has synced. It wakes
-// them by a relay, which is the quickest way that is known.
+// barrier releases its goroutines once all have arrived and the last has synced. It wakes them
+// through a relay, the fastest method we know.
 type barrier struct {
 	sync    func() error
 	writers int
@@ -247,8 +247,8 @@ func median(list []float64) float64 {
 	return list[len(list)/2]
 }
 
-// yardstick is a file to which so many records at once are written and synced.
-type yardstick struct {
+// baseline is a file that receives bare writes and syncs.
+type baseline struct {
 	b      testing.TB
 	file   vfs.File
 	frames []byte
@@ -256,25 +256,25 @@ type yardstick struct {
 	limit  int64 // where it begins anew; 0: it grows
 }
 
-func newYardstick(b testing.TB, d vfs.Dir, name string, payload []byte, records int) *yardstick {
+func newYardstick(b testing.TB, d vfs.Dir, name string, payload []byte, records int) *baseline {
 	f, err := d.Create(name)
 	require.NoError(b, err)
-	y := &yardstick{b: b, file: f}
+	y := &baseline{b: b, file: f}
 	for range records {
 		y.frames = record.AppendWALFrame(y.frames, 1, payload)
 	}
 	return y
 }
 
-// prepare makes it one that writes over zeros.
-func (y *yardstick) prepare() {
+// prepare zeroes the file in advance.
+func (y *baseline) prepare() {
 	y.limit = 8 << 20
 	_, err := y.file.WriteAt(make([]byte, y.limit), 0)
 	require.NoError(y.b, err)
 	require.NoError(y.b, y.file.Sync())
 }
 
-func (y *yardstick) turn() time.Duration {
+func (y *baseline) turn() time.Duration {
 	start := time.Now()
 	for range benchTurn {
 		y.file.WriteAt(y.frames, y.next())
@@ -286,7 +286,7 @@ func (y *yardstick) turn() time.Duration {
 }
 
 // next returns where the next write goes.
-func (y *yardstick) next() int64 {
+func (y *baseline) next() int64 {
 	if y.limit > 0 && y.at+int64(len(y.frames)) > y.limit {
 		y.at = 0
 	}
@@ -296,7 +296,7 @@ func (y *yardstick) next() int64 {
 }
 
 // sync writes and syncs once, as the log does.
-func (y *yardstick) sync() error {
+func (y *baseline) sync() error {
 	if both, ok := y.file.(vfs.SyncWriter); ok {
 		return both.WriteAtSync(y.frames, y.next())
 	}
@@ -306,7 +306,7 @@ func (y *yardstick) sync() error {
 	return y.file.Sync()
 }
 
-func (y *yardstick) close() { require.NoError(y.b, y.file.Close()) }
+func (y *baseline) close() { require.NoError(y.b, y.file.Close()) }
 
 // BenchmarkOpen measures opening a log with a backlog of 64 MiB.
 func BenchmarkOpen(b *testing.B) {

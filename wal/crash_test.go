@@ -18,17 +18,12 @@ import (
 	"narad/sim/disk"
 )
 
-// The tests of this file run small programs on a simulated disk. They stop the world before and
-// after every change of the disk, and open every image that a crash at that moment can leave. They
-// watch INV-03.
+// The tests in this file check INV-03. They run small programs on a simulated disk, pause before
+// and after every change to it, and open every image that a crash at that moment could leave.
 
-// depth scales the number of programs and images.
-func depth(normal, long int) int {
-	if testsize.AtLeast(testsize.Soak) {
-		return long
-	}
-	return normal
-}
+// sample reports whether case i of an enumeration runs at this test size: one in every short cases
+// under -short, one in every normal by default, and all of them at the larger sizes.
+func sample(i, short, normal int) bool { return i%testsize.Pick(short, normal, 1) == 0 }
 
 // tally counts the images of this package's tests.
 var tally disk.Tally
@@ -44,7 +39,7 @@ func TestMain(m *testing.M) {
 // atOnce is an Options.CheckpointSync that lets the sync follow the store immediately.
 const atOnce = time.Nanosecond
 
-// options make every feature happen within a few records.
+// options returns limits small enough to exercise every feature within a few records.
 func (c *crasher) options() Options {
 	return Options{SegmentBytes: 2000, BatchBytes: 3000, CheckpointSync: c.delay, IdleRollBytes: 300, Preallocate: c.prepare}
 }
@@ -60,8 +55,7 @@ func isPayloadOf(seq uint64, b []byte) bool {
 	return bytes.Equal(b, want)
 }
 
-// promise is the set of promises that the log has made at some moment, and the appends it was asked
-// for.
+// promise records what the log has guaranteed at some moment, and which appends were requested.
 type promise struct {
 	next            uint64 // every record below is durable
 	asked           uint64 // one beyond the last record that was given to Append
@@ -120,7 +114,7 @@ func (c *crasher) open() {
 //
 //	a append one record      b append three at once     c checkpoint half way    e checkpoint at the end
 //	w wait until the checkpoint is durable              r close and reopen       k kill the process and reopen
-//	p wait until what is to be prepared is
+//	p wait until the next segment is prepared
 func (c *crasher) run(program string) {
 	c.open()
 	for i, step := range program {
@@ -148,7 +142,7 @@ func (c *crasher) run(program string) {
 			require.NoError(c.t, c.log.Close())
 			c.open()
 		case 'k':
-			// only the disk counts: the images of a kill were examined on the way
+			// Only the disk matters here: the images of a kill were already examined.
 			require.NoError(c.t, c.log.Close())
 			c.open()
 		}
@@ -211,7 +205,7 @@ func (c *crasher) examine(when string, d *disk.Disk) {
 	}
 }
 
-// checkImage is check for an image that is not one of an enumeration.
+// checkImage is like check, for an image that is not part of an enumeration.
 func (c *crasher) checkImage(when string, image *disk.Disk, p promise, leastCheckpoint uint64) {
 	tally.Image()
 	c.check(when, image, p, leastCheckpoint)
@@ -229,7 +223,7 @@ func (c *crasher) key(image *disk.Disk, p promise, leastCheckpoint uint64) [3]ui
 	return [3]uint64{image.Hash(), image.DurableHash() ^ image.CrashCount()*1000003, owed}
 }
 
-// check opens one image and holds it to the promise, unless one like it was.
+// check verifies that one image keeps the promise, unless an equivalent one was already checked.
 func (c *crasher) check(when string, image *disk.Disk, p promise, leastCheckpoint uint64) {
 	c.images++
 	if !tally.First(c.key(image, p, leastCheckpoint)) {
@@ -262,7 +256,7 @@ func (c *crasher) check(when string, image *disk.Disk, p promise, leastCheckpoin
 	hold(recovered.First <= stored, "records at the checkpoint are missing")
 	requireRecords(c.t, l, stored, next, when)
 
-	// Every record that counts as durable is durable: from now on only the disk survives.
+	// Every recovered record must be durable, so discard the page cache and open again.
 	again := image.Durable()
 	l2, err := openRig(c.t, again).tryOpen(c.options())
 	if err != nil {
@@ -302,7 +296,7 @@ var programs = []string{
 // preparing are programs for a log that prepares its segments.
 var preparing = []string{"bpbbbpbbb", "bbpbbbpcbbb", "bpbpewbbpewbbbpbbb", "apkbpbr", "bbpbbpbewpbbpkbbpbbew"}
 
-// randomPrograms returns the fixed programs and some drawn ones.
+// randomPrograms returns the fixed programs followed by count random ones.
 func randomPrograms(count, steps int) []string {
 	rng := rand.New(rand.NewPCG(1, 2))
 	list := append([]string(nil), programs...)
@@ -316,8 +310,8 @@ func randomPrograms(count, steps int) []string {
 	return list
 }
 
-// INV-03, WAL-02, WAL-06, WAL-17, WAL-18, WAL-19, WAL-30; BUG-138: whatever a crash leaves at any
-// moment, the log opens and has kept its promises.
+// INV-03, WAL-02, WAL-06, WAL-17, WAL-18, WAL-19, WAL-30; BUG-138: after a crash at any moment, the
+// log opens and has kept its guarantees.
 func TestCrashAtEveryMoment(t *testing.T) {
 	t.Parallel()
 	for _, personality := range []disk.Personality{disk.Adversarial, disk.Ordered} {
@@ -325,22 +319,25 @@ func TestCrashAtEveryMoment(t *testing.T) {
 			t.Parallel()
 			images := 0
 			examine := func(program string, delay time.Duration, prepare bool) {
-				c := newCrasher(t, personality, depth(300, 4000))
+				c := newCrasher(t, personality, testsize.Pick(20, 60, 300, 4000))
 				c.delay, c.prepare = delay, prepare
 				c.watch()
 				guard(func() { c.run(program) })
 				require.False(t, t.Failed(), "program %q, checkpoint sync %v, prepare %v", program, c.delay, prepare)
 				images += c.images
 			}
-			// with the latter the checkpoint on the disk stays behind
+			// With the long delay, the durable checkpoint lags behind.
 			delays := []time.Duration{atOnce, time.Hour}
-			for i, program := range randomPrograms(depth(60, 400), 12) {
+			for i, program := range randomPrograms(testsize.Pick(0, 6, 60, 400), 12) {
+				if !sample(i, 5, 1) {
+					continue
+				}
 				examine(program, delays[i%2], false)
 				if testsize.AtLeast(testsize.Soak) {
 					examine(strings.ReplaceAll(program, "b", "bp"), delays[i%2], true)
 				}
 			}
-			for _, program := range preparing {
+			for _, program := range preparing[:testsize.Pick(1, 2, len(preparing))] {
 				examine(program, atOnce, true)
 			}
 			t.Logf("%d images", images)
@@ -359,9 +356,9 @@ func TestCrashInEveryShortProgram(t *testing.T) {
 		prepare bool
 		length  int
 	}{
-		{"abcewr", atOnce, false, depth(5, 6)},
-		{"abcer", time.Hour, false, depth(5, 6)},
-		{"abpewr", atOnce, true, depth(3, 5)},
+		{"abcewr", atOnce, false, testsize.Pick(2, 3, 5, 6)},
+		{"abcer", time.Hour, false, testsize.Pick(2, 3, 5, 6)},
+		{"abpewr", atOnce, true, testsize.Pick(1, 2, 3, 5)},
 	}
 	for _, personality := range []disk.Personality{disk.Adversarial, disk.Ordered} {
 		for _, kind := range kinds {
@@ -375,7 +372,7 @@ func TestCrashInEveryShortProgram(t *testing.T) {
 							return
 						}
 						longer := program + kind.steps[i:i+1]
-						c := newCrasher(t, personality, depth(200, 2000))
+						c := newCrasher(t, personality, testsize.Pick(20, 60, 200, 2000))
 						c.delay, c.prepare, c.watchFrom = kind.delay, kind.prepare, len(program)
 						guard(func() { c.run(longer) })
 						require.False(t, t.Failed(), "program %q", longer)
@@ -397,9 +394,12 @@ func TestCrashInEveryShortProgram(t *testing.T) {
 func TestKilledInTheMiddleOfAWrite(t *testing.T) {
 	t.Parallel()
 	for i, program := range append(randomPrograms(3, 12), preparing...) {
-		c := newCrasher(t, disk.Adversarial, 100)
+		if !sample(i, 9, 5) {
+			continue
+		}
+		c := newCrasher(t, disk.Adversarial, testsize.Pick(8, 30, 100))
 		if c.prepare = i >= len(programs)+3; c.prepare {
-			c.limit = depth(20, 100)
+			c.limit = testsize.Pick(4, 10, 20, 100)
 		}
 		c.rig.hooks.before = func(o op) (int, error) {
 			if o.kind != "write" || !strings.HasSuffix(o.name, segmentSuffix) {
@@ -427,17 +427,20 @@ func TestCrashWhileOpening(t *testing.T) {
 	t.Parallel()
 	rng := rand.New(rand.NewPCG(3, 4))
 	count := 0
-	drawn := randomPrograms(depth(4, 100), 10)
+	drawn := randomPrograms(testsize.Pick(4, 4, 4, 100), 10)
 	for i, program := range append(drawn, preparing...) {
+		if !sample(i, 13, 5) {
+			continue
+		}
 		c := newCrasher(t, []disk.Personality{disk.Adversarial, disk.Ordered}[i%2], 12)
 		if c.prepare = i >= len(drawn); c.prepare {
-			c.limit = depth(5, 12)
+			c.limit = testsize.Pick(3, 5, 5, 12)
 		}
 		var images []*disk.Disk
 		var promises []promise
 		c.rig.hooks.before = func(o op) (int, error) {
 			for image := range tally.Crashes(c.disk, 30) {
-				if rng.IntN(depth(5, 1)) == 0 {
+				if rng.IntN(testsize.Pick(30, 15, 5, 1)) == 0 {
 					images, promises = append(images, image), append(promises, c.promise())
 				}
 			}
@@ -465,8 +468,8 @@ func TestCrashWhileOpening(t *testing.T) {
 	t.Logf("%d images", count)
 }
 
-// breakdown is one way in which a call to the disk fails.
-type breakdown struct {
+// faultMode is one way for a disk call to fail.
+type faultMode struct {
 	name string
 	// fail breaks the disk and returns the error of the call, or nil when it does not apply to it.
 	fail func(c *crasher, o op) (short int, err error)
@@ -477,8 +480,7 @@ func (c *crasher) syncFails(o op, keep bool) error {
 	return syscall.EIO
 }
 
-// find returns the file that a call is about. One that is to be renamed has another name until
-// then.
+// find returns the inode that a call refers to, which may still have its temporary name.
 func (c *crasher) find(d *disk.Disk, name string) disk.Ino {
 	_, ino, err := d.Lookup(d.Root(), "wal/"+name+tmpSuffix)
 	if err != nil {
@@ -488,7 +490,7 @@ func (c *crasher) find(d *disk.Disk, name string) disk.Ino {
 	return ino
 }
 
-var breakdowns = []breakdown{
+var faultModes = []faultMode{
 	{"EIO", func(c *crasher, o op) (int, error) {
 		if o.kind == "sync" {
 			return 0, nil
@@ -528,11 +530,14 @@ var breakdowns = []breakdown{
 func TestEveryCallFails(t *testing.T) {
 	t.Parallel()
 	list := []string{"abbabc", "bbewbb", "aacwaraa"}
-	for _, b := range breakdowns {
+	for _, b := range faultModes {
 		t.Run(b.name, func(t *testing.T) {
 			failures := 0
-			growing := append(list, randomPrograms(depth(0, 50), 10)[len(programs):]...)
+			growing := append(list, randomPrograms(testsize.Pick(0, 0, 0, 50), 10)[len(programs):]...)
 			for i, program := range append(growing, preparing...) {
+				if !sample(i, 8, 2) {
+					continue
+				}
 				for n := 1; ; n++ {
 					c := newCrasher(t, disk.Adversarial, 1)
 					c.prepare = i >= len(growing)
@@ -551,7 +556,7 @@ func TestEveryCallFails(t *testing.T) {
 }
 
 // failNth runs the program with the n-th call failing and reports whether there was one.
-func (c *crasher) failNth(b breakdown, n int, program string) bool {
+func (c *crasher) failNth(b faultMode, n int, program string) bool {
 	calls, failed := 0, op{}
 	c.rig.hooks.before = func(o op) (int, error) {
 		segment := strings.HasSuffix(o.name, segmentSuffix)

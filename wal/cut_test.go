@@ -22,7 +22,7 @@ func survivors(t *testing.T, l *Log, from uint64) []string {
 	}
 }
 
-// A cut at any byte of an open log costs only the records behind it, also after the next open.
+// Truncating an open log at any byte loses only the records after that byte, even after reopening.
 func TestCutWhileOpen(t *testing.T) {
 	payloads := []string{"one", "ends with zeros\x00\x00", "three"}
 	whole := segmentOf(1, payloads...)
@@ -61,8 +61,8 @@ func TestCutWhileOpen(t *testing.T) {
 	}
 }
 
-// No open would find the records in a file without a name, so the log must stop accepting them.
-func TestActiveSegmentLosesItsName(t *testing.T) {
+// Recovery could not find records in an unlinked file, so the log must stop accepting them.
+func TestActiveSegmentUnlinked(t *testing.T) {
 	name := segmentName(1)
 	for _, lose := range []func(vfs.Dir) error{
 		func(d vfs.Dir) error { return d.Remove(name) },
@@ -82,8 +82,8 @@ func TestActiveSegmentLosesItsName(t *testing.T) {
 	}
 }
 
-// A missing segment may be somewhere else. The reader names it and gives up no record.
-func TestSealedSegmentIsAwayWhileOpen(t *testing.T) {
+// A missing segment may exist elsewhere, so the reader reports it instead of skipping its records.
+func TestSealedSegmentMissingWhileOpen(t *testing.T) {
 	name := segmentName(1)
 	l := writeLog(t, map[string][]byte{name: segmentOf(1, "one"), segmentName(2): nil}).open(Options{})
 	require.NoError(t, l.dir.Rename(name, "away"))

@@ -14,54 +14,51 @@ import (
 	"narad/internal/record"
 )
 
-// Damage to synced bytes costs only the records that it hit. Open passes over them and names them
-// in a [Damaged] event. It copies the bytes of records that were not done into a file of their own.
-// All other records stay readable.
+// Corruption of synced data loses only the records it touches. Open skips them, reports them in a
+// [Damaged] event, and quarantines the bytes of any unprocessed ones in a separate file. All other
+// records remain readable.
 //
-// Open refuses a log only where going on could cost more than the damage did:
+// Open rejects a log only when continuing could lose more than the corruption did:
 //
-//   - A segment is missing, or ends between two frames before the next one begins: the file may be
-//     somewhere else. To go on without it, an operator makes an empty file with the name that the
-//     error gives.
-//   - The checkpoint is beyond the end of the log: one of the two is wrong, and trusting the wrong
-//     one loses messages.
-//   - Two segments hold the same numbers, or a file has nearly the name of a segment.
-//   - A record at the end, which may never have been synced, contains frames that a client may have
-//     made up.
-//   - So many places behind the damage look like frames that the search for the next one was given
-//     up.
+//   - A segment is missing, or ends on a frame boundary short of its successor. The file may exist
+//     elsewhere. To continue without it, the operator creates the empty file named in the error.
+//   - The checkpoint is past the end of the log. One of the two is wrong, and trusting the wrong one
+//     loses messages.
+//   - Two segments overlap, or a file has the segment suffix but a malformed name.
+//   - A final record that may never have been synced contains frames a client could have forged.
+//   - The search for the next valid frame exhausted its budget.
 
 const (
 	lostSuffix = ".lost"
-	// lostMost bounds the number of records in one damaged place. A larger gap means that the files
-	// do not belong together.
-	lostMost = 1 << 26
+	// maxLostRecords bounds the number of records in one corrupt range. A larger gap means that the
+	// files belong to different logs.
+	maxLostRecords = 1 << 26
 )
 
-// IsLost reports whether a file of a log's directory holds damaged bytes: see [Damaged].
+// IsLost reports whether name is a file of quarantined bytes in a log's directory. See [Damaged].
 func IsLost(name string) bool { return strings.HasSuffix(name, lostSuffix) }
 
-// hole is a damaged place in a segment: its bytes, and the numbers of its records.
+// hole is a corrupt range of a segment: records [first, next) in bytes [from, to).
 type hole struct {
 	first, next uint64
 	from, to    int64
 	cause       error
 }
 
-// pass adds a damaged place at the known end of the segment.
+// pass extends the segment over a hole at its current end.
 func (s *segment) pass(h hole) {
 	s.addHole(h)
 	s.next, s.size = h.next, h.to
 }
 
-// addHole notes a damaged place. Whoever calls it has the log to itself, or holds its mutex.
+// addHole records a hole. The caller must hold Log.mu or have exclusive access to the log.
 func (s *segment) addHole(h hole) {
 	holes := append(slices.Clone(s.damaged()), h)
 	slices.SortFunc(holes, func(a, b hole) int { return cmp.Compare(a.first, b.first) })
 	s.holes.Store(&holes)
 }
 
-// damaged returns the damaged places that are known, ascending. The slice must not be changed.
+// damaged returns the known holes in ascending order. The slice must not be modified.
 func (s *segment) damaged() []hole {
 	if holes := s.holes.Load(); holes != nil {
 		return *holes
@@ -69,7 +66,7 @@ func (s *segment) damaged() []hole {
 	return nil
 }
 
-// holeAt returns the damaged place that held a record.
+// holeAt returns the hole that contains record seq.
 func (s *segment) holeAt(seq uint64) (h hole, ok bool) {
 	for _, h := range s.damaged() {
 		if h.first <= seq && seq < h.next {
@@ -79,18 +76,18 @@ func (s *segment) holeAt(seq uint64) (h hole, ok bool) {
 	return hole{}, false
 }
 
-// run is a row of whole frames.
+// run is a sequence of consecutive valid frames.
 type run struct {
-	at          int // of the first one
+	at          int // offset of the first frame
 	first, next uint64
 }
 
-// resume finds the place behind a damaged frame where the log continues: the first whole frame with
-// a fitting number below limit.
+// resume finds where the log continues after a corrupt frame: the first valid frame with a
+// plausible sequence number below limit.
 //
-// A producer can put whole frames into a payload. So resume prefers the frame with the very next
-// number if it starts where the damaged frame ended, by its length or by its checksum. Damage to
-// one byte of the damaged frame leaves one of the two intact.
+// A producer can embed valid frames in a payload, so resume prefers a frame that has the very next
+// sequence number and starts where the corrupt frame's length or checksum says it ended.
+// Single-byte corruption leaves at least one of the two intact.
 func (s *frameSearch) resume(limit uint64) (best run, ok bool) {
 	end := s.frameEnd()
 	for at := s.magic(minFrame); at >= 0 && s.budget >= 0; {
@@ -110,8 +107,8 @@ func (s *frameSearch) resume(limit uint64) (best run, ok bool) {
 	return best, ok
 }
 
-// frameEnd returns a function that reports whether the damaged frame ended at a place, by its
-// length or its checksum. Call that function with ascending places.
+// frameEnd returns a function that reports whether the corrupt frame ends at an offset, judging by
+// its length or its checksum. The function must be called with ascending offsets.
 func (s *frameSearch) frameEnd() func(at int) bool {
 	if len(s.rest) < record.WALHeaderSize {
 		return func(int) bool { return false }
@@ -125,7 +122,7 @@ func (s *frameSearch) frameEnd() func(at int) bool {
 	}
 }
 
-// runFrom follows the whole frames from a place on.
+// runFrom returns the run of valid frames that starts at the given offset.
 func (s *frameSearch) runFrom(at int) (r run, end int) {
 	h, _ := record.ParseWALHeader(s.rest[at:])
 	r = run{at: at, first: h.Sequence, next: h.Sequence}
@@ -138,9 +135,9 @@ func (s *frameSearch) runFrom(at int) (r run, end int) {
 	}
 }
 
-// findHole measures the damage that begins at the known end of seg. rest is the bytes from there
-// on, of which at most written were written. The records below end are known to have been in the
-// log; in the last segment there may be more.
+// findHole determines the extent of the corruption at the current end of seg. rest holds the bytes
+// from there on, of which at most written were ever written. Records below end are known to have
+// existed; the last segment may hold more.
 func findHole(seg *segment, rest []byte, written int64, end uint64, last bool, damage error) (hole, error) {
 	h := hole{first: seg.next, next: end, from: seg.size, to: seg.size + written, cause: damage}
 	limit := end
@@ -156,20 +153,20 @@ func findHole(seg *segment, rest []byte, written int64, end uint64, last bool, d
 	case found:
 		h.next, h.to = r.first, seg.size+int64(r.at)
 	case last && err == nil && header.Size() <= len(rest):
-		// the bytes behind it are judged separately
+		// The bytes after this frame are examined separately.
 		h.next, h.to = seg.next+1, seg.size+int64(header.Size())
 	}
 	h.next = max(h.next, seg.next)
-	if lost := h.next - h.first; lost > lostMost {
-		return h, &CorruptError{File: seg.name(), Offset: seg.size, Cause: fmt.Errorf("%w: %d records cannot have been here", errChain, lost)}
+	if lost := h.next - h.first; lost > maxLostRecords {
+		return h, &CorruptError{File: seg.name(), Offset: seg.size, Cause: fmt.Errorf("%w: implausible gap of %d records", errChain, lost)}
 	}
 	return h, nil
 }
 
-// goBehind begins a new segment with record next; missing records below next count as lost with the
-// segment before it. Without a new file, damage at the end of a segment could not be distinguished
-// from records that are written behind it.
-func (l *Log) goBehind(inv *inventory, next uint64) error {
+// startSegmentAt starts a new segment at record next. Any missing records below next count as lost
+// from the previous segment. Appending to that segment instead would leave its corrupt end
+// indistinguishable from the records written after it.
+func (l *Log) startSegmentAt(inv *inventory, next uint64) error {
 	seg := newSegment(next)
 	file, err := l.dir.Create(seg.name())
 	if err != nil {
@@ -182,18 +179,18 @@ func (l *Log) goBehind(inv *inventory, next uint64) error {
 	return nil
 }
 
-// readRest returns size bytes from the known end of the segment on, or fewer if the file ends.
+// readRest reads up to size bytes from the current end of seg.
 func readRest(file vfs.File, seg *segment, size int64) ([]byte, error) {
 	b := make([]byte, size)
 	n, err := file.ReadAt(b, seg.size)
 	if err != nil && !errors.Is(err, io.EOF) {
-		return nil, fmt.Errorf("read the damaged part of %s: %w", seg.name(), err)
+		return nil, fmt.Errorf("read corrupt range of %s: %w", seg.name(), err)
 	}
 	return b[:n], nil
 }
 
-// reportDamage reports every damaged place that Open has passed over. It copies the bytes of
-// records that were not done, because the segment is removed once its other records are done.
+// reportDamage reports every hole that Open skipped. Unprocessed bytes are quarantined, because the
+// segment will be removed once its remaining records are processed.
 func (l *Log) reportDamage(inv *inventory) {
 	for _, seg := range inv.segments[inv.firstRequired:] {
 		for _, h := range seg.damaged() {
@@ -202,20 +199,20 @@ func (l *Log) reportDamage(inv *inventory) {
 	}
 }
 
-// reportHole reports one damaged place. The records below point were done.
+// reportHole reports one hole. Records below point were already processed.
 func (l *Log) reportHole(seg *segment, h hole, point uint64) {
 	e := Damaged{File: seg.name(), Offset: h.from, Bytes: h.to - h.from, First: h.first, Next: h.next, Cause: h.cause}
 	if from := max(h.first, point); from < h.next {
 		e.Lost = h.next - from
-		e.Kept, e.Err = l.keep(seg, h)
+		e.Kept, e.Err = l.quarantine(seg, h)
 	}
 	l.event(e)
 }
 
-// passOver handles a durable record that was damaged after Open as Open would: it reports the
-// damaged place and keeps its bytes. Then all readers skip that place. The reader stands at record
-// seq. After a nil error it must look there again: a second read may have found the record whole.
-func (r *Reader) passOver(seq uint64, damage error) error {
+// skipCorrupt handles corruption that appeared at record seq after Open, as Open would have: it
+// reports and quarantines the range, and all readers skip it from then on. On a nil error the
+// caller must retry seq, because a second read may have found the record intact.
+func (r *Reader) skipCorrupt(seq uint64, damage error) error {
 	l, seg, at := r.log, r.seg, r.scan.offset()
 	if l.isReplaced(seg, r.file) {
 		return l.missing(seg)
@@ -234,7 +231,7 @@ func (r *Reader) passOver(seq uint64, damage error) error {
 	}
 	h, err := findHole(known, rest, size-at, next, false, damage)
 	if l.isRemoved(seg) {
-		return ErrCompacted // the log may have given the file another use
+		return ErrCompacted // the file may have been recycled
 	}
 	if err != nil {
 		return err
@@ -252,8 +249,8 @@ func (r *Reader) passOver(seq uint64, damage error) error {
 	return nil
 }
 
-// keep copies a damaged place durably into a file of its own.
-func (l *Log) keep(seg *segment, h hole) (name string, err error) {
+// quarantine durably copies the bytes of a hole to a separate file.
+func (l *Log) quarantine(seg *segment, h hole) (name string, err error) {
 	if h.from == h.to {
 		return "", nil
 	}

@@ -14,9 +14,8 @@ import (
 	"narad/internal/record"
 )
 
-// requireLost opens a damaged log again and again, and appends one more record each time. It
-// requires all payloads, from record 1 on, except those with the numbers in lost, which an event
-// must name.
+// requireLost repeatedly opens a corrupt log and appends a record. It requires every payload from
+// record 1 onward, except those numbered in lost, which must be reported in an event.
 func requireLost(t testing.TB, r *rig, o Options, payloads []string, lost ...uint64) {
 	t.Helper()
 	want := map[uint64]string{}
@@ -71,9 +70,9 @@ func requireLost(t testing.TB, r *rig, o Options, payloads []string, lost ...uin
 
 func point(seq uint64) []byte { return binary.BigEndian.AppendUint64(nil, seq) }
 
-// Damage to records that were done, or that were there when the log was closed, is never taken for
-// an unfinished write: the log is not cut there, and continues behind it.
-func TestDamageInDoneRecords(t *testing.T) {
+// Corruption of records that were processed, or present at the last close, is never mistaken for a
+// torn write: the log continues after it instead of truncating.
+func TestDamageInCheckpointedRecords(t *testing.T) {
 	payloads := samplePayloads()
 	whole := segmentOf(1, payloads...)
 	for i := range whole {
@@ -97,7 +96,7 @@ func recordAt(payloads []string, i int) uint64 {
 	panic("beyond the last record")
 }
 
-// A producer's payload may hold frames. Behind a damaged header they are not taken for records.
+// Frames embedded in a payload are not mistaken for records when the enclosing header is corrupt.
 func TestFramesInADamagedPayload(t *testing.T) {
 	evil := string(segmentOf(3, "not", "a", "record")) + "tail"
 	payloads := []string{"one", evil, "three", "four"}
@@ -110,7 +109,7 @@ func TestFramesInADamagedPayload(t *testing.T) {
 	}
 }
 
-// Several damaged places cost only the records that they hit.
+// Multiple corrupt ranges lose only the records they touch.
 func TestSeveralDamagedPlaces(t *testing.T) {
 	var payloads []string
 	for i := range 60 {
@@ -135,8 +134,7 @@ func TestSeveralDamagedPlaces(t *testing.T) {
 	}
 }
 
-// A missing segment may be somewhere else. The error names the missing file. With an empty file of
-// that name the log goes on.
+// The error names the missing segment, and creating an empty file with that name lets the log open.
 func TestMissingSegment(t *testing.T) {
 	payloads := samplePayloads()
 	files := map[string][]byte{segmentName(1): segmentOf(1, payloads...), segmentName(13): segmentOf(13, payloads...)}
@@ -149,8 +147,8 @@ func TestMissingSegment(t *testing.T) {
 	requireLost(t, writeLog(t, files), Options{}, all, 7, 8, 9, 10, 11, 12)
 }
 
-// The end of the log is missing, and by the checkpoint all of it was done. After a graceful stop
-// that is known to be true.
+// The end of the log is missing, but the checkpoint shows that it was all processed. That can be
+// trusted after a clean shutdown.
 func TestMissingEnd(t *testing.T) {
 	payloads := samplePayloads()
 	cut := segmentOf(1, payloads[:3]...)
@@ -166,8 +164,8 @@ func TestMissingEnd(t *testing.T) {
 	require.NoError(t, l.Close())
 }
 
-// All segments are missing. After a graceful stop all of it is known to have been done, and the log
-// goes on behind it.
+// All segments are missing. After a clean shutdown they are known to have been processed, and the
+// log continues after them.
 func TestMissingSegments(t *testing.T) {
 	files := map[string][]byte{checkpointName: appendCheckpoint(nil, 7)}
 	_, err := writeLog(t, files).tryOpen(Options{})
@@ -186,7 +184,7 @@ func TestMissingSegments(t *testing.T) {
 	require.NoError(t, l.Close())
 }
 
-// The checkpoint of an older release has no checksum. It counts, and gets one.
+// A legacy checkpoint without a checksum is accepted and upgraded.
 func TestPlainCheckpoint(t *testing.T) {
 	r := writeLog(t, map[string][]byte{segmentName(1): segmentOf(1, samplePayloads()...), checkpointName: point(3)})
 	l, err := r.tryOpen(Options{})
@@ -198,7 +196,7 @@ func TestPlainCheckpoint(t *testing.T) {
 	require.Equal(t, string(appendCheckpoint(nil, 3)), r.contents()[checkpointName])
 }
 
-// A checkpoint that cannot be right costs nothing: all that the log holds is handed out again.
+// A corrupt checkpoint loses nothing: every record in the log is replayed.
 func TestDamagedCheckpoint(t *testing.T) {
 	payloads := samplePayloads()
 	damaged := [][]byte{point(3)[:5], append(point(3), 0), bytes.Repeat([]byte{7}, 5000), point(1 << 40)}
@@ -221,8 +219,8 @@ func TestDamagedCheckpoint(t *testing.T) {
 	}
 }
 
-// A damaged place whose bytes cannot be kept aside keeps nothing from being served.
-func TestDamageThatCannotBeKept(t *testing.T) {
+// A failure to quarantine corrupt bytes does not stop the remaining records from being served.
+func TestQuarantineFailure(t *testing.T) {
 	payloads := samplePayloads()
 	b := segmentOf(1, payloads...)
 	b[record.WALHeaderSize] ^= 1

@@ -1,75 +1,68 @@
-// Package wal is the ingress write-ahead log. It makes records durable by group commit, returns
-// them in order, and removes them once a checkpoint has passed them. To this package a record is a
-// run of bytes: it knows nothing of topics.
+// Package wal implements a segmented write-ahead log with group commit. Records are opaque byte
+// strings. They are made durable on append, read back in order, and discarded once a checkpoint has
+// passed them.
 //
 //	log, err := wal.Open(e, dir, wal.Options{})
-//	seq, err := log.Append(payload)   // returns when the record is durable
-//	r := log.NewReader(seq)           // reads durable records, in order
-//	err = log.SetCheckpoint(seq + 1)  // all records below are done; their segments may go
+//	seq, err := log.Append(payload)  // returns once the record is durable
+//	r := log.NewReader(seq)          // reads durable records in order
+//	err = log.SetCheckpoint(seq + 1) // marks seq and all earlier records as processed
 //
 // # Invariants
 //
-//	W1  Append returns nil only after a successful sync that began when all of its records had
-//	    been written, in a segment whose name was made durable before.
-//	W2  Sequence numbers are dense. The records of one Append have consecutive numbers, and
-//	    the durable ones among them are always the first ones.
-//	W3  After a failed write or sync, nothing is written and nothing is acknowledged until the
-//	    log is reopened. The sync may be that of a segment, or that of the directory that holds
-//	    a new segment's name. Two failures are milder. A write without space is undone, and the
-//	    log goes on (full.go). A segment that could not be created at all fails only the appends
-//	    of that moment.
-//	W4  No record counts as durable because of a sync that followed a failed one: see Open.
-//	W5  The checkpoint never goes backwards and never above the durable end. A segment is
-//	    removed only when all of it is below a checkpoint that is on the disk.
-//	W6  At any time, and after any crash, the segments are a run without a gap from the
-//	    checkpoint on.
-//	W7  Damage to synced bytes costs only the records that it hit, and an event names each of
-//	    them. Where going on could cost more, Open refuses the log and changes nothing
-//	    (damage.go).
-//	W8  Behind the frames of a segment the disk holds only zeros, the trailer, and the remains of
-//	    one unfinished write. A recycled file is durably zeroed before it gets the name of
-//	    a segment, and its old name is durably gone before a byte of it changes.
-//	W9  Preparing a segment never fails an append: without a prepared file the next segment
-//	    grows.
-//	W10 A record keeps its origin (Log.Origin), and no other record ever has the same one, in
-//	    this log or another. This holds even when an older copy of the log takes its place and
-//	    assigns the same numbers again.
+//	W1  Append returns nil only after a successful sync that began after all its records were
+//	    written, in a segment whose directory entry was already durable.
+//	W2  Sequence numbers are dense. The records of one Append are numbered consecutively, and
+//	    those that are durable always form a prefix.
+//	W3  A failed write, segment sync or directory sync for a new segment latches the log: nothing
+//	    is written or acknowledged until it is reopened. There are two exceptions. A write that
+//	    runs out of space is rolled back (nospace.go), and a failure to create a segment file
+//	    fails only the appends in progress.
+//	W4  A sync that follows a failed sync is never trusted to have made older writes durable.
+//	    See Recovery.
+//	W5  The checkpoint never moves backwards or past the durable end. A segment is removed only
+//	    when it lies entirely below a synced checkpoint.
+//	W6  The segments are contiguous from the checkpoint onward, including after any crash.
+//	W7  Corruption of synced data loses only the records it touches, and each is reported in an
+//	    event. If continuing could lose more, Open fails without modifying anything (damage.go).
+//	W8  On disk, a segment's frames are followed only by zeros, the trailer, and at most one torn
+//	    write. A recycled file durably loses its old name before it is modified, and is durably
+//	    zeroed before it gets a segment's name.
+//	W9  Preallocation never fails an append. Without a prepared file, the next segment grows on
+//	    demand.
+//	W10 A record's origin (Log.Origin) never changes and is unique across all logs, even if the
+//	    log is restored from an older copy and reuses sequence numbers.
 //
-// # Files
+// # On-disk format
 //
-//	00000000000000000001.wal   segment, named by the number of its first record: frames of
-//	                           package record, back to back
-//	00000000000000048213.wal   the next one; no frame spans two
-//	checkpoint                 u64 big-endian: the lowest number that is not done; overwritten
-//	                           in place
-//	names                      the names of the log, by first record; replaced at each open,
-//	                           which adds one
-//	next-segment.prep          the file of the next segment, being prepared or ready; it holds
-//	                           no records
+//	00000000000000000001.wal   a segment: consecutive frames, named after its first record
+//	00000000000000048213.wal   the next segment; frames never span segments
+//	checkpoint                 the lowest unprocessed sequence number (u64) and its CRC-32,
+//	                           big-endian; overwritten in place
+//	names                      the log's identifiers, by first record; each Open adds one
+//	next-segment.prep          the preallocated next segment; holds no records
 //
-// Package record draws a frame. Every write to a segment starts behind the last frame, is followed
-// by a sync before the next write, and is at most one frame of the largest size long. The
-// checkpoint's 8 bytes are in one sector, so they are written whole or not at all. The checkpoint
-// file is created when the log first opens, before any record can be done.
+// The frame layout is documented in internal/record. Each write appends after the last frame, is no
+// longer than the largest possible frame, and is synced before the next write starts. The
+// checkpoint fits in one sector, so it is written atomically. Its file is created by the first
+// Open, before any record can have been processed.
 //
-// A segment that grows consists of frames only: its magic is that of its first frame, and its
-// identity is that frame's number. A prepared segment has zeros behind the frames, then a trailer
-// with a magic, a version and its own position, drawn in package record:
+// A segment has no header: the magic and sequence number of its first frame identify it. A growing
+// segment contains only frames. In a prepared segment the frames are followed by zeros, and then by
+// a trailer that holds a magic, a version and its own offset:
 //
 //	0          frames      zeros       SegmentBytes        SegmentBytes + 16
 //	├──────────────────────┼───────────┼───────────────────┤
 //	                                     "NWPREP01", limit
 //
-// A prepared segment is trimmed to its frames when the log rolls, closes or opens. A crash can undo
-// the trim of a segment that is not the last, and can leave the zeros without the trailer. So zeros
-// behind the frames of such a segment mean nothing; the first number of the next segment shows
-// whether a record is missing.
+// A prepared segment is truncated to its frames on roll, close and open. A crash can undo the
+// truncation of a sealed segment, or leave the zeros without the trailer. Trailing zeros in a
+// sealed segment are therefore ignored, and the next segment's first sequence number shows whether
+// any record is missing.
 //
-// Open removes files that have lost their meaning: checkpoint.tmp, a segment that was being
-// replaced (*.wal.tmp), and a prepared file, because its contents on the disk are unknown. It
-// leaves other files alone.
+// Open deletes leftover temporary files (checkpoint.tmp, names.tmp, *.wal.tmp) and the prepared
+// file, whose on-disk contents are unknown. It ignores unrelated files.
 //
-// # The life of a segment file
+// # Segment lifecycle
 //
 //	(no file) ── create ────────────────────────────► active ── roll ──► sealed
 //	    │                                               ▲                  │ all below the
@@ -77,98 +70,94 @@
 //	                        ▲      zeros, trailer, synced                  │
 //	                        └───────────── recycle (Preallocate) ──────────┴──► removed
 //
-// # Preparing
+// # Preallocation
 //
-// With Options.Preallocate a third task makes the file of the next segment ahead of time. It starts
-// once the active segment is half full. An active segment that grows is replaced by the prepared
-// one as soon as that is ready. The task writes zeros over the whole file in steps, syncs each
-// step, and then writes the trailer. Zeros are necessary because allocated blocks are not enough:
-// ext4 notes which of them were written and journals each change of that note. When compaction
-// frees a segment and no prepared file exists, the freed file is kept and prepared.
+// With [Options.Preallocate], a background task prepares the next segment's file once the active
+// segment is half full. If the active segment is a growing one, the log switches as soon as the
+// prepared file is ready. The task zeroes the file in chunks, syncing each, and then writes the
+// trailer. Allocating blocks is not enough, because ext4 tracks unwritten extents and journals the
+// first write to each. When compaction frees a segment and no prepared file exists, the freed file
+// is recycled.
 //
-// Old frames could stay in such a file, recognisable by their lower numbers, which would save
-// writing the zeros. But then a sector that a torn write lost would show old bytes, and a damaged
-// frame with good ones behind it could be either a torn write or damage. Damage to the last 16 MiB
-// of acknowledged records would have to be cut away. With zeros, one set of strict rules serves the
-// end of both kinds of segment. Neither kind can show a last write whose sectors all read as zeros.
+// A recycled file could keep its old frames, which are recognizable by their lower sequence
+// numbers, and skip the zeroing. But a sector lost in a torn write would then read as stale data,
+// and a bad frame followed by good ones could be either a torn write or corruption. Corruption
+// anywhere in the last 16 MiB of acknowledged records would have to be truncated. With zeros, the
+// same strict rules apply to the tail of both kinds of segment. In neither kind is it possible to
+// detect a final write whose sectors all read as zeros.
 //
-// # Tasks
+// # Group commit
 //
-// Only one task at a time writes segments: the one that has set Log.committing. Meanwhile appends
-// copy their frames into the open one of two buffers, under a lock that is held for the copy only,
-// and park.
+// Only one task writes to segments at a time: the one that set Log.committing. The log is
+// double-buffered. While one batch is being written, appends copy their frames into the other,
+// holding the lock only for the copy, and then park.
 //
 //	append ──copy──► open batch ──take──► write ──► sync ──► advance the end ──► wake writers
 //	                     ▲                                                           │
 //	                     └───────────── the writers append again ────────────────────┘
 //
-// The sync task commits batches, with one exception: a lone writer commits its own record, which
-// saves two task switches. Before the sync task takes a batch, it gives the writers that it has
-// just woken a moment to append again (groupwait.go). If all of them came back the last time, each
-// wakes the next one (env.Relay), so that they run one after the other on one processor. An append
-// that finds the buffer full waits in line; no other append overtakes it.
+// Batches are committed by the sync task, except that a single writer commits its own, saving two
+// task switches. Before taking a batch, the sync task waits briefly for the writers it just woke to
+// append again (groupwait.go). If all of them returned last time, each wakes the next ([env.Relay])
+// so that they run back to back on one processor. When the buffer is full, appends queue in FIFO
+// order.
 //
-// The checkpoint task syncs the checkpoint and removes segments below it. Readers open files of
-// their own and never read beyond the durable end.
+// A separate task syncs the checkpoint and removes the segments below it. Readers use their own
+// file handles and never read past the durable end.
 //
 // # Crash safety
 //
-// The steps of each operation, and the state that a crash after a step leaves:
+// The steps of each operation, and what a crash after a given step leaves behind:
 //
 //	append      write → sync → announce
-//	            written: all, a part or nothing of it is found; no append has returned.
-//	            synced: it is found.
+//	            written: any part of the batch may survive; no append has returned.
+//	            synced: the batch survives.
 //	roll        create → directory sync → first write
-//	            created: the segment is there and empty, or not there; the one before it is
-//	            complete.
+//	            created: the new segment is empty or absent; the previous one is complete.
 //	prepare     zeros → sync → … → trailer → sync
-//	            the file does not have the name of a segment: the next Open removes it.
-//	roll into   rename → directory sync → trim the old one → first write
-//	a prepared  renamed: the file has its old name or that of a segment without a frame.
-//	            trimmed: the old segment ends with its frames, or with zeros behind them.
+//	            the file is not named as a segment, so the next Open removes it.
+//	roll to a   rename → directory sync → truncate the old segment → first write
+//	prepared    renamed: the file has its old name, or is a segment with no frames.
+//	file        truncated: the old segment's frames may still be followed by zeros.
 //	checkpoint  write → (up to 250 ms) → sync
-//	            written: a killed process finds it, a power failure may bring back an older one.
-//	            The records between are done and will be handed out again.
-//	compaction  checkpoint synced → remove oldest → directory sync → next
-//	            removed: the segment is gone or still there; all of it is below the checkpoint.
+//	            written: survives a process crash. A power loss may restore an older value, and
+//	            the records in between are then delivered again.
+//	compaction  checkpoint synced → remove oldest → directory sync → repeat
+//	            removed: the segment may reappear, but lies entirely below the checkpoint.
 //	recycling   checkpoint synced → rename oldest → directory sync → prepare
-//	            renamed: as removed. Before the directory sync no byte of it changes; after a
-//	            failed one it is never used.
-//	close       trim → sync
-//	            trimmed: zeros behind the frames or none.
-//	open        look → cut → write again → sync → file names → checkpoint → new name of the log
+//	            renamed: as for removed. The file is not modified before the directory sync, and
+//	            is never used if that sync fails.
+//	close       truncate → sync
+//	            truncated: the frames may still be followed by zeros.
+//	open        verify → truncate → rewrite → sync → directory entries → checkpoint → names
 //	            → directory sync
-//	            every step can be repeated; none loses a record that the first look found.
+//	            every step is idempotent, and none loses a record that was verified.
 //
-// # Opening
+// # Recovery
 //
-// Open first reads and checks everything from the checkpoint on. It passes over damaged places. It
-// refuses a gap between segments, and a checkpoint beyond the end. The end of the last segment may
-// be torn: judgeTail explains how a torn write differs from damage.
+// Open first verifies everything from the checkpoint onward, skipping corrupt ranges. It rejects a
+// gap between segments and a checkpoint past the end of the log. The last segment may end in a torn
+// write; judgeTail explains how that is distinguished from corruption.
 //
-// A killed process leaves records in the page cache that no sync has covered, so Open syncs the
-// segment before they count. The sync is not enough. After a failed sync the kernel may take
-// unwritten pages for clean, and no later sync writes them. Open cannot see whether that happened,
-// so it prepares for it:
+// A killed process can leave unsynced records in the page cache, so Open syncs the last segment
+// before treating them as durable. A sync alone is not enough: after a failed fsync the kernel may
+// mark unwritten pages clean, and no later sync will write them. Open cannot tell whether that
+// happened, so it assumes that it did:
 //
-//	frames      those at the end that one write can hold, and that are not below the
-//	            checkpoint, are written again, byte for byte in their place, before the sync
-//	checkpoint  written again in the same way
-//	empty last  gets a new file, since only the sync of its name can have failed
-//	segment
+//   - Trailing frames that could belong to the last write and are not below the checkpoint are
+//     rewritten in place, byte for byte, before the sync.
+//   - The checkpoint is rewritten in the same way.
+//   - An empty last segment is replaced by a new file, because the sync of its directory entry may
+//     have failed.
 //
-// # Files of the package
+// # Source layout
 //
-//   - log.go: Log, Open, Append, Close; batch.go: staged frames and the writers that wait for them
-//   - commit.go: write, sync, announce, latch, and the sync task; groupwait.go: how long a batch
-//     waits for writers; roll.go: the next segment
-//   - prepare.go: segments made ahead; rest.go: bytes behind the frames of a segment
-//   - checkpoint.go: the checkpoint and its task; compact.go: removal of segments
-//   - full.go: a disk without space; damage.go: damaged places; missing.go: files that vanish
-//   - reader.go: Reader; scan.go: frames of a file, one after the other
-//   - names.go: the names of the log, which make up the origins of its records
-//   - load.go: the order of an open; inventory.go: the files and the checkpoint; verify.go:
-//     checking the segments; repair.go: making the last segment and the names durable; tail.go:
-//     judging the end of the last segment
-//   - segment.go: names and in-memory index; options.go, events.go, errors.go
+//   - log.go, options.go, events.go, errors.go, reader.go: the API
+//   - batch.go, commit.go, groupwait.go, nospace.go: group commit and write failures
+//   - segment.go, prepare.go, scan.go: creating, preallocating and scanning segments
+//   - checkpoint.go, compact.go: the checkpoint and segment removal
+//   - load.go, verify.go, repair.go: recovery
+//   - tail.go, damage.go: torn writes and corruption
+//   - names.go: record origins
+//   - inspect.go: helpers for offline tools
 package wal

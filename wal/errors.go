@@ -6,38 +6,38 @@ import (
 )
 
 var (
-	// ErrClosed reports a call on a log that has been closed.
+	// ErrClosed is returned by operations on a closed log.
 	ErrClosed = errors.New("wal: log is closed")
-	// ErrSize reports an append without payloads, or with one that is empty or over
-	// record.MaxWALRecord.
+	// ErrSize is returned by Append if there are no payloads, or if one is empty or larger than
+	// [MaxRecordSize].
 	ErrSize = errors.New("wal: payload is empty or too large")
-	// ErrCompacted reports a read below the oldest record that the log still holds.
+	// ErrCompacted is returned when reading below the oldest record still in the log.
 	ErrCompacted = errors.New("wal: record was removed by compaction")
-	// ErrCheckpoint reports a checkpoint that would go backwards or beyond the durable end.
+	// ErrCheckpoint is returned for a checkpoint that would move backwards or past the durable end.
 	ErrCheckpoint = errors.New("wal: checkpoint out of range")
 )
 
-// Causes inside a CorruptError that are not errors of package record.
+// Causes of a CorruptError, in addition to the errors of package record.
 var (
-	errLaterFrame  = errors.New("valid frames follow a damaged one")
-	errDisproved   = fmt.Errorf("%w, in the place where its checksum ends", errLaterFrame)
-	errNumber      = errors.New("a whole frame has a number that does not belong here")
-	errUndecided   = errors.New("too many possible frames follow a damaged one")
-	errEmpty       = errors.New("the file is empty")
-	errCut         = errors.New("the file was cut short")
-	errTail        = errors.New("sealed segment does not end with a whole frame")
-	errChain       = errors.New("segment does not continue the one before it")
-	errName        = errors.New("name is not that of a segment")
+	errLaterFrame  = errors.New("valid frames follow a corrupt one")
+	errDisproved   = fmt.Errorf("%w, starting where its checksum matches", errLaterFrame)
+	errNumber      = errors.New("valid frame has an unexpected sequence number")
+	errUndecided   = errors.New("too many candidate frames follow a corrupt one")
+	errEmpty       = errors.New("file is empty")
+	errCut         = errors.New("file is truncated")
+	errTail        = errors.New("sealed segment does not end on a frame boundary")
+	errChain       = errors.New("segment is not contiguous with its predecessor")
+	errName        = errors.New("malformed segment name")
 	errAhead       = errors.New("checkpoint is beyond the last record")
 	errNoSegment   = errors.New("all segments are missing")
-	errPointLength = errors.New("checkpoint has neither 12 bytes nor, as in older releases, 8")
+	errPointLength = errors.New("checkpoint is neither 12 bytes nor the legacy 8 bytes long")
 )
 
-// CorruptError reports that the files are not as this package wrote them, and that cutting them
-// could lose acknowledged records. The files are unchanged.
+// CorruptError reports corruption that cannot be repaired without risking acknowledged records. The
+// files are left unmodified.
 type CorruptError struct {
-	File   string // name within the directory of the log
-	Offset int64  // of the damage, in bytes
+	File   string // name within the log's directory
+	Offset int64  // byte offset of the corruption
 	Cause  error
 }
 
@@ -47,8 +47,8 @@ func (e *CorruptError) Error() string {
 
 func (e *CorruptError) Unwrap() error { return e.Cause }
 
-// FailedError reports that the log has failed and accepts nothing until it is reopened. A record
-// whose append ended with this error may or may not be in the log then.
+// FailedError reports that an I/O error has latched the log, which rejects all appends until it is
+// reopened. A record whose append returned this error may or may not be present after reopening.
 type FailedError struct {
 	Cause error // the write or sync that failed
 }
@@ -59,20 +59,19 @@ func (e *FailedError) Error() string {
 
 func (e *FailedError) Unwrap() error { return e.Cause }
 
-// syncError is the failure of a sync.
+// syncError marks an error as coming from a sync.
 type syncError struct{ error }
 
 func (e *syncError) Unwrap() error { return e.error }
 
-// goneError reports that a frame of the last segment was whole at the first look and is damaged
-// now.
+// goneError reports that a frame in the last segment passed verification but is now corrupt.
 type goneError struct {
-	end   int64 // of the log at the first look
+	end   int64 // end of the log at verification
 	cause error
 }
 
 func (e *goneError) Error() string {
-	return fmt.Sprintf("a frame before offset %d was whole at the first look and is damaged now: %v", e.end, e.cause)
+	return fmt.Sprintf("frame before offset %d became corrupt during recovery: %v", e.end, e.cause)
 }
 
 func (e *goneError) Unwrap() error { return e.cause }

@@ -2,119 +2,115 @@ package wal
 
 import (
 	"time"
-
-	"narad/internal/base"
 )
 
-// Event is something that a log did. It has one of the types of this file. Logs, metrics and the
-// simulator's checkers receive the same events.
+// Event is a notification passed to [Options.Event]. It is one of [Recovered], [TailCut],
+// [NamesLost], [Damaged], [CheckpointIgnored], [BatchSynced], [Failed], [RollFailed],
+// [SegmentRolled], [SegmentPrepared], [SegmentRemoved], [CheckpointStored] and [CheckpointSynced].
 type Event interface{ walEvent() }
 
-// Recovered reports that a log was opened. Everything in it is durable.
+// Recovered reports that the log was opened. All its records are durable.
 type Recovered struct {
-	First, Next uint64 // the log has the records First … Next-1
+	First, Next uint64 // the log holds records [First, Next)
 	Checkpoint  uint64
 	Segments    int
-	// Lowered means that the stored checkpoint pointed below the oldest segment; Checkpoint was
-	// raised to that segment.
+	// Lowered is set if the stored checkpoint was below the oldest segment. Checkpoint has then
+	// been raised to that segment's first record.
 	Lowered bool
 }
 
-// TailCut reports that opening the log removed the remains of an unfinished write. No record in
-// them had been acknowledged.
+// TailCut reports that Open truncated a torn write. None of its records had been acknowledged.
 type TailCut struct {
 	File          string
 	Offset, Bytes int64
-	Cause         error // the damage of the first frame that was cut
-	// Whole means that a whole frame stood behind the torn one: the disk had not kept the order of
-	// the write.
+	Cause         error // what was wrong with the first truncated frame
+	// Whole is set if a valid frame followed the torn one, meaning that the disk persisted the
+	// write's sectors out of order.
 	Whole bool
 }
 
-// NamesLost reports that the file with the names of the log is damaged. The log has new names, so
-// partitions do not recognise records above the checkpoint that they already hold, and may store
-// them once more. No record is lost.
+// NamesLost reports that [NamesFile] is corrupt. No records are lost, but they get new origins, so
+// a partition that already holds a record above the checkpoint may store a duplicate.
 type NamesLost struct {
 	File string
 	Err  error
 }
 
-// Damaged reports that Open or a reader passed over a damaged place in synced bytes, with the
-// records First … Next-1. Lost is the number of records among them that were not done. The ones
-// below the checkpoint were done, so losing them costs nothing.
+// Damaged reports that Open or a reader skipped a corrupt range of synced data, which held records
+// [First, Next). Lost counts those that were unprocessed; records below the checkpoint were no
+// longer needed.
 type Damaged struct {
 	File          string
 	Offset, Bytes int64
 	First, Next   uint64
 	Lost          uint64
-	// Kept is the file beside the segments that holds the damaged bytes, if Lost > 0.
+	// Kept names the file, in the log's directory, where the bytes were quarantined if Lost > 0.
 	Kept string
-	// Cause is the damage of the first frame.
+	// Cause is what was wrong with the first frame.
 	Cause error
-	// Err is why the bytes could not be copied to Kept. The segment still has them until its other
-	// records are done.
+	// Err is set if quarantining failed. The bytes then remain in the segment until it is
+	// compacted.
 	Err error
 }
 
-// CheckpointIgnored reports that the stored checkpoint is damaged: the log hands out all its
-// records again.
+// CheckpointIgnored reports that the stored checkpoint is corrupt. Every record in the log is
+// treated as unprocessed.
 type CheckpointIgnored struct{ Err error }
 
-// BatchSynced reports that the records First … Next-1 were written and synced, or that this failed.
+// BatchSynced reports the outcome of writing and syncing records [First, Next).
 type BatchSynced struct {
 	First, Next uint64
 	Records     int
 	Bytes       int
-	Took        time.Duration // of the sync alone; 0 with Err
+	Took        time.Duration // duration of the sync; 0 if Err is set
 	Err         error
 }
 
-// Failed reports that the log has latched: it accepts nothing until it is reopened.
+// Failed reports that the log has latched and rejects all appends until it is reopened.
 type Failed struct{ Err error }
 
-// RollFailed reports that no new segment could be created. Nothing was written; the next append
-// tries again.
+// RollFailed reports that a new segment could not be created. Nothing was written. The next append
+// retries, unless a [Failed] event follows.
 type RollFailed struct {
 	File string
 	Err  error
 }
 
-// SegmentRolled reports that a new segment exists durably. First will be its first record. Prepared
-// means that its file was made ahead.
+// SegmentRolled reports that a new segment, starting at record First, is durable. Prepared is set
+// if its file was preallocated.
 type SegmentRolled struct {
 	First    uint64
 	Prepared bool
 }
 
-// SegmentPrepared reports that the file for the next segment is ready, or that preparing it failed.
-// Recycled means that it was made from the file of a removed segment. After a failure the next
-// segment's file grows with the appends; nothing else depends on it. The event comes before the
-// SegmentRolled of that file.
+// SegmentPrepared reports the outcome of preallocating the next segment's file. Recycled is set if
+// a removed segment's file was reused. A failure only means that the next segment grows on demand.
+// The event precedes the file's [SegmentRolled].
 type SegmentPrepared struct {
 	Recycled bool
 	Err      error
 }
 
-// SegmentRemoved reports that the segment with the records First … Next-1 was removed, or that
-// removing it failed and will be tried again. All its records are below the durable checkpoint.
-// Recycled means that the log keeps the file to prepare it; its SegmentPrepared comes later.
+// SegmentRemoved reports the outcome of removing the segment with records [First, Next), all of
+// which are below the durable checkpoint. A failed removal is retried. Recycled is set if the file
+// was kept for reuse; its [SegmentPrepared] comes later.
 type SegmentRemoved struct {
 	First, Next uint64
 	Recycled    bool
 	Err         error
 }
 
-// CheckpointStored reports a checkpoint in the page cache: it survives the end of the process, but
-// not a power failure.
+// CheckpointStored reports the outcome of writing a checkpoint to the page cache, where it survives
+// a process crash but not a power loss.
 type CheckpointStored struct {
-	Seq base.Seq
+	Seq uint64
 	Err error
 }
 
-// CheckpointSynced reports a checkpoint that survives a power failure, or a failed sync. After a
-// failure the log writes the checkpoint anew and tries again.
+// CheckpointSynced reports the outcome of syncing the checkpoint. After a failure the log rewrites
+// it and retries.
 type CheckpointSynced struct {
-	Seq base.Seq
+	Seq uint64
 	Err error
 }
 

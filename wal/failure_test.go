@@ -64,8 +64,8 @@ func TestRecordsAheadOfAFailureSurvive(t *testing.T) {
 	require.Len(t, eventsOf[Failed](r), 1)
 }
 
-// A full disk is not a failure of the disk. The append is refused, its bytes are removed, and the
-// log goes on when there is room. The same holds in a prepared segment.
+// On a full disk the append fails, its bytes are truncated, and the log resumes once there is
+// space, in both growing and prepared segments.
 func TestFullDiskDoesNotLatch(t *testing.T) {
 	for _, cause := range []error{syscall.ENOSPC, syscall.EDQUOT} {
 		for _, prepared := range []bool{false, true} {
@@ -102,8 +102,8 @@ func TestFullDiskDoesNotLatch(t *testing.T) {
 	}
 }
 
-// If the bytes cannot be removed either, the log has failed.
-func TestFullDiskThatFails(t *testing.T) {
+// If the bytes cannot be truncated either, the log latches.
+func TestFullDiskRollbackFails(t *testing.T) {
 	r := newRig(t)
 	l := r.open(Options{})
 	r.hooks.mu.Lock()
@@ -209,8 +209,8 @@ func TestReadsAfterFailure(t *testing.T) {
 	require.NoError(t, l.Close())
 }
 
-// A segment that cannot be created fails the appends of that moment and no others; their numbers
-// are used again.
+// A failure to create a segment fails only the appends in progress, whose sequence numbers are
+// reused.
 func TestFailedCreateDoesNotLatch(t *testing.T) {
 	r := newRig(t)
 	l := r.open(Options{SegmentBytes: 300})
@@ -248,8 +248,8 @@ func TestFailedCreateInsideABatch(t *testing.T) {
 	require.NoError(t, l.Close())
 }
 
-// A creation that failed may have made the file all the same.
-func TestStrayOfAFailedCreate(t *testing.T) {
+// A failed create may still have left the file behind.
+func TestFailedCreateLeavesOrphan(t *testing.T) {
 	for _, size := range []int{0, 5} {
 		r := newRig(t)
 		l := r.open(Options{SegmentBytes: 300})
@@ -286,7 +286,8 @@ func TestFailedDirectorySyncLatches(t *testing.T) {
 	require.ErrorAs(t, l.Err(), &failed)
 	require.NoError(t, l.Close())
 
-	// The next process makes the name anew instead of syncing the old one and believing it.
+	// The next process recreates the directory entry instead of trusting another sync of the old
+	// one.
 	created := false
 	r.hooks.before = func(o op) (int, error) {
 		created = created || o.kind == "rename" && o.name == segmentName(2)
@@ -298,8 +299,7 @@ func TestFailedDirectorySyncLatches(t *testing.T) {
 	require.NoError(t, l.Close())
 }
 
-// A checkpoint whose write or sync failed is written anew before it is synced; a failure is not the
-// end.
+// After a failed write or sync, the checkpoint is rewritten and synced again.
 func TestCheckpointFailures(t *testing.T) {
 	for _, kind := range []string{"write", "sync"} {
 		t.Run(kind, func(t *testing.T) {
@@ -355,7 +355,7 @@ func TestCloseReportsCheckpoint(t *testing.T) {
 	require.ErrorIs(t, l.Close(), syscall.EIO)
 }
 
-// A segment that cannot be removed is tried again and does not stop the log.
+// A failed segment removal is retried and does not stop the log.
 func TestFailedRemove(t *testing.T) {
 	r := newRig(t)
 	l := r.open(Options{SegmentBytes: 100, CheckpointSync: time.Millisecond})
@@ -372,7 +372,7 @@ func TestFailedRemove(t *testing.T) {
 	require.NoError(t, l.Close())
 }
 
-// An open that fails gives its directory back and can be repeated.
+// A failed Open closes its directory and can be retried.
 func TestOpenFails(t *testing.T) {
 	r := writeLog(t, map[string][]byte{segmentName(1): segmentOf(1, "one", "two")[:30]})
 	for n := 1; ; n++ {
@@ -394,9 +394,9 @@ func TestOpenFails(t *testing.T) {
 	}
 }
 
-// A record that is damaged on the disk after the log was opened costs only itself, as at a start.
-// One event names it, its bytes are kept, and every reader goes on behind it, later readers too.
-func TestReaderMeetsDamage(t *testing.T) {
+// Corruption after Open loses only the affected record, as it would in recovery. One event reports
+// it, its bytes are quarantined, and all current and future readers skip it.
+func TestReaderSkipsCorruption(t *testing.T) {
 	payloads := []string{"one", "two", "three"}
 	for _, rotten := range [][]int{{0}, {1}, {2}, {0, 2}, {1, 2}, {0, 1, 2}} {
 		d := disk.New(disk.Adversarial)
@@ -440,8 +440,8 @@ func TestReaderMeetsDamage(t *testing.T) {
 	}
 }
 
-// INV-02; seed 29959: pages that a failed sync left only in memory may vanish while the log is
-// opened, after the check and before the rewrite. The log then ends earlier, and opens.
+// INV-02; seed 29959: pages that a failed sync left only in memory can be evicted between
+// verification and rewrite. The log still opens, with an earlier end.
 func TestFrameThatVanishesUnderLoad(t *testing.T) {
 	for _, size := range []int{10, 1200} { // within a sector and over several
 		vanished := 0

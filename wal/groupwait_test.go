@@ -10,14 +10,14 @@ import (
 	"narad/sim"
 )
 
-// sameWait demands one answer of groupWait.wait.
+// sameWait checks one result of groupWait.wait.
 func sameWait(t *testing.T, g *groupWait, staged int, full bool, now env.Instant, wait bool) {
 	t.Helper()
 	_, got := g.wait(staged, full, false, now)
 	require.Equal(t, wait, got)
 }
 
-func TestGroupWaitWaitsForThoseWhoWereWoken(t *testing.T) {
+func TestGroupWaitWaitsForWokenWriters(t *testing.T) {
 	const took = 400 * time.Microsecond
 	g := &groupWait{}
 	sameWait(t, g, 1, false, 0, false)
@@ -45,7 +45,7 @@ func TestGroupWaitWaitsForARelay(t *testing.T) {
 	const took, window = 400 * time.Microsecond, 400 * time.Microsecond / waitShare
 	g := &groupWait{}
 	start := env.Instant(1000)
-	limit := start.Add(waitMost * took)
+	limit := start.Add(maxWaitSyncs * took)
 	synced := func(relays bool) {
 		g.committed(took, 10, 0)
 		until, ok := g.useRelay(start)
@@ -79,7 +79,7 @@ func TestGroupWaitWaitsForARelay(t *testing.T) {
 	require.False(t, ok, "a writer that is alone is not waited for")
 }
 
-// As long as writers come faster than syncs can take them, the batch waits on, but not for ever.
+// The wait is extended, up to a limit, while writers arrive faster than syncs could serve them.
 func TestGroupWaitWaitsForAStream(t *testing.T) {
 	const took, window = 400 * time.Microsecond, 400 * time.Microsecond / waitShare
 	g := &groupWait{}
@@ -107,7 +107,7 @@ func TestGroupWaitWaitsForAStream(t *testing.T) {
 		}
 		now, staged = now.Add(window), staged+1000
 	}
-	require.Equal(t, waitMost*waitShare, waits)
+	require.Equal(t, maxWaitSyncs*waitShare, waits)
 }
 
 // Close waits for a writer that commits.
@@ -136,8 +136,8 @@ func TestCloseWaitsForTheWriterThatCommits(t *testing.T) {
 	require.NoError(t, w.Run(time.Hour))
 }
 
-// When writers do not come back, the waits become rare; when most of them do, they go on.
-func TestGroupWaitRests(t *testing.T) {
+// The wait backs off when writers do not return, and resumes when most of them do.
+func TestGroupWaitBacksOff(t *testing.T) {
 	const took = 400 * time.Microsecond
 	g := &groupWait{}
 	now := env.Instant(0)
@@ -163,8 +163,8 @@ func TestGroupWaitRests(t *testing.T) {
 	}
 }
 
-// group runs writers, which append again so long after they were woken, on a disk whose every sync
-// takes a millisecond, and returns how long the appends took and how many syncs there were.
+// group runs writers that append again a fixed time after waking, on a disk whose syncs take a
+// millisecond. It returns the elapsed time and the number of syncs.
 func group(t *testing.T, writers, appends int, again func(i int) time.Duration) (took []time.Duration, syncs int) {
 	w := sim.New(sim.Options{Seed: 1})
 	sync := sim.Range{Min: time.Millisecond, Max: time.Millisecond}
@@ -198,7 +198,7 @@ func group(t *testing.T, writers, appends int, again func(i int) time.Duration) 
 	return took, syncs
 }
 
-// Writers that come back soon are all in every batch, whichever was first.
+// Writers that return promptly end up sharing every batch, whichever started first.
 func TestGroupsMerge(t *testing.T) {
 	for _, writers := range []int{2, 16, 64} {
 		_, syncs := group(t, writers, 100, func(i int) time.Duration { return time.Duration(i) * time.Microsecond })
@@ -206,9 +206,9 @@ func TestGroupsMerge(t *testing.T) {
 	}
 }
 
-// A lone writer never waits. Two writers that take turns wait for the running sync, and at most for
-// a share of a sync beyond it.
-func TestLoneWriterIsNotDelayed(t *testing.T) {
+// A single writer never waits. Two alternating writers wait for the running sync plus at most a
+// fraction of another.
+func TestSingleWriterIsNotDelayed(t *testing.T) {
 	for _, pause := range []time.Duration{0, 100 * time.Microsecond, 10 * time.Millisecond} {
 		took, syncs := group(t, 1, 100, func(int) time.Duration { return pause })
 		require.Equal(t, 100, syncs)

@@ -50,8 +50,8 @@ func (h *hooks) around(o op, call func() error, fail func(short int)) error {
 	return err
 }
 
-// inHook is the test as hooks must see it. They run in tasks of the log. A failed requirement must
-// not end such a task, because other tasks would wait for it for ever.
+// inHook wraps the test for use in hooks, which run in the log's tasks. A failed assertion must not
+// exit such a task, or other tasks would wait for it forever.
 type inHook struct{ testing.TB }
 
 type hookFailed struct{}
@@ -134,7 +134,7 @@ func (f *hookFile) Truncate(size int64) error {
 	return f.h.around(op{kind: "truncate", name: f.name}, func() error { return f.File.Truncate(size) }, nil)
 }
 
-// rig is a directory in which logs are opened one after the other.
+// rig is a directory in which successive logs are opened.
 type rig struct {
 	t      testing.TB
 	env    *env.Env
@@ -223,7 +223,7 @@ func (r *rig) open(o Options) *Log {
 	return l
 }
 
-// eventsOf returns the events of one type, and forgets nothing.
+// eventsOf returns the recorded events of one type, without clearing them.
 func eventsOf[E Event](r *rig) (found []E) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -235,7 +235,7 @@ func eventsOf[E Event](r *rig) (found []E) {
 	return found
 }
 
-// names lists the files of the directory, but the one that is always there.
+// names lists the directory's files, except the names file.
 func (r *rig) names() (names []string) {
 	d := r.dir()
 	defer d.Close()

@@ -2,34 +2,38 @@ package wal
 
 import (
 	"errors"
+	"fmt"
+	"io"
 	"math"
+	"strconv"
+	"strings"
+
+	"narad/internal/record"
 )
 
 const (
-	// loadChunk is the number of bytes that an open reads, or writes again, at once.
+	// loadChunk is the I/O size used during recovery.
 	loadChunk = 1 << 20
-	// preparedName is the file of a segment that was prepared ahead. It holds no records.
+	// preparedName is the name of the preallocated next segment, which holds no records.
 	preparedName = "next-segment.prep"
 	tmpSuffix    = ".tmp"
 )
 
-// load reads the files and makes their records durable. It first checks everything and changes
-// nothing. Only if all is in order does it take these steps:
+// load recovers the log and makes its records durable. It verifies everything before modifying
+// anything, and then:
 //
-//  1. Cut off the bytes behind the last good frame of the last segment: a torn tail, or the zeros
-//     of a prepared segment.
-//  2. Write the last frames again in place, after verifying them. An earlier process may have
-//     written them without a successful sync, and a sync after a failed one proves nothing about
-//     older writes.
-//  3. Sync the segment.
-//  4. Replace a last segment without a byte by a new file: the sync of its name may have failed
-//     too.
-//  5. Write the checkpoint again and sync it, then sync the directory.
+//  1. Truncates the last segment after its last valid frame, dropping a torn write or the zeros of
+//     a prepared segment.
+//  2. Verifies the trailing frames again and rewrites them in place. The previous process may not
+//     have synced them, and a sync after a failed one says nothing about older writes.
+//  3. Syncs the segment.
+//  4. Replaces an empty last segment with a new file, in case the directory sync failed too.
+//  5. Rewrites and syncs the checkpoint, and syncs the directory.
 //
-// A crash between two steps leaves a directory that the next load treats in the same way.
+// If it crashes between steps, the next load repeats them.
 //
-// Pages that a failed sync left only in the page cache can vanish between the check and step 2.
-// Then load checks everything again, as long as the log ends earlier than the last time.
+// Pages that a failed sync left only in the page cache can be evicted between verification and step
+// 2. load then starts over, for as long as each attempt finds a shorter log.
 func (l *Log) load() (Recovered, error) {
 	end := int64(math.MaxInt64)
 	for {
@@ -65,7 +69,7 @@ func (l *Log) loadOnce() (Recovered, error) {
 	inv.namesInDoubt = tail.emptyFile
 	if holes := l.tail.seg.damaged(); len(holes) > 0 && holes[len(holes)-1].to == tail.end {
 		inv.namesInDoubt = true
-		if err := l.goBehind(inv, l.tail.seg.next); err != nil {
+		if err := l.startSegmentAt(inv, l.tail.seg.next); err != nil {
 			return Recovered{}, err
 		}
 	}
@@ -86,8 +90,8 @@ func (l *Log) recovered(inv *inventory) Recovered {
 	}
 }
 
-// loadEmpty begins a log without segments. Its first record has number 1, or the next one if all
-// segments are missing and their records were done.
+// loadEmpty initializes a log that has no segments. It starts at record 1, or at the checkpoint if
+// the missing segments are known to have been fully processed.
 func (l *Log) loadEmpty(inv *inventory) (Recovered, error) {
 	first := max(inv.point, 1)
 	if first > 1 && first != l.options.End {
@@ -109,4 +113,95 @@ func (l *Log) loadEmpty(inv *inventory) (Recovered, error) {
 		l.event(Damaged{File: seg.name(), First: 1, Next: first, Cause: errNoSegment})
 	}
 	return l.recovered(inv), nil
+}
+
+// inventory lists the contents of a log's directory.
+type inventory struct {
+	segments []*segment // ascending
+	// quarantined holds the first record of each hole that an earlier Open quarantined.
+	quarantined  map[uint64]bool
+	orphans      []string // leftover temporary files
+	point        uint64   // stored checkpoint
+	hasPoint     bool
+	hasPointFile bool
+	plainPoint   bool  // the checkpoint is in the legacy format
+	pointDamage  error // why the stored checkpoint is ignored
+	// namesInDoubt is set if the directory may not have been synced since the files were created.
+	namesInDoubt  bool
+	names         []record.WALName
+	firstRequired int // index of the oldest segment with records at or above the checkpoint
+}
+
+// takeInventory lists the directory and reads the checkpoint, without modifying anything.
+func (l *Log) takeInventory() (*inventory, error) {
+	entries, err := l.dir.List()
+	if err != nil {
+		return nil, err
+	}
+	inv, namesSize, hasNames := &inventory{quarantined: map[uint64]bool{}}, int64(0), false
+	for _, e := range entries {
+		first, isSegment := parseSegmentName(e.Name)
+		switch {
+		case isSegment && !e.Dir:
+			inv.segments = append(inv.segments, newSegment(first))
+		case e.Dir:
+		case IsLost(e.Name):
+			if seq, err := strconv.ParseUint(strings.TrimSuffix(e.Name, lostSuffix), 10, 64); err == nil {
+				inv.quarantined[seq] = true
+			}
+		case e.Name == checkpointName:
+			inv.hasPointFile = true
+		case e.Name == NamesFile:
+			namesSize, hasNames = e.Size, true
+		case e.Name == preparedName, e.Name == checkpointName+tmpSuffix, e.Name == NamesFile+tmpSuffix, strings.HasSuffix(e.Name, segmentSuffix+tmpSuffix):
+			inv.orphans = append(inv.orphans, e.Name)
+		case strings.HasSuffix(e.Name, segmentSuffix):
+			return nil, &CorruptError{File: e.Name, Cause: errName}
+		}
+	}
+	if inv.hasPointFile {
+		if err := l.readCheckpoint(inv); err != nil {
+			return nil, err
+		}
+	}
+	if hasNames {
+		if inv.names, err = l.readNames(namesSize); err != nil {
+			return nil, err
+		}
+	}
+	for i, seg := range inv.segments {
+		if i > 0 && inv.hasPoint && seg.first <= inv.point {
+			inv.firstRequired = i
+		}
+	}
+	return inv, nil
+}
+
+// readCheckpoint reads the stored checkpoint. A process that exited before storing one leaves the
+// file empty or zeroed.
+func (l *Log) readCheckpoint(inv *inventory) error {
+	file, err := l.dir.Open(checkpointName)
+	if err != nil {
+		return err
+	}
+	l.point.file = file
+	size, err := file.Size()
+	if err != nil {
+		return err
+	}
+	inv.plainPoint = size == plainCheckpointSize
+	b := make([]byte, min(size, checkpointSize+1))
+	if _, err := file.ReadAt(b, 0); err != nil && err != io.EOF {
+		return err
+	}
+	if inv.point, err = ParseCheckpoint(b); err != nil {
+		inv.pointDamage = &CorruptError{File: checkpointName, Cause: err}
+		return nil
+	}
+	if l.options.End > 0 && inv.point > l.options.End {
+		inv.pointDamage = &CorruptError{File: checkpointName, Cause: fmt.Errorf("%w: checkpoint is %d, but the log was closed with next record %d", errAhead, inv.point, l.options.End)}
+		inv.point = 0
+	}
+	inv.hasPoint = inv.point != 0
+	return nil
 }

@@ -299,7 +299,7 @@ func TestClosed(t *testing.T) {
 	require.False(t, ok)
 }
 
-// Close answers everything that was staged before it.
+// Close completes every append that was staged before it.
 func TestCloseDrains(t *testing.T) {
 	r := newRig(t)
 	l := r.open(Options{BatchBytes: 100})
@@ -370,8 +370,8 @@ func TestReaderSeek(t *testing.T) {
 	require.NoError(t, l.Close())
 }
 
-// Buffered returns only records that one read of the file brought. It leaves the next segment, and
-// damage, to Next.
+// Buffered returns only records already read from the file. It leaves the next segment and
+// corruption to Next.
 func TestReaderBuffered(t *testing.T) {
 	r := newRig(t)
 	l := r.open(Options{})
@@ -503,7 +503,7 @@ func TestCompaction(t *testing.T) {
 	_, _, _, err := l.NewReader(8).Next()
 	require.ErrorIs(t, err, ErrCompacted)
 
-	// When all is done the active segment is rolled, so that it goes too.
+	// A fully processed active segment is rolled so that it can be removed too.
 	require.NoError(t, l.SetCheckpoint(41))
 	require.Eventually(t, func() bool { return reflect.DeepEqual(r.names(), []string{segmentName(41), "checkpoint"}) }, time.Minute, time.Millisecond)
 	require.NoError(t, l.Close())

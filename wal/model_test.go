@@ -10,7 +10,7 @@ import (
 	"narad/sim/disk"
 )
 
-// machine uses one log after the other on one disk, and knows their right contents.
+// machine is a model of successive logs on one disk.
 type machine struct {
 	t       *rapid.T
 	disk    *disk.Disk

@@ -22,9 +22,8 @@ func fill(t *testing.T, l *Log, n int) (all []record.Origin) {
 	return all
 }
 
-// a record keeps its origin from start to start, and no other one ever has it: not of another
-// log, and not of this one after it was replaced by an older copy, which gives the same numbers out
-// again.
+// a record's origin is stable across restarts and unique, both across logs and after this log
+// is restored from an older copy and reuses sequence numbers.
 func TestOrigins(t *testing.T) {
 	r := newRig(t)
 	l := r.open(Options{})
@@ -57,9 +56,8 @@ func TestOrigins(t *testing.T) {
 	require.NoError(t, l.Close())
 }
 
-// a record keeps its origin when the process dies with a checkpoint that is not on the disk,
-// and the power fails during the next open. The power loss can then take the checkpoint back and
-// keep the file of names that this open has made.
+// a record keeps its origin if the process dies with an unsynced checkpoint and power is lost
+// during the next Open, which can roll back the checkpoint but keep the new names file.
 func TestOriginsAfterCrashWhileOpening(t *testing.T) {
 	for _, personality := range []disk.Personality{disk.Adversarial, disk.Ordered} {
 		d := disk.New(personality)
@@ -109,7 +107,7 @@ func TestNamesAreForgotten(t *testing.T) {
 	}
 }
 
-// A damaged file of names costs the names, not the log.
+// A corrupt names file loses the names but no records.
 func TestNamesAreDamaged(t *testing.T) {
 	r := newRig(t)
 	l := r.open(Options{})

@@ -7,44 +7,41 @@ import (
 	"narad/env/vfs"
 )
 
-// Options tune a log. The zero value of a field means its default.
+// Options configures a [Log]. The zero value of each field selects its default.
 type Options struct {
-	// SegmentBytes is the size at which a segment file ends and the next begins. A larger record
-	// gets a segment of its own. Default 64 MiB.
+	// SegmentBytes is the size at which the log rolls to a new segment. A larger record gets a
+	// segment to itself. The default is 64 MiB.
 	SegmentBytes int64
-	// BatchBytes bounds the bytes that are staged for the next write while another is under way;
-	// further appends wait. A single larger Append is staged alone. Default 4 MiB.
+	// BatchBytes limits the bytes staged for the next write; further appends block. A single larger
+	// Append forms its own batch. The default is 4 MiB.
 	BatchBytes int
-	// CheckpointSync is the longest time for which a stored checkpoint stays unsynced. Default 250
-	// ms.
+	// CheckpointSync is the longest a stored checkpoint stays unsynced. The default is 250 ms.
 	CheckpointSync time.Duration
-	// IdleRollBytes is the size from which the log leaves the active segment once all its records
-	// are below the durable checkpoint, so that its space can be freed. Default 1 MiB.
+	// IdleRollBytes is the minimum size at which a fully checkpointed active segment is rolled so
+	// that its space can be reclaimed. The default is 1 MiB.
 	IdleRollBytes int64
-	// Preallocate prepares the file of the next segment in the background, as zeros on the disk, so
-	// that an append changes neither the file's size nor its blocks. Syncs become faster where such
-	// changes need the file system's journal. Measured on ext4 on a virtual disk, with
-	// BenchmarkGroupCommit, preparing included: appends of 1 to 16 writers took 0.5 to 0.7 of the
-	// time, and appends of 64 writers about 0.6 to 1.
+	// Preallocate zeroes the next segment's file in the background, so that appends change neither
+	// its size nor its block map and syncs can bypass the file system's journal. In
+	// BenchmarkGroupCommit on ext4 on a virtual disk, zeroing included, appends took 0.5 to 0.7
+	// times as long with 1 to 16 writers, and about 0.6 to 1 times as long with 64.
 	//
-	// The price is a second write of every byte and twice SegmentBytes of disk space, used or not.
-	// The option changes only how files are written: a log reads both kinds.
+	// The cost is that every byte is written twice, and that twice SegmentBytes of disk space is
+	// always in use. The option can be changed between runs.
 	Preallocate bool
-	// KeepFree is the free disk space, in bytes, that preallocation must not count on.
+	// KeepFree is the free disk space, in bytes, that preallocation treats as unavailable.
 	KeepFree int64
-	// End is the number below which every record is known to have been durable when the log was
-	// last closed. Damage among these records is never taken for an unfinished write, and a
-	// checkpoint above End is ignored. Default: not known.
+	// End is the value of [Log.Next] when the log was last closed, or 0 if unknown. Corruption
+	// below End is never mistaken for a torn write, and a checkpoint above End is ignored.
 	End uint64
-	// Location is where the next Open will look for the directory. The log fails with
-	// [vfs.ErrUnlinked] instead of acknowledging records in a file that is no longer there.
-	// Default: appends do not check.
+	// Location is where the next Open will look for the directory. If it is set and the active
+	// segment is no longer there, the log fails with [vfs.ErrUnlinked] instead of acknowledging
+	// records. By default there is no check.
 	Location vfs.Location
-	// OnDurable is called after the durable end has advanced. The caller is the committing task,
-	// which can be an appending one, so OnDurable must not block.
+	// OnDurable, if set, is called each time the durable end advances. It may run inside an Append,
+	// and must not block.
 	OnDurable func()
-	// Event receives the log's events. The task that causes an event calls it with no lock held. It
-	// must neither block nor call the log.
+	// Event, if set, receives the log's events. It is called synchronously, possibly from several
+	// tasks at once, and must not block or call into the log.
 	Event func(Event)
 }
 
@@ -67,7 +64,7 @@ func (o Options) withDefaults() Options {
 	return o
 }
 
-// Validate returns an error that names the first invalid field.
+// Validate returns an error naming the first invalid field, if any. [Open] calls it.
 func (o Options) Validate() error {
 	switch {
 	case o.SegmentBytes < 0:

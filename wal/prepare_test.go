@@ -98,8 +98,7 @@ func TestAppendsIntoPreparedSegment(t *testing.T) {
 	require.Empty(t, eventsOf[TailCut](r))
 }
 
-// A file that compaction frees becomes the next one, and nothing of its old contents is left in it,
-// whatever its size was.
+// A file freed by compaction is recycled with none of its old contents, whatever its size.
 func TestRecycling(t *testing.T) {
 	r := newDiskRig(t, disk.New(disk.Adversarial))
 	l := r.open(Options{SegmentBytes: 9000, CheckpointSync: atOnce})
@@ -161,7 +160,7 @@ func TestEventsComeBeforeUse(t *testing.T) {
 	require.NoError(t, l.Close())
 }
 
-// A reader that is still in a segment when its file is used again does not take that for damage.
+// A reader whose segment is recycled under it does not report corruption.
 func TestReaderOfRecycledSegment(t *testing.T) {
 	r := newDiskRig(t, disk.New(disk.Adversarial))
 	o := Options{SegmentBytes: 600 << 10, CheckpointSync: atOnce}
@@ -220,7 +219,7 @@ func TestFailedPreparation(t *testing.T) {
 	}
 }
 
-// A rename that fails, before or after it was done, costs the prepared file and no append.
+// A failed rename, whether or not it took effect, discards the prepared file and fails no append.
 func TestFailedRenameOfPreparedSegment(t *testing.T) {
 	for _, done := range []bool{false, true} {
 		t.Run(fmt.Sprint(done), func(t *testing.T) {
@@ -253,8 +252,8 @@ func TestFailedRenameOfPreparedSegment(t *testing.T) {
 	}
 }
 
-// After a failed sync of the directory a file that was to be used again may come back under its old
-// name. It is never written to.
+// After a failed directory sync, a recycled file may reappear under its old name, so it is never
+// written.
 func TestFailedRecyclingIsNotUsed(t *testing.T) {
 	r := newDiskRig(t, disk.New(disk.Adversarial))
 	l := r.open(Options{SegmentBytes: 3000, CheckpointSync: atOnce})
@@ -284,7 +283,7 @@ func TestFailedRecyclingIsNotUsed(t *testing.T) {
 	require.NoError(t, l.Close())
 }
 
-// A record that is larger than a segment does not go over the trailer of a prepared one.
+// A record larger than a segment does not overwrite a prepared segment's trailer.
 func TestLargeRecordAfterPreparation(t *testing.T) {
 	// a full segment is left, or one whose records are done with
 	for _, idle := range []bool{false, true} {
@@ -307,7 +306,7 @@ func TestLargeRecordAfterPreparation(t *testing.T) {
 	}
 }
 
-// A log that is closed or dead does not prepare anything to the end.
+// Closing or failing the log abandons preparation.
 func TestCloseEndsPreparation(t *testing.T) {
 	r := newDiskRig(t, disk.New(disk.Adversarial))
 	o := preparedOptions(64 << 20)
@@ -367,8 +366,7 @@ func TestTornPreparedSegment(t *testing.T) {
 	}
 }
 
-// A changed byte costs the frame that it is in, in the zeros it costs nothing; nor does the trailer
-// hold anything that is needed.
+// A flipped byte loses the frame that holds it, and nothing if it is in the zeros or the trailer.
 func TestEveryByteOfPreparedSegmentFlipped(t *testing.T) {
 	payloads := samplePayloads()
 	whole := segmentOf(1, payloads...)
@@ -393,8 +391,8 @@ func TestEveryByteOfPreparedSegmentFlipped(t *testing.T) {
 	}
 }
 
-// A sealed segment may have its zeros still, with or without the trailer; its records must go on to
-// the next.
+// A sealed segment may still have its zeros, with or without the trailer, but its records must be
+// contiguous with the next segment's.
 func TestUntrimmedSealedSegment(t *testing.T) {
 	payloads := samplePayloads()
 	whole := segmentOf(1, payloads...)
@@ -422,8 +420,8 @@ func TestUntrimmedSealedSegment(t *testing.T) {
 	requireLost(t, writeLog(t, map[string][]byte{segmentName(1): junk, segmentName(7): segmentOf(7, payloads...)}), Options{}, both)
 }
 
-// A prepared segment without a frame gets a new file like an empty one: its name may not be on the
-// disk.
+// A prepared segment with no frames is replaced like an empty one, because its directory entry may
+// not be durable.
 func TestPreparedSegmentWithoutFrames(t *testing.T) {
 	r := writeLog(t, map[string][]byte{segmentName(1): segmentOf(1, "one"), segmentName(2): preparedSegment(nil, 700)})
 	d := r.dir()

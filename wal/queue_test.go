@@ -13,10 +13,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// WAL-06, WAL-11: an append that waits for room in the batch gets an answer even if the batch
-// before it fails. If only a segment could not be created, it is tried again; after a failure of
-// the log it is refused.
-func TestFailureIsToldToTheQueue(t *testing.T) {
+// WAL-06, WAL-11: a queued append completes even if the batch before it fails. It is retried after
+// a failure to create a segment, and rejected if the log has latched.
+func TestFailureReachesQueuedAppends(t *testing.T) {
 	for kind, suffix := range map[string]string{"create": segmentSuffix, "sync": segmentSuffix} {
 		t.Run(kind, func(t *testing.T) {
 			r := newRig(t)
@@ -79,8 +78,7 @@ func TestFailureIsToldToTheQueue(t *testing.T) {
 	}
 }
 
-// Many writers of the real world come back at once, later or not at all. All of them get their
-// answers.
+// With real goroutines, writers return immediately, late or never, and every append completes.
 func TestWritersThatRelay(t *testing.T) {
 	r := newRig(t)
 	l := r.open(Options{})

@@ -11,25 +11,27 @@ import (
 	"narad/internal/record"
 )
 
-// readChunk is the number of bytes that a reader reads from the file at once.
+// readChunk is a Reader's I/O size.
 const readChunk = 256 << 10
 
-// Reader returns the durable records of a log in order. Only one task may use it at a time, but any
-// number of readers may work beside each other and beside appends.
+// Reader iterates over the durable records of a log in order. A Reader is not safe for concurrent
+// use, but any number of Readers may run concurrently with each other and with appends.
 type Reader struct {
 	log  *Log
 	pos  uint64   // sequence number of the next record
-	seg  *segment // the segment that scan reads; nil: none
-	file vfs.File // of seg
+	seg  *segment // the segment being scanned, or nil
+	file vfs.File // seg's file
 	scan scanner
 }
 
-// NewReader returns a reader whose first record is from.
+// NewReader returns a reader positioned at sequence number from. Sequence numbers start at 1; to
+// replay the unprocessed records, pass the value of [Log.Checkpoint]. The caller must close the
+// reader.
 func (l *Log) NewReader(from uint64) *Reader {
 	return &Reader{log: l, pos: from, scan: scanner{chunk: readChunk}}
 }
 
-// Seek makes seq the next record to be read.
+// Seek positions the reader at seq. It does no I/O; an invalid position is reported by Next.
 func (r *Reader) Seek(seq uint64) {
 	if seq == r.pos {
 		return
@@ -38,12 +40,13 @@ func (r *Reader) Seek(seq uint64) {
 	r.leave()
 }
 
-// Next returns the next record. Its number is higher than expected if the records before it are
-// damaged for good. ok is false at the durable end; call Next again once the log has grown. The
-// payload is valid until the next call.
+// Next returns the next record. It skips corrupt records, reporting them in a [Damaged] event, so
+// seq may jump. At the durable end ok is false; Next does not block, and can be called again once
+// the log has grown (see [Options.OnDurable]). The payload is valid only until the next call to
+// Next.
 //
-// After an error the reader stays where it is. The error is ErrCompacted if the record is no longer
-// kept, a *[CorruptError] if its bytes are damaged, ErrClosed, or an error of the file system.
+// Errors do not advance the reader. Next returns [ErrCompacted] if the record has been removed, a
+// *[CorruptError] for corruption that it cannot skip, [ErrClosed], or an I/O error.
 func (r *Reader) Next() (seq uint64, payload []byte, ok bool, err error) {
 	for {
 		if r.pos >= r.log.Next() {
@@ -70,7 +73,7 @@ func (r *Reader) Next() (seq uint64, payload []byte, ok bool, err error) {
 		}
 		if damage == nil {
 			err = r.failure(err)
-		} else if err = r.passOver(r.pos, damage); err == nil {
+		} else if err = r.skipCorrupt(r.pos, damage); err == nil {
 			continue
 		}
 		r.leave()
@@ -78,8 +81,8 @@ func (r *Reader) Next() (seq uint64, payload []byte, ok bool, err error) {
 	}
 }
 
-// scanRecord reads record seq. A file that ends before its durable bytes is damaged from its last
-// whole frame on.
+// scanRecord reads record seq. If the file is shorter than its durable size, everything after the
+// last complete frame counts as corrupt.
 func (r *Reader) scanRecord(seq uint64) (payload []byte, damage, err error) {
 	_, payload, damage, err = r.scan.next(seq)
 	if err != io.ErrUnexpectedEOF {
@@ -91,9 +94,9 @@ func (r *Reader) scanRecord(seq uint64) (payload []byte, damage, err error) {
 	return nil, errCut, nil
 }
 
-// Buffered returns the next record if an earlier read of the file already brought it into memory.
-// It does no I/O and leaves everything else, damage included, to Next. The payload is valid until
-// the next call of Next.
+// Buffered returns the next record if it is already in the reader's buffer. It does no I/O, and
+// leaves all other cases, including corruption, to Next. The payload is valid only until the next
+// call to Next.
 func (r *Reader) Buffered() (seq uint64, payload []byte, ok bool) {
 	if r.seg == nil {
 		return 0, nil, false
@@ -115,10 +118,10 @@ func (r *Reader) Close() error {
 	return file.Close()
 }
 
-// leave forgets the place in the file; the next read looks it up again.
+// leave drops the file position; the next read locates it again.
 func (r *Reader) leave() { r.Close() }
 
-// enter opens the segment with the next record and goes to that record.
+// enter opens the segment that holds the next record and scans up to that record.
 func (r *Reader) enter() error {
 	seg, start, size, err := r.log.locate(r.pos)
 	if err != nil {
@@ -147,7 +150,7 @@ func (r *Reader) enter() error {
 		case damage == nil:
 			seq++
 		default:
-			if err := r.passOver(seq, damage); err != nil {
+			if err := r.skipCorrupt(seq, damage); err != nil {
 				return err
 			}
 		}
@@ -156,8 +159,8 @@ func (r *Reader) enter() error {
 	return nil
 }
 
-// extend makes more of the log readable after the scanner reached its end: the growth of this
-// segment, or the next segment. It returns false if neither holds the next record.
+// extend is called when the scanner reaches its end. It picks up growth of the current segment or
+// moves on to the next, and returns false if neither holds the next record.
 func (r *Reader) extend() bool {
 	r.log.mu.Lock()
 	size, next := r.seg.size, r.seg.next
@@ -173,13 +176,13 @@ func (r *Reader) extend() bool {
 	return true
 }
 
-// Position returns the number of the record that Next looks for first.
+// Position returns the sequence number that Next will try to read.
 func (r *Reader) Position() uint64 { return r.pos }
 
-// failure returns the reason why durable bytes could not be read.
+// failure translates an error from reading durable bytes.
 func (r *Reader) failure(err error) error {
 	if r.log.isRemoved(r.seg) {
-		return ErrCompacted // the log may have given the file another use
+		return ErrCompacted // the file may have been recycled
 	}
 	if err == io.EOF {
 		return &CorruptError{File: r.seg.name(), Offset: r.scan.offset(), Cause: record.ErrShort}
@@ -187,8 +190,8 @@ func (r *Reader) failure(err error) error {
 	return fmt.Errorf("read record %d: %w", r.pos, err)
 }
 
-// locate returns the segment with record seq, the start of a frame at or before it, and the number
-// of durable bytes in the segment.
+// locate returns the segment that holds record seq, a frame boundary at or before the record, and
+// the segment's durable size.
 func (l *Log) locate(seq uint64) (seg *segment, start mark, size int64, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -208,4 +211,37 @@ func (l *Log) isRemoved(seg *segment) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return seg.first < l.segments[0].first
+}
+
+var errMissing = errors.New("file was removed or replaced: stop the node, restore the file and restart")
+
+// missing returns the error for a segment that was removed or replaced while the log was open. The
+// file may exist elsewhere, so readers do not skip its records. If it is the active segment the log
+// latches, because recovery would not find anything appended to it. Appends make the same check
+// (Options.Location).
+func (l *Log) missing(seg *segment) error {
+	err := &CorruptError{File: seg.name(), Cause: errMissing}
+	failed := &FailedError{Cause: err}
+	_, durable := l.Checkpoint()
+	l.mu.Lock()
+	active, done := seg == l.tail.seg, seg.next <= durable
+	latches := active && l.err == nil && !l.closing
+	if latches {
+		l.err = failed
+	}
+	l.mu.Unlock()
+	if latches {
+		l.event(Failed{Err: failed})
+	}
+	if done && !active {
+		return ErrCompacted
+	}
+	return err
+}
+
+// isReplaced reports whether seg is active and file is not the file being appended to.
+func (l *Log) isReplaced(seg *segment, file vfs.File) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return !l.closing && seg == l.tail.seg && file.ID() != l.tail.file.ID()
 }

@@ -7,8 +7,8 @@ import (
 	"io/fs"
 )
 
-// repairTail makes the last segment end with its last good frame, and makes all of it durable. A
-// segment that had been prepared grows from then on.
+// repairTail truncates the last segment after its last valid frame and makes it durable. A prepared
+// segment grows on demand from then on.
 func (l *Log) repairTail(tail *tailState) error {
 	if tail.emptyFile {
 		return l.replaceEmpty()
@@ -16,12 +16,12 @@ func (l *Log) repairTail(tail *tailState) error {
 	file, name := l.tail.file, l.tail.seg.name()
 	if tail.size > tail.end {
 		if err := file.Truncate(tail.end); err != nil {
-			return fmt.Errorf("cut the end of %s: %w", name, err)
+			return fmt.Errorf("truncate %s: %w", name, err)
 		}
 		l.env.Point("wal: torn tail cut, not synced")
 	}
 	if err := l.rewrite(max(tail.pointAt, tail.end-maxUnsynced), tail.end); err != nil {
-		return fmt.Errorf("write the tail of %s again: %w", name, err)
+		return fmt.Errorf("rewrite tail of %s: %w", name, err)
 	}
 	l.env.Point("wal: tail written again, not synced")
 	if err := file.Sync(); err != nil {
@@ -33,9 +33,9 @@ func (l *Log) repairTail(tail *tailState) error {
 	return nil
 }
 
-// rewrite writes the frames of the last segment in [from, end) again in their place, after
-// verifying each, and sets the size again. Every byte stays the same, so a crash changes nothing or
-// leaves one byte more. A *[goneError] reports a frame that has changed since the first look.
+// rewrite verifies the last segment's frames in [from, end) and writes them back in place. It also
+// dirties the file size by growing and shrinking it. The contents do not change, so a crash leaves
+// at most one extra byte. It returns a *[goneError] if a frame has changed since verification.
 func (l *Log) rewrite(from, end int64) error {
 	if from >= end {
 		return nil
@@ -86,9 +86,8 @@ func (l *Log) rewrite(from, end int64) error {
 	}
 }
 
-// replaceEmpty puts a new, empty file in the place of the last segment, which is empty or still as
-// it was prepared. The directory shows its name, but the name may not be on the disk, and another
-// successful sync would not prove that it is.
+// replaceEmpty replaces a last segment that has no frames with a new, empty file. Its directory
+// entry is visible but may not be on disk, and another successful sync would not prove that it is.
 func (l *Log) replaceEmpty() error {
 	name := l.tail.seg.name()
 	tmp := name + tmpSuffix
@@ -105,10 +104,10 @@ func (l *Log) replaceEmpty() error {
 	return l.dir.Rename(tmp, name)
 }
 
-// settleNames stores the checkpoint, removes useless files, and makes all names and the checkpoint
-// durable.
+// settleNames removes leftover files, stores the checkpoint and the log's names, and syncs the
+// directory.
 func (l *Log) settleNames(inv *inventory) error {
-	for _, name := range inv.strays {
+	for _, name := range inv.orphans {
 		if err := l.dir.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
@@ -136,8 +135,8 @@ func (l *Log) settleNames(inv *inventory) error {
 	return nil
 }
 
-// storeFirst stores the checkpoint of an open. It uses the existing file, or a new one if the
-// file's name may not be on the disk.
+// storeFirst writes the checkpoint during Open. It uses a new file if the existing one is corrupt,
+// is in the legacy format, or may not have a durable directory entry.
 func (l *Log) storeFirst(inv *inventory) error {
 	c := &l.point
 	switch {
@@ -153,7 +152,7 @@ func (l *Log) storeFirst(inv *inventory) error {
 	return c.write(c.stored)
 }
 
-// replaceCheckpoint replaces a checkpoint file whose name is visible but perhaps not on the disk.
+// replaceCheckpoint atomically replaces the checkpoint file.
 func (l *Log) replaceCheckpoint() error {
 	c := &l.point
 	tmp := checkpointName + tmpSuffix
@@ -166,7 +165,7 @@ func (l *Log) replaceCheckpoint() error {
 	if err := c.write(c.stored); err != nil {
 		return err
 	}
-	// otherwise a crash may leave the new name with an empty file
+	// Sync first, or a crash could leave the renamed file empty.
 	if err := file.Sync(); err != nil {
 		return err
 	}

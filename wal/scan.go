@@ -8,34 +8,34 @@ import (
 	"narad/internal/record"
 )
 
-// minBuffer is the least memory that a scanner takes.
+// minBuffer is a scanner's minimum buffer size.
 const minBuffer = 4 << 10
 
-// scanner reads the frames of a file through a buffer.
+// scanner is a buffered frame reader.
 type scanner struct {
 	file  vfs.File
 	chunk int    // bytes to read at once
 	end   int64  // offset at which to stop
 	base  int64  // offset of buf[0]
 	buf   []byte // bytes read so far
-	pos   int    // of the next frame in buf
+	pos   int    // index in buf of the next frame
 }
 
-// reset points the scanner at offset in file.
+// reset positions the scanner at offset in file.
 func (s *scanner) reset(file vfs.File, offset, end int64) {
 	s.file, s.base, s.end = file, offset, end
 	s.buf, s.pos = s.buf[:0], 0
 }
 
-// skipTo continues at another place of the file.
+// skipTo moves to another offset in the same file.
 func (s *scanner) skipTo(offset int64) { s.reset(s.file, offset, s.end) }
 
-// offset returns the place of the next frame in the file.
+// offset returns the file offset of the next frame.
 func (s *scanner) offset() int64 { return s.base + int64(s.pos) }
 
-// next returns the next frame, which must have number seq, and its payload; both are valid until
-// the next call. At the end it returns io.EOF. If the bytes are not that frame, it returns the
-// reason as damage and stays where it is.
+// next returns the next frame, which must have sequence number seq, and its payload. Both are valid
+// until the next call. It returns io.EOF at the end. If the frame is invalid, it returns the reason
+// in damage and does not advance.
 func (s *scanner) next(seq uint64) (frame, payload []byte, damage, err error) {
 	for {
 		payload, n, damage := record.ParseWALFrame(s.buf[s.pos:], seq)
@@ -59,7 +59,7 @@ func (s *scanner) next(seq uint64) (frame, payload []byte, damage, err error) {
 	}
 }
 
-// buffered returns the next frame's payload if the buffer holds the whole, undamaged frame.
+// buffered returns the next payload if its frame is fully buffered and valid.
 func (s *scanner) buffered(seq uint64) (payload []byte, ok bool) {
 	payload, n, damage := record.ParseWALFrame(s.buf[s.pos:], seq)
 	if damage != nil {
@@ -69,8 +69,7 @@ func (s *scanner) buffered(seq uint64) (payload []byte, ok bool) {
 	return payload, true
 }
 
-// fill reads more of the file: as much as the next frame needs and at least one chunk, but never
-// beyond the end.
+// fill reads enough for the next frame and at least one chunk, but never past end.
 func (s *scanner) fill() error {
 	rest := s.buf[s.pos:]
 	need := record.WALHeaderSize

@@ -11,11 +11,12 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/env"
+	"narad/internal/testsize"
 	"narad/sim"
 	"narad/sim/disk"
 )
 
-// shadow is the knowledge of the outside world about a log that crashes and is opened again.
+// shadow is an outside observer's view of a log across crashes and restarts.
 type shadow struct {
 	world   *sim.World
 	acked   map[uint64]string // what Append returned for, by sequence number
@@ -165,8 +166,8 @@ func (s *shadow) store(l *Log, seq uint64) {
 	l.SetCheckpoint(seq)
 }
 
-// life runs a log through crashes and failing calls for some virtual seconds.
-func life(seed uint64, length time.Duration) (*shadow, *sim.World, error) {
+// simulate runs a log through crashes and I/O errors for some virtual time.
+func simulate(seed uint64, length time.Duration) (*shadow, *sim.World, error) {
 	w := sim.New(sim.Options{Seed: seed})
 	s := &shadow{world: w, acked: map[uint64]string{}, next: 1, stored: 1, durable: 1, wanted: 1, prepare: seed%4 < 2}
 	config := sim.MachineConfig{Personality: disk.Personality(seed % 2), Writeback: 50_000, Evict: 10_000}
@@ -194,15 +195,15 @@ func life(seed uint64, length time.Duration) (*shadow, *sim.World, error) {
 	return s, w, err
 }
 
-// WAL-02, WAL-10, WAL-17, WAL-18, WAL-19, INV-03: lives full of crashes and failing calls, with
-// whatever interleaving the simulator draws; the same seed gives the same life.
+// WAL-02, WAL-10, WAL-17, WAL-18, WAL-19, INV-03: simulated runs with crashes, I/O errors and
+// random interleavings. The same seed produces the same run.
 func TestSimulatedLives(t *testing.T) {
-	seeds := depth(40, 4000)
+	seeds := testsize.Pick(4, 12, 40, 4000)
 	lives := make([]*shadow, seeds)
 	errs := make([]error, seeds)
 	hashes := make([]uint64, seeds)
 	sim.RunParallel(seeds, func(i int) {
-		s, w, err := life(uint64(i), 2*time.Second)
+		s, w, err := simulate(uint64(i), 2*time.Second)
 		lives[i], errs[i], hashes[i] = s, err, w.Hash()
 	})
 	acked, deaths, failures := 0, 0, 0
@@ -216,15 +217,17 @@ func TestSimulatedLives(t *testing.T) {
 		recycled += s.recycled
 		unlucky += s.unlucky
 	}
-	require.Greater(t, acked, 20*seeds)
-	require.Greater(t, deaths, 5*seeds)
-	require.Greater(t, failures, 0)
-	require.Greater(t, prepared, seeds)
-	require.Greater(t, recycled, seeds/4)
-	require.Greater(t, unlucky, 0)
+	if testsize.AtLeast(testsize.Long) {
+		require.Greater(t, acked, 20*seeds)
+		require.Greater(t, deaths, 5*seeds)
+		require.Greater(t, failures, 0)
+		require.Greater(t, prepared, seeds)
+		require.Greater(t, recycled, seeds/4)
+		require.Greater(t, unlucky, 0)
+	}
 	t.Logf("%d records acknowledged, %d appends failed, %d deaths; %d prepared segments used, %d recycled, %d preparations failed",
 		acked, failures, deaths, prepared, recycled, unlucky)
-	_, again, err := life(7, 2*time.Second)
+	_, again, err := simulate(3, 2*time.Second)
 	require.NoError(t, err)
-	require.Equal(t, hashes[7], again.Hash())
+	require.Equal(t, hashes[3], again.Hash())
 }

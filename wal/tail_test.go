@@ -13,6 +13,7 @@ import (
 
 	"narad/env/vfs"
 	"narad/internal/record"
+	"narad/internal/testsize"
 )
 
 // segmentOf encodes records from first on.
@@ -30,7 +31,7 @@ func samplePayloads() (payloads []string) {
 	return payloads
 }
 
-// requireSame opens twice and demands the same log both times.
+// requireSame opens the log twice and requires the same contents both times.
 func requireSame(t *testing.T, r *rig, want []string) {
 	t.Helper()
 	for range 2 {
@@ -117,8 +118,8 @@ func TestEveryLengthChanged(t *testing.T) {
 	require.Less(t, impossible, 600, "lengths that no frame has are no unfinished write either")
 }
 
-// Damage in a segment with a successor costs only the records that it hit. A file that ends between
-// two frames is refused, because the missing frames may be somewhere else.
+// Corruption in a sealed segment loses only the records it touches. A file that ends early on a
+// frame boundary is rejected, because the missing frames may exist elsewhere.
 func TestDamageInEarlierSegment(t *testing.T) {
 	payloads := samplePayloads()
 	first := segmentOf(1, payloads...)
@@ -253,7 +254,7 @@ func TestLostSectors(t *testing.T) {
 				firstLost = min(firstLost, from)
 			}
 			files := [][]byte{b, preparedSegment(b, len(b)), preparedSegment(b, len(b)+lead%40), preparedSegment(b, 5000)}
-			for i, file := range files[:min(len(files), depth(1+lead%4+lost%2, 4))] {
+			for i, file := range files[:min(len(files), testsize.Pick(1, 1, 1+lead%4+lost%2, 4))] {
 				r := writeLog(t, map[string][]byte{segmentName(1): file})
 				l, err := r.tryOpen(Options{})
 				require.NoError(t, err, "%d bytes before, lost sectors %b, file %d", lead, lost, i)
@@ -273,7 +274,7 @@ func TestLostSectors(t *testing.T) {
 	}
 }
 
-// A hole cannot excuse damage that lies further back than one write reaches.
+// A zeroed sector further back than one write can reach is corruption, not a torn write.
 func TestHoleFarBackIsDamage(t *testing.T) {
 	payloads := []string{"first", strings.Repeat("y", 2000), strings.Repeat("x", record.MaxWALRecord)}
 	b := segmentOf(1, payloads...)
@@ -281,8 +282,8 @@ func TestHoleFarBackIsDamage(t *testing.T) {
 	requireLost(t, writeLog(t, map[string][]byte{segmentName(1): b}), Options{}, payloads, 2)
 }
 
-// Clients choose payloads. One that is a run of frames with the very numbers that come next must
-// not keep the log from opening when its own frame is torn, wherever it is torn.
+// A payload made of frames with the very next sequence numbers must not stop the log from opening,
+// wherever its own frame is torn.
 func TestPayloadThatLooksLikeFrames(t *testing.T) {
 	evil := string(segmentOf(3, "three", "four")) + strings.Repeat("-", 13) + string(segmentOf(3, "three again"))
 	whole := segmentOf(1, "one", evil)
@@ -307,9 +308,9 @@ func TestPayloadThatLooksLikeFrames(t *testing.T) {
 	requireLost(t, writeLog(t, map[string][]byte{segmentName(1): b}), Options{}, []string{"one", evil, "real"}, 2)
 }
 
-// This is the only shape that looks like a damaged length: a prefix of the payload was made to
-// match the checksum of all of it, and the next frame follows. A refusal loses nothing, and stores
-// no message that the client made up.
+// The only payload that can fake a corrupt length is one whose prefix was crafted to have the
+// checksum of the whole, followed by the next frame. Rejecting the log loses nothing and stores no
+// forged message.
 func TestForgedProofIsRefused(t *testing.T) {
 	evil := append([]byte("abcd"), segmentOf(3, "three")...)
 	evil = append(evil, "0000 and more"...)
@@ -323,7 +324,8 @@ func TestForgedProofIsRefused(t *testing.T) {
 	requireSame(t, r, []string{"one", string(evil)})
 }
 
-// forgeCRC sets the four bytes at so that the checksum of b becomes want. CRC-32 is linear in them.
+// forgeCRC sets the four bytes at index at so that b has checksum want, using the linearity of
+// CRC-32.
 func forgeCRC(b []byte, at int, want uint32) {
 	four := b[at : at+4]
 	clear(four)
@@ -358,7 +360,7 @@ func forgeCRC(b []byte, at int, want uint32) {
 	binary.LittleEndian.PutUint32(four, uint32(bits))
 }
 
-// Bytes made up of the beginnings of very many long frames must not make opening take for ever.
+// Data crafted to look like many long frames must not make Open take forever.
 func TestSearchIsBounded(t *testing.T) {
 	const size = 8 << 20
 	rest := make([]byte, size)

@@ -1,17 +1,16 @@
-// Package record encodes and decodes every record and frame that Narad writes to its logs. It does
-// no I/O and keeps no state.
+// Package record encodes and decodes the records and frames in Narad's logs. It does no I/O.
 //
-// Encoders append to a slice and return it. Decoders return values that share the memory of their
-// input, and errors that wrap the ones in errors.go. They check a length against the existing bytes
-// before they trust it, so hostile input cannot cause an allocation larger than itself.
+// Encoders append to a slice and return it. Decoders return values that alias their input, and
+// errors that wrap those in errors.go. Lengths are validated against the available bytes before
+// use, so malicious input cannot force an allocation out of proportion to its size.
 //
 //	frame := AppendWALFrame(nil, seq, payload)
 //	payload, size, err := ParseWALFrame(frame, seq)
 //
-// # A message in the ingress log
+// # WAL frames
 //
-// A produce request is answered when this frame is durable. Package wal writes the frame; the
-// engine writes the payload inside.
+// A produce request is acknowledged once this frame is durable. Package wal writes the frame, and
+// the engine supplies its payload.
 //
 //	frame (big-endian)                             payload: one produce (big-endian)
 //	 0  u32  magic "NWAL"                          u8      format, 2 (or 1: without incarnation)
@@ -22,12 +21,12 @@
 //	                                               u64     created, unix ms
 //	(string: u32 length, bytes)                    string  payload
 //
-// A prepared segment has zeros behind its frames and ends with a trailer of 16 bytes: "NWPREP01"
-// and the u64 number of bytes before it. The other segments consist of frames only.
+// In a prepared segment the frames are followed by zeros and a 16-byte trailer: "NWPREP01" and the
+// trailer's own offset as a u64. Other segments contain only frames.
 //
-// # A message in a partition log
+// # Partition log frames
 //
-// Package segment stores frames of one or more records; each record is an envelope.
+// Package segment stores frames of one or more records, each wrapped in an envelope.
 //
 //	frame (big-endian)                             body: codec( (u32 length, envelope) × count )
 //	 0  u16  magic 0xCAFE
@@ -39,20 +38,17 @@
 //	23  u32  CRC-32C of bytes 2 … 22 and the body   0x03: uvarint length of the fields, fields
 //	27       body as stored                                  payload
 //
-// The checksum leaves the magic out. So a reader that has lost its place can search for the magic,
-// and then prove by the checksum that it has found a frame. Layout byte 0x01 of the envelope is
-// retired and decodes as an error.
+// The checksum excludes the magic. A reader that has lost its position can search for the magic and
+// then confirm the frame by its checksum. Envelope layout 0x01 is retired and fails to decode.
 //
-// Fields are type, length, value; a reader skips unknown types. The first record of a frame has a
-// field with the origins of all records of the frame: their ingress logs and their places there.
+// Fields are encoded as type, length and value, and readers skip unknown types. The first record of
+// a frame has a field that gives the origin of every record in the frame: its WAL and sequence
+// number.
 //
-// # Files
+// # Source layout
 //
-//   - errors.go: the named errors
-//   - wal.go: frame of the ingress log; trailer.go: trailer of a prepared segment
-//   - produce.go: produce record inside it; parked.go: record of a parked log
-//   - walnames.go: file with the names of an ingress log
-//   - frame.go: frame of a partition log; level.go: compression levels
-//   - envelope.go: record inside it; fields.go: its optional fields; origin.go: origins of the
-//     records of a frame
+//   - wal.go: WAL frames, the prepared-segment trailer and the names file
+//   - produce.go: the payloads of WAL and spill log frames
+//   - frame.go, level.go: partition log frames and their compression
+//   - envelope.go, origin.go: the records in a frame, their optional fields and origins
 package record

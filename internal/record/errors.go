@@ -2,25 +2,23 @@ package record
 
 import "errors"
 
-// The errors for bytes that cannot be decoded. The package wraps them with the name of the
-// structure; test them with errors.Is. Each means that the bytes are not as they were written. Only
-// ErrShort may also mean that some bytes are still missing.
+// Decoding errors. They are returned wrapped, so test for them with errors.Is. All of them indicate
+// corruption, except that ErrShort may just mean that more input is needed.
 var (
-	// ErrShort reports bytes that end before their structure does.
-	ErrShort = errors.New("record: bytes end inside the structure")
-	// ErrMagic reports that the bytes do not begin with the structure's magic.
+	// ErrShort means that the input ends in the middle of a structure.
+	ErrShort = errors.New("record: truncated input")
+	// ErrMagic means that the input does not start with the expected magic number.
 	ErrMagic = errors.New("record: wrong magic")
-	// ErrLength reports a length that the format does not allow or that contradicts another one.
-	ErrLength = errors.New("record: impossible length")
-	// ErrSequence reports a whole frame that does not belong in its place.
+	// ErrLength means that a length is out of range or inconsistent with another.
+	ErrLength = errors.New("record: invalid length")
+	// ErrSequence means that a frame has an unexpected sequence number or offset.
 	ErrSequence = errors.New("record: wrong sequence number")
-	// ErrChecksum reports bytes that do not match their checksum.
+	// ErrChecksum means that the data does not match its checksum.
 	ErrChecksum = errors.New("record: checksum mismatch")
-	// ErrCodec reports an unknown codec or flag, or a compressed body that does not decompress.
+	// ErrCodec means that a codec or flag is unknown, or that a body fails to decompress.
 	ErrCodec = errors.New("record: unknown codec or undecodable body")
-	// ErrCount reports a number of records that the format does not allow, or that the body does
-	// not hold.
-	ErrCount = errors.New("record: impossible record count")
-	// ErrFormat reports an encoding version or layout that this build does not read.
+	// ErrCount means that a record count is out of range or does not match the body.
+	ErrCount = errors.New("record: invalid record count")
+	// ErrFormat means that this build cannot read the version or layout.
 	ErrFormat = errors.New("record: unknown format")
 )

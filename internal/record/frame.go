@@ -23,13 +23,13 @@ import (
 //	    23     4  CRC-32C (Castagnoli) over bytes [2:23] and the stored bytes
 //	    27     —  stored bytes = codec(body)
 //
-// The body is count times: u32 length, record. The checksum leaves out the magic, so that a search
-// for the magic can confirm a candidate without knowing what stands before it. A frame, header
-// included, is at most [MaxFrame] long, for writers and readers alike.
+// The body is count repetitions of a u32 length and a record. The checksum excludes the magic, so a
+// candidate found by searching for the magic can be confirmed without knowing what precedes it.
+// Writers and readers both limit a frame, including its header, to [MaxFrame] bytes.
 const (
-	// FrameHeaderSize is the number of bytes before the stored bytes.
+	// FrameHeaderSize is the size of a frame header in bytes.
 	FrameHeaderSize = 27
-	// FrameRecordHead is the number of bytes before each record in the body.
+	// FrameRecordHead is the size of each record's length prefix.
 	FrameRecordHead = 4
 	// MaxFrame bounds a frame, header included, and its body, in bytes.
 	MaxFrame = 256 << 20
@@ -39,20 +39,20 @@ const (
 	frameMagic0, frameMagic1 = 0xCA, 0xFE
 	codecMask                = 0x07
 	lengthSize               = FrameRecordHead
-	// zstdRatioMax is the largest number of bytes that one stored byte can become: the densest
-	// block of zstd spends 4 bytes on 128 KiB.
-	zstdRatioMax = (128 << 10) / 4
+	// maxZstdRatio is zstd's best possible compression ratio: a 4-byte block that expands to 128
+	// KiB.
+	maxZstdRatio = (128 << 10) / 4
 )
 
 const _ = uint(math.MaxInt32 - MaxFrame) // lengths fit their i32
 
-// FrameMagic are the first two bytes of a frame.
+// FrameMagic is the first two bytes of every frame.
 var FrameMagic = [2]byte{frameMagic0, frameMagic1}
 
 // Codec is the compression of a frame's body.
 type Codec uint8
 
-// The codecs of the format.
+// The supported codecs.
 const (
 	CodecNone Codec = 0
 	CodecZstd Codec = 1
@@ -69,13 +69,13 @@ func (c Codec) String() string {
 	return fmt.Sprintf("codec(%d)", uint8(c))
 }
 
-// FrameHeader is the head of a frame. Its fields do not contradict each other.
+// FrameHeader is a decoded, internally consistent frame header.
 type FrameHeader struct {
 	Codec        Codec
 	Count        int32 // records
-	Base         int64 // offset of the first
-	Uncompressed int32 // bytes of the body
-	Compressed   int32 // bytes stored
+	Base         int64 // offset of the first record
+	Uncompressed int32 // body size
+	Compressed   int32 // stored size
 	CRC          uint32
 }
 
@@ -87,17 +87,17 @@ func (h FrameHeader) Next() int64 { return h.Base + int64(h.Count) }
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// UpdateFrameCRC adds p to a frame's checksum. Start with [HeaderFrameCRC] and add the stored
-// bytes, in any number of pieces. The frame is intact if the result equals FrameHeader.CRC.
+// UpdateFrameCRC adds p to a frame's checksum. Start with [HeaderFrameCRC] and add the stored bytes
+// in any number of pieces. The frame is intact if the result equals FrameHeader.CRC.
 func UpdateFrameCRC(crc uint32, p []byte) uint32 { return crc32.Update(crc, castagnoli, p) }
 
-// HeaderFrameCRC returns the checksum of the covered part of a frame header. b holds at least
-// FrameHeaderSize bytes.
+// HeaderFrameCRC returns the checksum of the covered part of the header in b, which must be at
+// least FrameHeaderSize bytes long.
 func HeaderFrameCRC(b []byte) uint32 { return UpdateFrameCRC(0, b[2:23]) }
 
-// ParseFrameHeader decodes the header at the start of b. It needs no stored bytes, and so verifies
-// no checksum. Errors: ErrShort, ErrMagic, ErrCodec (also for unknown flags), ErrSequence
-// (impossible offsets), ErrLength, ErrCount.
+// ParseFrameHeader decodes the header at the start of b, without verifying the checksum. It returns
+// ErrShort, ErrMagic, ErrCodec (including for unknown flags), ErrSequence for invalid offsets,
+// ErrLength or ErrCount.
 func ParseFrameHeader(b []byte) (FrameHeader, error) {
 	if len(b) < FrameHeaderSize {
 		return FrameHeader{}, fmt.Errorf("frame header of %d bytes, have %d: %w", FrameHeaderSize, len(b), ErrShort)
@@ -125,7 +125,7 @@ func (h FrameHeader) check() error {
 		return fmt.Errorf("frame of %d bytes stored as %d: %w", h.Uncompressed, h.Compressed, ErrLength)
 	case h.Codec == CodecNone && h.Uncompressed != h.Compressed:
 		return fmt.Errorf("plain frame of %d bytes stored as %d: %w", h.Uncompressed, h.Compressed, ErrLength)
-	case int64(h.Uncompressed) > int64(h.Compressed)*zstdRatioMax:
+	case int64(h.Uncompressed) > int64(h.Compressed)*maxZstdRatio:
 		return fmt.Errorf("frame of %d bytes stored as %d: %w", h.Uncompressed, h.Compressed, ErrLength)
 	case h.Count < 1 || h.Count > h.Uncompressed/lengthSize:
 		return fmt.Errorf("frame of %d records in %d bytes: %w", h.Count, h.Uncompressed, ErrCount)
@@ -138,20 +138,19 @@ func (h FrameHeader) check() error {
 // Frame is a verified frame and its body.
 type Frame struct {
 	FrameHeader
-	// Body is the decoded body. Without a codec it shares the memory of the parsed bytes.
+	// Body is the decompressed body. For an uncompressed frame it aliases the input.
 	Body []byte
 }
 
-// ParseFrame decodes the frame at the start of b and verifies its checksum and its body. n is the
-// length of the frame. After an error n is 0, unless the frame is complete but damaged. ParseFrame
-// allocates nothing for a plain frame, and the body for a compressed one.
+// ParseFrame decodes and verifies the frame at the start of b. n is the frame's size; on error it
+// is 0 unless the frame is complete but corrupt. ParseFrame allocates only to decompress.
 //
-// It returns the errors of [ParseFrameHeader], ErrShort, ErrChecksum, ErrCodec (the body does not
-// decompress), ErrCount (the body does not hold Count records).
+// In addition to the errors of [ParseFrameHeader], it returns ErrShort, ErrChecksum, ErrCodec if
+// the body fails to decompress, and ErrCount if the body does not hold Count records.
 func ParseFrame(b []byte) (f Frame, n int, err error) { return parseFrame(b, true) }
 
-// ParseDamagedFrame is ParseFrame without the test of the checksum. Use it only to judge damage:
-// the result may differ from the written frame.
+// ParseDamagedFrame is like ParseFrame but skips the checksum. Use it only to diagnose corruption,
+// since the result may differ from what was written.
 func ParseDamagedFrame(b []byte) (f Frame, n int, err error) { return parseFrame(b, false) }
 
 func parseFrame(b []byte, verify bool) (f Frame, n int, err error) {
@@ -165,7 +164,7 @@ func parseFrame(b []byte, verify bool) (f Frame, n int, err error) {
 	n = int(h.Size())
 	stored := b[FrameHeaderSize:n:n]
 	if crc := UpdateFrameCRC(HeaderFrameCRC(b), stored); verify && crc != h.CRC {
-		return Frame{}, n, fmt.Errorf("frame sums to %08x, header says %08x: %w", crc, h.CRC, ErrChecksum)
+		return Frame{}, n, fmt.Errorf("frame checksum is %08x, header has %08x: %w", crc, h.CRC, ErrChecksum)
 	}
 	f = Frame{FrameHeader: h, Body: stored}
 	if h.Codec == CodecZstd {
@@ -197,9 +196,8 @@ func (f Frame) checkBody() error {
 	return nil
 }
 
-// Record returns the i-th record, counted from 0, in the memory of the body. It reads the records
-// before it, so use [Frame.Records] to visit many. The error is ErrCount if the frame has no such
-// record.
+// Record returns record i, which aliases the body, or ErrCount if i is out of range. It takes
+// linear time; use [Frame.Records] to iterate.
 func (f Frame) Record(i int) ([]byte, error) {
 	if i >= 0 && i < int(f.Count) {
 		for j, r := range f.Records() {
@@ -211,8 +209,7 @@ func (f Frame) Record(i int) ([]byte, error) {
 	return nil, fmt.Errorf("record %d of %d: %w", i, f.Count, ErrCount)
 }
 
-// Origins returns the origins of the records of the frame. The zero value means that the frame has
-// none.
+// Origins returns the origins of the frame's records, or the zero value if it has none.
 func (f Frame) Origins() (Origins, error) {
 	first, err := f.Record(0)
 	if err != nil {
@@ -229,7 +226,7 @@ func (f Frame) Origins() (Origins, error) {
 	return ParseOrigins(value, int(f.Count))
 }
 
-// Records visits the records in order, with their index from 0. They share the memory of the body.
+// Records iterates over the frame's records and their indexes. The records alias the body.
 func (f Frame) Records() iter.Seq2[int, []byte] {
 	return func(yield func(int, []byte) bool) {
 		rest := f.Body
@@ -243,23 +240,23 @@ func (f Frame) Records() iter.Seq2[int, []byte] {
 	}
 }
 
-// FrameWriter builds frames in place, without a second copy of the records. It allocates nothing
-// for a plain frame if the buffer is large enough. It is not safe for concurrent use.
+// FrameWriter builds frames in place, copying each record once. For an uncompressed frame it does
+// not allocate if the buffer is large enough. It is not safe for concurrent use.
 //
 //	w.Reset(buf[:0], base, codec)
 //	w.AddRecord(key, ms, payload) // or w.Add(record); at least once
 //	buf, err = w.Finish()
 type FrameWriter struct {
-	Level  Level // of compressed frames
+	Level  Level // compression level
 	buf    []byte
-	start  int // of the frame in buf
+	start  int // index of the frame in buf
 	base   int64
 	count  int32
 	codec  Codec
-	packed []byte // the compressed body, before it takes the body's place
+	packed []byte // scratch space for compression
 }
 
-// Reset begins a new frame, which Finish appends to dst.
+// Reset starts a new frame, which Finish will append to dst.
 func (w *FrameWriter) Reset(dst []byte, base int64, codec Codec) {
 	w.start, w.base, w.count, w.codec = len(dst), base, 0, codec
 	var header [FrameHeaderSize]byte
@@ -269,7 +266,7 @@ func (w *FrameWriter) Reset(dst []byte, base int64, codec Codec) {
 // Count returns the number of records added since Reset.
 func (w *FrameWriter) Count() int { return int(w.count) }
 
-// Size returns the present size of the frame, uncompressed, header included.
+// Size returns the frame's uncompressed size so far, including the header.
 func (w *FrameWriter) Size() int { return len(w.buf) - w.start }
 
 // Add appends a record.
@@ -279,12 +276,12 @@ func (w *FrameWriter) Add(rec []byte) {
 	w.count++
 }
 
-// AddRecord appends the record that [AppendRecord] makes of its arguments.
+// AddRecord appends a record encoded as by [AppendRecord].
 func (w *FrameWriter) AddRecord(key []byte, committedMs int64, payload []byte) {
 	w.AddRecordFields(key, committedMs, nil, payload)
 }
 
-// AddRecordFields appends the record that [AppendRecordFields] makes of its arguments.
+// AddRecordFields appends a record encoded as by [AppendRecordFields].
 func (w *FrameWriter) AddRecordFields(key []byte, committedMs int64, fields Fields, payload []byte) {
 	size := RecordSize(len(key), len(payload)) + FieldsSize(len(fields))
 	w.buf = binary.BigEndian.AppendUint32(w.buf, uint32(size))
@@ -292,9 +289,10 @@ func (w *FrameWriter) AddRecordFields(key []byte, committedMs int64, fields Fiel
 	w.count++
 }
 
-// Finish completes the frame and returns the grown slice. It stores a body plain if compression
-// does not make it smaller. Errors: ErrCount for a frame without records, ErrLength for one longer
-// than MaxFrame, ErrSequence for impossible offsets. The slice is then the unchanged dst.
+// Finish completes the frame and returns dst with the frame appended. The body is stored
+// uncompressed if compression does not shrink it. Finish returns dst unchanged and ErrCount if
+// there are no records, ErrLength if the frame exceeds MaxFrame, or ErrSequence if its offsets are
+// invalid.
 func (w *FrameWriter) Finish() ([]byte, error) {
 	size := w.Size() - FrameHeaderSize
 	if w.count == 0 {
@@ -325,9 +323,8 @@ func (w *FrameWriter) Finish() ([]byte, error) {
 	return w.buf[: w.start+FrameHeaderSize+len(body) : cap(w.buf)], nil
 }
 
-// AppendFrame appends a plain frame of records, the first at offset base, and returns the grown
-// slice. It panics if there are no records or if they exceed MaxFrame, so callers must split them
-// before.
+// AppendFrame appends an uncompressed frame of records, starting at offset base, to dst. It panics
+// if there are no records or they exceed MaxFrame.
 func AppendFrame(dst []byte, base int64, records ...[]byte) []byte {
 	var w FrameWriter
 	w.Reset(dst, base, CodecNone)
@@ -341,7 +338,7 @@ func AppendFrame(dst []byte, base int64, records ...[]byte) []byte {
 	return dst
 }
 
-// zstdDecoder keeps no state between calls and may be shared.
+// zstdDecoder is stateless and safe to share.
 var zstdDecoder = sync.OnceValue(func() *zstd.Decoder {
 	d, err := zstd.NewReader(nil, zstd.WithDecodeAllCapLimit(true), zstd.WithDecoderMaxMemory(MaxFrame), zstd.WithDecoderLowmem(true))
 	if err != nil {

@@ -302,9 +302,6 @@ func TestFrameWriterRefuses(t *testing.T) {
 
 // The limit for writers is the limit for readers: the largest frame that can be built is read back.
 func TestLargestFrame(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes 768 MiB")
-	}
 	testsize.Require(t, testsize.Soak) // takes 768 MiB
 	var w FrameWriter
 	w.Reset(nil, 0, CodecNone)

@@ -7,10 +7,10 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-// Level is the effort of zstd. It is not part of the format: readers need not know it.
+// Level is a zstd compression level. It is not stored, because readers do not need it.
 type Level uint8
 
-// The levels, from quick to small.
+// The levels, from fastest to smallest output.
 const (
 	LevelFastest Level = iota
 	LevelDefault
@@ -26,7 +26,7 @@ func (l Level) String() string {
 	return [...]string{LevelFastest: "fastest", LevelDefault: "default", LevelBetter: "better", LevelBest: "best"}[l]
 }
 
-// encoders are made at their first use. They keep no state between calls and may be shared.
+// encoders are created on first use. They are stateless and safe to share.
 var encoders = [...]func() *zstd.Encoder{
 	LevelFastest: newEncoder(zstd.SpeedFastest),
 	LevelDefault: newEncoder(zstd.SpeedDefault),
@@ -44,5 +44,4 @@ func newEncoder(level zstd.EncoderLevel) func() *zstd.Encoder {
 	})
 }
 
-// encoder returns the encoder for this level.
 func (l Level) encoder() *zstd.Encoder { return encoders[l]() }

@@ -9,13 +9,12 @@ import (
 	"narad/internal/base"
 )
 
-// Origin is the place in an ingress log from which a record of a partition log came. No two
-// accepted messages have the same origin. So a partition recognises a record that it is sent twice.
-// The zero Origin means that the place is unknown.
+// Origin is the WAL position that a partition log record came from. No two accepted messages share
+// an origin, so a partition can recognize one that is sent twice. The zero value means unknown.
 type Origin struct {
-	// Log names the ingress log in its upper half. Its lower half names the start of the log that
-	// accepted the record. If an older copy replaces a log, it assigns the same numbers again, but
-	// under another name.
+	// Log identifies the WAL in its upper 32 bits, and the run that accepted the record in its
+	// lower 32. A WAL restored from an older copy reuses sequence numbers, but under a different
+	// name.
 	Log uint64
 	Seq base.Seq // sequence number in that log
 }
@@ -23,33 +22,34 @@ type Origin struct {
 // IsZero reports whether the origin is unknown.
 func (o Origin) IsZero() bool { return o.Log == 0 }
 
-// Source returns the part of the name that an ingress log keeps through all its starts.
+// Source returns the part of the WAL's name that is stable across restarts.
 func (o Origin) Source() uint32 { return uint32(o.Log >> 32) }
 
-// Ceiling means that a partition log has no record of an ingress log at place Next or later.
+// Ceiling states that a partition log holds no record from Source with a sequence number of Next or
+// higher.
 type Ceiling struct {
 	Source uint32 // Origin.Source
 	Next   uint64
 }
 
-// The origins of the records of a frame are the value of [FieldOrigins] in the first record:
+// The value of [FieldOrigins] encodes the origins of a frame's records:
 //
 //	uvarint   runs
-//	run       of records that follow each other
+//	run       consecutive records from one WAL
 //	  uvarint   records, at least 1
-//	  u64 BE    name of the ingress log; 0: the records have no origin, and the run ends here
+//	  u64 BE    name of the WAL; if 0, the records have no origin and the run ends here
 //	  uvarint   lowest sequence number
 //	  u8        width: 0: the numbers are dense; otherwise 1, 2, 4 or 8
 //	  width BE  for each record, the difference between its number and the lowest
-//	then, to the end, the ceilings that the records of the frame do not show
+//	then, to the end, the ceilings not implied by the frame's own records
 //	  u32 BE    source
 //	  uvarint   next
 //
-// So every frame has the ceilings of all ingress logs up to there. A search for the records from
-// some place on begins at the end of the log, and the ceilings show where to stop.
+// Every frame thus carries the ceilings of all sources so far. A search by origin scans backwards
+// from the end of the log, and the ceilings tell it when to stop.
 
-// AppendOrigins appends the origins of the records of a frame, and the ceilings after the frame. It
-// leaves out ceilings that follow from the records themselves.
+// AppendOrigins encodes a frame's origins and the ceilings that hold after it, omitting ceilings
+// that the origins imply.
 func AppendOrigins(dst []byte, origins []Origin, ceilings []Ceiling) []byte {
 	runs := 0
 	for rest := origins; len(rest) > 0; runs++ {
@@ -70,7 +70,7 @@ func AppendOrigins(dst []byte, origins []Origin, ceilings []Ceiling) []byte {
 	return dst
 }
 
-// runOf returns how many of the first records are from the same log.
+// runOf returns the number of leading origins that share a WAL name.
 func runOf(origins []Origin) int {
 	for i, o := range origins {
 		if o.Log != origins[0].Log {
@@ -126,11 +126,10 @@ func widthOf(span uint64, dense bool) int {
 	return 8
 }
 
-// Origins is the decoded value of [FieldOrigins]. The zero value is that of a frame without one:
-// nothing is known.
+// Origins is the decoded value of [FieldOrigins]. The zero value means that nothing is known.
 type Origins struct {
 	runs     []originRun
-	Ceilings []Ceiling // of every ingress log with records in the partition log, up to this frame
+	Ceilings []Ceiling // for every source, as of this frame
 }
 
 type originRun struct {
@@ -138,11 +137,11 @@ type originRun struct {
 	log     uint64
 	lowest  uint64
 	width   int
-	above   []byte // width bytes for each record; aliases what was parsed
+	above   []byte // width bytes per record; aliases the input
 }
 
-// ParseOrigins decodes b. records is the number of records in the frame. Errors: ErrShort,
-// ErrFormat, ErrCount.
+// ParseOrigins decodes the origins of a frame with the given number of records. It returns
+// ErrShort, ErrFormat or ErrCount.
 func ParseOrigins(b []byte, records int) (o Origins, err error) {
 	n, b, err := cutUvarint(b)
 	if err != nil {
@@ -177,8 +176,8 @@ func ParseOrigins(b []byte, records int) (o Origins, err error) {
 	return o, nil
 }
 
-// OriginAt returns the origin of the i-th record from the value b of [FieldOrigins], without
-// decoding all of it.
+// OriginAt returns the origin of record i from b, a [FieldOrigins] value, without decoding all of
+// it.
 func OriginAt(b []byte, i int) Origin {
 	if len(b) == 0 {
 		return Origin{}
@@ -194,13 +193,13 @@ func OriginAt(b []byte, i int) Origin {
 	return Origin{}
 }
 
-func parseRun(b []byte, most int) (r originRun, rest []byte, err error) {
+func parseRun(b []byte, limit int) (r originRun, rest []byte, err error) {
 	n, b, err := cutUvarint(b)
 	if err != nil {
 		return r, nil, err
 	}
-	if n == 0 || n > uint64(most) {
-		return r, nil, fmt.Errorf("origins of %d records, %d are left: %w", n, most, ErrCount)
+	if n == 0 || n > uint64(limit) {
+		return r, nil, fmt.Errorf("origins of %d records, %d are left: %w", n, limit, ErrCount)
 	}
 	if len(b) < 8 {
 		return r, nil, fmt.Errorf("origins end inside a run: %w", ErrShort)
@@ -227,14 +226,14 @@ func parseRun(b []byte, most int) (r originRun, rest []byte, err error) {
 	return r, b[size:], nil
 }
 
-// cutUvarint splits b behind the number at its start.
+// cutUvarint decodes the minimal uvarint at the start of b and returns the rest.
 func cutUvarint(b []byte) (v uint64, rest []byte, err error) {
 	v, n := binary.Uvarint(b)
 	switch {
 	case n == 0:
-		return 0, nil, fmt.Errorf("bytes end inside a number: %w", ErrShort)
+		return 0, nil, fmt.Errorf("truncated uvarint: %w", ErrShort)
 	case n < 0 || n > 1 && b[n-1] == 0:
-		return 0, nil, fmt.Errorf("number not in its shortest form: %w", ErrFormat)
+		return 0, nil, fmt.Errorf("non-minimal uvarint: %w", ErrFormat)
 	}
 	return v, b[n:], nil
 }
@@ -253,8 +252,7 @@ func (r originRun) at(i int) Origin {
 	return Origin{r.log, r.lowest + above}
 }
 
-// At returns the origin of the i-th record of the frame, counted from 0. Its time depends only on
-// the number of runs.
+// At returns the origin of record i, in time linear in the number of runs.
 func (o Origins) At(i int) Origin {
 	for _, r := range o.runs {
 		if i < r.records {
@@ -265,7 +263,7 @@ func (o Origins) At(i int) Origin {
 	return Origin{}
 }
 
-// addCeilings adds the ceilings that follow from the records of the frame.
+// addCeilings adds the ceilings implied by the frame's own records.
 func (o *Origins) addCeilings() {
 	for _, r := range o.runs {
 		next := uint64(0)
@@ -279,7 +277,7 @@ func (o *Origins) addCeilings() {
 	}
 }
 
-// RaiseCeiling makes the ceiling of a source at least next. If next is 0 it does nothing.
+// RaiseCeiling raises a source's ceiling to at least next. It does nothing if next is 0.
 func RaiseCeiling(ceilings []Ceiling, source uint32, next uint64) []Ceiling {
 	if next == 0 {
 		return ceilings

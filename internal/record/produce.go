@@ -9,8 +9,8 @@ import (
 	"narad/internal/base"
 )
 
-// Payload of a WAL frame: one accepted produce, big-endian. Strings are a u32 length and their
-// bytes.
+// The payload of a WAL frame is one accepted message, big-endian. A string is a u32 length followed
+// by its bytes.
 //
 //	format 1                      format 2
 //	u8      1                     u8      2
@@ -21,16 +21,16 @@ import (
 //	u64     created, unix ms      u64     created, unix ms
 //	string  payload               string  payload
 //
-// An empty key is no key. Nothing follows the payload. Format 1 is what topics without an
-// incarnation id have; it is still read, and written for a record whose incarnation is empty.
-// Format 3 is format 2 for a record that is [Produce.Unsure]. Only nodes of a cluster write it.
+// An empty key means no key. Nothing follows the payload. Format 1 is used for topics without an
+// incarnation ID, and is still both read and written. Format 3 has the layout of format 2 and marks
+// the record as [Produce.Provisional]; only clustered nodes write it.
 const (
 	produceFormat1 = 1
 	produceFormat2 = 2
 	produceFormat3 = 3
 )
 
-// Errors of ParseProduce.
+// Errors returned by ParseProduce.
 var (
 	errProduceShort     = fmt.Errorf("produce record: %w", ErrShort)
 	errProduceFormat    = fmt.Errorf("produce record: %w", ErrFormat)
@@ -38,17 +38,18 @@ var (
 	errProduceTrailing  = fmt.Errorf("produce record: bytes after the payload: %w", ErrLength)
 )
 
-// Produce is one accepted message on its way from the ingress log to its partition.
+// Produce is an accepted message on its way from the WAL to its partition.
 type Produce struct {
 	Topic string
-	// id of the topic that the message was accepted for; empty in old records
+	// Incarnation is the topic incarnation that the message was accepted for. It is empty in old
+	// records.
 	Incarnation base.Incarnation
-	Key         []byte // empty: no key
+	Key         []byte // empty if there is none
 	Partition   int32  // never negative
-	CreatedMs   int64  // wall clock of the accepting node, unix milliseconds
+	CreatedMs   int64  // the accepting node's wall clock, in Unix milliseconds
 	Payload     []byte
-	// Unsure means that the node was out of touch with its cluster when it accepted the message.
-	// The incarnation may have ended before.
+	// Provisional is set if the node's membership lease had expired when it accepted the message,
+	// so the incarnation may already have ended.
 	Unsure bool
 }
 
@@ -72,13 +73,12 @@ func ProduceSize(p Produce) int {
 }
 
 // AppendProduce appends the encoding of p to dst. It panics if the partition is negative. The
-// caller must check that the result fits into a WAL frame: compare [ProduceSize] with
-// [MaxWALRecord].
+// caller must check [ProduceSize] against [MaxWALRecord].
 func AppendProduce(dst []byte, p Produce) []byte {
 	if p.Partition < 0 {
 		panic(fmt.Sprintf("record: produce record for partition %d", p.Partition))
 	}
-	dst = slices.Grow(dst, ProduceSize(p)) // once, not at each field
+	dst = slices.Grow(dst, ProduceSize(p)) // grow once rather than per field
 	dst = appendString(append(dst, p.format()), p.Topic)
 	if p.format() != produceFormat1 {
 		dst = appendString(dst, p.Incarnation)
@@ -89,12 +89,12 @@ func AppendProduce(dst []byte, p Produce) []byte {
 	return appendString(dst, p.Payload)
 }
 
-// ParseProduce decodes all of b. Key and Payload share the memory of b; Topic and Incarnation are
-// copies. It returns ErrFormat, ErrShort or ErrLength.
+// ParseProduce decodes all of b. Key and Payload alias b; Topic and Incarnation are copied. It
+// returns ErrFormat, ErrShort or ErrLength.
 func ParseProduce(b []byte) (p Produce, err error) { return ParseProduceLike(b, Produce{}) }
 
-// ParseProduceLike is ParseProduce, but it takes Topic and Incarnation from like if they are equal.
-// So a run of records for one topic allocates nothing.
+// ParseProduceLike is like ParseProduce but reuses like's Topic and Incarnation if they match, so
+// that decoding a run of records for one topic does not allocate.
 func ParseProduceLike(b []byte, like Produce) (p Produce, err error) {
 	if len(b) == 0 {
 		return p, errProduceShort
@@ -130,7 +130,7 @@ func ParseProduceLike(b []byte, like Produce) (p Produce, err error) {
 	return p, nil
 }
 
-// sameString returns b as a string. If like is equal, it returns like.
+// sameString returns b as a string, reusing like if it is equal.
 func sameString(b []byte, like string) string {
 	if string(b) == like {
 		return like
@@ -147,7 +147,8 @@ func appendString[S ~string | []byte](dst []byte, s S) []byte {
 	return append(dst, s...)
 }
 
-// cutString splits b behind the string at its start. It returns false if the string is incomplete.
+// cutString decodes the string at the start of b and returns the rest. ok is false if it is
+// truncated.
 func cutString(b []byte) (s, rest []byte, ok bool) {
 	if len(b) < 4 {
 		return nil, nil, false
@@ -158,4 +159,49 @@ func cutString(b []byte) (s, rest []byte, ok bool) {
 	}
 	end := 4 + int(n)
 	return b[4:end:end], b[end:], true
+}
+
+// A spill log uses the WAL format to hold messages whose partition is unavailable. Each frame's
+// payload is, big-endian:
+//
+//	u8   1          format
+//	u64  log        origin of the message
+//	u64  sequence
+//	     …          the produce record, stamped with the time it was spilled
+//
+// Bytes that could not be decoded when they were spilled are stored as the payload of a produce
+// record with no topic.
+const (
+	spilledFormat = 1
+	spilledHeader = 1 + 8 + 8
+)
+
+var (
+	errSpilledShort  = fmt.Errorf("spilled record: %w", ErrShort)
+	errSpilledFormat = fmt.Errorf("spilled record: %w", ErrFormat)
+)
+
+// SpilledSize returns the number of bytes that AppendSpilled appends for p.
+func ParkedSize(p Produce) int { return spilledHeader + ProduceSize(p) }
+
+// AppendSpilled appends the encoding of a message and its origin to dst.
+func AppendParked(dst []byte, o Origin, p Produce) []byte {
+	dst = append(dst, spilledFormat)
+	dst = binary.BigEndian.AppendUint64(dst, o.Log)
+	dst = binary.BigEndian.AppendUint64(dst, o.Seq)
+	return AppendProduce(dst, p)
+}
+
+// ParseSpilled decodes all of b. Key and Payload alias b. It returns ErrFormat, ErrShort or
+// ErrLength.
+func ParseParked(b []byte) (Origin, Produce, error) {
+	switch {
+	case len(b) > 0 && b[0] != spilledFormat:
+		return Origin{}, Produce{}, errSpilledFormat
+	case len(b) < spilledHeader:
+		return Origin{}, Produce{}, errSpilledShort
+	}
+	o := Origin{Log: binary.BigEndian.Uint64(b[1:]), Seq: binary.BigEndian.Uint64(b[9:])}
+	p, err := ParseProduce(b[spilledHeader:])
+	return o, p, err
 }

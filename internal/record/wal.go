@@ -6,7 +6,7 @@ import (
 	"hash/crc32"
 )
 
-// Frame of the ingress write-ahead log, big-endian:
+// A WAL frame, big-endian:
 //
 //	offset  size  field
 //	     0     4  magic     0x4e57414c, "NWAL"
@@ -15,8 +15,8 @@ import (
 //	    16     4  checksum  CRC-32 (IEEE) of the payload only
 //	    20     …  payload
 //
-// The header has no checksum of its own: magic, length and sequence are checked against what must
-// be there, and a length that is wrong by accident makes the checksum cover the wrong bytes.
+// The header has no checksum of its own. The magic and sequence number are checked against their
+// expected values, and a corrupt length makes the checksum cover the wrong bytes.
 const (
 	WALMagic      = 0x4e57414c
 	WALHeaderSize = 20
@@ -24,8 +24,8 @@ const (
 	MaxWALRecord = 16 << 20
 )
 
-// Errors of ParseWALFrame. They are made once, because a reader meets ErrShort at the end of every
-// buffer.
+// Errors returned by ParseWALFrame. They are preallocated because readers hit ErrShort at the end
+// of every buffer.
 var (
 	errWALShort    = fmt.Errorf("wal frame: %w", ErrShort)
 	errWALMagic    = fmt.Errorf("wal frame: %w", ErrMagic)
@@ -34,9 +34,10 @@ var (
 	errWALChecksum = fmt.Errorf("wal frame: %w", ErrChecksum)
 )
 
-// WALHeader is the header of a WAL frame. Only its magic and the bounds of its length are verified.
+// WALHeader is a decoded WAL frame header. Only its magic and the range of its length have been
+// checked.
 type WALHeader struct {
-	Length   int // of the payload, in bytes
+	Length   int // payload size in bytes
 	Sequence uint64
 	Checksum uint32
 }
@@ -44,13 +45,13 @@ type WALHeader struct {
 // Size returns the size in bytes of the frame that the header describes.
 func (h WALHeader) Size() int { return WALHeaderSize + h.Length }
 
-// AppendWALFrame appends the frame of payload with sequence number seq to dst. It panics if payload
-// is empty or longer than MaxWALRecord, because such a frame could not be read back.
+// AppendWALFrame appends a frame holding payload, with sequence number seq, to dst. It panics if
+// payload is empty or longer than MaxWALRecord, because such a frame could not be read back.
 func AppendWALFrame(dst []byte, seq uint64, payload []byte) []byte {
 	return AppendSummedWALFrame(dst, seq, payload, WALChecksum(payload))
 }
 
-// AppendSummedWALFrame is AppendWALFrame for a payload with a known checksum.
+// AppendSummedWALFrame is like AppendWALFrame but takes a precomputed checksum.
 func AppendSummedWALFrame(dst []byte, seq uint64, payload []byte, checksum uint32) []byte {
 	if len(payload) == 0 || len(payload) > MaxWALRecord {
 		panic(fmt.Sprintf("record: a WAL frame cannot carry %d bytes", len(payload)))
@@ -85,9 +86,8 @@ func ParseWALHeader(b []byte) (h WALHeader, err error) {
 }
 
 // ParseWALFrame parses the frame at the start of b, which must have sequence number wantSeq. It
-// returns the payload, in the memory of b, and the size of the frame. It tests the header before
-// the payload, so the errors are in this order: ErrShort if b ends inside the header, ErrMagic,
-// ErrLength, ErrSequence, ErrShort if b ends inside the payload, ErrChecksum.
+// returns the payload, which aliases b, and the frame's size. Errors are detected in this order:
+// ErrShort in the header, ErrMagic, ErrLength, ErrSequence, ErrShort in the payload, ErrChecksum.
 func ParseWALFrame(b []byte, wantSeq uint64) (payload []byte, n int, err error) {
 	h, err := ParseWALHeader(b)
 	if err != nil {
@@ -104,4 +104,99 @@ func ParseWALFrame(b []byte, wantSeq uint64) (payload []byte, n int, err error) 
 		return nil, 0, errWALChecksum
 	}
 	return payload, h.Size(), nil
+}
+
+// A prepared WAL segment is zero-filled and ends with this trailer:
+//
+//	offset    size  field
+//	limit        8  magic  "NWPREP01", the last two characters are the version
+//	limit+8      8  limit  bytes of the file before the trailer, big-endian
+//
+// Frames are written below limit. Storing the limit ties the trailer to the file's size, so that
+// lookalike bytes elsewhere are not mistaken for one.
+const (
+	WALTrailerMagic = "NWPREP01"
+	WALTrailerSize  = 16
+)
+
+var errWALTrailer = fmt.Errorf("wal trailer: %w", ErrMagic)
+var errWALTrailerLimit = fmt.Errorf("wal trailer: %w", ErrLength)
+
+// AppendWALTrailer appends the trailer that belongs at offset limit to dst.
+func AppendWALTrailer(dst []byte, limit int64) []byte {
+	return binary.BigEndian.AppendUint64(append(dst, WALTrailerMagic...), uint64(limit))
+}
+
+// ParseWALTrailer parses b, the last WALTrailerSize bytes of a file. It returns ErrMagic if they
+// are not a trailer, and ErrLength if the trailer does not match fileSize.
+func ParseWALTrailer(b []byte, fileSize int64) (limit int64, err error) {
+	if len(b) != WALTrailerSize || string(b[:8]) != WALTrailerMagic {
+		return 0, errWALTrailer
+	}
+	if binary.BigEndian.Uint64(b[8:]) != uint64(fileSize-WALTrailerSize) {
+		return 0, errWALTrailerLimit
+	}
+	return fileSize - WALTrailerSize, nil
+}
+
+// The WAL names file, big-endian:
+//
+//	 0  8  magic  "NWNAME01", the last two characters are the version
+//	 8  4  count  at least 1
+//	12     count × (u64 first record of that name, u64 name), by first record
+//	 …  4  CRC-32C of everything before it
+//
+// Each name is the [Origin.Log] of the records from its first record up to the next name's.
+const (
+	walNamesMagic = "NWNAME01"
+	walNamesHead  = len(walNamesMagic) + 4
+)
+
+// WALName is one of a WAL's names, and the first record that it applies to.
+type WALName struct {
+	First uint64
+	Name  uint64 // never 0
+}
+
+// AppendWALNames appends the encoded names file to dst. There must be at least one name.
+func AppendWALNames(dst []byte, names []WALName) []byte {
+	start := len(dst)
+	dst = append(dst, walNamesMagic...)
+	dst = binary.BigEndian.AppendUint32(dst, uint32(len(names)))
+	for _, n := range names {
+		dst = binary.BigEndian.AppendUint64(dst, n.First)
+		dst = binary.BigEndian.AppendUint64(dst, n.Name)
+	}
+	return binary.BigEndian.AppendUint32(dst, crc32.Checksum(dst[start:], castagnoli))
+}
+
+// ParseWALNames decodes a names file. It returns ErrShort, ErrMagic, ErrLength, ErrChecksum or
+// ErrFormat.
+func ParseWALNames(b []byte) ([]WALName, error) {
+	switch {
+	case len(b) < walNamesHead+4:
+		return nil, fmt.Errorf("WAL names file of %d bytes: %w", len(b), ErrShort)
+	case string(b[:len(walNamesMagic)]) != walNamesMagic:
+		return nil, fmt.Errorf("WAL names file: %w", ErrMagic)
+	}
+	count := uint64(binary.BigEndian.Uint32(b[len(walNamesMagic):]))
+	if uint64(len(b)) != uint64(walNamesHead)+16*count+4 {
+		return nil, fmt.Errorf("WAL names file has %d names in %d bytes: %w", count, len(b), ErrLength)
+	}
+	body := b[:len(b)-4]
+	if crc := crc32.Checksum(body, castagnoli); crc != binary.BigEndian.Uint32(b[len(body):]) {
+		return nil, fmt.Errorf("WAL names file: %w", ErrChecksum)
+	}
+	names := make([]WALName, 0, count)
+	for body = body[walNamesHead:]; len(body) > 0; body = body[16:] {
+		n := WALName{First: binary.BigEndian.Uint64(body), Name: binary.BigEndian.Uint64(body[8:])}
+		if last := len(names) - 1; n.Name == 0 || last >= 0 && names[last].First >= n.First {
+			return nil, fmt.Errorf("WAL name %#x starting at record %d: %w", n.Name, n.First, ErrFormat)
+		}
+		names = append(names, n)
+	}
+	if len(names) == 0 {
+		return nil, fmt.Errorf("WAL names file has no names: %w", ErrLength)
+	}
+	return names, nil
 }

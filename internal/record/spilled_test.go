@@ -7,7 +7,7 @@ import (
 )
 
 // A parked message comes back as it was, and every shorter or longer encoding is refused.
-func TestParked(t *testing.T) {
+func TestSpilled(t *testing.T) {
 	for _, p := range []Produce{
 		{Topic: "t", Incarnation: "0123456789abcdef", Key: []byte("k"), Partition: 3, CreatedMs: 77, Payload: []byte("x")},
 		{Payload: []byte("what nobody could read")},

@@ -12,17 +12,17 @@ import (
 	"narad/env/vfs"
 )
 
-// turning is a directory in which something happens before and after a file is found in it.
-type turning struct {
+// swappingDir runs hooks before and after a file is looked up in it.
+type swappingDir struct {
 	vfs.Dir
 	before, after func()
 }
 
-func (d *turning) StatWithin(dir, base string) (vfs.ID, vfs.ID, error) {
+func (d *swappingDir) StatWithin(dir, base string) (vfs.ID, vfs.ID, error) {
 	return d.Dir.(vfs.Walker).StatWithin(dir, base)
 }
 
-func (d *turning) OpenWithin(dir, base string) (vfs.File, vfs.ID, error) {
+func (d *swappingDir) OpenWithin(dir, base string) (vfs.File, vfs.ID, error) {
 	d.before()
 	defer d.after()
 	return d.Dir.(vfs.Walker).OpenWithin(dir, base)
@@ -30,7 +30,7 @@ func (d *turning) OpenWithin(dir, base string) (vfs.File, vfs.ID, error) {
 
 // COM-41: consumer.offset is overwritten at once only when it was found in the directory of the
 // prime, and the path still leads there.
-func TestLevelWhileTheDirectoryTurns(t *testing.T) {
+func TestOffsetFileWhileDirectoryIsSwapped(t *testing.T) {
 	path := t.TempDir()
 	root, err := vfs.OS{}.OpenRoot(path, false)
 	require.NoError(t, err)
@@ -51,7 +51,7 @@ func TestLevelWhileTheDirectoryTurns(t *testing.T) {
 	in := func() { move("p0", "other"); move("mine", "p0") }
 	idle := func() {}
 
-	d := &turning{root, idle, idle}
+	d := &swappingDir{root, idle, idle}
 	k, now := part0(0), &still{now: env.Instant(time.Hour)}
 	c, err := newCommitter(env.Simulated(now, nil), Options{
 		Interval: time.Second, Root: d, MaxOpen: 1, Path: func(Key) string { return "t/p0" },

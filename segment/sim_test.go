@@ -8,11 +8,12 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/env"
+	"narad/internal/testsize"
 	"narad/sim"
 	"narad/sim/disk"
 )
 
-// seen is the knowledge of the outside world about one log, across crashes.
+// seen is an outside observer's view of one log across crashes.
 type seen struct {
 	hw        int64            // highest watermark ever shown
 	at        map[int64]string // what an offset held when it was read or confirmed
@@ -23,9 +24,9 @@ type seen struct {
 	next      int
 }
 
-// runWorld lets committers and readers work on a machine that crashes and whose disk fails, and
-// checks the log at every step of every life.
-func runWorld(seed uint64) (*seen, uint64, error) {
+// simulate runs committers and readers on a machine with crashes and disk errors, checking the log
+// at every step.
+func simulate(seed uint64) (*seen, uint64, error) {
 	w := sim.New(sim.Options{Seed: seed, MaxSteps: 2_000_000})
 	known := &seen{at: map[int64]string{}, attempts: map[string]bool{}}
 	m := w.Machine("m", sim.MachineConfig{
@@ -61,7 +62,8 @@ func runWorld(seed uint64) (*seen, uint64, error) {
 	return known, w.Hash(), err
 }
 
-// live is one life of the process: open, work in several tasks, reopen when poisoned.
+// live is one run of the process: it opens the log, works in several tasks, and reopens it when
+// poisoned.
 func live(w *sim.World, e *env.Env, o Options, known *seen, last bool) bool {
 	dir, err := e.FS().OpenRoot("p", true)
 	if err != nil {
@@ -168,13 +170,10 @@ func (k *seen) holds(w *sim.World, off int64, payload string) {
 // failed sync: the record at an offset never changes, and no watermark ever falls. LOG-02, LOG-07,
 // LOG-08, LOG-09, LOG-14, LOG-24, LOG-25, INV-04
 func TestInTheSimulator(t *testing.T) {
-	seeds := uint64(150)
-	if long() {
-		seeds = 20_000
-	}
+	seeds := testsize.Pick[uint64](8, 40, 150, 20_000)
 	var sum seen
 	for seed := range seeds {
-		known, _, err := runWorld(seed)
+		known, _, err := simulate(seed)
 		if err != nil {
 			t.Fatalf("seed %d: %v", seed, err)
 		}
@@ -183,7 +182,8 @@ func TestInTheSimulator(t *testing.T) {
 		sum.poisoned += known.poisoned
 	}
 	t.Logf("confirmed %d, failed %d commits, poisoned %d times", sum.confirmed, sum.failed, sum.poisoned)
-	if sum.confirmed < int(seeds)*50 || sum.failed < int(seeds) || sum.poisoned < int(seeds)/10 {
+	quiet := sum.confirmed < int(seeds)*50 || sum.failed < int(seeds) || sum.poisoned < int(seeds)/10
+	if quiet && testsize.AtLeast(testsize.Long) {
 		t.Fatal("the worlds were too quiet to prove anything")
 	}
 }
@@ -191,8 +191,8 @@ func TestInTheSimulator(t *testing.T) {
 // The same seed is the same run.
 func TestSimulatedRunsRepeat(t *testing.T) {
 	for seed := range uint64(5) {
-		_, a, _ := runWorld(seed)
-		_, b, _ := runWorld(seed)
+		_, a, _ := simulate(seed)
+		_, b, _ := simulate(seed)
 		if a != b {
 			t.Fatalf("seed %d: %x and %x", seed, a, b)
 		}
@@ -265,9 +265,9 @@ func rollsBesideRetention(seed uint64) (confirmed int, err error) {
 	return len(kept), err
 }
 
-// LOG-02, RET-04, INV-04: a sync of the directory that fails for a removal does not take the name
-// of a segment that is just beginning.
-func TestRollBesideAFailedRemoval(t *testing.T) {
+// LOG-02, RET-04, INV-04: a failed directory sync during a removal does not lose a segment that is
+// being created concurrently.
+func TestRollDuringFailedRemoval(t *testing.T) {
 	total := 0
 	for seed := range uint64(1200) {
 		n, err := rollsBesideRetention(seed)

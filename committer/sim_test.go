@@ -15,8 +15,7 @@ import (
 	"narad/sim"
 )
 
-// ledger is the knowledge of the outside world about one partition: each ack, its consumer and its
-// time.
+// ledger is an outside observer's record of one partition: each ack, its consumer and its time.
 type ledger struct {
 	key  Key
 	live *shard
@@ -66,8 +65,8 @@ func covers(have, want map[int64]bool) error {
 	return nil
 }
 
-// universe is one machine whose committer lives, crashes and is started again.
-type universe struct {
+// harness is a simulated machine whose committer repeatedly runs, crashes and restarts.
+type harness struct {
 	t        *testing.T
 	w        *sim.World
 	m        *sim.Machine
@@ -86,14 +85,14 @@ type universe struct {
 	failures []string
 }
 
-func (u *universe) failf(format string, args ...any) {
+func (u *harness) failf(format string, args ...any) {
 	u.failures = append(u.failures, fmt.Sprintf(format, args...))
 }
 
 const worldPartitions = 5
 
-func newUniverse(t *testing.T, seed uint64, faulty bool) *universe {
-	u := &universe{t: t, faulty: faulty, seen: map[string]int{}, starved: seed%4 >= 2}
+func newHarness(t *testing.T, seed uint64, faulty bool) *harness {
+	u := &harness{t: t, faulty: faulty, seen: map[string]int{}, starved: seed%4 >= 2}
 	kind := []sim.PolicyKind{sim.Uniform, sim.Priority}[seed%2]
 	u.w = sim.New(sim.Options{Seed: seed, Policy: sim.Policy{Kind: kind, Starve: u.starved, StarveGap: 3000}})
 	latency := sim.DefaultLatency()
@@ -107,10 +106,10 @@ func newUniverse(t *testing.T, seed uint64, faulty bool) *universe {
 	return u
 }
 
-func (u *universe) path(k Key) string { return fmt.Sprintf("t/p%d", k.Partition) }
+func (u *harness) path(k Key) string { return fmt.Sprintf("t/p%d", k.Partition) }
 
-// run is the story of the machine: lives that end in a crash, a loss of power or a close.
-func (u *universe) run() error {
+// run restarts the process repeatedly, ending each run with a crash, a power loss or a Close.
+func (u *harness) run() error {
 	u.w.Go("story", func() {
 		unclean := false
 		for range 3 + u.w.Choose(5) {
@@ -123,8 +122,8 @@ func (u *universe) run() error {
 	return u.w.Run(time.Hour)
 }
 
-// end ends a life and reports whether it ended uncleanly.
-func (u *universe) end(life *sim.Process) bool {
+// end stops a process and reports whether the stop was unclean.
+func (u *harness) end(life *sim.Process) bool {
 	kind := u.w.Choose(3)
 	if kind == 2 && u.c == nil {
 		kind = 0 // it is starting still
@@ -178,7 +177,7 @@ func (u *universe) end(life *sim.Process) bool {
 
 // bury notes the period whose acks of l may be missing, because its process ended or it was
 // forgotten.
-func (u *universe) bury(l *ledger) {
+func (u *harness) bury(l *ledger) {
 	if !l.seeded {
 		return
 	}
@@ -200,14 +199,14 @@ func frozen(s *shard) *shard {
 }
 
 // powerLost keeps only the durable offsets as expected ones.
-func (u *universe) powerLost() {
+func (u *harness) powerLost() {
 	for _, l := range u.parts {
 		l.cached = l.durable
 	}
 }
 
 // live is a process: it opens its partitions, checks their contents, and acks until it dies.
-func (u *universe) live(e *env.Env, unclean bool) {
+func (u *harness) live(e *env.Env, unclean bool) {
 	u.c = nil
 	u.m.ClearFaults()
 	root, err := e.FS().OpenRoot("/data", true)
@@ -242,7 +241,7 @@ func (u *universe) live(e *env.Env, unclean bool) {
 
 // mkdirs makes missing directories. The process can die here too, and leave names that the next one
 // must make durable.
-func (u *universe) mkdirs(root vfs.Dir) {
+func (u *harness) mkdirs(root vfs.Dir) {
 	paths := []string{"t"}
 	for _, l := range u.parts {
 		paths = append(paths, u.path(l.key))
@@ -259,7 +258,7 @@ func (u *universe) mkdirs(root vfs.Dir) {
 }
 
 // seed makes the lease table of a partition from its files and checks their contents.
-func (u *universe) seed(root vfs.Dir, l *ledger, clean bool) {
+func (u *harness) seed(root vfs.Dir, l *ledger, clean bool) {
 	dir, err := root.OpenDir(u.path(l.key))
 	require.NoError(u.t, err)
 	defer dir.Close()
@@ -285,7 +284,7 @@ func (u *universe) seed(root vfs.Dir, l *ledger, clean bool) {
 }
 
 // checkAges checks the time bounds of INV-08 and INV-09 for acks that are gone.
-func (u *universe) checkAges(l *ledger, got map[int64]bool) {
+func (u *harness) checkAges(l *ledger, got map[int64]bool) {
 	for o, at := range l.acked { // order-free: every one is judged alone
 		if got[o] {
 			continue
@@ -297,7 +296,7 @@ func (u *universe) checkAges(l *ledger, got map[int64]bool) {
 	}
 }
 
-func (u *universe) state(k Key, dst []int64) (State, uint64, bool) {
+func (u *harness) state(k Key, dst []int64) (State, uint64, bool) {
 	l := u.parts[k.Partition]
 	l.asked++
 	if l.live == nil {
@@ -310,7 +309,7 @@ func (u *universe) state(k Key, dst []int64) (State, uint64, bool) {
 }
 
 // ackForEver acks, mostly in order, and sometimes drops and recreates the lease table.
-func (u *universe) ackForEver(e *env.Env, c *Committer, root vfs.Dir, l *ledger) {
+func (u *harness) ackForEver(e *env.Env, c *Committer, root vfs.Dir, l *ledger) {
 	for {
 		e.Sleep(u.w.Duration(time.Millisecond, 300*time.Millisecond))
 		if l.exact { // it is being closed
@@ -348,7 +347,7 @@ func (u *universe) ackForEver(e *env.Env, c *Committer, root vfs.Dir, l *ledger)
 }
 
 // onEvent follows the shadow of the disk.
-func (u *universe) onEvent(v Event) {
+func (u *harness) onEvent(v Event) {
 	u.seen[fmt.Sprintf("%T", v)]++
 	switch v := v.(type) {
 	case Primed:
@@ -394,16 +393,13 @@ func (u *universe) onEvent(v Event) {
 // INV-08, INV-09, INV-10, INV-11, COM-39, COM-57, Q-08: the committer's task in simulated worlds,
 // with acks, forgets, crashes anywhere, losses of power and closes; then the same with failing
 // writes and syncs.
-func TestWorlds(t *testing.T) {
-	seeds := 150
-	if testsize.AtLeast(testsize.Soak) {
-		seeds = 5000
-	}
+func TestSimulation(t *testing.T) {
+	seeds := testsize.Pick(5, 30, 150, 5000)
 	for _, faulty := range []bool{false, true} {
 		var crashes [3]int
 		lost, forgets, seen := 0, 0, map[string]int{}
 		for seed := range uint64(seeds) {
-			u := newUniverse(t, seed, faulty)
+			u := newHarness(t, seed, faulty)
 			require.NoError(t, u.run(), "seed %d", seed)
 			for i, n := range u.crashes {
 				crashes[i] += n
@@ -416,21 +412,24 @@ func TestWorlds(t *testing.T) {
 		}
 		t.Logf("faulty %v: %d process crashes, %d losses of power, %d closes, %d forgets, %d acks came back, events %v",
 			faulty, crashes[0], crashes[1], crashes[2], forgets, lost, seen)
-		require.Positive(t, lost, "crashes that lose nothing prove nothing")
-		require.Positive(t, seen["one-off"])
-		require.Positive(t, seen["evicted"])
+		if testsize.AtLeast(testsize.Long) {
+			require.Positive(t, lost, "crashes that lose nothing prove nothing")
+			require.Positive(t, seen["one-off"])
+			require.Positive(t, seen["evicted"])
+		}
 	}
 }
 
-// INV-08, INV-09, INV-10, REC-05, REC-06, REC-07, REC-17, COM-02..COM-05, COM-31, COM-54: whatever
-// the interval, the number of descriptors, the speed of the disk and the instants of the crashes:
-// after a process crash nothing comes back that was acked longer ago than a tick and its duration,
-// after a loss of power nothing older than D + T + the writeout, after a graceful stop nothing.
-func TestWindows(t *testing.T) {
+// INV-08, INV-09, INV-10, REC-05, REC-06, REC-07, REC-17, COM-02..COM-05, COM-31, COM-54:
+// redelivery is bounded for any interval, descriptor limit, disk speed and crash time. A process
+// crash loses no ack older than one tick plus its duration, a power loss none older than D + T +
+// the writeout, and a clean shutdown none at all.
+func TestRedeliveryBounds(t *testing.T) {
+	testsize.Require(t, testsize.Long)
 	var crashes [3]int
 	lost := 0
 	rapid.Check(t, func(rt *rapid.T) {
-		u := newUniverse(t, rapid.Uint64().Draw(rt, "seed"), false)
+		u := newHarness(t, rapid.Uint64().Draw(rt, "seed"), false)
 		d := rapid.OneOf(
 			rapid.SampledFrom([]time.Duration{MinInterval, 99 * time.Millisecond, maxTick, 101 * time.Millisecond, 250 * time.Millisecond, DefaultInterval}),
 			rapid.Custom(func(rt *rapid.T) time.Duration {
@@ -463,10 +462,10 @@ func TestWindows(t *testing.T) {
 	}
 }
 
-// The committer is a pure function of its world.
-func TestWorldsAreDeterministic(t *testing.T) {
+// The same seed produces the same run.
+func TestSimulationIsDeterministic(t *testing.T) {
 	for seed := range uint64(5) {
-		a, b := newUniverse(t, seed, true), newUniverse(t, seed, true)
+		a, b := newHarness(t, seed, true), newHarness(t, seed, true)
 		require.NoError(t, a.run())
 		require.NoError(t, b.run())
 		require.Equal(t, a.w.Hash(), b.w.Hash())

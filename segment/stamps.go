@@ -5,10 +5,10 @@ import (
 	"narad/internal/record"
 )
 
-// ending is the content of the last readable frame of a segment.
+// ending summarizes the last readable frame of a segment.
 type ending struct {
-	stamp   int64            // newest commit time; unknownMs: there is no readable frame
-	sources []record.Ceiling // how far the log has the records of each ingress log, up to here
+	stamp   int64            // newest commit time, or unknownMs if no frame is readable
+	sources []record.Ceiling // the ceilings as of this frame
 }
 
 // readEnding reads the last frame of a sealed segment.
@@ -35,8 +35,8 @@ func endingAt(file vfs.File, at, end int64) (ending, error) {
 	return endingOf(b), nil
 }
 
-// scanEnding looks for the last readable frame of a segment. It first trusts the frame headers. If
-// that leads to a damaged frame, it scans again with all checksums.
+// scanEnding finds the last readable frame of a segment. It trusts the frame headers at first, and
+// rescans with checksums if they lead to a corrupt frame.
 func scanEnding(file vfs.File, base, end, size int64) (e ending, err error) {
 	for _, sums := range []bool{false, true} {
 		var found *scanned
@@ -54,7 +54,7 @@ func scanEnding(file vfs.File, base, end, size int64) (e ending, err error) {
 	return ending{stamp: unknownMs}, nil
 }
 
-// endingOf decodes a frame.
+// endingOf summarizes an encoded frame.
 func endingOf(frame []byte) ending {
 	e := ending{stamp: unknownMs}
 	f, _, err := record.ParseFrame(frame)
@@ -84,13 +84,13 @@ func (l *Log) firstOfActive() (int64, error) {
 	first, base := active.first, active.base
 	next := active.end
 	file := active.file
-	active.users++ // it may be rolled and evicted in the meantime
+	active.users++ // it may be sealed and evicted concurrently
 	l.mu.Unlock()
 	defer l.unpin(active)
 	if first != unknownMs {
 		return first, nil
 	}
-	for offset := base; offset < next; { // one turn, unless records are damaged
+	for offset := base; offset < next; { // loops only if records are corrupt
 		b, err := l.block(active, file, offset)
 		if err != nil {
 			return 0, err
@@ -119,7 +119,7 @@ func (b *block) firstStamp() int64 {
 }
 
 // lastOf returns the commit time of the last readable record of a sealed segment, or unknownMs if
-// there is none. It reads the segment only once, because a sealed segment does not change.
+// there is none. The result is cached.
 func (l *Log) lastOf(s *segment) (int64, error) {
 	l.mu.Lock()
 	s.warm(l.env)
