@@ -96,8 +96,8 @@
 //
 // # Crash safety
 //
-//   - Tick: a power loss may tear the window, which then fails its checksum, and recovery falls back
-//     to the anchor. A process crash cannot tear it, because a slot is a single page.
+//   - Tick: a power loss may tear the window, which then fails its checksum, and recovery falls
+//     back to the anchor. A process crash cannot tear it, because a slot is a single page.
 //   - Device cache: on macOS an ordinary sync may leave data in the drive's cache (see
 //     [vfs.DeviceSyncer]). There, each sync in this list has two steps: every file in the tick is
 //     synced, and then each device is flushed once. Roles swap and primes complete only after the
@@ -108,9 +108,10 @@
 //     package vfs).
 //   - Prime: the newest record may exist only in the page cache, left there by a crashed process,
 //     while the slot about to become the window holds the only durable one. The prime therefore
-//     rewrites the newest record unchanged and syncs the file and directory. This is harmless if the
-//     record is already on disk (D5), and forces it out if an earlier failed sync left its pages
-//     marked clean. If the prime's own sync fails, the file is rebuilt and renamed into place.
+//     rewrites the newest record unchanged and syncs the file and directory. This is harmless if
+//     the record is already on disk (D5), and forces it out if an earlier failed sync left its
+//     pages marked clean. If the prime's own sync fails, the file is rebuilt and renamed into
+//     place.
 //   - Resync: after an unclean shutdown, the same prime runs within one interval even if there are
 //     no acks. No state is kept for a partition without a lease table. Forget schedules a resync
 //     itself if anything was unsynced.

@@ -10,6 +10,7 @@ import (
 	"pgregory.net/rapid"
 
 	"narad/env/vfs"
+	"narad/internal/testsize"
 	"narad/sim/disk"
 )
 
@@ -380,5 +381,7 @@ func TestTwoDrives(t *testing.T) {
 			},
 		})
 	})
-	require.Greater(t, flushed, 100)
+	if testsize.AtLeast(testsize.Default) { // rapid runs fewer checks under -short
+		require.Greater(t, flushed, 100)
+	}
 }

@@ -72,7 +72,7 @@ func TestRealFS(t *testing.T) {
 		go func() {
 			defer group.Done()
 			k := part0(i)
-			for n := 0; time.Now().Before(stop); n++ {
+			for n := 0; n < 100 || time.Now().Before(stop); n++ {
 				if n%100 == 99 {
 					mu.Lock()
 					delete(shards, k)

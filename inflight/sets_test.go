@@ -9,12 +9,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/internal/base"
+	"narad/internal/testsize"
 )
 
 // TestBitsAgainstMap exercises the ring: windows of up to 300 words (several summary words), moving
 // bases, wrap-around.
 func TestBitsAgainstMap(t *testing.T) {
-	for seed := range uint64(300) {
+	for seed := range testsize.Pick[uint64](20, 100, 300) {
 		r := rand.New(rand.NewPCG(seed, 2))
 		span := int64(1) << (1 + r.IntN(14))
 		base := r.Int64N(1 << 40)
@@ -57,7 +58,7 @@ func TestBitsAgainstMap(t *testing.T) {
 }
 
 func TestTableAgainstMap(t *testing.T) {
-	for seed := range uint64(300) {
+	for seed := range testsize.Pick[uint64](20, 100, 300) {
 		r := rand.New(rand.NewPCG(seed, 3))
 		span := int64(1) << (1 + r.IntN(10))
 		var table leaseMap

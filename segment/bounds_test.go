@@ -16,6 +16,7 @@ import (
 	"narad/env"
 	"narad/env/vfs"
 	"narad/internal/record"
+	"narad/internal/testsize"
 	"narad/sim"
 	"narad/sim/disk"
 )
@@ -371,7 +372,7 @@ func TestBoundsAfterAFailedCommit(t *testing.T) {
 func TestLyingDisk(t *testing.T) {
 	eachShare(t, func(t *testing.T, files *FileShare) {
 		honest, refused, unseen := 0, 0, 0
-		for seed := range uint64(300) {
+		for seed := range testsize.Pick[uint64](30, 100, 300) {
 			w := sim.New(sim.Options{Seed: seed, MaxSteps: 100_000})
 			m := w.Machine("m", sim.MachineConfig{Personality: disk.Personality(seed % 2), Writeback: 500_000})
 			var hw int64
@@ -427,6 +428,9 @@ func TestLyingDisk(t *testing.T) {
 			require.NoError(t, w.Run(time.Hour), "seed %d", seed)
 		}
 		t.Logf("%d honest disks, %d lies refused, %d not seen at the open", honest, refused, unseen)
+		if !testsize.AtLeast(testsize.Long) {
+			return
+		}
 		require.Greater(t, honest, 50)
 		require.Greater(t, refused, 5)
 	})

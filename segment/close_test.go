@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"narad/internal/testsize"
+
 	"github.com/stretchr/testify/require"
 )
 
@@ -98,7 +100,7 @@ func TestOnAdvanceNotAfterFailure(t *testing.T) { // LOG-23, LOG-06
 
 // Reads that race with Close answer ErrClosed or the right record.
 func TestReadsThatOverlapClose(t *testing.T) { // LOG-13, LOG-14, BUG-44
-	for round := range 30 {
+	for round := range testsize.Pick(3, 10, 30) {
 		dir, _ := realDir(t)
 		var ev events
 		o := Options{SegmentBytes: 2000, Event: ev.add}

@@ -17,6 +17,7 @@ import (
 	"narad/env"
 	"narad/env/vfs"
 	"narad/internal/record"
+	"narad/internal/testsize"
 	"narad/sim/disk"
 )
 
@@ -126,6 +127,9 @@ func TestEveryFlipCostsItsFrameOnly(t *testing.T) { // LOG-12, LOG-11
 		kept, all := 0, 0
 		for _, base := range s.bases {
 			for at := range s.files[base] {
+				if at%testsize.Pick(23, 5, 1) != 0 {
+					continue
+				}
 				f := s.frameOf(base, int64(at))
 				for bit := range 8 {
 					// all of the headers
@@ -309,6 +313,7 @@ func TestIntactFramesThatDoNotBelong(t *testing.T) { // LOG-07, LOG-09
 // hashes at most a few times the size of the file. The newest segment is then refused, and a sealed
 // one gets a gap.
 func TestSearchIsBounded(t *testing.T) {
+	testsize.Require(t, testsize.Default)
 	// headers back to back, each of a frame up to the end of the file
 	plausible := func(size int) []byte {
 		b := make([]byte, 0, size)

@@ -14,6 +14,7 @@ import (
 	"narad/env"
 	"narad/env/vfs"
 	"narad/internal/record"
+	"narad/internal/testsize"
 )
 
 // timed is a log with a manual wall clock, in milliseconds.
@@ -415,6 +416,7 @@ func TestRetainAgainstAModel(t *testing.T) {
 
 // Concurrent commits, reads, Close and Retain return only the documented errors.
 func TestRetainConcurrently(t *testing.T) {
+	testsize.Require(t, testsize.Default)
 	dir, _ := realDir(t)
 	for range 2 {
 		l := open(t, dir, Options{SegmentBytes: 2000})

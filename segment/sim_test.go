@@ -269,10 +269,12 @@ func rollsBesideRetention(seed uint64) (confirmed int, err error) {
 // being created concurrently.
 func TestRollDuringFailedRemoval(t *testing.T) {
 	total := 0
-	for seed := range uint64(1200) {
+	for seed := range testsize.Pick[uint64](40, 200, 1200) {
 		n, err := rollsBesideRetention(seed)
 		require.NoError(t, err, "seed %d", seed)
 		total += n
 	}
-	require.Greater(t, total, 10_000)
+	if testsize.AtLeast(testsize.Long) {
+		require.Greater(t, total, 10_000)
+	}
 }

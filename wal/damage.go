@@ -22,8 +22,8 @@ import (
 //
 //   - A segment is missing, or ends on a frame boundary short of its successor. The file may exist
 //     elsewhere. To continue without it, the operator creates the empty file named in the error.
-//   - The checkpoint is past the end of the log. One of the two is wrong, and trusting the wrong one
-//     loses messages.
+//   - The checkpoint is past the end of the log. One of the two is wrong, and trusting the wrong
+//     one loses messages.
 //   - Two segments overlap, or a file has the segment suffix but a malformed name.
 //   - A final record that may never have been synced contains frames a client could have forged.
 //   - The search for the next valid frame exhausted its budget.

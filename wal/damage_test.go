@@ -12,6 +12,7 @@ import (
 
 	"narad/env/vfs"
 	"narad/internal/record"
+	"narad/internal/testsize"
 )
 
 // requireLost repeatedly opens a corrupt log and appends a record. It requires every payload from
@@ -76,6 +77,9 @@ func TestDamageInCheckpointedRecords(t *testing.T) {
 	payloads := samplePayloads()
 	whole := segmentOf(1, payloads...)
 	for i := range whole {
+		if !sample(i, 13, 3) {
+			continue
+		}
 		for _, flip := range []byte{0x01, 0x80, 0xff} {
 			b := bytes.Clone(whole)
 			b[i] ^= flip
@@ -117,7 +121,7 @@ func TestSeveralDamagedPlaces(t *testing.T) {
 	}
 	whole := segmentOf(1, payloads...)
 	random := rand.New(rand.NewPCG(1, 2))
-	for range 300 {
+	for range testsize.Pick(20, 100, 300) {
 		b, hit := bytes.Clone(whole), map[uint64]bool{}
 		for range 1 + random.IntN(4) {
 			i := random.IntN(len(whole) - 100)

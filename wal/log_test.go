@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/internal/record"
+	"narad/internal/testsize"
 	"narad/sim/disk"
 )
 
@@ -342,7 +343,7 @@ func TestReaderSeek(t *testing.T) {
 	check := func(l *Log) {
 		reader := l.NewReader(1)
 		defer reader.Close()
-		for i := range uint64(3000) {
+		for i := range testsize.Pick[uint64](200, 1000, 3000) {
 			at := 1 + i*7919%1000
 			reader.Seek(at)
 			for seq := at; seq < min(at+i%3+1, 1001); seq++ {

@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/internal/record"
+	"narad/internal/testsize"
 	"narad/sim/disk"
 )
 
@@ -344,7 +345,7 @@ func preparedSegment(frames []byte, limit int) []byte {
 func TestTornPreparedSegment(t *testing.T) {
 	payloads := samplePayloads()
 	whole := segmentOf(1, payloads...)
-	for _, limit := range []int{len(whole), len(whole) + 1, len(whole) + 19, len(whole) + 20, 1000, 3000} {
+	for _, limit := range []int{len(whole), len(whole) + 1, len(whole) + 19, len(whole) + 20, 1000, 3000}[:testsize.Pick(1, 6)] {
 		frames, end := 0, 0
 		for size := range len(whole) + 1 {
 			if size == end+record.WALHeaderSize+len(payloads[min(frames, 5)]) {
@@ -373,6 +374,9 @@ func TestEveryByteOfPreparedSegmentFlipped(t *testing.T) {
 	lastFrame := len(whole) - len(payloads[5]) - record.WALHeaderSize
 	file := preparedSegment(whole, 700)
 	for i := range file {
+		if !sample(i, 13, 3) {
+			continue
+		}
 		for _, flip := range []byte{0x01, 0x10, 0x80, 0xff} {
 			b := bytes.Clone(file)
 			b[i] ^= flip
@@ -402,6 +406,9 @@ func TestUntrimmedSealedSegment(t *testing.T) {
 		requireSame(t, r, both)
 		require.Empty(t, eventsOf[TailCut](r))
 		for i := range whole { // a lost frame is missed
+			if !sample(i, 13, 3) {
+				continue
+			}
 			for _, to := range []byte{0, 0x55} {
 				b := bytes.Clone(first)
 				for j := i; j < len(whole); j++ {

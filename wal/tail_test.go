@@ -73,6 +73,9 @@ func TestEveryByteFlipped(t *testing.T) {
 	whole := segmentOf(1, payloads...)
 	lastFrame := len(whole) - len(payloads[5]) - record.WALHeaderSize
 	for i := range whole {
+		if !sample(i, 7, 1) {
+			continue
+		}
 		for _, flip := range []byte{0x01, 0x10, 0x80, 0xff} {
 			b := bytes.Clone(whole)
 			b[i] ^= flip
@@ -102,7 +105,7 @@ func TestEveryLengthChanged(t *testing.T) {
 	whole := segmentOf(1, payloads...)
 	at, impossible := record.WALHeaderSize+len(payloads[0])+4, 0
 	for i := at; i < at+4; i++ {
-		for flip := 1; flip < 256; flip++ {
+		for flip := 1; flip < 256; flip += testsize.Pick(17, 3, 1) {
 			b := bytes.Clone(whole)
 			b[i] ^= byte(flip)
 			files := map[string][]byte{segmentName(1): b}
@@ -148,6 +151,9 @@ func TestDamageInEarlierSegment(t *testing.T) {
 		requireLost(t, try(first[:cut]), Options{}, both, lost...)
 	}
 	for i := range first {
+		if !sample(i, 7, 1) {
+			continue
+		}
 		b := bytes.Clone(first)
 		b[i] ^= 0x10
 		requireLost(t, try(b), Options{}, both, recordAt(payloads, i))
@@ -243,6 +249,9 @@ func TestLostSectors(t *testing.T) {
 		firstSector := len(durable) / vfs.SectorSize
 		sectors := (len(whole)+vfs.SectorSize-1)/vfs.SectorSize - firstSector
 		for lost := range 1 << sectors {
+			if !sample(lost, 7, 1) {
+				continue
+			}
 			b := bytes.Clone(whole)
 			firstLost := len(whole)
 			for s := range sectors {
@@ -276,6 +285,7 @@ func TestLostSectors(t *testing.T) {
 
 // A zeroed sector further back than one write can reach is corruption, not a torn write.
 func TestHoleFarBackIsDamage(t *testing.T) {
+	testsize.Require(t, testsize.Default)
 	payloads := []string{"first", strings.Repeat("y", 2000), strings.Repeat("x", record.MaxWALRecord)}
 	b := segmentOf(1, payloads...)
 	clear(b[512:1024])
@@ -362,6 +372,7 @@ func forgeCRC(b []byte, at int, want uint32) {
 
 // Data crafted to look like many long frames must not make Open take forever.
 func TestSearchIsBounded(t *testing.T) {
+	testsize.Require(t, testsize.Default)
 	const size = 8 << 20
 	rest := make([]byte, size)
 	for at := 0; at+record.WALHeaderSize <= size/2; at += record.WALHeaderSize {
