@@ -10,7 +10,7 @@ import (
 	"narad/internal/base"
 )
 
-// Key identifies a partition by its Topic (a string) and Partition (an integer).
+// Key identifies a partition by its Topic (a string) and Partition (an int32).
 type Key = base.Key
 
 // State is the set of a partition's settled offsets, which will not be delivered again.

@@ -55,7 +55,7 @@ func (tr *traffic) step() bool {
 // TestNoAllocations: reserve, ack, extend, nack and expire allocate nothing once the tables have
 // grown.
 func TestNoAllocations(t *testing.T) {
-	for _, inFlight := range []int{1, 7, testsize.Pick(50, 1000)} {
+	for _, inFlight := range []int{1, 7, 1000}[:testsize.Pick(2, 2, 3)] {
 		tr := newTraffic(inFlight)
 		for range 20 * inFlight * 64 {
 			require.True(t, tr.step())

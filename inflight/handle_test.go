@@ -18,7 +18,7 @@ func TestHandleRoundTrip(t *testing.T) {
 	require.Equal(t, "3:14:159", Handle{3, 14, 159}.String())
 }
 
-// API-15: every malformed text is refused, with the part that is wrong.
+// API-15: each malformed handle is rejected with an error naming the bad part.
 func TestHandleRefused(t *testing.T) {
 	for text, part := range map[string]string{
 		"": "handle", "1": "handle", "1:2": "handle", ":": "handle",
@@ -34,8 +34,7 @@ func TestHandleRefused(t *testing.T) {
 	}
 }
 
-// FuzzParseHandle: whatever is accepted is the one text of its handle, and lies within the bounds.
-// API-15, INF-05
+// FuzzParseHandle checks that any accepted text is canonical and within bounds. API-15, INF-05
 func FuzzParseHandle(f *testing.F) {
 	for _, text := range []string{"0:0:1", "2147483647:9223372036854775807:9223372036854775807", "1:02:3", "-1:0:1", "::", "0:0:18446744073709551617"} {
 		f.Add(text)

@@ -10,8 +10,7 @@ import (
 	"narad/internal/base"
 )
 
-// model is the specification of a table in plain maps: no cursor, no heap, no bitmap, every
-// question answered by looking at each offset.
+// model is a reference implementation of Table that uses plain maps and linear scans.
 type model struct {
 	visibility      time.Duration
 	inFlight, ahead int // caps

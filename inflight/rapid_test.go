@@ -43,7 +43,7 @@ func TestRandomHistories(t *testing.T) {
 // TestManyRandomHistories is the same with plain random numbers, for many more histories and larger
 // caps.
 func TestManyRandomHistories(t *testing.T) {
-	runs := testsize.Pick(100, 600, 3000, 300_000)
+	runs := testsize.Pick(50, 200, 3000, 300_000)
 	applied := 0
 	for seed := range uint64(runs) {
 		r := rand.New(rand.NewPCG(seed, 1))

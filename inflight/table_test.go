@@ -225,8 +225,8 @@ func TestInFlightCap(t *testing.T) {
 	ack(t, s, start, a, true) // never refused for a cap
 }
 
-// INF-27, Q-20: at the acked-ahead cap only the hole goes out, and it does go out. INF-28: acks go
-// on above the cap.
+// INF-27, Q-20: at the acked-ahead cap, the first unsettled offset is still leased, and no other.
+// INF-28: acks are accepted beyond the cap.
 func TestAckedAheadCap(t *testing.T) {
 	s := newTable(Options{MaxAckedAhead: 2})
 	var leases []Lease
@@ -322,8 +322,8 @@ func TestCorruptSkip(t *testing.T) {
 	require.EqualValues(t, 0, s.Committed())
 }
 
-// LOG-17, LOG-19, INF-37: a give-back leaves frontier and skips alone and the offset is next at
-// once.
+// LOG-17, LOG-19, INF-37: Release leaves the frontier and skips unchanged, and the offset is leased
+// next.
 func TestRelease(t *testing.T) {
 	s := newTable(Options{})
 	l := reserve(t, s, start, 5, 0)
@@ -364,8 +364,8 @@ func TestRestore(t *testing.T) {
 	require.EqualValues(t, -1, Restore(Options{}, State{Committed: -7}).Committed())
 }
 
-// INF-23: nonces of one stream do not repeat and are not near each other. INF-24, INF-42: a table
-// with another seed honours none of the old handles, one with the same seed would.
+// INF-23: nonces neither repeat nor cluster. INF-24, INF-42: a table with a different seed rejects
+// old handles, which one with the same seed would accept.
 func TestNonces(t *testing.T) {
 	s := newTable(Options{MaxInFlight: 5000})
 	seen := map[int64]bool{}

@@ -20,8 +20,7 @@ import (
 
 var updateFrames = flag.Bool("update-frames", false, "rewrite the golden files of frames and envelopes")
 
-// golden compares bytes with a file of hex dump, the form in which a reviewer can follow the
-// layout.
+// golden compares bytes with a hex dump file, in which a reviewer can follow the layout.
 func golden(t *testing.T, name string, got []byte) {
 	t.Helper()
 	path := filepath.Join("testdata", name)
@@ -208,13 +207,13 @@ func TestFrameTruncatedAtEveryByte(t *testing.T) {
 	}
 }
 
-// reseal gives a mangled frame the checksum that fits.
+// reseal recomputes the checksum of a modified frame.
 func reseal(b []byte) []byte {
 	binary.BigEndian.PutUint32(b[23:], UpdateFrameCRC(HeaderFrameCRC(b), b[FrameHeaderSize:]))
 	return b
 }
 
-// Frames with a right checksum and impossible fields are refused.
+// Frames with a valid checksum but invalid fields are rejected.
 func TestFrameWithAFittingChecksum(t *testing.T) {
 	put32 := func(at int, v uint32) func([]byte) {
 		return func(b []byte) { binary.BigEndian.PutUint32(b[at:], v) }
@@ -250,8 +249,8 @@ func TestFrameWithAFittingChecksum(t *testing.T) {
 	}
 }
 
-// A compressed body must have exactly the length in its header, and no more than its bytes can
-// become.
+// A compressed body must decompress to exactly the length in its header, and that length must be
+// achievable.
 func TestZstdIsBoundedByTheHeader(t *testing.T) {
 	good := zstdFrame(t, 0, make([]byte, 100_000))
 	size := binary.BigEndian.Uint32(good[15:])

@@ -7,8 +7,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Each level compresses, a higher one at least as well on text that repeats itself far away, and
-// all are read the same way.
+// Every level compresses and decodes, and higher levels do at least as well on long-range
+// repetition.
 func TestLevels(t *testing.T) {
 	var text []byte
 	for i := range 4000 {

@@ -14,7 +14,7 @@ func TestOriginsGolden(t *testing.T) {
 		[]Origin{{log, 1000}, {log, 1001}, {log, 1002}, {}, {other, 7}, {other, 300}}, []Ceiling{{0x21222324, 99}, {0x01020304, 2000}, {0x11121314, 301}}))
 }
 
-// Whatever the records of a frame are, each origin is found again, and the ceilings hold.
+// Origins and ceilings survive a round trip for any mix of records.
 func TestOriginsRoundTrip(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		logs := []uint64{0, 1<<32 | 1, 1<<32 | 2, 2<<32 | 1}
@@ -46,8 +46,7 @@ func TestOriginsRoundTrip(t *testing.T) {
 	})
 }
 
-// A busy partition that gets every record of the log spends nothing on one, and another one two
-// bytes.
+// Origins cost nothing per record for dense sequence numbers, and two bytes for sparse ones.
 func TestOriginsAreSmall(t *testing.T) {
 	dense, sparse := make([]Origin, 1000), make([]Origin, 1000)
 	for i := range dense {

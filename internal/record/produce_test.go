@@ -78,8 +78,7 @@ func TestProduceFormats(t *testing.T) {
 	require.Empty(t, got.Incarnation)
 }
 
-// A partition number must never wrap: neither side lets one through that the other takes for
-// another.
+// Partition numbers never wrap: the encoder and decoder both reject out-of-range values.
 func TestProducePartitionRange(t *testing.T) {
 	require.Panics(t, func() { AppendProduce(nil, Produce{Topic: "t", Partition: -1}) })
 	b := AppendProduce(nil, Produce{Topic: "t", Partition: 1})

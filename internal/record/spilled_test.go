@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// A parked message comes back as it was, and every shorter or longer encoding is refused.
+// A spilled message survives a round trip, and truncated or extended encodings are rejected.
 func TestSpilled(t *testing.T) {
 	for _, p := range []Produce{
 		{Topic: "t", Incarnation: "0123456789abcdef", Key: []byte("k"), Partition: 3, CreatedMs: 77, Payload: []byte("x")},

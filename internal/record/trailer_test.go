@@ -12,7 +12,7 @@ func TestWALTrailerGolden(t *testing.T) {
 	golden(t, "wal-trailer.hex", b[6:])
 }
 
-// Every other byte makes it another file's trailer, or none.
+// Changing any byte invalidates the trailer.
 func TestWALTrailerParse(t *testing.T) {
 	const limit = 0x0102030405
 	b := AppendWALTrailer(nil, limit)

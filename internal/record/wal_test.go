@@ -61,7 +61,7 @@ func TestWALFrameRoundTrip(t *testing.T) {
 	})
 }
 
-// Every proper prefix of a frame is short: nothing else may be concluded from it.
+// Every proper prefix of a frame yields ErrShort.
 func TestWALFrameShort(t *testing.T) {
 	b := AppendWALFrame(nil, 5, []byte("some payload"))
 	for n := range b {
@@ -99,7 +99,7 @@ func TestWALFrameFlips(t *testing.T) {
 	}
 }
 
-// A scanner meets the end of its buffer all the time.
+// Errors must not allocate, because scanners constantly hit the end of their buffer.
 func TestWALFrameErrorsDoNotAllocate(t *testing.T) {
 	b := AppendWALFrame(nil, 5, []byte("some payload"))
 	require.Zero(t, testing.AllocsPerRun(100, func() {
