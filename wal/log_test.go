@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/internal/record"
+	"narad/internal/testsize"
 	"narad/sim/disk"
 )
 
@@ -299,7 +300,7 @@ func TestClosed(t *testing.T) {
 	require.False(t, ok)
 }
 
-// Close answers everything that was staged before it.
+// Close completes every append that was staged before it.
 func TestCloseDrains(t *testing.T) {
 	r := newRig(t)
 	l := r.open(Options{BatchBytes: 100})
@@ -342,7 +343,7 @@ func TestReaderSeek(t *testing.T) {
 	check := func(l *Log) {
 		reader := l.NewReader(1)
 		defer reader.Close()
-		for i := range uint64(3000) {
+		for i := range testsize.Pick[uint64](200, 1000, 3000) {
 			at := 1 + i*7919%1000
 			reader.Seek(at)
 			for seq := at; seq < min(at+i%3+1, 1001); seq++ {
@@ -370,8 +371,8 @@ func TestReaderSeek(t *testing.T) {
 	require.NoError(t, l.Close())
 }
 
-// Buffered returns only records that one read of the file brought. It leaves the next segment, and
-// damage, to Next.
+// Buffered returns only records already read from the file. It leaves the next segment and
+// corruption to Next.
 func TestReaderBuffered(t *testing.T) {
 	r := newRig(t)
 	l := r.open(Options{})
@@ -503,7 +504,7 @@ func TestCompaction(t *testing.T) {
 	_, _, _, err := l.NewReader(8).Next()
 	require.ErrorIs(t, err, ErrCompacted)
 
-	// When all is done the active segment is rolled, so that it goes too.
+	// A fully processed active segment is rolled so that it can be removed too.
 	require.NoError(t, l.SetCheckpoint(41))
 	require.Eventually(t, func() bool { return reflect.DeepEqual(r.names(), []string{segmentName(41), "checkpoint"}) }, time.Minute, time.Millisecond)
 	require.NoError(t, l.Close())
