@@ -12,10 +12,10 @@ import (
 	"narad/sim/workload"
 )
 
-// How a campaign treats goals that it did not reach.
+// Values of --goals.
 const (
-	goalsAuto    = "auto"    // goals are required of the default set of seeds
-	goalsRequire = "require" // goals are required of any set of seeds
+	goalsAuto    = "auto"    // enforce goals for the default seeds
+	goalsRequire = "require" // enforce goals for any seeds
 	goalsIgnore  = "ignore"
 )
 
@@ -25,7 +25,7 @@ func goalsRequired(how string, c workload.Campaign) bool {
 	return how == goalsRequire || how == goalsAuto && mixed && c.First == 1 && c.Seeds >= defaultSeeds && c.Earlier() == 0
 }
 
-// scopeOf returns the scope of the goals of a campaign.
+// scopeOf returns which goals apply to a campaign.
 func scopeOf(c workload.Campaign) check.Scope {
 	if c.Profile == workload.ClusterProfile {
 		return check.Cluster
@@ -56,7 +56,7 @@ func goalTable(reached map[string]int, scope check.Scope) string {
 			others = append(others, fmt.Sprintf("%s %d", name, reached[name]))
 		}
 	}
-	return fmt.Sprintf("\ngoals (docs/requirements.md) and how often each was reached\n%s  of other profiles: %s\nother situations: %s\n",
+	return fmt.Sprintf("\ngoals (docs/requirements.md) and how often each was reached\n%s  in other profiles only: %s\nother situations: %s\n",
 		b.String(), strings.Join(foreign, ", "), strings.Join(others, ", "))
 }
 
@@ -117,14 +117,14 @@ func faultTable(s sim.Stats) string {
 		fmt.Fprintln(t)
 	}
 	t.Flush()
-	return fmt.Sprintf("\nfaults by kind of file and call: the number of hits, blank where the fault cannot occur (%d of %d never)\n%s", never, cells, b.String())
+	return fmt.Sprintf("\nfaults by file type and call: hit counts, blank where the fault cannot occur (%d of %d never)\n%s", never, cells, b.String())
 }
 
 // pointTable shows the events at each named point.
 func pointTable(s sim.Stats) string {
 	var b strings.Builder
 	t := tabwriter.NewWriter(&b, 0, 0, 2, ' ', tabwriter.AlignRight)
-	fmt.Fprintln(t, "passed\tothers ran\tlingered\tcrash\tpower\t")
+	fmt.Fprintln(t, "reached\tpreempted\tdelayed\tcrash\tpower\t")
 	names := workload.Points()
 	for name := range s.Points { // order-free: sorted below
 		if !slices.Contains(names, name) {
@@ -148,7 +148,7 @@ func pointTable(s sim.Stats) string {
 		fmt.Fprintf(t, "%d\t%d\t%d\t%d\t%d\t  %s\n", p.Passed, p.Switched, p.Lingered, p.Crashed[sim.ProcessCrash], p.Crashed[sim.PowerFailure], name)
 	}
 	t.Flush()
-	return fmt.Sprintf("\nnamed points: how often other tasks ran there, tasks lingered and crashes happened (%d of %d never passed, %d more cannot be passed here, %d passed without another task or without a crash)\n%s", never, len(names), beyond, uncut, b.String())
+	return fmt.Sprintf("\nnamed points: preemptions, delays and crashes at each (%d of %d never reached, %d more unreachable here, %d never preempted or never crashed)\n%s", never, len(names), beyond, uncut, b.String())
 }
 
 func ids(goals []check.Goal) (list []string) {

@@ -3,17 +3,18 @@ package main
 import (
 	"bytes"
 	"errors"
-	"flag"
 	"fmt"
 	"os"
 	"os/exec"
 	"strings"
 	"time"
 
+	"github.com/spf13/pflag"
+
 	"narad/sim/workload"
 )
 
-// failureFlags select what to do with one world, beyond running it.
+// failureFlags select how to analyse a single run.
 type failureFlags struct {
 	plan       string
 	shrink     bool
@@ -27,41 +28,41 @@ type failureFlags struct {
 	report     string
 }
 
-func (f *failureFlags) register(set *flag.FlagSet) {
-	set.StringVar(&f.plan, "plan", "", "replay the world of this plan file instead of a seed's")
-	set.BoolVar(&f.shrink, "shrink", false, "with -seed or -plan: search for a smaller world that fails in the same way")
-	set.StringVar(&f.out, "o", "", "with -shrink: write the plan to this file (default: seed-N.json)")
-	set.DurationVar(&f.budget, "budget", 5*time.Minute, "with -shrink: the longest duration of the search")
-	set.IntVar(&f.runs, "runs", 20_000, "with -shrink: the largest number of worlds to run")
-	set.StringVar(&f.regression, "regression", "", "with -shrink or -plan: write the plan and a test that replays it into this directory of a package")
-	set.DurationVar(&f.until, "until", 0, "with -seed or -plan: stop at this virtual time and print the state of every node and task")
-	set.BoolVar(&f.explain, "explain", false, "with -seed or -plan: print the events that led to the failure")
-	set.IntVar(&f.neighbours, "neighbours", 0, "with -seed or -plan: vary this many decisions one at a time, and print the ones that the failure needs")
-	set.StringVar(&f.report, "report", "", "with -seed or -plan: write an HTML report of the world to this file")
+func (f *failureFlags) register(set *pflag.FlagSet) {
+	set.StringVar(&f.plan, "plan", "", "replay the plan in `file` instead of a seed")
+	set.BoolVar(&f.shrink, "shrink", false, "with --seed or --plan: search for a smaller run with the same failure")
+	set.StringVarP(&f.out, "output", "o", "", "with --shrink: write the plan to `file` (default: seed-N.json)")
+	set.DurationVar(&f.budget, "budget", 5*time.Minute, "with --shrink: time limit for the search")
+	set.IntVar(&f.runs, "runs", 20_000, "with --shrink: maximum number of runs")
+	set.StringVar(&f.regression, "regression", "", "with --shrink or --plan: add the plan and a regression test to the package in `dir`")
+	set.DurationVar(&f.until, "until", 0, "with --seed or --plan: stop at this virtual time and print every node's and task's state")
+	set.BoolVar(&f.explain, "explain", false, "with --seed or --plan: print the events that led to the failure")
+	set.IntVar(&f.neighbours, "neighbours", 0, "with --seed or --plan: vary `n` decisions one at a time and print those the failure depends on")
+	set.StringVar(&f.report, "report", "", "with --seed or --plan: write an HTML report to `file`")
 }
 
-// check reports flags that do not fit together.
+// check rejects invalid flag combinations.
 func (f *failureFlags) check(single bool) error {
 	if f.plan != "" {
 		if single {
-			return errors.New("-plan and -seed exclude each other")
+			return errors.New("--plan and --seed are mutually exclusive")
 		}
 		single = true
 	}
 	wants := f.shrink || f.regression != "" || f.until != 0 || f.explain || f.neighbours != 0 || f.report != "" || f.out != ""
 	switch {
 	case wants && !single:
-		return errors.New("-shrink, -o, -regression, -until, -explain, -neighbours and -report work on one world: add -seed or -plan")
+		return errors.New("--shrink, -o, --regression, --until, --explain, --neighbours and --report require --seed or --plan")
 	case f.out != "" && !f.shrink:
-		return errors.New("-o is the file that -shrink writes")
+		return errors.New("-o requires --shrink")
 	case f.budget <= 0 || f.runs < 1 || f.until < 0 || f.neighbours < 0:
-		return errors.New("-budget and -runs must be positive, -until and -neighbours not negative")
+		return errors.New("--budget and --runs must be positive, and --until and --neighbours must not be negative")
 	}
 	return nil
 }
 
-// world returns the case that the flags name.
-func (f *flags) world() (workload.Case, error) {
+// loadCase returns the case selected by --seed or --plan.
+func (f *flags) loadCase() (workload.Case, error) {
 	if f.failure.plan == "" {
 		return workload.NewCase(workload.Options{Seed: f.seed, Profile: f.campaign.Profile}, workload.Result{}), nil
 	}
@@ -76,9 +77,9 @@ func (f *flags) world() (workload.Case, error) {
 	return c, nil
 }
 
-// single runs one world as the flags ask. It returns the exit status.
+// single runs and analyses one case, and returns the exit status.
 func single(f flags) int {
-	c, err := f.world()
+	c, err := f.loadCase()
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "narad-sim:", err)
 		return 2
@@ -113,8 +114,8 @@ func writeCase(c workload.Case, path string) error {
 	return os.WriteFile(path, b.Bytes(), 0o644)
 }
 
-// commit names the current commit, "" when git does not know it. A plan repeats only on the source
-// that made it.
+// commit returns the current git commit, or "" if it is unknown. A plan is only guaranteed to
+// replay on the source that produced it.
 func commit() string {
 	out, err := exec.Command("git", "describe", "--always", "--dirty", "--abbrev=12").Output()
 	if err != nil {

@@ -25,20 +25,20 @@ func TestFailureFlags(t *testing.T) {
 	require.True(t, f.single)
 }
 
-// A plan replays the world from which it was written.
+// A plan replays the run that it was recorded from.
 func TestPlanReplays(t *testing.T) {
 	r := workload.Run(workload.Options{Seed: 7, Profile: workload.NodeProfile, Record: true})
 	path := filepath.Join(t.TempDir(), "plan.json")
 	require.NoError(t, writeCase(workload.NewCase(workload.Options{Seed: 7, Profile: workload.NodeProfile}, r), path))
-	c, err := (&flags{failure: failureFlags{plan: path}}).world()
+	c, err := (&flags{failure: failureFlags{plan: path}}).loadCase()
 	require.NoError(t, err)
 	require.NotEmpty(t, c.Choices)
 	require.Equal(t, r.Hash, workload.Run(c.Options()).Hash)
 }
 
-// A world that passes cannot be shrunk or turned into a regression. The message explains this, and
-// the exit status is that of wrong arguments.
-func TestGoodWorldHasNothingToShrink(t *testing.T) {
+// A passing run cannot be shrunk or turned into a regression. The message explains this, and
+// the exit status is exitUsage.
+func TestPassingRunHasNothingToShrink(t *testing.T) {
 	for _, a := range []failureFlags{
 		{shrink: true, budget: time.Second, runs: 10}, {regression: t.TempDir()}, {neighbours: 3},
 	} {
@@ -76,5 +76,5 @@ func TestReportIsWritten(t *testing.T) {
 }
 
 func TestNoDivergence(t *testing.T) {
-	require.Equal(t, "seed 7: two further runs were equal\n", divergence(7, workload.NodeProfile))
+	require.Equal(t, "seed 7: two more runs were identical\n", divergence(7, workload.NodeProfile))
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"flag"
 	"fmt"
 	"os"
 	"os/exec"
@@ -14,76 +13,87 @@ import (
 	"text/tabwriter"
 	"time"
 
+	"github.com/dustin/go-humanize/english"
+	"github.com/spf13/pflag"
+
 	"narad/sim/mutants"
 )
 
-// mutantSeeds is the largest number of seeds for a mutant. It takes about a minute of one core,
-// which is more than any known bug needs.
+// mutantSeeds is the default seed budget per mutant. It takes about a minute of CPU time, more than
+// any known bug needs.
 const mutantSeeds = 1000
 
-// runMutants plants each bug of the catalogue, one at a time, and reports which check caught it.
-func runMutants(args []string) int {
-	set := flag.NewFlagSet("narad-sim mutants", flag.ContinueOnError)
-	seeds := set.Int("seeds", mutantSeeds, "the largest number of seeds to run for each mutant")
-	first := set.Uint64("first", 1, "the first seed")
-	only := set.String("only", "", "run the mutants whose name contains this")
-	part := set.String("part", "", "run every n-th mutant, beginning with the k-th: k/n")
-	undetected := set.Bool("undetected", false, "run the mutants that no check catches yet, instead of the others")
-	refresh := set.Bool("refresh", false, "adapt stale patches to moved and renamed code, and run nothing")
-	list := set.Bool("list", false, "list the catalogue and run nothing")
-	asJSON := set.Bool("json", false, "print the outcomes as JSON")
-	tables := set.Bool("tables", false, "print all outcomes as a table at the end")
-	asMarkdown := set.Bool("markdown", false, "print the outcomes as a table in Markdown")
-	if err := set.Parse(args); err != nil {
-		return wrongUse("narad-sim mutants", err)
-	}
-	if set.NArg() > 0 {
-		return usageError(fmt.Errorf("unexpected argument %q", set.Arg(0)))
-	}
-	all, err := chosen(*only, *part, *undetected)
-	if err != nil {
-		return usageError(err)
-	}
-	if *list {
+// mutantFlags are the options of narad-sim mutants.
+type mutantFlags struct {
+	seeds                     int
+	first                     uint64
+	only, part                string
+	undetected, refresh, list bool
+	json, tables, markdown    bool
+
+	selected []mutants.Mutant
+}
+
+func (f *mutantFlags) register(set *pflag.FlagSet) {
+	set.IntVar(&f.seeds, "seeds", mutantSeeds, "maximum number of seeds per mutant")
+	set.Uint64Var(&f.first, "first", 1, "first seed")
+	set.StringVar(&f.only, "only", "", "select the mutants whose name contains `text`")
+	set.StringVar(&f.part, "part", "", "select shard `k/n`: every n-th mutant, starting at index k")
+	set.BoolVar(&f.undetected, "undetected", false, "select the mutants that no check catches yet, instead of the others")
+	set.BoolVar(&f.refresh, "refresh", false, "adapt stale patches to moved and renamed code, then exit")
+	set.BoolVar(&f.list, "list", false, "list the selected mutants, then exit")
+	set.BoolVar(&f.json, "json", false, "print the results as JSON")
+	set.BoolVar(&f.tables, "tables", false, "print the results as a table")
+	set.BoolVar(&f.markdown, "markdown", false, "print the results as a Markdown table")
+}
+
+func (f *mutantFlags) validate(*pflag.FlagSet) (err error) {
+	f.selected, err = selectMutants(f.only, f.part, f.undetected)
+	return err
+}
+
+func (f *mutantFlags) run() int {
+	all := f.selected
+	if f.list {
 		for _, m := range all {
 			fmt.Printf("%-40s %s (%s)\n", m.Name, m.Title, m.Rule)
 		}
-		return 0
+		return exitOK
 	}
 	root, err := moduleRoot()
 	if err != nil {
-		return usageError(err)
+		return usageError("narad-sim mutants", err)
 	}
-	if *refresh {
-		return refreshMutants(root, *only)
+	if f.refresh {
+		return refreshMutants(root, f.only)
 	}
 	start := time.Now()
 	ctx, stop := untilInterrupt()
 	defer stop()
-	defer finishing(ctx, "the mutant that runs")()
-	outcomes := runAll(ctx, all, root, *seeds, *first)
+	defer announceInterrupt(ctx, nil, "the current mutant")()
+	outcomes := runAll(ctx, all, root, f.seeds, f.first)
 	v := mutantVerdict(outcomes, len(all))
 	v.took, v.interrupted = time.Since(start), ctx.Err() != nil
 	switch {
-	case *asJSON:
+	case f.json:
 		json.NewEncoder(os.Stdout).Encode(outcomes)
 		return v.write(os.Stderr)
-	case *asMarkdown:
+	case f.markdown:
 		fmt.Print(mutantMarkdown(all, outcomes))
 		return v.write(os.Stderr)
-	case *tables:
+	case f.tables:
 		fmt.Print(mutantTable(outcomes))
 	}
 	return v.write(os.Stdout)
 }
 
-// refreshMutants rewrites and refiles the stale patches whose name contains only. A patch that no
-// longer compiles is written all the same, since it is then one small edit away.
+// refreshMutants rewrites and moves the stale patches whose name contains only. A patch that no
+// longer compiles is still written, because it usually needs just a small manual edit.
 func refreshMutants(root, only string) int {
 	start, dir := time.Now(), filepath.Join(root, mutants.Dir)
 	tree, err := mutants.ReadTree(root)
 	if err != nil {
-		return usageError(err)
+		return usageError("narad-sim mutants", err)
 	}
 	var v verdict
 	refreshed := 0
@@ -110,9 +120,9 @@ func refreshMutants(root, only string) int {
 		return nil
 	})
 	if err != nil {
-		return usageError(err)
+		return usageError("narad-sim mutants", err)
 	}
-	v.what, v.took = plural(refreshed, "mutant")+" refreshed", time.Since(start)
+	v.what, v.took = english.Plural(refreshed, "mutant", "")+" refreshed", time.Since(start)
 	return v.write(os.Stdout)
 }
 
@@ -125,21 +135,17 @@ func mutantVerdict(outcomes []mutants.Outcome, all int) verdict {
 			caught++
 			continue
 		}
-		v.failures = append(v.failures, o.Name+" was not")
+		v.failures = append(v.failures, o.Name+" survived")
 		if v.next == "" {
 			v.next = "go run ./cmd/narad-sim mutants -only " + o.Name
 		}
 	}
-	v.what = fmt.Sprintf("%d of %s caught", caught, plural(all, "mutant"))
+	v.what = fmt.Sprintf("%d of %s caught", caught, english.Plural(all, "mutant", ""))
 	return v
 }
 
-func usageError(err error) int {
-	return wrongUse("narad-sim mutants", err)
-}
-
-// chosen returns the mutants whose name contains only, reduced to the requested part.
-func chosen(only, part string, undetected bool) (picked []mutants.Mutant, err error) {
+// selectMutants returns the mutants in the given shard whose name contains only.
+func selectMutants(only, part string, undetected bool) (picked []mutants.Mutant, err error) {
 	all, err := mutants.Load()
 	if err != nil {
 		return nil, err
@@ -148,7 +154,7 @@ func chosen(only, part string, undetected bool) (picked []mutants.Mutant, err er
 	k, n := 0, 1
 	if part != "" {
 		if _, err := fmt.Sscanf(part, "%d/%d", &k, &n); err != nil || k < 0 || k >= n {
-			return nil, fmt.Errorf("-part is %q, it takes k/n with 0 ≤ k < n", part)
+			return nil, fmt.Errorf("--part must be k/n with 0 ≤ k < n, not %q", part)
 		}
 	}
 	for i, m := range all {
@@ -162,17 +168,17 @@ func chosen(only, part string, undetected bool) (picked []mutants.Mutant, err er
 	return picked, nil
 }
 
-// moduleRoot returns the root directory of the source, to which the patches apply.
+// moduleRoot returns the root of the source tree, which the patches are relative to.
 func moduleRoot() (string, error) {
 	out, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}", "narad").Output()
 	if err != nil {
-		return "", fmt.Errorf("run it inside of the module, with the go command: %w", err)
+		return "", fmt.Errorf("this command needs the go tool and must run inside the narad module: %w", err)
 	}
 	return filepath.Clean(strings.TrimSpace(string(out))), nil
 }
 
-// runAll runs one mutant after the other. After an interrupt it discards the outcome of the current
-// mutant and returns.
+// runAll runs the mutants sequentially. After an interrupt it discards the current mutant's outcome
+// and returns.
 func runAll(ctx context.Context, all []mutants.Mutant, root string, seeds int, first uint64) (outcomes []mutants.Outcome) {
 	for i, m := range all {
 		fmt.Fprintf(os.Stderr, "%d/%d %s … ", i+1, len(all), m.Name)

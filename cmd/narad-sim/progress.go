@@ -5,54 +5,52 @@ import (
 	"os"
 	"time"
 
+	"github.com/schollz/progressbar/v3"
 	"golang.org/x/term"
-
-	"narad/sim/workload"
 )
 
-// progress shows the state of a campaign on a terminal.
+// logInterval is the time between progress lines when standard error is not a terminal.
+const logInterval = 15 * time.Second
+
+// progress reports to standard error: a bar on a terminal, and an occasional plain line otherwise.
+// A nil progress reports nothing.
 type progress struct {
-	total, count, failed int
-	start, last          time.Time
-	simulated            time.Duration
-	enabled              bool
+	bar      *progressbar.ProgressBar // nil without a terminal
+	total    int
+	unit     string
+	lastLine time.Time
 }
 
-func newProgress(total int, enabled bool) *progress {
-	return &progress{total: total, start: time.Now(), last: time.Now(), enabled: enabled && watched()}
-}
-
-func (p *progress) done(r workload.Result) {
-	p.count++
-	p.simulated += r.Simulated
-	if r.Err != nil {
-		p.failed++
+func newProgress(total int, unit string) *progress {
+	p := &progress{total: total, unit: unit, lastLine: time.Now()}
+	if total > 0 && term.IsTerminal(int(os.Stderr.Fd())) {
+		p.bar = progressbar.NewOptions(total,
+			progressbar.OptionSetWriter(os.Stderr),
+			progressbar.OptionSetWidth(10),
+			progressbar.OptionShowCount(),
+			progressbar.OptionShowDescriptionAtLineEnd(),
+			progressbar.OptionClearOnFinish(),
+			progressbar.OptionThrottle(200*time.Millisecond))
 	}
-	if now := time.Now(); p.enabled && now.Sub(p.last) >= 200*time.Millisecond {
-		p.last = now
-		p.show()
-	}
+	return p
 }
 
-func (p *progress) show() {
-	elapsed := time.Since(p.start)
-	left := time.Duration(float64(elapsed) / float64(p.count) * float64(p.total-p.count))
-	line := fmt.Sprintf("%d/%d seeds, %d failed, %v simulated, %v left", p.count, p.total, p.failed, p.simulated.Round(time.Second), left.Round(time.Second))
-	fmt.Fprintf(os.Stderr, "\r\x1b[K%s", line)
-}
-
-// say prints a text above the progress line.
-func (p *progress) say(text string) {
-	p.end()
-	fmt.Fprint(os.Stderr, text)
-}
-
-func (p *progress) end() {
-	if p.enabled {
-		fmt.Fprint(os.Stderr, "\r\x1b[K")
+// set records that done units are complete; the remaining arguments format a status text.
+func (p *progress) set(done int, format string, args ...any) {
+	switch {
+	case p == nil:
+	case p.bar != nil:
+		p.bar.Describe(fmt.Sprintf(format, args...))
+		p.bar.Set(min(done, p.total))
+	case time.Since(p.lastLine) >= logInterval:
+		p.lastLine = time.Now()
+		fmt.Fprintf(os.Stderr, "%d/%d %s, %s\n", done, p.total, p.unit, fmt.Sprintf(format, args...))
 	}
 }
 
-// watched reports whether standard error is a terminal. Only a terminal shows progress, because
-// each line overwrites the one before.
-func watched() bool { return term.IsTerminal(int(os.Stderr.Fd())) }
+// clear erases the bar, so that other output starts on a clean line.
+func (p *progress) clear() {
+	if p != nil && p.bar != nil {
+		p.bar.Clear()
+	}
+}

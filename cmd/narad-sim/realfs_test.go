@@ -21,13 +21,15 @@ func TestRealfs(t *testing.T) {
 	require.Equal(t, 1, runRealfs([]string{"-image", dir}), "nothing was kept there")
 }
 
-func TestWithout(t *testing.T) {
-	require.Equal(t, []string{"-a", "b", "-c=d"}, without([]string{"-a", "b", "-x", "y", "-c=d", "--x=z", "-x=1"}, "x"))
+func TestRealfsForwardsFlagsExceptMutant(t *testing.T) {
+	var f realfsFlags
+	require.NoError(t, parseInto(&f, []string{"-rounds", "3", "-mutant", "x", "-json", "--run=1s"}))
+	require.ElementsMatch(t, []string{"--rounds=3", "--json=true", "--run=1s"}, f.forward)
 }
 
 // A bug of the catalogue that only a power loss shows is found on real files, in a build with that
 // bug.
 func TestRealfsFindsAMutant(t *testing.T) {
-	testsize.Require(t, testsize.Soak) // it builds the program again
+	testsize.Require(t, testsize.Soak) // it rebuilds the binary
 	require.Equal(t, 1, runRealfs([]string{"-mutant", "roll-without-directory-sync", "-rounds", "30", "-dir", t.TempDir()}))
 }

@@ -14,7 +14,7 @@ import (
 	"narad/sim/workload"
 )
 
-// regressionTest is the source of a test that replays every plan of testdata/regressions.
+// regressionTest is the source of a test that replays every plan in testdata/regressions.
 const regressionTest = `package %s
 
 import (
@@ -27,7 +27,7 @@ import (
 	"narad/sim/workload"
 )
 
-// Every world that once failed must not fail any more.
+// TestRegressions replays plans that used to fail.
 func TestRegressions(t *testing.T) {
 	plans, err := filepath.Glob("testdata/regressions/*.json")
 	require.NoError(t, err)
@@ -39,7 +39,7 @@ func TestRegressions(t *testing.T) {
 			defer f.Close()
 			c, err := workload.ReadCase(f)
 			require.NoError(t, err)
-			require.NoError(t, workload.Run(c.Options()).Err, "it once failed with: %%s", c.Error)
+			require.NoError(t, workload.Run(c.Options()).Err, "original failure: %%s", c.Error)
 		})
 	}
 }
@@ -51,7 +51,7 @@ func writeRegression(c workload.Case, dir string) error {
 	if c.Error == "" {
 		r := workload.Run(recording(c))
 		if r.Err == nil {
-			return errors.New("this world does not fail: it is no regression")
+			return errors.New("this run passes, so it cannot be saved as a regression")
 		}
 		c = workload.NewCase(c.Options(), r)
 		c.Commit = commit()
@@ -82,7 +82,7 @@ func writeRegression(c workload.Case, dir string) error {
 
 var notName = regexp.MustCompile(`[^a-z0-9]+`)
 
-// regressionName makes a file name from the fingerprint of the failure and the hash of the run.
+// regressionName derives a file name from the failure's fingerprint and the trace hash.
 func regressionName(c workload.Case) string {
 	name := strings.Trim(notName.ReplaceAllString(strings.ToLower(c.Fingerprint), "-"), "-")
 	return strings.Trim(name[:min(len(name), 60)], "-") + "-" + c.Hash[:min(len(c.Hash), 8)]

@@ -5,18 +5,19 @@ import (
 	"fmt"
 	"os"
 
+	"github.com/dustin/go-humanize"
+
 	"narad/sim"
-	story "narad/sim/report"
+	"narad/sim/report"
 	"narad/sim/shrink"
 	"narad/sim/workload"
 )
 
-// show runs the world and prints the results that the flags ask for: the state at an instant, the
-// story, the report.
+// show runs the case and produces the output selected by --until, --explain and --report.
 func show(c workload.Case, a failureFlags) error {
 	o := c.Options()
 	o.Watch = &workload.Watch{Until: a.until}
-	r := story.Record(c, o)
+	r := report.Record(c, o)
 	r.PlanFile = a.plan
 	if a.shrink {
 		r.PlanFile = planPath(c, a)
@@ -42,17 +43,17 @@ func show(c workload.Case, a failureFlags) error {
 	if err := os.WriteFile(a.report, page.Bytes(), 0o644); err != nil {
 		return err
 	}
-	fmt.Printf("wrote %s, %d KB\n", a.report, page.Len()/1024)
+	fmt.Printf("wrote %s, %s\n", a.report, humanize.IBytes(uint64(page.Len())))
 	return nil
 }
 
-// divergence runs a world twice in step and describes the first difference.
+// divergence runs a seed twice in lockstep and describes the first difference.
 func divergence(seed uint64, p workload.Profile) string {
 	d := shrink.Compare(func(t *sim.Trace) {
 		workload.Run(workload.Options{Seed: seed, Profile: p, Watch: &workload.Watch{Trace: *t}})
 	})
 	if d == nil {
-		return fmt.Sprintf("seed %d: two further runs were equal\n", seed)
+		return fmt.Sprintf("seed %d: two more runs were identical\n", seed)
 	}
 	return fmt.Sprintf("seed %d: %v", seed, d)
 }

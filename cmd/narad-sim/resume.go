@@ -12,15 +12,16 @@ import (
 	"narad/sim/workload"
 )
 
-// journal is the file of -resume: a line that names the campaign, and then each seed that passed.
+// journal is the --resume file: a header that identifies the campaign, then one passing seed per
+// line.
 type journal struct {
 	file   *os.File
-	passed map[uint64]bool // before this run
-	err    error           // of the first write that failed
+	passed map[uint64]bool // by earlier invocations
+	err    error           // first write error
 }
 
-// openJournal reads or creates the journal of a campaign. A seed is another world in another
-// program, so the journal of another program is refused.
+// openJournal reads or creates a campaign's journal. It rejects one written by a different binary,
+// in which the same seed may produce a different run.
 func openJournal(path string, c workload.Campaign) (*journal, error) {
 	head, err := journalHead(c)
 	if err != nil {
@@ -36,7 +37,7 @@ func openJournal(path string, c workload.Campaign) (*journal, error) {
 	}
 	seeds, ours := strings.CutPrefix(string(text), head)
 	if !ours {
-		return nil, fmt.Errorf("%s is not from this program, profile and -twice: remove it to begin anew", path)
+		return nil, fmt.Errorf("%s was written with a different binary, --profile or --twice; remove it to start over", path)
 	}
 	seeds = seeds[:strings.LastIndexByte(seeds, '\n')+1] // the last line may be torn
 	j := &journal{passed: map[uint64]bool{}}
@@ -59,12 +60,12 @@ func journalHead(c workload.Campaign) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	program, err := os.ReadFile(self)
-	return fmt.Sprintf("narad-sim %.8x profile=%s twice=%t\n", sha256.Sum256(program), c.Profile, c.Twice), err
+	binary, err := os.ReadFile(self)
+	return fmt.Sprintf("narad-sim %.8x profile=%s twice=%t\n", sha256.Sum256(binary), c.Profile, c.Twice), err
 }
 
-// note writes down a seed that has passed. A nil journal does nothing.
-func (j *journal) note(r workload.Result) {
+// record appends the seed if it passed. It is a no-op on a nil journal.
+func (j *journal) record(r workload.Result) {
 	if j != nil && j.err == nil && r.Err == nil && !r.Diverged && r.UnknownHistories == 0 {
 		_, j.err = fmt.Fprintln(j.file, r.Seed)
 	}

@@ -10,14 +10,14 @@ import (
 	"narad/sim/workload"
 )
 
-func TestACampaignResumesWithTheSeedsThatHaveNotPassed(t *testing.T) {
+func TestResumeSkipsPassedSeeds(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "journal")
 	c := workload.Campaign{Profile: workload.SparseProfile, First: 1, Seeds: 4}
 	j, err := openJournal(path, c)
 	require.NoError(t, err)
-	j.note(workload.Result{Seed: 1})
-	j.note(workload.Result{Seed: 2, Err: errors.New("lost")})
-	j.note(workload.Result{Seed: 3, Diverged: true})
+	j.record(workload.Result{Seed: 1})
+	j.record(workload.Result{Seed: 2, Err: errors.New("lost")})
+	j.record(workload.Result{Seed: 3, Diverged: true})
 	_, err = j.file.WriteString("4") // a torn line
 	require.NoError(t, err)
 	j.close()
@@ -26,7 +26,7 @@ func TestACampaignResumesWithTheSeedsThatHaveNotPassed(t *testing.T) {
 		j, err = openJournal(path, c)
 		require.NoError(t, err)
 		c.Passed = j.passed
-		s := c.Run(j.note)
+		s := c.Run(j.record)
 		j.close()
 		require.Equal(t, left, s.Seeds)
 		require.Equal(t, "4 seeds", campaignVerdict(s, c, nil).what)
@@ -34,5 +34,5 @@ func TestACampaignResumesWithTheSeedsThatHaveNotPassed(t *testing.T) {
 
 	c.Twice = true
 	_, err = openJournal(path, c)
-	require.ErrorContains(t, err, "begin anew")
+	require.ErrorContains(t, err, "start over")
 }

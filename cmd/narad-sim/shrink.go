@@ -10,22 +10,25 @@ import (
 	"runtime"
 	"time"
 
-	"golang.org/x/term"
-
 	"narad/sim/shrink"
 	"narad/sim/workload"
 )
 
-// shrinkCase searches for a smaller case and writes it. An interrupt ends the search, not the
-// program.
+// shrinkCase minimizes c and writes the result to a plan file. An interrupt stops the search and
+// keeps the best case so far.
 func shrinkCase(c *workload.Case, a failureFlags) error {
 	before := workload.Run(recording(*c))
 	if before.Err == nil {
-		return errors.New("this world does not fail: there is nothing to shrink")
+		return errors.New("this run passes, so there is nothing to shrink")
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
-	small, found, err := workload.Shrink(ctx, *c, shrink.Options{Runs: a.runs, Time: a.budget, Progress: shrinkProgress()})
+	bar := newProgress(a.runs, "runs")
+	report := func(p shrink.Progress) {
+		bar.set(p.Runs, "%s: %d choices, %d non-zero, weight %d", p.Pass, p.Choices, p.NonZero, p.Weight)
+	}
+	small, found, err := workload.Shrink(ctx, *c, shrink.Options{Runs: a.runs, Time: a.budget, Progress: report})
+	bar.clear()
 	if err != nil {
 		return err
 	}
@@ -37,12 +40,12 @@ func shrinkCase(c *workload.Case, a failureFlags) error {
 	*c = small
 	after := workload.Run(recording(small))
 	fmt.Print(beforeAfter(before, after, len(found.Input.Choices)))
-	end := "no further attempt made it smaller"
+	end := "no smaller case found"
 	if !found.Done {
-		end = "the budget ended"
+		end = "budget exhausted"
 	}
-	fmt.Printf("\n%d worlds run in %v, %d of them smaller than the one before; %s\n", found.Runs, found.Elapsed.Round(time.Millisecond), found.Accepted, end)
-	fmt.Printf("still fails: %v\nwritten to %s; repeat it with\n  narad-sim -plan %s\n", after.Err, path, path)
+	fmt.Printf("\n%d runs in %v, %d reductions; %s\n", found.Runs, found.Elapsed.Round(time.Millisecond), found.Accepted, end)
+	fmt.Printf("still fails: %v\nwritten to %s; replay it with\n  narad-sim -plan %s\n", after.Err, path, path)
 	return nil
 }
 
@@ -57,17 +60,17 @@ func recording(c workload.Case) workload.Options {
 	return o
 }
 
-// beforeAfter compares a world with its shrunk version. choices is the number of choices that the
-// plan keeps; all choices after them are 0.
+// beforeAfter compares a run with its shrunk version. choices is the number of choices stored in
+// the plan; all later choices are 0.
 func beforeAfter(before, after workload.Result, choices int) string {
 	text := fmt.Sprintf("%-20s %12s %12s\n", "", "before", "after")
 	row := func(name string, a, b any) { text += fmt.Sprintf("%-20s %12v %12v\n", name, a, b) }
 	row("choices", len(before.Choices), choices)
-	row("of them not 0", nonZero(before.Choices), nonZero(after.Choices))
+	row("  non-zero", nonZero(before.Choices), nonZero(after.Choices))
 	row("steps", before.Stats.Steps, after.Stats.Steps)
 	row("simulated time", before.Simulated.Round(time.Millisecond), after.Simulated.Round(time.Millisecond))
 	row("client operations", before.Operations, after.Operations)
-	row("messages tried", before.Tried, after.Tried)
+	row("messages attempted", before.Tried, after.Tried)
 	row("faults", before.Faults(), after.Faults())
 	row("  process crashes", before.Stats.ProcessCrashes, after.Stats.ProcessCrashes)
 	row("  power losses", before.Stats.PowerLosses, after.Stats.PowerLosses)
@@ -86,35 +89,12 @@ func nonZero(choices []uint32) (n int) {
 	return n
 }
 
-// shrinkProgress reports the progress of the search: on one line of a terminal, or every few
-// seconds.
-func shrinkProgress() func(shrink.Progress) {
-	terminal := term.IsTerminal(int(os.Stderr.Fd()))
-	every, last := 5*time.Second, time.Time{}
-	if terminal {
-		every = 200 * time.Millisecond
-	}
-	return func(p shrink.Progress) {
-		if now := time.Now(); now.Sub(last) < every {
-			return
-		} else {
-			last = now
-		}
-		line := fmt.Sprintf("%-14s %6d worlds, %4d smaller; %7d choices, %6d not 0; weight %d; %v", p.Pass, p.Runs, p.Accepted, p.Choices, p.NonZero, p.Weight, p.Elapsed.Round(100*time.Millisecond))
-		if terminal {
-			fmt.Fprintf(os.Stderr, "\r\x1b[K%s", line)
-		} else {
-			fmt.Fprintln(os.Stderr, line)
-		}
-	}
-}
-
-// neighbours prints the decisions that made the world fail.
+// neighbours prints the decisions that the failure depends on.
 func neighbours(c workload.Case, count int) error {
 	start := time.Now()
 	decisions, err := workload.Neighbours(c, shrink.NeighbourOptions{Count: count, Workers: runtime.GOMAXPROCS(0)})
 	if errors.Is(err, shrink.ErrPasses) {
-		return errors.New("this world does not fail: it has no decisive decisions")
+		return errors.New("this run passes, so there is no failure to analyse")
 	}
 	if err != nil {
 		return err
@@ -129,8 +109,8 @@ func neighbours(c workload.Case, count int) error {
 			rest = append(rest, d)
 		}
 	}
-	fmt.Printf("%d decisions varied one at a time in %d worlds and %v\n", len(decisions), runs, time.Since(start).Round(time.Millisecond))
-	fmt.Printf("\ndecisive: with any other decision there, this failure did not happen\n")
+	fmt.Printf("%d decisions varied one at a time in %d runs and %v\n", len(decisions), runs, time.Since(start).Round(time.Millisecond))
+	fmt.Printf("\ndecisive: every alternative avoided this failure\n")
 	printDecisions(decisive)
 	fmt.Printf("\nothers\n")
 	printDecisions(rest)

@@ -9,17 +9,19 @@ import (
 	"text/tabwriter"
 	"time"
 
+	"github.com/dustin/go-humanize"
+
 	"narad/sim/workload"
 )
 
-// happened sums up a campaign in one line.
-func happened(s workload.Summary) string {
+// summaryLine summarizes a campaign in one line.
+func summaryLine(s workload.Summary) string {
 	x := s.Total
-	return fmt.Sprintf("%v simulated: %d process crashes, %d power losses, %d messages accepted, %d acked (-tables shows more)\n",
-		s.Simulated.Round(time.Second), x.Stats.ProcessCrashes, x.Stats.PowerLosses, x.Accepted, x.Acked)
+	return fmt.Sprintf("%v simulated: %d process crashes, %d power losses, %s messages accepted, %s acked (--tables shows more)\n",
+		s.Simulated.Round(time.Second), x.Stats.ProcessCrashes, x.Stats.PowerLosses, humanize.Comma(int64(x.Accepted)), humanize.Comma(int64(x.Acked)))
 }
 
-// table formats the figures of a campaign.
+// table formats a campaign's statistics.
 func table(s workload.Summary, c workload.Campaign) string {
 	var b strings.Builder
 	t := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
@@ -30,20 +32,20 @@ func table(s workload.Summary, c workload.Campaign) string {
 	if c.Twice {
 		row("run twice", "%d with equal trace hashes, %d diverged %v", s.Seeds-len(s.Diverged), len(s.Diverged), s.Diverged)
 	}
-	row("simulated time", "%v in %v: %.0f times real time; worlds of less than an hour, each on its core: %.0f times", s.Simulated.Round(time.Second), s.Real.Round(time.Millisecond), s.Simulated.Seconds()/s.Real.Seconds(), s.ShortRatio())
-	row("speed", "%.0f seeds a minute, %d at a time; half of the worlds are shorter than %v of simulated time", float64(s.Seeds)/s.Real.Minutes(), workers(c), s.Median().Round(100*time.Millisecond))
+	row("simulated time", "%v in %v: %.0f times real time; %.0f times per core for runs under an hour", s.Simulated.Round(time.Second), s.Real.Round(time.Millisecond), s.Simulated.Seconds()/s.Real.Seconds(), s.ShortRatio())
+	row("speed", "%.0f seeds a minute, %d at a time; median run %v of simulated time", float64(s.Seeds)/s.Real.Minutes(), workers(c), s.Median().Round(100*time.Millisecond))
 	row("scheduler", "%d steps, %.2f million a second, %d starvations", x.Stats.Steps, float64(x.Stats.Steps)/s.Real.Seconds()/1e6, x.Stats.Starved)
 	row("process crashes", "%d; seeds without one: %d", x.Stats.ProcessCrashes, s.WithoutProcessCrash)
 	row("lying disks", "%d seeds ended early", s.Conceded)
 	row("power losses", "%d", x.Stats.PowerLosses)
 	row("crashes in recovery", "%d", x.RecoveryCrashes)
 	row("graceful stops", "%d", x.GracefulStops)
-	row("disk", "%d calls, %d stalls, %d unsynced sectors lost, %d writes torn, %d names lost, %d writes cut by a crash", x.Stats.DiskOps, x.Stats.Stalls, x.Stats.Losses.SectorsLost, x.Stats.Losses.TornWrites, x.Stats.Losses.NamesLost, x.Stats.PartialWrites)
-	row("messages", "%d tried, %d accepted, %d acked", x.Tried, x.Accepted, x.Acked)
-	row("engine", "%d commits, %d leases, %d deliveries seen by clients; at rest and checked %d times", x.Commits, x.Leases, x.Delivered, x.Quiets)
+	row("disk", "%d calls, %d stalls, %d unsynced sectors lost, %d writes torn, %d directory entries lost, %d writes cut by a crash", x.Stats.DiskOps, x.Stats.Stalls, x.Stats.Losses.SectorsLost, x.Stats.Losses.TornWrites, x.Stats.Losses.NamesLost, x.Stats.PartialWrites)
+	row("messages", "%d attempted, %d accepted, %d acked", x.Tried, x.Accepted, x.Acked)
+	row("engine", "%d commits, %d leases, %d deliveries seen by clients; %d quiescence checks", x.Commits, x.Leases, x.Delivered, x.Quiets)
 	row("redeliveries", "%s", counts(x.Causes))
-	row("porcupine", "%d histories of stored copies legal, %d not decided", x.Histories, x.UnknownHistories)
-	row("rotten records", "%d given up", x.Corrupt)
+	row("porcupine", "%d histories linearizable, %d timed out", x.Histories, x.UnknownHistories)
+	row("corrupt records", "%d skipped", x.Corrupt)
 	t.Flush()
 	return b.String()
 }
@@ -70,7 +72,7 @@ func counts(m map[string]int) string {
 	return strings.Join(parts, ", ")
 }
 
-// workers returns how many worlds run at a time.
+// workers returns the number of seeds run in parallel.
 func workers(c workload.Campaign) int {
 	if c.Workers > 0 {
 		return c.Workers
@@ -78,8 +80,8 @@ func workers(c workload.Campaign) int {
 	return runtime.GOMAXPROCS(0)
 }
 
-// report is the JSON form of a summary.
-type report struct {
+// campaignJSON is the JSON form of a summary.
+type campaignJSON struct {
 	Seeds    int            `json:"seeds"`
 	Failures []failureJSON  `json:"failures"`
 	Diverged []uint64       `json:"diverged,omitempty"`
@@ -101,9 +103,9 @@ type failureJSON struct {
 	Error string `json:"error"`
 }
 
-func summaryJSON(s workload.Summary) report {
+func summaryJSON(s workload.Summary) campaignJSON {
 	x := s.Total
-	r := report{
+	r := campaignJSON{
 		Seeds: s.Seeds, Failures: []failureJSON{}, Diverged: s.Diverged, RealS: s.Real.Seconds(), SimS: s.Simulated.Seconds(),
 		Steps: x.Stats.Steps, Crashes: x.Stats.ProcessCrashes, Power: x.Stats.PowerLosses, Recovery: x.RecoveryCrashes,
 		Torn: x.Stats.Losses.TornWrites, Accepted: x.Accepted, Acked: x.Acked, Causes: x.Causes, Goals: x.Goals,

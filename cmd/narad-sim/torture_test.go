@@ -12,7 +12,8 @@ import (
 )
 
 func TestTortureFlags(t *testing.T) {
-	f, err := parseTorture([]string{"-kills", "3", "-seed", "9", "-topics", "2"})
+	var f tortureFlags
+	err := parseInto(&f, []string{"-kills", "3", "-seed", "9", "-topics", "2"})
 	require.NoError(t, err)
 	require.Equal(t, 3, f.config.Kills)
 	require.Equal(t, 64, f.config.Consumers)
@@ -29,7 +30,7 @@ func TestTortureVerdict(t *testing.T) {
 	f := tortureFlags{report: filepath.Join(t.TempDir(), "report.html")}
 	require.Empty(t, f.verdict(&torture.Report{}, nil).failures)
 	lost := &torture.Report{Violations: []string{"INV-02: <lost>", "INV-02: x", "INV-06: y"}, Undecided: 2}
-	require.Equal(t, []string{"INV-02 in 2 places", "INV-06 in 1 place", "2 histories not decided in time"}, f.verdict(lost, nil).failures)
+	require.Equal(t, []string{"INV-02 in 2 places", "INV-06 in 1 place", "2 history checks timed out"}, f.verdict(lost, nil).failures)
 	require.Equal(t, []string{os.ErrClosed.Error()}, f.verdict(nil, os.ErrClosed).failures)
 
 	require.NoError(t, f.writeReport(nil))

@@ -2,8 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
-	"flag"
 	"fmt"
 	"io"
 	"maps"
@@ -14,6 +12,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/dustin/go-humanize/english"
 
 	"narad/sim/workload"
 )
@@ -26,16 +26,16 @@ const (
 	exitInterrupted = 128 + int(syscall.SIGINT) // interrupted before any failure
 )
 
-// verdict is the end of a command: one line with ok or FAIL, and one with the command to run next.
+// verdict is a command's final output: a line with ok or FAIL, and the command to run next.
 type verdict struct {
-	what        string        // the subject: "300 seeds"
-	took        time.Duration // the whole duration
-	failures    []string      // a few words for each; none: ok
-	next        string        // the command that explains the first failure
-	interrupted bool          // the command was interrupted before its end
+	what        string // what was tested, such as "300 seeds"
+	took        time.Duration
+	failures    []string // a few words per failure; empty on success
+	next        string   // the command that explains the first failure
+	interrupted bool
 }
 
-// write prints the last lines of a command and returns its exit status.
+// write prints the verdict and returns the exit status.
 func (v verdict) write(to io.Writer) int {
 	took := v.took.Round(100 * time.Millisecond)
 	switch {
@@ -53,10 +53,10 @@ func (v verdict) write(to io.Writer) int {
 	return exitOK
 }
 
-// rule finds the name of the check in an error.
+// rule matches a requirement ID.
 var rule = regexp.MustCompile(`\b(INV|AVL|API|ORD|COM|CON|INF|LOG|PUMP|REC|WAL|Q)-\d+\b`)
 
-// kindOf returns the violated rule of a failure, or else a short form of its text.
+// kindOf returns the ID of the violated requirement, or else an abbreviation of the error.
 func kindOf(err error) string {
 	if id := rule.FindString(err.Error()); id != "" {
 		return id
@@ -72,48 +72,38 @@ func tally(kinds []string, unit string) (lines []string) {
 		count[k]++
 	}
 	for _, k := range slices.Sorted(maps.Keys(count)) {
-		lines = append(lines, fmt.Sprintf("%s in %s", k, plural(count[k], unit)))
+		lines = append(lines, fmt.Sprintf("%s in %s", k, english.Plural(count[k], unit, "")))
 	}
 	return lines
 }
 
-func plural(n int, what string) string {
-	if n == 1 {
-		return "1 " + what
-	}
-	return fmt.Sprintf("%d %ss", n, what)
-}
-
-// untilInterrupt returns a context that ends with the first SIGINT or SIGTERM. A second one ends
-// the process at once.
+// untilInterrupt returns a context that is cancelled by the first SIGINT or SIGTERM. A second
+// signal kills the process.
 func untilInterrupt() (context.Context, context.CancelFunc) {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	context.AfterFunc(ctx, stop)
 	return ctx, stop
 }
 
-// finishing prints the work that delays the command after an interrupt. done cancels it.
-func finishing(ctx context.Context, what string) (done func() bool) {
+// announceInterrupt tells the user what the command is waiting for once ctx is cancelled, unless
+// stop is called first.
+func announceInterrupt(ctx context.Context, p *progress, what string) (stop func() bool) {
 	return context.AfterFunc(ctx, func() {
-		clearLine()
-		const text = "interrupted: waiting for the end of %s; press Ctrl-C again to stop at once\n"
-		fmt.Fprintf(os.Stderr, text, what)
+		p.clear()
+		fmt.Fprintf(os.Stderr, "interrupted: waiting for %s to finish; press Ctrl-C again to exit now\n", what)
 	})
 }
 
-// wrongUse reports wrong arguments and returns the exit status. A request for help is no error.
-func wrongUse(command string, err error) int {
-	if errors.Is(err, flag.ErrHelp) {
-		return exitOK
-	}
-	fmt.Fprintf(os.Stderr, "%s: %v\nTry \"%[1]s -h\".\n", command, err)
+// usageError prints err with a pointer to the help, and returns exitUsage.
+func usageError(command string, err error) int {
+	fmt.Fprintf(os.Stderr, "%s: %v\nRun \"%[1]s --help\" for usage.\n", command, err)
 	return exitUsage
 }
 
-// campaignVerdict sums up a campaign. missed are the required goals that it did not reach.
+// campaignVerdict summarizes a campaign. missed lists the required goals that it did not reach.
 func campaignVerdict(s workload.Summary, c workload.Campaign, missed []string) verdict {
 	s.Seeds += c.Earlier()
-	v := verdict{what: plural(s.Seeds, "seed"), took: s.Real, interrupted: s.Stopped}
+	v := verdict{what: english.Plural(s.Seeds, "seed", ""), took: s.Real, interrupted: s.Stopped}
 	if s.Seeds < c.Seeds {
 		v.what = fmt.Sprintf("%d of %d seeds", s.Seeds, c.Seeds)
 	}
@@ -126,20 +116,20 @@ func campaignVerdict(s workload.Summary, c workload.Campaign, missed []string) v
 	}
 	if n := len(s.Diverged); n > 0 {
 		again := fmt.Sprintf("-seeds 1 -first %d -twice", s.Diverged[0])
-		v.fail(reproduceIn(again, c.Profile), "two runs differ in "+plural(n, "seed"))
+		v.fail(reproduceIn(again, c.Profile), "nondeterminism in "+english.Plural(n, "seed", ""))
 	}
 	if n := len(s.Undecided); n > 0 {
-		v.fail(reproduce(s.Undecided[0], c.Profile), "histories not decided in time in "+plural(n, "seed"))
+		v.fail(reproduce(s.Undecided[0], c.Profile), "history check timed out in "+english.Plural(n, "seed", ""))
 	}
 	if len(missed) > 0 {
 		again := fmt.Sprintf("-first %d -seeds %d -tables", c.First, c.Seeds)
-		text := plural(len(missed), "goal") + " never reached: " + strings.Join(missed, ", ")
+		text := english.Plural(len(missed), "goal", "") + " never reached: " + strings.Join(missed, ", ")
 		v.fail(reproduceIn(again, c.Profile), text)
 	}
 	return v
 }
 
-// fail adds failures. The first call decides the next command.
+// fail adds failures. The first call sets the suggested next command.
 func (v *verdict) fail(next string, failures ...string) {
 	v.failures = append(v.failures, failures...)
 	if v.next == "" {

@@ -13,8 +13,8 @@ import (
 	"narad/sim/workload"
 )
 
-// ends returns the last lines of a command and its exit status.
-func ends(v verdict) (string, int) {
+// render returns the last lines of a command and its exit status.
+func render(v verdict) (string, int) {
 	var b strings.Builder
 	code := v.write(&b)
 	return b.String(), code
@@ -25,7 +25,7 @@ func ends(v verdict) (string, int) {
 func TestCampaignVerdict(t *testing.T) {
 	c := workload.Campaign{First: 1, Seeds: 300, Profile: workload.NodeProfile}
 	s := workload.Summary{Seeds: 300, Real: 11230 * time.Millisecond}
-	text, code := ends(campaignVerdict(s, c, nil))
+	text, code := render(campaignVerdict(s, c, nil))
 	require.Equal(t, "ok    300 seeds in 11.2s\n", text)
 	require.Equal(t, exitOK, code)
 
@@ -34,21 +34,21 @@ func TestCampaignVerdict(t *testing.T) {
 		{Seed: 7, Err: errors.New("n1: INV-07: offset 3 leased")},
 		{Seed: 99, Err: &model.Violation{Invariant: "INV-02", Detail: "record 3 was lost"}},
 	}
-	text, code = ends(campaignVerdict(s, c, nil))
+	text, code = render(campaignVerdict(s, c, nil))
 	require.Equal(t, "FAIL  300 seeds in 11.2s: INV-02 in 2 seeds, INV-07 in 1 seed\nnext  go run ./cmd/narad-sim -seed 13 -explain\n", text)
 	require.Equal(t, exitFailed, code)
 
 	s.Failures, s.Diverged = nil, []uint64{5}
-	text, _ = ends(campaignVerdict(s, c, []string{"S-01"}))
-	require.Equal(t, "FAIL  300 seeds in 11.2s: two runs differ in 1 seed, 1 goal never reached: S-01\nnext  go run ./cmd/narad-sim -seeds 1 -first 5 -twice\n", text)
+	text, _ = render(campaignVerdict(s, c, []string{"S-01"}))
+	require.Equal(t, "FAIL  300 seeds in 11.2s: nondeterminism in 1 seed, 1 goal never reached: S-01\nnext  go run ./cmd/narad-sim -seeds 1 -first 5 -twice\n", text)
 
 	s.Diverged, s.Seeds, s.Stopped = nil, 120, true
-	text, code = ends(campaignVerdict(s, c, nil))
+	text, code = render(campaignVerdict(s, c, nil))
 	require.Equal(t, "stopped  120 of 300 seeds in 11.2s: nothing failed so far\n", text)
 	require.Equal(t, exitInterrupted, code)
 }
 
-// An interrupted campaign returns its results so far, without waiting for the worlds in progress.
+// An interrupted campaign returns its results so far, without waiting for the runs in progress.
 func TestCampaignStops(t *testing.T) {
 	stop := make(chan struct{})
 	c := workload.Campaign{First: 1, Seeds: 1 << 40, Workers: 2, Profile: workload.NodeProfile, Stop: stop}
@@ -63,7 +63,7 @@ func TestCampaignStops(t *testing.T) {
 }
 
 func TestMutantVerdict(t *testing.T) {
-	text, code := ends(mutantVerdict([]mutants.Outcome{{Name: "a", Caught: true}, {Name: "b"}}, 2))
-	require.Equal(t, "FAIL  1 of 2 mutants caught in 0s: b was not\nnext  go run ./cmd/narad-sim mutants -only b\n", text)
+	text, code := render(mutantVerdict([]mutants.Outcome{{Name: "a", Caught: true}, {Name: "b"}}, 2))
+	require.Equal(t, "FAIL  1 of 2 mutants caught in 0s: b survived\nnext  go run ./cmd/narad-sim mutants -only b\n", text)
 	require.Equal(t, exitFailed, code)
 }

@@ -1,0 +1,118 @@
+package main
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+)
+
+// options are the flags of one command.
+type options interface {
+	register(*pflag.FlagSet)
+	validate(*pflag.FlagSet) error // checks the parsed flags and derives the remaining fields
+	run() (exitStatus int)
+}
+
+// execute runs a command line and returns the exit status.
+func execute(args []string) (status int) {
+	root := newRootCommand(&status)
+	root.SetArgs(doubleDashes(root, args))
+	if cmd, err := root.ExecuteC(); err != nil {
+		return usageError(cmd.CommandPath(), err)
+	}
+	return status
+}
+
+// newRootCommand builds the command tree. The command that runs stores its exit status in status.
+func newRootCommand(status *int) *cobra.Command {
+	bind := func(o options, cmd *cobra.Command) *cobra.Command {
+		o.register(cmd.Flags())
+		cmd.Flags().SortFlags = false
+		cmd.Args = cobra.NoArgs
+		cmd.PreRunE = func(*cobra.Command, []string) error { return o.validate(cmd.Flags()) }
+		cmd.Run = func(*cobra.Command, []string) { *status = o.run() }
+		return cmd
+	}
+	root := bind(&flags{}, &cobra.Command{
+		Use:   "narad-sim",
+		Short: "Test Narad under deterministic simulation",
+		Long: `Run real engines in a deterministic simulator that injects crashes, power
+losses, stalls and disk faults, and check every invariant. The same seed always
+produces the same run. Without flags, narad-sim runs the node profile over the
+default seeds on all cores.
+
+Ctrl-C prints the results so far. The exit status is 0 on success, 1 after a
+violation, 2 for a usage error, and 130 if interrupted before any violation.
+Flags may be written with one dash or two: -seed 42 is --seed 42.`,
+		Example: `  narad-sim --profile cluster --seeds 10000 --resume FILE
+  narad-sim --twice                        # check determinism
+  narad-sim --seed 42                      # replay a seed with its event log
+  narad-sim --seed 42 --shrink -o min.json # minimize a failure
+  narad-sim --plan min.json --explain      # show the events that led to it`,
+		SilenceErrors: true,
+		SilenceUsage:  true,
+	})
+	root.AddCommand(bind(&mutantFlags{}, &cobra.Command{
+		Use:   "mutants",
+		Short: "Inject known bugs and report which check catches each",
+		Long: `Apply the patches in the mutant catalogue one at a time, run the simulator or
+the tests that the patch names, and report which check catches the bug. A mutant
+that survives is a failure. Run this inside the module; it needs the go command.`,
+		Example: `  narad-sim mutants --list
+  narad-sim mutants --only ack-by-offset
+  narad-sim mutants --part 0/4    # the first of four shards
+  narad-sim mutants --refresh     # update the patches after a refactoring`,
+	}), bind(&realfsFlags{}, &cobra.Command{
+		Use:   "realfs",
+		Short: "Crash-test engines on a real file system",
+		Long: `Run an engine under load on a real file system, capture the disk images that a
+kill or a power loss could leave at random crash points, and check that each one
+recovers correctly. A failing image is kept and can be rechecked with --image.`,
+		Example: `  narad-sim realfs --rounds 100 --dir /mnt/xfs
+  narad-sim realfs --image DIR`,
+	}), bind(&tortureFlags{}, &cobra.Command{
+		Use:   "torture",
+		Short: "Kill real servers under client load",
+		Long: `Run the narad binary, as a single node or a cluster, while producers and
+consumers use it over HTTP. Kill, pause and stop it repeatedly, then check the
+clients' history for lost messages and other violations.`,
+		Example: `  narad-sim torture --kills 20 --report torture.html
+  narad-sim torture --nodes 3 --plan rolling`,
+	}))
+	return root
+}
+
+// doubleDashes translates the syntax of package flag, which reproduction commands and scripts use,
+// to that of pflag: -seed becomes --seed, and --o becomes -o. Flag values are left alone.
+func doubleDashes(root *cobra.Command, args []string) []string {
+	args = append([]string{}, args...) // never nil, or cobra would read os.Args
+	set := root.Flags()
+	if len(args) > 0 {
+		if strings.HasPrefix(args[0], cobra.ShellCompRequestCmd) {
+			return args
+		}
+		named := func(c *cobra.Command) bool { return c.Name() == args[0] }
+		if i := slices.IndexFunc(root.Commands(), named); i >= 0 {
+			set = root.Commands()[i].Flags()
+		}
+	}
+	for i := 0; i < len(args) && args[i] != "--"; i++ {
+		arg, isFlag := strings.CutPrefix(args[i], "-")
+		if !isFlag || arg == "" {
+			continue
+		}
+		arg = strings.TrimPrefix(arg, "-")
+		name, _, hasValue := strings.Cut(arg, "=")
+		dashes, lookup := "--", set.Lookup
+		if len(name) == 1 {
+			dashes, lookup = "-", set.ShorthandLookup
+		}
+		args[i] = dashes + arg
+		if f := lookup(name); f != nil && f.NoOptDefVal == "" && !hasValue {
+			i++ // skip the value, which may start with a dash
+		}
+	}
+	return args
+}
