@@ -22,7 +22,7 @@ var found = event.TopicOpened{Topic: engine.Topic{Name: "t", Partitions: 1, Visi
 
 func logged(v segment.Event) engine.Event { return event.Log{Key: key, Event: v} }
 
-// ask passes an empty answer to the checker, as a client that asked now would.
+// ask passes an empty response to the checker, as a client that asked now would.
 func ask(w *sim.World, n *Node) {
 	if err := n.Empty("t", engine.AnyPartition, w.Now()); err != nil {
 		w.Fail(err)

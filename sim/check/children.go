@@ -12,38 +12,38 @@ import (
 	"narad/sim/model"
 )
 
-// Children checks INV-33 for the children of one topic. The disks say which records parent and
-// child have. The events of fan-out are claims, which are compared with them.
+// Children checks INV-33 for one topic's children. It reads the parent's and children's records
+// from the disks, and verifies fan-out events against them.
 type Children struct {
-	nodes  *Nodes
-	parent string
-	links  []*link // also the ones that have ended
-	kids   map[string]*kid
-	last   map[stream]uint64
-	born   map[*Copy]env.Instant // true time at which a record of the parent became visible
+	nodes    *Nodes
+	parent   string
+	links    []*link // includes detached links
+	children map[string]*childShadow
+	last     map[stream]uint64
+	born     map[*Copy]env.Instant // true time at which each parent record became visible
 	// A promoted copy may repeat records. A dead node may deliver old messages after an attach.
 	promoted, died bool
-	moved          bool // a partition of the parent has
+	moved          bool // a parent partition has moved
 }
 
-// link is the truth about one attach.
+// link is the ground truth for one attach.
 type link struct {
 	metastore.Link
-	asked env.Instant // no later than the request
+	asked env.Instant // at or before the attach request
 	ended bool
-	owed  []*Copy // of the parent, since the attach
+	owed  []*Copy // parent records stored since the attach
 	sent  map[*Copy]bool
 }
 
-// kid is the truth about one name of a child.
-type kid struct {
-	asked  env.Instant     // of the oldest attach that may still succeed; Forever: none
-	closed bool            // all nodes know that it has no link
+// childShadow is the ground truth for one child name.
+type childShadow struct {
+	asked  env.Instant     // oldest attach that may still succeed, or Forever
+	closed bool            // every node knows that it is detached
 	copies map[int][]*Copy // by message
-	again  map[int]bool    // messages that a former owner produces again
+	again  map[int]bool    // messages that a former owner re-ingests
 }
 
-// stream is the way from one partition of the parent to one of a child.
+// stream is the flow from one parent partition to one child partition.
 type stream struct {
 	source uint32
 	to     incKey
@@ -51,30 +51,30 @@ type stream struct {
 
 // NewChildren returns the checker for a parent and the names that its children may have.
 func NewChildren(nodes *Nodes, parent string, names []string) *Children {
-	c := &Children{nodes: nodes, parent: parent, kids: map[string]*kid{}, last: map[stream]uint64{}}
+	c := &Children{nodes: nodes, parent: parent, children: map[string]*childShadow{}, last: map[stream]uint64{}}
 	c.born = map[*Copy]env.Instant{}
 	for _, name := range names {
-		c.kids[name] = &kid{asked: env.Forever, copies: map[int][]*Copy{}, again: map[int]bool{}}
+		c.children[name] = &childShadow{asked: env.Forever, copies: map[int][]*Copy{}, again: map[int]bool{}}
 	}
 	return c
 }
 
-// Observer returns the functions through which the checker follows the cluster.
+// Observer returns the callbacks that feed the checker.
 func (c *Children) Observer() Observer {
 	return Observer{Event: c.see, Committed: c.committed, Stored: c.stored}
 }
 
-// Attaching records the beginning of an attach. Call the result if its outcome is known.
+// Attaching records the start of an attach. Call the returned function if the outcome is known.
 func (c *Children) Attaching(child string) (answered func()) {
-	k := c.kids[child]
+	k := c.children[child]
 	before := k.asked
 	k.asked = min(before, c.nodes.now())
 	return func() { k.asked = before }
 }
 
-// Detached records the answer to a detach.
+// Detached records the response to a detach.
 func (c *Children) Detached(child string, asked env.Instant) {
-	c.kids[child].closed = c.nodes.Calm(asked) && c.nodes.state.Parent(child) == ""
+	c.children[child].closed = c.nodes.Calm(asked) && c.nodes.state.Parent(child) == ""
 }
 
 func (c *Children) fail(format string, args ...any) {
@@ -94,7 +94,7 @@ func (c *Children) committed(_, state *metastore.State) {
 		l.ended = now.Epoch != l.Epoch
 	}
 	for _, l := range state.Children(c.parent) {
-		if k := c.kids[l.Child]; c.link(l.Epoch) == nil {
+		if k := c.children[l.Child]; c.link(l.Epoch) == nil {
 			c.links, k.closed = append(c.links, &link{Link: l, asked: k.asked, sent: map[*Copy]bool{}}), false
 			if len(k.copies) > 0 {
 				c.nodes.Goal("INV-33 attached again")
@@ -111,7 +111,7 @@ func (c *Children) committed(_, state *metastore.State) {
 }
 
 func (c *Children) stored(k *Copy) {
-	if child := c.kids[k.Key.Topic]; child != nil {
+	if child := c.children[k.Key.Topic]; child != nil {
 		c.storedInChild(child, k)
 		child.copies[k.Message] = append(child.copies[k.Message], k)
 	}
@@ -122,33 +122,33 @@ func (c *Children) stored(k *Copy) {
 	}
 }
 
-// isCopyOf reports whether a record of a child equals a record of the parent, and names its offset.
+// isCopyOf reports whether the child record k equals the parent record and refers to its offset.
 func (k *Copy) isCopyOf(of *Copy) bool {
 	return k.Origin.Seq == uint64(of.Offset) && bytes.Equal(k.Record.Key, of.Record.Key) &&
 		bytes.Equal(k.Record.Payload, of.Record.Payload)
 }
 
-// storedInChild checks that a record comes from the parent, once, in order, and during a link.
-func (c *Children) storedInChild(child *kid, k *Copy) {
+// storedInChild checks that a record comes from the parent once, in order, and while attached.
+func (c *Children) storedInChild(child *childShadow, k *Copy) {
 	if k.Message < 0 {
-		c.fail("%v is no message of a client", k)
+		c.fail("%v was not produced by any client", k)
 		return
 	}
 	twins, originals := child.copies[k.Message], c.nodes.Messages.list[k.Message].stored
 	if k.Behind || child.again[k.Message] || slices.ContainsFunc(twins, func(t *Copy) bool { return t.Behind }) {
-		return // its old owner produces it again (FAIL-27)
+		return // re-ingested by its former owner (FAIL-27)
 	}
 	kept := slices.DeleteFunc(slices.Clone(twins), func(t *Copy) bool { return t.Node.destroyed })
 	way := stream{k.Origin.Source(), k.home()}
 	switch {
 	case !slices.ContainsFunc(originals, k.isCopyOf):
-		c.fail("%v equals no record of the parent; message %d is at %v", k, k.Message, originals)
+		c.fail("%v matches no parent record; message %d is at %v", k, k.Message, originals)
 	case child.closed:
-		c.fail("%v came after the answer to the detach", k)
+		c.fail("%v was stored after the detach was acknowledged", k)
 	case len(kept) >= len(originals) && !c.promoted:
-		c.fail("message %d is at %v. The child has it at %v, and once more as %v", k.Message, originals, kept, k)
+		c.fail("duplicate in child: message %d is at %v in the parent, at %v in the child, and again at %v", k.Message, originals, kept, k)
 	case k.Origin.Seq < c.last[way] && len(twins) == 0:
-		c.fail("%v is offset %d of the parent, and came after offset %d", k, k.Origin.Seq, c.last[way])
+		c.fail("%v is out of order: parent offset %d arrived after offset %d", k, k.Origin.Seq, c.last[way])
 	}
 	c.last[way] = k.Origin.Seq
 }
@@ -157,8 +157,8 @@ func (c *Children) see(n *Node, event any) {
 	switch v := event.(type) {
 	case move.Reproducing:
 		for _, m := range v.Messages {
-			if id, _ := MessageID(m.Payload); c.kids[v.Place.Topic] != nil {
-				c.kids[v.Place.Topic].again[id] = true
+			if id, _ := MessageID(m.Payload); c.children[v.Place.Topic] != nil {
+				c.children[v.Place.Topic].again[id] = true
 			}
 		}
 	case fanout.Sending:
@@ -168,15 +168,15 @@ func (c *Children) see(n *Node, event any) {
 	case fanout.Copied:
 		for _, k := range recordsAt(n, v.Cursor, v.From, v.Below) {
 			if l := c.link(v.Epoch); !l.ended && !c.has(l, k) { // FAN-14
-				c.fail("the cursor of %s passed %v, which the child lacks", v.Child, k)
+				c.fail("the cursor for %s advanced past %v, which the child does not have", v.Child, k)
 			}
 		}
-	case fanout.Dropped: // FAN-06: these worlds are too short for retention, and no bit rots
-		c.fail("%s skipped offsets %d to %d of %v, which were not gone", v.Child, v.From, v.Below-1, v.Parent)
+	case fanout.Dropped: // FAN-06: these runs are too short for retention and have no bit rot
+		c.fail("%s skipped offsets %d to %d of %v, which still exist", v.Child, v.From, v.Below-1, v.Parent)
 	}
 }
 
-// recordsAt returns a range of the parent's partition as a node has it.
+// recordsAt returns a range of the parent partition's records on node n.
 func recordsAt(n *Node, c fanout.Cursor, from, below int64) []*Copy {
 	p := n.cycle.all[homeAt(c.Parent)]
 	if p == nil || below > int64(len(p.records)) {
@@ -193,22 +193,23 @@ func (c *Children) sending(n *Node, l *link, k *Copy) {
 	l.sent[k] = true
 	if l.DelayMs > 0 {
 		c.nodes.Goal("INV-33 delayed")
-		// The commit time of a moved record is from another clock. Clocks also run a little fast.
+		// A moved record was timestamped by another node's clock. Clocks may also run slightly
+		// fast.
 		waited := c.moved && c.nodes.now().Sub(c.born[k]).Milliseconds() >= l.DelayMs*99/100
 		if age := n.Machine.Wall().UnixMilli() - k.Record.CommittedMs; age <= l.DelayMs && !waited {
-			c.fail("%v goes to %s after %d ms; the delay is %d ms", k, l.Child, age, l.DelayMs)
+			c.fail("%v was sent to %s after %d ms, but the delay is %d ms", k, l.Child, age, l.DelayMs)
 		}
 	}
 	e := &c.nodes.Messages.list[k.Message]
 	plain := e.attempts == 1 && len(e.stored) == 1 && e.receipt != nil && e.receipt.sure &&
 		!e.receipt.node.destroyed && !c.died
 	if plain && e.open == 0 && e.answered < int64(l.asked) {
-		c.fail("message %d was accepted before the attach of %s, and is sent to it", k.Message, l.Child)
+		c.fail("message %d was accepted before %s was attached, but was sent to it", k.Message, l.Child)
 	}
 }
 
 func (c *Children) has(l *link, of *Copy) bool {
-	copies := c.kids[l.Child].copies[of.Message]
+	copies := c.children[l.Child].copies[of.Message]
 	return slices.ContainsFunc(copies, func(k *Copy) bool { return k.isCopyOf(of) })
 }
 
@@ -220,7 +221,7 @@ func (c *Children) Pending() string {
 			return l.ended || k.Incarnation != parent.ID || k.Node.destroyed || k.Behind || c.has(l, k)
 		})
 		if len(l.owed) > 0 {
-			return fmt.Sprintf("the child %s lacks %v (INV-33)", l.Child, l.owed[0])
+			return fmt.Sprintf("child %s is missing %v (INV-33)", l.Child, l.owed[0])
 		}
 	}
 	return ""

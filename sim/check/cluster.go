@@ -14,50 +14,51 @@ import (
 	"narad/sim"
 )
 
-// Nodes checks the promises that no single node can keep. Each volume of the cluster has a [Node]
-// for its local promises. The committed state of the metastore is the truth about topics and
-// owners, and the disks are the truth about stored messages.
+// Nodes checks the invariants that span nodes. Each volume in the cluster has a [Node] for its
+// local invariants. The committed metastore state is the ground truth for topics and owners, and
+// the disks are the ground truth for stored messages.
 type Nodes struct {
 	World    *sim.World
 	Messages *Messages
-	// Prompt is set if no disk stalls, no link is slow and no task is held without a
-	// [Nodes.Disturb]. Only then can the checks demand times, and causes for errors.
+	// Prompt is set if every disk stall, slow link and delayed task is announced with
+	// [Nodes.Disturb]. Only then can the checks enforce time bounds and require a cause for each
+	// error.
 	Prompt bool
 
-	all       []*Node // also the ones of destroyed volumes
-	observers []Observer
-	state     *metastore.State
-	changedAt env.Instant // of the newest change
-	lives     map[topicKey]*life
-	names     map[string]*nameShadow
-	homes     map[incKey]*home
-	origins   map[record.Origin][]*Copy
-	detours   map[stray]bool
-	leases    map[base.Nonce]*grant
-	newest    map[keyOfTopic]*Copy // the stored message of each key that was sent last
-	disturbed map[string]*disturbance
+	all          []*Node // includes destroyed volumes
+	observers    []Observer
+	state        *metastore.State
+	changedAt    env.Instant // time of the latest metastore change
+	incarnations map[topicKey]*topicIncarnation
+	names        map[string]*nameShadow
+	homes        map[incKey]*home
+	origins      map[record.Origin][]*Copy
+	reroutes     map[rerouteKey]bool
+	leases       map[base.Nonce]*grant
+	newest       map[keyOfTopic]*Copy // per key, the stored message that was sent last
+	disturbed    map[string]*disturbance
 
 	requesters map[string]*requester
 }
 
-// Observer lets further checks follow a cluster. Each function may be nil, and none may park.
+// Observer lets additional checkers follow a cluster. Any function may be nil, and none may block.
 type Observer struct {
-	// Event gets each event of an engine or of a package above it, after the other checks.
+	// Event receives every event from an engine or the layers above it, after the built-in checks.
 	Event func(n *Node, event any)
-	// Committed gets each change of the metastore, before any replica shows it.
+	// Committed receives every metastore change, before any replica applies it.
 	Committed func(before, after *metastore.State)
-	// Stored gets each record when it becomes visible in a partition for the first time.
+	// Stored receives every record when it first becomes visible in a partition.
 	Stored func(*Copy)
-	// Down is called at the end of each life of a node.
+	// Down is called whenever a node crashes or stops.
 	Down func(*Node)
 }
 
-// NewNodes returns the checker of a cluster without nodes.
+// NewNodes returns a checker for an empty cluster.
 func NewNodes(w *sim.World, messages *Messages) *Nodes {
 	return &Nodes{
 		World: w, Messages: messages, state: &metastore.State{},
-		lives: map[topicKey]*life{}, names: map[string]*nameShadow{}, homes: map[incKey]*home{},
-		origins: map[record.Origin][]*Copy{}, detours: map[stray]bool{}, leases: map[base.Nonce]*grant{},
+		incarnations: map[topicKey]*topicIncarnation{}, names: map[string]*nameShadow{}, homes: map[incKey]*home{},
+		origins: map[record.Origin][]*Copy{}, reroutes: map[rerouteKey]bool{}, leases: map[base.Nonce]*grant{},
 		newest: map[keyOfTopic]*Copy{}, disturbed: map[string]*disturbance{},
 		requesters: map[string]*requester{},
 	}
@@ -65,14 +66,14 @@ func NewNodes(w *sim.World, messages *Messages) *Nodes {
 
 // member is the part of a [Node] that only a cluster needs.
 type member struct {
-	cluster   *Nodes // nil: a lone node
+	cluster   *Nodes // nil in single-node mode
 	volume    string
-	destroyed bool   // the volume is gone for good
-	retired   bool   // the node has left the cluster, and was switched off
-	source    uint32 // names its ingress log in origins; 0 until a commit shows it
+	destroyed bool   // the volume is permanently lost
+	retired   bool   // the node has left the cluster and was shut down
+	source    uint32 // its WAL's ID in record origins; 0 until seen in a commit
 }
 
-// Add makes n the checker of a volume of the cluster.
+// Add registers n as the checker for a volume.
 func (c *Nodes) Add(n *Node, volume string) {
 	n.cluster, n.volume = c, volume
 	c.all = append(c.all, n)
@@ -81,14 +82,14 @@ func (c *Nodes) Add(n *Node, volume string) {
 // Observe adds an observer.
 func (c *Nodes) Observe(o Observer) { c.observers = append(c.observers, o) }
 
-// State returns the newest committed state of the metastore.
+// State returns the latest committed metastore state.
 func (c *Nodes) State() *metastore.State { return c.state }
 
 // Goal records that a situation was reached.
 func (c *Nodes) Goal(name string) { c.all[0].Goal(name) }
 
-// Destroy records that the volume is gone for good. A lost volume excuses the loss of the messages
-// whose only copy it had (FAIL-17).
+// Destroy records that the volume is permanently lost. This excuses the loss of messages whose only
+// copy was on it (FAIL-17).
 func (n *Node) Destroy() {
 	n.destroyed = true
 	for _, p := range n.order {
@@ -96,15 +97,14 @@ func (n *Node) Destroy() {
 	}
 }
 
-// Retire records that the node has left the cluster and is switched off. A departure excuses no
-// loss.
+// Retire records that the node has left the cluster and is shut down. This excuses no loss.
 func (n *Node) Retire() { n.retired = true }
 
 // ListenAbove returns the listener for the packages above the engine. Call it after [Node.Listen].
 func (n *Node) ListenAbove() func(any) {
-	life := n.life
+	run := n.run
 	return func(v any) {
-		if life != n.life {
+		if run != n.run {
 			return
 		}
 		if n.World.Logging() {
@@ -113,13 +113,13 @@ func (n *Node) ListenAbove() func(any) {
 		n.seeForwarding(v)
 		n.seeRequester(v)
 		if v, is := v.(move.Reproducing); is {
-			n.reproduces(v)
+			n.reingests(v)
 		}
 		n.cluster.tell(n, v)
 	}
 }
 
-// see gets an event of an engine, after the checks of its node.
+// see handles an engine event after the node's own checks.
 func (c *Nodes) see(n *Node, v engine.Event) {
 	c.seeStored(n, v)
 	c.seeOwner(n, v)
@@ -134,7 +134,7 @@ func (c *Nodes) tell(n *Node, v any) {
 	}
 }
 
-// down handles the end of a life. A lone node has a nil cluster.
+// down handles a crash or stop. c is nil in single-node mode.
 func (c *Nodes) down(n *Node) {
 	if c == nil {
 		return
@@ -146,7 +146,7 @@ func (c *Nodes) down(n *Node) {
 	}
 }
 
-// Committed takes a change of the metastore.
+// Committed records a metastore change.
 func (c *Nodes) Committed(before, after *metastore.State) {
 	c.state, c.changedAt = after, c.now()
 	c.followTopics(before)
@@ -159,7 +159,7 @@ func (c *Nodes) Committed(before, after *metastore.State) {
 	}
 }
 
-// Pending describes the work that is left before each accepted message is acked, or returns "".
+// Pending describes the work remaining until every accepted message is acked, or returns "".
 func (c *Nodes) Pending() string {
 	var left []string
 	for _, n := range c.all {
@@ -170,7 +170,7 @@ func (c *Nodes) Pending() string {
 	for _, topic := range c.state.TopicNames() {
 		for i, a := range c.state.Assignments(topic) {
 			if a.Target != "" {
-				left = append(left, fmt.Sprintf("%s/%d moves from %s to %s", topic, i, a.Owner, a.Target))
+				left = append(left, fmt.Sprintf("%s/%d is moving from %s to %s", topic, i, a.Owner, a.Target))
 			}
 		}
 	}

@@ -14,20 +14,20 @@ import (
 	"narad/sim/model"
 )
 
-// In a cluster the node that accepts a message is not the node that stores it. So the checks read
-// each record from the disk of its owner, and compare the reports of the dispatchers with that.
+// In a cluster, one node may accept a message and another store it. These checks therefore read
+// each record from its owner's disk and verify the dispatchers' reports against it.
 
-// Copy is a record of a partition. It stays the same Copy when its partition moves.
+// Copy is a record in a partition. It keeps its identity when the partition moves.
 type Copy struct {
 	Key         engine.Key
 	Incarnation base.Incarnation
 	Offset      int64
 	Record      record.Record
 	Origin      record.Origin
-	Message     int   // its number in [Messages]; -1 if the payload has none
-	Node        *Node // of the volume that has it now
+	Message     int   // ID in [Messages], or -1 if the payload has none
+	Node        *Node // the volume that currently holds it
 	Acked       bool  // an owner has accepted an ack
-	// Behind is set if a promotion went on without it. Its node produces it again when it returns.
+	// Behind is set if a promotion left the record behind. Its node re-ingests it on returning.
 	Behind bool
 
 	since uint64 // Assignment.Since of the owner that stored it
@@ -40,8 +40,8 @@ func (k *Copy) String() string {
 	return fmt.Sprintf("%s %s/%d offset %d", k.Node.name, k.Key.Topic, k.Key.Partition, k.Offset)
 }
 
-// stray is the attempt to commit a record elsewhere than it was accepted for.
-type stray struct {
+// rerouteKey identifies an attempt to commit a record to a partition other than its original one.
+type rerouteKey struct {
 	seq uint64
 	to  incKey
 }
@@ -80,11 +80,11 @@ func (c *Nodes) seeStored(n *Node, v engine.Event) {
 
 func (c *Nodes) allow(seqs []uint64, to incKey) {
 	for _, seq := range seqs {
-		c.detours[stray{seq, to}] = true
+		c.reroutes[rerouteKey{seq, to}] = true
 	}
 }
 
-// readCopies reads the unknown records below next. They are in the last bytes of the log.
+// readCopies reads the records below next that it has not seen yet, from the log's last bytes.
 func (n *Node) readCopies(p *partition, next, last int64) {
 	for have := int64(len(p.records)); have < next && !p.gone; have = int64(len(p.records)) {
 		path, size := n.newest(p.directory(), logSuffix, uint64(have))
@@ -94,7 +94,7 @@ func (n *Node) readCopies(p *partition, next, last int64) {
 		}
 		n.readFrames(p, b[:n.look(path, size-int64(len(b)), b)], next)
 		if int64(len(p.records)) == have {
-			n.failPart(p, model.Violate("INV-04", "offset %d is visible, and the disk does not have it", have))
+			n.failPart(p, model.Violate("INV-04", "offset %d is visible but not on disk", have))
 			return
 		}
 	}
@@ -125,7 +125,7 @@ func (n *Node) readFrames(p *partition, b []byte, next int64) {
 	}
 }
 
-// stored takes a new record. Observers judge the records of topics that no client produces to.
+// stored registers a new record. Observers check records in topics that no client produces to.
 func (c *Nodes) stored(p *partition, k *Copy) {
 	if id, err := MessageID(k.Record.Payload); err == nil && id < len(c.Messages.list) {
 		k.Message = id
@@ -146,16 +146,16 @@ func (c *Nodes) stored(p *partition, k *Copy) {
 	}
 }
 
-// causeOf checks that a copy has a cause (INV-15, WAL-20, DEL-11). The first copy of a record needs
-// a produce. A further one needs a detour, or the loss of the first one by its partition.
+// causeOf checks that a copy has a cause (INV-15, WAL-20, DEL-11). A record's first copy requires a
+// produce. Any other requires a reroute, or that the partition lost the first.
 func (c *Nodes) causeOf(k *Copy, e *message, p *partition) error {
-	strays := c.strays(k)
+	strays := c.wasRerouted(k)
 	for _, twin := range c.origins[k.Origin] {
 		switch {
-		case twin.home() != k.home() && (strays || c.strays(twin)):
+		case twin.home() != k.home() && (strays || c.wasRerouted(twin)):
 			c.Goal("S-39 rerouted")
 		case twin.home() != k.home(), slices.Contains(p.records, twin):
-			return model.Violate("INV-15", "record %d is stored as %v, and once more as offset %d", k.Origin.Seq, twin, k.Offset)
+			return model.Violate("INV-15", "record %d is stored as %v and again as offset %d", k.Origin.Seq, twin, k.Offset)
 		}
 	}
 	records := map[record.Origin]bool{k.Origin: true}
@@ -167,16 +167,16 @@ func (c *Nodes) causeOf(k *Copy, e *message, p *partition) error {
 		return model.Violate("INV-15", "message %d was produced %d times and accepted as %d records", k.Message, e.attempts, len(records))
 	case e.again > 0: // it keeps the partition of its old copy
 	case !strays && !e.address.leadsTo(k.Key.Partition):
-		return model.Violate("INV-01", "message %d belongs to another partition, and took no detour (WAL-24)", k.Message)
+		return model.Violate("INV-01", "message %d is in the wrong partition and was not rerouted (WAL-24)", k.Message)
 	case e.attempts == 1 && e.receipt != nil && e.receipt.sure && e.receipt.Incarnation != k.Incarnation:
-		return model.Violate("INV-01", "message %d was accepted for incarnation %s by a sure node, and is stored in %s", k.Message, e.receipt.Incarnation, k.Incarnation)
+		return model.Violate("INV-01", "message %d was accepted for incarnation %s under a valid membership lease, but is stored in %s", k.Message, e.receipt.Incarnation, k.Incarnation)
 	}
 	return nil
 }
 
-func (c *Nodes) strays(k *Copy) bool { return c.detours[stray{k.Origin.Seq, k.home()}] }
+func (c *Nodes) wasRerouted(k *Copy) bool { return c.reroutes[rerouteKey{k.Origin.Seq, k.home()}] }
 
-// overtakes counts a message that is stored after a later one of its key (INV-34, ORD-06, ORD-07).
+// overtakes counts a message stored after a later one with the same key (INV-34, ORD-06, ORD-07).
 func (c *Nodes) overtakes(k *Copy, e *message) {
 	key := keyOfTopic{e.topic, string(e.address.Key)}
 	later := c.newest[key]
@@ -184,14 +184,14 @@ func (c *Nodes) overtakes(k *Copy, e *message) {
 	case key.key == "" || len(e.stored) > 0:
 	case later == nil || !e.accepted || c.Messages.list[later.Message].first < e.answered:
 		c.newest[key] = k
-	case c.strays(k) || c.strays(later):
+	case c.wasRerouted(k) || c.wasRerouted(later):
 		c.Goal("INV-34 reroute")
 	case later.Origin.Source() != k.Origin.Source():
 		c.Goal("INV-34 dispatchers")
 	}
 }
 
-// confirmed checks that an owner has the record that a dispatcher takes for stored (INV-03).
+// confirmed checks that an owner really has a record that a dispatcher considers stored (INV-03).
 func (n *Node) confirmed(at incKey, offset int64, seq uint64) {
 	n.log.sent[seq] = true
 	copies := n.cluster.homes[at].ever[offset]
@@ -204,6 +204,6 @@ func (n *Node) confirmed(at incKey, offset int64, seq uint64) {
 		}
 	}
 	if !n.isGone(topicKey{at.Topic, at.incarnation}) {
-		n.fail(model.Violate("INV-03", "record %d counts as offset %d of %s/%d, and no owner has stored it there", seq, offset, at.Topic, at.Partition))
+		n.fail(model.Violate("INV-03", "record %d was confirmed as offset %d of %s/%d, but no owner stored it there", seq, offset, at.Topic, at.Partition))
 	}
 }

@@ -8,19 +8,20 @@ import (
 	"narad/sim/model"
 )
 
-// An error, a detour, a lost lease and a dead mark each need a fault as their cause. This file
-// knows when there was none.
+// Every error, reroute, lost lease and member marked dead must be explained by a fault. This file
+// tracks the periods without faults.
 
-// aftermath is how long a fault may show after its end: a new connection, an election, a probe.
+// aftermath is how long a fault's effects may last after it ends, for reconnects, elections and
+// probes.
 const aftermath = 6 * time.Second
 
-// disturbance sums up the faults of one node, apart from its restarts and pauses.
+// disturbance summarizes one node's faults, other than restarts and pauses.
 type disturbance struct {
 	open  int
 	ended env.Instant
 }
 
-// Disturb records a fault of the links, the disk or the replica of some nodes, until end is called.
+// Disturb records a network, disk or replica fault on the given nodes, lasting until end is called.
 func (c *Nodes) Disturb(nodes ...string) (end func()) {
 	add := func(count int) {
 		for _, name := range nodes {
@@ -35,8 +36,8 @@ func (c *Nodes) Disturb(nodes ...string) (end func()) {
 	return func() { add(-1) }
 }
 
-// halfOpen is how long a peer may keep an idle session of a machine that has lost its power. Only
-// its next ping, or its next call, shows that the session has ended.
+// halfOpen is how long a peer may keep an idle session to a machine that lost power. It only
+// notices at its next ping or call.
 const halfOpen = 11 * time.Second
 
 func (c *Nodes) lostPower(node string) {
@@ -44,23 +45,24 @@ func (c *Nodes) lostPower(node string) {
 	c.disturbed[node].ended = c.now().Add(halfOpen - aftermath)
 }
 
-// Runs reports whether the node has served without a delay of its own from since until now. Its
-// links and its disk may have failed.
+// Runs reports whether the node has been serving without restarts or pauses since the given time.
+// Its network links and disk may have failed.
 func (n *Node) Runs(since env.Instant) bool {
 	return n.cluster.Prompt && n.serving && !n.closing && max(n.booted, n.pausedUntil) <= since
 }
 
-// Healthy reports whether no fault, and no aftermath of one, touched the node from since until now.
+// Healthy reports whether the node has been free of faults and their aftermath since the given
+// time.
 func (n *Node) Healthy(since env.Instant) bool {
 	before := since.Add(-aftermath)
 	d := n.cluster.disturbed[n.name]
 	if d != nil && (d.open > 0 || d.ended > before) {
 		return false
 	}
-	return n.Runs(before) || n.life == 1 && n.pausedUntil == never && n.Runs(since.Add(-time.Second))
+	return n.Runs(before) || n.run == 1 && n.pausedUntil == never && n.Runs(since.Add(-time.Second))
 }
 
-// Calm reports whether all nodes were healthy from since until now, and no partition moved.
+// Calm reports whether all nodes have been healthy since the given time and no partition is moving.
 func (c *Nodes) Calm(since env.Instant) bool {
 	for _, n := range c.all {
 		if !n.destroyed && !n.retired && !n.Healthy(since) {
@@ -70,17 +72,17 @@ func (c *Nodes) Calm(since env.Instant) bool {
 	return len(c.state.Moves()) == 0
 }
 
-// Agreed reports whether the replicas of a calm cluster were equal from since until now.
+// Agreed reports whether the replicas of a calm cluster have been identical since the given time.
 func (c *Nodes) Agreed(since env.Instant) bool { return c.changedAt.Add(time.Second) < since }
 
-// followMembers checks that a dead mark has a cause (AVL-09, TOK-35).
+// followMembers checks that a member is only marked dead after a fault (AVL-09, TOK-35).
 func (c *Nodes) followMembers(before *metastore.State) {
 	for _, m := range c.state.Members() {
 		was, _ := before.Member(m.ID)
 		if m.Dead && !was.Dead {
 			c.Goal("a member was marked dead")
 			if c.withVolume(m.Volume).Healthy(c.now().Add(-30 * time.Second)) {
-				c.World.Fail(model.Violate("AVL-09", "%s was marked dead, and had no fault for 30 s", m.ID))
+				c.World.Fail(model.Violate("AVL-09", "%s was marked dead although it had been healthy for 30 s", m.ID))
 			}
 		}
 		if m != was && len(before.TopicNames()) > 0 {

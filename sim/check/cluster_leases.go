@@ -13,28 +13,28 @@ import (
 	"narad/sim/model"
 )
 
-// grant is a lease that some owner gave.
+// grant is a lease granted by an owner.
 type grant struct {
 	node     *Node
-	life     int
+	run      int
 	p        *partition
 	at       env.Instant
-	returned bool // a consume has returned it, at any node
-	back     bool // a node has given it back
+	returned bool // returned by a consume on any node
+	back     bool // released by a node rather than a client
 }
 
-// granted takes a new lease. If the one before it expired, a consume must have returned that one,
-// or a fault must have lost it between two nodes (INV-18, CON-38, CON-46).
+// granted registers a new lease. If the previous lease expired, a consume must have returned it, or
+// a fault must have lost it between nodes (INV-18, CON-38, CON-46).
 func (c *Nodes) granted(n *Node, p *partition, l inflight.Lease, why model.Ending) {
 	history := p.copyOf(l.Offset)
 	if last := history.grant; why == model.Expired && last != nil && !last.returned && c.Calm(last.at) {
-		n.failPart(p, model.Violate("INV-18", "the lease of offset %d from %v reached no client and was not given back, and there was no fault", l.Offset, time.Duration(last.at)))
+		n.failPart(p, model.Violate("INV-18", "the lease on offset %d granted at %v neither reached a client nor was released, although there was no fault", l.Offset, time.Duration(last.at)))
 	}
-	history.grant = &grant{node: n, life: n.life, p: p, at: c.now()}
+	history.grant = &grant{node: n, run: n.run, p: p, at: c.now()}
 	c.leases[l.Nonce] = history.grant
 }
 
-// givenBack reports whether a nack comes from a node: no client has the handle.
+// givenBack reports whether a nack came from a node, which is the case if no client has the handle.
 func (c *Nodes) givenBack(nonce base.Nonce) bool {
 	g := c.leases[nonce]
 	if g == nil || g.returned {
@@ -47,12 +47,12 @@ func (c *Nodes) givenBack(nonce base.Nonce) bool {
 	return true
 }
 
-// Returned records the answer of a consume, from within the process of the node that was asked.
+// Returned records a consume's response. Call it from the process that received the request.
 func (c *Nodes) Returned(asked *Node, answers []*engine.Delivery) {
 	for _, d := range answers {
 		g := c.leases[d.Handle.Nonce]
 		if g == nil || g.returned || g.back {
-			asked.fail(model.Violate("INV-18", "a consume returned the nonce %d, which is no lease that waits for its answer", d.Handle.Nonce))
+			asked.fail(model.Violate("INV-18", "a consume returned nonce %d, which is not an undelivered lease", d.Handle.Nonce))
 			return
 		}
 		if g.returned = true; g.node != asked {
@@ -70,31 +70,31 @@ func (c *Nodes) Holds(id int, d *engine.Delivery) error {
 	}) {
 		return nil
 	}
-	return model.Violate("INV-01", "message %d came as offset %d of %s/%d, stamped %d; it is stored at %v", id, d.Offset, d.Topic, d.Partition, d.TimestampMs, c.Messages.list[id].stored)
+	return model.Violate("INV-01", "message %d was delivered as offset %d of %s/%d with timestamp %d, but is stored at %v", id, d.Offset, d.Topic, d.Partition, d.TimestampMs, c.Messages.list[id].stored)
 }
 
-// leaseOf returns the partition that gave a lease, or nil. alive reports that its process still
-// runs; the clients of a lone node know that themselves.
+// leaseOf returns the partition that granted a lease, or nil. alive reports whether the granting
+// process is still running; in single-node mode clients track that themselves.
 func (n *Node) leaseOf(topic string, h inflight.Handle) (p *partition, alive bool) {
 	if n.cluster == nil {
 		p = n.withNonce(engine.Key{Topic: topic, Partition: h.Partition}, int64(h.Nonce))
 		return p, p != nil
 	}
 	if g := n.cluster.leases[h.Nonce]; g != nil {
-		return g.p, g.life == g.node.life
+		return g.p, g.run == g.node.run
 	}
 	return nil, false
 }
 
-// ackBatchMost is the largest batch of acks that the clients of a world cause (FWD-05).
-const ackBatchMost = 64
+// maxAckBatch is the largest ack batch that simulated clients can cause (FWD-05).
+const maxAckBatch = 64
 
 // seeForwarding handles the events of forwarded acks (INV-27).
 func (n *Node) seeForwarding(v any) {
 	switch v := v.(type) {
 	case cluster.AckBatchSent:
-		if size := len(v.Results); size < 2 || size > ackBatchMost {
-			n.fail(model.Violate("INV-27", "a batch of %d acks went to %s", size, v.Owner))
+		if size := len(v.Results); size < 2 || size > maxAckBatch {
+			n.fail(model.Violate("INV-27", "a batch of %d acks was sent to %s", size, v.Owner))
 		}
 		if slices.Contains(v.Results, nil) && errors.Is(errors.Join(v.Results...), engine.ErrLeaseGone) {
 			n.Goal("S-35")

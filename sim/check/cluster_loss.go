@@ -10,34 +10,36 @@ import (
 	"narad/sim/model"
 )
 
-// receipt describes the newest 202 of a message.
+// receipt describes the latest 202 for a message.
 type receipt struct {
 	event.Accepted
 	node *Node
-	sure bool  // the node was sure during the whole produce
-	owed *life // the incarnation that must get the message
+	sure bool              // the node's membership lease was valid throughout the produce
+	owed *topicIncarnation // the incarnation that must get the message
 }
 
 // Sending is a produce that has reached a node.
 type Sending struct {
 	node      *Node
 	at        env.Instant
-	announced *life
+	announced *topicIncarnation
 }
 
-// Sending records the beginning of a produce, from within the process.
+// Sending records the start of a produce. Call it from the node's process.
 func (n *Node) Sending(topic string) Sending {
 	return Sending{n, n.World.Now(), n.cluster.name(topic).announced}
 }
 
-// Accepted records the 202 of a produce, at its instant and before [Node.AcceptedAs]. A sure node
-// takes no message for a topic whose end was answered. An unsure one owes it to the successor.
+// Accepted records a 202 at the instant it is sent, before [Node.AcceptedAs]. sure means that the
+// node's membership lease was valid, in which case it must not accept a message for a topic whose
+// deletion was acknowledged. Otherwise the message is provisional and must reach the topic's
+// successor.
 func (s Sending) Accepted(ids []int, sure bool) {
 	n := s.node
 	for i, v := range n.accepted[len(n.accepted)-len(ids):] {
-		owed := n.cluster.lives[topicKey{v.Key.Topic, v.Incarnation}]
+		owed := n.cluster.incarnations[topicKey{v.Key.Topic, v.Incarnation}]
 		if sure && owed.outdated < s.at {
-			n.fail(model.Violate("INV-02", "a sure node accepted message %d for an incarnation whose end was answered at %v", ids[i], time.Duration(owed.outdated)))
+			n.fail(model.Violate("INV-02", "message %d was accepted under a valid membership lease for an incarnation whose removal was acknowledged at %v", ids[i], time.Duration(owed.outdated)))
 		}
 		if s.announced != nil && s.announced.born > owed.born {
 			owed = s.announced
@@ -54,19 +56,19 @@ func (c *Nodes) lost() string {
 	for id := range c.Messages.list {
 		e := &c.Messages.list[id]
 		if e.receipt != nil && !e.done() && !e.excused() {
-			return fmt.Sprintf("message %d of %s got a 202 as record %d of %s and was never acked; it is stored at %v",
+			return fmt.Sprintf("message %d of %s got a 202 as record %d of %s but was never acked; it is stored at %v",
 				id, e.topic, e.receipt.Seq, e.receipt.node.name, e.stored)
 		}
 	}
 	return ""
 }
 
-// done reports whether a client has sent an ack, and an owner has taken one.
+// done reports whether a client has sent an ack and an owner has accepted one.
 func (e *message) done() bool {
 	return (e.acked || e.ackUnknown) && slices.ContainsFunc(e.stored, func(k *Copy) bool { return k.Acked })
 }
 
-// excused reports whether the message went with its topic, or with a destroyed volume.
+// excused reports whether the message was lost with its topic or with a destroyed volume.
 func (e *message) excused() bool {
 	r := e.receipt
 	return r.owed.gone || r.node.destroyed && len(e.stored) == 0 ||

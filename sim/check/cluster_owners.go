@@ -12,39 +12,39 @@ import (
 	"narad/sim/model"
 )
 
-// A partition has one shadow for each of its owners. The shadow of the next owner is made at the
-// instant at which the metastore names it. So the checks of a node hold across moves (INV-30).
+// A partition has one shadow per owner. The next owner's shadow is created the instant the
+// metastore assigns it, so that the per-node checks hold across moves (INV-30).
 
-// home is the truth about one partition across its owners.
+// home is the ground truth for one partition across its owners.
 type home struct {
 	metastore.Assignment
-	heirs map[uint64]*partition // the shadows of the later owners, by Assignment.Since
-	ever  map[int64][]*Copy     // by offset; an heir may use an offset again
+	successors map[uint64]*partition // shadows of later owners, by Assignment.Since
+	ever       map[int64][]*Copy     // by offset; a successor may reuse an offset
 }
 
-// tenure is the part of a partition's shadow that only a cluster needs.
-type tenure struct {
+// ownership is the part of a partition's shadow that only a cluster needs.
+type ownership struct {
 	records     []*Copy     // by offset
 	since       uint64      // Assignment.Since of this owner
-	hereIn      int         // the life in which it arrived last
-	givenBackAt env.Instant // when a peer last gave a lease back
+	hereIn      int         // the run in which it last arrived
+	givenBackAt env.Instant // when a peer last released a lease
 	moving      bool        // it had a target
 	left        bool        // the metastore names a later owner
 	ownState    bool        // this owner has primed the consumer state
-	flipped     bool        // the owner has got everything
+	flipped     bool        // the next owner has received everything
 }
 
-// shadow returns the shadow of a partition at its present owner.
+// shadow returns a partition's shadow at its current owner.
 func (c *Nodes) shadow(at incKey) *partition {
 	h := c.homes[at]
 	if h.Since > 0 {
-		return h.heirs[h.Since]
+		return h.successors[h.Since]
 	}
 	if p := c.withVolume(h.Volume).cycle.all[at]; p != nil {
 		return p
 	}
 	// the owner never knew it
-	return newPart(at.Key, c.lives[topicKey{at.Topic, at.incarnation}].topic)
+	return newPart(at.Key, c.incarnations[topicKey{at.Topic, at.incarnation}].topic)
 }
 
 func (c *Nodes) followOwners() {
@@ -53,7 +53,7 @@ func (c *Nodes) followOwners() {
 		for i, a := range c.state.Assignments(name) {
 			at := incKey{engine.Key{Topic: name, Partition: int32(i)}, t.ID}
 			if c.homes[at] == nil {
-				c.homes[at] = &home{Assignment: a, heirs: map[uint64]*partition{}, ever: map[int64][]*Copy{}}
+				c.homes[at] = &home{Assignment: a, successors: map[uint64]*partition{}, ever: map[int64][]*Copy{}}
 			}
 			c.reassign(at, a)
 		}
@@ -67,7 +67,7 @@ func (c *Nodes) reassign(at incKey, a metastore.Assignment) {
 	}
 	if a.Volume != h.Volume {
 		place := metastore.Place{Topic: at.Topic, Incarnation: at.incarnation, Partition: at.Partition, Epoch: h.Epoch}
-		h.heirs[a.Since] = c.bequeath(c.shadow(at), a, c.state.Common(place))
+		h.successors[a.Since] = c.newSuccessor(c.shadow(at), a, c.state.Common(place))
 	}
 	h.Assignment = a
 	if a.Target != "" {
@@ -75,15 +75,15 @@ func (c *Nodes) reassign(at incKey, a metastore.Assignment) {
 	}
 }
 
-// bequeath makes the shadow of the next owner, which has the records below end.
-func (c *Nodes) bequeath(old *partition, a metastore.Assignment, end int64) *partition {
+// newSuccessor creates the next owner's shadow, which has the records below end.
+func (c *Nodes) newSuccessor(old *partition, a metastore.Assignment, end int64) *partition {
 	old.left, old.flipped = true, end == metastore.NoEnd
 	old.endHistory(int64(c.now()))
 	end = min(end, int64(len(old.records)))
-	heir := newPart(old.key, old.topic)
-	heir.since, heir.records = a.Since, slices.Clone(old.records[:end])
-	heir.model = old.model.Heir(end, old.flipped)
-	for _, k := range heir.records {
+	successor := newPart(old.key, old.topic)
+	successor.since, successor.records = a.Since, slices.Clone(old.records[:end])
+	successor.model = old.model.Heir(end, old.flipped)
+	for _, k := range successor.records {
 		k.Node = c.withVolume(a.Volume)
 	}
 	for _, k := range old.records[end:] {
@@ -95,37 +95,37 @@ func (c *Nodes) bequeath(old *partition, a metastore.Assignment, end int64) *par
 	if old.flipped && old.model.Leases() > 0 {
 		c.Goal("S-44 leases")
 	}
-	return heir
+	return successor
 }
 
-// arrived puts the shadow of an arriving partition in its place.
+// arrived installs the shadow of an arriving partition.
 func (n *Node) arrived(v event.PartitionArrived) {
 	at := incKey{v.Key, v.Incarnation}
 	p := n.cycle.all[at]
-	if heir := n.cluster.homes[at].heirs[v.Assignment.Since]; heir != nil && heir != p {
-		heir.topic, p.gone, p.dropped = p.topic, true, true
-		n.addPart(heir)
-		p = heir
+	if successor := n.cluster.homes[at].successors[v.Assignment.Since]; successor != nil && successor != p {
+		successor.topic, p.gone, p.dropped = p.topic, true, true
+		n.addPart(successor)
+		p = successor
 	}
-	p.hereIn, p.movedAt = n.life, n.now()
+	p.hereIn, p.movedAt = n.run, n.now()
 }
 
-// serves reports whether the node must give leases of the partition.
+// serves reports whether the node is required to grant leases on the partition.
 func (n *Node) serves(p *partition) bool {
 	if n.cluster == nil {
 		return !p.refused
 	}
-	// a source that does not hear the leader gives none
-	return !p.refused && !p.left && p.hereIn == n.life && !p.moving
+	// A move's source grants no leases while it cannot reach the leader.
+	return !p.refused && !p.left && p.hereIn == n.run && !p.moving
 }
 
-// seeOwner checks that only the owner gives leases. The owner before it takes no commit and no ack
-// after a handover, because the new one would not have them.
+// seeOwner checks that only the owner grants leases, and that a former owner accepts no commit or
+// ack after the handover, because the new owner would miss them.
 func (c *Nodes) seeOwner(n *Node, v engine.Event) {
 	switch v := v.(type) {
 	case event.Leased:
 		if p := n.parts[v.Key]; !c.owns(n, p) {
-			n.failPart(p, model.Violate("INV-30", "offset %d was leased, and another volume owns the partition", v.Lease.Offset))
+			n.failPart(p, model.Violate("INV-30", "offset %d was leased although another volume owns the partition", v.Lease.Offset))
 		}
 	case event.Acked:
 		p := n.parts[v.Key]
@@ -137,7 +137,7 @@ func (c *Nodes) seeOwner(n *Node, v engine.Event) {
 	case event.Log:
 		p := n.cycle.all[incKey{v.Key, v.Incarnation}]
 		if _, is := v.Event.(segment.Committed); is && (p.flipped || !p.left && !c.owns(n, p)) {
-			n.failPart(p, model.Violate("INV-30", "records were committed, and another volume owns the partition"))
+			n.failPart(p, model.Violate("INV-30", "records were committed although another volume owns the partition"))
 		}
 	}
 }
@@ -147,25 +147,25 @@ func (c *Nodes) owns(n *Node, p *partition) bool {
 	return h.Volume == n.volume && h.Since == p.since
 }
 
-// reproduces checks that a node produces a stored message again only if the present owner may lack
-// it (FAIL-27, MOV-12).
-func (n *Node) reproduces(v move.Reproducing) {
+// reingests checks that a node re-ingests a stored message only if the current owner may lack it
+// (FAIL-27, MOV-12).
+func (n *Node) reingests(v move.Reproducing) {
 	n.Goal("an old copy was produced again")
 	at := incKey{v.Place.Key(), v.Place.Incarnation}
 	for i, m := range v.Messages {
 		id, err := MessageID(m.Payload)
 		for _, k := range n.cluster.homes[at].ever[v.Offsets[i]] {
-			// it was handed over, and lost there
+			// It was handed over and then lost with the new owner's volume.
 			k.Behind = k.Behind || k.Message == id && k.Node.destroyed
 		}
 		if err != nil || n.Messages.list[id].topic != v.Place.Topic {
-			continue // an observer judges it
+			continue // checked by an observer
 		}
 		e := &n.Messages.list[id]
 		e.again++
 		owned := n.cluster.shadow(at).records
 		if o := v.Offsets[i]; o < int64(len(owned)) && owned[o].since <= v.Place.Epoch && owned[o].Message == id {
-			n.fail(model.Violate("INV-30", "offset %d of %v is produced again, and its owner has it", v.Offsets[i], v.Place.Key()))
+			n.fail(model.Violate("INV-30", "offset %d of %v was re-ingested although its owner has it", v.Offsets[i], v.Place.Key()))
 		}
 	}
 }

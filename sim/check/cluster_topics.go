@@ -9,20 +9,20 @@ import (
 	"narad/sim/model"
 )
 
-// life is the truth about one incarnation of a topic. Replicas may lag behind it.
-type life struct {
-	topic    engine.Topic // its newest settings
-	born     uint64       // version of the metastore
+// topicIncarnation is the ground truth for one incarnation of a topic. Replicas may lag behind it.
+type topicIncarnation struct {
+	topic    engine.Topic // latest settings
+	born     uint64       // metastore version at creation
 	gone     bool
 	outdated env.Instant // when a client first learned that it is gone; Forever until then
 }
 
-// nameShadow is the truth about one name of a topic.
+// nameShadow is the ground truth for one topic name.
 type nameShadow struct {
-	lives []*life
-	taken env.Instant // since when the name has a topic; Forever while it is free
-	// the newest incarnation with which a create or purge was answered
-	announced *life
+	incarnations []*topicIncarnation
+	taken        env.Instant // when the name came into use; Forever while it is free
+	// the latest incarnation returned by a create or purge
+	announced *topicIncarnation
 }
 
 func (c *Nodes) name(name string) *nameShadow {
@@ -46,16 +46,16 @@ func (c *Nodes) followTopics(before *metastore.State) {
 	for _, name := range c.state.TopicNames() {
 		t, _ := c.state.Topic(name)
 		key, s := topicKey{name, t.ID}, c.name(name)
-		if c.lives[key] == nil {
-			c.lives[key] = &life{born: c.state.Sequence(), outdated: env.Forever}
-			s.lives, s.taken = append(s.lives, c.lives[key]), min(s.taken, c.now())
+		if c.incarnations[key] == nil {
+			c.incarnations[key] = &topicIncarnation{born: c.state.Sequence(), outdated: env.Forever}
+			s.incarnations, s.taken = append(s.incarnations, c.incarnations[key]), min(s.taken, c.now())
 		}
-		c.lives[key].topic = t
+		c.incarnations[key].topic = t
 	}
 }
 
 func (c *Nodes) end(key topicKey) {
-	c.lives[key].gone = true
+	c.incarnations[key].gone = true
 	for _, n := range c.all {
 		for _, p := range n.order {
 			if p.is(key) {
@@ -65,8 +65,8 @@ func (c *Nodes) end(key topicKey) {
 	}
 }
 
-// hasLeft reports whether the node was removed from its cluster. It owns no partition then, and
-// keeps newer states of the metastore in memory only. So a start may show older topics.
+// hasLeft reports whether the node was removed from its cluster. Such a node owns no partitions and
+// keeps newer metastore states only in memory, so it may see older topics after a restart.
 func (n *Node) hasLeft() bool {
 	if n.cluster == nil {
 		return false
@@ -78,19 +78,19 @@ func (n *Node) hasLeft() bool {
 // isGone reports whether an incarnation is durably removed.
 func (n *Node) isGone(key topicKey) bool {
 	if n.cluster != nil {
-		l := n.cluster.lives[key]
+		l := n.cluster.incarnations[key]
 		return l != nil && l.gone
 	}
 	s := n.cycle.known[key]
 	return s != nil && s.gone
 }
 
-// Announced records that a create or purge was answered with this incarnation. A message that is
-// sent from now on must reach it.
+// Announced records that a create or purge returned this incarnation. Messages sent from now on
+// must reach it.
 func (c *Nodes) Announced(t engine.Topic) {
-	s, l := c.name(t.Name), c.lives[topicKey{t.Name, t.ID}]
+	s, l := c.name(t.Name), c.incarnations[topicKey{t.Name, t.ID}]
 	if l == nil {
-		c.World.Fail(model.Violate("AVL-01", "a change of %s was answered with %s, which no quorum has", t.Name, t.ID))
+		c.World.Fail(model.Violate("AVL-01", "a change to %s returned incarnation %s, which no quorum has committed", t.Name, t.ID))
 		return
 	}
 	if s.announced == nil || s.announced.born < l.born {
@@ -99,17 +99,17 @@ func (c *Nodes) Announced(t engine.Topic) {
 	c.Outdated(t.Name, l.born-1)
 }
 
-// Outdated records an answer that shows the end of all incarnations up to a version.
+// Outdated records a response showing that all incarnations up to version have ended.
 func (c *Nodes) Outdated(name string, version uint64) {
-	for _, l := range c.name(name).lives {
+	for _, l := range c.name(name).incarnations {
 		if l.born <= version {
 			l.outdated = min(l.outdated, c.now())
 		}
 	}
 }
 
-// Residue names a directory of a deleted topic, or of a partition that is elsewhere, or returns ""
-// (INV-32, MOV-09). A copy that a takeover has set aside stays for the operator.
+// Residue names a leftover directory of a deleted topic or moved partition, or returns "" (INV-32,
+// MOV-09). Copies quarantined by a takeover are meant to stay.
 func (c *Nodes) Residue() string {
 	for _, n := range c.all {
 		if n.destroyed || n.retired {

@@ -13,24 +13,24 @@ import (
 	"narad/sim/model"
 )
 
-// slotShadow is the required state of the slots of consumer.ahead (INV-12), and the acks that must
+// slotShadow is the expected state of the slots in consumer.ahead (INV-12), and the acks that must
 // survive a crash.
 type slotShadow struct {
 	primed  bool
 	anchor  int // -1: none
 	window  int // slot of the newest window write since the last writeout, -1: none
 	levelAt int64
-	// levelled: the committer has written consumer.offset since it opened the partition.
+	// the committer has written consumer.offset since opening the partition
 	levelled bool
-	// Acks that returned in these spans of time must survive. durableSafe holds for every crash,
-	// cachedSafe for process crashes until the next power loss.
+	// Acks that returned within these spans must survive: durableSafe across any crash, cachedSafe
+	// across process crashes until the next power loss.
 	cachedSafe, durableSafe []span
 
-	troubles troubles
+	failures stateFailures
 	reached  reached
 }
 
-// span is a range of true time; its end is excluded.
+// span is a half-open interval of true time.
 type span struct{ from, to int64 }
 
 func within(spans []span, at int64) (span, bool) {
@@ -44,7 +44,7 @@ func within(spans []span, at int64) (span, bool) {
 
 func newSlotShadow() slotShadow { return slotShadow{anchor: -1, window: -1, levelAt: -1} }
 
-// tickShadow records the ticks of one life of the committer, in true time.
+// tickShadow records the committer's ticks during one run, in true time.
 type tickShadow struct {
 	seen      bool
 	lastStart int64 // start of the newest completed tick
@@ -62,7 +62,7 @@ func (n *Node) seeConsumer(v committer.Event) {
 	case committer.WrittenOut:
 		n.writtenOut(n.partOf(v.Key), v)
 	case committer.OffsetFileWritten:
-		n.levelled(n.partOf(v.Key), v)
+		n.offsetFileWritten(n.partOf(v.Key), v)
 	case committer.TickDone:
 		n.tickDone(v)
 	case committer.TickLate:
@@ -110,7 +110,7 @@ func (n *Node) windowWritten(p *partition, v committer.WindowWritten) {
 		p.failed() // the window may be half written
 		return
 	}
-	p.slots.troubles.wrote(p.model.Taken())
+	p.slots.failures.wrote(p.model.Taken())
 	if v.Stored != v.Ahead {
 		n.Goal("S-23")
 		p.model.Truncate(v.Stored) // INV-13: the lowest offsets are kept
@@ -124,33 +124,33 @@ func (n *Node) writtenOut(p *partition, v committer.WrittenOut) {
 		p.failed()
 		return
 	}
-	p.slots.troubles.wroteOut()
+	p.slots.failures.wroteOut()
 	if p.slots.window != v.Slot {
-		n.failPart(p, model.Violate("INV-12", "slot %d became the anchor, the window written last is %d (COM-15)", v.Slot, p.slots.window))
+		n.failPart(p, model.Violate("INV-12", "slot %d became the anchor, but the last window was written to slot %d (COM-15)", v.Slot, p.slots.window))
 	}
 	p.slots.anchor, p.slots.window = v.Slot, -1
 	p.model.WroteOut()
 }
 
-// levelled checks consumer.offset: it is never ahead of the durable frontier, and written at most
-// every 30 s (INV-14).
-func (n *Node) levelled(p *partition, v committer.OffsetFileWritten) {
+// offsetFileWritten checks that consumer.offset is never ahead of the durable frontier and is
+// written at most every 30 s (INV-14).
+func (n *Node) offsetFileWritten(p *partition, v committer.OffsetFileWritten) {
 	if v.Err != nil {
 		return
 	}
 	// consumer.ahead is written first. After a failed window write, the window before it may
 	// have become durable meanwhile.
-	if v.Frontier > p.model.Durable.Committed && !p.slots.troubles.cache {
-		n.failPart(p, model.Violate("INV-14", "consumer.offset holds %d, the durable frontier is %d", v.Frontier, p.model.Durable.Committed))
+	if v.Frontier > p.model.Durable.Committed && !p.slots.failures.cache {
+		n.failPart(p, model.Violate("INV-14", "consumer.offset holds %d, ahead of the durable frontier %d", v.Frontier, p.model.Durable.Committed))
 	}
 	if at := p.slots.levelAt; at >= 0 && !n.closing && n.now()-at < int64(committer.OffsetFileEvery)*99/100 {
-		n.failPart(p, model.Violate("INV-14", "consumer.offset was levelled twice within %v", time.Duration(n.now()-at)))
+		n.failPart(p, model.Violate("INV-14", "consumer.offset was written twice within %v", time.Duration(n.now()-at)))
 	}
 	p.slots.levelAt, p.slots.levelled = n.now(), true
 }
 
-// tickDone checks the cadence of ticks: the next one begins T after the start of the last one, or
-// at once when that one took longer (COM-03, COM-54).
+// tickDone checks the tick cadence: a tick starts T after the previous one started, or immediately
+// if that one took longer (COM-03, COM-54).
 func (n *Node) tickDone(v committer.TickDone) {
 	t := &n.ticks
 	end := n.now()
@@ -166,7 +166,7 @@ func (n *Node) tickDone(v committer.TickDone) {
 	t.longest = max(t.longest, int64(v.Took))
 }
 
-// slack is how late a task without work to wait for may run, because of starvation and clock drift.
+// slack is how late a runnable task may be because of starvation and clock drift.
 func (n *Node) slack() time.Duration { return n.Starve + 5*time.Millisecond }
 
 // openTable compares the recovered state with everything that must have survived.
@@ -182,30 +182,30 @@ func (n *Node) openTable(p *partition, v event.LeaseTableOpened) error {
 	return p.model.OpenTable(recovered)
 }
 
-// onlyRecent checks the age of the acks that crashes undid (INV-08, INV-09). It uses only the times
-// of ticks, not the committer's reports of its writes.
+// onlyRecent checks that crashes lost only recent acks (INV-08, INV-09). It relies on tick times
+// alone, not on what the committer reports about its writes.
 func (p *partition) onlyRecent(recovered *model.Snapshot) error {
 	undone := p.model.Undone(recovered)
 	for _, o := range slices.Sorted(maps.Keys(undone)) {
 		at := undone[o]
 		if s, safe := within(p.slots.durableSafe, at); safe {
-			return model.Violate("INV-09", "the ack of offset %d came back, it was %v older than a power loss may undo", o, time.Duration(s.to-at))
+			return model.Violate("INV-09", "the ack of offset %d was lost, although it was %v older than the power-loss window", o, time.Duration(s.to-at))
 		}
 		if s, safe := within(p.slots.cachedSafe, at); safe {
-			return model.Violate("INV-08", "the ack of offset %d came back, it was %v older than a process crash may undo", o, time.Duration(s.to-at))
+			return model.Violate("INV-08", "the ack of offset %d was lost, although it was %v older than the process-crash window", o, time.Duration(s.to-at))
 		}
 	}
 	return nil
 }
 
-// safeAtCrash determines which acks of the ending life must survive. Acks from before the start of
-// the last completed tick survive a process crash. Acks older than D + T plus the delays of ticks
-// and syncs survive a power loss. (TIM-04, DEL-07, DEL-08)
+// safeAtCrash determines which of this run's acks must survive. Acks from before the start of the
+// last completed tick survive a process crash. Acks older than D + T, plus tick and sync delays,
+// survive a power loss (TIM-04, DEL-07, DEL-08).
 func (n *Node) safeAtCrash(p *partition, power bool) {
 	s, t := &p.slots, n.ticks
 	n.reachCrash(p, power)
 	s.primed, s.anchor, s.window, s.levelAt, s.levelled = false, -1, -1, -1, false
-	if power || s.troubles.cache {
+	if power || s.failures.cache {
 		s.cachedSafe = nil
 	}
 	if !t.seen {
@@ -214,14 +214,14 @@ func (n *Node) safeAtCrash(p *partition, power bool) {
 	ongoing := max(0, n.now()-t.lastEnd-int64(n.tick)) // the duration of a tick in progress
 	bound := int64(n.Interval+n.tick+n.slack()) + 2*t.longest + ongoing
 	safe := n.now() - bound
-	if int64(n.pausedUntil) > safe { // a pause of the machine delays due work by its length
+	if int64(n.pausedUntil) > safe { // a pause delays due work by its length
 		safe = min(safe, int64(n.pausedFrom)-bound)
 	}
-	if s.troubles.disk {
-		safe = min(safe, s.troubles.durableAt)
+	if s.failures.disk {
+		safe = min(safe, s.failures.durableAt)
 	}
 	s.durableSafe = append(s.durableSafe, span{int64(n.booted), safe})
-	if !power && !s.troubles.cache {
+	if !power && !s.failures.cache {
 		s.cachedSafe = append(s.cachedSafe, span{int64(n.booted), t.lastStart})
 	}
 }

@@ -9,16 +9,16 @@ import (
 	"narad/sim/model"
 )
 
-// Every stored copy of a message needs a produce of its own as its cause (INV-15, DEL-09…DEL-11,
-// A record of the ingress log is stored once, whatever crashed or failed between its commit
-// and the checkpoint that passes it. Only a damaged copy excuses another one.
+// Every stored copy of a message must be explained by its own produce (INV-15, DEL-09…DEL-11,
+// A WAL record is stored exactly once, whatever fails between its commit and the checkpoint
+// that covers it. Only a corrupt copy excuses a second one.
 
-// storage is the knowledge of how the records of one partition were stored.
+// storage tracks how one partition's records were stored.
 type storage struct {
-	seqs map[int64]uint64 // record of the ingress log, by offset, for confirmed commits
-	// offsets of records that were found stored, or whose confirmation a crash prevented
+	seqs map[int64]uint64 // WAL sequence numbers of confirmed commits, by offset
+	// offsets found during recovery, or whose confirmation was prevented by a crash
 	unconfirmed map[int64]bool
-	waiting     map[int64]bool // visible offsets whose confirmation is still to come
+	waiting     map[int64]bool // visible offsets awaiting confirmation
 	failed      bool           // a commit failed since the log was opened
 }
 
@@ -37,8 +37,8 @@ func (n *Node) seeStored(p *partition, v segment.Event) {
 			s.waiting[o] = true
 		}
 	case segment.Recovered:
-		if v.Next > p.model.HW && p.opened == n.life && !s.failed {
-			n.failPart(p, model.Violate("INV-15", "the log was opened again and holds offsets [%d, %d), which no commit of this life left behind", p.model.HW, v.Next))
+		if v.Next > p.model.HW && p.opened == n.run && !s.failed {
+			n.failPart(p, model.Violate("INV-15", "the reopened log holds offsets [%d, %d), which no commit in this run wrote", p.model.HW, v.Next))
 		}
 		for o := p.model.HW; o < v.Next; o++ {
 			s.unconfirmed[o] = true
@@ -47,20 +47,20 @@ func (n *Node) seeStored(p *partition, v segment.Event) {
 	}
 }
 
-// recommitted checks a confirmed commit. A record is committed once in a life, and never below the
-// checkpoint at the start of the life.
+// recommitted checks a confirmed commit. A record is committed at most once per run, and never
+// below the checkpoint recovered at startup.
 func (n *Node) recommitted(p *partition, v dispatch.Dispatched) {
 	delete(p.stored.waiting, v.Offset)
 	p.stored.seqs[v.Offset] = v.Seq
 	if n.log.sent[v.Seq] {
-		n.failPart(p, model.Violate("INV-15", "record %d was committed twice in one life of the process", v.Seq))
+		n.failPart(p, model.Violate("INV-15", "record %d was committed twice without a restart", v.Seq))
 	}
 	n.log.sent[v.Seq] = true
-	if v.Seq < n.log.recoveredAt && !n.parked.ever[v.Seq] {
-		n.failPart(p, model.Violate("INV-15", "record %d was committed again, the checkpoint recovered is %d", v.Seq, n.log.recoveredAt))
+	if v.Seq < n.log.recoveredAt && !n.spill.ever[v.Seq] {
+		n.failPart(p, model.Violate("INV-15", "record %d was committed again, below the recovered checkpoint %d", v.Seq, n.log.recoveredAt))
 	}
 	if at, again := n.log.storedAs[v.Seq]; again && !at.mayBeGone() && !n.mayBeInBoth(v.Seq, at, p) {
-		n.failPart(p, model.Violate("INV-15", "record %d is stored as offset %d, and was stored once more as offset %d", v.Seq, at.offset, v.Offset))
+		n.failPart(p, model.Violate("INV-15", "record %d is stored as offset %d and again as offset %d", v.Seq, at.offset, v.Offset))
 	}
 	n.log.storedAs[v.Seq] = location{p, v.Offset}
 }
@@ -72,7 +72,7 @@ func (l location) mayBeGone() bool {
 	return rotten || l.p.garbage[l.offset] || l.p.garbled || l.p.gone || l.p.succeeds
 }
 
-// recognised checks that a record which the engine does not store again really is stored.
+// recognised checks that a record which the engine deduplicated really is stored.
 func (n *Node) recognised(p *partition, v dispatch.Recognised) {
 	n.Goal("INV-15 recognised")
 	at, told := n.log.storedAs[v.Seq]
@@ -80,9 +80,9 @@ func (n *Node) recognised(p *partition, v dispatch.Recognised) {
 	switch {
 	case told && at.p != p && n.wasRerouted(v.Seq) && (!taken || seq == v.Seq): // the other copy
 	case told && (at.p != p || at.offset != v.Offset) && !at.mayBeGone():
-		n.failPart(p, model.Violate("INV-15", "record %d is stored as offset %d, and was taken for offset %d", v.Seq, at.offset, v.Offset))
+		n.failPart(p, model.Violate("INV-15", "record %d is stored as offset %d but was deduplicated against offset %d", v.Seq, at.offset, v.Offset))
 	case taken && seq != v.Seq, v.Offset >= p.model.HW:
-		n.failPart(p, model.Violate("INV-02", "record %d was taken for offset %d, which it is not", v.Seq, v.Offset))
+		n.failPart(p, model.Violate("INV-02", "record %d was deduplicated against offset %d, which holds a different record", v.Seq, v.Offset))
 	}
 	n.log.sent[v.Seq] = true
 	delete(p.stored.waiting, v.Offset)
@@ -91,8 +91,8 @@ func (n *Node) recognised(p *partition, v dispatch.Recognised) {
 	n.log.storedAs[v.Seq] = location{p, v.Offset}
 }
 
-// allConfirmed runs after a graceful stop. It checks that the dispatcher knows of every stored
-// record. It would send an unknown one again, and that copy would have no cause.
+// allConfirmed checks after a graceful stop that the dispatcher knows about every stored record.
+// Otherwise it would resend the record and create an unexplained copy.
 func (n *Node) allConfirmed() {
 	for _, p := range n.order {
 		if n.cluster != nil || p.gone || p.succeeds || n.parts[p.key] != p || len(p.stored.waiting) == 0 {
@@ -103,7 +103,7 @@ func (n *Node) allConfirmed() {
 	}
 }
 
-// endStored ends a life of the process: a pending confirmation will never come.
+// endStored handles a process exit, after which pending confirmations will never arrive.
 func (p *partition) endStored() {
 	for o := range p.stored.waiting { // order-free: moves keys
 		p.stored.unconfirmed[o] = true
@@ -111,7 +111,7 @@ func (p *partition) endStored() {
 	clear(p.stored.waiting)
 }
 
-// location is the place of a stored copy.
+// location identifies a stored copy.
 type location struct {
 	p      *partition
 	offset int64
@@ -138,7 +138,7 @@ func (m *Messages) Copies() error {
 			if c.p.succeeds || c.p.gone {
 				continue
 			}
-			if !c.mayBeGone() && !m.tookDetour(e, c.p.key.Partition) {
+			if !c.mayBeGone() && !m.wasRerouted(e, c.p.key.Partition) {
 				whole++
 			}
 			seq, confirmed := c.p.stored.seqs[c.offset]
@@ -146,7 +146,7 @@ func (m *Messages) Copies() error {
 			case confirmed:
 				seqs[seq] = true
 			case !c.p.stored.unconfirmed[c.offset] && !c.p.stored.waiting[c.offset]:
-				return model.Violate("INV-15", "message %d is stored at %s/%d offset %d, which no commit put there", id, c.p.key.Topic, c.p.key.Partition, c.offset)
+				return model.Violate("INV-15", "message %d is stored at %s/%d offset %d, but no commit wrote it there", id, c.p.key.Topic, c.p.key.Partition, c.offset)
 			}
 		}
 		if whole > e.attempts {

@@ -7,8 +7,8 @@ import (
 	"narad/sim/model"
 )
 
-// Rotted records that the frame with these messages, from offset base on, is damaged for good. The
-// engine may then skip exactly these messages as corrupt (LOG-11, LOG-12).
+// Rotted records that the frame holding these messages, starting at offset base, is permanently
+// corrupt. The engine may skip exactly these messages (LOG-11, LOG-12).
 func (n *Node) Rotted(key engine.Key, base int64, ids []int) {
 	p := n.parts[key]
 	if p == nil {
@@ -45,7 +45,7 @@ func (n *Node) IsVisible(key engine.Key, offset int64) bool {
 	return p != nil && offset < p.model.HW
 }
 
-// IsRotten reports whether an offset was damaged.
+// IsRotten reports whether an offset was corrupted.
 func (n *Node) IsRotten(key engine.Key, offset int64) bool {
 	p := n.parts[key]
 	if p == nil {
@@ -70,8 +70,8 @@ func (p *partition) recoveredGarbage(next int64) {
 	}
 }
 
-// corruptSkipped checks that a skipped record was damaged. A record that another attempt can read,
-// or one beside the damage, is not corrupt (LOG-12, LOG-13).
+// corruptSkipped checks that a skipped record really was corrupt. A record that a retry could read,
+// or that merely lies next to the corruption, must not be skipped (LOG-12, LOG-13).
 func (n *Node) corruptSkipped(p *partition, v event.CorruptSkipped) {
 	id, rotten := p.rotten[v.Offset]
 	switch {
@@ -93,7 +93,7 @@ func (n *Node) corruptSkipped(p *partition, v event.CorruptSkipped) {
 	if lease, ok := p.model.Lease(v.Offset); ok {
 		n.instantOp(p, v.Offset, model.OpRelease, lease.Nonce)
 	}
-	delete(p.unanswered, v.Offset)
+	delete(p.undelivered, v.Offset)
 	n.failPart(p, p.model.Skip(v.Offset, v.Committed))
 }
 
@@ -107,8 +107,8 @@ func (p *partition) superseded(v event.LeaseExtended) {
 	}
 }
 
-// touched handles the moment at which the owner checks the expiries of a partition. A superseded
-// expiry that has passed must not have ended the lease (S-07, INF-17).
+// touched runs whenever the owner checks a partition for expired leases. A superseded deadline that
+// has passed must not have ended the lease (S-07, INF-17).
 func (n *Node) touched(p *partition, at env.Instant) {
 	kept := p.stale[:0]
 	for _, d := range p.stale {

@@ -1,39 +1,43 @@
-// Package check watches the engines of simulated nodes and reports every violation of the delivery
-// contract.
+// Package check observes the engines on simulated nodes and reports violations of the delivery
+// contract. This package is not a stable API.
 //
-// A [Node] listens to the typed events of one machine's engine, across all restarts. It compares
-// them with the models of package model, and ends the world at the first violation, with the name
-// of the invariant. Clients add the answers that they got. At the end of a world, [Node.Histories]
-// checks the history of each stored copy, and [Node.Drained] checks that every accepted message was
-// delivered and acked.
+// A [Node] listens to the typed events of one machine's engine across restarts. It compares them
+// with the reference models in package model, and fails the simulation at the first violation,
+// naming the invariant. Clients report the responses that they received. At the end,
+// [Node.Histories] checks the history of each stored copy, and [Node.Drained] checks that every
+// accepted message was delivered and acked.
 //
-// The checks and their files (IDs of docs/requirements.md):
+// Here a "run" lasts from a process's start to its exit, a "shadow" is the checker's own record of
+// some engine state, and "true time" is the simulator's clock, from which machine clocks drift. A
+// node is quiescent when all its tasks are waiting for a timer or a client.
+//
+// The checks, their files and when they run (IDs are from docs/requirements.md):
 //
 //	INV-01  provenance                         messages.go   at each delivery
 //	INV-02  no loss                            messages.go   after the drain
-//	INV-03  202, checkpoint, compaction        wal.go        at each event of the ingress log
+//	INV-03  202, checkpoint, compaction        wal.go        at each WAL event
 //	INV-04  visibility                         partition.go  at each commit, recovery and lease
 //	INV-05  one lease at a time, nonces        model         at each lease
 //	INV-06  ack, extend, nack                  model         at each; again at the end (history.go)
 //	INV-07  settled stays settled, frontier    model         at each lease and ack
-//	INV-08  window of a process crash          consumer.go   at each opening after a crash
-//	INV-09  window of a power loss             consumer.go   at each opening after a crash
-//	INV-10  graceful stop                      model         at the first opening after one
-//	INV-11  recovery                           model         at each opening
-//	INV-12  anchor, prime before window        consumer.go   at each event of the committer
-//	INV-13  an overflowing slot keeps the low  consumer.go   at each window write
-//	INV-14  consumer.offset                    consumer.go   at each write of it
+//	INV-08  process-crash window               consumer.go   at each open after a crash
+//	INV-09  power-loss window                  consumer.go   at each open after a crash
+//	INV-10  graceful stop                      model         at the first open after one
+//	INV-11  recovery                           model         at each open
+//	INV-12  anchor, prime before window        consumer.go   at each committer event
+//	INV-13  slot overflow keeps the lowest     consumer.go   at each window write
+//	INV-14  consumer.offset                    consumer.go   at each write
 //	INV-15  causes of redeliveries and copies  model         at each lease; after the drain
 //	INV-16  caps, lowest offset first          model         at each lease
-//	INV-17  no lost wake-up                    waiters.go    whenever all is at rest
-//	INV-18  each lease gets one answer         waiters.go    at each answer, and at rest
+//	INV-17  no lost wake-up                    waiters.go    at quiescence
+//	INV-18  each lease is delivered once       waiters.go    at each response, and at quiescence
 //	INV-19  order of waiting requests          waiters.go    at each service and put-back
 //	INV-20  no promise without a message       tokens.go     at each notification
-//	INV-21  the life of a token                tokens.go     at each of its steps
-//	INV-22  no wait for a timer across nodes   tokens.go     at rest, and at the end of a hold
-//	INV-23  redelivery in time                 node.go       now and then
-//	INV-24  quiet window                       quiet.go      at each empty answer
-//	INV-25  directories, incarnations, drops   lifecycle.go  at each opening, drop and start
+//	INV-21  token lifecycle                    tokens.go     at each of its steps
+//	INV-22  no wait for a timer across nodes   tokens.go     at quiescence, and at the end of a hold
+//	INV-23  redelivery in time                 node.go       periodically
+//	INV-24  quiet window                       quiet.go      at each empty response
+//	INV-25  directories, incarnations, drops   lifecycle.go  at each open, drop and start
 //	INV-26  a closed log changes nothing       quiet.go      while a consume holds a closed log
 //	INV-28  bounds and order of a batch        messages.go   at each batch that a client receives
 //	INV-29  retention                          retention.go  at each removal, jump and recovery
@@ -48,27 +52,26 @@
 //	INV-02  each loss has a cause              cluster_loss.go    in the drain
 //	INV-03  a confirmed commit is stored       cluster_copies.go  at each confirmation
 //	INV-15  each copy has a cause              cluster_copies.go  at each commit
-//	INV-18  a forwarded lease arrives          cluster_leases.go  at each answer and redelivery
+//	INV-18  a forwarded lease arrives          cluster_leases.go  at each response and redelivery
 //	INV-27  forwarded acks                     history.go         at the end; the budget in workload
 //	INV-30  one owner; moves keep everything   cluster_owners.go  at each lease, ack and commit
 //	INV-31  each error and reroute has a cause cluster_health.go  at each of them
 //	INV-33  a child gets each record once      children.go        at each commit; in the drain
 //
-// Single requirement lines have checks of their own:
+// Some individual requirements have their own checks:
 //
 //	COM-05, COM-06, COM-09  writeouts in turn, spread, one at a time       cadence.go
 //	COM-34, COM-45          no early eviction; removed directories         cadence.go
 //	COM-52 to COM-56        warnings and how often they come               cadence.go
-//	COM-37, INF-39          a window holds the state of the current table  written.go
+//	COM-37, INF-39          a window holds the state of the current table  window.go
 //	INF-23                  nonces cannot be guessed                       promises.go
 //	REC-07                  no clean start after a crash                   promises.go
 //
-// Damaged frames may cost their own records and no others (corruption.go, LOG-12): every skipped
-// record must have been damaged.
+// A corrupt frame may lose its own records and no others (corruption.go, LOG-12).
 //
 // A failing disk excuses exactly two things (faults.go). After a failed prime, window write or
-// writeout, the windows of INV-08 and INV-09 of that partition start at the last successful write
-// or sync. After a failure of the ingress log, produces may fail until a restart (WAL-11).
+// writeout, that partition's INV-08 and INV-09 windows start at the last successful write or sync.
+// After a WAL failure, produces may fail until a restart (WAL-11).
 //
 // The checks themselves are tested by this package and by sim/mutants.
 package check

@@ -7,23 +7,23 @@ import (
 	"narad/engine"
 )
 
-// Drained reports whether every partition is settled up to its high watermark and the ingress log
+// Drained reports whether every partition is settled up to its high watermark and the WAL
 // is dispatched. If not, pending describes the remaining work.
 func (n *Node) Drained() (drained bool, pending string) {
 	var b strings.Builder
 	if !n.serving {
 		fmt.Fprintf(&b, "%s is not serving; ", n.name)
 	}
-	// records that a crash left above the checkpoint are committed again (WAL-05, WAL-28)
+	// Records that a crash left above the checkpoint are committed again (WAL-05, WAL-28).
 	if done := min(n.log.prefix, n.log.stored); n.log.durable > done {
-		fmt.Fprintf(&b, "%s has records %d to %d in the ingress log that are not committed; ", n.name, done, n.log.durable-1)
+		fmt.Fprintf(&b, "%s has uncommitted WAL records %d to %d; ", n.name, done, n.log.durable-1)
 	}
 	for _, p := range n.order {
 		if p.gone {
 			continue
 		}
-		if left := n.parked.count(incKey{p.key, p.topic.ID}); left > 0 {
-			fmt.Fprintf(&b, "%s %s/%d: %d messages are parked; ", n.name, p.key.Topic, p.key.Partition, left)
+		if left := n.spill.count(incKey{p.key, p.topic.ID}); left > 0 {
+			fmt.Fprintf(&b, "%s %s/%d: %d messages are spilled; ", n.name, p.key.Topic, p.key.Partition, left)
 		}
 		if why := p.pending(); why != "" {
 			fmt.Fprintf(&b, "%s %s/%d: %s; ", n.name, p.key.Topic, p.key.Partition, why)
@@ -42,7 +42,7 @@ func (p *partition) pending() string {
 	case m.HW == 0, p.left:
 		return ""
 	case !open:
-		return fmt.Sprintf("%d records, no consumer has used it since the start", m.HW)
+		return fmt.Sprintf("%d records, not consumed since the last restart", m.HW)
 	case committed >= m.HW-1:
 		return ""
 	}

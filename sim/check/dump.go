@@ -13,11 +13,10 @@ import (
 	"narad/sim/model"
 )
 
-// Dump writes the checker's knowledge of the node: the ingress log, and each partition with its
-// leases and slots.
+// Dump writes the checker's view of the node: the WAL, and each partition's leases and slots.
 func (n *Node) Dump(w io.Writer) {
 	l := &n.log
-	fmt.Fprintf(w, "  ingress log: synced below record %d, 202 given below %d, committed below %d and at %v\n",
+	fmt.Fprintf(w, "  WAL: synced below record %d, accepted below %d, committed below %d and at %v\n",
 		l.durable, l.acceptedEnd, l.prefix, slices.Sorted(maps.Keys(l.confirmed)))
 	fmt.Fprintf(w, "  checkpoint: %d stored, %d synced\n", l.stored, l.synced)
 	fmt.Fprintf(w, "  ticks: every %v, D %v; the last ended at %v, the longest took %v\n", n.tick, n.Interval, time.Duration(n.ticks.lastEnd), time.Duration(n.ticks.longest))
@@ -31,17 +30,17 @@ func (p *partition) dump(w io.Writer) {
 	fmt.Fprintf(w, "  %s/%d: high watermark %d", p.key.Topic, p.key.Partition, m.HW)
 	committed, open := m.Committed()
 	if !open {
-		fmt.Fprintf(w, ", not opened in this life")
+		fmt.Fprintf(w, ", not opened since the last restart")
 	} else {
 		fmt.Fprintf(w, ", frontier %d, %d leases, %d acked ahead %v", committed, m.Leases(), m.Ahead(), m.AheadOffsets())
 	}
 	fmt.Fprintln(w)
 	for _, o := range m.Leased() {
 		lease, _ := m.Lease(o)
-		fmt.Fprintf(w, "    offset %d leased under nonce %d until %v on the clock of the process\n", o, lease.Nonce, time.Duration(lease.Expiry))
+		fmt.Fprintf(w, "    offset %d leased under nonce %d until %v (process clock)\n", o, lease.Nonce, time.Duration(lease.Expiry))
 	}
 	fmt.Fprintf(w, "    consumer.ahead: primed %t, anchor in slot %s, window in slot %s\n", p.slots.primed, slotName(p.slots.anchor), slotName(p.slots.window))
-	fmt.Fprintf(w, "    in the page cache: %s; on the disk: %s\n", stateText(m.Cached), stateText(m.Durable))
+	fmt.Fprintf(w, "    in the page cache: %s; on disk: %s\n", stateText(m.Cached), stateText(m.Durable))
 }
 
 func slotName(s int) string {
@@ -58,18 +57,18 @@ func stateText(s *model.Snapshot) string {
 // Name returns the name of the node.
 func (n *Node) Name() string { return n.name }
 
-// drawBudget bounds the search for an order of the operations in a drawing.
+// drawBudget bounds the linearization search for a visualization.
 const drawBudget = time.Second
 
-// DrawCopy writes porcupine's page with the history of one stored copy. It returns false when there
-// is no history.
+// DrawCopy writes porcupine's visualization of one stored copy's history. It returns false if there
+// is none.
 func (n *Node) DrawCopy(w io.Writer, key engine.Key, offset int64) bool {
 	p := n.parts[key]
 	if p == nil || p.copies[offset] == nil {
 		return false
 	}
 	ops := model.Operations(p.copies[offset].ops)
-	short := map[int64]int64{} // nonces are too long for the page, so they are numbered
+	short := map[int64]int64{} // nonces are too long to display, so renumber them
 	for i := range ops {
 		in := ops[i].Input.(model.CopyInput)
 		if short[in.Nonce] == 0 {
@@ -77,7 +76,7 @@ func (n *Node) DrawCopy(w io.Writer, key engine.Key, offset int64) bool {
 		}
 		in.Nonce = short[in.Nonce]
 		ops[i].Input = in
-		// an operation without an answer would stretch the page
+		// An operation that never returned would stretch the timeline.
 		ops[i].Return = min(ops[i].Return, n.now()+1)
 	}
 	spec := model.Copy()

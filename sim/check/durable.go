@@ -4,9 +4,13 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"hash/crc32"
+	"hash/fnv"
+	"io/fs"
 	"path"
 	"strings"
 
+	"narad/committer"
 	"narad/engine"
 	"narad/engine/event"
 	"narad/env/vfs"
@@ -14,16 +18,17 @@ import (
 	"narad/internal/dispatch"
 	"narad/internal/record"
 	"narad/segment"
+	"narad/sim/disk"
 	"narad/sim/model"
 	"narad/wal"
 )
 
-// When an event reports data as durable, a power loss at that very instant must not be able to take
-// the data. The check asks the simulated disk, which knows the contents, sizes and names that syncs
-// have covered. A sync that is missing, too early, of the wrong file, or trusted after a failed one
-// shows at once, without any crash.
+// When an event reports data as durable, a power loss at that very instant must not be able to lose
+// it. These checks ask the simulated disk, which knows which contents, sizes and directory entries
+// have been synced. A sync that is missing, premature, on the wrong file, or trusted after an
+// earlier failure is detected immediately, without a crash.
 //
-// The first element of each path is the data directory. The engine does not have to sync its name.
+// The first element of each path is the data directory, whose own entry the engine need not sync.
 
 // Paths are relative to the root of the disk.
 const (
@@ -34,40 +39,39 @@ const (
 	topicsPath   = dataDir + "/topics"
 	walSuffix    = ".wal"
 	logSuffix    = ".log"
-	aheadSlot    = 4096 // bytes of a slot of consumer.ahead
-	aheadHeader  = 44   // bytes in front of the payload
-	aheadSeq     = 16   // position of the sequence number, u64 little-endian
-	aheadLength  = 36   // position of the length of the payload, u32 little-endian
-	aheadSum     = 40   // position of the checksum, CRC-32C of all other bytes, u32 little-endian
+	aheadSlot    = 4096 // size of a slot in consumer.ahead
+	aheadHeader  = 44   // size of the slot header
+	aheadSeq     = 16   // offset of the sequence number, u64 little-endian
+	aheadLength  = 36   // offset of the payload length, u32 little-endian
+	aheadSum     = 40   // offset of the CRC-32C of all other bytes, u32 little-endian
 	wholeFile    = -1
 	journalFile  = metaPath + "/topics.journal"
 	snapshotFile = metaPath + "/topics.snapshot"
 )
 
-// walTail is the end of the ingress log: the file that is written, and its length.
+// walTail is the end of the WAL: the active file and its length.
 type walTail struct {
 	file string
 	end  int64
-	// the segment whose removal failed last; its return does no harm, because it lies below the
-	// checkpoint
+	// the last segment whose removal failed; it is below the checkpoint, so it may safely reappear
 	failed uint64
 	torn   map[base.Key]bool // partitions whose last window write, or a sync of it, failed
-	// a write or a sync of the ingress log failed in this life (WAL-11)
+	// a WAL write or sync failed in this run (WAL-11)
 	latched bool
 	logs    map[*partition]logTail
 }
 
 // logTail is the end of an open partition log.
 type logTail struct {
-	end      int64 // committed bytes of the newest segment
-	poisoned bool  // the log has reported that it takes no more commits until it is opened again
-	// Since then the engine learned so from a failed commit, or from a failed round of retention.
+	end      int64 // committed bytes in the active segment
+	poisoned bool  // the log rejects commits until it is reopened
+	// The engine has since noticed the poisoning through a failed commit or retention round.
 	refusedCommit, refusedRound bool
 	// commit time of the newest record, unix milliseconds; 0: unknown
 	stamp int64
 }
 
-// seeDurable compares the promise of an event with the disk.
+// seeDurable verifies an event's durability claim against the disk.
 func (n *Node) seeDurable(v engine.Event) {
 	switch v := v.(type) {
 	case event.WAL:
@@ -82,44 +86,44 @@ func (n *Node) seeDurable(v engine.Event) {
 		n.cachedCheckpoint(v.Seq)
 	case dispatch.DispatchFailed:
 		if !v.Gone {
-			n.opensAgain(v.Key, v.Err, func(t *logTail) *bool { return &t.refusedCommit })
+			n.checkReopened(v.Key, v.Err, func(t *logTail) *bool { return &t.refusedCommit })
 		}
 	case event.RetentionFailed:
-		n.opensAgain(v.Key, v.Err, func(t *logTail) *bool { return &t.refusedRound })
+		n.checkReopened(v.Key, v.Err, func(t *logTail) *bool { return &t.refusedRound })
 	case event.Opened:
 		for _, name := range []string{topicsPath, ingressPath} {
-			n.survives("INV-02", "the engine is open", name, 0, 0)
+			n.survives("INV-02", "engine opened", name, 0, 0)
 		}
-		n.staysGone("INV-10", "the engine is open and was stopped uncleanly from here on", dataDir+"/clean")
-		n.durableMetastore("the engine is open")
+		n.staysGone("INV-10", "engine opened and removed the clean-shutdown marker", dataDir+"/clean")
+		n.durableMetastore("engine opened")
 	case event.TopicCreated:
-		n.durableTopic("a topic was created", topicsPath+"/"+v.Topic.Name, v.Topic)
+		n.durableTopic("topic created", topicsPath+"/"+v.Topic.Name, v.Topic)
 	case event.TopicAltered:
-		// otherwise either name may survive, and the next start recognises both
+		// Otherwise either name may survive, and recovery accepts both.
 		if _, unplaced := n.expected.unplaced[v.Topic.Name]; !unplaced {
-			n.durableTopic("a topic was altered", topicsPath+"/"+v.Topic.Name, v.Topic)
+			n.durableTopic("topic altered", topicsPath+"/"+v.Topic.Name, v.Topic)
 		}
 	case event.TopicPurged:
-		n.durableTopic("a topic was purged", nextPath(v.Topic.Name, v.Topic.ID), v.Topic)
+		n.durableTopic("topic purged", nextPath(v.Topic.Name, v.Topic.ID), v.Topic)
 	case event.TopicDeleted:
-		n.durableMetastore("a topic was deleted")
+		n.durableMetastore("topic deleted")
 	case event.SetAside:
-		n.survives("INV-25", "a directory was set aside", topicsPath+"/"+v.Stale, 0, 0)
+		n.survives("INV-25", "directory renamed away", topicsPath+"/"+v.Stale, 0, 0)
 	}
 }
 
-// survives checks that a power loss could not take the bytes [from, to) of a file, or a name that
-// leads to it.
+// survives checks that a power loss could lose neither bytes [from, to) of a file nor a directory
+// entry on its path.
 func (n *Node) survives(invariant, what, path string, from, to int64) {
 	if lost := n.Machine.Disk().AtStake(path, from, to); lost != "" {
-		n.fail(model.Violate(invariant, "%s, and a power loss now could take of %s: %s", what, path, lost))
+		n.fail(model.Violate(invariant, "%s, but a power loss now could lose part of %s: %s", what, path, lost))
 	}
 }
 
-// staysGone checks that a power loss could not bring back a removed name.
+// staysGone checks that a power loss could not resurrect a removed file.
 func (n *Node) staysGone(invariant, what, path string) {
 	if n.Machine.Disk().MayReturn(path) {
-		n.fail(model.Violate(invariant, "%s, and a power loss now could bring back %s", what, path))
+		n.fail(model.Violate(invariant, "%s, but a power loss now could bring back %s", what, path))
 	}
 }
 
@@ -134,8 +138,7 @@ func (n *Node) look(path string, at int64, b []byte) int {
 	return count
 }
 
-// newest returns the last file in a directory with this suffix and a number up to most, and its
-// size.
+// newest returns the last file in dir that has this suffix and a number up to most, and its size.
 func (n *Node) newest(dir, suffix string, most uint64) (path string, size int64) {
 	d := n.Machine.Disk()
 	_, ino, err := d.Lookup(d.Root(), dir)
@@ -152,29 +155,29 @@ func (n *Node) newest(dir, suffix string, most uint64) (path string, size int64)
 	return path, size
 }
 
-// durableWAL checks promises W1 to W6 of the ingress log.
+// durableWAL checks the WAL's guarantees W1 to W6.
 func (n *Node) durableWAL(v wal.Event) {
 	switch v := v.(type) {
 	case wal.Recovered:
 		n.tail.torn, n.tail.logs, n.tail.latched = map[base.Key]bool{}, map[*partition]logTail{}, false
 		n.tail.file, n.tail.end = n.newest(ingressPath, walSuffix, v.Next)
-		n.survives("INV-03", "the ingress log is open", n.tail.file, n.frameAt(v.Checkpoint), wholeFile)
-		n.survives("INV-03", "the ingress log is open", pointPath, 0, wholeFile)
+		n.survives("INV-03", "WAL opened", n.tail.file, n.frameAt(v.Checkpoint), wholeFile)
+		n.survives("INV-03", "WAL opened", pointPath, 0, wholeFile)
 	case wal.SegmentRolled:
 		n.tail.file, n.tail.end = fmt.Sprintf("%s/%020d%s", ingressPath, v.First, walSuffix), 0
-		n.survives("INV-03", "a segment was begun", n.tail.file, 0, 0)
+		n.survives("INV-03", "WAL segment created", n.tail.file, 0, 0)
 	case wal.Failed:
 		n.tail.latched = true
 	case wal.RollFailed:
 		n.tail.latched = n.tail.latched || failedAt(v.Err, "syncdir")
 	case wal.BatchSynced:
 		if v.Err == nil && n.tail.latched {
-			n.fail(model.Violate("INV-03", "records %d to %d are reported as durable, but the log had failed before in this life (WAL-11)", v.First, v.Next-1))
+			n.fail(model.Violate("INV-03", "records %d to %d were reported durable after the WAL had failed (WAL-11)", v.First, v.Next-1))
 		}
-		// a write without space is undone, or Failed follows
+		// A write that runs out of space is either rolled back or followed by Failed.
 		n.tail.latched = n.tail.latched || v.Err != nil && !vfs.IsNoSpace(v.Err)
 		if v.Err == nil {
-			n.survives("INV-03", "a batch is reported as durable", n.tail.file, n.tail.end, n.tail.end+int64(v.Bytes))
+			n.survives("INV-03", "batch acknowledged as durable", n.tail.file, n.tail.end, n.tail.end+int64(v.Bytes))
 			n.tail.end += int64(v.Bytes)
 		}
 	case wal.CheckpointSynced:
@@ -185,7 +188,7 @@ func (n *Node) durableWAL(v wal.Event) {
 		if v.Err != nil {
 			n.tail.failed = v.First
 		} else if v.First != n.tail.failed {
-			n.staysGone("INV-03", "a segment was removed", fmt.Sprintf("%s/%020d%s", ingressPath, v.First, walSuffix))
+			n.staysGone("INV-03", "WAL segment removed", fmt.Sprintf("%s/%020d%s", ingressPath, v.First, walSuffix))
 		}
 	}
 }
@@ -196,7 +199,7 @@ func (n *Node) durableCheckpoint(seq uint64) {
 		return // the durable contents are those that were stored last
 	}
 	if b, there := n.Machine.Disk().DurableFile(pointPath); there && len(b) >= 8 && binary.BigEndian.Uint64(b) < seq {
-		n.fail(model.Violate("INV-03", "checkpoint %d is reported as durable, the disk has %d", seq, binary.BigEndian.Uint64(b)))
+		n.fail(model.Violate("INV-03", "checkpoint %d was reported durable, but the disk has %d", seq, binary.BigEndian.Uint64(b)))
 	}
 }
 
@@ -205,12 +208,12 @@ func (n *Node) durableCheckpoint(seq uint64) {
 func (n *Node) cachedCheckpoint(seq uint64) {
 	var b [8]byte
 	if n.look(pointPath, 0, b[:]) == len(b) && binary.BigEndian.Uint64(b[:]) < seq {
-		n.fail(model.Violate("INV-03", "checkpoint %d is reported as stored, the file holds %d", seq, binary.BigEndian.Uint64(b[:])))
+		n.fail(model.Violate("INV-03", "checkpoint %d was reported stored, but the file holds %d", seq, binary.BigEndian.Uint64(b[:])))
 	}
 }
 
-// frameAt returns the position of a record's frame in the last file of the ingress log, or the end
-// of the file when it has no such frame. The bytes before that position were durable earlier.
+// frameAt returns the position of a record's frame in the last WAL file, or the file size if there
+// is no such frame. Earlier bytes were already durable.
 func (n *Node) frameAt(seq uint64) int64 {
 	var b [record.WALHeaderSize]byte
 	for at := int64(0); at < n.tail.end; {
@@ -231,60 +234,60 @@ func (p *partition) directory() string {
 	return fmt.Sprintf("%s/%s/p%05d", topicsPath, p.key.Topic, p.key.Partition)
 }
 
-// durableLog checks promises LOG-02 and LOG-24 of a partition log.
+// durableLog checks a partition log's guarantees LOG-02 and LOG-24.
 func (n *Node) durableLog(p *partition, v segment.Event) {
 	tail := n.tail.logs[p]
 	switch v := v.(type) {
 	case segment.Recovered:
 		tail = logTail{}
-		if v.Next > v.Oldest { // a log without records does not hold the time of its last one
+		if v.Next > v.Oldest { // an empty log does not remember its last timestamp
 			tail.stamp = p.stamp
 		}
 		if p.logFile, tail.end = n.newest(p.directory(), logSuffix, uint64(v.Next)); p.logFile != "" {
-			n.survives("INV-04", "a partition log is open", p.logFile, 0, wholeFile)
+			n.survives("INV-04", "partition log opened", p.logFile, 0, wholeFile)
 		}
 	case segment.Rolled:
 		tail.end = 0
 		p.logFile = fmt.Sprintf("%s/%020d%s", p.directory(), v.Base, logSuffix)
-		n.survives("INV-04", "a segment was begun", p.logFile, 0, 0)
+		n.survives("INV-04", "segment created", p.logFile, 0, 0)
 	case segment.Committed:
 		tail.end += v.Bytes
 		n.failPart(p, n.stampsRise(p, tail.stamp, v))
 		tail.stamp, p.stamp = v.StampMs, v.StampMs
 		if tail.poisoned {
-			n.failPart(p, model.Violate("INV-04", "offsets %d to %d were committed to a log that had failed and was not opened again (LOG-25)", v.Base, v.Next-1))
+			n.failPart(p, model.Violate("INV-04", "offsets %d to %d were committed to a failed log that was not reopened (LOG-25)", v.Base, v.Next-1))
 		}
 		if p.logFile != "" {
-			n.survives("INV-04", "a commit is visible", p.logFile, -v.Bytes, wholeFile)
+			n.survives("INV-04", "commit visible", p.logFile, -v.Bytes, wholeFile)
 		}
 	case segment.Poisoned:
 		tail.poisoned = true
 	case segment.CommitFailed:
 		n.afterFailedCommit(p, tail, v.Err)
 	}
-	if n.tail.logs == nil { // no log of this life was opened before
+	if n.tail.logs == nil { // no log of this run was opened before
 		n.tail.logs = map[*partition]logTail{}
 	}
 	n.tail.logs[p] = tail
 }
 
-// afterFailedCommit checks a log after a failed commit: either it takes no more commits, or it
-// durably ends where it did before (LOG-06, LOG-25).
+// afterFailedCommit checks that a log either rejects further commits or has rolled back to its
+// previous end (LOG-06, LOG-25).
 func (n *Node) afterFailedCommit(p *partition, tail logTail, err error) {
 	switch d := n.Machine.Disk(); {
 	case tail.poisoned:
 	case failedAt(err, "sync") || failedAt(err, "syncdir"):
-		n.failPart(p, model.Violate("INV-04", "a sync of the log failed, and the log accepts more commits (LOG-25): %v", err))
+		n.failPart(p, model.Violate("INV-04", "the log still accepts commits after a failed sync (LOG-25): %v", err))
 	case p.logFile != "":
 		if info, _, err := d.Lookup(d.Root(), p.logFile); err == nil && info.Size != tail.end {
-			n.failPart(p, model.Violate("INV-04", "a commit failed and left %s with %d bytes, %d of them committed (LOG-06)", p.logFile, info.Size, tail.end))
+			n.failPart(p, model.Violate("INV-04", "a failed commit left %s with %d bytes, of which only %d are committed (LOG-06)", p.logFile, info.Size, tail.end))
 		}
 	}
 }
 
-// opensAgain checks that a log which takes no more commits is opened again before the engine uses
-// it (LOG-25). The parameter told selects the field that records whether the caller already knows.
-func (n *Node) opensAgain(key engine.Key, err error, told func(*logTail) *bool) {
+// checkReopened checks that the engine reopens a poisoned log before using it again (LOG-25). told
+// selects the field that records whether this caller has already seen the failure.
+func (n *Node) checkReopened(key engine.Key, err error, told func(*logTail) *bool) {
 	p := n.parts[key]
 	tail, known := n.tail.logs[p]
 	if p == nil || p.gone || !known || !tail.poisoned {
@@ -292,25 +295,24 @@ func (n *Node) opensAgain(key engine.Key, err error, told func(*logTail) *bool) 
 	}
 	var poison *segment.PoisonedError
 	if errors.As(err, &poison) && *told(&tail) {
-		n.failPart(p, model.Violate("INV-04", "the log had failed, and was used again without being opened again (LOG-25): %v", err))
+		n.failPart(p, model.Violate("INV-04", "a failed log was reused without being reopened (LOG-25): %v", err))
 	}
 	*told(&tail) = true
 	n.tail.logs[p] = tail
 }
 
-// stampsRise checks that no record has an older commit time than its predecessor. before is
-// the commit time of the newest record, 0 when unknown. After bit rot, or after a power loss with
-// garbage, the log may not know it either.
+// stampsRise checks that commit times never decrease. before is the newest record's commit
+// time, or 0 if unknown. After bit rot, or a power loss that left garbage, the log may not know it
+// either.
 func (n *Node) stampsRise(p *partition, before int64, v segment.Committed) error {
 	if v.StampMs >= before || len(p.rotten) > 0 || len(p.garbage) > 0 || p.garbled || n.meddled[p.key] || n.Machine.Disk().Lied() {
 		return nil
 	}
-	return model.Violate("INV-29", "offset %d is stamped %d, the one before it %d (Q-53)", v.Base, v.StampMs, before)
+	return model.Violate("INV-29", "offset %d has timestamp %d, before its predecessor's %d (Q-53)", v.Base, v.StampMs, before)
 }
 
-// Unlinked checks the removal of a segment file. It must be durable before that the log begins
-// after the segment. Otherwise a crash right now leaves a log whose oldest file is missing
-// (RET-04).
+// Unlinked checks that the log's new start offset is durable before a segment file is removed.
+// Otherwise a crash would leave a log whose oldest file is missing (RET-04).
 func (n *Node) Unlinked(file string) {
 	var base uint64
 	dir, name := path.Dir(file), path.Base(file)
@@ -330,7 +332,7 @@ func (n *Node) Unlinked(file string) {
 		}
 	}
 	if there && found && oldest <= int64(base) {
-		n.failPart(p, model.Violate("INV-29", "%s was removed, and durably the log still begins at offset %d (RET-04)", name, oldest))
+		n.failPart(p, model.Violate("INV-29", "%s was removed while the log's durable start is still offset %d (RET-04)", name, oldest))
 	}
 }
 
@@ -341,3 +343,174 @@ func partitionAt(dir string) (key engine.Key, ok bool) {
 	count, err := fmt.Sscanf(path.Base(dir), "p%05d", &key.Partition)
 	return key, path.Dir(topic) == topicsPath && err == nil && count == 1 && path.Ext(dir) == ""
 }
+
+// durableConsumer checks the consumer state guarantees COM-15, COM-23 and COM-29.
+func (n *Node) durableConsumer(v committer.Event) {
+	switch v := v.(type) {
+	case committer.WindowWritten:
+		if n.tail.torn == nil { // no log of this run was opened before
+			n.tail.torn = map[base.Key]bool{}
+		}
+		if v.Err == nil || failedAt(v.Err, "write") {
+			n.tail.torn[v.Key] = v.Err != nil
+		}
+		if p := n.partOf(v.Key); v.Err == nil && p != nil {
+			n.holdsRecord(p, "window written", v.Slot, v.Sequence)
+		}
+	case committer.Primed:
+		if v.Err == nil {
+			delete(n.tail.torn, v.Key)
+		}
+		if p := n.partOf(v.Key); v.Err == nil && p != nil && !p.gone {
+			n.durableSlot(p, "partition primed", v.Anchor)
+		}
+	case committer.WrittenOut:
+		switch {
+		case v.Err == nil && n.tail.torn[v.Key]:
+			n.fail(model.Violate("INV-12", "%v was written out although the last write or sync of its window had failed (COM-16)", v.Key))
+		case failedAt(v.Err, "sync") && n.tail.torn != nil:
+			n.tail.torn[v.Key] = true
+		}
+		if p := n.partOf(v.Key); v.Err == nil && p != nil && !p.gone {
+			n.holdsRecord(p, "window written out", v.Slot, v.Sequence)
+			n.durableSlot(p, "window written out", v.Slot)
+		}
+	case committer.OffsetFileWritten:
+		if p := n.partOf(v.Key); v.Err == nil && p != nil && !p.gone {
+			if v.Durable {
+				n.survives("INV-14", "consumer.offset updated", p.directory()+"/"+committer.OffsetFile, 0, wholeFile)
+			}
+			n.holdsFrontier(p, v.Frontier)
+		}
+	}
+}
+
+// failedAt reports whether err comes from the file operation op. An operation that was never
+// attempted changes nothing.
+func failedAt(err error, op string) bool {
+	var failed *fs.PathError
+	return errors.As(err, &failed) && failed.Op == op
+}
+
+// holdsRecord checks that the visible contents of a slot are the complete record that the event
+// describes.
+func (n *Node) holdsRecord(p *partition, what string, slot int, sequence uint64) {
+	var b [aheadSlot]byte
+	held := n.look(p.directory()+"/"+committer.AheadFile, int64(slot)*aheadSlot, b[:])
+	if held == 0 || n.tampered(p) {
+		return // the directory was moved meanwhile
+	}
+	end := aheadHeader + int64(binary.LittleEndian.Uint32(b[aheadLength:]))
+	sum := func() uint32 {
+		table := crc32.MakeTable(crc32.Castagnoli)
+		return crc32.Update(crc32.Checksum(b[:aheadSum], table), table, b[aheadHeader:end])
+	}
+	if has := binary.LittleEndian.Uint64(b[aheadSeq:]); has != sequence || end > aheadSlot || binary.LittleEndian.Uint32(b[aheadSum:]) != sum() {
+		n.failPart(p, model.Violate("INV-12", "%s with sequence number %d, but slot %d is incomplete or stale: it has %d", what, sequence, slot, has))
+	}
+}
+
+// holdsFrontier checks that consumer.offset holds the frontier that was written.
+func (n *Node) holdsFrontier(p *partition, frontier int64) {
+	var b [8]byte
+	held := n.look(p.directory()+"/"+committer.OffsetFile, 0, b[:])
+	if has := int64(binary.BigEndian.Uint64(b[:])); held > 0 && has != frontier && !n.tampered(p) {
+		n.failPart(p, model.Violate("INV-14", "%d was written to consumer.offset, but the file holds %d", frontier, has))
+	}
+}
+
+// tampered reports whether something other than the engine may have changed a partition's files.
+func (n *Node) tampered(p *partition) bool {
+	return p.gone || p.left || n.meddled[p.key] || n.Machine.Disk().Lied()
+}
+
+// durableSlot checks that a slot's record is durable. For slot -1 it checks only the file's
+// directory entry.
+func (n *Node) durableSlot(p *partition, what string, slot int) {
+	path := p.directory() + "/" + committer.AheadFile
+	var header [aheadHeader]byte
+	from := int64(max(slot, 0)) * aheadSlot
+	if slot < 0 || n.look(path, from, header[:]) < len(header) {
+		n.survives("INV-12", what, path, 0, 0)
+		return
+	}
+	n.survives("INV-12", what, path, from, from+aheadHeader+int64(binary.LittleEndian.Uint32(header[aheadLength:])))
+}
+
+// durableTopic checks everything that belongs to a new topic: its directory, its incarnation, its
+// partitions, and the metastore.
+func (n *Node) durableTopic(what, dir string, t engine.Topic) {
+	if n.cluster != nil {
+		return // the record comes first, and the directories follow
+	}
+	n.survives("INV-25", what, dir+"/incarnation", 0, wholeFile)
+	for i := range t.Partitions {
+		n.survives("INV-25", what, fmt.Sprintf("%s/p%05d", dir, i), 0, 0)
+	}
+	n.durableMetastore(what)
+}
+
+// durableMetastore checks the files of a metastore without Raft.
+func (n *Node) durableMetastore(what string) {
+	n.survives("INV-25", what, snapshotFile, 0, wholeFile)
+	n.survives("INV-25", what, journalFile, 0, wholeFile)
+}
+
+// durableAtStop checks the state after a graceful stop.
+func (n *Node) durableAtStop() {
+	n.allConfirmed()
+	if left := n.Machine.Disk().Held(""); left > 0 {
+		n.fail(model.Violate("INV-32", "%d files and directories are still open after the engine stopped", left))
+	}
+	for _, p := range n.order {
+		if p.slots.levelled && !n.tampered(p) { // COM-31
+			n.survives("INV-10", "engine stopped", p.directory()+"/"+committer.OffsetFile, 0, wholeFile)
+		}
+		p.slots.levelled = false
+		if n.parts[p.key] == p && !n.tampered(p) {
+			n.durablySettled(p)
+		}
+	}
+	n.survives("INV-10", "engine stopped", dataDir+"/clean", 0, wholeFile)
+	n.survives("INV-10", "engine stopped", pointPath, 0, wholeFile)
+}
+
+// After a graceful stop, every partition's consumer state is read directly from disk, so that the
+// check does not depend on a later run opening it (COM-31, INV-10).
+
+// durablySettled checks that a partition's files hold its lease table's entire state, and that they
+// would survive a power loss. Without a lease table only the latter applies, because an earlier run
+// may have left the files in the page cache.
+func (n *Node) durablySettled(p *partition) {
+	n.survives("INV-10", "engine stopped", p.directory()+"/"+committer.AheadFile, 0, wholeFile)
+	committed, open := p.model.Committed()
+	if !open || committed < 0 && p.model.Ahead() == 0 {
+		return
+	}
+	root, err := disk.FS(n.Machine.Disk().Clone()).OpenRoot(p.directory(), false)
+	if err != nil {
+		return // the directory of its topic is being moved
+	}
+	defer root.Close()
+	s, _, err := committer.Recover(root, p.identity(), p.model.HW)
+	if err != nil {
+		n.failPart(p, errors.Join(model.Violate("INV-10", "consumer state is unreadable after a graceful stop"), err))
+		return
+	}
+	if missing, lost := p.model.Missing(p.model.Stopping(), &model.Snapshot{Committed: s.Committed, Ahead: s.Ahead}); lost {
+		n.failPart(p, model.Violate("INV-10", "after a graceful stop, settled offset %d is missing from the files: their frontier is %d, the lease table's was %d",
+			missing, s.Committed, committed))
+	}
+}
+
+// identity returns the identity of the partition's consumer state.
+func (p *partition) identity() uint64 {
+	h := fnv.New64a()
+	h.Write([]byte(p.topic.ID))
+	h.Write(binary.LittleEndian.AppendUint32(nil, uint32(p.key.Partition)))
+	return h.Sum64()
+}
+
+// Identity returns the identity that binds consumer state to a partition of the topic's current
+// incarnation.
+func (n *Node) Identity(key engine.Key) uint64 { return n.parts[key].identity() }

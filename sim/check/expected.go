@@ -14,19 +14,18 @@ import (
 	"narad/sim/model"
 )
 
-// This file checks the engine's own view of its disk against the results of its file calls. A wrong
-// view can stay unnoticed for long before it does harm.
+// This file checks the engine's view of its disk against the results of its file operations. A
+// wrong view can go unnoticed for a long time before it does harm.
 
-// expected records, for the current life, the places where a file call failed, so that the engine
-// must not assume success there.
+// expected records the file operations that failed in this run, for which the engine must not
+// assume success.
 type expected struct {
-	// partitions whose last window was not written, or not in full, and whose state was not checked
-	// since
+	// partitions whose last window was not fully written, and that have not been checked since
 	partial  map[engine.Key]bool
 	unplaced map[string]unplaced // topics by name
 }
 
-// unplaced is a topic whose directory was not at its place after the last attempt to move it there.
+// unplaced is a topic whose directory could not be renamed to its final path.
 type unplaced struct {
 	at   int64 // true time
 	next bool  // the directory still had its temporary name
@@ -52,7 +51,7 @@ func (n *Node) seeExpected(v engine.Event) {
 			n.unplaced(v.Name)
 		}
 	case event.TopicPurged:
-		// the old directory was at its place, otherwise the purge would have failed
+		// The old directory must have been in place, or the purge would have failed.
 		delete(n.expected.unplaced, v.Topic.Name)
 	}
 }
@@ -71,8 +70,7 @@ func (n *Node) isThere(path string) bool {
 	return err == nil
 }
 
-// MatchesDisk checks, when all is at rest, the engine's view of its topics. describe asks the
-// engine for it.
+// MatchesDisk checks the engine's view of its topics, obtained through describe, at quiescence.
 func (n *Node) MatchesDisk(describe func(topic string) (engine.TopicView, error)) {
 	if !n.serving || n.closing {
 		return
@@ -81,8 +79,8 @@ func (n *Node) MatchesDisk(describe func(topic string) (engine.TopicView, error)
 	n.placed(describe)
 }
 
-// written checks that the engine does not treat incomplete files as complete. It would close an
-// unused partition in that state and lose acks (INV-13, COM-36).
+// written checks that the engine does not treat incomplete files as complete. If it did, it could
+// close an idle partition and lose acks (INV-13, COM-36).
 func (n *Node) written(describe func(string) (engine.TopicView, error)) {
 	keys := slices.SortedFunc(maps.Keys(n.expected.partial), func(a, b engine.Key) int {
 		return cmp.Or(strings.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
@@ -101,9 +99,9 @@ func (n *Node) written(describe func(string) (engine.TopicView, error)) {
 	}
 }
 
-// placed checks that the directory of a purged topic reaches its place, and that the engine
-// notices: otherwise it serves no messages (INV-31). A background task retries the move after a
-// pause, behind its other work.
+// placed checks that a purged topic's new directory is renamed into place and that the engine
+// notices, because it serves no messages until then (INV-31). A background task retries the rename
+// after a delay and after its other work.
 func (n *Node) placed(describe func(string) (engine.TopicView, error)) {
 	if n.World.Now() < n.pausedUntil.Add(5*time.Second) {
 		return
@@ -115,13 +113,14 @@ func (n *Node) placed(describe func(string) (engine.TopicView, error)) {
 			continue
 		}
 		u := n.expected.unplaced[name]
-		// the directory was moved, no failure was reported since, and no task works on it
+		// The directory was renamed, no failure has been reported since, and no task is working on
+		// it.
 		if u.next && !n.isThere(nextPath(name, view.Topic.ID)) {
-			n.fail(model.Violate("INV-31", "all is at rest, the directory of %s was moved to its place after a purge, and still counts as not placed", name))
+			n.fail(model.Violate("INV-31", "at quiescence, the directory for %s is in place after a purge, but the engine has not noticed", name))
 		}
 		rested := time.Duration(n.now() - max(u.at, n.cycle.tidiedAt))
 		if rested > tidyPause+n.slack()+tidyPause/1_000_000*driftPPM {
-			n.fail(model.Violate("INV-31", "all is at rest, the directory of %s is not in its place after a purge, and nothing was tried for %v", name, rested))
+			n.fail(model.Violate("INV-31", "at quiescence, the directory for %s is not in place after a purge, and there has been no retry for %v", name, rested))
 		}
 	}
 }

@@ -34,7 +34,7 @@ func TestServedInTurn(t *testing.T) {
 					consumes.Go("consume", n.ConsumeBegins)
 				}
 				consumes.Wait()
-				require.NoError(t, n.Served("fair", 0)) // the first answer of a life begins the count
+				require.NoError(t, n.Served("fair", 0)) // the first response of a run begins the count
 				for range c.allowed {
 					require.NoError(t, n.Served("fair", 0))
 				}

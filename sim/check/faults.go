@@ -11,11 +11,11 @@ import (
 	"narad/wal"
 )
 
-// This file determines what a failing disk excuses. The windows of INV-08 and INV-09 then start at
-// the last successful write or sync. Produces may fail after a failure of the ingress log (WAL-11).
+// This file determines what a failing disk excuses: the INV-08 and INV-09 windows start at the last
+// successful write or sync, and produces may fail after a WAL failure (WAL-11).
 
-// troubles records failures of the consumer state of one partition in this life.
-type troubles struct {
+// stateFailures records I/O failures on one partition's consumer state in this run.
+type stateFailures struct {
 	// a write or a sync failed, and no full window was written since: the page cache may not hold
 	// the last window
 	cache bool
@@ -29,60 +29,61 @@ type troubles struct {
 // known.
 func (p *partition) failed() {
 	p.model.Cached = p.model.Durable
-	// at once: a new lease table is made from the present contents of the page cache
+	// This applies immediately, because a new lease table is loaded from the page cache.
 	p.slots.cachedSafe = nil
-	p.slots.troubles.cache, p.slots.troubles.disk = true, true
+	p.slots.failures.cache, p.slots.failures.disk = true, true
 }
 
-func (t *troubles) wrote(s *model.Snapshot) {
+func (t *stateFailures) wrote(s *model.Snapshot) {
 	t.cache = false
 	if s != nil {
 		t.windowAt = s.At
 	}
 }
 
-func (t *troubles) wroteOut() {
+func (t *stateFailures) wroteOut() {
 	t.disk = false
 	t.durableAt = t.windowAt
 }
 
-// Latched reports whether the ingress log has failed in this life. Produces may then fail until a
+// Latched reports whether the WAL has failed in this run. Produces may then fail until a
 // restart.
-func (n *Node) Latched() bool { return n.LatchedIn(n.life) }
+func (n *Node) Latched() bool { return n.LatchedIn(n.run) }
 
-// LatchedIn is Latched for the given life or a later one. A client may receive an answer after the
-// process that gave it was replaced.
-func (n *Node) LatchedIn(life int) bool { return n.latchedIn >= max(life, 1) }
+// LatchedIn is like Latched, for the given run or a later one. A client may receive a response
+// after the process that sent it has been replaced.
+func (n *Node) LatchedIn(run int) bool { return n.latchedIn >= max(run, 1) }
 
-// Life returns the number of starts of the node.
-func (n *Node) Life() int { return n.life }
+// Life returns a number that identifies the node's current run. It increases at every start and
+// exit.
+func (n *Node) Life() int { return n.run }
 
 func (n *Node) seeLatch(v wal.Event) {
 	switch v := v.(type) {
 	case wal.Failed:
-		n.latchedIn = n.life
-		n.Goal("S-42") // the disk under the ingress log failed
+		n.latchedIn = n.run
+		n.Goal("S-42") // the disk under the WAL failed
 	case wal.BatchSynced:
 		if v.Err != nil {
-			n.latchedIn = n.life
+			n.latchedIn = n.run
 		}
 	case wal.RollFailed:
-		n.latchedIn = n.life
+		n.latchedIn = n.run
 	}
 }
 
-// reached is the progress of one partition through situations that take several steps.
+// reached tracks one partition's progress through multi-step coverage goals.
 type reached struct {
 	unsynced     int64 // true time of the first window since the last writeout; 0: none
 	failedOut    bool  // the last writeout failed
 	statFailed   bool  // the last attempt failed at the lookup of a path
 	evicted      bool  // its descriptor was closed to make room
-	again        bool  // the descriptor was opened again after that
+	again        bool  // the descriptor was reopened after that
 	cutOff       bool  // a process died between a tick and its writeout; no prime since
 	primedCutOff bool  // after that, a prime, and no window since
 }
 
-// reach counts the situations S-12 to S-23 in the events of the committer.
+// reach counts goals S-12 to S-23 from committer events.
 func (n *Node) reach(v committer.Event) {
 	switch v := v.(type) {
 	case committer.Primed:
@@ -107,7 +108,7 @@ func (n *Node) reach(v committer.Event) {
 		r := n.reachedBy(v.Key, v.Err)
 		r.failedOut = v.Err != nil
 		if v.Err == nil && r.unsynced != 0 && n.now()-r.unsynced > int64(n.Interval) {
-			n.Goal("S-22") // overdue, and so off its turn
+			n.Goal("S-22") // overdue, so written out of turn
 		}
 		if v.Err == nil {
 			r.unsynced = 0
@@ -140,7 +141,7 @@ func (n *Node) reachedBy(k base.Key, err error) *reached {
 		r.statFailed = r.statFailed || strings.Contains(err.Error(), ": stat ") || strings.Contains(err.Error(), ": reopen ")
 	case r.statFailed:
 		r.statFailed = false
-		n.Goal("S-18") // a lookup failed with EIO and was tried again
+		n.Goal("S-18") // a lookup failed with EIO and was retried
 	}
 	return r
 }
@@ -168,11 +169,10 @@ func (n *Node) reachRecovery(p *partition, v event.LeaseTableOpened) {
 	}
 }
 
-// severalSectors is a number of offsets whose bitmap exceeds the first sector of a window.
+// severalSectors is enough offsets for a window's bitmap to extend past its first sector.
 const severalSectors = 4200
 
-// WideWindow reports whether the node has written consumer state of several sectors for some
-// partition without a sync since.
+// WideWindow reports whether any partition has an unsynced window that spans several sectors.
 func (n *Node) WideWindow() bool {
 	for _, p := range n.order {
 		if p.slots.window >= 0 && len(p.model.Cached.Ahead) > severalSectors {

@@ -17,12 +17,12 @@ import (
 type copyHistory struct {
 	offset int64
 	ops    []model.CopyOperation
-	served bool   // leased in the current life
+	served bool   // leased in the current run
 	grant  *grant // its newest lease, in a cluster
 }
 
-// driftPPM is the largest difference between the rate of a simulated machine's clock and true time,
-// in millionths.
+// driftPPM is the maximum drift of a simulated machine's clock from true time, in parts per
+// million.
 const driftPPM = 500
 
 // leaseEnd bounds the end of a lease that was granted between the true times from and to.
@@ -55,7 +55,7 @@ func (n *Node) instantOp(p *partition, offset int64, op model.CopyOp, nonce int6
 	p.copyOf(offset).add(0, model.CopyInput{Op: op, Nonce: nonce, Call: now, Ret: now}, model.OK)
 }
 
-// crashCopies adds the crash to the histories of the copies that were leased in this life.
+// crashCopies adds the crash to the histories of the copies that were leased in this run.
 func (p *partition) crashCopies(now int64) {
 	for _, c := range p.order {
 		if c.served {
@@ -72,38 +72,38 @@ func (c *copyHistory) add(client int, in model.CopyInput, out model.CopyOutput) 
 	c.ops = append(c.ops, model.CopyOperation{CopyInput: in, Client: int32(client), Output: out})
 }
 
-// Client records a client's ack, extend or nack: its handle, its times, and its answer.
+// Client records a client's ack, extend or nack: its handle, its times, and its response.
 func (n *Node) Client(client int, topic string, h inflight.Handle, op model.CopyOp, call, ret int64, out model.CopyOutput) {
 	p, _ := n.leaseOf(topic, h)
 	if p == nil {
-		return // a forged handle belongs to no copy; its refusal is checked at the event
+		return // a forged handle belongs to no copy; its rejection is checked at the event
 	}
 	if out == model.Unknown && n.cluster != nil {
-		ret = math.MaxInt64 / 4 // the request may wait at a cut
+		ret = math.MaxInt64 / 4 // the request may be delayed by a network partition
 	}
 	in := model.CopyInput{Op: op, Nonce: int64(h.Nonce), Call: call, Ret: ret}
 	in.ExpiryLow, in.ExpiryHigh = leaseEnd(call, ret, p.model.Visibility)
 	p.copyOf(h.Offset).add(client, in, out)
 }
 
-// AckReturned records, from within the process, the return of an accepted ack.
+// AckReturned records that a successful ack returned. Call it from the node's process.
 func (n *Node) AckReturned(topic string, h inflight.Handle) {
 	if p, alive := n.leaseOf(topic, h); alive {
 		p.model.Returned(h.Offset, n.now())
 	}
 }
 
-// Verdict is the result of the checks of all histories.
+// Verdict is the result of checking all histories.
 type Verdict struct {
 	Checked int
 	Unknown int // histories that porcupine could not decide in time
 	Illegal error
 }
 
-// Histories checks the history of every stored copy. When operations overlap, porcupine and the
-// interval checker judge the history independently, and must agree. budget bounds porcupine's time
-// for each history; an undecided history is counted in Unknown. A history without overlaps has only
-// one order, which is checked directly.
+// Histories checks that the history of every stored copy is linearizable. When operations overlap,
+// porcupine and the interval checker run independently and must agree. budget bounds porcupine's
+// time per history; one that times out is counted in Unknown. A sequential history is checked
+// directly.
 func (n *Node) Histories(budget time.Duration) (v Verdict) {
 	spec := model.Copy()
 	for _, p := range n.order {
@@ -118,7 +118,7 @@ func (n *Node) Histories(budget time.Duration) (v Verdict) {
 			legal, decided := model.Linearizable(ops)
 			switch {
 			case decided && verdict != porcupine.Unknown && legal != (verdict == porcupine.Ok):
-				v.Illegal = fmt.Errorf("check: porcupine answers %s and the interval checker %t for the history of %s %s/%d offset %d:\n%s",
+				v.Illegal = fmt.Errorf("check: porcupine reports %s but the interval checker reports %t for the history of %s %s/%d offset %d:\n%s",
 					verdict, legal, n.name, p.key.Topic, p.key.Partition, c.offset, c.describe())
 				return v
 			case verdict == porcupine.Ok:
@@ -126,7 +126,7 @@ func (n *Node) Histories(budget time.Duration) (v Verdict) {
 			case verdict == porcupine.Unknown && (legal || !decided):
 				v.Unknown++
 			default:
-				v.Illegal = model.Violate("INV-06", "%s %s/%d offset %d: the history of this copy is not legal:\n%s", n.name, p.key.Topic, p.key.Partition, c.offset, c.describe())
+				v.Illegal = model.Violate("INV-06", "%s %s/%d offset %d: history is not linearizable:\n%s", n.name, p.key.Topic, p.key.Partition, c.offset, c.describe())
 				return v
 			}
 		}
@@ -134,21 +134,20 @@ func (n *Node) Histories(budget time.Duration) (v Verdict) {
 	return v
 }
 
-// endHistory ends the histories of a partition that is removed, or has another owner.
+// endHistory ends the histories of a partition that was removed or moved.
 func (p *partition) endHistory(now int64) { p.judgedTo = cmp.Or(p.judgedTo, now, 1) }
 
-// upTo returns the part of the history that can be judged. For an existing partition that is all of
-// it. For a removed one it ends at the removal; operations in progress at that time may have taken
-// effect or not.
+// upTo returns the part of the history that can be checked: all of it, unless the partition was
+// removed. Operations in progress at the removal may or may not have taken effect.
 func (c *copyHistory) upTo(p *partition, now int64) []model.CopyOperation {
 	if p.judgedTo == 0 {
-		if c.offset < p.kept.low || c.offset >= p.model.HW {
-			// retention removed the message, or only a consume with an old log ever leased the
-			// offset
+		if c.offset < p.ages.low || c.offset >= p.model.HW {
+			// Retention removed the message, or the offset was only ever leased by a consume
+			// holding an old log.
 			return c.ops
 		}
 		if _, rotten := p.rotten[c.offset]; rotten || p.garbage[c.offset] {
-			return c.ops // the message was acked, or skipped, which is no operation of a client
+			return c.ops // acked or skipped, and a skip is not a client operation
 		}
 		return c.final(now)
 	}
@@ -165,8 +164,8 @@ func (c *copyHistory) upTo(p *partition, now int64) []model.CopyOperation {
 	return ops
 }
 
-// final returns the history with the demand that the copy ended settled. Without it a lost message
-// would pass. The result shares memory with the history, which must not grow afterwards.
+// final returns the history plus an assertion that the copy ended up settled, without which a lost
+// message would pass. The result aliases the history, which must not grow afterwards.
 func (c *copyHistory) final(now int64) []model.CopyOperation {
 	last := now + 1
 	in := model.CopyInput{Op: model.OpFinal, Call: last, Ret: last}

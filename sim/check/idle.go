@@ -17,50 +17,50 @@ import (
 func (n *Node) untidy(v engine.Event) {
 	switch v := v.(type) {
 	case event.TidyFailed:
-		n.cycle.messes[v.Name] = n.now()
+		n.cycle.failedRemovals[v.Name] = n.now()
 	case event.StaleRemoved:
-		delete(n.cycle.messes, v.Stale)
+		delete(n.cycle.failedRemovals, v.Stale)
 	case event.Tidied:
-		delete(n.cycle.messes, v.Name)
+		delete(n.cycle.failedRemovals, v.Name)
 	default:
 		return
 	}
 	n.cycle.tidiedAt = n.now()
 }
 
-// tidyPause is the engine's pause after a failed attempt.
+// tidyPause is the engine's delay before it retries a failed cleanup.
 const tidyPause = time.Second
 
-// Tidied checks that the engine still tries to remove the directories that could not be removed.
+// Tidied checks that the engine keeps retrying failed directory removals.
 func (n *Node) Tidied() {
 	if !n.serving || n.closing || n.World.Now() < n.pausedUntil.Add(5*time.Second) {
 		return
 	}
 	rested := time.Duration(n.now() - n.cycle.tidiedAt)
-	// they are tried one after the other
-	limit := 8*time.Second + n.slack() + 2*time.Second*time.Duration(len(n.cycle.messes))
-	for _, name := range slices.Sorted(maps.Keys(n.cycle.messes)) {
+	// Removals are retried sequentially.
+	limit := 8*time.Second + n.slack() + 2*time.Second*time.Duration(len(n.cycle.failedRemovals))
+	for _, name := range slices.Sorted(maps.Keys(n.cycle.failedRemovals)) {
 		if _, topic := n.cycle.absent[name]; topic {
-			// the directory had to be moved to its place, and a success of that is not reported
+			// This was a rename into place, whose success is not reported.
 			continue
 		}
-		if since := time.Duration(n.now() - n.cycle.messes[name]); since > limit {
-			n.fail(model.Violate("INV-32", "topics/%s could not be removed %v ago, and was not tried again", name, since))
+		if since := time.Duration(n.now() - n.cycle.failedRemovals[name]); since > limit {
+			n.fail(model.Violate("INV-32", "removing topics/%s failed %v ago and was not retried", name, since))
 		}
 		if rested > tidyPause+n.slack()+tidyPause/1_000_000*driftPPM {
-			n.fail(model.Violate("INV-32", "all is at rest, topics/%s could not be removed, and nothing was tried for %v", name, rested))
+			n.fail(model.Violate("INV-32", "at quiescence, topics/%s has not been removed, and there has been no retry for %v", name, rested))
 		}
 	}
 }
 
-// LastIdled returns the partition that was closed last because it was unused.
+// LastIdled returns the partition most recently closed for being idle.
 func (n *Node) LastIdled() engine.Key { return n.idled }
 
-// Idle checks that unused partitions are closed (INV-32). since is the true time of the last
-// request of any client; after is the configured time. A lease table may be closed only when its
-// files are durable and consumer.offset is up to date. Both take at most 60 s more:
-// consumer.offset is written within 30 s, and synced within 30 s after that if it did not change. A
-// partition with leases, or with skipped offsets that exist only in memory, stays open.
+// Idle checks that idle partitions are closed (INV-32). since is the true time of the last client
+// request, and after is the configured idle timeout. A lease table may only be closed once its
+// files are durable and consumer.offset is up to date, which takes at most another 60 s: 30 s to
+// write consumer.offset and 30 s to sync it. A partition stays open while it has leases, or skipped
+// offsets that exist only in memory.
 func (n *Node) Idle(since env.Instant, after time.Duration) {
 	if !n.serving || n.closing {
 		return
@@ -80,7 +80,7 @@ func (n *Node) Idle(since env.Instant, after time.Duration) {
 		}
 		from := max(int64(since), p.movedAt, p.expiredAt, n.waitedAt, int64(n.booted), int64(n.pausedUntil))
 		if unused := time.Duration(n.now() - from); unused > limit+limit/1_000_000*driftPPM {
-			n.failPart(p, model.Violate("INV-32", "the partition was not used for %v and is not closed (lease table open: %t, logs open: %d); the limit is %v",
+			n.failPart(p, model.Violate("INV-32", "the partition has been idle for %v but is not closed (lease table open: %t, logs open: %d); the limit is %v",
 				unused, open, p.openLogs, after))
 		}
 	}

@@ -21,47 +21,47 @@ type incKey struct {
 	incarnation base.Incarnation
 }
 
-// topicShadow is the knowledge of one incarnation of a topic, across lives.
+// topicShadow tracks one incarnation of a topic across runs.
 type topicShadow struct {
-	key    topicKey
-	born   int64 // true time of its creation, -1 when unknown
-	gone   bool  // durably deleted or purged
-	goneAt int64
-	aside  bool // its directory was set aside
-	// it was deleted while the disk was full or failing: its directory may not record the deletion,
-	// and be kept
+	key         topicKey
+	born        int64 // true time of its creation, -1 when unknown
+	gone        bool  // durably deleted or purged
+	goneAt      int64
+	renamedAway bool // its directory was renamed away
+	// It was deleted while the disk was full or failing, so its directory may lack the deletion
+	// marker and be quarantined.
 	silent bool
-	life   int // the life in which the engine last announced it
+	run    int // the run in which the engine last announced it
 
 	topic    engine.Topic // its last known settings
-	doubtful bool         // an alteration without an answer may take effect at the next start
+	doubtful bool         // an alteration with an unknown outcome may take effect at the next start
 }
 
-// lifecycle is the knowledge of all incarnations (INV-01, INV-25, INV-26).
+// lifecycle tracks all incarnations (INV-01, INV-25, INV-26).
 type lifecycle struct {
 	all   map[incKey]*partition
 	next  map[engine.Key]*partition // successors of partitions that are not dropped yet
 	known map[topicKey]*topicShadow
 	order []*topicShadow
-	open  map[string]int // number of unanswered changes of a name
-	// names with a change of unknown outcome in this life; it may take effect at the next start
+	open  map[string]int // changes in progress, by name
+	// names with a change of unknown outcome in this run; it may take effect at the next start
 	doubt map[string]bool
 
-	altering map[string]*alteration // by name
-	absent   map[string]*absence    // by name
-	failed   map[engine.Key]failure // failed commits that were not stored since
-	messes   map[string]int64       // true time of the last failed removal of a directory, by name
-	// true time of the last event of the task that removes directories
+	altering       map[string]*alteration // by name
+	absent         map[string]*absence    // by name
+	failed         map[engine.Key]failure // failed commits that were not stored since
+	failedRemovals map[string]int64       // true time of the last failed removal of a directory, by name
+	// true time of the cleanup task's last event
 	tidiedAt int64
 
-	recordOf  map[uint64]topicKey // destinations of the accepted records of the ingress log
+	recordOf  map[uint64]topicKey // destinations of the accepted records of the WAL
 	discarded map[uint64]bool
 }
 
 func newLifecycle() lifecycle {
 	return lifecycle{
 		all: map[incKey]*partition{}, next: map[engine.Key]*partition{}, known: map[topicKey]*topicShadow{}, open: map[string]int{}, doubt: map[string]bool{},
-		altering: map[string]*alteration{}, absent: map[string]*absence{}, messes: map[string]int64{}, failed: map[engine.Key]failure{},
+		altering: map[string]*alteration{}, absent: map[string]*absence{}, failedRemovals: map[string]int64{}, failed: map[engine.Key]failure{},
 		recordOf: map[uint64]topicKey{}, discarded: map[uint64]bool{},
 	}
 }
@@ -79,7 +79,7 @@ func (n *Node) topic(t engine.Topic, born int64) *topicShadow {
 		c.known[key] = s
 		c.order = append(c.order, s)
 	}
-	s.life = n.life
+	s.run = n.run
 	for i := range t.Partitions {
 		if at := (engine.Key{Topic: t.Name, Partition: i}); c.all[incKey{at, t.ID}] == nil {
 			n.addPart(newPart(at, t))
@@ -92,7 +92,7 @@ func (n *Node) topic(t engine.Topic, born int64) *topicShadow {
 func (n *Node) addPart(p *partition) {
 	n.cycle.all[incKey{p.key, p.topic.ID}] = p
 	n.order = append(n.order, p)
-	if n.isGone(topicKey{p.key.Topic, p.topic.ID}) { // a replica lags
+	if n.isGone(topicKey{p.key.Topic, p.topic.ID}) { // a replica is lagging
 		p.endHistory(n.now())
 	}
 	old := n.parts[p.key]
@@ -126,7 +126,7 @@ func (n *Node) seeTopic(v engine.Event) bool {
 	case event.TopicCreated:
 		for _, s := range n.cycle.order {
 			if s.key.name == v.Topic.Name && s.gone {
-				n.Goal("S-45") // deleted and created again under load
+				n.Goal("S-45") // deleted and recreated under load
 				break
 			}
 		}
@@ -136,26 +136,26 @@ func (n *Node) seeTopic(v engine.Event) bool {
 	case event.TopicAltered:
 		n.altered(v.Topic)
 	case event.TopicDeleted:
-		n.forgive(v.Name)
+		n.forgetFailures(v.Name)
 		n.topicGone(topicKey{v.Name, v.Incarnation})
 		n.cycle.known[topicKey{v.Name, v.Incarnation}].silent = n.excused(syscall.ENOSPC)
 		n.absence(v.Name).here = false
 	case event.TopicPurged:
 		n.Goal("purged under load")
-		n.forgive(v.Topic.Name)
+		n.forgetFailures(v.Topic.Name)
 		n.purged(topicKey{v.Topic.Name, v.Old}, v.Topic)
 		n.topicGone(topicKey{v.Topic.Name, v.Old})
 		n.topic(v.Topic, n.now())
 	case event.SetAside:
 		for _, s := range n.cycle.order {
-			s.aside = s.aside || s.gone && s.key.name == v.Name
+			s.renamedAway = s.renamedAway || s.gone && s.key.name == v.Name
 		}
 	case event.RetireFailed:
 		if n.excused(v.Err) {
 			n.Goal("the directory of a topic that is gone could not be set aside")
 			break
 		}
-		n.fail(model.Violate("INV-25", "the directory of %s %s could not be set aside on a healthy disk: %v", v.Name, v.Incarnation, v.Err))
+		n.fail(model.Violate("INV-25", "could not rename the directory of %s %s on a healthy disk: %v", v.Name, v.Incarnation, v.Err))
 	case event.TidyFailed:
 		n.untidy(v)
 		if n.excused(v.Err) {
@@ -185,13 +185,14 @@ func (n *Node) topicOpened(t engine.Topic) {
 		n.foundNewest(t)
 	}
 	n.settingsReopened(n.topic(t, -1), t)
-	n.refuseAll(t.Name, false) // as far as this life knows
+	n.refuseAll(t.Name, false) // as far as this run knows
 }
 
-// foundNewest checks that a start has found no ended incarnation, and ends all others of the name.
+// foundNewest checks that recovery did not find a removed incarnation, and ends all other
+// incarnations with this name.
 func (n *Node) foundNewest(t engine.Topic) {
 	if s := n.cycle.known[topicKey{t.Name, t.ID}]; s != nil && s.gone {
-		n.fail(model.Violate("INV-25", "topic %s, incarnation %s, was deleted durably and exists again", t.Name, t.ID))
+		n.fail(model.Violate("INV-25", "topic %s, incarnation %s, reappeared after it was durably deleted", t.Name, t.ID))
 	}
 	for _, s := range n.cycle.order { // a crash interrupted a purge after its commit point
 		if s.key.name == t.Name && s.key.incarnation != t.ID && !s.gone {
@@ -200,7 +201,7 @@ func (n *Node) foundNewest(t engine.Topic) {
 	}
 }
 
-// refuseAll notes of all partitions of a topic whether they are refused.
+// refuseAll marks all of a topic's partitions as refused or served.
 func (n *Node) refuseAll(topic string, refused bool) {
 	for _, p := range n.order {
 		if p.key.Topic == topic {
@@ -210,7 +211,7 @@ func (n *Node) refuseAll(topic string, refused bool) {
 	}
 }
 
-// refusedTopic checks that only a disk that fails costs a topic its directory: no crash does.
+// refusedTopic checks that a topic is refused only because of a disk error, never a crash.
 func (n *Node) refusedTopic(v event.TopicRefused) {
 	n.refuseAll(v.Topic.Name, true)
 	if !errors.Is(v.Err, syscall.EIO) && !errors.Is(v.Err, syscall.ENOSPC) {
@@ -222,19 +223,19 @@ func (n *Node) refusedTopic(v event.TopicRefused) {
 // cause.
 func (n *Node) opened() {
 	for _, s := range n.cycle.order {
-		if !s.gone && s.life != n.life && (!n.hasLeft() || n.isGone(s.key)) {
+		if !s.gone && s.run != n.run && (!n.hasLeft() || n.isGone(s.key)) {
 			n.vanished(s)
 		}
 	}
 	clear(n.cycle.doubt)
-	clear(n.cycle.messes)
+	clear(n.cycle.failedRemovals)
 }
 
 // vanished handles an incarnation that is missing after a start: a change must have been in
 // progress.
 func (n *Node) vanished(s *topicShadow) {
 	if !n.changing(s.key.name) && !n.isGone(s.key) {
-		n.fail(model.Violate("INV-02", "topic %s, incarnation %s, is gone, and no client was changing it", s.key.name, s.key.incarnation))
+		n.fail(model.Violate("INV-02", "topic %s, incarnation %s, disappeared although no client was changing it", s.key.name, s.key.incarnation))
 	}
 	n.topicGone(s.key)
 	s.silent = n.excused(syscall.ENOSPC)
@@ -244,8 +245,8 @@ func (n *Node) vanished(s *topicShadow) {
 	}
 }
 
-// forgive removes the failed commits of a topic that disappears: they are not tried again.
-func (n *Node) forgive(name string) {
+// forgetFailures discards the failed commits of a removed topic, which will not be retried.
+func (n *Node) forgetFailures(name string) {
 	maps.DeleteFunc(n.cycle.failed, func(k engine.Key, _ failure) bool { return k.Topic == name })
 }
 
@@ -270,9 +271,8 @@ func (a *absence) end(now int64) {
 	}
 }
 
-// NotFound checks an answer "no such topic" to a request that was sent at asked (true time). During
-// a purge, or after a creation that followed a completed deletion, this answer is never true
-//
+// NotFound checks a "no such topic" response to a request sent at true time asked. That response is
+// never correct during a purge, or once a deleted topic has been recreated.
 func (n *Node) NotFound(name string, asked env.Instant) error {
 	a := n.absence(name)
 	existed := a.here && a.until < int64(asked)
@@ -280,7 +280,7 @@ func (n *Node) NotFound(name string, asked env.Instant) error {
 		existed = n.cluster.name(name).taken < asked
 	}
 	if existed {
-		return model.Violate("INV-02", "%s: a request to %s that was sent at %v got the answer \"no such topic\", although the topic existed all the time", n.name, name, time.Duration(asked))
+		return model.Violate("INV-02", "%s: a request to %s sent at %v got \"no such topic\", although the topic existed throughout", n.name, name, time.Duration(asked))
 	}
 	return nil
 }
@@ -316,7 +316,7 @@ func (n *Node) mayDiscard(seq uint64) {
 		return
 	}
 	if !n.isGone(key) {
-		n.fail(model.Violate("INV-02", "record %d was accepted for %s, incarnation %s, which exists, and was discarded", seq, key.name, key.incarnation))
+		n.fail(model.Violate("INV-02", "record %d was discarded although %s, incarnation %s, still exists", seq, key.name, key.incarnation))
 	}
 }
 
@@ -334,4 +334,181 @@ func (n *Node) Incarnation(name string) base.Incarnation {
 		}
 	}
 	return ""
+}
+
+// endGone drops the partitions of removed incarnations when the process exits.
+func (n *Node) endGone() {
+	for _, p := range n.order {
+		if p.gone {
+			n.dropPart(p)
+		}
+	}
+}
+
+// dropPart drops a partition of a removed incarnation. Its key then refers to the successor.
+func (n *Node) dropPart(p *partition) {
+	if p.dropped {
+		return
+	}
+	p.dropped = true
+	// Until now, a produce that had already looked up the old topic could be accepted for it.
+	n.Messages.topicGone(n.name, p.key.Topic, n.now())
+	p.model.Drop()
+	clear(p.undelivered)
+	if next := n.cycle.next[p.key]; next != nil && n.parts[p.key] == p {
+		n.parts[p.key] = next
+		delete(n.cycle.next, p.key)
+	}
+}
+
+// forgotten handles the committer's report that it has discarded a partition's state. For a removed
+// incarnation this is the partition's last event.
+func (n *Node) forgotten(key engine.Key) {
+	p := n.parts[key]
+	if p == nil {
+		return
+	}
+	p.slots.primed, p.slots.anchor, p.slots.window, p.slots.levelled = false, -1, -1, false
+	idling := p.idling
+	p.idling = false
+	if p.left && !p.gone {
+		return
+	}
+	if !p.gone {
+		// If a lease table was opened in the meantime, later acks might never be written.
+		if _, open := p.model.Committed(); open {
+			n.failPart(p, model.Violate("INV-25", "the committer forgot a partition whose lease table is open (COM-51)"))
+		}
+		return
+	}
+	// COM-38: the directory must be renamed first, so that a new topic cannot inherit its state.
+	if _, open := p.model.Committed(); open && !n.renamedAway(p) {
+		n.failPart(p, model.Violate("INV-25", "consumer state was dropped before its directory was renamed away"))
+	}
+	if idling || !n.renamedAway(p) {
+		// The partition was closed as idle while its topic was being removed. The drop comes later.
+		return
+	}
+	if p.stranded {
+		n.Goal("S-17")
+	}
+	n.dropPart(p)
+}
+
+// tableDropped checks the reason for which a lease table was dropped.
+func (n *Node) tableDropped(v event.LeaseTableDropped) {
+	p := n.parts[v.Key]
+	switch {
+	case p == nil || p.topic.ID != v.Incarnation:
+		n.fail(model.Violate("INV-25", "the lease table for %s/%d, incarnation %s, was dropped, but a different one was open", v.Key.Topic, v.Key.Partition, v.Incarnation))
+	case v.Why == event.DropIdle:
+		n.Goal("an idle partition was closed")
+		n.Idled, n.idled = n.Idled+1, v.Key
+		p.idling = true
+		n.failPart(p, p.model.Idle())
+		n.crashCopiesOf(p)
+	case v.Why == event.DropLeft && p.left:
+		p.model.Drop()
+		clear(p.undelivered)
+	case !p.gone:
+		n.failPart(p, model.Violate("INV-25", "the lease table was dropped although the topic exists"))
+	// COM-38: the directory must be renamed first, so that a new topic cannot inherit its state.
+	case !n.renamedAway(p):
+		n.failPart(p, model.Violate("INV-25", "the lease table was dropped before its directory was renamed away"))
+	default:
+		p.model.Drop()
+	}
+}
+
+// renamedAway reports whether the directory of a partition's incarnation has been renamed. A
+// failing disk excuses a missing rename.
+func (n *Node) renamedAway(p *partition) bool {
+	if n.cluster != nil && p.hereIn != n.run {
+		return true // this run has not used the directory
+	}
+	return n.cycle.known[topicKey{p.key.Topic, p.topic.ID}].renamedAway || p.gone && n.excused(syscall.EIO)
+}
+
+func (n *Node) crashCopiesOf(p *partition) { p.crashCopies(n.now()) }
+
+// seeded returns the partition of a new lease table, after checking that the table may exist
+// (COM-50, COM-51).
+func (n *Node) seeded(v event.LeaseTableOpened) *partition {
+	p := n.cycle.all[incKey{v.Key, v.Incarnation}]
+	switch {
+	case p == nil:
+		n.fail(model.Violate("INV-25", "a lease table of %s/%d was opened for the unknown incarnation %s", v.Key.Topic, v.Key.Partition, v.Incarnation))
+	case p.dropped:
+		n.failPart(p, model.Violate("INV-25", "a lease table was opened from the directory of incarnation %s after its drop", v.Incarnation))
+	case n.parts[v.Key] != p:
+		n.failPart(p, model.Violate("INV-25", "a lease table was opened from the directory of incarnation %s, but the live one is %s", v.Incarnation, n.parts[v.Key].topic.ID))
+	case p.gone:
+		n.Goal("S-20 create first") // a lease table was opened before the drop that raced with it
+	}
+	return p
+}
+
+// foreign handles a consume that holds a removed incarnation's closed log but takes a lease from
+// the successor's table (LOG-19). Such a lease must have no effect.
+func (n *Node) foreign(p *partition, v event.Leased) {
+	n.Goal("a closed log met its successor's lease table")
+	if v.Lease.Offset < v.Oldest {
+		n.Goal("S-24")
+	}
+	p.foreign[int64(v.Lease.Nonce)] = true
+}
+
+// withNonce returns the partition that used a nonce, whatever its incarnation.
+func (n *Node) withNonce(key engine.Key, nonce int64) *partition {
+	if p := n.parts[key]; p != nil && p.model.KnowsNonce(nonce) {
+		return p
+	}
+	for _, p := range slices.Backward(n.order) {
+		if p.key == key && p.model.KnowsNonce(nonce) {
+			return p
+		}
+	}
+	return nil
+}
+
+// Belongs checks that a delivery does not come from an incarnation created after the message's last
+// produce attempt completed (INV-01, LOG-20).
+func (n *Node) Belongs(id int, d *engine.Delivery) error {
+	p := n.withNonce(engine.Key{Topic: d.Topic, Partition: d.Partition}, int64(d.Handle.Nonce))
+	if p == nil {
+		return model.Violate("INV-01", "message %d was delivered with nonce %d, which no lease table for %s/%d ever issued", id, d.Handle.Nonce, d.Topic, d.Partition)
+	}
+	n.Messages.list[id].storedAt(location{p, d.Offset})
+	born := n.cycle.known[topicKey{d.Topic, p.topic.ID}].born
+	if end, known := n.Messages.answeredBy(id); known && born >= 0 && end < born {
+		return model.Violate("INV-01", "message %d was accepted at %d but delivered from incarnation %s of %s, created at %d", id, end, p.topic.ID, d.Topic, born)
+	}
+	return n.holds(p, d.Offset, id)
+}
+
+// Residue checks that names, the entries in topics/, include no leftovers from deleted topics
+// (INV-32, PUMP-13).
+func (n *Node) Residue(names []string) error {
+	living, excused := map[string]bool{}, map[string]bool{}
+	for _, s := range n.cycle.order {
+		if !s.gone {
+			living[s.key.name] = true
+		}
+		if s.silent {
+			excused[s.key.name+".kept-"+string(s.key.incarnation)] = true
+		}
+	}
+	for _, name := range names {
+		if excused[name] {
+			continue
+		}
+		if !living[name] {
+			return model.Violate("INV-32", "%s: topics/%s belongs to no topic", n.name, name)
+		}
+		delete(living, name)
+	}
+	for _, name := range slices.Sorted(maps.Keys(living)) {
+		return model.Violate("INV-02", "%s: topic %s has no directory", n.name, name)
+	}
+	return nil
 }

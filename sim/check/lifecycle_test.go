@@ -143,7 +143,7 @@ func TestIdleWhileItsTopicGoes(t *testing.T) {
 	}))
 }
 
-// A partition that is closed as unused during a purge is not gone for good, and may be opened once
+// A partition that is closed as unused during a purge is not gone permanently, and may be opened once
 // more. (A false alarm at seed 327 of the diskfault profile.)
 func TestIdleWhileItsTopicIsPurged(t *testing.T) {
 	require.NoError(t, watched(t, func(_ *sim.World, n *Node, see func(...engine.Event)) {
@@ -157,7 +157,7 @@ func TestIdleWhileItsTopicIsPurged(t *testing.T) {
 }
 
 // A deletion on a full disk may leave the directory and the records of the topic. One of them may
-// be a record whose producer got no answer. (A false alarm at seed 303552.)
+// be a record whose producer got no response. (A false alarm at seed 303552.)
 func TestRecordsHeldAfterADeletion(t *testing.T) {
 	held := func(full bool, at engine.Address) func(*sim.World, *Node, func(...engine.Event)) {
 		return func(_ *sim.World, n *Node, see func(...engine.Event)) {
@@ -177,7 +177,7 @@ func TestRecordsHeldAfterADeletion(t *testing.T) {
 	notices(t, "INV-03", held(true, engine.Address{})) // a record that cannot be read
 }
 
-// A change that was sent while the process was down is in progress in the next life. A change of
+// A change that was sent while the process was down is in progress in the next run. A change of
 // unknown outcome may appear at the start after it. (A false alarm at seed 52151.)
 func TestChangeSentBeforeAStart(t *testing.T) {
 	restart := func(n *Node, topic engine.Topic) {
@@ -196,7 +196,7 @@ func TestChangeSentBeforeAStart(t *testing.T) {
 	require.NoError(t, watched(t, func(_ *sim.World, n *Node, _ func(...engine.Event)) {
 		n.Changing("t")
 		restart(n, old)
-		restart(n, again()) // the change has no answer yet
+		restart(n, again()) // the change has no response yet
 		n.Changed("t", true)
 	}))
 	notices(t, "INV-02", func(_ *sim.World, n *Node, _ func(...engine.Event)) {

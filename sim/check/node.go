@@ -20,39 +20,39 @@ import (
 type Config struct {
 	World    *sim.World
 	Machine  *sim.Machine
-	Interval time.Duration // D
-	// upper bound of T, like the engine's WriteoutInterval; 0: its default
+	Interval time.Duration // the commit interval, D
+	// upper bound on the tick period T, like the engine's WriteoutInterval; 0 selects the default
 	Tick time.Duration
-	// how long the scheduler may withhold the processor from a runnable task
+	// how long the scheduler may starve a runnable task
 	Starve time.Duration
-	// the engine's limit of open descriptors of consumer.ahead; 0: not checked
+	// the engine's limit on open consumer.ahead descriptors; 0 disables the check
 	Files    int
-	Messages *Messages // of the whole world
-	// reports whether an error comes from a disk that fails in this life; nil: no error does
+	Messages *Messages // shared by all nodes
+	// reports whether an error is explained by an injected disk fault in this run; may be nil
 	Excused func(error) bool
 }
 
-// Node checks the engine of one machine through all its lives.
+// Node checks one machine's engine across restarts.
 type Node struct {
 	Config
 	member
 	name string
 	tick time.Duration // T
 
-	life        int // number of calls to Listen; events of earlier lives are ignored
+	run         int // identifies the current run; events from earlier runs are ignored
 	serving     bool
 	closing     bool
-	latchedIn   int         // the newest life in which the ingress log failed; 0: none
-	booted      env.Instant // start of the current life, later the time at which it began to serve
+	latchedIn   int         // the newest run in which the WAL failed; 0: none
+	booted      env.Instant // when the current run started, and later when it began serving
 	pausedFrom  env.Instant // start of the last pause, or of the first of several close ones
 	pausedUntil env.Instant // end of the last pause
 	parts       map[engine.Key]*partition
 	order       []*partition
 	log         walShadow
-	parked      parkedShadow
+	spill       spillShadow
 	reroutes    rerouteShadow
 	tail        walTail
-	waiters     map[topicKey]*waitShadow // of the current life
+	waiters     map[topicKey]*waitShadow // of the current run
 	topics      []topicKey               // the keys of waiters, in the order of their first event
 	waitedAt    int64                    // true time of the last event about a parked request
 	accepted    []event.Accepted         // accepted records that AcceptedAs has not matched yet
@@ -61,11 +61,11 @@ type Node struct {
 	cycle       lifecycle
 	expected    expected
 	inert       map[int64]inert   // by task
-	hands       map[int64][]taken // of the consumes under way, by task
+	taken       map[int64][]taken // leases taken by consumes in progress, by task
 
-	age    retention
-	rhythm cadence
-	told   map[int64]asked // by task
+	age      retention
+	cadence  cadence
+	lastRead map[int64]tableState // by task
 	// overflows counts the windows that were read back because they could not hold all offsets.
 	// mayBeClean is set once a graceful stop has begun.
 	overflows  int
@@ -79,51 +79,51 @@ type Node struct {
 	Causes map[model.Ending]int
 	// Goals counts how often each situation was reached.
 	Goals map[string]int
-	// Leases, Acks and Commits count events; Quiets counts the instants at which all was at rest.
+	// Leases, Acks and Commits count events. Quiets counts quiescence checks.
 	Leases, Acks, Commits, Quiets int
-	// Idled counts the partitions that were closed because they were unused.
+	// Idled counts the partitions closed for being idle.
 	Idled int
 	idled engine.Key // the last one
-	// Corrupt counts the records that were skipped because the disk had damaged them.
+	// Corrupt counts the records skipped as corrupt.
 	Corrupt int
 }
 
-// never is before the start of every world.
+// never is earlier than any simulated time.
 const never env.Instant = -1 << 62
 
 // New returns a checker for a machine that has not booted yet.
 func New(c Config) *Node {
 	return &Node{
 		Config: c, name: c.Machine.Name(), tick: min(cmp.Or(c.Tick, 100*time.Millisecond), c.Interval),
-		parts: map[engine.Key]*partition{}, log: newWALShadow(), parked: newParkedShadow(), cycle: newLifecycle(), pausedUntil: never, inert: map[int64]inert{}, hands: map[int64][]taken{}, turns: map[topicKey]*turn{}, Causes: map[model.Ending]int{}, Goals: map[string]int{},
+		parts: map[engine.Key]*partition{}, log: newWALShadow(), spill: newSpillShadow(), cycle: newLifecycle(), pausedUntil: never, inert: map[int64]inert{}, taken: map[int64][]taken{}, turns: map[topicKey]*turn{}, Causes: map[model.Ending]int{}, Goals: map[string]int{},
 	}
 }
 
-// Ticks sets the bound of T for the next start of the engine.
+// Ticks sets the upper bound on T for the engine's next start.
 func (n *Node) Ticks(bound time.Duration) { n.tick = min(bound, n.Interval) }
 
-// Listen begins a new life of the node and returns the listener for its engine.
+// Listen begins a new run and returns the listener for its engine.
 func (n *Node) Listen() func(engine.Event) {
-	n.life++
+	n.run++
 	n.closing = false
 	for _, p := range n.order {
-		p.slots.troubles, p.idling = troubles{}, false
+		p.slots.failures, p.idling = stateFailures{}, false
 	}
-	life := n.life
+	run := n.run
 	n.ticks = tickShadow{}
 	n.expected = newExpected()
 	n.forgetWaiters()
 	n.log.began()
 	clear(n.inert)
-	clear(n.hands)
+	clear(n.taken)
 	for _, p := range n.order {
 		p.logClosed, p.openLogs = false, 0
 		p.endStored()
 	}
-	// a life that ends during its recovery gives no guarantee for acks of the one before
+	// A run that ends during recovery guarantees nothing about the previous run's acks.
 	n.booted = n.World.Now()
 	return func(v engine.Event) {
-		if life != n.life {
+		if run != n.run {
 			return
 		}
 		if n.World.Logging() {
@@ -141,7 +141,7 @@ func (n *Node) forgetWaiters() {
 	n.waiters, n.topics = map[topicKey]*waitShadow{}, nil
 	for _, p := range n.order {
 		p.dispatched = 0
-		clear(p.unanswered)
+		clear(p.undelivered)
 	}
 }
 
@@ -159,7 +159,7 @@ func describeEvent(v engine.Event) string {
 	return fmt.Sprintf("%T %+v", inner, inner)
 }
 
-// fail ends the world with a violation and the name of the node.
+// fail ends the simulation if err is not nil, adding the node's name.
 func (n *Node) fail(err error) {
 	if err != nil {
 		n.World.Fail(fmt.Errorf("%s: %w", n.name, err))
@@ -177,13 +177,13 @@ func (n *Node) excused(err error) bool { return n.Excused != nil && n.Excused(er
 // Goal records that a situation was reached.
 func (n *Node) Goal(name string) { n.Goals[name]++ }
 
-// Crashed ends a life: the process died and, with a power loss, the page cache is lost.
+// Crashed records that the process died. A power loss also discards the page cache.
 func (n *Node) Crashed(kind sim.CrashKind, report disk.Report) {
 	power := kind == sim.PowerFailure
 	if power && n.cluster != nil {
 		n.cluster.lostPower(n.name)
 	}
-	n.life++
+	n.run++
 	n.serving = false
 	for _, p := range n.order {
 		p.garbled = p.garbled || report.Garbage > 0
@@ -193,8 +193,8 @@ func (n *Node) Crashed(kind sim.CrashKind, report disk.Report) {
 	}
 	n.endGone()
 	n.cluster.down(n)
-	n.endRetention(n.life-1, false)
-	// a crash before the next life begins to listen must not be judged by this one's ticks
+	n.endRetention(n.run-1, false)
+	// A crash before the next call to Listen must not be checked against this run's ticks.
 	n.ticks = tickShadow{}
 	if power && n.now()-n.log.storedAt < int64(250*time.Millisecond) && n.log.stored > n.log.synced {
 		n.Goal("S-41") // power loss within 250 ms of a checkpoint store
@@ -205,10 +205,10 @@ func (n *Node) Crashed(kind sim.CrashKind, report disk.Report) {
 	n.log.crashed(power)
 }
 
-// Stopped ends a life after a graceful stop.
+// Stopped records a completed graceful stop.
 func (n *Node) Stopped() {
 	n.durableAtStop()
-	n.life++
+	n.run++
 	n.serving = false
 	for _, p := range n.order {
 		p.model.Stop()
@@ -216,16 +216,15 @@ func (n *Node) Stopped() {
 	}
 	n.endGone()
 	n.cluster.down(n)
-	n.endRetention(n.life-1, true)
-	// a crash before the next life begins to listen must not be judged by this one's ticks
+	n.endRetention(n.run-1, true)
+	// A crash before the next call to Listen must not be checked against this run's ticks.
 	n.ticks = tickShadow{}
 }
 
 // Closing records that a graceful stop has begun.
 func (n *Node) Closing() { n.closing, n.mayBeClean = true, true }
 
-// Paused records that the machine is paused until the given true time. The deadlines of its tasks
-// are late by that time.
+// Paused records that the machine is paused until the given true time, which delays its tasks.
 func (n *Node) Paused(until env.Instant) {
 	if n.World.Now() > n.pausedUntil.Add(pauseSpacing) {
 		n.pausedFrom = n.World.Now()
@@ -233,7 +232,7 @@ func (n *Node) Paused(until env.Instant) {
 	n.pausedUntil = max(n.pausedUntil, until)
 }
 
-// pauseSpacing is the least time between two pauses that count as separate.
+// pauseSpacing is the minimum gap between two pauses that count as separate.
 const pauseSpacing = 10 * time.Second
 
 func (n *Node) now() int64 { return int64(n.World.Now()) }
@@ -245,7 +244,7 @@ func (n *Node) see(v engine.Event) {
 	n.seeRetention(v)
 	n.moved(v)
 	n.seeExpected(v)
-	n.seeParked(v)
+	n.seeSpill(v)
 	n.seeRerouted(v)
 	switch v := v.(type) {
 	case event.Opened:
@@ -277,9 +276,9 @@ func (n *Node) see(v engine.Event) {
 	case event.Consumer:
 		n.seeConsumer(v.Event)
 	case dispatch.RecordHeld:
-		// otherwise the record belongs to a directory that is kept, or waits for the leader
+		// Otherwise the record belongs to a quarantined directory, or is waiting for the leader.
 		if s := n.cycle.known[topicKey{v.At.Topic, v.At.Incarnation}]; n.cluster == nil && (s == nil || !s.silent) {
-			n.fail(model.Violate("INV-03", "record %d of the ingress log fits no topic: %v", v.Seq, v.Err))
+			n.fail(model.Violate("INV-03", "WAL record %d matches no topic: %v", v.Seq, v.Err))
 		}
 	case event.PartitionRefused:
 		if p := n.parts[v.Key]; p != nil {
@@ -312,11 +311,11 @@ func (n *Node) seeWAL(v wal.Event) {
 	n.fail(err)
 }
 
-// Closed reports whether a graceful stop has begun in this life.
+// Closed reports whether a graceful stop has begun in this run.
 func (n *Node) Closed() bool { return n.closing }
 
-// Redelivery checks that every expired lease is released soon (INV-23). monotonic is the reading of
-// the process's clock.
+// Redelivery checks that expired leases are released promptly (INV-23). monotonic is the process's
+// clock reading.
 func (n *Node) Redelivery(monotonic env.Instant) {
 	slack := time.Second + n.slack()
 	if n.World.Now() < n.pausedUntil.Add(2*slack) {

@@ -5,14 +5,14 @@ import (
 	"narad/sim/model"
 )
 
-// No check demands an order beyond that of first deliveries (ORD-01). Worlds must show that there
-// is no other order, or they are too harmless: each way in which a partition delivers an older
-// record after a newer one is a goal (INV-34).
+// Only the order of first deliveries is guaranteed (ORD-01). A workload that never reorders
+// anything else is too gentle, so each way that a partition can deliver an older record after a
+// newer one is a coverage goal (INV-34).
 
-// orderShadow is the order of leases of a partition, across all lives.
+// orderShadow tracks a partition's lease order across runs.
 type orderShadow struct {
 	newest   int64 // the highest offset ever leased
-	stranded bool  // the partition had no free message because of the lease of hole
+	stranded bool  // the lease on hole blocked all other messages
 	hole     int64
 }
 

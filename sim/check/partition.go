@@ -12,7 +12,7 @@ import (
 	"narad/sim/model"
 )
 
-// partition is one partition of the node, of one incarnation.
+// partition is the shadow of one incarnation of a partition on this node.
 type partition struct {
 	key     engine.Key
 	topic   engine.Topic
@@ -22,54 +22,53 @@ type partition struct {
 	order   []*copyHistory // by first operation
 	slots   slotShadow
 	handed  orderShadow
-	tenure
+	ownership
 
-	unanswered map[int64]int64 // nonces of the leases without an answer yet, by offset
-	// the last ack reduced the leases from the cap, and there was no lease since
+	undelivered map[int64]int64 // nonces of undelivered leases, by offset
+	// the last ack brought the lease count below the cap, and nothing has been leased since
 	freedByAck bool
 	// at the last attempt every offset of the window was leased or settled
 	allReserved bool
-	opened      int    // the life in which the log was last opened
-	dispatched  uint64 // highest sequence number committed in this life
+	opened      int    // the run in which the log was last opened
+	dispatched  uint64 // highest sequence number committed in this run
 
-	kept      kept           // the age of its records
+	ages      recordAges     // record ages
 	rotten    map[int64]int  // messages in damaged frames, by offset
 	garbled   bool           // a power loss left garbage, and the log was not opened since
 	garbage   map[int64]bool // offsets that may be garbage: their commits were never confirmed
 	stale     []deadline     // expiries that an extend has superseded
-	movedAt   int64          // true time, see the method moved
+	movedAt   int64          // true time of the last activity; see Node.moved
 	expiredAt int64          // true time at which the owner last found expired leases
-	// its lease table was dropped as unused, and the committer does not know yet
-	idling     bool
-	logClosed  bool
-	logFile    string // path of the newest segment, as far as it is known
-	stamp      int64  // commit time of the newest confirmed record, unix milliseconds
-	openLogs   int    // number of open logs in this life
-	stored     storage
-	passed     int // answers from other partitions since the last lease here, see Served
-	passedLife int
-	contents   map[int64]int // messages that clients read, by offset
-	// the log was closed, and when it was opened again it held more records, up to this offset; -1:
-	// no
+	// its lease table was dropped as idle, and the committer does not know yet
+	idling    bool
+	logClosed bool
+	logFile   string // path of the newest segment, as far as it is known
+	stamp     int64  // commit time of the newest confirmed record, unix milliseconds
+	openLogs  int    // number of open logs in this run
+	stored    storage
+	passed    int // consumes served from other partitions since the last lease here; see Served
+	passedRun int
+	contents  map[int64]int // messages that clients read, by offset
+	// the end offset if reopening the log revealed more records, otherwise -1
 	reopened int64
 
 	gone     bool  // its incarnation is durably removed
 	judgedTo int64 // true time of its removal or move, at which its histories end; 0: none
 	succeeds bool  // it has a predecessor of the same name, whose last commit may be reported late
-	dropped  bool  // the engine holds nothing of it in memory any more
+	dropped  bool  // the engine has discarded its in-memory state
 	stranded bool
-	foreign  map[int64]bool // nonces of leases that consumes of a predecessor took
+	foreign  map[int64]bool // nonces of leases taken by consumes on a predecessor
 }
 
 func newPart(key engine.Key, t engine.Topic) *partition {
 	return &partition{
-		key: key, topic: t, copies: map[int64]*copyHistory{}, slots: newSlotShadow(), unanswered: map[int64]int64{}, foreign: map[int64]bool{},
+		key: key, topic: t, copies: map[int64]*copyHistory{}, slots: newSlotShadow(), undelivered: map[int64]int64{}, foreign: map[int64]bool{},
 		reopened: -1, stored: newStorage(),
 		model: model.NewPartition(time.Duration(t.VisibilityMs) * time.Millisecond),
 	}
 }
 
-// inOrder checks that, within a life, no record overtakes an earlier one of the same partition
+// inOrder checks that, within a run, no record overtakes an earlier one of the same partition
 // (ORD-02).
 func (n *Node) inOrder(p *partition, v dispatch.Dispatched) {
 	if n.wasRerouted(v.Seq) {
@@ -90,7 +89,7 @@ func (n *Node) seeLog(p *partition, v segment.Event) {
 			n.storedUnconfirmed(p)
 			p.reopened = v.Next
 		}
-		p.opened = n.life
+		p.opened = n.run
 		p.recoveredGarbage(v.Next)
 		if !n.meddled[p.key] {
 			n.failPart(p, p.model.Advance(v.Next))
@@ -99,7 +98,7 @@ func (n *Node) seeLog(p *partition, v segment.Event) {
 		n.Commits++
 		p.reopened = -1
 		if v.Base != p.model.HW {
-			n.failPart(p, model.Violate("INV-04", "commit at offset %d, the high watermark was %d: offsets are dense (LOG-07)", v.Base, p.model.HW))
+			n.failPart(p, model.Violate("INV-04", "commit at offset %d, but the high watermark was %d; offsets must be dense (LOG-07)", v.Base, p.model.HW))
 		}
 		n.failPart(p, p.model.Advance(v.Next))
 	}
@@ -107,10 +106,10 @@ func (n *Node) seeLog(p *partition, v segment.Event) {
 
 // storedUnconfirmed handles a log that holds more records than were confirmed.
 func (n *Node) storedUnconfirmed(p *partition) {
-	if p.opened == n.life {
-		n.Goal("S-39 resent") // a commit was stored but reported as failed, and is sent again
+	if p.opened == n.run {
+		n.Goal("S-39 resent") // a commit was stored but reported as failed, and is resent
 	} else {
-		n.Goal("S-43") // the process crashed between the sync and the rise of the high watermark
+		n.Goal("S-43") // the process crashed between the sync and advancing the high watermark
 	}
 }
 
@@ -131,7 +130,7 @@ func (n *Node) seeTable(v engine.Event) {
 		n.Acks++
 		n.touched(p, v.At)
 		if p.foreign[int64(v.Nonce)] {
-			n.failPart(p, model.Violate("INV-01", "offset %d was acked with the handle of a lease that a consume of an old incarnation took", v.Offset))
+			n.failPart(p, model.Violate("INV-01", "offset %d was acked with a handle from a consume on an old incarnation", v.Offset))
 		}
 		p.freedByAck = p.model.Leases() == int(p.topic.MaxInFlight)
 		if v.Offset > v.Committed && int(p.topic.MaxAckedAhead) <= p.model.Ahead() {
@@ -195,7 +194,7 @@ func (n *Node) leased(p *partition, v event.Leased) {
 		n.Causes[why]++
 	}
 	n.reordered(p, why, v.Lease.Offset)
-	p.unanswered[v.Lease.Offset] = int64(v.Lease.Nonce)
+	p.undelivered[v.Lease.Offset] = int64(v.Lease.Nonce)
 	if v.Handout == event.HandoutScan {
 		n.takes(p, v.Lease.Offset, int64(v.Lease.Nonce))
 	} else {
@@ -220,7 +219,7 @@ func (n *Node) servedBy(p *partition, why model.Ending, offset int64) {
 	case why == model.Nacked:
 		n.Goal("S-03 nack")
 	case why == model.NeverLeased && offset < p.reopened:
-		n.Goal("S-03 close") // its log was closed, and held more records when it was opened again
+		n.Goal("S-03 close") // its log was closed, and held more records when it was reopened
 	}
 }
 
@@ -243,7 +242,7 @@ func (n *Node) leaseEnded(p *partition, v event.LeaseEnded) {
 			how = model.Nacked
 		}
 	case event.CauseCancel:
-		n.Goal("S-02") // a cancel met a delivery by the pump
+		n.Goal("S-02") // a cancellation raced with a delivery by the pump
 	case event.CauseCut:
 		n.Goal("a batch was cut")
 	}

@@ -7,7 +7,7 @@ import (
 	"narad/sim/model"
 )
 
-// This file checks single requirement lines, each at the event that shows them.
+// This file checks individual requirements that can be verified from a single event.
 
 // seePromises gets every event before the models are updated.
 func (n *Node) seePromises(v engine.Event) {
@@ -17,7 +17,7 @@ func (n *Node) seePromises(v engine.Event) {
 	case event.Leased:
 		n.guessable(v)
 	case event.ConsumerSnapshot:
-		n.tellsState(v)
+		n.readState(v)
 	case event.Consumer:
 		n.seeCadence(v.Event)
 		if c, closed := v.Event.(committer.Closed); closed && c.Err != nil {
@@ -30,24 +30,24 @@ func (n *Node) seePromises(v engine.Event) {
 // begun (REC-07).
 func (n *Node) cleanStart(v event.Opened) {
 	if v.Clean && !n.mayBeClean {
-		n.fail(model.Violate("REC-07", "a start after a crash treats the stop as a graceful one"))
+		n.fail(model.Violate("REC-07", "startup after a crash reported a clean shutdown"))
 	}
 	n.mayBeClean = false
 }
 
-// near is a distance that only one in 2^43 pairs of random nonces falls below.
+// near is so small that only one in 2^43 pairs of random nonces is closer.
 const near = 1 << 20
 
 // guessable checks that a nonce does not reveal the next one (INF-23, INF-25).
 func (n *Node) guessable(v event.Leased) {
 	if d := v.Lease.Nonce - n.lastNonce; n.lastNonce != 0 && d > -near && d < near {
-		n.fail(model.Violate("INF-23", "the nonce %d was followed by %d: a client that knows one can guess the next", n.lastNonce, v.Lease.Nonce))
+		n.fail(model.Violate("INF-23", "nonce %d was followed by %d, so a client can guess the next one", n.lastNonce, v.Lease.Nonce))
 	}
 	n.lastNonce = v.Lease.Nonce
 }
 
-// Meddled records that the files of a partition were changed behind the back of the node. Its
-// reports about this partition are then no violations.
+// Meddled records that a partition's files were modified externally, so the engine's complaints
+// about them are not violations.
 func (n *Node) Meddled(key engine.Key) {
 	if n.meddled == nil {
 		n.meddled = map[engine.Key]bool{}

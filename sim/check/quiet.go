@@ -12,8 +12,8 @@ import (
 	"narad/sim/model"
 )
 
-// moved records the last event that may withhold the records of a partition for a while, or that
-// changed the partition.
+// moved records the time of the last event that changed a partition or may temporarily withhold its
+// records.
 func (n *Node) moved(v engine.Event) {
 	var key engine.Key
 	switch v := v.(type) {
@@ -45,11 +45,11 @@ func (n *Node) moved(v engine.Event) {
 	}
 }
 
-// Empty checks an empty answer to a consume that was sent at asked, true time (INV-24). A partition
-// with unsettled records can be quiet for at most a visibility timeout and one second. By then
-// every lease has ended, and so has every hole under the acked-ahead cap. The next request must get
-// a message. A partition that the engine refuses is exempt: it gives no message, and the engine
-// reports a lasting reason only once.
+// Empty checks an empty response to a consume sent at true time asked (INV-24). A partition with
+// unsettled records can stay quiet for at most a visibility timeout plus one second. By then every
+// lease has ended, including those on holes under the acked-ahead cap, so the next request must get
+// a message. Partitions that the engine refuses are exempt, because it reports a persistent error
+// only once.
 func (n *Node) Empty(topic string, partition int32, asked env.Instant) error {
 	if !n.serving || n.closing || asked < n.booted {
 		return nil
@@ -72,21 +72,20 @@ func (n *Node) Empty(topic string, partition int32, asked env.Instant) error {
 	return nil
 }
 
-// Waited checks how long a consume waited before its empty answer (API-02). asked is the true time
-// of the request. The wait must not be shorter than requested, and hardly longer while the disk is
-// prompt.
+// Waited checks how long a consume sent at true time asked waited before returning empty (API-02).
+// It must wait at least as long as requested, and not much longer unless the disk is slow.
 func (n *Node) Waited(asked env.Instant, wait time.Duration, prompt bool) error {
-	const late = 7 * time.Second // two file calls of one consume may hang for 3 s each
+	const late = 7 * time.Second // two file operations in one consume may stall for 3 s each
 	waited, drift := n.World.Now().Sub(asked), wait/1_000_000*driftPPM+time.Microsecond
 	disturbed := !prompt || !n.serving || n.closing || asked < n.booted || asked < n.pausedUntil
 	if waited < wait-drift || !disturbed && waited > wait+drift+late+n.slack() {
-		return model.Violate("API-02", "%s: a consume got an empty answer after %v, the requested wait was %v", n.name, waited, wait)
+		return model.Violate("API-02", "%s: a consume returned empty after %v, but the requested wait was %v", n.name, waited, wait)
 	}
 	return nil
 }
 
-// retries handles failed commits. Each is tried again: soon after its first failure, and within a
-// second after many (WAL-27).
+// retries tracks failed commits. Each must be retried, quickly at first and within a second after
+// repeated failures (WAL-27).
 func (n *Node) retries(v engine.Event) {
 	switch v := v.(type) {
 	case event.Opened:
@@ -98,10 +97,10 @@ func (n *Node) retries(v engine.Event) {
 		n.cycle.failed[v.Key] = failure{n.now(), n.cycle.failed[v.Key].times + 1}
 		// a topic is removed a moment before its pending commits notice
 		if p := n.parts[v.Key]; p != nil && p.gone {
-			n.awaitsNoTry(v.Key)
+			n.cancelRetry(v.Key)
 		}
 	case dispatch.DestinationHung:
-		n.awaitsNoTry(v.Key) // the commit was tried again; its result is open
+		n.cancelRetry(v.Key) // the commit was retried and is still in progress
 	case dispatch.Stored:
 		delete(n.cycle.failed, v.Key)
 	case dispatch.Parked:
@@ -109,33 +108,32 @@ func (n *Node) retries(v engine.Event) {
 	}
 }
 
-// awaitsNoTry ends the wait for another attempt, if there is one.
-func (n *Node) awaitsNoTry(key engine.Key) {
+// cancelRetry stops expecting a retry for key.
+func (n *Node) cancelRetry(key engine.Key) {
 	if f, failed := n.cycle.failed[key]; failed {
 		n.cycle.failed[key] = failure{never64, f.times}
 	}
 }
 
-// failure is a failed commit without a new attempt so far.
+// failure is a failed commit that has not been retried yet.
 type failure struct {
-	// true time; never64 when it was tried again, or never will be because its topic is gone
+	// true time; never64 if it was retried or its topic is gone
 	at    int64
 	times int // number of failures in a row
 }
 
 const never64 = math.MaxInt64
 
-// The pause before the next attempt: retryFirst at first, then twice as long each time, at most
-// retryMost.
+// The engine's commit backoff starts at minBackoff and doubles up to maxBackoff.
 const (
-	retryFirst = 50 * time.Millisecond
-	retryMost  = time.Second
+	minBackoff = 50 * time.Millisecond
+	maxBackoff = time.Second
 )
 
-// pause returns the pause after this failure.
-func (f failure) pause() time.Duration { return min(retryFirst<<min(f.times-1, 10), retryMost) }
+// pause returns the backoff after this failure.
+func (f failure) pause() time.Duration { return min(minBackoff<<min(f.times-1, 10), maxBackoff) }
 
-// Retried runs when all is at rest. It checks that no failed commit waits longer than allowed.
+// Retried checks at quiescence that no failed commit is overdue for a retry.
 func (n *Node) Retried() {
 	for _, p := range n.order {
 		f, failed := n.cycle.failed[p.key]
@@ -143,16 +141,16 @@ func (n *Node) Retried() {
 			continue
 		}
 		if since := time.Duration(n.now() - f.at); since > f.pause()+n.slack()+f.pause()/1_000_000*driftPPM {
-			n.failPart(p, model.Violate("INV-31", "all is at rest, a commit failed %v ago, %d times in a row, and was not tried again (WAL-27)", since, f.times))
+			n.failPart(p, model.Violate("INV-31", "at quiescence, a commit that failed %v ago (%d times in a row) has not been retried (WAL-27)", since, f.times))
 		}
 	}
 }
 
-// inert is a lease of a task whose log was closed before it took the lease.
+// inert is a lease that a task took after its log was closed.
 type inert struct{ offset, nonce int64 }
 
-// closedLog handles leases for a read from a closed log (INV-26). Such a read only fails: the lease
-// must be released, and the task must change nothing.
+// closedLog tracks leases taken for a read from a closed log (INV-26). Such a read can only fail:
+// the lease must be released, and the task must change nothing.
 func (n *Node) closedLog(v engine.Event) {
 	n.retries(v)
 	task := n.World.Current().ID()
@@ -196,6 +194,6 @@ func (n *Node) closedLog(v engine.Event) {
 
 func (n *Node) changedByClosed(task int64, key engine.Key, what string) {
 	if r, ok := n.inert[task]; ok {
-		n.fail(model.Violate("INV-26", "%s/%d: a consume that held a closed log %s, after it had reserved offset %d", key.Topic, key.Partition, what, r.offset))
+		n.fail(model.Violate("INV-26", "%s/%d: a consume holding a closed log %s after reserving offset %d", key.Topic, key.Partition, what, r.offset))
 	}
 }

@@ -8,17 +8,18 @@ import (
 	"narad/sim/model"
 )
 
-// A message may go to a sibling of its partition (WAL-22, ORD-07). It then keeps no order. It may
-// be in both partitions, but only if a partition failed when the dispatcher had to ask it (WAL-20).
+// A message may be rerouted to a sibling partition (WAL-22, ORD-07), which gives up its ordering.
+// It may end up in both partitions, but only if a partition failed when the dispatcher had to query
+// it (WAL-20).
 
-// rerouteShadow is the knowledge of the records that a node has rerouted.
+// rerouteShadow tracks the records that a node has rerouted.
 type rerouteShadow struct {
-	homes    map[uint64]engine.Key // by record, across all lives
-	troubled int                   // the newest life in which a partition took no commit
+	homes    map[uint64]engine.Key // by record, across all runs
+	troubled int                   // the latest run in which a partition failed a commit
 }
 
-// detour is a way from a partition to a sibling that some message took.
-type detour struct {
+// reroute is a route from a partition to a sibling that some message took.
+type reroute struct {
 	topic    string
 	from, to int32
 }
@@ -27,7 +28,7 @@ type detour struct {
 func (n *Node) seeRerouted(v engine.Event) {
 	switch v := v.(type) {
 	case dispatch.DispatchFailed, dispatch.DestinationHung, dispatch.ParkingBegan:
-		n.reroutes.troubled = n.life
+		n.reroutes.troubled = n.run
 	case dispatch.Rerouted:
 		n.rerouted(v)
 	case dispatch.Dispatched:
@@ -47,16 +48,16 @@ func (n *Node) rerouted(v dispatch.Rerouted) {
 	for _, seq := range v.Seqs {
 		n.reroutes.homes[seq] = engine.Key{Topic: v.From.Topic, Partition: v.From.Partition}
 	}
-	way := detour{v.From.Topic, v.From.Partition, v.To.Partition}
-	if m := n.Messages; m != nil && !slices.Contains(m.detours, way) {
-		m.detours = append(m.detours, way)
+	way := reroute{v.From.Topic, v.From.Partition, v.To.Partition}
+	if m := n.Messages; m != nil && !slices.Contains(m.reroutes, way) {
+		m.reroutes = append(m.reroutes, way)
 	}
 }
 
-// arrivedRerouted notes that the failed commit of a record needs no further attempt.
+// arrivedRerouted notes that a rerouted record's failed commit needs no retry.
 func (n *Node) arrivedRerouted(seq uint64) {
 	if home, rerouted := n.reroutes.homes[seq]; rerouted {
-		n.awaitsNoTry(home)
+		n.cancelRetry(home)
 	}
 }
 
@@ -65,14 +66,14 @@ func (n *Node) wasRerouted(seq uint64) bool {
 	return rerouted
 }
 
-// mayBeInBoth reports whether a record that is stored at a place may be stored in p as well.
+// mayBeInBoth reports whether a record stored at the given location may also be stored in p.
 func (n *Node) mayBeInBoth(seq uint64, at location, p *partition) bool {
-	return at.p != p && n.wasRerouted(seq) && n.reroutes.troubled == n.life
+	return at.p != p && n.wasRerouted(seq) && n.reroutes.troubled == n.run
 }
 
-// tookDetour reports whether a reroute may have brought a message to a partition.
-func (m *Messages) tookDetour(e *message, partition int32) bool {
-	return slices.ContainsFunc(m.detours, func(way detour) bool {
+// wasRerouted reports whether a reroute may have brought a message to a partition.
+func (m *Messages) wasRerouted(e *message, partition int32) bool {
+	return slices.ContainsFunc(m.reroutes, func(way reroute) bool {
 		return way.topic == e.topic && way.to == partition && e.address.leadsTo(way.from)
 	})
 }

@@ -11,9 +11,9 @@ import (
 	"narad/sim/model"
 )
 
-// kept is the knowledge of the age of a partition's records, for a topic with a retention (INV-29).
-type kept struct {
-	low     int64 // the lowest offset of the log, as it last reported
+// recordAges tracks the ages of a partition's records, for topics with retention (INV-29).
+type recordAges struct {
+	low     int64 // the log's last reported start offset
 	highest int64 // the highest value of low so far: a crash may undo a removal
 	durable int64 // the lowest offset after the last completed removal
 	records []written
@@ -29,26 +29,26 @@ type kept struct {
 type written struct {
 	earliest, latest int64 // true time
 	wall             int64 // difference between the wall clock and true time
-	life             int   // of the node
+	run              int   // of the node
 }
 
 // jump is a jump of the frontier over removed records.
 type jump struct {
 	to      int64 // the frontier after it
 	at      int64 // true time
-	life    int   // of the node
+	run     int   // of the node
 	stopped bool  // a graceful stop has made the jump durable
 }
 
-// retention is the knowledge of the clocks and messages of a node, for the checks of ages.
+// retention tracks the clocks and messages that a node's age checks need.
 type retention struct {
-	// difference between the wall clock and true time when the life began to serve
+	// difference between the wall clock and true time when the run began to serve
 	wall     int64
 	moved    int64                 // sum of all jumps of the wall clock
 	down     int64                 // total time without a serving process
-	downFrom int64                 // true time at which the current such time began
-	accepted []uint64              // sequence numbers accepted in this life, in order
-	sent     map[uint64]int        // messages answered with 202, by sequence number
+	downFrom int64                 // true time at which the current downtime began
+	accepted []uint64              // sequence numbers accepted in this run, in order
+	sent     map[uint64]int        // message IDs that got a 202, by sequence number
 	copies   map[uint64][]location // the places where each record was stored
 }
 
@@ -65,7 +65,7 @@ func (n *Node) wallOffset() int64 { return int64(n.Machine.Wall()) - n.now() }
 // WallJumped records a jump of the wall clock.
 func (n *Node) WallJumped(by time.Duration) { n.age.moved += int64(by.Abs()) }
 
-// keeps returns a partition whose topic has a retention, nil for others.
+// keeps returns the partition if its topic has retention, and nil otherwise.
 func (n *Node) keeps(key engine.Key) *partition {
 	if p := n.parts[key]; p != nil && p.topic.RetentionMs > 0 {
 		return p
@@ -110,7 +110,7 @@ func (n *Node) seeRetention(v engine.Event) {
 		p := n.cycle.all[incKey{v.Key, v.Incarnation}]
 		n.Removed.Segments += int64(v.Segments)
 		n.Removed.Records += v.Records
-		p.kept.durable = max(p.kept.durable, v.Oldest)
+		p.ages.durable = max(p.ages.durable, v.Oldest)
 	case event.LeaseTableOpened:
 		if p := n.keeps(v.Key); p != nil {
 			n.failPart(p, p.jumpsSurvive(v.State.Committed))
@@ -118,26 +118,26 @@ func (n *Node) seeRetention(v engine.Event) {
 	case event.FrontierJumped:
 		n.jumped(n.parts[v.Key], v)
 	case event.JumpLost:
-		n.Goal("S-25") // two consumes met at one retention gap
+		n.Goal("S-25") // two consumes raced at the same retention gap
 	}
 }
 
 // aged handles the events of a log. It records when records were written, and checks that none is
 // removed early.
 func (n *Node) aged(p *partition, v segment.Event) error {
-	k := &p.kept
+	k := &p.ages
 	switch v := v.(type) {
 	case segment.Committed:
-		// a stamp that was raised may lie in the future
+		// A timestamp that was raised to stay monotonic may lie in the future.
 		took := int64(n.Machine.Wall()) - v.StampMs*int64(time.Millisecond)
 		since := n.now() - min(max(took, 0), int64(time.Minute))
-		k.write(v.Next, written{since, n.now(), n.wallOffset(), n.life})
+		k.write(v.Next, written{since, n.now(), n.wallOffset(), n.run})
 	case segment.Recovered:
 		if v.Oldest < k.durable || v.Oldest > k.highest {
-			return model.Violate("INV-29", "the log begins at offset %d, a completed removal had brought it to %d, and nothing was removed from %d on", v.Oldest, k.durable, k.highest)
+			return model.Violate("INV-29", "the log starts at offset %d, but a completed removal had advanced it to %d, and nothing was removed from %d on", v.Oldest, k.durable, k.highest)
 		}
 		k.low = v.Oldest
-		s := written{latest: n.now(), wall: n.wallOffset(), life: n.life}
+		s := written{latest: n.now(), wall: n.wallOffset(), run: n.run}
 		// stored without a report: written between the last reported record and now
 		if before := len(k.records); before > 0 {
 			s.earliest, s.wall = k.records[before-1].earliest, min(s.wall, k.records[before-1].wall)
@@ -146,109 +146,108 @@ func (n *Node) aged(p *partition, v segment.Event) error {
 	case segment.Removed:
 		k.low = v.Oldest
 		k.highest = max(k.highest, v.Oldest)
-		return n.ripe(p, v.Oldest-1)
+		return n.checkOldEnough(p, v.Oldest-1)
 	}
 	return nil
 }
 
 // write records the time of writing for the unknown records below next.
-func (k *kept) write(next int64, s written) {
+func (k *recordAges) write(next int64, s written) {
 	for int64(len(k.records)) < next {
 		k.records = append(k.records, s)
 	}
 }
 
-// ripe checks that the newest removed record had lived for the retention (RET-03). The jumps of a
-// clock while no process ran, or during an earlier process, are unknown to the engine.
-func (n *Node) ripe(p *partition, newest int64) error {
-	if newest >= int64(len(p.kept.records)) {
-		return model.Violate("INV-29", "offset %d was removed and never written", newest)
+// checkOldEnough checks that the newest removed record had reached the retention age (RET-03). The
+// engine cannot know about clock jumps that happened before its process started.
+func (n *Node) checkOldEnough(p *partition, newest int64) error {
+	if newest >= int64(len(p.ages.records)) {
+		return model.Violate("INV-29", "offset %d was removed but never written", newest)
 	}
-	s := p.kept.records[newest]
+	s := p.ages.records[newest]
 	keep := p.retention()
-	if p.kept.shorter > 0 && n.now() < p.kept.shorterT {
-		keep = min(keep, p.kept.shorter*int64(time.Millisecond))
+	if p.ages.shorter > 0 && n.now() < p.ages.shorterT {
+		keep = min(keep, p.ages.shorter*int64(time.Millisecond))
 	}
 	need := keep - keep/1_000_000*driftPPM - int64(2*time.Second)
-	if s.life != n.life {
+	if s.run != n.run {
 		need -= max(0, n.age.wall-s.wall)
 	}
 	if age := n.now() - s.earliest; age < need {
-		return model.Violate("INV-29", "offset %d was removed at the age of %v, the retention is %v (RET-03)", newest, time.Duration(age), time.Duration(p.retention()))
+		return model.Violate("INV-29", "offset %d was removed at age %v, but the retention is %v (RET-03)", newest, time.Duration(age), time.Duration(p.retention()))
 	}
 	return nil
 }
 
 func (p *partition) retention() int64 { return p.topic.RetentionMs * int64(time.Millisecond) }
 
-// retuned records a change of the retention. A round of retention in progress may still use the old
-// value.
+// retuned records a retention change. A round in progress may still use the old value.
 func (p *partition) retuned(ms, now int64) {
 	if before := p.topic.RetentionMs; before > 0 && before < ms {
-		p.kept.shorter, p.kept.shorterT = before, now+int64(2*time.Minute)
+		p.ages.shorter, p.ages.shorterT = before, now+int64(2*time.Minute)
 	}
-	p.topic.RetentionMs, p.kept.retuned = ms, now
+	p.topic.RetentionMs, p.ages.retuned = ms, now
 }
 
 // Kept checks that no record is older than about twice the retention (RET-05).
 func (n *Node) Kept() {
-	// for rounds of retention, closed partitions, and the drift of clocks
+	// allows for retention rounds, closed partitions and clock drift
 	const settle = 15 * time.Minute
 	if !n.serving || n.closing || n.World.Now() < n.booted.Add(settle) {
 		return
 	}
 	for _, p := range n.order {
-		k := &p.kept
+		k := &p.ages
 		if p.topic.RetentionMs == 0 || p.gone || k.low >= int64(len(k.records)) {
 			continue
 		}
 		age := n.now() - k.records[k.low].latest
 		if limit := 2*p.retention() + int64(settle) + n.age.moved + n.age.down; age > limit && n.now()-k.retuned > limit {
-			n.failPart(p, model.Violate("INV-29", "offset %d still exists at the age of %v, the retention is %v (RET-05)", k.low, time.Duration(age), time.Duration(p.retention())))
+			n.failPart(p, model.Violate("INV-29", "offset %d still exists at age %v, but the retention is %v (RET-05)", k.low, time.Duration(age), time.Duration(p.retention())))
 		}
 	}
 }
 
-// jumped checks a jump of the frontier: it goes in one step to the oldest record that is left.
+// jumped checks that the frontier jumps in one step to the oldest retained record.
 func (n *Node) jumped(p *partition, v event.FrontierJumped) {
-	if p.kept.highest == 0 {
+	if p.ages.highest == 0 {
 		n.failPart(p, model.Violate("INV-29", "the frontier jumped to %d although nothing was deleted", v.Oldest))
 		return
 	}
-	if v.Oldest != p.kept.low {
-		n.failPart(p, model.Violate("INV-29", "the frontier jumped from %d to %d, the oldest retained offset is %d", v.From, v.Oldest-1, p.kept.low))
+	if v.Oldest != p.ages.low {
+		n.failPart(p, model.Violate("INV-29", "the frontier jumped from %d to %d, but the oldest retained offset is %d", v.From, v.Oldest-1, p.ages.low))
 	}
 	dropped, err := p.model.Jump(v.From, v.Oldest)
 	n.failPart(p, err)
 	for _, d := range dropped {
 		n.instantOp(p, d.Offset, model.OpRelease, d.Nonce)
-		delete(p.unanswered, d.Offset)
+		delete(p.undelivered, d.Offset)
 	}
-	p.kept.jumps = append(p.kept.jumps, jump{to: v.Oldest - 1, at: n.now(), life: n.life})
+	p.ages.jumps = append(p.ages.jumps, jump{to: v.Oldest - 1, at: n.now(), run: n.run})
 	n.Removed.Jumps++
 	n.Goal("the frontier jumped over a retention gap")
 }
 
 // jumpsSurvive checks that jumps are persisted like acks (COM-60).
 func (p *partition) jumpsSurvive(frontier int64) error {
-	for _, j := range p.kept.jumps {
+	for _, j := range p.ages.jumps {
 		_, cached := within(p.slots.cachedSafe, j.at)
 		_, durable := within(p.slots.durableSafe, j.at)
 		if j.to > frontier && (j.stopped || cached || durable) {
-			return model.Violate("INV-29", "the frontier had jumped to %d, and was persisted; the recovered one is %d (COM-60)", j.to, frontier)
+			return model.Violate("INV-29", "the frontier's jump to %d was persisted, but recovery found %d (COM-60)", j.to, frontier)
 		}
 	}
-	p.kept.jumps = p.kept.jumps[:0]
+	p.ages.jumps = p.ages.jumps[:0]
 	return nil
 }
 
-// endRetention ends the given life of the node. A graceful stop makes the jumps of that life
-// durable, but not those of earlier lives, which a crash may have undone.
-func (n *Node) endRetention(life int, gracefully bool) {
+// endRetention ends the given run of the node. A graceful stop makes the jumps of that run
+// durable, but not those of earlier runs, which a crash may have undone.
+func (n *Node) endRetention(run int, gracefully bool) {
 	n.age.downFrom = n.now()
 	for _, p := range n.order {
-		for i := range p.kept.jumps {
-			if j := &p.kept.jumps[i]; j.life == life {
+		for i := range p.ages.jumps {
+			if j := &p.ages.jumps[i]; j.run == run {
 				j.stopped = gracefully
 			}
 		}
@@ -264,8 +263,8 @@ func (p *partition) lowest(v event.Leased) int64 {
 	return v.Oldest
 }
 
-// AcceptedAs matches the latest accepted records with the messages of a 202. It is called from
-// within the process, at the instant of the answer.
+// AcceptedAs matches the latest accepted records with the messages in a 202. Call it from the
+// node's process at the instant of the response.
 func (n *Node) AcceptedAs(topic string, ids []int) {
 	if newest := len(n.accepted) - len(ids); newest >= 0 {
 		n.inTurn(n.accepted[newest:], ids)
@@ -289,7 +288,7 @@ func (n *Node) Expire() {
 		copies := n.age.copies[seq]
 		left := len(copies) == 0
 		for _, c := range copies {
-			left = left || c.offset >= c.p.kept.low
+			left = left || c.offset >= c.p.ages.low
 		}
 		if e := &n.Messages.list[id]; !left && !e.acked && !e.expired {
 			e.expired = true
@@ -298,10 +297,10 @@ func (n *Node) Expire() {
 	}
 }
 
-// Low returns the lowest offset of a partition, as it last reported.
+// Low returns a partition's last reported start offset.
 func (n *Node) Low(topic string, partition int32) int64 {
 	if p := n.parts[engine.Key{Topic: topic, Partition: partition}]; p != nil {
-		return p.kept.low
+		return p.ages.low
 	}
 	return 0
 }

@@ -13,7 +13,7 @@ import (
 // ones, and it survives crashes. The checks of caps (INV-16, INV-17) and ages (INV-29) therefore
 // use the promised settings, not the engine's.
 
-// alteration is the set of unanswered alterations of one topic name.
+// alteration tracks the alterations in progress for one topic name.
 type alteration struct {
 	open  int
 	patch engine.TopicPatch // the newest one
@@ -40,18 +40,18 @@ func (n *Node) AlterEnded(name string, known bool) {
 	}
 }
 
-// Altered checks the answer to an alteration, from within the process and at the instant of its
-// return.
+// Altered checks the response to an alteration. Call it from the node's process at the instant the
+// call returns.
 func (n *Node) Altered(patch engine.TopicPatch, t engine.Topic) {
 	s := n.cycle.known[topicKey{t.Name, t.ID}]
 	switch {
 	case s == nil:
-		n.fail(model.Violate("AVL-01", "an alteration of %s was answered for the unknown incarnation %s", t.Name, t.ID))
+		n.fail(model.Violate("AVL-01", "altering %s returned the unknown incarnation %s", t.Name, t.ID))
 		return
 	case s.gone:
 		return
 	case patched(t, patch) != settingsOf(t):
-		n.fail(model.Violate("AVL-01", "an alteration of %s was answered with %+v, requested were %s", t.Name, settingsOf(t), describePatch(patch)))
+		n.fail(model.Violate("AVL-01", "altering %s returned %+v, but the request was %s", t.Name, settingsOf(t), describePatch(patch)))
 	}
 	for _, p := range n.order {
 		if _, open := p.model.Committed(); open && p.is(s.key) {
@@ -66,7 +66,7 @@ func (n *Node) altered(t engine.Topic) {
 	s := n.cycle.known[topicKey{t.Name, t.ID}]
 	if a := n.cycle.altering[t.Name]; a != nil && a.open == 1 && !s.doubtful {
 		if want := patched(s.topic, a.patch); settingsOf(t) != want {
-			n.fail(model.Violate("AVL-01", "topic %s was altered from %+v to %+v, requested were %s", t.Name, settingsOf(s.topic), settingsOf(t), describePatch(a.patch)))
+			n.fail(model.Violate("AVL-01", "topic %s was altered from %+v to %+v, but the request was %s", t.Name, settingsOf(s.topic), settingsOf(t), describePatch(a.patch)))
 		}
 	}
 	n.settle(s, t)
@@ -79,11 +79,11 @@ func (n *Node) purged(old topicKey, t engine.Topic) {
 	}
 }
 
-// settingsReopened checks that a start finds the settings that were answered last.
+// settingsReopened checks that recovery finds the last acknowledged settings.
 func (n *Node) settingsReopened(s *topicShadow, t engine.Topic) {
 	a := n.cycle.altering[t.Name]
 	if n.cluster == nil && !s.doubtful && (a == nil || a.open == 0) && settingsOf(s.topic) != settingsOf(t) {
-		n.fail(model.Violate("AVL-01", "topic %s has the settings %+v after a start, they were %+v", t.Name, settingsOf(t), settingsOf(s.topic)))
+		n.fail(model.Violate("AVL-01", "topic %s has settings %+v after a restart, but had %+v", t.Name, settingsOf(t), settingsOf(s.topic)))
 	}
 	s.doubtful = s.doubtful && a != nil && a.open > 0
 	n.settle(s, t)
@@ -109,7 +109,7 @@ func (n *Node) limitsSet(v event.LimitsSet) {
 func (n *Node) capsHold(p *partition) error {
 	want := n.cycle.known[topicKey{p.key.Topic, p.topic.ID}].topic
 	if p.topic.MaxInFlight != want.MaxInFlight || p.topic.MaxAckedAhead != want.MaxAckedAhead {
-		return model.Violate("INV-16", "the lease table has the caps %d and %d, the topic has %d and %d",
+		return model.Violate("INV-16", "the lease table has caps %d and %d, but the topic has %d and %d",
 			p.topic.MaxInFlight, p.topic.MaxAckedAhead, want.MaxInFlight, want.MaxAckedAhead)
 	}
 	return nil

@@ -12,14 +12,14 @@ import (
 	"narad/sim/model"
 )
 
-// A message reaches a consumer on another node without a timer (INV-22) if three things hold. Each
-// owner has a token of that node. No token waits beside an available message, which INV-17 checks
-// as for any waiter. And no hold runs to its deadline.
+// A message reaches a consumer on another node without waiting for a timer (INV-22) if three things
+// hold: every owner has a token from that node; no token waits while a message is available, which
+// INV-17 checks as for any waiter; and no hold runs to its deadline.
 
-// tokenTravel bounds the way of a notification and of the next registration in a calm cluster.
+// tokenTravel bounds the latency of a notification plus the next registration in a calm cluster.
 const tokenTravel = 50 * time.Millisecond
 
-// tokenShadow is the required state of the tokens and holds in one wait queue.
+// tokenShadow is the expected state of the tokens and holds in one wait queue.
 type tokenShadow struct {
 	holders map[string]*holderShadow
 	holds   map[waitqueue.HoldID]bool
@@ -32,7 +32,7 @@ type holderShadow struct {
 	spent  env.Instant // true time of its last notification
 }
 
-// requester is the record of one node's dealings with the owners.
+// requester records one node's requests to the owners.
 type requester struct {
 	ttls        map[time.Duration]bool // of all its registrations
 	plainClaims bool                   // an owner has refused its claim, so holds may lapse
@@ -55,7 +55,7 @@ func (s *tokenShadow) holder(name string) *holderShadow {
 	return s.holders[name]
 }
 
-// seeRequester handles the events at the node of a consumer.
+// seeRequester handles events on the consumer's node.
 func (n *Node) seeRequester(event any) {
 	switch v, _ := event.(consume.Event); v.Step {
 	case consume.Registered, consume.Refreshed:
@@ -78,9 +78,9 @@ func (n *Node) seeToken(token event.Token) {
 	switch v.Step {
 	case waitqueue.TokenJoined:
 		s.live[id.Partition] = append(s.live[id.Partition], v.Seq)
-		n.fail(n.tokenCame(h, v))
+		n.fail(n.tokenJoined(h, v))
 	case waitqueue.TokenReplaced:
-		n.fail(n.tokenCame(h, v))
+		n.fail(n.tokenJoined(h, v))
 	case waitqueue.TokenLeft:
 		h.stands = false
 		n.fail(s.leave(id))
@@ -93,15 +93,15 @@ func (n *Node) seeToken(token event.Token) {
 	}
 }
 
-// tokenCame checks that a node has one token, which lives as long as the node asked (INV-21).
-func (n *Node) tokenCame(h *holderShadow, v waitqueue.Event) error {
+// tokenJoined checks that a node has only one token, with the TTL that it requested (INV-21).
+func (n *Node) tokenJoined(h *holderShadow, v waitqueue.Event) error {
 	switch ttl := v.Until.Sub(v.At); {
 	case h.stands && v.Step == waitqueue.TokenJoined:
-		return model.Violate("INV-21", "%s has a second token in one line", v.Holder)
+		return model.Violate("INV-21", "%s has two tokens in one queue", v.Holder)
 	case h.stands && v.Until < h.until:
-		return model.Violate("INV-21", "the token of %s lost %v", v.Holder, h.until.Sub(v.Until))
+		return model.Violate("INV-21", "the token for %s was shortened by %v", v.Holder, h.until.Sub(v.Until))
 	case v.Until != h.until && !n.cluster.requester(v.Holder).ttls[ttl]:
-		return model.Violate("INV-21", "a token lives for %v; %s never asked for that", ttl, v.Holder)
+		return model.Violate("INV-21", "a token has TTL %v, which %s never requested", ttl, v.Holder)
 	case v.Popped:
 		n.Goal("S-30")
 	}
@@ -152,8 +152,9 @@ func (n *Node) holdEnded(s *waitShadow, v waitqueue.Event) error {
 	return nil
 }
 
-// tokensStand checks that this owner has a token of each node with a parked consumer (INV-22).
-func (n *Node) tokensStand(monotonic env.Instant) {
+// checkTokensPresent checks that this owner has a token from every node with a parked consumer
+// (INV-22).
+func (n *Node) checkTokensPresent(monotonic env.Instant) {
 	c, since := n.cluster, n.World.Now().Add(-tokenTravel)
 	if c == nil || !c.Calm(since) || !c.Agreed(since.Add(-time.Second)) {
 		return
@@ -169,7 +170,7 @@ func (n *Node) tokensStand(monotonic env.Instant) {
 			n.Goal("INV-22 a consumer was parked at another node")
 			h := n.waitersOf(p.key.Topic, p.topic.ID).holder(other.name)
 			if h.spent < since && (!h.stands || monotonic >= h.until) {
-				n.failPart(p, model.Violate("INV-22", "%s has a parked consumer and no token", other.name))
+				n.failPart(p, model.Violate("INV-22", "%s has a parked consumer but no token", other.name))
 			}
 		}
 	}

@@ -213,7 +213,7 @@ func TestUpkeepViolations(t *testing.T) {
 }
 
 // A commit that was in progress when its topic was removed fails, and its records are discarded. It
-// is therefore not tried again, and neither are commits that failed before the removal (WAL-27). (A
+// is therefore not retried, and neither are commits that failed before the removal (WAL-27). (A
 // false alarm at seed 52151.)
 func TestFailureForATopicThatIsGone(t *testing.T) {
 	failed, purged := dispatch.DispatchFailed{Key: key}, event.TopicPurged{Topic: again()}
@@ -306,7 +306,7 @@ func TestUsedUntilItsLeaseExpired(t *testing.T) {
 	})
 }
 
-// An answer is judged by the life of the process that gave it, also when the next process is
+// A response is judged by the run of the process that gave it, also when the next process is
 // running. (A false alarm at seed 76965.)
 func TestLatchedInTheLifeOfTheAnswer(t *testing.T) {
 	require.NoError(t, watched(t, func(_ *sim.World, n *Node, see func(...engine.Event)) {

@@ -12,7 +12,7 @@ import (
 	"narad/sim/model"
 )
 
-// waitShadow is the required state of the queues of one topic (INV-19).
+// waitShadow is the expected state of the queues of one topic (INV-19).
 type waitShadow struct {
 	live   map[int32][]uint64 // requests and tokens by queue, in the order of joining
 	joined uint64             // the newest request that ever joined
@@ -74,18 +74,18 @@ func (n *Node) seeWaiter(v engine.Event) {
 	}
 }
 
-// first checks that a request is the first of its queue.
+// first checks that a request is at the head of its queue.
 func (s *waitShadow) first(what string, w event.WaiterID) error {
 	if queue := s.live[w.Partition]; len(queue) == 0 || queue[0] != w.Seq {
-		return model.Violate("INV-19", "waiter %d of %s (partition %d) was %s, the queue is %v", w.Seq, w.Topic, w.Partition, what, head(queue))
+		return model.Violate("INV-19", "waiter %d of %s (partition %d) was %s out of turn; the queue is %v", w.Seq, w.Topic, w.Partition, what, head(queue))
 	}
 	return nil
 }
 
 func head(queue []uint64) []uint64 { return queue[:min(len(queue), 5)] }
 
-// serve checks the turn of a served request. A request that found a record itself was never parked,
-// and may overtake.
+// serve checks that a request was served in turn. One that found a record by itself was never
+// parked and may overtake.
 func (s *waitShadow) serve(w event.WaiterID, err error) error {
 	if verr := s.first("served", w); verr != nil {
 		return verr
@@ -105,7 +105,7 @@ func (s *waitShadow) leave(w event.WaiterID) error {
 	queue := s.live[w.Partition]
 	i := slices.Index(queue, w.Seq)
 	if i < 0 {
-		return model.Violate("INV-19", "waiter %d of %s (partition %d) left, it was not in its queue", w.Seq, w.Topic, w.Partition)
+		return model.Violate("INV-19", "waiter %d of %s (partition %d) left a queue that it was not in", w.Seq, w.Topic, w.Partition)
 	}
 	if i == 0 {
 		s.live[w.Partition] = queue[1:]
@@ -119,36 +119,36 @@ func (s *waitShadow) leave(w event.WaiterID) error {
 
 // delivered checks that a message leaves the engine once, under a live lease (INV-18, CON-19).
 func (n *Node) delivered(p *partition, v event.Delivered) {
-	nonce, reserved := p.unanswered[v.Offset]
+	nonce, reserved := p.undelivered[v.Offset]
 	lease, live := p.model.Lease(v.Offset)
 	switch {
 	case p.foreign[int64(v.Nonce)]:
-		n.failPart(p, model.Violate("INV-01", "offset %d was answered under nonce %d, which an old incarnation's consume took: it read the old log (LOG-20)", v.Offset, v.Nonce))
+		n.failPart(p, model.Violate("INV-01", "offset %d was delivered under nonce %d by a consume that read an old incarnation's log (LOG-20)", v.Offset, v.Nonce))
 	case !reserved || nonce != int64(v.Nonce):
-		n.failPart(p, model.Violate("INV-18", "offset %d was answered under nonce %d, which is no lease that waits for its answer", v.Offset, v.Nonce))
+		n.failPart(p, model.Violate("INV-18", "offset %d was delivered under nonce %d, which is not an undelivered lease", v.Offset, v.Nonce))
 	case !live || lease.Nonce != int64(v.Nonce) || int64(v.At) >= lease.Expiry:
-		n.failPart(p, model.Violate("INV-18", "offset %d was answered under nonce %d, whose lease has ended", v.Offset, v.Nonce))
+		n.failPart(p, model.Violate("INV-18", "offset %d was delivered under nonce %d, whose lease has ended", v.Offset, v.Nonce))
 	}
-	delete(p.unanswered, v.Offset)
+	delete(p.undelivered, v.Offset)
 }
 
-// Quiet runs the checks for an instant at which all is at rest: every task of the process waits for
-// time to pass or for a client. monotonic is the reading of the process's clock.
+// Quiet runs the quiescence checks. Call it when every task in the process is waiting for a timer
+// or a client. monotonic is the process's clock reading.
 func (n *Node) Quiet(monotonic env.Instant) {
 	n.Quiets++
 	n.Tidied()
-	if n.cluster == nil { // a member is also at rest while its attempt waits for a peer
+	if n.cluster == nil { // a cluster member is also quiescent while a retry waits for a peer
 		n.Retried()
 	}
-	n.held()
-	n.tokensStand(monotonic)
+	n.checkDescriptors()
+	n.checkTokensPresent(monotonic)
 	for _, p := range n.order {
 		n.orphans(p, int64(monotonic))
 	}
 	for _, topic := range n.topics {
 		s := n.waiters[topic]
 		if t := n.cycle.known[topic]; t != nil && t.gone {
-			n.fail(s.nobody(topic, "the topic is gone (Q-24)"))
+			n.fail(s.checkEmpty(topic, "the topic is gone (Q-24)"))
 		}
 		for _, p := range n.order {
 			if p.key.Topic != topic.name || p.topic.ID != topic.incarnation || len(s.live[engine.AnyPartition]) == 0 && len(s.live[p.key.Partition]) == 0 {
@@ -156,7 +156,7 @@ func (n *Node) Quiet(monotonic env.Instant) {
 			}
 			offset, ok := p.model.Reservable(int(p.topic.MaxInFlight), int(p.topic.MaxAckedAhead))
 			if ok && n.serves(p) && (len(s.holds) == 0 || len(s.live[p.key.Partition]) > 0) {
-				n.failPart(p, model.Violate("INV-17", "all is at rest, offset %d can be handed out, and %d waiters for it are parked (%d of them pinned)",
+				n.failPart(p, model.Violate("INV-17", "at quiescence, offset %d is available but %d waiters are parked (%d of them pinned)",
 					offset, len(s.live[engine.AnyPartition])+len(s.live[p.key.Partition]), len(s.live[p.key.Partition])))
 			}
 			n.withheldWhileParked(p)
@@ -164,19 +164,19 @@ func (n *Node) Quiet(monotonic env.Instant) {
 	}
 }
 
-// QuietClosing runs the checks for such an instant while the engine closes. No request may be
-// parked, because the stop would wait for it.
+// QuietClosing runs the quiescence checks while the engine is closing. No request may be parked,
+// because it would block the shutdown.
 func (n *Node) QuietClosing() {
 	for _, topic := range n.topics {
-		n.fail(n.waiters[topic].nobody(topic, "the engine closes"))
+		n.fail(n.waiters[topic].checkEmpty(topic, "the engine is closing"))
 	}
 }
 
-// nobody checks that no request is parked.
-func (s *waitShadow) nobody(topic topicKey, why string) error {
+// checkEmpty checks that no request is parked.
+func (s *waitShadow) checkEmpty(topic topicKey, why string) error {
 	for _, queue := range slices.Sorted(maps.Keys(s.live)) {
 		if n := len(s.live[queue]); n > 0 {
-			return model.Violate("INV-17", "all is at rest, %s, and %d requests for %s (partition %d) are still parked", why, n, topic.name, queue)
+			return model.Violate("INV-17", "at quiescence, %s, but %d requests for %s (partition %d) are still parked", why, n, topic.name, queue)
 		}
 	}
 	return nil
@@ -185,21 +185,21 @@ func (s *waitShadow) nobody(topic topicKey, why string) error {
 // orphans checks that every lease was given to a request (INV-18). No lease may be taken in advance
 // for a later request (PUMP-10).
 func (n *Node) orphans(p *partition, now int64) {
-	if len(p.unanswered) == 0 {
+	if len(p.undelivered) == 0 {
 		return
 	}
-	offsets := make([]int64, 0, len(p.unanswered))
-	for o := range p.unanswered { // order-free: sorted below
+	offsets := make([]int64, 0, len(p.undelivered))
+	for o := range p.undelivered { // order-free: sorted below
 		offsets = append(offsets, o)
 	}
 	slices.Sort(offsets)
 	for _, o := range offsets {
-		nonce := p.unanswered[o]
+		nonce := p.undelivered[o]
 		if l, live := p.model.Lease(o); live && l.Nonce == nonce && now < l.Expiry {
-			n.failPart(p, model.Violate("INV-18", "all is at rest, offset %d is leased for another %v, but was given to no request", o, time.Duration(l.Expiry-now)))
+			n.failPart(p, model.Violate("INV-18", "at quiescence, offset %d is leased for another %v but was not given to any request", o, time.Duration(l.Expiry-now)))
 			return
 		}
-		delete(p.unanswered, o)
+		delete(p.undelivered, o)
 	}
 }
 
@@ -208,4 +208,37 @@ func (n *Node) withheldWhileParked(p *partition) {
 	if p.model.Leases() >= int(p.topic.MaxInFlight) {
 		n.Goal("a waiter is parked at the in-flight cap")
 	}
+}
+
+// taken is a lease that a consume took itself, without the pump.
+type taken struct {
+	p             *partition
+	offset, nonce int64
+}
+
+// ConsumeBegins records that the current task is starting a consume. Call it from the node's
+// process.
+func (n *Node) ConsumeBegins() { n.taken[n.World.Current().ID()] = nil }
+
+// takes records a lease that the running task took.
+func (n *Node) takes(p *partition, offset, nonce int64) {
+	task := n.World.Current().ID()
+	n.taken[task] = append(n.taken[task], taken{p, offset, nonce})
+}
+
+// ConsumeReturned checks a consume's leases at the instant it returns. Each leased message must be
+// in the response or have been released, because a late release would withhold it from the next
+// request (INV-18, CON-32). Call it from the node's process; monotonic is that process's clock
+// reading.
+func (n *Node) ConsumeReturned(monotonic env.Instant) {
+	task := n.World.Current().ID()
+	for _, t := range n.taken[task] {
+		lease, live := t.p.model.Lease(t.offset)
+		if t.p.gone || t.p.undelivered[t.offset] != t.nonce || !live || lease.Nonce != t.nonce || int64(monotonic) >= lease.Expiry {
+			continue
+		}
+		n.failPart(t.p, model.Violate("INV-18", "a consume returned without delivering or releasing offset %d, which stays leased for another %v",
+			t.offset, time.Duration(lease.Expiry-int64(monotonic))))
+	}
+	delete(n.taken, task)
 }

@@ -5,7 +5,7 @@ import (
 	"narad/wal"
 )
 
-// walShadow is the required state of the ingress log (INV-03).
+// walShadow is the expected state of the WAL (INV-03).
 type walShadow struct {
 	durable     uint64          // every record below it was synced
 	acceptedEnd uint64          // the highest record with a 202, plus one
@@ -15,19 +15,19 @@ type walShadow struct {
 	stored      uint64
 	storedAt    int64
 	synced      uint64              // the checkpoint on the disk
-	opened      bool                // the log was opened in this life
-	sent        map[uint64]bool     // records whose commit was confirmed in this life
-	recoveredAt uint64              // the checkpoint at the start of this life
-	storedAs    map[uint64]location // places of the records whose commit was confirmed in any life
+	opened      bool                // the log was opened in this run
+	sent        map[uint64]bool     // records whose commit was confirmed in this run
+	recoveredAt uint64              // the checkpoint at the start of this run
+	storedAs    map[uint64]location // places of the records whose commit was confirmed in any run
 }
 
-// newWALShadow returns the state of an empty log, whose first record has the number 1.
+// newWALShadow returns the state of an empty WAL, whose first sequence number is 1.
 func newWALShadow() walShadow {
 	return walShadow{confirmed: map[uint64]bool{}, sent: map[uint64]bool{}, storedAs: map[uint64]location{}, durable: 1, acceptedEnd: 1, prefix: 1, stored: 1, synced: 1, opened: true}
 }
 
-// began starts a life. The life before it may have ended before it opened the log. It may then have
-// failed to sync the checkpoint without a report, so that the page cache went back to an older one.
+// began starts a run. The previous run may have exited before it opened the WAL, after an
+// unreported checkpoint sync failure that reverted the page cache to an older checkpoint.
 func (s *walShadow) began() {
 	if !s.opened {
 		s.stored = s.synced
@@ -43,11 +43,11 @@ func (s *walShadow) crashed(power bool) {
 	}
 }
 
-// accepted checks a produce that is about to be answered with 202.
+// accepted checks a produce that is about to get a 202.
 func (s *walShadow) accepted(seq uint64) error {
 	s.acceptedEnd = max(s.acceptedEnd, seq+1)
 	if seq >= s.durable { // WAL-01, WAL-02
-		return model.Violate("INV-03", "record %d got a 202, the log is synced up to %d", seq, s.durable)
+		return model.Violate("INV-03", "record %d got a 202, but the WAL is only synced below %d", seq, s.durable)
 	}
 	return nil
 }
@@ -60,9 +60,9 @@ func (s *walShadow) dispatched(seq uint64) {
 	}
 }
 
-// damaged handles records that the log passes over. A power loss that leaves garbage can damage
-// records that were never synced. Nobody got a 202 for them, so the checkpoint may pass them. It
-// may not pass a synced record that was lost.
+// damaged handles records that the WAL skips. A power loss that leaves garbage can corrupt unsynced
+// records. These never got a 202, so the checkpoint may pass them; it must not pass a lost record
+// that was synced.
 func (s *walShadow) damaged(v wal.Damaged) {
 	for seq := max(v.First, s.durable); seq < v.Next; seq++ {
 		s.dispatched(seq)
@@ -96,13 +96,13 @@ func (s *walShadow) see(v wal.Event, now int64) error {
 			// after a failure the checkpoint is written again without an event
 			s.stored = max(s.stored, v.Seq)
 		} else {
-			// the page cache may have gone back to the durable one until the next store
+			// The page cache may revert to the durable checkpoint until the next store.
 			s.stored = s.synced
 		}
 	case wal.SegmentRemoved:
 		// WAL-06, WAL-07: every removed record must be in its partition
 		if v.Err == nil && v.Next > s.synced {
-			return model.Violate("INV-03", "records up to %d were removed, the durable checkpoint is %d", v.Next, s.synced)
+			return model.Violate("INV-03", "records up to %d were removed, but the durable checkpoint is %d", v.Next, s.synced)
 		}
 	}
 	return nil
@@ -111,15 +111,15 @@ func (s *walShadow) see(v wal.Event, now int64) error {
 func (s *walShadow) recovered(v wal.Recovered) error {
 	switch {
 	case v.Next < s.acceptedEnd:
-		return model.Violate("INV-02", "the recovered ingress log ends at %d, record %d had got a 202", v.Next, s.acceptedEnd-1)
+		return model.Violate("INV-02", "the recovered WAL ends at %d, but record %d got a 202", v.Next, s.acceptedEnd-1)
 	case v.Next < s.durable: // synced, or counted when the log was opened
-		return model.Violate("INV-03", "the recovered ingress log ends at %d, it was durable up to %d", v.Next, s.durable)
+		return model.Violate("INV-03", "the recovered WAL ends at %d, but was durable up to %d", v.Next, s.durable)
 	case v.Checkpoint > s.prefix:
 		return model.Violate("INV-03", "recovered checkpoint %d passes record %d, whose commit is not confirmed", v.Checkpoint, s.prefix)
 	case v.Checkpoint < s.stored: // WAL-17, WAL-18
-		return model.Violate("INV-03", "the recovered checkpoint is %d, it had been %d", v.Checkpoint, s.stored)
+		return model.Violate("INV-03", "the recovered checkpoint is %d, but had been %d", v.Checkpoint, s.stored)
 	case v.First > v.Checkpoint:
-		return model.Violate("INV-03", "the recovered ingress log begins at %d, its checkpoint is %d", v.First, v.Checkpoint)
+		return model.Violate("INV-03", "the recovered WAL starts at %d, after its checkpoint %d", v.First, v.Checkpoint)
 	}
 	s.durable, s.opened, s.recoveredAt = v.Next, true, v.Checkpoint
 	// opening the log makes all of it durable

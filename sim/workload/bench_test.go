@@ -2,7 +2,7 @@ package workload
 
 import "testing"
 
-// BenchmarkLong runs a world with three machines for ten simulated minutes. sim-s/s is simulated
+// BenchmarkLong runs a run with three machines for ten simulated minutes. sim-s/s is simulated
 // over real time.
 func BenchmarkLong(b *testing.B) {
 	var simulated float64
@@ -16,7 +16,7 @@ func BenchmarkLong(b *testing.B) {
 	b.ReportMetric(simulated/b.Elapsed().Seconds(), "sim-s/s")
 }
 
-// BenchmarkNode runs a world of the default profile.
+// BenchmarkNode runs a run of the default profile.
 func BenchmarkNode(b *testing.B) {
 	for i := range b.N {
 		if r := Run(Options{Seed: uint64(i + 1)}); r.Err != nil {

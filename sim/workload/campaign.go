@@ -10,40 +10,40 @@ import (
 	"narad/sim"
 )
 
-// Campaign runs many seeds, one world for each core at a time.
+// Campaign runs a range of seeds in parallel.
 type Campaign struct {
 	Profile  Profile
-	First    uint64 // the first seed
-	Seeds    int
-	Workers  int             // default: all cores
+	First    uint64          // the first seed
+	Seeds    int             // number of consecutive seeds
+	Workers  int             // seeds to run in parallel; default: GOMAXPROCS
 	Twice    bool            // run every seed twice and compare the trace hashes
-	FailFast bool            // start no further seed after a failure
-	Passed   map[uint64]bool // seeds to leave out, because an earlier run has passed them
-	// Stop ends the campaign when it is closed: Run returns the results so far, and does not wait
-	// for the worlds in progress. nil: never.
+	FailFast bool            // start no new seeds after the first failure
+	Passed   map[uint64]bool // seeds to skip because an earlier campaign passed them
+	// Closing Stop ends the campaign: Run returns the results so far without waiting for the runs
+	// in progress. It may be nil.
 	Stop <-chan struct{}
 }
 
-// Summary sums up a campaign.
+// Summary holds a campaign's totals. Real is wall-clock time; Simulated is summed over all runs.
 type Summary struct {
 	Seeds    int
-	Stopped  bool // before all seeds had run
+	Stopped  bool // Campaign.Stop was closed before all seeds had run
 	Failures []Result
 	Diverged []uint64 // seeds whose two runs differed
-	// seeds with a history that porcupine could not decide in time; they do not count as passed
+	// seeds for which a linearizability check timed out; they do not count as passed
 	Undecided           []uint64
 	Real                time.Duration
 	Simulated           time.Duration
 	Total               Result // the sums of all counters
 	WithoutProcessCrash int    // seeds without a process crash, except for those that ended early
-	// seeds that ended early because the disk broke a rule that the delivery contract relies on
+	// seeds that ended early because the disk violated an assumption of the delivery contract
 	Conceded int
 
-	lengths             []time.Duration // simulated durations of the worlds
-	shortSim, shortReal time.Duration   // of the worlds shorter than an hour
+	lengths             []time.Duration // simulated duration of each run
+	shortSim, shortReal time.Duration   // totals for runs shorter than an hour
 }
 
-// Median returns the median of the simulated durations.
+// Median returns the median simulated duration of a run.
 func (s *Summary) Median() time.Duration {
 	if len(s.lengths) == 0 {
 		return 0
@@ -52,8 +52,8 @@ func (s *Summary) Median() time.Duration {
 	return sorted[len(sorted)/2]
 }
 
-// ShortRatio returns simulated time over real time on one core, for the worlds shorter than an
-// hour. Longer worlds are nearly empty and would raise the figure.
+// ShortRatio returns the ratio of simulated to real time on one core, for runs shorter than an
+// hour. Longer runs are mostly idle and would inflate it.
 func (s *Summary) ShortRatio() float64 {
 	if s.shortReal == 0 {
 		return 0
@@ -61,8 +61,8 @@ func (s *Summary) ShortRatio() float64 {
 	return s.shortSim.Seconds() / s.shortReal.Seconds()
 }
 
-// Run runs the campaign. It calls each with every result in the order in which the worlds end,
-// never concurrently.
+// Run runs the campaign and blocks until it finishes or is stopped. It passes every result to each,
+// in completion order, on the calling goroutine.
 func (c Campaign) Run(each func(Result)) Summary {
 	workers := c.Workers
 	if workers < 1 {
@@ -119,7 +119,7 @@ func (c Campaign) Run(each func(Result)) Summary {
 	}
 }
 
-// Earlier counts the seeds of the campaign that an earlier run has passed.
+// Earlier returns how many of the campaign's seeds are in Passed.
 func (c Campaign) Earlier() (count int) {
 	for seed := range c.Passed { // order-free: counting
 		if seed-c.First < uint64(c.Seeds) {

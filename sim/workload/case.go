@@ -11,29 +11,28 @@ import (
 	"io"
 )
 
-// caseVersion is the version of the file format of a [Case].
+// caseVersion is the version of the [Case] file format.
 const caseVersion = 1
 
-// Case is a run that can be repeated, from its seed or from its choices. Its JSON form is the plan
-// file of narad-sim.
+// Case is a reproducible run, defined by a seed or by recorded choices. Its JSON form is
+// narad-sim's plan file.
 //
-// The meaning of the choices depends on the code. A case repeats its failure only on the source on
-// which it was found, or on source that draws the same choices. On other source it is a different
-// run.
+// The meaning of the choices depends on the code. A case only reproduces its failure on source that
+// makes the same sequence of random choices; on any other it is a different run.
 type Case struct {
 	Version     int     `json:"version"`
 	Profile     Profile `json:"profile"`
-	Seed        uint64  `json:"seed"`             // also determines the scheduling of tasks
+	Seed        uint64  `json:"seed"`             // also determines the scheduling policy
 	Limits      *Limits `json:"limits,omitempty"` // nil: none
 	Fingerprint string  `json:"fingerprint"`
 	Error       string  `json:"error"`
-	Commit      string  `json:"commit,omitempty"` // commit of the source on which it failed
-	Hash        string  `json:"hash,omitempty"`   // of that run
-	Plan        string  `json:"plan,omitempty"`   // a description of the plan for readers
-	Choices     Choices `json:"choices"`          // null: the choices of the seed
+	Commit      string  `json:"commit,omitempty"` // git commit on which it failed
+	Hash        string  `json:"hash,omitempty"`   // trace hash of the failing run
+	Plan        string  `json:"plan,omitempty"`   // human-readable description
+	Choices     Choices `json:"choices"`          // null: derive them from the seed
 }
 
-// NewCase returns the case of a run with these options and the result r.
+// NewCase returns the case that reproduces a run with options o and result r.
 func NewCase(o Options, r Result) Case {
 	c := Case{Version: caseVersion, Profile: o.Profile, Seed: o.Seed, Limits: o.Limits, Choices: o.Choices}
 	if r.Choices != nil {
@@ -50,7 +49,7 @@ func (c *Case) saw(r Result) {
 	}
 }
 
-// Options returns the options that repeat the case.
+// Options returns the options that replay the case.
 func (c *Case) Options() Options {
 	return Options{Seed: c.Seed, Profile: c.Profile, Choices: c.Choices, Limits: c.Limits}
 }
@@ -65,30 +64,30 @@ func (c *Case) Write(w io.Writer) error {
 	return err
 }
 
-// ReadCase reads a case that Write wrote.
+// ReadCase reads a case written by [Case.Write]. It fails on unknown fields, versions and profiles.
 func ReadCase(r io.Reader) (c Case, err error) {
 	d := json.NewDecoder(r)
 	d.DisallowUnknownFields()
 	if err := d.Decode(&c); err != nil {
-		return c, fmt.Errorf("workload: not a plan: %w", err)
+		return c, fmt.Errorf("workload: invalid plan: %w", err)
 	}
 	if c.Version != caseVersion {
-		return c, fmt.Errorf("workload: plan of version %d, this program reads version %d", c.Version, caseVersion)
+		return c, fmt.Errorf("workload: plan has version %d, but this binary reads version %d", c.Version, caseVersion)
 	}
 	for _, p := range Profiles() {
 		if p == c.Profile {
 			return c, nil
 		}
 	}
-	return c, fmt.Errorf("workload: plan of the unknown profile %q", c.Profile)
+	return c, fmt.Errorf("workload: plan has unknown profile %q", c.Profile)
 }
 
-// Choices are encoded as base64 of deflated varints. The number after a 0 is how many more zeros
-// follow.
+// Choices is a sequence of random choices. In JSON it is base64 of deflated varints, where each 0
+// is followed by the number of additional zeros.
 type Choices []uint32
 
-// choicesMax bounds the number of choices in a file.
-const choicesMax = 1 << 26
+// maxChoices limits the number of choices in a file.
+const maxChoices = 1 << 26
 
 // MarshalJSON encodes the choices; nil becomes null.
 func (c Choices) MarshalJSON() ([]byte, error) {
@@ -135,7 +134,7 @@ func (c *Choices) UnmarshalJSON(b []byte) error {
 	if err != nil {
 		return err
 	}
-	raw, err := io.ReadAll(io.LimitReader(flate.NewReader(bytes.NewReader(packed)), 5*choicesMax))
+	raw, err := io.ReadAll(io.LimitReader(flate.NewReader(bytes.NewReader(packed)), 5*maxChoices))
 	if err != nil {
 		return err
 	}
@@ -143,13 +142,13 @@ func (c *Choices) UnmarshalJSON(b []byte) error {
 	return err
 }
 
-var errChoices = errors.New("workload: damaged choices")
+var errChoices = errors.New("workload: corrupt choices")
 
 func unpackChoices(raw []byte) (Choices, error) {
 	list := Choices{}
 	for len(raw) > 0 {
 		v, n := binary.Uvarint(raw)
-		if n <= 0 || v >= 1<<32 || len(list) >= choicesMax {
+		if n <= 0 || v >= 1<<32 || len(list) >= maxChoices {
 			return nil, errChoices
 		}
 		raw = raw[n:]
@@ -158,7 +157,7 @@ func unpackChoices(raw []byte) (Choices, error) {
 			continue
 		}
 		more, n := binary.Uvarint(raw)
-		if n <= 0 || more > uint64(choicesMax-len(list)) {
+		if n <= 0 || more > uint64(maxChoices-len(list)) {
 			return nil, errChoices
 		}
 		raw = raw[n:]

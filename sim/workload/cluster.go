@@ -11,53 +11,54 @@ import (
 	"narad/sim/internal/quorum"
 )
 
-// ClusterProfile is three to five nodes with one metastore. Clients ask any of them.
+// ClusterProfile runs three to five nodes that share a metastore. Clients may use any node.
 const ClusterProfile Profile = "cluster"
 
-// fleet is the state of a world whose nodes form a cluster.
-type fleet struct {
+// clusterRun is the state of a run whose nodes form a cluster.
+type clusterRun struct {
 	*run
 	quorum      *quorum.Quorum
 	check       *check.Nodes
 	topics      topicHistories
 	parts       []part
 	fanout      fanout.Settings
-	cuts        map[[2]string]int // number of faults that cut the way from one node to another
-	orphaned    bool              // a message was accepted while most nodes were down
+	cuts        map[[2]string]int // number of active faults on each directed link
+	orphaned    bool              // a message was accepted while a majority was down
 	diskFailed  bool              // some disk has failed
 	hasChildren bool
-	staying     bool // clients change their node only when it is down
+	staying     bool // clients switch nodes only when theirs is down
 }
 
-// part is the share of one feature in a world of a cluster. Each field may be nil.
+// part is one feature's contribution to a cluster run. Any field may be nil.
 type part struct {
 	check.Observer
-	// traffic is a task beside the clients. It returns soon after run.stopping is set.
+	// traffic runs alongside the clients, and returns soon after run.stopping is set.
 	traffic func()
-	// drain is a task beside the drain. It returns soon after run.drained is set.
+	// drain runs alongside the drain, and returns soon after run.drained is set.
 	drain func()
 	// pending describes the work that a drain still has to wait for, or returns "".
 	pending func() string
-	// verdict runs after the end of the world.
+	// verdict runs after the simulation has ended.
 	verdict func() error
 }
 
-// features make the parts of a world, before any node runs. They may draw, and change the plan.
-var features = []func(*fleet) part{
-	func(f *fleet) part { return part{traffic: f.nemesis} },
-	func(f *fleet) part { return part{traffic: f.operate} },
+// features build the parts before any node starts. They may make random choices and change the
+// plan.
+var features = []func(*clusterRun) part{
+	func(f *clusterRun) part { return part{traffic: f.nemesis} },
+	func(f *clusterRun) part { return part{traffic: f.operate} },
 	withChildren,
 	members,
 	ambush,
 }
 
-// clusterTime bounds the simulated time of a world.
+// clusterTime limits a cluster run's simulated time.
 const clusterTime = time.Hour
 
-// driveCluster runs the world of a cluster and then makes the checks that need its end.
+// driveCluster runs the cluster simulation and then the final checks.
 func (r *run) driveCluster() error {
-	f := &fleet{run: r, check: check.NewNodes(r.w, r.messages), cuts: map[[2]string]int{}}
-	r.fleet, f.check.Prompt = f, r.plan.Cluster.Prompt
+	f := &clusterRun{run: r, check: check.NewNodes(r.w, r.messages), cuts: map[[2]string]int{}}
+	r.cluster, f.check.Prompt = f, r.plan.Cluster.Prompt
 	var founders []*sim.Machine
 	for _, n := range r.nodes {
 		founders = append(founders, n.m)
@@ -73,15 +74,15 @@ func (r *run) driveCluster() error {
 		f.parts = append(f.parts, p)
 		f.check.Observe(p.Observer)
 	}
-	r.w.Go("story", f.story)
+	r.w.Go("story", f.script)
 	if err := r.w.Run(r.watch.limit(clusterTime)); err != nil {
 		return err
 	}
-	return f.judge()
+	return f.finalChecks()
 }
 
-// story is the course of the world.
-func (f *fleet) story() {
+// script takes the run through its phases.
+func (f *clusterRun) script() {
 	for _, n := range f.nodes {
 		f.switchOn(n)
 	}
@@ -93,7 +94,7 @@ func (f *fleet) story() {
 	f.clients.Wait()
 	f.heal()
 	f.drainAll()
-	if f.playScene() {
+	if f.playScenario() {
 		f.drainAll()
 	}
 	f.await("INV-32", "a directory is left over", drainLimit, f.check.Residue)
@@ -101,7 +102,7 @@ func (f *fleet) story() {
 	f.w.Stop()
 }
 
-func (f *fleet) startTraffic() {
+func (f *clusterRun) startTraffic() {
 	for range f.plan.Producers {
 		f.clients.Go("producer", f.anyNode().produceLoop)
 	}
@@ -116,8 +117,8 @@ func (f *fleet) startTraffic() {
 	f.clients.Go("watch", f.watchNodes)
 }
 
-// watchNodes runs the checks of each node that need no event.
-func (f *fleet) watchNodes() {
+// watchNodes runs each node's periodic checks.
+func (f *clusterRun) watchNodes() {
 	for !f.stopping {
 		f.e.Sleep(f.plan.Traffic/100 + 37*time.Millisecond)
 		for _, n := range f.nodes {
@@ -133,9 +134,9 @@ func (f *fleet) watchNodes() {
 }
 
 // heal ends all faults, and waits until the cluster has recovered.
-func (f *fleet) heal() {
+func (f *clusterRun) heal() {
 	f.run.heal()
-	f.w.Net().Configure(soundNet)
+	f.w.Net().Configure(healthyNet)
 	for _, n := range f.nodes {
 		n.m.SetLatency(promptDisk())
 	}
@@ -143,8 +144,8 @@ func (f *fleet) heal() {
 	f.createTopics()
 }
 
-// await polls until pending returns "". After the limit it fails the world, and never returns.
-func (f *fleet) await(invariant, what string, limit time.Duration, pending func() string) {
+// await polls until pending returns "". On timeout it fails the run and never returns.
+func (f *clusterRun) await(invariant, what string, limit time.Duration, pending func() string) {
 	start := f.e.Now()
 	for why := pending(); why != ""; why = pending() {
 		waited := f.e.Now().Sub(start)
@@ -157,11 +158,11 @@ func (f *fleet) await(invariant, what string, limit time.Duration, pending func(
 }
 
 // awaitReady waits until all nodes are ready. There must be no fault.
-func (f *fleet) awaitReady() {
-	f.await("AVL-05", "the cluster is not ready without a fault", time.Minute, f.unready)
+func (f *clusterRun) awaitReady() {
+	f.await("AVL-05", "the cluster is not ready despite having no faults", time.Minute, f.unready)
 }
 
-func (f *fleet) unready() string {
+func (f *clusterRun) unready() string {
 	for _, n := range f.present() {
 		if n.engine == nil {
 			return n.name + " is down"
@@ -177,7 +178,7 @@ func (f *fleet) unready() string {
 }
 
 // drainAll consumes and acks until no message is left.
-func (f *fleet) drainAll() {
+func (f *clusterRun) drainAll() {
 	f.drained = false
 	for topic := range f.plan.Topics {
 		f.clients.Go("drainer", func() { f.drainLoop(topic) })
@@ -195,7 +196,7 @@ func (f *fleet) drainAll() {
 	}
 }
 
-func (f *fleet) pending() string {
+func (f *clusterRun) pending() string {
 	why := f.check.Pending()
 	for _, p := range f.parts {
 		if why == "" && p.pending != nil {
@@ -205,7 +206,7 @@ func (f *fleet) pending() string {
 	return why
 }
 
-func (f *fleet) drainLoop(topic int) {
+func (f *clusterRun) drainLoop(topic int) {
 	c := f.anyNode().newConsumer(topic)
 	for !f.drained {
 		if !c.sweep(time.Second) {
@@ -214,9 +215,9 @@ func (f *fleet) drainLoop(topic int) {
 	}
 }
 
-// restartInTurn stops and starts one node after the other. Consumes then open all partitions, and
-// the checks of each node compare them with their state before the stop (INV-10, FAIL-31).
-func (f *fleet) restartInTurn() {
+// restartInTurn does a rolling restart and then consumes from every partition, so that each node's
+// checker compares the recovered state with the state before the stop (INV-10, FAIL-31).
+func (f *clusterRun) restartInTurn() {
 	for _, n := range f.present() {
 		if !n.stopGracefully() || n.lingers() {
 			f.fail("INV-10", "%s did not stop gracefully within a minute", n.name)
@@ -234,11 +235,11 @@ func (f *fleet) restartInTurn() {
 	}
 }
 
-func (f *fleet) judge() error {
-	if err := f.judgeCopies(); err != nil {
+func (f *clusterRun) finalChecks() error {
+	if err := f.checkCopies(); err != nil {
 		return err
 	}
-	unknown, err := f.topics.judge("the cluster")
+	unknown, err := f.topics.check("the cluster")
 	f.verdict.Unknown += unknown
 	for _, p := range f.parts {
 		if err == nil && p.verdict != nil {

@@ -13,30 +13,30 @@ import (
 	"narad/sim/model"
 )
 
-// family attaches, changes and detaches children of the first topic.
-type family struct {
-	*fleet
+// fanoutOperator attaches, changes and detaches children of the first topic.
+type fanoutOperator struct {
+	*clusterRun
 	children *check.Children
 	parent   string
 	names    []string
 }
 
-// withChildren gives a third of the worlds children.
-func withChildren(f *fleet) part {
+// withChildren enables fan-out in a third of the runs.
+func withChildren(f *clusterRun) part {
 	if !f.w.Chance(1, 3) {
 		return part{}
 	}
-	y := &family{fleet: f, parent: f.plan.Topics[0].Name, names: []string{"kid1", "kid2"}[:1+f.w.Choose(2)]}
+	y := &fanoutOperator{clusterRun: f, parent: f.plan.Topics[0].Name, names: []string{"kid1", "kid2"}[:1+f.w.Choose(2)]}
 	y.children = check.NewChildren(f.check, y.parent, y.names)
 	f.hasChildren = true
 	f.fanout = fanout.Settings{BatchRecords: pick(f.w, 0, 1, 5), Linger: pick(f.w, 0, -1, time.Second)}
 	return part{
 		Observer: y.children.Observer(), pending: y.children.Pending,
-		traffic: y.forEach(y.raise), drain: y.forEach(y.drainChild),
+		traffic: y.forEach(y.manage), drain: y.forEach(y.drainChild),
 	}
 }
 
-func (y *family) forEach(task func(child string)) func() {
+func (y *fanoutOperator) forEach(task func(child string)) func() {
 	return func() {
 		for _, name := range y.names {
 			y.clients.Go("family", func() { task(name) })
@@ -44,8 +44,8 @@ func (y *family) forEach(task func(child string)) func() {
 	}
 }
 
-// raise changes one child until the traffic ends. The child is attached most of the time.
-func (y *family) raise(child string) {
+// manage changes one child until the traffic ends, keeping it attached most of the time.
+func (y *fanoutOperator) manage(child string) {
 	for !y.stopping {
 		if y.quorum.State().Parent(child) == "" {
 			y.attach(child)
@@ -61,22 +61,22 @@ func (y *family) raise(child string) {
 }
 
 // request sends a change to any node, and reports whether it succeeded.
-func (y *family) request(what string, do func(b *broker.Node, parent engine.Topic) error) bool {
+func (y *fanoutOperator) request(what string, do func(b *broker.Node, parent engine.Topic) error) bool {
 	n, asked := y.anyNode(), y.e.Now()
 	var err error
-	got := n.call(what, changePatience, func(*engine.Engine) {
+	got := n.call(what, changeTimeout, func(*engine.Engine) {
 		var parent engine.Topic
 		if parent, err = n.member.Topic(y.parent); err == nil {
 			err = do(n.member, parent)
 		}
 	})
-	if got == answered && errors.Is(err, fanout.ErrNoAttachPoint) && y.check.Calm(asked) && y.check.Agreed(asked) {
-		y.fail("INV-33", "%s: an attach failed without a cause: %v", n.name, err)
+	if got == responded && errors.Is(err, fanout.ErrNoAttachPoint) && y.check.Calm(asked) && y.check.Agreed(asked) {
+		y.fail("INV-33", "%s: an attach failed although there was no fault: %v", n.name, err)
 	}
-	return got == answered && err == nil
+	return got == responded && err == nil
 }
 
-func (y *family) attach(child string) {
+func (y *fanoutOperator) attach(child string) {
 	delayMs := pick[int64](y.w, 0, 0, 0, 1, 300, 4000)
 	spec := engine.TopicSpec{
 		Name: child, Partitions: pick(y.w, y.plan.Topics[0].Partitions, 1+y.w.Choose(4)), Visibility: 2 * time.Second,
@@ -93,30 +93,30 @@ func (y *family) attach(child string) {
 	}
 }
 
-func (y *family) detach(child string) {
+func (y *fanoutOperator) detach(child string) {
 	asked := y.e.Now()
 	if y.request("detach", func(b *broker.Node, parent engine.Topic) error { return b.Fanout.Detach(parent, child) }) {
 		y.children.Detached(child, asked)
 	}
 }
 
-func (y *family) remove(child string) {
+func (y *fanoutOperator) remove(child string) {
 	y.request("delete child", func(b *broker.Node, _ engine.Topic) error { return b.DeleteTopic(child) })
 }
 
-func (y *family) isPaused(child string) bool {
+func (y *fanoutOperator) isPaused(child string) bool {
 	link, _ := y.quorum.State().Link(y.parent, child)
 	return link.Pause.Paused
 }
 
-func (y *family) togglePause(child string) {
+func (y *fanoutOperator) togglePause(child string) {
 	pause := metastore.Pause{Paused: !y.isPaused(child)}
 	y.request("pause child", func(b *broker.Node, parent engine.Topic) error {
 		return b.Fanout.SetPause(parent, child, pause)
 	})
 }
 
-func (y *family) grow(child string) {
+func (y *fanoutOperator) grow(child string) {
 	t, _ := y.quorum.State().Topic(child)
 	y.request("grow child", func(b *broker.Node, _ engine.Topic) error {
 		_, err := b.AlterTopic(child, engine.TopicPatch{Partitions: new(int(t.Partitions) + 1)})
@@ -125,15 +125,15 @@ func (y *family) grow(child string) {
 	y.crashInCopy(child)
 }
 
-// crashInCopy ends a node when a child has records that its cursor has not passed.
-func (y *family) crashInCopy(string) {
+// crashInCopy crashes a node after it copies records to a child but before it advances the cursor.
+func (y *fanoutOperator) crashInCopy(string) {
 	if n := y.anyNode(); y.plan.Crashes > 0 && !y.stopping && n.engine != nil && y.mayStrike() {
 		n.m.ArmCrashAt(pick(y.w, sim.ProcessCrash, sim.PowerFailure), "fanout: copied, cursor not moved", 1)
 	}
 }
 
 // drainChild resumes a child, and acks all its messages.
-func (y *family) drainChild(child string) {
+func (y *fanoutOperator) drainChild(child string) {
 	c := y.anyNode().newConsumer(0)
 	c.spec = engine.TopicSpec{Name: child}
 	for ; !y.drained; y.e.Sleep(200 * time.Millisecond) {
@@ -141,13 +141,13 @@ func (y *family) drainChild(child string) {
 			y.togglePause(child)
 		}
 		c.node = y.anyNode()
-		q := c.question(0)
+		q := c.newCall(0)
 		q.count = 30
-		if c.node.call("consume", time.Minute, q.ask) != answered || q.err != nil {
+		if c.node.call("consume", time.Minute, q.ask) != responded || q.err != nil {
 			continue
 		}
 		var got []held
-		for _, d := range q.answers {
+		for _, d := range q.deliveries {
 			id, _ := check.MessageID(d.Payload)
 			got = append(got, held{id, d.Handle, d})
 		}

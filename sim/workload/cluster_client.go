@@ -13,10 +13,10 @@ import (
 	"narad/sim/model"
 )
 
-// The clients of a cluster are the clients of a lone node. This file has the differences: they
-// change their node, and they get errors that need a fault of another node as their cause.
+// Cluster runs reuse the single-node clients. This file holds the differences: clients switch
+// nodes, and get errors that must be explained by a fault on another node.
 
-// queue takes the requests of clients: a lone engine, or a member of a cluster.
+// queue serves client requests. It is a single-node engine or a cluster member.
 type queue interface {
 	Produce(engine.Message) error
 	ProduceBatch(topic string, messages []engine.Message) error
@@ -29,7 +29,7 @@ type queue interface {
 	AckBatch(topic string, handles []inflight.Handle, op engine.AckOp) []error
 }
 
-// front returns the queue of an engine, from within its process.
+// front returns the queue that clients of eng use. Call it from the node's process.
 func (n *node) front(eng *engine.Engine) queue {
 	if n.member == nil {
 		return eng
@@ -37,17 +37,17 @@ func (n *node) front(eng *engine.Engine) queue {
 	return n.member
 }
 
-// site names the place in which the topics of the node exist.
+// site names the scope in which the node's topics exist.
 func (n *node) site() string {
-	if n.run.fleet != nil {
+	if n.run.cluster != nil {
 		return "the cluster"
 	}
 	return n.name
 }
 
-// next returns the node for the next call of a client whose last call went to n.
+// next returns the node for a client's next call, given that its last call went to n.
 func (n *node) next() *node {
-	f := n.run.fleet
+	f := n.run.cluster
 	if f != nil && (n.engine == nil || !f.staying && percent(f.w, f.plan.Cluster.Roam)) {
 		return f.anyNode()
 	}
@@ -57,9 +57,9 @@ func (n *node) next() *node {
 // sweep consumes one batch and acks it. It reports whether there was a message.
 func (c *consumer) sweep(wait time.Duration) bool {
 	c.node = c.node.next()
-	q := c.question(wait)
+	q := c.newCall(wait)
 	q.count = 30
-	if c.node.call("consume", wait+time.Minute, q.ask) != answered {
+	if c.node.call("consume", wait+time.Minute, q.ask) != responded {
 		return false
 	}
 	got := c.accept(q)
@@ -69,8 +69,9 @@ func (c *consumer) sweep(wait time.Duration) bool {
 	return len(got) > 0
 }
 
-// knows reports whether a member needs no leader for a request. It runs within the process. The
-// result is true if the member knew the topic at the call of knows, and has seen no change since.
+// knows returns a function that reports whether the member can serve the topic without a leader: it
+// knew the topic when knows was called and has seen no change since. Call it from the node's
+// process.
 func (n *node) knows(topic string) (still func() bool) {
 	if n.member == nil {
 		return func() bool { return false }
@@ -81,13 +82,13 @@ func (n *node) knows(topic string) (still func() bool) {
 	return func() bool { return known && n.member.State() == state }
 }
 
-// producePatience is the time of a few syncs of a prompt disk.
-const producePatience = 100 * time.Millisecond
+// maxProduceTime allows for a few syncs on a healthy disk.
+const maxProduceTime = 100 * time.Millisecond
 
-// accept produces from within the process. A member that knows the topic answers 202 at once,
-// whatever has happened to the others (INV-31, AVL-02, AVL-03).
+// accept produces messages in the node's process. A member that knows the topic must return 202
+// promptly, whatever has happened to its peers (INV-31, AVL-02, AVL-03).
 func (n *node) accept(eng *engine.Engine, ids []int, messages []engine.Message) error {
-	f, topic := n.run.fleet, messages[0].Topic
+	f, topic := n.run.cluster, messages[0].Topic
 	if f == nil {
 		return send(eng, messages)
 	}
@@ -99,14 +100,14 @@ func (n *node) accept(eng *engine.Engine, ids []int, messages []engine.Message) 
 		f.orphaned = f.orphaned || 2*f.serving() <= len(f.present())
 	}
 	me, _ := n.member.State().Member(n.name)
-	slow := took > producePatience && n.check.Runs(start) && !n.troubled
+	slow := took > maxProduceTime && n.check.Runs(start) && !n.troubled
 	if knew() && !me.Draining && !me.Removed && (slow || errors.Is(err, engine.ErrUnavailable)) {
 		f.fail("INV-31", "%s: a produce to a known topic took %v and returned %v", n.name, took, err)
 	}
 	return err
 }
 
-func (f *fleet) serving() (count int) {
+func (f *clusterRun) serving() (count int) {
 	for _, n := range f.nodes {
 		if n.engine != nil {
 			count++
@@ -115,49 +116,49 @@ func (f *fleet) serving() (count int) {
 	return count
 }
 
-// consumed checks the end of a consume, from within the process. An absent owner fails no consume
-// of a whole topic (INV-31, CON-18).
-func (f *fleet) consumed(q *question, knew bool) {
-	f.check.Returned(q.node.check, q.answers)
+// consumed checks a finished consume in the node's process. An unavailable owner must not fail a
+// topic-wide consume (INV-31, CON-18).
+func (f *clusterRun) consumed(q *consumeCall, knew bool) {
+	f.check.Returned(q.node.check, q.deliveries)
 	if knew && !q.req.Partition.Pinned() && isAway(q.err) {
-		f.fail("INV-31", "%s: a consume of all of %s failed: %v", q.node.name, q.req.Topic, q.err)
+		f.fail("INV-31", "%s: a topic-wide consume from %s failed: %v", q.node.name, q.req.Topic, q.err)
 	}
 }
 
-// ackBudget is the time within which a forwarded ack is answered (INV-27, FWD-08).
+// ackBudget is the latency limit for a forwarded ack (INV-27, FWD-08).
 const ackBudget = 2*time.Second + 10*time.Millisecond
 
-// inBudget begins to time an ack, from within the process.
+// inBudget starts timing an ack. Call it from the node's process.
 func (n *node) inBudget(topic string) (end func()) {
 	r := n.run
 	start, knew := r.e.Now(), n.knows(topic)
 	return func() {
-		// a node asks the leader about a partition that it does not know
+		// An ack for an unknown partition may wait for the leader.
 		if took := r.e.Now().Sub(start); took > ackBudget && knew() && r.plan.Churn == 0 && n.check.Runs(start) {
-			r.fail("INV-27", "%s: an ack was answered after %v", n.name, took)
+			r.fail("INV-27", "%s: an ack took %v", n.name, took)
 		}
 	}
 }
 
-// isUnavailable reports whether a request certainly had no effect, and may be repeated (503).
+// isUnavailable reports whether a request definitely had no effect and may be retried (503).
 func isUnavailable(err error) bool { return errors.Is(err, engine.ErrUnavailable) }
 
 func isAway(err error) bool { return isUnavailable(err) || errors.Is(err, engine.ErrOwnerSilent) }
 
-// explains reports whether an error is one that a fault of another node can cause. It fails the
-// world if there was no such fault (CHK-01). A lone node has a nil fleet.
-func (f *fleet) explains(n *node, err error, asked env.Instant) bool {
-	if f == nil || err == nil || !isAway(err) && !f.ofADisk(err) {
+// explains reports whether a fault on another node can cause err. It fails the run if there was no
+// such fault (CHK-01). f is nil in single-node mode.
+func (f *clusterRun) explains(n *node, err error, asked env.Instant) bool {
+	if f == nil || err == nil || !isAway(err) && !f.isPeerIOError(err) {
 		return false
 	}
 	if f.check.Calm(asked) && f.check.Agreed(asked) {
-		f.fail("INV-31", "%s: a request failed, and there was no fault: %v", n.name, err)
+		f.fail("INV-31", "%s: a request failed although there was no fault: %v", n.name, err)
 	}
 	return true
 }
 
-// ofADisk is ioError for the error of a peer, of which only the text arrives.
-func (f *fleet) ofADisk(err error) bool {
+// isPeerIOError is like ioError for errors from a peer, which arrive only as text.
+func (f *clusterRun) isPeerIOError(err error) bool {
 	for _, cause := range []error{syscall.EIO, syscall.ENOSPC, record.ErrChecksum, record.ErrMagic, engine.ErrNotPlaced} {
 		if f.diskFailed && strings.Contains(err.Error(), cause.Error()) {
 			return true
@@ -166,7 +167,7 @@ func (f *fleet) ofADisk(err error) bool {
 	return false
 }
 
-// leaver is a client that leaves after a while.
+// leaver is a client that disconnects after a delay.
 type leaver struct {
 	node  *node
 	after time.Duration

@@ -12,20 +12,21 @@ import (
 	"narad/sim"
 )
 
-// This file has the operator who adds and retires nodes, and moves partitions.
+// This file holds the operator actions that add and decommission nodes and move partitions.
 
-// nodesMost bounds the machines of a world.
-const nodesMost = 6
+// maxNodes limits the size of a simulated cluster.
+const maxNodes = 6
 
 // grow adds a node. The planner gives it partitions.
-func (f *fleet) grow(*node, time.Duration) {
-	if len(f.nodes) < nodesMost {
+func (f *clusterRun) grow(*node, time.Duration) {
+	if len(f.nodes) < maxNodes {
 		f.join()
 	}
 }
 
-// decommission retires a node, if need be after a new one has joined. The operator may cancel that.
-func (f *fleet) decommission(n *node, d time.Duration) {
+// decommission retires a node, first adding a replacement if necessary. It sometimes cancels the
+// decommission.
+func (f *clusterRun) decommission(n *node, d time.Duration) {
 	if len(f.present()) == 3 {
 		f.grow(n, d)
 	}
@@ -39,11 +40,11 @@ func (f *fleet) decommission(n *node, d time.Duration) {
 	}
 }
 
-// administer sends a request of the operator to any node. The cluster may refuse it.
-func (f *fleet) administer(what string, request func(at *node) error) {
+// administer sends an operator request to a random node. The cluster may reject it.
+func (f *clusterRun) administer(what string, request func(at *node) error) {
 	var err error
 	at, asked := f.anyNode(), f.e.Now()
-	if at.call(what, changePatience, func(*engine.Engine) { err = request(at) }) != answered {
+	if at.call(what, changeTimeout, func(*engine.Engine) { err = request(at) }) != responded {
 		return
 	}
 	refusals := []error{
@@ -56,9 +57,9 @@ func (f *fleet) administer(what string, request func(at *node) error) {
 	}
 }
 
-// members switches each removed node off for good. So a node that is removed too early loses
-// messages. A drain waits for the end of each decommission.
-func members(f *fleet) (p part) {
+// members shuts down each removed node permanently, so that removing a node too early loses
+// messages. The drain waits for every decommission to finish.
+func members(f *clusterRun) (p part) {
 	p.Committed = func(before, after *metastore.State) {
 		for _, m := range after.Members() {
 			if was, _ := before.Member(m.ID); m.Removed && !was.Removed {
@@ -77,13 +78,13 @@ func members(f *fleet) (p part) {
 	return p
 }
 
-func (f *fleet) switchOff(n *node, volume string) {
+func (f *clusterRun) switchOff(n *node, volume string) {
 	defer f.check.Disturb(n.name)()
 	for slices.ContainsFunc(f.quorum.Servers(), func(s metastore.Server) bool { return s.Volume == volume }) {
 		f.e.Sleep(time.Second)
 	}
 	if f.quorum.Volume(n.m) == volume {
-		f.w.Logf("nemesis: %s was removed, and is switched off", n.name)
+		f.w.Logf("nemesis: %s was removed and is shut down", n.name)
 		f.check.Goal("a node was decommissioned")
 		f.disturbAll()()
 		n.gone = true
@@ -93,7 +94,7 @@ func (f *fleet) switchOff(n *node, volume string) {
 }
 
 // beginMove gives a partition a target, as the planner does.
-func (f *fleet) beginMove(topic string, partition int32, to *node) {
+func (f *clusterRun) beginMove(topic string, partition int32, to *node) {
 	f.administer("move", func(at *node) error {
 		return at.member.Store().Propose(func(s *metastore.State) (metastore.Change, error) {
 			t, _ := s.Topic(topic)
@@ -105,13 +106,13 @@ func (f *fleet) beginMove(topic string, partition int32, to *node) {
 	})
 }
 
-// intoTheMove waits for a part of the time that a small move takes.
-func (f *fleet) intoTheMove() {
+// intoTheMove sleeps for a random part of a small move's duration.
+func (f *clusterRun) intoTheMove() {
 	f.e.Sleep(f.w.Duration(0, f.plan.Cluster.Lag+pick(f.w, 100*time.Millisecond, 600*time.Millisecond)))
 }
 
-// move moves a partition. Most moves are aborted, or meet a fault of their source or target.
-func (f *fleet) move(_ *node, d time.Duration) {
+// move moves a partition. Most moves are aborted or hit by a fault on their source or target.
+func (f *clusterRun) move(_ *node, d time.Duration) {
 	names := f.quorum.State().TopicNames()
 	if len(names) == 0 {
 		return
@@ -134,9 +135,9 @@ func (f *fleet) move(_ *node, d time.Duration) {
 	}
 }
 
-// sourceAway takes the source of a move away until its copy is promoted. The source returns, or its
-// volume never does (S-44, FAIL-27, FAIL-28).
-func (f *fleet) sourceAway() {
+// sourceAway takes a move's source down until the target's copy is promoted. The source then either
+// returns or loses its volume (S-44, FAIL-27, FAIL-28).
+func (f *clusterRun) sourceAway() {
 	from := f.ownerOf(0)
 	to := f.other(from)
 	f.awaitStored(time.Minute, f.send(from, 0, 5))
@@ -154,7 +155,7 @@ func (f *fleet) sourceAway() {
 	if f.e.Sleep(200 * time.Millisecond); f.w.Chance(1, 2) {
 		from.m.PowerLoss()
 	}
-	// a target without a copy promotes nothing
+	// A target without a copy is never promoted.
 	for end := f.e.Now().Add(3 * time.Minute); f.ownerOf(0) == from && f.e.Now() < end; {
 		f.e.Sleep(5 * time.Second)
 	}
@@ -170,20 +171,20 @@ func (f *fleet) sourceAway() {
 	}
 }
 
-// leaverWithBacklog retires a node that cannot read its ingress log for a while. The node must stay
-// until it has handed its messages over.
-func (f *fleet) leaverWithBacklog() {
+// leaverWithBacklog decommissions a node that temporarily cannot read its WAL. The node must stay
+// until it has handed over its messages.
+func (f *clusterRun) leaverWithBacklog() {
 	n := f.anyNode()
 	n.troubled, n.failing, f.diskFailed = true, true, true
-	n.m.SetFaults(sim.FaultPlan{ReadEIO: 1_000_000, Only: isIngressLog})
+	n.m.SetFaults(sim.FaultPlan{ReadEIO: 1_000_000, Only: isWAL})
 	defer f.check.Disturb(n.name)()
 	f.send(n, 0, 2)
 	f.decommission(n, 0)
 	f.e.Sleep(10 * time.Second)
 }
 
-// awaitFirstCopy waits a while for a target to have a copy of partition 0 that could be promoted.
-func (f *fleet) awaitFirstCopy(to *node, topic string) {
+// awaitFirstCopy waits, for a limited time, until the target has a promotable copy of partition 0.
+func (f *clusterRun) awaitFirstCopy(to *node, topic string) {
 	a, d := f.quorum.State().Assignments(topic)[0], to.m.Disk()
 	manifest := fmt.Sprintf("data/topics/%s/p00000.incoming-%d/manifest", topic, a.Epoch)
 	for range 1000 {

@@ -8,35 +8,35 @@ import (
 	"narad/sim"
 )
 
-// clusterStrike is a fault of a cluster. It aims at the node n, lasts for about d, and undoes
-// itself. Strikes overlap.
+// clusterStrike is a cluster fault that targets node n, lasts about d, and then undoes itself.
+// Strikes may overlap.
 type clusterStrike struct {
 	name string
-	do   func(f *fleet, n *node, d time.Duration)
+	do   func(f *clusterRun, n *node, d time.Duration)
 }
 
 var clusterStrikes = []clusterStrike{
-	{"local", func(_ *fleet, n *node, _ time.Duration) { n.strike() }},
-	{"down", (*fleet).takeDown},
-	{"majority down", (*fleet).takeMajorityDown},
-	{"pause", (*fleet).pauseNode},
-	{"isolate", (*fleet).cutOff},
-	{"split", (*fleet).split},
-	{"one link", (*fleet).cutOneLink},
-	{"one way", (*fleet).cutOneWay},
-	{"flap", (*fleet).flap},
-	{"bad links", (*fleet).spoilLinks},
-	{"replica", (*fleet).stallReplica},
-	{"disk", (*fleet).failDisk},
-	{"clock", (*fleet).jumpClock},
-	{"wipe", (*fleet).wipeVolume},
-	{"rolling restart", (*fleet).rollingRestart},
-	{"join", (*fleet).grow},
-	{"decommission", (*fleet).decommission},
-	{"move", (*fleet).move},
+	{"local", func(_ *clusterRun, n *node, _ time.Duration) { n.strike() }},
+	{"down", (*clusterRun).takeDown},
+	{"majority down", (*clusterRun).takeMajorityDown},
+	{"pause", (*clusterRun).pauseNode},
+	{"isolate", (*clusterRun).cutOff},
+	{"split", (*clusterRun).split},
+	{"one link", (*clusterRun).cutOneLink},
+	{"one way", (*clusterRun).cutOneWay},
+	{"flap", (*clusterRun).flap},
+	{"bad links", (*clusterRun).degradeLinks},
+	{"replica", (*clusterRun).stallReplica},
+	{"disk", (*clusterRun).failDisk},
+	{"clock", (*clusterRun).jumpClock},
+	{"wipe", (*clusterRun).wipeVolume},
+	{"rolling restart", (*clusterRun).rollingRestart},
+	{"join", (*clusterRun).grow},
+	{"decommission", (*clusterRun).decommission},
+	{"move", (*clusterRun).move},
 }
 
-// drawStrikes draws a few kinds of strikes. A world with all kinds would rarely repeat one.
+// drawStrikes picks a few kinds of strike. A run that used every kind would rarely repeat one.
 func drawStrikes(w *sim.World) (names []string) {
 	for range 1 + w.Choose(5) {
 		names = append(names, pick(w, clusterStrikes...).name)
@@ -45,7 +45,7 @@ func drawStrikes(w *sim.World) (names []string) {
 }
 
 // nemesis strikes until the traffic ends. It prefers the leader.
-func (f *fleet) nemesis() {
+func (f *clusterRun) nemesis() {
 	for range f.plan.Crashes {
 		f.e.Sleep(f.pause(3 * f.plan.Traffic / time.Duration(2*f.plan.Crashes+2)))
 		if f.stopping || !f.mayStrike() {
@@ -63,9 +63,9 @@ func (f *fleet) nemesis() {
 	}
 }
 
-// ambush strikes just after changes of the metastore, in a quarter of the worlds. The nodes then
-// make, rename and remove directories, and a strike at a random time would miss that.
-func ambush(f *fleet) (p part) {
+// ambush strikes just after metastore changes, in a quarter of the runs. That is when nodes create,
+// rename and remove directories, which a randomly timed strike would miss.
+func ambush(f *clusterRun) (p part) {
 	if !f.w.Chance(1, 4) {
 		return p
 	}
@@ -86,8 +86,8 @@ func ambush(f *fleet) (p part) {
 	return p
 }
 
-// during ends some faults after d, or soon after the traffic.
-func (f *fleet) during(d time.Duration, ends ...func()) {
+// during waits for d, or until the traffic ends, and then calls ends.
+func (f *clusterRun) during(d time.Duration, ends ...func()) {
 	for until := f.e.Now().Add(d); f.e.Now() < until && !f.stopping; {
 		f.e.Sleep(min(until.Sub(f.e.Now()), time.Second))
 	}
@@ -96,8 +96,8 @@ func (f *fleet) during(d time.Duration, ends ...func()) {
 	}
 }
 
-// cut cuts the ways from some nodes to others, until end is called.
-func (f *fleet) cut(from, to []*node) (end func()) {
+// cut drops traffic from one set of nodes to another until end is called.
+func (f *clusterRun) cut(from, to []*node) (end func()) {
 	var ways [][2]string
 	var names []string
 	for _, a := range from {
@@ -120,24 +120,24 @@ func (f *fleet) cut(from, to []*node) (end func()) {
 	}
 }
 
-// separate cuts both ways between two groups.
-func (f *fleet) separate(a, b []*node) (end func()) {
+// separate partitions two groups in both directions.
+func (f *clusterRun) separate(a, b []*node) (end func()) {
 	there, back := f.cut(a, b), f.cut(b, a)
 	return func() { there(); back() }
 }
 
-func (f *fleet) isolate(n *node) (end func()) { return f.separate([]*node{n}, f.nodes) }
+func (f *clusterRun) isolate(n *node) (end func()) { return f.separate([]*node{n}, f.nodes) }
 
-func (f *fleet) cutOff(n *node, d time.Duration) { f.during(d, f.isolate(n)) }
+func (f *clusterRun) cutOff(n *node, d time.Duration) { f.during(d, f.isolate(n)) }
 
-// beginningWith returns all present nodes, with n as the first.
-func (f *fleet) beginningWith(n *node) []*node {
+// beginningWith returns all present nodes, rotated so that n is first.
+func (f *clusterRun) beginningWith(n *node) []*node {
 	all := f.present()
 	at := max(slices.Index(all, n), 0)
 	return slices.Concat(all[at:], all[:at])
 }
 
-func (f *fleet) split(n *node, d time.Duration) {
+func (f *clusterRun) split(n *node, d time.Duration) {
 	all := f.beginningWith(n)
 	if f.w.Chance(1, 3) {
 		f.during(d, f.cut(all, all))
@@ -146,11 +146,11 @@ func (f *fleet) split(n *node, d time.Duration) {
 	f.during(d, f.separate(all[:2], all[2:]))
 }
 
-func (f *fleet) cutOneLink(n *node, d time.Duration) {
+func (f *clusterRun) cutOneLink(n *node, d time.Duration) {
 	f.during(d, f.separate([]*node{n}, []*node{f.other(n)}))
 }
 
-func (f *fleet) cutOneWay(n *node, d time.Duration) {
+func (f *clusterRun) cutOneWay(n *node, d time.Duration) {
 	from, to := []*node{n}, pick(f.w, []*node{f.other(n)}, f.nodes)
 	if f.w.Chance(1, 2) {
 		from, to = to, from
@@ -158,7 +158,7 @@ func (f *fleet) cutOneWay(n *node, d time.Duration) {
 	f.during(d, f.cut(from, to))
 }
 
-func (f *fleet) flap(n *node, d time.Duration) {
+func (f *clusterRun) flap(n *node, d time.Duration) {
 	for range 4 {
 		f.during(f.pause(d/4), f.isolate(n))
 		f.w.Net().Break(n.name, f.other(n).name)
@@ -166,9 +166,9 @@ func (f *fleet) flap(n *node, d time.Duration) {
 	}
 }
 
-// spoilLinks makes the answers and questions of a node slow, and breaks many of its sessions.
-func (f *fleet) spoilLinks(n *node, d time.Duration) {
-	bad := soundNet
+// degradeLinks slows down a node's network links and breaks many of its sessions.
+func (f *clusterRun) degradeLinks(n *node, d time.Duration) {
+	bad := healthyNet
 	bad.Delay.Max, bad.Break = pick(f.w, 20*time.Millisecond, 300*time.Millisecond, 3*time.Second), pick(f.w, 0, 200_000)
 	configure := func(c sim.NetConfig) {
 		for _, other := range f.nodes {
@@ -176,10 +176,10 @@ func (f *fleet) spoilLinks(n *node, d time.Duration) {
 		}
 	}
 	configure(bad)
-	f.during(d, f.disturbAll(), func() { configure(soundNet) })
+	f.during(d, f.disturbAll(), func() { configure(healthyNet) })
 }
 
-func (f *fleet) disturbAll() (end func()) {
+func (f *clusterRun) disturbAll() (end func()) {
 	var names []string
 	for _, n := range f.nodes {
 		names = append(names, n.name)
@@ -187,35 +187,35 @@ func (f *fleet) disturbAll() (end func()) {
 	return f.check.Disturb(names...)
 }
 
-func (f *fleet) takeDown(n *node, d time.Duration) {
+func (f *clusterRun) takeDown(n *node, d time.Duration) {
 	release := n.keepDown()
 	pick(f.w, n.m.CrashProcess, func() { n.m.PowerLoss() }, func() { n.stopGracefully() })()
 	f.during(d, release)
 }
 
-func (f *fleet) takeMajorityDown(n *node, d time.Duration) {
+func (f *clusterRun) takeMajorityDown(n *node, d time.Duration) {
 	all := f.beginningWith(n)
 	for _, n := range all[:pick(f.w, len(all)-1, len(all)/2+1, len(all))] {
 		f.clients.Go("nemesis", func() { f.takeDown(n, f.w.Duration(d/2, d)) })
 	}
 }
 
-func (f *fleet) pauseNode(n *node, d time.Duration) {
+func (f *clusterRun) pauseNode(n *node, d time.Duration) {
 	n.check.Paused(f.e.Now().Add(d))
 	n.m.Pause(d)
 	f.e.Sleep(d)
 }
 
-// jumpClock sets a wall clock. A delay child rightly waits for a clock that was set back (TIM-03),
-// and no drain lasts for an hour.
-func (f *fleet) jumpClock(n *node, _ time.Duration) {
+// jumpClock steps a wall clock, unless the run has children: a delay child correctly waits for a
+// clock that was set back (TIM-03), and the drain cannot wait for an hour.
+func (f *clusterRun) jumpClock(n *node, _ time.Duration) {
 	if !f.hasChildren {
 		n.m.JumpWall(pick(f.w, time.Hour, -time.Hour))
 	}
 }
 
-// stallReplica keeps a replica behind, or forces an election.
-func (f *fleet) stallReplica(n *node, d time.Duration) {
+// stallReplica makes a replica lag, or forces an election.
+func (f *clusterRun) stallReplica(n *node, d time.Duration) {
 	if f.w.Chance(1, 3) {
 		f.quorum.Depose()
 		d = 0
@@ -224,9 +224,9 @@ func (f *fleet) stallReplica(n *node, d time.Duration) {
 	f.during(d, f.disturbAll(), func() { f.quorum.Stall(n.m, 0) })
 }
 
-// failDisk makes one kind of file call fail. An operator restarts a node whose ingress log has
-// failed (WAL-11).
-func (f *fleet) failDisk(n *node, d time.Duration) {
+// failDisk makes one kind of file operation fail. Afterwards it restarts the node if its WAL has
+// failed, as an operator would (WAL-11).
+func (f *clusterRun) failDisk(n *node, d time.Duration) {
 	kind := pick(f.w, faultKinds...)
 	plan := kind.plan(pick(f.w, 30_000, 300_000, 1_000_000))
 	plan.Only = kind.only
@@ -239,7 +239,7 @@ func (f *fleet) failDisk(n *node, d time.Duration) {
 }
 
 // wipeVolume wipes a volume if the other voters can replace it.
-func (f *fleet) wipeVolume(n *node, d time.Duration) {
+func (f *clusterRun) wipeVolume(n *node, d time.Duration) {
 	if n.gone || !f.allVote() || len(f.present()) < 3 {
 		return
 	}
@@ -248,7 +248,7 @@ func (f *fleet) wipeVolume(n *node, d time.Duration) {
 }
 
 // allVote reports whether the voters are exactly the volumes of the present nodes.
-func (f *fleet) allVote() bool {
+func (f *clusterRun) allVote() bool {
 	for _, s := range f.quorum.Servers() {
 		if n := f.named(s.Node); !s.Voter || n.gone || s.Volume != f.quorum.Volume(n.m) {
 			return false
@@ -257,7 +257,7 @@ func (f *fleet) allVote() bool {
 	return len(f.quorum.Servers()) == len(f.present())
 }
 
-func (f *fleet) rollingRestart(n *node, _ time.Duration) {
+func (f *clusterRun) rollingRestart(n *node, _ time.Duration) {
 	for _, n := range f.beginningWith(n) {
 		if !f.stopping {
 			n.stopGracefully()

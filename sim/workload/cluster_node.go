@@ -19,14 +19,15 @@ import (
 // membership is the part of a node that only a cluster needs.
 type membership struct {
 	member *broker.Node // of the newest process; valid while node.engine is set
-	held   int          // number of faults that keep the machine from booting
-	// by topic: when its replica last showed a partition here after a state without a live owner
+	held   int          // number of faults that are keeping the machine down
+	// by topic, when the replica last assigned a partition to this node after the topic had no live
+	// owner
 	adopted map[string]env.Instant
-	gone    bool // it never runs again
+	gone    bool // it will never run again
 }
 
-// enrol informs the checks of the cluster about the present volume of a node.
-func (f *fleet) enrol(n *node) {
+// enrol registers a node's current volume with the cluster checker.
+func (f *clusterRun) enrol(n *node) {
 	f.check.Add(n.check, f.quorum.Volume(n.m))
 	if f.plan.Cluster.Skew {
 		by := pick(f.w, 0, time.Hour, -time.Hour)
@@ -37,8 +38,8 @@ func (f *fleet) enrol(n *node) {
 	}
 }
 
-// switchOn boots a node, and again after each end of its process.
-func (f *fleet) switchOn(n *node) {
+// switchOn boots a node and reboots it whenever its process exits.
+func (f *clusterRun) switchOn(n *node) {
 	f.w.Go(n.name+" supervisor", func() {
 		for !n.gone {
 			n.boot()
@@ -52,7 +53,7 @@ func (f *fleet) switchOn(n *node) {
 }
 
 // join starts one more node.
-func (f *fleet) join() *node {
+func (f *clusterRun) join() *node {
 	f.addNode(fmt.Sprintf("n%d", len(f.nodes)+1))
 	n := f.nodes[len(f.nodes)-1]
 	n.topicsMade = true
@@ -62,14 +63,15 @@ func (f *fleet) join() *node {
 	return n
 }
 
-// keepDown keeps a node from booting until release is called. It does not end its process.
+// keepDown prevents a node from booting until release is called. It does not stop a running
+// process.
 func (n *node) keepDown() (release func()) {
 	n.held++
 	return func() { n.held-- }
 }
 
-// wipe destroys the volume of a node. The node returns with an empty one.
-func (f *fleet) wipe(n *node) {
+// wipe destroys a node's volume. The node comes back with an empty one.
+func (f *clusterRun) wipe(n *node) {
 	n.m.PowerLoss()
 	f.w.Logf("nemesis: the volume of %s is wiped", n.name)
 	n.check.Destroy()
@@ -80,29 +82,29 @@ func (f *fleet) wipe(n *node) {
 	f.check.Goal("a volume was wiped")
 }
 
-// present returns the nodes that have not left for good.
-func (f *fleet) present() []*node {
+// present returns the nodes that have not left permanently.
+func (f *clusterRun) present() []*node {
 	return slices.DeleteFunc(slices.Clone(f.nodes), func(n *node) bool { return n.gone })
 }
 
-func (f *fleet) anyNode() *node { return pick(f.w, f.present()...) }
+func (f *clusterRun) anyNode() *node { return pick(f.w, f.present()...) }
 
-// other draws a node that is not n.
-func (f *fleet) other(n *node) *node {
+// other picks a random node other than n.
+func (f *clusterRun) other(n *node) *node {
 	return pick(f.w, slices.DeleteFunc(f.present(), func(o *node) bool { return o == n })...)
 }
 
 // named returns the node with this name, or nil.
-func (f *fleet) named(name string) *node {
+func (f *clusterRun) named(name string) *node {
 	if at := slices.IndexFunc(f.nodes, func(n *node) bool { return n.name == name }); at >= 0 {
 		return f.nodes[at]
 	}
 	return nil
 }
 
-// open opens the engine of a lone node, or all parts of a member of a cluster.
+// open opens a single-node engine, or all the components of a cluster member.
 func (n *node) open(e *env.Env) (*engine.Engine, error) {
-	f := n.run.fleet
+	f := n.run.cluster
 	if f == nil {
 		return engine.Open("data", n.options(e))
 	}
@@ -129,7 +131,7 @@ func (n *node) open(e *env.Env) (*engine.Engine, error) {
 	return member.Engine, nil
 }
 
-// close closes all that open has opened.
+// close closes everything that open opened.
 func (n *node) close(eng *engine.Engine) error {
 	if n.member == nil {
 		return eng.Close()
@@ -142,7 +144,7 @@ func (n *node) close(eng *engine.Engine) error {
 // lingers reports whether a task has outlived the graceful stop of its process.
 func (n *node) lingers() bool { return n.stopping && n.proc.Alive() }
 
-// watchAdoptions follows a replica for membership.adopted. Waits end early then (CON-06).
+// watchAdoptions maintains membership.adopted. An adoption ends consumers' waits early (CON-06).
 func (n *node) watchAdoptions(store metastore.Store) {
 	before := store.State()
 	if n.adopted == nil {

@@ -11,11 +11,11 @@ import (
 	"narad/sim/model"
 )
 
-// changePatience is longer than any change of a topic takes.
-const changePatience = 3 * time.Minute
+// changeTimeout is longer than any topic change takes.
+const changeTimeout = 3 * time.Minute
 
 // operate changes topics at any node until the traffic ends. Its changes may overlap.
-func (f *fleet) operate() {
+func (f *clusterRun) operate() {
 	for f.plan.Churn > 0 {
 		if f.during(f.pause(f.plan.Churn)); f.stopping {
 			return
@@ -26,10 +26,10 @@ func (f *fleet) operate() {
 	}
 }
 
-// createTopics creates the missing topics of the plan. There must be no fault.
-func (f *fleet) createTopics() {
+// createTopics creates the plan's missing topics. No fault may be active.
+func (f *clusterRun) createTopics() {
 	for _, spec := range f.plan.Topics {
-		f.await("AVL-01", "a topic cannot be created without a fault", changePatience, func() string {
+		f.await("AVL-01", "could not create a topic despite having no faults", changeTimeout, func() string {
 			if _, exists := f.quorum.State().Topic(spec.Name); exists || f.create(f.anyNode(), spec) {
 				return ""
 			}
@@ -41,19 +41,19 @@ func (f *fleet) createTopics() {
 	}
 }
 
-func (f *fleet) create(n *node, spec engine.TopicSpec) bool {
+func (f *clusterRun) create(n *node, spec engine.TopicSpec) bool {
 	return f.change(n, spec.Name, model.TopicCreate, func(b *broker.Node) (engine.Topic, error) { return b.CreateTopic(spec) })
 }
 
-func (f *fleet) purge(n *node, name string) bool {
+func (f *clusterRun) purge(n *node, name string) bool {
 	return f.change(n, name, model.TopicPurge, func(b *broker.Node) (engine.Topic, error) { return b.PurgeTopic(name) })
 }
 
-func (f *fleet) delete(n *node, name string) bool {
+func (f *clusterRun) delete(n *node, name string) bool {
 	return f.change(n, name, model.TopicDelete, func(b *broker.Node) (engine.Topic, error) { return engine.Topic{}, b.DeleteTopic(name) })
 }
 
-func (f *fleet) recreate(spec engine.TopicSpec) {
+func (f *clusterRun) recreate(spec engine.TopicSpec) {
 	f.delete(f.anyNode(), spec.Name)
 	f.e.Sleep(pick(f.w, 0, f.w.Duration(0, time.Second)))
 	for !f.stopping && !f.create(f.anyNode(), spec) {
@@ -62,25 +62,25 @@ func (f *fleet) recreate(spec engine.TopicSpec) {
 }
 
 // alter changes the caps of a topic, or adds partitions.
-func (f *fleet) alter(spec engine.TopicSpec) {
-	n, more := f.anyNode(), spec.Partitions+1+f.w.Choose(grownMost)
+func (f *clusterRun) alter(spec engine.TopicSpec) {
+	n, more := f.anyNode(), spec.Partitions+1+f.w.Choose(maxAddedPartitions)
 	patch := pick(f.w, (&operator{node: n}).caps(spec), engine.TopicPatch{Partitions: &more})
 	var err error
 	asked := f.e.Now()
-	got := n.call("alter topic", changePatience, func(*engine.Engine) { _, err = n.member.AlterTopic(spec.Name, patch) })
-	// the topic may have more partitions already
-	if got == answered && err != nil && !errors.Is(err, engine.ErrInvalid) && !errors.Is(err, engine.ErrTopicNotFound) {
+	got := n.call("alter topic", changeTimeout, func(*engine.Engine) { _, err = n.member.AlterTopic(spec.Name, patch) })
+	// The topic may already have more partitions.
+	if got == responded && err != nil && !errors.Is(err, engine.ErrInvalid) && !errors.Is(err, engine.ErrTopicNotFound) {
 		f.changeFailed(n, err, asked)
 	}
 }
 
-// change sends a change of a topic name to a node. The changes of a name at all nodes must form one
-// legal history (AVL-01). change reports whether the outcome is known.
-func (f *fleet) change(n *node, name string, op model.TopicOp, do func(*broker.Node) (engine.Topic, error)) bool {
+// change sends a topic change to a node and reports whether the outcome is known. The changes to
+// one name, across all nodes, must be linearizable (AVL-01).
+func (f *clusterRun) change(n *node, name string, op model.TopicOp, do func(*broker.Node) (engine.Topic, error)) bool {
 	var t engine.Topic
 	var err error
 	asked, version := f.e.Now(), f.quorum.State().Sequence()
-	got := n.call(topicCalls[op], changePatience, func(*engine.Engine) { t, err = do(n.member) })
+	got := n.call(topicCalls[op], changeTimeout, func(*engine.Engine) { t, err = do(n.member) })
 	out, ret := model.TopicOutput{ID: string(t.ID)}, int64(f.e.Now())
 	switch {
 	case got.neverSent():
@@ -103,11 +103,11 @@ func (f *fleet) change(n *node, name string, op model.TopicOp, do func(*broker.N
 	return out.Result != model.TopicUnknown
 }
 
-// changeFailed checks that a fault is the cause of a failed change.
-func (f *fleet) changeFailed(n *node, err error, asked env.Instant) {
-	expected := isUnavailable(err) || isUncertain(err) || refusedLeaderless(err) || f.ofADisk(err) ||
+// changeFailed checks that a failed change is explained by a fault.
+func (f *clusterRun) changeFailed(n *node, err error, asked env.Instant) {
+	expected := isUnavailable(err) || isUncertain(err) || refusedLeaderless(err) || f.isPeerIOError(err) ||
 		errors.Is(err, engine.ErrClosed) || errors.Is(err, metastore.ErrClosed)
 	if !expected || f.check.Calm(asked) {
-		f.fail("AVL-01", "%s: a change of a topic failed without a cause: %v", n.name, err)
+		f.fail("AVL-01", "%s: a topic change failed, and no fault explains it: %v", n.name, err)
 	}
 }

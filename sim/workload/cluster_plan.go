@@ -9,18 +9,18 @@ import (
 	"narad/sim"
 )
 
-// clusterPlan has the decisions of a seed that only a cluster needs.
+// clusterPlan holds the parts of a plan that only a cluster needs.
 type clusterPlan struct {
 	Prompt    bool // disks, links and tasks are slow only during a strike
 	Net       sim.NetConfig
-	Lag       time.Duration // the longest lag of a replica
-	Outage    time.Duration // the longest strike
+	Lag       time.Duration // maximum replica lag
+	Outage    time.Duration // maximum strike duration
 	Strikes   []string      // the kinds of strikes
-	Roam      int           // percent of the calls before which a client picks another node
+	Roam      int           // percentage of calls before which a client picks another node
 	Skew      bool          // the wall clocks differ by hours
 	AckWindow int
-	MoveRate  int64 // bytes a second
-	Old       bool  // the second node does not know batches of acks
+	MoveRate  int64 // bytes per second
+	Old       bool  // the second node does not support ack batches
 }
 
 func (c *clusterPlan) describe() string {
@@ -30,7 +30,7 @@ func (c *clusterPlan) describe() string {
 	return fmt.Sprintf(" cluster=%+v", *c)
 }
 
-var soundNet = sim.NetConfig{Delay: sim.Range{Min: 50 * time.Microsecond, Max: 2 * time.Millisecond}}
+var healthyNet = sim.NetConfig{Delay: sim.Range{Min: 50 * time.Microsecond, Max: 2 * time.Millisecond}}
 
 func promptDisk() sim.Latency {
 	l := sim.DefaultLatency()
@@ -38,8 +38,8 @@ func promptDisk() sim.Latency {
 	return l
 }
 
-// clustered turns a plan into the plan of a cluster. Its worlds are small: faults that meet find
-// more bugs than many messages do.
+// clustered turns a plan into a cluster plan. Cluster runs are small, because overlapping faults
+// find more bugs than high message volume does.
 func clustered(w *sim.World, p *plan) {
 	p.Machines = pick(w, 3, 3, 3, 3, 4, 5)
 	p.Traffic = w.Duration(5*time.Second, 20*time.Second)
@@ -49,12 +49,12 @@ func clustered(w *sim.World, p *plan) {
 	p.Producers, p.Consumers = 1+w.Choose(3), 1+w.Choose(5)
 	p.Crashes = w.Choose(11)
 	p.Cluster = &clusterPlan{
-		Net: soundNet, Lag: pick(w, 10*time.Millisecond, 10*time.Millisecond, 300*time.Millisecond),
+		Net: healthyNet, Lag: pick(w, 10*time.Millisecond, 10*time.Millisecond, 300*time.Millisecond),
 		Outage: pick(w, time.Second, 5*time.Second, 8*time.Second), Strikes: drawStrikes(w),
 		Roam: pick(w, 0, 30, 100, 100), Skew: w.Chance(1, 3), AckWindow: pick(w, 0, 1, 2), Old: w.Chance(1, 8),
 		MoveRate: pick[int64](w, 0, 0, 32<<10, 4<<10),
 	}
-	if w.Chance(1, 5) { // long enough for dead marks
+	if w.Chance(1, 5) { // long enough for members to be marked dead
 		p.Traffic, p.Cluster.Outage = 45*time.Second+p.Traffic, 50*time.Second
 		p.Wait, p.Pause = 10*time.Second, time.Second
 		if w.Chance(1, 5) { // and for promotions
@@ -75,7 +75,7 @@ func clustered(w *sim.World, p *plan) {
 	drawDelays(w, p)
 }
 
-// drawDelays decides whether disks and links are slow now and then.
+// drawDelays decides whether disks and links are occasionally slow.
 func drawDelays(w *sim.World, p *plan) {
 	c := p.Cluster
 	if c.Prompt = starve(p.Policy) == 0; c.Prompt {

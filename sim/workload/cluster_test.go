@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// The profile passes on a part of its default seeds, and its worlds are not harmless.
+// The profile passes on a part of its default seeds, and its runs are not harmless.
 func TestClusterProfile(t *testing.T) {
 	s := Campaign{Profile: ClusterProfile, First: 1, Seeds: 80}.Run(func(r Result) {
 		require.NoError(t, r.Err, "seed %d", r.Seed)

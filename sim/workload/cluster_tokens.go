@@ -10,13 +10,13 @@ import (
 	"narad/internal/transport/wire"
 )
 
-// parkAt parks a consumer of the first topic, which acks its messages. A message sets served.
-func (f *fleet) parkAt(at *node, count int) (q *question, served *env.Event) {
+// parkAt parks a consumer on the first topic. It sets served when it gets a message, and acks it.
+func (f *clusterRun) parkAt(at *node, count int) (q *consumeCall, served *env.Event) {
 	c, served := at.newConsumer(0), f.e.NewEvent()
-	q = c.question(8 * time.Second)
+	q = c.newCall(8 * time.Second)
 	q.count = count
 	f.clients.Go("consumer", func() {
-		if at.call("consume", time.Minute, q.ask) != answered || q.req.Cancelled() {
+		if at.call("consume", time.Minute, q.ask) != responded || q.req.Cancelled() {
 			return
 		}
 		for _, h := range c.accept(q) {
@@ -28,9 +28,9 @@ func (f *fleet) parkAt(at *node, count int) (q *question, served *env.Event) {
 	return q, served
 }
 
-// servedWithin stores a message at the owner of the first partition, and reports whether a consumer
-// is served in time. A cluster that was calm before must achieve that (INV-22).
-func (f *fleet) servedWithin(limit time.Duration, calm bool, served *env.Event) bool {
+// servedWithin stores a message on the first partition's owner and reports whether a consumer is
+// served in time. A calm cluster must meet the limit (INV-22).
+func (f *clusterRun) servedWithin(limit time.Duration, calm bool, served *env.Event) bool {
 	f.awaitStored(time.Minute, f.send(f.ownerOf(0), 0, 1))
 	inTime := served.WaitUntil(f.e.Now().Add(limit))
 	if calm && !inTime {
@@ -39,15 +39,16 @@ func (f *fleet) servedWithin(limit time.Duration, calm bool, served *env.Event) 
 	return inTime
 }
 
-// calmDown waits until earlier faults show no more. It reports whether times can be demanded.
-func (f *fleet) calmDown() bool {
+// calmDown waits for the effects of earlier faults to pass, and reports whether time bounds can be
+// enforced.
+func (f *clusterRun) calmDown() bool {
 	f.e.Sleep(7 * time.Second)
 	return f.check.Calm(f.e.Now())
 }
 
-// intercept lets answer go before the handler of an operation, until end is called. The handler
-// runs if answer returns nothing.
-func (f *fleet) intercept(at *node, op wire.Op, answer rpc.Handler) (end func()) {
+// intercept runs answer before an operation's handler until end is called. The handler only runs if
+// answer returns nil, nil.
+func (f *clusterRun) intercept(at *node, op wire.Op, answer rpc.Handler) (end func()) {
 	calls, calm := at.member.Calls(), f.check.Disturb(at.name)
 	class, handler := calls.Handler(op)
 	calls.Handle(op, class, func(r *rpc.Request) (wire.Message, error) {
@@ -62,9 +63,9 @@ func (f *fleet) intercept(at *node, op wire.Op, answer rpc.Handler) (end func())
 	}
 }
 
-// sparseStream serves several consumers of one node, each without a timer (TOK-13, TOK-40). Then a
-// client leaves at the instant of its notification (S-29).
-func (f *fleet) sparseStream() {
+// sparseStream checks that several consumers on one node are served without waiting for a timer
+// (TOK-13, TOK-40). Then a client disconnects at the instant of its notification (S-29).
+func (f *clusterRun) sparseStream() {
 	calm := f.calmDown()
 	at := f.other(f.ownerOf(0))
 	var line []*env.Event
@@ -85,7 +86,7 @@ func (f *fleet) sparseStream() {
 }
 
 // lostNotification loses one notification, or all of them at a gateway (S-34).
-func (f *fleet) lostNotification() {
+func (f *clusterRun) lostNotification() {
 	calm := f.calmDown()
 	at, goal, lose := f.other(f.ownerOf(0)), "S-34 probe", 1000
 	for _, a := range f.quorum.State().Assignments(f.plan.Topics[0].Name) {
@@ -105,8 +106,8 @@ func (f *fleet) lostNotification() {
 	}
 }
 
-// olderOwner makes an owner refuse the optional fields of a claim (S-33).
-func (f *fleet) olderOwner() {
+// olderOwner makes an owner reject a claim's optional fields (S-33).
+func (f *clusterRun) olderOwner() {
 	calm := f.calmDown()
 	_, served := f.parkAt(f.other(f.ownerOf(0)), engine.MaxConsumeBatch)
 	defer f.intercept(f.ownerOf(0), wire.OpConsume, func(r *rpc.Request) (wire.Message, error) {

@@ -11,13 +11,13 @@ import (
 	"narad/sim/check"
 )
 
-// consumer is a client that consumes one topic of one node.
+// consumer is a client that consumes one topic.
 type consumer struct {
 	node      *node
-	id        int // number of the client in histories
+	id        int // client ID in histories
 	spec      engine.TopicSpec
 	partition int32
-	held      []held // leased messages without an ack so far
+	held      []held // leased messages not yet acked
 }
 
 // held is a message that a client holds.
@@ -34,7 +34,8 @@ func (n *node) newConsumer(topic int) *consumer {
 	return c
 }
 
-// consumeLoop consumes until the traffic ends, and treats each message by the habits of the plan.
+// consumeLoop consumes until the traffic ends, handling each message according to the plan's
+// habits.
 func (n *node) consumeLoop() {
 	r := n.run
 	n.createTopics()
@@ -45,7 +46,7 @@ func (n *node) consumeLoop() {
 	for !r.stopping {
 		got := c.receive(r.pause(r.plan.Wait))
 		for _, h := range got {
-			c.treat(h)
+			c.handle(h)
 		}
 		if len(got) > 0 {
 			continue
@@ -59,63 +60,62 @@ func (n *node) consumeLoop() {
 	c.ackHeld()
 }
 
-// receive requests one message, or a batch. It returns nothing when it got none, whatever the
-// reason.
+// receive requests one message or a batch. It returns nil if it gets none, for whatever reason.
 func (c *consumer) receive(wait time.Duration) []held {
 	c.node = c.node.next()
 	n, r := c.node, c.node.run
 	if r.w.Choose(4) == 0 {
 		wait = 0
 	}
-	q := c.question(wait)
+	q := c.newCall(wait)
 	if percent(r.w, r.plan.Habits.Batch) {
 		q.count = r.batchOf(1 + r.w.Choose(20))
 		if r.w.Choose(3) == 0 {
 			q.limit(r.w.Choose(10))
 		}
 	}
-	patience := wait + 20*time.Second
+	timeout := wait + 20*time.Second
 	leaves := percent(r.w, r.plan.Habits.Cancel)
 	if leaves {
-		patience = r.duration(0, wait)
+		timeout = r.duration(0, wait)
 	}
-	l := &left{proc: n.proc}
-	got := n.call("consume", patience, func(eng *engine.Engine) {
+	l := &cancelledConsume{proc: n.proc}
+	got := n.call("consume", timeout, func(eng *engine.Engine) {
 		q.ask(eng)
 		l.returned = true
 	})
-	if got == unknown && leaves && n.call("cancel", time.Second, func(*engine.Engine) { q.req.Cancel() }) == answered {
-		n.left = append(n.left, l)
+	if got == unknown && leaves && n.call("cancel", time.Second, func(*engine.Engine) { q.req.Cancel() }) == responded {
+		n.cancelled = append(n.cancelled, l)
 	}
-	if got != answered {
+	if got != responded {
 		return nil
 	}
 	return c.accept(q)
 }
 
-// question is a consume request with its answer.
-type question struct {
-	asked   env.Instant // true time when it was sent
-	req     engine.ConsumeRequest
-	count   int // 0: not a batch
-	fits    int // the number of messages for which the answer has room, if it is limited
-	answers []*engine.Delivery
-	err     error
-	node    *node // its checker follows the call from within the process; nil: it does not
+// consumeCall is a consume request and its response.
+type consumeCall struct {
+	asked      env.Instant // true time when it was sent
+	req        engine.ConsumeRequest
+	count      int // 0: not a batch
+	fits       int // how many messages fit in the response, or 0 if unlimited
+	deliveries []*engine.Delivery
+	err        error
+	node       *node // if not nil, its checker observes the call inside the process
 }
 
-// question makes a consume request that is about to be sent.
-func (c *consumer) question(wait time.Duration) *question {
+// newCall prepares a consume request that is about to be sent.
+func (c *consumer) newCall(wait time.Duration) *consumeCall {
 	n := c.node
-	return &question{
+	return &consumeCall{
 		asked: n.run.e.Now(), req: engine.ConsumeRequest{Topic: c.spec.Name, Partition: engine.Pin(c.partition), Wait: wait},
 		node: n,
 	}
 }
 
-// limit gives the answer room for only n messages. The first message is delivered even if it does
-// not fit (CON-29).
-func (q *question) limit(n int) {
+// limit leaves room for only n messages in the response. The first message is delivered even if it
+// does not fit (CON-29).
+func (q *consumeCall) limit(n int) {
 	q.fits = max(n, 1)
 	asked := 0
 	q.req.Fit = func(*engine.Delivery) bool {
@@ -124,7 +124,7 @@ func (q *question) limit(n int) {
 	}
 }
 
-func (q *question) ask(eng *engine.Engine) {
+func (q *consumeCall) ask(eng *engine.Engine) {
 	n := q.node
 	if n == nil {
 		q.put(eng)
@@ -133,52 +133,52 @@ func (q *question) ask(eng *engine.Engine) {
 	n.check.ConsumeBegins()
 	knew := n.knows(q.req.Topic)
 	q.put(n.front(eng))
-	// not deferred: in a dead process the call never returns
+	// This is not deferred, because the call never returns in a dead process.
 	n.check.ConsumeReturned(n.proc.Env().Now())
-	if f := n.run.fleet; f != nil {
+	if f := n.run.cluster; f != nil {
 		f.consumed(q, knew())
 	}
 }
 
-func (q *question) put(to queue) {
+func (q *consumeCall) put(to queue) {
 	if q.count > 0 {
-		q.answers, q.err = to.ConsumeBatch(&q.req, q.count)
+		q.deliveries, q.err = to.ConsumeBatch(&q.req, q.count)
 		return
 	}
 	var d *engine.Delivery
 	if d, q.err = to.Consume(&q.req); q.err == nil {
-		q.answers = []*engine.Delivery{d}
+		q.deliveries = []*engine.Delivery{d}
 	}
 }
 
-func (c *consumer) accept(q *question) (got []held) {
+func (c *consumer) accept(q *consumeCall) (got []held) {
 	r := c.node.run
 	if q.err != nil {
 		if errors.Is(q.err, engine.ErrEmpty) {
-			// a partition that refuses everything counts as empty
+			// A partition that fails every operation appears empty.
 			refused := c.node.troubled && r.plan.Stuck > 0
 			if err := c.node.check.Empty(c.spec.Name, c.partition, q.asked); err != nil && !refused {
 				r.w.Fail(err)
 			}
-			c.judgeWait(q)
+			c.checkWait(q)
 		}
-		c.refused(q.err, q.asked)
+		c.checkError(q.err, q.asked)
 		return nil
 	}
 	if q.count > 0 {
-		if err := check.Batch(q.answers, q.count, q.fits); err != nil {
+		if err := check.Batch(q.deliveries, q.count, q.fits); err != nil {
 			r.w.Fail(err)
 			return nil
 		}
 	}
-	for _, d := range q.answers {
+	for _, d := range q.deliveries {
 		id, err := r.messages.Delivered(c.node.site(), d)
 		if err != nil {
 			r.w.Fail(err)
 			return nil
 		}
-		if r.fleet != nil {
-			err = r.fleet.check.Holds(id, d)
+		if r.cluster != nil {
+			err = r.cluster.check.Holds(id, d)
 		} else if err = c.node.check.Belongs(id, d); err == nil {
 			err = c.node.check.Stamped(id, d)
 		}
@@ -188,8 +188,8 @@ func (c *consumer) accept(q *question) (got []held) {
 		}
 		got = append(got, held{id, d.Handle, d})
 	}
-	if n := c.node; c.partition == engine.AnyPartition && r.fleet == nil && n.engine != nil && !n.troubled && r.plan.ReadErrors == 0 && !r.plan.LookupErrors {
-		if err := n.check.Served(c.spec.Name, q.answers[0].Partition); err != nil {
+	if n := c.node; c.partition == engine.AnyPartition && r.cluster == nil && n.engine != nil && !n.troubled && r.plan.ReadErrors == 0 && !r.plan.LookupErrors {
+		if err := n.check.Served(c.spec.Name, q.deliveries[0].Partition); err != nil {
 			r.w.Fail(err)
 			return nil
 		}
@@ -197,41 +197,41 @@ func (c *consumer) accept(q *question) (got []held) {
 	return got
 }
 
-// judgeWait checks the time of an empty answer.
-func (c *consumer) judgeWait(q *question) {
+// checkWait checks how long a consume waited before returning empty.
+func (c *consumer) checkWait(q *consumeCall) {
 	n, r := c.node, c.node.run
 	prompt := !n.troubled && r.plan.Latency.Stalls <= sim.DefaultLatency().Stalls && r.plan.ReadErrors == 0
 	if at, ok := n.adopted[q.req.Topic]; ok && at.Add(starve(r.plan.Policy)) >= q.asked {
 		return // CON-06
 	}
-	if r.fleet != nil {
-		prompt = r.fleet.check.Calm(q.asked)
+	if r.cluster != nil {
+		prompt = r.cluster.check.Calm(q.asked)
 	}
 	if err := n.check.Waited(q.asked, min(q.req.Wait, engine.MaxWait), prompt); err != nil {
 		r.w.Fail(err)
 	}
 }
 
-// refused checks the error of a consume.
-func (c *consumer) refused(err error, asked env.Instant) {
+// checkError checks a consume's error.
+func (c *consumer) checkError(err error, asked env.Instant) {
 	switch {
 	case errors.Is(err, engine.ErrEmpty), errors.Is(err, engine.ErrClosed), errors.Is(err, engine.ErrCancelled):
 	case errors.Is(err, engine.ErrTopicNotFound) && c.node.run.plan.changes():
 		c.node.notFound(c.spec.Name, asked)
 	case errors.Is(err, engine.ErrLeaseGone), errors.Is(err, engine.ErrOffsetGone):
-		c.node.run.fail("INV-29", "%s: a consume from %s was answered with 410, but has no handle: %v", c.node.name, c.spec.Name, err)
+		c.node.run.fail("INV-29", "%s: a consume from %s returned 410 although it carries no handle: %v", c.node.name, c.spec.Name, err)
 	case c.node.run.plan.ReadErrors > 0: // the disk causes such errors
-	case c.node.conceded(err), c.node.run.fleet.explains(c.node, err, asked):
+	case c.node.conceded(err), c.node.run.cluster.explains(c.node, err, asked):
 	case (c.node.run.plan.FaultGap > 0 || c.node.run.plan.Stuck > 0 || c.node.run.plan.LookupErrors) && (ioError(err) || c.node.troubled && errors.Is(err, engine.ErrNotPlaced)):
 	default:
 		c.node.run.fail("INV-02", "%s: consume from %s failed on a healthy disk: %v", c.node.name, c.spec.Name, err)
 	}
 }
 
-// replay reads a stored message again, settled or not (CON-09).
+// replay rereads a stored message, settled or not (CON-09).
 func (c *consumer) replay() {
 	r, offsets := c.node.run, 200
-	if r.fleet != nil {
+	if r.cluster != nil {
 		offsets = 12
 	}
 	c.replayOf(int32(r.w.Choose(c.spec.Partitions)), int64(r.w.Choose(offsets)))
@@ -251,14 +251,14 @@ func (c *consumer) replayOf(partition int32, offset int64) {
 	var d *engine.Delivery
 	var err error
 	before, asked := n.check.Floor(c.spec.Name, partition), r.e.Now()
-	if n.call("replay", 20*time.Second, func(eng *engine.Engine) { d, err = n.front(eng).Replay(c.spec.Name, partition, offset) }) != answered {
+	if n.call("replay", 20*time.Second, func(eng *engine.Engine) { d, err = n.front(eng).Replay(c.spec.Name, partition, offset) }) != responded {
 		return
 	}
 	switch {
 	case err == nil:
 		id, verr := r.messages.Replayed(n.site(), d)
-		if verr == nil && r.fleet != nil {
-			verr = r.fleet.check.Holds(id, d)
+		if verr == nil && r.cluster != nil {
+			verr = r.cluster.check.Holds(id, d)
 		} else if verr == nil {
 			verr = n.check.Replayed(before, offset, id)
 		}
@@ -271,13 +271,71 @@ func (c *consumer) replayOf(partition int32, offset int64) {
 		}
 	case errors.Is(err, engine.ErrOffsetGone) && (offset < n.check.Low(c.spec.Name, partition) || n.check.IsRotten(engine.Key{Topic: c.spec.Name, Partition: partition}, offset)):
 	default:
-		c.refused(err, asked)
+		c.checkError(err, asked)
 	}
 }
 
-// notFound checks the answer that a topic does not exist.
+// notFound checks a "no such topic" response.
 func (n *node) notFound(topic string, asked env.Instant) {
 	if err := n.check.NotFound(topic, asked); err != nil {
 		n.run.w.Fail(err)
+	}
+}
+
+// cancelledConsume is a consume that was cancelled before it returned.
+type cancelledConsume struct {
+	proc     *sim.Process
+	returned bool
+}
+
+// checkCancelled checks at quiescence that no cancelled consume is still waiting (INF-37).
+func (n *node) checkCancelled() {
+	for _, l := range n.cancelled {
+		if !l.returned && l.proc == n.proc {
+			n.run.fail("INF-37", "%s: at quiescence, a cancelled consume is still waiting", n.name)
+		}
+	}
+	n.cancelled = n.cancelled[:0]
+}
+
+// leaks checks that removed topics have left nothing in memory (PUMP-13). It runs some time after
+// the last removal.
+func (n *node) leaks() {
+	seats, partitions := 0, 0
+	if n.call("seats", time.Minute, func(eng *engine.Engine) {
+		seats = eng.Internals().QueueStates()
+		for _, t := range eng.Topics("", 1000) {
+			partitions += int(t.Partitions)
+		}
+	}) == responded && seats > partitions {
+		n.run.fail("PUMP-13", "%s: %d partitions have in-memory state, but only %d exist", n.name, seats, partitions)
+	}
+}
+
+// returnLoop consumes from each partition just as it is being closed as idle, and acks what it
+// gets.
+func (n *node) returnLoop() {
+	r := n.run
+	n.createTopics()
+	for seen := 0; !r.stopping; {
+		r.e.Sleep(5 * time.Millisecond)
+		if n.check.Idled == seen {
+			continue
+		}
+		seen = n.check.Idled
+		key := n.check.LastIdled()
+		for topic, spec := range r.plan.Topics {
+			if spec.Name != key.Topic {
+				continue
+			}
+			c := n.newConsumer(topic)
+			c.partition = key.Partition
+			// an added partition may have disappeared with its incarnation
+			if c.partition < int32(spec.Partitions) {
+				for _, h := range c.receive(0) {
+					c.ack(h)
+				}
+			}
+		}
 	}
 }

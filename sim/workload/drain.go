@@ -22,14 +22,13 @@ func (r *run) heal() {
 	}
 }
 
-// needsRestart reports whether the ingress log or the metastore has failed, and so accepts nothing
-// until a restart. A node must recover from every other failure without a restart.
+// needsRestart reports whether the WAL or the metastore has failed and rejects writes until a
+// restart. A node must recover from every other failure by itself.
 func (n *node) needsRestart() bool {
 	return n.troubled && (n.engine == nil || n.changeFailed || n.check.Latched())
 }
 
-// drain consumes and acks until no message is left. When that takes too long, it fails the world
-// and returns false.
+// drain consumes and acks until no message is left. On timeout it fails the run and returns false.
 func (r *run) drain() bool {
 	tried, _, _, _ := r.messages.Counts()
 	limit := r.drainLimit(tried)
@@ -44,7 +43,7 @@ func (r *run) drain() bool {
 		for _, n := range r.nodes {
 			if ok, why := n.check.Drained(); !ok {
 				pending += why + "; "
-			} else if n.engine == nil { // the checks see the start before Open returns
+			} else if n.engine == nil { // the checker sees the start before Open returns
 				pending += n.name + " is still starting; "
 			}
 		}
@@ -62,7 +61,7 @@ func (r *run) drain() bool {
 	return true
 }
 
-// drainLoop is a consumer without bad habits.
+// drainLoop is a well-behaved consumer.
 func (n *node) drainLoop(topic int) {
 	c := n.newConsumer(topic)
 	for !n.run.drained {
@@ -76,17 +75,17 @@ func (n *node) drainLoop(topic int) {
 	}
 }
 
-// receiveOnce is receive without bad habits.
+// receiveOnce is a well-behaved receive.
 func (c *consumer) receiveOnce(wait time.Duration) []held {
-	q := c.question(wait)
-	if c.node.call("consume", wait+time.Minute, q.ask) != answered {
+	q := c.newCall(wait)
+	if c.node.call("consume", wait+time.Minute, q.ask) != responded {
 		return nil
 	}
 	return c.accept(q)
 }
 
-// restartQuietly stops every node gracefully and starts it again. No acked message may be delivered
-// afterwards (REC-07).
+// restartQuietly restarts every node gracefully. No acked message may be redelivered afterwards
+// (REC-07).
 func (r *run) restartQuietly() {
 	for _, n := range r.nodes {
 		n.stopped = true
@@ -104,8 +103,8 @@ func (r *run) restartQuietly() {
 	}
 }
 
-// nothingLeft consumes the remaining messages of a topic. None of them may have been acked. A
-// produce whose client had left may have been stored after the drain; its message is acked now.
+// nothingLeft consumes a topic's remaining messages, none of which may have been acked before. A
+// produce whose client disconnected may have been stored after the drain; its message is acked now.
 func (n *node) nothingLeft(topic int) {
 	c := n.newConsumer(topic)
 	for p := range c.spec.Partitions {
@@ -114,7 +113,7 @@ func (n *node) nothingLeft(topic int) {
 		for got := c.receiveOnce(0); len(got) > 0; got = c.receiveOnce(0) {
 			for _, h := range got {
 				if n.check.WasAcked(key, h.handle.Offset) {
-					n.run.fail("INV-10", "%s: after a graceful restart of a drained node, offset %d of %s/%d was delivered again", n.name, h.handle.Offset, key.Topic, p)
+					n.run.fail("INV-10", "%s: after a graceful restart of a drained node, offset %d of %s/%d was redelivered", n.name, h.handle.Offset, key.Topic, p)
 					return
 				}
 				c.ack(h)

@@ -74,7 +74,7 @@ func TestPlansDiffer(t *testing.T) {
 	}
 	for seed := uint64(1); seed <= 1500; seed++ {
 		policy := policyOf(seed, NodeProfile)
-		see("", reflect.ValueOf(flavoured(sim.New(sim.Options{Seed: seed, Policy: policy}), seed, policy, NodeProfile)))
+		see("", reflect.ValueOf(planFor(sim.New(sim.Options{Seed: seed, Policy: policy}), seed, policy, NodeProfile)))
 	}
 	fixed := map[string]bool{"Cluster": true, "Machines": true, "Parked": true, "Policy.ChangeGap": true, "Latency.Meta.Min": true, "Latency.Meta.Max": true, "Latency.Stall.Max": true}
 	for name, seen := range values { // order-free: each on its own

@@ -9,11 +9,12 @@ import (
 	"time"
 
 	"narad/internal/record"
+	"narad/segment"
 	"narad/sim"
 )
 
-// diskFaults makes the disk fail for a while, now and then, in ways that the delivery contract must
-// survive. Each world draws some of the kinds of faults.
+// diskFaults injects periods of disk faults that the delivery contract must survive. Each run
+// enables a subset of the fault kinds.
 func diskFaults(w *sim.World, p *plan) {
 	p.FaultGap = pick(w, 200*time.Millisecond, time.Second)
 	p.Traffic = min(p.Traffic, 25*time.Second)
@@ -24,7 +25,7 @@ func diskFaults(w *sim.World, p *plan) {
 		p.Consumers = 4
 		p.Habits.Hold, p.Habits.Forget = 0, 0
 		return
-	case 1: // the ingress log fails
+	case 1: // the WAL fails
 		p.Faults = faultsNamed("syncs of the ingress log", "writes of the ingress log", "syncs of the ingress directory")
 		p.FaultGap = 200 * time.Millisecond
 		p.WALSegment, p.Size = pick[int64](w, 1<<14, 1<<14, 1<<16), pick(w, 300, 3000)
@@ -34,7 +35,7 @@ func diskFaults(w *sim.World, p *plan) {
 		p.FaultGap = 200 * time.Millisecond
 		p.Interval = pick(w, 100*time.Millisecond, 300*time.Millisecond)
 		return
-	// faults of the files that are written mainly when a node stops or a partition is closed
+	// faults on files that are mostly written when a node stops or a partition closes
 	case 3:
 		p.Faults = faultsNamed(kindOffset, kindBounds, "other names")
 		p.FaultGap, p.IdleAfter, p.Aimed, p.FaultyStarts = 200*time.Millisecond, time.Second, 3, true
@@ -51,7 +52,7 @@ func diskFaults(w *sim.World, p *plan) {
 	}
 }
 
-// anyFault enables every kind of fault for every kind of file, in a world that creates, closes and
+// anyFault enables every kind of fault on every kind of file, in a run that creates, closes and
 // removes as many files as possible.
 func anyFault(w *sim.World, p *plan) {
 	p.Faults = nil
@@ -74,8 +75,7 @@ func faultsNamed(names ...string) (kinds []int) {
 	return kinds
 }
 
-// drawFaults draws the kinds of faults of a world: each with a probability of one third, at least
-// one.
+// drawFaults enables each kind of fault with probability 1/3, and always at least one.
 func drawFaults(w *sim.World) (kinds []int) {
 	for i := range faultKinds {
 		if w.Choose(3) == 0 {
@@ -88,8 +88,8 @@ func drawFaults(w *sim.World) (kinds []int) {
 	return kinds
 }
 
-// fewFiles makes many partitions share very few descriptors of consumer.ahead, and lookups of paths
-// fail now and then.
+// fewFiles makes many partitions share very few consumer.ahead descriptors, and makes path lookups
+// fail occasionally.
 func fewFiles(w *sim.World, p *plan) {
 	p.Files = 1 + w.Choose(2)
 	p.LookupErrors = true
@@ -116,11 +116,11 @@ type faultKind struct {
 
 func isConsumerState(path string) bool { return strings.Contains(path, "/consumer.") }
 
-func isIngressLog(path string) bool { return strings.HasSuffix(path, ".wal") }
+func isWAL(path string) bool { return strings.HasSuffix(path, ".wal") }
 
-// isIngressDir accepts the only directory in which a failed sync may lose names for good: one lock
-// covers all changes and syncs of its names. In the directory of a partition, the failed sync may
-// belong to another operation.
+// isIngressDir matches the only directory in which a failed sync may permanently lose entries,
+// because one lock covers all its changes and syncs. In a partition's directory, the failed sync
+// could belong to another operation.
 func isIngressDir(path string) bool { return strings.HasSuffix(path, "/ingress/produce") }
 
 func isPartitionDir(path string) bool {
@@ -138,7 +138,7 @@ func isOther(path string) bool { return FileKind(path) == kindOther }
 
 func anything(string) bool { return true }
 
-// writeFaults makes writes fail, and calls that change names and sizes.
+// writeFaults makes writes and metadata operations fail.
 func writeFaults(rate int) sim.FaultPlan {
 	return sim.FaultPlan{WriteEIO: rate, ShortWrite: rate, MetaEIO: rate}
 }
@@ -147,7 +147,7 @@ func syncFaults(rate int) sim.FaultPlan {
 	return sim.FaultPlan{SyncLost: rate, SyncVisible: rate, SyncEIO: rate / 3}
 }
 
-// updateFaults makes the calls fail that replace a small file or update it in place.
+// updateFaults fails the operations that replace a small file or update it in place.
 func updateFaults(rate int) sim.FaultPlan {
 	p := syncFaults(rate / 3)
 	p.WriteEIO, p.ShortWrite, p.MetaEIO, p.SyncDirEIO, p.NoSpace = rate/3, rate/3, rate/3, rate/3, rate/3
@@ -162,8 +162,8 @@ var faultKinds = []faultKind{
 	{"lookups", anything, func(rate int) sim.FaultPlan { return sim.FaultPlan{OpenEIO: rate / 10} }},
 	{"syncs of partition logs", isPartitionLog, syncFaults},
 	{"writes of partition logs", isPartitionLog, writeFaults},
-	{"syncs of the ingress log", isIngressLog, syncFaults},
-	{"writes of the ingress log", isIngressLog, writeFaults},
+	{"syncs of the ingress log", isWAL, syncFaults},
+	{"writes of the ingress log", isWAL, writeFaults},
 	{"syncs of the ingress directory", isIngressDir, func(rate int) sim.FaultPlan { return sim.FaultPlan{SyncDirEIO: rate / 3, SyncDirLost: rate} }},
 	{"the checkpoint", isCheckpoint, updateFaults},
 	{"the metastore", isMetastore, updateFaults},
@@ -175,10 +175,10 @@ var faultKinds = []faultKind{
 	{"a full disk", anything, func(rate int) sim.FaultPlan { return sim.FaultPlan{NoSpace: max(rate, 300_000)} }},
 }
 
-// faultWindows makes the disk fail until the traffic ends, one kind of fault at a time. In some
-// worlds the faults happen only while the node serves. In others they also happen while it starts,
-// so that the start may be refused, and while it stops. A node whose ingress log has failed is
-// restarted, as an operator would do, because only a restart clears that failure (WAL-11).
+// faultWindows injects one kind of disk fault at a time until the traffic ends. In some runs faults
+// occur only while the node is serving; in others also during startup, which may then fail, and
+// shutdown. A node whose WAL has failed is restarted, as an operator would do, because only a
+// restart clears that failure (WAL-11).
 func (n *node) faultWindows() {
 	r := n.run
 	for {
@@ -217,10 +217,10 @@ func (n *node) faultWindows() {
 		if r.plan.Aimed > 0 {
 			n.m.SetFaults(sim.FaultPlan{})
 		} else {
-			// this also removes an armed fault and its crash if they did not happen
+			// This also disarms a fault and its crash that have not fired.
 			n.m.ClearFaults()
 		}
-		n.failing = r.plan.Aimed > 0 // an aimed fault happens whenever its call comes
+		n.failing = r.plan.Aimed > 0 // an aimed fault may still fire at any time
 		if n.engine != nil && n.check.Latched() {
 			r.e.Sleep(r.pause(2 * time.Second))
 			if n.engine != nil && !r.stopping {
@@ -230,10 +230,10 @@ func (n *node) faultWindows() {
 	}
 }
 
-// aimKinds are the kinds of files for aimed faults; the rarest ones appear more often.
+// aimKinds are the file kinds for aimed faults, weighted towards the rarely accessed ones.
 var aimKinds = append([]string{kindOffset, kindOffset, kindOffset, kindIndex, kindIndex, kindCheckpoint}, fileKinds...)
 
-// opsOn returns the calls that the engine makes on a kind of file.
+// opsOn returns the operations that the engine performs on a kind of file.
 func opsOn(kind string) []sim.Op {
 	switch kind {
 	case kindDir:
@@ -250,8 +250,8 @@ func opsOn(kind string) []sim.Op {
 	return []sim.Op{sim.OpRead, sim.OpWrite, sim.OpSync, sim.OpOpen, sim.OpCreate, sim.OpRename, sim.OpRemove, sim.OpResize}
 }
 
-// aim arms a fault or a crash for the next call of a drawn kind on a drawn kind of file. With rates
-// alone the rarest calls would hardly ever be hit.
+// aim arms a fault or crash for the next operation of a random type on a random kind of file. Fault
+// rates alone would almost never hit the rarest operations.
 func (n *node) aim() {
 	w := n.run.w
 	if n.m.Armed() < 40 {
@@ -274,7 +274,7 @@ func (n *node) aimAt(kind string, op sim.Op) {
 		}
 	}
 	way := ways[w.Choose(len(ways))]
-	// the next life must detect the effects of a failed sync
+	// The next process must detect the effects of the failed sync.
 	dies := (way == sim.SyncLost || way == sim.SyncVisible) && percent(w, 50)
 	n.m.AimFault(way, op, func(path string) bool {
 		hit := (n.run.plan.FaultyStarts || n.engine != nil && !n.stopping) && FileKind(path) == kind
@@ -285,8 +285,8 @@ func (n *node) aimAt(kind string, op sim.Op) {
 	})
 }
 
-// failAndDie makes the next sync of a file fail for good, and kills the process right after it. The
-// next life finds data that looks written and counts as clean (D4).
+// failAndDie makes the next sync of a file fail and kills the process right after. The next process
+// finds pages that look written and are marked clean (D4).
 func (n *node) failAndDie(only func(path string) bool) {
 	way := sim.SyncVisible
 	if n.run.w.Choose(4) == 0 {
@@ -296,9 +296,9 @@ func (n *node) failAndDie(only func(path string) bool) {
 		hit := only(path)
 		if hit && n.run.mayStrike() {
 			n.m.ArmCrash(sim.ProcessCrash, 1)
-			// a failed read while a log is opened must not count as the end of the log
+			// A read error while opening a log must not be taken for the end of the log.
 			if n.run.plan.FaultyStarts {
-				n.m.AimFault(sim.FailEIO, sim.OpRead, isIngressLog)
+				n.m.AimFault(sim.FailEIO, sim.OpRead, isWAL)
 				n.m.AimFault(sim.FailEIO, sim.OpRead, isPartitionLog)
 			}
 		}
@@ -306,8 +306,7 @@ func (n *node) failAndDie(only func(path string) bool) {
 	})
 }
 
-// lookupErrors makes the opening of consumer state, or of its directory, fail now and then
-// (COM-47).
+// lookupErrors occasionally fails opens of consumer state or its directory (COM-47).
 func (n *node) lookupErrors() {
 	r := n.run
 	for !r.stopping {
@@ -328,10 +327,52 @@ func (n *node) lookupErrors() {
 	}
 }
 
-// ioError reports whether an error can come from a failing disk. Such errors include errors of
-// checksum and magic: a frame whose sync failed can disappear between two reads of one recovery,
-// when its pages are evicted. The attempt then fails, and the next one finds the end of the log
-// before the frame.
+// ioError reports whether a failing disk can cause err. That includes checksum and magic errors: a
+// frame whose sync failed can vanish between two reads in one recovery if its pages are evicted.
+// That attempt fails, and the next one finds the end of the log before the frame.
 func ioError(err error) bool {
 	return errors.Is(err, syscall.EIO) || errors.Is(err, syscall.ENOSPC) || errors.Is(err, record.ErrChecksum) || errors.Is(err, record.ErrMagic)
+}
+
+// Kinds of files and directories.
+const (
+	kindIngress    = "ingress log"
+	kindAhead      = "consumer.ahead"
+	kindOffset     = "consumer.offset"
+	kindLog        = "partition log"
+	kindDir        = "partition directory"
+	kindCheckpoint = "ingress checkpoint"
+	kindIndex      = "partition index"
+	kindBounds     = "partition bounds"
+	kindMetastore  = "metastore"
+	kindOther      = "other names"
+)
+
+var fileKinds = []string{kindIngress, kindCheckpoint, kindAhead, kindOffset, kindLog, kindIndex, kindBounds, kindDir, kindMetastore, kindOther}
+
+// FileKind classifies a path on a node's disk, such as "partition log". Fault statistics are
+// grouped by it.
+func FileKind(path string) string {
+	base := path[strings.LastIndexByte(path, '/')+1:]
+	switch {
+	case strings.Contains(base, ".wal"): // including the .tmp file for an empty WAL's first segment
+		return kindIngress
+	case strings.Contains(path, "/ingress/") && !strings.HasSuffix(path, "/produce"):
+		return kindCheckpoint
+	case strings.HasPrefix(base, "consumer.ahead"):
+		return kindAhead
+	case strings.HasPrefix(base, "consumer.offset"):
+		return kindOffset
+	case strings.Contains(path, "/topics/") && strings.Contains(base, ".log"):
+		return kindLog
+	case strings.Contains(path, "/topics/") && strings.Contains(base, ".idx"):
+		return kindIndex
+	case strings.Contains(path, "/topics/") && base == segment.BoundsFile:
+		return kindBounds
+	case isPartitionDir(path):
+		return kindDir
+	case strings.Contains(path, "/meta"):
+		return kindMetastore
+	}
+	return kindOther
 }

@@ -11,13 +11,13 @@ import (
 )
 
 var (
-	listed  = regexp.MustCompile(`\[[^\]]*\]`)                     // lists of places or offsets
+	listed  = regexp.MustCompile(`\[[^\]]*\]`)                     // lists of locations or offsets
 	numbers = regexp.MustCompile(`-?\b(0x[0-9a-f]+|\d[\d.a-zµ]*)`) // also durations such as 1m2.5s
 	names   = regexp.MustCompile(`\b(n|topic|key|m)\d+\b|\bp\d{5}\b`)
 )
 
-// Fingerprint names a failure. The same failure in another run has the same name: the invariant and
-// the message, without numbers, names of nodes and topics, and lists. For nil it returns "".
+// Fingerprint identifies a failure across runs. It consists of the invariant and the message, with
+// numbers, lists, and node and topic names removed. It returns "" for nil.
 func Fingerprint(err error) string {
 	if err == nil {
 		return ""
@@ -40,7 +40,7 @@ func Fingerprint(err error) string {
 	return plain(err.Error())
 }
 
-// plain returns the first sentence of a text without the parts that differ between runs.
+// plain returns the first clause of text, without the parts that differ between runs.
 func plain(text string) string {
 	text, _, _ = strings.Cut(text, "\n")
 	text = listed.ReplaceAllString(text, "[…]")

@@ -7,29 +7,29 @@ import (
 	"narad/sim"
 )
 
-// Limits reduce a drawn world, to shrink a failure. Each limit bounds a value of the plan or a
-// number of later events. It changes no choice that was made before it takes effect.
+// Limits scale a run down, for shrinking. Each limit caps a plan value or the number of some event,
+// and changes no choice made before it takes effect. Zero is a real limit unless noted otherwise.
 type Limits struct {
-	// client calls until the traffic ends; topics are created in any case
+	// client calls before the traffic ends; topic creation is not counted
 	Operations int `json:"operations"`
 	// crashes and pauses by the nemesis, and crashes armed for a recovery
 	Strikes    int           `json:"strikes"`
 	Traffic    time.Duration `json:"traffic_ns"`
-	Producers  int           `json:"producers"` // for each node
-	Consumers  int           `json:"consumers"` // for each node
+	Producers  int           `json:"producers"` // per node
+	Consumers  int           `json:"consumers"` // per node
 	Topics     int           `json:"topics"`
-	Partitions int           `json:"partitions"` // for each topic
+	Partitions int           `json:"partitions"` // per topic
 	Size       int           `json:"size"`       // largest payload, in bytes
-	// 0: uniform scheduling, and no task is set aside or held
+	// 0 forces uniform scheduling, with no starved or held tasks
 	Policy int `json:"policy"`
-	// FaultsBelow is the number of file calls that may fail, plus one. Batch is the largest number
-	// of messages that a client sends or requests at once. 0 means no limit.
+	// FaultsBelow is the number of file operations that may fail, plus one. Batch is the maximum
+	// number of messages per client call. For both, 0 means no limit.
 	FaultsBelow int `json:"faults_below,omitempty"`
 	Batch       int `json:"batch,omitempty"`
-	// ScenesBelow is the number of scenes that may follow the traffic, plus one. 0 means no limit.
+	// ScenesBelow is the number of scenarios allowed, plus one. 0 means no limit.
 	ScenesBelow int `json:"scenes_below,omitempty"`
-	// Without lists client calls that are not made, by number. Numbers start at 0 and include the
-	// calls that are left out. A client does not retry such a call.
+	// Without lists the client calls to skip, in ascending order. Calls are numbered from 0,
+	// including skipped ones. Clients do not retry a skipped call.
 	Without []int `json:"without,omitempty"`
 }
 
@@ -59,14 +59,13 @@ func (l *Limits) policy(p sim.Policy) sim.Policy {
 	return p
 }
 
-// used returns the limits that the run reached: with them it would have been the same. policy is
-// the one with which the world was made. The draws of the plan depend on it too, and the plan may
-// change it.
+// used returns the tightest limits that would not have changed the run. policy is the one that the
+// World was created with: plan generation depends on it, and the plan may since have changed it.
 func (r *run) used(policy sim.Policy) Limits {
 	l := Limits{
 		Operations: r.operations, Strikes: r.strikes, Traffic: r.plan.Traffic, Producers: r.plan.Producers, Consumers: r.plan.Consumers,
 		Topics: len(r.plan.Topics), Size: r.plan.Size, FaultsBelow: r.faults + 1, Batch: r.batch,
-		ScenesBelow: r.scenes + 1,
+		ScenesBelow: r.scenarios + 1,
 	}
 	if r.limits != nil {
 		for _, number := range r.limits.Without {
@@ -102,9 +101,9 @@ func (r *run) linger(point string, d time.Duration) {
 
 // mayCall counts a client call and reports whether it may be made. The first call beyond the limit
 // ends the traffic.
-func (r *run) mayCall(name string) answer {
+func (r *run) mayCall(name string) callOutcome {
 	if r.draining {
-		return answered
+		return responded
 	}
 	if r.limits != nil && r.operations >= r.limits.Operations {
 		r.stopping = true
@@ -119,10 +118,10 @@ func (r *run) mayCall(name string) answer {
 			return omitted
 		}
 	}
-	return answered
+	return responded
 }
 
-// CallMade is a client call that [Limits] may leave out.
+// CallMade is a client call that [Limits] may skip.
 type CallMade struct {
 	Number       int
 	Client, Name string
@@ -137,12 +136,12 @@ func (r *run) mayFail() bool {
 	return true
 }
 
-// mayPlay counts a scene that is about to begin, and reports whether it may.
+// mayPlay counts a scenario that is about to begin, and reports whether it may.
 func (r *run) mayPlay() bool {
-	if r.limits != nil && r.limits.ScenesBelow > 0 && r.scenes+1 >= r.limits.ScenesBelow {
+	if r.limits != nil && r.limits.ScenesBelow > 0 && r.scenarios+1 >= r.limits.ScenesBelow {
 		return false
 	}
-	r.scenes++
+	r.scenarios++
 	return true
 }
 
@@ -164,8 +163,8 @@ func (r *run) mayStrike() bool {
 	return true
 }
 
-// pause draws the duration of a pause, at most d. Choice 0 gives the longest pause: zeros then make
-// a calm world, and a loop that only pauses cannot spin at one instant.
+// pause returns a random duration up to d. Choice 0 gives the longest pause, so that all-zero
+// choices produce a calm run and a loop that only pauses cannot spin without advancing time.
 func (r *run) pause(d time.Duration) time.Duration {
 	p := d - r.w.Duration(0, d)
 	if r.plan.Grid > 0 {

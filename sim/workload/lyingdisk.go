@@ -16,12 +16,12 @@ import (
 	"narad/wal"
 )
 
-// This file contains worlds whose disk breaks a rule that the delivery contract relies on. The
-// engine cannot restore the lost data. A node may therefore refuse to start or to open a partition,
-// with a typed error, and the world ends there. Until then everything is checked.
+// This file holds the profiles whose disk violates an assumption of the delivery contract. The
+// engine cannot restore the lost data, so a node may refuse to start or to open a partition, with a
+// typed error. The run ends there; until then everything is checked.
 
-// garbage: a power loss may leave any contents in a sector that had no durable contents before
-// (against rule D5).
+// garbage lets a power loss leave arbitrary bytes in sectors that had no durable contents
+// (violating D5).
 func garbage(w *sim.World, p *plan) {
 	p.Garbage = true
 	p.Size = pick(w, 300, 3000, 20000) // records that span several sectors
@@ -29,9 +29,9 @@ func garbage(w *sim.World, p *plan) {
 	p.Traffic = min(p.Traffic, 20*time.Second)
 }
 
-// lies: the disk acknowledges a write and its sync, and loses the write or puts it elsewhere.
-// Messages may be lost. The guarantees of memory and checksums must still hold: no lease is given
-// twice, no wrong ack is accepted, no invented message is delivered, no task hangs or panics.
+// lies makes the disk acknowledge a write and its sync but lose or misdirect the write. Messages
+// may be lost. The guarantees that rest on memory and checksums must still hold: no double lease,
+// no wrong ack accepted, no invented message, and no hang or panic.
 func lies(w *sim.World, p *plan) {
 	p.Lies = pick(w, 10, 300)
 	p.Evict = pick(w, 1000, 50_000)
@@ -49,8 +49,8 @@ func (p plan) machineFaults() sim.FaultPlan {
 	return sim.FaultPlan{ReadEIO: p.ReadErrors, Only: isPartitionLog}
 }
 
-// isDamage reports whether an error is a typed one about damaged files.
-func isDamage(err error) bool {
+// isCorruption reports whether err is a typed corruption error.
+func isCorruption(err error) bool {
 	return isA[*engine.CorruptError](err) || isA[*wal.CorruptError](err) || isA[*segment.CorruptError](err) || isA[*segment.DamageError](err) ||
 		isA[*metastore.CorruptError](err) || isA[*committer.CorruptError](err) || errors.Is(err, record.ErrChecksum)
 }
@@ -60,9 +60,9 @@ func isA[E error](err error) bool {
 	return errors.As(err, &e)
 }
 
-// conceded ends the world when a typed error reports damaged files, and the disk did damage some.
+// conceded ends the run if err reports corruption and the disk really did cause some.
 func (n *node) conceded(err error) bool {
-	if !n.garbage && !n.run.lied() || !isDamage(err) {
+	if !n.garbage && !n.run.lied() || !isCorruption(err) {
 		return false
 	}
 	n.check.Goal("refused, as a disk broke its rules")
@@ -70,7 +70,7 @@ func (n *node) conceded(err error) bool {
 	return true
 }
 
-// concede ends the world early: after the loss of data the rest cannot be judged.
+// concede ends the run early, because nothing can be checked after data loss.
 func (r *run) concede() {
 	r.over = true
 	r.w.Stop()
@@ -78,7 +78,7 @@ func (r *run) concede() {
 
 var lyingFaults = []sim.Fault{sim.LostWrite, sim.Misdirected, sim.BitRot}
 
-// lieLoop makes the disk lie about drawn kinds of files, and stops the node now and then.
+// lieLoop makes the disk lie about random kinds of files, and occasionally stops the node.
 func (n *node) lieLoop() {
 	r := n.run
 	for !r.stopping {
@@ -123,16 +123,16 @@ func (r *run) lied() bool {
 	return false
 }
 
-// vouched are the invariants that hold on any disk.
-var vouched = []string{"INV-01", "INV-05", "INV-06", "INV-16", "INV-17", "INV-18", "INV-19", "INV-28"}
+// anyDiskInvariants must hold even on a lying disk.
+var anyDiskInvariants = []string{"INV-01", "INV-05", "INV-06", "INV-16", "INV-17", "INV-18", "INV-19", "INV-28"}
 
-// forgive returns the error of a run, or nil when a lying disk excuses it.
-func (r *run) forgive(err error) error {
+// excuse returns err, or nil if a lying disk excuses it.
+func (r *run) excuse(err error) error {
 	var v *model.Violation
 	if !errors.As(err, &v) || !r.lied() {
 		return err
 	}
-	if slices.Contains(vouched, v.Invariant) {
+	if slices.Contains(anyDiskInvariants, v.Invariant) {
 		return err
 	}
 	r.nodes[0].check.Goal("a disk that lied was believed")

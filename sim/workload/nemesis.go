@@ -47,7 +47,7 @@ func (n *node) strike() {
 		n.m.ArmCrash(sim.ProcessCrash, 1+w.Choose(300))
 	case 5:
 		n.m.ArmCrash(sim.PowerFailure, 1+w.Choose(300))
-	case 6, 7: // a count of calls would hardly ever hit a rare window
+	case 6, 7: // counting operations would almost never hit a narrow window
 		n.m.ArmCrashAt(sim.CrashKind(w.Choose(2)), points[w.Choose(len(points))], 1+w.Choose(3))
 	case 8:
 		d := w.Duration(0, 3*time.Second)
@@ -58,12 +58,12 @@ func (n *node) strike() {
 	}
 }
 
-// strikeGently stops the node gracefully, mostly during other work.
+// strikeGently stops the node gracefully, usually in the middle of other work.
 func (n *node) strikeGently() {
 	switch kind := n.run.w.Choose(4); {
 	case kind == 0:
 		n.stopGracefully()
-	case kind == 1: // before the node has made the state after the kill durable
+	case kind == 1: // before the node has synced the state left by the kill
 		n.m.CrashProcess()
 		for n.engine == nil && !n.run.stopping {
 			n.run.e.Sleep(5 * time.Millisecond)
@@ -78,7 +78,7 @@ func (n *node) strikeGently() {
 	}
 }
 
-// stopAmongAcks stops the node during acks. Each of them must be answered (COM-31).
+// stopAmongAcks stops the node while acks are in progress. Each must get a response (COM-31).
 func (n *node) stopAmongAcks() {
 	r := n.run
 	r.linger(ackedPoint, 60*time.Millisecond)
@@ -91,8 +91,8 @@ func (n *node) stopAmongAcks() {
 	r.w.Linger(r.plan.Policy.Linger, r.plan.Policy.LingerFor)
 }
 
-// stopAmongArrivals stops the node while consumers arrive and find no message. A consumer that is
-// in no queue at that instant must learn of the stop too.
+// stopAmongArrivals stops the node while consumers are arriving and finding nothing. A consumer
+// that is not yet queued must also learn about the stop.
 func (n *node) stopAmongArrivals() {
 	r := n.run
 	r.linger(pick(r.w, arrivalPoint, pumpsPoint, "engine: waiter popped, not served"), 60*time.Millisecond)
@@ -129,7 +129,7 @@ func (n *node) stopGracefully() (stopped bool) {
 	outcome := proc.Call("close", n.run.e.Now().Add(time.Minute), func() {
 		if err = n.close(eng); err == nil {
 			n.engine = nil
-			n.check.Stopped() // at this instant: a crash after it finds all data on the disk
+			n.check.Stopped() // from this instant, a crash loses nothing
 		} else if n.troubled && ioError(err) { // Close reports state that it could not make durable
 			n.check.Goal("a stop was not graceful on a failing disk")
 			n.m.CrashProcess()

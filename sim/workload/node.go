@@ -13,7 +13,7 @@ import (
 	"narad/sim/model"
 )
 
-// Phases of a machine, for the counters of crashes by phase.
+// Machine phases, for counting crashes by phase.
 const (
 	phaseDown     = "down"
 	phaseRecovery = "recovery"
@@ -22,31 +22,30 @@ const (
 
 // node is a machine with its engine and its checker.
 type node struct {
-	here  []*ackHere // acks in progress from within the current process
-	run   *run
-	name  string
-	m     *sim.Machine
-	check *check.Node
+	localAcks []*localAck // in-process acks in progress
+	run       *run
+	name      string
+	m         *sim.Machine
+	check     *check.Node
 	membership
 
 	proc    *sim.Process
 	engine  *engine.Engine // nil while the node is down or recovering
 	boots   int
-	stopped bool // set by the story: the supervisor does not restart the node
-	// stopping: a graceful stop is in progress; failing: the disk fails now and then; troubled: the
-	// disk failed in this life.
+	stopped bool // set by run.script to keep the supervisor from restarting the node
+	// stopping: a graceful stop is in progress. failing: disk faults are being injected. troubled:
+	// faults were injected since the last boot.
 	stopping, failing, troubled bool
-	killed                      bool // the last life ended with a process crash
+	killed                      bool // the last process ended in a process crash
 	garbage                     bool // a power loss left garbage in new sectors
-	// the engine reports as few events as in the broker, and only clients check it
-	terse bool
-	// the metastore failed at a change of a topic in this life, and accepts no other until a
-	// restart
+	// the engine emits only the broker's coarse events, so only clients check it
+	blackBox bool
+	// a topic change failed in the metastore, which rejects further changes until a restart
 	changeFailed bool
 	topicsMade   bool // the topics of the plan were seen to exist
 	parked       int  // consumers that only wait
 	topics       topicHistories
-	left         []*left
+	cancelled    []*cancelledConsume
 	calls        int // requests in progress
 	// true time at which the newest request began or ended
 	calledAt env.Instant
@@ -73,7 +72,7 @@ func (r *run) addNode(name string) {
 	r.nodes = append(r.nodes, n)
 }
 
-// newChecker gives the node the checker of an empty disk.
+// newChecker gives the node a fresh checker, for an empty disk.
 func (n *node) newChecker() {
 	r := n.run
 	n.check = check.New(check.Config{
@@ -84,10 +83,10 @@ func (n *node) newChecker() {
 	r.checkers = append(r.checkers, n.check)
 }
 
-// files returns the engine's limit of open descriptors of consumer.ahead.
+// files returns the engine's limit on open consumer.ahead descriptors.
 func files(p plan) int { return cmp.Or(p.Files, 64) }
 
-// rate draws the rate of a machine's clocks.
+// rate picks a machine's clock drift, in parts per million.
 func (r *run) rate() int {
 	if r.plan.Grid > 0 {
 		return 0
@@ -108,13 +107,13 @@ func (n *node) crashed(kind sim.CrashKind, report disk.Report) {
 	n.m.Mark(phaseDown)
 }
 
-// supervise boots the node, and again after each death, until the story takes over.
+// supervise boots the node and reboots it whenever it dies, until run.script takes over.
 func (n *node) supervise() {
 	for !n.stopped {
 		n.boot()
 		proc := n.proc
 		proc.Wait()
-		if n.proc == proc { // the story may have started the next process already
+		if n.proc == proc { // run.script may already have started the next process
 			n.engine = nil
 		}
 		if n.stopped {
@@ -146,11 +145,11 @@ func (n *node) boot() {
 		n.m.ArmCrashAt(sim.PowerFailure, arm, 1)
 	}
 	n.killed = false
-	n.endHere()
+	n.abandonLocalAcks()
 	n.boots++
 	n.stopping, n.troubled, n.changeFailed = false, n.failing, false
 	if n.run.plan.LookupErrors {
-		n.m.ClearFaults() // removes the faults that were armed for the previous life
+		n.m.ClearFaults() // disarm the faults meant for the previous process
 	}
 	n.m.Mark(phaseRecovery)
 	n.proc = n.m.Boot(func(e *env.Env) {
@@ -163,7 +162,7 @@ func (n *node) boot() {
 			return
 		}
 		if err != nil {
-			n.run.fail("INV-02", "%s does not start: %v", n.name, err)
+			n.run.fail("INV-02", "%s failed to start: %v", n.name, err)
 			return
 		}
 		n.engine = eng
@@ -178,7 +177,7 @@ func (n *node) options(e *env.Env) engine.Options {
 		OpenFiles: 16 * p.Files, MaxConsumerFiles: files(p), IdleAfter: p.IdleAfter, ColdRetentionInterval: p.ColdRetention, Codec: p.Codec, CompressionLevel: p.Level,
 		WALPreallocate: p.Preallocate, SharedReads: p.SharedReads, DispatchBytes: p.DispatchBytes, CacheBytes: p.CacheBytes,
 	}
-	if n.terse {
+	if n.blackBox {
 		o.Listener, o.Coarse, o.Tally = func(engine.Event) {}, true, &tally{}
 	} else {
 		o.Listener = n.run.watch.listen(n, n.check.Listen())
@@ -186,27 +185,27 @@ func (n *node) options(e *env.Env) engine.Options {
 	return o
 }
 
-// answer is the result of a request, as its client sees it.
-type answer uint8
+// callOutcome is the result of a request from the client's point of view.
+type callOutcome uint8
 
 const (
-	answered answer = iota // the engine returned; its error has the outcome
-	unsent                 // the node is down: nothing happened
-	unknown                // no answer: it may or may not have happened
-	// the limits leave the call out: nothing happened, and the client does not retry
+	responded callOutcome = iota // the engine returned, possibly with an error
+	unsent                       // the node is down: nothing happened
+	unknown                      // no response: the request may or may not have taken effect
+	// skipped by Limits: nothing happened, and the client does not retry
 	omitted
 )
 
-func (a answer) neverSent() bool { return a == unsent || a == omitted }
+func (a callOutcome) neverSent() bool { return a == unsent || a == omitted }
 
-// call sends a request to the node and waits for the answer until the deadline.
-func (n *node) call(name string, patience time.Duration, fn func(*engine.Engine)) answer {
+// call sends a request to the node and waits up to timeout for the response.
+func (n *node) call(name string, timeout time.Duration, fn func(*engine.Engine)) callOutcome {
 	e, number := n.run.e, noNumber
 	if name != "create topic" {
 		if !n.run.draining {
 			number = n.run.operations
 		}
-		if may := n.run.mayCall(name); may != answered {
+		if may := n.run.mayCall(name); may != responded {
 			return may
 		}
 	}
@@ -219,7 +218,7 @@ func (n *node) call(name string, patience time.Duration, fn func(*engine.Engine)
 	seen := n.run.watch.call(n, name, number)
 	n.calls++
 	n.calledAt = e.Now()
-	outcome := proc.Call(name, e.Now().Add(patience), func() {
+	outcome := proc.Call(name, e.Now().Add(timeout), func() {
 		seen.runs()
 		fn(eng)
 	})
@@ -230,16 +229,16 @@ func (n *node) call(name string, patience time.Duration, fn func(*engine.Engine)
 		return unknown
 	}
 	e.Sleep(n.latency())
-	return answered
+	return responded
 }
 
-// latency draws the travel time of a request or an answer.
+// latency picks a one-way network delay.
 func (n *node) latency() time.Duration { return n.run.duration(0, 2*time.Millisecond) }
 
-// createTopics creates the topics of the plan. It repeats each creation until its success is known.
+// createTopics creates the plan's topics, retrying until each is known to exist.
 func (n *node) createTopics() {
-	if n.run.fleet != nil {
-		return // the story has created them
+	if n.run.cluster != nil {
+		return // clusterRun.script has created them
 	}
 	for _, spec := range n.run.plan.Topics {
 		for !n.createTopic(spec) {
@@ -256,7 +255,7 @@ func (n *node) createTopic(spec engine.TopicSpec) (exists bool) {
 	})
 }
 
-// watch checks now and then that leases end in time (INV-23).
+// watch periodically checks that leases expire on time (INV-23).
 func (n *node) watch() {
 	for !n.run.stopping {
 		n.run.e.Sleep(n.run.plan.every(700 * time.Millisecond))
@@ -267,10 +266,10 @@ func (n *node) watch() {
 	}
 }
 
-// watchQuiet runs, whenever all is at rest, the checks for such an instant (INV-17, INV-18).
+// watchQuiet runs the quiescence checks whenever the node is quiescent (INV-17, INV-18).
 func (n *node) watchQuiet() {
 	every := 37 * time.Millisecond
-	if grid := n.run.plan.Grid; grid > 0 { // in the middle between two instants with events
+	if grid := n.run.plan.Grid; grid > 0 { // halfway between two grid instants
 		n.run.e.Sleep(grid / 2)
 		every = grid
 	}
@@ -283,7 +282,7 @@ func (n *node) watchQuiet() {
 		default:
 			n.check.Quiet(n.proc.Env().Now())
 			n.check.MatchesDisk(n.engine.Describe)
-			n.leftAreGone()
+			n.checkCancelled()
 		}
 	}
 }
@@ -308,10 +307,10 @@ func (n *node) park(eng *engine.Engine) {
 	for range n.parked {
 		n.proc.Env().Go("parked", func() {
 			defer func() { n.parked-- }()
-			q := c.question(3 * time.Second)
+			q := c.newCall(3 * time.Second)
 			q.ask(eng)
 			for _, h := range c.accept(q) {
-				c.settleHere(eng, h)
+				c.ackLocally(eng, h)
 			}
 		})
 	}

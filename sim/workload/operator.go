@@ -8,6 +8,7 @@ import (
 	"github.com/anishathalye/porcupine"
 
 	"narad/engine"
+	"narad/internal/metastore"
 	"narad/sim"
 	"narad/sim/disk"
 	"narad/sim/model"
@@ -17,7 +18,7 @@ import (
 type operator struct {
 	node   *node
 	id     int
-	extras int // number of additional topics made, each with a unique name
+	extras int // number of extra topics created, each with a unique name
 }
 
 // topicHistories are the histories of the topic names of a node.
@@ -39,15 +40,15 @@ func (h *topicHistories) of(name string) *model.TopicHistory {
 	return t
 }
 
-// judge checks the histories with porcupine. It returns how many could not be decided in time.
-func (h *topicHistories) judge(node string) (unknown int, err error) {
+// check checks the histories with porcupine and returns how many checks timed out.
+func (h *topicHistories) check(node string) (unknown int, err error) {
 	for _, name := range h.names {
 		t := h.byName[name]
 		switch porcupine.CheckOperationsTimeout(model.Topic(), t.Operations(), historyBudget) {
 		case porcupine.Unknown:
 			unknown++
 		case porcupine.Illegal:
-			return unknown, model.Violate("INV-02", "%s: the life cycle of topic %s is not legal:\n%v", node, name, t)
+			return unknown, model.Violate("INV-02", "%s: the life cycle of topic %s is not linearizable:\n%v", node, name, t)
 		}
 	}
 	return unknown, nil
@@ -92,7 +93,7 @@ func (n *node) operateLoop() {
 	}
 }
 
-// recreate deletes a topic and creates it again, at once or a little later.
+// recreate deletes a topic and recreates it, immediately or after a delay.
 func (o *operator) recreate(spec engine.TopicSpec) {
 	r := o.node.run
 	o.delete(spec.Name)
@@ -127,14 +128,14 @@ func (o *operator) purge(name string) {
 	})
 }
 
-// purgeWhileAcking acks messages one after the other while their topic is purged, so that the
-// removal meets every step of an ack.
+// purgeWhileAcking acks messages one by one while their topic is purged, so that the purge races
+// with every step of an ack.
 func (o *operator) purgeWhileAcking(topic int) {
 	n, r := o.node, o.node.run
 	c := n.newConsumer(topic)
-	q := c.question(0)
+	q := c.newCall(0)
 	q.count = 20
-	if n.call("consume", time.Minute, q.ask) != answered {
+	if n.call("consume", time.Minute, q.ask) != responded {
 		return
 	}
 	if r.mayLinger() && r.w.Choose(2) == 1 { // S-19
@@ -168,21 +169,22 @@ func (o *operator) get(name string) {
 	})
 }
 
-// alter changes settings. The incarnation stays, so the change is no part of the history. It
-// reports whether the topic has the requested settings, or more partitions than requested.
+// alter changes a topic's settings. The incarnation stays the same, so this is not recorded in the
+// history. It reports whether the topic has the requested settings, or more partitions than
+// requested.
 func (o *operator) alter(name string, patch engine.TopicPatch) bool {
 	n := o.node
 	var err error
 	n.check.Altering(name, patch)
-	life := n.boots
+	boot := n.boots
 	got := n.call("alter topic", time.Minute, func(eng *engine.Engine) {
 		var t engine.Topic
-		if t, err = eng.AlterTopic(name, patch); err == nil && life == n.boots {
+		if t, err = eng.AlterTopic(name, patch); err == nil && boot == n.boots {
 			n.check.Altered(patch, t)
 		}
 	})
-	n.check.AlterEnded(name, got.neverSent() || got == answered && (err == nil || errors.Is(err, engine.ErrInvalid) || errors.Is(err, engine.ErrTopicNotFound)))
-	if got != answered {
+	n.check.AlterEnded(name, got.neverSent() || got == responded && (err == nil || errors.Is(err, engine.ErrInvalid) || errors.Is(err, engine.ErrTopicNotFound)))
+	if got != responded {
 		return false
 	}
 	// the topic already had more partitions
@@ -196,7 +198,7 @@ func (o *operator) alter(name string, patch engine.TopicPatch) bool {
 	return err == nil || shrinks
 }
 
-// caps draws new caps, one of them or both.
+// caps returns a patch that changes one or both caps at random.
 func (o *operator) caps(spec engine.TopicSpec) engine.TopicPatch {
 	w := o.node.run.w
 	inFlight, ahead := 1+w.Choose(1+spec.MaxInFlight), 1+w.Choose(1+spec.MaxAckedAhead)
@@ -213,30 +215,30 @@ func (o *operator) fill(spec engine.TopicSpec, partition int32) {
 
 var topicCalls = [...]string{model.TopicCreate: "create topic", model.TopicGet: "get topic", model.TopicDelete: "delete topic", model.TopicPurge: "purge topic"}
 
-// topicOp sends a request about a topic name and records its outcome in the history. It reports
-// whether the answer is known.
+// topicOp sends a topic request and records it in the history. It reports whether the outcome is
+// known.
 func (n *node) topicOp(client int, name string, op model.TopicOp, fn func(*engine.Engine) (string, error)) bool {
 	r := n.run
-	call, life := int64(r.w.Now()), n.boots
+	call, boot := int64(r.w.Now()), n.boots
 	var id string
 	var err error
 	n.check.Changing(name)
 	got := n.call(topicCalls[op], time.Minute, func(eng *engine.Engine) { id, err = fn(eng) })
 	failed := changeWent
-	if got == answered {
+	if got == responded {
 		failed = n.failedChange(err)
 	}
-	if got == answered && (isUncertain(err) || failed == changeInDoubt) {
+	if got == responded && (isUncertain(err) || failed == changeInDoubt) {
 		got = unknown
 	}
 	ret := int64(r.w.Now())
 	out := model.TopicOutput{ID: id}
 	switch {
-	case got.neverSent(), got == answered && (errors.Is(err, engine.ErrClosed) || refusedLeaderless(err) || failed == changeRefused):
+	case got.neverSent(), got == responded && (errors.Is(err, engine.ErrClosed) || refusedLeaderless(err) || failed == changeRefused):
 		n.check.Changed(name, true)
 		return false
 	case got == unknown: // the change may take effect at the next start
-		if out.Result = model.TopicUnknown; n.boots == life && n.proc.Alive() {
+		if out.Result = model.TopicUnknown; n.boots == boot && n.proc.Alive() {
 			ret = 0
 		}
 		n.check.Changed(name, false)
@@ -277,7 +279,7 @@ func (r *run) isPlanned(name string) bool {
 	return false
 }
 
-// residue checks the files that deleted topics left, some time after the last deletion.
+// residue checks for files left by deleted topics, some time after the last deletion.
 func (r *run) residue() {
 	if r.plan.Churn == 0 {
 		return
@@ -306,4 +308,43 @@ func listTopics(m *sim.Machine) (names []string, err error) {
 		names = append(names, entry.Name)
 	}
 	return names, err
+}
+
+// change is the outcome of a topic change on a failing disk.
+type change uint8
+
+const (
+	changeWent    change = iota // no failure, or one that the disk does not explain
+	changeRefused               // the change was not made
+	changeInDoubt               // the change may have been made
+)
+
+// failedChange classifies the error from a topic change. After a failure with an unknown outcome
+// the metastore rejects further changes until it is reopened, so the node is restarted, as an
+// operator would do.
+func (n *node) failedChange(err error) change {
+	latched := n.changeFailed
+	failed := errors.Is(err, metastore.ErrFailed)
+	n.changeFailed = latched || failed
+	switch {
+	case err == nil || !n.troubled || !ioError(err) && !errors.Is(err, engine.ErrNotPlaced):
+		return changeWent
+	// Concurrent changes get the same error, which does not say which of them was in progress.
+	case failed:
+		if !latched {
+			n.restartLater()
+		}
+		return changeInDoubt
+	}
+	return changeRefused
+}
+
+func (n *node) restartLater() {
+	r, boot := n.run, n.boots
+	r.clients.Go(n.name+" restart", func() {
+		r.e.Sleep(r.pause(2 * time.Second))
+		if n.boots == boot && n.engine != nil && !r.draining {
+			n.m.CrashProcess()
+		}
+	})
 }

@@ -10,14 +10,14 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Worlds set each option of the engine that the broker sets.
+// Runs set each option of the engine that the broker sets.
 func TestWorldsSetTheOptionsOfTheBroker(t *testing.T) {
 	drawn := engineOptions(t, ".")
 	broker := engineOptions(t, "../../cmd/narad")
 	require.Contains(t, broker, "Coarse", "the options of the broker were not found")
-	// no effect in a world: a simulated disk does not report its free space
+	// no effect in a run: a simulated disk does not report its free space
 	delete(broker, "MinFreeBytes")
-	// never true in a world: a simulated call stalls for 3 s at most, which is below the timeout
+	// never true in a run: a simulated call stalls for 3 s at most, which is below the timeout
 	delete(broker, "Stalled")
 	for name := range broker { // order-free: each on its own
 		require.Contains(t, drawn, name, "the broker sets engine.Options.%s, and no world does", name)

@@ -10,71 +10,72 @@ import (
 	"narad/sim/disk"
 )
 
-// plan contains the decisions that a seed makes before the world runs.
+// plan holds the decisions that a seed makes before the simulation starts. docs/simulator.md lists
+// its fields.
 type plan struct {
 	Machines    int
 	Personality disk.Personality
 	Policy      sim.Policy
-	Traffic     time.Duration // duration of clients and faults
-	Interval    time.Duration // D
-	Tick        time.Duration // T, unless D is shorter
+	Traffic     time.Duration // how long clients and faults are active
+	Interval    time.Duration // the commit interval, D
+	Tick        time.Duration // the tick period T, unless D is shorter
 	Segment     int64
 	WALSegment  int64
 	Topics      []engine.TopicSpec
 	Producers   int
 	Consumers   int
-	Think       time.Duration // longest pause of a producer between two messages
-	Size        int           // longest payload
+	Think       time.Duration // maximum pause between a producer's messages
+	Size        int           // maximum payload size, in bytes
 	Crashes     int           // approximate number of crashes, pauses and stops by the nemesis
-	Wait        time.Duration // the longest wait of a consumer
-	Pause       time.Duration // the longest pause of a consumer after an empty answer
+	Wait        time.Duration // maximum consume wait
+	Pause       time.Duration // maximum pause after an empty consume
 	Parked      int           // consumers that only wait
 	Latency     sim.Latency   // of the disk
 	ReadErrors  int           // failing reads of partition logs, in ppm
-	// the longest pause of the operator between two changes of topics; 0: no changes
+	// maximum pause between topic changes; 0 disables them
 	Churn    time.Duration
-	FaultGap time.Duration // the longest time between two periods of disk faults; 0: no faults
+	FaultGap time.Duration // maximum time between disk fault periods; 0 disables them
 	Faults   []int         // indexes into faultKinds
-	Aimed    int           // calls in each period that are chosen to fail, one by one
+	Aimed    int           // individually targeted faults per period
 	// FaultyStarts: faults also happen while the node starts and stops.
 	FaultyStarts bool
-	Files        int // limit of open descriptors of consumer.ahead; 0: plenty
-	// LookupErrors: lookups of consumer state fail now and then.
+	Files        int // limit on open consumer.ahead descriptors; 0: plenty
+	// LookupErrors: consumer state lookups fail occasionally.
 	LookupErrors bool
-	IdleAfter    time.Duration // when unused partitions are closed; 0: the default
+	IdleAfter    time.Duration // idle timeout for partitions; 0: the default
 	Retention    time.Duration // of the topics; 0: none
 	WallJumps    bool
 	// messages of one partition that are acked ahead; 0: no such messages
 	Wide int
 	Gaps bool          // episodes at retention gaps
-	Rot  time.Duration // the longest time between two flipped bits; 0: none
-	// the longest time for which one partition refuses everything; 0: never
+	Rot  time.Duration // maximum time between bit flips; 0 disables them
+	// maximum time for which a partition fails every operation; 0: never
 	Stuck time.Duration
-	// if not empty: the point at which most lives after a crash lose their power
+	// if set, the point at which power is usually lost after a process crash
 	Arm     string
 	Garbage bool // a power loss may leave garbage in new sectors
 	// acknowledged writes that the disk loses, and as many that it misplaces, in ppm
 	Lies int
-	// if not 0: clients act at multiples of it, so that many events happen at once
+	// if not 0, clients act at multiples of it, so that many events coincide
 	Grid        time.Duration
 	Codec       record.Codec // of partition logs
 	Level       record.Level // compression level
 	SharedReads bool         // deliveries share memory with other reads
 	// ColdRetention is the time between two retention checks of closed partitions; 0: the default.
 	ColdRetention time.Duration
-	// limit of messages between the ingress log and the partition logs; 0: the default
+	// limit on bytes in flight between the WAL and the partition logs; 0: the default
 	DispatchBytes int
 	CacheBytes    int64  // cache of partition logs; 0: the default
-	Preallocate   bool   // files of the ingress log
+	Preallocate   bool   // preallocate WAL files
 	Writeback     int    // ppm of writes after which the kernel writes pages back
 	Evict         int    // ppm of reads before which the pages of the file are evicted
-	Flavour       string // the flavour that changed the plan
+	Flavour       string // the profile that adjusted the plan
 	Habits        habits
-	Cluster       *clusterPlan // nil: each node is alone
+	Cluster       *clusterPlan // nil in single-node mode
 }
 
-// habits are the shares, in percent, of the ways in which consumers treat messages. All other
-// messages are acked at once.
+// habits are the percentages with which clients misbehave in each way. All other messages are acked
+// immediately.
 type habits struct {
 	Hold      int // collect a few and ack them in any order
 	Late      int // ack after the lease expired
@@ -85,8 +86,8 @@ type habits struct {
 	Forge     int // first ack with a guessed nonce
 	Pinned    int // of consumers: consume from one partition only
 	Cancel    int // of waits: disconnect early
-	Impatient int // of calls: disconnect before the answer
-	Batch     int // of produces, consumes and acks: many at a time
+	Impatient int // of calls: disconnect before the response
+	Batch     int // of produces, consumes and acks: use a batch
 	Replay    int // of empty consumes: read an old message
 }
 
@@ -96,11 +97,11 @@ func (p plan) String() string {
 		p.Machines, p.Personality, p.Policy, p.Traffic, p.Interval, p.Tick, p.Segment, p.WALSegment, len(p.Topics), p.Producers, p.Consumers, p.Think, p.Size, p.Crashes, p.Grid, p.Flavour, p.Wait, p.Pause, p.Parked, p.ReadErrors, p.Churn, p.IdleAfter, p.FaultGap, p.Files, p.LookupErrors, p.Retention, p.WallJumps, p.Codec, p.Level, p.SharedReads, p.ColdRetention, p.DispatchBytes, p.CacheBytes, p.Preallocate, p.Writeback, p.Evict, p.Rot, p.Faults, p.Aimed, p.FaultyStarts, p.Arm, p.Garbage, p.Lies, p.Stuck, p.Wide, p.Gaps, p.Policy.Linger, p.Habits) + p.Cluster.describe()
 }
 
-// policyOf draws the scheduling of tasks. The policy is needed before the world exists, so it comes
-// from the seed.
+// policyOf derives the scheduling policy directly from the seed, because it is needed before the
+// World exists.
 func policyOf(seed uint64, profile Profile) sim.Policy {
 	if profile == LongProfile {
-		return sim.Policy{Kind: sim.Uniform} // calm: this profile measures the cost of a world
+		return sim.Policy{Kind: sim.Uniform} // this profile measures the simulator's speed
 	}
 	h := seed * 0x9e3779b97f4a7c15
 	h ^= h >> 31
@@ -109,12 +110,11 @@ func policyOf(seed uint64, profile Profile) sim.Policy {
 		p.Kind = sim.Priority
 	}
 	if profile == ClusterProfile && h>>56%3 == 0 {
-		return p // more worlds in which times can be checked
+		return p // more runs in which time bounds can be checked
 	}
 	p.Starve = h>>50%4 == 0
 	if often := h>>52%3 == 0; often || profile == ChurnProfile && h>>50%4 != 1 {
-		// Many short stays: two steps of a request that normally follow at once are then separated
-		// by tens of milliseconds.
+		// Many short delays put tens of milliseconds between steps that normally run back to back.
 		p.Starve, p.Alone, p.StarveGap, p.StarveFor = true, true, 100, 60*time.Millisecond
 	}
 	if h>>44%3 == 0 {
@@ -132,7 +132,7 @@ const primedPoint = "committer: snapshot taken, not written"
 
 const asidePoint = "engine: directory set aside, consumer state not dropped"
 
-// servedPoint is where a parked request has its answer but has not read it.
+// servedPoint is where a parked request has been served but has not read its result.
 const servedPoint = "engine: served, answer not taken"
 
 // arrivalPoint is where a consume has found no message and is about to park.
@@ -143,12 +143,12 @@ const ackedPoint = "engine: acked, not reported"
 
 const idlePoint = "engine: idle partition closed, not forgotten"
 
-// lifecyclePoints are points at which the end of an incarnation, or of a log, may meet a task.
+// lifecyclePoints are where a task can race with the end of an incarnation or a log.
 var lifecyclePoints = []string{
 	"engine: acked, not reported",
 	"engine: log resolved, nothing reserved",
 	"engine: reserved, not read",
-	// three times, because a creation loses its race most rarely here
+	// listed three times because this race is the rarest
 	"engine: consumer state read, lease table not stored",
 	"engine: consumer state read, lease table not stored",
 	"engine: consumer state read, lease table not stored",
@@ -157,11 +157,11 @@ var lifecyclePoints = []string{
 	asidePoint, asidePoint, asidePoint,
 }
 
-// lingerAt are the points at which a world may hold tasks: another task must do no harm there.
+// lingerAt are the points at which a run may hold tasks, to check that concurrent tasks do no harm.
 var lingerAt = []string{
 	arrivalPoint,
 	"engine: waiter popped, not served",
-	// several times, because errors here show most rarely
+	// listed several times because bugs here show up least often
 	pumpsPoint, pumpsPoint, pumpsPoint, pumpsPoint, pumpsPoint,
 	servedPoint,
 	"engine: reserved, not read",
@@ -177,10 +177,10 @@ func starve(p sim.Policy) time.Duration {
 	if !p.Starve && p.Linger == "" {
 		return 0
 	}
-	return 2 * time.Second // the same task may be set aside repeatedly
+	return 2 * time.Second // the same task may be starved repeatedly
 }
 
-// drawPlan draws the plan of a world without a flavour.
+// drawPlan generates the base plan, which a profile then adjusts.
 func drawPlan(w *sim.World, policy sim.Policy) plan {
 	p := plan{
 		Machines:    1,
@@ -223,13 +223,13 @@ func drawPlan(w *sim.World, policy sim.Policy) plan {
 			MaxAckedAhead: pick(w, 1024, 1024, 16, 3),
 		})
 	}
-	if w.Choose(10) == 9 { // the engine scans topics with many partitions in another way
+	if w.Choose(10) == 9 { // the engine scans topics with many partitions differently
 		p.Topics[0].Partitions = manyPartitions + 1 + w.Choose(8)
 	}
 	return p
 }
 
-// calmPlan returns a fixed, busy and long world. It measures the real time that a node needs.
+// calmPlan returns a fixed, long and busy plan for measuring the simulator's speed.
 func calmPlan(traffic time.Duration) plan {
 	return plan{
 		Machines: 3, Traffic: traffic, Interval: time.Second, Tick: 100 * time.Millisecond, Segment: 64 << 20, WALSegment: 64 << 20,

@@ -2,11 +2,11 @@ package workload
 
 import "slices"
 
-// Points lists the named points of production code (env.Env.Point): places where the scheduler may
-// run other tasks and a crash may happen. A test compares the list with the source.
+// Points lists the named points in production code (env.Env.Point), where the scheduler may preempt
+// a task or inject a crash. A test compares the list with the source.
 func Points() []string { return slices.Concat(points, clusterPoints) }
 
-// clusterPoints are the points that only the worlds of a cluster pass.
+// clusterPoints are only reached by cluster runs.
 var clusterPoints = []string{
 	"consume: wait over, still in the lobby",
 	"engine: partitions closed, directories not arranged",
@@ -67,10 +67,10 @@ var points = []string{
 	"wal: torn tail cut, not synced",
 }
 
-// Beyond explains why no world of one node passes a point. It returns "" when some world can.
+// Beyond explains why the node profile cannot reach a point, or returns "" if it can.
 func Beyond(point string) string {
 	if slices.Contains(clusterPoints, point) {
-		return "only in the profile cluster"
+		return "cluster profile only"
 	}
 	return beyond[point]
 }

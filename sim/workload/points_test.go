@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// The list of points equals that of the source. An unlisted point would not be missed when no world
+// The list of points equals that of the source. An unlisted point would not be missed when no run
 // passes it.
 func TestPointsAreListed(t *testing.T) {
 	call := regexp.MustCompile(`\.Point\("([^"]+)"\)`)
@@ -48,7 +48,7 @@ func TestPointsAreListed(t *testing.T) {
 	}
 }
 
-// The worlds made for it pass every point. Other tasks run there, and crashes happen there.
+// The runs made for it pass every point. Other tasks run there, and crashes happen there.
 func TestPointsArePassed(t *testing.T) {
 	passed := map[string]int64{}
 	cut := 0

@@ -9,8 +9,8 @@ import (
 	"narad/sim/check"
 )
 
-// produceLoop sends messages until the traffic ends: single ones or batches, some with keys, some
-// to an explicit partition. It retries when it gets no answer.
+// produceLoop sends single messages and batches until the traffic ends, some keyed and some to an
+// explicit partition.
 func (n *node) produceLoop() {
 	r := n.run
 	n.createTopics()
@@ -42,17 +42,17 @@ func (n *node) newMessage(spec engine.TopicSpec) (id int, m engine.Message) {
 	return id, m
 }
 
-// produce sends messages of one topic, up to three times when no answer came.
+// produce sends messages to one topic, making up to three attempts.
 func (n *node) produce(ids []int, messages []engine.Message) {
 	r := n.run
 	for attempt := 0; attempt < 3 && !r.stopping; {
 		var err error
-		var life int
+		var boot int
 		n := n.next()
 		checker := n.check
-		patience := 20 * time.Second
+		timeout := 20 * time.Second
 		if percent(r.w, r.plan.Habits.Impatient) {
-			patience = r.duration(0, 5*time.Millisecond)
+			timeout = r.duration(0, 5*time.Millisecond)
 		}
 		for i, id := range ids {
 			r.messages.Addressed(id, n.address(messages[i]))
@@ -60,8 +60,8 @@ func (n *node) produce(ids []int, messages []engine.Message) {
 		}
 		asked := r.e.Now()
 		r.watch.produces(r, ids)
-		switch n.call("produce", patience, func(eng *engine.Engine) {
-			checker, life = n.check, n.check.Life()
+		switch n.call("produce", timeout, func(eng *engine.Engine) {
+			checker, boot = n.check, n.check.Life()
 			if err = n.accept(eng, ids, messages); err == nil {
 				n.check.AcceptedAs(messages[0].Topic, ids)
 			}
@@ -83,13 +83,13 @@ func (n *node) produce(ids []int, messages []engine.Message) {
 		}
 		switch {
 		case err == nil:
-			for _, id := range ids { // WAL-13: one answer covers all messages
+			for _, id := range ids { // WAL-13: one response covers all messages
 				r.messages.Accepted(id)
 			}
 			return
 		case errors.Is(err, engine.ErrClosed):
 			r.e.Sleep(r.pause(200 * time.Millisecond))
-		case isUnavailable(err) && r.fleet.explains(n, err, asked):
+		case isUnavailable(err) && r.cluster.explains(n, err, asked):
 			for _, id := range ids {
 				r.messages.Unsent(id)
 			}
@@ -104,12 +104,12 @@ func (n *node) produce(ids []int, messages []engine.Message) {
 		case errors.Is(err, engine.ErrTopicNotFound):
 			r.fail("INV-02", "%s: topic %s is gone: %v", n.name, messages[0].Topic, err)
 			return
-		case errors.Is(err, engine.ErrProduceFailed) && checker.LatchedIn(life):
+		case errors.Is(err, engine.ErrProduceFailed) && checker.LatchedIn(boot):
 			// ambiguous (WAL-09, WAL-11)
 			attempt++
 			r.e.Sleep(r.pause(200 * time.Millisecond))
-		// the engine took the messages back, and a power loss may undo that
-		case errors.Is(err, engine.ErrDiskFull) && (r.plan.FaultGap > 0 || r.fleet != nil && r.fleet.diskFailed):
+		// The engine rolled the messages back, but a power loss may undo the rollback.
+		case errors.Is(err, engine.ErrDiskFull) && (r.plan.FaultGap > 0 || r.cluster != nil && r.cluster.diskFailed):
 			attempt++
 			r.e.Sleep(r.pause(200 * time.Millisecond))
 		default:
@@ -119,8 +119,8 @@ func (n *node) produce(ids []int, messages []engine.Message) {
 	}
 }
 
-// grownMost is the largest number of partitions that an operator adds to a topic.
-const grownMost = 2
+// maxAddedPartitions is the most partitions that an operator adds to a topic.
+const maxAddedPartitions = 2
 
 // address returns the partitions in which a message may arrive.
 func (n *node) address(m engine.Message) check.Address {
@@ -131,7 +131,7 @@ func (n *node) address(m engine.Message) check.Address {
 		}
 	}
 	if a.Most > 0 && n.run.plan.Churn > 0 {
-		a.Most += grownMost
+		a.Most += maxAddedPartitions
 	}
 	return a
 }

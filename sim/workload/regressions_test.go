@@ -10,7 +10,7 @@ import (
 	"narad/sim/workload"
 )
 
-// Every world that once failed must pass now.
+// Every run that once failed must pass now.
 func TestRegressions(t *testing.T) {
 	plans, err := filepath.Glob("testdata/regressions/*.json")
 	require.NoError(t, err)

@@ -8,8 +8,8 @@ import (
 	"narad/sim"
 )
 
-// shortRetention has hours of sparse traffic under a retention of one hour. Consumers stay away
-// until they fall behind, and in some worlds the wall clock jumps.
+// shortRetention runs hours of sparse traffic with a one-hour retention. Consumers stay away until
+// they fall behind, and in some runs the wall clock jumps.
 func shortRetention(w *sim.World, p *plan) {
 	p.Tick = 100 * time.Millisecond // shorter ticks over hours would be slow to simulate
 	p.Retention = time.Hour
@@ -32,8 +32,8 @@ func shortRetention(w *sim.World, p *plan) {
 	}
 }
 
-// retentionGap has quiet hours with a few episodes. In an episode several consumers arrive at once
-// at a partition whose oldest messages retention has removed, or whose topic is being purged.
+// retentionGap runs quiet hours with a few episodes, in which several consumers arrive together at
+// a partition whose oldest messages have expired or whose topic is being purged.
 func retentionGap(w *sim.World, p *plan) {
 	p.Retention = time.Hour
 	p.Gaps = true
@@ -60,8 +60,8 @@ func retentionGap(w *sim.World, p *plan) {
 	p.Policy.LingerFor = pick(w, 60*time.Millisecond, 400*time.Millisecond)
 }
 
-// gapLoop starts the episodes. Retention has removed the backlog of an hour, and several consumers
-// fetch the rest, while the topic is purged, a crash happens, or nothing else.
+// gapLoop starts the episodes. Retention has removed an hour's backlog, and several consumers fetch
+// the rest, possibly during a purge or a crash.
 func (n *node) gapLoop() {
 	r := n.run
 	o := &operator{node: n}
@@ -82,7 +82,7 @@ func (n *node) gapLoop() {
 			r.clients.Go(n.name+" purger", func() { o.purge(spec.Name) })
 			r.e.Sleep(pick(r.w, 0, r.duration(0, 5*time.Millisecond), r.duration(0, 60*time.Millisecond)))
 		}
-		for range 6 { // these consumers meet the new incarnation
+		for range 6 { // these consumers race with the new incarnation
 			r.e.Sleep(r.duration(0, 60*time.Millisecond))
 			n.call("rush", time.Minute, func(eng *engine.Engine) { n.rush(eng, topic) })
 		}
@@ -102,7 +102,7 @@ func (n *node) backlog(spec engine.TopicSpec) {
 	n.run.e.Sleep(100 * time.Millisecond)
 }
 
-// rushLoop sends several consumers at the same instant, so that they meet at a retention gap.
+// rushLoop starts several consumers at the same instant, so that they race at a retention gap.
 func (n *node) rushLoop() {
 	r := n.run
 	n.createTopics()
@@ -118,10 +118,10 @@ func (n *node) rush(eng *engine.Engine, topic int) {
 	c.partition = int32(r.w.Choose(c.spec.Partitions))
 	for range 2 + r.w.Choose(4) {
 		n.proc.Env().Go("rush", func() {
-			q := c.question(0)
+			q := c.newCall(0)
 			q.ask(eng)
 			for _, h := range c.accept(q) {
-				c.settleHere(eng, h)
+				c.ackLocally(eng, h)
 			}
 		})
 	}
@@ -141,7 +141,7 @@ func (n *node) clockLoop() {
 	}
 }
 
-// watchAges checks now and then that no message is too old (INV-29).
+// watchAges checks periodically that no message is too old (INV-29).
 func (n *node) watchAges() {
 	for !n.run.stopping {
 		n.run.e.Sleep(2 * time.Minute)
@@ -149,7 +149,7 @@ func (n *node) watchAges() {
 	}
 }
 
-// watchIdle checks now and then that unused partitions are closed (INV-32).
+// watchIdle checks periodically that unused partitions are closed (INV-32).
 func (n *node) watchIdle() {
 	for !n.run.stopping {
 		n.run.e.Sleep(20 * time.Second)
@@ -171,7 +171,7 @@ func (n *node) readLoop() {
 	}
 }
 
-// tuneLoop alters the retention of a topic once or twice, in some worlds.
+// tuneLoop alters the retention of a topic once or twice, in some runs.
 func (n *node) tuneLoop() {
 	r := n.run
 	if r.w.Choose(2) == 0 {
@@ -189,7 +189,7 @@ func (n *node) tuneLoop() {
 	}
 }
 
-// every lengthens the pauses between periodic checks in a world of hours.
+// every stretches the interval of a periodic check in runs that last hours.
 func (p *plan) every(d time.Duration) time.Duration {
 	if p.Retention >= time.Hour {
 		return 300 * d
@@ -204,8 +204,8 @@ func (r *run) nap(d time.Duration) {
 	}
 }
 
-// drainLimit returns the longest allowed drain for so many messages, all of which may have come
-// back after a crash. In a world of hours leases last longer.
+// drainLimit returns the drain timeout for this many messages, all of which may need redelivery
+// after a crash. Runs with retention get longer, because their leases are longer.
 func (r *run) drainLimit(messages int) time.Duration {
-	return drainLimit + 2*r.plan.Retention + time.Duration(messages)*drainedIn
+	return drainLimit + 2*r.plan.Retention + time.Duration(messages)*drainPerMessage
 }

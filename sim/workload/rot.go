@@ -14,7 +14,7 @@ import (
 	"narad/sim/disk"
 )
 
-// rot flips a bit of a stored frame now and then, for good. Only the messages of that frame may be
+// rot occasionally flips a bit in a stored frame, permanently. Only that frame's messages may be
 // lost (LOG-11, LOG-12).
 func rot(w *sim.World, p *plan) {
 	p.Rot = pick(w, 300*time.Millisecond, time.Second, 3*time.Second)
@@ -38,7 +38,7 @@ func rot(w *sim.World, p *plan) {
 		for i := range p.Topics {
 			p.Topics[i].Visibility = 500 * time.Millisecond
 		}
-	case 1: // a damaged message withholds others, for which consumers wait
+	case 1: // a corrupt message blocks others that consumers are waiting for
 		p.Consumers, p.Wait, p.Pause = 5, 4*time.Second, 20*time.Millisecond
 		p.Policy.Linger, p.Policy.LingerFor = "engine: reserved, not read", 60*time.Millisecond
 		p.Habits.Hold, p.Habits.Late = 0, 0
@@ -71,9 +71,9 @@ type storedFrame struct {
 	ids      []int // the messages in it
 }
 
-// rotOne damages one frame of a partition with an unsettled message. It spares the newest confirmed
-// frame and everything after it. A power loss may leave that frame as the last one, and damage to
-// its lengths would look like a torn write.
+// rotOne corrupts a frame that holds an unsettled message. It spares the newest confirmed frame and
+// everything after it: a power loss could make that the last frame, and a corrupt length would then
+// look like a torn write.
 func (n *node) rotOne(key engine.Key) {
 	r := n.run
 	frames, err := framesOf(n.m.Disk(), key)
@@ -101,7 +101,7 @@ func (n *node) rotOne(key engine.Key) {
 	bit := f.at*8 + int64(r.w.Choose(int(f.size)*8))
 	n.m.Rot(f.path, f.file, bit)
 	if r.w.Logging() {
-		r.w.Logf("%s: bit %d of %s turns over, in the frame of offsets [%d,+%d)", n.name, bit, f.path, f.base, len(f.ids))
+		r.w.Logf("%s: bit %d of %s flips, in the frame for offsets [%d,+%d)", n.name, bit, f.path, f.base, len(f.ids))
 	}
 }
 

@@ -12,33 +12,33 @@ import (
 	"narad/sim/model"
 )
 
-// Profile is a kind of world.
+// Profile names a workload: the kind of traffic and faults that a run emphasizes.
 type Profile string
 
 // The profiles.
 const (
-	// one node; everything is drawn, and the flavours below are mixed in
+	// one node, with a random plan that usually mixes in one of the profiles below
 	NodeProfile Profile = "node"
-	// three nodes, ten calm minutes: measures simulated against real time
+	// three independent nodes for ten calm minutes, to measure simulation speed
 	LongProfile      Profile = "long"
 	CancelProfile    Profile = "cancel"    // consumers that leave early
-	PinnedProfile    Profile = "pinned"    // consumers of one partition beside consumers of all
+	PinnedProfile    Profile = "pinned"    // pinned and topic-wide consumers together
 	SparseProfile    Profile = "sparse"    // seconds between messages
 	CapsProfile      Profile = "caps"      // caps that withhold messages most of the time
-	SlowDiskProfile  Profile = "slowdisk"  // slow and hanging calls
-	ReadErrorProfile Profile = "readerror" // reads of partition logs that fail now and then
+	SlowDiskProfile  Profile = "slowdisk"  // slow and stalled file operations
+	ReadErrorProfile Profile = "readerror" // transient read errors in partition logs
 	LockstepProfile  Profile = "lockstep"  // everything happens at whole milliseconds
 	BigProfile       Profile = "big"       // messages of up to 1 MiB
-	DiskFaultProfile Profile = "diskfault" // writes and syncs that fail for a while
-	FewFilesProfile  Profile = "fewfiles"  // many partitions, few descriptors, lookups that fail
+	DiskFaultProfile Profile = "diskfault" // periods of failing writes and syncs
+	FewFilesProfile  Profile = "fewfiles"  // many partitions, few descriptors, failing lookups
 	ChurnProfile     Profile = "churn"     // topics that are deleted, recreated, purged and altered
-	RetentionProfile Profile = "retention" // hours under a retention of one hour
+	RetentionProfile Profile = "retention" // hours of traffic with a one-hour retention
 	ParkedProfile    Profile = "parked"    // ten thousand parked consumers
-	// consumers that meet at gaps left by retention, while topics are purged
+	// consumers that race at retention gaps while topics are purged
 	GapProfile  Profile = "gap"
 	WideProfile Profile = "wide" // thousands of messages acked ahead
-	RotProfile  Profile = "rot"  // bits of stored frames that flip
-	// one partition that refuses everything for a long time, beside healthy ones
+	RotProfile  Profile = "rot"  // bit flips in stored frames
+	// one partition that fails every operation for a long time, next to healthy ones
 	StuckProfile   Profile = "stuck"
 	GarbageProfile Profile = "garbage" // power losses that leave garbage in new sectors
 	// a disk that loses or misplaces acknowledged writes, or flips bits
@@ -48,41 +48,41 @@ const (
 // Profiles lists all profiles.
 func Profiles() []Profile {
 	list := []Profile{NodeProfile, LongProfile}
-	for _, f := range flavours {
+	for _, f := range profileSpecs {
 		list = append(list, f.profile)
 	}
 	return list
 }
 
-// Options select the world to run.
+// Options configure a run. The zero value runs seed 0 of NodeProfile.
 type Options struct {
 	Seed    uint64
 	Profile Profile  // default NodeProfile
 	Choices []uint32 // if not nil, the choices to replay instead of the seed's
-	// if not 0, the seed of the choices past the end of Choices, instead of zeros
+	// if not 0, seeds the choices past the end of Choices, which are otherwise zero
 	Tail     uint64
 	Limits   *Limits   // nil: none
 	MaxSteps int64     // if not 0, fail with sim.ErrSteps after this many steps
 	Watch    *Watch    // nil: no observer
-	Log      io.Writer // readable event log; nil: none
-	Record   bool      // keep the choices in the result
+	Log      io.Writer // receives a human-readable event log; may be nil
+	Record   bool      // keep the choices and client calls in the result
 }
 
-// Result is the result of a run.
+// Result is the outcome of a run, with its statistics.
 type Result struct {
 	Seed      uint64
-	Err       error // nil: no violation
-	Plan      string
-	Hash      uint64
-	Diverged  bool // with Campaign.Twice: the second run had another hash
-	Choices   []uint32
+	Err       error    // the first violation, or nil
+	Plan      string   // human-readable description
+	Hash      uint64   // trace hash; equal for identical runs
+	Diverged  bool     // with Campaign.Twice: the second run had a different hash
+	Choices   []uint32 // with Options.Record
 	Simulated time.Duration
-	Real      time.Duration
+	Real      time.Duration // wall-clock time; set by Campaign, not by Run
 	Stats     sim.Stats
-	Used      Limits     // the limits that the run reached; they would not have changed it
+	Used      Limits     // the tightest limits that would not have changed the run
 	Calls     []CallMade // the client calls of the traffic, with Options.Record
 
-	PlanChoices int // how many of the first choices determined the plan
+	PlanChoices int // number of leading choices that determined the plan
 	Operations  int // client requests that reached a node, including those of the drain
 	Goals       map[string]int
 	Causes      map[string]int // redeliveries by their cause
@@ -90,28 +90,28 @@ type Result struct {
 	Tried, Accepted, Acked, Delivered int
 	Leases, Commits, Quiets           int
 	GracefulStops                     int
-	Corrupt                           int // records skipped because the disk had damaged them
+	Corrupt                           int // records skipped as corrupt
 	RecoveryCrashes                   int
 	Histories, UnknownHistories       int
 
-	// the world ended early because its disk broke a rule that the delivery contract relies on
+	// the run ended early because its disk violated an assumption of the delivery contract
 	Conceded bool
 }
 
-// run is the state of one world.
+// run is the state of one simulation.
 type run struct {
 	w        *sim.World
-	e        *env.Env // the outer world
+	e        *env.Env // the environment outside the simulated machines
 	plan     plan
 	messages *check.Messages
 	nodes    []*node
-	fleet    *fleet        // nil: each node is alone
+	cluster  *clusterRun   // nil in single-node mode
 	checkers []*check.Node // of all volumes that ever existed
 	verdict  check.Verdict
 	stopping bool // the traffic has ended
 	draining bool // the faults have ended
 	drained  bool // no message is left
-	over     bool // the world ended early, see concede
+	over     bool // the run ended early, see concede
 	clients  *env.Group
 	stops    int
 	crashes  int
@@ -127,24 +127,26 @@ type run struct {
 	record     bool
 	calls      []CallMade
 	strikes    int
-	scenes     int
-	lingered   bool // a task other than the policy asked to hold tasks at a point
+	scenarios  int
+	lingered   bool // something other than the policy asked to hold tasks at a point
 }
 
 // drainLimit bounds the drain (the horizon H of docs/requirements.md, with room for slow simulated
 // disks).
 const drainLimit = 3 * time.Minute
 
-// drainedIn is the additional time of the drain for each message, when there are many.
-const drainedIn = 20 * time.Millisecond
+// drainPerMessage extends the drain limit for each message.
+const drainPerMessage = 20 * time.Millisecond
 
-// mostMessages is more than the messages of any world.
-const mostMessages = 50_000
+// maxMessages is an upper bound on the messages in any run.
+const maxMessages = 50_000
 
 // historyBudget bounds the porcupine check of one stored copy.
 const historyBudget = 2 * time.Second
 
-// Run runs one world to its end.
+// Run simulates one run to completion and reports any violation in Result.Err. Runs are independent
+// of each other, so Run may be called concurrently, provided that the calls do not share a Watch or
+// Log.
 func Run(o Options) Result {
 	policy := o.Limits.policy(policyOf(o.Seed, o.Profile))
 	so := sim.Options{Seed: o.Seed, Choices: o.Choices, Record: o.Record, Log: o.Log, Policy: policy, FileKind: FileKind, Trace: o.Watch.trace(), MaxSteps: o.MaxSteps}
@@ -158,7 +160,7 @@ func Run(o Options) Result {
 	if o.Profile == LongProfile {
 		r.plan = calmPlan(10 * time.Minute)
 	} else {
-		r.plan = flavoured(w, o.Seed, policy, cmp.Or(o.Profile, NodeProfile))
+		r.plan = planFor(w, o.Seed, policy, cmp.Or(o.Profile, NodeProfile))
 	}
 	r.plan = o.Limits.cut(r.plan)
 	w.Linger(r.plan.Policy.Linger, r.plan.Policy.LingerFor)
@@ -167,13 +169,13 @@ func Run(o Options) Result {
 	if w.Logging() {
 		w.Logf("seed %d: %v", o.Seed, r.plan)
 	}
-	res := r.result(o, r.forgive(r.drive()))
+	res := r.result(o, r.excuse(r.drive()))
 	res.Used, res.PlanChoices, res.Operations, res.Calls = r.used(policy), r.planned, r.requests, r.calls
 	r.watch.done(res)
 	return res
 }
 
-// drive runs the world and then makes the checks that need its end.
+// drive runs the simulation and then the final checks.
 func (r *run) drive() error {
 	r.clients = r.e.NewGroup()
 	for i := range r.plan.Machines {
@@ -182,15 +184,15 @@ func (r *run) drive() error {
 	if r.plan.Cluster != nil {
 		return r.driveCluster()
 	}
-	r.w.Go("story", r.story)
-	if err := r.w.Run(r.watch.limit(r.plan.Traffic + 3*r.plan.Retention + 2*r.drainLimit(mostMessages) + sceneTime)); err != nil || r.over {
+	r.w.Go("story", r.script)
+	if err := r.w.Run(r.watch.limit(r.plan.Traffic + 3*r.plan.Retention + 2*r.drainLimit(maxMessages) + scenarioTime)); err != nil || r.over {
 		return err
 	}
-	if err := r.judgeCopies(); err != nil {
+	if err := r.checkCopies(); err != nil {
 		return err
 	}
 	for _, n := range r.nodes {
-		unknown, err := n.topics.judge(n.name)
+		unknown, err := n.topics.check(n.name)
 		if err != nil {
 			return err
 		}
@@ -205,8 +207,8 @@ func (r *run) drive() error {
 	return r.messages.Copies()
 }
 
-// judgeCopies checks the history of each stored copy.
-func (r *run) judgeCopies() error {
+// checkCopies checks the history of each stored copy.
+func (r *run) checkCopies() error {
 	for _, c := range r.checkers {
 		v := c.Histories(historyBudget)
 		if v.Illegal != nil {
@@ -218,8 +220,8 @@ func (r *run) judgeCopies() error {
 	return nil
 }
 
-// story is the course of a world.
-func (r *run) story() {
+// script starts the tasks and takes the run through its phases.
+func (r *run) script() {
 	for _, n := range r.nodes {
 		r.w.Go(n.name+" supervisor", n.supervise)
 		r.clients.Go(n.name+" nemesis", n.nemesis)
@@ -288,7 +290,7 @@ func (r *run) story() {
 	r.residue()
 	r.restartQuietly()
 	for _, n := range r.nodes {
-		n.playScene()
+		n.playScenario()
 	}
 	r.w.Stop()
 }
@@ -317,7 +319,7 @@ func (r *run) result(o Options, err error) Result {
 	return res
 }
 
-// duration draws the duration of a client's action.
+// duration picks a duration for a client action.
 func (r *run) duration(from, to time.Duration) time.Duration {
 	d := r.w.Duration(from, to)
 	if r.plan.Grid > 0 {
@@ -326,7 +328,7 @@ func (r *run) duration(from, to time.Duration) time.Duration {
 	return d
 }
 
-// fail ends the world with a violation.
+// fail ends the run with a violation.
 func (r *run) fail(invariant, format string, args ...any) {
 	r.w.Fail(model.Violate(invariant, format, args...))
 }

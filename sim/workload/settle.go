@@ -12,14 +12,14 @@ import (
 	"narad/sim/model"
 )
 
-// treat handles a message by a drawn habit.
-func (c *consumer) treat(h held) {
+// handle processes a message according to a randomly chosen habit.
+func (c *consumer) handle(h held) {
 	r := c.node.run
 	habit := r.plan.Habits
-	dice := r.w.Choose(100)
+	roll := r.w.Choose(100)
 	under := func(share int) bool {
-		dice -= share
-		return dice < 0
+		roll -= share
+		return roll < 0
 	}
 	switch {
 	case under(habit.Hold):
@@ -79,7 +79,7 @@ func (c *consumer) ackHeld() {
 
 func (c *consumer) ack(h held) { c.settle(h, model.OpAck, queue.Ack) }
 
-// settle acks, extends or nacks a message, and records the answer in its history.
+// settle acks, extends or nacks a message, and records the response in its history.
 func (c *consumer) settle(h held, op model.CopyOp, do func(queue, string, inflight.Handle) error) {
 	c.settleAll([]held{h}, op, func(eng queue, topic string, handles []inflight.Handle) []error {
 		return []error{do(eng, topic, handles[0])}
@@ -105,13 +105,13 @@ func (c *consumer) settleAll(hs []held, op model.CopyOp, do func(queue, string, 
 		}
 	}
 	var errs []error
-	life := n.boots
+	boot := n.boots
 	got := n.call("settle", 20*time.Second, func(eng *engine.Engine) {
 		end := n.inBudget(c.spec.Name)
 		errs = do(n.front(eng), c.spec.Name, handles)
 		end()
 		for i, err := range errs {
-			if err == nil && op == model.OpAck && life == n.boots {
+			if err == nil && op == model.OpAck && boot == n.boots {
 				n.check.AckReturned(c.spec.Name, handles[i])
 			}
 		}
@@ -119,19 +119,19 @@ func (c *consumer) settleAll(hs []held, op model.CopyOp, do func(queue, string, 
 	ret := int64(r.w.Now())
 	for i, h := range hs {
 		var err error
-		if got == answered {
+		if got == responded {
 			err = errs[i]
 		}
 		c.settled(h, op, got, err, call, ret)
 	}
 }
 
-// settled records the answer for one handle in the history.
-func (c *consumer) settled(h held, op model.CopyOp, got answer, err error, call, ret int64) {
+// settled records one handle's outcome in the history.
+func (c *consumer) settled(h held, op model.CopyOp, got callOutcome, err error, call, ret int64) {
 	n, r := c.node, c.node.run
 	var out model.CopyOutput
 	switch {
-	case got.neverSent(), got == answered && errors.Is(err, engine.ErrClosed):
+	case got.neverSent(), got == responded && errors.Is(err, engine.ErrClosed):
 		return // the operation certainly did not happen
 	case got == unknown:
 		out = model.Unknown
@@ -140,14 +140,14 @@ func (c *consumer) settled(h held, op model.CopyOp, got answer, err error, call,
 		out = model.Gone
 	case errors.Is(err, engine.ErrLeaseGone):
 		out = model.Gone
-	case r.fleet.explains(n, err, env.Instant(call)):
+	case r.cluster.explains(n, err, env.Instant(call)):
 		if out = model.Unknown; isUnavailable(err) {
 			return // a history that needs this operation is illegal (INV-27)
 		}
 	case err != nil && n.troubled && ioError(err): // the partition could not be opened
 		out = model.Unknown
 	case err != nil:
-		r.fail("API-04", "%s: settle answered %v", n.name, err)
+		r.fail("API-04", "%s: settle returned %v", n.name, err)
 		return
 	}
 	n.check.Client(c.id, c.spec.Name, h.handle, op, call, ret, out)
@@ -156,34 +156,35 @@ func (c *consumer) settled(h held, op model.CopyOp, got answer, err error, call,
 	}
 }
 
-// ackHere is an ack in progress from within the process.
-type ackHere struct {
+// localAck is an in-process ack in progress.
+type localAck struct {
 	consumer *consumer
 	held     held
 	call     int64
 }
 
-// settleHere acks from within the process. When the process dies first, the outcome is unknown.
-func (c *consumer) settleHere(eng *engine.Engine, h held) {
+// ackLocally acks from inside the node's process. If the process dies first, the outcome is
+// unknown.
+func (c *consumer) ackLocally(eng *engine.Engine, h held) {
 	n, call := c.node, int64(c.node.run.w.Now())
-	a := &ackHere{c, h, call}
-	n.here = append(n.here, a)
+	a := &localAck{c, h, call}
+	n.localAcks = append(n.localAcks, a)
 	err := n.front(eng).Ack(c.spec.Name, h.handle)
-	at := slices.Index(n.here, a)
+	at := slices.Index(n.localAcks, a)
 	if at < 0 {
 		return // the process has died
 	}
-	n.here = slices.Delete(n.here, at, at+1)
+	n.localAcks = slices.Delete(n.localAcks, at, at+1)
 	if err == nil {
 		c.node.check.AckReturned(c.spec.Name, h.handle)
 	}
-	c.settled(h, model.OpAck, answered, err, call, int64(c.node.run.w.Now()))
+	c.settled(h, model.OpAck, responded, err, call, int64(c.node.run.w.Now()))
 }
 
-// endHere ends the acks in progress of a dead process.
-func (n *node) endHere() {
-	for _, a := range n.here {
+// abandonLocalAcks records a dead process's outstanding acks as unknown.
+func (n *node) abandonLocalAcks() {
+	for _, a := range n.localAcks {
 		a.consumer.settled(a.held, model.OpAck, unknown, nil, a.call, int64(n.run.w.Now()))
 	}
-	n.here = nil
+	n.localAcks = nil
 }

@@ -9,19 +9,18 @@ import (
 	"narad/sim/shrink"
 )
 
-// faultWeight is how many client operations one fault counts as, in the amount that a reader has to
-// understand.
+// faultWeight is how many client operations one fault is worth when measuring how hard a run is to
+// read.
 const faultWeight = 5
 
-// smallEnough is the weight of a world that a reader can follow: thirty operations and three
-// faults.
+// smallEnough is the weight of a run that a person can follow: thirty operations and three faults.
 const smallEnough = 30 + 3*faultWeight
 
 // stepsFactor bounds the steps of a candidate, relative to the first run.
 const stepsFactor = 3
 
-// Shrink searches for a smaller case that fails with the same fingerprint. It uses the budget, the
-// workers and the progress function of o.
+// Shrink searches for a smaller case that fails with the same fingerprint. It uses the budget,
+// workers and progress function from o, and fills in the rest. On error it returns c unchanged.
 func Shrink(ctx context.Context, c Case, o shrink.Options) (Case, shrink.Result, error) {
 	return shrinkWith(ctx, c, o, Run)
 }
@@ -31,7 +30,7 @@ func shrinkWith(ctx context.Context, c Case, o shrink.Options, run func(Options)
 	first.Record = true
 	r := run(first)
 	at := shrinker{c: c, steps: stepsFactor*r.Stats.Steps + 10_000, world: run}
-	o.Run, o.Label, o.Least, o.Small, o.Enough = at.run, at.label, leastLimits, smallLimits, smallEnough
+	o.Run, o.Label, o.Least, o.Small, o.Enough = at.run, at.label, minLimits, smallLimits, smallEnough
 	all := at.outcome(r)
 	in := shrink.Input{Choices: r.Choices, Bounds: all.Bounds, Without: all.Without}
 	res, err := shrink.Shrink(ctx, in, o)
@@ -75,7 +74,7 @@ func (s *shrinker) outcome(r Result) shrink.Outcome {
 	}
 }
 
-// label returns the name of the function that draws each choice of a run.
+// label returns the name of the function that makes each choice in a run.
 func (s *shrinker) label(in shrink.Input) (labels []string) {
 	o := s.options(in)
 	o.Watch = &Watch{Trace: sim.Trace{Choice: func(sim.Choice) { labels = append(labels, shrink.Site()) }}}
@@ -83,8 +82,8 @@ func (s *shrinker) label(in shrink.Input) (labels []string) {
 	return labels
 }
 
-// leastLimits are the smallest values of the limits, in the order of limitsToBounds.
-var leastLimits = []int64{0, 1, 0, 0, 1, 0, 0, 1, 1, 1, 1, 1}
+// minLimits are the lowest allowed limits, in the order of limitsToBounds.
+var minLimits = []int64{0, 1, 0, 0, 1, 0, 0, 1, 1, 1, 1, 1}
 
 // limitsToBounds lists the limits in the order in which lowering them helps most.
 func limitsToBounds(l Limits) []int64 {
@@ -102,8 +101,8 @@ func boundsToLimits(b []int64) *Limits {
 	}
 }
 
-// smallLimits returns limits of much smaller worlds than one with the bounds b. They allow few
-// operations, each in two sizes of everything else.
+// smallLimits returns candidate limits far below the bounds b: several small operation counts, each
+// with and without tight limits on everything else.
 func smallLimits(b []int64) (list [][]int64) {
 	used := boundsToLimits(b)
 	for _, operations := range []int{8, 15, 24, 40, 70} {
@@ -124,7 +123,7 @@ func smallLimits(b []int64) (list [][]int64) {
 	return list
 }
 
-// Faults counts the faults of the world, except for stalls.
+// Faults returns the number of crashes, pauses and disk faults in the run, excluding stalls.
 func (r *Result) Faults() int {
 	n := r.Stats.ProcessCrashes + r.Stats.PowerLosses + r.Stats.Pauses
 	for f, k := range r.Stats.Faults { // order-free: sums

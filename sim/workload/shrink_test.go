@@ -25,8 +25,8 @@ func planted(o Options) Result {
 	return r
 }
 
-// A failing world becomes much smaller, keeps its fingerprint, and repeats from its plan. The
-// factor depends on the world of the seed; docs/simulator.md has figures.
+// A failing run becomes much smaller, keeps its fingerprint, and repeats from its plan. The
+// factor depends on the run of the seed; docs/simulator.md has figures.
 func TestShrinkWorld(t *testing.T) {
 	var first Result
 	o := Options{Profile: NodeProfile, Record: true} // small enough for the time of a test

@@ -8,15 +8,15 @@ import (
 	"narad/sim"
 )
 
-// stuck makes one partition after the other refuse everything, for longer than the engine waits
-// before it reroutes the messages. Sometimes all partitions of a topic refuse, so that messages are
-// parked. The other partitions must continue, with and without restarts.
+// stuck makes one partition after another fail every operation, for long enough that the engine
+// reroutes its messages. Sometimes all of a topic's partitions fail, so that messages are spilled.
+// The other partitions must keep working, with and without restarts.
 func stuck(w *sim.World, p *plan) {
 	p.Stuck = pick(w, 5*time.Second, 12*time.Second)
 	p.Traffic = max(p.Traffic, 20*time.Second)
 	p.Crashes = min(p.Crashes, w.Choose(6))
 	p.Segment = pick[int64](w, 1<<14, 1<<12, 64<<20)
-	if w.Choose(3) == 0 { // parked logs disappear with their topics
+	if w.Choose(3) == 0 { // spill logs disappear with their topics
 		p.Churn = 3 * time.Second
 	}
 	for i := range p.Topics {
@@ -24,8 +24,8 @@ func stuck(w *sim.World, p *plan) {
 	}
 }
 
-// refuses makes every call below a directory fail, or only those that change files.
-func refuses(dir string, reads bool) sim.FaultPlan {
+// failEverything fails every operation under dir, or only the writes if reads is false.
+func failEverything(dir string, reads bool) sim.FaultPlan {
 	all := 1_000_000
 	plan := sim.FaultPlan{WriteEIO: all, MetaEIO: all, SyncEIO: all, SyncDirEIO: all}
 	if reads {
@@ -35,7 +35,7 @@ func refuses(dir string, reads bool) sim.FaultPlan {
 	return plan
 }
 
-// stuckLoop makes one partition refuse everything for a while, repeatedly.
+// stuckLoop repeatedly makes one partition fail for a while.
 func (n *node) stuckLoop() {
 	r := n.run
 	n.createTopics()
@@ -47,7 +47,7 @@ func (n *node) stuckLoop() {
 			dir = fmt.Sprintf("data/topics/%s/p", spec.Name)
 		}
 		n.troubled, n.failing = true, true
-		n.m.SetFaults(refuses(dir, r.w.Choose(2) == 0))
+		n.m.SetFaults(failEverything(dir, r.w.Choose(2) == 0))
 		for end := r.e.Now().Add(r.duration(3*time.Second, r.plan.Stuck)); r.e.Now() < end && !r.stopping; {
 			r.e.Sleep(100 * time.Millisecond)
 		}
@@ -57,45 +57,45 @@ func (n *node) stuckLoop() {
 	}
 }
 
-// recovers waits until no request can still report the failed disk, however late its answer is.
-// From then on the node must work without a restart.
+// recovers waits until no delayed response can still report the disk failure. From then on the node
+// must work without a restart.
 func (n *node) recovers() {
-	life := n.boots
+	boot := n.boots
 	n.run.e.Sleep(4 * time.Second)
-	if n.boots == life {
+	if n.boots == boot {
 		n.troubled = false
 	}
 }
 
-// breakFirst makes partition 0 refuse everything, after it has stored one message.
+// breakFirst stores one message in partition 0 and then makes that partition fail.
 func (s *stage) breakFirst() {
 	s.put(0) // this creates its log
 	s.ack(s.must("INV-02", 0))
 	s.run.e.Sleep(s.wait()) // the ack is durable
-	s.fails(refuses(s.dir(0)+"/", s.run.w.Choose(2) == 0))
+	s.fails(failEverything(s.dir(0)+"/", s.run.w.Choose(2) == 0))
 	s.node.failing = true
 }
 
-// reroutedPartition: one of two partitions refuses everything. Its messages come from the other
-// one (WAL-21). The checks of copies judge the restart after the repair.
+// reroutedPartition fails one of two partitions. Its messages must be delivered from the other
+// (WAL-21). The copy checks cover the restart after the repair.
 func reroutedPartition(s *stage) {
 	s.breakFirst()
 	for range 2 {
 		s.put(0)
-		h, err := s.take(1, patience)
-		if err != nil { // a choice of 0 spares a file call, so fuzzed worlds may have no failure
+		h, err := s.take(1, stepTimeout)
+		if err != nil { // choice 0 spares a file operation, so a fuzzed run may have no failure
 			h = s.must("INV-31", 0)
 		}
 		s.ack(h)
 	}
 	s.node.m.ClearFaults()
 	s.node.failing = false
-	s.leave() // the checkpoint may be below the last message
+	s.maybeRestart() // the checkpoint may be below the last message
 	s.run.e.Sleep(time.Second)
 }
 
-// stuckPartition: the only partition refuses everything for a long time. Its messages must survive
-// restarts, and must arrive in order once the partition accepts them (WAL-19, ORD-02).
+// stuckPartition fails the only partition for a long time. Its messages must survive restarts and
+// arrive in order once it recovers (WAL-19, ORD-02).
 func stuckPartition(s *stage) {
 	r, n := s.run, s.node
 	s.breakFirst()
@@ -104,7 +104,7 @@ func stuckPartition(s *stage) {
 	}
 	r.e.Sleep(6 * time.Second)
 	for range 2 {
-		if s.leave() {
+		if s.maybeRestart() {
 			n.check.Goal("a graceful stop with a parked log")
 		}
 		s.put(0)
@@ -114,14 +114,14 @@ func stuckPartition(s *stage) {
 	for i := range int64(5) {
 		h := s.must("INV-02", 0)
 		if h.handle.Offset != i+1 {
-			r.fail("INV-02", "%s: offset %d came, %d was due", n.name, h.handle.Offset, i+1)
+			r.fail("INV-02", "%s: got offset %d, expected %d", n.name, h.handle.Offset, i+1)
 		}
 		s.ack(h)
 	}
 }
 
-// leave ends the life of the node in a drawn way, or lets it continue, and starts the next life.
-func (s *stage) leave() (graceful bool) {
+// maybeRestart usually restarts the node, after a crash, power loss or graceful stop.
+func (s *stage) maybeRestart() (graceful bool) {
 	n := s.node
 	switch s.run.w.Choose(4) {
 	case 0:

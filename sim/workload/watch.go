@@ -1,19 +1,22 @@
 package workload
 
 import (
+	"fmt"
+	"io"
 	"slices"
 	"time"
 
 	"narad/engine"
 	"narad/env"
 	"narad/sim"
+	"narad/sim/check"
 	"narad/sim/disk"
 )
 
-// Watch observes a run, for reports. Each function may be nil. None may change the run. Times are
-// true time.
+// Watch observes a run, for reports. Any function may be nil, and none may affect the run. Times
+// are true time, not a machine's clock. A Watch holds per-run state and must not be reused.
 type Watch struct {
-	Trace sim.Trace     // the events of the kernel
+	Trace sim.Trace     // simulator kernel events
 	Until time.Duration // if not 0, end the run at this instant with [sim.ErrTime]
 
 	Began   func(plan string, nodes int, traffic time.Duration)
@@ -27,20 +30,20 @@ type Watch struct {
 	messages map[int64][]int // the messages of the next produce, by the task of the client
 }
 
-// Call is a request of a client.
+// Call is a client request.
 type Call struct {
 	Client     string // task of the client
 	Node, Name string
-	Number     int   // the number for Limits.Without; -1: the call cannot be left out
-	Task       int64 // number of the task that served it; 0: none
+	Number     int   // its number for Limits.Without, or -1 if it cannot be skipped
+	Task       int64 // ID of the task that served it, or 0
 	Start, End env.Instant
 	Outcome    sim.Outcome
 	Draining   bool
-	Pending    bool  // it had no answer when the run ended
-	Messages   []int // the messages that it produces, by number
+	Pending    bool  // it had no response when the run ended
+	Messages   []int // IDs of the messages that it produces
 }
 
-// Event is an event of a node's engine.
+// Event is an engine event.
 type Event struct {
 	At    env.Instant
 	Clock env.Instant // reading of the process's clock
@@ -50,14 +53,14 @@ type Event struct {
 	Event engine.Event
 }
 
-// Crashed is the end of a life by a crash.
+// Crashed describes a process crash or power loss.
 type Crashed struct {
 	At   env.Instant
 	Node string
 	Life int
 	Kind sim.CrashKind
 	Lost disk.Report
-	Task sim.Task // the task that caused the crash; the zero Task: a timer
+	Task sim.Task // the task that caused the crash, or the zero Task for a timer
 }
 
 // trace returns the observer of the kernel's events, nil without a watch.
@@ -110,9 +113,9 @@ func (w *Watch) listen(n *node, next func(engine.Event)) func(engine.Event) {
 	if w == nil || w.Event == nil {
 		return next
 	}
-	life := n.boots
+	boot := n.boots
 	return func(v engine.Event) {
-		e := Event{At: n.run.w.Now(), Node: n.name, Life: life, Task: n.run.w.Current(), Event: v}
+		e := Event{At: n.run.w.Now(), Node: n.name, Life: boot, Task: n.run.w.Current(), Event: v}
 		if p := n.m.Process(); p != nil {
 			e.Clock = p.Env().Now()
 		}
@@ -134,7 +137,7 @@ type seenCall struct {
 	call  Call
 }
 
-// noNumber is the Number of a call that cannot be left out.
+// noNumber is the Number of a call that cannot be skipped.
 const noNumber = -1
 
 func (w *Watch) call(n *node, name string, number int) *seenCall {
@@ -178,4 +181,39 @@ func (s *seenCall) ended(o sim.Outcome) {
 	}
 	s.call.End, s.call.Outcome = s.run.w.Now(), o
 	w.Call(s.call)
+}
+
+// View gives access to a finished run before its tasks are unwound. It is only valid during the
+// call to Watch.End.
+type View struct{ run *run }
+
+// Nodes returns the checkers of the nodes.
+func (v View) Nodes() (nodes []*check.Node) {
+	for _, n := range v.run.nodes {
+		nodes = append(nodes, n.check)
+	}
+	return nodes
+}
+
+// Dump writes the state of every node, and the position of each task.
+func (v View) Dump(out io.Writer) {
+	r := v.run
+	fmt.Fprintf(out, "state at %v, step %d, %d choices made\n", r.w.Now().Sub(0), r.w.Steps(), r.w.Drawn())
+	fmt.Fprintf(out, "traffic ended: %t, faults healed: %t, drained: %t, %d client calls, %d strikes\n\n", r.stopping, r.draining, r.drained, r.operations, r.strikes)
+	for _, n := range r.nodes {
+		state := "down"
+		switch {
+		case n.engine != nil:
+			state = "serving"
+		case n.proc != nil && n.proc.Alive():
+			state = "recovering"
+		}
+		fmt.Fprintf(out, "%s: %s, boot %d\n", n.name, state, n.boots)
+		n.check.Dump(out)
+		fmt.Fprintln(out)
+	}
+	fmt.Fprintln(out, "tasks")
+	for _, t := range r.w.Parked() {
+		fmt.Fprintf(out, "%s\n", t)
+	}
 }

@@ -8,13 +8,12 @@ import (
 	"narad/sim/model"
 )
 
-// wide acks thousands of messages of one partition ahead of a message that is not acked. The
-// committer's window then spans many sectors, which a power loss can tear, and finally exceeds the
-// slot.
+// wide acks thousands of messages ahead of one unacked message. The committer's window then spans
+// many sectors, which a power loss can tear, and eventually overflows its slot.
 func wide(w *sim.World, p *plan) { widen(w, p, pick(w, wideTorn, wideTorn, wideFull)) }
 
-// wideTorn messages make a window of several sectors. wideFull messages are more than a slot can
-// hold: it reaches 32,416 offsets behind the frontier.
+// wideTorn messages produce a window of several sectors. wideFull messages overflow a slot, which
+// covers 32,416 offsets past the frontier.
 const (
 	wideTorn = 12_000
 	wideFull = 34_000
@@ -46,9 +45,9 @@ func (n *node) wideLoop() {
 			produced += engine.MaxProduceBatch
 		}
 		for range 12 { // a little more than was produced
-			q := c.question(0)
-			q.count = engine.MaxConsumeBatch + 20 // more than one answer can hold
-			if n.call("consume", time.Minute, q.ask) != answered {
+			q := c.newCall(0)
+			q.count = engine.MaxConsumeBatch + 20 // more than one response can hold
+			if n.call("consume", time.Minute, q.ask) != responded {
 				c.held = nil // the process is dead, and the leases with it
 				break
 			}

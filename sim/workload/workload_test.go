@@ -26,7 +26,7 @@ func TestNodeProfile(t *testing.T) {
 	}
 }
 
-// A world is a function of its seed, whatever else runs and on however many cores.
+// A run is a function of its seed, whatever else runs and on however many cores.
 func TestSameSeedSameWorld(t *testing.T) {
 	s := Campaign{First: 100, Seeds: 10, Twice: true}.Run(func(Result) {})
 	require.Empty(t, s.Diverged)
@@ -42,7 +42,7 @@ func TestCrashBehindAFailedSync(t *testing.T) {
 	require.NoError(t, Run(Options{Seed: 2078700524}).Err)
 }
 
-// The recorded choices of a world repeat the world.
+// The recorded choices of a run repeat the run.
 func TestReplayFromChoices(t *testing.T) {
 	first := Run(Options{Seed: 7, Record: true})
 	require.NotEmpty(t, first.Choices)
@@ -51,7 +51,7 @@ func TestReplayFromChoices(t *testing.T) {
 	require.Equal(t, first.Acked, again.Acked)
 }
 
-// The event log of a world is readable and does not change the world.
+// The event log of a run is readable and does not change the run.
 func TestEventLog(t *testing.T) {
 	var log strings.Builder
 	quiet := Run(Options{Seed: 3})

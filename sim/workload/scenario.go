@@ -12,19 +12,19 @@ import (
 	"narad/sim/disk"
 )
 
-// A scene is a short sequence with a known result, played on a topic of its own when the rest of
-// the world is drained and at rest. It creates situations that chance hardly ever does: only the
-// disk of one partition fails, files are changed by hand, a node is slow for minutes.
-type scene struct {
+// A scenario is a short script with a known outcome, played on its own topic after the drain. It
+// sets up situations that random faults rarely produce: only one partition's disk fails, files are
+// edited by hand, or a node is slow for minutes.
+type scenario struct {
 	name       string
-	partitions int // partitions of its topic; 0: the scene makes its own topics
+	partitions int // partitions in its topic; 0 if the scenario creates its own topics
 	visibility time.Duration
 	play       func(s *stage)
 }
 
-var scenes = []scene{
+var scenarios = []scenario{
 	{name: "as the broker", play: asBroker},
-	// listed twice because it can meet more situations than the others
+	// listed twice because it covers more situations than the others
 	{name: "as the broker, and again", play: asBroker},
 	{"one partition cannot be opened", 3, time.Minute, blockedPartition},
 	{"one partition's state is read slowly", 2, time.Minute, slowState},
@@ -50,31 +50,31 @@ var scenes = []scene{
 	{"the disk fails for a while", 2, 10 * time.Second, failsForAWhile},
 }
 
-// sceneShare is the share of worlds that end with a scene, in percent.
-const sceneShare = 90
+// scenarioPercent is the percentage of runs that end with a scenario.
+const scenarioPercent = 90
 
-// stage provides a scene with its node and its topic.
+// stage provides a scenario with its node and its topic.
 type stage struct {
 	run  *run
 	node *node
 	spec engine.TopicSpec
 }
 
-// playScene draws whether this world ends with a scene, and which one.
-func (n *node) playScene() {
+// playScenario usually picks a random scenario and plays it.
+func (n *node) playScenario() {
 	r := n.run
-	dice := r.w.Choose(len(scenes) * 100 / sceneShare)
-	if dice == 0 || dice > len(scenes) || r.plan.Lies > 0 || r.plan.Garbage || r.plan.Flavour == string(ReplicatedProfile) {
+	roll := r.w.Choose(len(scenarios) * 100 / scenarioPercent)
+	if roll == 0 || roll > len(scenarios) || r.plan.Lies > 0 || r.plan.Garbage || r.plan.Flavour == string(ReplicatedProfile) {
 		return
 	}
 	if !r.mayPlay() {
 		return
 	}
-	sc := scenes[dice-1]
+	sc := scenarios[roll-1]
 	s := &stage{r, n, engine.TopicSpec{Name: "scene", Partitions: sc.partitions, Visibility: sc.visibility}}
 	n.check.Goal("scene: " + sc.name)
 	if r.w.Logging() {
-		r.w.Logf("scene: %s", sc.name)
+		r.w.Logf("scenario: %s", sc.name)
 	}
 	n.m.SetLatency(calm())
 	if sc.partitions == 0 {
@@ -100,9 +100,9 @@ func calm() sim.Latency {
 	return l
 }
 
-// patience is how long a scene waits for an event that normally takes an instant. A task may be set
-// aside for two seconds, and repeatedly.
-const patience = 20 * time.Second
+// stepTimeout is how long a scenario waits for something that is normally instantaneous. A task may
+// be starved for two seconds at a time, repeatedly.
+const stepTimeout = 20 * time.Second
 
 func (s *stage) key(partition int) engine.Key {
 	return engine.Key{Topic: s.spec.Name, Partition: int32(partition)}
@@ -140,8 +140,8 @@ func (s *stage) send(ids []int, messages []engine.Message) {
 		r.messages.Attempted(id)
 	}
 	var err error
-	if n.call("produce", time.Minute, func(eng *engine.Engine) { err = send(eng, messages) }) != answered || err != nil {
-		r.fail("AVL-02", "%s: a produce of a scene failed: %v", n.name, err)
+	if n.call("produce", time.Minute, func(eng *engine.Engine) { err = send(eng, messages) }) != responded || err != nil {
+		r.fail("AVL-02", "%s: a scenario's produce failed: %v", n.name, err)
 	}
 	for _, id := range ids {
 		r.messages.Accepted(id)
@@ -152,9 +152,9 @@ func (s *stage) send(ids []int, messages []engine.Message) {
 func (s *stage) takeMany(partition, n int) []held {
 	c := s.client()
 	c.partition = int32(partition)
-	q := c.question(patience)
+	q := c.newCall(stepTimeout)
 	q.count = n
-	if s.node.call("consume", time.Minute, q.ask) != answered {
+	if s.node.call("consume", time.Minute, q.ask) != responded {
 		return nil
 	}
 	return c.accept(q)
@@ -167,11 +167,11 @@ func (s *stage) stored(partition, n int) {
 	})
 }
 
-// eventually waits until holds returns true, at most a minute.
+// eventually waits up to a minute for holds to return true.
 func (s *stage) eventually(rule, what string, holds func() bool) {
 	for end := s.run.e.Now().Add(time.Minute); !holds(); {
 		if s.run.e.Now() > end {
-			s.run.fail(rule, "%s: this did not become true within a minute: %s", s.node.name, what)
+			s.run.fail(rule, "%s: timed out after a minute waiting until %s", s.node.name, what)
 		}
 		s.run.e.Sleep(50 * time.Millisecond)
 	}
@@ -181,9 +181,9 @@ func (s *stage) eventually(rule, what string, holds func() bool) {
 func (s *stage) take(partition int32, wait time.Duration) (held, error) {
 	c := s.client()
 	c.partition = partition
-	q := c.question(wait)
-	if s.node.call("consume", wait+time.Minute, q.ask) != answered {
-		s.run.fail("CON-19", "%s: a consume of a scene got no answer within its wait time and one minute", s.node.name)
+	q := c.newCall(wait)
+	if s.node.call("consume", wait+time.Minute, q.ask) != responded {
+		s.run.fail("CON-19", "%s: a scenario's consume did not return within a minute of its wait time", s.node.name)
 	}
 	if q.err != nil {
 		return held{}, q.err
@@ -197,9 +197,9 @@ func (s *stage) take(partition int32, wait time.Duration) (held, error) {
 
 // must consumes a message that must be available.
 func (s *stage) must(rule string, partition int) held {
-	h, err := s.take(int32(partition), patience)
+	h, err := s.take(int32(partition), stepTimeout)
 	if err != nil {
-		s.run.fail(rule, "%s: partition %d of %s has a message, and a consume was answered %v", s.node.name, partition, s.spec.Name, err)
+		s.run.fail(rule, "%s: partition %d of %s has a message, but a consume returned %v", s.node.name, partition, s.spec.Name, err)
 	}
 	return h
 }
@@ -226,15 +226,15 @@ func (s *stage) restart(meanwhile func()) {
 func (s *stage) boot() {
 	s.node.boot()
 	for s.node.engine == nil {
-		if !s.node.proc.Alive() { // the failing disk refused the start
+		if !s.node.proc.Alive() { // the failing disk prevented the start
 			s.node.boot()
 		}
 		s.run.e.Sleep(10 * time.Millisecond)
 	}
 }
 
-// bootOnce makes one file call fail while the node starts: mostly the lookup of a partition's
-// consumer state, otherwise any call.
+// bootOnce fails one file operation during startup: usually the lookup of a partition's consumer
+// state, otherwise a random one.
 func (s *stage) bootOnce(partition int) {
 	n := s.node
 	op, after := sim.OpAny, s.run.w.Choose(60)
@@ -264,19 +264,19 @@ func (s *stage) isOpen(partition int) (open bool) {
 	return open
 }
 
-// fails makes the disk fail until the scene ends.
+// fails makes the disk fail until the scenario ends.
 func (s *stage) fails(plan sim.FaultPlan) {
 	s.node.troubled = true
 	s.node.m.SetFaults(plan)
 }
 
-// byHand changes files durably without the node's knowledge.
+// byHand modifies files durably, bypassing the node.
 func (s *stage) byHand(path string, change func(d vfs.Dir) error) {
 	dir, err := disk.FS(s.node.m.Disk()).OpenRoot(path, false)
 	if err == nil {
 		err = errors.Join(change(dir), dir.Sync(), dir.Close())
 	}
 	if err != nil {
-		s.run.w.Fail(fmt.Errorf("workload: %s by hand: %w", path, err))
+		s.run.w.Fail(fmt.Errorf("workload: editing %s by hand: %w", path, err))
 	}
 }

@@ -9,36 +9,36 @@ import (
 	"narad/sim/model"
 )
 
-// clusterScene plays a situation that chance hardly ever makes. It begins in a drained cluster
-// without faults. It ends its own faults; another drain follows.
-type clusterScene struct {
+// clusterScenario sets up a situation that random faults rarely produce. It starts in a drained,
+// healthy cluster and ends its own faults. Another drain follows.
+type clusterScenario struct {
 	name string
-	play func(*fleet)
+	play func(*clusterRun)
 }
 
-var clusterScenes = []clusterScene{
-	{"owner away", (*fleet).ownerAway},
-	{"lost answer", (*fleet).lostAnswer},
-	{"crowd of acks", (*fleet).crowdOfAcks},
-	{"sparse stream", (*fleet).sparseStream},
-	{"lost notification", (*fleet).lostNotification},
-	{"lost notification", (*fleet).lostNotification}, // twice: it has two endings
-	{"older owner", (*fleet).olderOwner},
-	{"leaving consumers", (*fleet).leavingConsumers},
-	{"unsure producer", (*fleet).unsureProducer},
-	{"leaver with a backlog", (*fleet).leaverWithBacklog},
-	{"source away", (*fleet).sourceAway},
-	{"source away", (*fleet).sourceAway}, // twice: it has two endings
+var clusterScenarios = []clusterScenario{
+	{"owner away", (*clusterRun).ownerAway},
+	{"lost answer", (*clusterRun).lostResponse},
+	{"crowd of acks", (*clusterRun).ackBurst},
+	{"sparse stream", (*clusterRun).sparseStream},
+	{"lost notification", (*clusterRun).lostNotification},
+	{"lost notification", (*clusterRun).lostNotification}, // listed twice because it has two outcomes
+	{"older owner", (*clusterRun).olderOwner},
+	{"leaving consumers", (*clusterRun).leavingConsumers},
+	{"unsure producer", (*clusterRun).provisionalProducer},
+	{"leaver with a backlog", (*clusterRun).leaverWithBacklog},
+	{"source away", (*clusterRun).sourceAway},
+	{"source away", (*clusterRun).sourceAway}, // listed twice because it has two outcomes
 }
 
-// playScene plays a scene in most worlds, and reports whether it did. Its clients stay at their
+// playScenario plays a scenario in most runs and reports whether it did. Its clients do not switch
 // nodes.
-func (f *fleet) playScene() bool {
+func (f *clusterRun) playScenario() bool {
 	if !f.w.Chance(5, 6) || !f.mayPlay() {
 		return false
 	}
-	s := pick(f.w, clusterScenes...)
-	f.w.Logf("nemesis: the scene %q begins", s.name)
+	s := pick(f.w, clusterScenarios...)
+	f.w.Logf("nemesis: scenario %q begins", s.name)
 	f.check.Goal("scenes: " + s.name)
 	f.stopping, f.staying = false, true
 	s.play(f)
@@ -49,12 +49,12 @@ func (f *fleet) playScene() bool {
 }
 
 // ownerOf returns the owner of a partition of the first topic.
-func (f *fleet) ownerOf(partition int32) *node {
+func (f *clusterRun) ownerOf(partition int32) *node {
 	return f.named(f.quorum.State().Assignments(f.plan.Topics[0].Name)[partition].Owner)
 }
 
 // send produces messages to a partition of the first topic, in one call.
-func (f *fleet) send(at *node, partition int32, count int) []int {
+func (f *clusterRun) send(at *node, partition int32, count int) []int {
 	ids, messages := make([]int, count), make([]engine.Message, count)
 	for i := range count {
 		ids[i], messages[i] = at.newMessage(f.plan.Topics[0])
@@ -64,8 +64,8 @@ func (f *fleet) send(at *node, partition int32, count int) []int {
 	return ids
 }
 
-func (f *fleet) awaitStored(limit time.Duration, ids []int) {
-	f.await("INV-31", "an accepted message is in no partition", limit, func() string {
+func (f *clusterRun) awaitStored(limit time.Duration, ids []int) {
+	f.await("INV-31", "an accepted message was not stored in any partition", limit, func() string {
 		for _, id := range ids {
 			if !f.messages.IsStored(id) {
 				return fmt.Sprintf("message %d", id)
@@ -75,11 +75,12 @@ func (f *fleet) awaitStored(limit time.Duration, ids []int) {
 	})
 }
 
-// rerouteWithin is 3 s of failures, and the pause before the next attempt (WAL-21, TIM-07).
+// rerouteWithin is 3 s of failures plus the backoff before the next attempt (WAL-21, TIM-07).
 const rerouteWithin = 3*time.Second + 300*time.Millisecond
 
-// ownerAway kills an owner or cuts it off. Its messages reach a sibling in time (FAIL-09, FAIL-15).
-func (f *fleet) ownerAway() {
+// ownerAway kills or isolates an owner. Its messages must reach a sibling in time (FAIL-09,
+// FAIL-15).
+func (f *clusterRun) ownerAway() {
 	owner := f.ownerOf(0)
 	if f.plan.Topics[0].Partitions < 2 || f.ownerOf(1) == owner {
 		return
@@ -91,7 +92,7 @@ func (f *fleet) ownerAway() {
 	defer owner.keepDown()()
 	if f.w.Chance(1, 2) {
 		defer f.isolate(owner)()
-		f.send(at, 0, 1) // its answer may still come, so it waits (WAL-20)
+		f.send(at, 0, 1) // not rerouted, because its response may still arrive (WAL-20)
 		f.e.Sleep(200 * time.Millisecond)
 	} else {
 		owner.m.CrashProcess()
@@ -99,8 +100,8 @@ func (f *fleet) ownerAway() {
 	f.awaitStored(limit, f.send(at, 0, 2))
 }
 
-// lostAnswer lets an owner store a commit whose answer never arrives (S-39).
-func (f *fleet) lostAnswer() {
+// lostResponse lets an owner store a commit whose response never arrives (S-39).
+func (f *clusterRun) lostResponse() {
 	owner := f.ownerOf(0)
 	at := f.other(owner)
 	f.awaitStored(time.Minute, f.send(at, 0, 1))
@@ -113,20 +114,20 @@ func (f *fleet) lostAnswer() {
 	f.e.Sleep(pick(f.w, time.Second, 5*time.Second, 40*time.Second))
 }
 
-// crowdOfAcks sends many acks at once to one owner, each of them twice (S-35 to S-37).
-func (f *fleet) crowdOfAcks() {
+// ackBurst sends many concurrent acks to one owner, each of them twice (S-35 to S-37).
+func (f *clusterRun) ackBurst() {
 	owner := f.ownerOf(0)
 	at := f.other(owner)
 	f.awaitStored(time.Minute, f.send(at, 0, pick(f.w, 6, 6, 40)))
 	c := at.newConsumer(0)
-	q := c.question(time.Second)
-	if q.count = 40; at.call("consume", time.Minute, q.ask) != answered {
+	q := c.newCall(time.Second)
+	if q.count = 40; at.call("consume", time.Minute, q.ask) != responded {
 		return
 	}
 	if f.w.Chance(1, 2) {
 		defer f.cut([]*node{at}, []*node{owner})()
 	}
-	defer f.check.Disturb(at.name)() // a client that leaves gets an error
+	defer f.check.Disturb(at.name)() // a client that disconnects gets an error
 	ackAndLeave := func(_ queue, topic string, h inflight.Handle) error {
 		return at.member.AckFor(leaver{at, f.w.Duration(0, 20*time.Millisecond)}, topic, h, engine.OpAck)
 	}
@@ -137,15 +138,15 @@ func (f *fleet) crowdOfAcks() {
 	f.e.Sleep(pick(f.w, 100*time.Millisecond, 3*time.Second))
 }
 
-// leavingConsumers cancels forwarded batches while their replies travel (S-38).
-func (f *fleet) leavingConsumers() {
-	f.e.Sleep(7 * time.Second) // no earlier fault may excuse a lease that stays out
+// leavingConsumers cancels forwarded batches while their responses are in flight (S-38).
+func (f *clusterRun) leavingConsumers() {
+	f.e.Sleep(7 * time.Second) // so that no earlier fault can excuse a leaked lease
 	at := f.other(f.ownerOf(0))
 	f.awaitStored(time.Minute, f.send(at, 0, 12))
 	c := at.newConsumer(0)
 	for range 6 {
 		c.partition = pick(f.w, 0, engine.AnyPartition)
-		q := c.question(time.Second)
+		q := c.newCall(time.Second)
 		q.count = 3
 		at.call("consume", time.Minute, func(eng *engine.Engine) {
 			leaver{at, f.w.Duration(0, 3*time.Millisecond)}.OnLeave(q.req.Cancel)
@@ -154,9 +155,9 @@ func (f *fleet) leavingConsumers() {
 	}
 }
 
-// unsureProducer replaces a topic while a node is cut off. The node loses none of the messages
-// that it accepts afterwards.
-func (f *fleet) unsureProducer() {
+// provisionalProducer replaces a topic while a node is isolated. None of the messages that the node
+// accepts afterwards may be lost.
+func (f *clusterRun) provisionalProducer() {
 	spec, away := f.plan.Topics[0], f.anyNode()
 	defer f.isolate(away)()
 	if f.w.Chance(1, 2) {

@@ -13,15 +13,14 @@ import (
 	"narad/sim/model"
 )
 
-// This file contains scenes about situations that need a long life, and about nodes that must
-// recover without a restart.
+// This file holds scenarios that need a long-running process, or that a node must recover from
+// without a restart.
 
-// sceneTime bounds the duration of a scene.
-const sceneTime = 8 * time.Hour
+// scenarioTime bounds the duration of a scenario.
+const scenarioTime = 8 * time.Hour
 
-// outgrownJournal: a metastore compacts its journal while the node runs, accepts more changes, and
-// starts again. Schemas make the entries of the journal large, so that few changes are enough
-// (WAL-03).
+// outgrownJournal makes the metastore compact its journal, accept more changes and restart. Large
+// schemas keep the number of changes small (WAL-03).
 func outgrownJournal(s *stage) {
 	r, o := s.run, &operator{node: s.node}
 	schema, _ := json.Marshal(strings.Repeat("x", 60_000))
@@ -52,8 +51,8 @@ func outgrownJournal(s *stage) {
 	s.ack(s.must("INV-02", 0))
 }
 
-// scatteredLeases: many messages of a partition are leased, and others between them acked or
-// nacked, when retention removes them all. Their old leases must free nothing later (INF-32).
+// scatteredLeases lets retention remove many leased messages, interleaved with acked and nacked
+// ones. Their expiring leases must not free anything later (INF-32).
 func scatteredLeases(s *stage) {
 	r := s.run
 	s.restart(func() { // shorter ticks over hours would be slow to simulate
@@ -62,7 +61,7 @@ func scatteredLeases(s *stage) {
 	})
 	hours := time.Hour.Milliseconds()
 	if o := (&operator{node: s.node}); !o.alter(s.spec.Name, engine.TopicPatch{RetentionMs: &hours}) {
-		r.fail("AVL-01", "%s: a retention could not be set on a disk that works", s.node.name)
+		r.fail("AVL-01", "%s: could not set the retention on a healthy disk", s.node.name)
 	}
 	const many = 400
 	s.putMany(0, many)
@@ -72,7 +71,7 @@ func scatteredLeases(s *stage) {
 		for _, h := range s.takeMany(0, 20) {
 			switch r.w.Choose(16) {
 			case 0, 1, 2:
-			case 3: // the next consume meets the gap
+			case 3: // the next consume hits the gap
 				s.client().settle(h, model.OpNack, queue.Nack)
 			default:
 				acked = append(acked, h)
@@ -81,7 +80,7 @@ func scatteredLeases(s *stage) {
 		s.client().settleBatch(acked, model.OpAck, engine.OpAck)
 	}
 	r.e.Sleep(45 * time.Minute)
-	s.ackBehind(many)
+	s.ackAfter(many)
 	r.e.Sleep(25 * time.Minute) // the first messages are too old by now
 	s.put(0)
 	s.ack(s.must("INV-02", 0))
@@ -92,9 +91,9 @@ func scatteredLeases(s *stage) {
 	}
 }
 
-// ackBehind stores and acks some messages behind the first ones of a partition. When retention
-// removes the first ones, the log begins with acked messages.
-func (s *stage) ackBehind(first int) {
+// ackAfter stores and acks some messages after the partition's first ones, so that once retention
+// removes those, the log starts with acked messages.
+func (s *stage) ackAfter(first int) {
 	s.putMany(0, 20)
 	s.stored(0, first+20)
 	var early []held
@@ -108,8 +107,8 @@ func (s *stage) ackBehind(first int) {
 	s.client().settleBatch(early, model.OpNack, engine.OpNack)
 }
 
-// extendedLeases: leases that were extended, some of them often, expire like any others (INF-16,
-// INF-20).
+// extendedLeases checks that extended leases, even those extended many times, expire like any
+// others (INF-16, INF-20).
 func extendedLeases(s *stage) {
 	const many = 80
 	s.putMany(0, many)
@@ -125,22 +124,22 @@ func extendedLeases(s *stage) {
 	for left := many; left > 0; {
 		again := s.takeMany(0, 100)
 		if len(again) == 0 {
-			s.run.fail("INF-20", "%s: %d leases were extended and have lapsed, and their messages are not delivered again", s.node.name, left)
+			s.run.fail("INF-20", "%s: %d extended leases have expired, but their messages were not redelivered", s.node.name, left)
 		}
 		s.client().settleBatch(again, model.OpAck, engine.OpAck)
 		left -= len(again)
 	}
 }
 
-// stopWithAFault: one call on consumer state fails while the node stops, and the next attempt
-// succeeds. The stop still counts as graceful, and every ack survives it (COM-31).
+// stopWithAFault fails one consumer state operation during shutdown. The retry succeeds, so the
+// stop is still graceful and every ack survives (COM-31).
 func stopWithAFault(s *stage) {
 	for range 2 {
 		for p := range s.spec.Partitions {
 			s.put(p)
 			s.ack(s.must("INV-02", p))
 		}
-		if s.run.w.Choose(2) == 0 { // the stop must also make the state after the kill durable
+		if s.run.w.Choose(2) == 0 { // the stop must also sync the state left by the kill
 			s.run.e.Sleep(150 * time.Millisecond)
 			s.node.m.CrashProcess()
 			s.boot()
@@ -153,9 +152,8 @@ func stopWithAFault(s *stage) {
 	}
 }
 
-// stateMeetsEnd: the consumer state is newer than the log, with offsets before, at and behind the
-// end of the log. Every stored message without an ack must be delivered, and so must every new one
-// (REC-03, AVL-16).
+// stateMeetsEnd installs consumer state that is newer than the log, with offsets before, at and
+// past its end. Every unacked stored message and every new one must be delivered (REC-03, AVL-16).
 func stateMeetsEnd(s *stage) {
 	r := s.run
 	have := 1 + r.w.Choose(4)
@@ -191,8 +189,8 @@ func stateMeetsEnd(s *stage) {
 	}
 }
 
-// failsForAWhile: one kind of file call fails for some seconds, repeatedly, while a topic is purged
-// and used. When the disk works again, the node must work too, without a restart.
+// failsForAWhile fails one kind of file operation for several seconds while a topic is purged and
+// used. Once the disk recovers, the node must too, without a restart.
 func failsForAWhile(s *stage) {
 	r, n := s.run, s.node
 	s.put(0)
@@ -240,8 +238,8 @@ func failsForAWhile(s *stage) {
 	s.drained()
 }
 
-// checkpointFails: the checkpoint of the ingress log cannot be stored for a while. Messages
-// accepted meanwhile are dispatched afterwards.
+// checkpointFails prevents the WAL checkpoint from being stored for a while. Messages accepted in
+// the meantime must be dispatched afterwards.
 func (s *stage) checkpointFails() {
 	plan := sim.FaultPlan{WriteEIO: 1_000_000, Only: isCheckpoint}
 	s.fails(plan)
@@ -265,7 +263,7 @@ func (s *stage) drained() {
 		case errors.Is(err, engine.ErrEmpty):
 			return
 		case err != nil:
-			s.run.fail("INV-02", "%s: the disk works again, and a consume fails: %v", s.node.name, err)
+			s.run.fail("INV-02", "%s: a consume failed after the disk recovered: %v", s.node.name, err)
 		}
 		s.ack(h)
 	}

@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Every flavour runs without a violation on a few seeds and reaches its goals.
+// Every profile runs without a violation on a few seeds and reaches its goals.
 func TestFlavours(t *testing.T) {
 	reaches := map[Profile][]string{
 		CancelProfile:    {"S-02"},
@@ -22,7 +22,7 @@ func TestFlavours(t *testing.T) {
 		ParkedProfile:    {"S-03 expiry"},
 	}
 	seeds := map[Profile]int{SlowDiskProfile: 20, LockstepProfile: 20, BigProfile: 3, ParkedProfile: 15, GapProfile: 40, RotProfile: 20, WideProfile: 2}
-	for _, f := range flavours {
+	for _, f := range profileSpecs {
 		t.Run(string(f.profile), func(t *testing.T) {
 			n := 10
 			if seeds[f.profile] > 0 {

@@ -11,11 +11,11 @@ import (
 	"narad/sim/check"
 )
 
-// A terse life has the options of the broker, whose engine leaves out most events. The checks of
-// events cannot work there, so clients alone check the engine: by the messages that they sent and
-// hold, and by how long they waited.
+// The black-box scenario runs the engine with the broker's options, under which it omits most
+// events. The event checks cannot work then, so the clients check the engine themselves, from the
+// messages that they sent and hold and from how long they waited.
 
-// tally receives the numbers that the engine reports instead of events, as in the broker.
+// tally receives the counts that the engine reports to the broker in place of events.
 type tally struct{ delivered, settled int }
 
 // Delivered implements [engine.Tally].
@@ -24,64 +24,63 @@ func (t *tally) Delivered(_ engine.Key, messages, _ int) { t.delivered += messag
 // Acked implements [engine.Tally].
 func (t *tally) Acked(engine.Key, env.Instant) { t.settled++ }
 
-// place is where a copy of a message is stored.
-type place struct {
+// position identifies a stored copy of a message.
+type position struct {
 	partition int32
 	offset    int64
 }
 
-// copySeen is the clients' knowledge of a stored copy.
+// copySeen is what the clients know about a stored copy.
 type copySeen struct {
 	message int
-	asked   env.Instant // true time: its newest lease began at this time or later
+	asked   env.Instant // true time at or before the start of its latest lease
 	held    bool        // its newest lease was neither nacked nor lost in a restart
 	acked   bool
 }
 
-// customers are the clients of the topic of a terse life.
-type customers struct {
+// blackBox drives and checks the black-box scenario's topic.
+type blackBox struct {
 	*stage
-	messages *check.Messages
-	copies   map[place]*copySeen
-	there    []there // by message
+	messages  *check.Messages
+	copies    map[position]*copySeen
+	available []availability // by message
 }
 
-// there is the partition of a message, and the true time since when it is available to any
-// consumer. since is ever while no consumer can get it.
-type there struct {
+// availability is a message's partition and the true time at which it became available to
+// consumers. since is never while it is unavailable.
+type availability struct {
 	since     env.Instant
 	partition int32
 }
 
-const ever env.Instant = math.MaxInt64
+const never env.Instant = math.MaxInt64
 
-// asBroker plays lives with the options of the broker. Consumers arrive together with messages, and
-// stops happen during acks.
+// asBroker runs the black-box scenario: consumers race with messages, and stops race with acks.
 func asBroker(s *stage) {
 	r := s.run
-	s.node.terse = true
+	s.node.blackBox = true
 	s.restart(nil)
 	s.spec = engine.TopicSpec{Name: "terse", Partitions: pick(r.w, 1, 3, 3*manyPartitions), Visibility: pick(r.w, time.Second, 3*time.Second)}
 	var err error
-	if s.node.call("create topic", time.Minute, func(eng *engine.Engine) { _, err = eng.CreateTopic(s.spec) }) != answered || err != nil {
-		r.fail("AVL-01", "%s: a topic could not be created on a disk that works: %v", s.node.name, err)
+	if s.node.call("create topic", time.Minute, func(eng *engine.Engine) { _, err = eng.CreateTopic(s.spec) }) != responded || err != nil {
+		r.fail("AVL-01", "%s: could not create a topic on a healthy disk: %v", s.node.name, err)
 	}
-	c := &customers{stage: s, messages: &check.Messages{}, copies: map[place]*copySeen{}}
+	c := &blackBox{stage: s, messages: &check.Messages{}, copies: map[position]*copySeen{}}
 	for range 2 {
 		for range 3 {
-			c.meet()
+			c.raceArrivals()
 		}
-		c.leave()
-		c.leave()
-		c.comeBack()
+		c.raceLeave()
+		c.raceLeave()
+		c.redeliver()
 		c.stopAmongAcks()
 	}
 	c.finish()
 }
 
-// meet lets consumers arrive at the same time as messages. Tasks are held at a drawn point
-// meanwhile, so that arrivals fall into that window.
-func (c *customers) meet() {
+// raceArrivals makes consumers and messages arrive together, holding tasks at a random point to
+// widen the window.
+func (c *blackBox) raceArrivals() {
 	r := c.run
 	r.linger(pick(r.w, pumpsPoint, pumpsPoint, arrivalPoint, "engine: waiter popped, not served", servedPoint), 60*time.Millisecond)
 	all := r.e.NewGroup()
@@ -99,9 +98,9 @@ func (c *customers) meet() {
 	r.w.Linger("", 0)
 }
 
-// leave makes one consumer leave while the pump looks for a message for the other, and then sends a
-// message. The other consumer must be woken, although no later event does so.
-func (c *customers) leave() {
+// raceLeave makes one consumer leave while the pump is scanning for the other, and then sends a
+// message. The other consumer must be woken, although no later event would wake it.
+func (c *blackBox) raceLeave() {
 	r := c.run
 	c.finish()
 	r.linger(pumpsPoint, 400*time.Millisecond)
@@ -114,8 +113,8 @@ func (c *customers) leave() {
 	r.w.Linger("", 0)
 }
 
-// comeBack returns a message to a parked consumer: another client nacks it or forgets it.
-func (c *customers) comeBack() {
+// redeliver has another client nack or forget a message, which must then reach a parked consumer.
+func (c *blackBox) redeliver() {
 	r := c.run
 	c.finish()
 	c.send()
@@ -132,16 +131,16 @@ func (c *customers) comeBack() {
 }
 
 // send produces a message.
-func (c *customers) send() {
+func (c *blackBox) send() {
 	r := c.run
 	id, payload := c.messages.New(c.node.name, c.spec.Name, r.w.Choose(300))
 	m := engine.Message{Topic: c.spec.Name, Partition: engine.Pin(int32(r.w.Choose(c.spec.Partitions))), Payload: payload}
 	c.messages.Addressed(id, check.Address{Partition: m.Partition.Index(), Most: c.spec.Partitions})
 	c.messages.Attempted(id)
-	c.there = append(c.there, there{ever, m.Partition.Index()})
+	c.available = append(c.available, availability{never, m.Partition.Index()})
 	var err error
-	if c.node.call("produce", time.Minute, func(eng *engine.Engine) { err = eng.Produce(m) }) != answered || err != nil {
-		r.fail("AVL-02", "%s: a produce failed on a disk that works: %v", c.node.name, err)
+	if c.node.call("produce", time.Minute, func(eng *engine.Engine) { err = eng.Produce(m) }) != responded || err != nil {
+		r.fail("AVL-02", "%s: a produce failed on a healthy disk: %v", c.node.name, err)
 	}
 	c.messages.Accepted(id)
 	for _, at := range c.copies { // order-free: any match is enough
@@ -149,11 +148,11 @@ func (c *customers) send() {
 			return // a consumer already has it
 		}
 	}
-	c.there[id].since = r.e.Now()
+	c.available[id].since = r.e.Now()
 }
 
-// visit consumes and treats the messages in a drawn way.
-func (c *customers) visit(partition int32, wait time.Duration) {
+// visit consumes, then acks, nacks or forgets each message at random.
+func (c *blackBox) visit(partition int32, wait time.Duration) {
 	r := c.run
 	for _, d := range c.ask(partition, wait, pick(r.w, 0, 0, 5)) {
 		switch r.w.Choose(6) {
@@ -166,19 +165,19 @@ func (c *customers) visit(partition int32, wait time.Duration) {
 	}
 }
 
-func (c *customers) nack(d *engine.Delivery) {
-	c.settle(d, (*engine.Engine).Nack, func(at *copySeen) { at.held, c.there[at.message].since = false, c.run.e.Now() })
+func (c *blackBox) nack(d *engine.Delivery) {
+	c.settle(d, (*engine.Engine).Nack, func(at *copySeen) { at.held, c.available[at.message].since = false, c.run.e.Now() })
 }
 
-func (c *customers) acked(at *copySeen) {
+func (c *blackBox) acked(at *copySeen) {
 	at.acked = true
-	c.there[at.message].since = ever
+	c.available[at.message].since = never
 	c.messages.Acked(at.message, true)
 }
 
 // settle ends a lease. done is called at the instant at which the engine confirms it.
-func (c *customers) settle(d *engine.Delivery, do func(*engine.Engine, string, inflight.Handle) error, done func(*copySeen)) {
-	at := c.copies[place{d.Partition, d.Offset}]
+func (c *blackBox) settle(d *engine.Delivery, do func(*engine.Engine, string, inflight.Handle) error, done func(*copySeen)) {
+	at := c.copies[position{d.Partition, d.Offset}]
 	if err := c.messages.Intact(at.message, d); err != nil {
 		c.run.w.Fail(err)
 	}
@@ -189,15 +188,15 @@ func (c *customers) settle(d *engine.Delivery, do func(*engine.Engine, string, i
 	})
 }
 
-// ask consumes one message, or a batch when count is not 0, and checks the answer.
-func (c *customers) ask(partition int32, wait time.Duration, count int) []*engine.Delivery {
+// ask consumes one message, or a batch when count is not 0, and checks the response.
+func (c *blackBox) ask(partition int32, wait time.Duration, count int) []*engine.Delivery {
 	r := c.run
-	q := question{asked: r.e.Now(), req: engine.ConsumeRequest{Topic: c.spec.Name, Partition: engine.Pin(partition), Wait: wait}, count: count}
+	q := consumeCall{asked: r.e.Now(), req: engine.ConsumeRequest{Topic: c.spec.Name, Partition: engine.Pin(partition), Wait: wait}, count: count}
 	if count > 0 {
 		q.limit(r.w.Choose(4))
 	}
-	if c.node.call("consume", wait+time.Minute, q.ask) != answered {
-		r.fail("CON-19", "%s: a consume got no answer within its wait time and one minute", c.node.name)
+	if c.node.call("consume", wait+time.Minute, q.ask) != responded {
+		r.fail("CON-19", "%s: a consume did not return within a minute of its wait time", c.node.name)
 	}
 	switch {
 	// the wait was too short for a check
@@ -205,56 +204,56 @@ func (c *customers) ask(partition int32, wait time.Duration, count int) []*engin
 	case errors.Is(q.err, engine.ErrEmpty):
 		c.missed(partition)
 	case q.err != nil:
-		r.fail("INV-02", "%s: a consume failed on a disk that works: %v", c.node.name, q.err)
-	case len(q.answers) == 0:
+		r.fail("INV-02", "%s: a consume failed on a healthy disk: %v", c.node.name, q.err)
+	case len(q.deliveries) == 0:
 		r.fail("INV-28", "%s: a batch returned no message and no error", c.node.name)
 	}
-	for _, d := range q.answers {
+	for _, d := range q.deliveries {
 		c.got(&q, d)
 	}
-	return q.answers
+	return q.deliveries
 }
 
 // got checks a delivered message: no other client holds it, and no client has acked it.
-func (c *customers) got(q *question, d *engine.Delivery) {
+func (c *blackBox) got(q *consumeCall, d *engine.Delivery) {
 	id, err := c.messages.Delivered(c.node.name, d)
 	if err != nil {
 		c.run.w.Fail(err)
 	}
-	at := c.copies[place{d.Partition, d.Offset}]
+	at := c.copies[position{d.Partition, d.Offset}]
 	if at == nil {
 		at = &copySeen{message: id}
-		c.copies[place{d.Partition, d.Offset}] = at
+		c.copies[position{d.Partition, d.Offset}] = at
 	}
-	lasts := c.spec.Visibility - c.spec.Visibility/1000 // tolerance for the difference of clocks
+	lasts := c.spec.Visibility - c.spec.Visibility/1000 // allows for clock drift
 	switch now := c.run.e.Now(); {
 	case at.acked:
-		c.run.fail("INV-15", "%s: offset %d of partition %d was acked, the process was not killed since, and it was delivered again", c.node.name, d.Offset, d.Partition)
+		c.run.fail("INV-15", "%s: offset %d of partition %d was redelivered after its ack, without a crash", c.node.name, d.Offset, d.Partition)
 	case at.held && now < at.asked.Add(lasts):
 		c.run.fail("INV-05", "%s: offset %d of partition %d was delivered twice within one lease", c.node.name, d.Offset, d.Partition)
 	}
 	at.asked, at.held = q.asked, true
-	c.there[id].since = c.run.e.Now().Add(c.spec.Visibility + time.Second) // unless it is acked
+	c.available[id].since = c.run.e.Now().Add(c.spec.Visibility + time.Second) // unless it is acked
 }
 
-// missed checks an empty answer: no message may have been available for long. Answers can overtake
-// each other, so it waits a moment first.
-func (c *customers) missed(partition int32) {
+// missed checks that no message had long been available when a consume returned empty. It waits
+// briefly first, because responses can be reordered.
+func (c *blackBox) missed(partition int32) {
 	r := c.run
 	slack := 2 * starve(r.plan.Policy)
 	since := r.e.Now().Add(-4*time.Second - slack)
 	r.e.Sleep(time.Second + slack)
-	for id, m := range c.there {
+	for id, m := range c.available {
 		if m.since < since && (partition == engine.AnyPartition || partition == m.partition) {
-			r.fail("INV-17", "%s: a consume got an empty answer, although message %d was available in partition %d for %v, and still is",
+			r.fail("INV-17", "%s: a consume returned empty although message %d has been available in partition %d for %v",
 				c.node.name, id, m.partition, r.e.Now().Sub(m.since))
 		}
 	}
 }
 
-// stopAmongAcks stops the node gracefully during acks. A message whose ack was answered must not be
-// delivered again (REC-07).
-func (c *customers) stopAmongAcks() {
+// stopAmongAcks stops the node gracefully while acks are in progress. A message whose ack succeeded
+// must not be redelivered (REC-07).
+func (c *blackBox) stopAmongAcks() {
 	r, n := c.run, c.node
 	for range 5 {
 		c.send()
@@ -262,7 +261,7 @@ func (c *customers) stopAmongAcks() {
 	ds := append(c.ask(engine.AnyPartition, 15*time.Second, 10), c.ask(engine.AnyPartition, 0, 10)...)
 	r.linger(ackedPoint, 60*time.Millisecond)
 	for _, d := range ds {
-		eng, at, after := n.engine, c.copies[place{d.Partition, d.Offset}], r.w.Duration(0, 40*time.Millisecond)
+		eng, at, after := n.engine, c.copies[position{d.Partition, d.Offset}], r.w.Duration(0, 40*time.Millisecond)
 		n.proc.Env().Go("ack", func() {
 			n.proc.Env().Sleep(after)
 			if eng.Ack(c.spec.Name, d.Handle) == nil {
@@ -275,13 +274,13 @@ func (c *customers) stopAmongAcks() {
 	r.w.Linger("", 0)
 	for _, at := range c.copies { // order-free: each on its own
 		if at.held = false; !at.acked {
-			c.there[at.message].since = min(c.there[at.message].since, r.e.Now())
+			c.available[at.message].since = min(c.available[at.message].since, r.e.Now())
 		}
 	}
 }
 
 // finish acks the remaining messages. Every accepted message must be delivered.
-func (c *customers) finish() {
+func (c *blackBox) finish() {
 	r := c.run
 	for end := r.e.Now().Add(2 * time.Minute); c.messages.Lost() != nil; {
 		if r.e.Now() > end {

@@ -7,14 +7,14 @@ import (
 	"narad/sim"
 )
 
-// flavour changes a drawn plan so that it stresses one thing.
-type flavour struct {
+// profileSpec adjusts a random plan to stress one area.
+type profileSpec struct {
 	profile Profile
-	share   int // share of the node profile's worlds, in percent
-	bend    func(w *sim.World, p *plan)
+	share   int // percentage of the node profile's runs that use it
+	adjust  func(w *sim.World, p *plan)
 }
 
-var flavours = []flavour{
+var profileSpecs = []profileSpec{
 	{CancelProfile, 7, cancelStorm},
 	{PinnedProfile, 7, pinnedMix},
 	{SparseProfile, 7, sparseStream},
@@ -38,23 +38,22 @@ var flavours = []flavour{
 	{ClusterProfile, 0, clustered},
 }
 
-// wideSeeds is the distance between two seeds of the node profile with a wide world. Such worlds
-// are needed, but too slow to appear by chance.
+// Every wideSeeds-th seed of the node profile uses WideProfile, which is needed for coverage but
+// too slow to leave to chance.
 const wideSeeds = 25
 
-// faultSeeds is the distance between two seeds of the node profile in which any call on any file
-// may fail; lieSeeds is that between two seeds with a lying disk. Other worlds hardly ever hit the
-// rarest calls.
+// Every faultSeeds-th seed of the node profile may fail any operation on any file, and every
+// lieSeeds-th seed has a lying disk. Other runs almost never hit the rarest operations.
 const (
 	faultSeeds = 12
 	lieSeeds   = 30
 )
 
-// flavoured draws a plan for a profile. Most worlds of the node profile have the flavour of another
-// profile.
-func flavoured(w *sim.World, seed uint64, policy sim.Policy, profile Profile) plan {
+// planFor generates a plan for a profile. Most runs of the node profile borrow the adjustments of
+// another profile.
+func planFor(w *sim.World, seed uint64, policy sim.Policy, profile Profile) plan {
 	p := drawPlan(w, policy)
-	dice := 0
+	roll := 0
 	if profile == NodeProfile {
 		if seed%wideSeeds == wideSeeds/2 {
 			p.Flavour = string(WideProfile)
@@ -71,19 +70,19 @@ func flavoured(w *sim.World, seed uint64, policy sim.Policy, profile Profile) pl
 			lies(w, &p)
 			return p
 		}
-		dice = w.Choose(100)
-		if policy.Linger != "" && dice < 60 || policy.Linger == pumpsPoint {
-			// events at equal instants are likely to meet a task that is held at a point
+		roll = w.Choose(100)
+		if policy.Linger != "" && roll < 60 || policy.Linger == pumpsPoint {
+			// Simultaneous events are the most likely to race with a task that is held at a point.
 			profile = LockstepProfile
 		}
 	}
-	for _, f := range flavours {
-		if f.profile == profile || profile == NodeProfile && dice < f.share {
-			f.bend(w, &p)
+	for _, f := range profileSpecs {
+		if f.profile == profile || profile == NodeProfile && roll < f.share {
+			f.adjust(w, &p)
 			p.Flavour = string(f.profile)
 			break
 		}
-		dice -= f.share
+		roll -= f.share
 	}
 	return p
 }
@@ -99,7 +98,7 @@ func cancelStorm(w *sim.World, p *plan) {
 	p.Topics = p.Topics[:1]
 }
 
-// pinnedMix puts consumers of one partition beside consumers of all.
+// pinnedMix mixes pinned and topic-wide consumers.
 func pinnedMix(w *sim.World, p *plan) {
 	p.Habits.Pinned = 40 + w.Choose(50)
 	p.Consumers = 5 + w.Choose(6)
@@ -131,7 +130,7 @@ func capPressure(w *sim.World, p *plan) {
 	}
 }
 
-// slowDisk makes file calls slow, and some of them hang for seconds.
+// slowDisk makes file operations slow, and stalls some for seconds.
 func slowDisk(w *sim.World, p *plan) {
 	p.Latency.Sync = sim.Range{Min: time.Millisecond, Max: pick(w, 20*time.Millisecond, 100*time.Millisecond)}
 	p.Latency.Read = sim.Range{Min: 100 * time.Microsecond, Max: 20 * time.Millisecond}
@@ -142,12 +141,12 @@ func slowDisk(w *sim.World, p *plan) {
 	p.Producers = 2 + w.Choose(4)
 }
 
-// readErrors makes reads of partition logs fail now and then; the next attempt succeeds.
+// readErrors injects transient read errors in partition logs.
 func readErrors(w *sim.World, p *plan) {
 	p.ReadErrors = pick(w, 1000, 10_000, 50_000)
 }
 
-// bigMessages makes batches reach their limit in bytes before their limit in messages.
+// bigMessages makes batches hit their byte limit before their message limit.
 func bigMessages(w *sim.World, p *plan) {
 	p.Size = 1 << 20
 	p.Think = time.Second
@@ -169,14 +168,14 @@ func churn(w *sim.World, p *plan) {
 	case 0:
 		idlers(w, p)
 	case 1:
-		bystanders(w, p)
+		parkedDuringChurn(w, p)
 	default:
 		lingerAtLifecycle(w, p)
 	}
 }
 
-// bystanders parks most consumers before their topic is removed or gets a new incarnation.
-func bystanders(w *sim.World, p *plan) {
+// parkedDuringChurn parks most consumers before their topic is deleted or purged.
+func parkedDuringChurn(w *sim.World, p *plan) {
 	p.Churn = pick(w, time.Second, 300*time.Millisecond)
 	p.Consumers, p.Producers = 4+w.Choose(4), 1
 	p.Think, p.Pause, p.Wait = pick(w, 500*time.Millisecond, 2*time.Second), 20*time.Millisecond, 10*time.Second
@@ -187,8 +186,8 @@ func bystanders(w *sim.World, p *plan) {
 	p.Policy.LingerFor = pick(w, 8*time.Millisecond, 60*time.Millisecond)
 }
 
-// idlers keeps consumers away until their partitions are closed as unused. The consumers return
-// during the closing, and their acks must be as safe as any.
+// idlers keeps consumers away until their partitions are closed as idle. They return while a
+// partition is closing, and their acks must be as safe as any others.
 func idlers(w *sim.World, p *plan) {
 	p.Churn = 3 * time.Second
 	p.IdleAfter = time.Second
@@ -196,7 +195,7 @@ func idlers(w *sim.World, p *plan) {
 	p.Think, p.Pause, p.Wait = pick(w, 500*time.Millisecond, 2*time.Second), 6*time.Second, 50*time.Millisecond
 	p.Crashes = 2 + w.Choose(6)
 	p.Habits.Forget, p.Habits.Late, p.Habits.Extend = 0, 0, 0 // a lease keeps its partition open
-	if w.Choose(3) == 0 {                                     // and these worlds test exactly that
+	if w.Choose(3) == 0 {                                     // which these runs test
 		p.Habits.Forget, p.Habits.Extend = 10, 50
 		for i := range p.Topics {
 			p.Topics[i].Visibility = 5 * time.Second
@@ -206,21 +205,21 @@ func idlers(w *sim.World, p *plan) {
 	p.Policy.LingerFor = pick(w, 60*time.Millisecond, 400*time.Millisecond)
 }
 
-// lingerAtLifecycle holds tasks, in most worlds, at a point where the end of an incarnation may
-// meet them.
+// lingerAtLifecycle usually holds tasks at a point where they can race with the end of an
+// incarnation.
 func lingerAtLifecycle(w *sim.World, p *plan) {
 	if w.Choose(4) > 0 {
 		p.Policy.Linger = lifecyclePoints[w.Choose(len(lifecyclePoints))]
 		p.Policy.LingerFor = pick(w, 8*time.Millisecond, 60*time.Millisecond, 400*time.Millisecond)
 		if p.Policy.Linger == asidePoint {
-			// a tick must happen during the stay
+			// A tick must happen while the task is held.
 			p.Policy.LingerFor, p.Interval = 400*time.Millisecond, 100*time.Millisecond
 		}
 	}
 }
 
-// lockstep makes events meet at one instant: clocks agree, calls take whole milliseconds or no
-// time, and leases are short.
+// lockstep makes events simultaneous: clocks agree, operations take whole milliseconds or no time,
+// and leases are short.
 func lockstep(w *sim.World, p *plan) {
 	p.Grid = time.Millisecond
 	sync := pick(w, 0, 0, time.Millisecond)
@@ -239,14 +238,13 @@ func lockstep(w *sim.World, p *plan) {
 		p.Topics[0].Visibility, p.Wait = 5*time.Millisecond, pick(w, 40*time.Millisecond, 2*time.Second)
 	}
 	if p.Policy.Linger == pumpsPoint || w.Choose(4) == 0 {
-		duet(w, p)
+		twoWaiters(w, p)
 	}
 }
 
-// duet has two consumers that mostly wait. The first leaves while the pump examines the turn of the
-// other, and a record arrives at that moment. If the other consumer misses the record, no later
-// event wakes it.
-func duet(w *sim.World, p *plan) {
+// twoWaiters runs two consumers that mostly wait. One leaves while the pump is scanning for the
+// other, just as a record arrives. If the other misses that record, no later event wakes it.
+func twoWaiters(w *sim.World, p *plan) {
 	p.Consumers, p.Producers = 2, 1
 	p.Wait, p.Pause, p.Think = 40*time.Millisecond, 50*time.Millisecond, 40*time.Millisecond
 	p.Traffic, p.Crashes = 20*time.Second, 1

@@ -11,31 +11,31 @@ import (
 	"narad/sim/model"
 )
 
-// This file checks that each window holds the state of the current lease table at the committer's
-// last request, and that the file holds the state that the event describes.
+// This file checks that each window holds the state that the committer last read from the lease
+// table, and that the file matches the event.
 
-// asked is the state that a task of the node received last.
-type asked struct {
+// tableState is the lease table state that a task last read.
+type tableState struct {
 	key       engine.Key
 	committed int64
 	ahead     int
 }
 
-// tellsState records the state of a lease table that a task received.
-func (n *Node) tellsState(v event.ConsumerSnapshot) {
-	if n.told == nil {
-		n.told = map[int64]asked{}
+// readState records the lease table state that a task read.
+func (n *Node) readState(v event.ConsumerSnapshot) {
+	if n.lastRead == nil {
+		n.lastRead = map[int64]tableState{}
 	}
-	n.told[n.World.Current().ID()] = asked{v.Key, v.State.Committed, len(v.State.Ahead)}
+	n.lastRead[n.World.Current().ID()] = tableState{v.Key, v.State.Committed, len(v.State.Ahead)}
 }
 
 // writesState checks that a window holds the state that its task received last, and nothing older
 // (COM-37, INF-39).
 func (n *Node) writesState(v committer.WindowWritten) {
-	s, ok := n.told[n.World.Current().ID()]
+	s, ok := n.lastRead[n.World.Current().ID()]
 	key := engine.Key{Topic: v.Key.Topic, Partition: v.Key.Partition}
 	if !ok || s.key != key || s.committed != v.Committed || s.ahead != v.Ahead {
-		n.fail(model.Violate("COM-37", "a window of %v has frontier %d and %d ahead, the last state read from its lease table has %d and %d of %v",
+		n.fail(model.Violate("COM-37", "a window for %v has frontier %d and %d ahead, but the last state read was %d and %d from %v",
 			v.Key, v.Committed, v.Ahead, s.committed, s.ahead, s.key))
 	}
 	if v.Err == nil && v.Stored < v.Ahead && n.overflows < overflowsRead {
@@ -44,7 +44,7 @@ func (n *Node) writesState(v committer.WindowWritten) {
 	}
 }
 
-// overflowsRead bounds how many windows of a world are read back from the disk.
+// overflowsRead limits how many overflowing windows are read back from disk per node.
 const overflowsRead = 3
 
 // keepsLowest reads a window that could not hold all offsets, and checks that it holds the lowest
@@ -52,7 +52,7 @@ const overflowsRead = 3
 func (n *Node) keepsLowest(p *partition, v committer.WindowWritten) {
 	dir, err := disk.FS(n.Machine.Disk().Clone()).OpenRoot(directoryOf(p.key), false)
 	if err != nil {
-		return // the directory was set aside meanwhile
+		return // the directory was renamed in the meantime
 	}
 	defer dir.Close()
 	slots, err := committer.ReadSlots(dir, 0)
@@ -60,7 +60,7 @@ func (n *Node) keepsLowest(p *partition, v committer.WindowWritten) {
 		return
 	}
 	if has := slots.Slot[v.Slot].State.Ahead; !slices.Equal(has, p.model.Taken().Ahead[:v.Stored]) {
-		n.failPart(p, model.Violate("INV-13", "%d offsets ahead of %d fit a window: the lowest go up to %d, the window has %d from %d on (COM-36)",
+		n.failPart(p, model.Violate("INV-13", "%d of %d acked-ahead offsets fit in a window: the lowest go up to %d, but the window has %d starting at %d (COM-36)",
 			v.Stored, v.Ahead, p.model.Taken().Ahead[v.Stored-1], len(has), first(has)))
 	}
 }

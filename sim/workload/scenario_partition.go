@@ -11,10 +11,10 @@ import (
 	"narad/sim"
 )
 
-// This file contains scenes in which one partition is in trouble and the others are healthy.
+// This file holds scenarios in which one partition fails while the others are healthy.
 
-// blockedPartition: there are as many consumes as partitions, and each begins at another partition.
-// Consumes that begin at a healthy partition must get its message (CON-15).
+// blockedPartition makes one partition impossible to open, then issues one consume per partition.
+// Those whose scan starts at a healthy partition must get its message (CON-15).
 func blockedPartition(s *stage) {
 	for p := range s.spec.Partitions {
 		s.put(p)
@@ -36,18 +36,18 @@ func blockedPartition(s *stage) {
 		case err == nil:
 			got++
 		case !ioError(err):
-			s.client().refused(err, asked)
+			s.client().checkError(err, asked)
 		default:
 			last = err
 		}
 	}
 	if got == 0 {
-		s.run.fail("CON-15", "%s: partition %d cannot be opened, and none of %d consumes got a message of the others: %v", s.node.name, bad, s.spec.Partitions, last)
+		s.run.fail("CON-15", "%s: partition %d cannot be opened, and none of %d consumes got a message from the others: %v", s.node.name, bad, s.spec.Partitions, last)
 	}
 }
 
-// slowState: the disk hangs while the consumer state of one partition is read. Consumes of other
-// partitions must not wait for it (COM-50).
+// slowState stalls the read of one partition's consumer state. Consumes from other partitions must
+// not wait for it (COM-50).
 func slowState(s *stage) {
 	for p := range s.spec.Partitions {
 		s.put(p)
@@ -69,13 +69,13 @@ func slowState(s *stage) {
 	asked := s.run.e.Now()
 	s.must("COM-50", 1)
 	if took := s.run.e.Now().Sub(asked); took > hangs/2 {
-		s.run.fail("COM-50", "%s: a consume of a partition took %v, while the state of another one was being read", s.node.name, took)
+		s.run.fail("COM-50", "%s: a consume took %v while another partition's state was being read", s.node.name, took)
 	}
 	slow.Wait()
 }
 
-// failingDestination: the disk of one partition accepts no writes. Messages for that partition
-// wait, and no others do (BUG-146).
+// failingDestination fails all writes to one partition. Only that partition's messages may be
+// delayed (BUG-146).
 func failingDestination(s *stage) {
 	dir := s.dir(0)
 	s.fails(sim.FaultPlan{WriteEIO: 1_000_000, NoSpace: 1_000_000, Only: func(path string) bool { return strings.HasPrefix(path, dir) && isPartitionLog(path) }})
@@ -91,22 +91,22 @@ func failingDestination(s *stage) {
 	}
 }
 
-// grown: a consumer that was parked before the topic got a new partition is served from it
-// (PUMP-19, BUG-08).
+// grown checks that a consumer parked before a partition was added is served from it (PUMP-19,
+// BUG-08).
 func grown(s *stage) {
 	parked := s.run.e.NewGroup()
 	parked.Go("parked consume", func() { s.ack(s.must("INV-17", int(engine.AnyPartition))) })
 	s.run.e.Sleep(3 * time.Second)
 	more := s.spec.Partitions + 1
 	if o := (&operator{node: s.node}); !o.alter(s.spec.Name, engine.TopicPatch{Partitions: &more}) {
-		s.run.fail("AVL-01", "%s: a topic could not grow on a disk that works", s.node.name)
+		s.run.fail("AVL-01", "%s: could not add a partition on a healthy disk", s.node.name)
 	}
 	s.put(more - 1)
 	parked.Wait()
 }
 
-// hungDestinations: commits that hang free their slots, and continue when the disk does (WAL-19).
-// There are more of them than slots.
+// hungDestinations stalls more commits than there are slots. They must release their slots, and
+// continue when the disk does (WAL-19).
 func hungDestinations(s *stage) {
 	for p := range s.spec.Partitions {
 		s.put(p)
@@ -137,8 +137,8 @@ func hungDestinations(s *stage) {
 	}
 }
 
-// lostWrite: the disk acknowledges a write of a log and loses it. The engine notices when it reads
-// the data back, before any consumer can get the message, and stores it again (LOG-02, LOG-05).
+// lostWrite makes the disk acknowledge a log write and lose it. The engine must notice on
+// read-back, before any consumer sees the message, and store it again (LOG-02, LOG-05).
 func lostWrite(s *stage) {
 	s.put(0)
 	s.stored(0, 1)
@@ -152,7 +152,8 @@ func lostWrite(s *stage) {
 	s.node.m.SetEvict(0)
 }
 
-// cutWhileStopped: a log that became shorter while it was closed is not opened (REC-07).
+// cutWhileStopped checks that the engine refuses to open a log that was truncated while closed
+// (REC-07).
 func cutWhileStopped(s *stage) {
 	for i := range 3 {
 		s.put(0)
@@ -171,7 +172,7 @@ func cutWhileStopped(s *stage) {
 	h, err := s.take(0, 0)
 	var corrupt *engine.CorruptError
 	if !errors.As(err, &corrupt) {
-		s.run.fail("REC-07", "%s: the log was cut while the node was stopped, and a consume was answered offset %d, %v", s.node.name, h.handle.Offset, err)
+		s.run.fail("REC-07", "%s: the log was truncated while the node was stopped, but a consume returned offset %d, %v", s.node.name, h.handle.Offset, err)
 	}
 }
 

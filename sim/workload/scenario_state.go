@@ -14,10 +14,10 @@ import (
 	"narad/sim/disk"
 )
 
-// This file contains scenes about consumer state.
+// This file contains scenarios about consumer state.
 
-// stateBeyondLog: the volume of a log was restored to an older state than that of its consumer
-// state. New messages must be delivered (REC-03, AVL-16).
+// stateBeyondLog simulates a log restored from a backup that is older than its consumer state. New
+// messages must be delivered (REC-03, AVL-16).
 func stateBeyondLog(s *stage) {
 	for range 2 {
 		s.put(0)
@@ -30,7 +30,7 @@ func stateBeyondLog(s *stage) {
 	s.ack(s.must("AVL-16", 0))
 }
 
-// shortOffset: a consumer.offset without a valid number counts as missing (COM-28, COM-32).
+// shortOffset checks that a truncated consumer.offset is treated as missing (COM-28, COM-32).
 func shortOffset(s *stage) {
 	for p := range s.spec.Partitions {
 		s.put(p)
@@ -57,25 +57,25 @@ func (s *stage) setOffset(partition int, b []byte) {
 // wait returns a time after which every ack is durable.
 func (s *stage) wait() time.Duration { return 2*s.run.plan.Interval + 5*time.Second }
 
-// directoryGone: a missing directory is not made again (COM-44, COM-45).
+// directoryGone checks that a missing partition directory is not recreated (COM-44, COM-45).
 func directoryGone(s *stage) {
 	h := s.moveAway()
 	s.ack(h)
 	s.run.e.Sleep(s.wait())
 	if _, err := s.look(s.dir(0), "."); err == nil {
-		s.run.fail("COM-44", "%s: the directory of a partition was moved away, and the node made it again", s.node.name)
+		s.run.fail("COM-44", "%s: the node recreated a partition directory that had been moved away", s.node.name)
 	}
 }
 
-// directoryReplaced: the acks of a partition are not written into a directory that replaced its own
-// (COM-40).
+// directoryReplaced checks that a partition's acks are not written into a directory that replaced
+// its own (COM-40).
 func directoryReplaced(s *stage) {
 	h := s.moveAway()
 	s.byHand("data/topics/"+s.spec.Name, func(d vfs.Dir) error { return d.Mkdir("p00000") })
 	s.ack(h)
 	s.run.e.Sleep(s.wait())
 	if _, err := s.look(s.dir(0), committer.AheadFile); err == nil {
-		s.run.fail("COM-40", "%s: the directory of a partition was replaced, and its acks are in the new one", s.node.name)
+		s.run.fail("COM-40", "%s: a partition's directory was replaced, and its acks were written to the new one", s.node.name)
 	}
 }
 
@@ -99,8 +99,8 @@ func (s *stage) look(path, name string) ([]byte, error) {
 	return vfs.ReadFile(dir, name, 1<<20)
 }
 
-// fileReplaced: the descriptor of a consumer.ahead was closed to make room. The file is opened
-// again only if it is still the same file (COM-43).
+// fileReplaced checks that an evicted consumer.ahead is only reopened if it is still the same file
+// (COM-43).
 func fileReplaced(s *stage) {
 	s.run.plan.Files = 1
 	s.restart(nil)
@@ -129,8 +129,8 @@ func fileReplaced(s *stage) {
 	}
 }
 
-// lateTicks: a slow node gives a warning, and again after a minute (COM-52, which the checker
-// checks).
+// lateTicks slows a node down for over a minute, so that it must warn twice. The checker verifies
+// the warnings (COM-52).
 func lateTicks(s *stage) {
 	l := calm()
 	l.Write = sim.Range{Min: 150 * time.Millisecond, Max: 150 * time.Millisecond}
@@ -142,8 +142,8 @@ func lateTicks(s *stage) {
 	}
 }
 
-// killedThenPowerLoss: a killed process left acks in the page cache. One interval after the next
-// start they are durable, without any new ack.
+// killedThenPowerLoss checks that acks left in the page cache by a killed process become durable
+// within one interval of the restart, even without new acks.
 func killedThenPowerLoss(s *stage) {
 	for range 4 {
 		p := s.run.w.Choose(s.spec.Partitions)
@@ -174,7 +174,7 @@ func killedThenPowerLoss(s *stage) {
 		case h.handle.Offset > acked.handle.Offset:
 			s.ack(h)
 		default:
-			s.run.fail("Q-08", "%s: the ack of offset %d survived a kill and was lost with the power, %v later", s.node.name, h.handle.Offset, s.wait())
+			s.run.fail("Q-08", "%s: the ack of offset %d survived a kill but was lost in a power loss %v later", s.node.name, h.handle.Offset, s.wait())
 		}
 	}
 }

@@ -1,0 +1,86 @@
+package check
+
+import (
+	"math"
+
+	"narad/engine"
+	"narad/internal/dispatch"
+	"narad/sim/model"
+)
+
+// A spill log takes over from the WAL for the messages of an unavailable partition. The checkpoint
+// may pass these messages once they are durable in the spill log. They must still be committed,
+// even below the checkpoint, unless their topic is removed (INV-03).
+
+// spillShadow tracks a node's spilled messages.
+type spillShadow struct {
+	dirs map[incKey]string // spill log directories
+	left map[uint64]incKey // spilled records that are not committed yet
+	ever map[uint64]bool   // every record that was ever spilled
+	done map[uint64]bool   // records committed in any run since the first spill
+}
+
+func newSpillShadow() spillShadow {
+	return spillShadow{map[incKey]string{}, map[uint64]incKey{}, map[uint64]bool{}, map[uint64]bool{}}
+}
+
+// seeSpill handles spill log events.
+func (n *Node) seeSpill(v engine.Event) {
+	s := &n.spill
+	switch v := v.(type) {
+	case dispatch.ParkingBegan:
+		s.dirs[incKey{v.Key, v.Incarnation}] = dataDir + "/" + v.Dir
+	case dispatch.Parked:
+		n.messagesSpilled(incKey{v.Key, v.Incarnation}, v.Seqs)
+	case dispatch.Dispatched:
+		s.committed(v.Seq)
+	case dispatch.Recognised:
+		s.committed(v.Seq)
+	case dispatch.RecordDiscarded:
+		delete(s.left, v.Seq)
+	case dispatch.ParkedDelivered:
+		n.Goals["parked and delivered"] += v.Records
+	case dispatch.ParkingEnded:
+		if left := s.count(incKey{v.Key, v.Incarnation}); left > 0 {
+			n.fail(model.Violate("INV-02", "the spill log for %s/%d was removed with %d uncommitted messages", v.Key.Topic, v.Key.Partition, left))
+		}
+	case dispatch.ParkedDiscarded:
+		if !n.isGone(topicKey{v.Key.Topic, v.Incarnation}) {
+			n.fail(model.Violate("INV-02", "%d spilled messages for %s/%d were discarded although the topic exists", v.Records, v.Key.Topic, v.Key.Partition))
+		}
+		n.Goal("a parked log went with its topic")
+	}
+}
+
+// messagesSpilled handles messages that moved from the WAL to a spill log, where they must be
+// durable.
+func (n *Node) messagesSpilled(at incKey, seqs []uint64) {
+	path, size := n.newest(n.spill.dirs[at], walSuffix, math.MaxUint64)
+	n.survives("INV-03", "messages spilled", path, 0, size)
+	for _, seq := range seqs {
+		n.log.dispatched(seq)
+		n.spill.ever[seq] = true
+		// The spill log may deliver a message, in any run, before the event that reports its
+		// spilling.
+		if !n.log.sent[seq] && !n.spill.done[seq] {
+			n.spill.left[seq] = at
+		}
+	}
+}
+
+func (s *spillShadow) committed(seq uint64) {
+	delete(s.left, seq)
+	if len(s.dirs) > 0 {
+		s.done[seq] = true
+	}
+}
+
+// count returns how many of a partition's messages are spilled.
+func (s *spillShadow) count(at incKey) (left int) {
+	for _, key := range s.left { // order-free: counting
+		if key == at {
+			left++
+		}
+	}
+	return left
+}
