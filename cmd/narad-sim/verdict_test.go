@@ -51,7 +51,7 @@ func TestCampaignVerdict(t *testing.T) {
 // An interrupted campaign returns its results so far, without waiting for the runs in progress.
 func TestCampaignStops(t *testing.T) {
 	stop := make(chan struct{})
-	c := workload.Campaign{First: 1, Seeds: 1 << 40, Workers: 2, Profile: workload.NodeProfile, Stop: stop}
+	c := workload.Campaign{First: 1, Seeds: 1 << 40, Workers: 2, Profile: workload.SparseProfile, Stop: stop}
 	seen := 0
 	s := c.Run(func(workload.Result) {
 		if seen++; seen == 3 {

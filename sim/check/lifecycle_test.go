@@ -134,7 +134,7 @@ func TestLegalLifeCycle(t *testing.T) {
 
 // An unused partition may still be closed between the commit point of a deletion and its first
 // fence.
-func TestIdleWhileItsTopicGoes(t *testing.T) {
+func TestIdleWhileTopicIsDeleted(t *testing.T) {
 	require.NoError(t, watched(t, func(_ *sim.World, n *Node, see func(...engine.Event)) {
 		see(stored(5), open(-1), event.TopicDeleted{Name: "t"})
 		see(event.LeaseTableDropped{Key: key, Why: event.DropIdle}, consumer(committer.Forgotten{Key: ckey}))

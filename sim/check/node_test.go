@@ -219,7 +219,7 @@ func TestViolations(t *testing.T) {
 }
 
 // Acks that came back within the windows of the contract are no violation.
-func TestRecentAcksMayComeBack(t *testing.T) {
+func TestRecentAcksMayBeLost(t *testing.T) {
 	require.NoError(t, watched(t, func(w *sim.World, n *Node, see func(...engine.Event)) {
 		see(stored(5), open(-1), consumer(committer.TickDone{}))
 		w.Env().Sleep(100 * time.Millisecond)
@@ -265,7 +265,7 @@ func TestMessages(t *testing.T) {
 
 // These states are allowed at rest: no request is parked; there is no message for the parked ones;
 // a cap withholds it; or it was answered.
-func TestRestIsAllowed(t *testing.T) {
+func TestLegalQuiescence(t *testing.T) {
 	require.NoError(t, watched(t, func(w *sim.World, n *Node, see func(...engine.Event)) {
 		see(stored(1), open(-1), event.WaiterJoined{Waiter: waiting(engine.AnyPartition, 1)}, event.WaiterLeft{Waiter: waiting(engine.AnyPartition, 1)})
 		n.Quiet(w.Now())

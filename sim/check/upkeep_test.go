@@ -308,7 +308,7 @@ func TestUsedUntilItsLeaseExpired(t *testing.T) {
 
 // A response is judged by the run of the process that gave it, also when the next process is
 // running. (A false alarm at seed 76965.)
-func TestLatchedInTheLifeOfTheAnswer(t *testing.T) {
+func TestLatchedInRespondingRun(t *testing.T) {
 	require.NoError(t, watched(t, func(_ *sim.World, n *Node, see func(...engine.Event)) {
 		healthy := n.Life()
 		require.False(t, n.LatchedIn(healthy))

@@ -14,7 +14,7 @@ import (
 )
 
 func (r *run) produceLoop(rng *rand.Rand) {
-	// the longest pause; the average is half of it
+	// Pauses are uniform up to this maximum, so they average half of it.
 	pause := 2 * time.Second * time.Duration(r.Producers) / time.Duration(r.Rate)
 	for !r.halt.Load() {
 		if r.backlog.Load() > int64(r.Backlog) {
@@ -34,7 +34,7 @@ func (r *run) send(m client.Outgoing, number int) outcome {
 	case ok:
 		r.backlog.Add(1)
 	case refused:
-		time.Sleep(2 * time.Millisecond) // no server answers at the moment
+		time.Sleep(2 * time.Millisecond) // no server is up
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -46,7 +46,7 @@ func (r *run) send(m client.Outgoing, number int) outcome {
 	return result
 }
 
-// newMessage makes a unique message in one of three encodings and of random size.
+// newMessage creates a unique message of random size, in one of three encodings.
 func (r *run) newMessage(rng *rand.Rand) (client.Outgoing, int) {
 	pad := make([]byte, rng.IntN(400))
 	if rng.IntN(500) == 0 {
@@ -79,31 +79,31 @@ func (r *run) newMessage(rng *rand.Rand) (client.Outgoing, int) {
 	return m, number
 }
 
-// noteStatus counts unexpected error answers by their text. A dying server gives no answer, which
-// is not counted. The caller holds mu.
-func (r *run) noteStatus(l *life, what string, err error) {
+// noteStatus counts unexpected error responses by their text. A dying server's failure to respond
+// is not counted. The caller must hold mu.
+func (r *run) noteStatus(l *server, what string, err error) {
 	var e *client.Error
 	if !errors.As(err, &e) {
 		return
 	}
 	expected := r.expects(e.Status)
 	if r.Nodes > 1 {
-		expected = l.mayAnswer(what, e.Status)
+		expected = l.mayFail(what, e.Status)
 	}
 	if !expected {
 		r.statuses[fmt.Sprintf("%s: %v", what, err)]++
 	}
 }
 
-// mayAnswer reports whether a node of a cluster may fail a request so. Status 0 is no answer.
-// Produces and consumes succeed, whatever happens to other nodes (INV-31).
-func (l *life) mayAnswer(what string, status int) bool {
+// mayFail reports whether a cluster node may fail a request with this status, where 0 means no
+// response. Produces and consumes must succeed whatever happens to other nodes (INV-31).
+func (l *server) mayFail(what string, status int) bool {
 	switch status {
 	case 0:
 		if what != "produce" || l.ending.Load() {
 			return true
 		}
-		// a request can meet the server's closing of an unused connection
+		// A request can race with the server closing an idle connection.
 		return l.unanswered.Add(1) <= 2
 	case http.StatusServiceUnavailable:
 		return what == "settle" || l.ending.Load()
@@ -111,15 +111,15 @@ func (l *life) mayAnswer(what string, status int) bool {
 	return what == "settle" && (status == http.StatusGone || status == http.StatusBadGateway)
 }
 
-// expects reports whether a server may give this status now.
+// expects reports whether a single-node server may currently return this status.
 func (r *run) expects(status int) bool {
 	switch status {
 	case 0, http.StatusGone:
 		return true
 	case http.StatusServiceUnavailable:
-		return r.troubled.Load() || r.stopping.Load()
+		return r.diskFailed.Load() || r.stopping.Load()
 	}
-	return status >= 500 && r.troubled.Load()
+	return status >= 500 && r.diskFailed.Load()
 }
 
 // holding is a lease that a consumer keeps for a while.
@@ -128,8 +128,8 @@ type holding struct {
 	until    time.Duration
 }
 
-// consumer acks most messages at once. It nacks others, forgets them, keeps them (past the end of
-// the lease, or of the server), extends them, or acks them twice.
+// consumer acks most messages immediately. The rest it nacks, forgets, extends, acks twice, or
+// holds past the end of the lease or of the server.
 type consumer struct {
 	run  *run
 	rng  *rand.Rand
@@ -141,19 +141,19 @@ func (c *consumer) below(d time.Duration) time.Duration { return time.Duration(c
 func (c *consumer) loop() {
 	r := c.run
 	for !r.halt.Load() {
-		for len(c.held) > 0 && (c.held[0].until < r.clock() || c.held[0].delivery.life != r.now().number) {
+		for len(c.held) > 0 && (c.held[0].until < r.clock() || c.held[0].delivery.process != r.now().number) {
 			r.settle(c.held[0].delivery, ack)
 			c.held = c.held[1:]
 		}
 		ctx, cancel := context.Background(), context.CancelFunc(func() {})
-		// the client disconnects while it waits, or at the moment of delivery
+		// Sometimes disconnect while waiting, or at the moment of delivery.
 		if c.rng.IntN(30) == 0 && !r.Prompt {
 			ctx, cancel = context.WithTimeout(ctx, c.below(30*time.Millisecond))
 		}
 		d, got := c.consume(ctx, topicName(c.rng.IntN(r.Topics)), 500*time.Millisecond)
 		cancel()
 		if got {
-			c.treat(d)
+			c.handle(d)
 		}
 	}
 	for _, h := range c.held {
@@ -161,11 +161,11 @@ func (c *consumer) loop() {
 	}
 }
 
-func (c *consumer) treat(d delivery) {
+func (c *consumer) handle(d delivery) {
 	r := c.run
 	switch n := c.rng.IntN(100); {
 	case r.Prompt:
-		r.ackSurely(d)
+		r.ackWithRetry(d)
 	case n < 8:
 		r.settle(d, nack)
 	case n < 14: // forgotten
@@ -195,7 +195,7 @@ func (c *consumer) consume(ctx context.Context, topic string, wait time.Duration
 		r.noteStatus(l, "consume", err)
 		r.mu.Unlock()
 		if !errors.Is(err, client.ErrEmpty) {
-			time.Sleep(2 * time.Millisecond) // no server answers at the moment
+			time.Sleep(2 * time.Millisecond) // no server is up
 		}
 		return delivery{}, false
 	}
@@ -204,28 +204,28 @@ func (c *consumer) consume(ctx context.Context, topic string, wait time.Duration
 	defer r.mu.Unlock()
 	number, known := r.payloads[string(m.Payload)]
 	if !known {
-		r.strays = append(r.strays, fmt.Sprintf("%v: nobody produced %.200q", d.copy, m.Payload))
+		r.violations = append(r.violations, fmt.Sprintf("%v: no client produced %.200q", d.copy, m.Payload))
 		return delivery{}, false
 	}
 	if s := r.messages[number]; s.topic != m.Topic || s.topic != topic || s.key != string(m.Key) {
-		r.strays = append(r.strays, fmt.Sprintf("%v: message %d has topic %q and key %q, was produced to %q with %q", d.copy, number, m.Topic, m.Key, s.topic, s.key))
+		r.violations = append(r.violations, fmt.Sprintf("%v: message %d has topic %q and key %q, but was produced to %q with %q", d.copy, number, m.Topic, m.Key, s.topic, s.key))
 	}
 	if !strings.HasPrefix(m.Handle, fmt.Sprintf("%d:%d:", m.Partition, m.Offset)) {
-		r.strays = append(r.strays, fmt.Sprintf("%v: handle %q", d.copy, m.Handle))
+		r.violations = append(r.violations, fmt.Sprintf("%v: handle %q", d.copy, m.Handle))
 	}
 	d.message = number
 	r.history.deliveries = append(r.history.deliveries, d)
 	return d, true
 }
 
-// ackSurely repeats an ack until its outcome is known.
-func (r *run) ackSurely(d delivery) {
+// ackWithRetry retries an ack until its outcome is known or the lease has expired.
+func (r *run) ackWithRetry(d delivery) {
 	for r.settle(d, ack) == unknown && r.clock() < d.ret+r.Visibility {
 		time.Sleep(50 * time.Millisecond)
 	}
 }
 
-// settle acks, nacks or extends at the current server, even when an earlier process gave out the
+// settle sends an ack, nack or extend to the current server, even if an earlier process issued the
 // handle.
 func (r *run) settle(d delivery, what verb) outcome {
 	l := r.now()
@@ -241,7 +241,7 @@ func (r *run) settle(d delivery, what verb) outcome {
 	case e != nil && e.Unsent:
 		return unknown // the request never left the client
 	case e != nil && e.Status == http.StatusServiceUnavailable && r.Nodes > 1:
-		return unknown // it was certainly not applied, so the history must make sense without it
+		return unknown // definitely not applied, so the history must be valid without it
 	case errors.Is(err, client.ErrLeaseLost):
 		s.outcome = refused
 	}

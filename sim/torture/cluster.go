@@ -14,27 +14,27 @@ import (
 	"narad/internal/testcluster"
 )
 
-// clusterRun is a run on several nodes. Each request of a client goes to any node that runs.
+// clusterRun is a run on several nodes. Each client request goes to a random running node.
 type clusterRun struct {
 	*run
 	cluster *testcluster.Cluster
-	lives   map[*testcluster.Node]*life // of the nodes that run
+	servers map[*testcluster.Node]*server // the running nodes
 	known   clusterHistory
 	figures [][2]string
-	logs    []*testcluster.Process // all that ever ran
+	logs    []*testcluster.Process // every process ever started
 }
 
 // runCluster is Run for more than one node.
 func (r *run) runCluster() (*Report, error) {
 	plan := plans[r.Plan]
 	if plan == nil {
-		return nil, fmt.Errorf("torture: there is no plan %q", r.Plan)
+		return nil, fmt.Errorf("torture: unknown plan %q", r.Plan)
 	}
 	nodes, err := testcluster.New(testcluster.Config{Binary: r.Binary, Dir: r.Dir, Nodes: r.Nodes, Network: r.Network})
 	if err != nil {
 		return nil, err
 	}
-	c := &clusterRun{run: r, cluster: nodes, lives: map[*testcluster.Node]*life{}}
+	c := &clusterRun{run: r, cluster: nodes, servers: map[*testcluster.Node]*server{}}
 	c.known.once, r.history.cluster = r.Plan == Calm, &c.known
 	defer c.cleanUp()
 	if err := c.boot(nodes.Nodes...); err != nil {
@@ -46,20 +46,20 @@ func (r *run) runCluster() (*Report, error) {
 			return nil, err
 		}
 	}
-	r.say("judging")
-	v := r.judge(r.clock())
+	r.reportProgress("checking")
+	v := r.check(r.clock())
 	v.Shape, v.Figures = fmt.Sprintf("%d nodes, plan %s, %s", r.Nodes, r.Plan, v.Shape), c.figures
 	return v, nil
 }
 
-// cleanUp leaves the logs of all processes beside the data.
+// cleanUp stops the cluster and saves every process's log next to the data.
 func (c *clusterRun) cleanUp() {
 	c.cluster.Close()
-	for _, l := range c.lives {
+	for _, l := range c.servers {
 		l.client.Close()
 	}
 	for _, p := range c.logs {
-		p.SaveLog() // only a help for the reader of a failure
+		p.SaveLog() // best effort: only needed to debug a failure
 	}
 }
 
@@ -67,15 +67,15 @@ func (c *clusterRun) figure(name, format string, args ...any) {
 	c.figures = append(c.figures, [2]string{name, fmt.Sprintf(format, args...)})
 }
 
-// running returns the nodes that run, in their order.
+// running returns the running nodes, in order.
 func (c *clusterRun) running() []*testcluster.Node {
 	return slices.DeleteFunc(slices.Clone(c.cluster.Nodes), func(n *testcluster.Node) bool {
-		return c.lives[n] == nil
+		return c.servers[n] == nil
 	})
 }
 
 // publish gives the clients the list of running nodes.
-func (c *clusterRun) publish() { c.targets.Store(new(slices.Collect(maps.Values(c.lives)))) }
+func (c *clusterRun) publish() { c.targets.Store(new(slices.Collect(maps.Values(c.servers)))) }
 
 // boot starts nodes, and lets clients use each one when it is ready.
 func (c *clusterRun) boot(nodes ...*testcluster.Node) error {
@@ -94,18 +94,18 @@ func (c *clusterRun) boot(nodes ...*testcluster.Node) error {
 		if err != nil {
 			return err
 		}
-		c.lives[n] = &life{process: n.Process(), client: to}
+		c.servers[n] = &server{process: n.Process(), client: to}
 		c.boots = append(c.boots, time.Since(began))
 		c.publish()
 	}
 	return nil
 }
 
-// end stops or kills a node. Clients send to it until it is gone.
+// end stops or kills a node. Clients keep sending to it until it has exited.
 func (c *clusterRun) end(n *testcluster.Node, how faultKind) (err error) {
-	l, from := c.lives[n], c.clock()
+	l, from := c.servers[n], c.clock()
 	if !n.Running() {
-		return fmt.Errorf("torture: %s ended by itself:\n%s", n.ID, l.process.Log())
+		return fmt.Errorf("torture: %s exited unexpectedly:\n%s", n.ID, l.process.Log())
 	}
 	if l.ending.Store(true); how == killed {
 		c.killed++
@@ -115,11 +115,11 @@ func (c *clusterRun) end(n *testcluster.Node, how faultKind) (err error) {
 		err = n.Stop()
 	}
 	c.noteFault(how, n.ID, from)
-	delete(c.lives, n)
+	delete(c.servers, n)
 	c.publish()
 	l.client.Close()
 	if lines := l.process.ErrorLines(true); err == nil && len(lines) > 0 {
-		err = fmt.Errorf("torture: %s wrote more than its log: %s", n.ID, strings.Join(lines, ""))
+		err = fmt.Errorf("torture: %s wrote unexpected output: %s", n.ID, strings.Join(lines, ""))
 	}
 	return err
 }
@@ -127,21 +127,21 @@ func (c *clusterRun) end(n *testcluster.Node, how faultKind) (err error) {
 // noteFault records a fault that ends now.
 func (c *clusterRun) noteFault(kind faultKind, node string, from time.Duration) {
 	c.known.faults = append(c.known.faults, fault{kind, node, from, c.clock()})
-	c.say("under load")
+	c.reportProgress("under load")
 }
 
 // await waits until check returns nil.
-func await(what string, patience time.Duration, check func() error) error {
-	for deadline := time.Now().Add(patience); ; time.Sleep(50 * time.Millisecond) {
+func await(what string, timeout time.Duration, check func() error) error {
+	for deadline := time.Now().Add(timeout); ; time.Sleep(50 * time.Millisecond) {
 		if err := check(); err == nil {
 			return nil
 		} else if time.Now().After(deadline) {
-			return fmt.Errorf("torture: waited %v for %s: %w", patience, what, err)
+			return fmt.Errorf("torture: waited %v for %s: %w", timeout, what, err)
 		}
 	}
 }
 
-// eachPartition asks any node about the partitions of all topics.
+// eachPartition fetches every topic's partition statistics from a random node.
 func (c *clusterRun) eachPartition(visit func(topic string, p client.PartitionStats) error) error {
 	for i := range c.Topics {
 		t, err := c.now().client.Topic(context.Background(), topicName(i))
@@ -155,12 +155,12 @@ func (c *clusterRun) eachPartition(visit func(topic string, p client.PartitionSt
 	return nil
 }
 
-// spreadTopics creates the topics, and waits until each node knows them. A busy machine may cause
-// an election at any time, and a node that lacks a topic then answers 503.
+// spreadTopics creates the topics and waits until every node knows them. On a busy machine an
+// election can happen at any time, during which a node that lacks a topic returns 503.
 func (c *clusterRun) spreadTopics() error {
 	return await("the topics", testcluster.Patience, func() error {
 		err := c.createTopics()
-		for _, l := range c.lives {
+		for _, l := range c.servers {
 			for i := 0; i < c.Topics && err == nil; i++ {
 				_, err = l.client.Topic(context.Background(), topicName(i))
 			}
@@ -169,7 +169,7 @@ func (c *clusterRun) spreadTopics() error {
 	})
 }
 
-// learnOwners waits until no partition moves, and notes where each one is.
+// learnOwners waits until no partition is moving, and records each one's owner.
 func (c *clusterRun) learnOwners() error {
 	if err := c.awaitBalance(); err != nil {
 		return err
@@ -183,9 +183,10 @@ func (c *clusterRun) learnOwners() error {
 	})
 }
 
-// drainTwice empties the queue, restarts all nodes, and takes what has come back (REC-07).
+// drainTwice drains the queue, restarts all nodes, and consumes anything that is redelivered
+// (REC-07).
 func (c *clusterRun) drainTwice() error {
-	c.say("draining")
+	c.reportProgress("draining")
 	if err := c.drain(); err != nil {
 		return err
 	}
@@ -202,7 +203,7 @@ func (c *clusterRun) drainTwice() error {
 	return c.drain()
 }
 
-// drain consumes until the nodes say that they have no message left.
+// drain consumes until the nodes report that no messages are left.
 func (c *clusterRun) drain() error {
 	c.halt.Store(false)
 	defer c.clients.Wait()
@@ -211,7 +212,7 @@ func (c *clusterRun) drain() error {
 		c.clients.Go(func() {
 			for drainer := (consumer{run: c.run}); !c.halt.Load(); {
 				if d, got := drainer.consume(context.Background(), topicName(i%c.Topics), drainWait); got {
-					c.ackSurely(d)
+					c.ackWithRetry(d)
 				}
 			}
 		})
@@ -250,7 +251,7 @@ type member struct {
 	} `json:"node_status"`
 }
 
-// members asks the newest node, which never is the one that leaves.
+// members queries the newest node, which is never the one being decommissioned.
 func (c *clusterRun) members() ([]member, error) {
 	var answer struct{ Members []member }
 	err := c.newest().Call(context.Background(), "GET", "/v1/cluster/members",
@@ -260,5 +261,5 @@ func (c *clusterRun) members() ([]member, error) {
 
 func (c *clusterRun) newest() *client.Client {
 	nodes := c.running()
-	return c.lives[nodes[len(nodes)-1]].client
+	return c.servers[nodes[len(nodes)-1]].client
 }

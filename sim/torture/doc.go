@@ -1,19 +1,20 @@
-// Package torture tests a real server process under load over HTTP. It kills the server with
-// SIGKILL again and again, sometimes during a recovery, and checks everything that the clients
-// observed. Some lives end by SIGTERM instead. On request the disk fails for a while or fills up.
+// Package torture tests real server processes under HTTP load. It repeatedly kills the server with
+// SIGKILL, sometimes during recovery, or stops it with SIGTERM, and checks everything that the
+// clients observed. Optionally the disk fails for a while or fills up. This package is not a stable
+// API.
 //
-// A cluster follows a [Plan]: its nodes are killed, stopped, cut off or replaced.
+// A cluster follows a [Plan] that kills, stops, partitions or replaces its nodes.
 //
-// After SIGKILL all written data is still in the page cache. The simulator and sim/realfs test
-// power losses.
+// SIGKILL leaves all written data in the page cache. Power losses are covered by the simulator and
+// by sim/realfs.
 //
 //	config.go   load and faults
-//	run.go      lives and deaths, drain, end
-//	trouble.go  failures of the disk
+//	run.go      starting, draining and stopping a single node; kill.go kills it
+//	disk.go     disk faults
 //	clients.go  producers and consumers
-//	history.go  the observations of clients, and the rules for them, with intervals of time
-//	linear.go   the same history for porcupine, one stored copy at a time
-//	cluster.go  the nodes of a cluster; plans.go and replace.go say what happens to them
-//	faults.go   the rules that differ in a cluster
-//	report.go   figures, as text and as a page
+//	history.go  what the clients observed, and interval-based checks on it
+//	linear.go   the same history checked by porcupine, one stored copy at a time
+//	cluster.go  a cluster's nodes; plans.go and replace.go inject its faults
+//	faults.go   the checks that differ in a cluster
+//	report.go   results as text and HTML
 package torture

@@ -5,23 +5,24 @@ import (
 	"time"
 )
 
-// A client of a cluster does not know which process gave it a lease. So the history of a cluster
-// has one life, and these rules explain repetitions by the faults of the partition's owner.
-// Porcupine alone judges the leases and the answers to acks.
+// A cluster's client does not know which process granted a lease. The history is therefore treated
+// as coming from one process, and these rules explain redeliveries by faults on the partition's
+// owner. Leases and ack responses are checked only by porcupine.
 
 type faultKind uint8
 
 const (
-	killed  faultKind = iota // ends leases, undoes young acks, loses answers to commits
+	killed  faultKind = iota // ends leases, loses recent acks and commit responses
 	stopped                  // ends leases
 	moving                   // any partition may move, which ends its leases
-	cutOff                   // loses answers to commits
+	cutOff                   // loses commit responses
 )
 
-// cutLinger is how long a link may stay silent after a cut, while TCP backs off.
+// cutLinger is how long a link may stay silent after a network partition heals, while TCP backs
+// off.
 const cutLinger = 10 * time.Second
 
-// fault is something that happened to a node between two times.
+// fault is something that happened to a node during a time interval.
 type fault struct {
 	kind     faultKind
 	node     string
@@ -32,7 +33,7 @@ type fault struct {
 type clusterHistory struct {
 	owners map[copyID]string // by partition, with offset 0; before any move
 	faults []fault
-	once   bool // no fault and no consumer gives a reason for a second delivery
+	once   bool // there are no faults or nacks, so no message may be delivered twice
 }
 
 func (h *clusterHistory) ownerOf(c copyID) string {
@@ -57,8 +58,8 @@ func (h *clusterHistory) leaseEnds(leases []*lease, until time.Duration) (ends [
 	return ends
 }
 
-// movedBefore reports whether the node of a fault may have given its partitions away by then. Their
-// leases outlive the fault.
+// movedBefore reports whether the faulty node may already have handed over its partitions, whose
+// leases would then outlive the fault.
 func (h *clusterHistory) movedBefore(f fault) bool {
 	return slices.ContainsFunc(h.faults, func(m fault) bool { return m.kind == moving && m.from <= f.from })
 }
@@ -68,7 +69,7 @@ func (c *checker) redeliveredInCluster(s *settleOp, d *delivery) {
 	for _, f := range c.cluster.faults {
 		between := f.to >= s.call && f.from <= d.ret
 		age := f.from - s.ret
-		if f.kind == killed && f.node == c.cluster.ownerOf(d.copy) && between && age <= c.undoneMax {
+		if f.kind == killed && f.node == c.cluster.ownerOf(d.copy) && between && age <= c.maxLostAckAge {
 			c.findings.undone++
 			c.findings.oldest = max(c.findings.oldest, age)
 			return
@@ -78,8 +79,8 @@ func (c *checker) redeliveredInCluster(s *settleOp, d *delivery) {
 		d.copy, s.ret, d.ret, c.cluster.ownerOf(d.copy))
 }
 
-// mayBeRerouted reports whether a reroute explains the copies of a message (WAL-20). They must be
-// in different partitions, and a fault must have hidden the end of a commit before all were seen.
+// mayBeRerouted reports whether a reroute explains a message's copies (WAL-20). They must be in
+// different partitions, and a fault must have hidden a commit's outcome before all were delivered.
 func (c *checker) mayBeRerouted(message int, copies []copyID, leases map[copyID][]*lease) bool {
 	if c.cluster == nil {
 		return false

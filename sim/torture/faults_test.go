@@ -8,7 +8,7 @@ import (
 )
 
 // A message is delivered at second 10 and again at second 20. Only the right fault explains that.
-func TestFaultsExplainRepetitions(t *testing.T) {
+func TestFaultsExplainRedeliveries(t *testing.T) {
 	const s = time.Second
 	first, behind, beside := copyID{"t", 0, 0}, copyID{"t", 0, 1}, copyID{"t", 1, 0}
 	for name, c := range map[string]struct {
@@ -31,7 +31,7 @@ func TestFaultsExplainRepetitions(t *testing.T) {
 		"a copy in the same partition":     {true, behind, fault{killed, "a", 9 * s, 9 * s}, false},
 	} {
 		h := history{
-			visibility: time.Minute, undoneMax: 2 * s,
+			visibility: time.Minute, maxLostAckAge: 2 * s,
 			produced: []produceOp{{0, ok}}, sentAt: []time.Duration{8 * s},
 			deliveries: []delivery{
 				{first, "0:0:1", 0, 0, 10 * s, 10 * s}, {c.again, "0:0:2", 0, 0, 20 * s, 20 * s},
@@ -43,7 +43,7 @@ func TestFaultsExplainRepetitions(t *testing.T) {
 			h.settled = append(h.settled, settleOp{first, "0:0:1", ack, 0, 10*s + 1, 10*s + 2, ok})
 		}
 		var v Report
-		v.judge(&h, time.Minute)
+		v.check(&h, time.Minute)
 		require.Equal(t, c.legal, v.Passed(), "%s: %v", name, v.Violations)
 	}
 }

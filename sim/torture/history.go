@@ -22,13 +22,13 @@ func (c copyID) String() string { return fmt.Sprintf("%s/%d @%d", c.topic, c.par
 type outcome uint8
 
 const (
-	unknown outcome = iota // no answer, or an answer that leaves the result open
+	unknown outcome = iota // no response, or an inconclusive one
 	ok                     // 202, 204
 	refused                // 410, or a request that never reached the server
 )
 
-// Times are durations since the start of the history. life is the number of the server process that
-// got the request.
+// Times are durations since the start of the history. process is the number of the server process
+// that received the request.
 type (
 	produceOp struct {
 		message int
@@ -38,23 +38,23 @@ type (
 		copy      copyID
 		handle    string
 		message   int
-		life      int
+		process   int
 		call, ret time.Duration
 	}
 	settleOp struct {
 		copy      copyID
 		handle    string
 		verb      verb
-		life      int
+		process   int
 		call, ret time.Duration
 		outcome   outcome
 	}
 	// death is the end of a server process.
 	death struct {
 		at       time.Duration // just before the signal was sent
-		over     time.Duration // when the process was gone
+		over     time.Duration // when the process had exited
 		graceful bool
-		// how long the process was paused (SIGSTOP) in its life: its ticks were late by as much
+		// total time paused by SIGSTOP, which delayed its ticks
 		stopped time.Duration
 	}
 )
@@ -67,41 +67,40 @@ const (
 	extend
 )
 
-// history is everything that clients observed of a server across its restarts, from an empty queue
-// to a drained one.
+// history is everything that clients observed across restarts, from an empty queue to a drained
+// one.
 type history struct {
-	visibility time.Duration
-	undoneMax  time.Duration // a kill must not undo an ack that is older than this
-	produced   []produceOp
-	deliveries []delivery
-	settled    []settleOp
-	deaths     []death         // by life; missing for a life that still runs
-	sentAt     []time.Duration // by message
-	cluster    *clusterHistory // nil for a lone node
+	visibility    time.Duration
+	maxLostAckAge time.Duration // a kill must not lose an ack older than this
+	produced      []produceOp
+	deliveries    []delivery
+	settled       []settleOp
+	deaths        []death         // by process; no entry for one that is still running
+	sentAt        []time.Duration // by message
+	cluster       *clusterHistory // nil in single-node mode
 }
 
-// findings is the result of the checks of a history.
+// findings is the result of checking a history.
 type findings struct {
 	violations []string
 	undone     int           // deliveries after an ack with 204, each explained by a kill
-	oldest     time.Duration // the largest age of such an ack at the kill
+	oldest     time.Duration // maximum age of such an ack at the kill
 	copies     int           // number of stored copies that were delivered
 	doubles    int           // messages delivered from more than one stored copy
 }
 
-// check judges a history.
+// check verifies the following:
 //
-//   - INV-02, FAIL-12: a message with a 202 has a copy whose ack got 204, or no answer.
+//   - INV-02, FAIL-12: a message that got a 202 has a copy whose ack got a 204 or no response.
 //   - DEL-17: no message is delivered whose produce never reached the server. A copy always holds
 //     the same message.
-//   - INV-15: a message is stored once, whatever killed the server. The clients here never send a
-//     message again.
-//   - INV-05: no copy is leased while another lease of it is certainly live. No handle is given out
+//   - INV-15: a message is stored once, however the server died. These clients never resend.
+//   - INV-05: no copy is leased while another lease on it is definitely live. No handle is issued
 //     twice.
-//   - INV-06, API-04, FAIL-37: 204 only for a handle whose lease can be live, never for one of an
-//     earlier process; 410 only for a handle whose lease can have ended.
-//   - INV-08, DEL-07, REC-05: a copy whose ack got 204 is delivered again only if a kill followed
-//     within undoneMax; REC-07: never after a graceful stop.
+//   - INV-06, API-04, FAIL-37: 204 only for a lease that may be live, and never for one from an
+//     earlier process; 410 only for a lease that may have ended.
+//   - INV-08, DEL-07, REC-05: a copy whose ack got a 204 is redelivered only if a kill followed
+//     within maxLostAckAge, and never after a graceful stop (REC-07).
 func (h *history) check() (f findings) {
 	c := checker{history: h, findings: &f, leases: map[string]*lease{}}
 	for i := range h.deliveries {
@@ -203,10 +202,10 @@ func (c *checker) attach(s *settleOp) {
 	slices.SortStableFunc(l.settles, func(a, b *settleOp) int { return cmp.Compare(a.call, b.call) })
 }
 
-// deathOf returns the earliest time at which a life can have ended.
-func (c *checker) deathOf(life int) time.Duration {
-	if life < len(c.deaths) {
-		return c.deaths[life].at
+// deathOf returns the earliest time at which a process can have exited.
+func (c *checker) deathOf(process int) time.Duration {
+	if process < len(c.deaths) {
+		return c.deaths[process].at
 	}
 	return 1<<63 - 1
 }
@@ -215,7 +214,7 @@ func (c *checker) deathOf(life int) time.Duration {
 // end it, the death of its process, or the earliest expiry. Only attempts before the given one
 // count.
 func (c *checker) certainlyLiveUntil(l *lease, before *settleOp) time.Duration {
-	end := min(c.deathOf(l.delivery.life), l.delivery.call+c.visibility)
+	end := min(c.deathOf(l.delivery.process), l.delivery.call+c.visibility)
 	for _, s := range l.settles {
 		if s == before {
 			break
@@ -224,7 +223,7 @@ func (c *checker) certainlyLiveUntil(l *lease, before *settleOp) time.Duration {
 		case s.verb != extend:
 			return min(end, s.call)
 		case s.outcome == ok && s.ret < end: // certainly renewed in time
-			end = min(c.deathOf(l.delivery.life), s.call+c.visibility)
+			end = min(c.deathOf(l.delivery.process), s.call+c.visibility)
 		}
 	}
 	return end
@@ -260,13 +259,13 @@ func (c *checker) leasing(leases []*lease) {
 	}
 }
 
-// settles checks the answers to the requests for one handle.
+// settles checks the responses to the requests for one handle.
 func (c *checker) settles(l *lease) {
 	for _, s := range l.settles {
 		switch {
-		case s.life == l.delivery.life:
+		case s.process == l.delivery.process:
 		case s.outcome == ok:
-			c.violation("%v: handle %s of process %d was accepted by process %d", s.copy, s.handle, l.delivery.life, s.life)
+			c.violation("%v: handle %s of process %d was accepted by process %d", s.copy, s.handle, l.delivery.process, s.process)
 			continue
 		default:
 			continue
@@ -296,7 +295,7 @@ func (c *checker) exclusive(leases []*lease) {
 	for _, a := range leases {
 		until := c.certainlyLiveUntil(a, nil)
 		for _, b := range leases {
-			if a != b && b.delivery.life == a.delivery.life && b.delivery.call >= a.delivery.ret && b.delivery.ret < until {
+			if a != b && b.delivery.process == a.delivery.process && b.delivery.call >= a.delivery.ret && b.delivery.ret < until {
 				c.violation("%v: leased to two at once: %s at %v and %s at %v, the first live until %v at least",
 					a.delivery.copy, a.delivery.handle, a.delivery.ret, b.delivery.handle, b.delivery.ret, until)
 			}
@@ -321,14 +320,14 @@ func (c *checker) staysSettled(leases []*lease) {
 }
 
 func (c *checker) redelivered(s *settleOp, d *delivery) {
-	switch age := c.deathOf(s.life) - s.ret; {
+	switch age := c.deathOf(s.process) - s.ret; {
 	case c.cluster != nil:
 		c.redeliveredInCluster(s, d)
-	case d.life == s.life:
+	case d.process == s.process:
 		c.violation("%v: acknowledged at %v and delivered again at %v by the same process", d.copy, s.ret, d.ret)
-	case c.deaths[s.life].graceful:
+	case c.deaths[s.process].graceful:
 		c.violation("%v: acknowledged at %v and delivered again at %v after a graceful stop", d.copy, s.ret, d.ret)
-	case age > c.undoneMax+c.deaths[s.life].stopped:
+	case age > c.maxLostAckAge+c.deaths[s.process].stopped:
 		c.violation("%v: acknowledged at %v, %v before the kill, and delivered again at %v", d.copy, s.ret, age, d.ret)
 	default:
 		c.findings.undone++

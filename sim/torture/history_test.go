@@ -14,13 +14,13 @@ import (
 // story builds a history step by step. Its clock advances by a millisecond with each call and each
 // answer.
 type story struct {
-	h     history
-	clock time.Duration
-	life  int
+	h       history
+	clock   time.Duration
+	process int
 }
 
 func newStory() *story {
-	return &story{h: history{visibility: time.Second, undoneMax: 200 * time.Millisecond}}
+	return &story{h: history{visibility: time.Second, maxLostAckAge: 200 * time.Millisecond}}
 }
 
 // nonced makes a receipt handle from a letter.
@@ -38,13 +38,13 @@ func (s *story) produce(message int, o outcome) {
 }
 
 func (s *story) deliver(message int, offset int64, handle string) {
-	s.h.deliveries = append(s.h.deliveries, delivery{copyID{"t", 0, offset}, nonced(handle), message, s.life, s.tick(), s.tick()})
+	s.h.deliveries = append(s.h.deliveries, delivery{copyID{"t", 0, offset}, nonced(handle), message, s.process, s.tick(), s.tick()})
 }
 
 func (s *story) settle(handle string, v verb, o outcome) {
 	for _, d := range s.h.deliveries {
 		if d.handle == nonced(handle) {
-			s.h.settled = append(s.h.settled, settleOp{d.copy, d.handle, v, s.life, s.tick(), s.tick(), o})
+			s.h.settled = append(s.h.settled, settleOp{d.copy, d.handle, v, s.process, s.tick(), s.tick(), o})
 			return
 		}
 	}
@@ -52,7 +52,7 @@ func (s *story) settle(handle string, v verb, o outcome) {
 
 func (s *story) restart(graceful bool) {
 	s.h.deaths = append(s.h.deaths, death{at: s.tick(), over: s.tick(), graceful: graceful})
-	s.life++
+	s.process++
 }
 
 // beyondOneCopy lists violations that the history of a single copy does not show: the producer of a
@@ -239,18 +239,18 @@ func TestReport(t *testing.T) {
 	s.deliver(1, 0, "a")
 	s.settle("a", ack, ok)
 	good := Report{}
-	good.judge(&s.h, s.clock)
+	good.check(&s.h, s.clock)
 	require.True(t, good.Passed())
 	require.Contains(t, good.Text(), "1 copies linearizable")
 	s.deliver(1, 0, "b")
 	bad := Report{}
-	bad.judge(&s.h, s.clock)
+	bad.check(&s.h, s.clock)
 	require.False(t, bad.Passed())
 	require.Contains(t, bad.Text(), "by the same process")
 	var page bytes.Buffer
 	require.NoError(t, bad.HTML(&page))
 	require.Contains(t, page.String(), "FAILED")
-	require.Contains(t, page.String(), "INV-06: t/0 @0: the history of this copy is not linearizable")
+	require.Contains(t, page.String(), "INV-06: t/0 @0: history is not linearizable")
 	require.NotContains(t, page.String(), "<iframe srcdoc=\"\"")
 	require.False(t, (&Report{Undecided: 1}).Passed(), "what was not decided has not passed")
 }

@@ -16,13 +16,13 @@ func (r *run) killAll() error {
 		if err := r.killOnce(n); err != nil {
 			return err
 		}
-		r.say("killing")
+		r.reportProgress("killing")
 	}
 	return nil
 }
 
-// killOnce lets the load run, kills the server and starts another one. Most lives are short. Some
-// are long enough that an undone old ack would be noticed.
+// killOnce lets the load run, kills the server and starts a new one. Most processes are
+// short-lived, but some run long enough to expose the loss of an old ack.
 func (r *run) killOnce(n int) error {
 	lasts := 100*time.Millisecond + time.Duration(r.rng.Int64N(int64(900*time.Millisecond)))
 	if n%4 == 2 {
@@ -33,7 +33,7 @@ func (r *run) killOnce(n int) error {
 		return err
 	}
 	if r.disk != nil && r.rng.IntN(2) == 0 {
-		stopped += r.trouble()
+		stopped += r.failDisk()
 	}
 	if err := r.end(stopped); err != nil {
 		return err
@@ -46,11 +46,11 @@ func (r *run) killOnce(n int) error {
 	return r.boot()
 }
 
-// end ends the current life by SIGKILL or, if the configuration allows it, by SIGTERM.
+// end terminates the current process with SIGKILL or, if Stops is set, sometimes with SIGTERM.
 func (r *run) end(stopped time.Duration) error {
 	p := r.now().process
 	if p.Ended() {
-		return fmt.Errorf("torture: life %d ended by itself:\n%s", r.now().number, p.Log())
+		return fmt.Errorf("torture: process %d exited unexpectedly:\n%s", r.now().number, p.Log())
 	}
 	d := death{at: r.clock(), stopped: stopped}
 	if r.Stops && r.rng.IntN(3) == 0 {
@@ -67,31 +67,31 @@ func (r *run) end(stopped time.Duration) error {
 		r.killed++
 	}
 	r.died(d)
-	if lines := p.ErrorLines(r.troubled.Load()); len(lines) > 0 {
-		return fmt.Errorf("torture: life %d logged errors: %s", r.now().number, lines[:min(len(lines), 5)])
+	if lines := p.ErrorLines(r.diskFailed.Load()); len(lines) > 0 {
+		return fmt.Errorf("torture: process %d logged errors: %s", r.now().number, lines[:min(len(lines), 5)])
 	}
-	r.troubled.Store(false)
+	r.diskFailed.Store(false)
 	return nil
 }
 
-// terminate stops the current life by SIGTERM. The exit status may report an error only if the disk
+// terminate stops the current process with SIGTERM. It may only exit with an error if the disk
 // failed.
 func (r *run) terminate() (code int, err error) {
 	p := r.now().process
 	r.stopping.Store(true)
 	defer r.stopping.Store(false)
 	if err := errors.Join(p.Signal(syscall.SIGTERM), p.Signal(syscall.SIGCONT)); err != nil {
-		return 0, fmt.Errorf("torture: %w", err) // it may have stood still
+		return 0, fmt.Errorf("torture: %w", err) // SIGCONT, because it may be paused
 	}
 	code, err = p.Wait()
-	if err == nil && code != 0 && !r.troubled.Load() {
-		err = fmt.Errorf("torture: the graceful stop ended with %d:\n%s", code, p.Log())
+	if err == nil && code != 0 && !r.diskFailed.Load() {
+		err = fmt.Errorf("torture: graceful stop exited with status %d:\n%s", code, p.Log())
 	}
 	return code, err
 }
 
-// live lets the server run for a time. Sometimes it pauses the process meanwhile, and returns for
-// how long.
+// live lets the server run for the given duration, sometimes pausing it. It returns the time spent
+// paused.
 func (r *run) live(lasts time.Duration) (stopped time.Duration, err error) {
 	if !r.Pauses || r.rng.IntN(5) > 0 {
 		time.Sleep(lasts)
@@ -126,7 +126,7 @@ func (r *run) killStarting() error {
 	return p.Kill()
 }
 
-// died records the end of the current life.
+// died records the current process's exit.
 func (r *run) died(d death) {
 	d.over = r.clock()
 	r.mu.Lock()

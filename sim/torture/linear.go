@@ -16,15 +16,15 @@ import (
 // copyBudget bounds the porcupine check of one stored copy.
 const copyBudget = 5 * time.Second
 
-// never is the return time of a request without an answer in a life that has not ended.
+// never is the return time of a request that got no response from a process that is still running.
 const never = int64(1) << 62
 
-// linear is the verdict of porcupine on all stored copies.
+// linear is porcupine's verdict on all stored copies.
 type linear struct {
 	checked int
-	unknown int      // not decided in time
+	unknown int      // checks that timed out
 	illegal []copyID // copies whose histories are not linearizable
-	page    []byte   // porcupine's drawing of the first of them
+	page    []byte   // porcupine's visualization of the first
 }
 
 // linearize checks the history of every stored copy against the sequential specification (INV-06).
@@ -66,27 +66,26 @@ func draw(spec porcupine.Model, info porcupine.LinearizationInfo) []byte {
 	return page.Bytes()
 }
 
-// operations returns the history of one copy. It contains one crash between two lives that touched
-// the copy, because several crashes in a row have the effect of one.
+// operations returns one copy's history. It has a single crash between any two processes that
+// touched the copy, because consecutive crashes are equivalent to one.
 func (h *history) operations(leases []*lease, end time.Duration) (ops []porcupine.Operation) {
-	lives := map[int]bool{}
+	processes := map[int]bool{}
 	add := func(in model.CopyInput, out model.CopyOutput) {
 		ops = append(ops, porcupine.Operation{Input: in, Call: in.Call, Output: out, Return: in.Ret})
 	}
 	for _, l := range leases {
 		d := l.delivery
-		lives[d.life] = true
+		processes[d.process] = true
 		in := h.input(model.OpReserve, d.handle, d.call, d.ret)
 		add(in, model.OK)
 		for _, s := range l.settles {
-			lives[s.life] = true
+			processes[s.process] = true
 			in := h.input([...]model.CopyOp{ack: model.OpAck, nack: model.OpNack, extend: model.OpExtend}[s.verb], s.handle, s.call, s.ret)
-			// The operation took effect before the end of the process that got the request, or
-			// never.
+			// The operation took effect before the receiving process exited, or not at all.
 			if s.outcome == unknown {
 				in.Ret = never
-				if s.life < len(h.deaths) {
-					in.Ret = max(int64(h.deaths[s.life].over), in.Call)
+				if s.process < len(h.deaths) {
+					in.Ret = max(int64(h.deaths[s.process].over), in.Call)
 				}
 				in.ExpiryHigh = in.Ret + int64(h.visibility)
 			}
@@ -99,12 +98,12 @@ func (h *history) operations(leases []*lease, end time.Duration) (ops []porcupin
 		}
 	}
 	last := -1
-	for _, life := range sortedLives(lives) {
+	for _, process := range sortedProcesses(processes) {
 		if last >= 0 {
 			d := h.deaths[last]
 			add(model.CopyInput{Op: model.OpCrash, Call: int64(d.at), Ret: int64(max(d.over, d.at))}, model.OK)
 		}
-		last = life
+		last = process
 	}
 	add(model.CopyInput{Op: model.OpFinal, Call: max(int64(end), latest(ops)+1), Ret: never + 1}, model.OK)
 	slices.SortStableFunc(ops, func(a, b porcupine.Operation) int { return cmp.Compare(a.Call, b.Call) })
@@ -127,15 +126,15 @@ func nonceOf(handle string) int64 {
 	return n
 }
 
-func sortedLives(set map[int]bool) (lives []int) {
+func sortedProcesses(set map[int]bool) (processes []int) {
 	for l := range set {
-		lives = append(lives, l)
+		processes = append(processes, l)
 	}
-	slices.Sort(lives)
-	return lives
+	slices.Sort(processes)
+	return processes
 }
 
-// latest returns the time of the last call or answer.
+// latest returns the time of the last call or return.
 func latest(ops []porcupine.Operation) (at int64) {
 	for _, op := range ops {
 		if at = max(at, op.Call); op.Return < never {

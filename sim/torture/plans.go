@@ -10,16 +10,16 @@ import (
 	"narad/internal/testcluster"
 )
 
-// Plan names the faults of a cluster under load.
+// Plan names the faults to inject into a cluster.
 type Plan string
 
 // The plans.
 const (
-	Calm    Plan = "calm"    // nothing; consumers ack at once, so no message may come twice
-	Rolling Plan = "rolling" // one node after the other is stopped for a second
-	Outage  Plan = "outage"  // one node after the other is killed, but the last; then all return
-	Storm   Plan = "storm"   // Config.Kills random kills, stops and cuts
-	Replace Plan = "replace" // for each founder a new node joins, and the founder is decommissioned
+	Calm    Plan = "calm"    // no faults; consumers ack immediately, so nothing may be redelivered
+	Rolling Plan = "rolling" // each node in turn is stopped for a second
+	Outage  Plan = "outage"  // all nodes but one are killed in turn, then all return
+	Storm   Plan = "storm"   // Config.Kills random kills, stops and network partitions
+	Replace Plan = "replace" // each original node is replaced by a new one and decommissioned
 )
 
 var plans = map[Plan]func(*clusterRun) error{
@@ -30,8 +30,8 @@ var plans = map[Plan]func(*clusterRun) error{
 // Valid reports whether there is such a plan.
 func (p Plan) Valid() bool { return plans[p] != nil }
 
-// flow waits until clients have acked the messages of so many seconds. So a slow machine does not
-// make a test weaker.
+// flow waits until clients have acked that many seconds' worth of messages at the target rate, so
+// that a slow machine does not weaken the test.
 func (c *clusterRun) flow(seconds float64) error {
 	acked := func() int {
 		c.mu.Lock()
@@ -58,7 +58,7 @@ func (c *clusterRun) rolling() error {
 	return c.flow(0.5)
 }
 
-// bounce ends nodes, and starts them again after a while.
+// bounce stops or kills nodes, and restarts them after a delay.
 func (c *clusterRun) bounce(how faultKind, down time.Duration, nodes ...*testcluster.Node) error {
 	for _, n := range nodes {
 		if err := c.end(n, how); err != nil {
@@ -69,7 +69,7 @@ func (c *clusterRun) bounce(how faultKind, down time.Duration, nodes ...*testclu
 	return c.boot(nodes...)
 }
 
-// shuffled returns the nodes that run, in a random order.
+// shuffled returns the running nodes in random order.
 func (c *clusterRun) shuffled() []*testcluster.Node {
 	nodes := c.running()
 	c.rng.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
@@ -86,7 +86,7 @@ func (c *clusterRun) outage() error {
 		if err := c.sendAround(n); err != nil {
 			return err
 		}
-		c.figure(n.ID+" killed", "a new message for its partition came after %v", rounded(time.Since(began)))
+		c.figure(n.ID+" killed", "a new message for its partition was delivered after %v", rounded(time.Since(began)))
 	}
 	return errors.Join(c.flow(0.5), c.boot(victims...))
 }
@@ -106,7 +106,7 @@ func (c *clusterRun) sendTo(down *testcluster.Node) (number int, result outcome)
 func (c *clusterRun) sendAround(down *testcluster.Node) error {
 	number, result := c.sendTo(down)
 	return await("a rerouted message", testcluster.Patience, func() error {
-		if result != ok { // send has judged the failure
+		if result != ok { // send has already checked the failure
 			number, result = c.sendTo(down)
 		}
 		c.mu.Lock()
@@ -126,11 +126,11 @@ func (c *clusterRun) storm() (err error) {
 		case n < 4 && c.Network != nil:
 			err = c.cut(nodes[0], nodes[1:2+c.rng.IntN(len(nodes)-1)])
 		case n < 6 && c.Stops:
-			err = c.bounce(stopped, c.lasting(), nodes[0])
+			err = c.bounce(stopped, c.faultDuration(), nodes[0])
 		case n < 7:
-			err = c.bounce(killed, c.lasting(), nodes[:2]...)
+			err = c.bounce(killed, c.faultDuration(), nodes[:2]...)
 		default:
-			err = c.bounce(killed, c.lasting(), nodes[0])
+			err = c.bounce(killed, c.faultDuration(), nodes[0])
 		}
 	}
 	if c.Network != nil {
@@ -143,8 +143,9 @@ func (c *clusterRun) below(d time.Duration) time.Duration {
 	return time.Duration(c.rng.Int64N(int64(d)))
 }
 
-// lasting draws the length of a fault: before a reroute, past it, or past the dead mark.
-func (c *clusterRun) lasting() time.Duration {
+// faultDuration picks a duration that ends before a reroute, after it, or after the node is marked
+// dead.
+func (c *clusterRun) faultDuration() time.Duration {
 	switch n := c.rng.IntN(20); {
 	case n == 0:
 		return 35 * time.Second
@@ -154,7 +155,7 @@ func (c *clusterRun) lasting() time.Duration {
 	return c.below(time.Second)
 }
 
-// cut stops the traffic between a node and others for a while, in one direction or in both.
+// cut temporarily blocks traffic between a node and others, in one or both directions.
 func (c *clusterRun) cut(n *testcluster.Node, others []*testcluster.Node) error {
 	defer c.noteFault(cutOff, n.ID, c.clock())
 	c.cuts++
@@ -173,6 +174,6 @@ func (c *clusterRun) cut(n *testcluster.Node, others []*testcluster.Node) error 
 	if err := set(true); err != nil {
 		return err
 	}
-	time.Sleep(c.lasting())
+	time.Sleep(c.faultDuration())
 	return set(false)
 }

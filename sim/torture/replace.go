@@ -16,10 +16,10 @@ import (
 
 const (
 	ballastMessage = 256 << 10
-	movePatience   = 5 * testcluster.Patience
+	moveTimeout    = 5 * testcluster.Patience
 )
 
-// replace lets a new node take the place of each founder, or of the first Config.Kills ones.
+// replace swaps each original node for a new one, up to Config.Kills of them.
 func (c *clusterRun) replace() error {
 	defer c.noteFault(moving, "", c.clock())
 	for _, old := range c.running()[:min(c.Kills, c.Nodes)] {
@@ -37,8 +37,8 @@ func (c *clusterRun) replace() error {
 	return errors.Join(c.flow(0.5), c.moveFigures())
 }
 
-// produceRates returns the produces a second while a move ran, and while none did, and how long
-// moves ran. It counts in steps of a tenth of a second.
+// produceRates returns the produces per second during moves and outside them, and the total seconds
+// spent moving. Its resolution is 100 ms.
 func (c *clusterRun) produceRates(moves [][2]time.Duration) (beside, without, seconds float64) {
 	const step = 100 * time.Millisecond
 	c.mu.Lock()
@@ -55,7 +55,7 @@ func (c *clusterRun) produceRates(moves [][2]time.Duration) (beside, without, se
 	return sent[1] / took[1], sent[0] / took[0], took[1]
 }
 
-// addBallast fills the partitions with messages that are acked at once. A move must copy them.
+// addBallast fills the partitions with acked messages, which a move must copy.
 func (c *clusterRun) addBallast() error {
 	ctx, payload := context.Background(), make([]byte, ballastMessage)
 	rand.Read(payload)
@@ -87,15 +87,15 @@ func (c *clusterRun) join() error {
 }
 
 func (c *clusterRun) decommission(n *testcluster.Node) error {
-	c.lives[n].ending.Store(true) // it refuses produces in the end
+	c.servers[n].ending.Store(true) // it will eventually reject produces
 	path := "/v1/cluster/members/" + n.ID + "/decommission"
-	err := await("the begin of a decommission", testcluster.Patience, func() error {
+	err := await("the decommission to start", testcluster.Patience, func() error {
 		return c.newest().Call(context.Background(), "POST", path, nil, nil, nil)
 	})
 	if err != nil {
 		return err
 	}
-	err = await("the end of a decommission", movePatience, func() error {
+	err = await("the decommission to finish", moveTimeout, func() error {
 		members, err := c.members()
 		if i := slices.IndexFunc(members, func(m member) bool { return m.ID == n.ID }); i >= 0 {
 			return fmt.Errorf("it is still a member: %+v", members[i])
@@ -108,22 +108,23 @@ func (c *clusterRun) decommission(n *testcluster.Node) error {
 	return errors.Join(c.end(n, stopped), n.Wipe(), c.awaitBalance())
 }
 
-// awaitBalance waits until each node that runs votes and has its share, and no partition moves.
+// awaitBalance waits until every running node is a voter with its share of partitions, and none is
+// moving.
 func (c *clusterRun) awaitBalance() error {
-	share := c.Topics * c.Partitions / len(c.lives)
-	return await("a balanced cluster", movePatience, func() error {
+	share := c.Topics * c.Partitions / len(c.servers)
+	return await("a balanced cluster", moveTimeout, func() error {
 		members, err := c.members()
 		unsettled := func(m member) bool {
 			return !m.Voter || m.Outbound > 0 || m.Owned < share || m.Owned > share+1
 		}
-		if err == nil && (len(members) != len(c.lives) || slices.ContainsFunc(members, unsettled)) {
+		if err == nil && (len(members) != len(c.servers) || slices.ContainsFunc(members, unsettled)) {
 			return fmt.Errorf("the members are %+v", members)
 		}
 		return err
 	})
 }
 
-// moveFigures reads the lines that the targets of moves have logged.
+// moveFigures derives statistics from the targets' log lines about moves.
 func (c *clusterRun) moveFigures() error {
 	var freezes []time.Duration
 	var spans [][2]time.Duration
@@ -150,9 +151,9 @@ func (c *clusterRun) moveFigures() error {
 	}
 	slices.Sort(freezes)
 	beside, without, seconds := c.produceRates(spans)
-	c.figure("produces", "%.0f a second beside moves, %.0f without: %.2f", beside, without, beside/without)
-	c.figure("moves", "%d, %.0f MB, %.0f MB/s in all", len(freezes), bytes/1e6, bytes/1e6/seconds)
-	c.figure("freezes", "%v at the median, %v at most",
+	c.figure("produces", "%.0f/s during moves, %.0f/s otherwise (ratio %.2f)", beside, without, beside/without)
+	c.figure("moves", "%d, %.0f MB, %.0f MB/s overall", len(freezes), bytes/1e6, bytes/1e6/seconds)
+	c.figure("freezes", "median %v, max %v",
 		rounded(freezes[len(freezes)/2]), rounded(slices.Max(freezes)))
 	return nil
 }

@@ -17,10 +17,10 @@ type Report struct {
 	Took                 time.Duration
 	Kills                int            // while serving
 	Stops                int            // by SIGTERM, under load
-	Troubles             map[string]int // number of failures of the disk, by kind
-	KilledStarting       int            // kills before the server served
-	Cuts                 int            // of links between nodes
-	Figures              [][2]string    // measured by the plan of a cluster: name and text
+	Troubles             map[string]int // disk faults by kind
+	KilledStarting       int            // kills during startup
+	Cuts                 int            // network partitions
+	Figures              [][2]string    // name and value of each measurement by a cluster plan
 	Pauses               int
 	Starts               int
 	SlowestStart         time.Duration
@@ -33,14 +33,14 @@ type Report struct {
 	Undone               int // deliveries after an ack with 204, each explained by a kill
 	OldestUndone         time.Duration
 	Linearizable         int // copies with a linearizable history
-	// copies that porcupine could not decide in time; they do not count as passed
+	// copies whose linearizability check timed out; they do not count as passed
 	Undecided  int
 	Violations []string // empty: the run passed
-	// porcupine's page of the first copy without a linearizable history
+	// porcupine's visualization of the first non-linearizable history
 	Drawing []byte
 }
 
-// Outcomes counts answers.
+// Outcomes counts responses.
 type Outcomes struct{ OK, Refused, Unknown int }
 
 func (o *Outcomes) add(what outcome) {
@@ -54,11 +54,11 @@ func (o *Outcomes) add(what outcome) {
 	}
 }
 
-// Passed reports whether there were no violations and every history was decided.
+// Passed reports whether there were no violations and no check timed out.
 func (v *Report) Passed() bool { return len(v.Violations) == 0 && v.Undecided == 0 }
 
-// judge fills in the results of the history.
-func (v *Report) judge(h *history, drained time.Duration) {
+// check fills in the results of checking the history.
+func (v *Report) check(h *history, drained time.Duration) {
 	for _, p := range h.produced {
 		v.Produced.add(p.outcome)
 	}
@@ -70,34 +70,34 @@ func (v *Report) judge(h *history, drained time.Duration) {
 	l := h.linearize(drained)
 	v.Linearizable, v.Undecided, v.Drawing = l.checked, l.unknown, l.page
 	for _, c := range l.illegal {
-		v.Violations = append(v.Violations, fmt.Sprintf("INV-06: %v: the history of this copy is not linearizable", c))
+		v.Violations = append(v.Violations, fmt.Sprintf("INV-06: %v: history is not linearizable", c))
 	}
 }
 
 func rounded(d time.Duration) time.Duration { return d.Round(time.Millisecond) }
 
-// lines returns the figures in the order of the report.
+// lines returns the report's rows.
 func (v *Report) lines() [][2]string {
 	answers := func(o Outcomes) string {
-		return fmt.Sprintf("%d answered 204, %d answered 410, %d unknown", o.OK, o.Refused, o.Unknown)
+		return fmt.Sprintf("%d got 204, %d got 410, %d unknown", o.OK, o.Refused, o.Unknown)
 	}
 	return slices.Concat([][2]string{
 		{"load", v.Shape},
-		{"seed of the clients", fmt.Sprint(v.Seed)},
+		{"client seed", fmt.Sprint(v.Seed)},
 		{"took", v.Took.Round(time.Second).String()},
-		{"kills", fmt.Sprintf("%d while serving, %d while recovering, %d processes paused for a while", v.Kills, v.KilledStarting, v.Pauses)},
+		{"kills", fmt.Sprintf("%d while serving, %d while recovering; %d pauses", v.Kills, v.KilledStarting, v.Pauses)},
 		{"graceful stops", fmt.Sprintf("%d under load", v.Stops)},
-		{"disk", v.troubles()},
+		{"disk", v.diskFaults()},
 		{"starts", fmt.Sprintf("%d, the slowest took %s", v.Starts, rounded(v.SlowestStart))},
-		{"produced", fmt.Sprintf("%d answered 202, %d unknown, %d never sent", v.Produced.OK, v.Produced.Unknown, v.Produced.Refused)},
+		{"produced", fmt.Sprintf("%d got 202, %d unknown, %d never sent", v.Produced.OK, v.Produced.Unknown, v.Produced.Refused)},
 		{"delivered", fmt.Sprintf("%d times, %d stored copies, %d messages from more than one copy", v.Deliveries, v.Copies, v.Doubles)},
 		{"acks", answers(v.Acks)}, {"nacks", answers(v.Nacks)}, {"extends", answers(v.Extends)},
-		{"acks undone by a kill", fmt.Sprintf("%d, the oldest %s before it (allowed: %s)", v.Undone, rounded(v.OldestUndone), rounded(v.Window))},
-		{"porcupine", fmt.Sprintf("%d copies linearizable, %d not decided in time", v.Linearizable, v.Undecided)},
+		{"acks undone by a kill", fmt.Sprintf("%d, at most %s old (limit %s)", v.Undone, rounded(v.OldestUndone), rounded(v.Window))},
+		{"porcupine", fmt.Sprintf("%d copies linearizable, %d timed out", v.Linearizable, v.Undecided)},
 	}, v.Figures, [][2]string{{"violations", fmt.Sprint(len(v.Violations))}})
 }
 
-func (v *Report) troubles() string {
+func (v *Report) diskFaults() string {
 	if len(v.Troubles) == 0 {
 		return "never failed"
 	}
@@ -111,7 +111,7 @@ func (v *Report) troubles() string {
 // violationsShown bounds how many violations a report lists.
 const violationsShown = 50
 
-// Text is the report in plain text.
+// Text returns the report as plain text.
 func (v *Report) Text() string {
 	var b strings.Builder
 	for _, l := range v.lines() {

@@ -15,13 +15,13 @@ import (
 	"narad/internal/testcluster"
 )
 
-// life is one server process as its clients see it.
-type life struct {
+// server is one server process as its clients see it.
+type server struct {
 	number     int
 	process    *testcluster.Process
 	client     *client.Client
-	ending     atomic.Bool  // a node of a cluster is about to go, so its requests may fail
-	unanswered atomic.Int32 // produces before that
+	ending     atomic.Bool  // the cluster node is about to exit, so its requests may fail
+	unanswered atomic.Int32 // produces that got no response before that
 }
 
 // run is the state of one call of Run. Clients append their observations under mu.
@@ -30,33 +30,33 @@ type run struct {
 	ctx     context.Context
 	rng     *rand.Rand // used by the killer
 	started time.Time
-	current atomic.Pointer[life]
-	targets atomic.Pointer[[]*life] // in place of current: the nodes of a cluster that run
-	halt    atomic.Bool             // ends producers and consumers
+	current atomic.Pointer[server]
+	targets atomic.Pointer[[]*server] // the running nodes of a cluster; replaces current
+	halt    atomic.Bool               // stops producers and consumers
 	clients sync.WaitGroup
 	backlog atomic.Int64
 
-	mu       sync.Mutex // guards the fields below
-	history  history
-	payloads map[string]int // number of the message with a payload
-	messages []sent         // by message number
-	strays   []string       // deliveries of messages that nobody produced
-	statuses map[string]int // unexpected answers
-	acked    int
-	accepted int
+	mu         sync.Mutex // guards the fields below
+	history    history
+	payloads   map[string]int // message numbers by payload
+	messages   []sent         // by message number
+	violations []string       // violations that clients detected directly
+	statuses   map[string]int // unexpected responses
+	acked      int
+	accepted   int
 
-	disk     *faultdisk.Disk // nil: the disk does not fail
-	troubled atomic.Bool     // the disk failed in this life, so answers may report it
-	stopping atomic.Bool     // the server was asked to stop, so it may answer 503
+	disk       *faultdisk.Disk // nil: the disk does not fail
+	diskFailed atomic.Bool     // the disk has failed under this process, so responses may report it
+	stopping   atomic.Bool     // the server is shutting down, so it may return 503
 
-	killed   int // kills while the server served
-	stopped  int // stops by SIGTERM, under load
-	starting int // kills before the server served
-	pauses   int
-	cuts     int
-	troubles map[string]int // failures of the disk
-	boots    []time.Duration
-	ports    map[string]bool
+	killed     int // kills while serving
+	stopped    int // stops by SIGTERM, under load
+	starting   int // kills during startup
+	pauses     int
+	cuts       int
+	diskFaults map[string]int // disk faults by kind
+	boots      []time.Duration
+	ports      map[string]bool
 }
 
 // sent is the destination and the key of a produced message.
@@ -65,15 +65,15 @@ type sent struct {
 	key   string
 }
 
-// Run kills a server as often as the configuration asks for, and returns a report. Rule violations
-// that clients observed are in the report. The error is for a run that cannot be judged, and for a
-// server that does not start or does not end. When ctx ends, Run stops killing, then drains and
-// judges as usual.
+// Run injects the configured faults and returns a report of what the clients observed, including
+// any violations. It returns an error if the run could not be checked, for example because a server
+// did not start or stop. When ctx is cancelled, Run stops injecting faults, then drains and checks
+// as usual.
 func Run(ctx context.Context, c Config) (*Report, error) {
 	r := &run{
 		Config: c.withDefaults(), ctx: ctx, rng: rand.New(rand.NewPCG(c.Seed, 0)), started: time.Now(),
 		payloads: map[string]int{}, statuses: map[string]int{}, ports: map[string]bool{},
-		troubles: map[string]int{},
+		diskFaults: map[string]int{},
 	}
 	if r.Nodes > 1 {
 		return r.runCluster()
@@ -92,14 +92,14 @@ func Run(ctx context.Context, c Config) (*Report, error) {
 	if err != nil {
 		return nil, err
 	}
-	r.say("draining")
+	r.reportProgress("draining")
 	r.drain()
 	drained := r.clock()
-	if err := r.stopAndLook(); err != nil {
+	if err := r.restartAndConsume(); err != nil {
 		return nil, err
 	}
-	r.say("judging")
-	return r.judge(drained), nil
+	r.reportProgress("checking")
+	return r.check(drained), nil
 }
 
 func (r *run) createTopics() error {
@@ -116,7 +116,7 @@ func (r *run) createTopics() error {
 func topicName(i int) string { return fmt.Sprintf("torture-%d", i) }
 
 // now returns the server for the next request.
-func (r *run) now() *life {
+func (r *run) now() *server {
 	if nodes := r.targets.Load(); nodes != nil {
 		return (*nodes)[rand.IntN(len(*nodes))]
 	}
@@ -133,7 +133,7 @@ func (r *run) clock() time.Duration { return time.Since(r.started) }
 func (r *run) cleanUp() {
 	r.halt.Store(true)
 	if l := r.now(); l != nil {
-		l.process.Kill() // the only possible error: the process has ended
+		l.process.Kill() // fails only if the process has already exited
 		l.client.Close()
 	}
 	r.clients.Wait()
@@ -142,7 +142,7 @@ func (r *run) cleanUp() {
 	}
 }
 
-func (r *run) say(phase string) {
+func (r *run) reportProgress(phase string) {
 	if r.Progress == nil {
 		return
 	}
@@ -174,8 +174,8 @@ func (r *run) boot() error {
 	return r.serve(p, addr)
 }
 
-// bootElsewhere starts the server again when the kernel chose a port that an earlier life had. A
-// late request to that life would otherwise reach the new one.
+// bootElsewhere restarts the server when the kernel has reused an earlier process's port. A late
+// request to the old process could otherwise reach the new one.
 func (r *run) bootElsewhere(p *testcluster.Process) error {
 	if err := p.Kill(); err != nil {
 		return err
@@ -194,7 +194,7 @@ func (r *run) serve(p *testcluster.Process, addr string) error {
 		number = l.number + 1
 		l.client.Close()
 	}
-	r.current.Store(&life{number: number, process: p, client: c})
+	r.current.Store(&server{number: number, process: p, client: c})
 	return nil
 }
 
@@ -213,8 +213,8 @@ func (r *run) underLoad(faults func() error) error {
 	return faults()
 }
 
-// drain consumes until no message arrives for longer than any lease can last and every message with
-// a 202 was acked, or until Patience has passed.
+// drain consumes until every accepted message is acked and nothing has arrived for longer than any
+// lease can last, or until it times out.
 func (r *run) drain() {
 	quietFor := r.Visibility + 2*time.Second
 	for deadline := time.Now().Add(testcluster.Patience); ; {
@@ -237,7 +237,7 @@ func (r *run) drain() {
 	}
 }
 
-// missing counts the messages with a 202 of which no copy was acked, as far as the clients know.
+// missing counts the accepted messages that the clients have not acked.
 func (r *run) missing() (n int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -259,9 +259,8 @@ func (r *run) missing() (n int) {
 	return n
 }
 
-// stopAndLook stops the last server gracefully and starts another one. No message may be left to
-// consume (REC-07).
-func (r *run) stopAndLook() error {
+// restartAndConsume restarts the server gracefully and checks that no message is left (REC-07).
+func (r *run) restartAndConsume() error {
 	p, at := r.now().process, r.clock()
 	if _, err := r.terminate(); err != nil {
 		return err
@@ -282,17 +281,17 @@ func (r *run) stopAndLook() error {
 	return nil
 }
 
-// judge checks the history with both sets of rules.
-func (r *run) judge(drained time.Duration) *Report {
-	r.history.visibility, r.history.undoneMax = r.Visibility, r.Window
+// check runs both the interval checks and porcupine on the history.
+func (r *run) check(drained time.Duration) *Report {
+	r.history.visibility, r.history.maxLostAckAge = r.Visibility, r.Window
 	v := &Report{
-		Kills: r.killed, Cuts: r.cuts, Stops: r.stopped, Troubles: r.troubles, KilledStarting: r.starting, Pauses: r.pauses, Starts: len(r.boots), SlowestStart: slices.Max(r.boots),
+		Kills: r.killed, Cuts: r.cuts, Stops: r.stopped, Troubles: r.diskFaults, KilledStarting: r.starting, Pauses: r.pauses, Starts: len(r.boots), SlowestStart: slices.Max(r.boots),
 		Window: r.Window, Visibility: r.Visibility, Seed: r.Seed, Shape: fmt.Sprintf("%d topics × %d partitions, %d producers, %d consumers", r.Topics, r.Partitions, r.Producers, r.Consumers),
 	}
-	v.judge(&r.history, drained)
-	v.Violations = append(v.Violations, r.strays...)
+	v.check(&r.history, drained)
+	v.Violations = append(v.Violations, r.violations...)
 	for what, n := range r.statuses {
-		v.Violations = append(v.Violations, fmt.Sprintf("%d times an answer that no client should get: %s", n, what))
+		v.Violations = append(v.Violations, fmt.Sprintf("unexpected response (%d times): %s", n, what))
 	}
 	v.Took = r.clock()
 	return v

@@ -5,14 +5,19 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"narad/internal/testsize"
 )
 
-// The profile passes on a part of its default seeds, and its runs are not harmless.
+// The cluster profile passes on a sample of its default seeds and reaches its key goals.
 func TestClusterProfile(t *testing.T) {
-	s := Campaign{Profile: ClusterProfile, First: 1, Seeds: 80}.Run(func(r Result) {
+	s := Campaign{Profile: ClusterProfile, First: 1, Seeds: testsize.Pick(2, 8, 80)}.Run(func(r Result) {
 		require.NoError(t, r.Err, "seed %d", r.Seed)
 	})
 	require.Empty(t, s.Undecided)
+	if !testsize.AtLeast(testsize.Long) {
+		return // too few seeds to reach every goal
+	}
 	for _, goal := range []string{
 		"S-38", "S-39 rerouted", "S-46", "INV-34 dispatchers", "INV-34 reroute",
 		"a member was marked dead", "a volume was wiped", "a partition moved",
@@ -21,9 +26,9 @@ func TestClusterProfile(t *testing.T) {
 	}
 }
 
-// Shrinking needs this: the choices and the limits of a run repeat it, also with an event log.
-func TestAClusterIsAFunctionOfItsChoices(t *testing.T) {
-	for seed := range uint64(6) {
+// Shrinking relies on a run's choices and limits reproducing it, even with an event log.
+func TestClusterReplaysFromChoices(t *testing.T) {
+	for seed := range testsize.Pick[uint64](1, 2, 6) {
 		first := Run(Options{Seed: seed, Profile: ClusterProfile, Record: true})
 		var log strings.Builder
 		again := Run(Options{Seed: seed, Profile: ClusterProfile, Choices: first.Choices, Limits: &first.Used, Log: &log})

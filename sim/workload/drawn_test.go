@@ -14,7 +14,7 @@ import (
 
 // docs/simulator.md lists exactly what a seed draws: every field of a plan, its habits, its topics,
 // its scheduling and its disk.
-func TestWhatIsDrawnIsListed(t *testing.T) {
+func TestPlanFieldsAreDocumented(t *testing.T) {
 	text, err := os.ReadFile("../../docs/simulator.md")
 	require.NoError(t, err)
 	listed := map[string]bool{}
@@ -78,7 +78,7 @@ func TestPlansDiffer(t *testing.T) {
 	}
 	fixed := map[string]bool{"Cluster": true, "Machines": true, "Parked": true, "Policy.ChangeGap": true, "Latency.Meta.Min": true, "Latency.Meta.Max": true, "Latency.Stall.Max": true}
 	for name, seen := range values { // order-free: each on its own
-		require.True(t, fixed[name] || len(seen) > 1, "%s is the same in every world", name)
+		require.True(t, fixed[name] || len(seen) > 1, "%s is the same in every plan", name)
 	}
 	require.Len(t, values["Personality"], len([]disk.Personality{disk.Adversarial, disk.Ordered}))
 }

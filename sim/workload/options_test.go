@@ -11,7 +11,7 @@ import (
 )
 
 // Runs set each option of the engine that the broker sets.
-func TestWorldsSetTheOptionsOfTheBroker(t *testing.T) {
+func TestWorkloadSetsBrokerOptions(t *testing.T) {
 	drawn := engineOptions(t, ".")
 	broker := engineOptions(t, "../../cmd/narad")
 	require.Contains(t, broker, "Coarse", "the options of the broker were not found")
@@ -20,7 +20,7 @@ func TestWorldsSetTheOptionsOfTheBroker(t *testing.T) {
 	// never true in a run: a simulated call stalls for 3 s at most, which is below the timeout
 	delete(broker, "Stalled")
 	for name := range broker { // order-free: each on its own
-		require.Contains(t, drawn, name, "the broker sets engine.Options.%s, and no world does", name)
+		require.Contains(t, drawn, name, "the broker sets engine.Options.%s, and the workload does not", name)
 	}
 }
 

@@ -10,10 +10,12 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"narad/internal/testsize"
 )
 
-// The list of points equals that of the source. An unlisted point would not be missed when no run
-// passes it.
+// The list of points matches the source. Otherwise nobody would notice that a new point is never
+// reached.
 func TestPointsAreListed(t *testing.T) {
 	call := regexp.MustCompile(`\.Point\("([^"]+)"\)`)
 	found := map[string]bool{}
@@ -38,18 +40,19 @@ func TestPointsAreListed(t *testing.T) {
 		return nil
 	}))
 	for _, p := range Points() {
-		require.True(t, found[p], "no code has the point %q: take it from points.go", p)
+		require.True(t, found[p], "no code has the point %q: remove it from points.go", p)
 	}
 	for p := range found { // order-free: each on its own
 		require.True(t, slices.Contains(slices.Concat(Points(), elsewhere), p), "the point %q is new: add it to points.go", p)
 	}
 	for _, p := range slices.Concat(lingerAt, lifecyclePoints) {
-		require.True(t, found[p], "worlds are to linger at %q, which no code has", p)
+		require.True(t, found[p], "runs linger at %q, which is not in the source", p)
 	}
 }
 
-// The runs made for it pass every point. Other tasks run there, and crashes happen there.
-func TestPointsArePassed(t *testing.T) {
+// Nearly every point is reached, and both preemptions and crashes happen at them.
+func TestPointsAreReached(t *testing.T) {
+	testsize.Require(t, testsize.Long)
 	passed := map[string]int64{}
 	cut := 0
 	for _, c := range []Campaign{{First: 1, Seeds: 40}, {Profile: ChurnProfile, First: 1, Seeds: 20}, {Profile: DiskFaultProfile, First: 1, Seeds: 20}, {Profile: GapProfile, First: 1, Seeds: 10}, {Profile: ClusterProfile, First: 1, Seeds: 20}} {

@@ -1,13 +1,16 @@
 package workload
 
 import (
+	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"narad/internal/testsize"
 )
 
 // Every profile runs without a violation on a few seeds and reaches its goals.
-func TestFlavours(t *testing.T) {
+func TestProfiles(t *testing.T) {
 	reaches := map[Profile][]string{
 		CancelProfile:    {"S-02"},
 		PinnedProfile:    {"S-03 expiry"},
@@ -22,16 +25,23 @@ func TestFlavours(t *testing.T) {
 		ParkedProfile:    {"S-03 expiry"},
 	}
 	seeds := map[Profile]int{SlowDiskProfile: 20, LockstepProfile: 20, BigProfile: 3, ParkedProfile: 15, GapProfile: 40, RotProfile: 20, WideProfile: 2}
+	slow := []Profile{BigProfile, ParkedProfile, WideProfile}
 	for _, f := range profileSpecs {
 		t.Run(string(f.profile), func(t *testing.T) {
 			n := 10
 			if seeds[f.profile] > 0 {
 				n = seeds[f.profile]
 			}
-			s := Campaign{Profile: f.profile, First: 1, Seeds: n}.Run(func(r Result) {
+			if slices.Contains(slow, f.profile) {
+				testsize.Require(t, testsize.Long)
+			}
+			s := Campaign{Profile: f.profile, First: 1, Seeds: testsize.Pick(1, 2, n)}.Run(func(r Result) {
 				require.NoError(t, r.Err, "seed %d", r.Seed)
 			})
-			require.Positive(t, s.Total.Quiets, "nothing was ever at rest")
+			if !testsize.AtLeast(testsize.Long) {
+				return // too few seeds to reach every goal
+			}
+			require.Positive(t, s.Total.Quiets, "no node was ever quiescent")
 			for _, goal := range reaches[f.profile] {
 				require.Positive(t, s.Total.Goals[goal], "%s was never reached", goal)
 			}
@@ -41,6 +51,7 @@ func TestFlavours(t *testing.T) {
 
 // S-11, S-23: the wide seeds of the default profile tear a window and fill a slot.
 func TestWideSeeds(t *testing.T) {
+	testsize.Require(t, testsize.Long)
 	reached := map[string]int{}
 	for _, seed := range []uint64{12, 37, 137} {
 		r := Run(Options{Seed: seed})

@@ -10,7 +10,7 @@ import (
 	"narad/sim/workload"
 )
 
-// Every run that once failed must pass now.
+// TestRegressions replays plans that used to fail.
 func TestRegressions(t *testing.T) {
 	plans, err := filepath.Glob("testdata/regressions/*.json")
 	require.NoError(t, err)
@@ -22,7 +22,7 @@ func TestRegressions(t *testing.T) {
 			defer f.Close()
 			c, err := workload.ReadCase(f)
 			require.NoError(t, err)
-			require.NoError(t, workload.Run(c.Options()).Err, "it once failed with: %s", c.Error)
+			require.NoError(t, workload.Run(c.Options()).Err, "original failure: %s", c.Error)
 		})
 	}
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/internal/testsize"
 	"narad/sim"
 	"narad/sim/model"
 	"narad/sim/shrink"
@@ -27,7 +28,8 @@ func planted(o Options) Result {
 
 // A failing run becomes much smaller, keeps its fingerprint, and repeats from its plan. The
 // factor depends on the run of the seed; docs/simulator.md has figures.
-func TestShrinkWorld(t *testing.T) {
+func TestShrinkFailingRun(t *testing.T) {
+	testsize.Require(t, testsize.Long)
 	var first Result
 	o := Options{Profile: NodeProfile, Record: true} // small enough for the time of a test
 	o.Limits = &Limits{Operations: 250, Strikes: 6, Traffic: 10 * time.Second, Producers: 3, Consumers: 3, Topics: 2, Partitions: 4, Size: 300, Policy: 1}
@@ -55,14 +57,14 @@ func TestShrinkWorld(t *testing.T) {
 	require.LessOrEqual(t, again.Faults(), 3)
 }
 
-func TestShrinkAGoodWorld(t *testing.T) {
+func TestShrinkPassingRun(t *testing.T) {
 	_, _, err := Shrink(context.Background(), NewCase(Options{Seed: 7, Profile: NodeProfile}, Result{}), shrink.Options{})
 	require.ErrorIs(t, err, shrink.ErrPasses)
 }
 
-// A run with the limits that it reached is the same run. Shrinking starts from these limits.
+// Applying the limits that a run reached does not change it. Shrinking starts from these limits.
 func TestLimitsThatDoNotCut(t *testing.T) {
-	for seed := uint64(1); seed <= 20; seed++ {
+	for seed := uint64(1); seed <= testsize.Pick[uint64](1, 4, 20); seed++ {
 		r := Run(Options{Seed: seed, Profile: NodeProfile})
 		l := boundsToLimits(limitsToBounds(r.Used))
 		again := Run(Options{Seed: seed, Profile: NodeProfile, Limits: l})
@@ -84,7 +86,7 @@ func TestLimitsCut(t *testing.T) {
 	require.Less(t, cut.Tried, r.Tried)
 }
 
-// The names of invariants distinguish failures; numbers and places do not.
+// Invariant IDs and wording distinguish failures; numbers and locations do not.
 func TestFingerprint(t *testing.T) {
 	wrap := func(err error) error { return fmt.Errorf("n1 topic0/3: %w", err) }
 	same := func(a, b error) { require.Equal(t, Fingerprint(a), Fingerprint(b)) }
@@ -102,14 +104,14 @@ func TestFingerprint(t *testing.T) {
 	require.Equal(t, "INV-09: the ack of offset N came back, it was N older", Fingerprint(model.Violate("INV-09", "the ack of offset 3 came back, it was 41.6ms older")))
 }
 
-func TestReadCaseRefuses(t *testing.T) {
+func TestReadCaseRejectsInvalidPlans(t *testing.T) {
 	for text, why := range map[string]string{ // order-free: each on its own
-		`{`:                               "not a plan",
+		`{`:                               "invalid plan",
 		`{"version":2,"profile":"node"}`:  "version 2",
 		`{"version":1,"profile":"other"}`: "unknown profile",
 		`{"version":1,"profile":"node","surprise":1}`:     "surprise",
-		`{"version":1,"profile":"node","choices":"%%"}`:   "not a plan",
-		`{"version":1,"profile":"node","choices":"AAAA"}`: "not a plan",
+		`{"version":1,"profile":"node","choices":"%%"}`:   "invalid plan",
+		`{"version":1,"profile":"node","choices":"AAAA"}`: "invalid plan",
 	} {
 		_, err := ReadCase(strings.NewReader(text))
 		require.ErrorContains(t, err, why, text)
@@ -129,13 +131,12 @@ func TestChoicesRoundTrip(t *testing.T) {
 	require.ErrorIs(t, err, errChoices)
 }
 
-// The decision to cut the power is reported when the failure needs it.
-func TestNeighboursOfAGoodWorld(t *testing.T) {
+func TestNeighboursOfPassingRun(t *testing.T) {
 	_, err := Neighbours(NewCase(Options{Seed: 7, Profile: NodeProfile}, Result{}), shrink.NeighbourOptions{})
 	require.ErrorIs(t, err, shrink.ErrPasses)
 }
 
-// Calls that are left out are not made, and no message is lost by it.
+// Skipped calls are not made, and skipping them loses no message.
 func TestLimitsLeaveOutCalls(t *testing.T) {
 	o := Options{Seed: 6, Profile: NodeProfile, Record: true}
 	r := Run(o)

@@ -6,29 +6,35 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"narad/internal/testsize"
 )
 
-// The default profile passes on a part of the default seeds; narad-sim runs them all.
+// The default profile passes on a sample of the default seeds; narad-sim runs them all.
 func TestNodeProfile(t *testing.T) {
-	s := Campaign{First: 1, Seeds: 60}.Run(func(r Result) {
+	s := Campaign{First: 1, Seeds: testsize.Pick(3, 11, 60)}.Run(func(r Result) {
 		require.NoError(t, r.Err, "seed %d", r.Seed)
 		require.True(t, r.Conceded || r.Stats.ProcessCrashes > 0, "seed %d has no process crash", r.Seed)
 	})
 	x := s.Total
 	require.Zero(t, s.WithoutProcessCrash)
+	require.Zero(t, x.UnknownHistories, "a history check timed out")
+	if !testsize.AtLeast(testsize.Long) {
+		return // too few seeds to cover every kind of fault
+	}
 	require.Positive(t, x.Stats.PowerLosses)
 	require.Positive(t, x.RecoveryCrashes)
 	require.Positive(t, x.GracefulStops)
 	require.Positive(t, x.Stats.Losses.SectorsLost)
-	require.Zero(t, x.UnknownHistories, "a history that was not decided was not checked")
 	for _, cause := range []string{"expired", "nacked", "leased at a crash", "ack undone by a crash"} {
 		require.Positive(t, x.Causes[cause], "no redelivery was caused by: %s", cause)
 	}
 }
 
-// A run is a function of its seed, whatever else runs and on however many cores.
-func TestSameSeedSameWorld(t *testing.T) {
-	s := Campaign{First: 100, Seeds: 10, Twice: true}.Run(func(Result) {})
+// A run is a function of its seed, regardless of concurrent runs and GOMAXPROCS.
+func TestSameSeedSameRun(t *testing.T) {
+	testsize.Require(t, testsize.Default)
+	s := Campaign{First: 100, Seeds: testsize.Pick(1, 2, 10), Twice: true}.Run(func(Result) {})
 	require.Empty(t, s.Diverged)
 	first := Run(Options{Seed: 100})
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
@@ -38,11 +44,11 @@ func TestSameSeedSameWorld(t *testing.T) {
 
 // A failed sync of a window also lost its pages, and an immediate crash hid the failure from the
 // check of INV-08.
-func TestCrashBehindAFailedSync(t *testing.T) {
+func TestCrashAfterFailedSync(t *testing.T) {
 	require.NoError(t, Run(Options{Seed: 2078700524}).Err)
 }
 
-// The recorded choices of a run repeat the run.
+// A run's recorded choices reproduce it.
 func TestReplayFromChoices(t *testing.T) {
 	first := Run(Options{Seed: 7, Record: true})
 	require.NotEmpty(t, first.Choices)
@@ -51,7 +57,7 @@ func TestReplayFromChoices(t *testing.T) {
 	require.Equal(t, first.Acked, again.Acked)
 }
 
-// The event log of a run is readable and does not change the run.
+// The event log is readable and does not affect the run.
 func TestEventLog(t *testing.T) {
 	var log strings.Builder
 	quiet := Run(Options{Seed: 3})

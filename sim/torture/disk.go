@@ -14,7 +14,7 @@ import (
 	"narad/internal/testcluster"
 )
 
-// mountDisk puts a disk that can fail below the server's data, if the configuration asks for it.
+// mountDisk mounts a fault-injecting disk as the server's data directory, if FaultyDisk is set.
 func (r *run) mountDisk() (err error) {
 	if !r.FaultyDisk {
 		return nil
@@ -27,11 +27,11 @@ func (r *run) mountDisk() (err error) {
 	return err
 }
 
-// trouble makes the disk fail for a while under load. It returns how long acks may not have reached
-// the disk.
-func (r *run) trouble() time.Duration {
-	r.troubled.Store(true)
-	// it may stand still; an error would say that it is gone
+// failDisk makes the disk fail for a while under load. It returns the time for which acks may not
+// have reached the disk.
+func (r *run) failDisk() time.Duration {
+	r.diskFailed.Store(true)
+	// The process may be paused. An error only means that it has exited.
 	r.now().process.Signal(syscall.SIGCONT)
 	began := time.Now()
 	lasts := 100*time.Millisecond + time.Duration(r.rng.Int64N(int64(time.Second)))
@@ -53,7 +53,7 @@ func (r *run) trouble() time.Duration {
 		what = fmt.Sprintf("one %s fails", op)
 		r.disk.FailOnce(op, 1+r.rng.IntN(50), syscall.EIO)
 	}
-	r.troubles[what]++
+	r.diskFaults[what]++
 	time.Sleep(lasts)
 	r.disk.Heal()
 	if what == "full" {
@@ -72,7 +72,7 @@ func (r *run) awaitProduce() {
 		r.mu.Lock()
 		r.history.produced = append(r.history.produced, produceOp{number, outcomeOf(err)})
 		if err != nil && time.Now().After(deadline) {
-			r.strays = append(r.strays, fmt.Sprintf("the disk has had room for %v, and produces fail: %v",
+			r.violations = append(r.violations, fmt.Sprintf("produces still fail %v after disk space was freed: %v",
 				testcluster.Patience, err))
 		}
 		r.mu.Unlock()
