@@ -17,7 +17,7 @@ import (
 	"narad/wal"
 )
 
-// found is the event of a start that finds the topic of the tests.
+// found is the event for recovery finding the test topic.
 var found = event.TopicOpened{Topic: engine.Topic{Name: "t", Partitions: 1, VisibilityMs: 1000, MaxInFlight: 10, MaxAckedAhead: 10}}
 
 func logged(v segment.Event) engine.Event { return event.Log{Key: key, Event: v} }
@@ -29,8 +29,7 @@ func ask(w *sim.World, n *Node) {
 	}
 }
 
-// INV-24: a partition with records may be quiet for a visibility timeout and a second, and no
-// longer.
+// INV-24: a partition with records may stay quiet for at most a visibility timeout plus a second.
 func TestQuietWindow(t *testing.T) {
 	start := []engine.Event{found, event.Opened{}, stored(5), open(-1), leased(0, 1)}
 	require.NoError(t, watched(t, func(w *sim.World, n *Node, see func(...engine.Event)) {
@@ -121,7 +120,7 @@ func TestClosedLogIsInert(t *testing.T) {
 	require.NoError(t, err, "it was opened again before")
 }
 
-// INV-15: a copy without a cause is found.
+// INV-15: an unexplained copy is detected.
 func TestCopiesHaveCauses(t *testing.T) {
 	feed := func(attempts int, events func(n *Node) []engine.Event) (err error) {
 		m := &Messages{}

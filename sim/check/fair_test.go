@@ -12,8 +12,8 @@ import (
 	"narad/sim"
 )
 
-// A partition with a free message must not be skipped again and again (INV-31). A consume that
-// waits at the partition while it is opened has not skipped it. (A false alarm at seed 202094.)
+// A partition with an available message must not be starved (INV-31). A consume that is blocked on
+// opening the partition has not skipped it. Regression test for a false alarm at seed 202094.
 func TestServedInTurn(t *testing.T) {
 	const parts, bound = 4, 2*4 + 30
 	other := engine.Key{Topic: "fair", Partition: 1}

@@ -33,7 +33,7 @@ func leasedBy(incarnation base.Incarnation, nonce, offset int64) engine.Event {
 	return event.Leased{Key: key, Incarnation: incarnation, Lease: inflight.Lease{Nonce: spread(nonce), Offset: offset, Expiry: env.Instant(1e9)}, HW: 5}
 }
 
-// purged returns the events of a purge of a topic with an open lease table.
+// purged returns the events for purging a topic that has an open lease table.
 func purged() []engine.Event {
 	return []engine.Event{
 		event.TopicPurged{Old: "", Topic: again()}, event.SetAside{Name: "t"},
@@ -41,7 +41,7 @@ func purged() []engine.Event {
 	}
 }
 
-// Every check of the life cycle can fail.
+// Every lifecycle check can fail.
 func TestLifeCycleViolations(t *testing.T) {
 	type see = func(...engine.Event)
 	for name, c := range map[string]struct {
@@ -110,8 +110,7 @@ func TestLifeCycleViolations(t *testing.T) {
 	}
 }
 
-// The events of a purge, of a lease on the successor and of an interrupted deletion are no
-// violation.
+// A purge, a lease on the successor and an interrupted deletion are not violations.
 func TestLegalLifeCycle(t *testing.T) {
 	require.NoError(t, watched(t, func(_ *sim.World, n *Node, see func(...engine.Event)) {
 		see(stored(5), open(-1))
@@ -143,8 +142,8 @@ func TestIdleWhileTopicIsDeleted(t *testing.T) {
 	}))
 }
 
-// A partition that is closed as unused during a purge is not gone permanently, and may be opened once
-// more. (A false alarm at seed 327 of the diskfault profile.)
+// A partition closed as idle during a purge is not gone yet and may be reopened. Regression test
+// for a false alarm at diskfault seed 327.
 func TestIdleWhileItsTopicIsPurged(t *testing.T) {
 	require.NoError(t, watched(t, func(_ *sim.World, n *Node, see func(...engine.Event)) {
 		n.Excused = func(error) bool { return true } // so that the old directory may keep its name
@@ -156,8 +155,8 @@ func TestIdleWhileItsTopicIsPurged(t *testing.T) {
 	}))
 }
 
-// A deletion on a full disk may leave the directory and the records of the topic. One of them may
-// be a record whose producer got no response. (A false alarm at seed 303552.)
+// A deletion on a full disk may leave the topic's directory and records, including one whose
+// producer got no response. Regression test for a false alarm at seed 303552.
 func TestRecordsHeldAfterADeletion(t *testing.T) {
 	held := func(full bool, at engine.Address) func(*sim.World, *Node, func(...engine.Event)) {
 		return func(_ *sim.World, n *Node, see func(...engine.Event)) {
@@ -177,8 +176,9 @@ func TestRecordsHeldAfterADeletion(t *testing.T) {
 	notices(t, "INV-03", held(true, engine.Address{})) // a record that cannot be read
 }
 
-// A change that was sent while the process was down is in progress in the next run. A change of
-// unknown outcome may appear at the start after it. (A false alarm at seed 52151.)
+// A change sent while the process was down is in progress in the next run, and if its outcome is
+// unknown it may only appear after the following restart. Regression test for a false alarm at seed
+// 52151.
 func TestChangeSentBeforeAStart(t *testing.T) {
 	restart := func(n *Node, topic engine.Topic) {
 		n.Crashed(sim.ProcessCrash, disk.Report{})

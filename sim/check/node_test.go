@@ -21,7 +21,7 @@ import (
 	"narad/wal"
 )
 
-// watched runs feed in a world with a checker, and returns the error that ended the world.
+// watched runs feed in a simulation with a checker, and returns the error that ended it.
 func watched(t *testing.T, feed func(w *sim.World, n *Node, see func(...engine.Event))) error {
 	w := sim.New(sim.Options{Seed: 1})
 	n := New(Config{World: w, Machine: w.Machine("n1", sim.MachineConfig{}), Interval: time.Second, Messages: &Messages{}})
@@ -37,7 +37,7 @@ func watched(t *testing.T, feed func(w *sim.World, n *Node, see func(...engine.E
 	return w.Run(time.Hour)
 }
 
-// notices checks that the checker fails the world of feed with this invariant.
+// notices asserts that the checker reports this invariant for feed.
 func notices(t *testing.T, invariant string, feed func(w *sim.World, n *Node, see func(...engine.Event))) {
 	t.Helper()
 	err := watched(t, feed)
@@ -79,7 +79,7 @@ func consumer(v committer.Event) engine.Event { return event.Consumer{Event: v} 
 
 func log(v wal.Event) engine.Event { return event.WAL{Event: v} }
 
-// Every check of this package can fail.
+// Every check in this package can fail.
 func TestViolations(t *testing.T) {
 	type see = func(...engine.Event)
 	for name, c := range map[string]struct {
@@ -218,7 +218,7 @@ func TestViolations(t *testing.T) {
 	}
 }
 
-// Acks that came back within the windows of the contract are no violation.
+// Acks lost within the contract's windows are not violations.
 func TestRecentAcksMayBeLost(t *testing.T) {
 	require.NoError(t, watched(t, func(w *sim.World, n *Node, see func(...engine.Event)) {
 		see(stored(5), open(-1), consumer(committer.TickDone{}))
@@ -263,8 +263,8 @@ func TestMessages(t *testing.T) {
 	require.NoError(t, m.Lost(), "an ack without an answer may have landed")
 }
 
-// These states are allowed at rest: no request is parked; there is no message for the parked ones;
-// a cap withholds it; or it was answered.
+// At quiescence it is legal that no request is parked, that there is no message for the parked
+// ones, that a cap withholds it, or that it was delivered.
 func TestLegalQuiescence(t *testing.T) {
 	require.NoError(t, watched(t, func(w *sim.World, n *Node, see func(...engine.Event)) {
 		see(stored(1), open(-1), event.WaiterJoined{Waiter: waiting(engine.AnyPartition, 1)}, event.WaiterLeft{Waiter: waiting(engine.AnyPartition, 1)})

@@ -18,8 +18,8 @@ import (
 	"narad/wal"
 )
 
-// aging is watched for a topic with a retention of an hour, in a world of hours. Each record gets
-// the time of its event as its commit time.
+// aging is like watched, for a topic with a one-hour retention in a simulation that lasts hours.
+// Each record's commit time is the time of its event.
 func aging(t *testing.T, feed func(a *ages)) error {
 	w := sim.New(sim.Options{Seed: 1})
 	m := w.Machine("n1", sim.MachineConfig{})
@@ -150,7 +150,7 @@ func (a *ages) gap() {
 	a.remove(2)
 }
 
-// Allowed events pass: the frontier jumps once over the gap, the leases there end, and the messages
+// Legal events pass: the frontier jumps once over the gap, the leases in it end, and the messages
 // are excused.
 func TestRetentionIsAllowed(t *testing.T) {
 	require.NoError(t, aging(t, func(a *ages) {

@@ -26,7 +26,7 @@ func refusedCommit() engine.Event {
 	return dispatch.DispatchFailed{Key: key, Err: &segment.PoisonedError{Cause: errBroken}}
 }
 
-// windowed primes the partition of the tests and writes a window of it at the instant 0.
+// windowed primes the test partition and writes a window at time 0.
 func windowed() []engine.Event {
 	return []engine.Event{
 		stored(5), open(-1), event.ConsumerSnapshot{Key: key, State: inflight.State{Committed: -1}},
@@ -34,8 +34,8 @@ func windowed() []engine.Event {
 	}
 }
 
-// aDirectory makes the directory of the partition of the tests. Its durable bounds begin at oldest;
-// -1 means no bounds.
+// aDirectory creates the test partition's directory, with durable bounds starting at oldest, or no
+// bounds for -1.
 func aDirectory(t *testing.T, n *Node, oldest int64) (path string) {
 	root, err := disk.FS(n.Machine.Disk()).OpenRoot(dataDir, true)
 	require.NoError(t, err)
@@ -67,7 +67,7 @@ func aDirectory(t *testing.T, n *Node, oldest int64) (path string) {
 	return topicsPath + "/t/p00000/"
 }
 
-// aFile makes a file in the directory of the partition of the tests.
+// aFile creates a file in the test partition's directory.
 func aFile(t *testing.T, n *Node, name string, contents []byte) {
 	dir := aDirectory(t, n, -1)
 	root, err := disk.FS(n.Machine.Disk()).OpenRoot(dir[:len(dir)-1], false)
@@ -75,8 +75,7 @@ func aFile(t *testing.T, n *Node, name string, contents []byte) {
 	require.NoError(t, vfs.ReplaceFile(root, name, contents))
 }
 
-// aNextDirectory makes the directory of the topic's successor, which waits there for the topic's
-// name.
+// aNextDirectory creates the directory of the topic's successor under its temporary name.
 func aNextDirectory(t *testing.T, n *Node) vfs.Dir {
 	root, err := disk.FS(n.Machine.Disk()).OpenRoot(dataDir, true)
 	require.NoError(t, err)
@@ -86,12 +85,12 @@ func aNextDirectory(t *testing.T, n *Node) vfs.Dir {
 	return root
 }
 
-// says returns a describe function that always answers v.
+// says returns a describe function that always returns v.
 func says(v engine.TopicView) func(string) (engine.TopicView, error) {
 	return func(string) (engine.TopicView, error) { return v, nil }
 }
 
-// The engine must repair, tidy up and free resources in time. Each of these rules can be violated.
+// The engine must repair, clean up and free resources promptly. Each of these checks can fail.
 func TestUpkeepViolations(t *testing.T) {
 	type see = func(...engine.Event)
 	for name, c := range map[string]struct {
@@ -212,9 +211,8 @@ func TestUpkeepViolations(t *testing.T) {
 	}
 }
 
-// A commit that was in progress when its topic was removed fails, and its records are discarded. It
-// is therefore not retried, and neither are commits that failed before the removal (WAL-27). (A
-// false alarm at seed 52151.)
+// A commit in progress when its topic is removed fails and its records are discarded, so neither it
+// nor earlier failed commits are retried (WAL-27). Regression test for a false alarm at seed 52151.
 func TestFailureForATopicThatIsGone(t *testing.T) {
 	failed, purged := dispatch.DispatchFailed{Key: key}, event.TopicPurged{Topic: again()}
 	for name, events := range map[string][]engine.Event{"after": {purged, failed}, "before": {failed, purged}, "both": {failed, purged, failed}} {
@@ -230,7 +228,7 @@ func TestFailureForATopicThatIsGone(t *testing.T) {
 	}
 }
 
-// These events look similar and are correct.
+// These events resemble the violations above but are legal.
 func TestUpkeepIsAllowed(t *testing.T) {
 	require.NoError(t, watched(t, func(w *sim.World, n *Node, see func(...engine.Event)) {
 		see(found, event.Opened{})
@@ -252,7 +250,7 @@ func TestUpkeepIsAllowed(t *testing.T) {
 		}
 		n.Unlinked(topicsPath + "/t.stale-1/p00000/00000000000000000007.log")
 	}))
-	// what the engine believes is so
+	// the engine's view matches the disk
 	require.NoError(t, watched(t, func(_ *sim.World, n *Node, see func(...engine.Event)) {
 		n.Excused = func(error) bool { return true }
 		see(found, event.Opened{})
@@ -287,8 +285,8 @@ func TestUpkeepIsAllowed(t *testing.T) {
 	}))
 }
 
-// A partition is in use until its owner has found its last lease expired. (A false alarm at seed
-// 53991.)
+// A partition is in use until its owner notices that the last lease has expired. Regression test
+// for a false alarm at seed 53991.
 func TestUsedUntilItsLeaseExpired(t *testing.T) {
 	require.NoError(t, watched(t, func(w *sim.World, n *Node, see func(...engine.Event)) {
 		see(found, event.Opened{}, stored(5), open(-1), leased(0, 1))
@@ -306,8 +304,8 @@ func TestUsedUntilItsLeaseExpired(t *testing.T) {
 	})
 }
 
-// A response is judged by the run of the process that gave it, also when the next process is
-// running. (A false alarm at seed 76965.)
+// A response is checked against the run that sent it, even if the next process has started.
+// Regression test for a false alarm at seed 76965.
 func TestLatchedInRespondingRun(t *testing.T) {
 	require.NoError(t, watched(t, func(_ *sim.World, n *Node, see func(...engine.Event)) {
 		healthy := n.Life()

@@ -48,7 +48,8 @@ func TestFaultsExplainRedeliveries(t *testing.T) {
 	}
 }
 
-// The model ends each lease at a stop of the owner. A node that was emptied is no owner.
+// The model ends every lease when the owner stops. A node that has handed over its partitions is no
+// longer their owner.
 func TestStopOfAFormerOwnerEndsNoLease(t *testing.T) {
 	move := fault{moving, "", 0, time.Minute}
 	h := clusterHistory{

@@ -11,37 +11,37 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// story builds a history step by step. Its clock advances by a millisecond with each call and each
-// answer.
-type story struct {
+// builder builds a history step by step. Its clock advances by a millisecond at each call and each
+// return.
+type builder struct {
 	h       history
 	clock   time.Duration
 	process int
 }
 
-func newStory() *story {
-	return &story{h: history{visibility: time.Second, maxLostAckAge: 200 * time.Millisecond}}
+func newStory() *builder {
+	return &builder{h: history{visibility: time.Second, maxLostAckAge: 200 * time.Millisecond}}
 }
 
 // nonced makes a receipt handle from a letter.
 func nonced(letter string) string { return fmt.Sprintf("0:0:%d", letter[0]) }
 
-func (s *story) tick() time.Duration {
+func (s *builder) tick() time.Duration {
 	s.clock += time.Millisecond
 	return s.clock
 }
 
-func (s *story) wait(d time.Duration) { s.clock += d }
+func (s *builder) wait(d time.Duration) { s.clock += d }
 
-func (s *story) produce(message int, o outcome) {
+func (s *builder) produce(message int, o outcome) {
 	s.h.produced = append(s.h.produced, produceOp{message, o})
 }
 
-func (s *story) deliver(message int, offset int64, handle string) {
+func (s *builder) deliver(message int, offset int64, handle string) {
 	s.h.deliveries = append(s.h.deliveries, delivery{copyID{"t", 0, offset}, nonced(handle), message, s.process, s.tick(), s.tick()})
 }
 
-func (s *story) settle(handle string, v verb, o outcome) {
+func (s *builder) settle(handle string, v verb, o outcome) {
 	for _, d := range s.h.deliveries {
 		if d.handle == nonced(handle) {
 			s.h.settled = append(s.h.settled, settleOp{d.copy, d.handle, v, s.process, s.tick(), s.tick(), o})
@@ -50,13 +50,13 @@ func (s *story) settle(handle string, v verb, o outcome) {
 	}
 }
 
-func (s *story) restart(graceful bool) {
+func (s *builder) restart(graceful bool) {
 	s.h.deaths = append(s.h.deaths, death{at: s.tick(), over: s.tick(), graceful: graceful})
 	s.process++
 }
 
-// beyondOneCopy lists violations that the history of a single copy does not show: the producer of a
-// message, and the age of an ack at the crash that undid it.
+// beyondOneCopy lists the violations that a single copy's history cannot show, because they involve
+// a message's producer or the age of a lost ack.
 var beyondOneCopy = []string{
 	"stored twice", "lost before delivery", "delivered though unsent", "a copy changes its message", "an old ack is undone", "windows do not add up over crashes",
 	"a graceful stop undoes an ack",
@@ -65,16 +65,16 @@ var beyondOneCopy = []string{
 // The checker finds each kind of violation, and accepts correct histories.
 func TestHistoryCheck(t *testing.T) {
 	for name, c := range map[string]struct {
-		tell func(*story)
+		tell func(*builder)
 		want string // the text of the only violation; empty for none
 	}{
-		"delivered and acknowledged": {func(s *story) {
+		"delivered and acknowledged": {func(s *builder) {
 			s.produce(1, ok)
 			s.deliver(1, 0, "a")
 			s.settle("a", ack, ok)
 			s.settle("a", ack, refused)
 		}, ""},
-		"every legal way to come again": {func(s *story) {
+		"every legal way to come again": {func(s *builder) {
 			s.produce(1, ok)
 			s.deliver(1, 0, "a")
 			s.settle("a", nack, ok)
@@ -97,14 +97,14 @@ func TestHistoryCheck(t *testing.T) {
 			s.deliver(2, 1, "g") // it is unknown whether the ack arrived
 			s.settle("g", ack, ok)
 		}, ""},
-		"an unknown produce that never arrived, one that did": {func(s *story) {
+		"an unknown produce that never arrived, one that did": {func(s *builder) {
 			s.produce(1, unknown)
 			s.produce(2, unknown)
 			s.deliver(2, 0, "a")
 			s.settle("a", ack, ok)
 			s.produce(3, refused)
 		}, ""},
-		"stored twice": {func(s *story) {
+		"stored twice": {func(s *builder) {
 			s.produce(1, ok)
 			s.deliver(1, 0, "a")
 			s.settle("a", ack, ok)
@@ -112,35 +112,35 @@ func TestHistoryCheck(t *testing.T) {
 			s.deliver(1, 1, "b")
 			s.settle("b", ack, ok)
 		}, "stored 2 times"},
-		"lost before delivery": {func(s *story) { s.produce(1, ok) }, "never acknowledged (0 copies"},
-		"lost after delivery": {func(s *story) {
+		"lost before delivery": {func(s *builder) { s.produce(1, ok) }, "never acknowledged (0 copies"},
+		"lost after delivery": {func(s *builder) {
 			s.produce(1, ok)
 			s.deliver(1, 0, "a")
 			s.settle("a", nack, ok)
 		}, "never acknowledged (1 copies"},
-		"delivered though unsent": {func(s *story) {
+		"delivered though unsent": {func(s *builder) {
 			s.produce(1, refused)
 			s.deliver(1, 0, "a")
 			s.settle("a", ack, ok)
 		}, "never reached the server"},
-		"a copy changes its message": {func(s *story) {
+		"a copy changes its message": {func(s *builder) {
 			s.deliver(1, 0, "a")
 			s.restart(false)
 			s.deliver(2, 0, "b")
 		}, "was message 1 and then message 2"},
-		"two leases at once": {func(s *story) {
+		"two leases at once": {func(s *builder) {
 			s.deliver(1, 0, "a")
 			s.wait(900 * time.Millisecond)
 			s.deliver(1, 0, "b")
 		}, "leased to two at once"},
-		"two leases at once after an extension": {func(s *story) {
+		"two leases at once after an extension": {func(s *builder) {
 			s.deliver(1, 0, "a")
 			s.wait(900 * time.Millisecond)
 			s.settle("a", extend, ok)
 			s.wait(900 * time.Millisecond)
 			s.deliver(1, 0, "b")
 		}, "leased to two at once"},
-		"an extension without an answer promises nothing": {func(s *story) {
+		"an extension without an answer promises nothing": {func(s *builder) {
 			s.deliver(1, 0, "a")
 			s.wait(900 * time.Millisecond)
 			s.settle("a", extend, unknown)
@@ -148,57 +148,57 @@ func TestHistoryCheck(t *testing.T) {
 			s.deliver(1, 0, "b")
 			s.settle("b", ack, ok)
 		}, ""},
-		"a handle twice": {func(s *story) {
+		"a handle twice": {func(s *builder) {
 			s.deliver(1, 0, "a")
 			s.wait(2 * time.Second)
 			s.deliver(1, 0, "a")
 		}, "given out twice"},
-		"a handle outlives its process": {func(s *story) {
+		"a handle outlives its process": {func(s *builder) {
 			s.deliver(1, 0, "a")
 			s.restart(false)
 			s.settle("a", ack, ok)
 		}, "was accepted by process 1"},
-		"a lapsed lease settles": {func(s *story) {
+		"a lapsed lease settles": {func(s *builder) {
 			s.deliver(1, 0, "a")
 			s.wait(1100 * time.Millisecond)
 			s.settle("a", ack, ok)
 		}, "after its lease must have ended"},
-		"a lapsed lease is extended": {func(s *story) {
+		"a lapsed lease is extended": {func(s *builder) {
 			s.deliver(1, 0, "a")
 			s.wait(1100 * time.Millisecond)
 			s.settle("a", extend, ok)
 		}, "after its lease must have ended"},
-		"acknowledged twice": {func(s *story) {
+		"acknowledged twice": {func(s *builder) {
 			s.deliver(1, 0, "a")
 			s.settle("a", ack, ok)
 			s.wait(time.Millisecond)
 			s.settle("a", ack, ok)
 		}, "after its lease must have ended"},
-		"acknowledged after a nack": {func(s *story) {
+		"acknowledged after a nack": {func(s *builder) {
 			s.deliver(1, 0, "a")
 			s.settle("a", nack, ok)
 			s.settle("a", ack, ok)
 		}, "after its lease must have ended"},
-		"a live lease is refused": {func(s *story) {
+		"a live lease is refused": {func(s *builder) {
 			s.deliver(1, 0, "a")
 			s.settle("a", extend, ok)
 			s.wait(900 * time.Millisecond)
 			s.settle("a", ack, refused)
 		}, "before its lease could end"},
-		"delivered again by the same process": {func(s *story) {
+		"delivered again by the same process": {func(s *builder) {
 			s.deliver(1, 0, "a")
 			s.settle("a", ack, ok)
 			s.wait(2 * time.Second)
 			s.deliver(1, 0, "b")
 		}, "delivered again at 2.006s by the same process"},
-		"an old ack is undone": {func(s *story) {
+		"an old ack is undone": {func(s *builder) {
 			s.deliver(1, 0, "a")
 			s.settle("a", ack, ok)
 			s.wait(300 * time.Millisecond)
 			s.restart(false)
 			s.deliver(1, 0, "b")
 		}, "before the kill, and delivered again"},
-		"windows do not add up over crashes": {func(s *story) { // REC-17
+		"windows do not add up over crashes": {func(s *builder) { // REC-17
 			s.deliver(1, 0, "a")
 			s.settle("a", ack, ok)
 			s.wait(300 * time.Millisecond)
@@ -206,7 +206,7 @@ func TestHistoryCheck(t *testing.T) {
 			s.restart(false)
 			s.deliver(1, 0, "b")
 		}, "before the kill, and delivered again"},
-		"a graceful stop undoes an ack": {func(s *story) {
+		"a graceful stop undoes an ack": {func(s *builder) {
 			s.deliver(1, 0, "a")
 			s.settle("a", ack, ok)
 			s.restart(true)

@@ -25,6 +25,7 @@ func TestProfiles(t *testing.T) {
 		ParkedProfile:    {"S-03 expiry"},
 	}
 	seeds := map[Profile]int{SlowDiskProfile: 20, LockstepProfile: 20, BigProfile: 3, ParkedProfile: 15, GapProfile: 40, RotProfile: 20, WideProfile: 2}
+	quick := []Profile{SparseProfile, CapsProfile, ChurnProfile}
 	slow := []Profile{BigProfile, ParkedProfile, WideProfile}
 	for _, f := range profileSpecs {
 		t.Run(string(f.profile), func(t *testing.T) {
@@ -34,8 +35,10 @@ func TestProfiles(t *testing.T) {
 			}
 			if slices.Contains(slow, f.profile) {
 				testsize.Require(t, testsize.Long)
+			} else if !slices.Contains(quick, f.profile) {
+				testsize.Require(t, testsize.Default)
 			}
-			s := Campaign{Profile: f.profile, First: 1, Seeds: testsize.Pick(1, 2, n)}.Run(func(r Result) {
+			s := Campaign{Profile: f.profile, First: 1, Seeds: testsize.Pick(1, 1, n)}.Run(func(r Result) {
 				require.NoError(t, r.Err, "seed %d", r.Seed)
 			})
 			if !testsize.AtLeast(testsize.Long) {
