@@ -31,7 +31,7 @@ func TestFailureReproduces(t *testing.T) {
 }
 
 func TestTable(t *testing.T) {
-	c := workload.Campaign{First: 1, Seeds: 3, Profile: workload.NodeProfile, Twice: true}
+	c := workload.Campaign{First: 1, Seeds: 3, Profile: workload.SparseProfile, Twice: true}
 	s := c.Run(func(workload.Result) {})
 	text := table(s, c)
 	for _, part := range []string{"seeds", "failures             0", "3 with equal trace hashes", "times real time", "process crashes", "redeliveries"} {
@@ -40,15 +40,15 @@ func TestTable(t *testing.T) {
 }
 
 func TestMutantChoice(t *testing.T) {
-	all, err := chosen("", "", false)
+	all, err := selectMutants("", "", false)
 	require.NoError(t, err)
 	var parts int
 	for _, p := range []string{"0/3", "1/3", "2/3"} {
-		some, err := chosen("", p, false)
+		some, err := selectMutants("", p, false)
 		require.NoError(t, err)
 		parts += len(some)
 	}
 	require.Equal(t, len(all), parts)
-	_, err = chosen("no such mutant", "", false)
+	_, err = selectMutants("no such mutant", "", false)
 	require.Error(t, err)
 }
