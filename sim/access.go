@@ -7,10 +7,10 @@ import (
 	"narad/env/vfs"
 )
 
-// fsAccess is one call in progress.
+// fsAccess is a file system call in progress.
 type fsAccess struct {
 	p      *Process
-	t      *task // nil outside of a task: the call then takes no time and suffers no fault
+	t      *task // nil outside a task, where calls take no time and never fault
 	op     Op
 	path   string
 	kind   *fileKind
@@ -19,8 +19,7 @@ type fsAccess struct {
 	start  int64 // true time
 }
 
-// pendingOp is the effect on the disk that a parked task waits for. At a crash it may happen or
-// not.
+// pendingOp is the disk operation a parked task is waiting for. A crash may or may not apply it.
 type pendingOp struct {
 	kind Op // OpWrite, OpSync or OpSyncDir; OpAny: none
 	file interface{ Sync() error }
@@ -28,7 +27,7 @@ type pendingOp struct {
 	off  int64
 }
 
-// cut decides how much of the operation happens at a crash (K3).
+// cut decides how much of the operation a crash applies (K3).
 func (op *pendingOp) cut(m *Machine) {
 	if op.kind != OpWrite {
 		if m.w.Choose(2) == 1 {
@@ -42,13 +41,13 @@ func (op *pendingOp) cut(m *Machine) {
 	}
 }
 
-// pageSize is the unit, in bytes, in which the page cache takes a write, as in Linux. A write that
-// is cut short or seen half done has written whole pages, never a part of one. It therefore cuts no
-// sector (rule D5 of package vfs).
+// pageSize is the granularity, in bytes, at which writes enter the page cache, as on Linux. A short
+// or partially visible write always ends on a page boundary, so it never splits a sector (rule D5
+// of package vfs).
 const pageSize = 4096
 
-// wholePages rounds n bytes, written at off, down to the last page border, unless they are all of
-// the size bytes.
+// wholePages rounds a partial write of n bytes at off down to a page boundary. A complete write (n
+// == size) is not rounded.
 func wholePages(off int64, n, size int) int {
 	if n == size {
 		return n
@@ -56,7 +55,7 @@ func wholePages(off int64, n, size int) int {
 	return max(0, int((off+int64(n))/pageSize*pageSize-off))
 }
 
-// prefix maps a choice to a length from 0 to n. Both ends are likely.
+// prefix maps a choice to a length in [0, n], biased towards both extremes.
 func prefix(v uint32, n int) int {
 	switch v % 4 {
 	case 0:
@@ -95,9 +94,8 @@ func (p *Process) enter(op Op, path string, kind *fileKind, size int) (fsAccess,
 	return a, nil
 }
 
-// wait lets the time of the call pass, with pending in progress. It fails when the process died
-// meanwhile. Only tasks of other processes see that error, because the tasks of the dead process
-// unwind.
+// wait sleeps for the call's latency while pending is in progress. It fails if the process dies in
+// the meantime. Only tasks of other processes see that error; the dead process's own tasks unwind.
 func (a *fsAccess) wait(pending pendingOp) error {
 	if a.t == nil {
 		return nil
@@ -136,7 +134,7 @@ func (a *fsAccess) latency() int64 {
 	}
 	if a.fault == Stall || odds(part(a.choice, 2), l.Stalls) {
 		a.p.w.stats.Stalls++
-		if a.fault != Stall { // an injected stall is counted already
+		if a.fault != Stall { // injected stalls are already counted
 			a.p.w.stats.fault(Stall, CallPlace{a.kind.name, a.op})
 		}
 		d += int64(l.Stall.at(part(a.choice, 3)))
@@ -147,7 +145,7 @@ func (a *fsAccess) latency() int64 {
 // failing reports whether an injected fault makes the call fail.
 func (a *fsAccess) failing() bool { return a.fault.fails() }
 
-// early reports whether the call takes effect before its time passes, instead of after it.
+// early reports whether the call takes effect before its latency elapses rather than after.
 func (a *fsAccess) early() bool { return a.t != nil && part(a.choice, 4)&1 == 1 }
 
 func (a *fsAccess) fail(err error) error {
@@ -163,7 +161,7 @@ func (a *fsAccess) log(format string, args ...any) {
 	a.p.w.Logf("%v %s %s", a.op, a.path, text)
 }
 
-// do runs a call whose whole effect happens at one moment, either its beginning or its end.
+// do runs a call that takes effect atomically, at either its start or its end.
 func (p *Process) do(op Op, path string, kind *fileKind, apply func() error) error {
 	a, err := p.enter(op, path, kind, 0)
 	if err != nil {
@@ -198,7 +196,7 @@ func outcome(err error) any {
 	return err
 }
 
-// sync waits for the sync of a file or directory. The sync succeeds, or it fails without an effect.
+// sync syncs a file or directory. A failed sync has no effect.
 func (a *fsAccess) sync(inner interface{ Sync() error }) (err error) {
 	early := a.early() && !a.failing()
 	var pending pendingOp

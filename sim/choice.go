@@ -6,9 +6,9 @@ import (
 	"time"
 )
 
-// entropy is the sequence of choices of one world.
+// entropy is a world's source of choices.
 type entropy struct {
-	state  uint64   // of the generator; unused while replaying
+	state  uint64   // generator state; unused while replaying
 	replay []uint32 // nil: draw from the generator
 	next   int      // index of the next choice to replay
 	made   []uint32 // the choices so far, if record is set
@@ -17,20 +17,20 @@ type entropy struct {
 	tail   bool // past the end of replay, draw from the generator instead of choosing 0
 }
 
-// Choose returns one choice in [0,n). It is the only source of randomness of a world. When n is 1,
-// it returns 0 and draws nothing. It panics when n is not positive.
+// Choose returns a choice in [0,n). All randomness in a world comes from its choices. Choose(1)
+// returns 0 without consuming one. Choose panics if n is not positive.
 func (w *World) Choose(n int) int {
 	if n <= 1 {
 		if n < 1 {
-			panic("sim: Choose among nothing")
+			panic("sim: Choose requires n > 0")
 		}
 		return 0
 	}
 	return int(w.draw(uint64(n)))
 }
 
-// Chance returns true with a probability of num/den. A certain result is not drawn. Choice 0 gives
-// false.
+// Chance returns true with probability num/den. It consumes no choice if the result is certain.
+// Choice 0 yields false.
 func (w *World) Chance(num, den int) bool {
 	if num <= 0 {
 		return false
@@ -41,7 +41,7 @@ func (w *World) Chance(num, den int) bool {
 	return w.Choose(den) >= den-num
 }
 
-// Duration draws a duration in [min, max]. Choice 0 gives min.
+// Duration returns a random duration in [min, max], or min if max <= min. Choice 0 yields min.
 func (w *World) Duration(min, max time.Duration) time.Duration {
 	if max <= min {
 		return min
@@ -101,8 +101,8 @@ func hashString(s string) uint64 {
 	return h
 }
 
-// part derives the k-th sub-choice from one choice, so that an operation with many random
-// properties costs one draw. Every part of the choice 0 is 0.
+// part derives the k-th sub-choice from a choice, so that an operation with many random properties
+// consumes only one. Every part of choice 0 is 0.
 func part(choice uint32, k int) uint32 {
 	if choice == 0 {
 		return 0
@@ -110,8 +110,8 @@ func part(choice uint32, k int) uint32 {
 	return uint32(scramble(uint64(choice)<<8|uint64(k)) >> 32)
 }
 
-// odds returns true with a probability of ppm millionths, given a sub-choice v. For v = 0 it
-// returns false, unless ppm is a million.
+// odds maps the sub-choice v to true with a probability of ppm parts per million. It returns false
+// for v = 0 unless ppm is a million.
 func odds(v uint32, ppm int) bool {
 	if ppm <= 0 {
 		return false
@@ -119,7 +119,7 @@ func odds(v uint32, ppm int) bool {
 	return uint64(v) >= (1<<32)-uint64(ppm)*(1<<32)/1_000_000
 }
 
-// Range is a range of durations, both ends included.
+// Range is an inclusive range of durations. If Max <= Min, it always yields Min.
 type Range struct{ Min, Max time.Duration }
 
 // at maps a 32-bit choice onto the range; 0 is Min.
@@ -131,8 +131,8 @@ func (r Range) at(v uint32) time.Duration {
 	return r.Min + time.Duration(hi)
 }
 
-// ChoicesOf turns the bytes of a fuzzer into choices: four bytes each, the last one padded with
-// zeros.
+// ChoicesOf converts fuzzer input to a sequence for [Options.Choices]: four little-endian bytes per
+// choice, with the last one zero-padded.
 func ChoicesOf(b []byte) []uint32 {
 	c := make([]uint32, 0, (len(b)+3)/4)
 	for len(b) > 0 {

@@ -12,7 +12,7 @@ import (
 type clock struct {
 	trueAnchor int64 // true time
 	anchor     int64 // the reading at trueAnchor
-	ppm        int64 // how much faster than true time it runs, in millionths
+	ppm        int64 // drift relative to true time, in parts per million
 }
 
 // read returns the reading at a true time that is not before the anchor, rounded down.
@@ -88,7 +88,7 @@ func (p *Process) Instant(t env.Instant) env.Instant { return p.instant(int64(t)
 // only for times since the last change of the machine's clock rate.
 func (p *Process) TrueTime(i env.Instant) env.Instant { return env.Instant(p.trueTime(i)) }
 
-// Wall reads the machine's wall clock.
+// Wall returns the machine's wall-clock time.
 func (m *Machine) Wall() env.Wall { return env.Wall(epoch + m.wall.read(m.w.now)) }
 
 // JumpWall moves the wall clock by d, which may be negative.
@@ -103,8 +103,8 @@ func (m *Machine) JumpWall(d time.Duration) {
 	}
 }
 
-// SetRate makes the machine's clocks run ppm millionths faster than true time from now on. The
-// deadlines of parked tasks are converted to true time again.
+// SetRate makes the machine's clocks run ppm parts per million faster than true time from now on
+// (slower if negative). The timers of parked tasks are rescheduled accordingly.
 func (m *Machine) SetRate(ppm int) {
 	w := m.w
 	m.mono.setRate(w.now, int64(ppm))

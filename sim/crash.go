@@ -5,32 +5,32 @@ import (
 	"narad/sim/disk"
 )
 
-// CrashKind is a way in which a machine fails.
+// CrashKind distinguishes a process crash from a power loss.
 type CrashKind uint8
 
 const (
 	ProcessCrash CrashKind = iota // the process dies; the page cache survives
-	// the machine loses power: its disk keeps the durable state and a random part of the unsynced
-	// one
+	// the machine loses power; its disk keeps the durable state and a random subset of the unsynced
+	// state
 	PowerFailure
 )
 
 // String implements fmt.Stringer.
 func (k CrashKind) String() string { return [...]string{"process crash", "power loss"}[k] }
 
-// armedCrash happens at a future file call or named point.
+// armedCrash is a crash scheduled for a future file call or named point.
 type armedCrash struct {
 	kind  CrashKind
 	after int
-	// "": every call and point counts; otherwise only passes of this point count
+	// if set, only visits to this point count
 	point string
-	// nil: every call counts; otherwise only calls of kind op to paths that only accepts
+	// if set, only calls of kind op on matching paths count
 	only func(path string) bool
 	op   Op
 }
 
-// CrashProcess kills the process of the machine, if one is alive. A task of that process does not
-// return from this call.
+// CrashProcess kills the machine's process, if it has one. If the caller is a task of that process,
+// CrashProcess does not return.
 func (m *Machine) CrashProcess() {
 	if m.w.fenced() {
 		return
@@ -39,9 +39,9 @@ func (m *Machine) CrashProcess() {
 	m.unwindCaller()
 }
 
-// PowerLoss kills the process, if one is alive, and reduces the disk to its durable state and a
-// random part of the unsynced one. It returns what survived and what was lost. A task of that
-// process does not return from this call.
+// PowerLoss kills the machine's process, if it has one, and discards a random subset of the disk's
+// unsynced state. It reports what survived and what was lost. If the caller is a task of that
+// process, PowerLoss does not return.
 func (m *Machine) PowerLoss() disk.Report {
 	if m.w.fenced() {
 		return disk.Report{}
@@ -51,23 +51,23 @@ func (m *Machine) PowerLoss() disk.Report {
 	return report
 }
 
-// ArmCrash makes the machine crash at its n-th file call or named point from now on, counted from
-// 1, wherever that is: in a request, in recovery, or in the recovery after that. Several crashes
-// may be armed; each has its own count.
+// ArmCrash schedules a crash for the machine's n-th file call or named point from now, counting
+// from 1. The count continues across reboots, so the crash may hit recovery. Several crashes can be
+// armed at once, each with its own count.
 func (m *Machine) ArmCrash(kind CrashKind, n int) {
 	if !m.w.fenced() {
 		m.armed = append(m.armed, armedCrash{kind: kind, after: n})
 	}
 }
 
-// ArmCrashAt is ArmCrash for the n-th pass of one named point.
+// ArmCrashAt is like ArmCrash but counts only visits to the named point.
 func (m *Machine) ArmCrashAt(kind CrashKind, point string, n int) {
 	if !m.w.fenced() {
 		m.armed = append(m.armed, armedCrash{kind: kind, after: n, point: point})
 	}
 }
 
-// AimCrash makes the machine crash at the next call of kind op to a path that only accepts.
+// AimCrash schedules a crash for the next call of kind op whose path satisfies only.
 func (m *Machine) AimCrash(kind CrashKind, op Op, only func(path string) bool) {
 	if !m.w.fenced() {
 		m.armed = append(m.armed, armedCrash{kind: kind, after: 1, op: op, only: only})
@@ -77,8 +77,8 @@ func (m *Machine) AimCrash(kind CrashKind, op Op, only func(path string) bool) {
 // Disarm removes all armed crashes.
 func (m *Machine) Disarm() { m.armed = nil }
 
-// strike counts a file call or point of the live process p. It reports whether an armed crash
-// killed the process there.
+// strike counts a file call or point against the armed crashes and reports whether one of them
+// killed p.
 func (p *Process) strike(what, name string) bool {
 	m := p.machine
 	if len(m.armed) == 0 || p.dead {
@@ -139,8 +139,8 @@ func (m *Machine) crash(kind CrashKind) (report disk.Report) {
 	return report
 }
 
-// interrupt decides for each file call in progress whether it takes effect in full, in part or not
-// at all (K3).
+// interrupt decides whether each file call in progress takes effect fully, partially or not at all
+// (K3).
 func (m *Machine) interrupt(p *Process, kind CrashKind) {
 	for t := p.tasks.first; t != nil; t = t.next {
 		if t.at != nil {
@@ -184,7 +184,7 @@ func (m *Machine) losePower() disk.Report {
 	return report
 }
 
-// unwindCaller ends the running task if the crash that it asked for killed it.
+// unwindCaller unwinds the running task if it has just crashed its own process.
 func (m *Machine) unwindCaller() {
 	if t := m.w.current; t != nil && t.killed {
 		panic(killSignal{})

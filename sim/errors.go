@@ -10,13 +10,13 @@ import (
 )
 
 var (
-	// ErrDead reports a call on a file, directory or lock of a dead process.
+	// ErrDead is returned by calls on a dead process's files, directories and locks.
 	ErrDead = errors.New("sim: the process is dead")
-	// ErrSteps reports that a run took more steps than Options.MaxSteps.
+	// ErrSteps is wrapped by the error that [World.Run] returns after [Options.MaxSteps] steps.
 	ErrSteps = errors.New("sim: step limit reached")
-	// ErrTime reports that a run took more virtual time than the limit given to Run.
+	// ErrTime is wrapped by the error that [World.Run] returns when it reaches its time limit.
 	ErrTime = errors.New("sim: time limit reached")
-	// ErrNoDisk reports that a task of the outer world tried to open a file.
+	// ErrNoDisk is returned when a task in the outer world tries to open a file.
 	ErrNoDisk = errors.New("sim: the outer world has no disk")
 )
 
@@ -32,26 +32,26 @@ func (e *PanicError) Error() string {
 	return fmt.Sprintf("sim: task %s panicked: %v\n\n%s", e.Task, e.Value, e.Stack)
 }
 
-// Unwrap returns the value of the panic if it was an error.
+// Unwrap returns the panic value if it is an error.
 func (e *PanicError) Unwrap() error {
 	err, _ := e.Value.(error)
 	return err
 }
 
-// DeadlockError reports that every task waits for an event that no other task will cause.
+// DeadlockError reports that every task is parked and no timer is pending.
 type DeadlockError struct{ Tasks []ParkedTask }
 
-// ParkedTask describes a task that has not ended, and its position.
+// ParkedTask describes an unfinished task and where it is waiting.
 type ParkedTask struct {
 	Name  string
-	For   string      // the call that it waits in: park, receive, sync, …
-	Until env.Instant // on the clock of its process
+	For   string      // the blocking call: park, receive, sync, …
+	Until env.Instant // deadline on its process's clock
 	Stack string
 }
 
 // Error implements error.
 func (e *DeadlockError) Error() string {
-	return fmt.Sprintf("sim: deadlock: %d tasks wait for ever\n%s", len(e.Tasks), describe(e.Tasks))
+	return fmt.Sprintf("sim: deadlock: %d tasks are blocked forever\n%s", len(e.Tasks), describe(e.Tasks))
 }
 
 func describe(tasks []ParkedTask) string {
@@ -62,7 +62,7 @@ func describe(tasks []ParkedTask) string {
 	return b.String()
 }
 
-// String describes the call that the task waits in, its deadline, and its stack.
+// String returns the task's name, blocking call, deadline and stack.
 func (t ParkedTask) String() string {
 	until := ""
 	if t.Until != env.Forever {
@@ -84,8 +84,8 @@ func (w *World) outOfSteps() error {
 // stacksMax bounds the number of stacks in a report.
 const stacksMax = 32
 
-// parked describes all tasks. Only the first ones have stacks, because each must be resumed for a
-// moment to get its stack.
+// parked describes all tasks. Only the first maxStacks get a stack, because capturing one means
+// briefly resuming the task.
 func (w *World) parked() []ParkedTask {
 	var list []ParkedTask
 	add := func(p *Process) {
@@ -108,7 +108,7 @@ func (w *World) inspect(t *task, withStack bool) ParkedTask {
 	case t.co == nil:
 		parked.For, parked.Until = "not started", env.Forever
 		return parked
-	// The task called this function, or it waits while it unwinds the caller: it cannot be resumed.
+	// The task is the caller, or is in the middle of unwinding the caller, and cannot be resumed.
 	case t.state == stateRunning:
 		parked.For, parked.Until = "running", env.Forever
 		if withStack && t == w.current {
@@ -133,7 +133,7 @@ func (w *World) inspect(t *task, withStack bool) ParkedTask {
 	return parked
 }
 
-// trimStack drops the frames of the kernel from both ends of a parked task's stack.
+// trimStack drops the kernel's frames from a parked task's stack.
 func trimStack(s string) string {
 	lines := strings.Split(s, "\n")
 	var kept []string

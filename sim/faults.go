@@ -8,13 +8,13 @@ import (
 type Op uint8
 
 const (
-	OpAny Op = iota // in ArmFault: any call that the fault can affect
+	OpAny Op = iota // for ArmFault: any call the fault applies to
 	OpRead
 	OpWrite
-	OpSync    // of a file
-	OpSyncDir // of a directory
-	OpOpen    // opening, stat and listing of existing files
-	OpCreate  // of a file, directory or lock
+	OpSync    // file sync
+	OpSyncDir // directory sync
+	OpOpen    // open, stat or list
+	OpCreate  // create a file, directory or lock
 	OpRename
 	OpRemove
 	OpResize // truncate and preallocate
@@ -34,7 +34,7 @@ const (
 	FailEIO           // EIO; a write may have written a prefix
 	FailNoSpace       // ENOSPC; nothing was written
 	ShortWrite        // ENOSPC after a prefix
-	// the sync of a file fails with EIO; its pages count as clean and the unsynced data is lost
+	// a file sync fails with EIO; the pages are marked clean and the unsynced data is lost
 	// (fsyncgate)
 	SyncLost
 	SyncVisible // like SyncLost, but readers see the new bytes until the pages are evicted
@@ -42,13 +42,13 @@ const (
 	// the write and later syncs succeed, but the data lands elsewhere in the file or in another
 	// file
 	Misdirected
-	BitRot    // before a read, one bit of the data is inverted on the disk
-	Stall     // the call takes much longer, and succeeds
-	NamesLost // the sync of a directory fails with EIO, and no later sync makes its names durable
+	BitRot    // one bit is flipped on disk before a read
+	Stall     // the call succeeds after a long delay
+	NamesLost // a directory sync fails with EIO, and no later sync makes its entries durable
 	faultCount
 )
 
-// Faults lists all faults.
+// Faults returns every Fault except NoFault.
 func Faults() (list []Fault) {
 	for f := NoFault + 1; f < faultCount; f++ {
 		list = append(list, f)
@@ -81,24 +81,24 @@ func (f Fault) Strikes(op Op) bool {
 	return false
 }
 
-// FaultPlan gives the rate of each fault on a machine, in millionths of the calls that it can
-// affect. The zero value injects no faults.
+// FaultPlan sets the rate of each fault on a machine, in parts per million of the calls it applies
+// to. The zero value injects no faults.
 type FaultPlan struct {
 	ReadEIO     int
-	OpenEIO     int // of opening, stat and listing
-	BitRot      int // of reads
+	OpenEIO     int // open, stat and list
+	BitRot      int // reads
 	WriteEIO    int
 	ShortWrite  int
-	NoSpace     int // of writes, creates, renames and resizes
+	NoSpace     int // writes, creates, renames and resizes
 	LostWrite   int
 	Misdirected int
 	SyncEIO     int // the unsynced data stays unsynced
 	SyncLost    int
 	SyncVisible int
 	SyncDirEIO  int
-	SyncDirLost int // of directories: unsynced names stay unsynced for good
-	MetaEIO     int // of creates, renames, removes and resizes
-	// Only limits the plan to the paths that it accepts; nil accepts all.
+	SyncDirLost int // unsynced directory entries never become durable
+	MetaEIO     int // creates, renames, removes and resizes
+	// Only, if not nil, restricts the plan to paths for which it returns true.
 	Only func(path string) bool
 }
 
@@ -116,30 +116,32 @@ type armedFault struct {
 	after int
 }
 
-// SetFaults replaces the plan.
+// SetFaults replaces the machine's fault plan. Armed faults are unaffected.
 func (m *Machine) SetFaults(p FaultPlan) { m.faults.plan = p }
 
-// ArmFault makes the n-th call of kind op to path fail, counted from 1 ("": to any path).
+// ArmFault injects fault into the n-th call of kind op on path, counting from 1. An empty path
+// matches every path.
 func (m *Machine) ArmFault(fault Fault, op Op, path string, n int) {
 	if !m.w.fenced() {
 		m.faults.armed = append(m.faults.armed, armedFault{fault, op, path, nil, n})
 	}
 }
 
-// AimFault makes the next call of kind op fail whose path only accepts.
+// AimFault injects fault into the next call of kind op whose path satisfies only.
 func (m *Machine) AimFault(fault Fault, op Op, only func(path string) bool) {
 	if !m.w.fenced() {
 		m.faults.armed = append(m.faults.armed, armedFault{fault, op, "", only, 1})
 	}
 }
 
-// Armed returns the number of armed faults that have not happened yet.
+// Armed returns the number of armed faults that have not fired yet.
 func (m *Machine) Armed() int { return len(m.faults.armed) }
 
 // ClearFaults removes the plan and the armed faults.
 func (m *Machine) ClearFaults() { m.faults = faults{} }
 
-// next decides whether a call suffers a fault. It uses parts 8 and up of the call's choice.
+// next returns the fault to inject into a call, if any. It uses parts 8 and up of the call's
+// choice.
 func (f *faults) next(op Op, path string, choice uint32) Fault {
 	due := NoFault
 	for i := 0; i < len(f.armed); i++ {

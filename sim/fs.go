@@ -15,13 +15,12 @@ func (noDisk) OpenRoot(path string, create bool) (vfs.Dir, error) {
 	return nil, &fs.PathError{Op: "open", Path: path, Err: ErrNoDisk}
 }
 
-// fileSystem is the disk of a machine as one process sees it. Package sim/disk does the work; this
-// type adds latency, injected faults, interruption by crashes, and the end of all handles with the
-// process.
+// fileSystem is a process's view of its machine's disk. It wraps package disk, adding latency,
+// fault injection and interruption by crashes. Its handles die with the process.
 //
-// Each call draws one choice. Its parts decide: 0 whether the call waits, 1 how long, 2 whether it
-// stalls, 3 how long, 4 when it takes effect, 5 the prefix of a write, 6 writeback, 7 eviction, 8
-// to 11 faults.
+// Each call consumes one choice, whose parts decide: 0 whether the call waits, 1 for how long, 2
+// whether it stalls, 3 for how long, 4 when it takes effect, 5 the write prefix, 6 writeback, 7
+// eviction, 8 to 11 faults.
 type fileSystem struct{ p *Process }
 
 // OpenRoot implements vfs.FS.
@@ -42,10 +41,10 @@ func (f *fileSystem) OpenRoot(path string, create bool) (vfs.Dir, error) {
 	return &dir{f.p, path, kind, inner}, nil
 }
 
-// dir is a directory handle of a process.
+// dir is a process's directory handle.
 type dir struct {
 	p     *Process
-	path  string // at the time of opening, for logs and fault plans
+	path  string // as opened, for logs and fault plans
 	kind  *fileKind
 	inner vfs.Dir
 }
@@ -171,7 +170,7 @@ func (d *dir) ID() vfs.ID { return d.inner.ID() }
 // Close implements vfs.Dir.
 func (d *dir) Close() error { return d.p.release(d.inner) }
 
-// release closes a handle. Closing takes no time and cannot fail by injection.
+// release closes a handle. Closing takes no time and never faults.
 func (p *Process) release(c io.Closer) error {
 	if p.dead || p.w.fenced() {
 		return ErrDead
@@ -187,10 +186,10 @@ type lock struct {
 // Close implements io.Closer.
 func (l *lock) Close() error { return l.p.release(l.inner) }
 
-// file is a file handle of a process.
+// file is a process's file handle.
 type file struct {
 	p     *Process
-	path  string // at the time of opening, for logs and fault plans
+	path  string // as opened, for logs and fault plans
 	kind  *fileKind
 	inner vfs.File
 }
@@ -243,7 +242,7 @@ func (f *file) WriteAt(b []byte, off int64) (n int, err error) {
 	return n, err
 }
 
-// write writes b before or after the time of the call, or a part before and the rest after.
+// write applies b before the call's latency, after it, or split across it.
 func (f *file) write(a *fsAccess, b []byte, off int64) (int, error) {
 	if a.failing() {
 		n := 0
@@ -276,8 +275,8 @@ func (f *file) write(a *fsAccess, b []byte, off int64) (int, error) {
 	return first + n, err
 }
 
-// writeNowhere acknowledges a write that the disk loses or puts elsewhere: in the same file or,
-// half of the time, in any file.
+// writeNowhere acknowledges a write that the disk loses or misdirects. A misdirected write lands in
+// the same file or, half the time, in a random one.
 func (f *file) writeNowhere(a *fsAccess, b []byte, off int64) (int, error) {
 	if dead := a.wait(pendingOp{}); dead != nil {
 		return 0, dead
@@ -341,8 +340,8 @@ func (f *file) ID() vfs.ID { return f.inner.ID() }
 // Close implements vfs.File.
 func (f *file) Close() error { return f.p.release(f.inner) }
 
-// ino returns the number of the file in package disk.
+// ino returns the file's inode number.
 func (f *file) ino() disk.Ino { return disk.Ino(f.inner.ID().Inode) }
 
-// Space implements [vfs.SpaceTeller]. It takes no time and suffers no fault.
+// Space implements [vfs.SpaceTeller]. It takes no time and never faults.
 func (d *dir) Space() (vfs.Space, error) { return vfs.SpaceOf(d.inner) }

@@ -6,12 +6,12 @@ import (
 	"narad/env"
 )
 
-// Logging reports whether there is an event log. Check it before a Logf whose arguments are
-// expensive.
+// Logging reports whether events are being logged or traced. Use it to guard Logf calls with
+// expensive arguments.
 func (w *World) Logging() bool { return w.options.Log != nil || w.options.Trace != nil }
 
-// Logf writes a line to the event log: true time, running task, text. Without a log it does
-// nothing.
+// Logf writes a line to the event log, prefixed with the true time and the running task. It does
+// nothing unless [World.Logging] is true.
 func (w *World) Logf(format string, args ...any) {
 	if tr := w.options.Trace; tr != nil && tr.Line != nil {
 		tr.Line(Line{env.Instant(w.now), Task{w.current}, fmt.Sprintf(format, args...)})

@@ -8,32 +8,33 @@ import (
 	"narad/sim/disk"
 )
 
-// MachineConfig describes a machine.
+// MachineConfig configures a machine. The zero value is a fault-free machine with accurate clocks,
+// an adversarial disk and [DefaultLatency].
 type MachineConfig struct {
 	Personality disk.Personality
-	RatePPM     int           // how much faster than true time its clocks run, in millionths
-	WallOffset  time.Duration // of its wall clock at the start
-	// a power loss moves the wall clock by up to this much, forward or back
+	RatePPM     int           // clock drift relative to true time, in parts per million
+	WallOffset  time.Duration // initial wall-clock offset
+	// a power loss shifts the wall clock by up to this much in either direction
 	WallShift time.Duration
-	Latency   Latency   // of its disk; the zero value is DefaultLatency
-	Faults    FaultPlan // of its disk
+	Latency   Latency   // disk latency; the zero value means DefaultLatency
+	Faults    FaultPlan // disk faults
 	Loss      disk.Loss // the kind of power loss
-	Writeback int       // ppm of writes after which the kernel writes some dirty pages back
-	Evict     int       // ppm of reads before which the pages of the file are evicted
+	Writeback int       // ppm of writes followed by a background writeback
+	Evict     int       // ppm of reads preceded by eviction of the file's pages
 }
 
-// Latency gives the duration of disk calls in true time.
+// Latency sets the duration of disk calls in true time. Rates are in parts per million (ppm).
 type Latency struct {
-	Read   Range // a read that does not come from the page cache
-	Write  Range // a write that must wait, for example for the writeback of dirty pages
+	Read   Range // a read that misses the page cache
+	Write  Range // a write that blocks, for example on writeback
 	Meta   Range // creating, renaming, removing, listing
-	Sync   Range // of a file or directory
+	Sync   Range // a file or directory sync
 	Waits  int   // ppm of reads, writes and metadata calls that take any time at all
-	Stalls int   // ppm of all calls that take longer by Stall
+	Stalls int   // ppm of all calls that are further delayed by Stall
 	Stall  Range
 }
 
-// DefaultLatency is a plain solid-state disk with rare stalls.
+// DefaultLatency models an ordinary SSD with rare stalls.
 func DefaultLatency() Latency {
 	return Latency{
 		Read:   Range{5 * time.Microsecond, 200 * time.Microsecond},
@@ -46,12 +47,13 @@ func DefaultLatency() Latency {
 	}
 }
 
-// Machine has clocks, a disk, a name in the network and at most one live process.
+// Machine is a simulated host with clocks, a disk, a network name and at most one live process.
+// Create one with [World.Machine].
 type Machine struct {
 	// OnCrash, if set, is called after every crash. It must not park.
 	OnCrash func(CrashKind, disk.Report)
-	// OnRemove, if set, is called for every file and directory that a process of the machine has
-	// removed, at the instant at which its name is gone. It must not park.
+	// OnRemove, if set, is called at the instant a process on this machine removes a file or
+	// directory. It must not park.
 	OnRemove func(path string)
 
 	w           *World
@@ -62,7 +64,7 @@ type Machine struct {
 	process     *Process // the latest; nil before the first boot
 	boots       int
 	mono        clock // restarts after a power loss
-	wall        clock // shows nanoseconds since epoch
+	wall        clock // nanoseconds since epoch
 	pausedUntil int64
 	stalled     []*task // tasks that could run if the machine were not paused
 	pause       timer
@@ -71,7 +73,8 @@ type Machine struct {
 	phase       string
 }
 
-// Machine adds a machine to the world.
+// Machine adds a machine with an empty disk and no process. It panics if the name is taken; "world"
+// is reserved for the outer world.
 func (w *World) Machine(name string, config MachineConfig) *Machine {
 	if w.network.machines[name] != nil || name == w.outer.name {
 		panic(fmt.Sprintf("sim: two machines named %q", name))
@@ -90,57 +93,55 @@ func (w *World) Machine(name string, config MachineConfig) *Machine {
 	return m
 }
 
-// Name returns the name of the machine in the network.
+// Name returns the machine's name, which is also its network address.
 func (m *Machine) Name() string { return m.name }
 
-// Disk returns the disk of the machine.
+// Disk returns the machine's disk. Direct calls on it bypass latency and fault injection.
 func (m *Machine) Disk() *disk.Disk { return m.disk }
 
-// Wipe gives the machine a new, empty disk. It panics while a process runs there.
+// Wipe gives the machine a new, empty disk. It panics if a process is running.
 func (m *Machine) Wipe() { m.ReplaceDisk(disk.New(m.config.Personality)) }
 
-// ReplaceDisk gives the machine another disk, such as an older clone of its own. It panics while a
-// process runs there.
+// ReplaceDisk gives the machine another disk, such as an earlier clone of its own. It panics if a
+// process is running.
 func (m *Machine) ReplaceDisk(d *disk.Disk) {
 	if m.process != nil && !m.process.dead {
-		panic("sim: " + m.name + " gets another disk although it runs " + m.process.String())
+		panic("sim: cannot replace the disk of " + m.name + " while it runs " + m.process.String())
 	}
 	d.ProcessCrash() // a clone may have locks
 	d.Now = func() int64 { return int64(m.Wall()) }
 	m.disk = d
 }
 
-// Rot inverts one bit of a file on the disk, counted from the start of the file. The path serves
-// only the counters.
+// Rot flips one bit of a file on disk, counting from the start of the file. path is used only for
+// statistics.
 func (m *Machine) Rot(path string, file disk.Ino, bit int64) {
 	m.w.stats.fault(BitRot, CallPlace{m.w.kindOf(path).name, OpRead})
 	m.disk.FlipBit(file, bit)
 }
 
-// Process returns the process that runs on the machine or ran last. It is nil before the first
-// boot.
+// Process returns the machine's current or most recent process, or nil before the first boot.
 func (m *Machine) Process() *Process { return m.process }
 
 // SetLatency changes the duration of disk calls from now on.
 func (m *Machine) SetLatency(l Latency) { m.config.Latency = l }
 
-// SetEvict sets the rate, in millionths of reads, at which the pages of a file are evicted before
-// the read.
+// SetEvict changes [MachineConfig.Evict] from now on.
 func (m *Machine) SetEvict(ppm int) { m.config.Evict = ppm }
 
-// Mark names the current phase of the machine, for the counters of crashes by phase.
+// Mark names the machine's current phase, for [Stats.CrashPhases].
 func (m *Machine) Mark(phase string) {
 	if !m.w.fenced() {
 		m.phase = phase
 	}
 }
 
-// Boot starts a process whose first task is main. It panics when the machine already runs a
-// process.
+// Boot starts a process whose first task runs main. The process exits once all its tasks have
+// returned. Boot panics if a process is already running.
 func (m *Machine) Boot(main func(e *env.Env)) *Process {
 	w := m.w
 	if m.process != nil && !m.process.dead {
-		panic("sim: " + m.name + " boots although it runs " + m.process.String())
+		panic("sim: cannot boot " + m.name + " while it runs " + m.process.String())
 	}
 	m.boots++
 	p := &Process{w: w, machine: m, name: m.name, boot: m.boots, mono: &m.mono}
@@ -159,7 +160,7 @@ func (m *Machine) Boot(main func(e *env.Env)) *Process {
 	return p
 }
 
-// Pause stalls the machine for d: none of its tasks runs. Its clocks continue.
+// Pause suspends all of the machine's tasks for d of true time. Its clocks keep running.
 func (m *Machine) Pause(d time.Duration) {
 	w := m.w
 	if w.fenced() || d <= 0 {
@@ -186,7 +187,7 @@ func (m *Machine) Pause(d time.Duration) {
 	}
 }
 
-// Paused reports whether the machine is in a pause.
+// Paused reports whether the machine is paused.
 func (m *Machine) Paused() bool { return m.pausedUntil > m.w.now }
 
 // resume ends a pause.

@@ -5,10 +5,11 @@ import (
 	"time"
 )
 
-// NetConfig describes a link. Rates are in millionths of the writes (ppm).
+// NetConfig configures a link. Rates are in parts per million (ppm) of writes. The zero value is a
+// reliable link with negligible delay; a new world's links have a delay of 50 µs to 2 ms.
 type NetConfig struct {
-	Delay  Range // of a write
-	Slow   int   // ppm of writes that take longer by SlowBy; later ones of the session wait behind
+	Delay  Range // per write
+	Slow   int   // ppm of writes further delayed by SlowBy; later writes queue behind them
 	SlowBy Range
 	Break  int // ppm of writes that break their session
 	// BytesPerSecond limits each direction of a session; 0 means no limit.
@@ -18,19 +19,19 @@ type NetConfig struct {
 // defaultNet is a healthy local network.
 var defaultNet = NetConfig{Delay: Range{50 * time.Microsecond, 2 * time.Millisecond}}
 
-// Network carries the sessions between machines. The name of a machine is its address and the name
-// of its node. Sessions behave like TCP:
+// Network carries sessions between machines. A machine's name is both its address and its node
+// name. Links are directional, and sessions behave like TCP connections:
 //
-//   - A cut link is silence. The bytes wait, and arrive when the link is open again.
-//   - A machine without a listening process refuses a dial.
-//   - The peers of a process that ends are notified, and its last bytes may be lost.
-//   - After a power loss a peer learns nothing until it writes.
+//   - A cut link is silent: data is held and delivered once the link reopens.
+//   - A machine without a listening process refuses connections.
+//   - When a process ends, its peers are notified and its last bytes may be lost.
+//   - After a power loss, a peer notices nothing until it writes.
 type Network struct {
 	w        *World
 	config   NetConfig
 	machines map[string]*Machine
 	links    map[link]*linkState
-	held     []*session // the ends whose bytes wait at a cut
+	held     []*session // session ends whose data is held at a cut link
 }
 
 type link struct{ from, to string }
@@ -45,16 +46,16 @@ func (n *Network) init(w *World) {
 	n.machines, n.links = map[string]*Machine{}, map[link]*linkState{}
 }
 
-// Configure changes all links without settings of their own, from now on.
+// Configure sets the default configuration, used by all links without an override.
 func (n *Network) Configure(c NetConfig) { n.config = c }
 
-// Config returns the settings of the links that have none of their own.
+// Config returns the default link configuration.
 func (n *Network) Config() NetConfig { return n.config }
 
-// ConfigureLink gives the way from one machine to another settings of its own, until Heal.
+// ConfigureLink overrides the configuration of the link from one machine to another, until Heal.
 func (n *Network) ConfigureLink(from, to string, c NetConfig) { n.link(from, to).config = &c }
 
-// Partition cuts the way from one machine to another, but not the way back.
+// Partition cuts the link from one machine to another. The reverse direction is unaffected.
 func (n *Network) Partition(from, to string) {
 	n.link(from, to).cut = true
 	n.w.stats.Partitions++
@@ -64,7 +65,7 @@ func (n *Network) Partition(from, to string) {
 	}
 }
 
-// Isolate cuts all ways between a machine and the others.
+// Isolate cuts all links to and from a machine.
 func (n *Network) Isolate(name string) {
 	for _, m := range n.w.machines {
 		if m.name != name {
@@ -74,7 +75,7 @@ func (n *Network) Isolate(name string) {
 	}
 }
 
-// Reopen ends the cut of one way.
+// Reopen undoes a Partition and delivers the data held on that link.
 func (n *Network) Reopen(from, to string) {
 	n.link(from, to).cut = false
 	if n.w.Logging() {
@@ -83,7 +84,7 @@ func (n *Network) Reopen(from, to string) {
 	n.resend()
 }
 
-// Heal reopens every way, and takes the settings of single links back.
+// Heal reopens every link and removes all ConfigureLink overrides.
 func (n *Network) Heal() {
 	for _, l := range n.links { // order-free: each is set to the same value
 		*l = linkState{config: &n.config}
@@ -94,13 +95,13 @@ func (n *Network) Heal() {
 	n.resend()
 }
 
-// Cut reports whether the way from one machine to another is cut.
+// Cut reports whether the link from one machine to another is cut.
 func (n *Network) Cut(from, to string) bool {
 	l := n.links[link{from, to}]
 	return l != nil && l.cut
 }
 
-// Break breaks all sessions between two machines.
+// Break resets all sessions between two machines. Data in flight may be lost.
 func (n *Network) Break(a, b string) {
 	if p := n.machines[a].process; p != nil {
 		for _, s := range p.sessions {
@@ -121,7 +122,7 @@ func (n *Network) link(from, to string) *linkState {
 	return l
 }
 
-// resend puts the bytes on their way again that waited at a cut which has ended.
+// resend reschedules the data held on links that have reopened.
 func (n *Network) resend() {
 	n.w.reachChanged()
 	n.held = slices.DeleteFunc(n.held, func(s *session) bool {

@@ -6,8 +6,7 @@ import (
 	"sync/atomic"
 )
 
-// RunParallel calls fn(0) to fn(n-1) on as many goroutines as there are processors, and waits for
-// all of them.
+// RunParallel calls fn(0) through fn(n-1) on up to GOMAXPROCS goroutines and waits for them all.
 func RunParallel(n int, fn func(i int)) {
 	var next atomic.Int64
 	var wait sync.WaitGroup

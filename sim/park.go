@@ -12,13 +12,12 @@ type backend Process
 
 var _ env.Backend = (*backend)(nil)
 
-// fenced reports whether the running code must have no effect, because it unwinds or its process is
-// dead.
+// fenced reports whether the running code must have no effect because it is being unwound.
 func (w *World) fenced() bool {
 	return w.draining || w.current != nil && w.current.killed
 }
 
-// self returns the running task, for an operation that may park. In a killed task it unwinds.
+// self returns the running task, for an operation that may park. It unwinds a killed task.
 func (w *World) self(what string) *task {
 	t := w.current
 	if t == nil {
@@ -30,13 +29,13 @@ func (w *World) self(what string) *task {
 	return t
 }
 
-// Now reads the monotonic clock of the process.
+// Now returns the process's monotonic time.
 func (b *backend) Now() env.Instant {
 	p := (*Process)(b)
 	return p.instant(p.w.now)
 }
 
-// Wall reads the wall clock of the machine.
+// Wall returns the machine's wall-clock time.
 func (b *backend) Wall() env.Wall {
 	p := (*Process)(b)
 	if p.machine == nil {
@@ -45,7 +44,7 @@ func (b *backend) Wall() env.Wall {
 	return p.machine.Wall()
 }
 
-// Go starts a task of the process.
+// Go starts a task in the process.
 func (b *backend) Go(name string, fn func()) {
 	p := (*Process)(b)
 	if p.dead || p.w.fenced() {
@@ -57,7 +56,7 @@ func (b *backend) Go(name string, fn func()) {
 	}
 }
 
-// Park waits for a permit of waiter until the clock of the process shows until.
+// Park blocks until waiter has a permit or the process's clock reaches until.
 func (b *backend) Park(waiter *env.Waiter, until env.Instant) bool {
 	p := (*Process)(b)
 	return p.w.park(p, waiter, until, "park")
@@ -92,8 +91,8 @@ func (w *World) park(p *Process, waiter *env.Waiter, until env.Instant, what str
 	return t.granted || w.takePermit(waiter)
 }
 
-// takePermit decides about a permit that arrived exactly at the deadline: it is taken or left, like
-// in a select with two ready cases.
+// takePermit handles a permit that arrived exactly at the deadline. Like a select with two ready
+// cases, it may go either way.
 func (w *World) takePermit(waiter *env.Waiter) bool {
 	if !waiter.Sim.Permit || w.Choose(2) == 1 {
 		return false
@@ -124,7 +123,7 @@ func (w *World) unpark(waiter *env.Waiter) {
 	w.enqueue(t)
 }
 
-// wake ends the park of a task whose deadline came.
+// wake unparks a task whose deadline has passed.
 func (w *World) wake(t *task) {
 	if t.waiter != nil {
 		t.waiter.Sim.Task = nil
@@ -149,7 +148,7 @@ func (w *World) sleep(t *task, d int64, what string) {
 	w.suspend(t)
 }
 
-// reschedule lets other runnable tasks run first if the policy chooses so.
+// reschedule yields, letting the policy run other tasks first.
 func (w *World) reschedule(t *task) {
 	if w.alone(t) {
 		w.stepInPlace(t)
@@ -159,8 +158,8 @@ func (w *World) reschedule(t *task) {
 	w.suspend(t)
 }
 
-// leap moves true time to an instant that the running task waits for, if nothing else can happen
-// before it. It saves two switches through the driver.
+// leap advances true time directly to the running task's deadline if nothing else can happen before
+// then. This saves a round trip through the driver.
 func (w *World) leap(t *task, at int64) bool {
 	if !w.alone(t) || at > w.end || len(w.timers.items) > 0 && w.timers.items[0].at <= at {
 		return false
@@ -176,7 +175,7 @@ func (w *World) alone(t *task) bool {
 		return false
 	}
 	if w.sched.Starve && w.sched.Alone && w.steps >= w.sched.nextStarve {
-		return false // the policy is about to set the task aside
+		return false // the policy is about to starve the task
 	}
 	m := t.proc.machine
 	return m == nil || m.pausedUntil <= w.now
@@ -192,7 +191,7 @@ func (w *World) stepInPlace(t *task) {
 	w.mix(uint64(w.now)<<16 ^ uint64(t.id))
 }
 
-// Point is a named place in the code where other tasks may run or an armed crash may happen.
+// Point marks a named location where other tasks may run or an armed crash may fire.
 func (b *backend) Point(name string) {
 	p := (*Process)(b)
 	w := p.w
@@ -219,9 +218,9 @@ func (b *backend) Point(name string) {
 	w.reschedulePoint(t, at)
 }
 
-// Seed derives a random stream from the seed of the run, the machine, the number of its boots, the
-// name, and how often this process asked for this name. A call changes no other stream and no
-// choice.
+// Seed derives a stream's seed from the run's seed, the machine, its boot count, the stream name,
+// and how many times this process has requested that name. It consumes no choice and does not
+// affect other streams.
 func (b *backend) Seed(name string) [32]byte {
 	p := (*Process)(b)
 	if p.seeds == nil {

@@ -1,19 +1,18 @@
 package sim
 
-// A place is a position where a crash can hit a task: a named point of the code, or a kind of file
-// call on a kind of file. The world counts what happens at each place, so that a campaign can
-// report the places where nothing ever happened.
+// A place is a site where a crash can hit a task: a named point in the code, or a kind of call on a
+// kind of file. The world counts events per place so that a campaign can report coverage gaps.
 
-// PlaceCount counts the events at a place.
+// PlaceCount counts the events at a crash site: a named point or a [CallPlace].
 type PlaceCount struct {
-	Passed   int64 // how often a task passed it
-	Switched int64 // points only: how often other tasks ran before the task continued
-	Lingered int64 // points only: how often the policy held a task there
-	// how often a crash of each kind happened while a task of the process was there
+	Passed   int64 // visits
+	Switched int64 // points only: visits during which other tasks ran
+	Lingered int64 // points only: visits delayed by Policy.Linger
+	// crashes, indexed by CrashKind, that hit while a task was here
 	Crashed [2]int64
 }
 
-// Add adds the counts of another world.
+// Add adds d to c.
 func (c *PlaceCount) Add(d PlaceCount) {
 	c.Passed += d.Passed
 	c.Switched += d.Switched
@@ -28,13 +27,13 @@ type CallPlace struct {
 	Op   Op
 }
 
-// place is a place of one world.
+// place holds one world's counters for a site.
 type place struct {
 	hash uint64
 	PlaceCount
 }
 
-// fileKind is a kind of file and the places of the calls on it.
+// fileKind holds the per-call counters for one kind of file.
 type fileKind struct {
 	name  string
 	calls [opCount]place
@@ -66,7 +65,7 @@ func (w *World) kindOf(path string) *fileKind {
 	return k
 }
 
-// reschedulePoint lets other tasks run first if the policy chooses so, and counts whether any did.
+// reschedulePoint yields at a point and records whether another task ran.
 func (w *World) reschedulePoint(t *task, at *place) {
 	before := w.steps
 	t.at = at

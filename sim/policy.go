@@ -2,48 +2,46 @@ package sim
 
 import "time"
 
-// PolicyKind is the rule that picks the next of the runnable tasks.
+// PolicyKind selects how the scheduler picks the next runnable task.
 type PolicyKind uint8
 
 const (
-	Uniform PolicyKind = iota // every task with the same probability
-	// the task with the highest priority; priorities are drawn, and change at drawn steps (PCT)
+	Uniform PolicyKind = iota // uniformly at random
+	// highest priority first; priorities are random and change at random steps (PCT)
 	Priority
-	FIFO  // in turn; nothing is drawn
-	Swarm // New draws Uniform or Priority, and whether tasks starve
+	FIFO  // round-robin; consumes no choices
+	Swarm // New picks Uniform or Priority, and sets Starve, at random
 )
 
-// Policy configures the scheduling of tasks.
+// Policy configures the scheduler. The zero value schedules uniformly, without starvation.
 type Policy struct {
 	Kind PolicyKind
-	// ChangeGap is the largest number of steps between two changes of priority under Priority
-	// (default 2,000). The task that is picked at a change gets the lowest priority of all.
+	// ChangeGap is the maximum number of steps between priority changes under Priority (default
+	// 2,000). The task picked at a change drops to the lowest priority.
 	ChangeGap int
-	// Starve sets a task aside now and then: it does not run for a while although it could.
+	// Starve occasionally keeps a runnable task from running for a while.
 	Starve bool
-	// Alone lets Starve set aside the only runnable task too. Time then passes between two steps of
-	// a task although no other task has work. Short windows in the code become long ones.
+	// Alone lets Starve delay a task even if it is the only runnable one. Time can then pass
+	// between any two steps, which widens narrow race windows.
 	Alone bool
-	// Linger is the name of one point. Tasks that pass it are set aside now and then, like with
-	// Starve. This makes one window in the code long.
+	// Linger names a point at which tasks are usually delayed, to widen one particular race window.
 	Linger string
-	// LingerFor bounds the length of such a stay in true time (default 8 ms).
+	// LingerFor is the maximum delay at that point, in true time (default 8 ms).
 	LingerFor time.Duration
-	// StarveGap is the largest number of steps between two tasks that Starve sets aside (default
-	// 20,000).
+	// StarveGap is the maximum number of steps between starvations (default 20,000).
 	StarveGap int
-	// StarveFor bounds the time for which Starve sets a task aside, in true time (default 2 s).
+	// StarveFor is the maximum length of a starvation, in true time (default 2 s).
 	StarveFor time.Duration
 }
 
-// fairEvery is the number of steps after which Priority runs the task that has waited longest.
-// Without it, a task that spins until another one acts could spin for ever.
+// fairEvery is the interval, in steps, at which Priority runs the longest-waiting task. Without it,
+// a task that spins waiting for another could spin forever.
 const fairEvery = 1024
 
 type scheduler struct {
 	Policy
 	nextChange int64 // the step of the next change
-	nextStarve int64 // the step at which the next task is set aside
+	nextStarve int64 // the step of the next starvation
 	lowest     int64 // the lowest priority so far; each change hands out a lower one
 }
 
@@ -75,7 +73,7 @@ func (w *World) setPolicy(p Policy) {
 }
 
 // pick removes the next task to run from the ready queue, which must not be empty. It returns nil
-// when the policy set the only task aside.
+// if the policy starved the only runnable task.
 func (w *World) pick() *task {
 	n := w.ready.n
 	if n == 1 && !w.sched.Starve {
@@ -123,12 +121,10 @@ func (w *World) pickPriority(n int) *task {
 	return t
 }
 
-// starve sets a runnable task aside for a while. It can use the task's timer, which only parked
-// tasks need.
+// starve delays a runnable task. It borrows the task's timer, which only parked tasks need.
 func (w *World) starve(t *task) { w.setAside(t, w.Duration(0, w.sched.StarveFor)) }
 
-// linger sets the running task aside with a probability of 3/4. It serves the point that
-// Policy.Linger names.
+// linger delays the running task at the Policy.Linger point, with probability 3/4.
 func (w *World) linger(t *task, at *place) {
 	if !w.Chance(3, 4) {
 		w.reschedulePoint(t, at)
@@ -141,8 +137,8 @@ func (w *World) linger(t *task, at *place) {
 	t.at = nil
 }
 
-// Linger changes [Policy.Linger] and [Policy.LingerFor] from now on. An empty point ends the stays;
-// a duration of 0 keeps the old bound.
+// Linger changes [Policy.Linger] and [Policy.LingerFor] from now on. An empty point disables
+// lingering, and a zero duration keeps the current maximum.
 func (w *World) Linger(point string, most time.Duration) {
 	w.sched.Linger = point
 	if most > 0 {

@@ -9,7 +9,7 @@ import (
 
 var (
 	errRefused     = errors.New("sim: connection refused")
-	errDialTimeout = errors.New("sim: no answer to a dial")
+	errDialTimeout = errors.New("sim: dial timed out")
 	errNetClosed   = errors.New("sim: use of a closed connection")
 	errReset       = errors.New("sim: the session has ended")
 )
@@ -19,11 +19,12 @@ type port struct {
 	p        *Process
 	closed   bool
 	acceptor env.Waiter
-	backlog  []*session // wait for Accept
+	backlog  []*session // waiting for Accept
 	dialling []*session
 }
 
-// Net makes the running process of the machine listen, and returns its network.
+// Net starts listening on the machine's current process and returns its network endpoint. The
+// machine must have been booted.
 func (m *Machine) Net() env.Net {
 	p := m.process
 	if p.port == nil || p.port.closed {
@@ -60,7 +61,7 @@ func (o *port) Dial(node, addr string, until env.Instant) (env.Session, error) {
 	return nil, errDialTimeout
 }
 
-// admit handles a dial that arrives at the machine of s.
+// admit handles an incoming connection on s's machine.
 func (n *Network) admit(s *session) {
 	p := n.machines[s.local].process
 	if p == nil || p.dead || p.port == nil || p.port.closed {
@@ -98,7 +99,7 @@ func (o *port) Close() error {
 	return nil
 }
 
-// dropSessions closes the sessions of a process that ends. Without power no peer is notified.
+// dropSessions closes a dying process's sessions. Peers are not notified after a power loss.
 func (p *Process) dropSessions(powered bool) {
 	for _, s := range p.sessions {
 		s.closed, s.unread = true, nil

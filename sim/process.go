@@ -6,13 +6,13 @@ import (
 	"narad/env"
 )
 
-// Process is one run of a program on a machine, from Boot to its end. The outer world is a process
-// without a machine.
+// Process is one execution of a program on a machine, from [Machine.Boot] until it crashes or
+// exits. The outer world is a process without a machine.
 type Process struct {
 	w       *World
 	machine *Machine // nil: the outer world
-	name    string   // of the machine
-	boot    int      // counts the processes of the machine
+	name    string   // machine name
+	boot    int      // the machine's boot count
 	// the machine's clock; a copy of it once the process is dead; nil means true time
 	mono    *clock
 	origin  int64 // the reading of the process's clock when the machine's clock shows 0
@@ -20,7 +20,7 @@ type Process struct {
 	tasks   taskList
 	dead    bool // crashed or exited: nothing that the process does has an effect
 	exited  bool
-	waiters []*env.Waiter // of the tasks that wait for its end
+	waiters []*env.Waiter // tasks waiting for the process to end
 	seeds   map[string]uint64
 
 	port     *port         // nil until the process listens
@@ -36,13 +36,13 @@ func (p *Process) String() string {
 	return fmt.Sprintf("%s.%d", p.name, p.boot)
 }
 
-// Env returns the interface through which the process sees the world.
+// Env returns the process's environment.
 func (p *Process) Env() *env.Env { return p.env }
 
 // Machine returns the machine that the process runs on.
 func (p *Process) Machine() *Machine { return p.machine }
 
-// Boots returns the number of this process among the processes of its machine, counted from 1.
+// Boots returns the process's boot number on its machine, starting at 1.
 func (p *Process) Boots() int { return p.boot }
 
 // Alive reports whether the process has neither crashed nor exited.
@@ -51,11 +51,12 @@ func (p *Process) Alive() bool { return !p.dead }
 // Exited reports whether all tasks of the process returned on their own.
 func (p *Process) Exited() bool { return p.exited }
 
-// Wait waits until the process has crashed or exited.
+// Wait blocks until the process has crashed or exited. It must be called from a task of another
+// process.
 func (p *Process) Wait() { p.WaitUntil(env.Forever) }
 
-// WaitUntil waits until the process has crashed or exited, or true time reaches deadline. It
-// reports whether the process has ended.
+// WaitUntil is like Wait but gives up when true time reaches deadline. It reports whether the
+// process has ended.
 func (p *Process) WaitUntil(deadline env.Instant) bool {
 	t := p.w.self("Wait")
 	if t.proc == p {
@@ -71,8 +72,8 @@ func (p *Process) WaitUntil(deadline env.Instant) bool {
 	return p.dead
 }
 
-// WatchReach gives waiter a permit whenever a link is cut or reopened, a process ends, or a pause
-// begins or ends. So a model of a protocol needs no heartbeats.
+// WatchReach unparks waiter whenever reachability may have changed: a link is cut or reopened, a
+// process ends, or a pause begins or ends. Protocol models use it in place of heartbeats.
 func (p *Process) WatchReach(waiter *env.Waiter) { p.reach = append(p.reach, waiter) }
 
 func (w *World) reachChanged() {
@@ -93,7 +94,7 @@ func (p *Process) die() {
 	p.w.killTasks(p)
 }
 
-// drained handles the end of the last task: the process exits.
+// drained exits the process after its last task returns.
 func (p *Process) drained() {
 	if p.machine == nil || p.dead {
 		return
@@ -107,7 +108,7 @@ func (p *Process) drained() {
 
 func (p *Process) end() {
 	p.dead = true
-	// A power loss restarts the machine's clock. The copy keeps the instants of the dead process
+	// A power loss restarts the machine's clock, so copy it to keep the dead process's instants
 	// valid.
 	last := *p.mono
 	p.mono = &last
@@ -120,13 +121,13 @@ func (p *Process) end() {
 	p.waiters = nil
 }
 
-// Outcome is the end of a call into a process.
+// Outcome is the result of [Process.Call].
 type Outcome uint8
 
 const (
 	Done     Outcome = iota // the function returned
-	Died                    // the process died before the function returned, or was dead already
-	TimedOut                // the function still runs
+	Died                    // the process died before the function returned, or was already dead
+	TimedOut                // the function is still running
 )
 
 // String implements fmt.Stringer.
@@ -144,9 +145,9 @@ func (c *call) end(w *World, died bool) {
 	w.unpark(&c.waiter)
 }
 
-// Call runs fn as a task of the process and waits for it until true time reaches deadline.
-// Simulated clients make their requests in this way. After TimedOut fn may still run: it must not
-// write to variables that a later call uses.
+// Call runs fn as a task of the process and waits until it returns or true time reaches deadline.
+// Simulated clients use it to make requests; the caller must itself be a task. After TimedOut, fn
+// may still be running, so it must not write to variables that a later call uses.
 func (p *Process) Call(name string, deadline env.Instant, fn func()) Outcome {
 	w := p.w
 	w.self("Call")

@@ -1,7 +1,7 @@
 package sim
 
-// readyQueue is a ring of runnable tasks in the order in which they became runnable. To take the
-// first task keeps that order. To take another one moves the first task into its place.
+// readyQueue is a ring of runnable tasks in arrival order. Taking the first task preserves that
+// order; taking any other moves the first task into its slot.
 type readyQueue struct {
 	ring []*task // length is a power of two
 	head int
@@ -37,7 +37,7 @@ func (q *readyQueue) take(i int) *task {
 	return t
 }
 
-// filter removes the tasks that keep rejects, and keeps the order of the others.
+// filter removes the tasks for which keep returns false, preserving order.
 func (q *readyQueue) filter(keep func(*task) bool) {
 	n := 0
 	for i := range q.n {

@@ -7,7 +7,7 @@ import (
 	"narad/env"
 )
 
-// window is how many bytes a session takes before the peer has to read.
+// window is the number of unread bytes at which Write blocks.
 const window = 1 << 20
 
 type packetKind uint8
@@ -28,25 +28,25 @@ type packet struct {
 // session is one end of an [env.Session].
 type session struct {
 	w             *World
-	p             *Process // nil until a process has this end
+	p             *Process // nil until a process owns this end
 	local, remote string
 	other         *session
-	way           *linkState // to the other end
+	way           *linkState // link to the other end
 
-	flying []packet // to the other end, in order
+	flying []packet // in flight to the other end, in order
 	timer  timer    // the arrival of flying[0]
-	held   bool     // flying waits at a cut
-	hungUp bool     // nothing follows the packets so far
-	owed   int      // bytes that were written here and not read there
+	held   bool     // in-flight packets are held at a cut link
+	hungUp bool     // no more packets will be sent
+	owed   int      // bytes written here that the peer has not read
 
 	unread         [][]byte
 	established    bool // the dial was accepted
-	over           bool // the last packet of the other end has come
+	over           bool // the peer's final packet has arrived
 	closed         bool
 	reader, writer env.Waiter
 }
 
-// newSession makes both ends of a session and returns the first.
+// newSession creates both ends of a session and returns the dialling end.
 func (n *Network) newSession(from, to string) *session {
 	end := func(local, remote string) *session {
 		s := &session{w: n.w, local: local, remote: remote, way: n.link(local, remote)}
@@ -107,7 +107,7 @@ func (s *session) Close() error {
 	s.closed, s.unread = true, nil
 	s.p.sessions = without(s.p.sessions, s)
 	if s.held {
-		s.loseSuffix() // a kernel does not try for ever
+		s.loseSuffix() // a real kernel eventually gives up retransmitting
 	}
 	s.hangUp()
 	s.wake(&s.reader)
@@ -125,7 +125,7 @@ func (s *session) failure() error {
 	return nil
 }
 
-// wake wakes the task that is parked at waiter, and leaves no permit otherwise.
+// wake wakes the task parked on waiter, if any, without leaving a permit.
 func (s *session) wake(waiter *env.Waiter) {
 	if waiter.Sim.Task != nil {
 		s.w.unpark(waiter)
@@ -141,7 +141,7 @@ func (s *session) delay(choice uint32) int64 {
 	return max(1, int64(delay))
 }
 
-// post puts a packet on its way.
+// post sends a packet.
 func (s *session) post(p packet) {
 	if s.hungUp {
 		return
@@ -161,7 +161,7 @@ func (s *session) post(p packet) {
 	}
 }
 
-// schedule arms the timer for the first packet, unless it is armed.
+// schedule arms the timer for the first packet, unless it is already armed.
 func (s *session) schedule(earliest int64) {
 	if len(s.flying) > 0 && !s.held && s.timer.index == 0 {
 		s.w.timers.arm(&s.timer, max(earliest, s.flying[0].at))
@@ -173,7 +173,7 @@ func (s *session) hangUp() {
 	s.hungUp = true
 }
 
-// reset breaks the session. Each end learns of it after the bytes that still reach it.
+// reset breaks the session. Each end sees the reset after any data that still gets through.
 func (s *session) reset() {
 	s.w.stats.Broken++
 	if s.w.Logging() {
@@ -185,7 +185,7 @@ func (s *session) reset() {
 	}
 }
 
-// loseSuffix drops any number of the last bytes that are under way.
+// loseSuffix drops a random suffix of the data in flight.
 func (s *session) loseSuffix() {
 	if s.hungUp || len(s.flying) == 0 {
 		return
@@ -203,7 +203,7 @@ func (s *session) loseSuffix() {
 	}
 }
 
-// arrive passes the first packet to the other end, unless the link is cut.
+// arrive delivers the first packet to the other end, unless the link is cut.
 func (s *session) arrive() {
 	if s.way.cut {
 		s.held = true

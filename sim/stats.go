@@ -6,43 +6,43 @@ import (
 	"narad/sim/disk"
 )
 
-// Stats counts the events of a world.
+// Stats holds a world's event counters.
 type Stats struct {
 	Steps          int64
-	Switches       int64 // steps that ran another task than the step before them
+	Switches       int64 // steps that ran a different task from the previous step
 	Tasks          int64 // started
-	Starved        int   // how often the policy set a task aside
+	Starved        int   // times the policy delayed a runnable task
 	Boots          int
 	ProcessCrashes int
 	PowerLosses    int
-	ArmedCrashes   int // how many of the crashes above ArmCrash had timed
+	ArmedCrashes   int // the subset of those crashes that were armed
 	Pauses         int
 	WallJumps      int
 
-	PartialWrites int         // writes in progress at a crash that were written in part or in full
+	PartialWrites int         // interrupted writes that were partly or fully applied
 	Losses        disk.Report // sums over all power losses
 	DiskOps       int64
-	Stalls        int            // calls that took longer by a stall
+	Stalls        int            // stalled calls
 	CrashPhases   map[string]int // crashes by the phase that Machine.Mark set
 	CrashPlaces   map[string]int // armed crashes by the call or point where they happened
 	Points        map[string]PlaceCount
 	Calls         map[CallPlace]PlaceCount // file calls
 	Faults        map[FaultCount]int       // injected faults
 
-	Sessions   int   // that a process accepted
+	Sessions   int   // accepted sessions
 	Broken     int   // sessions that the network broke
 	Sent       int64 // writes to sessions
 	Delivered  int64
 	Partitions int
 }
 
-// FaultCount is a kind of fault, and the kind of call and file that it affected.
+// FaultCount is the key of [Stats.Faults]: a fault and the kind of call and file it affected.
 type FaultCount struct {
 	Fault Fault
 	CallPlace
 }
 
-// Stats returns the counters so far.
+// Stats returns a copy of the counters.
 func (w *World) Stats() Stats {
 	s := w.stats
 	s.Steps = w.steps

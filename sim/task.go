@@ -14,8 +14,8 @@ const (
 	stateReady   taskState = iota // in the ready queue
 	stateRunning                  // current, or waiting while it unwinds another task
 	stateParked                   // until its waiter gets a permit or its timer fires
-	stateStalled                  // could run, but its machine is paused
-	stateStarved                  // could run, but the policy set it aside
+	stateStalled                  // runnable, but its machine is paused
+	stateStarved                  // runnable, but delayed by the policy
 	stateDone
 )
 
@@ -30,13 +30,13 @@ type task struct {
 	waiter   *env.Waiter // where it is parked, nil while it sleeps
 	state    taskState
 	granted  bool  // the park ended with a permit
-	killed   bool  // the task unwinds, or will unwind at its next park
+	killed   bool  // the task is unwinding, or will at its next park
 	dump     bool  // resumed only to record its stack
 	priority int64 // used by the Priority policy
 	until    env.Instant
 	what     string // the call that it is parked in, for reports
 	op       pendingOp
-	at       *place // the place where a crash would hit it; nil: no place that is counted
+	at       *place // the crash site it is at, if any
 	call     *call  // the Process.Call that waits for the task; nil: none
 	stack    []byte
 	prev     *task // neighbours in the list of the process
@@ -49,7 +49,7 @@ func (t *task) String() string { return fmt.Sprintf("%s/%s#%d", t.proc, t.name, 
 // killSignal unwinds a killed task.
 type killSignal struct{}
 
-// coroutine runs tasks one after the other.
+// coroutine runs tasks one after another.
 type coroutine struct {
 	resume func() (struct{}, bool)
 	stop   func()
@@ -73,8 +73,8 @@ func (w *World) newCoroutine() *coroutine {
 	return c
 }
 
-// run executes the task to its end. It is the root of every task. Only runtime.Goexit gets past it:
-// a failed test assertion uses it to end the goroutine that called Run.
+// run is the root of every task and runs it to completion. Only runtime.Goexit escapes it, which a
+// failed test assertion uses to end the goroutine that called Run.
 func (c *coroutine) run() {
 	t := c.task
 	returned := false
@@ -86,7 +86,7 @@ func (c *coroutine) run() {
 		switch v := recover(); {
 		case v == nil:
 			c.gone = true
-		case t.killed: // the kill signal, or a panic of a deferred function in the dead world
+		case t.killed: // the kill signal, or a deferred function panicking during the unwind
 		default:
 			c.w.Fail(&PanicError{Value: v, Task: t.String(), Stack: debug.Stack()})
 		}
@@ -95,7 +95,7 @@ func (c *coroutine) run() {
 	returned = true
 }
 
-// spawn makes a task of p runnable.
+// spawn creates a runnable task in p.
 func (w *World) spawn(p *Process, name string, fn func()) *task {
 	w.lastTask++
 	t := &task{id: w.lastTask, name: name, proc: p, fn: fn}
@@ -198,8 +198,8 @@ func (w *World) kill(t *task) {
 	w.step(t)
 }
 
-// killTasks unwinds the tasks of p in the order of their start. A running task (the caller, or a
-// task that waits for the caller) unwinds at its next park.
+// killTasks unwinds p's tasks in start order. A running task (the caller, or a task waiting for the
+// caller) unwinds at its next park.
 func (w *World) killTasks(p *Process) {
 	for t := p.tasks.first; t != nil; {
 		next := t.next
@@ -227,7 +227,7 @@ func (w *World) killTasks(p *Process) {
 	}
 }
 
-// taskList links the tasks of a process in the order of their start.
+// taskList links a process's tasks in start order.
 type taskList struct {
 	first, last *task
 	n           int

@@ -1,7 +1,7 @@
 package sim
 
-// timer is an entry of the world's heap. It is embedded in the value that waits, so arming a timer
-// allocates nothing.
+// timer is an entry in the world's timer heap. It is embedded in its owner, so arming it does not
+// allocate.
 type timer struct {
 	index   int // position in the heap plus one; 0: not armed
 	kind    timerKind
@@ -19,9 +19,9 @@ const (
 	timerResume                   // a paused machine continues
 )
 
-// timerHeap is a binary heap on (instant, sequence): timers of one instant fire in the order in
-// which they were armed. Unlike package minheap it knows the place of each entry, because most
-// timers are disarmed before they fire.
+// timerHeap is a binary heap ordered by (instant, sequence), so simultaneous timers fire in the
+// order they were armed. Unlike package minheap it tracks each entry's index, because most timers
+// are disarmed before they fire.
 type timerHeap struct {
 	items []timerItem
 	seq   uint64

@@ -7,16 +7,16 @@ import (
 	"narad/sim/disk"
 )
 
-// Trace observes a running world, for reports and for the comparison of runs. Each function may be
-// nil. The world calls them in the order of events, on the goroutine that runs at that moment. They
-// must not park, draw choices or start tasks: a traced world is the same world as an untraced one.
+// Trace holds callbacks that observe a run, for reports and for comparing runs. Any of them may be
+// nil. They are called in event order on whichever goroutine is running. They must not park, make
+// choices or start tasks, so that tracing does not change the run.
 type Trace struct {
 	Step   func(Step)     // a task is about to run
 	Choice func(Choice)   // a choice was drawn
 	Line   func(Line)     // a line for the event log
-	Disk   func(DiskCall) // a call on a file or directory of a machine returned
+	Disk   func(DiskCall) // a file or directory call returned
 	Power  func(Power)    // a machine lost power
-	// the run is over; World.Parked still shows the remaining tasks, which are unwound next
+	// the run is over; World.Parked still lists the remaining tasks, which are unwound next
 	End func()
 }
 
@@ -25,7 +25,7 @@ type Step struct {
 	Number int64
 	At     env.Instant // true time
 	Task   Task
-	Hash   uint64 // of the world before the step
+	Hash   uint64 // World.Hash before the step
 }
 
 // Choice is one draw in [0,N).
@@ -44,7 +44,7 @@ type Line struct {
 	Text string
 }
 
-// DiskCall is a file call that returned. A call that a crash interrupts is not reported.
+// DiskCall is a completed file call. Calls interrupted by a crash are not reported.
 type DiskCall struct {
 	Start, End env.Instant
 	Task       Task
@@ -54,18 +54,17 @@ type DiskCall struct {
 	Text       string // byte range and outcome
 }
 
-// Power is a power loss. Before is the disk as the process saw it, After is the disk afterwards;
-// both are copies.
+// Power describes a power loss. Before and After are clones of the disk.
 type Power struct {
 	At            env.Instant
 	Machine       string
 	Before, After *disk.Disk
 }
 
-// Task identifies a task of a world.
+// Task identifies a task. The zero value denotes the driver.
 type Task struct{ t *task }
 
-// String returns process, name and number of the task. For the driver it returns "-".
+// String returns "process/name#id", or "-" for the driver.
 func (t Task) String() string {
 	if t.t == nil {
 		return "-"
@@ -73,7 +72,7 @@ func (t Task) String() string {
 	return t.t.String()
 }
 
-// ID returns the number of the task. For the driver it returns 0.
+// ID returns the task's number, or 0 for the driver.
 func (t Task) ID() int64 {
 	if t.t == nil {
 		return 0
@@ -81,7 +80,7 @@ func (t Task) ID() int64 {
 	return t.t.id
 }
 
-// Name returns the name with which the task was started.
+// Name returns the name the task was started with, or "" for the driver.
 func (t Task) Name() string {
 	if t.t == nil {
 		return ""
@@ -89,7 +88,7 @@ func (t Task) Name() string {
 	return t.t.name
 }
 
-// Parked describes the position of the task, with its stack unless the task is running.
+// Parked describes where the task is waiting, including its stack unless it is running.
 func (t Task) Parked() ParkedTask {
 	if t.t == nil {
 		return ParkedTask{Name: "-"}
@@ -104,8 +103,8 @@ func (w *World) Current() Task { return Task{w.current} }
 // Drawn returns the number of choices so far.
 func (w *World) Drawn() int { return w.entropy.drawn }
 
-// Parked describes all tasks that have not ended. A task may call it too: it then appears as
-// "running" with its own stack. A task that waits while it unwinds the caller has no stack.
+// Parked describes all unfinished tasks. If the caller is a task, it appears as "running" with its
+// own stack. A task that is unwinding the caller has no stack.
 func (w *World) Parked() []ParkedTask { return w.parked() }
 
 func (w *World) traceStep(t *task) {

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// watchdog checks the step counter with a real timer. When the counter stands still, a task is
-// blocked for real, most likely on a channel or on a sync.Mutex that a parked task holds.
+// watchdog polls the step counter in real time. If the counter stops, a task is blocked outside the
+// simulator, most likely on a channel or on a sync.Mutex held by a parked task.
 type watchdog struct {
 	w       *World
 	limit   time.Duration
@@ -20,7 +20,7 @@ type watchdog struct {
 
 const defaultWatchdog = 10 * time.Second
 
-// watch starts the watchdog of a run. It returns nil when the options switch it off.
+// watch starts the watchdog for a run. It returns nil if the watchdog is disabled.
 func (w *World) watch() *watchdog {
 	limit := w.options.Watchdog
 	if limit < 0 {

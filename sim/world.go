@@ -8,44 +8,46 @@ import (
 	"narad/env"
 )
 
-// Options configure a world. The zero value is the world of seed 0.
+// Options configure a world. The zero value runs seed 0 with uniform scheduling and no step limit.
 type Options struct {
-	Seed uint64 // of the choices
-	// if not nil, the choices to replay instead of drawing from the seed; past their end every
-	// choice is 0
+	Seed uint64 // seeds the choices
+	// if not nil, choices to replay instead of generating them from Seed; every choice past the end
+	// is 0. The slice is retained and must not be modified.
 	Choices  []uint32
-	Tail     bool      // past the end of Choices, draw from the seed instead
+	Tail     bool      // past the end of Choices, generate from Seed instead of choosing 0
 	Record   bool      // keep the choices for World.Choices
-	Log      io.Writer // readable event log; nil: none
-	Trace    *Trace    // nil: none
+	Log      io.Writer // receives a human-readable event log; optional
+	Trace    *Trace    // optional
 	MaxSteps int64     // end the run with ErrSteps after this many steps; 0: no limit
-	Policy   Policy    // the scheduling of tasks
-	// asked whether a fault that was drawn or armed for a file call may happen; nil: it always may.
-	// Stalls always happen.
+	Policy   Policy    // task scheduling
+	// if not nil, consulted before a random or armed disk fault is injected, and may veto it by
+	// returning false. Stalls cannot be vetoed.
 	MayFail func() bool
-	// names the kind of a file, for the counters; nil: all files are of one kind
+	// if not nil, classifies paths for the per-file counters in Stats
 	FileKind func(path string) string
-	// Watchdog is how long one step may take in real time before the watchdog aborts the program
-	// with all stacks (default 10 s, negative: never).
+	// Watchdog is how long a step may take in real time before the watchdog prints all stacks and
+	// exits the program. The default is 10 s; a negative value disables it.
 	Watchdog time.Duration
-	// Hang is called with the watchdog's report instead of printing it and exiting.
+	// Hang, if not nil, receives the watchdog's report instead, on the watchdog's goroutine, and
+	// the program does not exit.
 	Hang func(report string)
 }
 
 // epoch is the wall clock, in unix nanoseconds, at true time 0: 2026-01-01 00:00 UTC.
 const epoch = 1_767_225_600_000_000_000
 
-// World is one simulated universe. See the package documentation.
+// World is a simulated environment: a scheduler, a clock, machines and a network. Create one with
+// [New]. It is not safe for concurrent use.
 type World struct {
 	options  Options
 	entropy  entropy
 	root     uint64 // seed of all named streams
 	sched    scheduler
 	now      int64 // true time in nanoseconds
-	end      int64 // of the run
+	end      int64 // time limit of the current Run
 	ready    readyQueue
 	timers   timerHeap
-	current  *task // nil: the driver runs, or code outside of Run
+	current  *task // nil in the driver and outside Run
 	idle     []*coroutine
 	outer    *Process
 	machines []*Machine
@@ -62,7 +64,7 @@ type World struct {
 	draining bool
 	err      error
 	beat     atomic.Int64 // steps, read by the watchdog
-	line     []byte       // buffer for a line of the log
+	line     []byte       // log line buffer
 }
 
 // New returns a world at true time 0 without tasks or machines.
@@ -80,7 +82,8 @@ func New(o Options) *World {
 	return w
 }
 
-// Env returns the outer world: true time, no disk. Its tasks survive every crash.
+// Env returns the outer world's environment, which has true time and no disk. Its tasks survive
+// every crash.
 func (w *World) Env() *env.Env { return w.outer.env }
 
 // Go starts a task in the outer world.
@@ -89,13 +92,14 @@ func (w *World) Go(name string, fn func()) { w.outer.env.Go(name, fn) }
 // Now returns the true time since the start of the world.
 func (w *World) Now() env.Instant { return env.Instant(w.now) }
 
-// Steps returns the number of steps so far: how often a task ran or could have been switched.
+// Steps returns the number of scheduling steps so far.
 func (w *World) Steps() int64 { return w.steps }
 
-// Hash sums up every step and choice so far. Equal runs have equal hashes.
+// Hash returns a hash of every step and choice so far. Identical runs have equal hashes.
 func (w *World) Hash() uint64 { return w.hash }
 
-// Choices returns the choices made so far, if Options.Record is set.
+// Choices returns the choices made so far if [Options.Record] is set, and nil otherwise. The caller
+// must not modify the slice while the world is in use.
 func (w *World) Choices() []uint32 { return w.entropy.made }
 
 // Net returns the network between the machines.
@@ -118,10 +122,13 @@ func (w *World) Fail(err error) {
 	w.stopped = true
 }
 
-// Run drives the tasks until none is left, until Stop or Fail, or until virtual time has advanced
-// by limit. It returns the error given to Fail, a [PanicError], a [DeadlockError], ErrSteps or
-// ErrTime (both wrapped), or nil. It then unwinds all remaining tasks; all processes are dead.
-// After a nil, more tasks may be started and Run may be called again.
+// Run runs tasks until none is left, Stop or Fail is called, or virtual time has advanced by limit.
+// A limit of zero means no limit. Before returning, Run unwinds the remaining tasks and kills every
+// process.
+//
+// It returns the error passed to Fail, a [*PanicError], a [*DeadlockError], an error wrapping
+// [ErrSteps] or [ErrTime], or nil. After a nil result, the caller may start more tasks and call Run
+// again; after an error, Run keeps returning that error.
 func (w *World) Run(limit time.Duration) error {
 	if w.running {
 		panic("sim: Run inside of Run")
@@ -139,7 +146,10 @@ func (w *World) Run(limit time.Duration) error {
 		dog.stop()
 		w.running = false
 	}()
-	w.end = int64(w.Now().Add(limit))
+	w.end = maxTrue
+	if limit != 0 {
+		w.end = int64(w.Now().Add(limit))
+	}
 	w.drive()
 	return w.err
 }
@@ -211,7 +221,7 @@ func (w *World) tasks() int {
 	return n
 }
 
-// drain unwinds every task and returns every coroutine.
+// drain unwinds every task and stops every coroutine.
 func (w *World) drain() {
 	w.draining, w.current = true, nil
 	for _, m := range w.machines {

@@ -2,7 +2,8 @@ package disk
 
 import "math"
 
-// Chooser draws uniformly from [0,n), n ≥ 1. It is the disk's only source of randomness.
+// Chooser is the disk's only source of randomness. Choose returns a uniformly distributed number in
+// [0,n), where n ≥ 1.
 type Chooser interface{ Choose(n int) int }
 
 // choice is one admissible outcome of a power loss: which unsynced state survives.
@@ -15,7 +16,7 @@ type choice struct {
 type fileChoice struct {
 	node     *inode
 	sizes    int   // how many of the unsynced sizes survive
-	versions []int // for each dirty sector: the number of the contents that survive
+	versions []int // for each dirty sector: the version that survives
 }
 
 // journalCut returns the stamp of the last journal entry that survives, on an Ordered disk.
@@ -29,8 +30,8 @@ func (ch *choice) journalCut(d *Disk) uint64 {
 	return last
 }
 
-// sizeWindow returns the fewest and the most unsynced sizes of a file that may survive when the
-// journal survives up to the stamp last.
+// sizeWindow returns the minimum and maximum number of a file's unsynced size changes that may
+// survive when the journal survives up to stamp last.
 func (d *Disk) sizeWindow(n *inode, last uint64) (low, high int) {
 	if d.personality == Adversarial {
 		return 0, len(n.sizes)
@@ -46,8 +47,8 @@ func (d *Disk) sizeWindow(n *inode, last uint64) (low, high int) {
 	return low, len(n.sizes)
 }
 
-// versionWindow returns the oldest and the newest contents of a sector that may survive together
-// with the first `sizes` sizes of its file.
+// versionWindow returns the oldest and newest version of a sector that may survive together with
+// the first `sizes` size changes of its file.
 func (d *Disk) versionWindow(n *inode, sizes int, e *dirtySector) (low, high int) {
 	if d.personality == Adversarial || e.clean || len(n.sizes) == 0 {
 		return 0, e.newest()
@@ -60,11 +61,11 @@ func (d *Disk) versionWindow(n *inode, sizes int, e *dirtySector) (low, high int
 	return low, high
 }
 
-// unsynced reports whether a power loss can change what a file shows.
+// unsynced reports whether a power loss could change the file's contents or size.
 func (n *inode) unsynced() bool { return len(n.dirty) > 0 || len(n.sizes) > 0 }
 
-// sampler draws a choice. It draws a manner first, so that the extremes (everything lost,
-// everything kept) stay likely however much is pending.
+// sampler generates a random choice. It picks a strategy first, so that the extremes (everything
+// lost, everything kept) stay likely however much is pending.
 type sampler struct {
 	d      *Disk
 	c      Chooser
@@ -81,7 +82,7 @@ const (
 	manners
 )
 
-// choose draws an outcome into d.loss. It draws nothing when nothing is pending.
+// choose generates an outcome in d.loss. It does not consult c if nothing is pending.
 func (d *Disk) choose(c Chooser) *choice {
 	ch := &d.loss
 	ch.ops = resized(ch.ops, len(d.pending))
@@ -108,8 +109,8 @@ func (d *Disk) choose(c Chooser) *choice {
 	return ch
 }
 
-// phantomsOnly fills in the files of a choice when the only dirty sectors are clean ones: sectors
-// whose cached contents no sync will write.
+// phantomsOnly fills in a choice's files when every dirty sector is marked clean, meaning that no
+// sync will write its cached contents.
 func (d *Disk) phantomsOnly(ch *choice) {
 	for _, n := range ch.space.nodes {
 		if n.unsynced() {
@@ -153,7 +154,7 @@ func (d *Disk) firstPending() uint64 {
 	return first
 }
 
-// keep draws whether the operation with this stamp survives.
+// keep decides whether the operation with this stamp survives.
 func (s *sampler) keep(stamp uint64) bool {
 	switch s.manner {
 	case loseAll:
@@ -168,7 +169,7 @@ func (s *sampler) keep(stamp uint64) bool {
 	return s.c.Choose(2) > 0
 }
 
-// names draws which pending operations survive.
+// names decides which pending operations survive.
 func (s *sampler) names(ops []bool) {
 	if s.d.personality == Ordered {
 		s.journal(ops)
@@ -190,7 +191,7 @@ func (d *Disk) allowed(earlier []bool, op *nameOp) bool {
 	return true
 }
 
-// journal draws how much of the journal survives.
+// journal decides how much of the journal survives.
 func (s *sampler) journal(ops []bool) {
 	count := 0
 	switch s.manner {
@@ -211,7 +212,7 @@ func (s *sampler) journal(ops []bool) {
 	}
 }
 
-// file draws what survives of one file.
+// file decides what survives of one file.
 func (s *sampler) file(f *fileChoice, last uint64) {
 	n := f.node
 	f.versions = resized(f.versions, len(n.dirty))
@@ -229,8 +230,8 @@ func (s *sampler) file(f *fileChoice, last uint64) {
 	}
 }
 
-// within draws how many of a series of operations survive, from low to high. stamp returns the
-// stamp of the i-th one.
+// within decides how many of a series of operations survive, between low and high. stamp returns
+// the stamp of the i-th one.
 func (s *sampler) within(low, high int, stamp func(int) uint64) int {
 	if low == high {
 		return low

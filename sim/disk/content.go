@@ -15,12 +15,12 @@ const (
 	leafSectors = leafPages * pageSectors
 )
 
-// sector is the contents of one sector. It never changes once a file holds it: a write puts another
-// sector in its place. A pointer to a sector is therefore a snapshot.
+// sector is the contents of one sector. It is immutable once it belongs to a file (a write replaces
+// it), so a pointer to a sector is a snapshot.
 type sector [sectorSize]byte
 
-// content is the bytes of a file: a table of leaves. A leaf is made at the first write into its
-// range. A missing sector reads as zeros. Clones share leaves until one of them changes a leaf.
+// content holds a file's bytes as a table of leaves, each allocated on the first write to its
+// range. Missing sectors read as zeros. Clones share leaves copy-on-write.
 type content struct {
 	leaves []*leaf
 }
@@ -47,7 +47,7 @@ func (c *content) at(i int64) *leaf {
 	return nil
 }
 
-// own returns leaf i, ready to be changed by o.
+// own returns leaf i, copying it first unless o owns it.
 func (c *content) own(o *owner, i int64) *leaf {
 	for int64(len(c.leaves)) <= i {
 		c.leaves = append(c.leaves, nil)
@@ -154,7 +154,7 @@ func (s *sector) to(end int64) *sector {
 	return part
 }
 
-// count returns the number of pages with disk space from page `from` on.
+// count returns the number of allocated pages at or after page from.
 func (c *content) count(from int64) (n int64) {
 	for i := from / leafPages; i < int64(len(c.leaves)); i++ {
 		l := c.leaves[i]

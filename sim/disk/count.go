@@ -5,15 +5,15 @@ import (
 	"math/bits"
 )
 
-// CrashCount returns the number of outcomes of a power loss, or math.MaxUint64 when there are more.
-// Several outcomes may lead to the same image.
+// CrashCount returns the number of possible outcomes of a power loss, or math.MaxUint64 if there
+// are too many to count. Several outcomes may produce the same image.
 func (d *Disk) CrashCount() uint64 {
 	e := enumeration{d: d.Clone()}
 	return e.total(math.MaxUint64)
 }
 
-// Counting stops after this many outcomes of the names: namesCountedMax in any case, and
-// namesCountedSoon once there are more outcomes than the budget.
+// Counting gives up after maxNamespaces namespace outcomes, or after maxNamespacesOverBudget once
+// the total exceeds the budget.
 const (
 	namesCountedMax  = 1 << 12
 	namesCountedSoon = 1 << 8
@@ -36,8 +36,7 @@ func (e *enumeration) total(budget uint64) uint64 {
 	return sum
 }
 
-// countNames calls then for each outcome of the names. It returns false when it stopped before the
-// last one.
+// countNames calls then for each namespace outcome. It returns false if it stopped early.
 func (e *enumeration) countNames(i int, spaces *int, then func(uint64) bool) bool {
 	e.ch.ops = resized(e.ch.ops, len(e.d.pending))
 	if i == 0 {

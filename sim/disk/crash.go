@@ -5,13 +5,12 @@ import (
 	"slices"
 )
 
-// Report describes a power loss. It counts only files and names that can be reached afterwards.
+// Report describes a power loss. It counts only files and names that are reachable afterwards.
 type Report struct {
 	SectorsKept int // unsynced sectors whose newest contents survived
 	SectorsLost int // unsynced sectors that show older contents, or lie beyond the surviving size
 	Garbage     int // sectors that hold garbage
-	// writes of several sectors of which only a part survived; each sector counts for the last
-	// write to it
+	// multi-sector writes that survived only in part; each sector is attributed to its last write
 	TornWrites int
 	NamesKept  int // unsynced operations on names that survived
 	NamesLost  int
@@ -25,7 +24,8 @@ func (r Report) String() string {
 		r.SectorsKept, r.SectorsLost, r.Garbage, r.TornWrites, r.NamesKept, r.NamesLost, r.SizesKept, r.SizesLost)
 }
 
-// ProcessCrash ends the process: its handles and locks are gone, the page cache stays.
+// ProcessCrash simulates a process crash: all handles and locks are released, and the page cache
+// survives.
 func (d *Disk) ProcessCrash() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -47,24 +47,26 @@ func (d *Disk) endProcess() {
 	d.generation++
 }
 
-// PowerLoss ends the machine: handles and locks are gone. The disk then holds the durable image and
-// an admissible part of the unsynced state. The part is drawn from c; nothing is drawn when
-// nothing is unsynced.
+// PowerLoss simulates a power loss: all handles and locks are released, and the disk keeps its
+// durable image plus an admissible subset of the unsynced state, chosen by c. c is not consulted if
+// nothing is unsynced. A nil c loses all unsynced state.
 func (d *Disk) PowerLoss(c Chooser) Report { return d.PowerLossWith(c, Loss{}) }
 
-// Loss selects the kind of power loss.
+// Loss selects the kind of power loss. The zero value never corrupts a sector.
 type Loss struct {
-	// TornGarbage lets a sector with unsynced contents hold garbage. Rule D5 excludes this case:
-	// only checksums help against it.
+	// TornGarbage lets sectors with unsynced contents hold garbage. This violates rule D5, and only
+	// checksums protect against it.
 	TornGarbage bool
-	// Fresh limits garbage to sectors without durable contents: the garbage is what the medium held
-	// before the file got the sector. File systems that allocate space before they write it behave
-	// so.
+	// Fresh restricts garbage to sectors that had no durable contents. It models file systems that
+	// allocate space before writing it, and so expose whatever the medium held before.
 	Fresh bool
 }
 
-// PowerLossWith is PowerLoss of the given kind.
+// PowerLossWith is like PowerLoss but takes the kind of loss.
 func (d *Disk) PowerLossWith(c Chooser, how Loss) Report {
+	if c == nil {
+		c = new(script) // all zeros: loseAll
+	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.endProcess()
@@ -82,7 +84,7 @@ func (d *Disk) PowerLossWith(c Chooser, how Loss) Report {
 	return report
 }
 
-// report counts what a choice keeps and loses, before the choice is carried out.
+// report counts what a choice keeps and loses. It must run before the choice is applied.
 func (d *Disk) report(ch *choice) (r Report) {
 	for i, kept := range ch.ops {
 		switch {
@@ -113,7 +115,7 @@ func (r *Report) sectors(f *fileChoice) {
 		stamp      uint64
 		kept, lost bool
 	}
-	// the writes seen so far; sectors ascend, and so do most stamps: the search starts at the end
+	// Writes seen so far. Stamps mostly ascend with sector number, so search from the end.
 	var recent []write
 	size := f.node.sizeAt(f.sizes)
 	for i := range f.node.dirty {
@@ -151,7 +153,7 @@ type garbage struct {
 	seed   uint64
 }
 
-// drawGarbage draws which sectors with unsynced contents hold garbage.
+// drawGarbage picks the unsynced sectors that will hold garbage.
 func drawGarbage(c Chooser, how Loss, ch *choice) (out []garbage) {
 	if !how.TornGarbage {
 		return nil
@@ -190,8 +192,8 @@ func (d *Disk) overwrite(n *inode, s int64, data *sector) {
 	}
 }
 
-// image returns the disk that a choice leaves, with contents owned by o. When o is the owner of d,
-// image changes the inodes of d in place, and d must not be used any more.
+// image returns the disk that results from a choice, with contents owned by o. If o is d's owner,
+// d's inodes are modified in place and d must not be used afterwards.
 func (d *Disk) image(ch *choice, o *owner) *Disk {
 	img := &Disk{
 		Now: d.Now, Device: d.Device, personality: d.personality, owner: o, nextIno: d.nextIno,
@@ -267,8 +269,8 @@ func (n *inode) survivingFile(o *owner, f *fileChoice) *inode {
 	return n
 }
 
-// show gives a sector of a surviving file the contents data. When a truncation is undone, the disk
-// space of the sector comes back with it.
+// show sets a sector of a surviving file to data. Undoing a truncation also reallocates the
+// sector's space.
 func (n *inode) show(o *owner, s int64, data *sector) {
 	n.content.set(o, s, data)
 	if i := s / pageSectors; data != nil && i >= n.reserved && !n.content.hasPage(i) {
@@ -276,8 +278,8 @@ func (n *inode) show(o *owner, s int64, data *sector) {
 	}
 }
 
-// Background is the kernel's own writeback: a part of the unsynced state becomes durable, in an
-// admissible order. Readers see no difference.
+// Background simulates kernel writeback: an admissible subset of the unsynced state, chosen by c,
+// becomes durable. Readers see no difference.
 func (d *Disk) Background(c Chooser) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -290,7 +292,7 @@ func (d *Disk) Background(c Chooser) {
 	}
 }
 
-// advance makes durable what a choice keeps of one file.
+// advance makes the part of a file that a choice keeps durable.
 func (d *Disk) advance(f *fileChoice) {
 	n := d.own(f.node.ino)
 	keep := n.dirty[:0]

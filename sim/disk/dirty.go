@@ -5,29 +5,27 @@ import (
 	"slices"
 )
 
-// dirtySector is a sector whose durable contents differ, or may differ, from the cached ones. Its
-// contents over time are numbered: 0 is the durable one, then come those in mid, and the last is
-// the cached one.
+// dirtySector is a sector whose durable contents may differ from the cached ones. Its versions are
+// numbered: 0 is the durable one, then those in mid, and last the cached one.
 type dirtySector struct {
 	number int64
-	// clean: no sync will write the sector although the disk holds base. The cause is a failed sync
-	// or a write that the disk lost. Eviction or a power loss shows base again.
+	// clean means that no sync will write the sector even though the disk still holds base, because
+	// of a failed sync or a lost write. Eviction or a power loss exposes base again.
 	clean bool
-	cut   bool      // a truncation of the file made the newest contents
-	stamp uint64    // operation that made the newest contents
+	cut   bool      // the newest version comes from a truncation
+	stamp uint64    // operation that wrote the newest version
 	base  *sector   // durable contents; nil is zeros
-	mid   []version // contents in between, oldest first
+	mid   []version // intermediate versions, oldest first
 }
 
-// version is one past contents of a sector. It can also stand for an older one that shorten
-// dropped.
+// version is a past state of a sector. It may also stand in for an older one that shorten dropped.
 type version struct {
-	stamp uint64 // operation that made it
+	stamp uint64 // operation that wrote it
 	cut   bool
 	data  *sector // never changes; nil is zeros
 }
 
-// newest returns the number of the newest contents that may be on the disk after a power loss.
+// newest returns the newest version that may be on disk after a power loss.
 func (s *dirtySector) newest() int {
 	if s.clean {
 		return 0
@@ -35,7 +33,7 @@ func (s *dirtySector) newest() int {
 	return len(s.mid) + 1
 }
 
-// stampOf returns the operation that made contents v.
+// stampOf returns the operation that wrote version v.
 func (s *dirtySector) stampOf(v int) uint64 {
 	switch {
 	case v == 0:
@@ -46,7 +44,7 @@ func (s *dirtySector) stampOf(v int) uint64 {
 	return s.stamp
 }
 
-// data returns contents v of a sector of f.
+// data returns version v of a sector of f.
 func (s *dirtySector) data(f *inode, v int) *sector {
 	switch {
 	case v == 0:
@@ -57,7 +55,7 @@ func (s *dirtySector) data(f *inode, v int) *sector {
 	return f.content.sector(s.number)
 }
 
-// upTo returns the newest contents that an operation up to stamp made.
+// upTo returns the newest version written at or before stamp.
 func (s *dirtySector) upTo(stamp uint64) int {
 	v := s.newest()
 	for v > 0 && s.stampOf(v) > stamp {
@@ -70,8 +68,8 @@ func (s *dirtySector) upTo(stamp uint64) int {
 type sizeOp struct {
 	stamp      uint64
 	prev, size int64 // before and after
-	// set by Truncate or Preallocate, not by a write at the end: an Ordered disk journals it at
-	// once
+	// set by Truncate and Preallocate, which an Ordered disk journals immediately, but not by an
+	// extending write
 	explicit bool
 }
 
@@ -99,9 +97,9 @@ func (n *inode) insertDirty(at int, s dirtySector) {
 	}
 }
 
-// shorten forgets one of the middle contents when there are too many. The next contents take its
-// place, as though their operation had come at once. On an Ordered disk, contents never move across
-// a truncation of the file: they must not be seen before the truncation.
+// shorten drops an intermediate version when there are too many. The next version takes its place,
+// as if it had been written that early. On an Ordered disk a version never moves across a
+// truncation, because it must not be visible before it.
 func (s *dirtySector) shorten(p Personality) {
 	if len(s.mid)+2 <= versionsMax {
 		return
@@ -116,8 +114,8 @@ func (s *dirtySector) shorten(p Personality) {
 	}
 }
 
-// settle makes contents v durable and forgets the older ones. It reports whether the sector is
-// still dirty.
+// settle makes version v durable and drops the older ones. It reports whether the sector is still
+// dirty.
 func (s *dirtySector) settle(n *inode, v int) bool {
 	switch {
 	case v == 0:
@@ -138,9 +136,9 @@ func (n *inode) sizeAt(count int) int64 {
 	return n.sizes[count-1].size
 }
 
-// dataOf returns, for an Ordered disk, the stamp of the last of the first count size changes that
-// makes sector s durable with it: growth includes the written data, a truncation includes the
-// emptiness. It returns 0 when there is none.
+// dataOf returns, for an Ordered disk, the stamp of the latest of the first count size changes that
+// forces sector s to disk, or 0 if there is none. Growth forces the written data; a truncation
+// forces the zeroing.
 func (n *inode) dataOf(count int, s int64) uint64 {
 	for i := count - 1; i >= 0; i-- {
 		op := &n.sizes[i]
@@ -153,9 +151,9 @@ func (n *inode) dataOf(count int, s int64) uint64 {
 	return 0
 }
 
-// freedBy returns, for an Ordered disk, the stamp of the first size change after the first count
-// that frees the page of sector s. Until that change is on the disk, no later write into the page
-// can be found there. It returns math.MaxUint64 when there is none.
+// freedBy returns, for an Ordered disk, the stamp of the earliest size change after the first count
+// that frees sector s's page, or math.MaxUint64 if there is none. Later writes to the page cannot
+// reach the disk before that change does.
 func (n *inode) freedBy(count int, s int64) uint64 {
 	for i := count; i < len(n.sizes); i++ {
 		op := &n.sizes[i]

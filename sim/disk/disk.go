@@ -5,7 +5,7 @@ import (
 	"sync"
 )
 
-// Personality selects what a power loss may do to state that was not synced.
+// Personality selects what a power loss may do to unsynced state. The zero value is Adversarial.
 type Personality int
 
 const (
@@ -13,9 +13,9 @@ const (
 	// unsynced sectors survives. The size of a file survives independently of its data. Any subset
 	// of the unsynced names survives that respects the order of operations on one name.
 	Adversarial Personality = iota
-	// Ordered is like ext4 with data=ordered. Names survive as a prefix of one journal, and every
-	// sync commits the journal. A size survives only together with the data that made the file
-	// grow.
+	// Ordered behaves like ext4 with data=ordered. Name operations survive as a prefix of a single
+	// journal, which every sync commits. A size survives only together with the data that grew the
+	// file.
 	Ordered
 )
 
@@ -27,25 +27,29 @@ func (p Personality) String() string {
 	return "adversarial"
 }
 
-// Ino is the number of a file or directory. Numbers are never reused.
+// Ino is an inode number. Numbers start at 1 and are never reused.
 type Ino uint64
 
 const rootIno Ino = 1
 
-// Limits of the unsynced state. Beyond them, the disk assumes that the kernel has written the
-// oldest state back.
+// Limits on unsynced state. Beyond them, the disk assumes that the kernel has written back the
+// oldest state.
 const (
-	pendingNamesMax = 256 // unsynced name operations of a disk; beyond it the oldest become durable
-	// unsynced sizes of a file; beyond it neighbouring steps of growth merge into one
+	pendingNamesMax = 256 // unsynced name operations per disk; beyond it the oldest become durable
+	// unsynced size changes per file; beyond it adjacent extensions merge
 	pendingSizesMax = 12
-	// contents of one sector, durable and newest included; beyond it the middle ones are forgotten
+	// versions per sector, including durable and newest; beyond it intermediate ones are dropped
 	versionsMax = 6
 )
 
-// Disk is the disk of one machine: page cache above, durable image below. All methods are safe for
-// concurrent use and never block. The zero value is not usable, see [New].
+// Disk is one machine's disk: a page cache over a durable image. Create one with [New]; the zero
+// value is not usable.
+//
+// All methods are safe for concurrent use and take no simulated time. Offsets and sizes are in
+// bytes, paths are slash-separated, and buffers are never retained. Apart from io.EOF, errors are
+// *fs.PathError values that wrap a syscall.Errno or the error of [vfs.CheckName].
 type Disk struct {
-	// Now, when not nil, gives modification times, in unix nanoseconds. Without it they count up
+	// Now, if not nil, supplies modification times in Unix nanoseconds; otherwise they count up
 	// from 1. It is called with the disk locked. Set it before use.
 	Now func() int64
 	// Device is the vfs.ID.Device of everything on the disk. Set it before use.
@@ -67,7 +71,7 @@ type Disk struct {
 	generation uint64 // counts crashes; handles of an earlier generation are closed
 	capacity   int64  // bytes; 0 is unlimited
 	usedPages  int64
-	lied       bool     // the disk has broken a rule: see AtStake
+	lied       bool     // the disk has lost, misdirected or corrupted data; see AtStake
 	slab       []sector // room for new sectors
 	loss       choice   // scratch
 }
@@ -81,11 +85,11 @@ func New(p Personality) *Disk {
 	return d
 }
 
-// Root returns the number of the root directory.
+// Root returns the root directory's inode number.
 func (d *Disk) Root() Ino { return rootIno }
 
-// Clone returns an independent copy, handles and locks included. It costs a few words for each
-// file; contents are shared until either changes them.
+// Clone returns an independent copy, including handles and locks. It costs a few words per file;
+// contents are shared copy-on-write.
 func (d *Disk) Clone() *Disk {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -118,8 +122,7 @@ func cloneMap[V any](m map[Ino]V) map[Ino]V {
 	return c
 }
 
-// Hold marks an inode as open. An open inode lives on without a name until each Hold is undone by a
-// Release.
+// Hold marks an inode as open. An open inode outlives its name until every Hold has been released.
 func (d *Disk) Hold(i Ino) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -153,7 +156,7 @@ func (d *Disk) release(i Ino) {
 	}
 }
 
-// Lock takes the exclusive lock of an inode. It returns false when the lock is taken. A crash
+// Lock takes an inode's exclusive lock without blocking and reports whether it succeeded. A crash
 // releases all locks.
 func (d *Disk) Lock(i Ino) bool {
 	d.mu.Lock()
@@ -172,15 +175,15 @@ func (d *Disk) lock(i Ino) bool {
 	return true
 }
 
-// Unlock releases the lock of an inode.
+// Unlock releases an inode's lock.
 func (d *Disk) Unlock(i Ino) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	delete(d.locks, i)
 }
 
-// Held counts the open handles of files whose last name is name. With "" it counts the handles of
-// all files and directories.
+// Held returns the number of open handles on inodes whose most recent base name is name, or on all
+// inodes if name is "".
 func (d *Disk) Held(name string) (handles int) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -192,30 +195,29 @@ func (d *Disk) Held(name string) (handles int) {
 	return handles
 }
 
-// Lied reports whether the disk has broken a rule: it lost a write, put a write elsewhere, or
-// flipped a bit.
+// Lied reports whether the disk has ever lost a write, misdirected a write or flipped a bit.
 func (d *Disk) Lied() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.lied
 }
 
-// Generation counts the crashes of the machine. Handles of an earlier generation are closed.
+// Generation returns the number of crashes so far. Handles from earlier generations are closed.
 func (d *Disk) Generation() uint64 {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.generation
 }
 
-// SetCapacity limits the space of files, in bytes, counted in pages of 4 KiB; 0 lifts the limit.
-// Existing contents stay, even above the limit.
+// SetCapacity limits the space available to files, in bytes, allocated in 4 KiB pages. Zero, the
+// default, means unlimited. Existing contents are kept even if they exceed the limit.
 func (d *Disk) SetCapacity(bytes int64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.capacity = bytes
 }
 
-// Used returns the space that visible and open files take, in bytes.
+// Used returns the space taken by visible and open files, in bytes.
 func (d *Disk) Used() int64 {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -1,8 +1,7 @@
-// Package disk models the disk of one simulated machine as a plain value. It holds the page cache
-// (the contents that processes see), the durable image (the contents on the medium), and every
-// state that a power loss may leave between the two. The package is deterministic and knows no
-// time. Package sim wraps it, and decides how long an operation takes, which task runs meanwhile
-// and when a fault strikes.
+// Package disk models a simulated machine's disk as a plain value. It tracks the page cache (what
+// processes see), the durable image (what is on the medium), and every state between the two that a
+// power loss may leave. The package is deterministic and has no notion of time. Package sim wraps
+// it and decides how long operations take, which tasks run meanwhile and when faults occur.
 //
 // # The model
 //
@@ -20,12 +19,11 @@
 //	disk          │ names    sizes    sectors                    │   ◄── DurableFile, DurableHash
 //	(durable)     └──────────────────────────────────────────────┘
 //
-// After a power loss the disk holds the durable image and an admissible part of the unsynced state.
-// [Disk.PowerLoss] draws one such outcome from a [Chooser]; [Disk.Crashes] lists the distinct
-// images of all outcomes. Both depend on nothing else: equal operations and equal choices give
-// equal disks.
+// After a power loss the disk holds the durable image and an admissible subset of the unsynced
+// state. [Disk.PowerLoss] picks one such outcome using a [Chooser], and [Disk.Crashes] enumerates
+// all distinct images. Given the same operations and choices, both produce the same disks.
 //
-// These outcomes are admissible ([Adversarial] unless the text names the other personality):
+// An [Adversarial] disk admits these outcomes:
 //
 //   - Sectors (D1, D5). Each sector holds either its durable contents or the contents after any
 //     later write, independently of all other sectors. A write of several sectors can therefore
@@ -44,26 +42,26 @@
 //     undo it. SyncDir does not make the name of the directory itself durable: if that name is
 //     lost, everything below it is lost.
 //
-// [Ordered] is like ext4 with data=ordered and delayed allocation:
+// [Ordered] adds the guarantees of ext4 with data=ordered and delayed allocation:
 //
 //   - One journal holds the operations on names and the sizes set by Truncate and Preallocate. A
 //     prefix of the journal survives. Every Sync and SyncDir commits the whole journal.
-//   - A size that a write brought about enters the journal when its data is on the disk. It can be
-//     lost while later names survive (the empty file after a rename without a sync). It never
+//   - A size change caused by a write enters the journal once its data is on disk. It can be lost
+//     while later names survive (the empty file after a rename without a sync), but never
 //     survives without the data.
-//   - A truncation that survives removes the data for good: later growth shows zeros. Until the
-//     truncation is durable, no later write into the freed pages can be seen after a power loss.
+//   - A truncation that survives removes the data permanently: later growth shows zeros. Until the
+//     truncation is durable, later writes to the freed pages are not visible after a power loss.
 //   - Overwritten sectors are not ordered at all.
 //
 // The tables in testdata/crashes.txt give the exact sets for about ninety small programs.
 //
 // # Faults
 //
-// A fault happens only when the caller asks for it: [Disk.WriteShort], [Disk.SyncFails] with
-// [Disk.Evict], [Disk.SyncDirFails], [Disk.FlipBit], [Disk.LoseWrite], [Disk.MisdirectWrite],
-// [Disk.SetCapacity], and [Loss.TornGarbage]. Only the last one breaks rule D5. After a failed sync
-// the pages are clean although the disk has the old bytes, as on Linux (rule D4): a second sync
-// succeeds and writes nothing.
+// Faults happen only on request: [Disk.WriteShort], [Disk.SyncFails] with [Disk.Evict],
+// [Disk.SyncDirFails], [Disk.FlipBit], [Disk.LoseWrite], [Disk.MisdirectWrite], [Disk.SetCapacity],
+// and [Loss.TornGarbage]. Only the last violates rule D5. As on Linux (rule D4), a failed sync
+// marks pages clean although the disk has the old bytes, so a second sync succeeds without writing
+// anything.
 //
 // # Not modelled
 //
@@ -72,26 +70,18 @@
 //   - Stale bytes, either beyond the end of a file or from other files in new blocks: both read as
 //     zeros.
 //   - The early allocation of ext4 when a rename replaces a file.
-//   - An fdatasync that commits no journal because no entry concerns the file. Here every Sync
-//     commits: Ordered makes more durable than a real ext4; Adversarial never does.
+//   - An fdatasync that skips the journal commit because no entry concerns the file. Here every
+//     Sync commits, so Ordered can make more durable than real ext4 would; Adversarial never does.
 //   - Space taken by directories and names; a removed file frees its space at once.
 //   - A write cache in the device that a sync does not reach, except through LoseWrite.
 //
-// To bound memory, the disk settles some of the unsynced state early. Beyond 256 operations on
-// names, and beyond 12 sizes of a file, the oldest become durable. Beyond 6 contents of a sector
-// the middle ones are forgotten. These limits only remove outcomes; they never add one.
+// To bound memory, some unsynced state is settled early. Beyond 256 name operations, or 12 size
+// changes of one file, the oldest become durable. Beyond 6 versions of a sector, intermediate ones
+// are dropped. These limits only remove outcomes; they never add any.
 //
 // # Representation
 //
-// The contents of a file are a table of leaves (32 KiB each) with pointers to sectors. A sector
-// never changes once it is in a file, so a pointer is a snapshot. Inodes and leaves belong to one
-// disk, their owner, or are shared. A clone or a crash image copies only what it changes and costs
-// about a microsecond.
-//
-// Files: disk.go (Disk, open inodes, locks), inode.go (inodes and who may change them), content.go
-// (bytes), dirty.go (unsynced sectors and sizes), file.go (reads, writes, sizes, sync), names.go
-// (directories), pending.go (unsynced names), choice.go (admissible outcomes and how to draw one),
-// namespace.go (the names of an outcome), crash.go (crashes, images, writeback), enumerate.go and
-// count.go (all images), faults.go, stake.go (what a power loss could take now), hash.go,
-// statehash.go, dump.go, tally.go, fs.go and handle.go (vfs.FS with hooks).
+// A file's contents are a table of 32 KiB leaves that point to immutable sectors. Inodes and leaves
+// are either owned by one disk or shared copy-on-write, so a clone or crash image copies only what
+// it changes and costs about a microsecond.
 package disk

@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// DurableFile returns the contents that the file at path would have after a power loss that loses
-// all unsynced state. It returns false when there would be no such file.
+// DurableFile returns a copy of what the file at path would contain if all unsynced state were
+// lost. It returns false if the file would not exist.
 func (d *Disk) DurableFile(path string) ([]byte, bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -40,15 +40,15 @@ func (d *Disk) DurableFile(path string) ([]byte, bool) {
 	return b, true
 }
 
-// Durable returns the disk as it would be after a power loss that loses all unsynced state.
+// Durable returns a copy of the disk with all unsynced state lost.
 func (d *Disk) Durable() *Disk {
 	c := d.Clone()
-	c.PowerLoss(new(script)) // all zeros: loseAll
+	c.PowerLoss(nil)
 	return c
 }
 
-// Dump writes the visible and the durable names, the unsynced state of each file, and the pending
-// operations.
+// Dump writes the visible and durable names, each file's unsynced state and the pending operations
+// to w, for debugging.
 func (d *Disk) Dump(w io.Writer) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

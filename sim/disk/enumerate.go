@@ -6,24 +6,23 @@ import (
 	"math/bits"
 )
 
-// Count is the result of an enumeration of crash images.
+// Count summarizes an enumeration of crash images.
 type Count struct {
 	Images     uint64 // distinct images that were yielded
-	Duplicates uint64 // outcomes whose image had been yielded before
+	Duplicates uint64 // outcomes whose image had already been yielded
 	// outcomes that were not examined; math.MaxUint64 when there are too many to count
 	Skipped uint64
 }
 
-// Crashes enumerates the disks that a power loss may leave: each distinct image once, at most limit
-// of them (0: all). An image has no handles and is independent of d and of the other images. When
-// there are far more outcomes than the limit allows, the images are a sample. It begins with every
-// crash "in order", where all operations up to some moment survive and none after it; the others
-// are drawn evenly. The order is the same every time.
+// Crashes yields each distinct disk image that a power loss may leave, up to limit images (0 means
+// all). Images have no open handles and are independent of d and of each other. If the outcomes far
+// outnumber the limit, Crashes samples them: first the in-order crashes, in which all operations up
+// to some point survive and none after it, then random ones. The sequence is deterministic.
 //
-// The disk may change during the enumeration, which works on a copy taken at its start.
+// The enumeration works on a clone, so d may be modified while it runs.
 func (d *Disk) Crashes(limit int) iter.Seq[*Disk] { return d.CrashesCounted(limit, nil) }
 
-// CrashesCounted is Crashes; when it ends it fills in count, unless count is nil.
+// CrashesCounted is like Crashes but fills in count, if not nil, when the iteration ends.
 func (d *Disk) CrashesCounted(limit int, count *Count) iter.Seq[*Disk] {
 	return func(yield func(*Disk) bool) {
 		e := enumeration{d: d.Clone(), seen: make(map[uint64]struct{}), yield: yield, left: math.MaxInt}
@@ -107,15 +106,14 @@ func (e *enumeration) names(i int) bool {
 	return e.names(i + 1)
 }
 
-// space sets up the walk through the states of all files below the current names.
+// space sets up the walk over all file states for the current namespace.
 func (e *enumeration) space(then func(fixed uint64) bool) bool {
 	e.d.spread(&e.ch.space, e.ch.ops)
 	e.last = e.ch.journalCut(e.d)
 	e.ch.files = e.ch.files[:0]
 	e.files = e.files[:0]
 	fixed := e.walk(e.d.node(rootIno), nameKey)
-	// The walk met the files in the order of their names; an image needs them in the order of their
-	// numbers.
+	// The walk visits files in name order, but an image needs them in inode order.
 	for i := 1; i < len(e.files); i++ {
 		for k := i; k > 0 && e.ch.files[k].node.ino < e.ch.files[k-1].node.ino; k-- {
 			e.files[k], e.files[k-1] = e.files[k-1], e.files[k]
@@ -170,7 +168,7 @@ func (e *enumeration) file(i int, h uint64) bool {
 	return true
 }
 
-// sector walks through the contents of sectors k and later of file i.
+// sector walks through the versions of sectors k and later of file i.
 func (e *enumeration) sector(i, k int, content, h uint64) bool {
 	s := &e.files[i]
 	if k == len(s.states) {
@@ -185,8 +183,7 @@ func (e *enumeration) sector(i, k int, content, h uint64) bool {
 	return true
 }
 
-// prepare lists the contents that each dirty sector may have with the chosen size. Contents that
-// look alike are listed once.
+// prepare lists the distinct versions that each dirty sector may have at the chosen size.
 func (s *fileStates) prepare(d *Disk, f *fileChoice) {
 	n := f.node
 	s.size = n.sizeAt(f.sizes)
@@ -238,8 +235,7 @@ func (e *enumeration) image(h uint64) bool {
 	return e.yield(e.d.image(&e.ch, new(owner)))
 }
 
-// sample yields the images of crashes in order, then images of drawn outcomes. It examines at most
-// budget outcomes.
+// sample yields in-order crash images, then random ones. It examines at most budget outcomes.
 func (e *enumeration) sample(budget uint64) {
 	first := e.d.firstPending()
 	cuts := e.d.stamp - first + 2
@@ -275,7 +271,7 @@ func (e *enumeration) drawn(c Chooser) bool {
 	return e.yield(img)
 }
 
-// script is a Chooser that returns its numbers one after the other, then zeros.
+// script is a Chooser that returns its elements in order, then zeros.
 type script []int
 
 // Choose implements Chooser.

@@ -1,7 +1,7 @@
 package disk
 
-// WriteShort writes only the first count bytes of p, like a write that the death of its process or
-// the kernel cut short. It returns the error of a write of count bytes.
+// WriteShort writes only the first count bytes of p, simulating an interrupted write. It fails as a
+// write of count bytes would.
 func (d *Disk) WriteShort(f Ino, p []byte, off int64, count int) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -9,11 +9,11 @@ func (d *Disk) WriteShort(f Ino, p []byte, off int64, count int) error {
 	return err
 }
 
-// SyncFails is a sync that fails with EIO, as on Linux: the unsynced sectors count as clean from
-// now on, so no later sync will write them (rule D4), although the disk still holds their old
-// contents. With keepVisible, readers see the new contents until Evict; without it they see the old
-// ones at once. A later write to such a sector makes the whole sector dirty again. Size and names
-// stay unsynced.
+// SyncFails simulates a sync that fails with EIO on Linux: the unsynced sectors are marked clean,
+// so no later sync writes them (rule D4), although the disk still holds their old contents. With
+// keepVisible, readers see the new contents until Evict; otherwise they see the old contents
+// immediately. Writing to such a sector makes all of it dirty again. The size and names stay
+// unsynced.
 //
 // To model sectors that the device did write before it failed, call Background first.
 func (d *Disk) SyncFails(f Ino, keepVisible bool) {
@@ -30,10 +30,9 @@ func (d *Disk) SyncFails(f Ino, keepVisible bool) {
 	})
 }
 
-// SyncDirFails is a failed sync of a directory. The operations on its names count as synced from
-// now on, so no later sync makes them durable (rule D4); only a new operation on the same name,
-// followed by a sync, does. An Ordered disk has a journal, which knows no such state: there
-// SyncDirFails does nothing.
+// SyncDirFails simulates a failed directory sync. The directory's pending operations are treated as
+// synced, so no later sync makes them durable (rule D4) unless a new operation on the same name is
+// synced. It does nothing on an Ordered disk, whose journal has no such state.
 func (d *Disk) SyncDirFails(dir Ino) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -44,7 +43,7 @@ func (d *Disk) SyncDirFails(dir Ino) {
 	}
 }
 
-// Evict drops the clean pages of a file from the cache: readers then see the contents on the disk.
+// Evict drops a file's clean pages from the cache, so that readers see what is on disk.
 func (d *Disk) Evict(f Ino) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -74,9 +73,9 @@ func (d *Disk) revert(n *inode, show func(*dirtySector) bool) {
 	n.dirty = keep
 }
 
-// FlipBit is bit rot: it inverts one bit on the disk, counted from the start of the file. Readers
-// see it at once unless the cache holds other contents of that sector than the disk. It does
-// nothing for a bit beyond the size.
+// FlipBit simulates bit rot by flipping one bit on disk, counting from the start of the file.
+// Readers see it immediately unless the cache holds a different version of that sector. Bits past
+// the end of the file are ignored.
 func (d *Disk) FlipBit(f Ino, bit int64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -105,8 +104,8 @@ func (d *Disk) FlipBit(f Ino, bit int64) {
 	d.overwrite(n, s, &rotten)
 }
 
-// LoseWrite is a write that the disk acknowledges, together with later syncs, and then loses:
-// readers see it until Evict or a power loss.
+// LoseWrite simulates a write that the disk acknowledges, along with later syncs, but never stores.
+// Readers see it until Evict or a power loss.
 func (d *Disk) LoseWrite(f Ino, p []byte, off int64) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -115,10 +114,10 @@ func (d *Disk) LoseWrite(f Ino, p []byte, off int64) error {
 	return err
 }
 
-// MisdirectWrite is a write that the disk acknowledges, together with later syncs, and puts
-// elsewhere. Its sectors land in the file victim, from the sector of byte `to` on, at once and
-// durably. Until Evict or a power loss, readers see the write at off and the old contents of
-// victim. Sectors beyond the size of victim land on free space.
+// MisdirectWrite simulates a write that the disk acknowledges, along with later syncs, but stores
+// in the wrong place: its sectors immediately and durably overwrite victim, starting at the sector
+// that contains offset to. Until Evict or a power loss, readers see the write at off and victim's
+// old contents. Sectors past the end of victim land in free space.
 func (d *Disk) MisdirectWrite(f Ino, p []byte, off int64, victim Ino, to int64) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -147,8 +146,8 @@ func (d *Disk) MisdirectWrite(f Ino, p []byte, off int64, victim Ino, to int64) 
 	return nil
 }
 
-// FileAt returns one of the files that have a name, and its size in bytes. k selects the file by
-// number and wraps around. It panics when no file has a name.
+// FileAt returns the k-th linked file in inode order, wrapping around, and its size in bytes. It
+// panics if there are no linked files.
 func (d *Disk) FileAt(k uint32) (Ino, int64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -169,5 +168,5 @@ func (d *Disk) FileAt(k uint32) (Ino, int64) {
 		}
 		at--
 	}
-	panic("disk: no file has a name")
+	panic("disk: no linked files")
 }

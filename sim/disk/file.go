@@ -37,7 +37,8 @@ func (d *Disk) ReadAt(f Ino, p []byte, off int64) (int, error) {
 	return len(p), nil
 }
 
-// WriteAt writes p at off into the page cache. On ENOSPC it has written the prefix that had room.
+// WriteAt writes p at off into the page cache. If it fails with ENOSPC, the prefix that fit has
+// been written.
 func (d *Disk) WriteAt(f Ino, p []byte, off int64) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -78,8 +79,7 @@ func (d *Disk) write(f Ino, p []byte, off int64, lost bool) (int, error) {
 	return len(part), nil
 }
 
-// allocate takes disk space for a write of length bytes at off. It returns how many of the bytes
-// have room.
+// allocate reserves space for a write of length bytes at off and returns how many of them fit.
 func (d *Disk) allocate(n *inode, off, length int64) int64 {
 	free := d.freePages()
 	for i := off / pageSize; i <= (off+length-1)/pageSize; i++ {
@@ -128,7 +128,7 @@ func (d *Disk) newSector() *sector {
 	return data
 }
 
-// touch keeps the contents of sectors first to last before the current operation changes them.
+// touch saves the current version of sectors first through last before they are modified.
 func (d *Disk) touch(n *inode, first, last int64, lost bool) {
 	at := n.findDirty(first)
 	for s := first; s <= last; s++ {
@@ -159,9 +159,8 @@ func (d *Disk) resize(n *inode, size int64, explicit bool) {
 	}
 }
 
-// shortenSizes merges two neighbouring steps of growth, so that they survive only together. When
-// there are no such steps, the oldest step becomes durable, as though the kernel had written it
-// back.
+// shortenSizes merges two adjacent extensions, so that they survive only together. If there are
+// none, the oldest size change becomes durable, as if the kernel had written it back.
 func (d *Disk) shortenSizes(n *inode) {
 	for i := 1; i+2 < len(n.sizes); i++ {
 		a, b := &n.sizes[i], &n.sizes[i+1]
@@ -178,7 +177,7 @@ func (d *Disk) shortenSizes(n *inode) {
 	d.settleSizes(n, 1)
 }
 
-// Truncate sets the size. Bytes that a later growth exposes read as zeros.
+// Truncate sets a file's size. Bytes exposed by growth read as zeros.
 func (d *Disk) Truncate(f Ino, size int64) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -202,7 +201,7 @@ func (d *Disk) Truncate(f Ino, size int64) error {
 	return nil
 }
 
-// cut removes the cached contents from size on, and keeps them as past contents.
+// cut drops the cached contents from size on, saving them as past versions.
 func (d *Disk) cut(n *inode, size int64) {
 	first := size / sectorSize
 	at := n.findDirty(first)
@@ -237,14 +236,15 @@ func (d *Disk) cut(n *inode, size int64) {
 	d.recount(n)
 }
 
-// recount corrects the disk space of a file after pages were added or removed.
+// recount updates a file's space accounting after pages were added or removed.
 func (d *Disk) recount(n *inode) {
 	was := n.pages
 	n.pages = n.reserved + n.content.count(n.reserved)
 	d.usedPages += n.pages - was
 }
 
-// Preallocate reserves space below size and grows a shorter file to that size.
+// Preallocate reserves space for the first size bytes and extends a shorter file to that size. It
+// fails with ENOSPC, changing nothing, if the space is not available.
 func (d *Disk) Preallocate(f Ino, size int64) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -281,7 +281,8 @@ func (d *Disk) Size(f Ino) (int64, error) {
 	return n.size, nil
 }
 
-// Sync makes contents and size of a file durable. On an Ordered disk it commits the journal too.
+// Sync makes a file's contents and size durable. On an Ordered disk it also commits the journal; on
+// an Adversarial one the file's name needs a [Disk.SyncDir].
 func (d *Disk) Sync(f Ino) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -14,7 +14,7 @@ import (
 // OpKind is the kind of a call to a vfs.FS, Dir or File.
 type OpKind int
 
-// The calls that a Hook sees. From OpCreate on, a call changes something or makes it durable.
+// The calls that a Hook sees. Those from OpCreate on change state or make it durable.
 const (
 	OpOpenRoot OpKind = iota
 	OpOpenDir
@@ -46,12 +46,12 @@ func (k OpKind) String() string { return opNames[k] }
 // Changes reports whether the call may change names, contents or the durable state.
 func (k OpKind) Changes() bool { return k >= OpCreate }
 
-// Op describes one call before it is carried out.
+// Op describes a call that is about to run.
 type Op struct {
-	N    int // counts the calls to the FS, from 1
+	N    int // sequence number within the FS, from 1
 	Kind OpKind
 	Ino  Ino // the file, or the directory that contains Path
-	// relative to the root that was opened; for a file, the path at the time of opening
+	// relative to the opened root; for a file, the path it was opened with
 	Path   string
 	Target string // rename: the new path
 	Off    int64  // read, write
@@ -72,12 +72,13 @@ func (o Op) String() string {
 	return s
 }
 
-// Hook is called before each call is carried out. No lock is held: the hook may look at the disk,
-// clone it, break it, or panic. When it returns an error, the call fails with that error and does
-// nothing; with a [Short] error a write happens in part.
+// Hook runs before each call, with no lock held, so it may inspect, clone or corrupt the disk, or
+// panic. If it returns an error, the call fails with that error and has no effect, except that a
+// [Short] error applies part of a write.
 type Hook func(op Op) error
 
-// Short is the error by which a Hook lets a write store its first N bytes before it fails with Err.
+// Short is an error that a Hook returns to make a write store its first N bytes and then fail with
+// Err.
 type Short struct {
 	N   int
 	Err error
@@ -89,9 +90,9 @@ func (s *Short) Error() string { return fmt.Sprintf("short write of %d bytes: %v
 // Unwrap returns Err.
 func (s *Short) Unwrap() error { return s.Err }
 
-// FS returns the disk as a vfs.FS whose calls take no time. Paths given to OpenRoot start at the
-// root of the disk. A crash of the disk closes all handles. The hooks are called in order, before
-// every call except Close and ID.
+// FS returns a vfs.FS backed by d. It is safe for concurrent use, and its calls take no time. Paths
+// passed to OpenRoot are relative to the disk's root. A crash closes all handles. The hooks run in
+// order before every call except Close and ID.
 func FS(d *Disk, hooks ...Hook) vfs.FS { return &fsys{disk: d, hooks: hooks} }
 
 type fsys struct {
@@ -149,7 +150,7 @@ func (s *fsys) OpenRoot(path string, create bool) (vfs.Dir, error) {
 	return s.pin(at, ""), nil
 }
 
-// makeDurable makes a directory whose name is durable at once.
+// makeDurable creates a directory whose name is immediately durable.
 func (d *Disk) makeDurable(parent Ino, name string) (*inode, error) {
 	i, err := d.makeLocked("mkdir", parent, name, true)
 	if err != nil {

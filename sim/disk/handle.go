@@ -20,7 +20,7 @@ type handle struct {
 	closed     bool
 }
 
-// newHandle makes a handle of an inode. The caller holds the lock of the disk.
+// newHandle opens an inode. The caller holds the disk's lock.
 func (s *fsys) newHandle(i Ino, path string) handle {
 	s.disk.hold(i)
 	return handle{fs: s, ino: i, path: path, generation: s.disk.generation}
@@ -72,7 +72,7 @@ func (h *handle) close(op string) error {
 func (h *handle) ID() vfs.ID { return h.fs.disk.ID(h.ino) }
 
 // Twin returns the counterpart of the open file f in clone, the file system of a cloned disk. The
-// clone holds the file open already, because Clone copies handles.
+// file is already open there, because Clone copies handles. Both arguments must come from [FS].
 func Twin(clone vfs.FS, f vfs.File) vfs.File {
 	h := f.(*fileHandle)
 	h.mu.Lock()
@@ -82,7 +82,7 @@ func Twin(clone vfs.FS, f vfs.File) vfs.File {
 
 type dirHandle struct{ handle }
 
-// pin returns a handle of a directory. The caller holds the lock of the disk.
+// pin opens a directory. The caller holds the disk's lock.
 func (s *fsys) pin(i Ino, path string) *dirHandle { return &dirHandle{s.newHandle(i, path)} }
 
 // below returns the path of name, relative to the root that was opened.

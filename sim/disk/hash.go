@@ -5,8 +5,8 @@ import (
 	"math/bits"
 )
 
-// A hash is a sum over names and sectors. The sum does not depend on their order, and one sector
-// can be exchanged without a new calculation of the rest.
+// A disk's hash is a sum over names and sectors, so it is order-independent and can be updated
+// incrementally when one sector changes.
 
 const (
 	hashKey  = 0x9e3779b97f4a7c15
@@ -20,8 +20,7 @@ func mix(a, b uint64) uint64 {
 	return high ^ low
 }
 
-// hashSector returns the share of a sector in the hash of a file. A sector of zeros has the share
-// 0.
+// hashSector returns a sector's contribution to its file's hash. An all-zero sector contributes 0.
 func hashSector(s int64, data []byte) uint64 {
 	if isZero(data) {
 		return 0
@@ -77,8 +76,7 @@ func hashFile(path uint64, size int64, content uint64) uint64 {
 	return mix(mix(path, 2)+content, uint64(size)^hashKey)
 }
 
-// Hash returns a hash of the visible state: names, sizes and contents. It is the same in every
-// process.
+// Hash returns a hash of the visible names, sizes and contents. It is stable across processes.
 func (d *Disk) Hash() uint64 {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -90,8 +88,7 @@ func (d *Disk) hash() uint64 {
 		func(n *inode) (int64, uint64) { return n.size, n.content.hash(n.size) })
 }
 
-// DurableHash returns the hash of the disk as it would be after a power loss that loses all
-// unsynced state.
+// DurableHash returns what Hash would return if all unsynced state were lost.
 func (d *Disk) DurableHash() uint64 {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -10,9 +10,9 @@ import (
 	"narad/env/vfs"
 )
 
-// owner is an identity. A disk may change inodes and leaves in place when they carry its owner.
-// [Disk.Clone] gives both disks new owners, so that each copies a shared inode before it changes
-// it.
+// owner is a copy-on-write token. A disk modifies inodes and leaves in place only if they carry its
+// owner. [Disk.Clone] gives both disks new owners, so that each copies a shared inode before
+// modifying it.
 type owner struct{ _ byte }
 
 type slot struct {
@@ -43,7 +43,7 @@ type inode struct {
 	durableSize int64         //
 	sizes       []sizeOp      // unsynced sizes, oldest first; the last is the visible one
 	dirty       []dirtySector // sectors whose durable contents differ from the cache, by number
-	// pages below this number own disk space though nothing was written to them
+	// pages below this index are allocated even if never written
 	reserved int64
 	pages    int64 // disk space in pages
 }
@@ -66,7 +66,7 @@ func (d *Disk) find(i Ino) int {
 	return at
 }
 
-// node returns an inode for reading, also when no name leads to it; nil when there is none.
+// node returns an inode for reading, even an unlinked one, or nil if there is none.
 func (d *Disk) node(i Ino) *inode {
 	if at := d.find(i); at >= 0 {
 		return d.table[at].node
@@ -83,7 +83,7 @@ func (d *Disk) alive(i Ino) *inode {
 	return n
 }
 
-// own returns an inode of the table, ready to be changed.
+// own returns an inode for writing, copying it first if it is shared.
 func (d *Disk) own(i Ino) *inode {
 	at := d.find(i)
 	n := d.table[at].node

@@ -9,7 +9,8 @@ import (
 	"narad/env/vfs"
 )
 
-// Lookup describes the file or directory at path, relative to dir.
+// Lookup describes the file or directory at path, relative to dir. It fails with fs.ErrNotExist if
+// there is none.
 func (d *Disk) Lookup(dir Ino, path string) (vfs.Info, Ino, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -31,15 +32,14 @@ func (d *Disk) lookup(op string, dir Ino, path string) (*inode, error) {
 	return d.node(at.ino), nil
 }
 
-// place is the end of a path: a name in a directory, and the inode with that name; 0 when the name
-// is free.
+// pathEntry is a resolved path: a name in a directory, and its inode (0 if the name is unused).
 type place struct {
 	dir  *inode
 	name string
 	ino  Ino
 }
 
-// walk finds the place of path below dir.
+// walk resolves path relative to dir.
 func (d *Disk) walk(op string, dir Ino, path string) (place, error) {
 	if err := vfs.CheckName(op, path); err != nil {
 		return place{}, err
@@ -61,10 +61,10 @@ func (d *Disk) walk(op string, dir Ino, path string) (place, error) {
 	}
 }
 
-// Mkdir makes an empty directory.
+// Mkdir creates an empty directory. It fails with fs.ErrExist if the name is taken.
 func (d *Disk) Mkdir(dir Ino, path string) (Ino, error) { return d.make("mkdir", dir, path, true) }
 
-// Create makes an empty file. It fails with fs.ErrExist when the name is taken.
+// Create creates an empty file. It fails with fs.ErrExist if the name is taken.
 func (d *Disk) Create(dir Ino, path string) (Ino, error) { return d.make("create", dir, path, false) }
 
 func (d *Disk) make(op string, dir Ino, path string, isDir bool) (Ino, error) {
@@ -95,7 +95,8 @@ func (d *Disk) makeLocked(op string, dir Ino, path string, isDir bool) (Ino, err
 	return n.ino, nil
 }
 
-// Rename renames source to target. It replaces a file or an empty directory at target.
+// Rename atomically renames source to target, both relative to dir, replacing a file or empty
+// directory at target. The rename is not durable until [Disk.SyncDir].
 func (d *Disk) Rename(dir Ino, source, target string) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -170,7 +171,7 @@ func (d *Disk) above(i Ino, n *inode) bool {
 	return n.ino == i
 }
 
-// Remove removes a file or an empty directory.
+// Remove removes a file or an empty directory. The removal is not durable until [Disk.SyncDir].
 func (d *Disk) Remove(dir Ino, path string) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -220,8 +221,8 @@ func (d *Disk) List(dir Ino) ([]vfs.Info, error) {
 	return out, nil
 }
 
-// SyncDir makes the names in a directory durable. On an Ordered disk it commits the journal. A
-// rename between two directories is durable once both were synced.
+// SyncDir makes a directory's entries durable. On an Ordered disk it commits the journal. A rename
+// between two directories is durable once both have been synced.
 func (d *Disk) SyncDir(dir Ino) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()

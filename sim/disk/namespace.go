@@ -26,7 +26,7 @@ func (s *namespace) entries(n *inode) []dirent {
 	return n.durable
 }
 
-// change returns the entries of a directory, ready to be changed.
+// change returns a directory's entries for modification.
 func (s *namespace) change(d *Disk, dir Ino) *[]dirent {
 	for i := range s.changed {
 		if s.changed[i].dir == dir {
@@ -44,7 +44,7 @@ func (s *namespace) change(d *Disk, dir Ino) *[]dirent {
 	return &c.entries
 }
 
-// spread works out the names that result when the operations in ops survive.
+// spread computes the namespace that results when the operations in ops survive.
 func (d *Disk) spread(s *namespace, ops []bool) {
 	s.changed = s.changed[:0]
 	for i := range ops {

@@ -11,7 +11,7 @@ const (
 	opLink   opKind = iota // a new file or directory got a name
 	opUnlink               // a name was removed
 	opRename               // a name moved and replaced any inode that had the target name
-	opSize                 // Ordered only: an explicit change of a size, which the journal holds
+	opSize                 // Ordered only: a journalled, explicit size change
 )
 
 // nameOp is an operation on names that no sync has made durable.
@@ -130,7 +130,7 @@ func (d *Disk) depend(op *nameOp) {
 	}
 }
 
-// detach removes the dependency of new files with this name on the directory where they were made.
+// detach removes the dependency of new files with this name on the directory they were created in.
 func (d *Disk) detach(dir Ino, name string) {
 	for i := range d.pending {
 		if op := &d.pending[i]; op.kind == opLink && !op.isDir && op.touches(dir, name) {
@@ -149,7 +149,7 @@ func (d *Disk) lastOn(dir Ino, name string) uint64 {
 	return 0
 }
 
-// birth returns the stamp of the pending operation that made a directory, 0 when it is durable.
+// birth returns the stamp of the pending operation that created a directory, or 0 if it is durable.
 func (d *Disk) birth(dir Ino) uint64 {
 	for i := range d.pending {
 		if op := &d.pending[i]; op.kind == opLink && op.ino == dir {

@@ -6,14 +6,12 @@ import (
 	"strings"
 )
 
-// AtStake describes what a power loss at this instant could take from the file at path: a visible
-// byte in the range [from, to), the size, or the name of the file or of a directory above it. The
-// first directory of the path is exempt. The result is "" when nothing could be lost. A negative
-// from counts back from the end of the file; a negative to means the end. For a directory only the
-// names are checked. A path that does not exist has nothing to lose.
+// AtStake describes what a power loss right now could take from the file at path: a visible byte in
+// [from, to), its size, or its name or that of an ancestor directory other than the first. It
+// returns "" if nothing could be lost or the path does not exist. A negative from is relative to
+// the end of the file, and a negative to means the end. For a directory, only names are checked.
 //
-// After the disk has broken a rule (it lost a write, put a write elsewhere or flipped a bit),
-// AtStake always returns "".
+// AtStake always returns "" once [Disk.Lied] is true.
 func (d *Disk) AtStake(path string, from, to int64) string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -83,8 +81,8 @@ func (s *sector) differs(other *sector, lo, hi int64) bool {
 	return !bytes.Equal(s[lo:hi], other[lo:hi])
 }
 
-// MayReturn reports whether a power loss at this instant could bring back a file that had the name
-// path, which is free now. The directory of the path must exist.
+// MayReturn reports whether a power loss right now could resurrect a removed file at path. The
+// parent directory must exist.
 func (d *Disk) MayReturn(path string) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -5,11 +5,10 @@ import (
 	"slices"
 )
 
-// StateHash returns a hash of everything that determines the future behaviour of the disk: the
-// visible state, the durable state, the unsynced operations and their order, and the open handles.
-// Two disks of one personality with the same hash behave alike, whatever their history. The hash
-// leaves out times and the capacity; of the numbers of inodes and operations it uses only the
-// order.
+// StateHash returns a hash of everything that determines the disk's future behaviour: the visible
+// state, the durable state, the unsynced operations and their order, and the open handles. Two
+// disks with the same personality and hash behave identically, whatever their history. The hash
+// ignores times and capacity, and uses only the relative order of inode and operation numbers.
 func (d *Disk) StateHash() uint64 {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -68,8 +67,7 @@ func (h *stateHash) bools(values ...bool) {
 	}
 }
 
-// stamp adds an operation by its place in the order. An operation that is durable, or whose file is
-// gone, adds 0.
+// stamp adds an operation's rank, or 0 if it is durable or its file is gone.
 func (h *stateHash) stamp(stamp uint64) {
 	at, ok := slices.BinarySearch(h.stamps, stamp)
 	if !ok {
@@ -78,7 +76,7 @@ func (h *stateHash) stamp(stamp uint64) {
 	h.add(uint64(at + 1))
 }
 
-// number adds an inode by its place in the order.
+// number adds an inode's rank.
 func (h *stateHash) number(i Ino) {
 	at, ok := slices.BinarySearchFunc(h.disk.table, i, func(s slot, i Ino) int { return cmp.Compare(s.ino, i) })
 	if !ok {

@@ -8,8 +8,8 @@ import (
 	"sync/atomic"
 )
 
-// Tally counts the crash images that the tests of a package examine, so that one line can sum up
-// what they prove. Its methods are safe for concurrent use. The zero value is ready.
+// Tally counts the crash images examined by a package's tests, for a one-line summary. It is safe
+// for concurrent use, and the zero value is ready to use.
 type Tally struct {
 	images    atomic.Uint64
 	recovered atomic.Uint64
@@ -18,7 +18,7 @@ type Tally struct {
 	seen      sync.Map // keys of the images that were recovered
 }
 
-// Crashes is [Disk.Crashes]. It counts the images and the outcomes that the limit skipped.
+// Crashes is like [Disk.Crashes] but counts the images and the outcomes skipped by the limit.
 func (t *Tally) Crashes(d *Disk, limit int) iter.Seq[*Disk] {
 	return func(yield func(*Disk) bool) {
 		var count Count
@@ -36,12 +36,12 @@ func (t *Tally) Crashes(d *Disk, limit int) iter.Seq[*Disk] {
 	}
 }
 
-// Image counts an image that was not made by Crashes.
+// Image counts an image that did not come from Crashes.
 func (t *Tally) Image() { t.images.Add(1) }
 
-// First reports whether key is new. If so, it counts the key as recovered. A key stands for an
-// image together with the state that its recovery must keep and its configuration: recoveries with
-// equal keys have equal results.
+// First reports whether key is new and, if so, counts it as recovered. A key identifies an image,
+// the state its recovery must preserve, and its configuration, so recoveries with equal keys have
+// equal results.
 func (t *Tally) First(key [3]uint64) bool {
 	if _, seen := t.seen.LoadOrStore(key, nil); seen {
 		return false
@@ -50,13 +50,13 @@ func (t *Tally) First(key [3]uint64) bool {
 	return true
 }
 
-// Recovered counts an image that was recovered and judged.
+// Recovered counts an image that was recovered and verified.
 func (t *Tally) Recovered() { t.recovered.Add(1) }
 
 // Images returns how many images were checked so far.
 func (t *Tally) Images() uint64 { return t.images.Load() }
 
-// String returns the summary line that the tests of a package print at their end.
+// String returns the summary line.
 func (t *Tally) String() string {
 	s := fmt.Sprintf("crash images: %d checked, %d of them distinct and recovered, %d outcomes skipped", t.images.Load(), t.recovered.Load(), t.skipped.Load())
 	if n := t.uncounted.Load(); n > 0 {
