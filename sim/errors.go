@@ -81,8 +81,8 @@ func (w *World) outOfSteps() error {
 	return fmt.Errorf("%w: %d at %v; the tasks are\n%s", ErrSteps, w.steps, w.Now().Sub(0), describe(w.parked()))
 }
 
-// stacksMax bounds the number of stacks in a report.
-const stacksMax = 32
+// maxStacks bounds the number of stacks in a report.
+const maxStacks = 32
 
 // parked describes all tasks. Only the first maxStacks get a stack, because capturing one means
 // briefly resuming the task.
@@ -90,7 +90,7 @@ func (w *World) parked() []ParkedTask {
 	var list []ParkedTask
 	add := func(p *Process) {
 		for t := p.tasks.first; t != nil; t = t.next {
-			list = append(list, w.inspect(t, len(list) < stacksMax))
+			list = append(list, w.inspect(t, len(list) < maxStacks))
 		}
 	}
 	add(w.outer)

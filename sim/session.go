@@ -31,17 +31,17 @@ type session struct {
 	p             *Process // nil until a process owns this end
 	local, remote string
 	other         *session
-	way           *linkState // link to the other end
+	link          *linkState // link to the other end
 
-	flying []packet // in flight to the other end, in order
-	timer  timer    // the arrival of flying[0]
-	held   bool     // in-flight packets are held at a cut link
-	hungUp bool     // no more packets will be sent
-	owed   int      // bytes written here that the peer has not read
+	inFlight []packet // in flight to the other end, in order
+	timer    timer    // the arrival of flying[0]
+	held     bool     // in-flight packets are held at a cut link
+	hungUp   bool     // no more packets will be sent
+	unacked  int      // bytes written here that the peer has not read
 
 	unread         [][]byte
 	established    bool // the dial was accepted
-	over           bool // the peer's final packet has arrived
+	peerClosed     bool // the peer's final packet has arrived
 	closed         bool
 	reader, writer env.Waiter
 }
@@ -49,7 +49,7 @@ type session struct {
 // newSession creates both ends of a session and returns the dialling end.
 func (n *Network) newSession(from, to string) *session {
 	end := func(local, remote string) *session {
-		s := &session{w: n.w, local: local, remote: remote, way: n.link(local, remote)}
+		s := &session{w: n.w, local: local, remote: remote, link: n.link(local, remote)}
 		s.timer = timer{kind: timerPacket, session: s}
 		return s
 	}
@@ -79,7 +79,7 @@ func (s *session) Read(b []byte) (int, error) {
 	if s.unread[0] = s.unread[0][n:]; len(s.unread[0]) == 0 {
 		s.unread[0], s.unread = nil, s.unread[1:]
 	}
-	s.other.owed -= n
+	s.other.unacked -= n
 	s.wake(&s.other.writer)
 	return n, nil
 }
@@ -87,14 +87,14 @@ func (s *session) Read(b []byte) (int, error) {
 // Write implements [env.Session].
 func (s *session) Write(b []byte) (int, error) {
 	s.w.self("Write")
-	for s.owed >= window && s.failure() == nil {
+	for s.unacked >= window && s.failure() == nil {
 		s.w.park(s.p, &s.writer, env.Forever, "send")
 	}
 	if err := s.failure(); err != nil || len(b) == 0 {
 		return 0, err
 	}
 	s.w.stats.Sent++
-	s.owed += len(b)
+	s.unacked += len(b)
 	s.post(packet{data: bytes.Clone(b)})
 	return len(b), nil
 }
@@ -119,7 +119,7 @@ func (s *session) failure() error {
 	switch {
 	case s.closed:
 		return errNetClosed
-	case s.over:
+	case s.peerClosed:
 		return errReset
 	}
 	return nil
@@ -133,7 +133,7 @@ func (s *session) wake(waiter *env.Waiter) {
 }
 
 func (s *session) delay(choice uint32) int64 {
-	c := s.way.config
+	c := s.link.config
 	delay := c.Delay.at(part(choice, 0))
 	if odds(part(choice, 1), c.Slow) {
 		delay += c.SlowBy.at(part(choice, 2))
@@ -148,23 +148,23 @@ func (s *session) post(p packet) {
 	}
 	choice := s.w.draw(1 << 32)
 	p.at = s.w.now + s.delay(choice)
-	if len(s.flying) > 0 {
-		p.at = max(p.at, s.flying[len(s.flying)-1].at)
+	if len(s.inFlight) > 0 {
+		p.at = max(p.at, s.inFlight[len(s.inFlight)-1].at)
 	}
-	if rate := s.way.config.BytesPerSecond; rate > 0 {
+	if rate := s.link.config.BytesPerSecond; rate > 0 {
 		p.at += int64(len(p.data)) * int64(time.Second) / rate
 	}
-	s.flying = append(s.flying, p)
+	s.inFlight = append(s.inFlight, p)
 	s.schedule(s.w.now)
-	if p.kind == packetData && odds(part(choice, 3), s.way.config.Break) {
+	if p.kind == packetData && odds(part(choice, 3), s.link.config.Break) {
 		s.reset()
 	}
 }
 
 // schedule arms the timer for the first packet, unless it is already armed.
 func (s *session) schedule(earliest int64) {
-	if len(s.flying) > 0 && !s.held && s.timer.index == 0 {
-		s.w.timers.arm(&s.timer, max(earliest, s.flying[0].at))
+	if len(s.inFlight) > 0 && !s.held && s.timer.index == 0 {
+		s.w.timers.arm(&s.timer, max(earliest, s.inFlight[0].at))
 	}
 }
 
@@ -187,31 +187,31 @@ func (s *session) reset() {
 
 // loseSuffix drops a random suffix of the data in flight.
 func (s *session) loseSuffix() {
-	if s.hungUp || len(s.flying) == 0 {
+	if s.hungUp || len(s.inFlight) == 0 {
 		return
 	}
-	kept := len(s.flying) - s.w.Choose(len(s.flying)+1)
-	if kept == len(s.flying) {
+	kept := len(s.inFlight) - s.w.Choose(len(s.inFlight)+1)
+	if kept == len(s.inFlight) {
 		return
 	}
-	if torn := &s.flying[kept]; len(torn.data) > 1 {
+	if torn := &s.inFlight[kept]; len(torn.data) > 1 {
 		torn.data = torn.data[:1+s.w.Choose(len(torn.data)-1)]
 		kept++
 	}
-	if s.flying = s.flying[:kept]; kept == 0 {
+	if s.inFlight = s.inFlight[:kept]; kept == 0 {
 		s.w.timers.disarm(&s.timer)
 	}
 }
 
 // arrive delivers the first packet to the other end, unless the link is cut.
 func (s *session) arrive() {
-	if s.way.cut {
+	if s.link.cut {
 		s.held = true
 		s.w.network.held = append(s.w.network.held, s)
 		return
 	}
-	p := s.flying[0]
-	s.flying[0], s.flying = packet{}, s.flying[1:]
+	p := s.inFlight[0]
+	s.inFlight[0], s.inFlight = packet{}, s.inFlight[1:]
 	s.schedule(s.w.now)
 	s.w.mix(uint64(s.w.now) ^ uint64(len(p.data)))
 	s.other.receive(p)
@@ -226,7 +226,7 @@ func (s *session) receive(p packet) {
 	case p.kind == packetAccept:
 		s.established = true
 	case p.kind == packetEnd:
-		s.over = true
+		s.peerClosed = true
 		s.wake(&s.writer)
 	default:
 		s.w.stats.Delivered++

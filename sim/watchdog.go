@@ -31,7 +31,7 @@ func (w *World) watch() *watchdog {
 	}
 	d := &watchdog{w: w, limit: limit, last: w.beat.Add(1)}
 	ready := make(chan struct{})
-	d.timer = time.AfterFunc(limit, func() { <-ready; d.look() })
+	d.timer = time.AfterFunc(limit, func() { <-ready; d.check() })
 	close(ready)
 	return d
 }
@@ -43,7 +43,7 @@ func (d *watchdog) stop() {
 	}
 }
 
-func (d *watchdog) look() {
+func (d *watchdog) check() {
 	if d.stopped.Load() {
 		return
 	}

@@ -67,10 +67,10 @@ func (n *inode) unsynced() bool { return len(n.dirty) > 0 || len(n.sizes) > 0 }
 // sampler generates a random choice. It picks a strategy first, so that the extremes (everything
 // lost, everything kept) stay likely however much is pending.
 type sampler struct {
-	d      *Disk
-	c      Chooser
-	manner int
-	cut    uint64 // byTime: operations after this one are lost
+	d        *Disk
+	c        Chooser
+	strategy int
+	cut      uint64 // byTime: operations after this one are lost
 }
 
 const (
@@ -79,7 +79,7 @@ const (
 	byTime          // everything up to some operation survives, nothing after it
 	mostly          // each operation survives with a probability of 7/8
 	anything        // each operation survives with a probability of 1/2
-	manners
+	numStrategies
 )
 
 // choose generates an outcome in d.loss. It does not consult c if nothing is pending.
@@ -94,8 +94,8 @@ func (d *Disk) choose(c Chooser) *choice {
 		d.phantomsOnly(ch)
 		return ch
 	}
-	s := sampler{d: d, c: c, manner: c.Choose(manners)}
-	if s.manner == byTime {
+	s := sampler{d: d, c: c, strategy: c.Choose(numStrategies)}
+	if s.strategy == byTime {
 		s.cut = first - 1 + uint64(c.Choose(int(d.stamp-first)+2))
 	}
 	s.names(ch.ops)
@@ -156,7 +156,7 @@ func (d *Disk) firstPending() uint64 {
 
 // keep decides whether the operation with this stamp survives.
 func (s *sampler) keep(stamp uint64) bool {
-	switch s.manner {
+	switch s.strategy {
 	case loseAll:
 		return false
 	case keepAll:
@@ -194,7 +194,7 @@ func (d *Disk) allowed(earlier []bool, op *nameOp) bool {
 // journal decides how much of the journal survives.
 func (s *sampler) journal(ops []bool) {
 	count := 0
-	switch s.manner {
+	switch s.strategy {
 	case loseAll:
 	case keepAll:
 		count = len(ops)
@@ -236,7 +236,7 @@ func (s *sampler) within(low, high int, stamp func(int) uint64) int {
 	if low == high {
 		return low
 	}
-	switch s.manner {
+	switch s.strategy {
 	case loseAll:
 		return low
 	case keepAll:

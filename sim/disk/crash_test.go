@@ -453,7 +453,7 @@ func TestManyAppendsOrdered(t *testing.T) {
 		run(t, d, fmt.Sprintf("write a %c @%d", all[i], i))
 	}
 	got := states(d)
-	require.Len(t, got, pendingSizesMax+1)
+	require.Len(t, got, maxPendingSizes+1)
 	for _, s := range got {
 		require.True(t, strings.HasPrefix("a="+all, s), s)
 	}

@@ -101,7 +101,7 @@ func (n *inode) insertDirty(at int, s dirtySector) {
 // as if it had been written that early. On an Ordered disk a version never moves across a
 // truncation, because it must not be visible before it.
 func (s *dirtySector) shorten(p Personality) {
-	if len(s.mid)+2 <= versionsMax {
+	if len(s.mid)+2 <= maxVersions {
 		return
 	}
 	for _, i := range [...]int{1, 2, 3, 0} {

@@ -35,11 +35,11 @@ const rootIno Ino = 1
 // Limits on unsynced state. Beyond them, the disk assumes that the kernel has written back the
 // oldest state.
 const (
-	pendingNamesMax = 256 // unsynced name operations per disk; beyond it the oldest become durable
+	maxPendingNames = 256 // unsynced name operations per disk; beyond it the oldest become durable
 	// unsynced size changes per file; beyond it adjacent extensions merge
-	pendingSizesMax = 12
+	maxPendingSizes = 12
 	// versions per sector, including durable and newest; beyond it intermediate ones are dropped
-	versionsMax = 6
+	maxVersions = 6
 )
 
 // Disk is one machine's disk: a page cache over a durable image. Create one with [New]; the zero

@@ -200,12 +200,12 @@ func TestPendingIsBounded(t *testing.T) {
 			run(t, d, "truncate b 0", "write b BCDE", "truncate b 700", "preallocate b 2000", "write b F @2")
 		}
 		requireSound(t, d)
-		require.LessOrEqual(t, len(d.pending), pendingNamesMax)
-		require.LessOrEqual(t, len(d.table), pendingNamesMax+8)
+		require.LessOrEqual(t, len(d.pending), maxPendingNames)
+		require.LessOrEqual(t, len(d.table), maxPendingNames+8)
 		for _, s := range d.table {
-			require.LessOrEqual(t, len(s.node.sizes), pendingSizesMax)
+			require.LessOrEqual(t, len(s.node.sizes), maxPendingSizes)
 			for i := range s.node.dirty {
-				require.LessOrEqual(t, s.node.dirty[i].newest(), versionsMax+2*pendingSizesMax)
+				require.LessOrEqual(t, s.node.dirty[i].newest(), maxVersions+2*maxPendingSizes)
 			}
 		}
 		// The extreme outcomes are still possible, whatever the disk has forgotten.

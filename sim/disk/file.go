@@ -154,7 +154,7 @@ func (d *Disk) resize(n *inode, size int64, explicit bool) {
 	if explicit && d.personality == Ordered {
 		d.record(nameOp{kind: opSize, ino: n.ino})
 	}
-	if len(n.sizes) > pendingSizesMax {
+	if len(n.sizes) > maxPendingSizes {
 		d.shortenSizes(n)
 	}
 }

@@ -33,29 +33,29 @@ func (d *Disk) lookup(op string, dir Ino, path string) (*inode, error) {
 }
 
 // pathEntry is a resolved path: a name in a directory, and its inode (0 if the name is unused).
-type place struct {
+type pathEntry struct {
 	dir  *inode
 	name string
 	ino  Ino
 }
 
 // walk resolves path relative to dir.
-func (d *Disk) walk(op string, dir Ino, path string) (place, error) {
+func (d *Disk) walk(op string, dir Ino, path string) (pathEntry, error) {
 	if err := vfs.CheckName(op, path); err != nil {
-		return place{}, err
+		return pathEntry{}, err
 	}
 	n := d.alive(dir)
 	for {
 		if n == nil {
-			return place{}, nameError(op, path, syscall.ENOENT)
+			return pathEntry{}, nameError(op, path, syscall.ENOENT)
 		}
 		if !n.dir {
-			return place{}, nameError(op, path, syscall.ENOTDIR)
+			return pathEntry{}, nameError(op, path, syscall.ENOTDIR)
 		}
 		name, rest, more := strings.Cut(path, "/")
 		ino := get(n.entries, name)
 		if !more {
-			return place{n, name, ino}, nil
+			return pathEntry{n, name, ino}, nil
 		}
 		n, path = d.node(ino), rest
 	}
@@ -141,7 +141,7 @@ func (d *Disk) Rename(dir Ino, source, target string) error {
 }
 
 // checkRename returns why from cannot be renamed to to, 0 when it can.
-func (d *Disk) checkRename(from, to place) syscall.Errno {
+func (d *Disk) checkRename(from, to pathEntry) syscall.Errno {
 	moved := d.node(from.ino)
 	if moved.dir && d.above(from.ino, to.dir) {
 		return syscall.EINVAL // into itself

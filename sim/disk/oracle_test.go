@@ -516,11 +516,11 @@ func drawProgram(t *rapid.T, d *Disk, o *oracle) (done []string) {
 // definition forgets nothing.
 func atLimit(d *Disk) bool {
 	for _, s := range d.table {
-		if len(s.node.sizes) >= pendingSizesMax {
+		if len(s.node.sizes) >= maxPendingSizes {
 			return true
 		}
 		for i := range s.node.dirty {
-			if len(s.node.dirty[i].mid)+2 >= versionsMax {
+			if len(s.node.dirty[i].mid)+2 >= maxVersions {
 				return true
 			}
 		}

@@ -66,7 +66,7 @@ func (d *Disk) record(op nameOp) {
 	}
 	op.mentions(func(i Ino) { d.own(i).refs++ })
 	d.pending = append(d.pending, op)
-	if len(d.pending) > pendingNamesMax {
+	if len(d.pending) > maxPendingNames {
 		d.commitOldest()
 	}
 }

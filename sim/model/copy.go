@@ -6,23 +6,22 @@ import (
 	"github.com/anishathalye/porcupine"
 )
 
-// CopyOp is the kind of an event in the life of one stored copy: a message at one (topic,
-// partition, offset).
+// CopyOp is an operation on one stored copy of a message, identified by (topic, partition, offset).
 type CopyOp uint8
 
 // Operations on a copy.
 const (
-	OpReserve CopyOp = iota // the owner leased the copy; an instant that the owner reported
-	OpAck                   // a call of a client, from its start to its return
+	OpReserve CopyOp = iota // the owner leased the copy; instantaneous
+	OpAck                   // a client call, spanning invocation to return
 	OpExtend
 	OpNack
-	OpRelease // the owner gave the lease back; an instant
-	OpCrash   // the owner died; an instant
-	OpFinal   // the end of the world, after the drain
+	OpRelease // the owner released the lease; instantaneous
+	OpCrash   // the owner crashed; instantaneous
+	OpFinal   // the end of the run, after the drain
 )
 
-// CopyInput is an operation with its times. The times are part of the input because porcupine has
-// no clock. All are true time, in nanoseconds.
+// CopyInput is an operation and its times, which are part of the input because porcupine has no
+// clock. All are true time in nanoseconds.
 type CopyInput struct {
 	Op        CopyOp
 	Nonce     int64
@@ -32,22 +31,22 @@ type CopyInput struct {
 	ExpiryLow, ExpiryHigh int64
 }
 
-// CopyOutput is the answer that the caller got.
+// CopyOutput is the response that the caller received.
 type CopyOutput uint8
 
-// The answers.
+// The possible responses.
 const (
 	OK CopyOutput = iota
 	Gone
-	Unknown // no answer: the operation may have taken effect or not
+	Unknown // no response: the operation may or may not have taken effect
 )
 
 type copyState struct {
 	phase     uint8
 	nonce     int64
-	low, high int64 // the earliest and the latest possible end of the lease
-	// The copy was settled at some time. A crash may undo that, and a later crash may undo the
-	// undoing.
+	low, high int64 // earliest and latest possible lease expiry
+	// The copy has been settled at some point. A crash may undo that, and a later crash may restore
+	// it.
 	was bool
 }
 
@@ -112,8 +111,8 @@ func stepCopy(next []copyState, s copyState, in *CopyInput, out CopyOutput) []co
 	return next
 }
 
-// stepHandle handles an ack, extend or nack. Without an answer, the operation took effect or not
-// (FAIL-06). A repeated call settles the copy at most once (FAIL-07).
+// stepHandle handles an ack, extend or nack. Without a response, the operation may or may not have
+// taken effect (FAIL-06). A retried call settles the copy at most once (FAIL-07).
 func stepHandle(next []copyState, s copyState, in *CopyInput, out CopyOutput) []copyState {
 	holds := s.phase == leased && s.nonce == in.Nonce
 	if out != Gone && holds && in.Call < s.high {
@@ -133,10 +132,52 @@ func stepHandle(next []copyState, s copyState, in *CopyInput, out CopyOutput) []
 }
 
 func describeCopy(in CopyInput, out CopyOutput) string {
-	op := [...]string{"reserve", "ack", "extend", "nack", "give back", "crash", "final"}[in.Op]
-	result := [...]string{"ok", "gone", "no answer"}[out]
+	op := [...]string{"reserve", "ack", "extend", "nack", "release", "crash", "final"}[in.Op]
+	result := [...]string{"ok", "gone", "no response"}[out]
 	if in.Op >= OpRelease || in.Op == OpReserve {
 		return fmt.Sprintf("%s(%d)", op, in.Nonce)
 	}
 	return fmt.Sprintf("%s(%d) → %s", op, in.Nonce, result)
+}
+
+// CopyOperation is an operation on a copy and its outcome. Histories are stored in this form
+// because it holds no pointers and has a third of the size of porcupine's form; most histories
+// never reach porcupine.
+type CopyOperation struct {
+	CopyInput
+	Client int32
+	Output CopyOutput
+}
+
+// Operations converts a history for porcupine and [Linearizable].
+func Operations(history []CopyOperation) []porcupine.Operation {
+	ops := make([]porcupine.Operation, len(history))
+	for i, op := range history {
+		ops[i] = porcupine.Operation{ClientId: int(op.Client), Input: op.CopyInput, Call: op.Call, Output: op.Output, Return: op.Ret}
+	}
+	return ops
+}
+
+// Sequential checks a history without overlapping operations, given in recorded order. Such a
+// history has only one ordering, so it can be stepped through [Copy] without a search. If any
+// operations overlap, ok is false and legal is meaningless.
+func Sequential(ops []CopyOperation) (legal, ok bool) {
+	for i := 1; i < len(ops); i++ {
+		before, after := &ops[i-1], &ops[i]
+		if before.Ret > after.Call || before.Ret == after.Call && !(before.Op.byOwner() && after.Op.byOwner()) {
+			return false, false
+		}
+	}
+	states := make([]copyState, 1, 4)
+	next := make([]copyState, 0, 4)
+	for i := range ops {
+		next = next[:0]
+		for _, s := range states {
+			next = stepCopy(next, s, &ops[i].CopyInput, ops[i].Output)
+		}
+		if states, next = next, states; len(states) == 0 {
+			return false, true
+		}
+	}
+	return true, true
 }

@@ -6,25 +6,23 @@ import (
 	"github.com/anishathalye/porcupine"
 )
 
-// The interval checker answers the same question as porcupine with the specification [Copy],
-// without a search for an order of all operations. The operations of the owner (reserve, give back,
-// crash, and the final demand) happen at known instants. These instants cut the history into
-// epochs: an epoch lasts from a reservation to the next instant. A client's operation can change
-// the copy only in the epoch of its own nonce. Each epoch is therefore judged by its own few
-// operations: in which of three states can it end (lease kept, nacked, acked), and does one of them
-// fit the next instant?
+// The interval checker decides the same question as porcupine does with [Copy], but without
+// searching over all orderings. The owner's operations (reserve, release, crash and the final
+// check) happen at known instants, which divide the history into epochs, each running from a
+// reservation to the next instant. A client operation can change the copy only in the epoch of its
+// own nonce, so each epoch is checked using only its few operations: can it end leased, nacked or
+// acked, and is one of those states compatible with the next instant?
 
-// never is later than the end of every world.
+// never is later than the end of any run.
 const never = int64(1) << 62
 
-// epochMost is the most operations of one nonce that the checker judges. It searches all their
-// orders.
-const epochMost = 20
+// maxEpochOps is the maximum number of operations per nonce that the checker handles, since it
+// tries all their orderings.
+const maxEpochOps = 20
 
-// Ordered returns the operations with times that give their order. Events of the owner at one
-// instant keep the order in which they were recorded. A client's operation overlaps every event at
-// the instants of its call and its return. The specification reads the times in the inputs, not
-// these.
+// Ordered returns the operations with timestamps that encode their order. Simultaneous owner events
+// keep their recorded order. A client operation overlaps every event at its call and return
+// instants. The specification reads the times in the inputs, not these.
 func Ordered(ops []porcupine.Operation) []porcupine.Operation {
 	const room = 1 << 10 // how many events one nanosecond can hold
 	ordered := slices.Clone(ops)
@@ -54,12 +52,11 @@ func isInstant(op *porcupine.Operation) bool {
 	return op.Input.(CopyInput).Op.byOwner()
 }
 
-// byOwner reports whether the operation is an event of the owner, which happens at an instant, and
-// not a client's call.
+// byOwner reports whether op is an instantaneous owner event rather than a client call.
 func (op CopyOp) byOwner() bool { return op != OpAck && op != OpExtend && op != OpNack }
 
-// Linearizable reports whether [Copy] allows the history of one copy. ops are the operations that
-// [Ordered] returns. decided is false when a nonce has more operations than the checker judges.
+// Linearizable reports whether [Copy] allows the history of one copy. ops must come from [Ordered].
+// decided is false if a nonce has too many operations to check.
 func Linearizable(ops []porcupine.Operation) (legal, decided bool) {
 	var instants []porcupine.Operation
 	byNonce := map[int64][]porcupine.Operation{}
@@ -69,7 +66,7 @@ func Linearizable(ops []porcupine.Operation) (legal, decided bool) {
 			continue
 		}
 		nonce := op.Input.(CopyInput).Nonce
-		if byNonce[nonce] = append(byNonce[nonce], op); len(byNonce[nonce]) > epochMost {
+		if byNonce[nonce] = append(byNonce[nonce], op); len(byNonce[nonce]) > maxEpochOps {
 			return false, false
 		}
 	}
@@ -113,7 +110,7 @@ func followEpochs(instants []porcupine.Operation, byNonce map[int64][]porcupine.
 			return false
 		}
 	}
-	for nonce, ops := range byNonce { // order-free: each nonce is judged on its own
+	for nonce, ops := range byNonce { // order-free: each nonce is checked independently
 		if !reserved[nonce] && slices.ContainsFunc(ops, func(op porcupine.Operation) bool { return op.Output.(CopyOutput) == OK }) {
 			return false
 		}
@@ -165,8 +162,8 @@ type epoch struct {
 	ops       []porcupine.Operation
 }
 
-// after returns the possible states at the end of the epoch. It tries all orders of the operations
-// of its nonce, each placed within the epoch, or outside it when it changes nothing.
+// after returns the possible states at the end of the epoch. It tries every ordering of the nonce's
+// operations, placing each inside the epoch or, if it has no effect, outside.
 func (e *epoch) after() state {
 	if len(e.ops) == 0 {
 		return state{leases: []held{{e.low}}}
@@ -202,7 +199,7 @@ func (e *epoch) after() state {
 
 // placed is a partial order of the operations of an epoch, with the state that it leads to.
 type placed struct {
-	done      uint64 // bit i: operation i has its place
+	done      uint64 // bit i: operation i has been placed
 	phase     uint8
 	low, high int64
 }
@@ -217,7 +214,7 @@ func (e *epoch) next(done uint64, i int) bool {
 	return true
 }
 
-// put gives operation i each place that it can have, and continues with then.
+// put calls then for each state that placing operation i next can lead to.
 func (e *epoch) put(p placed, i int, then func(placed)) {
 	op := e.ops[i]
 	in, out := op.Input.(CopyInput), op.Output.(CopyOutput)

@@ -5,8 +5,8 @@ import "iter"
 // Ending is how a lease ended.
 type Ending uint8
 
-// The endings. After any of them except NeverLeased, Live and Acked, the next lease of the offset
-// is a redelivery with this cause.
+// After any ending except NeverLeased, Live and Acked, the offset's next lease is a redelivery with
+// that cause.
 const (
 	NeverLeased Ending = iota
 	Live               // still leased: only a crash allows another lease
@@ -18,7 +18,7 @@ const (
 	CrashedAcked  // the message was acked, and a crash undid the ack
 	// the message could not be read; after a crash the offset may be leased and skipped again
 	Skipped
-	Moved // the partition got another owner during the lease
+	Moved // the partition changed owner during the lease
 )
 
 // String implements fmt.Stringer.
@@ -26,24 +26,24 @@ func (e Ending) String() string {
 	return [...]string{"never leased", "live", "expired", "nacked", "given back", "acked", "leased at a crash", "ack undone by a crash", "skipped as corrupt before a crash", "leased at a move"}[e]
 }
 
-// offset is the knowledge of one offset. It is a slice element and not a map entry because
-// partitions hold tens of thousands of offsets and every event reads some of them.
+// offset is what the model knows about one offset. These are kept in a slice rather than a map
+// because partitions hold tens of thousands of offsets and every event reads some.
 type offset struct {
 	returned int64  // true time when the newest accepted ack returned
 	known    bool   // returned is set
 	last     Ending // how the newest lease ended
-	acked    bool   // acked in some life
+	acked    bool   // acked in some process run
 	skipped  bool   // never acked: the message is corrupt or below the retention floor
-	settled  bool   // settled in the current life, above the frontier
+	settled  bool   // settled in the current process run, above the frontier
 }
 
-// offsetsMost is more than any world stores in one partition. A higher offset is an error of the
-// engine; the model remembers nothing about it.
-const offsetsMost = 1 << 24
+// maxOffsets is more than any run stores in one partition. A higher offset is an engine bug, and
+// the model does not track it.
+const maxOffsets = 1 << 24
 
-// at returns the knowledge of an offset, ready to be changed.
+// at returns an offset's state for modification.
 func (p *Partition) at(o int64) *offset {
-	if o < 0 || o >= offsetsMost {
+	if o < 0 || o >= maxOffsets {
 		return new(offset)
 	}
 	if more := o + 1 - int64(len(p.offsets)); more > 0 {
@@ -52,7 +52,7 @@ func (p *Partition) at(o int64) *offset {
 	return &p.offsets[o]
 }
 
-// of returns the knowledge of an offset.
+// of returns an offset's state.
 func (p *Partition) of(o int64) offset {
 	if uint64(o) < uint64(len(p.offsets)) {
 		return p.offsets[o]
@@ -60,7 +60,7 @@ func (p *Partition) of(o int64) offset {
 	return offset{}
 }
 
-// above returns the offsets greater than o, with the knowledge of each.
+// above yields the offsets greater than o and their states.
 func (p *Partition) above(o int64) iter.Seq2[int64, *offset] {
 	return func(yield func(int64, *offset) bool) {
 		for o = max(o+1, 0); o < int64(len(p.offsets)); o++ {
@@ -71,8 +71,8 @@ func (p *Partition) above(o int64) iter.Seq2[int64, *offset] {
 	}
 }
 
-// Returned records that an accepted ack returned to the client. The time windows of the delivery
-// contract start here.
+// Returned records that an accepted ack returned to the client. The delivery contract's time
+// windows start here.
 func (p *Partition) Returned(offset, trueTime int64) {
 	e := p.at(offset)
 	e.returned, e.known = trueTime, true

@@ -6,34 +6,34 @@ import (
 	"time"
 )
 
-// Lease is a lease as the model knows it. Times are the owner's monotonic clock in nanoseconds.
+// Lease is the model's view of a lease. Times are nanoseconds on the owner's monotonic clock.
 type Lease struct {
 	Nonce  int64
 	Expiry int64
 }
 
-// Partition is the model of one partition of one node, across the restarts of the node. The methods
-// that take an event (Ack, Extend, Crash …) return a [Violation] when the event was not allowed.
+// Partition models one partition on one node, across restarts. Methods that record an event (Ack,
+// Extend, …) return a [Violation] if the event was not allowed.
 type Partition struct {
 	Visibility time.Duration
 
 	HW        int64 // the highest high watermark ever announced (exclusive)
-	open      bool  // the current life has a lease table
+	open      bool  // the current process has a lease table
 	committed int64 // frontier of the lease table
 	settled   int   // how many offsets are above the frontier
-	// offsets above the frontier that were skipped as corrupt in the current life; they count
-	// towards no cap and are not stored
+	// offsets above the frontier that the current process skipped as corrupt; they count towards no
+	// cap and are not stored
 	skips  map[int64]bool
 	leases map[int64]Lease
 	// every offset above the frontier and below this one is leased or settled
 	low     int64
-	offsets []offset       // the knowledge of each offset; use at and of
+	offsets []offset       // per-offset state; use at and of
 	nonces  map[int64]bool // every nonce ever used
 
-	// the snapshot that the committer took last, without the offsets that did not fit into its slot
+	// the committer's latest snapshot, minus the offsets that did not fit its slot
 	taken   *Snapshot
 	cut     bool      // some offsets did not fit
-	whole   *Snapshot // the newest snapshot that was written in full, or read, in this life
+	whole   *Snapshot // the newest snapshot that the current process read or wrote in full
 	Cached  *Snapshot // the newest snapshot known to be in the page cache
 	Durable *Snapshot // the newest snapshot known to be on the disk
 	exact   *Snapshot // after a graceful stop: the snapshot that the next start must find
@@ -51,7 +51,7 @@ func NewPartition(visibility time.Duration) *Partition {
 // Committed returns the frontier, and whether the partition has a lease table now.
 func (p *Partition) Committed() (int64, bool) { return p.committed, p.open }
 
-// IsSettled reports whether the offset is settled in the current life.
+// IsSettled reports whether the offset is settled in the current process.
 func (p *Partition) IsSettled(offset int64) bool {
 	return offset <= p.committed || p.of(offset).settled || p.skips[offset]
 }
@@ -62,7 +62,8 @@ func (p *Partition) Lease(offset int64) (Lease, bool) {
 	return l, ok
 }
 
-// Skips returns the number of offsets above the frontier that were skipped as corrupt in this life.
+// Skips returns the number of offsets above the frontier that the current process skipped as
+// corrupt.
 func (p *Partition) Skips() int { return len(p.skips) }
 
 // Leases returns the number of leases that have not ended.
@@ -70,7 +71,7 @@ func (p *Partition) Leases() int { return len(p.leases) }
 
 // Advance records that the high watermark is now hw.
 func (p *Partition) Advance(hw int64) error {
-	// INV-04 holds after a power loss too: no offset below the high watermark is used again (Q-48)
+	// INV-04 holds across a power loss too: no offset below the high watermark is reused (Q-48).
 	if hw < p.HW {
 		return Violate("INV-04", "high watermark went from %d back to %d", p.HW, hw)
 	}
@@ -103,8 +104,8 @@ func (p *Partition) Reserve(offset int64, l Lease, now, low, hw int64, maxInFlig
 	return p.ReserveUnseen(offset, l, now, maxInFlight, maxAhead)
 }
 
-// ReserveUnseen is Reserve without the check against the retained range. It serves leases whose
-// offset was not chosen from this partition's log.
+// ReserveUnseen is like Reserve but skips the retained-range check, for leases whose offset was not
+// chosen from this partition's log.
 func (p *Partition) ReserveUnseen(offset int64, l Lease, now int64, maxInFlight, maxAhead int) (Ending, error) {
 	if !p.open {
 		return 0, Violate("INV-05", "offset %d leased without a lease table", offset)
@@ -212,7 +213,7 @@ func (p *Partition) Extend(offset, nonce, expiry, now int64) error {
 	return nil
 }
 
-// End records that a lease was given up, by a nack or by the owner.
+// End records that a lease was nacked, or released by the owner.
 func (p *Partition) End(offset, nonce, now int64, how Ending) error {
 	if how == Nacked {
 		if err := p.holds("nack", offset, nonce, now); err != nil {
@@ -241,7 +242,7 @@ func (p *Partition) Expire(count int, now int64) error {
 	return nil
 }
 
-// Refuse records an ack, extend or nack that the engine answered with "gone".
+// Refuse records an ack, extend or nack that the engine rejected as "gone".
 func (p *Partition) Refuse(offset, nonce, now int64) error {
 	if l, ok := p.leases[offset]; ok && l.Nonce == nonce && now < l.Expiry {
 		return Violate("INV-06", "a handle of offset %d was refused at %d, its lease lives until %d", offset, now, l.Expiry)
@@ -275,7 +276,7 @@ func (p *Partition) Reservable(maxInFlight, maxAhead int) (int64, bool) {
 	return hole, hole < p.HW && (p.settled < maxAhead || hole == p.committed+1)
 }
 
-// Available returns how many offsets the engine could lease one after the other.
+// Available returns how many offsets the engine could lease in succession.
 func (p *Partition) Available(maxInFlight, maxAhead int) int {
 	if _, ok := p.Reservable(maxInFlight, maxAhead); !ok {
 		return 0
@@ -285,4 +286,74 @@ func (p *Partition) Available(maxInFlight, maxAhead int) int {
 	}
 	free := int(p.HW-p.committed-1) - p.settled - len(p.skips) - len(p.leases)
 	return min(free, maxInFlight-len(p.leases))
+}
+
+// AheadOffsets returns the offsets that are settled above the frontier, sorted.
+func (p *Partition) AheadOffsets() []int64 {
+	list := make([]int64, 0, p.settled)
+	for o, e := range p.above(p.committed) {
+		if e.settled {
+			list = append(list, o)
+		}
+	}
+	return list
+}
+
+// Leased returns the offsets that are leased, sorted.
+func (p *Partition) Leased() []int64 { return slices.Sorted(maps.Keys(p.leases)) }
+
+// Dropped is a lease ended by a frontier jump.
+type Dropped struct {
+	Offset int64
+	Nonce  int64
+}
+
+// Jump records that the frontier moved from `from` to oldest-1 because retention removed everything
+// below oldest. It returns the leases that this ended (INF-32, INF-33).
+func (p *Partition) Jump(from, oldest int64) ([]Dropped, error) {
+	switch {
+	case !p.open:
+		return nil, Violate("INV-29", "the frontier jumped without a lease table")
+	case from != p.committed:
+		return nil, Violate("INV-29", "the frontier jumped from %d, it was %d", from, p.committed)
+	case oldest-1 <= from || oldest > p.HW:
+		return nil, Violate("INV-29", "the frontier jumped from %d to %d, the high watermark is %d", from, oldest-1, p.HW)
+	}
+	for o := from + 1; o < oldest; o++ {
+		if !p.IsSettled(o) {
+			p.at(o).skipped = true
+		}
+		p.pass(o)
+	}
+	var dropped []Dropped
+	for _, o := range slices.Sorted(maps.Keys(p.leases)) {
+		if o < oldest {
+			dropped = append(dropped, Dropped{o, p.leases[o].Nonce})
+			delete(p.leases, o)
+			p.at(o).last = GivenBack
+		}
+	}
+	p.committed = oldest - 1
+	p.advance()
+	return dropped, nil
+}
+
+// Successor returns the model of the partition at its next owner, which has the records below hw.
+// Leases do not move. If whole is set, the successor must have every ack that the old owner has.
+func (p *Partition) Heir(hw int64, whole bool) *Partition {
+	next := NewPartition(p.Visibility)
+	next.HW, next.offsets = hw, slices.Clone(p.offsets[:min(hw, int64(len(p.offsets)))])
+	for _, e := range next.above(-1) {
+		if e.known = false; e.last == Live {
+			e.last = Moved
+		}
+	}
+	switch {
+	case whole && p.open:
+		next.Cached = p.Stopping()
+	case whole:
+		next.Cached = p.Cached
+	}
+	next.Durable = next.Cached
+	return next
 }

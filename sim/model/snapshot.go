@@ -2,11 +2,11 @@ package model
 
 import "slices"
 
-// Snapshot is the settled offsets of a partition at one moment, on their way to the disk.
+// Snapshot is a partition's settled offsets at one instant, as the committer persists them.
 type Snapshot struct {
 	Committed int64
 	Ahead     []int64 // offsets settled above Committed, sorted
-	At        int64   // true time of the moment
+	At        int64   // true time at which it was taken
 }
 
 // Settled reports whether the offset is settled in the snapshot.
@@ -18,10 +18,10 @@ func (s *Snapshot) Settled(offset int64) bool {
 	return found
 }
 
-// OpenTable records that the engine made a new lease table from the snapshot s.
+// OpenTable records that the engine created a lease table from s.
 func (p *Partition) OpenTable(s *Snapshot) error {
 	if p.open {
-		return Violate("INV-07", "a second lease table was opened in one life of the process")
+		return Violate("INV-07", "a second lease table was opened without a restart")
 	}
 	if s.Committed >= p.HW {
 		return Violate("INV-11", "recovered frontier %d, high watermark %d", s.Committed, p.HW)
@@ -50,8 +50,8 @@ func (p *Partition) forgetSettled() {
 	p.settled = 0
 }
 
-// onlySettled checks that the recovered frontier passes no message without an ack: every recovered
-// offset was settled in some life (INV-11, COM-18).
+// onlySettled checks that recovery skips no unacked message: every recovered offset was settled
+// before some restart (INV-11, COM-18).
 func (p *Partition) onlySettled(s *Snapshot) error {
 	for o := int64(0); o <= s.Committed; o++ {
 		if e := p.of(o); !e.acked && !e.skipped {
@@ -75,7 +75,7 @@ func (p *Partition) keepsSnapshot(s *Snapshot) error {
 		invariant, floor = "INV-10", p.exact
 	}
 	if o, lost := p.Missing(floor, s); lost {
-		return Violate(invariant, "offset %d was settled in the state that a write had brought to safety (frontier %d), the recovered frontier is %d", o, floor.Committed, s.Committed)
+		return Violate(invariant, "offset %d was settled in the persisted state (frontier %d), but the recovered frontier is %d", o, floor.Committed, s.Committed)
 	}
 	return nil
 }
@@ -117,8 +117,8 @@ func (p *Partition) Undone(s *Snapshot) map[int64]int64 {
 	return undone
 }
 
-// Truncate records that only the lowest n offsets above the frontier were stored from the last
-// snapshot. The other acks are not safe, however old they are (INV-13).
+// Truncate records that only the lowest n acked-ahead offsets of the last snapshot were stored. The
+// other acks may be lost, however old they are (INV-13).
 func (p *Partition) Truncate(n int) {
 	for _, o := range p.taken.Ahead[n:] {
 		p.at(o).known = false
@@ -139,7 +139,7 @@ func (p *Partition) Take(s *Snapshot) error {
 	return nil
 }
 
-// Taken returns the snapshot taken last.
+// Taken returns the most recent snapshot.
 func (p *Partition) Taken() *Snapshot { return p.taken }
 
 // WroteWindow records that the last snapshot is in the page cache.
@@ -153,18 +153,18 @@ func (p *Partition) WroteWindow() {
 	}
 }
 
-// IsWritten reports whether the files hold every settled offset of the current life.
+// IsWritten reports whether the files hold every offset that the current process has settled.
 func (p *Partition) IsWritten() bool {
-	// Comparing counts is enough: neither of them ever falls.
+	// Comparing counts is enough, because neither ever decreases.
 	return p.open && p.whole != nil && p.whole.Committed == p.committed && len(p.whole.Ahead) == p.settled
 }
 
 // WroteOut records the success of a sync that began after the end of the newest window write.
 func (p *Partition) WroteOut() { p.Durable = p.Cached }
 
-// Crash records the death of the process. With power the page cache is lost too.
+// Crash records a process crash or, if power is set, a power loss, which also loses the page cache.
 func (p *Partition) Crash(power bool) {
-	p.endLife()
+	p.endProcess()
 	if power {
 		p.Cached = p.Durable
 	}
@@ -178,7 +178,7 @@ func (p *Partition) Stop() {
 		p.exact = p.Stopping()
 		p.Cached, p.Durable = p.exact, p.exact
 	}
-	p.endLife()
+	p.endProcess()
 }
 
 // Stopping returns the snapshot that a graceful stop at this instant must leave on the disk.
@@ -190,7 +190,7 @@ func (p *Partition) Stopping() *Snapshot {
 	return s
 }
 
-func (p *Partition) endLife() {
+func (p *Partition) endProcess() {
 	for o := range p.leases { // order-free: each offset is independent
 		p.at(o).last = CrashedLeased
 	}
@@ -199,19 +199,19 @@ func (p *Partition) endLife() {
 	p.taken, p.cut, p.whole = nil, false, nil
 }
 
-// Drop records that the partition is gone for good.
+// Drop records that the partition was permanently removed.
 func (p *Partition) Drop() {
-	p.endLife()
+	p.endProcess()
 	p.exact = nil
 }
 
-// Idle records that the engine closed the partition because nobody used it. The files must hold its
-// whole state, because the next lease table is made from them.
+// Idle records that the engine closed an idle partition. The files must hold its entire state,
+// because the next lease table is built from them.
 func (p *Partition) Idle() error {
 	if len(p.leases) > 0 {
 		return Violate("INV-07", "a lease table was closed with %d leases", len(p.leases))
 	}
-	if len(p.skips) > 0 { // the files do not hold them: the next life skips them again
+	if len(p.skips) > 0 { // they are not persisted, so the next table would skip them again
 		return Violate("INV-07", "a lease table was closed with %d skipped offsets above its frontier", len(p.skips))
 	}
 	if !p.IsWritten() {

@@ -17,7 +17,7 @@ const (
 	TopicPurge
 )
 
-// TopicOutput is the answer that the client got.
+// TopicOutput is the response that the client received.
 type TopicOutput struct {
 	Result TopicResult
 	ID     string // of a successful create, get or purge
@@ -31,27 +31,28 @@ const (
 	TopicDone TopicResult = iota
 	// a create found the name taken; the other operations found no such topic
 	TopicRefused
-	// no answer: the operation took effect or not, before its end, which a crash of the node bounds
+	// no response: the operation may or may not have taken effect, at the latest by the node's next
+	// crash
 	TopicUnknown
 )
 
 // TopicInput is an operation.
 type TopicInput struct {
 	Op TopicOp
-	// Fresh is set for a get whose incarnation no create or purge was answered with. Such an
-	// incarnation can only come from an operation without an answer.
+	// Fresh is set for a get that returned an incarnation which no create or purge returned. Such
+	// an incarnation can only come from an operation that got no response.
 	Fresh bool
 }
 
-// topicState is the incarnation that a name leads to.
+// topicState is the incarnation that a name refers to.
 type topicState struct {
 	exists bool
-	// empty for an incarnation made by a create or purge without an answer, until somebody sees it
+	// empty until first observed, if the create or purge got no response
 	id string
 }
 
-// Topic is the sequential specification of one topic name. Every answered operation is durable. A
-// crash therefore changes nothing, except that it ends the operations in progress.
+// Topic is the sequential specification of one topic name. Every acknowledged operation is durable,
+// so a crash changes nothing except to end the operations in progress.
 //
 //	create(id)  absent → id              refused: exists
 //	get(id)     exists, as id            refused: absent
@@ -102,7 +103,7 @@ func (s topicState) after(in TopicInput, out TopicOutput) (to topicState, ok boo
 
 func describeTopic(in TopicInput, out TopicOutput) string {
 	op := [...]string{"create", "get", "delete", "purge"}[in.Op]
-	result := [...]string{"done", "refused", "no answer"}[out.Result]
+	result := [...]string{"done", "refused", "no response"}[out.Result]
 	if out.ID != "" {
 		result += " " + out.ID
 	}
@@ -112,17 +113,17 @@ func describeTopic(in TopicInput, out TopicOutput) string {
 // TopicHistory collects the operations of clients on one topic name.
 type TopicHistory struct {
 	ops      []porcupine.Operation
-	answered map[string]bool // ids of creates and purges
+	returned map[string]bool // IDs returned by creates and purges
 }
 
-// topicNever is later than the end of every world.
+// topicNever is later than the end of any run.
 const topicNever = int64(1) << 61
 
-// Add records an operation. For an operation without an answer, ret is the time by which it has
-// certainly ended, or 0 when that is unknown.
+// Add records an operation. If it got no response, ret is a time by which it has certainly ended,
+// or 0 if unknown.
 func (h *TopicHistory) Add(client int, op TopicOp, out TopicOutput, call, ret int64) {
-	if h.answered == nil {
-		h.answered = map[string]bool{}
+	if h.returned == nil {
+		h.returned = map[string]bool{}
 	}
 	if out.Result == TopicUnknown {
 		out.ID = ""
@@ -131,13 +132,13 @@ func (h *TopicHistory) Add(client int, op TopicOp, out TopicOutput, call, ret in
 		}
 	}
 	if op == TopicCreate || op == TopicPurge {
-		h.answered[out.ID] = true
+		h.returned[out.ID] = true
 	}
 	h.ops = append(h.ops, porcupine.Operation{ClientId: client, Input: TopicInput{Op: op}, Call: call, Output: out, Return: ret})
 }
 
-// Crash records that the node died at now. An operation in progress took effect by then, or never
-// will.
+// Crash records that the node crashed at now. Any operation in progress has taken effect by then or
+// never will.
 func (h *TopicHistory) Crash(now int64) {
 	for i := range h.ops {
 		if h.ops[i].Return == topicNever {
@@ -150,13 +151,13 @@ func (h *TopicHistory) Crash(now int64) {
 func (h *TopicHistory) Operations() []porcupine.Operation {
 	for i := range h.ops {
 		in := h.ops[i].Input.(TopicInput)
-		in.Fresh = in.Op == TopicGet && !h.answered[h.ops[i].Output.(TopicOutput).ID]
+		in.Fresh = in.Op == TopicGet && !h.returned[h.ops[i].Output.(TopicOutput).ID]
 		h.ops[i].Input = in
 	}
 	return h.ops
 }
 
-// String lists the history, in the order of the calls' ends.
+// String lists the history in order of completion.
 func (h *TopicHistory) String() string {
 	text := ""
 	for _, op := range h.ops {

@@ -6,7 +6,7 @@ import (
 	"narad/sim/disk"
 )
 
-// Crash is the way in which a life ends.
+// Crash is how a session ends.
 type Crash string
 
 // The kinds of crashes.
@@ -16,20 +16,20 @@ const (
 	Graceful  Crash = "graceful stop"
 )
 
-// Cut is the state of a life at one instant: the recorded disk, and the facts.
+// Cut is a snapshot of a session: the recorded disk and the facts.
 type Cut struct {
 	disk  *disk.Disk
 	facts *Facts
 }
 
-// Image is the disk after a crash, with the facts of that instant.
+// Image is the disk after a crash, with the facts as of the crash.
 type Image struct {
 	disk  *disk.Disk
 	Crash Crash
 	Facts *Facts
 }
 
-// withAttemptsOf returns the promises of f together with the attempts of a later instant.
+// withAttemptsOf returns f's guarantees combined with the attempts known at a later instant.
 func (f *Facts) withAttemptsOf(later *Facts) *Facts {
 	for _, m := range later.Messages[len(f.Messages):] {
 		m.Accepted = false
@@ -48,11 +48,11 @@ func (f *Facts) withAttemptsOf(later *Facts) *Facts {
 	return f
 }
 
-// Outcomes returns how many outcomes a power loss at this instant has, or math.MaxUint64 when there
-// are more.
+// Outcomes returns the number of possible outcomes of a power loss at the cut, or math.MaxUint64 if
+// there are too many to count.
 func (c *Cut) Outcomes() uint64 { return c.disk.CrashCount() }
 
-// Kill returns the image after the death of the process.
+// Kill returns the image left by a process crash.
 func (c *Cut) Kill() *Image { return c.image(c.disk.Clone(), Killed) }
 
 // Stopped returns the image after a graceful stop.
@@ -61,7 +61,7 @@ func (c *Cut) Stopped() *Image { return c.image(c.disk.Clone(), Graceful) }
 // Least returns the image after a power loss that loses all unsynced data.
 func (c *Cut) Least() *Image { return c.image(c.disk.Durable(), PowerLoss) }
 
-// Draw returns one random image of a power loss.
+// Draw returns a random power-loss image.
 func (c *Cut) Draw(choose disk.Chooser) *Image {
 	d := c.disk.Clone()
 	d.PowerLoss(choose)

@@ -11,11 +11,10 @@ import (
 	"narad/sim/disk"
 )
 
-// fileMax bounds the size of a file in an image, in bytes.
-const fileMax = 1 << 30
+// maxFileSize limits the size of a file in an image, in bytes.
+const maxFileSize = 1 << 30
 
-// Materialise writes the data directory of the disk d into the real directory dir, which must be
-// empty or missing.
+// Materialise writes d's data directory to the real directory dir, which must be empty or missing.
 func Materialise(d *disk.Disk, dir string) error {
 	if err := emptyDir(dir); err != nil {
 		return err
@@ -69,7 +68,7 @@ func copyDir(from vfs.Dir, to string) error {
 	for _, entry := range entries {
 		path := filepath.Join(to, entry.Name)
 		if !entry.Dir {
-			content, err := vfs.ReadFile(from, entry.Name, fileMax)
+			content, err := vfs.ReadFile(from, entry.Name, maxFileSize)
 			if err == nil {
 				err = os.WriteFile(path, content, vfs.FileMode)
 			}

@@ -11,23 +11,23 @@ import (
 	"narad/sim/model"
 )
 
-// Facts are the knowledge at one instant: about messages, by number, and about partitions, by name.
-// They are stored beside an image that fails, so that the image can be judged again.
+// Facts are what is known at one instant about messages (by number) and partitions (by name). They
+// are saved next to a failing image so that it can be checked again.
 type Facts struct {
-	// number of partitions of each topic whose creation was answered
+	// partition count of each topic whose creation was acknowledged
 	Topics   map[string]int   `json:"topics"`
 	Messages []Message        `json:"messages"`
 	Parts    map[string]*Part `json:"partitions"` // by topic/partition
 
-	At       time.Duration `json:"at"` // time of the cut since the start of the life
+	At       time.Duration `json:"at"` // time of the cut since the session started
 	Interval time.Duration `json:"interval"`
-	Longest  time.Duration `json:"longest"` // the longest tick or writeout of the life
-	// the longest delay by which a sleeping goroutine of the life was woken too late
+	Longest  time.Duration `json:"longest"` // the session's longest tick or writeout
+	// the session's worst timer latency
 	Late  time.Duration `json:"late"`
-	Ticks *Ticks        `json:"ticks"` // nil: no tick has ended in this life
+	Ticks *Ticks        `json:"ticks"` // nil until a tick has completed
 }
 
-// Ticks are the times of the committer's last tick without a failure, since the start of the life.
+// Ticks holds the times of the committer's last successful tick, relative to the session's start.
 type Ticks struct {
 	Began time.Duration `json:"began"`
 	Ended time.Duration `json:"ended"`
@@ -41,16 +41,16 @@ type Message struct {
 	AckTried bool   `json:"ack_tried,omitempty"` // a client tried to ack some copy of it
 }
 
-// Part is the knowledge about a partition, by offset.
+// Part holds the facts about a partition, by offset.
 type Part struct {
 	Copies   map[int64]int  `json:"copies"`    // the delivered messages
-	AckTried map[int64]bool `json:"ack_tried"` // in any life
-	// in this life: the time at which the ack had returned
+	AckTried map[int64]bool `json:"ack_tried"` // in any session
+	// when each ack of this session returned
 	Acked map[int64]time.Duration `json:"acked"`
 	// the highest confirmed offset plus one
 	Next    int64          `json:"next"`
-	Written inflight.State `json:"written"` // the state that the page cache certainly holds
-	Durable inflight.State `json:"durable"` // the state that the disk certainly holds
+	Written inflight.State `json:"written"` // known to be in the page cache
+	Durable inflight.State `json:"durable"` // known to be on disk
 
 	taken inflight.State // the state that the committer read last
 }
@@ -59,7 +59,7 @@ func newFacts() *Facts { return &Facts{Topics: map[string]int{}, Parts: map[stri
 
 func partName(topic string, partition int32) string { return fmt.Sprintf("%s/%d", topic, partition) }
 
-// part returns the facts of a partition, and adds them when they are missing.
+// part returns a partition's facts, creating them if necessary.
 func (f *Facts) part(k engine.Key) *Part {
 	name := partName(k.Topic, k.Partition)
 	p := f.Parts[name]
@@ -83,7 +83,7 @@ func (f *Facts) clone() *Facts {
 	return &c
 }
 
-// after returns the facts at the start of the next life.
+// after returns the facts at the start of the next session.
 func (f *Facts) after(c Crash) *Facts {
 	next := f.clone()
 	for _, p := range next.Parts {

@@ -7,8 +7,8 @@ import (
 	"path/filepath"
 )
 
-// Failure is a violation that an image showed. Dir contains the image as the crash left it, in
-// "image", and its facts, in "facts.json".
+// Failure is a violation found in an image. Dir holds the image as the crash left it, in "image",
+// and its facts, in "facts.json".
 type Failure struct {
 	Dir string
 	Err error
@@ -25,32 +25,32 @@ const (
 	factsFile = "facts.json"
 )
 
-// kept is the content of the facts file beside a failed image.
-type kept struct {
+// savedFacts is the content of the facts file next to a failing image.
+type savedFacts struct {
 	Crash Crash  `json:"crash"`
 	Error string `json:"error"`
 	Facts *Facts `json:"facts"`
 }
 
-// keep writes an image and its facts into dir.
-func (i *Image) keep(dir string, cause error) error {
+// save writes an image and its facts to dir.
+func (i *Image) save(dir string, cause error) error {
 	if err := Materialise(i.disk, filepath.Join(dir, imageDir)); err != nil {
 		return err
 	}
-	text, err := json.Marshal(kept{i.Crash, cause.Error(), i.Facts})
+	text, err := json.Marshal(savedFacts{i.Crash, cause.Error(), i.Facts})
 	if err == nil {
 		err = os.WriteFile(filepath.Join(dir, factsFile), text, 0o600)
 	}
 	return err
 }
 
-// Again judges a kept image again. It works on a copy.
+// Recheck checks a copy of the image saved in a [Failure]'s directory.
 func Again(dir string) (Verdict, error) {
 	text, err := os.ReadFile(filepath.Join(dir, factsFile))
 	if err != nil {
 		return Verdict{}, fmt.Errorf("realfs: %w", err)
 	}
-	k := kept{Facts: newFacts()}
+	k := savedFacts{Facts: newFacts()}
 	if err := json.Unmarshal(text, &k); err != nil {
 		return Verdict{}, fmt.Errorf("realfs: %s: %w", factsFile, err)
 	}

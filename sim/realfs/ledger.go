@@ -14,18 +14,18 @@ import (
 	"narad/internal/dispatch"
 )
 
-// Ledger records the facts during a life. It records an attempt before the client makes it, and an
-// answer after the client got it. At any instant it therefore contains every attempt, and no
-// promise that was not made.
+// Ledger records the facts during a session. An attempt is recorded before the client makes it and
+// a response after the client receives it, so at any instant the ledger contains every attempt and
+// only guarantees that were actually given.
 type Ledger struct {
 	world *env.Env // the engine's clock
 	began env.Instant
-	power bool // the state at the start of the life is durable
+	power bool // the session's initial state is durable
 
-	mu    sync.Mutex // guards the fields below; no I/O and no waiting while it is held
-	facts *Facts
-	wrong error         // the first event that an engine on a healthy disk must not report
-	nap   time.Duration // the start of the sleeper's current sleep
+	mu         sync.Mutex // guards the fields below; no I/O and no waiting while it is held
+	facts      *Facts
+	wrong      error         // the first event that an engine on a healthy disk must not report
+	probeStart time.Duration // when the latency probe's current sleep began
 }
 
 func newLedger(f *Facts, power bool) *Ledger {
@@ -35,15 +35,15 @@ func newLedger(f *Facts, power bool) *Ledger {
 
 func (l *Ledger) clock() time.Duration { return l.world.Now().Sub(l.began) }
 
-// napLasts is the intended length of each sleep of the goroutine that measures delays.
-const napLasts = 5 * time.Millisecond
+// probeInterval is how long the timer-latency probe asks to sleep.
+const probeInterval = 5 * time.Millisecond
 
-// slept records by how much the sleeper is or was woken too late. again starts a new sleep.
+// slept records how late the probe is, or was, woken. If again is set, a new sleep begins.
 func (l *Ledger) slept(again bool) {
 	now := l.clock()
-	l.facts.Late = max(l.facts.Late, now-l.nap-napLasts)
+	l.facts.Late = max(l.facts.Late, now-l.probeStart-probeInterval)
 	if again {
-		l.nap = now
+		l.probeStart = now
 	}
 }
 
@@ -51,7 +51,7 @@ func (l *Ledger) slept(again bool) {
 func (l *Ledger) snapshot() *Facts {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.slept(false) // the sleeper may be late at this very instant
+	l.slept(false) // the probe may be overdue right now
 	f := l.facts.clone()
 	f.At = l.clock()
 	return f
@@ -100,11 +100,11 @@ func (l *Ledger) delivered(d *engine.Delivery) (id int, err error) {
 	return id, err
 }
 
-// holds records that an offset holds a message. An offset must hold the same message for ever.
+// holds records that an offset holds a message, which must never change.
 func (f *Facts) holds(d *engine.Delivery, id int) error {
 	p := f.part(engine.Key{Topic: d.Topic, Partition: d.Partition})
 	if before, known := p.Copies[d.Offset]; known && before != id {
-		return violate("INV-04", "%s/%d offset %d held message %d and holds message %d", d.Topic, d.Partition, d.Offset, before, id)
+		return violate("INV-04", "%s/%d offset %d held message %d but now holds message %d", d.Topic, d.Partition, d.Offset, before, id)
 	}
 	p.Copies[d.Offset] = id
 	return nil
@@ -117,7 +117,7 @@ func (l *Ledger) ackTried(t Lease) {
 	})
 }
 
-// acked records an accepted ack after its return.
+// acked records an accepted ack after it has returned.
 func (l *Ledger) acked(t Lease) {
 	l.do(func(f *Facts) { f.part(t.key()).Acked[t.Handle.Offset] = l.clock() })
 }
@@ -137,8 +137,8 @@ func (l *Ledger) stopped() {
 	})
 }
 
-// hear is the listener of the engine.
-func (l *Ledger) hear(v engine.Event) {
+// onEvent is the engine's listener.
+func (l *Ledger) onEvent(v engine.Event) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.wrong == nil {
@@ -160,11 +160,11 @@ func (l *Ledger) hear(v engine.Event) {
 	case event.ConsumerSnapshot:
 		l.facts.part(v.Key).taken = inflight.State{Committed: v.State.Committed, Ahead: slices.Clone(v.State.Ahead)}
 	case event.Consumer:
-		l.hearCommitter(v.Event)
+		l.onCommitterEvent(v.Event)
 	}
 }
 
-func (l *Ledger) hearCommitter(v committer.Event) {
+func (l *Ledger) onCommitterEvent(v committer.Event) {
 	part := func(k base.Key) *Part {
 		return l.facts.part(k)
 	}
@@ -201,13 +201,13 @@ func unhealthy(v engine.Event) error {
 	case event.FrontierJumped:
 		return violate("INV-29", "%v: the frontier jumped from %d to %d without retention", v.Key, v.From, v.Oldest)
 	case dispatch.RecordDiscarded:
-		return violate("INV-02", "record %d of the ingress log was discarded", v.Seq)
+		return violate("INV-02", "WAL record %d was discarded", v.Seq)
 	case dispatch.RecordHeld:
-		return violate("INV-02", "record %d of the ingress log fits no topic: %v", v.Seq, v.Err)
+		return violate("INV-02", "WAL record %d matches no topic: %v", v.Seq, v.Err)
 	case dispatch.DispatchFailed:
 		return violate("INV-02", "%v: %d records were not committed: %v", v.Key, v.Records, v.Err)
 	case event.CleanMarkIgnored:
-		return violate("INV-10", "the mark of a graceful stop is damaged: %v", v.Err)
+		return violate("INV-10", "the clean-shutdown marker is corrupt: %v", v.Err)
 	}
 	return nil
 }

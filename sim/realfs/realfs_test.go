@@ -78,23 +78,23 @@ type noSyncFile struct{ vfs.File }
 
 func (noSyncFile) Sync() error { return nil }
 
-// A forgotten sync is found. The failing image is kept, and fails again.
+// A missing sync is detected. The failing image is saved and fails again when rechecked.
 func TestPlanted(t *testing.T) {
 	for name, c := range map[string]struct {
 		forget func(name string) bool
 		want   string
 	}{
-		"ingress log":   {func(name string) bool { return strings.HasSuffix(name, ".wal") }, "INV-02 INV-11"},
+		"WAL":           {func(name string) bool { return strings.HasSuffix(name, ".wal") }, "INV-02 INV-11"},
 		"directories":   {func(name string) bool { return name == "." }, "INV-02 INV-04 INV-09 INV-11"},
 		"partition log": {func(name string) bool { return strings.HasSuffix(name, ".log") }, "INV-02 INV-04 INV-11"},
 		"acks":          {func(name string) bool { return name == "consumer.ahead" }, "INV-09"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			spoil := func(files vfs.FS) vfs.FS { return noSync{files, c.forget} }
+			wrap := func(files vfs.FS) vfs.FS { return noSync{files, c.forget} }
 			var counts Counts
 			var failure *Failure
 			for seed := uint64(1); seed < 20; seed++ {
-				err := Round(Config{Dir: t.TempDir(), Seed: seed, Lives: 1, Run: 300 * time.Millisecond, Cuts: 12, Draws: 4, Enumerate: 1, spoil: spoil}, &counts)
+				err := Round(Config{Dir: t.TempDir(), Seed: seed, Lives: 1, Run: 300 * time.Millisecond, Cuts: 12, Draws: 4, Enumerate: 1, wrapFS: wrap}, &counts)
 				if errors.As(err, &failure) {
 					break
 				}
@@ -104,7 +104,7 @@ func TestPlanted(t *testing.T) {
 			var violation *model.Violation
 			require.ErrorAs(t, failure, &violation)
 			require.Contains(t, c.want, violation.Invariant, failure)
-			for range 2 { // judging does not change the kept image
+			for range 2 { // checking does not modify the saved image
 				_, err := Again(failure.Dir)
 				require.ErrorAs(t, err, &violation)
 				require.Contains(t, c.want, violation.Invariant, err)
@@ -113,7 +113,7 @@ func TestPlanted(t *testing.T) {
 	}
 }
 
-// stopped is a life with few messages and a graceful end. Three are delivered, two of them acked,
+// stopped is a short session that stops gracefully. Three are delivered, two of them acked,
 // and one is never delivered.
 func stopped(t *testing.T) *Image {
 	t.Helper()
@@ -159,7 +159,7 @@ func TestJudge(t *testing.T) {
 		"an offset is settled and was not":  {"INV-11", func(_ *Facts, p *Part) { delete(p.AckTried, 2) }},
 		"an ack older than the window is lost": {"INV-09", func(f *Facts, p *Part) {
 			f.At, f.Ticks = time.Hour, &Ticks{time.Hour, time.Hour}
-			p.Acked[1] = time.Hour - f.Interval - 100*time.Millisecond - 2*f.Longest - 3*f.Late - napLasts - 1
+			p.Acked[1] = time.Hour - f.Interval - 100*time.Millisecond - 2*f.Longest - 3*f.Late - probeInterval - 1
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -14,21 +14,20 @@ import (
 	"narad/sim/disk"
 )
 
-// Config sets the amount of work. A zero field means its default.
+// Config configures a [Round]. Zero fields take their defaults.
 type Config struct {
-	Dir string // parent of the directories that a round makes; it must exist
-	// of the clients, the cuts and the outcomes of crashes; goroutines and real disks are not
-	// controlled
+	Dir string // parent of the round's directories; must exist
+	// seeds the clients, cuts and crash outcomes, but not goroutine scheduling or real disks
 	Seed        uint64
 	Personality disk.Personality
-	Lives       int           // lives of a round, each from an image of the one before; default 2
-	Run         time.Duration // duration of a life's traffic; default 400 ms
-	Cuts        int           // cuts of a life, at random changes; default 5
-	Draws       int           // images of a power loss for each cut; default 5
-	// a cut with at most this many outcomes is judged in full; default 16
+	Lives       int           // sessions per round, each starting from an image of the previous one; default 2
+	Run         time.Duration // duration of a session's traffic; default 400 ms
+	Cuts        int           // cuts per session, at random changes; default 5
+	Draws       int           // power-loss images per cut; default 5
+	// a cut with at most this many outcomes is checked exhaustively; default 16
 	Enumerate int
 
-	spoil func(vfs.FS) vfs.FS // for tests: plants a bug between the engine and its files
+	wrapFS func(vfs.FS) vfs.FS // for tests: injects a bug between the engine and its files
 }
 
 func (c Config) withDefaults() Config {
@@ -37,19 +36,19 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// Counts sums up the results of rounds.
+// Counts accumulates the results of rounds.
 type Counts struct {
 	Rounds, Lives, Cuts, Changes    int
 	Messages, Accepted, Acks        int
 	Images, Killed, Power, Graceful int
-	Enumerated                      int // cuts of which every image was judged
+	Enumerated                      int // cuts checked exhaustively
 	Delivered, Settled, Back        int
 	// ages of the oldest acks that a kill, or a power loss, undid
 	OldestKilled, OldestPower time.Duration
 }
 
-// Round runs one engine through its lives and judges images of their crashes. When an image
-// violates a rule, the error is a *Failure.
+// Round runs an engine through several sessions and checks their crash images. If an image violates
+// an invariant, the error is a *Failure.
 func Round(c Config, counts *Counts) error {
 	r := round{config: c.withDefaults(), counts: counts, rng: rand.New(rand.NewPCG(c.Seed, 17))}
 	var err error
@@ -57,10 +56,10 @@ func Round(c Config, counts *Counts) error {
 		return fmt.Errorf("realfs: %w", err)
 	}
 	counts.Rounds++
-	r.shape = drawShape(r.rng)
+	r.shape = randomShape(r.rng)
 	var from *Image
 	for range r.config.Lives {
-		if from, err = r.life(from); err != nil {
+		if from, err = r.runSession(from); err != nil {
 			break
 		}
 	}
@@ -77,7 +76,7 @@ type round struct {
 	counts *Counts
 	rng    *rand.Rand
 	dir    string
-	made   int // number of directories made in dir
+	made   int // number of directories created in dir
 	shape  shape
 }
 
@@ -86,15 +85,15 @@ func (r *round) newDir() string {
 	return filepath.Join(r.dir, fmt.Sprintf("%03d", r.made))
 }
 
-// life runs one life and returns the image with which the next one begins.
-func (r *round) life(from *Image) (next *Image, err error) {
+// runSession runs one session and returns the image that the next one starts from.
+func (r *round) runSession(from *Image) (next *Image, err error) {
 	dir := r.newDir()
-	s, err := BeginThrough(dir, from, r.config.Personality, r.shape.options, r.config.spoil)
+	s, err := BeginThrough(dir, from, r.config.Personality, r.shape.options, r.config.wrapFS)
 	if err != nil {
 		return nil, r.failed(from, err)
 	}
 	cuts := r.takeCuts(s)
-	lifeErr := r.traffic(s)
+	trafficErr := r.traffic(s)
 	cuts.close()
 	r.counts.Lives++
 	r.counts.Changes += s.Changes()
@@ -104,34 +103,33 @@ func (r *round) life(from *Image) (next *Image, err error) {
 	} else {
 		err = s.Abandon()
 	}
-	if err = cmp.Or(lifeErr, err); err != nil {
+	if err = cmp.Or(trafficErr, err); err != nil {
 		return nil, r.failed(from, err)
 	}
 	r.count(end.facts, from)
 	if err := remove(dir); err != nil {
 		return nil, err
 	}
-	return r.judgeAll(cuts.taken, end, graceful)
+	return r.checkAll(cuts.taken, end, graceful)
 }
 
-// failed reports a violation that a life itself showed. It keeps the image with which the life
-// began.
+// failed reports a violation found during a session, saving the image it started from.
 func (r *round) failed(from *Image, cause error) error {
 	if from == nil {
 		return cause
 	}
 	dir := filepath.Join(r.dir, "failed")
-	if err := from.keep(dir, cause); err != nil {
+	if err := from.save(dir, cause); err != nil {
 		return errors.Join(cause, err)
 	}
 	return &Failure{dir, cause}
 }
 
-// cuts takes cuts of a life at random changes.
+// cuts takes cuts of a session at random changes.
 type cuts struct {
-	mu     sync.Mutex // guards the fields below; changes of files take it
+	mu     sync.Mutex // guards the fields below; taken during file changes
 	rng    *rand.Rand
-	most   int
+	limit  int
 	at     int
 	gap    int
 	closed bool
@@ -139,7 +137,7 @@ type cuts struct {
 }
 
 func (r *round) takeCuts(s *Session) *cuts {
-	c := &cuts{rng: rand.New(rand.NewPCG(r.rng.Uint64(), 3)), most: r.config.Cuts, gap: 16}
+	c := &cuts{rng: rand.New(rand.NewPCG(r.rng.Uint64(), 3)), limit: r.config.Cuts, gap: 16}
 	c.at = s.Changes() + 1 + c.rng.IntN(c.gap)
 	s.OnChange(c.pick, func(cut *Cut) {
 		c.mu.Lock()
@@ -149,11 +147,11 @@ func (r *round) takeCuts(s *Session) *cuts {
 	return c
 }
 
-// pick lets the gaps between cuts grow, so that a few cuts are spread over a life of any length.
+// pick doubles the gap between cuts, so that a few cuts span a session of any length.
 func (c *cuts) pick(n int) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.closed || n < c.at || len(c.taken) >= c.most {
+	if c.closed || n < c.at || len(c.taken) >= c.limit {
 		return false
 	}
 	c.at, c.gap = n+1+c.rng.IntN(c.gap), c.gap*2
@@ -166,7 +164,7 @@ func (c *cuts) close() {
 	c.closed = true
 }
 
-// count adds the messages and acks of a life. from is the image with which the life began.
+// count adds a session's messages and acks. from is the image it started from.
 func (r *round) count(f *Facts, from *Image) {
 	began := 0
 	if from != nil {
@@ -183,8 +181,8 @@ func (r *round) count(f *Facts, from *Image) {
 	}
 }
 
-// judgeAll judges images of all cuts and picks one of them for the next life.
-func (r *round) judgeAll(taken []*Cut, end *Cut, graceful bool) (next *Image, err error) {
+// checkAll checks images of all cuts and picks one for the next session.
+func (r *round) checkAll(taken []*Cut, end *Cut, graceful bool) (next *Image, err error) {
 	seen := 0
 	judge := func(i *Image) error {
 		if seen++; r.rng.IntN(seen) == 0 {
@@ -200,14 +198,14 @@ func (r *round) judgeAll(taken []*Cut, end *Cut, graceful bool) (next *Image, er
 		taken = append(taken, end)
 	}
 	for _, cut := range taken {
-		if err := r.judgeCut(cut, judge); err != nil {
+		if err := r.checkCut(cut, judge); err != nil {
 			return nil, err
 		}
 	}
 	return next, nil
 }
 
-func (r *round) judgeCut(cut *Cut, judge func(*Image) error) error {
+func (r *round) checkCut(cut *Cut, judge func(*Image) error) error {
 	r.counts.Cuts++
 	if err := judge(cut.Kill()); err != nil {
 		return err
@@ -234,7 +232,7 @@ func (r *round) judge(i *Image) error {
 	v, err := i.Judge(dir)
 	if err != nil {
 		keep := filepath.Join(r.dir, "failed")
-		if keepErr := i.keep(keep, err); keepErr != nil {
+		if keepErr := i.save(keep, err); keepErr != nil {
 			return errors.Join(err, keepErr)
 		}
 		return &Failure{keep, err}

@@ -17,14 +17,14 @@ import (
 // recordRoot is the directory on the recorded disk that corresponds to the real data directory.
 const recordRoot = "data"
 
-// Session is one life: a real engine on a real directory, with a recorded disk. Its methods are
-// safe for concurrent use.
+// Session is one run of a real engine in a real directory, with a recorded disk. It is safe for
+// concurrent use.
 type Session struct {
 	engine *engine.Engine
 	record *recorder.FS
 	ledger *Ledger
 
-	end  chan struct{} // closed when the life is over
+	end  chan struct{} // closed when the session ends
 	done sync.WaitGroup
 }
 
@@ -37,15 +37,14 @@ type Lease struct {
 
 func (t Lease) key() engine.Key { return engine.Key{Topic: t.Topic, Partition: t.Handle.Partition} }
 
-// Begin starts a life in dir, which must be empty or missing, from an image and its facts. A nil
-// image means an empty disk of the given personality. Begin replaces the environment and the
-// listener of the options.
+// Begin starts a session in dir, which must be empty or missing, from an image and its facts. A nil
+// image means an empty disk with personality p. Begin overrides o.Env and o.Listener.
 func Begin(dir string, from *Image, p disk.Personality, o engine.Options) (*Session, error) {
 	return BeginThrough(dir, from, p, o, nil)
 }
 
-// BeginThrough is Begin with a file system between the engine and the recorder. Tests of the checks
-// use it to plant bugs.
+// BeginThrough is like Begin but inserts a file system between the engine and the recorder. Tests
+// use it to inject bugs.
 func BeginThrough(dir string, from *Image, p disk.Personality, o engine.Options, between func(vfs.FS) vfs.FS) (*Session, error) {
 	d, l := disk.New(p), newLedger(newFacts(), true)
 	if from != nil {
@@ -61,21 +60,20 @@ func BeginThrough(dir string, from *Image, p disk.Personality, o engine.Options,
 	if between != nil {
 		files = between(files)
 	}
-	o.Env, o.Listener = l.world.WithFS(files), l.hear
-	l.do(func(*Facts) { l.began = l.world.Now(); l.nap = 0 })
+	o.Env, o.Listener = l.world.WithFS(files), l.onEvent
+	l.do(func(*Facts) { l.began = l.world.Now(); l.probeStart = 0 })
 	var err error
 	s.done.Go(s.watchSleep)
 	if s.engine, err = engine.Open(dir, o); err != nil {
 		s.over()
-		return nil, violate("INV-11", "the engine does not open: %v", err)
+		return nil, violate("INV-11", "opening the engine failed: %v", err)
 	}
 	return s, nil
 }
 
-// watchSleep measures by how much this machine wakes a sleeping goroutine too late. The ticks of
-// the committer are late by as much.
+// watchSleep measures the machine's timer latency, which also delays the committer's ticks.
 func (s *Session) watchSleep() {
-	for t := time.NewTimer(napLasts); ; t.Reset(napLasts) {
+	for t := time.NewTimer(probeInterval); ; t.Reset(probeInterval) {
 		select {
 		case <-s.end:
 			return
@@ -90,9 +88,8 @@ func (s *Session) over() {
 	s.done.Wait()
 }
 
-// OnChange calls cut after a change of files, as part of the change, when pick accepts the number
-// of the change. For a write of several pages, pick is also asked about the state halfway through
-// the write.
+// OnChange calls cut, atomically with a file change, whenever pick accepts the change's number. For
+// a multi-page write, pick is also consulted about the half-written state.
 func (s *Session) OnChange(pick func(n int) bool, cut func(*Cut)) {
 	s.record.OnChange(func(n int) {
 		if pick(n) {
@@ -104,31 +101,31 @@ func (s *Session) OnChange(pick func(n int) bool, cut func(*Cut)) {
 
 // Cut returns the recorded disk and the facts at this instant.
 func (s *Session) Cut() *Cut {
-	// The promises are read before the disk, so that the disk backs each of them. The attempts are
-	// read after it, so that none is missing.
+	// Read the guarantees before the disk, so that the disk backs all of them, and the attempts
+	// after it, so that none is missing.
 	before := s.ledger.snapshot()
 	d := s.record.Cut()
 	after := s.ledger.snapshot()
 	return &Cut{d, before.withAttemptsOf(after)}
 }
 
-// Changes returns the number of changes and syncs of files so far.
+// Changes returns the number of file changes and syncs so far.
 func (s *Session) Changes() int { return s.record.Changes() }
 
-// CreateTopic creates a topic. When the name exists, its messages stay.
+// CreateTopic creates a topic unless it already exists.
 func (s *Session) CreateTopic(spec engine.TopicSpec) error {
 	t, err := s.engine.CreateTopic(spec)
 	if errors.Is(err, engine.ErrTopicExists) {
 		t, err = s.engine.Topic(spec.Name)
 	}
 	if err != nil {
-		return violate("INV-02", "topic %s is not created: %v", spec.Name, err)
+		return violate("INV-02", "creating topic %s failed: %v", spec.Name, err)
 	}
 	s.ledger.do(func(f *Facts) { f.Topics[spec.Name] = int(t.Partitions) })
 	return nil
 }
 
-// Produce sends messages of the given sizes: one alone, several as a batch.
+// Produce sends messages of the given sizes, as a batch if there are several.
 func (s *Session) Produce(topic string, partition int32, sizes ...int) error {
 	first := s.ledger.trying(topic, sizes)
 	batch := make([]engine.Message, len(sizes))
@@ -142,7 +139,7 @@ func (s *Session) Produce(topic string, partition int32, sizes ...int) error {
 		err = s.engine.ProduceBatch(topic, batch)
 	}
 	if err != nil {
-		return violate("INV-03", "a produce on a healthy disk fails: %v", err)
+		return violate("INV-03", "produce failed on a healthy disk: %v", err)
 	}
 	s.ledger.accepted(first, len(sizes))
 	return nil
@@ -152,7 +149,7 @@ func (s *Session) Produce(topic string, partition int32, sizes ...int) error {
 func (s *Session) Consume(topic string, partition int32, wait time.Duration, count int) (leases []Lease, err error) {
 	ds, err := s.engine.ConsumeBatch(&engine.ConsumeRequest{Topic: topic, Partition: engine.Pin(partition), Wait: wait}, count)
 	if err != nil && !errors.Is(err, engine.ErrEmpty) {
-		return nil, violate("INV-02", "a consume on a healthy disk fails: %v", err)
+		return nil, violate("INV-02", "consume failed on a healthy disk: %v", err)
 	}
 	for _, d := range ds {
 		id, err := s.ledger.delivered(d)
@@ -180,11 +177,11 @@ func (s *Session) Nack(t Lease) error { return settleError(t, s.engine.Nack(t.To
 // Extend renews the lease.
 func (s *Session) Extend(t Lease) error { return settleError(t, s.engine.Extend(t.Topic, t.Handle)) }
 
-// AckStale acknowledges with a handle of an earlier life. The engine must refuse it.
+// AckStale acks with a handle from an earlier session, which the engine must reject.
 func (s *Session) AckStale(t Lease) error {
 	err := s.engine.Ack(t.Topic, t.Handle)
 	if err == nil {
-		return violate("INV-06", "%s: handle %v of an earlier life was accepted", t.Topic, t.Handle)
+		return violate("INV-06", "%s: handle %v from before a restart was accepted", t.Topic, t.Handle)
 	}
 	return settleError(t, err)
 }
@@ -196,18 +193,18 @@ func settleError(t Lease, err error) error {
 	return violate("INV-06", "%s %v: %v", t.Topic, t.Handle, err)
 }
 
-// Stop ends the life gracefully and returns the state that it leaves.
+// Stop ends the session gracefully and returns its final state.
 func (s *Session) Stop() (*Cut, error) {
 	err := s.engine.Close()
 	s.over()
 	if err != nil {
-		return nil, violate("INV-10", "a graceful stop on a healthy disk fails: %v", err)
+		return nil, violate("INV-10", "graceful stop failed on a healthy disk: %v", err)
 	}
 	s.ledger.stopped()
 	return s.Cut(), s.ledger.fault()
 }
 
-// Abandon ends the life without a record of its end. The cuts taken before stay valid.
+// Abandon ends the session without recording its final state. Earlier cuts remain valid.
 func (s *Session) Abandon() error {
 	err := s.engine.Close()
 	s.over()

@@ -13,7 +13,7 @@ import (
 	"narad/internal/record"
 )
 
-// shape is the random configuration of the engine and the clients of a round.
+// shape is a round's random engine and client configuration.
 type shape struct {
 	options              engine.Options
 	topics               []engine.TopicSpec
@@ -22,7 +22,7 @@ type shape struct {
 	pause                time.Duration
 }
 
-func drawShape(rng *rand.Rand) shape {
+func randomShape(rng *rand.Rand) shape {
 	s := shape{producers: 1 + rng.IntN(4), consumers: 1 + rng.IntN(4), size: 8 << rng.IntN(9), pause: time.Duration(rng.IntN(8)) * time.Millisecond}
 	s.options = engine.Options{
 		CommitInterval:  time.Duration(10<<rng.IntN(6)) * time.Millisecond,

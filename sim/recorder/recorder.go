@@ -1,12 +1,14 @@
-// Package recorder provides a file system that passes every call on to a real one and repeats each
-// change on a simulated disk, the record. At any moment, the record shows what a power loss could
+// Package recorder provides a file system that forwards every call to a real one and mirrors each
+// change to a simulated disk, the record. At any moment, the record shows what a power loss could
 // leave of the real files.
 //
-// A change and its repetition are one atomic step, so the record has the order of the real files. A
-// sync takes effect on the record when the real sync has returned; it then makes everything durable
-// that was written before it began. For this reason a write to a file waits while that file is
-// being synced (the checkpoint of the ingress log is such a file), and a change of names waits
-// while a directory is being synced.
+// A change and its mirror are applied atomically, so the record sees changes in the same order as
+// the real files. A sync takes effect on the record once the real sync has returned, and covers
+// everything written before it began. Writes to a file therefore wait while it is being synced
+// (which can happen to the WAL checkpoint), and name changes wait while a directory is being
+// synced.
+//
+// This package is not a stable API.
 package recorder
 
 import (
@@ -25,24 +27,24 @@ import (
 type FS struct {
 	below vfs.FS
 	place func(string) string
-	// A change of names takes it shared, the sync of a directory takes it alone; taken before mu.
+	// Held shared by name changes and exclusively by directory syncs. Taken before mu.
 	names sync.RWMutex
 
-	mu      sync.Mutex // makes a change and its repetition one step; guards the fields below
+	mu      sync.Mutex // makes a change and its mirror atomic; guards the fields below
 	disk    *disk.Disk
 	twin    vfs.FS
 	changed func(n int)
 	wants   func(n int) bool
 	halfway func(half *disk.Disk)
 	n       int
-	// for each file, by its real identity: a write takes the lock shared, a sync takes it alone;
-	// taken before mu
+	// Per-file locks, keyed by real identity, held shared by writes and exclusively by syncs. Taken
+	// before mu.
 	syncing map[vfs.ID]*sync.RWMutex
 }
 
-// New returns a file system that passes calls on to below and repeats changes on d. At the start d
-// must hold the same files as below: none, or the image that the real directory was made from.
-// place maps the name of a directory that is opened as a root to its name on d; nil keeps the name.
+// New returns a file system that forwards calls to below and mirrors changes to d. Initially d must
+// hold the same files as below: none, or the image that the real directory was created from. place
+// maps the name of a root directory to its name on d; nil keeps the name.
 func New(below vfs.FS, d *disk.Disk, place func(name string) string) *FS {
 	if place == nil {
 		place = func(name string) string { return name }
@@ -50,22 +52,21 @@ func New(below vfs.FS, d *disk.Disk, place func(name string) string) *FS {
 	return &FS{below: below, place: place, disk: d, twin: disk.FS(d), syncing: map[vfs.ID]*sync.RWMutex{}}
 }
 
-// OnChange sets a function that is called after each change and each sync, with its number, counted
-// from 1. The call is part of the atomic step: the function sees the record exactly as it is after
-// that change, may clone [FS.Record], and must do no I/O of its own.
+// OnChange sets a callback that runs after each change or sync with its sequence number, starting
+// at 1. It runs atomically with the change, so it sees the record exactly as the change left it. It
+// may clone [FS.Record] but must not do I/O.
 func (r *FS) OnChange(changed func(n int)) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.changed = changed
 }
 
-// pageSize is the unit in which the page cache of Linux takes a write.
+// pageSize is the granularity at which writes enter the Linux page cache.
 const pageSize = 4096
 
-// OnHalfway sets a function that sees large writes half done, as the death of the process within
-// the write would leave them. When a write of several pages is about to become change n and
-// wants(n) is true, halfway gets a copy of the record that holds only the first pages of the write;
-// n decides how many.
+// OnHalfway sets a callback that observes large writes half done, as a process crash during the
+// write would leave them. When a multi-page write is about to become change n and wants(n) is true,
+// halfway receives a copy of the record with only the write's first pages; n determines how many.
 func (r *FS) OnHalfway(wants func(n int) bool, halfway func(half *disk.Disk)) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -79,8 +80,7 @@ func (r *FS) Cut() *disk.Disk {
 	return r.disk.Clone()
 }
 
-// Record returns the record itself. It stands still only during a call of the function that
-// OnChange sets.
+// Record returns the record itself. It is stable only during the OnChange callback.
 func (r *FS) Record() *disk.Disk { return r.disk }
 
 // Changes returns the number of changes and syncs so far.
@@ -90,7 +90,7 @@ func (r *FS) Changes() int {
 	return r.n
 }
 
-// syncLock returns the lock that keeps writes of a file out of its syncs.
+// syncLock returns the lock that excludes writes to a file while it is being synced.
 func (r *FS) syncLock(id vfs.ID) *sync.RWMutex {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -102,26 +102,26 @@ func (r *FS) syncLock(id vfs.ID) *sync.RWMutex {
 	return l
 }
 
-// step runs here on the real files and then there on the record, as one atomic step.
-func (r *FS) step(here, there func() error) error {
+// step atomically applies a change to the real files and then to the record.
+func (r *FS) step(onReal, onRecord func() error) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if err := here(); err != nil {
+	if err := onReal(); err != nil {
 		return err
 	}
-	return r.repeat(there)
+	return r.mirror(onRecord)
 }
 
-// rename is step for a change of names.
-func (r *FS) rename(here, there func() error) error {
+// rename is step for a name change.
+func (r *FS) rename(onReal, onRecord func() error) error {
 	r.names.RLock()
 	defer r.names.RUnlock()
-	return r.step(here, there)
+	return r.step(onReal, onRecord)
 }
 
-// repeat runs there and reports the change. The caller holds mu.
-func (r *FS) repeat(there func() error) error {
-	err := there()
+// mirror applies a change to the record and reports it. The caller holds mu.
+func (r *FS) mirror(onRecord func() error) error {
+	err := onRecord()
 	r.n++
 	if r.changed != nil {
 		r.changed(r.n)
@@ -140,7 +140,7 @@ func (r *FS) OpenRoot(name string, create bool) (vfs.Dir, error) {
 	return d, nil
 }
 
-// OpenFileLimit returns the limit of the file system below, 0 when it has none.
+// OpenFileLimit returns the underlying file system's limit, or 0 if it has none.
 func (r *FS) OpenFileLimit() int {
 	if l, ok := r.below.(interface{ OpenFileLimit() int }); ok {
 		return l.OpenFileLimit()
@@ -226,7 +226,7 @@ func (d *dir) List() ([]vfs.Info, error) { return d.real.List() }
 // ID implements vfs.Dir.
 func (d *dir) ID() vfs.ID { return d.real.ID() }
 
-// Sync waits for the real disk. Meanwhile it blocks only changes of names.
+// Sync syncs the real directory, blocking only name changes meanwhile.
 func (d *dir) Sync() error {
 	d.rec.names.Lock()
 	defer d.rec.names.Unlock()
@@ -235,7 +235,7 @@ func (d *dir) Sync() error {
 	}
 	d.rec.mu.Lock()
 	defer d.rec.mu.Unlock()
-	return d.rec.repeat(d.twin.Sync)
+	return d.rec.mirror(d.twin.Sync)
 }
 
 // Lock implements vfs.Dir.
@@ -254,8 +254,8 @@ func (d *dir) Lock(name string) (io.Closer, error) {
 // Close implements vfs.Dir.
 func (d *dir) Close() error { return closeBoth(d.real, d.twin) }
 
-// closeBoth lets the twin choose among concurrent callers. Otherwise one caller could close the
-// twin and another one the real handle, and both would fail.
+// closeBoth lets the twin arbitrate between concurrent callers. Otherwise one caller could close
+// the twin and another the real handle, and both would fail.
 func closeBoth(real, twin io.Closer) error {
 	err := twin.Close()
 	if errors.Is(err, fs.ErrClosed) {
@@ -285,27 +285,27 @@ func (f *file) Size() (int64, error) { return f.real.Size() }
 // ID implements vfs.File.
 func (f *file) ID() vfs.ID { return f.real.ID() }
 
-// WriteAt repeats the bytes that the real write wrote.
+// WriteAt mirrors the bytes that the real write wrote.
 func (f *file) WriteAt(p []byte, off int64) (int, error) {
 	f.syncing.RLock()
 	defer f.syncing.RUnlock()
 	f.rec.mu.Lock()
 	defer f.rec.mu.Unlock()
-	if err := f.show(p, off); err != nil {
+	if err := f.showHalfway(p, off); err != nil {
 		return 0, err
 	}
 	n, err := f.real.WriteAt(p, off)
 	if n == 0 {
 		return n, err
 	}
-	twinErr := f.rec.repeat(func() error { _, err := f.twin.WriteAt(p[:n], off); return err })
+	twinErr := f.rec.mirror(func() error { _, err := f.twin.WriteAt(p[:n], off); return err })
 	return n, cmp.Or(err, twinErr)
 }
 
-// show passes a half-done copy of a write of several pages to halfway, when wants asks for it.
-func (f *file) show(p []byte, off int64) error {
+// showHalfway passes a half-done copy of a multi-page write to halfway, if wants asks for it.
+func (f *file) showHalfway(p []byte, off int64) error {
 	r := f.rec
-	// page borders within the write or at its end
+	// page boundaries within the write or at its end
 	borders := int((off+int64(len(p)))/pageSize - off/pageSize)
 	if borders == 0 || r.wants == nil || !r.wants(r.n+1) {
 		return nil
@@ -335,7 +335,7 @@ func (f *file) change(do func(vfs.File) error) error {
 	return f.rec.step(func() error { return do(f.real) }, func() error { return do(f.twin) })
 }
 
-// Sync waits for the real disk. Meanwhile it blocks only writes to this file.
+// Sync syncs the real file, blocking only writes to this file meanwhile.
 func (f *file) Sync() error {
 	f.syncing.Lock()
 	defer f.syncing.Unlock()
@@ -344,7 +344,7 @@ func (f *file) Sync() error {
 	}
 	f.rec.mu.Lock()
 	defer f.rec.mu.Unlock()
-	return f.rec.repeat(f.twin.Sync)
+	return f.rec.mirror(f.twin.Sync)
 }
 
 // Close implements vfs.File.

@@ -15,7 +15,7 @@ import (
 type partDoc struct {
 	Name     string   `json:"name"`
 	Focus    bool     `json:"focus"`
-	Offsets  []int64  `json:"offsets"` // the offsets of the failure
+	Offsets  []int64  `json:"offsets"` // the offsets involved in the failure
 	HW       []point  `json:"hw"`
 	Frontier []point  `json:"frontier"` // value -2: the partition is not open
 	Leases   []held   `json:"leases"`
@@ -40,7 +40,7 @@ type held struct {
 	open   bool
 }
 
-// partitions draws the chart of each partition, beginning with the partition of the failure.
+// partitions builds a chart for each partition, starting with the failing one.
 func (r *Recording) partitions(f Focus) []partDoc {
 	b := charts{r: r, f: f, docs: map[string]*chart{}}
 	crashes := r.Crashes
@@ -58,7 +58,7 @@ func (r *Recording) partitions(f Focus) []partDoc {
 	leases, writes := b.room()
 	for _, c := range b.order {
 		if c.Focus {
-			list = append(list, c.finish(r.End, chartMax, lanesMax))
+			list = append(list, c.finish(r.End, maxChartLeases, maxLaneItems))
 		} else {
 			list = append(list, c.finish(r.End, leases, writes))
 		}
@@ -125,7 +125,7 @@ func (b *charts) crash(c Crashed) {
 
 func (l *held) end(at float64, how string) {
 	l.To, l.How, l.open = at, how, false
-	l.Text += "; " + map[string]string{"acked": "acked", "expired": "expired", "given up": "given up", "crashed": "the node went down"}[how]
+	l.Text += "; " + map[string]string{"acked": "acked", "expired": "expired", "released": "released", "crashed": "the node went down"}[how]
 }
 
 func (c *chart) step(series *[]point, at float64, v int64) {
@@ -159,7 +159,7 @@ func (b *charts) see(e Event) {
 		c.step(&c.Frontier, at, v.Committed)
 		c.end(v.Offset, v.Nonce, at, "acked")
 	case event.LeaseEnded:
-		b.of(e.Node, v.Key.Topic, v.Key.Partition).end(v.Offset, v.Nonce, at, "given up")
+		b.of(e.Node, v.Key.Topic, v.Key.Partition).end(v.Offset, v.Nonce, at, "released")
 	case event.LeasesExpired:
 		c := b.of(e.Node, v.Key.Topic, v.Key.Partition)
 		for i := range c.Leases {
@@ -172,8 +172,7 @@ func (b *charts) see(e Event) {
 	}
 }
 
-// due converts an expiry on the clock of the process to true time. It ignores the drift of that
-// clock.
+// due converts an expiry on the process's clock to true time, ignoring drift.
 func due(e Event, expiry env.Instant) float64 { return seconds(e.At + expiry - e.Clock) }
 
 func (c *chart) lease(offset base.Offset, nonce base.Nonce) *held {
@@ -185,8 +184,8 @@ func (c *chart) lease(offset base.Offset, nonce base.Nonce) *held {
 	return nil
 }
 
-// end ends the lease with this offset and nonce. When there is no such lease, which may be the bug,
-// the chart shows a mark.
+// end ends the lease with this offset and nonce. If there is none, which may be the bug, the chart
+// shows a mark.
 func (c *chart) end(offset int64, nonceOf base.Nonce, at float64, how string) {
 	if l := c.lease(offset, nonceOf); l != nil {
 		l.end(at, how)
@@ -226,20 +225,19 @@ func (c *chart) setAnchor(slot int, at float64) {
 	}
 	if c.anchor >= 0 {
 		l := c.Slots[c.anchor&1]
-		l.Items = append(l.Items, item{c.since, at, "anchor", fmt.Sprintf("slot %d is the anchor: the newest state that is durable", c.anchor), ""})
+		l.Items = append(l.Items, item{c.since, at, "anchor", fmt.Sprintf("slot %d is the anchor: the newest durable state", c.anchor), ""})
 	}
 	c.anchor, c.since = slot, at
 }
 
-// chartMax is the most leases that the chart of one partition shows; it shows the newest. othersMax
-// is the most leases, and the most slot writes, of all partitions without the failure together.
+// maxChartLeases limits a partition's chart to its newest leases. maxOtherItems limits the total
+// leases, and the total slot writes, of all partitions other than the failing one.
 const (
-	chartMax  = 4000
-	othersMax = 4000
+	maxChartLeases = 4000
+	maxOtherItems  = 4000
 )
 
-// room returns how many leases, and how many writes of a slot, the chart of each partition without
-// the failure may show.
+// room returns how many leases and slot writes each non-failing partition's chart may show.
 func (b *charts) room() (leases, writes int) {
 	var held, written []int
 	for _, c := range b.order {
@@ -248,7 +246,7 @@ func (b *charts) room() (leases, writes int) {
 			written = append(written, len(c.Slots[0].Items), len(c.Slots[1].Items))
 		}
 	}
-	return fairShare(held, othersMax, chartMax), fairShare(written, othersMax, lanesMax)
+	return fairShare(held, maxOtherItems, maxChartLeases), fairShare(written, maxOtherItems, maxLaneItems)
 }
 
 func (c *chart) finish(end env.Instant, leases, writes int) partDoc {

@@ -1,18 +1,12 @@
-// Package report presents a run to people: as a story in text, and as one HTML file that needs
-// neither a network nor a build.
+// Package report explains a simulation run, as a text trace or as a self-contained HTML page.
 //
-// [Record] runs a world and keeps everything that can be observed of it. [Recording.Focus] finds
-// the subject of the failure: a node, a partition, offsets, records of the ingress log, messages.
-// [Recording.Story] lists the events about that subject and no others. [Recording.Explore] runs the
-// world again, each time without one call or fault, and finds out which of them the failure needs.
-// [Recording.HTML] puts these results at the top of a page, shows the story on lanes, and draws the
-// whole run: lanes of clients, engine tasks, files and faults over virtual time, and for each
-// partition its frontier, its high watermark, its leases and the slots of consumer.ahead.
+// [Record] runs a case and captures everything observable. [Recording.Focus] identifies the subject
+// of the failure: a node, a partition, offsets, WAL records and messages. [Recording.Trace] lists
+// only the events about that subject. [Recording.Explore] reruns the case without each call or
+// fault in turn to find out which ones the failure requires. [Recording.HTML] summarizes these
+// results, shows the trace as a sequence diagram, and plots the whole run over virtual time: lanes
+// for clients, engine tasks, files and faults, and each partition's frontier, high watermark,
+// leases and consumer.ahead slots.
 //
-// Files: record.go (recording), focus.go (the subject of a failure), words.go
-// (events in plain words), story.go (the text), concerns.go (which events belong to a story),
-// sequence.go and steps.go (the story on lanes, and in few steps), needed.go (what the failure
-// needs), losses.go (what a power loss took, and which sync is missing), drawing.go, lanes.go and
-// charts.go (the recording as lanes and charts), html.go, page.html and page.js (the page),
-// invariants.go (the demand of each check).
+// This package is not a stable API.
 package report

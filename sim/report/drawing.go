@@ -8,11 +8,10 @@ import (
 	"narad/sim"
 )
 
-// drawing is the data that the page draws. The script in page.js uses the same field names. Times
-// are in seconds.
+// drawing is the data that page.js plots, using the same field names. Times are in seconds.
 type drawing struct {
 	End    float64   `json:"end"`
-	From   float64   `json:"from"` // From and To are the range that the page shows first
+	From   float64   `json:"from"` // From and To are the initially visible range
 	To     float64   `json:"to"`
 	Failed bool      `json:"failed"`
 	Down   []down    `json:"down"`
@@ -43,20 +42,20 @@ type item struct {
 	To   float64 `json:"b"`
 	Kind string  `json:"k"`
 	Text string  `json:"x"`
-	Name string  `json:"l,omitempty"` // the text written into a span, if not Text
+	Name string  `json:"l,omitempty"` // the span's label, if not Text
 }
 
 func seconds(at env.Instant) float64 { return float64(at) / 1e9 }
 
 // draw converts the recording to lanes and charts.
-func (r *Recording) draw(f Focus, story []Entry) drawing {
+func (r *Recording) draw(f Focus, trace []Entry) drawing {
 	d := drawing{End: seconds(r.End), Failed: r.Result.Err != nil}
-	d.From, d.To = window(d.End, story)
+	d.From, d.To = window(d.End, trace)
 	for _, c := range r.Crashes {
 		d.Down = append(d.Down, down{seconds(c.At), c.Kind == sim.PowerFailure, c.Node + ": " + crashWords(c)})
 	}
 	d.Groups = []group{
-		{"faults and lives", r.lives()},
+		{"nodes and faults", r.nodeLanes()},
 		{"clients", r.clients()},
 		{"engine tasks", r.tasks()},
 		{"disk", r.files()},
@@ -85,25 +84,25 @@ func (r *Recording) dropNode(d *drawing) {
 	}
 }
 
-// window returns the range that the page shows first: the story of a failure without the start of
-// the node, or the whole run when there is no failure.
-func window(end float64, story []Entry) (from, to float64) {
-	story = story[max(0, slices.IndexFunc(story, func(e Entry) bool { return !e.minor })):]
-	if len(story) < 2 {
+// window returns the initially visible range: the failure's trace excluding node startup, or the
+// whole run if there is no failure.
+func window(end float64, trace []Entry) (from, to float64) {
+	trace = trace[max(0, slices.IndexFunc(trace, func(e Entry) bool { return !e.minor })):]
+	if len(trace) < 2 {
 		return 0, end
 	}
-	from, to = seconds(story[0].At), seconds(story[len(story)-1].At)
+	from, to = seconds(trace[0].At), seconds(trace[len(trace)-1].At)
 	margin := max((to-from)/20, 1e-4)
 	return max(0, from-margin), to + margin
 }
 
-// lanesMax is the most items that one lane shows, itemsMax the most items of all lanes together.
+// Limits on the items shown in one lane and in all lanes together.
 const (
-	lanesMax = 2500
-	itemsMax = 20_000
+	maxLaneItems = 2500
+	maxItems     = 20_000
 )
 
-// thin joins items of the longest lanes until the page can show all lanes together.
+// thin merges items in the longest lanes until the total fits the page.
 func (d *drawing) thin() {
 	var lengths []int
 	for _, g := range d.Groups {
@@ -111,16 +110,16 @@ func (d *drawing) thin() {
 			lengths = append(lengths, len(l.Items))
 		}
 	}
-	most := fairShare(lengths, itemsMax, lanesMax)
+	limit := fairShare(lengths, maxItems, maxLaneItems)
 	for _, g := range d.Groups {
 		for _, l := range g.Lanes {
-			l.thin(d.End, most)
+			l.thin(d.End, limit)
 		}
 	}
 }
 
-// fairShare returns the most items that each lane may have, at most limit, so that all lanes
-// together have at most total. A short lane leaves the rest of its share to the others.
+// fairShare returns a per-lane item limit, at most limit, that keeps all lanes within total. Short
+// lanes leave their unused share to the others.
 func fairShare(lengths []int, total, limit int) int {
 	slices.Sort(lengths)
 	for i, n := range lengths {

@@ -18,22 +18,22 @@ import (
 // Focus is the subject of a failure. An empty field is unknown.
 type Focus struct {
 	Invariant string
-	Demand    string // the demand of the invariant, in words
-	Detail    string // the message of the check
+	Demand    string // what the invariant requires, in words
+	Detail    string // the checker's message
 	Node      string
 	Key       engine.Key // Topic is "" when the failure is about no single partition
 	Offsets   []int64
-	Seqs      []uint64 // records of the ingress log
+	Seqs      []uint64 // WAL records
 	Messages  []int
-	Files     []string // below the root of the disk
+	Files     []string // relative to the disk's root
 
-	cluster bool // the partition and the faults of other nodes belong to the story
-	wide    bool // the story covers all offsets of the partition, because there are few events
+	cluster bool // the trace includes the partition's events and the faults on other nodes
+	wide    bool // the partition has so few events that the trace covers all its offsets
 }
 
 var (
 	aboutNode = regexp.MustCompile(`\b(n\d+)\b`)
-	// the start of a message from a check of one partition
+	// the prefix of a message from a per-partition check
 	aboutWhere  = regexp.MustCompile(`\bn\d+ ([\w.-]+)/(\d+): `)
 	aboutPart   = regexp.MustCompile(`\b(topic[\w.-]*)/(\d+)\b`)
 	aboutFile   = regexp.MustCompile(`\bdata/[\w./-]*\w`)
@@ -45,8 +45,8 @@ var (
 	aboutPlace  = regexp.MustCompile(`\{(n\d+) \{(\S+) (\d+)[^}]*\} (\d+)\}`)
 )
 
-// Focus derives the subject of the failure from the error text. It completes the subject from the
-// events: which record became which offset, and which message is in which record.
+// Focus extracts the failure's subject from the error text, then uses the events to link messages,
+// WAL records and offsets.
 func (r *Recording) Focus() Focus {
 	f := Focus{cluster: r.Case.Profile == workload.ClusterProfile}
 	err := r.Result.Err
@@ -66,11 +66,10 @@ func (r *Recording) Focus() Focus {
 	return f
 }
 
-// wideMax is the most events of a partition for which the story covers all its offsets.
-const wideMax = 60
+// maxWideEvents is the event count up to which the trace covers all of a partition's offsets.
+const maxWideEvents = 60
 
-// small reports whether the partition of the failure has so few events that the story can cover all
-// of them.
+// small reports whether the failing partition has few enough events to show them all.
 func (r *Recording) small(f Focus) bool {
 	if f.Key.Topic == "" || f.whole() {
 		return false
@@ -81,7 +80,7 @@ func (r *Recording) small(f Focus) bool {
 			n++
 		}
 	}
-	return n <= wideMax
+	return n <= maxWideEvents
 }
 
 func (f *Focus) read(err error) {
@@ -90,19 +89,19 @@ func (f *Focus) read(err error) {
 	var crash *sim.PanicError
 	switch {
 	case errors.As(err, &v):
-		f.Invariant, f.Detail, f.Demand = v.Invariant, v.Detail, demands[v.Invariant]
+		f.Invariant, f.Detail, f.Demand = v.Invariant, v.Detail, rules[v.Invariant]
 		if strings.Contains(v.Detail, lifeCycle) {
-			f.Demand = demands[lifeCycle]
+			f.Demand = rules[lifeCycle]
 		}
 	case errors.As(err, &crash):
-		f.Invariant, f.Detail, f.Demand = "panic", text, "No task of the engine panics."
+		f.Invariant, f.Detail, f.Demand = "panic", text, "No engine task panics."
 	default:
 		f.Invariant, f.Detail = "failure", text
 	}
 	if s := aboutNode.FindStringSubmatch(text); s != nil {
 		f.Node = s[1]
 	}
-	f.Files = aboutFile.FindAllString(text, filesMax)
+	f.Files = aboutFile.FindAllString(text, maxFiles)
 	for _, file := range f.Files {
 		f.keyOf(aboutDir.FindStringSubmatch(file))
 	}
@@ -132,14 +131,14 @@ func (f *Focus) keyOf(match []string) {
 	}
 }
 
-// holeMax bounds how many offsets between two frontiers are added.
-const holeMax = 8
+// maxHoleOffsets bounds how many offsets between two frontiers are added.
+const maxHoleOffsets = 8
 
 // addHole adds the offsets between the actual frontier and the expected one: one of them is the
 // hole.
 func (f *Focus) addHole(is, expected int64) {
 	low, high := min(is, expected), max(is, expected)
-	for o := low + 1; o <= min(high, low+holeMax); o++ {
+	for o := low + 1; o <= min(high, low+maxHoleOffsets); o++ {
 		f.addOffset(o)
 	}
 }
@@ -192,7 +191,7 @@ func (r *Recording) link(f *Focus) {
 	}
 }
 
-// join links a message and a record of the ingress log.
+// join links a message and a WAL record.
 func (f *Focus) join(message int, seq uint64) {
 	switch {
 	case slices.Contains(f.Messages, message):

@@ -13,6 +13,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/dustin/go-humanize"
+	"github.com/dustin/go-humanize/english"
+
 	"narad/engine/event"
 	"narad/env"
 	"narad/sim/workload"
@@ -32,7 +35,7 @@ type page struct {
 	Failed    bool
 	Focus     Focus
 	About     string
-	Topic     string // the settings of the topic
+	Topic     string // the topic's settings
 	Lead      string // the first line of the detail
 	Rest      string // the other lines of the detail
 	Expected  string
@@ -66,17 +69,17 @@ type copyPage struct {
 	Page string // a complete HTML document
 }
 
-// copiesMax bounds how many histories of copies the page contains.
-const copiesMax = 3
+// maxCopies limits the number of copy histories on the page.
+const maxCopies = 3
 
-// storyMax bounds the lines of the story on the page. A longer story loses its middle.
-const storyMax = 300
+// maxTraceRows limits the trace on the page. The middle of a longer trace is elided.
+const maxTraceRows = 300
 
 // HTML writes the report as one self-contained file.
 func (r *Recording) HTML(w io.Writer) error {
 	f := r.Focus()
-	story := r.Story()
-	data, err := json.Marshal(r.draw(f, story))
+	trace := r.Story()
+	data, err := json.Marshal(r.draw(f, trace))
 	if err != nil {
 		return fmt.Errorf("report: %w", err)
 	}
@@ -100,7 +103,7 @@ func (r *Recording) HTML(w io.Writer) error {
 		p.PlanData = template.URL("data:application/json;base64," + base64.StdEncoding.EncodeToString(plan))
 	}
 	steps := r.sequencer(f)
-	p.Steps, p.Sequence, p.NeedText = steps.steps(story), r.sequence(f, story), r.neededWords()
+	p.Steps, p.Sequence, p.NeedText = steps.steps(trace), r.sequence(f, trace), r.neededWords()
 	p.EndAt = clock(r.End)
 	if r.Needed != nil {
 		for _, d := range r.Needed.Others {
@@ -110,7 +113,7 @@ func (r *Recording) HTML(w io.Writer) error {
 	for _, c := range r.Crashes {
 		p.Crashes = append(p.Crashes, crashRow{clock(c.At), c.Node, c.Kind.String(), crashWords(c), c.Life})
 	}
-	for _, o := range f.Offsets[:min(len(f.Offsets), copiesMax)] {
+	for _, o := range f.Offsets[:min(len(f.Offsets), maxCopies)] {
 		if doc := r.copyPage(f.Node, f.Key, o); doc != nil {
 			p.Copies = append(p.Copies, copyPage{fmt.Sprintf("%s %s offset %d", f.Node, part(f.Key), o), string(doc)})
 		}
@@ -130,8 +133,8 @@ func inSeconds(text string) string {
 
 func clock(at env.Instant) string { return fmt.Sprintf("%.6f", seconds(at)) }
 
-// reproduce returns the command that repeats the world, and the name of the plan file that it reads
-// ("" when the seed is enough).
+// reproduce returns the command that reproduces the run, and the name of the plan file it reads (""
+// if the seed is enough).
 func (r *Recording) reproduce() (line, plan string) {
 	if r.Case.Choices == nil {
 		line = fmt.Sprintf("go run ./cmd/narad-sim -seed %d", r.Case.Seed)
@@ -154,24 +157,23 @@ func (r *Recording) planFile() ([]byte, error) {
 	return b.Bytes(), err
 }
 
-// neededWords describes which calls the failure needs.
+// neededWords describes which calls the failure requires.
 func (r *Recording) neededWords() string {
 	n := r.Needed
 	if n == nil || len(n.Calls) == 0 {
 		return ""
 	}
-	all := "client call"
 	switch needed := n.neededCalls(); {
 	case needed == len(n.Calls) && needed == 1:
-		return "The one " + all + " of the traffic is needed: the world was run again without it."
+		return "The only client call is required (checked by rerunning without it)."
 	case needed == len(n.Calls):
-		return fmt.Sprintf("Each of the %d %ss of the traffic is needed: the world was run again without each.", needed, all)
+		return fmt.Sprintf("All %d client calls are required (checked by rerunning without each).", needed)
 	default:
-		return fmt.Sprintf("Of %s of the traffic %d are needed: the world was run again without each.", plural(len(n.Calls), all), needed)
+		return fmt.Sprintf("Required client calls: %d of %d (checked by rerunning without each).", needed, len(n.Calls))
 	}
 }
 
-// topicWords describes the settings with which the topic of the failure was created.
+// topicWords describes the settings that the failing topic was created with.
 func (r *Recording) topicWords(f Focus) string {
 	for _, e := range r.Events {
 		v, ok := e.Event.Event.(event.TopicCreated)
@@ -179,33 +181,33 @@ func (r *Recording) topicWords(f Focus) string {
 			continue
 		}
 		t := v.Topic
-		return fmt.Sprintf("Topic %s: %s, a lease lasts %v; a partition has at most %d leased messages at a time and at most %d acked ahead.",
-			t.Name, plural(int(t.Partitions), "partition"), time.Duration(t.VisibilityMs)*time.Millisecond, t.MaxInFlight, t.MaxAckedAhead)
+		return fmt.Sprintf("Topic %s: %s, visibility timeout %v; at most %d messages in flight and %d acked ahead per partition.",
+			t.Name, english.Plural(int(t.Partitions), "partition", ""), time.Duration(t.VisibilityMs)*time.Millisecond, t.MaxInFlight, t.MaxAckedAhead)
 	}
 	return ""
 }
 
-// summary describes the size of the world in one sentence.
+// summary describes the size of the run in one sentence.
 func (r *Recording) summary() string {
 	s := r.Result.Stats
 	return fmt.Sprintf("%s on %s; %s, %s, %s; %v of virtual time.",
-		plural(r.Result.Operations, "client operation"), plural(r.Result.Tried, "message"), plural(s.ProcessCrashes, "process crash"),
-		plural(s.PowerLosses, "power loss"), plural(s.Pauses, "pause"), r.Result.Simulated.Round(time.Microsecond))
+		english.Plural(r.Result.Operations, "client operation", ""), english.Plural(r.Result.Tried, "message", ""), english.Plural(s.ProcessCrashes, "process crash", ""),
+		english.Plural(s.PowerLosses, "power loss", ""), english.Plural(s.Pauses, "pause", ""), r.Result.Simulated.Round(time.Microsecond))
 }
 
 func (r *Recording) facts() [][2]string {
 	x, s := r.Result, r.Result.Stats
 	facts := [][2]string{
 		{"seed", fmt.Sprint(r.Case.Seed)},
-		{"choices", fmt.Sprintf("%d kept, zeros behind them", len(r.Case.Choices))},
+		{"choices", fmt.Sprintf("%d recorded, then zeros", len(r.Case.Choices))},
 		{"trace hash", fmt.Sprintf("%016x", x.Hash)},
 		{"plan", x.Plan},
-		{"steps", fmt.Sprint(s.Steps)},
-		{"messages", fmt.Sprintf("%d tried, %d accepted, %d acked, %d deliveries", x.Tried, x.Accepted, x.Acked, x.Delivered)},
-		{"file calls", fmt.Sprint(s.DiskOps)},
+		{"steps", humanize.Comma(s.Steps)},
+		{"messages", fmt.Sprintf("%d attempted, %d accepted, %d acked, %d deliveries", x.Tried, x.Accepted, x.Acked, x.Delivered)},
+		{"file calls", humanize.Comma(s.DiskOps)},
 	}
 	if r.Case.Choices == nil {
-		facts[1][1] = "those of the seed"
+		facts[1][1] = "generated from the seed"
 	}
 	if r.Case.Commit != "" {
 		facts = append(facts, [2]string{"source", r.Case.Commit})

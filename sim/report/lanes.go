@@ -38,9 +38,9 @@ func (s *laneSet) sorted() []*lane {
 	return s.lanes
 }
 
-// thin joins neighbouring items of one kind that are too close to distinguish, until the lane has
-// at most `most` items.
-func (l *lane) thin(end float64, most int) {
+// thin merges adjacent items of the same kind that are too close to tell apart, until the lane has
+// at most limit items.
+func (l *lane) thin(end float64, limit int) {
 	slices.SortStableFunc(l.Items, func(a, b item) int {
 		if a.From < b.From {
 			return -1
@@ -50,7 +50,7 @@ func (l *lane) thin(end float64, most int) {
 		}
 		return 0
 	})
-	for grain := end / 4000; len(l.Items) > most; grain *= 2 {
+	for grain := end / 4000; len(l.Items) > limit; grain *= 2 {
 		var kept []item
 		counts := map[int]int{}
 		newest := map[string]int{} // by kind
@@ -65,14 +65,14 @@ func (l *lane) thin(end float64, most int) {
 			kept = append(kept, i)
 		}
 		for at, n := range counts { // order-free: each entry is independent
-			kept[at].Text = fmt.Sprintf("%d more, the first: %s", n, kept[at].Text)
+			kept[at].Text = fmt.Sprintf("%d more, starting with: %s", n, kept[at].Text)
 		}
 		l.Items = kept
 	}
 }
 
-// lives draws the state of each node over time, and the faults.
-func (r *Recording) lives() []*lane {
+// nodeLanes plots each node's state over time, and the faults.
+func (r *Recording) nodeLanes() []*lane {
 	var s laneSet
 	type change struct {
 		at   env.Instant
@@ -127,15 +127,15 @@ func (r *Recording) lives() []*lane {
 		}
 	}
 	for _, c := range r.Disk {
-		if c.Span() >= stallFrom {
-			s.add("other faults", item{seconds(c.Start), seconds(c.End), "stall", fmt.Sprintf("the disk stalls %v %s for %v", c.Op, c.Path, c.Span()), ""})
+		if c.Span() >= minStall {
+			s.add("other faults", item{seconds(c.Start), seconds(c.End), "stall", fmt.Sprintf("disk stall: %v %s took %v", c.Op, c.Path, c.Span()), ""})
 		}
 	}
 	return s.lanes
 }
 
-// stallFrom is the shortest duration of a file call that the page shows as a stall.
-const stallFrom = 20 * time.Millisecond
+// minStall is the shortest file call that the page shows as a stall.
+const minStall = 20 * time.Millisecond
 
 func otherFault(l Line) (item, bool) {
 	kind := ""
@@ -158,7 +158,7 @@ func otherFault(l Line) (item, bool) {
 
 // clients draws the calls of each client.
 func (r *Recording) clients() []*lane {
-	events := map[int64][]string{} // the events of the engine in the task that served a call
+	events := map[int64][]string{} // engine events, by the task that served the call
 	for _, e := range r.Events {
 		id := e.Task.ID()
 		switch e.Event.Event.(type) {
@@ -184,7 +184,7 @@ func (r *Recording) clients() []*lane {
 			text += "\n" + t
 		}
 		if c.Name == "consume" && c.Outcome == sim.Done && len(events[c.Task]) == 0 {
-			text += "\nnothing was handed out"
+			text += "\nno message delivered"
 			kind = "empty"
 		}
 		s.add(clientName(c.Client), item{seconds(c.Start), seconds(c.End), kind, text, callName(c)})
@@ -192,7 +192,7 @@ func (r *Recording) clients() []*lane {
 	return s.sorted()
 }
 
-// callName is the text in the span of a call.
+// callName returns the label for a call's span.
 func callName(c workload.Call) string {
 	if len(c.Messages) == 0 {
 		return c.Name
@@ -253,7 +253,7 @@ func diskKind(op sim.Op) string {
 func diskWords(c DiskCall) string {
 	what := c.Op.String()
 	if c.Op == sim.OpSyncDir {
-		what = "sync of the directory"
+		what = "sync directory"
 	}
 	text := fmt.Sprintf("%s %s", what, strings.TrimPrefix(c.Path, "data/"))
 	if c.Text != "ok" {
@@ -281,7 +281,7 @@ func fileClass(path string) string {
 	case strings.HasSuffix(path, "checkpoint"):
 		return "checkpoint"
 	case strings.HasPrefix(path, "ingress/"):
-		return "ingress log"
+		return "WAL"
 	case strings.HasPrefix(path, "topics/"):
 		p := strings.Split(path, "/")
 		if len(p) < 4 {

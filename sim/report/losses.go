@@ -8,6 +8,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/dustin/go-humanize/english"
+
 	"narad/committer"
 	"narad/engine/event"
 	"narad/env"
@@ -21,7 +23,7 @@ import (
 func losses(before, after *disk.Disk) (list []string) {
 	old, left := contents(before), contents(after)
 	for _, f := range old {
-		i := slices.IndexFunc(left, func(g contentOf) bool { return g.path == f.path })
+		i := slices.IndexFunc(left, func(g fileContent) bool { return g.path == f.path })
 		if i < 0 {
 			list = append(list, f.path+" is gone")
 			continue
@@ -31,15 +33,15 @@ func losses(before, after *disk.Disk) (list []string) {
 		}
 	}
 	for _, g := range left {
-		if !slices.ContainsFunc(old, func(f contentOf) bool { return f.path == g.path }) {
+		if !slices.ContainsFunc(old, func(f fileContent) bool { return f.path == g.path }) {
 			list = append(list, g.path+" is back")
 		}
 	}
 	return list
 }
 
-// unsynced explains why a power loss could change a file: it names the last change and the missing
-// sync. lost is a result of losses.
+// unsynced explains why a power loss could change a file by naming its last change and the missing
+// sync. lost is an element of the result of losses.
 func (r *Recording) unsynced(machine, lost string) string {
 	path, what, _ := strings.Cut(lost, " ")
 	path = "data/" + path
@@ -49,7 +51,7 @@ func (r *Recording) unsynced(machine, lost string) string {
 	if strings.HasPrefix(what, "is ") { // gone or back: the cause is an operation on its name
 		synced, where = sim.OpSyncDir, path[:strings.LastIndexByte(path, '/')]
 		does = func(op sim.Op) bool { return op == sim.OpCreate || op == sim.OpRename || op == sim.OpRemove }
-		verb, object = "named", "its directory"
+		verb, object = "created, renamed or removed", "its directory"
 	}
 	for _, c := range slices.Backward(r.Disk) {
 		switch {
@@ -57,17 +59,17 @@ func (r *Recording) unsynced(machine, lost string) string {
 		case c.Op == synced && c.Path == where && strings.HasPrefix(c.Text, "ok"):
 			return "" // a sync followed: the loss has another cause
 		case c.Path == path && does(c.Op):
-			return fmt.Sprintf(" (%s last at %.6f by %s, and no sync of %s returned after that)", verb, c.End.Sub(0).Seconds(), c.Who, object)
+			return fmt.Sprintf(" (last %s at %.6f by %s, with no completed sync of %s since)", verb, c.End.Sub(0).Seconds(), c.Who, object)
 		}
 	}
 	return ""
 }
 
-// expected describes the demand of the failed check. Checks that ask the disk what a power loss
-// could take share one demand, whatever their invariant.
+// expected states the rule that the failed check enforces. All checks that ask the disk what a
+// power loss could lose share one rule, whatever their invariant.
 func (r *Recording) expected(f Focus) string {
 	if r.asksDisk() {
-		return "Data that the engine reports as durable survives a power loss at that very instant. " + f.Demand
+		return "Data that the engine reports as durable survives an immediate power loss. " + f.Demand
 	}
 	return f.Demand
 }
@@ -78,8 +80,8 @@ var (
 	mayReturn = regexp.MustCompile(`could bring back (\S+)`)
 )
 
-// missing describes the missing sync, when the check asked the disk what a power loss could take.
-// It returns "" when the sync is unknown.
+// missing describes the missing sync behind a failed durability check. It returns "" if that is
+// unknown.
 func (r *Recording) missing(f Focus) string {
 	if f.Invariant == "INV-08" || f.Invariant == "INV-09" {
 		return r.unwritten(f)
@@ -107,8 +109,8 @@ func (r *Recording) missing(f Focus) string {
 	return strings.TrimPrefix(file, "data/") + " was " + strings.TrimSuffix(strings.TrimPrefix(why, " ("), ")") + "."
 }
 
-// unwritten explains an ack that came back: no window of the partition was written between the ack
-// and the crash. It returns "" when one was written.
+// unwritten explains a lost ack: no window was written for the partition between the ack and the
+// crash. It returns "" if one was.
 func (r *Recording) unwritten(f Focus) string {
 	if len(f.Offsets) != 1 {
 		return ""
@@ -133,21 +135,21 @@ func (r *Recording) unwritten(f Focus) string {
 			return ""
 		}
 	}
-	return fmt.Sprintf("The ack of offset %d was accepted at %s. Until the crash at %s, %v later, no window of %s was written.",
-		f.Offsets[0], clock(acked), clock(crash.At), crash.At.Sub(acked).Round(time.Microsecond), part(f.Key))
+	return fmt.Sprintf("The ack of offset %d was accepted at %s, but no window was written for %s before the crash at %s, %v later.",
+		f.Offsets[0], clock(acked), part(f.Key), clock(crash.At), crash.At.Sub(acked).Round(time.Microsecond))
 }
 
-// contentOf is a file of a disk.
-type contentOf struct {
+// fileContent is a file's path, size and leading bytes.
+type fileContent struct {
 	path string
 	size int64
-	head []byte // the first bytes, at most headMax
+	head []byte // the first bytes, at most maxHead
 }
 
-// headMax bounds how many bytes of a file are compared.
-const headMax = 4 << 20
+// maxHead bounds how many bytes of a file are compared.
+const maxHead = 4 << 20
 
-func (f contentOf) changed(g contentOf) string {
+func (f fileContent) changed(g fileContent) string {
 	var parts []string
 	if f.size != g.size {
 		parts = append(parts, fmt.Sprintf("has %d bytes instead of %d", g.size, f.size))
@@ -161,14 +163,13 @@ func (f contentOf) changed(g contentOf) string {
 		}
 	}
 	if sectors > 0 {
-		parts = append(parts, fmt.Sprintf("has %d sectors with older or no contents", sectors))
+		parts = append(parts, "has "+english.Plural(sectors, "sector", "")+" with stale or missing contents")
 	}
 	return strings.Join(parts, " and ")
 }
 
-// contents lists the files of a disk by path. The disk must be a clone, or nothing may change it
-// meanwhile.
-func contents(d *disk.Disk) (list []contentOf) {
+// contents lists a disk's files by path. The disk must not be modified concurrently.
+func contents(d *disk.Disk) (list []fileContent) {
 	root, err := disk.FS(d).OpenRoot("data", false)
 	if err != nil {
 		return nil
@@ -178,7 +179,7 @@ func contents(d *disk.Disk) (list []contentOf) {
 	return list
 }
 
-func walk(dir vfs.Dir, path string, list *[]contentOf) {
+func walk(dir vfs.Dir, path string, list *[]fileContent) {
 	infos, err := dir.List()
 	if err != nil {
 		return
@@ -197,9 +198,9 @@ func walk(dir vfs.Dir, path string, list *[]contentOf) {
 			continue
 		}
 		size, _ := f.Size()
-		head := make([]byte, min(size, headMax))
+		head := make([]byte, min(size, maxHead))
 		n, _ := f.ReadAt(head, 0)
-		*list = append(*list, contentOf{name, size, head[:n]})
+		*list = append(*list, fileContent{name, size, head[:n]})
 		f.Close()
 	}
 }

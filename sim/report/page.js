@@ -1,23 +1,23 @@
 "use strict";
 (function () {
-  // The palette of Okabe and Ito: readers with colour blindness can distinguish its colours.
+  // The Okabe-Ito palette, which colour-blind readers can distinguish.
   var COLOURS = {
     produce: "#0072b2", consume: "#009e73", empty: "#b9d9cd", settle: "#e69f00", call: "#8a939d", unanswered: "#d55e00",
     write: "#56b4e9", sync: "#0072b2", read: "#c3cad1", meta: "#cc79a7",
     event: "#5b6675", lease: "#009e73", ack: "#e69f00", window: "#e69f00", writeout: "#00785a", prime: "#cc79a7", bad: "#d55e00", anchor: "#bfe3d6",
     recovering: "#f0e442", serving: "#cfe8dd", down: "#e3e6ea", crash: "#d55e00", power: "#1c2430",
     pause: "#cc79a7", starve: "#f0e442", fault: "#d55e00", stall: "#56b4e9",
-    acked: "#009e73", expired: "#e69f00", "given up": "#cc79a7", crashed: "#d55e00", live: "#56b4e9", overdue: "#5b6675"
+    acked: "#009e73", expired: "#e69f00", released: "#cc79a7", crashed: "#d55e00", live: "#56b4e9", overdue: "#5b6675"
   };
   var LEGEND = [
-    ["clients", ["produce", "consume", ["empty", "consume without a message"], "settle", ["call", "other call"], ["unanswered", "no answer"]]],
+    ["clients", ["produce", "consume", ["empty", "consume without a message"], "settle", ["call", "other call"], ["unanswered", "no response"]]],
     ["files", ["write", "sync", "read", ["meta", "names and sizes"]]],
-    ["consumer.ahead", [["window", "window write"], ["writeout", "writeout"], "prime", ["anchor", "is the anchor"], ["bad", "write over the anchor"]]],
-    ["leases", [["acked", "ended by ack"], "expired", "given up", ["crashed", "lost in a crash"], ["live", "alive at the end"], ["overdue", "past its expiry"]]],
+    ["consumer.ahead", [["window", "window write"], ["writeout", "writeout"], "prime", "anchor", ["bad", "anchor overwritten"]]],
+    ["leases", [["acked", "ended by ack"], "expired", "released", ["crashed", "lost in a crash"], ["live", "live at the end"], "overdue"]],
     ["node", ["serving", "recovering", "down", ["crash", "process crash"], ["power", "power loss"], ["fault", "failing file call"], "pause", "starve", ["stall", "disk stall"]]]
   ];
   var INK, SOFT, LINE, BAND, FOCUS, GUTTER = 210, ROW = 19;
-  // Colours of the page, which follow the reader's choice of light or dark.
+  // Page colours, following the light or dark theme.
   function theme() {
     var css = getComputedStyle(document.documentElement);
     function of(name) { return css.getPropertyValue(name).trim(); }
@@ -123,7 +123,7 @@
     var canvas = el("canvas"), self = this;
     canvas.tabIndex = 0;
     canvas.setAttribute("role", "img");
-    canvas.setAttribute("aria-label", name + " over virtual time; what it shows is told in words above");
+    canvas.setAttribute("aria-label", name + " over virtual time; described in the text above");
     canvas.addEventListener("keydown", key);
     canvas.style.height = height + "px";
     parent.appendChild(canvas);
@@ -263,7 +263,7 @@
 
   var DARK_TEXT = { empty: 1, recovering: 1, serving: 1, down: 1, read: 1, starve: 1, settle: 1, write: 1, stall: 1, pause: 1 };
 
-  // The name of a span is written into it if there is room.
+  // Label a span if there is room.
   function inside(c, it, x, w, y) {
     if (w < 36 || !it.x || it.k === "anchor") { return; }
     c.font = "10.5px system-ui, 'DejaVu Sans', sans-serif";
@@ -297,7 +297,7 @@
   function partPanel(part) {
     var box = el("div", "chart" + (part.focus ? " focus" : ""));
     var title = "partition " + part.name;
-    if (part.focus) { title += part.offsets && part.offsets.length ? ", where the failure is: offset " + part.offsets.join(", ") : ", where the failure is"; }
+    if (part.focus) { title += part.offsets && part.offsets.length ? ", failing at offset " + part.offsets.join(", ") : ", failing"; }
     var head = el("h3", "", title);
     box.appendChild(head);
     if (part.focus && part.offsets && part.offsets.length) {
@@ -370,7 +370,7 @@
     (part.slots || []).forEach(function (s, i) {
       var at = bottom + 6 + i * (ROW + 4), items = s.items || [];
       label(c, "consumer.ahead " + s.name, at + ROW / 2, true);
-      if (!items.length) { c.fillStyle = SOFT; c.textAlign = "left"; c.fillText("never written in this world", GUTTER + 4, at + ROW / 2); }
+      if (!items.length) { c.fillStyle = SOFT; c.textAlign = "left"; c.fillText("never written in this run", GUTTER + 4, at + ROW / 2); }
       row(p, c, items.filter(function (q) { return q.k === "anchor"; }), at, ROW + 2);
       row(p, c, items.filter(function (q) { return q.k !== "anchor"; }), at, ROW);
       var free = 0;
@@ -425,7 +425,7 @@
     show(a, a + span);
   };
   Array.prototype.forEach.call(document.querySelectorAll("button.t"), function (b) {
-    b.title = "show this instant in the drawings";
+    b.title = "show this instant on the timeline";
     b.onclick = function () {
       var t = parseFloat(b.getAttribute("data-t")), half = Math.min((view.b - view.a) / 2, Math.max(DATA.to - DATA.from, 1e-3) / 10);
       show(t - half, t + half);

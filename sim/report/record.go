@@ -10,7 +10,7 @@ import (
 	"narad/sim/workload"
 )
 
-// Recording contains everything that was observed of a run.
+// Recording holds everything observed during a run.
 type Recording struct {
 	Case     workload.Case
 	Result   workload.Result
@@ -18,10 +18,10 @@ type Recording struct {
 	Events   []Event
 	Disk     []DiskCall
 	Crashes  []Crashed
-	Lines    []Line  // of the kernel: boots, faults, pauses
+	Lines    []Line  // kernel log: boots, faults, pauses
 	State    string  // the state at the end, as text
 	PlanFile string  // the file that the case was read from or written to; "": none
-	Needed   *Needed // the conditions of the failure; nil: not explored
+	Needed   *Needed // what the failure requires; nil if not explored
 	End      env.Instant
 
 	names map[int64]string // names of tasks
@@ -30,13 +30,13 @@ type Recording struct {
 	order int
 }
 
-// Event is an event of an engine. Order is its place among all observations.
+// Event is an engine event. Order is its position among all observations.
 type Event struct {
 	workload.Event
 	Order int
 }
 
-// Crashed is a crash. Order is its place among all observations.
+// Crashed is a crash. Order is its position among all observations.
 type Crashed struct {
 	workload.Crashed
 	Order int
@@ -50,7 +50,7 @@ type DiskCall struct {
 	Order int
 }
 
-// Line is a line of the log with the name of its task.
+// Line is a log line with the name of its task.
 type Line struct {
 	At    env.Instant
 	Who   string
@@ -58,8 +58,8 @@ type Line struct {
 	Order int
 }
 
-// linesMax bounds the number of observations of each kind. A longer run is too long to read.
-const linesMax = 400_000
+// maxLines limits the number of observations of each kind.
+const maxLines = 400_000
 
 // Record runs the case and returns everything that was observed.
 func Record(c workload.Case, o workload.Options) *Recording {
@@ -70,7 +70,7 @@ func Record(c workload.Case, o workload.Options) *Recording {
 	}
 	w.Call = func(v workload.Call) { r.Calls = append(r.Calls, v) }
 	w.Event = func(v workload.Event) {
-		if len(r.Events) < linesMax {
+		if len(r.Events) < maxLines {
 			r.name(v.Task)
 			r.Events = append(r.Events, Event{v, r.next()})
 		}
@@ -88,7 +88,7 @@ func Record(c workload.Case, o workload.Options) *Recording {
 	disk := 0 // number of log lines to skip, because they repeat file calls
 	w.Trace.Disk = func(v sim.DiskCall) {
 		disk++
-		if len(r.Disk) < linesMax {
+		if len(r.Disk) < maxLines {
 			r.Disk = append(r.Disk, DiskCall{v, r.name(v.Task), r.next()})
 		}
 	}
@@ -97,7 +97,7 @@ func Record(c workload.Case, o workload.Options) *Recording {
 			disk--
 			return
 		}
-		if (kernelLine(l.Text) || clusterLine(l.Text)) && len(r.Lines) < linesMax {
+		if (kernelLine(l.Text) || clusterLine(l.Text)) && len(r.Lines) < maxLines {
 			r.Lines = append(r.Lines, Line{l.At, r.name(l.Task), l.Text, r.next()})
 		}
 	}
@@ -128,8 +128,7 @@ func (r *Recording) name(t sim.Task) string {
 	return n
 }
 
-// kernelLine reports whether a line of the log contains information that no other part of the watch
-// reports.
+// kernelLine reports whether a log line carries information that the other callbacks do not.
 func kernelLine(text string) bool {
 	for _, word := range []string{": boot", ": exited", ": pause", "starve ", "fault: ", ": armed "} {
 		if bytes.Contains([]byte(text), []byte(word)) {
@@ -139,14 +138,13 @@ func kernelLine(text string) bool {
 	return false
 }
 
-// clusterLine reports whether a line of the log concerns all nodes of a cluster.
+// clusterLine reports whether a log line concerns the whole cluster.
 func clusterLine(text string) bool {
 	who, what, _ := strings.Cut(text, ": ")
 	return who == "nemesis" || who == "network" || who == "metastore" && !strings.Contains(what, " shows ")
 }
 
-// copyPage returns porcupine's drawing of the history of one stored copy, nil when the history is
-// empty.
+// copyPage returns porcupine's visualization of one stored copy's history, or nil if it is empty.
 func (r *Recording) copyPage(node string, key engine.Key, offset int64) []byte {
 	for _, n := range r.view.Nodes() {
 		if n.Name() != node {

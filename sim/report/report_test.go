@@ -19,7 +19,7 @@ import (
 	"narad/sim/workload"
 )
 
-// failing records a world and plants a failure in it, as if the check of the 40th ack had failed.
+// failing records a run and plants a failure in it, as if the check of the 40th ack had failed.
 func failing(t *testing.T, seed uint64) *Recording {
 	c := workload.NewCase(workload.Options{Seed: seed, Profile: workload.NodeProfile}, workload.Result{})
 	r := Record(c, c.Options())
@@ -33,7 +33,7 @@ func failing(t *testing.T, seed uint64) *Recording {
 		r.Result.Err = errorAt(e.Node, v.Key, model.Violate("INV-06", "ack of offset %d was accepted at %d, the lease expired at %d", v.Offset, v.At, v.At-1))
 		return r
 	}
-	t.Fatal("no ack in the world")
+	t.Fatal("the run has no ack")
 	return nil
 }
 
@@ -49,7 +49,7 @@ type wrapped struct {
 func (w *wrapped) Error() string { return w.where + w.err.Error() }
 func (w *wrapped) Unwrap() error { return w.err }
 
-// A recorded world is the same world as an unrecorded one.
+// Recording does not change a run.
 func TestRecordingChangesNothing(t *testing.T) {
 	o := workload.Options{Seed: 5, Profile: workload.NodeProfile}
 	c := workload.NewCase(o, workload.Result{})
@@ -64,7 +64,7 @@ func TestRecordingChangesNothing(t *testing.T) {
 	require.Contains(t, r.State, "tasks")
 }
 
-// The story covers the offset that the check names, from its production on.
+// The trace follows the offset that the check names, from when it was produced.
 func TestStory(t *testing.T) {
 	r := failing(t, 6)
 	f := r.Focus()
@@ -75,16 +75,16 @@ func TestStory(t *testing.T) {
 	require.NotEmpty(t, f.Messages)
 	var text bytes.Buffer
 	r.Explain(&text)
-	story := text.String()
+	trace := text.String()
 	in := func(parts ...string) {
 		at := 0
 		for _, p := range parts {
-			i := strings.Index(story[at:], p)
-			require.GreaterOrEqual(t, i, 0, "%q in its place in\n%s", p, story)
+			i := strings.Index(trace[at:], p)
+			require.GreaterOrEqual(t, i, 0, "%q in its place in\n%s", p, trace)
 			at += i
 		}
 	}
-	in("INV-06: ack of offset", "the rule: ", "about: node n1, partition topic", "produce of message", "202 for record", "is committed as offset", "is leased under nonce", "accepted; the frontier is", "! check")
+	in("INV-06: ack of offset", "\nrule: ", "about: node n1, partition topic", "produce of message", "202 for record", "is committed as offset", "is leased under nonce", "accepted; the frontier is", "! check")
 	list := r.Story()
 	for i, e := range list { // the events of a call come after the call
 		if e.Kind != "client" || e.task == 0 {
@@ -95,8 +95,8 @@ func TestStory(t *testing.T) {
 		}
 	}
 	other := regexp.MustCompile(`offset (\d+) of \S+ is leased`)
-	for _, m := range other.FindAllStringSubmatch(story, -1) {
-		require.Equal(t, number(m[1]), f.Offsets[0], "leases of other offsets are not told")
+	for _, m := range other.FindAllStringSubmatch(trace, -1) {
+		require.Equal(t, number(m[1]), f.Offsets[0], "leases of other offsets are omitted")
 	}
 }
 
@@ -114,7 +114,7 @@ func TestPage(t *testing.T) {
 	html := page.String()
 	require.Contains(t, html, "INV-06")
 	require.Contains(t, html, `<span id="evidence">ack of offset`)
-	require.Contains(t, html, demands["INV-06"])
+	require.Contains(t, html, rules["INV-06"])
 	require.Contains(t, html, "go run ./cmd/narad-sim -seed 6")
 	require.Contains(t, html, "<iframe", "the history of the copy")
 	wellFormed(t, scripts.ReplaceAllString(html, "<script></script>"))
@@ -130,7 +130,7 @@ func TestPage(t *testing.T) {
 	for _, g := range d.Groups {
 		require.NotEmpty(t, g.Lanes, g.Name)
 		for _, l := range g.Lanes {
-			require.LessOrEqual(t, len(l.Items), lanesMax)
+			require.LessOrEqual(t, len(l.Items), maxLaneItems)
 		}
 	}
 	require.NotEmpty(t, d.Down)
@@ -159,17 +159,17 @@ func wellFormed(t *testing.T, html string) {
 	}
 }
 
-// A world without a violation has a page too.
+// A passing run has a page too.
 func TestPageOfAGoodWorld(t *testing.T) {
 	c := workload.NewCase(workload.Options{Seed: 7, Profile: workload.NodeProfile}, workload.Result{})
 	r := Record(c, c.Options())
 	var page bytes.Buffer
 	require.NoError(t, r.HTML(&page))
-	require.Contains(t, page.String(), "This world violates nothing")
+	require.Contains(t, page.String(), "No violation found")
 	wellFormed(t, scripts.ReplaceAllString(page.String(), "<script></script>"))
 	var text bytes.Buffer
 	r.Explain(&text)
-	require.Contains(t, text.String(), "violates nothing")
+	require.Contains(t, text.String(), "no violation found")
 }
 
 // Until ends the run at the given time and keeps its state.
@@ -200,9 +200,9 @@ func TestThin(t *testing.T) {
 	for i := range 50_000 {
 		l.Items = append(l.Items, item{From: float64(i) / 1000, To: float64(i) / 1000, Kind: "write", Text: "w"})
 	}
-	l.thin(50, lanesMax)
-	require.LessOrEqual(t, len(l.Items), lanesMax)
-	require.Contains(t, l.Items[0].Text, "more, the first: w")
+	l.thin(50, maxLaneItems)
+	require.LessOrEqual(t, len(l.Items), maxLaneItems)
+	require.Contains(t, l.Items[0].Text, "more, starting with: w")
 	require.InDelta(t, 49.999, l.Items[len(l.Items)-1].To, 0.001, "the end is still there")
 }
 
@@ -224,8 +224,8 @@ func TestThinDrawing(t *testing.T) {
 		total += len(l.Items)
 		require.NotEmpty(t, l.Items)
 	}
-	require.LessOrEqual(t, total, itemsMax)
-	require.Greater(t, total, itemsMax/4)
+	require.LessOrEqual(t, total, maxItems)
+	require.Greater(t, total, maxItems/4)
 	require.Len(t, d.Groups[0].Lanes[0].Items, 10)
 	require.Len(t, d.Groups[0].Lanes[1].Items, 110)
 }

@@ -12,7 +12,7 @@ import (
 	"narad/sim/workload"
 )
 
-// sequence is the story on lanes: a row for each entry, a column for each actor.
+// sequence is the trace as a sequence diagram, with a row per entry and a column per actor.
 type sequence struct {
 	Lanes []seqLane
 	Rows  []seqRow
@@ -27,10 +27,10 @@ type seqRow struct {
 	Kind, Who string
 	Text      string
 	Cells     []seqCell
-	// HW and Frontier are those of the partition of the failure, after the row
+	// HW and Frontier are the failing partition's values after this row.
 	HW, Frontier    string
 	HWNew, FrontNew bool
-	// the outcome of the world without this call; "" when it was not left out
+	// the outcome of the run without this call; "" if not tested
 	Needed string
 }
 
@@ -41,9 +41,8 @@ type seqCell struct {
 	Span bool   // the line from a call to the task that serves it crosses this cell
 }
 
-// laneMax bounds the number of lanes. When there are more, the lanes of the engine become one, then
-// those of the clients.
-const laneMax = 14
+// maxLanes limits the number of lanes. Beyond it the engine's lanes are merged, then the clients'.
+const maxLanes = 14
 
 // leaseLanes bounds how many offsets have a lane for their leases.
 const leaseLanes = 4
@@ -75,19 +74,19 @@ func clientName(task string) string {
 		name = short // without the node
 	}
 	if strings.HasPrefix(name, "story#") {
-		return "last scene"
+		return "final scenario"
 	}
 	return taskNumber.ReplaceAllString(name, " $1")
 }
 
-// sequence puts the story on lanes.
-func (r *Recording) sequence(f Focus, story []Entry) sequence {
+// sequence lays the trace out in lanes.
+func (r *Recording) sequence(f Focus, trace []Entry) sequence {
 	s := r.sequencer(f)
-	s.setLanes(story)
+	s.setLanes(trace)
 	q := sequence{Lanes: s.lanes}
 	s.changes = r.stateOf(f)
 	q.State = len(s.changes) > 0
-	for i, e := range shorten(story) {
+	for i, e := range shorten(trace) {
 		row := s.row(e)
 		if i > 0 {
 			row.Gap = gap(e.At - s.before)
@@ -122,7 +121,7 @@ type sequencer struct {
 	calls  map[string][]workload.Call // by the name of the client
 	lanes  []seqLane
 	merged map[string]string // lanes that were merged into another
-	spans  []held            // the leases of the offsets of the failure
+	spans  []held            // leases on the failure's offsets
 	before env.Instant
 
 	changes      []change // changes of the partition that are not shown yet
@@ -131,10 +130,10 @@ type sequencer struct {
 
 // setLanes lists the lanes: clients, leases, engine tasks, the disk, the node. Lanes of one kind
 // keep the order of their first entries.
-func (s *sequencer) setLanes(story []Entry) {
+func (s *sequencer) setLanes(trace []Entry) {
 	order := []string{"client", "lease", "engine", "disk", "node"}
 	seen := map[string]bool{}
-	for _, e := range story {
+	for _, e := range trace {
 		name, kind := s.r.laneOf(e, s.served)
 		if kind != "check" && !seen[name] {
 			seen[name] = true
@@ -143,7 +142,7 @@ func (s *sequencer) setLanes(story []Entry) {
 	}
 	s.merged = map[string]string{}
 	for _, kind := range []string{"engine", "client"} {
-		if len(s.lanes) > laneMax {
+		if len(s.lanes) > maxLanes {
 			s.merge(kind)
 		}
 	}
@@ -195,7 +194,7 @@ func (s *sequencer) row(e Entry) seqRow {
 	name = cmp.Or(s.merged[name], name)
 	from, to := -1, -1
 	for i, l := range s.lanes {
-		c := seqCell{On: s.goesOn(l, e)}
+		c := seqCell{On: s.activity(l, e)}
 		if l.Name == name {
 			c.Dot, from = e.Kind, i
 		}
@@ -212,9 +211,9 @@ func (s *sequencer) row(e Entry) seqRow {
 	return row
 }
 
-// goesOn returns the state of a lane during an entry: a call that waits for its answer, a live
-// process, a lease.
-func (s *sequencer) goesOn(l seqLane, e Entry) string {
+// activity returns a lane's state during an entry: a call awaiting its response, a live process or
+// a lease.
+func (s *sequencer) activity(l seqLane, e Entry) string {
 	switch l.Kind {
 	case "client":
 		waits := func(c workload.Call) bool { return c.Start <= e.At && e.At <= c.End && c.Start < c.End }
@@ -258,7 +257,7 @@ func (s *sequencer) down(e Entry) bool {
 	return down
 }
 
-// needed returns the outcome of the world without this call.
+// needed returns the outcome of the run without this call.
 func (s *sequencer) needed(e Entry) string {
 	if s.r.Needed == nil {
 		return ""
@@ -293,7 +292,7 @@ type change struct {
 	value    int64
 }
 
-// stateOf lists the changes of the partition of the failure, in their order.
+// stateOf lists the failing partition's changes in order.
 func (r *Recording) stateOf(f Focus) (list []change) {
 	if f.Key.Topic == "" {
 		return nil
@@ -333,14 +332,14 @@ func (s *sequencer) state(row *seqRow, e Entry) {
 	row.Frontier, row.FrontNew = s.frontier, s.frontier != was[1]
 }
 
-// shorten leaves out the middle of a long story.
-func shorten(story []Entry) []Entry {
-	n := len(story) - storyMax
+// shorten elides the middle of a long trace.
+func shorten(trace []Entry) []Entry {
+	n := len(trace) - maxTraceRows
 	if n <= 0 {
-		return story
+		return trace
 	}
-	half := storyMax / 2
-	gone := story[half]
+	half := maxTraceRows / 2
+	gone := trace[half]
 	gone.Text, gone.Kind, gone.Who, gone.task = fmt.Sprintf("… %d more", n), "engine", "", 0
-	return slices.Concat(story[:half], []Entry{gone}, story[half+n:])
+	return slices.Concat(trace[:half], []Entry{gone}, trace[half+n:])
 }

@@ -22,14 +22,13 @@ import (
 // dumped matches a Go value that was printed without a sentence.
 var dumped = regexp.MustCompile(`\{[A-Z]\w*:|\b(engine|wal|segment|committer)\.[A-Z]`)
 
-// Every row of the story has a place in the lanes. The lanes show the actor and the state of all
-// others.
+// Every row of the trace has exactly one actor, and shows the state of all other lanes.
 func TestSequence(t *testing.T) {
 	r := failing(t, 6)
-	f, story := r.Focus(), r.Story()
-	q := r.sequence(f, story)
+	f, trace := r.Focus(), r.Story()
+	q := r.sequence(f, trace)
 	require.True(t, q.State)
-	require.LessOrEqual(t, len(q.Lanes), laneMax+leaseLanes)
+	require.LessOrEqual(t, len(q.Lanes), maxLanes+leaseLanes)
 	kinds := map[string]int{}
 	for _, l := range q.Lanes {
 		kinds[l.Kind]++
@@ -54,10 +53,10 @@ func TestSequence(t *testing.T) {
 			require.Equal(t, "failure", row.Kind)
 			continue
 		}
-		require.Equal(t, 1, dots, "one acts in %q", row.Text)
+		require.Equal(t, 1, dots, "exactly one actor in %q", row.Text)
 	}
 	require.Positive(t, leased)
-	require.NotEmpty(t, q.Rows[len(q.Rows)-1].Frontier, "the last row says how the partition stands")
+	require.NotEmpty(t, q.Rows[len(q.Rows)-1].Frontier, "the last row shows the partition's state")
 }
 
 // There are few steps, in order; a call and its consequences are one step.
@@ -66,7 +65,7 @@ func TestSteps(t *testing.T) {
 	s := r.sequencer(r.Focus())
 	list := s.steps(r.Story())
 	require.NotEmpty(t, list)
-	require.LessOrEqual(t, len(list), stepsMax)
+	require.LessOrEqual(t, len(list), maxSteps)
 	text := ""
 	for i, st := range list {
 		if i > 0 && st.At != "" && list[i-1].At != "" {
@@ -85,10 +84,10 @@ func TestFewSteps(t *testing.T) {
 		list = append(list, step{At: "x", Text: "s", Raw: float64(i), core: i > 5})
 	}
 	few := fewSteps(list)
-	require.Len(t, few, stepsMax)
-	require.InDelta(t, 6, few[0].Raw, 0, "what came before anything about the failure is left out")
-	require.InDelta(t, 39, few[len(few)-1].Raw, 0, "the end is told")
-	require.Contains(t, few[stepsMax/4].Text, "more steps, see below")
+	require.Len(t, few, maxSteps)
+	require.InDelta(t, 6, few[0].Raw, 0, "steps before the failure's first are dropped")
+	require.InDelta(t, 39, few[len(few)-1].Raw, 0, "the end is kept")
+	require.Contains(t, few[maxSteps/4].Text, "more steps, see below")
 }
 
 // No event is printed as a Go value, not even one without a sentence of its own. Instants are true
@@ -99,16 +98,16 @@ func TestWords(t *testing.T) {
 	}
 	key := engine.Key{Topic: "topic0", Partition: 3}
 	for want, v := range map[string]engine.Event{ // order-free: each on its own
-		"the node serves again, after an unclean stop":                         event.Opened{},
-		"retention failed: key topic0/3, err boom":                             event.RetentionFailed{Key: key, Err: errBoom},
-		"record 7 of the ingress log: written and reported as synced":          event.WAL{Event: wal.BatchSynced{First: 7, Next: 8}},
-		"records 7 to 9 of the ingress log: written and reported as synced":    event.WAL{Event: wal.BatchSynced{First: 7, Next: 10}},
-		"the ingress log is recovered: no records, checkpoint 4":               event.WAL{Event: wal.Recovered{First: 4, Next: 4, Checkpoint: 4}},
-		"the caps of topic0/3: 4 leased at a time, 2 acked ahead":              event.LimitsSet{Key: key, MaxInFlight: 4, MaxAckedAhead: 2},
-		"offset 5 of topic0/3 is leased under nonce …0007 until 3.500000":      leased(key, 5, 7, env.Instant(1000e9+5e8)),
-		"a lease sweep of topic0/3 releases 1 expired lease":                   event.LeasesExpired{Key: key, Count: 1},
-		"topic topic0 is gone, durably":                                        event.TopicDeleted{Name: "topic0"},
-		"the ingress log accepts no records until it is opened again: " + boom: event.WAL{Event: wal.Failed{Err: errBoom}},
+		"the node is serving after an unclean stop":                       event.Opened{},
+		"retention failed: key topic0/3, err boom":                        event.RetentionFailed{Key: key, Err: errBoom},
+		"WAL record 7: written and reported as synced":                    event.WAL{Event: wal.BatchSynced{First: 7, Next: 8}},
+		"WAL records 7 to 9: written and reported as synced":              event.WAL{Event: wal.BatchSynced{First: 7, Next: 10}},
+		"the WAL is recovered: no records, checkpoint 4":                  event.WAL{Event: wal.Recovered{First: 4, Next: 4, Checkpoint: 4}},
+		"limits of topic0/3: 4 in flight, 2 acked ahead":                  event.LimitsSet{Key: key, MaxInFlight: 4, MaxAckedAhead: 2},
+		"offset 5 of topic0/3 is leased under nonce …0007 until 3.500000": leased(key, 5, 7, env.Instant(1000e9+5e8)),
+		"a lease sweep of topic0/3 releases 1 expired lease":              event.LeasesExpired{Key: key, Count: 1},
+		"topic topic0 is durably deleted":                                 event.TopicDeleted{Name: "topic0"},
+		"the WAL rejects records until it is reopened: " + boom:           event.WAL{Event: wal.Failed{Err: errBoom}},
 	} {
 		require.Equal(t, want, say(v))
 	}
@@ -128,7 +127,7 @@ func leased(k engine.Key, offset base.Offset, nonce base.Nonce, until env.Instan
 	return v
 }
 
-// The message of a check leads to the partition, the file and the hole.
+// Focus extracts the partition, file and hole from a checker's message.
 func TestFocusOfChecks(t *testing.T) {
 	focus := func(err error) Focus {
 		r := &Recording{}
@@ -141,13 +140,13 @@ func TestFocusOfChecks(t *testing.T) {
 	require.Equal(t, scene, f.Key)
 	require.Equal(t, []string{"data/topics/scene/p00002/consumer.ahead"}, f.Files)
 	require.Equal(t, []int64{0, 1}, focus(errorAt("n1", scene, model.Violate("INV-07", "after the ack of 1 the frontier is 1, expected -1"))).Offsets)
-	require.Equal(t, demands[lifeCycle], focus(model.Violate("INV-02", "n1: the life cycle of topic topic0 is not legal:\n…")).Demand)
-	for id := range demands { // order-free: each on its own
-		require.NotEmpty(t, demands[id])
+	require.Equal(t, rules[lifeCycle], focus(model.Violate("INV-02", "n1: the life cycle of topic topic0 is not legal:\n…")).Demand)
+	for id := range rules { // order-free: each on its own
+		require.NotEmpty(t, rules[id])
 	}
 }
 
-// The report names the write, or the new name, without a sync.
+// The report names the unsynced write or directory entry.
 func TestMissing(t *testing.T) {
 	const file = "data/ingress/produce/00000000000000000001.wal"
 	call := func(at int, op sim.Op, path string) DiskCall {
@@ -159,10 +158,10 @@ func TestMissing(t *testing.T) {
 		return r.missing(r.Focus())
 	}
 	sector, name := "sector 0 of 00000000000000000001.wal", "the name 00000000000000000001.wal in produce"
-	require.Equal(t, "ingress/produce/00000000000000000001.wal was written last at 2.000000 by n1.1/wal sync#15, and no sync of the file returned after that.",
+	require.Equal(t, "ingress/produce/00000000000000000001.wal was last written at 2.000000 by n1.1/wal sync#15, with no completed sync of the file since.",
 		missing(sector, call(1, sim.OpSync, file), call(2, sim.OpWrite, file)))
-	require.Empty(t, missing(sector, call(1, sim.OpWrite, file), call(2, sim.OpSync, file)), "it was synced: the cause is another")
-	require.Contains(t, missing(name, call(1, sim.OpCreate, file), call(2, sim.OpSync, file)), "no sync of its directory returned")
+	require.Empty(t, missing(sector, call(1, sim.OpWrite, file), call(2, sim.OpSync, file)), "it was synced, so the cause lies elsewhere")
+	require.Contains(t, missing(name, call(1, sim.OpCreate, file), call(2, sim.OpSync, file)), "no completed sync of its directory")
 	require.Empty(t, missing(name, call(1, sim.OpCreate, file), call(2, sim.OpSyncDir, "data/ingress/produce")))
 	require.Empty(t, missing("something else"))
 	var told []string
@@ -170,10 +169,10 @@ func TestMissing(t *testing.T) {
 	for _, c := range f.fileCalls([]DiskCall{call(1, sim.OpWrite, file), call(2, sim.OpRead, file), call(3, sim.OpWrite, "data/other"), call(4, sim.OpSyncDir, "data/ingress/produce")}) {
 		told = append(told, c.Op.String())
 	}
-	require.Equal(t, "write syncdir", strings.Join(told, " "), "only what bears on the file is told")
+	require.Equal(t, "write syncdir", strings.Join(told, " "), "only calls that affect the file are listed")
 }
 
-// The report explains an ack that came back because nothing was written until the crash.
+// The report explains an ack that was lost because nothing was written before the crash.
 func TestUnwritten(t *testing.T) {
 	key := engine.Key{Topic: "topic0", Partition: 1}
 	add := func(order int, v engine.Event) Event {
@@ -190,7 +189,7 @@ func TestUnwritten(t *testing.T) {
 		return event.Consumer{Event: v}
 	}
 	acked := add(2, event.Acked{Key: key, Offset: 4})
-	want := "The ack of offset 4 was accepted at 0.002000. Until the crash at 0.009000, 7ms later, no window of topic0/1 was written."
+	want := "The ack of offset 4 was accepted at 0.002000, but no window was written for topic0/1 before the crash at 0.009000, 7ms later."
 	require.Equal(t, want, missing(acked))
 	require.Equal(t, want, missing(add(1, window(1)), acked, add(3, window(0)), add(10, window(1))), "before, after, and of another partition")
 	require.Empty(t, missing(acked, add(3, window(1))))

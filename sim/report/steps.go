@@ -6,6 +6,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/dustin/go-humanize/english"
+
 	"narad/env"
 )
 
@@ -20,17 +22,17 @@ type step struct {
 	last env.Instant // time of the last entry in the step
 }
 
-// together is the longest time between two entries of one task that share a step.
-const together = env.Instant(time.Millisecond)
+// maxStepGap is the longest gap between two entries of one task that share a step.
+const maxStepGap = env.Instant(time.Millisecond)
 
-// stepsMax bounds the steps of the summary.
-const stepsMax = 14
+// maxSteps bounds the steps of the summary.
+const maxSteps = 14
 
-// steps returns the story in few sentences: a call with its consequences, a task with its actions,
-// a fault.
-func (s *sequencer) steps(story []Entry) (list []step) {
+// steps summarizes the trace in a few sentences, each covering a call and its effects, a task and
+// its actions, or a fault.
+func (s *sequencer) steps(trace []Entry) (list []step) {
 	byCall := map[int64]int{} // for each task that serves a call: the step of that call
-	for _, e := range story {
+	for _, e := range trace {
 		if e.minor && e.Kind != "fault" || e.Kind == "failure" {
 			continue
 		}
@@ -38,7 +40,7 @@ func (s *sequencer) steps(story []Entry) (list []step) {
 			list[at].add(e)
 			continue
 		}
-		if n := len(list) - 1; n >= 0 && e.Kind != "client" && e.task != 0 && list[n].task == e.task && list[n].Kind == e.Kind && e.At-list[n].last < together {
+		if n := len(list) - 1; n >= 0 && e.Kind != "client" && e.task != 0 && list[n].task == e.task && list[n].Kind == e.Kind && e.At-list[n].last < maxStepGap {
 			list[n].add(e)
 			continue
 		}
@@ -65,19 +67,19 @@ func (s *step) add(e Entry) {
 	s.core, s.last = s.core || e.core, e.At
 }
 
-// fewSteps removes the steps before the first one about the failure itself. From a long list it
-// removes all steps that are not about the failure, and then the middle.
+// fewSteps drops the steps before the first one about the failure. If the list is still too long,
+// it drops unrelated steps and then elides the middle.
 func fewSteps(list []step) []step {
 	list = list[max(0, slices.IndexFunc(list, func(s step) bool { return s.core })):]
-	if len(list) > stepsMax {
+	if len(list) > maxSteps {
 		core := slices.DeleteFunc(slices.Clone(list), func(s step) bool { return !s.core })
 		if len(core) >= 3 {
 			list = core
 		}
 	}
-	if n := len(list) - stepsMax; n > 0 {
-		const head = stepsMax / 4
-		gone := step{Text: fmt.Sprintf("… %s, see below", plural(n+1, "more step")), Kind: "more"}
+	if n := len(list) - maxSteps; n > 0 {
+		const head = maxSteps / 4
+		gone := step{Text: fmt.Sprintf("… %s, see below", english.Plural(n+1, "more step", "")), Kind: "more"}
 		list = slices.Concat(list[:head], []step{gone}, list[head+n+1:])
 	}
 	return list

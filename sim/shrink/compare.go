@@ -9,25 +9,25 @@ import (
 	"narad/sim"
 )
 
-// historyKept is how many events before a difference a report shows.
-const historyKept = 12
+// historyLen is the number of events before a divergence that a report shows.
+const historyLen = 12
 
-// Divergence is the first difference between two runs that should be equal.
+// Divergence is the first difference between two runs that should be identical.
 type Divergence struct {
-	Event int64 // the number of equal steps and choices before it
+	Event int64 // number of matching steps and choices before it
 	Sides [2]Side
 }
 
-// Side is the event of one run at the difference.
+// Side is one run's state at a divergence.
 type Side struct {
-	What  string // the step or choice; "ended" when the run was over
-	Stack string // of the task
-	// the last events before it, newest last; both runs had the same steps and choices
+	What  string // the step or choice, or "ended" if the run had finished
+	Stack string // the task's stack
+	// the preceding events, newest last
 	Before  []string
-	Skipped int64 // the number of earlier events that Before leaves out
+	Skipped int64 // number of earlier events omitted from Before
 }
 
-// String describes the divergence with both sides.
+// String describes both sides of the divergence.
 func (d *Divergence) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "the two runs were equal for %d steps and choices; then\n", d.Event)
@@ -44,9 +44,9 @@ func (d *Divergence) String() string {
 	return b.String()
 }
 
-// Compare runs two worlds in step, each in its own goroutine, and compares every step, choice and
-// trace hash. It returns the first difference, or nil. run must pass the trace to the world that it
-// runs. Only a panic of its own goroutine may stop it early.
+// Compare calls run twice, concurrently and in lockstep, and compares every step, choice and trace
+// hash. It returns the first difference, or nil if the runs are identical. run must install the
+// given trace as [sim.Options.Trace] and run its world to completion.
 func Compare(run func(*sim.Trace)) *Divergence {
 	l := &lockstep{}
 	l.turn = sync.NewCond(&l.mu)
@@ -87,7 +87,7 @@ func (e event) String() string {
 	return e.what
 }
 
-// lockstep lets two runs wait for each other at each event.
+// lockstep synchronizes two runs at every event.
 type lockstep struct {
 	mu     sync.Mutex
 	turn   *sync.Cond
@@ -101,7 +101,7 @@ type lockside struct {
 	here   bool
 	event  event
 	stack  func() string
-	ring   [historyKept]event
+	ring   [historyLen]event
 	events int64
 }
 
@@ -118,7 +118,7 @@ func (l *lockstep) trace(side int) *sim.Trace {
 	}
 }
 
-// parkedStack describes where a task continues that is about to run.
+// parkedStack describes where a task that is about to run will resume.
 func parkedStack(t sim.Task) string {
 	p := t.Parked()
 	return fmt.Sprintf("%s: %s\n%s", p.Name, p.For, p.Stack)
@@ -138,8 +138,8 @@ func ownStack() string {
 	return strings.Join(kept, "\n")
 }
 
-// meet waits until the other side has an event too, and compares the two. Once a difference is
-// found, no side waits any more.
+// meet waits for the other side's next event and compares the two. After a divergence, neither side
+// waits.
 func (l *lockstep) meet(side int, e event, stack func() string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -176,19 +176,19 @@ func (l *lockstep) meet(side int, e event, stack func() string) {
 }
 
 func (s *lockside) pass() {
-	s.ring[s.events%historyKept] = s.event
+	s.ring[s.events%historyLen] = s.event
 	s.events++
 	s.here = false
 }
 
-// describe returns the position of the side. Its own goroutine must call it.
+// describe returns the side's position. It must be called on the side's own goroutine.
 func (s *lockside) describe() Side {
-	t := Side{What: s.event.String(), Skipped: max(0, s.events-historyKept)}
+	t := Side{What: s.event.String(), Skipped: max(0, s.events-historyLen)}
 	if s.stack != nil {
 		t.Stack = s.stack()
 	}
 	for i := t.Skipped; i < s.events; i++ {
-		t.Before = append(t.Before, s.ring[i%historyKept].String())
+		t.Before = append(t.Before, s.ring[i%historyLen].String())
 	}
 	return t
 }

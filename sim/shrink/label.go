@@ -6,11 +6,11 @@ import (
 	"sync"
 )
 
-// sites caches the names of functions.
+// sites caches function names.
 var sites sync.Map // uintptr to string
 
-// Site returns the name of the function that draws the current choice, such as
-// "workload.(*node).strike". Call it only from sim.Trace.Choice.
+// Site returns the name of the function making the current choice, such as
+// "workload.(*node).strike". It must be called from a [sim.Trace] Choice callback.
 func Site() string {
 	var pcs [24]uintptr
 	inside := false
@@ -19,15 +19,15 @@ func Site() string {
 		switch {
 		case !inside:
 			inside = strings.HasSuffix(name, ".traceChoice")
-		case !passesOn(name):
+		case !isWrapper(name):
 			return name
 		}
 	}
 	return "sim"
 }
 
-// passesOn reports whether a function draws on behalf of its caller.
-func passesOn(name string) bool {
+// isWrapper reports whether a function makes choices on behalf of its caller.
+func isWrapper(name string) bool {
 	i := strings.LastIndexByte(name, '.')
 	switch name[i+1:] {
 	case "draw", "Choose", "Chance", "Duration", "percent":
@@ -38,7 +38,7 @@ func passesOn(name string) bool {
 	return false
 }
 
-// siteOf shortens the name of a function to package, receiver and name.
+// siteOf returns a function's name without its import path.
 func siteOf(pc uintptr) string {
 	if name, ok := sites.Load(pc); ok {
 		return name.(string)

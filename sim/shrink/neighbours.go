@@ -9,50 +9,54 @@ import (
 	"time"
 )
 
-// Drawn is one choice of a failing run.
+// Drawn records one choice of a failing run.
 type Drawn struct {
 	At    time.Duration // true time
 	Task  string
-	Site  string // the function that drew it
-	N     uint64
+	Site  string // the function that made it; see Site
+	N     uint64 // Value is in [0,N)
 	Value uint32
 	Then  string // the next line that the task logged
 }
 
-// Decision is a choice that was varied.
+// Decision is a choice that was varied, and the results.
 type Decision struct {
 	Drawn
-	Index int
-	Tried int // how many other values were tried
-	Gone  int // how many of these made the failure disappear
-	Other int // how many of these led to another failure instead
+	Index int // position in NeighbourOptions.Drawn
+	Tried int // alternative values tried
+	Gone  int // alternatives with which the failure disappeared
+	Other int // the subset of Gone that failed differently instead
 }
 
-// Decisive reports whether the failure disappeared with every other value.
+// Decisive reports whether the failure disappeared with every alternative value.
 func (d Decision) Decisive() bool { return d.Gone == d.Tried }
 
 // NeighbourOptions configure [Neighbours].
 type NeighbourOptions struct {
-	Drawn       []Drawn
+	Drawn []Drawn // every choice of the failing run, in order
+	// Run replays choices and returns the failure's fingerprint, or "" if the run passes. It is
+	// required, and must be safe for concurrent use if Workers > 1.
 	Run         func(choices []uint32) (fingerprint string)
-	Fingerprint string // of the failure
-	Count       int    // how many decisions to vary, counted from the latest one; default 50
-	Workers     int
+	Fingerprint string // the original failure's fingerprint
+	Count       int    // number of decisions to vary; default 50
+	Workers     int    // concurrent runs; default 1
 }
 
-// routine lists the functions that draw how long a call takes, which task runs next, and background
-// work.
+// routine lists the functions whose choices only decide latency, scheduling and background work.
 var routine = []string{"sim.(*World).pick", "sim.(*Process).enter", "sim.(*World).takePermit", "sim.(*World).spawn", "sim.New", "sim.(*World).setPolicy", ").latency"}
 
-// Telling reports whether a decision belongs to clients, faults or crashes, and not to scheduling
-// or timing.
+// Telling reports whether a choice concerns clients, faults or crashes rather than scheduling or
+// timing.
 func Telling(d Drawn) bool {
 	return !slices.ContainsFunc(routine, func(r string) bool { return strings.Contains(d.Site, r) })
 }
 
-// Neighbours varies one decision at a time and reports for which of them the failure disappears. It
-// begins with the values other than 0, and among those with the latest ones. The other choices keep
-// their values, but a choice behind the varied one may then decide something else.
+// Neighbours varies one decision at a time and reports, in run order, whether the failure
+// disappears. It prefers [Telling] decisions, then non-zero ones, then later ones. The other
+// choices keep their values, although those after the varied one may then decide something else.
+//
+// It returns [ErrPasses] if o.Fingerprint is empty, and another error if replaying o.Drawn does not
+// reproduce the failure.
 func Neighbours(o NeighbourOptions) ([]Decision, error) {
 	if o.Fingerprint == "" {
 		return nil, ErrPasses
@@ -65,7 +69,7 @@ func Neighbours(o NeighbourOptions) ([]Decision, error) {
 		choices[i] = d.Value
 	}
 	if o.Run(choices) != o.Fingerprint {
-		return nil, errors.New("shrink: the run does not repeat its failure")
+		return nil, errors.New("shrink: replaying the run does not reproduce its failure")
 	}
 	decisions := pickDecisions(o)
 	var next atomic.Int64
@@ -82,8 +86,8 @@ func Neighbours(o NeighbourOptions) ([]Decision, error) {
 	return decisions, nil
 }
 
-// pickDecisions selects the decisions to vary, the latest first within each class: preferred ones
-// with a value other than 0, preferred ones with 0, then all others.
+// pickDecisions selects the decisions to vary, latest first within each class: telling and
+// non-zero, telling and zero, then the rest.
 func pickDecisions(o NeighbourOptions) (picked []Decision) {
 	for class := 0; class < 4; class++ {
 		for i := len(o.Drawn) - 1; i >= 0 && len(picked) < o.Count; i-- {
@@ -103,7 +107,7 @@ func pickDecisions(o NeighbourOptions) (picked []Decision) {
 	return picked
 }
 
-// vary runs the failing world with other values of the decision.
+// vary reruns the failing input with alternative values for the decision.
 func (d *Decision) vary(choices []uint32, o NeighbourOptions) {
 	for _, v := range others(d.N, d.Value) {
 		c := slices.Clone(choices)

@@ -5,23 +5,22 @@ import (
 	"slices"
 )
 
-// retails is how many other tails are tried with each coarse candidate.
-const retails = 6
+// tailsPerCandidate is the number of fresh tails tried with each coarse candidate.
+const tailsPerCandidate = 6
 
-// lucky is how many other tails are tried at once in the search for a run that happens to be
-// smaller.
-const lucky = 48
+// tailsPerRound is the number of fresh tails that otherTails tries at once.
+const tailsPerRound = 48
 
-// passes returns the ways to make the input smaller, the coarse ones first. smallFirst puts the
-// search for small runs before the lowering of bounds, which needs many runs of a large input.
+// passes returns the shrinking passes, coarsest first. smallFirst searches for small runs before
+// lowering bounds, which takes many runs of a large input.
 func (s *search) passes(smallFirst bool) []pass {
-	list := []pass{{"cut the end", s.cut}, {"small runs", s.small}, {"lower bounds", s.bounds}}
+	list := []pass{{"truncate", s.cut}, {"small runs", s.small}, {"lower bounds", s.bounds}}
 	if !smallFirst {
 		list[1], list[2] = list[2], list[1]
 	}
 	return append(list, []pass{
-		{"leave out calls", s.leaveOut},
-		{"tame the plan", s.plan},
+		{"omit calls", s.leaveOut},
+		{"simplify plan", s.plan},
 		{"other plans", s.otherPlans},
 		{"other tails", s.otherTails},
 		{"zero by kind", s.kinds},
@@ -56,20 +55,20 @@ func (s *search) with(choices []uint32) Input {
 	return Input{Choices: choices, Bounds: s.best.Bounds, Without: s.best.Without}
 }
 
-// draws is how many runs are drawn for each list of small bounds.
-const draws = 120
+// smallRuns is the number of runs generated for each set of small bounds.
+const smallRuns = 120
 
-// small draws new small runs that fail alike, instead of making a large run small. Many failures
-// need only a few operations, and are frequent enough in small runs. Half of these runs keep the
-// plan of the failing run; the others draw a new plan.
+// small looks for fresh small runs with the same failure instead of shrinking a large one. Many
+// failures need only a few operations and are common enough in small runs. Half of the runs keep
+// the failing run's plan; the rest generate a new one.
 func (s *search) small() error {
 	if s.Small == nil {
 		return nil
 	}
 	for _, bounds := range s.Small(s.best.Bounds) {
 		var candidates []Input
-		for i := range draws {
-			keep := min(s.shown.Plan, len(s.best.Choices))
+		for i := range smallRuns {
+			keep := min(s.outcome.Plan, len(s.best.Choices))
 			if i%2 == 1 {
 				keep = 0
 			}
@@ -87,7 +86,7 @@ func (s *search) cut() error {
 	for {
 		n := len(s.best.Choices)
 		var candidates []Input
-		// the passes on blocks do the fine work
+		// The block passes do the fine-grained work.
 		for _, part := range []int{0, 1, 2, 4, 6, 7} {
 			candidates = append(candidates, s.with(s.best.Choices[:n*part/8]))
 		}
@@ -97,23 +96,23 @@ func (s *search) cut() error {
 	}
 }
 
-// variants returns the input itself and the same input with other tails. The tails begin right
-// behind the plan or further on.
+// variants returns the input itself and copies with fresh tails, which start at or after the end of
+// the plan.
 func (s *search) variants(in Input) []Input {
 	list := []Input{in}
-	for i := range retails {
-		from := min(s.shown.Plan, len(in.Choices))
+	for i := range tailsPerCandidate {
+		from := min(s.outcome.Plan, len(in.Choices))
 		if i%2 == 1 {
-			from += (len(in.Choices) - from) * i / (retails + 1)
+			from += (len(in.Choices) - from) * i / (tailsPerCandidate + 1)
 		}
 		list = append(list, Input{Choices: in.Choices[:from], Tail: s.tail(), Bounds: in.Bounds, Without: in.Without})
 	}
 	return list
 }
 
-// leaveOut leaves out calls: first all calls of a group, such as one client, then runs of
-// neighbouring calls, from half of all down to single ones. The choices stay the same, but from the
-// first missing call on, other calls draw them; so other tails are tried as well.
+// leaveOut omits calls: first whole groups, such as one client's, then ranges of adjacent calls,
+// from half of all calls down to single ones. The choices stay the same but are consumed by
+// different calls after the first omission, so fresh tails are tried as well.
 func (s *search) leaveOut() error {
 	tried := map[string]bool{}
 	for {
@@ -126,7 +125,7 @@ func (s *search) leaveOut() error {
 			return err
 		}
 	}
-	for length := len(s.shown.Calls) / 2; length > 0; length /= 2 {
+	for length := len(s.outcome.Calls) / 2; length > 0; length /= 2 {
 		for end := len(s.left()); end > 0; {
 			left := s.left()
 			end = min(end, len(left))
@@ -141,9 +140,9 @@ func (s *search) leaveOut() error {
 	return nil
 }
 
-// left returns the calls that still take place.
+// left returns the calls that have not been omitted.
 func (s *search) left() (list []Call) {
-	for _, c := range s.shown.Calls {
+	for _, c := range s.outcome.Calls {
 		if !slices.Contains(s.best.Without, c.Number) {
 			list = append(list, c)
 		}
@@ -151,7 +150,7 @@ func (s *search) left() (list []Call) {
 	return list
 }
 
-// without returns the best input without some more calls.
+// without returns the best input with further calls omitted.
 func (s *search) without(gone func(Call) bool) Input {
 	in := s.with(s.best.Choices)
 	in.Without = slices.Clone(in.Without)
@@ -186,7 +185,10 @@ func (s *search) largestGroup(tried map[string]bool) (name string) {
 func (s *search) bounds() error {
 	for k := range s.best.Bounds {
 		for {
-			least, now := s.Least[k], s.best.Bounds[k]
+			least, now := int64(0), s.best.Bounds[k]
+			if k < len(s.Least) {
+				least = s.Least[k]
+			}
 			var candidates []Input
 			for _, v := range steps(least, now) {
 				in := s.with(s.best.Choices)
@@ -213,7 +215,7 @@ func (s *search) bounds() error {
 func steps(least, now int64) (list []int64) {
 	for _, v := range []int64{least + (now-least)/8, least + (now-least)/4, least + (now-least)/2, least, now - (now-least)/8} {
 		if now-least <= 8 && v > least+(now-least)/2 {
-			v = now - 1 // only in a narrow range; in a wide one single steps would be too slow
+			v = now - 1 // only for narrow ranges; single steps would be too slow in wide ones
 		}
 		if v < now && v >= least && !slices.Contains(list, v) {
 			list = append(list, v)
@@ -222,16 +224,16 @@ func steps(least, now int64) (list []int64) {
 	return list
 }
 
-// plan lowers the choices that decide the kind of the run.
+// plan lowers the choices that determine the run's plan.
 func (s *search) plan() error {
-	for i := 0; i < min(s.shown.Plan, len(s.best.Choices)); i++ {
+	for i := 0; i < min(s.outcome.Plan, len(s.best.Choices)); i++ {
 		v := s.best.Choices[i]
 		var candidates []Input
 		for _, lower := range steps(0, int64(v)) {
 			c := slices.Clone(s.best.Choices)
 			c[i] = uint32(lower)
 			candidates = append(candidates, s.variants(s.with(c))...)
-			if len(candidates) > 3*(retails+1) {
+			if len(candidates) > 3*(tailsPerCandidate+1) {
 				break
 			}
 		}
@@ -242,10 +244,10 @@ func (s *search) plan() error {
 	return nil
 }
 
-// otherPlans raises the choices that decide the kind of the run. A higher choice can mean a lower
-// cap, for example, and make the run much shorter.
+// otherPlans raises the choices that determine the run's plan. A higher choice may mean a lower
+// cap, for example, and a much shorter run.
 func (s *search) otherPlans() error {
-	for i := 0; i < min(s.shown.Plan, len(s.best.Choices)); i++ {
+	for i := 0; i < min(s.outcome.Plan, len(s.best.Choices)); i++ {
 		var candidates []Input
 		for up := uint32(1); up <= 3; up++ {
 			c := slices.Clone(s.best.Choices)
@@ -261,12 +263,12 @@ func (s *search) otherPlans() error {
 	return nil
 }
 
-// otherTails searches for a run of the same kind that happens to be smaller.
+// otherTails looks for a run with the same plan that happens to be smaller.
 func (s *search) otherTails() error {
 	for {
 		var candidates []Input
-		for i := range lucky {
-			from := min(s.shown.Plan, len(s.best.Choices))
+		for i := range tailsPerRound {
+			from := min(s.outcome.Plan, len(s.best.Choices))
 			from += (len(s.best.Choices) - from) * (i % 4) / 4
 			candidates = append(candidates, Input{Choices: s.best.Choices[:from], Tail: s.tail(), Bounds: s.best.Bounds, Without: s.best.Without})
 		}
@@ -276,8 +278,7 @@ func (s *search) otherTails() error {
 	}
 }
 
-// kinds sets all choices to 0 that one function draws, such as all latencies of syncs or all picks
-// of the scheduler.
+// kinds zeroes all choices made by one function, such as all sync latencies or all scheduler picks.
 func (s *search) kinds() error {
 	if s.Label == nil {
 		return nil
@@ -325,8 +326,8 @@ func (s *search) remove() error {
 	return s.blocks(func(c []uint32, from, to int) []uint32 { return slices.Delete(slices.Clone(c), from, to) })
 }
 
-// blocks tries a change on blocks of every length that is a power of two, from the end to the
-// start: a late change shifts the fewest other choices.
+// blocks applies a change to blocks of every power-of-two length, working backwards because a late
+// change shifts the fewest other choices.
 func (s *search) blocks(change func(c []uint32, from, to int) []uint32) error {
 	length := 1
 	for length < len(s.best.Choices)/2 {

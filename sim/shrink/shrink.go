@@ -10,59 +10,60 @@ import (
 	"time"
 )
 
-// Input determines a run.
+// Input determines a run. The zero value is the run in which every choice is 0.
 type Input struct {
 	Choices []uint32
-	// the choices after the end of Choices: 0 means zeros, any other number is the seed of a random
-	// sequence
+	// seeds the choices past the end of Choices; 0 makes them all zero
 	Tail uint64
-	// the limits of the run, such as operations; none is below its value in Options.Least
+	// limits on the run, such as the number of operations; see Options.Least
 	Bounds  []int64
-	Without []int // numbers of the calls to leave out, ascending
+	Without []int // numbers of the calls to omit, ascending
 }
 
 // Outcome is the result of a run.
 type Outcome struct {
-	Fingerprint string   // names the failure; "" when there is none
+	Fingerprint string   // identifies the failure; "" if the run passed
 	Choices     []uint32 // all choices that the run made
-	// the bounds that the run reached: with them as limits, the run would have been the same
+	// the bounds the run actually reached; using them as limits yields the same run
 	Bounds  []int64
-	Weight  int64  // how much a reader has to understand: operations, faults
-	Plan    int    // how many of the first choices decided the kind of the run
-	Without []int  // calls that were left out
-	Calls   []Call // calls that can be left out, in their order
+	Weight  int64  // how hard the run is to read (operations, faults); minimized first
+	Plan    int    // number of leading choices that determined the run's plan
+	Without []int  // calls that were omitted
+	Calls   []Call // calls that can be omitted, in order
 }
 
-// Call is a part of a run that can be left out.
+// Call is a part of a run that can be omitted.
 type Call struct {
 	Number int
-	Groups []string // the groups that it belongs to; whole groups are left out first
+	Groups []string // groups it belongs to; whole groups are omitted first
 }
 
-// Options configure a search.
+// Options configure [Shrink]. Only Run is required.
 type Options struct {
+	// Run executes an input. It must be deterministic and safe for concurrent use, and must not
+	// modify the input's slices.
 	Run   func(Input) Outcome
-	Label func(Input) []string // names the place that drew each choice; may be nil
-	Least []int64              // the least value of each bound
-	// Small returns bounds of much smaller runs, the smallest first. Many runs within each of them
-	// are drawn before the fine work begins. It may be nil.
+	Label func(Input) []string // returns the Site of each choice; optional
+	Least []int64              // minimum of each bound; default 0
+	// Small returns bounds for much smaller runs, smallest first. Many fresh runs are tried within
+	// each before fine-grained shrinking begins. It is optional.
 	Small func(bounds []int64) [][]int64
-	// an outcome of this weight is small enough: the search does not start over
+	// the weight at or below which the search does not restart with another pass order
 	Enough   int64
-	Workers  int            // runs at a time; default: the number of processors
-	Runs     int            // budget; default 20,000
-	Time     time.Duration  // budget of real time; default: none
-	Progress func(Progress) // called now and then; may be nil
+	Workers  int            // concurrent runs; default GOMAXPROCS
+	Runs     int            // run budget; default 20,000
+	Time     time.Duration  // real-time budget; default unlimited
+	Progress func(Progress) // called on Shrink's goroutine at each pass and improvement; optional
 }
 
-// Progress describes how far a search has come.
+// Progress is a snapshot of a search.
 type Progress struct {
-	Pass     string
-	Runs     int
-	Accepted int
-	Choices  int // of the best input so far
-	NonZero  int
-	Weight   int64
+	Pass     string // name of the current pass
+	Runs     int    // runs so far
+	Accepted int    // improvements so far
+	Choices  int    // length of the best input
+	NonZero  int    // non-zero choices in the best input
+	Weight   int64  // weight of the best outcome
 	Elapsed  time.Duration
 }
 
@@ -73,22 +74,22 @@ type Result struct {
 	Runs     int
 	Accepted int
 	Elapsed  time.Duration
-	Done     bool // true: no pass made it smaller any more; false: the budget ended the search
+	Done     bool // true if no pass could shrink it further; false if cut short
 }
 
-// ErrPasses reports an input that does not fail.
+// ErrPasses is returned when the input does not fail.
 var ErrPasses = errors.New("shrink: the run does not fail")
 
 // errBudget ends a search.
-var errBudget = errors.New("shrink: budget used up")
+var errBudget = errors.New("shrink: budget exhausted")
 
-// search is one run of Shrink.
+// search is the state of one Shrink call.
 type search struct {
 	Options
 	ctx      context.Context
 	start    time.Time
 	best     Input
-	shown    Outcome
+	outcome  Outcome
 	size     size
 	pass     string
 	runs     int
@@ -97,7 +98,8 @@ type search struct {
 }
 
 // Shrink searches for a smaller input that fails with the same fingerprint. It returns [ErrPasses]
-// when the input does not fail, and the error of ctx when ctx ended before the first run.
+// if in does not fail, and ctx.Err() if ctx is done before the first run. Later cancellation or an
+// exhausted budget is not an error: Shrink returns the best result so far, with Done false.
 func Shrink(ctx context.Context, in Input, o Options) (Result, error) {
 	if err := ctx.Err(); err != nil {
 		return Result{}, err
@@ -116,12 +118,12 @@ func Shrink(ctx context.Context, in Input, o Options) (Result, error) {
 	s.adopt(first)
 	s.report()
 	err := s.twice()
-	return Result{s.best, s.shown, s.runs, s.accepted, time.Since(s.start), err == nil}, nil
+	return Result{s.best, s.outcome, s.runs, s.accepted, time.Since(s.start), err == nil}, nil
 }
 
-// twice searches with half of the budget in one order of the passes. Unless the result is small
-// enough, it starts over in the other order, because an early small run can be a dead end. The
-// smaller result wins.
+// twice spends half the budget on one pass order. Unless the result is small enough, it then
+// restarts with the other order, because an early small run can be a dead end. The smaller result
+// wins.
 func (s *search) twice() error {
 	if s.Small == nil {
 		return s.all(s.passes(false))
@@ -131,28 +133,28 @@ func (s *search) twice() error {
 	s.Runs, s.Time = runs/2, limit/2
 	err := s.all(s.passes(true))
 	s.Runs, s.Time = runs, limit
-	if s.shown.Weight <= s.Enough {
+	if s.outcome.Weight <= s.Enough {
 		if errors.Is(err, errBudget) {
 			err = s.all(s.passes(true))
 		}
 		return err
 	}
 	found := *s
-	s.best, s.shown, s.size = first.best, first.shown, first.size
+	s.best, s.outcome, s.size = first.best, first.outcome, first.size
 	err = s.all(s.passes(false))
 	if found.size.less(s.size) {
-		s.best, s.shown, s.size = found.best, found.shown, found.size
+		s.best, s.outcome, s.size = found.best, found.outcome, found.size
 	}
 	return err
 }
 
-// adopt takes the run as the best so far. The new input is what the run used: its choices without
-// trailing zeros, and the bounds that it reached.
+// adopt makes o the best run so far. The new input is what the run actually used: its choices
+// without trailing zeros, and the bounds it reached.
 func (s *search) adopt(o Outcome) {
 	s.best = Input{Choices: trim(o.Choices), Bounds: slices.Clone(o.Bounds), Without: slices.Clone(o.Without)}
-	s.shown = o
-	s.shown.Choices = s.best.Choices
-	s.size = sizeOf(s.shown)
+	s.outcome = o
+	s.outcome.Choices = s.best.Choices
+	s.size = sizeOf(s.outcome)
 }
 
 func trim(c []uint32) []uint32 {
@@ -163,8 +165,8 @@ func trim(c []uint32) []uint32 {
 	return slices.Clone(c[:n])
 }
 
-// size orders outcomes: by their weight, by the number of choices other than 0, by the number of
-// choices.
+// size orders outcomes by weight, number of non-zero choices, number of choices, sum of bounds and
+// sum of choices.
 type size [5]int64
 
 func sizeOf(o Outcome) size {
@@ -183,8 +185,8 @@ func sizeOf(o Outcome) size {
 
 func (a size) less(b size) bool { return slices.Compare(a[:], b[:]) < 0 }
 
-// try runs candidates and adopts the first of them that fails alike and is smaller. It returns its
-// index, or -1. It discards the runs behind the adopted one, so that the result does not depend on
+// try runs candidates and adopts the first that is smaller and has the same failure. It returns
+// that candidate's index, or -1. Later runs are discarded, so that the result does not depend on
 // the number of workers.
 func (s *search) try(candidates []Input) (int, error) {
 	for from := 0; from < len(candidates); from += s.Workers {
@@ -211,7 +213,7 @@ func (s *search) first(batch []Input) (int, error) {
 	return -1, nil
 }
 
-// tryBest runs all candidates and adopts the smallest one that fails alike.
+// tryBest runs all candidates and adopts the smallest with the same failure.
 func (s *search) tryBest(candidates []Input) (bool, error) {
 	outcomes, err := s.runAll(candidates)
 	s.runs += len(outcomes)
@@ -229,7 +231,7 @@ func (s *search) tryBest(candidates []Input) (bool, error) {
 }
 
 func (s *search) smaller(o Outcome) bool {
-	if o.Fingerprint != s.shown.Fingerprint {
+	if o.Fingerprint != s.outcome.Fingerprint {
 		return false
 	}
 	o.Choices = trim(o.Choices)
@@ -263,7 +265,7 @@ func (s *search) runAll(candidates []Input) ([]Outcome, error) {
 
 func (s *search) report() {
 	if s.Progress != nil {
-		s.Progress(Progress{s.pass, s.runs, s.accepted, len(s.best.Choices), int(s.size[1]), s.shown.Weight, time.Since(s.start)})
+		s.Progress(Progress{s.pass, s.runs, s.accepted, len(s.best.Choices), int(s.size[1]), s.outcome.Weight, time.Since(s.start)})
 	}
 }
 

@@ -7,28 +7,28 @@ import (
 	"time"
 )
 
-// Healing is a model whose runs must be able to end well when the faults stop.
+// Healing is a model that must be able to reach a good final state once faults stop.
 type Healing[S comparable] interface {
 	Start() S
-	// Steps names all that can happen next. Nobody may count on a fault to happen.
-	Steps(s S, tell func(to S, fault bool, story string))
-	// Broken returns the rule that a state breaks, or "".
+	// Steps emits every possible step. Progress must not depend on the steps marked as faults.
+	Steps(s S, emit func(to S, fault bool, desc string))
+	// Broken returns the invariant that s violates, or "".
 	Broken(s S) string
-	// Good is where a run may end: all promises are kept.
+	// Good reports whether s is an acceptable final state.
 	Good(s S) bool
-	// Stuck describes a state from which no good end can be reached.
+	// Stuck describes a state from which no good state is reachable.
 	Stuck(s S) string
 }
 
-// Heals visits each state once, nearest first. It reports the shortest way to a broken state. If
-// there is none, it reports a state from which no good end can be reached without further faults.
+// Heals explores breadth first and reports the shortest trace to a broken state. If there is none,
+// it reports a state from which no good state is reachable without further faults.
 func Heals[S comparable](m Healing[S]) (r Result) {
 	defer func(start time.Time) { r.Took = time.Since(start) }(time.Now())
 	states, parent := []S{m.Start()}, []uint32{0}
 	number := map[S]uint32{states[0]: 0}
-	var edges []uint32 // the steps without a fault, of one state after the other
-	first := []int{0}  // where those of each state begin
-	story := func(n uint32) (lines []string) {
+	var edges []uint32 // fault-free transitions, grouped by source state
+	first := []int{0}  // index in edges of each state's first transition
+	trace := func(n uint32) (lines []string) {
 		for ; n != 0; n = parent[n] {
 			lines = append(lines, "")
 			m.Steps(states[parent[n]], func(to S, _ bool, line string) {
@@ -45,8 +45,8 @@ func Heals[S comparable](m Healing[S]) (r Result) {
 			r.Depth, level = r.Depth+1, len(states)
 		}
 		r.States = at + 1
-		if r.Wrong = m.Broken(states[at]); r.Wrong != "" {
-			r.Story = story(uint32(at))
+		if r.Violation = m.Broken(states[at]); r.Violation != "" {
+			r.Trace = trace(uint32(at))
 			return r
 		}
 		m.Steps(states[at], func(to S, fault bool, _ string) {
@@ -64,15 +64,15 @@ func Heals[S comparable](m Healing[S]) (r Result) {
 	}
 	r.Complete = true
 	if bad := stuck(m, states, edges, first); bad >= 0 {
-		r.Wrong = "no good end can be reached: " + m.Stuck(states[bad])
-		r.Story = story(uint32(bad))
+		r.Violation = "no good state is reachable: " + m.Stuck(states[bad])
+		r.Trace = trace(uint32(bad))
 	}
 	return r
 }
 
-// stuck returns a state from which no edges lead to a good one, or -1.
+// stuck returns a state from which no good state is reachable, or -1.
 func stuck[S comparable](m Healing[S], states []S, edges []uint32, first []int) int {
-	good := make([]bool, len(states)) // a good end can be reached
+	good := make([]bool, len(states)) // a good state is reachable
 	for n, s := range states {
 		good[n] = m.Good(s)
 	}
@@ -88,7 +88,7 @@ func stuck[S comparable](m Healing[S], states []S, edges []uint32, first []int) 
 	}
 	bad := slices.Index(good, false)
 	for n, ok := range good {
-		if !ok && first[n] == first[n+1] { // the last state of a dead end gives the clearest story
+		if !ok && first[n] == first[n+1] { // the last state of a dead end gives the clearest trace
 			bad = n
 			break
 		}
@@ -96,20 +96,21 @@ func stuck[S comparable](m Healing[S], states []S, edges []uint32, first []int) 
 	return bad
 }
 
-// HealsOnWalks takes random walks. After some steps the faults stop, and a good end must come.
+// HealsOnWalks takes random walks in which faults stop after some steps. Each must then reach a
+// good state.
 func HealsOnWalks[S comparable](m Healing[S], seed uint64, walks int) (r Result) {
 	defer func(start time.Time) { r.Took = time.Since(start) }(time.Now())
 	random := rand.New(rand.NewPCG(seed, 0))
 	for range walks {
 		s := m.Start()
-		r.Story = nil
+		r.Trace = nil
 		for calm := random.IntN(100); calm > -10_000 && (calm > 0 || !m.Good(s)); calm-- {
 			var next S
 			choices, line := 0, ""
-			m.Steps(s, func(to S, fault bool, story string) {
+			m.Steps(s, func(to S, fault bool, desc string) {
 				if to != s && (!fault || calm > 0 && random.IntN(4) == 0) {
 					if choices++; random.IntN(choices) == 0 {
-						next, line = to, story
+						next, line = to, desc
 					}
 				}
 			})
@@ -118,17 +119,17 @@ func HealsOnWalks[S comparable](m Healing[S], seed uint64, walks int) (r Result)
 			}
 			s = next
 			r.States++
-			r.Story = append(r.Story, line)
-			r.Depth = max(r.Depth, len(r.Story))
-			if r.Wrong = m.Broken(s); r.Wrong != "" {
+			r.Trace = append(r.Trace, line)
+			r.Depth = max(r.Depth, len(r.Trace))
+			if r.Violation = m.Broken(s); r.Violation != "" {
 				return r
 			}
 		}
 		if !m.Good(s) {
-			r.Wrong = "no good end came: " + strings.TrimSpace(m.Stuck(s))
+			r.Violation = "no good state was reached: " + strings.TrimSpace(m.Stuck(s))
 			return r
 		}
 	}
-	r.Story = nil
+	r.Trace = nil
 	return r
 }

@@ -5,7 +5,7 @@ import (
 	"math/bits"
 )
 
-// crash: a process ends, and starts again. Its last ack may not have been on the disk yet.
+// crash: a process crashes or restarts. Its last ack may not have reached the disk.
 func (w World) crash(s State, n uint8, out next) {
 	p := &s.nodes[n]
 	if p.gone {
@@ -19,7 +19,7 @@ func (w World) crash(s State, n uint8, out next) {
 		if s.truth().owner == p.volume && s.cut != n {
 			s.dead = false
 		}
-		out(s, false, names[n]+" starts again")
+		out(s, false, names[n]+" restarts")
 		return
 	}
 	if s.left.Crashes == 0 {
@@ -44,8 +44,9 @@ func (w World) crash(s State, n uint8, out next) {
 	}
 }
 
-// silence: the owner is cut off from leader and peers, but not from I and the consumers. After two
-// minutes its copy may be promoted. If it knows of a move, it has stopped before.
+// silence: the owner is cut off from the leader and its peers, but not from I and the consumers.
+// After two minutes a copy may be promoted. An owner that knows of a move has stopped serving by
+// then.
 func (w World) silence(s State, out next) {
 	owner := s.truth().owner
 	o := home(owner)
@@ -65,15 +66,15 @@ func (w World) silence(s State, out next) {
 		return
 	}
 	s.dead = true
-	story := "two minutes pass without a word from " + names[o]
+	desc := "two minutes pass without a heartbeat from " + names[o]
 	if w.Fence && p.note != 0 && !p.down && p.mode == serving {
 		p.mode = fenced
-		story += ", which has stopped serving"
+		desc += ", which has stopped serving"
 	}
-	out(s, !p.gone, story)
+	out(s, !p.gone, desc)
 }
 
-// thaw: a source goes on by itself instead of waiting for an entry.
+// thaw: a source resumes on its own instead of waiting for an entry.
 func (w World) thaw(s State, n uint8, out next) {
 	p := &s.nodes[n]
 	if p.down || !s.owns(n) {
@@ -81,16 +82,16 @@ func (w World) thaw(s State, n uint8, out next) {
 	}
 	if !w.OnlyEntriesThaw && p.mode >= frozen {
 		p.mode, p.note = serving, 0
-		out(s, false, names[n]+" was frozen for long, and serves again")
+		out(s, false, names[n]+"'s freeze times out, and it serves again")
 	}
 	if !w.EntryEndsFence && p.mode == fenced && s.cut != n && p.seen == s.last {
 		p.mode = serving
-		out(s, false, names[n]+" hears from the leader that it is the owner, and serves again")
+		out(s, false, names[n]+" learns from the leader that it is the owner, and serves again")
 	}
 }
 
-// wipe: the volume of S is lost, and struck off in Raft. S starts with an empty one, or with an
-// older copy of it, which knows of no move.
+// wipe: S's volume is lost and retired in Raft. S restarts with an empty volume, or an older copy
+// that knows of no move.
 func (w World) wipe(s State, out next) {
 	if s.left.Wipes == 0 {
 		return
@@ -114,7 +115,7 @@ func (w World) wipe(s State, out next) {
 	out(s, true, "S loses its volume, and starts with an empty one")
 }
 
-// die: S never returns, and no operator reports that. D or E must take over if it has a copy.
+// die: S never returns, and no operator reports it. D or E must take over if it has a copy.
 func (w World) die(s State, out next) {
 	t := s.truth()
 	if s.left.Deaths == 0 || t.owner != S || t.target == nobody {
@@ -124,11 +125,11 @@ func (w World) die(s State, out next) {
 		s.left.Deaths--
 		s.lose(store{})
 		s.nodes[S].down, s.nodes[S].gone = true, true
-		out(s, true, "S dies for ever")
+		out(s, true, "S dies permanently")
 	}
 }
 
-// lose leaves S with an older store. Nobody is to blame for what only the volume held.
+// lose leaves S with an older store. Messages that only the lost volume held are excused.
 func (s *State) lose(old store) {
 	s.nodes[S] = node{seen: s.nodes[S].seen, store: old}
 	elsewhere := s.ingress
@@ -141,31 +142,31 @@ func (s *State) lose(old store) {
 	}
 }
 
-// inherit: the owner's volume is struck off. Any node may get the partition, with the copy that it
-// has, or empty. A node with further records produces them again.
-func (w World) inherit(s State, n uint8, out next) {
+// succeed: the owner's volume has been retired. Any node may take over the partition, with its copy
+// or empty. A node with further records re-ingests them.
+func (w World) succeed(s State, n uint8, out next) {
 	p, v := &s.nodes[n], s.view(n)
 	if !s.linked(n, n) || s.nodes[home(v.owner)].volume == v.owner && w.NameVolumes {
 		return
 	}
-	if !w.HeirsByEntry {
+	if !w.SuccessorByEntry {
 		if home(v.owner) == n && p.store.kind == nothing {
 			p.volume = v.owner
 			p.store = store{kind: live, epoch: v.since}
 			s.settled, s.dead = 0, false
-			out(s, false, names[n]+" makes the partition that it lacks")
+			out(s, false, names[n]+" creates the missing partition")
 		}
 		return
 	}
 	if p.seen == s.last && (w.NameVolumes || home(v.owner) == n && p.store.kind == nothing) {
 		end := p.store.len()
-		if w.HeirsProveNothing {
+		if w.SuccessorProvesNothing {
 			end = 0
 		}
 		s.append(entry{v.epoch + 1, p.volume, nobody, v.epoch + 1})
 		s.ends[v.epoch+1] = end
 		s.settled &= p.store.acked & below(end)
-		out(s, false, fmt.Sprintf("Raft: %s inherits the partition, and has its first %d records",
+		out(s, false, fmt.Sprintf("Raft: %s takes over the partition, and has its first %d records",
 			names[p.volume], end))
 	}
 }

@@ -1,19 +1,23 @@
-// Package move checks the protocol of package cluster/move in every order of events.
+// Package move models the partition move protocol of package cluster/move and checks it under every
+// interleaving.
 //
-// S owns it at first; D and E may get it. I only accepts messages: it keeps them in its ingress log
-// until an owner has answered "stored". Raft is a list of entries that each node reads at its own
-// pace. Whatever a node asks of another one may happen at any later time, or not at all.
+// Node S owns the partition initially; D and E may receive it. Node I only accepts messages,
+// keeping them in its WAL until an owner confirms that they are stored. Raft is a list of entries
+// that each node applies at its own pace. Any request between nodes may be delayed indefinitely or
+// lost.
 //
-// The promises: two nodes never give leases at once. An ack stands, except after a crash or a
-// promotion that had not read it. Without further faults all accepted messages are delivered, the
-// partition is served, and old copies go. Only messages that a lost volume alone held are excused.
+// The model checks that two nodes never grant leases at once, and that an ack persists except after
+// a crash or a promotion that had not read it. Once faults stop, all accepted messages are
+// delivered, the partition is served and old copies are removed. Only messages held solely by a
+// lost volume may be lost.
 //
-//	go test -v ./sim/internal/modelcheck/move    prints the shortest story of what breaks without each rule
+//	go test -v ./sim/internal/modelcheck/move    # prints the shortest failing trace without each rule
 //
-// The code differs in two ways. A node of the model has room for one copy, so TailFirst makes it
-// wait; the code gives each copy a directory. Any node of the model may be an heir; in the code the
-// heir is the new volume of the same node. The model leaves out clocks, nonces, retention, deleted
-// topics and damaged disks. A change of the protocol begins here.
+// The implementation differs in two ways. A model node has room for only one copy, so TailFirst
+// makes it wait, whereas the code gives each copy its own directory. Any model node may succeed a
+// lost volume, whereas in the code the successor is the same node's new volume. The model omits
+// clocks, nonces, retention, deleted topics and disk corruption. Change the model first when
+// changing the protocol.
 package move
 
 import (
@@ -22,46 +26,46 @@ import (
 	"strings"
 )
 
-// Rules of the design. Each can be switched off, to see what it is good for.
+// Rules are the design rules. Each can be disabled to show why it is needed.
 type Rules struct {
-	FreezeFirst       bool // the last reading happens under a freeze
-	OnlyEntriesThaw   bool // no time ends a freeze, only an entry with a higher epoch
-	StopAcks          bool // the source refuses acks from the last reading on
-	NoteMove          bool // it writes the move down before it answers: a restart knows of it
-	RequestNamesEpoch bool // it serves only requests of the move that its replica shows
+	FreezeFirst       bool // the final read happens under a freeze
+	OnlyEntriesThaw   bool // a freeze never times out; only an entry with a higher epoch ends it
+	StopAcks          bool // the source rejects acks from the final read on
+	NoteMove          bool // it persists the move before responding, so a restart remembers it
+	RequestNamesEpoch bool // it serves only requests for the move that its replica shows
 
-	Fence          bool // a source that misses its leader stops before the two minutes are over
+	Fence          bool // a source that loses the leader stops serving before the two minutes are up
 	EntryEndsFence bool // ... and serves again only after an entry with a higher epoch
 	FlipNamesEpoch bool // a flip or promotion is void when the epoch has changed
 	CopyOfThisMove bool // ... and hands over only what was copied in this epoch
 	SyncFirst      bool // ... and is proposed when the copy is durable
-	KeepCopy       bool // ... and then the copy stays until Raft has decided
+	KeepCopy       bool // ... and the copy is then kept until Raft has decided
 	WholeCopy      bool // a copy is promoted only if it once reached the end of the source
-	WaitForDead    bool // a move is not called off while its source is silent
+	WaitForDead    bool // a move is not cancelled while its source is silent
 	CutAcks        bool // a new owner forgets acks above the end of its copy
 
-	ReplayTail    bool // a node with an old copy produces again what the new owner did not get
-	EndInEntry    bool // ... which is what lies above the end of the copy when it was promoted
-	AllEnds       bool // ... or above the lowest end, if there were more promotions since
-	TailFirst     bool // ... before it takes a new copy of the partition
-	AskBeforeDrop bool // ... and only when the owner confirms that it has the partition
-	AsideLast     bool // ... and sets the old copy aside afterwards
+	ReplayTail     bool // a node with an old copy re-ingests what the new owner did not get
+	EndInEntry     bool // ... namely everything past the end of the copy at its promotion
+	AllEnds        bool // ... or above the lowest end, if there were more promotions since
+	TailFirst      bool // ... before it takes a new copy of the partition
+	AskBeforeDrop  bool // ... and only when the owner confirms that it has the partition
+	QuarantineLast bool // ... and quarantines the old copy only afterwards
 
-	NameVolumes       bool // entries name volumes: a node that lost its own is another node
-	HeirsByEntry      bool // if that was the owner, an entry with a higher epoch names the next one
-	HeirsProveNothing bool // ... and counts on none of its records: its end is 0
+	NameVolumes            bool // entries name volumes: a node that lost its volume is a different node
+	SuccessorByEntry       bool // if that was the owner, an entry with a higher epoch names its successor
+	SuccessorProvesNothing bool // ... and relies on none of its records: its end is 0
 }
 
-// A World is the model for one choice of rules, and the bounds of it.
+// World is the model for one set of rules and bounds.
 type World struct {
 	Rules
 	Bounds
 }
 
-// Bounds say how many nodes may own the partition, and how often things may happen.
-type Bounds struct{ Nodes, Messages, Moves, Crashes, Cuts, LostAnswers, Wipes, Deaths uint8 }
+// Bounds limit how many nodes may own the partition and how often each event may happen.
+type Bounds struct{ Nodes, Messages, Moves, Crashes, Cuts, LostResponses, Wipes, Deaths uint8 }
 
-// Volumes, and the nodes that have them. S2 is the new volume of S after it lost the first.
+// Volumes, and the nodes that hold them. S2 is S's new volume after it loses the first.
 const (
 	S = iota
 	D
@@ -73,7 +77,7 @@ const (
 
 var names = [...]string{"S", "D", "E", "I", "the new S", "nobody"}
 
-// An entry of Raft names the owner of the partition and its target.
+// entry is a Raft entry naming the partition's owner and move target.
 type entry struct {
 	epoch, owner, target uint8
 	since                uint8 // the epoch in which this owner got it
@@ -82,9 +86,9 @@ type entry struct {
 // The phases of a partition at its owner.
 const (
 	serving = iota
-	fenced  // it misses the leader: no commits, no leases
+	fenced  // it has lost the leader: no commits, no leases
 	frozen  // the target asked for it: no commits, no leases
-	stopped // the last reading was answered, or the leases are forgotten: no acks either
+	stopped // the final read was served, or the leases are forgotten: no acks either
 )
 
 var modes = [...]string{"serving", "fenced", "frozen", "stopped"}
@@ -100,7 +104,7 @@ const (
 
 var kinds = [...]string{"nothing", "part of a copy", "a copy", "a finished copy", "the partition"}
 
-// A store is what a node has of the partition: two bits for each record, one for each ack.
+// store is a node's copy of the partition: two bits per record and one per ack.
 type store struct {
 	kind, epoch uint8
 	acked       uint8
@@ -110,39 +114,39 @@ type store struct {
 type node struct {
 	volume  uint8
 	down    bool
-	gone    bool  // it will never start again, and the others do not know
+	gone    bool  // it will never restart, and the others do not know
 	seen    uint8 // the last entry that it has applied
 	mode    uint8
-	note    uint8 // the epoch above which it is free of the move that it wrote down; 0: none
+	note    uint8 // the epoch that releases it from the move it persisted; 0: none
 	ingress uint8 // messages that it has accepted and not yet delivered to an owner
 	store   store
 }
 
-// A proposal is on its way to the leader.
+// proposal is a Raft proposal in flight to the leader.
 type proposal struct {
 	made       bool
 	epoch, end uint8
 }
 
-// State is the whole world.
+// State is the global state.
 type State struct {
 	log         [8]entry
 	last        uint8
-	ends        [8]uint8 // by epoch: the copy of an owner that took over without consent
+	ends        [8]uint8 // by epoch: the length of the copy of an owner that took over by force
 	nodes       [3]node
-	ingress     uint8 // of I
-	cut         uint8 // the node that reaches neither leader nor peers; I and consumers reach it
+	ingress     uint8 // I's WAL
+	cut         uint8 // the node cut off from the leader and its peers; I and consumers still reach it
 	dead        bool  // the owner was silent for two minutes, by both clocks
 	flip, force proposal
 
-	accepted, done, excused uint8 // messages: answered 202; acked; gone with a volume
-	settled                 uint8 // records whose ack must stand
+	accepted, done, excused uint8 // message sets: acknowledged with 202; acked; lost with a volume
+	settled                 uint8 // records whose ack must persist
 	left                    Bounds
 }
 
-const all = 15 // the owner has all that the last one had
+const all = 15 // the owner has everything its predecessor had
 
-// Start is an empty partition on S.
+// Start returns an empty partition owned by S.
 func (w World) Start() State {
 	s := State{cut: nobody, left: w.Bounds}
 	for i := range s.ends {
@@ -156,29 +160,29 @@ func (w World) Start() State {
 	return s
 }
 
-// Broken finds two owners, acks that were taken back, and copies without a cause.
+// Broken detects two active owners, lost acks and unexplained duplicates.
 func (w World) Broken(s State) string {
 	o := home(s.truth().owner)
 	for n := range w.Nodes {
 		for m := range n {
 			if s.serves(n) && s.serves(m) {
-				return names[m] + " and " + names[n] + " both give leases"
+				return names[m] + " and " + names[n] + " both grant leases"
 			}
 		}
 	}
 	records := s.nodes[o].store
 	if s.serves(o) && s.settled&^records.acked != 0 {
-		return names[o] + " delivers again what was acked"
+		return names[o] + " redelivers an acked message"
 	}
 	calm := w.Bounds
 	calm.Moves = s.left.Moves
 	if s.left == calm && int(records.len()) > bits.OnesCount8(s.accepted) {
-		return "a message is stored twice, and nothing had failed"
+		return "a message is stored twice although nothing failed"
 	}
 	return ""
 }
 
-// Good is a partition that is served, without a move or an old copy, and no message that waits.
+// Good reports whether the partition is served, with no move, old copy or undelivered message.
 func (w World) Good(s State) bool {
 	o := home(s.truth().owner)
 	for n := range w.Nodes {
@@ -210,9 +214,9 @@ func (w World) Stuck(s State) string {
 	return b.String()
 }
 
-// Steps lists all that can happen in a state.
-func (w World) Steps(s State, tell func(State, bool, string)) {
-	out := func(to State, fault bool, story string) { tell(w.tidy(to), fault, story) }
+// Steps emits every enabled step.
+func (w World) Steps(s State, emit func(State, bool, string)) {
+	out := func(to State, fault bool, desc string) { emit(w.normalize(to), fault, desc) }
 	w.accept(s, out)
 	w.plan(s, out)
 	w.decide(s, out)
@@ -225,7 +229,7 @@ func (w World) Steps(s State, tell func(State, bool, string)) {
 		w.learn(s, n, out)
 		w.take(s, n, out)
 		w.leave(s, n, out)
-		w.inherit(s, n, out)
+		w.succeed(s, n, out)
 		w.crash(s, n, out)
 		w.thaw(s, n, out)
 	}
@@ -240,13 +244,13 @@ func (s *State) truth() entry       { return s.log[s.last] }
 func (s *State) view(n uint8) entry { return s.log[s.nodes[n].seen] }
 func (s *State) owns(n uint8) bool  { return s.view(n).owner == s.nodes[n].volume }
 
-// serves reports whether a node takes commits and gives leases.
+// serves reports whether a node accepts commits and grants leases.
 func (s *State) serves(n uint8) bool {
 	p := &s.nodes[n]
 	return !p.down && s.owns(n) && p.store.kind == live && p.mode == serving
 }
 
-// linked reports whether two nodes reach each other and the leader.
+// linked reports whether two nodes can reach each other and the leader.
 func (s *State) linked(n, m uint8) bool {
 	return !s.nodes[n].down && !s.nodes[m].down && s.cut != n && s.cut != m
 }
@@ -257,7 +261,7 @@ func (s *State) holds(e entry) bool {
 	return o.volume == e.owner && o.store.kind == live && o.store.epoch == e.since
 }
 
-// home is the node that has a volume, or had it.
+// home returns the node that holds, or held, a volume.
 func home(volume uint8) uint8 {
 	if volume == S2 {
 		return S
@@ -268,7 +272,7 @@ func home(volume uint8) uint8 {
 func (p store) len() uint8             { return uint8(bits.Len16(p.records)+1) / 2 }
 func (p store) message(at uint8) uint8 { return uint8(p.records>>(2*at)) & 3 }
 
-// unacked are the messages of all records from one offset on that are not acked.
+// unacked returns the set of messages in unacked records at or after from.
 func (p store) unacked(from uint8) (set uint8) {
 	for at := from; at < p.len(); at++ {
 		if p.acked>>at&1 == 0 {
@@ -288,8 +292,8 @@ func list(set uint8) string {
 	return text
 }
 
-// tidy forgets what can no longer matter, so that equal worlds compare equal.
-func (w World) tidy(s State) State {
+// normalize drops state that can no longer matter, so that equivalent states compare equal.
+func (w World) normalize(s State) State {
 	oldest := s.last
 	for n := range w.Nodes {
 		oldest = min(oldest, s.nodes[n].seen)

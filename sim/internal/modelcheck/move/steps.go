@@ -6,9 +6,9 @@ import (
 	"slices"
 )
 
-type next func(to State, fault bool, story string)
+type next func(to State, fault bool, desc string)
 
-// accept: I syncs a message to its ingress log and answers 202.
+// accept: I syncs a message to its WAL and responds with 202.
 func (w World) accept(s State, out next) {
 	m := uint8(bits.Len8(s.accepted | 1))
 	if m > w.Messages {
@@ -19,8 +19,8 @@ func (w World) accept(s State, out next) {
 	out(s, false, fmt.Sprintf("I accepts m%d", m))
 }
 
-// commit: a node sends an accepted message to the owner, which stores it and answers. If the
-// answer is lost, the message stays in the ingress log and is sent again.
+// commit: a node sends an accepted message to the owner, which stores it and responds. If the
+// response is lost, the message stays in the WAL and is retried.
 func (w World) commit(s State, owner uint8, out next) {
 	if !s.serves(owner) || s.nodes[owner].store.len() == 8 {
 		return
@@ -40,18 +40,18 @@ func (w World) commit(s State, owner uint8, out next) {
 			to := s
 			p := &to.nodes[owner].store
 			p.records |= uint16(m) << (2 * p.len())
-			story := fmt.Sprintf("%s commits m%d to %s", names[from], m, names[owner])
-			if s.left.LostAnswers > 0 {
+			desc := fmt.Sprintf("%s commits m%d to %s", names[from], m, names[owner])
+			if s.left.LostResponses > 0 {
 				lost := to
-				lost.left.LostAnswers--
-				out(lost, true, story+", and the answer is lost")
+				lost.left.LostResponses--
+				out(lost, true, desc+", and the response is lost")
 			}
 			if from == I {
 				to.ingress &^= 1 << m
 			} else {
 				to.nodes[from].ingress &^= 1 << m
 			}
-			out(to, false, story)
+			out(to, false, desc)
 		}
 	}
 }
@@ -69,7 +69,7 @@ func (w World) consume(s State, n uint8, out next) {
 		to := s
 		to.nodes[n].store.acked |= 1 << at
 		to.done |= 1 << p.store.message(at)
-		// The ack must stand, unless a copy was promoted and n does not know it yet.
+		// The ack must persist, unless a copy was promoted and n does not know it yet.
 		if s.truth().owner == p.volume || slices.Min(s.ends[s.view(n).since+1:]) == all {
 			to.settled |= 1 << at
 		}
@@ -77,7 +77,7 @@ func (w World) consume(s State, n uint8, out next) {
 	}
 }
 
-// plan: the leader names a target, or calls the move off. Any node may ask for the latter.
+// plan: the leader names a target or cancels the move. Any node may request a cancellation.
 func (w World) plan(s State, out next) {
 	t := s.truth()
 	if o := home(t.owner); t.target != nobody && w.WaitForDead && !s.linked(o, o) {
@@ -87,7 +87,7 @@ func (w World) plan(s State, out next) {
 		t.epoch++
 		t.target = nobody
 		s.append(t)
-		out(s, false, "Raft: the move is called off")
+		out(s, false, "Raft: the move is cancelled")
 		return
 	}
 	for n := range w.Nodes {
@@ -111,7 +111,7 @@ func (w World) learn(s State, n uint8, out next) {
 	before := s.view(n)
 	p.seen++
 	v := s.view(n)
-	story := fmt.Sprintf("%s learns of epoch %d: the owner is %s, the target %s",
+	desc := fmt.Sprintf("%s learns of epoch %d: the owner is %s, the target %s",
 		names[n], v.epoch, names[v.owner], names[v.target])
 	if s.owns(n) && v.since > before.since && (p.store.kind != nothing || s.ends[v.since] == 0) {
 		p.store.kind, p.store.epoch = live, v.since
@@ -122,9 +122,9 @@ func (w World) learn(s State, n uint8, out next) {
 	}
 	if s.owns(n) && p.note != 0 && v.epoch >= p.note {
 		p.mode, p.note = serving, 0
-		story += "; it serves again"
+		desc += "; it serves again"
 	}
-	out(s, false, story)
+	out(s, false, desc)
 }
 
 // take: the target copies, freezes, reads the rest, and proposes the flip. If the source is dead,
@@ -135,7 +135,7 @@ func (w World) take(s State, n uint8, out next) {
 		return
 	}
 	if w.TailFirst && d.store.kind != nothing && (d.store.kind == live || d.store.epoch < v.since) {
-		return // its old copy is not set aside yet
+		return // its old copy is not quarantined yet
 	}
 	o := home(v.owner)
 	theirs := s.view(o)
@@ -144,10 +144,10 @@ func (w World) take(s State, n uint8, out next) {
 		(theirs.epoch == v.epoch && theirs.target == d.volume || !w.RequestNamesEpoch) {
 		w.ask(s, n, o, current, out)
 	}
-	propose := func(p *proposal, story string) {
+	propose := func(p *proposal, desc string) {
 		if !p.made && current {
 			*p = proposal{true, v.epoch, d.store.len()}
-			out(s, false, names[n]+story)
+			out(s, false, names[n]+desc)
 			*p = proposal{}
 		}
 	}
@@ -159,18 +159,18 @@ func (w World) take(s State, n uint8, out next) {
 	}
 	if !w.KeepCopy && s.flip.made && d.store.kind == ready {
 		d.store = store{}
-		out(s, false, names[n]+" hears nothing of its flip, and removes its copy")
+		out(s, false, names[n]+" gets no response to its flip and removes its copy")
 	}
 }
 
-// ask: a target sends a request to the source. The source writes the move down before it answers.
+// ask: a target sends a request to the source, which persists the move before responding.
 func (w World) ask(s State, n, o uint8, current bool, out next) {
 	from, have := &s.nodes[o], s.nodes[n].store
 	from.note = s.view(o).epoch + 1
-	get := func(kind uint8, records uint16, story string) {
+	get := func(kind uint8, records uint16, desc string) {
 		to := s
 		to.nodes[n].store = store{kind, s.view(n).epoch, from.store.acked, records}
-		out(to, false, names[n]+story+names[o])
+		out(to, false, names[n]+desc+names[o])
 	}
 	if !current || have.kind == nothing {
 		get(whole, from.store.records, " copies all records of ")
@@ -191,23 +191,23 @@ func (w World) ask(s State, n, o uint8, current bool, out next) {
 	if w.FreezeFirst && w.StopAcks {
 		from.mode = stopped
 	}
-	get(ready, from.store.records, " does the last reading of ")
-	if s.left.LostAnswers > 0 {
-		s.left.LostAnswers--
-		out(s, true, names[n]+" asks for the last reading, and the answer is lost")
+	get(ready, from.store.records, " does the final read from ")
+	if s.left.LostResponses > 0 {
+		s.left.LostResponses--
+		out(s, true, names[n]+" requests the final read, and the response is lost")
 	}
 }
 
-// decide: a proposal lands. It counts if the partition has not changed since.
+// decide: a proposal commits. It takes effect if the partition has not changed in the meantime.
 func (w World) decide(s State, out next) {
 	t := s.truth()
 	if t.target == nobody {
 		return
 	}
 	for _, forced := range []bool{false, true} {
-		p, story := s.flip, "Raft: the flip lands, the owner is "
+		p, desc := s.flip, "Raft: the flip commits, the owner is "
 		if forced {
-			p, story = s.force, "Raft: the copy is promoted, the owner is "
+			p, desc = s.force, "Raft: the copy is promoted, the owner is "
 		}
 		if !p.made || w.FlipNamesEpoch && p.epoch != t.epoch {
 			continue
@@ -219,13 +219,13 @@ func (w World) decide(s State, out next) {
 			to.settled &= s.nodes[home(t.target)].store.acked & below(p.end)
 		}
 		to.flip, to.force = proposal{}, proposal{}
-		out(to, false, story+names[t.target])
+		out(to, false, desc+names[t.target])
 	}
 }
 
-// leave: a node has a partition or a copy that it does not own. It produces again what the owner
-// did not get: each record goes into its own ingress log, and counts as acked in the old copy. When
-// the owner has reported that it has the partition, the copy is set aside.
+// leave: a node holds a partition or copy that it does not own. It re-ingests what the owner did
+// not get: each record goes into its own WAL and counts as acked in the old copy. Once the owner
+// confirms that it has the partition, the copy is quarantined.
 func (w World) leave(s State, n uint8, out next) {
 	p, v := &s.nodes[n], s.view(n)
 	if p.down || p.store.kind == nothing || s.owns(n) ||
@@ -237,33 +237,33 @@ func (w World) leave(s State, n uint8, out next) {
 		end = s.nodes[home(v.owner)].store.len()
 	}
 	if again := p.store.unacked(end); w.ReplayTail && again != 0 {
-		story := " produces again" + list(again)
+		desc := " re-ingests" + list(again)
 		if s.left.Crashes > 0 {
 			to := s
 			to.left.Crashes--
 			to.nodes[n].down = true
-			if w.AsideLast {
+			if w.QuarantineLast {
 				to.nodes[n].ingress |= again
-				out(to, true, names[n]+story+", and crashes before it notes that")
+				out(to, true, names[n]+desc+", and crashes before recording that")
 			} else {
 				to.nodes[n].store = store{}
-				out(to, true, names[n]+" sets its copy aside, and crashes before it"+story)
+				out(to, true, names[n]+" quarantines its copy, and crashes before it"+desc)
 			}
 		}
 		p.ingress |= again
 		p.store.acked |= below(p.store.len()) &^ below(end)
-		out(s, false, names[n]+story)
+		out(s, false, names[n]+desc)
 		return
 	}
 	if !w.AskBeforeDrop || s.linked(n, home(v.owner)) && s.holds(v) {
 		p.store = store{}
 		p.mode, p.note = serving, 0
-		out(s, false, names[n]+" sets its copy aside")
+		out(s, false, names[n]+" quarantines its copy")
 	}
 }
 
-// common is how many records of a node's store the owner has too: no more than any owner had that
-// took over since by force.
+// common returns how many of a node's records the owner also has: at most as many as any owner that
+// has since taken over by force.
 func (w World) common(s State, n uint8) uint8 {
 	since := s.view(n).since
 	end := uint8(all)

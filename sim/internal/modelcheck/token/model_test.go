@@ -14,23 +14,17 @@ import (
 )
 
 const (
-	waits   = "a record is there, a consumer is parked, and only a timer will help"
-	nobody  = "a record is leased, and nobody has it"
-	stays   = "a hold stays, and no claim is under way"
-	tooMany = "more nodes are told than there are records"
-	starves = "others are served again and again, and one consumer is not"
-	forEver = "this can go on for ever"
+	waits   = "a record is ready and a consumer is parked, but only a timer will deliver it"
+	nobody  = "a record is leased but nobody has it"
+	stays   = "a hold remains with no claim in flight"
+	tooMany = "more nodes are notified than there are records"
+	starves = "one consumer starves while others are served"
+	forever = "this can repeat forever"
 )
 
 func soak() bool { return testsize.AtLeast(testsize.Soak) }
 
-func onlyLong(t *testing.T) {
-	if !soak() {
-		t.Skip("set NARAD_TEST_SIZE=soak")
-	}
-}
-
-// Without faults nothing waits for a timer, and every run comes to an end.
+// Without faults nothing waits for a timer, and every run terminates.
 func TestHolds(t *testing.T) {
 	worlds := []World{
 		{Owners: 1, Home: []int{0, 1, 2}, At: []int{0, 0}},
@@ -49,9 +43,9 @@ func TestHolds(t *testing.T) {
 	}
 	for _, w := range worlds {
 		w.Twins = true
-		result := modelcheck.Ends(&w, 4_000_000)
+		result := modelcheck.Terminates(&w, 4_000_000)
 		t.Logf("consumers at %v, records at %v: %v", w.Home, w.At, result)
-		if !result.Complete || result.Wrong != "" {
+		if !result.Complete || result.Violation != "" {
 			t.Fail()
 		}
 	}
@@ -68,17 +62,17 @@ func TestEachRuleHasAStory(t *testing.T) {
 		}
 		return text
 	}
-	stories := read("../../../../cluster/consume/*_test.go") + read("../../../../internal/waitqueue/*_test.go")
+	tests := read("../../../../cluster/consume/*_test.go") + read("../../../../internal/waitqueue/*_test.go")
 	_, block, _ := strings.Cut(read("model.go"), "type Rule ")
 	block, _, _ = strings.Cut(block, "\n)")
 	rules := regexp.MustCompile(`\n\t(\w+)`).FindAllStringSubmatch(block, -1)
 	require.NotEmpty(t, rules)
 	for _, rule := range rules {
-		require.True(t, strings.Contains(stories, "Rule "+rule[1]), rule[1])
+		require.True(t, strings.Contains(tests, "Rule "+rule[1]), rule[1])
 	}
 }
 
-// Random walks in a world that is too large to see completely.
+// Random walks in a model too large to explore exhaustively.
 func TestWalks(t *testing.T) {
 	w := World{Owners: 2, Home: []int{0, 2, 2, 3, 3}, At: []int{0, 1, 0},
 		Leaves: 3, Returns: 2, Extras: 3}
@@ -88,24 +82,24 @@ func TestWalks(t *testing.T) {
 	}
 	result := modelcheck.Walk(&w, 1, walks, 400)
 	t.Log(result)
-	if result.Wrong != "" {
+	if result.Violation != "" {
 		t.Fail()
 	}
 }
 
-// In a calm stream everybody gets a turn.
+// In a steady stream everybody gets a turn.
 func TestFair(t *testing.T) {
 	for _, w := range []World{
 		{Owners: 1, Home: []int{0, 1, 2}, At: []int{0}, Fair: 2},
 		{Owners: 2, Home: []int{0, 2}, At: []int{0, 1}, Fair: 3},
 	} {
-		if result := modelcheck.All(&w, 1_000_000); !result.Complete || result.Wrong != "" {
+		if result := modelcheck.All(&w, 1_000_000); !result.Complete || result.Violation != "" {
 			t.Error(result)
 		}
 	}
 }
 
-// Each rule is switched off, and something goes wrong. The shortest story stands above it.
+// Disabling any rule leads to a violation. Each case's comment gives its shortest trace.
 func TestRules(t *testing.T) {
 	two := World{Owners: 1, Home: []int{1, 2}, At: []int{0, 0}}
 	leaves := World{Owners: 1, Home: []int{1, 1}, At: []int{0, 0}, Leaves: 1}
@@ -117,50 +111,50 @@ func TestRules(t *testing.T) {
 		world World
 		wrong string
 	}{
-		// A1 and A2 have tokens at B1. One record comes, and both are told.
+		// A1 and A2 have tokens at B1. One record comes, and both are notified.
 		"BUG-50": {GateByHolds, two, tooMany},
 		// B1 reserves a record for A1, whose client has left. A1 passes. The record stays reserved.
 		"BUG-51": {ReserveByClaim, leaves, nobody},
-		// A1's claim ends the hold. The pump runs before the claim reserves, and tells A2 as well.
+		// A1's claim ends the hold. The pump runs before the claim reserves, and notifies A2 as well.
 		"ReserveFirst": {ReserveFirst, two, tooMany},
-		// A1 is told, claims and gets the record. The hold stays, and counts against the next one.
+		// A1 is notified, claims and gets the record. The hold stays, and counts against the next one.
 		"BUG-52": {ClaimEndsHold, two, stays},
-		// A2 is told. A probe of A1 takes the record, ends A2's hold, and A1 parks. The next record
-		// comes: A1 is told, and the claim of A2 is still under way.
+		// A2 is notified. A probe of A1 takes the record, ends A2's hold, and A1 parks. The next record
+		// comes: A1 is notified, and the claim of A2 is still in flight.
 		"BUG-53": {ProbeKeepsHold, two, tooMany},
-		// A1 is told after its client has left, and passes. The hold stays.
+		// A1 is notified after its client has left, and passes. The hold stays.
 		"BUG-54": {PassEndsHold, leaves, stays},
-		// A1 is told when nobody is parked there, and passes. Before that arrives, A1b parks and
-		// registers. The pass ends the hold, and nobody looks at the line.
+		// A1 is notified when nobody is parked there, and passes. Before that arrives, A1b parks and
+		// registers. The pass ends the hold, and nobody runs the pump.
 		"PumpAfterHold": {PumpAfterHold, leaves, waits},
-		// A1 is told, and the pump gives the same record to B1a. So it goes with each record.
+		// A1 is notified, and the pump gives the same record to B1a. This repeats for every record.
 		"LocalWaitsForHold": {LocalWaitsForHold, stream, starves},
-		// A1a has the only record. A2 registers and is told of it.
+		// A1a has the only record. A2 registers and is notified.
 		"BUG-68": {CountLeased, two, tooMany},
-		// B1 may lease one record, A1a has it, and a second one is there. A2 is told, claims, gets
-		// nothing, registers, is told ... at the speed of the network.
-		"CountCap": {CountCap, func() World { w := capped; w.Loose = true; return w }(), forEver},
-		// As above, but A2 is not told. A1a acks, and nobody looks at the line.
+		// B1 may lease one record, A1a has it, and a second one is there. A2 is notified, claims, gets
+		// nothing, registers, is notified ... at the speed of the network.
+		"CountCap": {CountCap, func() World { w := capped; w.Loose = true; return w }(), forever},
+		// As above, but A2 is not notified. A1a acks, and nobody runs the pump.
 		"AckPumps": {AckPumps, capped, waits},
 		// B1a gets the record, asks again and parks. The record is nacked.
 		"ReleasePumps": {ReleasePumps, World{Owners: 1, Home: []int{0}, At: []int{0}, Returns: 1}, waits},
 
 		// A1 registers twice.
 		"BUG-57": {ReplaceToken, World{Owners: 1, Home: []int{1}, At: []int{0}, Extras: 1},
-			"two tokens of one node stand in the line"},
+			"a node has two tokens in the queue"},
 		// B1a gets a record and parks behind A1. A1 registers again and stands behind B1a, which
-		// gets the next record as well. So it goes with each record.
+		// gets the next record as well. This repeats for every record.
 		"KeepPlace": {KeepPlace, stream, starves},
 		// A1b (waits 500 ms) and A1a (1 s) register. The first registration arrives last, and the
-		// token lapses while A1a is parked.
+		// token expires while A1a is parked.
 		"NeverShorten": {NeverShorten, times, waits},
 		// Three are parked at A1. One is woken; A1 registers for the next, who leaves soon. The
-		// token lapses while the third is parked.
+		// token expires while the third is parked.
 		"LongestTTL": {LongestTTL, World{Owners: 1, Home: []int{1, 1, 1}, At: []int{0, 0},
 			Timed: true, Wait: []int{3, 1, 3}}, waits},
 		// A1a (1 s) shares the registration of A1b (500 ms).
 		"BUG-63": {ShareOnlyIfLong, times, waits},
-		// The clock of B1 is ahead. The token lapses when it arrives.
+		// The clock of B1 is ahead. The token expires when it arrives.
 		"BUG-56, ahead": {DurationNotTime, two, waits},
 		// The clock of B2 is behind. A1 dies, and its token stays.
 		"BUG-56, behind": {DurationNotTime, World{Owners: 2, Home: []int{2}, At: []int{1},
@@ -172,20 +166,20 @@ func TestRules(t *testing.T) {
 		// A record comes between the probe and the registration of A1.
 		"BUG-67": {RegisterPumps, two, waits},
 
-		// A2a is told, but a probe of A1 takes the record. A2a parks again, without a token.
+		// A2a is notified, but a probe of A1 takes the record. A2a parks again, without a token.
 		"RegisterOnPark": {RegisterOnPark, two, waits},
-		// A1a is told by B1, but B1a takes the record. While A1a claims in vain, B2 stores one and
-		// tells A1, which passes: nobody is parked. Then A1a parks, without a token at B2.
+		// A1a is notified by B1, but B1a takes the record. While A1a claims in vain, B2 stores one and
+		// notifies A1, which passes: nobody is parked. Then A1a parks, without a token at B2.
 		"RegisterOnPark, two owners": {RegisterOnPark,
 			World{Owners: 2, Home: []int{0, 2}, At: []int{0, 1}}, waits},
-		// A1a and A1b are parked. A1a is told and gets a record. A1b has no token.
+		// A1a and A1b are parked. A1a is notified and gets a record. A1b has no token.
 		"RenewOnNotify": {RenewOnNotify, leaves, waits},
 		// As RegisterOnPark: A2a believes that its token still stands.
 		"BUG-59": {ForgetSpent, two, waits},
-		// A1a is told by B1, and registers again at B2, too.
+		// A1a is notified by B1, and registers again at B2, too.
 		"BUG-60": {ForgetOnlyThat, World{Owners: 2, Home: []int{2}, At: []int{0, 1}, Fair: 1},
 			"one record costs more than one registration"},
-		// B1's answer to the registration arrives after the notification that has spent the token.
+		// B1's response to the registration arrives after the notification that has spent the token.
 		"MarkWhenSent": {MarkWhenSent, two, waits},
 		// A1a is woken, and its client leaves.
 		"BUG-61": {PassOn, leaves, stays},
@@ -194,10 +188,10 @@ func TestRules(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			if test.off == LongestTTL {
-				onlyLong(t) // its story lies deep
+				testsize.Require(t, testsize.Soak) // its trace is long
 			}
-			search := modelcheck.Ends[State]
-			if test.world.Timed || test.world.Fair > 0 { // there, runs without end are in order
+			search := modelcheck.Terminates[State]
+			if test.world.Timed || test.world.Fair > 0 { // these models never terminate
 				search = modelcheck.All[State]
 			}
 			test.world.Off = test.off
@@ -205,10 +199,10 @@ func TestRules(t *testing.T) {
 			t.Log(without)
 			test.world.Off = 0
 			with := search(&test.world, 3*without.States+100)
-			if without.Wrong != test.wrong {
+			if without.Violation != test.wrong {
 				t.Error("want:", test.wrong)
 			}
-			if with.Wrong != "" || !with.Complete && with.Depth <= without.Depth {
+			if with.Violation != "" || !with.Complete && with.Depth <= without.Depth {
 				t.Error("with all rules:", with)
 			}
 		})
@@ -217,10 +211,10 @@ func TestRules(t *testing.T) {
 
 // Without WindowInTTL a consumer cannot share and registers. That costs only a message.
 func TestNeedless(t *testing.T) {
-	onlyLong(t)
+	testsize.Require(t, testsize.Soak)
 	for _, wait := range [][]int{{4, 2}, {4, 4}, {2, 4}} {
 		w := World{Owners: 1, Home: []int{1, 1}, At: []int{0}, Timed: true, Wait: wait, Off: WindowInTTL}
-		if result := modelcheck.All(&w, 1_000_000); !result.Complete || result.Wrong != "" {
+		if result := modelcheck.All(&w, 1_000_000); !result.Complete || result.Violation != "" {
 			t.Error(result)
 		}
 	}

@@ -1,16 +1,16 @@
 package token
 
-// Start is a world in which nobody has asked and nothing is stored.
+// Start returns the state with no requests and no records.
 func (w *World) Start() State { return State{} }
 
-// Next takes each step that is possible now.
-func (w *World) Next(s State, tell bool, emit func(State, string, string)) {
-	r := &run{World: w, tell: tell}
+// Next emits every enabled step.
+func (w *World) Next(s State, describe bool, emit func(State, string, string)) {
+	r := &run{World: w, describe: describe}
 	step := func(possible bool, what func()) {
 		if !possible {
 			return
 		}
-		r.State, r.story, r.wrong = s, "", ""
+		r.State, r.desc, r.wrong = s, "", ""
 		what()
 		if w.Twins {
 			r.sortTwins()
@@ -18,7 +18,7 @@ func (w *World) Next(s State, tell bool, emit func(State, string, string)) {
 		if r.wrong == "" && !w.Timed {
 			r.wrong = r.stuck()
 		}
-		emit(r.State, r.wrong, r.story)
+		emit(r.State, r.wrong, r.desc)
 	}
 	extra := int(s.Extra) < w.Extras
 	for c, home := range w.Home {
@@ -27,7 +27,7 @@ func (w *World) Next(s State, tell bool, emit func(State, string, string)) {
 		step(does == Woken, func() { r.act(c) })
 		step(does != Away && does != Dead && int(s.Left) < w.Leaves, func() { r.Left++; r.leave(c) })
 		step(does == Parked && home >= w.Owners && extra, func() {
-			r.say("%c looks again.", c)
+			r.say("%c polls again.", c)
 			r.Extra++
 			r.probe(c, 0)
 		})
@@ -42,8 +42,8 @@ func (w *World) Next(s State, tell bool, emit func(State, string, string)) {
 		step(is == Held, func() { r.ack(i) })
 		step(is == Held && int(s.Returned) < w.Returns, func() { r.Returned++; r.back(i) })
 	}
-	// A node may register again at any moment: a consumer may park there later than the window
-	// after the last registration.
+	// A node may re-register at any moment, because a consumer may park there after the previous
+	// registration's window has closed.
 	for home := range maxNodes {
 		r.State = s
 		c := r.parked(home)
@@ -63,7 +63,8 @@ func (w *World) Next(s State, tell bool, emit func(State, string, string)) {
 	}
 }
 
-// stuck describes the fault when nothing is under way any more, so that only a timer could help.
+// stuck describes the violation, if any, in a state where nothing is in flight and only a timer
+// could make progress.
 func (r *run) stuck() string {
 	if r.busy() {
 		return ""
@@ -77,21 +78,21 @@ func (r *run) stuck() string {
 	}
 	for _, record := range r.Records {
 		if record.Is == Ready && waits && !acks {
-			return "a record is there, a consumer is parked, and only a timer will help"
+			return "a record is ready and a consumer is parked, but only a timer will deliver it"
 		}
 		if record.Is == Sent || record.Is == Reserved {
-			return "a record is leased, and nobody has it"
+			return "a record is leased but nobody has it"
 		}
 	}
 	for owner := range r.Owners {
 		if r.holds(owner) > 0 {
-			return "a hold stays, and no claim is under way"
+			return "a hold remains with no claim in flight"
 		}
 	}
 	return ""
 }
 
-// busy: something is under way that takes no time, or a call is.
+// busy reports whether an instantaneous step or a call is in progress.
 func (s *State) busy() bool {
 	for _, k := range s.Consumers {
 		if k.Does == Probing || k.Does == Woken || k.Does == Claiming {
@@ -115,7 +116,7 @@ func (s *State) moves() bool {
 	return false
 }
 
-// calm: everybody is parked, and nothing is under way.
+// calm reports whether every consumer is parked and nothing is in flight.
 func (s *State) calm(w *World) bool {
 	for c := range w.Home {
 		if s.Consumers[c].Does != Parked {
@@ -125,7 +126,7 @@ func (s *State) calm(w *World) bool {
 	return !s.busy()
 }
 
-// more: something can still be had. Afterwards nobody needs to ask.
+// more reports whether any record is left to consume.
 func (s *State) more(w *World) bool {
 	for i := range w.At {
 		if s.Records[i].Is != Done {
@@ -135,7 +136,7 @@ func (s *State) more(w *World) bool {
 	return false
 }
 
-// sortTwins names the consumers of one node anew, in the order of what they do.
+// sortTwins is a symmetry reduction: it renumbers a node's consumers in order of their state.
 func (r *run) sortTwins() {
 	key := func(c int) int {
 		k, at := r.Consumers[c], 0

@@ -8,7 +8,7 @@ import (
 
 func (r *run) off(rule Rule) bool { return r.Off&rule != 0 }
 
-// in starts a timer. Without time there are none.
+// in starts a timer. Untimed models have none.
 func (r *run) in(ticks int) uint8 {
 	if !r.Timed {
 		return 0
@@ -16,7 +16,7 @@ func (r *run) in(ticks int) uint8 {
 	return uint8(ticks + 1)
 }
 
-// first is the oldest record of the owner that is there, or -1.
+// first returns the owner's oldest record in the given state, or -1.
 func (r *run) first(owner int, is Place) int {
 	for i, at := range r.At {
 		if at == owner && r.Records[i].Is == is {
@@ -70,7 +70,7 @@ func (r *run) lease(i, c int) (nonce uint8) {
 	if r.Consumers[c].Does == Dead {
 		record.For = 0
 	}
-	if r.Faults+r.Leaves > 0 || r.Timed { // otherwise nobody can take one lease for another
+	if r.Faults+r.Leaves > 0 || r.Timed { // otherwise leases cannot be confused
 		record.Nonce = (record.Nonce + 1) % 8
 	}
 	return record.Nonce
@@ -80,7 +80,7 @@ func (r *run) free(i int) {
 	r.Records[i] = Record{Is: Ready, Nonce: r.Records[i].Nonce, Waited: r.Records[i].Waited}
 }
 
-// promises counts what the owner's notifications have started and what is not over yet.
+// promises counts the owner's notifications that are still unresolved.
 func (r *run) promises(owner int) int {
 	count := r.claim
 	for _, m := range r.Net {
@@ -110,7 +110,7 @@ func (r *run) hold(owner, peer int) {
 	put(r.Nodes[owner].Holds[:], Waiter{Who: uint8(peer + 1), Left: r.in(cmp.Or(r.Hold, hold))})
 }
 
-// endHold ends the oldest hold of the peer, or of anybody.
+// endHold ends the peer's oldest hold or, with anybody set, the oldest of any peer.
 func (r *run) endHold(owner, peer int, anybody bool) {
 	for _, hold := range r.Nodes[owner].Holds {
 		if hold.Who == uint8(peer+1) || anybody && hold.Who > 0 {
@@ -120,10 +120,10 @@ func (r *run) endHold(owner, peer int, anybody bool) {
 	}
 }
 
-// token puts the token of a peer into the owner's line, or replaces the one that stands there.
+// token adds a peer's token to the owner's queue, or replaces the existing one.
 func (r *run) token(owner, peer int, ttl uint8) {
 	if r.off(DurationNotTime) {
-		if owner == 0 { // its clock is an hour ahead, and the clock of B2 an hour behind
+		if owner == 0 { // B1's clock is an hour ahead, and B2's an hour behind
 			return
 		}
 		ttl = 0
@@ -150,7 +150,7 @@ func (r *run) token(owner, peer int, ttl uint8) {
 func (r *run) join(owner int, waiter Waiter) {
 	for _, other := range r.Nodes[owner].Line {
 		if other.Who == waiter.Who {
-			r.wrong = "two tokens of one node stand in the line"
+			r.wrong = "a node has two tokens in the queue"
 		}
 	}
 	put(r.Nodes[owner].Line[:], waiter)
@@ -165,7 +165,7 @@ func put(line []Waiter, waiter Waiter) {
 			return
 		}
 	}
-	panic("the model has no room for so many who wait")
+	panic("too many waiters for the model")
 }
 
 func take(line []Waiter, who uint8) {
@@ -190,7 +190,7 @@ func (r *run) parked(home int) int {
 func (r *run) send(m Message) {
 	last := &r.Net[len(r.Net)-1]
 	if last.Kind != None {
-		panic("the model has no room for so many messages")
+		panic("too many messages for the model")
 	}
 	*last = m
 	r.sort()
@@ -201,7 +201,7 @@ func (r *run) remove(i int) {
 	r.Net[len(r.Net)-1] = Message{}
 }
 
-// sort makes states alike that differ only in the order of sending. Free places come last.
+// sort canonicalizes states that differ only in send order. Free slots come last.
 func (r *run) sort() {
 	key := func(m Message) (key uint64) {
 		for _, part := range [...]uint8{uint8(m.Kind), m.From<<4 | m.To, m.Consumer<<4 | m.Try,
@@ -222,13 +222,13 @@ func (r *run) sort() {
 	}
 }
 
-var name = [...]string{Probe: "a probe", Claim: "a claim", Answer: "an answer",
+var name = [...]string{Probe: "a probe", Claim: "a claim", Answer: "a response",
 	Register: "a registration", Registered: "a confirmation", Notify: "a notification",
 	Pass: "a pass", Release: "a release", Cancel: "a cancel", Retire: "a removal"}
 
-// say adds to the story: %n is a node, %c a consumer, %r a record.
+// say appends to the step's description. %n is a node, %c a consumer and %r a record.
 func (r *run) say(format string, who ...int) {
-	if !r.tell {
+	if !r.describe {
 		return
 	}
 	node := func(n int) string {
@@ -256,5 +256,5 @@ func (r *run) say(format string, who ...int) {
 		}
 		parts[i+1] = what + part[1:]
 	}
-	r.story = strings.TrimSpace(r.story + " " + strings.Join(parts, ""))
+	r.desc = strings.TrimSpace(r.desc + " " + strings.Join(parts, ""))
 }

@@ -4,12 +4,12 @@ package token
 type run struct {
 	*World
 	State
-	claim        int // a claim that is being dealt with and has not reserved yet
-	tell         bool
-	story, wrong string
+	claim       int // a claim being handled that has not reserved yet
+	describe    bool
+	desc, wrong string
 }
 
-// arrive: a client asks. Its node looks into its own partitions first.
+// arrive handles a new request. The node checks its own partitions first.
 func (r *run) arrive(c int) {
 	r.say("%c asks.", c)
 	if len(r.Wait) > 0 {
@@ -36,15 +36,15 @@ func (r *run) probe(c, owner int) {
 	r.call(c, Message{Kind: Probe})
 }
 
-// call sends what c asks the owner that it deals with.
+// call sends c's request to its current owner.
 func (r *run) call(c int, m Message) {
 	k := r.Consumers[c]
 	m.From, m.To, m.Consumer, m.Try = uint8(r.Home[c]), k.At, uint8(c+1), k.Try
 	r.send(m)
 }
 
-// park: the consumer joins the line of its own node, if that owns something, and sees to it that
-// each other owner has a token.
+// park queues the consumer at its own node, if that is an owner, and ensures that every other owner
+// has a token.
 func (r *run) park(c int) {
 	home, k := r.Home[c], &r.Consumers[c]
 	again := k.Does == Claiming
@@ -60,7 +60,7 @@ func (r *run) park(c int) {
 	for owner := range r.Owners {
 		if owner != home && !r.shares(c, owner) && !(again && r.off(RegisterOnPark)) {
 			r.register(home, owner, c)
-			if r.Frames > 0 { // the first record of a calm stream was there
+			if r.Frames > 0 { // a steady stream's first record has arrived
 				r.Frames++
 			}
 			if r.Frames > 2 && len(r.Home) == 1 {
@@ -70,7 +70,7 @@ func (r *run) park(c int) {
 	}
 }
 
-// shares: a registration that was sent a moment ago, and lives long enough, does for c as well.
+// shares reports whether a recent registration lives long enough to cover c too.
 func (r *run) shares(c, owner int) bool {
 	token, wait := r.Nodes[r.Home[c]].Tokens[owner], r.Consumers[c].Wait
 	if !r.Timed || token.Fresh == 0 {
@@ -92,8 +92,7 @@ func (r *run) believe(home, owner int, ttl uint8) {
 	r.Nodes[home].Tokens[owner] = Token{Fresh: max(1, r.in(refresh)), TTL: ttl}
 }
 
-// ttl is the longest time that somebody who is parked here still waits, and the window for those
-// who share the registration.
+// ttl returns the longest remaining wait of the node's parked consumers, plus the sharing window.
 func (r *run) ttl(home, c int) uint8 {
 	longest := r.Consumers[c].Wait
 	for other, k := range r.Consumers[:len(r.Home)] {
@@ -107,7 +106,7 @@ func (r *run) ttl(home, c int) uint8 {
 	return longest
 }
 
-// deliver: message i arrives.
+// deliver delivers message i.
 func (r *run) deliver(i int) {
 	m := r.Net[i]
 	r.remove(i)
@@ -117,18 +116,18 @@ func (r *run) deliver(i int) {
 		return
 	}
 	switch m.Kind {
-	case Probe: // the owner reserves and reads, if there is something
+	case Probe: // the owner reserves and reads a record, if it has one
 		record := r.ready(to)
 		r.say("%n gets the probe of %n: %r.", to, from, record)
 		if r.off(ProbeKeepsHold) {
 			r.endHold(to, from, true)
 		}
-		r.answer(m, record)
+		r.respond(m, record)
 		r.pump(to)
 	case Claim:
 		r.claimed(m, from, to)
 	case Answer:
-		r.answered(m, from, to)
+		r.responded(m, from, to)
 	case Register:
 		r.say("%n has a token of %n.", to, from)
 		r.token(to, from, m.TTL)
@@ -139,10 +138,10 @@ func (r *run) deliver(i int) {
 			r.pump(to)
 		}
 	case Registered:
-		r.say("%n hears that %n has its token.", to, from)
+		r.say("%n learns that %n has its token.", to, from)
 		r.believe(to, from, m.TTL)
 	case Notify:
-		r.say("%n hears that %n has a record.", to, from)
+		r.say("%n learns that %n has a record.", to, from)
 		if !r.off(ForgetSpent) {
 			r.Nodes[to].Tokens[from] = Token{}
 		}
@@ -154,14 +153,14 @@ func (r *run) deliver(i int) {
 			r.keep(to, from)
 		}
 	case Pass:
-		r.say("%n hears that %n cannot use it.", to, from)
+		r.say("%n learns that %n cannot use it.", to, from)
 		if !r.off(PassEndsHold) {
 			r.endHold(to, from, false)
 		}
 		if !r.off(PumpAfterHold) {
 			r.pump(to)
 		}
-	case Release, Cancel: // means this lease or call only, never a later one
+	case Release, Cancel: // applies to this lease or call only, never a later one
 		for i, record := range r.Records {
 			if record.Is == Sent && (m.Kind == Release && i+1 == int(m.Record) && record.Nonce == m.Nonce ||
 				m.Kind == Cancel && r.At[i] == to && record.For == m.Consumer && record.Try == m.Try) {
@@ -176,10 +175,10 @@ func (r *run) deliver(i int) {
 	}
 }
 
-// claimed: a claim ends the hold, reserves and reads.
+// claimed handles a claim: it ends the hold, reserves and reads.
 func (r *run) claimed(m Message, from, to int) {
 	if to < r.Old {
-		r.say("%n knows no claims and refuses the one of %n.", to, from)
+		r.say("%n does not support claims and rejects the one from %n.", to, from)
 		r.send(Message{Kind: Answer, From: m.To, To: m.From, Consumer: m.Consumer, Try: m.Try,
 			Refused: true})
 		return
@@ -197,11 +196,11 @@ func (r *run) claimed(m Message, from, to int) {
 		record = r.first(to, Reserved)
 	}
 	r.say("%n gets the claim of %n: %r.", to, from, record)
-	r.answer(m, record)
+	r.respond(m, record)
 	r.pump(to)
 }
 
-func (r *run) answer(m Message, record int) {
+func (r *run) respond(m Message, record int) {
 	reply := Message{Kind: Answer, From: m.To, To: m.From, Consumer: m.Consumer, Try: m.Try}
 	if record >= 0 {
 		reply.Record, reply.Nonce = uint8(record+1), r.lease(record, int(m.Consumer)-1)
@@ -209,31 +208,31 @@ func (r *run) answer(m Message, record int) {
 	r.send(reply)
 }
 
-// answered: the answer of an owner to a probe or claim comes back.
-func (r *run) answered(m Message, owner, home int) {
+// responded handles an owner's response to a probe or claim.
+func (r *run) responded(m Message, owner, home int) {
 	c := int(m.Consumer) - 1
 	waits := r.Consumers[c].Try == m.Try && r.Consumers[c].Does != Dead
 	switch {
 	case waits && m.Refused && !r.off(RetryPlain):
-		r.say("%c asks %n again with a plain probe.", c, owner)
+		r.say("%c retries at %n with a plain probe.", c, owner)
 		r.call(c, Message{Kind: Probe})
 	case waits && m.Record > 0:
 		r.give(c, int(m.Record)-1, m.Nonce)
 	case waits && r.Consumers[c].Does == Probing:
-		r.say("%c hears that %n has nothing.", c, owner)
+		r.say("%c learns that %n has nothing.", c, owner)
 		r.probe(c, owner+1)
 	case waits:
-		r.say("%c comes too late at %n.", c, owner)
+		r.say("%c is too late at %n.", c, owner)
 		r.park(c)
 	case m.Record > 0 && !r.off(GiveBack):
 		r.say("%n gives %r back to %n.", home, int(m.Record)-1, owner)
 		r.send(Message{Kind: Release, From: m.To, To: m.From, Record: m.Record, Nonce: m.Nonce})
 	case m.Record > 0:
-		r.say("%n gets %r, and nobody waits for it.", home, int(m.Record)-1)
+		r.say("%n gets %r, but nobody is waiting for it.", home, int(m.Record)-1)
 	}
 }
 
-// wake chooses one parked consumer for the claim. With nobody parked the answer is a pass.
+// wake picks a parked consumer to make the claim, or passes if there is none.
 func (r *run) wake(home, owner int) {
 	if c := r.parked(home); c >= 0 {
 		r.say("%c is woken.", c)
@@ -244,8 +243,8 @@ func (r *run) wake(home, owner int) {
 	r.send(Message{Kind: Pass, From: uint8(home), To: uint8(owner)})
 }
 
-// act: a woken consumer goes on and claims. It leaves the line of its own node meanwhile, so that
-// nobody serves it twice.
+// act makes a woken consumer claim. It leaves its own node's queue meanwhile, so that it cannot be
+// served twice.
 func (r *run) act(c int) {
 	home, k := r.Home[c], &r.Consumers[c]
 	owner := int(k.At)
@@ -255,7 +254,7 @@ func (r *run) act(c int) {
 	r.call(c, Message{Kind: Claim})
 }
 
-// give: the client gets its answer.
+// give delivers record i to the client.
 func (r *run) give(c, i int, nonce uint8) {
 	r.say("%c gets %r.", c, i)
 	record := &r.Records[i]
@@ -267,35 +266,35 @@ func (r *run) give(c, i int, nonce uint8) {
 		}
 	case r.Fair > 0:
 		r.overtake(c)
-		*record = Record{} // the next one of the stream
+		*record = Record{} // the stream's next record
 	case r.Returns > 0 || r.Cap > 0:
 		*record = Record{Is: Held, Nonce: nonce}
-	default: // and acks at once
+	default: // the client acks immediately
 		*record = Record{Is: Done}
 	}
 	r.gone(c)
 }
 
-// overtake: the others who wait have been passed over once more.
+// overtake records that the other waiting consumers were passed over once more.
 func (r *run) overtake(by int) {
 	for c := range r.Home {
 		k := &r.Consumers[c]
 		if c != by && k.Does >= Parked {
 			if k.Over++; int(k.Over) > r.Fair {
-				r.wrong = "others are served again and again, and one consumer is not"
+				r.wrong = "one consumer starves while others are served"
 			}
 		}
 	}
 }
 
-// leave: the client hangs up, or its wait is over.
+// leave ends a request because the client disconnected or its wait expired.
 func (r *run) leave(c int) {
 	r.say("%c leaves.", c)
 	r.giveUp(c)
 	r.gone(c)
 }
 
-// giveUp: nobody waits for the call any more. The owner takes back what it has reserved for it.
+// giveUp abandons c's call. The owner releases whatever it reserved for it.
 func (r *run) giveUp(c int) {
 	k := &r.Consumers[c]
 	if k.Does == Probing || k.Does == Claiming {
@@ -306,7 +305,7 @@ func (r *run) giveUp(c int) {
 	}
 }
 
-// gone: c needs nothing any more. Was it woken, the next one takes the wake-up.
+// gone removes c. If it had been woken, the wake-up passes to the next consumer.
 func (r *run) gone(c int) {
 	home, was := r.Home[c], r.Consumers[c]
 	r.Consumers[c] = Consumer{Try: was.Try}
@@ -322,8 +321,8 @@ func (r *run) gone(c int) {
 	}
 }
 
-// pump hands out what is there, in the order of the line: a record to a local consumer, a
-// notification for a token. It stops when everything is promised.
+// pump serves the queue in order, giving a record to a local consumer or a notification to a token,
+// until every available record is promised.
 func (r *run) pump(owner int) {
 	for r.Nodes[owner].Line[0].Who > 0 {
 		first := int(r.Nodes[owner].Line[0].Who)
@@ -338,19 +337,19 @@ func (r *run) pump(owner int) {
 			r.give(first-10, record, r.lease(record, first-10))
 			continue
 		}
-		r.say("%n tells %n that it has a record.", owner, first-1)
+		r.say("%n notifies %n that it has a record.", owner, first-1)
 		r.hold(owner, first-1)
 		r.send(Message{Kind: Notify, From: uint8(owner), To: uint8(first - 1)})
 		if r.off(ReserveByClaim) {
 			r.Records[r.ready(owner)].Is = Reserved
 		} else if r.Failed == 0 && r.Old == 0 && !r.Loose &&
 			r.promises(owner) > min(r.count(owner, Ready), r.room(owner)) {
-			r.wrong = "more nodes are told than there are records"
+			r.wrong = "more nodes are notified than there are records"
 		}
 	}
 }
 
-// commit: a message is stored in a partition.
+// commit stores a record in a partition.
 func (r *run) commit(record int) {
 	r.say("%n stores %r.", r.At[record], record)
 	r.Records[record].Is = Ready
@@ -360,7 +359,7 @@ func (r *run) commit(record int) {
 	r.pump(r.At[record])
 }
 
-// ack: the record is done, which may make room for another lease.
+// ack settles a record, which may make room for another lease.
 func (r *run) ack(record int) {
 	r.say("%r is acked.", record)
 	r.Records[record] = Record{Is: Done}
@@ -369,9 +368,9 @@ func (r *run) ack(record int) {
 	}
 }
 
-// back: a client nacks, or its lease lapses.
+// back returns a record after a nack or lease expiry.
 func (r *run) back(record int) {
-	r.say("%r comes back to %n.", record, r.At[record])
+	r.say("%r returns to %n.", record, r.At[record])
 	r.free(record)
 	if !r.off(ReleasePumps) {
 		r.pump(r.At[record])

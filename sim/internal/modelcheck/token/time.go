@@ -2,7 +2,8 @@ package token
 
 import "slices"
 
-// time: whatever is due happens first, in any order. Then faults may, or a tick passes.
+// time fires the due timers, in any order, and injects faults. A tick passes only if nothing is
+// due.
 func (w *World) time(r *run, s State, step func(bool, func())) {
 	waits := s.moves()
 	when := func(timer uint8, what func()) {
@@ -11,15 +12,15 @@ func (w *World) time(r *run, s State, step func(bool, func())) {
 	}
 	for c, k := range s.Consumers {
 		when(k.Wait, func() { r.leave(c) })
-		when(k.Call, func() { r.unanswered(c) })
+		when(k.Call, func() { r.timeOut(c) })
 	}
 	for i, record := range s.Records {
-		when(record.Lease, func() { r.say("Its lease lapses."); r.back(i) })
+		when(record.Lease, func() { r.say("Its lease expires."); r.back(i) })
 	}
 	for n, node := range s.Nodes {
 		for _, waiter := range node.Line {
 			when(waiter.Left, func() {
-				r.say("At %n the token of %n lapses.", n, int(waiter.Who)-1)
+				r.say("At %n the token of %n expires.", n, int(waiter.Who)-1)
 				r.leaveLine(n, waiter.Who)
 			})
 		}
@@ -38,9 +39,9 @@ func (w *World) time(r *run, s State, step func(bool, func())) {
 		}
 	}
 	w.faults(r, s, step)
-	// A consumer gives a silent probe up after 50 ms, which is less than a tick.
+	// A consumer abandons a silent probe after 50 ms, which is less than a tick.
 	silent := slices.IndexFunc(s.Consumers[:], func(k Consumer) bool { return k.Does == Probing })
-	step(!waits && silent >= 0 && !r.off(GoOn), func() { r.unanswered(silent) })
+	step(!waits && silent >= 0 && !r.off(GoOn), func() { r.timeOut(silent) })
 	step(!waits && (silent < 0 || r.off(GoOn)), r.tick)
 }
 
@@ -78,7 +79,7 @@ func (r *run) tick() {
 	}
 	for n := range r.Nodes {
 		node := &r.Nodes[n]
-		r.remains(n)
+		r.checkDeadNode(n)
 		for i := range node.Line {
 			down(&node.Line[i].Left)
 		}
@@ -91,8 +92,8 @@ func (r *run) tick() {
 	}
 }
 
-// remains: when the time to live of its last token is over, nothing is left of a dead node.
-func (r *run) remains(n int) {
+// checkDeadNode verifies that nothing is left of a dead node once its last token's TTL has passed.
+func (r *run) checkDeadNode(n int) {
 	if len(r.Wait) == 0 || !r.Nodes[n].Dead {
 		return
 	}
@@ -109,8 +110,8 @@ func (r *run) remains(n int) {
 	}
 }
 
-// unanswered: an owner has not answered in time. Any answer now comes too late.
-func (r *run) unanswered(c int) {
+// timeOut abandons a call to which the owner did not respond in time.
+func (r *run) timeOut(c int) {
 	k := &r.Consumers[c]
 	owner := int(k.At)
 	r.say("%c gives up on %n.", c, owner)
@@ -125,9 +126,9 @@ func (r *run) unanswered(c int) {
 	}
 }
 
-// lapse: nobody has claimed. The record may be promised to the next one.
+// lapse expires an unclaimed hold, so that the record can be promised to the next waiter.
 func (r *run) lapse(owner, peer int) {
-	r.say("%n waits no longer for the claim of %n.", owner, peer)
+	r.say("%n stops waiting for the claim from %n.", owner, peer)
 	r.endHold(owner, peer, false)
 	for _, waiter := range r.Nodes[owner].Line {
 		if int(waiter.Who) == peer+1 && !r.off(LapsedToBack) {
@@ -139,7 +140,7 @@ func (r *run) lapse(owner, peer int) {
 	r.pump(owner)
 }
 
-// keep: the keeper registers if a consumer is parked and the owner has no token.
+// keep runs the keeper, which registers if a consumer is parked and the owner has no token.
 func (r *run) keep(home, owner int) {
 	if c := r.parked(home); c >= 0 && r.Nodes[home].Tokens[owner].Fresh == 0 {
 		r.say("The keeper of %n registers at %n.", home, owner)
@@ -175,12 +176,12 @@ func (w *World) faults(r *run, s State, step func(bool, func())) {
 			r.say("the connection breaks, with "+name[m.Kind]+" from %n to %n.", from, to)
 			r.remove(i)
 			r.fails(m)
-			r.part(from, to)
+			r.disconnect(from, to)
 		})
 	}
 	for n := range s.Nodes {
 		if n < w.Owners {
-			fail(Restart, func() { r.say("%n starts again.", n); r.end(n, Away); r.partAll(n) })
+			fail(Restart, func() { r.say("%n restarts.", n); r.end(n, Away); r.disconnectAll(n) })
 			for _, waiter := range s.Nodes[n].Line {
 				if waiter.Who > 0 && waiter.Who < 10 {
 					fail(Drop, func() {
@@ -190,21 +191,20 @@ func (w *World) faults(r *run, s State, step func(bool, func())) {
 				}
 			}
 		} else if slices.Contains(w.Home, n) && !s.Nodes[n].Dead {
-			fail(Die, func() { r.say("the process of %n dies.", n); r.end(n, Dead); r.partAll(n) })
+			fail(Die, func() { r.say("the process of %n dies.", n); r.end(n, Dead); r.disconnectAll(n) })
 			fail(Vanish, func() { r.say("the machine of %n is gone.", n); r.end(n, Dead) })
 		}
 	}
 }
 
-// doubt: a registration is a call. Without an answer in time it counts no longer.
+// doubt makes an unacknowledged registration expire with its call's timeout.
 func (r *run) doubt(m Message) {
 	if m.Kind == Register && !r.off(DoubtAfterFailure) {
 		r.Nodes[m.From].Tokens[m.To].Fresh = r.in(budget)
 	}
 }
 
-// fails: the caller learns at once that its call has failed. A call that gives records back is
-// repeated.
+// fails tells the caller immediately that its call failed. Calls that release records are retried.
 func (r *run) fails(m Message) {
 	c := int(m.Consumer) - 1
 	switch {
@@ -212,13 +212,13 @@ func (r *run) fails(m Message) {
 		r.send(m)
 	case c >= 0 && r.Consumers[c].Try == m.Try &&
 		(r.Consumers[c].Does == Probing || r.Consumers[c].Does == Claiming):
-		r.unanswered(c)
+		r.timeOut(c)
 	}
 }
 
-// part: both ends see that their connection is gone. Its state goes, too, and a node with a parked
-// consumer registers again.
-func (r *run) part(one, other int) {
+// disconnect breaks a connection at both ends and drops its state. A node with a parked consumer
+// registers again.
+func (r *run) disconnect(one, other int) {
 	if r.off(BelongToLink) {
 		return
 	}
@@ -240,7 +240,7 @@ func (r *run) part(one, other int) {
 	}
 }
 
-func (r *run) partAll(n int) {
+func (r *run) disconnectAll(n int) {
 	for i := 0; i < len(r.Net); i++ {
 		if m := r.Net[i]; m.Kind != None && (int(m.To) == n || int(m.From) == n) {
 			r.remove(i)
@@ -252,12 +252,12 @@ func (r *run) partAll(n int) {
 	}
 	for other := range r.Nodes {
 		if other != n && !r.Nodes[other].Dead {
-			r.part(n, other)
+			r.disconnect(n, other)
 		}
 	}
 }
 
-// end: a process is gone, and with it its clients and whatever is not on disk.
+// end kills a process, along with its clients and everything not on disk.
 func (r *run) end(n int, clients Doing) {
 	for c, home := range r.Home {
 		if home == n {

@@ -3,6 +3,7 @@ package token
 import (
 	"testing"
 
+	"narad/internal/testsize"
 	"narad/sim/internal/modelcheck"
 )
 
@@ -10,7 +11,7 @@ import (
 func worst(t *testing.T, w World) int {
 	ticks := 0
 	w.Timed, w.Bound, w.Worst = true, 99, &ticks
-	if result := modelcheck.All(&w, 8_000_000); !result.Complete || result.Wrong != "" {
+	if result := modelcheck.All(&w, 8_000_000); !result.Complete || result.Violation != "" {
 		t.Error(result)
 	}
 	return ticks
@@ -22,13 +23,13 @@ func TestFaults(t *testing.T) {
 		fault Fault
 		ticks int
 	}{
-		"a message is lost in silence": {Lose, refresh},
-		"a message is late":            {Delay, refresh},
-		"an owner drops a token":       {Drop, refresh},
-		"a machine vanishes":           {Vanish, hold},
-		"a connection breaks":          {Break, 0},
-		"an owner starts again":        {Restart, 0},
-		"a process dies":               {Die, 0},
+		"a message is lost silently": {Lose, refresh},
+		"a message is late":          {Delay, refresh},
+		"an owner drops a token":     {Drop, refresh},
+		"a machine vanishes":         {Vanish, hold},
+		"a connection breaks":        {Break, 0},
+		"an owner restarts":          {Restart, 0},
+		"a process dies":             {Die, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := World{Owners: 1, Home: []int{0, 1}, At: []int{0}, Faults: 1, Fault: test.fault}
@@ -42,16 +43,16 @@ func TestFaults(t *testing.T) {
 	}
 }
 
-// Faults that both ends are told of cost nothing, even two of them.
+// Faults that both ends notice cost nothing, even two of them.
 func TestTwoFaults(t *testing.T) {
-	onlyLong(t)
+	testsize.Require(t, testsize.Soak)
 	w := World{Owners: 1, Home: []int{1, 2}, At: []int{0}, Faults: 2, Fault: Break | Restart | Die}
 	if ticks := worst(t, w); ticks > 0 {
 		t.Error(ticks, "ticks")
 	}
 }
 
-// Each rule for faults is switched off, and a record waits longer.
+// Disabling a fault-handling rule makes a record wait longer.
 func TestRulesForFaults(t *testing.T) {
 	one := World{Owners: 1, Home: []int{1}, At: []int{0}, Faults: 1}
 	two := World{Owners: 1, Home: []int{1, 2}, At: []int{0}, Faults: 1}
@@ -62,17 +63,17 @@ func TestRulesForFaults(t *testing.T) {
 		hit            Kind
 		ticks, without int
 	}{
-		// The answer to A1a's probe is lost, with a record that B1 has leased.
+		// The response to A1a's probe is lost, with a record that B1 has leased.
 		"CancelCalls": {CancelCalls, one, Lose, Answer, 2, lease},
-		// A probe is late. A1a parks. The probe gets the record, and nobody waits for its answer.
+		// A probe is late. A1a parks. The probe gets the record, and nobody waits for its response.
 		"GiveBack": {GiveBack, one, Delay, Probe, 0, lease},
 		// A1a probes B1, which is silent. The record is at B2.
 		"GoOn": {GoOn, World{Owners: 2, Home: []int{2}, At: []int{1}, Faults: 1}, Lose, Probe, 0, budget},
 		// A registration is lost.
 		"DoubtAfterFailure": {DoubtAfterFailure, one, Lose, Register, budget, refresh},
-		// B1 starts again.
+		// B1 restarts.
 		"BelongToLink": {BelongToLink, two, Restart, None, 0, refresh},
-		// A1 has been told, has registered again, and vanishes. A2 waits for two holds.
+		// A1 has been notified, has registered again, and vanishes. A2 waits for two holds.
 		"LapsedToBack": {LapsedToBack, two, Vanish, None, hold, 2 * hold},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -95,7 +96,7 @@ func TestOldOwner(t *testing.T) {
 		t.Error(ticks, "ticks")
 	}
 	w.Off, w.Timed, w.Bound = RetryPlain, true, hold
-	if result := modelcheck.All(&w, 1_000_000); result.Wrong != "a record waits too long" {
+	if result := modelcheck.All(&w, 1_000_000); result.Violation != "a record waits too long" {
 		t.Error(result)
 	}
 }

@@ -4,18 +4,18 @@ import (
 	"narad/sim/internal/modelcheck"
 )
 
-// accept: a node writes a message to its ingress log and answers 202.
+// accept: a node writes a message to its WAL and responds with 202.
 func (w world) accept(s State, n int, emit modelcheck.Emit[State]) {
 	if s.m.where != nowhere {
 		return
 	}
 	e := s.shows(n)
-	take := func(s State, topic, doubt uint8) {
-		s.m = message{ingress, uint8(n), topic, doubt, s.answered, s.last}
+	take := func(s State, topic, provisional uint8) {
+		s.m = message{ingress, uint8(n), topic, provisional, s.answered, s.last}
 		emit(s, "node $a accepts a message for incarnation $b: 202", n+1, int(topic))
 	}
 	if e.topic != 0 {
-		take(s, e.topic, s.unsure>>n&1)
+		take(s, e.topic, s.expired>>n&1)
 		return
 	}
 	if now := s.log[s.last].topic; w.Ask && now != 0 {
@@ -31,8 +31,8 @@ func (w world) accept(s State, n int, emit modelcheck.Emit[State]) {
 	emit(s, "node $a does not know the topic: 404", n+1, 0)
 }
 
-// leader returns the last entries that a leader may name. A leader that was replaced and does not
-// know it yet names an old one.
+// leader returns the entries that a leader may report as its last. A deposed leader that does not
+// know it yet reports an old one.
 func (w world) leader(s *State) (views []uint8) {
 	if w.Verified {
 		return []uint8{s.last}
@@ -43,8 +43,8 @@ func (w world) leader(s *State) (views []uint8) {
 	return views
 }
 
-// over returns the topic as a leader may see it when it confirms the end of incarnation t to node
-// n.
+// over returns the incarnations that a leader may see when it confirms to node n that incarnation t
+// has ended.
 func (w world) over(s *State, n int, t uint8) (topics []uint8) {
 	views := []uint8{s.applied[n]} // the node asks nobody
 	if w.Confirm {
@@ -58,14 +58,14 @@ func (w world) over(s *State, n int, t uint8) (topics []uint8) {
 	return topics
 }
 
-// commit: the owner takes the message from an ingress log into its partition.
+// commit: the owner moves the message from a WAL into its partition.
 func (w world) commit(s State, emit modelcheck.Emit[State]) {
 	topic := s.shows(0).topic
 	if s.m.where != ingress || topic == 0 || !has(s.dirs, topic) || w.List && !has(s.made, topic) ||
 		w.Checked && topic != s.m.topic {
 		return
 	}
-	s.m.where, s.m.topic, s.m.doubt = partition, topic, s.m.doubt&s.unsure
+	s.m.where, s.m.topic, s.m.provisional = partition, topic, s.m.provisional&s.expired
 	s.wrong = 2
 	for _, e := range s.log[:s.m.hi+1] {
 		if e.topic == topic {
@@ -75,12 +75,12 @@ func (w world) commit(s State, emit modelcheck.Emit[State]) {
 	emit(s, "the owner commits the message to incarnation $a", int(topic), 0)
 }
 
-// clean: a node finds that the incarnation of a message in its ingress log is gone.
+// clean: a node finds that the incarnation of a message in its WAL is gone.
 func (w world) clean(s State, emit modelcheck.Emit[State]) {
 	n := int(s.m.node)
 	if s.m.where == ingress && s.shows(n).topic != s.m.topic {
 		w.drop(s, n, func(to State) { emit(to, "node $a discards the message", n+1, 0) },
-			func(to State) { emit(to, "node $a gives the message to incarnation $b", n+1, int(to.m.topic)) })
+			func(to State) { emit(to, "node $a redirects the message to incarnation $b", n+1, int(to.m.topic)) })
 	}
 }
 
@@ -88,8 +88,8 @@ func (w world) clean(s State, emit modelcheck.Emit[State]) {
 func (w world) drop(s State, n int, dropped, moved func(State)) {
 	for _, now := range w.over(&s, n, s.m.topic) {
 		to, young := s, s.log[s.m.hi].topic == now
-		if s.m.doubt == 1 && now != 0 && (w.Back == Follow || w.Back == ByAge && young) {
-			to.m.where, to.m.node, to.m.topic, to.m.doubt = ingress, uint8(n), now, 0
+		if s.m.provisional == 1 && now != 0 && (w.Back == Follow || w.Back == ByAge && young) {
+			to.m.where, to.m.node, to.m.topic, to.m.provisional = ingress, uint8(n), now, 0
 			if !w.Strict {
 				to.m.hi = s.last // as if it had been accepted now
 			}
@@ -99,15 +99,15 @@ func (w world) drop(s State, n int, dropped, moved func(State)) {
 		to.m.where, to.wrong = gone, 1
 		for _, e := range s.log[s.m.lo : s.m.hi+1] {
 			if e.topic == 0 || e.topic != s.log[s.last].topic {
-				to.wrong = 0 // it may have been accepted before that incarnation went
+				to.wrong = 0 // it may have been accepted before that incarnation ended
 			}
 		}
 		dropped(to)
 	}
 }
 
-// makeDirectory: the owner shows a topic for which it has no directory, or has none on its list. A
-// crash may come between the two steps; the next start decides by what is on disk.
+// makeDirectory: the owner has a topic whose directory is missing or unlisted. A crash may come
+// between the two steps; the restart then goes by what is on disk.
 func (w world) makeDirectory(s State, emit modelcheck.Emit[State]) {
 	t := s.shows(0).topic
 	dir, listed := has(s.dirs, t), has(s.made, t)
@@ -115,16 +115,16 @@ func (w world) makeDirectory(s State, emit modelcheck.Emit[State]) {
 	case t == 0 || dir && (listed || !w.List):
 	case w.List && !listed && dir == w.Order:
 		s.made |= 1 << t
-		emit(s, "the owner writes incarnation $a to its list", int(t), 0)
+		emit(s, "the owner adds incarnation $a to its list", int(t), 0)
 	case !dir && !listed:
 		if s.dirs |= 1 << t; has(s.broken, t) && s.log[s.last].topic == t {
 			s.wrong = 4
 		}
-		emit(s, "the owner makes the directory of incarnation $a", int(t), 0)
+		emit(s, "the owner creates the directory of incarnation $a", int(t), 0)
 	}
 }
 
-// removeDirectory: the owner has a directory of an incarnation that it does not show.
+// removeDirectory: the owner has a directory for an incarnation that is not in its replica.
 func (w world) removeDirectory(s State, emit modelcheck.Emit[State]) {
 	for t := uint8(1); t <= s.newest; t++ {
 		if s.shows(0).topic == t || !has(s.dirs|s.made, t) || len(w.over(&s, 0, t)) == 0 {
@@ -145,7 +145,7 @@ func (w world) removeDirectory(s State, emit modelcheck.Emit[State]) {
 			continue
 		}
 		w.drop(s, 0, remove, func(to State) {
-			emit(to, "the owner takes the message out again, for incarnation $a", int(to.m.topic), 0)
+			emit(to, "the owner re-ingests the message for incarnation $a", int(to.m.topic), 0)
 		})
 	}
 }

@@ -1,11 +1,10 @@
-// Package topic models a topic that is created, deleted and purged. Its messages are accepted
-// by nodes that lag, are cut off, or taken for dead.
+// Package topic models a topic that is created, deleted and purged while its messages are accepted
+// by nodes that lag, are cut off or are presumed dead.
 //
-// Two nodes. Node 1 owns the one partition of the topic, node 2 does not. Both accept messages into
-// their ingress logs. The Raft log is one list; each node shows what it has applied of it. A node
-// that is slow, cut off or crashed is one that takes no part in the steps for a while; all that it
-// has is on disk. The leader is a third party. A single message is enough: messages do not touch
-// each other.
+// There are two nodes, and node 1 owns the topic's only partition. Both accept messages into their
+// WALs. The Raft log is a single list, of which each node has applied a prefix. A slow, partitioned
+// or crashed node simply takes no steps for a while; all its state is on disk. The leader is a
+// third party. One message is enough, because messages do not interact.
 package topic
 
 import "narad/sim/internal/modelcheck"
@@ -15,26 +14,26 @@ const (
 	longest = 12
 )
 
-// Rules are those of the design. Each can be switched off.
+// Rules are the design rules. Each can be disabled.
 type Rules struct {
 	Wait     Wait
-	Creates  bool // the answer of a create waits until these have applied the delete before it
-	Ask      bool // a node that does not know the topic asks the leader before it answers 404
-	Checked  bool // the owner takes a message only for the incarnation that it shows
-	Confirm  bool // the leader is asked before a message or a directory goes
-	Verified bool // the leader asks a majority whether it still leads before it answers
+	Creates  bool // a create's response waits until those nodes have applied the preceding delete
+	Ask      bool // a node that does not know the topic asks the leader before responding 404
+	Checked  bool // the owner accepts a message only for the incarnation in its replica
+	Confirm  bool // the leader is consulted before a message or directory is removed
+	Verified bool // the leader verifies its leadership with a majority before responding
 	Caught   bool // and the node has applied all that the leader had committed then
 	Back     Back
-	First    bool // a node is unsure before it can be marked dead: after 25 s, not 30 s
-	Applied  bool // it is sure only when it has applied what the leader's answer names
-	Pending  bool // the leader does not answer the heartbeat of one that it is marking dead
-	Start    bool // a node starts unsure
-	List     bool // each node has a list of the directories that it made
-	Order    bool // made, then listed; off the list, then removed
-	Strict   bool // no message from before a delete is in the successor, whoever accepted it
+	First    bool // a node's membership lease expires before it can be marked dead: 25 s, not 30 s
+	Applied  bool // the lease is renewed only once the node has applied the index in the leader's response
+	Pending  bool // the leader ignores heartbeats from a node that it is marking dead
+	Start    bool // a node starts with an expired lease
+	List     bool // each node lists the directories that it created
+	Order    bool // create, then list; unlist, then remove
+	Strict   bool // no message from before a delete reaches the successor, whoever accepted it
 }
 
-// Wait selects the nodes for which the answer of a delete or a purge waits.
+// Wait selects the nodes that the response to a delete or purge waits for.
 type Wait uint8
 
 const (
@@ -43,33 +42,32 @@ const (
 	Everybody
 )
 
-// Back selects the fate of a doubtful message whose incarnation is gone. A message is
-// doubtful if the node was unsure when it accepted it: it had not heard from the leader for a
-// while.
+// Back selects the fate of a provisional message whose incarnation is gone. A message is
+// provisional if the node accepted it after its membership lease had expired.
 type Back uint8
 
 const (
 	Discard Back = iota
-	Follow       // it goes to the incarnation that has the name now, if there is one
-	ByAge        // so it does if it is younger than that incarnation; else it is discarded
+	Follow       // it goes to the name's current incarnation, if there is one
+	ByAge        // likewise if it is younger than that incarnation; otherwise it is discarded
 )
 
-// Bounds keep the world small.
+// Bounds keep the state space small.
 type Bounds struct{ Changes, Deaths, Replays, Broken uint8 }
 
-// entry is the world after one entry of the Raft log.
+// entry is the metadata after one Raft log entry.
 type entry struct {
 	topic uint8 // incarnation that has the name, 0 for none
 	dead  uint8 // nodes that are marked dead, as a set
 }
 
-// message is where it is, and between which entries it was accepted.
+// message is the message's location and the range of entries during which it was accepted.
 type message struct {
-	where  uint8 // one of the places below
-	node   uint8 // of the ingress log
-	topic  uint8 // incarnation that it is meant for
-	doubt  uint8 // 1 if the node was unsure
-	lo, hi uint8 // the last entry that had been answered, the last one that was there
+	where       uint8 // one of the locations below
+	node        uint8 // whose WAL it is in
+	topic       uint8 // its target incarnation
+	provisional uint8 // 1 if the node's membership lease had expired
+	lo, hi      uint8 // the last acknowledged entry and the last committed one
 }
 
 const (
@@ -79,17 +77,17 @@ const (
 	gone
 )
 
-// State is the world.
+// State is the global state.
 type State struct {
 	log     [longest]entry
-	last    uint8        // entry that is committed
+	last    uint8        // last committed entry
 	applied [nodes]uint8 // the state of each replica
-	unsure  uint8        // nodes that do not know whether they are marked dead, as a set
+	expired uint8        // set of nodes whose membership lease has expired
 	dying   uint8        // nodes that the leader is about to mark dead
-	newest  uint8        // incarnation
+	newest  uint8        // latest incarnation
 
-	asked, answered uint8 // entry of the change that waits for its answer; of the last that got it
-	dirs, made      uint8 // directories of the owner and its list, as sets of incarnations
+	asked, answered uint8 // entries of the pending change and of the last acknowledged one
+	dirs, made      uint8 // the owner's directories and its list of them, as sets of incarnations
 	broken          uint8 // directories that the disk lost
 
 	changes, deaths, replays uint8
@@ -98,14 +96,14 @@ type State struct {
 }
 
 var wrongs = []string{"",
-	"a message is gone that was accepted after the last change of its topic was answered",
+	"a message accepted after its topic's last acknowledged change is lost",
 	"a message from before a delete is in the successor",
-	"404 for a topic whose creation was answered",
-	"a directory that the disk lost is made anew, and nobody notices",
-	"a directory that was never there is reported as lost",
+	"404 for a topic whose creation was acknowledged",
+	"a directory that the disk lost is silently recreated",
+	"a directory that never existed is reported as lost",
 }
 
-// Model returns the protocol. It starts with one topic that everybody shows.
+// Model returns the protocol, starting with one topic that every node has applied.
 func Model(r Rules, b Bounds) modelcheck.Protocol[State] {
 	s := State{last: 1, newest: 1, answered: 1, applied: [nodes]uint8{1, 1}, dirs: 2}
 	if s.log[1].topic = 1; r.List {
@@ -113,7 +111,7 @@ func Model(r Rules, b Bounds) modelcheck.Protocol[State] {
 	}
 	return modelcheck.Protocol[State]{First: s, Steps: world{r, b}.next, Wrong: func(s State) string {
 		if t := s.shows(0).topic; t != 0 && has(s.made, t) && !has(s.dirs|s.broken, t) {
-			s.wrong = 5 // whoever starts here thinks so
+			s.wrong = 5 // a node that restarts in this state would report it
 		}
 		return wrongs[s.wrong]
 	}}
@@ -126,10 +124,10 @@ type world struct {
 
 func (w world) next(s State, emit modelcheck.Emit[State]) {
 	if s.m.where == gone {
-		return // the story of the message is over
+		return // the message's fate is decided
 	}
 	w.change(s, emit)
-	w.answer(s, emit)
+	w.respond(s, emit)
 	for n := range nodes {
 		w.die(s, n, emit)
 		w.heartbeat(s, n, emit)
@@ -154,7 +152,7 @@ func (s *State) write(e entry) uint8 {
 	return s.last
 }
 
-// change: a client has the topic created, deleted or purged, one change after the other.
+// change: a client creates, deletes or purges the topic, one change at a time.
 func (w world) change(s State, emit modelcheck.Emit[State]) {
 	if s.changes == w.Changes || s.asked != 0 || s.last == longest-1 {
 		return
@@ -177,8 +175,8 @@ func (w world) change(s State, emit modelcheck.Emit[State]) {
 	emit(s, what, int(s.newest), 0)
 }
 
-// answer: the client learns that the change is done, or that it took too long: 503.
-func (w world) answer(s State, emit modelcheck.Emit[State]) {
+// respond: the client learns that the change is done, or gets a 503 because it took too long.
+func (w world) respond(s State, emit modelcheck.Emit[State]) {
 	if s.asked == 0 {
 		return
 	}
@@ -193,7 +191,7 @@ func (w world) answer(s State, emit modelcheck.Emit[State]) {
 	}
 	to, wait := s, false
 	for n := range nodes {
-		dead := false // as a node sees it that shows the change, and perhaps no more
+		dead := false // as seen by a node that has applied the change, and perhaps nothing later
 		for _, e := range s.log[s.asked : s.last+1] {
 			dead = dead || has(e.dead, uint8(n))
 		}
@@ -201,13 +199,13 @@ func (w world) answer(s State, emit modelcheck.Emit[State]) {
 	}
 	if to.asked = 0; !wait {
 		to.answered = s.asked
-		emit(to, "the change is answered", 0, 0)
+		emit(to, "the change is acknowledged", 0, 0)
 	}
 	s.asked = 0
-	emit(s, "the change is answered 503: not everywhere yet", 0, 0)
+	emit(s, "the change gets a 503: not applied everywhere yet", 0, 0)
 }
 
-// die: the leader has not heard of a node for 30 s and marks it dead, or hears of it again.
+// die: the leader marks a node dead after 30 s of silence, or hears from it again.
 func (w world) die(s State, n int, emit modelcheck.Emit[State]) {
 	e, me := s.log[s.last], uint8(1)<<n
 	switch {
@@ -215,26 +213,26 @@ func (w world) die(s State, n int, emit modelcheck.Emit[State]) {
 	case e.dead&me != 0:
 		e.dead &^= me
 		s.write(e)
-		emit(s, "the leader hears of node $a again", n+1, 0)
+		emit(s, "the leader hears from node $a again", n+1, 0)
 	case s.dying&me != 0:
 		s.dying &^= me
 		e.dead |= me
 		s.write(e)
 		emit(s, "node $a is marked dead", n+1, 0)
-	case s.deaths < w.Deaths && (s.unsure&me != 0 || !w.First):
+	case s.deaths < w.Deaths && (s.expired&me != 0 || !w.First):
 		s.deaths++
 		s.dying |= me
-		emit(s, "the leader has not heard of node $a for too long", n+1, 0)
+		emit(s, "the leader has not heard from node $a for too long", n+1, 0)
 	}
 }
 
-// heartbeat: the leader answers a node and names the last entry; the node applies it and is sure
-// from then on. Or there is no answer for a while, and the node is unsure.
+// heartbeat: the leader responds with its last entry, and the node renews its membership lease once
+// it has applied that. If there is no response for a while, the lease expires.
 func (w world) heartbeat(s State, n int, emit modelcheck.Emit[State]) {
 	me := uint8(1) << n
-	if s.unsure&me == 0 {
-		s.unsure |= me
-		emit(s, "node $a has had no answer from the leader for a while: it is unsure", n+1, 0)
+	if s.expired&me == 0 {
+		s.expired |= me
+		emit(s, "node $a has had no response from the leader for a while: its membership lease expires", n+1, 0)
 		return
 	}
 	if w.Pending && s.dying&me != 0 {
@@ -242,8 +240,8 @@ func (w world) heartbeat(s State, n int, emit modelcheck.Emit[State]) {
 	}
 	for _, view := range w.leader(&s) {
 		if (s.applied[n] >= view || !w.Applied) && !has(s.log[view].dead, uint8(n)) {
-			s.unsure &^= me
-			emit(s, "node $a has an answer from the leader: it is sure", n+1, 0)
+			s.expired &^= me
+			emit(s, "node $a gets a response from the leader: its membership lease is renewed", n+1, 0)
 			return
 		}
 	}
@@ -257,15 +255,15 @@ func (w world) apply(s State, n int, emit modelcheck.Emit[State]) {
 	}
 }
 
-// replay: a node is a new Raft server with the partitions that it had. Its replica is empty, or an
+// replay: a node becomes a new Raft server but keeps its partitions. Its replica is empty or an
 // older copy.
 func (w world) replay(s State, n int, emit modelcheck.Emit[State]) {
 	if s.replays == w.Replays {
 		return
 	}
 	s.replays++
-	if s.unsure &^= 1 << n; w.Start {
-		s.unsure |= 1 << n
+	if s.expired &^= 1 << n; w.Start {
+		s.expired |= 1 << n
 	}
 	for older := range s.applied[n] {
 		to := s

@@ -7,12 +7,7 @@ import (
 	"narad/sim/internal/modelcheck"
 )
 
-const statesMax = 20_000_000
-
-// long skips a test that visits many states.
-func long(t *testing.T) {
-	testsize.Require(t, testsize.Soak)
-}
+const maxStates = 20_000_000
 
 var designed = Rules{Wait: Living, Creates: true, Ask: true, Checked: true, Confirm: true,
 	Verified: true, Caught: true, Back: Follow, First: true, Applied: true, Pending: true, Start: true,
@@ -24,19 +19,19 @@ var small = Bounds{2, 1, 0, 0}
 
 func holds(t *testing.T, r Rules, b Bounds) {
 	t.Helper()
-	result := modelcheck.All(Model(r, b), statesMax)
-	if t.Log(b, result); result.Wrong != "" || !result.Complete {
+	result := modelcheck.All(Model(r, b), maxStates)
+	if t.Log(b, result); result.Violation != "" || !result.Complete {
 		t.Fail()
 	}
 }
 
-// breaks expects that the design is wrong without a rule.
+// breaks checks that disabling a rule leads to the given violation.
 func breaks(t *testing.T, wrong int, b Bounds, without func(*Rules)) {
 	t.Helper()
 	r := designed
 	without(&r)
-	result := modelcheck.All(Model(r, b), statesMax)
-	if t.Log(result); result.Wrong != wrongs[wrong] {
+	result := modelcheck.All(Model(r, b), maxStates)
+	if t.Log(result); result.Violation != wrongs[wrong] {
 		t.Errorf("expected: %s", wrongs[wrong])
 	}
 }
@@ -47,16 +42,16 @@ func TestDesign(t *testing.T) {
 }
 
 func TestDesignWidely(t *testing.T) {
-	long(t)
+	testsize.Require(t, testsize.Soak)
 	bounds := []Bounds{small, {3, 0, 1, 0}, {2, 0, 1, 1}, {1, 1, 1, 0}, {1, 2, 0, 0}}
 	for _, b := range bounds {
 		holds(t, designed, b)
 	}
 }
 
-// What is too large to be seen as a whole is walked through at random.
+// Random walks in a model too large to explore exhaustively.
 func TestFurther(t *testing.T) {
-	if r := modelcheck.Walk(Model(designed, Bounds{4, 2, 1, 1}), 1, 1000, 60); r.Wrong != "" {
+	if r := modelcheck.Walk(Model(designed, Bounds{4, 2, 1, 1}), 1, 1000, 60); r.Violation != "" {
 		t.Error(r)
 	} else {
 		t.Log(r)
@@ -66,15 +61,15 @@ func TestFurther(t *testing.T) {
 // If the leader can tell how old a message is, compared with the incarnation that has the name now,
 // then no message from before a delete comes back either. Here it always can.
 func TestAges(t *testing.T) {
-	long(t)
+	testsize.Require(t, testsize.Soak)
 	r := designed
 	r.Back, r.Strict = ByAge, true
 	holds(t, r, small)
 }
 
-// A purge is answered although node 2 never applies it: somebody has to mark it dead for that.
+// A purge is acknowledged although node 2 never applies it: somebody has to mark it dead for that.
 func TestNobodyBlocks(t *testing.T) {
-	long(t)
+	testsize.Require(t, testsize.Soak)
 	for wait, want := range map[Wait]bool{Living: true, Everybody: false} {
 		r := designed
 		r.Wait = wait
@@ -85,14 +80,14 @@ func TestNobodyBlocks(t *testing.T) {
 			}
 			return ""
 		}
-		if result := modelcheck.All(m, statesMax); (result.Wrong != "") != want {
+		if result := modelcheck.All(m, maxStates); (result.Violation != "") != want {
 			t.Error(wait, result)
 		}
 	}
 }
 
 // 1. a client purges the topic: incarnation 2 has the name now
-// 2. the change is answered
+// 2. the change is acknowledged
 // 3. node 1 accepts a message for incarnation 1: 202
 // 4. node 1 applies entry 2
 // 5. node 1 discards the message
@@ -101,9 +96,9 @@ func TestWithoutWait(t *testing.T) {
 }
 
 // 1. a client deletes the topic
-// 2. the change is answered 503: not everywhere yet
+// 2. the change gets a 503: not applied everywhere yet
 // 3. a client creates the topic: incarnation 2
-// 4. the change is answered
+// 4. the change is acknowledged
 // 5. node 1 accepts a message for incarnation 1: 202
 // 6. node 1 applies entry 2
 // 7. node 1 applies entry 3
@@ -113,11 +108,11 @@ func TestWithoutCreates(t *testing.T) {
 }
 
 // 1. a client purges the topic: incarnation 2 has the name now
-// 2. node 1 has had no answer from the leader for a while: it is unsure
-// 3. the leader has not heard of node 1 for too long
+// 2. node 1 has had no response from the leader for a while: its membership lease expires
+// 3. the leader has not heard from node 1 for too long
 // 4. node 1 is marked dead
 // 5. node 2 applies entry 2
-// 6. the change is answered
+// 6. the change is acknowledged
 // 7. node 1 accepts a message for incarnation 1: 202
 // 8. node 1 applies entry 2
 // 9. node 1 applies entry 3
@@ -128,24 +123,24 @@ func TestWithoutFollow(t *testing.T) {
 
 // What Follow costs: the node could not know of the purge, and nobody can know that it came later.
 //
-//  1. node 1 has had no answer from the leader for a while: it is unsure
+//  1. node 1 has had no response from the leader for a while: its membership lease expires
 //  2. node 1 accepts a message for incarnation 1: 202
 //  3. a client purges the topic: incarnation 2 has the name now
 //  4. node 1 applies entry 2
-//  5. node 1 gives the message to incarnation 2
-//  6. the owner makes the directory of incarnation 2
-//  7. the owner writes incarnation 2 to its list
+//  5. node 1 redirects the message to incarnation 2
+//  6. the owner creates the directory of incarnation 2
+//  7. the owner adds incarnation 2 to its list
 //  8. the owner commits the message to incarnation 2
 func TestFollowIsNotStrict(t *testing.T) {
 	breaks(t, 2, small, func(r *Rules) { r.Strict = true })
 }
 
 // 1. a client deletes the topic
-// 2. the change is answered 503: not everywhere yet
+// 2. the change gets a 503: not applied everywhere yet
 // 3. a client creates the topic: incarnation 2
 // 4. node 1 applies entry 2
 // 5. node 2 applies entry 2
-// 6. the change is answered
+// 6. the change is acknowledged
 // 7. node 1 does not know the topic: 404
 func TestWithoutAsk(t *testing.T) {
 	breaks(t, 3, small, func(r *Rules) { r.Ask = false })
@@ -154,8 +149,8 @@ func TestWithoutAsk(t *testing.T) {
 // 1. node 1 accepts a message for incarnation 1: 202
 // 2. a client purges the topic: incarnation 2 has the name now
 // 3. node 1 applies entry 2
-// 4. the owner makes the directory of incarnation 2
-// 5. the owner writes incarnation 2 to its list
+// 4. the owner creates the directory of incarnation 2
+// 5. the owner adds incarnation 2 to its list
 // 6. the owner commits the message to incarnation 2
 func TestWithoutChecked(t *testing.T) {
 	breaks(t, 2, small, func(r *Rules) { r.Checked = false })
@@ -169,21 +164,21 @@ func TestWithoutConfirm(t *testing.T) {
 }
 
 // 1. a client deletes the topic
-// 2. the change is answered 503: not everywhere yet
+// 2. the change gets a 503: not applied everywhere yet
 // 3. a client creates the topic: incarnation 2
 // 4. node 1 applies entry 2
 // 5. node 2 applies entry 2
-// 6. the change is answered
+// 6. the change is acknowledged
 // 7. node 1 accepts a message for incarnation 2: 202
 // 8. node 1 discards the message
 func TestWithoutVerified(t *testing.T) {
 	breaks(t, 1, small, func(r *Rules) { r.Verified = false })
 }
 
-// Nothing is lost without this rule: the answer of a leader that has asked a majority is enough. To
-// look at the own replica first saves questions.
+// Nothing is lost without this rule: a response from a verified leader is enough. Checking the
+// local replica first saves requests.
 func TestCaughtIsForSpeed(t *testing.T) {
-	long(t)
+	testsize.Require(t, testsize.Soak)
 	r := designed
 	r.Caught = false
 	holds(t, r, Bounds{1, 1, 1, 0})
@@ -191,10 +186,10 @@ func TestCaughtIsForSpeed(t *testing.T) {
 }
 
 // 1. a client purges the topic: incarnation 2 has the name now
-// 2. the leader has not heard of node 1 for too long
+// 2. the leader has not heard from node 1 for too long
 // 3. node 1 is marked dead
 // 4. node 2 applies entry 2
-// 5. the change is answered
+// 5. the change is acknowledged
 // 6. node 1 accepts a message for incarnation 1: 202
 // 7. node 1 applies entry 2
 // 8. node 1 applies entry 3
@@ -204,13 +199,13 @@ func TestWithoutFirst(t *testing.T) {
 }
 
 //  1. a client purges the topic: incarnation 2 has the name now
-//  2. node 1 has had no answer from the leader for a while: it is unsure
-//  3. the leader has not heard of node 1 for too long
+//  2. node 1 has had no response from the leader for a while: its membership lease expires
+//  3. the leader has not heard from node 1 for too long
 //  4. node 1 is marked dead
-//  5. the leader hears of node 1 again
-//  6. node 1 has an answer from the leader: it is sure
+//  5. the leader hears from node 1 again
+//  6. node 1 gets a response from the leader: its membership lease is renewed
 //  7. node 2 applies entry 2
-//  8. the change is answered
+//  8. the change is acknowledged
 //  9. node 1 accepts a message for incarnation 1: 202
 //
 // 10. node 1 applies entry 2
@@ -218,17 +213,17 @@ func TestWithoutFirst(t *testing.T) {
 // 12. node 1 applies entry 4
 // 13. node 1 discards the message
 func TestWithoutApplied(t *testing.T) {
-	long(t)
+	testsize.Require(t, testsize.Soak)
 	breaks(t, 1, small, func(r *Rules) { r.Applied = false })
 }
 
-//  1. node 1 has had no answer from the leader for a while: it is unsure
-//  2. the leader has not heard of node 1 for too long
-//  3. node 1 has an answer from the leader: it is sure
+//  1. node 1 has had no response from the leader for a while: its membership lease expires
+//  2. the leader has not heard from node 1 for too long
+//  3. node 1 gets a response from the leader: its membership lease is renewed
 //  4. a client purges the topic: incarnation 2 has the name now
 //  5. node 1 is marked dead
 //  6. node 2 applies entry 2
-//  7. the change is answered
+//  7. the change is acknowledged
 //  8. node 1 accepts a message for incarnation 1: 202
 //  9. node 1 applies entry 2
 //
@@ -241,7 +236,7 @@ func TestWithoutPending(t *testing.T) {
 // 1. a client purges the topic: incarnation 2 has the name now
 // 2. node 1 applies entry 2
 // 3. node 2 applies entry 2
-// 4. the change is answered
+// 4. the change is acknowledged
 // 5. node 1 starts with its partitions and the replica as of entry 1
 // 6. node 1 accepts a message for incarnation 1: 202
 // 7. node 1 applies entry 2
@@ -251,14 +246,14 @@ func TestWithoutStart(t *testing.T) {
 }
 
 // 1. the disk loses the directory of incarnation 1
-// 2. the owner makes the directory of incarnation 1
+// 2. the owner creates the directory of incarnation 1
 func TestWithoutList(t *testing.T) {
 	breaks(t, 4, Bounds{2, 0, 0, 1}, func(r *Rules) { r.List = false })
 }
 
 // 1. a client purges the topic: incarnation 2 has the name now
 // 2. node 1 applies entry 2
-// 3. the owner writes incarnation 2 to its list
+// 3. the owner adds incarnation 2 to its list
 func TestWithoutOrder(t *testing.T) {
 	breaks(t, 5, small, func(r *Rules) { r.Order = false })
 }

@@ -1,10 +1,10 @@
-// Package voter models the rules V1 to V5 of internal/metastore/raft, while volumes are lost or
-// restored from older copies. Raft itself is coarse but behaves as hashicorp/raft 1.7.3 does. The
-// model leaves out snapshots, delayed calls, lost elections and two volumes lost at once.
+// Package voter models rules V1 to V5 of internal/metastore/raft while volumes are lost or restored
+// from older copies. Raft is modelled coarsely but behaves like hashicorp/raft 1.7.3. The model
+// omits snapshots, delayed RPCs, lost elections and the loss of two volumes at once.
 //
-// Three machines. Each has a volume, and each volume belongs to a Raft server. Servers 1 to 3 are
-// those of the first volumes, 4 to 6 those of the second ones. A call between two machines is one
-// step. A machine that lags, is cut off or down is one that takes no part in the steps.
+// There are three machines. Each has a volume, and each volume belongs to a Raft server: servers 1
+// to 3 to the original volumes, 4 to 6 to their replacements. An RPC is one step. A machine that
+// lags, is partitioned or is down simply takes no steps.
 package voter
 
 import (
@@ -18,79 +18,79 @@ const (
 	longest  = 11 // entries in a log
 )
 
-// Rules are those of the design. Each can be switched off.
+// Rules are the design rules. Each can be disabled.
 type Rules struct {
-	NewID     bool // an empty volume is a new server, not the old one come back
-	Named     bool // each message names the server that it is meant for
+	NewID     bool // an empty volume is a new server, not the old one returning
+	Named     bool // each message names its intended server
 	RemoveOld bool // the old server is removed before the new one gets a vote
-	CaughtUp  bool // a new server gets its vote when it has the whole log
-	AllEmpty  bool // a cluster begins only when all initial members say that they are empty
-	OneBegins bool // only the first initial member begins it
+	CaughtUp  bool // a new server gets its vote only once it has the whole log
+	AllEmpty  bool // a cluster bootstraps only when all initial members report that they are empty
+	OneBegins bool // only the first initial member bootstraps it
 	Ready     Ready
-	// the operator declares that a volume is an older copy: it begins as a new server
+	// the operator declares a volume to be an older copy, and it starts as a new server
 	Told  bool
 	Marks Marks
-	All   bool // and everybody always hears of the marks of all at once, which is too good
+	All   bool // idealized: every machine learns all marks immediately
 }
 
-// Ready is when a machine with a new volume reports that it is ready.
+// Ready selects when a machine with a new volume reports readiness.
 type Ready uint8
 
 const (
-	HasData Ready = iota // it shows everything that is confirmed, as all others do
+	HasData Ready = iota // it has applied everything confirmed, as have all the others
 	HasVote              // the entry that gives it a vote is committed
-	Known                // and everybody has that entry
+	Known                // and every machine has that entry
 )
 
-// Marks is what a volume carries so that the others see that it is an older copy.
+// Marks selects what a volume carries to let others detect that it is an older copy.
 type Marks uint8
 
 const (
 	None   Marks = iota
-	Lower        // the number of its starts; a lower one than known gives it away
-	Equal        // as before, with a random number for each start: a second start 7 does, too
-	Writes       // the number of everything it ever wrote: the best mark there could be
+	Lower        // its start count; a count below the known one gives it away
+	Equal        // plus a random number per start, so that a repeated count does too
+	Writes       // its total write count: the best possible mark
 )
 
-// Bounds keep the world small.
+// Bounds keep the state space small.
 type Bounds struct {
 	Term, Topics       uint8
-	Lost, Back, Copies uint8 // volumes lost, lost ones that turn up again, older copies
+	Lost, Back, Copies uint8 // lost volumes, lost volumes that reappear, and older copies
 	Restarts           uint8
 }
 
-// entry is one of the log. Raft compares terms only; the model sees when contents differ.
+// entry is a log entry. Raft compares only terms; the model also notices differing contents.
 type entry struct {
-	term, what     uint8
-	voters, guests uint8 // sets of servers, of a configuration entry
+	term, what        uint8
+	voters, nonvoters uint8 // server sets of a configuration entry
 }
 
 const (
 	nothing = iota // the first entry of each leader
 	configuration
-	topic // and above: one for each
+	topic // and above: one value per topic
 )
 
 type mark struct{ count, start uint8 }
 
-// volume is what a machine has on disk, and below that what it has in memory.
+// volume is a machine's persistent state, followed by its volatile state.
 type volume struct {
-	id, term, voted uint8 // voted: machine + 1. Raft notes the address, not the server
+	id, term, voted uint8 // voted: machine + 1, because Raft records the address, not the server
 	size            uint8
 	log             [longest]entry
 	mark            mark
-	seen            [machines]mark // the highest mark of each other
+	seen            [machines]mark // the highest mark seen from each other machine
 
 	leads, committed uint8
-	// of a leader: the end of the log that each server has reported
+	// leader only: the log length that each server has reported
 	match [2 * machines]uint8
-	empty [machines]uint8 // of an empty one: server + 1 of each server that answered "empty"
+	empty [machines]uint8 // empty volume only: server + 1 for each server that reported being empty
 }
 
-// State is the world.
+// State is the global state.
 type State struct {
 	at    [machines]volume
-	aside volume // an older copy of the volume of machine owner-1, or the one that it lost
+	saved volume // an older copy of machine owner-1's volume, or the volume it lost
 	owner uint8
 
 	lost, topics, restarts, restores uint8
@@ -101,12 +101,13 @@ type State struct {
 
 var wrongs = []string{"",
 	"a confirmed change is lost, or there are two clusters",
-	"two servers think that they have the same log, and they do not",
-	"all machines are up and connected, and nobody can be elected",
-	"all machines are ready, and nobody can be elected when one is down",
+	"two servers wrongly believe that their logs match",
+	"all machines are up and connected, but nobody can be elected",
+	"all machines are ready, but nobody can be elected when one is down",
 }
 
-// Model returns the protocol. Fresh: begins with three empty volumes, else with a cluster at work.
+// Model returns the protocol. It starts with three empty volumes if fresh is set, and with a
+// running cluster otherwise.
 func Model(r Rules, b Bounds, fresh bool) modelcheck.Protocol[State] {
 	var s State
 	for m := range s.at {
@@ -125,7 +126,7 @@ func Model(r Rules, b Bounds, fresh bool) modelcheck.Protocol[State] {
 	}
 	w := world{r, b}
 	return modelcheck.Protocol[State]{First: s, Steps: w.next, Wrong: func(s State) string {
-		if s.wrong == 0 && s.begun() && !s.electable(-1) {
+		if s.wrong == 0 && s.bootstrapped() && !s.electable(-1) {
 			s.wrong = 3
 		}
 		for down := 0; s.wrong == 0 && down < machines; down++ {
@@ -149,7 +150,7 @@ func names(set uint8) (text string) {
 
 var elected = func() (texts [1 << machines]string) {
 	for set := range texts {
-		texts[set] = "machine $a is elected, with the votes of itself and of" + names(uint8(set))
+		texts[set] = "machine $a is elected, with its own vote and those of" + names(uint8(set))
 	}
 	texts[0] = "machine $a is elected, with its own vote only"
 	return texts
@@ -163,22 +164,22 @@ type world struct {
 func (w world) next(s State, tell modelcheck.Emit[State]) {
 	emit := func(to State, what string, a, b int) {
 		if w.All {
-			w.hear(&to)
+			w.shareMarks(&to)
 		}
 		tell(to, what, a, b)
 	}
 	for a := range machines {
-		w.stand(s, a, emit)
+		w.campaign(s, a, emit)
 		w.create(s, a, emit)
 		for b := range machines {
 			if a != b {
-				w.greet(s, a, b, emit)
+				w.handshake(s, a, b, emit)
 				w.replicate(s, a, b, emit)
 				w.member(s, a, b, emit)
 				w.askEmpty(s, a, b, emit)
 			}
 		}
-		w.begin(s, a, emit)
+		w.bootstrap(s, a, emit)
 		w.lose(s, a, emit)
 		w.back(s, a, emit)
 		w.copy(s, a, emit)

@@ -7,12 +7,7 @@ import (
 	"narad/sim/internal/modelcheck"
 )
 
-const statesMax = 20_000_000
-
-// long skips a test that visits many states.
-func long(t *testing.T) {
-	testsize.Require(t, testsize.Soak)
-}
+const maxStates = 20_000_000
 
 var designed = Rules{NewID: true, Named: true, RemoveOld: true, CaughtUp: true, AllEmpty: true,
 	OneBegins: true, Ready: Known, Told: true}
@@ -25,19 +20,19 @@ var (
 
 func holds(t *testing.T, r Rules, b Bounds, fresh bool) {
 	t.Helper()
-	result := modelcheck.All(Model(r, b, fresh), statesMax)
-	if t.Logf("%+v %v", b, result); result.Wrong != "" || !result.Complete {
+	result := modelcheck.All(Model(r, b, fresh), maxStates)
+	if t.Logf("%+v %v", b, result); result.Violation != "" || !result.Complete {
 		t.Fail()
 	}
 }
 
-// breaks expects that the design is wrong without a rule.
+// breaks checks that disabling a rule leads to the given violation.
 func breaks(t *testing.T, wrong int, b Bounds, fresh bool, without func(*Rules)) {
 	t.Helper()
 	r := designed
 	without(&r)
-	result := modelcheck.All(Model(r, b, fresh), statesMax)
-	if t.Log(result); result.Wrong != wrongs[wrong] {
+	result := modelcheck.All(Model(r, b, fresh), maxStates)
+	if t.Log(result); result.Violation != wrongs[wrong] {
 		t.Errorf("expected: %s", wrongs[wrong])
 	}
 }
@@ -48,7 +43,7 @@ func TestDesign(t *testing.T) {
 }
 
 func TestDesignWidely(t *testing.T) {
-	long(t)
+	testsize.Require(t, testsize.Soak)
 	holds(t, designed, replaced, false)
 	holds(t, designed, restored, false)
 	holds(t, designed, Bounds{Term: 4, Topics: 1, Lost: 1, Copies: 1}, false)
@@ -56,40 +51,40 @@ func TestDesignWidely(t *testing.T) {
 	holds(t, designed, Bounds{Term: 4, Topics: 1, Lost: 1, Back: 1}, false)
 }
 
-// A restored volume is known by the count of its starts.
+// A restored volume cannot be detected by its start count.
 //
-//  1. leader 1 writes the creation of topic 1
+//  1. leader 1 appends the creation of topic 1
 //  2. the volume of machine 2 is copied
 //  3. leader 1 sends its log to machine 2
 //  4. machine 2 starts with the copy of its volume
-//  5. machine 2 is elected, with the votes of itself and of 3
+//  5. machine 2 is elected, with its own vote and those of 3
 //  6. leader 2 sends its log to machine 1
 func TestStartsDoNotTell(t *testing.T) {
-	long(t)
+	testsize.Require(t, testsize.Soak)
 	breaks(t, 1, restored, false, func(r *Rules) { r.Told, r.Marks = false, Lower })
 }
 
 // Even if all were always connected, so that everybody knew the newest count of each.
 //
-//  1. leader 1 writes the creation of topic 1
+//  1. leader 1 appends the creation of topic 1
 //  2. the volume of machine 2 is copied
 //  3. leader 1 sends its log to machine 2
 //  4. machine 2 starts with the copy of its volume
-//  5. machine 2 is elected, with the votes of itself and of 3
+//  5. machine 2 is elected, with its own vote and those of 3
 //  6. leader 2 sends its log to machine 1
 func TestStartsDoNotTellAll(t *testing.T) {
-	long(t)
+	testsize.Require(t, testsize.Soak)
 	breaks(t, 1, restored, false, func(r *Rules) { r.Told, r.Marks, r.All = false, Equal, true })
 }
 
 // Even if a volume counted all that it writes. Machine 3 cannot know what only machine 1 has seen:
-// no mark can do it, so somebody has to say it.
+// no mark suffices, so the operator has to declare the restore.
 //
-//  1. leader 1 writes the creation of topic 1
+//  1. leader 1 appends the creation of topic 1
 //  2. the volume of machine 2 is copied
 //  3. leader 1 sends its log to machine 2
 //  4. machine 2 starts with the copy of its volume
-//  5. machine 2 is elected, with the votes of itself and of 3
+//  5. machine 2 is elected, with its own vote and those of 3
 //  6. leader 2 sends its log to machine 1
 func TestWritesDoNotTell(t *testing.T) {
 	breaks(t, 1, restored, false, func(r *Rules) { r.Told, r.Marks = false, Writes })
@@ -97,47 +92,47 @@ func TestWritesDoNotTell(t *testing.T) {
 
 // That count is enough only if all are always connected.
 func TestWritesTellAll(t *testing.T) {
-	long(t)
+	testsize.Require(t, testsize.Soak)
 	r := designed
 	r.Told, r.Marks, r.All = false, Writes, true
 	holds(t, r, Bounds{Term: 3, Topics: 1, Copies: 1}, false)
 }
 
-// 1. leader 1 writes the creation of topic 1
+// 1. leader 1 appends the creation of topic 1
 // 2. leader 1 sends its log to machine 2
 // 3. the volume of machine 1 is lost, it starts with an empty one
-// 4. machine 3 is elected, with the votes of itself and of 1
+// 4. machine 3 is elected, with its own vote and those of 1
 // 5. leader 3 sends its log to machine 1
 func TestWithoutNewID(t *testing.T) {
 	breaks(t, 1, replaced, false, func(r *Rules) { r.NewID = false })
 }
 
-// 1. leader 1 writes the creation of topic 1
+// 1. leader 1 appends the creation of topic 1
 // 2. leader 1 sends its log to machine 2
 // 3. the volume of machine 1 is lost, it starts with an empty one
-// 4. machine 3 is elected, with the votes of itself and of 1
+// 4. machine 3 is elected, with its own vote and those of 1
 // 5. leader 3 sends its log to machine 1
 func TestWithoutNamed(t *testing.T) {
 	breaks(t, 1, replaced, false, func(r *Rules) { r.Named = false })
 }
 
 // 1. the volume of machine 1 is lost, it starts with an empty one
-// 2. machine 1 begins a cluster of 1 servers
+// 2. machine 1 bootstraps a cluster of 1 servers
 // 3. machine 1 is elected, with its own vote only
 func TestWithoutAllEmpty(t *testing.T) {
 	breaks(t, 1, replaced, false, func(r *Rules) { r.AllEmpty = false })
 }
 
-// Each initial member begins the cluster when all are empty.
+// Each initial member bootstraps the cluster when all are empty.
 //
-//  1. machine 1 hears from machine 2 that it is empty
-//  2. machine 1 hears from machine 3 that it is empty
-//  3. machine 2 hears from machine 1 that it is empty
-//  4. machine 1 begins a cluster of 3 servers
-//  5. machine 1 is elected, with the votes of itself and of 3
+//  1. machine 1 learns that machine 2 is empty
+//  2. machine 1 learns that machine 3 is empty
+//  3. machine 2 learns that machine 1 is empty
+//  4. machine 1 bootstraps a cluster of 3 servers
+//  5. machine 1 is elected, with its own vote and those of 3
 //  6. the volume of machine 3 is lost, it starts with an empty one
-//  7. machine 2 hears from machine 3 that it is empty
-//  8. machine 2 begins a cluster of 3 servers
+//  7. machine 2 learns that machine 3 is empty
+//  8. machine 2 bootstraps a cluster of 3 servers
 //  9. leader 1 sends its log to machine 2
 func TestWithoutOneBegins(t *testing.T) {
 	breaks(t, 2, begun, true, func(r *Rules) { r.OneBegins = false })
@@ -168,9 +163,9 @@ func TestReadyWithVote(t *testing.T) {
 	breaks(t, 4, replaced, false, func(r *Rules) { r.Ready = HasVote })
 }
 
-// Nothing is lost without this rule. It only keeps the time short in which all have to be up.
+// Nothing is lost without this rule. It only shortens the time for which all must be up.
 func TestCaughtUpIsForSpeed(t *testing.T) {
-	long(t)
+	testsize.Require(t, testsize.Soak)
 	r := designed
 	r.CaughtUp = false
 	holds(t, r, replaced, false)
@@ -189,7 +184,7 @@ func TestRemoveOld(t *testing.T) {
 			}
 			return ""
 		}
-		if result := modelcheck.All(m, statesMax); (result.Wrong != "") != remove {
+		if result := modelcheck.All(m, maxStates); (result.Violation != "") != remove {
 			t.Error(remove, result)
 		}
 	}

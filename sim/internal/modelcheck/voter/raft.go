@@ -4,8 +4,7 @@ import (
 	"narad/sim/internal/modelcheck"
 )
 
-// members returns the latest configuration of a log. It holds as soon as it is there, committed or
-// not.
+// members returns a log's latest configuration, which applies whether or not it is committed.
 func (v *volume) members() (e entry, at uint8) {
 	for i := v.size; i > 0; i-- {
 		if v.log[i-1].what == configuration {
@@ -31,9 +30,9 @@ func count(set uint8) (n uint8) {
 	return n
 }
 
-// stand: a machine hears of no leader and asks others for their vote. The model keeps elections
-// that are won by just enough votes; all of it is one step.
-func (w world) stand(s State, a int, emit modelcheck.Emit[State]) {
+// campaign: a machine without a leader requests votes. The model includes only elections won by a
+// bare majority, each as a single step.
+func (w world) campaign(s State, a int, emit modelcheck.Emit[State]) {
 	conf, _ := s.at[a].members()
 	if !has(conf.voters, s.at[a].id) || s.at[a].term >= w.Term || s.at[a].size == longest {
 		return
@@ -63,8 +62,9 @@ func (w world) stand(s State, a int, emit modelcheck.Emit[State]) {
 	}
 }
 
-// reaches: is there a server of the set at machine b, as the asking side sees it? A server is known
-// by its address. Unless messages name the server, whoever has the address now answers for it.
+// reaches reports whether, from the caller's point of view, a server in set is at machine b.
+// Servers are known by address, so unless messages name the server, whoever has the address now
+// responds for it.
 func (w world) reaches(set uint8, at *volume, b int) bool {
 	if w.Named {
 		return has(set, at.id)
@@ -72,8 +72,8 @@ func (w world) reaches(set uint8, at *volume, b int) bool {
 	return has(set, uint8(b)) || has(set, uint8(b+machines))
 }
 
-// grant is requestVote of hashicorp/raft: it looks whether the candidate has a vote, and not
-// whether the voter has one. A server that knows no configuration votes for anybody.
+// grant is hashicorp/raft's requestVote: it checks that the candidate is a voter, but not that the
+// recipient is. A server without a configuration votes for anybody.
 func (w world) grant(v, candidate *volume, a int) bool {
 	conf, known := v.members()
 	if known > 0 && !has(conf.voters, candidate.id) || v.term > candidate.term {
@@ -107,8 +107,8 @@ func (w world) add(s *State, a int, e entry) {
 	w.commit(s, a)
 }
 
-// commit: an entry that a majority of the latest configuration has is committed, if the last of it
-// is of the leader's own term. From then on it is confirmed to clients.
+// commit: an entry is committed once a majority of the latest configuration has it and it is from
+// the leader's own term. It is then confirmed to clients.
 func (w world) commit(s *State, a int) {
 	v := &s.at[a]
 	conf, _ := v.members()
@@ -134,13 +134,13 @@ func (w world) commit(s *State, a int) {
 	}
 }
 
-// create: a client has a topic made.
+// create: a client creates a topic.
 func (w world) create(s State, a int, emit modelcheck.Emit[State]) {
 	v := &s.at[a]
 	if v.leads == 1 && s.topics < w.Topics && v.size < longest {
 		s.topics++
 		w.add(&s, a, entry{term: v.term, what: topic + s.topics})
-		emit(s, "leader $a writes the creation of topic $b", a+1, int(s.topics))
+		emit(s, "leader $a appends the creation of topic $b", a+1, int(s.topics))
 	}
 }
 
@@ -148,13 +148,13 @@ func (w world) create(s State, a int, emit modelcheck.Emit[State]) {
 func (w world) replicate(s State, a, b int, emit modelcheck.Emit[State]) {
 	from, to := &s.at[a], &s.at[b]
 	conf, _ := from.members()
-	all := conf.voters | conf.guests
+	all := conf.voters | conf.nonvoters
 	if from.leads == 0 || !w.reaches(all, to, b) || !w.meet(&s, a, b) {
 		return
 	}
 	if to.term > from.term {
 		from.term, from.voted, from.leads = to.term, 0, 0
-		emit(s, "leader $a hears of a newer term from machine $b", a+1, b+1)
+		emit(s, "leader $a learns of a newer term from machine $b", a+1, b+1)
 		return
 	}
 	before := *to
@@ -169,14 +169,14 @@ func (w world) replicate(s State, a, b int, emit modelcheck.Emit[State]) {
 		}
 		same++
 	}
-	if same < from.size { // else it has all of it, and maybe more
+	if same < from.size { // otherwise it already has all of it, and maybe more
 		to.log, to.size = from.log, from.size
 	}
 	if to.term != before.term || to.log != before.log {
 		w.wrote(to)
 	}
 	id := to.id
-	if !has(all, id) { // it answers in the name of the server that was at this address
+	if !has(all, id) { // it responds on behalf of the server that used to have this address
 		id = (id + machines) % (2 * machines)
 	}
 	from.match[id] = max(from.match[id], from.size)

@@ -6,8 +6,8 @@ import (
 	"narad/sim/internal/modelcheck"
 )
 
-// member: an empty server at machine b has found the leader and wants to be in. One change of the
-// members at a time, and none before the leader has committed something in its term.
+// member: an empty server on machine b asks the leader to join. Configuration changes happen one at
+// a time, and not before the leader has committed an entry in its term.
 func (w world) member(s State, a, b int, emit modelcheck.Emit[State]) {
 	v, id := &s.at[a], s.at[b].id
 	conf, at := v.members()
@@ -21,15 +21,15 @@ func (w world) member(s State, a, b int, emit modelcheck.Emit[State]) {
 	old := uint8(1) << ((id + machines) % (2 * machines))
 	what := "leader $a adds the new server of machine $b without a vote"
 	switch {
-	case w.RemoveOld && (conf.voters|conf.guests)&old != 0:
-		conf.voters, conf.guests = conf.voters&^old, conf.guests&^old
+	case w.RemoveOld && (conf.voters|conf.nonvoters)&old != 0:
+		conf.voters, conf.nonvoters = conf.voters&^old, conf.nonvoters&^old
 		what = "leader $a removes the old server of machine $b"
-	case !has(conf.guests, id):
-		conf.guests |= 1 << id
+	case !has(conf.nonvoters, id):
+		conf.nonvoters |= 1 << id
 	case w.CaughtUp && v.match[id] < v.size:
 		return
 	default:
-		conf.guests, conf.voters = conf.guests&^(1<<id), conf.voters|1<<id
+		conf.nonvoters, conf.voters = conf.nonvoters&^(1<<id), conf.voters|1<<id
 		what = "leader $a gives the new server of machine $b a vote"
 	}
 	if conf.voters == 0 {
@@ -40,17 +40,17 @@ func (w world) member(s State, a, b int, emit modelcheck.Emit[State]) {
 	emit(s, what, a+1, b+1)
 }
 
-// askEmpty: an empty machine asks another one whether it is empty, too, and which server it is.
+// askEmpty: an empty machine asks another whether it is empty too, and which server it is.
 func (w world) askEmpty(s State, a, b int, emit modelcheck.Emit[State]) {
 	v, other := &s.at[a], &s.at[b]
 	if v.size == 0 && other.size == 0 && v.empty[b] != other.id+1 {
 		v.empty[b] = other.id + 1
-		emit(s, "machine $a hears from machine $b that it is empty", a+1, b+1)
+		emit(s, "machine $a learns that machine $b is empty", a+1, b+1)
 	}
 }
 
-// begin: an empty machine writes the first entry of a new cluster.
-func (w world) begin(s State, a int, emit modelcheck.Emit[State]) {
+// bootstrap: an empty machine writes the first entry of a new cluster.
+func (w world) bootstrap(s State, a int, emit modelcheck.Emit[State]) {
 	v := &s.at[a]
 	if v.size > 0 || v.term > 0 || w.OneBegins && a != 0 {
 		return
@@ -63,7 +63,7 @@ func (w world) begin(s State, a int, emit modelcheck.Emit[State]) {
 	}
 	if count(conf.voters) == machines || !w.AllEmpty {
 		v.term, v.log[0], v.size, v.empty = 1, conf, 1, [machines]uint8{}
-		emit(s, "machine $a begins a cluster of $b servers", a+1, int(count(conf.voters)))
+		emit(s, "machine $a bootstraps a cluster of $b servers", a+1, int(count(conf.voters)))
 	}
 }
 
@@ -76,29 +76,29 @@ func (w world) fresh(s *State, a int) {
 	s.at[a] = volume{id: id}
 }
 
-// lose: a volume is lost; the machine starts with an empty one. Each machine has that once, and the
-// operator lets it happen to one machine at a time: volumes are replaced, or hosts, one by one.
+// lose: a volume is lost and the machine restarts with an empty one. This happens at most once per
+// machine, and to one machine at a time, as when an operator replaces volumes or hosts in turn.
 func (w world) lose(s State, a int, emit modelcheck.Emit[State]) {
 	if count(s.lost) >= w.Lost || has(s.lost, uint8(a)) || s.lost != 0 && !w.ready(&s) {
 		return
 	}
 	s.lost |= 1 << a
 	if w.Back > 0 {
-		s.aside, s.owner = s.at[a].asleep(), uint8(a)+1
+		s.saved, s.owner = s.at[a].persistent(), uint8(a)+1
 	}
 	w.fresh(&s, a)
 	emit(s, "the volume of machine $a is lost, it starts with an empty one", a+1, 0)
 }
 
-// back: it was not lost, only not mounted.
+// back: the volume was not lost after all, only unmounted.
 func (w world) back(s State, a int, emit modelcheck.Emit[State]) {
 	if w.Back > 0 && int(s.owner) == a+1 {
-		s.at[a], s.aside, s.owner = s.aside, volume{}, 0
+		s.at[a], s.saved, s.owner = s.saved, volume{}, 0
 		emit(s, "machine $a starts with its first volume again", a+1, 0)
 	}
 }
 
-// ready: do all machines say that they are ready? Then the next volume may go.
+// ready reports whether all machines report readiness, after which the next volume may be lost.
 func (w world) ready(s *State) bool {
 	all := uint8(0)
 	for m := range s.at {
@@ -118,8 +118,8 @@ func (w world) ready(s *State) bool {
 	return true
 }
 
-// asleep is what stays of a volume without its process.
-func (v volume) asleep() volume {
+// persistent returns the part of a volume that survives its process.
+func (v volume) persistent() volume {
 	v.leads, v.committed, v.match, v.empty = 0, 0, [2 * machines]uint8{}, [machines]uint8{}
 	return v
 }
@@ -127,7 +127,7 @@ func (v volume) asleep() volume {
 // copy: somebody copies a volume while it is in use.
 func (w world) copy(s State, a int, emit modelcheck.Emit[State]) {
 	if w.Copies > 0 && s.owner == 0 && s.restores == 0 && s.at[a].id < machines {
-		s.aside, s.owner = s.at[a].asleep(), uint8(a)+1
+		s.saved, s.owner = s.at[a].persistent(), uint8(a)+1
 		emit(s, "the volume of machine $a is copied", a+1, 0)
 	}
 }
@@ -139,12 +139,12 @@ func (w world) restore(s State, a int, emit modelcheck.Emit[State]) {
 	}
 	s.restores++
 	s.lost |= 1 << a
-	if s.at[a] = s.aside; w.Told {
+	if s.at[a] = s.saved; w.Told {
 		w.fresh(&s, a)
 	} else if w.Marks != None {
 		s.at[a].mark = mark{s.at[a].mark.count + 1, 100}
 	}
-	s.aside, s.owner = volume{}, 0
+	s.saved, s.owner = volume{}, 0
 	for b := range s.at {
 		if w.All && b != a && !w.meet(&s, a, b) {
 			break
@@ -153,26 +153,26 @@ func (w world) restore(s State, a int, emit modelcheck.Emit[State]) {
 	emit(s, "machine $a starts with the copy of its volume", a+1, 0)
 }
 
-// restart: a machine starts again with the volume that it has.
+// restart: a machine restarts with its current volume.
 func (w world) restart(s State, a int, emit modelcheck.Emit[State]) {
 	if s.restarts < w.Restarts {
 		s.restarts++
-		s.at[a] = s.at[a].asleep()
+		s.at[a] = s.at[a].persistent()
 		v := &s.at[a]
 		v.mark = mark{v.mark.count + 1, s.restarts}
 		emit(s, "machine $a restarts", a+1, 0)
 	}
 }
 
-// wrote counts what a volume writes, for the best mark there could be.
+// wrote counts a volume's writes, for the Writes mark.
 func (w world) wrote(v *volume) {
 	if w.Marks == Writes {
 		v.mark.count++
 	}
 }
 
-// meet: two machines connect and show their marks. A machine that shows an older mark than is known
-// of it forgets its Raft state and is a new server from then on.
+// meet: two machines connect and exchange marks. A machine whose mark is older than its peer
+// remembers discards its Raft state and becomes a new server.
 func (w world) meet(s *State, a, b int) bool {
 	if w.Marks == None {
 		return true
@@ -192,15 +192,15 @@ func (w world) meet(s *State, a, b int) bool {
 	return true
 }
 
-// greet: two machines connect and see that one has an older volume than before.
-func (w world) greet(s State, a, b int, emit modelcheck.Emit[State]) {
+// handshake: two machines connect and find that one has an older volume than before.
+func (w world) handshake(s State, a, b int, emit modelcheck.Emit[State]) {
 	if a < b && !w.meet(&s, a, b) {
-		emit(s, "machines $a and $b meet; one is seen to be an older copy, so a new server", a+1, b+1)
+		emit(s, "machines $a and $b connect; one is found to be an older copy and becomes a new server", a+1, b+1)
 	}
 }
 
-// hear: everybody always knows the marks of all.
-func (w world) hear(s *State) {
+// shareMarks gives every machine all current marks.
+func (w world) shareMarks(s *State) {
 	for a := range s.at {
 		for b := range s.at {
 			if known := &s.at[b].seen[a]; a != b && s.at[a].id < machines &&
@@ -211,12 +211,13 @@ func (w world) hear(s *State) {
 	}
 }
 
-// begun: is there a cluster?
-func (s *State) begun() bool {
+// bootstrapped reports whether a cluster exists.
+func (s *State) bootstrapped() bool {
 	return slices.ContainsFunc(s.at[:], func(v volume) bool { return v.size > 0 })
 }
 
-// electable: can somebody be elected when all machines but one are up and connected?
+// electable reports whether a leader can be elected while all machines except down are up and
+// connected.
 func (s *State) electable(down int) bool {
 	w := world{Rules: Rules{Named: true}}
 	for a := range s.at {

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"unicode"
 
+	"github.com/dustin/go-humanize/english"
+
 	"narad/committer"
 	"narad/engine"
 	"narad/engine/event"
@@ -17,54 +19,54 @@ import (
 	"narad/wal"
 )
 
-// words describes an event in one plain sentence. It converts instants of the process's clock to
-// true time, without the drift of that clock.
+// words describes an event in one sentence. It converts instants on the process's clock to true
+// time, ignoring drift.
 func (e Event) words() string {
 	switch v := e.Event.Event.(type) {
 	case event.Opened:
 		if v.Clean {
-			return "the node serves; the last stop was graceful"
+			return "the node is serving after a graceful stop"
 		}
 		if e.Life <= 1 {
-			return "the node serves, for the first time"
+			return "the node is serving for the first time"
 		}
-		return "the node serves again, after an unclean stop"
+		return "the node is serving after an unclean stop"
 	case event.TopicCreated:
-		return fmt.Sprintf("topic %s with %s exists, durably", v.Topic.Name, plural(int(v.Topic.Partitions), "partition"))
+		return fmt.Sprintf("topic %s is durably created with %s", v.Topic.Name, english.Plural(int(v.Topic.Partitions), "partition", ""))
 	case event.Accepted:
-		return fmt.Sprintf("202 for record %d, meant for %s", v.Seq, part(v.Key))
+		return fmt.Sprintf("202 for record %d, destined for %s", v.Seq, part(v.Key))
 	case dispatch.Dispatched:
 		return fmt.Sprintf("record %d is committed as offset %d of %s", v.Seq, v.Offset, part(v.Key))
 	case dispatch.Recognised:
-		return fmt.Sprintf("record %d is found to be offset %d of %s already", v.Seq, v.Offset, part(v.Key))
+		return fmt.Sprintf("record %d is already stored as offset %d of %s", v.Seq, v.Offset, part(v.Key))
 	case dispatch.DispatchFailed:
-		return fmt.Sprintf("the commit of %d records to %s is not confirmed: %v", v.Records, part(v.Key), v.Err)
+		return fmt.Sprintf("the commit of %d records to %s is unconfirmed: %v", v.Records, part(v.Key), v.Err)
 	case dispatch.Stored:
-		return fmt.Sprintf("%s of %s can be consumed now", plural(v.Records, "record"), part(v.Key))
+		return fmt.Sprintf("%s of %s can be consumed now", english.Plural(v.Records, "record", ""), part(v.Key))
 	case event.Withheld:
 		return fmt.Sprintf("%s leases no message: %s", part(v.Key), whyNot(v.Outcome))
 	case event.LimitsSet:
-		return fmt.Sprintf("the caps of %s: %d leased at a time, %d acked ahead", part(v.Key), v.MaxInFlight, v.MaxAckedAhead)
+		return fmt.Sprintf("limits of %s: %d in flight, %d acked ahead", part(v.Key), v.MaxInFlight, v.MaxAckedAhead)
 	case event.Replayed:
-		return fmt.Sprintf("offset %d of %s is read again, without a lease", v.Offset, part(v.Key))
+		return fmt.Sprintf("offset %d of %s is replayed without a lease", v.Offset, part(v.Key))
 	case event.CorruptSkipped:
 		return fmt.Sprintf("offset %d of %s cannot be read and is skipped: %v; the frontier is %d", v.Offset, part(v.Key), v.Err, v.Committed)
 	case event.FrontierJumped:
-		return fmt.Sprintf("the frontier of %s jumps from %d over what retention removed; the oldest offset is %d", part(v.Key), v.From, v.Oldest)
+		return fmt.Sprintf("the frontier of %s jumps from %d past the messages removed by retention; the oldest offset is %d", part(v.Key), v.From, v.Oldest)
 	case event.TopicDeleted:
-		return fmt.Sprintf("topic %s is gone, durably", v.Name)
+		return fmt.Sprintf("topic %s is durably deleted", v.Name)
 	case event.TopicPurged:
-		return fmt.Sprintf("topic %s is purged: its name belongs to a new incarnation %s, durably; the old one was %s", v.Topic.Name, v.Topic.ID, v.Old)
+		return fmt.Sprintf("topic %s is durably purged: incarnation %s replaces %s", v.Topic.Name, v.Topic.ID, v.Old)
 	case event.TopicAltered:
-		return fmt.Sprintf("topic %s has other settings, durably", v.Topic.Name)
+		return fmt.Sprintf("the settings of topic %s are durably changed", v.Topic.Name)
 	case event.SetAside:
-		return fmt.Sprintf("the directory of topic %s is set aside as %s", v.Name, v.Stale)
+		return fmt.Sprintf("the directory of topic %s is renamed to %s", v.Name, v.Stale)
 	case event.DirectoryKept:
-		return fmt.Sprintf("the directory of %s, which the metastore does not know, is kept as %s", v.Name, v.Path)
+		return fmt.Sprintf("the directory of %s is unknown to the metastore and is quarantined as %s", v.Name, v.Path)
 	case event.StaleRemoved:
-		return fmt.Sprintf("the directory %s, which was set aside, is gone", v.Stale)
+		return fmt.Sprintf("the stale directory %s is removed", v.Stale)
 	case event.LeaseTableDropped:
-		return fmt.Sprintf("the lease table of %s leaves the memory", part(v.Key))
+		return fmt.Sprintf("the lease table of %s is evicted from memory", part(v.Key))
 	case dispatch.Checkpointed:
 		return fmt.Sprintf("the checkpoint is %d: every record below it is committed", v.Seq)
 	case event.WaiterJoined:
@@ -73,7 +75,7 @@ func (e Event) words() string {
 		return fmt.Sprintf("request %d of %s leaves without a message", v.Waiter.Seq, v.Waiter.Topic)
 	case event.WaiterServed:
 		if v.Err != nil {
-			return fmt.Sprintf("the pump answers request %d of %s: %v", v.Waiter.Seq, v.Waiter.Topic, v.Err)
+			return fmt.Sprintf("the pump fails request %d of %s: %v", v.Waiter.Seq, v.Waiter.Topic, v.Err)
 		}
 		return fmt.Sprintf("the pump serves request %d of %s", v.Waiter.Seq, v.Waiter.Topic)
 	case event.PumpPass:
@@ -83,21 +85,21 @@ func (e Event) words() string {
 	case event.LeaseTableOpened:
 		return fmt.Sprintf("%s is opened: recovered frontier %d, acked ahead %v, high watermark %d", part(v.Key), v.State.Committed, v.State.Ahead, v.HW)
 	case event.ConsumerSnapshot:
-		return fmt.Sprintf("the committer takes %s: frontier %d, acked ahead %v", part(v.Key), v.State.Committed, v.State.Ahead)
+		return fmt.Sprintf("the committer snapshots %s: frontier %d, acked ahead %v", part(v.Key), v.State.Committed, v.State.Ahead)
 	case event.Leased:
 		return fmt.Sprintf("offset %d of %s is leased under nonce %s until %v", v.Lease.Offset, part(v.Key), nonce(v.Lease.Nonce), e.instant(v.Lease.Expiry))
 	case event.Delivered:
-		return fmt.Sprintf("offset %d of %s goes to the consumer", v.Offset, part(v.Key))
+		return fmt.Sprintf("offset %d of %s is delivered to the consumer", v.Offset, part(v.Key))
 	case event.Acked:
 		return fmt.Sprintf("ack of offset %d of %s under nonce %s accepted; the frontier is %d", v.Offset, part(v.Key), nonce(v.Nonce), v.Committed)
 	case event.LeaseEnded:
 		return fmt.Sprintf("the lease of offset %d of %s ends: %v", v.Offset, part(v.Key), v.Cause)
 	case event.LeasesExpired:
-		return fmt.Sprintf("a lease sweep of %s releases %s", part(v.Key), plural(v.Count, "expired lease"))
+		return fmt.Sprintf("a lease sweep of %s releases %s", part(v.Key), english.Plural(v.Count, "expired lease", ""))
 	case event.LeaseExtended:
 		return fmt.Sprintf("the lease of offset %d of %s is extended until %v", v.Lease.Offset, part(v.Key), e.instant(v.Lease.Expiry))
 	case event.HandleRefused:
-		return fmt.Sprintf("a handle of offset %d of %s with nonce %s is refused", v.Handle.Offset, part(v.Key), nonce(v.Handle.Nonce))
+		return fmt.Sprintf("the handle for offset %d of %s with nonce %s is rejected", v.Handle.Offset, part(v.Key), nonce(v.Handle.Nonce))
 	case event.WAL:
 		return walWords(v.Event)
 	case event.Log:
@@ -108,8 +110,8 @@ func (e Event) words() string {
 	return plain(e.Event.Event)
 }
 
-// instant formats the true time at which the clock of the process shows t. An event outside of a
-// process has no clock.
+// instant formats the true time at which the process's clock shows t. Events outside a process have
+// no clock.
 func (e Event) instant(t env.Instant) string {
 	if e.Clock != 0 {
 		t += e.At - e.Clock
@@ -123,7 +125,7 @@ func whyNot(o inflight.Outcome) string {
 	case inflight.Empty:
 		return "everything is settled"
 	case inflight.InFlightCap:
-		return "the cap of leased offsets is reached"
+		return "the in-flight cap is reached"
 	case inflight.AheadCap:
 		return "the acked-ahead set is full"
 	case inflight.AllReserved:
@@ -132,18 +134,7 @@ func whyNot(o inflight.Outcome) string {
 	return o.String()
 }
 
-func plural(n int, what string) string {
-	if n == 1 {
-		return "1 " + what
-	}
-	if strings.HasSuffix(what, "s") || strings.HasSuffix(what, "sh") {
-		what += "e"
-	}
-	return fmt.Sprintf("%d %ss", n, what)
-}
-
-// plain describes a value without a sentence of its own: the name of its type in words, and its
-// fields.
+// plain describes a value that has no sentence of its own by its type name and fields.
 func plain(v any) string {
 	value := reflect.ValueOf(v)
 	if value.Kind() != reflect.Struct {
@@ -178,7 +169,7 @@ func span(what string, from, to int64) string {
 
 func part(k engine.Key) string { return fmt.Sprintf("%s/%d", k.Topic, k.Partition) }
 
-// nonce shortens a nonce. The result only has to distinguish it from others.
+// nonce abbreviates a nonce enough to tell it from others.
 func nonce(n base.Nonce) string { return fmt.Sprintf("…%04x", uint16(n)) }
 
 func failed(what string, err error) string {
@@ -192,25 +183,25 @@ func walWords(v wal.Event) string {
 	switch v := v.(type) {
 	case wal.Recovered:
 		if v.First == v.Next {
-			return fmt.Sprintf("the ingress log is recovered: no records, checkpoint %d", v.Checkpoint)
+			return fmt.Sprintf("the WAL is recovered: no records, checkpoint %d", v.Checkpoint)
 		}
-		return fmt.Sprintf("the ingress log is recovered: %s, checkpoint %d", span("record", int64(v.First), int64(v.Next)), v.Checkpoint)
+		return fmt.Sprintf("the WAL is recovered: %s, checkpoint %d", span("record", int64(v.First), int64(v.Next)), v.Checkpoint)
 	case wal.BatchSynced:
-		return failed(fmt.Sprintf("%s of the ingress log: written and reported as synced", span("record", int64(v.First), int64(v.Next))), v.Err)
+		return failed(fmt.Sprintf("WAL %s: written and reported as synced", span("record", int64(v.First), int64(v.Next))), v.Err)
 	case wal.CheckpointStored:
 		return failed(fmt.Sprintf("checkpoint %d is stored", v.Seq), v.Err)
 	case wal.CheckpointSynced:
 		return failed(fmt.Sprintf("checkpoint %d is synced", v.Seq), v.Err)
 	case wal.TailCut:
-		return fmt.Sprintf("a torn tail of %d bytes is cut from the ingress log", v.Bytes)
+		return fmt.Sprintf("a torn tail of %d bytes is truncated from the WAL", v.Bytes)
 	case wal.SegmentRolled:
-		return fmt.Sprintf("the ingress log goes on in a new segment, from record %d", v.First)
+		return fmt.Sprintf("the WAL rolls to a new segment at record %d", v.First)
 	case wal.SegmentPrepared:
-		return failed("the file of the next segment of the ingress log is made in advance", v.Err)
+		return failed("the next WAL segment is preallocated", v.Err)
 	case wal.RollFailed:
-		return fmt.Sprintf("no new segment of the ingress log: %v", v.Err)
+		return fmt.Sprintf("the WAL cannot roll to a new segment: %v", v.Err)
 	case wal.Failed:
-		return fmt.Sprintf("the ingress log accepts no records until it is opened again: %v", v.Err)
+		return fmt.Sprintf("the WAL rejects records until it is reopened: %v", v.Err)
 	case wal.SegmentRemoved:
 		return failed(fmt.Sprintf("the segment with %s is removed", span("record", int64(v.First), int64(v.Next))), v.Err)
 	}
@@ -221,22 +212,22 @@ func logWords(v event.Log) string {
 	at := part(v.Key)
 	switch e := v.Event.(type) {
 	case segment.Recovered:
-		return fmt.Sprintf("the log of %s is recovered: high watermark %d, %d torn bytes cut", at, e.Next, e.TailCut)
+		return fmt.Sprintf("the log of %s is recovered: high watermark %d, %d torn bytes truncated", at, e.Next, e.TailCut)
 	case segment.Committed:
 		return fmt.Sprintf("%s of %s: stored, verified and visible", span("offset", e.Base, e.Next), at)
 	case segment.CommitFailed:
-		return fmt.Sprintf("a commit to %s is not confirmed, what it wrote is hidden: %v", at, e.Err)
+		return fmt.Sprintf("a commit to %s is unconfirmed and its records stay hidden: %v", at, e.Err)
 	case segment.Rolled:
-		return fmt.Sprintf("%s goes on in a new segment, from offset %d", at, e.Base)
+		return fmt.Sprintf("%s rolls to a new segment at offset %d", at, e.Base)
 	case segment.Closed:
 		return fmt.Sprintf("the log of %s is closed at high watermark %d", at, e.Next)
 	case segment.Removed:
-		return fmt.Sprintf("retention removes %s of %s; the oldest offset is %d", plural(e.Segments, "segment"), at, e.Oldest)
+		return fmt.Sprintf("retention removes %s of %s; the oldest offset is %d", english.Plural(e.Segments, "segment", ""), at, e.Oldest)
 	}
 	return at + ": " + plain(v.Event)
 }
 
-// highWatermark returns the high watermark that an event of a log reports.
+// highWatermark returns the high watermark reported by a log event.
 func highWatermark(v event.Log) (hw int64, ok bool) {
 	switch e := v.Event.(type) {
 	case segment.Recovered:
@@ -258,9 +249,9 @@ func consumerWords(v committer.Event) string {
 	case committer.OffsetFileWritten:
 		return failed(fmt.Sprintf("consumer.offset of %s/%d holds %d", v.Key.Topic, v.Key.Partition, v.Frontier), v.Err)
 	case committer.TickDone:
-		return failed(fmt.Sprintf("a tick wrote %s in %v", plural(v.Partitions, "partition"), v.Took), v.Err)
+		return failed(fmt.Sprintf("a tick wrote %s in %v", english.Plural(v.Partitions, "partition", ""), v.Took), v.Err)
 	case committer.Abandoned:
-		return fmt.Sprintf("the directory of %s/%d was removed or replaced: its acks are not written any more", v.Key.Topic, v.Key.Partition)
+		return fmt.Sprintf("the directory of %s/%d was removed or replaced: its acks are no longer written", v.Key.Topic, v.Key.Partition)
 	}
 	return plain(v)
 }

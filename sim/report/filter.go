@@ -16,7 +16,7 @@ import (
 	"narad/wal"
 )
 
-// minor reports whether an event belongs to every start or to every pass of the pump.
+// minor reports whether an event is routine, occurring at every start or pump pass.
 func minor(v engine.Event) bool {
 	switch v := v.(type) {
 	case event.PumpPass, event.PumpPutBack, event.Opened, event.LeaseTableOpened, event.TopicCreated, dispatch.Stored, event.ConsumerSnapshot, event.LimitsSet:
@@ -31,7 +31,7 @@ func minor(v engine.Event) bool {
 	return false
 }
 
-// concerns reports whether an event belongs to the story.
+// concerns reports whether an event belongs in the trace.
 func (f *Focus) concerns(e Event) bool {
 	if f.Node != "" && e.Node != f.Node && !f.follows(e.Event.Event) {
 		return false
@@ -92,7 +92,7 @@ func (f *Focus) concerns(e Event) bool {
 	return ok && f.isPart(key) && (whole || f.wide && f.Key == key || f.hasOffset(offset, offset+1)) || !ok && whole
 }
 
-// follows reports whether an event of another node is about the partition of the failure.
+// follows reports whether an event on another node concerns the failing partition.
 func (f *Focus) follows(v engine.Event) bool {
 	key, _, ok := about(v)
 	if log, is := v.(event.Log); is {
@@ -144,7 +144,7 @@ func (f *Focus) core(v engine.Event) bool {
 	return f.named(v) || f.whole() && !minor(v)
 }
 
-// whole reports whether the failure names no offset and no record.
+// whole reports whether the failure names no specific offset or record.
 func (f *Focus) whole() bool { return len(f.Offsets) == 0 && len(f.Seqs) == 0 }
 
 // named reports whether an event is about one of the offsets or records of the failure.
@@ -161,11 +161,11 @@ func (f *Focus) named(v engine.Event) bool {
 	return ok && f.hasOffset(offset, offset+1)
 }
 
-// fileCallsMax bounds the file calls of a story. The newest ones stay.
-const fileCallsMax = 40
+// maxFileCalls limits a trace to its newest file calls.
+const maxFileCalls = 40
 
-// fileCalls returns the file calls that decide about the durability of the subject: changes of the
-// ingress log, of the partition's log, or of the committer's files.
+// fileCalls returns the file calls that determine the subject's durability: changes to the WAL, the
+// partition log or the committer's files.
 func (f *Focus) fileCalls(calls []DiskCall) (list []DiskCall) {
 	var about func(path string) bool
 	if len(f.Files) > 0 {
@@ -195,10 +195,10 @@ func (f *Focus) fileCalls(calls []DiskCall) (list []DiskCall) {
 			list = append(list, c)
 		}
 	}
-	return list[max(0, len(list)-fileCallsMax):]
+	return list[max(0, len(list)-maxFileCalls):]
 }
 
-// callsOn returns the calls on the files that the failure names, and on their names.
+// callsOn returns the calls on the files named by the failure and on their directory entries.
 func (f *Focus) callsOn(calls []DiskCall) (list []DiskCall) {
 	for _, c := range calls {
 		if c.Machine != f.Node || c.Op == sim.OpRead || c.Op == sim.OpOpen {
@@ -208,11 +208,11 @@ func (f *Focus) callsOn(calls []DiskCall) (list []DiskCall) {
 			list = append(list, c)
 		}
 	}
-	return list[max(0, len(list)-fileCallsMax):]
+	return list[max(0, len(list)-maxFileCalls):]
 }
 
-// onPath reports whether a call is on a file or on its name. When the failure is about the lost
-// name of a directory above the file, the calls on that directory count instead.
+// onPath reports whether a call affects a file or its directory entry. If the failure is about a
+// lost ancestor directory, calls on that directory count instead.
 func (f *Focus) onPath(c DiskCall, file string) bool {
 	if name := lostName.FindStringSubmatch(f.Detail); name != nil {
 		if at := strings.LastIndex(file, "/"+name[1]+"/"); at >= 0 {
@@ -272,7 +272,7 @@ func (f *Focus) concernsWAL(v wal.Event) bool {
 	return true
 }
 
-// ofIngress reports whether files of the ingress log are the only known subject of the failure.
+// ofIngress reports whether WAL files are the failure's only known subject.
 func (f *Focus) ofIngress() bool {
 	return f.whole() && f.Key.Topic == "" && slices.ContainsFunc(f.Files, func(p string) bool { return strings.HasPrefix(p, "data/ingress/") })
 }

@@ -8,12 +8,14 @@ import (
 	"strings"
 	"time"
 
+	"github.com/dustin/go-humanize/english"
+
 	"narad/env"
 	"narad/sim"
 	"narad/sim/workload"
 )
 
-// Entry is one line of a story.
+// Entry is one line of a trace.
 type Entry struct {
 	At   env.Instant
 	Who  string
@@ -22,17 +24,17 @@ type Entry struct {
 
 	order int
 	core  bool  // the entry is about the offsets, records or messages of the failure
-	minor bool  // the entry belongs to every start, or to every pass of the pump
+	minor bool  // the entry is routine: part of every start or pump pass
 	task  int64 // the task that reported it; for a call, the task that served it
 }
 
-// Story returns the events about the subject of the failure, from its production to the failure,
-// together with the crashes and starts of the node. Without a subject it returns all events except
-// file calls.
+// Trace returns the events about the failure's subject, from when it was produced until the
+// failure, along with the node's crashes and restarts. Without a subject it returns all events
+// except file calls.
 func (r *Recording) Story() []Entry {
 	f := r.Focus()
 	var list []Entry
-	tasks := map[int64]bool{} // tasks with an event that belongs to the story
+	tasks := map[int64]bool{} // tasks with an event in the trace
 	cores := map[int64]bool{} // the tasks among these with an event about the failure itself
 	for _, e := range r.Events {
 		if f.concerns(e) {
@@ -62,8 +64,8 @@ func (r *Recording) Story() []Entry {
 	return list
 }
 
-// began returns for each task the place of its first observation. The story shows a call just
-// before the task that serves it.
+// began returns the position of each task's first observation. The trace shows a call just before
+// the task that serves it.
 func (r *Recording) began() map[int64]int {
 	first := map[int64]int{}
 	see := func(task int64, order int) {
@@ -92,18 +94,18 @@ func (r *Recording) faultEntries(f Focus) (list []Entry) {
 			continue
 		}
 		kind := "fault"
-		if life, what, _ := strings.Cut(l.Text, ": "); what == "boot" || what == "exited" {
+		if process, what, _ := strings.Cut(l.Text, ": "); what == "boot" || what == "exited" {
 			kind = "life"
-			l.Text = map[string]string{"boot": "the process " + life + " starts", "exited": "the process " + life + " has ended"}[what]
+			l.Text = map[string]string{"boot": "process " + process + " starts", "exited": "process " + process + " exits"}[what]
 		}
 		if strings.HasPrefix(l.Text, "starve ") {
-			kind, l.Text = "life", "the scheduler sets aside "+strings.TrimPrefix(l.Text, "starve ")
+			kind, l.Text = "life", "the scheduler delays "+strings.TrimPrefix(l.Text, "starve ")
 		}
 		if strings.HasPrefix(l.Text, "metastore: ") {
 			kind = "engine"
 		}
 		who := l.Who
-		if process, ok := strings.CutPrefix(l.Text, "the process "); ok {
+		if process, ok := strings.CutPrefix(l.Text, "process "); ok {
 			who, _, _ = strings.Cut(process, ".")
 		} else if who == "-" {
 			who = "scheduler"
@@ -120,37 +122,37 @@ func callWords(c workload.Call) string {
 	}
 	took := c.End.Sub(c.Start).Round(time.Microsecond)
 	if c.Pending && took == 0 {
-		return fmt.Sprintf("%s to %s: under way when the run ended", text, c.Node)
+		return fmt.Sprintf("%s to %s: in progress when the run ended", text, c.Node)
 	}
 	if c.Pending {
-		return fmt.Sprintf("%s to %s: under way for %v when the run ended", text, c.Node, took)
+		return fmt.Sprintf("%s to %s: in progress for %v when the run ended", text, c.Node, took)
 	}
 	switch c.Outcome {
 	case sim.Died:
-		return fmt.Sprintf("%s to %s: no answer, the process died after %v", text, c.Node, took)
+		return fmt.Sprintf("%s to %s: no response, the process died after %v", text, c.Node, took)
 	case sim.TimedOut:
-		return fmt.Sprintf("%s to %s: gave up after %v", text, c.Node, took)
+		return fmt.Sprintf("%s to %s: timed out after %v", text, c.Node, took)
 	}
 	if took == 0 {
-		return fmt.Sprintf("%s to %s, answered at once", text, c.Node)
+		return fmt.Sprintf("%s to %s, returned immediately", text, c.Node)
 	}
-	return fmt.Sprintf("%s to %s, answered after %v", text, c.Node, took)
+	return fmt.Sprintf("%s to %s, returned after %v", text, c.Node, took)
 }
 
-// filesMax bounds how many changed files the text of a power loss names.
-const filesMax = 5
+// maxFiles limits the changed files listed for a power loss.
+const maxFiles = 5
 
 func crashWords(c Crashed) string {
 	if c.Kind == sim.ProcessCrash {
 		return "PROCESS CRASH: written data stays in the page cache"
 	}
 	l := c.Lost
-	text := fmt.Sprintf("POWER LOSS: of the unsynced data %d sectors are lost and %d kept, %d writes torn, %d names lost, %d file sizes lost",
+	text := fmt.Sprintf("POWER LOSS: unsynced sectors: %d lost, %d kept; torn writes: %d; lost directory operations: %d; lost file sizes: %d",
 		l.SectorsLost, l.SectorsKept, l.TornWrites, l.NamesLost, l.SizesLost)
 	if n := len(c.Files); n > 0 {
-		text += "; " + strings.Join(c.Files[:min(n, filesMax)], "; ")
-		if n > filesMax {
-			text += fmt.Sprintf("; and %d files more", n-filesMax)
+		text += "; " + strings.Join(c.Files[:min(n, maxFiles)], "; ")
+		if n > maxFiles {
+			text += "; and " + english.Plural(n-maxFiles, "more file", "")
 		}
 	}
 	return text
@@ -161,31 +163,30 @@ func firstLine(s string) string {
 	return s
 }
 
-// briefly is the shortest time for which a task must be set aside to appear in the story. Shorter
-// times are normal in every world.
-const briefly = 10 * time.Millisecond
+// minDelay is the shortest scheduler delay that appears in a trace. Shorter ones occur in every
+// run.
+const minDelay = 10 * time.Millisecond
 
-// brief reports whether a line is about a task that was set aside for a short time.
+// brief reports whether a line is about a scheduler delay shorter than minDelay.
 func brief(text string) bool {
 	if !strings.HasPrefix(text, "starve ") {
 		return false
 	}
 	d, err := time.ParseDuration(text[strings.LastIndexByte(text, ' ')+1:])
-	return err == nil && d < briefly
+	return err == nil && d < minDelay
 }
 
-// contextKept is how many entries before the first one about the failure itself the story keeps.
-const contextKept = 4
+// contextEntries is the number of entries kept before the first one about the failure.
+const contextEntries = 4
 
-// trimStart removes the entries before the first one about the failure itself, except for the
-// newest of them.
+// trimStart drops all but the last few entries before the first one about the failure.
 func trimStart(list []Entry) []Entry {
 	first := slices.IndexFunc(list, func(e Entry) bool { return e.core })
-	return list[max(0, first-contextKept):]
+	return list[max(0, first-contextEntries):]
 }
 
-// foldFrom is how many similar entries in a row are joined.
-const foldFrom = 5
+// minFold is the number of consecutive similar entries at which they are folded.
+const minFold = 5
 
 // fold replaces a long run of similar entries by the first, the last and a count.
 func fold(list []Entry) (folded []Entry) {
@@ -194,12 +195,12 @@ func fold(list []Entry) (folded []Entry) {
 		for i+n < len(list) && alike(list[i], list[i+n]) {
 			n++
 		}
-		if n < foldFrom {
+		if n < minFold {
 			folded = append(folded, list[i:i+n]...)
 		} else {
 			last := list[i+n-1]
 			text := last.Text
-			last.Text = fmt.Sprintf("… %d more like this, the last: %s", n-1, text)
+			last.Text = fmt.Sprintf("… %d more like this, ending with: %s", n-1, text)
 			folded = append(folded, list[i], last)
 		}
 		i += n
@@ -207,7 +208,7 @@ func fold(list []Entry) (folded []Entry) {
 	return folded
 }
 
-// alike compares two entries without their numbers.
+// alike reports whether two entries differ only in their numbers.
 func alike(a, b Entry) bool {
 	return a.Kind == b.Kind && strings.Map(noDigits, a.Text) == strings.Map(noDigits, b.Text)
 }
@@ -219,16 +220,16 @@ func noDigits(c rune) rune {
 	return c
 }
 
-// Explain writes the result of the analysis and the story as text.
+// Explain writes the analysis and the trace as text.
 func (r *Recording) Explain(w io.Writer) {
 	f := r.Focus()
 	if r.Result.Err == nil {
-		fmt.Fprintf(w, "this world violates nothing\n")
+		fmt.Fprintf(w, "no violation found\n")
 		return
 	}
 	fmt.Fprintf(w, "%s: %s\n", f.Invariant, f.Detail)
 	if f.Demand != "" {
-		fmt.Fprintf(w, "the rule: %s\n", f.Demand)
+		fmt.Fprintf(w, "rule: %s\n", f.Demand)
 	}
 	fmt.Fprintf(w, "about: %s\nfaults: %s\n", f, r.decisive())
 	for _, text := range []string{r.missing(f), r.neededWords()} {
@@ -262,7 +263,7 @@ func (f Focus) String() string {
 		}
 	}
 	if len(parts) == 0 {
-		return "nothing in particular"
+		return "no specific subject"
 	}
 	return strings.Join(parts, ", ")
 }

@@ -1,5 +1,7 @@
-// Package simcluster runs scripted stories on real nodes in a simulated world. The world has no
-// random faults; a story causes its own, and time is virtual.
+// Package simcluster runs scripted scenarios on real nodes in the simulator. Time is virtual and
+// there are no random faults; a scenario injects its own.
+//
+// This package is not a stable API.
 package simcluster
 
 import (
@@ -23,14 +25,14 @@ import (
 
 // Config describes a cluster.
 type Config struct {
-	Nodes int // 0 means 3
+	Nodes int // default 3
 	Seed  uint64
-	Limit time.Duration // of virtual time; 0 means a day
-	// Options, if set, changes the options of a member before each start.
+	Limit time.Duration // virtual time limit; default 24 hours
+	// Options, if set, adjusts a member's options before each start.
 	Options func(m *Member, o *node.Options)
 }
 
-// Cluster is the world of one story.
+// Cluster is the environment of one scenario.
 type Cluster struct {
 	T       testing.TB
 	World   *sim.World
@@ -43,15 +45,15 @@ type Cluster struct {
 type Member struct {
 	ID      string
 	Machine *sim.Machine
-	Node    *node.Node // of the newest start; use it inside Do or Go
-	Events  []any      // of the engine and of the node, across all starts
+	Node    *node.Node // from the latest start; use it only inside Do or Go
+	Events  []any      // engine and node events, across all restarts
 
 	cluster *Cluster
 	store   *quorum.Store
 }
 
-// Run starts a cluster, waits until all nodes are ready, and runs story as a task of the world.
-func Run(t testing.TB, config Config, story func(c *Cluster)) {
+// Run starts a cluster, waits until all nodes are ready, and runs scenario as a simulated task.
+func Run(t testing.TB, config Config, scenario func(c *Cluster)) {
 	t.Helper()
 	c := &Cluster{T: t, World: sim.New(sim.Options{Seed: config.Seed}), config: config}
 	var founders []*sim.Machine
@@ -66,7 +68,7 @@ func Run(t testing.TB, config Config, story func(c *Cluster)) {
 		for _, m := range c.Members {
 			m.AwaitReady()
 		}
-		story(c)
+		scenario(c)
 		c.World.Stop()
 	})
 	require.NoError(t, c.World.Run(cmp.Or(config.Limit, 24*time.Hour)))
@@ -82,7 +84,7 @@ func (c *Cluster) Add() *Member {
 	return m
 }
 
-// Member returns the member with an ID.
+// Member returns the member with the given ID.
 func (c *Cluster) Member(id string) *Member {
 	return c.Members[slices.IndexFunc(c.Members, func(m *Member) bool { return m.ID == id })]
 }
@@ -104,7 +106,7 @@ func (c *Cluster) Owner(topic string, partition int32) *Member {
 	return c.Member(c.Quorum.State().Assignments(topic)[partition].Owner)
 }
 
-// Sleep lets virtual time pass. Only tasks of the world may call it, not the function of a Do.
+// Sleep lets virtual time pass. Call it only from the outer world's tasks, not inside Do.
 func (c *Cluster) Sleep(d time.Duration) { c.World.Env().Sleep(d) }
 
 // Took returns the virtual time that fn takes.
@@ -114,7 +116,8 @@ func (c *Cluster) Took(fn func()) time.Duration {
 	return c.World.Now().Sub(start)
 }
 
-// Await waits until done holds, and returns the time until then. After limit it fails the test.
+// Await polls until done returns true and reports how long that took. It fails the test after
+// limit.
 func (c *Cluster) Await(what string, limit time.Duration, done func() bool) time.Duration {
 	c.T.Helper()
 	start := c.World.Now()
@@ -144,7 +147,7 @@ func (m *Member) Start() {
 		m.Node, err = node.Open("data", o)
 		opened.Set()
 	})
-	require.True(c.T, opened.WaitUntil(c.World.Now().Add(time.Minute)), "%s does not open", m.ID)
+	require.True(c.T, opened.WaitUntil(c.World.Now().Add(time.Minute)), "%s did not open", m.ID)
 	require.NoError(c.T, err)
 }
 
@@ -154,31 +157,31 @@ func (m *Member) AwaitReady() {
 	m.cluster.Await(m.ID+" to be ready", time.Minute, func() bool { return m.Try((*node.Node).Ready) == nil })
 }
 
-// Stop stops the node gracefully, and requires that it leaves no task behind.
+// Stop stops the node gracefully and fails the test if it leaks a task.
 func (m *Member) Stop() {
 	c := m.cluster
 	c.T.Helper()
 	p := m.Machine.Process()
 	require.NoError(c.T, m.Try(func(n *node.Node) error { return errors.Join(n.Close(), m.store.Close()) }))
-	require.True(c.T, p.WaitUntil(c.World.Now().Add(time.Minute)), "%s has tasks left", m.ID)
+	require.True(c.T, p.WaitUntil(c.World.Now().Add(time.Minute)), "%s leaked tasks", m.ID)
 }
 
-// Kill ends the process at once.
+// Kill crashes the node's process.
 func (m *Member) Kill() {
 	p := m.Machine.Process()
 	m.Machine.CrashProcess()
 	p.Wait()
 }
 
-// Do runs fn as a task of the node, and requires that it returns.
+// Do runs fn as a task of the node and fails the test if the node dies first.
 func (m *Member) Do(fn func(n *node.Node)) {
 	m.cluster.T.Helper()
 	if m.Machine.Process().Call("request", env.Forever, func() { fn(m.Node) }) != sim.Done {
-		m.cluster.T.Fatalf("%s ended during a request", m.ID)
+		m.cluster.T.Fatalf("%s died during a request", m.ID)
 	}
 }
 
-// Try is Do for a function with an error.
+// Try is like Do but returns fn's error.
 func (m *Member) Try(fn func(n *node.Node) error) (err error) {
 	m.cluster.T.Helper()
 	m.Do(func(n *node.Node) { err = fn(n) })
@@ -196,7 +199,7 @@ func (m *Member) Go(fn func(n *node.Node)) (wait func()) {
 	return done.Wait
 }
 
-// Create creates a topic at this node.
+// Create creates a topic through this node.
 func (m *Member) Create(spec engine.TopicSpec) (t engine.Topic) {
 	m.cluster.T.Helper()
 	require.NoError(m.cluster.T, m.Try(func(n *node.Node) (err error) {
@@ -206,7 +209,7 @@ func (m *Member) Create(spec engine.TopicSpec) (t engine.Topic) {
 	return t
 }
 
-// Produce has this node accept a message.
+// Produce produces a message through this node.
 func (m *Member) Produce(topic string, partition int32, payload string) {
 	m.cluster.T.Helper()
 	message := engine.Message{Topic: topic, Partition: engine.Pin(partition), Payload: []byte(payload)}
@@ -221,7 +224,7 @@ func (m *Member) Consume(topic string, partition int32, wait time.Duration) (d *
 	return d, err
 }
 
-// Ack acks a message at this node.
+// Ack acks a message through this node.
 func (m *Member) Ack(d *engine.Delivery) error {
 	return m.Try(func(n *node.Node) error { return n.Ack(d.Topic, d.Handle) })
 }

@@ -13,8 +13,7 @@ import (
 	"narad/sim/workload"
 )
 
-// planted is a world with a failure that does not come from the engine: a message was delivered
-// again because a process crash undid its ack.
+// planted runs a case and injects a failure whenever a process crash undid an ack.
 func planted(o workload.Options) workload.Result {
 	r := workload.Run(o)
 	if r.Causes[model.CrashedAcked.String()] > 0 && r.Err == nil {
@@ -23,7 +22,7 @@ func planted(o workload.Options) workload.Result {
 	return r
 }
 
-// smallFailing records a small world with the planted failure.
+// smallFailing records a small run with the planted failure.
 func smallFailing(t *testing.T) *Recording {
 	o := workload.Options{Profile: workload.NodeProfile}
 	for o.Seed = 1; o.Seed < 400; o.Seed++ {
@@ -39,8 +38,8 @@ func smallFailing(t *testing.T) *Recording {
 	return nil
 }
 
-// crashesAnyway reports whether a world has a crash even without strikes. Scenes and the healing
-// restart nodes too.
+// crashesAnyway reports whether a run crashes even without strikes, since scenarios and healing
+// also restart nodes.
 func crashesAnyway(o workload.Options, r workload.Result) bool {
 	calm := *o.Limits
 	calm.Strikes, calm.FaultsBelow = 0, 1
@@ -51,7 +50,7 @@ func crashesAnyway(o workload.Options, r workload.Result) bool {
 
 func none(workload.Case, shrink.NeighbourOptions) ([]shrink.Decision, error) { return nil, nil }
 
-// The report names the fault and the calls that the failure needs, and its statements are true.
+// The report correctly names the fault and the calls that the failure requires.
 func TestExplore(t *testing.T) {
 	r := smallFailing(t)
 	require.NoError(t, r.explore(planted, none))
@@ -61,7 +60,7 @@ func TestExplore(t *testing.T) {
 	require.Regexp(t, `the (process crash|power loss) of n1 at \d`, n.Fault)
 	require.NotEmpty(t, n.Calls)
 	require.Positive(t, n.neededCalls())
-	require.Less(t, n.neededCalls(), len(n.Calls), "not every call of a drawn world matters")
+	require.Less(t, n.neededCalls(), len(n.Calls), "not every call of a random run matters")
 	for _, c := range n.Calls {
 		l := *r.Case.Limits
 		l.Without = append(slices.Clone(l.Without), c.Number)
@@ -69,22 +68,22 @@ func TestExplore(t *testing.T) {
 		o := r.Case.Options()
 		o.Choices, o.Limits = r.Result.Choices, &l
 		again := workload.Fingerprint(planted(o).Err)
-		require.Equal(t, c.Without == Same, again == "INV-00: an ack was undone", "without call %d the world %s", c.Number, c.Without)
+		require.Equal(t, c.Without == Same, again == "INV-00: an ack was undone", "without call %d the run %s", c.Number, c.Without)
 	}
-	require.Contains(t, r.decisive(), "Decisive is the ")
+	require.Contains(t, r.decisive(), "The decisive fault is the ")
 	var page bytes.Buffer
 	require.NoError(t, r.HTML(&page))
 	require.Contains(t, page.String(), n.Fault)
-	require.Contains(t, page.String(), "calls of the traffic")
+	require.Contains(t, page.String(), "Required client calls: ")
 }
 
-// Explore does nothing for a world that passes, that is too large, or that does not repeat.
+// Explore does nothing for a run that passes, is too large or is not reproducible.
 func TestExploreLeavesAlone(t *testing.T) {
 	c := workload.NewCase(workload.Options{Seed: 7, Profile: workload.NodeProfile}, workload.Result{})
 	r := Record(c, c.Options())
 	require.NoError(t, r.Explore())
 	require.Nil(t, r.Needed)
-	r.Result.Err = model.Violate("INV-00", "what no run repeats")
+	r.Result.Err = model.Violate("INV-00", "not reproducible")
 	require.NoError(t, r.Explore())
 	require.Nil(t, r.Needed)
 	r.Result.Operations = exploreCalls
@@ -97,7 +96,7 @@ func TestExploreLeavesAlone(t *testing.T) {
 func TestDecisiveWithoutFaults(t *testing.T) {
 	r := &Recording{}
 	r.Result.Err = model.Violate("INV-17", "all is at rest")
-	require.Contains(t, r.decisive(), "No fault happens in this world, and none is needed: no crash")
+	require.Contains(t, r.decisive(), "No fault was injected, and none is required: no crash")
 	r.Result.Err = model.Violate("INV-03", "a batch is reported as durable, and a power loss now could take of data/a: sector 0 of a")
 	require.Contains(t, r.decisive(), "The check asks the simulated disk")
 }

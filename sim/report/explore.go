@@ -5,50 +5,52 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/dustin/go-humanize/english"
+
 	"narad/sim"
 	"narad/sim/shrink"
 	"narad/sim/workload"
 )
 
-// Needed describes what a failure needs. It is found by running the world again, each time without
-// one call or fault.
+// Needed describes what a failure requires. It is found by rerunning the case without each call or
+// fault in turn.
 type Needed struct {
 	Runs   int
-	Calls  []Call             // the client calls, each left out once
+	Calls  []Call             // the client calls, each omitted once
 	Fault  string             // the decisive fault, in words
-	Varied int                // how many further decisions were changed, one at a time
-	Others []shrink.Decision  // the decisions among these without which the failure never came
-	Spared map[string]Outcome // for each kind of fault: the outcome of the world without it
+	Varied int                // number of other decisions varied, one at a time
+	Others []shrink.Decision  // those of them that the failure depends on
+	Spared map[string]Outcome // by kind of fault: the outcome without it
 }
 
-// Outcome is the outcome of a world in which something was left out.
+// Outcome is the result of a run with something omitted.
 type Outcome string
 
 // The outcomes.
 const (
-	Same  Outcome = "fails alike"
+	Same  Outcome = "still fails"
 	Gone  Outcome = "passes"
-	Other Outcome = "fails otherwise"
+	Other Outcome = "fails differently"
 )
 
-// Call is a client call, with the outcome of the world without it.
+// Call is a client call and the outcome of the run without it.
 type Call struct {
 	workload.Call
 	Without Outcome
 }
 
-// Bounds of the exploration. In a larger world nearly every call is needed, because every change
+// Limits on exploration. In a larger run nearly every call appears required, because any change
 // shifts all later choices.
 const (
 	exploreCalls = 60
 	exploreSteps = 20_000
 	exploreOther = 40 // number of decisions to vary
-	longerBy     = 3  // a changed world may take this many times the steps of the original one
+	longerBy     = 3  // a modified run may take this many times the original's steps
 )
 
-// Explore runs the failing world again without each of its client calls and faults, if the world is
-// small enough for useful results. The story and the page show the results. Explore does nothing
-// for a world that passes or does not repeat.
+// Explore reruns the failing case without each of its client calls and faults, and stores the
+// results in r.Needed for Explain and HTML. It does nothing if the run passed, is not reproducible,
+// or is too large for useful results.
 func (r *Recording) Explore() error {
 	if r.Result.Err == nil || r.Result.Operations > exploreCalls || r.Result.Stats.Steps > exploreSteps {
 		return nil
@@ -85,7 +87,7 @@ type explorer struct {
 	world  func(workload.Options) workload.Result
 }
 
-// run runs the world with other limits and returns the outcome.
+// run reruns the case with other limits and returns the outcome.
 func (x *explorer) run(l workload.Limits, watch *workload.Watch) Outcome {
 	o := x.r.Case.Options()
 	o.Choices, o.Limits, o.Watch = x.r.Result.Choices, &l, watch
@@ -100,7 +102,7 @@ func (x *explorer) run(l workload.Limits, watch *workload.Watch) Outcome {
 	return Other
 }
 
-// calls leaves out one call at a time.
+// calls omits one call at a time.
 func (x *explorer) calls() {
 	for _, c := range x.r.Calls {
 		if c.Number < 0 {
@@ -114,9 +116,8 @@ func (x *explorer) calls() {
 	slices.SortStableFunc(x.found.Calls, func(a, b Call) int { return int(a.Start - b.Start) })
 }
 
-// faults finds the decisive fault: the earliest crash, and the earliest failing file call, after
-// which the world fails alike. Without it, and with all faults before it, the failure does not
-// come.
+// faults finds the decisive fault: the earliest crash, and the earliest failing file call, that
+// completes a prefix of the faults sufficient for the same failure.
 func (x *explorer) faults() {
 	if x.r.Result.Faults() == 0 && x.r.Result.Used.Strikes == 0 {
 		return
@@ -153,7 +154,7 @@ func (x *explorer) faults() {
 	}
 }
 
-// lastFault returns a watch that keeps the newest fault of a run, in words.
+// lastFault returns a watch that stores a description of the run's latest fault.
 func lastFault(last *string) *workload.Watch {
 	return &workload.Watch{
 		Crashed: func(c workload.Crashed) {
@@ -165,7 +166,7 @@ func lastFault(last *string) *workload.Watch {
 		},
 		Trace: sim.Trace{Line: func(l sim.Line) {
 			switch {
-			case strings.HasPrefix(l.Text, "fault: stall"): // no limit of a world counts stalls
+			case strings.HasPrefix(l.Text, "fault: stall"): // stalls do not count against a run's limits
 			case strings.Contains(l.Text, ": pause"), strings.HasPrefix(l.Text, "fault: "):
 				*last = fmt.Sprintf("%s at %s s", strings.TrimPrefix(l.Text, "fault: "), clock(l.At))
 			}
@@ -173,8 +174,7 @@ func lastFault(last *string) *workload.Watch {
 	}
 }
 
-// decisions keeps the decisions without which the failure never came. Only decisions of clients,
-// crashes and faults count.
+// decisions keeps the client, crash and fault decisions that the failure depends on.
 func (x *explorer) decisions(list []shrink.Decision) {
 	for _, d := range list {
 		if !shrink.Telling(d.Drawn) {
@@ -182,37 +182,37 @@ func (x *explorer) decisions(list []shrink.Decision) {
 		}
 		x.found.Varied++
 		x.found.Runs += d.Tried
-		// the first choices draw the plan; another plan makes another world
+		// The first choices determine the plan, and changing the plan changes the whole run.
 		if d.Decisive() && d.Tried > 0 && d.At > 0 {
 			x.found.Others = append(x.found.Others, d)
 		}
 	}
 }
 
-// decisive describes in words which fault the failure needs.
+// decisive describes which fault the failure requires.
 func (r *Recording) decisive() string {
 	faults := r.Result.Faults()
 	switch {
 	case faults == 0 && r.asksDisk():
-		return "No fault happens in this world, and none is needed. The check asks the simulated disk what a power loss at this very instant could take of the data that the engine has just reported as durable."
+		return "No fault was injected, and none is required. The check asks the simulated disk whether a power loss at this instant could lose data that the engine has just reported as durable."
 	case faults == 0:
-		return "No fault happens in this world, and none is needed: no crash, no power loss, no failing file call. The calls below, in this order, are enough."
+		return "No fault was injected, and none is required: no crash, power loss or failing file call. The calls below, in this order, are enough."
 	case r.Needed == nil:
-		return fmt.Sprintf("%s. Only worlds of up to %d calls are examined for the one that matters: shrink this world first (-shrink).", plural(faults, "fault"), exploreCalls)
+		return fmt.Sprintf("%s. Finding the decisive one requires a run of at most %d calls: shrink this run first (-shrink).", english.Plural(faults, "fault", ""), exploreCalls)
 	case r.Needed.Spared["fault"] == Same:
-		return fmt.Sprintf("%s, and no random one is needed: without them the world fails alike.", plural(faults, "fault"))
+		return fmt.Sprintf("%s, but the run still fails without the random ones.", english.Plural(faults, "fault", ""))
 	case r.Needed.Fault != "":
-		return "Decisive is " + r.Needed.Fault + ": without it, and with all that came before it, this failure does not come."
+		return "The decisive fault is " + r.Needed.Fault + ": the earlier faults alone do not cause this failure."
 	}
-	return fmt.Sprintf("%s. Without any of them this failure does not come.", plural(faults, "fault"))
+	return fmt.Sprintf("%s. The failure does not occur without faults.", english.Plural(faults, "fault", ""))
 }
 
-// asksDisk reports whether the check asked the disk what a power loss could take.
+// asksDisk reports whether the check asked the disk what a power loss could lose.
 func (r *Recording) asksDisk() bool {
 	return r.Result.Err != nil && strings.Contains(r.Result.Err.Error(), "a power loss now could")
 }
 
-// neededCalls counts the calls without which the failure does not come.
+// neededCalls counts the calls that the failure requires.
 func (n *Needed) neededCalls() (count int) {
 	for _, c := range n.Calls {
 		if c.Without != Same {
@@ -224,7 +224,7 @@ func (n *Needed) neededCalls() (count int) {
 
 // decisionWords describes a decision.
 func decisionWords(d shrink.Decision) string {
-	text := fmt.Sprintf("%s: %s draws %d of %d; %s led elsewhere", d.Task, d.Site, d.Value, d.N, plural(d.Tried, "other value"))
+	text := fmt.Sprintf("%s: %s chose %d of %d; %s avoided this failure", d.Task, d.Site, d.Value, d.N, english.Plural(d.Tried, "other value", ""))
 	if d.Then != "" {
 		text += "; then: " + firstLine(d.Then)
 	}

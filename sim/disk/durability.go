@@ -40,9 +40,6 @@ func (d *Disk) AtStake(path string, from, to int64) string {
 	if from < 0 {
 		from = max(0, n.size+from)
 	}
-	if from < 0 {
-		from = max(0, n.size+from)
-	}
 	return n.atStake(from, to)
 }
 
