@@ -108,7 +108,7 @@ func TestCrashInAWriteLeavesAPrefix(t *testing.T) {
 	require.Greater(t, partial, 80, "about half the writes have not begun; most of those happen in part")
 }
 
-func TestCrashInASyncLeavesItUndoneOrDone(t *testing.T) {
+func TestCrashDuringSyncIsAtomic(t *testing.T) {
 	done := 0
 	for seed := range uint64(200) {
 		var m *Machine

@@ -101,7 +101,7 @@ func TestKillRunsDefersAndFencesTheirEffects(t *testing.T) {
 	})
 }
 
-func TestHandlesOfADeadProcessStayDeadAfterReboot(t *testing.T) {
+func TestDeadHandlesStayDeadAfterReboot(t *testing.T) {
 	run(t, Options{}, func(w *World) {
 		m := w.Machine("m", MachineConfig{})
 		var old vfs.Dir
@@ -134,7 +134,7 @@ func TestHandlesOfADeadProcessStayDeadAfterReboot(t *testing.T) {
 	})
 }
 
-func TestATaskMayCrashItsOwnMachine(t *testing.T) {
+func TestTaskCrashesItsOwnMachine(t *testing.T) {
 	for _, crash := range []func(m *Machine){
 		(*Machine).CrashProcess,
 		func(m *Machine) { m.PowerLoss() },
@@ -232,7 +232,7 @@ func TestNothingLeaks(t *testing.T) {
 	require.LessOrEqual(t, runtime.NumGoroutine(), before)
 }
 
-func TestNothingLeaksWhenATaskGivesUpItsTest(t *testing.T) {
+func TestNothingLeaksOnGoexit(t *testing.T) {
 	before := runtime.NumGoroutine()
 	unwound := false
 	ended := make(chan bool)
@@ -310,7 +310,7 @@ func TestCallOutcomes(t *testing.T) {
 	})
 }
 
-func TestACallThatDiesBeforeItStartsIsDied(t *testing.T) {
+func TestCallDiesBeforeStarting(t *testing.T) {
 	seen := map[Outcome]int{}
 	for seed := range uint64(60) {
 		run(t, Options{Seed: seed}, func(w *World) {
@@ -340,7 +340,7 @@ func TestClockDrift(t *testing.T) {
 						until := e.Now().Add(d)
 						start := w.Now()
 						require.False(t, e.NewWaiter().ParkUntil(until))
-						require.GreaterOrEqual(t, e.Now(), until, "never awake before the own clock shows the deadline")
+						require.GreaterOrEqual(t, e.Now(), until, "a task never wakes before its own clock reaches the deadline")
 						require.Less(t, e.Now().Sub(until), 3*time.Nanosecond, "nor later than needed")
 						want := float64(d) / (1 + float64(ppm)/1e6)
 						require.InDelta(t, want, float64(w.Now().Sub(start)), 3)
@@ -357,7 +357,7 @@ func TestClockDrift(t *testing.T) {
 	}
 }
 
-func TestClocksOfAMachine(t *testing.T) {
+func TestMachineClocks(t *testing.T) {
 	run(t, Options{}, func(w *World) {
 		m := w.Machine("m", MachineConfig{WallOffset: -time.Hour, WallShift: time.Minute})
 		e := m.Boot(forever).Env()
@@ -372,7 +372,7 @@ func TestClocksOfAMachine(t *testing.T) {
 
 		m.CrashProcess()
 		second := m.Boot(forever).Env()
-		require.NotEqual(t, e.Now(), second.Now(), "every process has an origin of its own")
+		require.NotEqual(t, e.Now(), second.Now(), "every process has its own origin")
 		require.Equal(t, env.Wall(epoch)-env.Wall(89*time.Minute), second.Wall())
 
 		p := m.Process()
@@ -418,7 +418,7 @@ func TestPause(t *testing.T) {
 		booted := false
 		m.Boot(func(e *env.Env) { booted = true })
 		w.Env().Sleep(time.Minute)
-		require.False(t, booted, "a crash of the process does not end a pause of the machine")
+		require.False(t, booted, "a process crash does not end the machine's pause")
 		m.PowerLoss()
 		at := w.Now()
 		m.Boot(func(e *env.Env) { booted = true }).Wait()
@@ -450,7 +450,7 @@ func TestPause(t *testing.T) {
 	require.Equal(t, 5, w.Stats().Pauses)
 }
 
-func TestArmedCrashStrikesEveryPlaceInTurn(t *testing.T) {
+func TestArmedCrashHitsEverySite(t *testing.T) {
 	// The program makes 2 calls at the root, then three times a write, a point and a sync.
 	program := func(e *env.Env) {
 		d, err := e.FS().OpenRoot("/data", true)
@@ -489,7 +489,7 @@ func TestArmedCrashStrikesEveryPlaceInTurn(t *testing.T) {
 	}, places)
 }
 
-func TestCrashInTheRecoveryOfARecovery(t *testing.T) {
+func TestCrashDuringRepeatedRecovery(t *testing.T) {
 	w := run(t, Options{Seed: 5}, func(w *World) {
 		m := w.Machine("m", MachineConfig{})
 		for range 3 {
@@ -528,7 +528,7 @@ func TestTwoTasksOnOneWaiterIsAnError(t *testing.T) {
 	require.Contains(t, p.Value, "two tasks parked")
 }
 
-func TestADeadlineAndAPermitAtOneInstant(t *testing.T) {
+func TestPermitAtDeadline(t *testing.T) {
 	seen := map[string]int{}
 	for seed := range uint64(100) {
 		run(t, Options{Seed: seed}, func(w *World) {
@@ -551,7 +551,7 @@ func TestADeadlineAndAPermitAtOneInstant(t *testing.T) {
 	require.Len(t, seen, 3, "%v", seen)
 }
 
-func TestPanicOfAnErrorIsThatError(t *testing.T) {
+func TestPanicErrorUnwraps(t *testing.T) {
 	cause := errors.New("cause")
 	w := New(Options{})
 	w.Go("task", func() { panic(cause) })

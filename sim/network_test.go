@@ -66,7 +66,7 @@ func newLine(t *testing.T, w *World) *line {
 	return l
 }
 
-func TestACutIsSilenceInOneDirection(t *testing.T) {
+func TestPartitionIsSilentAndOneWay(t *testing.T) {
 	run(t, Options{}, func(w *World) {
 		l := newLine(t, w)
 		io.WriteString(l.fromA, "under way, ")
@@ -83,7 +83,7 @@ func TestACutIsSilenceInOneDirection(t *testing.T) {
 	})
 }
 
-func TestABrokenSessionLosesAnySuffix(t *testing.T) {
+func TestBrokenSessionLosesAnySuffix(t *testing.T) {
 	for name, fault := range map[string]func(*World, *line){
 		"break": func(w *World, _ *line) { w.Net().Break("b", "a") },
 		"crash": func(_ *World, l *line) { l.a.CrashProcess() },
@@ -104,7 +104,7 @@ func TestABrokenSessionLosesAnySuffix(t *testing.T) {
 	}
 }
 
-func TestOnlyAWriteShowsThatThePeerLostPower(t *testing.T) {
+func TestPeerPowerLossIsDetectedOnWrite(t *testing.T) {
 	run(t, Options{}, func(w *World) {
 		l := newLine(t, w)
 		l.b.PowerLoss()
@@ -118,7 +118,7 @@ func TestOnlyAWriteShowsThatThePeerLostPower(t *testing.T) {
 	})
 }
 
-func TestBytesOfAnOldSessionMayFollowThoseOfANewOne(t *testing.T) {
+func TestOldSessionDataMayArriveLate(t *testing.T) {
 	run(t, Options{}, func(w *World) {
 		l := newLine(t, w)
 		w.Net().ConfigureLink("a", "b", NetConfig{BytesPerSecond: 1})

@@ -98,7 +98,7 @@ func TestSameSeedSameRun(t *testing.T) {
 			o.Seed, o.Choices = 12345, first.Choices()
 			replayed, orderReplayed, err := busy(o)
 			require.NoError(t, err)
-			require.Equal(t, first.Hash(), replayed.Hash(), "recorded choices are the whole entropy")
+			require.Equal(t, first.Hash(), replayed.Hash(), "the recorded choices determine the run")
 			require.Equal(t, order, orderReplayed)
 			require.Equal(t, first.Choices(), replayed.Choices())
 		}
@@ -181,7 +181,7 @@ func TestSeedsExploreOrders(t *testing.T) {
 	require.Len(t, orders(t, 2000, Policy{}, points), 20, "all 6!/(3!3!) interleavings")
 }
 
-func TestChoiceZeroIsFairAndTame(t *testing.T) {
+func TestChoiceZeroIsFairAndBenign(t *testing.T) {
 	w := New(Options{Choices: []uint32{}})
 	require.Equal(t, 0, w.Choose(10))
 	require.False(t, w.Chance(9, 10))
@@ -264,7 +264,7 @@ func TestPanicCarriesTheStackOfTheTask(t *testing.T) {
 //go:noinline
 func explode() { panic("boom") }
 
-func TestDeadlockTellsWhoWaitsWhere(t *testing.T) {
+func TestDeadlockListsParkedTasks(t *testing.T) {
 	w := New(Options{})
 	m := w.Machine("m", MachineConfig{})
 	w.Go("first", func() { waitForGodot(w.Env()) })
@@ -333,7 +333,7 @@ func TestStopAndFail(t *testing.T) {
 	require.Equal(t, first, w.Run(time.Hour))
 }
 
-func TestPriorityPolicyIsFairToWhoeverWaits(t *testing.T) {
+func TestPriorityPolicyIsFair(t *testing.T) {
 	for seed := range uint64(20) {
 		w := New(Options{Seed: seed, Policy: Policy{Kind: Priority, ChangeGap: 1 << 30}, MaxSteps: 100_000})
 		done := false
@@ -386,7 +386,7 @@ func TestEventLog(t *testing.T) {
 	require.True(t, logged.Logging())
 }
 
-func TestWatchdogNamesTheTaskThatBlocksForReal(t *testing.T) {
+func TestWatchdogReportsBlockedTask(t *testing.T) {
 	block := make(chan struct{})
 	var report string
 	w := New(Options{Seed: 0xabc, Watchdog: 20 * time.Millisecond, Hang: func(r string) {
@@ -401,10 +401,10 @@ func TestWatchdogNamesTheTaskThatBlocksForReal(t *testing.T) {
 	require.NoError(t, w.Run(2*time.Hour))
 	require.Contains(t, report, "blocker")
 	require.Contains(t, report, "seed 0xabc")
-	require.Contains(t, report, "TestWatchdogNamesTheTaskThatBlocksForReal", "the stacks of all goroutines")
+	require.Contains(t, report, "TestWatchdogReportsBlockedTask", "the stacks of all goroutines")
 }
 
-func TestWatchdogLeavesSlowWorldsAlone(t *testing.T) {
+func TestWatchdogIgnoresSlowRuns(t *testing.T) {
 	w := New(Options{Watchdog: 40 * time.Millisecond, Hang: func(r string) { t.Error(r) }})
 	w.Go("slow", func() {
 		for range 20 {
@@ -415,7 +415,7 @@ func TestWatchdogLeavesSlowWorldsAlone(t *testing.T) {
 	require.NoError(t, w.Run(time.Hour))
 }
 
-func TestSeedsOfStreams(t *testing.T) {
+func TestStreamSeeds(t *testing.T) {
 	seeds := map[[32]byte]string{}
 	collect := func(seed uint64, disturb bool) (list [][32]byte) {
 		w := New(Options{Seed: seed})
@@ -438,15 +438,14 @@ func TestSeedsOfStreams(t *testing.T) {
 	}
 	one := collect(1, false)
 	require.Len(t, one, 12)
-	require.Equal(t, one, collect(1, true), "a draw in one place shifts no stream")
+	require.Equal(t, one, collect(1, true), "using one stream does not shift another")
 	for i, s := range append(one, collect(2, false)...) {
 		require.Empty(t, seeds[s])
 		seeds[s] = fmt.Sprint(i)
 	}
 }
 
-// An additional named random stream in unrelated code changes no choice of a world and not its
-// hash.
+// Adding a named random stream in unrelated code changes neither the choices nor the hash.
 func TestUnrelatedStreamChangesNoHash(t *testing.T) {
 	run := func(unrelated bool) uint64 {
 		w := New(Options{Seed: 5})
@@ -482,4 +481,11 @@ func TestParkedByATask(t *testing.T) {
 	require.Contains(t, seen[0].Stack, "Sleep")
 	require.Equal(t, "running", seen[1].For)
 	require.Contains(t, seen[1].Stack, "TestParkedByATask")
+}
+
+func TestRunWithoutTimeLimit(t *testing.T) {
+	w := New(Options{})
+	w.Go("sleeper", func() { w.Env().Sleep(1000 * time.Hour) })
+	require.NoError(t, w.Run(0))
+	require.Equal(t, env.Instant(1000*time.Hour), w.Now())
 }

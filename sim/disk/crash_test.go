@@ -12,7 +12,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// pcg is a Chooser from a seed that counts its draws.
+// pcg is a seeded Chooser that counts its calls.
 type pcg struct {
 	*rand.Rand
 	draws int
@@ -78,7 +78,7 @@ func requireSoundFile(t require.TestingT, n *inode) {
 	}
 }
 
-// A power loss draws exactly the outcomes that the enumeration lists.
+// PowerLoss produces exactly the outcomes that Crashes enumerates.
 func TestSampledIsEnumerated(t *testing.T) {
 	each(t, func(t *testing.T, p Personality) {
 		rapid.Check(t, func(t *rapid.T) {
@@ -109,7 +109,7 @@ func TestSampledIsEnumerated(t *testing.T) {
 	})
 }
 
-// Every state of a program with 512 outcomes is drawn before long.
+// Sampling soon covers all 512 outcomes of a program.
 func TestSampledCovers(t *testing.T) {
 	each(t, func(t *testing.T, p Personality) {
 		d := New(p)
@@ -259,7 +259,7 @@ func TestPure(t *testing.T) {
 	})
 }
 
-func TestNothingPendingDrawsNothing(t *testing.T) {
+func TestCleanPowerLossMakesNoChoices(t *testing.T) {
 	each(t, func(t *testing.T, p Personality) {
 		d := New(p)
 		run(t, d, "durable a AB", "write a C", "failsync a visible")
@@ -429,7 +429,7 @@ func TestHash(t *testing.T) {
 	require.Len(t, hashes, 1+len(different))
 }
 
-// Writeback stops where the draw ends it.
+// Writeback stops where the chooser says.
 func TestBackgroundInPart(t *testing.T) {
 	d := New(Adversarial)
 	run(t, d, "durable a A", "write a B @1", "write a C @2", "write a D @1", "create b", "create c")

@@ -7,10 +7,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// The answers of AtStake and MayReturn are compared with every image that a power loss can leave,
-// in random programs on both personalities. When nothing is at stake, no image may differ there.
-// Rules D1 to D4
-func TestStakeAgainstImages(t *testing.T) {
+// AtStake and MayReturn are checked against every crash image of random programs, on both
+// personalities: when nothing is at stake, no image may differ. Covers rules D1 to D4.
+func TestAtStakeMatchesCrashImages(t *testing.T) {
 	for _, p := range []Personality{Adversarial, Ordered} {
 		safe, risky := 0, 0
 		for seed := range uint64(400) {

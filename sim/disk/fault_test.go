@@ -40,7 +40,7 @@ func TestFailedSync(t *testing.T) {
 }
 
 // When the sync of a truncation fails, the old bytes are still on the disk.
-func TestFailedSyncOfCut(t *testing.T) {
+func TestFailedSyncOfTruncation(t *testing.T) {
 	d := New(Adversarial)
 	run(t, d, "durable a AB", "truncate a 512", "failsync a hidden")
 	require.Equal(t, []string{"a=A", "a=AB"}, states(d))
@@ -79,7 +79,7 @@ func TestFlipBit(t *testing.T) {
 	require.Equal(t, "a=I1+A511+B512+A512+.511+\\011", show(d))
 	require.Equal(t, "a=I1+A518+C1+A1016+.511+\\011", show(d.Durable()))
 	require.Equal(t, before, d.Used())
-	require.Equal(t, "a=I1+A511+B512+A512+.511+\\011", show(d), "rot is not something to sync")
+	require.Equal(t, "bit rot leaves nothing to sync", show(d), "rot is not something to sync")
 	run(t, d, "sync a")
 	require.Equal(t, "a=I1+A511+B512+A512+.511+\\011", show(d.Durable()))
 	requireSound(t, d)
@@ -158,7 +158,7 @@ func sectorsInMemory(n *inode) (count int) {
 	return count
 }
 
-// An inode lives while it is open, also without a name. It does not survive a crash without one.
+// An open inode outlives its name, but not a crash.
 func TestHold(t *testing.T) {
 	each(t, func(t *testing.T, p Personality) {
 		d := New(p)

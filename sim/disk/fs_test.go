@@ -50,7 +50,7 @@ func TestConformanceOfShared(t *testing.T) {
 	})
 }
 
-func TestLikeTheOperatingSystem(t *testing.T) {
+func TestMatchesOperatingSystem(t *testing.T) {
 	each(t, func(t *testing.T, p Personality) {
 		for seed := range uint64(25) {
 			real, err := vfs.OS{}.OpenRoot(t.TempDir(), false)

@@ -14,8 +14,8 @@ var update = flag.Bool("update", false, "rewrite the golden tables from what the
 
 const goldenFile = "testdata/crashes.txt"
 
-// The golden tables list, for small programs, the exact outcomes of a power loss on each
-// personality. The head of the file explains how to check them by reason.
+// The golden tables list the exact outcomes of a power loss for small programs, on each
+// personality. The file's header explains how to verify them by hand.
 func TestGolden(t *testing.T) {
 	b, err := os.ReadFile(goldenFile)
 	require.NoError(t, err)

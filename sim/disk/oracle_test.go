@@ -12,9 +12,9 @@ import (
 	"pgregory.net/rapid"
 )
 
-// oracle computes the outcomes of a crash by their definition. It forgets nothing, never changes
-// anything in place, and tries every set of operations and every contents of every sector. The disk
-// computes the same incrementally.
+// oracle computes crash outcomes straight from their definition. It forgets nothing, mutates
+// nothing, and tries every set of operations and every version of every sector. The disk computes
+// the same incrementally.
 type oracle struct {
 	personality Personality
 	clock       int
@@ -491,8 +491,8 @@ var preludes = [][]string{
 	{"mkdir d", "create d/a", "write d/a A", "sync d/a", "mkdir e", "syncdir .", "syncdir d"},
 }
 
-// drawProgram draws steps and carries them out on the disk and on the oracle, as long as the
-// outcomes can still be listed.
+// drawProgram generates steps and applies them to the disk and the oracle for as long as the
+// outcomes can be enumerated.
 func drawProgram(t *rapid.T, d *Disk, o *oracle) (done []string) {
 	do := func(line string) {
 		if attempt(d, line) {
@@ -529,7 +529,7 @@ func atLimit(d *Disk) bool {
 }
 
 // The enumeration equals the definition, for any program.
-func TestEnumerationIsTheDefinition(t *testing.T) {
+func TestEnumerationMatchesOracle(t *testing.T) {
 	each(t, func(t *testing.T, p Personality) {
 		rapid.Check(t, func(t *rapid.T) {
 			d, o := New(p), newOracle(p)

@@ -71,8 +71,8 @@ func (g *generator) step() {
 	}
 }
 
-// handle is a client's operation that takes effect now. Its call came earlier, and its answer comes
-// later or never.
+// handle is a client operation that takes effect now. It was invoked earlier, and its response
+// arrives later or never.
 func (g *generator) handle(op CopyOp) {
 	if g.nonce == 0 {
 		return

@@ -31,7 +31,7 @@ func violates(t *testing.T, invariant string, err error) {
 	require.Equal(t, invariant, v.Invariant, v.Detail)
 }
 
-// Each invariant is seen to fail.
+// Each invariant can be violated.
 func TestViolations(t *testing.T) {
 	for name, c := range map[string]struct {
 		invariant string
@@ -132,7 +132,7 @@ func TestViolations(t *testing.T) {
 			lease(t, p, 0, 1, 0)
 			return p.Expire(0, second)
 		}},
-		"given back by a stranger": {"INV-18", func(t *testing.T) error { return serving(t, 5).End(0, 1, 0, GivenBack) }},
+		"released without a lease": {"INV-18", func(t *testing.T) error { return serving(t, 5).End(0, 1, 0, GivenBack) }},
 		"recovered past an ack": {"INV-11", func(t *testing.T) error {
 			p := serving(t, 5)
 			p.Crash(false)

@@ -41,7 +41,7 @@ func (r *registry) add(op TopicOp, out TopicOutput, call, ret int64) {
 	r.h.Add(r.calls, op, out, call, ret)
 }
 
-// apply computes the answer of the specification.
+// apply computes the response that the specification requires.
 func (r *registry) apply(op TopicOp) TopicOutput {
 	if r.state.exists == (op == TopicCreate) {
 		return TopicOutput{Result: TopicRefused}
@@ -86,7 +86,7 @@ func TestIllegalTopicHistoriesFail(t *testing.T) {
 	done := func(id string) TopicOutput { return TopicOutput{ID: id} }
 	refused, unknown := TopicOutput{Result: TopicRefused}, TopicOutput{Result: TopicUnknown}
 	for name, spoil := range map[string]func(r *registry){
-		"a create that was answered is not there": func(r *registry) {
+		"an acknowledged create is lost": func(r *registry) {
 			r.do(TopicCreate, done("x"))
 			r.do(TopicGet, refused)
 		},
@@ -115,12 +115,12 @@ func TestIllegalTopicHistoriesFail(t *testing.T) {
 			r.h.Crash(r.now + 7)
 			r.do(TopicGet, refused)
 		},
-		"a purge that was answered is undone": func(r *registry) {
+		"an acknowledged purge is undone": func(r *registry) {
 			r.do(TopicCreate, done("x"))
 			r.do(TopicPurge, done("y"))
 			r.do(TopicGet, done("x"))
 		},
-		"an incarnation that nobody made": func(r *registry) {
+		"an incarnation that nobody created": func(r *registry) {
 			r.do(TopicCreate, done("x"))
 			r.do(TopicGet, done("z"))
 		},

@@ -174,7 +174,7 @@ func TestJudge(t *testing.T) {
 	killed := &Image{image.disk, Killed, image.Facts.clone()}
 	killed.Facts.Ticks, killed.Facts.Parts["t/0"].Acked[1] = &Ticks{Began: 2}, 1
 	_, err = killed.Judge(t.TempDir())
-	require.ErrorContains(t, err, "INV-08: t/0: the ack of offset 1 came back")
+	require.ErrorContains(t, err, "INV-08: t/0: the ack of offset 1 was lost")
 	killed.Facts.Parts["t/0"].Acked[1] = 2
 	_, err = killed.Judge(t.TempDir())
 	require.NoError(t, err, "since that tick began")

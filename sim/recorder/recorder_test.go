@@ -58,9 +58,9 @@ func (f slowFile) Sync() error {
 	return f.File.Sync()
 }
 
-// A write during the sync of its file waits for the end of the sync. Every change is announced
-// once, when the record has it.
-func TestWriteBesideSync(t *testing.T) {
+// A write waits for a concurrent sync of its file. Every change is reported once, after it reaches
+// the record.
+func TestWriteWaitsForSync(t *testing.T) {
 	var during func()
 	files := New(slowSync{vfs.OS{}, &during}, disk.New(disk.Adversarial), func(string) string { return "here" })
 	var told, at []int // number of changes at the end of each write

@@ -78,7 +78,7 @@ func TestExplore(t *testing.T) {
 }
 
 // Explore does nothing for a run that passes, is too large or is not reproducible.
-func TestExploreLeavesAlone(t *testing.T) {
+func TestExploreSkipsUnsuitableRuns(t *testing.T) {
 	c := workload.NewCase(workload.Options{Seed: 7, Profile: workload.NodeProfile}, workload.Result{})
 	r := Record(c, c.Options())
 	require.NoError(t, r.Explore())

@@ -65,7 +65,7 @@ func TestRecordingChangesNothing(t *testing.T) {
 }
 
 // The trace follows the offset that the check names, from when it was produced.
-func TestStory(t *testing.T) {
+func TestTrace(t *testing.T) {
 	r := failing(t, 6)
 	f := r.Focus()
 	require.Equal(t, "INV-06", f.Invariant)
@@ -160,7 +160,7 @@ func wellFormed(t *testing.T, html string) {
 }
 
 // A passing run has a page too.
-func TestPageOfAGoodWorld(t *testing.T) {
+func TestPageForPassingRun(t *testing.T) {
 	c := workload.NewCase(workload.Options{Seed: 7, Profile: workload.NodeProfile}, workload.Result{})
 	r := Record(c, c.Options())
 	var page bytes.Buffer

@@ -99,7 +99,7 @@ func TestShrinkIsDeterministic(t *testing.T) {
 	require.Equal(t, one.Accepted, four.Accepted)
 }
 
-func TestShrinkWhatPasses(t *testing.T) {
+func TestShrinkPassingInput(t *testing.T) {
 	_, err := Shrink(context.Background(), Input{Bounds: []int64{1, 1}}, Options{Run: func(in Input) Outcome { return toy(in, nil) }})
 	require.ErrorIs(t, err, ErrPasses)
 }
@@ -142,8 +142,7 @@ func TestOthers(t *testing.T) {
 	require.Empty(t, others(1, 0))
 }
 
-// A task that reads the order of a map makes two runs differ; the report names the place that
-// draws.
+// A task that depends on map iteration order makes two runs diverge, and the report shows where.
 func TestCompareFindsNondeterminism(t *testing.T) {
 	run := func(tr *sim.Trace) {
 		w := sim.New(sim.Options{Seed: 1, Trace: tr})
@@ -177,7 +176,7 @@ func TestCompareFindsNondeterminism(t *testing.T) {
 	require.NotEmpty(t, d.Sides[0].Before)
 }
 
-// Two draws with different ranges are reported at the place that draws.
+// Choices with different ranges are reported at their call site.
 func TestCompareFindsChoices(t *testing.T) {
 	n := make(chan int, 2)
 	n <- 5
@@ -212,7 +211,7 @@ func TestCompareEqualAndShorter(t *testing.T) {
 	require.Contains(t, d.Sides[0].What+d.Sides[1].What, "ended")
 }
 
-// A traced world is the same world.
+// Tracing does not change a run.
 func TestTraceChangesNothing(t *testing.T) {
 	in := Input{Tail: 9, Bounds: []int64{100, 100}}
 	var last env.Instant
@@ -222,4 +221,17 @@ func TestTraceChangesNothing(t *testing.T) {
 	})
 	require.Equal(t, quiet, traced)
 	require.Positive(t, last)
+}
+
+// Only Options.Run is required; bounds then shrink towards zero.
+func TestShrinkDefaults(t *testing.T) {
+	run := func(in Input) (o Outcome) {
+		if o.Bounds = in.Bounds; in.Bounds[0] >= 3 {
+			o.Fingerprint = "too large"
+		}
+		return o
+	}
+	r, err := Shrink(context.Background(), Input{Bounds: []int64{100}}, Options{Run: run})
+	require.NoError(t, err)
+	require.Equal(t, []int64{3}, r.Input.Bounds)
 }

@@ -52,7 +52,7 @@ func TestHolds(t *testing.T) {
 }
 
 // The model and the code stay in step: a test of the real code names each rule.
-func TestEachRuleHasAStory(t *testing.T) {
+func TestEachRuleHasATest(t *testing.T) {
 	read := func(pattern string) (text string) {
 		names, _ := filepath.Glob(pattern)
 		for _, name := range names {
@@ -210,7 +210,7 @@ func TestRules(t *testing.T) {
 }
 
 // Without WindowInTTL a consumer cannot share and registers. That costs only a message.
-func TestNeedless(t *testing.T) {
+func TestWindowInTTLIsOptional(t *testing.T) {
 	testsize.Require(t, testsize.Soak)
 	for _, wait := range [][]int{{4, 2}, {4, 4}, {2, 4}} {
 		w := World{Owners: 1, Home: []int{1, 1}, At: []int{0}, Timed: true, Wait: wait, Off: WindowInTTL}

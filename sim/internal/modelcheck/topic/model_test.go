@@ -41,7 +41,7 @@ func TestDesign(t *testing.T) {
 	holds(t, designed, Bounds{1, 0, 1, 1})
 }
 
-func TestDesignWidely(t *testing.T) {
+func TestDesignWithLargerBounds(t *testing.T) {
 	testsize.Require(t, testsize.Soak)
 	bounds := []Bounds{small, {3, 0, 1, 0}, {2, 0, 1, 1}, {1, 1, 1, 0}, {1, 2, 0, 0}}
 	for _, b := range bounds {
@@ -50,7 +50,7 @@ func TestDesignWidely(t *testing.T) {
 }
 
 // Random walks in a model too large to explore exhaustively.
-func TestFurther(t *testing.T) {
+func TestDesignOnWalks(t *testing.T) {
 	if r := modelcheck.Walk(Model(designed, Bounds{4, 2, 1, 1}), 1, 1000, 60); r.Violation != "" {
 		t.Error(r)
 	} else {

@@ -42,7 +42,7 @@ func TestDesign(t *testing.T) {
 	holds(t, designed, Bounds{Term: 2, Lost: 1}, true)
 }
 
-func TestDesignWidely(t *testing.T) {
+func TestDesignWithLargerBounds(t *testing.T) {
 	testsize.Require(t, testsize.Soak)
 	holds(t, designed, replaced, false)
 	holds(t, designed, restored, false)
@@ -59,7 +59,7 @@ func TestDesignWidely(t *testing.T) {
 //  4. machine 2 starts with the copy of its volume
 //  5. machine 2 is elected, with its own vote and those of 3
 //  6. leader 2 sends its log to machine 1
-func TestStartsDoNotTell(t *testing.T) {
+func TestStartCountMissesRestore(t *testing.T) {
 	testsize.Require(t, testsize.Soak)
 	breaks(t, 1, restored, false, func(r *Rules) { r.Told, r.Marks = false, Lower })
 }
@@ -72,7 +72,7 @@ func TestStartsDoNotTell(t *testing.T) {
 //  4. machine 2 starts with the copy of its volume
 //  5. machine 2 is elected, with its own vote and those of 3
 //  6. leader 2 sends its log to machine 1
-func TestStartsDoNotTellAll(t *testing.T) {
+func TestStartCountMissesRestoreWhenConnected(t *testing.T) {
 	testsize.Require(t, testsize.Soak)
 	breaks(t, 1, restored, false, func(r *Rules) { r.Told, r.Marks, r.All = false, Equal, true })
 }
@@ -86,12 +86,12 @@ func TestStartsDoNotTellAll(t *testing.T) {
 //  4. machine 2 starts with the copy of its volume
 //  5. machine 2 is elected, with its own vote and those of 3
 //  6. leader 2 sends its log to machine 1
-func TestWritesDoNotTell(t *testing.T) {
+func TestWriteCountMissesRestore(t *testing.T) {
 	breaks(t, 1, restored, false, func(r *Rules) { r.Told, r.Marks = false, Writes })
 }
 
 // That count is enough only if all are always connected.
-func TestWritesTellAll(t *testing.T) {
+func TestWriteCountDetectsRestoreWhenConnected(t *testing.T) {
 	testsize.Require(t, testsize.Soak)
 	r := designed
 	r.Told, r.Marks, r.All = false, Writes, true
