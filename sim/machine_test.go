@@ -12,6 +12,7 @@ import (
 
 	"narad/env"
 	"narad/env/vfs"
+	"narad/internal/testsize"
 	"narad/sim/disk"
 )
 
@@ -183,7 +184,7 @@ func TestCrashWithRunnableTasks(t *testing.T) {
 
 func TestNothingLeaks(t *testing.T) {
 	before := runtime.NumGoroutine()
-	const tasks = 10_000
+	tasks := testsize.Pick(1000, 10_000)
 	unwound := 0
 	w := run(t, Options{}, func(w *World) {
 		m := w.Machine("m", MachineConfig{})

@@ -13,6 +13,7 @@ import (
 
 	"narad/env"
 	"narad/env/vfs"
+	"narad/internal/testsize"
 	"narad/sim/disk"
 )
 
@@ -82,7 +83,7 @@ func busy(o Options) (*World, string, error) {
 }
 
 func TestSameSeedSameRun(t *testing.T) {
-	for seed := range uint64(20) {
+	for seed := range testsize.Pick[uint64](3, 10, 20) {
 		for _, kind := range []PolicyKind{Uniform, Priority, FIFO, Swarm} {
 			o := Options{Seed: seed, Record: true, Policy: Policy{Kind: kind, StarveGap: 200, ChangeGap: 100}}
 			first, order, err := busy(o)
@@ -111,7 +112,7 @@ func TestSameRunOnAnyNumberOfThreads(t *testing.T) {
 	for _, procs := range []int{1, 2, 4} {
 		runtime.GOMAXPROCS(procs)
 		var sum uint64
-		for seed := range uint64(10) {
+		for seed := range testsize.Pick[uint64](3, 10) {
 			runtime.GC()
 			w, _, err := busy(Options{Seed: seed})
 			require.NoError(t, err)
@@ -235,7 +236,7 @@ func TestReplayToleratesEditedChoices(t *testing.T) {
 	first, _, err := busy(Options{Seed: 3, Record: true})
 	require.NoError(t, err)
 	choices := first.Choices()
-	for i := range 50 {
+	for i := range testsize.Pick(10, 50) {
 		edited := append([]uint32{}, choices...)
 		edited[(i*37)%len(edited)] ^= 0xffffffff >> (i % 32)
 		_, _, err := busy(Options{Choices: edited[:len(edited)-i]})

@@ -10,6 +10,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
+
+	"narad/internal/testsize"
 )
 
 // pcg is a seeded Chooser that counts its calls.
@@ -90,8 +92,8 @@ func TestSampledIsEnumerated(t *testing.T) {
 				want[img.Hash()] = true
 			}
 			seen := map[uint64]bool{}
-			tries := 40
-			if len(want) <= 16 {
+			tries := testsize.Pick(10, 10, 40)
+			if len(want) <= testsize.Pick(4, 4, 16) {
 				tries = 60 * len(want)
 			}
 			for seed := range uint64(tries) {

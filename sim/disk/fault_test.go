@@ -79,7 +79,7 @@ func TestFlipBit(t *testing.T) {
 	require.Equal(t, "a=I1+A511+B512+A512+.511+\\011", show(d))
 	require.Equal(t, "a=I1+A518+C1+A1016+.511+\\011", show(d.Durable()))
 	require.Equal(t, before, d.Used())
-	require.Equal(t, "bit rot leaves nothing to sync", show(d), "rot is not something to sync")
+	require.Equal(t, "a=I1+A511+B512+A512+.511+\\011", show(d), "bit rot leaves nothing to sync")
 	run(t, d, "sync a")
 	require.Equal(t, "a=I1+A511+B512+A512+.511+\\011", show(d.Durable()))
 	requireSound(t, d)

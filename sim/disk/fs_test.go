@@ -12,6 +12,7 @@ import (
 
 	"narad/env/vfs"
 	"narad/env/vfs/vfstest"
+	"narad/internal/testsize"
 )
 
 var personalities = []Personality{Adversarial, Ordered}
@@ -52,7 +53,7 @@ func TestConformanceOfShared(t *testing.T) {
 
 func TestMatchesOperatingSystem(t *testing.T) {
 	each(t, func(t *testing.T, p Personality) {
-		for seed := range uint64(25) {
+		for seed := range testsize.Pick[uint64](3, 10, 25) {
 			real, err := vfs.OS{}.OpenRoot(t.TempDir(), false)
 			require.NoError(t, err)
 			vfstest.Differential(t, sourceFirst{real}, openRoot(t, New(p)), 400, seed)
