@@ -13,6 +13,7 @@ import (
 
 	"narad/env"
 	"narad/env/vfs"
+	"narad/internal/testsize"
 	"narad/sim/disk"
 )
 
@@ -82,7 +83,7 @@ func busy(o Options) (*World, string, error) {
 }
 
 func TestSameSeedSameRun(t *testing.T) {
-	for seed := range uint64(20) {
+	for seed := range testsize.Pick[uint64](3, 10, 20) {
 		for _, kind := range []PolicyKind{Uniform, Priority, FIFO, Swarm} {
 			o := Options{Seed: seed, Record: true, Policy: Policy{Kind: kind, StarveGap: 200, ChangeGap: 100}}
 			first, order, err := busy(o)
@@ -98,7 +99,7 @@ func TestSameSeedSameRun(t *testing.T) {
 			o.Seed, o.Choices = 12345, first.Choices()
 			replayed, orderReplayed, err := busy(o)
 			require.NoError(t, err)
-			require.Equal(t, first.Hash(), replayed.Hash(), "recorded choices are the whole entropy")
+			require.Equal(t, first.Hash(), replayed.Hash(), "the recorded choices determine the run")
 			require.Equal(t, order, orderReplayed)
 			require.Equal(t, first.Choices(), replayed.Choices())
 		}
@@ -111,7 +112,7 @@ func TestSameRunOnAnyNumberOfThreads(t *testing.T) {
 	for _, procs := range []int{1, 2, 4} {
 		runtime.GOMAXPROCS(procs)
 		var sum uint64
-		for seed := range uint64(10) {
+		for seed := range testsize.Pick[uint64](3, 10) {
 			runtime.GC()
 			w, _, err := busy(Options{Seed: seed})
 			require.NoError(t, err)
@@ -181,7 +182,7 @@ func TestSeedsExploreOrders(t *testing.T) {
 	require.Len(t, orders(t, 2000, Policy{}, points), 20, "all 6!/(3!3!) interleavings")
 }
 
-func TestChoiceZeroIsFairAndTame(t *testing.T) {
+func TestChoiceZeroIsFairAndBenign(t *testing.T) {
 	w := New(Options{Choices: []uint32{}})
 	require.Equal(t, 0, w.Choose(10))
 	require.False(t, w.Chance(9, 10))
@@ -235,7 +236,7 @@ func TestReplayToleratesEditedChoices(t *testing.T) {
 	first, _, err := busy(Options{Seed: 3, Record: true})
 	require.NoError(t, err)
 	choices := first.Choices()
-	for i := range 50 {
+	for i := range testsize.Pick(10, 50) {
 		edited := append([]uint32{}, choices...)
 		edited[(i*37)%len(edited)] ^= 0xffffffff >> (i % 32)
 		_, _, err := busy(Options{Choices: edited[:len(edited)-i]})
@@ -264,7 +265,7 @@ func TestPanicCarriesTheStackOfTheTask(t *testing.T) {
 //go:noinline
 func explode() { panic("boom") }
 
-func TestDeadlockTellsWhoWaitsWhere(t *testing.T) {
+func TestDeadlockListsParkedTasks(t *testing.T) {
 	w := New(Options{})
 	m := w.Machine("m", MachineConfig{})
 	w.Go("first", func() { waitForGodot(w.Env()) })
@@ -333,7 +334,7 @@ func TestStopAndFail(t *testing.T) {
 	require.Equal(t, first, w.Run(time.Hour))
 }
 
-func TestPriorityPolicyIsFairToWhoeverWaits(t *testing.T) {
+func TestPriorityPolicyIsFair(t *testing.T) {
 	for seed := range uint64(20) {
 		w := New(Options{Seed: seed, Policy: Policy{Kind: Priority, ChangeGap: 1 << 30}, MaxSteps: 100_000})
 		done := false
@@ -386,7 +387,7 @@ func TestEventLog(t *testing.T) {
 	require.True(t, logged.Logging())
 }
 
-func TestWatchdogNamesTheTaskThatBlocksForReal(t *testing.T) {
+func TestWatchdogReportsBlockedTask(t *testing.T) {
 	block := make(chan struct{})
 	var report string
 	w := New(Options{Seed: 0xabc, Watchdog: 20 * time.Millisecond, Hang: func(r string) {
@@ -401,10 +402,10 @@ func TestWatchdogNamesTheTaskThatBlocksForReal(t *testing.T) {
 	require.NoError(t, w.Run(2*time.Hour))
 	require.Contains(t, report, "blocker")
 	require.Contains(t, report, "seed 0xabc")
-	require.Contains(t, report, "TestWatchdogNamesTheTaskThatBlocksForReal", "the stacks of all goroutines")
+	require.Contains(t, report, "TestWatchdogReportsBlockedTask", "the stacks of all goroutines")
 }
 
-func TestWatchdogLeavesSlowWorldsAlone(t *testing.T) {
+func TestWatchdogIgnoresSlowRuns(t *testing.T) {
 	w := New(Options{Watchdog: 40 * time.Millisecond, Hang: func(r string) { t.Error(r) }})
 	w.Go("slow", func() {
 		for range 20 {
@@ -415,7 +416,7 @@ func TestWatchdogLeavesSlowWorldsAlone(t *testing.T) {
 	require.NoError(t, w.Run(time.Hour))
 }
 
-func TestSeedsOfStreams(t *testing.T) {
+func TestStreamSeeds(t *testing.T) {
 	seeds := map[[32]byte]string{}
 	collect := func(seed uint64, disturb bool) (list [][32]byte) {
 		w := New(Options{Seed: seed})
@@ -438,15 +439,14 @@ func TestSeedsOfStreams(t *testing.T) {
 	}
 	one := collect(1, false)
 	require.Len(t, one, 12)
-	require.Equal(t, one, collect(1, true), "a draw in one place shifts no stream")
+	require.Equal(t, one, collect(1, true), "using one stream does not shift another")
 	for i, s := range append(one, collect(2, false)...) {
 		require.Empty(t, seeds[s])
 		seeds[s] = fmt.Sprint(i)
 	}
 }
 
-// An additional named random stream in unrelated code changes no choice of a world and not its
-// hash.
+// Adding a named random stream in unrelated code changes neither the choices nor the hash.
 func TestUnrelatedStreamChangesNoHash(t *testing.T) {
 	run := func(unrelated bool) uint64 {
 		w := New(Options{Seed: 5})
@@ -465,4 +465,28 @@ func TestUnrelatedStreamChangesNoHash(t *testing.T) {
 		return w.Hash()
 	}
 	require.Equal(t, run(false), run(true))
+}
+
+// A task may ask for the positions of all tasks, including itself.
+func TestParkedByATask(t *testing.T) {
+	w := New(Options{})
+	w.Go("sleeper", func() { w.Env().Sleep(time.Hour) })
+	var seen []ParkedTask
+	w.Go("asker", func() {
+		w.Env().Sleep(time.Second)
+		seen = w.Parked()
+		w.Stop()
+	})
+	require.NoError(t, w.Run(time.Minute))
+	require.Len(t, seen, 2)
+	require.Contains(t, seen[0].Stack, "Sleep")
+	require.Equal(t, "running", seen[1].For)
+	require.Contains(t, seen[1].Stack, "TestParkedByATask")
+}
+
+func TestRunWithoutTimeLimit(t *testing.T) {
+	w := New(Options{})
+	w.Go("sleeper", func() { w.Env().Sleep(1000 * time.Hour) })
+	require.NoError(t, w.Run(0))
+	require.Equal(t, env.Instant(1000*time.Hour), w.Now())
 }

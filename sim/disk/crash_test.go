@@ -10,9 +10,11 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
+
+	"narad/internal/testsize"
 )
 
-// pcg is a Chooser from a seed that counts its draws.
+// pcg is a seeded Chooser that counts its calls.
 type pcg struct {
 	*rand.Rand
 	draws int
@@ -78,7 +80,7 @@ func requireSoundFile(t require.TestingT, n *inode) {
 	}
 }
 
-// A power loss draws exactly the outcomes that the enumeration lists.
+// PowerLoss produces exactly the outcomes that Crashes enumerates.
 func TestSampledIsEnumerated(t *testing.T) {
 	each(t, func(t *testing.T, p Personality) {
 		rapid.Check(t, func(t *rapid.T) {
@@ -90,8 +92,8 @@ func TestSampledIsEnumerated(t *testing.T) {
 				want[img.Hash()] = true
 			}
 			seen := map[uint64]bool{}
-			tries := 40
-			if len(want) <= 16 {
+			tries := testsize.Pick(10, 10, 40)
+			if len(want) <= testsize.Pick(4, 4, 16) {
 				tries = 60 * len(want)
 			}
 			for seed := range uint64(tries) {
@@ -109,7 +111,7 @@ func TestSampledIsEnumerated(t *testing.T) {
 	})
 }
 
-// Every state of a program with 512 outcomes is drawn before long.
+// Sampling soon covers all 512 outcomes of a program.
 func TestSampledCovers(t *testing.T) {
 	each(t, func(t *testing.T, p Personality) {
 		d := New(p)
@@ -259,7 +261,7 @@ func TestPure(t *testing.T) {
 	})
 }
 
-func TestNothingPendingDrawsNothing(t *testing.T) {
+func TestCleanPowerLossMakesNoChoices(t *testing.T) {
 	each(t, func(t *testing.T, p Personality) {
 		d := New(p)
 		run(t, d, "durable a AB", "write a C", "failsync a visible")
@@ -429,7 +431,7 @@ func TestHash(t *testing.T) {
 	require.Len(t, hashes, 1+len(different))
 }
 
-// Writeback stops where the draw ends it.
+// Writeback stops where the chooser says.
 func TestBackgroundInPart(t *testing.T) {
 	d := New(Adversarial)
 	run(t, d, "durable a A", "write a B @1", "write a C @2", "write a D @1", "create b", "create c")
@@ -453,7 +455,7 @@ func TestManyAppendsOrdered(t *testing.T) {
 		run(t, d, fmt.Sprintf("write a %c @%d", all[i], i))
 	}
 	got := states(d)
-	require.Len(t, got, pendingSizesMax+1)
+	require.Len(t, got, maxPendingSizes+1)
 	for _, s := range got {
 		require.True(t, strings.HasPrefix("a="+all, s), s)
 	}
