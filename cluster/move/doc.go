@@ -37,10 +37,10 @@
 //	    above its own end. The target never cancels a move. [WholeCopy, CutAcks, WaitForDead]
 //	M8  A node with a leftover copy reingests the unacked records above the lowest end of all later
 //	    takeovers. No new copy replaces a leftover. [ReplayTail, EndInEntry, AllEnds, TailFirst,
-//	    HeirsProveNothing]
+//	    SuccessorProvesNothing]
 //	M9  A leftover is removed only after that, and after the owner has reported that it has the
 //	    partition with the same last record. Otherwise, and after a takeover, it is quarantined.
-//	    [AsideLast, AskBeforeDrop]
+//	    [QuarantineLast, AskBeforeDrop]
 //	M10 Bytes from an interrupted copy are reused only if their digest matches the source's bytes in
 //	    the current epoch.
 //

@@ -86,7 +86,7 @@ func TestRemovedSourceHandsOver(t *testing.T) {
 	})
 }
 
-// AsideLast: the source loses power at each file call of its return.
+// QuarantineLast: the source loses power at each file call of its return.
 func TestSourceDiesWhileItReturns(t *testing.T) {
 	for step, hit := 1, true; hit; step += stride(4) {
 		run(t, 1, func(s *stage) {
@@ -151,7 +151,7 @@ func TestPromotedCopyHasNoAcksAboveItsEnd(t *testing.T) {
 	})
 }
 
-// WholeCopy, HeirsByEntry: a partial copy is not promoted. When the source returns with an empty
+// WholeCopy, SuccessorByEntry: a partial copy is not promoted. When the source returns with an empty
 // disk, the messages in that copy are recovered.
 func TestPartialCopyIsNotPromoted(t *testing.T) {
 	runAt(t, 1, 4000, func(s *stage) {
