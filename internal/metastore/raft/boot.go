@@ -13,25 +13,25 @@ import (
 // Names in the data directory.
 const (
 	raftDir    = "raft"
-	newDir     = "raft.new" // name until it is complete
+	newDir     = "raft.new" // raft/ while it is being created
 	logFile    = "raft.db"
 	importFile = "imported" // in raft/: the source of the first snapshot
 
-	topicsDir   = "topics"
-	localDir    = "metastore"
-	importedDir = "metastore.imported"
-	lockFile    = "lock" // lock file of the engine, which holds it while it runs
-	localMax    = 1 << 30
+	topicsDir     = "topics"
+	localDir      = "metastore"
+	importedDir   = "metastore.imported"
+	lockFile      = "lock" // the engine's lock file, held while it runs
+	maxLocalBytes = 1 << 30
 )
 
-// origin is the JSON content of the file imported.
+// origin is the JSON content of importFile.
 type origin struct {
 	Sequence uint64 `json:"sequence"`
 	Topics   int    `json:"topics"`
 }
 
-// boot creates the directory raft if there is none. It also makes sure that no second metastore
-// remains in the data directory.
+// boot creates raft/ if it does not exist, and ensures that the data directory holds no second
+// metastore.
 func boot(root vfs.Dir, dataDir string, c Config) error {
 	if err := resumeRenewal(root); err != nil {
 		return err
@@ -46,10 +46,9 @@ func boot(root vfs.Dir, dataDir string, c Config) error {
 	return retireLocal(root)
 }
 
-// create creates the directory raft in one step. If there are files of metastore.Local, it takes
-// over their state.
+// create atomically creates raft/, importing the state of a metastore.Local if there is one.
 func create(root vfs.Dir, dataDir string, c Config) error {
-	lock, err := root.Lock(lockFile) // nobody may change Local's files now
+	lock, err := root.Lock(lockFile) // keep Local's files from changing
 	if err != nil {
 		return err
 	}
@@ -63,11 +62,11 @@ func create(root vfs.Dir, dataDir string, c Config) error {
 			return err
 		}
 	}
-	from := blueprint{servers: loneSeat(c), state: local}
-	if local == nil && !c.lone() {
-		from = blueprint{volume: volume{Node: c.NodeID, Name: randomName()}}
+	from := initialState{servers: singleNodeConfiguration(c), state: local}
+	if local == nil && !c.singleNode() {
+		from = initialState{volume: volume{Node: c.NodeID, Name: randomName()}}
 	}
-	if err := draft(dataDir, c, from); err != nil {
+	if err := stageDir(dataDir, c, from); err != nil {
 		return err
 	}
 	made, err := root.OpenDir(newDir)
@@ -90,8 +89,8 @@ func create(root vfs.Dir, dataDir string, c Config) error {
 	return renameDurably(root, newDir, raftDir)
 }
 
-// noTopics returns an error if there are directories of topics but no metastore. A new metastore
-// would not know these topics, and the engine would remove their messages.
+// noTopics returns an error if topic directories exist without a metastore. A new metastore would
+// not know those topics, so the engine would delete their messages.
 func noTopics(root vfs.Dir) error {
 	dir, err := root.OpenDir(topicsDir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -141,7 +140,7 @@ func readLocal(root vfs.Dir) (*metastore.State, error) {
 	defer dir.Close()
 	var files [2][]byte
 	for i, name := range []string{metastore.SnapshotFile, metastore.JournalFile} {
-		b, err := vfs.ReadFile(dir, name, localMax)
+		b, err := vfs.ReadFile(dir, name, maxLocalBytes)
 		switch {
 		case errors.Is(err, fs.ErrNotExist):
 		case err != nil:
@@ -159,9 +158,9 @@ func readLocal(root vfs.Dir) (*metastore.State, error) {
 	return s, err
 }
 
-// retireLocal renames the directory of metastore.Local after its state was taken over. It fails if
-// the directory was not taken over, or has changed since. Then nobody can know which of the two
-// metastores is right.
+// retireLocal renames metastore.Local's directory once it has been imported. It fails if the
+// directory was never imported or has changed since, because either metastore could then be the
+// right one.
 func retireLocal(root vfs.Dir) error {
 	local, err := readLocal(root)
 	if err != nil || local == nil {
@@ -181,12 +180,12 @@ func retireLocal(root vfs.Dir) error {
 		return err
 	}
 	if err != nil || from != (origin{local.Sequence(), local.Topics()}) {
-		return fmt.Errorf("there are two different metastores, in %s and in %s: move away the one that you do not want", localDir, raftDir)
+		return fmt.Errorf("found two different metastores, in %s and in %s: move away the one you do not want", localDir, raftDir)
 	}
 	return renameDurably(root, localDir, importedDir)
 }
 
-// syncDir makes the names in a directory durable.
+// syncDir fsyncs a directory.
 func syncDir(path string) error {
 	d, err := vfs.OS{}.OpenRoot(path, false)
 	if err != nil {

@@ -8,14 +8,14 @@ import (
 	"narad/internal/metastore"
 )
 
-// turnTime is the time for which a follower's turn keeps others waiting. A later entry is still
-// proposed, but another one may have overtaken it.
-const turnTime = 500 * time.Millisecond
+// turnTimeout is how long a follower's turn may block other changes. An entry that arrives later is
+// still proposed, but another may have overtaken it.
+const turnTimeout = 500 * time.Millisecond
 
 // Requests to the leader.
 const (
-	callConfirm = "confirm" // the reply has a version with all committed changes
-	callTurn    = "turn"    // the reply has the newest version; the next request ends the turn
+	callConfirm = "confirm" // returns a version that includes every committed change
+	callTurn    = "turn"    // returns the latest version; the next request ends the turn
 	callPropose = "propose"
 	callPass    = "pass" // only ends the turn, and has no reply
 	callJoin    = "join"
@@ -24,34 +24,34 @@ const (
 // Outcomes of a request.
 const (
 	outcomeDone    = "done"
-	outcomeAgain   = "again" // nothing was changed
-	outcomeOpen    = "open"  // the entry may be applied
+	outcomeRetry   = "again" // nothing changed; safe to retry
+	outcomeUnknown = "open"  // the entry may or may not be applied
 	outcomeRefused = "refused"
 )
 
 type request struct {
 	Call     string `json:"call"`
 	Entry    []byte `json:"entry,omitempty"`
-	Level    int    `json:"level,omitempty"`     // of a joiner's program
-	CaughtUp bool   `json:"caught_up,omitempty"` // of a joiner
+	Level    int    `json:"level,omitempty"`     // join: the joiner's feature level
+	CaughtUp bool   `json:"caught_up,omitempty"` // join: the joiner has caught up
 }
 
 type reply struct {
 	Outcome   string `json:"outcome"`
-	Why       string `json:"why,omitempty"` // of a refusal
+	Why       string `json:"why,omitempty"` // reason for a rejection
 	Version   uint64 `json:"version,omitempty"`
-	Leader    string `json:"leader,omitempty"`    // address, if another server leads
-	Duplicate bool   `json:"duplicate,omitempty"` // the refusal is an errDuplicate
+	Leader    string `json:"leader,omitempty"`    // the leader's address, if this server is not the leader
+	Duplicate bool   `json:"duplicate,omitempty"` // the rejection is errDuplicate
 }
 
 func replyFor(version uint64, err error) reply {
 	switch {
 	case err == nil:
 		return reply{Outcome: outcomeDone, Version: version}
-	case err == errAgain:
-		return reply{Outcome: outcomeAgain}
-	case err == errOpen, errors.Is(err, metastore.ErrUncertain), errors.Is(err, metastore.ErrFailed):
-		return reply{Outcome: outcomeOpen}
+	case err == errRetry:
+		return reply{Outcome: outcomeRetry}
+	case err == errUnknownOutcome, errors.Is(err, metastore.ErrUncertain), errors.Is(err, metastore.ErrFailed):
+		return reply{Outcome: outcomeUnknown}
 	}
 	return reply{Outcome: outcomeRefused, Why: err.Error(), Duplicate: errors.Is(err, errDuplicate)}
 }
@@ -60,57 +60,57 @@ func (r reply) err() error {
 	switch r.Outcome {
 	case outcomeDone:
 		return nil
-	case outcomeAgain:
-		return errAgain
+	case outcomeRetry:
+		return errRetry
 	case outcomeRefused:
-		return fmt.Errorf("the leader refuses: %s", r.Why)
+		return fmt.Errorf("rejected by the leader: %s", r.Why)
 	}
-	return errOpen
+	return errUnknownOutcome
 }
 
-// line is a follower's use of one stream to the leader.
-type line struct {
+// leaderConn is a stream to the leader that a follower has checked out of a pool.
+type leaderConn struct {
 	attempt
-	places chan *stream
+	pool   chan *stream
 	stream *stream // nil: not connected
 }
 
-// begin takes a place and makes a request that changes nothing. After nil the caller must release
-// the line. The error is errAgain.
-func (a attempt) begin(places chan *stream, call string) (*line, uint64, error) {
-	l := &line{attempt: a, places: places}
+// begin takes a stream from the pool and sends a read-only request. On success the caller must
+// release the connection. The only error is errRetry.
+func (a attempt) begin(places chan *stream, call string) (*leaderConn, uint64, error) {
+	l := &leaderConn{attempt: a, pool: places}
 	select {
 	case l.stream = <-places:
 	case <-a.ctx.Done():
-		return nil, 0, errAgain
+		return nil, 0, errRetry
 	}
 	r := l.call(request{Call: call})
 	if r.err() != nil {
 		l.release()
-		return nil, 0, errAgain
+		return nil, 0, errRetry
 	}
 	return l, r.Version, nil
 }
 
-func (l *line) release() { l.places <- l.stream }
+func (l *leaderConn) release() { l.pool <- l.stream }
 
-func (l *line) call(q request) (r reply) {
+func (l *leaderConn) call(q request) (r reply) {
 	if l.stream == nil {
-		s, err := l.dial(l.reign.ctx, useCalls, l.reign.leader, l.locate(l.reign.leader))
+		s, err := l.dial(l.session.ctx, useCalls, l.session.leader, l.locate(l.session.leader))
 		if err != nil {
-			return reply{Outcome: outcomeAgain}
+			return reply{Outcome: outcomeRetry}
 		}
 		l.stream = s
 	}
 	if l.stream.exchange(l.ctx, q, &r) != nil {
 		l.stream = nil
-		return reply{Outcome: outcomeOpen}
+		return reply{Outcome: outcomeUnknown}
 	}
 	return r
 }
 
 func (a attempt) askVersion() (uint64, error) {
-	l, version, err := a.begin(a.reign.confirms, callConfirm)
+	l, version, err := a.begin(a.session.confirms, callConfirm)
 	if err == nil {
 		l.release()
 	}
@@ -118,7 +118,7 @@ func (a attempt) askVersion() (uint64, error) {
 }
 
 func (a attempt) askTurn() (turn, error) {
-	l, version, err := a.begin(a.reign.turns, callTurn)
+	l, version, err := a.begin(a.session.turns, callTurn)
 	if err != nil {
 		return turn{}, err
 	}
@@ -139,12 +139,12 @@ func (a attempt) askTurn() (turn, error) {
 // caller is the leader's side of a stream.
 type caller struct {
 	*stream
-	turn  turn
-	lapse *time.Timer // nil while the caller has no turn
+	turn   turn
+	expiry *time.Timer // nil while the caller has no turn
 }
 
-// answerCalls answers requests until the stream ends.
-func (l *life) answerCalls(s *stream) {
+// serveCalls handles requests until the stream closes.
+func (l *instance) serveCalls(s *stream) {
 	c := &caller{stream: s}
 	defer c.endTurn()
 	for {
@@ -161,27 +161,27 @@ func (l *life) answerCalls(s *stream) {
 	}
 }
 
-func (l *life) reply(c *caller, q request) reply {
-	r := l.currentReign()
+func (l *instance) reply(c *caller, q request) reply {
+	r := l.currentSession()
 	if r.leader != l.id {
 		c.endTurn()
-		return reply{Outcome: outcomeAgain, Leader: l.locate(r.leader)}
+		return reply{Outcome: outcomeRetry, Leader: l.locate(r.leader)}
 	}
 	var version uint64
-	err := l.attempt(r, time.Now().Add(changeTime), func(a attempt) (err error) {
-		version, err = c.answer(a, q)
+	err := l.attempt(r, time.Now().Add(changeTimeout), func(a attempt) (err error) {
+		version, err = c.handle(a, q)
 		return err
 	})
 	return replyFor(version, err)
 }
 
-func (c *caller) answer(a attempt, q request) (version uint64, err error) {
+func (c *caller) handle(a attempt, q request) (version uint64, err error) {
 	switch q.Call {
 	case callConfirm:
 		return a.confirmedVersion()
 	case callTurn:
 		if c.turn, err = a.ownTurn(); err == nil {
-			c.lapse = time.AfterFunc(turnTime, c.turn.end)
+			c.expiry = time.AfterFunc(turnTimeout, c.turn.end)
 		}
 		return c.turn.version, err
 	case callPropose:
@@ -193,8 +193,8 @@ func (c *caller) answer(a attempt, q request) (version uint64, err error) {
 }
 
 func (c *caller) propose(a attempt, entry []byte) (err error) {
-	inTime := c.lapse != nil && c.lapse.Stop()
-	c.lapse = nil
+	inTime := c.expiry != nil && c.expiry.Stop()
+	c.expiry = nil
 	if !inTime {
 		if c.turn, err = a.ownTurn(); err != nil {
 			return err
@@ -205,9 +205,9 @@ func (c *caller) propose(a attempt, entry []byte) (err error) {
 }
 
 func (c *caller) endTurn() {
-	if c.lapse != nil {
-		c.lapse.Stop()
-		c.lapse = nil
+	if c.expiry != nil {
+		c.expiry.Stop()
+		c.expiry = nil
 		c.turn.end()
 	}
 }

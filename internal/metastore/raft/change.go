@@ -9,19 +9,19 @@ import (
 	"narad/internal/metastore"
 )
 
-// smallEntry is the size in bytes up to which a change may use the last free space.
+// smallEntry is the largest entry, in bytes, that is still accepted when the disk is nearly full.
 const smallEntry = 4 << 10
 
-// errOpen means that an entry may be in a log.
-var errOpen = errors.New("the fate of the entry is not known")
+// errUnknownOutcome means that an entry may have reached a log.
+var errUnknownOutcome = errors.New("the outcome of the entry is unknown")
 
 // Confirm implements [metastore.Store]. It writes nothing and does not wait for other changes.
 func (s *Store) Confirm() error { return s.withLeader(attempt.confirm) }
 
-// confirm waits until the replica shows all that is committed now (R1).
+// confirm waits until the replica has applied everything committed before the call (R1).
 func (a attempt) confirm() error {
 	ask := a.askVersion
-	if a.reign.leader == a.id {
+	if a.session.leader == a.id {
 		ask = a.confirmedVersion
 	}
 	version, err := ask()
@@ -35,43 +35,43 @@ func (a attempt) awaitVersion(version uint64) error {
 	return a.until(a.ctx, func() bool { return a.store.Version() >= version })
 }
 
-// turn is the right to make the next change. The leader gives turns in the order of the requests.
+// turn is the right to make the next change. The leader grants turns in request order.
 type turn struct {
-	version uint64 // of the newest state
-	// propose returns nil when the leader has applied the entry. Errors: errAgain, errOpen, a
-	// refusal.
+	version uint64 // the leader's latest version
+	// propose returns nil once the leader has applied the entry. Otherwise it returns errRetry,
+	// errUnknownOutcome or the reason the entry was rejected.
 	propose func(entry []byte) error
 	end     func()
 }
 
 func (a attempt) takeTurn() (turn, error) {
-	if a.reign.leader == a.id {
+	if a.session.leader == a.id {
 		return a.ownTurn()
 	}
 	return a.askTurn()
 }
 
-// proposal is one change, over all its attempts.
+// proposal tracks one change across retries.
 type proposal struct {
-	plan   metastore.Plan
-	author uint64 // random; it is in the entry
-	entry  []byte
-	after  uint64 // version against which the entry was planned
-	open   bool   // the entry may have been applied, or may still be
+	plan    metastore.Plan
+	author  uint64 // random ID, recorded in the entry
+	entry   []byte
+	after   uint64 // version against which the entry was planned
+	inDoubt bool   // the entry may have been applied, or may still be
 }
 
-// commit makes the change of a plan, or returns the reason for a refusal.
+// commit plans a change and replicates it, or returns the reason it was rejected.
 func (s *Store) commit(plan metastore.Plan) error {
 	p := &proposal{plan: plan, author: rand.Uint64()}
 	err := s.withLeader(p.try)
-	if err != nil && p.open {
+	if err != nil && p.inDoubt {
 		return fmt.Errorf("%w: %v", metastore.ErrUncertain, err)
 	}
 	return err
 }
 
 func (p *proposal) try(a attempt) error {
-	// A replica that lags catches up here, where it keeps no other node waiting.
+	// Catch up before taking a turn, so that a lagging replica does not block other nodes.
 	if err := a.confirm(); err != nil {
 		return err
 	}
@@ -88,29 +88,29 @@ func (p *proposal) try(a attempt) error {
 	}
 	switch err := t.propose(p.entry); err {
 	case nil:
-		p.open = true
+		p.inDoubt = true
 		return a.awaitVersion(p.after + 1)
-	case errOpen:
-		p.open = true
-		return errAgain
+	case errUnknownOutcome:
+		p.inDoubt = true
+		return errRetry
 	default:
 		return err
 	}
 }
 
-// prepare makes the entry for the newest state. done means that there is nothing to propose.
+// prepare builds the entry against the latest state. done means there is nothing to propose.
 func (p *proposal) prepare(s *Store) (done bool, err error) {
 	now := s.State()
-	if p.open {
+	if p.inDoubt {
 		switch author, known := s.authors.of(p.after + 1); {
 		case now.Sequence() == p.after:
-			return false, nil // the same entry again: at most one copy is applied (R2)
+			return false, nil // resend the same entry: at most one copy is applied (R2)
 		case !known:
-			return true, errOpen
+			return true, errUnknownOutcome
 		case author == p.author:
 			return true, nil
 		}
-		p.open = false
+		p.inDoubt = false
 	}
 	c, err := p.plan(now)
 	if err != nil || c.IsNone() {
@@ -138,11 +138,11 @@ func encode(after, author uint64, c metastore.Change) ([]byte, error) {
 	return fmt.Appendf(nil, `{"after":%d,"author":%d,"change":%s}`, after, author, change), nil
 }
 
-// authorship names the proposal that led to a version.
+// authorship records which proposal produced a version.
 type authorship struct{ version, author uint64 }
 
-// authors remembers the newest changes of the replica. A proposal that has lost its leader finds
-// its outcome here.
+// authors is a ring buffer of the replica's recent changes, in which a proposal looks up its
+// outcome after losing the leader.
 type authors struct {
 	mu     sync.Mutex // guards newest
 	newest [1024]authorship

@@ -94,7 +94,7 @@ func (c *cluster) writeRecords(s *Store) {
 	}
 }
 
-func leads(s *Store) bool { return s != nil && s.now().leads(s.now().raft.CurrentTerm()) }
+func leads(s *Store) bool { return s != nil && s.current().leads(s.current().raft.CurrentTerm()) }
 
 // leader returns a machine that believes that it leads, or -1.
 func (c *cluster) leader() int {

@@ -15,73 +15,73 @@ import (
 	"narad/internal/metastore"
 )
 
-// loneAddress is the address of a lone node for the library.
-const loneAddress = "alone"
+// singleNodeAddress is the address that a single node gives hashicorp/raft. It is stored on disk.
+const singleNodeAddress = "alone"
 
-// Peer is a node at which this one looks for its cluster.
+// Peer is a node that this one contacts to find its cluster.
 type Peer struct {
 	ID   string
-	Addr string // its address for other nodes, host:port
+	Addr string // cluster address, host:port
 }
 
-// Config configures a store. The zero value of a field means its default.
+// Config configures a store. Zero fields take their defaults.
 type Config struct {
-	// NodeID names this node. In a cluster it must never change. Default "node". A lone node keeps
-	// its first name, whatever NodeID is.
+	// NodeID names this node. It must never change in a cluster. A single node keeps its original
+	// name regardless of NodeID. Default "node".
 	NodeID string
-	// Listener accepts the streams of other nodes, after it has authenticated them. Close closes
-	// it. nil makes a lone node, which ignores the next four fields.
+	// Listener accepts authenticated streams from other nodes, and is closed by Close. If it is
+	// nil, the store runs in single-node mode and ignores the next four fields.
 	Listener net.Listener
 	// Dial opens an authenticated stream to another node.
 	Dial func(addr string, timeout time.Duration) (net.Conn, error)
-	// Addr is the address of this node for the others. Default: its address in Peers.
+	// Addr is the address this node advertises. Default: its address in Peers.
 	Addr string
-	// Peers are some nodes of the cluster. This node may be among them.
+	// Peers lists some or all of the cluster's nodes, and may include this one.
 	Peers []Peer
-	// InitialMembers are the peers that found a cluster if all of them are empty. The list must be
-	// equal on all of them. Other nodes only join. Default: all peers.
+	// InitialMembers are the peers that bootstrap a cluster if all of them are empty. They must all
+	// have the same list. Other nodes only join. Default: all peers.
 	InitialMembers []string
-	// SnapshotThreshold is the number of new entries that justifies a snapshot. Default 8192.
+	// SnapshotThreshold is the number of new entries that triggers a snapshot. Default 8192.
 	SnapshotThreshold uint64
-	// SnapshotInterval is roughly the time between two checks of that number. Default 2 minutes, at
-	// least 5 ms.
+	// SnapshotInterval is roughly how often the threshold is checked. Default 2 minutes, minimum 5
+	// ms.
 	SnapshotInterval time.Duration
-	// TrailingLogs is the number of entries that stay in the log after a snapshot, for voters that
-	// are behind. Default 10240.
+	// TrailingLogs is the number of entries retained after a snapshot, for lagging followers.
+	// Default 10240.
 	TrailingLogs uint64
-	// OpenTimeout limits the time that a lone node takes to apply its log. Default 1 minute.
+	// OpenTimeout limits how long a single node may take to apply its log. Default 1 minute.
 	OpenTimeout time.Duration
-	// Logger gets the log lines of Raft. Default: none.
+	// Logger receives the store's and Raft's logs. Default: discard.
 	Logger *slog.Logger
-	// OnStop is called once, in a goroutine of its own, if the store stops for good before Close.
-	// The node should then end. The error is the reason.
+	// OnStop is called once, on its own goroutine, if the store fails permanently before Close. The
+	// node should then exit.
 	OnStop func(error)
-	// Stalled, if set, reports whether a disk operation is hanging. A node of a cluster leaves Raft
-	// for as long as it does. It must not block.
+	// Stalled, if set, reports whether a disk operation is hanging. A cluster node leaves Raft for
+	// as long as one is. Stalled must not block.
 	Stalled func() bool
 	// MakeRoom, if set, may free disk space. It runs before the store reopens its files.
 	MakeRoom func()
-	// CheckSpace, if set, may refuse a local change that adds a topic or a large record.
+	// CheckSpace, if set, may reject a local change that adds a topic or a large record.
 	CheckSpace func() error
-	// Cancel, if closed, ends Open's wait for peers. Open then returns context.Canceled.
+	// Closing Cancel interrupts Open's wait for peers. Open then returns context.Canceled.
 	Cancel <-chan struct{}
 
 	forTests
 }
 
-// forTests has settings that only tests of this package use.
+// forTests holds settings that only this package's tests use.
 type forTests struct {
-	level       int // of this program
-	commitEvery time.Duration
-	noSync      bool
-	retryFor    time.Duration
-	timeouts    time.Duration // heartbeat and election time-outs
-	lease       time.Duration // how long a leader goes on without contact to the others
-	retryFirst  time.Duration
-	mendFirst   time.Duration
-	failWrite   func() error // error for a write of the replica
-	failLog     func() error // error for a write of Raft's log, term or vote
-	failRead    func(index uint64) error
+	level             int // feature level of this binary
+	commitEvery       time.Duration
+	noSync            bool
+	retryFor          time.Duration
+	timeouts          time.Duration // heartbeat and election timeouts
+	lease             time.Duration // how long a leader keeps its role without hearing from a quorum
+	minWriteBackoff   time.Duration
+	minRestartBackoff time.Duration
+	failWrite         func() error // injects a replica write error
+	failLog           func() error // injects an error writing Raft's log, term or vote
+	failRead          func(index uint64) error
 }
 
 func (c Config) withDefaults() Config {
@@ -93,8 +93,8 @@ func (c Config) withDefaults() Config {
 	c.TrailingLogs = cmp.Or(c.TrailingLogs, 10240)
 	c.OpenTimeout = cmp.Or(c.OpenTimeout, time.Minute)
 	c.retryFor = cmp.Or(c.retryFor, time.Second)
-	c.mendFirst = cmp.Or(c.mendFirst, time.Second)
-	c.retryFirst = cmp.Or(c.retryFirst, 100*time.Millisecond)
+	c.minRestartBackoff = cmp.Or(c.minRestartBackoff, time.Second)
+	c.minWriteBackoff = cmp.Or(c.minWriteBackoff, 100*time.Millisecond)
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
@@ -104,10 +104,10 @@ func (c Config) withDefaults() Config {
 	if c.MakeRoom == nil {
 		c.MakeRoom = func() {}
 	}
-	if c.lone() { // the library checks the lease less often if it is long
+	if c.singleNode() { // a longer lease makes hashicorp/raft check it less often
 		c.timeouts = cmp.Or(c.timeouts, time.Second)
 	}
-	// Followers notice a crash after 1 to 3 time-outs, and a split vote costs up to 2 more.
+	// Followers detect a crash after 1 to 3 timeouts, and a split vote costs up to 2 more.
 	c.timeouts = cmp.Or(c.timeouts, 500*time.Millisecond)
 	c.lease = cmp.Or(c.lease, c.timeouts)
 	c.Addr = cmp.Or(c.Addr, c.peerAddr(c.NodeID))
@@ -117,7 +117,7 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-func (c Config) lone() bool { return c.Listener == nil }
+func (c Config) singleNode() bool { return c.Listener == nil }
 
 // peerAddr returns the address of a peer, or "".
 func (c Config) peerAddr(node string) string {
@@ -136,8 +136,8 @@ func (c Config) peerIDs() (all []string) {
 	return all
 }
 
-// witnesses returns the nodes that must be empty before a cluster is founded. One or two initial
-// members are too few: a cluster survives the loss of their volumes.
+// witnesses returns the nodes that must be empty before a cluster is bootstrapped. One or two
+// initial members are not enough, because a cluster can outlive the loss of their volumes.
 func (c Config) witnesses() []string {
 	if len(c.InitialMembers) < 3 {
 		return c.peerIDs()
@@ -149,17 +149,17 @@ func (c Config) witnesses() []string {
 func (c Config) validate() error {
 	switch {
 	case c.SnapshotInterval < 5*time.Millisecond:
-		return fmt.Errorf("SnapshotInterval is %v, allowed is at least 5ms", c.SnapshotInterval)
-	case c.lone():
+		return fmt.Errorf("SnapshotInterval is %v, must be at least 5ms", c.SnapshotInterval)
+	case c.singleNode():
 		return nil
 	case c.Dial == nil || c.Addr == "" || len(c.Peers) == 0:
-		return errors.New("a node of a cluster needs Dial, an address and peers")
+		return errors.New("a cluster node needs Dial, an address and peers")
 	case strings.Contains(c.NodeID, "/"):
-		return fmt.Errorf("the name of the node, %q, contains a slash", c.NodeID)
+		return fmt.Errorf("node name %q contains a slash", c.NodeID)
 	}
 	for i, p := range c.Peers {
 		if p.ID == "" || p.Addr == "" {
-			return fmt.Errorf("peer %+v lacks its id or address", p)
+			return fmt.Errorf("peer %+v is missing its id or address", p)
 		}
 		if slices.ContainsFunc(c.Peers[:i], func(q Peer) bool { return q.ID == p.ID || q.Addr == p.Addr }) {
 			return fmt.Errorf("peer %+v shares its id or address with another", p)
@@ -173,7 +173,7 @@ func (c Config) validate() error {
 	return nil
 }
 
-// raftConfig returns the configuration of the library.
+// raftConfig returns the hashicorp/raft configuration.
 func (c Config) raftConfig(id hraft.ServerID) *hraft.Config {
 	r := hraft.DefaultConfig()
 	r.LocalID, r.ShutdownOnRemove, r.CommitTimeout = id, false, c.commitEvery

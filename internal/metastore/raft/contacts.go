@@ -14,28 +14,28 @@ import (
 	hraft "github.com/hashicorp/raft"
 )
 
-// ErrOlderCopy stops a store whose volume has less than it had before. The next start joins the
-// cluster as a new server.
+// ErrOlderCopy stops a store whose volume has been rolled back. On its next start the node joins
+// the cluster as a new server.
 var ErrOlderCopy = errors.New("the data directory is an older copy")
 
-// mark is progress that a server never gives up.
+// mark is a server's Raft progress, which must never regress.
 type mark struct {
 	Term  uint64 `json:"term"`
-	Index uint64 `json:"index"` // of a committed entry in its log
+	Index uint64 `json:"index"` // a committed entry in its log
 }
 
 func (m *mark) raise(term, index uint64) { m.Term, m.Index = max(m.Term, term), max(m.Index, index) }
 
-// contact is this process's knowledge of another server.
+// contact is what this process knows about another server.
 type contact struct {
-	addr    string   // from its last greeting
-	process *process // that holds the volume; nil if none is known
+	addr    string   // from its last handshake
+	process *process // the process holding the volume, or nil if unknown
 	seen    mark
 
-	// The last call in which it accepted this server as its leader:
+	// The last RPC in which it accepted this server as leader:
 	term   uint64
-	ticket uint64    // drawn before the call was sent
-	at     time.Time // of the answer; zero after a call has failed
+	ticket uint64    // taken before the RPC was sent
+	at     time.Time // when it responded; zero after a failed RPC
 }
 
 // retire closes all connections to the server's process, and forgets it.
@@ -46,13 +46,13 @@ func (c *contact) retire() {
 	}
 }
 
-// contacts has a contact for each server.
+// contacts holds a contact for each server.
 type contacts struct {
 	tickets atomic.Uint64
 
 	mu      sync.Mutex // guards the fields below
 	all     map[hraft.ServerID]contact
-	checked *metastore.State // by the last Store.retireReplaced
+	checked *metastore.State // state seen by the last Store.retireReplaced
 }
 
 func (c *contacts) get(id hraft.ServerID) contact {
@@ -69,26 +69,28 @@ func (c *contacts) update(id hraft.ServerID, change func(*contact)) {
 	c.all[id] = one
 }
 
-// follows reports whether a server answers this leader at present. The leader follows itself.
-func (l *life) follows(id hraft.ServerID) bool {
+// follows reports whether a server is currently responding to this leader. The leader follows
+// itself.
+func (l *instance) follows(id hraft.ServerID) bool {
 	return id == l.id || time.Since(l.contacts.get(id).at) < l.config.timeouts
 }
 
-// locate returns the address of a server. The configuration of Raft keeps only its first one: a
-// change there needs a quorum, and races with the replication inside the library. A server that has
-// moved hears of no leader, so it greets the others.
-func (l *life) locate(id hraft.ServerID) string {
+// locate returns a server's current address. The Raft configuration keeps only the first one,
+// because updating it needs a quorum and races with replication inside hashicorp/raft. A server
+// that has moved hears from no leader, so it contacts the others, which learn its address from the
+// handshake.
+func (l *instance) locate(id hraft.ServerID) string {
 	if id == l.id {
 		return l.config.Addr
 	}
 	member, _ := l.store.State().Member(nodeOf(id))
-	server, _ := l.seats().find(id)
+	server, _ := l.configuration().find(id)
 	return cmp.Or(l.contacts.get(id).addr, l.config.peerAddr(nodeOf(id)), member.Addr, addrOf(server))
 }
 
 // knownAddresses returns every address at which a member may be found, and the given ones. Any one
 // source may be stale: the configured peers after a node has moved, the others after all have.
-func knownAddresses(c Config, servers seats, state *metastore.State, all ...string) []string {
+func knownAddresses(c Config, servers configuration, state *metastore.State, all ...string) []string {
 	for _, p := range c.Peers {
 		all = append(all, p.Addr)
 	}
@@ -106,14 +108,14 @@ func knownAddresses(c Config, servers seats, state *metastore.State, all ...stri
 	return slices.Compact(all)
 }
 
-// checkAge stops the store if a peer remembers more of this server than the volume has (V3).
-func (l *life) checkAge(g greeting) {
+// checkAge stops the store if a peer has seen this server further ahead than its volume is (V3).
+func (l *instance) checkAge(g handshake) {
 	has := mark{l.raft.CurrentTerm(), l.raft.LastIndex()}
 	if has.Term >= g.Seen.Term && has.Index >= g.Seen.Index || l.ctx.Err() != nil {
 		return
 	}
 	found := fmt.Errorf("%w: it ends at entry %d in term %d, and %s has seen it at entry %d in "+
-		"term %d; start the node again, and it joins as a new server",
+		"term %d; restart the node to join as a new server",
 		ErrOlderCopy, has.Index, has.Term, nodeOf(g.From), g.Seen.Index, g.Seen.Term)
-	l.fail(errors.Join(found, l.store.noteVolume(func(v *volume) { v.Outdated = true })))
+	l.fail(errors.Join(found, l.store.updateVolume(func(v *volume) { v.Outdated = true })))
 }

@@ -17,9 +17,9 @@ import (
 	"go.etcd.io/bbolt"
 )
 
-// twoLives makes a store and returns its directory raft, with the log of its first life beside the
+// runTwice makes a store and returns its directory raft, with the log of its first life beside the
 // files.
-func twoLives(t testing.TB, dir string) (raft, want string) {
+func runTwice(t testing.TB, dir string) (raft, want string) {
 	raft = filepath.Join(dir, raftDir)
 	s := open(t, dir, Config{})
 	require.NoError(t, s.Create(metastoretest.Topic("first", 7)))
@@ -43,7 +43,7 @@ func TestFilesApart(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
-			raft, _ := twoLives(t, dir)
+			raft, _ := runTwice(t, dir)
 			require.NoError(t, spoil(raft))
 			before := copyFile(t, filepath.Join(raft, fsmFile))
 			_, err := Open(dir, Config{forTests: forTests{noSync: true}})
@@ -58,7 +58,7 @@ func TestFilesApart(t *testing.T) {
 // A file of a newer program is not taken for damage, which would be made good.
 func TestNewerFormat(t *testing.T) {
 	dir := t.TempDir()
-	raft, _ := twoLives(t, dir)
+	raft, _ := runTwice(t, dir)
 	s, err := attach(filepath.Join(raft, fsmFile), true)
 	require.NoError(t, err)
 	require.NoError(t, s.update(func(c *changes) error {
@@ -97,7 +97,7 @@ func TestOneFileDamaged(t *testing.T) {
 			}
 			t.Run(file+" "+name, func(t *testing.T) {
 				dir := t.TempDir()
-				raft, want := twoLives(t, dir)
+				raft, want := runTwice(t, dir)
 				path := filepath.Join(raft, file)
 				require.NoError(t, spoil(path))
 				damaged := copyFile(t, path)
@@ -134,7 +134,7 @@ func TestEveryByte(t *testing.T) {
 	raft := filepath.Join(dir, raftDir)
 	metas, err := filepath.Glob(filepath.Join(raft, snapshotsDir, "*", metaFile))
 	require.NoError(t, err)
-	answers, stride := map[string]int{}, 60 // 1 takes every byte, and minutes
+	results, stride := map[string]int{}, 60 // 1 takes every byte, and minutes
 	for _, path := range append(metas, filepath.Join(raft, logFile), filepath.Join(raft, fsmFile)) {
 		good := copyFile(t, path)
 		f, err := os.OpenFile(path, os.O_RDWR, 0)
@@ -142,9 +142,9 @@ func TestEveryByte(t *testing.T) {
 		for at := 0; at < len(good); at += 1 + rand.IntN(stride) {
 			_, err := f.WriteAt([]byte{good[at] ^ 1<<rand.IntN(8)}, int64(at))
 			require.NoError(t, err)
-			answer := surveyed(t, raft, want)
-			answers[filepath.Base(path)+": "+answer]++
-			if answer == "made good" && answers[filepath.Base(path)+": made good"]%50 == 1 {
+			answer := scanOutcome(t, raft, want)
+			results[filepath.Base(path)+": "+answer]++
+			if answer == "made good" && results[filepath.Base(path)+": made good"]%50 == 1 {
 				copied := t.TempDir()
 				require.NoError(t, os.CopyFS(copied, os.DirFS(dir)))
 				s := open(t, copied, Config{})
@@ -156,16 +156,16 @@ func TestEveryByte(t *testing.T) {
 		}
 		require.NoError(t, f.Close())
 	}
-	t.Log(answers)
-	require.Zero(t, answers[metaFile+": refused"]+answers[logFile+": refused"]+answers[fsmFile+": refused"])
-	require.Positive(t, answers[metaFile+": made good"])
-	require.Positive(t, answers[logFile+": made good"])
-	require.Positive(t, answers[fsmFile+": made good"])
+	t.Log(results)
+	require.Zero(t, results[metaFile+": refused"]+results[logFile+": refused"]+results[fsmFile+": refused"])
+	require.Positive(t, results[metaFile+": made good"])
+	require.Positive(t, results[logFile+": made good"])
+	require.Positive(t, results[fsmFile+": made good"])
 }
 
-// surveyed reads the files as a start does, and says what comes of it.
-func surveyed(t testing.TB, raft, want string) string {
-	found, err := look(raft, &snapshots{dir: filepath.Join(raft, snapshotsDir)})
+// scanOutcome reads the files as a start does, and says what comes of it.
+func scanOutcome(t testing.TB, raft, want string) string {
+	found, err := scanDir(raft, &snapshotStore{dir: filepath.Join(raft, snapshotsDir)})
 	if err != nil {
 		var corrupt *metastore.CorruptError
 		require.ErrorAs(t, err, &corrupt)
@@ -179,7 +179,7 @@ func surveyed(t testing.TB, raft, want string) string {
 	shown := &Store{Replica: metastore.NewReplica(nil)}
 	shown.Show(found.replica.state)
 	require.Equal(t, want, contents(shown))
-	if found.damage[logFile] != nil || found.standIn {
+	if found.damage[logFile] != nil || found.fromReplica {
 		return "made good"
 	}
 	return "right"

@@ -20,12 +20,12 @@ const (
 
 var replicaBuckets = append([]string{metaBucket}, metastore.Buckets...)
 
-// position is the last entry of the log that is applied.
+// position identifies the last applied log entry.
 type position struct {
 	index, term, sequence uint64
 
-	// voters is the number of servers in the newest known configuration. It is 0 if an older
-	// version did not store it.
+	// voters is the number of servers in the latest known configuration, or 0 in files written by
+	// older releases.
 	voters uint64
 }
 
@@ -78,7 +78,7 @@ func readReplica(path string) (r replicaFile, err error) {
 	if err != nil {
 		return r, err
 	}
-	if r.at, err = positionOf(meta, r.pages.sealed); err == nil {
+	if r.at, err = positionOf(meta, r.pages.checksummed); err == nil {
 		r.state, err = r.pages.loadState(r.at.sequence)
 	}
 	var newer *newerError
@@ -91,26 +91,26 @@ func readReplica(path string) (r replicaFile, err error) {
 	return r, nil
 }
 
-// newerError refuses a file of a newer program. Such a file is not damaged.
+// newerError rejects a file written by a newer release. Such a file is not corrupt.
 type newerError struct{ format uint64 }
 
 func (e *newerError) Error() string {
-	return fmt.Sprintf("it has format %d, and this program knows formats up to %d: start the newer program",
+	return fmt.Sprintf("it has format %d, but this binary supports formats up to %d: use a newer release",
 		e.format, formatVersion)
 }
 
-// loadState loads the state from a file whose checksums are correct. It never holds the whole state
-// twice.
+// loadState loads the state from a file whose checksums have been verified. It streams the records
+// to avoid holding the state in memory twice.
 func (p *pages) loadState(sequence uint64) (*metastore.State, error) {
 	var failed error
 	s, err := metastore.LoadState(sequence, func(yield func(metastore.Record) bool) {
 		for _, bucket := range metastore.Buckets {
 			failed = errors.Join(failed, p.each(bucket, func(_ string, key, value []byte) error {
-				if p.sealed {
+				if p.checksummed {
 					value = value[:len(value)-sumBytes]
 				}
 				if !yield(metastore.Record{Bucket: bucket, Key: key, Value: value}) {
-					return errEnough
+					return errStopIteration
 				}
 				return nil
 			}))
@@ -119,13 +119,13 @@ func (p *pages) loadState(sequence uint64) (*metastore.State, error) {
 			}
 		}
 	})
-	if failed != nil && !errors.Is(failed, errEnough) {
+	if failed != nil && !errors.Is(failed, errStopIteration) {
 		return nil, failed
 	}
 	return s, err
 }
 
-var errEnough = errors.New("no more is wanted")
+var errStopIteration = errors.New("iteration stopped")
 
 func positionOf(meta []metastore.Record, sealed bool) (position, error) {
 	values := map[string]uint64{}
@@ -143,16 +143,16 @@ func positionOf(meta []metastore.Record, sealed bool) (position, error) {
 		return position{}, &newerError{values["format"]}
 	}
 	if values["format"] != format || len(values) != count {
-		return position{}, fmt.Errorf("format %d with %d values, expected is %d with %d",
+		return position{}, fmt.Errorf("format %d with %d values, expected %d with %d",
 			values["format"], len(values), format, count)
 	}
 	return position{values["index"], values["term"], values["sequence"], values["voters"]}, nil
 }
 
-// disk is the replica in its file.
-type disk struct{ *sealed }
+// disk is the on-disk replica, fsm.db.
+type disk struct{ *checksummedDB }
 
-// openDisk writes the content of from into a new file and opens it.
+// openDisk copies from into a new file and opens it.
 func openDisk(path string, from replicaFile, noSync bool) (*disk, error) {
 	note := func(c *changes) error { return c.putAll(from.at.records()) }
 	err := refresh(path, from.pages, replicaBuckets, noSync, note)
@@ -173,8 +173,8 @@ func (d *disk) write(changed []metastore.Record, p position) error {
 	})
 }
 
-// verify checks all records of a transaction, so that a copy contains no damage. Errors:
-// *metastore.CorruptError.
+// verify checks every record in a transaction, so that corruption does not spread to a copy. It
+// returns a *metastore.CorruptError on failure.
 func (d *disk) verify(tx *bbolt.Tx) (err error) {
 	defer guard(d.path, &err)()
 	var all totals

@@ -1,5 +1,5 @@
-// Package raft is the metastore for one node or several: a [narad/metastore.Replicated] on
-// hashicorp/raft. It starts goroutines and uses the real clock, so the simulator never runs it.
+// Package raft implements [narad/internal/metastore.Replicated] on hashicorp/raft, for one node or
+// a cluster. It starts goroutines and uses the real clock, so the simulator never runs it.
 //
 // A server only needs [Open] and the data directory:
 //
@@ -10,125 +10,120 @@
 //	queue.Close()
 //	meta.Close()
 //
-// A lone node is the only voter. It opens no port, and is the leader when Open returns. A node of a
-// cluster gets authenticated streams from its caller, and Open needs no other node.
+// A single node is the only voter. It opens no port and is the leader by the time Open returns. A
+// cluster node gets authenticated streams from its caller, and can open while its peers are down.
 //
 // # Reads and changes
 //
-// Reads use the replica of this node and never wait. Any node can make a change. It catches up,
-// asks the leader for a turn, plans against its own replica, and sends the entry. If the leader is
-// lost meanwhile, the node looks for the entry in its replica, or sends it to the next leader.
+// Reads are served from the local replica and never block. Any node can make a change: it catches
+// up, asks the leader for a turn, plans the change against its own replica and sends the entry. If
+// the leader is lost in the meantime, the node looks for the entry in its replica or resends it to
+// the next leader.
 //
-//	R1  A plan sees all changes that were committed before the call. For that the leader passes a
-//	    barrier once in each term, and a majority of the voters confirms it for each call.
-//	R2  An entry has the number of the state against which it was planned. It is refused if it
-//	    is applied to another state. So concurrent changes, also of two leaders, never undo
-//	    each other.
-//	R3  A change that returns nil is on the disks of a majority. It is durable and visible in
-//	    the replica of this node.
-//	R4  An entry that this program does not know stops the store. Nothing behind it is applied,
+//	R1  A plan sees every change committed before the call. To ensure this, the leader applies a
+//	    barrier once per term and confirms its leadership with a majority on each call.
+//	R2  An entry records the version it was planned against and is rejected if applied to any
+//	    other, so concurrent changes never overwrite each other, even across leaders.
+//	R3  A change that returns nil is durable on a majority, and is durable and visible in the
+//	    local replica.
+//	R4  An entry that this binary does not understand stops the store: no later entry is applied,
 //	    the node leaves Raft, changes return metastore.ErrFailed, and Config.OnStop is called.
-//	    A program that knows the entry applies it after its start.
-//	R5  One transaction stores an entry's index together with its effects. So fsm.db contains
-//	    exactly the applied entries.
-//	R6  A failed read or write of the disk does not end the process. Files that failed are not
-//	    used again.
+//	    A binary that understands the entry applies it on startup.
+//	R5  An entry's index and effects are stored in one transaction, so fsm.db contains exactly
+//	    the applied entries.
+//	R6  A disk error does not crash the process. A file handle that has failed is never reused.
 //
 // # Voters
 //
-// Package sim/internal/modelcheck/voter shows the harm without each of the first five rules.
+// Package sim/internal/modelcheck/voter shows what goes wrong without each of the first five rules.
 //
-//	V1  Each volume is a server of its own. The leader removes the old server of a node, and adds
-//	    the new one without a vote. The vote needs a member record and a replica that has caught
-//	    up.
-//	V2  Each stream names the server that it is meant for. So an empty volume never votes in the
-//	    name of an earlier one.
-//	V3  An older copy of a volume is a new server, too. Only the operator can know that for sure
-//	    ([Restored]). As a safety net, a server stops if a peer has seen more of it than it has.
-//	V4  Only the first initial member founds a cluster, after the others have reported that they
-//	    are empty. Silence counts as data. All initial members vote from the first entry on.
-//	V5  A new volume is ready when all living members know that it votes.
-//	V6  Nodes of different clusters refuse each other's connections. [Recover] begins a cluster
-//	    with a new name, which fences the volumes of the former one.
-//	V7  A volume runs once. A second process is fenced if the first one responds or returns, and
-//	    waits for the dead mark if the first one is silent.
-//	V8  A volume is fenced once the member record of its node has moved on to another volume.
+//	V1  Each volume is a distinct Raft server. The leader removes a node's old server and adds
+//	    the new one as a non-voter. Promotion requires a member record and a caught-up replica.
+//	V2  Each stream names its intended server, so an empty volume never votes on behalf of an
+//	    earlier one.
+//	V3  An older copy of a volume is also a new server. Only the operator can know that for sure
+//	    ([Restored]). As a safety net, a server stops if a peer has seen it further ahead.
+//	V4  Only the first initial member bootstraps a cluster, once the others report being empty.
+//	    An unreachable node is assumed to have data. All initial members vote from the start.
+//	V5  A new volume is ready once every live member knows that it is a voter.
+//	V6  Nodes of different clusters reject each other's connections. [Recover] starts a cluster
+//	    with a new name, which fences the volumes of the old one.
+//	V7  Only one process runs on a volume. A second is fenced if the first responds or returns,
+//	    and waits for the dead mark if the first is unreachable.
+//	V8  A volume is fenced once its node's member record has moved on to another volume.
 //	V9  A new volume replaces a member's volume only at the same address, or after the member is
-//	    marked dead. One that has found its node name in use never joins.
+//	    marked dead. A volume that has found its node name in use never joins.
 //
-// # If the disk fails
+// # Disk failures
 //
-// Raft runs in lives. A life ends when the disk stalls, fails a write or returns a bad entry. The
-// node then leaves Raft and closes its files. Changes return a [*BrokenError], and reads go on.
-// After a second, then after longer pauses, the store reads all files and writes them again. The
-// next life begins as after a restart of the process.
+// After a stall, a write error or a corrupt entry, the store shuts its Raft instance down and
+// closes its files. Changes then return a [*BrokenError], while reads continue. The store retries
+// with backoff, starting at one second: it reads and rewrites every file and starts a new instance,
+// as it would after a process restart.
 //
-// Changes that were answered before are on the disk. A change that was in progress is applied or
-// not; its answer was metastore.ErrUncertain.
+// Changes that were already acknowledged are on disk. A change in flight returns
+// metastore.ErrUncertain and may or may not be applied.
 //
-// hashicorp/raft panics if it cannot write its term or read a committed entry. This package hides
-// both failures from it: the goroutine that met the failure ends instead (logs.go). So Raft never
-// acts on data that was not written.
+// hashicorp/raft panics if it cannot write its term or read a committed entry. This package exits
+// the affected goroutine instead (see workarounds.go), so Raft never acts on unwritten state.
 //
 // # Files
 //
-//	raft/raft.db     log, term and vote of Raft, in the buckets logs and conf like raft-boltdb
+//	raft/raft.db     Raft's log, term and vote, in buckets "logs" and "conf" as in raft-boltdb
 //	raft/fsm.db      the replica: the buckets of package metastore, and the bucket meta
 //	raft/snapshots/  the last two snapshots, which are copies of fsm.db
-//	raft/volume      in a cluster: the names of the node and of its volume, as JSON
+//	raft/volume      cluster only: the node and volume names, as JSON
 //	raft/lock        locked by the process that has the store open
 //
-// The first two are bbolt files. Each value ends with 4 more bytes, the CRC-32C of bucket, key and
-// value. The bucket checksums has one record, "all". It has the number of all other records and the
-// sum of their checksums, 8 bytes each. So a damaged, old or missing record is noticed. All numbers
-// are big-endian.
+// The first two are bbolt files. Each value is followed by a 4-byte CRC-32C of its bucket, key and
+// value. The "checksums" bucket has a single record, "all", with the count of all other records and
+// the sum of their checksums, 8 bytes each, so that a corrupt, stale or missing record is detected.
+// All integers are big-endian.
 //
-// The bucket meta has 5 keys with values of 8 bytes: format (2), index and term (of the last
-// applied entry), sequence (the number of the state), and voters (number of servers in the newest
-// configuration). Format 1 has no checksums and no voters. A start adds both to such files; an
-// older program then refuses them.
+// The "meta" bucket has five 8-byte values: format (2), index and term (of the last applied entry),
+// sequence (the state's version) and voters (servers in the latest configuration). Format 1 has no
+// checksums and no voters. Open adds both, after which older releases reject the files.
 //
-// A start first reads both files without bbolt, because bbolt trusts the pages of a file. It checks
-// all data. Then it writes both files again (fsm.db.new, raft.db.new), because after a failed sync
-// the data may be in the page cache only. If the disk is full, it uses the files as they are.
+// Open first verifies both files with its own parser, because bbolt trusts the pages it maps. It
+// then rewrites them (fsm.db.new, raft.db.new), because after a failed fsync the data may exist
+// only in the page cache. If the disk is full, it uses the files as they are.
 //
-// If one file is damaged and the others prove its content, the start rebuilds it. A copy stays
-// beside it as *.damaged:
+// If one file is corrupt and the others determine its content, Open rebuilds it and keeps a copy as
+// *.damaged:
 //
-//	fsm.db     from the newest snapshot and the log behind it
-//	raft.db    begins behind the replica, if this node is a lone one: the replica then has all
-//	           changes that were answered
-//	snapshots  from the replica, if this node is a lone one
+//	fsm.db     from the latest snapshot and the log after it
+//	raft.db    single node only: restarts after the replica, which has every acknowledged change
+//	snapshots  single node only: from the replica
 //
-// A log that ends before the replica counts as damaged. Open refuses all other damage. It also
-// refuses files that do not belong together, such as a replica without Raft's files.
+// A log that ends before the replica counts as corrupt. Open fails on any other corruption, and on
+// files that do not belong together, such as a replica without Raft's files.
 //
-// The directory is created as raft.new, and renamed when it is complete. If the data directory has
-// the two files of [narad/metastore.Local], their state becomes the first snapshot. Then their
-// directory is renamed from metastore to metastore.imported, so that nobody uses it by mistake.
-// Going back to it loses all later changes.
+// The directory is created as raft.new and renamed once complete. If the data directory holds a
+// [narad/internal/metastore.Local], its state becomes the first snapshot and its directory is
+// renamed from metastore to metastore.imported so that it is not used by mistake. Reverting to it
+// loses all later changes.
 //
-// Growing, restoring and recovering replace the whole directory. The new one is renamed to
-// raft.next, the old one to raft.before, and the new one to raft. A start finishes these steps.
+// Growing into a cluster, restoring and recovering replace the whole directory: the new one is
+// renamed to raft.next, the old one to raft.before, and raft.next to raft. Open completes these
+// steps after a crash.
 //
-// # Files of this package
+// # Source files
 //
-//	config.go, store.go     Config; Open, Close, and the way from one life to the next
-//	life.go, health.go      one life, and the reason for its end
-//	boot.go                 first start, import
-//	survey.go, files.go     check of the existing files; opening them
-//	pages.go, sealed.go     reading bbolt files; checksums
-//	logs.go, disk.go        raft.db; fsm.db
-//	fsm.go, snapshot.go     applying entries; taking a snapshot
-//	snapshots.go            the directory of snapshots
-//	change.go, reign.go     a change at any node; waiting for a leader
-//	leader.go, calls.go     the leader's part; requests to it
-//	join.go, servers.go     founding, joining and readiness; the leader's part
-//	volume.go, renew.go     names of servers; growing, restoring, recovering
-//	stream.go, contacts.go  connections to other servers; their progress
-//	identity.go             peer identity and fencing
-//	transport.go            the calls of the library
-//	status.go, news.go      status; log lines
-//	log.go                  log lines of the library
-//	read.go                 functions for tools
+//	config.go, store.go       Config; Open, Close and restarting after a disk failure
+//	instance.go, health.go    one Raft instance; why it stopped
+//	boot.go                   first start, import
+//	scan.go, files.go         verifying existing files; opening them
+//	pages.go, checksum.go     parsing bbolt files; record checksums
+//	logstore.go, disk.go      raft.db; fsm.db
+//	fsm.go, snapshot.go       applying entries; taking and storing snapshots
+//	change.go, session.go     making a change from any node; waiting for a leader
+//	leader.go, calls.go       the leader's side of a change; requests to the leader
+//	join.go, servers.go       bootstrap, joining and readiness; membership changes
+//	volume.go, renew.go       server IDs; growing, restoring, recovering
+//	stream.go, contacts.go    connections to other servers; their progress
+//	identity.go               peer identity and fencing
+//	transport.go              hashicorp/raft's RPCs
+//	status.go, logging.go     status; logs
+//	read.go                   offline access for tools
+//	workarounds.go            everything that depends on hashicorp/raft's internals
 package raft

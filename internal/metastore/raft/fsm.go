@@ -21,19 +21,19 @@ const (
 	restoreFile = "fsm.db.restore"
 )
 
-// errStale refuses an entry that was planned against another state.
+// errStale rejects an entry that was planned against another version.
 var errStale = errors.New("the entry was planned against another state")
 
 // command is the JSON form of a change in the log.
 type command struct {
-	// number of the state against which the change was planned
+	// version the change was planned against
 	After  uint64          `json:"after"`
-	Author uint64          `json:"author"` // names the proposal
+	Author uint64          `json:"author"` // identifies the proposal
 	Change json.RawMessage `json:"change"`
 }
 
-// fsm applies entries to the replica. Only one goroutine of Raft calls its methods. The exceptions
-// are the methods of health, and the snapshot that Snapshot returns.
+// fsm applies entries to the replica. Raft calls its methods from a single goroutine. Only the
+// health methods and the value returned by Snapshot are used concurrently.
 type fsm struct {
 	*health
 	dir     string
@@ -47,17 +47,17 @@ type fsm struct {
 	state  *metastore.State // state in the file
 	at     atomic.Pointer[position]
 	bytes  atomic.Int64 // size of the file
-	counts *counts      // counters of the store
+	counts *counts      // shared with the store
 
-	snapshots *snapshots
+	snapshots *snapshotStore
 	moved     *signal
 	authors   *authors
 }
 
 // ApplyBatch applies entries in order, as many as possible in one transaction. For each entry it
-// returns nil or the reason for a refusal.
+// returns nil or the reason it was rejected.
 func (f *fsm) ApplyBatch(logs []*hraft.Log) []any {
-	answers := make([]any, len(logs))
+	results := make([]any, len(logs))
 	b := f.newBatch()
 	for i, l := range logs {
 		if l.Type == hraft.LogConfiguration {
@@ -67,17 +67,17 @@ func (f *fsm) ApplyBatch(logs []*hraft.Log) []any {
 			continue
 		}
 		if err := f.interrupted(); err != nil {
-			answers[i] = err
+			results[i] = err
 			continue
 		}
 		refused, err := b.add(l)
 		if err != nil {
 			f.flush(b)
 			f.fail(err)
-			answers[i] = f.interrupted()
+			results[i] = f.interrupted()
 			continue
 		}
-		answers[i] = refused
+		results[i] = refused
 	}
 	if f.failed() == nil {
 		f.flush(b)
@@ -85,17 +85,17 @@ func (f *fsm) ApplyBatch(logs []*hraft.Log) []any {
 	if err := f.interrupted(); err != nil {
 		for i, l := range logs { // without a durable write, no entry counts as applied
 			if l.Index > f.at.Load().index && l.Type == hraft.LogCommand {
-				answers[i] = err
+				results[i] = err
 			}
 		}
 	}
-	return answers
+	return results
 }
 
 // Apply applies one entry.
 func (f *fsm) Apply(l *hraft.Log) any { return f.ApplyBatch([]*hraft.Log{l})[0] }
 
-// batch has the entries that are applied in memory but not in the file yet.
+// batch holds entries that are applied in memory but not yet on disk.
 type batch struct {
 	state   *metastore.State
 	at      position
@@ -108,11 +108,11 @@ func (f *fsm) newBatch() *batch {
 	return &batch{state: f.state, at: *f.at.Load(), counts: f.counts}
 }
 
-// add applies an entry. refused is the reason if the entry changes nothing. After an err, no
+// add applies an entry. If the entry is rejected, refused gives the reason. If err is non-nil, no
 // further entry may be applied.
 func (b *batch) add(l *hraft.Log) (refused any, err error) {
 	if l.Index <= b.at.index {
-		return nil, nil // it was applied before the last stop
+		return nil, nil // applied before the last shutdown
 	}
 	var cmd command
 	change := metastore.Change{}
@@ -125,7 +125,7 @@ func (b *batch) add(l *hraft.Log) (refused any, err error) {
 	case errors.As(err, &unknown):
 		b.counts.unknown.Add(1)
 		return nil, fmt.Errorf("entry %d: %w", l.Index, err)
-	case err != nil: // no node can decode it, so it changes nothing anywhere
+	case err != nil: // no node can decode it, so every node skips it
 		b.counts.undecodable.Add(1)
 		refused = err
 	case cmd.After != b.state.Sequence():
@@ -155,13 +155,13 @@ func (b *batch) apply(c metastore.Change, author uint64) (refused any, err error
 	return nil, nil
 }
 
-// flush makes a batch durable and then visible. If the disk refuses, flush tries for a moment. Then
-// this life of the store ends, and the next one applies the entries.
+// flush makes a batch durable and then visible. It retries write errors briefly, then fails this
+// instance, leaving the entries for the next one to apply.
 func (f *fsm) flush(b *batch) {
 	if b.at == *f.at.Load() {
 		return
 	}
-	start, pause := time.Now(), f.config.retryFirst
+	start, pause := time.Now(), f.config.minWriteBackoff
 	for {
 		err := f.write(b)
 		if err == nil {
@@ -185,7 +185,7 @@ func (f *fsm) flush(b *batch) {
 	f.at.Store(&b.at)
 	f.bytes.Store(f.disk.size())
 	f.authors.note(b.authors)
-	f.show(b.state)
+	f.publish(b.state)
 }
 
 func (f *fsm) write(b *batch) error {
@@ -222,7 +222,7 @@ func (f *fsm) Restore(from io.ReadCloser) error {
 	return f.replace(got)
 }
 
-// replace replaces the state of the replica.
+// replace installs got as the replica.
 func (f *fsm) replace(got replicaFile) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -240,13 +240,13 @@ func (f *fsm) replace(got replicaFile) error {
 	}
 	f.at.Store(&got.at)
 	f.bytes.Store(f.disk.size())
-	f.show(got.state)
+	f.publish(got.state)
 	return nil
 }
 
-// show publishes the state in the file. It does not if readers have seen a newer one, which is
-// possible after the file was rebuilt. The log then leads to the newer state again.
-func (f *fsm) show(s *metastore.State) {
+// publish makes the on-disk state visible, unless readers have already seen a newer one. That can
+// happen after the file is rebuilt, and replaying the log then catches up.
+func (f *fsm) publish(s *metastore.State) {
 	f.state = s
 	if s.Sequence() >= f.replica.Version() {
 		f.replica.Show(s)

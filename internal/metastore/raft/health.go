@@ -10,19 +10,19 @@ import (
 	"narad/internal/metastore"
 )
 
-// BrokenError is the answer to a change while the disk fails the metastore. Reads go on, and the
-// store recovers by itself.
+// BrokenError is returned for changes while the metastore's disk is failing. Reads continue, and
+// the store recovers automatically.
 type BrokenError struct {
 	Cause    error
-	UnderWay bool // the change had begun and may still be applied
+	UnderWay bool // the change had started and may still be applied
 }
 
-// Error has the message of the operating system, but no file name, because clients read it.
+// Error includes the OS error but no file name, because clients see it.
 func (e *BrokenError) Error() string {
 	if e.UnderWay {
-		return "the disk failed the metastore during the change, which may still be made: " + answerOf(e.Cause).Error()
+		return "metastore disk failure during the change, which may still be applied: " + publicCause(e.Cause).Error()
 	}
-	return "topics and users cannot be changed, as the disk fails the metastore: " + answerOf(e.Cause).Error()
+	return "topics and users cannot be changed while the metastore's disk is failing: " + publicCause(e.Cause).Error()
 }
 
 // Unwrap returns the cause, and metastore.ErrUncertain or metastore.ErrNoLeader.
@@ -33,8 +33,8 @@ func (e *BrokenError) Unwrap() []error {
 	return []error{metastore.ErrNoLeader, e.Cause}
 }
 
-// answerOf returns the message of the operating system.
-func answerOf(err error) error {
+// publicCause returns the part of err that clients may see.
+func publicCause(err error) error {
 	var answer syscall.Errno
 	if errors.As(err, &answer) {
 		return answer
@@ -42,17 +42,17 @@ func answerOf(err error) error {
 	if errors.Is(err, errStalled) {
 		return errStalled
 	}
-	return errors.New("the log of the node has the cause")
+	return errors.New("see the node's log for the cause")
 }
 
 var errStalled = errors.New("the disk is stalled")
 
-// stallPoll is the interval between two calls of Config.Stalled.
+// stallPoll is how often Config.Stalled is polled.
 const stallPoll = 250 * time.Millisecond
 
 // watchDisk shuts Raft down when the disk stalls. Heartbeats do not touch the disk, so a stalled
 // leader would otherwise keep its role without committing anything.
-func (l *life) watchDisk() {
+func (l *instance) watchDisk() {
 	for sleep(l.ctx, stallPoll) {
 		if l.config.Stalled() {
 			l.fail(errStalled)
@@ -60,16 +60,16 @@ func (l *life) watchDisk() {
 	}
 }
 
-// health records whether a life of the store can go on.
+// health records whether a Raft instance has failed.
 type health struct {
 	mu    sync.Mutex // guards cause
-	cause error      // reason for the end of this life
+	cause error      // why the instance failed
 	ended chan struct{}
 }
 
 func newHealth() *health { return &health{ended: make(chan struct{})} }
 
-// fail ends the life. Only the first cause counts.
+// fail marks the instance as failed. Only the first cause is kept.
 func (h *health) fail(err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -85,26 +85,26 @@ func (h *health) why() error {
 	return h.cause
 }
 
-// failed returns the answer to a change that has not begun, or nil if all is well.
-func (h *health) failed() error { return h.answer(false) }
+// failed returns the error for a change that has not started, or nil if the instance is healthy.
+func (h *health) failed() error { return h.changeError(false) }
 
-// interrupted returns the answer to a change that may be in the log and may be applied later.
-func (h *health) interrupted() error { return h.answer(true) }
+// interrupted returns the error for a change that may be in the log and may still be applied.
+func (h *health) interrupted() error { return h.changeError(true) }
 
-func (h *health) answer(underWay bool) error {
+func (h *health) changeError(underWay bool) error {
 	err := h.why()
 	switch {
 	case err == nil:
 		return nil
-	case forGood(err):
+	case isPermanent(err):
 		return fmt.Errorf("%w: %w", metastore.ErrFailed, err)
 	}
 	return &BrokenError{err, underWay}
 }
 
-// forGood reports whether a new life would fail for the same cause. This is true for an entry of a
-// newer program, for an older copy of the volume, and for a fenced one.
-func forGood(err error) bool {
+// isPermanent reports whether a new instance would fail the same way: on an entry from a newer
+// release, an older copy of the volume, or a fenced volume.
+func isPermanent(err error) bool {
 	var unknown *metastore.UnknownChangeError
 	return errors.As(err, &unknown) || errors.Is(err, ErrOlderCopy) || errors.Is(err, ErrFenced)
 }

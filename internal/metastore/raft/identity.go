@@ -18,16 +18,15 @@ import (
 	"narad/internal/metastore"
 )
 
-// Every connection between nodes, whether for Raft or for calls, begins with an exchange of
-// greetings that name the cluster, the node, the volume and the process. life.vet decides on all
-// of them (V6 to V8).
+// Every connection between nodes, whether for Raft or for calls, begins with a handshake that names
+// the cluster, the node, the volume and the process. instance.vet checks all of them (V6 to V8).
 
 const (
-	// probeTimeout bounds a liveness probe. A peer is waiting for a greeting meanwhile.
-	probeTimeout = greetingTime / 2
+	// probeTimeout bounds a liveness probe, which runs while a peer waits for its handshake.
+	probeTimeout = handshakeTimeout / 2
 	// silenceTimeout is how long a silent process keeps its volume. It matches the dead mark.
 	silenceTimeout = 30 * time.Second
-	// lookupWait is how long a start waits for DNS: three name servers at the usual 5 s each.
+	// lookupWait is how long startup waits for DNS: three name servers at the usual 5 s each.
 	lookupWait = 15 * time.Second
 )
 
@@ -40,12 +39,12 @@ func fencedError(reason string) error {
 		ErrFenced, reason)
 }
 
-// rejection is the reason for refusing a greeting. The response carries it.
+// rejection is the reason a handshake was rejected. It is sent in the response.
 type rejection struct {
 	Reason string `json:"reason"`
-	Fence  bool   `json:"fence,omitempty"` // the rejected volume must stop for good
+	Fence  bool   `json:"fence,omitempty"` // the rejected volume must stop permanently
 	Wait   bool   `json:"wait,omitempty"`  // undecided: the volume's previous process is silent
-	// Successor is the instance that was taken for a restart of the rejected process.
+	// Successor is the process that was mistaken for a restart of the rejected one.
 	Successor string `json:"successor,omitempty"`
 
 	rival string // the node that sent the rejection, if its cluster has a leader
@@ -53,11 +52,11 @@ type rejection struct {
 
 func (r *rejection) Error() string { return r.Reason }
 
-// identify returns the identity part of this server's greeting.
-func (s *Store) identify(all seats, state *metastore.State) greeting {
-	g := greeting{
+// identify returns the identity fields of this server's handshake.
+func (s *Store) identify(all configuration, state *metastore.State) handshake {
+	g := handshake{
 		From: s.volume.id(), Addr: s.config.Addr, Cluster: all.cluster(),
-		Instance: s.instance, DirBirth: s.dirBirth,
+		Instance: s.processID, DirBirth: s.dirBirth,
 	}
 	g.Outlived, _ = s.outlived.Load().(string)
 	if m, _ := state.Member(s.volume.Node); m.Volume == s.volume.Name {
@@ -68,11 +67,11 @@ func (s *Store) identify(all seats, state *metastore.State) greeting {
 
 // vet checks the identity of a connection's other end. On success it ties the connection to that
 // process, so that it is closed if the process is superseded.
-func (l *life) vet(c *stream) *rejection {
-	g, state, cluster := c.peer, l.store.State(), l.seats().cluster()
+func (l *instance) vet(c *stream) *rejection {
+	g, state, cluster := c.peer, l.store.State(), l.configuration().cluster()
 	node, volume := splitID(g.From)
 	switch m, _ := state.Member(node); {
-	case g.From == "" || g.Instance == l.store.instance:
+	case g.From == "" || g.Instance == l.store.processID:
 		return nil // a probe, or this process under another of its addresses
 	case g.Cluster != "" && cluster != "" && g.Cluster != cluster:
 		if recoveredFrom(cluster, g.Cluster) && !g.HasLeader { // spare a cluster that still works
@@ -98,8 +97,8 @@ func copyReason(id hraft.ServerID, addr string) string {
 	return fmt.Sprintf("node %s already runs at %s with a copy of this data directory", nodeOf(id), addr)
 }
 
-// vetResponse is vet for the dialling end, which may have been rejected itself.
-func (l *life) vetResponse(c *stream) error {
+// vetResponse is vet for the dialling end, which may itself have been rejected.
+func (l *instance) vetResponse(c *stream) error {
 	if r := c.peer.Rejection; r != nil {
 		if r.Fence {
 			l.store.fenced.fail(r)
@@ -116,16 +115,16 @@ func (l *life) vetResponse(c *stream) error {
 	return nil
 }
 
-// reject responds to a greeting with a rejection.
-func (l *life) reject(c *stream, r *rejection) error {
-	g := l.greeting("", "")
+// reject responds to a handshake with a rejection.
+func (l *instance) reject(c *stream, r *rejection) error {
+	g := l.handshake("", "")
 	g.Rejection = r
 	return errors.Join(r, c.send(g))
 }
 
 // fence records the verdict on disk, and returns it as an error.
 func (s *Store) fence(reason string) error {
-	return errors.Join(fencedError(reason), s.noteVolume(func(v *volume) { v.Fenced = reason }))
+	return errors.Join(fencedError(reason), s.updateVolume(func(v *volume) { v.Fenced = reason }))
 }
 
 // stopIfFenced waits for a verdict. It stops the node before it writes, as the disk may be stalled.
@@ -135,14 +134,14 @@ func (s *Store) stopIfFenced() {
 		reason := s.fenced.why().Error()
 		s.cancel()
 		s.notifyStop(fencedError(reason))
-		s.now().fail(s.fence(reason))
+		s.current().fail(s.fence(reason))
 	case <-s.closing:
 	}
 }
 
 // checkFenced asks every known address about this volume before the node serves anything. Silence
 // is no verdict, because a node must be able to start without its peers (AVL-04).
-func (s *Store) checkFenced(found *survey) error {
+func (s *Store) checkFenced(found *recoveryScan) error {
 	if len(found.servers) == 0 {
 		return nil
 	}
@@ -165,25 +164,25 @@ func (s *Store) checkFenced(found *survey) error {
 }
 
 // askPeers is one round of checkFenced. It returns how long a pending verdict is worth waiting for.
-func (s *Store) askPeers(hello greeting, addresses []string) time.Duration {
+func (s *Store) askPeers(hello handshake, addresses []string) time.Duration {
 	ctx, cancel := context.WithCancel(s.ctx)
 	defer cancel()
 	waits := make([]time.Duration, len(addresses))
 	var calls sync.WaitGroup
 	for i, addr := range addresses {
 		calls.Go(func() {
-			c, err := greet(ctx, s.config, addr, hello)
+			c, err := connect(ctx, s.config, addr, hello)
 			switch dns, ok := errors.AsType[*net.DNSError](err); {
 			case ok && dns.IsTimeout:
 				waits[i] = lookupWait
 			case err != nil:
-			case c.peer.From == hello.From: // this process accepts no connections yet
+			case c.peer.From == hello.From: // not this process, which is not accepting connections yet
 				s.fenced.fail(errors.New(copyReason(hello.From, addr)))
 			case c.peer.Rejection == nil:
 			case c.peer.Rejection.Fence:
 				s.fenced.fail(c.peer.Rejection)
 			case c.peer.Rejection.Wait:
-				s.config.Logger.Warn("metastore: delaying the start", "reason", c.peer.Rejection.Reason)
+				s.config.Logger.Warn("metastore: delaying startup", "reason", c.peer.Rejection.Reason)
 				waits[i] = 2 * silenceTimeout
 			}
 		})
@@ -202,20 +201,20 @@ type process struct {
 	// resets its connections just as a reboot does, so only the original's return exposes it.
 	predecessor, outlived string
 
-	ctx    context.Context // ends when the process is superseded
+	ctx    context.Context // cancelled when the process is superseded
 	retire context.CancelFunc
 	// probe holds an idle connection, or nil. It still reaches the process after a copy has taken
 	// over its DNS name or proxy.
 	probe       chan *stream
-	silentSince atomic.Pointer[time.Time] // nil if it answered the last probe
+	silentSince atomic.Pointer[time.Time] // nil if it responded to the last probe
 }
 
-func (p *process) sent(g greeting) bool {
+func (p *process) sent(g handshake) bool {
 	return g.From == p.id && g.Instance == p.instance && g.Addr == p.addr
 }
 
-// register makes the sender of a greeting the holder of its volume, unless another process is.
-func (s *Store) register(g greeting) (*process, *rejection) {
+// register makes the sender of a handshake the holder of its volume, unless another process is.
+func (s *Store) register(g handshake) (*process, *rejection) {
 	for {
 		known := s.contacts.get(g.From).process
 		if known != nil && known.sent(g) {
@@ -226,7 +225,7 @@ func (s *Store) register(g greeting) (*process, *rejection) {
 		}
 		next := &process{
 			id: g.From, instance: g.Instance, addr: g.Addr, dirBirth: g.DirBirth,
-			outlived: g.Outlived, probe: places(1),
+			outlived: g.Outlived, probe: newPool(1),
 		}
 		if r := s.maySucceed(known, next); r != nil {
 			return nil, r
@@ -253,7 +252,7 @@ func (s *Store) maySucceed(known, next *process) *rejection {
 		return &rejection{Reason: reason, Fence: true}
 	case next.outlived == known.instance:
 		return nil
-	case known.predecessor == next.instance: // the greeting may just be a delayed one
+	case known.predecessor == next.instance: // the handshake may just have been delayed
 		return &rejection{Reason: reason, Successor: known.instance}
 	}
 	m, _ := s.State().Member(nodeOf(known.id))
@@ -278,12 +277,12 @@ type liveness int
 
 const (
 	running liveness = iota
-	exited           // its connection was closed or refused, or another process answered
+	exited           // its connection was closed or refused, or another process responded
 	reset            // its machine rebooted, or another one has its IP address
 	silent           // the probe timed out: it may be paused or partitioned
 )
 
-// responds reports whether the process that holds a server's volume answers a probe.
+// responds reports whether the process holding a server's volume responds to a probe.
 func (s *Store) responds(id hraft.ServerID) bool {
 	p := s.contacts.get(id).process
 	return p != nil && s.probe(p) == running
@@ -308,8 +307,8 @@ func (s *Store) probe(p *process) liveness {
 			}
 		}
 		if c != nil {
-			var pong greeting
-			switch err := c.exchange(ctx, greeting{Use: useProbe}, &pong); {
+			var pong handshake
+			switch err := c.exchange(ctx, handshake{Use: useProbe}, &pong); {
 			case err == nil && p.sent(pong):
 				p.silentSince.Store(nil)
 				return running
@@ -344,15 +343,16 @@ func (s *Store) retireReplaced() {
 	}
 }
 
-// VerifySession checks that an authenticated connection for calls leads to the current volume of
-// the named node, in this cluster. Both ends must call it before they use conn, and it may block
-// until conn's deadline. addr is the address that was dialled, or "" at the accepting end. legacy
-// marks a peer of a release that sends no greeting on such connections.
+// VerifySession checks that an authenticated RPC connection leads to the named node's current
+// volume in this cluster. Both ends must call it before using conn, and it may block until conn's
+// deadline. addr is the dialled address, or "" at the accepting end. legacy marks a peer whose
+// release sends no handshake on such connections.
 //
-// The store closes conn if the peer is superseded later. The caller must close it through the
-// result. VerifySession keeps working while the disk fails Raft, and is safe for concurrent use.
+// The store closes conn if the peer is later superseded. The caller must close it through the
+// returned Closer. VerifySession keeps working while Raft is down after a disk failure, and is safe
+// for concurrent use.
 func (s *Store) VerifySession(conn net.Conn, node, addr string, legacy bool) (_ io.Closer, err error) {
-	l, c := s.now(), newStream(s.ctx, conn)
+	l, c := s.current(), newStream(s.ctx, conn)
 	switch {
 	case legacy:
 		err = l.verifyLegacy(c, node, addr)
@@ -368,8 +368,8 @@ func (s *Store) VerifySession(conn net.Conn, node, addr string, legacy bool) (_ 
 	return c, nil
 }
 
-func (l *life) verifyDialled(c *stream, node string) error {
-	if err := c.exchange(l.store.ctx, l.greeting("", ""), &c.peer); err != nil {
+func (l *instance) verifyDialled(c *stream, node string) error {
+	if err := c.exchange(l.store.ctx, l.handshake("", ""), &c.peer); err != nil {
 		return err
 	}
 	if err := l.vetResponse(c); err != nil {
@@ -378,7 +378,7 @@ func (l *life) verifyDialled(c *stream, node string) error {
 	return l.checkCurrent(c.peer, node)
 }
 
-func (l *life) verifyAccepted(c *stream, node string) error {
+func (l *instance) verifyAccepted(c *stream, node string) error {
 	if err := c.receive(&c.peer); err != nil {
 		return err
 	}
@@ -388,19 +388,19 @@ func (l *life) verifyAccepted(c *stream, node string) error {
 	if err := l.checkCurrent(c.peer, node); err != nil {
 		return l.reject(c, &rejection{Reason: err.Error()})
 	}
-	return c.send(l.greeting("", ""))
+	return c.send(l.handshake("", ""))
 }
 
-// verifyLegacy fetches the missing greeting from the node's Raft port.
-func (l *life) verifyLegacy(c *stream, node, addr string) error {
+// verifyLegacy fetches the missing handshake from the node's Raft port.
+func (l *instance) verifyLegacy(c *stream, node, addr string) error {
 	if addr == "" {
 		m, _ := l.store.State().Member(node)
-		server, _ := l.seats().ofNode(node)
-		addr = l.publish(cmp.Or(server.ID, volume{Node: node, Name: m.Volume}.id()))
+		server, _ := l.configuration().ofNode(node)
+		addr = l.publicAddr(cmp.Or(server.ID, volume{Node: node, Name: m.Volume}.id()))
 	}
-	ctx, cancel := context.WithTimeout(l.store.ctx, greetingTime)
+	ctx, cancel := context.WithTimeout(l.store.ctx, handshakeTimeout)
 	defer cancel()
-	probe, err := greet(ctx, l.config, addr, greeting{Use: useProbe})
+	probe, err := connect(ctx, l.config, addr, handshake{Use: useProbe})
 	if err != nil {
 		return err
 	}
@@ -415,17 +415,17 @@ func (l *life) verifyLegacy(c *stream, node, addr string) error {
 
 // checkCurrent returns nil if a vetted peer may act as the node. Calls are addressed by node name,
 // so unlike Raft they must exclude volumes that are still waiting to join.
-func (l *life) checkCurrent(g greeting, node string) error {
-	state, all := l.store.State(), l.seats()
+func (l *instance) checkCurrent(g handshake, node string) error {
+	state, all := l.store.State(), l.configuration()
 	m, isMember := state.Member(node)
-	server, seated := all.ofNode(node)
+	server, inConfig := all.ofNode(node)
 	switch sender, volume := splitID(g.From); {
 	case g.Cluster == "" || all.cluster() == "":
 		return errors.New("one of the nodes has not joined a cluster yet")
 	case sender != node:
 	case server.ID == g.From, m.Volume == volume:
 		return nil
-	case !isMember && !seated, g.MemberAt > state.Sequence(): // this replica is behind
+	case !isMember && !inConfig, g.MemberAt > state.Sequence(): // this replica is behind
 		return nil
 	}
 	return fmt.Errorf("%s is not the current volume of node %s", g.From, node)

@@ -149,7 +149,7 @@ func TestNonsense(t *testing.T) {
 			_, err = conn.Read(make([]byte, 1))
 			require.Error(t, err)
 		}
-		s, err := greet(t.Context(), c.config(4), c.addr(0), greeting{Use: useCalls})
+		s, err := connect(t.Context(), c.config(4), c.addr(0), handshake{Use: useCalls})
 		require.NoError(t, err)
 		for _, call := range []string{"fly", callJoin, callPropose} {
 			var r reply

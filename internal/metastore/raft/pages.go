@@ -12,17 +12,17 @@ import (
 	"narad/internal/metastore"
 )
 
-// pages reads a bbolt file without bbolt. bbolt maps a file and trusts it, so a damaged page could
-// end the process or cause an endless loop. This code checks all bounds, and reads each page at
-// most once in a walk.
+// pages reads a bbolt file without using bbolt, which maps the file and trusts it, so that a
+// corrupt page could crash the process or loop forever. This parser checks all bounds and visits
+// each page at most once per walk.
 type pages struct {
 	file *os.File
 	path string
-	size int64  // size of a page
-	root uint64 // page of the root bucket, which has the other buckets
+	size int64  // page size in bytes
+	root uint64 // page of the root bucket, which contains the other buckets
 	end  uint64 // number of pages
 
-	sealed bool // the records have checksums; known after a call of records
+	checksummed bool // the records have checksums; set by records
 }
 
 const (
@@ -30,12 +30,12 @@ const (
 	boltVersion = 2
 
 	pageHeader   = 16
-	metaBytes    = 64 // size behind the header of pages 0 and 1
+	metaBytes    = 64 // size of pages 0 and 1 after the header
 	elementBytes = 16
 
 	branchPage  = 0x01
 	leafPage    = 0x02
-	bucketValue = 0x01 // flag of an element whose value is a bucket
+	bucketValue = 0x01 // element flag: the value is a bucket
 )
 
 // openPages opens a file for reading. It returns nil if the file is missing or empty. Errors:
@@ -54,7 +54,7 @@ func openPages(path string) (p *pages, err error) {
 			f.Close()
 		}
 	}()
-	if err := share(f); err != nil {
+	if err := lockShared(f); err != nil {
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}
 	info, err := f.Stat()
@@ -74,8 +74,7 @@ func (p *pages) damaged(format string, a ...any) error {
 	return &metastore.CorruptError{File: p.path, Why: fmt.Sprintf(format, a...)}
 }
 
-// readMeta chooses the newer one of the two meta pages. The other one belongs to the previous
-// transaction.
+// readMeta picks the newer of the two meta pages. The other belongs to the previous transaction.
 func (p *pages) readMeta() error {
 	newest, found := uint64(0), false
 	look := func(at int64) {
@@ -104,12 +103,12 @@ func (p *pages) readMeta() error {
 		look(size)
 	}
 	if !found {
-		return p.damaged("both of its first pages are damaged, or it is no file of this store")
+		return p.damaged("both meta pages are corrupt, or it is not a bbolt file")
 	}
 	return nil
 }
 
-// element is a key in a page. It has a value, or the number of the next page.
+// element is a key in a page, with its value (leaf) or child page (branch).
 type element struct {
 	flags      uint32
 	page       uint64
@@ -122,20 +121,20 @@ type walk struct {
 	seen map[uint64]bool
 }
 
-// each calls visit for the records of the bucket only, or of all buckets if only is empty. They
-// come in order of bucket and key. visit may keep key and value.
+// each calls visit, in bucket and key order, for each record in the bucket named only, or in all
+// buckets if only is empty. visit may retain key and value.
 func (p *pages) each(only string, visit func(bucket string, key, value []byte) error) error {
 	w := &walk{p, map[uint64]bool{}}
 	return w.tree(p.root, ordered(p, func(e element) error {
 		if e.flags != bucketValue || len(e.value) < 16 {
-			return p.damaged("record %.40q is none of a bucket", e.key)
+			return p.damaged("record %.40q is not a bucket", e.key)
 		}
 		if only != "" && string(e.key) != only {
 			return nil
 		}
 		inside := ordered(p, func(r element) error {
 			if r.flags != 0 {
-				return p.damaged("bucket %.40q has a bucket in it", e.key)
+				return p.damaged("bucket %.40q contains a nested bucket", e.key)
 			}
 			return visit(string(e.key), r.key, r.value)
 		})
@@ -146,7 +145,7 @@ func (p *pages) each(only string, visit func(bucket string, key, value []byte) e
 	}))
 }
 
-// ordered refuses keys that do not ascend.
+// ordered wraps visit to reject keys that are not in ascending order.
 func ordered(p *pages, visit func(element) error) func(element) error {
 	var last []byte
 	return func(e element) error {
@@ -171,14 +170,14 @@ func (w *walk) tree(id uint64, visit func(element) error) error {
 func (w *walk) read(id uint64) ([]byte, error) {
 	head := make([]byte, pageHeader)
 	if id < 2 || id >= w.end {
-		return nil, w.damaged("it leads to page %d of %d", id, w.end)
+		return nil, w.damaged("it references page %d of %d", id, w.end)
 	}
 	if err := w.readAt(head, id); err != nil {
 		return nil, err
 	}
 	more := uint64(binary.NativeEndian.Uint32(head[12:]))
 	if binary.NativeEndian.Uint64(head) != id || more >= w.end-id {
-		return nil, w.damaged("page %d is another, or too long", id)
+		return nil, w.damaged("page %d has the wrong ID or is too long", id)
 	}
 	for i := id; i <= id+more; i++ {
 		if w.seen[i] {
@@ -186,7 +185,7 @@ func (w *walk) read(id uint64) ([]byte, error) {
 		}
 		w.seen[i] = true
 	}
-	if more > 0 { // a damaged page must not cause a large allocation
+	if more > 0 { // a corrupt length must not cause a huge allocation
 		if err := w.readAt(head, id+more); err != nil {
 			return nil, err
 		}
@@ -206,7 +205,7 @@ func (w *walk) readAt(b []byte, id uint64) error {
 // elements calls visit for the elements of a page, or of the pages below it.
 func (w *walk) elements(b []byte, visit func(element) error) error {
 	if len(b) < pageHeader {
-		return w.damaged("a page is cut short")
+		return w.damaged("a page is truncated")
 	}
 	kind, count := binary.NativeEndian.Uint16(b[8:]), int(binary.NativeEndian.Uint16(b[10:]))
 	if kind != branchPage && kind != leafPage || len(b) < pageHeader+count*elementBytes {
@@ -215,7 +214,7 @@ func (w *walk) elements(b []byte, visit func(element) error) error {
 	for i := range count {
 		e, ok := elementAt(b[pageHeader+i*elementBytes:], kind)
 		if !ok {
-			return w.damaged("element %d of a page ends behind it", i)
+			return w.damaged("element %d extends past the end of its page", i)
 		}
 		err := error(nil)
 		if kind == branchPage {

@@ -9,13 +9,12 @@ import (
 	hraft "github.com/hashicorp/raft"
 )
 
-// Read returns the topics that a node finds when it starts on a data directory, and the number of
-// changes. It needs no running node and changes nothing. A damaged file that the node rebuilds from
-// the others is reported in rebuilt. Errors: vfs.ErrLocked if a node has the files open,
-// *metastore.CorruptError for damage that keeps the node from starting.
+// Read returns the topics and version that a node would start with, without modifying the data
+// directory. rebuilt lists corrupt files that the node would rebuild. Read fails with vfs.ErrLocked
+// if a node has the files open, and with a *metastore.CorruptError if the node could not start.
 func Read(dataDir string) (topics []metastore.Topic, sequence uint64, rebuilt []error, err error) {
 	dir := filepath.Join(dataDir, raftDir)
-	found, err := look(dir, &snapshots{dir: filepath.Join(dir, snapshotsDir)})
+	found, err := scanDir(dir, &snapshotStore{dir: filepath.Join(dir, snapshotsDir)})
 	if err != nil {
 		return nil, 0, nil, err
 	}
@@ -34,8 +33,8 @@ func Read(dataDir string) (topics []metastore.Topic, sequence uint64, rebuilt []
 	return shown.List("", 0), state.Sequence(), rebuilt, nil
 }
 
-// state returns the state that the replica, the newest snapshot and the log lead to.
-func (s *survey) state() (*metastore.State, error) {
+// state replays the log on top of the replica or the latest snapshot, and returns the result.
+func (s *recoveryScan) state() (*metastore.State, error) {
 	b := &batch{state: s.replica.state, at: s.replica.at, counts: new(counts)}
 	if s.restore() {
 		path := filepath.Join(s.dir, snapshotsDir, s.newest().ID, stateFile)
@@ -46,7 +45,7 @@ func (s *survey) state() (*metastore.State, error) {
 		defer restored.close()
 		b.state, b.at = restored.state, restored.at
 	}
-	if s.log.pages == nil || s.standIn {
+	if s.log.pages == nil || s.fromReplica {
 		return b.state, nil
 	}
 	err := s.log.pages.records(logBuckets, func(bucket string, _, payload []byte) error {

@@ -16,21 +16,21 @@ import (
 
 const (
 	nextDir   = "raft.next"   // complete, and about to replace raft/
-	beforeDir = "raft.before" // the directory that was replaced last
+	beforeDir = "raft.before" // the most recently replaced directory
 )
 
 // Summary describes the metadata in a data directory.
 type Summary struct {
 	Node string
-	// Term and Index name the last entry of the log. Of two logs of one cluster, the one with the
-	// higher term is the better one. At equal terms the index decides.
+	// Term and Index identify the last log entry. Of two logs from one cluster, the more up to date
+	// has the higher term or, if the terms are equal, the higher index.
 	Term, Index uint64
 	Version     uint64 // number of changes
 	Topics      int
 	Servers     []string // names of the nodes in the configuration
 
-	state *metastore.State
-	seats seats
+	state         *metastore.State
+	configuration configuration
 }
 
 // Describe returns the metadata that [Recover] would keep. It changes nothing. The node must be
@@ -59,7 +59,7 @@ func awaitsCluster(dir string) bool {
 }
 
 func summarise(dir string) (Summary, error) {
-	found, err := look(dir, &snapshots{dir: filepath.Join(dir, snapshotsDir)})
+	found, err := scanDir(dir, &snapshotStore{dir: filepath.Join(dir, snapshotsDir)})
 	if err != nil {
 		return Summary{}, err
 	}
@@ -71,7 +71,7 @@ func summarise(dir string) (Summary, error) {
 	s := Summary{
 		Node: found.volume.Node, Version: state.Sequence(), Topics: state.Topics(),
 		Term:  max(found.log.lastTerm, found.newest().Term),
-		Index: max(found.log.last, found.newest().Index), state: state, seats: found.servers,
+		Index: max(found.log.last, found.newest().Index), state: state, configuration: found.servers,
 	}
 	for _, server := range found.servers {
 		s.Servers = append(s.Servers, nodeOf(server.ID))
@@ -81,53 +81,52 @@ func summarise(dir string) (Summary, error) {
 	return s, nil
 }
 
-// Restored declares that a data directory is an older copy, or that its metadata is damaged (V3).
-// At its next start the node joins as a new server and gets the metadata from the leader. Messages
-// stay as they are. The node must be stopped; otherwise the error is [vfs.ErrLocked].
+// Restored declares that a data directory is an older copy, or that its metadata is corrupt (V3).
+// On its next start the node joins as a new server and fetches the metadata from the leader.
+// Messages are untouched. Restored fails with [vfs.ErrLocked] if the node is running.
 func Restored(dataDir string) error {
 	dir := filepath.Join(dataDir, raftDir)
 	if !exists(dir) && !exists(filepath.Join(dataDir, topicsDir)) {
-		return fmt.Errorf("%s is not the data directory of a node", dataDir)
+		return fmt.Errorf("%s is not a node's data directory", dataDir)
 	}
-	return renew(dataDir, Config{}.withDefaults(), func() (blueprint, error) {
-		old, _ := readVolume(dir) // without a readable file, the next start names the node
-		return blueprint{volume: volume{Node: old.Node, Name: randomName(), Restored: true}}, nil
+	return renew(dataDir, Config{}.withDefaults(), func() (initialState, error) {
+		old, _ := readVolume(dir) // if the file is unreadable, the next start fills in the node name
+		return initialState{volume: volume{Node: old.Node, Name: randomName(), Restored: true}}, nil
 	})
 }
 
-// Recover makes a data directory the only server of a new cluster, with all metadata that it has
-// (V6). It is for a cluster that has lost the majority of its volumes for good. The other nodes
-// join with an empty directory, or after [Restored]. The node must be stopped; otherwise the error
-// is [vfs.ErrLocked].
+// Recover makes a data directory the only server of a new cluster, keeping all its metadata (V6).
+// Use it when a majority of volumes is permanently lost. The other nodes join with an empty
+// directory, or after [Restored]. Recover fails with [vfs.ErrLocked] if the node is running.
 func Recover(dataDir string) (kept Summary, err error) {
-	err = renew(dataDir, Config{}.withDefaults(), func() (blueprint, error) {
+	err = renew(dataDir, Config{}.withDefaults(), func() (initialState, error) {
 		if kept, err = Describe(dataDir); err != nil {
-			return blueprint{}, err
+			return initialState{}, err
 		}
 		if kept.Index == 0 {
-			return blueprint{}, errors.New("the volume has no metadata: recover another node")
+			return initialState{}, errors.New("the volume has no metadata: recover another node")
 		}
-		old, _ := kept.seats.ofNode(kept.Node)
+		old, _ := kept.configuration.ofNode(kept.Node)
 		state := kept.state.Recovered(time.Now().UnixMilli())
-		return firstServer(kept.seats.cluster(), kept.Node, addrOf(old), state), nil
+		return firstServer(kept.configuration.cluster(), kept.Node, addrOf(old), state), nil
 	})
 	return kept, err
 }
 
-// grow makes the directory of a lone node the first server of a cluster.
+// grow turns a single node's directory into the first server of a cluster.
 func grow(dataDir string, c Config) error {
-	return renew(dataDir, c, func() (blueprint, error) {
+	return renew(dataDir, c, func() (initialState, error) {
 		had, err := Describe(dataDir)
 		if err != nil {
-			return blueprint{}, err
+			return initialState{}, err
 		}
-		if had.seats.cluster() != "" {
+		if had.configuration.cluster() != "" {
 			path := filepath.Join(dataDir, raftDir, volumeFile)
-			return blueprint{}, &metastore.CorruptError{File: path, Why: "it is missing"}
+			return initialState{}, &metastore.CorruptError{File: path, Why: "it is missing"}
 		}
 		for _, p := range c.Peers {
 			if p.ID != c.NodeID && inCluster(c, p.Addr) {
-				return blueprint{}, rivalError(p.ID)
+				return initialState{}, rivalError(p.ID)
 			}
 		}
 		return firstServer("", c.NodeID, c.Addr, had.state), nil
@@ -140,13 +139,13 @@ func rivalError(peer string) error {
 		"after `narad cluster restored` if they were members before", peer)
 }
 
-func firstServer(formerCluster, node, addr string, state *metastore.State) blueprint {
+func firstServer(formerCluster, node, addr string, state *metastore.State) initialState {
 	v := volume{Node: node, Name: randomName(), Settled: true}
-	return blueprint{v, seats{seat(newClusterName(formerCluster), v.id(), addr)}, state}
+	return initialState{v, configuration{newVoter(newClusterName(formerCluster), v.id(), addr)}, state}
 }
 
-// renew replaces the directory raft in one step. plan runs while no process uses the directory.
-func renew(dataDir string, c Config, plan func() (blueprint, error)) error {
+// renew atomically replaces raft/. plan runs with the directory locked.
+func renew(dataDir string, c Config, plan func() (initialState, error)) error {
 	root, err := vfs.OS{}.OpenRoot(dataDir, false)
 	if err != nil {
 		return err
@@ -169,7 +168,7 @@ func renew(dataDir string, c Config, plan func() (blueprint, error)) error {
 	if err != nil {
 		return err
 	}
-	if err := draft(dataDir, c, from); err != nil {
+	if err := stageDir(dataDir, c, from); err != nil {
 		return err
 	}
 	if dir := filepath.Join(dataDir, raftDir); exists(dir) && !awaitsCluster(dir) {
@@ -183,7 +182,7 @@ func renew(dataDir string, c Config, plan func() (blueprint, error)) error {
 	return finishRenewal(root)
 }
 
-// resumeRenewal finishes a renewal that a crash has interrupted.
+// resumeRenewal finishes a renewal interrupted by a crash.
 func resumeRenewal(root vfs.Dir) error {
 	if _, err := root.Stat(nextDir); errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -196,7 +195,7 @@ func resumeRenewal(root vfs.Dir) error {
 	return finishRenewal(root)
 }
 
-// finishRenewal puts raft.next in place, if it exists. It may be repeated after a crash.
+// finishRenewal moves raft.next into place, if it exists. It is idempotent.
 func finishRenewal(root vfs.Dir) error {
 	if _, err := root.Stat(nextDir); errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -227,16 +226,16 @@ func exists(path string) bool {
 	return err == nil
 }
 
-// adopt returns the volume of the data directory, after it has made it fit the configuration.
+// adopt reconciles the data directory with the configuration and returns its volume.
 func adopt(dataDir string, c Config) (volume, error) {
 	dir := filepath.Join(dataDir, raftDir)
 	v, err := readVolume(dir)
 	switch {
-	case err != nil || c.lone():
+	case err != nil || c.singleNode():
 		return v, err
 	case v.Fenced != "":
 		err = fencedError(v.Fenced)
-	case v.lone():
+	case v.singleNode():
 		err = grow(dataDir, c)
 	case v.Node == "":
 		v.Node = c.NodeID

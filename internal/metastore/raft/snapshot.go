@@ -1,8 +1,21 @@
 package raft
 
 import (
+	"bufio"
+	"bytes"
+	"cmp"
+	"encoding/json"
 	"errors"
+	"fmt"
+	"hash"
+	"hash/crc32"
+	"hash/crc64"
 	"io"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
 	"time"
 
 	"narad/internal/metastore"
@@ -11,14 +24,273 @@ import (
 	"go.etcd.io/bbolt"
 )
 
-// snapshot is the replica at the start of the snapshot, as a read transaction.
+const (
+	snapshotsDir  = "snapshots"
+	snapshotsKept = 2
+	metaFile      = "meta.json"
+	stateFile     = "state.bin"
+	tmpSuffix     = ".tmp" // suffix of an incomplete snapshot
+)
+
+// snapshotStore keeps each snapshot in a directory with meta.json and state.bin, the same layout as
+// hraft.FileSnapshotStore. Unlike that store it checksums meta.json, reports and removes snapshots
+// whose metadata is corrupt, can be read without writing to the disk, and leaks neither files nor
+// descriptors when a snapshot fails.
+type snapshotStore struct {
+	dir    string
+	noSync bool
+	logger *slog.Logger
+	counts *counts
+}
+
+var _ hraft.SnapshotStore = (*snapshotStore)(nil)
+
+// snapshotMeta is the content of meta.json.
+type snapshotMeta struct {
+	hraft.SnapshotMeta
+	CRC []byte // CRC-64 of state.bin
+	// CRC-32C of meta.json without this field; absent in older releases
+	Checksum *uint32 `json:",omitempty"`
+}
+
+func (m snapshotMeta) sum() (uint32, error) {
+	m.Checksum = nil
+	b, err := json.Marshal(m)
+	return crc32.Checksum(b, castagnoli), err
+}
+
+// openSnapshots creates the directory if needed and removes incomplete snapshots.
+func openSnapshots(raft string, noSync bool, logger *slog.Logger, c *counts) (*snapshotStore, error) {
+	s := &snapshotStore{filepath.Join(raft, snapshotsDir), noSync, logger, c}
+	if err := os.MkdirAll(s.dir, 0o755); err != nil {
+		return nil, err
+	}
+	entries, err := os.ReadDir(s.dir)
+	for _, e := range entries {
+		if strings.HasSuffix(e.Name(), tmpSuffix) {
+			err = errors.Join(err, os.RemoveAll(filepath.Join(s.dir, e.Name())))
+		}
+	}
+	return s, err
+}
+
+// badSnapshot is a snapshot whose meta.json is unreadable.
+type badSnapshot struct {
+	id  string
+	err error
+}
+
+// all returns the readable snapshots, newest first, and the errors of the others.
+func (s *snapshotStore) all() (good []*hraft.SnapshotMeta, bad []badSnapshot, err error) {
+	entries, err := os.ReadDir(s.dir)
+	if errors.Is(err, os.ErrNotExist) {
+		return nil, nil, nil
+	}
+	for _, e := range entries {
+		if !e.IsDir() || strings.HasSuffix(e.Name(), tmpSuffix) {
+			continue
+		}
+		m, damage := s.meta(e.Name())
+		if damage != nil {
+			bad = append(bad, badSnapshot{e.Name(), damage})
+			continue
+		}
+		good = append(good, &m.SnapshotMeta)
+	}
+	slices.SortFunc(good, func(a, b *hraft.SnapshotMeta) int {
+		return cmp.Or(cmp.Compare(b.Term, a.Term), cmp.Compare(b.Index, a.Index), cmp.Compare(b.ID, a.ID))
+	})
+	return good, bad, err
+}
+
+// List returns the snapshots, newest first.
+func (s *snapshotStore) List() ([]*hraft.SnapshotMeta, error) {
+	good, _, err := s.all()
+	return good[:min(len(good), snapshotsKept)], err
+}
+
+func (s *snapshotStore) meta(id string) (m snapshotMeta, err error) {
+	path := filepath.Join(s.dir, id, metaFile)
+	b, err := os.ReadFile(path)
+	if err != nil {
+		return m, err
+	}
+	if err = decode(b, &m); err == nil && m.Checksum != nil {
+		if sum, _ := m.sum(); sum != *m.Checksum {
+			err = errors.New("it fails its checksum")
+		}
+	}
+	if err == nil && m.Version != hraft.SnapshotVersionMax || m.ID != id {
+		err = cmp.Or(err, fmt.Errorf("it describes snapshot %.60q, version %d", m.ID, m.Version))
+	}
+	if err != nil {
+		return m, &metastore.CorruptError{File: path, Why: err.Error()}
+	}
+	return m, nil
+}
+
+// decode decodes JSON, rejecting unknown fields.
+func decode(b []byte, v any) error {
+	d := json.NewDecoder(bytes.NewReader(b))
+	d.DisallowUnknownFields()
+	return d.Decode(v)
+}
+
+// Open opens a snapshot after checking its checksum.
+func (s *snapshotStore) Open(id string) (*hraft.SnapshotMeta, io.ReadCloser, error) {
+	m, err := s.meta(id)
+	if err != nil {
+		return nil, nil, err
+	}
+	path := filepath.Join(s.dir, id, stateFile)
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, nil, err
+	}
+	sum := newStateSum()
+	n, err := io.Copy(sum, f)
+	if err == nil && (n != m.Size || !bytes.Equal(sum.Sum(nil), m.CRC)) {
+		err = &metastore.CorruptError{File: path, Why: "it fails its checksum"}
+	}
+	if err == nil {
+		_, err = f.Seek(0, io.SeekStart)
+	}
+	if err != nil {
+		f.Close()
+		return nil, nil, err
+	}
+	return &m.SnapshotMeta, f, nil
+}
+
+func newStateSum() hash.Hash64 { return crc64.New(crc64.MakeTable(crc64.ECMA)) }
+
+// sink is a snapshot that is being written.
+type sink struct {
+	to     *snapshotStore
+	meta   snapshotMeta
+	tmpDir string // temporary directory
+	state  *os.File
+	sum    hash.Hash64
+	out    *bufio.Writer
+	ended  bool
+}
+
+// Create begins a snapshot.
+func (s *snapshotStore) Create(
+	version hraft.SnapshotVersion, index, term uint64,
+	servers hraft.Configuration, serversAt uint64, _ hraft.Transport,
+) (hraft.SnapshotSink, error) {
+	id := fmt.Sprintf("%d-%d-%d", term, index, time.Now().UnixMilli())
+	k := &sink{to: s, tmpDir: filepath.Join(s.dir, id+tmpSuffix), sum: newStateSum()}
+	k.meta.SnapshotMeta = hraft.SnapshotMeta{
+		Version: version, ID: id, Index: index, Term: term, Configuration: servers, ConfigurationIndex: serversAt,
+	}
+	err := os.Mkdir(k.tmpDir, 0o755)
+	if err == nil {
+		path := filepath.Join(k.tmpDir, stateFile)
+		k.state, err = os.OpenFile(path, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
+	}
+	if err != nil {
+		s.failed(err)
+		return nil, errors.Join(err, os.RemoveAll(k.tmpDir))
+	}
+	k.out = bufio.NewWriter(io.MultiWriter(k.state, k.sum))
+	return k, nil
+}
+
+// ID returns the snapshot's ID.
+func (k *sink) ID() string { return k.meta.ID }
+
+// Write appends to the snapshot.
+func (k *sink) Write(b []byte) (int, error) { return k.out.Write(b) }
+
+// Close completes the snapshot and makes it durable. If that fails, it removes the snapshot.
+func (k *sink) Close() error {
+	if k.ended {
+		return nil
+	}
+	k.ended = true
+	err := k.complete()
+	if err != nil {
+		k.to.failed(err)
+		return errors.Join(err, os.RemoveAll(k.tmpDir))
+	}
+	k.to.reap()
+	return nil
+}
+
+func (k *sink) complete() error {
+	err := k.out.Flush()
+	if err == nil && !k.to.noSync {
+		err = k.state.Sync()
+	}
+	info, statErr := k.state.Stat()
+	if err := errors.Join(err, statErr, k.state.Close()); err != nil {
+		return err
+	}
+	k.meta.Size, k.meta.CRC = info.Size(), k.sum.Sum(nil)
+	sum, err := k.meta.sum()
+	if err != nil {
+		return err
+	}
+	k.meta.Checksum = &sum
+	b, err := json.Marshal(k.meta)
+	if err == nil {
+		err = receive(filepath.Join(k.tmpDir, metaFile), bytes.NewReader(b))
+	}
+	if err == nil {
+		err = syncDir(k.tmpDir)
+	}
+	if err != nil {
+		return err
+	}
+	final := strings.TrimSuffix(k.tmpDir, tmpSuffix)
+	if err := os.Rename(k.tmpDir, final); err != nil {
+		return err
+	}
+	if err := syncDir(k.to.dir); err != nil {
+		return errors.Join(err, os.RemoveAll(final))
+	}
+	return nil
+}
+
+// Cancel removes the snapshot.
+func (k *sink) Cancel() error {
+	if k.ended {
+		return nil
+	}
+	k.ended = true
+	return errors.Join(k.state.Close(), os.RemoveAll(k.tmpDir))
+}
+
+// failed records a failed snapshot. Raft retries later.
+func (s *snapshotStore) failed(err error) {
+	s.counts.snapshotFailures.Add(1)
+	s.logger.Warn("metastore: snapshot failed; the log will grow until a retry succeeds", "error", err)
+}
+
+// reap removes superseded and corrupt snapshots.
+func (s *snapshotStore) reap() {
+	good, bad, err := s.all()
+	for _, old := range good[min(len(good), snapshotsKept):] {
+		err = errors.Join(err, os.RemoveAll(filepath.Join(s.dir, old.ID)))
+	}
+	for _, b := range bad {
+		err = errors.Join(err, os.RemoveAll(filepath.Join(s.dir, b.id)))
+	}
+	if err != nil {
+		s.logger.Warn("metastore: failed to remove an old snapshot; will retry after the next one", "error", err)
+	}
+}
+
+// snapshot is a point-in-time view of the replica, held as a read transaction.
 type snapshot struct {
 	tx   *bbolt.Tx
 	disk *disk
 	fsm  *fsm
 }
 
-// Snapshot begins a snapshot. Further entries are applied while it is written.
+// Snapshot starts a snapshot. Entries continue to be applied while it is written.
 func (f *fsm) Snapshot() (hraft.FSMSnapshot, error) {
 	if err := f.failed(); err != nil {
 		return nil, err
@@ -33,8 +305,8 @@ func (f *fsm) Snapshot() (hraft.FSMSnapshot, error) {
 	return &snapshot{tx, f.disk, f}, nil
 }
 
-// Persist copies the file without loading it into memory. If the file is damaged, this life of the
-// store ends. Otherwise Raft would remove log entries that are needed for the repair.
+// Persist streams the file to sink. If the file is corrupt it fails the instance, because Raft
+// would otherwise compact log entries that are needed for the repair.
 func (s *snapshot) Persist(sink hraft.SnapshotSink) error {
 	start := time.Now()
 	n, err := s.disk.copyOf(s.tx, sink)
@@ -64,7 +336,7 @@ func (d *disk) copyTo(to io.Writer) (n int64, err error) {
 	return n, err
 }
 
-// copyOf writes the file in the state of a transaction, after checking its checksums.
+// copyOf verifies the file's checksums and writes its content as of tx.
 func (d *disk) copyOf(tx *bbolt.Tx, to io.Writer) (int64, error) {
 	if err := d.verify(tx); err != nil {
 		return 0, err

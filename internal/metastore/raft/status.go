@@ -12,11 +12,10 @@ import (
 	hraft "github.com/hashicorp/raft"
 )
 
-// contactMax is the longest time since the last contact with the leader for a follower that counts
-// as caught up.
-const contactMax = 5 * time.Second
+// maxContactAge is how recently a follower must have heard from the leader to count as caught up.
+const maxContactAge = 5 * time.Second
 
-// counts has counters since the store was opened.
+// counts holds counters since the store was opened.
 type counts struct {
 	storage, unknown, undecodable atomic.Uint64
 	stalled                       atomic.Bool
@@ -26,50 +25,50 @@ type counts struct {
 	caughtUp                      atomic.Bool // the replica had caught up at least once
 }
 
-// progress has the data that isCaughtUp needs.
+// progress holds the state behind isCaughtUp.
 type progress struct {
-	passedTerm atomic.Uint64 // term of the last barrier that was passed
+	passedTerm atomic.Uint64 // term of the last applied barrier
 
 	mu    sync.Mutex // guards quiet
-	quiet uint64     // entries above the replica and up to this one contain no change
+	quiet uint64     // entries after the replica's position, up to this index, contain no change
 }
 
-// Status is the state of a store from the view of this node.
+// Status is this node's view of the store.
 type Status struct {
 	State        string // "follower", "candidate", "leader" or "shutdown"
 	Term         uint64
 	LastLogIndex uint64
 	CommitIndex  uint64
-	AppliedIndex uint64 // last entry that Raft gave to the replica
+	AppliedIndex uint64 // last entry that Raft handed to the replica
 	DurableIndex uint64 // last change in the replica
-	FSMPending   int    // batches of entries that wait for the replica
+	FSMPending   int    // batches waiting to be applied
 	HasLeader    bool
 	LeaderID     string
 	LeaderAddr   string
-	// since the last contact with the leader; 0 on the leader, -1 if there was none
+	// time since the last contact with the leader; 0 on the leader, -1 if never
 	LastContact      time.Duration
 	Voters           int
 	NonVoters        int
 	ReplicaBytes     int64
 	Version          uint64 // version of the state that reads return
 	CaughtUp         bool   // the replica has all changes that this node knows of
-	CaughtUpOnce     bool   // at least once since the start
-	ApplyStalled     bool   // the disk refuses a write, which is tried again
-	Stopped          error  // reason why nothing is applied now, or nil
+	CaughtUpOnce     bool   // CaughtUp has been true since Open
+	ApplyStalled     bool   // a failed write is being retried
+	Stopped          error  // why entries are not being applied, or nil
 	StorageErrors    uint64
 	UnknownEntries   uint64
 	UndecodedEntries uint64
-	Snapshots        uint64 // number written since the start
+	Snapshots        uint64 // snapshots written since Open
 	SnapshotFailures uint64
-	SnapshotBytes    int64         // size of the newest one
-	SnapshotDuration time.Duration // time that the newest one took
-	// SnapshotDurations is the time that all snapshots since the start took together.
+	SnapshotBytes    int64         // size of the latest snapshot
+	SnapshotDuration time.Duration // duration of the latest snapshot
+	// SnapshotDurations is the total time spent on snapshots since Open.
 	SnapshotDurations time.Duration
 }
 
-// Status returns the state of the store. It waits neither for Raft nor for the disk.
+// Status returns the store's status without blocking on Raft or the disk.
 func (s *Store) Status() Status {
-	l, c := s.now(), s.counts
+	l, c := s.current(), s.counts
 	stats := l.raft.Stats()
 	number := func(key string) uint64 {
 		n, _ := strconv.ParseUint(stats[key], 10, 64)
@@ -87,7 +86,7 @@ func (s *Store) Status() Status {
 		SnapshotDuration: time.Duration(c.snapshotNanos.Load()), SnapshotDurations: time.Duration(c.snapshotNanosSum.Load()),
 	}
 	v.CaughtUpOnce = c.caughtUp.Load()
-	for _, server := range l.seats() {
+	for _, server := range l.configuration() {
 		if server.Suffrage == hraft.Voter {
 			v.Voters++
 		} else {
@@ -109,8 +108,8 @@ func stateName(state hraft.RaftState) string {
 	return "shutdown"
 }
 
-func (l *life) voters() (n int) {
-	for _, server := range l.seats() {
+func (l *instance) voters() (n int) {
+	for _, server := range l.configuration() {
 		if server.Suffrage == hraft.Voter {
 			n++
 		}
@@ -118,7 +117,7 @@ func (l *life) voters() (n int) {
 	return n
 }
 
-func (l *life) lastContact() time.Duration {
+func (l *instance) lastContact() time.Duration {
 	if l.raft.State() == hraft.Leader {
 		return 0
 	}
@@ -128,9 +127,9 @@ func (l *life) lastContact() time.Duration {
 	return -1
 }
 
-// isCaughtUp reports two things at once. The replica has all changes that this node knows to be
-// committed. And the node is in contact with its leader or, as the leader, has passed a barrier.
-func (l *life) isCaughtUp() bool {
+// isCaughtUp reports whether the replica has every change that this node knows to be committed, and
+// the node either is in contact with the leader or is the leader and has applied a barrier.
+func (l *instance) isCaughtUp() bool {
 	if l.failed() != nil {
 		return false
 	}
@@ -143,14 +142,14 @@ func (l *life) isCaughtUp() bool {
 		target = l.raft.CommitIndex()
 	case target == 0: // heartbeats carry no commit index
 		return false
-	case contact < 0 || contact > contactMax:
+	case contact < 0 || contact > maxContactAge:
 		return false
 	default:
 		if _, id := l.raft.LeaderWithID(); id == "" {
 			return false
 		}
 	}
-	applied := l.raft.AppliedIndex() // as Raft counts; the replica may still be applying it
+	applied := l.raft.AppliedIndex() // by Raft's count; the replica may still be applying it
 	if applied < target || !l.isQuiet(applied) {
 		return false
 	}
@@ -158,8 +157,8 @@ func (l *life) isCaughtUp() bool {
 	return true
 }
 
-// isQuiet reports whether the entries up to to contain no change that the replica lacks.
-func (l *life) isQuiet(to uint64) bool {
+// isQuiet reports whether the replica has every change in the entries up to index to.
+func (l *instance) isQuiet(to uint64) bool {
 	l.progress.mu.Lock()
 	defer l.progress.mu.Unlock()
 	for i := max(l.quiet, l.fsm.at.Load().index) + 1; i <= to; i++ {
@@ -168,7 +167,7 @@ func (l *life) isQuiet(to uint64) bool {
 		if err == nil && entry.Type == hraft.LogCommand {
 			return l.fsm.at.Load().index >= to
 		}
-		// a missing entry was replaced by a snapshot, so it is applied
+		// A missing entry was compacted into a snapshot, so it has been applied.
 		if err != nil && !errors.Is(err, hraft.ErrLogNotFound) {
 			return false
 		}
@@ -177,13 +176,13 @@ func (l *life) isQuiet(to uint64) bool {
 	return true
 }
 
-// AwaitCaughtUp waits until the replica has caught up. The error is the one of ctx, or the reason
-// why nothing is applied.
+// AwaitCaughtUp waits until the replica has caught up. It returns ctx's error, or the reason
+// entries are not being applied.
 func (s *Store) AwaitCaughtUp(ctx context.Context) error {
 	tick := time.NewTicker(5 * time.Millisecond)
 	defer tick.Stop()
 	for {
-		l := s.now()
+		l := s.current()
 		if l.isCaughtUp() {
 			return nil
 		}

@@ -16,52 +16,54 @@ import (
 	hraft "github.com/hashicorp/raft"
 )
 
-// Store is a metastore on Raft. All methods may be called concurrently.
+// Store is a Raft-backed metastore. It is safe for concurrent use.
 type Store struct {
 	*metastore.Replica
 
-	config Config
-	dir    string    // raft/
-	lock   io.Closer // held while the store is open
-	counts *counts
-	life   atomic.Pointer[life] // newest life
+	config   Config
+	dir      string    // raft/
+	lock     io.Closer // held while the store is open
+	counts   *counts
+	instance atomic.Pointer[instance] // the latest Raft instance
 
-	volume   volume      // as it was at the start
-	volumeMu sync.Mutex  // guards the file
-	settled  atomic.Bool // as in the file
+	volume   volume      // as read by Open
+	volumeMu sync.Mutex  // guards the volume file
+	settled  atomic.Bool // mirrors volume.Settled
 	contacts contacts
 	authors  authors
 
-	instance string          // names this process in greetings
-	dirBirth int64           // see greeting.DirBirth
-	outlived atomic.Value    // string; see greeting.Outlived
-	fenced   *health         // fails when a peer fences this volume
-	ctx      context.Context // of connections that outlast a life
-	cancel   context.CancelFunc
+	processID string          // identifies this process in handshakes
+	dirBirth  int64           // see handshake.DirBirth
+	outlived  atomic.Value    // string; see handshake.Outlived
+	fenced    *health         // fails when a peer fences this volume
+	ctx       context.Context // for connections that outlive an instance
+	cancel    context.CancelFunc
 
-	closing  chan struct{} // closed by Close
-	notified sync.Once     // calls Config.OnStop
-	keeper   sync.WaitGroup
-	serving  sync.WaitGroup // goroutines of incoming streams
+	closing    chan struct{} // closed by Close
+	notified   sync.Once     // calls Config.OnStop
+	supervisor sync.WaitGroup
+	serving    sync.WaitGroup // goroutines serving incoming streams
 
-	// change admits one change at a time, in the order of arrival. It is a channel and not a mutex,
-	// because it is held while other nodes answer.
+	// change admits one change at a time, in arrival order. It is a channel rather than a mutex
+	// because it is held across network round trips.
 	change chan struct{}
 }
 
 var _ metastore.Replicated = (*Store)(nil)
 
-// Open opens the metastore in a data directory, or creates one. A lone node shows all its changes
-// when Open returns. A node of a cluster shows its own replica, and looks for the others in the
-// background. If another process has the store open, Open fails with [vfs.ErrLocked]. It fails
-// with [ErrFenced] if the directory is fenced, and asks the peers first. That takes two seconds if
-// one is silent, and up to a minute if DNS is slow or the previous process may still be running.
+// Open opens or creates the metastore in a data directory. A single node has applied all its
+// changes by the time Open returns. A cluster node serves its local replica and finds its peers in
+// the background.
+//
+// Open fails with [vfs.ErrLocked] if another process has the store open, and with [ErrFenced] if
+// the directory is fenced. Asking the peers about fencing takes two seconds if one is unreachable,
+// and up to a minute if DNS is slow or the previous process may still be running.
 func Open(dataDir string, c Config) (*Store, error) {
 	s, err := start(dataDir, c)
 	if err != nil {
 		return nil, fmt.Errorf("open metastore: %w", withAdvice(err, c))
 	}
-	if !c.lone() {
+	if !c.singleNode() {
 		return s, nil
 	}
 	if err := s.awaitCaughtUp(s.config.OpenTimeout); err != nil {
@@ -74,13 +76,13 @@ func Open(dataDir string, c Config) (*Store, error) {
 	return s, nil
 }
 
-// withAdvice adds advice to an error about damage that the store cannot repair.
+// withAdvice adds the remedy to an error about corruption that the store cannot repair.
 func withAdvice(err error, c Config) error {
 	var corrupt *metastore.CorruptError
 	if !errors.As(err, &corrupt) {
 		return err
 	}
-	if !c.lone() {
+	if !c.singleNode() {
 		return fmt.Errorf("%w; if the other nodes have the metadata, run `narad cluster restored`", err)
 	}
 	return fmt.Errorf("%w; restore the whole directory %s from one copy of the data directory", err, raftDir)
@@ -103,13 +105,13 @@ func start(dataDir string, c Config) (*Store, error) {
 	s := &Store{
 		config: c, dir: filepath.Join(dataDir, raftDir), counts: &counts{},
 		closing: make(chan struct{}), change: make(chan struct{}, 1),
-		instance: randomName(), fenced: newHealth(),
+		processID: randomName(), fenced: newHealth(),
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	if s.volume, err = adopt(dataDir, c); err != nil {
 		return nil, err
 	}
-	s.settled.Store(s.volume.Settled || c.lone())
+	s.settled.Store(s.volume.Settled || c.singleNode())
 	s.contacts.all = map[hraft.ServerID]contact{}
 	s.Replica = metastore.NewReplica(s.commit)
 	s.contacts.checked = s.State()
@@ -120,21 +122,21 @@ func start(dataDir string, c Config) (*Store, error) {
 	if info, err := root.Stat(raftDir); err == nil {
 		s.dirBirth = info.ID.Birth
 	}
-	l, err := s.begin()
+	l, err := s.startInstance()
 	if err != nil {
 		return nil, errors.Join(err, s.lock.Close())
 	}
-	s.life.Store(l)
-	s.keeper.Go(s.keep)
-	if !c.lone() {
+	s.instance.Store(l)
+	s.supervisor.Go(s.supervise)
+	if !c.singleNode() {
 		s.serving.Go(s.accept)
-		s.keeper.Go(s.stopIfFenced)
+		s.supervisor.Go(s.stopIfFenced)
 	}
 	return s, nil
 }
 
-// lockDir locks the directory raft against other processes. The locks of the files are not enough,
-// because the files are replaced.
+// lockDir locks raft/ against other processes. Locking the files is not enough, because they get
+// replaced.
 func lockDir(root vfs.Dir) (io.Closer, error) {
 	dir, err := root.OpenDir(raftDir)
 	if err != nil {
@@ -144,7 +146,7 @@ func lockDir(root vfs.Dir) (io.Closer, error) {
 	return dir.Lock(lockFile)
 }
 
-func (s *Store) now() *life { return s.life.Load() }
+func (s *Store) current() *instance { return s.instance.Load() }
 
 func (s *Store) isClosed() bool {
 	select {
@@ -155,36 +157,36 @@ func (s *Store) isClosed() bool {
 	}
 }
 
-// keep waits for the end of each life. It begins the next one as soon as the disk works.
-func (s *Store) keep() {
-	pause := s.config.mendFirst
+// supervise restarts Raft after each failure, as soon as the disk works again.
+func (s *Store) supervise() {
+	pause := s.config.minRestartBackoff
 	for {
-		l, since := s.now(), time.Now()
+		l, since := s.current(), time.Now()
 		select {
 		case <-l.ended:
 		case <-s.closing:
 			return
 		}
-		if err := l.why(); forGood(err) {
+		if err := l.why(); isPermanent(err) {
 			s.halt(l, err)
 			return
 		}
 		if time.Since(since) > time.Minute {
-			pause = s.config.mendFirst
+			pause = s.config.minRestartBackoff
 		}
-		if !s.mend(l, &pause) {
+		if !s.restart(l, &pause) {
 			return
 		}
 	}
 }
 
-// mend ends a life whose disk failed and begins the next one after a pause. The pause grows with
-// each attempt. mend returns false if the store is closed.
-func (s *Store) mend(l *life, pause *time.Duration) bool {
-	s.config.Logger.Error("metastore: the disk fails: topics and users cannot be changed until it works again; "+
-		"messages go on", "error", l.why())
-	s.settle()
-	if err := l.end(); err != nil {
+// restart shuts down a failed instance and starts a new one, retrying with backoff. It returns
+// false if the store is closed.
+func (s *Store) restart(l *instance, pause *time.Duration) bool {
+	s.config.Logger.Error("metastore: disk failure: topics and users cannot be changed until it recovers; "+
+		"messages are still served", "error", l.why())
+	s.drain()
+	if err := l.shutdown(); err != nil {
 		s.config.Logger.Debug("metastore: files were not closed cleanly", "error", err)
 	}
 	for {
@@ -196,23 +198,23 @@ func (s *Store) mend(l *life, pause *time.Duration) bool {
 		if s.config.Stalled() {
 			continue
 		}
-		*pause = min(2**pause, mendMost)
+		*pause = min(2**pause, maxRestartBackoff)
 		s.config.MakeRoom()
-		next, err := s.begin()
+		next, err := s.startInstance()
 		if err == nil {
-			s.life.Store(next)
-			s.config.Logger.Info("metastore: the disk works again, and changes are accepted")
+			s.instance.Store(next)
+			s.config.Logger.Info("metastore: disk recovered, accepting changes")
 			return true
 		}
-		s.config.Logger.Warn("metastore: the disk still fails", "error", err, "next_try", pause.String())
+		s.config.Logger.Warn("metastore: disk is still failing", "error", err, "next_try", pause.String())
 	}
 }
 
-const mendMost = 10 * time.Second // longest pause between two attempts
+const maxRestartBackoff = 10 * time.Second // longest pause between restart attempts
 
-// settle waits for a moment for the change in progress. It must be answered before Raft ends,
-// because Raft then leaves some calls without an answer.
-func (s *Store) settle() {
+// drain briefly waits for the change in flight, so that it gets its result before Raft shuts down
+// and abandons its futures.
+func (s *Store) drain() {
 	select {
 	case s.change <- struct{}{}:
 		<-s.change
@@ -220,11 +222,11 @@ func (s *Store) settle() {
 	}
 }
 
-// halt leaves Raft until another program opens the store.
-func (s *Store) halt(l *life, cause error) {
+// halt leaves Raft permanently for this process.
+func (s *Store) halt(l *instance, cause error) {
 	s.config.Logger.Error("metastore: stopped", "error", cause)
-	s.settle()
-	if err := l.end(); err != nil {
+	s.drain()
+	if err := l.shutdown(); err != nil {
 		s.config.Logger.Debug("metastore: files were not closed cleanly", "error", err)
 	}
 	s.notifyStop(cause)
@@ -236,10 +238,10 @@ func (s *Store) notifyStop(cause error) {
 	}
 }
 
-// Close implements [metastore.Store]. A leader first passes its role on.
+// Close implements [metastore.Store]. A leader first transfers leadership.
 func (s *Store) Close() error {
 	if err := s.HandOver(); err != nil {
-		s.config.Logger.Info("metastore: could not pass on the leadership", "error", err)
+		s.config.Logger.Info("metastore: leadership transfer failed", "error", err)
 	}
 	if !s.quit() {
 		return nil
@@ -247,7 +249,7 @@ func (s *Store) Close() error {
 	return s.release()
 }
 
-// quit refuses all further changes. It returns false if the store was closed before.
+// quit rejects all further changes. It returns false if the store was already closed.
 func (s *Store) quit() bool {
 	s.change <- struct{}{}
 	defer func() { <-s.change }()
@@ -258,12 +260,12 @@ func (s *Store) quit() bool {
 	return true
 }
 
-// release ends the goroutines and closes the files, after quit.
+// release stops the goroutines and closes the files. It follows quit.
 func (s *Store) release() error {
-	s.keeper.Wait()
+	s.supervisor.Wait()
 	s.cancel()
-	err := s.now().end()
-	if !s.config.lone() {
+	err := s.current().shutdown()
+	if !s.config.singleNode() {
 		s.config.Listener.Close()
 		s.serving.Wait()
 	}

@@ -158,7 +158,7 @@ func TestSnapshots(t *testing.T) {
 		}
 	}
 	require.Eventually(t, func() bool {
-		first, err := s.now().files.logs.FirstIndex()
+		first, err := s.current().files.logs.FirstIndex()
 		return err == nil && first > 40
 	}, 10*time.Second, time.Millisecond)
 	st := s.Status()
@@ -199,7 +199,7 @@ func TestUnknownEntry(t *testing.T) {
 		stopped := make(chan error, 1)
 		c := Config{OnStop: func(err error) { stopped <- err }, OpenTimeout: 5 * time.Second}
 		s := open(t, dir, c)
-		f := s.now().raft.Apply([]byte(entry), time.Second)
+		f := s.current().raft.Apply([]byte(entry), time.Second)
 		require.NoError(t, f.Error())
 		require.ErrorIs(t, f.Response().(error), metastore.ErrFailed)
 		var unknown *metastore.UnknownChangeError
@@ -226,20 +226,20 @@ func TestUselessEntries(t *testing.T) {
 	populate(t, s)
 	want := contents(s)
 	for _, entry := range []string{"", "x", `{"after":`, `{"after":7,"change":3}`, `{"after":7,"change":{"op":"create"}}`} {
-		f := s.now().raft.Apply([]byte(entry), time.Second)
+		f := s.current().raft.Apply([]byte(entry), time.Second)
 		require.NoError(t, f.Error())
 		require.Error(t, f.Response().(error), entry)
 		require.NotErrorIs(t, f.Response().(error), metastore.ErrFailed)
 	}
 	stale, err := encode(0, 0, metastore.Change{Op: "delete", Topic: &metastore.Topic{Name: "b", ID: metastoretest.Topic("b", 2).ID}})
 	require.NoError(t, err)
-	f := s.now().raft.Apply(stale, time.Second)
+	f := s.current().raft.Apply(stale, time.Second)
 	require.NoError(t, f.Error())
 	require.ErrorIs(t, f.Response().(error), errStale)
 	require.Equal(t, want, contents(s))
 	require.EqualValues(t, 5, s.Status().UndecodedEntries)
 	// Raft counts an entry as applied a moment after the replica has answered.
-	require.Eventually(t, func() bool { return s.now().raft.AppliedIndex() == s.Status().DurableIndex }, time.Minute, time.Millisecond)
+	require.Eventually(t, func() bool { return s.current().raft.AppliedIndex() == s.Status().DurableIndex }, time.Minute, time.Millisecond)
 	require.NoError(t, s.Close())
 	require.Equal(t, want, contents(open(t, dir, Config{})))
 }
@@ -249,12 +249,12 @@ func TestReplay(t *testing.T) {
 	dir := t.TempDir()
 	s := open(t, dir, Config{})
 	populate(t, s)
-	want, at := contents(s), *s.now().fsm.at.Load()
+	want, at := contents(s), *s.current().fsm.at.Load()
 	require.NoError(t, s.Close())
 	for range 3 {
 		s = open(t, dir, Config{})
 		require.Equal(t, want, contents(s))
-		require.Equal(t, at, *s.now().fsm.at.Load())
+		require.Equal(t, at, *s.current().fsm.at.Load())
 		require.NoError(t, s.Close())
 	}
 }
@@ -301,7 +301,7 @@ func TestStatusAlone(t *testing.T) {
 	// a change returns when the replica has it, and Raft counts it as applied a moment later
 	require.NoError(t, s.AwaitCaughtUp(t.Context()))
 	st := s.Status()
-	require.IsType(t, &hraft.InmemTransport{}, s.now().trans.carrier)
+	require.IsType(t, &hraft.InmemTransport{}, s.current().trans.transport)
 	require.Equal(t, "leader", st.State)
 	require.True(t, st.HasLeader && st.CaughtUp && st.CaughtUpOnce)
 	require.Equal(t, 1, st.Voters)

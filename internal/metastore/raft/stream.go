@@ -14,27 +14,27 @@ import (
 )
 
 const (
-	greetingTime    = 2 * time.Second // to connect and to exchange greetings
-	messageBytesMax = 2 << 20         // the largest entry fits, in base64
+	handshakeTimeout = 2 * time.Second // applies to the dial and to the handshake
+	maxMessageBytes  = 2 << 20         // fits the largest entry in base64
 )
 
 // Uses of a stream.
 const (
-	useRaft  = "raft"  // the calls of the library follow
-	useCalls = "calls" // requests and replies follow (calls.go)
-	useProbe = "probe" // each further greeting gets a response, even while Raft is down
+	useRaft  = "raft"  // carries hashicorp/raft's RPCs
+	useCalls = "calls" // carries requests and replies (calls.go)
+	useProbe = "probe" // responds to each further handshake, even while Raft is down
 )
 
-// greeting is the first message of a stream, in both directions.
-type greeting struct {
+// handshake is the first message on a stream, in each direction.
+type handshake struct {
 	Use     string         `json:"use,omitempty"`
 	From    hraft.ServerID `json:"from"`
-	Addr    string         `json:"addr,omitempty"`    // of the sender
-	Cluster string         `json:"cluster,omitempty"` // of the sender; empty: it has no entries
+	Addr    string         `json:"addr,omitempty"`    // the sender's address
+	Cluster string         `json:"cluster,omitempty"` // the sender's cluster; empty if it has no entries
 	To      hraft.ServerID `json:"to,omitempty"`      // empty: any server at this address
-	Seen    mark           `json:"seen"`              // progress that To has shown to the sender
+	Seen    mark           `json:"seen"`              // To's progress, as seen by the sender
 	Votes   bool           `json:"votes,omitempty"`   // To is a voter in the sender's configuration
-	// Restored means that the sender has messages of a cluster, with or without entries.
+	// Restored means that the sender holds messages from a cluster, even if it has no entries.
 	Restored bool `json:"restored,omitempty"`
 
 	// Older releases send none of the fields below.
@@ -47,15 +47,15 @@ type greeting struct {
 	// MemberAt is the version of the sender's replica if that lists its volume as a member, or 0.
 	MemberAt  uint64     `json:"member_at,omitempty"`
 	HasLeader bool       `json:"has_leader,omitempty"`
-	Rejection *rejection `json:"rejection,omitempty"` // in a response; the stream then ends
+	Rejection *rejection `json:"rejection,omitempty"` // responses only; the stream then closes
 }
 
-// stream is a connection to another server. A message is its length, as 4 bytes in big-endian, and
-// JSON. A reader ignores unknown fields, so that newer programs can add some.
+// stream is a connection to another server. Each message is a 4-byte big-endian length followed by
+// JSON. Readers ignore unknown fields, so that newer releases can add them.
 type stream struct {
 	net.Conn
-	peer greeting
-	open context.Context // ends when the stream is closed
+	peer handshake
+	open context.Context // cancelled when the stream is closed
 	end  context.CancelFunc
 }
 
@@ -93,8 +93,8 @@ func (s *stream) receive(v any) error {
 		return err
 	}
 	size := binary.BigEndian.Uint32(head[:])
-	if size > messageBytesMax {
-		return fmt.Errorf("a message of %d bytes", size)
+	if size > maxMessageBytes {
+		return fmt.Errorf("message too large: %d bytes", size)
 	}
 	b := make([]byte, size)
 	if _, err := io.ReadFull(s, b); err != nil {
@@ -103,10 +103,10 @@ func (s *stream) receive(v any) error {
 	return json.Unmarshal(b, v)
 }
 
-// exchange sends a message and reads the answer. It closes the stream after a failure.
-func (s *stream) exchange(ctx context.Context, question, answer any) error {
+// exchange sends a message and reads the response. It closes the stream on failure.
+func (s *stream) exchange(ctx context.Context, req, answer any) error {
 	defer context.AfterFunc(ctx, func() { s.Close() })()
-	err := s.send(question)
+	err := s.send(req)
 	if err == nil {
 		err = s.receive(answer)
 	}
@@ -116,12 +116,12 @@ func (s *stream) exchange(ctx context.Context, question, answer any) error {
 	return err
 }
 
-// greet opens a stream that lasts until ctx ends, and exchanges the greetings.
-func greet(ctx context.Context, c Config, addr string, hello greeting) (*stream, error) {
+// connect opens a stream that lasts until ctx is cancelled, and performs the handshake.
+func connect(ctx context.Context, c Config, addr string, hello handshake) (*stream, error) {
 	var s *stream
 	dialled := make(chan error, 1)
 	go func() {
-		conn, err := c.Dial(addr, greetingTime)
+		conn, err := c.Dial(addr, handshakeTimeout)
 		if err == nil {
 			s = newStream(ctx, conn)
 		}
@@ -135,22 +135,22 @@ func greet(ctx context.Context, c Config, addr string, hello greeting) (*stream,
 			return nil, err
 		}
 	}
-	brief, cancel := context.WithTimeout(ctx, greetingTime)
+	brief, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
 	return s, s.exchange(brief, hello, &s.peer)
 }
 
-// inCluster reports whether a server with entries answers at an address.
+// inCluster reports whether a server with log entries is listening at addr.
 func inCluster(c Config, addr string) bool {
-	ctx, cancel := context.WithTimeout(context.Background(), greetingTime)
+	ctx, cancel := context.WithTimeout(context.Background(), handshakeTimeout)
 	defer cancel()
-	s, err := greet(ctx, c, addr, greeting{})
+	s, err := connect(ctx, c, addr, handshake{})
 	return err == nil && s.peer.Cluster != ""
 }
 
-// greeting returns the greeting of this server for another one.
-func (l *life) greeting(use string, to hraft.ServerID) greeting {
-	all := l.seats()
+// handshake returns the handshake that this server sends to another.
+func (l *instance) handshake(use string, to hraft.ServerID) handshake {
+	all := l.configuration()
 	g := l.store.identify(all, l.store.State())
 	_, leader := l.raft.LeaderWithID()
 	g.Use, g.To, g.Seen, g.Votes = use, to, l.contacts.get(to).seen, all.votes(to)
@@ -158,8 +158,8 @@ func (l *life) greeting(use string, to hraft.ServerID) greeting {
 	return g
 }
 
-// hear acts on the greeting of a vetted server. After an error the stream must not be used.
-func (l *life) hear(g greeting) error {
+// onHandshake processes a vetted server's handshake. After an error the stream must not be used.
+func (l *instance) onHandshake(g handshake) error {
 	if g.To != "" && g.To != l.id { // V2
 		return fmt.Errorf("the stream is meant for %s", g.To)
 	}
@@ -170,13 +170,13 @@ func (l *life) hear(g greeting) error {
 }
 
 // dial opens a stream that lasts until ctx ends. An empty name means any server at the address.
-func (l *life) dial(ctx context.Context, use string, to hraft.ServerID, addr string) (*stream, error) {
-	s, err := greet(ctx, l.config, addr, l.greeting(use, to))
+func (l *instance) dial(ctx context.Context, use string, to hraft.ServerID, addr string) (*stream, error) {
+	s, err := connect(ctx, l.config, addr, l.handshake(use, to))
 	if err != nil {
 		return nil, err
 	}
 	if err = l.vetResponse(s); err == nil {
-		err = l.hear(s.peer)
+		err = l.onHandshake(s.peer)
 	}
 	if err != nil {
 		s.Close()
@@ -185,24 +185,24 @@ func (l *life) dial(ctx context.Context, use string, to hraft.ServerID, addr str
 	return s, nil
 }
 
-// ask returns the greeting of a server.
-func (l *life) ask(id hraft.ServerID) (greeting, error) {
-	ctx, cancel := context.WithTimeout(l.ctx, greetingTime)
+// ask fetches a server's handshake.
+func (l *instance) ask(id hraft.ServerID) (handshake, error) {
+	ctx, cancel := context.WithTimeout(l.ctx, handshakeTimeout)
 	defer cancel()
-	s, err := l.dial(ctx, "", id, l.publish(id))
+	s, err := l.dial(ctx, "", id, l.publicAddr(id))
 	if err != nil {
-		return greeting{}, err
+		return handshake{}, err
 	}
 	return s.peer, nil
 }
 
-// accept gives each incoming connection to the current life, until the listener is closed.
+// accept hands each incoming connection to the current instance, until the listener is closed.
 func (s *Store) accept() {
 	for {
 		c, err := s.config.Listener.Accept()
 		switch {
 		case err == nil:
-			s.serving.Go(func() { s.now().serve(c) })
+			s.serving.Go(func() { s.current().serve(c) })
 		case errors.Is(err, net.ErrClosed) || s.isClosed():
 			return
 		default:
@@ -211,9 +211,9 @@ func (s *Store) accept() {
 	}
 }
 
-// respond is the accepting end's part of the exchange of greetings.
-func (l *life) respond(s *stream) error {
-	s.SetDeadline(time.Now().Add(greetingTime))
+// respond performs the accepting end of the handshake.
+func (l *instance) respond(s *stream) error {
+	s.SetDeadline(time.Now().Add(handshakeTimeout))
 	defer s.SetDeadline(time.Time{})
 	if err := s.receive(&s.peer); err != nil {
 		return err
@@ -223,14 +223,14 @@ func (l *life) respond(s *stream) error {
 	}
 	if s.peer.Use != useProbe {
 		s.closeWith(l.ctx)
-		if err := l.hear(s.peer); err != nil {
+		if err := l.onHandshake(s.peer); err != nil {
 			return err
 		}
 	}
-	return s.send(l.greeting("", s.peer.From))
+	return s.send(l.handshake("", s.peer.From))
 }
 
-func (l *life) serve(c net.Conn) {
+func (l *instance) serve(c net.Conn) {
 	s := newStream(l.store.ctx, c)
 	if l.respond(s) != nil {
 		s.Close()
@@ -238,7 +238,7 @@ func (l *life) serve(c net.Conn) {
 	}
 	switch s.peer.Use {
 	case useProbe:
-		for s.receive(new(greeting)) == nil && s.send(l.greeting("", "")) == nil {
+		for s.receive(new(handshake)) == nil && s.send(l.handshake("", "")) == nil {
 		}
 	case useRaft:
 		select {
@@ -247,7 +247,7 @@ func (l *life) serve(c net.Conn) {
 		case <-l.closing:
 		}
 	case useCalls:
-		l.answerCalls(s)
+		l.serveCalls(s)
 	}
 	s.Close()
 }

@@ -12,21 +12,21 @@ import (
 )
 
 const (
-	callTime    = 5 * time.Second // for one call of the library
-	idleStreams = 4               // for each peer
+	rpcTimeout  = 5 * time.Second // for one Raft RPC
+	idleStreams = 4               // per peer
 )
 
-// layer gives the library's transport its streams. The transport sees the name of a server in the
-// place of each address. So a stream names its server (V2), and a vote names its candidate.
-type layer struct{ *life }
+// streamLayer supplies streams to hashicorp/raft's transport. The transport sees server IDs in
+// place of addresses, so that a stream names its server (V2) and a vote names its candidate.
+type streamLayer struct{ *instance }
 
-// ServerAddr returns the text that Dial gets.
-func (layer) ServerAddr(id hraft.ServerID) (hraft.ServerAddress, error) {
+// ServerAddr returns the ID as the address to pass to Dial.
+func (streamLayer) ServerAddr(id hraft.ServerID) (hraft.ServerAddress, error) {
 	return hraft.ServerAddress(id), nil
 }
 
 // Dial opens a stream to the named server.
-func (l layer) Dial(name hraft.ServerAddress, _ time.Duration) (net.Conn, error) {
+func (l streamLayer) Dial(name hraft.ServerAddress, _ time.Duration) (net.Conn, error) {
 	<-l.joined
 	id := hraft.ServerID(name)
 	s, err := l.dial(l.ctx, useRaft, id, l.locate(id))
@@ -37,7 +37,7 @@ func (l layer) Dial(name hraft.ServerAddress, _ time.Duration) (net.Conn, error)
 }
 
 // Accept returns the next stream that is meant for this server.
-func (l layer) Accept() (net.Conn, error) {
+func (l streamLayer) Accept() (net.Conn, error) {
 	select {
 	case s := <-l.incoming:
 		return s, nil
@@ -46,104 +46,104 @@ func (l layer) Accept() (net.Conn, error) {
 	}
 }
 
-// Addr returns the name of this server.
-func (l layer) Addr() net.Addr { return &net.UnixAddr{Name: string(l.id)} }
+// Addr returns this server's ID.
+func (l streamLayer) Addr() net.Addr { return &net.UnixAddr{Name: string(l.id)} }
 
-// Close does nothing, because all streams end with the life.
-func (layer) Close() error { return nil }
+// Close does nothing, because all streams close with the instance.
+func (streamLayer) Close() error { return nil }
 
-// carrier is a transport of the library.
-type carrier interface {
+// transport is the set of hashicorp/raft transport interfaces that the store uses.
+type transport interface {
 	hraft.Transport
 	hraft.WithPreVote
 	hraft.WithClose
 }
 
-func (l *life) newCarrier() carrier {
-	if l.config.lone() {
-		_, t := hraft.NewInmemTransport(loneAddress)
+func (l *instance) newBaseTransport() transport {
+	if l.config.singleNode() {
+		_, t := hraft.NewInmemTransport(singleNodeAddress)
 		return t
 	}
 	return hraft.NewNetworkTransportWithConfig(&hraft.NetworkTransportConfig{
-		Stream: layer{l}, ServerAddressProvider: layer{l}, Logger: newLogger(l.config.Logger),
-		MaxPool: idleStreams, Timeout: callTime,
+		Stream: streamLayer{l}, ServerAddressProvider: streamLayer{l}, Logger: newLogger(l.config.Logger),
+		MaxPool: idleStreams, Timeout: rpcTimeout,
 		MaxRPCsInFlight: 1, // a pipeline would bypass AppendEntries below
 	})
 }
 
-// watched is a transport that notes the progress of the other servers.
-type watched struct {
-	carrier
-	life *life
-	rpcs chan hraft.RPC
-	// newest is the highest commit index of any leader. Raft's own is limited by its log, so it
-	// does not show whether this node is behind.
+// trackingTransport is a transport that records the other servers' progress.
+type trackingTransport struct {
+	transport
+	instance *instance
+	rpcs     chan hraft.RPC
+	// newest is the highest commit index received from any leader. Raft's own is capped by its log,
+	// so it does not reveal that this node is behind.
 	newest   atomic.Uint64
 	finished chan struct{}
 }
 
-func (l *life) newTransport() *watched {
-	w := &watched{
-		carrier: l.newCarrier(), life: l, rpcs: make(chan hraft.RPC), finished: make(chan struct{}),
+func (l *instance) newTransport() *trackingTransport {
+	w := &trackingTransport{
+		transport: l.newBaseTransport(), instance: l, rpcs: make(chan hraft.RPC), finished: make(chan struct{}),
 	}
 	go w.run()
 	return w
 }
 
-func (w *watched) run() {
+func (w *trackingTransport) run() {
 	defer close(w.finished)
 	for {
 		select {
-		case rpc := <-w.carrier.Consumer():
+		case rpc := <-w.transport.Consumer():
 			if a, ok := rpc.Command.(*hraft.AppendEntriesRequest); ok {
 				w.note(a)
 			}
 			w.pass(rpc)
-		case <-w.life.closing:
+		case <-w.instance.closing:
 			return
 		}
 	}
 }
 
-func (w *watched) note(a *hraft.AppendEntriesRequest) {
+func (w *trackingTransport) note(a *hraft.AppendEntriesRequest) {
 	w.newest.Store(max(w.newest.Load(), a.LeaderCommitIndex))
-	w.life.contacts.update(hraft.ServerID(a.ID), func(c *contact) {
+	w.instance.contacts.update(hraft.ServerID(a.ID), func(c *contact) {
 		c.seen.raise(a.Term, a.LeaderCommitIndex)
 	})
-	// The library would commit up to the end of its own log, which this call does not vouch for.
+	// hashicorp/raft would commit up to the end of its own log, which this RPC does not vouch for.
 	a.LeaderCommitIndex = committedBy(a)
 }
 
-// committedBy returns the last committed entry that a follower has after it has accepted a call.
+// committedBy returns the last committed entry that a follower holds after accepting a.
 func committedBy(a *hraft.AppendEntriesRequest) uint64 {
 	return min(a.LeaderCommitIndex, a.PrevLogEntry+uint64(len(a.Entries)))
 }
 
-// pass gives a request to the main loop of the library.
-func (w *watched) pass(rpc hraft.RPC) {
+// pass hands an RPC to Raft's main loop.
+func (w *trackingTransport) pass(rpc hraft.RPC) {
 	select {
 	case w.rpcs <- rpc:
-	case <-w.life.closing:
+	case <-w.instance.closing:
 	}
 }
 
-// stand makes this node stand for election at once. A leader that passes on its role sends the same
-// request. So an only voter and a founder need not wait for a time-out.
-func (w *watched) stand() {
+// campaign starts an election immediately, using the same RPC as a leadership transfer, so that a
+// sole voter or a bootstrapping node need not wait for a timeout.
+func (w *trackingTransport) campaign() {
 	header := hraft.RPCHeader{ProtocolVersion: hraft.ProtocolVersionMax}
 	w.pass(hraft.RPC{
 		Command: &hraft.TimeoutNowRequest{RPCHeader: header}, RespChan: make(chan hraft.RPCResponse, 1),
 	})
 }
 
-// Consumer returns the requests of the other nodes.
-func (w *watched) Consumer() <-chan hraft.RPC { return w.rpcs }
+// Consumer returns the RPCs from other nodes.
+func (w *trackingTransport) Consumer() <-chan hraft.RPC { return w.rpcs }
 
-// SetHeartbeatHandler lets heartbeats bypass a main loop that waits for the disk. A heartbeat that
-// changes the term or the role would race with that loop, so it takes the ordinary way.
-func (w *watched) SetHeartbeatHandler(handle func(hraft.RPC)) {
-	w.carrier.SetHeartbeatHandler(func(rpc hraft.RPC) {
-		r := w.life.raft
+// SetHeartbeatHandler lets heartbeats bypass the main loop, which may be blocked on the disk. A
+// heartbeat that changes the term or role would race with that loop, so it takes the normal path.
+func (w *trackingTransport) SetHeartbeatHandler(handle func(hraft.RPC)) {
+	w.transport.SetHeartbeatHandler(func(rpc hraft.RPC) {
+		r := w.instance.raft
 		a, ok := rpc.Command.(*hraft.AppendEntriesRequest)
 		if ok && a.Term == r.CurrentTerm() && r.State() == hraft.Follower {
 			handle(rpc)
@@ -153,9 +153,10 @@ func (w *watched) SetHeartbeatHandler(handle func(hraft.RPC)) {
 	})
 }
 
-// AppendEntries calls a follower. After a failure it waits until the follower answers heartbeats
-// again. The library would count failures meanwhile, and pause for up to 10 s after the return.
-func (w *watched) AppendEntries(
+// AppendEntries calls a follower. After a failure it blocks until the follower responds to
+// heartbeats again, because hashicorp/raft would otherwise keep backing off and could ignore the
+// returning follower for up to 10 s.
+func (w *trackingTransport) AppendEntries(
 	id hraft.ServerID, _ hraft.ServerAddress, a *hraft.AppendEntriesRequest, r *hraft.AppendEntriesResponse,
 ) error {
 	err := w.appendOnce(id, a, r)
@@ -166,31 +167,31 @@ func (w *watched) AppendEntries(
 }
 
 // InstallSnapshot sends a snapshot. After a failure it waits like AppendEntries.
-func (w *watched) InstallSnapshot(
+func (w *trackingTransport) InstallSnapshot(
 	id hraft.ServerID, to hraft.ServerAddress,
 	q *hraft.InstallSnapshotRequest, r *hraft.InstallSnapshotResponse, data io.Reader,
 ) error {
-	err := w.carrier.InstallSnapshot(id, to, q, r, data)
+	err := w.transport.InstallSnapshot(id, to, q, r, data)
 	if err != nil {
 		w.awaitReturn(id, q.Term)
 	}
 	return err
 }
 
-func (w *watched) awaitReturn(id hraft.ServerID, term uint64) {
-	l := w.life
+func (w *trackingTransport) awaitReturn(id hraft.ServerID, term uint64) {
+	l := w.instance
 	_ = l.until(l.ctx, func() bool {
-		_, seated := l.seats().find(id)
-		return l.follows(id) || !seated || !l.leads(term)
+		_, inConfig := l.configuration().find(id)
+		return l.follows(id) || !inConfig || !l.leads(term)
 	})
 }
 
-func (w *watched) appendOnce(
+func (w *trackingTransport) appendOnce(
 	id hraft.ServerID, a *hraft.AppendEntriesRequest, r *hraft.AppendEntriesResponse,
 ) error {
-	ticket := w.life.contacts.tickets.Add(1)
-	err := pastIdleStreams(func() error { return w.carrier.AppendEntries(id, "", a, r) })
-	w.life.contacts.update(id, func(c *contact) {
+	ticket := w.instance.contacts.tickets.Add(1)
+	err := retryStaleStreams(func() error { return w.transport.AppendEntries(id, "", a, r) })
+	w.instance.contacts.update(id, func(c *contact) {
 		switch {
 		case err != nil:
 			c.at = time.Time{}
@@ -201,41 +202,41 @@ func (w *watched) appendOnce(
 			}
 		}
 	})
-	w.life.moved.wake()
+	w.instance.moved.wake()
 	return err
 }
 
 // RequestPreVote asks whether a server would vote for this one.
-func (w *watched) RequestPreVote(
+func (w *trackingTransport) RequestPreVote(
 	id hraft.ServerID, to hraft.ServerAddress, q *hraft.RequestPreVoteRequest, r *hraft.RequestPreVoteResponse,
 ) error {
-	return pastIdleStreams(func() error { return w.carrier.RequestPreVote(id, to, q, r) })
+	return retryStaleStreams(func() error { return w.transport.RequestPreVote(id, to, q, r) })
 }
 
 // RequestVote asks a server for its vote.
-func (w *watched) RequestVote(
+func (w *trackingTransport) RequestVote(
 	id hraft.ServerID, to hraft.ServerAddress, q *hraft.RequestVoteRequest, r *hraft.RequestVoteResponse,
 ) error {
-	return pastIdleStreams(func() error { return w.carrier.RequestVote(id, to, q, r) })
+	return retryStaleStreams(func() error { return w.transport.RequestVote(id, to, q, r) })
 }
 
-// errNoStream means that a call failed before it had a stream.
+// errNoStream means that an RPC failed to connect.
 var errNoStream = errors.New("no stream to the server")
 
-// pastIdleStreams repeats a call that fails on idle streams from before the peer's restart. A lost
-// request for a vote would cost a whole election.
-func pastIdleStreams(call func() error) (err error) {
+// retryStaleStreams retries an RPC that fails on pooled streams left over from before the peer
+// restarted. A lost vote request would cost a whole election.
+func retryStaleStreams(call func() error) (err error) {
 	for range idleStreams + 1 {
 		began := time.Now()
-		if err = call(); err == nil || errors.Is(err, errNoStream) || time.Since(began) >= callTime {
+		if err = call(); err == nil || errors.Is(err, errNoStream) || time.Since(began) >= rpcTimeout {
 			break
 		}
 	}
 	return err
 }
 
-// Close ends the transport.
-func (w *watched) Close() error {
+// Close closes the transport.
+func (w *trackingTransport) Close() error {
 	<-w.finished
-	return w.carrier.Close()
+	return w.transport.Close()
 }

@@ -17,17 +17,18 @@ import (
 	hraft "github.com/hashicorp/raft"
 )
 
-const volumeFile = "volume" // in raft/; a lone node has none
+const volumeFile = "volume" // in raft/; absent on a single node
 
-// volume is the JSON content of the file volume. It makes the directory a server of a cluster.
+// volume is the JSON content of volumeFile, which identifies the directory as a cluster server.
 type volume struct {
 	Node string `json:"node"` // empty until the first start
 	Name string `json:"name"` // random
-	// Restored means that the data directory has messages of a cluster. It never founds another.
+	// Restored means that the data directory holds messages from a cluster, so it must never
+	// bootstrap another.
 	Restored bool `json:"restored,omitempty"`
-	// Settled means that all living members have known of this server's vote (V5).
+	// Settled means that every live member has learned that this server is a voter (V5).
 	Settled bool `json:"settled,omitempty"`
-	// Outdated means that a peer has recognised an old copy. The next start makes a new server.
+	// Outdated means that a peer has detected an older copy. The next start creates a new server.
 	Outdated bool `json:"outdated,omitempty"`
 	// Fenced is the reason why this volume must never serve again (V7, V8), or empty.
 	Fenced string `json:"fenced,omitempty"`
@@ -41,14 +42,14 @@ func randomName() string {
 	return hex.EncodeToString(b[:])
 }
 
-// readVolume returns the zero value for the directory of a lone node.
+// readVolume reads volumeFile. It returns the zero value for a single node.
 func readVolume(dir string) (v volume, err error) {
 	path := filepath.Join(dir, volumeFile)
 	b, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return v, nil
 	}
-	if err == nil && (json.Unmarshal(b, &v) != nil || v.lone()) {
+	if err == nil && (json.Unmarshal(b, &v) != nil || v.singleNode()) {
 		return volume{}, &metastore.CorruptError{File: path, Why: "it names no volume"}
 	}
 	return v, err
@@ -68,8 +69,8 @@ func (v volume) write(dir string) error {
 	return vfs.ReplaceFile(d, volumeFile, b)
 }
 
-// noteVolume changes the file of an open store.
-func (s *Store) noteVolume(change func(*volume)) error {
+// updateVolume durably modifies an open store's volume file.
+func (s *Store) updateVolume(change func(*volume)) error {
 	s.volumeMu.Lock()
 	defer s.volumeMu.Unlock()
 	v, err := readVolume(s.dir)
@@ -80,12 +81,12 @@ func (s *Store) noteVolume(change func(*volume)) error {
 	return v.write(s.dir)
 }
 
-func (v volume) lone() bool { return v.Name == "" }
+func (v volume) singleNode() bool { return v.Name == "" }
 
-// id returns the name of the server for the library (V1).
+// id returns the Raft server ID (V1).
 func (v volume) id() hraft.ServerID { return hraft.ServerID(v.Node + "/" + v.Name) }
 
-// splitID returns the parts of a server's name. A lone node has no volume.
+// splitID splits a server ID into its parts. A single node has no volume.
 func splitID(id hraft.ServerID) (node, volume string) {
 	node, volume, _ = strings.Cut(string(id), "/")
 	return node, volume
@@ -96,9 +97,10 @@ func nodeOf(id hraft.ServerID) string {
 	return node
 }
 
-// seat returns a voter for a configuration. The library treats its address as a unique text. So the
-// text also carries the name of the cluster, which then reaches each server with its first entry.
-func seat(cluster string, id hraft.ServerID, addr string) hraft.Server {
+// newVoter returns a voter for a configuration. hashicorp/raft treats the address as an opaque
+// unique string, so it also carries the cluster name, which thereby reaches each server in its
+// first entry.
+func newVoter(cluster string, id hraft.ServerID, addr string) hraft.Server {
 	_, volume := splitID(id)
 	text := fmt.Sprintf("%s/%s@%s", cluster, volume, addr)
 	return hraft.Server{ID: id, Address: hraft.ServerAddress(text)}
@@ -110,11 +112,11 @@ func addrOf(s hraft.Server) string {
 	return addr
 }
 
-// seats is a configuration of Raft.
-type seats []hraft.Server
+// configuration is a Raft cluster configuration.
+type configuration []hraft.Server
 
-// cluster returns the name of the cluster, or "" for a lone node and for an empty volume.
-func (all seats) cluster() string {
+// cluster returns the cluster name, or "" for a single node or an empty volume.
+func (all configuration) cluster() string {
 	for _, s := range all {
 		if name, _, found := strings.Cut(string(s.Address), "/"); found {
 			return name
@@ -123,7 +125,7 @@ func (all seats) cluster() string {
 	return ""
 }
 
-// newClusterName returns a random name. That of a recovered cluster ends in its predecessor's.
+// newClusterName returns a random name. A recovered cluster's name ends in its predecessor's.
 func newClusterName(predecessor string) string {
 	return strings.TrimSuffix(randomName()+"."+predecessor, ".")
 }
@@ -132,8 +134,8 @@ func recoveredFrom(cluster, predecessor string) bool {
 	return strings.HasSuffix(cluster, "."+predecessor)
 }
 
-// ofNode returns the server of a node, whatever its volume is.
-func (all seats) ofNode(node string) (hraft.Server, bool) {
+// ofNode returns a node's server, regardless of its volume.
+func (all configuration) ofNode(node string) (hraft.Server, bool) {
 	for _, s := range all {
 		if nodeOf(s.ID) == node {
 			return s, true
@@ -142,20 +144,20 @@ func (all seats) ofNode(node string) (hraft.Server, bool) {
 	return hraft.Server{}, false
 }
 
-func (all seats) find(id hraft.ServerID) (hraft.Server, bool) {
+func (all configuration) find(id hraft.ServerID) (hraft.Server, bool) {
 	if s, found := all.ofNode(nodeOf(id)); found && s.ID == id {
 		return s, true
 	}
 	return hraft.Server{}, false
 }
 
-func (all seats) votes(id hraft.ServerID) bool {
+func (all configuration) votes(id hraft.ServerID) bool {
 	s, found := all.find(id)
 	return found && s.Suffrage == hraft.Voter
 }
 
 // majority reports whether more than half of the voters meet a condition.
-func (all seats) majority(meets func(hraft.ServerID) bool) bool {
+func (all configuration) majority(meets func(hraft.ServerID) bool) bool {
 	lead := 0
 	for _, s := range all {
 		switch {

@@ -36,7 +36,7 @@ func (d *badDisk) write() error {
 
 // quick lets a store find out soon that its disk works again.
 func quick(c *Config) {
-	c.retryFirst, c.retryFor, c.mendFirst = time.Millisecond, 20*time.Millisecond, 5*time.Millisecond
+	c.minWriteBackoff, c.retryFor, c.minRestartBackoff = time.Millisecond, 20*time.Millisecond, 5*time.Millisecond
 }
 
 // TestDiskRefuses: whichever file cannot be written, after however many writes, the process goes
@@ -152,7 +152,7 @@ func TestDiskHesitates(t *testing.T) {
 // process.
 func TestUnreadableEntry(t *testing.T) {
 	dir := t.TempDir()
-	raft, want := twoLives(t, dir)
+	raft, want := runTwice(t, dir)
 	require.NoError(t, os.Remove(filepath.Join(raft, fsmFile))) // all entries are applied again
 	c := Config{}
 	quick(&c)
@@ -250,7 +250,7 @@ func TestDamageWhileRunning(t *testing.T) {
 // TestOlderFormat: files without checksums are read, and have some from then on.
 func TestOlderFormat(t *testing.T) {
 	dir := t.TempDir()
-	raft, want := twoLives(t, dir)
+	raft, want := runTwice(t, dir)
 	for name, buckets := range map[string][]string{logFile: logBuckets, fsmFile: replicaBuckets} {
 		path := filepath.Join(raft, name)
 		p, err := openPages(path)
@@ -286,7 +286,7 @@ func TestOlderFormat(t *testing.T) {
 			p, err := openPages(filepath.Join(raft, name))
 			require.NoError(t, err)
 			require.NoError(t, p.records(append(logBuckets, replicaBuckets...), func(string, []byte, []byte) error { return nil }))
-			require.Equal(t, sealed, p.sealed)
+			require.Equal(t, sealed, p.checksummed)
 			require.NoError(t, p.close())
 		}
 		s := open(t, dir, Config{})

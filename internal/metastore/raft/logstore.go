@@ -5,8 +5,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"runtime"
-	"strings"
 	"sync/atomic"
 
 	"narad/env/vfs"
@@ -17,7 +15,7 @@ import (
 	"go.etcd.io/bbolt"
 )
 
-// Buckets of raft.db and their records. raft-boltdb uses the same.
+// Buckets in raft.db. The layout matches raft-boltdb.
 const (
 	entryBucket = "logs" // key: index, 8 bytes, big-endian. Value: the entry in MessagePack
 	voteBucket  = "conf" // term and vote
@@ -25,24 +23,21 @@ const (
 
 var logBuckets = []string{entryBucket, voteBucket}
 
-// errNoValue has the text by which the library recognises a value that was never set.
+// errNoValue reports a key that was never set. hashicorp/raft matches on its text.
 var errNoValue = errors.New("not found")
 
-// logs has Raft's log, term and vote. The library ends the process if it cannot write its term or
-// read a committed entry. Here the store gets the failure instead and ends this run of Raft. The
-// goroutine of the library that met the failure ends at once. So the library does nothing, and
-// answers nothing, on the basis of data that was not written. Deferred functions of the goroutine
-// answer its callers.
-type logs struct {
-	file   *sealed
-	failed atomic.Bool // no further writes
+// logStore stores Raft's log, term and vote. It reports disk errors to the store, which shuts the
+// instance down. See workarounds.go for the two errors that hashicorp/raft must never see.
+type logStore struct {
+	file   *checksummedDB
+	failed atomic.Bool // blocks further writes
 	onFail func(error)
 	tests  forTests
 }
 
 var (
-	_ hraft.LogStore    = (*logs)(nil)
-	_ hraft.StableStore = (*logs)(nil)
+	_ hraft.LogStore    = (*logStore)(nil)
+	_ hraft.StableStore = (*logStore)(nil)
 )
 
 var errBroken = errors.New("an earlier write failed")
@@ -50,7 +45,7 @@ var errBroken = errors.New("an earlier write failed")
 func indexKey(index uint64) []byte { return binary.BigEndian.AppendUint64(nil, index) }
 
 // write makes changes durable.
-func (s *logs) write(change func(*changes) error) error {
+func (s *logStore) write(change func(*changes) error) error {
 	if s.failed.Load() {
 		return errBroken
 	}
@@ -62,13 +57,13 @@ func (s *logs) write(change func(*changes) error) error {
 		err = s.file.update(change)
 	}
 	if err == nil && vfs.Unlinked(s.file.path, s.file.file) {
-		err = vfs.ErrUnlinked // Raft restarts on the files that have the names now
+		err = vfs.ErrUnlinked // restart Raft on the files now at these paths
 	}
-	return s.met(err)
+	return s.reportError(err)
 }
 
-// met reports a failure to the store.
-func (s *logs) met(err error) error {
+// reportError reports a failure to the store, and returns it with the file name added.
+func (s *logStore) reportError(err error) error {
 	if err == nil {
 		return nil
 	}
@@ -80,27 +75,27 @@ func (s *logs) met(err error) error {
 }
 
 // FirstIndex returns the index of the oldest entry, or 0 if there is none.
-func (s *logs) FirstIndex() (uint64, error) {
+func (s *logStore) FirstIndex() (uint64, error) {
 	return s.edge(func(c *bbolt.Cursor) []byte { key, _ := c.First(); return key })
 }
 
 // LastIndex returns the index of the newest entry, or 0 if there is none.
-func (s *logs) LastIndex() (uint64, error) {
+func (s *logStore) LastIndex() (uint64, error) {
 	return s.edge(func(c *bbolt.Cursor) []byte { key, _ := c.Last(); return key })
 }
 
-func (s *logs) edge(find func(*bbolt.Cursor) []byte) (index uint64, err error) {
+func (s *logStore) edge(find func(*bbolt.Cursor) []byte) (index uint64, err error) {
 	err = s.file.view(func(tx *bbolt.Tx) error {
 		if key := find(tx.Bucket([]byte(entryBucket)).Cursor()); len(key) == 8 {
 			index = binary.BigEndian.Uint64(key)
 		}
 		return nil
 	})
-	return index, s.met(err)
+	return index, s.reportError(err)
 }
 
-// GetLog reads an entry. The error is hraft.ErrLogNotFound if there is none.
-func (s *logs) GetLog(index uint64, l *hraft.Log) error {
+// GetLog reads an entry, or returns hraft.ErrLogNotFound.
+func (s *logStore) GetLog(index uint64, l *hraft.Log) error {
 	payload, err := s.file.get(entryBucket, indexKey(index))
 	if s.tests.failRead != nil {
 		err = errors.Join(err, s.tests.failRead(index))
@@ -110,13 +105,11 @@ func (s *logs) GetLog(index uint64, l *hraft.Log) error {
 	} else if err == nil {
 		err = decodeEntry(payload, l)
 	}
-	if err == nil || errors.Is(err, hraft.ErrLogNotFound) && !calledBy("processLogs") {
+	if err == nil || errors.Is(err, hraft.ErrLogNotFound) && !calledBy(raftProcessLogs) {
 		return err
 	}
-	err = s.met(fmt.Errorf("entry %d: %w", index, err))
-	if calledBy("processLogs") {
-		runtime.Goexit()
-	}
+	err = s.reportError(fmt.Errorf("entry %d: %w", index, err))
+	exitIfCalledBy(raftProcessLogs)
 	return err
 }
 
@@ -133,10 +126,10 @@ func encodeEntry(l *hraft.Log) ([]byte, error) {
 }
 
 // StoreLog appends an entry.
-func (s *logs) StoreLog(l *hraft.Log) error { return s.StoreLogs([]*hraft.Log{l}) }
+func (s *logStore) StoreLog(l *hraft.Log) error { return s.StoreLogs([]*hraft.Log{l}) }
 
-// StoreLogs appends entries, all or none.
-func (s *logs) StoreLogs(entries []*hraft.Log) error {
+// StoreLogs appends entries atomically.
+func (s *logStore) StoreLogs(entries []*hraft.Log) error {
 	return s.write(func(c *changes) error {
 		for _, l := range entries {
 			payload, err := encodeEntry(l)
@@ -151,10 +144,10 @@ func (s *logs) StoreLogs(entries []*hraft.Log) error {
 	})
 }
 
-// DeleteRange removes the entries from one index to another, including both.
-func (s *logs) DeleteRange(from, to uint64) error {
+// DeleteRange removes the entries in [from, to].
+func (s *logStore) DeleteRange(from, to uint64) error {
 	return s.write(func(c *changes) error {
-		var keys [][]byte // collect first: a cursor does not continue after a removal
+		var keys [][]byte // collect first, because deleting invalidates the cursor
 		cursor := c.tx.Bucket([]byte(entryBucket)).Cursor()
 		for key, _ := cursor.Seek(indexKey(from)); key != nil; key, _ = cursor.Next() {
 			if binary.BigEndian.Uint64(key) > to {
@@ -171,56 +164,40 @@ func (s *logs) DeleteRange(from, to uint64) error {
 	})
 }
 
-// Set writes a value of the vote.
-func (s *logs) Set(key, value []byte) error {
+// Set implements hraft.StableStore.
+func (s *logStore) Set(key, value []byte) error {
 	return s.write(func(c *changes) error {
 		return c.put(metastore.Record{Bucket: voteBucket, Key: key, Value: append([]byte{}, value...)})
 	})
 }
 
-// Get returns a value of the vote.
-func (s *logs) Get(key []byte) ([]byte, error) {
+// Get implements hraft.StableStore.
+func (s *logStore) Get(key []byte) ([]byte, error) {
 	value, err := s.file.get(voteBucket, key)
 	if err == nil && value == nil {
 		return nil, errNoValue
 	}
-	return value, s.met(err)
+	return value, s.reportError(err)
 }
 
-// SetUint64 writes a number of the vote. If the term cannot be written, it ends the calling
+// SetUint64 implements hraft.StableStore. If Raft's term cannot be written, it exits the calling
 // goroutine.
-func (s *logs) SetUint64(key []byte, value uint64) error {
+func (s *logStore) SetUint64(key []byte, value uint64) error {
 	err := s.Set(key, binary.BigEndian.AppendUint64(nil, value))
-	if err != nil && calledBy("setCurrentTerm") {
-		runtime.Goexit()
+	if err != nil {
+		exitIfCalledBy(raftSetCurrentTerm)
 	}
 	return err
 }
 
-// GetUint64 returns a number of the vote.
-func (s *logs) GetUint64(key []byte) (uint64, error) {
+// GetUint64 implements hraft.StableStore.
+func (s *logStore) GetUint64(key []byte) (uint64, error) {
 	value, err := s.Get(key)
 	if err == nil && len(value) != 8 {
-		err = s.met(fmt.Errorf("%s has %d bytes", key, len(value)))
+		err = s.reportError(fmt.Errorf("%s has %d bytes", key, len(value)))
 	}
 	if err != nil {
 		return 0, err
 	}
 	return binary.BigEndian.Uint64(value), nil
-}
-
-// calledBy reports whether the given method of the library is in the call stack. Only the main loop
-// of the library calls the two that panic.
-func calledBy(method string) bool {
-	pcs := make([]uintptr, 16)
-	frames := runtime.CallersFrames(pcs[:runtime.Callers(2, pcs)])
-	for {
-		f, more := frames.Next()
-		if strings.HasSuffix(f.Function, "hashicorp/raft.(*Raft)."+method) {
-			return true
-		}
-		if !more {
-			return false
-		}
-	}
 }

@@ -21,27 +21,26 @@ import (
 )
 
 const (
-	// sumBucket sorts before all other buckets. So a page that lost its end does not look like a
-	// page of a file without checksums.
+	// sumBucket sorts before all other buckets, so that a truncated page cannot be mistaken for one
+	// from a file without checksums.
 	sumBucket   = "checksums"
 	sumKey      = "all"
 	sumBytes    = 4
 	freshSuffix = ".new"
-	batchBytes  = 4 << 20     // size of one transaction while a file is created
-	roomBytes   = 64 << 10    // free space in a new file, so that small changes work on a full disk
-	lockWait    = time.Second // longest wait for another process that has the file open
+	batchBytes  = 4 << 20     // transaction size when rewriting a file
+	roomBytes   = 64 << 10    // free space reserved in a new file, so that small changes work on a full disk
+	lockWait    = time.Second // how long to wait for another process to release the file
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// sumOf returns the checksum of a record. It includes the bucket and the key, so a record in the
-// wrong place is noticed.
+// sumOf returns a record's checksum. It covers the bucket and key, to detect misplaced records.
 func sumOf(bucket string, key, payload []byte) uint32 {
 	sum := crc32.Checksum(append([]byte(bucket), 0, byte(len(key)>>8), byte(len(key))), castagnoli)
 	return crc32.Update(crc32.Update(sum, castagnoli, key), castagnoli, payload)
 }
 
-// totals identifies the records of a file by their number and the sum of their checksums.
+// totals summarizes a file's records as their count and the sum of their checksums.
 type totals struct{ count, sum uint64 }
 
 func (t *totals) add(value []byte) {
@@ -68,21 +67,21 @@ func payloadOf(bucket string, key, value []byte) (payload []byte, ok bool) {
 	return payload, binary.BigEndian.Uint32(value[at:]) == sumOf(bucket, key, payload)
 }
 
-// records calls visit for each record of a file and checks all checksums. The file must have
-// exactly the given buckets. A file of an older version has no checksums; p.sealed is false then.
+// records calls visit for each record and verifies all checksums. The file must have exactly the
+// given buckets. Files from older releases have no checksums, and leave p.checksummed false.
 func (p *pages) records(
 	buckets []string, visit func(bucket string, key, payload []byte) error,
 ) error {
 	var all totals
 	var want []byte
-	p.sealed = false
+	p.checksummed = false
 	err := p.each("", func(bucket string, key, value []byte) error {
 		if bucket == sumBucket {
-			p.sealed = true
+			p.checksummed = true
 		} else if !slices.Contains(buckets, bucket) {
-			return p.damaged("there is a bucket %.40q", bucket)
+			return p.damaged("unexpected bucket %.40q", bucket)
 		}
-		if !p.sealed {
+		if !p.checksummed {
 			return visit(bucket, key, value)
 		}
 		payload, ok := payloadOf(bucket, key, value)
@@ -96,30 +95,30 @@ func (p *pages) records(
 		all.add(value)
 		return visit(bucket, key, payload)
 	})
-	if err == nil && p.sealed && string(want) != string(all.bytes()) {
-		err = p.damaged("records are missing: %d are there", all.count)
+	if err == nil && p.checksummed && string(want) != string(all.bytes()) {
+		err = p.damaged("records are missing: found only %d", all.count)
 	}
 	return err
 }
 
-// sealed is a bbolt file with checksums. Each record has one, and another one covers the set of all
-// records. A failed write leaves the result of the previous transaction.
-type sealed struct {
+// checksummedDB is a bbolt file with a checksum on each record and another over the set of records.
+// A failed write leaves the previous transaction intact.
+type checksummedDB struct {
 	db   *bbolt.DB
-	file *os.File // file of db; it holds the lock
+	file *os.File // db's file, which holds the lock
 	path string
 
-	// stuck is set if a transaction ended in a panic. bbolt then keeps its locks, and the next call
-	// would wait for ever.
+	// stuck is set if a transaction panicked. bbolt then still holds its locks, so the next call
+	// would block forever.
 	stuck atomic.Bool
 }
 
-// refresh writes a file again, with the changes of finish. p has the current content, after a call
-// of records, or is nil for an empty file.
+// refresh rewrites a file and applies finish to it. p is the current content, on which records must
+// have been called, or nil for an empty file.
 //
-// After a failed sync the content may be in the page cache only, so it must be written again before
-// it is used. This also adds checksums to files of older versions. If the disk has no room, the
-// file stays as it is. The lack of room is an error only if the file has no checksums.
+// After a failed fsync the content may exist only in the page cache, so it must be rewritten before
+// use. Rewriting also adds checksums to files from older releases. If the disk is full, the file is
+// left as it is, which is an error only if it has no checksums.
 func refresh(path string, p *pages, buckets []string, noSync bool, finish edit) error {
 	fresh := path + freshSuffix
 	if err := os.Remove(fresh); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -133,7 +132,7 @@ func refresh(path string, p *pages, buckets []string, noSync bool, finish edit) 
 		return syncDir(filepath.Dir(path))
 	}
 	os.Remove(fresh)
-	if vfs.IsNoSpace(err) && p != nil && p.path == path && p.sealed {
+	if vfs.IsNoSpace(err) && p != nil && p.path == path && p.checksummed {
 		return unlock(p.file) // attach needs the exclusive lock on this same file
 	}
 	return fmt.Errorf("rewrite %s: %w", path, err)
@@ -166,7 +165,7 @@ func write(fresh string, p *pages, buckets []string, noSync bool, finish edit) (
 }
 
 // copy writes all records of another file, a few megabytes at a time.
-func (s *sealed) copy(p *pages, buckets []string) error {
+func (s *checksummedDB) copy(p *pages, buckets []string) error {
 	var batch []metastore.Record
 	size := 0
 	flush := func() error {
@@ -187,15 +186,15 @@ func (s *sealed) copy(p *pages, buckets []string) error {
 	return flush()
 }
 
-// settle writes a transaction without a change. Then both meta pages lead to the same data, and the
-// last change does not depend on one of them.
-func (s *sealed) settle() error { return s.update(func(*changes) error { return nil }) }
+// settle commits an empty transaction so that both meta pages point to the same data, and the last
+// change survives the loss of either.
+func (s *checksummedDB) settle() error { return s.update(func(*changes) error { return nil }) }
 
 // attach opens a file that refresh has written.
-func attach(path string, noSync bool) (s *sealed, err error) {
+func attach(path string, noSync bool) (s *checksummedDB, err error) {
 	defer guard(path, &err)()
 	defer vfs.BeginIO().End()
-	s = &sealed{path: path}
+	s = &checksummedDB{path: path}
 	o := &bbolt.Options{Timeout: lockWait, FreelistType: bbolt.FreelistMapType, NoSync: noSync}
 	o.OpenFile = func(name string, flags int, mode os.FileMode) (*os.File, error) {
 		f, err := os.OpenFile(name, flags, mode)
@@ -214,9 +213,8 @@ func attach(path string, noSync bool) (s *sealed, err error) {
 	return s, nil
 }
 
-// guard turns two kinds of panic into an error: bbolt panics on impossible pages, and the runtime
-// on a mapped page that the disk cannot read. Call guard at the beginning of a function, and its
-// result at the end.
+// guard converts two kinds of panic into an error: bbolt's on an invalid page, and the runtime's on
+// a mapped page that the disk cannot read. Use it as defer guard(path, &err)().
 func guard(path string, err *error) func() {
 	before := debug.SetPanicOnFault(true)
 	return func() {
@@ -227,19 +225,19 @@ func guard(path string, err *error) func() {
 	}
 }
 
-var errStuck = errors.New("an earlier write found damage")
+var errStuck = errors.New("an earlier write found corruption")
 
 // edit makes the changes of one transaction.
 type edit func(*changes) error
 
 // update makes changes in one transaction and syncs them.
-func (s *sealed) update(change edit) (err error) {
+func (s *checksummedDB) update(change edit) (err error) {
 	if s.stuck.Load() {
 		return errStuck
 	}
 	defer guard(s.path, &err)()
 	defer vfs.BeginIO().End()
-	returned := false // other goroutines may write at the same time, so only a panic sets stuck
+	returned := false // other goroutines may be writing, so set stuck only on a panic
 	defer func() {
 		if !returned {
 			s.stuck.Store(true)
@@ -253,20 +251,20 @@ func (s *sealed) update(change edit) (err error) {
 		if err := change(c); err != nil {
 			return err
 		}
-		return c.seal()
+		return c.writeTotals()
 	})
 	returned = true
 	return err
 }
 
 // view reads in one transaction.
-func (s *sealed) view(read func(*bbolt.Tx) error) (err error) {
+func (s *checksummedDB) view(read func(*bbolt.Tx) error) (err error) {
 	defer guard(s.path, &err)()
 	return s.db.View(read)
 }
 
 // get returns a copy of the payload of a record, or nil if there is none.
-func (s *sealed) get(bucket string, key []byte) (payload []byte, err error) {
+func (s *checksummedDB) get(bucket string, key []byte) (payload []byte, err error) {
 	err = s.view(func(tx *bbolt.Tx) error {
 		value := tx.Bucket([]byte(bucket)).Get(key)
 		if value == nil {
@@ -312,7 +310,7 @@ func (c *changes) makeBuckets(names []string) error {
 	return nil
 }
 
-func (c *changes) seal() error {
+func (c *changes) writeTotals() error {
 	payload := c.all.bytes()
 	value := binary.BigEndian.AppendUint32(payload, sumOf(sumBucket, []byte(sumKey), payload))
 	return c.tx.Bucket([]byte(sumBucket)).Put([]byte(sumKey), value)
@@ -341,9 +339,8 @@ func (c *changes) putAll(records []metastore.Record) error {
 	return nil
 }
 
-// close closes the file. If the file is stuck, its mapping stays until the process ends, but its
-// lock is released.
-func (s *sealed) close() error {
+// close closes the file. A stuck file is unlocked, but stays mapped until the process exits.
+func (s *checksummedDB) close() error {
 	if s.stuck.Load() {
 		return errors.Join(unlock(s.file), s.file.Close())
 	}

@@ -10,71 +10,70 @@ import (
 	hraft "github.com/hashicorp/raft"
 )
 
-// life is one run of Raft on the files of a node. It ends if the disk refuses a write. The next
-// life begins with the data on disk, as after a restart of the process. Files that failed are not
-// used again.
-type life struct {
+// instance is one run of Raft on a node's files. It stops on a disk error. The next instance
+// reopens the files and starts from what is on disk, as after a process restart.
+type instance struct {
 	*health
 	config Config
-	counts *counts // counters of the store
+	counts *counts // shared with the store
 	files  files
 	fsm    *fsm
 	raft   *hraft.Raft
-	trans  *watched
+	trans  *trackingTransport
 
 	store    *Store
-	contacts *contacts // of the store
+	contacts *contacts // shared with the store
 	id       hraft.ServerID
-	incoming chan *stream          // streams for the library
+	incoming chan *stream          // streams for hashicorp/raft
 	joined   chan struct{}         // closed when raft is set
 	obstacle atomic.Pointer[error] // from the joiner's last round
 
-	ctx      context.Context // ends when the node begins to leave Raft, for any reason
-	leave    context.CancelFunc
-	closing  <-chan struct{} // of ctx
-	gone     chan struct{}   // closed when Raft has been told to shut down
-	over     sync.Once
-	overErr  error
-	watchers sync.WaitGroup
+	ctx          context.Context // cancelled when the instance starts to shut down, for any reason
+	cancel       context.CancelFunc
+	closing      <-chan struct{} // ctx.Done()
+	gone         chan struct{}   // closed when Raft has been told to shut down
+	shutdownOnce sync.Once
+	shutdownErr  error
+	watchers     sync.WaitGroup
 
-	moved   signal     // the replica, the leader or a contact has changed
-	reignMu sync.Mutex // guards reign
-	reign   *reign
+	moved     signal     // signalled when the replica, the leader or a contact changes
+	sessionMu sync.Mutex // guards session
+	session   *leaderSession
 	progress
 }
 
-// begin reads all files, opens them and joins the cluster.
-func (s *Store) begin() (*life, error) {
+// startInstance verifies and opens the files, and starts Raft on them.
+func (s *Store) startInstance() (*instance, error) {
 	snaps, err := openSnapshots(s.dir, s.config.noSync, s.config.Logger, s.counts)
 	if err != nil {
 		return nil, err
 	}
-	found, err := look(s.dir, snaps)
+	found, err := scanDir(s.dir, snaps)
 	if err != nil {
 		return nil, err
 	}
 	defer found.close()
-	for _, bad := range found.badOnes {
+	for _, bad := range found.badSnapshots {
 		s.config.Logger.Warn("metastore: a snapshot is damaged; the next one replaces it", "error", bad.err)
 	}
 	id, err := found.identity(s.config)
 	if err != nil {
 		return nil, err
 	}
-	if s.now() == nil && !s.config.lone() {
+	if s.current() == nil && !s.config.singleNode() {
 		if err := s.checkFenced(found); err != nil {
 			return nil, err
 		}
 	}
-	if s.now() != nil && s.config.lone() { // a member of a cluster catches up instead
+	if s.current() != nil && s.config.singleNode() { // a cluster member catches up instead
 		if state, err := found.state(); err == nil && state.Sequence() < s.Version() {
 			return nil, fmt.Errorf("%s was replaced by an older copy: put it back, or restart", s.dir)
 		}
 	}
-	if err := found.setAside(s.config.Logger); err != nil {
+	if err := found.quarantine(s.config.Logger); err != nil {
 		return nil, err
 	}
-	l := s.newLife(id)
+	l := s.newInstance(id)
 	if l.files, err = openFiles(found, s.config, snaps); err != nil {
 		return nil, err
 	}
@@ -83,31 +82,30 @@ func (s *Store) begin() (*life, error) {
 		health: l.health, dir: s.dir, config: s.config, replica: s.Replica, disk: l.files.disk,
 		closing: l.closing, counts: s.counts, snapshots: snaps, moved: &l.moved, authors: &s.authors,
 	}
-	l.fsm.show(found.replica.state)
+	l.fsm.publish(found.replica.state)
 	l.fsm.at.Store(&found.replica.at)
 	l.fsm.bytes.Store(l.files.disk.size())
-	if err := l.join(found.restore()); err != nil {
-		l.leave()
+	if err := l.startRaft(found.restore()); err != nil {
+		l.cancel()
 		return nil, errors.Join(err, l.files.close(false))
 	}
 	s.counts.stalled.Store(false)
 	return l, nil
 }
 
-func (s *Store) newLife(id hraft.ServerID) *life {
-	l := &life{
+func (s *Store) newInstance(id hraft.ServerID) *instance {
+	l := &instance{
 		health: newHealth(), config: s.config, counts: s.counts, store: s, contacts: &s.contacts, id: id,
 		incoming: make(chan *stream), joined: make(chan struct{}), gone: make(chan struct{}),
 	}
-	l.ctx, l.leave = context.WithCancel(context.Background())
+	l.ctx, l.cancel = context.WithCancel(context.Background())
 	l.closing = l.ctx.Done()
 	l.obstacle.Store(new(error))
 	return l
 }
 
-// logFailed ends the life. It ignores failures after the end, because callers of Status may still
-// read then.
-func (l *life) logFailed(err error) {
+// logFailed fails the instance. It ignores errors after shutdown, when Status may still be reading.
+func (l *instance) logFailed(err error) {
 	select {
 	case <-l.closing:
 	default:
@@ -116,32 +114,32 @@ func (l *life) logFailed(err error) {
 	}
 }
 
-// join starts Raft.
-func (l *life) join(restore bool) (err error) {
+// startRaft starts Raft.
+func (l *instance) startRaft(restore bool) (err error) {
 	l.trans = l.newTransport()
 	rc := l.config.raftConfig(l.id)
 	rc.NoSnapshotRestoreOnStart = !restore
 	if l.raft, err = l.newRaft(rc); err != nil {
-		l.leave()
+		l.cancel()
 		return errors.Join(err, l.trans.Close())
 	}
 	close(l.joined)
-	l.watchReigns()
+	l.watchLeader()
 	l.watchers.Go(l.followLeadership)
-	l.watchers.Go(l.tellNews)
-	if l.voters() == 1 && l.seats().votes(l.id) {
-		l.watchers.Go(l.trans.stand)
+	l.watchers.Go(l.logStateChanges)
+	if l.voters() == 1 && l.configuration().votes(l.id) {
+		l.watchers.Go(l.trans.campaign)
 	}
-	if !l.config.lone() {
-		l.watchers.Go(l.keepSeat)
+	if !l.config.singleNode() {
+		l.watchers.Go(l.runJoiner)
 		l.watchers.Go(l.watchDisk)
 	}
 	return nil
 }
 
-// newRaft calls the library in a goroutine of its own, because a failure of the log ends the
-// goroutine.
-func (l *life) newRaft(c *hraft.Config) (r *hraft.Raft, err error) {
+// newRaft calls NewRaft on its own goroutine, because a log failure exits the calling goroutine
+// (see workarounds.go).
+func (l *instance) newRaft(c *hraft.Config) (r *hraft.Raft, err error) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
@@ -160,18 +158,18 @@ func (l *life) newRaft(c *hraft.Config) (r *hraft.Raft, err error) {
 	return r, err
 }
 
-// end leaves Raft and closes the files.
-func (l *life) end() error {
-	l.over.Do(func() {
-		l.leave()
+// shutdown stops Raft and closes the files.
+func (l *instance) shutdown() error {
+	l.shutdownOnce.Do(func() {
+		l.cancel()
 		shutdown := l.raft.Shutdown()
-		close(l.gone) // first, because the shutdown waits for a stalled write
+		close(l.gone) // first, because Shutdown waits for a stalled write
 		err := shutdown.Error()
 		l.watchers.Wait()
 		l.fsm.mu.Lock()
 		defer l.fsm.mu.Unlock()
 		l.files.disk = l.fsm.disk
-		l.overErr = errors.Join(err, l.files.close(l.why() == nil))
+		l.shutdownErr = errors.Join(err, l.files.close(l.why() == nil))
 	})
-	return l.overErr
+	return l.shutdownErr
 }

@@ -67,8 +67,8 @@ func TestFailedSnapshots(t *testing.T) {
 	_, _, err = s.Open(listed[0].ID)
 	require.ErrorContains(t, err, stateFile)
 	// What an older version left behind is removed.
-	require.NoError(t, os.MkdirAll(filepath.Join(s.dir, "1-2-3"+draftSuffix), 0o755))
+	require.NoError(t, os.MkdirAll(filepath.Join(s.dir, "1-2-3"+tmpSuffix), 0o755))
 	_, err = openSnapshots(dir, true, slog.New(slog.DiscardHandler), &counts{})
 	require.NoError(t, err)
-	require.NoDirExists(t, filepath.Join(s.dir, "1-2-3"+draftSuffix))
+	require.NoDirExists(t, filepath.Join(s.dir, "1-2-3"+tmpSuffix))
 }

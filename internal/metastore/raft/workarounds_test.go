@@ -1,0 +1,62 @@
+package raft
+
+import (
+	"os/exec"
+	"path/filepath"
+	"reflect"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+// If this test fails after an upgrade, review workarounds.go before changing raftVersion.
+func TestWorkaroundsMatchRaftVersion(t *testing.T) {
+	// Test binaries carry no dependency versions, so ask the go command. It honours replace lines.
+	const format = "{{.Dir}}\n{{.Version}}{{with .Replace}} => {{.}}{{end}}"
+	out, err := exec.Command("go", "list", "-m", "-f", format, "github.com/hashicorp/raft").Output()
+	require.NoError(t, err)
+	dir, version, _ := strings.Cut(strings.TrimSpace(string(out)), "\n")
+	require.Equal(t, raftVersion, version, "review workarounds.go before upgrading hashicorp/raft")
+
+	source := string(copyFile(t, filepath.Join(dir, "raft.go")))
+	for _, method := range []string{raftProcessLogs, raftSetCurrentTerm} {
+		_, body, found := strings.Cut(source, "\nfunc (r *Raft) "+method+"(")
+		require.True(t, found, "Raft.%s no longer exists", method)
+		body, _, _ = strings.Cut(body, "\n}\n")
+		require.Contains(t, body, "panic(", "Raft.%s no longer panics", method)
+	}
+
+	r := open(t, t.TempDir(), Config{}).current().raft
+	future := reflect.ValueOf(r.Barrier(enqueueTimeout)).Elem()
+	field := future.FieldByName(raftShutdownField)
+	require.True(t, field.CanSet(), "%s has no field %s", future.Type(), raftShutdownField)
+	require.Equal(t, reflect.TypeFor[chan struct{}](), field.Type())
+}
+
+// At shutdown hashicorp/raft drops committed entries that are still waiting for the replica. Their
+// callers must return, and no goroutine may leak, which synctest would report.
+func TestShutdownCompletesQueuedFutures(t *testing.T) {
+	withMachines(t, func(t *testing.T, c *cluster) {
+		var delay atomic.Int64
+		c.tune = func(_ int, cfg *Config) {
+			cfg.failWrite = func() error { time.Sleep(time.Duration(delay.Load())); return nil }
+		}
+		c.start(0, 1, 2)
+		c.agree()
+		leader := c.leader()
+		l := c.store(leader).current()
+		delay.Store(int64(time.Second))
+		var callers sync.WaitGroup
+		callers.Go(func() { _ = c.try(leader, "a") })
+		for range 30 {
+			time.Sleep(10 * time.Millisecond)
+			callers.Go(func() { _ = l.await(l.raft.Barrier(enqueueTimeout)) })
+		}
+		c.crash(leader)
+		callers.Wait()
+	})
+}
