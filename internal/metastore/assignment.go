@@ -5,29 +5,29 @@ import (
 	"slices"
 )
 
-// Assignment names the home of one partition.
+// Assignment records which member owns a partition.
 type Assignment struct {
-	Owner  string `json:"owner"`  // ID of the member
-	Volume string `json:"volume"` // of the owner
-	// Target is the member that the partition moves to. It is empty while there is no move.
+	Owner  string `json:"owner"`  // member ID
+	Volume string `json:"volume"` // the owner's volume
+	// Target is the member that the partition is moving to, or empty.
 	Target       string `json:"target,omitempty"`
 	TargetVolume string `json:"target_volume,omitempty"`
-	// Epoch begins at 1. It grows with each new owner or volume, and when a move is called off.
+	// Epoch starts at 1 and increases with each new owner or volume, and when a move is cancelled.
 	Epoch uint64 `json:"epoch"`
-	// Since is the epoch in which this volume got the partition, or 0 for its first volume.
+	// Since is the epoch in which this volume took the partition over, or 0 if it is the first.
 	Since uint64 `json:"since,omitempty"`
-	// Copied is set if the volume got the partition by a move: it is the copy of epoch Since - 1.
+	// Copied is set if the volume received the partition in a move, as the copy of epoch Since - 1.
 	Copied bool `json:"copied,omitempty"`
-	// Lineage is the last epoch that began without the end of the log, or 0. An offset of an
-	// earlier lineage may now belong to another record.
+	// Lineage is the last epoch that may have started without the log's tail, or 0. An offset from
+	// an earlier lineage may now refer to a different record.
 	Lineage uint64 `json:"lineage,omitempty"`
 }
 
-// ErrNoReceiver means that new partitions have no home: each member is dead or draining.
+// ErrNoReceiver means that partitions cannot be assigned because every member is dead or draining.
 var ErrNoReceiver = errors.New("no live member can take partitions")
 
-// Assignments returns the assignment of each partition of a topic. It returns nil if the topic does
-// not exist, or if the state has no members. The caller must not write to the result.
+// Assignments returns a topic's assignments by partition, or nil if the topic does not exist or the
+// state has no members. The caller must not modify the result.
 func (s *State) Assignments(topic string) []Assignment {
 	if e := s.entry(topic); e != nil {
 		return e.Assignments
@@ -35,14 +35,14 @@ func (s *State) Assignments(topic string) []Assignment {
 	return nil
 }
 
-// Load counts the partitions of one member.
+// Load counts one member's partitions.
 type Load struct {
-	Owned    int // the outbound ones included
+	Owned    int // includes Outbound
 	Outbound int
 	Inbound  int
 }
 
-// Load counts the assignments that name a member. Its cost grows with the number of partitions.
+// Load counts the assignments that refer to a member. It is linear in the number of partitions.
 func (s *State) Load(member string) (l Load) {
 	for _, e := range s.entries {
 		for _, a := range e.Assignments {
@@ -60,8 +60,8 @@ func (s *State) Load(member string) (l Load) {
 	return l
 }
 
-// receivers returns the members that may get partitions, in the order of their IDs. The turn begins
-// at the member with the fewest partitions, so that small topics do not all meet at one node.
+// receivers returns the members eligible for partitions in ID order, rotated to start at the least
+// loaded so that small topics do not pile up on one node.
 func (s *State) receivers() []Member {
 	var all []Member
 	first, fewest := 0, 0
@@ -77,28 +77,29 @@ func (s *State) receivers() []Member {
 	return slices.Concat(all[first:], all[:first])
 }
 
-// assign gives an owner to each partition of e that has none. No state may have e yet.
+// assign gives an owner to each unassigned partition of e, which must not be shared with another
+// state.
 func (s *State) assign(e *entry, avoidTargets bool) error {
 	missing := int(e.Partitions) - len(e.Assignments)
 	if len(s.members) == 0 || missing == 0 {
 		return nil
 	}
-	turn := s.receivers()
-	if len(turn) == 0 {
+	candidates := s.receivers()
+	if len(candidates) == 0 {
 		return ErrNoReceiver
 	}
 	e.Assignments = slices.Clip(e.Assignments)
 	for i := range missing {
-		m := s.awayFromParent(e, turn, turn[i%len(turn)])
+		m := s.awayFromParent(e, candidates, candidates[i%len(candidates)])
 		if avoidTargets {
-			m = s.awayFromTarget(e, turn, m)
+			m = s.awayFromTarget(e, candidates, m)
 		}
 		e.Assignments = append(e.Assignments, Assignment{Owner: m.ID, Volume: m.Volume, Epoch: 1})
 	}
 	return nil
 }
 
-// assignAll assigns the topics that a lone node had before it became the first member.
+// assignAll assigns the topics that a single node had before it became the first member.
 func (s *State) assignAll() error {
 	entries := slices.Clone(s.entries)
 	for i, e := range entries {
@@ -115,8 +116,9 @@ func (s *State) assignAll() error {
 	return nil
 }
 
-// reassign lets change edit a copy of each assignment. An edit counts only if it raises the epoch.
-// An edit of the volume names an heir, and nothing is known about the records that the heir has.
+// reassign calls change on a copy of each assignment. An edit takes effect only if it raises the
+// epoch. Changing the volume records a takeover at offset 0, because nothing is known about the new
+// volume's records.
 func (s *State) reassign(change func(*entry, *Assignment)) {
 	s.entries = slices.Clone(s.entries)
 	for i, e := range s.entries {
@@ -135,9 +137,9 @@ func (s *State) reassign(change func(*entry, *Assignment)) {
 	}
 }
 
-// inherit makes the new volume of a member the heir of its old one. A move from or to the old
-// volume is called off.
-func (a *Assignment) inherit(m Member) {
+// replaceVolume transfers an assignment from a member's old volume to its new one, and cancels any
+// move from or to the old volume.
+func (a *Assignment) replaceVolume(m Member) {
 	if a.Owner == m.ID {
 		a.Volume = m.Volume
 	}
@@ -146,7 +148,7 @@ func (a *Assignment) inherit(m Member) {
 	}
 }
 
-// renewed returns the assignments for the next incarnation of a topic: the same owners, no moves.
+// renewed returns the assignments for a topic's next incarnation: same owners, no moves.
 func renewed(before []Assignment) (after []Assignment) {
 	for _, a := range before {
 		after = append(after, Assignment{Owner: a.Owner, Volume: a.Volume, Epoch: a.Epoch + 1})
@@ -154,7 +156,7 @@ func renewed(before []Assignment) (after []Assignment) {
 	return after
 }
 
-// Names reports whether an assignment names the member as owner or target.
+// Names reports whether any assignment has the member as its owner or target.
 func (s *State) Names(member string) bool {
 	for _, e := range s.entries {
 		for i := range e.Assignments {

@@ -7,50 +7,50 @@ import (
 	"strings"
 )
 
-// Operations of a change.
+// Change operations.
 const (
-	opCreate  = "create" // with the first version of the schema, if there is one
+	opCreate  = "create" // may include the first schema version
 	opUpdate  = "update"
-	opDelete  = "delete"  // has only name and ID of the topic
+	opDelete  = "delete"  // only the topic's name and ID are set
 	opReplace = "replace" // gives the name to another incarnation with the same settings
 	opSchema  = "append-schema"
 
 	opCreateUser  = "create-user"
-	opSetPassword = "set-password" // has only name, hash and time of the user
-	opSetGrants   = "set-grants"   // has only name, grants and time of the user
-	opDeleteUser  = "delete-user"  // has only the name of the user
+	opSetPassword = "set-password" // only the user's name, hash and time are set
+	opSetGrants   = "set-grants"   // only the user's name, grants and time are set
+	opDeleteUser  = "delete-user"  // only the user's name is set
 )
 
-// changeBytesMax limits the encoded size of a change. A schema of SchemaBytesMax fits.
-const changeBytesMax = 1 << 20
+// maxChangeBytes limits the encoded size of a change. It fits the largest schema.
+const maxChangeBytes = 1 << 20
 
-// Change is one step from a [State] to the next. It holds all data that the state does not
-// determine, such as times and random IDs. So applying it gives the same result everywhere. A
-// Change is immutable.
+// Change is an immutable transition from one [State] to the next. It carries everything that the
+// state does not determine, such as timestamps and random IDs, so that it applies identically on
+// every node.
 type Change struct {
 	Op     string          `json:"op"`
 	Topic  *Topic          `json:"topic,omitempty"`
 	Schema json.RawMessage `json:"schema,omitempty"`
-	Base   int             `json:"base,omitempty"` // newest version of the schema before an append
+	Base   int             `json:"base,omitempty"` // latest schema version before an append
 	User   *userRecord     `json:"user,omitempty"`
 	Move   *moveStep       `json:"move,omitempty"`
 	Member *Member         `json:"member,omitempty"`
 	Remote *Remote         `json:"remote,omitempty"`
 	Tie    *Tie            `json:"tie,omitempty"`
-	UpTo   uint64          `json:"up_to,omitempty"` // a sequence
-	// AvoidTargets keeps the new partitions of a child off the targets of its parent's moves. It is
-	// part of the change so that entries from older releases replay as before.
+	UpTo   uint64          `json:"up_to,omitempty"` // a state sequence number
+	// AvoidTargets keeps a child's new partitions off the targets of its parent's moves. It is part
+	// of the change so that entries from older releases replay as before.
 	AvoidTargets bool `json:"avoid_targets,omitempty"`
 }
 
-// UnknownChangeError reports a change from a newer program. Skipping it would make this state
-// differ from the states of other nodes.
+// UnknownChangeError reports a change from a newer release. Skipping it would make this replica
+// diverge.
 type UnknownChangeError struct {
 	Why string
 }
 
 func (e *UnknownChangeError) Error() string {
-	return "a change that this program does not know: " + e.Why
+	return "this binary does not understand the change: " + e.Why
 }
 
 // IsNone reports whether the change is empty.
@@ -73,16 +73,16 @@ func (c Change) Name() string {
 	return ""
 }
 
-// Encode returns the bytes of a change.
+// Encode returns the change's JSON encoding.
 func (c Change) Encode() ([]byte, error) {
 	b, err := encodeJSON(c)
-	if err == nil && len(b) > changeBytesMax {
-		err = fmt.Errorf("%w: a change of %d bytes, at most %d are allowed", ErrInvalid, len(b), changeBytesMax)
+	if err == nil && len(b) > maxChangeBytes {
+		err = fmt.Errorf("%w: change is %d bytes, the limit is %d", ErrInvalid, len(b), maxChangeBytes)
 	}
 	return b, err
 }
 
-// DecodeChange decodes a change. The error is an *UnknownChangeError if a newer program made it.
+// DecodeChange decodes a change. It returns an *UnknownChangeError for one from a newer release.
 func DecodeChange(b []byte) (Change, error) {
 	var c Change
 	if strict := decodeStrict(b, &c); strict != nil {
@@ -96,7 +96,7 @@ func DecodeChange(b []byte) (Change, error) {
 		return Change{}, &UnknownChangeError{fmt.Sprintf("operation %.40q", c.Op)}
 	}
 	if !c.complete() {
-		return Change{}, fmt.Errorf("%s lacks its topic or user", c.Op)
+		return Change{}, fmt.Errorf("%s is missing its topic or user", c.Op)
 	}
 	return c, nil
 }
@@ -121,13 +121,12 @@ func (c Change) aboutUser() bool {
 
 func (c Change) complete() bool {
 	if c.wide().apply != nil {
-		return true // it checks its own fields
+		return true // it validates its own fields
 	}
 	return (c.Topic != nil) == c.aboutTopic() && (c.User != nil) == c.aboutUser()
 }
 
-// encodeJSON encodes v without escaping characters for HTML, because documents must stay as they
-// are.
+// encodeJSON encodes v without HTML escaping, so that schema documents are preserved exactly.
 func encodeJSON(v any) ([]byte, error) {
 	var b bytes.Buffer
 	e := json.NewEncoder(&b)
@@ -140,21 +139,21 @@ func encodeJSON(v any) ([]byte, error) {
 
 // contents is the view of a state that a change needs.
 type contents interface {
-	entry(name string) *entry // nil if no topic has this name
-	// finds a topic whose name differs at most in case
+	entry(name string) *entry // nil if not found
+	// clash finds a topic with the same name, ignoring case.
 	clash(name string) (existing string, found bool)
-	user(name string) *userRecord // nil if no user has this name
-	schemaTotal() int64           // size of all schemas in bytes
+	user(name string) *userRecord // nil if not found
+	schemaTotal() int64           // total schema size in bytes
 }
 
-// check returns the reason why the change cannot be applied to a state, or nil. It gives the same
-// result before a change is proposed and where it is applied.
+// check returns an error if the change cannot be applied. It runs both before the change is
+// proposed and when it is applied, with the same result.
 func (c *Change) check(in contents) error {
 	switch {
 	case !c.known():
 		return &UnknownChangeError{fmt.Sprintf("operation %.40q", c.Op)}
 	case !c.complete():
-		return fmt.Errorf("%w: %s lacks its topic or user", ErrInvalid, c.Op)
+		return fmt.Errorf("%w: %s is missing its topic or user", ErrInvalid, c.Op)
 	case c.Op == opCreate:
 		return c.checkCreate(in)
 	case c.aboutTopic():
@@ -181,7 +180,7 @@ func (c *Change) checkCreate(in contents) error {
 	return c.checkRoom(in, nil)
 }
 
-// checkRoom returns the reason why the new schema cannot follow the existing versions, or nil.
+// checkRoom returns an error if the new schema is invalid or exceeds a budget.
 func (c *Change) checkRoom(in contents, before []Schema) error {
 	if err := checkDocument(c.Schema); err != nil {
 		return err
@@ -198,7 +197,7 @@ func (c *Change) checkRoom(in contents, before []Schema) error {
 	return nil
 }
 
-// checkTopic checks a change of an existing topic.
+// checkTopic validates a change to an existing topic.
 func (c *Change) checkTopic(in contents) error {
 	now := in.entry(c.Topic.Name)
 	if now == nil {
@@ -220,7 +219,7 @@ func (c *Change) checkTopic(in contents) error {
 		return nil
 	}
 	if c.Base != len(now.Schemas) {
-		return fmt.Errorf("%w: version %d is the newest, not %d", ErrSchemaConflict, len(now.Schemas), c.Base)
+		return fmt.Errorf("%w: the latest version is %d, not %d", ErrSchemaConflict, len(now.Schemas), c.Base)
 	}
 	return c.checkRoom(in, now.Schemas)
 }
@@ -241,7 +240,7 @@ func (c *Change) checkUser(in contents) error {
 		return checkHash(c.User.PasswordHash)
 	case opSetGrants:
 		if now.Root {
-			return fmt.Errorf("%w grant: those of the root user are fixed", ErrInvalid)
+			return fmt.Errorf("%w grant: the root user's grants cannot change", ErrInvalid)
 		}
 		return ValidateGrants(c.User.Grants)
 	}
@@ -293,5 +292,5 @@ func (c *Change) userAfter(before *userRecord) *userRecord {
 	return after
 }
 
-// foldName returns the same text for names that differ only in case.
+// foldName returns a case-insensitive key for name.
 func foldName(name string) string { return strings.ToLower(name) }

@@ -1,44 +1,45 @@
-// Package metastore stores the topics and users of a node. A topic has settings, schemas and an
-// incarnation; a user has a password hash and grants.
+// Package metastore stores a node's or cluster's metadata: topics with their settings, schemas and
+// fan-out links, users, members and partition assignments, and remotes.
 //
-// [Store] is the interface. It has three implementations:
+// [Store] has four implementations:
 //
-//   - [Local] is for one node, with two files in a directory.
-//   - Package internal/metastore/raft has the replicated one.
-//   - [Memory] stands for the replicated one in simulations.
+//   - [Local] serves a single node from two files in a directory.
+//   - Package internal/metastore/raft replicates with hashicorp/raft.
+//   - [Memory] simulates one node's view of a replicated store, including leader loss.
+//   - Package sim/internal/quorum simulates a whole cluster's store, including membership.
 //
-// All of them share [State], [Change] (one step from a state to the next), and [Replica], which
-// serves reads and plans changes.
+// All of them share the immutable [State], the [Change] that leads from one state to the next, and
+// [Replica], which serves reads and plans changes.
 //
 // # Invariants
 //
-//	M1  A change that returned nil is durable. Every later open finds it.
-//	M2  Every open finds a prefix of the changes, in their order. A change that returned an
-//	    error, or whose answer was lost, is in the prefix or not. It is never there in part, or
-//	    after a later one.
-//	M3  Readers see only durable state. A change is synced before it becomes visible. An open
-//	    writes all that it found again before it serves any of it.
-//	M4  Two topics never have names that differ only in case.
-//	M5  Name, creation time and visibility timeout of a topic never change. Its partitions
-//	    never become fewer. Its ID changes only by a replacement: no state shows the name
-//	    without an incarnation in between.
-//	M6  After a failed write or sync the store refuses changes until it is opened again. Reads
-//	    go on.
-//	M7  The schema of a topic has the versions 1, 2, … No version changes, or is removed before
-//	    the topic. A replacement keeps them.
-//	M8  A change of a password leaves the grants, and a change of grants leaves the password.
-//	    The owner of a topic is an existing user. Deleting the user removes the owner from its
-//	    topics in the same step.
-//	M9  As soon as a state has members, each partition has an assignment. The change that creates
-//	    a partition also assigns it. A dead mark changes no assignment.
-//	M10 No change is above the level of a member.
-//	M11 A child has one parent and no children, and both name each other. It has the schema
-//	    versions of its parent. The parent's retention is an hour longer than its delay.
+//	M1  A change that returned nil is durable: every later open finds it.
+//	M2  Every open finds a prefix of the changes. A change that returned an error, or whose
+//	    response was lost, may or may not be in it, but never partially or out of order.
+//	M3  Readers see only durable state. A change is synced before it becomes visible, and an
+//	    open rewrites everything it found before serving any of it.
+//	M4  No two topics have names that differ only in case.
+//	M5  A topic's name, creation time and visibility timeout never change, and its partition
+//	    count never decreases. Its ID changes only by replacement, which is atomic: no state
+//	    in between lacks the name.
+//	M6  After a failed write or sync the store rejects changes until it is reopened. Reads
+//	    continue.
+//	M7  A topic's schema versions are numbered 1, 2, … A version never changes, is removed only
+//	    with its topic, and survives a replacement.
+//	M8  Changing a password preserves the grants, and vice versa. A topic's owner is an existing
+//	    user: deleting a user atomically clears the owner of their topics.
+//	M9  Once a state has members, every partition has an assignment. The change that creates a
+//	    partition also assigns it. Marking a member dead changes no assignment.
+//	M10 No change exceeds any member's feature level.
+//	M11 A child has one parent and no children, and parent and child refer to each other. The
+//	    child has its parent's schema versions. The parent's retention exceeds the child's
+//	    delay by at least an hour.
 //	M12 A guarded change is applied only to a state that its guards have accepted.
 //
 // # Files
 //
-// All numbers are little-endian, all checksums CRC-32C. Both files begin with a header of 64 bytes:
+// All integers are little-endian and all checksums are CRC-32C. Both files begin with a 64-byte
+// header:
 //
 //	offset  size
 //	     0     8  magic, "NARADMSS" (snapshot) or "NARADMSJ" (journal)
@@ -55,11 +56,11 @@
 // {"topics":[…],"users":[…]}, both sorted by name. A topic includes its schemas. In version 1 the
 // payload is the array of topics. The checksum covers the whole file.
 //
-// The journal, topics.journal, is a header and then one entry for each change. The checksum of the
-// header covers its first 48 bytes and 16 zeros.
+// The journal, topics.journal, is a header followed by one entry per change. The header checksum
+// covers its first 48 bytes and 16 zeros.
 //
-// A cell confirms that all changes up to a number are durable in the journal. Change s uses cell s
-// mod 2. So an unfinished write leaves the other cell intact. A cell with a wrong checksum confirms
+// A cell confirms that all changes up to a given number are durable in the journal. Change s uses
+// cell s mod 2, so a torn write leaves the other cell intact. A cell with a bad checksum confirms
 // nothing.
 //
 //	offset  size
@@ -82,37 +83,42 @@
 //
 // Version 1 has no schemas and no users.
 //
-// The snapshot already contains the entries up to its own sequence. They are skipped.
+// Journal entries up to the snapshot's sequence are skipped, because the snapshot contains them.
 //
 // # Crash safety
 //
-// A change appends its entry, syncs, confirms it in its cell, syncs, and publishes the new state.
-// The first sync is the commit point. After a crash before it, the entry may be there completely,
-// in part, or not at all.
+// A change appends its entry, syncs, confirms it in its cell, syncs again, and publishes the new
+// state. The first sync is the commit point. A crash before it may leave the entry complete, torn
+// or absent.
 //
-// A compaction runs at every open, and before a change that finds a long journal. It replaces the
-// snapshot, then replaces the journal by an empty one with the sequence of the snapshot. Each
-// replacement is atomic and durable before the next step. After a crash between the two, the
-// snapshot covers all entries of the journal. If a power failure took the last entries, it covers
-// the remaining ones.
+// Compaction runs on every open, and before a change if the journal is long. It replaces the
+// snapshot, then replaces the journal with an empty one starting at the snapshot's sequence. Each
+// replacement is atomic and is durable before the next step. After a crash between the two, the
+// snapshot covers every journal entry, even if a power loss has dropped the last ones.
 //
-// A creation writes the empty journal, then the empty snapshot. So a journal without entries and
-// without a snapshot is an unfinished creation. A snapshot without a journal is damage.
+// Creating a store writes the empty journal, then the empty snapshot. An empty journal without a
+// snapshot is therefore an interrupted creation, whereas a snapshot without a journal is
+// corruption.
 //
-// An open reads entries up to the first one that is incomplete or has a wrong checksum. The journal
-// ends there if no valid entry follows and the bad one was not confirmed: it is a change that was
-// never answered. Otherwise it is damage. A journal that ends before the last confirmed change is
-// damage too. On damage the open fails with a [*CorruptError], because it must not forget changes.
+// Opening reads entries up to the first that is incomplete or fails its checksum. If that entry was
+// never confirmed and no valid entry follows, it is an unacknowledged change and the journal ends
+// there. Anything else is corruption, as is a journal that ends before the last confirmed change.
+// Opening then fails with a [*CorruptError] rather than lose changes.
 //
-// # Files of this package
+// # Source files
 //
-//	store.go, topic.go, schema.go, user.go, name.go   Store, errors, and rules for valid objects
-//	change.go, state.go, records.go                   one change; immutable states; their pieces
-//	member.go, assignment.go, level.go                members, owners, and changes that all know
-//	ended.go                                          deletions that a member may not know yet
-//	replicated.go                                     Replicated, the store of a cluster
-//	replica.go                                        reads, and plans of changes
-//	local.go, open.go, format.go                      Local: changes; open and compaction; bytes
-//	memory.go                                         Memory
-//	inspect.go                                        functions for tools
+//	store.go, replicated.go         Store and its errors; Replicated
+//	name.go, topic.go               validating names and topics
+//	schema.go, user.go              schemas; users and grants
+//	change.go, level.go, guard.go   changes; feature levels; preconditions
+//	state.go, records.go            immutable states; their key-value form
+//	replica.go                      reads, and planning changes
+//	member.go, assignment.go        members; partition owners
+//	move.go                         partition moves and takeovers
+//	ended.go                        deletions that a member may not have applied yet
+//	link.go, fanout.go              fan-out links; the changes that affect them
+//	remote.go, remotechild.go       other clusters; links to their topics
+//	local.go, open.go, format.go    Local: commits; opening and compaction; file formats
+//	memory.go                       Memory
+//	inspect.go, topicdir.go         offline access for tools; recognizing topic directories
 package metastore

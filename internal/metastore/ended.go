@@ -7,17 +7,18 @@ import (
 
 const opEndsKnown = "ends-known"
 
-// End notes that a topic was deleted or purged, until all live members have applied that. Before
-// then a member may still accept messages for the old incarnation. A lone node notes no ends.
+// End is a tombstone for a deleted or purged topic. It is kept until every live member has applied
+// it, because until then a member may accept messages for the old incarnation. A single node keeps
+// none.
 type End struct {
 	Topic    string `json:"topic"`
-	Sequence uint64 `json:"sequence"` // of the first state without the incarnation
+	Sequence uint64 `json:"sequence"` // the first state without the incarnation
 }
 
-// Ends returns the ends in the order of their names. The caller must not write to the result.
+// Ends returns the tombstones sorted by topic. The caller must not modify the result.
 func (s *State) Ends() []End { return s.ends }
 
-// End returns the newest end of a name, unless all live members are known to have applied it.
+// End returns a topic's latest tombstone, unless every live member is known to have applied it.
 func (s *State) End(topic string) (End, bool) {
 	if at, found := s.findEnd(topic); found {
 		return s.ends[at], true
@@ -43,8 +44,8 @@ func (s *State) noteEnd(topic string) {
 	s.ends = slices.Concat(s.ends[:at], []End{{topic, s.sequence}}, rest)
 }
 
-// EndsKnown returns the plan that drops the ends up to a sequence. Each live member must have
-// applied that sequence.
+// EndsKnown returns a plan that drops tombstones up to a sequence, which every live member must
+// have applied.
 func EndsKnown(sequence uint64) Plan {
 	return func(s *State) (Change, error) {
 		if !slices.ContainsFunc(s.ends, func(e End) bool { return e.Sequence <= sequence }) {

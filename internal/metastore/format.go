@@ -8,26 +8,26 @@ import (
 	"hash/crc32"
 )
 
-// Constants of the two formats. They must never change.
+// On-disk format constants. They must never change.
 const (
 	headerSize      = 64
-	cellsAt         = 48 // position of the two cells in the header of a journal
+	cellsAt         = 48 // offset of the two cells in a journal header
 	cellSize        = 8
 	entryHeaderSize = 16
-	// version that is written; version 1, without users and schemas, is read too
+	// the version written; version 1, without users and schemas, is still read
 	formatVersion   = 2
 	snapshotMagic   = "NARADMSS"
 	journalMagic    = "NARADMSJ"
-	entryPayloadMax = changeBytesMax
+	maxEntryPayload = maxChangeBytes
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// identity marks the files that belong to the same store.
+// identity ties together the files of one store.
 type identity [16]byte
 
 type header struct {
-	version  uint16 // of a header that was read
+	version  uint16 // set when parsing
 	store    identity
 	sequence uint64
 	topics   uint32
@@ -60,17 +60,17 @@ func parseHeader(file, magic string, b []byte) (header, error) {
 		return header{}, &CorruptError{file, offset, fmt.Sprintf(format, a...)}
 	}
 	if len(b) < headerSize {
-		return corrupt(0, "%d bytes are too few for a header", len(b))
+		return corrupt(0, "%d bytes is too short for a header", len(b))
 	}
 	if string(b[:8]) != magic {
-		return corrupt(0, "magic %q where %q belongs", b[:8], magic)
+		return corrupt(0, "magic %q, expected %q", b[:8], magic)
 	}
 	version := binary.LittleEndian.Uint16(b[8:])
 	if version < 1 || version > formatVersion {
-		return corrupt(8, "version %d, this program knows 1 to %d", version, formatVersion)
+		return corrupt(8, "version %d, this binary supports 1 to %d", version, formatVersion)
 	}
 	if got, want := headerSum(b), binary.LittleEndian.Uint32(b[12:]); got != want {
-		return corrupt(12, "checksum %08x where %08x belongs", got, want)
+		return corrupt(12, "checksum %08x, expected %08x", got, want)
 	}
 	h := header{
 		version:  version,
@@ -100,7 +100,7 @@ func parseJournalHeader(journal []byte) (h header, confirmed uint64, err error) 
 	return h, confirmed, nil
 }
 
-// cell returns the bytes that confirm all changes up to last. They belong into cell last%2.
+// cell returns the bytes that confirm all changes up to last. They go in cell last%2.
 func (h header) cell(last uint64) (c [cellSize]byte) {
 	binary.LittleEndian.PutUint32(c[:], uint32(last-h.sequence))
 	sum := crc32.Update(crc32.Checksum(h.store[:], castagnoli), castagnoli, binary.LittleEndian.AppendUint64(nil, last))
@@ -108,8 +108,8 @@ func (h header) cell(last uint64) (c [cellSize]byte) {
 	return c
 }
 
-// missing returns an error if a confirmed change comes after last, which is the last one that was
-// found. at is the byte where the journal ends.
+// missing returns an error if a change after last, the last one found, was confirmed. at is the
+// offset where the journal ends.
 func missing(at int64, last, confirmed uint64) error {
 	if last >= confirmed {
 		return nil
@@ -117,7 +117,7 @@ func missing(at int64, last, confirmed uint64) error {
 	return &CorruptError{journalName, at, fmt.Sprintf("no entry here, and changes up to %d were confirmed", confirmed)}
 }
 
-// snapshotPayload is the payload of a snapshot of version 2.
+// snapshotPayload is the payload of a version 2 snapshot.
 type snapshotPayload struct {
 	Topics  []*entry      `json:"topics"`
 	Users   []*userRecord `json:"users"`
@@ -132,8 +132,8 @@ func encodeSnapshot(store identity, s *State) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	if len(payload) > snapshotSizeMax-headerSize {
-		return nil, fmt.Errorf("the snapshot of %d topics takes more than %d bytes", len(s.entries), snapshotSizeMax)
+	if len(payload) > maxSnapshotSize-headerSize {
+		return nil, fmt.Errorf("the snapshot of %d topics takes more than %d bytes", len(s.entries), maxSnapshotSize)
 	}
 	h := header{store: store, sequence: s.sequence, topics: uint32(len(s.entries)), payload: uint32(len(payload))}
 	return appendHeader(nil, snapshotMagic, h, payload), nil
@@ -181,8 +181,8 @@ func parseSnapshot(b []byte) (identity, *State, error) {
 	return h.store, s, nil
 }
 
-// decodeStrict decodes one JSON value. It refuses unknown fields, because the next compaction would
-// lose them.
+// decodeStrict decodes one JSON value. It rejects unknown fields, which the next compaction would
+// lose.
 func decodeStrict(b []byte, v any) error {
 	d := json.NewDecoder(bytes.NewReader(b))
 	d.DisallowUnknownFields()
@@ -212,14 +212,14 @@ func entrySum(store identity, entry []byte) uint32 {
 	return crc32.Update(sum, castagnoli, entry[8:])
 }
 
-// parseEntry returns sequence, payload and size of the entry at the start of b. ok is false if
-// there is no complete entry of this store.
+// parseEntry parses the entry at the start of b. ok is false unless it is complete and belongs to
+// this store.
 func parseEntry(store identity, b []byte) (sequence uint64, payload []byte, size int, ok bool) {
 	if len(b) < entryHeaderSize {
 		return 0, nil, 0, false
 	}
 	length := binary.LittleEndian.Uint32(b)
-	if length == 0 || length > entryPayloadMax || int(length) > len(b)-entryHeaderSize {
+	if length == 0 || length > maxEntryPayload || int(length) > len(b)-entryHeaderSize {
 		return 0, nil, 0, false
 	}
 	size = entryHeaderSize + int(length)
@@ -229,8 +229,7 @@ func parseEntry(store identity, b []byte) (sequence uint64, payload []byte, size
 	return binary.LittleEndian.Uint64(b[8:]), b[entryHeaderSize:size], size, true
 }
 
-// laterEntry looks for a complete entry of this store anywhere in b, with a sequence of at least
-// from.
+// laterEntry searches b for a complete entry of this store whose sequence is at least from.
 func laterEntry(store identity, b []byte, from uint64) (int, bool) {
 	for i := 0; i+entryHeaderSize < len(b); i++ {
 		sequence := binary.LittleEndian.Uint64(b[i+8:])

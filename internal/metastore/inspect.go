@@ -2,9 +2,9 @@ package metastore
 
 import "fmt"
 
-// These functions are for tools that read the files of a store without opening it. They do no I/O.
+// These functions let tools decode a store's files without opening it. They do no I/O.
 
-// Names of the files of a store.
+// File names in a store's directory.
 const (
 	SnapshotFile = snapshotName
 	JournalFile  = journalName
@@ -13,7 +13,7 @@ const (
 // SnapshotContents is the content of a snapshot file.
 type SnapshotContents struct {
 	Store    [16]byte
-	Sequence uint64 // of the last change in it
+	Sequence uint64 // the last change it contains
 	Topics   []Topic
 	Users    int
 }
@@ -38,25 +38,25 @@ func copyTopics(s *State) []Topic {
 // JournalContents is the content of a journal file.
 type JournalContents struct {
 	Store    [16]byte
-	Sequence uint64 // before its first change
-	Last     uint64 // of its last complete change, or Sequence if there is none
+	Sequence uint64 // the sequence before its first change
+	Last     uint64 // its last complete change, or Sequence if there is none
 	Changes  int
-	End      int64 // position behind the last complete change
+	End      int64 // offset just past the last complete change
 }
 
 // JournalChange is one change in a journal.
 type JournalChange struct {
-	At       int64 // position of its entry in bytes
+	At       int64 // byte offset of the entry
 	Size     int64 // size of the entry in bytes
 	Sequence uint64
 	Op       string // one of the operations in the package documentation
-	Topic    Topic  // the fields that the entry has; without a name if a user changes
-	User     string // name of the user, if a user changes
+	Topic    Topic  // only the fields in the entry; the name is empty for a user change
+	User     string // the user's name, for a user change
 }
 
-// DecodeJournal decodes a journal file and calls visit for each change. The bytes behind
-// Contents.End are no complete entry, but the rest of a change that was never answered. The error
-// is a *[CorruptError]. It comes with the contents before the damage.
+// DecodeJournal decodes a journal file and calls visit for each change. Any bytes after End are a
+// torn entry that was never acknowledged. On corruption it returns a *[CorruptError] along with the
+// contents up to that point.
 func DecodeJournal(b []byte, visit func(JournalChange)) (JournalContents, error) {
 	h, confirmed, err := parseJournalHeader(b)
 	if err != nil {
@@ -72,7 +72,7 @@ func DecodeJournal(b []byte, visit func(JournalChange)) (JournalContents, error)
 			break
 		}
 		if sequence != j.Last+1 {
-			return j, &CorruptError{journalName, j.End, fmt.Sprintf("change %d, expected is %d", sequence, j.Last+1)}
+			return j, &CorruptError{journalName, j.End, fmt.Sprintf("change %d, expected %d", sequence, j.Last+1)}
 		}
 		c, err := DecodeChange(payload)
 		if err != nil {
@@ -93,8 +93,8 @@ func DecodeJournal(b []byte, visit func(JournalChange)) (JournalContents, error)
 	return j, missing(j.End, j.Last, confirmed)
 }
 
-// Replay returns the topics that an open would find in the two files. nil stands for a missing
-// file. The error is the one of the open.
+// Replay returns the topics that opening a store with these files would find, or the error it would
+// fail with. Pass nil for a missing file.
 func Replay(snapshot, journal []byte) ([]Topic, Recovery, error) {
 	s, r, err := ReplayState(snapshot, journal)
 	if err != nil {

@@ -5,32 +5,32 @@ import (
 	"fmt"
 )
 
-// Levels of changes. A program knows all changes up to its level. A change of an unknown kind stops
-// a replica, so a cluster makes no change above the level of its oldest member.
+// Feature levels. A binary understands every change up to its level. An unknown change stops a
+// replica, so a cluster makes no change above the level of its oldest member.
 const (
 	LevelMembers    = 1 // topics, users, members
 	LevelMoves      = 2
 	LevelChildren   = 3 // children and remotes
 	LevelOperations = 4 // Change.AvoidTargets
 
-	// Level is the level of this program.
+	// Level is this binary's feature level.
 	Level = LevelOperations
 )
 
-// ErrOlderMember means that a member runs a program that does not know the change.
+// ErrOlderMember means that a member runs a release that does not understand the change.
 var ErrOlderMember = errors.New("a member runs an older program")
 
 const opPutMember = "put-member"
 
-// wideChange is a kind of change that concerns more than one topic or user.
+// wideChange describes a kind of change that affects more than one topic or user.
 type wideChange struct {
 	level int
-	// apply checks the change and makes it in a shallow copy of the state. It clones each slice
-	// and entry before it writes there.
+	// apply validates the change and applies it to a shallow copy of the state, cloning each slice
+	// and entry before modifying it.
 	apply func(next *State, c *Change) error
 }
 
-// wide returns the kind of a wide change. For any other change apply is nil.
+// wide returns the change's wideChange, whose apply is nil if the change is not wide.
 func (c *Change) wide() wideChange {
 	switch c.Op {
 	case opCreateChild:
@@ -49,7 +49,7 @@ func (c *Change) wide() wideChange {
 		return wideChange{LevelChildren, (*State).setRemoteChild}
 	case opPause:
 		return wideChange{LevelChildren, (*State).pause}
-	case opSetTarget, opCallOff, opFlip, opPromote:
+	case opSetTarget, opCancelMove, opFlip, opPromote:
 		return wideChange{LevelMoves, (*State).stepMove}
 	case opPutMember:
 		return wideChange{LevelMembers, (*State).putMember}
@@ -59,8 +59,8 @@ func (c *Change) wide() wideChange {
 	return wideChange{}
 }
 
-// Knows returns an error that wraps ErrOlderMember unless all members know the changes of a level.
-// Dead members count, because they will apply the changes when they return.
+// Knows returns an error wrapping ErrOlderMember unless every member supports a level. Dead members
+// count, because they will apply the changes when they return.
 func (s *State) Knows(level int) error {
 	for _, m := range s.members {
 		if !m.Removed && max(m.Level, LevelMembers) < level {

@@ -9,47 +9,48 @@ import (
 	"narad/internal/base"
 )
 
-// Limits of links.
+// Link limits.
 const (
 	ChildrenMax    = 108
 	DelayMsMax     = 31_536_000_000 // a year
-	DelayMarginMs  = 3_600_000      // a parent keeps its records this much longer than each delay
+	DelayMarginMs  = 3_600_000      // a parent's retention must exceed each delay by this much
 	PauseReasonMax = 256            // bytes
 )
 
-// Link ties a child to its parent. The parent's entry holds it.
+// Link connects a child to its parent. It is stored in the parent's entry.
 type Link struct {
 	Child string `json:"child"`
-	// Epoch names this attach: 16 random hexadecimal digits. Cursors of other epochs do not count.
+	// Epoch identifies this attachment with 16 random hex digits. Cursors from other epochs are
+	// ignored.
 	Epoch   string `json:"epoch"`
 	DelayMs int64  `json:"delay_ms,omitempty"`
-	// Starts has the attach point of each partition of the parent. A later partition starts at 0.
+	// Starts holds the attach point of each parent partition. Partitions added later start at 0.
 	Starts []Start `json:"starts,omitempty"`
-	// Layout is the one at the time of the attach. The store sets it.
+	// Layout is the layout at attach time. The store sets it.
 	Layout Layout `json:"layout,omitzero"`
 	Pause  Pause  `json:"pause,omitzero"`
 	// Remote is set if the child is in another cluster. The link then has no layout.
 	Remote *RemoteLink `json:"remote,omitempty"`
 }
 
-// Start is the first record of a partition that a child gets.
+// Start is the first record of a parent partition that a child receives.
 type Start struct {
 	Offset  base.Offset `json:"offset"`
-	Lineage uint64      `json:"lineage,omitempty"` // of the assignment under which Offset was read
+	Lineage uint64      `json:"lineage,omitempty"` // Assignment.Lineage when Offset was read
 }
 
-// Layout decides which partition of a child gets a record.
+// Layout determines which child partition receives a record.
 type Layout struct {
-	Partitions int32 `json:"partitions"`        // of the child
-	Aligned    bool  `json:"aligned,omitempty"` // the parent has as many
+	Partitions int32 `json:"partitions"`        // the child's partition count
+	Aligned    bool  `json:"aligned,omitempty"` // the parent has the same count
 }
 
-// LayoutOf returns the layout that fits two topics.
+// LayoutOf returns the layout for a parent and child.
 func LayoutOf(parent, child Topic) Layout {
 	return Layout{child.Partitions, child.Partitions == parent.Partitions}
 }
 
-// Pause has the user that stopped a link, and the reason. The zero value means that the link runs.
+// Pause records who paused a link and why. The zero value means that the link is running.
 type Pause struct {
 	Paused bool   `json:"paused"`
 	Reason string `json:"reason,omitempty"`
@@ -58,13 +59,13 @@ type Pause struct {
 }
 
 var (
-	// ErrFamily means that a change does not fit the parent or the children of a topic.
+	// ErrLinkConflict means that a change conflicts with a topic's fan-out links.
 	ErrFamily = errors.New("fan-out conflict")
-	// ErrNotAttached means that a topic is no child of this parent.
+	// ErrNotAttached means that a topic is not a child of this parent.
 	ErrNotAttached = errors.New("no such child")
 )
 
-// Start returns the attach point of a partition of the parent.
+// Start returns the attach point of a parent partition.
 func (l *Link) Start(partition int32) Start {
 	if int(partition) < len(l.Starts) {
 		return l.Starts[partition]
@@ -72,7 +73,7 @@ func (l *Link) Start(partition int32) Start {
 	return Start{}
 }
 
-// Children returns the links of a parent, oldest first. The caller must not write to the result.
+// Children returns a parent's links, oldest first. The caller must not modify the result.
 func (s *State) Children(parent string) []Link {
 	if e := s.entry(parent); e != nil {
 		return e.Children
@@ -89,7 +90,7 @@ func (s *State) Link(parent, child string) (Link, bool) {
 	return Link{}, false
 }
 
-// Parent returns the name of the parent of a topic, or "".
+// Parent returns the name of a topic's parent, or "".
 func (s *State) Parent(child string) string {
 	if e := s.entry(child); e != nil {
 		return e.Parent
@@ -101,24 +102,24 @@ func linkIndex(links []Link, child string) int {
 	return slices.IndexFunc(links, func(l Link) bool { return l.Child == child })
 }
 
-// check returns an error that wraps ErrInvalid if no parent can have the link.
+// check returns an error wrapping ErrInvalid if the link is invalid regardless of its parent.
 func (l *Link) check() error {
 	switch {
 	case !validID(base.Incarnation(l.Epoch)):
 		return fmt.Errorf("%w link: epoch %q is not 16 hexadecimal digits", ErrInvalid, l.Epoch)
 	case l.DelayMs < 0 || l.DelayMs > DelayMsMax:
-		return fmt.Errorf("%w link: delay of %d ms, allowed are 0 to %d",
+		return fmt.Errorf("%w link: delay is %d ms, must be 0 to %d",
 			ErrInvalid, l.DelayMs, int64(DelayMsMax))
 	case slices.ContainsFunc(l.Starts, func(s Start) bool { return s.Offset < 0 }):
-		return fmt.Errorf("%w link: a negative attach point", ErrInvalid)
+		return fmt.Errorf("%w link: negative attach point", ErrInvalid)
 	case len(l.Pause.Reason) > PauseReasonMax:
-		return fmt.Errorf("%w link: the reason has more than %d bytes", ErrInvalid, PauseReasonMax)
+		return fmt.Errorf("%w link: the reason is longer than %d bytes", ErrInvalid, PauseReasonMax)
 	}
 	return cmp.Or(ValidateName(l.Child), l.Remote.check())
 }
 
-// fits returns an error if the parent would remove records before the child is sure to have them
-// (RET-09).
+// fits returns an error if the parent's retention could delete records before the child receives
+// them (RET-09).
 func (l *Link) fits(parent *Topic) error {
 	if l.Remote != nil && parent.RetentionMs != 0 && parent.RetentionMs < RemoteRetentionMsMin {
 		return fmt.Errorf("%w: the remote child %s needs a retention of 24 hours or more in %s",
@@ -132,7 +133,7 @@ func (l *Link) fits(parent *Topic) error {
 		ErrFamily, l.Child, needs, parent.Name, parent.RetentionMs)
 }
 
-// checkLinks checks that parents and children name each other in a state that was read.
+// checkLinks checks that parents and children in a loaded state refer to each other.
 func (s *State) checkLinks() error {
 	for _, e := range s.entries {
 		if _, ok := s.Link(e.Parent, e.Name); e.Parent != "" && (!ok || len(e.Children) > 0) {
@@ -142,8 +143,8 @@ func (s *State) checkLinks() error {
 			if err := l.check(); err != nil {
 				return fmt.Errorf("topic %s: %w", e.Name, err)
 			}
-			stub := l.Remote != nil && s.entry(l.Child) == nil
-			if !stub && (s.Parent(l.Child) != e.Name || l.Layout.Partitions < 1) {
+			remoteChild := l.Remote != nil && s.entry(l.Child) == nil
+			if !remoteChild && (s.Parent(l.Child) != e.Name || l.Layout.Partitions < 1) {
 				return fmt.Errorf("topic %s is not a proper parent of %s", e.Name, l.Child)
 			}
 		}

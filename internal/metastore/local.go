@@ -7,32 +7,32 @@ import (
 	"narad/env/vfs"
 )
 
-// Local is the store of one node, with two files in one directory. All methods may be called
-// concurrently.
+// Local is a single node's store, kept in two files in one directory. It is safe for concurrent
+// use.
 type Local struct {
-	*Replica // its state is replaced only under the change lock
+	*Replica // its state is replaced only while holding change
 
 	env      *env.Env
 	dir      vfs.Dir
 	store    identity
 	recovery Recovery
 
-	change       *env.Mutex // held across the I/O of a change; guards the fields below
+	change       *env.Mutex // held across a change's I/O; guards the fields below
 	journal      vfs.File
-	journalSize  int64  // position of the next entry
-	journalStart uint64 // the change before its first entry
+	journalSize  int64  // offset of the next entry
+	journalStart uint64 // the sequence before the journal's first entry
 	snapshotSize int64
 	compactMin   int64
-	failure      error // set once: the reason why no further change is accepted
+	failure      error // sticky; rejects all further changes
 	buf          []byte
 }
 
 var _ Store = (*Local)(nil)
 
-// Recovery returns the findings of the open.
+// Recovery reports what opening the store found.
 func (l *Local) Recovery() Recovery { return l.recovery }
 
-// Close implements [Store]. Reads still work afterwards; changes are refused.
+// Close implements [Store]. Afterwards reads still work, but changes are rejected.
 func (l *Local) Close() error {
 	l.change.Lock()
 	defer l.change.Unlock()
@@ -75,9 +75,9 @@ func (l *Local) commit(plan Plan) error {
 	return nil
 }
 
-// appendLocked writes and syncs the entry of a change to the state now. It first compacts the
-// journal if it is long. At the end it confirms the entry in the header of the journal. So a later
-// damage of the entry is not taken for an unfinished write.
+// appendLocked writes and syncs the entry for a change to state now, first compacting the journal
+// if it is long. It then confirms the entry in the journal header, so that later corruption of the
+// entry is not mistaken for a torn write.
 func (l *Local) appendLocked(now *State, payload []byte) error {
 	if l.journalSize >= max(l.compactMin, l.snapshotSize) {
 		if err := l.compact(now); err != nil {
@@ -97,8 +97,8 @@ func (l *Local) appendLocked(now *State, payload []byte) error {
 	return l.confirmLocked(now.sequence + 1)
 }
 
-// confirmLocked durably confirms all changes up to last. The cell of the previous change stays, in
-// case this write is not finished.
+// confirmLocked durably confirms all changes up to last. It leaves the previous change's cell
+// intact in case this write is torn.
 func (l *Local) confirmLocked(last uint64) error {
 	l.env.Point("metastore: change synced, not confirmed")
 	cell := header{store: l.store, sequence: l.journalStart}.cell(last)

@@ -7,29 +7,29 @@ import (
 	"strings"
 )
 
-// Member is a node of a cluster. A lone node has no member record.
+// Member is a cluster node. A single node has no member record.
 type Member struct {
 	ID string `json:"id"`
-	// Volume names the data directory. A wiped or restored directory has a new name.
+	// Volume identifies the data directory. A wiped or restored directory gets a new name.
 	Volume  string `json:"volume"`
 	Addr    string `json:"addr,omitempty"`     // for other nodes
 	APIAddr string `json:"api_addr,omitempty"` // for clients
-	// Dead is set while the leader gets no heartbeats. The member keeps its partitions.
+	// Dead is set while the leader receives no heartbeats. The member keeps its partitions.
 	Dead bool `json:"dead,omitempty"`
-	// Draining is set while the member is decommissioned. It gets no new partitions.
+	// Draining is set while the member is being decommissioned. It gets no new partitions.
 	Draining bool `json:"draining,omitempty"`
-	// Filling is set from the arrival of the member until it has its share of the partitions.
+	// Filling is set from when the member joins until it has its share of partitions.
 	Filling bool `json:"filling,omitempty"`
 	// Removed is set when the member has left. Only a new volume brings it back.
 	Removed bool `json:"removed,omitempty"`
-	// Level is the newest level of changes that the member's program knows.
+	// Level is the feature level of the member's binary.
 	Level int `json:"level"`
 }
 
 // Alive reports whether the member is neither marked dead nor removed.
 func (m Member) Alive() bool { return !m.Dead && !m.Removed }
 
-// Receives reports whether the member may get partitions.
+// Receives reports whether the member may be assigned partitions.
 func (m Member) Receives() bool { return m.Alive() && !m.Draining }
 
 var (
@@ -37,15 +37,15 @@ var (
 	ErrMemberNotFound = errors.New("member not found")
 	// ErrMemberRemoved means that the member has left the cluster with this volume.
 	ErrMemberRemoved = errors.New("the member was removed from the cluster")
-	// ErrMemberOwns means that a member cannot be removed, because an assignment names it.
+	// ErrMemberOwns means that a member cannot be removed because an assignment refers to it.
 	ErrMemberOwns = errors.New("the member still owns or receives partitions")
 )
 
-// Members returns all member records in the order of their IDs, removed members included. The
-// caller must not write to the result.
+// Members returns all member records, including removed ones, sorted by ID. The caller must not
+// modify the result.
 func (s *State) Members() []Member { return s.members }
 
-// Member returns the record of a member, which may be a removed one.
+// Member returns a member's record, even if the member was removed.
 func (s *State) Member(id string) (Member, bool) {
 	if at, found := s.findMember(id); found {
 		return s.members[at], true
@@ -59,14 +59,14 @@ func (s *State) findMember(id string) (int, bool) {
 	})
 }
 
-// PutMember returns the change that adds or replaces a member record. The first member gets the
-// partitions of all topics. A member with a new volume inherits the partitions of its old one, in a
-// new epoch. Errors of the change: ErrInvalid, ErrMemberRemoved, ErrMemberOwns.
+// PutMember returns a change that adds or replaces a member record. The first member is assigned
+// every existing partition. A member with a new volume takes over its old volume's partitions in a
+// new epoch. Errors: ErrInvalid, ErrMemberRemoved, ErrMemberOwns.
 func PutMember(m Member) Change { return Change{Op: opPutMember, Member: &m} }
 
 func (s *State) putMember(c *Change) error {
 	if c.Member == nil {
-		return fmt.Errorf("%w: %s lacks its member", ErrInvalid, c.Op)
+		return fmt.Errorf("%w: %s is missing its member", ErrInvalid, c.Op)
 	}
 	m := *c.Member
 	before, found := s.Member(m.ID)
@@ -86,14 +86,14 @@ func (s *State) putMember(c *Change) error {
 	}
 	s.members[at] = m
 	if before.Volume != m.Volume {
-		s.reassign(func(_ *entry, a *Assignment) { a.inherit(m) })
+		s.reassign(func(_ *entry, a *Assignment) { a.replaceVolume(m) })
 	} else if before.Dead && !m.Dead {
 		s.revive(m.ID)
 	}
 	return nil
 }
 
-// checkMembers checks the members and assignments of a state that was read from a file.
+// checkMembers validates the members and assignments of a loaded state.
 func (s *State) checkMembers() error {
 	for i, m := range s.members {
 		if m.ID == "" || i > 0 && s.members[i-1].ID >= m.ID {

@@ -8,9 +8,8 @@ import (
 	"narad/env"
 )
 
-// Quorum is the state that the voters of a simulated cluster have agreed on. It outlives the
-// processes of the nodes and loses nothing. Each process has a [Memory] that is a replica of it. It
-// lives in memory, so it is only for simulations and tests.
+// Quorum is the committed state of a simulated cluster. It outlives the nodes' processes and never
+// loses data. Each process has a [Memory] replica of it. It is for simulations and tests only.
 type Quorum struct {
 	mu       sync.Mutex // guards the fields below
 	state    *State
@@ -20,8 +19,8 @@ type Quorum struct {
 // NewQuorum returns an empty quorum.
 func NewQuorum() *Quorum { return &Quorum{state: &State{}} }
 
-// newest returns the current state and the number of a new barrier. A change that was planned
-// before the barrier, and is not in the state yet, is never applied.
+// newest returns the current state and a new barrier number. A change that was planned before the
+// barrier and is not yet in the state will never be applied.
 func (q *Quorum) newest() (s *State, barrier uint64) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -29,8 +28,8 @@ func (q *Quorum) newest() (s *State, barrier uint64) {
 	return q.state, q.barriers
 }
 
-// propose applies a change that was planned against a state. It refuses the change if newest was
-// called after barrier, because that caller relies on its state.
+// propose applies a change that was planned against a state. It rejects the change if newest has
+// been called since barrier, because that caller relies on the state it saw.
 func (q *Quorum) propose(planned *State, c Change, barrier uint64) (*State, error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -46,25 +45,25 @@ func (q *Quorum) propose(planned *State, c Change, barrier uint64) (*State, erro
 
 var errOvertaken = fmt.Errorf("%w: another change came first", ErrNoLeader)
 
-// Fate decides what happens to one change.
+// Fate determines the outcome of one change.
 type Fate struct {
-	NoLeader bool // the change is refused, and nothing happens
-	// the leader is lost during the change, so its outcome is unknown. The next fields matter only
-	// then
+	NoLeader bool // the change is rejected and has no effect
+	// Lost means that the leader is lost during the change, so its outcome is unknown. The next
+	// three fields apply only then.
 	Lost    bool
-	Applied bool          // the change is applied nevertheless
-	After   time.Duration // delay until then, unless another change comes first
-	// delay until this replica shows changes of a lost leader or of other nodes
+	Applied bool          // the change is applied anyway
+	After   time.Duration // delay until it is applied, unless another change comes first
+	// delay until this replica reflects changes by a lost leader or other nodes
 	Lag   time.Duration
-	Takes time.Duration // delay of the answer
+	Takes time.Duration // response latency
 }
 
-// Memory is a store for simulations. It is a replica of a [Quorum] whose leader is lost when the
-// simulated world decides so. It uses only its environment, so a simulated run can be repeated.
+// Memory is a store for simulations: a replica of a [Quorum] that loses its leader when the
+// simulator says so. It uses only its Env, so runs are reproducible.
 //
 // As in other stores, a change that returns nil is in the quorum and in this replica. A change that
-// returns ErrUncertain may still be applied until any node plans the next one. Refusals are based
-// on the newest state.
+// returns ErrUncertain may still be applied until some node plans the next one. Rejections are
+// based on the latest state.
 type Memory struct {
 	*Replica
 	env    *env.Env
@@ -77,8 +76,8 @@ type Memory struct {
 
 var _ Store = (*Memory)(nil)
 
-// Open returns a replica with the newest state. It calls fate once for each change. A nil fate
-// means that all changes succeed.
+// Open returns a replica at the latest state. It calls fate once per change. If fate is nil, every
+// change succeeds.
 func (q *Quorum) Open(e *env.Env, fate func() Fate) *Memory {
 	m := &Memory{env: e, quorum: q, fate: fate, change: e.NewMutex()}
 	if fate == nil {
@@ -89,8 +88,8 @@ func (q *Quorum) Open(e *env.Env, fate func() Fate) *Memory {
 	return m
 }
 
-// Follow shows the newest state of the quorum. A real replica does so after a while, when other
-// nodes make changes.
+// Follow catches up with the quorum, as a real replica eventually does when other nodes make
+// changes.
 func (m *Memory) Follow() {
 	q := m.quorum
 	q.mu.Lock()
@@ -120,7 +119,7 @@ func (m *Memory) commit(plan Plan) error {
 	if _, err := now.Apply(c); err != nil {
 		return err
 	}
-	if _, err := c.Encode(); err != nil { // other stores would refuse it too
+	if _, err := c.Encode(); err != nil { // other stores would reject it too
 		return err
 	}
 	m.env.Point("metastore: change planned, not proposed")
@@ -134,8 +133,7 @@ func (m *Memory) commit(plan Plan) error {
 	return err
 }
 
-// lose decides the outcome of a change whose leader is lost. If the process ends, changes that were
-// still to be applied are lost with it.
+// lose plays out a change whose leader is lost. Pending changes are dropped if the process exits.
 func (m *Memory) lose(f Fate, planned *State, c Change, barrier uint64) {
 	if !f.Applied {
 		return

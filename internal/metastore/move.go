@@ -9,27 +9,27 @@ import (
 	"narad/internal/base"
 )
 
-// The changes of a move. Each names the epoch that it was planned for, and is void in any other.
-// An epoch has at most one move, because each end of a move raises the epoch.
+// Move operations. Each names the epoch it was planned for and is rejected in any other. An epoch
+// has at most one move, because ending a move raises the epoch.
 const (
-	opSetTarget = "set-target"
-	opCallOff   = "call-off"
-	opFlip      = "flip"
-	opPromote   = "promote"
+	opSetTarget  = "set-target"
+	opCancelMove = "call-off"
+	opFlip       = "flip"
+	opPromote    = "promote"
 )
 
 var (
-	// ErrAssignmentChanged means that the partition has another epoch or target than the change
-	// expects.
-	ErrAssignmentChanged = errors.New("the assignment of the partition has changed")
-	// ErrSourceSilent means that the owner is marked dead. No move begins then, and none is called
-	// off: the copy may be all that is left of the partition.
+	// ErrAssignmentChanged means that the partition's epoch or target is not what the change
+	// expected.
+	ErrAssignmentChanged = errors.New("the partition's assignment has changed")
+	// ErrSourceDead means that the owner is marked dead. A move can then be neither started nor
+	// cancelled, because the copy may be all that is left of the partition.
 	ErrSourceSilent = errors.New("the owner of the partition is marked dead")
-	// ErrSourceAlive means that a copy cannot be promoted, because the owner is not marked dead.
+	// ErrSourceAlive means that a copy cannot be promoted because the owner is not marked dead.
 	ErrSourceAlive = errors.New("the owner of the partition is not marked dead")
 )
 
-// Place names a partition in one epoch.
+// PartitionEpoch identifies a partition in one assignment epoch.
 type Place struct {
 	Topic       string           `json:"topic"`
 	Incarnation base.Incarnation `json:"incarnation"`
@@ -46,44 +46,44 @@ type Move struct {
 	Assignment Assignment
 }
 
-// moveStep is the argument of a change of a move.
+// moveStep is the argument of a move operation.
 type moveStep struct {
 	Place
 	Target string `json:"target,omitempty"`
 	End    int64  `json:"end,omitempty"`
 }
 
-// takeover notes that a partition got a new volume without a handover by the old one.
+// takeover records that a partition passed to a new volume without a handover from the old one.
 type takeover struct {
 	Partition int32  `json:"partition"`
-	Epoch     uint64 `json:"epoch"` // the first epoch of the new volume
+	Epoch     uint64 `json:"epoch"` // the new volume's first epoch
 	End       int64  `json:"end"`   // the new volume had the records below this offset
 }
 
 // NoEnd is the result of [State.Common] if no owner has lost a record.
 const NoEnd = math.MaxInt64
 
-// SetTarget returns the change that begins a move to a member. Errors of the change: ErrNotFound,
-// ErrAssignmentChanged, ErrSourceSilent, ErrNoReceiver.
+// SetTarget returns a change that starts a move to a member. Errors: ErrNotFound,
+// ErrAssignmentChanged, ErrSourceDead, ErrNoReceiver.
 func SetTarget(at Place, member string) Change {
 	return Change{Op: opSetTarget, Move: &moveStep{Place: at, Target: member}}
 }
 
-// CallOff returns the change that ends a move and leaves the partition with its owner. Errors of
-// the change: ErrNotFound, ErrAssignmentChanged, and ErrSourceSilent while the target is alive.
-func CallOff(at Place) Change { return Change{Op: opCallOff, Move: &moveStep{Place: at}} }
+// CancelMove returns a change that ends a move and leaves the partition with its owner. Errors:
+// ErrNotFound, ErrAssignmentChanged, and ErrSourceDead while the target is alive.
+func CallOff(at Place) Change { return Change{Op: opCancelMove, Move: &moveStep{Place: at}} }
 
-// Flip returns the change that makes the target the owner. The target durably has everything that
-// the sealed owner has. Errors of the change: ErrNotFound, ErrAssignmentChanged.
+// Flip returns a change that makes the target the owner. The target must durably hold everything
+// that the sealed owner has. Errors: ErrNotFound, ErrAssignmentChanged.
 func Flip(at Place) Change { return Change{Op: opFlip, Move: &moveStep{Place: at}} }
 
-// Promote returns the change that makes the target the owner in place of a dead one. The target
-// durably has the records below end. The change returns the errors of Flip, and ErrSourceAlive.
+// Promote returns a change that makes the target the owner in place of a dead one. The target must
+// durably hold the records below end. Errors: those of Flip, and ErrSourceAlive.
 func Promote(at Place, end int64) Change {
 	return Change{Op: opPromote, Move: &moveStep{Place: at, End: end}}
 }
 
-// Assignment returns the present assignment of a partition, whatever its epoch is.
+// Assignment returns a partition's current assignment, ignoring at.Epoch.
 func (s *State) Assignment(at Place) (Assignment, bool) {
 	e := s.entry(at.Topic)
 	if e == nil || e.ID != at.Incarnation || at.Partition < 0 || int(at.Partition) >= len(e.Assignments) {
@@ -104,8 +104,8 @@ func (s *State) Moves() (moves []Move) {
 	return moves
 }
 
-// Common returns the offset below which the present owner has the records of a copy from an earlier
-// epoch. The result is the lowest end of all takeovers since, or NoEnd.
+// Common returns the offset below which a copy from an earlier epoch matches the current owner's
+// log: the lowest end of any takeover since then, or NoEnd.
 func (s *State) Common(at Place) int64 {
 	end := int64(NoEnd)
 	if e := s.entry(at.Topic); e != nil {
@@ -120,7 +120,7 @@ func (s *State) Common(at Place) int64 {
 
 func (s *State) stepMove(c *Change) error {
 	if c.Move == nil || c.Move.End < 0 {
-		return fmt.Errorf("%w: %s lacks its partition or its end", ErrInvalid, c.Op)
+		return fmt.Errorf("%w: %s is missing its partition or end offset", ErrInvalid, c.Op)
 	}
 	a, found := s.Assignment(c.Move.Place)
 	switch {
@@ -144,7 +144,7 @@ func (s *State) stepMove(c *Change) error {
 	return nil
 }
 
-// step checks the members that a change of a move concerns, and edits the assignment.
+// step checks the members involved in a move operation and updates the assignment.
 func (s *State) step(a *Assignment, c *Change) error {
 	owner, _ := s.Member(a.Owner)
 	switch c.Op {
@@ -157,7 +157,7 @@ func (s *State) step(a *Assignment, c *Change) error {
 			return fmt.Errorf("target %q: %w", c.Move.Target, ErrNoReceiver)
 		}
 		a.Target, a.TargetVolume = target.ID, target.Volume
-	case opCallOff:
+	case opCancelMove:
 		if target, _ := s.Member(a.Target); owner.Dead && target.Alive() {
 			return ErrSourceSilent
 		}
@@ -178,9 +178,9 @@ func (a *Assignment) endMove() {
 	a.Epoch++
 }
 
-// revive calls off the moves from a member that is no longer dead. So the owner of a moving
-// partition dies at most once in an epoch, and a promotion that names the epoch proves that the
-// death was not interrupted.
+// revive cancels the moves from a member that is no longer dead. The owner of a moving partition
+// thus dies at most once per epoch, so a promotion naming that epoch proves that it has stayed
+// dead.
 func (s *State) revive(member string) {
 	s.reassign(func(_ *entry, a *Assignment) {
 		if a.Owner == member && a.Target != "" {
@@ -189,8 +189,9 @@ func (s *State) revive(member string) {
 	})
 }
 
-// takeOver notes that the present epoch of a partition began with the records below end. An earlier
-// takeover with a higher end can never be the lowest again, so it goes. No state may have e yet.
+// takeOver records that a partition's current epoch started with the records below end. It drops
+// earlier takeovers with a higher end, which can never be the lowest again. e must not be shared
+// with another state.
 func (e *entry) takeOver(partition int32, end int64) {
 	a := &e.Assignments[partition]
 	a.Since, a.Lineage = a.Epoch, a.Epoch
@@ -203,10 +204,10 @@ func (e *entry) takeOver(partition int32, end int64) {
 // recoveryGap is more epochs than a partition can plausibly use between a backup and its recovery.
 const recoveryGap = 1 << 32
 
-// Recovered returns the first state of a cluster that is recovered from s, at nowMs (Unix
-// milliseconds). The lost cluster may have gone on after s, so every partition skips the epochs it
-// could have used and starts with a takeover: no earlier copy passes as a prefix of the new log.
-// The clock separates two recoveries from the same backup, however high its epochs are.
+// Recovered returns the first state of a cluster recovered from s at nowMs (Unix milliseconds). The
+// lost cluster may have advanced past s, so every partition skips the epochs it could have used and
+// starts with a takeover: no earlier copy passes as a prefix of the new log. The clock separates
+// two recoveries from the same backup, however high its epochs are.
 func (s *State) Recovered(nowMs int64) *State {
 	next := *s
 	next.entries = slices.Clone(s.entries)

@@ -6,18 +6,18 @@ import (
 	"narad/internal/base"
 )
 
-// NameLengthMax is the length of the longest topic name in bytes. File names that contain it must
-// fit into 255 bytes.
+// MaxNameLength is the longest topic name in bytes. File names that include it must fit in 255
+// bytes.
 const NameLengthMax = 200
 
-// ValidateName returns an error that wraps ErrInvalid unless name has 1 to 200 characters of A-Z
-// a-z 0-9 . _ - and is neither "." nor "..". So a valid name is one element of a path.
+// ValidateName returns an error wrapping ErrInvalid unless name has 1 to 200 characters from A-Z
+// a-z 0-9 . _ - and is neither "." nor "..". A valid name is thus a safe path element.
 func ValidateName(name string) error {
 	if name == "" || name == "." || name == ".." {
 		return fmt.Errorf("%w topic: name %q", ErrInvalid, name)
 	}
 	if len(name) > NameLengthMax {
-		return fmt.Errorf("%w topic: name of %d characters, at most %d are allowed", ErrInvalid, len(name), NameLengthMax)
+		return fmt.Errorf("%w topic: name is %d characters long, the limit is %d", ErrInvalid, len(name), NameLengthMax)
 	}
 	if !allNameBytes(name) {
 		return fmt.Errorf("%w topic: name %q has a character outside A-Z a-z 0-9 . _ -", ErrInvalid, name)

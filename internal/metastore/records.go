@@ -8,7 +8,7 @@ import (
 	"slices"
 )
 
-// Buckets of records.
+// Record buckets.
 const (
 	TopicBucket = "topics" // key: name. Value: the topic as JSON, without its schemas
 	// key: topic name, a zero byte, the version as 4 bytes in big-endian. Value: the document
@@ -19,11 +19,11 @@ const (
 	EndBucket    = "ends"    // key: topic name. Value: the end as JSON
 )
 
-// Buckets has all buckets in the order in which a state is loaded.
+// Buckets lists the buckets in load order.
 var Buckets = []string{TopicBucket, SchemaBucket, UserBucket, MemberBucket, EndBucket, RemoteBucket}
 
-// Record is a piece of a state, for stores that keep a state in pieces. A nil value removes the
-// record.
+// Record is one key-value pair of a state, for stores built on a key-value database. A nil Value
+// deletes the key.
 type Record struct {
 	Bucket string
 	Key    []byte
@@ -55,8 +55,8 @@ func (s *State) Changed(before *State) ([]Record, error) {
 	return d.records, d.err
 }
 
-// compare calls differs for each key whose element differs between two sorted lists. The zero value
-// stands for a missing element.
+// compare calls differs for each key whose element differs between two sorted lists. A missing
+// element is passed as the zero value.
 func compare[T comparable](was, now []T, key func(T) string, differs func(key string, was, now T)) {
 	var none T
 	for len(was) > 0 || len(now) > 0 {
@@ -119,7 +119,7 @@ func (d *difference) user(name string, _, now *userRecord) {
 	d.put(UserBucket, name, now)
 }
 
-// member notes a member record. No change removes one.
+// member writes a member record. Members are never deleted.
 func (d *difference) member(id string, _, now Member) { d.put(MemberBucket, id, now) }
 
 func (d *difference) end(topic string, _, now End) {
@@ -138,8 +138,8 @@ func (d *difference) remote(name string, _, now *Remote) {
 	d.put(RemoteBucket, name, now)
 }
 
-// LoadState returns the state that consists of records, after sequence changes. The records must
-// come in the order of [State.Records]. LoadState keeps no reference to their memory.
+// LoadState builds the state with the given sequence from records, which must be in the order of
+// [State.Records]. It does not retain their memory.
 func LoadState(sequence uint64, records iter.Seq[Record]) (*State, error) {
 	s := &State{sequence: sequence}
 	for r := range records {
@@ -195,7 +195,7 @@ func (s *State) load(r Record) error {
 
 func sameKey(r Record, name string) error {
 	if string(r.Key) != name {
-		return fmt.Errorf("it is about %q", name)
+		return fmt.Errorf("its value is for %q", name)
 	}
 	return nil
 }
@@ -210,7 +210,7 @@ func (s *State) loadSchema(r Record) error {
 		return ErrNotFound
 	}
 	if v := binary.BigEndian.Uint32(r.Key[at+1:]); v != uint32(len(e.Schemas)+1) {
-		return fmt.Errorf("version %d, expected is %d", v, len(e.Schemas)+1)
+		return fmt.Errorf("version %d, expected %d", v, len(e.Schemas)+1)
 	}
 	e.appendSchema(append([]byte{}, r.Value...))
 	return nil

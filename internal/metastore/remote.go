@@ -10,21 +10,21 @@ import (
 
 const (
 	opPutRemote    = "put-remote"
-	opDeleteRemote = "delete-remote" // its remote has only the name
+	opDeleteRemote = "delete-remote" // only the remote's name is set
 )
 
-// RemotesMax is the largest number of remotes.
+// MaxRemotes limits the number of remotes.
 const RemotesMax = 64
 
-// Remote is another cluster that children send records to. It is immutable in a state.
+// Remote is another cluster that remote children send records to. It is immutable once in a state.
 type Remote struct {
 	Name     string `json:"name"`
-	ID       string `json:"id"` // random; a later remote of this name has another one
+	ID       string `json:"id"` // random; differs if the name is reused
 	URL      string `json:"url"`
 	Username string `json:"username"`
-	CAPEM    string `json:"ca_pem,omitempty"` // empty: the authorities of the system
+	CAPEM    string `json:"ca_pem,omitempty"` // empty: use the system roots
 	Password Sealed `json:"password"`
-	// CredentialVersion grows with each new password, and Revision with each change.
+	// CredentialVersion increases with each new password, and Revision with each change.
 	CredentialVersion uint64       `json:"credential_version"`
 	Revision          uint64       `json:"revision"`
 	Limits            RemoteLimits `json:"limits"`
@@ -35,14 +35,14 @@ type Remote struct {
 // Sealed is an encrypted password. The store does not interpret it.
 type Sealed struct {
 	Box         []byte `json:"box"`
-	KeyVersion  string `json:"key_version"` // names the secret that opens the box
+	KeyVersion  string `json:"key_version"` // identifies the key that decrypts Box
 	SealedAt    int64  `json:"sealed_at"`
 	Fingerprint string `json:"fingerprint"`
 	SetAt       int64  `json:"set_at"`
 	SetBy       string `json:"set_by"`
 }
 
-// RemoteLimits bound the use of a remote by one node.
+// RemoteLimits bounds one node's use of a remote.
 type RemoteLimits struct {
 	MaxInFlight       int64  `json:"max_in_flight"`
 	RequestTimeoutMs  int64  `json:"request_timeout_ms"`
@@ -58,14 +58,14 @@ var DefaultRemoteLimits = RemoteLimits{16, 30_000, 30_000, 300_000, 60_000, "non
 var (
 	// ErrRemoteNotFound means that no remote has this name.
 	ErrRemoteNotFound = errors.New("remote not found")
-	// ErrRemoteConflict means that a remote exists already, is in use, or is one too many.
+	// ErrRemoteConflict means that a remote already exists, is in use, or would exceed the limit.
 	ErrRemoteConflict = errors.New("remote conflict")
 )
 
-// Remotes returns all remotes in the order of their names. The caller must not write to the result.
+// Remotes returns all remotes sorted by name. The caller must not modify the result.
 func (s *State) Remotes() []*Remote { return s.remotes }
 
-// Remote returns a remote, or nil. The caller must not write to the result.
+// Remote returns a remote, or nil. The caller must not modify the result.
 func (s *State) Remote(name string) *Remote {
 	if at, found := s.findRemote(name); found {
 		return s.remotes[at]
@@ -79,12 +79,12 @@ func (s *State) findRemote(name string) (int, bool) {
 	})
 }
 
-// PutRemote returns the change that adds a remote, or replaces the one with its name and ID. The
-// store sets the revision. Errors of the change: ErrInvalid, ErrRemoteConflict.
+// PutRemote returns a change that adds a remote, or replaces the one with the same name and ID. The
+// store sets the revision. Errors: ErrInvalid, ErrRemoteConflict.
 func PutRemote(r Remote) Change { return Change{Op: opPutRemote, Remote: &r} }
 
-// DeleteRemote returns the plan that removes a remote. With force its links stay, and wait for
-// another remote of the name. Errors: ErrRemoteNotFound, ErrRemoteConflict.
+// DeleteRemote returns a plan that removes a remote. With force, links that use it remain and wait
+// for a new remote of that name. Errors: ErrRemoteNotFound, ErrRemoteConflict.
 func DeleteRemote(name string, force bool) Plan {
 	return func(s *State) (Change, error) {
 		for _, t := range s.Stubs() {
@@ -138,7 +138,7 @@ func (r *Remote) check() error {
 	case r == nil:
 		return errNoRemote
 	case !remoteName.MatchString(r.Name):
-		return fmt.Errorf("%w remote: a name is a letter a-z and up to 62 of a-z 0-9 -", ErrInvalid)
+		return fmt.Errorf("%w remote: a name must be a letter a-z followed by up to 62 of a-z 0-9 -", ErrInvalid)
 	case r.ID == "" || r.URL == "" || len(r.Password.Box) == 0:
 		return fmt.Errorf("%w remote: it needs an id, a url and a password", ErrInvalid)
 	}
@@ -160,17 +160,17 @@ func (l *RemoteLimits) check() error {
 		{"check_interval_ms", l.CheckIntervalMs, 10_000, 3_600_000},
 	} {
 		if f.value < f.least || f.value > f.most {
-			return fmt.Errorf("%w remote: %s is %d, allowed are %d to %d",
+			return fmt.Errorf("%w remote: %s is %d, must be %d to %d",
 				ErrInvalid, f.name, f.value, f.least, f.most)
 		}
 	}
 	if l.Compression != "none" && l.Compression != "zstd" {
-		return fmt.Errorf("%w remote: compression is neither none nor zstd", ErrInvalid)
+		return fmt.Errorf("%w remote: compression must be none or zstd", ErrInvalid)
 	}
 	return nil
 }
 
-// checkRemotes checks the remotes of a state that was read from a file.
+// checkRemotes validates the remotes of a loaded state.
 func (s *State) checkRemotes() error {
 	for i, r := range s.remotes {
 		if err := r.check(); err != nil {

@@ -12,24 +12,25 @@ import (
 	"narad/internal/base"
 )
 
-// Plan looks at the newest state and returns the change to make. An empty Change makes none. The
-// error is the reason for a refusal. A Plan may be called again with a newer state.
+// Plan inspects the latest state and returns the change to make, an empty Change to make none, or
+// an error to reject the request. It may be called again with a newer state.
 type Plan func(*State) (Change, error)
 
-// Propose makes the change of a plan, one plan at a time. When it returns nil, reads show the new
+// Propose commits a plan's change, one plan at a time. Once it returns nil, reads see the new
 // state.
 type Propose func(Plan) error
 
-// Replica is the part of a [Store] that all implementations share. It reads from an immutable state
-// and plans changes against the newest one. The implementation decides how a change is made.
+// Replica is the part of a [Store] that all implementations share. It serves reads from an
+// immutable state and plans changes against the latest one. Each implementation decides how to
+// commit them.
 type Replica struct {
-	// state points to a durable, immutable state. So readers may use it without a lock.
+	// state is durable and immutable, so readers need no lock.
 	state atomic.Pointer[State]
 	proposer
-	initial atomic.Pointer[uint64] // version of the first state that was shown
+	initial atomic.Pointer[uint64] // version of the first published state
 
 	mu       sync.Mutex // guards watchers
-	watchers []*func()  // replaced, never changed
+	watchers []*func()  // copy-on-write
 }
 
 // proposer implements the methods of a [Store] that make changes.
@@ -45,7 +46,7 @@ func NewReplica(propose Propose) *Replica {
 // State returns the state that reads use.
 func (r *Replica) State() *State { return r.state.Load() }
 
-// Show replaces the state that reads use. Only the code that applies changes may call it.
+// Publish replaces the state that reads use. Only the code that applies changes may call it.
 func (r *Replica) Show(s *State) {
 	if r.initial.Load() == nil {
 		r.initial.Store(new(s.sequence))
@@ -79,7 +80,7 @@ func (r *Replica) Watch(fn func()) (cancel func()) {
 // Propose implements [Store].
 func (r proposer) Propose(plan Plan) error { return r.propose(plan) }
 
-// Confirm implements [Store]. A plan sees the newest state, even if it changes nothing.
+// Confirm implements [Store] with an empty plan, which like any plan sees the latest state.
 func (r *Replica) Confirm() error { return r.propose(Change{}.always) }
 
 // Get implements [Store].
@@ -103,8 +104,7 @@ func (r *Replica) List(after string, limit int) []Topic {
 	return topics
 }
 
-// Version implements [Store]. It counts the changes since the store was created, also across
-// restarts.
+// Version implements [Store]. It counts changes since the store was created, across restarts.
 func (r *Replica) Version() uint64 { return r.State().sequence }
 
 // Schemas implements [Store].
@@ -150,13 +150,13 @@ func (r proposer) CreateWithSchema(t Topic, document json.RawMessage) error {
 	if err == nil {
 		err = r.propose(c.always)
 	}
-	return about("create topic", t.Name, err)
+	return annotate("create topic", t.Name, err)
 }
 
 // Update implements [Store].
 func (r proposer) Update(name string, id base.Incarnation, fn func(*Topic) error) (Topic, error) {
 	var after Topic
-	var refused error // error of fn, returned unchanged
+	var refused error // fn's error, returned unwrapped
 	err := r.propose(func(s *State) (Change, error) {
 		now := s.entry(name)
 		switch {
@@ -185,12 +185,12 @@ func (r proposer) Update(name string, id base.Incarnation, fn func(*Topic) error
 	if refused != nil {
 		return Topic{}, refused
 	}
-	return Topic{}, about("update topic", name, err)
+	return Topic{}, annotate("update topic", name, err)
 }
 
 // Replace implements [Store].
 func (r proposer) Replace(id base.Incarnation, t Topic) error {
-	return about("replace topic", t.Name, r.propose(func(s *State) (Change, error) {
+	return annotate("replace topic", t.Name, r.propose(func(s *State) (Change, error) {
 		if now := s.entry(t.Name); now != nil && now.ID != id {
 			return Change{}, ErrOtherIncarnation
 		}
@@ -201,7 +201,7 @@ func (r proposer) Replace(id base.Incarnation, t Topic) error {
 // Delete implements [Store].
 func (r proposer) Delete(name string, id base.Incarnation) error {
 	c := Change{Op: opDelete, Topic: &Topic{Name: name, ID: id}}
-	return about("delete topic", name, r.propose(c.always))
+	return annotate("delete topic", name, r.propose(c.always))
 }
 
 // AppendSchema implements [Store].
@@ -212,7 +212,7 @@ func (r proposer) AppendSchema(name string, id base.Incarnation, base int, docum
 		err = r.propose(c.always)
 	}
 	if err != nil {
-		return 0, about("append a schema to topic", name, err)
+		return 0, annotate("append a schema to topic", name, err)
 	}
 	return base + 1, nil
 }
@@ -221,33 +221,32 @@ func (r proposer) AppendSchema(name string, id base.Incarnation, base int, docum
 func (r proposer) CreateUser(u User) error {
 	record := userRecord(u.clone())
 	c := Change{Op: opCreateUser, User: &record}
-	return about("create user", u.Name, r.propose(c.always))
+	return annotate("create user", u.Name, r.propose(c.always))
 }
 
 // SetPassword implements [Store].
 func (r proposer) SetPassword(name string, hash []byte, atMs int64) error {
 	c := Change{Op: opSetPassword, User: &userRecord{Name: name, PasswordHash: bytes.Clone(hash), UpdatedAtMs: atMs}}
-	return about("set password of user", name, r.propose(c.always))
+	return annotate("set password of user", name, r.propose(c.always))
 }
 
 // SetGrants implements [Store].
 func (r proposer) SetGrants(name string, grants []Grant, atMs int64) error {
 	c := Change{Op: opSetGrants, User: &userRecord{Name: name, Grants: cloneGrants(grants), UpdatedAtMs: atMs}}
-	return about("set grants of user", name, r.propose(c.always))
+	return annotate("set grants of user", name, r.propose(c.always))
 }
 
 // DeleteUser implements [Store].
 func (r proposer) DeleteUser(name string) error {
 	c := Change{Op: opDeleteUser, User: &userRecord{Name: name}}
-	return about("delete user", name, r.propose(c.always))
+	return annotate("delete user", name, r.propose(c.always))
 }
 
 // always is the plan that proposes c for any state.
 func (c Change) always(*State) (Change, error) { return c, nil }
 
-// about adds the operation and the name to an error. The error of a name clash has the name
-// already.
-func about(what, name string, err error) error {
+// annotate adds the operation and name to an error. A *CaseClashError already has the name.
+func annotate(what, name string, err error) error {
 	var clash *CaseClashError
 	if err == nil || errors.As(err, &clash) {
 		return err

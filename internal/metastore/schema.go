@@ -6,22 +6,22 @@ import (
 	"fmt"
 )
 
-// Limits of schemas.
+// Schema limits.
 const (
-	SchemaBytesMax      = 256 << 10 // for a document, without insignificant space
-	SchemaVersionsMax   = 1000      // for a topic
-	SchemaTopicBytesMax = 4 << 20   // for all versions of a topic
-	SchemaTotalBytesMax = 256 << 20 // for all topics
+	SchemaBytesMax      = 256 << 10 // per document, without insignificant whitespace
+	SchemaVersionsMax   = 1000      // per topic
+	SchemaTopicBytesMax = 4 << 20   // all versions of a topic
+	SchemaTotalBytesMax = 256 << 20 // all topics
 )
 
 // Schema is one version of a topic's schema.
 type Schema struct {
 	Version int `json:"version"`
-	// without insignificant space; shared, so never write to it
+	// Document is compact JSON. It is shared and must not be modified.
 	Document json.RawMessage `json:"schema"`
 }
 
-// compactDocument returns a copy of a document without insignificant space.
+// compactDocument returns a copy of document without insignificant whitespace.
 func compactDocument(document json.RawMessage) (json.RawMessage, error) {
 	var b bytes.Buffer
 	if err := json.Compact(&b, document); err != nil {
@@ -34,9 +34,9 @@ func compactDocument(document json.RawMessage) (json.RawMessage, error) {
 func checkDocument(document json.RawMessage) error {
 	switch {
 	case len(document) == 0 || len(document) > SchemaBytesMax:
-		return fmt.Errorf("%w schema: %d bytes, allowed are 1 to %d", ErrInvalid, len(document), SchemaBytesMax)
+		return fmt.Errorf("%w schema: %d bytes, must be 1 to %d", ErrInvalid, len(document), SchemaBytesMax)
 	case !json.Valid(document):
-		return fmt.Errorf("%w schema: it is not one JSON value", ErrInvalid)
+		return fmt.Errorf("%w schema: not a single JSON value", ErrInvalid)
 	}
 	return nil
 }
@@ -53,7 +53,7 @@ func schemaBytes(schemas []Schema) (n int64) {
 func checkHistory(schemas []Schema) error {
 	for i, s := range schemas {
 		if s.Version != i+1 {
-			return fmt.Errorf("%w schema: version %d, expected is %d", ErrInvalid, s.Version, i+1)
+			return fmt.Errorf("%w schema: version %d, expected %d", ErrInvalid, s.Version, i+1)
 		}
 		if err := checkDocument(s.Document); err != nil {
 			return err

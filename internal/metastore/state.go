@@ -7,8 +7,8 @@ import (
 	"strings"
 )
 
-// State is the whole content of a store after a number of changes. It is immutable: a change
-// creates a new one. So it may be read concurrently.
+// State is a store's entire content after some number of changes. It is immutable, and so safe for
+// concurrent use: applying a change returns a new State.
 type State struct {
 	sequence uint64
 	entries  []*entry      // sorted by name; shared between states
@@ -16,21 +16,21 @@ type State struct {
 	members  []Member      // sorted by ID; shared between states
 	ends     []End         // sorted by name; shared between states
 	remotes  []*Remote     // sorted by name; shared between states
-	schemas  int64         // size of all documents in bytes
+	schemas  int64         // total schema size in bytes
 }
 
-// entry is a topic with its schemas. It is immutable as soon as it is in a state.
+// entry is a topic with its schemas, assignments and links. It is immutable once in a state.
 type entry struct {
 	Topic
 	Schemas []Schema `json:"schemas,omitempty"`
-	// one for each partition; nil while the state has no members
+	// one per partition; nil while the state has no members
 	Assignments []Assignment `json:"assignments,omitempty"`
 	Takeovers   []takeover   `json:"takeovers,omitempty"`
 	Parent      string       `json:"parent,omitempty"`
 	Children    []Link       `json:"children,omitempty"` // oldest first
 }
 
-// appendSchema adds a version. It copies the slice of versions, because other entries share it.
+// appendSchema adds a version. It copies the slice, which other entries share.
 func (e *entry) appendSchema(document []byte) {
 	e.Schemas = append(slices.Clip(e.Schemas), Schema{Version: len(e.Schemas) + 1, Document: document})
 }
@@ -58,7 +58,7 @@ func (s *State) TopicNames() []string {
 	return names
 }
 
-// checked completes a state that was read from a file. It fails if the parts do not fit together.
+// checked validates a loaded state and fills in its derived fields.
 func (s *State) checked() (*State, error) {
 	entries, users := s.entries, s.users
 	for i, u := range users {
@@ -120,14 +120,14 @@ func (s *State) clash(name string) (string, bool) {
 			return e.Name, true
 		}
 	}
-	stub, found := s.stubLike(name)
-	return stub.Child, found
+	remoteChild, found := s.findRemoteChild(name)
+	return remoteChild.Child, found
 }
 
 func (s *State) schemaTotal() int64 { return s.schemas }
 
-// Apply returns the state after a change. Its cost grows with the number of topics or users. If the
-// change is not possible, the error depends only on the state and the change.
+// Apply returns the state after a change. It is linear in the number of topics or users. Any error
+// is a deterministic function of the state and the change.
 func (s *State) Apply(c Change) (*State, error) {
 	next := *s
 	next.sequence++
@@ -137,7 +137,7 @@ func (s *State) Apply(c Change) (*State, error) {
 	return &next, nil
 }
 
-// apply checks a change and makes it. s is a shallow copy of a state.
+// apply validates a change and applies it to s, which is a shallow copy of a state.
 func (s *State) apply(c *Change) error {
 	if kind := c.wide(); kind.apply != nil {
 		if err := s.Knows(kind.level); err != nil {
@@ -155,7 +155,7 @@ func (s *State) apply(c *Change) error {
 	return s.applyTopic(c)
 }
 
-// applyTopic applies a valid change of a topic.
+// applyTopic applies a validated topic change.
 func (s *State) applyTopic(c *Change) error {
 	at, found := s.find(c.Topic.Name)
 	var before, after *entry
@@ -176,10 +176,10 @@ func (s *State) applyTopic(c *Change) error {
 	if c.Op == opDelete || c.Op == opReplace {
 		s.noteEnd(c.Topic.Name)
 	}
-	return s.followInFamily(c.Op, before)
+	return s.propagateToLinks(c.Op, before)
 }
 
-// applyUser applies a valid change of a user.
+// applyUser applies a validated user change.
 func (s *State) applyUser(c *Change) {
 	at, found := s.findUser(c.User.Name)
 	var before *userRecord
@@ -196,7 +196,7 @@ func (s *State) applyUser(c *Change) {
 	s.users = append(users, rest...)
 }
 
-// disown removes the owner from all topics of a user.
+// disown clears the owner of a user's topics.
 func (s *State) disown(owner string) {
 	s.entries = slices.Clone(s.entries)
 	for i, e := range s.entries {
@@ -214,8 +214,8 @@ func (e *entry) without(owner string) *entry {
 	return &free
 }
 
-// builder applies many changes. On a lone node the cost of a change of one topic or user does not
-// depend on the number of topics.
+// builder applies a sequence of changes during replay. On a single node, a change to one topic or
+// user takes constant time.
 type builder struct {
 	rest     State // the parts that only wide changes touch
 	sequence uint64
@@ -250,9 +250,9 @@ func (b *builder) clash(name string) (string, bool) {
 	return existing, found
 }
 
-// apply applies a change, or returns the reason why it is not possible.
+// apply applies a change, or returns why it is invalid.
 func (b *builder) apply(c Change) error {
-	if c.wide().apply != nil || len(b.rest.members) > 0 || b.entries[c.Name()].inFamily() {
+	if c.wide().apply != nil || len(b.rest.members) > 0 || b.entries[c.Name()].isLinked() {
 		next, err := b.state().Apply(c)
 		if err == nil {
 			*b = *newBuilder(next)
@@ -290,7 +290,7 @@ func (b *builder) applyUser(c *Change) {
 		return
 	}
 	delete(b.users, name)
-	for topic, e := range b.entries { // order-free: each topic is handled alone
+	for topic, e := range b.entries { // order-free: topics are independent
 		b.entries[topic] = e.without(name)
 	}
 }

@@ -25,7 +25,7 @@ func (t *Topic) check() error {
 	return ValidateUserName(t.Owner)
 }
 
-// checkReplacement returns an error that wraps ErrInvalid if the incarnation to cannot replace t.
+// checkReplacement returns an error wrapping ErrInvalid if incarnation to cannot replace t.
 func (t *Topic) checkReplacement(to *Topic) error {
 	same := *to
 	same.ID = t.ID
@@ -35,7 +35,7 @@ func (t *Topic) checkReplacement(to *Topic) error {
 	return to.check()
 }
 
-// checkChange returns an error that wraps ErrInvalid if the settings t cannot become to.
+// checkChange returns an error wrapping ErrInvalid if t's settings cannot change to those of to.
 func (t *Topic) checkChange(to *Topic) error {
 	switch {
 	case to.Name != t.Name || to.ID != t.ID || to.CreatedAt != t.CreatedAt || to.Owner != t.Owner:

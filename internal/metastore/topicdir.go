@@ -6,14 +6,14 @@ import (
 	"narad/env/vfs"
 )
 
-// Names in the directory of a topic, topics/<name>.
+// File names in a topic's directory, topics/<name>.
 const (
-	IncarnationFile = "incarnation" // has the ID of the topic
+	IncarnationFile = "incarnation" // holds the topic's ID
 	RemovalPrefix   = "removal-"    // a deletion creates this file first
 )
 
-// IsTopicDir reports whether the entries show that the engine made their directory in topics/.
-// Other directories there belong to somebody else: the engine does not serve, move or remove them.
+// IsTopicDir reports whether a directory in topics/ with these entries was created by the engine.
+// The engine does not serve, move or remove any other directory there.
 func IsTopicDir(entries []vfs.Info) bool {
 	for _, e := range entries {
 		if e.Dir && isPartitionName(e.Name) ||
@@ -24,7 +24,7 @@ func IsTopicDir(entries []vfs.Info) bool {
 	return false
 }
 
-// isPartitionName reports whether a name is p and at least five digits.
+// isPartitionName reports whether name is "p" followed by at least five digits.
 func isPartitionName(name string) bool {
 	digits, ok := strings.CutPrefix(name, "p")
 	return ok && len(digits) >= 5 && strings.Trim(digits, "0123456789") == ""

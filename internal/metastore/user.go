@@ -7,19 +7,19 @@ import (
 	"strings"
 )
 
-// Actions of a grant.
+// Grant actions.
 const (
 	ActionProduce = "produce"
 	ActionConsume = "consume"
 	ActionCreate  = "create"
-	ActionAdmin   = "admin" // everything; it has no patterns
+	ActionAdmin   = "admin" // allows everything; takes no patterns
 )
 
-// Limits of a user.
+// User limits.
 const (
 	UserNameLengthMax = 64
 	PatternLengthMax  = 255
-	passwordHashMax   = 1 << 10
+	maxPasswordHash   = 1 << 10
 )
 
 // Grant allows an action on the topics whose names match a pattern. A pattern is a name, or a
@@ -29,12 +29,12 @@ type Grant struct {
 	Patterns []string `json:"patterns,omitempty"`
 }
 
-// User has the data of a user. Neither its JSON nor its text contains the password hash.
+// User is a user account. Its JSON and string forms omit the password hash.
 type User struct {
 	Name         string  `json:"username"`
-	PasswordHash []byte  `json:"-"` // the store does not interpret it
+	PasswordHash []byte  `json:"-"` // opaque to the store
 	Grants       []Grant `json:"grants,omitempty"`
-	// never changes. A root user cannot be deleted, and its grants cannot change
+	// Root never changes. A root user cannot be deleted, and its grants cannot change.
 	Root        bool  `json:"root,omitempty"`
 	CreatedAtMs int64 `json:"created_at_ms"` // Unix milliseconds
 	UpdatedAtMs int64 `json:"updated_at_ms"`
@@ -46,7 +46,7 @@ func (u User) String() string { return u.Name }
 // GoString returns the name.
 func (u User) GoString() string { return fmt.Sprintf("metastore.User(%q)", u.Name) }
 
-// userRecord is the form of a user in the files.
+// userRecord is the stored form of a user.
 type userRecord struct {
 	Name         string  `json:"name"`
 	PasswordHash []byte  `json:"password_hash,omitempty"`
@@ -56,7 +56,7 @@ type userRecord struct {
 	UpdatedAtMs  int64   `json:"updated_at_ms,omitempty"`
 }
 
-// clone returns a user that shares no memory with u.
+// clone returns a deep copy of u.
 func (u User) clone() User {
 	u.PasswordHash = bytes.Clone(u.PasswordHash)
 	u.Grants = cloneGrants(u.Grants)
@@ -76,9 +76,9 @@ func cloneGrants(grants []Grant) []Grant {
 func ValidateUserName(name string) error {
 	switch {
 	case name == "" || name == "." || name == ".." || !allNameBytes(name):
-		return fmt.Errorf("%w user: name %q is not of the characters A-Z a-z 0-9 . _ -", ErrInvalid, name)
+		return fmt.Errorf("%w user: name %q must consist of the characters A-Z a-z 0-9 . _ -", ErrInvalid, name)
 	case len(name) > UserNameLengthMax:
-		return fmt.Errorf("%w user: name of %d characters, at most %d are allowed", ErrInvalid, len(name), UserNameLengthMax)
+		return fmt.Errorf("%w user: name is %d characters long, the limit is %d", ErrInvalid, len(name), UserNameLengthMax)
 	}
 	return nil
 }
@@ -95,13 +95,13 @@ func (u *userRecord) check() error {
 }
 
 func checkHash(hash []byte) error {
-	if len(hash) == 0 || len(hash) > passwordHashMax {
-		return fmt.Errorf("%w user: password hash of %d bytes, allowed are 1 to %d", ErrInvalid, len(hash), passwordHashMax)
+	if len(hash) == 0 || len(hash) > maxPasswordHash {
+		return fmt.Errorf("%w user: password hash is %d bytes, must be 1 to %d", ErrInvalid, len(hash), maxPasswordHash)
 	}
 	return nil
 }
 
-// ValidateGrants returns an error that wraps ErrInvalid if no user may have these grants.
+// ValidateGrants returns an error wrapping ErrInvalid if any grant is malformed.
 func ValidateGrants(grants []Grant) error {
 	for _, g := range grants {
 		switch g.Action {
@@ -124,7 +124,7 @@ func ValidateGrants(grants []Grant) error {
 
 func checkPattern(p string) error {
 	if p == "" || len(p) > PatternLengthMax || !allNameBytes(strings.TrimSuffix(p, "*")) {
-		return fmt.Errorf("%w grant: pattern %q is not 1 to %d characters A-Z a-z 0-9 . _ -, the last of which may be *", ErrInvalid, p, PatternLengthMax)
+		return fmt.Errorf("%w grant: pattern %q must be 1 to %d characters from A-Z a-z 0-9 . _ -, optionally ending in *", ErrInvalid, p, PatternLengthMax)
 	}
 	return nil
 }

@@ -8,25 +8,25 @@ import (
 	"narad/internal/base"
 )
 
-// A remote child is a stub: a link that reserves the name of a topic. It has no entry and no
-// partitions, so the engine never meets it.
+// A remote child is a link that reserves a topic name. It has no entry and no partitions, so the
+// engine never sees it.
 
 const (
 	opAttachRemote   = "attach-remote"
-	opSetRemoteChild = "set-remote-child" // its link has only child, epoch, pause and remote
+	opSetRemoteChild = "set-remote-child" // only the link's child, epoch, pause and remote are set
 )
 
-// Limits of remote children.
+// Remote child limits.
 const (
-	RemoteChildrenMax    = 16 // of one parent
+	RemoteChildrenMax    = 16 // per parent
 	LanesMax             = 8
 	SkipsMax             = 4000
-	RemoteRetentionMsMin = 24 * 3_600_000 // of the parent
+	RemoteRetentionMsMin = 24 * 3_600_000 // the parent's retention
 )
 
-// RemoteLink is the part of a link that only a remote child has. It is immutable in a state.
+// RemoteLink holds the link fields specific to a remote child. It is immutable once in a state.
 type RemoteLink struct {
-	Name      string `json:"name"`      // of the remote
+	Name      string `json:"name"`      // the remote's name
 	Topic     string `json:"topic"`     // in the other cluster
 	TargetID  string `json:"target_id"` // the incarnation of that topic
 	From      string `json:"from"`      // the rule that chose the attach points
@@ -36,13 +36,13 @@ type RemoteLink struct {
 	CreatedBy string `json:"created_by,omitempty"`
 }
 
-// Skip names a record of the parent that a child gives up if the other cluster refuses it.
+// Skip identifies a parent record that a child drops if the other cluster rejects it.
 type Skip struct {
 	Partition int32       `json:"partition"`
 	Offset    base.Offset `json:"offset"`
 }
 
-// Stubs returns all remote children. Its cost grows with the number of topics.
+// RemoteChildren returns all remote children. It is linear in the number of topics.
 func (s *State) Stubs() (all []Tie) {
 	for _, e := range s.entries {
 		for _, l := range e.Children {
@@ -54,17 +54,17 @@ func (s *State) Stubs() (all []Tie) {
 	return all
 }
 
-// Stub returns the remote child with a name.
+// RemoteChild returns the remote child with this name.
 func (s *State) Stub(name string) (Tie, bool) {
 	if s.entry(name) != nil {
 		return Tie{}, false
 	}
-	t, found := s.stubLike(name)
+	t, found := s.findRemoteChild(name)
 	return t, found && t.Child == name
 }
 
-// stubLike finds a remote child whose name differs at most in case.
-func (s *State) stubLike(name string) (Tie, bool) {
+// findRemoteChild finds a remote child by name, ignoring case.
+func (s *State) findRemoteChild(name string) (Tie, bool) {
 	for _, t := range s.Stubs() {
 		if strings.EqualFold(t.Child, name) {
 			return t, true
@@ -73,11 +73,11 @@ func (s *State) stubLike(name string) (Tie, bool) {
 	return Tie{}, false
 }
 
-// AttachRemote returns the change that adds a remote child. Errors of the change: ErrNotFound,
-// ErrRemoteNotFound, ErrInvalid, ErrFamily.
+// AttachRemote returns a change that adds a remote child. Errors: ErrNotFound, ErrRemoteNotFound,
+// ErrInvalid, ErrLinkConflict.
 func AttachRemote(tie Tie) Change { return Change{Op: opAttachRemote, Tie: &tie} }
 
-// EditRemoteChild returns the plan that lets edit change the pause and the remote part of a link.
+// EditRemoteChild returns a plan that calls edit to modify a link's pause and remote fields.
 // Errors: ErrNotAttached, ErrInvalid.
 func EditRemoteChild(tie Tie, edit func(*Pause, *RemoteLink)) Plan {
 	return func(s *State) (Change, error) {
@@ -95,7 +95,7 @@ func EditRemoteChild(tie Tie, edit func(*Pause, *RemoteLink)) Plan {
 func (s *State) attachRemote(c *Change) error {
 	t := c.Tie
 	if t == nil || t.Remote == nil {
-		return errNoTie
+		return errNoLink
 	}
 	if err := s.checkParent(t); err != nil {
 		return err
@@ -130,26 +130,26 @@ func (s *State) setRemoteChild(c *Change) error {
 		return err
 	}
 	if l.Remote == nil || c.Tie.Remote == nil {
-		return errNoTie
+		return errNoLink
 	}
 	l.Pause, l.Remote = c.Tie.Pause, c.Tie.Remote
 	return l.check()
 }
 
-// check accepts nil, which stands for a local child.
+// check validates r. A nil r, meaning a local child, is valid.
 func (r *RemoteLink) check() error {
 	switch {
 	case r == nil:
 		return nil
 	case r.Lanes < 1 || r.Lanes > LanesMax:
-		return fmt.Errorf("%w link: %d lanes, allowed are 1 to %d", ErrInvalid, r.Lanes, LanesMax)
+		return fmt.Errorf("%w link: %d lanes, must be 1 to %d", ErrInvalid, r.Lanes, LanesMax)
 	case len(r.Skips) > SkipsMax:
 		return fmt.Errorf("%w link: more than %d skipped records", ErrInvalid, SkipsMax)
 	}
 	return ValidateName(r.Topic)
 }
 
-// restart prepares a link for a parent whose offsets begin at 0 again.
+// restart resets a link for a parent whose offsets restart at 0.
 func (l *Link) restart() {
 	if l.Starts = nil; l.Remote != nil {
 		l.Remote = new(*l.Remote)

@@ -10,25 +10,25 @@ import (
 	"narad/internal/base"
 )
 
-// This file has the changes of links, and the effects of other changes on parents and children.
+// This file implements changes to fan-out links, and the effects of other changes on linked topics.
 
 const (
-	opCreateChild = "create-child" // a create and an attach in one step
-	opAttach      = "attach"       // has name and ID of the child as its topic
-	opDetach      = "detach"       // its link has only child and epoch
-	opPause       = "pause"        // its link has only child, epoch and pause
+	opCreateChild = "create-child" // atomic create and attach
+	opAttach      = "attach"       // Topic holds the child's name and ID
+	opDetach      = "detach"       // only the link's child and epoch are set
+	opPause       = "pause"        // only the link's child, epoch and pause are set
 )
 
-// Tie is a link together with its parent.
+// ParentLink is a link together with its parent.
 type Tie struct {
 	Parent   string           `json:"parent"`
-	ParentID base.Incarnation `json:"parent_id,omitempty"` // the incarnation of the attach points
+	ParentID base.Incarnation `json:"parent_id,omitempty"` // the incarnation that the attach points refer to
 	Link
 }
 
-// CreateChild returns the plan that adds a topic as a child. Its partitions avoid the owners of the
-// parent's (FAN-02). schema may be nil. It returns the errors of [Store.CreateWithSchema] and of
-// [Attach].
+// CreateChild returns a plan that creates a topic as a child, placing its partitions away from the
+// owners of the parent's (FAN-02). schema may be nil. The plan fails with the errors of
+// [Store.CreateWithSchema] and [Attach].
 func CreateChild(tie Tie, child Topic, schema json.RawMessage) Plan {
 	return func(s *State) (c Change, err error) {
 		c = Change{Op: opCreateChild, Topic: &child, Tie: &tie}
@@ -40,27 +40,27 @@ func CreateChild(tie Tie, child Topic, schema json.RawMessage) Plan {
 	}
 }
 
-// Attach returns the plan that makes an incarnation of a topic a child. A child without a schema
-// gets the parent's versions. Errors: ErrNotFound, ErrInvalid, ErrFamily, ErrSchemaBudget.
+// Attach returns a plan that makes an incarnation of a topic a child. A child without a schema
+// adopts the parent's versions. Errors: ErrNotFound, ErrInvalid, ErrLinkConflict, ErrSchemaBudget.
 func Attach(tie Tie, childID base.Incarnation) Plan {
 	return Change{Op: opAttach, Topic: &Topic{Name: tie.Child, ID: childID}, Tie: &tie}.always
 }
 
-// Detach returns the plan that ends a link. Errors: ErrNotAttached.
+// Detach returns a plan that removes a link. Errors: ErrNotAttached.
 func Detach(parent string, l Link) Plan {
 	l = Link{Child: l.Child, Epoch: l.Epoch}
 	return Change{Op: opDetach, Tie: &Tie{Parent: parent, Link: l}}.always
 }
 
-// SetPause returns the plan that stops or resumes a link. Errors: ErrNotAttached, ErrInvalid.
+// SetPause returns a plan that pauses or resumes a link. Errors: ErrNotAttached, ErrInvalid.
 func SetPause(parent string, l Link, p Pause) Plan {
 	l = Link{Child: l.Child, Epoch: l.Epoch, Pause: p}
 	return Change{Op: opPause, Tie: &Tie{Parent: parent, Link: l}}.always
 }
 
-var errNoTie = fmt.Errorf("%w: the change lacks its link or topic", ErrInvalid)
+var errNoLink = fmt.Errorf("%w: the change is missing its link or topic", ErrInvalid)
 
-// editEntry replaces the entry of an existing topic by a copy, and returns that for writing.
+// editEntry replaces an existing topic's entry with a copy, which it returns for modification.
 func (s *State) editEntry(name string) *entry {
 	at, _ := s.find(name)
 	e := *s.entries[at]
@@ -72,7 +72,7 @@ func (s *State) editEntry(name string) *entry {
 
 func (s *State) createChild(c *Change) error {
 	if c.Topic == nil {
-		return errNoTie
+		return errNoLink
 	}
 	if err := s.apply(&Change{Op: opCreate, Topic: c.Topic, Schema: c.Schema}); err != nil {
 		return err
@@ -81,13 +81,13 @@ func (s *State) createChild(c *Change) error {
 		return err
 	}
 	child := s.editEntry(c.Topic.Name)
-	child.Assignments = nil // the create did not know the parent yet
+	child.Assignments = nil // they were assigned before the parent was known
 	return s.assign(child, c.AvoidTargets)
 }
 
 func (s *State) attach(c *Change) error {
 	if c.Topic == nil || c.Tie == nil || c.Topic.Name != c.Tie.Child || c.Tie.Remote != nil {
-		return errNoTie
+		return errNoLink
 	}
 	if err := s.checkParent(c.Tie); err != nil {
 		return err
@@ -97,7 +97,7 @@ func (s *State) attach(c *Change) error {
 	}
 	parent, child := s.editEntry(c.Tie.Parent), s.editEntry(c.Tie.Child)
 	if len(child.Schemas) > 0 && !slices.EqualFunc(parent.Schemas, child.Schemas, sameSchema) {
-		return fmt.Errorf("%w: %s has another schema than %s", ErrFamily, child.Name, parent.Name)
+		return fmt.Errorf("%w: %s has a different schema from %s", ErrFamily, child.Name, parent.Name)
 	}
 	link := c.Tie.Link
 	link.Layout = LayoutOf(parent.Topic, child.Topic)
@@ -105,7 +105,7 @@ func (s *State) attach(c *Change) error {
 	return s.adoptSchemas(parent, child)
 }
 
-// checkParent returns the reason why a topic cannot get one more link, or nil.
+// checkParent returns an error if the parent cannot take another link.
 func (s *State) checkParent(t *Tie) error {
 	if err := t.check(); err != nil {
 		return err
@@ -126,7 +126,7 @@ func (s *State) checkParent(t *Tie) error {
 	return t.fits(&parent.Topic)
 }
 
-// checkChild returns the reason why an incarnation of a topic cannot become a child, or nil.
+// checkChild returns an error if this incarnation of a topic cannot become a child.
 func (s *State) checkChild(t *Topic) error {
 	child := s.entry(t.Name)
 	switch {
@@ -142,7 +142,7 @@ func (s *State) checkChild(t *Topic) error {
 	return nil
 }
 
-// sameSchema compares two documents as JSON values. The order of members does not count.
+// sameSchema compares two documents as JSON values, ignoring key order.
 func sameSchema(a, b Schema) bool {
 	value := func(s Schema) (v any) {
 		d := json.NewDecoder(bytes.NewReader(s.Document))
@@ -153,21 +153,21 @@ func sameSchema(a, b Schema) bool {
 	return reflect.DeepEqual(value(a), value(b))
 }
 
-// adoptSchemas gives a child the versions of its parent that it lacks.
+// adoptSchemas copies the parent's schema versions that the child lacks.
 func (s *State) adoptSchemas(parent, child *entry) error {
 	more := parent.Schemas[len(child.Schemas):]
 	child.Schemas = append(slices.Clip(child.Schemas), more...)
 	if s.schemas += schemaBytes(more); s.schemas > SchemaTotalBytesMax {
-		return fmt.Errorf("%w: with the copies of children, all schemas would take more than %d bytes",
+		return fmt.Errorf("%w: including the children's copies, all schemas would take more than %d bytes",
 			ErrSchemaBudget, SchemaTotalBytesMax)
 	}
 	return nil
 }
 
-// editLink returns the link that a change names, for writing.
+// editLink returns the link that a change refers to, for modification.
 func (s *State) editLink(c *Change) (*Link, error) {
 	if c.Tie == nil {
-		return nil, errNoTie
+		return nil, errNoLink
 	}
 	if l, ok := s.Link(c.Tie.Parent, c.Tie.Child); !ok || l.Epoch != c.Tie.Epoch {
 		return nil, ErrNotAttached
@@ -204,14 +204,14 @@ func (s *State) unlink(parent, child string) {
 	}
 }
 
-// inFamily reports whether a topic exists and is a parent or a child.
-func (e *entry) inFamily() bool { return e != nil && (e.Parent != "" || len(e.Children) > 0) }
+// isLinked reports whether a topic exists and is a parent or a child.
+func (e *entry) isLinked() bool { return e != nil && (e.Parent != "" || len(e.Children) > 0) }
 
-// followInFamily completes or refuses a change of one topic that s shows already. before is the
-// topic as it was.
-func (s *State) followInFamily(op string, before *entry) error {
+// propagateToLinks updates the links of a topic whose change is already applied to s, or rejects
+// the change. before is the topic's previous entry.
+func (s *State) propagateToLinks(op string, before *entry) error {
 	switch {
-	case !before.inFamily():
+	case !before.isLinked():
 		return nil
 	case before.Parent != "" && op == opSchema:
 		return fmt.Errorf("%w: %s takes its schema from its parent %s",
@@ -230,7 +230,7 @@ func (s *State) followInFamily(op string, before *entry) error {
 			if l.Remote == nil {
 				err = s.adoptSchemas(s.entry(before.Name), s.editEntry(l.Child))
 			}
-		case opReplace: // the offsets of the parent begin at 0 again
+		case opReplace: // the parent's offsets restart at 0
 			s.editEntry(before.Name).Children[i].restart()
 		}
 		if err != nil {
@@ -240,22 +240,21 @@ func (s *State) followInFamily(op string, before *entry) error {
 	return nil
 }
 
-// awayFromParent returns the owner for the next partition of a topic. The result is usual, unless
-// the topic is a child: then it is another member than the owner of the parent's partition, if
-// there is one. All partitions of one child shift by the same number of members, so the child is as
-// evenly spread as its parent.
-func (s *State) awayFromParent(child *entry, turn []Member, usual Member) Member {
+// awayFromParent returns the owner for a topic's next partition. That is usual, unless the topic is
+// a child, in which case it avoids the owner of the parent's partition if possible. All of a
+// child's partitions shift by the same number of members, so it is spread as evenly as its parent.
+func (s *State) awayFromParent(child *entry, candidates []Member, usual Member) Member {
 	parent, partition := s.entry(child.Parent), len(child.Assignments)
-	if parent == nil || partition >= len(parent.Assignments) || len(turn) < 2 {
+	if parent == nil || partition >= len(parent.Assignments) || len(candidates) < 2 {
 		return usual
 	}
 	owner := parent.Assignments[partition].Owner
-	at := slices.IndexFunc(turn, func(m Member) bool { return m.ID == owner })
+	at := slices.IndexFunc(candidates, func(m Member) bool { return m.ID == owner })
 	if at < 0 {
 		return usual
 	}
-	shift := 1 + linkIndex(parent.Children, child.Name)%(len(turn)-1)
-	return turn[(at+shift)%len(turn)]
+	shift := 1 + linkIndex(parent.Children, child.Name)%(len(candidates)-1)
+	return candidates[(at+shift)%len(candidates)]
 }
 
 // hasTargetsToAvoid returns the value of [Change.AvoidTargets] for a child of parent.
@@ -265,15 +264,15 @@ func (s *State) hasTargetsToAvoid(parent string) bool {
 }
 
 // awayFromTarget replaces the owner chosen for a child's next partition if the parent's partition
-// is moving there. It avoids the source too if it can, because the move may be called off.
-func (s *State) awayFromTarget(child *entry, turn []Member, chosen Member) Member {
+// is moving there. It avoids the source too if it can, because the move may be cancelled.
+func (s *State) awayFromTarget(child *entry, candidates []Member, chosen Member) Member {
 	parent, partition := s.Assignments(child.Parent), len(child.Assignments)
 	if partition >= len(parent) || parent[partition].Target != chosen.ID {
 		return chosen
 	}
-	next := slices.Index(turn, chosen) + 1
-	if len(turn) > 2 && turn[next%len(turn)].ID == parent[partition].Owner {
+	next := slices.Index(candidates, chosen) + 1
+	if len(candidates) > 2 && candidates[next%len(candidates)].ID == parent[partition].Owner {
 		next++
 	}
-	return turn[next%len(turn)]
+	return candidates[next%len(candidates)]
 }
