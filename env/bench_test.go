@@ -58,12 +58,3 @@ func BenchmarkMutex(b *testing.B) {
 		m.Unlock() //lint:ignore SA2001 the lock itself is measured
 	}
 }
-
-func BenchmarkQueue(b *testing.B) {
-	q := env.NewQueue[int](env.OS())
-	b.ReportAllocs()
-	for b.Loop() {
-		q.Put(1)
-		q.Take(0)
-	}
-}

@@ -1,21 +1,20 @@
-// Package env gives code access to the world beside the disk: clocks, tasks, blocking, randomness,
-// and sessions between nodes. Code that must run in the simulator uses an [Env] for all of them,
-// and nothing else.
+// Package env abstracts everything nondeterministic that a node depends on: clocks, tasks,
+// blocking, randomness, sessions between nodes and, through package vfs, the disk. Code that must
+// run in the simulator reaches these only through an [Env].
 //
-// An Env is a struct. In the real world its backend is nil, so production pays one predicted branch
-// and no interface call. The simulator (package sim) provides the other [Backend].
+// Env is a struct whose backend is nil in production, so each call costs one predictable branch
+// rather than an interface dispatch. The simulator (package sim) supplies a [Backend].
 //
-//   - Clocks: [Env.Now] is monotonic, for leases and time-outs. [Env.Wall] is the wall clock. It is
-//     only stamped into records and compared for retention; leases never use it.
-//   - Tasks: [Env.Go] starts one. A task blocks only through a [Waiter], a binary permit. [Mutex],
-//     [Event], [Group] and [Queue] are plain code over it, so both worlds run the same code.
-//   - Locks: a sync.Mutex is right for memory, as long as no task holds it during a call that can
-//     park (file I/O, Park, messages). A lock that must span I/O is a [Mutex].
-//   - Randomness: [Env.Seed] and [Env.Stream] fork named streams. A new draw in one place does not
-//     change any other stream.
-//   - Peers: a [Net] opens sessions to other nodes. Only a node of a cluster has one.
+//   - Clocks: [Env.Now] is monotonic, for leases and timeouts. [Env.Wall] is the wall clock, used
+//     only for record timestamps and retention, never for leases.
+//   - Tasks: [Env.Go] starts one. A task blocks only on a [Waiter], a binary permit. [Mutex],
+//     [Event], [Group] and [Loop] are built on it, so production and simulation share their code.
+//   - Locks: a sync.Mutex is fine as long as it is never held across a call that can park (file
+//     I/O, Park, network). Use a [Mutex] for a lock that must span I/O.
+//   - Randomness: [Env.Seed] and [Env.Stream] fork named streams, so consuming more values from
+//     one does not perturb the others.
+//   - Peers: a [Net] opens sessions to other nodes. Only a cluster node has one.
 //
-// Files: env.go (Env, Backend), time.go (Instant, Wall), waiter.go, relay.go (waking many tasks),
-// yield.go, sync.go (Mutex, Event, Group, Queue), stream.go, net.go. The suites in package envtest
-// hold both worlds to the same behaviour.
+// The conformance suites in package envtest check that the real and simulated environments behave
+// alike.
 package env

@@ -7,37 +7,37 @@ import (
 	"narad/env/vfs"
 )
 
-// Env is the world as one process of one machine sees it. The zero value is not usable: call [OS],
-// or let a simulator call [Simulated].
+// Env is one process's view of its environment. Create one with [OS] or [Simulated]. An Env from OS
+// is safe for concurrent use; a simulated one may be used only by that simulation's tasks.
 type Env struct {
-	sim Backend // nil: the real world
+	sim Backend // nil in production
 	fs  vfs.FS
 }
 
-// Backend is a simulated world. Only tasks of that world call its methods.
+// Backend is the simulator's implementation of an Env. Only its own tasks call its methods.
 type Backend interface {
 	Now() Instant
 	Wall() Wall
-	// Go starts a task; it runs when the scheduler picks it, never inside Go.
+	// Go starts a task, which runs when the scheduler picks it and never before Go returns.
 	Go(name string, fn func())
-	// Park blocks the calling task until w holds a permit, which Park takes, or until the clock
-	// reaches until. It reports whether it took a permit.
+	// Park blocks the calling task until it can consume w's permit or the clock reaches until. It
+	// reports whether it consumed a permit.
 	Park(w *Waiter, until Instant) bool
-	// Unpark gives w a permit unless it holds one.
+	// Unpark gives w a permit if it has none.
 	Unpark(w *Waiter)
-	// Point is a named place where the scheduler may switch tasks or a crash may strike.
+	// Point is a named place where the scheduler may switch tasks or inject a crash.
 	Point(name string)
-	// Seed returns the seed of a new random stream.
+	// Seed returns the seed for a new random stream.
 	Seed(name string) [32]byte
 }
 
-// OS returns the real world: the operating system's clocks, goroutines and file systems.
+// OS returns the real environment: the operating system's clocks, goroutines and file systems.
 func OS() *Env { return &Env{fs: vfs.OS{}} }
 
-// WithFS returns a world with the same clocks and tasks, and the files of fs.
+// WithFS returns an Env with the same clocks and tasks that uses fs for files.
 func (e *Env) WithFS(fs vfs.FS) *Env { return &Env{sim: e.sim, fs: fs} }
 
-// Simulated returns the world that b and fs provide.
+// Simulated returns an Env backed by b and fs.
 func Simulated(b Backend, fs vfs.FS) *Env { return &Env{sim: b, fs: fs} }
 
 // origin is where the real monotonic clock starts counting.
@@ -59,10 +59,10 @@ func (e *Env) Wall() Wall {
 	return e.sim.Wall()
 }
 
-// FS returns the file systems of this world.
+// FS returns the environment's file system.
 func (e *Env) FS() vfs.FS { return e.fs }
 
-// Go runs fn as a new task. The name appears in traces and stacks of the simulator.
+// Go runs fn as a new task. The name appears in the simulator's traces and stacks.
 func (e *Env) Go(name string, fn func()) {
 	if e.sim == nil {
 		go fn()
@@ -71,8 +71,8 @@ func (e *Env) Go(name string, fn func()) {
 	e.sim.Go(name, fn)
 }
 
-// Point marks a place inside a critical window, with a name like "wal: written, not synced". It
-// does nothing in the real world. A simulator may switch tasks or crash the machine there.
+// Point marks a spot inside a critical window, with a name like "wal: written, not synced". The
+// simulator may switch tasks or crash the machine there. In production it does nothing.
 func (e *Env) Point(name string) {
 	if e.sim != nil {
 		e.sim.Point(name)
@@ -84,9 +84,8 @@ func (e *Env) Sleep(d time.Duration) {
 	e.NewWaiter().ParkUntil(e.Now().Add(d))
 }
 
-// Seed returns 32 bytes for a new random stream. In the real world they come from the operating
-// system, in a simulated one from the entropy of the run and the name. Two calls never return the
-// same seed within a world.
+// Seed returns 32 bytes for a new random stream, different on every call. They come from the
+// operating system in production, and are derived from the run's seed and name in simulation.
 func (e *Env) Seed(name string) (seed [32]byte) {
 	if e.sim == nil {
 		crand.Read(seed[:]) // never fails: crypto/rand crashes the process instead
@@ -98,6 +97,6 @@ func (e *Env) Seed(name string) (seed [32]byte) {
 // Stream returns a new random stream; see [Env.Seed].
 func (e *Env) Stream(name string) *Stream { return NewStream(e.Seed(name)) }
 
-// Real reports whether this is the real world. Only code at the edges may ask, for example to
-// choose a log format.
+// Real reports whether this is the real environment. Only peripheral code should ask, for example
+// to choose a log format.
 func (e *Env) Real() bool { return e.sim == nil }

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// Loop is a background task that works in rounds and sleeps between them. Any task may wake or stop
+// Loop is a background task that works in rounds and sleeps in between. Any task may wake or stop
 // it.
 //
 //	l := e.NewLoop()
@@ -21,7 +21,7 @@ type Loop struct {
 	stopped atomic.Bool
 }
 
-// Again is the result of a round that wants the next round at once.
+// Again is returned by a round to request the next one immediately.
 const Again Instant = -1 << 63
 
 // NewLoop returns a loop that has not started.
@@ -31,8 +31,8 @@ func (e *Env) NewLoop() *Loop {
 	return l
 }
 
-// Start runs round as a task, at once and then over and over. Each round returns the time of the
-// next one; [Loop.Wake] brings that forward. A loop starts at most once.
+// Start runs round repeatedly in a new task, starting immediately. Each round returns the time of
+// the next, which [Loop.Wake] can bring forward. A loop may be started only once.
 func (l *Loop) Start(name string, round func() Instant) {
 	l.task.Go(name, func() {
 		for !l.Stopped() {
@@ -43,7 +43,7 @@ func (l *Loop) Start(name string, round func() Instant) {
 	})
 }
 
-// Every is like Start, with a pause of one period before each round. Wake has no effect.
+// Every is like Start, but sleeps for period before each round. Wake has no effect.
 func (l *Loop) Every(name string, period time.Duration, round func()) {
 	e := l.task.env
 	next := e.Now().Add(period)
@@ -56,16 +56,16 @@ func (l *Loop) Every(name string, period time.Duration, round func()) {
 	})
 }
 
-// Wake makes sure that a round begins after this call, unless the loop stops. It never blocks.
+// Wake ensures that a round starts after this call, unless the loop stops. It never blocks.
 func (l *Loop) Wake() { l.wake.Unpark() }
 
-// Stop ends the loop and waits for the current round, so a round must not call it. Stop may be
-// called twice, and without Start.
+// Stop stops the loop and waits for the current round, which therefore must not call it. Stop is
+// idempotent and may be called without Start.
 func (l *Loop) Stop() {
 	l.stopped.Store(true)
 	l.wake.Unpark()
 	l.task.Wait()
 }
 
-// Stopped reports whether Stop was called. A long round asks, to end early.
+// Stopped reports whether Stop has been called, so that a long round can return early.
 func (l *Loop) Stopped() bool { return l.stopped.Load() }

@@ -2,25 +2,25 @@ package env
 
 import "io"
 
-// Net connects one node with its peers. Package sim provides a simulated one, package
-// internal/transport/tcp the real one. Any task may call its methods.
+// Net connects a node to its peers. Package sim provides a simulated Net and internal/transport/tcp
+// the real one. It is safe for concurrent use.
 type Net interface {
-	// Dial opens a session to the node that listens at addr. It fails if that node has another
+	// Dial opens a session to the node listening at addr. It fails if that node has a different
 	// name, or when the clock reaches until.
 	Dial(node, addr string, until Instant) (Session, error)
-	// Accept waits for a session that a peer has opened. It fails only after Close.
+	// Accept waits for a session from a peer. It fails only after Close.
 	Accept() (Session, error)
-	// Close ends all calls of Dial and Accept and refuses new sessions. Open sessions go on.
+	// Close interrupts Dial and Accept and rejects new sessions. Open sessions are unaffected.
 	Close() error
 }
 
-// Session is a stream of bytes in both directions, like a TCP connection. Bytes arrive in order and
-// once, until the session breaks. Then an unknown suffix is lost, and Read fails at both ends. A
-// cut link is silence: the session reports nothing.
+// Session is a bidirectional byte stream, like a TCP connection. Bytes arrive once and in order
+// until the session breaks, at which point an unknown suffix is lost and Read fails at both ends. A
+// network partition produces no error, only silence.
 //
-// A task may read while another one writes. Write waits while the peer is far behind. Any task
-// may call Close, which does not wait and ends a Read or Write. The peer still reads the bytes that
-// were written before Close, unless it writes at that time.
+// One task may read while another writes. Write blocks while the peer is far behind, and does not
+// retain its argument. Any task may call Close, which returns immediately and interrupts Read and
+// Write. The peer can still read what was written before Close, unless it is writing at the time.
 type Session interface {
 	io.ReadWriteCloser
 	// Peer returns the name of the node at the other end.

@@ -2,23 +2,23 @@ package env
 
 import "sync/atomic"
 
-// Relay wakes many tasks that will soon meet again, such as writers that append in a loop. Each
-// task wakes the next one as soon as it is awake itself:
+// Relay wakes a group of tasks that will soon contend again, such as writers appending in a loop.
+// Each task wakes the next as soon as it is running:
 //
 //	Start ──► first ──► second ──► … ──► last ──► end
 //
 //	for … { r.Add(w) }
 //	r.Start(end, deadline)
 //
-// In the real world the tasks then run one after the other on one processor, because a processor
-// continues with the task that it has just woken. So they do not wait for each other at locks. On
-// two processors, waking 64 tasks at once takes nearly twice as long until all of them are back
-// (docs/performance.md). In the simulated world all tasks are woken at once and run in any order,
-// which includes every order of a relay.
+// In production the tasks then run back to back on one processor, because the Go scheduler runs a
+// newly woken goroutine next, and so they do not contend for locks. On two processors, waking 64
+// tasks at once takes nearly twice as long until all have returned (docs/performance.md). In
+// simulation all tasks are woken at once and run in any order, which covers every order that a
+// relay can produce.
 //
-// Only one task at a time may call Add and Start, and no task while the relay is under way. Do not
-// use a relay for tasks that have much to do after they wake: as long as processors are idle, it is
-// faster to wake them all at once.
+// Add and Start must not be called concurrently, or while the relay is under way. Do not use a
+// relay for tasks with much work to do after waking: with idle processors, waking them all is
+// faster.
 type Relay struct {
 	first, last *Waiter
 	end         *Waiter
@@ -27,11 +27,11 @@ type Relay struct {
 	under       atomic.Bool
 }
 
-// relayLook is the number of tasks between two looks at the clock.
-const relayLook = 8
+// relayCheckEvery is the number of tasks woken between deadline checks.
+const relayCheckEvery = 8
 
-// Add appends the task that parks at w. The task must do so sooner or later, by Park and without a
-// deadline, because the next task waits for it. In the simulated world it gets its permit now.
+// Add appends the task that parks on w. That task must eventually call Park, without a deadline,
+// because the next task depends on it. In simulation w is unparked immediately.
 func (r *Relay) Add(w *Waiter) {
 	switch {
 	case w.ch == nil:
@@ -43,14 +43,14 @@ func (r *Relay) Add(w *Waiter) {
 		r.last.next = w
 	}
 	r.last = w
-	if r.added++; r.added%relayLook == 0 {
+	if r.added++; r.added%relayCheckEvery == 0 {
 		w.relay = r
 	}
 }
 
-// Start wakes the first task. The last one gives a permit to end when it is awake. Once the
-// deadline has passed, one task in eight also gives end a permit. In the simulated world end gets
-// none, because no task is left to be woken.
+// Start wakes the first task. The last task unparks end when it wakes, and once the deadline has
+// passed so does every eighth. In simulation end is never unparked, because Add has already woken
+// every task.
 func (r *Relay) Start(end *Waiter, deadline Instant) {
 	first := r.first
 	if first == nil {
@@ -62,15 +62,15 @@ func (r *Relay) Start(end *Waiter, deadline Instant) {
 	first.Unpark()
 }
 
-// UnderWay reports whether a task is still to be woken. Any task may call it.
+// UnderWay reports whether any task has yet to be woken. It is safe for concurrent use.
 func (r *Relay) UnderWay() bool { return r.under.Load() }
 
-// pass wakes the next task. The task of w calls it when it has just woken.
+// pass wakes the next task. w's task calls it on waking.
 func (w *Waiter) pass() {
 	next, r := w.next, w.relay
 	w.next, w.relay = nil, nil
 	var end *Waiter
-	// read r before waking the next task: afterwards the relay may have ended and begun anew
+	// Read r before waking the next task, after which the relay may finish and be reused.
 	if r != nil {
 		end = r.end
 		if next == nil {

@@ -2,9 +2,8 @@ package env
 
 import "sync"
 
-// Mutex is a lock that a task may hold during calls that park, such as file I/O. Tasks get it in
-// the order of their calls to Lock. Lock order: take an env.Mutex before any sync.Mutex, never
-// while holding one.
+// Mutex is a FIFO lock that may be held across calls that park, such as file I/O. Never acquire one
+// while holding a sync.Mutex.
 type Mutex struct {
 	env   *Env
 	mu    sync.Mutex // guards the fields below
@@ -15,7 +14,7 @@ type Mutex struct {
 // NewMutex returns an unlocked mutex.
 func (e *Env) NewMutex() *Mutex { return &Mutex{env: e} }
 
-// Lock takes the lock. Waiting tasks get it in turn.
+// Lock acquires the lock, blocking until it is available.
 func (m *Mutex) Lock() {
 	m.mu.Lock()
 	if !m.held {
@@ -26,7 +25,7 @@ func (m *Mutex) Lock() {
 	w := m.env.NewWaiter()
 	m.queue = append(m.queue, w)
 	m.mu.Unlock()
-	w.Park() // the permit is the lock itself: Unlock passes it on
+	w.Park() // Unlock hands the lock over with the permit
 }
 
 // TryLock takes the lock if it is free, and reports whether it did.
@@ -40,7 +39,8 @@ func (m *Mutex) TryLock() bool {
 	return true
 }
 
-// Unlock gives the lock to the longest-waiting task, or frees it.
+// Unlock hands the lock to the longest-waiting task, or releases it. Any task may call it. It
+// panics if the mutex is not locked.
 func (m *Mutex) Unlock() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -57,7 +57,7 @@ func (m *Mutex) Unlock() {
 	w.Unpark()
 }
 
-// Event happens once. Any number of tasks may wait for it.
+// Event is a one-shot signal that any number of tasks may wait for. It is safe for concurrent use.
 type Event struct {
 	env     *Env
 	mu      sync.Mutex // guards the fields below
@@ -65,10 +65,10 @@ type Event struct {
 	waiters []*Waiter
 }
 
-// NewEvent returns an event that has not happened.
+// NewEvent returns an unset event.
 func (e *Env) NewEvent() *Event { return &Event{env: e} }
 
-// Set makes the event happen and wakes all waiting tasks. Further calls do nothing.
+// Set sets the event and wakes all waiting tasks. It is idempotent.
 func (v *Event) Set() {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -79,18 +79,18 @@ func (v *Event) Set() {
 	v.waiters = nil
 }
 
-// IsSet reports whether the event has happened.
+// IsSet reports whether the event is set.
 func (v *Event) IsSet() bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return v.set
 }
 
-// Wait blocks until the event has happened.
+// Wait blocks until the event is set.
 func (v *Event) Wait() { v.WaitUntil(Forever) }
 
-// WaitUntil blocks until the event has happened or the clock reaches deadline, and reports whether
-// it has.
+// WaitUntil blocks until the event is set or the clock reaches deadline, and reports whether it is
+// set.
 func (v *Event) WaitUntil(deadline Instant) bool {
 	v.mu.Lock()
 	if v.set {
@@ -114,7 +114,8 @@ func (v *Event) WaitUntil(deadline Instant) bool {
 	return v.set
 }
 
-// Group starts tasks and waits for them to end. A task may start further tasks in its own group.
+// Group starts tasks and waits for them to finish, like a sync.WaitGroup. It is safe for concurrent
+// use, including by its own tasks.
 type Group struct {
 	env     *Env
 	mu      sync.Mutex // guards the fields below
@@ -122,10 +123,10 @@ type Group struct {
 	idle    []*Waiter
 }
 
-// NewGroup returns a group without tasks.
+// NewGroup returns an empty group.
 func (e *Env) NewGroup() *Group { return &Group{env: e} }
 
-// Go runs fn as a task of the group.
+// Go runs fn as a task in the group.
 func (g *Group) Go(name string, fn func()) {
 	g.mu.Lock()
 	g.running++
@@ -149,7 +150,7 @@ func (g *Group) done() {
 	g.idle = nil
 }
 
-// Wait blocks until no task of the group runs.
+// Wait blocks until none of the group's tasks is running.
 func (g *Group) Wait() {
 	g.mu.Lock()
 	if g.running == 0 {
@@ -160,107 +161,4 @@ func (g *Group) Wait() {
 	g.idle = append(g.idle, w)
 	g.mu.Unlock()
 	w.Park()
-}
-
-// Queue is an unbounded FIFO between tasks.
-type Queue[T any] struct {
-	mu     sync.Mutex // guards the fields below
-	items  []T
-	takers []*Waiter
-	closed bool
-	env    *Env
-}
-
-// NewQueue returns an empty queue.
-func NewQueue[T any](e *Env) *Queue[T] { return &Queue[T]{env: e} }
-
-// Put appends an item. A closed queue drops it.
-func (q *Queue[T]) Put(item T) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	if q.closed {
-		return
-	}
-	q.items = append(q.items, item)
-	q.wakeOneLocked()
-}
-
-// Take removes and returns the first item. It waits for one until the clock reaches deadline. It
-// returns false if the deadline came first, or if the queue is closed and empty.
-func (q *Queue[T]) Take(deadline Instant) (item T, ok bool) {
-	for {
-		q.mu.Lock()
-		if len(q.items) > 0 {
-			item = q.popLocked()
-			if len(q.items) > 0 {
-				// A taker that has left may have had the wake-up of this item.
-				q.wakeOneLocked()
-			}
-			q.mu.Unlock()
-			return item, true
-		}
-		if q.closed {
-			q.mu.Unlock()
-			return item, false
-		}
-		w := q.env.NewWaiter()
-		q.takers = append(q.takers, w)
-		q.mu.Unlock()
-		if !w.ParkUntil(deadline) {
-			return q.leave(w)
-		}
-	}
-}
-
-// leave removes a taker whose deadline has come. It still takes an item that arrived at that
-// moment.
-func (q *Queue[T]) leave(w *Waiter) (item T, ok bool) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	for i := range q.takers {
-		if q.takers[i] == w {
-			q.takers = append(q.takers[:i], q.takers[i+1:]...)
-			return item, false
-		}
-	}
-	if len(q.items) == 0 {
-		return item, false
-	}
-	return q.popLocked(), true
-}
-
-// popLocked removes the first item, leaving no reference to it behind.
-func (q *Queue[T]) popLocked() T {
-	var zero T
-	item := q.items[0]
-	q.items[0] = zero
-	q.items = q.items[1:]
-	return item
-}
-
-func (q *Queue[T]) wakeOneLocked() {
-	if len(q.takers) == 0 {
-		return
-	}
-	w := q.takers[0]
-	q.takers = q.takers[1:]
-	w.Unpark()
-}
-
-// Close wakes all takers. Take still returns the items that are already in the queue.
-func (q *Queue[T]) Close() {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	q.closed = true
-	for _, w := range q.takers {
-		w.Unpark()
-	}
-	q.takers = nil
-}
-
-// Len returns the number of items waiting.
-func (q *Queue[T]) Len() int {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	return len(q.items)
 }

@@ -5,11 +5,11 @@ import (
 	"time"
 )
 
-// Instant is a time on a machine's monotonic clock, in nanoseconds since an arbitrary origin of the
-// process. Instants of different processes are not comparable.
+// Instant is a reading of the monotonic clock, in nanoseconds since an arbitrary per-process
+// origin. Instants from different processes are not comparable.
 type Instant int64
 
-// Forever is after every instant that a clock can show.
+// Forever is later than any clock reading. As a deadline it means none.
 const Forever Instant = math.MaxInt64
 
 // Add returns the instant d later, saturating at Forever.
@@ -20,7 +20,7 @@ func (i Instant) Add(d time.Duration) Instant {
 	return Forever
 }
 
-// Sub returns how long i is after j, saturating at the longest durations.
+// Sub returns i - j, saturating at the limits of time.Duration.
 func (i Instant) Sub(j Instant) time.Duration {
 	d := time.Duration(i - j)
 	switch {

@@ -2,23 +2,23 @@ package env
 
 import "time"
 
-// Waiter is the only way to block. It holds at most one permit. Only one task parks on it; any task
-// may unpark it.
+// Waiter is the primitive on which all blocking is built. It holds at most one permit. Only one
+// task may park on it, but any task may unpark it.
 //
 //	w := e.NewWaiter()
 //	… give w to the task that will make the condition true …
 //	for !condition() { w.Park() }
 //
-// A permit given before Park is kept, so no wake-up is lost. Park may also return because of a
-// permit from an earlier condition, so callers must test their condition again.
+// A permit given before Park is kept, so no wake-up is lost. Park may also consume a stale permit,
+// so callers must recheck their condition.
 type Waiter struct {
 	env   *Env
-	ch    chan struct{} // real world: capacity 1, a token is the permit
-	timer *time.Timer   // real world: made by the first ParkUntil with a deadline, reused
-	next  *Waiter       // real world: the next task of the relay, woken by the task that parks here
-	relay *Relay        // real world: set on the last waiter of a relay, and on every eighth
+	ch    chan struct{} // production: capacity 1; an element is the permit
+	timer *time.Timer   // production: created on first use, then reused
+	next  *Waiter       // production: the next waiter in the relay
+	relay *Relay        // production: set on a relay's last waiter and every eighth
 
-	// Sim belongs to the simulated backend; nothing else may touch it.
+	// Sim is reserved for the simulated backend.
 	Sim struct {
 		Permit bool
 		Task   any // the task parked here, nil when none
@@ -32,7 +32,7 @@ func (e *Env) NewWaiter() *Waiter {
 	return w
 }
 
-// Init makes w a waiter of e, without a permit. w may be part of a larger value.
+// Init initializes w in place, without a permit, so that it can be embedded in a larger value.
 func (w *Waiter) Init(e *Env) {
 	w.env = e
 	if e.sim == nil {
@@ -40,7 +40,7 @@ func (w *Waiter) Init(e *Env) {
 	}
 }
 
-// Park blocks until the waiter holds a permit, and takes it.
+// Park blocks until it can consume a permit.
 func (w *Waiter) Park() {
 	if w.ch == nil {
 		w.env.sim.Park(w, Forever)
@@ -52,8 +52,8 @@ func (w *Waiter) Park() {
 	}
 }
 
-// ParkUntil blocks until the waiter holds a permit, which it takes, or until the clock reaches
-// deadline. It reports whether it took a permit. With a deadline in the past it returns at once.
+// ParkUntil blocks until it can consume a permit or the clock reaches deadline, and reports whether
+// it consumed one. A deadline in the past makes it a non-blocking poll.
 func (w *Waiter) ParkUntil(deadline Instant) bool {
 	if w.ch == nil {
 		return w.env.sim.Park(w, deadline)

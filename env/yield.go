@@ -2,9 +2,8 @@ package env
 
 import "runtime"
 
-// YieldUntil is ParkUntil for very short waits, because a timer may be a millisecond late. In the
-// real world the task does not sleep: it lets other tasks run, and keeps the processor if there are
-// none.
+// YieldUntil is ParkUntil for waits so short that a timer, which can fire a millisecond late, would
+// overshoot. In production it spins, yielding the processor to other goroutines.
 func (w *Waiter) YieldUntil(deadline Instant) bool {
 	if w.ch == nil {
 		return w.env.sim.Park(w, deadline)
@@ -22,8 +21,8 @@ func (w *Waiter) YieldUntil(deadline Instant) bool {
 	}
 }
 
-// Yield lets the tasks run first that are ready. It only saves work, so it does nothing in a
-// simulated world, whose scheduler tries all orders anyway.
+// Yield lets other runnable tasks go first. It is only an optimization, and does nothing in
+// simulation, where the scheduler explores all orders anyway.
 func (e *Env) Yield() {
 	if e.sim == nil {
 		runtime.Gosched()

@@ -7,21 +7,21 @@ import (
 	"narad/env"
 )
 
-// Option names a promise that a world cannot keep.
+// Option relaxes a guarantee that an environment cannot provide.
 type Option int
 
-// Loose is a world where a sleeping task may wake later than another one that sleeps longer, such
-// as the real one on a busy machine. Tests that order tasks by sleeping check less there.
+// Loose means that a sleeping task may wake after one that sleeps longer, as on a busy real
+// machine. Tests that order tasks by sleeping then check less.
 const Loose Option = 1
 
-// Run tests the worlds that world makes. Each subtest calls it once. It must run body as a task of
-// a fresh world, and return when that world has finished. body waits for the tasks that it started.
+// Run runs the suite. Each subtest calls world once, which must run body as a task in a fresh
+// environment and return when that environment has finished. body waits for the tasks it starts.
 func Run(t *testing.T, world func(t *testing.T, body func(e *env.Env)), options ...Option) {
 	ordered := true
 	for _, o := range options {
 		ordered = ordered && o != Loose
 	}
-	for _, group := range [][]test{waiters, tasks, loops, locks, queues, streams} {
+	for _, group := range [][]test{waiters, tasks, loops, locks, streams} {
 		for _, c := range group {
 			t.Run(c.name, func(t *testing.T) {
 				ended := false
@@ -30,7 +30,7 @@ func Run(t *testing.T, world func(t *testing.T, body func(e *env.Env)), options 
 					ended = true
 				})
 				if !ended {
-					t.Error("the world is finished before the test is: a task waits for what never comes")
+					t.Error("the environment finished before the test did: a task is blocked forever")
 				}
 			})
 		}
@@ -42,19 +42,19 @@ type test struct {
 	run  func(t *T)
 }
 
-// T is one test in one world. Tests report with assert, never with FailNow, because they do not run
-// on the goroutine of the testing.T.
+// T is one test in one environment. Tests use assert rather than FailNow, because they do not run
+// on the testing.T's goroutine.
 type T struct {
 	*testing.T
 	*env.Env
 	ordered bool // sleeping orders tasks
 }
 
-// long is longer than any test lasts; a wait that reaches it has failed.
+// long exceeds any test's duration, so a wait that reaches it has failed.
 const long = 30 * time.Second
 
 // later returns a time that no test reaches.
 func (t *T) later() env.Instant { return t.Now().Add(long) }
 
-// moment lets the other tasks make progress. No test fails if they do not.
+// moment gives other tasks a chance to run. No test depends on their doing so.
 func (t *T) moment() { t.Sleep(time.Millisecond) }

@@ -9,7 +9,7 @@ import (
 )
 
 var locks = []test{
-	{"Mutex/excludes, also across waits", func(t *T) {
+	{"Mutex/excludes across waits", func(t *T) {
 		m, g := t.NewMutex(), t.NewGroup()
 		inside, entered := 0, 0
 		for i := range 8 {
@@ -30,7 +30,7 @@ var locks = []test{
 		g.Wait()
 		assert.Equal(t, 160, entered)
 	}},
-	{"Mutex/is granted in the order of Lock", func(t *T) {
+	{"Mutex/is granted in FIFO order", func(t *T) {
 		const n = 10
 		m, g := t.NewMutex(), t.NewGroup()
 		var order []int
@@ -51,7 +51,7 @@ var locks = []test{
 			assert.IsIncreasing(t, order)
 		}
 	}},
-	{"Mutex/is handed over, not up for grabs", func(t *T) {
+	{"Mutex/is handed directly to the next waiter", func(t *T) {
 		m, g := t.NewMutex(), t.NewGroup()
 		m.Lock()
 		g.Go("next", func() {
@@ -106,9 +106,9 @@ var locks = []test{
 		assert.True(t, v.IsSet())
 		v.Wait()
 		assert.True(t, v.WaitUntil(env.Forever))
-		assert.True(t, v.WaitUntil(0), "what has happened needs no waiting")
+		assert.True(t, v.WaitUntil(0), "a set event returns immediately")
 	}},
-	{"Event/wakes all who wait", func(t *T) {
+	{"Event/wakes all waiters", func(t *T) {
 		v, g := t.NewEvent(), t.NewGroup()
 		told := make([]bool, 20)
 		ready := false
@@ -128,7 +128,7 @@ var locks = []test{
 		g.Wait()
 		assert.NotContains(t, told, false)
 	}},
-	{"Event/a deadline ends one wait and leaves the others", func(t *T) {
+	{"Event/a timeout affects only its own waiter", func(t *T) {
 		v, g := t.NewEvent(), t.NewGroup()
 		g.Go("patient", v.Wait)
 		for range 3 {
@@ -139,7 +139,7 @@ var locks = []test{
 		v.Set()
 		g.Wait()
 	}},
-	{"Event/set at the deadline is told", func(t *T) {
+	{"Event/a Set at the deadline is not lost", func(t *T) {
 		g := t.NewGroup()
 		for range 30 {
 			v := t.NewEvent()

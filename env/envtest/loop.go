@@ -9,7 +9,7 @@ import (
 )
 
 var loops = []test{
-	{"Loop/each cause begins a round", func(t *T) {
+	{"Loop/every trigger starts a round", func(t *T) {
 		l, done, rounds := t.NewLoop(), t.NewEvent(), 0
 		l.Start("loop", func() env.Instant {
 			switch rounds++; rounds {

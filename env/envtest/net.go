@@ -10,14 +10,14 @@ import (
 	"narad/env"
 )
 
-// Pair holds the networks of two nodes with the names "a" and "b".
+// Pair holds the networks of two nodes named "a" and "b", and b's address.
 type Pair struct {
 	A, B  env.Net
 	AddrB string
 }
 
-// RunNet tests a transport. Each subtest calls world once, which must run body like the world of
-// [Run], with two fresh nodes.
+// RunNet runs the transport suite. Each subtest calls world once, which must run body as in [Run],
+// with two fresh nodes.
 func RunNet(t *testing.T, world func(t *testing.T, body func(*env.Env, Pair))) {
 	for _, c := range netTests {
 		t.Run(c.name, func(t *testing.T) {
@@ -32,7 +32,7 @@ func RunNet(t *testing.T, world func(t *testing.T, body func(*env.Env, Pair))) {
 				}
 				ended = true
 			})
-			assert.True(t, ended, "a task waits for ever")
+			assert.True(t, ended, "a task is blocked forever")
 		})
 	}
 }
@@ -67,7 +67,7 @@ func (t *netT) expect(s env.Session, want []byte) {
 	got := make([]byte, len(want))
 	_, err := io.ReadFull(s, got)
 	assert.NoError(t, err)
-	assert.True(t, bytes.Equal(want, got), "other bytes arrived")
+	assert.True(t, bytes.Equal(want, got), "received different bytes")
 }
 
 func (t *netT) expectEnd(s env.Session) {
@@ -90,7 +90,7 @@ func (t *netT) flood(s env.Session) {
 			return
 		}
 	}
-	t.Error("the session takes any number of bytes that nobody reads")
+	t.Error("the session buffers unread bytes without limit")
 }
 
 var netTests = []struct {
@@ -109,7 +109,7 @@ var netTests = []struct {
 			}
 			t.tasks.Go("read", func() { t.expect(ends[1], data) })
 			t.tasks.Go("write", func() {
-				var buffer []byte // used again, so Write must not keep it
+				var buffer []byte // reused, so Write must not retain it
 				for rest := data; len(rest) > 0; rest = rest[len(buffer):] {
 					buffer = append(buffer[:0], rest[:min(len(rest), 1+random.IntN(50_000))]...)
 					t.write(ends[0], buffer)

@@ -7,7 +7,7 @@ import (
 )
 
 var streams = []test{
-	{"Stream/two of one name differ", func(t *T) {
+	{"Stream/two with the same name differ", func(t *T) {
 		seen := map[uint64]bool{}
 		for range 20 {
 			seen[t.Stream("nonce").Uint64()] = true
@@ -15,7 +15,7 @@ var streams = []test{
 		}
 		assert.Len(t, seen, 40)
 	}},
-	{"Seed/never comes twice", func(t *T) {
+	{"Seed/never repeats", func(t *T) {
 		seen := map[[32]byte]bool{{}: true}
 		for range 20 {
 			seen[t.Seed("a")] = true
@@ -66,6 +66,5 @@ var streams = []test{
 	}},
 }
 
-// golden are the values of the stream in "golden values"; a change would make recorded runs
-// worthless.
+// golden pins the stream's output, because changing it would invalidate every recorded seed.
 var golden = []uint64{0x1a7a61e5cff80053, 0x88e8e17bb6b36cd0, 909, 0x5ce746d291290511, 6}

@@ -47,14 +47,14 @@ var tasks = []test{
 		assert.Positive(t, t.Wall())
 		assert.Equal(t, int64(1_700_000_000_123), env.Wall(1_700_000_000_123_456_789).UnixMilli())
 	}},
-	{"Sleep/lasts as long as it is told", func(t *T) {
+	{"Sleep/never returns early", func(t *T) {
 		for _, d := range []time.Duration{-time.Hour, 0, time.Microsecond, 2 * time.Millisecond} {
 			before := t.Now()
 			t.Sleep(d)
 			assert.GreaterOrEqual(t, t.Now().Sub(before), d)
 		}
 	}},
-	{"Point/is only a mark", func(t *T) { t.Point("envtest: nothing happens here") }},
+	{"Point/is only a mark", func(t *T) { t.Point("Point/has no effect") }},
 	{"WithFS/keeps the clock and the tasks", func(t *T) {
 		files := struct{ vfs.FS }{t.FS()}
 		other := t.WithFS(files)
@@ -77,18 +77,19 @@ var tasks = []test{
 		proceed.Set()
 		assert.True(t, done.WaitUntil(t.later()))
 	}},
-	{"Go/tasks run beside each other", func(t *T) {
-		const n = 10 // each waits until all the others have come
-		g, arrived, all := t.NewGroup(), env.NewQueue[int](t.Env), t.NewEvent()
-		for i := range n {
+	{"Go/tasks run concurrently", func(t *T) {
+		const n = 10 // each waits until all the others have arrived
+		g, all := t.NewGroup(), t.NewEvent()
+		var arrived [n]*env.Event
+		for i := range arrived {
+			arrived[i] = t.NewEvent()
 			g.Go("meet", func() {
-				arrived.Put(i)
+				arrived[i].Set()
 				assert.True(t, all.WaitUntil(t.later()))
 			})
 		}
-		for range n {
-			_, ok := arrived.Take(t.later())
-			assert.True(t, ok)
+		for _, v := range arrived {
+			assert.True(t, v.WaitUntil(t.later()))
 		}
 		all.Set()
 		g.Wait()
@@ -129,7 +130,7 @@ var tasks = []test{
 		g.Wait()
 		assert.Equal(t, 1<<7-1, ended)
 	}},
-	{"Group/several wait, and again", func(t *T) {
+	{"Group/multiple waiters and reuse", func(t *T) {
 		g, waiting := t.NewGroup(), t.NewGroup()
 		for round := range 5 {
 			done := false

@@ -175,7 +175,7 @@ var waiters = []test{
 				assert.False(t, w.ParkUntil(t.Now()), "one permit each")
 			}
 		}
-		relay.Start(end, t.Now()) // of nobody
+		relay.Start(end, t.Now()) // an empty relay
 		assert.False(t, relay.UnderWay())
 	}},
 	{"Waiter/deadlines end in their order", func(t *T) {

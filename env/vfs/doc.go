@@ -1,9 +1,8 @@
-// Package vfs is the interface between Narad and a disk: directories, files, bytes, and their
-// durability.
+// Package vfs is Narad's file system interface, with explicit durability rules.
 //
-// Code that stores data gets a [Dir], an open directory. A Dir keeps leading to the same directory
-// even when its path is renamed, removed or replaced by another one. Names given to a Dir are
-// slash-separated paths below it and can never escape it.
+// Code that stores data is given a [Dir], an open directory. A Dir refers to the same directory
+// even if its path is renamed, removed or replaced. Names passed to it are slash-separated relative
+// paths that cannot escape it.
 //
 //	root, err := OS{}.OpenRoot(path, true)
 //	f, err := root.Create("name")   // then f.WriteAt, f.Sync
@@ -11,31 +10,27 @@
 //
 // # Durability
 //
-// The rules are the weakest that disks and file systems really give. Code that uses this package
-// must be correct under them.
+// These are the weakest guarantees that real disks and file systems give. Callers must be correct
+// under them.
 //
-//	D1  Every reader of the file sees a write at once (page cache), and the write survives the
-//	    death of the process. Until [File.Sync] returns nil, a power failure may undo it: each
-//	    512-byte sector on its own, in any order, and the file's size separately from its
-//	    contents.
-//	D2  File.Sync makes the contents and the size durable (fdatasync), not the name.
-//	D3  [Dir.Sync] makes durable the names created, renamed and removed in that directory, and
-//	    nothing below it. Without it a power failure may undo any of them, in any order.
-//	D4  After a failed Sync the contents of the disk are unknown, and the next Sync may return nil
-//	    although the data is gone. Callers must never rely on a later Sync.
-//	D5  One sector is written atomically: after a power failure it holds the old or the new 512
-//	    bytes.
+//	D1  A write is immediately visible to all readers (page cache) and survives a process crash.
+//	    Until [File.Sync] returns nil, a power loss may undo it: each 512-byte sector
+//	    independently, in any order, and the file's size independently of its contents.
+//	D2  File.Sync makes the contents and size durable (fdatasync), but not the name.
+//	D3  [Dir.Sync] makes creations, renames and removals in that directory durable, and nothing
+//	    below it. Until then a power loss may undo any of them, in any order.
+//	D4  After a failed Sync the disk's contents are unknown, and the next Sync may return nil
+//	    even though the data is gone. Callers must never rely on retrying a Sync.
+//	D5  Sector writes are atomic: after a power loss a sector holds either its old or its new
+//	    512 bytes.
 //
 // # Implementations
 //
-//   - [OS], the file systems of the operating system. Files: os.go; os_unix.go (common to all
-//     unixes); os_linux.go, handle_linux.go (files
-//     that the kernel finds in one call); os_bsd.go (macOS too); os_darwin.go ([DeviceSyncer]);
-//     os_windows.go. Linux is the main target. Other systems keep the same rules with simpler
-//     means: they reserve no space and only grow the file. On Windows names are durable when NTFS
-//     makes them so, and an empty directory is replaced in two steps.
-//   - sim/disk below package sim: a simulated disk with page cache, pending sectors and pending
-//     names.
+//   - [OS] uses the operating system. Linux is the main target. Other systems follow the same
+//     rules by simpler means: Preallocate extends the file without reserving space. On Windows,
+//     names become durable when NTFS journals them, and replacing an empty directory takes two
+//     steps.
+//   - Package sim/disk simulates a disk with a page cache, unsynced sectors and unsynced names.
 //
-// Both pass the suite in package vfstest. The package knows nothing of time or tasks.
+// Both pass the conformance suite in package vfstest.
 package vfs

@@ -182,12 +182,12 @@ func TestHandleShortWrites(t *testing.T) {
 func TestWriteAndSyncInTurn(t *testing.T) {
 	_, own := both(t, "abc....")
 	defer own.Close()
-	require.NoError(t, orInTurn(own, []byte("abcdef"), 0, 3, unix.EOPNOTSUPP))
+	require.NoError(t, orWriteThenSync(own, []byte("abcdef"), 0, 3, unix.EOPNOTSUPP))
 	b := make([]byte, 7)
 	_, err := own.ReadAt(b, 0)
 	require.NoError(t, err)
 	require.Equal(t, "abcdef.", string(b))
-	require.ErrorIs(t, orInTurn(own, []byte("x"), 0, 0, unix.EIO), unix.EIO, "another failure is one")
+	require.ErrorIs(t, orWriteThenSync(own, []byte("x"), 0, 0, unix.EIO), unix.EIO, "another failure is one")
 }
 
 // A call that a signal interrupts is made again, and Sync is one that reaches the kernel: a pipe

@@ -5,14 +5,13 @@ import (
 	"io/fs"
 )
 
-// LostFound is a directory that the file system itself makes in its root. So a directory that is a
-// mount point can be empty and hold it.
+// LostFound is the directory that a file system creates in its root. An otherwise empty mount point
+// may contain it.
 const LostFound = "lost+found"
 
-// MakeDir makes a directory whose name the next Sync of dir makes durable. If there is an empty one
-// already, MakeDir makes it anew: perhaps the sync of its name failed, and another sync would not
-// write the name (D4). A directory with files in it was in use, so its name is durable, and it
-// stays.
+// MakeDir creates a directory whose name becomes durable at the next Sync of dir. It recreates an
+// existing empty directory, because an earlier sync of that name may have failed and retrying would
+// not write it (D4). A non-empty directory has been in use, so its name is durable and it is kept.
 func MakeDir(dir Dir, name string) error {
 	err := dir.Mkdir(name)
 	if !errors.Is(err, fs.ErrExist) {
@@ -29,7 +28,7 @@ func MakeDir(dir Dir, name string) error {
 	return dir.Mkdir(name)
 }
 
-// IsEmptyDir reports whether a directory holds nothing but perhaps [LostFound].
+// IsEmptyDir reports whether a directory is empty, ignoring [LostFound].
 func IsEmptyDir(dir Dir, name string) (bool, error) {
 	sub, err := dir.OpenDir(name)
 	if err != nil {

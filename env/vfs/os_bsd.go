@@ -42,7 +42,7 @@ func statID(st *unix.Stat_t) ID {
 	return ID{Device: uint64(st.Dev), Inode: st.Ino, Birth: st.Btim.Nano()}
 }
 
-// syncData also empties the drive's own cache on macOS, where os.File.Sync is F_FULLFSYNC.
+// syncData also flushes the drive's cache on macOS, where os.File.Sync uses F_FULLFSYNC.
 func syncData(f *os.File) error { return f.Sync() }
 
 func syncDirectory(f *os.File) error { return f.Sync() }
@@ -51,8 +51,7 @@ func syncDirectory(f *os.File) error { return f.Sync() }
 // file.
 func reserve(*os.File, int64) error { return unix.ENOTSUP }
 
-// statBelow and openBelow are unsupported: they need a system that walks a path below a directory
-// in one call.
+// statBelow and openBelow are unsupported: these systems have no equivalent of openat2.
 func (d *osDir) statBelow(string) (info Info, ok bool) { return Info{}, false }
 
 func (d *osDir) openBelow(string) (f File, ok bool) { return nil, false }

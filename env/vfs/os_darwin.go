@@ -6,8 +6,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// On macOS fsync(2) returns when the drive has the bytes, perhaps only in its own cache.
-// F_FULLFSYNC, which os.File.Sync uses, also empties that cache.
+// On macOS, fsync(2) returns once the drive has the data, possibly only in its cache. F_FULLFSYNC,
+// which os.File.Sync uses, also flushes that cache.
 
 func (f *osFile) SyncToDevice() error { return toDevice(f.f) }
 func (f *osFile) FlushDevice() error  { return f.Sync() }

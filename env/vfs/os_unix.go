@@ -11,10 +11,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// onlyDirectory makes an open fail at once for a file, and keeps a named pipe from blocking it.
+// onlyDirectory makes open fail immediately on anything else, so that a named pipe cannot block it.
 const onlyDirectory = os.O_RDONLY | unix.O_DIRECTORY
 
-// OpenFileLimit returns the process's present soft limit of open files, or 0 if it is unknown.
+// OpenFileLimit returns the process's current soft limit on open files, or 0 if it is unknown.
 func (OS) OpenFileLimit() int {
 	var limit unix.Rlimit
 	if unix.Getrlimit(unix.RLIMIT_NOFILE, &limit) != nil {
@@ -79,7 +79,7 @@ func onlyRegular(f *os.File, name string) (*os.File, error) {
 	return f, nil
 }
 
-// rename does not use os.Root.Rename, which refuses to replace an empty directory.
+// rename avoids os.Root.Rename, which will not replace an empty directory.
 func (d *osDir) rename(source, target string) error {
 	err := d.atParent(source, func(from *os.File, old string) error {
 		return d.atParent(target, func(to *os.File, new string) error {
@@ -107,7 +107,7 @@ func lockFile(f *os.File) error {
 	return cause(err)
 }
 
-// retry repeats a call that a signal interrupted.
+// retry retries fn on EINTR.
 func retry(fn func() error) error {
 	for {
 		if err := fn(); err != unix.EINTR {
@@ -116,7 +116,7 @@ func retry(fn func() error) error {
 	}
 }
 
-// cause removes the path errors around the system's error.
+// cause unwraps any PathErrors around the system error.
 func cause(err error) error {
 	for {
 		perr, ok := err.(*fs.PathError)
@@ -127,7 +127,7 @@ func cause(err error) error {
 	}
 }
 
-// renamed returns err with name, instead of the directory to which the call was relative.
+// renamed returns err with name as its path, in place of the directory the call was relative to.
 func renamed(err error, name string) error {
 	return &fs.PathError{Op: "open", Path: name, Err: cause(err)}
 }

@@ -9,8 +9,8 @@ import (
 	"golang.org/x/sys/windows"
 )
 
-// onlyDirectory is an ordinary open: this system has no such flag. A path below a file is not
-// found.
+// onlyDirectory is a plain open, because Windows has no O_DIRECTORY. A path below a file fails as
+// not found.
 const onlyDirectory = os.O_RDONLY
 
 // handleID identifies an open file or directory.
@@ -96,8 +96,7 @@ func syncDirectory(f *os.File) error {
 // reserve is unsupported: it has no simple form on this system. Preallocate only grows the file.
 func reserve(*os.File, int64) error { return syscall.EWINDOWS }
 
-// openBelow and statBelow are unsupported: they need a system that walks a path below a directory
-// in one call.
+// openBelow and statBelow are unsupported: Windows has no equivalent of openat2.
 func (d *osDir) openBelow(string) (f File, ok bool) { return nil, false }
 
 func (d *osDir) statBelow(string) (info Info, ok bool) { return Info{}, false }

@@ -8,15 +8,14 @@ import (
 	"syscall"
 )
 
-// ErrReadOnly reports an attempt to change something through [ReadOnly].
+// ErrReadOnly reports an attempt to modify something through [ReadOnly].
 var ErrReadOnly = errors.New("opened for reading only")
 
-// ReadOnly returns the files of fs without any way to change them. Every call that would change
-// something returns [ErrReadOnly] and does not reach fs. Files of [OS] are opened for reading only,
-// so a read-only disk, or one that belongs to another user, can be examined.
+// ReadOnly returns a read-only view of fs. Every mutating call returns [ErrReadOnly] without
+// reaching fs. [OS] files are opened with O_RDONLY, so a read-only disk or another user's files can
+// be inspected.
 //
-// Lock takes an existing lock. Otherwise it returns fs.ErrNotExist, because it would have to create
-// the file.
+// Lock works only on an existing lock file, and otherwise returns fs.ErrNotExist.
 func ReadOnly(fs FS) FS { return readOnlyFS{fs} }
 
 type readOnlyFS struct{ fs FS }
@@ -105,7 +104,7 @@ func (d *osDir) openToRead(name string) (File, error) {
 	return newFile(f)
 }
 
-// openRegular first looks at the file, so that it never opens a named pipe or a symbolic link.
+// openRegular stats the file first, so that it never opens a named pipe or a symbolic link.
 func (d *osDir) openRegular(name string) (*os.File, error) {
 	if err := d.check("open", name); err != nil {
 		return nil, err
@@ -124,7 +123,7 @@ func (d *osDir) openRegular(name string) (*os.File, error) {
 	return f, escapeIsInvalid(err)
 }
 
-// lockExisting takes the lock of an existing file, through a handle for reading.
+// lockExisting locks an existing file through a read-only handle.
 func (d *osDir) lockExisting(name string) (io.Closer, error) {
 	f, err := d.openRegular(name)
 	if err != nil {

@@ -5,16 +5,15 @@ import (
 	"syscall"
 )
 
-// ErrNoSpace is in the error of an operation for which the file system has no space.
+// ErrNoSpace is wrapped by the error of an operation that ran out of disk space.
 var ErrNoSpace error = syscall.ENOSPC
 
-// IsNoSpace reports whether an operation failed because the file system, or a quota, has no space
-// for it.
+// IsNoSpace reports whether err means that the disk or a quota is full.
 func IsNoSpace(err error) bool { return errors.Is(err, ErrNoSpace) || errors.Is(err, syscall.EDQUOT) }
 
-// Space is the space of a file system, in bytes.
+// Space is a file system's capacity and free space, in bytes.
 type Space struct {
-	Free  int64 // available to an ordinary process
+	Free  int64 // available to unprivileged processes
 	Total int64
 	// FreeInodes and Inodes count files. Both are 0 if the file system has no such limit.
 	FreeInodes, Inodes int64

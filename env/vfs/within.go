@@ -2,24 +2,23 @@ package vfs
 
 import "errors"
 
-// Walker is an optional interface of a [Dir] that finds a directory below it and an entry of that
-// directory in one call. Names and errors are as for Stat and Open. dir leads to a directory, and
-// base has no slash.
+// Walker is optionally implemented by a [Dir] that can look up a subdirectory and one of its
+// entries in one call. Names and errors are as for Stat and Open. dir must be a directory, and base
+// must not contain a slash.
 type Walker interface {
-	// StatWithin returns the identity of the directory at dir, and that of the file base in this
-	// very directory.
-	StatWithin(dir, base string) (d, f ID, err error)
-	// OpenWithin opens the file base in the directory at dir, and returns the identity of that
+	// StatWithin returns the IDs of the directory at dir and of the file base in that same
 	// directory.
+	StatWithin(dir, base string) (d, f ID, err error)
+	// OpenWithin opens the file base in the directory at dir, and returns that directory's ID.
 	OpenWithin(dir, base string) (f File, d ID, err error)
 }
 
-// ErrElsewhere reports a path that leads to something else than it did.
+// ErrElsewhere reports a path that now refers to a different file or directory.
 var ErrElsewhere = errors.New("path leads elsewhere")
 
-// SameWithin returns nil if dir below root leads to the directory d, and base in it to the file f.
-// It returns [ErrElsewhere] if one of them leads elsewhere. Only an operator makes a symbolic link
-// at the end of dir: a [Walker] follows it, and for other directories it leads elsewhere.
+// SameWithin returns nil if dir under root is the directory d and base in it is the file f, and
+// [ErrElsewhere] if either differs. If an operator has made dir a symbolic link, a [Walker] follows
+// it and any other Dir reports ErrElsewhere.
 func SameWithin(root Dir, dir string, d ID, base string, f ID) error {
 	w, ok := root.(Walker)
 	if !ok {
@@ -35,7 +34,7 @@ func SameWithin(root Dir, dir string, d ID, base string, f ID) error {
 	return err
 }
 
-// SameAt returns nil if name below root leads to id, and [ErrElsewhere] if it leads elsewhere.
+// SameAt returns nil if name under root has the given ID, and [ErrElsewhere] if it has another.
 func SameAt(root Dir, name string, id ID) error {
 	info, err := root.Stat(name)
 	if err == nil && info.ID != id {
@@ -44,15 +43,14 @@ func SameAt(root Dir, name string, id ID) error {
 	return err
 }
 
-// identifier is a [Dir] that can return the identity behind a name in one call. It follows all
-// links, also those that lead out of the root. The identity is enough to see whether the name still
-// leads to the same place.
+// identifier is a [Dir] that can look up a name's ID in one call. It follows all links, even out of
+// the root, which is harmless because the ID is only compared.
 type identifier interface {
 	identityAt(name string) (ID, error)
 }
 
-// StillAt is [SameAt] for cases where links do no harm: name led to id when a file was opened
-// through it, and that file is still the same, or lies in an open directory.
+// StillAt is a faster [SameAt] that may follow links. Use it only to recheck a name that referred
+// to id when a file was opened through it.
 func StillAt(root Dir, name string, id ID) error {
 	r, ok := root.(identifier)
 	if !ok {
@@ -65,8 +63,8 @@ func StillAt(root Dir, name string, id ID) error {
 	return err
 }
 
-// OpenSameWithin opens the file base in dir below root, like Open. It returns [ErrElsewhere] unless
-// the file is f and dir leads to the directory d.
+// OpenSameWithin opens the file base in dir under root, like Open. It returns [ErrElsewhere] unless
+// the file is f and dir is the directory d.
 func OpenSameWithin(root Dir, dir string, d ID, base string, f ID) (file File, err error) {
 	file, err = root.Open(dir + "/" + base)
 	if err != nil {

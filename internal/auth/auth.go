@@ -17,10 +17,10 @@ import (
 	"narad/internal/metastore"
 )
 
-// PasswordBytesMax is the length of the longest password, in bytes: bcrypt ignores the rest.
+// MaxPasswordBytes is the longest allowed password. bcrypt ignores anything beyond it.
 const PasswordBytesMax = 72
 
-// How many calls of bcrypt may run at once. Each keeps a CPU busy for about 50 ms.
+// Limits on concurrent bcrypt calls, each of which occupies a CPU for about 50 ms.
 const (
 	verifySlots = 4
 	hashSlots   = 2
@@ -32,18 +32,18 @@ var (
 	ErrCredentials = errors.New("wrong or missing credentials")
 	// ErrTooMany reports too many failed logins. The credentials were not checked.
 	ErrTooMany = errors.New("too many failed logins; try again later")
-	// ErrPassword reports a new password of a length that is not allowed.
+	// ErrPassword reports a new password that is empty or too long.
 	ErrPassword = fmt.Errorf("a password has 1 to %d bytes", PasswordBytesMax)
 )
 
 // Users is the part of the metastore that an authenticator reads.
 type Users interface {
 	User(name string) (metastore.User, bool)
-	// Version grows with every change of the metastore.
+	// Version increases with every metastore change.
 	Version() uint64
 }
 
-// Options configure an authenticator. The zero value of a field means its default.
+// Options configures an Authenticator. Zero fields take their defaults.
 type Options struct {
 	// Cost is the bcrypt cost of new hashes. Default 10: about 50 ms for each hash.
 	Cost int
@@ -53,8 +53,8 @@ type Options struct {
 type Authenticator struct {
 	users Users
 	cost  int
-	key   []byte // for the keyed hashes of credentials
-	dummy []byte // bcrypt hash that passwords of unknown users are compared with
+	key   []byte // HMAC key for credentials
+	dummy []byte // bcrypt hash compared against for unknown users
 	macs  sync.Pool
 
 	verifying *slots
@@ -62,7 +62,7 @@ type Authenticator struct {
 	budget    *budget
 
 	mu      sync.Mutex
-	known   map[string]*account // cache of the users, by name
+	known   map[string]*account // user cache, by name
 	flights map[credential]*flight
 }
 
@@ -73,7 +73,7 @@ func New(users Users, o Options) (*Authenticator, error) {
 		o.Cost = bcrypt.DefaultCost
 	}
 	secret := make([]byte, sha256.Size+32)
-	rand.Read(secret) // never fails: the process ends if the system has no random numbers
+	rand.Read(secret) // never fails: crypto/rand crashes the process instead
 	dummy, err := bcrypt.GenerateFromPassword(secret[sha256.Size:], o.Cost)
 	if err != nil {
 		return nil, fmt.Errorf("auth: %w", err)
@@ -87,8 +87,8 @@ func New(users Users, o Options) (*Authenticator, error) {
 	return a, nil
 }
 
-// Hash returns the bcrypt hash of a new password. It waits while two others are being hashed.
-// Errors: ErrPassword, or the error of ctx if it ends first.
+// Hash returns the bcrypt hash of a new password. It blocks while two others are being hashed, and
+// fails with ErrPassword or ctx's error.
 func (a *Authenticator) Hash(ctx context.Context, password string) ([]byte, error) {
 	if err := CheckPassword(password); err != nil {
 		return nil, err
@@ -100,7 +100,7 @@ func (a *Authenticator) Hash(ctx context.Context, password string) ([]byte, erro
 	return bcrypt.GenerateFromPassword([]byte(password), a.cost)
 }
 
-// CheckPassword returns ErrPassword if the length of a password is not allowed.
+// CheckPassword returns ErrPassword if a password is empty or too long.
 func CheckPassword(password string) error {
 	if password == "" || len(password) > PasswordBytesMax {
 		return ErrPassword
@@ -108,21 +108,21 @@ func CheckPassword(password string) error {
 	return nil
 }
 
-// Queued returns the number of verifications that wait for others to finish.
+// Queued returns the number of verifications waiting for a slot.
 func (a *Authenticator) Queued() int { return a.verifying.queued() }
 
-// account is a user as read from the metastore at some version, with the credentials that bcrypt
+// account is a cached user as of some metastore version, with the credential that bcrypt last
 // accepted.
 type account struct {
 	version  uint64
 	user     metastore.User
-	verified credential // zero for none; it depends on user.PasswordHash
+	verified credential // zero if none; depends on user.PasswordHash
 }
 
-// account returns the user of a name. The result is shared with other callers: do not modify it.
+// account looks up a user. The result is shared and must not be modified.
 func (a *Authenticator) account(name string) (account, bool) {
-	// The version is read before the user. If the user changes in between, the cached user is newer
-	// than the version beside it, never older.
+	// Read the version first. If the user changes in between, the cached user is newer than its
+	// version, never older.
 	version := a.users.Version()
 	a.mu.Lock()
 	known, ok := a.known[name]

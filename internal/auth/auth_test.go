@@ -240,12 +240,12 @@ func TestNodeBudget(t *testing.T) {
 func TestBudgetForgets(t *testing.T) {
 	now := time.Unix(1000, 0)
 	b := newBudget(func() time.Time { return now })
-	for i := range 10 * sweepMin {
+	for i := range 10 * minSweep {
 		_, ok := b.take(fmt.Sprint(i))
 		require.True(t, ok)
 		now = now.Add(nameEvery)
 	}
-	require.LessOrEqual(t, len(b.names), sweepMin)
+	require.LessOrEqual(t, len(b.names), minSweep)
 	c, _ := b.take("x")
 	require.True(t, c.clean)
 	b.refund(c)

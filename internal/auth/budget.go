@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// Limits on failed logins: burst failures in a row, then one more each interval. The name limits
-// hold for one user name, the node limits for all names with recent failures together.
+// Failed-login limits: a burst, then one per interval. The name limits apply to each user name, and
+// the node limits to all names with recent failures combined.
 const (
 	nameBurst = 5
 	nameEvery = 12 * time.Second
@@ -14,15 +14,14 @@ const (
 	nodeEvery = time.Second / 4
 )
 
-// bucket is a token bucket: it holds up to burst tokens, and one token returns every interval.
+// bucket is a token bucket that holds up to burst tokens and regains one per interval.
 type bucket struct {
 	burst int
 	every time.Duration
 	full  time.Time // when the bucket will be full again
 }
 
-// missing returns how many tokens the bucket lacks. A token that is on its way back counts as
-// missing.
+// missing returns how many tokens the bucket is short of full, rounded up.
 func (b *bucket) missing(now time.Time) int {
 	if !b.full.After(now) {
 		return 0
@@ -50,25 +49,24 @@ type budget struct {
 	mu    sync.Mutex
 	node  bucket
 	names map[string]*bucket // names with recent failures or with attempts in progress
-	sweep int                // size of names at which full buckets are removed
+	sweep int                // len(names) at which to evict full buckets
 }
 
-const sweepMin = 1024
+const minSweep = 1024
 
 func newBudget(now func() time.Time) *budget {
 	return &budget{
-		now: now, node: bucket{burst: nodeBurst, every: nodeEvery}, names: map[string]*bucket{}, sweep: sweepMin,
+		now: now, node: bucket{burst: nodeBurst, every: nodeEvery}, names: map[string]*bucket{}, sweep: minSweep,
 	}
 }
 
 // charge records which tokens an attempt took.
 type charge struct {
 	name  string
-	clean bool // the name had no recent failures, so the attempt took no token of the node
+	clean bool // the name had no recent failures, so no node token was taken
 }
 
-// take charges a login attempt before it is made. It returns false if the attempt is not allowed
-// now.
+// take charges a login attempt in advance. It returns false if the attempt is over budget.
 func (b *budget) take(name string) (charge, bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -102,7 +100,7 @@ func (b *budget) refund(c charge) {
 	}
 }
 
-// forget removes names without recent failures. It runs each time the number of names has doubled.
+// forget evicts names without recent failures, each time the number of names doubles.
 func (b *budget) forget(now time.Time) {
 	if len(b.names) < b.sweep {
 		return
@@ -112,5 +110,5 @@ func (b *budget) forget(now time.Time) {
 			delete(b.names, name)
 		}
 	}
-	b.sweep = max(sweepMin, 2*len(b.names))
+	b.sweep = max(minSweep, 2*len(b.names))
 }

@@ -6,7 +6,7 @@ import (
 	"narad/internal/metastore"
 )
 
-// Action is an operation on a topic or on the node that needs a permission.
+// Action is an operation that requires permission.
 type Action uint8
 
 // The actions. Administrators may do all of them.
@@ -16,16 +16,16 @@ const (
 	Create                // create a topic of this name
 	Read                  // describe a topic
 	Manage                // alter, delete, attach, detach
-	Admin                 // manage users, cluster and remotes; concerns no topic
+	Admin                 // manage users, the cluster and remotes; not per topic
 )
 
-// granted maps the actions that a grant can name to their names there.
+// granted maps each grantable action to its name in a grant.
 var granted = map[Action]string{
 	Produce: metastore.ActionProduce, Consume: metastore.ActionConsume, Create: metastore.ActionCreate,
 }
 
-// May reports whether a user may perform an action on a topic. Owner is the user who owns the
-// topic, or empty.
+// May reports whether a user may perform an action on a topic. owner is the topic's owner, or
+// empty.
 //
 //   - An administrator may do everything.
 //   - Produce, Consume and Create need a grant for that action with a pattern that matches the name
@@ -33,7 +33,7 @@ var granted = map[Action]string{
 //   - Read needs ownership or any grant with a matching pattern.
 //   - Manage needs ownership. Ownership alone permits neither Produce nor Consume.
 //
-// May reads only memory.
+// May does no I/O.
 func (a *Authenticator) May(user string, action Action, topic, owner string) bool {
 	account, exists := a.account(user)
 	return exists && may(&account.user, action, topic, owner)

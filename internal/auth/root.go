@@ -17,9 +17,8 @@ import (
 	"narad/internal/metastore"
 )
 
-// RootName is the name of the root user: the first user. It may do everything and cannot be
-// deleted. In data directories of older releases the root user is called formerRootName and keeps
-// that name.
+// RootName is the name of the root user, which is created first, may do everything and cannot be
+// deleted. In data directories from older releases it keeps the name formerRootName.
 const (
 	RootName       = "admin"
 	formerRootName = "root"
@@ -35,34 +34,34 @@ func Root(users Users) (name string, exists bool) {
 	return "", false
 }
 
-// nameOfRoot returns a free name for a new root user. Older releases allowed ordinary users called
-// RootName, so it may be taken.
-func nameOfRoot(users Users) (string, error) {
+// freeRootName returns an unused name for a new root user. Older releases allowed an ordinary user
+// called RootName.
+func freeRootName(users Users) (string, error) {
 	for _, name := range [...]string{RootName, formerRootName} {
 		if _, taken := users.User(name); !taken {
 			return name, nil
 		}
 	}
 	return "", fmt.Errorf("auth: there is no root user, and both %s and %s are ordinary users; "+
-		"delete one of them, with security off",
+		"disable security and delete one of them",
 		RootName, formerRootName)
 }
 
-// PasswordFile is the name of the file in the data directory that holds the generated password of
-// the root user. The operator deletes the file after reading it.
+// PasswordFile is the file in the data directory that holds the root user's generated password. The
+// operator deletes it after reading it.
 const PasswordFile = "admin-password"
 
-// seedPause is the time between two tries while the metastore has no leader.
+// seedPause is the retry interval while the metastore has no leader.
 const seedPause = 100 * time.Millisecond
 
-// isTemporary reports whether a later try to create the user may succeed.
+// isTemporary reports whether creating the user is worth retrying.
 func isTemporary(err error) bool {
 	return errors.Is(err, metastore.ErrNoLeader) || errors.Is(err, metastore.ErrUncertain)
 }
 
 const (
-	passwordDraft = PasswordFile + ".new"
-	passwordDrawn = 24 // random bytes in a generated password
+	passwordTmpFile = PasswordFile + ".new"
+	passwordEntropy = 24 // random bytes in a generated password
 )
 
 // Store is the part of the metastore that SeedRoot needs.
@@ -77,56 +76,57 @@ type Seeded uint8
 
 // The outcomes of SeedRoot.
 const (
-	RootExists    Seeded = iota // there was a root user already; the given password was ignored
+	RootExists    Seeded = iota // a root user already existed; the given password was ignored
 	RootFromGiven               // created with the given password
 	RootFromFile                // created with the password in PasswordFile
 )
 
-// SeedRoot creates the root user if there is none. If given is empty, SeedRoot generates a password
-// and writes it to PasswordFile in dir, the data directory. The file is durable before the user is
-// created. If the file exists already, SeedRoot uses its password: an earlier start may have
-// stopped after writing the file. If another node creates the user first, the outcome is
-// RootExists, and SeedRoot removes a file with another password. While the replica has no root user
-// and the metastore has no leader, SeedRoot waits until ctx ends.
+// SeedRoot creates the root user if there is none. If given is empty, it generates a password and
+// durably writes it to PasswordFile in the data directory dir before creating the user. If that
+// file already exists, perhaps from an interrupted start, its password is used.
+//
+// If another node creates the user first, SeedRoot returns RootExists and removes a file whose
+// password does not match. While there is neither a root user nor a leader, it waits until ctx is
+// done.
 func (a *Authenticator) SeedRoot(
 	ctx context.Context, store Store, dir vfs.Dir, given string, now time.Time, random io.Reader,
 ) (Seeded, error) {
-	// The replica of a new node is empty, also in a cluster that has its root user.
-	if err := whileRootless(ctx, store, store.Confirm); err != nil {
+	// A new node's replica is empty even if the cluster already has a root user.
+	if err := retryUntilRoot(ctx, store, store.Confirm); err != nil {
 		return 0, err
 	}
 	if _, exists := Root(store); exists {
-		return RootExists, dropLostPassword(store, dir)
+		return RootExists, removeStalePassword(store, dir)
 	}
-	name, err := nameOfRoot(store)
+	name, err := freeRootName(store)
 	if err != nil {
 		return 0, err
 	}
 	password, done := given, RootFromGiven
 	if given == "" {
-		if password, err = passwordOf(dir, random); err != nil {
+		if password, err = loadOrCreatePassword(dir, random); err != nil {
 			return 0, err
 		}
 		done = RootFromFile
 	}
 	hash, err := a.Hash(ctx, password)
 	if err != nil {
-		return 0, fmt.Errorf("auth: the password of the first user: %w", err)
+		return 0, fmt.Errorf("auth: root password: %w", err)
 	}
 	ms := now.UnixMilli()
 	root := metastore.User{Name: name, PasswordHash: hash, Root: true, CreatedAtMs: ms, UpdatedAtMs: ms}
-	err = whileRootless(ctx, store, func() error { return store.CreateUser(root) })
+	err = retryUntilRoot(ctx, store, func() error { return store.CreateUser(root) })
 	if err != nil && !errors.Is(err, metastore.ErrUserExists) {
 		return 0, err
 	}
 	if stored, _ := store.User(name); !bytes.Equal(stored.PasswordHash, hash) {
-		return RootExists, dropLostPassword(store, dir)
+		return RootExists, removeStalePassword(store, dir)
 	}
 	return done, nil
 }
 
-// whileRootless repeats a call until a leader answers it, or until the replica has a root user.
-func whileRootless(ctx context.Context, store Store, call func() error) error {
+// retryUntilRoot retries call until it reaches a leader or the replica has a root user.
+func retryUntilRoot(ctx context.Context, store Store, call func() error) error {
 	for {
 		if _, exists := Root(store); exists {
 			return nil
@@ -136,7 +136,7 @@ func whileRootless(ctx context.Context, store Store, call func() error) error {
 			return nil
 		}
 		if !isTemporary(err) {
-			return fmt.Errorf("auth: make the first user: %w", err)
+			return fmt.Errorf("auth: create the root user: %w", err)
 		}
 		select {
 		case <-time.After(seedPause):
@@ -146,9 +146,9 @@ func whileRootless(ctx context.Context, store Store, call func() error) error {
 	}
 }
 
-// dropLostPassword removes PasswordFile if the root user has never had its password. Then another
-// node has created the user.
-func dropLostPassword(users Users, dir vfs.Dir) error {
+// removeStalePassword removes PasswordFile if the root user never had that password, which means
+// that another node created the user.
+func removeStalePassword(users Users, dir vfs.Dir) error {
 	name, exists := Root(users)
 	root, _ := users.User(name)
 	password, err := readPassword(dir)
@@ -162,17 +162,17 @@ func dropLostPassword(users Users, dir vfs.Dir) error {
 	return nil
 }
 
-// passwordOf returns the password in PasswordFile. It creates the file if there is none.
-func passwordOf(dir vfs.Dir, random io.Reader) (string, error) {
+// loadOrCreatePassword returns the password in PasswordFile, creating the file if necessary.
+func loadOrCreatePassword(dir vfs.Dir, random io.Reader) (string, error) {
 	password, err := readPassword(dir)
 	if !errors.Is(err, fs.ErrNotExist) {
 		return password, err
 	}
-	drawn := make([]byte, passwordDrawn)
-	if _, err := io.ReadFull(random, drawn); err != nil {
-		return "", fmt.Errorf("auth: draw a password: %w", err)
+	raw := make([]byte, passwordEntropy)
+	if _, err := io.ReadFull(random, raw); err != nil {
+		return "", fmt.Errorf("auth: generate a password: %w", err)
 	}
-	password = base64.RawURLEncoding.EncodeToString(drawn)
+	password = base64.RawURLEncoding.EncodeToString(raw)
 	if err := writePassword(dir, password); err != nil {
 		return "", fmt.Errorf("auth: write %s: %w", PasswordFile, err)
 	}
@@ -198,13 +198,12 @@ func readPassword(dir vfs.Dir) (string, error) {
 	return password, nil
 }
 
-// writePassword writes the password to a draft and renames it, so that PasswordFile is never
-// incomplete.
+// writePassword writes PasswordFile atomically, through a temporary file.
 func writePassword(dir vfs.Dir, password string) error {
-	if err := dir.Remove(passwordDraft); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := dir.Remove(passwordTmpFile); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	f, err := dir.Create(passwordDraft)
+	f, err := dir.Create(passwordTmpFile)
 	if err != nil {
 		return err
 	}
@@ -215,7 +214,7 @@ func writePassword(dir vfs.Dir, password string) error {
 	if err = errors.Join(err, f.Close()); err != nil {
 		return err
 	}
-	if err := dir.Rename(passwordDraft, PasswordFile); err != nil {
+	if err := dir.Rename(passwordTmpFile, PasswordFile); err != nil {
 		return err
 	}
 	return dir.Sync()

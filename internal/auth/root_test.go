@@ -137,7 +137,7 @@ func TestSeedRootNeedsRandomness(t *testing.T) {
 	require.Error(t, err)
 	require.NoFileExists(t, filepath.Join(path, PasswordFile))
 	require.Empty(t, u.all)
-	require.NoError(t, os.WriteFile(filepath.Join(path, passwordDraft), []byte("left by a crash"), 0o600))
+	require.NoError(t, os.WriteFile(filepath.Join(path, passwordTmpFile), []byte("left by a crash"), 0o600))
 	_, err = a.SeedRoot(t.Context(), raced{u}, dir, "", time.Now(), rand.Reader)
 	require.NoError(t, err)
 }

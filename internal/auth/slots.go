@@ -6,8 +6,7 @@ import (
 	"sync"
 )
 
-// slots is a semaphore with two queues. Preferred callers go before all others; within a queue the
-// first to arrive is served first.
+// slots is a semaphore with two FIFO queues. Preferred callers are served before all others.
 type slots struct {
 	mu      sync.Mutex
 	free    int
@@ -18,7 +17,7 @@ func newSlots(n int) *slots {
 	return &slots{free: n, waiting: [2]*list.List{list.New(), list.New()}}
 }
 
-// take waits for a slot. If ctx ends first, take returns its error.
+// take waits for a slot, or returns ctx's error.
 func (s *slots) take(ctx context.Context, preferred bool) error {
 	s.mu.Lock()
 	if s.free > 0 {

@@ -9,11 +9,11 @@ import (
 	"narad/internal/metastore"
 )
 
-// Verify returns nil if the user exists and has this password. Errors: ErrCredentials, ErrTooMany,
-// or the error of ctx if it ends first.
+// Verify returns nil if the user exists and has this password. Otherwise it returns ErrCredentials,
+// ErrTooMany or ctx's error.
 func (a *Authenticator) Verify(ctx context.Context, name, password string) error {
 	if metastore.ValidateUserName(name) != nil {
-		return ErrCredentials // the rules for names are public, so a quick answer reveals nothing
+		return ErrCredentials // the naming rules are public, so failing fast reveals nothing
 	}
 	account, exists := a.account(name)
 	stored := account.user.PasswordHash
@@ -37,14 +37,14 @@ func (a *Authenticator) Verify(ctx context.Context, name, password string) error
 	}
 }
 
-// flight is one run of bcrypt, shared by all requests that wait for the same credentials.
+// flight is one bcrypt run, shared by all concurrent requests with the same credentials.
 type flight struct {
 	credential credential
 	name       string
 	exists     bool
 	charge     charge
-	waiting    int                // requests that wait for the result; guarded by Authenticator.mu
-	cancel     context.CancelFunc // ends the wait for a slot
+	waiting    int                // requests waiting for the result; guarded by Authenticator.mu
+	cancel     context.CancelFunc // cancels the wait for a slot
 	done       chan struct{}      // closed after err is set
 	err        error
 }
@@ -70,12 +70,12 @@ func (a *Authenticator) join(
 		waiting: 1, cancel: cancel, done: make(chan struct{}),
 	}
 	a.flights[c] = f
-	go a.fly(ctx, f, password, stored)
+	go a.run(ctx, f, password, stored)
 	return f, nil
 }
 
-// leave records that one request no longer waits for a flight. When the last one leaves, a flight
-// that has no slot yet is cancelled.
+// leave removes a request from a flight. If it was the last and the flight has no slot yet, the
+// flight is cancelled.
 func (a *Authenticator) leave(f *flight) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -88,17 +88,17 @@ func (a *Authenticator) leave(f *flight) {
 	}
 }
 
-// fly runs bcrypt for a flight and publishes the result.
-func (a *Authenticator) fly(ctx context.Context, f *flight, password string, stored []byte) {
+// run runs bcrypt for a flight and publishes the result.
+func (a *Authenticator) run(ctx context.Context, f *flight, password string, stored []byte) {
 	defer f.cancel()
 	if err := a.verifying.take(ctx, f.charge.clean); err != nil {
 		a.budget.refund(f.charge) // the password was not checked
-		a.land(f, err)
+		a.finish(f, err)
 		return
 	}
 	if len(password) > PasswordBytesMax {
-		// No user has such a password. bcrypt refuses it at once, so a shorter one is compared with
-		// the dummy hash to take the usual time.
+		// No user has such a password, but bcrypt would reject it immediately. Compare a shorter
+		// one with the dummy hash to take the usual time.
 		password = password[:PasswordBytesMax]
 	}
 	matches := bcrypt.CompareHashAndPassword(stored, []byte(password)) == nil
@@ -107,7 +107,7 @@ func (a *Authenticator) fly(ctx context.Context, f *flight, password string, sto
 	// hash is still the same.
 	if now, still := a.account(f.name); !matches || !f.exists || !still ||
 		subtle.ConstantTimeCompare(now.user.PasswordHash, stored) != 1 {
-		a.land(f, ErrCredentials)
+		a.finish(f, ErrCredentials)
 		return
 	}
 	a.budget.refund(f.charge)
@@ -116,11 +116,11 @@ func (a *Authenticator) fly(ctx context.Context, f *flight, password string, sto
 		known.verified = f.credential
 	}
 	a.mu.Unlock()
-	a.land(f, nil)
+	a.finish(f, nil)
 }
 
-// land publishes the result of a flight to all requests that wait for it.
-func (a *Authenticator) land(f *flight, err error) {
+// finish publishes a flight's result to its waiting requests.
+func (a *Authenticator) finish(f *flight, err error) {
 	a.mu.Lock()
 	if a.flights[f.credential] == f {
 		delete(a.flights, f.credential)

@@ -45,7 +45,7 @@ var simulated = []string{
 // What to use instead of a forbidden package or name.
 const (
 	useGo      = "start tasks with env.Env.Go or env.Group"
-	useWaiter  = "block with env.Waiter, env.Event or env.Queue"
+	useWaiter  = "block with env.Waiter, env.Event or env.Group"
 	useClock   = "read env.Env.Now or Wall, or take the instant as an argument; wait with Waiter.ParkUntil or Env.Sleep"
 	useFiles   = "reach files through vfs.Dir"
 	useStream  = "draw from env.Env.Stream"

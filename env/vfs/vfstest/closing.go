@@ -10,7 +10,7 @@ import (
 )
 
 var closing = []test{
-	{"Close/a directory answers no more", func(t *testing.T, d vfs.Dir) {
+	{"Close/a closed directory rejects calls", func(t *testing.T, d vfs.Dir) {
 		mkdir(t, d, "a", "a/b")
 		put(t, d, "a/f", "x")
 		a := openDir(t, d, "a")
@@ -26,7 +26,7 @@ var closing = []test{
 		require.ErrorIs(t, a.Close(), fs.ErrClosed)
 		require.Equal(t, []string{"b", "f"}, listNames(t, openDir(t, d, "a")))
 	}},
-	{"Close/a file answers no more", func(t *testing.T, d vfs.Dir) {
+	{"Close/a closed file rejects calls", func(t *testing.T, d vfs.Dir) {
 		f := create(t, d, "f", "abc")
 		require.NoError(t, f.Close())
 		_, err := f.ReadAt(make([]byte, 1), 0)
@@ -41,7 +41,7 @@ var closing = []test{
 		require.ErrorIs(t, f.Close(), fs.ErrClosed)
 		require.Equal(t, "abc", get(t, d, "f"))
 	}},
-	{"Close/one handle leaves the others", func(t *testing.T, d vfs.Dir) {
+	{"Close/does not affect other handles", func(t *testing.T, d vfs.Dir) {
 		mkdir(t, d, "a")
 		one, two := create(t, d, "f", "abc"), open(t, d, "f")
 		three, four := openDir(t, d, "a"), openDir(t, d, "a")
@@ -58,7 +58,7 @@ var closing = []test{
 		require.NoError(t, a.Close())
 		require.Equal(t, stat(t, d, "a").ID, a.ID())
 	}},
-	{"Close/by one of several", func(t *testing.T, d vfs.Dir) {
+	{"Close/concurrent calls", func(t *testing.T, d vfs.Dir) {
 		mkdir(t, d, "a")
 		a := openDir(t, d, "a")
 		requireOneWinner(t, concurrently(8, func(int) error { return a.Close() }), fs.ErrClosed)

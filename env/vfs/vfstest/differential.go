@@ -14,9 +14,9 @@ import (
 	"narad/env/vfs"
 )
 
-// Differential applies the same random operations to the empty directories a and b, and fails at
-// the first difference. It compares the kinds of errors, bytes, sizes, lists, and which handles and
-// names share an ID. At the end it compares the trees. The seed alone determines the operations.
+// Differential applies ops random operations to both of the empty directories a and b, and fails at
+// the first difference in error kind, data, size, listing or ID equality. It then compares the two
+// trees. The operations are determined by seed alone.
 func Differential(t *testing.T, a, b vfs.Dir, ops int, seed uint64) {
 	t.Helper()
 	if err := compare(a, b, ops, seed); err != nil {
@@ -31,7 +31,7 @@ func compare(a, b vfs.Dir, ops int, seed uint64) error {
 	rng := rand.New(rand.NewPCG(seed, 0))
 	var log []string
 	for i := range ops {
-		o := drawOp(rng)
+		o := randomOp(rng)
 		one, two := left.do(o), right.do(o)
 		log = append(log, fmt.Sprintf("%d: %s -> %s", i, o, one))
 		if one != two {
@@ -49,7 +49,7 @@ func differ(what, one, two string, log []string) error {
 		strings.Join(log[max(0, len(log)-60):], "\n"))
 }
 
-// op is one operation. Its numbers mean the same on both sides.
+// op is one operation. Its indexes mean the same on both sides.
 type op struct {
 	verb           string
 	dir            int // index of the open directory, modulo their number
@@ -63,7 +63,7 @@ func (o op) String() string {
 	return fmt.Sprintf("%s dir=%d handle=%d %q %q off=%d len=%d", o.verb, o.dir, o.handle, o.source, o.target, o.off, len(o.data))
 }
 
-// lockName is mostly the same name, so that locks collide.
+// lockName usually returns the same name, so that locks collide.
 func (o op) lockName() string {
 	if o.off == 0 {
 		return o.source
@@ -78,20 +78,20 @@ var verbs = strings.Fields(`
 	read read read write write write write write write write truncate truncate preallocate size fsync
 	close closedir readfile replacefile replacefile removeall`)
 
-func drawOp(rng *rand.Rand) op {
+func randomOp(rng *rand.Rand) op {
 	return op{
 		verb:   verbs[rng.IntN(len(verbs))],
 		dir:    rng.IntN(64),
 		handle: rng.IntN(64),
-		source: drawName(rng),
-		target: drawName(rng),
-		off:    drawOffset(rng),
-		data:   drawData(rng),
+		source: randomName(rng),
+		target: randomName(rng),
+		off:    randomOffset(rng),
+		data:   randomData(rng),
 	}
 }
 
-// drawName returns one of a few names, so that operations collide.
-func drawName(rng *rand.Rand) string {
+// randomName returns one of a few names, so that operations collide.
+func randomName(rng *rand.Rand) string {
 	if rng.IntN(50) == 0 {
 		return badNames[rng.IntN(len(badNames))]
 	}
@@ -103,13 +103,13 @@ func drawName(rng *rand.Rand) string {
 	return path.Join(elements...)
 }
 
-// drawOffset prefers the ends of sectors and pages.
-func drawOffset(rng *rand.Rand) int64 {
+// randomOffset favours sector and page boundaries.
+func randomOffset(rng *rand.Rand) int64 {
 	edge := []int64{0, 0, vfs.SectorSize, 2 * vfs.SectorSize, 4096, 8192}[rng.IntN(6)]
 	return max(0, edge+int64(rng.IntN(9))-4)
 }
 
-func drawData(rng *rand.Rand) string {
+func randomData(rng *rand.Rand) string {
 	n := []int{0, 1, 5, vfs.SectorSize - 1, vfs.SectorSize, vfs.SectorSize + 1, 3000, 5000}[rng.IntN(8)]
 	return strings.Repeat(string(rune('A'+rng.IntN(26))), n)
 }
@@ -117,7 +117,7 @@ func drawData(rng *rand.Rand) string {
 // maxHandles is the largest number of open handles of each kind.
 const maxHandles = 6
 
-// actor applies operations to one directory and describes every result in words.
+// actor applies operations to one directory and renders each result as a string.
 type actor struct {
 	roots []vfs.Dir // the first is the directory under test and stays open
 	files []vfs.File
@@ -279,7 +279,7 @@ func (w *actor) closeDir(i int) string {
 func (w *actor) list(d vfs.Dir) string {
 	infos, err := d.List()
 	if len(infos) == 0 {
-		return "empty" // the list of a removed directory may also be refused
+		return "empty" // listing a removed directory may also fail
 	}
 	var b strings.Builder
 	for _, info := range infos {
@@ -295,8 +295,8 @@ func (w *actor) describe(info vfs.Info, err error) string {
 	return fmt.Sprintf("[%s dir=%v size=%d id=%d]", info.Name, info.Dir, info.Size, w.number(info.ID))
 }
 
-// kind names the error in the words that callers may distinguish. A bad name and an invalid
-// operation of the system (a directory moved below itself) are both refusals here.
+// kind classifies an error as callers may. An invalid name and an invalid operation, such as moving
+// a directory below itself, are both "refused".
 func kind(err error) string {
 	for _, k := range []struct {
 		err  error

@@ -1,15 +1,10 @@
-// Package vfstest tests that every implementation of package vfs keeps the rules of its interfaces.
+// Package vfstest is the conformance suite for implementations of package vfs.
 //
-// [Run] is the suite for a [vfs.Dir] and the files below it, [RunFS] the one for a [vfs.FS]. Both
-// are independent of the operating system. Features of a single implementation (symbolic links,
-// permissions, other processes) have their tests beside that implementation. [Differential] applies
-// one random sequence of operations to two directories and compares every result and the final
-// contents. So it also tests a simulated disk in cases that the suite does not name.
+// [Run] tests a [vfs.Dir] and its files, and [RunFS] tests a [vfs.FS]. Both are independent of the
+// operating system; implementation-specific features (symbolic links, permissions, other processes)
+// are tested next to the implementation. [Differential] applies the same random operations to two
+// directories and compares the results, which covers cases that the suite does not list.
 //
-// None of them tests durability, because the operating system cannot be crashed here. The simulated
-// disk tests rules D1 to D5.
-//
-// Files: vfstest.go (Run, RunFS), names.go (names, directories, lists), move.go (rename, remove,
-// pinning), files.go (bytes), identity.go (ID), closing.go (use after Close), locks.go,
-// functions.go (ReadFile, ReplaceFile, RemoveAll), differential.go.
+// None of them tests durability, because a test cannot crash the operating system. The simulated
+// disk's tests cover rules D1 to D5.
 package vfstest

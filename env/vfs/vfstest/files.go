@@ -77,13 +77,13 @@ var bytes = []test{
 			require.True(t, string(want) == contents(t, f), "after %d bytes at %d", c[1], c[0])
 		}
 	}},
-	{"WriteAt/nothing changes nothing", func(t *testing.T, d vfs.Dir) {
+	{"WriteAt/an empty write is a no-op", func(t *testing.T, d vfs.Dir) {
 		f := create(t, d, "f", "abc")
 		write(t, f, "", 1)
 		write(t, f, "", 100)
 		require.Equal(t, "abc", contents(t, f))
 	}},
-	{"WriteAt/does not keep the caller's bytes", func(t *testing.T, d vfs.Dir) {
+	{"WriteAt/does not retain the buffer", func(t *testing.T, d vfs.Dir) {
 		f := create(t, d, "f", "")
 		b := []byte("abc")
 		_, err := f.WriteAt(b, 0)
@@ -113,7 +113,7 @@ var bytes = []test{
 	{"WriteAt/disjoint ranges at once", func(t *testing.T, d vfs.Dir) {
 		const tasks, span = 8, 700 // not whole sectors, so neighbours share them
 		f := create(t, d, "f", "")
-		for _, err := range concurrently(tasks, func(i int) error { return fillAlone(f, i, span) }) {
+		for _, err := range concurrently(tasks, func(i int) error { return fillSpan(f, i, span) }) {
 			require.NoError(t, err)
 		}
 		var want strings.Builder
@@ -135,7 +135,7 @@ var bytes = []test{
 		require.NoError(t, f.Truncate(50_000))
 		require.Equal(t, zeros(50_000), contents(t, f))
 	}},
-	{"Truncate/what was cut off never comes back", func(t *testing.T, d vfs.Dir) {
+	{"Truncate/truncated data never reappears", func(t *testing.T, d vfs.Dir) {
 		for i, cut := range []int64{0, 1, 511, 512, 513, 4095, 4096, 5000} {
 			full := strings.Repeat("x", 10_000)
 			want := full[:cut] + zeros(10_000-int(cut))
@@ -205,9 +205,8 @@ var bytes = []test{
 	}},
 }
 
-// fillAlone writes the i-th span of f in pieces, from its end to its start, and reads each piece
-// back.
-func fillAlone(f vfs.File, i, span int) error {
+// fillSpan writes the i-th span of f in pieces, back to front, and reads each piece back.
+func fillSpan(f vfs.File, i, span int) error {
 	piece := []byte(strings.Repeat(string(rune('a'+i)), 7))
 	b := make([]byte, len(piece))
 	for off := span - len(piece); off >= 0; off -= len(piece) {

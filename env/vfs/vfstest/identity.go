@@ -9,7 +9,7 @@ import (
 )
 
 var identity = []test{
-	{"ID/of a file is one through all its handles and names", func(t *testing.T, d vfs.Dir) {
+	{"ID/a file has one across handles and names", func(t *testing.T, d vfs.Dir) {
 		mkdir(t, d, "a")
 		f := create(t, d, "a/f", "x")
 		require.NotZero(t, f.ID())
@@ -20,7 +20,7 @@ var identity = []test{
 		require.Equal(t, f.ID(), stat(t, d, "g").ID)
 		require.Equal(t, f.ID(), open(t, d, "g").ID())
 	}},
-	{"ID/of a directory is one through all its handles and names", func(t *testing.T, d vfs.Dir) {
+	{"ID/a directory has one across handles and names", func(t *testing.T, d vfs.Dir) {
 		mkdir(t, d, "a", "b")
 		a := openDir(t, d, "a")
 		require.NotZero(t, a.ID())

@@ -193,7 +193,7 @@ var moves = []test{
 		require.Equal(t, "x", get(t, d, "c/a/b/f"))
 		require.Empty(t, listNames(t, openDir(t, d, "a/b")))
 	}},
-	{"pinning/a removed directory takes nothing in", func(t *testing.T, d vfs.Dir) {
+	{"pinning/a removed directory rejects new entries", func(t *testing.T, d vfs.Dir) {
 		mkdir(t, d, "a")
 		pinned := openDir(t, d, "a")
 		id := pinned.ID()
@@ -228,11 +228,11 @@ var moves = []test{
 	}},
 }
 
-// body is the content that round i writes. It is long enough to show a torn copy, and has its
-// number in every line.
+// body is the content written in round i. It is long, and has i on every line, to expose a torn
+// copy.
 func body(i int) string { return strings.Repeat(fmt.Sprintf("round %06d\n", i), 700) }
 
-// requireAtomic reads the file g from other tasks while replace gives it new contents.
+// requireAtomic reads the file g concurrently while replace rewrites it.
 func requireAtomic(t *testing.T, d vfs.Dir, replace func(data string) error) {
 	t.Helper()
 	const rounds = 60
@@ -255,7 +255,7 @@ func requireAtomic(t *testing.T, d vfs.Dir, replace func(data string) error) {
 	require.Equal(t, body(rounds), get(t, d, "g"))
 }
 
-// observe requires a whole file under the name each time it reads it.
+// observe reads g repeatedly and fails if it is ever incomplete.
 func observe(d vfs.Dir, done *atomic.Bool) error {
 	for !done.Load() {
 		b, err := vfs.ReadFile(d, "g", 1<<20)

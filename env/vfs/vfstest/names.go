@@ -85,7 +85,7 @@ var names = []test{
 		require.ErrorIs(t, d.Rename("f", "no/f"), fs.ErrNotExist)
 		require.Equal(t, []string{"f"}, listNames(t, d))
 	}},
-	{"names/a file is no parent", func(t *testing.T, d vfs.Dir) {
+	{"names/a file cannot be a parent", func(t *testing.T, d vfs.Dir) {
 		put(t, d, "f", "x")
 		put(t, d, "g", "y")
 		for call, fn := range onName {
@@ -103,7 +103,7 @@ var names = []test{
 	}},
 	{"names/concurrent use", func(t *testing.T, d vfs.Dir) {
 		name := func(i int) string { return string(rune('a' + i)) }
-		for _, err := range concurrently(16, func(i int) error { return useAlone(d, name(i)) }) {
+		for _, err := range concurrently(16, func(i int) error { return exerciseDir(d, name(i)) }) {
 			require.NoError(t, err)
 		}
 		require.Len(t, list(t, d), 16)
@@ -248,8 +248,8 @@ var names = []test{
 	}},
 }
 
-// useAlone tries most operations below a directory of its own.
-func useAlone(d vfs.Dir, name string) error {
+// exerciseDir runs most operations in a directory of its own.
+func exerciseDir(d vfs.Dir, name string) error {
 	if err := d.Mkdir(name); err != nil {
 		return err
 	}

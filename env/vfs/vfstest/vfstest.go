@@ -12,8 +12,8 @@ import (
 	"narad/env/vfs"
 )
 
-// Run tests the directories that fresh makes. Each subtest gets a new, empty one, on a disk without
-// faults. fresh registers its cleanup with t.Cleanup.
+// Run runs the Dir suite. Each subtest calls fresh, which must return a new, empty directory on a
+// fault-free disk and register its cleanup with t.Cleanup.
 func Run(t *testing.T, fresh func(t *testing.T) vfs.Dir) {
 	for _, group := range [][]test{names, moves, bytes, identity, closing, locks, functions} {
 		for _, c := range group {
@@ -27,8 +27,8 @@ type test struct {
 	run  func(t *testing.T, d vfs.Dir)
 }
 
-// RunFS tests the file systems that fresh makes. base is the path of an existing empty directory on
-// it.
+// RunFS runs the FS suite. Each subtest calls fresh, which must return a file system and the path
+// of an empty directory on it.
 func RunFS(t *testing.T, fresh func(t *testing.T) (files vfs.FS, base string)) {
 	run := func(name string, fn func(t *testing.T, files vfs.FS, base string)) {
 		t.Run(name, func(t *testing.T) {
@@ -41,7 +41,7 @@ func RunFS(t *testing.T, fresh func(t *testing.T) (files vfs.FS, base string)) {
 		put(t, d, "f", "x")
 		require.Equal(t, []string{"f"}, listNames(t, d))
 	})
-	run("OpenRoot/missing is not created unasked", func(t *testing.T, files vfs.FS, base string) {
+	run("OpenRoot/missing, without create", func(t *testing.T, files vfs.FS, base string) {
 		_, err := files.OpenRoot(base+"/a", false)
 		require.ErrorIs(t, err, fs.ErrNotExist)
 		require.Empty(t, listNames(t, openRoot(t, files, base, false)))
@@ -92,7 +92,7 @@ func openRoot(t *testing.T, files vfs.FS, path string, create bool) vfs.Dir {
 	return d
 }
 
-// create makes a file that holds data and leaves it open until the test ends.
+// create creates a file containing data and leaves it open until the test ends.
 func create(t *testing.T, d vfs.Dir, name, data string) vfs.File {
 	t.Helper()
 	f, err := d.Create(name)
@@ -102,7 +102,7 @@ func create(t *testing.T, d vfs.Dir, name, data string) vfs.File {
 	return f
 }
 
-// put makes a file that holds data.
+// put creates a file containing data.
 func put(t *testing.T, d vfs.Dir, name, data string) {
 	t.Helper()
 	f, err := d.Create(name)
@@ -208,7 +208,7 @@ func concurrently(n int, fn func(i int) error) []error {
 	return errs
 }
 
-// requireOneWinner requires a single nil in errs, and the error loser in all other places.
+// requireOneWinner requires exactly one nil in errs, and loser everywhere else.
 func requireOneWinner(t *testing.T, errs []error, loser error) {
 	t.Helper()
 	winner := slices.Index(errs, nil)

@@ -1,5 +1,4 @@
-// Package metastoretest has the tests of the contract of metastore.Store. Every implementation must
-// pass them.
+// Package metastoretest is the conformance suite that every metastore.Store must pass.
 package metastoretest
 
 import (
@@ -12,7 +11,7 @@ import (
 	"narad/internal/metastore"
 )
 
-// Topic returns a valid topic. Its ID is made of number.
+// Topic returns a valid topic whose ID is derived from number.
 func Topic(name string, number int) metastore.Topic {
 	return metastore.Topic{
 		Name: name, ID: base.Incarnation(fmt.Sprintf("%016x", number)), Partitions: 3, RetentionMs: 3_600_000, VisibilityMs: 30_000,
@@ -35,11 +34,11 @@ func names(topics []metastore.Topic) (out []string) {
 	return out
 }
 
-// Open starts a test with an empty store. The returned function opens the store, and opens it again
-// as after a restart.
+// Open sets up an empty store for a test. The function it returns opens that store, and each
+// further call reopens it as after a restart.
 type Open func(t *testing.T) (open func() metastore.Store)
 
-// Run runs all tests of the contract.
+// Run runs the suite.
 func Run(t *testing.T, start Open) {
 	for _, c := range []struct {
 		name string
@@ -49,7 +48,7 @@ func Run(t *testing.T, start Open) {
 		{"update", storeUpdates},
 		{"delete and recreate", storeDeletes},
 		{"replace", storeReplaces},
-		{"names apart by case", storeCase},
+		{"names differing in case", storeCase},
 		{"invalid", storeRefuses},
 		{"versions", storeVersions},
 		{"views are independent", storeViews},
@@ -58,10 +57,10 @@ func Run(t *testing.T, start Open) {
 		{"schemas", storeSchemas},
 		{"schema budgets", storeSchemaBudgets},
 		{"users", storeUsers},
-		{"users that cannot be", storeRefusesUsers},
-		{"field-scoped changes of users", storeFields},
+		{"invalid users", storeRefusesUsers},
+		{"field-scoped user changes", storeFields},
 		{"owners", storeOwners},
-		{"what readers hold", storeHeld},
+		{"results are not aliased", storeHeld},
 		{"racing changes", storeRaces},
 		{"racing schemas", storeSchemaRaces},
 		{"racing creations", storeCreateRaces},

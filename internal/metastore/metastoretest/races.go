@@ -10,8 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Later changes do not affect values that readers hold. Writing to such a value does not affect the
-// store. The same is true for values that callers pass in.
+// Values returned to or passed in by callers share no memory with the store.
 func storeHeld(t *testing.T, reopen func() metastore.Store) {
 	s := reopen()
 	given := User("u")
@@ -47,7 +46,7 @@ func storeHeld(t *testing.T, reopen func() metastore.Store) {
 
 func first(u metastore.User, _ bool) metastore.User { return u }
 
-// Concurrent updates add up: none undoes another, and partitions never become fewer.
+// Concurrent updates accumulate: none is lost, and the partition count never decreases.
 func storeRaces(t *testing.T, reopen func() metastore.Store) {
 	s := reopen()
 	a := Topic("a", 1)
@@ -124,7 +123,7 @@ func storeSchemaRaces(t *testing.T, reopen func() metastore.Store) {
 	}
 }
 
-// If several callers create the same name, in any case, only the first succeeds.
+// If several callers create the same name, ignoring case, only the first succeeds.
 func storeCreateRaces(t *testing.T, reopen func() metastore.Store) {
 	s := reopen()
 	var all sync.WaitGroup

@@ -72,7 +72,7 @@ func storeUpdates(t *testing.T, reopen func() metastore.Store) {
 	require.Equal(t, want, got)
 }
 
-// M5: a name passes from one incarnation to the next in one step, and only the ID changes.
+// M5: a replacement is atomic and changes only the ID.
 func storeReplaces(t *testing.T, reopen func() metastore.Store) {
 	s := reopen()
 	old := Topic("a", 1)
@@ -198,7 +198,7 @@ func storeClosed(t *testing.T, reopen func() metastore.Store) {
 	reopen()
 }
 
-// If the topic of a page token is deleted, the page begins at the next name.
+// If a page token's topic is deleted, the page begins at the next name.
 func storePages(t *testing.T, reopen func() metastore.Store) {
 	s := reopen()
 	for i := range 20 {

@@ -83,8 +83,7 @@ func storeRefusesUsers(t *testing.T, reopen func() metastore.Store) {
 	require.False(t, found)
 }
 
-// A change of the password leaves the grants as they are, and a change of the grants leaves the
-// password.
+// Changing the password preserves the grants, and vice versa.
 func storeFields(t *testing.T, reopen func() metastore.Store) {
 	s := reopen()
 	require.NoError(t, s.CreateUser(User("u")))
@@ -104,7 +103,7 @@ func storeFields(t *testing.T, reopen func() metastore.Store) {
 	require.Equal(t, want, got)
 }
 
-// Deleting a user removes the owner from its topics in the same step. So a later user of the same
+// Deleting a user atomically clears the owner of their topics, so that a later user with the same
 // name does not inherit them.
 func storeOwners(t *testing.T, reopen func() metastore.Store) {
 	s := reopen()

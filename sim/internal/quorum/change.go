@@ -13,14 +13,14 @@ type proposal struct {
 	arrives       env.Instant
 	planned, next *metastore.State
 	encoded       []byte
-	index         int  // of its entry; 0 until it is committed
+	index         int  // its log index; 0 until committed
 	overtaken     bool // another change came first
 }
 
-// settle commits a proposal if the state is still the one that it was planned for.
+// settle commits a proposal if the state is still the one it was planned against.
 func (q *Quorum) settle(p *proposal) {
 	if p.overtaken = p.planned != q.State(); p.overtaken {
-		q.stir()
+		q.wakeAll()
 		return
 	}
 	q.w.Logf("metastore: version %d by %s: %s", p.next.Sequence(), p.from, p.encoded)
@@ -28,7 +28,7 @@ func (q *Quorum) settle(p *proposal) {
 	p.index = q.last()
 }
 
-// propose plans a change against the newest state, until no other change comes between.
+// propose plans and commits a change, replanning whenever another change overtakes it.
 func (s *Store) propose(plan metastore.Plan) error {
 	for {
 		if err := s.confirm(); err != nil {
@@ -52,16 +52,16 @@ func (s *Store) propose(plan metastore.Plan) error {
 	}
 }
 
-// confirm waits until the replica shows all that a leader with a majority has committed.
+// confirm waits until the replica has applied everything committed by a leader with a quorum.
 func (s *Store) confirm() error {
-	until := s.q.w.Now().Add(patience)
+	until := s.q.w.Now().Add(changeTimeout)
 	if s.leader == nil {
-		until = s.ledAt.Add(patience)
+		until = s.ledAt.Add(changeTimeout)
 	}
-	if s.await(until, func() bool { return s.reaches(s.leader) && s.leader.commands() }) {
+	if s.await(until, func() bool { return s.reaches(s.leader) && s.leader.canCommit() }) {
 		last := s.q.last()
-		s.travel()
-		if s.await(s.q.w.Now().Add(patience), func() bool { return s.applied >= last }) {
+		s.roundTrip()
+		if s.await(s.q.w.Now().Add(changeTimeout), func() bool { return s.applied >= last }) {
 			return nil
 		}
 	}
@@ -71,7 +71,7 @@ func (s *Store) confirm() error {
 	return metastore.ErrNoLeader
 }
 
-// send returns nil when the replica shows the proposal, or the proposal was overtaken.
+// send submits a proposal, and returns nil once it is applied locally or overtaken.
 func (s *Store) send(p *proposal) error {
 	q, leader := s.q, s.leader
 	if leader != q.leader {
@@ -83,17 +83,17 @@ func (s *Store) send(p *proposal) error {
 	answered := func() bool {
 		return s.reaches(leader) && (p.overtaken || p.index > 0 && s.applied >= p.index)
 	}
-	s.await(q.w.Now().Add(patience), func() bool { return answered() || s.leader != leader })
+	s.await(q.w.Now().Add(changeTimeout), func() bool { return answered() || s.leader != leader })
 	if !answered() {
 		return metastore.ErrUncertain
 	}
 	return nil
 }
 
-// travel lets the time of one question to the leader pass.
-func (s *Store) travel() { s.q.w.Env().NewWaiter().ParkUntil(s.q.after(s.q.Trip)) }
+// roundTrip sleeps for one round trip to the leader.
+func (s *Store) roundTrip() { s.q.w.Env().NewWaiter().ParkUntil(s.q.after(s.q.Trip)) }
 
-// await reports whether a condition came true before the store closed and the time was over.
+// await waits for a condition, and returns false if the deadline passes or the store closes first.
 func (s *Store) await(until env.Instant, condition func() bool) bool {
 	waiter := s.q.w.Env().NewWaiter()
 	s.callers = append(s.callers, waiter)

@@ -1,17 +1,17 @@
 // Package quorum is the simulator's model of the replicated metastore. The real one runs on
-// hashicorp/raft, whose goroutines and clocks a world cannot control.
+// hashicorp/raft, whose goroutines and clocks the simulator cannot control.
 //
-// A world has one [Quorum]: the log that its voters have agreed on. Each process opens a [Store],
-// which is a [metastore.Replicated]. The model sends no messages. It looks at the cuts, crashes and
-// pauses of the world, and draws the delays.
+// A run has one [Quorum], the committed log. Each process opens a [Store], which implements
+// [metastore.Replicated]. The model sends no messages: it consults the simulated partitions,
+// crashes and pauses directly, and generates random delays.
 //
 //   - Each disk is a volume, and each volume is a server. A volume that is not a founder
-//     replaces the old server of its node, and gets its vote after its member record.
-//   - A replica applies the log with a lag of its own. It keeps its place across a restart.
-//   - An entry is committed while the leader reaches a majority of the voters, in both directions.
-//     A committed entry is never lost.
-//   - A voter with the whole log is elected by a majority that hears no leader. The old leader goes
-//     on believing in its office for a while.
-//   - A change that was answered with ErrUncertain may be committed much later, but only on top of
-//     the state that it was planned for.
+//     replaces its node's old server, and becomes a voter once it has a member record.
+//   - Each replica applies the log with its own lag, and keeps its position across restarts.
+//   - An entry commits while the leader can reach a majority of voters in both directions. A
+//     committed entry is never lost.
+//   - A voter with the whole log is elected by a majority that hears from no leader. The old
+//     leader still believes it leads for a while.
+//   - A change that returned ErrUncertain may commit much later, but only on top of the state it
+//     was planned against.
 package quorum

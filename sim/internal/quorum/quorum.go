@@ -13,18 +13,18 @@ import (
 )
 
 const (
-	// lease is how long a leader without a majority keeps its office.
+	// lease is how long a leader without a majority stays leader.
 	lease = 500 * time.Millisecond
-	// A follower gives a silent leader up after one to three times this long.
-	silence = 500 * time.Millisecond
-	// patience is how long a change waits for a leader, and then for its answer.
-	patience = 4 * time.Second
+	// A follower gives up on an unreachable leader after one to three times heartbeatTimeout.
+	heartbeatTimeout = 500 * time.Millisecond
+	// changeTimeout is how long a change waits for a leader, and then for its response.
+	changeTimeout = 4 * time.Second
 )
 
 // Quorum is the metadata of one simulated cluster. It outlives all processes.
 type Quorum struct {
-	// Trip is the time that a question to the leader takes. Lag is the time until a replica applies
-	// an entry. Both may be changed at any time.
+	// Trip is the round-trip time to the leader, and Lag the delay before a replica applies an
+	// entry. Both may be changed at any time.
 	Trip, Lag sim.Range
 	// OnCommit, if set, sees each change before any replica does. It must not park.
 	OnCommit func(before, after *metastore.State)
@@ -32,15 +32,15 @@ type Quorum struct {
 	w       *sim.World
 	log     []entry // the committed entries; the first one is empty
 	volumes []*volume
-	leader  *Store // of the newest term; it may be dead
+	leader  *Store // the latest term's leader, possibly dead
 	term    uint64
-	pending []*proposal // sent to that leader, and not decided
+	pending []*proposal // sent to that leader and not yet decided
 }
 
-// entry is the result of one entry of the log. It is immutable.
+// entry is the immutable result of applying one log entry.
 type entry struct {
 	state   *metastore.State
-	servers []metastore.Server // in the order of the nodes
+	servers []metastore.Server // sorted by node
 }
 
 // volume is the durable part of a server.
@@ -50,14 +50,14 @@ type volume struct {
 	disk    *disk.Disk
 	stored  int // index of the last entry in its log
 	applied int
-	voteAt  int         // index of the entry that gave it its vote; 0 before
-	known   bool        // all living members have applied that entry
-	stalled env.Instant // it applies nothing before
-	store   *Store      // of the latest process
+	voteAt  int         // index of the entry that made it a voter, or 0
+	known   bool        // all live members have applied that entry
+	stalled env.Instant // it applies nothing before this time
+	store   *Store      // the latest process's store
 }
 
-// New returns the quorum of a new cluster. The disks of the founders are its voters. Without
-// founders, the first disk that is opened is the only voter.
+// New returns a new cluster's quorum, with the founders' disks as voters. Without founders, the
+// first disk to be opened is the only voter.
 func New(w *sim.World, founders ...*sim.Machine) *Quorum {
 	q := &Quorum{
 		w: w, log: []entry{{state: &metastore.State{}}},
@@ -65,12 +65,12 @@ func New(w *sim.World, founders ...*sim.Machine) *Quorum {
 		Lag:  sim.Range{Min: 100 * time.Microsecond, Max: 10 * time.Millisecond},
 	}
 	if len(founders) > 0 {
-		q.found(founders...)
+		q.bootstrap(founders...)
 	}
 	return q
 }
 
-func (q *Quorum) found(founders ...*sim.Machine) {
+func (q *Quorum) bootstrap(founders ...*sim.Machine) {
 	var servers []metastore.Server
 	for _, m := range founders {
 		v := q.volumeOf(m)
@@ -90,31 +90,31 @@ func sorted(servers []metastore.Server) []metastore.Server {
 // State returns the newest committed state.
 func (q *Quorum) State() *metastore.State { return q.log[q.last()].state }
 
-// Servers returns the newest committed configuration. The caller must not write to it.
+// Servers returns the latest committed configuration. The caller must not modify it.
 func (q *Quorum) Servers() []metastore.Server { return q.log[q.last()].servers }
 
 // Leader returns the node that could commit an entry now, or "".
 func (q *Quorum) Leader() string {
-	if q.leader == nil || !q.leader.commands() {
+	if q.leader == nil || !q.leader.canCommit() {
 		return ""
 	}
 	return q.leader.node()
 }
 
-// Volume returns the name of the disk that a machine has now.
+// Volume returns the volume name of a machine's current disk.
 func (q *Quorum) Volume(m *sim.Machine) string { return q.volumeOf(m).id }
 
-// Depose makes the leader step down, as a slow disk does to a real one. An election follows.
+// Depose makes the leader step down, as a slow disk would. An election follows.
 func (q *Quorum) Depose() {
 	if l := q.leader; l != nil && l.leads() {
 		l.follow(nil)
 	}
 }
 
-// Stall keeps the replica of a machine from applying entries for d. It still votes.
+// Stall stops a machine's replica from applying entries for d. It still votes.
 func (q *Quorum) Stall(m *sim.Machine, d time.Duration) {
 	q.volumeOf(m).stalled = q.w.Now().Add(d)
-	q.stir()
+	q.wakeAll()
 }
 
 func (q *Quorum) last() int { return len(q.log) - 1 }
@@ -130,7 +130,7 @@ func (q *Quorum) volumeOf(m *sim.Machine) *volume {
 	return v
 }
 
-// in returns the server of the volume in a configuration.
+// in looks up the volume's server in a configuration.
 func (v *volume) in(servers []metastore.Server) (metastore.Server, bool) {
 	at := slices.IndexFunc(servers, func(s metastore.Server) bool { return s.Volume == v.id })
 	if at < 0 {
@@ -154,7 +154,7 @@ func (q *Quorum) majority(servers []metastore.Server, agrees func(*Store) bool) 
 	return balance > 0
 }
 
-// commit appends an entry. Each server that the leader reaches has stored it.
+// commit appends an entry, and stores it on every server that the leader can reach.
 func (q *Quorum) commit(e entry) {
 	before := q.log[q.last()]
 	q.log = append(q.log, e)
@@ -173,11 +173,11 @@ func (q *Quorum) commit(e entry) {
 	} else if q.OnCommit != nil {
 		q.OnCommit(before.state, e.state)
 	}
-	q.stir()
+	q.wakeAll()
 }
 
-// stir makes each task of the model look at the world again.
-func (q *Quorum) stir() {
+// wakeAll makes every server re-evaluate its state.
+func (q *Quorum) wakeAll() {
 	for _, v := range q.volumes {
 		if s := v.store; s != nil {
 			s.wake.Unpark()
@@ -185,5 +185,5 @@ func (q *Quorum) stir() {
 	}
 }
 
-// after draws an instant of true time.
+// after returns a random instant, in true time, within r from now.
 func (q *Quorum) after(r sim.Range) env.Instant { return q.w.Now().Add(q.w.Duration(r.Min, r.Max)) }

@@ -8,7 +8,7 @@ import (
 	"narad/sim"
 )
 
-// run is the task of a server. It belongs to the process, so it pauses and dies with it.
+// run is a server's main loop. It belongs to the process, so it pauses and dies with it.
 func (s *Store) run() {
 	defer s.wakeCallers()
 	for !s.closed {
@@ -25,27 +25,27 @@ func (s *Store) runs() bool {
 	return s != nil && !s.closed && s.process.Alive() && !s.machine.Paused()
 }
 
-// reaches reports whether a question to another server would be answered.
+// reaches reports whether a request to another server would get a response.
 func (s *Store) reaches(other *Store) bool {
 	net := s.q.w.Net()
 	return s.runs() && other.runs() && !net.Cut(s.node(), other.node()) && !net.Cut(other.node(), s.node())
 }
 
-// leads reports whether the server takes itself for the leader.
+// leads reports whether the server believes it is the leader.
 func (s *Store) leads() bool { return s != nil && s.leader == s }
 
-// commands reports whether the server could commit an entry.
-func (s *Store) commands() bool {
+// canCommit reports whether the server could commit an entry.
+func (s *Store) canCommit() bool {
 	return s.q.leader == s && s.leads() && s.q.majority(s.q.Servers(), s.reaches)
 }
 
-// hearsLeader reports whether the leader of the newest term sends its log to the server.
+// hearsLeader reports whether the latest term's leader is replicating to the server.
 func (s *Store) hearsLeader() bool {
 	_, listed := s.in(s.q.Servers())
 	return listed && s.q.leader.leads() && s.q.leader.reaches(s)
 }
 
-// follow changes the server's opinion about the leader.
+// follow sets the server's view of the leader.
 func (s *Store) follow(leader *Store) {
 	if s.leader != nil {
 		s.ledAt = s.q.w.Now()
@@ -57,14 +57,15 @@ func (s *Store) follow(leader *Store) {
 			s.goal = s.q.last()
 		}
 	}
-	s.q.stir()
+	s.q.wakeAll()
 }
 
-// watchLeader finds the leader, gives it up, or stands for election. It returns when to look again.
+// watchLeader discovers the leader, times it out or starts an election. It returns when to run
+// next.
 func (s *Store) watchLeader() env.Instant {
 	q := s.q
 	switch {
-	case s.commands() || q.leader != s && s.hearsLeader():
+	case s.canCommit() || q.leader != s && s.hearsLeader():
 		s.stored, s.giveUp = q.last(), env.Forever
 		if s.leader != q.leader || s.term != q.term {
 			s.follow(q.leader)
@@ -74,7 +75,7 @@ func (s *Store) watchLeader() env.Instant {
 	case s.giveUp == env.Forever && s.leads():
 		s.giveUp = q.w.Now().Add(lease)
 	case s.giveUp == env.Forever && (s.leader != nil || s.electable()):
-		s.giveUp = q.after(sim.Range{Min: silence, Max: 3 * silence})
+		s.giveUp = q.after(sim.Range{Min: heartbeatTimeout, Max: 3 * heartbeatTimeout})
 	case q.w.Now() < s.giveUp:
 	case s.electable():
 		q.elect(s)
@@ -90,7 +91,7 @@ func (s *Store) electable() bool {
 		s.q.majority(s.q.Servers(), func(v *Store) bool { return s.reaches(v) && !v.hearsLeader() })
 }
 
-// elect begins a term. The winner's log may have proposals of the last one.
+// elect starts a term. The winner's log may hold proposals from the previous one.
 func (q *Quorum) elect(winner *Store) {
 	q.leader = winner
 	q.term++
@@ -104,10 +105,10 @@ func (q *Quorum) elect(winner *Store) {
 	q.pending = nil
 }
 
-// decide settles the proposals that have reached the leader. It returns when the next one comes.
+// decide settles the proposals that have reached the leader, and returns when the next arrives.
 func (s *Store) decide() env.Instant {
 	q, next := s.q, env.Forever
-	if !s.commands() {
+	if !s.canCommit() {
 		return next
 	}
 	q.pending = slices.DeleteFunc(q.pending, func(p *proposal) bool {
@@ -122,7 +123,7 @@ func (s *Store) decide() env.Instant {
 	return next
 }
 
-// apply shows some or all of the stored entries when the lag is over. It returns when to go on.
+// apply applies some or all stored entries once the lag has elapsed. It returns when to run next.
 func (s *Store) apply() env.Instant {
 	q := s.q
 	if s.applied == s.stored {
@@ -140,16 +141,16 @@ func (s *Store) apply() env.Instant {
 	s.applied, s.applyAt = s.stored-q.w.Choose(s.stored-s.applied), 0
 	q.w.Logf("metastore: %s shows version %d", s.node(), q.log[s.applied].state.Sequence())
 	s.Show(q.log[s.applied].state)
-	q.stir()
+	q.wakeAll()
 	return env.Forever
 }
 
-// admit brings each server that the leader reaches one step nearer to its vote.
+// admit moves each reachable non-voter one step closer to becoming a voter.
 func (s *Store) admit() {
 	q := s.q
 	for _, v := range q.volumes {
 		server, listed := v.in(q.Servers())
-		if server.Voter || !s.commands() || !s.reaches(v.store) {
+		if server.Voter || !s.canCommit() || !s.reaches(v.store) {
 			continue
 		}
 		member, _ := q.State().Member(server.Node)
@@ -163,8 +164,8 @@ func (s *Store) admit() {
 	}
 }
 
-// configure replaces the server of a node by at most one other. It reports whether the new
-// configuration has a majority, without which nothing happens.
+// configure replaces a node's server with at most one other. It does nothing and returns false if
+// the new configuration would have no reachable majority.
 func (s *Store) configure(node string, by ...metastore.Server) bool {
 	q := s.q
 	servers := slices.DeleteFunc(slices.Clone(q.Servers()), func(x metastore.Server) bool { return x.Node == node })

@@ -9,19 +9,19 @@ import (
 	"narad/sim"
 )
 
-// Store is the metastore of one process. Its instants are true time.
+// Store is one process's metastore. Its instants are in true time.
 type Store struct {
 	*metastore.Replica
 	*volume
 	q       *Quorum
 	process *sim.Process
-	wake    *env.Waiter   // of the server's task
-	callers []*env.Waiter // of the changes that wait
+	wake    *env.Waiter   // wakes run
+	callers []*env.Waiter // changes that are waiting
 
-	leader  *Store // in this server's opinion
+	leader  *Store // as this server sees it
 	term    uint64
-	giveUp  env.Instant // when a silent leader is given up, or an election is held
-	applyAt env.Instant // the end of the lag; 0 while none is drawn
+	giveUp  env.Instant // election timeout
+	applyAt env.Instant // end of the current lag, or 0
 	goal    int         // the replica has caught up when it has applied this entry
 	ledAt   env.Instant // when it last had a leader, or started
 	closed  bool
@@ -29,19 +29,19 @@ type Store struct {
 
 var _ metastore.Replicated = (*Store)(nil)
 
-// Open starts the server of a machine's disk in the machine's process. The name of the machine is
-// the ID and the address of the node.
+// Open starts the server for a machine's disk in its current process. The machine's name serves as
+// the node's ID and address.
 func (q *Quorum) Open(m *sim.Machine) *Store {
 	s := &Store{volume: q.volumeOf(m), q: q, process: m.Process(), giveUp: env.Forever}
 	s.store, s.wake = s, q.w.Env().NewWaiter()
 	s.Replica = metastore.NewReplica(s.propose)
 	s.Show(q.log[s.applied].state)
 	if s.ledAt = q.w.Now(); q.last() == 0 {
-		q.found(m)
+		q.bootstrap(m)
 	}
 	s.process.WatchReach(s.wake)
 	s.process.Env().Go("metastore", s.run)
-	q.stir()
+	q.wakeAll()
 	return s
 }
 
@@ -67,8 +67,8 @@ func (s *Store) RemoveServer(node string) error {
 	if !s.leads() {
 		return metastore.ErrNoLeader
 	}
-	s.travel()
-	if !s.commands() || !s.configure(node) {
+	s.roundTrip()
+	if !s.canCommit() || !s.configure(node) {
 		return metastore.ErrUncertain
 	}
 	if node == s.node() {
@@ -77,18 +77,18 @@ func (s *Store) RemoveServer(node string) error {
 	return nil
 }
 
-// HandOver implements [metastore.Replicated].
+// TransferLeadership implements [metastore.Replicated].
 func (s *Store) HandOver() error {
 	if !s.leads() {
 		return nil
 	}
-	s.travel()
+	s.roundTrip()
 	var err error
 	for _, v := range s.q.volumes {
 		if server, _ := v.in(s.q.Servers()); !server.Voter || v == s.volume {
 			continue
 		}
-		if s.commands() && s.reaches(v.store) && s.q.majority(s.q.Servers(), v.store.reaches) {
+		if s.canCommit() && s.reaches(v.store) && s.q.majority(s.q.Servers(), v.store.reaches) {
 			v.stored = s.q.last()
 			s.q.elect(v.store)
 			s.follow(v.store)
