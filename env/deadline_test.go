@@ -23,14 +23,14 @@ func (s *scripted) Park(*env.Waiter, env.Instant) bool {
 
 func (s *scripted) Unpark(*env.Waiter) { s.unparked++ }
 
-func TestEventAtTheDeadlineIsTold(t *testing.T) {
+func TestEventSetAtDeadline(t *testing.T) {
 	s := &scripted{}
 	v := env.Simulated(s, nil).NewEvent()
 	s.atDeadline = v.Set
 	require.True(t, v.WaitUntil(100))
 }
 
-func TestEventForgetsWhoLeft(t *testing.T) {
+func TestEventDropsTimedOutWaiters(t *testing.T) {
 	s := &scripted{atDeadline: func() {}}
 	v := env.Simulated(s, nil).NewEvent()
 	require.False(t, v.WaitUntil(100))

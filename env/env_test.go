@@ -12,13 +12,13 @@ import (
 	"narad/env/vfs"
 )
 
-// The real world as production sees it, where a busy machine may delay any task.
+// The production environment, where a busy machine may delay any task.
 func TestReal(t *testing.T) {
 	envtest.Run(t, func(t *testing.T, body func(e *env.Env)) { body(env.OS()) }, envtest.Loose)
 }
 
-// The real world on a clock that moves only when every goroutine waits, so that sleeping orders
-// tasks and a task that waits for ever is an error.
+// The production environment on synctest's clock, so that sleeping orders tasks and a deadlock is
+// an error.
 func TestRealInBubble(t *testing.T) {
 	envtest.Run(t, func(t *testing.T, body func(e *env.Env)) {
 		synctest.Test(t, func(*testing.T) { body(env.OS()) })
@@ -40,7 +40,7 @@ func TestRealClocks(t *testing.T) {
 }
 
 // A long wait must not be cut short or overflow.
-func TestRealWaitsForLong(t *testing.T) {
+func TestRealLongWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		e := env.OS()
 		before := e.Now()

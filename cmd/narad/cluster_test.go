@@ -253,7 +253,7 @@ func TestRollingUpgrade(t *testing.T) {
 	c.roll("upgrade", func(n *testcluster.Node) {
 		if upgraded != nil {
 			c.start(n) // once more with the older program, beside the newer one
-			c.command(upgraded, attach, exitFailed, "older program")
+			c.command(upgraded, attach, exitFailed, "older release")
 			require.NoError(t, n.Stop())
 		}
 		n.Binary, upgraded = newer, n

@@ -56,7 +56,7 @@ func TestRecoveryFromALostMajority(t *testing.T) {
 	require.NoError(t, c.Nodes[0].Wipe())
 
 	require.Equal(t, exitUsage, narad("", "cluster", "recover").status)
-	require.Contains(t, narad("", "cluster", "restored", "--data-dir", t.TempDir()).stderr, "not the data")
+	require.Contains(t, narad("", "cluster", "restored", "--data-dir", t.TempDir()).stderr, "is not a node's data directory")
 	require.Contains(t, narad("n\n", "cluster", "recover", data(1)).stderr, "nothing was changed")
 	require.Contains(t, narad("", "cluster", "recover", "--dry-run", data(1)).stdout, "servers n1 n2 n3")
 	require.Equal(t, exitOK, narad("y\n", "cluster", "recover", data(1)).status)

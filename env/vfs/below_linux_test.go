@@ -9,8 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// One call of the kernel finds the same files as opening directory by directory. It finds nothing
-// over a link, or outside the root.
+// The openat2 fast path finds the same files as a step-by-step walk, and nothing through a link or
+// outside the root.
 func TestBelow(t *testing.T) {
 	outside, path := t.TempDir(), t.TempDir()
 	require.NoError(t, os.WriteFile(filepath.Join(outside, "f"), nil, 0o600))
@@ -27,7 +27,7 @@ func TestBelow(t *testing.T) {
 	defer d.Close()
 
 	fd, err := unix.Openat2(unix.AT_FDCWD, path, &unix.OpenHow{Flags: unix.O_PATH})
-	if err == unix.ENOSYS || err == unix.EPERM { // an old kernel, or a sandbox that knows no better
+	if err == unix.ENOSYS || err == unix.EPERM { // an old kernel, or a sandbox without openat2
 		t.Skip("this kernel walks no path below a directory")
 	}
 	require.NoError(t, err)

@@ -7,6 +7,7 @@ import (
 
 	"narad/env/vfs"
 	"narad/env/vfs/vfstest"
+	"narad/internal/testsize"
 )
 
 // freshBelow makes a directory below a root.
@@ -20,5 +21,8 @@ func freshBelow(t *testing.T) vfs.Dir {
 	return d
 }
 
-// Directories below a root keep to the interface too.
-func TestBelowARoot(t *testing.T) { vfstest.Run(t, freshBelow) }
+// Subdirectories pass the suite too.
+func TestBelowARoot(t *testing.T) {
+	testsize.Require(t, testsize.Default)
+	vfstest.Run(t, freshBelow)
+}

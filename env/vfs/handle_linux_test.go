@@ -104,8 +104,8 @@ func TestHandleIsAFile(t *testing.T) {
 	require.Equal(t, 15, refused)
 }
 
-// A descriptor is given back once, after the last call that uses it: were it sooner, a call could
-// read another file.
+// A descriptor is closed exactly once, after the last call that uses it. Any sooner, and a call
+// could read another file.
 func TestHandleIsClosedAfterItsCalls(t *testing.T) {
 	path := t.TempDir()
 	require.NoError(t, os.Mkdir(filepath.Join(path, "a"), 0o700))
@@ -153,7 +153,7 @@ func TestHandleIsClosedAfterItsCalls(t *testing.T) {
 	require.Equal(t, before, openFiles(t))
 }
 
-// If the kernel writes only a part, the write goes on with the rest.
+// A short write is continued.
 func TestHandleShortWrites(t *testing.T) {
 	_, own := both(t, "")
 	defer own.Close()
@@ -178,8 +178,8 @@ func TestHandleShortWrites(t *testing.T) {
 	require.Equal(t, "ABCDEF", string(b[:n]))
 }
 
-// If no call can write and sync at once, the rest of the bytes is written behind the first ones.
-func TestWriteAndSyncInTurn(t *testing.T) {
+// Without RWF_DSYNC, the remaining bytes are written and then synced.
+func TestWriteThenSyncFallback(t *testing.T) {
 	_, own := both(t, "abc....")
 	defer own.Close()
 	require.NoError(t, orWriteThenSync(own, []byte("abcdef"), 0, 3, unix.EOPNOTSUPP))
@@ -190,8 +190,7 @@ func TestWriteAndSyncInTurn(t *testing.T) {
 	require.ErrorIs(t, orWriteThenSync(own, []byte("x"), 0, 0, unix.EIO), unix.EIO, "another failure is one")
 }
 
-// A call that a signal interrupts is made again, and Sync is one that reaches the kernel: a pipe
-// refuses it.
+// Calls are retried on EINTR, and Sync reaches the kernel, as shown by a pipe rejecting it.
 func TestHandleCalls(t *testing.T) {
 	_, own := both(t, "")
 	defer own.Close()

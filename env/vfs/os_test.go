@@ -7,6 +7,7 @@ import (
 
 	"narad/env/vfs"
 	"narad/env/vfs/vfstest"
+	"narad/internal/testsize"
 )
 
 func fresh(t *testing.T) vfs.Dir {
@@ -22,10 +23,10 @@ func TestOSRoots(t *testing.T) {
 	vfstest.RunFS(t, func(t *testing.T) (vfs.FS, string) { return vfs.OS{}, t.TempDir() })
 }
 
-// The system agrees with itself, so the driver compares only comparable results. Package sim/disk
-// compares its disk with the system through the same driver.
+// The OS agrees with itself, which shows that the driver compares only deterministic results.
+// Package sim/disk uses the same driver to compare its disk with the OS.
 func TestOSDifferential(t *testing.T) {
-	for seed := range uint64(20) {
+	for seed := range testsize.Pick[uint64](1, 4, 20) {
 		vfstest.Differential(t, fresh(t), fresh(t), 500, seed)
 	}
 }

@@ -32,7 +32,7 @@ func tree(t *testing.T) (path string, root Dir) {
 	return path, root
 }
 
-// One call of the kernel finds the same files as Stat and Open, and refuses the same names.
+// The single-call path finds the same files and rejects the same names as Stat and Open.
 func TestWithinIsStatAndOpen(t *testing.T) {
 	_, root := tree(t)
 	w := root.(Walker)
@@ -109,8 +109,8 @@ func TestOpenedWithin(t *testing.T) {
 	require.ErrorIs(t, f.Sync(), fs.ErrClosed)
 }
 
-// A directory behind a link that an operator made is still where it was; one that is gone, or that
-// the name does not say, is not.
+// A directory behind an operator's symbolic link is still in place. A removed or different one is
+// not.
 func TestStillAt(t *testing.T) {
 	_, root := tree(t)
 	d, f, err := root.(Walker).StatWithin("in", "f")
@@ -127,7 +127,7 @@ func TestStillAt(t *testing.T) {
 }
 
 // No call that examines a path leaves an open descriptor, whether or not it succeeds.
-func TestLooksHoldNoFiles(t *testing.T) {
+func TestLookupsLeakNoFiles(t *testing.T) {
 	_, root := tree(t)
 	w := root.(Walker)
 	d, f, err := w.StatWithin("a/b", "f")
@@ -151,8 +151,8 @@ func TestLooksHoldNoFiles(t *testing.T) {
 	require.Equal(t, before, openFiles(t))
 }
 
-// filesIn is how many files with a part in their paths the process has open. Files that other tests
-// lost, which the collector closes at any time, do not count.
+// filesIn counts the process's open files whose path contains part. That excludes files leaked by
+// other tests, which the garbage collector may close at any time.
 func filesIn(t *testing.T, part string) (n int) {
 	entries, err := os.ReadDir("/proc/self/fd")
 	require.NoError(t, err)
@@ -164,8 +164,8 @@ func filesIn(t *testing.T, part string) (n int) {
 	return n
 }
 
-// A walk that finds nothing or the wrong thing leaves no file open, the shorter way and the longer.
-func TestWithinHoldsNoFiles(t *testing.T) {
+// A failed lookup leaks no file, on either the fast or the slow path.
+func TestWithinLeaksNoFiles(t *testing.T) {
 	_, root := tree(t)
 	path := t.Name() // of what lies outside of the root, too
 	w := root.(Walker)
@@ -183,7 +183,7 @@ func TestWithinHoldsNoFiles(t *testing.T) {
 	}
 }
 
-// The longer way too opens a file that is like any other.
+// The slow path also opens an ordinary file.
 func TestOpenedWithinOverALink(t *testing.T) {
 	_, root := tree(t)
 	for _, c := range []struct{ dir, leadsTo string }{{"in", "a/b"}, {"a/up", "other/b"}} {

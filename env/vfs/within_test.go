@@ -64,7 +64,7 @@ func (w walker) OpenWithin(dir, base string) (File, ID, error) {
 }
 
 // Every kind of directory gives the same answers, and a refused file is closed exactly once.
-func TestSameOfEveryDir(t *testing.T) {
+func TestSameWithinOnAllDirs(t *testing.T) {
 	path, root, _ := pinned(t, "a/b")
 	d, err := root.Stat("a/b")
 	require.NoError(t, err)
@@ -119,9 +119,9 @@ func TestSameOfEveryDir(t *testing.T) {
 	}
 }
 
-// Step by step the directory is looked at after the file was opened: one that was replaced in
-// between is noticed.
-func TestSameThatIsReplacedMeanwhile(t *testing.T) {
+// The step-by-step path checks the directory after opening the file, so it detects a replacement in
+// between.
+func TestSameWithinDetectsReplacement(t *testing.T) {
 	path, root, _ := pinned(t, "a/b")
 	here := filepath.Join(path, "a", "b")
 	fill(t, here)

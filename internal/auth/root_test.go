@@ -113,7 +113,7 @@ func TestSeedRootKeepsTheFormerOne(t *testing.T) {
 }
 
 // Older releases allowed an ordinary user called "admin" while security was off.
-func TestSeedRootBesideAnOrdinaryUserOfTheName(t *testing.T) {
+func TestSeedRootWhenNameIsTaken(t *testing.T) {
 	_, dir := rootDir(t)
 	a, u := newTest(t)
 	u.put(t, "admin", "secret")
@@ -147,14 +147,13 @@ type raced struct{ *users }
 
 func (raced) CreateUser(metastore.User) error { return metastore.ErrUserExists }
 
-// moody is a store that has no leader at first. Later it loses its leader while the user is being
-// created.
-type moody struct {
+// flakyStore has no leader at first, and later loses its leader while the user is being created.
+type flakyStore struct {
 	*users
 	errs []error
 }
 
-func (m *moody) CreateUser(u metastore.User) error {
+func (m *flakyStore) CreateUser(u metastore.User) error {
 	if len(m.errs) == 0 {
 		return m.users.CreateUser(u)
 	}
@@ -170,7 +169,7 @@ func TestSeedRootWaitsForALeader(t *testing.T) {
 	_, dir := rootDir(t)
 	synctest.Test(t, func(t *testing.T) {
 		a, u := newTest(t)
-		m := &moody{u, []error{metastore.ErrNoLeader, metastore.ErrNoLeader, metastore.ErrUncertain}}
+		m := &flakyStore{u, []error{metastore.ErrNoLeader, metastore.ErrNoLeader, metastore.ErrUncertain}}
 		done, err := a.SeedRoot(t.Context(), m, dir, "given", time.Now(), rand.Reader)
 		require.NoError(t, err)
 		require.Equal(t, RootFromGiven, done)

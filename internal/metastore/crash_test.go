@@ -11,21 +11,22 @@ import (
 
 	"narad/env"
 	"narad/env/vfs"
+	"narad/internal/testsize"
 	"narad/sim/disk"
 
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 )
 
-// story is a sequence of changes and the state after each: states[n] is what version n shows.
-type story struct {
+// scenario is a sequence of changes and the state after each: states[n] is the state at version n.
+type scenario struct {
 	changes []func(s Store) error
 	states  [][]Topic
-	more    []string // users and schemas, as moreOf has them
+	more    []string // users and schemas, as rendered by describeExtras
 }
 
-// moreOf describes what a store holds beside topics.
-func moreOf(s Store) string {
+// describeExtras renders what a store holds besides topics.
+func describeExtras(s Store) string {
 	var b strings.Builder
 	for _, u := range s.Users() {
 		fmt.Fprintf(&b, "user %s %s %v %v; ", u.Name, u.PasswordHash, u.Grants, u.UpdatedAtMs)
@@ -38,10 +39,10 @@ func moreOf(s Store) string {
 	return b.String()
 }
 
-// newStory makes creates, updates, deletes and a recreation, and changes of users and schemas, with
-// the states that plain maps give.
-func newStory() *story {
-	st := &story{states: [][]Topic{nil}, more: []string{""}}
+// newScenario builds a scenario of creates, updates, deletes, a recreation, and user and schema
+// changes. The expected states come from plain maps.
+func newScenario() *scenario {
+	st := &scenario{states: [][]Topic{nil}, more: []string{""}}
 	now := map[string]Topic{}
 	users, schemas := map[string]string{}, map[string][]string{}
 	add := func(change func(s Store) error) {
@@ -105,7 +106,7 @@ func newStory() *story {
 	replace("A", 77)
 	remove("b")
 	create("b", 4)
-	// Names so long that entries lie across sectors, which are lost one by one.
+	// The names are long so that entries span sectors, which are lost independently.
 	long := strings.Repeat("x", NameLengthMax-1)
 	create(long+"1", 5)
 	create(long+"2", 6)
@@ -141,9 +142,9 @@ func compareNames(a, b Topic) int {
 	return 0
 }
 
-// tell opens the store of a disk and makes the changes that are not there yet, as far as they
-// succeed. It returns how many were answered, and the error that stopped it.
-func (st *story) tell(fs vfs.FS, answered func(n int)) error {
+// play opens the store on a disk and applies the remaining changes until one fails. It returns how
+// many were acknowledged, and the error that stopped it.
+func (st *scenario) play(fs vfs.FS, answered func(n int)) error {
 	dir, err := fs.OpenRoot("meta", true)
 	if err != nil {
 		return err
@@ -164,9 +165,9 @@ func (st *story) tell(fs vfs.FS, answered func(n int)) error {
 	return l.Close()
 }
 
-// verify opens a disk after a crash and checks that it shows a state between two versions; it
-// returns which.
-func (st *story) verify(t testing.TB, d *disk.Disk, low, high int, what any) int {
+// verify opens a disk after a crash, checks that its version lies between two bounds, and returns
+// it.
+func (st *scenario) verify(t testing.TB, d *disk.Disk, low, high int, what any) int {
 	dir, err := disk.FS(d).OpenRoot("meta", true)
 	require.NoError(t, err, "%v", what)
 	defer dir.Close()
@@ -179,18 +180,18 @@ func (st *story) verify(t testing.TB, d *disk.Disk, low, high int, what any) int
 	for i := range got {
 		require.Equal(t, st.states[version][i], got[i], "%v", what)
 	}
-	require.Equal(t, st.more[version], moreOf(l), "%v", what)
+	require.Equal(t, st.more[version], describeExtras(l), "%v", what)
 	require.NoError(t, l.Close())
 	return version
 }
 
-// TestEveryCrash stops the story before every call that changes the disk, as a crash of the process
-// and as every power failure that the disk allows. What an open finds holds all answered changes
-// (M1) and is a prefix (M2). What it served then survives a further power failure (M3).
+// TestEveryCrash interrupts the scenario before every mutating call, with a process crash and with
+// every possible power loss. The recovered state has all acknowledged changes (M1), is a prefix
+// (M2), and survives a further power loss (M3).
 func TestEveryCrash(t *testing.T) {
 	for _, p := range []disk.Personality{disk.Adversarial, disk.Ordered} {
 		t.Run(p.String(), func(t *testing.T) {
-			st, d := newStory(), disk.New(p)
+			st, d := newScenario(), disk.New(p)
 			images, answered := 0, 0
 			check := func(what any) {
 				high := min(answered+1, len(st.changes))
@@ -216,7 +217,7 @@ func TestEveryCrash(t *testing.T) {
 				}
 				return nil
 			}
-			require.NoError(t, st.tell(disk.FS(d, hook), func(n int) { answered = n }))
+			require.NoError(t, st.play(disk.FS(d, hook), func(n int) { answered = n }))
 			check("the end")
 			require.Equal(t, len(st.changes), answered)
 			t.Logf("%d images", images)
@@ -225,10 +226,11 @@ func TestEveryCrash(t *testing.T) {
 	}
 }
 
-// TestCrashInRecovery stops the open that follows a crash before each of its calls, again in every
+// TestCrashInRecovery crashes recovery itself before each of its calls, again in every possible
 // way.
 func TestCrashInRecovery(t *testing.T) {
-	st, d := newStory(), disk.New(disk.Adversarial)
+	testsize.Require(t, testsize.Default)
+	st, d := newScenario(), disk.New(disk.Adversarial)
 	images, answered := 0, 0
 	reopen := func(image *disk.Disk, what any) {
 		low, high := answered, min(answered+1, len(st.changes))
@@ -253,7 +255,7 @@ func TestCrashInRecovery(t *testing.T) {
 		require.NoError(t, dir.Close())
 	}
 	hook := func(op disk.Op) error {
-		// Syncs are where most is at stake: before them all is pending.
+		// Syncs matter most, because everything is pending just before them.
 		if op.Kind == disk.OpSync || op.Kind == disk.OpSyncDir {
 			process := d.Clone()
 			process.ProcessCrash()
@@ -264,20 +266,20 @@ func TestCrashInRecovery(t *testing.T) {
 		}
 		return nil
 	}
-	require.NoError(t, st.tell(disk.FS(d, hook), func(n int) { answered = n }))
+	require.NoError(t, st.play(disk.FS(d, hook), func(n int) { answered = n }))
 	t.Logf("%d images", images)
 	require.Greater(t, images, 500)
 }
 
-// TestEveryFailure fails each call once: the store then refuses changes and goes on reading (M6), a
-// new open finds all that was answered, and a power failure after that changes nothing. A failed
-// sync loses its pages, now or at the next power failure.
+// TestEveryFailure fails each call once. The store must then reject changes but serve reads (M6),
+// reopening must find every acknowledged change, and a later power loss must change nothing. A
+// failed sync loses its pages, either immediately or at the next power loss.
 func TestEveryFailure(t *testing.T) {
 	for _, keepVisible := range []bool{true, false} {
 		for _, cause := range []error{syscall.EIO, syscall.ENOSPC} {
 			failures := 0
 			for n := 1; ; n++ {
-				st, d := newStory(), disk.New(disk.Adversarial)
+				st, d := newScenario(), disk.New(disk.Adversarial)
 				answered, failed := 0, false
 				var failedOp disk.Op
 				hook := func(op disk.Op) error {
@@ -293,7 +295,7 @@ func TestEveryFailure(t *testing.T) {
 					}
 					return cause
 				}
-				err := st.tell(disk.FS(d, hook), func(n int) { answered = n })
+				err := st.play(disk.FS(d, hook), func(n int) { answered = n })
 				if !failed {
 					require.NoError(t, err)
 					break
@@ -302,7 +304,7 @@ func TestEveryFailure(t *testing.T) {
 				what := fmt.Sprintf("%v fails with %v", failedOp, cause)
 				if err != nil {
 					require.ErrorIs(t, err, cause, what)
-				} // else a call that may fail: a close, or a temporary file that was not there
+				} // otherwise the failure was harmless: a close, or a missing temporary file
 				high := min(answered+1, len(st.changes))
 				images := slices.Collect(d.Crashes(500))
 				d.ProcessCrash()
@@ -319,8 +321,8 @@ func TestEveryFailure(t *testing.T) {
 	}
 }
 
-// M6: after a failure every change is refused with the cause, reads go on, and the failed change is
-// not seen.
+// M6: after a failure every change is rejected with the cause, reads continue, and the failed
+// change is not visible.
 func TestLatch(t *testing.T) {
 	d := disk.New(disk.Adversarial)
 	broken := false
@@ -348,7 +350,7 @@ func TestLatch(t *testing.T) {
 	require.NoError(t, l.Close())
 }
 
-// TestRandomCrashes: long random histories with restarts, process crashes and power failures
+// TestRandomCrashes checks long random histories with restarts, process crashes and power losses
 // against a list of states.
 //
 // M1 M2 M3 M5
@@ -360,7 +362,7 @@ func TestRandomCrashes(t *testing.T) {
 		answered, minted := 0, 0
 		chooser := choose(func(n int) int { return rapid.IntRange(0, n-1).Draw(t, "survives") })
 		for range rapid.IntRange(1, 6).Draw(t, "lives") {
-			stop := rapid.IntRange(1, 60).Draw(t, "stop") // calls until this life ends
+			stop := rapid.IntRange(1, 60).Draw(t, "stop") // calls until this run crashes
 			dead := errors.New("dead")
 			hook := func(op disk.Op) error {
 				if op.N < stop {
@@ -377,7 +379,7 @@ func TestRandomCrashes(t *testing.T) {
 				if version < answered || version >= len(states) {
 					t.Fatalf("version %d, answered %d of %d", version, answered, len(states)-1)
 				}
-				states = states[:version+1] // a change without an answer was not made
+				states = states[:version+1] // an unacknowledged change was not applied
 				answered = version
 				state := states[version]
 				if got := l.List("", 0); len(got) != len(state) {
@@ -430,7 +432,7 @@ type choose func(n int) int
 
 func (c choose) Choose(n int) int { return c(n) }
 
-// openAlive opens the store, or returns nil when the life ends before it is open.
+// openAlive opens the store, or returns nil if the run crashes first.
 func openAlive(t *rapid.T, fs vfs.FS, dead error) *Local {
 	dir, err := fs.OpenRoot("meta", true)
 	if err == nil {

@@ -10,15 +10,15 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// household applies changes. It requires that a journal, a snapshot and records give the same state,
-// and that no change writes to the state before it.
-type household struct {
+// linkFixture applies changes. It checks that the journal, a snapshot and records all yield the
+// same state, and that no change modifies the previous state.
+type linkFixture struct {
 	*Replica
 	t *testing.T
 }
 
-func newHousehold(t *testing.T) *household {
-	h := &household{t: t}
+func newLinkFixture(t *testing.T) *linkFixture {
+	h := &linkFixture{t: t}
 	journal := newBuilder(&State{})
 	h.Replica = NewReplica(func(plan Plan) error {
 		before := h.bytesOf(h.State())
@@ -49,7 +49,7 @@ func newHousehold(t *testing.T) *household {
 	return h
 }
 
-func (h *household) bytesOf(s *State) string {
+func (h *linkFixture) bytesOf(s *State) string {
 	b, err := encodeSnapshot(identity{}, s)
 	require.NoError(h.t, err)
 	return strings.ReplaceAll(string(b[headerSize:]), "null", "[]")
@@ -57,49 +57,49 @@ func (h *household) bytesOf(s *State) string {
 
 const relativeID = "0123456789abcdef"
 
-func relative(name string) Topic {
+func linkableTopic(name string) Topic {
 	return Topic{Name: name, ID: relativeID, Partitions: 6, VisibilityMs: 1, MaxInFlight: 1, MaxAckedAhead: 1}
 }
 
-func (h *household) bear(child string, delayMs int64) error {
+func (h *linkFixture) createChild(child string, delayMs int64) error {
 	link := Link{Child: child, Epoch: relativeID, DelayMs: delayMs, Starts: []Start{{Offset: 5}}}
-	return h.Propose(CreateChild(Tie{"parent", relativeID, link}, relative(child), nil))
+	return h.Propose(CreateChild(Tie{"parent", relativeID, link}, linkableTopic(child), nil))
 }
 
-func (h *household) retain(ms int64) error {
+func (h *linkFixture) retain(ms int64) error {
 	_, err := h.Update("parent", relativeID, func(t *Topic) error { t.RetentionMs = ms; return nil })
 	return err
 }
 
 // RET-09, FAN-09
 func TestRetentionCoversEachDelay(t *testing.T) {
-	h := newHousehold(t)
-	require.NoError(t, h.Create(relative("parent")))
-	require.ErrorIs(t, h.bear("a", DelayMsMax+1), ErrInvalid)
+	h := newLinkFixture(t)
+	require.NoError(t, h.Create(linkableTopic("parent")))
+	require.ErrorIs(t, h.createChild("a", DelayMsMax+1), ErrInvalid)
 	require.NoError(t, h.retain(DelayMarginMs+10))
-	require.ErrorIs(t, h.bear("a", 1<<63-1), ErrInvalid)
-	require.ErrorIs(t, h.bear("a", 11), ErrFamily)
-	require.NoError(t, h.bear("a", 10))
+	require.ErrorIs(t, h.createChild("a", 1<<63-1), ErrInvalid)
+	require.ErrorIs(t, h.createChild("a", 11), ErrFamily)
+	require.NoError(t, h.createChild("a", 10))
 	require.ErrorIs(t, h.retain(DelayMarginMs+9), ErrFamily)
 	require.NoError(t, h.Delete("a", relativeID))
 	require.NoError(t, h.retain(DelayMarginMs))
 }
 
-func TestChangesOfAParentReachItsChildren(t *testing.T) {
-	h := newHousehold(t)
-	require.NoError(t, h.CreateWithSchema(relative("parent"), json.RawMessage(`{}`)))
-	require.NoError(t, h.bear("a", 0))
+func TestParentChangesReachChildren(t *testing.T) {
+	h := newLinkFixture(t)
+	require.NoError(t, h.CreateWithSchema(linkableTopic("parent"), json.RawMessage(`{}`)))
+	require.NoError(t, h.createChild("a", 0))
 	_, err := h.AppendSchema("parent", relativeID, 1, json.RawMessage(`true`))
 	require.NoError(t, err)
 	_, err = h.AppendSchema("a", relativeID, 2, json.RawMessage(`true`))
 	require.ErrorIs(t, err, ErrFamily)
 	require.ErrorIs(t, h.Propose(Detach("parent", Link{Child: "a", Epoch: "earlier"})), ErrNotAttached)
 
-	purged := relative("parent")
+	purged := linkableTopic("parent")
 	purged.ID = "fedcba9876543210"
 	require.NoError(t, h.Replace(relativeID, purged))
 	require.Zero(t, h.State().Children("parent")[0].Start(0))
-	require.ErrorIs(t, h.bear("b", 0), ErrFamily, "its attach points are those of the old incarnation")
+	require.ErrorIs(t, h.createChild("b", 0), ErrFamily, "its attach points are those of the old incarnation")
 
 	require.NoError(t, h.Delete("parent", purged.ID))
 	require.Empty(t, h.State().Parent("a"))
@@ -107,26 +107,26 @@ func TestChangesOfAParentReachItsChildren(t *testing.T) {
 }
 
 func TestChildrenAreBounded(t *testing.T) {
-	h := newHousehold(t)
-	require.NoError(t, h.Create(relative("parent")))
+	h := newLinkFixture(t)
+	require.NoError(t, h.Create(linkableTopic("parent")))
 	for i := range ChildrenMax {
-		require.NoError(t, h.bear(fmt.Sprint("c", i), 0))
+		require.NoError(t, h.createChild(fmt.Sprint("c", i), 0))
 	}
-	require.ErrorIs(t, h.bear("more", 0), ErrFamily)
+	require.ErrorIs(t, h.createChild("more", 0), ErrFamily)
 }
 
 // FAN-02
 func TestChildrenAvoidTheOwnersOfTheirParent(t *testing.T) {
 	for members := 1; members <= 5; members++ {
-		h := newHousehold(t)
+		h := newLinkFixture(t)
 		for i := range members {
 			id := fmt.Sprint("n", i)
 			m := &Member{ID: id, Volume: id, Addr: id, Level: Level}
 			require.NoError(t, h.Propose(Change{Op: opPutMember, Member: m}.always))
 		}
-		require.NoError(t, h.Create(relative("parent")))
+		require.NoError(t, h.Create(linkableTopic("parent")))
 		for _, child := range []string{"a", "b", "c", "d", "e"} {
-			require.NoError(t, h.bear(child, 0))
+			require.NoError(t, h.createChild(child, 0))
 			owners := map[string]bool{}
 			for p, a := range h.State().Assignments(child) {
 				owners[a.Owner] = true

@@ -21,7 +21,7 @@ var update = flag.Bool("update", false, "write the golden files")
 
 var storeID = identity{0xa0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15}
 
-// sampleFull and its journal hold one of everything that version 2 has and version 1 has not.
+// sampleFull returns a snapshot and journal that use every feature added in version 2.
 func sampleFull(t testing.TB) (snapshot, journal []byte) {
 	a := topic("a", 1)
 	a.Owner = "u"
@@ -43,7 +43,7 @@ func sampleFull(t testing.TB) (snapshot, journal []byte) {
 	return snapshot, journal
 }
 
-// TestOpenFull: what the golden files of everything say is what an open shows.
+// TestOpenFull checks the state that the full golden files decode to.
 func TestOpenFull(t *testing.T) {
 	l, err := openFiles(t, first(sampleFull(t)), second(sampleFull(t)))
 	require.NoError(t, err)
@@ -60,8 +60,8 @@ func TestOpenFull(t *testing.T) {
 func first(a, _ []byte) []byte  { return a }
 func second(_, b []byte) []byte { return b }
 
-// sampleSnapshot and sampleJournal are files as the format draws them: two topics at change 2, then
-// a create, an update and a delete.
+// sampleSnapshot and sampleJournal hold two topics at change 2, then a create, an update and a
+// delete.
 func sampleSnapshot(t testing.TB) []byte {
 	a, b := topic("a", 1), topic("b", 2)
 	snapshot, err := encodeSnapshot(storeID, stateOf(t, 2, a, b))
@@ -109,7 +109,7 @@ func confirm(journal []byte, changes ...uint64) []byte {
 	return b
 }
 
-// TestGolden holds the formats to bytes kept in files.
+// TestGolden pins the file formats.
 func TestGolden(t *testing.T) {
 	journal, _ := sampleJournal(t)
 	for name, b := range map[string][]byte{"snapshot.golden": sampleSnapshot(t), "journal.golden": journal, "confirmed.golden": confirm(journal, 4, 5),
@@ -126,8 +126,7 @@ func TestGolden(t *testing.T) {
 	}
 }
 
-// TestVersion1: files of the version before, as they are kept, are read, and rewritten in the
-// version of now.
+// TestVersion1 checks that version 1 files are read, and rewritten in the current version.
 func TestVersion1(t *testing.T) {
 	golden := func(name string) []byte {
 		text, err := os.ReadFile(filepath.Join("testdata", name+".v1.golden"))
@@ -157,7 +156,7 @@ func TestVersion1(t *testing.T) {
 			require.NoError(t, l.CreateUser(User{Name: "u", PasswordHash: []byte("h")}))
 		}
 	}
-	// what a newer program wrote is left alone
+	// Files from a newer release are left untouched.
 	for _, file := range []string{"snapshot", "journal"} {
 		newer := map[string][]byte{"snapshot": sampleSnapshot(t), "journal": journal}
 		newer[file] = slices.Clone(newer[file])
@@ -189,7 +188,7 @@ func requireCorrupt(t testing.TB, err error, file string, what ...any) *CorruptE
 	return corrupt
 }
 
-// TestOpenSample: what the golden files say is what an open shows.
+// TestOpenSample checks the state that the golden files decode to.
 func TestOpenSample(t *testing.T) {
 	journal, _ := sampleJournal(t)
 	l, err := openFiles(t, sampleSnapshot(t), journal)
@@ -210,8 +209,7 @@ func TestFailedOpenIsNil(t *testing.T) {
 	require.True(t, store == nil)
 }
 
-// TestJournalCutAnywhere: a journal that ends early shows the changes that are whole; less than its
-// header is damage. M2
+// A truncated journal yields its complete changes. A truncated header is corruption. M2
 func TestJournalCutAnywhere(t *testing.T) {
 	journal, ends := sampleJournal(t)
 	for size := range len(journal) {
@@ -236,8 +234,8 @@ func TestJournalCutAnywhere(t *testing.T) {
 	}
 }
 
-// TestJournalFlipAnywhere: a damaged header or an entry with another behind it is an error that
-// names the place; a damaged last entry is cut. M2
+// A corrupt header, or a corrupt entry followed by a valid one, is an error that gives the offset.
+// A corrupt last entry is truncated. M2
 func TestJournalFlipAnywhere(t *testing.T) {
 	journal, ends := sampleJournal(t)
 	for at := range journal {
@@ -251,7 +249,7 @@ func TestJournalFlipAnywhere(t *testing.T) {
 				require.EqualValues(t, len(journal)-ends[2], l.Recovery().Cut)
 				continue
 			}
-			if at >= cellsAt && at < headerSize { // a cell that is none
+			if at >= cellsAt && at < headerSize { // an invalid cell
 				require.NoError(t, err, "byte %d", at)
 				require.Equal(t, uint64(5), l.Version())
 				continue
@@ -268,8 +266,8 @@ func TestJournalFlipAnywhere(t *testing.T) {
 	}
 }
 
-// TestConfirmedJournal: with the last change confirmed, and with the last but one as the cell for
-// the last was torn, no damage forgets a confirmed change. M1
+// No corruption silently loses a confirmed change, whether the last change is confirmed or its cell
+// was torn. M1
 func TestConfirmedJournal(t *testing.T) {
 	journal, ends := sampleJournal(t)
 	for _, x := range []struct {
@@ -297,7 +295,7 @@ func TestConfirmedJournal(t *testing.T) {
 	}
 }
 
-// The cells that a store writes are those of its changes, also after a compaction while it is open.
+// The cells match the store's changes, including after a compaction.
 func TestStoreConfirms(t *testing.T) {
 	dir := openDir(t, disk.FS(disk.New(disk.Adversarial)), "meta")
 	l := open(t, dir)
@@ -323,7 +321,7 @@ func flipByte(b []byte, at int) []byte {
 	return c
 }
 
-// TestSnapshotDamage: every flipped byte and every missing or added one is an error.
+// Every flipped, missing or extra byte in a snapshot is an error.
 func TestSnapshotDamage(t *testing.T) {
 	snapshot := sampleSnapshot(t)
 	journal, _ := sampleJournal(t)
@@ -339,7 +337,7 @@ func TestSnapshotDamage(t *testing.T) {
 	requireCorrupt(t, err, snapshotName)
 }
 
-// TestMisplacedFiles: files that are whole but do not belong together, or lack the other.
+// TestMisplacedFiles covers intact files that do not belong together or lack their counterpart.
 func TestMisplacedFiles(t *testing.T) {
 	snapshot := sampleSnapshot(t)
 	journal, ends := sampleJournal(t)
@@ -370,8 +368,8 @@ func TestMisplacedFiles(t *testing.T) {
 	require.NoError(t, err)
 	require.EqualValues(t, 2, l.Version())
 
-	// An entry twice, one of another store, one that does not fit, one from a newer program: whole,
-	// in their place, and wrong.
+	// Well-formed but wrong entries: a duplicate, one from another store, one that does not apply,
+	// and one from a newer release.
 	_, err = openFiles(t, snapshot, append(slices.Clone(journal), journal[ends[2]:]...))
 	requireCorrupt(t, err, journalName)
 	alien := mustEntry(t, slices.Clone(journal), other, 6, Change{Op: opCreate, Topic: ref(topic("d", 4))})
@@ -395,7 +393,7 @@ func TestMisplacedFiles(t *testing.T) {
 	_, err = openFiles(t, snapshot, newer)
 	require.Contains(t, requireCorrupt(t, err, journalName).Why, "unknown field")
 
-	// Two names apart by case, from a program that did not mind.
+	// Two names that differ only in case, from a release that allowed it.
 	a, A := topic("a", 1), topic("A", 2)
 	clash, err := encodeSnapshot(storeID, stateOf(t, 2, A, a))
 	require.NoError(t, err)
@@ -403,8 +401,7 @@ func TestMisplacedFiles(t *testing.T) {
 	requireCorrupt(t, err, snapshotName)
 }
 
-// FuzzOpen: whatever the files hold, an open answers an error or a store that works and that a
-// second open finds as it was left.
+// FuzzOpen checks that any files produce either an error or a working store that reopens unchanged.
 func FuzzOpen(f *testing.F) {
 	journal, ends := sampleJournal(f)
 	f.Add(sampleSnapshot(f), journal)

@@ -18,7 +18,7 @@ const (
 )
 
 // ErrOlderMember means that a member runs a release that does not understand the change.
-var ErrOlderMember = errors.New("a member runs an older program")
+var ErrOlderMember = errors.New("a member runs an older release")
 
 const opPutMember = "put-member"
 

@@ -80,7 +80,7 @@ func TestAssignments(t *testing.T) {
 	h.put(Member{ID: "c", Volume: "2"})
 }
 
-func TestNoChangeAboveTheLevelOfAMember(t *testing.T) {
+func TestNoChangeAboveMemberLevel(t *testing.T) {
 	h := &history{&State{}, t}
 	h.put(Member{ID: "a", Volume: "1", Level: Level})
 	h.put(Member{ID: "b", Volume: "1", Level: Level})

@@ -19,8 +19,7 @@ func TestMemory(t *testing.T) {
 	})
 }
 
-// TestMemoryFates: what the world decides about a change is what is answered, what the quorum has,
-// and what a replica shows, and when.
+// TestMemoryFates checks how each Fate affects the response, the quorum and the replica over time.
 func TestMemoryFates(t *testing.T) {
 	const ms = time.Millisecond
 	a := metastoretest.Topic("a", 1)

@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestChangesOfAMove(t *testing.T) {
+func TestMoveChanges(t *testing.T) {
 	s, topic := &State{}, Topic{Name: "t", ID: "00000000000000aa", Partitions: 1, VisibilityMs: 1, MaxInFlight: 1, MaxAckedAhead: 1}
 	at := func(epoch uint64) Place { return Place{"t", topic.ID, 0, epoch} }
 	put := func(id string, dead bool) Change {

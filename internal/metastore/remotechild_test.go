@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestStubs(t *testing.T) {
+func TestRemoteChildren(t *testing.T) {
 	s := &State{}
 	apply := func(c Change) error {
 		b, err := c.Encode()

@@ -51,8 +51,7 @@ func TestValidateName(t *testing.T) {
 	}
 }
 
-// TestReadersAndWriters: readers see whole states, and versions never go back, while changes and
-// compactions run.
+// Readers see consistent states and monotonic versions during changes and compactions.
 func TestReadersAndWriters(t *testing.T) {
 	l := open(t, openDir(t, disk.FS(disk.New(disk.Adversarial)), "meta"))
 	l.compactMin = 2000

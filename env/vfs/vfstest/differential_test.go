@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/env/vfs"
+	"narad/internal/testsize"
 )
 
 // Each broken disk lies in one way; the driver must notice all of them and nothing in two sound
@@ -30,8 +31,8 @@ func TestDifferentialNotices(t *testing.T) {
 	}
 }
 
-func TestDifferentialTakesEqualDisks(t *testing.T) {
-	for seed := range uint64(10) {
+func TestDifferentialAcceptsEqualDisks(t *testing.T) {
+	for seed := range testsize.Pick[uint64](2, 4, 10) {
 		require.NoError(t, compare(osDir(t), osDir(t), 300, seed))
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"narad/env/vfs"
 	"narad/internal/metastore"
 	"narad/internal/metastore/metastoretest"
+	"narad/internal/testsize"
 )
 
 // All times in these tests are virtual. A message takes 1 ms.
@@ -32,6 +33,7 @@ func counted(s *Store) int {
 
 // Racing nodes take turns: no change fails, none is lost, and none waits long. AVL-12
 func TestChangesAtEveryNode(t *testing.T) {
+	testsize.Require(t, testsize.Default)
 	withThree(t, func(t *testing.T, c *cluster) {
 		c.create(1, "a")
 		require.ErrorIs(t, c.try(2, "a"), metastore.ErrExists)
@@ -52,7 +54,7 @@ func TestChangesAtEveryNode(t *testing.T) {
 }
 
 // A follower that stalls in its turn delays the others briefly, and then plans again.
-func TestTurnLapses(t *testing.T) {
+func TestTurnExpires(t *testing.T) {
 	withThree(t, func(t *testing.T, c *cluster) {
 		c.create(0, "a")
 		overtake := sync.OnceFunc(func() { require.NoError(t, count(c.store(2))) })
@@ -68,6 +70,7 @@ func TestTurnLapses(t *testing.T) {
 
 // AVL-14
 func TestRollingRestart(t *testing.T) {
+	testsize.Require(t, testsize.Default)
 	withThree(t, func(t *testing.T, c *cluster) {
 		for round := range 6 {
 			leader, began := c.leader(), time.Now()
@@ -80,9 +83,9 @@ func TestRollingRestart(t *testing.T) {
 	})
 }
 
-// A change whose leader crashes, at any step, is answered and is made once.
-//
+// A change whose leader crashes at any step gets a response and is applied exactly once. Q-151
 func TestChangeOutlivesItsLeader(t *testing.T) {
+	testsize.Require(t, testsize.Default)
 	withThree(t, func(t *testing.T, c *cluster) {
 		c.create(0, "a")
 		slow := 0
@@ -104,8 +107,8 @@ func TestChangeOutlivesItsLeader(t *testing.T) {
 	})
 }
 
-// A survivor is not ready, changes nothing and knows everything, also after a restart. The cluster
-// works again soon after the others return. AVL-05, AVL-07, AVL-15, API-10
+// A lone survivor, even after a restart, is not ready and rejects changes but serves all reads. The
+// cluster recovers soon after the others return. AVL-05, AVL-07, AVL-15, API-10
 func TestWithoutQuorum(t *testing.T) {
 	withThree(t, func(t *testing.T, c *cluster) {
 		c.create(0, "a")
@@ -138,7 +141,7 @@ func TestReturnAfterALongAbsence(t *testing.T) {
 	})
 }
 
-// A deposed leader confirms nothing, even if a server without a vote still follows it.
+// A deposed leader confirms nothing, even if a non-voter still follows it.
 func TestConfirmNeedsVoters(t *testing.T) {
 	withMachines(t, func(t *testing.T, c *cluster) {
 		c.tune = func(i int, cfg *Config) {

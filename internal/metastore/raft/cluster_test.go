@@ -16,7 +16,7 @@ import (
 	"narad/internal/metastore/metastoretest"
 )
 
-// cluster is up to five real stores in virtual time. The first three are the peers of all.
+// cluster is up to five real stores in virtual time. The first three are every node's peers.
 type cluster struct {
 	*network
 	t       *testing.T
@@ -34,7 +34,7 @@ func withMachines(t *testing.T, test func(*testing.T, *cluster)) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &cluster{network: newNetwork(), t: t, root: root, tune: func(int, *Config) {}}
 		c.delay = time.Millisecond
-		defer time.Sleep(time.Minute) // the time of a bubble stops with its test
+		defer time.Sleep(time.Minute) // a synctest bubble's clock stops with its test
 		defer c.crash(0, 1, 2, 3, 4)
 		test(t, c)
 	})
@@ -106,7 +106,7 @@ func (c *cluster) leader() int {
 	return -1
 }
 
-// crash ends nodes without a hand-over.
+// crash stops nodes without a leadership transfer.
 func (c *cluster) crash(machines ...int) {
 	for _, i := range machines {
 		if s := c.stores[i].Swap(nil); s != nil {
@@ -123,7 +123,7 @@ func (c *cluster) wipe(i int) {
 	require.NoError(c.t, os.RemoveAll(c.dir(i)))
 }
 
-// backUp copies a volume while all goroutines wait. The result ends the node and puts the copy
+// backUp copies a volume while all goroutines are idle. restore stops the node and puts the copy
 // back.
 func (c *cluster) backUp(i int) (restore func()) {
 	synctest.Wait()

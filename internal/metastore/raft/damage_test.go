@@ -12,13 +12,14 @@ import (
 
 	"narad/internal/metastore"
 	"narad/internal/metastore/metastoretest"
+	"narad/internal/testsize"
 
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/bbolt"
 )
 
-// runTwice makes a store and returns its directory raft, with the log of its first life beside the
-// files.
+// runTwice opens and closes a store twice, and returns its raft directory. The log from the first
+// run is saved there as "early".
 func runTwice(t testing.TB, dir string) (raft, want string) {
 	raft = filepath.Join(dir, raftDir)
 	s := open(t, dir, Config{})
@@ -32,8 +33,8 @@ func runTwice(t testing.TB, dir string) (raft, want string) {
 	return raft, want
 }
 
-// TestFilesApart: files that do not belong together are refused, and left as they are.
-func TestFilesApart(t *testing.T) {
+// Files that do not belong together are rejected and left untouched.
+func TestMismatchedFilesAreRejected(t *testing.T) {
 	for name, spoil := range map[string]func(dir string) error{
 		"no log":       func(dir string) error { return os.Remove(filepath.Join(dir, logFile)) },
 		"an empty log": func(dir string) error { return os.WriteFile(filepath.Join(dir, logFile), nil, 0o600) },
@@ -55,7 +56,7 @@ func TestFilesApart(t *testing.T) {
 	}
 }
 
-// A file of a newer program is not taken for damage, which would be made good.
+// A file from a newer release is not mistaken for corruption and rebuilt.
 func TestNewerFormat(t *testing.T) {
 	dir := t.TempDir()
 	raft, _ := runTwice(t, dir)
@@ -70,8 +71,7 @@ func TestNewerFormat(t *testing.T) {
 	require.ErrorAs(t, err, &newer)
 }
 
-// TestOneFileDamaged: the other files prove what it held, so it is made anew, and the damaged one
-// is kept.
+// A corrupt file is rebuilt from the others, and a copy of it is quarantined.
 func TestOneFileDamaged(t *testing.T) {
 	for name, spoil := range map[string]func(path string) error{
 		"overwritten": func(path string) error { return os.WriteFile(path, bytes.Repeat([]byte("x"), 9000), 0o600) },
@@ -93,7 +93,7 @@ func TestOneFileDamaged(t *testing.T) {
 	} {
 		for _, file := range []string{logFile, fsmFile} {
 			if name == "of before" && file == fsmFile {
-				continue // TestSnapshots has that
+				continue // covered by TestSnapshots
 			}
 			t.Run(file+" "+name, func(t *testing.T) {
 				dir := t.TempDir()
@@ -120,8 +120,8 @@ func TestOneFileDamaged(t *testing.T) {
 	}
 }
 
-// TestEveryByte: whichever byte of a file is damaged, what is read is right: the others make it
-// good. An error would name the file.
+// TestEveryByte checks that a flipped bit anywhere in a file is either harmless or repaired from
+// the other files.
 func TestEveryByte(t *testing.T) {
 	dir := t.TempDir()
 	c := Config{SnapshotThreshold: 4, TrailingLogs: 1, SnapshotInterval: 5 * time.Millisecond}
@@ -134,7 +134,7 @@ func TestEveryByte(t *testing.T) {
 	raft := filepath.Join(dir, raftDir)
 	metas, err := filepath.Glob(filepath.Join(raft, snapshotsDir, "*", metaFile))
 	require.NoError(t, err)
-	results, stride := map[string]int{}, 60 // 1 takes every byte, and minutes
+	results, stride := map[string]int{}, testsize.Pick(6000, 800, 60) // a stride of 1 takes minutes
 	for _, path := range append(metas, filepath.Join(raft, logFile), filepath.Join(raft, fsmFile)) {
 		good := copyFile(t, path)
 		f, err := os.OpenFile(path, os.O_RDWR, 0)
@@ -158,12 +158,15 @@ func TestEveryByte(t *testing.T) {
 	}
 	t.Log(results)
 	require.Zero(t, results[metaFile+": refused"]+results[logFile+": refused"]+results[fsmFile+": refused"])
+	if !testsize.AtLeast(testsize.Long) {
+		return // a sparse sample may miss the used part of a file
+	}
 	require.Positive(t, results[metaFile+": made good"])
 	require.Positive(t, results[logFile+": made good"])
 	require.Positive(t, results[fsmFile+": made good"])
 }
 
-// scanOutcome reads the files as a start does, and says what comes of it.
+// scanOutcome scans the files as Open does, and classifies the result.
 func scanOutcome(t testing.TB, raft, want string) string {
 	found, err := scanDir(raft, &snapshotStore{dir: filepath.Join(raft, snapshotsDir)})
 	if err != nil {

@@ -16,15 +16,16 @@ import (
 	"narad/env/vfs"
 	"narad/internal/metastore"
 	"narad/internal/metastore/metastoretest"
+	"narad/internal/testsize"
 
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/bbolt"
 )
 
-// badDisk refuses writes while it is on.
+// badDisk fails writes while it is on.
 type badDisk struct {
 	refuses atomic.Bool
-	left    atomic.Int64 // writes that it takes before it refuses
+	left    atomic.Int64 // writes to allow before failing
 }
 
 func (d *badDisk) write() error {
@@ -34,20 +35,20 @@ func (d *badDisk) write() error {
 	return nil
 }
 
-// quick lets a store find out soon that its disk works again.
+// quick shortens the backoff, so that a store soon notices that its disk has recovered.
 func quick(c *Config) {
 	c.minWriteBackoff, c.retryFor, c.minRestartBackoff = time.Millisecond, 20*time.Millisecond, 5*time.Millisecond
 }
 
-// TestDiskRefuses: whichever file cannot be written, after however many writes, the process goes
-// on, reads go on, and changes are refused with the reason. When the disk works again so does the
-// store, and a change whose answer was open was made or not, as a whole. (R4)
-func TestDiskRefuses(t *testing.T) {
+// Whichever file fails, and after however many writes, the process survives, reads continue and
+// changes fail with the cause. The store recovers with the disk, and an in-doubt change is applied
+// entirely or not at all. (R4)
+func TestWriteFailureRestartsRaft(t *testing.T) {
 	for name, set := range map[string]func(c *Config, d *badDisk){
 		logFile: func(c *Config, d *badDisk) { c.failLog = d.write },
 		fsmFile: func(c *Config, d *badDisk) { c.failWrite = d.write },
 	} {
-		for left := range int64(6) {
+		for left := range testsize.Pick[int64](2, 6) {
 			t.Run(name, func(t *testing.T) {
 				var d badDisk
 				c := Config{OnStop: func(err error) { t.Error(err) }}
@@ -68,7 +69,7 @@ func TestDiskRefuses(t *testing.T) {
 				require.NotErrorIs(t, err, metastore.ErrFailed)
 				_, found := s.Get("a")
 				require.True(t, found)
-				time.Sleep(30 * time.Millisecond) // the store tries again and again
+				time.Sleep(30 * time.Millisecond) // the store keeps retrying
 				require.Error(t, s.Create(metastoretest.Topic("refused", 1)))
 				require.Error(t, s.Ready())
 				require.Positive(t, s.Status().StorageErrors)
@@ -87,7 +88,7 @@ func TestDiskRefuses(t *testing.T) {
 	}
 }
 
-// A change that is confirmed must be in the files that the next start finds.
+// An acknowledged change must be in the files that the next start finds.
 func TestReplacedDirectoryLosesNoChange(t *testing.T) {
 	var c Config
 	quick(&c)
@@ -128,8 +129,8 @@ func TestOlderDirectoryIsRefusedWhileOpen(t *testing.T) {
 	}, 20*time.Second, time.Millisecond)
 }
 
-// A disk that refuses a moment only is not noticed.
-func TestDiskHesitates(t *testing.T) {
+// A brief write failure is absorbed by retries.
+func TestBriefWriteFailureIsRetried(t *testing.T) {
 	var failures atomic.Int64
 	c := Config{}
 	quick(&c)
@@ -148,8 +149,7 @@ func TestDiskHesitates(t *testing.T) {
 	require.NoError(t, s.Ready())
 }
 
-// TestUnreadableEntry: an entry that cannot be read when it is to be applied ends Raft and not the
-// process.
+// An entry that cannot be read when it is applied stops Raft, not the process.
 func TestUnreadableEntry(t *testing.T) {
 	dir := t.TempDir()
 	raft, want := runTwice(t, dir)
@@ -158,7 +158,7 @@ func TestUnreadableEntry(t *testing.T) {
 	quick(&c)
 	var reads atomic.Int64
 	c.failRead = func(index uint64) error {
-		if index == 4 && reads.Add(1) == 2 { // the first is by the library's start
+		if index == 4 && reads.Add(1) == 2 { // the first read is by NewRaft
 			return syscall.EIO
 		}
 		return nil
@@ -172,9 +172,10 @@ func TestUnreadableEntry(t *testing.T) {
 	require.Positive(t, s.Status().StorageErrors)
 }
 
-// TestNothingIsLeft: lives that ended leave neither goroutines nor descriptors, and a store that is
-// closed while its disk fails ends.
-func TestNothingIsLeft(t *testing.T) {
+// Failed instances leak neither goroutines nor descriptors, and Close returns while the disk is
+// failing.
+func TestRestartsLeakNothing(t *testing.T) {
+	testsize.Require(t, testsize.Default)
 	descriptors := func() int {
 		all, err := os.ReadDir("/proc/self/fd")
 		if err != nil {
@@ -203,8 +204,8 @@ func TestNothingIsLeft(t *testing.T) {
 	require.Eventually(t, func() bool { return runtime.NumGoroutine() < before }, 10*time.Second, 10*time.Millisecond)
 }
 
-// TestDamageWhileRunning: a file that is damaged under a running store is made anew when the store
-// begins again, and readers never see less than before.
+// A file corrupted under a running store is rebuilt when Raft restarts, and reads never go
+// backwards.
 func TestDamageWhileRunning(t *testing.T) {
 	for name, spoil := range map[string]func(f *os.File, good []byte) error{
 		"a record": func(f *os.File, good []byte) error {
@@ -226,7 +227,7 @@ func TestDamageWhileRunning(t *testing.T) {
 			f, err := os.OpenFile(path, os.O_RDWR, 0)
 			require.NoError(t, err)
 			require.NoError(t, errors.Join(spoil(f, copyFile(t, path)), f.Close()))
-			if name == "a record" { // which only a reader of all records meets
+			if name == "a record" { // only a full scan finds it
 				d.refuses.Store(true)
 			}
 			require.Error(t, s.Create(metastoretest.Topic("x", 1)))
@@ -247,7 +248,7 @@ func TestDamageWhileRunning(t *testing.T) {
 	}
 }
 
-// TestOlderFormat: files without checksums are read, and have some from then on.
+// Files without checksums are read and upgraded.
 func TestOlderFormat(t *testing.T) {
 	dir := t.TempDir()
 	raft, want := runTwice(t, dir)
@@ -269,7 +270,7 @@ func TestOlderFormat(t *testing.T) {
 				return errors.Join(err, b.Put(key, payload))
 			})
 		}))
-		if name == fsmFile { // buckets that are empty are there, too
+		if name == fsmFile { // empty buckets exist too
 			require.NoError(t, db.Update(func(tx *bbolt.Tx) error {
 				for _, bucket := range buckets {
 					if _, err := tx.CreateBucketIfNotExists([]byte(bucket)); err != nil {
@@ -295,9 +296,10 @@ func TestOlderFormat(t *testing.T) {
 	}
 }
 
-// TestDamageAfterACrash: the page that says where everything is may be damaged after a crash, when
-// the one before it lacks the last change. The other file has it.
+// After a crash the newer meta page may be corrupt while the older one lacks the last change. The
+// other file still has it.
 func TestDamageAfterACrash(t *testing.T) {
+	testsize.Require(t, testsize.Default)
 	dir := t.TempDir()
 	s := open(t, dir, Config{})
 	populate(t, s)

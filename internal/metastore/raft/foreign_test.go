@@ -8,9 +8,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// The first start is not kept from making a metastore by what others keep in the data directory, as
-// the file system does with lost+found; a topic does keep it.
-func TestFirstStartBesideForeignNames(t *testing.T) {
+// Unrelated entries in the data directory, such as lost+found, do not prevent the first start from
+// creating a metastore. A topic directory does.
+func TestFirstStartIgnoresUnrelatedFiles(t *testing.T) {
 	dir := t.TempDir()
 	for _, name := range []string{"lost+found", "topics/lost+found", "topics/backup/old", "topics/empty", "notes"} {
 		require.NoError(t, os.MkdirAll(filepath.Join(dir, name), 0o700))

@@ -19,7 +19,7 @@ import (
 	"narad/internal/metastore/metastoretest"
 )
 
-// kinds of an operation of a client on one topic or user.
+// Kinds of client operation on one topic or user.
 const (
 	opCreate  = "create"
 	opGrow    = "grow" // one partition more, or another password
@@ -37,26 +37,26 @@ type input struct {
 	number, next int
 }
 
-// output is its answer.
+// output is an operation's result.
 type output struct {
 	answer string // "ok", "exists", "absent", "other" (incarnation) or "unknown"
 	value  int    // partitions; of opFinal also:
 	number int    // incarnation, -1: absent
 }
 
-// thing is the state of one name: a topic, or a user of which the value is the password.
-type thing struct {
+// register is the state of one name: a topic, or a user whose value is the password.
+type register struct {
 	there  bool
 	number int
 	value  int
 }
 
-// model is a name as one reader and writer after another would have it. A change without an answer
-// was made or not.
+// model is the sequential specification of one name. A change without a response may or may not
+// have been applied.
 var model = (&porcupine.NondeterministicModel{
-	Init: func() []any { return []any{thing{}} },
+	Init: func() []any { return []any{register{}} },
 	Step: func(state, in, out any) []any {
-		now, i, o := state.(thing), in.(input), out.(output)
+		now, i, o := state.(register), in.(input), out.(output)
 		after, answer, value := now.step(i)
 		if o.answer == "unknown" {
 			if answer == "ok" {
@@ -77,15 +77,15 @@ var model = (&porcupine.NondeterministicModel{
 	},
 }).ToModel()
 
-// step returns what an operation makes of a name, and how it is answered.
-func (t thing) step(i input) (after thing, answer string, value int) {
+// step returns the state after an operation, and its expected response.
+func (t register) step(i input) (after register, answer string, value int) {
 	switch {
 	case i.kind == opCreate && t.there:
 		return t, "exists", 0
 	case i.kind == opCreate && i.user:
-		return thing{true, 0, i.number}, "ok", 0
+		return register{true, 0, i.number}, "ok", 0
 	case i.kind == opCreate:
-		return thing{true, i.number, 3}, "ok", 0
+		return register{true, i.number, 3}, "ok", 0
 	case !t.there:
 		return t, "absent", 0
 	case !i.user && t.number != i.number:
@@ -100,16 +100,16 @@ func (t thing) step(i input) (after thing, answer string, value int) {
 	case opReplace:
 		after.number = i.next
 	case opRemove:
-		after = thing{}
+		after = register{}
 	}
 	return after, "ok", after.value
 }
 
-// history is what clients saw, by name. Instants are the numbers of a counter: of two operations
-// one is before the other only if it was answered before the other was begun.
+// history records what clients saw, by name. Times come from a counter, so one operation precedes
+// another only if it returned before the other started.
 type history struct {
 	clock atomic.Int64
-	mu    sync.Mutex // guards what follows
+	mu    sync.Mutex // guards the fields below
 	ops   map[string][]porcupine.Operation
 	seen  map[string]int // answers
 }
@@ -122,7 +122,7 @@ func (h *history) add(client int, i input, call int64, o output) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.seen[o.answer]++
-	if o.answer == "none" { // it was refused before anything was done: a failure that tells nothing
+	if o.answer == "none" { // rejected before it had any effect, so it carries no information
 		return
 	}
 	ret := h.clock.Add(1)
@@ -133,7 +133,7 @@ func (h *history) add(client int, i input, call int64, o output) {
 	h.ops[key] = append(h.ops[key], porcupine.Operation{ClientId: client, Input: i, Call: call, Output: o, Return: ret})
 }
 
-// judge returns the worst verdict of all names. One that takes too long is no pass.
+// judge returns the worst verdict over all names. A checker timeout is not a pass.
 func (h *history) judge() porcupine.CheckResult {
 	worst := porcupine.Ok
 	for _, ops := range h.ops {
@@ -144,7 +144,7 @@ func (h *history) judge() porcupine.CheckResult {
 	return worst
 }
 
-// client is one of those who change things.
+// client issues random operations.
 type client struct {
 	id      int
 	cluster *cluster
@@ -155,8 +155,8 @@ type client struct {
 	reads   bool  // and nothing else
 
 	// Bugs to plant.
-	staleReads   bool // a read is answered by any replica
-	falseRefusal bool // a change of which the outcome is not known is called refused
+	staleReads   bool // read from any replica without confirming
+	falseRefusal bool // report an in-doubt change as rejected
 }
 
 func (c *client) run(end time.Time) {
@@ -276,7 +276,7 @@ func (c *client) answer(err error, value int) output {
 	panic(err)
 }
 
-// TestModel: the model that judges histories is itself judged by some that are known.
+// TestModel checks the model against histories with known verdicts.
 func TestModel(t *testing.T) {
 	legal := func(lines ...string) bool {
 		h := newHistory()

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/internal/metastore"
+	"narad/internal/testsize"
 )
 
 // impersonate makes the spare machines run as node n2.
@@ -93,6 +94,7 @@ func TestVolumeReplacedDuringPartitionIsFenced(t *testing.T) {
 
 // V7
 func TestRunningCopyIsFenced(t *testing.T) {
+	testsize.Require(t, testsize.Default)
 	sameAddr := func(cfg *Config) { cfg.Addr = "host2" }
 	for test, prepare := range map[string]func(c *cluster){
 		"another address": func(c *cluster) { c.impersonate(func(*Config) {}) },
@@ -165,6 +167,7 @@ func TestCloneIsFencedWhenOriginalReturns(t *testing.T) {
 
 // The machine died without closing its connections, and its volume was attached elsewhere.
 func TestVolumeMovesAfterSilence(t *testing.T) {
+	testsize.Require(t, testsize.Default)
 	withThree(t, func(t *testing.T, c *cluster) {
 		time.Sleep(time.Second)
 		require.NoError(t, os.CopyFS(c.dir(3), os.DirFS(c.dir(2))))
@@ -177,6 +180,7 @@ func TestVolumeMovesAfterSilence(t *testing.T) {
 
 // V9
 func TestDuplicateNameNeverDisplacesRestartingNode(t *testing.T) {
+	testsize.Require(t, testsize.Default)
 	for reason, tune := range map[string]func(*Config){
 		"may only be restarting": func(*Config) {},
 		"not reachable":          func(cfg *Config) { cfg.Addr = "host2" },

@@ -13,11 +13,11 @@ import (
 const aWhile = 6 * time.Second
 
 // V4
-func TestFounding(t *testing.T) {
+func TestBootstrap(t *testing.T) {
 	withMachines(t, func(t *testing.T, c *cluster) {
 		c.start(0, 1, 3)
 		time.Sleep(aWhile)
-		require.ErrorContains(t, c.store(0).Ready(), "waits for n2")
+		require.ErrorContains(t, c.store(0).Ready(), "waiting for n2")
 		began := time.Now()
 		c.start(2)
 		c.agree()
@@ -26,8 +26,8 @@ func TestFounding(t *testing.T) {
 	})
 }
 
-// A wiped founder begins no second cluster, even as the only initial member. (V4)
-func TestSilenceCountsAsData(t *testing.T) {
+// A wiped founder does not bootstrap a second cluster, even as the only initial member. (V4)
+func TestUnreachablePeerBlocksBootstrap(t *testing.T) {
 	for _, initial := range [][]string{nil, {"n0"}} {
 		withMachines(t, func(t *testing.T, c *cluster) {
 			c.tune = func(_ int, cfg *Config) { cfg.InitialMembers = initial }
@@ -56,7 +56,7 @@ func TestJoining(t *testing.T) {
 		c.create(3, "a")
 		time.Sleep(aWhile)
 		require.False(t, c.store(3).Self().Voter)
-		require.ErrorContains(t, c.store(3).Ready(), "waits for its vote")
+		require.ErrorContains(t, c.store(3).Ready(), "waiting to become a metastore voter")
 
 		c.isolate(2)
 		c.noRecords.Store(false)
@@ -74,7 +74,7 @@ func TestRefusedJoiners(t *testing.T) {
 		for why, tune := range map[string]func(int, *Config){
 			"another node with the name n1": func(_ int, cfg *Config) { cfg.NodeID = "n1" },
 			"another node with the name n0": func(_ int, cfg *Config) { cfg.NodeID = "n0" },
-			"older program":                 func(_ int, cfg *Config) { cfg.level = metastore.Level - 1 },
+			"older release":                 func(_ int, cfg *Config) { cfg.level = metastore.Level - 1 },
 		} {
 			c.tune = tune
 			c.start(3)
@@ -139,8 +139,8 @@ func TestAllAddressesChange(t *testing.T) {
 	})
 }
 
-// A peer that sends nonsense loses its stream, and nothing else happens.
-func TestNonsense(t *testing.T) {
+// A peer that sends garbage loses its stream, with no other effect.
+func TestGarbageFromPeer(t *testing.T) {
 	withThree(t, func(t *testing.T, c *cluster) {
 		for _, bytes := range []string{"", "\xff\xff\xff\xff", "\x00\x00\x00\x01x"} {
 			conn, err := c.dial(4, c.addr(0), time.Second)

@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// network connects numbered machines in memory, as TCP does: a dead process refuses, a cut link is
-// silent, and its bytes arrive when the cut ends.
+// network connects numbered machines in memory and behaves like TCP: a dead process refuses
+// connections, a partitioned link is silent, and its bytes arrive once it heals.
 type network struct {
 	mu        sync.Mutex // guards the network and its connections
 	listeners map[string]*listener
@@ -53,7 +53,7 @@ func (n *network) partition(reach func(from, to int) bool) {
 	}
 }
 
-// reset breaks all connections, and loses the bytes under way.
+// reset breaks all connections and drops the bytes in flight.
 func (n *network) reset() {
 	n.mu.Lock()
 	defer n.mu.Unlock()

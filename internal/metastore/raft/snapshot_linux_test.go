@@ -15,10 +15,10 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestFailedSnapshots: a snapshot that cannot be written, wherever it stops, leaves neither files
-// nor descriptors, and the ones before it stay.
+// A snapshot that fails at any point leaks neither files nor descriptors, and earlier snapshots
+// survive.
 func TestFailedSnapshots(t *testing.T) {
-	// the limit of the size of files holds for a whole process
+	// RLIMIT_FSIZE applies to the whole process, so run in a subprocess.
 	if os.Getenv("NARAD_SNAPSHOTS") == "" {
 		c := exec.Command(os.Args[0], "-test.run=^TestFailedSnapshots$", "-test.v")
 		c.Env = append(os.Environ(), "NARAD_SNAPSHOTS="+t.TempDir())

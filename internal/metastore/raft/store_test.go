@@ -26,7 +26,7 @@ func TestStore(t *testing.T) {
 	})
 }
 
-// open opens a store that need not survive a loss of power.
+// open opens a store without fsync.
 func open(t testing.TB, dir string, c Config) *Store {
 	c.noSync = true
 	s, err := Open(dir, c)
@@ -61,8 +61,8 @@ func populate(t testing.TB, s metastore.Store) {
 	require.NoError(t, s.Delete("c", metastoretest.Topic("c", 3).ID))
 }
 
-// TestImport: what Local holds is there at the first start, and in the snapshot that later voters
-// get; its files are out of the way.
+// The first start imports Local's state, includes it in the snapshot that later voters receive, and
+// renames Local's files.
 func TestImport(t *testing.T) {
 	dir := t.TempDir()
 	localAt := func() *metastore.Local {
@@ -126,8 +126,7 @@ func TestImportOfDamage(t *testing.T) {
 	require.ErrorIs(t, err, os.ErrNotExist)
 }
 
-// TestTopicsWithoutMetastore: a node that lost its metastore and not its topics does not begin with
-// an empty one.
+// A node that has lost its metastore but not its topics refuses to start with an empty one.
 func TestTopicsWithoutMetastore(t *testing.T) {
 	dir := t.TempDir()
 	require.NoError(t, open(t, dir, Config{}).Close())
@@ -142,14 +141,13 @@ func TestTopicsWithoutMetastore(t *testing.T) {
 	require.ErrorIs(t, err, os.ErrNotExist)
 }
 
-// TestSnapshots: the log is cut behind snapshots, and a replica that was lost or is older than the
-// log comes back from one.
+// Snapshots compact the log, and restore a replica that is lost or older than the log.
 func TestSnapshots(t *testing.T) {
 	dir := t.TempDir()
 	c := Config{SnapshotThreshold: 8, TrailingLogs: 2, SnapshotInterval: 5 * time.Millisecond}
 	s := open(t, dir, c)
 	populate(t, s)
-	early := copyFile(t, filepath.Join(dir, raftDir, fsmFile)) // a replica of long ago
+	early := copyFile(t, filepath.Join(dir, raftDir, fsmFile)) // a stale replica
 	for i := range 60 {
 		_, err := s.Update("b", metastoretest.Topic("b", 2).ID, func(t *metastore.Topic) error { t.RetentionMs++; return nil })
 		require.NoError(t, err)
@@ -191,8 +189,7 @@ func copyFile(t testing.TB, path string) []byte {
 	return b
 }
 
-// TestUnknownEntry: an entry of a newer program stops the store before it, and a restart meets it
-// again. (R4)
+// An entry from a newer release stops the store, including after a restart. (R4)
 func TestUnknownEntry(t *testing.T) {
 	for _, entry := range []string{`{"after":0,"change":{"op":"fly"}}`, `{"after":0,"change":{"op":"create","wings":2}}`} {
 		dir := t.TempDir()
@@ -218,9 +215,8 @@ func TestUnknownEntry(t *testing.T) {
 	}
 }
 
-// TestUselessEntries: what nobody can read, and what was planned against another state, changes
-// nothing and counts as applied.
-func TestUselessEntries(t *testing.T) {
+// Undecodable and stale entries change nothing but count as applied.
+func TestStaleAndUndecodableEntries(t *testing.T) {
 	dir := t.TempDir()
 	s := open(t, dir, Config{})
 	populate(t, s)
@@ -244,7 +240,7 @@ func TestUselessEntries(t *testing.T) {
 	require.Equal(t, want, contents(open(t, dir, Config{})))
 }
 
-// TestReplay: entries that Raft hands out again after a restart are not applied twice. (R5)
+// Entries that Raft redelivers after a restart are not applied twice. (R5)
 func TestReplay(t *testing.T) {
 	dir := t.TempDir()
 	s := open(t, dir, Config{})
@@ -266,7 +262,7 @@ func TestOneProcess(t *testing.T) {
 	require.ErrorIs(t, err, vfs.ErrLocked)
 }
 
-// A node that is alone keeps the name that it began with. Bad settings make no files.
+// A single node keeps its original name. Invalid settings create no files.
 func TestNames(t *testing.T) {
 	dir := t.TempDir()
 	require.NoError(t, open(t, dir, Config{NodeID: "first"}).Close())
@@ -291,8 +287,8 @@ func TestNames(t *testing.T) {
 	}
 }
 
-// A node alone opens no port, and says how it is.
-func TestStatusAlone(t *testing.T) {
+// A single node opens no port and reports its status.
+func TestSingleNodeStatus(t *testing.T) {
 	var logged bytes.Buffer
 	dir := t.TempDir()
 	s := open(t, dir, Config{Logger: slog.New(slog.NewTextHandler(&logged, nil))})

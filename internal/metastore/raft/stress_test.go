@@ -1,6 +1,7 @@
 package raft
 
 import (
+	"cmp"
 	"flag"
 	"fmt"
 	"math/rand/v2"
@@ -11,15 +12,17 @@ import (
 
 	"github.com/anishathalye/porcupine"
 	"github.com/stretchr/testify/require"
+
+	"narad/internal/testsize"
 )
 
-var storms = flag.Int("storms", 6, "number of storms of TestStorms")
+var stressRuns = flag.Int("stress", 0, "number of runs in TestStress; 0 follows the test size")
 
-const stormTime = 40 * time.Second
+const stressDuration = 40 * time.Second
 
-// stormy makes snapshots frequent and disks slow at times. The clock of the first node is slow: if
-// it leads and is cut off, it believes for seconds that it still does.
-func stormy(i int, cfg *Config) {
+// stressConfig makes snapshots frequent and disks occasionally slow. The first node's clock is
+// slow, so if it is partitioned while leader it believes for seconds that it still leads.
+func stressConfig(i int, cfg *Config) {
 	cfg.SnapshotThreshold, cfg.SnapshotInterval, cfg.TrailingLogs = 20, 2*time.Second, 5
 	cfg.commitEvery = 200 * time.Millisecond
 	if cfg.timeouts = 800 * time.Millisecond; i == 0 {
@@ -34,15 +37,15 @@ func stormy(i int, cfg *Config) {
 	cfg.failWrite, cfg.failLog = hesitate, hesitate
 }
 
-// weather chooses the faults of one storm.
-type weather struct {
+// nemesis chooses the faults for one stress run.
+type nemesis struct {
 	*cluster
 	backups [3]func()
-	story   []string
+	trace   []string
 }
 
-// strike causes one fault.
-func (w *weather) strike() {
+// strike injects one fault.
+func (w *nemesis) strike() {
 	one := w.leader()
 	if one < 0 || rand.IntN(2) == 0 {
 		one = rand.IntN(3)
@@ -63,18 +66,18 @@ func (w *weather) strike() {
 		{"restored", func() { w.lose(one, other, func() { w.restore(one) }) }},
 	}
 	f := faults[rand.IntN(len(faults))]
-	w.story = append(w.story, fmt.Sprint(f.name, " ", one, other))
+	w.trace = append(w.trace, fmt.Sprint(f.name, " ", one, other))
 	f.cause()
 }
 
-func (w *weather) restore(i int) {
+func (w *nemesis) restore(i int) {
 	w.backups[i]()
 	require.NoError(w.t, Restored(w.dir(i)))
 }
 
 // lose replaces a volume, often while one node lags and the third is down. As in a rolling
 // replacement, the volume before must have been ready.
-func (w *weather) lose(one, lags int, replace func()) {
+func (w *nemesis) lose(one, lags int, replace func()) {
 	for _, s := range w.running() {
 		if !s.settled.Load() {
 			w.await(s.Ready)
@@ -89,15 +92,15 @@ func (w *weather) lose(one, lags int, replace func()) {
 	w.start(one, lags)
 }
 
-// storm runs clients on a cluster with faults, and returns their history. It fails if the cluster
-// does not heal, or if the replicas differ in the end.
-func storm(t *testing.T, plant func(*client)) *history {
+// stress runs clients against a cluster under faults and returns their history. It fails if the
+// cluster does not heal or the replicas end up different.
+func stress(t *testing.T, plant func(*client)) *history {
 	h := newHistory()
 	withMachines(t, func(t *testing.T, c *cluster) {
-		c.tune = stormy
+		c.tune = stressConfig
 		c.start(0, 1, 2)
-		w, end := &weather{cluster: c}, time.Now().Add(stormTime)
-		defer func() { t.Log(w.story) }()
+		w, end := &nemesis{cluster: c}, time.Now().Add(stressDuration)
+		defer func() { t.Log(w.trace) }()
 		var clients sync.WaitGroup
 		minted := &atomic.Int64{}
 		for id := range 6 {
@@ -128,13 +131,14 @@ func storm(t *testing.T, plant func(*client)) *history {
 	return h
 }
 
-// Whatever happens to three nodes, one copy could have given all answers, and all replicas are
-// equal in the end. The long run: go test ./internal/metastore/raft -run 'TestStorms$' -storms 1000 AVL-13
-func TestStorms(t *testing.T) {
+// Whatever happens to three nodes, the history is linearizable and the replicas converge. For a
+// long run: go test ./internal/metastore/raft -run 'TestStress$' -stress 1000 (AVL-13)
+func TestStress(t *testing.T) {
+	testsize.Require(t, testsize.Default)
 	total := map[string]int{}
-	for range *storms {
+	for range cmp.Or(*stressRuns, testsize.Pick(1, 1, 6)) {
 		t.Run("", func(t *testing.T) {
-			h := storm(t, func(*client) {})
+			h := stress(t, func(*client) {})
 			require.Equal(t, porcupine.Ok, h.judge())
 			for answer, n := range h.seen {
 				total[answer] += n
@@ -142,24 +146,28 @@ func TestStorms(t *testing.T) {
 		})
 	}
 	t.Log(total)
+	if *stressRuns == 0 && !testsize.AtLeast(testsize.Long) {
+		return // one run may miss an outcome
+	}
 	for _, answer := range []string{"ok", "exists", "absent"} {
 		require.NotZero(t, total[answer], "%s never happened", answer)
 	}
 }
 
-// The histories of clients that are lied to are called illegal, within a few storms.
-func TestStormsSeeBugs(t *testing.T) {
+// Planted client bugs produce a non-linearizable history within a few runs.
+func TestStressDetectsPlantedBugs(t *testing.T) {
+	testsize.Require(t, testsize.Long)
 	for name, plant := range map[string]func(*client){
-		"a replica's reads pass for the leader's":     func(c *client) { c.staleReads = true },
-		"a change that may be made is called refused": func(c *client) { c.falseRefusal = true },
+		"stale reads":                          func(c *client) { c.staleReads = true },
+		"in-doubt change reported as rejected": func(c *client) { c.falseRefusal = true },
 	} {
 		t.Run(name, func(t *testing.T) {
 			for range 200 {
-				if storm(t, plant).judge() == porcupine.Illegal {
+				if stress(t, plant).judge() == porcupine.Illegal {
 					return
 				}
 			}
-			t.Fatal("nobody noticed")
+			t.Fatal("the planted bug was not detected")
 		})
 	}
 }

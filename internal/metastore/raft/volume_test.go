@@ -10,10 +10,12 @@ import (
 
 	"narad/env/vfs"
 	"narad/internal/metastore"
+	"narad/internal/testsize"
 )
 
 // Metadata survives the loss of each volume in turn. AVL-13
 func TestVolumeLost(t *testing.T) {
+	testsize.Require(t, testsize.Default)
 	withThree(t, func(t *testing.T, c *cluster) {
 		for i := range 3 {
 			c.create(i, name(i))
@@ -31,6 +33,7 @@ func TestVolumeLost(t *testing.T) {
 // One voter lags, one loses the confirmed topic with its volume, and the third is briefly down.
 // Nobody may lead until it is back. (V1, V2, V3) AVL-13
 func TestWipedVoter(t *testing.T) {
+	testsize.Require(t, testsize.Default)
 	for _, restored := range []bool{false, true} {
 		withThree(t, func(t *testing.T, c *cluster) {
 			restore := c.backUp(2)
@@ -52,6 +55,7 @@ func TestWipedVoter(t *testing.T) {
 
 // Peers recognise an older copy that nobody has declared, of a leader and of a follower. (V3)
 func TestUndeclaredCopy(t *testing.T) {
+	testsize.Require(t, testsize.Default)
 	for i := range 2 {
 		withThree(t, func(t *testing.T, c *cluster) {
 			restore, before := c.backUp(i), c.store(i).Self()
@@ -97,7 +101,7 @@ func TestRecover(t *testing.T) {
 	})
 }
 
-// Restored volumes found no empty cluster, which would know none of their topics.
+// Restored volumes do not bootstrap an empty cluster, which would know none of their topics.
 func TestAllVolumesRestored(t *testing.T) {
 	withThree(t, func(t *testing.T, c *cluster) {
 		c.create(1, "a")
@@ -138,15 +142,15 @@ func TestInterruptedRenewal(t *testing.T) {
 	})
 }
 
-func (c *cluster) useAlone(i int) {
+func (c *cluster) runSingleNode(i int) {
 	s := open(c.t, c.dir(i), Config{NodeID: "former"})
 	populate(c.t, s)
 	require.NoError(c.t, s.Close())
 }
 
-func TestLoneNodeBecomesTheFirstOfThree(t *testing.T) {
+func TestSingleNodeGrowsToThree(t *testing.T) {
 	withMachines(t, func(t *testing.T, c *cluster) {
-		c.useAlone(1)
+		c.runSingleNode(1)
 		c.start(0, 2, 1)
 		c.agree("a", "b")
 		require.Equal(t, "n1", c.store(0).State().Assignments("b")[8].Owner)
@@ -163,11 +167,11 @@ func TestLoneNodeBecomesTheFirstOfThree(t *testing.T) {
 	})
 }
 
-// Two nodes with topics cannot be merged. Both keep them, and can go on alone.
-func TestTwoLoneNodes(t *testing.T) {
+// Two nodes with topics cannot be merged. Both keep their topics and can continue as single nodes.
+func TestSingleNodesCannotMerge(t *testing.T) {
 	withMachines(t, func(t *testing.T, c *cluster) {
-		c.useAlone(0)
-		c.useAlone(1)
+		c.runSingleNode(0)
+		c.runSingleNode(1)
 		c.start(0)
 		_, err := Open(c.dir(1), c.config(1))
 		require.ErrorContains(t, err, "n0 belongs to another cluster")

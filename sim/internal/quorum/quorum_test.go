@@ -24,7 +24,7 @@ type lab struct {
 	stores   [3]*quorum.Store
 }
 
-func run(t *testing.T, seed uint64, story func(*lab)) {
+func run(t *testing.T, seed uint64, body func(*lab)) {
 	l := &lab{World: sim.New(sim.Options{Seed: seed, Watchdog: -1}), t: t}
 	for i := range l.machines {
 		l.machines[i] = l.Machine(fmt.Sprint("n", i), sim.MachineConfig{})
@@ -36,7 +36,7 @@ func run(t *testing.T, seed uint64, story func(*lab)) {
 		}
 		require.NoError(t, l.stores[1].HandOver())
 		l.rest()
-		story(l)
+		body(l)
 		l.Stop()
 	})
 	require.NoError(t, l.Run(time.Hour))
@@ -127,7 +127,7 @@ func TestAMinorityKeepsItsOldState(t *testing.T) {
 	})
 }
 
-func TestAnUncertainChangeIsMadeLateOrNever(t *testing.T) {
+func TestUncertainChangeCommitsLateOrNever(t *testing.T) {
 	made := map[bool]int{}
 	for seed := range uint64(20) {
 		run(t, seed, func(l *lab) {
