@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"narad/env/vfs"
+	"narad/internal/testsize"
 	"narad/sim/disk"
 
 	"github.com/stretchr/testify/require"
@@ -269,6 +270,7 @@ func TestJournalFlipAnywhere(t *testing.T) {
 // No corruption silently loses a confirmed change, whether the last change is confirmed or its cell
 // was torn. M1
 func TestConfirmedJournal(t *testing.T) {
+	testsize.Require(t, testsize.Default)
 	journal, ends := sampleJournal(t)
 	for _, x := range []struct {
 		last    uint64

@@ -35,7 +35,7 @@ func compare(a, b vfs.Dir, ops int, seed uint64) error {
 		one, two := left.do(o), right.do(o)
 		log = append(log, fmt.Sprintf("%d: %s -> %s", i, o, one))
 		if one != two {
-			return differ("answers", one, two, log)
+			return differ("results", one, two, log)
 		}
 	}
 	if one, two := tree(a, ""), tree(b, ""); one != two {

@@ -110,6 +110,7 @@ func TestChangeOutlivesItsLeader(t *testing.T) {
 // A lone survivor, even after a restart, is not ready and rejects changes but serves all reads. The
 // cluster recovers soon after the others return. AVL-05, AVL-07, AVL-15, API-10
 func TestWithoutQuorum(t *testing.T) {
+	testsize.Require(t, testsize.Default)
 	withThree(t, func(t *testing.T, c *cluster) {
 		c.create(0, "a")
 		c.crash(1, 2)
@@ -130,6 +131,7 @@ func TestWithoutQuorum(t *testing.T) {
 }
 
 func TestReturnAfterALongAbsence(t *testing.T) {
+	testsize.Require(t, testsize.Default)
 	withThree(t, func(t *testing.T, c *cluster) {
 		c.crash(2)
 		c.create(0, "a")
@@ -143,6 +145,7 @@ func TestReturnAfterALongAbsence(t *testing.T) {
 
 // A deposed leader confirms nothing, even if a non-voter still follows it.
 func TestConfirmNeedsVoters(t *testing.T) {
+	testsize.Require(t, testsize.Default)
 	withMachines(t, func(t *testing.T, c *cluster) {
 		c.tune = func(i int, cfg *Config) {
 			if i == 0 {

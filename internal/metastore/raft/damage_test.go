@@ -73,6 +73,7 @@ func TestNewerFormat(t *testing.T) {
 
 // A corrupt file is rebuilt from the others, and a copy of it is quarantined.
 func TestOneFileDamaged(t *testing.T) {
+	testsize.Require(t, testsize.Default)
 	for name, spoil := range map[string]func(path string) error{
 		"overwritten": func(path string) error { return os.WriteFile(path, bytes.Repeat([]byte("x"), 9000), 0o600) },
 		"cut short":   func(path string) error { return os.Truncate(path, int64(2*os.Getpagesize())) },

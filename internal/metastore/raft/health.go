@@ -35,9 +35,9 @@ func (e *BrokenError) Unwrap() []error {
 
 // publicCause returns the part of err that clients may see.
 func publicCause(err error) error {
-	var answer syscall.Errno
-	if errors.As(err, &answer) {
-		return answer
+	var errno syscall.Errno
+	if errors.As(err, &errno) {
+		return errno
 	}
 	if errors.Is(err, errStalled) {
 		return errStalled

@@ -104,11 +104,11 @@ func (s *stream) receive(v any) error {
 }
 
 // exchange sends a message and reads the response. It closes the stream on failure.
-func (s *stream) exchange(ctx context.Context, req, answer any) error {
+func (s *stream) exchange(ctx context.Context, req, resp any) error {
 	defer context.AfterFunc(ctx, func() { s.Close() })()
 	err := s.send(req)
 	if err == nil {
-		err = s.receive(answer)
+		err = s.receive(resp)
 	}
 	if err != nil {
 		s.Close()

@@ -103,6 +103,7 @@ func TestRecover(t *testing.T) {
 
 // Restored volumes do not bootstrap an empty cluster, which would know none of their topics.
 func TestAllVolumesRestored(t *testing.T) {
+	testsize.Require(t, testsize.Default)
 	withThree(t, func(t *testing.T, c *cluster) {
 		c.create(1, "a")
 		c.crash(1, 2)

@@ -80,11 +80,11 @@ func (s *Store) send(p *proposal) error {
 	p.arrives = q.after(q.Trip)
 	q.pending = append(q.pending, p)
 	leader.wake.Unpark()
-	answered := func() bool {
+	responded := func() bool {
 		return s.reaches(leader) && (p.overtaken || p.index > 0 && s.applied >= p.index)
 	}
-	s.await(q.w.Now().Add(changeTimeout), func() bool { return answered() || s.leader != leader })
-	if !answered() {
+	s.await(q.w.Now().Add(changeTimeout), func() bool { return responded() || s.leader != leader })
+	if !responded() {
 		return metastore.ErrUncertain
 	}
 	return nil
