@@ -229,7 +229,7 @@ func TestEveryCrash(t *testing.T) {
 // TestCrashInRecovery crashes recovery itself before each of its calls, again in every possible
 // way.
 func TestCrashInRecovery(t *testing.T) {
-	testsize.Require(t, testsize.Default)
+	testsize.Require(t, testsize.Long)
 	st, d := newScenario(), disk.New(disk.Adversarial)
 	images, answered := 0, 0
 	reopen := func(image *disk.Disk, what any) {
