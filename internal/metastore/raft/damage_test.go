@@ -12,14 +12,15 @@ import (
 
 	"narad/internal/metastore"
 	"narad/internal/metastore/metastoretest"
+	"narad/internal/testsize"
 
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/bbolt"
 )
 
-// twoLives makes a store and returns its directory raft, with the log of its first life beside the
-// files.
-func twoLives(t testing.TB, dir string) (raft, want string) {
+// runTwice opens and closes a store twice, and returns its raft directory. The log from the first
+// run is saved there as "early".
+func runTwice(t testing.TB, dir string) (raft, want string) {
 	raft = filepath.Join(dir, raftDir)
 	s := open(t, dir, Config{})
 	require.NoError(t, s.Create(metastoretest.Topic("first", 7)))
@@ -32,8 +33,8 @@ func twoLives(t testing.TB, dir string) (raft, want string) {
 	return raft, want
 }
 
-// TestFilesApart: files that do not belong together are refused, and left as they are.
-func TestFilesApart(t *testing.T) {
+// Files that do not belong together are rejected and left untouched.
+func TestMismatchedFilesAreRejected(t *testing.T) {
 	for name, spoil := range map[string]func(dir string) error{
 		"no log":       func(dir string) error { return os.Remove(filepath.Join(dir, logFile)) },
 		"an empty log": func(dir string) error { return os.WriteFile(filepath.Join(dir, logFile), nil, 0o600) },
@@ -43,7 +44,7 @@ func TestFilesApart(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
-			raft, _ := twoLives(t, dir)
+			raft, _ := runTwice(t, dir)
 			require.NoError(t, spoil(raft))
 			before := copyFile(t, filepath.Join(raft, fsmFile))
 			_, err := Open(dir, Config{forTests: forTests{noSync: true}})
@@ -55,10 +56,10 @@ func TestFilesApart(t *testing.T) {
 	}
 }
 
-// A file of a newer program is not taken for damage, which would be made good.
+// A file from a newer release is not mistaken for corruption and rebuilt.
 func TestNewerFormat(t *testing.T) {
 	dir := t.TempDir()
-	raft, _ := twoLives(t, dir)
+	raft, _ := runTwice(t, dir)
 	s, err := attach(filepath.Join(raft, fsmFile), true)
 	require.NoError(t, err)
 	require.NoError(t, s.update(func(c *changes) error {
@@ -70,9 +71,9 @@ func TestNewerFormat(t *testing.T) {
 	require.ErrorAs(t, err, &newer)
 }
 
-// TestOneFileDamaged: the other files prove what it held, so it is made anew, and the damaged one
-// is kept.
+// A corrupt file is rebuilt from the others, and a copy of it is quarantined.
 func TestOneFileDamaged(t *testing.T) {
+	testsize.Require(t, testsize.Default)
 	for name, spoil := range map[string]func(path string) error{
 		"overwritten": func(path string) error { return os.WriteFile(path, bytes.Repeat([]byte("x"), 9000), 0o600) },
 		"cut short":   func(path string) error { return os.Truncate(path, int64(2*os.Getpagesize())) },
@@ -93,11 +94,11 @@ func TestOneFileDamaged(t *testing.T) {
 	} {
 		for _, file := range []string{logFile, fsmFile} {
 			if name == "of before" && file == fsmFile {
-				continue // TestSnapshots has that
+				continue // covered by TestSnapshots
 			}
 			t.Run(file+" "+name, func(t *testing.T) {
 				dir := t.TempDir()
-				raft, want := twoLives(t, dir)
+				raft, want := runTwice(t, dir)
 				path := filepath.Join(raft, file)
 				require.NoError(t, spoil(path))
 				damaged := copyFile(t, path)
@@ -120,8 +121,8 @@ func TestOneFileDamaged(t *testing.T) {
 	}
 }
 
-// TestEveryByte: whichever byte of a file is damaged, what is read is right: the others make it
-// good. An error would name the file.
+// TestEveryByte checks that a flipped bit anywhere in a file is either harmless or repaired from
+// the other files.
 func TestEveryByte(t *testing.T) {
 	dir := t.TempDir()
 	c := Config{SnapshotThreshold: 4, TrailingLogs: 1, SnapshotInterval: 5 * time.Millisecond}
@@ -134,7 +135,7 @@ func TestEveryByte(t *testing.T) {
 	raft := filepath.Join(dir, raftDir)
 	metas, err := filepath.Glob(filepath.Join(raft, snapshotsDir, "*", metaFile))
 	require.NoError(t, err)
-	answers, stride := map[string]int{}, 60 // 1 takes every byte, and minutes
+	results, stride := map[string]int{}, testsize.Pick(6000, 800, 60) // a stride of 1 takes minutes
 	for _, path := range append(metas, filepath.Join(raft, logFile), filepath.Join(raft, fsmFile)) {
 		good := copyFile(t, path)
 		f, err := os.OpenFile(path, os.O_RDWR, 0)
@@ -142,9 +143,9 @@ func TestEveryByte(t *testing.T) {
 		for at := 0; at < len(good); at += 1 + rand.IntN(stride) {
 			_, err := f.WriteAt([]byte{good[at] ^ 1<<rand.IntN(8)}, int64(at))
 			require.NoError(t, err)
-			answer := surveyed(t, raft, want)
-			answers[filepath.Base(path)+": "+answer]++
-			if answer == "made good" && answers[filepath.Base(path)+": made good"]%50 == 1 {
+			answer := scanOutcome(t, raft, want)
+			results[filepath.Base(path)+": "+answer]++
+			if answer == "made good" && results[filepath.Base(path)+": made good"]%50 == 1 {
 				copied := t.TempDir()
 				require.NoError(t, os.CopyFS(copied, os.DirFS(dir)))
 				s := open(t, copied, Config{})
@@ -156,16 +157,19 @@ func TestEveryByte(t *testing.T) {
 		}
 		require.NoError(t, f.Close())
 	}
-	t.Log(answers)
-	require.Zero(t, answers[metaFile+": refused"]+answers[logFile+": refused"]+answers[fsmFile+": refused"])
-	require.Positive(t, answers[metaFile+": made good"])
-	require.Positive(t, answers[logFile+": made good"])
-	require.Positive(t, answers[fsmFile+": made good"])
+	t.Log(results)
+	require.Zero(t, results[metaFile+": refused"]+results[logFile+": refused"]+results[fsmFile+": refused"])
+	if !testsize.AtLeast(testsize.Long) {
+		return // a sparse sample may miss the used part of a file
+	}
+	require.Positive(t, results[metaFile+": made good"])
+	require.Positive(t, results[logFile+": made good"])
+	require.Positive(t, results[fsmFile+": made good"])
 }
 
-// surveyed reads the files as a start does, and says what comes of it.
-func surveyed(t testing.TB, raft, want string) string {
-	found, err := look(raft, &snapshots{dir: filepath.Join(raft, snapshotsDir)})
+// scanOutcome scans the files as Open does, and classifies the result.
+func scanOutcome(t testing.TB, raft, want string) string {
+	found, err := scanDir(raft, &snapshotStore{dir: filepath.Join(raft, snapshotsDir)})
 	if err != nil {
 		var corrupt *metastore.CorruptError
 		require.ErrorAs(t, err, &corrupt)
@@ -179,7 +183,7 @@ func surveyed(t testing.TB, raft, want string) string {
 	shown := &Store{Replica: metastore.NewReplica(nil)}
 	shown.Show(found.replica.state)
 	require.Equal(t, want, contents(shown))
-	if found.damage[logFile] != nil || found.standIn {
+	if found.damage[logFile] != nil || found.fromReplica {
 		return "made good"
 	}
 	return "right"

@@ -26,7 +26,7 @@ func TestStore(t *testing.T) {
 	})
 }
 
-// open opens a store that need not survive a loss of power.
+// open opens a store without fsync.
 func open(t testing.TB, dir string, c Config) *Store {
 	c.noSync = true
 	s, err := Open(dir, c)
@@ -61,8 +61,8 @@ func populate(t testing.TB, s metastore.Store) {
 	require.NoError(t, s.Delete("c", metastoretest.Topic("c", 3).ID))
 }
 
-// TestImport: what Local holds is there at the first start, and in the snapshot that later voters
-// get; its files are out of the way.
+// The first start imports Local's state, includes it in the snapshot that later voters receive, and
+// renames Local's files.
 func TestImport(t *testing.T) {
 	dir := t.TempDir()
 	localAt := func() *metastore.Local {
@@ -126,8 +126,7 @@ func TestImportOfDamage(t *testing.T) {
 	require.ErrorIs(t, err, os.ErrNotExist)
 }
 
-// TestTopicsWithoutMetastore: a node that lost its metastore and not its topics does not begin with
-// an empty one.
+// A node that has lost its metastore but not its topics refuses to start with an empty one.
 func TestTopicsWithoutMetastore(t *testing.T) {
 	dir := t.TempDir()
 	require.NoError(t, open(t, dir, Config{}).Close())
@@ -142,14 +141,13 @@ func TestTopicsWithoutMetastore(t *testing.T) {
 	require.ErrorIs(t, err, os.ErrNotExist)
 }
 
-// TestSnapshots: the log is cut behind snapshots, and a replica that was lost or is older than the
-// log comes back from one.
+// Snapshots compact the log, and restore a replica that is lost or older than the log.
 func TestSnapshots(t *testing.T) {
 	dir := t.TempDir()
 	c := Config{SnapshotThreshold: 8, TrailingLogs: 2, SnapshotInterval: 5 * time.Millisecond}
 	s := open(t, dir, c)
 	populate(t, s)
-	early := copyFile(t, filepath.Join(dir, raftDir, fsmFile)) // a replica of long ago
+	early := copyFile(t, filepath.Join(dir, raftDir, fsmFile)) // a stale replica
 	for i := range 60 {
 		_, err := s.Update("b", metastoretest.Topic("b", 2).ID, func(t *metastore.Topic) error { t.RetentionMs++; return nil })
 		require.NoError(t, err)
@@ -158,7 +156,7 @@ func TestSnapshots(t *testing.T) {
 		}
 	}
 	require.Eventually(t, func() bool {
-		first, err := s.now().files.logs.FirstIndex()
+		first, err := s.current().files.logs.FirstIndex()
 		return err == nil && first > 40
 	}, 10*time.Second, time.Millisecond)
 	st := s.Status()
@@ -191,15 +189,14 @@ func copyFile(t testing.TB, path string) []byte {
 	return b
 }
 
-// TestUnknownEntry: an entry of a newer program stops the store before it, and a restart meets it
-// again. (R4)
+// An entry from a newer release stops the store, including after a restart. (R4)
 func TestUnknownEntry(t *testing.T) {
 	for _, entry := range []string{`{"after":0,"change":{"op":"fly"}}`, `{"after":0,"change":{"op":"create","wings":2}}`} {
 		dir := t.TempDir()
 		stopped := make(chan error, 1)
 		c := Config{OnStop: func(err error) { stopped <- err }, OpenTimeout: 5 * time.Second}
 		s := open(t, dir, c)
-		f := s.now().raft.Apply([]byte(entry), time.Second)
+		f := s.current().raft.Apply([]byte(entry), time.Second)
 		require.NoError(t, f.Error())
 		require.ErrorIs(t, f.Response().(error), metastore.ErrFailed)
 		var unknown *metastore.UnknownChangeError
@@ -218,43 +215,42 @@ func TestUnknownEntry(t *testing.T) {
 	}
 }
 
-// TestUselessEntries: what nobody can read, and what was planned against another state, changes
-// nothing and counts as applied.
-func TestUselessEntries(t *testing.T) {
+// Undecodable and stale entries change nothing but count as applied.
+func TestStaleAndUndecodableEntries(t *testing.T) {
 	dir := t.TempDir()
 	s := open(t, dir, Config{})
 	populate(t, s)
 	want := contents(s)
 	for _, entry := range []string{"", "x", `{"after":`, `{"after":7,"change":3}`, `{"after":7,"change":{"op":"create"}}`} {
-		f := s.now().raft.Apply([]byte(entry), time.Second)
+		f := s.current().raft.Apply([]byte(entry), time.Second)
 		require.NoError(t, f.Error())
 		require.Error(t, f.Response().(error), entry)
 		require.NotErrorIs(t, f.Response().(error), metastore.ErrFailed)
 	}
 	stale, err := encode(0, 0, metastore.Change{Op: "delete", Topic: &metastore.Topic{Name: "b", ID: metastoretest.Topic("b", 2).ID}})
 	require.NoError(t, err)
-	f := s.now().raft.Apply(stale, time.Second)
+	f := s.current().raft.Apply(stale, time.Second)
 	require.NoError(t, f.Error())
 	require.ErrorIs(t, f.Response().(error), errStale)
 	require.Equal(t, want, contents(s))
 	require.EqualValues(t, 5, s.Status().UndecodedEntries)
 	// Raft counts an entry as applied a moment after the replica has answered.
-	require.Eventually(t, func() bool { return s.now().raft.AppliedIndex() == s.Status().DurableIndex }, time.Minute, time.Millisecond)
+	require.Eventually(t, func() bool { return s.current().raft.AppliedIndex() == s.Status().DurableIndex }, time.Minute, time.Millisecond)
 	require.NoError(t, s.Close())
 	require.Equal(t, want, contents(open(t, dir, Config{})))
 }
 
-// TestReplay: entries that Raft hands out again after a restart are not applied twice. (R5)
+// Entries that Raft redelivers after a restart are not applied twice. (R5)
 func TestReplay(t *testing.T) {
 	dir := t.TempDir()
 	s := open(t, dir, Config{})
 	populate(t, s)
-	want, at := contents(s), *s.now().fsm.at.Load()
+	want, at := contents(s), *s.current().fsm.at.Load()
 	require.NoError(t, s.Close())
 	for range 3 {
 		s = open(t, dir, Config{})
 		require.Equal(t, want, contents(s))
-		require.Equal(t, at, *s.now().fsm.at.Load())
+		require.Equal(t, at, *s.current().fsm.at.Load())
 		require.NoError(t, s.Close())
 	}
 }
@@ -266,7 +262,7 @@ func TestOneProcess(t *testing.T) {
 	require.ErrorIs(t, err, vfs.ErrLocked)
 }
 
-// A node that is alone keeps the name that it began with. Bad settings make no files.
+// A single node keeps its original name. Invalid settings create no files.
 func TestNames(t *testing.T) {
 	dir := t.TempDir()
 	require.NoError(t, open(t, dir, Config{NodeID: "first"}).Close())
@@ -291,8 +287,8 @@ func TestNames(t *testing.T) {
 	}
 }
 
-// A node alone opens no port, and says how it is.
-func TestStatusAlone(t *testing.T) {
+// A single node opens no port and reports its status.
+func TestSingleNodeStatus(t *testing.T) {
 	var logged bytes.Buffer
 	dir := t.TempDir()
 	s := open(t, dir, Config{Logger: slog.New(slog.NewTextHandler(&logged, nil))})
@@ -301,7 +297,7 @@ func TestStatusAlone(t *testing.T) {
 	// a change returns when the replica has it, and Raft counts it as applied a moment later
 	require.NoError(t, s.AwaitCaughtUp(t.Context()))
 	st := s.Status()
-	require.IsType(t, &hraft.InmemTransport{}, s.now().trans.carrier)
+	require.IsType(t, &hraft.InmemTransport{}, s.current().trans.transport)
 	require.Equal(t, "leader", st.State)
 	require.True(t, st.HasLeader && st.CaughtUp && st.CaughtUpOnce)
 	require.Equal(t, 1, st.Voters)
