@@ -197,7 +197,7 @@ func TestBatcherCuts(t *testing.T) {
 			require.NoError(t, b.Send(t.Context(), Outgoing{Topic: "t", Payload: big}, func(error) {}))
 		}
 		require.NoError(t, b.Send(t.Context(), Outgoing{Topic: "u", Payload: big}, func(error) {}))
-		b.Flush()
+		require.NoError(t, b.Flush(t.Context()))
 		require.Len(t, tr.requests, 4, "1.2 kB in its wire form: one in a batch of 2 kB; topics do not share a batch")
 		require.NoError(t, b.Close(t.Context()))
 		require.ErrorIs(t, b.Produce(t.Context(), Outgoing{Topic: "t", Payload: big}), ErrBatcherClosed)

@@ -4,66 +4,74 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"regexp"
+	"slices"
 	"strconv"
 	"sync"
 	"time"
 )
 
-// ErrBatcherClosed reports that the batcher was closed and accepts no more messages.
-var ErrBatcherClosed = errors.New("the batcher is closed")
+// ErrBatcherClosed is returned for messages submitted after [Batcher.Close].
+var ErrBatcherClosed = errors.New("batcher is closed")
 
-// BatcherOptions configure a [Batcher]. The zero value of every field means its default.
+// BatcherOptions configures a [Batcher]. Zero fields take their defaults.
 type BatcherOptions struct {
-	// Messages is the largest number of messages in a batch. Default 100; the server accepts 1,000.
+	// Messages is the maximum number of messages in a batch. Default 100; the server accepts up to
+	// 1,000.
 	Messages int
-	// Bytes is the approximate size at which a batch is full, measured in JSON. Default 1 MiB.
+	// Bytes is the approximate encoded size at which a batch is full. Default 1 MiB.
 	Bytes int
-	// Linger is how long a batch waits for more messages. Default 5 ms. If it is negative, each
-	// message is sent at once.
+	// Linger is how long a batch waits for more messages. Default 5 ms. If negative, each message
+	// is sent immediately.
 	Linger time.Duration
-	// InFlight is the largest number of concurrent requests. Default 4.
+	// InFlight is the maximum number of concurrent requests. Default 4.
 	InFlight int
 }
 
-// Batcher combines messages of many callers into few requests. It sends a batch when the batch is
-// full or when BatcherOptions.Linger has passed. It retries a batch like any other operation. A
-// retry may store the whole batch twice.
+// Batcher coalesces messages from many callers into batch requests. A batch is sent when it is full
+// or BatcherOptions.Linger has elapsed. Batches are retried like any other operation, so a whole
+// batch may be stored twice. A Batcher is safe for concurrent use.
 type Batcher struct {
 	client *Client
 	opts   BatcherOptions
-	slots  chan struct{} // holds one element for each request in flight
+	slots  chan struct{} // semaphore for requests in flight
 	ctx    context.Context
 	cancel context.CancelFunc
-	sends  sync.WaitGroup
 
-	mu     sync.Mutex
-	open   map[string]*batch // by topic
-	closed bool
+	mu      sync.Mutex
+	open    map[string]*batch   // batches still accepting messages, by topic
+	pending map[*batch]struct{} // batches not yet finished, including the open ones
+	closed  bool
 }
 
-// batch holds messages of one topic that are sent in one request.
+// batch holds the messages for one request to one topic.
 type batch struct {
 	topic    string
 	messages []Outgoing
 	done     []func(error)
 	bytes    int
 	timer    *time.Timer
+	finished chan struct{} // closed once every done callback has returned
 }
 
-// NewBatcher returns a batcher. Call Close when you no longer need it.
+// NewBatcher returns a batcher that sends through c. The caller must close it.
 func (c *Client) NewBatcher(o BatcherOptions) *Batcher {
 	o.Messages = cmp.Or(o.Messages, 100)
 	o.Bytes = cmp.Or(o.Bytes, 1<<20)
 	o.Linger = cmp.Or(o.Linger, 5*time.Millisecond)
 	o.InFlight = cmp.Or(o.InFlight, 4)
-	b := &Batcher{client: c, opts: o, slots: make(chan struct{}, o.InFlight), open: map[string]*batch{}}
+	b := &Batcher{
+		client: c, opts: o, slots: make(chan struct{}, o.InFlight),
+		open: map[string]*batch{}, pending: map[*batch]struct{}{},
+	}
 	b.ctx, b.cancel = context.WithCancel(context.Background())
 	return b
 }
 
-// Produce stores a message and waits until its batch is answered. If ctx ends first, the message
-// may still be stored.
+// Produce adds a message to a batch and waits for the result, which is as for [Client.Produce]. If
+// ctx is cancelled first, the message may still be stored, and the batcher may still be reading its
+// key and payload.
 func (b *Batcher) Produce(ctx context.Context, m Outgoing) error {
 	answered := make(chan error, 1)
 	if err := b.Send(ctx, m, func(err error) { answered <- err }); err != nil {
@@ -77,12 +85,17 @@ func (b *Batcher) Produce(ctx context.Context, m Outgoing) error {
 	}
 }
 
-// Send puts a message into a batch and returns. Later the batcher calls done with the outcome, from
-// a goroutine of its own; done must return quickly. Do not modify key and payload before that.
+// Send adds a message to a batch without waiting for the result. The batcher later calls done,
+// unless it is nil, from another goroutine; done must not block. The key and payload must not be
+// modified until then.
 //
 // Send blocks only if its message fills a batch while BatcherOptions.InFlight requests are running.
-// If Send returns an error, it does not send the message and does not call done.
+// Cancelling ctx unblocks it but does not withdraw the message. If Send returns an error, the
+// message is not sent and done is not called.
 func (b *Batcher) Send(ctx context.Context, m Outgoing, done func(error)) error {
+	if done == nil {
+		done = func(error) {}
+	}
 	size := wireSize(m)
 	b.mu.Lock()
 	if b.closed {
@@ -102,7 +115,6 @@ func (b *Batcher) Send(ctx context.Context, m Outgoing, done func(error)) error 
 	if len(open.messages) >= b.opts.Messages || open.bytes >= b.opts.Bytes || b.opts.Linger < 0 {
 		full = append(full, b.takeLocked(open))
 	}
-	b.sends.Add(len(full))
 	b.mu.Unlock()
 	for _, f := range full {
 		b.dispatch(ctx, f)
@@ -110,17 +122,18 @@ func (b *Batcher) Send(ctx context.Context, m Outgoing, done func(error)) error 
 	return nil
 }
 
-// newBatchLocked opens a batch and starts the timer that sends it.
+// newBatchLocked opens a batch and starts its linger timer.
 func (b *Batcher) newBatchLocked(topic string) *batch {
-	open := &batch{topic: topic}
+	open := &batch{topic: topic, finished: make(chan struct{})}
 	b.open[topic] = open
+	b.pending[open] = struct{}{}
 	if b.opts.Linger > 0 {
 		open.timer = time.AfterFunc(b.opts.Linger, func() { b.lingered(open) })
 	}
 	return open
 }
 
-// takeLocked removes a batch from the open ones, so that it gets no more messages.
+// takeLocked closes a batch to further messages.
 func (b *Batcher) takeLocked(open *batch) *batch {
 	delete(b.open, open.topic)
 	if open.timer != nil {
@@ -134,17 +147,15 @@ func (b *Batcher) lingered(open *batch) {
 	b.mu.Lock()
 	if b.open[open.topic] != open {
 		b.mu.Unlock()
-		return // the batch became full meanwhile and was sent
+		return // it filled up and was sent in the meantime
 	}
 	delete(b.open, open.topic)
-	b.sends.Add(1)
 	b.mu.Unlock()
 	b.dispatch(b.ctx, open)
 }
 
-// dispatch waits for a free request slot and sends a batch from a new goroutine. If ctx ends first,
-// dispatch returns and the goroutine waits for the slot, because the batch has messages of other
-// callers as well.
+// dispatch waits for a request slot and sends f on a new goroutine. If ctx is cancelled first, the
+// goroutine takes over the wait, because the batch also holds other callers' messages.
 func (b *Batcher) dispatch(ctx context.Context, f *batch) {
 	select {
 	case b.slots <- struct{}{}:
@@ -157,14 +168,13 @@ func (b *Batcher) dispatch(ctx context.Context, f *batch) {
 	}
 }
 
-// refusedMessage matches the server's error when one message makes it refuse the whole batch.
+// refusedMessage matches the server's error for a batch rejected because of one message.
 var refusedMessage = regexp.MustCompile(`^message (\d+): `)
 
-// send sends a batch and reports the outcome of each message. If the server refuses the batch
-// because of one message, it has stored none of them. Then this message gets the error, and send
-// tries again with the others.
+// send sends a batch and reports each message's result. If the server rejects the batch because of
+// one message it has stored none of them, so send fails that message and retries the rest.
 func (b *Batcher) send(f *batch) {
-	defer b.sends.Done()
+	defer b.finish(f)
 	defer func() { <-b.slots }()
 	for {
 		err := b.client.ProduceBatch(b.ctx, f.topic, f.messages)
@@ -181,8 +191,16 @@ func (b *Batcher) send(f *batch) {
 	}
 }
 
-// refused returns the index of the message because of which the server refused the batch. It
-// returns false if the error has another reason or the batch has no other message.
+// finish wakes any Flush that is waiting for f.
+func (b *Batcher) finish(f *batch) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	delete(b.pending, f)
+	close(f.finished)
+}
+
+// refused returns the index of the message that caused the batch to be rejected. It returns false
+// if err has another cause or the batch has no other messages.
 func (f *batch) refused(err error) (int, bool) {
 	var e *Error
 	if !errors.As(err, &e) || e.Status < 400 || e.Status >= 500 || len(f.messages) < 2 {
@@ -196,31 +214,40 @@ func (f *batch) refused(err error) (int, bool) {
 	return i, err == nil && i < len(f.messages)
 }
 
-// Flush sends all open batches and waits until the server has answered them and all earlier ones.
-func (b *Batcher) Flush() {
+// Flush sends all open batches and waits until every message submitted before the call has a
+// result. It returns an error only if ctx is cancelled first, in which case sending continues in
+// the background.
+func (b *Batcher) Flush(ctx context.Context) error {
 	b.mu.Lock()
-	var all []*batch
+	var taken []*batch
 	for _, open := range b.open {
-		all = append(all, b.takeLocked(open))
+		taken = append(taken, b.takeLocked(open))
 	}
-	b.sends.Add(len(all))
+	pending := slices.Collect(maps.Keys(b.pending))
 	b.mu.Unlock()
-	for _, f := range all {
-		b.dispatch(b.ctx, f)
+	for _, f := range taken {
+		b.dispatch(ctx, f)
 	}
-	b.sends.Wait()
+	for _, f := range pending {
+		select {
+		case <-f.finished:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	return nil
 }
 
-// Close stops the batcher: it accepts no more messages, sends all open batches and waits for their
-// answers. If ctx ends first, Close cancels the remaining requests; their messages get an error but
-// may still be stored. After Close returns, no goroutine of the batcher is running.
+// Close stops accepting messages, sends all open batches and waits for their results. If ctx is
+// cancelled first, Close aborts the remaining requests and returns ctx.Err(); their messages get an
+// error but may still be stored. No callback runs after Close returns.
 func (b *Batcher) Close(ctx context.Context) error {
 	b.mu.Lock()
 	b.closed = true
 	b.mu.Unlock()
 	stop := context.AfterFunc(ctx, b.cancel)
 	defer stop()
-	b.Flush()
+	_ = b.Flush(context.Background()) // cannot fail; cancelling b.ctx ends the requests instead
 	b.cancel()
 	return ctx.Err()
 }

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// Children lists the child topics of a parent. Each child gets a copy of the parent's messages.
+// Children lists a parent's child topics, each of which receives a copy of its messages.
 type Children struct {
 	Parent   string  `json:"parent"`
 	Children []Child `json:"children"`
@@ -16,12 +16,12 @@ type Children struct {
 // Child is one child topic.
 type Child struct {
 	Name        string `json:"name"`
-	DelayMs     int64  `json:"delay_ms"`     // how long copies are delayed
-	Lag         int64  `json:"lag_messages"` // messages of the parent that are not copied yet
+	DelayMs     int64  `json:"delay_ms"`     // delay before a message is copied
+	Lag         int64  `json:"lag_messages"` // parent messages not yet copied
 	LagComplete bool   `json:"lag_complete"` // Lag covers all partitions
-	// Dropped counts the messages that the parent lost before they were copied.
+	// Dropped counts messages that the parent lost before they could be copied.
 	Dropped int64  `json:"dropped_messages,omitempty"`
-	State   string `json:"state,omitempty"` // "running", "paused", or the name of a trouble
+	State   string `json:"state,omitempty"` // "running", "paused", or a failure state
 }
 
 // Children returns the child topics of a topic.
@@ -29,26 +29,26 @@ func (c *Client) Children(ctx context.Context, name string) (k Children, err err
 	return k, c.get(ctx, topicPath(name, "/children"), "", &k)
 }
 
-// Attach makes child get a copy of each message that is produced to parent from now on, after the
-// delay. It returns the parent. After a try with an unknown outcome it may return [ErrExists]
-// although it has made the link itself.
+// Attach links child to parent, so that it receives a copy of every message produced from now on,
+// after the given delay. It returns the parent. If an attempt with an unknown outcome is retried,
+// Attach may return [ErrExists] for the link it created.
 func (c *Client) Attach(ctx context.Context, parent, child string, delay time.Duration) (t Topic, err error) {
 	op := call{method: http.MethodPost, path: topicPath(parent, "/children"), want: http.StatusOK}
 	return t, c.change(ctx, op, map[string]any{"child": child, "delay_ms": delay.Milliseconds()}, &t)
 }
 
-// Detach ends a link. The child keeps its messages and gets no more.
+// Detach removes a link. The child keeps the messages it already has.
 func (c *Client) Detach(ctx context.Context, parent, child string) error {
 	return c.delete(ctx, childPath(parent, child), 0)
 }
 
-// Pause stops the copies to a child until [Client.Resume]. Only administrators may call it.
+// Pause stops copying to a child until [Client.Resume]. It requires an admin.
 func (c *Client) Pause(ctx context.Context, parent, child, reason string) error {
 	op := call{method: http.MethodPost, path: childPath(parent, child) + "/pause", want: http.StatusOK}
 	return c.change(ctx, op, map[string]string{"reason": reason}, nil)
 }
 
-// Resume lets a paused child catch up.
+// Resume restarts copying to a paused child from where it left off. It requires an admin.
 func (c *Client) Resume(ctx context.Context, parent, child string) error {
 	op := call{method: http.MethodPost, path: childPath(parent, child) + "/resume", want: http.StatusOK}
 	return c.change(ctx, op, struct{}{}, nil)

@@ -1,33 +1,30 @@
-// Package client talks to a Narad server.
+// Package client is the Go client for Narad's HTTP API.
 //
 //	c, err := client.New("http://127.0.0.1:7942", client.Options{})
 //	err = c.Produce(ctx, client.Outgoing{Topic: "orders", Payload: []byte("hello")})
 //	err = c.Work(ctx, "orders", client.WorkOptions{Workers: 16}, handle)
 //
-// [Client] has a method for each route of the HTTP interface. Two helpers build on them:
-// [Client.Work] runs handlers for the messages of a topic and renews their leases, and [Batcher]
-// combines messages of many callers into few requests. All of them are safe for concurrent use.
+// [Client] has methods for the message, topic and user routes, and [Client.Call] reaches the rest.
+// Two helpers build on them: [Client.Work] runs a handler for each of a topic's messages and renews
+// their leases, and [Batcher] coalesces messages from many callers into batches. All are safe for
+// concurrent use. Failed requests return an [*Error]; use errors.Is to test for kinds such as
+// [ErrNotFound].
 //
 // # Retries
 //
-// The client tries an operation again after status 421, 429 or 5xx, or if no answer came: up to
-// Options.Attempts tries in total. It pauses for a random time between tries. The upper bound of
-// that time doubles with each try, and a Retry-After of the server raises the pause. With several
-// nodes, the next try goes to another node. A node that failed five times in a row is avoided for
-// two seconds while another one is usable. Every other outcome is final.
+// The client retries after a 421, 429 or 5xx status, or when there is no response, up to
+// Options.Attempts attempts in total. It uses exponential backoff with full jitter, and waits at
+// least as long as the server's Retry-After. With several nodes, each retry goes to a different
+// one, and a node that fails five times in a row is avoided for two seconds if another is usable.
+// All other outcomes are final.
 //
-// Retries have these effects:
+// Retries have the following consequences:
 //
-//   - A message may be stored twice if its produce was tried again. Narad promises delivery at
-//     least once, not exactly once. After an error of Produce the message may or may not be stored;
-//     [Error.NotDone] returns true if it certainly is not.
-//   - If a try of an ack has an unknown outcome and the next try finds no lease (410), Ack returns
-//     nil: most likely the first try succeeded. After a 503 the first try certainly had no effect,
-//     so Ack returns [ErrLeaseLost]. Nacks and deletions follow the same rule.
-//   - If the answer to a consume is lost, its message stays leased until the visibility timeout
-//     ends, although no consumer has it.
-//
-// Files: client.go (Client, Options), call.go (one operation with its retries), node.go (choice of
-// a node), errors.go, messages.go (produce, consume, replay), settle.go (ack, extend, nack),
-// batch.go (batches of these), batcher.go, work.go, topics.go, users.go.
+//   - A retried produce may store its message twice: delivery is at least once, not exactly once.
+//     If Produce fails, the message may still have been stored unless [Error.NotDone] is true.
+//   - If an ack attempt has an unknown outcome and the retry finds no lease (410), Ack returns nil,
+//     because the first attempt most likely succeeded. An attempt that got a 503 definitely had no
+//     effect, so in that case Ack returns [ErrLeaseLost]. Nacks and deletes follow the same rule.
+//   - If the response to a consume is lost, its message stays leased until the visibility timeout
+//     expires, even though no consumer has it.
 package client

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// The kinds of an [Error]. Test for them with errors.Is.
+// Kinds of [Error]. Test for them with errors.Is.
 var (
 	// ErrBadRequest reports an invalid request.
 	ErrBadRequest = errors.New("bad request")
@@ -18,52 +18,51 @@ var (
 	ErrForbidden = errors.New("forbidden")
 	// ErrNotFound reports a topic, a user or a route that does not exist.
 	ErrNotFound = errors.New("not found")
-	// ErrExists reports that the object exists already, or that a change conflicts with the current
+	// ErrExists reports that the object already exists, or that a change conflicts with the current
 	// state.
 	ErrExists = errors.New("exists")
-	// ErrLeaseLost reports a receipt handle without a valid lease: the lease expired, or the
-	// message was acked or nacked before.
+	// ErrLeaseLost reports a receipt handle whose lease has expired, or whose message was already
+	// acked or nacked.
 	ErrLeaseLost = errors.New("lease lost")
-	// ErrOffsetGone reports that a record cannot be replayed: it was deleted, or it is damaged.
+	// ErrOffsetGone reports that a record cannot be replayed because it was deleted or is corrupt.
 	ErrOffsetGone = errors.New("offset gone")
-	// ErrTooLarge reports a message or a request body above its limit.
+	// ErrTooLarge reports a message or request body that exceeds its limit.
 	ErrTooLarge = errors.New("too large")
 	// ErrTooMany reports too many concurrent requests or too many failed logins.
 	ErrTooMany = errors.New("too many requests")
-	// ErrUnavailable reports that the server cannot serve the request now. A later try may succeed.
+	// ErrUnavailable reports that the server is temporarily unable to serve the request.
 	ErrUnavailable = errors.New("unavailable")
-	// ErrServer reports a failure of the server. The operation may have taken effect.
+	// ErrServer reports a server failure. The operation may have taken effect.
 	ErrServer = errors.New("server error")
-	// ErrNoAnswer reports that no answer came. Unless Error.Unsent is true, the operation may have
-	// taken effect.
-	ErrNoAnswer = errors.New("no answer")
+	// ErrNoAnswer reports that there was no response. Unless Error.Unsent is true, the operation
+	// may have taken effect.
+	ErrNoAnswer = errors.New("no response")
 )
 
-// Error describes an operation that failed. Use errors.Is to find out its kind, such as
-// ErrNotFound.
+// Error describes a failed operation. Use errors.Is to test for its kind, such as [ErrNotFound].
 type Error struct {
-	Status     int           // HTTP status, 0 if no answer came
+	Status     int           // HTTP status, or 0 if there was no response
 	Text       string        // the server's error text
-	RetryAfter time.Duration // pause that the server asked for
-	Cause      error         // why no answer came
-	Unsent     bool          // the request certainly never reached the server
-	Body       []byte        // body of the answer; some errors have fields besides their text
+	RetryAfter time.Duration // delay requested by the server
+	Cause      error         // why there was no response
+	Unsent     bool          // the request definitely never reached the server
+	Body       []byte        // response body; some errors carry extra fields
 
 	replay    bool // the operation was a replay: 410 means ErrOffsetGone
-	abandoned bool // the caller's context had ended
+	abandoned bool // the caller's context was cancelled
 }
 
 func (e *Error) Error() string {
 	if e.Status == 0 {
-		return fmt.Sprintf("no answer from the server: %v", e.Cause)
+		return fmt.Sprintf("no response from the server: %v", e.Cause)
 	}
 	if e.Text == "" {
-		return fmt.Sprintf("the server answered %d %s", e.Status, http.StatusText(e.Status))
+		return fmt.Sprintf("the server responded %d %s", e.Status, http.StatusText(e.Status))
 	}
-	return fmt.Sprintf("the server answered %d: %s", e.Status, e.Text)
+	return fmt.Sprintf("the server responded %d: %s", e.Status, e.Text)
 }
 
-// Unwrap returns the kind of the error and, if there is one, its cause.
+// Unwrap returns the error's kind and, if it has one, its cause.
 func (e *Error) Unwrap() []error {
 	if e.Cause != nil {
 		return []error{e.kind(), e.Cause}
@@ -101,8 +100,8 @@ func (e *Error) kind() error {
 	return ErrBadRequest
 }
 
-// notDone lists the error texts of 503 answers that mean "nothing was done". A 503 with another
-// text may come from a proxy, which does not know the outcome.
+// notDone lists the 503 messages that guarantee the request had no effect. Any other 503 may come
+// from a proxy, which does not know the outcome.
 var notDone = []string{
 	"this node is being decommissioned and takes no new produce; send it to another node",
 	"schema: validation capacity busy, retry",
@@ -111,8 +110,8 @@ var notDone = []string{
 	"partition owner is down; retry later",
 }
 
-// NotDone reports whether the operation certainly had no effect: the request never reached the
-// server, or the server refused it. After any other error the operation may have taken effect.
+// NotDone reports whether the final attempt definitely had no effect, because it never reached the
+// server or was rejected. After any other error the operation may have taken effect.
 func (e *Error) NotDone() bool {
 	switch {
 	case e.Unsent:
@@ -128,11 +127,10 @@ func (e *Error) NotDone() bool {
 	return e.Status >= 400 && e.Status < 500 && e.Status != 499
 }
 
-// mayBeDone reports whether a change of metadata may have taken effect although it failed.
+// mayBeDone reports whether a failed metadata change may have taken effect.
 func mayBeDone(e *Error) bool { return !e.NotDone() }
 
-// mayBeSettled reports whether an ack or nack may have taken effect although it failed. After a 503
-// it certainly has not.
+// mayBeSettled reports whether a failed ack or nack may have taken effect. After a 503 it has not.
 func mayBeSettled(e *Error) bool {
 	switch e.Status {
 	case 0:
@@ -147,7 +145,7 @@ func isGone(e *Error) bool { return e.Status == http.StatusGone }
 
 func isAbsent(e *Error) bool { return e.Status == http.StatusNotFound }
 
-// retryable reports whether another try may succeed.
+// retryable reports whether a retry may succeed.
 func retryable(err error) bool {
 	var e *Error
 	if !errors.As(err, &e) {

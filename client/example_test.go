@@ -26,7 +26,7 @@ func ExampleClient() {
 	// Output: <nil> false
 }
 
-// A client for several nodes of one server that logs in as a user.
+// Connect to several nodes of a cluster, with credentials.
 func ExampleNew() {
 	c, err := client.New("https://narad-0.example:7942,https://narad-1.example:7942", client.Options{
 		Name: "billing/1.4", Username: "billing", Password: os.Getenv("BILLING_PASSWORD"),
@@ -37,7 +37,7 @@ func ExampleNew() {
 	defer c.Close()
 }
 
-// A pool of workers. After an interrupt it waits for its handlers and ends.
+// Run a worker pool. On interrupt it waits for its handlers and exits.
 func ExampleClient_Work() {
 	c, err := client.New(client.DefaultServer, client.Options{Name: "billing/1.4"})
 	if err != nil {
@@ -49,7 +49,7 @@ func ExampleClient_Work() {
 		Workers: 16,
 		Report:  func(err error) { log.Print(err) },
 	}, func(ctx context.Context, m *client.Message) error {
-		return bill(ctx, m.Key, m.Payload) // ctx ends when the lease is lost
+		return bill(ctx, m.Key, m.Payload) // ctx is cancelled if the lease is lost
 	})
 	if err != nil {
 		log.Fatal(err)
@@ -58,7 +58,7 @@ func ExampleClient_Work() {
 
 func bill(ctx context.Context, key, payload []byte) error { return ctx.Err() }
 
-// A batcher combines messages of many callers into few requests.
+// Coalesce messages from many callers into batches.
 func ExampleBatcher() {
 	c, err := client.New(client.DefaultServer, client.Options{})
 	if err != nil {
@@ -69,9 +69,9 @@ func ExampleBatcher() {
 	err = b.Produce(context.Background(), client.Outgoing{Topic: "orders", Key: []byte("customer-42"), Payload: []byte(`{"item":"coffee"}`)})
 	var e *client.Error
 	switch {
-	case err == nil: // the message is on the server's disk
-	case errors.As(err, &e) && e.NotDone(): // the message is not stored
-	default: // the message may be stored: producing it again may store it twice
+	case err == nil: // durable on the server's disk
+	case errors.As(err, &e) && e.NotDone(): // definitely not stored
+	default: // possibly stored; a retry could duplicate it
 	}
 }
 
@@ -84,7 +84,7 @@ func ExampleClient_Consume() {
 	ctx := context.Background()
 	m, err := c.Consume(ctx, "orders", client.ConsumeOptions{Wait: 10 * time.Second})
 	if errors.Is(err, client.ErrEmpty) {
-		return // no message came in time
+		return // nothing arrived in time
 	}
 	if err != nil {
 		log.Fatal(err)
@@ -98,7 +98,7 @@ func ExampleClient_Consume() {
 	}
 }
 
-// Read a partition again, from its oldest record to its newest.
+// Replay a partition from its oldest record to its newest.
 func ExampleClient_Replay() {
 	c, err := client.New(client.DefaultServer, client.Options{})
 	if err != nil {
@@ -113,7 +113,7 @@ func ExampleClient_Replay() {
 	for offset := p.Oldest; offset < p.HighWatermark; offset++ {
 		m, err := c.Replay(ctx, "orders", p.Index, offset)
 		if errors.Is(err, client.ErrOffsetGone) {
-			continue // the record was deleted meanwhile
+			continue // deleted in the meantime
 		}
 		if err != nil {
 			log.Fatal(err)

@@ -9,25 +9,25 @@ import (
 	"time"
 )
 
-// The client avoids a node for breakerPause after breakerFailures failures in a row. Then a single
-// request tries the node. All others avoid it until that request has succeeded.
+// Each node has a circuit breaker, which opens for breakerPause after breakerFailures consecutive
+// failures. A single request then probes the node, and others avoid it until the probe succeeds.
 const (
 	breakerFailures = 5
 	breakerPause    = 2 * time.Second
 )
 
-// node is one address of the server.
+// node is one server address.
 type node struct {
 	url      url.URL      // scheme, host and the path prefix of all routes
-	failures atomic.Int32 // number of failures in a row
-	avoid    atomic.Int64 // avoid the node until this time, in unix nanoseconds; 0: do not avoid it
+	failures atomic.Int32 // consecutive failures
+	avoid    atomic.Int64 // breaker is open until this Unix time in ns; 0 if closed
 }
 
 func newNode(text string) (*node, error) {
 	u, err := url.Parse(text)
 	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" ||
 		u.RawQuery != "" || u.Fragment != "" || u.User != nil {
-		return nil, fmt.Errorf("client: %s is not the URL of a server, like %s",
+		return nil, fmt.Errorf("client: %s is not a valid server URL (example: %s)",
 			shownURL(text, u), DefaultServer)
 	}
 	u.Path = strings.TrimRight(u.Path, "/")
@@ -35,20 +35,20 @@ func newNode(text string) (*node, error) {
 	return &node{url: *u}, nil
 }
 
-// shownURL returns a URL for an error text, without the password that it may contain.
+// shownURL formats a URL for an error message, redacting any password.
 func shownURL(text string, u *url.URL) string {
 	if u == nil {
-		return "this text" // it cannot be parsed, so a password in it cannot be found either
+		return "the given text" // unparseable, so a password could not be redacted
 	}
 	if u.User != nil {
-		return fmt.Sprintf("%q, which names a user,", u.Redacted())
+		return fmt.Sprintf("%q, which contains credentials,", u.Redacted())
 	}
 	return fmt.Sprintf("%q", text)
 }
 
-// pick returns the node for the next try. It takes the nodes in turn and skips nodes that are
-// avoided and the node that has just failed. If no other node is usable, it returns the failed node
-// or the node whose pause ends first. So the client always sends the request to some node.
+// pick chooses the node for the next attempt. It goes round-robin, skipping the node that just
+// failed and those with an open breaker. If none is left it falls back to the failed node, or to
+// the one whose breaker closes first, so a request is always sent somewhere.
 func (c *Client) pick(failed *node) *node {
 	if len(c.nodes) == 1 {
 		return c.nodes[0]
@@ -71,8 +71,8 @@ func (c *Client) pick(failed *node) *node {
 	return second
 }
 
-// usable reports whether a node may be tried. After the pause of a node it returns true to one
-// caller only and starts another pause for all others.
+// usable reports whether n may be tried. Once its pause has elapsed, only one caller gets true and
+// the pause restarts for the rest.
 func (n *node) usable(now int64) bool {
 	until := n.avoid.Load()
 	if until == 0 {
@@ -81,7 +81,7 @@ func (n *node) usable(now int64) bool {
 	return now >= until && n.avoid.CompareAndSwap(until, now+int64(breakerPause))
 }
 
-// record notes the outcome of a try.
+// record updates the breaker with the result of an attempt.
 func (n *node) record(err error) {
 	if !isNodeFailure(err) {
 		n.failures.Store(0)
@@ -93,7 +93,7 @@ func (n *node) record(err error) {
 	}
 }
 
-// isNodeFailure reports whether an error was caused by the node and not by the request.
+// isNodeFailure reports whether err is the node's fault rather than the request's.
 func isNodeFailure(err error) bool {
 	e, ok := err.(*Error)
 	if !ok {

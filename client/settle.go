@@ -8,28 +8,30 @@ import (
 // Verb is an operation on a lease, for [Client.Settle].
 type Verb int
 
-// The verbs.
 const (
 	VerbAck    Verb = iota // see [Client.Ack]
 	VerbExtend             // see [Client.Extend]
 	VerbNack               // see [Client.Nack]
 )
 
-// extend is the value of the parameter "extend" for each verb; empty: no parameter.
+// extend maps each verb to its "extend" query parameter. Empty means omit it.
 var extend = [...]string{VerbAck: "", VerbExtend: "true", VerbNack: "0"}
 
-// Ack settles a message: no consumer will get it again. The handle is [Message.Handle]. Ack returns
-// [ErrLeaseLost] if the lease has expired; the message is then delivered again.
+// Ack marks a message as processed, given its [Message.Handle]. It returns [ErrLeaseLost] if the
+// lease has expired, in which case the message is redelivered. Acks are persisted asynchronously,
+// so a server crash can redeliver a recently acked message.
 func (c *Client) Ack(ctx context.Context, topic, handle string) error {
 	return c.settle(ctx, topic, handle, VerbAck)
 }
 
-// Extend renews a lease: it now lasts for one visibility timeout from the time of the call.
+// Extend renews a lease for one visibility timeout from now. It returns [ErrLeaseLost] if the lease
+// is already gone.
 func (c *Client) Extend(ctx context.Context, topic, handle string) error {
 	return c.settle(ctx, topic, handle, VerbExtend)
 }
 
-// Nack releases a lease without settling the message, so that it is delivered again at once.
+// Nack releases a lease so that the message is redelivered immediately. It returns [ErrLeaseLost]
+// if the lease is already gone.
 func (c *Client) Nack(ctx context.Context, topic, handle string) error {
 	return c.settle(ctx, topic, handle, VerbNack)
 }
@@ -49,7 +51,7 @@ func (c *Client) settle(ctx context.Context, topic, handle string, v Verb) error
 	return err
 }
 
-// ends reports whether the verb ends the lease, as all but VerbExtend do.
+// ends reports whether v ends the lease.
 func (v Verb) ends() bool { return v != VerbExtend }
 
 func (v Verb) param(q *params) {

@@ -9,15 +9,15 @@ import (
 	"time"
 )
 
-// endWait is how long a cluster with a silent node may hold up the delete of a topic, or a create
-// of the same name.
+// endWait is how long an unresponsive node can delay deleting a topic, or recreating one with the
+// same name.
 const endWait = 40 * time.Second
 
-// TopicSpec describes a topic to create. The server chooses a value for each field that is zero.
+// TopicSpec describes a topic to create. Zero fields take the server's defaults.
 type TopicSpec struct {
 	Name          string          `json:"name"`
 	Partitions    int             `json:"partitions,omitempty"`
-	RetentionMs   *int64          `json:"retention_ms,omitempty"` // pointer to 0: keep for ever
+	RetentionMs   *int64          `json:"retention_ms,omitempty"` // a pointer to 0 means forever
 	VisibilityMs  int64           `json:"visibility_timeout_ms,omitempty"`
 	MaxInFlight   int             `json:"max_in_flight_per_partition,omitempty"`
 	MaxAckedAhead int             `json:"max_acked_ahead_per_partition,omitempty"`
@@ -26,42 +26,42 @@ type TopicSpec struct {
 	FanoutDelayMs int64           `json:"fanout_delay_ms,omitempty"`
 }
 
-// TopicPatch changes a topic. A nil field stays as it is.
+// TopicPatch describes changes to a topic. Nil fields are left unchanged.
 type TopicPatch struct {
-	// RetentionMs is how long messages are kept. 0: for ever.
+	// RetentionMs is how long messages are kept; 0 means forever.
 	RetentionMs *int64 `json:"retention_ms,omitempty"`
-	// MaxInFlight limits the leases of each partition. 0: the server's default.
+	// MaxInFlight limits leases per partition; 0 means the server's default.
 	MaxInFlight *int `json:"max_in_flight_per_partition,omitempty"`
-	// MaxAckedAhead limits how many messages of a partition may be acked above its first unacked
-	// one. 0: the server's default.
+	// MaxAckedAhead limits how many messages per partition may be acked beyond the first unacked
+	// one; 0 means the server's default.
 	MaxAckedAhead *int `json:"max_acked_ahead_per_partition,omitempty"`
 	// Partitions may only grow.
 	Partitions *int `json:"partitions,omitempty"`
 	// Schema is the new version of the topic's schema.
 	Schema json.RawMessage `json:"schema,omitempty"`
-	// SchemaBaseVersion is the schema version that this change is based on. If a newer one exists,
-	// the server refuses the change with ErrExists.
+	// SchemaBaseVersion is the version that Schema is based on. If a newer one exists, the change
+	// fails with [ErrExists].
 	SchemaBaseVersion *int `json:"schema_base_version,omitempty"`
 }
 
-// Topic is a topic as the server describes it.
+// Topic describes an existing topic.
 type Topic struct {
 	Name          string          `json:"name"`
 	ID            string          `json:"id"`
 	Partitions    int             `json:"partitions"`
-	RetentionMs   int64           `json:"retention_ms"` // 0: for ever
+	RetentionMs   int64           `json:"retention_ms"` // 0 means forever
 	VisibilityMs  int64           `json:"visibility_timeout_ms"`
 	MaxInFlight   int             `json:"max_in_flight_per_partition"`
 	MaxAckedAhead int             `json:"max_acked_ahead_per_partition"`
-	CreatedAt     int64           `json:"created_at"` // unix seconds
+	CreatedAt     int64           `json:"created_at"` // Unix seconds
 	Owner         string          `json:"owner,omitempty"`
 	Role          string          `json:"role,omitempty"` // standalone, parent or child
 	Parent        string          `json:"parent,omitempty"`
 	FanoutDelayMs int64           `json:"fanout_delay_ms,omitempty"`
 	Children      []string        `json:"children,omitempty"`
-	SchemaVersion int             `json:"schema_version,omitempty"` // 0: none
+	SchemaVersion int             `json:"schema_version,omitempty"` // 0 if there is no schema
 	Schema        json.RawMessage `json:"schema,omitempty"`
-	// Consumers is the number of consume requests that wait for a message.
+	// Consumers is the number of consume requests waiting for a message.
 	Consumers      int              `json:"waiting_consumers,omitempty"`
 	PartitionStats []PartitionStats `json:"partition_stats,omitempty"`
 	Partial        bool             `json:"partial,omitempty"` // some partitions are unavailable
@@ -78,25 +78,25 @@ type PartitionStats struct {
 	Owner         string `json:"owner_node,omitempty"`
 	Status        string `json:"status"` // "ok" or "owner_unavailable"
 	Liveness      string `json:"owner_liveness,omitempty"`
-	// Parked is the number of accepted messages that wait because the partition cannot store any.
+	// Parked is the number of accepted messages spilled while the partition is unavailable.
 	Parked   int64 `json:"parked_messages,omitempty"`
-	*Backlog       // nil if the server does not know it
+	*Backlog       // nil if unknown
 }
 
-// Backlog counts the messages of a partition that are not settled yet.
+// Backlog counts a partition's unacked messages.
 type Backlog struct {
-	Waiting int64 `json:"waiting_messages"` // neither settled nor leased
+	Waiting int64 `json:"waiting_messages"` // neither acked nor leased
 	Leased  int   `json:"leased_messages"`  // leased to a consumer
 	// AckedAhead is the number of acked messages above FirstUnconsumed.
 	AckedAhead int `json:"acked_ahead_messages"`
-	// FirstUnconsumed is the lowest offset that is not settled.
+	// FirstUnconsumed is the lowest unacked offset.
 	FirstUnconsumed int64 `json:"first_unconsumed_offset"`
 	// OldestAgeMs is the age of the message at FirstUnconsumed; 0 if there is none or the age is
 	// unknown.
 	OldestAgeMs int64 `json:"oldest_unconsumed_age_ms,omitempty"`
 }
 
-// Schemas is the history of a topic's schema.
+// Schemas is a topic's schema history.
 type Schemas struct {
 	Topic    string          `json:"topic"`
 	Version  int             `json:"version"` // newest version, 0 if there is none
@@ -109,15 +109,15 @@ type SchemaVersion struct {
 	Schema  json.RawMessage `json:"schema"`
 }
 
-// CreateTopic creates a topic. If a try has an unknown outcome and the topic exists at the next
-// try, CreateTopic returns [ErrExists] although it may have created the topic itself.
+// CreateTopic creates a topic, or returns [ErrExists] if the name is taken. If an attempt with an
+// unknown outcome is retried, CreateTopic may return ErrExists for the topic it created.
 func (c *Client) CreateTopic(ctx context.Context, spec TopicSpec) (t Topic, err error) {
 	op := call{method: http.MethodPost, path: "/v1/topics", want: http.StatusCreated, wait: endWait}
 	return t, c.change(ctx, op, spec, &t)
 }
 
-// PatchTopic changes a topic in this order: retention, limits, partitions, schema. If the server
-// refuses one of these changes, the earlier ones remain in effect and the later ones are not made.
+// PatchTopic updates retention, limits, partitions and schema, in that order. It is not atomic: if
+// one change is rejected, the earlier ones remain in effect and the later ones are not attempted.
 func (c *Client) PatchTopic(ctx context.Context, name string, patch TopicPatch) (t Topic, err error) {
 	op := call{method: http.MethodPatch, path: topicPath(name, ""), want: http.StatusOK}
 	return t, c.change(ctx, op, patch, &t)
@@ -128,17 +128,17 @@ func (c *Client) DeleteTopic(ctx context.Context, name string) error {
 	return c.delete(ctx, topicPath(name, ""), endWait)
 }
 
-// Topic returns the description of a topic, including its partitions.
+// Topic describes a topic, including its partitions. It returns [ErrNotFound] if there is none.
 func (c *Client) Topic(ctx context.Context, name string) (t Topic, err error) {
 	return t, c.get(ctx, topicPath(name, ""), "", &t)
 }
 
-// Schemas returns the history of a topic's schema.
+// Schemas returns a topic's schema history.
 func (c *Client) Schemas(ctx context.Context, name string) (s Schemas, err error) {
 	return s, c.get(ctx, topicPath(name, "/schema"), "", &s)
 }
 
-// Topics returns the descriptions of all topics, ordered by name. PartitionStats is empty.
+// Topics returns all topics visible to the user, sorted by name and without PartitionStats.
 func (c *Client) Topics(ctx context.Context) ([]Topic, error) {
 	var all []Topic
 	for token := ""; ; {
@@ -161,7 +161,7 @@ func (c *Client) Topics(ctx context.Context) ([]Topic, error) {
 	}
 }
 
-// get sends a GET request and decodes the answer.
+// get sends a GET request and decodes the response.
 func (c *Client) get(ctx context.Context, path, query string, into any) error {
 	a, err := c.do(ctx, call{method: http.MethodGet, path: path, query: query, want: http.StatusOK})
 	if err != nil {
@@ -170,8 +170,7 @@ func (c *Client) get(ctx context.Context, path, query string, into any) error {
 	return a.decode(into)
 }
 
-// delete sends a DELETE request. If the object is absent after a try with an unknown outcome, the
-// try has deleted it.
+// delete sends a DELETE request. A 404 after an attempt with an unknown outcome counts as success.
 func (c *Client) delete(ctx context.Context, path string, wait time.Duration) error {
 	return c.change(ctx, call{
 		method: http.MethodDelete, path: path, want: http.StatusNoContent, wait: wait,
@@ -179,7 +178,7 @@ func (c *Client) delete(ctx context.Context, path string, wait time.Duration) er
 	}, nil, nil)
 }
 
-// change sends a body as JSON and decodes the answer. Both body and into may be nil.
+// change sends body as JSON and decodes the response. Both body and into may be nil.
 func (c *Client) change(ctx context.Context, op call, body, into any) (err error) {
 	if body != nil {
 		if op.body, err = json.Marshal(body); err != nil {

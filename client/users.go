@@ -9,11 +9,11 @@ import (
 // Grant permits an action on some topics.
 type Grant struct {
 	Action string `json:"action"` // produce, consume, create or admin
-	// Patterns are names of topics, or prefixes followed by *. An admin grant has none.
+	// Patterns are topic names, or prefixes followed by *. An admin grant has none.
 	Patterns []string `json:"patterns,omitempty"`
 }
 
-// User is a user as the server describes it.
+// User describes an existing user.
 type User struct {
 	Name        string  `json:"username"`
 	Grants      []Grant `json:"grants,omitempty"`
@@ -22,7 +22,7 @@ type User struct {
 	UpdatedAtMs int64   `json:"updated_at_ms"`
 }
 
-// CreateUser creates a user.
+// CreateUser creates a user, or returns [ErrExists] if the name is taken. It requires an admin.
 func (c *Client) CreateUser(ctx context.Context, name, password string, grants []Grant) (u User, err error) {
 	body := struct {
 		Name     string  `json:"username"`
@@ -38,7 +38,7 @@ func (c *Client) Users(ctx context.Context) (all []User, err error) {
 	return all, c.get(ctx, "/v1/users", "", &all)
 }
 
-// User returns the description of a user.
+// User describes a user. It returns [ErrNotFound] if there is none.
 func (c *Client) User(ctx context.Context, name string) (u User, err error) {
 	return u, c.get(ctx, userPath(name, ""), "", &u)
 }
@@ -48,7 +48,7 @@ func (c *Client) DeleteUser(ctx context.Context, name string) error {
 	return c.delete(ctx, userPath(name, ""), 0)
 }
 
-// SetGrants replaces all grants of a user.
+// SetGrants replaces a user's grants.
 func (c *Client) SetGrants(ctx context.Context, name string, grants []Grant) (u User, err error) {
 	if grants == nil {
 		grants = []Grant{}
@@ -60,8 +60,8 @@ func (c *Client) SetGrants(ctx context.Context, name string, grants []Grant) (u 
 	return u, c.change(ctx, op, body, &u)
 }
 
-// SetPassword changes the password of a user. Users who change their own password must pass the
-// current one; administrators may leave it empty for other users.
+// SetPassword changes a user's password. Users changing their own password must pass the current
+// one; admins may leave it empty for other users.
 func (c *Client) SetPassword(ctx context.Context, name, password, current string) error {
 	body := struct {
 		New     string `json:"new_password"`

@@ -9,7 +9,7 @@ import (
 	"narad/internal/metastore"
 )
 
-// NewAuth returns an [Auth] that uses a.
+// NewAuth returns an [Auth] backed by a.
 func NewAuth(a *auth.Authenticator) Auth { return &userAuth{a} }
 
 type userAuth struct{ users *auth.Authenticator }
@@ -19,7 +19,7 @@ var (
 	errTooManyBad  = &Error{Status: http.StatusTooManyRequests, Text: auth.ErrTooMany.Error(), RetryAfter: 12}
 )
 
-// Authenticate implements [Auth] with HTTP Basic.
+// Authenticate implements [Auth] using HTTP Basic authentication.
 func (a *userAuth) Authenticate(r *http.Request) (string, error) {
 	name, password, given := r.BasicAuth()
 	if !given {
@@ -28,8 +28,8 @@ func (a *userAuth) Authenticate(r *http.Request) (string, error) {
 	return name, loginError(a.users.Verify(r.Context(), name, password))
 }
 
-// loginError returns the answer for a failed verification. It must not show whether the name or the
-// password was wrong.
+// loginError maps a verification error to a response. The response must not reveal whether the name
+// or the password was wrong.
 func loginError(err error) error {
 	switch {
 	case err == nil:
@@ -43,7 +43,7 @@ func loginError(err error) error {
 	}
 }
 
-// authActions maps the actions to the ones of package auth.
+// authActions maps each Action to its equivalent in package auth.
 var authActions = [...]auth.Action{
 	ActionProduce: auth.Produce, ActionConsume: auth.Consume, ActionCreate: auth.Create, ActionRead: auth.Read,
 	ActionManage: auth.Manage, ActionAdmin: auth.Admin,

@@ -20,8 +20,9 @@ func changesMetadata(pattern string) bool {
 	return !strings.HasPrefix(pattern, "GET ") && !slices.Contains(hotPatterns[:], pattern)
 }
 
-// changing wraps a handler that may change metadata. It catches up first, because handlers also act
-// before they propose: they contact remotes, wait for children, or find nothing to change.
+// changing wraps a handler that may change metadata. It catches up with the leader first, because
+// handlers also act before they propose: they contact remotes, wait for children, or find nothing
+// to change.
 func changing(h handler) handler {
 	return func(x *exchange) error {
 		x.changing = true
@@ -36,14 +37,14 @@ func changing(h handler) handler {
 		}
 		err := h(x)
 		if veto, ok := errors.AsType[*Error](err); ok {
-			return veto // without the context that lower layers added
+			return veto // drop the context added by lower layers
 		}
 		return err
 	}
 }
 
-// reauthorize catches up again and repeats the checks so far. A client can delay its body until
-// after a revocation, and no guard stops a handler that acts without a proposal.
+// reauthorize catches up again and repeats the checks made so far. A client can delay its body
+// until after a revocation, and no guard stops a handler that acts without a proposal.
 func (x *exchange) reauthorize() error {
 	if err := x.s.queue.CatchUp(); err != nil {
 		return err
@@ -84,6 +85,26 @@ func (x *exchange) requireCredentials() error {
 	})
 }
 
+// forbidden returns the 403 error for an action that the user may not perform.
+func (x *exchange) forbidden(a Action, topic string) error {
+	var why string
+	switch a {
+	case ActionAdmin:
+		why = "is not an admin"
+	case ActionManage: // the topic may be a parent whose name the user is not allowed to see
+		why = "is neither the topic's owner nor an admin"
+	case ActionRead:
+		why = fmt.Sprintf("has no grant on topic %.255q", topic)
+	default:
+		why = fmt.Sprintf("lacks the %s grant on topic %.255q", grantNames[a], topic)
+	}
+	return denied(fmt.Sprintf("user %q %s", x.user, why))
+}
+
+var grantNames = [...]string{
+	ActionProduce: "produce", ActionConsume: "consume", ActionCreate: "create",
+}
+
 func (x *exchange) mayIn(s *metastore.State, a Action, topic string) bool {
 	return x.s.opts.Auth == nil || x.s.opts.Auth.MayIn(s, x.user, a, topic)
 }
@@ -91,7 +112,7 @@ func (x *exchange) mayIn(s *metastore.State, a Action, topic string) bool {
 func (x *exchange) requireRight(a Action, topic string) error {
 	return x.require(func(s *metastore.State) error {
 		if !x.mayIn(s, a, topic) {
-			return errForbidden
+			return x.forbidden(a, topic)
 		}
 		return nil
 	})
@@ -108,7 +129,7 @@ func (x *exchange) managed(name string) (engine.Topic, error) {
 		case !found:
 			return metastore.ErrNotFound
 		case !x.mayIn(s, ActionManage, name):
-			return errForbidden
+			return x.forbidden(ActionManage, name)
 		case now.ID != t.ID:
 			return metastore.ErrTopicChanged
 		}
@@ -116,7 +137,7 @@ func (x *exchange) managed(name string) (engine.Topic, error) {
 	})
 }
 
-// mayLink refuses a link through which the user could read a parent without the consume grant.
+// mayLink rejects a link that would let the user read the parent without a consume grant on it.
 func (x *exchange) mayLink(parent, child string) error {
 	return x.require(func(s *metastore.State) error {
 		if x.mayIn(s, ActionConsume, child) && !x.mayIn(s, ActionConsume, parent) {

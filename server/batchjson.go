@@ -6,45 +6,50 @@ import (
 	"net/http"
 	"strconv"
 
+	"github.com/go-json-experiment/json/jsontext"
+
 	"narad/engine"
 )
 
-// The body of a batch is
+// A batch produce body has the form
 //
 //	{"messages":[
 //	  {"key":"…","key_encoding":"base64","payload":any,"payload_encoding":"base64","partition":0},
 //	  …]}
 //
-// with at most engine.MaxProduceBatch messages. Like encoding/json, the parser ignores the case of
-// names, and the last of several equal fields counts.
+// with at most engine.MaxProduceBatch messages. As in encoding/json, field names are
+// case-insensitive and the last duplicate wins.
 //
-// The parser reads one element after the other and stops at the first error. Its result is a list
-// of at most that many messages, and their bytes are the ones of the body. So a small body cannot
-// cost much memory.
+// The parser reads one element at a time and stops at the first error, and the messages it returns
+// alias the body, so a small body cannot cause a large allocation.
 
-// parseBatch appends the messages of a body to dst. Their keys and payloads share the memory of the
-// body, and parseBatch may change it.
+// parseBatch appends the messages in body to dst. Their keys and payloads alias body, which
+// parseBatch may modify.
 func parseBatch(body []byte, dst []engine.Message) ([]engine.Message, error) {
 	p := batchParser{b: body, messages: dst}
 	if err := p.parse(); err != nil {
 		return dst, err
 	}
 	if len(p.messages) == 0 {
-		return dst, badf("messages is missing or empty, allowed are 1 to %d", engine.MaxProduceBatch)
+		return dst, badf("messages must contain 1 to %d messages", engine.MaxProduceBatch)
 	}
 	return p.messages, nil
 }
 
-var errBatchSyntax = badRequest(`the request body is not {"messages":[…]} in JSON`)
+var errBatchSyntax = badRequest(`request body must be JSON of the form {"messages":[…]}`)
 
+// batchParser walks the envelope of a batch itself and uses jsontext for each name and value. A
+// single decoder for the whole body would count the envelope against each payload's depth limit.
 type batchParser struct {
 	b        []byte
-	i        int
+	i        int // offset of the next unread byte
 	messages []engine.Message
+
+	rest    bytes.Buffer // b[i:]; the decoder reads a bytes.Buffer in place
+	decoder jsontext.Decoder
 }
 
 func (p *batchParser) parse() error {
-	p.space()
 	err := p.object(func(name []byte) error {
 		if !bytes.EqualFold(name, []byte("messages")) {
 			return unknownField(name)
@@ -58,10 +63,10 @@ func (p *batchParser) parse() error {
 	return p.end()
 }
 
-// end refuses anything behind the value.
+// end rejects trailing data.
 func (p *batchParser) end() error {
 	if p.space(); p.i != len(p.b) {
-		return badf("the request body goes on after its JSON value")
+		return errTrailingData
 	}
 	return nil
 }
@@ -70,99 +75,81 @@ func unknownField(name []byte) error {
 	return badf("unknown field %.64q", name)
 }
 
-func (p *batchParser) space()         { p.i = skipSpace(p.b, p.i) }
+// space skips whitespace.
+func (p *batchParser) space() {
+	for p.at(' ') || p.at('\n') || p.at('\t') || p.at('\r') {
+		p.i++
+	}
+}
+
 func (p *batchParser) at(c byte) bool { return p.i < len(p.b) && p.b[p.i] == c }
 
+// take consumes literal if it comes next after any whitespace.
 func (p *batchParser) take(literal string) bool {
-	end := scanLiteral(p.b, p.i, literal)
-	if end < 0 {
+	p.space()
+	if !bytes.HasPrefix(p.b[p.i:], []byte(literal)) {
 		return false
 	}
-	p.i = end
+	p.i += len(literal)
+	p.space()
 	return true
 }
 
-// object reads an object. It calls field with each name, and field reads the value.
+// object reads an object, calling field for each name. field must consume the value.
 func (p *batchParser) object(field func(name []byte) error) error {
-	if !p.at('{') {
-		return errBatchSyntax
-	}
-	p.i++
-	if p.space(); p.at('}') {
-		p.i++
+	return p.list("{", "}", func() error {
+		name, err := p.value()
+		if err != nil || name[0] != '"' || !p.take(":") {
+			return errBatchSyntax
+		}
+		return field(unquote(name))
+	})
+}
+
+// array reads null or an array of up to limit elements, calling element to consume each one.
+func (p *batchParser) array(limit int, element func() error) error {
+	if p.take("null") {
 		return nil
 	}
-	for {
-		if !p.at('"') {
+	n := 0
+	return p.list("[", "]", func() error {
+		if n++; n > limit {
+			return badf("array has more than %d elements", limit)
+		}
+		return element()
+	})
+}
+
+// list reads comma-separated items between two delimiters, calling item to consume each one.
+func (p *batchParser) list(start, end string, item func() error) error {
+	if !p.take(start) {
+		return errBatchSyntax
+	}
+	for first := true; !p.take(end); first = false {
+		if !first && !p.take(",") {
 			return errBatchSyntax
 		}
-		name, err := p.value()
-		if err != nil {
-			return err
-		}
-		if p.space(); !p.at(':') {
-			return errBatchSyntax
-		}
-		p.i++
-		p.space()
-		if err := field(unquote(name)); err != nil {
-			return err
-		}
-		if more, err := p.next('}'); !more {
+		if err := item(); err != nil {
 			return err
 		}
 	}
+	return nil
 }
 
-// next reads the bytes behind an element. It reports whether another element follows.
-func (p *batchParser) next(end byte) (more bool, err error) {
-	i, more := scanNext(p.b, p.i, end)
-	if i < 0 {
-		return false, errBatchSyntax
-	}
-	p.i = i
-	return more, nil
-}
-
-// value reads any value and returns its bytes unchanged.
+// value reads one value of any type and returns its raw bytes.
 func (p *batchParser) value() ([]byte, error) {
-	end := scanValue(p.b, p.i, 0)
-	if end < 0 {
+	p.rest = *bytes.NewBuffer(p.b[p.i:])
+	p.decoder.Reset(&p.rest, lenientJSON...)
+	v, err := p.decoder.ReadValue()
+	if err != nil {
 		return nil, errBatchSyntax
 	}
-	v := p.b[p.i:end:end]
-	p.i = end
-	return v, nil
+	p.i += int(p.decoder.InputOffset())
+	return p.b[p.i-len(v) : p.i : p.i], nil
 }
 
-// array reads null, or an array of at most most elements. It calls element at each one.
-func (p *batchParser) array(most int, element func() error) error {
-	if p.at('n') && p.take("null") {
-		return nil
-	}
-	if !p.at('[') {
-		return errBatchSyntax
-	}
-	p.i++
-	if p.space(); p.at(']') {
-		p.i++
-		return nil
-	}
-	for n := 0; ; n++ {
-		if n == most {
-			return badf("more than %d elements", most)
-		}
-		if err := element(); err != nil {
-			return err
-		}
-		if more, err := p.next(']'); !more {
-			return err
-		}
-	}
-}
-
-// rawMessage has the fields of a message as they were written. An absent field is nil, and so is
-// null.
+// rawMessage holds a message's fields as raw JSON. Absent fields are nil, as are null fields other
+// than payload.
 type rawMessage struct {
 	key, keyEncoding, payload, payloadEncoding, partition []byte
 }
@@ -170,7 +157,7 @@ type rawMessage struct {
 // message reads one message and appends it.
 func (p *batchParser) message() error {
 	var raw rawMessage
-	if !p.at('n') || !p.take("null") {
+	if !p.take("null") {
 		if err := p.fields(&raw); err != nil {
 			return err
 		}
@@ -221,7 +208,7 @@ func (m *rawMessage) field(name []byte) *[]byte {
 	return nil
 }
 
-// decode makes the first pass over a message, with the checks that do not need the topic.
+// decode runs the first validation pass: the checks that do not need the topic.
 func (m *rawMessage) decode(index int) (engine.Message, error) {
 	var out engine.Message
 	var err error
@@ -237,7 +224,7 @@ func (m *rawMessage) decode(index int) (engine.Message, error) {
 	switch {
 	case err != nil:
 	case len(out.Payload) == 0:
-		err = badf("the payload is empty")
+		err = badf("payload must not be empty")
 	case len(out.Payload) > engine.MaxPayload || len(out.Key) > engine.MaxKey:
 		err = errMessageTooLarge
 	}
@@ -249,8 +236,7 @@ func (m *rawMessage) decode(index int) (engine.Message, error) {
 
 var errMessageTooLarge = &Error{Status: http.StatusRequestEntityTooLarge, Text: "message too large"}
 
-// decodePayload returns the payload: the bytes of a JSON value unchanged, or the decoded bytes of a
-// base64 string.
+// decodePayload returns the payload's JSON verbatim, or its decoded bytes if it is base64.
 func (m *rawMessage) decodePayload() ([]byte, error) {
 	kind, err := encodingOf("payload", m.payloadEncoding)
 	if err != nil || kind == "" {
@@ -275,26 +261,26 @@ func encodingOf(what string, encoding []byte) (string, error) {
 			return "base64", nil
 		}
 	}
-	return "", badf(`%s_encoding is not "base64"`, what)
+	return "", badf(`%s_encoding must be "base64"`, what)
 }
 
-// decodeText returns the bytes that a JSON string stands for.
+// decodeText unquotes a JSON string and, if encoding says so, decodes it from base64.
 func decodeText(what string, quoted, encoding []byte) ([]byte, error) {
 	kind, err := encodingOf(what, encoding)
 	if err != nil || quoted == nil {
 		return nil, err
 	}
 	if quoted[0] != '"' {
-		return nil, badf("%s is not a string", what)
+		return nil, badf("%s must be a string", what)
 	}
 	text := unquote(quoted)
 	if kind == "" {
 		return text, nil
 	}
-	// decoding in place is safe: the output is never ahead of the input
+	// Decoding in place is safe because the output never overtakes the input.
 	n, err := base64.StdEncoding.Decode(text, text)
 	if err != nil {
-		return nil, badf("%s is not base64", what)
+		return nil, badf("%s is not valid base64", what)
 	}
 	return text[:n], nil
 }
@@ -305,7 +291,7 @@ func decodePartition(raw []byte) (int32, error) {
 	}
 	n, err := strconv.ParseInt(string(raw), 10, 32)
 	if err != nil || n < 0 {
-		return 0, badf("partition is not a number from 0 on")
+		return 0, badf("partition must be a non-negative integer")
 	}
 	return int32(n), nil
 }

@@ -11,28 +11,28 @@ import (
 	"narad/server/internal/plainhttp"
 )
 
-// Limits of request bodies, in bytes.
+// Request body limits and buffer sizes, in bytes.
 const (
 	bodyMax      = 1 << 20
 	bodyMaxBatch = 16 << 20 // before and after decompression
 	bodyMaxAcks  = 64 << 10
-	bodyExact    = 64 << 10 // a body with a declared length up to this one gets one buffer
-	bodyFirst    = 64 << 10 // other bodies start with a buffer of this size
-	bodyGrow     = 4        // and the buffer grows by this factor
-	bodyPart     = 1 << 20  // up to this size; further data comes into buffers of this size
+	bodyExact    = 64 << 10 // a declared length up to this gets a single buffer
+	bodyFirst    = 64 << 10 // initial buffer for other bodies
+	bodyGrow     = 4        // growth factor
+	bodyPart     = 1 << 20  // maximum buffer size; larger bodies use several
 )
 
 var (
-	// errBodyTooLarge reports a body above its limit. (413)
-	errBodyTooLarge = errors.New("the request body is too large")
-	errBodyUnread   = badRequest("the request body could not be read")
+	// errBodyTooLarge reports a body that exceeds its limit (413).
+	errBodyTooLarge = errors.New("request body too large")
+	errBodyUnread   = badRequest("failed to read request body")
 	errBatchBudget  = &Error{Status: http.StatusServiceUnavailable, RetryAfter: 1,
 		Text: "batch produce bodies in flight on this node are at their limit; retry"}
 )
 
-// body returns the body of the request, of at most limit bytes. Memory grows with the bytes that
-// arrive. So a client cannot occupy memory by declaring a large body and sending little. The result
-// belongs to the exchange and must not be used after its end.
+// body reads the request body, up to limit bytes. Memory is allocated as data arrives, so a client
+// cannot pin memory by declaring a large body and sending little. The result is only valid until
+// the exchange ends.
 func (x *exchange) body(limit int64) ([]byte, error) {
 	body, err := x.readBody(limit, nil)
 	if err == nil && x.changing {
@@ -41,9 +41,9 @@ func (x *exchange) body(limit int64) ([]byte, error) {
 	return body, err
 }
 
-// readBody is like body, but charges bytes beyond 1 MiB to b. A nil budget has no limit. If there
-// is no memory for the body, readBody reads the rest and drops it, because most clients read the
-// answer only after they have sent everything.
+// readBody is like body, but charges bytes beyond the first MiB to b; a nil budget is unlimited. If
+// memory runs out it discards the rest of the body, because most clients do not read the response
+// until they have finished sending.
 func (x *exchange) readBody(limit int64, b *budget) ([]byte, error) {
 	body, read, err := x.keepBody(limit, b)
 	if !errors.Is(err, errNoMemory) && !errors.Is(err, errBatchBudget) {
@@ -51,25 +51,25 @@ func (x *exchange) readBody(limit int64, b *budget) ([]byte, error) {
 	}
 	x.releaseAll()
 	x.held, x.charged = x.held[:0], 0
-	// net/http or drain read a shorter rest after the handler
+	// A shorter remainder is drained by net/http or plainhttp after the handler returns.
 	if n := x.r.ContentLength; n < 0 || n-read >= plainhttp.DrainedMost {
 		x.forgetBody(limit)
 	}
 	return nil, err
 }
 
-// forgetBody reads the rest of the body, at most limit bytes, and drops it.
+// forgetBody discards up to limit bytes of the remaining body.
 func (x *exchange) forgetBody(limit int64) {
 	room := plainhttp.GetBuffer(bodyFirst)
 	defer plainhttp.PutBuffer(room)
-	// if it fails, the client is gone
+	// An error means the client is gone.
 	_, _ = io.CopyBuffer(io.Discard, onlyReader{io.LimitReader(x.r.Body, limit)}, (*room)[:cap(*room)])
 }
 
-// onlyReader hides other methods of a reader, so that io.CopyBuffer uses the given buffer.
+// onlyReader hides a reader's other methods so that io.CopyBuffer uses the buffer it is given.
 type onlyReader struct{ io.Reader }
 
-// keepBody returns the body. If it fails, read has the number of bytes that were read.
+// keepBody reads the body into memory. On failure, read is the number of bytes consumed.
 func (x *exchange) keepBody(limit int64, b *budget) (body []byte, read int64, err error) {
 	declared := x.r.ContentLength
 	if declared > limit {
@@ -93,21 +93,20 @@ func (x *exchange) keepBody(limit int64, b *budget) (body []byte, read int64, er
 	return g.buf, g.size(), nil
 }
 
-// tooLarge answers 413. It does not wait for the rest of the body.
+// tooLarge returns a 413 error and closes the connection instead of reading the rest of the body.
 func (x *exchange) tooLarge(limit int64) error {
 	x.Header()["Connection"] = []string{"close"}
-	return fmt.Errorf("%w: at most %d bytes are allowed", errBodyTooLarge, limit)
+	return fmt.Errorf("%w: the limit is %d bytes", errBodyTooLarge, limit)
 }
 
-// grower reads a stream into memory that grows with the bytes that arrive. Up to 1 MiB it has one
-// growing buffer, then one more buffer for each MiB. At the end it joins them. So a client that
-// stalls occupies only the memory for the bytes that it sent, plus the part that was charged for
-// the next ones.
+// grower reads a stream into memory that grows as data arrives. It uses one growing buffer up to 1
+// MiB, adds a buffer for each further MiB, and joins them at the end. A stalled client therefore
+// holds only what it has sent, rounded up to the current buffer.
 type grower struct {
 	x      *exchange
 	budget *budget
 	limit  int64
-	exact  bool     // the stream has exactly limit bytes, not at most limit
+	exact  bool     // limit is the stream's exact length, not an upper bound
 	full   [][]byte // full buffers of bodyPart bytes; buf follows them
 	buf    []byte
 	probe  [1]byte
@@ -115,7 +114,7 @@ type grower struct {
 
 func (g *grower) size() int64 { return int64(len(g.full))*bodyPart + int64(len(g.buf)) }
 
-// fill reads to the end of the stream. Afterwards buf has all bytes.
+// fill reads until EOF and leaves the whole stream in buf.
 func (g *grower) fill(from io.Reader) error {
 	for {
 		if g.exact && g.size() == g.limit {
@@ -134,7 +133,7 @@ func (g *grower) fill(from io.Reader) error {
 		switch {
 		case err == nil:
 		case !errors.Is(err, io.EOF):
-			return errBodyUnread // the client left, was too slow, or sent less than it had declared
+			return errBodyUnread // disconnect, timeout, or a body shorter than declared
 		case g.exact && g.size() < g.limit:
 			return errBodyUnread
 		default:
@@ -144,21 +143,21 @@ func (g *grower) fill(from io.Reader) error {
 	}
 }
 
-// room returns the memory for the next read. At a full MiB it returns only the probe: another byte
-// must arrive before the body gets more memory.
+// room returns the destination for the next read. At a MiB boundary that is the one-byte probe, so
+// no buffer is added until more data has actually arrived.
 func (g *grower) room() []byte {
 	if len(g.buf) == cap(g.buf) {
 		return g.probe[:]
 	}
 	room := g.buf[len(g.buf):cap(g.buf)]
-	// a byte beyond the limit shows that the body is too large
+	// Read at most one byte past the limit, to detect an oversized body.
 	if most := g.limit + 1 - g.size(); int64(len(room)) > most {
 		room = room[:most]
 	}
 	return room
 }
 
-// took notes that n bytes were read.
+// took accounts for n bytes just read.
 func (g *grower) took(n int) error {
 	size := g.size() + int64(n)
 	if size > g.limit {
@@ -178,9 +177,9 @@ func (g *grower) took(n int) error {
 	return nil
 }
 
-// grow makes room when the first buffer is full. By then the client has proved that it sends. So
-// grow reserves all bytes that the client may still send. If bodies reserved their memory bit by
-// bit, two of them could wait for each other.
+// grow enlarges the first buffer once it is full. By then the client has shown that it is sending,
+// so grow reserves memory for the whole body. Reserving incrementally could leave two requests
+// waiting for each other.
 func (g *grower) grow() error {
 	if err := g.x.reserve(g.limit); err != nil {
 		return err
@@ -195,7 +194,7 @@ func (g *grower) grow() error {
 	return nil
 }
 
-// joining limits how many bodies exist twice in memory at the same time.
+// joining limits how many bodies are being joined, and so held twice in memory, at once.
 var joining = make(chan struct{}, runtime.GOMAXPROCS(0))
 
 // join copies all buffers into one.
@@ -213,7 +212,7 @@ func (g *grower) join() {
 	g.full, g.buf = nil, whole
 }
 
-// budget limits the memory that bodies use together.
+// budget is a non-blocking limit on the total size of request bodies.
 type budget struct{ left atomic.Int64 }
 
 func newBudget(bytes int64) *budget {
@@ -222,7 +221,7 @@ func newBudget(bytes int64) *budget {
 	return b
 }
 
-// take takes n bytes, or none if fewer are left.
+// take claims n bytes, or nothing if fewer remain.
 func (b *budget) take(n int64) bool {
 	if b.left.Add(-n) >= 0 {
 		return true
@@ -231,8 +230,8 @@ func (b *budget) take(n int64) bool {
 	return false
 }
 
-// charge takes enough of the budget for a body of size bytes: none up to 1 MiB, then whole MiBs.
-// The exchange returns them at its end.
+// charge takes enough of the budget to cover a body of the given size. The first MiB is free and
+// the rest is charged in whole MiBs, which are returned when the exchange ends.
 func (x *exchange) charge(b *budget, size int64) error {
 	for size-bodyPart > x.charged {
 		if !b.take(bodyPart) {
@@ -246,8 +245,8 @@ func (x *exchange) charge(b *budget, size int64) error {
 	return nil
 }
 
-// buffer returns an empty buffer with room for at least size bytes. It must not be used after the
-// end of the exchange.
+// buffer returns an empty buffer with a capacity of at least size bytes, valid until the exchange
+// ends.
 func (x *exchange) buffer(size int64) []byte {
 	if size > plainhttp.MaxPooledBuffer {
 		return make([]byte, 0, size)
@@ -257,7 +256,7 @@ func (x *exchange) buffer(size int64) []byte {
 	return (*b)[:0]
 }
 
-// discard frees a buffer before the end of the exchange. Nobody may use it afterwards.
+// discard releases a buffer early. The caller must not use it afterwards.
 func (x *exchange) discard(buf []byte) {
 	for i, b := range x.held {
 		if cap(*b) == cap(buf) && cap(buf) > 0 && &(*b)[:1][0] == &buf[:1][0] {
@@ -268,7 +267,7 @@ func (x *exchange) discard(buf []byte) {
 	}
 }
 
-// releaseAll frees all buffers and memory of the exchange.
+// releaseAll releases the exchange's buffers and memory reservations.
 func (x *exchange) releaseAll() {
 	for _, b := range x.held {
 		plainhttp.PutBuffer(b)

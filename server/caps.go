@@ -6,13 +6,13 @@ import (
 )
 
 var (
-	errTooManyConsumes = &Error{Status: http.StatusTooManyRequests, RetryAfter: 1, Text: "too many consumes in flight for one client"}
-	errTooManyProduces = &Error{Status: http.StatusTooManyRequests, RetryAfter: 1, Text: "too many produces in flight for one client"}
+	errTooManyConsumes = &Error{Status: http.StatusTooManyRequests, RetryAfter: 1, Text: "too many consumes in flight for this client"}
+	errTooManyProduces = &Error{Status: http.StatusTooManyRequests, RetryAfter: 1, Text: "too many produces in flight for this client"}
 )
 
-// caps limits the requests in flight of each identity, for one kind of request.
+// caps limits how many requests of one kind each identity may have in flight.
 type caps struct {
-	most int // for each identity; no limit if it is 0 or less
+	most int // per identity; unlimited if not positive
 
 	mu   sync.Mutex
 	used map[string]int
@@ -20,18 +20,18 @@ type caps struct {
 
 func newCaps(most int) *caps { return &caps{most: most, used: map[string]int{}} }
 
-// permit is a share of a cap. Without a limit it is empty.
+// permit is one request's share of a limit.
 type permit struct {
 	caps *caps
 	id   string
 	n    int
 }
 
-// noPermit is the permit if there is no limit.
+// noPermit is handed out when there is no limit.
 var noPermit = &permit{}
 
-// enter takes min(n, limit) of the cap for the identity of the exchange. It returns nil if fewer
-// are free.
+// enter acquires min(n, limit) slots for the exchange's identity. It returns nil if not enough are
+// free.
 func (c *caps) enter(x *exchange, n int) *permit {
 	if c.most <= 0 {
 		return noPermit
@@ -44,7 +44,7 @@ func (c *caps) enter(x *exchange, n int) *permit {
 	return p
 }
 
-// grow raises the permit to min(n, limit).
+// grow raises the permit to min(n, limit) slots and reports whether it could.
 func (p *permit) grow(n int) bool {
 	c := p.caps
 	if c == nil {
@@ -61,7 +61,7 @@ func (p *permit) grow(n int) bool {
 	return true
 }
 
-// leave returns the permit.
+// leave releases the permit.
 func (p *permit) leave() {
 	c := p.caps
 	if c == nil {

@@ -13,9 +13,9 @@ import (
 )
 
 var (
-	errNoFanout   = &Error{Status: http.StatusNotImplemented, Text: "topics cannot have children on this server"}
+	errNoFanout   = &Error{Status: http.StatusNotImplemented, Text: "fan-out is not supported by this server"}
 	errOwnChild   = badRequest("a topic cannot be its own child")
-	errNotBlocked = &Error{Status: http.StatusConflict, Text: "no record blocks this child"}
+	errNotBlocked = &Error{Status: http.StatusConflict, Text: "this child is not blocked on a record"}
 )
 
 func (s *Server) childRoutes() []route {
@@ -40,10 +40,11 @@ type attachRequest struct {
 	DryRun      *bool   `json:"dry_run"`
 }
 
-// delayMax is the longest delay of a child: a year.
+// delayMax is the maximum fan-out delay, one year, in milliseconds.
 const delayMax = metastore.DelayMsMax
 
-// childRequest decodes the body of a route for children. These routes answer 400 instead of 413.
+// childRequest decodes the body of a children route. These routes respond 400 rather than 413 to an
+// oversized body.
 func (x *exchange) childRequest(into any) error {
 	body, err := x.body(bodyMax)
 	if errors.Is(err, errBodyTooLarge) {
@@ -89,13 +90,13 @@ func (s *Server) attachChild(x *exchange) error {
 func (q *attachRequest) check(parent string) error {
 	switch {
 	case q.Child == "":
-		return badf("child is missing")
+		return badf("child is required")
 	case q.Child == parent && q.Remote == "":
 		return errOwnChild
 	case q.DelayMs < 0 || q.DelayMs > delayMax:
-		return badf("delay_ms is %d, allowed are 0 to %d", q.DelayMs, int64(delayMax))
+		return badf("delay_ms is %d, must be between 0 and %d", q.DelayMs, int64(delayMax))
 	case q.Remote == "" && (q.RemoteTopic != nil || q.From != nil || q.Lanes != nil || q.DryRun != nil):
-		return badf("remote_topic, from, lanes and dry_run go with remote")
+		return badf("remote_topic, from, lanes and dry_run require remote")
 	}
 	if err := metastore.ValidateName(q.Child); err != nil {
 		return badf("child: %s", err)
@@ -103,7 +104,7 @@ func (q *attachRequest) check(parent string) error {
 	return nil
 }
 
-// detachChild ends a link. Like an attach, it needs rights on both topics.
+// detachChild removes a fan-out link. Like attach, it requires manage rights on both topics.
 func (s *Server) detachChild(x *exchange) error {
 	if _, err := x.flagParam("force"); err != nil {
 		return err
@@ -111,7 +112,7 @@ func (s *Server) detachChild(x *exchange) error {
 	child := x.r.PathValue("child")
 	parent, err := x.managed(x.topic)
 	if err == nil {
-		_, err = x.managed(child) // it asks the leader about an unknown name
+		_, err = x.managed(child) // checks with the leader if the name is unknown
 		if t, found := x.childStub(); found {
 			return x.detachStub(t)
 		}
@@ -128,7 +129,7 @@ func (s *Server) detachChild(x *exchange) error {
 	return x.noContent()
 }
 
-// operated decodes a request that only administrators may send, and returns the parent.
+// operated decodes an admin-only request about a child and returns the parent topic.
 func (s *Server) operated(x *exchange, request any) (engine.Topic, error) {
 	if err := x.may(ActionAdmin, "", ""); err != nil {
 		return engine.Topic{}, err
@@ -162,7 +163,7 @@ func (s *Server) pauseChild(x *exchange) error {
 
 func (s *Server) resumeChild(x *exchange) error {
 	var req struct {
-		AcceptTarget bool `json:"accept_target"` // matters for a remote child only
+		AcceptTarget bool `json:"accept_target"` // remote children only
 	}
 	parent, err := s.operated(x, &req)
 	if err != nil {
@@ -176,7 +177,7 @@ func (s *Server) resumeChild(x *exchange) error {
 	return s.setPause(x, parent, metastore.Pause{})
 }
 
-// setPause pauses or resumes a link, and answers with the child.
+// setPause pauses or resumes a link and responds with the child topic.
 func (s *Server) setPause(x *exchange, parent engine.Topic, pause metastore.Pause) error {
 	if t, found := x.childStub(); found {
 		return x.editStub(t, func(m *remote.Remotes) error { return m.Pause(t, pause, x.guard) })
@@ -192,7 +193,8 @@ func (s *Server) setPause(x *exchange, parent engine.Topic, pause metastore.Paus
 	return x.value(http.StatusOK, s.topicBodyOf(&child))
 }
 
-// skipRecord gives up a record that a child refuses. A topic of this cluster refuses none.
+// skipRecord skips a record that a remote child keeps rejecting. Local children never reject
+// records.
 func (s *Server) skipRecord(x *exchange) error {
 	var req struct {
 		Partition *int32 `json:"partition"`
@@ -210,13 +212,13 @@ func (s *Server) skipRecord(x *exchange) error {
 	case !found:
 		return errNotBlocked
 	case req.Partition == nil || req.Offset == nil:
-		return badf("skip needs partition and offset")
+		return badf("partition and offset are required")
 	}
 	record := metastore.Skip{Partition: *req.Partition, Offset: *req.Offset}
 	return x.editStub(t, func(m *remote.Remotes) error { return m.Skip(t, record, x.guard) })
 }
 
-// refuseDirect refuses a produce to a delay child, because the message would come without delay.
+// refuseDirect rejects a direct produce to a delay child, which would bypass the delay.
 func (s *Server) refuseDirect(topic string) error {
 	state := s.queue.Metastore().State()
 	parent := state.Parent(topic)

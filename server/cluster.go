@@ -8,8 +8,8 @@ import (
 	"narad/internal/metastore"
 )
 
-// Cluster serves the routes below /v1/cluster. A [*cluster.Node] with peers is one. The methods are
-// described there.
+// Cluster backs the routes under /v1/cluster. It is implemented by a [*cluster.Node] with peers,
+// which documents the methods.
 type Cluster interface {
 	Members() []cluster.MemberView
 	AskMembers(all bool) []cluster.MemberView
@@ -39,7 +39,7 @@ func (s *Server) clusterRoutes() []route {
 	}
 }
 
-// adminOnly refuses users who are not administrators.
+// adminOnly restricts h to admins.
 func (s *Server) adminOnly(h handler) handler {
 	return func(x *exchange) error {
 		if err := x.may(ActionAdmin, "", ""); err != nil {
@@ -49,7 +49,7 @@ func (s *Server) adminOnly(h handler) handler {
 	}
 }
 
-// clusterError gives the refusals of a [Cluster] their status.
+// clusterError maps errors from a [Cluster] to HTTP statuses.
 func clusterError(err error) error {
 	if reasons, ok := errors.AsType[cluster.Refusal](err); ok {
 		fields := map[string]any{"reasons": reasons}
@@ -61,7 +61,7 @@ func clusterError(err error) error {
 	return err
 }
 
-// flagParam returns a parameter that must be true or false.
+// flagParam parses a boolean query parameter.
 func (x *exchange) flagParam(name string) (bool, error) {
 	q, err := x.query()
 	if err != nil {
@@ -70,7 +70,7 @@ func (x *exchange) flagParam(name string) (bool, error) {
 	return q.flag(name)
 }
 
-// findMember returns the view of a member, or an empty one.
+// findMember returns the view with the given ID, or the zero value.
 func findMember(views []cluster.MemberView, id string) cluster.MemberView {
 	for _, v := range views {
 		if v.ID == id {
@@ -80,7 +80,7 @@ func findMember(views []cluster.MemberView, id string) cluster.MemberView {
 	return cluster.MemberView{}
 }
 
-// listOf returns a list that JSON never shows as null.
+// listOf returns a non-nil copy of items, so that it encodes as [] rather than null.
 func listOf[T any](items []T) []T { return append([]T{}, items...) }
 
 func (s *Server) decommission(x *exchange) error {
@@ -121,7 +121,7 @@ func (s *Server) cancelDecommission(x *exchange) error {
 		return err
 	}
 	if q.has("dry_run") {
-		return badf("dry_run does not go with a cancellation")
+		return badf("dry_run is not supported when cancelling a decommission")
 	}
 	if err := s.opts.Cluster.CancelDecommission(x.r.PathValue("id"), x.guard); err != nil {
 		return err

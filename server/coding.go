@@ -13,7 +13,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-// coding is the compression of a batch.
+// coding is the Content-Encoding of a batch.
 type coding uint8
 
 const (
@@ -23,12 +23,11 @@ const (
 )
 
 var (
-	errCoding    = &Error{Status: http.StatusUnsupportedMediaType, Text: "this Content-Encoding is not supported; zstd and gzip are"}
-	errUndecoded = badRequest("the request body does not match its Content-Encoding")
+	errCoding    = &Error{Status: http.StatusUnsupportedMediaType, Text: "unsupported Content-Encoding; use zstd or gzip"}
+	errUndecoded = badRequest("request body does not match its Content-Encoding")
 )
 
-// coding returns the compression of the body. The error does not repeat an unknown value of the
-// header.
+// coding parses the Content-Encoding header. The error does not echo an unknown value.
 func (x *exchange) coding() (coding, error) {
 	values := x.r.Header["Content-Encoding"]
 	if len(values) == 0 {
@@ -48,11 +47,11 @@ func (x *exchange) coding() (coding, error) {
 	return 0, errCoding
 }
 
-// decoding limits how many bodies are decoded at the same time. Each decoder needs memory for its
-// window. Decoding never waits for a client, so more decoders than processors would not be faster.
+// decoding limits concurrent decompression, since each decoder needs memory for its window.
+// Decoding is CPU-bound, so more decoders than processors would not help.
 var decoding = make(chan struct{}, runtime.GOMAXPROCS(0))
 
-// decode returns the decoded body. It stops at limit bytes, even if more would follow.
+// decode decompresses body, failing once the output exceeds limit bytes.
 func (x *exchange) decode(c coding, body []byte, limit int64, b *budget) ([]byte, error) {
 	if c == codingNone {
 		return body, nil
@@ -79,7 +78,7 @@ func (x *exchange) decode(c coding, body []byte, limit int64, b *budget) ([]byte
 	return g.buf, nil
 }
 
-// decoder is a reader that can be used again for another body.
+// decoder is a pooled decompressor. done returns it to its pool.
 type decoder struct {
 	io.Reader
 	done func()
@@ -110,8 +109,7 @@ func newZstdDecoder(body []byte) (decoder, error) {
 	z, ok := zstdReaders.Get().(*zstd.Decoder)
 	if !ok {
 		var err error
-		// The decoder runs in the goroutine of the caller. Its window must not be larger than the
-		// largest result.
+		// Decode on the caller's goroutine, with a window no larger than the largest batch.
 		z, err = zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderLowmem(true),
 			zstd.WithDecoderMaxWindow(bodyMaxBatch), zstd.WithDecoderMaxMemory(bodyMaxBatch+1))
 		if err != nil {

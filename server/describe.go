@@ -31,7 +31,7 @@ type describedBody struct {
 	Schema         json.RawMessage `json:"schema,omitempty"`
 	PartitionStats []partitionBody `json:"partition_stats"`
 	Partial        bool            `json:"partial,omitempty"` // some partitions could not be read
-	Consumers      int             `json:"waiting_consumers"` // consumes that wait for a message
+	Consumers      int             `json:"waiting_consumers"` // consumers parked in a long poll
 }
 
 // partitionBody is the wire form of a partition's statistics.
@@ -46,18 +46,19 @@ type partitionBody struct {
 	OwnerNode       string `json:"owner_node"`
 	Status          string `json:"status"`
 	OwnerLiveness   string `json:"owner_liveness,omitempty"`
-	// accepted messages that wait because the partition takes none
+	// Parked counts accepted messages spilled while the partition is unavailable.
 	Parked       int64 `json:"parked_messages,omitempty"`
-	*backlogBody       // nil: not known
+	*backlogBody       // nil if unknown
 }
 
 // backlogBody shows how much work consumers have left in a partition.
 type backlogBody struct {
 	Waiting         int64 `json:"waiting_messages"`     // neither acked nor leased
-	Leased          int   `json:"leased_messages"`      // a consumer has them now
-	AckedAhead      int   `json:"acked_ahead_messages"` // above the first unconsumed one
+	Leased          int   `json:"leased_messages"`      // currently leased
+	AckedAhead      int   `json:"acked_ahead_messages"` // acked beyond the frontier
 	FirstUnconsumed int64 `json:"first_unconsumed_offset"`
-	// of the first unconsumed message; 0: none, or not known
+	// OldestAgeMs is the age of the first unconsumed message, or 0 if there is none or it is
+	// unknown.
 	OldestAgeMs int64 `json:"oldest_unconsumed_age_ms,omitempty"`
 }
 
@@ -69,7 +70,7 @@ func (s *Server) topicBodyOf(t *engine.Topic) topicBody {
 	}
 }
 
-// getTopic describes a topic. It leaves no partition log open that was closed before.
+// getTopic describes a topic. Partition logs that were closed stay closed.
 func (s *Server) getTopic(x *exchange) error {
 	q, err := x.query()
 	if err != nil {

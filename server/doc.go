@@ -1,55 +1,57 @@
-// Package server is the HTTP interface of one node. It parses a request, calls the engine and
-// encodes the answer.
+// Package server implements a node's HTTP API. It parses requests, calls the engine and encodes
+// responses. This package is not a stable API.
 //
-// The server has no queue state. State that must survive, or on which two requests must agree, is
-// in the engine. Package server runs only in the real world and is not simulated.
+// The server holds no queue state: anything that must be durable, or consistent between requests,
+// lives in the engine. The server does not run in the simulator.
 //
-// # Rules
+// # Invariants
 //
-//	H1  The 202 of a produce is written after the engine returned nil, so after the sync (API-08).
-//	H2  A malformed receipt handle is refused before the engine is called (API-15).
-//	H3  If a client leaves, the lease of its message is released at once (INF-37).
-//	H4  A body is never read beyond its limit. Its buffer grows with the bytes that arrive, not
-//	    with the declared length.
-//	H5  Each error of the engine has one status, in statusOf. The text of an internal error goes
-//	    to the log, not to the client.
-//	H6  A panic ends the process, because an invariant is broken and locks may be held. net/http
-//	    would go on.
+//	H1  A produce gets its 202 only after the engine returns nil, that is, after fsync (API-08).
+//	H2  A malformed receipt handle is rejected before the engine is called (API-15).
+//	H3  If a client disconnects, the lease on its message is released immediately (INF-37).
+//	H4  A body is never read past its limit. Its buffer grows with the bytes received, not with
+//	    the declared length.
+//	H5  statusOf maps each engine error to one status. The details of an internal error are
+//	    logged, not sent to the client.
+//	H6  A panic exits the process, because an invariant is broken and locks may still be held.
+//	    Left to itself, net/http would recover and keep serving.
 //
-// # A request
+// # Request path
 //
-//	guard.go     takes an exchange from a pool, asks Options.Auth for the user, checks the headers
+//	guard.go     takes an exchange from the pool, authenticates the user and checks the headers
 //	routes.go    finds the handler
-//	exchange.go  wraps the ResponseWriter. A handler gets it, and returns an error for each answer
-//	             that is not a success
-//	errors.go    turns such an error into a status and a text
-//	body.go      owns buffers of bodies and answers; they end with the exchange
+//	exchange.go  wraps the ResponseWriter; handlers take an exchange and return failures as errors
+//	errors.go    maps those errors to a status and a message
+//	body.go      manages request and response buffers, which live as long as the exchange
 //
-// Package plainhttp answers the simplest produces, consumes and acks, which costs less CPU than
-// net/http. It calls the same handlers. Any other request goes to net/http, with its connection.
+// Package plainhttp serves simple produce, consume and ack requests with less CPU than net/http,
+// using the same handlers. Any other request is handed to net/http along with its connection.
 //
-// # Stopping
+// # Shutdown
 //
-// A stop begins when the context of [Server.Serve] ends:
+// Shutdown begins when the context passed to [Server.Serve] is cancelled:
 //
-//   - /healthz answers 503, and the server takes no new connections.
-//   - Waiting consumes are answered 204. No message was leased for them, and clients poll again.
+//   - /healthz returns 503 and the server stops accepting connections.
+//   - Long polls return 204. Nothing was leased for them, and clients simply poll again.
 //   - New consumes get 503 with Retry-After.
-//   - All other requests on open connections are served, acks above all, until none is left or
-//     Options.Grace has passed. Then the server cuts the connections.
+//   - Other requests on open connections, acks in particular, are served until none remain or
+//     Options.Grace expires. The remaining connections are then closed.
 //
-// The owner of the engine closes it after Serve has returned.
+// The caller closes the engine after Serve returns.
 //
 // # Files
 //
-//	server.go, queue.go, seams.go        Options, New, Serve; the queue; other parts of the node
-//	params.go, coding.go, jsonscan.go    query strings; zstd and gzip; JSON without decoding
-//	caps.go, memory.go                   limits of requests in flight (429) and of memory (503)
-//	produce.go, batch.go, batchjson.go   produce
-//	consume.go, message.go, ack.go       consume and replay; wire form of a message; acks
-//	topics.go, describe.go, patch.go     topics
-//	schema.go, auth.go, users.go         schemas and users
-//	family.go                            parents and children in answers
-//	members.go, moves.go, lone.go        views of a cluster, and of a node without peers
-//	children.go, cluster.go, health.go   children; cluster; health, metrics, status page
+//	server.go, interfaces.go                Options, New, Serve; what the server depends on
+//	params.go, coding.go, json.go           query strings; zstd and gzip; JSON validation
+//	inflight.go, memory.go                  limits on requests in flight (429) and on memory (503)
+//	produce.go, batch.go, batchjson.go      produce
+//	consume.go, message.go, ack.go          consume and replay; message encoding; acks
+//	topics.go, describe.go, patch.go        topics
+//	schema.go                               schemas
+//	auth.go, authorize.go, users.go         authentication, authorization and users
+//	children.go, links.go                   fan-out routes and their responses
+//	remotes.go, remotechild.go              remote clusters and remote children
+//	cluster.go, members.go, moves.go        cluster administration
+//	singlenode.go                           the cluster view of a node without peers
+//	health.go                               health, metrics and the status page
 package server

@@ -14,19 +14,19 @@ import (
 	"narad/internal/metastore"
 )
 
-// badRequest is an error that the server finds without the engine. The client gets its text.
+// badRequest is a 400 detected by the server itself. Its text is sent to the client.
 type badRequest string
 
 func (e badRequest) Error() string { return string(e) }
 
 func badf(format string, args ...any) error { return badRequest(fmt.Sprintf(format, args...)) }
 
-// Answers without details.
 var (
-	errForbidden = &Error{Status: http.StatusForbidden, Text: "you may not do this"}
-	errContent   = &Error{Status: http.StatusUnsupportedMediaType,
-		Text: "send Content-Type application/json or application/octet-stream, or an " + clientHeader + " header"}
-	errStopping = &Error{Status: http.StatusServiceUnavailable, Text: "shutting down; no more messages are delivered"}
+	errUserDeleted = denied("the authenticated user has been deleted")
+	errContent     = &Error{Status: http.StatusUnsupportedMediaType,
+		Text: "Content-Type must be application/json or application/octet-stream, unless the " + clientHeader + " header is set"}
+	errStopping     = &Error{Status: http.StatusServiceUnavailable, Text: "shutting down; no longer delivering messages"}
+	errTrailingData = badRequest("unexpected data after the JSON value in the request body")
 )
 
 // statusOf returns the HTTP status of an error.
@@ -58,8 +58,8 @@ func statusOf(err error) int {
 	}
 }
 
-// textOf returns the text for the client. Internal errors contain file names and causes, so the
-// client gets a general text.
+// textOf returns the message to send to the client. Internal errors may contain file names and
+// causes, so they are replaced by a generic message.
 func textOf(err error) string {
 	var own *Error
 	switch {
@@ -72,11 +72,11 @@ func textOf(err error) string {
 	case errors.Is(err, engine.ErrOffsetGone):
 		return engine.ErrOffsetGone.Error()
 	case errors.Is(err, engine.ErrDiskFull):
-		return engine.ErrDiskFull.Error() + ": produces are refused until it has room; try again later"
+		return engine.ErrDiskFull.Error() + ": produces are rejected until space is freed; retry later"
 	case errors.Is(err, engine.ErrTopicRefused):
-		return engine.ErrTopicRefused.Error() + "; the log of the node names the file"
+		return engine.ErrTopicRefused.Error() + "; see the node's log for the affected file"
 	case errors.Is(err, engine.ErrRefused):
-		return engine.ErrRefused.Error() + "; the log of the node says why"
+		return engine.ErrRefused.Error() + "; see the node's log for the cause"
 	case statusOf(err) == http.StatusInternalServerError:
 		return "internal error"
 	default:
@@ -84,19 +84,20 @@ func textOf(err error) string {
 	}
 }
 
-// outOfFilesText names the limit of open files, and the possible effect of the request.
+// outOfFilesText explains that the node hit its open file limit, and whether the request may have
+// taken effect.
 func outOfFilesText(err error) string {
-	const text = "the node has too many open files: its operator must raise the limit (ulimit -n)"
+	const text = "the node has too many open files: an operator must raise the limit (ulimit -n)"
 	switch {
 	case errors.Is(err, engine.ErrProduceFailed):
 		return engine.ErrProduceFailed.Error() + ": " + text
 	case errors.Is(err, engine.ErrRefused):
 		return text
 	}
-	return text + "; a change may still be made"
+	return text + "; the change may still be applied"
 }
 
-// metastoreStatus returns the status for a change that failed in the metastore.
+// metastoreStatus returns the HTTP status for a metastore error.
 func metastoreStatus(err error) int {
 	var clash *metastore.CaseClashError
 	switch {
@@ -121,8 +122,8 @@ func metastoreStatus(err error) int {
 	return http.StatusInternalServerError
 }
 
-// fail answers with the status and text of err, which must not be nil. It does nothing if an answer
-// was sent.
+// fail responds with the status and message for err, which must not be nil. It does nothing if a
+// response has already been sent.
 func (x *exchange) fail(err error) {
 	if x.status != 0 {
 		return
@@ -150,14 +151,14 @@ func (x *exchange) fail(err error) {
 		http.Error(x, textOf(err), status)
 		return
 	}
-	_ = x.json(status, errorBody(textOf(err), own.Fields)) // if it fails, the client is gone
+	_ = x.json(status, errorBody(textOf(err), own.Fields)) // an error means the client is gone
 }
 
-// producePause is the shortest time between two log lines about failed produces. After the ingress
-// log has failed, all of them fail for the same reason.
+// producePause rate-limits logging of failed produces. Once the ingress WAL has failed, they all
+// fail for the same reason.
 const producePause = 10 * time.Second
 
-// logInternal logs an error if the client does not get its cause.
+// logInternal logs err if its cause is hidden from the client.
 func (x *exchange) logInternal(err error) {
 	if errors.Is(err, engine.ErrProduceFailed) {
 		now, last := time.Now().UnixNano(), x.s.produceLogged.Load()
@@ -166,12 +167,12 @@ func (x *exchange) logInternal(err error) {
 		}
 	}
 	hidden := statusOf(err) == http.StatusInternalServerError || vfs.IsOutOfFiles(err)
-	if hidden && !errors.Is(err, engine.ErrRefused) { // the engine logs a refusal itself
-		x.s.opts.Logger.Error("a request failed", "method", x.r.Method, "route", x.r.Pattern, "topic", x.topic, "error", err)
+	if hidden && !errors.Is(err, engine.ErrRefused) { // the engine has already logged ErrRefused
+		x.s.opts.Logger.Error("request failed", "method", x.r.Method, "route", x.r.Pattern, "topic", x.topic, "error", err)
 	}
 }
 
-// errorBody returns {"error":text} with further fields.
+// errorBody encodes {"error":text} plus any extra fields.
 func errorBody(text string, fields map[string]any) []byte {
 	body := appendString([]byte(`{"error":`), text)
 	if len(fields) == 0 {
@@ -182,11 +183,11 @@ func errorBody(text string, fields map[string]any) []byte {
 	return append(body, more...)
 }
 
-// encode returns the JSON of v in the form of encoding/json. v must be encodable.
+// encode is json.Marshal for values that cannot fail to encode.
 func encode(v any) []byte {
 	body, err := json.Marshal(v)
 	if err != nil {
-		panic(err) // all callers pass encodable values
+		panic(err)
 	}
 	return body
 }

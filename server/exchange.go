@@ -13,9 +13,8 @@ import (
 	"narad/server/internal/plainhttp"
 )
 
-// exchange is one request and its answer. It is the only wrapper around the ResponseWriter of
-// net/http. It records figures for metrics and carries the state that handlers share. After its
-// request it is reused for another one.
+// exchange is one request and its response. It is the only wrapper around the ResponseWriter: it
+// records metrics and carries the state that handlers share. Exchanges are pooled.
 type exchange struct {
 	http.ResponseWriter
 	r     *http.Request
@@ -24,29 +23,29 @@ type exchange struct {
 	user  string // empty if security is off
 
 	changing bool              // the route may change metadata
-	guards   []metastore.Guard // the checks that it has passed so far
+	guards   []metastore.Guard // authorization checks passed so far
 
 	status  int
 	in, out int64
 	began   time.Time
 
 	permit  permit
-	params  [6]param  // room for the parameters of the query string
-	held    []*[]byte // buffers to free at the end
-	charged int64     // bytes taken from the budget for batch bodies
-	// reserved is the memory that the exchange has reserved for bodies.
+	params  [6]param  // backing array for the query parameters
+	held    []*[]byte // buffers to release at the end
+	charged int64     // bytes taken from the batch body budget
+	// reserved is the number of bytes acquired from Server.memory.
 	reserved int64
 }
 
 var exchanges = sync.Pool{New: func() any { return new(exchange) }}
 
-// handler answers one exchange. If it returns an error, [exchange.fail] answers.
+// handler serves one exchange. If it returns an error, [exchange.fail] writes the response.
 type handler func(x *exchange) error
 
-// ServeHTTP implements [http.Handler] for the mux. The mux gets an exchange as its ResponseWriter.
+// ServeHTTP implements [http.Handler]. The mux is always given an exchange as its ResponseWriter.
 func (h handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	x := w.(*exchange)
-	x.r = r // r has the values of the path
+	x.r = r // r carries the path values
 	x.topic = r.PathValue("topic")
 	x.run(h)
 }
@@ -78,11 +77,11 @@ func (x *exchange) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// left reports whether the client is gone, so that nobody would read the answer.
+// left reports whether the client has disconnected.
 func (x *exchange) left() bool { return x.r.Context().Err() != nil }
 
-// Constant values of headers. All answers share them, so that setting one allocates nothing. Never
-// append to them.
+// Header values shared by all responses, so that setting one does not allocate. Never append to
+// them.
 var (
 	headerJSON    = []string{"application/json"}
 	headerNosniff = []string{"nosniff"}
@@ -91,8 +90,8 @@ var (
 	headerBasic   = []string{`Basic realm="narad"`}
 )
 
-// noStore forbids all caches to keep the answer. A cached consume would give the same message to
-// many consumers, and other answers are only true at this moment.
+// noStore disables caching. A cached consume would deliver one message to many consumers, and other
+// responses go stale immediately.
 func (x *exchange) noStore() {
 	if a, ok := x.ResponseWriter.(*plainhttp.Answer); ok {
 		a.NoStore()
@@ -101,21 +100,21 @@ func (x *exchange) noStore() {
 	x.Header()["Cache-Control"] = headerNoStore
 }
 
-// accepted answers 202 without a body, and net/http adds a Content-Length of 0. The answer has no
-// header of its own, so that none is allocated. The same is true for [exchange.noContent].
+// accepted responds 202 with no body; net/http adds Content-Length: 0. Like [exchange.noContent],
+// it sets no headers, to avoid allocating.
 func (x *exchange) accepted() error {
 	x.WriteHeader(http.StatusAccepted)
 	return nil
 }
 
-// noContent answers 204.
+// noContent responds 204.
 func (x *exchange) noContent() error {
 	x.WriteHeader(http.StatusNoContent)
 	return nil
 }
 
-// json sends one line of JSON with its length. It returns an error only if the client cannot be
-// reached. json does not keep body. If body has spare capacity, the newline goes there.
+// json sends body as one line of JSON with a Content-Length. It fails only if the client is
+// unreachable. It does not retain body, but may write the newline into its spare capacity.
 func (x *exchange) json(status int, body []byte) error {
 	body = append(body, '\n')
 	if a, ok := x.ResponseWriter.(*plainhttp.Answer); ok {
@@ -131,31 +130,30 @@ func (x *exchange) json(status int, body []byte) error {
 	return err
 }
 
-// value sends v as JSON. If the client cannot be reached, it still returns nil.
+// value sends v as JSON. It returns nil even if the client is unreachable.
 func (x *exchange) value(status int, v any) error {
 	body := encode(v)
-	_ = x.json(status, body) // if it fails, the client is gone
+	_ = x.json(status, body) // an error means the client is gone
 	return nil
 }
 
-// may returns a 403 if the user may not do this to the topic.
+// may returns a 403 error unless the user may perform a on the topic.
 func (x *exchange) may(a Action, topic, owner string) error {
 	switch auth := x.s.opts.Auth; {
 	case auth == nil:
 	case x.changing:
 		return x.requireRight(a, topic)
 	case !auth.May(x.user, a, topic, owner):
-		return errForbidden
+		return x.forbidden(a, topic)
 	}
 	return nil
 }
 
-// mayDo returns a 403 if the user may not do this to the topic of the path. It is for actions that
-// ownership does not allow.
+// mayDo is may for the topic in the path, for actions that ownership does not grant.
 func (x *exchange) mayDo(a Action) error { return x.may(a, x.topic, "") }
 
-// found returns the topic of the path if the user may do this to it. If the topic does not exist,
-// its owner is unknown. A user who could not do this to any topic of that name gets 403.
+// found returns the topic in the path if the user may perform a on it. A missing topic has no
+// owner, so a user without a matching grant gets 403 rather than 404.
 func (x *exchange) found(a Action) (engine.Topic, error) {
 	t, err := x.s.queue.Topic(x.topic)
 	if err == nil {
@@ -167,8 +165,8 @@ func (x *exchange) found(a Action) (engine.Topic, error) {
 	return t, err
 }
 
-// identity names the user for the limits of requests in flight. If security is off, it is the
-// address of the client.
+// identity returns the key for in-flight limits: the user, or the client's IP address if security
+// is off.
 func (x *exchange) identity() string {
 	if x.s.opts.Auth != nil {
 		return x.user
@@ -176,7 +174,7 @@ func (x *exchange) identity() string {
 	return clientIP(x.r.RemoteAddr)
 }
 
-// clientIP returns the address without the port.
+// clientIP strips the port from a remote address.
 func clientIP(remote string) string {
 	for i := len(remote) - 1; i >= 0; i-- {
 		if remote[i] == ':' {
@@ -186,8 +184,8 @@ func clientIP(remote string) string {
 	return remote
 }
 
-// clientLeft ends an exchange whose client is gone. A client that has only closed its sending side
-// still reads status.
+// clientLeft ends an exchange whose client has disconnected. A client that only half-closed the
+// connection still receives status.
 func (x *exchange) clientLeft(status int) {
 	if x.status == 0 {
 		x.status = statusClientLeft
@@ -198,5 +196,5 @@ func (x *exchange) clientLeft(status int) {
 // statusClientLeft appears only in logs and metrics. It is never sent.
 const statusClientLeft = 499
 
-// isCancel reports an error that means that the client left.
+// isCancel reports whether err is a context cancellation.
 func isCancel(err error) bool { return errors.Is(err, context.Canceled) }

@@ -10,14 +10,14 @@ import (
 	"narad/internal/metastore"
 )
 
-// familyBody is the part of a topic's wire form about its parent or its children.
+// familyBody is the part of a topic's wire form that describes its fan-out links.
 type familyBody struct {
 	Role          string   `json:"role,omitempty"`
 	Children      []string `json:"children,omitempty"`
 	Parent        string   `json:"parent,omitempty"`
 	AttachEpoch   string   `json:"attach_epoch,omitempty"`
 	DelayMs       int64    `json:"fanout_delay_ms,omitempty"`
-	AttachOffsets []int64  `json:"attach_offsets,omitempty"` // by partition of the parent
+	AttachOffsets []int64  `json:"attach_offsets,omitempty"` // indexed by parent partition
 	Paused        bool     `json:"paused,omitempty"`
 
 	Remote *remoteLinkBody `json:"remote,omitempty"`
@@ -54,22 +54,22 @@ type childBody struct {
 	PauseReason string       `json:"pause_reason,omitempty"`
 	Partitions  []cursorBody `json:"partitions,omitempty"`
 
-	// of a remote child
+	// Set for remote children only.
 	Remote *remoteLinkBody `json:"remote,omitempty"`
 	*remote.Status
 }
 
-// cursorBody is the progress of a link in one partition of the parent.
+// cursorBody is a link's progress through one parent partition.
 type cursorBody struct {
 	Partition     int32  `json:"partition"`
 	Node          string `json:"node"`
 	Start         int64  `json:"start_offset"`
 	Next          int64  `json:"next_offset"`
 	HighWatermark int64  `json:"high_watermark"`
-	AckFrontier   int64  `json:"ack_frontier"` // of the parent's own consumers
+	AckFrontier   int64  `json:"ack_frontier"` // the parent's own consumer frontier
 	State         string `json:"state"`
 
-	*remote.Cursor // of a remote child
+	*remote.Cursor // remote children only
 }
 
 func (s *Server) listChildren(x *exchange) error {

@@ -20,7 +20,7 @@ func (s *Server) nodeRoutes() []route {
 
 var bodyHealthy = []byte(`{"status":"ok"}`)
 
-// health answers 200 while the process serves, and 503 after the beginning of a graceful stop.
+// health responds 200 until graceful shutdown begins, and 503 afterwards.
 func (s *Server) health(x *exchange) error {
 	if s.isStopping() {
 		return &Error{Status: http.StatusServiceUnavailable, Text: "shutting down"}
@@ -28,7 +28,7 @@ func (s *Server) health(x *exchange) error {
 	return x.json(http.StatusOK, bodyHealthy[:len(bodyHealthy):len(bodyHealthy)])
 }
 
-// ready answers 200 if a load balancer should send requests here.
+// ready responds 200 if a load balancer should route requests to this node.
 func (s *Server) ready(x *exchange) error {
 	if s.isStopping() {
 		return &Error{Status: http.StatusServiceUnavailable, Text: "shutting down"}
@@ -42,7 +42,7 @@ func (s *Server) ready(x *exchange) error {
 
 type readyBody struct {
 	Status        string   `json:"status"`
-	TopicsRefused int      `json:"topics_refused,omitempty"` // the others are served
+	TopicsRefused int      `json:"topics_refused,omitempty"` // all other topics are still served
 	Degraded      []string `json:"degraded,omitempty"`
 }
 
@@ -58,8 +58,8 @@ func (s *Server) statusPage(x *exchange) error {
 	return nil
 }
 
-// OpsHandler serves the health routes and /metrics without credentials, for a listener of their
-// own.
+// OpsHandler serves the health routes and /metrics without authentication, for use on a separate
+// listener.
 func (s *Server) OpsHandler() http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle("GET /healthz", bare(s, s.health))
@@ -70,7 +70,7 @@ func (s *Server) OpsHandler() http.Handler {
 	return mux
 }
 
-// bare serves a handler that is not in the table of routes.
+// bare adapts a handler for use outside the route table.
 func bare(s *Server, h handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header()["Cache-Control"] = headerNoStore

@@ -7,11 +7,11 @@ import (
 	"narad/internal/metastore"
 )
 
-// lone shows a node without peers as a [Cluster] of one member, which is the leader.
+// lone presents a node without peers as a one-member [Cluster] that it leads.
 type lone struct{ s *Server }
 
 var errOnlyMember = cluster.Refusal{
-	{Code: "below_min_voters", Message: "the cluster would have no voter"},
+	{Code: "below_min_voters", Message: "the cluster would have no voters left"},
 	{Code: "no_receivers", Message: "no other member could take the partitions"},
 }
 
@@ -43,7 +43,7 @@ func (l lone) Forget(id string, _ ...metastore.Guard) (bool, error) {
 	return true, l.answer(id, errForgetLeader)
 }
 
-// answer returns the result for this node's name, and refuses each other name.
+// answer returns result if id names this node, and ErrMemberNotFound otherwise.
 func (l lone) answer(id string, result error) error {
 	if id != l.s.opts.NodeID {
 		return metastore.ErrMemberNotFound

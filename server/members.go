@@ -6,7 +6,7 @@ import (
 	"narad/cluster"
 )
 
-// asidesListed limits the list of a node's quarantine.
+// asidesListed is the maximum number of quarantined copies listed per node.
 const asidesListed = 100
 
 // memberBody is the wire form of a member.
@@ -28,7 +28,7 @@ type memberBody struct {
 	StatusError         string              `json:"status_error,omitempty"`
 }
 
-// joiningBody is a node that the metastore knows and that is no member yet.
+// joiningBody is a node that is known to the metastore but is not yet a member.
 type joiningBody struct {
 	ID     string `json:"id"`
 	Addr   string `json:"addr"`

@@ -3,44 +3,55 @@ package server
 import (
 	"bytes"
 	"net/http"
+	"net/http/httptest"
 	"strings"
-	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 )
 
-func (m *memory) left() int64 {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.free
+// hasFree reports whether exactly n bytes are free. It holds them briefly to find out.
+func (m *memory) hasFree(n int64) bool {
+	if m.TryAcquire(n + 1) {
+		m.Release(n + 1)
+		return false
+	}
+	if !m.TryAcquire(n) {
+		return false
+	}
+	m.Release(n)
+	return true
 }
 
 func TestMemoryIsServedInOrder(t *testing.T) {
-	m := newMemory(10)
-	require.True(t, m.take(8, 0))
-	require.False(t, m.take(3, time.Millisecond))
-	var served atomic.Int32
-	large, small := make(chan bool, 1), make(chan bool, 1)
-	go func() { large <- m.take(9, time.Minute) && served.CompareAndSwap(0, 1) }()
-	waiting := func(n int) func() bool {
-		return func() bool { m.mu.Lock(); defer m.mu.Unlock(); return m.waiting.Len() == n }
-	}
-	require.Eventually(t, waiting(1), patience, time.Millisecond)
-	go func() { small <- m.take(2, time.Minute) && served.CompareAndSwap(1, 2) }()
-	require.Eventually(t, waiting(2), patience, time.Millisecond)
-	require.False(t, m.try(1), "nobody overtakes those who wait")
-	m.give(8)
-	require.True(t, <-large)
-	m.give(9)
-	require.True(t, <-small)
-	m.give(2)
-	require.Equal(t, int64(10), m.left())
+	synctest.Test(t, func(t *testing.T) {
+		s := &Server{memory: newMemory(10)}
+		newExchange := func() *exchange { return &exchange{s: s, ResponseWriter: httptest.NewRecorder()} }
+		first, large, small := newExchange(), newExchange(), newExchange()
+		require.NoError(t, first.reserve(8))
+		require.ErrorIs(t, newExchange().reserve(3), errNoMemory)
+
+		largeDone, smallDone := make(chan error, 1), make(chan error, 1)
+		go func() { largeDone <- large.reserve(9) }()
+		synctest.Wait()
+		go func() { smallDone <- small.reserve(2) }()
+		synctest.Wait()
+		require.False(t, newExchange().tryReserve(1), "must not overtake waiting requests")
+		first.needsOnly(0)
+		require.NoError(t, <-largeDone)
+		synctest.Wait()
+		require.Empty(t, smallDone)
+		large.needsOnly(0)
+		require.NoError(t, <-smallDone)
+		small.needsOnly(0)
+		require.True(t, s.memory.hasFree(10))
+	})
 }
 
-// Bodies beyond the memory that there is wait for those before them. Whoever comes to nothing gets
-// a 503 when it has sent all, its connection goes on, and no message is lost.
+// Bodies that do not fit in memory queue up. A request that times out gets a 503 once it has sent
+// its whole body, and its connection stays usable.
 func TestBodiesShareMemory(t *testing.T) {
 	s := newServed(t, Options{MemoryBytes: 2 << 20, ReadTimeout: patience})
 	s.topic(`"name":"orders"`)
@@ -63,9 +74,9 @@ func TestBodiesShareMemory(t *testing.T) {
 	for range clients {
 		require.Contains(t, []int{202, 503}, <-statuses)
 	}
-	require.Eventually(t, func() bool { return s.server.memory.left() == 2<<20 }, patience, time.Millisecond)
+	require.Eventually(t, func() bool { return s.server.memory.hasFree(2 << 20) }, patience, time.Millisecond)
 
-	require.True(t, s.server.memory.try(2<<20)) // others have it all
+	require.True(t, s.server.memory.TryAcquire(2<<20)) // others have it all
 	for _, path := range []string{"/v1/topics/orders/produce", "/v1/topics/orders/produce/batch"} {
 		c, from := s.dialDirect()
 		resp, text := ask(t, c, from, post(path, half))
@@ -74,13 +85,13 @@ func TestBodiesShareMemory(t *testing.T) {
 		resp, _ = ask(t, c, from, get("/healthz"))
 		require.Equal(t, 200, resp.StatusCode, "the connection goes on")
 	}
-	s.server.memory.give(2 << 20)
+	s.server.memory.Release(2 << 20)
 	require.Equal(t, 202, s.post("/v1/topics/orders/produce", half).status)
 	// more than there is for all
 	batch := `{"messages":[{"payload":1}]` + strings.Repeat(" ", 5<<20) + `}`
 	require.Equal(t, 202, s.post("/v1/topics/orders/produce/batch", batch).status)
 	// the client can have the answer before the exchange ends and frees its memory
-	require.Eventually(t, func() bool { return s.server.memory.left() == 2<<20 }, patience, time.Millisecond)
+	require.Eventually(t, func() bool { return s.server.memory.hasFree(2 << 20) }, patience, time.Millisecond)
 }
 
 // A message whose answer has no memory is free again for the next consumer.
@@ -93,21 +104,21 @@ func TestAnswersShareMemory(t *testing.T) {
 	}
 	require.Eventually(t, func() bool { return s.get("/v1/topics/orders/consume?partition=0&offset=2").status == 200 }, patience, time.Millisecond)
 	// the client can have an answer before the exchange ends and frees its memory
-	require.Eventually(t, func() bool { return s.server.memory.try(1 << 20) }, patience, time.Millisecond)
+	require.Eventually(t, func() bool { return s.server.memory.TryAcquire(1 << 20) }, patience, time.Millisecond)
 	for _, query := range []string{"", "?max=3", "?partition=0&offset=0"} {
 		r := s.do("GET", "/v1/topics/orders/consume"+query, nil, asClient)
 		require.Equal(t, 503, r.status, query)
 		require.Equal(t, "1", r.header.Get("Retry-After"))
 	}
-	s.server.memory.give(300_000) // for two of them
+	s.server.memory.Release(300_000) // for two of them
 	for _, count := range []int{2, 1} {
-		require.Eventually(t, func() bool { return s.server.memory.left() == 300_000 }, patience, time.Millisecond)
+		require.Eventually(t, func() bool { return s.server.memory.hasFree(300_000) }, patience, time.Millisecond)
 		r := s.do("GET", "/v1/topics/orders/consume?max=3", nil, asClient)
 		require.Equal(t, 200, r.status)
 		require.Equal(t, count, strings.Count(r.body, `"receipt_handle"`))
 	}
-	s.server.memory.give(1<<20 - 300_000)
-	require.Eventually(t, func() bool { return s.server.memory.left() == 1<<20 }, patience, time.Millisecond)
+	s.server.memory.Release(1<<20 - 300_000)
+	require.Eventually(t, func() bool { return s.server.memory.hasFree(1 << 20) }, patience, time.Millisecond)
 }
 
 // The cost of a reservation for a small request.

@@ -9,19 +9,19 @@ import (
 	"narad/engine"
 )
 
-// The wire form of a message is one JSON object:
+// A message is encoded as one JSON object:
 //
 //	topic, partition, offset
-//	key               absent without a key
+//	key               omitted if there is no key
 //	key_encoding      "base64" if the key is not UTF-8
-//	payload           JSON in UTF-8: the same bytes, unless it nests too deeply for clients.
-//	                  Other UTF-8: a JSON string. Other bytes: base64. Empty: null
-//	payload_encoding  "base64" in that case
-//	timestamp         Unix seconds of the commit to the partition
-//	receipt_handle    partition:offset:nonce; absent in a replay
+//	payload           verbatim if it is valid JSON that does not nest too deeply, a JSON string
+//	                  if it is other UTF-8, base64 otherwise; null if empty
+//	payload_encoding  "base64" if the payload is not UTF-8
+//	timestamp         when it was committed to the partition, in Unix seconds
+//	receipt_handle    partition:offset:nonce; omitted in a replay
 //
-// A stored JSON string looks the same as stored text. If clients must tell them apart, they produce
-// objects or bytes.
+// A stored JSON string is indistinguishable from stored text. Clients that need the distinction
+// should produce objects or binary payloads.
 
 // appendMessage appends the wire form of a delivery to dst.
 func appendMessage(dst []byte, d *engine.Delivery) []byte {
@@ -43,8 +43,7 @@ func appendMessage(dst []byte, d *engine.Delivery) []byte {
 	return append(dst, `"}`...)
 }
 
-// messageRoom estimates the size of the wire form. The form can be larger if many characters must
-// be escaped.
+// messageRoom estimates a message's encoded size. Heavy escaping can exceed the estimate.
 func messageRoom(d *engine.Delivery) int64 {
 	return int64(256 + len(d.Topic) + 2*len(d.Key) + len(d.Payload) + len(d.Payload)/2)
 }
@@ -66,17 +65,17 @@ func appendPayload(dst, payload []byte) []byte {
 	switch {
 	case len(payload) == 0:
 		return append(dst, "null"...)
-	case !utf8.Valid(payload): // isJSON does not check the UTF-8 of strings
+	case !utf8.Valid(payload): // isJSON accepts invalid UTF-8
 		dst = appendBase64(dst, payload)
 		return append(dst, `,"payload_encoding":"base64"`...)
-	case isJSON(payload, spliceDepthMax):
+	case isJSON(payload, maxSpliceDepth):
 		return append(dst, payload...)
 	default:
 		return appendString(dst, string(payload))
 	}
 }
 
-// appendString appends s in the form of encoding/json. s must be UTF-8.
+// appendString appends s, quoted as encoding/json would. s must be valid UTF-8.
 func appendString(dst []byte, s string) []byte {
 	for i := range len(s) {
 		if !plain[s[i]] {

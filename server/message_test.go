@@ -46,7 +46,7 @@ func TestMessageForm(t *testing.T) {
 // A payload that nests as deeply as encoding/json allows is JSON alone, and not inside an answer:
 // there it is a string, so that a client can decode the answer and settle the message.
 func TestDeepPayload(t *testing.T) {
-	for deep, spliced := range map[int]bool{spliceDepthMax: true, spliceDepthMax + 1: false, depthMax: false, depthMax + 1: false} {
+	for deep, spliced := range map[int]bool{maxSpliceDepth: true, maxSpliceDepth + 1: false, maxDepth: false, maxDepth + 1: false} {
 		payload := strings.Repeat("[", deep) + strings.Repeat("]", deep)
 		a := batchAnswer{x: &exchange{s: &Server{}}, body: []byte(batchAnswerBegin)}
 		require.True(t, a.fit(&engine.Delivery{Topic: "t", Payload: []byte(payload), Handle: inflight.Handle{Nonce: 1}}))

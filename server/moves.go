@@ -40,7 +40,7 @@ func standingOf(m metastore.Member) string {
 	return "alive"
 }
 
-// addWorker adds the report of the target, if the target was asked.
+// addWorker adds the target's progress report, if the target was queried.
 func (b *moveBody) addWorker(target cluster.MemberView) {
 	if target.StatusErr != nil {
 		b.WorkerError = target.StatusErr.Error()
@@ -80,7 +80,7 @@ func (s *Server) abortMove(x *exchange) error {
 	}
 	partition, err := strconv.ParseUint(x.r.PathValue("partition"), 10, 31)
 	if err != nil {
-		return badf("partition is not a number from 0 on")
+		return badf("partition must be a non-negative integer")
 	}
 	target, _, err := q.single("target")
 	if err != nil {

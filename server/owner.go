@@ -7,8 +7,8 @@ import (
 	"narad/engine"
 )
 
-// Answers about the owner of a partition. Clients know these texts: they tell a node's 503 from
-// that of a proxy.
+// Errors about a partition's owner. Clients match these texts to tell a node's 503 from a proxy's,
+// so they must not change.
 var (
 	errOwnerSilent = plainError(http.StatusBadGateway, "the partition owner did not answer; retry")
 	errOwnerDead   = plainError(http.StatusServiceUnavailable, "partition owner is down; retry later")
@@ -22,7 +22,7 @@ func plainError(status int, text string) *Error {
 	return &Error{Status: status, Text: text, Plain: true}
 }
 
-// ownerError returns the answer for an owner that is away. Other errors stay as they are.
+// ownerError maps an unreachable owner to its response and passes other errors through.
 func ownerError(err error) error {
 	switch {
 	case errors.Is(err, engine.ErrOwnerDead):

@@ -9,17 +9,17 @@ import (
 	"narad/engine"
 )
 
-// param is one parameter of a query string, unescaped.
+// param is one unescaped query parameter.
 type param struct{ name, value string }
 
-// params has the parameters of a request, in the order of the query string.
+// params holds a request's query parameters in order.
 type params []param
 
-// errQuery refuses a query string that cannot be parsed completely. Ignoring a part is dangerous:
-// without "extend=0" a nack would become an ack.
-var errQuery = badRequest("the query string is malformed")
+// errQuery rejects a query string that does not parse completely. Skipping the bad part would be
+// dangerous: losing "extend=0" turns a nack into an ack.
+var errQuery = badRequest("malformed query string")
 
-// query parses the query string. The result is the one of [url.ParseQuery], but without a map.
+// query parses the query string like [url.ParseQuery], but without allocating a map.
 func (x *exchange) query() (params, error) {
 	raw := x.r.URL.RawQuery
 	if raw == "" {
@@ -76,19 +76,18 @@ func (q params) single(name string) (value string, given bool, err error) {
 		switch {
 		case q[i].name != name:
 		case given:
-			return "", false, badf("%s is given more than once", name)
+			return "", false, badf("%s must not be repeated", name)
 		default:
 			value, given = q[i].value, true
 		}
 	}
 	if given && value == "" {
-		return "", false, badf("%s is empty", name)
+		return "", false, badf("%s must not be empty", name)
 	}
 	return value, given, nil
 }
 
-// partition returns the requested partition, or engine.AnyPartition. The engine checks whether the
-// topic has it.
+// partition returns the requested partition, or engine.AnyPartition. The engine checks its range.
 func (q params) partition() (int32, error) {
 	text, given, err := q.single("partition")
 	if err != nil || !given {
@@ -96,12 +95,12 @@ func (q params) partition() (int32, error) {
 	}
 	n, err := strconv.ParseUint(text, 10, 31)
 	if err != nil {
-		return 0, badf("partition is not a number from 0 on")
+		return 0, badf("partition must be a non-negative integer")
 	}
 	return int32(n), nil
 }
 
-// flag returns a parameter that must be true or false. Absent and empty mean false.
+// flag parses a boolean parameter. Absent or empty means false.
 func (q params) flag(name string) (bool, error) {
 	switch value, _ := q.first(name); value {
 	case "", "false", "0":
@@ -109,7 +108,7 @@ func (q params) flag(name string) (bool, error) {
 	case "true", "1":
 		return true, nil
 	}
-	return false, badf("%s is neither true nor false", name)
+	return false, badf("%s must be true or false", name)
 }
 
 // wait returns how long a consume may wait for a message.
@@ -120,7 +119,7 @@ func (q params) wait() (time.Duration, error) {
 	}
 	wait, err := time.ParseDuration(text)
 	if err != nil || wait < 0 {
-		return 0, badf("wait is not a duration like 10s")
+		return 0, badf("wait must be a non-negative duration such as 10s")
 	}
 	return wait, nil
 }

@@ -7,7 +7,7 @@ import (
 	"narad/engine"
 )
 
-// patchRequest is the body of PATCH /v1/topics/{topic}. A nil pointer is an absent field or null.
+// patchRequest is the body of PATCH /v1/topics/{topic}. Absent and null fields are nil.
 type patchRequest struct {
 	RetentionMs   *int64          `json:"retention_ms"`
 	MaxInFlight   *int64          `json:"max_in_flight_per_partition"`
@@ -22,8 +22,8 @@ var (
 	errNullSchema = badRequest("a schema cannot be removed")
 )
 
-// patchTopic changes retention, caps, partitions and schema, in this order. It is no transaction.
-// After a refused change, the earlier ones stay.
+// patchTopic updates retention, caps, partitions and schema, in that order. It is not atomic: if
+// one step fails, the earlier ones remain applied.
 func (s *Server) patchTopic(x *exchange) error {
 	body, err := x.body(bodyMax)
 	if err != nil {
@@ -57,8 +57,7 @@ func (s *Server) patchTopic(x *exchange) error {
 	return x.value(http.StatusOK, s.topicBodyOf(&t))
 }
 
-// steps returns the changes before the schema, in groups. It first checks the form of all
-// fields.
+// steps validates all fields and returns the patches to apply before the schema change.
 func (q *patchRequest) steps(s *Server) (steps []engine.TopicPatch, err error) {
 	if string(q.Schema) == "null" {
 		return nil, errNullSchema
@@ -73,13 +72,13 @@ func (q *patchRequest) steps(s *Server) (steps []engine.TopicPatch, err error) {
 	}
 	if q.Partitions != nil {
 		if *q.Partitions > int64(s.opts.MaxPartitions) || *q.Partitions < 1 {
-			return nil, badf("partitions is %d, allowed are %d to %d", *q.Partitions, partitionsMin, s.opts.MaxPartitions)
+			return nil, badf("partitions is %d, must be between %d and %d", *q.Partitions, partitionsMin, s.opts.MaxPartitions)
 		}
 		n := int(*q.Partitions)
 		steps = append(steps, engine.TopicPatch{Partitions: &n})
 	}
 	if len(steps) == 0 && q.Schema == nil {
-		return nil, badf("the patch changes nothing")
+		return nil, badf("the request has no fields to update")
 	}
 	for _, step := range steps {
 		if err := valid(step); err != nil {
@@ -89,7 +88,7 @@ func (q *patchRequest) steps(s *Server) (steps []engine.TopicPatch, err error) {
 	return steps, nil
 }
 
-// valid refuses values that no topic can have.
+// valid rejects values that no topic may have.
 func valid(p engine.TopicPatch) error {
 	var spec engine.TopicSpec
 	if p.RetentionMs != nil {

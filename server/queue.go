@@ -7,13 +7,13 @@ import (
 	"narad/internal/metastore"
 )
 
-// Queue is the queue that a server offers over HTTP. A [*cluster.Node] is one, with or without
-// peers. The methods are described there. All of them may be called concurrently.
+// Queue is the queue that a server exposes over HTTP. It is implemented by [*cluster.Node], with or
+// without peers, which documents the methods. It must be safe for concurrent use.
 type Queue interface {
 	Messages
 	Topics
 
-	// Ready and Degraded answer /readyz; see [cluster.Node.Ready].
+	// Ready and Degraded back /readyz; see [cluster.Node.Ready].
 	Ready() error
 	Degraded() []string
 	Stalled() bool
@@ -34,7 +34,7 @@ type Messages interface {
 	AckBatch(topic string, handles []inflight.Handle, op engine.AckOp) []error
 }
 
-// Topics is the part of a [Queue] that finds, describes and changes topics.
+// Topics is the topic management part of a [Queue].
 type Topics interface {
 	Topic(name string) (engine.Topic, error)
 	Topics(after string, limit int) []engine.Topic

@@ -35,7 +35,7 @@ func (s *Server) remoteRoutes() []route {
 	return routes
 }
 
-// mayUseRemotes requires an administrator, and therefore security.
+// mayUseRemotes requires an admin, and therefore that security is enabled.
 func (x *exchange) mayUseRemotes() error {
 	x.noStore()
 	if err := x.may(ActionAdmin, "", ""); err != nil {
@@ -47,7 +47,7 @@ func (x *exchange) mayUseRemotes() error {
 	return nil
 }
 
-// remoteError gives an error of package remote its status and fields.
+// remoteError maps an error from package remote to an HTTP status and extra fields.
 func remoteError(err error) error {
 	var checks remote.Checks
 	var quota *remote.QuotaError
@@ -79,7 +79,8 @@ func remoteError(err error) error {
 	return e
 }
 
-// checkStatus distinguishes faults of this cluster, of the way to the other one, and of its setup.
+// checkStatus distinguishes local faults (412), failures to reach the remote (502) and
+// misconfiguration of the remote (409).
 func checkStatus(c remote.Class) int {
 	switch c {
 	case remote.OldRelease, remote.Unreachable, remote.Stale, remote.TargetDisagreement,
@@ -91,7 +92,7 @@ func checkStatus(c remote.Class) int {
 	return http.StatusConflict
 }
 
-// remoteBody is the wire form of a remote. It has no password, sealed or not.
+// remoteBody is the wire form of a remote. It never includes the password, even encrypted.
 type remoteBody struct {
 	Name              string                 `json:"name"`
 	ID                string                 `json:"id"`
@@ -164,7 +165,7 @@ func (s *Server) createRemote(x *exchange) error {
 	if err := s.opts.Remotes.Create(req.Name, req.Edit, x.user, x.guard); err != nil {
 		return err
 	}
-	s.opts.Logger.Info("a remote was added", "remote", req.Name, "url", *req.URL, "user", x.user)
+	s.opts.Logger.Info("remote added", "remote", req.Name, "url", *req.URL, "user", x.user)
 	return s.answerRemote(x, http.StatusCreated, req.Name, nil)
 }
 
@@ -174,13 +175,13 @@ func (s *Server) patchRemote(x *exchange) error {
 		return err
 	}
 	if reflect.ValueOf(edit).IsZero() {
-		return badf("the request changes nothing")
+		return badf("the request has no fields to update")
 	}
 	name := x.r.PathValue("name")
 	if err := s.opts.Remotes.Update(name, edit, x.user, x.guard); err != nil {
 		return err
 	}
-	s.opts.Logger.Info("a remote was changed", "remote", name, "user", x.user)
+	s.opts.Logger.Info("remote updated", "remote", name, "user", x.user)
 	return s.answerRemote(x, http.StatusOK, name, nil)
 }
 
@@ -193,11 +194,11 @@ func (s *Server) deleteRemote(x *exchange) error {
 	if err := s.opts.Remotes.Delete(name, force, x.guard); err != nil {
 		return err
 	}
-	s.opts.Logger.Info("a remote was removed", "remote", name, "user", x.user)
+	s.opts.Logger.Info("remote removed", "remote", name, "user", x.user)
 	return x.noContent()
 }
 
-// remoteNodes asks all nodes, unless the request has nodes=false.
+// remoteNodes collects a report from every node, unless the request has nodes=false.
 func (s *Server) remoteNodes(x *exchange) ([]remote.Report, error) {
 	q, err := x.query()
 	if err != nil {
@@ -217,12 +218,12 @@ func (s *Server) getRemote(x *exchange) error {
 	return s.answerRemote(x, http.StatusOK, x.r.PathValue("name"), nodes)
 }
 
-// remoteList is the answer to GET /v1/remotes.
+// remoteList is the response to GET /v1/remotes.
 type remoteList struct {
 	Allowlist string       `json:"allowlist"`
 	Key       remote.Key   `json:"key"`
 	Remotes   []remoteBody `json:"remotes"`
-	Lingering []string     `json:"lingering"` // node/remote: the node still has a removed remote
+	Lingering []string     `json:"lingering"` // node/remote pairs: deleted but still in use
 	Silent    []string     `json:"not_answering"`
 }
 

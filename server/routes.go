@@ -9,14 +9,14 @@ import (
 	"narad/cluster"
 )
 
-// route is a row in the table of routes. pattern has the form of [http.ServeMux].
+// route is an entry in the route table. pattern uses [http.ServeMux] syntax.
 type route struct {
 	pattern string
 	handle  handler
 }
 
-// newMux returns the mux of all routes. It also gives the two plain-text answers: 404 for an
-// unknown route, and 405 with Allow.
+// newMux builds the mux. The mux itself produces two plain-text responses: 404 for an unknown
+// route, and 405 with an Allow header.
 func (s *Server) newMux() *http.ServeMux {
 	mux := http.NewServeMux()
 	for _, r := range s.table() {
@@ -35,7 +35,7 @@ func (s *Server) table() []route {
 	return slices.Concat(s.nodeRoutes(), s.messageRoutes(), s.topicRoutes(), s.schemaRoutes(), s.userRoutes(), s.childRoutes(), s.clusterRoutes(), s.remoteRoutes())
 }
 
-// Routes returns the patterns of all routes that a server without options has.
+// Routes returns the route patterns of a server with default options.
 func Routes() (patterns []string) {
 	for _, r := range new(Server).table() {
 		patterns = append(patterns, r.pattern)
@@ -61,7 +61,7 @@ func (s *Server) messageRoutes() []route {
 	}
 }
 
-// hotRoute is one of the routes that nearly all requests use.
+// hotRoute identifies one of the data-plane routes, which serve nearly all requests.
 type hotRoute int
 
 const (
@@ -75,8 +75,8 @@ const (
 
 var hotPatterns = [hotRoutes]string{hotProduce: patternProduce, hotBatch: patternBatch, hotConsume: patternConsume, hotAck: patternAck}
 
-// findHot finds the hot route of a request, and its topic. The mux needs a microsecond and an
-// allocation for the same result. path must have no escapes.
+// findHot matches a hot route and extracts its topic, saving the microsecond and the allocation
+// that the mux would cost. path must not contain escapes.
 func findHot(method, path string) (topic string, route hotRoute) {
 	rest, ok := strings.CutPrefix(path, "/v1/topics/")
 	topic, action, _ := strings.Cut(rest, "/")
@@ -96,13 +96,13 @@ func findHot(method, path string) (topic string, route hotRoute) {
 	return "", notHot
 }
 
-// isHot reports whether package plainhttp may answer the request.
+// isHot reports whether package plainhttp may serve the request.
 func isHot(method, path string) bool {
 	_, route := findHot(method, path)
 	return route != notHot
 }
 
-// hotHandler returns the handler of a hot route, or nil if the mux must find one.
+// hotHandler returns the handler for a hot route, or nil if the request must go through the mux.
 func (x *exchange) hotHandler() handler {
 	if x.r.URL.RawPath != "" {
 		return nil
@@ -125,11 +125,12 @@ func (s *Server) topicRoutes() []route {
 	}
 }
 
-// patient gives a handler the time to wait for the dead mark of a silent member.
+// patient extends the write deadline so that h can wait for an unresponsive member to be declared
+// dead.
 func (s *Server) patient(h handler) handler {
 	return func(x *exchange) error {
 		until := time.Now().Add(cluster.EndWait + s.opts.WriteTimeout)
-		_ = http.NewResponseController(x).SetWriteDeadline(until) // some writers have no deadline
+		_ = http.NewResponseController(x).SetWriteDeadline(until) // not all writers support deadlines
 		return h(x)
 	}
 }

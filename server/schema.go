@@ -13,7 +13,7 @@ import (
 	"narad/internal/schema"
 )
 
-// NewSchemas returns [Schemas] that are stored in store and checked by checker.
+// NewSchemas returns a [Schemas] that keeps schemas in store and validates with checker.
 func NewSchemas(store metastore.Store, checker *schema.Checker) Schemas {
 	return &topicSchemas{store: store, checker: checker}
 }
@@ -21,24 +21,24 @@ func NewSchemas(store metastore.Store, checker *schema.Checker) Schemas {
 type topicSchemas struct {
 	store   metastore.Store
 	checker *schema.Checker
-	newest  sync.Map // ID of an incarnation → newestSchema
+	newest  sync.Map // incarnation ID → newestSchema
 	kept    atomic.Int64
 }
 
-// newestKept limits the number of incarnations in newest. Beyond it, newest starts empty again.
+// newestKept bounds the newest cache, which is cleared when it overflows.
 const newestKept = 100_000
 
-// newestSchema is the newest schema of a topic at one version of the store.
+// newestSchema is a topic's latest schema as of one store version.
 type newestSchema struct {
 	at       uint64
-	version  int // 0: no schema
+	version  int // 0 if there is no schema
 	document json.RawMessage
 }
 
-// newestOf returns the newest schema of a topic. It reads the store only after a change. Its memory
-// is by incarnation, so a new topic never gets the schema of a deleted one with the same name.
+// newestOf returns a topic's latest schema, rereading the store only after it changes. The cache is
+// keyed by incarnation, so a recreated topic never sees its predecessor's schema.
 func (s *topicSchemas) newestOf(t *engine.Topic) newestSchema {
-	// read the version first: the remembered schema may be newer than at, never older
+	// Read the version first, so the cached schema may be newer than at but never older.
 	at := s.store.Version()
 	if found, ok := s.newest.Load(t.ID); ok {
 		if n := found.(newestSchema); n.at == at {
@@ -50,7 +50,7 @@ func (s *topicSchemas) newestOf(t *engine.Topic) newestSchema {
 		n.version, n.document = all[len(all)-1].Version, all[len(all)-1].Document
 	}
 	if now, ok := s.store.Get(t.Name); !ok || now.ID != t.ID {
-		return n // the schema may belong to another incarnation, so it is not remembered
+		return n // may belong to another incarnation, so do not cache it
 	}
 	if s.kept.Add(1) > newestKept {
 		s.newest.Clear()
@@ -74,8 +74,8 @@ func (s *topicSchemas) CheckFirst(ctx context.Context, topic string, doc json.Ra
 	return s.next(ctx, topic, nil, nil, doc)
 }
 
-// Append implements [Schemas]. If the schema has changed in the meantime, it checks the document
-// once more against the new one. It does not if the client named the version that it knows.
+// Append implements [Schemas]. If the schema changes concurrently it retries once against the new
+// version, unless the client specified a base version.
 func (s *topicSchemas) Append(
 	ctx context.Context, t *engine.Topic, base *int64, doc json.RawMessage, guards ...metastore.Guard,
 ) error {
@@ -103,7 +103,7 @@ func (s *topicSchemas) next(ctx context.Context, topic string, history [][]byte,
 	return next, schemaError(err)
 }
 
-// schemaError returns the answer for an error of the schema checks.
+// schemaError maps a schema error to its response.
 func schemaError(err error) error {
 	var refused *schema.Error
 	switch {
@@ -115,7 +115,7 @@ func schemaError(err error) error {
 		return errClientLeft
 	case errors.Is(err, schema.ErrVersion), errors.Is(err, schema.ErrFull):
 		return &Error{Status: http.StatusConflict, Text: err.Error()}
-	case errors.Is(err, schema.ErrIncompatible): // no 409: clients read that as "it exists"
+	case errors.Is(err, schema.ErrIncompatible): // not 409, which clients read as "already exists"
 		return &Error{Status: http.StatusBadRequest, Text: err.Error()}
 	case refused != nil:
 		return &Error{Status: http.StatusBadRequest, Text: refused.Text}

@@ -16,59 +16,59 @@ import (
 	"narad/server/internal/plainhttp"
 )
 
-// Options configures a server. The zero value of a field means its default.
+// Options configures a server. Zero fields take their defaults.
 type Options struct {
-	// MaxConsumeWait is the longest time that a consume may wait for a message. Default 10 s, at
-	// most [engine.MaxWait].
+	// MaxConsumeWait caps how long a consume may wait for a message. It defaults to 10 s and is
+	// clamped to [engine.MaxWait].
 	MaxConsumeWait time.Duration
-	// Defaults for new topics: 3 partitions, 7 days, 30 s, 1024, 1024. A retention below 0 means
-	// for ever. MaxPartitions limits the partitions of a topic; its default is
-	// [engine.MaxPartitions].
+	// Defaults for new topics: 3 partitions, 7 days of retention (negative means forever), a 30 s
+	// visibility timeout, and 1024 for both caps. MaxPartitions limits a topic's partitions and
+	// defaults to [engine.MaxPartitions].
 	DefaultPartitions, MaxPartitions         int
 	DefaultRetentionMs                       int64
 	DefaultVisibility                        time.Duration
 	DefaultMaxInFlight, DefaultMaxAckedAhead int
-	// NodeID and NodeAddr appear in the list of cluster members. Default "narad" and nothing.
+	// NodeID and NodeAddr appear in the member list. NodeID defaults to "narad".
 	NodeID, NodeAddr string
-	// MaxConsumesPerIdentity and MaxProducesPerIdentity limit the requests in flight of one user,
-	// or of one client address if security is off. Defaults: 1024, and no limit. A value below 0
-	// means no limit.
+	// MaxConsumesPerIdentity and MaxProducesPerIdentity limit in-flight requests per user, or per
+	// client address if security is off. They default to 1024 and unlimited. Negative means
+	// unlimited.
 	MaxConsumesPerIdentity, MaxProducesPerIdentity int
-	// MaxBatchBodyBytes limits the memory for batch bodies, not counting the first 1 MiB of each.
-	// Default 256 MiB. A value below 0 means no limit.
+	// MaxBatchBodyBytes limits the memory for batch bodies, not counting the first MiB of each. It
+	// defaults to 256 MiB. Negative means unlimited.
 	MaxBatchBodyBytes int64
-	// MemoryBytes limits the memory for the bodies of all requests and answers. A request that
-	// finds none waits for a moment, then gets a 503. The process uses about three times as much,
-	// because it copies a body on its way. Default: no limit.
+	// MemoryBytes limits the total size of request and response bodies. A request that does not fit
+	// waits briefly and then gets a 503. Bodies are copied in transit, so the process uses about
+	// three times this amount. The default is unlimited.
 	MemoryBytes int64
 	// MaxHeaderBytes limits the request line and headers. Default 64 KiB.
 	MaxHeaderBytes int
-	// MaxConnections limits open connections. Further ones wait in the backlog of the kernel.
-	// Default 4096.
+	// MaxConnections limits open connections; the rest wait in the kernel's accept backlog. Default
+	// 4096.
 	MaxConnections int
-	// NoDirect lets net/http serve all requests.
+	// NoDirect disables the plainhttp fast path, so that net/http serves every request.
 	NoDirect bool
-	// Limits for the headers of a request, the whole request with its body, the answer, and the
-	// pause between requests. Defaults 5 s, 10 s, 30 s, 60 s. WriteTimeout begins after the headers
-	// and must be longer than MaxConsumeWait.
+	// Timeouts for reading the headers, reading the whole request, writing the response, and idling
+	// between requests. They default to 5 s, 10 s, 30 s and 60 s. WriteTimeout starts once the
+	// headers are read and must exceed MaxConsumeWait.
 	HeaderTimeout, ReadTimeout, WriteTimeout, IdleTimeout time.Duration
-	// Grace is how long a stop waits for requests in flight. Default 10 s.
+	// Grace is how long shutdown waits for in-flight requests. Default 10 s.
 	Grace time.Duration
-	// Cluster manages members and moves. Nil: the node is alone.
+	// Cluster manages members and moves. It is nil on a single node.
 	Cluster Cluster
-	// Other parts of the node. Nil turns each off.
+	// Optional components. Nil disables each.
 	Auth     Auth
 	Schemas  Schemas
 	Children *fanout.Fanout
-	// Remotes copies to other clusters. If it is nil, its routes answer 412.
+	// Remotes replicates to other clusters. If nil, its routes respond 412.
 	Remotes  *remote.Remotes
 	Observer Observer
-	// Metrics serves /metrics. It needs credentials, unless MetricsOpen is set. With MetricsAway
-	// this listener does not serve it, because [Server.OpsHandler] has a listener of its own.
+	// Metrics serves /metrics, which requires credentials unless MetricsOpen is set. MetricsAway
+	// removes the route from this listener, for when [Server.OpsHandler] is served separately.
 	Metrics                  http.Handler
 	MetricsOpen, MetricsAway bool
 	StatusPage               StatusPage
-	// Logger gets internal errors, and connections that a stop cut. Default: discarded.
+	// Logger receives internal errors and shutdown warnings. By default they are discarded.
 	Logger *slog.Logger
 }
 
@@ -95,8 +95,8 @@ func (o Options) withDefaults() Options {
 	return o
 }
 
-// Server answers HTTP requests with a [Queue]. It is an [http.Handler]. [Server.Serve] adds the
-// listener, its limits and the graceful stop.
+// Server is an [http.Handler] that exposes a [Queue]. [Server.Serve] adds connection limits,
+// timeouts and graceful shutdown.
 type Server struct {
 	queue   Queue
 	opts    Options
@@ -106,12 +106,12 @@ type Server struct {
 
 	consumes, produces *caps
 	producing          atomic.Int64  // produces in flight
-	produceLogged      atomic.Int64  // Unix nanoseconds of the last log line about a failed produce
-	batchBodies        *budget       // nil: no limit
-	memory             *memory       // nil: no limit
-	ownPasswords       lazyPasswords // passwords of users while security is off
+	produceLogged      atomic.Int64  // when a failed produce was last logged, in Unix ns
+	batchBodies        *budget       // nil if unlimited
+	memory             *memory       // nil if unlimited
+	ownPasswords       lazyPasswords // hashes passwords when security is off
 
-	stopping context.Context // ends when a stop begins
+	stopping context.Context // cancelled when shutdown begins
 	stop     context.CancelFunc
 }
 
@@ -134,14 +134,15 @@ func New(q Queue, o Options) *Server {
 	return s
 }
 
-// Stop puts the server into its stopping state for good. Serve calls it when its context ends.
+// Stop permanently puts the server into its shutting-down state. Serve calls it when its context is
+// cancelled.
 func (s *Server) Stop() { s.stop() }
 
 func (s *Server) isStopping() bool { return s.stopping.Err() != nil }
 
-// Serve takes connections from ln until ctx ends. Then it stops gracefully, within Options.Grace.
-// It closes ln. Serve returns nil after a stop, even if it had to cut connections, and otherwise
-// the error that ended it. Call it only once.
+// Serve accepts connections on ln until ctx is cancelled, then shuts down gracefully within
+// Options.Grace and closes ln. It returns nil after a shutdown, even one that had to close busy
+// connections, and otherwise the error that stopped it. Call it only once.
 func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
 	front := s.newFront(plainhttp.Limit(ln, s.opts.MaxConnections))
 	failed := make(chan error, 1)
@@ -178,7 +179,7 @@ func (s *Server) shutDown(front *plainhttp.Server) error {
 	defer cancel()
 	err := front.Shutdown(ctx)
 	if errors.Is(err, context.DeadlineExceeded) {
-		s.opts.Logger.Warn("requests were still in flight at the end of the grace period; their connections were cut",
+		s.opts.Logger.Warn("shutdown grace period expired; closing connections with requests in flight",
 			"grace", s.opts.Grace.String())
 		return front.Close()
 	}

@@ -13,9 +13,9 @@ import (
 	"narad/internal/metastore"
 )
 
-// Clients see a remote child as a stub: a topic without partitions. The engine does not know it.
+// The API presents a remote child as a "stub": a topic without partitions, unknown to the engine.
 
-// remoteLinkBody is the wire form of the remote part of a link. Only administrators see user names.
+// remoteLinkBody is the wire form of a link's remote settings. Only admins see the user names.
 type remoteLinkBody struct {
 	Name        string            `json:"name"`
 	Topic       string            `json:"topic"`
@@ -53,7 +53,7 @@ func (x *exchange) stubBodyOf(t metastore.Tie) topicBody {
 	return b
 }
 
-// stub returns the remote child with a name.
+// stub looks up a remote child by name.
 func (s *Server) stub(name string) (metastore.Tie, bool) {
 	if s.opts.Remotes == nil {
 		return metastore.Tie{}, false
@@ -61,13 +61,13 @@ func (s *Server) stub(name string) (metastore.Tie, bool) {
 	return s.queue.Metastore().State().Stub(name)
 }
 
-// childStub returns the child in the path of a request, if it is a remote one.
+// childStub returns the child named in the path, if it is remote.
 func (x *exchange) childStub() (metastore.Tie, bool) {
 	t, found := x.s.stub(x.r.PathValue("child"))
 	return t, found && t.Parent == x.topic
 }
 
-// editStub makes a change of a remote child, and answers with the stub.
+// editStub applies a change to a remote child and responds with its new state.
 func (x *exchange) editStub(t metastore.Tie, change func(*remote.Remotes) error) error {
 	if err := x.mayUseRemotes(); err != nil {
 		return err
@@ -93,13 +93,13 @@ func (x *exchange) detachStub(t metastore.Tie) error {
 	if err := x.s.opts.Remotes.Detach(t, force, x.guard); err != nil {
 		return remoteError(err)
 	}
-	x.s.opts.Logger.Info("a remote child was detached",
+	x.s.opts.Logger.Info("remote child detached",
 		"topic", t.Parent, "child", t.Child, "force", force, "user", x.user)
 	return x.noContent()
 }
 
-// asStub answers a request for a topic that the engine does not know, if the topic is a stub.
-// Otherwise it returns err.
+// asStub handles ErrTopicNotFound for a name that belongs to a remote child. Any other error is
+// returned unchanged.
 func (x *exchange) asStub(err error) error {
 	if err == nil || !errors.Is(err, engine.ErrTopicNotFound) {
 		return err
@@ -111,7 +111,7 @@ func (x *exchange) asStub(err error) error {
 	case pattern == patternDelete:
 		return x.detachStub(t)
 	case x.may(ActionRead, t.Child, "") != nil:
-		return errForbidden
+		return x.forbidden(ActionRead, t.Child)
 	case pattern == patternDescribe:
 		return x.value(http.StatusOK, describedBody{topicBody: x.stubBodyOf(t), PartitionStats: []partitionBody{}})
 	case (pattern == patternProduce || pattern == patternBatch) && x.s.opts.Observer != nil:
@@ -121,7 +121,7 @@ func (x *exchange) asStub(err error) error {
 		"; its messages are in another cluster"}
 }
 
-// topicsAfter returns up to limit topics and stubs, in the order of their names.
+// topicsAfter returns up to limit topics and remote children, sorted by name.
 func (x *exchange) topicsAfter(after string, limit int) (all []topicBody) {
 	for _, t := range x.s.queue.Topics(after, limit) {
 		all = append(all, x.s.topicBodyOf(&t))
@@ -162,7 +162,7 @@ func (s *Server) attachRemote(x *exchange, parent engine.Topic, q *attachRequest
 			"warnings": a.Warnings, "capabilities": a.Checks[0].Can,
 		})
 	}
-	s.opts.Logger.Info("a remote child was attached",
+	s.opts.Logger.Info("remote child attached",
 		"topic", parent.Name, "child", q.Child, "remote", q.Remote, "user", x.user)
 	return x.value(http.StatusCreated, struct {
 		topicBody
@@ -170,7 +170,7 @@ func (s *Server) attachRemote(x *exchange, parent engine.Topic, q *attachRequest
 	}{stub, a.Warnings})
 }
 
-// addRemote completes the wire form of a remote child.
+// addRemote fills in the fields specific to a remote child.
 func (x *exchange) addRemote(b *childBody, c *fanout.Child) {
 	if c.Remote == nil || x.s.opts.Remotes == nil {
 		return

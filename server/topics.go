@@ -16,16 +16,16 @@ import (
 	"narad/internal/metastore"
 )
 
-// partitionsMin is the smallest number of partitions of a topic over HTTP. The engine allows fewer.
+// partitionsMin is the minimum partition count that the HTTP API accepts. The engine allows fewer.
 const partitionsMin = 3
 
-// Limits of a page of topics.
+// Page sizes for listing topics.
 const (
 	pageDefault = 100
 	pageMax     = 1000
 )
 
-// createRequest is the body of POST /v1/topics. A nil pointer is an absent field or null.
+// createRequest is the body of POST /v1/topics. Absent and null fields are nil.
 type createRequest struct {
 	Name          string          `json:"name"`
 	Partitions    *int64          `json:"partitions"`
@@ -66,15 +66,15 @@ func (s *Server) createTopic(x *exchange) error {
 	}
 	spec.Owner = x.user
 	t, err := s.create(x, &req, spec)
-	if errors.Is(err, metastore.ErrUserNotFound) { // the user was just deleted
-		return errForbidden
+	if errors.Is(err, metastore.ErrUserNotFound) {
+		return errUserDeleted
 	}
 	if err != nil {
 		return err
 	}
 	answer := s.topicBodyOf(&t)
 	if !req.hasParent() {
-		answer.familyBody = familyBody{} // this answer has no role
+		answer.familyBody = familyBody{} // the API omits role from this response
 	}
 	return x.value(http.StatusCreated, answer)
 }
@@ -90,13 +90,13 @@ func (s *Server) firstSchema(x *exchange, req *createRequest) (json.RawMessage, 
 	return s.opts.Schemas.CheckFirst(x.r.Context(), req.Name, req.Schema)
 }
 
-// checkParent refuses an invalid parent or delay.
+// checkParent validates the parent and the delay.
 func (q *createRequest) checkParent() error {
 	switch delay := q.FanoutDelayMs; {
 	case delay < 0 || delay > delayMax:
-		return badf("fanout_delay_ms is %d, allowed are 0 to %d", delay, int64(delayMax))
+		return badf("fanout_delay_ms is %d, must be between 0 and %d", delay, int64(delayMax))
 	case !q.hasParent() && delay != 0:
-		return badf("fanout_delay_ms goes with parent")
+		return badf("fanout_delay_ms requires parent")
 	case !q.hasParent():
 		return nil
 	case *q.Parent == q.Name:
@@ -110,7 +110,7 @@ func (q *createRequest) checkParent() error {
 
 func (q *createRequest) hasParent() bool { return q.Parent != nil && *q.Parent != "" }
 
-// create creates the topic of a request, as a child if the request names a parent.
+// create creates the topic, as a child if the request names a parent.
 func (s *Server) create(x *exchange, req *createRequest, spec engine.TopicSpec) (engine.Topic, error) {
 	if !req.hasParent() {
 		return s.queue.CreateTopic(spec, x.guard)
@@ -131,39 +131,39 @@ func (s *Server) create(x *exchange, req *createRequest, spec engine.TopicSpec) 
 	return s.opts.Children.Create(parent, spec, req.FanoutDelayMs, x.guard)
 }
 
-// decodeStrict decodes one JSON value. It refuses unknown fields, and anything behind the value.
+// decodeStrict decodes a single JSON value, rejecting unknown fields and trailing data.
 func decodeStrict(body []byte, into any) error {
 	d := json.NewDecoder(bytes.NewReader(body))
 	d.DisallowUnknownFields()
 	if err := d.Decode(into); err != nil {
-		return badf("the request body is not what this route takes: %s", decodeProblem(err))
+		return badf("invalid request body: %s", decodeProblem(err))
 	}
 	if _, err := d.Token(); !errors.Is(err, io.EOF) {
-		return badf("the request body goes on after its JSON value")
+		return errTrailingData
 	}
 	return nil
 }
 
-// decodeProblem describes an error of a body without names from this program.
+// decodeProblem describes a decoding error without exposing Go type names.
 func decodeProblem(err error) string {
 	var kind *json.UnmarshalTypeError
 	switch {
 	case errors.Is(err, io.EOF):
-		return "it is empty"
+		return "body is empty"
 	case errors.Is(err, io.ErrUnexpectedEOF):
-		return "it ends in the middle of its JSON value"
+		return "unexpected end of JSON input"
 	case errors.As(err, &kind) && kind.Field != "":
-		return fmt.Sprintf("%s: %s does not fit", kind.Field, kind.Value)
+		return fmt.Sprintf("%s: unexpected %s", kind.Field, kind.Value)
 	case errors.As(err, &kind):
-		return fmt.Sprintf("it is a JSON %s, not an object", kind.Value)
+		return fmt.Sprintf("expected a JSON object, got %s", kind.Value)
 	}
 	return strings.TrimPrefix(err.Error(), "json: ")
 }
 
-// visibilityMax is the longest lease in milliseconds: the longest [time.Duration].
+// visibilityMax is the largest visibility timeout, in milliseconds, that fits a [time.Duration].
 const visibilityMax = math.MaxInt64 / int64(time.Millisecond)
 
-// spec checks the limits that only the HTTP interface has, and fills in absent fields.
+// spec fills in defaults and enforces the limits specific to the HTTP API.
 func (s *Server) spec(q *createRequest) (engine.TopicSpec, error) {
 	o := &s.opts
 	spec := engine.TopicSpec{
@@ -175,7 +175,7 @@ func (s *Server) spec(q *createRequest) (engine.TopicSpec, error) {
 	}
 	if q.Partitions != nil {
 		if *q.Partitions < partitionsMin || *q.Partitions > int64(o.MaxPartitions) {
-			return spec, badf("partitions is %d, allowed are %d to %d", *q.Partitions, partitionsMin, o.MaxPartitions)
+			return spec, badf("partitions is %d, must be between %d and %d", *q.Partitions, partitionsMin, o.MaxPartitions)
 		}
 		spec.Partitions = int(*q.Partitions)
 	}
@@ -184,7 +184,7 @@ func (s *Server) spec(q *createRequest) (engine.TopicSpec, error) {
 	}
 	if q.VisibilityMs != nil {
 		if *q.VisibilityMs < 1 || *q.VisibilityMs > visibilityMax {
-			return spec, badf("visibility_timeout_ms is %d, allowed are 1 to %d", *q.VisibilityMs, visibilityMax)
+			return spec, badf("visibility_timeout_ms is %d, must be between 1 and %d", *q.VisibilityMs, visibilityMax)
 		}
 		spec.Visibility = time.Duration(*q.VisibilityMs) * time.Millisecond
 	}
@@ -193,8 +193,8 @@ func (s *Server) spec(q *createRequest) (engine.TopicSpec, error) {
 	return spec, spec.Validate()
 }
 
-// capOf returns a cap of the request. An absent cap or 0 gives standard. A number that is too large
-// gives a value that the engine refuses.
+// capOf returns the requested cap, or fallback if it is absent or 0. Out-of-range values are
+// clamped to ones that the engine rejects.
 func capOf(n *int64, standard int) int {
 	if n == nil || *n == 0 {
 		return standard
@@ -210,7 +210,7 @@ func (s *Server) listTopics(x *exchange) error {
 	limit := pageDefault
 	if text, given := q.first("limit"); given {
 		if limit, err = strconv.Atoi(text); err != nil || limit < 1 {
-			return badf("limit is not a number from 1 on")
+			return badf("limit must be a positive integer")
 		}
 	}
 	limit = min(limit, pageMax)
@@ -220,7 +220,7 @@ func (s *Server) listTopics(x *exchange) error {
 		Topics []topicBody `json:"topics"`
 		Next   string      `json:"next_page_token"`
 	}{Topics: []topicBody{}}
-	// the token is the last name of the page, even if the user may not see it
+	// The token is the last name on the page, even if the user may not see that topic.
 	if len(topics) > limit {
 		topics = topics[:limit]
 		page.Next = topics[limit-1].Name
@@ -233,8 +233,8 @@ func (s *Server) listTopics(x *exchange) error {
 	return x.value(http.StatusOK, page)
 }
 
-// deleteTopic deletes a topic with all its messages. Without the parameter force, its remote
-// children must have all of them.
+// deleteTopic deletes a topic and its messages. Unless force is set, its remote children must have
+// received all of them.
 func (s *Server) deleteTopic(x *exchange) error {
 	force, err := x.flagParam("force")
 	if err != nil {

@@ -10,8 +10,8 @@ import (
 	"narad/internal/metastore"
 )
 
-// The routes of users. All need an administrator, except a user's change of the own password. If
-// security is off, everybody counts as an administrator.
+// userRoutes returns the user management routes. All require an admin, except changing one's own
+// password. If security is off, everyone is an admin.
 func (s *Server) userRoutes() []route {
 	return []route{
 		{"POST /v1/users", s.createUser},
@@ -26,24 +26,24 @@ func (s *Server) userRoutes() []route {
 func denied(text string) error { return &Error{Status: http.StatusForbidden, Text: text} }
 
 var (
-	errOnlyRootGrants   = denied("only the root user grants admin")
-	errOwnGrants        = denied("nobody changes the own grants")
-	errRootGrants       = denied("the grants of the root user are fixed")
-	errOwnDeletion      = denied("nobody deletes the own user")
-	errRootName         = &Error{Status: http.StatusConflict, Text: "the name " + auth.RootName + " is the root user's"}
+	errOnlyRootGrants   = denied("only the root user may grant admin")
+	errOwnGrants        = denied("users cannot change their own grants")
+	errRootGrants       = denied("the root user's grants cannot be changed")
+	errOwnDeletion      = denied("users cannot delete themselves")
+	errRootName         = &Error{Status: http.StatusConflict, Text: "the name " + auth.RootName + " is reserved for the root user"}
 	errRootDeletion     = denied("the root user cannot be deleted")
-	errRootPassword     = denied("only the root user changes its password")
-	errCurrentPassword  = denied("current_password is wrong")
-	errNoCurrent        = badRequest("current_password is missing")
+	errRootPassword     = denied("only the root user may change the root password")
+	errCurrentPassword  = denied("current_password is incorrect")
+	errNoCurrent        = badRequest("current_password is required")
 	errPasswordLength   = badRequest(auth.ErrPassword.Error())
-	errGrantsMissing    = badRequest("grants is missing")
-	errUserBodyTooLarge = badRequest("the request body is larger than 1 MiB")
+	errGrantsMissing    = badRequest("grants is required")
+	errUserBodyTooLarge = badRequest("request body exceeds 1 MiB")
 )
 
 func (s *Server) users() metastore.Store { return s.queue.Metastore() }
 
-// passwords returns the authenticator that hashes and verifies passwords. If security is off, the
-// first call creates it.
+// passwords returns the authenticator that hashes and verifies passwords. If security is off, it is
+// created on first use.
 func (s *Server) passwords() (*auth.Authenticator, error) {
 	if a, ok := s.opts.Auth.(*userAuth); ok {
 		return a.users, nil
@@ -52,15 +52,15 @@ func (s *Server) passwords() (*auth.Authenticator, error) {
 	return s.ownPasswords.auth, s.ownPasswords.err
 }
 
-// lazyPasswords is an authenticator that is created at its first use.
+// lazyPasswords is a lazily created authenticator.
 type lazyPasswords struct {
 	once sync.Once
 	auth *auth.Authenticator
 	err  error
 }
 
-// decodeUserBody decodes the body of a route of users. These routes answer 400 to a body that is
-// too large.
+// decodeUserBody decodes the body of a user route. These routes respond 400 rather than 413 to an
+// oversized body.
 func (x *exchange) decodeUserBody(into any) error {
 	body, err := x.body(bodyMax)
 	if errors.Is(err, errBodyTooLarge) {
@@ -72,7 +72,7 @@ func (x *exchange) decodeUserBody(into any) error {
 	return decodeStrict(body, into)
 }
 
-// asAdmin refuses users who are not administrators.
+// asAdmin returns a 403 error unless the user is an admin.
 func (x *exchange) asAdmin() error { return x.may(ActionAdmin, "", "") }
 
 // isRoot reports whether the request comes from the root user, or security is off.
@@ -84,10 +84,10 @@ func (x *exchange) isRoot() bool {
 	return ok && u.Root
 }
 
-// isSelf reports whether the user of the path sent the request.
+// isSelf reports whether the caller is the user named in the path.
 func (x *exchange) isSelf() bool { return x.s.opts.Auth != nil && x.user == x.r.PathValue("user") }
 
-// named returns the user of the path.
+// named returns the user named in the path.
 func (x *exchange) named() (metastore.User, error) {
 	u, ok := x.s.users().User(x.r.PathValue("user"))
 	if !ok {
@@ -96,7 +96,7 @@ func (x *exchange) named() (metastore.User, error) {
 	return u, nil
 }
 
-// changedUser logs a change of a user, with the name of the user who made it.
+// changedUser logs a change to a user and who made it.
 func (x *exchange) changedUser(what, name string) {
 	x.s.opts.Logger.Info(what, "user", name, "by", x.user)
 }
@@ -122,7 +122,7 @@ func (s *Server) createUser(x *exchange) error {
 	if auth.CheckPassword(req.Password) != nil {
 		return errPasswordLength
 	}
-	// a node creates this user when it starts with security
+	// The name is reserved: a node creates this user when it starts with security enabled.
 	if _, exists := auth.Root(s.users()); !exists && req.Username == auth.RootName {
 		return errRootName
 	}
@@ -135,11 +135,11 @@ func (s *Server) createUser(x *exchange) error {
 	if err := x.store().CreateUser(u); err != nil {
 		return err
 	}
-	x.changedUser("a user was created", u.Name)
+	x.changedUser("user created", u.Name)
 	return x.value(http.StatusCreated, u)
 }
 
-// hash returns the hash of a new password, which must be valid.
+// hash hashes a new password, which the caller has validated.
 func (x *exchange) hash(password string) ([]byte, error) {
 	passwords, err := x.s.passwords()
 	if err != nil {
@@ -152,7 +152,7 @@ func (x *exchange) hash(password string) ([]byte, error) {
 	return hash, err
 }
 
-// mayGrant checks the form of grants. Only the root user may grant admin.
+// mayGrant validates grants. Only the root user may grant admin.
 func (x *exchange) mayGrant(grants []metastore.Grant) error {
 	if err := metastore.ValidateGrants(grants); err != nil {
 		return badf("%s", err)
@@ -160,7 +160,7 @@ func (x *exchange) mayGrant(grants []metastore.Grant) error {
 	admin := false
 	for _, g := range grants {
 		if admin = admin || g.Action == metastore.ActionAdmin; g.Action != metastore.ActionAdmin && len(g.Patterns) == 0 {
-			return badf("a grant of %s needs patterns: names of topics, or prefixes followed by *", g.Action)
+			return badf("a %s grant requires patterns: topic names, or prefixes followed by *", g.Action)
 		}
 	}
 	if admin && !x.isRoot() {
@@ -207,7 +207,7 @@ func (s *Server) deleteUser(x *exchange) error {
 	if err := x.store().DeleteUser(u.Name); err != nil {
 		return err
 	}
-	x.changedUser("a user was deleted", u.Name)
+	x.changedUser("user deleted", u.Name)
 	return x.noContent()
 }
 
@@ -239,8 +239,8 @@ func (s *Server) putGrants(x *exchange) error {
 	if err := x.store().SetGrants(u.Name, *req.Grants, time.Now().UnixMilli()); err != nil {
 		return err
 	}
-	x.changedUser("the grants of a user were changed", u.Name)
-	if u, err = x.named(); err != nil { // read the new state
+	x.changedUser("user grants changed", u.Name)
+	if u, err = x.named(); err != nil { // reread the updated user
 		return err
 	}
 	return x.value(http.StatusOK, u)
@@ -281,12 +281,11 @@ func (s *Server) putPassword(x *exchange) error {
 	if err := x.store().SetPassword(u.Name, hash, time.Now().UnixMilli()); err != nil {
 		return err
 	}
-	x.changedUser("the password of a user was changed", u.Name)
+	x.changedUser("user password changed", u.Name)
 	return x.noContent()
 }
 
-// proves checks the current password of the user who sent the request. Wrong ones count as failed
-// logins.
+// proves verifies the caller's current password. A mismatch counts as a failed login.
 func (x *exchange) proves(current *string) error {
 	if current == nil || *current == "" {
 		return errNoCurrent

@@ -9,15 +9,15 @@ import (
 	"strings"
 )
 
-// Story is one fixture.
+// Story is one test case.
 type Story struct {
-	Name  string   `json:"-"` // name of the file, without extension
+	Name  string   `json:"-"` // file name without its extension
 	About string   `json:"about"`
 	Needs []string `json:"needs"`
 	Steps []Step   `json:"steps"`
 }
 
-// Step is one request with the expected answer. The package documentation describes the fields.
+// Step is one request and its expected response. The package documentation describes the fields.
 type Step struct {
 	About   string             `json:"about"`
 	Do      string             `json:"do"` // method and path
@@ -47,7 +47,7 @@ type Repeat struct {
 	After  string `json:"after"`
 }
 
-// Expect describes the expected answer.
+// Expect describes the expected response.
 type Expect struct {
 	Status  int                `json:"status"`
 	Headers map[string]*string `json:"headers"`
@@ -56,7 +56,7 @@ type Expect struct {
 	Plain   bool               `json:"plain"`
 }
 
-// Load reads all fixtures in a directory.
+// Load reads all test cases in a directory.
 func Load(files fs.FS) ([]Story, error) {
 	names, err := fs.Glob(files, "*.json")
 	if err != nil {

@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// decodeExact decodes JSON and keeps the text of numbers.
+// decodeExact decodes JSON, preserving numbers as written.
 func decodeExact(text []byte) (v any, err error) {
 	d := json.NewDecoder(strings.NewReader(string(text)))
 	d.UseNumber()
@@ -24,8 +24,7 @@ func decodeExact(text []byte) (v any, err error) {
 	return v, nil
 }
 
-// match returns the first difference between got and want, or "". Fields that only got has are
-// ignored.
+// match returns the first difference between got and want, or "". Extra fields in got are ignored.
 func match(at string, want, got any) string {
 	switch w := want.(type) {
 	case map[string]any:
@@ -102,7 +101,7 @@ func matchText(want string, got any) bool {
 	return isText && text == want
 }
 
-// show returns a value as JSON, shortened for an error text.
+// show formats a value as JSON, truncated for an error message.
 func show(v any) string {
 	var text strings.Builder
 	e := json.NewEncoder(&text)

@@ -21,25 +21,25 @@ import (
 // Target is the server to test.
 type Target struct {
 	URL            string
-	User, Password string       // credentials of an administrator; empty if security is off
+	User, Password string       // admin credentials; empty if security is off
 	Features       []string     // see "needs" in the package documentation
-	Client         *http.Client // nil: Run uses a new one
-	// Cluster means that the server has peers. A node passes over a slow peer, so each GET that
-	// expects 200 is retried.
+	Client         *http.Client // if nil, Run creates one
+	// Cluster means the server has peers. A node may skip a slow peer, so every GET that expects
+	// 200 is retried.
 	Cluster bool
 }
 
-// ErrSkipped reports that the target lacks a feature that the story needs.
+// ErrSkipped reports that the target lacks a feature that the test case needs.
 var ErrSkipped = errors.New("skipped")
 
-// patience is how long a step waits for an expected event.
+// patience is how long a step waits for the expected response.
 const patience = 20 * time.Second
 
-// Run sends the requests of a story. The error describes the first answer that is not as expected.
+// Run executes a test case. The error describes the first unexpected response.
 func Run(ctx context.Context, target Target, s Story) error {
 	for _, need := range s.Needs {
-		if !slices.Contains(target.Features, need) && (need != "lone" || target.Cluster) {
-			return fmt.Errorf("%w: the story needs %q", ErrSkipped, need)
+		if !slices.Contains(target.Features, need) && (need != "single-node" || target.Cluster) {
+			return fmt.Errorf("%w: the test case needs %q", ErrSkipped, need)
 		}
 	}
 	p := &player{target: target, vars: map[string]string{
@@ -51,7 +51,7 @@ func Run(ctx context.Context, target Target, s Story) error {
 		p.target.Client = &http.Client{Transport: &http.Transport{}}
 		defer p.target.Client.CloseIdleConnections()
 	}
-	p.target.Client = new(*p.target.Client) // stories may share the client of the caller
+	p.target.Client = new(*p.target.Client) // copy: the caller may share it between cases
 	p.target.Client.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -63,18 +63,18 @@ func Run(ctx context.Context, target Target, s Story) error {
 	return p.awaitParked()
 }
 
-// player holds the state of one run of a story.
+// player holds the state of one run of a test case.
 type player struct {
 	target Target
 	vars   map[string]string
-	parked []chan error // outcomes of requests that were sent with "park"
+	parked []chan error // results of requests sent with "park"
 }
 
-// awaitParked waits for the answers of all parked requests.
+// awaitParked waits for the responses to all parked requests.
 func (p *player) awaitParked() error {
 	for _, c := range p.parked {
 		if err := <-c; err != nil {
-			return fmt.Errorf("a parked request: %w", err)
+			return fmt.Errorf("parked request: %w", err)
 		}
 	}
 	return nil
@@ -100,8 +100,8 @@ func (p *player) step(ctx context.Context, s Step) error {
 	return nil
 }
 
-// untilExpected sends a request. If the step has "retry", it repeats the request until the answer
-// is as expected or patience is over.
+// untilExpected sends a request. If the step has "retry", it repeats the request until the response
+// matches or stepTimeout elapses.
 func (p *player) untilExpected(ctx context.Context, req *request, s *Step) error {
 	deadline := time.Now().Add(patience)
 	for {
@@ -113,7 +113,7 @@ func (p *player) untilExpected(ctx context.Context, req *request, s *Step) error
 	}
 }
 
-// request is the request of a step, with all variables replaced.
+// request is a step's request with its variables expanded.
 type request struct {
 	method, path string
 	body         []byte
@@ -123,7 +123,7 @@ type request struct {
 
 var variable = regexp.MustCompile(`\$\{[a-z_0-9]+\}`)
 
-// fill replaces the variables in a text.
+// fill expands the variables in text.
 func (p *player) fill(text string) (string, error) {
 	var missing string
 	text = variable.ReplaceAllStringFunc(text, func(v string) string {
@@ -139,7 +139,7 @@ func (p *player) fill(text string) (string, error) {
 	return text, nil
 }
 
-// request builds the request of a step.
+// request builds the request for a step.
 func (p *player) request(s *Step) (*request, error) {
 	line, err := p.fill(s.Do)
 	if err != nil {
@@ -232,7 +232,7 @@ func encode(coding string, body []byte) ([]byte, error) {
 	return out.Bytes(), nil
 }
 
-// once sends a request, checks the answer and saves the requested parts of it.
+// once sends a request, checks the response and saves the requested values.
 func (p *player) once(ctx context.Context, r *request, s *Step) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*patience)
 	defer cancel()
@@ -255,12 +255,12 @@ func (p *player) once(ctx context.Context, r *request, s *Step) error {
 		return err
 	}
 	if err := p.judge(s, r.method, resp, text); err != nil {
-		return fmt.Errorf("%w\nanswer: %d %v\n%.600s", err, resp.StatusCode, resp.Header, text)
+		return fmt.Errorf("%w\nresponse: %d %v\n%.600s", err, resp.StatusCode, resp.Header, text)
 	}
 	return p.save(s, text)
 }
 
-// judge compares an answer with the expected one.
+// judge compares a response with the step's expectation.
 func (p *player) judge(s *Step, method string, resp *http.Response, text []byte) error {
 	if resp.StatusCode != s.Expect.Status {
 		return fmt.Errorf("status %d, not %d", resp.StatusCode, s.Expect.Status)
@@ -301,15 +301,15 @@ func (p *player) judge(s *Step, method string, resp *http.Response, text []byte)
 	return nil
 }
 
-// judgeForm checks the rules that all answers must follow: Content-Type, Content-Length and the
-// form of errors.
+// judgeForm checks the rules common to all responses: Content-Type, Content-Length and the error
+// format.
 func judgeForm(s *Step, method string, resp *http.Response, text []byte) error {
 	kind := resp.Header.Get("Content-Type")
 	switch status := resp.StatusCode; {
 	case method == http.MethodHead:
 	case status == http.StatusAccepted && len(text) == 0:
 		if resp.Header.Get("Content-Length") != "0" {
-			return errors.New("a bare 202 has no Content-Length of 0")
+			return errors.New("an empty 202 must have Content-Length: 0")
 		}
 	case status == http.StatusNoContent:
 	case s.Expect.Plain:
@@ -327,10 +327,10 @@ func judgeForm(s *Step, method string, resp *http.Response, text []byte) error {
 	return nil
 }
 
-// judgeJSON checks an answer that must be JSON.
+// judgeJSON checks a response that must be JSON.
 func judgeJSON(status int, resp *http.Response, text []byte) error {
 	if resp.ContentLength != int64(len(text)) {
-		return fmt.Errorf("Content-Length %d of %d bytes", resp.ContentLength, len(text))
+		return fmt.Errorf("Content-Length is %d but the body has %d bytes", resp.ContentLength, len(text))
 	}
 	v, err := decodeExact(text)
 	if err != nil {
@@ -370,7 +370,7 @@ func (p *player) judgeHeaders(s *Step, header http.Header) error {
 	return nil
 }
 
-// save stores values of an answer in the variables that the step names.
+// save stores values from the response in the variables named by the step.
 func (p *player) save(s *Step, text []byte) error {
 	if len(s.Save) == 0 {
 		return nil
@@ -382,7 +382,7 @@ func (p *player) save(s *Step, text []byte) error {
 	for name, path := range s.Save {
 		value, ok := lookUp(v, path)
 		if !ok {
-			return fmt.Errorf("the answer has no %s", path)
+			return fmt.Errorf("the response has no %s", path)
 		}
 		p.vars[name] = fmt.Sprint(value)
 	}

@@ -9,20 +9,19 @@ import (
 	"time"
 )
 
-// body is the body of a plain request. A part may have come with the head; the rest is still
-// to come.
+// body is the body of a plain request. Some of it may have been read along with the head.
 type body struct {
 	conn *conn
 	left int64 // bytes that the handler has not read
 }
 
-// buffered returns how many unread bytes are in the buffer of the connection.
+// buffered returns the number of unread body bytes in the connection's buffer.
 func (b *body) buffered() int64 { return min(b.left, int64(len(b.conn.buf)-b.conn.at)) }
 
-// missing returns how many bytes the client has not sent yet.
+// missing returns the number of body bytes not yet received.
 func (b *body) missing() int64 { return b.left - b.buffered() }
 
-// skip drops the unread bytes. Call it when none is missing.
+// skip discards the unread bytes, which must all be buffered.
 func (b *body) skip() {
 	b.conn.at += int(b.left)
 	b.left = 0
@@ -55,11 +54,11 @@ func (b *body) Read(p []byte) (n int, err error) {
 
 func (b *body) Close() error { return nil }
 
-// DrainedMost limits how many bytes are read of a body that the handler did not read to its end, so
-// that the connection can take the next request. net/http has the same limit.
+// MaxDrainBytes limits how much of an unread body is discarded in order to reuse the connection.
+// net/http has the same limit.
 const DrainedMost = 256 << 10
 
-// drain reads the missing bytes. It returns false if there are too many, or if they do not come.
+// drain reads the rest of the body. It returns false if that is too large or does not arrive.
 func (b *body) drain() bool {
 	if b.missing() == 0 {
 		return true
@@ -77,16 +76,15 @@ func (b *body) drain() bool {
 	return true
 }
 
-// bodyRead notes that the whole body has come. From now on a read on the connection can show that
-// the client leaves.
+// bodyRead records that the whole body has arrived, so a further read can detect a disconnect.
 func (c *conn) bodyRead() {
 	c.mu.Lock()
 	c.inside = true
 	c.mu.Unlock()
 }
 
-// Answer is the ResponseWriter of a plain request. The answer is sent when the handler returns.
-// [Answer.JSON] sends it at once.
+// Response is the ResponseWriter for a plain request. It is sent when the handler returns, or
+// immediately by [Response.JSON].
 type Answer struct {
 	conn    *conn
 	header  http.Header
@@ -94,12 +92,12 @@ type Answer struct {
 	body    []byte
 	isJSON  bool // body is JSON
 	sent    bool
-	failed  error // error of the write
-	closes  bool  // the connection ends after this answer
-	noStore bool  // no cache may keep it
+	failed  error // write error
+	closes  bool  // close the connection after this response
+	noStore bool  // send Cache-Control: no-store
 }
 
-// answerKept limits the memory for answers that an idle connection keeps.
+// answerKept limits the size of the response buffer that an idle connection retains.
 const answerKept = 4 << 10
 
 func (a *Answer) reset() {
@@ -142,12 +140,12 @@ func hasBody(status int) bool {
 	return status != http.StatusNoContent && status != http.StatusNotModified
 }
 
-// JSON answers with a JSON body, and with the headers that belong to one. It does not keep body.
-// The answer is sent at once, so that the handler learns whether it could be sent. The exception is
-// a request whose body has not come completely: JSON then returns nil.
+// JSON responds with a JSON body and the matching headers, without retaining body. It writes
+// immediately, so that the handler learns of a failure. The exception is a request whose body has
+// not fully arrived: JSON then buffers the response and returns nil.
 func (a *Answer) JSON(status int, body []byte) error {
 	a.WriteHeader(status)
-	// the rest of the body comes after the handler, which then holds no memory any more
+	// Drain the request body after the handler has returned and released its memory.
 	if a.conn.body.missing() > 0 {
 		a.body, a.isJSON = append(a.body, body...), true
 		return nil
@@ -155,14 +153,14 @@ func (a *Answer) JSON(status int, body []byte) error {
 	return a.send(body, true)
 }
 
-// NoStore forbids caches to keep the answer. It is cheaper than setting the header.
+// NoStore disables caching. It is cheaper than setting the header.
 func (a *Answer) NoStore() { a.noStore = true }
 
 // ExtendRead gives the client d more time to send the body.
 func (a *Answer) ExtendRead(d time.Duration) { a.conn.since = a.conn.since.Add(d) }
 
-// finish sends the answer, unless it is sent already. After an error the client may have a part of
-// it, so the connection must not be used again.
+// finish sends the response if it has not been sent. After an error the client may have received
+// part of it, so the connection must not be reused.
 func (a *Answer) finish() error {
 	if a.sent {
 		return a.failed
@@ -171,7 +169,7 @@ func (a *Answer) finish() error {
 	return a.send(a.body, a.isJSON)
 }
 
-// oneWrite is the largest body that is copied behind its head, so that both need only one write.
+// oneWrite is the largest body that is copied after the head to send both in one write.
 const oneWrite = 32 << 10
 
 func (a *Answer) send(body []byte, isJSON bool) error {
@@ -199,10 +197,10 @@ func (a *Answer) sendNow(body []byte, isJSON bool) error {
 	return a.conn.write(body)
 }
 
-// answerHead is enough room for most heads.
+// answerHead is a buffer size that fits most response heads.
 const answerHead = 512
 
-// appendHead appends the status line and the headers, in the form of net/http.
+// appendHead appends the status line and headers, formatted as net/http would.
 func (a *Answer) appendHead(dst []byte, length int, isJSON bool) []byte {
 	dst = append(dst, "HTTP/1.1 "...)
 	dst = strconv.AppendInt(dst, int64(a.status), 10)
@@ -234,7 +232,7 @@ func (a *Answer) appendHead(dst []byte, length int, isJSON bool) []byte {
 	return append(dst, "\r\n"...)
 }
 
-// headWritten has the headers that appendHead writes itself.
+// headWritten lists the headers that appendHead writes itself.
 var headWritten = map[string]bool{"Content-Length": true, "Connection": true, "Date": true}
 
 type sliceWriter []byte
@@ -244,7 +242,7 @@ func (w *sliceWriter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// date is the text of the Date header for one second.
+// date caches the Date header for one second.
 type date struct {
 	second int64
 	text   string

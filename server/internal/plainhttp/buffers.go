@@ -5,22 +5,20 @@ import (
 	"sync"
 )
 
-// This file keeps byte slices for later use, so that requests do not allocate them.
-
-// Freed buffers are kept in classes, by powers of two from 1 KiB to Largest.
+// Buffers are pooled so that requests do not allocate them. The size classes are the powers of two
+// from 1 KiB to MaxPooledBuffer.
 const (
 	minBits = 10
 	maxBits = 20
 
-	// MaxPooledBuffer is the size of the largest buffer in bytes. The garbage collector gets larger
-	// ones.
+	// MaxPooledBuffer is the size of the largest pooled buffer, in bytes.
 	MaxPooledBuffer = 1 << maxBits
 )
 
 var pools [maxBits - minBits + 1]sync.Pool
 
-// GetBuffer returns an empty buffer with room for at least size bytes, which must not exceed
-// [MaxPooledBuffer]. The caller must [PutBuffer] it.
+// GetBuffer returns an empty buffer with a capacity of at least size bytes, which must not exceed
+// [MaxPooledBuffer]. Release it with [PutBuffer].
 func GetBuffer(size int64) *[]byte {
 	class := max(bits.Len64(uint64(max(size, 1)-1)), minBits)
 	b, ok := pools[class-minBits].Get().(*[]byte)
@@ -31,7 +29,7 @@ func GetBuffer(size int64) *[]byte {
 	return b
 }
 
-// PutBuffer takes a buffer back. Nobody may use it afterwards.
+// PutBuffer returns a buffer to its pool. The caller must not use it afterwards.
 func PutBuffer(b *[]byte) {
 	class := bits.Len(uint(cap(*b) - 1))
 	pools[class-minBits].Put(b)

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// lazyDeadline is the deadline of one direction. Setting a deadline costs half a system call. So an
-// older one stays if it is only a little too early. If it fires too early, it is set again.
+// lazyDeadline is a read or write deadline. Setting a deadline costs about half a system call, so
+// an earlier one is left in place if it is close enough, and re-armed if it fires prematurely.
 type lazyDeadline struct {
 	set         func(time.Time) error
 	armed, real time.Time
@@ -23,11 +23,10 @@ func (l *lazyDeadline) want(from time.Time, d time.Duration) {
 
 func (l *lazyDeadline) arm(at time.Time) {
 	l.armed = at
-	_ = l.set(at) // it fails only on a closed connection, and then the next call fails too
+	_ = l.set(at) // fails only on a closed connection, which the next I/O reports
 }
 
-// early reports whether err comes from a deadline that was too early. The failed call can then be
-// repeated.
+// early reports whether err came from a premature deadline, in which case the call can be retried.
 func (l *lazyDeadline) early(err error) bool {
 	if !errors.Is(err, os.ErrDeadlineExceeded) || !time.Now().Before(l.real) {
 		return false

@@ -1,20 +1,21 @@
-// Package plainhttp answers simple HTTP requests with less CPU than net/http needs. For a small
-// request, net/http costs more than the work of the handler.
+// Package plainhttp serves simple HTTP requests with less CPU than net/http, whose overhead on a
+// small request exceeds the handler's own work.
 //
-// A [Server] reads and answers plain requests itself; head.go defines them. Any other request goes
-// to net/http, together with its connection and the bytes that were read. The connection stays
-// there. In doubt a request is not plain: this package must only accept requests that net/http
-// would understand in the same way. FuzzPlain compares the two.
+// A [Server] handles "plain" requests, as defined in head.go, itself. Any other request is handed
+// to net/http for good, along with its connection and the bytes already read. When in doubt a
+// request is not plain: this package must accept only requests that net/http would interpret
+// identically. FuzzPlain compares the two.
 //
-// The package knows an [http.Handler] and time-outs, nothing else. The handler is the same for all
-// requests. If its ResponseWriter is an [*Answer], it can answer with JSON more cheaply.
+// The package knows only about an [http.Handler] and timeouts. The same handler serves all
+// requests; when its ResponseWriter is a [*Response], it can send JSON more cheaply.
 //
-//	server.go     accepting connections, stopping
-//	conn.go       one connection: request after request
+//	server.go     accepting connections; shutdown
+//	conn.go       the per-connection request loop
 //	head.go       request line and headers
-//	answer.go     body and answer
-//	watch.go      noticing that a client leaves
-//	deadline.go   deadlines that are rarely set
-//	handover.go   the way to net/http
+//	response.go   request body and response
+//	buffers.go    buffer pools
+//	watch.go      detecting client disconnects
+//	deadline.go   lazily updated deadlines
+//	handover.go   passing connections to net/http
 //	limit.go      limit on open connections
 package plainhttp

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// handover is a listener for net/http. It accepts the connections that give receives.
+// handover is the listener that net/http serves. It accepts the connections passed to give.
 type handover struct {
 	addr      net.Addr
 	conns     chan net.Conn
@@ -43,16 +43,15 @@ func (h *handover) give(c net.Conn) {
 	}
 }
 
-// replayed is a connection that first returns the bytes that were read before.
+// replayed is a connection that first replays the bytes read before the handover.
 type replayed struct {
 	net.Conn
 	rest []byte
-	// Deadline for the head of a request that had begun before the handover. It limits the first
-	// deadline.
+	// headBy is the head deadline of a request that began before the handover.
 	headBy time.Time
 }
 
-// SetReadDeadline limits the first deadline, which net/http sets for the head.
+// SetReadDeadline caps the first deadline, which net/http sets for the head, at headBy.
 func (c *replayed) SetReadDeadline(at time.Time) error {
 	if by := c.headBy; !by.IsZero() && by.Before(at) {
 		at = by
@@ -72,5 +71,5 @@ func (c *replayed) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// CloseWrite closes the sending side. net/http calls it if it exists.
+// CloseWrite half-closes the connection. net/http calls it if it exists.
 func (c *replayed) CloseWrite() error { return closeWrite(c.Conn) }

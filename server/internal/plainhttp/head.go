@@ -17,13 +17,13 @@ import (
 // The other conditions are:
 //
 //   - The method is GET without a body, or POST.
-//   - The whole head has come in one piece, and has few and short lines.
+//   - The whole head arrived in one piece and is within the size limits below.
 //   - The path has no escapes.
-//   - The headers are printable ASCII, have one Host and at most one length, and ask for no feature
-//     of HTTP itself.
+//   - The headers are printable ASCII, include exactly one Host and at most one Content-Length, and
+//     request no protocol features such as chunking or upgrades.
 
-// heads remembers parsed heads. The heads of one connection repeat, so most requests need only
-// a comparison.
+// heads caches parsed request heads. A connection's heads tend to repeat, so most requests need
+// only a comparison.
 type heads struct {
 	line                string
 	method, path, query string // parts of line
@@ -32,22 +32,22 @@ type heads struct {
 	next  int // index of the heading to replace next
 }
 
-// Limits of the remembered heads, because idle connections keep them.
+// Limits on cached heads, which idle connections retain.
 const (
 	headerLinesMost = 32
 	headerBytesMost = 2 << 10
 )
 
-// heading is a block of header lines.
+// heading is a parsed block of header lines.
 type heading struct {
-	// the text before and after the digits of the length; without a length, before has all
+	// The text around the Content-Length digits. Without a length, before holds the whole block.
 	before, after string
 	sized         bool
-	header        http.Header // in the form of net/http: without Host, here also without the length
+	header        http.Header // as net/http would parse it, minus Content-Length
 	host          string
 }
 
-// lengthDigits limits the digits of Content-Length. A longer number is above all limits.
+// lengthDigits is the maximum number of Content-Length digits. More would exceed every body limit.
 const lengthDigits = 8
 
 // parse fills c.request from the buffer. It returns false if the buffer does not begin with a plain
@@ -111,8 +111,7 @@ func (p *heads) isLine(b []byte, isPlain func(method, path string) bool) bool {
 	return true
 }
 
-// find looks for a block of header lines among the remembered headings. It returns nil if the block
-// is new.
+// find looks up a header block in the cache. It returns nil on a miss.
 func (p *heads) find(block []byte) (h *heading, length int64) {
 	for i := range p.known {
 		h := &p.known[i]
@@ -149,8 +148,7 @@ func lengthOf(digits []byte) (length int64, ok bool) {
 	return length, err == nil
 }
 
-// learn parses a new block of header lines and remembers it. It returns nil if the block is not
-// plain.
+// learn parses a header block and caches it. It returns nil if the block is not plain.
 func (p *heads) learn(block []byte) (h *heading, length int64) {
 	if len(block) > headerBytesMost || bytes.Count(block, []byte{'\n'}) > headerLinesMost {
 		return nil, 0
@@ -174,7 +172,7 @@ func (p *heads) learn(block []byte) (h *heading, length int64) {
 				return nil, 0
 			}
 			l.sized = true
-			// names of accepted headers contain no digits
+			// The header name has no digits, so the first match is the value.
 			at := len(l.before) - len(rest) + strings.Index(line, trimmed)
 			l.before, l.after = l.before[:at], l.before[at+len(trimmed):]
 			rest = more

@@ -5,11 +5,11 @@ import (
 	"sync"
 )
 
-// limitedListener limits the number of open connections. Further ones wait in the backlog of the
-// kernel.
+// limitedListener limits the number of open connections. The rest wait in the kernel's accept
+// backlog.
 //
-// The one of golang.org/x/net hides CloseWrite. Without it, a client that is refused while it sends
-// would see a reset instead of the answer.
+// netutil.LimitListener is unsuitable because it hides CloseWrite, without which a client rejected
+// mid-upload would see a reset instead of the response.
 type limitedListener struct {
 	net.Listener
 	permits   chan struct{}
@@ -17,7 +17,7 @@ type limitedListener struct {
 	closeOnce sync.Once
 }
 
-// Limit returns a listener that accepts connections of ln while fewer than most are open.
+// Limit returns a listener that accepts from ln while fewer than limit connections are open.
 func Limit(ln net.Listener, most int) net.Listener {
 	return &limitedListener{Listener: ln, permits: make(chan struct{}, most), closed: make(chan struct{})}
 }
@@ -52,7 +52,7 @@ func (c *limitedConn) Close() error {
 	return c.Conn.Close()
 }
 
-// CloseWrite closes the sending side only. net/http calls it if it exists.
+// CloseWrite half-closes the connection. net/http calls it if it exists.
 func (c *limitedConn) CloseWrite() error { return closeWrite(c.Conn) }
 
 func closeWrite(c net.Conn) error {

@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// Server serves connections. It answers plain requests itself and gives all others to net/http.
+// Server handles plain requests itself and hands all others to net/http.
 type Server struct {
 	web      *http.Server
 	isPlain  func(method, path string) bool
@@ -25,11 +25,11 @@ type Server struct {
 	empty sync.Cond // signals that conns is empty
 }
 
-// New returns a server for the connections of ln. Handler, time-outs and limits are those of web,
-// which also serves the other requests. All of its time-outs, and MaxHeaderBytes, must be set.
+// New returns a server for ln. It takes its handler, timeouts and limits from web, which also
+// serves the requests that are not plain. All of web's timeouts and MaxHeaderBytes must be set.
 //
-// isPlain reports whether the package may answer requests with this method and path. It is called
-// for GET and POST, and only with paths without escapes. nil leaves all requests to net/http.
+// isPlain reports whether this package may serve a method and path. It is called only for GET and
+// POST, and only for paths without escapes. If it is nil, net/http serves everything.
 func New(web *http.Server, ln net.Listener, isPlain func(method, path string) bool, logger *slog.Logger) *Server {
 	s := &Server{
 		web: web, isPlain: isPlain, logger: logger, listener: ln, others: newHandover(ln.Addr()), conns: map[*conn]struct{}{},
@@ -47,21 +47,21 @@ func (s *Server) Serve() error {
 	return <-failed
 }
 
-// Shutdown closes the listener and all idle connections. It returns when the other connections have
-// finished their requests, or with the error of ctx.
+// Shutdown closes the listener and idle connections, then waits until the remaining requests finish
+// or ctx is cancelled.
 func (s *Server) Shutdown(ctx context.Context) error {
 	s.stop()
 	return errors.Join(s.web.Shutdown(ctx), s.wait(ctx))
 }
 
-// Close closes the listener and all connections, also during a request.
+// Close closes the listener and all connections, including busy ones.
 func (s *Server) Close() error {
 	s.stop()
 	s.each(func(c *conn) { c.Conn.Close() })
 	return s.web.Close()
 }
 
-// Pauses after an accept that failed for a passing reason, such as too many open files.
+// Backoff after a temporary accept error, such as too many open files.
 const (
 	acceptPauseMin = 5 * time.Millisecond
 	acceptPauseMax = time.Second
@@ -77,10 +77,10 @@ func (s *Server) accept() error {
 		case err == nil:
 			pause = 0
 			s.begin(c)
-		//lint:ignore SA1019 net/http decides by Temporary, too
+			//lint:ignore SA1019 net/http also relies on Temporary
 		case errors.As(err, &ne) && ne.Temporary() && !s.stopping.Load():
 			pause = min(max(2*pause, acceptPauseMin), acceptPauseMax)
-			s.logger.Warn("a connection could not be accepted", "error", err, "retry_in", pause.String())
+			s.logger.Warn("accept failed", "error", err, "retry_in", pause.String())
 			time.Sleep(pause)
 		default:
 			return err
@@ -97,7 +97,7 @@ func (s *Server) begin(from net.Conn) {
 	s.mu.Lock()
 	s.conns[c] = struct{}{}
 	s.mu.Unlock()
-	if s.stopping.Load() { // stop may have run before the connection was in conns
+	if s.stopping.Load() { // stop may have missed this connection
 		c.closeIdle()
 	}
 	go c.serve()
@@ -120,7 +120,7 @@ func (s *Server) stop() {
 	s.each((*conn).closeIdle)
 }
 
-// wait returns when all connections are closed, or with the error of ctx.
+// wait blocks until all connections are closed or ctx is cancelled.
 func (s *Server) wait(ctx context.Context) error {
 	defer context.AfterFunc(ctx, func() {
 		s.mu.Lock()

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// watchedContext is the context of the requests of a connection. The connection is watched for a
-// client that leaves only after somebody has called Done.
+// watchedContext is the request context for a connection. It starts watching for a disconnect only
+// once Done is called.
 type watchedContext struct {
 	context.Context
 	conn *conn
@@ -19,8 +19,8 @@ func (w watchedContext) Done() <-chan struct{} {
 	return w.Context.Done()
 }
 
-// watchClient reads from the connection while a handler runs. An error means that the client has
-// left. Bytes belong to the next request.
+// watchClient reads from the connection while a handler runs. An error means the client has
+// disconnected; any data belongs to the next request.
 func (c *conn) watchClient() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -38,15 +38,15 @@ func (c *conn) watchUntil(ended chan struct{}) {
 	n, err := c.Read(room[:])
 	if n > 0 {
 		c.early = append(c.early, room[0])
-	} else if !errors.Is(err, os.ErrDeadlineExceeded) { // this error comes from unwatch
+	} else if !errors.Is(err, os.ErrDeadlineExceeded) { // a timeout comes from unwatch
 		c.cancel()
 	}
 }
 
 var longAgo = time.Unix(1, 0)
 
-// unwatch ends the watch, if there is one. Afterwards no other goroutine reads. It must run before
-// the answer is sent. Otherwise the watch would take the first byte of the next request.
+// unwatch stops the watcher, if any, so that no other goroutine is reading. It must run before the
+// response is sent, or the watcher could take the first byte of the next request.
 func (c *conn) unwatch() {
 	c.mu.Lock()
 	c.inside = false
@@ -57,7 +57,7 @@ func (c *conn) unwatch() {
 		c.readBy.arm(longAgo)
 		<-watch
 	}
-	if len(c.early) > 0 { // there is room where the head was
+	if len(c.early) > 0 { // fits in the space that the head occupied
 		rest := c.buf[c.at:]
 		c.begun = int64(len(rest)) == c.body.left
 		c.buf, c.at = append(append(c.buf[:0], rest...), c.early...), 0

@@ -3,7 +3,6 @@ package server
 import (
 	"bytes"
 	"encoding/base64"
-	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"io"
@@ -27,24 +26,20 @@ var jsonTexts = []string{
 
 func TestIsJSON(t *testing.T) {
 	for _, text := range jsonTexts {
-		require.Equal(t, json.Valid([]byte(text)), isJSON([]byte(text), depthMax), "%.60q", text)
+		require.Equal(t, json.Valid([]byte(text)), isJSON([]byte(text), maxDepth), "%.60q", text)
 	}
 }
 
-// Eight bytes at a time, a special byte is found wherever it stands, and no other is taken for one.
-func TestAnySpecial(t *testing.T) {
-	for c := range 256 {
-		for _, filler := range []byte{' ', '!', '#', '[', ']', 0x7f, 0x80, 0xa0, 0xff} {
-			for at := range 8 {
-				b := bytes.Repeat([]byte{filler}, 8)
-				b[at] = byte(c)
-				require.Equal(t, special[c], anySpecial(binary.LittleEndian.Uint64(b)), "%q", b)
-			}
-		}
+// The envelope of a batch does not count against a payload's depth limit.
+func TestParseBatchDepth(t *testing.T) {
+	for depth, ok := range map[int]bool{maxDepth: true, maxDepth + 1: false} {
+		payload := strings.Repeat("[", depth) + strings.Repeat("]", depth)
+		_, err := parseBatch([]byte(`{"messages":[{"payload":`+payload+`}]}`), nil)
+		require.Equal(t, ok, err == nil, "depth %d: %v", depth, err)
 	}
 }
 
-// The scanner accepts what encoding/json accepts, and takes strings for what it takes them for.
+// isJSON and unquote agree with encoding/json.
 func FuzzIsJSON(f *testing.F) {
 	for _, text := range jsonTexts {
 		if len(text) < 1000 {
@@ -52,9 +47,9 @@ func FuzzIsJSON(f *testing.F) {
 		}
 	}
 	f.Fuzz(func(t *testing.T, text []byte) {
-		require.Equal(t, json.Valid(text), isJSON(text, depthMax))
-		if end := scanString(append([]byte(`"`), text...), 0); end > 0 {
-			quoted := append([]byte(`"`), text...)[:end]
+		require.Equal(t, json.Valid(text), isJSON(text, maxDepth))
+		p := batchParser{b: append([]byte(`"`), text...)}
+		if quoted, err := p.value(); err == nil {
 			var want string
 			require.NoError(t, json.Unmarshal(quoted, &want))
 			require.Equal(t, want, string(unquote(quoted)))
@@ -200,7 +195,7 @@ func BenchmarkParseBatch(b *testing.B) {
 
 func BenchmarkIsJSON(b *testing.B) {
 	payload := []byte(`{"id":123456,"customer":"c-77","items":[{"sku":"abc","n":2},{"sku":"def","n":1}],"note":"` + strings.Repeat("x", 900) + `"}`)
-	for name, valid := range map[string]func([]byte) bool{"ours": func(b []byte) bool { return isJSON(b, depthMax) }, "encoding/json": json.Valid} {
+	for name, valid := range map[string]func([]byte) bool{"jsontext": func(b []byte) bool { return isJSON(b, maxDepth) }, "encoding/json": json.Valid} {
 		b.Run(name, func(b *testing.B) {
 			b.SetBytes(int64(len(payload)))
 			for b.Loop() {

@@ -1,0 +1,54 @@
+package server
+
+import (
+	"bytes"
+	"encoding/json"
+	"slices"
+	"unicode/utf8"
+
+	"github.com/go-json-experiment/json/jsontext"
+)
+
+// Payloads are stored verbatim, so the server validates JSON without decoding it.
+
+// lenientJSON makes jsontext accept the same input as encoding/json. FuzzIsJSON compares the two.
+var lenientJSON = []jsontext.Options{
+	jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true),
+}
+
+// maxDepth is the nesting limit built into both jsontext and encoding/json.
+const maxDepth = 10000
+
+// maxSpliceDepth is the nesting limit for a payload embedded in a response as JSON. A batch
+// response wraps it in three more levels, and a client that could not decode the response could
+// never ack the message.
+const maxSpliceDepth = maxDepth - 3
+
+// isJSON reports whether b is a single JSON value, optionally surrounded by whitespace, that nests
+// at most depth levels. depth must not exceed maxDepth.
+func isJSON(b []byte, depth int) bool {
+	if !jsontext.Value(b).IsValid(lenientJSON...) {
+		return false
+	}
+	if len(b) <= 2*depth || bytes.Count(b, []byte("["))+bytes.Count(b, []byte("{")) <= depth {
+		return true
+	}
+	// jsontext's limit is not configurable, so use up the spare levels with brackets.
+	spare := maxDepth - depth
+	wrapped := slices.Concat(bytes.Repeat([]byte("["), spare), b, bytes.Repeat([]byte("]"), spare))
+	return jsontext.Value(wrapped).IsValid(lenientJSON...)
+}
+
+// unquote decodes a valid JSON string as encoding/json would, replacing invalid UTF-8 with U+FFFD.
+// If nothing needs replacing or unescaping, the result aliases quoted.
+func unquote(quoted []byte) []byte {
+	text := quoted[1 : len(quoted)-1]
+	if bytes.IndexByte(text, '\\') < 0 && utf8.Valid(text) {
+		return text
+	}
+	var s string
+	if err := json.Unmarshal(quoted, &s); err != nil {
+		panic(err) // already validated
+	}
+	return []byte(s)
+}
