@@ -73,12 +73,12 @@ func (c *Client) NewBatcher(o BatcherOptions) *Batcher {
 // ctx is cancelled first, the message may still be stored, and the batcher may still be reading its
 // key and payload.
 func (b *Batcher) Produce(ctx context.Context, m Outgoing) error {
-	answered := make(chan error, 1)
-	if err := b.Send(ctx, m, func(err error) { answered <- err }); err != nil {
+	result := make(chan error, 1)
+	if err := b.Send(ctx, m, func(err error) { result <- err }); err != nil {
 		return err
 	}
 	select {
-	case err := <-answered:
+	case err := <-result:
 		return err
 	case <-ctx.Done():
 		return ctx.Err()
@@ -168,8 +168,8 @@ func (b *Batcher) dispatch(ctx context.Context, f *batch) {
 	}
 }
 
-// refusedMessage matches the server's error for a batch rejected because of one message.
-var refusedMessage = regexp.MustCompile(`^message (\d+): `)
+// rejectedMessage matches the server's error for a batch rejected because of one message.
+var rejectedMessage = regexp.MustCompile(`^message (\d+): `)
 
 // send sends a batch and reports each message's result. If the server rejects the batch because of
 // one message it has stored none of them, so send fails that message and retries the rest.
@@ -178,7 +178,7 @@ func (b *Batcher) send(f *batch) {
 	defer func() { <-b.slots }()
 	for {
 		err := b.client.ProduceBatch(b.ctx, f.topic, f.messages)
-		i, ok := f.refused(err)
+		i, ok := f.rejected(err)
 		if !ok {
 			for _, done := range f.done {
 				done(err)
@@ -199,14 +199,14 @@ func (b *Batcher) finish(f *batch) {
 	close(f.finished)
 }
 
-// refused returns the index of the message that caused the batch to be rejected. It returns false
+// rejected returns the index of the message that caused the batch to be rejected. It returns false
 // if err has another cause or the batch has no other messages.
-func (f *batch) refused(err error) (int, bool) {
+func (f *batch) rejected(err error) (int, bool) {
 	var e *Error
 	if !errors.As(err, &e) || e.Status < 400 || e.Status >= 500 || len(f.messages) < 2 {
 		return 0, false
 	}
-	found := refusedMessage.FindStringSubmatch(e.Text)
+	found := rejectedMessage.FindStringSubmatch(e.Text)
 	if found == nil {
 		return 0, false
 	}

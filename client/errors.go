@@ -34,7 +34,7 @@ var (
 	ErrUnavailable = errors.New("unavailable")
 	// ErrServer reports a server failure. The operation may have taken effect.
 	ErrServer = errors.New("server error")
-	// ErrNoAnswer reports that there was no response. Unless Error.Unsent is true, the operation
+	// ErrNoResponse reports that there was no response. Unless Error.Unsent is true, the operation
 	// may have taken effect.
 	ErrNoAnswer = errors.New("no response")
 )

@@ -28,15 +28,15 @@ func newNode(text string) (*node, error) {
 	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" ||
 		u.RawQuery != "" || u.Fragment != "" || u.User != nil {
 		return nil, fmt.Errorf("client: %s is not a valid server URL (example: %s)",
-			shownURL(text, u), DefaultServer)
+			redactURL(text, u), DefaultServer)
 	}
 	u.Path = strings.TrimRight(u.Path, "/")
 	u.RawPath = ""
 	return &node{url: *u}, nil
 }
 
-// shownURL formats a URL for an error message, redacting any password.
-func shownURL(text string, u *url.URL) string {
+// redactURL formats a URL for an error message, redacting any password.
+func redactURL(text string, u *url.URL) string {
 	if u == nil {
 		return "the given text" // unparseable, so a password could not be redacted
 	}

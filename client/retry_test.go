@@ -231,7 +231,7 @@ func TestCredentials(t *testing.T) {
 
 func TestAnswerIsBounded(t *testing.T) {
 	f := newFake(t, Options{}, func(w http.ResponseWriter, _ *http.Request) {
-		w.Header().Set("Content-Length", fmt.Sprint(answerMax+1))
+		w.Header().Set("Content-Length", fmt.Sprint(maxResponseBytes+1))
 		w.Write([]byte("x"))
 	})
 	_, err := f.client.Consume(t.Context(), "t", ConsumeOptions{})
@@ -239,7 +239,7 @@ func TestAnswerIsBounded(t *testing.T) {
 
 	f = newFake(t, Options{}, func(w http.ResponseWriter, _ *http.Request) {
 		chunk := make([]byte, 1<<20)
-		for range answerMax>>20 + 1 {
+		for range maxResponseBytes>>20 + 1 {
 			w.Write(chunk)
 		}
 	})

@@ -13,9 +13,9 @@ import (
 
 // Request body limits and buffer sizes, in bytes.
 const (
-	bodyMax      = 1 << 20
-	bodyMaxBatch = 16 << 20 // before and after decompression
-	bodyMaxAcks  = 64 << 10
+	maxBody      = 1 << 20
+	maxBatchBody = 16 << 20 // before and after decompression
+	maxAckBody   = 64 << 10
 	bodyExact    = 64 << 10 // a declared length up to this gets a single buffer
 	bodyFirst    = 64 << 10 // initial buffer for other bodies
 	bodyGrow     = 4        // growth factor
@@ -45,7 +45,7 @@ func (x *exchange) body(limit int64) ([]byte, error) {
 // memory runs out it discards the rest of the body, because most clients do not read the response
 // until they have finished sending.
 func (x *exchange) readBody(limit int64, b *budget) ([]byte, error) {
-	body, read, err := x.keepBody(limit, b)
+	body, read, err := x.bufferBody(limit, b)
 	if !errors.Is(err, errNoMemory) && !errors.Is(err, errBatchBudget) {
 		return body, err
 	}
@@ -53,13 +53,13 @@ func (x *exchange) readBody(limit int64, b *budget) ([]byte, error) {
 	x.held, x.charged = x.held[:0], 0
 	// A shorter remainder is drained by net/http or plainhttp after the handler returns.
 	if n := x.r.ContentLength; n < 0 || n-read >= plainhttp.DrainedMost {
-		x.forgetBody(limit)
+		x.discardBody(limit)
 	}
 	return nil, err
 }
 
-// forgetBody discards up to limit bytes of the remaining body.
-func (x *exchange) forgetBody(limit int64) {
+// discardBody discards up to limit bytes of the remaining body.
+func (x *exchange) discardBody(limit int64) {
 	room := plainhttp.GetBuffer(bodyFirst)
 	defer plainhttp.PutBuffer(room)
 	// An error means the client is gone.
@@ -69,8 +69,8 @@ func (x *exchange) forgetBody(limit int64) {
 // onlyReader hides a reader's other methods so that io.CopyBuffer uses the buffer it is given.
 type onlyReader struct{ io.Reader }
 
-// keepBody reads the body into memory. On failure, read is the number of bytes consumed.
-func (x *exchange) keepBody(limit int64, b *budget) (body []byte, read int64, err error) {
+// bufferBody reads the body into memory. On failure, read is the number of bytes consumed.
+func (x *exchange) bufferBody(limit int64, b *budget) (body []byte, read int64, err error) {
 	declared := x.r.ContentLength
 	if declared > limit {
 		return nil, 0, x.tooLarge(limit)
@@ -151,8 +151,8 @@ func (g *grower) room() []byte {
 	}
 	room := g.buf[len(g.buf):cap(g.buf)]
 	// Read at most one byte past the limit, to detect an oversized body.
-	if most := g.limit + 1 - g.size(); int64(len(room)) > most {
-		room = room[:most]
+	if limit := g.limit + 1 - g.size(); int64(len(room)) > limit {
+		room = room[:limit]
 	}
 	return room
 }
@@ -272,7 +272,7 @@ func (x *exchange) releaseAll() {
 	for _, b := range x.held {
 		plainhttp.PutBuffer(b)
 	}
-	x.needsOnly(0)
+	x.shrinkReservation(0)
 	if x.charged > 0 {
 		x.s.batchBodies.left.Add(x.charged)
 	}

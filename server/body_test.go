@@ -35,9 +35,9 @@ func (m *meter) held() (bytes int) {
 }
 
 func (m *meter) Read(p []byte) (int, error) {
-	most := max(bodyFirst, min(bodyGrow*m.arrived, m.arrived+bodyPart))
-	require.LessOrEqual(m.t, m.arrived+len(p), most+1, "after %d bytes", m.arrived)
-	require.LessOrEqual(m.t, m.held(), most, "after %d bytes", m.arrived)
+	limit := max(bodyFirst, min(bodyGrow*m.arrived, m.arrived+bodyPart))
+	require.LessOrEqual(m.t, m.arrived+len(p), limit+1, "after %d bytes", m.arrived)
+	require.LessOrEqual(m.t, m.held(), limit, "after %d bytes", m.arrived)
 	m.reads = append(m.reads, len(p))
 	if len(m.rest) == 0 {
 		return 0, io.EOF
@@ -85,7 +85,7 @@ func TestReadBodyCutShort(t *testing.T) {
 	for _, declared := range []int64{10, bodyExact + 10} {
 		r := httptest.NewRequest("POST", "/", io.MultiReader(strings.NewReader("x"), iotestErr{io.ErrUnexpectedEOF}))
 		r.ContentLength = declared
-		_, err := (&exchange{s: &Server{}, ResponseWriter: httptest.NewRecorder(), r: r}).body(bodyMax)
+		_, err := (&exchange{s: &Server{}, ResponseWriter: httptest.NewRecorder(), r: r}).body(maxBody)
 		require.Equal(t, 400, statusOf(err))
 	}
 }
@@ -123,7 +123,7 @@ func (s *served) dial() net.Conn {
 	c, err := net.Dial("tcp", s.addr)
 	require.NoError(s.t, err)
 	s.t.Cleanup(func() { c.Close() })
-	require.NoError(s.t, c.SetReadDeadline(time.Now().Add(patience)))
+	require.NoError(s.t, c.SetReadDeadline(time.Now().Add(testTimeout)))
 	return c
 }
 
@@ -189,11 +189,11 @@ func TestConnectionLimit(t *testing.T) {
 	}
 	first, second, third := s.dial(), s.dial(), s.dial()
 	ask(first)
-	require.True(t, answered(first, patience))
+	require.True(t, answered(first, testTimeout))
 	ask(second)
-	require.True(t, answered(second, patience))
+	require.True(t, answered(second, testTimeout))
 	ask(third)
 	require.False(t, answered(third, 300*time.Millisecond))
 	first.Close()
-	require.True(t, answered(third, patience))
+	require.True(t, answered(third, testTimeout))
 }

@@ -20,11 +20,11 @@ var (
 
 func (s *Server) childRoutes() []route {
 	return []route{
-		{"POST /v1/topics/{topic}/children", s.patient(s.attachChild)},
+		{"POST /v1/topics/{topic}/children", s.withLongDeadline(s.attachChild)},
 		{"GET /v1/topics/{topic}/children", s.listChildren},
-		{"DELETE /v1/topics/{topic}/children/{child}", s.patient(s.detachChild)},
+		{"DELETE /v1/topics/{topic}/children/{child}", s.withLongDeadline(s.detachChild)},
 		{"POST /v1/topics/{topic}/children/{child}/pause", s.pauseChild},
-		{"POST /v1/topics/{topic}/children/{child}/resume", s.patient(s.resumeChild)},
+		{"POST /v1/topics/{topic}/children/{child}/resume", s.withLongDeadline(s.resumeChild)},
 		{"POST /v1/topics/{topic}/children/{child}/skip", s.skipRecord},
 	}
 }
@@ -40,13 +40,13 @@ type attachRequest struct {
 	DryRun      *bool   `json:"dry_run"`
 }
 
-// delayMax is the maximum fan-out delay, one year, in milliseconds.
-const delayMax = metastore.DelayMsMax
+// maxDelayMs is the maximum fan-out delay, one year, in milliseconds.
+const maxDelayMs = metastore.DelayMsMax
 
 // childRequest decodes the body of a children route. These routes respond 400 rather than 413 to an
 // oversized body.
 func (x *exchange) childRequest(into any) error {
-	body, err := x.body(bodyMax)
+	body, err := x.body(maxBody)
 	if errors.Is(err, errBodyTooLarge) {
 		return badf("%s", err)
 	}
@@ -93,8 +93,8 @@ func (q *attachRequest) check(parent string) error {
 		return badf("child is required")
 	case q.Child == parent && q.Remote == "":
 		return errOwnChild
-	case q.DelayMs < 0 || q.DelayMs > delayMax:
-		return badf("delay_ms is %d, must be between 0 and %d", q.DelayMs, int64(delayMax))
+	case q.DelayMs < 0 || q.DelayMs > maxDelayMs:
+		return badf("delay_ms is %d, must be between 0 and %d", q.DelayMs, int64(maxDelayMs))
 	case q.Remote == "" && (q.RemoteTopic != nil || q.From != nil || q.Lanes != nil || q.DryRun != nil):
 		return badf("remote_topic, from, lanes and dry_run require remote")
 	}
@@ -113,8 +113,8 @@ func (s *Server) detachChild(x *exchange) error {
 	parent, err := x.managed(x.topic)
 	if err == nil {
 		_, err = x.managed(child) // checks with the leader if the name is unknown
-		if t, found := x.childStub(); found {
-			return x.detachStub(t)
+		if t, found := x.pathRemoteChild(); found {
+			return x.detachRemoteChild(t)
 		}
 	}
 	if err != nil {
@@ -129,8 +129,8 @@ func (s *Server) detachChild(x *exchange) error {
 	return x.noContent()
 }
 
-// operated decodes an admin-only request about a child and returns the parent topic.
-func (s *Server) operated(x *exchange, request any) (engine.Topic, error) {
+// adminChildRequest decodes an admin-only request about a child and returns the parent topic.
+func (s *Server) adminChildRequest(x *exchange, request any) (engine.Topic, error) {
 	if err := x.may(ActionAdmin, "", ""); err != nil {
 		return engine.Topic{}, err
 	}
@@ -148,7 +148,7 @@ func (s *Server) pauseChild(x *exchange) error {
 	var req struct {
 		Reason string `json:"reason"`
 	}
-	parent, err := s.operated(x, &req)
+	parent, err := s.adminChildRequest(x, &req)
 	if err != nil {
 		return err
 	}
@@ -165,12 +165,12 @@ func (s *Server) resumeChild(x *exchange) error {
 	var req struct {
 		AcceptTarget bool `json:"accept_target"` // remote children only
 	}
-	parent, err := s.operated(x, &req)
+	parent, err := s.adminChildRequest(x, &req)
 	if err != nil {
 		return err
 	}
-	if t, found := x.childStub(); found {
-		return x.editStub(t, func(m *remote.Remotes) error {
+	if t, found := x.pathRemoteChild(); found {
+		return x.editRemoteChild(t, func(m *remote.Remotes) error {
 			return m.Resume(t, req.AcceptTarget, x.guard)
 		})
 	}
@@ -179,8 +179,8 @@ func (s *Server) resumeChild(x *exchange) error {
 
 // setPause pauses or resumes a link and responds with the child topic.
 func (s *Server) setPause(x *exchange, parent engine.Topic, pause metastore.Pause) error {
-	if t, found := x.childStub(); found {
-		return x.editStub(t, func(m *remote.Remotes) error { return m.Pause(t, pause, x.guard) })
+	if t, found := x.pathRemoteChild(); found {
+		return x.editRemoteChild(t, func(m *remote.Remotes) error { return m.Pause(t, pause, x.guard) })
 	}
 	name := x.r.PathValue("child")
 	if err := s.opts.Children.SetPause(parent, name, pause, x.guard); err != nil {
@@ -200,14 +200,14 @@ func (s *Server) skipRecord(x *exchange) error {
 		Partition *int32 `json:"partition"`
 		Offset    *int64 `json:"offset"`
 	}
-	parent, err := s.operated(x, &req)
+	parent, err := s.adminChildRequest(x, &req)
 	if err != nil {
 		return err
 	}
 	if _, ok := s.queue.Metastore().State().Link(parent.Name, x.r.PathValue("child")); !ok {
 		return metastore.ErrNotAttached
 	}
-	t, found := x.childStub()
+	t, found := x.pathRemoteChild()
 	switch {
 	case !found:
 		return errNotBlocked
@@ -215,11 +215,11 @@ func (s *Server) skipRecord(x *exchange) error {
 		return badf("partition and offset are required")
 	}
 	record := metastore.Skip{Partition: *req.Partition, Offset: *req.Offset}
-	return x.editStub(t, func(m *remote.Remotes) error { return m.Skip(t, record, x.guard) })
+	return x.editRemoteChild(t, func(m *remote.Remotes) error { return m.Skip(t, record, x.guard) })
 }
 
-// refuseDirect rejects a direct produce to a delay child, which would bypass the delay.
-func (s *Server) refuseDirect(topic string) error {
+// rejectDirectProduce rejects a direct produce to a delay child, which would bypass the delay.
+func (s *Server) rejectDirectProduce(topic string) error {
 	state := s.queue.Metastore().State()
 	parent := state.Parent(topic)
 	if parent == "" {

@@ -74,7 +74,7 @@ func (x *exchange) decode(c coding, body []byte, limit int64, b *budget) ([]byte
 		return nil, err
 	}
 	x.discard(body)
-	x.needsOnly(int64(len(g.buf)))
+	x.shrinkReservation(int64(len(g.buf)))
 	return g.buf, nil
 }
 
@@ -111,7 +111,7 @@ func newZstdDecoder(body []byte) (decoder, error) {
 		var err error
 		// Decode on the caller's goroutine, with a window no larger than the largest batch.
 		z, err = zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderLowmem(true),
-			zstd.WithDecoderMaxWindow(bodyMaxBatch), zstd.WithDecoderMaxMemory(bodyMaxBatch+1))
+			zstd.WithDecoderMaxWindow(maxBatchBody), zstd.WithDecoderMaxMemory(maxBatchBody+1))
 		if err != nil {
 			panic(err) // the options are constant
 		}

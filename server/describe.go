@@ -21,7 +21,7 @@ type topicBody struct {
 	MaxAckedAhead int32            `json:"max_acked_ahead_per_partition"`
 	CreatedAt     int64            `json:"created_at"` // Unix seconds
 	Owner         string           `json:"owner,omitempty"`
-	familyBody
+	linksBody
 }
 
 // describedBody is a topic with its partitions and its schema.
@@ -66,7 +66,7 @@ func (s *Server) topicBodyOf(t *engine.Topic) topicBody {
 	return topicBody{
 		Name: t.Name, ID: t.ID, Partitions: t.Partitions, RetentionMs: t.RetentionMs, VisibilityMs: t.VisibilityMs,
 		MaxInFlight: t.MaxInFlight, MaxAckedAhead: t.MaxAckedAhead, CreatedAt: t.CreatedAt, Owner: t.Owner,
-		familyBody: familyOf(s.queue.Metastore().State(), t.Name),
+		linksBody: linksOf(s.queue.Metastore().State(), t.Name),
 	}
 }
 
@@ -80,7 +80,7 @@ func (s *Server) getTopic(x *exchange) error {
 	if err != nil {
 		return err
 	}
-	if _, err := x.found(ActionRead); err != nil {
+	if _, err := x.pathTopic(ActionRead); err != nil {
 		return err
 	}
 	view, err := s.queue.Survey(x.topic, one)

@@ -23,7 +23,7 @@ func transcript(t *testing.T, addr string, pieces ...string) (answers []string) 
 	c, err := net.Dial("tcp", addr)
 	require.NoError(t, err)
 	defer c.Close()
-	require.NoError(t, c.SetDeadline(time.Now().Add(patience)))
+	require.NoError(t, c.SetDeadline(time.Now().Add(testTimeout)))
 	for i, p := range pieces {
 		if i > 0 {
 			time.Sleep(20 * time.Millisecond) // so that they are, most of the time, read apart
@@ -138,7 +138,7 @@ func TestDirectNothingAfterPartOfAnAnswer(t *testing.T) {
 	timeout := 300 * time.Millisecond
 	for answersUntilCutOff(t, timeout) == 0 { // a slow machine had not begun to send by then
 		timeout *= 2
-		require.Less(t, timeout, patience)
+		require.Less(t, timeout, testTimeout)
 	}
 }
 
@@ -161,9 +161,9 @@ func answersUntilCutOff(t *testing.T, timeout time.Duration) int {
 		require.NoError(t, err)
 		return stats[0].Leases
 	}
-	require.Eventually(t, func() bool { return leases() == count }, patience, time.Millisecond)
-	require.Eventually(t, func() bool { return leases() == 0 }, patience, time.Millisecond, "they are free again when it could not be sent")
-	require.NoError(t, c.SetReadDeadline(time.Now().Add(patience)))
+	require.Eventually(t, func() bool { return leases() == count }, testTimeout, time.Millisecond)
+	require.Eventually(t, func() bool { return leases() == 0 }, testTimeout, time.Millisecond, "they are free again when it could not be sent")
+	require.NoError(t, c.SetReadDeadline(time.Now().Add(testTimeout)))
 	all, _ := io.ReadAll(c) // the end, or a reset
 	answers := strings.Count(string(all), "HTTP/1.1 ")
 	require.LessOrEqual(t, answers, 1)
@@ -173,7 +173,7 @@ func answersUntilCutOff(t *testing.T, timeout time.Duration) int {
 // A refused batch holds nothing of the budget while the rest of it is waited for.
 func TestDirectRefusedBatchHoldsNothing(t *testing.T) {
 	const budget = 1 << 20
-	s := newServed(t, Options{MaxBatchBodyBytes: budget, ReadTimeout: patience})
+	s := newServed(t, Options{MaxBatchBodyBytes: budget, ReadTimeout: testTimeout})
 	s.topic(`"name":"orders"`)
 	body := strings.Repeat(" ", 2<<20+100_000)
 	request := post("/v1/topics/orders/produce/batch", body)
@@ -181,7 +181,7 @@ func TestDirectRefusedBatchHoldsNothing(t *testing.T) {
 	c, from := s.dialDirect()
 	_, err := io.WriteString(c, request[:len(request)-len(rest)])
 	require.NoError(t, err)
-	require.Eventually(t, func() bool { return s.plain.Load() == 1 && s.ended.Load() == s.inside.Load() }, patience, time.Millisecond)
+	require.Eventually(t, func() bool { return s.plain.Load() == 1 && s.ended.Load() == s.inside.Load() }, testTimeout, time.Millisecond)
 	require.Equal(t, int64(budget), s.server.batchBodies.left.Load())
 	resp, text := ask(t, c, from, rest)
 	require.Equal(t, 503, resp.StatusCode, text)

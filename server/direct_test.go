@@ -54,7 +54,7 @@ func TestDirectAnswersAsNetHTTP(t *testing.T) {
 	s.topic(`"name":"none"`)
 	s.produceTo("orders", "?partition=2", `{"a":1}`)
 	replay := "/v1/topics/orders/consume?partition=2&offset=0"
-	require.Eventually(t, func() bool { return s.get(replay).status == 200 }, patience, time.Millisecond)
+	require.Eventually(t, func() bool { return s.get(replay).status == 200 }, testTimeout, time.Millisecond)
 	other := httptest.NewServer(s.server)
 	defer other.Close()
 	type end struct {
@@ -179,7 +179,7 @@ func TestDirectParkedClientSends(t *testing.T) {
 	c, from := s.dialDirect()
 	_, err := io.WriteString(c, get("/v1/topics/orders/consume?wait=400ms"))
 	require.NoError(t, err)
-	require.Eventually(t, func() bool { v, err := s.engine.Describe("orders"); return err == nil && v.Parked == 1 }, patience, time.Millisecond)
+	require.Eventually(t, func() bool { v, err := s.engine.Describe("orders"); return err == nil && v.Parked == 1 }, testTimeout, time.Millisecond)
 	_, err = io.WriteString(c, post("/v1/topics/orders/produce", "next"))
 	require.NoError(t, err)
 	for _, want := range []int{204, 202} {
@@ -198,7 +198,7 @@ func TestDirectStaysDirect(t *testing.T) {
 	for range 50 {
 		_, err := io.WriteString(consumer, get("/v1/topics/orders/consume?wait=10s"))
 		require.NoError(t, err)
-		require.Eventually(t, func() bool { v, err := s.engine.Describe("orders"); return err == nil && v.Parked == 1 }, patience, time.Millisecond)
+		require.Eventually(t, func() bool { v, err := s.engine.Describe("orders"); return err == nil && v.Parked == 1 }, testTimeout, time.Millisecond)
 		resp, _ := ask(t, producer, fromProducer, post("/v1/topics/orders/produce", "x"))
 		require.Equal(t, 202, resp.StatusCode)
 		resp, body := answered(t, fromConsumer, "GET")
@@ -221,10 +221,10 @@ func TestDirectDisconnectCancels(t *testing.T) {
 	require.Equal(t, 410, resp.StatusCode)
 	_, err := io.WriteString(c, get("/v1/topics/orders/consume?wait=10s"))
 	require.NoError(t, err)
-	require.Eventually(t, parked(1), patience, time.Millisecond)
+	require.Eventually(t, parked(1), testTimeout, time.Millisecond)
 	began := time.Now()
 	c.Close()
-	require.Eventually(t, parked(0), patience, time.Millisecond)
+	require.Eventually(t, parked(0), testTimeout, time.Millisecond)
 	require.Less(t, time.Since(began), 9*time.Second, "the consume waited on for a client that had left")
 }
 
@@ -265,7 +265,7 @@ func TestDirectStop(t *testing.T) {
 	request := post("/v1/topics/orders/produce", "whole")
 	_, err := io.WriteString(upload, request[:len(request)-2])
 	require.NoError(t, err)
-	require.Eventually(t, func() bool { return s.inside.Load() == began+1 }, patience, time.Millisecond)
+	require.Eventually(t, func() bool { return s.inside.Load() == began+1 }, testTimeout, time.Millisecond)
 	s.cancel()
 	_, err = fromIdle.ReadByte()
 	require.ErrorIs(t, err, io.EOF)

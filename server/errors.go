@@ -154,15 +154,15 @@ func (x *exchange) fail(err error) {
 	_ = x.json(status, errorBody(textOf(err), own.Fields)) // an error means the client is gone
 }
 
-// producePause rate-limits logging of failed produces. Once the ingress WAL has failed, they all
+// produceLogInterval rate-limits logging of failed produces. Once the ingress WAL has failed, they all
 // fail for the same reason.
-const producePause = 10 * time.Second
+const produceLogInterval = 10 * time.Second
 
 // logInternal logs err if its cause is hidden from the client.
 func (x *exchange) logInternal(err error) {
 	if errors.Is(err, engine.ErrProduceFailed) {
 		now, last := time.Now().UnixNano(), x.s.produceLogged.Load()
-		if last != 0 && now-last < int64(producePause) || !x.s.produceLogged.CompareAndSwap(last, now) {
+		if last != 0 && now-last < int64(produceLogInterval) || !x.s.produceLogged.CompareAndSwap(last, now) {
 			return
 		}
 	}
@@ -190,4 +190,41 @@ func encode(v any) []byte {
 		panic(err)
 	}
 	return body
+}
+
+// Errors about a partition's owner. Clients match these texts to tell a node's 503 from a proxy's,
+// so they must not change.
+var (
+	errOwnerSilent = plainError(http.StatusBadGateway, "the partition owner did not answer; retry")
+	errOwnerDead   = plainError(http.StatusServiceUnavailable, "partition owner is down; retry later")
+	errAckUnknown  = plainError(http.StatusBadGateway,
+		"the partition owner did not answer; the ack may have been applied; retry")
+	errAckNotApplied = plainError(http.StatusServiceUnavailable,
+		"the ack did not reach the partition owner and was not applied; retry")
+)
+
+func plainError(status int, text string) *Error {
+	return &Error{Status: status, Text: text, Plain: true}
+}
+
+// ownerError maps an unreachable owner to its response and passes other errors through.
+func ownerError(err error) error {
+	switch {
+	case errors.Is(err, engine.ErrOwnerDead):
+		return errOwnerDead
+	case errors.Is(err, engine.ErrOwnerSilent):
+		return errOwnerSilent
+	}
+	return err
+}
+
+// ackError is ownerError for an ack, extend or nack.
+func ackError(err error) error {
+	switch err = ownerError(err); {
+	case err == errOwnerSilent:
+		return errAckUnknown
+	case errors.Is(err, engine.ErrUnavailable):
+		return errAckNotApplied
+	}
+	return err
 }

@@ -51,7 +51,7 @@ func (h handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 func (x *exchange) run(h handler) {
-	if err := x.asStub(h(x)); err != nil {
+	if err := x.asRemoteChild(h(x)); err != nil {
 		x.fail(err)
 	}
 }
@@ -77,8 +77,8 @@ func (x *exchange) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// left reports whether the client has disconnected.
-func (x *exchange) left() bool { return x.r.Context().Err() != nil }
+// disconnected reports whether the client has disconnected.
+func (x *exchange) disconnected() bool { return x.r.Context().Err() != nil }
 
 // Header values shared by all responses, so that setting one does not allocate. Never append to
 // them.
@@ -152,9 +152,9 @@ func (x *exchange) may(a Action, topic, owner string) error {
 // mayDo is may for the topic in the path, for actions that ownership does not grant.
 func (x *exchange) mayDo(a Action) error { return x.may(a, x.topic, "") }
 
-// found returns the topic in the path if the user may perform a on it. A missing topic has no
+// pathTopic returns the topic in the path if the user may perform a on it. A missing topic has no
 // owner, so a user without a matching grant gets 403 rather than 404.
-func (x *exchange) found(a Action) (engine.Topic, error) {
+func (x *exchange) pathTopic(a Action) (engine.Topic, error) {
 	t, err := x.s.queue.Topic(x.topic)
 	if err == nil {
 		return t, x.may(a, t.Name, t.Owner)

@@ -56,7 +56,7 @@ func FuzzHandlers(f *testing.F) {
 		c, err := net.Dial("tcp", s.addr)
 		require.NoError(t, err)
 		defer c.Close()
-		require.NoError(t, c.SetDeadline(time.Now().Add(patience)))
+		require.NoError(t, c.SetDeadline(time.Now().Add(testTimeout)))
 		c.Write(raw) // the server may have closed already
 		c.(*net.TCPConn).CloseWrite()
 		requireAnswers(t, c)

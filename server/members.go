@@ -6,8 +6,8 @@ import (
 	"narad/cluster"
 )
 
-// asidesListed is the maximum number of quarantined copies listed per node.
-const asidesListed = 100
+// maxQuarantineListed is the maximum number of quarantined copies listed per node.
+const maxQuarantineListed = 100
 
 // memberBody is the wire form of a member.
 type memberBody struct {
@@ -104,7 +104,7 @@ func newNodeStatusBody(v cluster.MemberView) *nodeStatusBody {
 		ProduceInFlight: v.Status.Producing, DispatchBacklog: v.Status.Backlog,
 		Quarantine: quarantineBody{
 			Copies: len(work.Asides), Bytes: work.AsideBytes(),
-			List: listOf(work.Asides[:min(len(work.Asides), asidesListed)]),
+			List: listOf(work.Asides[:min(len(work.Asides), maxQuarantineListed)]),
 		},
 	}
 }

@@ -72,8 +72,8 @@ func (x *exchange) tryReserve(bytes int64) bool {
 	return true
 }
 
-// needsOnly shrinks the exchange's reservation to at most bytes.
-func (x *exchange) needsOnly(bytes int64) {
+// shrinkReservation shrinks the exchange's reservation to at most bytes.
+func (x *exchange) shrinkReservation(bytes int64) {
 	if x.reserved > bytes {
 		x.s.memory.Release(x.reserved - bytes)
 		x.reserved = bytes

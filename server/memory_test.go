@@ -39,13 +39,13 @@ func TestMemoryIsServedInOrder(t *testing.T) {
 		go func() { smallDone <- small.reserve(2) }()
 		synctest.Wait()
 		require.False(t, newExchange().tryReserve(1), "must not overtake waiting requests")
-		first.needsOnly(0)
+		first.shrinkReservation(0)
 		require.NoError(t, <-largeDone)
 		synctest.Wait()
 		require.Empty(t, smallDone)
-		large.needsOnly(0)
+		large.shrinkReservation(0)
 		require.NoError(t, <-smallDone)
-		small.needsOnly(0)
+		small.shrinkReservation(0)
 		require.True(t, s.memory.hasFree(10))
 	})
 }
@@ -53,7 +53,7 @@ func TestMemoryIsServedInOrder(t *testing.T) {
 // Bodies that do not fit in memory queue up. A request that times out gets a 503 once it has sent
 // its whole body, and its connection stays usable.
 func TestBodiesShareMemory(t *testing.T) {
-	s := newServed(t, Options{MemoryBytes: 2 << 20, ReadTimeout: patience})
+	s := newServed(t, Options{MemoryBytes: 2 << 20, ReadTimeout: testTimeout})
 	s.topic(`"name":"orders"`)
 	half := strings.Repeat("x", 1<<20)
 	const clients = 12
@@ -74,7 +74,7 @@ func TestBodiesShareMemory(t *testing.T) {
 	for range clients {
 		require.Contains(t, []int{202, 503}, <-statuses)
 	}
-	require.Eventually(t, func() bool { return s.server.memory.hasFree(2 << 20) }, patience, time.Millisecond)
+	require.Eventually(t, func() bool { return s.server.memory.hasFree(2 << 20) }, testTimeout, time.Millisecond)
 
 	require.True(t, s.server.memory.TryAcquire(2<<20)) // others have it all
 	for _, path := range []string{"/v1/topics/orders/produce", "/v1/topics/orders/produce/batch"} {
@@ -91,7 +91,7 @@ func TestBodiesShareMemory(t *testing.T) {
 	batch := `{"messages":[{"payload":1}]` + strings.Repeat(" ", 5<<20) + `}`
 	require.Equal(t, 202, s.post("/v1/topics/orders/produce/batch", batch).status)
 	// the client can have the answer before the exchange ends and frees its memory
-	require.Eventually(t, func() bool { return s.server.memory.hasFree(2 << 20) }, patience, time.Millisecond)
+	require.Eventually(t, func() bool { return s.server.memory.hasFree(2 << 20) }, testTimeout, time.Millisecond)
 }
 
 // A message whose answer has no memory is free again for the next consumer.
@@ -102,9 +102,9 @@ func TestAnswersShareMemory(t *testing.T) {
 	for range 3 {
 		s.produceTo("orders", "?partition=0", string(payload))
 	}
-	require.Eventually(t, func() bool { return s.get("/v1/topics/orders/consume?partition=0&offset=2").status == 200 }, patience, time.Millisecond)
+	require.Eventually(t, func() bool { return s.get("/v1/topics/orders/consume?partition=0&offset=2").status == 200 }, testTimeout, time.Millisecond)
 	// the client can have an answer before the exchange ends and frees its memory
-	require.Eventually(t, func() bool { return s.server.memory.TryAcquire(1 << 20) }, patience, time.Millisecond)
+	require.Eventually(t, func() bool { return s.server.memory.TryAcquire(1 << 20) }, testTimeout, time.Millisecond)
 	for _, query := range []string{"", "?max=3", "?partition=0&offset=0"} {
 		r := s.do("GET", "/v1/topics/orders/consume"+query, nil, asClient)
 		require.Equal(t, 503, r.status, query)
@@ -112,13 +112,13 @@ func TestAnswersShareMemory(t *testing.T) {
 	}
 	s.server.memory.Release(300_000) // for two of them
 	for _, count := range []int{2, 1} {
-		require.Eventually(t, func() bool { return s.server.memory.hasFree(300_000) }, patience, time.Millisecond)
+		require.Eventually(t, func() bool { return s.server.memory.hasFree(300_000) }, testTimeout, time.Millisecond)
 		r := s.do("GET", "/v1/topics/orders/consume?max=3", nil, asClient)
 		require.Equal(t, 200, r.status)
 		require.Equal(t, count, strings.Count(r.body, `"receipt_handle"`))
 	}
 	s.server.memory.Release(1<<20 - 300_000)
-	require.Eventually(t, func() bool { return s.server.memory.hasFree(1 << 20) }, patience, time.Millisecond)
+	require.Eventually(t, func() bool { return s.server.memory.hasFree(1 << 20) }, testTimeout, time.Millisecond)
 }
 
 // The cost of a reservation for a small request.
@@ -128,6 +128,6 @@ func BenchmarkReserve(b *testing.B) {
 		if x.reserve(256) != nil {
 			b.Fatal("there is enough")
 		}
-		x.needsOnly(0)
+		x.shrinkReservation(0)
 	}
 }

@@ -48,7 +48,7 @@ func TestMessageForm(t *testing.T) {
 func TestDeepPayload(t *testing.T) {
 	for deep, spliced := range map[int]bool{maxSpliceDepth: true, maxSpliceDepth + 1: false, maxDepth: false, maxDepth + 1: false} {
 		payload := strings.Repeat("[", deep) + strings.Repeat("]", deep)
-		a := batchAnswer{x: &exchange{s: &Server{}}, body: []byte(batchAnswerBegin)}
+		a := batchResponse{x: &exchange{s: &Server{}}, body: []byte(batchResponsePrefix)}
 		require.True(t, a.fit(&engine.Delivery{Topic: "t", Payload: []byte(payload), Handle: inflight.Handle{Nonce: 1}}))
 		var batch struct {
 			Messages []struct{ Payload json.RawMessage }

@@ -24,11 +24,11 @@ type moveBody struct {
 func newMoveBody(m cluster.Move) moveBody {
 	return moveBody{
 		Topic: m.Topic, Partition: m.Partition, From: m.From.ID, To: m.To.ID,
-		FromStatus: standingOf(m.From), ToStatus: standingOf(m.To), Blocked: m.Blocked(),
+		FromStatus: memberStatus(m.From), ToStatus: memberStatus(m.To), Blocked: m.Blocked(),
 	}
 }
 
-func standingOf(m metastore.Member) string {
+func memberStatus(m metastore.Member) string {
 	switch {
 	case m.Removed:
 		return "not_a_member"

@@ -185,15 +185,15 @@ func newServed(t testing.TB, o Options) *served {
 	return s
 }
 
-// patience bounds every wait for something that must happen; nothing is judged by it but a hang.
-const patience = 30 * time.Second
+// testTimeout bounds every wait for something that must happen; nothing is judged by it but a hang.
+const testTimeout = 30 * time.Second
 
 func (s *served) stopped() error {
 	s.t.Helper()
 	select {
 	case err := <-s.result:
 		return err
-	case <-time.After(patience):
+	case <-time.After(testTimeout):
 		require.Fail(s.t, "Serve does not return")
 		return nil
 	}

@@ -25,7 +25,7 @@ var (
 // patchTopic updates retention, caps, partitions and schema, in that order. It is not atomic: if
 // one step fails, the earlier ones remain applied.
 func (s *Server) patchTopic(x *exchange) error {
-	body, err := x.body(bodyMax)
+	body, err := x.body(maxBody)
 	if err != nil {
 		return err
 	}
@@ -72,7 +72,7 @@ func (q *patchRequest) steps(s *Server) (steps []engine.TopicPatch, err error) {
 	}
 	if q.Partitions != nil {
 		if *q.Partitions > int64(s.opts.MaxPartitions) || *q.Partitions < 1 {
-			return nil, badf("partitions is %d, must be between %d and %d", *q.Partitions, partitionsMin, s.opts.MaxPartitions)
+			return nil, badf("partitions is %d, must be between %d and %d", *q.Partitions, minPartitions, s.opts.MaxPartitions)
 		}
 		n := int(*q.Partitions)
 		steps = append(steps, engine.TopicPatch{Partitions: &n})
@@ -104,10 +104,10 @@ func valid(p engine.TopicPatch) error {
 }
 
 // patchCap returns the new cap, or nil to keep the old one.
-func patchCap(n *int64, standard int) *int {
+func patchCap(n *int64, fallback int) *int {
 	if n == nil {
 		return nil
 	}
-	limit := capOf(n, standard)
+	limit := capOf(n, fallback)
 	return &limit
 }

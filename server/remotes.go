@@ -12,7 +12,7 @@ import (
 	"narad/internal/metastore"
 )
 
-const bodyMaxRemote = 128 << 10
+const maxRemoteBody = 128 << 10
 
 func (s *Server) remoteRoutes() []route {
 	routes := []route{
@@ -22,7 +22,7 @@ func (s *Server) remoteRoutes() []route {
 		{"GET /v1/remotes/{name}", s.getRemote},
 		{"PATCH /v1/remotes/{name}", s.patchRemote},
 		{"DELETE /v1/remotes/{name}", s.deleteRemote},
-		{"POST /v1/remotes/{name}/test", s.patient(s.testRemote)},
+		{"POST /v1/remotes/{name}/test", s.withLongDeadline(s.testRemote)},
 	}
 	for i, r := range routes {
 		routes[i].handle = func(x *exchange) error {
@@ -139,14 +139,14 @@ func (s *Server) remoteBodyOf(r *metastore.Remote, nodes []remote.Report) remote
 }
 
 func (x *exchange) remoteRequest(into any) error {
-	body, err := x.body(bodyMaxRemote)
+	body, err := x.body(maxRemoteBody)
 	if err != nil || len(body) == 0 {
 		return err
 	}
 	return decodeStrict(body, into)
 }
 
-func (s *Server) answerRemote(x *exchange, status int, name string, nodes []remote.Report) error {
+func (s *Server) respondRemote(x *exchange, status int, name string, nodes []remote.Report) error {
 	r, err := s.opts.Remotes.Get(name)
 	if err != nil {
 		return err
@@ -166,7 +166,7 @@ func (s *Server) createRemote(x *exchange) error {
 		return err
 	}
 	s.opts.Logger.Info("remote added", "remote", req.Name, "url", *req.URL, "user", x.user)
-	return s.answerRemote(x, http.StatusCreated, req.Name, nil)
+	return s.respondRemote(x, http.StatusCreated, req.Name, nil)
 }
 
 func (s *Server) patchRemote(x *exchange) error {
@@ -182,7 +182,7 @@ func (s *Server) patchRemote(x *exchange) error {
 		return err
 	}
 	s.opts.Logger.Info("remote updated", "remote", name, "user", x.user)
-	return s.answerRemote(x, http.StatusOK, name, nil)
+	return s.respondRemote(x, http.StatusOK, name, nil)
 }
 
 func (s *Server) deleteRemote(x *exchange) error {
@@ -215,7 +215,7 @@ func (s *Server) getRemote(x *exchange) error {
 	if err != nil {
 		return err
 	}
-	return s.answerRemote(x, http.StatusOK, x.r.PathValue("name"), nodes)
+	return s.respondRemote(x, http.StatusOK, x.r.PathValue("name"), nodes)
 }
 
 // remoteList is the response to GET /v1/remotes.

@@ -26,7 +26,7 @@ func (s *Server) newMux() *http.ServeMux {
 		mux.Handle(r.pattern, r.handle)
 	}
 	_, consume, _ := strings.Cut(patternConsume, " ")
-	mux.Handle(consume, handler(refuseConsume)) // otherwise the mux would list HEAD as allowed
+	mux.Handle(consume, handler(rejectConsumeMethod)) // otherwise the mux would list HEAD as allowed
 	return mux
 }
 
@@ -117,17 +117,17 @@ func (x *exchange) hotHandler() handler {
 
 func (s *Server) topicRoutes() []route {
 	return []route{
-		{"POST /v1/topics", s.patient(s.createTopic)},
+		{"POST /v1/topics", s.withLongDeadline(s.createTopic)},
 		{"GET /v1/topics", s.listTopics},
 		{patternDescribe, s.getTopic},
 		{"PATCH /v1/topics/{topic}", s.patchTopic},
-		{patternDelete, s.patient(s.deleteTopic)},
+		{patternDelete, s.withLongDeadline(s.deleteTopic)},
 	}
 }
 
-// patient extends the write deadline so that h can wait for an unresponsive member to be declared
+// withLongDeadline extends the write deadline so that h can wait for an unresponsive member to be declared
 // dead.
-func (s *Server) patient(h handler) handler {
+func (s *Server) withLongDeadline(h handler) handler {
 	return func(x *exchange) error {
 		until := time.Now().Add(cluster.EndWait + s.opts.WriteTimeout)
 		_ = http.NewResponseController(x).SetWriteDeadline(until) // not all writers support deadlines

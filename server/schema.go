@@ -25,8 +25,8 @@ type topicSchemas struct {
 	kept    atomic.Int64
 }
 
-// newestKept bounds the newest cache, which is cleared when it overflows.
-const newestKept = 100_000
+// maxCachedSchemas bounds the newest cache, which is cleared when it overflows.
+const maxCachedSchemas = 100_000
 
 // newestSchema is a topic's latest schema as of one store version.
 type newestSchema struct {
@@ -52,7 +52,7 @@ func (s *topicSchemas) newestOf(t *engine.Topic) newestSchema {
 	if now, ok := s.store.Get(t.Name); !ok || now.ID != t.ID {
 		return n // may belong to another incarnation, so do not cache it
 	}
-	if s.kept.Add(1) > newestKept {
+	if s.kept.Add(1) > maxCachedSchemas {
 		s.newest.Clear()
 		s.kept.Store(0)
 	}
@@ -136,7 +136,7 @@ func (s *Server) schemaRoutes() []route {
 
 // getSchema returns all versions of a topic's schema.
 func (s *Server) getSchema(x *exchange) error {
-	t, err := x.found(ActionRead)
+	t, err := x.pathTopic(ActionRead)
 	if err != nil {
 		return err
 	}

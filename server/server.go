@@ -75,7 +75,7 @@ type Options struct {
 func (o Options) withDefaults() Options {
 	o.MaxConsumeWait = cmp.Or(o.MaxConsumeWait, 10*time.Second)
 	o.DefaultRetentionMs = cmp.Or(o.DefaultRetentionMs, 7*24*time.Hour.Milliseconds())
-	o.DefaultPartitions = cmp.Or(o.DefaultPartitions, partitionsMin)
+	o.DefaultPartitions = cmp.Or(o.DefaultPartitions, minPartitions)
 	o.MaxPartitions = cmp.Or(o.MaxPartitions, engine.MaxPartitions)
 	o.DefaultVisibility = cmp.Or(o.DefaultVisibility, 30*time.Second)
 	o.DefaultMaxInFlight = cmp.Or(o.DefaultMaxInFlight, 1024)
@@ -104,7 +104,7 @@ type Server struct {
 	routes  http.Handler
 	hot     [hotRoutes]handler // method values, allocated once
 
-	consumes, produces *caps
+	consumes, produces *inFlightLimiter
 	producing          atomic.Int64  // produces in flight
 	produceLogged      atomic.Int64  // when a failed produce was last logged, in Unix ns
 	batchBodies        *budget       // nil if unlimited
@@ -119,10 +119,10 @@ type Server struct {
 func New(q Queue, o Options) *Server {
 	s := &Server{queue: q, opts: o.withDefaults()}
 	if o.Cluster == nil {
-		s.opts.Cluster = lone{s}
+		s.opts.Cluster = singleNode{s}
 	}
 	s.stopping, s.stop = context.WithCancel(context.Background())
-	s.consumes, s.produces = newCaps(s.opts.MaxConsumesPerIdentity), newCaps(s.opts.MaxProducesPerIdentity)
+	s.consumes, s.produces = newInFlightLimiter(s.opts.MaxConsumesPerIdentity), newInFlightLimiter(s.opts.MaxProducesPerIdentity)
 	if s.opts.MaxBatchBodyBytes > 0 {
 		s.batchBodies = newBudget(s.opts.MaxBatchBodyBytes)
 	}

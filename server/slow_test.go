@@ -40,8 +40,8 @@ func TestStalledUploadsPinLittle(t *testing.T) {
 		_, err := fmt.Fprintf(c, "POST /v1/topics/orders/%s HTTP/1.1\r\nHost: x\r\nX-Narad-Client: x\r\nContent-Length: %d\r\n\r\n{", path, length)
 		require.NoError(t, err)
 	}
-	require.Eventually(t, func() bool { return s.inside.Load() == began+uploads }, patience, time.Millisecond)
-	require.Eventually(t, func() bool { return s.server.producing.Load() == uploads }, patience, time.Millisecond)
+	require.Eventually(t, func() bool { return s.inside.Load() == began+uploads }, testTimeout, time.Millisecond)
+	require.Eventually(t, func() bool { return s.server.producing.Load() == uploads }, testTimeout, time.Millisecond)
 	held := heapInUse() - before
 	require.Less(t, held, int64(uploads*128<<10), "%d KiB a stalled upload", held/uploads>>10)
 	s.produceTo("orders", "", "others are served")
@@ -55,7 +55,7 @@ func TestBatchBudget(t *testing.T) {
 	_, err := io.WriteString(stalled, "POST /v1/topics/orders/produce/batch HTTP/1.1\r\nHost: x\r\nX-Narad-Client: x\r\nContent-Length: 16000000\r\n\r\n"+strings.Repeat(" ", 3500000))
 	require.NoError(t, err)
 	left := func() int64 { return s.server.batchBodies.left.Load() }
-	require.Eventually(t, func() bool { return left() == 1<<20 }, patience, time.Millisecond, "3.4 MiB hold 3 MiB beyond the first")
+	require.Eventually(t, func() bool { return left() == 1<<20 }, testTimeout, time.Millisecond, "3.4 MiB hold 3 MiB beyond the first")
 	body := func(padding int) []byte {
 		return []byte(`{"messages":[{"payload":1}]` + strings.Repeat(" ", padding) + `}`)
 	}
@@ -70,9 +70,9 @@ func TestBatchBudget(t *testing.T) {
 	require.Equal(t, 202, post(1000000).status, "up to 1 MiB nothing is asked for")
 	require.Equal(t, int64(1<<20), left())
 	stalled.Close()
-	require.Eventually(t, func() bool { return left() == 4<<20 }, patience, time.Millisecond)
+	require.Eventually(t, func() bool { return left() == 4<<20 }, testTimeout, time.Millisecond)
 	require.Equal(t, 202, post(4900000).status)
-	require.Eventually(t, func() bool { return left() == 4<<20 }, patience, time.Millisecond)
+	require.Eventually(t, func() bool { return left() == 4<<20 }, testTimeout, time.Millisecond)
 }
 
 // A client that stops reading in the middle of an answer is let go, and all of its messages are
@@ -83,7 +83,7 @@ func TestClientThatStopsReading(t *testing.T) {
 	for range 4 { // in base64 it is more than what the buffers of a loopback connection hold
 		s.produceTo("orders", "?partition=0", strings.Repeat("\xff", 1<<20))
 	}
-	require.Eventually(t, func() bool { return s.get("/v1/topics/orders/consume?partition=0&offset=3").status == 200 }, patience, time.Millisecond)
+	require.Eventually(t, func() bool { return s.get("/v1/topics/orders/consume?partition=0&offset=3").status == 200 }, testTimeout, time.Millisecond)
 	c := s.dial()
 	require.NoError(t, c.(*net.TCPConn).SetReadBuffer(4096))
 	_, err := io.WriteString(c, "GET /v1/topics/orders/consume?max=100 HTTP/1.1\r\nHost: x\r\nX-Narad-Client: x\r\n\r\n")
@@ -93,26 +93,26 @@ func TestClientThatStopsReading(t *testing.T) {
 		require.NoError(t, err)
 		return stats[0].Leases
 	}
-	require.Eventually(t, func() bool { return leases() == 4 }, patience, time.Millisecond)
+	require.Eventually(t, func() bool { return leases() == 4 }, testTimeout, time.Millisecond)
 	for offset := range int64(4) {
 		var r reply
-		require.Eventually(t, func() bool { r = s.get("/v1/topics/orders/consume"); return r.status == 200 }, patience, time.Millisecond)
+		require.Eventually(t, func() bool { r = s.get("/v1/topics/orders/consume"); return r.status == 200 }, testTimeout, time.Millisecond)
 		require.Equal(t, offset, parseMessage(t, r.body).Offset)
 	}
 }
 
 // 4,096 connections are open and idle, and the next one waits until one of them goes.
 func TestManyConnections(t *testing.T) {
-	const most = 4096
+	const limit = 4096
 	var limit syscall.Rlimit
 	require.NoError(t, syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit))
-	if limit.Cur < 2*most+200 {
-		t.Skipf("it takes %d open files, %d are allowed", 2*most+200, limit.Cur)
+	if limit.Cur < 2*limit+200 {
+		t.Skipf("it takes %d open files, %d are allowed", 2*limit+200, limit.Cur)
 	}
 	s := newServed(t, Options{})
 	s.topic(`"name":"orders"`)
 	before := heapInUse()
-	conns := make([]net.Conn, most)
+	conns := make([]net.Conn, limit)
 	var wait sync.WaitGroup
 	for i := range conns {
 		conns[i] = s.dial()
@@ -131,7 +131,7 @@ func TestManyConnections(t *testing.T) {
 	}
 	wait.Wait()
 	held := heapInUse() - before
-	require.Less(t, held, int64(most*32<<10), "%d KiB a connection", held/most>>10)
+	require.Less(t, held, int64(limit*32<<10), "%d KiB a connection", held/limit>>10)
 	extra := s.dial()
 	_, err := io.WriteString(extra, "GET /healthz HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
 	require.NoError(t, err)
@@ -139,7 +139,7 @@ func TestManyConnections(t *testing.T) {
 	_, err = extra.Read(make([]byte, 1))
 	require.Error(t, err, "one connection more than there may be was served")
 	conns[0].Close()
-	require.NoError(t, extra.SetReadDeadline(time.Now().Add(patience)))
+	require.NoError(t, extra.SetReadDeadline(time.Now().Add(testTimeout)))
 	answer, err := io.ReadAll(extra)
 	require.NoError(t, err)
 	require.True(t, bytes.HasPrefix(answer, []byte("HTTP/1.1 200 OK")))

@@ -47,7 +47,7 @@ func TestGracefulStop(t *testing.T) {
 	upload := s.dial()
 	_, err := io.WriteString(upload, "POST /v1/topics/orders/produce HTTP/1.1\r\nHost: x\r\nX-Narad-Client: x\r\nContent-Length: 8\r\n\r\nhalf")
 	require.NoError(t, err)
-	require.Eventually(t, func() bool { return s.inside.Load() == began+4 }, patience, time.Millisecond)
+	require.Eventually(t, func() bool { return s.inside.Load() == began+4 }, testTimeout, time.Millisecond)
 	time.Sleep(200 * time.Millisecond)
 
 	start := time.Now()
@@ -65,7 +65,7 @@ func TestGracefulStop(t *testing.T) {
 			c.Close()
 		}
 		return err != nil
-	}, patience, time.Millisecond)
+	}, testTimeout, time.Millisecond)
 	direct := func(method, target string) *httptest.ResponseRecorder {
 		w, r := httptest.NewRecorder(), httptest.NewRequest(method, target, nil)
 		r.Header.Set("X-Narad-Client", "test")
@@ -96,7 +96,7 @@ func TestStopCutsConnections(t *testing.T) {
 	upload := s.dial()
 	_, err := io.WriteString(upload, "POST /v1/topics/orders/produce HTTP/1.1\r\nHost: x\r\nX-Narad-Client: x\r\nContent-Length: 8\r\n\r\nhalf")
 	require.NoError(t, err)
-	require.Eventually(t, func() bool { return s.inside.Load() == began+1 }, patience, time.Millisecond)
+	require.Eventually(t, func() bool { return s.inside.Load() == began+1 }, testTimeout, time.Millisecond)
 	s.cancel()
 	require.NoError(t, s.stopped())
 	require.Contains(t, logged.String(), "connections were cut")
@@ -125,10 +125,10 @@ func TestDisconnectCancels(t *testing.T) {
 	req, err := http.NewRequestWithContext(ctx, "GET", s.url+"/v1/topics/orders/consume?wait=10s", nil)
 	require.NoError(t, err)
 	go s.http.Do(req)
-	require.Eventually(t, parked(1), patience, time.Millisecond)
+	require.Eventually(t, parked(1), testTimeout, time.Millisecond)
 	began := time.Now()
 	cancel()
-	require.Eventually(t, parked(0), patience, time.Millisecond)
+	require.Eventually(t, parked(0), testTimeout, time.Millisecond)
 	require.Less(t, time.Since(began), 9*time.Second, "the consume waited on for a client that had left")
 	s.produceTo("orders", "", "for who is there")
 	require.Equal(t, int64(0), s.consumeOne("orders", "").Offset)

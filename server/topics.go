@@ -16,13 +16,13 @@ import (
 	"narad/internal/metastore"
 )
 
-// partitionsMin is the minimum partition count that the HTTP API accepts. The engine allows fewer.
-const partitionsMin = 3
+// minPartitions is the minimum partition count that the HTTP API accepts. The engine allows fewer.
+const minPartitions = 3
 
 // Page sizes for listing topics.
 const (
-	pageDefault = 100
-	pageMax     = 1000
+	defaultPageSize = 100
+	maxPageSize     = 1000
 )
 
 // createRequest is the body of POST /v1/topics. Absent and null fields are nil.
@@ -40,7 +40,7 @@ type createRequest struct {
 }
 
 func (s *Server) createTopic(x *exchange) error {
-	body, err := x.body(bodyMax)
+	body, err := x.body(maxBody)
 	if err != nil {
 		return err
 	}
@@ -74,7 +74,7 @@ func (s *Server) createTopic(x *exchange) error {
 	}
 	answer := s.topicBodyOf(&t)
 	if !req.hasParent() {
-		answer.familyBody = familyBody{} // the API omits role from this response
+		answer.linksBody = linksBody{} // the API omits role from this response
 	}
 	return x.value(http.StatusCreated, answer)
 }
@@ -93,8 +93,8 @@ func (s *Server) firstSchema(x *exchange, req *createRequest) (json.RawMessage, 
 // checkParent validates the parent and the delay.
 func (q *createRequest) checkParent() error {
 	switch delay := q.FanoutDelayMs; {
-	case delay < 0 || delay > delayMax:
-		return badf("fanout_delay_ms is %d, must be between 0 and %d", delay, int64(delayMax))
+	case delay < 0 || delay > maxDelayMs:
+		return badf("fanout_delay_ms is %d, must be between 0 and %d", delay, int64(maxDelayMs))
 	case !q.hasParent() && delay != 0:
 		return badf("fanout_delay_ms requires parent")
 	case !q.hasParent():
@@ -160,8 +160,8 @@ func decodeProblem(err error) string {
 	return strings.TrimPrefix(err.Error(), "json: ")
 }
 
-// visibilityMax is the largest visibility timeout, in milliseconds, that fits a [time.Duration].
-const visibilityMax = math.MaxInt64 / int64(time.Millisecond)
+// maxVisibilityMs is the largest visibility timeout, in milliseconds, that fits a [time.Duration].
+const maxVisibilityMs = math.MaxInt64 / int64(time.Millisecond)
 
 // spec fills in defaults and enforces the limits specific to the HTTP API.
 func (s *Server) spec(q *createRequest) (engine.TopicSpec, error) {
@@ -174,8 +174,8 @@ func (s *Server) spec(q *createRequest) (engine.TopicSpec, error) {
 		spec.RetentionMs = 0
 	}
 	if q.Partitions != nil {
-		if *q.Partitions < partitionsMin || *q.Partitions > int64(o.MaxPartitions) {
-			return spec, badf("partitions is %d, must be between %d and %d", *q.Partitions, partitionsMin, o.MaxPartitions)
+		if *q.Partitions < minPartitions || *q.Partitions > int64(o.MaxPartitions) {
+			return spec, badf("partitions is %d, must be between %d and %d", *q.Partitions, minPartitions, o.MaxPartitions)
 		}
 		spec.Partitions = int(*q.Partitions)
 	}
@@ -183,8 +183,8 @@ func (s *Server) spec(q *createRequest) (engine.TopicSpec, error) {
 		spec.RetentionMs = *q.RetentionMs
 	}
 	if q.VisibilityMs != nil {
-		if *q.VisibilityMs < 1 || *q.VisibilityMs > visibilityMax {
-			return spec, badf("visibility_timeout_ms is %d, must be between 1 and %d", *q.VisibilityMs, visibilityMax)
+		if *q.VisibilityMs < 1 || *q.VisibilityMs > maxVisibilityMs {
+			return spec, badf("visibility_timeout_ms is %d, must be between 1 and %d", *q.VisibilityMs, maxVisibilityMs)
 		}
 		spec.Visibility = time.Duration(*q.VisibilityMs) * time.Millisecond
 	}
@@ -195,9 +195,9 @@ func (s *Server) spec(q *createRequest) (engine.TopicSpec, error) {
 
 // capOf returns the requested cap, or fallback if it is absent or 0. Out-of-range values are
 // clamped to ones that the engine rejects.
-func capOf(n *int64, standard int) int {
+func capOf(n *int64, fallback int) int {
 	if n == nil || *n == 0 {
-		return standard
+		return fallback
 	}
 	return int(min(max(*n, -1), math.MaxInt32))
 }
@@ -207,13 +207,13 @@ func (s *Server) listTopics(x *exchange) error {
 	if err != nil {
 		return err
 	}
-	limit := pageDefault
+	limit := defaultPageSize
 	if text, given := q.first("limit"); given {
 		if limit, err = strconv.Atoi(text); err != nil || limit < 1 {
 			return badf("limit must be a positive integer")
 		}
 	}
-	limit = min(limit, pageMax)
+	limit = min(limit, maxPageSize)
 	after, _ := q.first("page_token")
 	topics := x.topicsAfter(after, limit+1)
 	page := struct {

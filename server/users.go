@@ -62,7 +62,7 @@ type lazyPasswords struct {
 // decodeUserBody decodes the body of a user route. These routes respond 400 rather than 413 to an
 // oversized body.
 func (x *exchange) decodeUserBody(into any) error {
-	body, err := x.body(bodyMax)
+	body, err := x.body(maxBody)
 	if errors.Is(err, errBodyTooLarge) {
 		return errUserBodyTooLarge
 	}
@@ -87,8 +87,8 @@ func (x *exchange) isRoot() bool {
 // isSelf reports whether the caller is the user named in the path.
 func (x *exchange) isSelf() bool { return x.s.opts.Auth != nil && x.user == x.r.PathValue("user") }
 
-// named returns the user named in the path.
-func (x *exchange) named() (metastore.User, error) {
+// pathUser returns the user named in the path.
+func (x *exchange) pathUser() (metastore.User, error) {
 	u, ok := x.s.users().User(x.r.PathValue("user"))
 	if !ok {
 		return u, metastore.ErrUserNotFound
@@ -96,8 +96,8 @@ func (x *exchange) named() (metastore.User, error) {
 	return u, nil
 }
 
-// changedUser logs a change to a user and who made it.
-func (x *exchange) changedUser(what, name string) {
+// logUserChange logs a change to a user and who made it.
+func (x *exchange) logUserChange(what, name string) {
 	x.s.opts.Logger.Info(what, "user", name, "by", x.user)
 }
 
@@ -135,7 +135,7 @@ func (s *Server) createUser(x *exchange) error {
 	if err := x.store().CreateUser(u); err != nil {
 		return err
 	}
-	x.changedUser("user created", u.Name)
+	x.logUserChange("user created", u.Name)
 	return x.value(http.StatusCreated, u)
 }
 
@@ -146,7 +146,7 @@ func (x *exchange) hash(password string) ([]byte, error) {
 		return nil, err
 	}
 	hash, err := passwords.Hash(x.r.Context(), password)
-	if err != nil && x.left() {
+	if err != nil && x.disconnected() {
 		return nil, errClientLeft
 	}
 	return hash, err
@@ -184,7 +184,7 @@ func (s *Server) getUser(x *exchange) error {
 	if err := x.asAdmin(); err != nil {
 		return err
 	}
-	u, err := x.named()
+	u, err := x.pathUser()
 	if err != nil {
 		return err
 	}
@@ -195,7 +195,7 @@ func (s *Server) deleteUser(x *exchange) error {
 	if err := x.asAdmin(); err != nil {
 		return err
 	}
-	u, err := x.named()
+	u, err := x.pathUser()
 	switch {
 	case err != nil:
 		return err
@@ -207,7 +207,7 @@ func (s *Server) deleteUser(x *exchange) error {
 	if err := x.store().DeleteUser(u.Name); err != nil {
 		return err
 	}
-	x.changedUser("user deleted", u.Name)
+	x.logUserChange("user deleted", u.Name)
 	return x.noContent()
 }
 
@@ -227,7 +227,7 @@ func (s *Server) putGrants(x *exchange) error {
 	if err := x.mayGrant(*req.Grants); err != nil {
 		return err
 	}
-	u, err := x.named()
+	u, err := x.pathUser()
 	switch {
 	case err != nil:
 		return err
@@ -239,8 +239,8 @@ func (s *Server) putGrants(x *exchange) error {
 	if err := x.store().SetGrants(u.Name, *req.Grants, time.Now().UnixMilli()); err != nil {
 		return err
 	}
-	x.changedUser("user grants changed", u.Name)
-	if u, err = x.named(); err != nil { // reread the updated user
+	x.logUserChange("user grants changed", u.Name)
+	if u, err = x.pathUser(); err != nil { // reread the updated user
 		return err
 	}
 	return x.value(http.StatusOK, u)
@@ -262,7 +262,7 @@ func (s *Server) putPassword(x *exchange) error {
 	if auth.CheckPassword(req.New) != nil {
 		return errPasswordLength
 	}
-	u, err := x.named()
+	u, err := x.pathUser()
 	if err != nil {
 		return err
 	}
@@ -270,7 +270,7 @@ func (s *Server) putPassword(x *exchange) error {
 		return errRootPassword
 	}
 	if x.isSelf() {
-		if err := x.proves(req.Current); err != nil {
+		if err := x.verifyPassword(req.Current); err != nil {
 			return err
 		}
 	}
@@ -281,12 +281,12 @@ func (s *Server) putPassword(x *exchange) error {
 	if err := x.store().SetPassword(u.Name, hash, time.Now().UnixMilli()); err != nil {
 		return err
 	}
-	x.changedUser("user password changed", u.Name)
+	x.logUserChange("user password changed", u.Name)
 	return x.noContent()
 }
 
-// proves verifies the caller's current password. A mismatch counts as a failed login.
-func (x *exchange) proves(current *string) error {
+// verifyPassword verifies the caller's current password. A mismatch counts as a failed login.
+func (x *exchange) verifyPassword(current *string) error {
 	if current == nil || *current == "" {
 		return errNoCurrent
 	}

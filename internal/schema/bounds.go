@@ -10,30 +10,30 @@ import (
 	"github.com/santhosh-tekuri/jsonschema/v6"
 )
 
-// Limits on the work that a document causes for the validator.
+// Limits on the validation work a document can cause.
 const (
-	pathsMax = 64 // how often one subschema may be applied to the same value
-	// chainMax is the longest chain of subschemas that apply each other to the same value, such as
-	// references to references.
-	chainMax  = 256
-	workMax   = 1 << 20 // steps of the analysis itself
-	subsetMax = 5       // number of patterns for which every combination is analysed
+	maxPaths = 64 // times one subschema may apply to the same value
+	// maxChain is the longest chain of subschemas applied to the same value, such as references to
+	// references.
+	maxChain  = 256
+	maxWork   = 1 << 20 // steps of the analysis itself
+	maxSubset = 5       // patterns for which every combination is analysed
 )
 
-// Above these limits the validation of a message counts as expensive (S6).
+// Beyond these limits, validation counts as expensive (S6).
 const (
 	requiredCheap = 1024 // required names in a subschema
 	patternsCheap = 64   // patternProperties in a subschema
 	appliedCheap  = 64   // subschemas applied to one value
 )
 
-// checkBounds refuses a document whose subschemas could be applied to the same value too often. If
-// costly is true, the document is allowed, but each validation counts as expensive.
+// checkBounds rejects a document whose subschemas could apply to the same value too many times. If
+// costly is true, the document is allowed but every validation counts as expensive.
 //
-// The analysis starts with the root and an imagined value. It determines which subschemas apply to
-// the value, and how often. From these it derives the subschemas for each kind of member of the
-// value, and continues there. If a recursion reaches a member in two ways, the count doubles with
-// each level, so such a document exceeds pathsMax and is refused.
+// The analysis starts from the root and a hypothetical value, and works out which subschemas apply
+// to it and how many times. It then derives the subschemas for each kind of member and repeats. If
+// a recursion reaches a member along two paths, the count doubles at each level and soon exceeds
+// maxPaths.
 func checkBounds(g *graph) (costly bool, err *Error) {
 	order, err := inPlaceOrder(g)
 	if err != nil {
@@ -47,7 +47,7 @@ func checkBounds(g *graph) (costly bool, err *Error) {
 			costly = true
 		}
 	}
-	w := &pathWalker{graph: g, order: order, seen: map[string]bool{}, work: workMax}
+	w := &pathWalker{graph: g, order: order, seen: map[string]bool{}, work: maxWork}
 	w.visit(map[int]int{0: 1})
 	for len(w.queue) > 0 && w.err == nil {
 		next := w.queue[len(w.queue)-1]
@@ -57,20 +57,20 @@ func checkBounds(g *graph) (costly bool, err *Error) {
 	return costly || w.costly, w.err
 }
 
-// pathWalker explores the sets of subschemas that can apply to one value. Such a set is a map from
-// the index of a subschema to the number of times that it applies.
+// pathWalker explores the sets of subschemas that can apply to one value. Each set maps a
+// subschema's index to the number of times it applies.
 type pathWalker struct {
 	graph  *graph
 	order  []int
-	seen   map[string]bool // sets that were explored, as countsKey
+	seen   map[string]bool // sets already explored, by countsKey
 	queue  []map[int]int   // sets to explore
 	work   int             // steps left
 	costly bool
 	err    *Error
 }
 
-// visit adds a set to the queue unless it was seen before. seeds are the subschemas that the
-// containing array or object applies to the value.
+// visit queues a set unless it has been seen. seeds are the subschemas that the enclosing array or
+// object applies to the value.
 func (w *pathWalker) visit(seeds map[int]int) {
 	if w.err != nil || len(seeds) == 0 {
 		return
@@ -97,10 +97,9 @@ func (w *pathWalker) close(seeds map[int]int) map[int]int {
 	for len(pending.nodes) > 0 && w.err == nil {
 		n := pending.next()
 		applied += all[n]
-		if all[n] > pathsMax {
-			w.err = refuse(ReasonPaths, "there are more than %d ways in which the subschema at "+
-				"%s applies to one value",
-				pathsMax, placeOf(w.graph.nodes[n]))
+		if all[n] > maxPaths {
+			w.err = reject(ReasonPaths, "more than %d validation paths apply the subschema at %s to one value",
+				maxPaths, locationOf(w.graph.nodes[n]))
 		}
 		for _, e := range w.graph.edges[n] {
 			if inPlace[e.keyword] {
@@ -119,10 +118,10 @@ func (w *pathWalker) close(seeds map[int]int) map[int]int {
 	return all
 }
 
-// spend counts one step of the analysis. After workMax steps it refuses the document.
+// spend counts one analysis step, and rejects the document after maxWork of them.
 func (w *pathWalker) spend() {
 	if w.work--; w.work < 0 && w.err == nil {
-		w.err = refuse(ReasonPaths, "there are too many ways in which its subschemas apply to a value")
+		w.err = reject(ReasonPaths, "the document has too many validation paths to analyse")
 	}
 }
 
@@ -160,10 +159,10 @@ func (w *pathWalker) members(applied map[int]int) {
 	}))
 }
 
-// combinations returns the sets of patterns that an unknown property name may match. For up to
-// subsetMax patterns these are all subsets, for more only the empty and the full set.
+// combinations returns the sets of patterns that an unknown property name may match: every subset
+// for up to maxSubset patterns, and otherwise only the empty and the full set.
 func combinations(patterns []string) (all []map[string]bool) {
-	if len(patterns) > subsetMax {
+	if len(patterns) > maxSubset {
 		every := map[string]bool{}
 		for _, p := range patterns {
 			every[p] = true
@@ -184,7 +183,7 @@ func combinations(patterns []string) (all []map[string]bool) {
 type wildEdge struct {
 	from *jsonschema.Schema
 	edge
-	ways int // how often from applies
+	ways int // number of times from applies
 }
 
 // propertyEdges returns the subschemas that apply to each property by its name, and the edges for
@@ -210,8 +209,8 @@ func (w *pathWalker) propertyEdges(
 	return named, wild
 }
 
-// property returns all subschemas that apply to a named property. seeds are the ones that apply by
-// its name; matching has the patterns that match the name.
+// property returns all subschemas that apply to a named property. seeds are those that list it by
+// name, and matching holds the patterns that match the name.
 func (w *pathWalker) property(
 	seeds map[int]int, wild []wildEdge, name string, matching map[string]bool,
 ) map[int]int {
@@ -276,8 +275,7 @@ func (w *pathWalker) item(applied map[int]int, index int) map[int]int {
 	})
 }
 
-// gather returns the subschemas that the applied ones have for a kind of member. applies selects
-// the edges for that kind.
+// gather returns the subschemas for one kind of member, whose edges are selected by applies.
 func (w *pathWalker) gather(
 	applied map[int]int, applies func(*jsonschema.Schema, edge) bool,
 ) map[int]int {
@@ -314,7 +312,7 @@ func (q *byOrder) next() int {
 	return n
 }
 
-// countsKey returns a set of subschemas as a text, for use as a map key.
+// countsKey encodes a set of subschemas as a map key.
 func countsKey(counts map[int]int) string {
 	var b strings.Builder
 	for _, n := range slices.Sorted(maps.Keys(counts)) {

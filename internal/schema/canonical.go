@@ -8,7 +8,7 @@ import (
 	"strconv"
 )
 
-// duplicates returns the indexes of the first two equal items, or -1 if all items are different.
+// duplicates returns the indexes of the first two equal items, or -1, -1 if all are distinct.
 func duplicates(arr []any) (int, int) {
 	seen := make(map[string]int, len(arr))
 	for j, item := range arr {
@@ -21,9 +21,8 @@ func duplicates(arr []any) (int, int) {
 	return -1, -1
 }
 
-// canonical returns a text for a JSON value. Two values have the same text exactly if they are
-// equal: keys are sorted, and numbers are reduced fractions, so that 1, 1.0 and 10e-1 have the same
-// text.
+// canonical encodes a JSON value such that two encodings are equal if and only if the values are.
+// Keys are sorted and numbers become reduced fractions, so 1, 1.0 and 10e-1 encode identically.
 func canonical(v any) string { return string(appendCanonical(nil, v)) }
 
 func appendCanonical(b []byte, v any) []byte {

@@ -9,26 +9,26 @@ import (
 	"time"
 )
 
-// Key identifies one version of a topic's schema. It contains the ID of the topic's incarnation and
-// not the name of the topic, because a topic can be deleted and created again with another schema.
+// Key identifies one version of a topic's schema. It uses the incarnation ID rather than the topic
+// name, because a topic can be recreated with a different schema.
 type Key struct {
-	ID      string // of the incarnation
+	ID      string // incarnation ID
 	Version int
 }
 
-// Observer receives the events of checks, for metrics. Several goroutines may call its methods at
-// the same time. The methods must return quickly.
+// Observer receives validation events for metrics. Its methods are called concurrently and must not
+// block.
 type Observer interface {
-	// SchemaStarted reports that the check of a message or a document has started.
+	// SchemaStarted reports that validation of a message or document has started.
 	SchemaStarted()
-	// SchemaFinished reports that a check has ended. The time does not include the wait for a slot.
-	// The reason is a [Reason] if the check refused its input, and empty otherwise.
+	// SchemaFinished reports that validation has finished. took excludes the wait for a slot.
+	// reason is a [Reason] if the input was rejected, and empty otherwise.
 	SchemaFinished(took time.Duration, reason string)
 }
 
-// CheckerOptions configure a checker. The zero value of a field means its default.
+// CheckerOptions configures a checker. Zero fields take their defaults.
 type CheckerOptions struct {
-	// Slots is the largest number of expensive checks at the same time. Default: one for each CPU.
+	// Slots is the maximum number of concurrent expensive checks. Default: one per CPU.
 	Slots int
 	// Wait is how long an expensive check waits for a slot. Default 5 s.
 	Wait time.Duration
@@ -39,9 +39,8 @@ type CheckerOptions struct {
 	Observer Observer
 }
 
-// Checker validates messages. It caches compiled schemas. It limits the number of expensive checks
-// that run at the same time, so that they cannot occupy all CPUs for long. It is safe for
-// concurrent use.
+// Checker validates messages. It caches compiled schemas and limits concurrent expensive checks so
+// that they cannot monopolize the CPUs. It is safe for concurrent use.
 type Checker struct {
 	opts  CheckerOptions
 	slots chan struct{}
@@ -81,9 +80,9 @@ func NewChecker(o CheckerOptions) *Checker {
 	}
 }
 
-// Check validates a message with the document that belongs to key. It compiles the document at the
-// first use. The errors have the type [*Error]. The error is [ErrBusy] if no slot became free.
-// ctx should end when the client disconnects.
+// Check validates a message against the document identified by key, compiling it on first use.
+// Errors have type [*Error]; [ErrBusy] means no slot became free. ctx should be cancelled when the
+// client disconnects.
 func (c *Checker) Check(
 	ctx context.Context, key Key, topic string, document, message []byte,
 ) error {
@@ -98,22 +97,22 @@ func (c *Checker) Check(
 	return c.inSlot(ctx, run)
 }
 
-// Document runs check, which checks a new document. It counts as expensive and waits for a slot.
+// Document runs check, which validates a new document. It counts as expensive and waits for a slot.
 func (c *Checker) Document(ctx context.Context, check func() error) error {
 	return c.inSlot(ctx, func() error { return c.observed(check) })
 }
 
-// inSlot is InSlot for a check that informs the observer. If no slot becomes free, inSlot informs
-// the observer instead.
+// inSlot is InSlot for a run function that notifies the observer. If run is never called, inSlot
+// notifies the observer itself.
 func (c *Checker) inSlot(ctx context.Context, run func() error) error {
 	err := c.InSlot(ctx, run)
-	if err == error(ErrBusy) || err == error(errLeft) {
+	if err == error(ErrBusy) || err == error(errCanceled) {
 		return c.notRun(err)
 	}
 	return err
 }
 
-// observed runs a check and informs the observer.
+// observed runs a check and notifies the observer.
 func (c *Checker) observed(check func() error) error {
 	c.opts.Observer.SchemaStarted()
 	began := time.Now()
@@ -122,7 +121,7 @@ func (c *Checker) observed(check func() error) error {
 	return err
 }
 
-// notRun informs the observer of a check that could not run.
+// notRun notifies the observer of a check that could not run.
 func (c *Checker) notRun(err error) error {
 	c.opts.Observer.SchemaStarted()
 	c.opts.Observer.SchemaFinished(0, reasonFor(err))
@@ -138,7 +137,7 @@ func reasonFor(err error) string {
 }
 
 // InSlot waits for a slot and then runs an expensive function. It returns [ErrBusy] if no slot
-// becomes free in time, and another [*Error] if ctx ends first.
+// becomes free in time, and another [*Error] if ctx is cancelled first.
 func (c *Checker) InSlot(ctx context.Context, run func() error) error {
 	select {
 	case c.slots <- struct{}{}:
@@ -150,17 +149,17 @@ func (c *Checker) InSlot(ctx context.Context, run func() error) error {
 		case <-late.C:
 			return ErrBusy
 		case <-ctx.Done():
-			return errLeft
+			return errCanceled
 		}
 	}
 	defer func() { <-c.slots }()
 	return run()
 }
 
-var errLeft = refuse(ReasonCanceled, "the client disconnected while its check was waiting")
+var errCanceled = reject(ReasonCanceled, "client disconnected while waiting for validation")
 
-// compiled returns the compiled schema for a document. If several callers need it at the same time,
-// a single goroutine compiles it for all of them. It continues even if one of them leaves.
+// compiled returns the compiled schema for a document. Concurrent callers share one compilation,
+// which continues even if they give up.
 func (c *Checker) compiled(
 	ctx context.Context, key Key, topic string, document []byte,
 ) (*Schema, error) {
@@ -172,7 +171,7 @@ func (c *Checker) compiled(
 	case <-entry.done:
 		return entry.schema, entry.err
 	case <-ctx.Done():
-		return nil, errLeft
+		return nil, errCanceled
 	}
 }
 
@@ -200,8 +199,8 @@ func (c *Checker) removeLocked(e *list.Element) {
 	c.bytes -= old.size
 }
 
-// fill compiles the document of a cache entry. If that fails, it removes the entry, so that the
-// next caller tries again.
+// fill compiles a cache entry's document. On failure it removes the entry so that the next caller
+// retries.
 func (c *Checker) fill(entry *cachedSchema, topic string, document []byte) {
 	compile := func() (err error) {
 		entry.schema, err = Restore(topic, entry.key.Version, document)

@@ -87,7 +87,7 @@ func TestCheckerSlots(t *testing.T) {
 
 		time.AfterFunc(time.Second, func() { close(release) })
 		require.NoError(t, check(t.Context(), large))
-		require.Error(t, c.Document(t.Context(), func() error { return refuse(ReasonPaths, "too many") }))
+		require.Error(t, c.Document(t.Context(), func() error { return reject(ReasonPaths, "too many") }))
 		require.Equal(t, map[string]int{"busy": 1, "canceled": 1, "": 2, "definition_paths": 1}, seen.reasons)
 		require.Zero(t, seen.running)
 	})

@@ -7,14 +7,14 @@ import (
 	"github.com/santhosh-tekuri/jsonschema/v6"
 )
 
-// compareMax limits the comparison of two documents, in pairs of subschemas. If the comparison
-// needs more, the change is refused.
-const compareMax = 100_000
+// maxComparisons limits a comparison of two documents, in pairs of subschemas. A change that needs more
+// is rejected.
+const maxComparisons = 100_000
 
-// Compatible returns nil if the newer document is known to accept every message that the older one
-// accepts. Otherwise the error wraps [ErrIncompatible] and names the place and the reason.
+// Compatible returns nil if newer provably accepts every message that older accepts. Otherwise the
+// error wraps [ErrIncompatible] and gives the location and the reason.
 //
-// Compatible knows these safe changes of a subschema:
+// Compatible recognizes these safe changes to a subschema:
 //
 //   - type, enum, const and numeric bounds: allow more, or drop the keyword. The type integer may
 //     become number.
@@ -48,51 +48,50 @@ func Compatible(older, newer []byte) error {
 
 func compatible(older, newer *compiled) error {
 	if older.root().DraftVersion != newer.root().DraftVersion {
-		return fmt.Errorf("%w: $schema names another draft", ErrIncompatible)
+		return fmt.Errorf("%w: $schema names a different draft", ErrIncompatible)
 	}
 	c := newComparison(older, newer)
 	if c.covers(older.root(), newer.root()) {
 		return nil
 	}
 	if c.left <= 0 {
-		return fmt.Errorf("%w: the two versions are too large to be compared", ErrIncompatible)
+		return fmt.Errorf("%w: the two versions are too large to compare", ErrIncompatible)
 	}
 	return fmt.Errorf("%w: %s", ErrIncompatible, truncate(c.why, 512))
 }
 
-// comparison tries to prove that newer subschemas cover older ones: they must accept every value
-// that the older ones accept.
+// comparison tries to prove that newer subschemas cover older ones, that is, accept every value
+// they accept.
 //
-// Schemas can be recursive. While a pair of subschemas is being compared, the comparison assumes
-// that the pair is covered. This is a proof by induction on the message: a message is finite, and
-// no subschema leads back to itself for the same value. If the assumption turns out to be wrong,
-// all positive verdicts since then are forgotten, because they may depend on it. Negative verdicts
-// never depend on an assumption.
+// Schemas can be recursive, so a pair is assumed to be covered while it is being compared. This is
+// induction on the message: messages are finite, and no subschema leads back to itself for the same
+// value. If the assumption proves false, every positive verdict since then is discarded because it
+// may depend on it. Negative verdicts never depend on an assumption.
 type comparison struct {
 	older, newer *compiled
 	same         *sameness
 	verdicts     map[pair]bool // whether newer covers older
-	trail        []pair        // positive verdicts in the order in which they were reached
-	left         int           // work that the comparison may still do
-	// required caches the names in the keyword required of each subschema.
+	trail        []pair        // positive verdicts, oldest first
+	left         int           // remaining work budget
+	// required caches each subschema's "required" names.
 	required map[*jsonschema.Schema]map[string]bool
-	strict   bool   // turns off the deliberate exception, for tests
-	why      string // first reason for a refusal
+	strict   bool   // disables the deliberate exception, for tests
+	why      string // first reason for rejection
 }
 
 func newComparison(older, newer *compiled) *comparison {
 	c := &comparison{
-		older: older, newer: newer, verdicts: map[pair]bool{}, left: compareMax,
+		older: older, newer: newer, verdicts: map[pair]bool{}, left: maxComparisons,
 		required: map[*jsonschema.Schema]map[string]bool{},
 	}
 	c.same = &sameness{older: older, newer: newer, assumed: map[pair]bool{}, left: &c.left}
 	return c
 }
 
-// refuse records the reason for a refusal, if it is the first one, and returns false.
-func (c *comparison) refuse(at *jsonschema.Schema, format string, args ...any) bool {
+// reject records the first reason for rejection and returns false.
+func (c *comparison) reject(at *jsonschema.Schema, format string, args ...any) bool {
 	if c.why == "" {
-		c.why = placeOf(at) + ": " + fmt.Sprintf(format, args...)
+		c.why = locationOf(at) + ": " + fmt.Sprintf(format, args...)
 	}
 	return false
 }
@@ -129,9 +128,9 @@ func (c *comparison) compare(older, newer *jsonschema.Schema) bool {
 		// The compiler turns {} into true, but only an explicit true may drop properties.
 		return rawOf(c.newer.document, newer) == true || c.keepsProperties(newer, conjuncts(older), nil)
 	case acceptsNone(newer):
-		return c.refuse(newer, "it accepts nothing any more")
+		return c.reject(newer, "it no longer accepts any value")
 	case older.Bool == nil && older.DraftVersion != newer.DraftVersion:
-		return c.refuse(newer, "it uses another draft")
+		return c.reject(newer, "it uses a different draft")
 	}
 	olds, news := conjuncts(older), conjuncts(newer)
 	for _, s := range slices.Concat(olds, news) {
@@ -140,8 +139,8 @@ func (c *comparison) compare(older, newer *jsonschema.Schema) bool {
 	}
 	if slices.ContainsFunc(olds, isFragile) || slices.ContainsFunc(news, isFragile) {
 		if !c.same.same(older, newer) {
-			return c.refuse(newer,
-				"a subschema with unevaluated… or a dynamic reference must stay as it is")
+			return c.reject(newer,
+				"a subschema with unevaluated… or a dynamic reference must not change")
 		}
 		return true
 	}
@@ -187,20 +186,20 @@ func (c *comparison) implied(
 		return slices.ContainsFunc(olds, follows)
 	}
 	if n.Bool != nil {
-		return *n.Bool || by(acceptsNone) || c.refuse(n, "it accepts nothing any more")
+		return *n.Bool || by(acceptsNone) || c.reject(n, "it no longer accepts any value")
 	}
 	for _, a := range scalars {
 		if a.asserted(n) && !by(func(o *jsonschema.Schema) bool { return a.follows(o, n) }) {
-			return c.refuse(n, "%s is new or narrower", a.keyword)
+			return c.reject(n, "%s is new or narrower", a.keyword)
 		}
 	}
 	return c.impliedFormat(by, n) && c.impliedSame(by, n) && c.impliedRequired(olds, n) &&
 		c.impliedAnyOf(older, olds, n) && c.impliedItems(by, n) && c.impliedProperties(olds, n)
 }
 
-// impliedAnyOf reports whether the new anyOf covers the old subschema. The answer is known in two
-// cases: each branch of an old anyOf is covered by a new branch, or one new branch covers the whole
-// old subschema.
+// impliedAnyOf reports whether the new anyOf covers the old subschema. It can prove this in two
+// cases: every branch of an old anyOf is covered by a new branch, or one new branch covers the
+// whole old subschema.
 func (c *comparison) impliedAnyOf(
 	older *jsonschema.Schema, olds []*jsonschema.Schema, n *jsonschema.Schema,
 ) bool {
@@ -208,7 +207,7 @@ func (c *comparison) impliedAnyOf(
 		return true
 	}
 	within := func(i int, old *jsonschema.Schema) bool {
-		// Usually the branches keep their order, so try the one at the same position first.
+		// Branches usually keep their order, so try the same position first.
 		if i < len(n.AnyOf) && c.covers(old, n.AnyOf[i]) {
 			return true
 		}
@@ -216,7 +215,7 @@ func (c *comparison) impliedAnyOf(
 			return c.covers(old, branch)
 		})
 	}
-	why := c.why // a branch that does not cover is no reason for a refusal if another one does
+	why := c.why // one branch failing is no reason to reject if another succeeds
 	for _, o := range olds {
 		covered := len(o.AnyOf) > 0
 		for i := 0; i < len(o.AnyOf) && covered; i++ {
@@ -234,5 +233,5 @@ func (c *comparison) impliedAnyOf(
 	if why == "" {
 		c.why = ""
 	}
-	return c.refuse(n, "anyOf does not cover everything that was accepted before")
+	return c.reject(n, "anyOf does not cover everything that was accepted before")
 }

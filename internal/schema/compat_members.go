@@ -10,13 +10,13 @@ import (
 func (c *comparison) impliedRequired(olds []*jsonschema.Schema, n *jsonschema.Schema) bool {
 	for _, name := range n.Required {
 		if !c.requires(olds, name) {
-			return c.refuse(n, "%q is required, but was not before", truncate(name, 64))
+			return c.reject(n, "%q is newly required", truncate(name, 64))
 		}
 	}
 	return true
 }
 
-// requires reports whether one of the subschemas lists a name in the keyword required.
+// requires reports whether any of the subschemas lists name under "required".
 func (c *comparison) requires(all []*jsonschema.Schema, name string) bool {
 	return slices.ContainsFunc(all, func(s *jsonschema.Schema) bool {
 		names, known := c.required[s]
@@ -31,7 +31,7 @@ func (c *comparison) requires(all []*jsonschema.Schema, name string) bool {
 	})
 }
 
-// impliedItems compares the subschemas for the items of an array.
+// impliedItems compares the subschemas for array items.
 func (c *comparison) impliedItems(
 	by func(func(*jsonschema.Schema) bool) bool, n *jsonschema.Schema,
 ) bool {
@@ -44,7 +44,7 @@ func (c *comparison) impliedItems(
 		c.why = why
 		return true
 	}
-	return c.refuse(n, "items are narrower")
+	return c.reject(n, "items are narrower")
 }
 
 func (c *comparison) itemsWithin(o *jsonschema.Schema, prefix []*jsonschema.Schema, rest any) bool {
@@ -80,7 +80,7 @@ func (c *comparison) within(older, newer any) bool {
 
 var everything, nothing = true, false
 
-// anything and never replace keywords that are absent or a boolean.
+// anything and never stand in for keywords that are absent or boolean.
 var (
 	anything = &jsonschema.Schema{Bool: &everything}
 	never    = &jsonschema.Schema{Bool: &nothing}
@@ -98,7 +98,7 @@ func orBoolean(v any) *jsonschema.Schema {
 	return anything
 }
 
-// impliedProperties compares the subschemas for the properties of an object.
+// impliedProperties compares the subschemas for object properties.
 func (c *comparison) impliedProperties(olds []*jsonschema.Schema, n *jsonschema.Schema) bool {
 	for _, e := range edges(n) {
 		switch e.keyword {
@@ -112,7 +112,7 @@ func (c *comparison) impliedProperties(olds []*jsonschema.Schema, n *jsonschema.
 					return p.pattern == e.name && c.same.same(p.schema, e.to)
 				})
 			}) {
-				return c.refuse(n, "patternProperties has a pattern that is new or different")
+				return c.reject(n, "patternProperties has a pattern that is new or different")
 			}
 		}
 	}
@@ -124,7 +124,7 @@ func (c *comparison) impliedProperties(olds []*jsonschema.Schema, n *jsonschema.
 		c.why = why
 		return true
 	}
-	return c.refuse(n, "additionalProperties is narrower")
+	return c.reject(n, "additionalProperties is narrower")
 }
 
 // impliedProperty reports whether the newer subschema accepts every value that the property could
@@ -147,7 +147,7 @@ func (c *comparison) impliedProperty(
 		c.why = why
 		return true // the deliberate exception: a new optional property of an open object
 	}
-	return c.refuse(n, "property %q is narrower", truncate(name, 64))
+	return c.reject(n, "property %q is narrower", truncate(name, 64))
 }
 
 // mentioned reports whether the subschemas, or others that they apply to the same value, require a
@@ -199,8 +199,8 @@ func (c *comparison) propertyWithin(
 	return c.within(old, newer), !acceptsAll(old)
 }
 
-// additionalWithin looks at the properties that n treats as additional. It reports whether n
-// accepts every value that o accepts for them.
+// additionalWithin reports whether, for the properties that n treats as additional, n accepts every
+// value that o accepts.
 func (c *comparison) additionalWithin(o, n *jsonschema.Schema) bool {
 	for name, old := range o.Properties {
 		_, named := n.Properties[name]
@@ -226,8 +226,8 @@ func (c *comparison) matches(s *jsonschema.Schema, name string) bool {
 	})
 }
 
-// keepsProperties refuses a newer version that lacks a property of the older one. Otherwise a later
-// version could use the name again with another meaning.
+// keepsProperties rejects the removal of a property. Otherwise a later version could reuse the name
+// with a different meaning.
 func (c *comparison) keepsProperties(
 	newer *jsonschema.Schema, olds, news []*jsonschema.Schema,
 ) bool {
@@ -236,7 +236,7 @@ func (c *comparison) keepsProperties(
 			kept := func(n *jsonschema.Schema) bool { return n.Properties[e.name] != nil }
 			if e.keyword == "properties" && !slices.ContainsFunc(news, kept) {
 				name := strings.ToValidUTF8(truncate(e.name, 64), "")
-				return c.refuse(newer, "property %q is removed", name)
+				return c.reject(newer, "property %q was removed", name)
 			}
 		}
 	}

@@ -104,8 +104,8 @@ func valuesWithin(old, allowed []any) bool {
 	return !slices.ContainsFunc(old, func(v any) bool { return !known[canonical(v)] })
 }
 
-// impliedFormat compares the texts of the keyword format. It also refuses a new format that the
-// validator does not know, because a later release of the validator may enforce it.
+// impliedFormat compares "format" keywords textually. It rejects even a new format that the
+// validator does not know, because a later release may enforce it.
 func (c *comparison) impliedFormat(
 	by func(func(*jsonschema.Schema) bool) bool, n *jsonschema.Schema,
 ) bool {
@@ -116,10 +116,10 @@ func (c *comparison) impliedFormat(
 	}) {
 		return true
 	}
-	return c.refuse(n, "format is new or different")
+	return c.reject(n, "format is new or different")
 }
 
-// text returns the value of a keyword in the text of a subschema.
+// text returns a keyword's string value from a subschema's source.
 func (c *comparison) text(of *compiled, s *jsonschema.Schema, keyword string) (string, bool) {
 	if s.Bool != nil {
 		return "", false
@@ -145,7 +145,7 @@ func (c *comparison) impliedSame(
 			continue
 		}
 		if !by(func(o *jsonschema.Schema) bool { return c.sameKeywords(o, n, keywords) }) {
-			return c.refuse(n, "%s is new or different", keywords[0])
+			return c.reject(n, "%s is new or different", keywords[0])
 		}
 	}
 	return true

@@ -11,11 +11,10 @@ import (
 	"github.com/santhosh-tekuri/jsonschema/v6"
 )
 
-// payloadCheap is the size in bytes above which the check of a message or a document counts as
-// expensive.
+// payloadCheap is the size in bytes above which validating a message or document is expensive.
 const payloadCheap = 16 << 10
 
-// drafts contains the allowed values of $schema, without a # at the end.
+// drafts holds the allowed values of $schema, without a trailing #.
 var drafts = map[string]bool{
 	"https://json-schema.org/draft/2020-12/schema": true,
 	"https://json-schema.org/draft/2019-09/schema": true,
@@ -32,16 +31,16 @@ type Schema struct {
 
 // Compile compiles version n of a topic's schema. The document must meet these conditions:
 //
-//   - It is an object or true, has at most 256 KiB, is nested at most 64 levels deep, and has no
+//   - It is an object or true, is at most 256 KiB, is nested at most 64 levels deep, and has no
 //     number with an exponent beyond ±1000.
 //   - It is a JSON Schema of draft 2020-12 (the default), 2019-09, 7, 6 or 4.
 //   - All references stay inside the document.
-//   - Each subschema applies to the same value in at most 64 ways, even with recursion. A chain of
-//     subschemas that apply each other to the same value has at most 256 links.
-//   - It has at most 8192 subschemas, and at most 256 references to places where no keyword expects
-//     a subschema.
-//   - No subschema leads back to itself for the same value or through the keyword not.
-//   - Patterns have RE2 syntax. Matching takes at most 32 steps for each byte.
+//   - At most 64 validation paths apply a subschema to the same value, even with recursion, and a
+//     chain of subschemas applied to the same value has at most 256 links.
+//   - It has at most 8192 subschemas, and at most 256 references to locations where no keyword
+//     expects a subschema.
+//   - No subschema leads back to itself for the same value or through "not".
+//   - Patterns use RE2 syntax and take at most 32 steps per byte to match.
 //
 // Otherwise Compile returns an [*Error].
 func Compile(topic string, n int, document []byte) (*Schema, error) {
@@ -52,9 +51,8 @@ func Compile(topic string, n int, document []byte) (*Schema, error) {
 	return s, nil
 }
 
-// Restore compiles a stored document. An earlier release may have accepted it with weaker limits.
-// So if the document only exceeds a limit of cost, Restore accepts it and marks its checks as
-// expensive.
+// Restore compiles a stored document. An earlier release may have accepted it under weaker limits,
+// so a document that only exceeds a cost limit is accepted and marked as expensive.
 func Restore(topic string, n int, document []byte) (*Schema, error) {
 	s, err := compileMembers(topic, n, document, true)
 	if err != nil && (err.Reason == ReasonPaths || err.Reason == ReasonPattern) {
@@ -102,12 +100,12 @@ type compiled struct {
 
 func (c *compiled) root() *jsonschema.Schema { return c.graph.nodes[0] }
 
-// compile checks and compiles a document. If bounded is false, it ignores the limits of cost.
+// compile checks and compiles a document. If bounded is false, it ignores the cost limits.
 func compile(topic string, n int, document []byte, bounded bool) (*compiled, *Error) {
 	if len(document) > DocumentBytesMax {
-		return nil, refuse(ReasonMalformed, "the document is larger than %d bytes", DocumentBytesMax)
+		return nil, reject(ReasonMalformed, "the document is larger than %d bytes", DocumentBytesMax)
 	}
-	v, err := decode(document, documentNestingMax, "document")
+	v, err := decode(document, maxDocumentDepth, "document")
 	if err != nil {
 		return nil, err
 	}
@@ -134,12 +132,12 @@ func compile(topic string, n int, document []byte, bounded bool) (*compiled, *Er
 
 func addressOf(topic string, n int) string { return fmt.Sprintf("narad://schema/%s/%d", topic, n) }
 
-// checkShape refuses a document that is neither an object nor true, or has an unknown $schema.
+// checkShape rejects a document that is neither an object nor true, or has an unknown $schema.
 func checkShape(v any) *Error {
 	switch v := v.(type) {
 	case bool:
 		if !v {
-			return refuse(ReasonMalformed, "the document is false, so it would refuse every message")
+			return reject(ReasonMalformed, "the document is false, so it would reject every message")
 		}
 		return nil
 	case map[string]any:
@@ -148,14 +146,14 @@ func checkShape(v any) *Error {
 		}
 		return nil
 	default:
-		return refuse(ReasonMalformed, "the document is neither an object nor true")
+		return reject(ReasonMalformed, "the document is neither an object nor true")
 	}
 }
 
 func checkDraft(id any) *Error {
 	if text, ok := id.(string); !ok || !drafts[strings.TrimSuffix(text, "#")] {
-		return refuse(ReasonMalformed,
-			"$schema is not the address of draft 2020-12, 2019-09, 07, 06 or 04")
+		return reject(ReasonMalformed,
+			"$schema must be the URI of draft 2020-12, 2019-09, 07, 06 or 04")
 	}
 	return nil
 }
@@ -167,7 +165,7 @@ func (noLoader) Load(string) (any, error) {
 	return nil, errors.New("a reference must stay inside the document")
 }
 
-// compileWith runs the compiler of the validator and translates its errors.
+// compileWith runs the validator's compiler and translates its errors.
 func compileWith(address string, v any, bounded bool) (*jsonschema.Schema, *Error) {
 	c := jsonschema.NewCompiler()
 	c.DefaultDraft(jsonschema.Draft2020)
@@ -178,7 +176,7 @@ func compileWith(address string, v any, bounded bool) (*jsonschema.Schema, *Erro
 		c.UseRegexpEngine(boundedRegexp)
 	}
 	if err := c.AddResource(address, v); err != nil {
-		return nil, refuse(ReasonMalformed, "%v", err)
+		return nil, reject(ReasonMalformed, "%v", err)
 	}
 	root, err := c.Compile(address)
 	if err == nil {
@@ -189,24 +187,24 @@ func compileWith(address string, v any, bounded bool) (*jsonschema.Schema, *Erro
 	var report *jsonschema.ValidationError
 	switch {
 	case errors.As(err, &pattern):
-		return nil, refuse(ReasonPattern, "%v", pattern)
+		return nil, reject(ReasonPattern, "%v", pattern)
 	case errors.As(err, &invalid) && errors.As(invalid.Err, &report):
 		// Because format is enforced, an expensive pattern can cause this kind of error as well.
 		if expensive(report) {
-			return nil, refuse(ReasonPattern, "%s", shown(report))
+			return nil, reject(ReasonPattern, "%s", shown(report))
 		}
-		return nil, refuse(ReasonMalformed, "the document is not a JSON Schema: %s", shown(report))
+		return nil, reject(ReasonMalformed, "the document is not a JSON Schema: %s", shown(report))
 	default:
-		return nil, refuse(ReasonMalformed, "the document is not a JSON Schema: %v", err)
+		return nil, reject(ReasonMalformed, "the document is not a JSON Schema: %v", err)
 	}
 }
 
-// checkNodes checks each subschema with rules that need both its compiled form and its text.
+// checkNodes applies the checks that need both a subschema's compiled form and its source.
 func (c *compiled) checkNodes(address string) *Error {
 	dynamic, resources := false, 0
 	for _, s := range c.graph.nodes {
 		if !strings.HasPrefix(s.Location, address) {
-			return refuse(ReasonMalformed, "a reference must stay inside the document, but leads to %s",
+			return reject(ReasonMalformed, "a reference must stay inside the document, but leads to %s",
 				s.Location)
 		}
 		raw, ok := rawOf(c.document, s).(map[string]any)
@@ -227,7 +225,7 @@ func (c *compiled) checkNodes(address string) *Error {
 		}
 	}
 	if dynamic && resources > 0 {
-		return refuse(ReasonMalformed,
+		return reject(ReasonMalformed,
 			"$dynamicRef and $recursiveRef are not supported together with embedded $id")
 	}
 	return nil
@@ -238,26 +236,25 @@ var integerKeywords = []string{
 	"minContains", "maxContains",
 }
 
-// checkIntegers refuses numbers that the validator would silently convert to another integer.
+// checkIntegers rejects numbers that the validator would silently convert to a different integer.
 func checkIntegers(s *jsonschema.Schema, raw map[string]any) *Error {
 	for _, keyword := range integerKeywords {
 		if n, ok := raw[keyword].(json.Number); ok {
 			if r := numberOf(n); !r.IsInt() || !r.Num().IsInt64() {
-				return refuse(ReasonMalformed, "%s at %s is not an integer of 64 bits", keyword, placeOf(s))
+				return reject(ReasonMalformed, "%s at %s is not a 64-bit integer", keyword, locationOf(s))
 			}
 		}
 	}
 	return nil
 }
 
-// Costly reports whether the check of a message of n bytes counts as expensive.
+// Costly reports whether validating an n-byte message counts as expensive.
 func (s *Schema) Costly(n int) bool { return s.costly || n > payloadCheap }
 
-// Validate checks a message. The message must be exactly one JSON text in UTF-8, nested at most 256
-// levels deep. The errors have the type [*Error]. Validate does not limit the number of concurrent
-// checks; see [Checker].
+// Validate checks a message, which must be exactly one JSON text in UTF-8, nested at most 256
+// levels deep. Errors have type [*Error]. Validate does not limit concurrency; see [Checker].
 func (s *Schema) Validate(payload []byte) error {
-	v, err := decode(payload, payloadNestingMax, "message")
+	v, err := decode(payload, maxPayloadDepth, "message")
 	if err != nil {
 		return err
 	}
@@ -268,15 +265,15 @@ func (s *Schema) Validate(payload []byte) error {
 	case errors.As(err, &invalid):
 		return report(invalid)
 	default:
-		return refuse(ReasonInvalid, "%v", err)
+		return reject(ReasonInvalid, "%v", err)
 	}
 }
 
-// Compact removes insignificant white space from a document. Documents are stored in this form.
+// Compact removes insignificant whitespace from a document. Documents are stored in this form.
 func Compact(document []byte) ([]byte, error) {
 	var b bytes.Buffer
 	if err := json.Compact(&b, document); err != nil {
-		return nil, refuse(ReasonMalformed, "the document is not JSON: %v", err)
+		return nil, reject(ReasonMalformed, "the document is not JSON: %v", err)
 	}
 	return b.Bytes(), nil
 }

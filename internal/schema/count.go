@@ -2,32 +2,31 @@ package schema
 
 import "strconv"
 
-// Limits that are checked before a document is compiled, because the time to compile it grows with
-// the square of these numbers.
+// Limits checked before compiling, because compile time is quadratic in these counts.
 const (
-	subschemasMax = 8192 // subschemas in a document
-	// straysMax limits references to places where no keyword expects a subschema, such as
+	maxSubschemas = 8192 // subschemas in a document
+	// maxForeignRefs limits references to locations where no keyword expects a subschema, such as
 	// #/components/a.
-	straysMax = 256
+	maxForeignRefs = 256
 )
 
-// checkCounts refuses a document that would take seconds to compile.
+// checkCounts rejects a document that would take seconds to compile.
 func checkCounts(document any) *Error {
 	c := &counter{places: map[string]bool{}}
 	c.subschema("#", document)
-	if len(c.places) > subschemasMax {
-		return refuse(ReasonPaths, "the document has more than %d subschemas", subschemasMax)
+	if len(c.places) > maxSubschemas {
+		return reject(ReasonPaths, "the document has more than %d subschemas", maxSubschemas)
 	}
-	strays := map[string]bool{}
+	foreign := map[string]bool{}
 	references(document, func(target string) {
 		if !c.places[target] {
-			strays[target] = true
+			foreign[target] = true
 		}
 	})
-	if len(strays) > straysMax {
-		return refuse(ReasonPaths,
-			"the document has more than %d references to places where no keyword expects a subschema",
-			straysMax)
+	if len(foreign) > maxForeignRefs {
+		return reject(ReasonPaths,
+			"the document has more than %d references to locations where no keyword expects a subschema",
+			maxForeignRefs)
 	}
 	return nil
 }

@@ -5,10 +5,9 @@ import (
 	"fmt"
 )
 
-// Reason is the reason for a refusal in one word, as a label for metrics.
+// Reason is a one-word reason for a rejection, used as a metric label.
 type Reason string
 
-// The reasons.
 const (
 	// ReasonDepth: the message or the document is nested too deeply.
 	ReasonDepth Reason = "depth"
@@ -21,14 +20,14 @@ const (
 	ReasonBusy Reason = "busy"
 	// ReasonCanceled: the client disconnected while its check waited for a slot.
 	ReasonCanceled Reason = "canceled"
-	// ReasonPaths: the subschemas of the document are too many or would be applied too often.
+	// ReasonPaths: the document has too many subschemas, or applies them too many times.
 	ReasonPaths Reason = "definition_paths"
 	// ReasonPattern: the document has an expensive pattern.
 	ReasonPattern Reason = "definition_pattern"
 )
 
-// Error is the refusal of a message or a document. The text is meant for the client and may quote
-// its input.
+// Error reports a rejected message or document. Its text is meant for the client and may quote the
+// input.
 type Error struct {
 	Reason Reason
 	Text   string
@@ -36,10 +35,10 @@ type Error struct {
 
 func (e *Error) Error() string { return e.Text }
 
-// prefix begins the text of every error that the client has caused.
+// prefix starts every error caused by the client.
 const prefix = "invalid argument: schema: "
 
-func refuse(reason Reason, format string, args ...any) *Error {
+func reject(reason Reason, format string, args ...any) *Error {
 	return &Error{Reason: reason, Text: cut(prefix + fmt.Sprintf(format, args...))}
 }
 
@@ -47,13 +46,13 @@ func refuse(reason Reason, format string, args ...any) *Error {
 // not change the text: clients recognise it.
 var ErrBusy = &Error{Reason: ReasonBusy, Text: "schema: validation capacity busy, retry"}
 
-// Errors of a change to the schema of a topic.
+// Errors from changing a topic's schema.
 var (
-	// ErrVersion reports that the change is based on a version that is not the newest one.
+	// ErrVersion reports that the change is not based on the latest version.
 	ErrVersion = errors.New("schema: this change is not based on the newest version")
-	// ErrIncompatible reports a document that may refuse messages that the newest version accepts.
-	// It is wrapped in an error that names the place and the reason.
-	ErrIncompatible = errors.New("schema: the new version may refuse messages that are valid now")
-	// ErrFull reports that the history has reached its limit of versions or bytes.
+	// ErrIncompatible reports a document that may reject messages the latest version accepts. It is
+	// wrapped in an error that gives the location and the reason.
+	ErrIncompatible = errors.New("schema: the new version may reject messages that are valid now")
+	// ErrFull reports that the history has reached its version or size limit.
 	ErrFull = errors.New("schema: the history is full")
 )

@@ -101,7 +101,7 @@ func newGraph(root *jsonschema.Schema) *graph {
 	return g
 }
 
-// rawOf returns the decoded JSON from which a subschema was compiled.
+// rawOf returns the decoded JSON that a subschema was compiled from.
 func rawOf(document any, s *jsonschema.Schema) any {
 	_, fragment, _ := strings.Cut(s.Location, "#")
 	path, err := url.PathUnescape(fragment)
@@ -120,7 +120,7 @@ func rawOf(document any, s *jsonschema.Schema) any {
 		case []any:
 			n, err := strconv.Atoi(token)
 			if err != nil || n < 0 || n >= len(container) {
-				panic("schema: no such place: " + s.Location)
+				panic("schema: no such location: " + s.Location)
 			}
 			v = container[n]
 		}
@@ -128,8 +128,113 @@ func rawOf(document any, s *jsonschema.Schema) any {
 	return v
 }
 
-// placeOf returns the JSON pointer of a subschema, for error texts.
-func placeOf(s *jsonschema.Schema) string {
+// locationOf returns a subschema's JSON pointer, for error messages.
+func locationOf(s *jsonschema.Schema) string {
 	_, fragment, _ := strings.Cut(s.Location, "#")
 	return "#" + fragment
+}
+
+// inPlaceOrder returns each subschema's position in a topological order, where a subschema precedes
+// those it applies to the same value. It rejects a cycle, because validation would never terminate.
+func inPlaceOrder(g *graph) (order []int, err *Error) {
+	const unseen, open, done = 0, 1, 2
+	state := make([]uint8, len(g.nodes))
+	height := make([]int, len(g.nodes))
+	var finished []int
+	var visit func(int) *Error
+	visit = func(n int) *Error {
+		state[n] = open
+		for _, e := range g.edges[n] {
+			if !inPlace[e.keyword] {
+				continue
+			}
+			to := g.indexOf[e.to]
+			if state[to] == open {
+				return reject(ReasonPaths, "the subschema at %s leads back to itself for the same value",
+					locationOf(e.to))
+			}
+			if state[to] == unseen {
+				if err := visit(to); err != nil {
+					return err
+				}
+			}
+			height[n] = max(height[n], height[to]+1)
+		}
+		if height[n] > maxChain {
+			return reject(ReasonPaths, "a chain of more than %d subschemas applies to the same value, "+
+				"starting at %s",
+				maxChain, locationOf(g.nodes[n]))
+		}
+		state[n] = done
+		finished = append(finished, n)
+		return nil
+	}
+	for n := range g.nodes {
+		if state[n] == unseen {
+			if err := visit(n); err != nil {
+				return nil, err
+			}
+		}
+	}
+	order = make([]int, len(g.nodes))
+	for i, n := range finished {
+		order[n] = len(finished) - i
+	}
+	return order, nil
+}
+
+// checkNegated rejects recursion through "not", which has no well-defined meaning.
+func checkNegated(g *graph) *Error {
+	component := components(g)
+	for n := range g.nodes {
+		for _, e := range g.edges[n] {
+			if e.keyword == "not" && component[n] == component[g.indexOf[e.to]] {
+				return reject(ReasonPaths, "the subschema at %s leads back to itself through not",
+					locationOf(e.to))
+			}
+		}
+	}
+	return nil
+}
+
+// components labels each subschema with its strongly connected component, using Tarjan's algorithm.
+func components(g *graph) []int {
+	component := make([]int, len(g.nodes))
+	index := make([]int, len(g.nodes)) // 0: not visited
+	low := make([]int, len(g.nodes))
+	var stack []int
+	next, count := 1, 0
+	var visit func(int)
+	visit = func(n int) {
+		index[n], low[n] = next, next
+		next++
+		stack = append(stack, n)
+		for _, e := range g.edges[n] {
+			to := g.indexOf[e.to]
+			if index[to] == 0 {
+				visit(to)
+				low[n] = min(low[n], low[to])
+			} else if component[to] == 0 {
+				low[n] = min(low[n], index[to])
+			}
+		}
+		if low[n] != index[n] {
+			return
+		}
+		count++
+		for {
+			top := stack[len(stack)-1]
+			stack = stack[:len(stack)-1]
+			component[top] = count
+			if top == n {
+				return
+			}
+		}
+	}
+	for n := range g.nodes {
+		if index[n] == 0 {
+			visit(n)
+		}
+	}
+	return component
 }

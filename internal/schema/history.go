@@ -4,30 +4,28 @@ import (
 	"fmt"
 )
 
-// Limits of the history of one topic.
+// Limits on one topic's schema history.
 const (
 	VersionsMax     = 1000
-	HistoryBytesMax = 4 << 20 // size of all versions together
+	HistoryBytesMax = 4 << 20 // total size of all versions
 )
 
-// Next checks a document that will become the next version of a topic's schema. history contains
-// versions 1, 2 and so on. Next returns the document in the form in which it must be stored. It
-// returns nil if the document differs from the newest version in annotations only; then the caller
-// must not store it.
+// Next validates a document as the next version of a topic's schema, given the history from version
+// 1 onwards, and returns it in the form to store. It returns nil, meaning there is nothing to
+// store, if the document differs from the latest version only in annotations.
 //
-// base is the version on which the change is based. If it is nil, the change applies to any
-// version.
+// base is the version that the change is based on, or nil for any.
 //
-// Errors: an [*Error] for an invalid document, and errors that wrap [ErrVersion], [ErrIncompatible]
-// or [ErrFull].
+// Next returns an [*Error] for an invalid document, or an error wrapping [ErrVersion],
+// [ErrIncompatible] or [ErrFull].
 func Next(topic string, history [][]byte, base *int64, document []byte) ([]byte, error) {
 	if base != nil && *base != int64(len(history)) {
 		return nil, fmt.Errorf("%w: the newest version is %d, not %d", ErrVersion, len(history), *base)
 	}
 	if len(document) > DocumentBytesMax {
-		return nil, refuse(ReasonMalformed, "the document is larger than %d bytes", DocumentBytesMax)
+		return nil, reject(ReasonMalformed, "the document is larger than %d bytes", DocumentBytesMax)
 	}
-	if v, err := decode(document, documentNestingMax, "document"); err != nil {
+	if v, err := decode(document, maxDocumentDepth, "document"); err != nil {
 		return nil, err
 	} else if len(history) > 0 && isUnchanged(history[len(history)-1], v) {
 		return nil, nil
@@ -39,7 +37,7 @@ func Next(topic string, history [][]byte, base *int64, document []byte) ([]byte,
 	if len(history) > 0 {
 		older, refused := compile(topic, len(history), history[len(history)-1], false)
 		if refused != nil {
-			return nil, fmt.Errorf("%w: cannot compare the newest version: %v", ErrIncompatible, refused)
+			return nil, fmt.Errorf("%w: cannot compare with the newest version: %v", ErrIncompatible, refused)
 		}
 		if err := compatible(older, newer); err != nil {
 			return nil, err
@@ -54,7 +52,7 @@ func Next(topic string, history [][]byte, base *int64, document []byte) ([]byte,
 
 // isUnchanged reports whether a new document differs from a stored one in annotations only.
 func isUnchanged(stored []byte, v any) bool {
-	newest, err := decode(stored, documentNestingMax, "document")
+	newest, err := decode(stored, maxDocumentDepth, "document")
 	return err == nil && sameDocument(newest, v)
 }
 

@@ -10,10 +10,10 @@ import (
 	"github.com/santhosh-tekuri/jsonschema/v6/kind"
 )
 
-// enumHashed is the number of values from which on an enumeration is stored in a hash table.
+// enumHashed is the size from which an enum is stored in a hash table.
 const enumHashed = 16
 
-// members checks the members of an array or an object in place of the validator. The validator
+// members validates the members of an array or object on the validator's behalf. The validator
 // would collect an error for every member; members stops after a few.
 type members struct {
 	properties map[string]*jsonschema.Schema
@@ -29,7 +29,7 @@ type members struct {
 	marks       bool // items that match contains count as evaluated, since draft 2020-12
 	unique      bool
 
-	enum       map[string]bool // allowed values as canonical texts
+	enum       map[string]bool // allowed values, in canonical form
 	enumValues []any
 }
 
@@ -40,8 +40,8 @@ type patternMember struct {
 	schema  *jsonschema.Schema
 }
 
-// takeMembers removes the keywords for members and large enumerations from s and returns them. It
-// returns nil if s has no such keyword.
+// takeMembers moves the keywords for members and large enums out of s. It returns nil if s has
+// none.
 func takeMembers(s *jsonschema.Schema) *members {
 	m := &members{
 		properties: s.Properties, additional: s.AdditionalProperties, names: s.PropertyNames,
@@ -108,19 +108,18 @@ func (m *members) Validate(ctx *jsonschema.ValidatorContext, v any) {
 	}
 }
 
-// errorsOf collects the errors of one array or object. It accepts fewer errors the deeper the array
-// or object is nested, so that the report stays small for every message.
+// errorsOf collects the errors for one array or object. It accepts fewer the deeper the value is
+// nested, which keeps every report small.
 type errorsOf struct {
 	ctx  *jsonschema.ValidatorContext
-	left int // how many more errors it accepts
+	left int // errors it will still accept
 }
 
 func newErrorsOf(ctx *jsonschema.ValidatorContext) *errorsOf {
 	return &errorsOf{ctx: ctx, left: max(8>>len(ctx.ValueLocation()), 1)}
 }
 
-// add collects an error, which may be nil. It returns true if the check of the array or object
-// should end.
+// add records err, which may be nil, and reports whether to stop validating this value.
 func (e *errorsOf) add(err error) (enough bool) {
 	if err == nil {
 		return false
@@ -162,8 +161,7 @@ func (m *members) object(ctx *jsonschema.ValidatorContext, obj map[string]any) {
 	}
 }
 
-// property checks one property. surplus means that the schema does not allow a property of this
-// name.
+// property validates one property. surplus means the schema does not allow that name.
 func (m *members) property(
 	ctx *jsonschema.ValidatorContext, found *errorsOf, name string, v any,
 ) (enough, surplus bool) {
@@ -227,10 +225,9 @@ func (m *members) eachItem(ctx *jsonschema.ValidatorContext, arr []any) {
 	}
 }
 
-// matching counts the items that match the keyword contains. The report does not explain why the
-// other items do not match.
+// matching counts the items that match "contains". The report does not explain why the others fail.
 func (m *members) matching(ctx *jsonschema.ValidatorContext, arr []any) {
-	const shown = 100 // largest number of indexes in a report
+	const shown = 100 // maximum number of indexes in a report
 	var matched []int
 	n := 0
 	for i, item := range arr {

@@ -33,7 +33,7 @@ func TestMembersAgreeWithTheValidator(t *testing.T) {
 		require.NoError(t, err)
 		for range 12 {
 			instance := encode(draw.instanceOf(document, document, 4))
-			v, refused := decode(instance, payloadNestingMax, "message")
+			v, refused := decode(instance, maxPayloadDepth, "message")
 			require.Nil(t, refused)
 			want := plain.root().Validate(v)
 			got := ours.Validate(instance)
@@ -70,7 +70,7 @@ func BenchmarkValidate(b *testing.B) {
 	}
 	s := mustCompile(b, document)
 	run("whole", func() error { return s.Validate(message) })
-	v, _ := decode(message, payloadNestingMax, "message")
+	v, _ := decode(message, maxPayloadDepth, "message")
 	run("decoded", func() error { return s.root.Validate(v) })
 	plain, _ := compile("t", 1, []byte(document), true)
 	run("validator", func() error { return plain.root().Validate(v) })
@@ -78,7 +78,7 @@ func BenchmarkValidate(b *testing.B) {
 
 // BenchmarkCompile compiles a document with the largest allowed number of subschemas.
 func BenchmarkCompile(b *testing.B) {
-	document := []byte(manyProperties(subschemasMax - 1))
+	document := []byte(manyProperties(maxSubschemas - 1))
 	for b.Loop() {
 		if _, err := Compile("t", 1, document); err != nil {
 			b.Fatal(err)
@@ -95,7 +95,7 @@ func manyProperties(n int) string {
 }
 
 func TestCounts(t *testing.T) {
-	strays := func(n int) string {
+	foreign := func(n int) string {
 		var places, references []string
 		for i := range n {
 			places = append(places, fmt.Sprintf(`"a%d":{}`, i))
@@ -104,19 +104,19 @@ func TestCounts(t *testing.T) {
 		return `{"components":{` + strings.Join(places, ",") + `},"properties":{` + strings.Join(references, ",") + `}}`
 	}
 	check := func(document string) Reason {
-		v, err := decode([]byte(document), documentNestingMax, "document")
+		v, err := decode([]byte(document), maxDocumentDepth, "document")
 		require.Nil(t, err)
 		if err := checkCounts(v); err != nil {
 			return reasonOf(t, err)
 		}
 		return ""
 	}
-	require.Empty(t, check(manyProperties(subschemasMax-1)))
-	require.Equal(t, ReasonPaths, check(manyProperties(subschemasMax)))
-	require.Empty(t, check(strays(straysMax)))
-	require.Equal(t, ReasonPaths, check(strays(straysMax+1)))
-	require.Empty(t, check(strings.ReplaceAll(strays(straysMax+1), "components", "$defs")))
-	mustCompile(t, strays(straysMax))
-	_, err := Compile("t", 1, []byte(manyProperties(subschemasMax)))
+	require.Empty(t, check(manyProperties(maxSubschemas-1)))
+	require.Equal(t, ReasonPaths, check(manyProperties(maxSubschemas)))
+	require.Empty(t, check(foreign(maxForeignRefs)))
+	require.Equal(t, ReasonPaths, check(foreign(maxForeignRefs+1)))
+	require.Empty(t, check(strings.ReplaceAll(foreign(maxForeignRefs+1), "components", "$defs")))
+	mustCompile(t, foreign(maxForeignRefs))
+	_, err := Compile("t", 1, []byte(manyProperties(maxSubschemas)))
 	require.Equal(t, ReasonPaths, reasonOf(t, err))
 }

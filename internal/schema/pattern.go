@@ -10,24 +10,23 @@ import (
 	"github.com/santhosh-tekuri/jsonschema/v6"
 )
 
-// stepsMax is the largest number of instructions that a pattern may execute for one byte of its
-// input.
-const stepsMax = 32
+// maxSteps is the maximum number of instructions a pattern may execute per input byte.
+const maxSteps = 32
 
-// statesMax limits the analysis of a pattern, in states times kinds of characters.
-const statesMax = 1 << 16
+// maxStates limits the analysis of a pattern, in states times character classes.
+const maxStates = 1 << 16
 
 // errPattern reports an expensive pattern.
 type errPattern struct{ pattern string }
 
 func (e *errPattern) Error() string {
-	return fmt.Sprintf("the pattern %q takes more than %d steps for a byte, or is too complex "+
-		"to analyse: "+
-		"anchor it, or shorten its repetitions and alternatives", truncate(e.pattern, 128), stepsMax)
+	return fmt.Sprintf("the pattern %q takes more than %d steps per byte or is too complex to "+
+		"analyse: anchor it, or shorten its repetitions and alternatives",
+		truncate(e.pattern, 128), maxSteps)
 }
 
-// boundedRegexp compiles a pattern in RE2 syntax, which needs no backtracking. It refuses expensive
-// patterns.
+// boundedRegexp compiles a pattern in RE2 syntax, which needs no backtracking, and rejects it if it
+// is expensive.
 func boundedRegexp(pattern string) (jsonschema.Regexp, error) {
 	re, err := regexp.Compile(pattern)
 	if err != nil {
@@ -42,10 +41,9 @@ func boundedRegexp(pattern string) (jsonschema.Regexp, error) {
 // anyRegexp compiles a pattern of any cost.
 func anyRegexp(pattern string) (jsonschema.Regexp, error) { return regexp.Compile(pattern) }
 
-// cheapPattern reports whether matching executes at most stepsMax instructions for each byte. The
-// matcher follows all alternatives at the same time, so its state is a set of instructions.
-// cheapPattern explores all states that any input can lead to. If there are too many, the pattern
-// counts as expensive.
+// cheapPattern reports whether matching executes at most maxSteps instructions per byte. The
+// matcher follows all alternatives at once, so its state is a set of instructions. cheapPattern
+// explores every reachable state, and treats a pattern with too many as expensive.
 func cheapPattern(pattern string) bool {
 	tree, err := syntax.Parse(pattern, syntax.Perl)
 	if err != nil {
@@ -55,7 +53,7 @@ func cheapPattern(pattern string) bool {
 	if err != nil {
 		return false
 	}
-	if len(prog.Inst) <= stepsMax {
+	if len(prog.Inst) <= maxSteps {
 		return true // a state cannot have more instructions than the program
 	}
 	kinds := kindsOf(prog)
@@ -64,7 +62,7 @@ func cheapPattern(pattern string) bool {
 	}
 	w := &walker{prog: prog, anchored: prog.StartCond()&syntax.EmptyBeginText != 0}
 	start := w.close(nil, true)
-	if w.visited > stepsMax {
+	if w.visited > maxSteps {
 		return false
 	}
 	seen := map[string]bool{key(start): true}
@@ -73,11 +71,11 @@ func cheapPattern(pattern string) bool {
 		queue = queue[1:]
 		for _, r := range kinds {
 			next := w.step(state, r)
-			if w.visited > stepsMax {
+			if w.visited > maxSteps {
 				return false
 			}
 			if k := key(next); !seen[k] {
-				if len(seen)*len(kinds) > statesMax {
+				if len(seen)*len(kinds) > maxStates {
 					return false
 				}
 				seen[k] = true
@@ -95,7 +93,7 @@ type walker struct {
 	visited  int  // instructions visited in the last close or step
 }
 
-// step returns the state that follows after the character r.
+// step returns the state after reading r.
 func (w *walker) step(state []uint32, r rune) []uint32 {
 	var next []uint32
 	for _, pc := range state {
@@ -141,8 +139,8 @@ func (w *walker) close(from []uint32, atStart bool) []uint32 {
 	return waiting
 }
 
-// kindsOf returns one character of each kind. Two characters are of the same kind if every
-// instruction of the program treats them alike. kindsOf returns nil if there are too many kinds.
+// kindsOf returns one character from each class of characters that every instruction treats alike.
+// It returns nil if there are too many classes.
 func kindsOf(prog *syntax.Prog) []rune {
 	bounds := map[rune]bool{0: true, '\n': true, '\n' + 1: true}
 	var consuming []*syntax.Inst
@@ -163,7 +161,7 @@ func kindsOf(prog *syntax.Prog) []rune {
 			consuming = append(consuming, in)
 		}
 	}
-	if len(bounds)*len(consuming) > 64*statesMax {
+	if len(bounds)*len(consuming) > 64*maxStates {
 		return nil
 	}
 	var kinds []rune
@@ -192,7 +190,7 @@ func addBounds(bounds map[rune]bool, r rune, last bool) {
 	}
 }
 
-// key returns a state as a text, for use as a map key.
+// key encodes a state as a map key.
 func key(state []uint32) string {
 	b := make([]byte, 0, 4*len(state))
 	for _, pc := range state {

@@ -12,21 +12,20 @@ import (
 	"golang.org/x/text/message"
 )
 
-// Limits of reports, in bytes.
+// Report size limits, in bytes.
 const (
-	textMax = 2 << 10 // text of an error
-	// reportMax is the largest report of the validator from which a text is made. For a larger
-	// report the text is a summary.
-	reportMax = 32 << 20
+	maxText = 2 << 10 // error message
+	// maxReport is the largest validator report that is rendered. Larger ones get a summary.
+	maxReport = 32 << 20
 )
 
 var printer = message.NewPrinter(language.English)
 
-// report returns the error for a message that does not match its schema. The text lists the places
-// in the order of their paths, up to textMax.
+// report returns the error for a message that does not match its schema. It lists the failures in
+// path order, up to maxText.
 func report(err *jsonschema.ValidationError) *Error {
 	w := &writer{}
-	if reportSize(err, reportMax) > reportMax {
+	if reportSize(err, maxReport) > maxReport {
 		w.add(prefix + err.ErrorKind.LocalizedString(printer) + ": there are too many errors to list them")
 	} else {
 		w.add(prefix)
@@ -35,7 +34,7 @@ func report(err *jsonschema.ValidationError) *Error {
 	return &Error{Reason: ReasonInvalid, Text: cut(w.text.String())}
 }
 
-// reportSize estimates the memory for a report. It stops counting above enough.
+// reportSize estimates a report's memory use, stopping once it exceeds enough.
 func reportSize(err *jsonschema.ValidationError, enough int) int {
 	size := 128
 	for _, token := range err.InstanceLocation {
@@ -50,10 +49,10 @@ func reportSize(err *jsonschema.ValidationError, enough int) int {
 	return size
 }
 
-// writer collects text until it is longer than textMax.
+// writer collects text until it exceeds maxText.
 type writer struct{ text strings.Builder }
 
-func (w *writer) full() bool { return w.text.Len() > textMax }
+func (w *writer) full() bool { return w.text.Len() > maxText }
 
 func (w *writer) add(s string) {
 	if !w.full() {
@@ -96,11 +95,10 @@ func escapeToken(token string) string {
 	return strings.ReplaceAll(strings.ReplaceAll(token, "~", "~0"), "/", "~1")
 }
 
-// cut shortens a text to textMax bytes and makes it valid UTF-8.
-func cut(text string) string { return truncate(strings.ToValidUTF8(text, "\uFFFD"), textMax) }
+// cut truncates text to maxText bytes of valid UTF-8.
+func cut(text string) string { return truncate(strings.ToValidUTF8(text, "\uFFFD"), maxText) }
 
-// truncate shortens a text to at most most bytes. It ends a shortened text with "…" and never
-// splits a character.
+// truncate shortens text to at most limit bytes, ending in "…", without splitting a character.
 func truncate(text string, most int) string {
 	const more = "…"
 	if len(text) <= most {
@@ -113,14 +111,14 @@ func truncate(text string, most int) string {
 	return text[:end] + more
 }
 
-// shown returns the text for the validator's report about a document.
+// shown renders the validator's report about a document.
 func shown(err *jsonschema.ValidationError) string {
 	w := &writer{}
 	w.show(err, 0)
 	return w.text.String()
 }
 
-// expensive reports whether a document was refused because of an expensive pattern.
+// expensive reports whether a document was rejected for an expensive pattern.
 func expensive(err *jsonschema.ValidationError) bool {
 	if format, ok := err.ErrorKind.(*kind.Format); ok {
 		_, pattern := format.Err.(*errPattern)

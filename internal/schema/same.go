@@ -8,8 +8,8 @@ import (
 	"github.com/santhosh-tekuri/jsonschema/v6"
 )
 
-// annotations are the keywords that do not influence which messages match. A document that differs
-// only in them is not a new version.
+// annotations are the keywords that do not affect validation. A document that differs only in these
+// is not a new version.
 var annotations = map[string]bool{
 	"title": true, "description": true, "examples": true, "$comment": true, "default": true,
 	"deprecated": true, "readOnly": true, "writeOnly": true,

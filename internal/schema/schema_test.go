@@ -23,7 +23,7 @@ func reasonOf(t testing.TB, err error) Reason {
 	}
 	var e *Error
 	require.ErrorAs(t, err, &e)
-	require.LessOrEqual(t, len(e.Text), textMax)
+	require.LessOrEqual(t, len(e.Text), maxText)
 	require.True(t, utf8.ValidString(e.Text))
 	return e.Reason
 }
@@ -146,7 +146,7 @@ func TestMessages(t *testing.T) {
 		{"brackets in a string", `true`, `"` + strings.Repeat("[", 300) + `\"` + strings.Repeat("{", 300) + `"`, ""},
 		{"exponent", `true`, `1e1001`, ReasonMalformed},
 		{"e in a string", `true`, `"1e99999"`, ""},
-		{"number of many digits", `true`, strings.Repeat("7", digitsMax+1), ReasonMalformed},
+		{"number of many digits", `true`, strings.Repeat("7", maxDigits+1), ReasonMalformed},
 		{"exact integer", `{"const":9007199254740993}`, `9007199254740993`, ""},
 		{"neighbour of an exact integer", `{"const":9007199254740993}`, `9007199254740992`, ReasonInvalid},
 		{"exact multiple", `{"multipleOf":0.01}`, `0.07`, ""},

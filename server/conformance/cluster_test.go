@@ -50,7 +50,7 @@ func TestCluster(t *testing.T) {
 
 // runUndisturbed repeats a failed story if a node has given up a call meanwhile. A consume leaves a
 // slow owner after 50 ms. Its message may then come after the next one, and stories expect order.
-func runUndisturbed(t *testing.T, nodes []*testcluster.Node, target Target, s Story) (err error) {
+func runUndisturbed(t *testing.T, nodes []*testcluster.Node, target Target, s Case) (err error) {
 	for range 4 {
 		before := callsGivenUp(t, nodes)
 		err = Run(t.Context(), target, s)

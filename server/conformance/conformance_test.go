@@ -18,7 +18,7 @@ import (
 	"narad/internal/testcluster"
 )
 
-func stories(t *testing.T) []Story {
+func stories(t *testing.T) []Case {
 	t.Helper()
 	all, err := Load(os.DirFS("testdata"))
 	require.NoError(t, err)
@@ -95,7 +95,7 @@ func TestProcess(t *testing.T) {
 
 const adminPassword = "conformance-root-password"
 
-func storyOf(t *testing.T, name string) Story {
+func storyOf(t *testing.T, name string) Case {
 	t.Helper()
 	for _, s := range stories(t) {
 		if s.Name == name {
@@ -103,7 +103,7 @@ func storyOf(t *testing.T, name string) Story {
 		}
 	}
 	require.Fail(t, "no such story", name)
-	return Story{}
+	return Case{}
 }
 
 // patienceWithProcess limits every wait for the program. It only serves to detect that it hangs.

@@ -132,7 +132,7 @@ func TestStoriesCanFail(t *testing.T) {
 		_, err := Load(oneFile(bad))
 		require.Error(t, err, bad)
 	}
-	require.ErrorIs(t, Run(t.Context(), target, Story{Needs: []string{"secured"}}), ErrSkipped)
+	require.ErrorIs(t, Run(t.Context(), target, Case{Needs: []string{"secured"}}), ErrSkipped)
 }
 
 // oneFile returns a directory with one fixture.

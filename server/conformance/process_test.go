@@ -29,7 +29,7 @@ func (p *process) ask(request string) (net.Conn, *bufio.Reader) {
 	c, err := net.Dial("tcp", p.addr)
 	require.NoError(p.t, err)
 	p.t.Cleanup(func() { c.Close() })
-	require.NoError(p.t, c.SetDeadline(time.Now().Add(patience)))
+	require.NoError(p.t, c.SetDeadline(time.Now().Add(stepTimeout)))
 	_, err = io.WriteString(c, request)
 	require.NoError(p.t, err)
 	return c, bufio.NewReader(c)
@@ -46,7 +46,7 @@ func (p *process) awaitInFlight(n int) {
 		text, err := io.ReadAll(resp.Body)
 		require.NoError(p.t, err)
 		return strings.Contains(string(text), want)
-	}, patience, 10*time.Millisecond)
+	}, stepTimeout, 10*time.Millisecond)
 }
 
 // answer reads one answer.
@@ -126,7 +126,7 @@ func TestProduceFailed(t *testing.T) {
 	p := startCommand(t, exec.Command("bash", "-c", `ulimit -f 4096; exec "$0" serve --addr 127.0.0.1:0 --data-dir data`, path), "NARAD_SECURITY_ENABLED=false")
 	target := Target{URL: "http://" + p.addr}
 	one := int(1 << 20)
-	story := func(steps ...Step) error { return Run(t.Context(), target, Story{Steps: steps}) }
+	story := func(steps ...Step) error { return Run(t.Context(), target, Case{Steps: steps}) }
 	text := func(s string) *string { return &s }
 	require.NoError(t, story(Step{Do: "POST /v1/topics", JSON: []byte(`{"name":"orders","visibility_timeout_ms":600000}`), Expect: Expect{Status: 201}},
 		Step{Do: "POST /v1/topics/orders/produce?partition=0", Text: text("first"), Expect: Expect{Status: 202}},
@@ -162,7 +162,7 @@ func TestClientLeaves(t *testing.T) {
 	require.NoError(t, err)
 	resp, _ = answer(t, r)
 	require.Equal(t, 202, resp.StatusCode)
-	deadline := time.Now().Add(patience)
+	deadline := time.Now().Add(stepTimeout)
 	for status := 0; status != 200; {
 		require.True(t, time.Now().Before(deadline), "the message stays with a client that has left")
 		_, err := io.WriteString(c, "GET /v1/topics/orders/consume?wait=1s HTTP/1.1\r\nHost: x\r\n\r\n")

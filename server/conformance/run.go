@@ -32,17 +32,17 @@ type Target struct {
 // ErrSkipped reports that the target lacks a feature that the test case needs.
 var ErrSkipped = errors.New("skipped")
 
-// patience is how long a step waits for the expected response.
-const patience = 20 * time.Second
+// stepTimeout is how long a step waits for the expected response.
+const stepTimeout = 20 * time.Second
 
 // Run executes a test case. The error describes the first unexpected response.
-func Run(ctx context.Context, target Target, s Story) error {
+func Run(ctx context.Context, target Target, s Case) error {
 	for _, need := range s.Needs {
 		if !slices.Contains(target.Features, need) && (need != "single-node" || target.Cluster) {
 			return fmt.Errorf("%w: the test case needs %q", ErrSkipped, need)
 		}
 	}
-	p := &player{target: target, vars: map[string]string{
+	p := &runner{target: target, vars: map[string]string{
 		"t": "conf-" + strings.ToLower(rand.Text()[:12]), "user": target.User, "password": target.Password,
 		"kib8": strings.Repeat("x", 8<<10), "kib60": strings.Repeat("x", 60<<10),
 		"kib80": strings.Repeat("x", 80<<10),
@@ -63,15 +63,15 @@ func Run(ctx context.Context, target Target, s Story) error {
 	return p.awaitParked()
 }
 
-// player holds the state of one run of a test case.
-type player struct {
+// runner holds the state of one run of a test case.
+type runner struct {
 	target Target
 	vars   map[string]string
 	parked []chan error // results of requests sent with "park"
 }
 
 // awaitParked waits for the responses to all parked requests.
-func (p *player) awaitParked() error {
+func (p *runner) awaitParked() error {
 	for _, c := range p.parked {
 		if err := <-c; err != nil {
 			return fmt.Errorf("parked request: %w", err)
@@ -80,7 +80,7 @@ func (p *player) awaitParked() error {
 	return nil
 }
 
-func (p *player) step(ctx context.Context, s Step) error {
+func (p *runner) step(ctx context.Context, s Step) error {
 	req, err := p.request(&s)
 	if err != nil {
 		return err
@@ -102,8 +102,8 @@ func (p *player) step(ctx context.Context, s Step) error {
 
 // untilExpected sends a request. If the step has "retry", it repeats the request until the response
 // matches or stepTimeout elapses.
-func (p *player) untilExpected(ctx context.Context, req *request, s *Step) error {
-	deadline := time.Now().Add(patience)
+func (p *runner) untilExpected(ctx context.Context, req *request, s *Step) error {
+	deadline := time.Now().Add(stepTimeout)
 	for {
 		err := p.once(ctx, req, s)
 		if err == nil || !s.Retry || time.Now().After(deadline) {
@@ -124,7 +124,7 @@ type request struct {
 var variable = regexp.MustCompile(`\$\{[a-z_0-9]+\}`)
 
 // fill expands the variables in text.
-func (p *player) fill(text string) (string, error) {
+func (p *runner) fill(text string) (string, error) {
 	var missing string
 	text = variable.ReplaceAllStringFunc(text, func(v string) string {
 		value, ok := p.vars[v[2:len(v)-1]]
@@ -140,7 +140,7 @@ func (p *player) fill(text string) (string, error) {
 }
 
 // request builds the request for a step.
-func (p *player) request(s *Step) (*request, error) {
+func (p *runner) request(s *Step) (*request, error) {
 	line, err := p.fill(s.Do)
 	if err != nil {
 		return nil, err
@@ -164,7 +164,7 @@ func (p *player) request(s *Step) (*request, error) {
 	return r, p.authorize(s, r)
 }
 
-func (p *player) authorize(s *Step, r *request) error {
+func (p *runner) authorize(s *Step, r *request) error {
 	user, password := p.target.User, p.target.Password
 	if s.As != nil {
 		as, err := p.fill(*s.As)
@@ -180,7 +180,7 @@ func (p *player) authorize(s *Step, r *request) error {
 	return nil
 }
 
-func (p *player) body(s *Step) (body []byte, err error) {
+func (p *runner) body(s *Step) (body []byte, err error) {
 	text := ""
 	switch {
 	case s.JSON != nil:
@@ -233,8 +233,8 @@ func encode(coding string, body []byte) ([]byte, error) {
 }
 
 // once sends a request, checks the response and saves the requested values.
-func (p *player) once(ctx context.Context, r *request, s *Step) error {
-	ctx, cancel := context.WithTimeout(ctx, 2*patience)
+func (p *runner) once(ctx context.Context, r *request, s *Step) error {
+	ctx, cancel := context.WithTimeout(ctx, 2*stepTimeout)
 	defer cancel()
 	var body io.Reader = bytes.NewReader(r.body)
 	if r.chunks {
@@ -261,11 +261,11 @@ func (p *player) once(ctx context.Context, r *request, s *Step) error {
 }
 
 // judge compares a response with the step's expectation.
-func (p *player) judge(s *Step, method string, resp *http.Response, text []byte) error {
+func (p *runner) judge(s *Step, method string, resp *http.Response, text []byte) error {
 	if resp.StatusCode != s.Expect.Status {
 		return fmt.Errorf("status %d, not %d", resp.StatusCode, s.Expect.Status)
 	}
-	if err := judgeForm(s, method, resp, text); err != nil {
+	if err := checkFormat(s, method, resp, text); err != nil {
 		return err
 	}
 	if err := p.judgeHeaders(s, resp.Header); err != nil {
@@ -301,9 +301,9 @@ func (p *player) judge(s *Step, method string, resp *http.Response, text []byte)
 	return nil
 }
 
-// judgeForm checks the rules common to all responses: Content-Type, Content-Length and the error
+// checkFormat checks the rules common to all responses: Content-Type, Content-Length and the error
 // format.
-func judgeForm(s *Step, method string, resp *http.Response, text []byte) error {
+func checkFormat(s *Step, method string, resp *http.Response, text []byte) error {
 	kind := resp.Header.Get("Content-Type")
 	switch status := resp.StatusCode; {
 	case method == http.MethodHead:
@@ -322,13 +322,13 @@ func judgeForm(s *Step, method string, resp *http.Response, text []byte) error {
 		}
 		return fmt.Errorf("Content-Type %q, not application/json", kind)
 	default:
-		return judgeJSON(status, resp, text)
+		return checkJSON(status, resp, text)
 	}
 	return nil
 }
 
-// judgeJSON checks a response that must be JSON.
-func judgeJSON(status int, resp *http.Response, text []byte) error {
+// checkJSON checks a response that must be JSON.
+func checkJSON(status int, resp *http.Response, text []byte) error {
 	if resp.ContentLength != int64(len(text)) {
 		return fmt.Errorf("Content-Length is %d but the body has %d bytes", resp.ContentLength, len(text))
 	}
@@ -348,7 +348,7 @@ func judgeJSON(status int, resp *http.Response, text []byte) error {
 	return nil
 }
 
-func (p *player) judgeHeaders(s *Step, header http.Header) error {
+func (p *runner) judgeHeaders(s *Step, header http.Header) error {
 	for name, want := range s.Expect.Headers {
 		got, present := header[http.CanonicalHeaderKey(name)]
 		switch {
@@ -371,7 +371,7 @@ func (p *player) judgeHeaders(s *Step, header http.Header) error {
 }
 
 // save stores values from the response in the variables named by the step.
-func (p *player) save(s *Step, text []byte) error {
+func (p *runner) save(s *Step, text []byte) error {
 	if len(s.Save) == 0 {
 		return nil
 	}

@@ -74,10 +74,10 @@ func TestPlainHeadsAreSmall(t *testing.T) {
 	c, _ := pipeConn(t)
 	for more, plain := range map[string]bool{
 		"": true,
-		strings.Repeat("a: b\r\n", headerLinesMost-2):            true,
-		strings.Repeat("a: b\r\n", headerLinesMost-1):            false,
-		"a: " + strings.Repeat("b", headerBytesMost-60) + "\r\n": true,
-		"a: " + strings.Repeat("b", headerBytesMost) + "\r\n":    false,
+		strings.Repeat("a: b\r\n", maxHeaderLines-2):            true,
+		strings.Repeat("a: b\r\n", maxHeaderLines-1):            false,
+		"a: " + strings.Repeat("b", maxHeaderBytes-60) + "\r\n": true,
+		"a: " + strings.Repeat("b", maxHeaderBytes) + "\r\n":    false,
 	} {
 		c.buf, c.at = []byte("GET /v1/topics/orders/consume"+plainTail+more+"\r\n"), 0
 		require.Equal(t, plain, c.parse(), "%.50q", more)
@@ -89,7 +89,7 @@ func TestDate(t *testing.T) {
 	c, _ := pipeConn(t)
 	c.began = time.Now().Add(-time.Hour)
 	before := time.Now().Truncate(time.Second)
-	_, text, _ := strings.Cut(string(c.answer.appendHead(nil, 0, false)), "\r\nDate: ")
+	_, text, _ := strings.Cut(string(c.response.appendHead(nil, 0, false)), "\r\nDate: ")
 	text, _, _ = strings.Cut(text, "\r\n")
 	at, err := http.ParseTime(text)
 	require.NoError(t, err)

@@ -22,24 +22,24 @@ import (
 //   - The headers are printable ASCII, include exactly one Host and at most one Content-Length, and
 //     request no protocol features such as chunking or upgrades.
 
-// heads caches parsed request heads. A connection's heads tend to repeat, so most requests need
+// headCache caches parsed request heads. A connection's heads tend to repeat, so most requests need
 // only a comparison.
-type heads struct {
+type headCache struct {
 	line                string
 	method, path, query string // parts of line
 
-	known [4]heading
+	known [4]headerBlock
 	next  int // index of the heading to replace next
 }
 
 // Limits on cached heads, which idle connections retain.
 const (
-	headerLinesMost = 32
-	headerBytesMost = 2 << 10
+	maxHeaderLines = 32
+	maxHeaderBytes = 2 << 10
 )
 
-// heading is a parsed block of header lines.
-type heading struct {
+// headerBlock is a parsed block of header lines.
+type headerBlock struct {
 	// The text around the Content-Length digits. Without a length, before holds the whole block.
 	before, after string
 	sized         bool
@@ -83,14 +83,14 @@ func (c *conn) parse() bool {
 		r.Body = &c.body
 	}
 	c.body.left = length
-	c.answer.reset()
+	c.response.reset()
 	return true
 }
 
 const lineEnd = " HTTP/1.1"
 
 // isLine parses a request line and reports whether it is plain.
-func (p *heads) isLine(b []byte, isPlain func(method, path string) bool) bool {
+func (p *headCache) isLine(b []byte, isPlain func(method, path string) bool) bool {
 	if len(b) > 0 && string(b) == p.line {
 		return true
 	}
@@ -112,7 +112,7 @@ func (p *heads) isLine(b []byte, isPlain func(method, path string) bool) bool {
 }
 
 // find looks up a header block in the cache. It returns nil on a miss.
-func (p *heads) find(block []byte) (h *heading, length int64) {
+func (p *headCache) find(block []byte) (h *headerBlock, length int64) {
 	for i := range p.known {
 		h := &p.known[i]
 		if h.header == nil {
@@ -149,11 +149,11 @@ func lengthOf(digits []byte) (length int64, ok bool) {
 }
 
 // learn parses a header block and caches it. It returns nil if the block is not plain.
-func (p *heads) learn(block []byte) (h *heading, length int64) {
-	if len(block) > headerBytesMost || bytes.Count(block, []byte{'\n'}) > headerLinesMost {
+func (p *headCache) learn(block []byte) (h *headerBlock, length int64) {
+	if len(block) > maxHeaderBytes || bytes.Count(block, []byte{'\n'}) > maxHeaderLines {
 		return nil, 0
 	}
-	l := heading{before: string(block), header: http.Header{}}
+	l := headerBlock{before: string(block), header: http.Header{}}
 	for rest := l.before; rest != ""; {
 		line, more, ok := strings.Cut(rest, "\r\n")
 		name, value, found := strings.Cut(line, ":")

@@ -18,8 +18,8 @@ type limitedListener struct {
 }
 
 // Limit returns a listener that accepts from ln while fewer than limit connections are open.
-func Limit(ln net.Listener, most int) net.Listener {
-	return &limitedListener{Listener: ln, permits: make(chan struct{}, most), closed: make(chan struct{})}
+func Limit(ln net.Listener, limit int) net.Listener {
+	return &limitedListener{Listener: ln, permits: make(chan struct{}, limit), closed: make(chan struct{})}
 }
 
 func (l *limitedListener) Accept() (net.Conn, error) {

@@ -63,8 +63,8 @@ func (s *Server) Close() error {
 
 // Backoff after a temporary accept error, such as too many open files.
 const (
-	acceptPauseMin = 5 * time.Millisecond
-	acceptPauseMax = time.Second
+	minAcceptBackoff = 5 * time.Millisecond
+	maxAcceptBackoff = time.Second
 )
 
 // accept serves connections until the listener is closed or fails permanently.
@@ -79,7 +79,7 @@ func (s *Server) accept() error {
 			s.begin(c)
 			//lint:ignore SA1019 net/http also relies on Temporary
 		case errors.As(err, &ne) && ne.Temporary() && !s.stopping.Load():
-			pause = min(max(2*pause, acceptPauseMin), acceptPauseMax)
+			pause = min(max(2*pause, minAcceptBackoff), maxAcceptBackoff)
 			s.logger.Warn("accept failed", "error", err, "retry_in", pause.String())
 			time.Sleep(pause)
 		default:

@@ -97,12 +97,12 @@ type Answer struct {
 	noStore bool  // send Cache-Control: no-store
 }
 
-// answerKept limits the size of the response buffer that an idle connection retains.
-const answerKept = 4 << 10
+// maxRetainedResponse limits the size of the response buffer that an idle connection retains.
+const maxRetainedResponse = 4 << 10
 
 func (a *Answer) reset() {
 	clear(a.header)
-	if a.body = a.body[:0]; cap(a.body) > answerKept {
+	if a.body = a.body[:0]; cap(a.body) > maxRetainedResponse {
 		a.body = nil
 	}
 	a.status, a.isJSON, a.sent, a.failed, a.closes, a.noStore = 0, false, false, nil, false, false
@@ -181,7 +181,7 @@ func (a *Answer) send(body []byte, isJSON bool) error {
 }
 
 func (a *Answer) sendNow(body []byte, isJSON bool) error {
-	size := answerHead
+	size := responseHeadSize
 	if len(body) <= oneWrite {
 		size += len(body)
 	}
@@ -197,8 +197,8 @@ func (a *Answer) sendNow(body []byte, isJSON bool) error {
 	return a.conn.write(body)
 }
 
-// answerHead is a buffer size that fits most response heads.
-const answerHead = 512
+// responseHeadSize is a buffer size that fits most response heads.
+const responseHeadSize = 512
 
 // appendHead appends the status line and headers, formatted as net/http would.
 func (a *Answer) appendHead(dst []byte, length int, isJSON bool) []byte {

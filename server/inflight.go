@@ -10,19 +10,21 @@ var (
 	errTooManyProduces = &Error{Status: http.StatusTooManyRequests, RetryAfter: 1, Text: "too many produces in flight for this client"}
 )
 
-// caps limits how many requests of one kind each identity may have in flight.
-type caps struct {
+// inFlightLimiter limits how many requests of one kind each identity may have in flight.
+type inFlightLimiter struct {
 	most int // per identity; unlimited if not positive
 
 	mu   sync.Mutex
 	used map[string]int
 }
 
-func newCaps(most int) *caps { return &caps{most: most, used: map[string]int{}} }
+func newInFlightLimiter(limit int) *inFlightLimiter {
+	return &inFlightLimiter{most: limit, used: map[string]int{}}
+}
 
 // permit is one request's share of a limit.
 type permit struct {
-	caps *caps
+	caps *inFlightLimiter
 	id   string
 	n    int
 }
@@ -32,7 +34,7 @@ var noPermit = &permit{}
 
 // enter acquires min(n, limit) slots for the exchange's identity. It returns nil if not enough are
 // free.
-func (c *caps) enter(x *exchange, n int) *permit {
+func (c *inFlightLimiter) enter(x *exchange, n int) *permit {
 	if c.most <= 0 {
 		return noPermit
 	}

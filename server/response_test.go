@@ -42,14 +42,14 @@ func TestFullReservesFit(t *testing.T) {
 	} {
 		for _, size := range []int{10, 42_000, 60_000, engine.MaxPayload} {
 			all := reserve(c.payload(size))
-			a := batchAnswer{x: &exchange{s: &Server{}}, body: []byte(batchAnswerBegin)}
+			a := batchResponse{x: &exchange{s: &Server{}}, body: []byte(batchResponsePrefix)}
 			fitted := 0
 			for fitted < len(all) && a.fit(all[fitted]) {
 				fitted++
 			}
 			require.Positive(t, fitted, "the first always fits")
 			if fitted > 1 {
-				require.LessOrEqual(t, len(a.body)+len("]}\n"), batchAnswerMax, "API-11")
+				require.LessOrEqual(t, len(a.body)+len("]}\n"), maxBatchResponse, "API-11")
 			}
 			if c.fits || size == 10 {
 				require.Len(t, all, fitted, "%s of %d bytes", name, size)
@@ -94,5 +94,5 @@ func (n *node) awaitStored(topic string, count int64) {
 	require.Eventually(n.t, func() bool {
 		s, err := n.engine.Stats(topic)
 		return err == nil && s[0].HighWatermark == count
-	}, patience, time.Millisecond)
+	}, testTimeout, time.Millisecond)
 }

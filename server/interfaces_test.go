@@ -192,22 +192,22 @@ func TestCapsPerIdentity(t *testing.T) {
 	c := s.dial()
 	_, err := fmt.Fprint(c, "GET /v1/topics/orders/consume?wait=10s HTTP/1.1\r\nHost: x\r\nX-User: root\r\n\r\n")
 	require.NoError(t, err)
-	require.Eventually(t, func() bool { v, err := s.engine.Describe("orders"); return err == nil && v.Parked == 1 }, patience, time.Millisecond)
+	require.Eventually(t, func() bool { v, err := s.engine.Describe("orders"); return err == nil && v.Parked == 1 }, testTimeout, time.Millisecond)
 	require.Equal(t, 429, s.do("GET", "/v1/topics/orders/consume", nil, as("root")).status)
 	require.Equal(t, 403, s.do("GET", "/v1/topics/orders/consume", nil, as("ann")).status, "another one is not held up")
 	c.Close()
-	require.Eventually(t, func() bool { return s.do("GET", "/v1/topics/orders/consume", nil, as("root")).status == 204 }, patience, time.Millisecond)
+	require.Eventually(t, func() bool { return s.do("GET", "/v1/topics/orders/consume", nil, as("root")).status == 204 }, testTimeout, time.Millisecond)
 
 	slow := s.dial()
 	_, err = fmt.Fprint(slow, "POST /v1/topics/orders/produce HTTP/1.1\r\nHost: x\r\nX-User: root\r\nX-Narad-Client: x\r\nContent-Length: 10\r\n\r\nx")
 	require.NoError(t, err)
-	require.Eventually(t, func() bool { return s.server.producing.Load() == 1 }, patience, time.Millisecond)
+	require.Eventually(t, func() bool { return s.server.producing.Load() == 1 }, testTimeout, time.Millisecond)
 	require.Equal(t, 429, s.do("POST", "/v1/topics/orders/produce", []byte("x"), as("root"), asClient).status)
 	require.Equal(t, 429, s.do("POST", "/v1/topics/orders/produce/batch", []byte("{"), as("root"), asClient).status, "before its body is read")
 	slow.Close()
 	require.Eventually(t, func() bool {
 		return s.do("POST", "/v1/topics/orders/produce", []byte("x"), as("root"), asClient).status == 202
-	}, patience, time.Millisecond)
+	}, testTimeout, time.Millisecond)
 	require.Equal(t, 202, s.do("POST", "/v1/topics/orders/produce/batch", []byte(`{"messages":[{"payload":1},{"payload":2}]}`), as("root"), asClient).status,
 		"more than the cap is the cap")
 }
@@ -254,7 +254,7 @@ func (o *recorder) last(t *testing.T, n int) (r Request) {
 		}
 		r = o.requests[n-1]
 		return true
-	}, patience, time.Millisecond)
+	}, testTimeout, time.Millisecond)
 	return r
 }
 
@@ -289,7 +289,7 @@ func TestObserver(t *testing.T) {
 			resp.Body.Close()
 		}
 	}()
-	require.Eventually(t, func() bool { v, err := s.engine.Describe("orders"); return err == nil && v.Parked == 1 }, patience, time.Millisecond)
+	require.Eventually(t, func() bool { v, err := s.engine.Describe("orders"); return err == nil && v.Parked == 1 }, testTimeout, time.Millisecond)
 	cancel()
 	require.Equal(t, 499, o.last(t, 9).Status)
 	o.with(func() {

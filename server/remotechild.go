@@ -46,43 +46,43 @@ func (x *exchange) remoteLinkBodyOf(l *metastore.Link) *remoteLinkBody {
 	return b
 }
 
-func (x *exchange) stubBodyOf(t metastore.Tie) topicBody {
+func (x *exchange) remoteChildBody(t metastore.Tie) topicBody {
 	b := topicBody{Name: t.Child, ID: base.Incarnation(t.Epoch), CreatedAt: t.Remote.CreatedAt}
-	b.familyBody = childFamily(t.Parent, &t.Link)
+	b.linksBody = childLinks(t.Parent, &t.Link)
 	b.Remote = x.remoteLinkBodyOf(&t.Link)
 	return b
 }
 
-// stub looks up a remote child by name.
-func (s *Server) stub(name string) (metastore.Tie, bool) {
+// remoteChild looks up a remote child by name.
+func (s *Server) remoteChild(name string) (metastore.Tie, bool) {
 	if s.opts.Remotes == nil {
 		return metastore.Tie{}, false
 	}
 	return s.queue.Metastore().State().Stub(name)
 }
 
-// childStub returns the child named in the path, if it is remote.
-func (x *exchange) childStub() (metastore.Tie, bool) {
-	t, found := x.s.stub(x.r.PathValue("child"))
+// pathRemoteChild returns the child named in the path, if it is remote.
+func (x *exchange) pathRemoteChild() (metastore.Tie, bool) {
+	t, found := x.s.remoteChild(x.r.PathValue("child"))
 	return t, found && t.Parent == x.topic
 }
 
-// editStub applies a change to a remote child and responds with its new state.
-func (x *exchange) editStub(t metastore.Tie, change func(*remote.Remotes) error) error {
+// editRemoteChild applies a change to a remote child and responds with its new state.
+func (x *exchange) editRemoteChild(t metastore.Tie, change func(*remote.Remotes) error) error {
 	if err := x.mayUseRemotes(); err != nil {
 		return err
 	}
 	if err := change(x.s.opts.Remotes); err != nil {
 		return remoteError(err)
 	}
-	now, found := x.s.stub(t.Child)
+	now, found := x.s.remoteChild(t.Child)
 	if !found {
 		return metastore.ErrNotAttached
 	}
-	return x.value(http.StatusOK, x.stubBodyOf(now))
+	return x.value(http.StatusOK, x.remoteChildBody(now))
 }
 
-func (x *exchange) detachStub(t metastore.Tie) error {
+func (x *exchange) detachRemoteChild(t metastore.Tie) error {
 	force, err := x.flagParam("force")
 	if err != nil {
 		return err
@@ -98,22 +98,22 @@ func (x *exchange) detachStub(t metastore.Tie) error {
 	return x.noContent()
 }
 
-// asStub handles ErrTopicNotFound for a name that belongs to a remote child. Any other error is
+// asRemoteChild handles ErrTopicNotFound for a name that belongs to a remote child. Any other error is
 // returned unchanged.
-func (x *exchange) asStub(err error) error {
+func (x *exchange) asRemoteChild(err error) error {
 	if err == nil || !errors.Is(err, engine.ErrTopicNotFound) {
 		return err
 	}
-	t, found := x.s.stub(x.topic)
+	t, found := x.s.remoteChild(x.topic)
 	switch pattern := x.r.Pattern; {
 	case !found:
 		return err
 	case pattern == patternDelete:
-		return x.detachStub(t)
+		return x.detachRemoteChild(t)
 	case x.may(ActionRead, t.Child, "") != nil:
 		return x.forbidden(ActionRead, t.Child)
 	case pattern == patternDescribe:
-		return x.value(http.StatusOK, describedBody{topicBody: x.stubBodyOf(t), PartitionStats: []partitionBody{}})
+		return x.value(http.StatusOK, describedBody{topicBody: x.remoteChildBody(t), PartitionStats: []partitionBody{}})
 	case (pattern == patternProduce || pattern == patternBatch) && x.s.opts.Observer != nil:
 		x.s.opts.Observer.ProduceRefused(t.Parent, "remote_child")
 	}
@@ -128,16 +128,16 @@ func (x *exchange) topicsAfter(after string, limit int) (all []topicBody) {
 	}
 	for _, t := range x.s.queue.Metastore().State().Stubs() {
 		if t.Child > after {
-			all = append(all, x.stubBodyOf(t))
+			all = append(all, x.remoteChildBody(t))
 		}
 	}
 	slices.SortFunc(all, func(a, b topicBody) int { return strings.Compare(a.Name, b.Name) })
 	return all[:min(len(all), limit)]
 }
 
-func givenOr[T any](given *T, standard T) T {
+func valueOr[T any](given *T, fallback T) T {
 	if given == nil {
-		return standard
+		return fallback
 	}
 	return *given
 }
@@ -146,16 +146,16 @@ func (s *Server) attachRemote(x *exchange, parent engine.Topic, q *attachRequest
 	if err := x.mayUseRemotes(); err != nil {
 		return err
 	}
-	spec := remote.Spec{Child: q.Child, DelayMs: q.DelayMs, DryRun: givenOr(q.DryRun, false)}
+	spec := remote.Spec{Child: q.Child, DelayMs: q.DelayMs, DryRun: valueOr(q.DryRun, false)}
 	spec.RemoteLink = metastore.RemoteLink{
-		Name: q.Remote, Topic: givenOr(q.RemoteTopic, parent.Name), CreatedBy: x.user,
-		From: givenOr(q.From, remote.FromAttach), Lanes: givenOr(q.Lanes, 1),
+		Name: q.Remote, Topic: valueOr(q.RemoteTopic, parent.Name), CreatedBy: x.user,
+		From: valueOr(q.From, remote.FromAttach), Lanes: valueOr(q.Lanes, 1),
 	}
 	a, err := s.opts.Remotes.Attach(parent, spec, x.guard)
 	if err != nil {
 		return remoteError(err)
 	}
-	stub := x.stubBodyOf(a.Tie)
+	stub := x.remoteChildBody(a.Tie)
 	if spec.DryRun {
 		return x.value(http.StatusOK, map[string]any{
 			"dry_run": true, "attach_offsets": stub.AttachOffsets, "checks": a.Checks,

@@ -7,15 +7,15 @@ import (
 	"narad/internal/metastore"
 )
 
-// lone presents a node without peers as a one-member [Cluster] that it leads.
-type lone struct{ s *Server }
+// singleNode presents a node without peers as a one-member [Cluster] that it leads.
+type singleNode struct{ s *Server }
 
 var errOnlyMember = cluster.Refusal{
 	{Code: "below_min_voters", Message: "the cluster would have no voters left"},
 	{Code: "no_receivers", Message: "no other member could take the partitions"},
 }
 
-func (l lone) Members() []cluster.MemberView {
+func (l singleNode) Members() []cluster.MemberView {
 	o, status := &l.s.opts, l.s.queue.Status()
 	status.Producing = l.s.producing.Load()
 	v := cluster.MemberView{
@@ -28,30 +28,32 @@ func (l lone) Members() []cluster.MemberView {
 	return []cluster.MemberView{v}
 }
 
-func (l lone) AskMembers(bool) []cluster.MemberView      { return l.Members() }
-func (lone) Joining() []metastore.Server                 { return nil }
-func (lone) Blocked(cluster.MemberView) []cluster.Reason { return nil }
-func (lone) Moves() []cluster.Move                       { return nil }
+func (l singleNode) AskMembers(bool) []cluster.MemberView      { return l.Members() }
+func (singleNode) Joining() []metastore.Server                 { return nil }
+func (singleNode) Blocked(cluster.MemberView) []cluster.Reason { return nil }
+func (singleNode) Moves() []cluster.Move                       { return nil }
 
-func (l lone) MayDecommission(id string) error { return l.answer(id, errOnlyMember) }
+func (l singleNode) MayDecommission(id string) error { return l.answer(id, errOnlyMember) }
 
-func (l lone) Decommission(id string, _ ...metastore.Guard) error { return l.MayDecommission(id) }
+func (l singleNode) Decommission(id string, _ ...metastore.Guard) error { return l.MayDecommission(id) }
 
-func (l lone) CancelDecommission(id string, _ ...metastore.Guard) error { return l.answer(id, nil) }
+func (l singleNode) CancelDecommission(id string, _ ...metastore.Guard) error {
+	return l.answer(id, nil)
+}
 
-func (l lone) Forget(id string, _ ...metastore.Guard) (bool, error) {
+func (l singleNode) Forget(id string, _ ...metastore.Guard) (bool, error) {
 	return true, l.answer(id, errForgetLeader)
 }
 
 // answer returns result if id names this node, and ErrMemberNotFound otherwise.
-func (l lone) answer(id string, result error) error {
+func (l singleNode) answer(id string, result error) error {
 	if id != l.s.opts.NodeID {
 		return metastore.ErrMemberNotFound
 	}
 	return result
 }
 
-func (l lone) AbortMove(
+func (l singleNode) AbortMove(
 	topic string, _ int32, _ string, _ ...metastore.Guard,
 ) (cluster.Move, error) {
 	_, err := l.s.queue.Topic(topic)

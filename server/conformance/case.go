@@ -9,8 +9,8 @@ import (
 	"strings"
 )
 
-// Story is one test case.
-type Story struct {
+// Case is one test case.
+type Case struct {
 	Name  string   `json:"-"` // file name without its extension
 	About string   `json:"about"`
 	Needs []string `json:"needs"`
@@ -57,18 +57,18 @@ type Expect struct {
 }
 
 // Load reads all test cases in a directory.
-func Load(files fs.FS) ([]Story, error) {
+func Load(files fs.FS) ([]Case, error) {
 	names, err := fs.Glob(files, "*.json")
 	if err != nil {
 		return nil, err
 	}
-	var stories []Story
+	var stories []Case
 	for _, name := range names {
 		text, err := fs.ReadFile(files, name)
 		if err != nil {
 			return nil, err
 		}
-		s := Story{Name: strings.TrimSuffix(path.Base(name), ".json")}
+		s := Case{Name: strings.TrimSuffix(path.Base(name), ".json")}
 		d := json.NewDecoder(bytes.NewReader(text))
 		d.DisallowUnknownFields()
 		if err := d.Decode(&s); err != nil {

@@ -10,8 +10,8 @@ import (
 	"narad/internal/metastore"
 )
 
-// familyBody is the part of a topic's wire form that describes its fan-out links.
-type familyBody struct {
+// linksBody is the part of a topic's wire form that describes its fan-out links.
+type linksBody struct {
 	Role          string   `json:"role,omitempty"`
 	Children      []string `json:"children,omitempty"`
 	Parent        string   `json:"parent,omitempty"`
@@ -23,19 +23,19 @@ type familyBody struct {
 	Remote *remoteLinkBody `json:"remote,omitempty"`
 }
 
-func familyOf(state *metastore.State, topic string) familyBody {
-	b := familyBody{Role: "standalone", Parent: state.Parent(topic)}
+func linksOf(state *metastore.State, topic string) linksBody {
+	b := linksBody{Role: "standalone", Parent: state.Parent(topic)}
 	for _, l := range state.Children(topic) {
 		b.Role, b.Children = "parent", append(b.Children, l.Child)
 	}
 	if l, ok := state.Link(b.Parent, topic); ok {
-		return childFamily(b.Parent, &l)
+		return childLinks(b.Parent, &l)
 	}
 	return b
 }
 
-func childFamily(parent string, l *metastore.Link) familyBody {
-	b := familyBody{Role: "child", Parent: parent, AttachEpoch: l.Epoch, DelayMs: l.DelayMs, Paused: l.Pause.Paused}
+func childLinks(parent string, l *metastore.Link) linksBody {
+	b := linksBody{Role: "child", Parent: parent, AttachEpoch: l.Epoch, DelayMs: l.DelayMs, Paused: l.Pause.Paused}
 	for _, start := range l.Starts {
 		b.AttachOffsets = append(b.AttachOffsets, start.Offset)
 	}
@@ -77,7 +77,7 @@ func (s *Server) listChildren(x *exchange) error {
 	if err != nil {
 		return err
 	}
-	parent, err := x.found(ActionRead)
+	parent, err := x.pathTopic(ActionRead)
 	if err != nil {
 		return err
 	}
