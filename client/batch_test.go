@@ -115,8 +115,8 @@ func TestConsumeBatch(t *testing.T) {
 	})
 }
 
-// Settle sends a hundred handles in a request, tries again only with handles that may succeed, and
-// returns an outcome for each.
+// Settle sends 100 handles per request, retries only those that may still succeed, and returns a
+// result for each.
 func TestSettle(t *testing.T) {
 	tries := map[string]int{}
 	answer := func(q request) reply {
@@ -169,8 +169,8 @@ func TestSettle(t *testing.T) {
 	})
 }
 
-// A batch is sent when it has enough messages or bytes, or when its time is over.
-func TestBatcherCuts(t *testing.T) {
+// A batch is sent when it reaches its message or byte limit, or when Linger expires.
+func TestBatcherLimits(t *testing.T) {
 	virtual(t, oneNode, Options{}, statuses(202), func(t *testing.T, c *Client, tr *transport) {
 		b := c.NewBatcher(BatcherOptions{Messages: 10, Bytes: 2000, Linger: 20 * time.Millisecond})
 		var all sync.WaitGroup
@@ -204,8 +204,8 @@ func TestBatcherCuts(t *testing.T) {
 	})
 }
 
-// If the server refuses a batch because of one message, the others are sent without it.
-func TestBatcherSetsTheRefusedAside(t *testing.T) {
+// If the server rejects a batch because of one message, the rest are resent without it.
+func TestBatcherRetriesWithoutRejectedMessage(t *testing.T) {
 	answer := func(q request) reply {
 		for i, p := range strings.Split(q.body, `{"payload"`)[1:] {
 			if strings.Contains(p, "poison") {
@@ -229,8 +229,8 @@ func TestBatcherSetsTheRefusedAside(t *testing.T) {
 	})
 }
 
-// The batcher keeps to its limit of concurrent requests. A caller that fills a batch meanwhile
-// waits and can give up. Close ends everything.
+// The batcher respects its concurrency limit. A caller that fills a batch at the limit blocks until
+// its context is cancelled. Close aborts everything.
 func TestBatcherIsBounded(t *testing.T) {
 	var mu sync.Mutex
 	now, most := 0, 0

@@ -6,8 +6,7 @@ import (
 	"testing"
 )
 
-// immediate answers at once and allocates almost nothing, so that the benchmark measures the
-// client.
+// immediate responds instantly and barely allocates, so that the benchmark measures the client.
 type immediate struct{ status int }
 
 func (i immediate) RoundTrip(r *http.Request) (*http.Response, error) {

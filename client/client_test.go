@@ -13,8 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// fake answers each request with the next of its scripted answers and repeats the last one for
-// ever.
+// fake serves scripted responses in order, repeating the last one forever.
 type fake struct {
 	t       *testing.T
 	script  []func(http.ResponseWriter, *http.Request)
@@ -51,10 +50,10 @@ func text(code int, body string) func(http.ResponseWriter, *http.Request) {
 	}
 }
 
-// hangUp closes the connection without an answer.
+// hangUp closes the connection without responding.
 func hangUp(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }
 
-// Each status has its kind of error, and only some are tried again.
+// Each status maps to an error kind, and only some are retried.
 func TestStatusesAndRetries(t *testing.T) {
 	for _, c := range []struct {
 		status int
@@ -94,8 +93,8 @@ func TestRetrySucceeds(t *testing.T) {
 	require.Equal(t, int32(1), f.calls.Load())
 }
 
-// After a lost answer the outcome is unknown; after a refused connection nothing was done.
-func TestNoAnswer(t *testing.T) {
+// After a lost response the outcome is unknown; after a refused connection nothing was done.
+func TestNoResponse(t *testing.T) {
 	f := newFake(t, Options{Attempts: 1}, hangUp)
 	err := f.client.Produce(t.Context(), Outgoing{Topic: "t", Payload: []byte("x")})
 	var e *Error
@@ -113,7 +112,7 @@ func TestNoAnswer(t *testing.T) {
 	require.True(t, e.Unsent)
 }
 
-// The context ends requests and pauses. The client waits as long as Retry-After asks.
+// Cancelling the context interrupts requests and backoff. The client honours Retry-After.
 func TestContextAndRetryAfter(t *testing.T) {
 	f := newFake(t, Options{}, func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Retry-After", "60")
@@ -136,7 +135,7 @@ func TestContextAndRetryAfter(t *testing.T) {
 	require.ErrorIs(t, err, ErrNoAnswer)
 }
 
-// Requests carry the name of the client; names of topics and keys are escaped.
+// Requests carry the client's name; topic names and keys are escaped.
 func TestRequests(t *testing.T) {
 	f := newFake(t, Options{Name: "me/1"}, status(202))
 	require.NoError(t, f.client.Produce(t.Context(), Outgoing{Topic: "a.b", Key: []byte("k&=\xff"), Partition: new(2), Payload: []byte("x")}))
@@ -171,7 +170,7 @@ func TestDecodeMessage(t *testing.T) {
 		{`"payload":"//4=","payload_encoding":"base64"`, "", "\xff\xfe"},
 		{`"key":"k","payload":true`, "k", "true"},
 		{`"key":"wyg=","key_encoding":"base64","payload":"x"`, "\xc3(", "x"},
-		{`"payload":"x","something_new":1`, "", "x"}, // answers may gain fields
+		{`"payload":"x","something_new":1`, "", "x"}, // responses may gain fields
 	} {
 		f := newFake(t, Options{}, text(200, `{"topic":"t","partition":1,"offset":2,"timestamp":1700000000,"receipt_handle":"1:2:3",`+c.fields+`}`))
 		m, err := f.client.Consume(t.Context(), "t", ConsumeOptions{})
@@ -206,7 +205,7 @@ func TestRedirectsAreNotFollowed(t *testing.T) {
 	require.Equal(t, int32(1), f.calls.Load())
 }
 
-func TestNewRefuses(t *testing.T) {
+func TestNewRejectsInvalidOptions(t *testing.T) {
 	for _, bad := range []string{"", "127.0.0.1:7942", "ftp://x", "http://", "http://x?y=1", "http://x#y", "http://%zz"} {
 		_, err := New(bad, Options{})
 		require.Error(t, err, bad)

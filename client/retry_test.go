@@ -16,9 +16,9 @@ import (
 
 const oneNode = "http://a:1"
 
-// The answer to a second try can show that the first one worked, although its own answer was lost.
+// A retry's response can show that the first attempt succeeded even though its response was lost.
 // (FAIL-05, FAIL-06, Q-40)
-func TestAckAgain(t *testing.T) {
+func TestAckRetry(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		codes []int
@@ -57,7 +57,7 @@ func TestAckAgain(t *testing.T) {
 	})
 }
 
-// Pauses are random, below a bound that doubles.
+// Backoff is random, below a bound that doubles.
 func TestBackoff(t *testing.T) {
 	longest := map[int]time.Duration{}
 	for range 200 {
@@ -75,7 +75,7 @@ func TestBackoff(t *testing.T) {
 	require.Greater(t, longest[3], 320*time.Millisecond)
 }
 
-func TestRetryAfterRaisesThePause(t *testing.T) {
+func TestRetryAfterExtendsBackoff(t *testing.T) {
 	virtual(t, oneNode, Options{Attempts: 2}, func(request) reply {
 		return reply{status: 503, header: http.Header{"Retry-After": {"7"}}}
 	}, func(t *testing.T, c *Client, tr *transport) {
@@ -84,8 +84,7 @@ func TestRetryAfterRaisesThePause(t *testing.T) {
 	})
 }
 
-// A try without an answer times out, and the next one may succeed. The wait of a long poll is added
-// to the timeout.
+// An attempt with no response times out and is retried. A long poll's wait extends the timeout.
 func TestTimeout(t *testing.T) {
 	hang := func(request) reply { return reply{status: 204, after: time.Hour} }
 	virtual(t, oneNode, Options{Attempts: 2, Timeout: 3 * time.Second}, hang, func(t *testing.T, c *Client, tr *transport) {
@@ -97,15 +96,15 @@ func TestTimeout(t *testing.T) {
 	})
 }
 
-// A second try would get 404 and report the delete before all nodes know of it.
-func TestDeleteOutlastsADeadMark(t *testing.T) {
+// A retry would get 404 and report success before all nodes have seen the delete.
+func TestDeleteWaitsForDeadNode(t *testing.T) {
 	slow := func(request) reply { return reply{status: 204, after: 35 * time.Second} }
 	virtual(t, oneNode, Options{Attempts: 1}, slow, func(t *testing.T, c *Client, _ *transport) {
 		require.NoError(t, c.DeleteTopic(t.Context(), "t"))
 	})
 }
 
-// Requests go to the nodes in turn. A second try goes to another node.
+// Requests are sent round-robin, and a retry goes to a different node.
 func TestNodes(t *testing.T) {
 	down := func(q request) reply {
 		if q.node == "b:1" {
@@ -131,8 +130,7 @@ func TestNodes(t *testing.T) {
 		require.Greater(t, by["a:1"], 20)
 		require.Greater(t, by["c:1"], 20)
 
-		// After the pause of the node one request tries it. When that fails, the node is avoided
-		// again.
+		// After the pause one request probes the node. If it fails, the breaker opens again.
 		before := by["b:1"]
 		time.Sleep(breakerPause)
 		for range 30 {
@@ -151,8 +149,7 @@ func countNode(tr *transport, node string) (n int) {
 	return n
 }
 
-// A node that works again is used as before. Answers caused by the request do not count as failures
-// of the node.
+// A recovered node is used as before. Errors caused by the request do not count against the node.
 func TestBreakerCloses(t *testing.T) {
 	code := 502
 	virtual(t, "http://a:1,http://b:1", Options{Attempts: 1}, func(q request) reply {
@@ -175,7 +172,7 @@ func TestBreakerCloses(t *testing.T) {
 }
 
 // If there is only one node, or no node works, the client still sends every request.
-func TestBreakerOfAll(t *testing.T) {
+func TestAllBreakersOpen(t *testing.T) {
 	for _, nodes := range []string{oneNode, "http://a:1,http://b:1"} {
 		virtual(t, nodes, Options{Attempts: 1}, statuses(0), func(t *testing.T, c *Client, tr *transport) {
 			for range 40 {
@@ -208,7 +205,7 @@ func TestNotDone(t *testing.T) {
 	}
 }
 
-// Every request carries the credentials and the name of the client. No error shows the password.
+// Every request carries the credentials and the client's name. No error reveals the password.
 func TestCredentials(t *testing.T) {
 	virtual(t, oneNode, Options{Username: "me", Password: "secret:1"}, statuses(204), func(t *testing.T, c *Client, tr *transport) {
 		require.NoError(t, c.Ack(t.Context(), "t", "0:0:1"))
@@ -229,7 +226,7 @@ func TestCredentials(t *testing.T) {
 	}
 }
 
-func TestAnswerIsBounded(t *testing.T) {
+func TestResponseIsBounded(t *testing.T) {
 	f := newFake(t, Options{}, func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Length", fmt.Sprint(maxResponseBytes+1))
 		w.Write([]byte("x"))
@@ -260,7 +257,7 @@ func TestReplay(t *testing.T) {
 	})
 }
 
-// The methods for users, schemas and changes of topics use the right routes and bodies.
+// The user, schema and topic update methods use the right routes and bodies.
 func TestRoutes(t *testing.T) {
 	for _, c := range []struct {
 		want, body string
@@ -303,8 +300,8 @@ func TestRoutes(t *testing.T) {
 	})
 }
 
-// Only failures in a row count: after a success between them the node is not avoided.
-func TestBreakerCountsInARow(t *testing.T) {
+// Only consecutive failures open the breaker.
+func TestBreakerCountsConsecutiveFailures(t *testing.T) {
 	tries := 0
 	virtual(t, "http://a:1,http://b:1", Options{Attempts: 1}, func(q request) reply {
 		if q.node == "a:1" {
@@ -322,12 +319,12 @@ func TestBreakerCountsInARow(t *testing.T) {
 	})
 }
 
-// A second try goes to another node even if the same node would be next in turn.
-func TestAgainElsewhere(t *testing.T) {
+// A retry goes to a different node even if round-robin would pick the same one.
+func TestRetryUsesAnotherNode(t *testing.T) {
 	var c *Client
 	virtual(t, "http://a:1,http://b:1", Options{}, func(q request) reply {
 		if q.node == "b:1" {
-			c.turn.Add(1) // like another request at the same time
+			c.turn.Add(1) // as a concurrent request would
 			return reply{status: 502}
 		}
 		return reply{status: 204}
@@ -342,8 +339,8 @@ func TestAgainElsewhere(t *testing.T) {
 	})
 }
 
-// After the pause of a node one request tries it. The others avoid it until that request succeeded.
-func TestBreakerLetsOneTry(t *testing.T) {
+// After the pause one request probes the node. Others avoid it until the probe succeeds.
+func TestBreakerAllowsOneProbe(t *testing.T) {
 	virtual(t, "http://a:1,http://b:1", Options{Attempts: 1}, func(q request) reply {
 		if q.node == "b:1" {
 			return reply{status: 502, after: 10 * time.Millisecond}

@@ -13,8 +13,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// transport answers requests without a network, so that a test can run in virtual time. There
-// synctest fails the test if a goroutine is still running at the end.
+// transport serves requests without a network, so that a test can run in virtual time, where
+// synctest also catches leaked goroutines.
 type transport struct {
 	mu       sync.Mutex
 	requests []request
@@ -31,13 +31,13 @@ type request struct {
 	body         string
 }
 
-// reply is the answer of a node.
+// reply is a node's response.
 type reply struct {
 	status int
 	body   string
 	header http.Header
 	after  time.Duration // how long the node takes
-	err    error         // no answer
+	err    error         // no response
 }
 
 var epoch time.Time
@@ -97,8 +97,7 @@ func virtual(t *testing.T, nodes string, o Options, answer func(request) reply, 
 	})
 }
 
-// statuses answers with one status after the other and repeats the last one for ever. Status 0
-// means no answer.
+// statuses responds with each status in turn, repeating the last one forever. 0 means no response.
 func statuses(codes ...int) func(request) reply {
 	var mu sync.Mutex
 	return func(request) reply {

@@ -138,9 +138,9 @@ func TestWorkStopsAtALostLease(t *testing.T) {
 	})
 }
 
-// A renewal without an answer is tried again. After a visibility timeout without success the client
-// considers the lease lost.
-func TestWorkWithoutAnswers(t *testing.T) {
+// A renewal that gets no response is retried. After a visibility timeout without success, the
+// client considers the lease lost.
+func TestWorkRenewalTimesOut(t *testing.T) {
 	b := newBroker(1)
 	answer := func(q request) reply {
 		if strings.HasSuffix(q.path, "/ack") {
@@ -162,7 +162,7 @@ func TestWorkWithoutAnswers(t *testing.T) {
 }
 
 // When a handler fails, its message is nacked and the error reported. ErrNack is not reported.
-func TestWorkGivesBack(t *testing.T) {
+func TestWorkNacks(t *testing.T) {
 	b := newBroker(2)
 	virtual(t, oneNode, Options{}, b.answer, func(t *testing.T, c *Client, _ *transport) {
 		ctx, stop := context.WithCancel(t.Context())
@@ -183,7 +183,7 @@ func TestWorkGivesBack(t *testing.T) {
 	})
 }
 
-// At the end, running handlers may continue for a while. Then their context ends.
+// On shutdown, running handlers get the drain period before their context is cancelled.
 func TestWorkDrains(t *testing.T) {
 	b := newBroker(2)
 	virtual(t, oneNode, Options{}, b.answer, func(t *testing.T, c *Client, _ *transport) {
@@ -203,8 +203,8 @@ func TestWorkDrains(t *testing.T) {
 	})
 }
 
-// Work continues when the server is unreachable for a while, and ends when the server refuses it.
-func TestWorkOutlivesTheServer(t *testing.T) {
+// Work survives a temporary outage, and returns when the server rejects it.
+func TestWorkSurvivesOutage(t *testing.T) {
 	b := newBroker(1)
 	answer := func(q request) reply {
 		if time.Since(epoch) < time.Minute {

@@ -88,8 +88,7 @@ func BenchmarkHandler(b *testing.B) {
 	})
 }
 
-// BenchmarkFlow has one client produce, consume and ack over a connection, with the syncs of the
-// disk left out.
+// BenchmarkFlow has one client produce, consume and ack over a connection, with fsync disabled.
 func BenchmarkFlow(b *testing.B) {
 	s := newServed(b, Options{})
 	s.disk.skipSync.Store(true)

@@ -16,8 +16,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// meter is a body that records how much buffer each read was offered, and by how much that exceeds
-// what had arrived.
+// meter is a request body that records the buffer size offered to each read, and how far that
+// exceeds the bytes received so far.
 type meter struct {
 	rest    []byte
 	arrived int
@@ -80,7 +80,7 @@ func TestReadBody(t *testing.T) {
 	}
 }
 
-// A declared body of which only a part comes is refused, whatever the buffer.
+// A truncated body is rejected, whatever the buffer size.
 func TestReadBodyCutShort(t *testing.T) {
 	for _, declared := range []int64{10, bodyExact + 10} {
 		r := httptest.NewRequest("POST", "/", io.MultiReader(strings.NewReader("x"), iotestErr{io.ErrUnexpectedEOF}))
@@ -105,8 +105,8 @@ func (n *node) chunked(path string, body []byte) reply {
 	return readReply(n.t, resp)
 }
 
-// The largest payload is delivered unchanged, with and without a declared length. With one more
-// byte the answer is 413.
+// The largest payload is delivered unchanged, with or without a Content-Length. One more byte gets
+// 413.
 func TestHugeUpload(t *testing.T) {
 	n := newNode(t, Options{})
 	n.topic(`"name":"orders"`)
@@ -127,7 +127,7 @@ func (s *served) dial() net.Conn {
 	return c
 }
 
-// Clients that send slowly, or nothing, are let go, and nobody else waits for them.
+// Slow or silent clients are disconnected and do not delay others.
 func TestSlowClients(t *testing.T) {
 	s := newServed(t, Options{HeaderTimeout: 200 * time.Millisecond, ReadTimeout: 400 * time.Millisecond})
 	s.topic(`"name":"orders"`)
@@ -147,7 +147,7 @@ func TestSlowClients(t *testing.T) {
 	require.Equal(t, 204, s.get("/v1/topics/orders/consume").status, "half a message is none")
 }
 
-// errTimeout returns err when it is a time-out.
+// errTimeout returns err if it is a timeout.
 func errTimeout(err error) error {
 	var timeout net.Error
 	if errors.As(err, &timeout) && timeout.Timeout() {
@@ -156,7 +156,7 @@ func errTimeout(err error) error {
 	return errors.New("no time-out")
 }
 
-// A parked consume outlasts the time that a request may take to arrive.
+// A long poll may outlast the read timeout.
 func TestWaitOutlastsReadTimeout(t *testing.T) {
 	s := newServed(t, Options{ReadTimeout: 100 * time.Millisecond})
 	s.topic(`"name":"orders"`)

@@ -13,11 +13,12 @@ import (
 	"testing"
 	"time"
 
+	"narad/internal/testsize"
+
 	"github.com/stretchr/testify/require"
 )
 
-// transcript sends pieces to a server, ends its side, and returns all answers, in a form that can
-// be compared.
+// transcript sends pieces to a server, half-closes, and returns all responses in comparable form.
 func transcript(t *testing.T, addr string, pieces ...string) (answers []string) {
 	t.Helper()
 	c, err := net.Dial("tcp", addr)
@@ -26,10 +27,10 @@ func transcript(t *testing.T, addr string, pieces ...string) (answers []string) 
 	require.NoError(t, c.SetDeadline(time.Now().Add(testTimeout)))
 	for i, p := range pieces {
 		if i > 0 {
-			time.Sleep(20 * time.Millisecond) // so that they are, most of the time, read apart
+			time.Sleep(20 * time.Millisecond) // so that they are usually read separately
 		}
 		if _, err := io.WriteString(c, p); err != nil {
-			break // it was closed before
+			break // already closed
 		}
 	}
 	_ = c.(*net.TCPConn).CloseWrite()
@@ -50,9 +51,9 @@ func transcript(t *testing.T, addr string, pieces ...string) (answers []string) 
 // last ends the connection on both servers in the same way.
 const last = "GET /healthz HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"
 
-// Requests in pieces, late ones, and ones with too many bytes get the same answer as from net/http,
-// and so do the next requests. One difference is known: if a body ends early and the handler needs
-// it, the answer of net/http does not announce the end of the connection.
+// Fragmented, late and oversized requests, and those that follow them, get the same responses as
+// from net/http. One difference is known: if the handler needs a body that ends early, net/http
+// does not send Connection: close.
 func TestDirectPiecesAsNetHTTP(t *testing.T) {
 	s := newServed(t, Options{MaxProducesPerIdentity: 2})
 	s.topic(`"name":"orders"`)
@@ -107,8 +108,8 @@ func TestDirectPiecesAsNetHTTP(t *testing.T) {
 	require.Positive(t, s.plain.Load())
 }
 
-// A byte more, or one fewer, at any place of a request makes no difference between the two, be it
-// for that request or for what is behind it.
+// Inserting or deleting a byte anywhere in a request has the same effect on both servers, for that
+// request and the next.
 func TestDirectMutatedAsNetHTTP(t *testing.T) {
 	s := newServed(t, Options{})
 	s.topic(`"name":"none"`)
@@ -117,13 +118,13 @@ func TestDirectMutatedAsNetHTTP(t *testing.T) {
 	base := "POST /v1/topics/none/ack?receipt_handle=0:0:1 HTTP/1.1\r\nHost: x:1\r\nX-Narad-Client: x\r\nContent-Length: 3\r\n\r\nabc"
 	behind := "GET /v1/topics/none/consume" + plainTail + "\r\n"
 	inserts := []string{"", "\x00", " ", "\t", "\r", "\n", "\r\n", ":", "1", ";", "%", "\x7f", "\xc3", ",", "+", "\r\nContent-Length: 4", "\r\n x"}
-	for at := range base {
+	for at := 0; at < len(base); at += testsize.Pick(17, 5, 1) {
 		for _, ins := range inserts {
 			mutated := base[:at] + ins + base[at:]
 			if ins == "" {
 				mutated = base[:at] + base[at+1:]
 			}
-			// The connection knows the first head. A changed head must not be taken for it.
+			// The first head is cached. A mutated head must not match it.
 			for _, script := range []string{mutated + behind, base + mutated + behind} {
 				want := transcript(t, other.Listener.Addr().String(), script)
 				require.Equal(t, want, transcript(t, s.addr, script), "%q", script)
@@ -132,23 +133,22 @@ func TestDirectMutatedAsNetHTTP(t *testing.T) {
 	}
 }
 
-// When an answer could be sent in part only, nothing follows it: a client would take the next one
-// for the rest of it.
-func TestDirectNothingAfterPartOfAnAnswer(t *testing.T) {
+// Nothing follows a partially written response: a client would read it as the remainder.
+func TestDirectNothingAfterPartialResponse(t *testing.T) {
 	timeout := 300 * time.Millisecond
-	for answersUntilCutOff(t, timeout) == 0 { // a slow machine had not begun to send by then
+	for responsesUntilCutOff(t, timeout) == 0 { // a slow machine had not started sending yet
 		timeout *= 2
 		require.Less(t, timeout, testTimeout)
 	}
 }
 
-// answersUntilCutOff returns how many answers a client sees begin that reads nothing until the
-// write timeout has passed. There is at most one.
-func answersUntilCutOff(t *testing.T, timeout time.Duration) int {
+// responsesUntilCutOff counts the responses begun for a client that reads nothing until the write
+// timeout has passed. There is at most one.
+func responsesUntilCutOff(t *testing.T, timeout time.Duration) int {
 	s := newServed(t, Options{WriteTimeout: timeout})
 	s.topic(`"name":"orders","visibility_timeout_ms":600000`)
 	const count = 4
-	for range count { // in base64 it is more than what the buffers of a loopback connection hold
+	for range count { // in base64 this exceeds the loopback socket buffers
 		s.produceTo("orders", "?partition=0", strings.Repeat("\xff", 1<<20))
 	}
 	s.awaitStored("orders", count)
@@ -164,13 +164,13 @@ func answersUntilCutOff(t *testing.T, timeout time.Duration) int {
 	require.Eventually(t, func() bool { return leases() == count }, testTimeout, time.Millisecond)
 	require.Eventually(t, func() bool { return leases() == 0 }, testTimeout, time.Millisecond, "they are free again when it could not be sent")
 	require.NoError(t, c.SetReadDeadline(time.Now().Add(testTimeout)))
-	all, _ := io.ReadAll(c) // the end, or a reset
+	all, _ := io.ReadAll(c) // EOF or a reset
 	answers := strings.Count(string(all), "HTTP/1.1 ")
 	require.LessOrEqual(t, answers, 1)
 	return answers
 }
 
-// A refused batch holds nothing of the budget while the rest of it is waited for.
+// A rejected batch holds none of the budget while its remainder is drained.
 func TestDirectRefusedBatchHoldsNothing(t *testing.T) {
 	const budget = 1 << 20
 	s := newServed(t, Options{MaxBatchBodyBytes: budget, ReadTimeout: testTimeout})

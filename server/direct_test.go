@@ -14,13 +14,13 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// dialDirect returns a connection and what reads its answers.
+// dialDirect returns a connection and a reader for its responses.
 func (s *served) dialDirect() (net.Conn, *bufio.Reader) {
 	c := s.dial()
 	return c, bufio.NewReader(c)
 }
 
-// ask sends a request as it is and reads the answer.
+// ask sends a raw request and reads the response.
 func ask(t testing.TB, c net.Conn, from *bufio.Reader, request string) (*http.Response, string) {
 	t.Helper()
 	_, err := io.WriteString(c, request)
@@ -46,9 +46,8 @@ func post(target, body string) string {
 
 func get(target string) string { return "GET " + target + plainTail + "\r\n" }
 
-// A request is answered as net/http would have it answered, and a connection goes on, or does not,
-// as with net/http.
-func TestDirectAnswersAsNetHTTP(t *testing.T) {
+// Responses, and whether the connection stays open, match net/http.
+func TestDirectRespondsAsNetHTTP(t *testing.T) {
 	s := newServed(t, Options{})
 	s.topic(`"name":"orders"`)
 	s.topic(`"name":"none"`)
@@ -140,8 +139,8 @@ func TestDirectAnswersAsNetHTTP(t *testing.T) {
 	}
 }
 
-// A connection on which plain and other requests take turns, in pieces and several at once, answers
-// all of them in order.
+// A connection that mixes plain and other requests, fragmented or pipelined, gets all responses in
+// order.
 func TestDirectHandsOver(t *testing.T) {
 	s := newServed(t, Options{})
 	s.topic(`"name":"orders"`)
@@ -156,7 +155,7 @@ func TestDirectHandsOver(t *testing.T) {
 		for _, part := range sends {
 			_, err := io.WriteString(c, part)
 			require.NoError(t, err)
-			time.Sleep(5 * time.Millisecond) // so that they are, most of the time, read apart
+			time.Sleep(5 * time.Millisecond) // so that they are usually read separately
 		}
 		for _, want := range []int{202, 202, 200, 202} {
 			resp, _ := answered(t, from, "GET")
@@ -171,8 +170,8 @@ func TestDirectHandsOver(t *testing.T) {
 	}
 }
 
-// Bytes from a client with a waiting consume belong to its next request. The server must not take
-// the client for gone if the read that watches it ends for another reason.
+// Bytes sent during a long poll belong to the next request. The server must not mistake them for a
+// disconnect.
 func TestDirectParkedClientSends(t *testing.T) {
 	s := newServed(t, Options{IdleTimeout: 100 * time.Millisecond})
 	s.topic(`"name":"orders"`)
@@ -189,7 +188,7 @@ func TestDirectParkedClientSends(t *testing.T) {
 	require.Equal(t, int32(2), s.plain.Load())
 }
 
-// A connection stays here while its consumes are parked and served and it acks what it was given.
+// A connection stays on the fast path through long polls and acks.
 func TestDirectStaysDirect(t *testing.T) {
 	s := newServed(t, Options{})
 	s.topic(`"name":"orders"`)
@@ -209,7 +208,7 @@ func TestDirectStaysDirect(t *testing.T) {
 	require.Equal(t, int32(150), s.plain.Load())
 }
 
-// INF-37, at this layer: a client that leaves frees its parked consume at once.
+// INF-37 at this layer: a disconnect cancels the client's parked consume immediately.
 func TestDirectDisconnectCancels(t *testing.T) {
 	s := newServed(t, Options{})
 	s.topic(`"name":"orders"`)
@@ -228,8 +227,8 @@ func TestDirectDisconnectCancels(t *testing.T) {
 	require.Less(t, time.Since(began), 9*time.Second, "the consume waited on for a client that had left")
 }
 
-// A connection is closed after the pause that it may make, neither before nor much later, however
-// often its deadline was left as it was.
+// An idle connection is closed neither before the idle timeout nor long after it, however often the
+// lazy deadline was left unchanged.
 func TestDirectIdleTimeout(t *testing.T) {
 	const idle = 400 * time.Millisecond
 	s := newServed(t, Options{IdleTimeout: idle, HeaderTimeout: idle})
@@ -251,8 +250,8 @@ func TestDirectIdleTimeout(t *testing.T) {
 	require.ErrorIs(t, err, io.EOF, "a connection that sends nothing is closed, too")
 }
 
-// The stop closes connections between two requests at once, and answers what is under way with the
-// news that it is the last.
+// Shutdown closes idle connections immediately, and finishes requests in flight with Connection:
+// close.
 func TestDirectStop(t *testing.T) {
 	s := newServed(t, Options{})
 	s.topic(`"name":"orders"`)

@@ -11,8 +11,8 @@ import (
 	"narad/engine"
 )
 
-// The answer names the limit of open files, and no file. A produce stays a 500: a part of its batch
-// may be stored.
+// The response mentions the open file limit but no file name. A produce stays a 500, because part
+// of its batch may be stored.
 func TestOutOfFiles(t *testing.T) {
 	for _, limit := range []error{syscall.EMFILE, syscall.ENFILE} {
 		cause := &fs.PathError{Op: "open", Path: "secret", Err: limit}

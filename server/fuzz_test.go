@@ -33,15 +33,15 @@ var rawSeeds = []string{
 	"GET /healthz HTTP/1.1\r\nHost: x\r\n\r\nGET /v1/topics HTTP/1.1\r\nHost: x\r\n\r\n",
 }
 
-// FuzzHandlers sends whatever comes to a server, as it is. The server must not panic, which would
-// end this process, and what it answers must be an answer of the table of statuses, in its form.
+// FuzzHandlers sends raw bytes to a server. The server must not panic, and every response must have
+// a documented status and format.
 func FuzzHandlers(f *testing.F) {
 	for _, raw := range rawSeeds {
 		f.Add([]byte(raw))
 	}
-	stories, err := conformance.Load(os.DirFS("conformance/testdata"))
+	cases, err := conformance.Load(os.DirFS("conformance/testdata"))
 	require.NoError(f, err)
-	for _, s := range stories {
+	for _, s := range cases {
 		for _, step := range s.Steps {
 			f.Add([]byte(rawRequest(f, step)))
 		}
@@ -59,7 +59,7 @@ func FuzzHandlers(f *testing.F) {
 		require.NoError(t, c.SetDeadline(time.Now().Add(testTimeout)))
 		c.Write(raw) // the server may have closed already
 		c.(*net.TCPConn).CloseWrite()
-		requireAnswers(t, c)
+		requireResponses(t, c)
 	})
 }
 
@@ -78,8 +78,8 @@ func rawRequest(t testing.TB, step conformance.Step) string {
 	return fmt.Sprintf("%s HTTP/1.1\r\nHost: x\r\n%sContent-Length: %d\r\n\r\n%s", line, headers, len(body), strings.ReplaceAll(body, "${t}", "orders"))
 }
 
-// requireAnswers reads what the server answers until it closes.
-func requireAnswers(t *testing.T, c net.Conn) {
+// requireResponses reads responses until the server closes the connection.
+func requireResponses(t *testing.T, c net.Conn) {
 	t.Helper()
 	answers := bufio.NewReader(c)
 	for {
@@ -87,7 +87,7 @@ func requireAnswers(t *testing.T, c net.Conn) {
 		if err != nil {
 			var timeout net.Error
 			require.False(t, errors.As(err, &timeout) && timeout.Timeout(), "no answer, and the connection is open")
-			return // closed, or an answer to HEAD was taken for one with a body
+			return // closed, or a HEAD response was misread as having a body
 		}
 		if resp.StatusCode == http.StatusContinue {
 			continue

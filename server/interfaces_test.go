@@ -19,7 +19,7 @@ import (
 	"narad/internal/metastore"
 )
 
-// wordAuth is a simple security: the header X-User names the user, and grants has the rights.
+// wordAuth is a trivial Auth: the X-User header names the user, and grants holds the rights.
 type wordAuth struct {
 	grants map[string]bool // "user action topic"
 }
@@ -45,7 +45,7 @@ func (a wordAuth) MayIn(s *metastore.State, user string, action Action, topic st
 	return a.May(user, action, topic, t.Owner)
 }
 
-// users makes the metastore know them.
+// users adds users to the metastore.
 func (n *node) users(names ...string) {
 	n.t.Helper()
 	for _, name := range names {
@@ -90,7 +90,7 @@ func TestAuthenticationComesFirst(t *testing.T) {
 	}
 }
 
-// Each route asks for the right that it needs, and for no other.
+// Each route requires exactly the right that it needs.
 func TestRights(t *testing.T) {
 	auth := wordAuth{map[string]bool{
 		"ann 2 orders": true, "pia 0 orders": true, "con 1 orders": true, "rea 3 orders": true, "adm 5 ": true,
@@ -123,7 +123,7 @@ func TestRights(t *testing.T) {
 		{"GET", "/v1/remotes", "", "adm", 412},
 		{"POST", "/v1/cluster/members/narad/decommission", "", "adm", 409},
 		{"GET", "/v1/topics/absent", "", "", 404},
-		// a change of what is not there
+		// changing something that does not exist
 		{"DELETE", "/v1/topics/absent", "", "ann pia con rea adm", 404},
 		{"POST", "/v1/topics/absent/produce", "x", "", 404},
 		{"GET", "/v1/topics/absent/consume", "", "", 404},
@@ -152,9 +152,9 @@ func TestRights(t *testing.T) {
 	require.Equal(t, 403, n.do("POST", "/v1/topics", []byte(`{"name":"other"}`), asClient, as("ann")).status)
 }
 
-// The page of a list is cut before what the user may not see is left out: it can be short, and go
-// on.
-func TestListShowsWhatMayBeRead(t *testing.T) {
+// A page is cut before hidden topics are filtered out, so it can be short and still have a next
+// page.
+func TestListHidesUnreadableTopics(t *testing.T) {
 	n := newNode(t, Options{Auth: wordAuth{map[string]bool{"rea 3 b": true, "rea 3 d": true}}})
 	n.users("root")
 	for _, name := range []string{"a", "b", "c", "d"} {
@@ -183,8 +183,8 @@ func TestListShowsWhatMayBeRead(t *testing.T) {
 	require.Empty(t, next)
 }
 
-// Caps count per user, or per address while security is off, and a long poll that is held counts
-// like any other. (CON-07)
+// In-flight limits apply per user, or per address if security is off, and parked long polls count.
+// (CON-07)
 func TestCapsPerIdentity(t *testing.T) {
 	s := newServed(t, Options{Auth: wordAuth{}, MaxConsumesPerIdentity: 1, MaxProducesPerIdentity: 1})
 	s.users("root")
@@ -298,7 +298,7 @@ func TestObserver(t *testing.T) {
 	})
 }
 
-// pickySchemas is a schema by hand: payloads must not contain "bad".
+// pickySchemas is a fake Schemas that rejects payloads containing "bad".
 type pickySchemas struct {
 	Schemas
 	appended []string
@@ -332,7 +332,7 @@ func (p *pickySchemas) Current(*engine.Topic) (int, json.RawMessage) {
 	return 1, json.RawMessage(`{"a":1}`)
 }
 
-func TestSchemasAreAsked(t *testing.T) {
+func TestSchemasAreConsulted(t *testing.T) {
 	o, p := &recorder{}, &pickySchemas{}
 	n := newNode(t, Options{Schemas: p, Observer: o})
 	require.Equal(t, 400, n.post("/v1/topics", `{"name":"orders","schema":7}`).status)
@@ -385,7 +385,7 @@ func TestReadiness(t *testing.T) {
 	require.Equal(t, 503, n.get("/readyz").status)
 }
 
-// The page of the node is shown with what its user may read.
+// The status page shows only what the user may read.
 func TestStatusPage(t *testing.T) {
 	page := func(w http.ResponseWriter, r *http.Request, mayRead func(topic, owner string) bool) {
 		fmt.Fprintf(w, "%s %v %v", r.URL.Path, mayRead("orders", ""), mayRead("mine", "rea"))
@@ -412,7 +412,7 @@ func TestMetastoreStatuses(t *testing.T) {
 	require.Contains(t, textOf(metastore.ErrUncertain), "may still be applied")
 }
 
-// swapSchemas replaces the topic by another one of its name while a message is being checked.
+// swapSchemas recreates the topic while a message is being validated.
 type swapSchemas struct {
 	pickySchemas
 	swap func()
@@ -427,7 +427,7 @@ func (p *swapSchemas) Check(_ context.Context, t *engine.Topic, _ []byte) error 
 	return nil
 }
 
-// A message goes into the incarnation that it was checked for, or is checked again (facts 6,
+// A message is stored in the incarnation it was validated against, or is validated again (facts 6,
 // accept).
 func TestCheckedForThisIncarnation(t *testing.T) {
 	for _, path := range []string{"produce", "produce/batch"} {

@@ -57,7 +57,7 @@ func FuzzIsJSON(f *testing.F) {
 	})
 }
 
-// jsonBatch is what encoding/json makes of a batch.
+// jsonBatch is a batch as encoding/json decodes it.
 type jsonBatch struct {
 	Messages []struct {
 		Key             string          `json:"key"`
@@ -68,7 +68,7 @@ type jsonBatch struct {
 	} `json:"messages"`
 }
 
-// expectBatch is parseBatch, written with encoding/json: slow, wasteful, and easy to believe.
+// expectBatch is a slow but obviously correct parseBatch, built on encoding/json.
 func expectBatch(body []byte) ([]engine.Message, bool) {
 	var b jsonBatch
 	d := json.NewDecoder(bytes.NewReader(body))
@@ -132,7 +132,7 @@ var batchBodies = []string{
 	`{"messages":[{"payload":1` + strings.Repeat(`},{"payload":1`, 999) + `}]}`, `{"messages":[{"payload":1` + strings.Repeat(`},{"payload":1`, 1000) + `}]}`,
 }
 
-// requireSameBatch holds the parser to what encoding/json makes of a body.
+// requireSameBatch checks the parser against encoding/json.
 func requireSameBatch(t *testing.T, body []byte) {
 	t.Helper()
 	want, ok := expectBatch(bytes.Clone(body))
@@ -166,7 +166,7 @@ func FuzzParseBatch(f *testing.F) {
 	f.Fuzz(func(t *testing.T, body []byte) { requireSameBatch(t, body) })
 }
 
-// The memory of the parser does not grow with superfluous elements of a body.
+// The parser's memory use does not grow with excess elements.
 func TestParseBatchStops(t *testing.T) {
 	body := []byte(`{"messages":[{"payload":1}` + strings.Repeat(`,{"payload":1}`, 1<<20) + `]}`)
 	list := make([]engine.Message, 0, engine.MaxProduceBatch)

@@ -76,7 +76,7 @@ func TestBodiesShareMemory(t *testing.T) {
 	}
 	require.Eventually(t, func() bool { return s.server.memory.hasFree(2 << 20) }, testTimeout, time.Millisecond)
 
-	require.True(t, s.server.memory.TryAcquire(2<<20)) // others have it all
+	require.True(t, s.server.memory.TryAcquire(2<<20)) // other requests hold all of it
 	for _, path := range []string{"/v1/topics/orders/produce", "/v1/topics/orders/produce/batch"} {
 		c, from := s.dialDirect()
 		resp, text := ask(t, c, from, post(path, half))
@@ -87,15 +87,15 @@ func TestBodiesShareMemory(t *testing.T) {
 	}
 	s.server.memory.Release(2 << 20)
 	require.Equal(t, 202, s.post("/v1/topics/orders/produce", half).status)
-	// more than there is for all
+	// larger than the whole limit
 	batch := `{"messages":[{"payload":1}]` + strings.Repeat(" ", 5<<20) + `}`
 	require.Equal(t, 202, s.post("/v1/topics/orders/produce/batch", batch).status)
-	// the client can have the answer before the exchange ends and frees its memory
+	// The response can arrive before the exchange releases its memory.
 	require.Eventually(t, func() bool { return s.server.memory.hasFree(2 << 20) }, testTimeout, time.Millisecond)
 }
 
-// A message whose answer has no memory is free again for the next consumer.
-func TestAnswersShareMemory(t *testing.T) {
+// A message is released for the next consumer if there is no memory for its response.
+func TestResponsesShareMemory(t *testing.T) {
 	s := newServed(t, Options{MemoryBytes: 1 << 20})
 	s.topic(`"name":"orders","visibility_timeout_ms":600000`)
 	payload := bytes.Repeat([]byte("1"), 100_000)
@@ -103,7 +103,7 @@ func TestAnswersShareMemory(t *testing.T) {
 		s.produceTo("orders", "?partition=0", string(payload))
 	}
 	require.Eventually(t, func() bool { return s.get("/v1/topics/orders/consume?partition=0&offset=2").status == 200 }, testTimeout, time.Millisecond)
-	// the client can have an answer before the exchange ends and frees its memory
+	// The response can arrive before the exchange releases its memory.
 	require.Eventually(t, func() bool { return s.server.memory.TryAcquire(1 << 20) }, testTimeout, time.Millisecond)
 	for _, query := range []string{"", "?max=3", "?partition=0&offset=0"} {
 		r := s.do("GET", "/v1/topics/orders/consume"+query, nil, asClient)

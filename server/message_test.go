@@ -28,7 +28,7 @@ func TestMessageForm(t *testing.T) {
 		{"", "<&>\u2028\x01", `,"payload":"\u003c\u0026\u003e\u2028\u0001"`},
 		{"", "{} {}", `,"payload":"{} {}"`},
 		{"", "\xff\xfe", `,"payload":"//4=","payload_encoding":"base64"`},
-		// JSON by its grammar, but not UTF-8
+		// Grammatical JSON, but not UTF-8.
 		{"", "\"\xff\"", `,"payload":"Iv8i","payload_encoding":"base64"`},
 		{"k", "1", `,"key":"k","payload":1`},
 		{"<\x00\u2029", "1", `,"key":"\u003c\u0000\u2029","payload":1`},
@@ -43,8 +43,8 @@ func TestMessageForm(t *testing.T) {
 	}
 }
 
-// A payload that nests as deeply as encoding/json allows is JSON alone, and not inside an answer:
-// there it is a string, so that a client can decode the answer and settle the message.
+// A payload at encoding/json's depth limit is valid alone but not inside a response. It is sent as
+// a string, so that the client can decode the response and ack it.
 func TestDeepPayload(t *testing.T) {
 	for deep, spliced := range map[int]bool{maxSpliceDepth: true, maxSpliceDepth + 1: false, maxDepth: false, maxDepth + 1: false} {
 		payload := strings.Repeat("[", deep) + strings.Repeat("]", deep)
@@ -62,15 +62,15 @@ func TestDeepPayload(t *testing.T) {
 	}
 }
 
-// The error for a malformed body has the field names of the request, and no names of this program.
+// The error for a malformed body uses the request's field names, not Go type names.
 func TestDecodeProblem(t *testing.T) {
 	for body, want := range map[string]string{
-		"": "it is empty", `{"name":`: "it ends in the middle of its JSON value", "[]": "it is a JSON array, not an object",
-		`{"name":5}`: "name: number does not fit", `{"partitions":3.5}`: "partitions: number 3.5 does not fit",
-		`{"x":1}`: `unknown field "x"`, `{"partitions":99999999999999999999}`: "partitions: number 99999999999999999999 does not fit",
+		"": "body is empty", `{"name":`: "unexpected end of JSON input", "[]": "expected a JSON object, got array",
+		`{"name":5}`: "name: unexpected number", `{"partitions":3.5}`: "partitions: unexpected number 3.5",
+		`{"x":1}`: `unknown field "x"`, `{"partitions":99999999999999999999}`: "partitions: unexpected number 99999999999999999999",
 	} {
 		err := decodeStrict([]byte(body), new(createRequest))
-		require.EqualError(t, err, "the request body is not what this route takes: "+want)
+		require.EqualError(t, err, "invalid request body: "+want)
 	}
 }
 

@@ -30,7 +30,7 @@ type node struct {
 	engine *engine.Engine
 	server *Server
 	disk   *failingFS
-	probed atomic.Int32 // handles that reached a lease table and were refused there
+	probed atomic.Int32 // handles that a lease table rejected
 	url    string
 	http   *http.Client
 }
@@ -59,7 +59,7 @@ func (n *node) listen(v engine.Event) {
 	}
 }
 
-// reply is an answer that was read to its end.
+// reply is a fully read response.
 type reply struct {
 	status int
 	header http.Header
@@ -115,7 +115,7 @@ func (n *node) produceTo(topic, query, payload string) {
 	require.Equal(n.t, 202, r.status, r.body)
 }
 
-// consumeOne leases a message that is there or about to be.
+// consumeOne leases a message, waiting for it if necessary.
 func (n *node) consumeOne(topic, query string) received {
 	n.t.Helper()
 	r := n.get("/v1/topics/" + topic + "/consume?wait=10s" + query)
@@ -150,7 +150,7 @@ type served struct {
 	cancel context.CancelFunc
 	result chan error
 	inside atomic.Int32 // requests that the handler has begun
-	plain  atomic.Int32 // of these, requests that did not pass net/http
+	plain  atomic.Int32 // of these, requests that bypassed net/http
 	ended  atomic.Int32 // requests that the handler has ended
 }
 
@@ -185,7 +185,7 @@ func newServed(t testing.TB, o Options) *served {
 	return s
 }
 
-// testTimeout bounds every wait for something that must happen; nothing is judged by it but a hang.
+// testTimeout bounds every wait. It only serves to detect hangs.
 const testTimeout = 30 * time.Second
 
 func (s *served) stopped() error {
@@ -199,7 +199,7 @@ func (s *served) stopped() error {
 	}
 }
 
-// failingFS is the disk of the operating system. Its syncs fail on demand.
+// failingFS is the real file system, with syncs that fail on demand.
 type failingFS struct {
 	vfs.OS
 	failSync atomic.Bool

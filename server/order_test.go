@@ -50,8 +50,8 @@ func TestValidationComesFirst(t *testing.T) {
 	}
 }
 
-// Each method that Allow names is taken, and no other.
-func TestAllowIsTrue(t *testing.T) {
+// Exactly the methods listed in Allow are accepted.
+func TestAllowHeader(t *testing.T) {
 	n := newNode(t, Options{Metrics: http.NotFoundHandler(), StatusPage: func(http.ResponseWriter, *http.Request, func(string, string) bool) {}})
 	seen := map[string]bool{}
 	for _, r := range n.server.table() {
@@ -74,9 +74,9 @@ func TestAllowIsTrue(t *testing.T) {
 	}
 }
 
-// No cache on the way may keep what a consume handed out, or that it handed out nothing: all
-// consumers would get the same.
-func TestNoCacheKeepsAnswers(t *testing.T) {
+// No cache may store a consume response, even an empty one, or all consumers would get the same
+// result.
+func TestResponsesAreNotCacheable(t *testing.T) {
 	s := newServed(t, Options{MaxConsumesPerIdentity: 1})
 	s.topic(`"name":"orders"`)
 	check := func(status int, method, path string, headers ...string) {
@@ -88,7 +88,7 @@ func TestNoCacheKeepsAnswers(t *testing.T) {
 	// the second goes through net/http
 	for _, headers := range [][]string{{asClient}, {asClient, "Pragma: x"}} {
 		s.produceTo("orders", "?partition=0", `"x"`)
-		s.http.CloseIdleConnections() // a connection stays where it was handed to
+		s.http.CloseIdleConnections() // a connection stays with net/http once handed over
 		before := s.plain.Load()
 		check(200, "GET", "/v1/topics/orders/consume?wait=10s", headers...)
 		check(200, "GET", "/v1/topics/orders/consume?partition=0&offset=0", headers...)

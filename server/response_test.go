@@ -13,8 +13,8 @@ import (
 	"narad/inflight"
 )
 
-// reserve returns messages as a batch scan reserves them: up to 100, and none after the one that
-// reaches the bound of keys and payloads.
+// reserve returns messages as a batch scan would reserve them: up to 100, stopping after the one
+// that reaches the byte limit.
 func reserve(payload []byte) (all []*engine.Delivery) {
 	for bytes := 0; bytes < engine.MaxConsumeBytes && len(all) < engine.MaxConsumeBatch; {
 		d := &engine.Delivery{Topic: "t", Key: []byte("key"), Payload: payload, Offset: int64(len(all)), Handle: inflight.Handle{Nonce: 1 << 62}}
@@ -24,8 +24,8 @@ func reserve(payload []byte) (all []*engine.Delivery) {
 	return all
 }
 
-// CON-31: all that a batch scan reserves fits into the answer when it is JSON or bytes, in messages
-// of any size; text is cut only when much of it must be escaped.
+// CON-31: everything a batch scan reserves fits in the response if it is JSON or binary, at any
+// message size. Text is cut only if it needs heavy escaping.
 func TestFullReservesFit(t *testing.T) {
 	object := func(size int) []byte { return fmt.Appendf(nil, `{"x":"%s"}`, bytes.Repeat([]byte("<"), size-8)) }
 	for name, c := range map[string]struct {
@@ -60,10 +60,9 @@ func TestFullReservesFit(t *testing.T) {
 	}
 }
 
-// API-11, CON-30, CON-32, INV-28: the answer to a batch consume is one object with messages, of at
-// most 8 MiB. Messages that did not fit are available to the next request at once, in the order of
-// their offsets.
-func TestBatchAnswerIsBounded(t *testing.T) {
+// API-11, CON-30, CON-32, INV-28: a batch consume response is one object of at most 8 MiB. Messages
+// that did not fit are immediately available to the next request, in offset order.
+func TestBatchResponseIsBounded(t *testing.T) {
 	n := newNode(t, Options{})
 	n.topic(`"name":"orders","visibility_timeout_ms":60000`)
 	const count = 6

@@ -15,8 +15,8 @@ import (
 	"narad/cluster"
 )
 
-// Each line is a request and the status that it gets. Bodies of errors have one of three forms,
-// checked below.
+// Each line is a request and its expected status. Error bodies take one of three forms, checked
+// below.
 func TestStatuses(t *testing.T) {
 	n := newNode(t, Options{})
 	n.topic(`"name":"orders"`)
@@ -141,8 +141,8 @@ func TestStatuses(t *testing.T) {
 	}
 }
 
-// requireForm checks the form of an answer: 202 and 204 are bare; an unknown route and a wrong
-// method are plain text; all else is one line of JSON with its length.
+// requireForm checks a response's format: 202 and 204 are empty, unknown routes and wrong methods
+// are plain text, and everything else is one line of JSON with a Content-Length.
 func requireForm(t *testing.T, name, method string, r reply) {
 	t.Helper()
 	switch {
@@ -310,7 +310,7 @@ func TestListTopics(t *testing.T) {
 	require.NotContains(t, n.get("/v1/topics?limit=4").body, `"next_page_token":""`)
 }
 
-// API-01, API-03, DEL-18: the way of one message, with the handle that names its lease.
+// API-01, API-03, DEL-18: the lifecycle of one message and its receipt handle.
 func TestDeliverAndAck(t *testing.T) {
 	n := newNode(t, Options{})
 	n.topic(`"name":"orders","visibility_timeout_ms":60000`)
@@ -351,7 +351,7 @@ func TestDeliverAndAck(t *testing.T) {
 	require.Equal(t, 204, settle(again.Handle, "false"))
 	require.Equal(t, 204, n.get("/v1/topics/orders/consume").status)
 
-	// A handle carries no topic; with another one it is nobody's.
+	// A handle does not name its topic; on another topic it matches no lease.
 	n.topic(`"name":"other"`)
 	n.produceTo("orders", "?partition=0", "third")
 	third := n.consumeOne("orders", "")
@@ -379,7 +379,7 @@ func TestMalformedHandleTouchesNoShard(t *testing.T) {
 	require.Equal(t, 204, n.post("/v1/topics/orders/ack?receipt_handle="+m.Handle, "").status, "the live lease is untouched")
 }
 
-// API-01: a parked consume is answered when a message comes.
+// API-01: a parked consume returns when a message arrives.
 func TestLongPoll(t *testing.T) {
 	n := newNode(t, Options{})
 	n.topic(`"name":"orders"`)
@@ -443,8 +443,8 @@ func TestWaitIsClamped(t *testing.T) {
 	require.Equal(t, 10*time.Second, New(cluster.Alone(n.engine), Options{}).opts.MaxConsumeWait)
 }
 
-// FAIL-19, API-08: 500 once the ingress log failed, until a restart; no internals in the answer,
-// and the cause in the log, not once for each.
+// FAIL-19, API-08: once the ingress WAL fails, produces get 500 until a restart. The response hides
+// the cause, and logging it is rate-limited.
 func TestProduceFailed(t *testing.T) {
 	var logged bytes.Buffer
 	n := newNode(t, Options{Logger: textLogger(&logged)})
@@ -467,7 +467,7 @@ func TestProduceFailed(t *testing.T) {
 	require.Equal(t, 1, strings.Count(logged.String(), "/secret/path"), logged.String())
 }
 
-// The text of a 500 has no details of the machine. The log has the cause.
+// A 500 response reveals no internals; the cause is logged.
 func TestInternalErrorText(t *testing.T) {
 	var logged bytes.Buffer
 	n := newNode(t, Options{Logger: textLogger(&logged)})
@@ -495,7 +495,7 @@ func TestClosedEngine(t *testing.T) {
 	}
 }
 
-// The shortcut for hot routes and the mux agree: on the route, and on its topic.
+// The hot-route shortcut agrees with the mux on both the route and the topic.
 func TestHotRoutesAsMux(t *testing.T) {
 	s := New(nil, Options{})
 	found := 0

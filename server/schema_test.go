@@ -26,7 +26,7 @@ func (n *node) withSchema(name, document string) engine.Topic {
 	return t
 }
 
-// When all slots are taken for too long nothing is stored, in words that clients know.
+// If no slot frees up in time, nothing is stored and the error has the text that clients expect.
 func TestSchemaBusy(t *testing.T) {
 	n := newNode(t, Options{})
 	checker := schema.NewChecker(schema.CheckerOptions{Slots: 1, Wait: time.Millisecond})
@@ -49,7 +49,7 @@ func TestSchemaBusy(t *testing.T) {
 	require.Eventually(t, func() bool { return n.do("POST", "/v1/topics/orders/produce", large, asClient).status == 202 }, time.Minute, time.Millisecond)
 }
 
-// overtaken is a store in which somebody else adds versions just before.
+// overtaken is a store in which a concurrent writer adds versions first.
 type overtaken struct {
 	metastore.Store
 	others []string
@@ -97,9 +97,8 @@ func TestSchemaChangesThatRace(t *testing.T) {
 	}
 }
 
-// A schema belongs to an incarnation. The server never uses a remembered schema for a later topic
-// of the same name.
-func TestSchemaOfANamesake(t *testing.T) {
+// A schema belongs to an incarnation. A cached schema is never used for a recreated topic.
+func TestSchemaOfRecreatedTopic(t *testing.T) {
 	n := newNode(t, Options{})
 	s := newSchemas(n, schema.CheckerOptions{})
 	old := n.withSchema("orders", `{"type":"string"}`)
@@ -121,8 +120,8 @@ func TestSchemaOfANamesake(t *testing.T) {
 	require.Nil(t, document)
 }
 
-// A change counts for the next message.
-func TestSchemaChangeCountsAtOnce(t *testing.T) {
+// A schema change applies to the very next message.
+func TestSchemaChangeAppliesImmediately(t *testing.T) {
 	n := newNode(t, Options{})
 	s := newSchemas(n, schema.CheckerOptions{})
 	topic := n.withSchema("orders", `{"type":"string"}`)
@@ -134,8 +133,8 @@ func TestSchemaChangeCountsAtOnce(t *testing.T) {
 	require.Equal(t, 2, version)
 }
 
-// A client that leaves while its check waits is nobody's fault.
-func TestSchemaCheckIsLeft(t *testing.T) {
+// A client disconnecting while it waits for validation is not a server error.
+func TestSchemaCheckCancelled(t *testing.T) {
 	n := newNode(t, Options{})
 	s := newSchemas(n, schema.CheckerOptions{})
 	topic := n.withSchema("orders", `{"type":"string"}`)

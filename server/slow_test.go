@@ -18,13 +18,13 @@ import (
 // heapInUse returns the bytes of the heap that are in use now.
 func heapInUse() int64 {
 	runtime.GC()
-	runtime.GC() // the first one leaves what pools hold
+	runtime.GC() // the first collection leaves pooled objects
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
 	return int64(m.HeapInuse)
 }
 
-// An upload that declares much, sends little and stalls occupies little memory.
+// An upload that declares a large body and then stalls uses little memory.
 func TestStalledUploadsPinLittle(t *testing.T) {
 	s := newServed(t, Options{ReadTimeout: time.Minute})
 	s.topic(`"name":"orders"`)
@@ -47,7 +47,7 @@ func TestStalledUploadsPinLittle(t *testing.T) {
 	s.produceTo("orders", "", "others are served")
 }
 
-// The bodies of all batches together are bounded, and what one held is free again however it ended.
+// The total size of batch bodies is bounded, and each one's share is released however it ends.
 func TestBatchBudget(t *testing.T) {
 	s := newServed(t, Options{MaxBatchBodyBytes: 4 << 20})
 	s.topic(`"name":"orders"`)
@@ -75,12 +75,12 @@ func TestBatchBudget(t *testing.T) {
 	require.Eventually(t, func() bool { return left() == 4<<20 }, testTimeout, time.Millisecond)
 }
 
-// A client that stops reading in the middle of an answer is let go, and all of its messages are
-// free again at once.
+// A client that stops reading mid-response is disconnected, and its messages are released
+// immediately.
 func TestClientThatStopsReading(t *testing.T) {
 	s := newServed(t, Options{WriteTimeout: 500 * time.Millisecond})
 	s.topic(`"name":"orders","visibility_timeout_ms":600000`)
-	for range 4 { // in base64 it is more than what the buffers of a loopback connection hold
+	for range 4 { // in base64 this exceeds the loopback socket buffers
 		s.produceTo("orders", "?partition=0", strings.Repeat("\xff", 1<<20))
 	}
 	require.Eventually(t, func() bool { return s.get("/v1/topics/orders/consume?partition=0&offset=3").status == 200 }, testTimeout, time.Millisecond)
@@ -101,23 +101,23 @@ func TestClientThatStopsReading(t *testing.T) {
 	}
 }
 
-// 4,096 connections are open and idle, and the next one waits until one of them goes.
+// With 4,096 idle connections open, the next one waits until one closes.
 func TestManyConnections(t *testing.T) {
-	const limit = 4096
+	const maxConns = 4096
 	var limit syscall.Rlimit
 	require.NoError(t, syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit))
-	if limit.Cur < 2*limit+200 {
-		t.Skipf("it takes %d open files, %d are allowed", 2*limit+200, limit.Cur)
+	if limit.Cur < 2*maxConns+200 {
+		t.Skipf("it takes %d open files, %d are allowed", 2*maxConns+200, limit.Cur)
 	}
 	s := newServed(t, Options{})
 	s.topic(`"name":"orders"`)
 	before := heapInUse()
-	conns := make([]net.Conn, limit)
+	conns := make([]net.Conn, maxConns)
 	var wait sync.WaitGroup
 	for i := range conns {
 		conns[i] = s.dial()
 	}
-	s.http.CloseIdleConnections() // the connection that made the topic
+	s.http.CloseIdleConnections() // the connection that created the topic
 	for _, c := range conns {
 		wait.Go(func() {
 			_, err := io.WriteString(c, "GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n")
@@ -131,7 +131,7 @@ func TestManyConnections(t *testing.T) {
 	}
 	wait.Wait()
 	held := heapInUse() - before
-	require.Less(t, held, int64(limit*32<<10), "%d KiB a connection", held/limit>>10)
+	require.Less(t, held, int64(maxConns*32<<10), "%d KiB a connection", held/maxConns>>10)
 	extra := s.dial()
 	_, err := io.WriteString(extra, "GET /healthz HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
 	require.NoError(t, err)
@@ -145,7 +145,7 @@ func TestManyConnections(t *testing.T) {
 	require.True(t, bytes.HasPrefix(answer, []byte("HTTP/1.1 200 OK")))
 }
 
-// A body that is refused is not read on: the answer comes before the client has sent it.
+// A rejected body is not read: the response arrives before the client has sent it.
 func TestRefusedBodyIsNotRead(t *testing.T) {
 	s := newServed(t, Options{ReadTimeout: time.Minute})
 	s.topic(`"name":"orders"`)

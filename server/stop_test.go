@@ -20,7 +20,7 @@ import (
 	"narad/engine"
 )
 
-// parked starts a consume with a long wait and returns where its answer comes.
+// parked starts a long poll and returns a channel for its response.
 func (s *served) parked(topic string) <-chan reply {
 	answers := make(chan reply, 1)
 	go func() {
@@ -34,7 +34,7 @@ func (s *served) parked(topic string) <-chan reply {
 	return answers
 }
 
-// A graceful stop answers who waits, lets finish what is in flight, and takes nothing new.
+// Graceful shutdown completes long polls, finishes requests in flight and accepts nothing new.
 func TestGracefulStop(t *testing.T) {
 	s := newServed(t, Options{})
 	s.topic(`"name":"orders","visibility_timeout_ms":60000`)
@@ -58,7 +58,7 @@ func TestGracefulStop(t *testing.T) {
 	}
 	require.Less(t, time.Since(start), 9*time.Second, "parked consumes were waited for")
 
-	// New connections are refused. Requests on open connections get this answer.
+	// New connections are refused. Requests on open connections get this response.
 	require.Eventually(t, func() bool {
 		c, err := net.Dial("tcp", s.addr)
 		if err == nil {
@@ -87,8 +87,8 @@ func TestGracefulStop(t *testing.T) {
 	require.NoError(t, s.engine.Close())
 }
 
-// A stop waits for what is in flight no longer than its grace.
-func TestStopCutsConnections(t *testing.T) {
+// Shutdown waits for requests in flight no longer than the grace period.
+func TestStopClosesBusyConnections(t *testing.T) {
 	var logged bytes.Buffer
 	s := newServed(t, Options{Grace: 200 * time.Millisecond, Logger: textLogger(&logged)})
 	s.topic(`"name":"orders"`)
@@ -99,12 +99,12 @@ func TestStopCutsConnections(t *testing.T) {
 	require.Eventually(t, func() bool { return s.inside.Load() == began+1 }, testTimeout, time.Millisecond)
 	s.cancel()
 	require.NoError(t, s.stopped())
-	require.Contains(t, logged.String(), "connections were cut")
+	require.Contains(t, logged.String(), "grace period expired")
 	answer, _ := io.ReadAll(upload)
 	require.NotContains(t, string(answer), "202 Accepted")
 }
 
-// Serve reports a listener that fails by itself.
+// Serve reports a listener failure.
 func TestServeFails(t *testing.T) {
 	n := newNode(t, Options{})
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
@@ -114,7 +114,7 @@ func TestServeFails(t *testing.T) {
 	require.True(t, n.server.isStopping())
 }
 
-// A client that disconnects frees its parked consume; the next message goes to one that is there.
+// A disconnect cancels the client's parked consume, and the next message goes to a live consumer.
 func TestDisconnectCancels(t *testing.T) {
 	s := newServed(t, Options{})
 	s.topic(`"name":"orders","visibility_timeout_ms":60000`)
@@ -139,9 +139,9 @@ type brokenWriter struct{ httptest.ResponseRecorder }
 
 func (*brokenWriter) FlushError() error { return errors.New("connection reset") }
 
-// INF-37, at this layer: a message leased for a client that has gone, or that cannot be written to,
-// is free again at once.
-func TestGiveBackToNobody(t *testing.T) {
+// INF-37 at this layer: a message leased for a disconnected or unwritable client is released
+// immediately.
+func TestUndeliverableMessageIsReleased(t *testing.T) {
 	n := newNode(t, Options{})
 	n.topic(`"name":"orders","visibility_timeout_ms":60000`)
 	n.produceTo("orders", "", "x")
@@ -164,8 +164,9 @@ func TestGiveBackToNobody(t *testing.T) {
 	require.Equal(t, 204, n.post("/v1/topics/orders/ack?receipt_handle="+m.Handle, "").status)
 }
 
-// A panic in a handler is a broken invariant, perhaps with locks held: the process ends (rule H6).
-func TestPanicEndsTheProcess(t *testing.T) {
+// A panic in a handler means a broken invariant, perhaps with locks held, so the process exits
+// (H6).
+func TestPanicExitsProcess(t *testing.T) {
 	if os.Getenv("NARAD_TEST_PANIC") == "1" {
 		s := New(nil, Options{})
 		s.routes = http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic("planted") })
@@ -173,7 +174,7 @@ func TestPanicEndsTheProcess(t *testing.T) {
 		http.Get(web.URL)
 		os.Exit(0) // the request ended: the panic was swallowed
 	}
-	cmd := exec.Command(os.Args[0], "-test.run=^TestPanicEndsTheProcess$")
+	cmd := exec.Command(os.Args[0], "-test.run=^TestPanicExitsProcess$")
 	cmd.Env = append(os.Environ(), "NARAD_TEST_PANIC=1")
 	out, err := cmd.CombinedOutput()
 	var exit *exec.ExitError

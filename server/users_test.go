@@ -50,8 +50,8 @@ func basic(name, password string) string {
 	return "Authorization: Basic " + base64.StdEncoding.EncodeToString([]byte(name+":"+password))
 }
 
-// The log has the name of the user who changed another one. Passwords, hashes and credentials
-// appear neither in the log nor in answers.
+// The log names the user who made each change. Passwords, hashes and credentials appear in neither
+// logs nor responses.
 func TestNoSecretIsShown(t *testing.T) {
 	n := newNode(t, Options{})
 	log := secure(t, n)
@@ -80,8 +80,8 @@ func TestNoSecretIsShown(t *testing.T) {
 	do(200, "PUT", "/v1/users/ann/grants", `{"grants":[]}`, root)
 	do(204, "DELETE", "/v1/users/ann", "", root)
 	logged := log.String()
-	require.Contains(t, logged, `"msg":"a user was created","user":"ann","by":"admin"`)
-	require.Contains(t, logged, `"msg":"the password of a user was changed","user":"ann","by":"ann"`)
+	require.Contains(t, logged, `"msg":"user created","user":"ann","by":"admin"`)
+	require.Contains(t, logged, `"msg":"user password changed","user":"ann","by":"ann"`)
 	for _, text := range []string{logged, shown} {
 		require.NotContains(t, text, "secret")
 		require.NotContains(t, text, "$2a$")
@@ -89,7 +89,7 @@ func TestNoSecretIsShown(t *testing.T) {
 	}
 }
 
-// While security is off everybody is an administrator, but what nobody may do nobody may.
+// With security off everyone is an admin, but operations forbidden to all users stay forbidden.
 func TestUsersWithoutSecurity(t *testing.T) {
 	n := newNode(t, Options{})
 	require.Equal(t, "[]\n", n.get("/v1/users").body)
@@ -105,9 +105,9 @@ func TestUsersWithoutSecurity(t *testing.T) {
 	require.Equal(t, 204, n.do("DELETE", "/v1/users/boss", nil).status)
 }
 
-// Changes of topics, users and schemas answer 503 without a leader, and nothing is changed. Reads
-// go on, and so do messages, which need the node's own disk and nobody else. (API-09, AVL-01,
-// AVL-03, AVL-04, AVL-07, FAIL-21, WAL-25, INV-31, BUG-162)
+// Without a leader, topic, user and schema changes get 503 and have no effect. Reads continue, as
+// do messages, which need only the local disk. (API-09, AVL-01, AVL-03, AVL-04, AVL-07, FAIL-21,
+// WAL-25, INV-31, BUG-162)
 func TestChangesWithoutALeader(t *testing.T) {
 	var fate metastore.Fate
 	e := env.OS()

@@ -299,7 +299,7 @@ func TestNotImplemented(t *testing.T) {
 	} {
 		got := narad("", append([]string{"-s", r.url}, strings.Fields(args)...)...)
 		require.Equal(t, 1, got.status, args)
-		require.Contains(t, got.stderr, "the server answered 501: fan-out is not part of this server", args)
+		require.Contains(t, got.stderr, "the server responded 501: fan-out is not part of this server", args)
 	}
 	r.answer = always(200, `{"children":[]}`)
 	require.Contains(t, narad("", "-s", r.url, "topic", "wait", "a", "b", "--lag-zero").stderr, "b is not a child of a")

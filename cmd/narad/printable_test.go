@@ -35,7 +35,7 @@ func TestPrintable(t *testing.T) {
 func TestServerErrorIsHarmless(t *testing.T) {
 	r := newRecorder(t, always(400, `{"error":"\u001b[2Jgone"}`))
 	got := narad("", "-s", r.url, "topic", "info", "t")
-	require.Equal(t, result{1, "", `narad: the server answered 400: \x1b[2Jgone` + "\n"}, got)
+	require.Equal(t, result{1, "", `narad: the server responded 400: \x1b[2Jgone` + "\n"}, got)
 }
 
 // A key that would break its line is printed in hex.

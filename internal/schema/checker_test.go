@@ -37,7 +37,7 @@ func TestCheckerKeepsIncarnationsApart(t *testing.T) {
 	c := NewChecker(CheckerOptions{})
 	ctx := context.Background()
 	require.NoError(t, c.Check(ctx, Key{"aa", 1}, "orders", []byte(`{"type":"string"}`), []byte(`"x"`)))
-	// The topic was deleted, and a new one with the same name has another first version.
+	// The topic was recreated with a different first version.
 	require.NoError(t, c.Check(ctx, Key{"bb", 1}, "orders", []byte(`{"type":"number"}`), []byte(`1`)))
 	require.Error(t, c.Check(ctx, Key{"aa", 1}, "orders", []byte(`{"type":"string"}`), []byte(`1`)))
 	require.Error(t, c.Check(ctx, Key{"bb", 2}, "orders", []byte(`{"type":"null"}`), []byte(`1`)))
@@ -54,7 +54,7 @@ func TestCheckerCacheIsBounded(t *testing.T) {
 	require.NotEmpty(t, c.cached)
 }
 
-func TestCheckerDropsWhatDoesNotCompile(t *testing.T) {
+func TestCheckerEvictsFailedCompiles(t *testing.T) {
 	c := NewChecker(CheckerOptions{})
 	require.Error(t, c.Check(context.Background(), Key{"aa", 1}, "orders", []byte(`{"type":7}`), []byte(`1`)))
 	require.Empty(t, c.cached)
@@ -93,7 +93,7 @@ func TestCheckerSlots(t *testing.T) {
 	})
 }
 
-// A caller that leaves does not fail the others that wait for the same schema.
+// A caller that gives up does not fail others waiting for the same schema.
 func TestCheckerCompilesOnceForAll(t *testing.T) {
 	large := []byte(`{"title":"` + strings.Repeat("a", payloadCheap) + `"}`)
 	synctest.Test(t, func(t *testing.T) {

@@ -127,8 +127,9 @@ func TestCompatible(t *testing.T) {
 	}
 }
 
-// Large documents can be compared if most of their parts keep their place.
-func TestCompatibleIsQuickEnough(t *testing.T) {
+// Large documents can be compared if most of their parts stay in position.
+func TestCompatibleLargeDocuments(t *testing.T) {
+	testsize.Require(t, testsize.Default)
 	branches := func(n int) string {
 		var all []string
 		for i := range n {
@@ -141,23 +142,20 @@ func TestCompatibleIsQuickEnough(t *testing.T) {
 	require.NoError(t, Compatible([]byte(manyProperties(2000)), []byte(manyProperties(2001))))
 }
 
-// TestCompatibleIsSound checks rule S4: if the comparison accepts a change, the newer schema
-// accepts every instance that the older one accepts. Schemas, changes and instances are generated
-// from a few values, so that they often concern each other.
+// TestCompatibleIsSound checks S4: if the comparison accepts a change, the newer schema accepts
+// every instance the older one does. Schemas, changes and instances are generated from a small set
+// of values so that they often interact.
 func TestCompatibleIsSound(t *testing.T) {
-	seeds := uint64(3000)
-	if testsize.AtLeast(testsize.Soak) {
-		seeds = 300_000
-	}
+	seeds := testsize.Pick[uint64](300, 1000, 3000, 300_000)
 	changed, accepted, judged := 0, 0, 0
 	for seed := range seeds {
-		draw := &drawer{rand.New(rand.NewPCG(seed, 0))}
-		older := draw.document()
-		newer := draw.change(older).(map[string]any)
+		gen := &generator{rand.New(rand.NewPCG(seed, 0))}
+		older := gen.document()
+		newer := gen.change(older).(map[string]any)
 		a, errA := compile("older", 1, encode(older), true)
 		b, errB := compile("newer", 1, encode(newer), true)
 		if errA != nil || errB != nil {
-			continue // refused because of its cost, like some recursions
+			continue // rejected as too expensive, like some recursions
 		}
 		c := newComparison(a, b)
 		c.strict = true
@@ -170,7 +168,7 @@ func TestCompatibleIsSound(t *testing.T) {
 		is, err := Compile("newer", 1, encode(newer))
 		require.NoError(t, err)
 		for range 24 {
-			instance := encode(draw.instanceOf(older, older, 4))
+			instance := encode(gen.instanceOf(older, older, 4))
 			if was.Validate(instance) != nil {
 				continue
 			}
@@ -185,11 +183,11 @@ func TestCompatibleIsSound(t *testing.T) {
 	require.Greater(t, judged, accepted)
 }
 
-// drawer generates random schemas and random instances for them.
-type drawer struct{ *rand.Rand }
+// generator produces random schemas and instances for them.
+type generator struct{ *rand.Rand }
 
-func (d *drawer) n(below int) int         { return d.IntN(below) }
-func (d *drawer) chance(percent int) bool { return d.n(100) < percent }
+func (d *generator) n(below int) int         { return d.IntN(below) }
+func (d *generator) chance(percent int) bool { return d.n(100) < percent }
 
 func encode(v any) []byte {
 	b, err := json.Marshal(v)
@@ -201,13 +199,13 @@ func encode(v any) []byte {
 
 var someValues = []any{nil, true, 0, 1, 2, 1.5, -3, 6, "", "a", "b", "ab", []any{}, []any{1}, map[string]any{}, map[string]any{"a": 1}}
 
-func (d *drawer) value() any { return someValues[d.n(len(someValues))] }
+func (d *generator) value() any { return someValues[d.n(len(someValues))] }
 
 var someNames = []string{"a", "b", "xa", "xb"}
 
-func (d *drawer) name() string { return someNames[d.n(len(someNames))] }
+func (d *generator) name() string { return someNames[d.n(len(someNames))] }
 
-func (d *drawer) document() map[string]any {
+func (d *generator) document() map[string]any {
 	doc := d.object(3)
 	if doc["$defs"] = map[string]any{"d": d.object(2), "e": d.object(1)}; d.chance(50) {
 		delete(doc, "$ref")
@@ -215,7 +213,7 @@ func (d *drawer) document() map[string]any {
 	return doc
 }
 
-func (d *drawer) sub(depth int) any {
+func (d *generator) sub(depth int) any {
 	switch {
 	case d.chance(8):
 		return d.chance(70)
@@ -226,11 +224,11 @@ func (d *drawer) sub(depth int) any {
 	}
 }
 
-func (d *drawer) reference() string {
+func (d *generator) reference() string {
 	return []string{"#", "#/$defs/d", "#/$defs/e"}[d.n(3)]
 }
 
-func (d *drawer) object(depth int) map[string]any {
+func (d *generator) object(depth int) map[string]any {
 	s := map[string]any{}
 	from := keywords
 	if d.chance(50) { // use related keywords together more often
@@ -262,7 +260,7 @@ var twins = map[string]string{
 	"items": "contains", "minItems": "minContains", "const": "enum",
 }
 
-func (d *drawer) keyword(k string, depth int) any {
+func (d *generator) keyword(k string, depth int) any {
 	inner := func() any {
 		if depth <= 0 {
 			return d.chance(70)
@@ -328,7 +326,7 @@ func (d *drawer) keyword(k string, depth int) any {
 }
 
 // change returns a copy of a schema with a few changes, most of which make it wider.
-func (d *drawer) change(v any) any {
+func (d *generator) change(v any) any {
 	switch v := v.(type) {
 	case []any:
 		out := make([]any, 0, len(v)+1)
@@ -374,7 +372,7 @@ func (d *drawer) change(v any) any {
 
 // wider returns a value that usually makes the schema wider. Sometimes it does not; then the
 // comparison must notice.
-func (d *drawer) wider(k string, v any) any {
+func (d *generator) wider(k string, v any) any {
 	switch value := v.(type) {
 	case []any:
 		if more, ok := d.keyword(k, 1).([]any); ok {
@@ -405,7 +403,7 @@ func (d *drawer) wider(k string, v any) any {
 }
 
 // instanceOf returns a value that often matches a schema of the document.
-func (d *drawer) instanceOf(document map[string]any, schema any, depth int) any {
+func (d *generator) instanceOf(document map[string]any, schema any, depth int) any {
 	s, ok := schema.(map[string]any)
 	if !ok || depth <= 0 || d.chance(10) {
 		return d.value()
@@ -510,5 +508,5 @@ func ExampleCompatible() {
 	fmt.Println(Compatible([]byte(`{"type":"number"}`), []byte(`{"type":"integer"}`)))
 	// Output:
 	// <nil>
-	// schema: the new version may refuse messages that are valid now: #: type is new or narrower
+	// schema: the new version may reject messages that are valid now: #: type is new or narrower
 }

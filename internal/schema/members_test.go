@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"narad/internal/testsize"
+
 	"github.com/stretchr/testify/require"
 )
 
@@ -17,11 +19,12 @@ func TestMembersAgreeWithTheValidator(t *testing.T) {
 		"http://json-schema.org/draft-07/schema#", "http://json-schema.org/draft-06/schema#",
 	}
 	valid, invalid := 0, 0
-	for seed := range uint64(2000) {
-		draw := &drawer{rand.New(rand.NewPCG(seed, 1))}
-		document := draw.document()
+	seeds := testsize.Pick(200, 700, 2000)
+	for seed := range uint64(seeds) {
+		gen := &generator{rand.New(rand.NewPCG(seed, 1))}
+		document := gen.document()
 		document["$schema"] = addresses[seed%4]
-		if draw.chance(30) { // large enough for a hash table
+		if gen.chance(30) { // large enough for a hash table
 			document["enum"] = append(someValues, 1.0, 10, 11)
 		}
 		text := encode(document)
@@ -32,7 +35,7 @@ func TestMembersAgreeWithTheValidator(t *testing.T) {
 		ours, err := Compile("t", 1, text)
 		require.NoError(t, err)
 		for range 12 {
-			instance := encode(draw.instanceOf(document, document, 4))
+			instance := encode(gen.instanceOf(document, document, 4))
 			v, refused := decode(instance, maxPayloadDepth, "message")
 			require.Nil(t, refused)
 			want := plain.root().Validate(v)
@@ -46,8 +49,8 @@ func TestMembersAgreeWithTheValidator(t *testing.T) {
 		}
 	}
 	t.Logf("%d valid, %d invalid", valid, invalid)
-	require.Greater(t, valid, 1000)
-	require.Greater(t, invalid, 1000)
+	require.Greater(t, valid, seeds/2)
+	require.Greater(t, invalid, seeds/2)
 }
 
 // BenchmarkValidate checks a message of 1 KiB with a typical schema.

@@ -207,7 +207,7 @@ func TestReport(t *testing.T) {
 	require.Greater(t, len(err.Error()), 1900)
 }
 
-// The check of a message with errors everywhere does not use much memory.
+// Validating a message with errors everywhere uses little memory.
 func TestReportMemory(t *testing.T) {
 	branches := strings.TrimSuffix(strings.Repeat(`{"type":"string"},`, 300), ",")
 	s := mustCompile(t, `{"additionalProperties":{"$ref":"#"},"items":{"$ref":"#"},"anyOf":[`+branches+`]}`)

@@ -62,7 +62,7 @@ func Load(files fs.FS) ([]Case, error) {
 	if err != nil {
 		return nil, err
 	}
-	var stories []Case
+	var cases []Case
 	for _, name := range names {
 		text, err := fs.ReadFile(files, name)
 		if err != nil {
@@ -80,7 +80,7 @@ func Load(files fs.FS) ([]Case, error) {
 					name, i)
 			}
 		}
-		stories = append(stories, s)
+		cases = append(cases, s)
 	}
-	return stories, nil
+	return cases, nil
 }

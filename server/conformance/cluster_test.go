@@ -36,11 +36,11 @@ func launch(t *testing.T, env ...string) []*testcluster.Node {
 	return c.Nodes
 }
 
-// TestCluster runs each story at one of three real nodes, and the next story at the next node.
+// TestCluster runs the test cases round-robin against three real nodes.
 func TestCluster(t *testing.T) {
 	t.Parallel()
 	nodes := launch(t)
-	for i, s := range stories(t) {
+	for i, s := range loadCases(t) {
 		target := Target{URL: nodes[i%len(nodes)].URL(), Features: []string{"open"}, Cluster: true}
 		if err := runUndisturbed(t, nodes, target, s); !errors.Is(err, ErrSkipped) {
 			require.NoError(t, err)
@@ -48,8 +48,8 @@ func TestCluster(t *testing.T) {
 	}
 }
 
-// runUndisturbed repeats a failed story if a node has given up a call meanwhile. A consume leaves a
-// slow owner after 50 ms. Its message may then come after the next one, and stories expect order.
+// runUndisturbed reruns a failed case if an RPC timed out or was cancelled meanwhile. A consume
+// skips a slow owner after 50 ms, which can reorder messages, and the cases expect order.
 func runUndisturbed(t *testing.T, nodes []*testcluster.Node, target Target, s Case) (err error) {
 	for range 4 {
 		before := callsGivenUp(t, nodes)
@@ -73,11 +73,11 @@ func callsGivenUp(t *testing.T, nodes []*testcluster.Node) (series []string) {
 	return series
 }
 
-// TestClusterBehindABalancer runs each step at another node, with logins.
+// TestClusterBehindABalancer sends each step to a different node, with security on.
 func TestClusterBehindABalancer(t *testing.T) {
 	testsize.Require(t, testsize.Soak) // a change must reach all nodes within a second, so it needs a quiet machine
 	nodes := launch(t, "NARAD_SECURITY_ENABLED=true", "NARAD_ADMIN_PASSWORD="+adminPassword)
-	require.NotZero(t, play(t, Target{
+	require.NotZero(t, runAll(t, Target{
 		URL: nodes[0].URL(), User: "admin", Password: adminPassword, Features: []string{"secured"},
 		Client: &http.Client{Transport: &balancer{nodes: nodes}}, Cluster: true,
 	}))

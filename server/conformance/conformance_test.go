@@ -18,7 +18,7 @@ import (
 	"narad/internal/testcluster"
 )
 
-func stories(t *testing.T) []Case {
+func loadCases(t *testing.T) []Case {
 	t.Helper()
 	all, err := Load(os.DirFS("testdata"))
 	require.NoError(t, err)
@@ -26,12 +26,12 @@ func stories(t *testing.T) []Case {
 	return all
 }
 
-// play runs all stories in parallel that the target has the features for. It returns their number.
-func play(t *testing.T, target Target) (told int) {
+// runAll runs, in parallel, every case that the target supports, and returns how many passed.
+func runAll(t *testing.T, target Target) (passed int) {
 	t.Helper()
 	var mu sync.Mutex
-	t.Run("stories", func(t *testing.T) {
-		for _, s := range stories(t) {
+	t.Run("cases", func(t *testing.T) {
+		for _, s := range loadCases(t) {
 			t.Run(s.Name, func(t *testing.T) {
 				t.Parallel()
 				err := Run(t.Context(), target, s)
@@ -40,15 +40,15 @@ func play(t *testing.T, target Target) (told int) {
 				}
 				require.NoError(t, err)
 				mu.Lock()
-				told++
+				passed++
 				mu.Unlock()
 			})
 		}
 	})
-	return told
+	return passed
 }
 
-// TestURL runs the stories against a server that is already running.
+// TestURL runs the cases against a server that is already running.
 func TestURL(t *testing.T) {
 	url := os.Getenv("NARAD_CONFORMANCE_URL")
 	if url == "" {
@@ -60,10 +60,10 @@ func TestURL(t *testing.T) {
 	if target.User != "" {
 		target.Features = []string{"secured"}
 	}
-	require.NotZero(t, play(t, target))
+	require.NotZero(t, runAll(t, target))
 }
 
-// TestProcess runs the stories against the real program.
+// TestProcess runs the cases against the real binary.
 func TestProcess(t *testing.T) {
 	for _, c := range []struct {
 		name     string
@@ -84,9 +84,9 @@ func TestProcess(t *testing.T) {
 				target.User, target.Password = c.user, adminPassword
 			}
 			if slices.Contains(c.features, "small-caps") {
-				require.NoError(t, Run(t.Context(), target, storyOf(t, "caps")))
+				require.NoError(t, Run(t.Context(), target, caseNamed(t, "caps")))
 			} else {
-				require.NotZero(t, play(t, target))
+				require.NotZero(t, runAll(t, target))
 			}
 			p.stop()
 		})
@@ -95,19 +95,19 @@ func TestProcess(t *testing.T) {
 
 const adminPassword = "conformance-root-password"
 
-func storyOf(t *testing.T, name string) Case {
+func caseNamed(t *testing.T, name string) Case {
 	t.Helper()
-	for _, s := range stories(t) {
+	for _, s := range loadCases(t) {
 		if s.Name == name {
 			return s
 		}
 	}
-	require.Fail(t, "no such story", name)
+	require.Fail(t, "no such test case", name)
 	return Case{}
 }
 
-// patienceWithProcess limits every wait for the program. It only serves to detect that it hangs.
-const patienceWithProcess = 60 * time.Second
+// processTimeout bounds every wait for the process. It only serves to detect hangs.
+const processTimeout = 60 * time.Second
 
 func TestMain(m *testing.M) { testcluster.Main(m) }
 
@@ -132,7 +132,7 @@ func startCommand(t *testing.T, cmd *exec.Cmd, env ...string) *process {
 	t.Helper()
 	p := &process{t: t, cmd: cmd, gone: make(chan struct{})}
 	cmd.Dir = t.TempDir()
-	// A node without peers does not open the port of Raft, but it checks the address.
+	// A single node does not listen on the Raft port, but it validates the address.
 	cmd.Env = append([]string{"PATH=" + os.Getenv("PATH"), "HOME=" + cmd.Dir}, env...)
 	pipe, err := cmd.StderrPipe()
 	require.NoError(t, err)
@@ -157,20 +157,20 @@ func startCommand(t *testing.T, cmd *exec.Cmd, env ...string) *process {
 	case p.addr = <-up:
 	case <-p.gone:
 		require.Fail(t, "the server did not start", p.log.String())
-	case <-time.After(patienceWithProcess):
+	case <-time.After(processTimeout):
 		require.Fail(t, "the server does not serve")
 	}
 	return p
 }
 
-// stop ends the server gracefully. The log must contain no errors, because the fixtures expect
-// every answer.
+// stop shuts the server down gracefully. Every response was expected, so the log must have no
+// errors.
 func (p *process) stop() {
 	p.t.Helper()
 	require.NoError(p.t, p.cmd.Process.Signal(syscall.SIGTERM))
 	select {
 	case <-p.gone:
-	case <-time.After(patienceWithProcess):
+	case <-time.After(processTimeout):
 		require.Fail(p.t, "the server does not end")
 	}
 	require.Zero(p.t, p.cmd.ProcessState.ExitCode(), p.log.String())

@@ -52,26 +52,26 @@ func serveNode(t *testing.T, o server.Options, secured bool) string {
 }
 
 func TestInProcess(t *testing.T) {
-	require.NotZero(t, play(t, Target{URL: serve(t, server.Options{}), Features: []string{"open"}}))
+	require.NotZero(t, runAll(t, Target{URL: serve(t, server.Options{}), Features: []string{"open"}}))
 }
 
-// The story children-rights checks Q-85.
+// The children-rights case checks Q-85.
 func TestInProcessSecured(t *testing.T) {
 	url := serveNode(t, server.Options{}, true)
-	require.NotZero(t, play(t, Target{URL: url, User: auth.RootName, Password: adminPassword, Features: []string{"secured"}}))
+	require.NotZero(t, runAll(t, Target{URL: url, User: auth.RootName, Password: adminPassword, Features: []string{"secured"}}))
 }
 
 func TestInProcessSmallCaps(t *testing.T) {
 	url := serve(t, server.Options{MaxConsumesPerIdentity: 2, MaxProducesPerIdentity: 2, MaxBatchBodyBytes: 1})
-	require.NoError(t, Run(t.Context(), Target{URL: url, Features: []string{"small-caps"}}, storyOf(t, "caps")))
+	require.NoError(t, Run(t.Context(), Target{URL: url, Features: []string{"small-caps"}}, caseNamed(t, "caps")))
 }
 
-// The fixtures request every route of the server and expect every documented status. Exceptions are
-// statuses that need another node (421, 502), a failing disk (500) or a client that has left (499).
-func TestFixturesAreComplete(t *testing.T) {
+// The cases cover every route and every documented status, except those that need another node
+// (421, 502), a failing disk (500) or a disconnected client (499).
+func TestCasesAreComplete(t *testing.T) {
 	var asked []string
 	statuses := map[int]bool{}
-	for _, s := range stories(t) {
+	for _, s := range loadCases(t) {
 		for _, step := range s.Steps {
 			statuses[step.Expect.Status] = true
 			line, _, _ := strings.Cut(step.Do, "?")
@@ -100,8 +100,8 @@ func fits(pattern, line string) bool {
 	return true
 }
 
-// Run reports every kind of difference between a story and the answers.
-func TestStoriesCanFail(t *testing.T) {
+// Run reports every kind of mismatch between a case and the responses.
+func TestRunReportsMismatches(t *testing.T) {
 	target := Target{URL: serve(t, server.Options{}), Features: []string{"open"}}
 	create := `{"do": "POST /v1/topics", "json": {"name": "${t}"}, "expect": {"status": 201, "json": %s}}`
 	for _, c := range []struct{ step, want string }{
@@ -121,12 +121,12 @@ func TestStoriesCanFail(t *testing.T) {
 		{fmt.Sprintf(create, `{"partitions": 4}`), "body.partitions is 3"},
 		{fmt.Sprintf(create, `{"id": "/^x/"}`), "body.id is"},
 		{fmt.Sprintf(create, `{"created_at": "<handle>"}`), "body.created_at is"},
-		{`{"do": "GET /healthz", "expect": {"status": 200}, "save": {"x": "nothing.0"}}`, "the answer has no nothing.0"},
-		{`{"do": "GET /v1/topics/${t}/consume", "park": true, "expect": {"status": 200}}`, "a parked request: status 404"},
+		{`{"do": "GET /healthz", "expect": {"status": 200}, "save": {"x": "nothing.0"}}`, "the response has no nothing.0"},
+		{`{"do": "GET /v1/topics/${t}/consume", "park": true, "expect": {"status": 200}}`, "parked request: status 404"},
 	} {
-		story, err := Load(oneFile(`{"steps": [` + c.step + `]}`))
+		loaded, err := Load(oneFile(`{"steps": [` + c.step + `]}`))
 		require.NoError(t, err, c.step)
-		require.ErrorContains(t, Run(t.Context(), target, story[0]), c.want, c.step)
+		require.ErrorContains(t, Run(t.Context(), target, loaded[0]), c.want, c.step)
 	}
 	for _, bad := range []string{`{`, `{"steps": [{}]}`, `{"step": []}`, `{"steps": [{"do": "GET", "expect": {"status": 200}}]}`} {
 		_, err := Load(oneFile(bad))
@@ -136,4 +136,4 @@ func TestStoriesCanFail(t *testing.T) {
 }
 
 // oneFile returns a directory with one fixture.
-func oneFile(text string) fs.FS { return fstest.MapFS{"story.json": {Data: []byte(text)}} }
+func oneFile(text string) fs.FS { return fstest.MapFS{"case.json": {Data: []byte(text)}} }

@@ -17,7 +17,7 @@ import (
 	"narad/internal/testcluster"
 )
 
-// openServer starts the program without security.
+// openServer starts the binary with security off.
 func openServer(t *testing.T, more ...string) *process {
 	t.Helper()
 	return start(t, append([]string{"NARAD_SECURITY_ENABLED=false"}, more...)...)
@@ -49,8 +49,8 @@ func (p *process) awaitInFlight(n int) {
 	}, stepTimeout, 10*time.Millisecond)
 }
 
-// answer reads one answer.
-func answer(t *testing.T, r *bufio.Reader) (*http.Response, string) {
+// readResponse reads one response.
+func readResponse(t *testing.T, r *bufio.Reader) (*http.Response, string) {
 	t.Helper()
 	resp, err := http.ReadResponse(r, nil)
 	require.NoError(t, err)
@@ -64,18 +64,18 @@ const (
 	produceHello = "POST /v1/topics/orders/produce HTTP/1.1\r\nHost: x\r\nX-Narad-Client: x\r\nContent-Length: 5\r\n\r\nhello"
 )
 
-// In a graceful stop, waiting consumes get 204, health and readiness change to 503, and the server
-// still accepts acks over open connections. No consume gets a message any more.
+// During graceful shutdown, long polls get 204, health and readiness turn 503, and acks on open
+// connections still succeed. No more messages are delivered.
 func TestStop(t *testing.T) {
 	t.Parallel()
 	p := openServer(t)
 	open, answers := p.ask(createOrders)
-	resp, _ := answer(t, answers)
+	resp, _ := readResponse(t, answers)
 	require.Equal(t, 201, resp.StatusCode)
 	send := func(request string) (*http.Response, string) {
 		_, err := io.WriteString(open, request)
 		require.NoError(t, err)
-		return answer(t, answers)
+		return readResponse(t, answers)
 	}
 	resp, _ = send(produceHello)
 	require.Equal(t, 202, resp.StatusCode)
@@ -84,12 +84,12 @@ func TestStop(t *testing.T) {
 	_, handle, _ := strings.Cut(body, `"receipt_handle":"`)
 	handle, _, _ = strings.Cut(handle, `"`)
 
-	// The server does not end while it receives a request. This ack is sent in two halves.
+	// The server does not exit while receiving a request. This ack is sent in two halves.
 	_, err := fmt.Fprintf(open, "POST /v1/topics/orders/ack HTTP/1.1\r\nHost: x\r\nX-Narad-Client: x\r\nContent-Length: 100\r\n\r\n{\"receipt_handles\":[%q", handle)
 	require.NoError(t, err)
 	_, parked := p.ask("GET /v1/topics/orders/consume?wait=10s HTTP/1.1\r\nHost: x\r\n\r\n")
 	late, lateAnswers := p.ask("GET /readyz HTTP/1.1\r\nHost: x\r\n\r\n")
-	resp, _ = answer(t, lateAnswers)
+	resp, _ = readResponse(t, lateAnswers)
 	require.Equal(t, 200, resp.StatusCode)
 	half := "POST /v1/topics/orders/produce HTTP/1.1\r\nHost: x\r\nX-Narad-Client: x\r\nContent-Length: 5\r\n\r\nhe"
 	_, err = io.WriteString(late, half) // an unfinished request keeps this connection open too
@@ -97,20 +97,20 @@ func TestStop(t *testing.T) {
 
 	p.awaitInFlight(3)
 	require.NoError(t, p.cmd.Process.Signal(syscall.SIGTERM))
-	resp, body = answer(t, parked)
+	resp, body = readResponse(t, parked)
 	require.Equal(t, 204, resp.StatusCode, body)
 	_, err = io.WriteString(late, "llo")
 	require.NoError(t, err)
-	resp, _ = answer(t, lateAnswers)
+	resp, _ = readResponse(t, lateAnswers)
 	require.Equal(t, 202, resp.StatusCode, "what was under way is done")
 	_, err = io.WriteString(open, "]}"+strings.Repeat(" ", 100-len(`{"receipt_handles":["`)-len(handle)-len(`"]}`)))
 	require.NoError(t, err)
-	resp, body = answer(t, answers)
+	resp, body = readResponse(t, answers)
 	require.Equal(t, 200, resp.StatusCode, body)
 	require.Equal(t, `{"results":[{"status":204}]}`+"\n", body, "acks are served to the end")
 	select {
 	case <-p.gone:
-	case <-time.After(patienceWithProcess):
+	case <-time.After(processTimeout):
 		require.Fail(t, "the server does not end")
 	}
 	require.Zero(t, p.cmd.ProcessState.ExitCode(), p.log.String())
@@ -121,20 +121,19 @@ func TestProduceFailed(t *testing.T) {
 	t.Parallel()
 	path, err := testcluster.Binary()
 	require.NoError(t, err)
-	// No file may grow beyond 4 MiB (ulimit counts KiB here). The ingress log reaches this limit
-	// first.
+	// No file may grow beyond 4 MiB (ulimit counts KiB here). The ingress WAL hits the limit first.
 	p := startCommand(t, exec.Command("bash", "-c", `ulimit -f 4096; exec "$0" serve --addr 127.0.0.1:0 --data-dir data`, path), "NARAD_SECURITY_ENABLED=false")
 	target := Target{URL: "http://" + p.addr}
 	one := int(1 << 20)
-	story := func(steps ...Step) error { return Run(t.Context(), target, Case{Steps: steps}) }
+	run := func(steps ...Step) error { return Run(t.Context(), target, Case{Steps: steps}) }
 	text := func(s string) *string { return &s }
-	require.NoError(t, story(Step{Do: "POST /v1/topics", JSON: []byte(`{"name":"orders","visibility_timeout_ms":600000}`), Expect: Expect{Status: 201}},
+	require.NoError(t, run(Step{Do: "POST /v1/topics", JSON: []byte(`{"name":"orders","visibility_timeout_ms":600000}`), Expect: Expect{Status: 201}},
 		Step{Do: "POST /v1/topics/orders/produce?partition=0", Text: text("first"), Expect: Expect{Status: 202}},
 		Step{Do: "GET /v1/topics/orders/consume?wait=10s", Expect: Expect{Status: 200}, Save: map[string]string{"h": "receipt_handle"}},
 		Step{Do: "POST /v1/topics/orders/ack?receipt_handle=${h}&extend=0", Expect: Expect{Status: 204}}))
 	failed := Expect{Status: 500, JSON: []byte(`{"error":"produce failed"}`)}
-	require.NoError(t, story(Step{Do: "POST /v1/topics/orders/produce?partition=1", Repeat: &Repeat{Text: "x", Times: one}, Expect: failed, Retry: true}))
-	require.NoError(t, story(
+	require.NoError(t, run(Step{Do: "POST /v1/topics/orders/produce?partition=1", Repeat: &Repeat{Text: "x", Times: one}, Expect: failed, Retry: true}))
+	require.NoError(t, run(
 		Step{Do: "POST /v1/topics/orders/produce?partition=1", Text: text("small"), Expect: failed, About: "it is latched"},
 		Step{Do: "POST /v1/topics/orders/produce/batch", JSON: []byte(`{"messages":[{"payload":1}]}`), Expect: failed},
 		Step{Do: "GET /v1/topics/orders/consume?partition=0", Expect: Expect{Status: 200, JSON: []byte(`{"payload":"first"}`)}, Save: map[string]string{"h": "receipt_handle"}},
@@ -149,7 +148,7 @@ func TestClientLeaves(t *testing.T) {
 	p := openServer(t)
 	body := `{"name":"orders","visibility_timeout_ms":3600000}`
 	c, r := p.ask(fmt.Sprintf("POST /v1/topics HTTP/1.1\r\nHost: x\r\nX-Narad-Client: x\r\nContent-Length: %d\r\n\r\n%s", len(body), body))
-	resp, _ := answer(t, r)
+	resp, _ := readResponse(t, r)
 	require.Equal(t, 201, resp.StatusCode)
 	for range 20 {
 		gone, _ := p.ask("GET /v1/topics/orders/consume?wait=10s HTTP/1.1\r\nHost: x\r\n\r\n")
@@ -160,14 +159,14 @@ func TestClientLeaves(t *testing.T) {
 	p.awaitInFlight(0)
 	_, err := io.WriteString(c, produceHello)
 	require.NoError(t, err)
-	resp, _ = answer(t, r)
+	resp, _ = readResponse(t, r)
 	require.Equal(t, 202, resp.StatusCode)
 	deadline := time.Now().Add(stepTimeout)
 	for status := 0; status != 200; {
 		require.True(t, time.Now().Before(deadline), "the message stays with a client that has left")
 		_, err := io.WriteString(c, "GET /v1/topics/orders/consume?wait=1s HTTP/1.1\r\nHost: x\r\n\r\n")
 		require.NoError(t, err)
-		resp, _ = answer(t, r)
+		resp, _ = readResponse(t, r)
 		status = resp.StatusCode
 	}
 }

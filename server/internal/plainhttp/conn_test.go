@@ -47,8 +47,7 @@ func pipeConn(t testing.TB) (*conn, net.Conn) {
 	return newConn(newServer(), server), client
 }
 
-// A client that always has sent more than was answered makes the connection hold no more than its
-// one buffer.
+// A client that is always pipelining does not grow the connection's buffer.
 func TestBufferDoesNotGrow(t *testing.T) {
 	c, client := pipeConn(t)
 	request := get("/v1/topics/orders/consume?wait=1ms")
@@ -84,7 +83,7 @@ func TestPlainHeadsAreSmall(t *testing.T) {
 	}
 }
 
-// The date is that of the answer, which may come long after the request.
+// Date is the time of the response, which may be long after the request.
 func TestDate(t *testing.T) {
 	c, _ := pipeConn(t)
 	c.began = time.Now().Add(-time.Hour)
@@ -96,7 +95,7 @@ func TestDate(t *testing.T) {
 	require.False(t, at.Before(before), text)
 }
 
-// The time for the first head begins with the connection, also when net/http reads the rest of it.
+// The first head's timeout starts with the connection, even if net/http reads the rest of it.
 func TestHeaderTimeoutIsHandedOver(t *testing.T) {
 	const timeout = 5 * time.Second
 	c, client := pipeConn(t)
@@ -117,7 +116,7 @@ func TestHeaderTimeoutIsHandedOver(t *testing.T) {
 	require.Equal(t, []time.Time{opened.Add(timeout), later}, set.reads)
 }
 
-// deadlines notes the deadlines that are set.
+// deadlines records the deadlines that are set.
 type deadlines struct {
 	net.Conn
 	reads []time.Time
@@ -128,8 +127,7 @@ func (d *deadlines) SetReadDeadline(at time.Time) error {
 	return nil
 }
 
-// The body of the first request has ReadTimeout from when the connection was opened, as with
-// net/http.
+// As with net/http, the first request's ReadTimeout starts when the connection opens.
 func TestReadTimeoutBeginsWithTheConnection(t *testing.T) {
 	const timeout = 10 * time.Second
 	c, client := pipeConn(t)
@@ -166,7 +164,7 @@ func TestLazyDeadline(t *testing.T) {
 	require.Equal(t, l.real, set[n])
 }
 
-// Whatever is taken for plain is what net/http reads.
+// Every request accepted as plain parses the same way in net/http.
 func FuzzPlain(f *testing.F) {
 	for _, s := range []string{
 		post("/v1/topics/orders/produce?partition=2&key=a%20b", `{"a":1}`),
@@ -185,7 +183,7 @@ func FuzzPlain(f *testing.F) {
 		defer client.Close()
 		defer server.Close()
 		c := newConn(s, server)
-		for range 2 { // the second time from what is remembered
+		for range 2 { // the second pass hits the cache
 			for _, b := range [][]byte{first, second} {
 				c.buf, c.at = bytes.Clone(b), 0
 				if !c.parse() {
@@ -210,7 +208,7 @@ func FuzzPlain(f *testing.F) {
 	})
 }
 
-// Once the head of a request is known, reading it makes no memory but for the address that differs.
+// Once a head is cached, parsing it allocates only for a changed request line.
 func TestPlainAllocations(t *testing.T) {
 	c, _ := pipeConn(t)
 	requests := [][]byte{
