@@ -11,6 +11,8 @@ import (
 	"testing"
 	"time"
 
+	"narad/internal/testsize"
+
 	"github.com/stretchr/testify/require"
 )
 
@@ -230,6 +232,7 @@ func TestDirectDisconnectCancels(t *testing.T) {
 // An idle connection is closed neither before the idle timeout nor long after it, however often the
 // lazy deadline was left unchanged.
 func TestDirectIdleTimeout(t *testing.T) {
+	testsize.Require(t, testsize.Default)
 	const idle = 400 * time.Millisecond
 	s := newServed(t, Options{IdleTimeout: idle, HeaderTimeout: idle})
 	s.topic(`"name":"orders"`)

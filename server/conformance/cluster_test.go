@@ -38,6 +38,7 @@ func launch(t *testing.T, env ...string) []*testcluster.Node {
 
 // TestCluster runs the test cases round-robin against three real nodes.
 func TestCluster(t *testing.T) {
+	testsize.Require(t, testsize.Long)
 	t.Parallel()
 	nodes := launch(t)
 	for i, s := range loadCases(t) {

@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/internal/testcluster"
+	"narad/internal/testsize"
 )
 
 func loadCases(t *testing.T) []Case {
@@ -65,6 +66,7 @@ func TestURL(t *testing.T) {
 
 // TestProcess runs the cases against the real binary.
 func TestProcess(t *testing.T) {
+	testsize.Require(t, testsize.Long)
 	for _, c := range []struct {
 		name     string
 		env      []string

@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/internal/testcluster"
+	"narad/internal/testsize"
 )
 
 // openServer starts the binary with security off.
@@ -67,6 +68,7 @@ const (
 // During graceful shutdown, long polls get 204, health and readiness turn 503, and acks on open
 // connections still succeed. No more messages are delivered.
 func TestStop(t *testing.T) {
+	testsize.Require(t, testsize.Default) // builds the binary
 	t.Parallel()
 	p := openServer(t)
 	open, answers := p.ask(createOrders)
@@ -118,6 +120,7 @@ func TestStop(t *testing.T) {
 
 // When the disk is full, produce gets 500 until the restart, while consume and ack still work.
 func TestProduceFailed(t *testing.T) {
+	testsize.Require(t, testsize.Default) // builds the binary
 	t.Parallel()
 	path, err := testcluster.Binary()
 	require.NoError(t, err)
@@ -144,6 +147,7 @@ func TestProduceFailed(t *testing.T) {
 // If a client disconnects while its consume is waiting, the message goes to the next consumer at
 // once, whatever the visibility timeout is.
 func TestClientLeaves(t *testing.T) {
+	testsize.Require(t, testsize.Default) // builds the binary
 	t.Parallel()
 	p := openServer(t)
 	body := `{"name":"orders","visibility_timeout_ms":3600000}`
