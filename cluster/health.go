@@ -48,8 +48,10 @@ func (n *Node) fault() error {
 	case n.Ingress().Failed != nil:
 		return errIngressFailed
 	}
-	if err := n.opts.Check(); err != nil {
-		return err
+	if n.opts.Check != nil {
+		if err := n.opts.Check(); err != nil {
+			return err
+		}
 	}
 	if n.store == nil {
 		return nil
