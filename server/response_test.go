@@ -11,6 +11,7 @@ import (
 
 	"narad/engine"
 	"narad/inflight"
+	"narad/internal/testsize"
 )
 
 // reserve returns messages as a batch scan would reserve them: up to 100, stopping after the one
@@ -27,6 +28,7 @@ func reserve(payload []byte) (all []*engine.Delivery) {
 // CON-31: everything a batch scan reserves fits in the response if it is JSON or binary, at any
 // message size. Text is cut only if it needs heavy escaping.
 func TestFullReservesFit(t *testing.T) {
+	testsize.Require(t, testsize.Default)
 	object := func(size int) []byte { return fmt.Appendf(nil, `{"x":"%s"}`, bytes.Repeat([]byte("<"), size-8)) }
 	for name, c := range map[string]struct {
 		payload func(size int) []byte

@@ -12,6 +12,8 @@ import (
 	"testing"
 	"time"
 
+	"narad/internal/testsize"
+
 	"github.com/stretchr/testify/require"
 )
 
@@ -103,6 +105,7 @@ func TestClientThatStopsReading(t *testing.T) {
 
 // With 4,096 idle connections open, the next one waits until one closes.
 func TestManyConnections(t *testing.T) {
+	testsize.Require(t, testsize.Default)
 	const maxConns = 4096
 	var limit syscall.Rlimit
 	require.NoError(t, syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit))
