@@ -220,7 +220,7 @@ func TestCreateTopic(t *testing.T) {
 		{`{"name":"f","max_in_flight_per_partition":9223372036854775807}`, 400, "max_in_flight_per_partition"},
 		{`{"name":"f","max_acked_ahead_per_partition":-1}`, 400, "max_acked_ahead_per_partition"},
 		{`{"name":"f","schema":{}}`, 501, "schema"},
-		{`{"name":"f","parent":"taken"}`, 501, "children"},
+		{`{"name":"f","parent":"taken"}`, 501, "fan-out"},
 		{`{"name":"f","parent":"absent"}`, 404, "absent"},
 		{`{"name":"f","fanout_delay_ms":1}`, 400, "fanout_delay_ms"},
 		{`{"name":"f","schema":null,"parent":null,"fanout_delay_ms":null,"owner":{"any":1}}`, 201, ""},
