@@ -29,7 +29,7 @@ type headCache struct {
 	method, path, query string // parts of line
 
 	known [4]headerBlock
-	next  int // index of the heading to replace next
+	next  int // index of the block to replace next
 }
 
 // Limits on cached heads, which idle connections retain.
