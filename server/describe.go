@@ -21,7 +21,7 @@ type topicBody struct {
 	MaxAckedAhead int32            `json:"max_acked_ahead_per_partition"`
 	CreatedAt     int64            `json:"created_at"` // Unix seconds
 	Owner         string           `json:"owner,omitempty"`
-	familyBody
+	linksBody
 }
 
 // describedBody is a topic with its partitions and its schema.
@@ -31,7 +31,7 @@ type describedBody struct {
 	Schema         json.RawMessage `json:"schema,omitempty"`
 	PartitionStats []partitionBody `json:"partition_stats"`
 	Partial        bool            `json:"partial,omitempty"` // some partitions could not be read
-	Consumers      int             `json:"waiting_consumers"` // consumes that wait for a message
+	Consumers      int             `json:"waiting_consumers"` // consumers parked in a long poll
 }
 
 // partitionBody is the wire form of a partition's statistics.
@@ -46,18 +46,19 @@ type partitionBody struct {
 	OwnerNode       string `json:"owner_node"`
 	Status          string `json:"status"`
 	OwnerLiveness   string `json:"owner_liveness,omitempty"`
-	// accepted messages that wait because the partition takes none
+	// Parked counts accepted messages spilled while the partition is unavailable.
 	Parked       int64 `json:"parked_messages,omitempty"`
-	*backlogBody       // nil: not known
+	*backlogBody       // nil if unknown
 }
 
 // backlogBody shows how much work consumers have left in a partition.
 type backlogBody struct {
 	Waiting         int64 `json:"waiting_messages"`     // neither acked nor leased
-	Leased          int   `json:"leased_messages"`      // a consumer has them now
-	AckedAhead      int   `json:"acked_ahead_messages"` // above the first unconsumed one
+	Leased          int   `json:"leased_messages"`      // currently leased
+	AckedAhead      int   `json:"acked_ahead_messages"` // acked beyond the frontier
 	FirstUnconsumed int64 `json:"first_unconsumed_offset"`
-	// of the first unconsumed message; 0: none, or not known
+	// OldestAgeMs is the age of the first unconsumed message, or 0 if there is none or it is
+	// unknown.
 	OldestAgeMs int64 `json:"oldest_unconsumed_age_ms,omitempty"`
 }
 
@@ -65,11 +66,11 @@ func (s *Server) topicBodyOf(t *engine.Topic) topicBody {
 	return topicBody{
 		Name: t.Name, ID: t.ID, Partitions: t.Partitions, RetentionMs: t.RetentionMs, VisibilityMs: t.VisibilityMs,
 		MaxInFlight: t.MaxInFlight, MaxAckedAhead: t.MaxAckedAhead, CreatedAt: t.CreatedAt, Owner: t.Owner,
-		familyBody: familyOf(s.queue.Metastore().State(), t.Name),
+		linksBody: linksOf(s.queue.Metastore().State(), t.Name),
 	}
 }
 
-// getTopic describes a topic. It leaves no partition log open that was closed before.
+// getTopic describes a topic. Partition logs that were closed stay closed.
 func (s *Server) getTopic(x *exchange) error {
 	q, err := x.query()
 	if err != nil {
@@ -79,7 +80,7 @@ func (s *Server) getTopic(x *exchange) error {
 	if err != nil {
 		return err
 	}
-	if _, err := x.found(ActionRead); err != nil {
+	if _, err := x.pathTopic(ActionRead); err != nil {
 		return err
 	}
 	view, err := s.queue.Survey(x.topic, one)

@@ -11,16 +11,18 @@ import (
 	"testing"
 	"time"
 
+	"narad/internal/testsize"
+
 	"github.com/stretchr/testify/require"
 )
 
-// dialDirect returns a connection and what reads its answers.
+// dialDirect returns a connection and a reader for its responses.
 func (s *served) dialDirect() (net.Conn, *bufio.Reader) {
 	c := s.dial()
 	return c, bufio.NewReader(c)
 }
 
-// ask sends a request as it is and reads the answer.
+// ask sends a raw request and reads the response.
 func ask(t testing.TB, c net.Conn, from *bufio.Reader, request string) (*http.Response, string) {
 	t.Helper()
 	_, err := io.WriteString(c, request)
@@ -46,15 +48,14 @@ func post(target, body string) string {
 
 func get(target string) string { return "GET " + target + plainTail + "\r\n" }
 
-// A request is answered as net/http would have it answered, and a connection goes on, or does not,
-// as with net/http.
-func TestDirectAnswersAsNetHTTP(t *testing.T) {
+// Responses, and whether the connection stays open, match net/http.
+func TestDirectRespondsAsNetHTTP(t *testing.T) {
 	s := newServed(t, Options{})
 	s.topic(`"name":"orders"`)
 	s.topic(`"name":"none"`)
 	s.produceTo("orders", "?partition=2", `{"a":1}`)
 	replay := "/v1/topics/orders/consume?partition=2&offset=0"
-	require.Eventually(t, func() bool { return s.get(replay).status == 200 }, patience, time.Millisecond)
+	require.Eventually(t, func() bool { return s.get(replay).status == 200 }, testTimeout, time.Millisecond)
 	other := httptest.NewServer(s.server)
 	defer other.Close()
 	type end struct {
@@ -140,8 +141,8 @@ func TestDirectAnswersAsNetHTTP(t *testing.T) {
 	}
 }
 
-// A connection on which plain and other requests take turns, in pieces and several at once, answers
-// all of them in order.
+// A connection that mixes plain and other requests, fragmented or pipelined, gets all responses in
+// order.
 func TestDirectHandsOver(t *testing.T) {
 	s := newServed(t, Options{})
 	s.topic(`"name":"orders"`)
@@ -156,7 +157,7 @@ func TestDirectHandsOver(t *testing.T) {
 		for _, part := range sends {
 			_, err := io.WriteString(c, part)
 			require.NoError(t, err)
-			time.Sleep(5 * time.Millisecond) // so that they are, most of the time, read apart
+			time.Sleep(5 * time.Millisecond) // so that they are usually read separately
 		}
 		for _, want := range []int{202, 202, 200, 202} {
 			resp, _ := answered(t, from, "GET")
@@ -171,15 +172,15 @@ func TestDirectHandsOver(t *testing.T) {
 	}
 }
 
-// Bytes from a client with a waiting consume belong to its next request. The server must not take
-// the client for gone if the read that watches it ends for another reason.
+// Bytes sent during a long poll belong to the next request. The server must not mistake them for a
+// disconnect.
 func TestDirectParkedClientSends(t *testing.T) {
 	s := newServed(t, Options{IdleTimeout: 100 * time.Millisecond})
 	s.topic(`"name":"orders"`)
 	c, from := s.dialDirect()
 	_, err := io.WriteString(c, get("/v1/topics/orders/consume?wait=400ms"))
 	require.NoError(t, err)
-	require.Eventually(t, func() bool { v, err := s.engine.Describe("orders"); return err == nil && v.Parked == 1 }, patience, time.Millisecond)
+	require.Eventually(t, func() bool { v, err := s.engine.Describe("orders"); return err == nil && v.Parked == 1 }, testTimeout, time.Millisecond)
 	_, err = io.WriteString(c, post("/v1/topics/orders/produce", "next"))
 	require.NoError(t, err)
 	for _, want := range []int{204, 202} {
@@ -189,7 +190,7 @@ func TestDirectParkedClientSends(t *testing.T) {
 	require.Equal(t, int32(2), s.plain.Load())
 }
 
-// A connection stays here while its consumes are parked and served and it acks what it was given.
+// A connection stays on the fast path through long polls and acks.
 func TestDirectStaysDirect(t *testing.T) {
 	s := newServed(t, Options{})
 	s.topic(`"name":"orders"`)
@@ -198,7 +199,7 @@ func TestDirectStaysDirect(t *testing.T) {
 	for range 50 {
 		_, err := io.WriteString(consumer, get("/v1/topics/orders/consume?wait=10s"))
 		require.NoError(t, err)
-		require.Eventually(t, func() bool { v, err := s.engine.Describe("orders"); return err == nil && v.Parked == 1 }, patience, time.Millisecond)
+		require.Eventually(t, func() bool { v, err := s.engine.Describe("orders"); return err == nil && v.Parked == 1 }, testTimeout, time.Millisecond)
 		resp, _ := ask(t, producer, fromProducer, post("/v1/topics/orders/produce", "x"))
 		require.Equal(t, 202, resp.StatusCode)
 		resp, body := answered(t, fromConsumer, "GET")
@@ -209,7 +210,7 @@ func TestDirectStaysDirect(t *testing.T) {
 	require.Equal(t, int32(150), s.plain.Load())
 }
 
-// INF-37, at this layer: a client that leaves frees its parked consume at once.
+// INF-37 at this layer: a disconnect cancels the client's parked consume immediately.
 func TestDirectDisconnectCancels(t *testing.T) {
 	s := newServed(t, Options{})
 	s.topic(`"name":"orders"`)
@@ -221,16 +222,17 @@ func TestDirectDisconnectCancels(t *testing.T) {
 	require.Equal(t, 410, resp.StatusCode)
 	_, err := io.WriteString(c, get("/v1/topics/orders/consume?wait=10s"))
 	require.NoError(t, err)
-	require.Eventually(t, parked(1), patience, time.Millisecond)
+	require.Eventually(t, parked(1), testTimeout, time.Millisecond)
 	began := time.Now()
 	c.Close()
-	require.Eventually(t, parked(0), patience, time.Millisecond)
+	require.Eventually(t, parked(0), testTimeout, time.Millisecond)
 	require.Less(t, time.Since(began), 9*time.Second, "the consume waited on for a client that had left")
 }
 
-// A connection is closed after the pause that it may make, neither before nor much later, however
-// often its deadline was left as it was.
+// An idle connection is closed neither before the idle timeout nor long after it, however often the
+// lazy deadline was left unchanged.
 func TestDirectIdleTimeout(t *testing.T) {
+	testsize.Require(t, testsize.Default)
 	const idle = 400 * time.Millisecond
 	s := newServed(t, Options{IdleTimeout: idle, HeaderTimeout: idle})
 	s.topic(`"name":"orders"`)
@@ -251,8 +253,8 @@ func TestDirectIdleTimeout(t *testing.T) {
 	require.ErrorIs(t, err, io.EOF, "a connection that sends nothing is closed, too")
 }
 
-// The stop closes connections between two requests at once, and answers what is under way with the
-// news that it is the last.
+// Shutdown closes idle connections immediately, and finishes requests in flight with Connection:
+// close.
 func TestDirectStop(t *testing.T) {
 	s := newServed(t, Options{})
 	s.topic(`"name":"orders"`)
@@ -265,7 +267,7 @@ func TestDirectStop(t *testing.T) {
 	request := post("/v1/topics/orders/produce", "whole")
 	_, err := io.WriteString(upload, request[:len(request)-2])
 	require.NoError(t, err)
-	require.Eventually(t, func() bool { return s.inside.Load() == began+1 }, patience, time.Millisecond)
+	require.Eventually(t, func() bool { return s.inside.Load() == began+1 }, testTimeout, time.Millisecond)
 	s.cancel()
 	_, err = fromIdle.ReadByte()
 	require.ErrorIs(t, err, io.EOF)

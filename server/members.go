@@ -6,8 +6,8 @@ import (
 	"narad/cluster"
 )
 
-// asidesListed limits the list of a node's quarantine.
-const asidesListed = 100
+// maxQuarantineListed is the maximum number of quarantined copies listed per node.
+const maxQuarantineListed = 100
 
 // memberBody is the wire form of a member.
 type memberBody struct {
@@ -28,7 +28,7 @@ type memberBody struct {
 	StatusError         string              `json:"status_error,omitempty"`
 }
 
-// joiningBody is a node that the metastore knows and that is no member yet.
+// joiningBody is a node that is known to the metastore but is not yet a member.
 type joiningBody struct {
 	ID     string `json:"id"`
 	Addr   string `json:"addr"`
@@ -104,7 +104,7 @@ func newNodeStatusBody(v cluster.MemberView) *nodeStatusBody {
 		ProduceInFlight: v.Status.Producing, DispatchBacklog: v.Status.Backlog,
 		Quarantine: quarantineBody{
 			Copies: len(work.Asides), Bytes: work.AsideBytes(),
-			List: listOf(work.Asides[:min(len(work.Asides), asidesListed)]),
+			List: listOf(work.Asides[:min(len(work.Asides), maxQuarantineListed)]),
 		},
 	}
 }

@@ -21,28 +21,28 @@ import (
 // Target is the server to test.
 type Target struct {
 	URL            string
-	User, Password string       // credentials of an administrator; empty if security is off
+	User, Password string       // admin credentials; empty if security is off
 	Features       []string     // see "needs" in the package documentation
-	Client         *http.Client // nil: Run uses a new one
-	// Cluster means that the server has peers. A node passes over a slow peer, so each GET that
-	// expects 200 is retried.
+	Client         *http.Client // if nil, Run creates one
+	// Cluster means the server has peers. A node may skip a slow peer, so every GET that expects
+	// 200 is retried.
 	Cluster bool
 }
 
-// ErrSkipped reports that the target lacks a feature that the story needs.
+// ErrSkipped reports that the target lacks a feature that the test case needs.
 var ErrSkipped = errors.New("skipped")
 
-// patience is how long a step waits for an expected event.
-const patience = 20 * time.Second
+// stepTimeout is how long a step waits for the expected response.
+const stepTimeout = 20 * time.Second
 
-// Run sends the requests of a story. The error describes the first answer that is not as expected.
-func Run(ctx context.Context, target Target, s Story) error {
+// Run executes a test case. The error describes the first unexpected response.
+func Run(ctx context.Context, target Target, s Case) error {
 	for _, need := range s.Needs {
-		if !slices.Contains(target.Features, need) && (need != "lone" || target.Cluster) {
-			return fmt.Errorf("%w: the story needs %q", ErrSkipped, need)
+		if !slices.Contains(target.Features, need) && (need != "single-node" || target.Cluster) {
+			return fmt.Errorf("%w: the test case needs %q", ErrSkipped, need)
 		}
 	}
-	p := &player{target: target, vars: map[string]string{
+	p := &runner{target: target, vars: map[string]string{
 		"t": "conf-" + strings.ToLower(rand.Text()[:12]), "user": target.User, "password": target.Password,
 		"kib8": strings.Repeat("x", 8<<10), "kib60": strings.Repeat("x", 60<<10),
 		"kib80": strings.Repeat("x", 80<<10),
@@ -51,7 +51,7 @@ func Run(ctx context.Context, target Target, s Story) error {
 		p.target.Client = &http.Client{Transport: &http.Transport{}}
 		defer p.target.Client.CloseIdleConnections()
 	}
-	p.target.Client = new(*p.target.Client) // stories may share the client of the caller
+	p.target.Client = new(*p.target.Client) // copy: the caller may share it between cases
 	p.target.Client.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -63,24 +63,24 @@ func Run(ctx context.Context, target Target, s Story) error {
 	return p.awaitParked()
 }
 
-// player holds the state of one run of a story.
-type player struct {
+// runner holds the state of one run of a test case.
+type runner struct {
 	target Target
 	vars   map[string]string
-	parked []chan error // outcomes of requests that were sent with "park"
+	parked []chan error // results of requests sent with "park"
 }
 
-// awaitParked waits for the answers of all parked requests.
-func (p *player) awaitParked() error {
+// awaitParked waits for the responses to all parked requests.
+func (p *runner) awaitParked() error {
 	for _, c := range p.parked {
 		if err := <-c; err != nil {
-			return fmt.Errorf("a parked request: %w", err)
+			return fmt.Errorf("parked request: %w", err)
 		}
 	}
 	return nil
 }
 
-func (p *player) step(ctx context.Context, s Step) error {
+func (p *runner) step(ctx context.Context, s Step) error {
 	req, err := p.request(&s)
 	if err != nil {
 		return err
@@ -100,10 +100,10 @@ func (p *player) step(ctx context.Context, s Step) error {
 	return nil
 }
 
-// untilExpected sends a request. If the step has "retry", it repeats the request until the answer
-// is as expected or patience is over.
-func (p *player) untilExpected(ctx context.Context, req *request, s *Step) error {
-	deadline := time.Now().Add(patience)
+// untilExpected sends a request. If the step has "retry", it repeats the request until the response
+// matches or stepTimeout elapses.
+func (p *runner) untilExpected(ctx context.Context, req *request, s *Step) error {
+	deadline := time.Now().Add(stepTimeout)
 	for {
 		err := p.once(ctx, req, s)
 		if err == nil || !s.Retry || time.Now().After(deadline) {
@@ -113,7 +113,7 @@ func (p *player) untilExpected(ctx context.Context, req *request, s *Step) error
 	}
 }
 
-// request is the request of a step, with all variables replaced.
+// request is a step's request with its variables expanded.
 type request struct {
 	method, path string
 	body         []byte
@@ -123,8 +123,8 @@ type request struct {
 
 var variable = regexp.MustCompile(`\$\{[a-z_0-9]+\}`)
 
-// fill replaces the variables in a text.
-func (p *player) fill(text string) (string, error) {
+// fill expands the variables in text.
+func (p *runner) fill(text string) (string, error) {
 	var missing string
 	text = variable.ReplaceAllStringFunc(text, func(v string) string {
 		value, ok := p.vars[v[2:len(v)-1]]
@@ -139,8 +139,8 @@ func (p *player) fill(text string) (string, error) {
 	return text, nil
 }
 
-// request builds the request of a step.
-func (p *player) request(s *Step) (*request, error) {
+// request builds the request for a step.
+func (p *runner) request(s *Step) (*request, error) {
 	line, err := p.fill(s.Do)
 	if err != nil {
 		return nil, err
@@ -164,7 +164,7 @@ func (p *player) request(s *Step) (*request, error) {
 	return r, p.authorize(s, r)
 }
 
-func (p *player) authorize(s *Step, r *request) error {
+func (p *runner) authorize(s *Step, r *request) error {
 	user, password := p.target.User, p.target.Password
 	if s.As != nil {
 		as, err := p.fill(*s.As)
@@ -180,7 +180,7 @@ func (p *player) authorize(s *Step, r *request) error {
 	return nil
 }
 
-func (p *player) body(s *Step) (body []byte, err error) {
+func (p *runner) body(s *Step) (body []byte, err error) {
 	text := ""
 	switch {
 	case s.JSON != nil:
@@ -232,9 +232,9 @@ func encode(coding string, body []byte) ([]byte, error) {
 	return out.Bytes(), nil
 }
 
-// once sends a request, checks the answer and saves the requested parts of it.
-func (p *player) once(ctx context.Context, r *request, s *Step) error {
-	ctx, cancel := context.WithTimeout(ctx, 2*patience)
+// once sends a request, checks the response and saves the requested values.
+func (p *runner) once(ctx context.Context, r *request, s *Step) error {
+	ctx, cancel := context.WithTimeout(ctx, 2*stepTimeout)
 	defer cancel()
 	var body io.Reader = bytes.NewReader(r.body)
 	if r.chunks {
@@ -255,17 +255,17 @@ func (p *player) once(ctx context.Context, r *request, s *Step) error {
 		return err
 	}
 	if err := p.judge(s, r.method, resp, text); err != nil {
-		return fmt.Errorf("%w\nanswer: %d %v\n%.600s", err, resp.StatusCode, resp.Header, text)
+		return fmt.Errorf("%w\nresponse: %d %v\n%.600s", err, resp.StatusCode, resp.Header, text)
 	}
 	return p.save(s, text)
 }
 
-// judge compares an answer with the expected one.
-func (p *player) judge(s *Step, method string, resp *http.Response, text []byte) error {
+// judge compares a response with the step's expectation.
+func (p *runner) judge(s *Step, method string, resp *http.Response, text []byte) error {
 	if resp.StatusCode != s.Expect.Status {
 		return fmt.Errorf("status %d, not %d", resp.StatusCode, s.Expect.Status)
 	}
-	if err := judgeForm(s, method, resp, text); err != nil {
+	if err := checkFormat(s, method, resp, text); err != nil {
 		return err
 	}
 	if err := p.judgeHeaders(s, resp.Header); err != nil {
@@ -301,15 +301,15 @@ func (p *player) judge(s *Step, method string, resp *http.Response, text []byte)
 	return nil
 }
 
-// judgeForm checks the rules that all answers must follow: Content-Type, Content-Length and the
-// form of errors.
-func judgeForm(s *Step, method string, resp *http.Response, text []byte) error {
+// checkFormat checks the rules common to all responses: Content-Type, Content-Length and the error
+// format.
+func checkFormat(s *Step, method string, resp *http.Response, text []byte) error {
 	kind := resp.Header.Get("Content-Type")
 	switch status := resp.StatusCode; {
 	case method == http.MethodHead:
 	case status == http.StatusAccepted && len(text) == 0:
 		if resp.Header.Get("Content-Length") != "0" {
-			return errors.New("a bare 202 has no Content-Length of 0")
+			return errors.New("an empty 202 must have Content-Length: 0")
 		}
 	case status == http.StatusNoContent:
 	case s.Expect.Plain:
@@ -322,15 +322,15 @@ func judgeForm(s *Step, method string, resp *http.Response, text []byte) error {
 		}
 		return fmt.Errorf("Content-Type %q, not application/json", kind)
 	default:
-		return judgeJSON(status, resp, text)
+		return checkJSON(status, resp, text)
 	}
 	return nil
 }
 
-// judgeJSON checks an answer that must be JSON.
-func judgeJSON(status int, resp *http.Response, text []byte) error {
+// checkJSON checks a response that must be JSON.
+func checkJSON(status int, resp *http.Response, text []byte) error {
 	if resp.ContentLength != int64(len(text)) {
-		return fmt.Errorf("Content-Length %d of %d bytes", resp.ContentLength, len(text))
+		return fmt.Errorf("Content-Length is %d but the body has %d bytes", resp.ContentLength, len(text))
 	}
 	v, err := decodeExact(text)
 	if err != nil {
@@ -348,7 +348,7 @@ func judgeJSON(status int, resp *http.Response, text []byte) error {
 	return nil
 }
 
-func (p *player) judgeHeaders(s *Step, header http.Header) error {
+func (p *runner) judgeHeaders(s *Step, header http.Header) error {
 	for name, want := range s.Expect.Headers {
 		got, present := header[http.CanonicalHeaderKey(name)]
 		switch {
@@ -370,8 +370,8 @@ func (p *player) judgeHeaders(s *Step, header http.Header) error {
 	return nil
 }
 
-// save stores values of an answer in the variables that the step names.
-func (p *player) save(s *Step, text []byte) error {
+// save stores values from the response in the variables named by the step.
+func (p *runner) save(s *Step, text []byte) error {
 	if len(s.Save) == 0 {
 		return nil
 	}
@@ -382,7 +382,7 @@ func (p *player) save(s *Step, text []byte) error {
 	for name, path := range s.Save {
 		value, ok := lookUp(v, path)
 		if !ok {
-			return fmt.Errorf("the answer has no %s", path)
+			return fmt.Errorf("the response has no %s", path)
 		}
 		p.vars[name] = fmt.Sprint(value)
 	}

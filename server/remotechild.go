@@ -13,9 +13,9 @@ import (
 	"narad/internal/metastore"
 )
 
-// Clients see a remote child as a stub: a topic without partitions. The engine does not know it.
+// The API presents a remote child as a "stub": a topic without partitions, unknown to the engine.
 
-// remoteLinkBody is the wire form of the remote part of a link. Only administrators see user names.
+// remoteLinkBody is the wire form of a link's remote settings. Only admins see the user names.
 type remoteLinkBody struct {
 	Name        string            `json:"name"`
 	Topic       string            `json:"topic"`
@@ -46,43 +46,43 @@ func (x *exchange) remoteLinkBodyOf(l *metastore.Link) *remoteLinkBody {
 	return b
 }
 
-func (x *exchange) stubBodyOf(t metastore.Tie) topicBody {
+func (x *exchange) remoteChildBody(t metastore.Tie) topicBody {
 	b := topicBody{Name: t.Child, ID: base.Incarnation(t.Epoch), CreatedAt: t.Remote.CreatedAt}
-	b.familyBody = childFamily(t.Parent, &t.Link)
+	b.linksBody = childLinks(t.Parent, &t.Link)
 	b.Remote = x.remoteLinkBodyOf(&t.Link)
 	return b
 }
 
-// stub returns the remote child with a name.
-func (s *Server) stub(name string) (metastore.Tie, bool) {
+// remoteChild looks up a remote child by name.
+func (s *Server) remoteChild(name string) (metastore.Tie, bool) {
 	if s.opts.Remotes == nil {
 		return metastore.Tie{}, false
 	}
 	return s.queue.Metastore().State().Stub(name)
 }
 
-// childStub returns the child in the path of a request, if it is a remote one.
-func (x *exchange) childStub() (metastore.Tie, bool) {
-	t, found := x.s.stub(x.r.PathValue("child"))
+// pathRemoteChild returns the child named in the path, if it is remote.
+func (x *exchange) pathRemoteChild() (metastore.Tie, bool) {
+	t, found := x.s.remoteChild(x.r.PathValue("child"))
 	return t, found && t.Parent == x.topic
 }
 
-// editStub makes a change of a remote child, and answers with the stub.
-func (x *exchange) editStub(t metastore.Tie, change func(*remote.Remotes) error) error {
+// editRemoteChild applies a change to a remote child and responds with its new state.
+func (x *exchange) editRemoteChild(t metastore.Tie, change func(*remote.Remotes) error) error {
 	if err := x.mayUseRemotes(); err != nil {
 		return err
 	}
 	if err := change(x.s.opts.Remotes); err != nil {
 		return remoteError(err)
 	}
-	now, found := x.s.stub(t.Child)
+	now, found := x.s.remoteChild(t.Child)
 	if !found {
 		return metastore.ErrNotAttached
 	}
-	return x.value(http.StatusOK, x.stubBodyOf(now))
+	return x.value(http.StatusOK, x.remoteChildBody(now))
 }
 
-func (x *exchange) detachStub(t metastore.Tie) error {
+func (x *exchange) detachRemoteChild(t metastore.Tie) error {
 	force, err := x.flagParam("force")
 	if err != nil {
 		return err
@@ -93,27 +93,27 @@ func (x *exchange) detachStub(t metastore.Tie) error {
 	if err := x.s.opts.Remotes.Detach(t, force, x.guard); err != nil {
 		return remoteError(err)
 	}
-	x.s.opts.Logger.Info("a remote child was detached",
+	x.s.opts.Logger.Info("remote child detached",
 		"topic", t.Parent, "child", t.Child, "force", force, "user", x.user)
 	return x.noContent()
 }
 
-// asStub answers a request for a topic that the engine does not know, if the topic is a stub.
-// Otherwise it returns err.
-func (x *exchange) asStub(err error) error {
+// asRemoteChild handles ErrTopicNotFound for a name that belongs to a remote child. Any other error is
+// returned unchanged.
+func (x *exchange) asRemoteChild(err error) error {
 	if err == nil || !errors.Is(err, engine.ErrTopicNotFound) {
 		return err
 	}
-	t, found := x.s.stub(x.topic)
+	t, found := x.s.remoteChild(x.topic)
 	switch pattern := x.r.Pattern; {
 	case !found:
 		return err
 	case pattern == patternDelete:
-		return x.detachStub(t)
+		return x.detachRemoteChild(t)
 	case x.may(ActionRead, t.Child, "") != nil:
-		return errForbidden
+		return x.forbidden(ActionRead, t.Child)
 	case pattern == patternDescribe:
-		return x.value(http.StatusOK, describedBody{topicBody: x.stubBodyOf(t), PartitionStats: []partitionBody{}})
+		return x.value(http.StatusOK, describedBody{topicBody: x.remoteChildBody(t), PartitionStats: []partitionBody{}})
 	case (pattern == patternProduce || pattern == patternBatch) && x.s.opts.Observer != nil:
 		x.s.opts.Observer.ProduceRefused(t.Parent, "remote_child")
 	}
@@ -121,23 +121,23 @@ func (x *exchange) asStub(err error) error {
 		"; its messages are in another cluster"}
 }
 
-// topicsAfter returns up to limit topics and stubs, in the order of their names.
+// topicsAfter returns up to limit topics and remote children, sorted by name.
 func (x *exchange) topicsAfter(after string, limit int) (all []topicBody) {
 	for _, t := range x.s.queue.Topics(after, limit) {
 		all = append(all, x.s.topicBodyOf(&t))
 	}
 	for _, t := range x.s.queue.Metastore().State().Stubs() {
 		if t.Child > after {
-			all = append(all, x.stubBodyOf(t))
+			all = append(all, x.remoteChildBody(t))
 		}
 	}
 	slices.SortFunc(all, func(a, b topicBody) int { return strings.Compare(a.Name, b.Name) })
 	return all[:min(len(all), limit)]
 }
 
-func givenOr[T any](given *T, standard T) T {
+func valueOr[T any](given *T, fallback T) T {
 	if given == nil {
-		return standard
+		return fallback
 	}
 	return *given
 }
@@ -146,23 +146,23 @@ func (s *Server) attachRemote(x *exchange, parent engine.Topic, q *attachRequest
 	if err := x.mayUseRemotes(); err != nil {
 		return err
 	}
-	spec := remote.Spec{Child: q.Child, DelayMs: q.DelayMs, DryRun: givenOr(q.DryRun, false)}
+	spec := remote.Spec{Child: q.Child, DelayMs: q.DelayMs, DryRun: valueOr(q.DryRun, false)}
 	spec.RemoteLink = metastore.RemoteLink{
-		Name: q.Remote, Topic: givenOr(q.RemoteTopic, parent.Name), CreatedBy: x.user,
-		From: givenOr(q.From, remote.FromAttach), Lanes: givenOr(q.Lanes, 1),
+		Name: q.Remote, Topic: valueOr(q.RemoteTopic, parent.Name), CreatedBy: x.user,
+		From: valueOr(q.From, remote.FromAttach), Lanes: valueOr(q.Lanes, 1),
 	}
 	a, err := s.opts.Remotes.Attach(parent, spec, x.guard)
 	if err != nil {
 		return remoteError(err)
 	}
-	stub := x.stubBodyOf(a.Tie)
+	stub := x.remoteChildBody(a.Tie)
 	if spec.DryRun {
 		return x.value(http.StatusOK, map[string]any{
 			"dry_run": true, "attach_offsets": stub.AttachOffsets, "checks": a.Checks,
 			"warnings": a.Warnings, "capabilities": a.Checks[0].Can,
 		})
 	}
-	s.opts.Logger.Info("a remote child was attached",
+	s.opts.Logger.Info("remote child attached",
 		"topic", parent.Name, "child", q.Child, "remote", q.Remote, "user", x.user)
 	return x.value(http.StatusCreated, struct {
 		topicBody
@@ -170,7 +170,7 @@ func (s *Server) attachRemote(x *exchange, parent engine.Topic, q *attachRequest
 	}{stub, a.Warnings})
 }
 
-// addRemote completes the wire form of a remote child.
+// addRemote fills in the fields specific to a remote child.
 func (x *exchange) addRemote(b *childBody, c *fanout.Child) {
 	if c.Remote == nil || x.s.opts.Remotes == nil {
 		return

@@ -9,15 +9,15 @@ import (
 	"strings"
 )
 
-// Story is one fixture.
-type Story struct {
-	Name  string   `json:"-"` // name of the file, without extension
+// Case is one test case.
+type Case struct {
+	Name  string   `json:"-"` // file name without its extension
 	About string   `json:"about"`
 	Needs []string `json:"needs"`
 	Steps []Step   `json:"steps"`
 }
 
-// Step is one request with the expected answer. The package documentation describes the fields.
+// Step is one request and its expected response. The package documentation describes the fields.
 type Step struct {
 	About   string             `json:"about"`
 	Do      string             `json:"do"` // method and path
@@ -47,7 +47,7 @@ type Repeat struct {
 	After  string `json:"after"`
 }
 
-// Expect describes the expected answer.
+// Expect describes the expected response.
 type Expect struct {
 	Status  int                `json:"status"`
 	Headers map[string]*string `json:"headers"`
@@ -56,19 +56,19 @@ type Expect struct {
 	Plain   bool               `json:"plain"`
 }
 
-// Load reads all fixtures in a directory.
-func Load(files fs.FS) ([]Story, error) {
+// Load reads all test cases in a directory.
+func Load(files fs.FS) ([]Case, error) {
 	names, err := fs.Glob(files, "*.json")
 	if err != nil {
 		return nil, err
 	}
-	var stories []Story
+	var cases []Case
 	for _, name := range names {
 		text, err := fs.ReadFile(files, name)
 		if err != nil {
 			return nil, err
 		}
-		s := Story{Name: strings.TrimSuffix(path.Base(name), ".json")}
+		s := Case{Name: strings.TrimSuffix(path.Base(name), ".json")}
 		d := json.NewDecoder(bytes.NewReader(text))
 		d.DisallowUnknownFields()
 		if err := d.Decode(&s); err != nil {
@@ -80,7 +80,7 @@ func Load(files fs.FS) ([]Story, error) {
 					name, i)
 			}
 		}
-		stories = append(stories, s)
+		cases = append(cases, s)
 	}
-	return stories, nil
+	return cases, nil
 }

@@ -10,32 +10,32 @@ import (
 	"narad/internal/metastore"
 )
 
-// familyBody is the part of a topic's wire form about its parent or its children.
-type familyBody struct {
+// linksBody is the part of a topic's wire form that describes its fan-out links.
+type linksBody struct {
 	Role          string   `json:"role,omitempty"`
 	Children      []string `json:"children,omitempty"`
 	Parent        string   `json:"parent,omitempty"`
 	AttachEpoch   string   `json:"attach_epoch,omitempty"`
 	DelayMs       int64    `json:"fanout_delay_ms,omitempty"`
-	AttachOffsets []int64  `json:"attach_offsets,omitempty"` // by partition of the parent
+	AttachOffsets []int64  `json:"attach_offsets,omitempty"` // indexed by parent partition
 	Paused        bool     `json:"paused,omitempty"`
 
 	Remote *remoteLinkBody `json:"remote,omitempty"`
 }
 
-func familyOf(state *metastore.State, topic string) familyBody {
-	b := familyBody{Role: "standalone", Parent: state.Parent(topic)}
+func linksOf(state *metastore.State, topic string) linksBody {
+	b := linksBody{Role: "standalone", Parent: state.Parent(topic)}
 	for _, l := range state.Children(topic) {
 		b.Role, b.Children = "parent", append(b.Children, l.Child)
 	}
 	if l, ok := state.Link(b.Parent, topic); ok {
-		return childFamily(b.Parent, &l)
+		return childLinks(b.Parent, &l)
 	}
 	return b
 }
 
-func childFamily(parent string, l *metastore.Link) familyBody {
-	b := familyBody{Role: "child", Parent: parent, AttachEpoch: l.Epoch, DelayMs: l.DelayMs, Paused: l.Pause.Paused}
+func childLinks(parent string, l *metastore.Link) linksBody {
+	b := linksBody{Role: "child", Parent: parent, AttachEpoch: l.Epoch, DelayMs: l.DelayMs, Paused: l.Pause.Paused}
 	for _, start := range l.Starts {
 		b.AttachOffsets = append(b.AttachOffsets, start.Offset)
 	}
@@ -54,22 +54,22 @@ type childBody struct {
 	PauseReason string       `json:"pause_reason,omitempty"`
 	Partitions  []cursorBody `json:"partitions,omitempty"`
 
-	// of a remote child
+	// Set for remote children only.
 	Remote *remoteLinkBody `json:"remote,omitempty"`
 	*remote.Status
 }
 
-// cursorBody is the progress of a link in one partition of the parent.
+// cursorBody is a link's progress through one parent partition.
 type cursorBody struct {
 	Partition     int32  `json:"partition"`
 	Node          string `json:"node"`
 	Start         int64  `json:"start_offset"`
 	Next          int64  `json:"next_offset"`
 	HighWatermark int64  `json:"high_watermark"`
-	AckFrontier   int64  `json:"ack_frontier"` // of the parent's own consumers
+	AckFrontier   int64  `json:"ack_frontier"` // the parent's own consumer frontier
 	State         string `json:"state"`
 
-	*remote.Cursor // of a remote child
+	*remote.Cursor // remote children only
 }
 
 func (s *Server) listChildren(x *exchange) error {
@@ -77,7 +77,7 @@ func (s *Server) listChildren(x *exchange) error {
 	if err != nil {
 		return err
 	}
-	parent, err := x.found(ActionRead)
+	parent, err := x.pathTopic(ActionRead)
 	if err != nil {
 		return err
 	}

@@ -1,0 +1,64 @@
+package server
+
+import (
+	"net/http"
+
+	"narad/cluster"
+	"narad/internal/metastore"
+)
+
+// singleNode presents a node without peers as a one-member [Cluster] that it leads.
+type singleNode struct{ s *Server }
+
+var errOnlyMember = cluster.Refusal{
+	{Code: "below_min_voters", Message: "the cluster would have no voters left"},
+	{Code: "no_receivers", Message: "no other member could take the partitions"},
+}
+
+func (l singleNode) Members() []cluster.MemberView {
+	o, status := &l.s.opts, l.s.queue.Status()
+	status.Producing = l.s.producing.Load()
+	v := cluster.MemberView{
+		Member: metastore.Member{ID: o.NodeID, Addr: o.NodeAddr},
+		Voter:  true, Leader: !status.Faulty, Status: &status,
+	}
+	for _, t := range l.s.queue.Topics("", 0) {
+		v.Owned += int(t.Partitions)
+	}
+	return []cluster.MemberView{v}
+}
+
+func (l singleNode) AskMembers(bool) []cluster.MemberView      { return l.Members() }
+func (singleNode) Joining() []metastore.Server                 { return nil }
+func (singleNode) Blocked(cluster.MemberView) []cluster.Reason { return nil }
+func (singleNode) Moves() []cluster.Move                       { return nil }
+
+func (l singleNode) MayDecommission(id string) error { return l.answer(id, errOnlyMember) }
+
+func (l singleNode) Decommission(id string, _ ...metastore.Guard) error { return l.MayDecommission(id) }
+
+func (l singleNode) CancelDecommission(id string, _ ...metastore.Guard) error {
+	return l.answer(id, nil)
+}
+
+func (l singleNode) Forget(id string, _ ...metastore.Guard) (bool, error) {
+	return true, l.answer(id, errForgetLeader)
+}
+
+// answer returns result if id names this node, and ErrMemberNotFound otherwise.
+func (l singleNode) answer(id string, result error) error {
+	if id != l.s.opts.NodeID {
+		return metastore.ErrMemberNotFound
+	}
+	return result
+}
+
+func (l singleNode) AbortMove(
+	topic string, _ int32, _ string, _ ...metastore.Guard,
+) (cluster.Move, error) {
+	_, err := l.s.queue.Topic(topic)
+	if err == nil {
+		err = &Error{Status: http.StatusNotFound, Text: "this partition is not being moved"}
+	}
+	return cluster.Move{}, err
+}
