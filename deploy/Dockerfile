@@ -15,7 +15,7 @@ ENV NARAD_DATA_DIR=/var/lib/narad
 VOLUME /var/lib/narad
 EXPOSE 7942 7943
 STOPSIGNAL SIGTERM
-# There is no HEALTHCHECK because the image has no shell. Let the orchestrator request /healthz and
+# There is no HEALTHCHECK because the image has no shell. Have the orchestrator probe /healthz and
 # /readyz.
 ENTRYPOINT ["/usr/local/bin/narad"]
 CMD ["serve"]

@@ -8,11 +8,11 @@ import (
 	"narad/client"
 )
 
-// idleFor is how long a message must have waited before the report notes "nobody consumes". Some
-// consumers only ask for messages from time to time.
+// idleFor is how long a message must have waited before the report says "no consumers". It allows
+// for consumers that poll only occasionally.
 const idleFor = 10 * time.Second
 
-// backlog counts the messages that are not settled yet, in one partition or in several.
+// backlog counts the unsettled messages of one or more partitions.
 type backlog struct {
 	Waiting  int64 `json:"waiting_messages"`
 	Leased   int64 `json:"leased_messages"`
@@ -46,7 +46,7 @@ func backlogOf(t client.Topic) (sum backlog) {
 	return sum
 }
 
-// noteOn explains why messages of a topic wait, or returns "" if the reason is unknown.
+// noteOn explains why a topic has a backlog, or returns "" if the reason is unknown.
 func noteOn(t client.Topic) string {
 	var notes []string
 	for _, p := range t.PartitionStats {
@@ -55,27 +55,27 @@ func noteOn(t client.Topic) string {
 		}
 	}
 	if len(notes) > 2 {
-		notes = append(notes[:1], fmt.Sprintf("%d more wait likewise", len(notes)-1))
+		notes = append(notes[:1], fmt.Sprintf("%d more partitions are blocked", len(notes)-1))
 	}
 	b := backlogOf(t)
 	if b.Waiting > 0 && b.Leased == 0 && t.Consumers == 0 && millis(b.OldestMs) >= idleFor {
-		notes = append(notes, "nobody consumes")
+		notes = append(notes, "no consumers")
 	}
 	return strings.Join(notes, "; ")
 }
 
-// noteOnPartition explains why messages of a partition wait: the partition has failed, or the topic
-// has reached one of its two limits there.
+// noteOnPartition explains why a partition is blocked: it has failed, or it has reached the topic's
+// in-flight or acked-ahead limit.
 func noteOnPartition(t client.Topic, p client.PartitionStats) string {
 	switch {
 	case p.Parked > 0:
-		return fmt.Sprintf("takes no messages: %d wait", p.Parked)
+		return fmt.Sprintf("is unavailable (%d spilled)", p.Parked)
 	case p.Backlog == nil || p.Waiting == 0 || p.Leased == 0:
 		return ""
 	case t.MaxAckedAhead > 0 && p.AckedAhead >= t.MaxAckedAhead:
-		return fmt.Sprintf("waits for the ack of message %d", p.FirstUnconsumed)
+		return fmt.Sprintf("is waiting for the ack of message %d", p.FirstUnconsumed)
 	case t.MaxInFlight > 0 && p.Leased >= t.MaxInFlight:
-		return fmt.Sprintf("has all its %d leases out", p.Leased)
+		return fmt.Sprintf("is at its in-flight limit (%d)", p.Leased)
 	}
 	return ""
 }
@@ -93,12 +93,4 @@ func ageText(d time.Duration) string {
 		return fmt.Sprintf("%dh", d/time.Hour)
 	}
 	return fmt.Sprintf("%dd", d/(24*time.Hour))
-}
-
-// plural formats a number of things: "1 message", "2 messages".
-func plural(n int, noun string) string {
-	if n == 1 {
-		return "1 " + noun
-	}
-	return fmt.Sprintf("%d %ss", n, noun)
 }

@@ -22,7 +22,7 @@ func TestBacklog(t *testing.T) {
 		require.Len(t, lines, 1)
 		return lines[0]
 	}
-	require.Eventually(t, func() bool { return line().Waiting == 4 }, patience, pollEvery)
+	require.Eventually(t, func() bool { return line().Waiting == 4 }, waitTimeout, pollEvery)
 	require.Positive(t, line().OldestMs)
 
 	c, err := client.New(s[len("--server="):], client.Options{})
@@ -40,7 +40,7 @@ func TestBacklog(t *testing.T) {
 	require.Equal(t, 0, narad("", s, "sub", "orders", "--count=2").status)
 	require.Equal(t, backlog{}, line().backlog)
 	go c.Consume(t.Context(), "orders", client.ConsumeOptions{Wait: time.Minute})
-	require.Eventually(t, func() bool { return line().Consumers == 1 }, patience, pollEvery)
+	require.Eventually(t, func() bool { return line().Consumers == 1 }, waitTimeout, pollEvery)
 }
 
 func TestNotes(t *testing.T) {

@@ -15,8 +15,8 @@ import (
 	"narad/client"
 )
 
-// benchRetentionMs is the retention of the topic, in case the command cannot delete it. It is the
-// shortest one that a server accepts.
+// benchRetentionMs is the minimum retention. It limits the damage if the command fails to delete
+// its topic.
 const benchRetentionMs = 3600_000
 
 // load is one run of the bench command.
@@ -24,7 +24,7 @@ type load struct {
 	app        *app
 	client     *client.Client
 	topic      string
-	drawn      bool // topic is a random name
+	randomName bool // topic is a random name
 	count      int64
 	size       int
 	workers    int
@@ -36,22 +36,21 @@ type load struct {
 func (a *app) benchCommand() *cobra.Command {
 	b := load{app: a}
 	cmd := &cobra.Command{
-		Use: "bench [TOPIC]", Short: "Measure how fast a server stores and delivers messages",
+		Use: "bench [TOPIC]", Short: "Measure produce and consume throughput and latency",
 		Long: `Produce messages as fast as possible and print the rate and the latencies. With --consume, also
 consume and ack them afterwards.
 
-The command creates a new topic for the messages and deletes it at the end, even after an interrupt.
-TOPIC is the name of this topic, by default a random one. If the topic exists, the command refuses
-to use it, because its messages may belong to somebody.
+The command creates a temporary topic and deletes it at the end, even after an interrupt. TOPIC
+defaults to a random name. An existing topic is never used, because it may hold real messages.
 
-Each worker waits for the answer to a request before it sends the next one. If client and server
-run on the same machine, they compete for its CPUs.`,
-		Args: args(0, 1, "at most one name, of a topic that does not exist yet"),
+Each worker waits for a response before sending its next request. A client and server on the same
+machine compete for CPU.`,
+		Args: args(0, 1, "at most one argument, the name of a new topic"),
 		RunE: func(cmd *cobra.Command, names []string) (err error) {
 			if err := b.check(); err != nil {
 				return err
 			}
-			if b.drawn = len(names) == 0; b.drawn {
+			if b.randomName = len(names) == 0; b.randomName {
 				b.topic = "bench-" + strings.ToLower(rand.Text()[:12])
 			} else {
 				b.topic = names[0]
@@ -61,14 +60,14 @@ run on the same machine, they compete for its CPUs.`,
 			}
 			ctx, stop := untilInterrupt(cmd.Context())
 			defer stop()
-			return b.inOwnTopic(ctx)
+			return b.runInTempTopic(ctx)
 		},
 	}
 	f := cmd.Flags()
 	f.Int64Var(&b.count, "count", 10000, "number of messages")
-	f.IntVar(&b.size, "size", 256, "size of a message in bytes")
+	f.IntVar(&b.size, "size", 256, "message size in bytes")
 	f.IntVar(&b.workers, "workers", 8, "number of concurrent requests")
-	f.IntVar(&b.batch, "batch", 1, "number of messages in a request")
+	f.IntVar(&b.batch, "batch", 1, "messages per request")
 	f.IntVar(&b.partitions, "partitions", 0, "number of partitions (default: the server's default)")
 	f.BoolVar(&b.consume, "consume", false, "also consume and ack the messages")
 	return cmd
@@ -78,8 +77,8 @@ func (b *load) check() error {
 	switch {
 	case b.count < 1:
 		return usagef("--count is %d, but must be at least 1", b.count)
-	case b.size < 1 || b.size > payloadMax:
-		return usagef("--size is %d, but must be from 1 to %d", b.size, payloadMax)
+	case b.size < 1 || b.size > maxPayload:
+		return usagef("--size is %d, but must be from 1 to %d", b.size, maxPayload)
 	case b.workers < 1 || b.workers > 4096:
 		return usagef("--workers is %d, but must be from 1 to 4096", b.workers)
 	case b.batch < 1 || b.batch > 1000:
@@ -90,22 +89,22 @@ func (b *load) check() error {
 	return nil
 }
 
-// inOwnTopic creates the topic, measures, and deletes the topic.
-func (b *load) inOwnTopic(ctx context.Context) error {
-	if err := b.makeTopic(ctx); err != nil {
+// runInTempTopic runs the benchmark in a temporary topic.
+func (b *load) runInTempTopic(ctx context.Context) error {
+	if err := b.createTopic(ctx); err != nil {
 		return err
 	}
 	err := b.run(ctx)
 	return errors.Join(err, b.deleteTopic(ctx))
 }
 
-// makeTopic creates the topic. It waits for the answer even after an interrupt: otherwise the
-// command would not know whether it must delete the topic.
-func (b *load) makeTopic(ctx context.Context) error {
-	made, done := tidying(ctx)
+// createTopic creates the topic. It waits for the response even after an interrupt, because the
+// command must know whether there is a topic to delete.
+func (b *load) createTopic(ctx context.Context) error {
+	made, done := cleanupContext(ctx)
 	defer done()
 	if _, err := b.client.Topic(made, b.topic); err == nil {
-		return fmt.Errorf("topic %s exists, and its messages may belong to somebody: "+
+		return fmt.Errorf("topic %s already exists and may be in use: "+
 			"omit the name, or choose a new one", b.topic)
 	} else if !errors.Is(err, client.ErrNotFound) {
 		return err
@@ -114,8 +113,9 @@ func (b *load) makeTopic(ctx context.Context) error {
 	spec := client.TopicSpec{Name: b.topic, Partitions: b.partitions, RetentionMs: &retention}
 	_, err := b.client.CreateTopic(made, spec)
 	switch {
-	case b.drawn && errors.Is(err, client.ErrExists):
-		// An earlier try without an answer has created it: nobody else uses this random name.
+	case b.randomName && errors.Is(err, client.ErrExists):
+		// An earlier attempt created it and its response was lost; nobody else uses this random
+		// name.
 		return nil
 	case errors.Is(err, client.ErrNoAnswer):
 		return fmt.Errorf("topic %s may have been created: %w", b.topic, err)
@@ -124,7 +124,7 @@ func (b *load) makeTopic(ctx context.Context) error {
 }
 
 func (b *load) deleteTopic(ctx context.Context) error {
-	left, done := tidying(ctx)
+	left, done := cleanupContext(ctx)
 	defer done()
 	err := b.client.DeleteTopic(left, b.topic)
 	if err == nil || errors.Is(err, client.ErrNotFound) {
@@ -158,7 +158,7 @@ func (b *load) produce(ctx context.Context, payload []byte, n int) error {
 	return b.client.ProduceBatch(ctx, b.topic, messages)
 }
 
-// take consumes and acks up to n messages. It returns their number.
+// take consumes and acks up to n messages and returns how many it got.
 func (b *load) take(ctx context.Context, n int64) (int64, error) {
 	if n == 1 {
 		m, err := b.client.Consume(ctx, b.topic, client.ConsumeOptions{Wait: subWait})
@@ -180,8 +180,8 @@ func (b *load) take(ctx context.Context, n int64) (int64, error) {
 	return int64(len(messages)), errors.Join(errs...)
 }
 
-// measure lets the workers send requests until b.count messages are done, and prints the rate and
-// the latencies. request handles up to n messages and returns their number.
+// measure runs the workers until b.count messages are done, then prints the rate and latencies.
+// request handles up to n messages and returns how many it handled.
 func (b *load) measure(
 	ctx context.Context, name string, request func(ctx context.Context, n int64) (int64, error),
 ) error {
@@ -191,11 +191,11 @@ func (b *load) measure(
 	total := newHistogram()
 	var mu sync.Mutex // guards total, progress, left and done
 	left, done := b.count, int64(0)
-	took := func(want, got int64) { // the missing messages are left for another request
+	took := func(want, got int64) { // a later request makes up any shortfall
 		mu.Lock()
 		defer mu.Unlock()
 		left, done = left+want-got, done+got
-		progress.count("messages", done, b.count)
+		progress.set(done, b.count)
 	}
 	next := func() (want int64) {
 		mu.Lock()
@@ -256,7 +256,7 @@ func (b *load) print(name string, n int64, elapsed time.Duration, h *hdrhistogra
 		return time.Duration(h.ValueAtQuantile(q)).Round(time.Microsecond)
 	}
 	rate := float64(n) / elapsed.Seconds()
-	return b.app.print("%s: %d messages of %d bytes in %s: %.0f a second, %.1f MiB/s; "+
+	return b.app.print("%s: %d messages of %d bytes in %s: %.0f msg/s, %.1f MiB/s; "+
 		"request p50 %s, p95 %s, p99 %s, max %s\n",
 		name, n, b.size, elapsed.Round(time.Millisecond), rate, rate*float64(b.size)/(1<<20),
 		at(50), at(95), at(99), at(100))

@@ -8,8 +8,6 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
-
-	"narad/internal/testcluster"
 )
 
 const onlyHeads = "TOPIC  PARTS  RETENTION  VISIBILITY\n"
@@ -42,12 +40,11 @@ func TestBenchLeavesOthersAlone(t *testing.T) {
 // topic in both cases.
 func TestBenchEndsEarly(t *testing.T) {
 	s := served(t)
-	path, err := testcluster.Binary()
-	require.NoError(t, err)
+	path := buildBinary(t)
 
 	cmd := exec.Command(path, s, "bench", "--count=1000000000")
 	require.NoError(t, cmd.Start())
-	require.Eventually(t, func() bool { return narad("", s, "topic", "ls").stdout != onlyHeads }, patience, pollEvery)
+	require.Eventually(t, func() bool { return narad("", s, "topic", "ls").stdout != onlyHeads }, waitTimeout, pollEvery)
 	require.NoError(t, cmd.Process.Signal(os.Interrupt))
 	require.Error(t, cmd.Wait())
 	require.Equal(t, exitFailed, cmd.ProcessState.ExitCode())

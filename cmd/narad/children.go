@@ -14,7 +14,7 @@ import (
 	"narad/client"
 )
 
-// childCommands returns the commands for child topics, which get a copy of a parent's messages.
+// childCommands returns the commands that manage fan-out to child topics.
 func (a *app) childCommands() []*cobra.Command {
 	return []*cobra.Command{
 		a.attachCommand(), a.detachCommand(), a.childrenCommand(), a.pauseCommand(), a.resumeCommand(),
@@ -30,7 +30,7 @@ func childrenPath(parent, child, verb string) string {
 	return path + verb
 }
 
-// send sends a request to a route for which the client has no method, and prints the answer.
+// send calls a route that the client has no method for, and prints the response.
 func (a *app) send(ctx context.Context, method, path string, query url.Values, body any) error {
 	l, err := a.login()
 	if err != nil {
@@ -46,14 +46,14 @@ func (a *app) sendAs(
 	if err != nil {
 		return err
 	}
-	var answer json.RawMessage
-	if err := c.Call(ctx, method, path, query, body, &answer); err != nil {
+	var resp json.RawMessage
+	if err := c.Call(ctx, method, path, query, body, &resp); err != nil {
 		return err
 	}
-	if len(answer) == 0 {
+	if len(resp) == 0 {
 		return a.print("done\n")
 	}
-	return a.printJSON(answer)
+	return a.printJSON(resp)
 }
 
 func (a *app) attachCommand() *cobra.Command {
@@ -62,7 +62,7 @@ func (a *app) attachCommand() *cobra.Command {
 	var lanes int
 	var dryRun bool
 	cmd := &cobra.Command{
-		Use: "attach PARENT CHILD", Short: "Copy the messages of one topic to another one",
+		Use: "attach PARENT CHILD", Short: "Start copying a topic's messages to a child topic",
 		Args: args(2, 2, "a parent and a child"),
 		RunE: func(cmd *cobra.Command, names []string) error {
 			body := map[string]any{"child": names[1]}
@@ -83,13 +83,13 @@ func (a *app) attachCommand() *cobra.Command {
 		},
 	}
 	f := cmd.Flags()
-	f.DurationVar(&delay, "delay", 0, "how long to delay the copies")
-	f.StringVar(&remote, "remote", "", "name of the other cluster that gets the copies")
-	f.StringVar(&remoteTopic, "remote-topic", "", "name of the topic in the other cluster")
+	f.DurationVar(&delay, "delay", 0, "delay before each message is copied")
+	f.StringVar(&remote, "remote", "", "name of the remote cluster to copy to")
+	f.StringVar(&remoteTopic, "remote-topic", "", "name of the topic on the remote")
 	f.StringVar(&from, "from", "attach", "first message to copy: attach (from now on), "+
 		"unconsumed or earliest")
 	f.IntVar(&lanes, "lanes", 1, "number of concurrent requests, 1 to 8")
-	f.BoolVar(&dryRun, "dry-run", false, "only check whether it is possible")
+	f.BoolVar(&dryRun, "dry-run", false, "validate the request without attaching")
 	return cmd
 }
 
@@ -103,7 +103,7 @@ func (a *app) detachCommand() *cobra.Command {
 			return a.send(cmd.Context(), http.MethodDelete, path, forced(force), nil)
 		},
 	}
-	cmd.Flags().BoolVar(&force, "force", false, "stop even if some messages are not copied yet")
+	cmd.Flags().BoolVar(&force, "force", false, "detach even if the child has not caught up")
 	return cmd
 }
 
@@ -117,7 +117,7 @@ func forced(force bool) url.Values {
 func (a *app) childrenCommand() *cobra.Command {
 	var asJSON, partitions bool
 	cmd := &cobra.Command{
-		Use: "children TOPIC", Short: "List the child topics of a topic",
+		Use: "children TOPIC", Short: "List a topic's children",
 		Args: args(1, 1, "the name of one topic"),
 		RunE: func(cmd *cobra.Command, names []string) error {
 			c, err := a.client()
@@ -129,12 +129,12 @@ func (a *app) childrenCommand() *cobra.Command {
 				if partitions {
 					query.Set("partitions", "true")
 				}
-				var answer json.RawMessage
+				var resp json.RawMessage
 				path := childrenPath(names[0], "", "")
-				if err := c.Call(cmd.Context(), http.MethodGet, path, query, nil, &answer); err != nil {
+				if err := c.Call(cmd.Context(), http.MethodGet, path, query, nil, &resp); err != nil {
 					return err
 				}
-				return a.printJSON(answer)
+				return a.printJSON(resp)
 			}
 			k, err := c.Children(cmd.Context(), names[0])
 			if err != nil {
@@ -152,7 +152,7 @@ func (a *app) childrenCommand() *cobra.Command {
 		},
 	}
 	jsonFlag(cmd, &asJSON)
-	cmd.Flags().BoolVar(&partitions, "partitions", false, "also show each partition; prints JSON")
+	cmd.Flags().BoolVar(&partitions, "partitions", false, "include per-partition detail (implies --json)")
 	return cmd
 }
 
@@ -166,7 +166,7 @@ func (a *app) pauseCommand() *cobra.Command {
 			return a.send(cmd.Context(), http.MethodPost, childrenPath(names[0], names[1], "/pause"), nil, body)
 		},
 	}
-	cmd.Flags().StringVar(&reason, "reason", "", "reason, for other operators")
+	cmd.Flags().StringVar(&reason, "reason", "", "reason to show to other operators")
 	return cmd
 }
 
@@ -180,8 +180,7 @@ func (a *app) resumeCommand() *cobra.Command {
 			return a.send(cmd.Context(), http.MethodPost, childrenPath(names[0], names[1], "/resume"), nil, body)
 		},
 	}
-	cmd.Flags().BoolVar(&accept, "accept-target", false, "continue even if the topic in the "+
-		"other cluster was replaced")
+	cmd.Flags().BoolVar(&accept, "accept-target", false, "resume even if the remote topic was recreated")
 	return cmd
 }
 
@@ -189,7 +188,7 @@ func (a *app) skipCommand() *cobra.Command {
 	var partition int
 	var offset int64
 	cmd := &cobra.Command{
-		Use: "skip PARENT CHILD", Short: "Skip the record that blocks copying to another cluster",
+		Use: "skip PARENT CHILD", Short: "Skip the record that is blocking a remote child",
 		Args: args(2, 2, "a parent and a child"),
 		RunE: func(cmd *cobra.Command, names []string) error {
 			if !cmd.Flags().Changed("partition") || !cmd.Flags().Changed("offset") {
@@ -211,7 +210,7 @@ type childWait struct {
 	stable, timeout, interval time.Duration
 }
 
-// childState is the state of a child topic, as far as childWait needs it.
+// childState holds the fields of a child's status that childWait needs.
 type childState struct {
 	client.Child
 	Drained bool            `json:"source_drained"`
@@ -219,20 +218,20 @@ type childState struct {
 	Blocked json.RawMessage `json:"blocked_at"`
 }
 
-// passingStates are the states of a child that may end without an operator.
-var passingStates = []string{"", "running", "unknown", "throttled", "unavailable"}
+// transientStates are the child states that can clear without operator action.
+var transientStates = []string{"", "running", "unknown", "throttled", "unavailable"}
 
 func (a *app) waitCommand() *cobra.Command {
 	var w childWait
 	cmd := &cobra.Command{
 		Use: "wait PARENT CHILD", Short: "Wait until a child has caught up with its parent",
 		Long: `Wait until a child topic has every message of its parent (--lag-zero), or until the parent's
-consumers have acked all messages from before the attach of a remote child (--source-drained).
+consumers have acked all messages from before a remote child was attached (--source-drained).
 
 Exit status:
   0  the child has caught up
-  1  the child has not caught up within --timeout, or the operation failed
-  2  wrong usage, or waiting is useless because the child is paused or blocked`,
+  1  timed out, or the operation failed
+  2  usage error, or the child is paused or blocked`,
 		Args: args(2, 2, "a parent and a child"),
 		RunE: func(cmd *cobra.Command, names []string) error {
 			if w.lagZero == w.drained {
@@ -252,18 +251,17 @@ Exit status:
 	}
 	f := cmd.Flags()
 	f.BoolVar(&w.lagZero, "lag-zero", false, "wait until the child has every message of its parent")
-	f.BoolVar(&w.drained, "source-drained", false, "wait until all messages from before the attach "+
-		"are acked")
-	f.DurationVar(&w.stable, "stable", 0, "how long this state must last without interruption")
-	f.DurationVar(&w.timeout, "timeout", 30*time.Minute, "give up after this time")
-	f.DurationVar(&w.interval, "interval", 2*time.Second, "time between two checks")
+	f.BoolVar(&w.drained, "source-drained", false, "wait until all messages that predate the attach are acked")
+	f.DurationVar(&w.stable, "stable", 0, "how long the condition must hold continuously")
+	f.DurationVar(&w.timeout, "timeout", 30*time.Minute, "give up after this long")
+	f.DurationVar(&w.interval, "interval", 2*time.Second, "polling interval")
 	return cmd
 }
 
 func (w childWait) run(ctx context.Context, c *client.Client) error {
 	began, since := time.Now(), time.Time{}
 	for {
-		s, err := w.look(ctx, c)
+		s, err := w.poll(ctx, c)
 		switch {
 		case err != nil:
 			return err
@@ -271,8 +269,8 @@ func (w childWait) run(ctx context.Context, c *client.Client) error {
 			return exitError{fmt.Errorf("%s is paused", w.child), exitUsage}
 		case len(s.Blocked) > 0 && string(s.Blocked) != "null":
 			return exitError{fmt.Errorf("%s is blocked: %s", w.child, s.Blocked), exitUsage}
-		case !slices.Contains(passingStates, s.State):
-			return exitError{fmt.Errorf("%s needs an operator: %s", w.child, s.State), exitUsage}
+		case !slices.Contains(transientStates, s.State):
+			return exitError{fmt.Errorf("%s needs operator action: %s", w.child, s.State), exitUsage}
 		}
 		now := time.Now()
 		switch {
@@ -285,7 +283,7 @@ func (w childWait) run(ctx context.Context, c *client.Client) error {
 			return nil
 		}
 		if now.Sub(began) >= w.timeout {
-			return fmt.Errorf("%s has not caught up within %s: %d messages are missing",
+			return fmt.Errorf("%s did not catch up within %s: it is %d messages behind",
 				w.child, w.timeout, s.Lag)
 		}
 		time.Sleep(w.interval)
@@ -299,15 +297,15 @@ func (w childWait) reached(s childState) bool {
 	return s.Drained
 }
 
-func (w childWait) look(ctx context.Context, c *client.Client) (childState, error) {
-	var answer struct {
+func (w childWait) poll(ctx context.Context, c *client.Client) (childState, error) {
+	var resp struct {
 		Children []childState `json:"children"`
 	}
 	path := childrenPath(w.parent, "", "")
-	if err := c.Call(ctx, http.MethodGet, path, nil, nil, &answer); err != nil {
+	if err := c.Call(ctx, http.MethodGet, path, nil, nil, &resp); err != nil {
 		return childState{}, err
 	}
-	for _, s := range answer.Children {
+	for _, s := range resp.Children {
 		if s.Name == w.child {
 			return s, nil
 		}

@@ -22,8 +22,7 @@ import (
 // FAIL-36, FAN-03: the steps of "When a volume of the parent is lost" in docs/children.md, with
 // three real processes.
 func TestConsumersMoveToTheReplica(t *testing.T) {
-	binary, err := testcluster.Binary()
-	require.NoError(t, err)
+	binary := buildBinary(t)
 	c, err := testcluster.Launch(testcluster.Config{Binary: binary, Dir: t.TempDir(), Nodes: 3})
 	require.NoError(t, err)
 	defer c.Close()

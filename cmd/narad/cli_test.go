@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"io"
 	"net"
 	"net/http/httptest"
@@ -19,9 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/cluster"
-	"narad/cmd/narad/internal/config"
 	"narad/engine"
-	"narad/internal/testcluster"
 	"narad/server"
 )
 
@@ -123,8 +120,7 @@ func TestSubEnds(t *testing.T) {
 	s := served(t)
 	require.Equal(t, 0, narad("", s, "topic", "add", "orders", "--visibility=1h").status)
 	require.Equal(t, 0, narad("", s, "pub", "orders", "printed").status)
-	path, err := testcluster.Binary()
-	require.NoError(t, err)
+	path := buildBinary(t)
 	cmd := exec.Command(path, s, "sub", "orders", "--raw")
 	out, err := cmd.StdoutPipe()
 	require.NoError(t, err)
@@ -242,11 +238,19 @@ func TestHelpAndVersion(t *testing.T) {
 	}
 }
 
+func TestVersionFlag(t *testing.T) {
+	defer func(old string) { release = old }(release)
+	release = "v1.2.3"
+	r := narad("", "--version")
+	require.Equal(t, result{stdout: "narad " + version() + "\n"}, r)
+	require.Regexp(t, `^narad v1\.2\.3 .*go1\.`, r.stdout)
+	require.Equal(t, narad("", "version"), r)
+}
+
 // endsWith runs the server command in dir until it ends. It returns the status and the output.
 func endsWith(t *testing.T, dir string, args ...string) (int, string) {
 	t.Helper()
-	path, err := testcluster.Binary()
-	require.NoError(t, err)
+	path := buildBinary(t)
 	cmd := exec.Command(path, args...)
 	cmd.Dir = dir
 	cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "HOME=" + dir}
@@ -295,18 +299,6 @@ func TestUnwritableDirectory(t *testing.T) {
 	require.Equal(t, "narad: cannot write to the data directory sealed: permission denied\n", said)
 }
 
-// openError explains missing permissions and all other errors. This test needs no real directory.
-func TestOpenError(t *testing.T) {
-	const dir = "/srv/someone/.narad/data"
-	n := &daemon{config: &config.Loaded{Config: config.Config{Storage: config.Storage{DataDir: dir}}}, shownDir: "~/.narad/data"}
-	sealed := &os.PathError{Op: "mkdir", Path: dir, Err: syscall.EACCES}
-	require.EqualError(t, n.openError(sealed), "cannot write to the data directory ~/.narad/data: permission denied")
-	below := fmt.Errorf("topic t: %w", &os.PathError{Op: "open", Path: "incarnation", Err: syscall.EACCES})
-	require.ErrorContains(t, n.openError(below), "topic t: open incarnation: permission denied; the user that runs the server must own")
-	other := &os.PathError{Op: "open", Path: dir + "/topics", Err: syscall.EIO}
-	require.EqualError(t, n.openError(other), "cannot open the data directory ~/.narad/data: open ~/.narad/data/topics: input/output error")
-}
-
 // SIGTERM and SIGINT stop a server with status 0. Its log shows the data directory only as the user
 // wrote it.
 func TestSignalsStop(t *testing.T) {
@@ -321,7 +313,7 @@ func TestSignalsStop(t *testing.T) {
 	p := start(t, dir).serving()
 	p.kill()
 	p = start(t, dir).serving()
-	require.Eventually(t, func() bool { return strings.Contains(p.log(), `"clean_stop":false`) }, patience, time.Millisecond)
+	require.Eventually(t, func() bool { return strings.Contains(p.log(), `"clean_stop":false`) }, waitTimeout, time.Millisecond)
 }
 
 // sending returns a connection on which the server is waiting for the 8-byte body of a produce.
@@ -352,8 +344,8 @@ func TestSecondSignal(t *testing.T) {
 			c.Close()
 		}
 		return err != nil
-	}, patience, 5*time.Millisecond)
-	time.Sleep(2 * signalEcho)
+	}, waitTimeout, 5*time.Millisecond)
+	time.Sleep(2 * signalDebounce)
 	p.signal(syscall.SIGTERM)
 	require.Equal(t, exitSecond, p.exit(), p.log())
 	require.Less(t, time.Since(start), 9*time.Second)
@@ -368,9 +360,9 @@ func TestSignalEcho(t *testing.T) {
 	p.signal(syscall.SIGTERM)
 	_, err := io.WriteString(c, "8 bytes.")
 	require.NoError(t, err)
-	answer, err := io.ReadAll(c)
+	resp, err := io.ReadAll(c)
 	require.NoError(t, err)
-	require.Contains(t, string(answer), "202 Accepted")
+	require.Contains(t, string(resp), "202 Accepted")
 	require.Zero(t, p.exit(), p.log())
 }
 
@@ -388,8 +380,7 @@ func TestCloseFails(t *testing.T) {
 // The development server listens on a loopback address, logs as text, and stores its data in the
 // home directory, as documented.
 func TestDevelopmentServer(t *testing.T) {
-	path, err := testcluster.Binary()
-	require.NoError(t, err)
+	path := buildBinary(t)
 	home := t.TempDir()
 	cmd := exec.Command(path, "server", "start", "--dev", "--port=0")
 	cmd.Env = []string{"HOME=" + home}

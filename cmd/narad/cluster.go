@@ -20,12 +20,12 @@ import (
 const membersPath = "/v1/cluster/members"
 
 func (a *app) clusterCommand() *cobra.Command {
-	return group("cluster", "Manage the nodes, and partitions that move between them",
+	return group("cluster", "Manage cluster members and partition moves",
 		a.clusterStatusCommand(), a.membersCommand(), a.joinCommand(),
 		a.movesCommand(), a.decommissionCommand(), a.restoredCommand(), a.recoverCommand())
 }
 
-// memberList is the server's answer about its members.
+// memberList is the response of GET /v1/cluster/members.
 type memberList struct {
 	Members []listedMember `json:"members"`
 	Joining []listedMember `json:"joining"`
@@ -53,7 +53,7 @@ type listedMember struct {
 	} `json:"node_status"`
 }
 
-// reason is an obstacle to a decommission.
+// reason explains why a decommission is blocked.
 type reason struct {
 	Code    string `json:"code"`
 	Message string `json:"message"`
@@ -66,7 +66,7 @@ func (m listedMember) role() string {
 	case m.Voter:
 		return "voter"
 	}
-	return "no vote"
+	return "non-voter"
 }
 
 func (m listedMember) state() string {
@@ -80,10 +80,10 @@ func (m listedMember) state() string {
 	return state
 }
 
-// askCluster gets a list from the server. It decodes the answer, and also returns it as it came.
-func (a *app) askCluster(
+// getCluster fetches path, decodes the response into into, and also returns it raw.
+func (a *app) getCluster(
 	ctx context.Context, path string, detail bool, into any,
-) (answer json.RawMessage, err error) {
+) (resp json.RawMessage, err error) {
 	c, err := a.client()
 	if err != nil {
 		return nil, err
@@ -92,17 +92,17 @@ func (a *app) askCluster(
 	if detail {
 		query.Set("detail", "true")
 	}
-	if err := c.Call(ctx, http.MethodGet, path, query, nil, &answer); err != nil {
+	if err := c.Call(ctx, http.MethodGet, path, query, nil, &resp); err != nil {
 		return nil, err
 	}
-	if err := json.Unmarshal(answer, into); err != nil {
-		return nil, fmt.Errorf("cannot decode the server's answer: %w", err)
+	if err := json.Unmarshal(resp, into); err != nil {
+		return nil, fmt.Errorf("cannot decode the server's response: %w", err)
 	}
-	return answer, nil
+	return resp, nil
 }
 
 func (a *app) printMembers(list memberList) error {
-	t := a.table("NODE", "SERVER", "FOR PEERS", "STATUS", "ROLE", "PARTITIONS")
+	t := a.table("NODE", "SERVER", "FOR PEERS", "STATUS", "ROLE", "PEER ADDRESS")
 	for _, m := range slices.Concat(list.Members, list.Joining) {
 		t.row(m.ID, cmp.Or(m.APIAddr, "-"), m.Addr, m.state(), m.role(), m.Partitions)
 	}
@@ -119,21 +119,20 @@ func (a *app) membersCommand() *cobra.Command {
 		Use: "members", Short: "List the nodes", Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var list memberList
-			answer, err := a.askCluster(cmd.Context(), membersPath, detail, &list)
+			resp, err := a.getCluster(cmd.Context(), membersPath, detail, &list)
 			if err != nil {
 				return err
 			}
 			if asJSON || detail {
-				return a.printJSON(answer)
+				return a.printJSON(resp)
 			}
 			return a.printMembers(list)
 		},
 	}
-	cmd.Flags().BoolVar(&detail, "detail", false, "also show the state that each node reports; "+
-		"prints JSON")
+	cmd.Flags().BoolVar(&detail, "detail", false, "include each node's own status (implies --json)")
 	jsonFlag(cmd, &asJSON)
 	cmd.AddCommand(&cobra.Command{
-		Use: "forget NODE", Short: "Remove a dead node that owns no partition",
+		Use: "forget NODE", Short: "Remove a dead node that owns no partitions",
 		Args: args(1, 1, "the name of one node"),
 		RunE: func(cmd *cobra.Command, names []string) error {
 			return a.send(cmd.Context(), http.MethodPost, memberPath(names[0], "forget"), nil, nil)
@@ -145,10 +144,10 @@ func (a *app) membersCommand() *cobra.Command {
 func (a *app) joinCommand() *cobra.Command {
 	r := serveRun{app: a}
 	cmd := &cobra.Command{
-		Use: "join", Short: "Run a new node in the cluster of a running server", Args: noArgs,
-		Long: `Run a server like "narad serve", as a further node of a cluster. The command asks the server
-of --server for the members and uses them as cluster.peers. The node needs NARAD_CLUSTER_SECRET, and
-an address for its peers in cluster.advertise_addr or cluster.addr.
+		Use: "join", Short: "Start a new node and join it to a running cluster", Args: noArgs,
+		Long: `Run a server like "narad serve", as a new member of an existing cluster. The command fetches the
+member list from --server and uses it as cluster.peers. The node needs NARAD_CLUSTER_SECRET, and an
+address that its peers can reach in cluster.advertise_addr or cluster.addr.
 
 ` + exitSection,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -156,7 +155,7 @@ an address for its peers in cluster.advertise_addr or cluster.addr.
 			if err != nil {
 				return err
 			}
-			a.note(`"narad serve" starts this node again with NARAD_CLUSTER_PEERS=%s`, peers)
+			a.note(`to restart this node, run "narad serve" with NARAD_CLUSTER_PEERS=%s`, peers)
 			r.fixed = []config.Flag{{Key: "cluster.peers", Name: "--server", Value: peers}}
 			return r.run(cmd.Flags(), config.Sources{Joining: true})
 		},
@@ -168,17 +167,17 @@ an address for its peers in cluster.advertise_addr or cluster.addr.
 // peersOfServer returns the members of a running cluster as a value for cluster.peers.
 func (a *app) peersOfServer(ctx context.Context) (string, error) {
 	var list memberList
-	if _, err := a.askCluster(ctx, membersPath, false, &list); err != nil {
+	if _, err := a.getCluster(ctx, membersPath, false, &list); err != nil {
 		return "", err
 	}
 	var peers []string
 	for _, m := range list.Members {
-		if m.APIAddr != "" { // a lone node lists itself without one
+		if m.APIAddr != "" { // a single node lists itself without one
 			peers = append(peers, m.ID+"@"+m.Addr)
 		}
 	}
 	if len(peers) == 0 {
-		return "", errors.New("the server is no member of a cluster: start it with cluster.peers first")
+		return "", errors.New("the server is not a cluster member: start it with cluster.peers first")
 	}
 	return strings.Join(peers, ","), nil
 }

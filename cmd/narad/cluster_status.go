@@ -11,25 +11,25 @@ import (
 
 func (a *app) clusterStatusCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "status", Short: "Ask each node, and say whether the cluster is healthy", Args: noArgs,
-		Long: `Ask each node, and say whether the cluster is healthy: it has a leader, and each member
-is ready, has a vote, has disk space, can store its messages and acks, serves all its partitions
-and reaches every other member. Otherwise, or if a move is stuck, the exit status is 1.`,
+		Use: "status", Short: "Check the health of every node", Args: noArgs,
+		Long: `Check the health of every node. The cluster is healthy if it has a leader, no move is stuck, and
+every member is a ready voter that has disk space, can store messages and acks, serves all its
+partitions and can reach every other member. Otherwise the exit status is 1.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var list memberList
-			if _, err := a.askCluster(cmd.Context(), membersPath, true, &list); err != nil {
+			if _, err := a.getCluster(cmd.Context(), membersPath, true, &list); err != nil {
 				return err
 			}
 			if err := a.printMembers(list); err != nil {
 				return err
 			}
-			troubles := list.troubles()
-			lines := append(list.work(), troubles...)
-			if len(troubles) == 0 {
+			problems := list.problems()
+			lines := append(list.work(), problems...)
+			if len(problems) == 0 {
 				lines = append(lines, "The cluster is healthy.")
 			}
 			err := a.print("\n%s\n", strings.Join(lines, "\n"))
-			if err == nil && len(troubles) > 0 {
+			if err == nil && len(problems) > 0 {
 				return errors.New("the cluster is not healthy")
 			}
 			return err
@@ -37,26 +37,26 @@ and reaches every other member. Otherwise, or if a move is stuck, the exit statu
 	}
 }
 
-// troubles returns a sentence for each fault.
-func (l memberList) troubles() (lines []string) {
+// problems returns one sentence per problem.
+func (l memberList) problems() (lines []string) {
 	if !slices.ContainsFunc(l.Members, func(m listedMember) bool { return m.Leader }) {
-		lines = append(lines, "No node leads, so topics and users cannot be changed.")
+		lines = append(lines, "There is no leader, so topics and users cannot be changed.")
 	}
 	if len(l.Members) == 0 {
-		lines = append(lines, "This node is not in a cluster yet. Its /readyz names the obstacle.")
+		lines = append(lines, "This node has not joined a cluster yet; its /readyz gives the reason.")
 	}
 	for _, m := range l.Members {
 		switch {
 		case m.StatusError != "":
 			lines = append(lines, fmt.Sprintf(
-				"%s does not answer. Its messages wait for its return (%s).", m.ID, m.StatusError))
+				"%s is not responding; its messages are unavailable until it returns (%s).", m.ID, m.StatusError))
 		case m.Status != "alive":
-			lines = append(lines, m.ID+" answers, but its heartbeats do not reach the leader.")
-		case m.Draining && !m.Report.Faulty: // it gives up its readiness and its vote
+			lines = append(lines, m.ID+" is responding, but its heartbeats are not reaching the leader.")
+		case m.Draining && !m.Report.Faulty: // expected to be unready and lose its vote
 		case m.Report.NotReady != "":
 			lines = append(lines, fmt.Sprintf("%s is not ready: %s.", m.ID, m.Report.NotReady))
 		case !m.Voter:
-			lines = append(lines, m.ID+" has no vote yet.")
+			lines = append(lines, m.ID+" is not a voter yet.")
 		}
 		for _, code := range m.Report.Degraded {
 			lines = append(lines, fmt.Sprintf("%s is degraded: %s.", m.ID, strings.ReplaceAll(code, "_", " ")))
@@ -72,23 +72,23 @@ func (l memberList) troubles() (lines []string) {
 		}
 	}
 	if len(l.Members) == 2 {
-		lines = append(lines, "Two members lose their majority if one fails: add a node.")
+		lines = append(lines, "A two-member cluster loses quorum if either fails: add a node.")
 	}
 	for _, m := range l.Joining {
-		lines = append(lines, m.ID+" has begun to join and is not a member yet.")
+		lines = append(lines, m.ID+" is still joining.")
 	}
 	return lines
 }
 
-// work returns a sentence for each change that is under way.
+// work returns one sentence per change in progress.
 func (l memberList) work() (lines []string) {
 	for _, m := range l.Members {
 		if m.Outbound > 0 {
-			lines = append(lines, fmt.Sprintf("%s is giving away %d of its %d partitions.",
+			lines = append(lines, fmt.Sprintf("%s is handing off %d of its %d partitions.",
 				m.ID, m.Outbound, m.Partitions))
 		}
 		for _, r := range m.Blocked {
-			lines = append(lines, fmt.Sprintf("The decommission of %s waits: %s.", m.ID, r.Message))
+			lines = append(lines, fmt.Sprintf("Decommissioning %s is blocked: %s.", m.ID, r.Message))
 		}
 	}
 	return lines

@@ -219,8 +219,8 @@ func TestRollingChangeOfTheSecret(t *testing.T) {
 	c.roll("new", func(n *testcluster.Node) { n.Env = both[:1] })
 }
 
-// olderProgram builds a narad that knows neither moves nor children. Their entries would stop it.
-func olderProgram(t *testing.T) string {
+// olderBinary builds a narad that knows neither moves nor children. Their entries would stop it.
+func olderBinary(t *testing.T) string {
 	source, err := filepath.Abs("../../internal/metastore/level.go")
 	require.NoError(t, err)
 	text, err := os.ReadFile(source)
@@ -241,7 +241,7 @@ func olderProgram(t *testing.T) string {
 func TestRollingUpgrade(t *testing.T) {
 	testsize.Require(t, testsize.Soak) // it builds a second program
 	c := newProcesses(t, 3)
-	newer, older := c.Nodes[0].Binary, olderProgram(t)
+	newer, older := c.Nodes[0].Binary, olderBinary(t)
 	for _, n := range c.Nodes {
 		n.Binary = older
 	}

@@ -13,14 +13,14 @@ import (
 	"narad/internal/metastore/raft"
 )
 
-// onVolume completes a command that works on the data directory of a stopped node.
+// onVolume wires up a command that operates on a stopped node's data directory.
 func onVolume(cmd *cobra.Command, run func(dataDir string) error) *cobra.Command {
 	given := cmd.Flags().String("data-dir", "", "data directory of the stopped node (NARAD_DATA_DIR)")
 	cmd.Args = noArgs
 	cmd.RunE = func(*cobra.Command, []string) error {
 		shown := cmp.Or(*given, os.Getenv("NARAD_DATA_DIR"))
 		if shown == "" {
-			return usagef("name the data directory with --data-dir")
+			return usagef("specify the data directory with --data-dir")
 		}
 		dir, err := expandHome(shown)
 		if err == nil {
@@ -39,25 +39,25 @@ func onVolume(cmd *cobra.Command, run func(dataDir string) error) *cobra.Command
 
 func (a *app) restoredCommand() *cobra.Command {
 	return onVolume(&cobra.Command{
-		Use: "restored", Short: "Declare that the data directory of a stopped node is an older copy",
-		Long: `Declare that the data directory of a stopped node is an older copy, or that its metadata is damaged.
-At its next start the node joins as a new server and gets the metadata from the other nodes. Its
-messages stay. See docs/recovery.md.`,
+		Use: "restored", Short: "Mark a stopped node's data directory as restored from a backup",
+		Long: `Mark a stopped node's data directory as restored from a backup, or its metadata as corrupt. On its
+next start the node rejoins as a new server and fetches the metadata from its peers. Its messages
+are kept. See docs/recovery.md.`,
 	}, func(dir string) error {
 		if err := raft.Restored(dir); err != nil {
 			return err
 		}
-		return a.print("Start the node now. It joins as a new server, and keeps its messages.\n")
+		return a.print("Start the node now. It will rejoin as a new server and keep its messages.\n")
 	})
 }
 
 func (a *app) recoverCommand() *cobra.Command {
 	var dryRun, force bool
 	cmd := onVolume(&cobra.Command{
-		Use: "recover", Short: "Go on with one stopped node after most volumes are lost for good",
-		Long: `Make a stopped node the only voter, after the cluster has lost the majority of its volumes for good.
-Changes of topics and users that this node lacks are lost. Stop all nodes first, and compare them
-with --dry-run: recover the one with the highest term, and among those the highest entry. See
+		Use: "recover", Short: "Rebuild the cluster from one stopped node after a permanent loss of quorum",
+		Long: `Make a stopped node the only voter after a majority of the cluster's volumes are permanently lost.
+Topic and user changes that this node has not seen are lost. Stop all nodes first and compare them
+with --dry-run, then recover the one with the highest term, breaking ties by the highest entry. See
 docs/recovery.md.`,
 	}, func(dir string) error {
 		s, err := raft.Describe(dir)
@@ -71,14 +71,14 @@ docs/recovery.md.`,
 		}
 		return a.recoverVolume(dir, force)
 	})
-	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "only describe the metadata of this node")
-	cmd.Flags().BoolVarP(&force, "force", "f", false, "do not ask")
+	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "only describe this node's metadata")
+	cmd.Flags().BoolVarP(&force, "force", "f", false, "skip the confirmation prompt")
 	return cmd
 }
 
 func (a *app) recoverVolume(dir string, force bool) error {
 	if !force {
-		yes, err := a.confirm("Are all other nodes stopped, and shall this metadata replace theirs?")
+		yes, err := a.confirm("All other nodes must be stopped. Replace their metadata with this node's?")
 		if !yes {
 			return cmp.Or(err, errors.New("nothing was changed"))
 		}

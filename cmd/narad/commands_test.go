@@ -25,8 +25,8 @@ type recorder struct {
 	answer func(method, path string) (int, string)
 }
 
-func newRecorder(t *testing.T, answer func(method, path string) (int, string)) *recorder {
-	r := &recorder{answer: answer}
+func newRecorder(t *testing.T, resp func(method, path string) (int, string)) *recorder {
+	r := &recorder{answer: resp}
 	web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
 		body, _ := io.ReadAll(q.Body)
 		user, password, _ := q.BasicAuth()
@@ -69,9 +69,9 @@ func TestTopicLife(t *testing.T) {
 	require.Contains(t, info, `"max_in_flight_per_partition": 5`)
 	require.Equal(t, 1, narad("", s, "topic", "edit", "orders", "--partitions=3").status, "a topic never shrinks")
 
-	for answer, stays := range map[string]bool{"n\n": true, "\n": true, "": true, "yes please\n": true} {
-		r := narad(answer, s, "topic", "rm", "orders")
-		require.Equal(t, stays, r.status == 1, "%q", answer)
+	for resp, stays := range map[string]bool{"n\n": true, "\n": true, "": true, "yes please\n": true} {
+		r := narad(resp, s, "topic", "rm", "orders")
+		require.Equal(t, stays, r.status == 1, "%q", resp)
 		require.Contains(t, r.stderr, "Delete topic orders and all its messages? [y/N]")
 		require.Contains(t, r.stderr, "was not deleted")
 	}
@@ -95,7 +95,7 @@ func TestPubManyPeekReplay(t *testing.T) {
 	require.GreaterOrEqual(t, time.Since(begin), 40*time.Millisecond)
 	require.Eventually(t, func() bool {
 		return strings.Contains(narad("", s, "server", "report").stdout, "TOTAL (1 topic)  255 ")
-	}, patience, 5*time.Millisecond)
+	}, waitTimeout, 5*time.Millisecond)
 
 	r = narad("", s, "sub", "orders", "--peek", "--count=3", "--partition=1", "--from=247")
 	require.Equal(t, 0, r.status, r.stderr)

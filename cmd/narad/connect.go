@@ -21,8 +21,8 @@ const (
 	envPassword = "NARAD_PASS"
 )
 
-// stdinOrder ends the help of flags that read a second password from standard input.
-const stdinOrder = ": the first line, or the second line if --password-stdin reads the first"
+// stdinOrder is appended to the help of flags that read a second password from standard input.
+const stdinOrder = " (first line, or second with --password-stdin)"
 
 // globalFlags select the server and the credentials of a command. A flag overrides the environment
 // variable, which overrides the context.
@@ -35,17 +35,17 @@ type globalFlags struct {
 
 func (g *globalFlags) add(f *pflag.FlagSet) {
 	f.StringVarP(&g.server, "server", "s", "",
-		"URL of the server, or of several nodes, separated by commas ("+envServer+"; default: "+client.DefaultServer+")")
-	f.StringVarP(&g.user, "user", "u", "", "name of the user ("+envUser+")")
+		"server URL, or comma-separated node URLs ("+envServer+"; default: "+client.DefaultServer+")")
+	f.StringVarP(&g.user, "user", "u", "", "user name ("+envUser+")")
 	f.StringVarP(&g.password, "password", "p", "",
-		"password ("+envPassword+"); other users of this machine can see it in the list of processes")
+		"password ("+envPassword+"); visible to other local users in the process list")
 	f.BoolVar(&g.passwordStdin, "password-stdin", false, "read the password from the first "+
 		"line of standard input")
 	f.StringVar(&g.context, "ctx", "", "name of a context, as saved with \"narad ctx add\"")
 	g.flags = f
 }
 
-// login is a server with the credentials for it.
+// login is a server address and its credentials.
 type login struct {
 	Server   string `json:"server"`
 	User     string `json:"user,omitempty"`
@@ -76,8 +76,8 @@ func (a *app) given() (l login, err error) {
 	return l, nil
 }
 
-// login returns the server to use and the credentials for it. The credentials of a context are only
-// used for the server and the user of that context, never for a server from a flag or a variable.
+// login resolves the server and credentials. A context's credentials are used only with that
+// context's server and user, so they never leak to a server named by a flag or variable.
 func (a *app) login() (login, error) {
 	l, err := a.given()
 	if err != nil {
@@ -94,14 +94,14 @@ func (a *app) login() (login, error) {
 		l.Server = client.DefaultServer
 	}
 	if l.User != "" && l.Password == "" {
-		if l.Password, err = a.askPassword(fmt.Sprintf("Password of %s: ", l.User)); err != nil {
+		if l.Password, err = a.askPassword(fmt.Sprintf("Password for %s: ", l.User)); err != nil {
 			return l, err
 		}
 	}
 	return l, nil
 }
 
-// over returns l and takes missing values from a saved context, if that has the same server.
+// over fills the empty fields of l from a saved context for the same server.
 func (l login) over(saved login) login {
 	if l.Server != "" && l.Server != saved.Server {
 		return l
@@ -136,12 +136,12 @@ func (a *app) chosenContext() (login, error) {
 	}
 	l, ok := saved.Contexts[name]
 	if !ok {
-		return login{}, usagef("there is no context %q", name)
+		return login{}, usagef("unknown context %q", name)
 	}
 	return l, nil
 }
 
-// client returns a client for the server that the user has chosen.
+// client returns a client for the selected server.
 func (a *app) client() (*client.Client, error) {
 	l, err := a.login()
 	if err != nil {
@@ -160,7 +160,7 @@ func (a *app) clientOf(l login) (*client.Client, error) {
 	}
 	for node := range strings.SplitSeq(l.Server, ",") {
 		if l.Password != "" && exposes(strings.TrimSpace(node)) {
-			a.note("warning: user name and password are sent unencrypted to %s", strings.TrimSpace(node))
+			a.note("warning: sending credentials unencrypted to %s", strings.TrimSpace(node))
 		}
 	}
 	return c, nil
@@ -178,15 +178,15 @@ func withScheme(servers string) string {
 	return strings.Join(nodes, ",")
 }
 
-// advised adds advice to some errors.
-func advised(err error) error {
+// withAdvice adds a remedy to common errors.
+func withAdvice(err error) error {
 	var dial *net.OpError
 	switch {
 	case errors.Is(err, syscall.ECONNREFUSED) && errors.As(err, &dial):
-		return fmt.Errorf("no server listens on %v: start one with \"narad server start --dev\", "+
+		return fmt.Errorf("no server is listening on %v: start one with \"narad server start --dev\", "+
 			"or choose another server with --server", dial.Addr)
 	case errors.Is(err, client.ErrUnauthorized):
-		return fmt.Errorf("%w; log in with --user, and enter the password when asked, "+
+		return fmt.Errorf("%w; log in with --user and enter the password at the prompt, "+
 			"or pass it with --password-stdin or %s", err, envPassword)
 	}
 	return err

@@ -33,12 +33,12 @@ func contextsPath() (string, error) {
 	}
 	dir, err := os.UserConfigDir()
 	if err != nil {
-		return "", fmt.Errorf("there is no directory for contexts: set NARAD_CONFIG_DIR")
+		return "", fmt.Errorf("cannot find a directory for contexts: set NARAD_CONFIG_DIR")
 	}
 	return filepath.Join(dir, "narad", contextsFile), nil
 }
 
-// loadContexts reads the contexts file. Without a file there are no contexts.
+// loadContexts reads the contexts file. A missing file means no contexts.
 func (a *app) loadContexts() (contexts, error) {
 	none := contexts{Contexts: map[string]login{}}
 	path, err := contextsPath()
@@ -53,13 +53,13 @@ func (a *app) loadContexts() (contexts, error) {
 		return none, err
 	}
 	if info, err := os.Stat(path); err == nil && info.Mode().Perm()&0o077 != 0 {
-		a.note("warning: other users may read %s, which can contain passwords; run chmod 600 on it", path)
+		a.note("warning: %s may contain passwords and is readable by other users; run chmod 600 on it", path)
 	}
 	c := none
 	d := json.NewDecoder(bytes.NewReader(text))
 	d.DisallowUnknownFields()
 	if err := d.Decode(&c); err != nil {
-		return none, fmt.Errorf("%s is damaged: %w", path, err)
+		return none, fmt.Errorf("%s is corrupt: %w", path, err)
 	}
 	return c, nil
 }
@@ -78,7 +78,7 @@ func (c contexts) save() error {
 	if err != nil {
 		return err
 	}
-	f, err := os.CreateTemp(dir, contextsFile+".*") // only the owner may read it
+	f, err := os.CreateTemp(dir, contextsFile+".*") // mode 0600
 	if err != nil {
 		return err
 	}
@@ -94,17 +94,17 @@ func (c contexts) save() error {
 }
 
 func (a *app) contextCommand() *cobra.Command {
-	return group("ctx", "Manage contexts: saved servers with credentials",
+	return group("ctx", "Manage contexts (saved servers and credentials)",
 		&cobra.Command{
-			Use: "add NAME", Short: "Save a server with credentials as a context",
-			Long: `Save the values of --server, --user and --password-stdin, or of their environment variables, as a
-context. It replaces an existing context of the same name. The first context becomes the selected
-one. Only you can read the file of the contexts.`,
+			Use: "add NAME", Short: "Save a server and credentials as a context",
+			Long: `Save --server, --user and --password-stdin, or their environment variables, as a context, replacing
+any context of the same name. The first context saved becomes the default. The contexts file is
+readable only by you.`,
 			Args: args(1, 1, "one name"),
 			RunE: func(_ *cobra.Command, names []string) error { return a.addContext(names[0]) },
 		},
 		&cobra.Command{
-			Use: "select NAME", Short: "Use a context by default", Args: args(1, 1, "one name"),
+			Use: "select NAME", Short: "Set the default context", Args: args(1, 1, "one name"),
 			RunE: func(_ *cobra.Command, names []string) error {
 				return a.changeContexts(names[0], func(c *contexts) { c.Selected = names[0] })
 			},
@@ -156,7 +156,7 @@ func (a *app) changeContexts(name string, change func(*contexts)) error {
 		return err
 	}
 	if _, ok := c.Contexts[name]; !ok {
-		return fmt.Errorf("there is no context %q", name)
+		return fmt.Errorf("unknown context %q", name)
 	}
 	change(&c)
 	return c.save()

@@ -24,15 +24,15 @@ type decommission struct {
 func (a *app) decommissionCommand() *cobra.Command {
 	d := decommission{app: a}
 	cmd := &cobra.Command{
-		Use: "decommission NODE", Short: "Move all partitions away from a node, and remove it",
+		Use: "decommission NODE", Short: "Move all partitions off a node and remove it",
 		Args: args(1, 1, "the name of one node"),
 		RunE: func(cmd *cobra.Command, names []string) error { return d.run(cmd.Context(), names[0]) },
 	}
 	f := cmd.Flags()
-	f.BoolVar(&d.dryRun, "dry-run", false, "only list the obstacles")
-	f.BoolVar(&d.cancel, "cancel", false, "keep the node: cancel an earlier decommission")
-	f.BoolVar(&d.wait, "wait", false, "show the progress until the node has left")
-	f.BoolVar(&d.forget, "forget", false, "remove a dead node that owns no partition, at once")
+	f.BoolVar(&d.dryRun, "dry-run", false, "only list what would block the decommission")
+	f.BoolVar(&d.cancel, "cancel", false, "cancel a decommission in progress")
+	f.BoolVar(&d.wait, "wait", false, "show progress until the node has left")
+	f.BoolVar(&d.forget, "forget", false, "immediately remove a dead node that owns no partitions")
 	return cmd
 }
 
@@ -68,14 +68,14 @@ func (d *decommission) follow(ctx context.Context, c *client.Client, node string
 	for shown := ""; ; time.Sleep(decommissionPoll) {
 		var list memberList
 		if err := c.Call(ctx, http.MethodGet, membersPath, nil, nil, &list); err != nil {
-			return fmt.Errorf("the decommission goes on, but its progress is unknown: %w", err)
+			return fmt.Errorf("the decommission continues, but its progress is unknown: %w", err)
 		}
 		at := slices.IndexFunc(list.Members, func(m listedMember) bool { return m.ID == node })
 		if at < 0 {
-			return d.print("%s has left the cluster; you may stop it\n", node)
+			return d.print("%s has left the cluster and can be stopped\n", node)
 		}
 		m := list.Members[at]
-		if !m.Draining && shown != "" { // the first answer may come from a replica that lags
+		if !m.Draining && shown != "" { // the first response may come from a lagging replica
 			return fmt.Errorf("the decommission of %s was cancelled", node)
 		}
 		line := fmt.Sprintf("%s: partitions left: %d, moving: %d", node, m.Partitions, m.Outbound)

@@ -22,7 +22,7 @@ const (
 	devPort     = 7942
 	devMinNodes = 3
 	devMaxNodes = 9
-	// devSecretFile is in the directory of a development cluster, beside those of its nodes.
+	// devSecretFile lives in the cluster directory, next to the node directories.
 	devSecretFile = "cluster-secret"
 )
 
@@ -31,10 +31,10 @@ type devRun struct {
 	serveRun
 	dev   bool
 	nodes int
-	only  int // the node to run, counted from 1; 0: all
+	only  int // 1-based index of the node to run; 0 runs all
 
-	port int    // of the first node
-	dir  string // of the cluster
+	port int    // HTTP port of the first node
+	dir  string // parent of the nodes' data directories
 }
 
 func (a *app) serverStartCommand() *cobra.Command {
@@ -45,9 +45,9 @@ func (a *app) serverStartCommand() *cobra.Command {
 		Long: `Run a server. With --dev it is a development server: it listens only on a loopback address,
 needs no credentials, logs as text, and by default stores its data in ~/.narad/data.
 
-With --nodes it runs a cluster, one process for each node, and stops them together. The nodes serve
-on every second port from --port on, and by default store their data below ~/.narad/cluster. If you
-kill a node the others go on; the same command with --node brings it back.
+With --nodes it runs a cluster with one process per node, and stops them together. The nodes listen
+on every second port starting at --port, and by default store their data under ~/.narad/cluster. If
+you kill a node, the others keep running; restart it with the same command plus --node.
 
 ` + exitSection,
 		Args: noArgs,
@@ -56,8 +56,8 @@ kill a node the others go on; the same command with --node brings it back.
 	f := cmd.Flags()
 	f.BoolVar(&r.dev, "dev", false, "run a development server")
 	f.IntVar(&r.nodes, "nodes", 1, "number of development nodes: 1, or 3 to 9")
-	f.IntVar(&r.only, "node", 0, "run only this one of the nodes, counted from 1")
-	f.BoolVar(&a.supervised, "supervised", false, "stop at the end of standard input")
+	f.IntVar(&r.only, "node", 0, "run only this node (1-based)")
+	f.BoolVar(&a.supervised, "supervised", false, "stop when standard input is closed")
 	f.Lookup("supervised").Hidden = true
 	r.commonFlags(f)
 	for _, flag := range serveFlags {
@@ -71,10 +71,10 @@ kill a node the others go on; the same command with --node brings it back.
 
 func (r *devRun) start(flags *pflag.FlagSet) error {
 	r.loopback = r.dev
-	switch lone := r.nodes == 1 && r.only == 0; {
-	case lone && r.dev:
+	switch singleNode := r.nodes == 1 && r.only == 0; {
+	case singleNode && r.dev:
 		return r.run(flags, developmentMode(flags))
-	case lone:
+	case singleNode:
 		return r.run(flags, config.Sources{})
 	}
 	if err := r.readClusterFlags(flags); err != nil {
@@ -83,14 +83,13 @@ func (r *devRun) start(flags *pflag.FlagSet) error {
 	if r.only > 0 {
 		return r.runNode(flags)
 	}
-	if _, err := r.secret(); err != nil { // before the nodes, so that all read the same
+	if _, err := r.secret(); err != nil { // create it before the nodes race to do so
 		return err
 	}
 	return r.supervise(flags)
 }
 
-// developmentMode returns the defaults of the development server. The port for other nodes is the
-// value of --port plus one.
+// developmentMode returns the development server's defaults. The cluster port is --port plus one.
 func developmentMode(flags *pflag.FlagSet) config.Sources {
 	port, err := strconv.Atoi(flags.Lookup("port").Value.String())
 	if err != nil || port <= 0 || port >= 65535 {
@@ -117,7 +116,7 @@ func (r *devRun) readClusterFlags(flags *pflag.FlagSet) (err error) {
 	case err != nil || r.port < 1 || r.port > highest:
 		return usagef("--port must be 1 to %d for %d nodes", highest, r.nodes)
 	case r.only == 0 && (r.print || r.check || flags.Changed("pprof-addr")):
-		return usagef("--print-config, --check-config and --pprof-addr concern one node: add --node")
+		return usagef("--print-config, --check-config and --pprof-addr apply to one node: add --node")
 	}
 	given := flags.Lookup("data-dir").Value.String()
 	r.dir, err = expandHome(cmp.Or(given, os.Getenv("NARAD_DATA_DIR"), "~/.narad/cluster"))
@@ -126,7 +125,7 @@ func (r *devRun) readClusterFlags(flags *pflag.FlagSet) (err error) {
 
 func devName(node int) string { return fmt.Sprintf("node%d", node) }
 
-// portOf returns the HTTP port of a node. Its peers use the next one.
+// portOf returns a node's HTTP port. Its cluster port is the next one.
 func (r *devRun) portOf(node int) int { return r.port + 2*(node-1) }
 
 // runNode runs one node of the cluster in this process.
@@ -154,9 +153,9 @@ func (r *devRun) runNode(flags *pflag.FlagSet) error {
 	return r.run(flags, from)
 }
 
-// secret returns the secret of the cluster, and makes it at the first start.
+// secret returns the cluster secret, creating it on first use.
 func (r *devRun) secret() (string, error) {
-	ownFiles()
+	restrictUmask()
 	dir, err := vfs.OS{}.OpenRoot(r.dir, true)
 	if err != nil {
 		return "", fmt.Errorf("cannot use the directory %s: %w", r.dir, cause(err))

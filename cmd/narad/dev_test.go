@@ -35,8 +35,7 @@ func unusedPorts() int {
 
 // startDevCluster returns the supervisor, and the nodes and process IDs that it prints.
 func startDevCluster(t *testing.T, home string, port int) (*exec.Cmd, []*testcluster.Node, []int) {
-	binary, err := testcluster.Binary()
-	require.NoError(t, err)
+	binary := buildBinary(t)
 	cmd := exec.Command(binary, "server", "start", "--dev", "--nodes", "3", "--port", fmt.Sprint(port))
 	cmd.Env, cmd.Stderr = []string{"HOME=" + home}, t.Output()
 	out, err := cmd.StdoutPipe()

@@ -29,8 +29,7 @@ func TestDiskFails(t *testing.T) {
 		t.Skip("this machine mounts no FUSE file system:", err)
 	}
 	require.NoError(t, disk.Close())
-	path, err := testcluster.Binary()
-	require.NoError(t, err)
+	path := buildBinary(t)
 	v, err := torture.Run(t.Context(), torture.Config{
 		Binary: path, Dir: t.TempDir(), Seed: uint64(time.Now().UnixNano()), Kills: 6, Topics: 2,
 		Partitions: 3, Producers: 3, Consumers: 5, Window: killUndone, Stops: true, FaultyDisk: true,

@@ -25,8 +25,7 @@ type processes struct {
 }
 
 func newProcesses(t *testing.T, nodes int, env ...string) *processes {
-	binary, err := testcluster.Binary()
-	require.NoError(t, err)
+	binary := buildBinary(t)
 	c, err := testcluster.New(testcluster.Config{Binary: binary, Dir: t.TempDir(), Nodes: nodes, Env: env})
 	require.NoError(t, err)
 	t.Cleanup(func() {

@@ -13,25 +13,23 @@ import (
 	"narad/internal/metastore/raft"
 )
 
-const inspectLong = `Read a file or a directory of a Narad server, describe its content, and locate damage to the byte.
-The command never changes a file. It needs no running server. docs/inspect.md explains the output.
+const inspectLong = `Describe a Narad file or directory and locate corruption to the byte. The command is read-only and
+needs no running server. docs/inspect.md explains the output.
 
-A file is read completely. For a directory (the data directory or one inside it), the command reads
-only the headers of frames and prints one line for each file. With --verify it reads everything,
-verifies all checksums and compares the files with each other. Stop the server before you use
---verify.
+A single file is read in full. For a directory (the data directory or one inside it), only frame
+headers are read, and one line is printed per file. --verify reads every byte, verifies all
+checksums and cross-checks the files; stop the server first.
 
 Exit status:
   0  no damage; there may be warnings and notes
   1  something is damaged
-  2  wrong usage, or a file could not be read: a server is running, a permission is missing, or the
-     disk reported an error`
+  2  usage error, or a file could not be read (server running, permission denied or I/O error)`
 
 func (a *app) inspectCommand() *cobra.Command {
 	var o inspect.Options
 	var asJSON bool
 	cmd := &cobra.Command{
-		Use: "inspect FILE|DIR", Short: "Read files of a data directory and locate damage", Long: inspectLong,
+		Use: "inspect FILE|DIR", Short: "Examine a data directory or file and locate corruption", Long: inspectLong,
 		Args: args(1, 1, "one file or directory"),
 		RunE: func(cmd *cobra.Command, paths []string) error {
 			if o.Limit < 1 {
@@ -42,7 +40,9 @@ func (a *app) inspectCommand() *cobra.Command {
 				return usageError{err}
 			}
 			progress := newProgress(a.stderr)
-			o.Progress, o.Metastore = progress.bytes, raft.Read
+			progress.bytes = true
+			o.Progress = func(done, total int64, _ string) { progress.set(done, total) }
+			o.Metastore = raft.Read
 			report, err := inspect.Run(worldenv.OS(), path, o)
 			progress.clear()
 			if err != nil {
@@ -61,13 +61,13 @@ func (a *app) inspectCommand() *cobra.Command {
 	}
 	f := cmd.Flags()
 	f.BoolVar(&asJSON, "json", false, "print the report as JSON")
-	f.BoolVar(&o.Verify, "verify", false, "read everything and compare the files; stop the server first")
+	f.BoolVar(&o.Verify, "verify", false, "read every byte and cross-check the files (stop the server first)")
 	f.BoolVar(&o.Records, "records", false, "list the records in each file")
-	f.IntVar(&o.Limit, "limit", 20, "largest number of records to list for each file")
+	f.IntVar(&o.Limit, "limit", 20, "maximum number of records to list per file")
 	return cmd
 }
 
-// inspectOutcome returns the error, with its exit status, for the outcome of a report.
+// inspectOutcome maps a report's outcome to an error and exit status.
 func inspectOutcome(r *inspect.Report) error {
 	switch r.Outcome {
 	case inspect.Damaged:
@@ -78,7 +78,7 @@ func inspectOutcome(r *inspect.Report) error {
 	return nil
 }
 
-// cannotInspect adds advice to the error for a path that cannot be inspected.
+// cannotInspect adds a remedy to the error for a path that cannot be inspected.
 func cannotInspect(path string, err error) error {
 	switch {
 	case errors.Is(err, inspect.ErrInUse):

@@ -10,17 +10,17 @@ import (
 	"time"
 )
 
-// cleanUpWithin is how long a command may clean up after an interrupt.
-const cleanUpWithin = 10 * time.Second
+// cleanupTimeout bounds the cleanup after an interrupt.
+const cleanupTimeout = 10 * time.Second
 
-// errInterrupted is the error of a command that an interrupt ended before it was finished.
+// errInterrupted is returned by a command that was interrupted before it finished.
 var errInterrupted = errors.New("interrupted")
 
-// untilInterrupt returns a context that ends with the first SIGINT, SIGTERM or SIGHUP, so that the
-// command can clean up. A second signal ends the process at once.
+// untilInterrupt returns a context that is cancelled by the first SIGINT, SIGTERM or SIGHUP, so
+// that the command can clean up. A second signal kills the process.
 func untilInterrupt(parent context.Context) (context.Context, context.CancelFunc) {
 	signals := []os.Signal{os.Interrupt, syscall.SIGTERM}
-	if !signal.Ignored(syscall.SIGHUP) { // nohup(1) makes the process ignore it
+	if !signal.Ignored(syscall.SIGHUP) { // ignored under nohup(1)
 		signals = append(signals, syscall.SIGHUP)
 	}
 	ctx, stop := signal.NotifyContext(parent, signals...)
@@ -28,18 +28,18 @@ func untilInterrupt(parent context.Context) (context.Context, context.CancelFunc
 	return ctx, stop
 }
 
-// tidying returns a context for cleaning up, which an interrupt does not end.
-func tidying(ctx context.Context) (context.Context, context.CancelFunc) {
-	return context.WithTimeout(context.WithoutCancel(ctx), cleanUpWithin)
+// cleanupContext returns a context for cleanup that survives an interrupt.
+func cleanupContext(ctx context.Context) (context.Context, context.CancelFunc) {
+	return context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 }
 
-// survivePipes makes a write to a closed pipe return an error instead of ending the process. So a
-// command can still nack the message that it could not print.
-func survivePipes() { signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) }
+// catchSIGPIPE turns SIGPIPE into a write error, so that a command can still nack a message it
+// failed to print.
+func catchSIGPIPE() { signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) }
 
-// readerGone reports whether a command failed because the reader of its output has ended. It
-// returns false for a broken network connection.
-func readerGone(err error) bool {
+// isBrokenPipe reports whether err is a broken output pipe, as opposed to a broken network
+// connection.
+func isBrokenPipe(err error) bool {
 	var write *fs.PathError
 	return errors.As(err, &write) && errors.Is(write, syscall.EPIPE)
 }

@@ -11,7 +11,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/client"
-	"narad/internal/testcluster"
 	"narad/sim/torture"
 )
 
@@ -35,8 +34,7 @@ func TestKill(t *testing.T) {
 		kills, err = strconv.Atoi(text)
 		require.NoError(t, err)
 	}
-	path, err := testcluster.Binary()
-	require.NoError(t, err)
+	path := buildBinary(t)
 	v, err := torture.Run(t.Context(), torture.Config{
 		Binary: path, Dir: t.TempDir(), Seed: uint64(time.Now().UnixNano()), Kills: kills, Stops: true, Topics: 1, Partitions: 3, Producers: 3, Consumers: 5, Window: killUndone,
 	})

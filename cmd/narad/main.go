@@ -12,28 +12,24 @@
 //	narad inspect                      read the files of a data directory
 //	narad version, narad completion
 //
-// Exit status: 0 success; 1 the operation failed; 2 wrong usage; 3 a second signal interrupted a
-// graceful stop. The commands inspect and topic wait also use 2 for other outcomes; see their help.
+// Exit status: 0 success; 1 the operation failed; 2 usage error; 3 a second signal interrupted a
+// graceful shutdown. The inspect and topic wait commands also use 2 for other outcomes; see their
+// help.
 //
-// Files of the server:
+// The server itself is in internal/daemon. These files start it:
 //
-//	serve.go    the command serve
-//	dev.go      the command server start; supervisor.go runs the processes of its cluster
-//	node.go     one node: opens its parts in order and closes them in reverse
-//	peers.go    the port and the options of a node with peers
-//	opening.go  answers requests while the node recovers its data
-//	process.go  listeners and logs
-//	signals.go  signals of a server
-//	memory.go   how much memory each part may use
+//	serve.go    the serve command: flags, configuration and logging
+//	dev.go      the server start command; supervisor.go runs its development cluster
+//	signals.go  the server's signal handling
 //
-// Files of the other commands:
+// The client commands:
 //
-//	connect.go, contexts.go  choice of the server and the credentials
+//	connect.go, contexts.go  server and credential selection
 //	topic.go, schema.go, children.go, report.go, backlog.go, pub.go, sub.go, replay.go, bench.go,
 //	user.go, cluster*.go, moves.go, decommission.go, remote.go, inspect.go  the commands
-//	interrupt.go             signals of commands
-//	terminal.go              output, questions and progress
-//	printable.go             shows text from others safely in a terminal
+//	interrupt.go             signal handling
+//	terminal.go              output, prompts and progress
+//	printable.go             escaping of untrusted text for terminals
 package main
 
 import (
@@ -61,18 +57,18 @@ const (
 	exitSection = `Exit status:
   0  success
   1  the operation failed, or the server could not start or stop cleanly
-  2  wrong usage
-  3  a second signal interrupted a graceful stop`
+  2  usage error
+  3  a second signal interrupted a graceful shutdown`
 )
 
 func main() {
-	survivePipes()
-	os.Exit(run(os.Args[1:], os.Stdin, os.Stdout, forNotes(os.Stderr)))
+	catchSIGPIPE()
+	os.Exit(run(os.Args[1:], os.Stdin, os.Stdout, ignoreWriteErrors(os.Stderr)))
 }
 
 // run executes one command line and returns the exit status.
 func run(args []string, stdin io.Reader, stdout, stderr io.Writer) int {
-	a := &app{stdin: stdin, stdout: forReader(stdout), rawOut: stdout, stderr: stderr}
+	a := &app{stdin: stdin, stdout: escapeIfTerminal(stdout), rawOut: stdout, stderr: stderr}
 	defer a.closeLog()
 	root := a.root()
 	root.SetArgs(args)
@@ -82,8 +78,8 @@ func run(args []string, stdin io.Reader, stdout, stderr io.Writer) int {
 	switch {
 	case err == nil:
 		return exitOK
-	case readerGone(err):
-		return exitPipe // the usual status when the reader has ended: "narad topic ls | head -1"
+	case isBrokenPipe(err):
+		return exitPipe // the conventional status, as in "narad topic ls | head -1"
 	case errors.As(err, &usage):
 		a.note("%v\nTry %q.", err, helpFor(ran))
 		return exitUsage
@@ -91,7 +87,7 @@ func run(args []string, stdin io.Reader, stdout, stderr io.Writer) int {
 		a.note("%v", err)
 		return exit.status
 	default:
-		a.note("%v", advised(err))
+		a.note("%v", withAdvice(err))
 		return exitFailed
 	}
 }
@@ -104,12 +100,12 @@ func helpFor(cmd *cobra.Command) string {
 	return cmd.CommandPath() + " --help"
 }
 
-// usageError reports wrong usage of a command. The exit status is exitUsage.
+// usageError reports incorrect usage. The exit status is exitUsage.
 type usageError struct{ error }
 
 func (e usageError) Unwrap() error { return e.error }
 
-// exitError is an error with a special exit status.
+// exitError is an error with a specific exit status.
 type exitError struct {
 	error
 	status int
@@ -123,18 +119,18 @@ func usagef(format string, args ...any) error { return usageError{fmt.Errorf(for
 type app struct {
 	stdin          io.Reader
 	stdout, stderr io.Writer
-	rawOut         io.Writer       // like stdout, but control characters reach a terminal unchanged
-	log            *observe.Output // log of a server, which then is also stderr; nil otherwise
+	rawOut         io.Writer       // stdout without escaping of control characters
+	log            *observe.Output // a server's log, which also replaces stderr; nil for clients
 	global         globalFlags
-	supervised     bool // a server stops at the end of stdin
+	supervised     bool // stop the server when stdin is closed
 }
 
-// firstSteps is the example in the help: from nothing to a consumed message.
-const firstSteps = `  narad server start --dev              # in a terminal of its own
+// firstSteps is the example in the top-level help.
+const firstSteps = `  narad server start --dev              # in a separate terminal
   narad topic add orders
   narad pub orders '{"item":"coffee"}'
   narad sub orders                      # press Ctrl-C to stop
-  narad server report                   # shows which messages wait for consumers`
+  narad server report                   # shows each topic's backlog`
 
 func (a *app) root() *cobra.Command {
 	root := &cobra.Command{
@@ -178,7 +174,7 @@ func showHelp(cmd *cobra.Command, _ []string) error { return cmd.Help() }
 func showHelpOf(help *cobra.Command, names []string) error {
 	cmd, rest, err := help.Root().Find(names)
 	if err != nil || len(rest) > 0 {
-		return usagef("there is no command %q", strings.Join(names, " "))
+		return usagef("unknown command %q", strings.Join(names, " "))
 	}
 	cmd.InitDefaultHelpFlag()
 	return cmd.Help()
@@ -191,7 +187,7 @@ func group(use, short string, commands ...*cobra.Command) *cobra.Command {
 	return cmd
 }
 
-// noArgs refuses all arguments. It suggests a similar subcommand for an unknown one.
+// noArgs rejects all arguments, and suggests a similar subcommand if there is one.
 func noArgs(cmd *cobra.Command, args []string) error {
 	switch {
 	case len(args) == 0:
@@ -206,11 +202,10 @@ func noArgs(cmd *cobra.Command, args []string) error {
 	return usagef("unknown command %q", args[0])
 }
 
-// args refuses a number of arguments that is not from least to most. The error lists the arguments
-// that the command needs.
-func args(least, most int, names string) cobra.PositionalArgs {
+// args accepts between minArgs and maxArgs arguments. names describes them for the error message.
+func args(minArgs, maxArgs int, names string) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
-		if len(args) < least || len(args) > most {
+		if len(args) < minArgs || len(args) > maxArgs {
 			return usagef("%s needs %s", cmd.CommandPath(), names)
 		}
 		return nil
@@ -230,8 +225,8 @@ func (a *app) versionCommand() *cobra.Command {
 // release is set by the linker in release builds; see .ci/dist.
 var release string
 
-// version returns the version of the module, the commit, "(modified)" for uncommitted changes, the
-// time of the commit, and the version of Go.
+// version returns the module version, commit, "(modified)" if the tree was dirty, commit time and
+// Go version.
 func version() string {
 	info, ok := debug.ReadBuildInfo()
 	if !ok {

@@ -11,7 +11,7 @@ import (
 
 const movesPath = "/v1/cluster/moves"
 
-// listedMove is a move in the server's answer.
+// listedMove is an entry in the response of GET /v1/cluster/moves.
 type listedMove struct {
 	Topic       string `json:"topic"`
 	Partition   int    `json:"partition"`
@@ -32,22 +32,22 @@ type listedMove struct {
 func (a *app) movesCommand() *cobra.Command {
 	var detail, asJSON bool
 	cmd := &cobra.Command{
-		Use: "moves", Short: "List the partitions that are moving between nodes", Args: noArgs,
+		Use: "moves", Short: "List partition moves in progress", Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var list struct {
 				Moves []listedMove `json:"moves"`
 			}
-			answer, err := a.askCluster(cmd.Context(), movesPath, detail || !asJSON, &list)
+			resp, err := a.getCluster(cmd.Context(), movesPath, detail || !asJSON, &list)
 			if err != nil {
 				return err
 			}
 			if asJSON || detail {
-				return a.printJSON(answer)
+				return a.printJSON(resp)
 			}
 			return a.printMoves(list.Moves)
 		},
 	}
-	cmd.Flags().BoolVar(&detail, "detail", false, "show the whole reports of the nodes; prints JSON")
+	cmd.Flags().BoolVar(&detail, "detail", false, "include each node's full report (implies --json)")
 	jsonFlag(cmd, &asJSON)
 	cmd.AddCommand(a.abortCommand())
 	return cmd
@@ -55,9 +55,9 @@ func (a *app) movesCommand() *cobra.Command {
 
 func (a *app) printMoves(moves []listedMove) error {
 	if len(moves) == 0 {
-		return a.print("No partition is moving.\n")
+		return a.print("No moves in progress.\n")
 	}
-	t := a.table("TOPIC", "PARTITION", "FROM", "TO", "PHASE", "COPIED", "RATE", "LEFT", "TROUBLE")
+	t := a.table("TOPIC", "PARTITION", "FROM", "TO", "PHASE", "COPIED", "RATE", "LEFT", "PROBLEM")
 	for _, m := range moves {
 		w, left := m.Worker, "-"
 		if w.Rate > 0 && w.Total > w.Copied {
@@ -83,6 +83,6 @@ func (a *app) abortCommand() *cobra.Command {
 			return a.send(cmd.Context(), http.MethodPost, path+"/abort", query, nil)
 		},
 	}
-	cmd.Flags().StringVar(&target, "target", "", "abort only if the partition moves to this node")
+	cmd.Flags().StringVar(&target, "target", "", "abort only if this node is the move's target")
 	return cmd
 }

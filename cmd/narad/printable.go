@@ -11,8 +11,8 @@ import (
 	"golang.org/x/term"
 )
 
-// printable replaces control characters by escapes such as \x1b, so that a terminal shows them
-// instead of obeying them. Line feeds, tabs and all other UTF-8 characters stay.
+// printable replaces control characters with escapes such as \x1b, so that a terminal displays them
+// instead of interpreting them. Newlines, tabs and other valid UTF-8 are left alone.
 func printable(text string) string { return string(appendPrintable(nil, []byte(text))) }
 
 func appendPrintable(to, text []byte) []byte {
@@ -21,7 +21,7 @@ func appendPrintable(to, text []byte) []byte {
 		switch {
 		case r == utf8.RuneError && size == 1:
 			to = fmt.Appendf(to, `\x%02x`, text[0])
-		case r == '\n' || r == '\t' || !misleads(r):
+		case r == '\n' || r == '\t' || !isUnsafeRune(r):
 			to = append(to, text[:size]...)
 		case r < utf8.RuneSelf:
 			to = fmt.Appendf(to, `\x%02x`, r)
@@ -33,9 +33,8 @@ func appendPrintable(to, text []byte) []byte {
 	return to
 }
 
-// misleads reports whether a terminal would obey a character instead of showing it, or reorder the
-// text around it.
-func misleads(r rune) bool {
+// isUnsafeRune reports whether r is a control character or a bidirectional override.
+func isUnsafeRune(r rune) bool {
 	return unicode.IsControl(r) || r >= 0x202a && r <= 0x202e || r >= 0x2066 && r <= 0x2069
 }
 
@@ -75,9 +74,9 @@ func isTerminal(stream any) bool {
 	return ok && term.IsTerminal(int(f.Fd()))
 }
 
-// forReader returns the writer for a stream. For a terminal it escapes control characters, because
-// messages come from other people. Pipes and files get every byte unchanged.
-func forReader(w io.Writer) io.Writer {
+// escapeIfTerminal wraps w to escape control characters if it is a terminal, because payloads are
+// untrusted. Pipes and files get the bytes unchanged.
+func escapeIfTerminal(w io.Writer) io.Writer {
 	if isTerminal(w) {
 		return &printableWriter{w: w}
 	}

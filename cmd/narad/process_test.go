@@ -9,15 +9,26 @@ import (
 
 	"narad/client"
 	"narad/internal/testcluster"
+	"narad/internal/testsize"
 )
 
-// patience limits every wait for an expected event. It only serves to detect a hang.
-const patience = testcluster.Patience
+// waitTimeout limits every wait for an expected event. It only serves to detect a hang.
+const waitTimeout = testcluster.Patience
 
 // pollEvery is the time between two checks for an expected event.
 const pollEvery = 5 * time.Millisecond
 
 func TestMain(m *testing.M) { testcluster.Main(m) }
+
+// buildBinary returns the path of the narad binary, building it on first use. It skips the test
+// under -short.
+func buildBinary(t *testing.T) string {
+	t.Helper()
+	testsize.Require(t, testsize.Default)
+	path, err := testcluster.Binary()
+	require.NoError(t, err)
+	return path
+}
 
 // process is a running server that belongs to one test.
 type process struct {
@@ -36,8 +47,7 @@ func start(t *testing.T, dir string, more ...string) *process {
 // startWith is like start, but also sets environment variables.
 func startWith(t *testing.T, dir string, env []string, more ...string) *process {
 	t.Helper()
-	path, err := testcluster.Binary()
-	require.NoError(t, err)
+	path := buildBinary(t)
 	p, err := testcluster.Start(path, dir, env, more...)
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, p.Kill()) })

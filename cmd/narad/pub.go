@@ -9,13 +9,14 @@ import (
 	"sync"
 	"time"
 
+	"github.com/dustin/go-humanize/english"
 	"github.com/spf13/cobra"
 
 	"narad/client"
 )
 
-// payloadMax is the largest payload that a server accepts, in bytes.
-const payloadMax = 1 << 20
+// maxPayload is the server's payload limit in bytes.
+const maxPayload = 1 << 20
 
 func (a *app) pubCommand() *cobra.Command {
 	var key, file string
@@ -24,7 +25,7 @@ func (a *app) pubCommand() *cobra.Command {
 	var rate float64
 	cmd := &cobra.Command{
 		Use:   "pub TOPIC [MESSAGE]",
-		Short: "Produce a message once or many times",
+		Short: "Produce a message, once or repeatedly",
 		Long: "Produce a message. Its payload is the argument MESSAGE, the file given with -f, " +
 			"or standard\n" +
 			"input, unchanged.",
@@ -56,11 +57,11 @@ func (a *app) pubCommand() *cobra.Command {
 		},
 	}
 	f := cmd.Flags()
-	f.StringVarP(&key, "key", "k", "", "key; messages with the same key go to the same partition")
-	f.IntVar(&partition, "partition", 0, "partition (default: chosen by the key, or in turn)")
-	f.StringVarP(&file, "file", "f", "", "file with the payload; - for standard input")
+	f.StringVarP(&key, "key", "k", "", "message key; messages with the same key go to the same partition")
+	f.IntVar(&partition, "partition", 0, "partition (default: by key, or round-robin)")
+	f.StringVarP(&file, "file", "f", "", "read the payload from this file; - for standard input")
 	f.Int64Var(&count, "count", 1, "how many times to produce the message")
-	f.Float64Var(&rate, "rate", 0, "largest number of messages a second; 0 for as fast as possible")
+	f.Float64Var(&rate, "rate", 0, "maximum messages per second; 0 for unlimited")
 	return cmd
 }
 
@@ -72,11 +73,11 @@ func (a *app) publish(
 		if err := c.Produce(ctx, m); err != nil {
 			return err
 		}
-		_, err := fmt.Fprintf(a.stderr, "accepted (%s)\n", plural(len(m.Payload), "byte"))
+		_, err := fmt.Fprintf(a.stderr, "accepted (%s)\n", english.Plural(len(m.Payload), "byte", ""))
 		return err
 	}
 	accepted, err := a.publishMany(ctx, c, m, count, rate)
-	fmt.Fprintf(a.stderr, "accepted %d messages (%s each)\n", accepted, plural(len(m.Payload), "byte"))
+	fmt.Fprintf(a.stderr, "accepted %d messages (%s each)\n", accepted, english.Plural(len(m.Payload), "byte", ""))
 	if err == nil && ctx.Err() != nil {
 		return errInterrupted
 	}
@@ -102,7 +103,7 @@ func (a *app) publishMany(
 		switch {
 		case err == nil:
 			accepted++
-			progress.count("messages", accepted, count)
+			progress.set(accepted, count)
 		case failed == nil:
 			failed = err
 			stop()
@@ -120,8 +121,7 @@ func (a *app) publishMany(
 	return accepted, errors.Join(failed, err)
 }
 
-// pace limits the rate of messages. After a delay, messages may follow faster until the average
-// rate is reached again.
+// pace limits the message rate. After a stall it allows a burst until the average catches up.
 type pace struct {
 	every time.Duration
 	next  time.Time
@@ -135,7 +135,7 @@ func newPace(rate float64) *pace {
 	return p
 }
 
-// wait waits until the next message is due. It returns false if ctx ends first.
+// wait blocks until the next message is due. It returns false if ctx is done first.
 func (p *pace) wait(ctx context.Context) bool {
 	if ctx.Err() != nil {
 		return false
@@ -153,8 +153,8 @@ func (p *pace) wait(ctx context.Context) bool {
 	return true
 }
 
-// read returns the content of a file or of standard input. It stops one byte after the largest
-// allowed payload, so that the server refuses a longer one.
+// read returns the contents of a file or standard input. It reads at most one byte past the payload
+// limit, which is enough for the server to reject it.
 func (a *app) read(file string) ([]byte, error) {
 	in := a.stdin
 	if file != "" && file != "-" {
@@ -165,5 +165,5 @@ func (a *app) read(file string) ([]byte, error) {
 		defer f.Close()
 		in = f
 	}
-	return io.ReadAll(io.LimitReader(in, payloadMax+1))
+	return io.ReadAll(io.LimitReader(in, maxPayload+1))
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// remoteFlags are the flags that describe another cluster.
+// remoteFlags are the flags that describe a remote cluster.
 type remoteFlags struct {
 	url, username, caFile, compression  string
 	noCA, passwordStdin                 bool
@@ -20,21 +20,21 @@ type remoteFlags struct {
 
 func (r *remoteFlags) add(cmd *cobra.Command) {
 	f := cmd.Flags()
-	f.StringVar(&r.url, "url", "", "https URL of the other cluster")
-	f.StringVar(&r.username, "username", "", "user name in the other cluster")
-	f.StringVar(&r.caFile, "ca-file", "", "file with the certificates of trusted authorities")
-	f.BoolVar(&r.noCA, "no-ca", false, "trust the authorities that the operating system trusts")
+	f.StringVar(&r.url, "url", "", "https URL of the remote")
+	f.StringVar(&r.username, "username", "", "user name on the remote")
+	f.StringVar(&r.caFile, "ca-file", "", "PEM file of trusted CA certificates")
+	f.BoolVar(&r.noCA, "no-ca", false, "use the system's CA certificates")
 	f.BoolVar(&r.passwordStdin, "remote-password-stdin", false,
-		"read the password for the other cluster from standard input"+stdinOrder)
-	f.IntVar(&r.maxInFlight, "max-in-flight", 0, "number of concurrent requests")
-	f.DurationVar(&r.requestTimeout, "request-timeout", 0, "longest time of a request")
+		"read the remote's password from standard input"+stdinOrder)
+	f.IntVar(&r.maxInFlight, "max-in-flight", 0, "maximum number of concurrent requests")
+	f.DurationVar(&r.requestTimeout, "request-timeout", 0, "timeout for each request")
 	f.DurationVar(&r.idle, "idle-conn-timeout", 0, "how long an idle connection stays open")
-	f.DurationVar(&r.maxAge, "conn-max-age", 0, "how long a connection is used at most")
-	f.DurationVar(&r.check, "check-interval", 0, "time between two checks of the other cluster")
-	f.StringVar(&r.compression, "compression", "", "compression of requests: none or zstd")
+	f.DurationVar(&r.maxAge, "conn-max-age", 0, "maximum lifetime of a connection")
+	f.DurationVar(&r.check, "check-interval", 0, "interval between health checks of the remote")
+	f.StringVar(&r.compression, "compression", "", "request compression: none or zstd")
 }
 
-// body returns the fields of the request for the flags that the user has set.
+// body builds the request body from the flags that were set.
 func (r *remoteFlags) body(a *app, cmd *cobra.Command) (map[string]any, error) {
 	body, limits := map[string]any{}, map[string]any{}
 	f := cmd.Flags()
@@ -90,22 +90,22 @@ func (a *app) remoteCommand() *cobra.Command {
 	var noNodes, force bool
 	var topic, source string
 	list := &cobra.Command{
-		Use: "ls", Short: "List the other clusters, as JSON", Args: noArgs,
+		Use: "ls", Short: "List remotes as JSON", Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			query := url.Values{"nodes": {fmt.Sprint(!noNodes)}}
 			return a.send(cmd.Context(), http.MethodGet, "/v1/remotes", query, nil)
 		},
 	}
-	list.Flags().BoolVar(&noNodes, "no-nodes", false, "do not ask the nodes for their state")
+	list.Flags().BoolVar(&noNodes, "no-nodes", false, "omit per-node status")
 	remove := &cobra.Command{
-		Use: "rm NAME", Short: "Remove another cluster from the list", Args: args(1, 1, "one name"),
+		Use: "rm NAME", Short: "Remove a remote", Args: args(1, 1, "one name"),
 		RunE: func(cmd *cobra.Command, names []string) error {
 			return a.send(cmd.Context(), http.MethodDelete, remotePath(names[0], ""), forced(force), nil)
 		},
 	}
-	remove.Flags().BoolVar(&force, "force", false, "remove it even if topics are copied to it")
+	remove.Flags().BoolVar(&force, "force", false, "remove it even if it has attached children")
 	test := &cobra.Command{
-		Use: "test NAME", Short: "Check the connection to another cluster", Args: args(1, 1, "one name"),
+		Use: "test NAME", Short: "Test the connection to a remote", Args: args(1, 1, "one name"),
 		RunE: func(cmd *cobra.Command, names []string) error {
 			body := map[string]any{}
 			if topic != "" {
@@ -117,8 +117,8 @@ func (a *app) remoteCommand() *cobra.Command {
 			return a.send(cmd.Context(), http.MethodPost, remotePath(names[0], "/test"), nil, body)
 		},
 	}
-	test.Flags().StringVar(&topic, "topic", "", "also check this topic in the other cluster")
-	test.Flags().StringVar(&source, "source", "", "topic in this cluster that would be copied")
+	test.Flags().StringVar(&topic, "topic", "", "also check this topic on the remote")
+	test.Flags().StringVar(&source, "source", "", "local topic that would be copied")
 	add := func(name string, body map[string]any) (method, path string) {
 		body["name"] = name
 		return http.MethodPost, "/v1/remotes"
@@ -126,13 +126,12 @@ func (a *app) remoteCommand() *cobra.Command {
 	set := func(name string, _ map[string]any) (method, path string) {
 		return http.MethodPatch, remotePath(name, "")
 	}
-	return group("remote", "Manage the other clusters that get copies of messages",
-		a.remoteChangeCommand("add NAME", "Add another cluster", add),
-		a.remoteChangeCommand("set NAME", "Change the settings of another cluster", set),
+	return group("remote", "Manage remote clusters that receive copies of messages",
+		a.remoteChangeCommand("add NAME", "Add a remote", add),
+		a.remoteChangeCommand("set NAME", "Change a remote's settings", set),
 		list, remove, test,
 		&cobra.Command{
-			Use: "reencrypt", Short: "Encrypt the stored passwords with the current cluster " +
-				"secret", Args: noArgs,
+			Use: "reencrypt", Short: "Re-encrypt stored passwords with the current cluster secret", Args: noArgs,
 			RunE: func(cmd *cobra.Command, _ []string) error {
 				return a.send(cmd.Context(), http.MethodPost, "/v1/cluster/reencrypt-remotes", nil, nil)
 			},

@@ -31,8 +31,7 @@ type region struct {
 }
 
 func newRegion(t *testing.T, env ...string) region {
-	binary, err := testcluster.Binary()
-	require.NoError(t, err)
+	binary := buildBinary(t)
 	env = append(env, "NARAD_SECURITY_ENABLED=true", "NARAD_ADMIN_PASSWORD=root",
 		"NARAD_CLUSTER_SECRET=a cluster secret of enough length")
 	c, err := testcluster.Launch(testcluster.Config{Binary: binary, Dir: t.TempDir(), Nodes: 3, Env: env})
@@ -47,7 +46,7 @@ func (r region) run(stdin, line string) string {
 }
 
 // expect repeats a request until the answer has a status and some texts.
-func (r region) expect(line, body string, status int, texts ...string) (answer string) {
+func (r region) expect(line, body string, status int, texts ...string) (resp string) {
 	r.t.Helper()
 	method, path, _ := strings.Cut(line, " ")
 	uncertain := false
@@ -59,17 +58,17 @@ func (r region) expect(line, body string, status int, texts ...string) (answer s
 		require.NoError(t, err)
 		defer response.Body.Close()
 		b, _ := io.ReadAll(response.Body)
-		answer = string(b)
+		resp = string(b)
 		if uncertain && status == http.StatusNoContent && response.StatusCode == http.StatusNotFound {
 			return // an earlier try has worked
 		}
 		uncertain = uncertain || response.StatusCode == http.StatusServiceUnavailable
-		require.Equal(t, status, response.StatusCode, answer)
+		require.Equal(t, status, response.StatusCode, resp)
 		for _, text := range texts {
-			require.Contains(t, answer, text)
+			require.Contains(t, resp, text)
 		}
 	}, 2*time.Minute, 200*time.Millisecond, line)
-	return answer
+	return resp
 }
 
 // front puts a load balancer with TLS before the nodes.

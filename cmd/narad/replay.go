@@ -7,15 +7,16 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/dustin/go-humanize/english"
 	"github.com/spf13/cobra"
 
 	"narad/client"
 )
 
-// peekEvery is how often sub --peek looks for new records.
+// peekEvery is how often sub --peek polls for new records.
 const peekEvery = 500 * time.Millisecond
 
-// startPoint is the position at which reading a partition begins.
+// startPoint is where to start reading a partition.
 type startPoint struct {
 	newest bool
 	offset int64 // -1: the oldest record
@@ -39,7 +40,7 @@ func startOf(text string, onePartition bool) (startPoint, error) {
 	return startPoint{offset: n}, nil
 }
 
-// in returns the offset at which reading begins in a partition.
+// in resolves s to an offset in partition p.
 func (s startPoint) in(p client.PartitionStats) int64 {
 	if s.newest {
 		return p.HighWatermark
@@ -53,11 +54,9 @@ func (a *app) replayCommand() *cobra.Command {
 	var to int64
 	var raw bool
 	cmd := &cobra.Command{
-		Use: "replay TOPIC --partition N", Short: "Read the records of a partition without " +
-			"consuming them",
-		Long: `Read the records of a partition from --from up to --to without consuming them. Records that the
-server has already deleted are skipped. If a record cannot be read, the command reports it,
-continues, and ends with status 1.`,
+		Use: "replay TOPIC --partition N", Short: "Read a partition's records without consuming them",
+		Long: `Read a partition's records from --from up to --to without consuming them. Records removed by
+retention are skipped. Unreadable records are reported and skipped, and the exit status is then 1.`,
 		Args: args(1, 1, "the name of one topic"),
 		RunE: func(cmd *cobra.Command, names []string) error {
 			if !cmd.Flags().Changed("partition") {
@@ -91,7 +90,7 @@ type reading struct {
 	client     *client.Client
 	topic      string
 	raw        bool
-	most       int // largest number of records to print, 0 for all
+	limit      int // maximum number of records to print; 0 for all
 	printed    int
 	unreadable int
 }
@@ -132,12 +131,12 @@ func (r *reading) replay(ctx context.Context, index int, start startPoint, to *i
 		return err
 	}
 	if r.unreadable > 0 {
-		return fmt.Errorf("%s could not be read", plural(r.unreadable, "record"))
+		return fmt.Errorf("%s could not be read", english.Plural(r.unreadable, "record", ""))
 	}
 	return nil
 }
 
-// read prints the records from offset up to end, exclusively. It returns the next offset to read.
+// read prints the records in [offset, end) and returns the next offset to read.
 func (r *reading) read(ctx context.Context, p client.PartitionStats, offset, end int64) (int64, error) {
 	for offset < end && !r.enough() {
 		m, err := r.client.Replay(ctx, r.topic, p.Index, offset)
@@ -147,7 +146,7 @@ func (r *reading) read(ctx context.Context, p client.PartitionStats, offset, end
 		case errors.Is(err, client.ErrEmpty):
 			return offset, nil
 		case errors.Is(err, client.ErrOffsetGone):
-			if offset, err = r.beyond(ctx, p.Index, offset); err != nil {
+			if offset, err = r.skipUnreadable(ctx, p.Index, offset); err != nil {
 				return offset, err
 			}
 			continue
@@ -163,9 +162,9 @@ func (r *reading) read(ctx context.Context, p client.PartitionStats, offset, end
 	return offset, nil
 }
 
-// beyond returns the offset to continue with after one that cannot be read: the oldest record if
-// retention has deleted this one, otherwise the next offset.
-func (r *reading) beyond(ctx context.Context, index int, offset int64) (int64, error) {
+// skipUnreadable returns where to continue after an unreadable offset: the oldest record if retention
+// removed it, otherwise the next offset.
+func (r *reading) skipUnreadable(ctx context.Context, index int, offset int64) (int64, error) {
 	p, err := r.partition(ctx, index)
 	if err != nil {
 		return offset, err
@@ -178,12 +177,11 @@ func (r *reading) beyond(ctx context.Context, index int, offset int64) (int64, e
 	return offset + 1, nil
 }
 
-func (r *reading) enough() bool { return r.most > 0 && r.printed >= r.most }
+func (r *reading) enough() bool { return r.limit > 0 && r.printed >= r.limit }
 
-// peek prints the existing records of the subscription's partitions, and new ones as they arrive.
-// It does not consume them.
+// peek prints existing and newly arriving records without consuming them.
 func (s *subscription) peek(ctx context.Context, start startPoint) error {
-	r := reading{app: s.app, client: s.client, topic: s.topic, raw: s.raw, most: s.count}
+	r := reading{app: s.app, client: s.client, topic: s.topic, raw: s.raw, limit: s.count}
 	next := map[int]int64{}
 	for !r.enough() && ctx.Err() == nil {
 		t, err := s.client.Topic(ctx, s.topic)
@@ -213,7 +211,7 @@ func (s *subscription) peek(ctx context.Context, start startPoint) error {
 	return nil
 }
 
-// untilDone returns err, or nil if ctx has ended: then the interrupt caused the error.
+// untilDone returns err, or nil if ctx is done, in which case the interrupt caused the error.
 func untilDone(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return nil

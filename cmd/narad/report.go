@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/dustin/go-humanize/english"
 	"github.com/spf13/cobra"
 
 	"narad/client"
@@ -20,9 +21,9 @@ const reportRequests = 8
 // topicReport is one line of the report.
 type topicReport struct {
 	Topic       string   `json:"topic"`
-	backlog              // of all partitions
+	backlog              // summed over all partitions
 	Consumers   int      `json:"waiting_consumers"`
-	Note        string   `json:"note,omitempty"` // why messages wait, if the reason is known
+	Note        string   `json:"note,omitempty"` // the reason for the backlog, if known
 	Partitions  int      `json:"partitions"`
 	Unavailable int      `json:"unavailable_partitions,omitempty"`
 	Messages    int64    `json:"messages"` // all stored messages, settled or not
@@ -35,15 +36,15 @@ const reportLong = `Print a line for each topic:
 
   WAITING    messages that no consumer has leased yet
   LEASED     messages that are leased to a consumer and not acked yet
-  OLDEST     age of the oldest message that is not acked
-  CONSUMERS  consume requests that are waiting for a message now
+  OLDEST     age of the oldest unacked message
+  CONSUMERS  consume requests currently waiting for a message
   MESSAGES   all stored messages, including acked ones
-  NOTE       reason why messages wait, if it is known`
+  NOTE       reason for the backlog, if known`
 
 func (a *app) serverReportCommand() *cobra.Command {
 	var asJSON bool
 	cmd := &cobra.Command{
-		Use: "report", Short: "Show the backlog and the size of each topic", Args: noArgs,
+		Use: "report", Short: "Show each topic's backlog and size", Args: noArgs,
 		Long: reportLong,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			c, err := a.client()
@@ -64,7 +65,7 @@ func (a *app) serverReportCommand() *cobra.Command {
 	return cmd
 }
 
-// report requests the state of every topic. It skips topics that are deleted meanwhile.
+// report fetches the state of every topic, skipping any that are deleted in the meantime.
 func (a *app) report(ctx context.Context, c *client.Client) ([]topicReport, error) {
 	topics, err := c.Topics(ctx)
 	if err != nil {
@@ -89,7 +90,7 @@ func (a *app) report(ctx context.Context, c *client.Client) ([]topicReport, erro
 			mu.Lock()
 			defer mu.Unlock()
 			done++
-			progress.count("topics", done, int64(len(topics)))
+			progress.set(done, int64(len(topics)))
 		})
 	}
 	asked.Wait()
@@ -144,7 +145,7 @@ func (a *app) printReport(lines []topicReport) error {
 		total.Messages += l.Messages
 		total.Size += l.Size
 	}
-	t.row(fmt.Sprintf("TOTAL (%s)", plural(len(lines), "topic")), total.Waiting, total.Leased,
+	t.row(fmt.Sprintf("TOTAL (%s)", english.Plural(len(lines), "topic", "")), total.Waiting, total.Leased,
 		total.oldestText(), total.Consumers, total.Partitions, total.Messages, sizeText(total.Size))
 	return t.flush()
 }

@@ -13,11 +13,12 @@ import (
 	"narad/client"
 )
 
-// documentMax is the largest schema that a command reads, in bytes. The server has a smaller limit.
-const documentMax = 1 << 20
+// maxDocument is the maximum schema size that a command reads, in bytes. The server's limit is
+// lower.
+const maxDocument = 1 << 20
 
-// document returns the JSON document for the value of a flag: the document itself, @FILE, or - for
-// standard input. It returns nil for an empty value.
+// document resolves a flag value to a JSON document: inline JSON, @FILE, or - for standard input.
+// It returns nil for an empty value.
 func (a *app) document(from string) (json.RawMessage, error) {
 	var text []byte
 	var err error
@@ -26,24 +27,24 @@ func (a *app) document(from string) (json.RawMessage, error) {
 	case from == "":
 		return nil, nil
 	case from == "-":
-		text, err = io.ReadAll(io.LimitReader(a.stdin, documentMax+1))
+		text, err = io.ReadAll(io.LimitReader(a.stdin, maxDocument+1))
 	case isFile:
 		var f *os.File
 		if f, err = os.Open(name); err != nil {
 			return nil, err
 		}
 		defer f.Close()
-		text, err = io.ReadAll(io.LimitReader(f, documentMax+1))
+		text, err = io.ReadAll(io.LimitReader(f, maxDocument+1))
 	default:
 		text = []byte(from)
 	}
 	switch {
 	case err != nil:
 		return nil, err
-	case len(text) > documentMax:
-		return nil, fmt.Errorf("the schema is larger than %d bytes", documentMax)
+	case len(text) > maxDocument:
+		return nil, fmt.Errorf("the schema is larger than %d bytes", maxDocument)
 	case !json.Valid(text):
-		return nil, fmt.Errorf("the schema is not JSON")
+		return nil, fmt.Errorf("the schema is not valid JSON")
 	}
 	return text, nil
 }

@@ -13,15 +13,12 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
-
-	"narad/internal/testcluster"
 )
 
 // cli runs a command against the server in a new process with a clean environment.
 func (p *process) cli(stdin string, args ...string) result {
 	p.t.Helper()
-	path, err := testcluster.Binary()
-	require.NoError(p.t, err)
+	path := buildBinary(p.t)
 	cmd := exec.Command(path, append([]string{"--server=http://" + p.addr}, args...)...)
 	cmd.Env = []string{"NARAD_CONFIG_DIR=" + p.t.TempDir()}
 	cmd.Stdin = strings.NewReader(stdin)

@@ -4,6 +4,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
+	"log"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
@@ -14,21 +17,23 @@ import (
 	"github.com/spf13/pflag"
 
 	"narad/cmd/narad/internal/config"
+	"narad/cmd/narad/internal/daemon"
+	"narad/cmd/narad/internal/observe"
 )
 
-// configFileMax is the largest configuration file, in bytes.
-const configFileMax = 1 << 20
+// maxConfigFile is the maximum size of a config file in bytes.
+const maxConfigFile = 1 << 20
 
-// serveFlags lists the flags that set a key of the configuration.
+// serveFlags lists the flags that set a config key.
 var serveFlags = []struct{ name, key, usage string }{
 	{"addr", "http.addr", "address to listen on, as host:port (NARAD_HTTP_ADDR)"},
-	{"port", "http.port", "port to listen on; does not change the host"},
-	{"cluster-port", "cluster.port", "port for other nodes; does not change the host"},
+	{"port", "http.port", "port to listen on, keeping the configured host"},
+	{"cluster-port", "cluster.port", "cluster port, keeping the configured host"},
 	{"node-id", "cluster.node_id", "name of this node (NARAD_NODE_ID)"},
-	{"data-dir", "storage.data_dir", "directory for all data (NARAD_DATA_DIR)"},
-	{"log-level", "log.level", "lowest level to log: debug, info, warn or error (NARAD_LOG_LEVEL)"},
-	{"log-format", "log.format", "format of the log: json or text (NARAD_LOG_FORMAT)"},
-	{"pprof-addr", "http.pprof_addr", "separate address for the Go profiler (NARAD_HTTP_PPROF_ADDR)"},
+	{"data-dir", "storage.data_dir", "data directory (NARAD_DATA_DIR)"},
+	{"log-level", "log.level", "log level: debug, info, warn or error (NARAD_LOG_LEVEL)"},
+	{"log-format", "log.format", "log format: json or text (NARAD_LOG_FORMAT)"},
+	{"pprof-addr", "http.pprof_addr", "address for the pprof listener (NARAD_HTTP_PPROF_ADDR)"},
 }
 
 // serveRun is one run of "serve" or "server start".
@@ -39,7 +44,7 @@ type serveRun struct {
 	print    bool          // --print-config
 	check    bool          // --check-config
 	loopback bool          // allow only loopback addresses
-	fixed    []config.Flag // win over all other sources
+	fixed    []config.Flag // override all other sources
 }
 
 func (a *app) serveCommand() *cobra.Command {
@@ -47,13 +52,13 @@ func (a *app) serveCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "serve",
 		Short: "Run a server",
-		Long: `Run a server until it receives SIGINT or SIGTERM, or until its terminal is closed. Then the server
-stops gracefully: it answers the running requests and makes consumer state durable. A second signal
-ends it at once.
+		Long: `Run a server until it receives SIGINT or SIGTERM, or its terminal is closed. It then shuts down
+gracefully, finishing in-flight requests and syncing consumer state. A second signal makes it exit
+immediately.
 
-The values of the configuration come from defaults, the file given with --config, the environment
-and flags. If several of them set a value, the later one in this list wins. docs/operators.md
-describes all keys. --print-config shows the effective values and where they come from.
+Configuration comes from defaults, the --config file, the environment and flags, in increasing order
+of precedence. docs/operators.md describes every key. --print-config shows the effective values and
+their sources.
 
 ` + exitSection,
 		Args: noArgs,
@@ -71,18 +76,17 @@ func (r *serveRun) allFlags(flags *pflag.FlagSet) {
 }
 
 func (r *serveRun) commonFlags(f *pflag.FlagSet) {
-	f.StringVar(&r.file, "config", "", "configuration file in JSON")
-	f.BoolVar(&r.print, "print-config", false, "print the effective configuration with the "+
-		"origin of each value, and exit")
-	f.BoolVar(&r.check, "check-config", false, "check the configuration and exit")
+	f.StringVar(&r.file, "config", "", "JSON config file")
+	f.BoolVar(&r.print, "print-config", false, "print each effective config value and its source, then exit")
+	f.BoolVar(&r.check, "check-config", false, "validate the configuration and exit")
 	f.DurationVar(&r.interval, "consumer-offset-commit-interval", 0,
-		"time between two syncs of consumer state to disk, 10ms to 1m")
+		"how often consumer state is synced to disk, 10ms to 1m")
 }
 
-// run loads the configuration. Then it prints or checks the configuration, or runs the server.
+// run loads the configuration, then prints it, validates it or runs the server.
 func (r *serveRun) run(flags *pflag.FlagSet, from config.Sources) error {
 	from.Environ = os.Environ()
-	from.Hostname, _ = os.Hostname() // config.Load checks it
+	from.Hostname, _ = os.Hostname() // validated by config.Load
 	for _, f := range serveFlags {
 		if flag := flags.Lookup(f.name); flag != nil && flag.Changed {
 			set := config.Flag{Key: f.key, Name: "--" + f.name, Value: flag.Value.String()}
@@ -127,6 +131,44 @@ func (r *serveRun) run(flags *pflag.FlagSet, from config.Sources) error {
 	return r.app.serve(c, shown)
 }
 
+// serve runs a server until it receives a signal. It replaces a.stderr with a lossy buffer, so that
+// a slow log reader never blocks the server.
+func (a *app) serve(c *config.Loaded, shownDir string) error {
+	a.log = observe.NewOutput(a.stderr, func(to io.Writer, lines uint64) {
+		newLogger(to, c.Log).Warn("dropped log lines: the log reader is gone or too slow",
+			"lines", lines)
+	})
+	a.stderr = a.log
+	log.SetOutput(a.log) // libraries use the standard logger
+	logger := newLogger(a.stderr, c.Log)
+	for _, w := range c.Warnings {
+		logger.Warn("configuration: " + w)
+	}
+	restrictUmask()
+	ctx, stop := a.untilSignal(logger)
+	defer stop()
+	err := daemon.Run(ctx, daemon.Options{
+		Config: c, DisplayDir: shownDir, Logger: logger, LogDropped: a.log.Dropped, Version: version(),
+	})
+	if err == nil {
+		logger.Info("stopped; consumer state is durable")
+	}
+	return err
+}
+
+// newLogger returns a logger with the configured level and format.
+func newLogger(to io.Writer, c config.Log) *slog.Logger {
+	var level slog.Level
+	if err := level.UnmarshalText([]byte(c.Level)); err != nil {
+		panic(err) // validated by config.Load
+	}
+	options := &slog.HandlerOptions{Level: level}
+	if c.Format == "text" {
+		return slog.New(slog.NewTextHandler(to, options))
+	}
+	return slog.New(slog.NewJSONHandler(to, options))
+}
+
 func readConfigFile(name string) (string, []byte, error) {
 	if name == "" {
 		return "", nil, nil
@@ -136,12 +178,12 @@ func readConfigFile(name string) (string, []byte, error) {
 		return "", nil, usagef("cannot read the configuration file %s: %w", name, cause(err))
 	}
 	defer f.Close()
-	text, err := io.ReadAll(io.LimitReader(f, configFileMax+1))
+	text, err := io.ReadAll(io.LimitReader(f, maxConfigFile+1))
 	switch {
 	case err != nil:
 		return "", nil, usagef("cannot read the configuration file %s: %w", name, cause(err))
-	case len(text) > configFileMax:
-		return "", nil, usagef("the configuration file %s is larger than %d bytes", name, configFileMax)
+	case len(text) > maxConfigFile:
+		return "", nil, usagef("the configuration file %s is larger than %d bytes", name, maxConfigFile)
 	case text == nil:
 		text = []byte{}
 	}
@@ -158,7 +200,7 @@ func (a *app) printConfig(c *config.Loaded) error {
 	return errors.Join(w.Flush(), a.checkedConfig(c))
 }
 
-// checkedConfig prints the warnings about a valid configuration.
+// checkedConfig prints the warnings for a valid configuration.
 func (a *app) checkedConfig(c *config.Loaded) error {
 	for _, w := range c.Warnings {
 		if _, err := fmt.Fprintf(a.stderr, "warning: %s\n", w); err != nil {
@@ -169,11 +211,11 @@ func (a *app) checkedConfig(c *config.Loaded) error {
 }
 
 func (a *app) serverCommand() *cobra.Command {
-	return group("server", "Run a development server, or show the state of a server",
+	return group("server", "Run a development server, or report on a running one",
 		a.serverStartCommand(), a.serverReportCommand())
 }
 
-// expandHome replaces "~/" at the start of a path by the home directory.
+// expandHome expands a leading "~/" to the home directory.
 func expandHome(dir string) (string, error) {
 	rest, ok := strings.CutPrefix(dir, "~/")
 	if !ok {
@@ -184,4 +226,13 @@ func expandHome(dir string) (string, error) {
 		return "", fmt.Errorf("cannot find the home directory: set --data-dir")
 	}
 	return filepath.Join(home, rest), nil
+}
+
+// cause returns the error without its path.
+func cause(err error) error {
+	var path *fs.PathError
+	if errors.As(err, &path) {
+		return path.Err
+	}
+	return err
 }

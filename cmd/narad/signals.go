@@ -13,18 +13,18 @@ import (
 	"golang.org/x/term"
 )
 
-// signalEcho is how long after the first signal further ones are ignored. timeout(1) and some
+// signalDebounce is how long further signals are ignored after the first. timeout(1) and some
 // supervisors send the same signal twice: to the process and to its group.
-const signalEcho = 200 * time.Millisecond
+const signalDebounce = 200 * time.Millisecond
 
-// untilSignal returns a context that ends with the first SIGINT or SIGTERM, or with SIGHUP if the
-// process has a terminal. A second signal ends the process at once.
+// untilSignal returns a context that is cancelled by the first SIGINT or SIGTERM, or by SIGHUP if
+// the process has a terminal. A second signal exits immediately.
 func (a *app) untilSignal(logger *slog.Logger) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(context.Background())
 	signals := make(chan os.Signal, 2)
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
 	hangups := make(chan os.Signal, 2)
-	if !signal.Ignored(syscall.SIGHUP) { // nohup(1) makes the process ignore it
+	if !signal.Ignored(syscall.SIGHUP) { // ignored under nohup(1)
 		signal.Notify(hangups, syscall.SIGHUP)
 	}
 	done := make(chan struct{})
@@ -36,8 +36,7 @@ func (a *app) untilSignal(logger *slog.Logger) (context.Context, context.CancelF
 					signals <- syscall.SIGHUP
 					return
 				}
-				logger.Info("SIGHUP has no effect because the server reads its configuration " +
-					"only at the start")
+				logger.Info("SIGHUP has no effect: the configuration is only read at startup")
 			case <-done:
 				return
 			}
@@ -58,7 +57,7 @@ func (a *app) untilSignal(logger *slog.Logger) (context.Context, context.CancelF
 	}
 }
 
-// stopOnSignal calls stop after the first signal and ends the process after the second one.
+// stopOnSignal calls stop on the first signal and exits on the second.
 func (a *app) stopOnSignal(signals <-chan os.Signal, done <-chan struct{}, stop func()) {
 	select {
 	case <-signals:
@@ -66,7 +65,7 @@ func (a *app) stopOnSignal(signals <-chan os.Signal, done <-chan struct{}, stop 
 	case <-done:
 		return
 	}
-	for echo := time.After(signalEcho); echo != nil; {
+	for echo := time.After(signalDebounce); echo != nil; {
 		select {
 		case <-signals:
 		case <-echo:
@@ -77,15 +76,15 @@ func (a *app) stopOnSignal(signals <-chan os.Signal, done <-chan struct{}, stop 
 	}
 	select {
 	case <-signals:
-		fmt.Fprintln(a.stderr, "narad: a second signal ended the server at once")
+		fmt.Fprintln(a.stderr, "narad: received a second signal; exiting immediately")
 		a.closeLog()
 		os.Exit(exitSecond)
 	case <-done:
 	}
 }
 
-// isAtTerminal reports whether the process has a controlling terminal, whose end causes SIGHUP.
-// Services and most containers have none.
+// isAtTerminal reports whether the process has a controlling terminal, and so gets SIGHUP when it
+// closes. Services and most containers have none.
 func isAtTerminal() bool {
 	f, err := os.Open("/dev/tty")
 	if err != nil {
@@ -95,19 +94,19 @@ func isAtTerminal() bool {
 	return true
 }
 
-// logPatience is how long a process waits for the reader of its log before it ends.
-const logPatience = time.Second
+// logFlushTimeout is how long an exiting process waits for its log to drain.
+const logFlushTimeout = time.Second
 
-// closeLog writes the last lines of a server's log.
+// closeLog flushes a server's log.
 func (a *app) closeLog() {
 	if a.log != nil {
-		a.log.Close(logPatience)
+		a.log.Close(logFlushTimeout)
 	}
 }
 
-// forNotes returns the writer for standard error. It ignores errors, so that a command does not
-// fail when nobody reads its notes.
-func forNotes(f *os.File) io.Writer {
+// ignoreWriteErrors wraps standard error to ignore write errors, so that a command does not fail when nobody
+// is reading its diagnostics.
+func ignoreWriteErrors(f *os.File) io.Writer {
 	if term.IsTerminal(int(f.Fd())) {
 		return f // newProgress must recognise the terminal
 	}

@@ -15,16 +15,13 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
-
-	"narad/internal/testcluster"
 )
 
 // startLogging runs a server that writes its log to a pipe, and waits until it serves. It returns
 // the reading end of the pipe and the URL of the server.
 func startLogging(t *testing.T, more ...string) (cmd *exec.Cmd, log *os.File, url string) {
 	t.Helper()
-	path, err := testcluster.Binary()
-	require.NoError(t, err)
+	path := buildBinary(t)
 	log, w, err := os.Pipe()
 	require.NoError(t, err)
 	cmd = exec.Command(path, append([]string{"serve", "--addr=127.0.0.1:0", "--data-dir=" + t.TempDir(), "--log-format=text"}, more...)...)
@@ -61,7 +58,7 @@ func exitStatus(t *testing.T, cmd *exec.Cmd) int {
 	go func() { cmd.Wait(); close(ended) }()
 	select {
 	case <-ended:
-	case <-time.After(patience):
+	case <-time.After(waitTimeout):
 		require.FailNow(t, "the process does not end")
 	}
 	return cmd.ProcessState.ExitCode()
@@ -106,8 +103,7 @@ func TestHangupWithoutATerminal(t *testing.T) {
 // A command ends quietly when the reader of its output ends, as head(1) does. It does not fail when
 // nobody reads standard error.
 func TestCommandsWithoutReaders(t *testing.T) {
-	path, err := testcluster.Binary()
-	require.NoError(t, err)
+	path := buildBinary(t)
 	gone := func() *os.File {
 		r, w, err := os.Pipe()
 		require.NoError(t, err)

@@ -14,7 +14,7 @@ import (
 	"narad/client"
 )
 
-// subWait is how long one consume request waits for a message.
+// subWait is the long-poll duration of a consume request.
 const subWait = 10 * time.Second
 
 // subscription is one run of the sub command.
@@ -36,12 +36,12 @@ func (a *app) subCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "sub TOPIC",
 		Short: "Consume messages and print them",
-		Long: `Consume messages until an interrupt. Print each message in this form, then ack it:
+		Long: `Consume messages until interrupted. Each message is printed in this form and then acked:
 
     [p<partition> @<offset>] key=<key> <time> <payload>
 
-In a terminal, control characters appear as escapes such as \x1b. A pipe or a file gets every byte
-unchanged. With --raw a terminal does too.
+In a terminal, control characters appear as escapes such as \x1b. Pipes and files get the bytes
+unchanged, as does a terminal with --raw.
 
 With --peek the command reads messages without consuming them. It starts at --from and continues
 with new messages as they arrive.`,
@@ -73,20 +73,18 @@ with new messages as they arrive.`,
 	}
 	f := cmd.Flags()
 	f.IntVar(&partition, "partition", 0, "consume only this partition (default: all)")
-	f.BoolVar(&s.noAck, "no-ack", false, "do not ack the messages: they are delivered again "+
-		"when their lease ends")
+	f.BoolVar(&s.noAck, "no-ack", false, "do not ack; messages are redelivered when their leases expire")
 	f.BoolVar(&s.raw, "raw", false, rawUsage)
-	f.IntVar(&s.count, "count", 0, "stop after this number of messages (default: never)")
+	f.IntVar(&s.count, "count", 0, "exit after this many messages (default: unlimited)")
 	f.BoolVar(&peek, "peek", false, "read messages without consuming them")
-	f.StringVar(&from, "from", "oldest", "first message with --peek: oldest, newest, or an "+
-		"offset in --partition")
+	f.StringVar(&from, "from", "oldest", "where --peek starts: oldest, newest, or an offset in --partition")
 	return cmd
 }
 
-// rawUsage is the help for the flag --raw of sub and replay.
-const rawUsage = "print only the unchanged payloads, each followed by a line feed"
+// rawUsage is the help for the --raw flag of sub and replay.
+const rawUsage = "print only the raw payloads, each followed by a newline"
 
-// run consumes messages until s.count is reached or ctx ends.
+// run consumes messages until s.count is reached or ctx is done.
 func (s *subscription) run(ctx context.Context) error {
 	for n := 0; s.count == 0 || n < s.count; {
 		o := client.ConsumeOptions{Wait: subWait, Partition: s.partition}
@@ -107,12 +105,12 @@ func (s *subscription) run(ctx context.Context) error {
 	return nil
 }
 
-// handle prints a message and acks it. After an interrupt it still acks a message that was printed.
-// If a message cannot be printed, handle nacks it.
+// handle prints a message and acks it, even after an interrupt. If printing fails, it nacks the
+// message.
 func (s *subscription) handle(m *client.Message) error {
 	if err := s.app.printMessage(m, s.raw); err != nil {
 		if nack := s.client.Nack(context.Background(), s.topic, m.Handle); nack != nil {
-			s.app.note("cannot nack [p%d @%d]; it is delivered again when its lease ends: %v",
+			s.app.note("cannot nack [p%d @%d]; it will be redelivered when its lease expires: %v",
 				m.Partition, m.Offset, nack)
 		}
 		return err
@@ -122,7 +120,7 @@ func (s *subscription) handle(m *client.Message) error {
 	}
 	err := s.client.Ack(context.Background(), s.topic, m.Handle)
 	if errors.Is(err, client.ErrLeaseLost) {
-		s.app.note("the lease of [p%d @%d] ended before the ack; the message may be delivered again",
+		s.app.note("the lease on [p%d @%d] ended before the ack; the message may be redelivered",
 			m.Partition, m.Offset)
 		return nil
 	}
@@ -142,7 +140,7 @@ func keyText(key []byte) string {
 	switch {
 	case len(key) == 0:
 		return ""
-	case utf8.Valid(key) && !bytes.ContainsFunc(key, misleads):
+	case utf8.Valid(key) && !bytes.ContainsFunc(key, isUnsafeRune):
 		return fmt.Sprintf("key=%s ", key)
 	default:
 		return fmt.Sprintf("key=%s (binary) ", hex.EncodeToString(key))

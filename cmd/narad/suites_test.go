@@ -16,8 +16,7 @@ import (
 // checks each history (CHK-05). The suites are ordinary tests, so each change meets them (CHK-04).
 func suite(t *testing.T, c torture.Config) *torture.Report {
 	t.Parallel()
-	path, err := testcluster.Binary()
-	require.NoError(t, err)
+	path := buildBinary(t)
 	c.Binary, c.Dir, c.Seed = path, t.TempDir(), uint64(time.Now().UnixNano())
 	c.Nodes, c.Topics, c.Partitions, c.Producers, c.Consumers, c.Rate = 3, 2, 3, 4, 8, 150
 	c.Window = 10 * time.Second // TestKill holds the age of undone acks

@@ -20,8 +20,8 @@ import (
 
 const readyPoll = 50 * time.Millisecond
 
-// supervisor runs the processes of a development cluster. A node stops when its standard input
-// ends, so no node outlives the supervisor, even after kill -9.
+// supervisor runs the processes of a development cluster. A node stops when its standard input is
+// closed, so none outlives the supervisor, even after kill -9.
 type supervisor struct {
 	app     *app
 	nodes   []*devNode
@@ -32,10 +32,10 @@ type supervisor struct {
 // devNode is the process of one node.
 type devNode struct {
 	name, url string
-	args      []string // run this node by itself
+	args      []string // arguments that run this node on its own
 	pid       int
 	input     io.Closer
-	err       error // of the process, once it has ended
+	err       error // result of Wait, once the process has exited
 }
 
 // supervise runs all nodes until a signal.
@@ -93,7 +93,7 @@ func (s *supervisor) start(n *devNode) error {
 	return nil
 }
 
-// relay passes the log of a node on, with its name before each line.
+// relay copies a node's log to stderr, prefixing each line with the node's name.
 func (s *supervisor) relay(n *devNode, log *bufio.Reader) {
 	for {
 		line, err := log.ReadString('\n')
@@ -112,8 +112,8 @@ func (s *supervisor) printNodes() error {
 	return t.flush()
 }
 
-// watch reports when the cluster is ready and when a node ends. A node that fails by itself before
-// the cluster is ready ends all.
+// watch reports when the cluster becomes ready and when a node exits. If a node fails before the
+// cluster is ready, watch returns an error, which stops them all.
 func (s *supervisor) watch(ctx context.Context, dir string) error {
 	for starting := time.Tick(readyPoll); s.running > 0; {
 		select {
@@ -122,30 +122,30 @@ func (s *supervisor) watch(ctx context.Context, dir string) error {
 		case <-starting:
 			if s.ready() {
 				starting = nil
-				s.app.note("the cluster is ready, with its data in %s; Ctrl-C stops it", dir)
+				s.app.note("the cluster is ready, with its data in %s; press Ctrl-C to stop", dir)
 			}
 		case n := <-s.ended:
 			s.running--
 			if exit, ok := errors.AsType[*exec.ExitError](n.err); ok && exit.Exited() && starting != nil {
 				return fmt.Errorf("%s did not start: %w", n.name, n.err)
 			}
-			s.app.note("%s has ended; to bring it back: narad %s", n.name, strings.Join(n.args, " "))
+			s.app.note("%s exited; to restart it: narad %s", n.name, strings.Join(n.args, " "))
 		}
 	}
 	if ctx.Err() != nil {
 		return nil
 	}
-	return errors.New("all nodes have ended")
+	return errors.New("all nodes have exited")
 }
 
 func (s *supervisor) ready() bool {
 	web := http.Client{Timeout: time.Second}
 	for _, n := range s.nodes {
-		answer, err := web.Get(n.url + "/readyz")
+		resp, err := web.Get(n.url + "/readyz")
 		if err != nil {
 			return false
 		}
-		if answer.Body.Close(); answer.StatusCode != http.StatusOK {
+		if resp.Body.Close(); resp.StatusCode != http.StatusOK {
 			return false
 		}
 	}

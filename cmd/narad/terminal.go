@@ -11,6 +11,7 @@ import (
 	"text/tabwriter"
 	"time"
 
+	"github.com/schollz/progressbar/v3"
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
 )
@@ -21,7 +22,7 @@ func (a *app) print(format string, args ...any) error {
 	return err
 }
 
-// note writes an error or a remark to standard error.
+// note writes a diagnostic to standard error.
 func (a *app) note(format string, args ...any) {
 	fmt.Fprintf(a.stderr, "narad: %s\n", printable(fmt.Sprintf(format, args...)))
 }
@@ -65,14 +66,14 @@ func (t table) row(cells ...any) {
 
 func (t table) flush() error { return t.w.Flush() }
 
-// lineMax is the longest line that readLine accepts, in bytes.
-const lineMax = 4096
+// maxLine is the longest line that readLine accepts, in bytes.
+const maxLine = 4096
 
-// readLine reads one line of standard input. It reads no byte after the line, so that the rest is
-// available for a second password or a message.
+// readLine reads one line from standard input without buffering, so that the rest remains available
+// for a second password or a payload.
 func (a *app) readLine() (string, error) {
 	var line []byte
-	for b := make([]byte, 1); len(line) <= lineMax; {
+	for b := make([]byte, 1); len(line) <= maxLine; {
 		n, err := a.stdin.Read(b)
 		if n == 1 && b[0] == '\n' {
 			return strings.TrimSuffix(string(line), "\r"), nil
@@ -82,13 +83,13 @@ func (a *app) readLine() (string, error) {
 			return string(line), nil
 		}
 		if err != nil {
-			return "", errors.New("standard input has no further line")
+			return "", errors.New("unexpected end of standard input")
 		}
 	}
-	return "", fmt.Errorf("the line on standard input is longer than %d bytes", lineMax)
+	return "", fmt.Errorf("the line on standard input is longer than %d bytes", maxLine)
 }
 
-// askPassword asks for a password without showing it. It returns "" if standard input is not a
+// askPassword prompts for a password with echo disabled. It returns "" if standard input is not a
 // terminal.
 func (a *app) askPassword(prompt string) (string, error) {
 	if !isTerminal(a.stdin) {
@@ -102,8 +103,8 @@ func (a *app) askPassword(prompt string) (string, error) {
 	return string(password), err
 }
 
-// keepEcho ensures that an interrupt restores the echo of the terminal before it ends the process.
-// The caller must call done after reading the password.
+// keepEcho makes an interrupt restore terminal echo before exiting. The caller must call done after
+// reading the password.
 func (a *app) keepEcho(fd int) (done func()) {
 	state, err := term.GetState(fd)
 	if err != nil {
@@ -122,74 +123,46 @@ func (a *app) keepEcho(fd int) (done func()) {
 	}
 }
 
-// confirm asks a question. Only the answers "y" and "yes" count as yes.
+// confirm asks a yes/no question. Only "y" and "yes" count as yes.
 func (a *app) confirm(question string) (bool, error) {
 	fmt.Fprint(a.stderr, printable(question)+" [y/N] ")
-	answer, err := a.readLine()
+	resp, err := a.readLine()
 	if err != nil {
 		fmt.Fprintln(a.stderr)
-		return false, errors.New("there was no answer; use --force to skip the question")
+		return false, errors.New("no confirmation received; use --force to skip the prompt")
 	}
-	answer = strings.ToLower(strings.TrimSpace(answer))
-	return answer == "y" || answer == "yes", nil
+	resp = strings.ToLower(strings.TrimSpace(resp))
+	return resp == "y" || resp == "yes", nil
 }
 
-// progress shows the progress of a long operation on a terminal.
+// progressAfter is how long an operation runs before its progress bar appears.
+const progressAfter = time.Second
+
+// progress draws a progress bar if standard error is a terminal.
 type progress struct {
-	w     io.Writer // nil if standard error is not a terminal
+	w     io.Writer
+	bytes bool // format the counts as sizes
 	began time.Time
-	last  time.Time
-	shown bool
+	bar   *progressbar.ProgressBar // nil until it is first drawn
 }
 
-// The progress appears after progressAfter and changes every progressEvery.
-const (
-	progressAfter = time.Second
-	progressEvery = 200 * time.Millisecond
-)
+func newProgress(w io.Writer) *progress { return &progress{w: w, began: time.Now()} }
 
-func newProgress(w io.Writer) *progress {
-	p := &progress{began: time.Now()}
-	if isTerminal(w) {
-		p.w = w
+func (p *progress) set(done, total int64) {
+	if p.bar == nil {
+		if time.Since(p.began) < progressAfter || !isTerminal(p.w) {
+			return
+		}
+		p.bar = progressbar.NewOptions64(total, progressbar.OptionSetWriter(p.w),
+			progressbar.OptionShowBytes(p.bytes), progressbar.OptionUseIECUnits(true),
+			progressbar.OptionShowCount(), progressbar.OptionThrottle(200*time.Millisecond),
+			progressbar.OptionSetWidth(20), progressbar.OptionClearOnFinish())
 	}
-	return p
-}
-
-// due returns the time since the start and whether the progress should be shown now.
-func (p *progress) due() (elapsed time.Duration, due bool) {
-	now := time.Now()
-	elapsed = now.Sub(p.began)
-	if p.w == nil || elapsed < progressAfter || now.Sub(p.last) < progressEvery {
-		return elapsed, false
-	}
-	p.last, p.shown = now, true
-	return elapsed, true
-}
-
-// bytes shows how many bytes of all files have been read, and the current file.
-func (p *progress) bytes(done, total int64, file string) {
-	elapsed, due := p.due()
-	if !due {
-		return
-	}
-	rate := float64(done) / (1 << 20) / elapsed.Seconds()
-	fmt.Fprintf(p.w, "\r\x1b[K%3d%% of %.1f MiB, %.0f MiB/s, %.60s",
-		done*100/max(total, 1), float64(total)/(1<<20), rate, printable(file))
-}
-
-// count shows how many things are done, and the percentage.
-func (p *progress) count(noun string, done, total int64) {
-	elapsed, due := p.due()
-	if !due {
-		return
-	}
-	rate := float64(done) / elapsed.Seconds()
-	fmt.Fprintf(p.w, "\r\x1b[K%3d%% of %d %s, %.0f a second", done*100/total, total, noun, rate)
+	p.bar.Set64(done)
 }
 
 func (p *progress) clear() {
-	if p.shown {
-		fmt.Fprint(p.w, "\r\x1b[K")
+	if p.bar != nil {
+		p.bar.Finish()
 	}
 }

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/dustin/go-humanize"
+	"github.com/dustin/go-humanize/english"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
@@ -21,7 +23,7 @@ func (a *app) topicCommand() *cobra.Command {
 	return cmd
 }
 
-// topicFlags are the flags for the settings of a topic.
+// topicFlags are the flags for a topic's settings.
 type topicFlags struct {
 	flags                      *pflag.FlagSet
 	retention, visibility      time.Duration
@@ -33,15 +35,14 @@ type topicFlags struct {
 func (t *topicFlags) add(f *pflag.FlagSet) {
 	t.flags = f
 	f.IntVar(&t.partitions, "partitions", 0, "number of partitions")
-	f.DurationVar(&t.retention, "retention", 0, "how long messages are kept, at least 1h; 0 "+
-		"means for ever")
+	f.DurationVar(&t.retention, "retention", 0, "how long messages are kept, at least 1h; 0 means forever")
 	f.DurationVar(&t.visibility, "visibility", 0, "how long a message is leased to a consumer")
 	f.IntVar(&t.maxInFlight, "max-in-flight", 0,
-		"limit of leased messages in each partition; 0 means the server's default")
+		"maximum leased messages per partition; 0 for the server's default")
 	f.IntVar(&t.maxAckedAhead, "max-acked-ahead", 0,
-		"limit of acked messages above an unacked one in each partition; 0 means the server's default")
+		"maximum messages acked ahead of an unacked one, per partition; 0 for the server's default")
 	f.StringVar(&t.schema, "schema", "",
-		"JSON Schema for the payloads: the document itself, @FILE, or - for standard input")
+		"JSON Schema for payloads: inline JSON, @FILE, or - for standard input")
 }
 
 // given returns a pointer to the value of a flag, or nil if the user has not set the flag.
@@ -94,7 +95,7 @@ func (a *app) topicAddCommand() *cobra.Command {
 	}
 	t.add(cmd.Flags())
 	cmd.Flags().StringVar(&parent, "parent", "", "topic whose messages are copied into this one")
-	cmd.Flags().DurationVar(&delay, "delay", 0, "how long to delay the copies from --parent")
+	cmd.Flags().DurationVar(&delay, "delay", 0, "delay before each message is copied from --parent")
 	return cmd
 }
 
@@ -102,16 +103,16 @@ func (a *app) topicEditCommand() *cobra.Command {
 	var t topicFlags
 	var base int
 	cmd := &cobra.Command{
-		Use: "edit TOPIC", Short: "Change the settings of a topic",
-		Long: `Change the settings of a topic. The server changes the retention first, then the limits, the number
-of partitions and the schema. If it refuses a change, the earlier ones remain in effect.
+		Use: "edit TOPIC", Short: "Change a topic's settings",
+		Long: `Change a topic's settings. The server applies retention, limits, partition count and schema in that
+order. If it rejects one change, the earlier ones remain in effect.
 
-The number of partitions can only grow. A new schema must accept everything that the old one accepts.
-The visibility timeout of a topic cannot be changed.`,
+The partition count can only grow. A new schema must accept everything that the old one accepts.
+The visibility timeout cannot be changed.`,
 		Args: args(1, 1, "the name of one topic"),
 		RunE: func(cmd *cobra.Command, names []string) (err error) {
 			if t.flags.Changed("visibility") {
-				return usagef("the visibility timeout of a topic cannot be changed: create a new topic")
+				return usagef("a topic's visibility timeout cannot be changed: create a new topic")
 			}
 			patch := client.TopicPatch{
 				Partitions:        given(t.flags, "partitions", t.partitions),
@@ -129,7 +130,7 @@ The visibility timeout of a topic cannot be changed.`,
 				return usagef("--schema-base-version needs --schema")
 			}
 			if text, _ := json.Marshal(patch); string(text) == "{}" {
-				return usagef("there is nothing to change: set at least one flag")
+				return usagef("nothing to change: set at least one flag")
 			}
 			c, err := a.client()
 			if err != nil {
@@ -143,8 +144,7 @@ The visibility timeout of a topic cannot be changed.`,
 		},
 	}
 	t.add(cmd.Flags())
-	cmd.Flags().IntVar(&base, "schema-base-version", 0, "change the schema only if its newest "+
-		"version is this one")
+	cmd.Flags().IntVar(&base, "schema-base-version", 0, "change the schema only if this is its latest version")
 	return cmd
 }
 
@@ -172,7 +172,7 @@ func (a *app) topicRemoveCommand() *cobra.Command {
 			return a.print("deleted topic %s\n", names[0])
 		},
 	}
-	cmd.Flags().BoolVarP(&force, "force", "f", false, "do not ask")
+	cmd.Flags().BoolVarP(&force, "force", "f", false, "skip the confirmation prompt")
 	return cmd
 }
 
@@ -210,7 +210,7 @@ func (a *app) printTopics(topics []client.Topic) error {
 func (a *app) topicInfoCommand() *cobra.Command {
 	var asJSON bool
 	cmd := &cobra.Command{
-		Use: "info TOPIC", Short: "Show the settings and the partitions of a topic",
+		Use: "info TOPIC", Short: "Show a topic's settings and partitions",
 		Args: args(1, 1, "the name of one topic"),
 		RunE: func(cmd *cobra.Command, names []string) error {
 			c, err := a.client()
@@ -254,8 +254,8 @@ func (a *app) printTopic(t client.Topic) error {
 		w.row("schema", fmt.Sprintf("version %d", t.SchemaVersion))
 	}
 	b := backlogOf(t)
-	w.row("waiting", plural(int(b.Waiting), "message"))
-	w.row("leased", plural(int(b.Leased), "message"))
+	w.row("waiting", english.Plural(int(b.Waiting), "message", ""))
+	w.row("leased", english.Plural(int(b.Leased), "message", ""))
 	w.row("oldest", b.oldestText())
 	w.row("consumers", fmt.Sprintf("%d waiting", t.Consumers))
 	if note := noteOn(t); note != "" {
@@ -296,22 +296,11 @@ func (a *app) printPartitions(t client.Topic) error {
 
 func retentionText(ms int64) string {
 	if ms == 0 {
-		return "for ever"
+		return "forever"
 	}
 	return millis(ms).String()
 }
 
 func millis(ms int64) time.Duration { return time.Duration(ms) * time.Millisecond }
 
-// sizeText formats a number of bytes: "1.2 MiB".
-func sizeText(n int64) string {
-	const units = "KMGTPE"
-	if n < 1024 {
-		return fmt.Sprintf("%d B", n)
-	}
-	size, unit := float64(n)/1024, 0
-	for ; size >= 1024 && unit < len(units)-1; unit++ {
-		size /= 1024
-	}
-	return fmt.Sprintf("%.1f %ciB", size, units[unit])
-}
+func sizeText(n int64) string { return humanize.IBytes(uint64(n)) }

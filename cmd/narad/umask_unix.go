@@ -4,6 +4,6 @@ package main
 
 import "syscall"
 
-// ownFiles makes all new files accessible only to the user of the process, even if a library sets
-// wider permissions.
-func ownFiles() { syscall.Umask(0o077) }
+// restrictUmask makes new files private to the process's user, even if a library asks for wider
+// permissions.
+func restrictUmask() { syscall.Umask(0o077) }

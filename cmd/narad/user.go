@@ -13,7 +13,7 @@ import (
 )
 
 func (a *app) userCommand() *cobra.Command {
-	return group("user", "Manage users, their grants and their passwords",
+	return group("user", "Manage users, grants and passwords",
 		a.userAddCommand(), a.userGrantCommand(), a.userListCommand(), a.userRemoveCommand(),
 		a.userPasswordCommand())
 }
@@ -29,7 +29,7 @@ func parseGrants(texts []string) ([]client.Grant, error) {
 		g := client.Grant{Action: action}
 		switch {
 		case action == "admin" && patterns != "":
-			return nil, usagef("--grant is %q, but admin must have no topics", text)
+			return nil, usagef("--grant is %q, but admin takes no topics", text)
 		case action == "admin":
 		case !slices.Contains([]string{"produce", "consume", "create"}, action):
 			return nil, usagef("--grant is %q, but must be produce:TOPICS, consume:TOPICS, "+
@@ -61,8 +61,8 @@ func grantsText(u client.User) string {
 	return strings.Join(texts, " ")
 }
 
-// newPassword returns the new password for a user. It comes from a flag, from the next line of
-// standard input, or from the terminal, where the user must enter it twice.
+// newPassword reads a new password from a flag, from the next line of standard input, or from the
+// terminal, where it must be entered twice.
 func (a *app) newPassword(cmd *cobra.Command, flag string, fromStdin bool) (string, error) {
 	given := cmd.Flags().Lookup(flag)
 	switch {
@@ -78,11 +78,11 @@ func (a *app) newPassword(cmd *cobra.Command, flag string, fromStdin bool) (stri
 		return "", err
 	}
 	if first == "" {
-		return "", usagef("there is no new password: pass it with --%s-stdin", flag)
+		return "", usagef("no new password given: pass it with --%s-stdin", flag)
 	}
 	second, err := a.askPassword("Repeat the password: ")
 	if err == nil && first != second {
-		err = errors.New("the two passwords differ")
+		err = errors.New("the passwords do not match")
 	}
 	return first, err
 }
@@ -116,17 +116,16 @@ func (a *app) userAddCommand() *cobra.Command {
 	f := cmd.Flags()
 	f.StringArrayVar(&grants, "grant", nil, grantUsage)
 	f.String("user-password", "",
-		"password of the new user; other users of this machine can see it in the list of processes")
+		"the new user's password; visible to other local users in the process list")
 	f.BoolVar(&fromStdin, "user-password-stdin", false,
-		"read the password of the new user from standard input"+stdinOrder)
+		"read the new user's password from standard input"+stdinOrder)
 	return cmd
 }
 
 func (a *app) userGrantCommand() *cobra.Command {
 	var grants []string
 	cmd := &cobra.Command{
-		Use: "grant USER", Short: "Replace all grants of a user; without --grant the user " +
-			"loses all of them",
+		Use: "grant USER", Short: "Replace a user's grants; without --grant, revoke them all",
 		Args: args(1, 1, "the name of one user, and the grants as --grant"),
 		RunE: func(cmd *cobra.Command, names []string) error {
 			parsed, err := parseGrants(grants)
@@ -141,7 +140,7 @@ func (a *app) userGrantCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.print("user %s may: %s\n", u.Name, grantsText(u))
+			return a.print("grants of %s: %s\n", u.Name, grantsText(u))
 		},
 	}
 	cmd.Flags().StringArrayVar(&grants, "grant", nil, grantUsage)
@@ -164,7 +163,7 @@ func (a *app) userListCommand() *cobra.Command {
 			if asJSON {
 				return a.printJSON(append([]client.User{}, users...))
 			}
-			t := a.table("USER", "CREATED", "MAY")
+			t := a.table("USER", "CREATED", "GRANTS")
 			for _, u := range users {
 				t.row(u.Name, time.UnixMilli(u.CreatedAtMs).UTC().Format(time.RFC3339), grantsText(u))
 			}
@@ -178,7 +177,7 @@ func (a *app) userListCommand() *cobra.Command {
 func (a *app) userRemoveCommand() *cobra.Command {
 	var force bool
 	cmd := &cobra.Command{
-		Use: "rm USER", Short: "Delete a user; the user's topics remain, without an owner",
+		Use: "rm USER", Short: "Delete a user, leaving their topics without an owner",
 		Args: args(1, 1, "the name of one user"),
 		RunE: func(cmd *cobra.Command, names []string) error {
 			c, err := a.client()
@@ -200,7 +199,7 @@ func (a *app) userRemoveCommand() *cobra.Command {
 			return a.print("deleted user %s\n", names[0])
 		},
 	}
-	cmd.Flags().BoolVarP(&force, "force", "f", false, "do not ask")
+	cmd.Flags().BoolVarP(&force, "force", "f", false, "skip the confirmation prompt")
 	return cmd
 }
 
@@ -223,7 +222,7 @@ func (a *app) userPasswordCommand() *cobra.Command {
 				name = names[0]
 			}
 			if name == "" {
-				return usagef("user passwd needs the name of a user")
+				return usagef("user passwd needs a user name")
 			}
 			password, err := a.newPassword(cmd, "new-password", fromStdin)
 			if err != nil {

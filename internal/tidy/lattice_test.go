@@ -55,7 +55,8 @@ NONE < server/conformance, client # black-box users share no code with the serve
 server < cmd/narad/internal/observe # the engine and the server do not know their listeners
 NONE < cmd/narad/internal/config # configuration is validated before anything starts
 internal/topicdir < cmd/narad/internal/inspect # it reads files without running a broker
-client, cmd/narad/internal/inspect, cmd/narad/internal/config, cmd/narad/internal/observe, internal/metastore/raft, internal/transport/tcp, cluster/remote/https < cmd/narad # the shipped binary contains no simulator
+cmd/narad/internal/config, cmd/narad/internal/observe, internal/metastore/raft, internal/transport/tcp, cluster/remote/https < cmd/narad/internal/daemon # the server does not depend on the CLI
+client, cmd/narad/internal/inspect, cmd/narad/internal/daemon < cmd/narad # the shipped binary contains no simulator
 
 env/vfs < sim/disk # a simulated disk is only a disk
 sim/disk < sim/recorder # it mirrors real file operations, whoever issues them

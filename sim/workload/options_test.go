@@ -13,7 +13,7 @@ import (
 // Worlds set each option of the engine that the broker sets.
 func TestWorldsSetTheOptionsOfTheBroker(t *testing.T) {
 	drawn := engineOptions(t, ".")
-	broker := engineOptions(t, "../../cmd/narad")
+	broker := engineOptions(t, "../../cmd/narad/internal/daemon")
 	require.Contains(t, broker, "Coarse", "the options of the broker were not found")
 	// no effect in a world: a simulated disk does not report its free space
 	delete(broker, "MinFreeBytes")

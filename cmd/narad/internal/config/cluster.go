@@ -10,7 +10,7 @@ import (
 // minPeers is the size of the smallest cluster that survives the loss of a node.
 const minPeers = 3
 
-// minSecret is the length below which the cluster secret gets a warning.
+// minSecret is the length below which the cluster secret triggers a warning.
 const minSecret = 16
 
 // Peer is an entry of cluster.peers.
@@ -28,8 +28,8 @@ func (c Cluster) PeerList() (peers []Peer) {
 	return peers
 }
 
-// Advertised returns the address that the peers dial: AdvertiseAddr, or else this node's entry in
-// Peers, or else Addr. It returns "" rather than an address that nobody can dial.
+// Advertised returns the address that peers dial: the first dialable one of AdvertiseAddr, this
+// node's entry in Peers, and Addr. It returns "" if there is none.
 func (c Cluster) Advertised() string {
 	for _, addr := range []string{c.AdvertiseAddr, c.addrOf(c.NodeID), c.Addr} {
 		if isDialable(addr) {
@@ -39,10 +39,10 @@ func (c Cluster) Advertised() string {
 	return ""
 }
 
-// ForClients returns the address under which clients reach a listener of this node.
+// ForClients returns the address at which clients can reach one of this node's listeners.
 func (c Cluster) ForClients(listening string) string {
 	host, port, _ := net.SplitHostPort(listening)
-	if everywhere(host) && !c.Lone() {
+	if isWildcard(host) && !c.Lone() {
 		host, _, _ = net.SplitHostPort(c.Advertised())
 	}
 	return net.JoinHostPort(host, port)
@@ -60,21 +60,21 @@ func (c Cluster) addrOf(id string) string {
 // isDialable reports whether addr names one host and one port.
 func isDialable(addr string) bool {
 	host, port, _ := net.SplitHostPort(addr)
-	return isAddr(addr) && !everywhere(host) && isPort(port, 1)
+	return isAddr(addr) && !isWildcard(host) && isPort(port, 1)
 }
 
-// cluster checks the keys that concern peers.
+// cluster validates the clustering keys.
 func (l *loader) cluster(joining bool) {
 	c := &l.loaded.Config
 	l.certificates()
 	if c.Cluster.Lone() {
 		if len(c.Cluster.InitialMembers) > 1 {
-			l.contradiction("cluster.initial_members", "it needs cluster.peers")
+			l.conflict("cluster.initial_members", "it needs cluster.peers")
 		}
 		return
 	}
 	if len(c.Cluster.Peers) < minPeers && !joining {
-		l.contradiction("cluster.peers", "it must name three nodes or more, or none")
+		l.conflict("cluster.peers", "it must list at least three nodes, or none")
 	}
 	l.peers()
 	l.ownAddress()
@@ -86,12 +86,12 @@ func (l *loader) peers() {
 	peers := c.PeerList()
 	for i, p := range peers {
 		if slices.ContainsFunc(peers[:i], func(q Peer) bool { return p.ID == q.ID || p.Addr == q.Addr }) {
-			l.contradiction("cluster.peers", c.Peers[i]+" repeats the name or address of another entry")
+			l.conflict("cluster.peers", c.Peers[i]+" repeats the name or address of another entry")
 		}
 	}
 	for _, id := range c.InitialMembers {
 		if c.addrOf(id) == "" {
-			l.contradiction("cluster.initial_members", id+" must be in cluster.peers")
+			l.conflict("cluster.initial_members", id+" must be in cluster.peers")
 		}
 	}
 }
@@ -100,15 +100,15 @@ func (l *loader) ownAddress() {
 	c := l.loaded.Cluster
 	own := c.Advertised()
 	if strings.HasSuffix(c.Addr, ":0") {
-		l.contradiction("cluster.addr", "a node with peers needs a fixed port")
+		l.conflict("cluster.addr", "a node with peers needs a fixed port")
 	} else if own == "" {
-		l.contradiction("cluster.node_id", "cluster.peers does not name this node, "+
+		l.conflict("cluster.node_id", "this node is not in cluster.peers, "+
 			"so cluster.advertise_addr must give its address")
 	}
 	for _, p := range c.PeerList() {
 		if p.Addr == own && p.ID != c.NodeID {
-			l.contradiction("cluster.node_id",
-				fmt.Sprintf("cluster.peers has the name %s for this node's address %s", p.ID, own))
+			l.conflict("cluster.node_id",
+				fmt.Sprintf("cluster.peers lists %s at this node's address %s", p.ID, own))
 		}
 	}
 }
@@ -118,13 +118,13 @@ func (l *loader) clusterSecret() {
 	switch length := len(c.Secrets.ClusterSecret); {
 	case length >= minSecret:
 	case length > 0:
-		l.warn("NARAD_CLUSTER_SECRET has fewer than %d characters, so it may be guessed", minSecret)
+		l.warn("NARAD_CLUSTER_SECRET has fewer than %d characters and may be guessable", minSecret)
 	case c.Security.AllowInsecureCluster && !c.Security.Enabled:
-		l.warn("NARAD_CLUSTER_SECRET is not set: everybody who can reach %s may act as a node",
+		l.warn("NARAD_CLUSTER_SECRET is not set: anyone who can reach %s can act as a node",
 			c.Cluster.Addr)
 	default:
-		l.contradiction("cluster.peers", "a node with peers needs the environment variable "+
-			"NARAD_CLUSTER_SECRET, with the same random text on all nodes")
+		l.conflict("cluster.peers", "a node with peers needs the environment variable "+
+			"NARAD_CLUSTER_SECRET, set to the same random value on every node")
 	}
 }
 
@@ -135,7 +135,7 @@ func (l *loader) certificates() {
 	}
 	for _, file := range []string{"cert", "key", "ca"} {
 		if key := "security.cluster_tls_" + file + "_file"; l.byKey[key].get(&l.loaded.Config) == "" {
-			l.refuse(key, `""`, l.loaded.Origin(key), "mutual TLS needs all three files")
+			l.reject(key, `""`, l.loaded.Origin(key), "mutual TLS needs all three files")
 		}
 	}
 }

@@ -1,6 +1,9 @@
 package config
 
-import "time"
+import (
+	"net/netip"
+	"time"
+)
 
 // Config is the complete configuration of a node. [Load] returns one in which every field is set.
 type Config struct {
@@ -17,7 +20,7 @@ type Config struct {
 
 // HTTP configures the HTTP interface.
 type HTTP struct {
-	Addr           string // host:port; an empty host means every address of the machine
+	Addr           string // host:port; an empty host means all interfaces
 	ReadTimeout    time.Duration
 	WriteTimeout   time.Duration // longer than MaxConsumeWait
 	IdleTimeout    time.Duration
@@ -26,12 +29,12 @@ type HTTP struct {
 	MaxHeaderBytes int
 	MaxConnections int    // 0: no limit
 	Direct         bool   // serve simple requests without net/http, which is faster
-	MaxConsumes    int    // concurrent consumes of one user or address; 0: no limit
-	MaxProduces    int    // concurrent produces of one user or address; 0: no limit
-	MaxBatchBytes  int64  // memory of the node for batch bodies above 1 MiB; 0: no limit
-	MetricsAddr    string // separate address of /metrics and the health checks; empty: none
+	MaxConsumes    int    // concurrent consumes per user or address; 0: no limit
+	MaxProduces    int    // concurrent produces per user or address; 0: no limit
+	MaxBatchBytes  int64  // node-wide budget for batch bodies over 1 MiB; 0: no limit
+	MetricsAddr    string // separate listener for /metrics and health checks; empty: none
 	MetricsOpen    bool   // serve /metrics on Addr without credentials
-	PprofAddr      string // address of the Go profiler; empty: none
+	PprofAddr      string // pprof listener; empty: none
 }
 
 // Cluster configures this node and its peers.
@@ -41,10 +44,10 @@ type Cluster struct {
 	Peers             []string // id@host:port
 	AdvertiseAddr     string
 	InitialMembers    []string
-	SnapshotThreshold int           // entries of the Raft log between two snapshots
-	SnapshotInterval  time.Duration // time between two checks of the threshold
-	TrailingLogs      int           // entries that stay in the Raft log after a snapshot
-	MoveRate          int           // bytes a second
+	SnapshotThreshold int           // Raft log entries between snapshots
+	SnapshotInterval  time.Duration // how often the threshold is checked
+	TrailingLogs      int           // Raft log entries kept after a snapshot
+	MoveRate          int           // bytes per second
 }
 
 // Storage configures the data directory and how the engine uses it.
@@ -52,23 +55,23 @@ type Storage struct {
 	DataDir          string
 	Codec            string        // "none" or "zstd"
 	CompressionLevel string        // "fastest", "default", "better" or "best"
-	IdleEviction     time.Duration // close the files of a partition unused for this long; 0: never
+	IdleEviction     time.Duration // close a partition's files after this long unused; 0: never
 	// ColdWalk is how often closed partitions are checked for old records. 0: never.
 	ColdWalk       time.Duration
 	CommitInterval time.Duration // how often consumer state is synced to disk
 	// WriteoutInterval is how often consumer state is written to the page cache. If CommitInterval
 	// is shorter, it applies instead.
 	WriteoutInterval time.Duration
-	WALPrealloc      bool          // create the files of the ingress log in advance
-	MinFree          int64         // smallest free disk space in bytes; 0: the default of the engine
+	WALPrealloc      bool          // preallocate WAL segments
+	MinFree          int64         // free space floor in bytes; 0: the engine's default
 	StallTimeout     time.Duration // 0 disables stall detection
 }
 
-// Topic has the defaults and limits for new topics.
+// Topic holds the defaults and limits for new topics.
 type Topic struct {
 	DefaultPartitions    int
 	MaxPartitions        int
-	DefaultRetentionMs   int64 // 0: for ever
+	DefaultRetentionMs   int64 // 0: forever
 	DefaultVisibilityMs  int64
 	DefaultMaxInFlight   int
 	DefaultMaxAckedAhead int
@@ -81,13 +84,13 @@ type Fanout struct {
 	LingerMs        int
 }
 
-// Log configures the log of the node.
+// Log configures logging.
 type Log struct {
 	Level  string // "debug", "info", "warn" or "error"
 	Format string // "json" or "text"
 }
 
-// Security configures users and the encryption between nodes.
+// Security configures authentication and TLS between nodes.
 type Security struct {
 	Enabled                bool
 	TLSCertFile            string
@@ -98,7 +101,7 @@ type Security struct {
 	AllowLegacyClusterAuth bool
 }
 
-// Remotes limits the other clusters to which this one may copy messages.
+// Remotes restricts the remote clusters that this one may copy messages to.
 type Remotes struct {
 	AllowedHosts    []string
 	AllowedPorts    []string
@@ -114,7 +117,7 @@ type Secrets struct {
 	ClusterSecretPrevious Secret
 }
 
-// Secret is a text that fmt does not print.
+// Secret is a string that fmt does not reveal.
 type Secret string
 
 // String returns "(set)" or "(not set)", not the secret.
@@ -127,3 +130,20 @@ func (s Secret) String() string {
 
 // GoString returns the same as String, so that %#v does not print the secret either.
 func (s Secret) GoString() string { return s.String() }
+
+// Networks returns AllowAddresses as prefixes. A bare address becomes a single-host prefix.
+func (r Remotes) Networks() (all []netip.Prefix) {
+	for _, text := range r.AllowAddresses {
+		all = append(all, network(text))
+	}
+	return all
+}
+
+// network returns an invalid prefix if text is neither an address nor a CIDR block.
+func network(text string) netip.Prefix {
+	if addr, err := netip.ParseAddr(text); err == nil {
+		return netip.PrefixFrom(addr, addr.BitLen())
+	}
+	prefix, _ := netip.ParsePrefix(text)
+	return prefix
+}

@@ -2,6 +2,7 @@ package config
 
 import (
 	"encoding/json"
+	"flag"
 	"fmt"
 	"os"
 	"regexp"
@@ -287,16 +288,18 @@ func TestSecrets(t *testing.T) {
 	require.NotContains(t, err.Error(), long)
 }
 
-// The page for operators contains the current table of all keys. NARAD_UPDATE=1 writes it.
+var update = flag.Bool("update", false, "regenerate the config table in docs/operators.md")
+
+// docs/operators.md contains the current table of config keys.
 func TestDocumented(t *testing.T) {
 	page, err := os.ReadFile("../../../../docs/operators.md")
 	require.NoError(t, err)
-	if os.Getenv("NARAD_UPDATE") != "" {
+	if *update {
 		table := regexp.MustCompile(`\| key \| variable .*\n(\|.*\n)*`)
 		page = table.ReplaceAllLiteral(page, []byte(Table()))
 		require.NoError(t, os.WriteFile("../../../../docs/operators.md", page, 0o644))
 	}
-	require.True(t, strings.Contains(string(page), Table()), "run this test with NARAD_UPDATE=1")
+	require.True(t, strings.Contains(string(page), Table()), "run this test with -update")
 }
 
 // The example file is valid and contains every supported key.

@@ -1,21 +1,18 @@
-// Package config loads and checks the configuration of a node.
+// Package config loads and validates a node's configuration.
 //
-// Values come from four sources: defaults, the JSON file, the environment and the command line. If
-// several sources set a key, the later one in this list wins. An environment variable with an empty
-// value counts as not set.
+// Values come from defaults, the JSON file, the environment and the command line, in increasing
+// order of precedence. An empty environment variable counts as unset.
 //
-// [Load] refuses unknown keys, values of the wrong type or out of range, and values that contradict
-// each other. The error lists all problems. For each it names the key, the value, the source and
-// the allowed values. An unknown environment variable with the prefix NARAD_ only causes a warning,
-// because some platforms set such variables themselves: Kubernetes does for a service called
-// "narad".
+// [Load] rejects unknown keys, values of the wrong type or out of range, and conflicting values.
+// Its error lists every problem with the key, value, source and allowed values. An unknown NARAD_
+// environment variable is only a warning, because some platforms set such variables themselves:
+// Kubernetes does for a service named "narad".
 //
-// Load refuses keys of internal constants.
+// Load also rejects keys that name internal constants.
 //
-// The package itself reads neither files nor the environment: the caller passes their contents to
-// [Load].
+// The package reads neither files nor the environment; the caller passes their contents to [Load].
 //
-// Files: config.go (Config), settings.go (the table of all keys), kinds.go (types of values),
-// load.go (Load and the order of the sources), file.go (the JSON file), rules.go (rules that
-// concern several keys), problem.go (errors), table.go (the documentation of all keys).
+// Files: config.go (Config), settings.go (the key table and its documentation), kinds.go (value
+// types), load.go (Load, precedence and errors), file.go (the JSON file), rules.go and cluster.go
+// (cross-key validation).
 package config

@@ -51,8 +51,8 @@ func (p *fileParser) top() error {
 	return nil
 }
 
-// object reads the members of an object after its opening brace. It joins the names of section and
-// member to a key like "http.addr".
+// object reads an object's members after its opening brace, joining section and member names into
+// keys like "http.addr".
 func (p *fileParser) object(prefix string) error {
 	for p.dec.More() {
 		token, err := p.dec.Token()
@@ -97,7 +97,7 @@ func (p *fileParser) line() int {
 // at adds the current line to an error.
 func (p *fileParser) at(err error) error {
 	if errors.Is(err, io.EOF) {
-		err = errors.New("the file ends too early")
+		err = errors.New("unexpected end of file")
 	}
 	var syntax *json.SyntaxError
 	line := p.line()
@@ -116,8 +116,8 @@ func isSection(name string) bool {
 	return false
 }
 
-// textOf returns the text of a JSON value. If the value has the wrong type, it returns the name of
-// the right one in wrong.
+// textOf returns a JSON value as text. If the value has the wrong type, wrong names the expected
+// one.
 func (k kind) textOf(raw json.RawMessage) (value, wrong string) {
 	first := raw[0]
 	switch k {
@@ -148,7 +148,7 @@ func (k kind) textOf(raw json.RawMessage) (value, wrong string) {
 func (k kind) String() string {
 	return [...]string{
 		textKind: "a string", numberKind: "a number", booleanKind: "true or false",
-		listKind: "an array or a string with commas",
+		listKind: "an array or a comma-separated string",
 	}[k]
 }
 

@@ -16,22 +16,22 @@ const (
 	textKind    kind = iota // a string
 	numberKind              // an integer
 	booleanKind             // true or false
-	listKind                // an array, or a string with commas
+	listKind                // an array or a comma-separated string
 )
 
 // setting describes one key: its names, its allowed values and its field in Config.
 type setting struct {
-	key     string // empty: only in the environment
-	env     string // empty: not in the environment
+	key     string // empty if it can only be set in the environment
+	env     string // empty if it has no environment variable
 	kind    kind
 	initial string // default, as text
-	allowed string // the allowed values, in words: "it must be …"
+	allowed string // completes the sentence "it must be …"
 	doc     string
 	set     func(c *Config, text string) bool // returns false if the value is not allowed
 	get     func(c *Config) string
 }
 
-// means sets the documentation of the key.
+// means sets the key's documentation.
 func (s setting) means(doc string) setting {
 	s.doc = doc
 	return s
@@ -39,18 +39,18 @@ func (s setting) means(doc string) setting {
 
 type integer interface{ ~int | ~int64 }
 
-// number is a setting with an integer from least to most. If zero is not empty, it is the meaning
-// of the value 0, which is then allowed too.
-func number[T integer](key, env string, field func(*Config) *T, initial, least, most T, zero string) setting {
-	allowed := fmt.Sprintf("a whole number from %d to %d", least, most)
+// number is an integer setting in [lo, hi]. If zero is not empty, 0 is also allowed and zero
+// describes its meaning.
+func number[T integer](key, env string, field func(*Config) *T, initial, lo, hi T, zero string) setting {
+	allowed := fmt.Sprintf("an integer from %d to %d", lo, hi)
 	if zero != "" {
-		allowed = fmt.Sprintf("0 (%s), or a whole number from %d to %d", zero, least, most)
+		allowed = fmt.Sprintf("0 (%s), or an integer from %d to %d", zero, lo, hi)
 	}
 	return setting{
 		key: key, env: env, kind: numberKind, initial: fmt.Sprint(initial), allowed: allowed,
 		set: func(c *Config, text string) bool {
 			n, err := strconv.ParseInt(text, 10, 64)
-			if err != nil || (n != 0 || zero == "") && (n < int64(least) || n > int64(most)) {
+			if err != nil || (n != 0 || zero == "") && (n < int64(lo) || n > int64(hi)) {
 				return false
 			}
 			*field(c) = T(n)
@@ -60,12 +60,12 @@ func number[T integer](key, env string, field func(*Config) *T, initial, least, 
 	}
 }
 
-// duration is a setting with a text like "10s". It treats zero like number does.
+// duration is a setting like "10s". zero works as in number.
 func duration(
-	key, env string, field func(*Config) *time.Duration, initial, least, most time.Duration,
+	key, env string, field func(*Config) *time.Duration, initial, lo, hi time.Duration,
 	zero string,
 ) setting {
-	allowed := fmt.Sprintf("a duration like %q, from %s to %s", short(initial), short(least), short(most))
+	allowed := fmt.Sprintf("a duration like %q, from %s to %s", short(initial), short(lo), short(hi))
 	if zero != "" {
 		allowed = fmt.Sprintf("\"0s\" (%s), or %s", zero, allowed)
 	}
@@ -73,7 +73,7 @@ func duration(
 		key: key, env: env, kind: textKind, initial: short(initial), allowed: allowed,
 		set: func(c *Config, text string) bool {
 			d, err := time.ParseDuration(text)
-			if err != nil || (d != 0 || zero == "") && (d < least || d > most) {
+			if err != nil || (d != 0 || zero == "") && (d < lo || d > hi) {
 				return false
 			}
 			*field(c) = d
@@ -95,11 +95,11 @@ func short(d time.Duration) string {
 	return s
 }
 
-// millis is a setting with a duration, written as a number of milliseconds.
+// millis is a duration setting written in milliseconds.
 func millis(
-	key, env string, field func(*Config) *time.Duration, initial, least, most int64, zero string,
+	key, env string, field func(*Config) *time.Duration, initial, lo, hi int64, zero string,
 ) setting {
-	s := number(key, env, func(*Config) *int64 { return new(int64) }, initial, least, most, zero)
+	s := number(key, env, func(*Config) *int64 { return new(int64) }, initial, lo, hi, zero)
 	check := s.set
 	s.set = func(c *Config, text string) bool {
 		if !check(c, text) {
@@ -132,8 +132,7 @@ func boolean(key, env string, field func(*Config) *bool, initial bool) setting {
 	}
 }
 
-// text is a setting with a text for which valid returns true. If valid is nil, every text is
-// allowed.
+// text is a string setting. A nil valid allows any string.
 func text(
 	key, env string, field func(*Config) *string, initial, allowed string, valid func(string) bool,
 ) setting {
@@ -150,14 +149,14 @@ func text(
 	}
 }
 
-// choice is a setting with one of the given words. The first word is the default.
+// choice is a setting that must be one of words. The first is the default.
 func choice(key, env string, field func(*Config) *string, words ...string) setting {
 	return text(key, env, field, words[0], "one of "+strings.Join(words, ", "), func(value string) bool {
 		return slices.Contains(words, value)
 	})
 }
 
-// list is a setting with several texts, for each of which valid returns true.
+// list is a setting that holds several strings, each of which must satisfy valid.
 func list(
 	key, env string, field func(*Config) *[]string, initial, allowed string, valid func(string) bool,
 ) setting {
@@ -196,7 +195,7 @@ func secret(env string, field func(*Config) *Secret, allowed string, valid func(
 	}
 }
 
-const allowedAddr = `host:port like "127.0.0.1:7942", an empty host means every address of the machine`
+const allowedAddr = `host:port like "127.0.0.1:7942"; an empty host means all interfaces`
 
 // isAddr reports whether a server can listen on s.
 func isAddr(s string) bool {
@@ -209,9 +208,9 @@ func isAddr(s string) bool {
 
 func isAddrOrEmpty(s string) bool { return s == "" || isAddr(s) }
 
-func isPort(s string, least uint64) bool {
+func isPort(s string, lo uint64) bool {
 	n, err := strconv.ParseUint(s, 10, 16)
-	return err == nil && n >= least
+	return err == nil && n >= lo
 }
 
 // isPeer reports whether s has the form id@host:port.
@@ -220,7 +219,7 @@ func isPeer(s string) bool {
 	return ok && isNodeID(id) && isDialable(addr)
 }
 
-// isNodeID reports whether s is a valid name of a node.
+// isNodeID reports whether s is a valid node ID.
 func isNodeID(s string) bool {
 	if s == "" || len(s) > 255 {
 		return false

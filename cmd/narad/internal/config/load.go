@@ -18,19 +18,19 @@ type Flag struct {
 	Value string
 }
 
-// Sources holds the contents of all sources of a configuration.
+// Sources holds the inputs to [Load].
 type Sources struct {
 	Hostname string            // default of cluster.node_id
 	Mode     map[string]string // defaults of a mode such as the development server, by key
 	ModeName string            // the command that selects the mode: "server start --dev"
 	FileName string            // for errors
-	File     []byte            // contents of the file; nil: there is no file
+	File     []byte            // nil if there is no file
 	Environ  []string          // NAME=value
 	Flags    []Flag
-	Joining  bool // a running cluster has named the peers, so fewer than three will do
+	Joining  bool // Peers came from a running cluster, so fewer than three are allowed
 }
 
-// Loaded is a checked configuration that knows the origin of each value.
+// Loaded is a validated configuration that records where each value came from.
 type Loaded struct {
 	Config
 	Warnings []string // for the operator, one line each
@@ -51,8 +51,7 @@ type Line struct {
 	Key, Value, Origin string
 }
 
-// Lines returns every key with its value and its origin. Instead of a secret the value is "(set)"
-// or "(not set)".
+// Lines returns every key with its value and origin. Secrets appear as "(set)" or "(not set)".
 func (l *Loaded) Lines() []Line {
 	var lines []Line
 	for _, s := range settings {
@@ -77,8 +76,8 @@ type loader struct {
 	byEnv    map[string]setting
 }
 
-// Load combines all sources to a configuration and checks it. The error is an [*Error] that lists
-// all problems.
+// Load merges the sources and validates the result. The error is an [*Error] that lists all
+// problems.
 func Load(from Sources) (*Loaded, error) {
 	l := &loader{
 		loaded: &Loaded{origins: map[string]string{}},
@@ -86,7 +85,7 @@ func Load(from Sources) (*Loaded, error) {
 	}
 	for _, s := range settings {
 		l.byKey[s.key], l.byEnv[s.env] = s, s
-		// The default may not be allowed, as with the name of the node: rules checks that later.
+		// A default may be invalid, as the empty node ID is; rules checks that later.
 		s.set(&l.loaded.Config, s.initial)
 	}
 	delete(l.byKey, "")
@@ -130,11 +129,11 @@ func (l *loader) apply(s setting, value, origin string) {
 	} else if s.kind == numberKind || s.kind == booleanKind {
 		shown = value
 	}
-	l.refuse(s.name(), shown, origin, "it must be "+s.allowed)
+	l.reject(s.name(), shown, origin, "it must be "+s.allowed)
 }
 
-func (l *loader) refuse(key, value, origin, trouble string) {
-	l.problems = append(l.problems, Problem{key, value, origin, trouble})
+func (l *loader) reject(key, value, origin, reason string) {
+	l.problems = append(l.problems, Problem{key, value, origin, reason})
 }
 
 func (l *loader) warn(format string, args ...any) {
@@ -144,7 +143,7 @@ func (l *loader) warn(format string, args ...any) {
 func (l *loader) file(from Sources) {
 	entries, err := parseFile(from.File)
 	if err != nil {
-		l.refuse("", "", "the file "+from.FileName, err.Error())
+		l.reject("", "", "the file "+from.FileName, err.Error())
 		return
 	}
 	for _, e := range entries {
@@ -155,10 +154,10 @@ func (l *loader) file(from Sources) {
 		case inert[e.key]:
 			l.warn("%s (from %s) has no effect", e.key, origin)
 		case internal:
-			l.refuse(e.key, compact(e.value), origin,
+			l.reject(e.key, compact(e.value), origin,
 				"it is an internal constant ("+constant+") and cannot be set")
 		case !known:
-			l.refuse(e.key, "", origin, "there is no such key"+l.similar(e.key))
+			l.reject(e.key, "", origin, "unknown key"+l.similar(e.key))
 		default:
 			l.fromFile(s, e, origin)
 		}
@@ -169,13 +168,13 @@ func (l *loader) fromFile(s setting, e entry, origin string) {
 	value, wrong := s.kind.textOf(e.value)
 	if wrong != "" {
 		l.loaded.origins[s.key] = origin
-		l.refuse(e.key, compact(e.value), origin, fmt.Sprintf("it must be %s: %s", wrong, s.allowed))
+		l.reject(e.key, compact(e.value), origin, fmt.Sprintf("it must be %s: %s", wrong, s.allowed))
 		return
 	}
 	l.apply(s, value, origin)
 }
 
-// compact returns a JSON value on one line, shortened for an error text.
+// compact returns a JSON value on one line, truncated for an error message.
 func compact(raw json.RawMessage) string {
 	const most = 80
 	text := strings.Join(strings.Fields(string(raw)), " ")
@@ -185,7 +184,7 @@ func compact(raw json.RawMessage) string {
 	return text
 }
 
-// similar returns a hint to a key that resembles an unknown one, or "".
+// similar returns a "did you mean" hint for an unknown key, or "".
 func (l *loader) similar(key string) string {
 	tail := key[strings.LastIndexByte(key, '.')+1:]
 	for _, s := range settings {
@@ -197,7 +196,7 @@ func (l *loader) similar(key string) string {
 	return ""
 }
 
-// prefix begins the name of every environment variable of this project.
+// prefix starts every Narad environment variable.
 const prefix = "NARAD_"
 
 func (l *loader) environ(environ []string) {
@@ -209,7 +208,7 @@ func (l *loader) environ(environ []string) {
 		if s, known := l.byEnv[name]; known {
 			l.apply(s, value, "the environment variable "+name)
 		} else {
-			l.warn("the environment variable %s is unknown to narad and has no effect", name)
+			l.warn("ignoring unknown environment variable %s", name)
 		}
 	}
 }
@@ -223,11 +222,44 @@ func (l *loader) flag(f Flag) {
 	}
 	s := l.byKey[address]
 	if !isPort(f.Value, 0) {
-		l.refuse(f.Key, f.Value, origin, "it must be a port from 0 to 65535")
+		l.reject(f.Key, f.Value, origin, "it must be a port from 0 to 65535")
 		return
 	}
 	host, _, err := net.SplitHostPort(s.get(&l.loaded.Config))
 	if err == nil {
 		l.apply(s, net.JoinHostPort(host, f.Value), origin)
 	}
+}
+
+// Problem describes one invalid config value.
+type Problem struct {
+	Key     string // for example "http.addr", or the name of an environment variable without a key
+	Value   string // as written by the operator; empty for a secret
+	Origin  string // for example "the file narad.json, line 3" or "the flag --addr"
+	Trouble string // the reason, and the allowed values
+}
+
+func (p Problem) String() string {
+	switch {
+	case p.Key == "":
+		return fmt.Sprintf("%s: %s", p.Origin, p.Trouble)
+	case p.Value == "":
+		return fmt.Sprintf("%s (from %s): %s", p.Key, p.Origin, p.Trouble)
+	}
+	return fmt.Sprintf("%s is %s (from %s): %s", p.Key, p.Value, p.Origin, p.Trouble)
+}
+
+// Error lists all problems of a configuration.
+type Error struct{ Problems []Problem }
+
+func (e *Error) Error() string {
+	lines := make([]string, len(e.Problems))
+	for i, p := range e.Problems {
+		lines[i] = p.String()
+	}
+	if len(lines) == 1 {
+		return "the configuration is invalid: " + lines[0]
+	}
+	return fmt.Sprintf("the configuration is invalid, %d problems:\n  %s",
+		len(lines), strings.Join(lines, "\n  "))
 }

@@ -1,19 +1,23 @@
 package config
 
-import "time"
+import (
+	"fmt"
+	"strings"
+	"time"
+)
 
 // Limits that several keys share.
 const (
 	year   = 365 * 24 * time.Hour
 	yearMs = int64(year / time.Millisecond)
-	capMax = 1 << 20 // for the leases and for the acks ahead of one partition
+	maxCap = 1 << 20 // for a partition's in-flight and acked-ahead limits
 )
 
 // settings lists all keys in the order in which they are documented and printed.
 var settings = []setting{
 	text("http.addr", "NARAD_HTTP_ADDR", func(c *Config) *string { return &c.HTTP.Addr },
 		":7942", allowedAddr, isAddr).
-		means("Address of the HTTP interface."),
+		means("Listen address of the HTTP API."),
 	duration("http.read_timeout", "NARAD_HTTP_READ_TIMEOUT",
 		func(c *Config) *time.Duration { return &c.HTTP.ReadTimeout },
 		10*time.Second, time.Millisecond, 24*time.Hour, "").
@@ -21,8 +25,8 @@ var settings = []setting{
 	duration("http.write_timeout", "NARAD_HTTP_WRITE_TIMEOUT",
 		func(c *Config) *time.Duration { return &c.HTTP.WriteTimeout },
 		30*time.Second, time.Millisecond, 24*time.Hour, "").
-		means("How long an answer may take, counted from the end of the request's headers. Must be " +
-			"more than `http.max_consume_wait`."),
+		means("Deadline for writing a response, measured from the end of the request headers. Must be " +
+			"greater than `http.max_consume_wait`."),
 	duration("http.idle_timeout", "NARAD_HTTP_IDLE_TIMEOUT",
 		func(c *Config) *time.Duration { return &c.HTTP.IdleTimeout },
 		60*time.Second, time.Millisecond, 24*time.Hour, "").
@@ -30,7 +34,7 @@ var settings = []setting{
 	duration("http.shutdown_grace", "NARAD_HTTP_SHUTDOWN_GRACE",
 		func(c *Config) *time.Duration { return &c.HTTP.ShutdownGrace },
 		10*time.Second, time.Millisecond, time.Hour, "").
-		means("How long the server waits for running requests when it stops. Must be at least " +
+		means("How long shutdown waits for in-flight requests. Must be at least " +
 			"`http.max_consume_wait`."),
 	duration("http.max_consume_wait", "NARAD_HTTP_MAX_CONSUME_WAIT",
 		func(c *Config) *time.Duration { return &c.HTTP.MaxConsumeWait },
@@ -38,26 +42,24 @@ var settings = []setting{
 		means("How long a consume may wait for a message."),
 	number("http.max_header_bytes", "NARAD_HTTP_MAX_HEADER_BYTES",
 		func(c *Config) *int { return &c.HTTP.MaxHeaderBytes }, 64<<10, 4096, 16<<20, "").
-		means("Largest size of a request's first line and headers, in bytes."),
+		means("Maximum size of the request line and headers, in bytes."),
 	number("http.max_connections", "NARAD_HTTP_MAX_CONNECTIONS",
 		func(c *Config) *int { return &c.HTTP.MaxConnections }, 4096, 1, 1<<20, "no limit").
-		means("Largest number of open connections. Further ones wait in the backlog of the " +
-			"operating system."),
+		means("Maximum number of open connections. Others wait in the listen backlog."),
 	boolean("http.direct", "NARAD_HTTP_DIRECT", func(c *Config) *bool { return &c.HTTP.Direct },
 		true).
-		means("Serve simple produces, consumes and acks without Go's `net/http`, which is faster. " +
-			"If a client and the server disagree on HTTP, set it to `false` to see whether this " +
-			"is the reason."),
+		means("Serve simple produce, consume and ack requests on a fast path that bypasses `net/http`. " +
+			"Set it to `false` to rule the fast path out when debugging an HTTP incompatibility."),
 	number("http.max_consume_in_flight_per_identity", "NARAD_HTTP_MAX_CONSUME_IN_FLIGHT_PER_IDENTITY",
 		func(c *Config) *int { return &c.HTTP.MaxConsumes }, 1024, 1, 1<<20, "no limit").
-		means("Largest number of concurrent consumes of one user, or of one address if security is " +
-			"off. Further ones get 429."),
+		means("Maximum concurrent consumes per user, or per address if security is " +
+			"off. Excess requests get 429."),
 	number("http.max_produce_in_flight_per_identity", "NARAD_HTTP_MAX_PRODUCE_IN_FLIGHT_PER_IDENTITY",
 		func(c *Config) *int { return &c.HTTP.MaxProduces }, 0, 1, 1<<20, "no limit").
 		means("The same limit for produces."),
 	number("http.max_batch_body_bytes_in_flight", "NARAD_HTTP_MAX_BATCH_BODY_BYTES_IN_FLIGHT",
 		func(c *Config) *int64 { return &c.HTTP.MaxBatchBytes }, 256<<20, 1, 1<<40, "no limit").
-		means("Memory of the node for batch bodies above 1 MiB, in bytes. If it is used up, further " +
+		means("Node-wide memory budget for batch bodies over 1 MiB, in bytes. When it is exhausted, " +
 			"batches get 503."),
 	text("http.metrics_addr", "NARAD_HTTP_METRICS_ADDR",
 		func(c *Config) *string { return &c.HTTP.MetricsAddr },
@@ -70,16 +72,14 @@ var settings = []setting{
 	text("http.pprof_addr", "NARAD_HTTP_PPROF_ADDR",
 		func(c *Config) *string { return &c.HTTP.PprofAddr },
 		"", allowedAddr+"; empty for none", isAddrOrEmpty).
-		means("Address of the Go profiler. It asks for no credentials, so use a loopback address."),
+		means("Listen address for pprof. It is unauthenticated, so use a loopback address."),
 
 	text("cluster.node_id", "NARAD_NODE_ID", func(c *Config) *string { return &c.Cluster.NodeID },
 		"", "1 to 255 characters of A-Z a-z 0-9 . _ -", isNodeID).
-		means("Name of this node. Never change it for an existing data directory. Default: the name " +
-			"of the host."),
+		means("This node's ID. Never change it for an existing data directory. Default: the hostname."),
 	text("cluster.addr", "NARAD_CLUSTER_ADDR", func(c *Config) *string { return &c.Cluster.Addr },
 		":7943", allowedAddr, isAddr).
-		means("Address for the other nodes of a cluster. A node without peers does not listen on " +
-			"it."),
+		means("Listen address for traffic between nodes. Unused on a single node."),
 	list("cluster.peers", "NARAD_CLUSTER_PEERS",
 		func(c *Config) *[]string { return &c.Cluster.Peers },
 		"", "three or more id@host:port, or none", isPeer).
@@ -87,126 +87,124 @@ var settings = []setting{
 			"the list joins them. See [cluster.md](cluster.md)."),
 	text("cluster.advertise_addr", "NARAD_CLUSTER_ADVERTISE_ADDR",
 		func(c *Config) *string { return &c.Cluster.AdvertiseAddr }, "",
-		"a host:port that peers can dial; empty for the one of this node's entry in cluster.peers",
+		"a host:port that peers can dial; empty to use this node's entry in cluster.peers",
 		func(s string) bool { return s == "" || isDialable(s) }).
-		means("Address under which the other nodes reach this one."),
+		means("Address at which the other nodes reach this one."),
 	list("cluster.initial_members", "NARAD_CLUSTER_INITIAL_MEMBERS",
 		func(c *Config) *[]string { return &c.Cluster.InitialMembers },
-		"", "names of nodes", isNodeID).
-		means("The peers that found a new cluster; all others only join. Empty: all peers."),
+		"", "node IDs", isNodeID).
+		means("The peers that bootstrap a new cluster; the others join it. Empty means all peers."),
 	number("cluster.raft_snapshot_threshold", "NARAD_CLUSTER_RAFT_SNAPSHOT_THRESHOLD",
 		func(c *Config) *int { return &c.Cluster.SnapshotThreshold }, 8192, 1, 1<<30, "").
-		means("Number of metadata changes between two snapshots."),
+		means("Number of metadata changes between snapshots."),
 	duration("cluster.raft_snapshot_interval", "NARAD_CLUSTER_RAFT_SNAPSHOT_INTERVAL",
 		func(c *Config) *time.Duration { return &c.Cluster.SnapshotInterval },
 		120*time.Second, 5*time.Millisecond, 24*time.Hour, "").
 		means("How often the node checks whether a snapshot is due."),
 	number("cluster.raft_trailing_logs", "NARAD_CLUSTER_RAFT_TRAILING_LOGS",
 		func(c *Config) *int { return &c.Cluster.TrailingLogs }, 10240, 0, 1<<30, "").
-		means("Number of metadata changes that stay in the log after a snapshot."),
+		means("Number of metadata changes kept in the Raft log after a snapshot."),
 	number("cluster.move_bytes_per_second", "NARAD_CLUSTER_MOVE_BYTES_PER_SECOND",
 		func(c *Config) *int { return &c.Cluster.MoveRate }, 32<<20, 1<<16, 1<<30, "").
-		means("Rate of all copies of moving partitions from and to this node."),
+		means("Combined rate limit for partition moves to and from this node."),
 
 	text("storage.data_dir", "NARAD_DATA_DIR",
 		func(c *Config) *string { return &c.Storage.DataDir },
-		"data", "the path of a directory", func(s string) bool { return s != "" }).
+		"data", "a directory path", func(s string) bool { return s != "" }).
 		means("Directory for all data."),
 	choice("storage.codec", "", func(c *Config) *string { return &c.Storage.Codec },
 		"none", "zstd").
-		means("Compression of new records in partition logs. Existing records stay readable."),
+		means("Compression for new records in partition logs. Existing records remain readable."),
 	choice("storage.compression_level", "",
 		func(c *Config) *string { return &c.Storage.CompressionLevel },
 		"fastest", "default", "better", "best").
-		means("Compression level of zstd."),
+		means("zstd compression level."),
 	millis("storage.idle_log_eviction_ms", "",
 		func(c *Config) *time.Duration { return &c.Storage.IdleEviction },
 		1_800_000, 60_000, yearMs, "never").
-		means("How long a partition is unused before the node closes its files."),
+		means("How long a partition may be idle before its files are closed."),
 	millis("storage.cold_retention_walk_ms", "",
 		func(c *Config) *time.Duration { return &c.Storage.ColdWalk },
 		300_000, 60_000, yearMs, "never").
-		means("How often the node checks closed partitions for records older than their retention. " +
+		means("How often closed partitions are checked for expired records. " +
 			"Rounded to whole minutes."),
 	millis("storage.consumer_offset_commit_interval_ms", "",
 		func(c *Config) *time.Duration { return &c.Storage.CommitInterval }, 1000, 10, 60_000, "").
-		means("How often the node syncs consumer state to disk. After a power loss, messages that " +
-			"were acked in about the last interval are delivered again."),
+		means("How often consumer state is synced to disk. After a power loss, messages " +
+			"acked during roughly the last interval are redelivered."),
 	millis("storage.consumer_offset_writeout_interval_ms", "",
 		func(c *Config) *time.Duration { return &c.Storage.WriteoutInterval }, 100, 10, 100, "").
-		means("How often the node writes consumer state to the page cache. After a crash of the " +
-			"process, messages that were acked in about the last interval are delivered again. If " +
+		means("How often consumer state is written to the page cache. After a process " +
+			"crash, messages acked during roughly the last interval are redelivered. If " +
 			"`storage.consumer_offset_commit_interval_ms` is shorter, it applies here too."),
 	number("storage.min_free_bytes", "NARAD_MIN_FREE_BYTES",
 		func(c *Config) *int64 { return &c.Storage.MinFree },
-		0, 1<<20, 1<<50, "a twentieth of the disk, at most 256 MiB").
-		means("Free disk space below which the node answers produces with 503. They succeed again " +
-			"as soon as there is more space."),
+		0, 1<<20, 1<<50, "5% of the disk, at most 256 MiB").
+		means("Free space below which produces get 503. They resume " +
+			"automatically once space is freed."),
 	millis("storage.stall_timeout_ms", "NARAD_STALL_TIMEOUT_MS",
 		func(c *Config) *time.Duration { return &c.Storage.StallTimeout }, 5000, 1000, 600_000, "never").
-		means("How long a disk operation may take before the node reports unready, refuses writes " +
+		means("How long a disk operation may take before the node reports unready, rejects writes " +
 			"and gives up leadership. Keep it below 15 s in a cluster."),
 	boolean("storage.ingress_wal_prealloc", "",
 		func(c *Config) *bool { return &c.Storage.WALPrealloc }, true).
-		means("Create the files of the ingress log in advance. Produces become faster; up to 128 " +
-			"MiB more disk space is used."),
+		means("Preallocate WAL segments. Speeds up produces and uses up to 128 MiB more disk space."),
 
 	number("topic.default_partitions", "NARAD_TOPIC_DEFAULT_PARTITIONS",
 		func(c *Config) *int { return &c.Topic.DefaultPartitions }, 3, 3, 108, "").
-		means("Number of partitions of a new topic, unless the request sets it."),
+		means("Default partition count for new topics."),
 	number("topic.max_partitions", "NARAD_TOPIC_MAX_PARTITIONS",
 		func(c *Config) *int { return &c.Topic.MaxPartitions }, 108, 3, 108, "").
-		means("Largest number of partitions of a topic."),
+		means("Maximum partition count of a topic."),
 	number("topic.default_retention_age_ms", "NARAD_TOPIC_DEFAULT_RETENTION_AGE_MS",
 		func(c *Config) *int64 { return &c.Topic.DefaultRetentionMs },
-		604_800_000, 3_600_000, 100*yearMs, "for ever").
-		means("How long a new topic keeps its messages, unless the request sets it."),
+		604_800_000, 3_600_000, 100*yearMs, "forever").
+		means("Default retention for new topics."),
 	number("topic.default_visibility_timeout_ms", "NARAD_TOPIC_DEFAULT_VISIBILITY_TIMEOUT_MS",
 		func(c *Config) *int64 { return &c.Topic.DefaultVisibilityMs }, 30_000, 1, yearMs, "").
-		means("How long a lease lasts in a new topic, unless the request sets it."),
+		means("Default lease duration for new topics."),
 	number("topic.default_max_in_flight_per_partition", "NARAD_TOPIC_DEFAULT_MAX_IN_FLIGHT_PER_PARTITION",
-		func(c *Config) *int { return &c.Topic.DefaultMaxInFlight }, 1024, 1, capMax, "").
-		means("Largest number of leases in each partition, unless the topic sets it."),
+		func(c *Config) *int { return &c.Topic.DefaultMaxInFlight }, 1024, 1, maxCap, "").
+		means("Default limit on leased messages per partition."),
 	number("topic.default_max_acked_ahead_per_partition", "NARAD_TOPIC_DEFAULT_MAX_ACKED_AHEAD_PER_PARTITION",
-		func(c *Config) *int { return &c.Topic.DefaultMaxAckedAhead }, 1024, 1, capMax, "").
-		means("Largest number of messages in each partition that may be acked above the first " +
-			"unacked one, unless the topic sets it."),
+		func(c *Config) *int { return &c.Topic.DefaultMaxAckedAhead }, 1024, 1, maxCap, "").
+		means("Default limit, per partition, on messages acked ahead of the first unacked one."),
 
 	number("fanout.max_batch_records", "NARAD_FANOUT_MAX_BATCH_RECORDS",
 		func(c *Config) *int { return &c.Fanout.MaxBatchRecords },
 		4096, 1, 1<<20, "").
-		means("Most records of a parent that are copied to a child in one step."),
+		means("Maximum number of records copied to a child in one batch."),
 	number("fanout.max_batch_bytes", "NARAD_FANOUT_MAX_BATCH_BYTES",
 		func(c *Config) *int { return &c.Fanout.MaxBatchBytes },
 		4<<20, 1, 1<<30, "").
-		means("Such a step ends with the record that reaches this many bytes."),
+		means("A batch ends with the record that reaches this many bytes."),
 	number("fanout.linger_ms", "NARAD_FANOUT_LINGER_MS",
 		func(c *Config) *int { return &c.Fanout.LingerMs },
 		25, 0, 60_000, "").
-		means("Least time between two steps that are not full."),
+		means("Minimum interval between batches that are not full."),
 
 	choiceOr("info", "log.level", "NARAD_LOG_LEVEL",
 		func(c *Config) *string { return &c.Log.Level }, "debug", "info", "warn", "error").
-		means("Lowest level of messages that appear in the log."),
+		means("Minimum level to log."),
 	choice("log.format", "NARAD_LOG_FORMAT", func(c *Config) *string { return &c.Log.Format },
 		"json", "text").
-		means("Format of the log, which the server writes to standard error."),
+		means("Log format. The server logs to standard error."),
 
 	boolean("security.enabled", "NARAD_SECURITY_ENABLED",
 		func(c *Config) *bool { return &c.Security.Enabled }, true).
-		means("Require credentials and check the grants of users."),
+		means("Require credentials and enforce grants."),
 	text("security.cluster_tls_cert_file", "NARAD_CLUSTER_TLS_CERT_FILE",
 		func(c *Config) *string { return &c.Security.TLSCertFile },
-		"", "the path of a file", nil).
-		means("Certificate of this node for mutual TLS between nodes, in PEM."),
+		"", "a file path", nil).
+		means("This node's PEM certificate for mutual TLS between nodes."),
 	text("security.cluster_tls_key_file", "NARAD_CLUSTER_TLS_KEY_FILE",
 		func(c *Config) *string { return &c.Security.TLSKeyFile },
-		"", "the path of a file", nil).
-		means("Private key of that certificate."),
+		"", "a file path", nil).
+		means("Private key for that certificate."),
 	text("security.cluster_tls_ca_file", "NARAD_CLUSTER_TLS_CA_FILE",
 		func(c *Config) *string { return &c.Security.TLSCAFile },
-		"", "the path of a file", nil).
-		means("The authorities that issue the certificates of the nodes."),
+		"", "a file path", nil).
+		means("CA certificates that issue the node certificates."),
 	boolean("security.allow_plaintext_raft", "NARAD_SECURITY_ALLOW_PLAINTEXT_RAFT",
 		func(c *Config) *bool { return &c.Security.AllowPlaintextRaft }, false).
 		means("Has no effect: all connections between nodes use TLS."),
@@ -216,38 +214,38 @@ var settings = []setting{
 	boolean("security.allow_legacy_cluster_auth", "NARAD_SECURITY_ALLOW_LEGACY_CLUSTER_AUTH",
 		func(c *Config) *bool { return &c.Security.AllowLegacyClusterAuth },
 		false).
-		means("Has no effect: the nodes have one way to prove the secret."),
+		means("Has no effect: nodes have only one authentication scheme."),
 
 	list("remotes.allowed_hosts", "NARAD_REMOTES_ALLOWED_HOSTS",
 		func(c *Config) *[]string { return &c.Remotes.AllowedHosts },
-		"", "names of hosts", notEmpty).
-		means("Hosts that a [remote](remotes.md) may name; `*.domain` names many. Empty allows all."),
+		"", "host names", notEmpty).
+		means("Hosts that a [remote](remotes.md) may use; `*.domain` is a wildcard. Empty allows all."),
 	list("remotes.allowed_ports", "NARAD_REMOTES_ALLOWED_PORTS",
 		func(c *Config) *[]string { return &c.Remotes.AllowedPorts },
 		"443", "ports from 1 to 65535", func(s string) bool { return isPort(s, 1) }).
-		means("Ports that a remote may name."),
+		means("Ports that a remote may use."),
 	list("remotes.allow_addresses", "NARAD_REMOTES_ALLOW_ADDRESSES",
 		func(c *Config) *[]string { return &c.Remotes.AllowAddresses },
 		"", "addresses or networks", func(s string) bool { return network(s).IsValid() }).
-		means("Addresses that a remote may have although they are not public."),
+		means("Non-public addresses that a remote may resolve to."),
 	number("remotes.max_held_bytes", "NARAD_REMOTES_MAX_HELD_BYTES",
 		func(c *Config) *int64 { return &c.Remotes.MaxHeldBytes },
 		256<<20, 1<<20, 1<<40, "").
-		means("Limit for the records that wait for remotes in memory."),
+		means("Memory limit for records waiting to be sent to remotes."),
 	boolean("remotes.api_hop_encrypted", "NARAD_REMOTES_API_HOP_ENCRYPTED",
 		func(c *Config) *bool { return &c.Remotes.APIHopEncrypted }, false).
-		means("Says that clients reach this node through TLS. Setting a remote's password needs it."),
+		means("Declares that clients reach this node over TLS. Required to set a remote's password."),
 
 	secret("NARAD_ADMIN_PASSWORD", func(c *Config) *Secret { return &c.Secrets.AdminPassword },
 		"1 to 72 bytes", func(s string) bool { return len(s) <= 72 }).
 		means("Password of the user `admin`. It is used only if the data directory has no users " +
 			"yet."),
 	secret("NARAD_CLUSTER_SECRET", func(c *Config) *Secret { return &c.Secrets.ClusterSecret },
-		"any text", notEmpty).
-		means("Secret that the nodes of a cluster share. A node with peers needs it."),
+		"any string", notEmpty).
+		means("Secret shared by all nodes of a cluster. Required on a node with peers."),
 	secret("NARAD_CLUSTER_SECRET_PREVIOUS",
-		func(c *Config) *Secret { return &c.Secrets.ClusterSecretPrevious }, "any text", notEmpty).
-		means("The previous secret, while a new one is being introduced."),
+		func(c *Config) *Secret { return &c.Secrets.ClusterSecretPrevious }, "any string", notEmpty).
+		means("The previous secret, during a rotation."),
 }
 
 // choiceOr is a choice whose default is not the first word.
@@ -259,8 +257,8 @@ func choiceOr(initial, key, env string, field func(*Config) *string, words ...st
 
 func notEmpty(s string) bool { return s != "" }
 
-// constants maps keys to internal constants. Load refuses a file with such a key, also with the
-// suffix "_ms".
+// constants lists keys that name internal constants. Load rejects them, with or without the suffix
+// "_ms".
 var constants = map[string]string{
 	"storage.fsync_mode":                "batched",
 	"storage.flush_bytes":               "1 MiB",
@@ -274,12 +272,30 @@ var constants = map[string]string{
 	"storage.ingress_wal_sync_interval": "10 ms",
 }
 
-// inert lists keys of older releases that are accepted but have no effect.
+// inert lists keys from older releases that are accepted but ignored.
 var inert = map[string]bool{"storage.high_watermark_sync_interval_ms": true}
 
-// foreign lists environment variables that belong to the command line or to tests. The server
-// ignores them without a warning.
+// foreign lists environment variables used by the CLI or by tests. The server ignores them
+// silently.
 var foreign = map[string]bool{
 	"NARAD_ADDR": true, "NARAD_USER": true, "NARAD_PASS": true, "NARAD_CONFIG_DIR": true,
 	"NARAD_KILLS": true, "NARAD_TEST_SIZE": true, "NARAD_BINARY": true, "NARAD_CONFORMANCE_URL": true,
+}
+
+// Table returns the documentation of all keys as a Markdown table.
+func Table() string {
+	var b strings.Builder
+	b.WriteString("| key | variable | default | allowed | meaning |\n|---|---|---|---|---|\n")
+	for _, s := range settings {
+		fmt.Fprintf(&b, "| %s | %s | %s | %s | %s |\n",
+			code(s.key), code(s.env), code(s.initial), strings.ReplaceAll(s.allowed, "|", "\\|"), s.doc)
+	}
+	return b.String()
+}
+
+func code(s string) string {
+	if s == "" {
+		return ""
+	}
+	return "`" + s + "`"
 }

@@ -13,8 +13,8 @@ import (
 	"narad/internal/topicdir"
 )
 
-// expected returns the partitions of a topic that must have a directory: all on a lone node, and
-// the listed ones in a cluster.
+// expected returns the partitions of t that must have a directory: all of them on a single node,
+// and the listed ones in a cluster.
 func (x *inspector) expected(t metastore.Topic) (partitions []int32) {
 	if root := x.dataDir(); root != nil {
 		defer root.Close()
@@ -29,21 +29,21 @@ func (x *inspector) expected(t metastore.Topic) (partitions []int32) {
 	return partitions
 }
 
-// listDirectory inspects the lists of the partitions that a member of a cluster has.
+// listDirectory inspects a cluster member's lists of local partitions.
 func (x *inspector) listDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
-	n.Kind, n.Summary = KindListDir, "lists of the partitions that are on this node"
+	n.Kind, n.Summary = KindListDir, "lists of this node's partitions"
 	for _, e := range entries {
 		c := x.child(n, e)
 		if e.Dir || !validID(e.Name) {
-			x.stray(d, c)
+			x.orphan(d, c)
 			continue
 		}
 		c.Kind, c.ID = KindList, base.Incarnation(e.Name)
 		switch topic, held, err := topicdir.ReadList(d, e.Name); {
 		case errors.Is(err, statefile.ErrDamaged):
 			c.Summary = "damaged list"
-			x.damage(c, 0, c.Size, "list", err.Error(), "The node refuses its partitions of the topic.",
-				"Remove the file. The node then serves the partitions as they are, and makes missing ones.")
+			x.damage(c, 0, c.Size, "list", err.Error(), "The node refuses to serve its partitions of this topic.",
+				"Remove the file. The node then serves the partitions as they are and creates any missing ones.")
 		case err != nil:
 			x.unread(c, err)
 		default:
@@ -52,15 +52,15 @@ func (x *inspector) listDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 	}
 }
 
-// copyDirectory reports a copy that a move has made or left.
+// copyDirectory reports a partition copy created or left behind by a move.
 func (x *inspector) copyDirectory(d vfs.Dir, n *Node, c topicdir.Copy) {
 	n.Kind, n.Size = KindCopyDir, x.sizeBelow(d, n.Name)
 	n.Summary = fmt.Sprintf("%s copy of partition %d, from epoch %d; not read", c.Kind, c.Partition, c.Epoch)
 	if c.Kind == topicdir.Aside {
-		x.warn(n, -1, "aside", "a copy of a partition that was set aside after a takeover",
-			"It is not served. It takes "+bytesText(n.Size)+" until you remove it.")
+		x.warn(n, -1, "aside", "a partition copy that was quarantined after a takeover",
+			"It is not served, and uses "+bytesText(n.Size)+" until you remove it.")
 		return
 	}
-	x.note(n, -1, "move", "a copy of a partition that moves or has moved",
+	x.note(n, -1, "move", "a partition copy from a current or finished move",
 		"None. Do not remove it: it may hold messages that no other node has.")
 }

@@ -8,10 +8,11 @@ import (
 
 	"narad/committer"
 	"narad/env/vfs"
+	"narad/internal/topicdir"
 )
 
-// identity is the identity that the engine gives the committer for a partition. It binds consumer
-// state to an incarnation.
+// identity returns the identity that the engine gives the committer for this partition. It binds
+// consumer state to an incarnation.
 func (o owner) identity() uint64 {
 	if !o.known {
 		return 0 // unknown: any identity is accepted
@@ -22,8 +23,8 @@ func (o owner) identity() uint64 {
 	return h.Sum64()
 }
 
-// aheadFile reads a consumer.ahead. It describes slots of other partitions too, but those settle
-// nothing here.
+// aheadFile reads a consumer.ahead. Slots that belong to another partition are described but not
+// used.
 func (x *inspector) aheadFile(d vfs.Dir, n *Node, o owner) {
 	slots, err := committer.ReadSlots(d, o.identity())
 	if err != nil {
@@ -35,24 +36,24 @@ func (x *inspector) aheadFile(d vfs.Dir, n *Node, o owner) {
 	for i := range slots.Slot {
 		n.Ahead.Slots[i] = slotOf(i, slots, raw[i], o)
 	}
-	x.judgeSlots(n, slots)
+	x.checkSlots(n, slots)
 	if slots.Size > 2*aheadSlotSize {
-		x.warn(n, 2*aheadSlotSize, "ahead-size", fmt.Sprintf("the file has %d bytes, two slots are %d", n.Size, 2*aheadSlotSize), "None: what follows the second slot is never read.")
+		x.warn(n, 2*aheadSlotSize, "ahead-size", fmt.Sprintf("the file has %d bytes, two slots are %d", n.Size, 2*aheadSlotSize), "None: bytes after the second slot are never read.")
 	}
 	if w := slots.Newest; w >= 0 {
 		s := slots.Slot[w].State
 		n.Summary = settledText(s.Committed, len(s.Ahead), ranges(s.Ahead))
 		n.Summary += fmt.Sprintf(" (slot %d, sequence %d)", w, slots.Slot[w].Sequence)
 	} else {
-		n.Summary = "no usable slot: it settles nothing"
+		n.Summary = "no usable slot; nothing settled"
 	}
 }
 
-// slotHeads returns the first bytes of the two slots, as far as they exist.
+// slotHeads returns the leading bytes of both slots, where present.
 func (x *inspector) slotHeads(d vfs.Dir) (heads [2][]byte) {
 	f, err := d.Open(aheadName)
 	if err != nil {
-		return heads // the reader of the slots reports the same error
+		return heads // ReadSlots reports the same error
 	}
 	defer f.Close()
 	for i := range heads {
@@ -86,7 +87,7 @@ func slotOf(i int, slots committer.Slots, head []byte, o owner) Slot {
 	case r.Err != nil:
 		s.State, s.Why = "unusable", slotReason(r.Err)
 	case i == slots.Newest:
-		s.State, s.Why = "newest", "it has the highest sequence; a start takes it and makes it the anchor"
+		s.State, s.Why = "newest", "highest sequence; recovery uses it as the anchor"
 	default:
 		s.State, s.Why = "older", r.Lost+"; the next tick writes here"
 	}
@@ -104,14 +105,14 @@ func slotReason(err error) string {
 	case errors.Is(err, committer.ErrMagic):
 		return "it does not begin with NAAH"
 	case errors.Is(err, committer.ErrForeign):
-		return "its identity is that of another partition or incarnation"
+		return "it belongs to another partition or incarnation"
 	}
 	return err.Error()
 }
 
-// judgeSlots reports unusable slots. A crash can leave one torn slot. Such a slot is normal while
-// the other one is intact.
-func (x *inspector) judgeSlots(n *Node, slots committer.Slots) {
+// checkSlots reports unusable slots. A crash can tear one slot, which is normal as long as the
+// other is intact.
+func (x *inspector) checkSlots(n *Node, slots committer.Slots) {
 	for i, r := range slots.Slot {
 		if r.Err == nil || errors.Is(r.Err, committer.ErrBlank) {
 			continue
@@ -121,21 +122,21 @@ func (x *inspector) judgeSlots(n *Node, slots committer.Slots) {
 		torn := errors.Is(r.Err, committer.ErrChecksum) || errors.Is(r.Err, committer.ErrMagic) || errors.Is(r.Err, committer.ErrLength)
 		switch other := slots.Slot[1-i]; {
 		case torn && other.Err == nil && !x.clean:
-			x.note(n, at, "slot-torn", what+"; the other one holds",
-				"A power failure in the middle of a tick leaves this. The other slot counts; at most the acks of the last second or so are forgotten, and their messages delivered again.")
+			x.note(n, at, "slot-torn", what+"; the other is intact",
+				"Expected after a power loss during a tick. The other slot is used; at most about a second of acks is lost, and those messages are redelivered.")
 		case other.Err == nil:
-			x.damage(n, at, aheadSlotSize, "slot", what+"; the other one holds",
-				fmt.Sprintf("If this slot was the newer one, acks are forgotten: messages above offset %d that were acked after it may be delivered again. None is lost.", other.State.Committed), adviceState)
+			x.damage(n, at, aheadSlotSize, "slot", what+"; the other is intact",
+				fmt.Sprintf("If this was the newer slot, recent acks are lost and messages above offset %d may be redelivered. No messages are lost.", other.State.Committed), adviceState)
 		case torn && errors.Is(other.Err, committer.ErrBlank) && !x.clean:
-			x.warn(n, at, "slot-first", what+"; the other one was never written",
-				"A power failure during the first tick of a partition leaves this, and then nothing is forgotten that was promised. If acks are older than that, they are forgotten as far as consumer.offset does not have them, and their messages delivered again.")
+			x.warn(n, at, "slot-first", what+"; the other was never written",
+				"Expected after a power loss during a partition's first tick, in which case no durable ack is lost. Any older acks that are not in consumer.offset are lost, and those messages are redelivered.")
 		default:
-			state := "unusable, too"
+			state := "also unusable"
 			if errors.Is(other.Err, committer.ErrBlank) {
 				state = "blank"
 			}
-			x.damage(n, at, aheadSlotSize, "slot", what+"; the other one is "+state,
-				"What is settled is taken from consumer.offset alone, which is up to 30 seconds older, if it is there. Messages acked since are delivered again. None is lost.", adviceState)
+			x.damage(n, at, aheadSlotSize, "slot", what+"; the other is "+state,
+				"Recovery falls back to consumer.offset, if present, which may be up to 30 seconds older. Messages acked since then are redelivered. No messages are lost.", adviceState)
 		}
 	}
 }
@@ -149,26 +150,50 @@ func (x *inspector) offsetFile(d vfs.Dir, n *Node) {
 	}
 	switch {
 	case r.OffsetErr != nil:
-		n.Summary = "counts as absent"
+		n.Summary = "ignored"
 		var c *committer.CorruptError
 		cause := r.OffsetErr
 		if errors.As(cause, &c) {
 			cause = c.Cause
 		}
-		x.damage(n, 0, n.Size, "offset", fmt.Sprintf("it holds no frontier: %v", cause),
-			"The file counts as absent; consumer.ahead alone says what is settled.", adviceState)
+		x.damage(n, 0, n.Size, "offset", fmt.Sprintf("no valid frontier: %v", cause),
+			"The file is ignored; recovery uses only consumer.ahead.", adviceState)
 	case n.Size == 0:
-		n.Summary = "empty: it counts as absent"
+		n.Summary = "empty; ignored"
 	default:
 		n.Frontier = &r.OffsetFrontier
 		n.Summary = settledText(r.OffsetFrontier, 0, "")
 	}
 }
 
-// onlyOffset is a partition's directory without its consumer.ahead.
+// onlyOffset hides a partition directory's consumer.ahead.
 type onlyOffset struct{ vfs.Dir }
 
 // Open implements vfs.Dir.
 func (d onlyOffset) Open(name string) (vfs.File, error) {
 	return alias{d.Dir, offsetName, offsetName}.Open(name)
+}
+
+// cursorsShown is the maximum number of children named in a file's summary.
+const cursorsShown = 5
+
+// cursorFile inspects the file that records how far each child has copied a partition.
+func (x *inspector) cursorFile(d vfs.Dir, n *Node) {
+	file, err := topicdir.ReadCursors(d)
+	if err != nil && !errors.Is(err, topicdir.ErrDamaged) {
+		x.unread(n, err)
+		return
+	}
+	if err != nil {
+		n.Summary = "damaged child cursors"
+		x.damage(n, 0, n.Size, "cursors", err.Error(),
+			"Each child is resent all records since it was attached, and stores those it is missing.",
+			adviceNone)
+		return
+	}
+	n.Cursors = file.Cursors
+	n.Summary = plural(int64(len(file.Cursors)), "child", "children")
+	for _, c := range file.Cursors[:min(len(file.Cursors), cursorsShown)] {
+		n.Summary += fmt.Sprintf("; %q continues at offset %d", c.Child, c.Next)
+	}
 }

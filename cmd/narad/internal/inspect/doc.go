@@ -1,50 +1,44 @@
-// Package inspect reads the files of a data directory without a broker, describes their contents,
-// and locates damage to the byte. The command `narad inspect` prints its report.
+// Package inspect reads a data directory without a broker, describes its files and locates
+// corruption to the byte. The `narad inspect` command prints its report.
 //
 // # Invariants
 //
-//	N1  Inspection changes nothing. Every file and directory is opened through [vfs.ReadOnly],
-//	    which refuses all changes. The lock of the data directory is taken, but never created.
-//	N2  Any input is safe: it leads to a report, never to a panic. The memory is bounded by a few
-//	    windows, one frame (16 MiB) and the bytes after the last good frame of an ingress log (32
-//	    MiB). The search for frames behind damage has a budget, so that crafted contents cannot
-//	    make it endless.
-//	N3  Each verdict is the broker's: a finding describes what the broker would cut, refuse or
-//	    skip at its next start. The codecs are those of record, wal, committer and metastore.
-//	N4  The report is sorted by name. Equal files give equal reports.
+//	N1  Inspection changes nothing. Every file and directory is opened through [vfs.ReadOnly].
+//	    The data directory's lock is taken but never created.
+//	N2  Any input yields a report, never a panic. Memory is bounded by a few read windows, one
+//	    frame (16 MiB) and the bytes after the WAL's last good frame (32 MiB). The search for
+//	    frames after damage has a budget, so crafted contents cannot make it run forever.
+//	N3  Verdicts match the broker's: a finding describes what the broker would truncate, reject or
+//	    skip on its next start. The codecs come from record, wal, committer and metastore.
+//	N4  The report is sorted by name, so identical files give identical reports.
 //
 // # Depth
 //
-// With Options.Verify every byte is read: checksums, bodies, every record. The same holds for a
-// path that names a single file. A directory without Verify is read only by the headers of its
-// frames; a file whose headers do not fit together is then read in full after all.
+// With Options.Verify, or for a single file, every checksum, body and record is read. Otherwise
+// only frame headers are read, and a file is reread in full if its headers are inconsistent.
 //
-// Verify needs a directory that no broker uses. It holds the lock of the data directory, and
-// returns [ErrInUse] when a broker holds it. Verify also compares the files with each other:
-// segments must form a chain, the checkpoint must lie within the log, frontiers within their
-// partition's log, directories must belong to the incarnations in the metastore, and there must be
-// no unknown files.
+// Verify holds the data directory's lock, and returns [ErrInUse] if a broker has it. It also
+// cross-checks the files: segments must be contiguous, the checkpoint must lie within the WAL,
+// frontiers must lie within their partition logs, directories must match the metastore's
+// incarnations, and there must be no unknown files.
 //
 // # Severities
 //
-//	damage   bytes differ from those that were written, or files contradict each other
+//	damage   bytes differ from what was written, or files contradict each other
 //	unread   the operating system could not read the file, so its state is unknown
-//	warning  unusual, but no data is lost; a person should look at it
-//	note     normal and worth knowing, such as the traces of a crash
+//	warning  unusual and worth investigating, but no data is lost
+//	note     expected but worth knowing, such as the effects of a crash
 //
-// An unfinished write at the end of a file is a note, because a crash leaves exactly that. After a
-// graceful stop (the file "clean" exists) no write can be unfinished, so then it is damage.
+// A torn write at the end of a file is a note, because that is what a crash leaves. After a clean
+// shutdown (the file "clean" exists) no write can be torn, so it is damage.
 //
 // # Files
 //
-//   - inspect.go: Run, options, the kind of a path, the lock
+//   - inspect.go, single.go: Run, options, path classification, the lock
 //   - report.go: the report, which is also the output of `narad inspect --json`
-//   - walk.go, findings.go: names, kinds of files, common code of all walks; findings
-//   - source.go: windows over a file, progress
-//   - wal.go, walfile.go, waltail.go, parked.go: the ingress log, one segment of it, its damaged
-//     places, parked logs
-//   - log.go: a segment of a partition
-//   - partition.go, consumer.go, hints.go: a partition, its consumer state, its indexes and bounds
-//   - topics.go, meta.go, raft.go: topics, incarnations, metastore
-//   - text.go, words.go: the report for people
+//   - walk.go, findings.go, source.go: traversal, findings, windowed reads and progress
+//   - wal.go, walscan.go, spill.go: the WAL, its segments, spill logs
+//   - log.go, partition.go, consumer.go, hints.go: partitions, consumer state, indexes, bounds
+//   - topics.go, cluster.go, meta.go, raft.go: topics, partition copies, the metastore
+//   - text.go, format.go: the human-readable report
 package inspect

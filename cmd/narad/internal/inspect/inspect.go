@@ -14,47 +14,45 @@ import (
 )
 
 // ErrInUse reports that a broker is running on the data directory.
-var ErrInUse = errors.New("the data directory is in use: a broker is running on it")
+var ErrInUse = errors.New("the data directory is in use by a running broker")
 
-// Options of a run. The zero value reads only the headers of frames.
+// Options configures [Run]. The zero value reads only frame headers.
 type Options struct {
-	// Verify reads every byte and compares the files with each other. It holds the lock of the data
-	// directory meanwhile.
+	// Verify reads every byte and cross-checks the files while holding the data directory's lock.
 	Verify bool
-	// Records adds the records of each file to the report, at most Limit of each file (default 20)
-	// and 10,000 in all.
+	// Records includes records in the report: at most Limit per file (default 20) and 10,000 in
+	// total.
 	Records bool
 	Limit   int
-	// Metastore reads the topics of a metastore on Raft in the given data directory, and the number
-	// of changes that made them. Damage that the broker repairs at its next start is in rebuilt.
-	// Errors: vfs.ErrLocked, *metastore.CorruptError. When nil, such a metastore is not read.
+	// Metastore reads the topics and change sequence of the Raft metastore in dataDir. rebuilt
+	// lists damage that the broker repairs on its next start. It may return vfs.ErrLocked or a
+	// *metastore.CorruptError. If nil, a Raft metastore is not read.
 	Metastore func(dataDir string) (topics []metastore.Topic, sequence uint64, rebuilt []error, err error)
-	// Progress is called now and then with the number of bytes read so far and in total. It must
-	// not block.
+	// Progress is called periodically with the bytes read so far and the total. It must not block.
 	Progress func(done, total int64, file string)
 }
 
 const (
-	limitDefault  = 20
-	recordsMax    = 10_000
-	findingsMax   = 100 // of one file
-	metaBytesMax  = 64 << 20
-	climbDirsMax  = 6
+	defaultLimit  = 20
+	maxRecords    = 10_000
+	maxFindings   = 100 // per file
+	maxMetaBytes  = 64 << 20
+	maxParentDirs = 6
 	aheadSlotSize = 4096
 )
 
 // Run inspects the file or directory at path, which must be clean and should be absolute. It
-// returns an error only when it cannot read the path at all, or ErrInUse. Everything else, such as
-// damage, is in the report. Run changes nothing.
+// returns an error only if the path cannot be read at all, or ErrInUse; damage is described in the
+// report. Run modifies nothing.
 func Run(e *env.Env, path string, o Options) (*Report, error) {
 	if o.Limit <= 0 {
-		o.Limit = limitDefault
+		o.Limit = defaultLimit
 	}
 	x := &inspector{
 		fs: vfs.ReadOnly(e.FS()), path: path, o: o, deep: o.Verify || o.Records, perFile: map[string]int{},
 		report: &Report{Version: ReportVersion, Path: path, Verified: o.Verify, Findings: []Finding{}},
 	}
-	x.meter.tell = o.Progress
+	x.meter.report = o.Progress
 	unlock, err := x.enter()
 	if err != nil {
 		return nil, err
@@ -74,16 +72,16 @@ type inspector struct {
 	o       Options
 	report  *Report
 	meter   meter
-	deep    bool                // everything is read
+	deep    bool                // read every byte
 	perFile map[string]int      // findings so far
-	records int                 // in the report so far
-	clean   bool                // the last stop was graceful
-	mark    statefile.CleanMark // the ends of the logs at that stop; zero when unknown
-	parked  bool                // the current log is a parked log, not the ingress log
+	records int                 // records reported so far
+	clean   bool                // the last shutdown was clean
+	mark    statefile.CleanMark // log ends at that shutdown; zero if unknown
+	spill   bool                // the current log is a spill log, not the WAL
 	topics  map[string]metastore.Topic
-	known   bool     // topics holds the topics of the metastore
+	known   bool     // topics has been loaded from the metastore
 	root    string   // path of the data directory, once dataDir has found it
-	replica struct { // the contents of a metastore on Raft
+	replica struct { // contents of the Raft metastore
 		topics   []metastore.Topic
 		sequence uint64
 		rebuilt  []error
@@ -91,8 +89,7 @@ type inspector struct {
 	}
 }
 
-// enter checks whether the last stop was graceful and, with Verify, takes the lock of the data
-// directory that contains the path.
+// enter checks for a clean shutdown and, with Verify, locks the enclosing data directory.
 func (x *inspector) enter() (unlock func(), err error) {
 	unlock = func() {}
 	root := x.dataDir()
@@ -115,7 +112,7 @@ func (x *inspector) enter() (unlock func(), err error) {
 		return unlock, root.Close()
 	case err != nil:
 		root.Close()
-		return nil, fmt.Errorf("take the lock of the data directory: %w", err)
+		return nil, fmt.Errorf("lock the data directory: %w", err)
 	}
 	x.report.Locked = true
 	return func() {
@@ -124,10 +121,10 @@ func (x *inspector) enter() (unlock func(), err error) {
 	}, nil
 }
 
-// dataDir returns the data directory that is at the path or above it, nil when there is none.
+// dataDir returns the data directory at or above the path, or nil.
 func (x *inspector) dataDir() vfs.Dir {
 	at := x.path
-	for range climbDirsMax {
+	for range maxParentDirs {
 		if d, err := x.fs.OpenRoot(at, false); err == nil {
 			if isDataDir(d) {
 				x.root = at
@@ -153,7 +150,7 @@ func isDataDir(d vfs.Dir) bool {
 	return err == nil && info.Dir || onRaft(d)
 }
 
-// look determines the kind of the path and inspects it.
+// look classifies the path and inspects it.
 func (x *inspector) look() error {
 	d, err := x.fs.OpenRoot(x.path, false)
 	if err == nil {
@@ -190,20 +187,20 @@ func (x *inspector) directory(d vfs.Dir) (*Node, error) {
 	case KindDataDir:
 		x.dataDirectory(d, n, entries)
 	case KindIngressDir:
-		x.meetTopics()
+		x.loadTopics()
 		x.ingressDirectory(d, n, entries)
 	case KindMetastoreDir:
 		x.metastoreDirectory(d, n, entries)
 	case KindTopicsDir:
-		x.meetTopics()
+		x.loadTopics()
 		x.topicsDirectory(d, n, entries)
 	case KindTopicDir:
-		x.meetTopics()
+		x.loadTopics()
 		x.topicDirectory(d, n, entries, nil)
 	case KindPartitionDir:
 		x.partitionDirectory(d, n, entries, x.ownerAbove())
 	default:
-		return nil, fmt.Errorf("%s is no directory of Narad: a data, topic or partition directory is expected", x.path)
+		return nil, fmt.Errorf("%s is not a Narad data, topic or partition directory", x.path)
 	}
 	return n, nil
 }
@@ -267,7 +264,7 @@ func (x *inspector) finish() {
 	}
 }
 
-// settle gives every directory the size and the worst severity of its contents.
+// settle propagates sizes and worst severities up the tree.
 func (x *inspector) settle(n *Node) {
 	for _, c := range n.Children {
 		x.settle(c)
@@ -278,15 +275,15 @@ func (x *inspector) settle(n *Node) {
 	}
 }
 
-// readMark reads the ends of the logs at the graceful stop. Damage of the mark is reported when its
-// file is inspected.
+// readMark reads the log ends recorded at the last clean shutdown. cleanMarkFile reports any
+// damage.
 func (x *inspector) readMark(root vfs.Dir) {
 	if b, err := vfs.ReadFile(root, cleanName, statefile.MaxCleanMarkSize); err == nil {
 		x.mark, _ = statefile.DecodeCleanMark(b)
 	}
 }
 
-// endOf returns the high watermark of a partition at the graceful stop, 0 when it is unknown.
+// endOf returns a partition's high watermark at the last clean shutdown, or 0 if unknown.
 func (x *inspector) endOf(o owner) int64 {
 	for _, p := range x.mark.Partitions {
 		if p.ID == o.incarnation && p.Partition == o.partition {

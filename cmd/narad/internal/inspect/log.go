@@ -12,12 +12,12 @@ import (
 )
 
 const (
-	// decodedMax is the largest frame whose records are decoded. Of a larger frame only the
-	// checksum is verified, in pieces. The broker's own frames have about 1 MiB, or one message.
-	decodedMax = 16 << 20
-	// frameRecordsMax is the largest number of offsets that can be lost with as many damaged bytes
-	// as one frame header has.
-	frameRecordsMax = record.MaxFrame / 4
+	// maxDecoded is the largest frame whose records are decoded. Larger frames are only
+	// checksummed, in chunks. The broker writes frames of about 1 MiB, or of a single message.
+	maxDecoded = 16 << 20
+	// maxFrameRecords bounds the offsets that can be lost per frame header's worth of damaged
+	// bytes.
+	maxFrameRecords = record.MaxFrame / 4
 )
 
 // logScan reads one segment of a partition's log.
@@ -26,11 +26,10 @@ type logScan struct {
 	n   *Node
 	s   *source
 	seg *LogSegment
-	// no frame goes beyond this offset: the base of the next segment; MaxInt64 for the newest
-	// segment
+	// limit is the next segment's base offset, or MaxInt64 for the newest segment.
 	limit int64
 	deep  bool
-	stamp *int64 // commit time of the newest record so far, in all segments
+	stamp *int64 // latest commit time seen, across all segments
 
 	at     int64
 	next   int64
@@ -71,14 +70,14 @@ func (l *logScan) restart() {
 	l.seg.Frames, l.seg.Zstd = 0, 0
 }
 
-// frame reads one frame. When there is no valid frame at this place, cause gives the reason.
+// frame reads one frame. If there is no valid frame here, cause says why.
 func (l *logScan) frame() (ok bool, cause, err error) {
 	h, cause, err := l.header(l.at)
 	if cause != nil || err != nil {
 		return false, cause, err
 	}
 	if h.Base != l.next {
-		return false, fmt.Errorf("a frame of offset %d where %d belongs: %w", h.Base, l.next, record.ErrSequence), nil
+		return false, fmt.Errorf("a frame of offset %d where %d was expected: %w", h.Base, l.next, record.ErrSequence), nil
 	}
 	if l.deep {
 		if cause, err = l.body(l.at, h, true); cause != nil || err != nil {
@@ -93,8 +92,8 @@ func (l *logScan) frame() (ok bool, cause, err error) {
 	return true, nil, nil
 }
 
-// header decodes the header at a place and checks that its frame fits into the file and the
-// segment.
+// header decodes the header at position at and checks that the frame fits in the file and the
+// segment's offset range.
 func (l *logScan) header(at int64) (h record.FrameHeader, cause, err error) {
 	b, err := l.s.at(at, record.FrameHeaderSize)
 	if err != nil {
@@ -104,16 +103,16 @@ func (l *logScan) header(at int64) (h record.FrameHeader, cause, err error) {
 	switch {
 	case cause != nil:
 	case h.Size() > l.s.size-at:
-		cause = fmt.Errorf("a frame of %d bytes, %d are left: %w", h.Size(), l.s.size-at, record.ErrShort)
+		cause = fmt.Errorf("a frame of %d bytes with only %d remaining: %w", h.Size(), l.s.size-at, record.ErrShort)
 	case h.Next() > l.limit:
-		cause = fmt.Errorf("a frame up to offset %d, the next segment begins at %d: %w", h.Next(), l.limit, record.ErrSequence)
+		cause = fmt.Errorf("a frame up to offset %d, but the next segment starts at %d: %w", h.Next(), l.limit, record.ErrSequence)
 	}
 	return h, cause, nil
 }
 
-// body verifies a frame. With records it also reads its messages.
+// body verifies a frame and, if records is set, decodes its messages.
 func (l *logScan) body(at int64, h record.FrameHeader, records bool) (cause, err error) {
-	if h.Size() > decodedMax || h.Uncompressed > decodedMax {
+	if h.Size() > maxDecoded || h.Uncompressed > maxDecoded {
 		return l.sum(at, h)
 	}
 	b, err := l.s.at(at, int(h.Size()))
@@ -127,7 +126,7 @@ func (l *logScan) body(at int64, h record.FrameHeader, records bool) (cause, err
 	return cause, nil
 }
 
-// sum verifies the checksum of a large frame in pieces.
+// sum verifies a large frame's checksum in chunks.
 func (l *logScan) sum(at int64, h record.FrameHeader) (cause, err error) {
 	b, err := l.s.at(at, record.FrameHeaderSize)
 	if err != nil {
@@ -154,15 +153,15 @@ func (l *logScan) sum(at int64, h record.FrameHeader) (cause, err error) {
 func (l *logScan) records(f record.Frame) {
 	origins, err := f.Origins()
 	if err != nil {
-		l.x.damage(l.n, l.at, f.Size(), "log-origins", fmt.Sprintf("the frame of offset %d is intact, the origins of its messages cannot be read: %s", f.Base, reason(err)),
-			"The messages are delivered. If they are sent once more, after a crash, they are stored once more.", "")
+		l.x.damage(l.n, l.at, f.Size(), "log-origins", fmt.Sprintf("the frame at offset %d is intact, but its message origins are unreadable: %s", f.Base, reason(err)),
+			"The messages are delivered, but are stored twice if they are dispatched again after a crash.", "")
 	}
 	for i, b := range f.Records() {
 		offset := f.Base + int64(i)
 		r, err := record.ParseRecord(b)
 		if err != nil {
 			l.lose(offset, offset+1)
-			l.x.damage(l.n, l.at, f.Size(), "log-record", fmt.Sprintf("the frame of offset %d is intact, the record in it is not: %s", offset, reason(err)),
+			l.x.damage(l.n, l.at, f.Size(), "log-record", fmt.Sprintf("the frame holding offset %d is intact, but the record is malformed: %s", offset, reason(err)),
 				fmt.Sprintf("The message at offset %d cannot be read; consumers skip it.", offset), "")
 			continue
 		}
@@ -179,11 +178,11 @@ func (l *logScan) records(f record.Frame) {
 	}
 }
 
-// time records the commit time of a message. These times never decrease.
+// time checks that commit times never decrease.
 func (l *logScan) time(offset, ms int64) {
 	if ms < *l.stamp {
 		l.x.warn(l.n, l.at, "log-time", fmt.Sprintf("offset %d was committed at %s, before its predecessor at %s", offset, timeText(ms), timeText(*l.stamp)),
-			"None for delivery. Retention goes by these times and may delete too early or too late.")
+			"Delivery is unaffected. Retention uses these times and may delete too early or too late.")
 	}
 	*l.stamp = ms
 	if l.seg.OldestMs == 0 || ms < l.seg.OldestMs {
@@ -231,26 +230,26 @@ func (l *logScan) damaged(cause error) (more bool, err error) {
 		l.next = l.limit
 	case l.x.clean:
 		l.seg.Torn = left
-		l.x.damage(l.n, l.at, left, "log-tail-after-clean-stop", fmt.Sprintf("the frame of offset %d is not whole: %s", l.next, reason(cause)),
-			"The broker takes it for an unfinished write and cuts "+bytesText(left)+fmt.Sprintf(" off, and gives offset %d and those after it to new messages. But the last stop was graceful: unless the broker's own log says that this partition failed before it, this had been written in full and its messages are lost.", l.next), adviceKeep)
+		l.x.damage(l.n, l.at, left, "log-tail-after-clean-stop", fmt.Sprintf("the frame at offset %d is incomplete: %s", l.next, reason(cause)),
+			"The broker treats it as a torn write, truncates "+bytesText(left)+fmt.Sprintf(" and reuses offsets from %d for new messages. But the last shutdown was clean, so unless the server log shows that this partition had already failed, the frame was fully written and its messages are lost.", l.next), adviceKeep)
 	default:
 		l.seg.Torn = left
-		l.x.note(l.n, l.at, "log-torn-tail", fmt.Sprintf("an unfinished write: the frame of offset %d is not whole (%s)", l.next, reason(cause))+rotText(cause),
-			"The broker cuts "+bytesText(left)+" off at the next start. No message is lost if the last stop was a crash: what was being written is still in the ingress log and is committed again.")
+		l.x.note(l.n, l.at, "log-torn-tail", fmt.Sprintf("torn write: the frame at offset %d is incomplete (%s)", l.next, reason(cause))+rotText(cause),
+			"The broker truncates "+bytesText(left)+" on its next start. If it last stopped by crashing, no message is lost: the data is still in the WAL and is committed again.")
 	}
 	return false, nil
 }
 
-// misplaced reports an intact frame of the newest segment that belongs to another place.
+// misplaced reports an intact frame in the newest segment that has the wrong offset.
 func (l *logScan) misplaced(h record.FrameHeader, cause error) {
-	l.x.damage(l.n, l.at, h.Size(), "log-misplaced", fmt.Sprintf("an intact frame of offset %d where %d belongs: %s", h.Base, l.next, reason(cause)),
-		"The broker refuses every call to this partition. The file is that of another segment or partition, or a part of it is missing or there twice.", adviceLost)
+	l.x.damage(l.n, l.at, h.Size(), "log-misplaced", fmt.Sprintf("an intact frame of offset %d where %d was expected: %s", h.Base, l.next, reason(cause)),
+		"The broker refuses every call to this partition. The file belongs to another segment or partition, or part of it is missing or duplicated.", adviceLost)
 }
 
 // gap reports bytes without an intact frame, and the offsets [from, to) that are lost with them.
 func (l *logScan) gap(at, length, from, to int64, cause error) {
-	what := fmt.Sprintf("no intact frame where offset %d belongs: %s", from, reason(cause))
-	effect := "No message is lost: only bytes between two frames are wrong. The broker passes over them."
+	what := fmt.Sprintf("no intact frame for offset %d: %s", from, reason(cause))
+	effect := "No message is lost: the damage lies between two frames, and the broker skips it."
 	if to > from {
 		l.lose(from, to)
 		effect = fmt.Sprintf("%s lost: %s. Consumers skip %s; all others are intact.", messages(to-from, "is", "are"), offsets(from, to), itThem(to-from))
@@ -261,7 +260,7 @@ func (l *logScan) gap(at, length, from, to int64, cause error) {
 // lose counts the offsets [from, to) as lost.
 func (l *logScan) lose(from, to int64) {
 	l.seg.Lost += to - from
-	if len(l.seg.Gaps) < findingsMax {
+	if len(l.seg.Gaps) < maxFindings {
 		l.seg.Gaps = append(l.seg.Gaps, Gap{from, to})
 	}
 }
@@ -269,16 +268,15 @@ func (l *logScan) lose(from, to int64) {
 // missing reports a sealed segment that ends before the next one begins.
 func (l *logScan) missing() {
 	l.lose(l.next, l.limit)
-	l.x.damage(l.n, l.s.size, 0, "log-short", fmt.Sprintf("the file ends after offset %d, the next segment begins at %d", l.next-1, l.limit),
+	l.x.damage(l.n, l.s.size, 0, "log-short", fmt.Sprintf("the file ends after offset %d, but the next segment starts at %d", l.next-1, l.limit),
 		fmt.Sprintf("%s missing: %s. Consumers skip %s; all others are intact.", messages(l.limit-l.next, "is", "are"), offsets(l.next, l.limit), itThem(l.limit-l.next)), adviceLost)
 	l.next = l.limit
 }
 
-// search finds the next intact frame behind damage, like the recovery of the broker. When the
-// header is damaged, every occurrence of the magic is a candidate. When the header is good and
-// uncompressed, and an intact frame or the end of the file follows where its frame ends, search
-// trusts that length. Data of a producer in the body of a torn last frame is then not mistaken for
-// a frame.
+// search finds the next intact frame after damage, as the broker's recovery does. If the header is
+// damaged, every occurrence of the magic is a candidate. If the header is valid and uncompressed,
+// and its frame is followed by an intact frame or the end of the file, search trusts its length.
+// This keeps payload bytes in a torn final frame from being mistaken for a frame.
 func (l *logScan) search() (at, base int64, err error) {
 	b, err := l.s.at(l.at, record.FrameHeaderSize)
 	if err != nil {
@@ -321,7 +319,7 @@ func (l *logScan) search() (at, base int64, err error) {
 	}
 	if l.budget <= 0 && !l.gaveUp {
 		l.gaveUp = true
-		l.x.warn(l.n, from, "search-given-up", "the search for frames behind the damage ended early, because too many bytes look like frames", "The rest of the file was not read.")
+		l.x.warn(l.n, from, "search-given-up", "gave up searching for frames after the damage, because too many bytes look like frames", "The rest of the file was not read.")
 	}
 	return -1, 0, nil
 }
@@ -331,7 +329,7 @@ func (l *logScan) candidate(at int64) (base int64, ok bool, err error) {
 	if err != nil {
 		return 0, false, err
 	}
-	if cause != nil || h.Base < l.next || h.Base-l.next > ((at-l.at)/record.FrameHeaderSize)*frameRecordsMax {
+	if cause != nil || h.Base < l.next || h.Base-l.next > ((at-l.at)/record.FrameHeaderSize)*maxFrameRecords {
 		return 0, false, nil
 	}
 	l.budget -= h.Size()
@@ -339,9 +337,9 @@ func (l *logScan) candidate(at int64) (base int64, ok bool, err error) {
 	return h.Base, err == nil && cause == nil, err
 }
 
-// singleLog inspects one segment without its partition. The next segment beside it shows where it
+// singleLog inspects one segment on its own. The next segment in its directory determines where it
 // must end.
-func (x *inspector) singleLog(n *Node, f vfs.File, beside []vfs.Info) {
+func (x *inspector) singleLog(n *Node, f vfs.File, siblings []vfs.Info) {
 	base, named := parseLogName(n.Name)
 	x.with(f, n, func(s *source) {
 		if !named {
@@ -350,10 +348,10 @@ func (x *inspector) singleLog(n *Node, f vfs.File, beside []vfs.Info) {
 					base = h.Base
 				}
 			}
-			x.note(n, -1, "renamed", "the name is not that of a segment, so it does not give the first offset", fmt.Sprintf("The first frame gave it: offset %d.", base))
+			x.note(n, -1, "renamed", "the file does not have a segment name, so its base offset is unknown", fmt.Sprintf("Using offset %d from the first frame.", base))
 		}
 		limit := int64(math.MaxInt64)
-		for _, e := range beside {
+		for _, e := range siblings {
 			if b, ok := parseLogName(e.Name); ok && named && b > base {
 				limit = min(limit, b)
 			}

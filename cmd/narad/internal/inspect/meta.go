@@ -10,15 +10,15 @@ import (
 	"narad/internal/metastore"
 )
 
-// meetTopics reads the topics of the metastore. It reports no damage: metastoreDirectory does.
-func (x *inspector) meetTopics() {
+// loadTopics loads the metastore's topics. Reporting damage is left to metastoreDirectory.
+func (x *inspector) loadTopics() {
 	root := x.dataDir()
 	if root == nil {
 		return
 	}
 	defer root.Close()
 	if onRaft(root) {
-		x.meetReplica()
+		x.loadReplica()
 		return
 	}
 	d, err := root.OpenDir(metastoreName)
@@ -28,7 +28,7 @@ func (x *inspector) meetTopics() {
 	defer d.Close()
 	var files [2][]byte
 	for i, name := range []string{metastore.SnapshotFile, metastore.JournalFile} {
-		b, err := vfs.ReadFile(d, name, metaBytesMax)
+		b, err := vfs.ReadFile(d, name, maxMetaBytes)
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return
 		}
@@ -56,7 +56,7 @@ func (x *inspector) topicNames() []string {
 	return names
 }
 
-// metastoreDirectory inspects the two files of the metastore, alone and together.
+// metastoreDirectory inspects the snapshot and the journal, separately and together.
 func (x *inspector) metastoreDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 	n.Kind = KindMetastoreDir
 	var snapshot, journal []byte
@@ -66,7 +66,7 @@ func (x *inspector) metastoreDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 		c := x.child(n, e)
 		switch {
 		case e.Dir:
-			x.stray(d, c)
+			x.orphan(d, c)
 		case c.Kind == KindSnapshot:
 			of[0], snapshot = c, x.slurp(d, c)
 			x.snapshotFile(c, snapshot)
@@ -74,13 +74,13 @@ func (x *inspector) metastoreDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 			of[1], journal = c, x.slurp(d, c)
 			x.journalFile(c, journal)
 		default:
-			x.stray(d, c)
+			x.orphan(d, c)
 		}
 	}
 	n.Summary = "metastore"
 	if x.report.Totals.Damage+x.report.Totals.Unread > damage {
 		n.Summary = "metastore, damaged"
-		return // the combined state of damaged files means nothing
+		return // replaying damaged files would be meaningless
 	}
 	topics, r, err := metastore.Replay(snapshot, journal)
 	if err != nil {
@@ -98,9 +98,9 @@ func (x *inspector) metastoreDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 		return
 	}
 	if r.Created {
-		n.Summary = "metastore of a store that is being created: no topics"
+		n.Summary = "metastore, still being created; no topics"
 		if snapshot == nil && journal != nil {
-			x.note(n, -1, "metastore-created", "there is an empty journal and no snapshot: the first start stopped half-way", "None: the next start goes on.")
+			x.note(n, -1, "metastore-created", "empty journal and no snapshot: the first start was interrupted", "None: the next start completes it.")
 		}
 		return
 	}
@@ -109,8 +109,8 @@ func (x *inspector) metastoreDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 }
 
 const (
-	effectMeta = "The broker refuses to start rather than forget topics."
-	adviceMeta = "Copy the data directory, then restore the directory metastore from a snapshot of the volume. The directories below topics show which topics existed."
+	effectMeta = "The broker refuses to start rather than lose topics."
+	adviceMeta = "Copy the data directory, then restore metastore/ from a volume snapshot. The directories under topics/ show which topics existed."
 )
 
 func topicsOf(topics []metastore.Topic) []Topic {
@@ -121,7 +121,7 @@ func topicsOf(topics []metastore.Topic) []Topic {
 	return list
 }
 
-// snapshotFile inspects a snapshot of the metastore. b is nil when the file could not be read.
+// snapshotFile inspects a metastore snapshot. b is nil if the file could not be read.
 func (x *inspector) snapshotFile(n *Node, b []byte) {
 	if b == nil {
 		return
@@ -135,7 +135,7 @@ func (x *inspector) snapshotFile(n *Node, b []byte) {
 	n.Summary = fmt.Sprintf("%s after change %d", plural(int64(len(s.Topics)), "topic", "topics"), s.Sequence)
 }
 
-// journalFile inspects a journal of the metastore. b is nil when the file could not be read.
+// journalFile inspects a metastore journal. b is nil if the file could not be read.
 func (x *inspector) journalFile(n *Node, b []byte) {
 	if b == nil {
 		return
@@ -152,15 +152,15 @@ func (x *inspector) journalFile(n *Node, b []byte) {
 		x.metaDamage(n, err)
 		return
 	}
-	n.Summary = fmt.Sprintf("no change after %d", j.Sequence)
+	n.Summary = fmt.Sprintf("no changes after %d", j.Sequence)
 	if j.Changes > 0 {
 		n.Summary = fmt.Sprintf("changes %d to %d", j.Sequence+1, j.Last)
 	}
 	if cut := int64(len(b)) - j.End; cut > 0 && x.clean {
-		x.damage(n, j.End, cut, "journal-tail-after-clean-stop", "the last change is not whole, though the last stop was graceful",
-			"The broker cuts it off: the last creation, change or deletion of a topic is forgotten.", adviceMeta)
+		x.damage(n, j.End, cut, "journal-tail-after-clean-stop", "the last change is incomplete despite a clean shutdown",
+			"The broker truncates it, losing the last topic creation, update or deletion.", adviceMeta)
 	} else if cut > 0 {
-		x.note(n, j.End, "journal-torn-tail", "an unfinished change", "The broker cuts "+bytesText(cut)+" off at the next start. The change had not been answered, if the last stop was a crash in the middle of it.")
+		x.note(n, j.End, "journal-torn-tail", "torn write: the last change is incomplete", "The broker truncates "+bytesText(cut)+" on its next start. If it crashed during this write, the change was never acknowledged.")
 	}
 }
 

@@ -10,7 +10,7 @@ import (
 	"narad/segment"
 )
 
-// partitionDirectory inspects a partition: its segments, in order, and the state of its consumers.
+// partitionDirectory inspects a partition's segments, in order, and its consumer state.
 func (x *inspector) partitionDirectory(d vfs.Dir, n *Node, entries []vfs.Info, o owner) {
 	n.Kind = KindPartitionDir
 	var bases []int64
@@ -34,13 +34,13 @@ func (x *inspector) partitionDirectory(d vfs.Dir, n *Node, entries []vfs.Info, o
 		c := x.child(n, e)
 		switch {
 		case e.Dir:
-			x.stray(d, c)
+			x.orphan(d, c)
 		case c.Kind == KindLog:
 			x.partitionLog(d, c, bases, at, &stamp, p)
 			at++
 		case c.Kind == KindIndex:
 			index := x.indexFile(d, c)
-			x.successor(c, index, newest)
+			x.checkSuccessor(c, index, newest)
 			if index != nil {
 				indexes = append(indexes, index)
 			}
@@ -50,24 +50,24 @@ func (x *inspector) partitionDirectory(d vfs.Dir, n *Node, entries []vfs.Info, o
 			ahead = c
 			x.aheadFile(d, c, o)
 		case e.Name == topicdir.ManifestName, e.Name == topicdir.ProgressName:
-			c.Kind, c.Summary = KindMoveNote, "a note of a move; not read"
+			c.Kind, c.Summary = KindMoveNote, "move state; not read"
 		case c.Kind == KindCursors:
 			x.cursorFile(d, c)
 		case c.Kind == KindOffset:
 			offset = c
 			x.offsetFile(d, c)
 		default:
-			x.stray(d, c)
+			x.orphan(d, c)
 		}
 	}
 	if end := x.endOf(o); p.HighWatermark < end && x.report.Totals.Unread == unread {
-		x.damage(n, -1, 0, "log-shorter-than-it-was", fmt.Sprintf("the log ended before offset %d at the graceful stop and ends before %d now", end, p.HighWatermark),
-			"The broker refuses every call to this partition, until the log is restored or the file clean is removed.", adviceLost)
+		x.damage(n, -1, 0, "log-shorter-than-it-was", fmt.Sprintf("the log's end offset was %d at the last clean shutdown but is now %d", end, p.HighWatermark),
+			"The broker refuses every call to this partition until the log is restored or the clean file is removed.", adviceLost)
 	}
 	if x.report.Totals.Unread == unread {
-		x.bounded(n, bounds, p)
-		x.exchanged(n, indexes)
-		x.settled(d, n, ahead, offset, o)
+		x.checkBounds(n, bounds, p)
+		x.checkIndexes(n, indexes)
+		x.checkConsumerState(d, n, ahead, offset, o)
 	}
 	x.partitionSummary(n)
 }
@@ -85,9 +85,8 @@ func (x *inspector) partitionLog(d vfs.Dir, n *Node, bases []int64, at int, stam
 	p.HighWatermark = max(p.HighWatermark, n.Log.Next)
 }
 
-// settled determines the settled offsets that the broker would recover, and compares them with the
-// log.
-func (x *inspector) settled(d vfs.Dir, n, ahead, offset *Node, o owner) {
+// checkConsumerState recovers the consumer state as the broker would, and checks it against the log.
+func (x *inspector) checkConsumerState(d vfs.Dir, n, ahead, offset *Node, o owner) {
 	p := n.Partition
 	read := committer.Recover
 	if x.clean {
@@ -95,7 +94,7 @@ func (x *inspector) settled(d vfs.Dir, n, ahead, offset *Node, o owner) {
 	}
 	s, r, err := read(d, o.identity(), p.HighWatermark)
 	if err != nil {
-		return // the file that could not be read has its own finding
+		return // already reported for the unreadable file
 	}
 	c := &Consumers{Frontier: s.Committed, Ahead: len(s.Ahead), Wins: "none"}
 	p.Consumer = c
@@ -110,7 +109,7 @@ func (x *inspector) settled(d vfs.Dir, n, ahead, offset *Node, o owner) {
 		switch {
 		case r.OffsetIgnored && !r.Clamped:
 			x.damage(offset, 0, offset.Size, "offset",
-				fmt.Sprintf("its frontier %d is above that of consumer.ahead, %d, after a graceful stop",
+				fmt.Sprintf("its frontier %d is above consumer.ahead's %d after a clean shutdown",
 					r.OffsetFrontier, r.AheadFrontier),
 				"The broker repairs it from consumer.ahead. No message is lost.", adviceState)
 			return
@@ -124,15 +123,16 @@ func (x *inspector) settled(d vfs.Dir, n, ahead, offset *Node, o owner) {
 		offset.Summary += fmt.Sprintf("; %s wins, with %d", c.Wins, max(*c.AheadFrontier, *c.OffsetFrontier))
 	}
 	if c.Wins == offsetName && c.AheadFrontier != nil {
-		x.note(offset, 0, "offset-leads", fmt.Sprintf("its frontier %d is above that of consumer.ahead, %d", *c.OffsetFrontier, *c.AheadFrontier),
-			"The higher one counts. An older release that ran in between leaves this, or a power failure after an unclean stop.")
+		x.note(offset, 0, "offset-leads", fmt.Sprintf("its frontier %d is above consumer.ahead's %d", *c.OffsetFrontier, *c.AheadFrontier),
+			"The higher frontier is used. This is expected after running an older release, or after a power loss that followed an unclean shutdown.")
 	}
 	if r.Clamped {
 		x.clamped(ahead, offset, p, r)
 	}
 }
 
-// settledOf counts the lost offsets that are settled: no consumer would have received them again.
+// settledOf counts the lost offsets that were already settled, and so would never have been
+// delivered again.
 func settledOf(files []*Node, s committer.State) (settled int64) {
 	for _, f := range files {
 		if f.Log == nil {
@@ -148,9 +148,9 @@ func settledOf(files []*Node, s committer.State) (settled int64) {
 	return settled
 }
 
-// clamped reports state that settles offsets beyond the end of the log.
+// clamped reports consumer state that extends past the end of the log.
 func (x *inspector) clamped(ahead, offset *Node, p *Partition, r committer.Report) {
-	effect := fmt.Sprintf("The end of the log is missing: it ends before offset %d. The broker takes everything that is left as settled up to %d; messages that get those offsets anew are delivered.", p.HighWatermark, p.HighWatermark-1)
+	effect := fmt.Sprintf("The end of the log is missing: its end offset is %d. The broker treats the remaining messages up to %d as settled; new messages that reuse the missing offsets are delivered.", p.HighWatermark, p.HighWatermark-1)
 	if ahead != nil && r.Slots.Newest >= 0 {
 		s := r.Slots.Slot[r.Slots.Newest].State
 		top := s.Committed
@@ -158,28 +158,28 @@ func (x *inspector) clamped(ahead, offset *Node, p *Partition, r committer.Repor
 			top = s.Ahead[len(s.Ahead)-1]
 		}
 		if top >= p.HighWatermark {
-			x.damage(ahead, int64(r.Slots.Newest)*aheadSlotSize, 0, "settled-above-log", fmt.Sprintf("offsets up to %d are settled, the log ends before offset %d", top, p.HighWatermark), effect, adviceLost)
+			x.damage(ahead, int64(r.Slots.Newest)*aheadSlotSize, 0, "settled-above-log", fmt.Sprintf("offsets up to %d are settled, but the log's end offset is %d", top, p.HighWatermark), effect, adviceLost)
 		}
 	}
 	if offset != nil && r.OffsetFrontier >= p.HighWatermark {
 		if r.Slots.Newest >= 0 {
 			effect = "The file is damaged, or the end of the log is missing. The broker uses consumer.ahead."
 		}
-		x.damage(offset, 0, 8, "settled-above-log", fmt.Sprintf("offsets up to %d are settled, the log ends before offset %d", r.OffsetFrontier, p.HighWatermark), effect, adviceLost)
+		x.damage(offset, 0, 8, "settled-above-log", fmt.Sprintf("offsets up to %d are settled, but the log's end offset is %d", r.OffsetFrontier, p.HighWatermark), effect, adviceLost)
 	}
 }
 
 func (x *inspector) partitionSummary(n *Node) {
 	p := n.Partition
 	if p.HighWatermark == p.Oldest {
-		n.Summary = fmt.Sprintf("empty, the next offset is %d", p.HighWatermark)
+		n.Summary = fmt.Sprintf("empty, next offset %d", p.HighWatermark)
 	} else {
 		n.Summary = offsets(p.Oldest, p.HighWatermark)
 	}
 	if p.Lost > 0 {
 		n.Summary += fmt.Sprintf(", %d LOST", p.Lost)
 		if p.Consumer != nil {
-			n.Summary += fmt.Sprintf(" (%d not consumed before)", p.LostUnsettled)
+			n.Summary += fmt.Sprintf(" (%d unconsumed)", p.LostUnsettled)
 		}
 	}
 	if c := p.Consumer; c != nil && p.HighWatermark > p.Oldest {

@@ -9,8 +9,8 @@ import (
 	"narad/internal/metastore"
 )
 
-// Names in a data directory whose metastore is on Raft. This package does not read the files of
-// Raft itself: [Options.Metastore] returns their contents.
+// Names in a data directory with a Raft metastore. This package does not parse Raft's files;
+// [Options.Metastore] does.
 const (
 	raftName     = "raft"
 	raftNext     = "raft.next"
@@ -20,14 +20,14 @@ const (
 	passwordName = "admin-password"
 )
 
-// onRaft reports whether the metastore of a data directory is on Raft.
+// onRaft reports whether the data directory has a Raft metastore.
 func onRaft(root vfs.Dir) bool {
 	info, err := root.Stat(raftName)
 	return err == nil && info.Dir
 }
 
-// meetReplica reads the topics of a metastore on Raft. It reports no damage: raftDirectory does.
-func (x *inspector) meetReplica() {
+// loadReplica loads the Raft metastore's topics. Reporting damage is left to raftDirectory.
+func (x *inspector) loadReplica() {
 	if x.o.Metastore == nil {
 		x.replica.err = errors.ErrUnsupported
 		return
@@ -43,17 +43,17 @@ func (x *inspector) meetReplica() {
 	}
 }
 
-// raftDirectory describes the metastore on Raft.
+// raftDirectory describes the Raft metastore.
 func (x *inspector) raftDirectory(d vfs.Dir, n *Node) {
 	n.Kind, n.Size = KindMetastoreDir, x.sizeBelow(d, n.Name)
-	n.Summary = "metastore on Raft"
+	n.Summary = "Raft metastore"
 	var corrupt *metastore.CorruptError
 	switch err := x.replica.err; {
 	case err == nil:
 		n.Summary += fmt.Sprintf(", %s after change %d", plural(int64(len(x.replica.topics)), "topic", "topics"), x.replica.sequence)
 		n.Metastore = &Metastore{Sequence: x.replica.sequence, Topics: topicsOf(x.replica.topics)}
 		for _, damage := range x.replica.rebuilt {
-			x.damage(n, -1, 0, "metastore-rebuilt", damage.Error(), "None: the broker rebuilds the file from the others at its next start.", "")
+			x.damage(n, -1, 0, "metastore-rebuilt", damage.Error(), "None: the broker rebuilds the file from the others on its next start.", "")
 		}
 		x.olderMetastore(n, x.replica.sequence)
 	case errors.Is(err, errors.ErrUnsupported):
@@ -63,44 +63,43 @@ func (x *inspector) raftDirectory(d vfs.Dir, n *Node) {
 	case errors.As(err, &corrupt):
 		n.Summary += ", damaged"
 		x.damage(n, -1, 0, "metastore", fmt.Sprintf("%s: %s", corrupt.File, corrupt.Why), effectMeta,
-			"Copy the data directory, then restore the directory raft, all of it, from a snapshot of the volume. The directories below topics show which topics existed.")
+			"Copy the data directory, then restore all of raft/ from a volume snapshot. The directories under topics/ show which topics existed.")
 	default:
 		x.unread(n, err)
 	}
 }
 
-// olderMetastore reports a metastore with fewer changes than at the last graceful stop.
+// olderMetastore reports a metastore that has fewer changes than at the last clean shutdown.
 func (x *inspector) olderMetastore(n *Node, sequence uint64) {
 	if sequence >= x.mark.Metastore {
 		return
 	}
-	x.damage(n, -1, 0, "metastore-older", fmt.Sprintf("the metastore had made %d changes at the graceful stop and has made %d now", x.mark.Metastore, sequence),
-		"The broker refuses to start, until the metastore is restored or the file clean is removed.",
-		"Copy the whole data directory. Then restore the newer metastore, or remove the file clean to go on without the topics that it does not contain. Their directories are kept.")
+	x.damage(n, -1, 0, "metastore-older", fmt.Sprintf("the metastore had %d changes at the last clean shutdown but now has %d", x.mark.Metastore, sequence),
+		"The broker refuses to start until the metastore is restored or the clean file is removed.",
+		"Copy the whole data directory. Then restore the newer metastore, or remove the clean file to continue without the missing topics. Their directories are quarantined.")
 }
 
-// beside describes the other files of a node on Raft in its data directory. It returns false for an
-// unknown name.
-func (x *inspector) beside(d vfs.Dir, n *Node) bool {
+// raftFile describes the other top-level files of a Raft node. It returns false for an unknown name.
+func (x *inspector) raftFile(d vfs.Dir, n *Node) bool {
 	switch {
 	case n.dir && n.Name == importedName:
 		n.Kind, n.Size = KindLeftover, x.sizeBelow(d, n.Name)
-		n.Summary = "metastore that the one on Raft has replaced; not read"
-		x.note(n, -1, "imported", "the metastore of an older version; the metastore on Raft began with its contents", "None: it is never read again. It takes "+bytesText(n.Size)+".")
+		n.Summary = "pre-Raft metastore; not read"
+		x.note(n, -1, "imported", "an older version's metastore, which was imported into Raft", "None: it is never read again. It uses "+bytesText(n.Size)+".")
 	case n.dir && n.Name == raftDraft:
 		n.Kind, n.Size = KindLeftover, x.sizeBelow(d, n.Name)
-		n.Summary = "metastore on Raft that was being made"
-		x.note(n, -1, "raft-created", "the first start stopped half-way", "None: the next start makes it anew.")
+		n.Summary = "partially created Raft metastore"
+		x.note(n, -1, "raft-created", "the first start was interrupted", "None: the next start recreates it.")
 	case n.dir && n.Name == raftNext:
 		n.Kind, n.Size = KindLeftover, x.sizeBelow(d, n.Name)
-		n.Summary = "metastore that the next start puts in place"
+		n.Summary = "metastore to be installed on the next start"
 	case n.dir && n.Name == raftBefore:
 		n.Kind, n.Size = KindLeftover, x.sizeBelow(d, n.Name)
-		n.Summary = "metastore from before the node became a new server of a cluster"
+		n.Summary = "metastore from before the node rejoined as a new server"
 	case !n.dir && n.Name == passwordName:
 		n.Kind = KindPassword
-		n.Summary = "password of the first user, drawn at the first start"
-		x.note(n, -1, "password", "a password that the owner of the directory can read", "None for the data. Read it, change it, remove the file.")
+		n.Summary = "generated password of the first user"
+		x.note(n, -1, "password", "a password stored in plain text", "None for the data. Read the password, change it, and remove the file.")
 	default:
 		return false
 	}

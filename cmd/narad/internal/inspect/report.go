@@ -5,7 +5,7 @@ import (
 	"narad/internal/topicdir"
 )
 
-// ReportVersion is the version of the report's structure. New fields do not change it.
+// ReportVersion is the version of the report's schema. Adding fields does not change it.
 const ReportVersion = 1
 
 // Report is the result for a path. Its JSON form is documented, and stable within ReportVersion.
@@ -13,8 +13,8 @@ type Report struct {
 	Version  int    `json:"version"`
 	Path     string `json:"path"`
 	Verified bool   `json:"verified"` // Options.Verify was set
-	Locked   bool   `json:"locked"`   // the lock of the data directory was held
-	// Complete is set when every checksum was verified, not only the headers of frames.
+	Locked   bool   `json:"locked"`   // the data directory's lock was held
+	// Complete is set if every checksum was verified, not just the frame headers.
 	Complete bool      `json:"complete"`
 	Outcome  Outcome   `json:"outcome"`
 	Totals   Totals    `json:"totals"`
@@ -22,7 +22,7 @@ type Report struct {
 	Root     *Node     `json:"root"`
 }
 
-// Outcome is the result in one word.
+// Outcome summarizes a report.
 type Outcome string
 
 // The outcomes, and the exit status of the command for each.
@@ -42,7 +42,7 @@ type Totals struct {
 	Notes    int   `json:"notes"`
 }
 
-// Severity is the severity of a finding.
+// Severity ranks a finding.
 type Severity string
 
 // The severities, worst first.
@@ -67,15 +67,15 @@ func (s Severity) rank() int {
 	return 0
 }
 
-// Finding is one place that deserves attention.
+// Finding is a problem or observation at one location.
 type Finding struct {
 	Severity Severity `json:"severity"`
 	File     string   `json:"file"`             // relative to Report.Path; "." is the path itself
-	Offset   int64    `json:"offset"`           // first byte of the place; -1: the file as a whole
-	Length   int64    `json:"length,omitempty"` // length of the place in bytes, 0 when unknown
-	Code     string   `json:"code"`             // identifies the kind of finding for programs
+	Offset   int64    `json:"offset"`           // byte offset; -1 for the whole file
+	Length   int64    `json:"length,omitempty"` // in bytes; 0 if unknown
+	Code     string   `json:"code"`             // machine-readable kind
 	What     string   `json:"what"`             // the problem
-	// the consequence for the messages and for the next start
+	// Effect is the consequence for messages and for the next start.
 	Effect string `json:"effect"`
 	Advice string `json:"advice,omitempty"` // advice for the operator, if any
 }
@@ -115,17 +115,17 @@ const (
 	KindLock         Kind = "lock"
 	KindPassword     Kind = "password"
 	KindLeftover     Kind = "leftover" // left by an interrupted write
-	KindOther        Kind = "other"    // of another release; not read
+	KindOther        Kind = "other"    // from another release; not read
 	KindUnknown      Kind = "unknown"
 )
 
-// Node is a file or directory. Of the pointers below Worst, at most those of its kind are set.
+// Node is a file or directory. Only the detail fields that match its Kind are set.
 type Node struct {
 	Name    string   `json:"name"`
 	Kind    Kind     `json:"kind"`
-	Size    int64    `json:"size"` // bytes; for a directory, of all files below it
+	Size    int64    `json:"size"` // bytes; recursive for a directory
 	Summary string   `json:"summary"`
-	Worst   Severity `json:"worst,omitempty"` // the worst severity in it or below it
+	Worst   Severity `json:"worst,omitempty"` // worst severity in this subtree
 
 	WAL       *WALSegment `json:"wal_segment,omitempty"`
 	Ingress   *Ingress    `json:"ingress,omitempty"`
@@ -133,7 +133,7 @@ type Node struct {
 	Bounds    *LogBounds  `json:"log_bounds,omitempty"`
 	Partition *Partition  `json:"partition,omitempty"`
 	Ahead     *AheadFile  `json:"consumer_ahead,omitempty"`
-	// of consumer.offset, when the file is usable
+	// Frontier is set for a usable consumer.offset.
 	Frontier   *int64           `json:"frontier,omitempty"`
 	Checkpoint *uint64          `json:"checkpoint,omitempty"`
 	ID         base.Incarnation `json:"incarnation,omitempty"`
@@ -152,41 +152,40 @@ type Node struct {
 	dir  bool
 }
 
-// WALSegment is one file of the ingress log.
+// WALSegment describes one WAL file.
 type WALSegment struct {
 	First   uint64 `json:"first"` // sequence number of the first record
-	Next    uint64 `json:"next"`  // the last record found, plus one
+	Next    uint64 `json:"next"`  // one past the last record found
 	Records int64  `json:"records"`
-	End     int64  `json:"end"`            // byte after the last whole frame
-	Torn    int64  `json:"torn,omitempty"` // bytes behind it that look like an unfinished write
-	// Prepared is the number of unused bytes at the end that were allocated in advance.
+	End     int64  `json:"end"`            // byte offset after the last complete frame
+	Torn    int64  `json:"torn,omitempty"` // trailing bytes that look like a torn write
+	// Prepared is the number of preallocated, unused bytes at the end.
 	Prepared int64 `json:"prepared,omitempty"`
 	Sealed   bool  `json:"sealed"`
-	// Done is set when every record is below the checkpoint. The broker does not read such a file
-	// any more.
+	// Done is set if every record is below the checkpoint, so the broker no longer reads the file.
 	Done bool `json:"done"`
 }
 
-// Ingress is the ingress log as a whole.
+// Ingress describes the WAL as a whole.
 type Ingress struct {
 	First      uint64  `json:"first"`
 	Next       uint64  `json:"next"`
 	Checkpoint *uint64 `json:"checkpoint,omitempty"`
-	// accepted records that are not yet known to be in their partitions
+	// Waiting counts accepted records that are not yet known to be in their partitions.
 	Waiting uint64 `json:"waiting"`
 }
 
 // LogSegment is one file of a partition's log.
 type LogSegment struct {
 	Base     int64 `json:"base"` // offset of the first record
-	Next     int64 `json:"next"` // the last offset plus one
+	Next     int64 `json:"next"` // one past the last offset
 	Frames   int64 `json:"frames"`
 	Zstd     int64 `json:"zstd_frames,omitempty"`
-	End      int64 `json:"end"`            // byte after the last intact frame
-	Torn     int64 `json:"torn,omitempty"` // bytes behind it that look like an unfinished write
+	End      int64 `json:"end"`            // byte offset after the last intact frame
+	Torn     int64 `json:"torn,omitempty"` // trailing bytes that look like a torn write
 	Sealed   bool  `json:"sealed"`
 	Lost     int64 `json:"lost,omitempty"` // offsets without an intact frame
-	Gaps     []Gap `json:"gaps,omitempty"` // these offsets, at most the first hundred runs
+	Gaps     []Gap `json:"gaps,omitempty"` // the first 100 ranges of lost offsets
 	OldestMs int64 `json:"oldest_ms,omitempty"`
 	NewestMs int64 `json:"newest_ms,omitempty"`
 
@@ -194,11 +193,11 @@ type LogSegment struct {
 	lastCRC  uint32
 }
 
-// LogBounds is the range of offsets that a partition's log durably had, at least.
+// LogBounds is a range of offsets that a partition log is known to have stored durably.
 type LogBounds struct {
 	Oldest int64 `json:"oldest"` // the first offset
-	End    int64 `json:"end"`    // the last offset plus one
-	// checksum of the frame that ends there, hexadecimal; absent when unknown
+	End    int64 `json:"end"`    // one past the last offset
+	// LastFrame is the hex checksum of the frame that ends at End, if known.
 	LastFrame string `json:"last_frame,omitempty"`
 }
 
@@ -213,12 +212,12 @@ type Partition struct {
 	Oldest        int64 `json:"oldest"`
 	HighWatermark int64 `json:"high_watermark"` // the next offset
 	Lost          int64 `json:"lost,omitempty"` // offsets that cannot be read
-	// the part of Lost that no consumer had settled
+	// LostUnsettled is the part of Lost that had not been settled.
 	LostUnsettled int64      `json:"lost_unsettled,omitempty"`
 	Consumer      *Consumers `json:"consumer,omitempty"`
 }
 
-// Consumers is the state of a partition's consumers that the broker would recover.
+// Consumers is the consumer state that the broker would recover for a partition.
 type Consumers struct {
 	Frontier       int64  `json:"frontier"` // every offset up to here is settled; -1: none
 	Ahead          int    `json:"ahead"`    // settled offsets above the frontier
@@ -236,22 +235,22 @@ type AheadFile struct {
 
 // Slot is one slot of a consumer.ahead. Fields that could not be read are zero.
 type Slot struct {
-	Offset   int64  `json:"offset"` // first byte of the slot
+	Offset   int64  `json:"offset"` // byte offset of the slot
 	State    string `json:"state"`  // "newest", "older", "blank" or "unusable"
 	Why      string `json:"why"`
 	Magic    string `json:"magic,omitempty"`
 	Version  int    `json:"version,omitempty"`
 	Encoding string `json:"encoding,omitempty"`
 	Identity string `json:"identity,omitempty"` // hexadecimal
-	// whether the identity is that of this partition; absent when unknown
+	// Owned reports whether Identity matches this partition. It is nil if unknown.
 	Owned    *bool  `json:"owned,omitempty"`
 	Sequence uint64 `json:"sequence,omitempty"`
 	Frontier int64  `json:"frontier"`
 	Ahead    int    `json:"ahead"`
-	Ranges   string `json:"ranges,omitempty"` // the first ranges of the offsets ahead
+	Ranges   string `json:"ranges,omitempty"` // the first few ranges of acked-ahead offsets
 }
 
-// Metastore is the store of topics, or one of its files.
+// Metastore describes the metastore or one of its files.
 type Metastore struct {
 	Store    string  `json:"store,omitempty"` // identity, hexadecimal
 	Sequence uint64  `json:"sequence"`        // of the last change
@@ -259,14 +258,14 @@ type Metastore struct {
 	Topics   []Topic `json:"topics,omitempty"`
 }
 
-// Topic is a topic of the metastore.
+// Topic is a topic in the metastore.
 type Topic struct {
 	Name       string           `json:"name"`
 	ID         base.Incarnation `json:"id"`
 	Partitions int32            `json:"partitions"`
 }
 
-// WALRecord is a message in the ingress log.
+// WALRecord is a message in the WAL.
 type WALRecord struct {
 	Seq         uint64           `json:"seq"`
 	At          int64            `json:"at"` // first byte of its frame
@@ -282,8 +281,8 @@ type LogRecord struct {
 	Offset      int64 `json:"offset"`
 	At          int64 `json:"at"` // first byte of its frame
 	CommittedMs int64 `json:"committed_ms"`
-	// The ingress log that accepted the message, as 16 hex digits, and the number of its record
-	// there. Empty when the frame does not hold them.
+	// OriginLog (16 hex digits) and OriginSeq identify the WAL record that the message came from.
+	// They are empty if the frame has no origins.
 	OriginLog string `json:"origin_log,omitempty"`
 	OriginSeq uint64 `json:"origin_seq,omitempty"`
 	Message
@@ -291,10 +290,10 @@ type LogRecord struct {
 
 // Message is a message whose key and payload are truncated.
 type Message struct {
-	// as a Go string literal without its quotes, at most previewMax bytes
+	// Key is a Go string literal without its quotes, truncated to maxPreview bytes.
 	Key          string `json:"key,omitempty"`
 	KeyBytes     int    `json:"key_bytes,omitempty"`
-	Payload      string `json:"payload"` // in the same form
+	Payload      string `json:"payload"` // formatted like Key
 	PayloadBytes int    `json:"payload_bytes"`
 }
 

@@ -10,7 +10,7 @@ import (
 	"narad/internal/record"
 )
 
-// single inspects one file. Files beside it give the context.
+// single inspects one file, using its siblings for context.
 func (x *inspector) single(d vfs.Dir, info vfs.Info) (*Node, error) {
 	f, err := d.Open(info.Name)
 	if err != nil {
@@ -26,17 +26,17 @@ func (x *inspector) single(d vfs.Dir, info vfs.Info) (*Node, error) {
 	if n.Kind == KindUnknown {
 		n.Kind = sniff(f)
 	}
-	beside, err := d.List()
+	siblings, err := d.List()
 	if err != nil {
-		beside = []vfs.Info{info} // the file can be inspected without its neighbours
+		siblings = []vfs.Info{info} // the file can be inspected without its neighbours
 	}
-	x.meetTopics()
+	x.loadTopics()
 	x.count(n)
 	switch n.Kind {
 	case KindWAL:
-		x.singleWAL(d, n, f, beside)
+		x.singleWAL(d, n, f, siblings)
 	case KindLog:
-		x.singleLog(n, f, beside)
+		x.singleLog(n, f, siblings)
 	case KindNames:
 		x.names(d, n)
 	case KindCheckpoint:
@@ -66,9 +66,9 @@ func (x *inspector) single(d vfs.Dir, info vfs.Info) (*Node, error) {
 	case KindLeftover:
 		x.leftover(n)
 	case KindOther:
-		n.Summary = "file of another release of Narad; not read"
+		n.Summary = "file from another Narad release; not read"
 	default:
-		return nil, fmt.Errorf("%s: neither its name nor its first bytes are those of a file of Narad", x.path)
+		return nil, fmt.Errorf("%s: not a Narad file, judging by its name and first bytes", x.path)
 	}
 	return n, nil
 }
@@ -96,8 +96,8 @@ func sniff(f vfs.File) Kind {
 	return KindUnknown
 }
 
-// alias is a directory in which the file `file` appears under another name. It serves copies of
-// Narad's files, which may have any name.
+// alias presents file under another name, so that renamed copies can be read by code that expects a
+// fixed name.
 type alias struct {
 	vfs.Dir
 	name, file string

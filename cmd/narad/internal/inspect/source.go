@@ -7,8 +7,7 @@ import (
 	"narad/env/vfs"
 )
 
-// windowBytes is how much of a file is read at once. windowKept is the largest window that is kept
-// after a large frame.
+// windowBytes is the read size. windowKept is the largest buffer retained after a large frame.
 const (
 	windowBytes = 256 << 10
 	windowKept  = 1 << 20
@@ -21,23 +20,21 @@ type source struct {
 	meter *meter
 
 	window []byte
-	start  int64 // byte of the file where the window begins
+	start  int64 // file offset of window[0]
 }
 
-// readError is an error of the operating system, with its position in the file.
+// readError is an I/O error with its position in the file.
 type readError struct {
 	offset int64
 	cause  error
 }
 
-// Error implements error.
 func (e *readError) Error() string { return fmt.Sprintf("read at byte %d: %v", e.offset, e.cause) }
 
-// Unwrap returns the cause.
 func (e *readError) Unwrap() error { return e.cause }
 
-// at returns n bytes from off on, or fewer at the end of the file. They are valid until the next
-// call.
+// at returns n bytes starting at off, or fewer at the end of the file. They are valid until the
+// next call.
 func (s *source) at(off int64, n int) ([]byte, error) {
 	n = int(min(int64(n), s.size-off))
 	if n <= 0 {
@@ -52,7 +49,7 @@ func (s *source) at(off int64, n int) ([]byte, error) {
 	return b[:min(n, len(b))], nil
 }
 
-// some returns the bytes of the window from off on: at least n, unless the file ends before.
+// some returns the rest of the window from off: at least n bytes, unless the file ends first.
 func (s *source) some(off int64, n int) ([]byte, error) {
 	if _, err := s.at(off, n); err != nil || off >= s.start+int64(len(s.window)) || off < s.start {
 		return nil, err
@@ -75,28 +72,27 @@ func (s *source) fill(off int64, n int) error {
 	return nil
 }
 
-// meter counts the bytes read, for reports of progress.
+// meter counts bytes read for progress reporting.
 type meter struct {
-	tell   func(done, total int64, file string)
-	total  int64
-	before int64 // bytes of the files before this one
-	file   string
-	size   int64
-	told   int64
+	report   func(done, total int64, file string)
+	total    int64
+	before   int64 // bytes of the files before this one
+	file     string
+	size     int64
+	reported int64
 }
 
-// tellEvery is the distance in bytes between two reports of progress.
-const tellEvery = 4 << 20
+// progressInterval is the number of bytes between progress reports.
+const progressInterval = 4 << 20
 
 func (m *meter) begin(file string, size int64) { m.file, m.size = file, size }
 
-// moved records how far the file has been read. Bytes that are read again around damage do not
-// count.
+// moved records the read position. Bytes reread around damage are not counted twice.
 func (m *meter) moved(to int64) {
 	done := m.before + min(to, m.size)
-	if m.tell != nil && done >= m.told+tellEvery {
-		m.told = done
-		m.tell(done, max(done, m.total), m.file)
+	if m.report != nil && done >= m.reported+progressInterval {
+		m.reported = done
+		m.report(done, max(done, m.total), m.file)
 	}
 }
 

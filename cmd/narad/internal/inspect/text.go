@@ -10,7 +10,7 @@ import (
 	"unicode/utf8"
 )
 
-// WriteText writes the report for people.
+// WriteText writes the report in human-readable form.
 func (r *Report) WriteText(w io.Writer) error {
 	t := &textWriter{w: bufio.NewWriter(w)}
 	if r.Root.dir {
@@ -29,7 +29,7 @@ type textWriter struct{ w *bufio.Writer }
 
 func (t *textWriter) printf(format string, a ...any) { fmt.Fprintf(t.w, format, a...) }
 
-// mark returns the symbol in front of a file with findings.
+// mark returns the margin symbol for a severity.
 func mark(s Severity) string {
 	switch s {
 	case SeverityDamage:
@@ -61,8 +61,7 @@ func (t *textWriter) tree(r *Report) {
 	})
 }
 
-// label returns the name of a node in the tree. File names come from the disk, so they may contain
-// any byte.
+// label returns a node's name, escaped because file names may contain any byte.
 func label(n *Node) string {
 	name := preview([]byte(n.Name))
 	if n.dir {
@@ -79,11 +78,13 @@ func visit(n *Node, depth int, look func(n *Node, depth int)) {
 }
 
 var kindText = map[Kind]string{
-	KindWAL: "segment of the ingress log", KindCheckpoint: "checkpoint of the ingress log", KindNames: "names of the ingress log", KindLog: "segment of a partition's log",
-	KindAhead: "consumer state of a partition", KindOffset: "consumer state of a partition, for operators and older releases",
-	KindCursors:     "cursors of the children of a partition",
-	KindIncarnation: "incarnation of a topic", KindSnapshot: "snapshot of the metastore", KindJournal: "journal of the metastore",
-	KindIndex: "index of a log segment", KindBounds: "bounds of a partition's log", KindClean: "mark of a graceful stop", KindClock: "state of the wall clock", KindLock: "lock of a data directory", KindPassword: "password of the first user", KindLeftover: "leftover", KindOther: "file of another release",
+	KindWAL: "WAL segment", KindCheckpoint: "WAL checkpoint", KindNames: "WAL names",
+	KindLog: "partition log segment", KindIndex: "segment index", KindBounds: "partition log bounds",
+	KindAhead: "consumer state", KindOffset: "consumer frontier, for operators and older releases",
+	KindCursors: "child cursors", KindIncarnation: "topic incarnation",
+	KindSnapshot: "metastore snapshot", KindJournal: "metastore journal",
+	KindClean: "clean-shutdown marker", KindClock: "wall clock state", KindLock: "data directory lock",
+	KindPassword: "first user's password", KindLeftover: "leftover", KindOther: "file from another release",
 }
 
 // file writes the contents of one file.
@@ -99,21 +100,21 @@ func (t *textWriter) file(r *Report) {
 	t.records(n, "   ")
 }
 
-// facts lists the contents of a file as pairs of a word and a text.
+// facts describes a file as label and value pairs.
 func facts(n *Node) (list [][2]string) {
 	say := func(word, format string, a ...any) { list = append(list, [2]string{word, fmt.Sprintf(format, a...)}) }
 	switch {
 	case n.WAL != nil:
 		say("holds", "%s", walSummary(n.WAL))
-		say("intact", "%s, the last one ends at byte %d of %d", plural(n.WAL.Records, "record", "records"), n.WAL.End, n.Size)
-		say("place", "%s", place(n.WAL.Sealed, "the ingress log"))
+		say("intact", "%s, ending at byte %d of %d", plural(n.WAL.Records, "record", "records"), n.WAL.End, n.Size)
+		say("state", "%s", segmentState(n.WAL.Sealed))
 	case n.Log != nil:
 		say("holds", "%s", logSummary(n.Log))
-		say("intact", "%s, the last one ends at byte %d of %d", plural(n.Log.Frames, "frame", "frames"), n.Log.End, n.Size)
+		say("intact", "%s, ending at byte %d of %d", plural(n.Log.Frames, "frame", "frames"), n.Log.End, n.Size)
 		if n.Log.NewestMs > 0 {
 			say("committed", "%s to %s", timeText(n.Log.OldestMs), timeText(n.Log.NewestMs))
 		}
-		say("place", "%s", place(n.Log.Sealed, "the partition"))
+		say("state", "%s", segmentState(n.Log.Sealed))
 	case n.Metastore != nil:
 		say("holds", "%s", n.Summary)
 		say("store", "%s", n.Metastore.Store)
@@ -126,11 +127,11 @@ func facts(n *Node) (list [][2]string) {
 	return list
 }
 
-func place(sealed bool, of string) string {
+func segmentState(sealed bool) string {
 	if sealed {
 		return "sealed: another segment follows it"
 	}
-	return "the newest segment of " + of + " here: new records go to its end"
+	return "active: new records are appended to it"
 }
 
 // slots writes the two slots of a consumer.ahead.
@@ -249,28 +250,28 @@ func (t *textWriter) wrap(first, rest, text string) {
 	t.printf("%s\n", line)
 }
 
-// verdict writes the last lines: the outcome and its limits.
+// verdict writes the outcome and its caveats.
 func (t *textWriter) verdict(r *Report) {
 	c := r.Totals
 	var parts []string
 	for _, p := range []struct {
 		n         int
 		one, many string
-	}{{c.Damage, "damaged place", "damaged places"}, {c.Unread, "unreadable place", "unreadable places"}, {c.Warnings, "warning", "warnings"}, {c.Notes, "note", "notes"}} {
+	}{{c.Damage, "damaged region", "damaged regions"}, {c.Unread, "unreadable region", "unreadable regions"}, {c.Warnings, "warning", "warnings"}, {c.Notes, "note", "notes"}} {
 		if p.n > 0 {
 			parts = append(parts, plural(int64(p.n), p.one, p.many))
 		}
 	}
-	answer := map[Outcome]string{Clean: "No damage", Damaged: "DAMAGED", Unreadable: "UNREADABLE in part"}[r.Outcome]
+	answer := map[Outcome]string{Clean: "No damage", Damaged: "DAMAGED", Unreadable: "Partly UNREADABLE"}[r.Outcome]
 	if len(parts) > 0 {
 		answer += ": " + strings.Join(parts, ", ")
 	}
 	t.printf("\n")
 	t.wrap("", "", fmt.Sprintf("%s. Read %s, %s; nothing was changed.", answer, plural(int64(c.Files), "file", "files"), bytesText(c.Bytes)))
 	if !r.Complete {
-		t.wrap("", "", "Only the headers of frames were read, so damage inside of them is not reported: --verify reads everything.")
+		t.wrap("", "", "Only frame headers were read, so damage inside frames is not reported; --verify reads everything.")
 	}
 	if !r.Locked && len(r.Findings) > 0 {
-		t.wrap("", "", "No lock was held: if a broker is running on these files, their ends may look torn although nothing is wrong. Stop it and look again.")
+		t.wrap("", "", "No lock was held: if a broker is running, healthy files may appear to have torn tails. Stop it and inspect again.")
 	}
 }

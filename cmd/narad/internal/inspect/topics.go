@@ -13,11 +13,11 @@ import (
 	"narad/internal/topicdir"
 )
 
-// dataDirectory inspects a whole data directory. It begins with the metastore, because the other
-// files depend on the topics.
+// dataDirectory inspects a whole data directory. It loads the metastore first, because the other
+// files are checked against its topics.
 func (x *inspector) dataDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 	n.Kind = KindDataDir
-	x.meetTopics()
+	x.loadTopics()
 	for _, e := range entries {
 		c := x.child(n, e)
 		switch {
@@ -31,7 +31,7 @@ func (x *inspector) dataDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 			x.raftDirectory(d, c)
 		case e.Dir && e.Name == topicdir.ListDir:
 			x.sub(d, c, x.listDirectory)
-		case x.beside(d, c):
+		case x.raftFile(d, c):
 		case !e.Dir && c.Kind == KindClean:
 			x.cleanMarkFile(d, c)
 		case !e.Dir && c.Kind == KindClock:
@@ -41,15 +41,15 @@ func (x *inspector) dataDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 		case e.Dir && e.Name == ".moves":
 			c.Kind = KindOther
 			c.Size = x.sizeBelow(d, e.Name)
-			c.Summary = "of another release of Narad; not read"
-			x.note(c, -1, "other-release", "a directory that other releases of Narad keep here", "None for this release.")
+			c.Summary = "from another Narad release; not read"
+			x.note(c, -1, "other-release", "a directory used by other Narad releases", "None for this release.")
 		default:
-			x.stray(d, c)
+			x.orphan(d, c)
 		}
 	}
 	for _, name := range required(entries) {
 		if !has(entries, name) {
-			x.damage(n, -1, 0, "missing-directory", fmt.Sprintf("the directory %s is missing", name), "The broker makes an empty one: whatever was in it is gone, and with topics left in the metastore it refuses to start.", adviceKeep)
+			x.damage(n, -1, 0, "missing-directory", fmt.Sprintf("the directory %s is missing", name), "Its contents are gone. The broker creates an empty one, but refuses to start if the metastore still has topics.", adviceKeep)
 		}
 	}
 	n.Summary = "data directory"
@@ -58,11 +58,11 @@ func (x *inspector) dataDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 	}
 	switch {
 	case x.clean:
-		n.Summary += ", stopped gracefully"
+		n.Summary += ", clean shutdown"
 	case x.report.Locked:
-		n.Summary += ", not stopped gracefully"
+		n.Summary += ", unclean shutdown"
 	default:
-		n.Summary += ", not stopped gracefully or still running"
+		n.Summary += ", unclean shutdown or still running"
 	}
 }
 
@@ -75,7 +75,7 @@ func has(entries []vfs.Info, name string) bool {
 	return false
 }
 
-// versionFile inspects the file by which a single node detects an older metastore.
+// versionFile inspects the file that lets a single node detect a rolled-back metastore.
 func (x *inspector) versionFile(d vfs.Dir, n *Node) {
 	n.Kind = KindVersion
 	var version uint64
@@ -84,7 +84,7 @@ func (x *inspector) versionFile(d vfs.Dir, n *Node) {
 		n.Summary = "damaged"
 		x.damage(n, 0, n.Size, "metastore-version", err.Error(),
 			"Undispatched messages of deleted topics are quarantined instead of discarded.",
-			"None is needed: the broker writes the file anew.")
+			adviceNone)
 	case err != nil:
 		x.unread(n, err)
 	default:
@@ -92,7 +92,7 @@ func (x *inspector) versionFile(d vfs.Dir, n *Node) {
 	}
 }
 
-// ingressParent inspects the directory above the ingress log.
+// ingressParent inspects the WAL's parent directory.
 func (x *inspector) ingressParent(d vfs.Dir, n *Node, entries []vfs.Info) {
 	n.Kind = KindIngressDir
 	for _, e := range entries {
@@ -107,22 +107,22 @@ func (x *inspector) ingressParent(d vfs.Dir, n *Node, entries []vfs.Info) {
 			continue
 		}
 		if e.Dir && e.Name == detoursName {
-			x.sub(d, c, x.detourDirectory)
+			x.sub(d, c, x.rerouteDirectory)
 			continue
 		}
 		if e.Dir && e.Name == parkedName {
-			x.sub(d, c, x.parkedDirectory)
+			x.sub(d, c, x.spillDirectory)
 			continue
 		}
-		x.stray(d, c)
+		x.orphan(d, c)
 	}
-	x.parkedMissing(d, n)
+	x.checkSpillLogs(d, n)
 	if !has(entries, produceName) {
-		x.damage(n, -1, 0, "missing-directory", "the directory produce is missing", "The broker makes an empty one: what was accepted and not yet dispatched is gone.", adviceKeep)
+		x.damage(n, -1, 0, "missing-directory", "the directory produce is missing", "The broker creates an empty one; messages that were accepted but not dispatched are gone.", adviceKeep)
 	}
 }
 
-// topicsDirectory inspects all topics, and the other entries beside them.
+// topicsDirectory inspects every entry in topics/.
 func (x *inspector) topicsDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 	n.Kind = KindTopicsDir
 	served := 0
@@ -133,55 +133,55 @@ func (x *inspector) topicsDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 		lost, _, kept := strings.Cut(e.Name, keptMark)
 		switch {
 		case !e.Dir:
-			x.stray(d, c)
+			x.orphan(d, c)
 		case exists:
 			served++
 			x.sub(d, c, func(d vfs.Dir, c *Node, entries []vfs.Info) { x.topicDirectory(d, c, entries, &t) })
 		case kept:
 			c.Kind, c.Size = KindKeptDir, x.sizeBelow(d, e.Name)
-			c.Summary = fmt.Sprintf("kept: a directory of %s that the metastore does not know; not read", lost)
-			x.warn(c, -1, "kept", "the metastore knew no topic of this directory, which may hold messages",
-				"It is not served. It takes "+bytesText(c.Size)+". Restore the newer metastore, and the next start takes the directory back; or remove it, if nobody needs it.")
+			c.Summary = fmt.Sprintf("quarantined: a directory of %s that is not in the metastore; not read", lost)
+			x.warn(c, -1, "kept", "this directory matched no topic in the metastore, and may hold messages",
+				"It is not served, and uses "+bytesText(c.Size)+". Restore the newer metastore to have the next start reinstate it, or remove it if it is not needed.")
 		case stale:
 			c.Kind, c.Size = KindStaleDir, x.sizeBelow(d, e.Name)
-			c.Summary = fmt.Sprintf("set aside: an incarnation of %s that is gone; not read", name)
-			x.note(c, -1, "stale", "a directory of an incarnation that is gone, set aside", "None: it is never served. It takes "+bytesText(c.Size)+".")
+			c.Summary = fmt.Sprintf("stale: a deleted incarnation of %s; not read", name)
+			x.note(c, -1, "stale", "the directory of a deleted incarnation", "None: it is never served. It uses "+bytesText(c.Size)+".")
 		case metastore.ValidateName(e.Name) != nil:
-			x.stray(d, c)
+			x.orphan(d, c)
 		default:
 			if x.foreign(d, c) {
-				x.stray(d, c)
+				x.orphan(d, c)
 				break
 			}
 			served++
 			x.sub(d, c, func(d vfs.Dir, c *Node, entries []vfs.Info) { x.topicDirectory(d, c, entries, nil) })
 			if x.known {
-				x.warn(c, -1, "topic-unknown", "the metastore holds no topic of this name",
-					"The directory is not served. A creation or deletion that stopped half-way leaves it; the next creation of the name sets it aside. If there are messages in it that matter, the metastore has lost the topic.")
+				x.warn(c, -1, "topic-unknown", "the metastore has no topic with this name",
+					"The directory is not served. An interrupted create or delete can leave one, and recreating the topic moves it out of the way. If it holds messages that matter, the metastore has lost the topic.")
 			}
 		}
 	}
 	n.Summary = plural(int64(served), "topic", "topics")
 	for _, name := range x.topicNames() {
 		if !has(entries, name) && len(x.expected(x.topics[name])) > 0 {
-			x.damage(n, -1, 0, "topic-missing", fmt.Sprintf("topic %s is in the metastore and has no directory", name),
-				"The broker refuses the topic and serves the others: all messages of the topic are gone.", "Restore topics/"+name+" from a snapshot of the volume, or delete the topic.")
+			x.damage(n, -1, 0, "topic-missing", fmt.Sprintf("topic %s is in the metastore but has no directory", name),
+				"The broker refuses the topic, whose messages are all gone; other topics are unaffected.", "Restore topics/"+name+" from a volume snapshot, or delete the topic.")
 		}
 	}
 }
 
-// foreign reports whether a directory in topics/ holds something, and nothing of a topic.
+// foreign reports whether a directory in topics/ is non-empty but contains no topic files.
 func (x *inspector) foreign(d vfs.Dir, n *Node) bool {
 	sub, err := d.OpenDir(n.Name)
 	if err != nil {
-		return false // a look inside finds the reason
+		return false // inspecting it reports the error
 	}
 	defer sub.Close()
 	entries, err := sub.List()
 	return err == nil && len(entries) > 0 && !metastore.IsTopicDir(entries)
 }
 
-// topicDirectory inspects one topic. t is the topic in the metastore, nil when unknown.
+// topicDirectory inspects one topic. t is its metastore entry, or nil if unknown.
 func (x *inspector) topicDirectory(d vfs.Dir, n *Node, entries []vfs.Info, t *metastore.Topic) {
 	n.Kind = KindTopicDir
 	if t == nil {
@@ -200,7 +200,7 @@ func (x *inspector) topicDirectory(d vfs.Dir, n *Node, entries []vfs.Info, t *me
 		}
 	}
 	if n.ID == "" && !has(entries, incarnationName) {
-		x.damage(n, -1, 0, "incarnation-missing", "the file incarnation is missing", "The broker refuses the topic and serves the others: it cannot tell which topic the messages belong to.", adviceIncarnation(t))
+		x.damage(n, -1, 0, "incarnation-missing", "the file incarnation is missing", "The broker refuses the topic, because it cannot tell which incarnation the messages belong to; other topics are unaffected.", adviceIncarnation(t))
 	}
 	found := int32(0)
 	for _, e := range entries {
@@ -212,7 +212,7 @@ func (x *inspector) topicDirectory(d vfs.Dir, n *Node, entries []vfs.Info, t *me
 		case e.Name == incarnationName && !e.Dir:
 		case strings.HasPrefix(e.Name, removalMark) && !e.Dir:
 			c := x.child(n, e)
-			c.Kind, c.Summary = KindLeftover, "a deletion of the topic had begun"
+			c.Kind, c.Summary = KindLeftover, "marks an unfinished topic deletion"
 		case ok && e.Dir:
 			c := x.child(n, e)
 			o := owner{known: n.ID != "", incarnation: n.ID, partition: index}
@@ -225,10 +225,10 @@ func (x *inspector) topicDirectory(d vfs.Dir, n *Node, entries []vfs.Info, t *me
 		case e.Dir && strings.Contains(e.Name, ".quarantine"):
 			c := x.child(n, e)
 			c.Kind, c.Size = KindOther, x.sizeBelow(d, e.Name)
-			c.Summary = "a copy that was set aside; not read"
-			x.note(c, -1, "other-release", "a copy of a partition that another release set aside", "None: it is never served.")
+			c.Summary = "quarantined copy; not read"
+			x.note(c, -1, "other-release", "a partition copy quarantined by another release", "None: it is never served.")
 		default:
-			x.stray(d, x.child(n, e))
+			x.orphan(d, x.child(n, e))
 		}
 	}
 	n.Summary = fmt.Sprintf("topic, %s", plural(int64(found), "partition", "partitions"))
@@ -241,7 +241,7 @@ func (x *inspector) topicDirectory(d vfs.Dir, n *Node, entries []vfs.Info, t *me
 	for _, i := range x.expected(*t) {
 		if name := fmt.Sprintf("p%05d", i); !has(entries, name) {
 			x.damage(n, -1, 0, "partition-missing", fmt.Sprintf("partition %d has no directory", i),
-				"All its messages are gone, and those that producers send to it cannot be dispatched.", "Restore "+name+" from a snapshot of the volume.")
+				"All its messages are gone, and new messages for it cannot be dispatched.", "Restore "+name+" from a volume snapshot.")
 		}
 	}
 }
@@ -250,14 +250,14 @@ func adviceIncarnation(t *metastore.Topic) string {
 	if t == nil {
 		return ""
 	}
-	return fmt.Sprintf("If the directory is surely that of this topic, write %s into the file, without a newline; otherwise restore it.", t.ID)
+	return fmt.Sprintf("If you are sure that the directory belongs to this topic, write %s to the file without a newline; otherwise restore it.", t.ID)
 }
 
 // incarnationBytes is the length of an incarnation.
 const incarnationBytes = 16
 
-// incarnationFile inspects the file with a topic's incarnation. want is the incarnation in the
-// metastore, "" when unknown.
+// incarnationFile inspects a topic's incarnation file. want is the incarnation in the metastore, or
+// "" if unknown.
 func (x *inspector) incarnationFile(d vfs.Dir, n *Node, want base.Incarnation) {
 	x.open(d, n, func(s *source) {
 		b := make([]byte, min(s.size, incarnationBytes+1))
@@ -268,20 +268,20 @@ func (x *inspector) incarnationFile(d vfs.Dir, n *Node, want base.Incarnation) {
 		}
 		id := string(b[:got])
 		if !validID(id) {
-			n.Summary = "no incarnation"
+			n.Summary = "invalid incarnation"
 			at := int64(0)
 			if len(id) > incarnationBytes && validID(id[:incarnationBytes]) {
 				at = incarnationBytes
 			}
-			x.damage(n, at, 0, "incarnation", fmt.Sprintf("%q (%s) is no incarnation: that is 16 digits out of 0-9 a-f and nothing else", preview(b[:got]), bytesText(s.size)),
-				"The broker refuses the topic and serves the others.", adviceIncarnation(x.topicOf(want)))
+			x.damage(n, at, 0, "incarnation", fmt.Sprintf("%q (%s) is not an incarnation: expected exactly 16 lower-case hex digits", preview(b[:got]), bytesText(s.size)),
+				"The broker refuses the topic; other topics are unaffected.", adviceIncarnation(x.topicOf(want)))
 			return
 		}
 		n.ID, n.Summary = base.Incarnation(id), id
 		if want != "" && id != string(want) {
-			x.damage(n, 0, incarnationBytes, "incarnation-mismatch", fmt.Sprintf("the directory belongs to incarnation %s, the topic in the metastore is %s", id, want),
-				"The broker refuses the topic rather than serve the messages of another one, and serves the others.",
-				"Find out which of the two is older: the metastore, or the directory, was restored or copied from elsewhere. Restore both from the same snapshot, or delete the topic.")
+			x.damage(n, 0, incarnationBytes, "incarnation-mismatch", fmt.Sprintf("the directory belongs to incarnation %s, but the metastore has %s", id, want),
+				"The broker refuses the topic rather than serve another incarnation's messages; other topics are unaffected.",
+				"Either the metastore or the directory was restored or copied from elsewhere. Restore both from the same snapshot, or delete the topic.")
 		}
 	})
 }

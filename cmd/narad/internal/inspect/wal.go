@@ -9,11 +9,11 @@ import (
 	"narad/wal"
 )
 
-// ingressDirectory inspects the directory of the ingress log.
+// ingressDirectory inspects a WAL directory.
 func (x *inspector) ingressDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 	n.Kind = KindIngressDir
 	var segments []vfs.Info
-	point := x.readPoint(d)
+	point := x.readCheckpoint(d)
 	for _, e := range entries {
 		if _, ok := wal.ParseSegmentName(e.Name); ok && !e.Dir {
 			segments = append(segments, e)
@@ -34,7 +34,7 @@ func (x *inspector) ingressDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 		c := x.child(n, e)
 		switch {
 		case e.Dir:
-			x.stray(d, c)
+			x.orphan(d, c)
 		case c.Kind == KindWAL:
 			x.chained(d, c, segments, at, needed, point, ing)
 			if at == 0 {
@@ -47,11 +47,11 @@ func (x *inspector) ingressDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 		case c.Kind == KindNames:
 			x.names(d, c)
 		case strings.HasSuffix(e.Name, ".wal"):
-			c.Kind, c.Summary = KindUnknown, "not the name of a segment"
-			x.damage(c, -1, 0, "wal-name", "the name ends like that of a segment of the ingress log, and is none: those are 20 digits",
-				"The broker refuses to start.", "Find out who put it here, and move it away.")
+			c.Kind, c.Summary = KindUnknown, "invalid segment name"
+			x.damage(c, -1, 0, "wal-name", "the name ends in .wal but is not 20 digits",
+				"The broker refuses to start.", "Find out where the file came from, and move it elsewhere.")
 		default:
-			x.stray(d, c)
+			x.orphan(d, c)
 		}
 	}
 	if len(segments) == 0 {
@@ -66,20 +66,20 @@ func (x *inspector) ingressDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 	}
 }
 
-// shortened reports an ingress log that ends earlier than at the last graceful stop. All of it was
-// dispatched if the checkpoint was at its end.
+// shortened reports a WAL that ends earlier than it did at the last clean shutdown. done means that
+// the checkpoint was at its end, so everything had been dispatched.
 func (x *inspector) shortened(n *Node, end, next uint64, done bool) {
-	what := fmt.Sprintf("the ingress log ended before record %d at the graceful stop and ends before %d now", end, next)
+	what := fmt.Sprintf("the WAL's next record was %d at the last clean shutdown but is now %d", end, next)
 	if done {
 		x.damage(n, -1, 0, "wal-shorter-than-it-was", what,
-			"None for the messages: all of them are in their partitions already. The broker goes on with the next record.", "")
+			"None for the messages: all are already in their partitions. The broker continues with the next record.", "")
 		return
 	}
-	x.damage(n, -1, 0, "wal-shorter-than-it-was", what, "The broker refuses to start, until the log is restored or the file clean is removed.",
-		"Copy the whole data directory. Then restore ingress/produce from a snapshot of the volume, or remove the file clean to go on without what is missing.")
+	x.damage(n, -1, 0, "wal-shorter-than-it-was", what, "The broker refuses to start until the WAL is restored or the clean file is removed.",
+		"Copy the whole data directory. Then restore ingress/produce from a volume snapshot, or remove the clean file to continue without the missing records.")
 }
 
-// ingressSummary describes the state of the ingress log in one line.
+// ingressSummary describes the WAL in one line.
 func (x *inspector) ingressSummary(n *Node, point *uint64) {
 	in := n.Ingress
 	in.Checkpoint = point
@@ -92,13 +92,13 @@ func (x *inspector) ingressSummary(n *Node, point *uint64) {
 	}
 	switch {
 	case in.Next == in.First:
-		n.Summary = fmt.Sprintf("ingress log: empty, the next record is %d", in.Next)
+		n.Summary = fmt.Sprintf("WAL: empty, next record %d", in.Next)
 	default:
-		n.Summary = fmt.Sprintf("ingress log: records %d to %d, %s to dispatch", in.First, in.Next-1, plural(int64(in.Waiting), "message", "messages"))
+		n.Summary = fmt.Sprintf("WAL: records %d to %d, %s to dispatch", in.First, in.Next-1, plural(int64(in.Waiting), "message", "messages"))
 	}
 }
 
-// chained inspects one segment as a part of its log.
+// chained inspects one segment in the context of its log.
 func (x *inspector) chained(d vfs.Dir, n *Node, segments []vfs.Info, at, needed int, point *uint64, ing *ingest) {
 	first, _ := wal.ParseSegmentName(n.Name)
 	n.WAL = &WALSegment{First: first, Next: first, Done: at < needed}
@@ -124,9 +124,9 @@ func (x *inspector) link(n *Node, w *walScan) {
 	if !w.sealed || n.WAL.Next == w.end || n.WAL.End < w.s.size {
 		return // correct, or the damage at the end has been reported
 	}
-	what := fmt.Sprintf("it ends with record %d, the next segment begins with %d", n.WAL.Next-1, w.end)
+	what := fmt.Sprintf("it ends with record %d, but the next segment starts with %d", n.WAL.Next-1, w.end)
 	if n.WAL.Records == 0 {
-		what = fmt.Sprintf("it is empty, the next segment begins with record %d", w.end)
+		what = fmt.Sprintf("it is empty, but the next segment starts with record %d", w.end)
 	}
 	if n.WAL.Next > w.end {
 		x.damage(n, -1, 0, "wal-chain", what, "Two files hold the same records. "+refusal(n.WAL.Done), w.advice())
@@ -136,28 +136,28 @@ func (x *inspector) link(n *Node, w *walScan) {
 		x.damage(n, w.s.size, 0, "wal-chain", what, w.lost(w.end), w.advice())
 		return
 	}
-	x.damage(n, w.s.size, 0, "wal-chain", what, fmt.Sprintf("The broker refuses to start: records %d to %d are missing, and may be somewhere else.", n.WAL.Next, w.end-1),
-		fmt.Sprintf("Restore the file %020d.wal, or make an empty one of that name to go on without what is missing.", n.WAL.Next))
+	x.damage(n, w.s.size, 0, "wal-chain", what, fmt.Sprintf("The broker refuses to start: records %d to %d are missing, possibly in a misplaced file.", n.WAL.Next, w.end-1),
+		fmt.Sprintf("Restore %020d.wal, or create an empty file with that name to continue without the missing records.", n.WAL.Next))
 }
 
 func refusal(done bool) string {
 	if done {
-		return "The broker does not read the older one any more."
+		return "The broker no longer reads the older one."
 	}
 	return "The broker refuses to start."
 }
 
-// singleWAL inspects one segment. The files beside it show whether another segment follows.
-func (x *inspector) singleWAL(d vfs.Dir, n *Node, f vfs.File, beside []vfs.Info) {
+// singleWAL inspects one segment. Its siblings show whether it is sealed.
+func (x *inspector) singleWAL(d vfs.Dir, n *Node, f vfs.File, siblings []vfs.Info) {
 	first, named := wal.ParseSegmentName(n.Name)
 	if named {
 		var segments []vfs.Info
-		for _, e := range beside {
+		for _, e := range siblings {
 			if _, ok := wal.ParseSegmentName(e.Name); ok && !e.Dir {
 				segments = append(segments, e)
 			}
 		}
-		point := x.readPoint(d)
+		point := x.readCheckpoint(d)
 		at, needed := 0, 0
 		for i, e := range segments {
 			other, _ := wal.ParseSegmentName(e.Name)
@@ -177,7 +177,7 @@ func (x *inspector) singleWAL(d vfs.Dir, n *Node, f vfs.File, beside []vfs.Info)
 				first = h.Sequence
 			}
 		}
-		x.note(n, -1, "renamed", "the name is not that of a segment, so it does not give the first record", fmt.Sprintf("The first frame gave it: record %d.", first))
+		x.note(n, -1, "renamed", "the file does not have a segment name, so its first record is unknown", fmt.Sprintf("Using record %d from the first frame.", first))
 		n.WAL = &WALSegment{First: first, Next: first}
 		w := &walScan{x: x, n: n, s: s, seg: n.WAL, deep: true}
 		w.run()
@@ -187,7 +187,7 @@ func (x *inspector) singleWAL(d vfs.Dir, n *Node, f vfs.File, beside []vfs.Info)
 	})
 }
 
-// names inspects the file with the names of the ingress log.
+// names inspects the WAL's names file.
 func (x *inspector) names(d vfs.Dir, n *Node) {
 	b, err := vfs.ReadFile(d, n.Name, maxNamesBytes)
 	if err != nil {
@@ -196,24 +196,25 @@ func (x *inspector) names(d vfs.Dir, n *Node) {
 	}
 	names, err := record.ParseWALNames(b)
 	if err != nil {
-		n.Summary = "not the names of an ingress log"
-		x.damage(n, -1, 0, "wal-names", fmt.Sprintf("the names by which partitions recognise messages of this log cannot be read: %s", reason(err)),
-			"Nothing is lost. The log gets new names at the next start, and messages above the checkpoint that are in their partitions already may be stored there once more.",
-			"Restore the file from a copy of the same time, or leave it.")
+		n.Summary = "damaged WAL names"
+		x.damage(n, -1, 0, "wal-names", fmt.Sprintf("the names that partitions use to deduplicate this log's messages are unreadable: %s", reason(err)),
+			"Nothing is lost. The log gets a new name on the next start, and messages above the checkpoint that are already in their partitions may be stored twice.",
+			"Restore the file from a copy taken at the same time, or leave it.")
 		return
 	}
 	last := names[len(names)-1]
-	n.Summary = fmt.Sprintf("the log is called %016x from record %d on", last.Name, last.First)
+	n.Summary = fmt.Sprintf("the log is named %016x starting at record %d", last.Name, last.First)
 }
 
-// maxNamesBytes is more than the file ever has.
+// maxNamesBytes is an upper bound on the names file's size.
 const maxNamesBytes = 64 << 20
 
-// pointBytes is more than a checkpoint has.
+// pointBytes is an upper bound on a checkpoint's size.
 const pointBytes = 64
 
-// readPoint returns the checkpoint in a directory, nil when there is none that the broker believes.
-func (x *inspector) readPoint(d vfs.Dir) *uint64 {
+// readCheckpoint returns the directory's checkpoint, or nil if there is none that the broker would
+// trust.
+func (x *inspector) readCheckpoint(d vfs.Dir) *uint64 {
 	b, err := vfs.ReadFile(d, checkpointName, pointBytes)
 	if err != nil {
 		return nil
@@ -227,25 +228,25 @@ func (x *inspector) readPoint(d vfs.Dir) *uint64 {
 
 // checkpointFile inspects a checkpoint without its log.
 func (x *inspector) checkpointFile(d vfs.Dir, n *Node) {
-	x.checkpoint(d, n, x.readPoint(d), nil, nil)
+	x.checkpoint(d, n, x.readCheckpoint(d), nil, nil)
 }
 
-// checkpoint inspects the checkpoint, and compares it with the log when that is known. The point is
-// nil if the broker ignores it.
+// checkpoint inspects the checkpoint and, if in is not nil, checks it against the log. point is nil
+// if the broker ignores the checkpoint.
 func (x *inspector) checkpoint(d vfs.Dir, n *Node, point *uint64, segments []vfs.Info, in *Ingress) {
 	b, cause, ok := x.checkpointBytes(d, n)
 	n.Checkpoint = point
 	switch {
 	case !ok:
 	case cause != nil:
-		n.Summary = "damaged: everything in the log is dispatched again"
+		n.Summary = "damaged: the whole log is dispatched again"
 		x.damage(n, min(n.Size, 8), 0, "checkpoint-damaged", reason(cause), effectPoint, adviceNone)
 	case point == nil && b > 0:
-		n.Summary = "damaged: everything in the log is dispatched again"
-		x.damage(n, 0, 8, "checkpoint-damaged", fmt.Sprintf("it says that everything below record %d is dispatched, the log ended before record %d at the graceful stop",
+		n.Summary = "damaged: the whole log is dispatched again"
+		x.damage(n, 0, 8, "checkpoint-damaged", fmt.Sprintf("it claims that everything below record %d is dispatched, but the log's next record was %d at the last clean shutdown",
 			b, x.mark.WALNext), effectPoint, adviceNone)
 	case point == nil:
-		n.Summary = "none stored yet: everything in the log is dispatched again"
+		n.Summary = "not written yet: the whole log is dispatched again"
 	default:
 		n.Summary = fmt.Sprintf("everything below record %d is dispatched", *point)
 	}
@@ -253,17 +254,17 @@ func (x *inspector) checkpoint(d vfs.Dir, n *Node, point *uint64, segments []vfs
 		return
 	}
 	switch {
-	case *point == x.mark.WALNext: // the report of the directory names the gaps of the log
+	case *point == x.mark.WALNext: // gaps are reported for the directory
 	case *point > in.Next || len(segments) == 0 && *point > 1:
-		x.damage(n, 0, 8, "checkpoint-ahead", fmt.Sprintf("it says that everything below record %d is dispatched, the log ends before record %d", *point, in.Next),
-			"The broker refuses to start, because the end of the ingress log is missing. The messages below the checkpoint are in their partitions already; whether others were accepted after them cannot be told.", adviceRewind)
+		x.damage(n, 0, 8, "checkpoint-ahead", fmt.Sprintf("it claims that everything below record %d is dispatched, but the log's next record is %d", *point, in.Next),
+			"The broker refuses to start because the end of the WAL is missing. Messages below the checkpoint are already in their partitions; there is no way to tell whether later ones were accepted.", adviceRewind)
 	case *point < in.First && in.First > 1:
-		x.note(n, 0, "checkpoint-behind", fmt.Sprintf("it is %d, the oldest record in the log is %d", *point, in.First),
-			"The broker begins with the oldest record. It is what a power failure leaves after segments were removed.")
+		x.note(n, 0, "checkpoint-behind", fmt.Sprintf("it is %d, but the oldest record in the log is %d", *point, in.First),
+			"The broker starts from the oldest record. This is expected after a power loss that followed segment removal.")
 	}
 }
 
-// checkpointBytes reads a checkpoint: its number, or why it is damaged. It reports false if the
+// checkpointBytes returns a checkpoint's sequence number, or why it is damaged. ok is false if the
 // file could not be read.
 func (x *inspector) checkpointBytes(d vfs.Dir, n *Node) (seq uint64, damage error, ok bool) {
 	x.open(d, n, func(s *source) {

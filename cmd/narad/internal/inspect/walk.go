@@ -126,7 +126,7 @@ func kindOfFile(name string) Kind {
 	return KindUnknown
 }
 
-// child makes the node of a directory's entry.
+// child adds a node for a directory entry.
 func (x *inspector) child(parent *Node, e vfs.Info) *Node {
 	n := &Node{Name: e.Name, Size: e.Size, dir: e.Dir, file: path.Join(parent.file, e.Name)}
 	if !e.Dir {
@@ -145,14 +145,14 @@ func (x *inspector) count(n *Node) {
 func (x *inspector) markFile(n *Node) {
 	switch n.Kind {
 	case KindLock:
-		n.Summary = "held while a broker runs; it stays behind"
+		n.Summary = "locked while a broker runs; never removed"
 	}
 	if n.Size > 0 {
-		x.warn(n, 0, "mark-not-empty", fmt.Sprintf("the file has %d bytes; Narad leaves it empty", n.Size), "None: only that it exists counts.")
+		x.warn(n, 0, "mark-not-empty", fmt.Sprintf("the file has %d bytes; Narad leaves it empty", n.Size), "None: its contents are ignored.")
 	}
 }
 
-// cleanMarkFile inspects the mark of a graceful stop, which holds the ends of the logs.
+// cleanMarkFile inspects the clean-shutdown marker, which records where each log ended.
 func (x *inspector) cleanMarkFile(d vfs.Dir, n *Node) {
 	b := x.slurp(d, n)
 	if b == nil {
@@ -160,11 +160,11 @@ func (x *inspector) cleanMarkFile(d vfs.Dir, n *Node) {
 	}
 	m, err := statefile.DecodeCleanMark(b)
 	if err != nil {
-		n.Summary = "damaged mark of a graceful stop"
-		x.damage(n, 0, n.Size, "clean-mark", err.Error(), "The last stop counts as unclean: every consumer.ahead is synced again, and a truncated log is not noticed.", adviceKeep)
+		n.Summary = "damaged clean-shutdown marker"
+		x.damage(n, 0, n.Size, "clean-mark", err.Error(), "The last shutdown is treated as unclean: every consumer.ahead is synced again, and a truncated log would go undetected.", adviceKeep)
 		return
 	}
-	n.Summary = fmt.Sprintf("the last stop was graceful; the ingress log ended before record %d, the ends of %s are known", m.WALNext, plural(int64(len(m.Partitions)), "partition log", "partition logs"))
+	n.Summary = fmt.Sprintf("clean shutdown; next WAL record %d, ends of %s recorded", m.WALNext, plural(int64(len(m.Partitions)), "partition log", "partition logs"))
 }
 
 // clockFile inspects the broker's record of its wall clock.
@@ -175,11 +175,11 @@ func (x *inspector) clockFile(d vfs.Dir, n *Node) {
 	}
 	m, err := age.DecodeMark(b)
 	if err != nil {
-		n.Summary = "damaged record of the wall clock"
-		x.damage(n, 0, n.Size, "clock", err.Error(), "Once, retention treats every message as a new one, and removes it later than usual.", "None is needed: the broker writes the file anew.")
+		n.Summary = "damaged wall clock state"
+		x.damage(n, 0, n.Size, "clock", err.Error(), "Retention treats all existing messages as new, and so removes them later than usual.", adviceNone)
 		return
 	}
-	n.Summary = fmt.Sprintf("the wall clock was read last at %s; %s are known", time.UnixMilli(m.WallMs).UTC().Format(time.RFC3339), plural(int64(len(m.Jumps)), "jump", "jumps"))
+	n.Summary = fmt.Sprintf("wall clock last read at %s; %s recorded", time.UnixMilli(m.WallMs).UTC().Format(time.RFC3339), plural(int64(len(m.Jumps)), "jump", "jumps"))
 }
 
 // sub opens a directory below d and passes it to look.
@@ -222,14 +222,13 @@ func (x *inspector) with(f vfs.File, n *Node, look func(s *source)) {
 	look(&source{file: f, size: size, meter: &x.meter})
 }
 
-// slurp returns the contents of a file that is read as a whole. It returns nil, and reports the
-// reason, when the file could not be read.
+// slurp reads a whole file. On failure it reports the reason and returns nil.
 func (x *inspector) slurp(d vfs.Dir, n *Node) (b []byte) {
 	x.open(d, n, func(s *source) {
-		if s.size > metaBytesMax {
+		if s.size > maxMetaBytes {
 			x.add(n, Finding{
 				Severity: SeverityUnread, Offset: -1, Code: "too-large",
-				What:   fmt.Sprintf("the file has %s, more than this tool reads as a whole (%s)", bytesText(s.size), bytesText(metaBytesMax)),
+				What:   fmt.Sprintf("the file is %s, which exceeds this tool's limit of %s", bytesText(s.size), bytesText(maxMetaBytes)),
 				Effect: "It was not read. A broker may be able to read it.",
 			})
 			return
@@ -244,7 +243,7 @@ func (x *inspector) slurp(d vfs.Dir, n *Node) (b []byte) {
 	return b
 }
 
-// measure adds up the bytes to read, for reports of progress.
+// measure totals the bytes to read, for progress reporting.
 func (x *inspector) measure(d vfs.Dir, entries []vfs.Info) {
 	if x.o.Progress == nil {
 		return
@@ -258,15 +257,15 @@ func (x *inspector) measure(d vfs.Dir, entries []vfs.Info) {
 	}
 }
 
-// sizeBelow returns the size of the files in a directory below d, as far as they can be listed.
+// sizeBelow returns the total size of the files under a subdirectory of d, ignoring errors.
 func (x *inspector) sizeBelow(d vfs.Dir, name string) int64 { return sizeBelow(d, name, 0) }
 
-// depthMax bounds the depth to which unknown directories are measured.
-const depthMax = 16
+// maxDepth bounds the depth to which unknown directories are measured.
+const maxDepth = 16
 
 func sizeBelow(d vfs.Dir, name string, depth int) (size int64) {
 	sub, err := d.OpenDir(name)
-	if err != nil || depth == depthMax {
+	if err != nil || depth == maxDepth {
 		return 0
 	}
 	defer sub.Close()
@@ -284,9 +283,9 @@ func sizeBelow(d vfs.Dir, name string, depth int) (size int64) {
 	return size
 }
 
-// room reports whether the report may take one more record of a file that has `have` records in it.
+// room reports whether the report can take another record from a file that already has have.
 func (x *inspector) room(have int) bool {
-	if !x.o.Records || have >= x.o.Limit || x.records >= recordsMax {
+	if !x.o.Records || have >= x.o.Limit || x.records >= maxRecords {
 		return false
 	}
 	x.records++

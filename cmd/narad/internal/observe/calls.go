@@ -13,14 +13,14 @@ import (
 
 var (
 	descCalls = describe("cluster_rpc_requests_total", "Calls to other nodes.", "op", "outcome")
-	descCall  = describe("cluster_rpc_request_seconds", "Time of a call to another node.", "op")
+	descCall  = describe("cluster_rpc_request_seconds", "Duration of a call to another node.", "op")
 )
 
 // The outcomes of a call.
 const (
 	callOK       = iota
-	callRejected // the peer answered with a status of 4xx
-	callFailed   // the peer answered with a status of 5xx
+	callRejected // the peer responded with 4xx
+	callFailed   // the peer responded with 5xx
 	callTimeout
 	callCancelled
 	callError // the session failed, or there was none
@@ -28,7 +28,7 @@ const (
 
 var callOutcomes = [...]string{"ok", "rejected", "failed", "timeout", "cancelled", "error"}
 
-// callTable has the series of each operation that this node has called. It takes no lock.
+// callTable holds the series for each RPC operation that this node has called. It is lock-free.
 type callTable [256]atomic.Pointer[callSeries]
 
 type callSeries struct {
@@ -79,6 +79,6 @@ func (t *callTable) collect(to chan<- prometheus.Metric) {
 		for i, outcome := range callOutcomes {
 			count(to, descCalls, series.outcomes[i].Load(), name, outcome)
 		}
-		spread(to, descCall, series.seconds, name)
+		histogram(to, descCall, series.seconds, name)
 	}
 }

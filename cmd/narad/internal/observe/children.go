@@ -14,21 +14,21 @@ import (
 
 var (
 	descChildLag = describe("fanout_lag_messages",
-		"Records of the parent's partition that the child lacks.", "parent", "child", "partition")
+		"Records in the parent partition not yet copied to the child.", "parent", "child", "partition")
 	descChildDue = describe("fanout_due_lag_seconds",
-		"How long the first of these records has been due.", "parent", "child", "partition")
+		"How long the oldest uncopied record has been due, excluding the child's delay.", "parent", "child", "partition")
 	descChildCopied = describe("fanout_committed_total",
-		"Records that the child has taken from this node.", "parent", "child")
+		"Records copied from this node to the child.", "parent", "child")
 	descChildDropped = describe("fanout_child_dropped_messages",
-		"Records that the parent lost before the child had them.", "parent", "child")
-	descChildRecords = describe("fanout_batch_records", "Records in one step of a cursor.")
-	descChildBytes   = describe("fanout_batch_bytes", "Bytes of keys and payloads in one step.")
+		"Records that the parent lost, to retention or corruption, before they were copied.", "parent", "child")
+	descChildRecords = describe("fanout_batch_records", "Records per fan-out batch.")
+	descChildBytes   = describe("fanout_batch_bytes", "Key and payload bytes per fan-out batch.")
 )
 
-// childCollector makes the series of fan-out.
+// childCollector exports the fan-out series.
 type childCollector struct {
 	records, bytes *hist
-	fanout         *fanout.Fanout // nil: the node has none
+	fanout         *fanout.Fanout // nil if the node has no fan-out
 
 	mu     sync.Mutex                 // guards the fields below
 	counts map[[2]string]*childCounts // by parent and child
@@ -48,7 +48,7 @@ func newChildCollector() *childCollector {
 	}
 }
 
-// WatchChildren has the observer poll the lag of children. Call it before Start.
+// WatchChildren makes the observer poll each child's lag. Call it before Start.
 func (o *Observer) WatchChildren(f *fanout.Fanout) { o.children.fanout = f }
 
 // ListenChildren is the value for fanout.Settings.Event.
@@ -75,7 +75,7 @@ func (c *childCollector) add(parent, child string, copied, dropped int64) {
 	n.copied, n.dropped, n.fresh = n.copied+uint64(copied), n.dropped+uint64(dropped), true
 }
 
-// poll reads the lag, and forgets the series of links that have ended.
+// poll reads the lag and drops the series of links that no longer exist.
 func (c *childCollector) poll() {
 	if c.fanout == nil {
 		return
@@ -104,8 +104,8 @@ func (c *childCollector) Describe(to chan<- *prometheus.Desc) {
 
 // Collect implements prometheus.Collector.
 func (c *childCollector) Collect(to chan<- prometheus.Metric) {
-	spread(to, descChildRecords, c.records)
-	spread(to, descChildBytes, c.bytes)
+	histogram(to, descChildRecords, c.records)
+	histogram(to, descChildBytes, c.bytes)
 	c.mu.Lock()
 	polled := c.polled
 	for key, n := range c.counts {
@@ -116,13 +116,13 @@ func (c *childCollector) Collect(to chan<- prometheus.Metric) {
 	for _, child := range polled {
 		for _, p := range child.Partitions {
 			labels := []string{child.Parent, child.Child, strconv.Itoa(int(p.Of.Partition))}
-			level(to, descChildLag, float64(p.Lag()), labels...)
-			level(to, descChildDue, float64(max(p.AgeMs-child.DelayMs, 0))/1000, labels...)
+			gauge(to, descChildLag, float64(p.Lag()), labels...)
+			gauge(to, descChildDue, float64(max(p.AgeMs-child.DelayMs, 0))/1000, labels...)
 		}
 	}
 }
 
-// childLine returns the line of an event of fan-out.
+// childLine returns the log line for a fan-out event.
 func childLine(v fanout.Event) (level slog.Level, text string, attrs []any) {
 	about := func(c fanout.Cursor, more ...any) []any {
 		attrs := []any{"topic", c.Parent.Topic, "partition", c.Parent.Partition, "child", c.Child}
@@ -132,26 +132,26 @@ func childLine(v fanout.Event) (level slog.Level, text string, attrs []any) {
 	case fanout.Dropped:
 		attrs = about(v.Cursor, "from", v.From, "below", v.Below, "lost", v.Records)
 		if v.Records > 0 && v.Damaged {
-			return slog.LevelError, "a child skipped a damaged record of its parent", attrs
+			return slog.LevelError, "child skipped a corrupt parent record", attrs
 		}
 		if v.Records > 0 {
-			return slog.LevelWarn, "a child fell behind the retention of its parent", attrs
+			return slog.LevelWarn, "child fell behind its parent's retention", attrs
 		}
 	case fanout.Replaying:
-		return slog.LevelWarn, "a child may get records of its parent again",
+		return slog.LevelWarn, "child may receive duplicate records",
 			about(v.Cursor, "from", v.From, "reason", v.Reason)
 	case fanout.Abandoned:
-		return slog.LevelWarn, "a child had not caught up when its parent was deleted, purged or " +
+		return slog.LevelWarn, "child had not caught up when its parent was deleted, purged or " +
 				"detached; the remaining messages are dropped",
 			[]any{"topic", v.Parent, "child", v.Child, "lag", v.Records, "lag_complete", v.Complete}
 	case remote.Skipped:
-		return slog.LevelWarn, "a remote child skipped a record that an administrator has given up",
+		return slog.LevelWarn, "remote child skipped a record at an administrator's request",
 			[]any{"topic", v.Parent, "partition", v.Partition, "child", v.Child, "offset", v.Offset}
 	case fanout.Stalled:
-		return slog.LevelWarn, "copies do not reach a child; the node tries again",
+		return slog.LevelWarn, "fan-out to child stalled; retrying",
 			about(v.Cursor, "error", v.Cause)
 	case fanout.CursorsFailed:
-		return slog.LevelWarn, "could not read or write the cursors of children",
+		return slog.LevelWarn, "could not read or write child cursors",
 			[]any{"topic", v.Parent.Topic, "partition", v.Parent.Partition, "error", v.Cause}
 	}
 	return slog.LevelDebug, "", nil

@@ -7,7 +7,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// Bounds of histograms, in seconds.
+// Histogram bucket bounds in seconds.
 var (
 	waitBounds    = []float64{.001, .01, .1, .5, 1, 5, 10, 30, 60}
 	diskBounds    = []float64{.0001, .00025, .0005, .001, .0025, .005, .01, .05, .25, 1}
@@ -16,12 +16,12 @@ var (
 	requestBounds = []float64{.0005, .001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 30}
 )
 
-// hist is a histogram of whole numbers. An observation costs two atomic additions. Unlike a
-// histogram of the Prometheus client it can be part of a topic, and end with it.
+// hist is an integer histogram. An observation costs two atomic additions. Unlike a Prometheus
+// client histogram, it can be embedded in a topic's counters and dropped with them.
 type hist struct {
-	scale  float64 // size of one in the unit of the metric
+	scale  float64 // converts observed values to the metric's unit
 	bounds []float64
-	limits []int64 // bounds as whole numbers
+	limits []int64 // bounds in observed units
 	counts []atomic.Uint64
 	sum    atomic.Int64
 }
@@ -62,7 +62,7 @@ func (h *hist) read() (count uint64, sum float64, buckets map[float64]uint64) {
 	return count, float64(h.sum.Load()) * h.scale, buckets
 }
 
-// histCollector exports a histogram of the node.
+// histCollector exports a node-level histogram.
 type histCollector struct {
 	desc   *prometheus.Desc
 	h      *hist

@@ -13,13 +13,13 @@ import (
 	"narad/server"
 )
 
-// requestKey names the series of a kind of request. Each field has few possible values.
+// requestKey identifies a request series. Every field has low cardinality.
 type requestKey struct {
 	route, method string
 	status        int
 }
 
-// requestSeries are the counters of a kind of request.
+// requestSeries holds the counters for one requestKey.
 type requestSeries struct {
 	count, in, out atomic.Uint64
 	seconds        *hist
@@ -84,12 +84,12 @@ func normalStatus(status int) int {
 
 var (
 	descRequests       = describe("http_requests_total", "Requests, by route, method and status.", "route", "method", "status")
-	descRequestSeconds = describe("http_request_duration_seconds", "Time of a request, including the wait of a consume.", "route", "method", "status")
-	descRequestIn      = describe("http_request_bytes_in_total", "Bytes of request bodies that were read.", "route")
-	descRequestOut     = describe("http_response_bytes_out_total", "Bytes of response bodies.", "route")
+	descRequestSeconds = describe("http_request_duration_seconds", "Request duration, including a consume's wait.", "route", "method", "status")
+	descRequestIn      = describe("http_request_bytes_in_total", "Request body bytes read.", "route")
+	descRequestOut     = describe("http_response_bytes_out_total", "Response body bytes written.", "route")
 )
 
-// requestCollector exports the counters of requests.
+// requestCollector exports the request counters.
 type requestCollector struct{ table *requestTable }
 
 // Describe implements prometheus.Collector.
@@ -108,7 +108,7 @@ func (c *requestCollector) Collect(to chan<- prometheus.Metric) {
 	for key, s := range c.table.byKey {
 		status := strconv.Itoa(key.status)
 		count(to, descRequests, s.count.Load(), key.route, key.method, status)
-		spread(to, descRequestSeconds, s.seconds, key.route, key.method, status)
+		histogram(to, descRequestSeconds, s.seconds, key.route, key.method, status)
 		sum := routes[key.route]
 		routes[key.route] = bytes{sum.in + s.in.Load(), sum.out + s.out.Load()}
 	}
@@ -147,13 +147,13 @@ func (o *Observer) ProduceRefused(topic, reason string) {
 // BatchBodyRefused implements server.Observer.
 func (o *Observer) BatchBodyRefused() { o.node.bodyBudget.Inc() }
 
-// schemaReasons are the values of the label reason of schema rejections.
+// schemaReasons are the values of the reason label on schema rejections.
 var schemaReasons = [...]string{"depth", "malformed", "invalid", "busy", "canceled", "definition_paths", "definition_pattern"}
 
-// SchemaStarted reports that a payload or a document is being checked, until SchemaFinished.
+// SchemaStarted reports the start of a payload or schema validation.
 func (o *Observer) SchemaStarted() { o.node.schemaInFlight.Inc() }
 
-// SchemaFinished reports the end of a check. reason is one word for a refusal, or empty.
+// SchemaFinished reports the end of a validation. reason is one word for a rejection, or empty.
 func (o *Observer) SchemaFinished(took time.Duration, reason string) {
 	o.node.schemaInFlight.Dec()
 	o.node.schemaSeconds.took(took)

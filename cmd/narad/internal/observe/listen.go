@@ -23,8 +23,8 @@ func (o *Observer) Listen(v engine.Event) {
 	}
 }
 
-// count adds an event to the counters. loud is true if the event may deserve a log line; events
-// that happen for every message do not.
+// count adds an event to the counters. loud reports whether it may deserve a log line; per-message
+// events do not.
 func (o *Observer) count(v engine.Event) (loud bool) {
 	switch v := v.(type) {
 	case event.Delivered:
@@ -97,7 +97,7 @@ func (o *Observer) stored(v dispatch.Stored) {
 	o.node.commitRecords.observe(int64(v.Records))
 }
 
-// countRare counts events that do not happen for every message.
+// countRare counts infrequent events.
 func (o *Observer) countRare(v engine.Event) {
 	switch v := v.(type) {
 	case event.TopicOpened:
@@ -153,7 +153,7 @@ func (o *Observer) countTrouble(v engine.Event) {
 		}
 		o.node.fail(errDispatch)
 		if t := o.topics.topic(v.Key.Topic); t != nil {
-			t.dispatchs.Add(1)
+			t.failedCommits.Add(1)
 		}
 	case event.OpenFailed:
 		o.node.fail(errCommit)
@@ -162,7 +162,7 @@ func (o *Observer) countTrouble(v engine.Event) {
 	case dispatch.ParkedDamaged:
 		o.node.fail(errDamaged)
 	case dispatch.ParkingFailed:
-		o.node.fail(errParking)
+		o.node.fail(errSpill)
 	case event.RetentionFailed:
 		o.node.fail(errUnlink)
 	case event.TidyFailed, event.RetireFailed:
@@ -273,8 +273,8 @@ func (o *Observer) countConsumer(v committer.Event) {
 	}
 }
 
-// writtenOut notes that acks reached the disk. More than twice the interval counts as late, as in
-// the committer's own warning.
+// writtenOut records that acks reached the disk. As in the committer's own warning, more than twice
+// the interval counts as late.
 func (o *Observer) writtenOut(late time.Duration) {
 	o.node.trailDisk.took(late)
 	if late > 2*o.config.CommitInterval {

@@ -16,43 +16,43 @@ import (
 func walLine(v wal.Event) (level slog.Level, text string, attrs []any) {
 	switch v := v.(type) {
 	case wal.Recovered:
-		return slog.LevelInfo, "ingress log recovered", []any{"messages_to_dispatch", v.Next - v.Checkpoint, "segments", v.Segments}
+		return slog.LevelInfo, "WAL recovered", []any{"messages_to_dispatch", v.Next - v.Checkpoint, "segments", v.Segments}
 	case wal.TailCut:
 		level = slog.LevelInfo // the usual result of a crash
 		if v.Whole {
 			level = slog.LevelWarn
 		}
-		return level, "ingress log: an unfinished write at its end was cut off", []any{"file", v.File, "offset", v.Offset, "bytes", v.Bytes, "cause", v.Cause}
+		return level, "WAL: truncated a torn write", []any{"file", v.File, "offset", v.Offset, "bytes", v.Bytes, "cause", v.Cause}
 	case wal.Damaged:
 		return damageLine(v)
 	case wal.CheckpointIgnored:
-		return slog.LevelError, "ingress log: its checkpoint is damaged; all messages that the log still holds are dispatched again", []any{"error", v.Err}
+		return slog.LevelError, "WAL: checkpoint is corrupt; dispatching all retained messages again", []any{"error", v.Err}
 	case wal.NamesLost:
-		return slog.LevelWarn, "ingress log: the file of its names is damaged and replaced; partitions may store a few messages twice",
+		return slog.LevelWarn, "WAL: replaced a corrupt names file; partitions may store a few duplicates",
 			[]any{"file", v.File, "error", v.Err}
 	case wal.BatchSynced:
 		if v.Err != nil {
-			return slog.LevelError, "ingress log: messages could not be stored", []any{"messages", v.Records, "error", v.Err}
+			return slog.LevelError, "WAL: could not store messages", []any{"messages", v.Records, "error", v.Err}
 		}
 	case wal.Failed:
-		return slog.LevelError, "ingress log failed: every produce is answered 500 until this process is restarted", []any{"error", v.Err}
+		return slog.LevelError, "WAL failed: every produce gets 500 until this process is restarted", []any{"error", v.Err}
 	case wal.RollFailed:
-		return slog.LevelError, "ingress log: no new segment could be created", []any{"file", v.File, "error", v.Err}
+		return slog.LevelError, "WAL: could not create a new segment", []any{"file", v.File, "error", v.Err}
 	case wal.SegmentPrepared:
 		if v.Err != nil {
-			return slog.LevelWarn, "ingress log: could not prepare a file; the next segment grows as messages arrive", []any{"error", v.Err}
+			return slog.LevelWarn, "WAL: could not preallocate a segment; the next one will grow on demand", []any{"error", v.Err}
 		}
 	case wal.SegmentRemoved:
 		if v.Err != nil {
-			return slog.LevelWarn, "ingress log: a dispatched segment could not be removed", []any{"error", v.Err}
+			return slog.LevelWarn, "WAL: could not remove a dispatched segment", []any{"error", v.Err}
 		}
 	case wal.CheckpointStored:
 		if v.Err != nil {
-			return slog.LevelWarn, "ingress log: the checkpoint could not be written", []any{"error", v.Err}
+			return slog.LevelWarn, "WAL: could not write the checkpoint", []any{"error", v.Err}
 		}
 	case wal.CheckpointSynced:
 		if v.Err != nil {
-			return slog.LevelWarn, "ingress log: the checkpoint could not be synced", []any{"error", v.Err}
+			return slog.LevelWarn, "WAL: could not sync the checkpoint", []any{"error", v.Err}
 		}
 	}
 	return slog.LevelDebug, "", nil
@@ -62,12 +62,12 @@ func damageLine(v wal.Damaged) (level slog.Level, text string, attrs []any) {
 	attrs = []any{"file", v.File, "offset", v.Offset, "bytes", v.Bytes, "first", v.First, "last", v.Next - 1, "cause", v.Cause}
 	switch {
 	case v.Lost == 0:
-		return slog.LevelWarn, "ingress log: found damaged records; they were dispatched before, so no message is lost", attrs
+		return slog.LevelWarn, "WAL: found corrupt records that were already dispatched; no message is lost", attrs
 	case v.Err != nil:
-		return slog.LevelError, "ingress log: accepted messages are damaged and lost, and their bytes could not be saved: copy the file",
+		return slog.LevelError, "WAL: accepted messages are corrupt and lost, and their bytes could not be saved: copy the file",
 			append(attrs, "messages", v.Lost, "error", v.Err)
 	}
-	return slog.LevelError, "ingress log: accepted messages are damaged and lost; everything else is dispatched. Their bytes are kept beside the file",
+	return slog.LevelError, "WAL: accepted messages are corrupt and lost; their bytes are saved next to the file, and all others will be dispatched",
 		append(attrs, "messages", v.Lost, "kept", v.Kept)
 }
 
@@ -78,7 +78,7 @@ func logLine(k engine.Key, v segment.Event) (level slog.Level, text string, attr
 			return slog.LevelError, "partition log recovered with unreadable offsets", partitionAttrs(k, "offsets", v.Gap, "next", v.Next)
 		}
 		if v.TailCut > 0 {
-			return slog.LevelInfo, "partition log: an unfinished write at its end was cut off", partitionAttrs(k, "bytes", v.TailCut, "next", v.Next)
+			return slog.LevelInfo, "partition log: truncated a torn write", partitionAttrs(k, "bytes", v.TailCut, "next", v.Next)
 		}
 	case segment.CommitFailed:
 		if errors.Is(v.Err, vfs.ErrUnlinked) {
@@ -87,7 +87,7 @@ func logLine(k engine.Key, v segment.Event) (level slog.Level, text string, attr
 		}
 		return slog.LevelWarn, "partition log: a commit was not confirmed", partitionAttrs(k, "error", v.Err)
 	case segment.Poisoned:
-		return slog.LevelError, "partition log: the disk may have lost writes; the log is closed and recovered from disk", partitionAttrs(k, "error", v.Err)
+		return slog.LevelError, "partition log: the disk may have lost writes; closing the log and recovering it from disk", partitionAttrs(k, "error", v.Err)
 	case segment.CorruptRead:
 		return slog.LevelError, "partition log: a record is unreadable",
 			partitionAttrs(k, "offset", v.Offset, "file", v.File, "position", v.At, "cause", v.Cause)
@@ -95,7 +95,7 @@ func logLine(k engine.Key, v segment.Event) (level slog.Level, text string, attr
 	return slog.LevelDebug, "", nil
 }
 
-// consumerDamage returns a warning if a file of consumer state is damaged.
+// consumerDamage returns a warning if a consumer state file is corrupt.
 func consumerDamage(v event.LeaseTableOpened) (level slog.Level, text string, attrs []any) {
 	var damage error
 	for _, slot := range v.Report.Slots.Slot {
@@ -104,14 +104,14 @@ func consumerDamage(v event.LeaseTableOpened) (level slog.Level, text string, at
 		}
 	}
 	if damage == nil && v.Report.OffsetAhead() {
-		return slog.LevelWarn, "consumer.offset is unexpectedly ahead of consumer.ahead and is " +
-				"used; if it is damaged, unacked messages are skipped: replay them",
+		return slog.LevelWarn, "using a consumer.offset that is unexpectedly ahead of consumer.ahead; " +
+				"if it is corrupt, unacked messages are skipped: replay them",
 			partitionAttrs(v.Key, "from", v.Report.AheadFrontier+1, "to", v.Report.OffsetFrontier)
 	}
 	if damage = errors.Join(damage, v.Report.OffsetErr); damage == nil {
 		return slog.LevelDebug, "", nil
 	}
-	return slog.LevelWarn, "consumer state is damaged: the last acked messages may be delivered again", partitionAttrs(v.Key, "error", damage)
+	return slog.LevelWarn, "consumer state is corrupt: recently acked messages may be redelivered", partitionAttrs(v.Key, "error", damage)
 }
 
 func consumerLine(v committer.Event) (level slog.Level, text string, attrs []any) {
@@ -136,17 +136,17 @@ func consumerLine(v committer.Event) (level slog.Level, text string, attrs []any
 	case committer.OffsetFileWritten:
 		return consumerFailure("consumer.offset could not be updated", v.Key, v.Err)
 	case committer.Reopened:
-		return consumerFailure("consumer.ahead could not be opened again", v.Key, v.Err)
+		return consumerFailure("consumer.ahead could not be reopened", v.Key, v.Err)
 	case committer.Closed:
 		if v.Err != nil {
-			return slog.LevelError, "the last acks are not on disk: acked messages may be delivered again", []any{"error", v.Err}
+			return slog.LevelError, "the last acks are not on disk: acked messages may be redelivered", []any{"error", v.Err}
 		}
 	}
 	return slog.LevelDebug, "", nil
 }
 
-// consumerFailure returns a warning about an operation that will be tried again, or nothing without
-// an error.
+// consumerFailure returns a warning for an operation that will be retried, or nothing if err is
+// nil.
 func consumerFailure(text string, k base.Key, err error) (slog.Level, string, []any) {
 	if err == nil {
 		return slog.LevelDebug, "", nil

@@ -173,13 +173,13 @@ func TestLogRepeats(t *testing.T) {
 	}
 	require.Len(t, got, repeatAll, "a disk with many partitions")
 	r.flush(out)
-	require.Empty(t, r.told)
+	require.Empty(t, r.windows)
 
 	got = nil
 	at = at.Add(repeatWindow)
 	for i := range 3 * eventQueue {
 		say("more partitions than anybody has", i)
-		require.LessOrEqual(t, len(r.told), eventQueue+1)
+		require.LessOrEqual(t, len(r.windows), eventQueue+1)
 	}
 }
 

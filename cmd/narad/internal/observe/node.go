@@ -10,7 +10,7 @@ import (
 
 const namespace = "narad"
 
-// nodeMetrics are the series of the node that belong to no topic.
+// nodeMetrics are the series that belong to no topic.
 type nodeMetrics struct {
 	walSync, walRecords, walBytes *hist
 	commitSeconds, commitRecords  *hist
@@ -24,7 +24,7 @@ type nodeMetrics struct {
 	stranded                      prometheus.Counter
 	bodyBudget                    prometheus.Counter
 	logSuppressed                 prometheus.Counter
-	// lines that the event log dropped; the output counts its own
+	// logDropped counts lines dropped by the event log; Output counts its own.
 	logDropped               atomic.Uint64
 	boot                     prometheus.Gauge
 	inFlight, schemaInFlight prometheus.Gauge
@@ -40,26 +40,26 @@ func newNodeMetrics(outputDropped func() uint64) *nodeMetrics {
 	m.addHists()
 	missed := m.counters("committer_missed_deadlines_total", "Ticks that took longer than their interval, and syncs later than twice their interval.", "kind")
 	m.missedTick, m.missedWriteout = missed.WithLabelValues("tick"), missed.WithLabelValues("writeout")
-	m.idle = m.counter("idle_logs_evicted_total", "Partitions that were closed because nobody used them.")
+	m.idle = m.counter("idle_logs_evicted_total", "Partitions closed because they were idle.")
 	m.swept = m.counter("cold_retention_swept_total", "Closed partitions that retention opened to remove expired messages.")
 	m.hung = m.counter("dispatch_hung_commits_total", "Commits that took more than a second.")
-	m.behind = m.counter("dispatch_passed_over_total", "Times that a partition could not take its messages while the dispatcher went on with others.")
+	m.behind = m.counter("dispatch_passed_over_total", "Times the dispatcher skipped a partition that could not accept its messages.")
 	m.discarded = m.counter("dispatch_discarded_records_total", "Messages discarded because their topic was deleted before they reached it.")
-	m.held = m.counter("dispatch_held_records_total", "Messages of the ingress log that fit no topic. They are kept.")
-	m.stranded = m.counter("committer_stranded_partitions_total", "Partitions whose directory was removed or replaced while the node used it.")
-	m.bodyBudget = m.counter("http_batch_body_budget_rejections_total", "Batches refused because batch bodies used all the memory they may have.")
-	m.counterOf("log_lines_dropped_total", "Log lines lost because the reader of the log was gone or too slow.", func() float64 {
+	m.held = m.counter("dispatch_held_records_total", "WAL records that match no topic. They are kept.")
+	m.stranded = m.counter("committer_stranded_partitions_total", "Partitions whose directory was removed or replaced while in use.")
+	m.bodyBudget = m.counter("http_batch_body_budget_rejections_total", "Batches rejected because the memory budget for batch bodies was exhausted.")
+	m.counterOf("log_lines_dropped_total", "Log lines dropped because the log reader was gone or too slow.", func() float64 {
 		dropped := m.logDropped.Load()
 		if outputDropped != nil {
 			dropped += outputDropped()
 		}
 		return float64(dropped)
 	})
-	m.logSuppressed = m.counter("log_lines_suppressed_total", "Log lines left out because they repeat others. A later line has their number.")
-	m.boot = m.gauge("boot_duration_seconds", "Time from the start of the process until the engine was ready.")
-	m.inFlight = m.gauge("http_requests_in_flight", "Requests in progress, including consumes that wait.")
-	m.schemaInFlight = m.gauge("schema_validations_in_flight", "Payloads that are being checked.")
-	m.schemaRejections = m.counters("schema_rejections_total", "Refused payloads and schemas, by reason.", "reason")
+	m.logSuppressed = m.counter("log_lines_suppressed_total", "Repeated log lines that were suppressed. A later line reports their count.")
+	m.boot = m.gauge("boot_duration_seconds", "Time from process start until the engine was ready.")
+	m.inFlight = m.gauge("http_requests_in_flight", "Requests in progress, including waiting consumes.")
+	m.schemaInFlight = m.gauge("schema_validations_in_flight", "Payload validations in progress.")
+	m.schemaRejections = m.counters("schema_rejections_total", "Rejected payloads and schemas, by reason.", "reason")
 	m.errors = m.counters("errors_total", "Errors, by component and kind.", "component", "kind")
 	m.poller = prometheus.NewGaugeVec(prometheus.GaugeOpts{Namespace: namespace, Name: "poller_last_success_timestamp_seconds",
 		Help: "Last time that a poller loop read all its sources in time."}, []string{"loop"})
@@ -72,14 +72,14 @@ func newNodeMetrics(outputDropped func() uint64) *nodeMetrics {
 
 func (m *nodeMetrics) addHists() {
 	counts := []float64{1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 1024}
-	m.walSync = m.hist("ingress_wal_sync_seconds", "Time of one sync of the ingress log. Every produce waits for one.", newSeconds(diskBounds))
-	m.walRecords = m.hist("ingress_wal_batch_records", "Messages that shared one sync of the ingress log.", newCounts(counts))
-	m.walBytes = m.hist("ingress_wal_batch_bytes", "Bytes that one sync of the ingress log made durable.", newCounts(prometheus.ExponentialBuckets(256, 4, 9)))
-	m.commitSeconds = m.hist("dispatch_commit_seconds", "Time of one commit from the ingress log to a partition.", newSeconds(diskBounds))
-	m.commitRecords = m.hist("dispatch_commit_records", "Messages in one commit to a partition.", newCounts(counts))
-	m.retentionRun = m.hist("storage_retention_run_duration_seconds", "Time of one round of retention over all partitions.", newSeconds(roundBounds))
-	m.tick = m.hist("committer_tick_seconds", "Time that the offset committer needed for one tick with work.", newSeconds(diskBounds))
-	m.schemaSeconds = m.hist("schema_validation_seconds", "Time to check one payload against the schema of its topic.", newSeconds(diskBounds))
+	m.walSync = m.hist("ingress_wal_sync_seconds", "Duration of a WAL sync. Every produce waits for one.", newSeconds(diskBounds))
+	m.walRecords = m.hist("ingress_wal_batch_records", "Messages per WAL sync.", newCounts(counts))
+	m.walBytes = m.hist("ingress_wal_batch_bytes", "Bytes per WAL sync.", newCounts(prometheus.ExponentialBuckets(256, 4, 9)))
+	m.commitSeconds = m.hist("dispatch_commit_seconds", "Duration of a commit from the WAL to a partition.", newSeconds(diskBounds))
+	m.commitRecords = m.hist("dispatch_commit_records", "Messages per partition commit.", newCounts(counts))
+	m.retentionRun = m.hist("storage_retention_run_duration_seconds", "Duration of a retention pass over all partitions.", newSeconds(roundBounds))
+	m.tick = m.hist("committer_tick_seconds", "Duration of an offset committer tick that had work to do.", newSeconds(diskBounds))
+	m.schemaSeconds = m.hist("schema_validation_seconds", "Time to validate one payload against its topic's schema.", newSeconds(diskBounds))
 	trail := describe("committer_trail_seconds", "Age of the oldest ack when it reached the page cache or the disk.", "stage")
 	m.trailCache, m.trailDisk = newSeconds(trailBounds), newSeconds(trailBounds)
 	m.collectors = append(m.collectors, trailCollector{histCollector{trail, m.trailCache, []string{"cache"}}, histCollector{trail, m.trailDisk, []string{"disk"}}})
@@ -124,7 +124,7 @@ func (c trailCollector) Collect(to chan<- prometheus.Metric) {
 	c.disk.Collect(to)
 }
 
-// errorKind is a value of the labels of errors_total.
+// errorKind is a label pair of errors_total.
 type errorKind struct{ component, kind string }
 
 // All kinds are exported from the start. Otherwise an alert on an increase would miss the first
@@ -147,7 +147,7 @@ var (
 	errCompaction    = errorKind{"ingress", "compaction"}
 	errDispatch      = errorKind{"dispatcher", "commit"}
 	errStalled       = errorKind{"dispatcher", "stalled"}
-	errParking       = errorKind{"dispatcher", "parked_log"}
+	errSpill         = errorKind{"dispatcher", "parked_log"}
 	errOffsetsPrime  = errorKind{"committer", "prime"}
 	errOffsetsWrite  = errorKind{"committer", "write"}
 	errOffsetsSync   = errorKind{"committer", "sync"}
@@ -157,17 +157,16 @@ var (
 
 	errorKinds = []errorKind{
 		errHTTP, errPoisoned, errCommit, errCorruptRead, errUnlink, errGap, errTidy, errClamped, errRefused, errDamaged, errWAL, errRoll, errCheckpoint, errPrepare,
-		errCompaction, errDispatch, errStalled, errParking, errOffsetsPrime, errOffsetsWrite, errOffsetsSync, errOffsetsLevel, errOffsetsReopen, errOffsetsClose,
+		errCompaction, errDispatch, errStalled, errSpill, errOffsetsPrime, errOffsetsWrite, errOffsetsSync, errOffsetsLevel, errOffsetsReopen, errOffsetsClose,
 	}
 )
 
 // writeErrors keep messages or acks from reaching this node's disk. The node retries after each.
 var writeErrors = []errorKind{
-	errCommit, errStalled, errParking, errOffsetsPrime, errOffsetsWrite, errOffsetsSync,
+	errCommit, errStalled, errSpill, errOffsetsPrime, errOffsetsWrite, errOffsetsSync,
 }
 
-// writeErrorWindow outlasts the pause between two retries, so that a lasting fault shows
-// continuously.
+// writeErrorWindow is longer than the retry backoff, so that a persistent fault shows continuously.
 const writeErrorWindow = 10 * time.Second
 
 // fail counts an error. It looks up the labels each time, so it is too slow for frequent events.

@@ -14,31 +14,31 @@ import (
 	"narad/engine"
 )
 
-// Config configures an observer. The zero value of a field means its default.
+// Config configures an observer. Zero values select defaults.
 type Config struct {
-	// DataDir is the data directory of the engine. The observer reports its size and the free space
-	// of its disk. Empty: it reports neither.
+	// DataDir is the engine's data directory, whose size and free space are reported. If empty,
+	// neither is.
 	DataDir string
 	// CommitInterval is the interval at which the engine syncs consumer state. Default 1 s.
 	CommitInterval time.Duration
 	// WriteoutInterval is the interval at which the engine writes consumer state to the page cache.
 	// Default 100 ms.
 	WriteoutInterval time.Duration
-	// Logger gets the log lines of events. Default: discarded.
+	// Logger receives the event log. Default: discard.
 	Logger *slog.Logger
 	// Version and Node are shown on the status page.
 	Version, Node string
-	// Raft reads the state of the metastore's Raft. It must not wait. Nil: the series are absent.
+	// Raft returns the metastore's Raft state without blocking. If nil, the Raft series are
+	// omitted.
 	Raft func() RaftStatus
-	// AuthQueued returns how many logins wait for verification. Nil: none.
+	// AuthQueued returns the number of logins awaiting verification. It may be nil.
 	AuthQueued func() int
-	// Stalled reports whether the disk is stalled. It must not wait. Nil: never.
+	// Stalled reports, without blocking, whether the disk is stalled. It may be nil.
 	Stalled func() bool
-	// LogDropped returns how many lines the output of the log has dropped, for
-	// log_lines_dropped_total. Nil: none.
+	// LogDropped returns the number of lines that the log's output has dropped, for
+	// log_lines_dropped_total. It may be nil.
 	LogDropped func() uint64
-	// Started is the time at which the process started, for boot_duration_seconds. Default: the
-	// call of New.
+	// Started is the process start time, for boot_duration_seconds. Default: when New is called.
 	Started time.Time
 
 	poll time.Duration // interval of both loops; 0: pollEvery
@@ -58,7 +58,7 @@ type Observer struct {
 	topics   topicTable
 	requests requestTable
 	log      *EventLog
-	debug    bool    // events of every message are logged
+	debug    bool    // per-message events are logged
 	trace    *tracer // nil: off
 	rates    *rates
 	children *childCollector
@@ -73,9 +73,8 @@ type Observer struct {
 	running  sync.WaitGroup
 }
 
-// New returns an observer that is ready for events. It sends traces if the environment asks for
-// them (docs/observability.md), and fails if the environment asks for something that it does not
-// support.
+// New returns an observer that is ready for events. Tracing is configured by the environment
+// (docs/observability.md); New fails if that configuration is unsupported.
 func New(c Config) (*Observer, error) {
 	if c.CommitInterval == 0 {
 		c.CommitInterval = time.Second
@@ -119,7 +118,7 @@ func New(c Config) (*Observer, error) {
 	return o, nil
 }
 
-// Handler serves the metrics in the format of Prometheus.
+// Handler serves the metrics in Prometheus format.
 func (o *Observer) Handler() http.Handler { return o.handler }
 
 // Coarse is the value for engine.Options.Coarse. Only debug lines and traces need detailed events.
@@ -134,7 +133,7 @@ func (o *Observer) Tally() engine.Tally {
 	return tally{o}
 }
 
-// Start begins to poll the engine. Call it when the engine is open.
+// Start begins polling the engine, which must be open.
 func (o *Observer) Start(e *engine.Engine) {
 	o.engine.Store(e)
 	o.node.boot.Set(time.Since(o.config.Started).Seconds())
@@ -146,8 +145,8 @@ func (o *Observer) Start(e *engine.Engine) {
 	o.running.Go(func() { o.rates.run(o.stopping) })
 }
 
-// Close ends the loops and writes the remaining log lines and traces. Close the engine first, so
-// that its last events are included.
+// Close stops the loops and flushes log lines and traces. Close the engine first, so that its final
+// events are included.
 func (o *Observer) Close() error {
 	o.stop.Do(func() { close(o.stopping) })
 	o.running.Wait()

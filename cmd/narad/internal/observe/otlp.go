@@ -25,7 +25,7 @@ func newTracer(c Config) (*tracer, error) {
 	}
 	exporter, err := otlptracehttp.New(context.Background())
 	if err != nil {
-		return nil, fmt.Errorf("observe: the exporter of traces: %w", err)
+		return nil, fmt.Errorf("observe: create trace exporter: %w", err)
 	}
 	attributes := []attribute.KeyValue{attribute.String("service.version", c.Version), attribute.String("service.instance.id", c.Node)}
 	if os.Getenv("OTEL_SERVICE_NAME") == "" {
@@ -33,7 +33,7 @@ func newTracer(c Config) (*tracer, error) {
 	}
 	about, err := resource.Merge(resource.Default(), resource.NewSchemaless(attributes...))
 	if err != nil {
-		return nil, fmt.Errorf("observe: the resource of traces: %w", err)
+		return nil, fmt.Errorf("observe: create trace resource: %w", err)
 	}
 	return startTracer(sdktrace.NewTracerProvider(sdktrace.WithBatcher(exporter), sdktrace.WithResource(about))), nil
 }
@@ -46,11 +46,11 @@ func tracesWanted(env func(string) string) (bool, error) {
 	case strings.EqualFold(env("OTEL_SDK_DISABLED"), "true"), exporter == "none", exporter == "" && endpoint == "":
 		return false, nil
 	case exporter != "" && exporter != "otlp":
-		return false, fmt.Errorf("OTEL_TRACES_EXPORTER is %q, allowed are otlp and none", exporter)
+		return false, fmt.Errorf("OTEL_TRACES_EXPORTER is %q, but must be otlp or none", exporter)
 	}
 	for _, name := range []string{"OTEL_EXPORTER_OTLP_TRACES_PROTOCOL", "OTEL_EXPORTER_OTLP_PROTOCOL"} {
 		if protocol := env(name); protocol != "" && protocol != "http/protobuf" {
-			return false, fmt.Errorf("%s is %q, allowed is http/protobuf", name, protocol)
+			return false, fmt.Errorf("%s is %q, but must be http/protobuf", name, protocol)
 		}
 	}
 	return true, nil

@@ -8,12 +8,11 @@ import (
 	"time"
 )
 
-// outputMax bounds the log lines that wait for the reader of the log, in bytes.
-const outputMax = 1 << 20
+// maxOutput bounds the buffered log output in bytes.
+const maxOutput = 1 << 20
 
-// Output passes log lines to a reader that may be slow, hang or be gone. Write never waits and
-// never fails. A goroutine writes the lines. Lines that the reader does not take in time are
-// dropped and counted.
+// Output forwards log lines to a reader that may be slow, hung or gone. Write never blocks or
+// fails: a goroutine does the writing, and lines that overflow the buffer are dropped and counted.
 type Output struct {
 	to      io.Writer
 	report  func(to io.Writer, lines uint64)
@@ -26,8 +25,8 @@ type Output struct {
 	done    chan struct{}
 }
 
-// NewOutput returns an output that writes to to. When the reader takes lines again after a loss,
-// report writes a line with the number of dropped ones.
+// NewOutput returns an Output that writes to to. When writes succeed again after a loss, it calls
+// report with the number of dropped lines.
 func NewOutput(to io.Writer, report func(to io.Writer, lines uint64)) *Output {
 	o := &Output{to: to, report: report, done: make(chan struct{})}
 	o.changed.L = &o.mu
@@ -35,11 +34,11 @@ func NewOutput(to io.Writer, report func(to io.Writer, lines uint64)) *Output {
 	return o
 }
 
-// Write takes whole lines. It does not keep p, and always returns a nil error.
+// Write accepts whole lines. It does not retain p and never returns an error.
 func (o *Output) Write(p []byte) (int, error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if o.closed || len(o.waiting)+len(p) > outputMax {
+	if o.closed || len(o.waiting)+len(p) > maxOutput {
 		o.dropped.Add(linesOf(p))
 		return len(p), nil
 	}
@@ -48,19 +47,18 @@ func (o *Output) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// Dropped returns how many lines were dropped so far.
+// Dropped returns the number of lines dropped so far.
 func (o *Output) Dropped() uint64 { return o.dropped.Load() }
 
-// Close waits until the queued lines are written, but at most for patience. Later lines are
-// dropped.
-func (o *Output) Close(patience time.Duration) {
+// Close waits up to timeout for the buffered lines to be written. Later lines are dropped.
+func (o *Output) Close(timeout time.Duration) {
 	o.mu.Lock()
 	o.closed = true
 	o.changed.Signal()
 	o.mu.Unlock()
 	select {
 	case <-o.done:
-	case <-time.After(patience):
+	case <-time.After(timeout):
 	}
 }
 
@@ -72,7 +70,7 @@ func (o *Output) run() {
 		if !more {
 			return
 		}
-		// this reader is gone, but another one may come
+		// Keep going after an error: a new reader may attach.
 		if n, err := o.to.Write(lines); err != nil {
 			o.dropped.Add(linesOf(lines[n:]))
 		} else if dropped := o.dropped.Load(); dropped > said {

@@ -43,7 +43,7 @@ func TestOutputNeverWaitsForItsReader(t *testing.T) {
 	o.Write([]byte("first\n"))
 	<-r.asks
 	line := strings.Repeat("x", 1023) + "\n"
-	for range outputMax/len(line) + 7 {
+	for range maxOutput/len(line) + 7 {
 		n, err := o.Write([]byte(line))
 		require.NoError(t, err)
 		require.Len(t, line, n)
@@ -51,7 +51,7 @@ func TestOutputNeverWaitsForItsReader(t *testing.T) {
 	require.Equal(t, uint64(7), o.Dropped())
 	r.mu.Unlock()
 	o.Close(time.Minute)
-	require.Equal(t, "first\ndropped 7\n"+strings.Repeat(line, outputMax/len(line)), r.text.String())
+	require.Equal(t, "first\ndropped 7\n"+strings.Repeat(line, maxOutput/len(line)), r.text.String())
 }
 
 func TestOutputEndsWithoutItsReader(t *testing.T) {

@@ -8,7 +8,7 @@ import (
 	"narad/engine"
 )
 
-// Intervals and limits of the loops.
+// Polling intervals and timeouts.
 const (
 	pollEvery   = 5 * time.Second
 	sourceLimit = 2 * time.Second
@@ -19,16 +19,16 @@ const (
 type loop struct {
 	name    string
 	every   time.Duration
-	limit   time.Duration // for one source
+	limit   time.Duration // timeout per source
 	sources []*source
 	o       *Observer
 }
 
-// source is a value to read. It keeps its last value until the next successful read.
+// source is a polled value. It keeps its last value until the next successful read.
 type source struct {
 	name string
 	read func(ctx context.Context) error
-	busy atomic.Bool // a read has not returned yet
+	busy atomic.Bool // a read is in progress
 }
 
 func (o *Observer) newLoops(e *engine.Engine) []*loop {
@@ -61,7 +61,7 @@ func (l *loop) run(stop <-chan struct{}) {
 	}
 }
 
-// round reads each source once. If all answer in time, it updates the time stamp of the loop.
+// round reads each source once, and updates the loop's timestamp if all succeed in time.
 func (l *loop) round(stop <-chan struct{}) {
 	well := true
 	for _, s := range l.sources {
@@ -74,8 +74,8 @@ func (l *loop) round(stop <-chan struct{}) {
 	}
 }
 
-// ask reads a source and reports whether it answered in time. It does not start a second read while
-// the first one runs.
+// ask reads a source and reports whether it succeeded in time. It never starts a read while another
+// is in progress.
 func (l *loop) ask(s *source, stop <-chan struct{}) bool {
 	if !s.busy.CompareAndSwap(false, true) {
 		l.o.node.fail(errorKind{"metrics", s.name + "_timeout"})

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// The page draws the last rateSamples samples. There is one every rateStep.
+// The status page charts the last rateSamples samples, taken every rateStep.
 const (
 	rateStep    = 2 * time.Second
 	rateSamples = 90
@@ -49,8 +49,8 @@ type meter struct {
 	last uint64
 }
 
-// sample adds the rate since the last call, which was so many seconds ago. A counter that went
-// back, because topics were deleted, gives 0.
+// sample records the rate over the given number of seconds. A counter that decreased, because
+// topics were deleted, yields 0.
 func (m *meter) sample(value uint64, seconds float64) {
 	rate := 0.0
 	if value > m.last {
@@ -63,18 +63,18 @@ func (m *meter) sample(value uint64, seconds float64) {
 // topicRates are the rates of one topic.
 type topicRates struct{ in, out, acked meter }
 
-// rates takes the samples for the charts of the status page.
+// rates samples the counters for the status page's charts.
 type rates struct {
 	o *Observer
 
-	accepted  atomic.Uint64 // records of the ingress log
+	accepted  atomic.Uint64 // WAL records
 	syncs     atomic.Uint64
 	syncNanos atomic.Uint64
 
 	mu                         sync.Mutex // guards the fields below
 	last                       time.Time
 	in, stored, out, acked     meter
-	syncing                    ring // average milliseconds of a sync
+	syncing                    ring // mean sync time in milliseconds
 	backlog, lag, late         ring
 	batch                      ring // messages per sync
 	lastSyncs, lastNanos, seen uint64

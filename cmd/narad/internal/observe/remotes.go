@@ -12,7 +12,7 @@ import (
 	"narad/cluster/remote"
 )
 
-// remoteCollector makes the series of remote children. A node without remotes has none.
+// remoteCollector exports the series for remote children, if the node has any remotes.
 type remoteCollector struct {
 	children *childCollector
 	remotes  atomic.Pointer[remote.Remotes]
@@ -24,21 +24,21 @@ type remoteCollector struct {
 	took, waited                                            *prometheus.HistogramVec
 }
 
-// remoteGauges has the name, the labels and the help of each gauge.
+// remoteGauges lists each gauge's name, labels and help.
 var remoteGauges = [][3]string{
-	{"fanout_remote_state", "parent child partition state", "1 for the state of a cursor."},
-	{"fanout_remote_lag_seconds", "parent child partition", "Age of the first record that the child lacks."},
-	{"fanout_remote_retention_headroom_seconds", "parent child partition", "Time until retention may take it."},
-	{"fanout_remote_last_success_timestamp_seconds", "parent child", "When the remote last took records."},
-	{"remote_rtt_seconds", "remote", "Time that the last request of a check took."},
-	{"remote_gate_backoff_seconds", "remote", "Pause between two probes; 0 while records go."},
-	{"remote_chunk_bytes_limit", "remote", "Largest body of a request at present."},
-	{"remote_held_bytes", "", "Records that wait for remotes in memory."},
-	{"remote_credential_state", "remote state", "1 for the state of the password on this node."},
+	{"fanout_remote_state", "1 for the cursor's current state.", "1 for the state of a cursor."},
+	{"fanout_remote_lag_seconds", "parent child partition", "Age of the oldest record not yet copied to the child."},
+	{"Time until retention may remove the oldest uncopied record.", "parent child partition", "Time until retention may take it."},
+	{"Time at which the remote last accepted records.", "parent child", "When the remote last took records."},
+	{"remote_rtt_seconds", "remote", "Round-trip time of the last health check."},
+	{"remote_gate_backoff_seconds", "remote", "Backoff between probes; 0 while records are flowing."},
+	{"remote_chunk_bytes_limit", "remote", "Current limit on the size of a request body."},
+	{"remote_held_bytes", "", "Bytes of records held in memory for remotes."},
+	{"remote_credential_state", "remote state", "1 for the password's current state on this node."},
 	{"remote_credential_age_seconds", "remote", "Time since the password was set."},
-	{"remote_credential_key_current", "remote", "1 if the current secret seals the password."},
-	{"remote_key_seals", "key", "Stored passwords under the current secret."},
-	{"remote_key_age_seconds", "", "Age of the oldest of these seals."},
+	{"remote_credential_key_current", "remote", "1 if the password is encrypted with the current secret."},
+	{"remote_key_seals", "key", "Stored passwords encrypted with the current secret."},
+	{"remote_key_age_seconds", "", "Age of the oldest password encrypted with the current secret."},
 	{"remotes_allowlist_configured", "", "1 if remotes.allowed_hosts is set."},
 }
 
@@ -47,19 +47,19 @@ func newRemoteCollector(children *childCollector) *remoteCollector {
 	for _, g := range remoteGauges {
 		c.gauges[g[0]] = describe(g[0], g[2], strings.Fields(g[1])...)
 	}
-	c.requests = c.counter("remote_requests", "remote code", "Requests with records; code 0: no answer.")
+	c.requests = c.counter("remote_requests", "remote code", "Requests carrying records; code 0 means no response.")
 	c.errors = c.counter("remote_errors", "remote class", "Failed requests and checks.")
-	c.resent = c.counter("remote_resent_records", "remote", "Records of requests with an unknown outcome.")
-	c.wire = c.counter("remote_wire_bytes", "remote", "Bytes of bodies as sent.")
-	c.body = c.counter("remote_body_bytes", "remote", "Bytes of bodies before compression.")
-	c.decrypts = c.counter("remote_credential_decrypts", "remote", "Passwords opened for use.")
+	c.resent = c.counter("remote_resent_records", "remote", "Records in requests with an unknown outcome.")
+	c.wire = c.counter("remote_wire_bytes", "remote", "Request body bytes as sent.")
+	c.body = c.counter("remote_body_bytes", "remote", "Request body bytes before compression.")
+	c.decrypts = c.counter("Password decryptions.", "remote", "Passwords opened for use.")
 	c.refused = c.counter("remote_destination_refused", "remote reason", "Connections that the policy refused.")
 	c.checks = c.counter("fanout_remote_check_failures", "parent child", "Failed checks of the target.")
-	c.skipped = c.counter("fanout_remote_skipped_records", "parent child", "Records that were given up.")
-	c.rereads = c.counter("fanout_remote_rereads", "parent child", "Batches that are read again.")
-	c.seals = c.counter("remote_seals", "", "Passwords sealed.")
-	c.reseals = c.counter("remote_reseal_opens", "", "Passwords opened to be sealed again.")
-	c.took = c.seconds("remote_request", "Time of a request with records.")
+	c.skipped = c.counter("Records skipped by an administrator.", "parent child", "Records that were given up.")
+	c.rereads = c.counter("fanout_remote_rereads", "parent child", "Batches that were read again.")
+	c.seals = c.counter("remote_seals", "", "Password encryptions.")
+	c.reseals = c.counter("remote_reseal_opens", "", "Passwords decrypted for re-encryption.")
+	c.took = c.seconds("remote_request", "Duration of requests carrying records.")
 	c.waited = c.seconds("remote_inflight_wait", "Time that a request waited for max_in_flight.")
 	return c
 }
@@ -78,7 +78,7 @@ func (c *remoteCollector) seconds(name, help string) *prometheus.HistogramVec {
 	return v
 }
 
-// WatchRemotes has the observer read the state of remotes when it is scraped.
+// WatchRemotes makes the observer read the state of remotes at scrape time.
 func (o *Observer) WatchRemotes(m *remote.Remotes) { o.remotes.remotes.Store(m) }
 
 // ListenRemotes is the value for remote.Settings.Event.
@@ -152,7 +152,7 @@ func (c *remoteCollector) Collect(to chan<- prometheus.Metric) {
 	for _, v := range c.vectors {
 		v.Collect(to)
 	}
-	set := func(name string, value float64, labels ...string) { level(to, c.gauges[name], value, labels...) }
+	set := func(name string, value float64, labels ...string) { gauge(to, c.gauges[name], value, labels...) }
 	c.children.mu.Lock()
 	polled := c.children.polled
 	c.children.mu.Unlock()
@@ -185,13 +185,13 @@ func collectRemotes(set setGauge, m *remote.Remotes) {
 	set("remote_held_bytes", float64(here.HeldBytes))
 	set("remote_key_seals", float64(key.Seals), key.Version)
 	set("remote_key_age_seconds", float64(key.AgeSeconds))
-	set("remotes_allowlist_configured", truth(m.Restricted()))
+	set("remotes_allowlist_configured", boolValue(m.Restricted()))
 	for _, u := range here.Uses {
 		set("remote_rtt_seconds", u.RTTMs/1000, u.Remote)
 		set("remote_gate_backoff_seconds", u.Backoff.Seconds(), u.Remote)
 		set("remote_chunk_bytes_limit", float64(u.ChunkBytes), u.Remote)
 		set("remote_credential_state", 1, u.Remote, string(u.State))
-		set("remote_credential_key_current", truth(u.KeyVersion == key.Version), u.Remote)
+		set("remote_credential_key_current", boolValue(u.KeyVersion == key.Version), u.Remote)
 	}
 	for _, r := range m.List() {
 		set("remote_credential_age_seconds", float64(time.Now().Unix()-r.Password.SetAt), r.Name)

@@ -6,70 +6,70 @@ import (
 	"time"
 )
 
-// Limits of repeats: the same text may appear repeatEach times in a window for one partition, and
-// repeatAll times in all.
+// Within one window, the same text may be logged repeatEach times per partition and repeatAll times
+// in total.
 const (
 	repeatWindow = time.Minute
 	repeatEach   = 3
 	repeatAll    = 100
 )
 
-// line is a log line that is not written yet.
+// line is a log line that has not been written yet.
 type line struct {
 	level slog.Level
 	text  string
 	attrs []any
 }
 
-// subject is the topic of a line: its text and, if its first two attributes are topic and
-// partition, their values.
+// subject is the key by which lines are rate-limited: the text, plus the topic and partition if
+// they are the first two attributes.
 type subject struct{ text, about string }
 
-// repeats limits repeated lines. Otherwise a disk that fails for hours would fill another one with
-// its log. It counts lines beyond the limits and writes their number at the end of the window. Only
-// one goroutine may use it.
+// repeats rate-limits log lines, so that a disk that fails for hours does not fill another with its
+// log. It counts suppressed lines and logs the count at the end of the window. It is not safe for
+// concurrent use.
 type repeats struct {
-	told map[subject]*repeated
-	left func(lines int64)
+	windows    map[subject]*repeated
+	onSuppress func(lines int64)
 }
 
 // repeated counts the lines of one subject in its window.
 type repeated struct {
-	since      time.Time
-	said, left int
-	last       line // last line that was left out
+	since               time.Time
+	written, suppressed int
+	last                line // the last suppressed line
 }
 
 func newRepeats(left func(lines int64)) repeats {
 	if left == nil {
 		left = func(int64) {}
 	}
-	return repeats{told: map[subject]*repeated{}, left: left}
+	return repeats{windows: map[subject]*repeated{}, onSuppress: left}
 }
 
 // write writes a line, or counts it.
 func (r *repeats) write(now time.Time, x line, out func(line)) {
 	all := r.at(now, subject{x.text, ""}, out)
 	one := all
-	if about := aboutOf(x.attrs); about != "" && len(r.told) < eventQueue {
+	if about := aboutOf(x.attrs); about != "" && len(r.windows) < eventQueue {
 		one = r.at(now, subject{x.text, about}, out)
 	}
-	if one.said >= repeatEach || all.said >= repeatAll {
-		one.left++
+	if one.written >= repeatEach || all.written >= repeatAll {
+		one.suppressed++
 		one.last = x
-		r.left(1)
+		r.onSuppress(1)
 		return
 	}
 	if one != all {
-		all.said++
+		all.written++
 	}
-	one.said++
+	one.written++
 	out(x)
 }
 
-// at returns the counts of a subject. It starts new ones if the window is over.
+// at returns a subject's counts, starting a new window if the last one has ended.
 func (r *repeats) at(now time.Time, s subject, out func(line)) *repeated {
-	c := r.told[s]
+	c := r.windows[s]
 	if c != nil && now.Sub(c.since) < repeatWindow {
 		return c
 	}
@@ -77,33 +77,33 @@ func (r *repeats) at(now time.Time, s subject, out func(line)) *repeated {
 		c.sum(out)
 	}
 	c = &repeated{since: now}
-	r.told[s] = c
+	r.windows[s] = c
 	return c
 }
 
-// sum writes a line with the number of lines that were left out.
+// sum logs the number of suppressed lines.
 func (c *repeated) sum(out func(line)) {
-	if c.left > 0 {
-		out(line{c.last.level, c.last.text, append(c.last.attrs[:len(c.last.attrs):len(c.last.attrs)], "repeated", c.left)})
+	if c.suppressed > 0 {
+		out(line{c.last.level, c.last.text, append(c.last.attrs[:len(c.last.attrs):len(c.last.attrs)], "repeated", c.suppressed)})
 	}
 }
 
-// sweep ends the windows that are over.
+// sweep closes expired windows.
 func (r *repeats) sweep(now time.Time, out func(line)) {
-	for s, c := range r.told {
+	for s, c := range r.windows {
 		if now.Sub(c.since) >= repeatWindow {
 			c.sum(out)
-			delete(r.told, s)
+			delete(r.windows, s)
 		}
 	}
 }
 
-// flush ends all windows.
+// flush closes all windows.
 func (r *repeats) flush(out func(line)) {
-	for _, c := range r.told {
+	for _, c := range r.windows {
 		c.sum(out)
 	}
-	clear(r.told)
+	clear(r.windows)
 }
 
 func aboutOf(attrs []any) string {

@@ -13,7 +13,7 @@ import (
 	"narad/engine"
 )
 
-// vitals has the last values that the loops have read.
+// vitals holds the most recently polled values.
 type vitals struct {
 	o *Observer
 
@@ -22,7 +22,7 @@ type vitals struct {
 	backlog   atomic.Uint64
 	walCause  atomic.Pointer[string]
 	views     atomic.Pointer[[]engine.TopicView] // sorted by name
-	parked    atomic.Pointer[[]engine.ParkedLog]
+	spills    atomic.Pointer[[]engine.ParkedLog]
 
 	space struct {
 		sync.Mutex // guards the fields below
@@ -49,7 +49,7 @@ type head struct {
 	ms     int64 // commit time in Unix milliseconds; 0: not known
 }
 
-// ingress reads the state of the ingress log. It never waits.
+// ingress reads the WAL's state without blocking.
 func (v *vitals) ingress(e *engine.Engine) {
 	in := e.Internals().Ingress()
 	v.walFailed.Store(in.Failed != nil)
@@ -90,12 +90,12 @@ func (o *Observer) reconcile(e *engine.Engine) {
 	}
 	o.vitals.views.Store(&views)
 	parked := e.Internals().Parked()
-	o.vitals.parked.Store(&parked)
+	o.vitals.spills.Store(&parked)
 }
 
-// parkedLogs returns the last description of all parked logs.
-func (v *vitals) parkedLogs() []engine.ParkedLog {
-	if parked := v.parked.Load(); parked != nil {
+// spillLogs returns the latest description of the spill logs.
+func (v *vitals) spillLogs() []engine.ParkedLog {
+	if parked := v.spills.Load(); parked != nil {
 		return *parked
 	}
 	return nil
@@ -123,11 +123,11 @@ func (v *vitals) disk() error {
 	return nil
 }
 
-// learnBudget limits the time that a round spends on closed partitions. After a start with many
-// partitions, their series appear one after the other.
+// learnBudget limits the time per round spent on closed partitions, so after a start with many
+// partitions their series appear gradually.
 const learnBudget = 250 * time.Millisecond
 
-// learn looks up missing figures of closed partitions.
+// learn loads the missing statistics of closed partitions.
 func (v *vitals) learn(ctx context.Context, e *engine.Engine) (err error) {
 	until := time.Now().Add(learnBudget)
 	for _, t := range v.current() {
@@ -177,15 +177,15 @@ func (v *vitals) ages(ctx context.Context, e *engine.Engine) error {
 	return ctx.Err()
 }
 
-// headsNow returns the current map of heads. Nobody changes a map after it is published.
+// headsNow returns the current map of heads, which is immutable once published.
 func (v *vitals) headsNow() map[engine.Key]head {
 	v.heads.Lock()
 	defer v.heads.Unlock()
 	return v.heads.at
 }
 
-// walk adds up the data directory every walkEvery. On a large directory it runs less often, so that
-// it takes at most a thousandth of the time.
+// walk measures the data directory every walkEvery, or less often if that would take more than 0.1%
+// of the time.
 func (v *vitals) walk() error {
 	v.tree.Lock()
 	begin := time.Now()

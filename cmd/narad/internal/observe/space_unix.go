@@ -4,8 +4,8 @@ package observe
 
 import "golang.org/x/sys/unix"
 
-// diskSpace returns the free bytes for an ordinary process on the file system of dir, and the size
-// of that file system.
+// diskSpace returns the bytes available to unprivileged processes on dir's file system, and its
+// total size.
 func diskSpace(dir string) (available, total uint64, err error) {
 	var s unix.Statfs_t
 	for {

@@ -29,7 +29,7 @@ var assets = map[string]struct{ file, kind string }{
 	"/status/style.css": {"web/style.css", "text/css; charset=utf-8"},
 }
 
-// pagePolicy allows the page to load its own two files and to ask its own server, nothing else.
+// pagePolicy lets the page load only its own two files and call only its own server.
 const pagePolicy = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
 
 // ServeStatus implements server.StatusPage. It serves the page at /status, its two files, and its
@@ -82,7 +82,7 @@ func (o *Observer) serveData(w http.ResponseWriter, query url.Values, mayRead fu
 
 // statusQuery selects the topics to show.
 type statusQuery struct {
-	text       string // part of the name, in lower case
+	text       string // lower-case substring of the name
 	order      string // one of statusOrders
 	descending bool
 	page, size int // the first page is 1
@@ -102,8 +102,8 @@ var statusOrders = map[string]func(a, b *topicStatus) int{
 	"out":    func(a, b *topicStatus) int { return cmp.Compare(a.Out, b.Out) },
 }
 
-// statusPageMax is the largest number of topics of one answer.
-const statusPageMax = 200
+// maxPageSize is the maximum number of topics per response.
+const maxPageSize = 200
 
 func readQuery(query url.Values) (q statusQuery, err error) {
 	q = statusQuery{text: strings.ToLower(query.Get("q")), order: "name", page: 1, size: 50, topic: query.Get("topic")}
@@ -117,17 +117,17 @@ func readQuery(query url.Values) (q statusQuery, err error) {
 		name string
 		to   *int
 		max  int
-	}{{"page", &q.page, 1 << 20}, {"size", &q.size, statusPageMax}} {
+	}{{"page", &q.page, 1 << 20}, {"size", &q.size, maxPageSize}} {
 		if text := query.Get(number.name); text != "" {
 			if *number.to, err = strconv.Atoi(text); err != nil || *number.to < 1 || *number.to > number.max {
-				return q, fmt.Errorf("%s is not a number from 1 to %d", number.name, number.max)
+				return q, fmt.Errorf("%s must be a number from 1 to %d", number.name, number.max)
 			}
 		}
 	}
 	return q, nil
 }
 
-// Data of the page.
+// The JSON served at /status/data.
 type (
 	status struct {
 		NowMs   int64          `json:"now_ms"`
@@ -191,7 +191,7 @@ type (
 	topicStatus struct {
 		Name       string    `json:"name"`
 		Partitions int       `json:"partitions"`
-		Unknown    int       `json:"unknown"` // partitions that were not opened since the start
+		Unknown    int       `json:"unknown"` // partitions not opened since startup
 		Lag        int64     `json:"lag"`
 		AgeS       float64   `json:"age_s"`
 		Leases     int       `json:"leases"`
@@ -199,7 +199,7 @@ type (
 		Parked     int       `json:"parked"`
 		Bytes      int64     `json:"bytes"`
 		Missed     int64     `json:"missed"`
-		Notes      []string  `json:"notes"` // why messages wait, if the reason is known
+		Notes      []string  `json:"notes"` // reasons for the backlog, if known
 		In         float64   `json:"in"`
 		Out        float64   `json:"out"`
 		InRun      []float32 `json:"in_run"`
@@ -240,10 +240,10 @@ type (
 // freshFor limits the age of the topic descriptions on the page.
 const freshFor = time.Second
 
-// freshViews describes the topics again if the last descriptions are too old.
+// freshViews records when the topics were last described for the page.
 type freshViews struct {
-	// guards at. A page holds it while it describes the topics, so that concurrent pages share the
-	// result
+	// The mutex guards at. It is held while describing the topics, so that concurrent requests
+	// share the result.
 	sync.Mutex
 	at time.Time
 }
@@ -259,7 +259,7 @@ func (o *Observer) refresh() {
 	o.fresh.at = time.Now()
 }
 
-// statusFor collects the answer to q for a user who may read some topics.
+// statusFor builds the response to q, limited to the topics that the user may read.
 func (o *Observer) statusFor(q statusQuery, mayRead func(topic, owner string) bool) *status {
 	o.refresh()
 	now := time.Now()

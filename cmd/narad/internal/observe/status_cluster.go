@@ -7,7 +7,7 @@ import (
 	"narad/cluster"
 )
 
-// clusterStatus is the part of the status page that a lone node lacks.
+// clusterStatus is the cluster-only part of the status page.
 type clusterStatus struct {
 	Members []memberStatus `json:"members"`
 	Moves   []moveStatus   `json:"moves"`
@@ -47,7 +47,7 @@ func (p *peerMetrics) addCluster(s *status) {
 	}
 	if s.Node != nil {
 		s.Cluster = c.status()
-		s.Node.judgeCluster(s.Cluster.Members, p.polled.Load())
+		s.Node.checkCluster(s.Cluster.Members, p.polled.Load())
 	}
 }
 
@@ -75,22 +75,22 @@ func livenessOf(v cluster.MemberView) string {
 	return "alive"
 }
 
-func (n *nodeStatus) judgeCluster(members []memberStatus, polled *polledCluster) {
+func (n *nodeStatus) checkCluster(members []memberStatus, polled *polledCluster) {
 	say := func(severe bool, text string, args ...any) {
 		n.Troubles = append(n.Troubles, trouble{severe, fmt.Sprintf(text, args...)})
 	}
 	if !slices.ContainsFunc(members, func(m memberStatus) bool { return m.Leader }) {
-		say(true, "This node knows no leader: topics and users cannot be changed.")
+		say(true, "There is no known leader: topics and users cannot be changed.")
 	}
 	for _, m := range members {
 		if m.Status != "alive" {
-			say(m.Status == "dead", "Node %s is %s. Its messages wait for its return.", m.ID, m.Status)
+			say(m.Status == "dead", "Node %s is %s. Its messages are unavailable until it returns.", m.ID, m.Status)
 		}
 		for _, r := range polled.blocked[m.ID] {
-			say(false, "The decommission of %s waits: %s.", m.ID, r.Message)
+			say(false, "Decommissioning %s is blocked: %s.", m.ID, r.Message)
 		}
 	}
 	if len(polled.Work.Asides) > 0 {
-		say(false, "Old copies are set aside here; narad cluster members --detail lists them.")
+		say(false, "This node has quarantined partition copies; narad cluster members --detail lists them.")
 	}
 }

@@ -30,7 +30,7 @@ func (o *Observer) nodeStatus(now time.Time, totals *totalStatus) *nodeStatus {
 	v.tree.Unlock()
 	for _, t := range v.current() {
 		if t.Refused != "" {
-			n.Troubles = append(n.Troubles, trouble{true, "A topic is refused as a whole. " + t.Refused})
+			n.Troubles = append(n.Troubles, trouble{true, "A topic cannot be served. " + t.Refused})
 		}
 		for i := range t.Partitions {
 			p := &t.Partitions[i]
@@ -38,59 +38,59 @@ func (o *Observer) nodeStatus(now time.Time, totals *totalStatus) *nodeStatus {
 				n.OpenLogs++
 			}
 			if p.Refused != "" && t.Refused == "" {
-				n.Troubles = append(n.Troubles, trouble{true, fmt.Sprintf("Partition %d of topic %s is refused. %s", p.Partition, t.Topic.Name, p.Refused)})
+				n.Troubles = append(n.Troubles, trouble{true, fmt.Sprintf("Partition %d of topic %s cannot be served. %s", p.Partition, t.Topic.Name, p.Refused)})
 			}
 		}
 	}
 	n.Full = v.diskFull.Load()
-	n.judge(totals)
-	n.judgeParked(v.parkedLogs())
+	n.check(totals)
+	n.checkSpills(v.spillLogs())
 	return n
 }
 
-// Limits of the trouble that the page shows. docs/observability.md has similar alerts.
+// Thresholds for the page's warnings. docs/observability.md has similar alerts.
 const (
 	backlogTrouble = 50_000  // messages
 	spaceTrouble   = 1 << 30 // bytes
 )
 
-// judge lists the trouble that an operator should look at.
-func (n *nodeStatus) judge(totals *totalStatus) {
+// check lists the problems that an operator should look at.
+func (n *nodeStatus) check(totals *totalStatus) {
 	say := func(severe bool, text string, args ...any) {
 		n.Troubles = append(n.Troubles, trouble{severe, fmt.Sprintf(text, args...)})
 	}
 	if n.WALFailed != "" {
-		say(true, "The ingress log has failed: every produce is answered 500 until this process is restarted. %s", n.WALFailed)
+		say(true, "The WAL has failed: every produce gets 500 until this process is restarted. %s", n.WALFailed)
 	}
 	if n.Full {
-		say(true, "The disk is nearly full: every produce is answered 503 until there is room.")
+		say(true, "The disk is nearly full: every produce gets 503 until space is freed.")
 	} else if n.Total > 0 && (n.Available < spaceTrouble || n.Available < n.Total/20) {
 		say(n.Available < spaceTrouble/4, "The disk is nearly full.")
 	}
 	if n.Backlog > backlogTrouble {
-		say(false, "Messages wait in the ingress log: partitions cannot take them as fast as they come.")
+		say(false, "Messages are backing up in the WAL: partitions are not keeping up.")
 	}
 	if n.DiskS > 3*n.IntervalS+1 {
-		say(false, "Consumer state on the disk is %.0f s behind: a power loss would undo the acks of that time.", n.DiskS)
+		say(false, "Consumer state on disk is %.0f s behind: a power loss would undo the acks from that period.", n.DiskS)
 	}
 	if totals.Missed > 0 {
-		say(false, "Retention has removed %d messages that were not consumed.", totals.Missed)
+		say(false, "Retention has removed %d unconsumed messages.", totals.Missed)
 	}
 }
 
-// parkedShown limits how many parked logs the page names.
-const parkedShown = 5
+// maxSpillsShown limits how many spill logs the page names.
+const maxSpillsShown = 5
 
-// judgeParked names the partitions that take no messages.
-func (n *nodeStatus) judgeParked(parked []engine.ParkedLog) {
+// checkSpills lists the unavailable partitions.
+func (n *nodeStatus) checkSpills(parked []engine.ParkedLog) {
 	for i, p := range parked {
-		if i == parkedShown {
-			n.Troubles = append(n.Troubles, trouble{true, fmt.Sprintf("%d more partitions take no messages.", len(parked)-i)})
+		if i == maxSpillsShown {
+			n.Troubles = append(n.Troubles, trouble{true, fmt.Sprintf("%d more partitions are unavailable.", len(parked)-i)})
 			return
 		}
-		text := fmt.Sprintf("Partition %d of %s takes no messages. %d wait in %s", p.Partition, p.Topic, p.Messages, p.Dir)
+		text := fmt.Sprintf("Partition %d of %s is unavailable. %d spilled to %s", p.Partition, p.Topic, p.Messages, p.Dir)
 		if p.Topic == "" {
-			text = fmt.Sprintf("%d accepted messages cannot be read by this version. They wait in %s", p.Messages, p.Dir)
+			text = fmt.Sprintf("%d accepted messages cannot be read by this version. They are kept in %s", p.Messages, p.Dir)
 		}
 		if p.SinceMs > 0 {
 			text += " since " + time.UnixMilli(p.SinceMs).UTC().Format(time.RFC3339)

@@ -194,17 +194,17 @@ func TestStatusNamesPartitionsThatTakeNothing(t *testing.T) {
 		{Topic: "orders", Partition: 3, Dir: "ingress/parked/orders.x.p00003", Messages: 17, SinceMs: 1_000, Err: planted},
 		{Dir: "ingress/parked/unreadable", Messages: 1},
 	}
-	n.judgeParked(parked)
+	n.checkSpills(parked)
 	require.Len(t, n.Troubles, 2)
 	require.Equal(t, "Partition 3 of orders takes no messages. 17 wait in ingress/parked/orders.x.p00003 since 1970-01-01T00:00:01Z: planted.", n.Troubles[0].Text)
 	require.Contains(t, n.Troubles[1].Text, "cannot be read")
 	n.Troubles = nil
-	for range parkedShown {
+	for range maxSpillsShown {
 		parked = append(parked, parked[0])
 	}
-	n.judgeParked(parked)
-	require.Len(t, n.Troubles, parkedShown+1)
-	require.Equal(t, "2 more partitions take no messages.", n.Troubles[parkedShown].Text)
+	n.checkSpills(parked)
+	require.Len(t, n.Troubles, maxSpillsShown+1)
+	require.Equal(t, "2 more partitions take no messages.", n.Troubles[maxSpillsShown].Text)
 }
 
 // The page shows no age before a poller has read the time of the oldest message.

@@ -17,37 +17,37 @@ type topicTable struct {
 
 // topicSeries are the counters of one topic.
 type topicSeries struct {
-	name      string
-	parts     atomic.Pointer[[]*partSeries] // it only grows
-	extended  atomic.Uint64
-	ended     [endings]atomic.Uint64
-	withheld  [3]atomic.Uint64 // by outcome; the first is inflight.InFlightCap
-	refused   [len(produceRefusals)]atomic.Uint64
-	empty     atomic.Uint64
-	waits     [server.WaitNone + 1]*hist
-	handles   atomic.Uint64 // handles without a live lease
-	dispatchs atomic.Uint64 // failed commits
+	name          string
+	parts         atomic.Pointer[[]*partSeries] // only grows
+	extended      atomic.Uint64
+	ended         [endings]atomic.Uint64
+	withheld      [3]atomic.Uint64 // by outcome; the first is inflight.InFlightCap
+	refused       [len(produceRefusals)]atomic.Uint64
+	empty         atomic.Uint64
+	waits         [server.WaitNone + 1]*hist
+	handles       atomic.Uint64 // handles without a live lease
+	failedCommits atomic.Uint64 // failed commits
 }
 
-// endings counts the ways in which a lease ends without an ack: each event.Cause, and expiry.
+// endings is the number of ways a lease can end without an ack: each event.Cause, plus expiry.
 const (
 	endedExpired = int(event.CauseCut) + 1
 	endings      = endedExpired + 1
 )
 
-// endingNames are the values of the label cause.
+// endingNames are the values of the cause label.
 var endingNames = [endings]string{
 	event.CauseNack: "nack", event.CauseCancel: "client_left", event.CauseReadFail: "read_failed", event.CauseCut: "batch_cut",
 	endedExpired: "expired",
 }
 
-// produceRefusals are the values of the label reason of refused produces. Any other reason counts
-// as the last one.
+// produceRefusals are the values of the reason label on rejected produces. Unknown reasons count as
+// the last.
 var produceRefusals = [...]string{"schema", "delayed_child", "remote_child", "other"}
 
 // partSeries are the counters of one partition.
 type partSeries struct {
-	elsewhere atomic.Bool // another node has the partition, and exports its series
+	elsewhere atomic.Bool // another node owns the partition and exports its series
 
 	produced, producedBytes atomic.Uint64
 	consumed, consumedBytes atomic.Uint64
@@ -133,7 +133,7 @@ func (t *topicTable) all() []*topicSeries {
 	return all
 }
 
-// place notes which partitions of a topic are at other nodes.
+// place records which of a topic's partitions are on other nodes.
 func (t *topicTable) place(view *engine.TopicView) {
 	for i := range view.Partitions {
 		p := &view.Partitions[i]

@@ -19,17 +19,17 @@ import (
 
 // Limits of the tracer.
 const (
-	traceQueue    = 8192  // events that wait to become spans; further ones are lost
-	tracedMax     = 16384 // messages in progress; beyond it, the tracer drops the oldest
+	traceQueue    = 8192  // queued events; further ones are dropped
+	maxTraced     = 16384 // messages being traced; the oldest are dropped beyond this
 	traceStopTime = 5 * time.Second
 )
 
-// tracer follows messages from their accept to their ack. A message is one trace:
+// tracer follows each message from accept to ack as one trace:
 //
 //	message       accepted … acked
 //	├─ dispatch   accepted … visible in its partition
-//	├─ wait       visible or given back … delivered
-//	└─ process    delivered … acked, given back or delivered again; one for each delivery
+//	├─ wait       visible or nacked … delivered
+//	└─ process    delivered … acked, nacked or redelivered; one per delivery
 //
 // Topic, partition and offset identify a stored message, and every span has them. After a restart,
 // the trace of an older message begins with its next event. The sampler decides at the beginning of
@@ -44,9 +44,9 @@ type tracer struct {
 	closed   bool
 
 	// Only run uses the fields below.
-	accepted map[uint64]*tracedMessage // by sequence number in the ingress log
+	accepted map[uint64]*tracedMessage // by WAL sequence number
 	early    map[uint64]bool           // dispatched before the tracer received Accepted
-	stored   map[place]*tracedMessage
+	stored   map[messageID]*tracedMessage
 	order    []*tracedMessage // oldest first
 }
 
@@ -55,8 +55,8 @@ type tracedEvent struct {
 	at    time.Time
 }
 
-// place identifies a stored message.
-type place struct {
+// messageID identifies a stored message.
+type messageID struct {
 	key    engine.Key
 	offset int64
 }
@@ -69,7 +69,7 @@ type tracedMessage struct {
 	nonce    base.Nonce
 	attempts int
 	seq      uint64
-	at       place
+	at       messageID
 	over     bool
 }
 
@@ -77,13 +77,13 @@ type tracedMessage struct {
 func startTracer(provider *sdktrace.TracerProvider) *tracer {
 	t := &tracer{
 		provider: provider, spans: provider.Tracer("narad"), queue: make(chan tracedEvent, traceQueue),
-		accepted: map[uint64]*tracedMessage{}, early: map[uint64]bool{}, stored: map[place]*tracedMessage{},
+		accepted: map[uint64]*tracedMessage{}, early: map[uint64]bool{}, stored: map[messageID]*tracedMessage{},
 	}
 	t.done.Go(t.run)
 	return t
 }
 
-// listen takes an event; it never blocks.
+// listen receives an event without blocking.
 func (t *tracer) listen(v engine.Event) {
 	switch v.(type) {
 	case event.Accepted, dispatch.Dispatched, event.Delivered, event.Acked, event.LeaseEnded:
@@ -146,12 +146,12 @@ func (t *tracer) follow(v engine.Event, at time.Time) {
 	case event.Delivered:
 		t.delivered(v, at)
 	case event.Acked:
-		if m := t.stored[place{v.Key, v.Offset}]; m != nil {
+		if m := t.stored[messageID{v.Key, v.Offset}]; m != nil {
 			m.end("ack", at)
 			delete(t.stored, m.at)
 		}
 	case event.LeaseEnded:
-		if m := t.stored[place{v.Key, v.Offset}]; m != nil && m.leased && m.nonce == v.Nonce {
+		if m := t.stored[messageID{v.Key, v.Offset}]; m != nil && m.leased && m.nonce == v.Nonce {
 			m.endStep(endingNames[v.Cause], at)
 			m.step = t.child(m, "wait", at)
 		}
@@ -162,14 +162,14 @@ func (t *tracer) dispatched(v dispatch.Dispatched, at time.Time) {
 	m := t.accepted[v.Seq]
 	delete(t.accepted, v.Seq)
 	if m == nil {
-		if len(t.early) < tracedMax {
+		if len(t.early) < maxTraced {
 			t.early[v.Seq] = true
 		}
 		if m = t.begin(v.Key, at); m == nil {
 			return
 		}
 	}
-	m.at = place{v.Key, v.Offset}
+	m.at = messageID{v.Key, v.Offset}
 	m.root.SetAttributes(offsetOf(v.Offset))
 	m.endStep("stored", at)
 	m.step = t.child(m, "wait", at)
@@ -177,12 +177,12 @@ func (t *tracer) dispatched(v dispatch.Dispatched, at time.Time) {
 }
 
 func (t *tracer) delivered(v event.Delivered, at time.Time) {
-	m := t.stored[place{v.Key, v.Offset}]
+	m := t.stored[messageID{v.Key, v.Offset}]
 	if m == nil {
 		if m = t.begin(v.Key, at); m == nil {
 			return
 		}
-		m.at = place{v.Key, v.Offset}
+		m.at = messageID{v.Key, v.Offset}
 		m.root.SetAttributes(offsetOf(v.Offset))
 		t.stored[m.at] = m
 	}
@@ -196,7 +196,7 @@ func (t *tracer) delivered(v event.Delivered, at time.Time) {
 	m.step.SetAttributes(offsetOf(v.Offset), attribute.Int("narad.delivery", m.attempts), attribute.Int("messaging.message.body.size", v.Bytes))
 }
 
-// begin starts the trace of a message, or returns nil if the sampler refuses it.
+// begin starts a message's trace, or returns nil if it is not sampled.
 func (t *tracer) begin(key engine.Key, at time.Time) *tracedMessage {
 	ctx, root := t.spans.Start(context.Background(), "message "+key.Topic, trace.WithTimestamp(at), trace.WithAttributes(
 		attribute.String("messaging.system", "narad"), attribute.String("messaging.destination.name", key.Topic),
@@ -207,13 +207,13 @@ func (t *tracer) begin(key engine.Key, at time.Time) *tracedMessage {
 	}
 	m := &tracedMessage{ctx: ctx, root: root}
 	t.order = append(t.order, m)
-	t.letGo(at)
+	t.evict(at)
 	return m
 }
 
-// letGo drops finished messages, and the oldest ones if there are too many.
-func (t *tracer) letGo(at time.Time) {
-	for len(t.order) > 0 && (t.order[0].over || len(t.order) > tracedMax) {
+// evict drops finished messages, and the oldest ones if there are too many.
+func (t *tracer) evict(at time.Time) {
+	for len(t.order) > 0 && (t.order[0].over || len(t.order) > maxTraced) {
 		m := t.order[0]
 		t.order[0] = nil
 		t.order = t.order[1:]

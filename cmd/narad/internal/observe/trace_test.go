@@ -95,7 +95,7 @@ func TestTracerIsBounded(t *testing.T) {
 	tr := startTracer(sdktrace.NewTracerProvider())
 	require.NoError(t, tr.close())
 	now := time.Now()
-	for i := range 3 * tracedMax {
+	for i := range 3 * maxTraced {
 		key := engine.Key{Topic: "t", Partition: int32(i % 3)}
 		tr.follow(event.Accepted{Key: key, Seq: uint64(i)}, now)
 		if i%2 == 0 {
@@ -103,10 +103,10 @@ func TestTracerIsBounded(t *testing.T) {
 		}
 		tr.follow(dispatch.Dispatched{Key: key, Seq: 1 << 40, Offset: int64(i) + 1<<40}, now)
 	}
-	require.LessOrEqual(t, len(tr.order), tracedMax)
-	require.LessOrEqual(t, len(tr.accepted), tracedMax)
-	require.LessOrEqual(t, len(tr.stored), tracedMax)
-	require.LessOrEqual(t, len(tr.early), tracedMax)
+	require.LessOrEqual(t, len(tr.order), maxTraced)
+	require.LessOrEqual(t, len(tr.accepted), maxTraced)
+	require.LessOrEqual(t, len(tr.stored), maxTraced)
+	require.LessOrEqual(t, len(tr.early), maxTraced)
 }
 
 // Traces are off by default, go where the standard variables say, and what cannot be done is an

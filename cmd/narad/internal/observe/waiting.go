@@ -8,15 +8,14 @@ import (
 	"narad/engine"
 )
 
-// idleAfterS is the age of its oldest message, in seconds, from which a topic without consumers
-// counts as trouble.
+// idleAfterS is how old, in seconds, the oldest message of a topic without consumers must be before
+// the page flags it.
 const idleAfterS = 60
 
-// waitingNamed limits how many topics with waiting messages the trouble list names.
+// waitingNamed limits how many blocked topics the page names.
 const waitingNamed = 5
 
-// heldBack names the limit of the topic that stops deliveries from a partition, or returns an empty
-// text.
+// heldBack names the topic limit that is blocking deliveries from a partition, or returns "".
 func heldBack(t *engine.Topic, p *engine.PartitionView) string {
 	first := max(p.Committed+1, p.Oldest)
 	if p.Leases == 0 || p.HighWatermark-first <= int64(p.AckedAhead+p.Leases) {
@@ -24,14 +23,14 @@ func heldBack(t *engine.Topic, p *engine.PartitionView) string {
 	}
 	switch {
 	case int64(p.AckedAhead) >= int64(t.MaxAckedAhead):
-		return fmt.Sprintf("waits for the ack of message %d", first)
+		return fmt.Sprintf("is waiting for the ack of message %d", first)
 	case int64(p.Leases) >= int64(t.MaxInFlight):
-		return fmt.Sprintf("has all its %d leases out", p.Leases)
+		return fmt.Sprintf("is at its in-flight limit (%d)", p.Leases)
 	}
 	return ""
 }
 
-// explain notes why messages of the topic wait. Call it after the rates are filled in.
+// explain notes the reasons for the topic's backlog. Call it after the rates are filled in.
 func (t *topicStatus) explain() {
 	for i := range t.view.Partitions {
 		p := &t.view.Partitions[i]
@@ -41,11 +40,11 @@ func (t *topicStatus) explain() {
 	}
 	acked := slices.ContainsFunc(t.OutRun, func(rate float32) bool { return rate > 0 })
 	if t.Lag > 0 && t.AgeS >= idleAfterS && t.Leases == 0 && t.Parked == 0 && !acked {
-		t.Notes = append(t.Notes, "nobody consumes")
+		t.Notes = append(t.Notes, "no consumers")
 	}
 }
 
-// nameWaiting adds topics with waiting messages to the trouble list.
+// nameWaiting adds blocked topics to the list of problems.
 func (n *nodeStatus) nameWaiting(topics []topicStatus) {
 	var named []string
 	more := 0
@@ -61,7 +60,7 @@ func (n *nodeStatus) nameWaiting(topics []topicStatus) {
 	if len(named) == 0 {
 		return
 	}
-	text := "Messages wait. " + strings.Join(named, "; ")
+	text := "Messages are waiting. " + strings.Join(named, "; ")
 	if more > 0 {
 		text += fmt.Sprintf("; and %d more topics", more)
 	}

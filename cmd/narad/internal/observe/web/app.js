@@ -1,4 +1,4 @@
-// The status page of a node. It asks status/data every two seconds and draws the answer. Everything from the server
+// The status page of a node. It polls status/data every two seconds and renders the response. Everything from the server
 // becomes text nodes and attributes, never markup.
 "use strict";
 
@@ -66,7 +66,7 @@ function span(s) {
   return Math.round(s / 86400) + " d";
 }
 
-// spark draws one or two runs of samples in a box of 90 by 30, on one scale.
+// spark draws one or two series in a box of 90 by 30, on one scale.
 function spark(label, ...runs) {
   const top = Math.max(...runs.flat(), 1e-9);
   const svg = draw("svg", { class: "spark", viewBox: "0 0 90 30", preserveAspectRatio: "none", role: "img", "aria-label": label });
@@ -96,7 +96,7 @@ function showNode(s) {
   const n = s.node;
   at("node-section").hidden = !n;
   if (!n) {
-    at("about").textContent = "The topics that you may read.";
+    at("about").textContent = "Topics you have access to.";
     return;
   }
   at("node").textContent = n.name;
@@ -105,20 +105,20 @@ function showNode(s) {
   const free = n.disk_total ? n.disk_available / n.disk_total : 1;
   const late = n.unpersisted_disk_s > 3 * n.durability_interval_s + 1;
   at("cards").replaceChildren(
-    card("Accepted", rate(last(r.accepted)), "messages/s", number(last(r.batch)) + " per sync of the ingress log", [r.accepted]),
+    card("Accepted", rate(last(r.accepted)), "messages/s", number(last(r.batch)) + " per WAL sync", [r.accepted]),
     card("Delivered and acked", rate(last(r.delivered)), "messages/s", rate(last(r.acked)) + " acked/s, the green line", [r.delivered, r.acked]),
-    card("Lag", number(s.totals.lag), "messages", number(s.totals.leases) + " leased · " + number(s.totals.parked) + " consumers wait", [r.lag]),
-    card("Ingress backlog", number(n.backlog), "messages", n.wal_failed ? "the ingress log has failed" : "accepted, not yet in their partition", [r.backlog], n.wal_failed ? "bad" : ""),
-    card("Sync of the ingress log", last(r.sync_ms).toFixed(2), "ms", "average of the last two seconds", [r.sync_ms]),
-    card("Acks not on the disk", span(n.unpersisted_disk_s), "old", "due every " + span(n.durability_interval_s) + " · page cache " + span(n.unpersisted_cache_s), [r.late_s], late ? "warn" : ""),
+    card("Lag", number(s.totals.lag), "messages", number(s.totals.leases) + " leased · " + number(s.totals.parked) + " consumers waiting", [r.lag]),
+    card("Ingress backlog", number(n.backlog), "messages", n.wal_failed ? "the WAL has failed" : "accepted, not yet in their partition", [r.backlog], n.wal_failed ? "bad" : ""),
+    card("WAL sync time", last(r.sync_ms).toFixed(2), "ms", "average of the last two seconds", [r.sync_ms]),
+    card("Unsynced acks", span(n.unpersisted_disk_s), "old", "due every " + span(n.durability_interval_s) + " · page cache " + span(n.unpersisted_cache_s), [r.late_s], late ? "warn" : ""),
     card("Stored", rate(last(r.stored)), "messages/s", number(n.open_logs) + " of " + number(s.totals.partitions) + " partition logs open", [r.stored]),
     disk(n, free));
 }
 
-// disk is the card of the disk: a bar instead of a run.
+// disk renders the disk card, with a bar instead of a sparkline.
 function disk(n, free) {
   const used = Math.min(Math.max(1 - free, 0), 1);
-  const svg = draw("svg", { viewBox: "0 0 100 44", preserveAspectRatio: "none", role: "img", "aria-label": Math.round(used * 100) + " percent of the disk are in use" },
+  const svg = draw("svg", { viewBox: "0 0 100 44", preserveAspectRatio: "none", role: "img", "aria-label": Math.round(used * 100) + " percent of the disk is in use" },
     draw("rect", { class: "done", x: "5", y: "16", width: "90", height: "10", opacity: "0.35" }),
     draw("rect", { class: free < 0.05 ? "lost" : "todo", x: "5", y: "16", width: (90 * used).toFixed(2), height: "10" }));
   return make("article", { class: "card " + (free < 0.05 ? "bad" : "") },
@@ -131,7 +131,7 @@ function disk(n, free) {
 function showTroubles(s) {
   const troubles = s.node ? s.node.troubles : [];
   const texts = troubles.map((t) => t.text).join("\n");
-  if (at("troubles").dataset.texts === texts) return; // said already: do not repeat it to a screen reader
+  if (at("troubles").dataset.texts === texts) return; // unchanged: do not make a screen reader repeat it
   at("troubles").dataset.texts = texts;
   at("troubles").replaceChildren(...troubles.map((t) => make("p", { class: "trouble" + (t.severe ? " severe" : "") }, t.text)));
 }
@@ -163,14 +163,14 @@ function row(t) {
   const name = make("th", { scope: "row" }, make("button", { type: "button", class: "name", title: t.name, "aria-expanded": String(t.name === ask.topic), onclick: () => choose(t.name) }, t.name));
   if (t.missed) name.append(make("span", { class: "tag" }, number(t.missed) + " lost to retention"));
   for (const note of t.notes) name.append(make("span", { class: "tag" }, note));
-  if (t.unknown === t.partitions) name.append(make("span", { class: "tag quiet" }, "not looked up yet"));
+  if (t.unknown === t.partitions) name.append(make("span", { class: "tag quiet" }, "not loaded yet"));
   return make("tr", { class: t.name === ask.topic ? "chosen" : "" },
     name, figure(t.lag), figure(t.age_s, t.age_s ? span(t.age_s) : "–", t.age_s > 300), figure(t.leases), figure(t.ahead), figure(t.parked),
     figure(t.in, rate(t.in)), figure(t.out, rate(t.out)),
     make("td", {}, spark("messages in and acked over the last three minutes", t.in_run, t.out_run)), figure(t.bytes, size(t.bytes)));
 }
 
-// replaceRows draws rows anew and leaves the focus on the button that had it.
+// replaceRows redraws the rows, preserving keyboard focus.
 function replaceRows(body, rows) {
   const focused = document.activeElement;
   const name = body.contains(focused) ? focused.title : "";
@@ -188,7 +188,7 @@ function showTopics(s) {
   at("page").textContent = "Page " + number(t.page) + " of " + number(t.pages);
   at("prev").disabled = t.page <= 1;
   at("next").disabled = t.page >= t.pages;
-  const none = sum.topics === 0 ? "There are no topics yet." : "No topic has that in its name.";
+  const none = sum.topics === 0 ? "There are no topics yet." : "No topics match.";
   replaceRows(at("rows"), t.items.length ? t.items.map(row) : [make("tr", {}, make("td", { class: "empty", colspan: String(columns.length) }, none))]);
   for (const th of at("head").children) {
     if (!th.dataset.id) continue;
@@ -218,10 +218,10 @@ function extent(p) {
 function part(p) {
   const place = p.elsewhere ? "at " + p.owner : p.open ? "open" : "closed";
   const name = make("th", { scope: "row" }, "p" + p.partition, make("span", { class: "tag quiet" }, place));
-  if (p.target) name.append(make("span", { class: "tag quiet" }, "moves to " + p.target));
+  if (p.target) name.append(make("span", { class: "tag quiet" }, "moving to " + p.target));
   if (p.note) name.append(make("span", { class: "tag" }, p.note));
   if (p.elsewhere || !p.known) {
-    const why = p.elsewhere ? "its owner has the figures" : "nobody has looked at it since the start";
+    const why = p.elsewhere ? "see its owner for details" : "not loaded since startup";
     return make("tr", {}, name, make("td", { class: "empty", colspan: String(partColumns.length - 1) }, why));
   }
   return make("tr", {}, name, figure(p.oldest), figure(p.frontier < 0 ? 0 : p.frontier, p.frontier < 0 ? "none" : number(p.frontier)), figure(p.high_watermark),
@@ -234,7 +234,7 @@ function showDetail(s) {
   at("detail").hidden = !t;
   if (!t) return;
   at("h-detail").textContent = t.name;
-  at("detail-about").textContent = ["incarnation " + t.id, t.retention_ms ? "kept for " + span(t.retention_ms / 1000) : "kept for ever",
+  at("detail-about").textContent = ["incarnation " + t.id, t.retention_ms ? "kept for " + span(t.retention_ms / 1000) : "kept forever",
     "lease " + span(t.visibility_timeout_ms / 1000), "in flight ≤ " + number(t.max_in_flight_per_partition),
     "ahead ≤ " + number(t.max_acked_ahead_per_partition)].join(" · ");
   at("parts").replaceChildren(...t.parts.map(part));
@@ -261,7 +261,7 @@ async function update() {
     showDetail(s);
     say(paused ? "paused" : "", paused ? "paused" : "live");
   } catch (err) {
-    if (mine !== asking) return; // another question is on its way
+    if (mine !== asking) return; // superseded by a newer request
     say("stale", err.name === "TypeError" ? "no connection" : err.message);
   }
   schedule();
@@ -279,7 +279,7 @@ function choose(topic) {
 }
 
 function sortBy(id) {
-  const first = id === "name" ? id : "-" + id; // figures: the largest first
+  const first = id === "name" ? id : "-" + id; // numbers sort descending first
   const other = id === "name" ? "-" + id : id;
   ask.sort = ask.sort === first ? other : first;
   ask.page = 1;
@@ -287,7 +287,7 @@ function sortBy(id) {
   update();
 }
 
-// remember keeps what is shown in the address, so that it can be sent to somebody.
+// remember stores the view in the URL, so that it can be shared.
 function remember() {
   const shown = Object.entries(ask).filter(([k, v]) => v && !(k === "page" && v === 1) && !(k === "sort" && v === "name"));
   history.replaceState(null, "", shown.length ? "#" + new URLSearchParams(shown) : location.pathname);

@@ -7,22 +7,25 @@ import (
 	"strings"
 	"time"
 
+	"github.com/dustin/go-humanize"
+	"github.com/dustin/go-humanize/english"
+
 	"narad/internal/record"
 )
 
 // Advice for damage.
 const (
-	adviceKeep    = "Copy the whole data directory before anything else. Then ask the producers to send unconfirmed messages again, or restore from a snapshot of the volume."
-	adviceRefuses = "Copy the whole data directory before anything else. Restore the file from a snapshot of the volume if there is one. Do not cut or remove it: records behind the damage are intact."
-	adviceLost    = "This does not keep the broker from running. Restore the file from a snapshot of the volume, with the broker stopped, to get the messages back."
-	adviceRewind  = "Copy the data directory first. With the file checkpoint removed the broker starts, cuts the damaged end off, and dispatches the whole ingress log again. Partitions do not store twice what they have."
-	adviceNone    = "None is needed: the broker writes the file anew."
-	effectPoint   = "The broker ignores it and dispatches the whole ingress log again. No message is lost, and partitions do not store twice what they have."
-	adviceState   = "This does not keep the broker from running; be ready for messages that are delivered again."
+	adviceKeep    = "Copy the whole data directory first. Then have producers resend unconfirmed messages, or restore from a volume snapshot."
+	adviceRefuses = "Copy the whole data directory first. Restore the file from a volume snapshot if you have one. Do not truncate or remove it: the records after the damage are intact."
+	adviceLost    = "The broker can still run. To get the messages back, stop it and restore the file from a volume snapshot."
+	adviceRewind  = "Copy the data directory first, then remove the checkpoint file. The broker starts, truncates the damaged tail and dispatches the whole WAL again; partitions discard the duplicates."
+	adviceNone    = "No action needed: the broker rewrites the file."
+	effectPoint   = "The broker ignores it and dispatches the whole WAL again. No message is lost, and partitions discard the duplicates."
+	adviceState   = "The broker can still run; expect some redeliveries."
 )
 
-// previewMax is how many bytes of a key or payload a report shows.
-const previewMax = 64
+// maxPreview is how many bytes of a key or payload a report shows.
+const maxPreview = 64
 
 func message(key, payload []byte) Message {
 	return Message{Key: preview(key), KeyBytes: len(key), Payload: preview(payload), PayloadBytes: len(payload)}
@@ -31,56 +34,39 @@ func message(key, payload []byte) Message {
 // preview returns the start of b as a Go string literal without its quotes.
 func preview(b []byte) string {
 	more := ""
-	if len(b) > previewMax {
-		b, more = b[:previewMax], "…"
+	if len(b) > maxPreview {
+		b, more = b[:maxPreview], "…"
 	}
 	quoted := strconv.Quote(string(b))
 	return strings.ReplaceAll(quoted[1:len(quoted)-1], `\"`, `"`) + more
 }
 
 func bytesText(n int64) string {
-	switch {
-	case n == 1:
-		return "1 byte"
-	case n < 10_000:
-		return fmt.Sprintf("%d bytes", n)
-	case n < 10<<20:
-		return fmt.Sprintf("%.1f KiB", float64(n)/(1<<10))
-	case n < 10<<30:
-		return fmt.Sprintf("%.1f MiB", float64(n)/(1<<20))
+	if n < exactBytes {
+		return plural(n, "byte", "bytes")
 	}
-	return fmt.Sprintf("%.1f GiB", float64(n)/(1<<30))
+	return sizeText(n)
 }
+
+// exactBytes is the size below which sizes are not rounded.
+const exactBytes = 10_000
 
 // sizeText is bytesText for a column of a table.
 func sizeText(n int64) string {
-	if n < 10_000 {
+	if n < exactBytes {
 		return fmt.Sprintf("%d B", n)
 	}
-	return bytesText(n)
+	return humanize.IBytesN(uint64(n), 3)
 }
 
 func timeText(ms int64) string { return time.UnixMilli(ms).UTC().Format("2006-01-02T15:04:05.000Z") }
 
-func messages(n int64, one, many string) string {
-	if n == 1 {
-		return "1 message " + one
-	}
-	return fmt.Sprintf("%d messages %s", n, many)
-}
+func messages(n int64, one, many string) string { return plural(n, "message "+one, "messages "+many) }
 
-func itThem(n int64) string {
-	if n == 1 {
-		return "it"
-	}
-	return "them"
-}
+func itThem(n int64) string { return english.PluralWord(int(n), "it", "them") }
 
 func plural(n int64, one, many string) string {
-	if n == 1 {
-		return "1 " + one
-	}
-	return fmt.Sprintf("%d %s", n, many)
+	return fmt.Sprint(n, " ", english.PluralWord(int(n), one, many))
 }
 
 // offsets names the offsets [from, to).
@@ -95,11 +81,11 @@ func seqText(seq uint64) string { return strconv.FormatUint(seq, 10) }
 
 func logSummary(l *LogSegment) string {
 	if l.Frames == 0 && l.Lost == 0 {
-		return fmt.Sprintf("empty, waits for offset %d", l.Base) + tornText(l.Torn)
+		return fmt.Sprintf("empty, next offset %d", l.Base) + tornText(l.Torn)
 	}
 	text := offsets(l.Base, l.Next)
 	if l.Next <= l.Base {
-		text = "no offset"
+		text = "no offsets"
 	}
 	text += ", " + plural(l.Frames, "frame", "frames")
 	if l.Zstd > 0 {
@@ -117,7 +103,7 @@ func logSummary(l *LogSegment) string {
 
 func walSummary(w *WALSegment) string {
 	if w.Records == 0 {
-		return fmt.Sprintf("empty, waits for record %d", w.First) + tornText(w.Torn) + preparedText(w.Prepared)
+		return fmt.Sprintf("empty, next record %d", w.First) + tornText(w.Torn) + preparedText(w.Prepared)
 	}
 	text := fmt.Sprintf("records %d to %d", w.First, w.Next-1)
 	if w.Next == w.First+1 {
@@ -133,14 +119,14 @@ func preparedText(n int64) string {
 	if n == 0 {
 		return ""
 	}
-	return ", " + bytesText(n) + " prepared for more"
+	return ", " + bytesText(n) + " preallocated"
 }
 
-// rotText returns the doubt about a last frame with its full length: the broker treats it as
-// unfinished, but it may also have been complete.
+// rotText returns the caveat for a final frame that has its full length: the broker treats it as
+// torn, but it may have been complete.
 func rotText(cause error) string {
 	if errors.Is(cause, record.ErrChecksum) {
-		return "; it has its full length, so the write may also have been complete and damaged later; its messages are then lost"
+		return "; it has its full length, so it may instead have been complete and corrupted later, in which case its messages are lost"
 	}
 	return ""
 }
@@ -149,7 +135,7 @@ func tornText(n int64) string {
 	if n == 0 {
 		return ""
 	}
-	return ", then " + bytesText(n) + " of an unfinished write"
+	return ", then " + bytesText(n) + " of a torn write"
 }
 
 // ranges formats ascending offsets as ranges, at most the first few.
@@ -177,7 +163,7 @@ func ranges(offsets []int64) string {
 	return b.String()
 }
 
-// settledText describes the offsets that a frontier and the offsets above it settle.
+// settledText describes a frontier and the offsets acked ahead of it.
 func settledText(frontier int64, ahead int, ranges string) string {
 	text := fmt.Sprintf("settled up to %d", frontier)
 	if frontier < 0 {

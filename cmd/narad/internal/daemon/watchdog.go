@@ -1,4 +1,4 @@
-package main
+package daemon
 
 import (
 	"errors"
@@ -47,7 +47,7 @@ func (w *watchdog) checkDisk(progress uint64) {
 	if progress == w.progress {
 		w.stuckFor += watchdogInterval
 		if w.stallTimeout > 0 && w.stuckFor >= w.stallTimeout && !w.stalled.Swap(true) {
-			w.logger.Error("disk stalled; refusing writes until it responds", "timeout", w.stallTimeout.String())
+			w.logger.Error("disk stalled; rejecting writes until it responds", "timeout", w.stallTimeout.String())
 		}
 		return
 	}

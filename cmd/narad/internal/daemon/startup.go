@@ -1,4 +1,4 @@
-package main
+package daemon
 
 import (
 	"context"
@@ -11,31 +11,31 @@ import (
 	"time"
 )
 
-// openingRequests is the largest number of requests that wait for the node to open. Further ones
-// get 503.
-const openingRequests = 4096
+// maxStartupRequests is the maximum number of requests that may wait for startup. Further requests get
+// 503.
+const maxStartupRequests = 4096
 
-// openingRecheck is how often a waiting request checks whether the start is blocked. It is longer
+// startupRecheck is how often a waiting request checks whether startup is blocked. It is longer
 // than an election.
-const openingRecheck = 3 * time.Second
+const startupRecheck = 3 * time.Second
 
-// opening serves a listener while the node recovers its data. It answers /healthz, so that a
-// supervisor does not kill the process, and lets other requests wait unless the start is blocked.
-// Then it hands the listener over to the node.
-type opening struct {
+// startupServer serves a listener during recovery. It responds to /healthz, so that a supervisor does not
+// kill the process, and holds other requests unless startup is blocked. Afterwards it hands the
+// listener over to the node.
+type startupServer struct {
 	ln      net.Listener
 	web     *http.Server
-	closed  atomic.Bool   // web must accept no more connections
+	closed  atomic.Bool   // web must stop accepting connections
 	done    chan struct{} // closed after web has stopped accepting
 	open    chan struct{} // closed after node is set
 	node    http.Handler
 	blocker func() error // see daemon.startBlocker
-	waiting atomic.Int64 // number of requests that wait for the node
+	waiting atomic.Int64 // requests waiting for the node
 }
 
-// newOpening starts to serve ln.
-func newOpening(ln net.Listener, headerBytes int, blocker func() error) *opening {
-	o := &opening{ln: ln, blocker: blocker, done: make(chan struct{}), open: make(chan struct{})}
+// newStartupServer starts to serve ln.
+func newStartupServer(ln net.Listener, headerBytes int, blocker func() error) *startupServer {
+	o := &startupServer{ln: ln, blocker: blocker, done: make(chan struct{}), open: make(chan struct{})}
 	o.web = &http.Server{Handler: o, ReadHeaderTimeout: 5 * time.Second, MaxHeaderBytes: headerBytes}
 	go func() {
 		defer close(o.done)
@@ -44,9 +44,8 @@ func newOpening(ln net.Listener, headerBytes int, blocker func() error) *opening
 	return o
 }
 
-// acceptor is the listener for the opening's HTTP server. Closing it does not close the real
-// listener.
-type acceptor struct{ o *opening }
+// acceptor wraps the listener so that closing the startup server leaves the listener open.
+type acceptor struct{ o *startupServer }
 
 func (a acceptor) Accept() (net.Conn, error) {
 	c, err := a.o.ln.Accept()
@@ -59,9 +58,10 @@ func (a acceptor) Accept() (net.Conn, error) {
 func (acceptor) Close() error     { return nil }
 func (a acceptor) Addr() net.Addr { return a.o.ln.Addr() }
 
-// ServeHTTP answers health checks and lets all other requests wait for the node. It closes the
-// connection after the answer, so that the client's next connection goes to the node.
-func (o *opening) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+// ServeHTTP responds to health checks and holds all other requests until the node is open. It
+// closes the connection after responding, so that the client's next request reaches the node
+// directly.
+func (o *startupServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Connection", "close")
 	w.Header().Set("Cache-Control", "no-store")
 	if r.URL.Path == "/healthz" && r.Method == http.MethodGet {
@@ -72,7 +72,7 @@ func (o *opening) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	waiting := o.waiting.Add(1)
 	defer o.waiting.Add(-1)
 	isReady := r.URL.Path == "/readyz"
-	if waiting <= openingRequests && !isReady {
+	if waiting <= maxStartupRequests && !isReady {
 		o.wait(r.Context())
 	}
 	select {
@@ -90,11 +90,11 @@ func (o *opening) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// wait returns when the node is open, its start is blocked, or ctx ends.
-func (o *opening) wait(ctx context.Context) {
+// wait returns when the node is open, startup is blocked, or ctx is done.
+func (o *startupServer) wait(ctx context.Context) {
 	for blocked := false; !blocked; blocked = o.blocker() != nil {
 		select {
-		case <-time.After(openingRecheck):
+		case <-time.After(startupRecheck):
 		case <-o.open:
 			return
 		case <-ctx.Done():
@@ -103,20 +103,20 @@ func (o *opening) wait(ctx context.Context) {
 	}
 }
 
-// handOver passes the waiting requests to the node and stops accepting connections. Then the caller
-// may use the listener.
-func (o *opening) handOver(node http.Handler) error {
+// handOver passes the waiting requests to node and stops accepting connections, leaving the
+// listener to the caller.
+func (o *startupServer) handOver(node http.Handler) error {
 	o.node = node
 	close(o.open)
 	return o.stopAccepting()
 }
 
-// stopAccepting ends the pending Accept without closing the listener.
-func (o *opening) stopAccepting() error {
+// stopAccepting interrupts the pending Accept without closing the listener.
+func (o *startupServer) stopAccepting() error {
 	o.closed.Store(true)
 	deadline, ok := o.ln.(interface{ SetDeadline(time.Time) error })
 	if !ok {
-		return errors.New("the listener has no deadline")
+		return errors.New("the listener does not support deadlines")
 	}
 	if err := deadline.SetDeadline(time.Unix(1, 0)); err != nil {
 		return err
@@ -125,9 +125,9 @@ func (o *opening) stopAccepting() error {
 	return deadline.SetDeadline(time.Time{})
 }
 
-// close waits up to a second for the requests that arrived during the recovery. Then it closes
-// their connections.
-func (o *opening) close() error {
+// close waits up to a second for requests that arrived during recovery, then closes their
+// connections.
+func (o *startupServer) close() error {
 	if !o.closed.Load() {
 		o.stopAccepting()
 	}

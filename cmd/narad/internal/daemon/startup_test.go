@@ -1,4 +1,4 @@
-package main
+package daemon
 
 import (
 	"context"
@@ -16,13 +16,16 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
+// waitTimeout only serves to detect a hang.
+const waitTimeout = time.Minute
+
 // While the node opens, /healthz succeeds, /readyz fails, and other requests wait. Then the node
-// answers them and all later requests on the same listener.
-func TestOpening(t *testing.T) {
+// serves them and all later requests on the same listener.
+func TestStartup(t *testing.T) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	defer ln.Close()
-	o := newOpening(ln, 1<<16, func() error { return nil })
+	o := newStartupServer(ln, 1<<16, func() error { return nil })
 	get := func(path string) (int, string) {
 		resp, err := http.Get("http://" + ln.Addr().String() + path)
 		if err != nil {
@@ -41,7 +44,7 @@ func TestOpening(t *testing.T) {
 		status, body := get("/v1/topics")
 		waited <- fmt.Sprint(status, " ", body)
 	}()
-	require.Eventually(t, func() bool { return o.waiting.Load() == 1 }, patience, time.Millisecond)
+	require.Eventually(t, func() bool { return o.waiting.Load() == 1 }, waitTimeout, time.Millisecond)
 
 	node := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { io.WriteString(w, "the node: "+r.URL.Path) })
 	require.NoError(t, o.handOver(node))
@@ -57,10 +60,10 @@ func TestOpening(t *testing.T) {
 }
 
 // If the node fails to open, waiting requests end.
-func TestOpeningFails(t *testing.T) {
+func TestStartupFails(t *testing.T) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
-	o := newOpening(ln, 1<<16, func() error { return nil })
+	o := newStartupServer(ln, 1<<16, func() error { return nil })
 	gone := make(chan error)
 	go func() {
 		resp, err := http.Get("http://" + ln.Addr().String() + "/v1/topics")
@@ -69,7 +72,7 @@ func TestOpeningFails(t *testing.T) {
 		}
 		gone <- err
 	}()
-	require.Eventually(t, func() bool { return o.waiting.Load() == 1 }, patience, time.Millisecond)
+	require.Eventually(t, func() bool { return o.waiting.Load() == 1 }, waitTimeout, time.Millisecond)
 	require.NoError(t, o.close())
 	require.Error(t, <-gone)
 	ln.Close()
@@ -81,7 +84,7 @@ func TestBlockedStartRespondsWithReason(t *testing.T) {
 		member := &daemon{config: &config.Loaded{}}
 		require.NoError(t, member.startBlocker(), "a single node lets requests wait")
 		member.config.Cluster.Peers = []string{"a@a:1"}
-		o := &opening{blocker: member.startBlocker}
+		o := &startupServer{blocker: member.startBlocker}
 		w := httptest.NewRecorder()
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()

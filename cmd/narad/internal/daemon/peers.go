@@ -1,4 +1,4 @@
-package main
+package daemon
 
 import (
 	"cmp"
@@ -15,7 +15,7 @@ import (
 	"narad/internal/transport/tcp"
 )
 
-// openPort serves the listener for other nodes. A lone node has none.
+// openPort starts serving the cluster port. A single node has none.
 func (n *daemon) openPort() (err error) {
 	if n.config.Cluster.Lone() {
 		return nil
@@ -34,7 +34,7 @@ func (n *daemon) openPort() (err error) {
 	if err != nil {
 		return err
 	}
-	n.onClose("the port for other nodes was not closed", n.port.Close)
+	n.onClose("the cluster port was not closed", n.port.Close)
 	n.logger.Info("listening", "listener", "cluster", "addr", n.listeners.peers.Addr().String(),
 		"advertised", n.config.Cluster.Advertised(), "mutual_tls", n.certificates != nil)
 	return nil
@@ -70,16 +70,17 @@ func (n *daemon) raftConfig() raft.Config {
 	return r
 }
 
-// refuseLoneMember keeps the directory of a member from running without peers. A lone node takes
-// all partitions for its own, so it would store messages where the cluster never looks.
-func (n *daemon) refuseLoneMember() error {
+// rejectMemberWithoutPeers stops a cluster member's data directory from being opened without peers. A
+// single node assumes that it owns every partition, so it would store messages where the cluster
+// never looks.
+func (n *daemon) rejectMemberWithoutPeers() error {
 	if n.config.Cluster.Lone() && len(n.meta.State().Members()) > 0 {
-		return fmt.Errorf("the data directory %s belongs to a cluster: set cluster.peers", n.shownDir)
+		return fmt.Errorf("the data directory %s belongs to a cluster: set cluster.peers", n.displayDir)
 	}
 	return nil
 }
 
-// nodeOptions returns the options of the broker.
+// nodeOptions returns the broker's options.
 func (n *daemon) nodeOptions() node.Options {
 	var o node.Options
 	o.Engine = n.engineOptions()
@@ -100,7 +101,7 @@ func (n *daemon) nodeOptions() node.Options {
 	return o
 }
 
-// observePeers shows the members, the calls and the port to the observer.
+// observePeers connects the cluster metrics to the observer.
 func (n *daemon) observePeers() {
 	if n.broker.Lone() {
 		return
@@ -125,7 +126,7 @@ func (n *daemon) remoteSettings() remote.Settings {
 	return s
 }
 
-// degraded names the faults that only the process knows of.
+// degraded returns the faults that are visible only at the process level.
 func (n *daemon) degraded() (reasons []string) {
 	if n.observer.WritesFailing() {
 		reasons = append(reasons, "writes_failing")
@@ -133,7 +134,7 @@ func (n *daemon) degraded() (reasons []string) {
 	if n.certificates == nil {
 		return reasons
 	}
-	// Open connections outlive a certificate, but new ones fail.
+	// Established connections survive certificate expiry, but new ones fail.
 	if time.Now().After(n.certificates.NotAfter) {
 		reasons = append(reasons, "raft_tls_certificate_expired")
 	}

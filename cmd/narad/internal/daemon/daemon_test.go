@@ -1,20 +1,25 @@
-package main
+package daemon
 
 import (
+	"context"
+	"fmt"
 	"log/slog"
+	"os"
+	"syscall"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"narad/client"
 	"narad/cmd/narad/internal/config"
 	"narad/cmd/narad/internal/observe"
 	"narad/engine"
 	"narad/internal/record"
 )
 
-// Every key of the configuration sets an option of the right part. (CFG-01, CFG-06)
-func TestConfigurationReachesTheParts(t *testing.T) {
+// Every config key reaches the right component. (CFG-01, CFG-06)
+func TestConfigReachesComponents(t *testing.T) {
 	c, err := config.Load(config.Sources{Hostname: "n1", File: []byte(`{
 		"http": {"read_timeout": "11s", "write_timeout": "31s", "idle_timeout": "61s", "shutdown_grace": "12s", "max_consume_wait": "5s",
 			"max_header_bytes": 5000, "max_connections": 17, "max_consume_in_flight_per_identity": 18, "max_produce_in_flight_per_identity": 19,
@@ -79,4 +84,49 @@ func TestStatusPageAddress(t *testing.T) {
 	} {
 		require.Equal(t, want, statusPage(addr))
 	}
+}
+
+// openError explains missing permissions and all other errors. This test needs no real directory.
+func TestOpenError(t *testing.T) {
+	const dir = "/srv/someone/.narad/data"
+	n := &daemon{config: &config.Loaded{Config: config.Config{Storage: config.Storage{DataDir: dir}}}, displayDir: "~/.narad/data"}
+	sealed := &os.PathError{Op: "mkdir", Path: dir, Err: syscall.EACCES}
+	require.EqualError(t, n.openError(sealed), "cannot write to the data directory ~/.narad/data: permission denied")
+	below := fmt.Errorf("topic t: %w", &os.PathError{Op: "open", Path: "incarnation", Err: syscall.EACCES})
+	require.ErrorContains(t, n.openError(below), "topic t: open incarnation: permission denied; the user that runs the server must own")
+	other := &os.PathError{Op: "open", Path: dir + "/topics", Err: syscall.EIO}
+	require.EqualError(t, n.openError(other), "cannot open the data directory ~/.narad/data: open ~/.narad/data/topics: input/output error")
+}
+
+// A message accepted by one run is delivered by the next.
+func TestRun(t *testing.T) {
+	c, err := config.Load(config.Sources{Hostname: "n1", Mode: map[string]string{
+		"http.addr": "127.0.0.1:0", "storage.data_dir": t.TempDir(), "security.enabled": "false",
+	}})
+	require.NoError(t, err)
+	withServer := func(use func(*client.Client)) {
+		ctx, stop := context.WithCancel(t.Context())
+		serving, done := make(chan string, 1), make(chan error, 1)
+		go func() { done <- Run(ctx, Options{Config: c, Serving: func(addr string) { serving <- addr }}) }()
+		select {
+		case err := <-done:
+			stop()
+			t.Fatalf("Run returned before serving: %v", err)
+		case addr := <-serving:
+			defer func() { stop(); require.NoError(t, <-done) }()
+			api, err := client.New("http://"+addr, client.Options{})
+			require.NoError(t, err)
+			use(api)
+		}
+	}
+	withServer(func(api *client.Client) {
+		_, err := api.CreateTopic(t.Context(), client.TopicSpec{Name: "orders"})
+		require.NoError(t, err)
+		require.NoError(t, api.Produce(t.Context(), client.Outgoing{Topic: "orders", Payload: []byte("x")}))
+	})
+	withServer(func(api *client.Client) {
+		m, err := api.Consume(t.Context(), "orders", client.ConsumeOptions{Wait: 10 * time.Second})
+		require.NoError(t, err)
+		require.Equal(t, "x", string(m.Payload))
+	})
 }

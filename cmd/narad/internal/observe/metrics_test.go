@@ -2,6 +2,7 @@ package observe
 
 import (
 	"errors"
+	"flag"
 	"fmt"
 	"io"
 	"maps"
@@ -33,8 +34,8 @@ import (
 //lint:ignore ST1012 it stands in many tables
 var planted = errors.New("planted")
 
-// story is a node that has seen a bit of everything.
-func story(t *testing.T) *rig {
+// workload is a node that has seen a bit of everything.
+func workload(t *testing.T) *rig {
 	r := newRig(t, Config{
 		AuthQueued: func() int { return 2 },
 		Raft: func() RaftStatus {
@@ -139,7 +140,7 @@ func metricsOn(t *testing.T, page string) map[string]documented {
 // OBS-01…OBS-04, OBS-09, OBS-10: the series that the contract names are among them, with the
 // figures of the story.
 func TestMetricsAreWhatIsDocumented(t *testing.T) {
-	r := story(t)
+	r := workload(t)
 	got, want := map[string]documented{}, metricTable(t)
 	families := gather(t, r)
 	for name, f := range families {
@@ -223,7 +224,7 @@ func value(t *testing.T, families map[string]*dto.MetricFamily, name, labels str
 
 // The series of a deleted topic end with it, and no late event brings them back.
 func TestSeriesEndWithTheirTopic(t *testing.T) {
-	r := story(t)
+	r := workload(t)
 	r.topic("kept", 3)
 	require.NoError(t, r.e.DeleteTopic("orders"))
 	late := engine.Key{Topic: "orders", Partition: 1}
@@ -244,7 +245,7 @@ func TestSeriesEndWithTheirTopic(t *testing.T) {
 
 // Whatever clients send, the number of series stays what it is.
 func TestSeriesAreBounded(t *testing.T) {
-	r := story(t)
+	r := workload(t)
 	series := func() (n int) {
 		for _, f := range gather(t, r) {
 			n += len(f.GetMetric())
@@ -305,7 +306,7 @@ func TestLagOfClosedPartitions(t *testing.T) {
 
 // Prometheus' own rules for names and texts.
 func TestLint(t *testing.T) {
-	r := story(t)
+	r := workload(t)
 	s := r.serve(server.Options{MetricsOpen: true})
 	answer, err := http.Get(s.URL + "/metrics")
 	require.NoError(t, err)
@@ -363,15 +364,16 @@ func known(metrics map[string]documented, name string) bool {
 	return false
 }
 
-// The rules of deploy/alerts.yml are those of the documentation. NARAD_UPDATE=1 writes the file
-// anew.
+var update = flag.Bool("update", false, "regenerate deploy/alerts.yml")
+
+// deploy/alerts.yml matches the table in the documentation.
 func TestAlerts(t *testing.T) {
 	const file = "../../../../deploy/alerts.yml"
 	doc, err := os.ReadFile("../../../../docs/observability.md")
 	require.NoError(t, err)
 	rows := regexp.MustCompile("(?m)^\\| ([^|]+) \\| `(.+?)` \\| (\\w+) \\| (page|ticket) \\| (.*) \\|$").FindAllStringSubmatch(string(doc), -1)
 	require.Greater(t, len(rows), 10)
-	want := "# Alerts for Prometheus: the table of docs/observability.md, which a test holds this file to.\ngroups:\n  - name: narad\n    rules:\n"
+	want := "# Prometheus alerting rules, generated from the table in docs/observability.md by TestAlerts.\ngroups:\n  - name: narad\n    rules:\n"
 	quote := func(s string) string { return "'" + strings.ReplaceAll(s, "'", "''") + "'" }
 	link := regexp.MustCompile(`\[([^]]+)\]\(([^)]+)\)`) // a reader of an alert cannot follow it
 	for _, r := range rows {
@@ -386,10 +388,10 @@ func TestAlerts(t *testing.T) {
         annotations: {summary: %s}
 `, r[1], quote(r[2]), wait, r[4], quote(link.ReplaceAllString(r[5], "$1 (docs/$2)")))
 	}
-	if os.Getenv("NARAD_UPDATE") != "" {
+	if *update {
 		require.NoError(t, os.WriteFile(file, []byte(want), 0o644))
 	}
 	got, err := os.ReadFile(file)
 	require.NoError(t, err)
-	require.Equal(t, want, string(got), "the table has changed: NARAD_UPDATE=1 go test ./observe -run Alerts")
+	require.Equal(t, want, string(got), "the table has changed: run this test with -update")
 }

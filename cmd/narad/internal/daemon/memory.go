@@ -1,0 +1,54 @@
+package daemon
+
+import (
+	"math"
+	"runtime/debug"
+
+	"github.com/KimMachineGun/automemlimit/memlimit"
+)
+
+// memoryShares holds the byte limits of the buffers that grow with traffic. Zero selects the
+// component's default.
+type memoryShares struct {
+	bodies   int64 // request and response bodies
+	dispatch int   // messages in transit from the WAL to partition logs
+	cache    int64 // block cache for partition logs
+}
+
+// Each buffer gets 1/n of the available memory. The fractions are small because bodies and messages
+// exist in about three copies, and the garbage collector needs headroom.
+const (
+	bodiesFraction   = 12
+	dispatchFraction = 24
+	maxDispatch      = 64 << 20
+	cacheFraction    = 16
+)
+
+func sharesOf(memory int64) memoryShares {
+	return memoryShares{
+		bodies:   max(memory/bodiesFraction, 1),
+		dispatch: int(max(min(memory/dispatchFraction, maxDispatch), 1)),
+		cache:    max(memory/cacheFraction, 1),
+	}
+}
+
+// limitMemory sets the Go runtime's soft memory limit to 90% of the container's limit, unless
+// GOMEMLIMIT is set, and returns each component's share. Without a limit, the shares are fractions
+// of system memory.
+func (n *daemon) limitMemory() memoryShares {
+	if _, err := memlimit.Set(memlimit.WithRatio(0.9)); err != nil {
+		n.logger.Debug("cannot read the container's memory limit", "error", err)
+	}
+	limit := debug.SetMemoryLimit(-1) // only reads the limit
+	if limit == math.MaxInt64 {
+		system, err := memlimit.FromSystem()
+		if err != nil || system == 0 || system > math.MaxInt64 {
+			n.logger.Warn("cannot determine system memory; request bodies are not limited", "error", err)
+			return memoryShares{}
+		}
+		return sharesOf(int64(system))
+	}
+	shares := sharesOf(limit)
+	n.logger.Info("memory limit", "bytes", limit, "for_bodies", shares.bodies)
+	return shares
+}

@@ -1,0 +1,430 @@
+package inspect
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+
+	"narad/internal/record"
+	"narad/wal"
+)
+
+const (
+	// searchBudget bounds the search for frames after damage in one file, in bytes checksummed.
+	searchBudget = 256 << 20
+	// searchDiscount is how many bytes can be scanned for a magic at the cost of checksumming one.
+	searchDiscount = 16
+	// judgedBytes bounds the bytes passed to wal.JudgeTail. It exceeds the largest possible torn
+	// write, so the omitted bytes affect the verdict only if they contain a later frame.
+	judgedBytes = 2 * wal.MaxUnsynced
+	minWALFrame = record.WALHeaderSize + 1
+)
+
+// walScan reads one WAL segment.
+type walScan struct {
+	x      *inspector
+	n      *Node
+	s      *source
+	seg    *WALSegment
+	sealed bool
+	deep   bool
+	end    uint64 // first record of the next segment, if sealed
+	point  uint64 // the checkpoint: records below it are dispatched
+	ingest *ingest
+
+	at       int64
+	seq      uint64
+	budget   int64
+	gaveUp   bool
+	looked   bool  // the fields below are valid
+	prepared bool  // preallocated: zeros and a trailer follow the frames
+	used     int64 // start of the trailing zeros, or the file size if there are none
+
+	judged bool // the broker's verdict on the first damage is known
+	// refused is why the broker would not truncate the tail, or nil if it would.
+	refused error
+	whole   bool // the tail to be truncated contains a complete frame
+}
+
+// ingest tracks the comparison of a WAL with the topics. It is nil for a segment inspected on its
+// own.
+type ingest struct {
+	stalled bool // a record without a partition was reported
+}
+
+// run reads the file and reports its findings. It also counts intact frames after damage.
+func (w *walScan) run() {
+	w.seg.Sealed = w.sealed
+	w.seq, w.budget = w.seg.First, searchBudget+w.s.size
+	for w.at < w.s.size {
+		ok, cause, err := w.frame()
+		if err == nil && !ok {
+			var unused bool
+			if unused, err = w.unused(); unused {
+				break
+			}
+		}
+		if err == nil && !ok {
+			if !w.deep {
+				w.restart() // an earlier header may be the damaged one
+				continue
+			}
+			var more bool
+			if more, err = w.damaged(cause); err == nil && !more {
+				break
+			}
+		}
+		if err != nil {
+			w.x.unread(w.n, err)
+			break
+		}
+	}
+	w.seg.Next = w.seq
+	w.seg.End = w.at
+}
+
+// unused reports whether only unused preallocated space follows, and if so excludes it from the
+// scan.
+func (w *walScan) unused() (bool, error) {
+	if !w.looked {
+		rest, err := wal.LookBehind(w.s.file, w.at, w.s.size)
+		if err != nil {
+			return false, &readError{w.at, err}
+		}
+		w.looked, w.prepared, w.used = true, rest.Prepared, w.s.size
+		if rest.Prepared {
+			w.used = w.at + rest.Written
+		} else if w.sealed && rest.Zeros { // a trailer that was being truncated
+			w.used = w.at
+		}
+	}
+	if w.at < w.used {
+		return false, nil
+	}
+	w.seg.Prepared = w.s.size - w.at
+	w.s.size = w.at
+	return true, nil
+}
+
+// restart rescans the file, reading every byte.
+func (w *walScan) restart() {
+	w.deep = true
+	w.at, w.seq, w.seg.Records = 0, w.seg.First, 0
+}
+
+// frame reads one frame. If there is no valid frame here, cause says why.
+func (w *walScan) frame() (ok bool, cause, err error) {
+	b, err := w.s.at(w.at, record.WALHeaderSize)
+	if err != nil {
+		return false, nil, err
+	}
+	h, cause := record.ParseWALHeader(b)
+	switch {
+	case cause != nil:
+		return false, cause, nil
+	case h.Sequence != w.seq:
+		return false, fmt.Errorf("record %d where %d was expected: %w", h.Sequence, w.seq, record.ErrSequence), nil
+	case int64(h.Size()) > w.s.size-w.at:
+		return false, fmt.Errorf("a frame of %d bytes with only %d remaining: %w", h.Size(), w.s.size-w.at, record.ErrShort), nil
+	}
+	if w.deep {
+		if b, err = w.s.at(w.at, h.Size()); err != nil {
+			return false, nil, err
+		}
+		payload, _, cause := record.ParseWALFrame(b, w.seq)
+		if cause != nil {
+			return false, cause, nil
+		}
+		w.record(payload)
+	}
+	w.seg.Records++
+	w.seq++
+	w.at += int64(h.Size())
+	return true, nil, nil
+}
+
+// record decodes the message in an intact frame.
+func (w *walScan) record(payload []byte) {
+	p, err := w.x.parse(payload)
+	if err != nil {
+		effect := "The broker keeps the message in ingress/parked/unreadable and delivers all others."
+		if w.done(w.seq) {
+			effect = "None: the record is below the checkpoint, so its message is already in its partition."
+		}
+		w.x.damage(w.n, w.at, 0, "wal-record", fmt.Sprintf("the frame of record %d is intact, but its message is malformed: %v", w.seq, err), effect, adviceKeep)
+		return
+	}
+	if w.ingest != nil && !w.done(w.seq) && w.x.known && !w.x.spill {
+		w.checkDestination(p)
+	}
+	if w.x.room(len(w.n.WALRecords)) {
+		w.n.WALRecords = append(w.n.WALRecords, WALRecord{
+			Seq: w.seq, At: w.at, Topic: p.Topic, Incarnation: p.Incarnation, Partition: p.Partition,
+			CreatedMs: p.CreatedMs, Message: message(p.Key, p.Payload),
+		})
+	} else if w.x.o.Records {
+		w.n.Withheld++
+	}
+}
+
+func (w *walScan) done(seq uint64) bool { return seq < w.point }
+
+// checkDestination checks that an undispatched message has a partition to go to.
+func (w *walScan) checkDestination(p record.Produce) {
+	t, ok := w.x.topics[p.Topic]
+	var what string
+	switch {
+	case !ok:
+		what = fmt.Sprintf("record %d is for topic %q, which is not in the metastore", w.seq, p.Topic)
+	case p.Incarnation != t.ID:
+		what = fmt.Sprintf("record %d is for incarnation %s of topic %s, which is now %s", w.seq, p.Incarnation, p.Topic, t.ID)
+	case p.Partition >= t.Partitions:
+		what = fmt.Sprintf("record %d is for partition %d of topic %s, which has %d", w.seq, p.Partition, p.Topic, t.Partitions)
+	default:
+		return
+	}
+	if w.ingest.stalled {
+		return // one finding is enough; more would crowd out others
+	}
+	w.ingest.stalled = true
+	w.x.damage(w.n, w.at, 0, "wal-orphan", what+"; it was accepted but is not yet in a partition",
+		"The broker delivers all other messages and keeps this one in ingress/parked until the partition exists. Messages for a deleted topic are discarded.", adviceKeep)
+}
+
+// reason describes a codec error in plain words.
+func reason(err error) string {
+	switch {
+	case errors.Is(err, record.ErrShort):
+		return "it is truncated"
+	case errors.Is(err, record.ErrMagic):
+		return "no frame starts here"
+	case errors.Is(err, record.ErrChecksum):
+		return "the checksum does not match"
+	case errors.Is(err, record.ErrLength):
+		return "its header has an invalid length"
+	case errors.Is(err, record.ErrSequence):
+		return "the frame here is out of sequence"
+	case errors.Is(err, record.ErrCodec):
+		return "the codec is unknown or the body does not decompress"
+	case errors.Is(err, record.ErrCount):
+		return "its header has an invalid record count"
+	case errors.Is(err, record.ErrFormat):
+		return "the format is unknown"
+	}
+	return err.Error()
+}
+
+// damaged handles bytes that are not the expected frame. It reports them and continues with the
+// next whole frame, if there is one.
+func (w *walScan) damaged(cause error) (more bool, err error) {
+	first := !w.judged
+	if err := w.judge(); err != nil {
+		return false, err
+	}
+	to, next, err := w.search()
+	if err != nil {
+		return false, err
+	}
+	left := w.used - w.at
+	found := to >= 0
+	length := left
+	if found {
+		length = to - w.at
+	}
+	torn := !w.sealed && first && w.refused == nil && !(found && left > judgedBytes)
+	switch {
+	case torn && w.point > w.seq && (w.x.mark.WALNext > 0 || w.point-w.seq <= w.maxRecordsIn(left)):
+		w.x.damage(w.n, w.at, left, "wal-tail-dispatched", fmt.Sprintf("record %d is incomplete (%s), although the checkpoint says that everything below record %d was dispatched", w.seq, reason(cause), w.point),
+			"None for the messages: those below the checkpoint are already in their partitions. The broker skips the damage.", "")
+		w.seq = max(w.point, w.x.mark.WALNext)
+	case torn && w.point > w.seq:
+		w.x.damage(w.n, w.at, left, "wal-tail-dispatched", fmt.Sprintf("record %d is incomplete (%s), although the checkpoint says that everything below record %d was dispatched", w.seq, reason(cause), w.point),
+			"The broker refuses to start because the checkpoint is past the last record. Messages below the checkpoint are already in their partitions.", adviceRewind)
+	case torn && w.x.clean:
+		w.x.damage(w.n, w.at, left, "wal-tail-after-clean-stop", fmt.Sprintf("record %d is incomplete: %s", w.seq, reason(cause)),
+			"The last shutdown was clean, so the record was fully written. The broker skips it and saves the bytes to a file. Messages from record "+seqText(w.seq)+" onward are lost unless they were already dispatched.", adviceKeep)
+		w.seq = max(w.seq, w.x.mark.WALNext)
+	case torn:
+		what := fmt.Sprintf("torn write: record %d is incomplete (%s)", w.seq, reason(cause))
+		if w.whole {
+			what += "; complete frames follow, as happens when a disk reorders the sectors of a write"
+		}
+		if !w.prepared || w.frameEnd() <= w.used {
+			what += rotText(cause)
+		}
+		w.x.note(w.n, w.at, "wal-torn-tail", what, "The broker truncates "+bytesText(left)+" on its next start. If it crashed during this write, none of it was acknowledged.")
+	case found:
+		what := fmt.Sprintf("record %d is damaged: %s; ", w.seq, reason(cause))
+		if next == w.seq {
+			what += fmt.Sprintf("an intact copy follows %d bytes later", length)
+		} else {
+			what += fmt.Sprintf("the next intact frame is record %d, at byte %d", next, to)
+		}
+		w.x.damage(w.n, w.at, length, "wal-frame", what, w.lost(next), w.advice())
+	case w.sealed:
+		w.x.damage(w.n, w.at, left, "wal-sealed-tail", fmt.Sprintf("the segment is sealed but does not end with a complete frame: record %d: %s", w.seq, reason(cause)), w.lost(w.end), w.advice())
+	default:
+		what := fmt.Sprintf("record %d is damaged: %s", w.seq, reason(cause))
+		if first {
+			what += fmt.Sprintf("; this cannot be a torn write: %v", w.refused)
+		}
+		w.x.damage(w.n, w.at, left, "wal-tail", what, w.lost(0), w.advice())
+	}
+	if torn {
+		w.seg.Torn = left
+	}
+	if !found || torn {
+		return false, nil
+	}
+	w.at, w.seq = to, next
+	return true, nil
+}
+
+// maxRecordsIn returns the maximum number of records that the broker assumes the remaining bytes could
+// hold.
+func (w *walScan) maxRecordsIn(left int64) uint64 {
+	// The damaged frame has its full length: count it and the frames after it.
+	if end := w.frameEnd(); end > w.at && end <= w.s.size {
+		return uint64(max(w.used-end, 0)/minWALFrame + 2)
+	}
+	return uint64(left/minWALFrame + 1)
+}
+
+// frameEnd returns the end of the current frame according to its header.
+func (w *walScan) frameEnd() int64 {
+	b, err := w.s.at(w.at, record.WALHeaderSize)
+	if err != nil {
+		return w.at
+	}
+	h, err := record.ParseWALHeader(b)
+	if err != nil {
+		return w.at
+	}
+	return w.at + int64(h.Size())
+}
+
+func (w *walScan) advice() string {
+	switch {
+	case w.seg.Done:
+		return ""
+	case w.refuses():
+		return adviceRefuses
+	}
+	return adviceKeep
+}
+
+// refuses reports whether the current damage prevents the broker from starting.
+func (w *walScan) refuses() bool {
+	return !w.sealed && w.seq >= max(w.point, w.x.mark.WALNext) && wal.Refuses(w.refused)
+}
+
+// lost describes the messages lost to damage that extends up to record next.
+func (w *walScan) lost(next uint64) string {
+	if w.seg.Done {
+		return "None for the messages: every record in this file is below the checkpoint and already in its partition. The broker no longer reads the file."
+	}
+	text := "The broker skips the damaged region, saving its bytes to a file if they are needed. "
+	if w.refuses() {
+		text = "The broker refuses to start rather than lose accepted messages. "
+	}
+	switch {
+	case next > w.seq && next <= w.point:
+		return text + "The damaged records are below the checkpoint, so their messages are already in their partitions."
+	case next > w.seq+1:
+		return text + fmt.Sprintf("Up to %d accepted messages, records %d to %d, may be lost.", next-w.seq, w.seq, next-1)
+	case next == w.seq+1:
+		return text + fmt.Sprintf("One accepted message, record %d, may be lost.", w.seq)
+	case next == w.seq && next != 0:
+		return text + "No message is lost: the damage lies between two frames."
+	}
+	return text + fmt.Sprintf("Accepted messages from record %d onward may be lost.", w.seq)
+}
+
+// judge determines how the broker would treat the first damage in the newest segment.
+func (w *walScan) judge() error {
+	if w.sealed || w.judged {
+		w.judged = true
+		return nil
+	}
+	b, err := w.s.at(w.at, int(min(w.s.size-w.at, judgedBytes)))
+	if err != nil {
+		return err
+	}
+	w.judged = true
+	w.whole, w.refused = wal.JudgeTail(b, w.at, w.seq, w.used-w.at)
+	return nil
+}
+
+var walMagic = binary.BigEndian.AppendUint32(nil, record.WALMagic)
+
+// search finds the next plausible intact frame after damage. Its sequence number must be at least
+// the missing record's, and no higher than the intervening bytes allow. If the damaged frame has a
+// valid header, the search starts after that frame, so that payload bytes are not mistaken for a
+// frame.
+func (w *walScan) search() (at int64, seq uint64, err error) {
+	at = w.at + 1
+	b, err := w.s.at(w.at, record.WALHeaderSize)
+	if err != nil {
+		return -1, 0, err
+	}
+	if h, cause := record.ParseWALHeader(b); cause == nil && h.Sequence == w.seq {
+		to, seq, err := w.searchFrom(w.at+int64(h.Size()), w.s.size)
+		if to >= 0 || err != nil {
+			return to, seq, err
+		}
+	}
+	return w.searchFrom(at, w.s.size)
+}
+
+func (w *walScan) searchFrom(from, end int64) (at int64, seq uint64, err error) {
+	for from < end && w.budget > 0 {
+		b, err := w.s.some(from, record.WALHeaderSize)
+		if err != nil {
+			return -1, 0, err
+		}
+		if len(b) < minWALFrame {
+			break
+		}
+		i := bytes.Index(b, walMagic)
+		w.budget -= int64(max(i, 0)/searchDiscount + 1)
+		if i < 0 {
+			w.budget -= int64(len(b) / searchDiscount)
+			from += int64(len(b) - len(walMagic) + 1)
+			continue
+		}
+		from += int64(i)
+		seq, ok, err := w.candidate(from)
+		if err != nil {
+			return -1, 0, err
+		}
+		if ok {
+			return from, seq, nil
+		}
+		from++
+	}
+	if w.budget <= 0 && !w.gaveUp {
+		w.gaveUp = true
+		w.x.warn(w.n, from, "search-given-up", "gave up searching for frames after the damage, because too many bytes look like frames", "The rest of the file was not read.")
+	}
+	return -1, 0, nil
+}
+
+// candidate reports whether a plausible intact frame starts at position at.
+func (w *walScan) candidate(at int64) (seq uint64, ok bool, err error) {
+	b, err := w.s.at(at, record.WALHeaderSize)
+	if err != nil {
+		return 0, false, err
+	}
+	h, cause := record.ParseWALHeader(b)
+	if cause != nil || int64(h.Size()) > w.s.size-at || h.Sequence < w.seq || h.Sequence-w.seq > uint64((at-w.at)/minWALFrame) ||
+		w.sealed && h.Sequence >= w.end {
+		return 0, false, nil
+	}
+	w.budget -= int64(h.Size())
+	if b, err = w.s.at(at, h.Size()); err != nil {
+		return 0, false, err
+	}
+	_, _, cause = record.ParseWALFrame(b, h.Sequence)
+	return h.Sequence, cause == nil, nil
+}
