@@ -31,10 +31,10 @@ func TestBacklog(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, []int64{3, 1}, []int64{line().Waiting, line().Leased})
 	require.Equal(t, 0, narad("", s, "sub", "orders", "--count=1").status)
-	require.Equal(t, "partition 0 waits for the ack of message 0", line().Note, "another one is acked, and more may not be")
+	require.Equal(t, "partition 0 is waiting for the ack of message 0", line().Note, "another one is acked, and more may not be")
 	info := narad("", s, "topic", "info", "orders").stdout
 	require.Contains(t, info, "waiting          2 messages\nleased           1 message\n")
-	require.Contains(t, info, "ok, waits for the ack of message 0\n")
+	require.Contains(t, info, "ok, is waiting for the ack of message 0\n")
 
 	require.NoError(t, c.Ack(t.Context(), "orders", first.Handle))
 	require.Equal(t, 0, narad("", s, "sub", "orders", "--count=2").status)
@@ -48,12 +48,12 @@ func TestNotes(t *testing.T) {
 	idle := client.PartitionStats{Status: "ok", Backlog: &client.Backlog{Waiting: 5, OldestAgeMs: 60_000}}
 	fresh := client.PartitionStats{Status: "ok", Backlog: &client.Backlog{Waiting: 5, OldestAgeMs: 1000}}
 	for want, topic := range map[string]client.Topic{
-		"partition 0 waits for the ack of message 17": {MaxAckedAhead: 9, PartitionStats: []client.PartitionStats{stuck}},
-		"partition 0 has all its 2 leases out":        {MaxInFlight: 2, PartitionStats: []client.PartitionStats{stuck}},
-		"partition 0 takes no messages: 3 wait":       {PartitionStats: []client.PartitionStats{{Status: "owner_unavailable", Parked: 3}}},
-		"nobody consumes":                             {PartitionStats: []client.PartitionStats{idle}},
-		"":                                            {PartitionStats: []client.PartitionStats{fresh, {Status: "owner_unavailable"}}},
-		"partition 0 has all its 2 leases out; 2 more wait likewise": {MaxInFlight: 2, PartitionStats: []client.PartitionStats{stuck, stuck, stuck}},
+		"partition 0 is waiting for the ack of message 17": {MaxAckedAhead: 9, PartitionStats: []client.PartitionStats{stuck}},
+		"partition 0 is at its in-flight limit (2)":        {MaxInFlight: 2, PartitionStats: []client.PartitionStats{stuck}},
+		"partition 0 is unavailable (3 spilled)":           {PartitionStats: []client.PartitionStats{{Status: "owner_unavailable", Parked: 3}}},
+		"no consumers":                                     {PartitionStats: []client.PartitionStats{idle}},
+		"":                                                 {PartitionStats: []client.PartitionStats{fresh, {Status: "owner_unavailable"}}},
+		"partition 0 is at its in-flight limit (2); 2 more partitions are blocked": {MaxInFlight: 2, PartitionStats: []client.PartitionStats{stuck, stuck, stuck}},
 	} {
 		require.Equal(t, want, noteOn(topic))
 	}

@@ -26,19 +26,18 @@ func TestBench(t *testing.T) {
 }
 
 // The command does not use an existing topic.
-func TestBenchLeavesOthersAlone(t *testing.T) {
+func TestBenchRejectsExistingTopic(t *testing.T) {
 	s := served(t)
 	require.Equal(t, 0, narad("", s, "topic", "add", "orders").status)
 	require.Equal(t, 0, narad("", s, "pub", "orders", "precious").status)
 	r := narad("", s, "bench", "orders", "--count=5", "--consume")
 	require.Equal(t, 1, r.status)
-	require.Contains(t, r.stderr, "topic orders exists, and its messages may belong to somebody")
+	require.Contains(t, r.stderr, "topic orders already exists and may be in use")
 	require.Equal(t, "precious\n", narad("", s, "sub", "orders", "--count=1", "--raw").stdout)
 }
 
-// The command ends after an interrupt, or when the reader of its output has ended. It deletes its
-// topic in both cases.
-func TestBenchEndsEarly(t *testing.T) {
+// The command exits on an interrupt or a closed output pipe, and deletes its topic in both cases.
+func TestBenchCleansUpWhenInterrupted(t *testing.T) {
 	s := served(t)
 	path := buildBinary(t)
 

@@ -27,7 +27,7 @@ func TestConsumersMoveToTheReplica(t *testing.T) {
 	require.NoError(t, err)
 	defer c.Close()
 	server, lost := c.Nodes[0].URL(), c.Nodes[2]
-	// A loaded machine can cause an election at any time. done is the text of a needless repetition.
+	// A loaded machine can cause an election at any time. done is the error from a redundant retry.
 	command := func(line, done string) string {
 		for until := time.Now().Add(time.Minute); ; time.Sleep(100 * time.Millisecond) {
 			got := narad("", append([]string{"-s", server}, strings.Fields(line)...)...)
@@ -104,7 +104,7 @@ func TestChildrenInClientListAndInspect(t *testing.T) {
 	require.NoError(t, n.Close())
 
 	file := filepath.Join(dir, "topics/orders/p00000/fanout.cursors")
-	require.Contains(t, narad("", "inspect", file).stdout, `1 child; "audit" goes on at offset 1`)
+	require.Contains(t, narad("", "inspect", file).stdout, `1 child; "audit" continues at offset 1`)
 	require.Zero(t, narad("", "inspect", dir).status)
 	require.NoError(t, os.Truncate(file, 20))
 	require.NotZero(t, narad("", "inspect", dir).status)

@@ -54,7 +54,7 @@ func TestTopicCommands(t *testing.T) {
 	r := narad("", s, "topic", "add", "kept", "--partitions=5", "--retention=0", "--visibility=1500ms", "--max-in-flight=7", "--max-acked-ahead=8")
 	require.Equal(t, result{0, "created topic kept with 5 partitions\n", ""}, r)
 	require.Equal(t, result{0, "TOPIC   PARTS  RETENTION  VISIBILITY\n" +
-		"kept    5      for ever   1.5s\n" +
+		"kept    5      forever    1.5s\n" +
 		"orders  3      168h0m0s   30s\n", ""}, narad("", s, "topics", "ls"))
 
 	var topics []map[string]any
@@ -114,9 +114,9 @@ func TestKeyText(t *testing.T) {
 	require.Equal(t, "key=ff00 (binary) ", keyText([]byte("\xff\x00")))
 }
 
-// After an interrupt, sub ends. It acks messages that it has printed and nacks a message that it
-// cannot print.
-func TestSubEnds(t *testing.T) {
+// sub exits on an interrupt. It acks the messages that it printed and nacks one that it cannot
+// print.
+func TestSubExits(t *testing.T) {
 	s := served(t)
 	require.Equal(t, 0, narad("", s, "topic", "add", "orders", "--visibility=1h").status)
 	require.Equal(t, 0, narad("", s, "pub", "orders", "printed").status)
@@ -141,7 +141,7 @@ type brokenPipe struct{}
 
 func (brokenPipe) Write([]byte) (int, error) { return 0, errors.New("broken pipe") }
 
-// Wrong usage ends with status 2 and an error that explains the right usage.
+// Usage errors exit with status 2 and explain the correct usage.
 func TestUsage(t *testing.T) {
 	t.Setenv("NARAD_CONFIG_DIR", t.TempDir())
 	for _, c := range []struct {
@@ -179,14 +179,14 @@ func TestUsage(t *testing.T) {
 		{"bench t --batch=1001", "--batch"},
 		{"user add u --grant=produce", "needs topics"},
 		{"user add u --grant=destroy:x", "must be produce:TOPICS"},
-		{"user add u --grant=admin:x", "admin must have no topics"},
+		{"user add u --grant=admin:x", "admin takes no topics"},
 		{"user grant u --grant=:x", "must be"},
 		{"user grant u consume:x", "the grants as --grant"},
 		{"completion sh", "unknown command"},
 		{"ctx add c", "needs --server"},
 		{"ctx add c -s nowhere", "is not the URL"},
 		{"ctx add", "needs one name"},
-		{"--ctx=absent topic ls", "no context"},
+		{"--ctx=absent topic ls", "unknown context"},
 		{"-p x --password-stdin topic ls", "not both"},
 		{"cluster decommission n --dry-run --cancel", "only one of"},
 		{"server start --nodes 3", "need --dev"},
@@ -247,8 +247,8 @@ func TestVersionFlag(t *testing.T) {
 	require.Equal(t, narad("", "version"), r)
 }
 
-// endsWith runs the server command in dir until it ends. It returns the status and the output.
-func endsWith(t *testing.T, dir string, args ...string) (int, string) {
+// runToExit runs the server command in dir until it exits, and returns its status and output.
+func runToExit(t *testing.T, dir string, args ...string) (int, string) {
 	t.Helper()
 	path := buildBinary(t)
 	cmd := exec.Command(path, args...)
@@ -260,8 +260,8 @@ func endsWith(t *testing.T, dir string, args ...string) (int, string) {
 	return exit.ExitCode(), string(out)
 }
 
-// Mistakes of an operator cause a one-line error that shows the path as the operator wrote it. The
-// server does not touch any data before.
+// Operator mistakes cause a one-line error that shows the path as it was typed, before any data is
+// touched.
 func TestStartErrors(t *testing.T) {
 	taken, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
@@ -276,11 +276,11 @@ func TestStartErrors(t *testing.T) {
 	}{
 		{[]string{"serve", "--addr=" + taken.Addr().String(), "--data-dir=untouched"}, "the address " + taken.Addr().String() + " is in use by another process"},
 		{[]string{"serve", free, "--data-dir=data"}, "the data directory data is in use by another narad process"},
-		{[]string{"serve", free, "--data-dir=file"}, "the data directory file, or a part of its path, is not a directory"},
-		{[]string{"serve", free, "--data-dir=file/below"}, "the data directory file/below, or a part of its path, is not a directory"},
-		{[]string{"server", "start", "--dev", "--port=0", "--data-dir=~/file"}, "the data directory ~/file, or a part of its path, is not a directory"},
+		{[]string{"serve", free, "--data-dir=file"}, "the data directory file, or one of its parents, is not a directory"},
+		{[]string{"serve", free, "--data-dir=file/below"}, "the data directory file/below, or one of its parents, is not a directory"},
+		{[]string{"server", "start", "--dev", "--port=0", "--data-dir=~/file"}, "the data directory ~/file, or one of its parents, is not a directory"},
 	} {
-		status, said := endsWith(t, dir, c.args...)
+		status, said := runToExit(t, dir, c.args...)
 		require.Equal(t, exitFailed, status, said)
 		require.Equal(t, "narad: "+c.want+"\n", said)
 	}
@@ -294,7 +294,7 @@ func TestUnwritableDirectory(t *testing.T) {
 	}
 	dir := t.TempDir()
 	require.NoError(t, os.Mkdir(filepath.Join(dir, "sealed"), 0o500))
-	status, said := endsWith(t, dir, "serve", "--addr=127.0.0.1:0", "--data-dir=sealed")
+	status, said := runToExit(t, dir, "serve", "--addr=127.0.0.1:0", "--data-dir=sealed")
 	require.Equal(t, exitFailed, status)
 	require.Equal(t, "narad: cannot write to the data directory sealed: permission denied\n", said)
 }
@@ -332,7 +332,7 @@ func (p *process) sending(t *testing.T) net.Conn {
 	return c
 }
 
-// A second signal ends a server that is waiting for a slow client.
+// A second signal kills a server that is waiting for a slow client.
 func TestSecondSignal(t *testing.T) {
 	p := start(t, t.TempDir()).serving()
 	p.sending(t)
@@ -349,11 +349,11 @@ func TestSecondSignal(t *testing.T) {
 	p.signal(syscall.SIGTERM)
 	require.Equal(t, exitSecond, p.exit(), p.log())
 	require.Less(t, time.Since(start), 9*time.Second)
-	require.Contains(t, p.log(), "a second signal ended the server at once")
+	require.Contains(t, p.log(), "received a second signal; exiting immediately")
 }
 
 // Two signals at the same moment, as timeout(1) sends them, count as one: the stop is graceful.
-func TestSignalEcho(t *testing.T) {
+func TestDuplicateSignalIsIgnored(t *testing.T) {
 	p := start(t, t.TempDir()).serving()
 	c := p.sending(t)
 	p.signal(syscall.SIGTERM)
@@ -366,7 +366,7 @@ func TestSignalEcho(t *testing.T) {
 	require.Zero(t, p.exit(), p.log())
 }
 
-// If the data directory cannot be closed cleanly, the server ends with an error.
+// If the data directory cannot be closed cleanly, the server exits with an error.
 func TestCloseFails(t *testing.T) {
 	dir := t.TempDir()
 	p := start(t, dir).serving()

@@ -29,6 +29,7 @@ func statusIn(err error) int {
 }
 
 func TestThreeProcesses(t *testing.T) {
+	testsize.Require(t, testsize.Long)
 	c := newProcesses(t, 3)
 	c.start(c.Nodes...)
 	c.healthy(c.Nodes[0])
@@ -54,7 +55,7 @@ func (c *processes) killOne(leader, survivor *testcluster.Node) {
 	c.produce(survivor, "kept", 0, 1, 2)
 	_, err := c.at(survivor).Consume(c.t.Context(), "local", pinned)
 	require.Contains(c.t, []int{http.StatusBadGateway, http.StatusServiceUnavailable}, statusIn(err))
-	c.command(survivor, "cluster status", exitFailed, leader.ID+" does not answer")
+	c.command(survivor, "cluster status", exitFailed, leader.ID+" is not responding")
 }
 
 // AVL-01, AVL-03, AVL-04, AVL-05, AVL-07, AVL-11, AVL-15, FAIL-21, FAIL-22
@@ -114,7 +115,7 @@ func (c *processes) killAll() {
 	c.drain(first, "last")
 }
 
-// The node with the data is not the one that would found a new cluster.
+// The node with the data is not the one that would bootstrap a new cluster.
 func TestOneNodeBecomesThree(t *testing.T) {
 	c := newProcesses(t, 3)
 	old := c.Nodes[1]
@@ -123,7 +124,7 @@ func TestOneNodeBecomesThree(t *testing.T) {
 	c.start(old)
 	_, err := net.Dial("tcp", old.Peer)
 	require.Error(t, err, "a lone node opens no cluster port")
-	c.command(old, "cluster join", exitFailed, "no member of a cluster")
+	c.command(old, "cluster join", exitFailed, "not a cluster member")
 	c.create(old, "orders", 3)
 	c.produce(old, "orders", 0, 1, 2)
 	require.NoError(t, old.Stop())
@@ -149,6 +150,7 @@ func (c *processes) balanced(voters, partitions int) {
 }
 
 func TestJoinAndDecommission(t *testing.T) {
+	testsize.Require(t, testsize.Long)
 	c := newProcesses(t, 3)
 	c.start(c.Nodes...)
 	first := c.Nodes[0]
@@ -170,13 +172,14 @@ func TestJoinAndDecommission(t *testing.T) {
 
 	c.command(first, "cluster decommission n2 --wait", exitOK, "n2 has left the cluster")
 	require.NoError(t, c.Nodes[1].Stop())
-	c.command(first, "cluster moves", exitOK, "No partition is moving.")
+	c.command(first, "cluster moves", exitOK, "No moves in progress.")
 	c.healthy(first)
 	c.drain(fourth, "orders")
 }
 
-// Each node of a new secured cluster becomes ready, and takes the one generated password.
-func TestASecuredClusterHasOnePassword(t *testing.T) {
+// Every node of a new secured cluster becomes ready and accepts the same generated password.
+func TestSecuredClusterSharesAdminPassword(t *testing.T) {
+	testsize.Require(t, testsize.Long)
 	c := newProcesses(t, 3, "NARAD_SECURITY_ENABLED=true")
 	waiting := c.Nodes[0]
 	require.NoError(t, waiting.Start())
@@ -211,7 +214,8 @@ func (c *processes) roll(round string, change func(*testcluster.Node)) {
 	}
 }
 
-func TestRollingChangeOfTheSecret(t *testing.T) {
+func TestRollingSecretRotation(t *testing.T) {
+	testsize.Require(t, testsize.Long)
 	c := newProcesses(t, 3, "NARAD_CLUSTER_SECRET=old")
 	c.start(c.Nodes...)
 	both := []string{"NARAD_CLUSTER_SECRET=new", "NARAD_CLUSTER_SECRET_PREVIOUS=old"}
@@ -219,7 +223,8 @@ func TestRollingChangeOfTheSecret(t *testing.T) {
 	c.roll("new", func(n *testcluster.Node) { n.Env = both[:1] })
 }
 
-// olderBinary builds a narad that knows neither moves nor children. Their entries would stop it.
+// olderBinary builds a narad that supports neither moves nor children, and would stop on their Raft
+// entries.
 func olderBinary(t *testing.T) string {
 	source, err := filepath.Abs("../../internal/metastore/level.go")
 	require.NoError(t, err)

@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/internal/testcluster"
+	"narad/internal/testsize"
 )
 
 // persist repeats a command until it succeeds, because a loaded machine may have an election.
@@ -29,7 +30,8 @@ func persist(t *testing.T, stdin string, args ...string) (stdout string) {
 
 // One volume is left, one comes from a backup, and one is gone. The first two serve their messages
 // again. AVL-16
-func TestRecoveryFromALostMajority(t *testing.T) {
+func TestRecoverFromQuorumLoss(t *testing.T) {
+	testsize.Require(t, testsize.Long)
 	c := newProcesses(t, 3)
 	c.start(c.Nodes...)
 	c.healthy(c.Nodes[0])
@@ -62,7 +64,7 @@ func TestRecoveryFromALostMajority(t *testing.T) {
 	require.Equal(t, exitOK, narad("y\n", "cluster", "recover", data(1)).status)
 	require.Equal(t, exitOK, narad("", "cluster", "restored", data(2)).status)
 	require.NoError(t, testcluster.StartAll(c.Nodes...))
-	// The ingress log of the messages went with the first volume, so nobody dispatches them again.
+	// The messages' WAL was lost with the first volume, so they are not dispatched again.
 	c.until(func() error { return errors.Join(readable(partitions[1]), readable(partitions[2])) })
 	require.NotContains(t, persist(t, "", server, "replay", "orders", partitions[0]), "precious")
 	persist(t, "", "--server="+c.Nodes[0].URL(), "topic", "add", "after")

@@ -15,9 +15,11 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"narad/internal/testsize"
 )
 
-// recorder is a server with scripted answers that records all requests.
+// recorder is a server with scripted responses that records all requests.
 type recorder struct {
 	url    string
 	mu     sync.Mutex
@@ -57,8 +59,8 @@ func (r *recorder) last() string {
 	return r.asked[len(r.asked)-1]
 }
 
-// The commands change, describe and delete a topic. Before a deletion they ask the user.
-func TestTopicLife(t *testing.T) {
+// The commands change, describe and delete a topic, asking for confirmation before deleting.
+func TestTopicLifecycle(t *testing.T) {
 	s := served(t)
 	require.Equal(t, 0, narad("", s, "topic", "add", "orders").status)
 	r := narad("", s, "topic", "edit", "orders", "--retention=2h", "--max-in-flight=5", "--partitions=4")
@@ -116,8 +118,8 @@ func TestPubManyPeekReplay(t *testing.T) {
 	require.Equal(t, int64(255), report[0].Messages)
 }
 
-// If a record cannot be read, replay reports it and ends with status 1. It skips records that
-// retention has deleted without an error.
+// replay reports an unreadable record and exits with status 1. Records removed by retention are
+// skipped silently.
 func TestReplayGaps(t *testing.T) {
 	describe := `{"name":"t","partitions":1,"partition_stats":[{"index":0,"oldest_offset":%d,"high_watermark":4,"status":"ok"}]}`
 	oldest := 2
@@ -149,7 +151,7 @@ func TestReplayGaps(t *testing.T) {
 	require.Contains(t, narad("", "-s", r.url, "server", "report").stdout+"", "TOTAL")
 }
 
-func TestReportOfUnavailable(t *testing.T) {
+func TestReportShowsUnavailablePartitions(t *testing.T) {
 	r := newRecorder(t, func(_, path string) (int, string) {
 		switch path {
 		case "/v1/topics":
@@ -266,7 +268,7 @@ func TestContexts(t *testing.T) {
 
 	path := filepath.Join(dir, "new", contextsFile)
 	require.NoError(t, os.Chmod(path, 0o644))
-	require.Contains(t, narad("", "ctx", "ls").stderr, "other users may read")
+	require.Contains(t, narad("", "ctx", "ls").stderr, "readable by other users")
 	require.NoError(t, os.WriteFile(path, []byte("{"), 0o600))
 	require.Contains(t, narad("", "ctx", "ls").stderr, "is damaged")
 	left, err := os.ReadDir(filepath.Dir(path))
@@ -275,7 +277,7 @@ func TestContexts(t *testing.T) {
 }
 
 // The command warns before it sends credentials unencrypted to another machine.
-func TestPlainWarning(t *testing.T) {
+func TestUnencryptedCredentialsWarning(t *testing.T) {
 	for url, want := range map[string]bool{
 		"http://127.0.0.1:1": false, "http://localhost:1": false, "http://[::1]:1": false, "https://narad.example": false,
 		"http://narad.example": true, "http://10.0.0.1:7942": true, "http://127.0.0.1.evil.example": true,
@@ -286,11 +288,12 @@ func TestPlainWarning(t *testing.T) {
 	a := &app{stderr: new(strings.Builder)}
 	_, err := a.clientOf(login{Server: "http://127.0.0.1:1,http://narad.example:1", User: "u", Password: "secret"})
 	require.NoError(t, err)
-	require.Equal(t, "narad: warning: user name and password are sent unencrypted to http://narad.example:1\n", a.stderr.(*strings.Builder).String())
+	require.Equal(t, "narad: warning: sending credentials unencrypted to http://narad.example:1\n", a.stderr.(*strings.Builder).String())
 }
 
 // If the server lacks a feature, the command prints the server's error.
 func TestNotImplemented(t *testing.T) {
+	testsize.Require(t, testsize.Long)
 	r := newRecorder(t, always(501, `{"error":"fan-out is not part of this server"}`))
 	for _, args := range []string{
 		"topic attach a b --delay=1m", "topic detach a b", "topic pause a b", "topic resume a b", "topic skip a b --partition=0 --offset=3",
@@ -315,7 +318,7 @@ func TestTopicWait(t *testing.T) {
 		says    string
 	}{
 		{[]string{`"lag_messages":3,"lag_complete":true`, `"lag_messages":0,"lag_complete":false`, `"lag_messages":0,"lag_complete":true`}, 0, ""},
-		{[]string{`"lag_messages":3,"lag_complete":true`}, 1, "3 messages are missing"},
+		{[]string{`"lag_messages":3,"lag_complete":true`}, 1, "3 messages behind"},
 		{[]string{`"lag_messages":3,"paused":true`}, 2, "is paused"},
 		{[]string{`"lag_messages":3,"blocked_at":{"partition":1,"offset":5}`}, 2, "is blocked"},
 	} {
@@ -340,7 +343,7 @@ func TestSchemaCommands(t *testing.T) {
 		require.Equal(t, 0, narad(stdin, "-s", r.url, "topic", "add", "t", "--schema="+from).status)
 		require.Equal(t, `POST /v1/topics : {"name":"t","schema":{"type":"object"}}`, r.last())
 	}
-	require.Contains(t, narad("", "-s", r.url, "topic", "add", "t", "--schema={").stderr, "is not JSON")
+	require.Contains(t, narad("", "-s", r.url, "topic", "add", "t", "--schema={").stderr, "is not valid JSON")
 	require.Contains(t, narad("", "-s", r.url, "topic", "add", "t", "--schema=@absent").stderr, "no such file")
 	r.answer = always(200, `{"name":"t"}`)
 	require.Equal(t, 0, narad("", "-s", r.url, "topic", "edit", "t", "--schema=true", "--schema-base-version=0").status)
@@ -390,7 +393,7 @@ func TestAdvice(t *testing.T) {
 	require.NoError(t, err)
 	addr := free.Addr().String()
 	require.NoError(t, free.Close())
-	require.Equal(t, result{1, "", "narad: no server listens on " + addr +
+	require.Equal(t, result{1, "", "narad: no server is listening on " + addr +
 		`: start one with "narad server start --dev", or choose another server with --server` + "\n"}, narad("", "-s", addr, "topic", "ls"))
 
 	r := newRecorder(t, always(401, `{"error":"wrong or missing credentials"}`))
@@ -398,7 +401,7 @@ func TestAdvice(t *testing.T) {
 
 	for args, want := range map[string]string{
 		"topc ls": `unknown command "topc"; did you mean "narad topic"?`, "topic ad x": `unknown command "ad"; did you mean "narad topic add"?`,
-		"help topc": `there is no command "topc"`, "server stop": `unknown command "stop"`, "pub t --cout=3": `Try "narad pub --help"`,
+		"help topc": `unknown command "topc"`, "server stop": `unknown command "stop"`, "pub t --cout=3": `Try "narad pub --help"`,
 	} {
 		got := narad("", strings.Fields(args)...)
 		require.Equal(t, exitUsage, got.status, args)

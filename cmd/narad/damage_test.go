@@ -13,8 +13,8 @@ import (
 	"narad/client"
 )
 
-// One file of a stopped server is damaged or older than the rest. The server starts exactly when
-// inspect does not predict a refusal, and then it has every message and delivers none again.
+// One file of a stopped server is corrupt or stale. The server starts exactly when inspect predicts
+// that it will, and then has every message and redelivers none.
 func TestDamageAtRest(t *testing.T) {
 	older, stopped := t.TempDir(), t.TempDir()
 	p := start(t, stopped).serving()
@@ -53,7 +53,7 @@ func TestDamageAtRest(t *testing.T) {
 		{"checkpoint flipped", "ingress/produce/checkpoint", flip, false},
 		{"checkpoint older", "ingress/produce/checkpoint", restore, false},
 		{"names flipped", "ingress/produce/names", flip, false},
-		{"ingress log removed", "ingress/produce/00000000000000000001.wal", remove, false},
+		{"WAL removed", "ingress/produce/00000000000000000001.wal", remove, false},
 		{"replica removed", "raft/fsm.db", remove, false},
 		{"replica older", "raft/fsm.db", restore, false},
 		{"raft log removed", "raft/raft.db", remove, true},
@@ -73,7 +73,7 @@ func TestDamageAtRest(t *testing.T) {
 				require.Equal(t, exitFailed, p.exit())
 				return
 			}
-			require.NotContains(t, r.stdout, "no topic of this name")
+			require.NotContains(t, r.stdout, "no topic with this name")
 			p.serving()
 			for _, topic := range []string{"orders", "parcels"} {
 				for range 2 { // the third was acked
@@ -88,7 +88,7 @@ func TestDamageAtRest(t *testing.T) {
 	}
 }
 
-// produceThree makes a topic with three messages, of which the first is acked.
+// produceThree creates a topic with three messages and acks the first.
 func produceThree(t *testing.T, p *process, topic string) {
 	c := p.client()
 	_, err := c.CreateTopic(t.Context(), client.TopicSpec{Name: topic})
@@ -101,7 +101,7 @@ func produceThree(t *testing.T, p *process, topic string) {
 		require.NoError(t, c.Produce(t.Context(), client.Outgoing{Topic: topic, Payload: []byte("waits")}))
 	}
 	var handles []string
-	for range 2 { // once they were delivered, the ingress log is not needed any more
+	for range 2 { // once they were delivered, the WAL is not needed any more
 		m, err := c.Consume(t.Context(), topic, client.ConsumeOptions{Wait: 10 * time.Second})
 		require.NoError(t, err)
 		handles = append(handles, m.Handle)

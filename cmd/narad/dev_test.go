@@ -80,12 +80,12 @@ func TestDevelopmentCluster(t *testing.T) {
 	}
 }
 
-func TestDevelopmentClusterNamesAPortInUse(t *testing.T) {
+func TestDevelopmentClusterReportsPortInUse(t *testing.T) {
 	port := unusedPorts()
 	taken, err := net.Listen("tcp", loopbackAddr(port+3))
 	require.NoError(t, err)
 	defer taken.Close()
-	status, out := endsWith(t, t.TempDir(), "server", "start", "--dev", "--nodes=3", fmt.Sprint("--port=", port))
+	status, out := runToExit(t, t.TempDir(), "server", "start", "--dev", "--nodes=3", fmt.Sprint("--port=", port))
 	require.Equal(t, exitFailed, status)
 	require.Contains(t, out, "node2 | narad: the address "+taken.Addr().String()+" is in use")
 }

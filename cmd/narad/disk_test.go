@@ -12,7 +12,10 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
 	"golang.org/x/sys/unix"
+
+	"narad/internal/testsize"
 
 	"narad/client"
 	"narad/internal/faultdisk"
@@ -20,13 +23,14 @@ import (
 	"narad/sim/torture"
 )
 
-// A real server works on a disk that fails single calls, fails each sync for a while, and fills up.
-// It loses nothing, repeats nothing beyond the window of acks, and takes messages again as soon as a
-// full disk has room. The whole of it is "narad-sim torture -disk".
+// A real server runs on a disk that fails individual calls, fails every sync for a while, and fills
+// up. It loses nothing, redelivers nothing outside the ack window, and accepts messages again as
+// soon as space is freed. The full version is "narad-sim torture -disk".
 func TestDiskFails(t *testing.T) {
+	testsize.Require(t, testsize.Long)
 	disk, err := faultdisk.Mount(t.TempDir(), t.TempDir())
 	if err != nil {
-		t.Skip("this machine mounts no FUSE file system:", err)
+		t.Skip("FUSE is unavailable:", err)
 	}
 	require.NoError(t, disk.Close())
 	path := buildBinary(t)
@@ -46,7 +50,7 @@ func (c *processes) faultyDisk(n *testcluster.Node) *faultdisk.Disk {
 	require.NoError(c.t, os.Mkdir(dir, 0o700))
 	disk, err := faultdisk.Mount(c.t.TempDir(), dir)
 	if err != nil {
-		c.t.Skip("this machine mounts no FUSE file system:", err)
+		c.t.Skip("FUSE is unavailable:", err)
 	}
 	c.t.Cleanup(func() {
 		disk.Heal()
@@ -65,6 +69,7 @@ func (c *processes) unready(n *testcluster.Node, reason string) {
 }
 
 func TestHungDiskFailsOnlyItsNode(t *testing.T) {
+	testsize.Require(t, testsize.Long)
 	t.Parallel()
 	c := newProcesses(t, 3)
 	sick, peer := c.Nodes[0], c.Nodes[1] // the founder is the first leader
@@ -88,6 +93,7 @@ func TestHungDiskFailsOnlyItsNode(t *testing.T) {
 }
 
 func TestHungSingleNodeRefusesChanges(t *testing.T) {
+	testsize.Require(t, testsize.Long)
 	t.Parallel()
 	c := newProcesses(t, 1)
 	n := c.Nodes[0]
@@ -106,6 +112,7 @@ func TestHungSingleNodeRefusesChanges(t *testing.T) {
 }
 
 func TestStartOnHungDisk(t *testing.T) {
+	testsize.Require(t, testsize.Long)
 	t.Parallel()
 	c := newProcesses(t, 1)
 	n := c.Nodes[0]

@@ -28,7 +28,7 @@ func TestInspectCommand(t *testing.T) {
 	r = narad("", "inspect", "--verify", dir)
 	require.Equal(t, exitUsage, r.status)
 	require.Empty(t, r.stdout)
-	require.Contains(t, r.stderr, "a broker is running on it; stop the server, or omit --verify")
+	require.Contains(t, r.stderr, "in use by a running broker; stop the server, or omit --verify")
 	require.NoError(t, e.Close())
 
 	r = narad("", "inspect", "--verify", dir)
@@ -50,7 +50,7 @@ func TestInspectCommand(t *testing.T) {
 	require.NoError(t, os.WriteFile(file, b, 0o600))
 	r = narad("", "inspect", file)
 	require.Equal(t, exitFailed, r.status)
-	require.Contains(t, r.stdout, "00000000000000000001.wal\n!! segment of the ingress log")
+	require.Contains(t, r.stdout, "00000000000000000001.wal\n!! WAL segment")
 	require.Contains(t, r.stdout, "byte 0 (")
 	require.Contains(t, r.stderr, "is damaged")
 }
@@ -66,8 +66,8 @@ func TestInspectUsage(t *testing.T) {
 		{[]string{"inspect", "a", "b"}, "needs one file or directory"},
 		{[]string{"inspect", dir, "--limit=0"}, "--limit is 0, but must be at least 1"},
 		{[]string{"inspect", filepath.Join(dir, "none")}, "does not exist"},
-		{[]string{"inspect", dir}, "is no directory of Narad"},
-		{[]string{"inspect", filepath.Join(dir, "x")}, "neither its name nor its first bytes"},
+		{[]string{"inspect", dir}, "is not a Narad data"},
+		{[]string{"inspect", filepath.Join(dir, "x")}, "not a Narad file"},
 	} {
 		r := narad("", c.args...)
 		require.Equal(t, exitUsage, r.status, c.args)
@@ -77,7 +77,7 @@ func TestInspectUsage(t *testing.T) {
 }
 
 // The command reads the whole data directory of a stopped server, including the Raft metastore.
-func TestInspectOfAServer(t *testing.T) {
+func TestInspectServerDirectory(t *testing.T) {
 	dir := t.TempDir()
 	// This engine writes the format of an older version.
 	old, err := engine.Open(filepath.Join(dir, "data"), engine.Options{})
@@ -90,7 +90,7 @@ func TestInspectOfAServer(t *testing.T) {
 	data := filepath.Join(dir, "data")
 	r := narad("", "inspect", data)
 	require.Equal(t, exitOK, r.status, r.stdout)
-	require.Contains(t, r.stdout, "metastore on Raft; not read: a broker has it open")
+	require.Contains(t, r.stdout, "Raft metastore; not read: a broker has it open")
 	require.Equal(t, exitUsage, narad("", "inspect", "--verify", data).status)
 	require.Equal(t, exitUsage, narad("", "inspect", "--verify", filepath.Join(data, "topics")).status)
 	p.signal(syscall.SIGTERM)
@@ -98,8 +98,8 @@ func TestInspectOfAServer(t *testing.T) {
 
 	r = narad("", "inspect", "--verify", data)
 	require.Equal(t, exitOK, r.status, r.stdout)
-	require.Contains(t, r.stdout, "metastore on Raft, 1 topic after change 2\n")
-	require.Contains(t, r.stdout, "metastore that the one on Raft has replaced")
+	require.Contains(t, r.stdout, "Raft metastore, 1 topic after change 2\n")
+	require.Contains(t, r.stdout, "pre-Raft metastore")
 	require.Contains(t, r.stdout, "password of the first user")
 	require.NotContains(t, r.stdout, "WARNING")
 
@@ -113,15 +113,15 @@ func TestInspectOfAServer(t *testing.T) {
 	require.NoError(t, os.WriteFile(replica, bad, 0o600))
 	r = narad("", "inspect", data)
 	require.Equal(t, exitFailed, r.status)
-	require.Contains(t, r.stdout, "metastore on Raft, 1 topic after change 2\n")
+	require.Contains(t, r.stdout, "Raft metastore, 1 topic after change 2\n")
 	require.Contains(t, r.stdout, "the broker rebuilds the file")
 	require.NoError(t, os.Remove(replica))
-	require.Contains(t, narad("", "inspect", data).stdout, "metastore on Raft, 1 topic after change 2\n")
+	require.Contains(t, narad("", "inspect", data).stdout, "Raft metastore, 1 topic after change 2\n")
 	log := filepath.Join(data, "raft", "raft.db")
 	require.NoError(t, os.Rename(log, log+".aside"))
 	r = narad("", "inspect", data)
 	require.Equal(t, exitFailed, r.status)
-	require.Contains(t, r.stdout, "metastore on Raft, damaged")
+	require.Contains(t, r.stdout, "Raft metastore, damaged")
 	require.NoError(t, os.Rename(log+".aside", log))
 	require.NoError(t, os.WriteFile(replica, good, 0o600))
 	require.NoError(t, os.RemoveAll(filepath.Join(data, "topics", "older")))

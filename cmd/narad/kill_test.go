@@ -11,24 +11,25 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/client"
+	"narad/internal/testsize"
 	"narad/sim/torture"
 )
 
 const (
 	killTopic = "orders"
-	// killUndone is the greatest age of an ack that a kill may undo: an interval of 100 ms, and 2 s
-	// because the machine may be busy.
+	// killUndone is the maximum age of an ack that a kill may undo: the 100 ms interval, plus 2 s
+	// for a busy machine.
 	killUndone = 2100 * time.Millisecond
 )
 
 // The test sends requests to a real server process and kills it with SIGKILL again and again,
 // sometimes during a recovery. Then it drains the queue and checks everything that the clients saw.
-// NARAD_KILLS sets the number of kills (default 5). A longer version is narad-sim torture.
+// NARAD_KILLS sets the number of kills (2, or 5 in long runs). See also narad-sim torture.
 //
 // FAIL-10, FAIL-12, FAIL-37, DEL-01, DEL-06, DEL-07, DEL-17, REC-05, REC-07, API-04; see package
 // torture for the invariants.
 func TestKill(t *testing.T) {
-	kills := 5
+	kills := testsize.Pick(2, 2, 5)
 	if text := os.Getenv("NARAD_KILLS"); text != "" {
 		var err error
 		kills, err = strconv.Atoi(text)

@@ -16,7 +16,7 @@ var update = flag.Bool("update", false, "update the reference in docs/cli.md")
 
 const manual, reference = "../../docs/cli.md", "\n## Reference\n"
 
-// The reference in the manual lists every command and flag with the texts of the program's help.
+// The manual's reference lists every command and flag with its help text.
 func TestManual(t *testing.T) {
 	text, err := os.ReadFile(manual)
 	require.NoError(t, err)

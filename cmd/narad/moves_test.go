@@ -13,7 +13,7 @@ import (
 	"narad/server"
 )
 
-// moving is a cluster that stands still while node a gives two partitions away.
+// moving is a cluster frozen while node a hands off two partitions.
 type moving struct{ server.Cluster }
 
 func (moving) AskMembers(bool) []cluster.MemberView {

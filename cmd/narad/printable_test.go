@@ -32,7 +32,7 @@ func TestPrintable(t *testing.T) {
 }
 
 // Control characters in an error of the server are escaped before it is printed.
-func TestServerErrorIsHarmless(t *testing.T) {
+func TestServerErrorIsEscaped(t *testing.T) {
 	r := newRecorder(t, always(400, `{"error":"\u001b[2Jgone"}`))
 	got := narad("", "-s", r.url, "topic", "info", "t")
 	require.Equal(t, result{1, "", `narad: the server answered 400: \x1b[2Jgone` + "\n"}, got)

@@ -73,7 +73,7 @@ func (p *process) serving() *process {
 	return p
 }
 
-// client returns a client that never tries again.
+// client returns a client that never retries.
 func (p *process) client() *client.Client {
 	p.t.Helper()
 	c, err := client.New("http://"+p.addr, client.Options{Name: "test", Attempts: 1})
@@ -81,7 +81,7 @@ func (p *process) client() *client.Client {
 	return c
 }
 
-// kill ends the server by SIGKILL and waits for its end.
+// kill sends SIGKILL and waits for the server to exit.
 func (p *process) kill() {
 	p.t.Helper()
 	require.NoError(p.t, p.Kill())
@@ -93,7 +93,7 @@ func (p *process) signal(s syscall.Signal) {
 	require.NoError(p.t, p.Signal(s))
 }
 
-// exit waits until the process ends and returns its exit status.
+// exit waits for the process to exit and returns its status.
 func (p *process) exit() int {
 	p.t.Helper()
 	code, err := p.Wait()

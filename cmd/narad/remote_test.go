@@ -45,7 +45,7 @@ func (r region) run(stdin, line string) string {
 	return persist(r.t, stdin, strings.Fields(line+" -u admin -p root -s "+r.Nodes[1].URL())...)
 }
 
-// expect repeats a request until the answer has a status and some texts.
+// expect repeats a request until the response has the given status and contains texts.
 func (r region) expect(line, body string, status int, texts ...string) (resp string) {
 	r.t.Helper()
 	method, path, _ := strings.Cut(line, " ")
@@ -71,7 +71,7 @@ func (r region) expect(line, body string, status int, texts ...string) (resp str
 	return resp
 }
 
-// front puts a load balancer with TLS before the nodes.
+// front puts a TLS load balancer in front of the nodes.
 func (r region) front() (url, caFile string) {
 	var turn atomic.Uint32
 	s := httptest.NewTLSServer(&httputil.ReverseProxy{
@@ -93,8 +93,8 @@ func (r region) kill() {
 	}
 }
 
-// One cluster is away for a while and becomes level by itself. Then the other one is lost, and its
-// messages are there. FAN-10, FAN-12, FAN-13, FAIL-33
+// The remote cluster goes down for a while and catches up by itself. Then the source is lost, and
+// the remote has its messages. FAN-10, FAN-12, FAN-13, FAIL-33
 func TestTwoClusters(t *testing.T) {
 	there := newRegion(t)
 	url, ca := there.front()

@@ -96,7 +96,7 @@ func TestAdminPassword(t *testing.T) {
 }
 
 // Metrics, health checks and the profiler can have separate addresses.
-func TestOwnListeners(t *testing.T) {
+func TestAuxiliaryListeners(t *testing.T) {
 	dir := t.TempDir()
 	p := startWith(t, dir, []string{"NARAD_HTTP_METRICS_ADDR=127.0.0.1:0", "NARAD_HTTP_PPROF_ADDR=127.0.0.1:0", "NARAD_ADMIN_PASSWORD=x"}, "--log-level=info").serving()
 	get := func(addr, path string) (int, string) {
@@ -128,7 +128,7 @@ func TestOwnListeners(t *testing.T) {
 }
 
 // Only the user of the server may access its files, even if a library sets wider permissions.
-func TestOwnFiles(t *testing.T) {
+func TestFilesArePrivate(t *testing.T) {
 	dir := t.TempDir()
 	p := start(t, dir).serving()
 	require.NoError(t, p.client().Produce(t.Context(), message(t, p)))

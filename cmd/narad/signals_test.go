@@ -64,7 +64,7 @@ func exitStatus(t *testing.T, cmd *exec.Cmd) int {
 	return cmd.ProcessState.ExitCode()
 }
 
-func TestServerOutlivesTheReaderOfItsLog(t *testing.T) {
+func TestServerSurvivesClosedLog(t *testing.T) {
 	cmd, log, url := startLogging(t)
 	log.Close()
 	for _, name := range []string{"a", "b", "c"} { // each causes a line in the log
@@ -74,7 +74,7 @@ func TestServerOutlivesTheReaderOfItsLog(t *testing.T) {
 	require.Zero(t, exitStatus(t, cmd))
 }
 
-func TestServerWaitsForNoReaderOfItsLog(t *testing.T) {
+func TestServerDoesNotBlockOnLog(t *testing.T) {
 	// Nobody reads the log, so the pipe fills up.
 	cmd, _, url := startLogging(t, "--log-level=debug")
 	makeTopic(t, url, "a")
@@ -100,9 +100,9 @@ func TestHangupWithoutATerminal(t *testing.T) {
 	require.Contains(t, string(said), "SIGHUP has no effect")
 }
 
-// A command ends quietly when the reader of its output ends, as head(1) does. It does not fail when
+// A command exits quietly when its output pipe is closed, as by head(1), and does not fail when
 // nobody reads standard error.
-func TestCommandsWithoutReaders(t *testing.T) {
+func TestCommandsWithClosedOutput(t *testing.T) {
 	path := buildBinary(t)
 	gone := func() *os.File {
 		r, w, err := os.Pipe()

@@ -13,7 +13,7 @@ import (
 
 // suite runs a plan on three real processes. Each request goes to any node. The run fails on a
 // message that is missing, that nobody produced or that has the wrong topic (CHK-03), and porcupine
-// checks each history (CHK-05). The suites are ordinary tests, so each change meets them (CHK-04).
+// checks each history (CHK-05). CI runs the suites on every change (CHK-04).
 func suite(t *testing.T, c torture.Config) *torture.Report {
 	t.Parallel()
 	path := buildBinary(t)
@@ -27,28 +27,31 @@ func suite(t *testing.T, c torture.Config) *torture.Report {
 	return v
 }
 
-// CHK-01, Q-54: while nothing is broken, each message comes exactly once.
+// CHK-01, Q-54: without faults, each message is delivered exactly once.
 func TestSuiteNothingBroken(t *testing.T) {
 	v := suite(t, torture.Config{Plan: torture.Calm})
 	require.Equal(t, v.Produced.OK, v.Deliveries)
 }
 
-// CHK-02, FAIL-30, FAIL-31: a rolling restart under load brings no acked message back.
+// CHK-02, FAIL-30, FAIL-31: a rolling restart under load redelivers no acked message.
 func TestSuiteRollingRestart(t *testing.T) {
+	testsize.Require(t, testsize.Long)
 	v := suite(t, torture.Config{Plan: torture.Rolling})
 	require.Equal(t, 3, v.Stops)
 	require.Zero(t, v.Undone+v.Doubles)
 }
 
-// CHK-06, FAIL-09, FAIL-15, AVL-06, AVL-10, AVL-11: with one node killed, and with two, the others
-// accept each message and deliver new ones. The messages of the dead come when they return
+// CHK-06, FAIL-09, FAIL-15, AVL-06, AVL-10, AVL-11: with one or two nodes killed, the others accept
+// every message and deliver new ones. The dead nodes' messages are delivered when they return
 // (FAIL-16).
 func TestSuiteNodesKilled(t *testing.T) {
+	testsize.Require(t, testsize.Long)
 	require.Equal(t, 2, suite(t, torture.Config{Plan: torture.Outage}).Kills)
 }
 
 // A fourth node joins and the first one leaves, under load.
 func TestSuiteNodeReplaced(t *testing.T) {
+	testsize.Require(t, testsize.Long)
 	v := suite(t, torture.Config{Plan: torture.Replace, Kills: 1})
 	require.Zero(t, v.Undone+v.Doubles)
 }

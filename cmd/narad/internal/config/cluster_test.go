@@ -22,7 +22,7 @@ func member(changes string) (*Loaded, error) {
 	return Load(from)
 }
 
-func TestANodeAdvertisesAnAddressThatOthersCanDial(t *testing.T) {
+func TestAdvertisedAddressIsDialable(t *testing.T) {
 	for changes, want := range map[string]string{
 		"CLUSTER_ADDR=0.0.0.0:1":            "ha",
 		"CLUSTER_ADVERTISE_ADDR=nat:1":      "nat",
@@ -37,13 +37,13 @@ func TestANodeAdvertisesAnAddressThatOthersCanDial(t *testing.T) {
 	}
 }
 
-func TestAWrongClusterIsRefused(t *testing.T) {
+func TestInvalidClusterIsRejected(t *testing.T) {
 	for changes, want := range map[string]string{
 		"CLUSTER_SECRET=":                                      "NARAD_CLUSTER_SECRET",
 		"CLUSTER_SECRET= SECURITY_ENABLED=false":               "NARAD_CLUSTER_SECRET",
 		"CLUSTER_SECRET= SECURITY_ALLOW_INSECURE_CLUSTER=true": "NARAD_CLUSTER_SECRET",
 
-		"CLUSTER_PEERS=a@h:1,b@h:2":                  "three nodes or more",
+		"CLUSTER_PEERS=a@h:1,b@h:2":                  "at least three nodes",
 		"CLUSTER_PEERS=a@h:1,b@h:2,b@h:3":            "b@h:3 repeats",
 		"CLUSTER_PEERS=a@h:1,b@h:2,c@h:2":            "c@h:2 repeats",
 		"CLUSTER_PEERS=a@h:1,b@h:2,c@h:65539":        "id@host:port",
@@ -51,7 +51,7 @@ func TestAWrongClusterIsRefused(t *testing.T) {
 		"CLUSTER_PEERS= CLUSTER_INITIAL_MEMBERS=a,b": "needs cluster.peers",
 		"CLUSTER_INITIAL_MEMBERS=a,x":                "x must be in cluster.peers",
 		"CLUSTER_ADVERTISE_ADDR=0.0.0.0:1":           "that peers can dial",
-		"CLUSTER_ADVERTISE_ADDR=hb:1":                "has the name b",
+		"CLUSTER_ADVERTISE_ADDR=hb:1":                "lists b at",
 		"CLUSTER_ADDR=:0":                            "fixed port",
 		"NODE_ID=d":                                  "cluster.advertise_addr must give",
 		"CLUSTER_TLS_CA_FILE=ca.pem":                 "all three files",
@@ -61,8 +61,8 @@ func TestAWrongClusterIsRefused(t *testing.T) {
 	}
 }
 
-func TestAnOpenClusterNeedsTwoKeysAndWarns(t *testing.T) {
+func TestInsecureClusterNeedsTwoKeysAndWarns(t *testing.T) {
 	c, err := member("CLUSTER_SECRET= SECURITY_ENABLED=false SECURITY_ALLOW_INSECURE_CLUSTER=true")
 	require.NoError(t, err)
-	require.Contains(t, strings.Join(c.Warnings, "\n"), "may act as a node")
+	require.Contains(t, strings.Join(c.Warnings, "\n"), "can act as a node")
 }

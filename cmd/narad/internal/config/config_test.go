@@ -148,19 +148,19 @@ func TestEveryKey(t *testing.T) {
 	}
 }
 
-// Every value out of its range is refused. The error has key, value, origin and range.
+// Out-of-range values are rejected with the key, value, origin and range.
 func TestRanges(t *testing.T) {
 	for _, c := range []struct{ key, good, bad, says string }{
 		// CFG-01
-		{"storage.consumer_offset_commit_interval_ms", "10 100 60000", "9 60001 0 -1 1.5 1e3", "a whole number from 10 to 60000"},
+		{"storage.consumer_offset_commit_interval_ms", "10 100 60000", "9 60001 0 -1 1.5 1e3", "an integer from 10 to 60000"},
 		{"storage.consumer_offset_writeout_interval_ms", "10 100", "9 101", "from 10 to 100"},
-		{"storage.idle_log_eviction_ms", "0 60000", "59999 -1", "0 (never), or a whole number from 60000"},
+		{"storage.idle_log_eviction_ms", "0 60000", "59999 -1", "0 (never), or an integer from 60000"},
 		{"storage.cold_retention_walk_ms", "0 60000", "59999", "0 (never)"},
 		{"storage.codec", `"zstd"`, `"gzip" "" "ZSTD"`, "one of none, zstd"},
 		{"storage.compression_level", `"best"`, `"worst"`, "one of fastest, default, better, best"},
-		{"storage.data_dir", `"x"`, `""`, "the path of a directory"},
+		{"storage.data_dir", `"x"`, `""`, "a directory path"},
 		// CFG-07
-		{"topic.default_retention_age_ms", "0 3600000", "3599999 -1", "0 (for ever), or a whole number from 3600000"},
+		{"topic.default_retention_age_ms", "0 3600000", "3599999 -1", "0 (forever), or an integer from 3600000"},
 		{"topic.default_partitions", "3 108", "2 109", "from 3 to 108"},
 		{"topic.max_partitions", "3 108", "2 109", "from 3 to 108"},
 		{"http.addr", `":1" "localhost:0" "[::]:65535"`, `"7942" ":65536" "http://x:1" "" "a@b:1"`, "host:port"},
@@ -199,15 +199,15 @@ func TestRanges(t *testing.T) {
 	}
 	require.Equal(t, []string{"http.port is 65536 (from the flag --port): it must be a port from 0 to 65535"},
 		problems(t, Sources{Flags: []Flag{{"http.port", "--port", "65536"}}}))
-	require.Equal(t, []string{`http.max_connections is -5 (from the environment variable NARAD_HTTP_MAX_CONNECTIONS): it must be 0 (no limit), or a whole number from 1 to 1048576`},
+	require.Equal(t, []string{`http.max_connections is -5 (from the environment variable NARAD_HTTP_MAX_CONNECTIONS): it must be 0 (no limit), or an integer from 1 to 1048576`},
 		problems(t, Sources{Environ: []string{"NARAD_HTTP_MAX_CONNECTIONS=-5"}}))
 }
 
 func TestFileIsStrict(t *testing.T) {
 	for _, c := range []struct{ text, says string }{
-		{`{"http":{"adr":":1"}}`, "http.adr (from the file narad.json, line 1): there is no such key"},
-		{"{\"http\":{\n\n\"max_consume\":1}}", "line 3): there is no such key; did you mean http.max_consume_wait?"},
-		{`{"addr":":1"}`, "addr (from the file narad.json, line 1): there is no such key; did you mean http.addr?"},
+		{`{"http":{"adr":":1"}}`, "http.adr (from the file narad.json, line 1): unknown key"},
+		{"{\"http\":{\n\n\"max_consume\":1}}", "line 3): unknown key; did you mean http.max_consume_wait?"},
+		{`{"addr":":1"}`, "addr (from the file narad.json, line 1): unknown key; did you mean http.addr?"},
 		{`{"http":{"addr":":1","addr":":2"}}`, "http.addr is set twice"},
 		{`{"http":{},"http":{}}`, "http is set twice"},
 		{`{"http":":1"}`, "http must be an object"},
@@ -216,8 +216,8 @@ func TestFileIsStrict(t *testing.T) {
 		{`{"http":{"max_connections":"7"}}`, "it must be a number"},
 		{`{"http":{"read_timeout":10}}`, "it must be a string: a duration like"},
 		{`[]`, "must be a JSON object"},
-		{``, "ends too early"},
-		{`{"http":{"addr":":1"}`, "ends too early"},
+		{``, "unexpected end of file"},
+		{`{"http":{"addr":":1"}`, "unexpected end of file"},
 		{`{"http":{"addr":":1"}}{}`, "unexpected text after the JSON object"},
 		{"{\"http\":\n{\"addr\":\":1\",}}", "the file narad.json: line 2: "},
 		{`{"storage":{"segment_bytes":1}}`, "storage.segment_bytes is 1 (from the file narad.json, line 1): it is an internal constant (64 MiB) and cannot be set"},
@@ -235,14 +235,14 @@ func TestFileIsStrict(t *testing.T) {
 }
 
 // The error lists all problems.
-func TestAllAtOnce(t *testing.T) {
+func TestAllProblemsAreReported(t *testing.T) {
 	from := file(`{"http":{"addr":"x","nonsense":1},"log":{"level":"loud"}}`)
 	from.Environ = []string{"NARAD_SECURITY_ENABLED=perhaps"}
 	from.Flags = []Flag{{"storage.data_dir", "--data-dir", ""}}
 	require.Len(t, problems(t, from), 5)
 }
 
-func TestContradictions(t *testing.T) {
+func TestConflictingKeys(t *testing.T) {
 	for _, c := range []struct{ text, says string }{
 		{`{"http":{"write_timeout":"10s"}}`, "http.write_timeout is 10s (from the file narad.json, line 1): it must be more than http.max_consume_wait, which is 10s (from the default)"},
 		{`{"http":{"max_consume_wait":"0s","shutdown_grace":"30s"}}`, "http.write_timeout is 30s (from the default): it must be more than http.max_consume_wait, which is 30s"},
@@ -273,7 +273,7 @@ func TestWarnings(t *testing.T) {
 	require.Contains(t, l.Warnings[2], "security is off (from the environment variable NARAD_SECURITY_ENABLED)")
 }
 
-// A secret is never shown, not even when it is refused.
+// A secret is never shown, even when it is rejected.
 func TestSecrets(t *testing.T) {
 	const password = "correct horse"
 	l, err := load(Sources{Environ: []string{"NARAD_ADMIN_PASSWORD=" + password}})

@@ -81,7 +81,7 @@ func TestBounds(t *testing.T) {
 }
 
 // LOG-11: a sealed segment that does not match its index is damage, as for a broker that reads it.
-func TestExchangedSegment(t *testing.T) {
+func TestSwappedSegment(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "p00000")
 	require.NoError(t, os.Mkdir(path, 0o700))
 	o := segment.Options{SegmentBytes: 300, Identity: 5}

@@ -17,11 +17,12 @@ import (
 
 	"narad/engine"
 	"narad/env"
+	"narad/internal/testsize"
 	"narad/segment"
 )
 
-// makeStore lets a broker produce, deliver and ack. It returns a copy of the directory that was
-// made while the broker ran, and the directory after a graceful stop.
+// makeStore runs a broker that produces, delivers and acks. It returns a copy of the directory
+// taken while the broker was running, and the directory after a clean shutdown.
 func makeStore(t *testing.T) (crashed, stopped string) {
 	stopped, crashed = t.TempDir(), filepath.Join(t.TempDir(), "crashed")
 	e, err := engine.Open(stopped, engine.Options{WALSegmentBytes: 4096, SegmentBytes: 4096, CommitInterval: 50 * time.Millisecond})
@@ -77,8 +78,8 @@ func verifyDir(t *testing.T, dir string) *Report {
 	return r
 }
 
-// The directory of a broker is clean, and its consumer state is recognised as its own.
-func TestBrokersStoreIsClean(t *testing.T) {
+// A broker's directory is clean, and its consumer state is recognised as its own.
+func TestBrokerDirectoryIsClean(t *testing.T) {
 	crashed, stopped := makeStore(t)
 	for _, dir := range []string{crashed, stopped} {
 		r := verifyDir(t, dir)
@@ -122,9 +123,9 @@ func hashTree(t *testing.T, dir string) string {
 	return fmt.Sprintf("%x", h.Sum(nil))
 }
 
-// Inspection changes nothing, however damaged the directory is, also where a broker would cut,
-// remove or make a file.
-func TestNothingIsChanged(t *testing.T) {
+// Inspection changes nothing, even where a broker would truncate, remove or create a file.
+func TestInspectIsReadOnly(t *testing.T) {
+	testsize.Require(t, testsize.Default)
 	crashed, stopped := makeStore(t)
 	for _, dir := range []string{crashed, stopped} {
 		damageStore(t, dir)
@@ -167,9 +168,9 @@ func damageStore(t *testing.T, dir string) {
 	}
 }
 
-// Two partition directories are exchanged. The report names both and their owners, as the broker
-// does, which refuses both partitions.
-func TestExchangedPartitions(t *testing.T) {
+// When two partition directories are swapped, the report names both and their owners, as the broker
+// does.
+func TestSwappedPartitions(t *testing.T) {
 	_, dir := makeStore(t)
 	one, two := filepath.Join(dir, "topics/orders/p00000"), filepath.Join(dir, "topics/orders/p00001")
 	require.NoError(t, os.Rename(one, one+".aside"))
@@ -181,7 +182,7 @@ func TestExchangedPartitions(t *testing.T) {
 			said = append(said, f.What)
 		}
 	}
-	require.Equal(t, []string{"the directory is that of partition 1 of topic orders", "the directory is that of partition 0 of topic orders"}, said)
+	require.Equal(t, []string{"the directory belongs to partition 1 of topic orders", "the directory belongs to partition 0 of topic orders"}, said)
 	e, err := engine.Open(dir, engine.Options{})
 	require.NoError(t, err)
 	for i := range 2 {
@@ -192,26 +193,30 @@ func TestExchangedPartitions(t *testing.T) {
 }
 
 // The broker refuses to start exactly when the report predicts it.
-func TestVerdictIsTheBrokers(t *testing.T) {
+func TestVerdictMatchesBroker(t *testing.T) {
 	crashed, stopped := makeStore(t)
 	made := t.TempDir() // with more than one segment in each log
 	writeFixture(t, made)
 	require.NoError(t, os.Remove(filepath.Join(made, "clean")))
-	refusals := 0
+	refusals, sample := 0, sampler(97, 17)
 	for _, dir := range []string{crashed, stopped, made} {
 		for _, name := range damageable(t, dir) {
 			if dir == stopped && strings.HasPrefix(name, "topics") {
 				continue // nothing differs from the crashed one
 			}
 			for _, change := range changes() {
-				refusals += count(requireVerdict(t, dir, name, change))
+				if sample() {
+					refusals += count(requireVerdict(t, dir, name, change))
+				}
 			}
 		}
 	}
-	require.Greater(t, refusals, 40)
+	if testsize.AtLeast(testsize.Long) {
+		require.Greater(t, refusals, 40)
+	}
 }
 
-// damageable lists the files that a broker reads at its start, and some that it does not read.
+// damageable lists the files that a broker reads at startup, and some that it does not.
 func damageable(t *testing.T, dir string) (names []string) {
 	require.NoError(t, filepath.WalkDir(dir, func(p string, e fs.DirEntry, err error) error {
 		rel, _ := filepath.Rel(dir, p)
@@ -262,9 +267,9 @@ func requireVerdict(t *testing.T, from, name string, change func(b []byte) []byt
 	return err != nil
 }
 
-// A partition log does not deliver exactly the offsets that the report calls lost, and it ends
-// where the report says.
-func TestLostOffsetsAreTheBrokers(t *testing.T) {
+// A partition log fails to deliver exactly the offsets that the report calls lost, and ends where
+// the report says.
+func TestLostOffsetsMatchBroker(t *testing.T) {
 	m := fixture(t)
 	m.files["topics/orders/p00000/"] = plain{}
 	m = m.without("clean").without(aheadPath).without(levelPath)

@@ -15,7 +15,7 @@ import (
 )
 
 // A member has only some partitions of a topic, and copies of others.
-func TestDirectoryOfAMember(t *testing.T) {
+func TestClusterMemberDirectory(t *testing.T) {
 	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
 		topic := c.Members[0].Create(engine.TopicSpec{Name: "t"})
 		m := c.Owner("t", 1)

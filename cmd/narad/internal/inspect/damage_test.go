@@ -14,6 +14,7 @@ import (
 
 	"narad/env/vfs"
 	"narad/internal/record"
+	"narad/internal/testsize"
 	"narad/segment"
 )
 
@@ -27,7 +28,7 @@ func TestFixtureIsClean(t *testing.T) {
 // Every byte of every file is changed in several ways. There is always a report. Where a checksum
 // covers the byte, the report names the file and a range with that byte, or a place before it.
 func TestEveryByte(t *testing.T) {
-	m := fixture(t)
+	m, sample := fixture(t), sampler(23, 5)
 	for _, name := range m.names() {
 		if name[len(name)-1] == '/' {
 			continue
@@ -35,15 +36,18 @@ func TestEveryByte(t *testing.T) {
 		good := m.bytes(name)
 		for i := range good {
 			if name == aheadPath && i%512 > 120 && i%97 != 0 {
-				continue // the changed byte belongs to the zeros at the end of the slot
+				continue // padding at the end of the slot
+			}
+			if !sample() {
+				continue
 			}
 			for _, mask := range []byte{0x01, 0x80} {
 				b := bytes.Clone(good)
 				b[i] ^= mask
 				r := m.with(name, b).verify()
 				if name == jourFile && i >= 48 && i < 64 {
-					// the cell became unusable: the changes exist, and the next start writes new
-					// cells
+					// The cell is now unusable, but the changes exist and the next start rewrites
+					// it.
 					continue
 				}
 				if slices.Contains(checksummed, name) {
@@ -52,7 +56,7 @@ func TestEveryByte(t *testing.T) {
 			}
 		}
 		for size := range good {
-			if name == aheadPath && size%512 > 120 && size%97 != 0 {
+			if name == aheadPath && size%512 > 120 && size%97 != 0 || !sample() {
 				continue
 			}
 			r := m.with(name, good[:size]).verify()
@@ -63,7 +67,7 @@ func TestEveryByte(t *testing.T) {
 	}
 }
 
-// A partition that the broker refuses is damage, and so is a last frame that rotted.
+// A partition that the broker refuses is damage, and so is bit rot in a final frame.
 func TestRefusedPartitions(t *testing.T) {
 	m := fixture(t)
 	find := func(m *memory, code string) *Finding {
@@ -96,8 +100,8 @@ func TestRefusedPartitions(t *testing.T) {
 	require.NotNil(t, find(m.without("clean").with(log2, rotten), "log-frame"))
 }
 
-// atBoundary reports whether the newest file is cut between two frames. Only other files can then
-// show that there was more.
+// atBoundary reports whether the newest file is truncated between two frames, in which case only
+// other files can reveal the loss.
 func atBoundary(name string, b []byte, size int) bool {
 	at := 0
 	for at < size {
@@ -135,16 +139,15 @@ func requireFound(t *testing.T, r *Report, name string, at int64) {
 	t.Fatalf("%s is damaged at byte %d, found was %+v", name, at, r.Findings)
 }
 
-// The same without the mark of a graceful stop, and without Verify: any bytes lead to a report,
-// also for each file alone.
-func TestEveryByteQuickly(t *testing.T) {
+// Without the clean-shutdown marker or Verify, random damage still yields a report for every path.
+func TestRandomDamageAtEveryPath(t *testing.T) {
 	m := fixture(t).without("clean")
 	rng := rand.New(rand.NewPCG(1, 2))
 	for _, name := range m.names() {
 		if name[len(name)-1] == '/' || len(m.bytes(name)) == 0 {
 			continue
 		}
-		for range 80 {
+		for range testsize.Pick(4, 20, 80) {
 			b := bytes.Clone(m.bytes(name))
 			b[rng.IntN(len(b))] ^= byte(1 + rng.IntN(255))
 			b = b[:len(b)-rng.IntN(1+min(len(b), rng.IntN(60)+1))]
@@ -158,7 +161,7 @@ func TestEveryByteQuickly(t *testing.T) {
 	}
 }
 
-// Invented bytes under every name and with every magic.
+// Arbitrary bytes under every file name and with every magic.
 func FuzzFile(f *testing.F) {
 	m := fixture(f)
 	names := []string{wal1, wal2, pointFile, log1, log2, aheadPath, levelPath, idFile, snapFile, jourFile, "clean"}
@@ -190,12 +193,15 @@ func FuzzFile(f *testing.F) {
 }
 
 // A size in a header is not trusted: a small file never causes a large allocation.
-func TestNoStormOfAllocations(t *testing.T) {
-	m := fixture(t)
+func TestAllocationsAreBounded(t *testing.T) {
+	m, sample := fixture(t), sampler(31, 7)
 	for _, name := range []string{wal1, wal2, log1, log2, aheadPath, snapFile, jourFile} {
 		good := m.bytes(name)
 		for i := 0; i+4 <= min(len(good), 80); i++ {
 			for _, v := range []uint32{0xffffffff, 0x7fffffff, 16 << 20, 0x00ffffff, 0x01000000} {
+				if !sample() {
+					continue
+				}
 				b := bytes.Clone(good)
 				binary.BigEndian.PutUint32(b[i:], v)
 				other := m.with(name, b)
@@ -209,8 +215,7 @@ func TestNoStormOfAllocations(t *testing.T) {
 	}
 }
 
-// repeated is a large file that needs little memory: one block again and again, each with its own
-// numbers.
+// repeated is a large file that needs little memory: one block, repeated and renumbered.
 type repeated struct {
 	block  []byte
 	n      int64
@@ -238,7 +243,7 @@ func (r repeated) ReadAt(p []byte, off int64) (n int, err error) {
 	return n, nil
 }
 
-// liveBytes runs fn and returns how far the heap grew at any report of progress.
+// peakHeap inspects m and returns the largest heap growth seen at any progress report.
 func peakHeap(t *testing.T, m *memory, o Options) (*Report, uint64) {
 	var peak uint64
 	var s runtime.MemStats
@@ -259,6 +264,7 @@ func peakHeap(t *testing.T, m *memory, o Options) (*Report, uint64) {
 
 // Files above 64 MiB are streamed, also when they are damaged.
 func TestLargeFilesAreStreamed(t *testing.T) {
+	testsize.Require(t, testsize.Default)
 	payload := bytes.Repeat([]byte("x"), 64<<10)
 	produce := record.AppendProduce(nil, record.Produce{Topic: "orders", Incarnation: fixtureID, CreatedMs: baseMs, Payload: payload})
 	walFile := repeated{block: record.AppendWALFrame(nil, 5, produce), n: 1200, broken: -1,
@@ -268,7 +274,7 @@ func TestLargeFilesAreStreamed(t *testing.T) {
 			binary.BigEndian.PutUint64(b[7:], uint64(6+i))
 			binary.BigEndian.PutUint32(b[23:], record.UpdateFrameCRC(record.HeaderFrameCRC(b), b[record.FrameHeaderSize:]))
 		}}
-	for _, broken := range []int64{-1, 3, 1199} {
+	for _, broken := range testsize.Pick([]int64{3}, []int64{3}, []int64{-1, 3, 1199}) {
 		walFile.broken, logFile.broken = broken, broken
 		m := fixture(t).withContent(wal2, walFile).withContent(log2, logFile)
 		r, peak := peakHeap(t, m, Options{Verify: true})
@@ -282,7 +288,7 @@ func TestLargeFilesAreStreamed(t *testing.T) {
 	}
 }
 
-// Bytes that look like very many frames behind damage do not make the search endless.
+// The search terminates even if the bytes after the damage look like a huge number of frames.
 func TestSearchHasABudget(t *testing.T) {
 	h := record.AppendWALFrame(nil, 1, []byte{0})
 	binary.BigEndian.PutUint32(h[4:], 1<<20)
@@ -305,6 +311,16 @@ func TestFrameInsideAPayload(t *testing.T) {
 	r := fixture(t).with(wal2, b).verify()
 	require.Len(t, r.Findings, 1)
 	require.Equal(t, next, r.Findings[0].Length, "up to the frame that follows, not to the one inside")
+}
+
+// sampler returns a function that reports true on every nth call, where n depends on the test size.
+// From the Long size up it is always true.
+func sampler(short, standard int) func() bool {
+	n, calls := testsize.Pick(short, standard, 1), 0
+	return func() bool {
+		calls++
+		return calls%n == 0
+	}
 }
 
 func codes(r *Report) (list []string) {

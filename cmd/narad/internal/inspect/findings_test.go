@@ -27,8 +27,8 @@ func flipped(m *memory, name string, at int) *memory {
 
 func cut(m *memory, name string, size int) *memory { return m.with(name, m.bytes(name)[:size]) }
 
-// unconfirmed is a store whose metastore died after it had written its last change and before it
-// confirmed the change.
+// unconfirmed is a store whose metastore crashed after writing its last change but before
+// confirming it.
 func unconfirmed(m *memory) *memory {
 	b := bytes.Clone(m.bytes(jourFile))
 	clear(b[48:64])
@@ -37,10 +37,10 @@ func unconfirmed(m *memory) *memory {
 
 func point(seq uint64) []byte { return binary.BigEndian.AppendUint64(nil, seq) }
 
-// walFrame is the size of a frame of the fixture's ingress log.
+// walFrame is the size of a frame of the fixture's WAL.
 const walFrame = 79
 
-// Each kind of finding has its code, its place, and a prediction whether a broker would start.
+// Each kind of finding has the right code, location and prediction of whether a broker would start.
 func TestFindings(t *testing.T) {
 	clean := fixture(t)
 	crash := clean.without("clean")
@@ -56,9 +56,9 @@ func TestFindings(t *testing.T) {
 		offset int64
 		sev    Severity
 	}{
-		// The ingress log.
+		// The WAL.
 		{"torn end after a crash", cut(crash, wal2, 4*walFrame-3), "wal-torn-tail", wal2, 3 * walFrame, SeverityNote},
-		{"torn end after a graceful stop", cut(clean, wal2, 4*walFrame-3), "wal-tail-after-clean-stop", wal2, 3 * walFrame, SeverityDamage},
+		{"torn end after a clean shutdown", cut(clean, wal2, 4*walFrame-3), "wal-tail-after-clean-stop", wal2, 3 * walFrame, SeverityDamage},
 		{"torn end below the checkpoint", cut(crash, wal2, walFrame+3), "wal-tail-dispatched", wal2, walFrame, SeverityDamage},
 		{"checkpoint beyond the end", cut(crash, wal2, walFrame), "checkpoint-ahead", pointFile, 0, SeverityDamage},
 		{"damage before whole frames", flipped(crash, wal2, walFrame+40), "wal-frame", wal2, walFrame, SeverityDamage},
@@ -75,7 +75,7 @@ func TestFindings(t *testing.T) {
 
 		// Partitions.
 		{"torn end of the active segment", cut(crash, log2, len(crash.bytes(log2))-1), "log-torn-tail", log2, -2, SeverityNote},
-		{"the same after a graceful stop", cut(clean, log2, len(clean.bytes(log2))-1), "log-tail-after-clean-stop", log2, -2, SeverityDamage},
+		{"the same after a clean shutdown", cut(clean, log2, len(clean.bytes(log2))-1), "log-tail-after-clean-stop", log2, -2, SeverityDamage},
 		{"damage inside", flipped(crash, log1, 30), "log-frame", log1, 0, SeverityDamage},
 		{"damage inside a compressed frame", flipped(crash, log2, 40), "log-frame", log2, 0, SeverityDamage},
 		{"sealed segment without its last frame", crash.with(log1, logBytes(record.CodecNone, 0, 2, 1)), "log-short", log1, -2, SeverityDamage},
@@ -85,7 +85,7 @@ func TestFindings(t *testing.T) {
 
 		// Consumer state.
 		{"torn window", flipped(crash, aheadPath, 44), "slot-torn", aheadPath, 0, SeverityNote},
-		{"torn window after a graceful stop", flipped(clean, aheadPath, 4096+44), "slot", aheadPath, 4096, SeverityDamage},
+		{"torn window after a clean shutdown", flipped(clean, aheadPath, 4096+44), "slot", aheadPath, 4096, SeverityDamage},
 		{"no slot left", flipped(flipped(crash, aheadPath, 44), aheadPath, 4096+44), "slot", aheadPath, 0, SeverityDamage},
 		{"only the first one, torn", cut(flipped(crash, aheadPath, 44), aheadPath, 4096), "slot-first", aheadPath, 0, SeverityWarning},
 		{"state of another incarnation", crash.with(idFile, []byte("fedcba9876543210")), "slot", aheadPath, 0, SeverityDamage},
@@ -107,7 +107,7 @@ func TestFindings(t *testing.T) {
 		{"directory of no topic", crash.with("topics/lost/", nil).with("topics/lost/incarnation", []byte(fixtureID)), "topic-unknown", "topics/lost", -1, SeverityWarning},
 		{"stale directory", crash.with("topics/orders.stale-00aa/", nil), "stale", "topics/orders.stale-00aa", -1, SeverityNote},
 		{"torn journal", cut(unconfirmed(crash), jourFile, len(crash.bytes(jourFile))-1), "journal-torn-tail", jourFile, -2, SeverityNote},
-		{"torn journal after a graceful stop", cut(unconfirmed(clean), jourFile, len(clean.bytes(jourFile))-1), "journal-tail-after-clean-stop", jourFile, -2, SeverityDamage},
+		{"torn journal after a clean shutdown", cut(unconfirmed(clean), jourFile, len(clean.bytes(jourFile))-1), "journal-tail-after-clean-stop", jourFile, -2, SeverityDamage},
 		{"confirmed change cut short", cut(crash, jourFile, len(crash.bytes(jourFile))-1), "metastore", jourFile, -2, SeverityDamage},
 		{"damaged snapshot", flipped(crash, snapFile, 70), "metastore", snapFile, 12, SeverityDamage},
 		{"snapshot alone", crash.without(jourFile), "metastore", "metastore", 0, SeverityDamage},
@@ -121,7 +121,7 @@ func TestFindings(t *testing.T) {
 		{"last ingress segment missing after a stop", clean.without(wal2).with(pointFile, binary.BigEndian.AppendUint64(nil, 3)), "wal-shorter-than-it-was", "ingress/produce", -1, SeverityDamage},
 		{"mark with other contents", crash.with("clean", []byte("x")), "clean-mark", "clean", 0, SeverityDamage},
 		{"lock with contents", crash.with("lock", []byte("x")), "mark-not-empty", "lock", 0, SeverityWarning},
-		{"no ingress log", crash.without("ingress/"), "missing-directory", ".", -1, SeverityDamage},
+		{"no WAL", crash.without("ingress/"), "missing-directory", ".", -1, SeverityDamage},
 		{"no produce", crash.without("ingress/produce/"), "missing-directory", "ingress", -1, SeverityDamage},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -140,27 +140,27 @@ func TestFindings(t *testing.T) {
 	}
 }
 
-// The traces of a crash are not called damage.
+// The effects of a crash are not reported as damage.
 func TestHarmlessIsNotDamage(t *testing.T) {
 	m := fixture(t).without("clean")
 	for name, m := range map[string]*memory{
-		"empty newest segment of the ingress log": m.with("ingress/produce/00000000000000000009.wal", nil),
-		"empty newest segment of a partition":     m.with("topics/orders/p00000/00000000000000000016.log", nil),
-		"zeros behind the ingress log":            m.with(wal2, append(bytes.Clone(m.bytes(wal2)), make([]byte, 700)...)),
-		"no checkpoint":                           m.without(pointFile),
-		"empty checkpoint":                        m.with(pointFile, nil),
-		"zero checkpoint":                         m.with(pointFile, make([]byte, 8)),
-		"short consumer.ahead":                    cut(m, aheadPath, 4096),
-		"no consumer state":                       m.without(aheadPath).without(levelPath),
-		"empty consumer.offset":                   m.with(levelPath, nil),
-		"no lock":                                 m.without("lock"),
+		"empty newest segment of the WAL":     m.with("ingress/produce/00000000000000000009.wal", nil),
+		"empty newest segment of a partition": m.with("topics/orders/p00000/00000000000000000016.log", nil),
+		"zeros behind the WAL":                m.with(wal2, append(bytes.Clone(m.bytes(wal2)), make([]byte, 700)...)),
+		"no checkpoint":                       m.without(pointFile),
+		"empty checkpoint":                    m.with(pointFile, nil),
+		"zero checkpoint":                     m.with(pointFile, make([]byte, 8)),
+		"short consumer.ahead":                cut(m, aheadPath, 4096),
+		"no consumer state":                   m.without(aheadPath).without(levelPath),
+		"empty consumer.offset":               m.with(levelPath, nil),
+		"no lock":                             m.without("lock"),
 	} {
 		r := m.verify()
 		require.Equal(t, Clean, r.Outcome, "%s: %+v", name, r.Findings)
 	}
 }
 
-// A directory in topics/ that no broker made is named as such, and is no damaged topic.
+// A foreign directory in topics/ is reported as such, not as a damaged topic.
 func TestForeignDirectoryInTopics(t *testing.T) {
 	r := fixture(t).with("topics/backup/", nil).with("topics/backup/README", []byte("mine")).verify()
 	require.Equal(t, Clean, r.Outcome, "%+v", r.Findings)
@@ -181,7 +181,7 @@ func TestRunningBrokerIsLeftAlone(t *testing.T) {
 	}
 }
 
-// An I/O error is not called damage, and the report gives its place.
+// An I/O error is not reported as damage, and the report gives its location.
 func TestUnreadable(t *testing.T) {
 	m := fixture(t)
 	for _, name := range []string{wal2, log2, snapFile, jourFile, aheadPath, levelPath, idFile, pointFile} {
@@ -198,9 +198,9 @@ func TestUnreadable(t *testing.T) {
 	}
 }
 
-// Without Verify only headers are read, and the report states this. Damage to a header is found at
-// the right place all the same.
-func TestQuickLook(t *testing.T) {
+// Without Verify only headers are read, and the report says so. A damaged header is still located
+// correctly.
+func TestHeadersOnly(t *testing.T) {
 	m := fixture(t)
 	r, err := flipped(m, log1, 40).run("/", Options{})
 	require.NoError(t, err)
@@ -217,7 +217,7 @@ func TestQuickLook(t *testing.T) {
 }
 
 // A copy of a file may have any name.
-func TestFilesByTheirContents(t *testing.T) {
+func TestRenamedFilesAreRecognized(t *testing.T) {
 	m := fixture(t)
 	for name, kind := range map[string]Kind{wal2: KindWAL, log2: KindLog, aheadPath: KindAhead, snapFile: KindSnapshot, jourFile: KindJournal} {
 		r, err := m.with("copy", m.bytes(name)).run("/copy", Options{})
@@ -226,9 +226,9 @@ func TestFilesByTheirContents(t *testing.T) {
 		require.Equal(t, Clean, r.Outcome, "%s: %+v", name, r.Findings)
 	}
 	_, err := m.with("copy", []byte("text")).run("/copy", Options{})
-	require.ErrorContains(t, err, "neither its name nor its first bytes")
+	require.ErrorContains(t, err, "not a Narad file")
 	_, err = m.with("dir/", nil).run("/dir", Options{})
-	require.ErrorContains(t, err, "no directory of Narad")
+	require.ErrorContains(t, err, "not a Narad data")
 }
 
 func TestRecordsAndLimit(t *testing.T) {
@@ -272,7 +272,7 @@ func TestConsumerState(t *testing.T) {
 	}
 }
 
-// The text and the JSON of a damaged store, as an operator gets them.
+// The text and JSON reports for a damaged store match the golden files.
 func TestGolden(t *testing.T) {
 	m := fixture(t).without("clean")
 	m = flipped(flipped(m, log1, 30), wal2, 3*walFrame+40)

@@ -17,7 +17,7 @@ import (
 	"narad/internal/statefile"
 )
 
-// The tests use this directory, as a broker leaves it after a graceful stop. The ingress log has
+// The tests use this directory, as a broker leaves it after a clean shutdown. The WAL has
 // two segments, and half of the second one is dispatched. One topic has two partitions. The first
 // partition has a sealed and an active segment, plain and compressed frames, and both slots of its
 // consumer.ahead are in use.
@@ -39,7 +39,7 @@ const (
 // checksummed lists the files in which every changed byte is noticed.
 var checksummed = []string{wal1, wal2, log1, log2, snapFile, jourFile, idFile, "clean"}
 
-// fixture makes the store and returns it in memory.
+// fixture builds the store in memory.
 func fixture(t testing.TB) *memory {
 	dir := t.TempDir()
 	writeFixture(t, dir)
@@ -67,7 +67,7 @@ func writeFixture(t testing.TB, dir string) {
 	writeConsumer(t, filepath.Join(dir, "topics/orders/p00000"))
 }
 
-// walBytes returns a segment of the ingress log with n records.
+// walBytes returns a segment of the WAL with n records.
 func walBytes(first uint64, n int) (b []byte) {
 	for i := range n {
 		seq := first + uint64(i)

@@ -18,8 +18,8 @@ import (
 	"narad/env/vfs"
 )
 
-// memory is a tree of files in memory, for thousands of runs on damaged copies. Any change of a
-// file fails the test, and so does the creation of a lock.
+// memory is an in-memory file tree, for thousands of runs on damaged copies. Modifying a file or
+// creating a lock fails the test.
 type memory struct {
 	t     testing.TB
 	files map[string]content // by path below "/"; a path that ends in "/" is a directory
@@ -53,7 +53,7 @@ func (p plain) ReadAt(b []byte, off int64) (int, error) {
 	return n, nil
 }
 
-// load copies a tree of the real disk.
+// load copies a tree from the real disk.
 func load(t testing.TB, dir string) *memory {
 	m := &memory{t: t, files: map[string]content{}}
 	require.NoError(t, filepath.WalkDir(dir, func(p string, e fs.DirEntry, err error) error {

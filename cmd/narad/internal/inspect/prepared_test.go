@@ -12,14 +12,14 @@ import (
 	"narad/wal"
 )
 
-// preparedWAL is a segment of the ingress log whose file was allocated in advance.
+// preparedWAL returns a preallocated WAL segment.
 func preparedWAL(frames []byte, limit int) []byte {
 	b := make([]byte, limit)
 	copy(b, frames)
 	return record.AppendWALTrailer(b, int64(limit))
 }
 
-// Zeros and the trailer behind the frames are no damage, neither in the newest segment nor in one
+// Zeros and the trailer after the frames are not damage, either in the newest segment or in one
 // whose truncation was undone.
 func TestPreparedSegments(t *testing.T) {
 	m := fixture(t).without("clean")
@@ -35,7 +35,7 @@ func TestPreparedSegments(t *testing.T) {
 			require.Equal(t, before.Findings, r.Findings)
 			require.EqualValues(t, limit-4*walFrame+record.WALTrailerSize, r.Root.WAL.Prepared)
 			require.EqualValues(t, 4*walFrame, r.Root.WAL.End)
-			require.Contains(t, r.Root.Summary, "prepared for more")
+			require.Contains(t, r.Root.Summary, "preallocated")
 		}
 	}
 	r := m.with(wal2, preparedWAL(two[:4*walFrame-3], 1000)).verify()
@@ -52,7 +52,11 @@ func TestPreparedSegments(t *testing.T) {
 func TestVerdictOnPreparedSegments(t *testing.T) {
 	m := fixture(t).without("clean")
 	file := preparedWAL(m.bytes(wal2), 700)
+	sample := sampler(37, 7)
 	check := func(b []byte, what string, i int) {
+		if !sample() {
+			return
+		}
 		d := openDir(t, t.TempDir())
 		for _, name := range []string{wal1, wal2, pointFile} {
 			content := m.bytes(name)

@@ -9,9 +9,9 @@ import (
 	"narad/internal/statefile"
 )
 
-// A parked log is read, and the report gives the number of its messages. When the mark of the
-// graceful stop lists a parked log that is missing, that is damage.
-func TestParkedLog(t *testing.T) {
+// The report counts a spill log's messages. A missing spill log that the clean-shutdown marker
+// lists is damage.
+func TestSpillLog(t *testing.T) {
 	m := fixture(t)
 	var frames []byte
 	for seq := range uint64(3) {
@@ -24,7 +24,7 @@ func TestParkedLog(t *testing.T) {
 	require.Zero(t, r.Totals.Damage, "%+v", r.Findings)
 	require.Equal(t, 1, findingsOf(r, "parked"))
 	noted := parked.with("ingress/detours/", nil).with("ingress/detours/orders.01.p00001.to00002", []byte{})
-	require.Len(t, noted.verify().Findings, len(r.Findings), "the note of a reroute is no stranger")
+	require.Len(t, noted.verify().Findings, len(r.Findings), "a reroute marker is not an orphan")
 	visit(r.Root, 0, func(n *Node, _ int) {
 		if n.file == dir {
 			require.Contains(t, n.Summary, "2 messages")

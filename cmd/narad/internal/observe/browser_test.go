@@ -86,8 +86,7 @@ func evaluate[T any](p page, expression string) T {
 	return v
 }
 
-// busy makes a node worth looking at: rates that go up and down, leases, acks out of order, a
-// closed topic.
+// busy gives a node something to show: varying rates, leases, out-of-order acks and a closed topic.
 func busy(r *rig, names []string) {
 	for _, name := range names {
 		r.topic(name, 3)
@@ -162,14 +161,14 @@ func TestPageInABrowser(t *testing.T) {
 	p.do(chromedp.Click(chromedp.CSS("#pause")))
 	p.until(`document.querySelector("#live-text").textContent === "paused"`)
 
-	// On a telephone, and with nothing to show.
+	// At phone width, and with nothing to show.
 	p.do(chromedp.EmulateViewport(390, 844, chromedp.EmulateMobile), chromedp.Navigate(url+"#q=nothing-like-this"), chromedp.Reload(),
 		chromedp.WaitVisible(chromedp.CSS("#rows .empty")))
 	require.False(t, evaluate[bool](p, wide), "nothing sticks out")
 	p.shot("narrow", false)
 }
 
-// grouped writes a number as the page does.
+// grouped formats a number as the page does.
 func grouped(n int) string {
 	if n < 1000 {
 		return fmt.Sprint(n)
@@ -177,7 +176,7 @@ func grouped(n int) string {
 	return fmt.Sprintf("%d,%03d", n/1000, n%1000)
 }
 
-// shot takes a picture, and saves it into the directory that NARAD_SCREENSHOTS names.
+// shot takes a screenshot and saves it in the directory named by NARAD_SCREENSHOTS.
 func (p page) shot(name string, dark bool) {
 	p.t.Helper()
 	scheme := "light"

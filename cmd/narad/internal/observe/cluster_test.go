@@ -45,7 +45,7 @@ func (leader) Blocked(v cluster.MemberView) []cluster.Reason {
 	return []cluster.Reason{{Code: "owner_dead", Message: "it is dead"}}
 }
 
-// join gives the node of the rig peers, and some history with them.
+// join gives the rig's node some peers and a history with them.
 func (r *rig) join() {
 	r.o.SetCluster(Cluster{
 		Member:  leader{r.e.Metastore(), metastore.Member{ID: r.o.config.Node, Volume: "va"}},
@@ -59,7 +59,7 @@ func (r *rig) join() {
 	r.o.clusterLoops()[0].sources[0].read(r.t.Context())
 }
 
-func TestSeriesOfACluster(t *testing.T) {
+func TestClusterSeries(t *testing.T) {
 	r := newRig(t, Config{Node: "a"})
 	require.NotContains(t, gather(t, r), "narad_moves_total")
 	r.join()
@@ -94,6 +94,6 @@ func TestOnlyAdministratorsSeeTheMembers(t *testing.T) {
 	require.Nil(t, r.o.statusFor(q, func(topic, _ string) bool { return topic != "" }).Cluster)
 	s := r.o.statusFor(q, func(_, _ string) bool { return true })
 	require.Equal(t, []moveStatus{{From: "b", To: "a", Blocked: "source_dead"}}, s.Cluster.Moves)
-	require.Contains(t, s.Node.Troubles, trouble{true, "Node b is dead. Its messages wait for its return."})
+	require.Contains(t, s.Node.Troubles, trouble{true, "Node b is dead. Its messages are unavailable until it returns."})
 	require.Contains(t, s.Node.Troubles, trouble{false, "The decommission of b waits: it is dead."})
 }

@@ -24,7 +24,7 @@ import (
 	"narad/wal"
 )
 
-// steps are the events of every message, and those of every commit.
+// steps are the per-message and per-commit events.
 func steps() []engine.Event {
 	key := engine.Key{Topic: "topic-0500", Partition: 2}
 	return []engine.Event{
@@ -116,8 +116,8 @@ func BenchmarkScrape(b *testing.B) {
 	}
 }
 
-// How far the disk is behind acks is measured from the oldest ack that a write brings over; acks
-// that come while it is under way wait for the next one.
+// Lateness is measured from the oldest ack that a write covers. Acks that arrive during the write
+// wait for the next one.
 func TestLateness(t *testing.T) {
 	var l lateness
 	window := func(snapshot, end int64) (time.Duration, bool) {
@@ -153,9 +153,8 @@ func TestLateness(t *testing.T) {
 	is(0)(out(95))
 }
 
-// A source that hangs costs its own figures, not those of the others, is counted, and is not asked
-// again.
-func TestASourceThatHangs(t *testing.T) {
+// A hung source affects only its own values. It is counted as an error and not polled again.
+func TestHungSource(t *testing.T) {
 	o, err := New(Config{})
 	require.NoError(t, err)
 	var asked, others atomic.Int32
@@ -179,8 +178,8 @@ func TestASourceThatHangs(t *testing.T) {
 	require.NoError(t, o.Close())
 }
 
-// WAL-29, OBS-02: a failed ingress log shows, and a restart clears it.
-func TestFailedIngressLogShows(t *testing.T) {
+// WAL-29, OBS-02: a failed WAL is reported, and a restart clears it.
+func TestFailedWALIsReported(t *testing.T) {
 	r := newRig(t, Config{})
 	r.topic("t", 3)
 	require.NoError(t, r.e.Close())
@@ -226,7 +225,7 @@ func TestWritesFailing(t *testing.T) {
 
 func everything(string, string) bool { return true }
 
-// failingDisk fails the syncs of the ingress log while fails is set.
+// failingDisk fails the syncs of the WAL while fails is set.
 type failingDisk struct {
 	vfs.FS
 	fails atomic.Bool

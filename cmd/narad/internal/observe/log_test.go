@@ -31,8 +31,8 @@ func lines(level slog.Level, events ...engine.Event) string {
 	return out.String()
 }
 
-// OBS-05, OBS-06, OBS-07, OBS-08: the lines that the contract names, with what they carry. The
-// corrupt skip is loud, one line per offset (the log half of OBS-04).
+// OBS-05, OBS-06, OBS-07, OBS-08: the log lines that the contract specifies, with their attributes.
+// Each skipped corrupt offset gets its own line (the log half of OBS-04).
 func TestLogLines(t *testing.T) {
 	k, ck := engine.Key{Topic: "orders", Partition: 4}, base.Key{Topic: "orders", Partition: 4}
 	for _, c := range []struct {
@@ -71,7 +71,7 @@ func TestLogLines(t *testing.T) {
 		{dispatch.ParkingFailed{Key: k, Err: planted}, "ERROR", []string{"topic=orders partition=4", "planted"}},
 		{event.TopicRefused{Topic: engine.Topic{Name: "orders"}, Err: planted}, "ERROR", []string{"topic=orders", "planted"}},
 		{event.TopicServed{Topic: engine.Topic{Name: "orders"}}, "INFO", []string{"topic=orders"}},
-		{event.Opened{New: true}, "INFO", []string{"the data directory is new"}},
+		{event.Opened{New: true}, "INFO", []string{"data directory initialized"}},
 		{event.Opened{}, "INFO", []string{"clean_stop=false"}},
 		{dispatch.ParkingEnded{Key: k}, "INFO", []string{"topic=orders partition=4"}},
 		{dispatch.DetourBegan{Key: k, To: 5}, "WARN", []string{"partition=4", "to=5"}},
@@ -94,7 +94,7 @@ func TestLogLines(t *testing.T) {
 	require.Equal(t, 3, strings.Count(lines(slog.LevelInfo, event.CorruptSkipped{}, event.CorruptSkipped{}, event.CorruptSkipped{}), "\n"))
 }
 
-// Events of every message or tick have the level debug.
+// Per-message and per-tick events are logged at debug level.
 func TestLogIsQuiet(t *testing.T) {
 	often := []engine.Event{
 		event.Accepted{}, dispatch.Dispatched{}, dispatch.Recognised{}, dispatch.Rerouted{}, dispatch.Parked{}, dispatch.ParkedDelivered{}, dispatch.Checkpointed{}, event.Leased{}, event.Acked{}, event.LeaseEnded{},
@@ -113,7 +113,7 @@ func TestLogIsQuiet(t *testing.T) {
 	require.Zero(t, testing.AllocsPerRun(100, func() { l.Listen(accepted) }))
 }
 
-// stuckWriter blocks until it is let go.
+// stuckWriter blocks until it is released.
 type stuckWriter struct {
 	gate chan struct{}
 	mu   sync.Mutex
@@ -140,8 +140,8 @@ func TestLogNeverBlocks(t *testing.T) {
 	require.Regexp(t, `dropped.*lines=(99|100)\b`, w.out.String())
 }
 
-// Trouble that repeats is written a few times for each partition and window, then counted. Other
-// lines do not suffer.
+// Repeated lines are logged a few times per partition and window, then counted. Other lines are
+// unaffected.
 func TestLogRepeats(t *testing.T) {
 	var got []string
 	out := func(x line) { got = append(got, fmt.Sprint(x.text, x.attrs)) }
@@ -194,9 +194,9 @@ func TestLogNamesEachSkippedRange(t *testing.T) {
 	require.Equal(t, len(events), strings.Count(got, "from=5 to=68\n"))
 }
 
-// Deleting a topic in use is ordinary work. It causes no log line and no alert about a missing
+// Deleting a topic that is in use is routine. It causes no log line or alert about a missing
 // directory.
-func TestDeletedTopicIsNoTrouble(t *testing.T) {
+func TestDeletedTopicLogsNoWarning(t *testing.T) {
 	deleted := event.Consumer{Event: committer.Abandoned{Key: base.Key{Topic: "orders"}, Retired: true}}
 	require.Empty(t, lines(slog.LevelInfo, deleted))
 	r := newRig(t, Config{})
@@ -204,7 +204,7 @@ func TestDeletedTopicIsNoTrouble(t *testing.T) {
 	require.Zero(t, gather(t, r)["narad_committer_stranded_partitions_total"].Metric[0].Counter.GetValue())
 }
 
-// damagedSlot returns consumer state of which one slot was never written and the other is damaged.
+// damagedSlot returns consumer state with one blank and one damaged slot.
 func damagedSlot(cause error) (s committer.Slots) {
 	s.Slot[0].Err, s.Slot[1].Err = committer.ErrBlank, cause
 	return s

@@ -34,7 +34,7 @@ import (
 //lint:ignore ST1012 it stands in many tables
 var planted = errors.New("planted")
 
-// workload is a node that has seen a bit of everything.
+// workload returns a node that has seen a bit of everything.
 func workload(t *testing.T) *rig {
 	r := newRig(t, Config{
 		AuthQueued: func() int { return 2 },
@@ -84,12 +84,12 @@ func workload(t *testing.T) *rig {
 	r.poll()
 	r.poll() // learned by the first round
 	r.o.node.boot.Set(0.1)
-	childStory(r.o)
+	childEvents(r.o)
 	return r
 }
 
-// childStory tells of a delay child that is late and has lost records.
-func childStory(o *Observer) {
+// childEvents reports a delayed child that is lagging and has lost records.
+func childEvents(o *Observer) {
 	cursor := fanout.Cursor{Parent: engine.Address{Topic: "parent"}, Child: "audit"}
 	o.ListenChildren(fanout.Copied{Cursor: cursor, From: 0, Below: 4, Bytes: 40})
 	o.ListenChildren(fanout.Dropped{Cursor: cursor, From: 4, Below: 7, Records: 2})
@@ -111,7 +111,7 @@ func gather(t *testing.T, r *rig) map[string]*dto.MetricFamily {
 	return all
 }
 
-// documented is a line of the table of docs/observability.md.
+// documented is a row of the metrics table in docs/observability.md.
 type documented struct {
 	kind   string
 	labels []string
@@ -136,10 +136,10 @@ func metricsOn(t *testing.T, page string) map[string]documented {
 	return all
 }
 
-// The table of the documentation and what a node exports are the same, name, type and labels.
-// OBS-01…OBS-04, OBS-09, OBS-10: the series that the contract names are among them, with the
-// figures of the story.
-func TestMetricsAreWhatIsDocumented(t *testing.T) {
+// The documented and exported metrics agree in name, type and labels. OBS-01…OBS-04, OBS-09,
+// OBS-10: they include the series that the contract names, with the values that the workload
+// implies.
+func TestMetricsMatchDocs(t *testing.T) {
 	r := workload(t)
 	got, want := map[string]documented{}, metricTable(t)
 	families := gather(t, r)
@@ -222,7 +222,7 @@ func value(t *testing.T, families map[string]*dto.MetricFamily, name, labels str
 	return 0
 }
 
-// The series of a deleted topic end with it, and no late event brings them back.
+// A deleted topic's series disappear, and no late event brings them back.
 func TestSeriesEndWithTheirTopic(t *testing.T) {
 	r := workload(t)
 	r.topic("kept", 3)
@@ -243,7 +243,7 @@ func TestSeriesEndWithTheirTopic(t *testing.T) {
 	require.Equal(t, 0.0, value(t, gather(t, r), "narad_messages_produced_total", "partition=0 topic=kept"))
 }
 
-// Whatever clients send, the number of series stays what it is.
+// Clients cannot increase the number of series.
 func TestSeriesAreBounded(t *testing.T) {
 	r := workload(t)
 	series := func() (n int) {
@@ -268,8 +268,8 @@ func TestSeriesAreBounded(t *testing.T) {
 	require.Less(t, len(r.o.requests.byKey), 5)
 }
 
-// The counters of a new topic begin at zero, even if a deleted topic had its name. After a purge
-// they go on.
+// A new topic's counters start at zero, even if it reuses a deleted topic's name. They continue
+// across a purge.
 func TestSeriesOfSuccessors(t *testing.T) {
 	r := newRig(t, Config{})
 	r.topic("t", 3)
@@ -286,8 +286,7 @@ func TestSeriesOfSuccessors(t *testing.T) {
 	require.Equal(t, 0.0, value(t, gather(t, r), "narad_messages_produced_total", "partition=3 topic=t"))
 }
 
-// After a restart the lag of partitions that nobody has opened is there, without a consumer and
-// without open logs (OBS-10).
+// After a restart, lag is reported for partitions that have no consumer and no open log (OBS-10).
 func TestLagOfClosedPartitions(t *testing.T) {
 	r := newRig(t, Config{})
 	r.topic("t", 3)
@@ -304,7 +303,7 @@ func TestLagOfClosedPartitions(t *testing.T) {
 	require.Equal(t, -1.0, value(t, families, "narad_consumer_frontier", "partition=2 topic=t"))
 }
 
-// Prometheus' own rules for names and texts.
+// The metrics pass Prometheus's linter.
 func TestLint(t *testing.T) {
 	r := workload(t)
 	s := r.serve(server.Options{MetricsOpen: true})
@@ -317,7 +316,7 @@ func TestLint(t *testing.T) {
 	problems, err := promlint.New(strings.NewReader(string(body))).Lint()
 	require.NoError(t, err)
 	for _, p := range problems {
-		// Names of the interface that dashboards ask for already.
+		// These names are fixed by the interface, and dashboards already use them.
 		if p.Metric == "narad_topics_total" || p.Metric == "narad_partitions_total" ||
 			p.Metric == "narad_fanout_child_dropped_messages" {
 			continue
@@ -329,7 +328,7 @@ func TestLint(t *testing.T) {
 	}
 }
 
-// Every metric that the dashboard and the alerts ask for exists, with the labels that they use.
+// Every metric used by the dashboard and the alerts exists.
 func TestDashboard(t *testing.T) {
 	metrics := metricTable(t)
 	maps.Copy(metrics, metricsOn(t, "remotes.md"))
@@ -351,7 +350,7 @@ func TestDashboard(t *testing.T) {
 	}
 }
 
-// known also knows the series that a histogram or summary has.
+// known also accepts the derived series of a histogram or summary.
 func known(metrics map[string]documented, name string) bool {
 	if _, ok := metrics[name]; ok {
 		return true

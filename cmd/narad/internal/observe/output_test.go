@@ -13,15 +13,15 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// moodyReader takes lines only while the test allows it, and fails on demand.
-type moodyReader struct {
+// gatedReader accepts lines only while the test allows it, and fails on demand.
+type gatedReader struct {
 	mu   sync.Mutex
 	err  error
 	text bytes.Buffer
 	asks chan struct{} // a Write has begun
 }
 
-func (r *moodyReader) Write(p []byte) (int, error) {
+func (r *gatedReader) Write(p []byte) (int, error) {
 	select {
 	case r.asks <- struct{}{}:
 	default:
@@ -37,7 +37,7 @@ func (r *moodyReader) Write(p []byte) (int, error) {
 func reportDropped(to io.Writer, lines uint64) { fmt.Fprintf(to, "dropped %d\n", lines) }
 
 func TestOutputNeverWaitsForItsReader(t *testing.T) {
-	r := &moodyReader{asks: make(chan struct{}, 1)}
+	r := &gatedReader{asks: make(chan struct{}, 1)}
 	o := NewOutput(r, reportDropped)
 	r.mu.Lock() // the reader stands still
 	o.Write([]byte("first\n"))
@@ -55,7 +55,7 @@ func TestOutputNeverWaitsForItsReader(t *testing.T) {
 }
 
 func TestOutputEndsWithoutItsReader(t *testing.T) {
-	r := &moodyReader{asks: make(chan struct{}, 1)}
+	r := &gatedReader{asks: make(chan struct{}, 1)}
 	o := NewOutput(r, reportDropped)
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -66,7 +66,7 @@ func TestOutputEndsWithoutItsReader(t *testing.T) {
 }
 
 func TestOutputOutlivesItsReader(t *testing.T) {
-	r := &moodyReader{asks: make(chan struct{}), err: errors.New("broken pipe")}
+	r := &gatedReader{asks: make(chan struct{}), err: errors.New("broken pipe")}
 	o := NewOutput(r, reportDropped)
 	o.Write([]byte("one\ntwo\n"))
 	<-r.asks

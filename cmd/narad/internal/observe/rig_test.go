@@ -64,7 +64,7 @@ func (r *rig) poll() {
 	}
 }
 
-// sample lets one step of the rates pass.
+// sample advances the rates by one step.
 func (r *rig) sample() {
 	r.o.rates.sample(r.at)
 	r.at = r.at.Add(rateStep)
@@ -89,7 +89,7 @@ func (r *rig) consume(topic string, partition int32) *engine.Delivery {
 	return d
 }
 
-// dispatched waits until a partition holds so many messages.
+// dispatched waits until a partition holds the given number of messages.
 func (r *rig) dispatched(topic string, partition int32, hw int64) {
 	require.Eventually(r.t, func() bool {
 		v, err := r.e.Describe(topic)

@@ -16,7 +16,7 @@ import (
 	"narad/server"
 )
 
-// ask requests a path of the page for a user who may read the topics of mayRead.
+// ask requests a status path as a user who can read the topics in mayRead.
 func ask(t *testing.T, r *rig, path string, mayRead func(topic, owner string) bool) *http.Response {
 	w := httptest.NewRecorder()
 	r.o.ServeStatus(w, httptest.NewRequest("GET", path, nil), mayRead)
@@ -79,8 +79,8 @@ func TestStatusData(t *testing.T) {
 	}
 }
 
-// Topics that a user may not read are invisible, also in sums.
-func TestStatusShowsWhatOneMayRead(t *testing.T) {
+// Topics that a user cannot read are hidden, even from totals.
+func TestStatusShowsOnlyReadableTopics(t *testing.T) {
 	r := newRig(t, Config{Node: "n1"})
 	r.topic("mine", 3)
 	r.topic("secret", 4)
@@ -101,7 +101,7 @@ func TestStatusShowsWhatOneMayRead(t *testing.T) {
 	require.Empty(t, names(askData(t, r, "", func(string, string) bool { return false })))
 }
 
-// Through the server, with its rules of access.
+// The server's access rules apply to the page.
 func TestStatusBehindAuth(t *testing.T) {
 	r := newRig(t, Config{})
 	r.topic("hers", 3)
@@ -130,7 +130,7 @@ func TestStatusBehindAuth(t *testing.T) {
 	require.NotContains(t, body, `"other"`)
 }
 
-// onlyAnn lets everybody in; ann may read one topic.
+// onlyAnn authenticates everyone; ann can read one topic.
 type onlyAnn struct{}
 
 func (onlyAnn) Authenticate(r *http.Request) (string, error) {
@@ -166,7 +166,7 @@ func TestStatusFiles(t *testing.T) {
 	}
 }
 
-// FuzzStatus asks with any query: it never panics, and answers JSON.
+// FuzzStatus checks that any query yields JSON and never panics.
 func FuzzStatus(f *testing.F) {
 	for _, q := range []string{"", "q=a&sort=-lag&page=2&size=200&topic=t", "page=999999999999999999999", "size=%00", "sort=%2d%2d", "q=%ff%fe"} {
 		f.Add(q)
@@ -186,9 +186,8 @@ func FuzzStatus(f *testing.F) {
 	})
 }
 
-// A partition that takes no messages is named on the page, with where they wait, since when and
-// why.
-func TestStatusNamesPartitionsThatTakeNothing(t *testing.T) {
+// The page lists an unavailable partition, with where its messages are, since when and why.
+func TestStatusNamesUnavailablePartitions(t *testing.T) {
 	n := &nodeStatus{}
 	parked := []engine.ParkedLog{
 		{Topic: "orders", Partition: 3, Dir: "ingress/parked/orders.x.p00003", Messages: 17, SinceMs: 1_000, Err: planted},
@@ -196,7 +195,7 @@ func TestStatusNamesPartitionsThatTakeNothing(t *testing.T) {
 	}
 	n.checkSpills(parked)
 	require.Len(t, n.Troubles, 2)
-	require.Equal(t, "Partition 3 of orders takes no messages. 17 wait in ingress/parked/orders.x.p00003 since 1970-01-01T00:00:01Z: planted.", n.Troubles[0].Text)
+	require.Equal(t, "Partition 3 of orders is unavailable. 17 spilled to ingress/parked/orders.x.p00003 since 1970-01-01T00:00:01Z: planted.", n.Troubles[0].Text)
 	require.Contains(t, n.Troubles[1].Text, "cannot be read")
 	n.Troubles = nil
 	for range maxSpillsShown {
@@ -204,7 +203,7 @@ func TestStatusNamesPartitionsThatTakeNothing(t *testing.T) {
 	}
 	n.checkSpills(parked)
 	require.Len(t, n.Troubles, maxSpillsShown+1)
-	require.Equal(t, "2 more partitions take no messages.", n.Troubles[maxSpillsShown].Text)
+	require.Equal(t, "2 more partitions are unavailable.", n.Troubles[maxSpillsShown].Text)
 }
 
 // The page shows no age before a poller has read the time of the oldest message.

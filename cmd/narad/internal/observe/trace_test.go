@@ -90,7 +90,7 @@ func TestTraceOfAMessage(t *testing.T) {
 	}, traced(t, event.Delivered{Key: key, Offset: 3, Nonce: 1}, event.Acked{Key: key, Offset: 3, Nonce: 1}))
 }
 
-// A tracer follows so many messages and lets go of the oldest, whatever consumers do.
+// The tracer follows a bounded number of messages and evicts the oldest, whatever consumers do.
 func TestTracerIsBounded(t *testing.T) {
 	tr := startTracer(sdktrace.NewTracerProvider())
 	require.NoError(t, tr.close())
@@ -109,9 +109,9 @@ func TestTracerIsBounded(t *testing.T) {
 	require.LessOrEqual(t, len(tr.early), maxTraced)
 }
 
-// Traces are off by default, go where the standard variables say, and what cannot be done is an
-// error.
-func TestTracesAreAskedFor(t *testing.T) {
+// Tracing is off by default and configured by the standard variables. Unsupported settings are
+// errors.
+func TestTracingEnvironment(t *testing.T) {
 	for _, c := range []struct {
 		env  string
 		on   bool
@@ -123,8 +123,8 @@ func TestTracesAreAskedFor(t *testing.T) {
 		{"OTEL_EXPORTER_OTLP_TRACES_ENDPOINT=http://collector:4318/v1/traces", true, ""},
 		{"OTEL_EXPORTER_OTLP_ENDPOINT=http://collector:4318 OTEL_TRACES_EXPORTER=none", false, ""},
 		{"OTEL_TRACES_EXPORTER=otlp OTEL_SDK_DISABLED=true", false, ""},
-		{"OTEL_TRACES_EXPORTER=zipkin", false, `OTEL_TRACES_EXPORTER is "zipkin", allowed are otlp and none`},
-		{"OTEL_TRACES_EXPORTER=otlp OTEL_EXPORTER_OTLP_PROTOCOL=grpc", false, `OTEL_EXPORTER_OTLP_PROTOCOL is "grpc", allowed is http/protobuf`},
+		{"OTEL_TRACES_EXPORTER=zipkin", false, `OTEL_TRACES_EXPORTER is "zipkin", but must be otlp or none`},
+		{"OTEL_TRACES_EXPORTER=otlp OTEL_EXPORTER_OTLP_PROTOCOL=grpc", false, `OTEL_EXPORTER_OTLP_PROTOCOL is "grpc", but must be http/protobuf`},
 	} {
 		env := map[string]string{}
 		for _, pair := range strings.Fields(c.env) {
@@ -141,7 +141,7 @@ func TestTracesAreAskedFor(t *testing.T) {
 	}
 }
 
-// A real message of a real engine arrives at a collector.
+// A trace from a real engine reaches a collector.
 func TestTracesReachACollector(t *testing.T) {
 	got := make(chan string, 16)
 	collector := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

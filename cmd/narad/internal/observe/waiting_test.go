@@ -9,8 +9,8 @@ import (
 	"narad/engine"
 )
 
-// A partition that delivers nothing because one message is still leased is named, on the page of
-// its topic and among the troubles of the node, also when the table shows other topics.
+// A partition blocked by one leased message is flagged on its topic's page and in the node's
+// problems, even when the table shows other topics.
 func TestStatusNamesAHeldPartition(t *testing.T) {
 	r := newRig(t, Config{Node: "n1"})
 	_, err := r.e.CreateTopic(engine.TopicSpec{Name: "orders", Partitions: 2, MaxAckedAhead: 1})
@@ -27,22 +27,21 @@ func TestStatusNamesAHeldPartition(t *testing.T) {
 
 	require.NoError(t, r.e.Ack("orders", second.Handle))
 	s := status()
-	require.Equal(t, []string{"partition 1 waits for the ack of message 0"}, s.Topic.Notes)
-	require.Equal(t, "waits for the ack of message 0", s.Topic.Parts[1].Note)
-	require.Equal(t, []trouble{{Text: "Messages wait. orders: partition 1 waits for the ack of message 0."}}, s.Node.Troubles)
+	require.Equal(t, []string{"partition 1 is waiting for the ack of message 0"}, s.Topic.Notes)
+	require.Equal(t, "is waiting for the ack of message 0", s.Topic.Parts[1].Note)
+	require.Equal(t, []trouble{{Text: "Messages are waiting. orders: partition 1 is waiting for the ack of message 0."}}, s.Node.Troubles)
 
 	require.NoError(t, r.e.Ack("orders", held.Handle))
 	require.Empty(t, status().Node.Troubles)
 }
 
-// A topic has no consumers if its messages are old and none is leased. If a few messages leave, it
-// has consumers.
-func TestNobodyConsumes(t *testing.T) {
+// A topic has no consumers if its messages are old and none is leased or being acked.
+func TestNoConsumersNote(t *testing.T) {
 	for _, c := range []struct {
 		topic topicStatus
 		want  []string
 	}{
-		{topicStatus{Lag: 3, AgeS: 61}, []string{"nobody consumes"}},
+		{topicStatus{Lag: 3, AgeS: 61}, []string{"no consumers"}},
 		{topicStatus{Lag: 3, AgeS: 61, Parked: 1}, nil},
 		{topicStatus{Lag: 3, AgeS: 61, Leases: 1}, nil},
 		{topicStatus{Lag: 3, AgeS: 61, OutRun: []float32{0, 0.5, 0}}, nil},
@@ -55,7 +54,7 @@ func TestNobodyConsumes(t *testing.T) {
 	}
 	n := nodeStatus{}
 	n.nameWaiting([]topicStatus{{Name: "a", Notes: []string{"x"}}, {Name: "b"}, {Name: "c", Notes: []string{"y", "z"}}})
-	require.Equal(t, []trouble{{Text: "Messages wait. a: x; c: y."}}, n.Troubles)
+	require.Equal(t, []trouble{{Text: "Messages are waiting. a: x; c: y."}}, n.Troubles)
 	n = nodeStatus{}
 	n.nameWaiting(make([]topicStatus, 9))
 	require.Empty(t, n.Troubles)

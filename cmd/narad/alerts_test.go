@@ -15,9 +15,9 @@ import (
 	"narad/client"
 )
 
-// Creating and deleting topics under traffic is ordinary work. It causes no error in the log and
-// changes no counter of an urgent alert.
-func TestOrdinaryWorkWakesNobody(t *testing.T) {
+// Creating and deleting topics under load is routine. It logs no errors and moves no counter that
+// would page.
+func TestRoutineWorkFiresNoAlert(t *testing.T) {
 	p := startWith(t, t.TempDir(), []string{"NARAD_SECURITY_ENABLED=false", "NARAD_HTTP_METRICS_UNAUTHENTICATED=true"}).serving()
 	c := p.client()
 	const topics, rounds = 4, 12

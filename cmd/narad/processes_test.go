@@ -16,8 +16,8 @@ import (
 	"narad/internal/testcluster"
 )
 
-// processes is a cluster of real servers that belongs to one test. A loaded machine may cause an
-// election at any time, so its methods try again.
+// processes is a cluster of real servers owned by one test. A loaded machine may cause an election
+// at any time, so its methods retry.
 type processes struct {
 	*testcluster.Cluster
 	t    *testing.T
@@ -74,7 +74,7 @@ func (c *processes) at(n *testcluster.Node) *client.Client {
 	return api
 }
 
-// command repeats a command line until it ends with the status and its output has the text.
+// command repeats a command line until it exits with status and its output contains text.
 func (c *processes) command(n *testcluster.Node, line string, status int, text string) {
 	c.t.Helper()
 	c.until(func() error {
@@ -88,7 +88,7 @@ func (c *processes) healthy(n *testcluster.Node) {
 	c.command(n, "cluster status", exitOK, "The cluster is healthy.")
 }
 
-// members waits until the list of members at n pleases ok.
+// members waits until n's member list satisfies ok.
 func (c *processes) members(n *testcluster.Node, ok func([]listedMember) bool) {
 	c.t.Helper()
 	c.until(func() error {
@@ -109,7 +109,7 @@ func (c *processes) leaderFirst() []*testcluster.Node {
 	return slices.Concat(c.Nodes[at:], c.Nodes[:at])
 }
 
-// create makes a topic, and returns the time that it took.
+// create creates a topic and returns how long it took.
 func (c *processes) create(n *testcluster.Node, topic string, partitions int) time.Duration {
 	c.t.Helper()
 	api, began := c.at(n), time.Now()
@@ -154,7 +154,7 @@ func (c *processes) produce(n *testcluster.Node, topic string, partitions ...int
 	}
 }
 
-// drain consumes and acks until each accepted message of the topic has come.
+// drain consumes and acks until every accepted message has been delivered.
 func (c *processes) drain(n *testcluster.Node, topic string) {
 	c.t.Helper()
 	api := c.at(n)
