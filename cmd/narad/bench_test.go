@@ -18,7 +18,7 @@ func TestBench(t *testing.T) {
 	for _, args := range []string{"--batch=1", "--batch=30", "mine --partitions=4"} {
 		r := narad("", append([]string{s, "bench", "--count=200", "--size=64", "--workers=4", "--consume"}, strings.Fields(args)...)...)
 		require.Equal(t, 0, r.status, r.stderr)
-		require.Regexp(t, `^produce: 200 messages of 64 bytes in \S+: \d+ a second, \S+ MiB/s; request p50 \S+, p95 \S+, p99 \S+, max \S+\n`+
+		require.Regexp(t, `^produce: 200 messages of 64 bytes in \S+: \d+ msg/s, \S+ MiB/s; request p50 \S+, p95 \S+, p99 \S+, max \S+\n`+
 			`consume and ack: 200 messages of 64 bytes in `, r.stdout)
 		require.Equal(t, onlyHeads, narad("", s, "topic", "ls").stdout)
 	}

@@ -102,7 +102,7 @@ func (a *app) getCluster(
 }
 
 func (a *app) printMembers(list memberList) error {
-	t := a.table("NODE", "SERVER", "FOR PEERS", "STATUS", "ROLE", "PEER ADDRESS")
+	t := a.table("NODE", "SERVER", "PEER ADDRESS", "STATUS", "ROLE", "PARTITIONS")
 	for _, m := range slices.Concat(list.Members, list.Joining) {
 		t.row(m.ID, cmp.Or(m.APIAddr, "-"), m.Addr, m.state(), m.role(), m.Partitions)
 	}

@@ -187,12 +187,12 @@ func TestUserCommands(t *testing.T) {
 	require.Equal(t, `POST /v1/users root:rootpw {"username":"u","password":"userpw","grants":[{"action":"produce","patterns":["a","b*"]},{"action":"admin"}]}`, r.last())
 
 	r.answer = always(200, `{"username":"u","grants":[{"action":"produce","patterns":["a","b*"]},{"action":"admin"}]}`)
-	require.Equal(t, result{0, "user u may: produce:a,b* admin\n", ""}, narad("rootpw", append(root, "user", "grant", "u", "--grant=consume:x")...))
+	require.Equal(t, result{0, "grants of u: produce:a,b* admin\n", ""}, narad("rootpw", append(root, "user", "grant", "u", "--grant=consume:x")...))
 	require.Equal(t, `PUT /v1/users/u/grants root:rootpw {"grants":[{"action":"consume","patterns":["x"]}]}`, r.last())
 
 	r.answer = always(200, `[{"username":"root","root":true,"created_at_ms":0},{"username":"u","grants":[{"action":"create","patterns":["*"]}]}]`)
 	got = narad("rootpw\n", append(root, "user", "ls")...)
-	require.Equal(t, "USER  CREATED               MAY\nroot  1970-01-01T00:00:00Z  root\nu     1970-01-01T00:00:00Z  create:*\n", got.stdout)
+	require.Equal(t, "USER  CREATED               GRANTS\nroot  1970-01-01T00:00:00Z  root\nu     1970-01-01T00:00:00Z  create:*\n", got.stdout)
 	var users []map[string]any
 	require.NoError(t, json.Unmarshal([]byte(narad("x", append(root, "user", "ls", "--json")...).stdout), &users))
 	require.Len(t, users, 2)
@@ -270,7 +270,7 @@ func TestContexts(t *testing.T) {
 	require.NoError(t, os.Chmod(path, 0o644))
 	require.Contains(t, narad("", "ctx", "ls").stderr, "readable by other users")
 	require.NoError(t, os.WriteFile(path, []byte("{"), 0o600))
-	require.Contains(t, narad("", "ctx", "ls").stderr, "is damaged")
+	require.Contains(t, narad("", "ctx", "ls").stderr, "is corrupt")
 	left, err := os.ReadDir(filepath.Dir(path))
 	require.NoError(t, err)
 	require.Len(t, left, 1, "no temporary file is left")
@@ -373,7 +373,7 @@ func TestPrintConfig(t *testing.T) {
 		require.Regexp(t, line, got.stdout)
 	}
 	require.NotContains(t, got.stdout, "very secret")
-	require.Contains(t, got.stderr, "warning: the environment variable NARAD_TYPO")
+	require.Contains(t, got.stderr, "warning: ignoring unknown environment variable NARAD_TYPO")
 	require.NoDirExists(t, filepath.Join(dir, "data"), "nothing is opened")
 	require.Equal(t, 0, narad("", "serve", "--check-config", "--config", file).status)
 	require.NoError(t, os.WriteFile(file, []byte(`{"topic":{"default_partitions":2},"htp":{}}`), 0o600))

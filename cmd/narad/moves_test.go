@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/cluster"
+	"narad/engine"
 	"narad/internal/metastore"
 	"narad/server"
 )
@@ -46,7 +47,10 @@ func (m moving) AbortMove(
 
 // MOV-14
 func TestMovesShowRateAndTimeLeft(t *testing.T) {
-	web := httptest.NewServer(server.New(cluster.Alone(nil), server.Options{Cluster: moving{}}))
+	e, err := engine.Open(t.TempDir(), engine.Options{})
+	require.NoError(t, err)
+	defer e.Close()
+	web := httptest.NewServer(server.New(cluster.Alone(e), server.Options{Cluster: moving{}}))
 	defer web.Close()
 	for line, want := range map[string]string{
 		"":                     "t 0 a b copying 100 B 11 B/s 1m22s - t 1 a c - 0 B 0 B/s - target_dead",

@@ -162,8 +162,8 @@ func (r *reading) read(ctx context.Context, p client.PartitionStats, offset, end
 	return offset, nil
 }
 
-// skipUnreadable returns where to continue after an unreadable offset: the oldest record if retention
-// removed it, otherwise the next offset.
+// skipUnreadable returns where to continue after an unreadable offset: the oldest record if
+// retention removed it, otherwise the next offset.
 func (r *reading) skipUnreadable(ctx context.Context, index int, offset int64) (int64, error) {
 	p, err := r.partition(ctx, index)
 	if err != nil {

@@ -104,8 +104,8 @@ func (a *app) closeLog() {
 	}
 }
 
-// ignoreWriteErrors wraps standard error to ignore write errors, so that a command does not fail when nobody
-// is reading its diagnostics.
+// ignoreWriteErrors wraps standard error to ignore write errors, so that a command does not fail
+// when nobody is reading its diagnostics.
 func ignoreWriteErrors(f *os.File) io.Writer {
 	if term.IsTerminal(int(f.Fd())) {
 		return f // newProgress must recognise the terminal

@@ -70,8 +70,8 @@ func (n *daemon) raftConfig() raft.Config {
 	return r
 }
 
-// rejectMemberWithoutPeers stops a cluster member's data directory from being opened without peers. A
-// single node assumes that it owns every partition, so it would store messages where the cluster
+// rejectMemberWithoutPeers stops a cluster member's data directory from being opened without peers.
+// A single node assumes that it owns every partition, so it would store messages where the cluster
 // never looks.
 func (n *daemon) rejectMemberWithoutPeers() error {
 	if n.config.Cluster.Lone() && len(n.meta.State().Members()) > 0 {

@@ -11,17 +11,17 @@ import (
 	"time"
 )
 
-// maxStartupRequests is the maximum number of requests that may wait for startup. Further requests get
-// 503.
+// maxStartupRequests is the maximum number of requests that may wait for startup. Further requests
+// get 503.
 const maxStartupRequests = 4096
 
 // startupRecheck is how often a waiting request checks whether startup is blocked. It is longer
 // than an election.
 const startupRecheck = 3 * time.Second
 
-// startupServer serves a listener during recovery. It responds to /healthz, so that a supervisor does not
-// kill the process, and holds other requests unless startup is blocked. Afterwards it hands the
-// listener over to the node.
+// startupServer serves a listener during recovery. It responds to /healthz, so that a supervisor
+// does not kill the process, and holds other requests unless startup is blocked. Afterwards it
+// hands the listener over to the node.
 type startupServer struct {
 	ln      net.Listener
 	web     *http.Server

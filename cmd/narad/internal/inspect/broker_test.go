@@ -187,7 +187,7 @@ func TestSwappedPartitions(t *testing.T) {
 	require.NoError(t, err)
 	for i := range 2 {
 		_, err = e.Consume(&engine.ConsumeRequest{Topic: "orders", Partition: engine.Pin(int32(i))})
-		require.ErrorContains(t, err, said[i])
+		require.ErrorContains(t, err, strings.TrimPrefix(said[i], "the directory belongs to "))
 	}
 	require.NoError(t, e.Close())
 }

@@ -38,7 +38,7 @@ func (x *inspector) aheadFile(d vfs.Dir, n *Node, o owner) {
 	}
 	x.checkSlots(n, slots)
 	if slots.Size > 2*aheadSlotSize {
-		x.warn(n, 2*aheadSlotSize, "ahead-size", fmt.Sprintf("the file has %d bytes, two slots are %d", n.Size, 2*aheadSlotSize), "None: bytes after the second slot are never read.")
+		x.warn(n, 2*aheadSlotSize, "ahead-size", fmt.Sprintf("the file has %d bytes, but two slots need only %d", n.Size, 2*aheadSlotSize), "None: bytes after the second slot are never read.")
 	}
 	if w := slots.Newest; w >= 0 {
 		s := slots.Slot[w].State

@@ -85,7 +85,8 @@ func (x *inspector) partitionLog(d vfs.Dir, n *Node, bases []int64, at int, stam
 	p.HighWatermark = max(p.HighWatermark, n.Log.Next)
 }
 
-// checkConsumerState recovers the consumer state as the broker would, and checks it against the log.
+// checkConsumerState recovers the consumer state as the broker would, and checks it against the
+// log.
 func (x *inspector) checkConsumerState(d vfs.Dir, n, ahead, offset *Node, o owner) {
 	p := n.Partition
 	read := committer.Recover

@@ -41,7 +41,7 @@ func TestPreparedSegments(t *testing.T) {
 	r := m.with(wal2, preparedWAL(two[:4*walFrame-3], 1000)).verify()
 	require.Equal(t, []string{"wal-torn-tail"}, codes(r))
 	require.EqualValues(t, 3*walFrame, r.Findings[0].Offset)
-	require.Contains(t, r.Findings[0].Effect, "cuts 76 bytes off")
+	require.Contains(t, r.Findings[0].Effect, "truncates 76 bytes")
 	require.NotContains(t, r.Findings[0].What, "full length")
 	r = m.with(wal1, preparedWAL(one[:3*walFrame], 1000)).verify()
 	require.Contains(t, codes(r), "wal-chain")

@@ -79,7 +79,8 @@ func (x *inspector) olderMetastore(n *Node, sequence uint64) {
 		"Copy the whole data directory. Then restore the newer metastore, or remove the clean file to continue without the missing topics. Their directories are quarantined.")
 }
 
-// raftFile describes the other top-level files of a Raft node. It returns false for an unknown name.
+// raftFile describes the other top-level files of a Raft node. It returns false for an unknown
+// name.
 func (x *inspector) raftFile(d vfs.Dir, n *Node) bool {
 	switch {
 	case n.dir && n.Name == importedName:

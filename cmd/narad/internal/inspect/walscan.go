@@ -281,8 +281,8 @@ func (w *walScan) damaged(cause error) (more bool, err error) {
 	return true, nil
 }
 
-// maxRecordsIn returns the maximum number of records that the broker assumes the remaining bytes could
-// hold.
+// maxRecordsIn returns the maximum number of records that the broker assumes the remaining bytes
+// could hold.
 func (w *walScan) maxRecordsIn(left int64) uint64 {
 	// The damaged frame has its full length: count it and the frames after it.
 	if end := w.frameEnd(); end > w.at && end <= w.s.size {

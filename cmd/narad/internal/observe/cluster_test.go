@@ -83,7 +83,7 @@ func TestClusterSeries(t *testing.T) {
 	beat := value(t, families, "narad_member_heartbeat_last_success_timestamp_seconds", "")
 	require.InDelta(t, time.Now().Add(-time.Hour).Unix(), beat, 120)
 	r.close()
-	require.Contains(t, r.log.String(), "a member is marked dead")
+	require.Contains(t, r.log.String(), "member marked dead")
 }
 
 func TestOnlyAdministratorsSeeTheMembers(t *testing.T) {
@@ -95,5 +95,5 @@ func TestOnlyAdministratorsSeeTheMembers(t *testing.T) {
 	s := r.o.statusFor(q, func(_, _ string) bool { return true })
 	require.Equal(t, []moveStatus{{From: "b", To: "a", Blocked: "source_dead"}}, s.Cluster.Moves)
 	require.Contains(t, s.Node.Troubles, trouble{true, "Node b is dead. Its messages are unavailable until it returns."})
-	require.Contains(t, s.Node.Troubles, trouble{false, "The decommission of b waits: it is dead."})
+	require.Contains(t, s.Node.Troubles, trouble{false, "Decommissioning b is blocked: it is dead."})
 }

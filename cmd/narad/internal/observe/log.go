@@ -117,8 +117,8 @@ func (l *EventLog) writeLine(x line) {
 	l.logger.Log(context.Background(), x.level, x.text, x.attrs...)
 }
 
-// neverSuppressed reports whether an event is exempt from rate limiting. Operators must be able to find
-// every lost message in the log (OBS-04).
+// neverSuppressed reports whether an event is exempt from rate limiting. Operators must be able to
+// find every lost message in the log (OBS-04).
 func neverSuppressed(v engine.Event) bool {
 	switch v := v.(type) {
 	case event.CorruptSkipped, event.FrontierJumped, event.FrontierClamped, event.PartitionRefused, event.TopicRefused:

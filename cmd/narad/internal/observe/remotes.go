@@ -26,10 +26,10 @@ type remoteCollector struct {
 
 // remoteGauges lists each gauge's name, labels and help.
 var remoteGauges = [][3]string{
-	{"fanout_remote_state", "1 for the cursor's current state.", "1 for the state of a cursor."},
+	{"fanout_remote_state", "parent child partition state", "1 for the cursor's current state."},
 	{"fanout_remote_lag_seconds", "parent child partition", "Age of the oldest record not yet copied to the child."},
-	{"Time until retention may remove the oldest uncopied record.", "parent child partition", "Time until retention may take it."},
-	{"Time at which the remote last accepted records.", "parent child", "When the remote last took records."},
+	{"fanout_remote_retention_headroom_seconds", "parent child partition", "Time until retention may remove the oldest uncopied record."},
+	{"fanout_remote_last_success_timestamp_seconds", "parent child", "Time at which the remote last accepted records."},
 	{"remote_rtt_seconds", "remote", "Round-trip time of the last health check."},
 	{"remote_gate_backoff_seconds", "remote", "Backoff between probes; 0 while records are flowing."},
 	{"remote_chunk_bytes_limit", "remote", "Current limit on the size of a request body."},
@@ -52,10 +52,10 @@ func newRemoteCollector(children *childCollector) *remoteCollector {
 	c.resent = c.counter("remote_resent_records", "remote", "Records in requests with an unknown outcome.")
 	c.wire = c.counter("remote_wire_bytes", "remote", "Request body bytes as sent.")
 	c.body = c.counter("remote_body_bytes", "remote", "Request body bytes before compression.")
-	c.decrypts = c.counter("Password decryptions.", "remote", "Passwords opened for use.")
+	c.decrypts = c.counter("remote_credential_decrypts", "remote", "Password decryptions.")
 	c.refused = c.counter("remote_destination_refused", "remote reason", "Connections that the policy refused.")
 	c.checks = c.counter("fanout_remote_check_failures", "parent child", "Failed checks of the target.")
-	c.skipped = c.counter("Records skipped by an administrator.", "parent child", "Records that were given up.")
+	c.skipped = c.counter("fanout_remote_skipped_records", "parent child", "Records skipped by an administrator.")
 	c.rereads = c.counter("fanout_remote_rereads", "parent child", "Batches that were read again.")
 	c.seals = c.counter("remote_seals", "", "Password encryptions.")
 	c.reseals = c.counter("remote_reseal_opens", "", "Passwords decrypted for re-encryption.")
