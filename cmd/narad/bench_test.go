@@ -8,8 +8,6 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
-
-	"narad/internal/testcluster"
 )
 
 const onlyHeads = "TOPIC  PARTS  RETENTION  VISIBILITY\n"
@@ -20,7 +18,7 @@ func TestBench(t *testing.T) {
 	for _, args := range []string{"--batch=1", "--batch=30", "mine --partitions=4"} {
 		r := narad("", append([]string{s, "bench", "--count=200", "--size=64", "--workers=4", "--consume"}, strings.Fields(args)...)...)
 		require.Equal(t, 0, r.status, r.stderr)
-		require.Regexp(t, `^produce: 200 messages of 64 bytes in \S+: \d+ a second, \S+ MiB/s; request p50 \S+, p95 \S+, p99 \S+, max \S+\n`+
+		require.Regexp(t, `^produce: 200 messages of 64 bytes in \S+: \d+ msg/s, \S+ MiB/s; request p50 \S+, p95 \S+, p99 \S+, max \S+\n`+
 			`consume and ack: 200 messages of 64 bytes in `, r.stdout)
 		require.Equal(t, onlyHeads, narad("", s, "topic", "ls").stdout)
 	}
@@ -28,26 +26,24 @@ func TestBench(t *testing.T) {
 }
 
 // The command does not use an existing topic.
-func TestBenchLeavesOthersAlone(t *testing.T) {
+func TestBenchRejectsExistingTopic(t *testing.T) {
 	s := served(t)
 	require.Equal(t, 0, narad("", s, "topic", "add", "orders").status)
 	require.Equal(t, 0, narad("", s, "pub", "orders", "precious").status)
 	r := narad("", s, "bench", "orders", "--count=5", "--consume")
 	require.Equal(t, 1, r.status)
-	require.Contains(t, r.stderr, "topic orders exists, and its messages may belong to somebody")
+	require.Contains(t, r.stderr, "topic orders already exists and may be in use")
 	require.Equal(t, "precious\n", narad("", s, "sub", "orders", "--count=1", "--raw").stdout)
 }
 
-// The command ends after an interrupt, or when the reader of its output has ended. It deletes its
-// topic in both cases.
-func TestBenchEndsEarly(t *testing.T) {
+// The command exits on an interrupt or a closed output pipe, and deletes its topic in both cases.
+func TestBenchCleansUpWhenInterrupted(t *testing.T) {
 	s := served(t)
-	path, err := testcluster.Binary()
-	require.NoError(t, err)
+	path := buildBinary(t)
 
 	cmd := exec.Command(path, s, "bench", "--count=1000000000")
 	require.NoError(t, cmd.Start())
-	require.Eventually(t, func() bool { return narad("", s, "topic", "ls").stdout != onlyHeads }, patience, pollEvery)
+	require.Eventually(t, func() bool { return narad("", s, "topic", "ls").stdout != onlyHeads }, waitTimeout, pollEvery)
 	require.NoError(t, cmd.Process.Signal(os.Interrupt))
 	require.Error(t, cmd.Wait())
 	require.Equal(t, exitFailed, cmd.ProcessState.ExitCode())

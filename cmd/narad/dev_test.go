@@ -35,8 +35,7 @@ func unusedPorts() int {
 
 // startDevCluster returns the supervisor, and the nodes and process IDs that it prints.
 func startDevCluster(t *testing.T, home string, port int) (*exec.Cmd, []*testcluster.Node, []int) {
-	binary, err := testcluster.Binary()
-	require.NoError(t, err)
+	binary := buildBinary(t)
 	cmd := exec.Command(binary, "server", "start", "--dev", "--nodes", "3", "--port", fmt.Sprint(port))
 	cmd.Env, cmd.Stderr = []string{"HOME=" + home}, t.Output()
 	out, err := cmd.StdoutPipe()
@@ -81,12 +80,12 @@ func TestDevelopmentCluster(t *testing.T) {
 	}
 }
 
-func TestDevelopmentClusterNamesAPortInUse(t *testing.T) {
+func TestDevelopmentClusterReportsPortInUse(t *testing.T) {
 	port := unusedPorts()
 	taken, err := net.Listen("tcp", loopbackAddr(port+3))
 	require.NoError(t, err)
 	defer taken.Close()
-	status, out := endsWith(t, t.TempDir(), "server", "start", "--dev", "--nodes=3", fmt.Sprint("--port=", port))
+	status, out := runToExit(t, t.TempDir(), "server", "start", "--dev", "--nodes=3", fmt.Sprint("--port=", port))
 	require.Equal(t, exitFailed, status)
 	require.Contains(t, out, "node2 | narad: the address "+taken.Addr().String()+" is in use")
 }

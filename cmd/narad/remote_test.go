@@ -31,8 +31,7 @@ type region struct {
 }
 
 func newRegion(t *testing.T, env ...string) region {
-	binary, err := testcluster.Binary()
-	require.NoError(t, err)
+	binary := buildBinary(t)
 	env = append(env, "NARAD_SECURITY_ENABLED=true", "NARAD_ADMIN_PASSWORD=root",
 		"NARAD_CLUSTER_SECRET=a cluster secret of enough length")
 	c, err := testcluster.Launch(testcluster.Config{Binary: binary, Dir: t.TempDir(), Nodes: 3, Env: env})
@@ -46,8 +45,8 @@ func (r region) run(stdin, line string) string {
 	return persist(r.t, stdin, strings.Fields(line+" -u admin -p root -s "+r.Nodes[1].URL())...)
 }
 
-// expect repeats a request until the answer has a status and some texts.
-func (r region) expect(line, body string, status int, texts ...string) (answer string) {
+// expect repeats a request until the response has the given status and contains texts.
+func (r region) expect(line, body string, status int, texts ...string) (resp string) {
 	r.t.Helper()
 	method, path, _ := strings.Cut(line, " ")
 	uncertain := false
@@ -59,20 +58,20 @@ func (r region) expect(line, body string, status int, texts ...string) (answer s
 		require.NoError(t, err)
 		defer response.Body.Close()
 		b, _ := io.ReadAll(response.Body)
-		answer = string(b)
+		resp = string(b)
 		if uncertain && status == http.StatusNoContent && response.StatusCode == http.StatusNotFound {
 			return // an earlier try has worked
 		}
 		uncertain = uncertain || response.StatusCode == http.StatusServiceUnavailable
-		require.Equal(t, status, response.StatusCode, answer)
+		require.Equal(t, status, response.StatusCode, resp)
 		for _, text := range texts {
-			require.Contains(t, answer, text)
+			require.Contains(t, resp, text)
 		}
 	}, 2*time.Minute, 200*time.Millisecond, line)
-	return answer
+	return resp
 }
 
-// front puts a load balancer with TLS before the nodes.
+// front puts a TLS load balancer in front of the nodes.
 func (r region) front() (url, caFile string) {
 	var turn atomic.Uint32
 	s := httptest.NewTLSServer(&httputil.ReverseProxy{
@@ -94,8 +93,8 @@ func (r region) kill() {
 	}
 }
 
-// One cluster is away for a while and becomes level by itself. Then the other one is lost, and its
-// messages are there. FAN-10, FAN-12, FAN-13, FAIL-33
+// The remote cluster goes down for a while and catches up by itself. Then the source is lost, and
+// the remote has its messages. FAN-10, FAN-12, FAN-13, FAIL-33
 func TestTwoClusters(t *testing.T) {
 	there := newRegion(t)
 	url, ca := there.front()
