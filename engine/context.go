@@ -7,8 +7,8 @@ import (
 )
 
 // ConsumeContext is like [Engine.Consume], but stops waiting when ctx is done. The error then
-// matches both [ErrCancelled] and ctx.Err(), and no message stays leased. r.Wait still bounds the
-// wait.
+// matches both [ErrCancelled] and ctx.Err(), and no message stays leased. The context can only
+// shorten the wait: if r.Wait is zero, the call does not wait at all.
 //
 // Code that runs in the simulator must use [ConsumeRequest.Cancel] instead, because contexts
 // depend on real goroutines and clocks.

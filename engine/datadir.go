@@ -12,9 +12,6 @@ import (
 	"narad/internal/topicdir"
 )
 
-// This file makes the top of a data directory, and finds out whether a part of it was lost
-// or replaced by an older copy since a graceful stop. The errors of the checks name the remedy.
-
 // Names in the data directory.
 const (
 	ingressDirName   = "ingress"
@@ -23,9 +20,8 @@ const (
 	lockFileName     = "lock"
 )
 
-// makeDataDir creates the missing directories and makes their names durable. It reports whether the
-// directory of the ingress log was missing: every start needs that directory, so the data directory
-// is new.
+// makeDataDir durably creates any missing top-level directories. It reports whether the data
+// directory is new, which it infers from a missing WAL directory.
 func makeDataDir(root vfs.Dir, withMetastore bool) (fresh bool, err error) {
 	names := []string{topicdir.Name, ingressDirName, walDirName}
 	if withMetastore {
@@ -49,42 +45,42 @@ func makeDataDir(root vfs.Dir, withMetastore bool) (fresh bool, err error) {
 	return fresh, root.Sync()
 }
 
-// checkIngressEnd returns an error if the ingress log, which ends before next, is shorter than at
-// the stop. It may be longer: after a failed write it keeps the written records (WAL-10).
+// checkIngressEnd returns an error if the WAL, whose next sequence number is next, is shorter than
+// at shutdown. It may be longer, because records written before a failed write are retained
+// (WAL-10).
 func checkIngressEnd(m *statefile.CleanMark, next base.Seq) error {
 	if next < m.WALNext {
-		return &topicdir.CorruptError{File: walDirName, Offset: 0, Cause: fmt.Errorf("the ingress log ended before record %d when the engine stopped and ends before %d now; "+
-			"restore it, or remove the file %s to go on without what is missing", m.WALNext, next, statefile.CleanMarkName)}
+		return &topicdir.CorruptError{File: walDirName, Offset: 0, Cause: fmt.Errorf("the WAL ended before record %d at shutdown but now ends before %d; "+
+			"restore it, or remove the file %s to continue without the missing records", m.WALNext, next, statefile.CleanMarkName)}
 	}
 	return nil
 }
 
-// checkMetastoreVersion returns an error if the metastore has made fewer changes than at the time
-// of the stop. The engine would treat the topics that it lacks as deleted.
+// checkMetastoreVersion returns an error if the metastore is older than it was at shutdown. The
+// engine would otherwise treat the topics missing from it as deleted.
 func checkMetastoreVersion(m *statefile.CleanMark, version uint64) error {
 	if m == nil || version >= m.Metastore {
 		return nil
 	}
 	if version == 0 {
-		return &topicdir.CorruptError{File: metastoreDirName, Offset: 0, Cause: fmt.Errorf("there is no metastore, and there was one of %d changes when the engine stopped: restore it", m.Metastore)}
+		return &topicdir.CorruptError{File: metastoreDirName, Offset: 0, Cause: fmt.Errorf("there is no metastore, but it was at version %d at shutdown; restore it", m.Metastore)}
 	}
-	return &topicdir.CorruptError{File: metastoreDirName, Offset: 0, Cause: fmt.Errorf("the metastore had made %d changes when the engine stopped and has made %d now, so it is older than the "+
-		"messages; restore it, or remove the file %s to go on without the topics that it does not know, whose directories are kept", m.Metastore, version, statefile.CleanMarkName)}
+	return &topicdir.CorruptError{File: metastoreDirName, Offset: 0, Cause: fmt.Errorf("the metastore was at version %d at shutdown but is now at version %d, so it is older than the "+
+		"messages; restore it, or remove the file %s to continue without the topics it lacks (their directories are quarantined)", m.Metastore, version, statefile.CleanMarkName)}
 }
 
-// checkLogEnd returns an error if the partition log at path ends below the point where it was
-// closed.
+// checkLogEnd returns an error if the partition log at path is shorter than when it was closed.
 func checkLogEnd(dir vfs.Dir, path string, hw, end base.Offset) error {
 	if hw >= end {
 		return nil
 	}
 	file, size := newestSegment(dir)
 	return &topicdir.CorruptError{File: path + "/" + file, Offset: size,
-		Cause: fmt.Errorf("the log ended before offset %d when it was closed and ends before %d now; restore it, or stop the engine and remove the file %s to go on without what is missing", end, hw, statefile.CleanMarkName)}
+		Cause: fmt.Errorf("the log ended before offset %d when it was closed but now ends before %d; restore it, or stop the engine and remove the file %s to continue without the missing records", end, hw, statefile.CleanMarkName)}
 }
 
-// newestSegment returns the name and size of the last segment file of a partition directory, as far
-// as they are known.
+// newestSegment returns the name and size of a partition's last segment file, on a best-effort
+// basis.
 func newestSegment(dir vfs.Dir) (name string, size int64) {
 	entries, _ := dir.List()
 	for _, f := range entries {
@@ -95,8 +91,8 @@ func newestSegment(dir vfs.Dir) (name string, size int64) {
 	return name, size
 }
 
-// readVersionFile reads the file [statefile.VersionName]. Errors: statefile.ErrDamaged, or one of
-// the file system.
+// readVersionFile reads [statefile.VersionName]. It returns statefile.ErrDamaged or a file system
+// error on failure.
 func readVersionFile(root vfs.Dir) (version uint64, err error) {
 	err = statefile.VersionFile.Read(root, ingressDirName+"/"+statefile.VersionName, &version)
 	return version, err
@@ -110,4 +106,103 @@ func writeVersionFile(root vfs.Dir, version uint64) error {
 	}
 	defer dir.Close()
 	return statefile.VersionFile.Write(dir, statefile.VersionName, version)
+}
+
+// Unclean reports whether the previous run ended without a successful [Engine.Close], in which case
+// acked messages may be redelivered. It is also true for a new data directory.
+func (e *Engine) Unclean() bool { return e.unclean }
+
+// expect checks the WAL against the clean mark, and records the high watermark that each partition
+// log must reach. If the WAL is too short, Open fails and leaves the mark in place.
+func (e *Engine) expect(m *statefile.CleanMark) error {
+	if m == nil {
+		return nil
+	}
+	if err := checkIngressEnd(m, e.wal.Next()); err != nil {
+		return err
+	}
+	ends := make(map[statefile.LogEnd]int64, len(m.Partitions))
+	for _, p := range m.Partitions {
+		ends[statefile.LogEnd{ID: p.ID, Partition: p.Partition}] = p.HighWatermark
+	}
+	for _, t := range e.allTopics() {
+		for _, p := range t.partitions() {
+			p.queue.mu.Lock()
+			p.end = ends[statefile.LogEnd{ID: t.info.ID, Partition: p.index}]
+			p.queue.mu.Unlock()
+		}
+	}
+	return nil
+}
+
+// reaches returns an error if a newly opened log is shorter than when it was closed.
+func (p *partition) reaches(dir vfs.Dir, hw int64) error {
+	p.queue.mu.Lock()
+	end := p.end
+	p.queue.mu.Unlock()
+	return checkLogEnd(dir, p.path(), hw, end)
+}
+
+// markClean durably records that everything is on disk, along with the end of each log.
+func (e *Engine) markClean() error {
+	parked, err := e.dispatcher.ParkedEnds()
+	if err != nil {
+		return err
+	}
+	m := statefile.CleanMark{WALNext: e.wal.Next(), Metastore: e.meta.Version(), Parked: parked}
+	for _, t := range e.allTopics() {
+		for _, p := range t.partitions() {
+			p.queue.mu.Lock()
+			end := p.end
+			p.queue.mu.Unlock()
+			if end > 0 {
+				m.Partitions = append(m.Partitions, statefile.LogEnd{ID: t.info.ID, Partition: p.index, HighWatermark: end})
+			}
+		}
+	}
+	return statefile.WriteCleanMark(e.root, m)
+}
+
+// A topic missing from the metastore was deleted, unless the metastore was rolled back. The topic's
+// directory usually tells the two apart, but it may be corrupt or rolled back too. A single node
+// therefore records the metastore version next to the WAL whenever it creates an incarnation. In a
+// cluster, topicdir's ownership lists reveal a rollback.
+
+// checkRollback quarantines the messages for unknown topics if a single node's metastore is older
+// than its WAL.
+func (e *Engine) checkRollback() error {
+	version, err := readVersionFile(e.root)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+	case errors.Is(err, statefile.ErrDamaged), err == nil && version > e.meta.Version():
+		if err := e.quarantineUnknown(); err != nil {
+			return err
+		}
+	case err != nil:
+		return err
+	}
+	if version != e.meta.Version() {
+		e.recordVersion()
+	}
+	return nil
+}
+
+// recordVersion ignores errors, because a full disk must not block startup or a purge. The topic's
+// directory still protects its messages, and the next startup retries.
+func (e *Engine) recordVersion() {
+	if e.opts.Cluster == nil {
+		_ = writeVersionFile(e.root, e.meta.Version())
+	}
+}
+
+// quarantineUnknown durably protects the accepted messages of all topics that the metastore lacks.
+func (e *Engine) quarantineUnknown() error {
+	topics, err := topicdir.Addressees(e.wal)
+	if err != nil {
+		return err
+	}
+	for _, p := range e.Internals().Parked() {
+		topics[p.Incarnation] = p.Topic
+	}
+	return e.dirs.Quarantine(topics)
 }

@@ -3,10 +3,127 @@ package engine
 import (
 	"narad/committer"
 	"narad/env"
+	"narad/inflight"
+	"narad/internal/age"
 	"narad/segment"
 )
 
-// Describe describes a topic from memory: it opens nothing and does no I/O. Learn finds the rest.
+// TopicView is the in-memory state of a topic, as returned by [Engine.Describe].
+type TopicView struct {
+	Topic  Topic
+	Parked int // number of waiting consume requests
+	// Placed is false after a purge until the new directory has been renamed into place.
+	Placed     bool
+	Refused    string // why the whole topic cannot be served, or empty
+	Partitions []PartitionView
+}
+
+// PartitionView is the in-memory state of a partition.
+type PartitionView struct {
+	Partition int32
+	Elsewhere bool   // another node owns it; only Spill is known here
+	Open      bool   // the log is open
+	Refused   string // why the partition cannot be served; empty if its last use succeeded
+
+	Shift age.Shift // corrects the commit times of records moved here from another node
+
+	// LogKnown reports whether the following five fields are valid. They are once the log has been
+	// opened in this run.
+	LogKnown      bool
+	Oldest        int64 // lowest retained offset
+	HighWatermark int64 // the next offset
+	Segments      int
+	Bytes         int64
+	FirstMs       int64 // commit time of the oldest record in Unix milliseconds, or 0 if unknown
+
+	// ConsumerKnown reports whether the consumer state has been read in this run, so that Committed
+	// and AckedAhead are valid.
+	ConsumerKnown bool
+	Committed     int64 // the frontier, or -1 if nothing is settled
+	AckedAhead    int
+	Leases        int
+	// Written reports that the lease table is open and fully written to its files, though not
+	// necessarily synced.
+	Written bool
+
+	// Spill describes the messages waiting for this partition to become available, or is nil.
+	Parked *ParkedLog
+}
+
+// Lag returns the number of messages above the frontier, settled or not, or 0 if unknown.
+func (v *PartitionView) Lag() int64 {
+	if !v.LogKnown || !v.ConsumerKnown {
+		return 0
+	}
+	return max(v.HighWatermark-v.Committed-1, 0)
+}
+
+// Missed returns the number of unconsumed messages removed by retention that the frontier has not
+// yet passed, or 0 if unknown.
+func (v *PartitionView) Missed() int64 {
+	if !v.LogKnown || !v.ConsumerKnown {
+		return 0
+	}
+	return max(v.Oldest-v.Committed-1, 0)
+}
+
+// cachedState is the last known state of a partition's log and consumer state, captured when they
+// were closed or read from their files. Neither changes while closed. The caller provides locking.
+type cachedState struct {
+	log    bool
+	oldest int64
+	hw     int64
+	extent segment.Extent
+
+	consumer  bool
+	committed int64
+	ahead     int
+
+	head   int64 // the lowest unsettled offset when LoadStats ran
+	headMs int64 // its commit time, 0 if not known
+}
+
+func (s *cachedState) NoteLog(log *segment.Log) {
+	s.log, s.oldest, s.hw, s.extent = true, log.Oldest(), log.HighWatermark(), log.Extent()
+}
+
+func (s *cachedState) NoteTable(table *inflight.Table) {
+	s.consumer, s.committed, s.ahead = true, table.Committed(), table.AckedAhead()
+}
+
+// Fill sets the fields of v that describe the log and the consumer state.
+func (s *cachedState) Fill(v *PartitionView) {
+	v.LogKnown, v.Oldest, v.HighWatermark = s.log, s.oldest, s.hw
+	v.Segments, v.Bytes, v.FirstMs = s.extent.Segments, s.extent.Bytes, s.extent.FirstMs
+	v.ConsumerKnown, v.Committed, v.AckedAhead = s.consumer, s.committed, s.ahead
+}
+
+// NoteFiles caches consumer state read from disk. headMs is the commit time of head, the lowest
+// unsettled offset, or 0 if that record is unreadable.
+func (s *cachedState) NoteFiles(state committer.State, head, headMs int64) {
+	s.head, s.headMs = head, headMs
+	s.consumer, s.committed, s.ahead = true, state.Committed, len(state.Ahead)
+}
+
+// CommittedAt returns the commit time of offset if noteFiles cached it.
+func (s *cachedState) CommittedAt(offset int64) (ms int64, ok bool) {
+	return s.headMs, s.headMs != 0 && s.head == offset
+}
+
+// PartitionStats is the current state of a partition, as returned by [Engine.Stats].
+type PartitionStats struct {
+	Partition     int32
+	Oldest        int64 // lowest retained offset
+	HighWatermark int64 // the next offset; everything below is visible
+	Committed     int64 // the frontier: all offsets up to and including it are settled; -1 for none
+	Leases        int   // live leases
+	AckedAhead    int   // settled offsets above the frontier
+	Refused       error // why the partition cannot be served; if set, only Partition is valid
+}
+
+// Describe returns a snapshot of a topic and its partitions from memory. It does no I/O, so it is
+// cheap enough to poll, but it has no figures for partitions that have not been used since [Open];
+// [Engine.Stats] opens those. It returns [ErrTopicNotFound] or [ErrClosed] on failure.
 func (e *Engine) Describe(name string) (TopicView, error) {
 	if !e.gate.Enter() {
 		return TopicView{}, ErrClosed
@@ -51,10 +168,10 @@ func (p *partition) view() PartitionView {
 	return v
 }
 
-// Learn reads the state of a partition from its files if Describe does not know it. A partition
-// needs this at most once between two starts. Learn opens the log as a first use would, and closes
-// it again unless another task has used it meanwhile. If another task is using the partition, Learn
-// does not wait and learns nothing. It delivers no message and leaves consumer state as it is.
+// LoadStats reads a partition's state from disk if Describe does not have it, which is needed at
+// most once per run. It opens the log, and closes it again unless another task has used it in the
+// meantime. If another task is using the partition, LoadStats returns without waiting. It never
+// changes consumer state.
 func (e Internals) Learn(topic string, partition int32) error {
 	if !e.gate.Enter() {
 		return ErrClosed
@@ -92,7 +209,7 @@ func (p *partition) learn() error {
 	return err
 }
 
-// learnConsumer needs p.queue.fence, so that no task creates the lease table meanwhile.
+// learnConsumer requires p.queue.fence, so that the lease table is not created concurrently.
 func (p *partition) learnConsumer(log *segment.Log) error {
 	if p.view().ConsumerKnown {
 		return nil
@@ -116,10 +233,10 @@ func (p *partition) learnConsumer(log *segment.Log) error {
 	return nil
 }
 
-// CommittedAt returns the commit time of the record at an offset, in unix milliseconds on the wall
-// clock of this node. It reads the record, but opens no log and does not count as a use. For a
-// closed log it knows only the lowest unsettled record, and only after Learn. ok is false if the
-// time is not known or the record cannot be read.
+// CommittedAt returns the commit time of the record at offset, in Unix milliseconds on this node's
+// wall clock. It reads the record, but does not open the log or count as a use. For a closed log it
+// only knows the lowest unsettled record, and only after LoadStats. ok is false if the time is
+// unknown or the record is unreadable.
 func (e Internals) CommittedAt(topic string, partition int32, offset int64) (ms int64, ok bool) {
 	if !e.gate.Enter() {
 		return 0, false
@@ -147,13 +264,13 @@ func (p *partition) headAt(offset int64) (ms int64, ok bool) {
 	return p.seen.CommittedAt(offset)
 }
 
-// QueueStates returns the number of queue states in memory. It counts all topics, and for about a
-// second also topics that are gone (PUMP-13). Use it to look for leaks.
+// QueueStates returns the number of queue states in memory, for leak detection. Those of a deleted
+// topic linger for about a second (PUMP-13).
 func (e Internals) QueueStates() int {
 	e.queueStates.mu.Lock()
 	defer e.queueStates.mu.Unlock()
 	return len(e.queueStates.byKey)
 }
 
-// Now returns the time on the clock of the events.
+// Now returns the current time on the clock used for event timestamps.
 func (e Internals) Now() env.Instant { return e.env.Now() }

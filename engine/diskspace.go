@@ -12,15 +12,15 @@ import (
 	"narad/env/vfs"
 )
 
-// This file keeps the disk of an engine from running full.
+// The space monitor keeps the disk from filling up, using two thresholds. Below the floor the
+// engine rejects new data: produces, commits from peers and fan-out copies. Messages that are
+// already accepted may still move to their partitions until only the headroom is left. The headroom
+// is for consumer state and for the metadata changes that free space. Writes resume automatically
+// once space is freed.
 //
-// There are two thresholds. Below the floor the engine refuses new data: produces, commits from
-// peers and fan-out copies. Messages that it has already accepted may still move to their
-// partitions, until only the headroom is left. The headroom is for consumer state and for the
-// metadata changes that free space. Writes resume automatically once space is freed.
-//
-// Other programs can use up the headroom, so the engine also keeps a reserve file of the same size
-// and releases it in small steps. A stop or start gets all of it, and returns what it did not use.
+// Other processes can use up the headroom, so the engine also keeps a reserve file of the same size
+// and releases it in small steps. Startup and shutdown get all of it, and return what they do not
+// use.
 
 const (
 	reserveFile = "reserve"
@@ -28,41 +28,41 @@ const (
 	floorMost   = 256 << 20
 	floorPart   = 20 // the default floor is 1/floorPart of the disk
 	spaceEvery  = time.Second
-	// A move leaves a tenth of the disk free, or spareMost bytes: twice the default floor.
+	// A move leaves a tenth of the disk free, capped at maxSpare: twice the default floor.
 	spareMost = 2 * floorMost
-	// number of looks at the disk while producers write as many bytes as the headroom has
+	// how often free space is rechecked while producers write one headroom's worth of bytes
 	spaceLooks   = 8
 	recordExtras = 128
-	minInodes    = 1024 // or 1/floorPart of all, if that is less
+	minInodes    = 1024 // or 1/floorPart of all inodes, if that is less
 
-	// The reserve is released in steps. Consumer state leaves some for deletions, and those leave
-	// some for a graceful stop.
+	// The reserve is released in steps. Consumer state leaves some for deletions, which leave some
+	// for a graceful shutdown.
 	reserveSteps    = 16
 	keptFromAcks    = 12
 	keptFromChanges = 6
 )
 
-// spaceMonitor follows the free space of a disk. Any number of tasks may use it at once.
+// spaceMonitor tracks a disk's free space. It is safe for concurrent use.
 type spaceMonitor struct {
 	env     *env.Env
 	root    vfs.Dir
 	minFree int64
 	emit    func(event.Event)
 	loop    *env.Loop
-	io      *env.Mutex // spans changes of the reserve file
+	io      *env.Mutex // serializes changes to the reserve file
 
-	low    atomic.Bool  // produces are refused
-	free   atomic.Int64 // free bytes at the last look
+	low    atomic.Bool  // produces are being rejected
+	free   atomic.Int64 // free bytes at the last refresh
 	floor  atomic.Int64 // 0 if there is no floor, or the free space cannot be determined
 	total  atomic.Int64 // size of the disk
-	taken  atomic.Int64 // bytes written since the last look
-	wanted atomic.Bool  // see RequestRoom
-	owed   atomic.Int64 // bytes of accepted messages that are not dispatched yet
-	held   atomic.Int64 // bytes of the writes between Acquire and Release
+	taken  atomic.Int64 // bytes written since the last refresh
+	wanted atomic.Bool  // see requestRoom
+	owed   atomic.Int64 // bytes accepted but not yet dispatched
+	held   atomic.Int64 // bytes between acquire and release
 }
 
-// newSpaceMonitor returns a watch of the disk under root. minFree is the floor in bytes: 0 for the
-// default, negative for none.
+// newSpaceMonitor returns a monitor for the disk that holds root. minFree is the floor in bytes: 0
+// for the default, negative for none.
 func newSpaceMonitor(e *env.Env, root vfs.Dir, minFree int64, emit func(event.Event)) *spaceMonitor {
 	return &spaceMonitor{env: e, root: root, minFree: minFree, emit: emit, loop: e.NewLoop(), io: e.NewMutex()}
 }
@@ -78,8 +78,8 @@ func floorOf(minFree, total int64) int64 {
 	return min(floorMost, total/floorPart)
 }
 
-// Start looks at the disk for the first time, and starts the task if there is a floor. dispatched
-// reports whether the ingress log has no backlog.
+// Start takes the first measurement, and starts the background task if there is a floor. dispatched
+// reports whether the WAL has no backlog.
 func (w *spaceMonitor) Start(dispatched func() bool) {
 	w.Reclaim()
 	if w.floor.Load() > 0 {
@@ -97,7 +97,6 @@ func (w *spaceMonitor) Start(dispatched func() bool) {
 	}
 }
 
-// Stop ends the task.
 func (w *spaceMonitor) Stop() { w.loop.Stop() }
 
 // Spare returns how many bytes a moving partition must leave free on a disk of the given size.
@@ -106,8 +105,8 @@ func (w *spaceMonitor) Spare(total int64) int64 {
 	return max(min(total/10, spareMost), floor+floor/8)
 }
 
-// Room returns the free bytes above Spare at the last look, which may be negative. It returns 0 if
-// the free space is not watched.
+// Room returns the free bytes above spare at the last refresh, which may be negative. It returns 0
+// if free space is not monitored.
 func (w *spaceMonitor) Room() int64 {
 	if w.floor.Load() == 0 {
 		return 0
@@ -115,10 +114,10 @@ func (w *spaceMonitor) Room() int64 {
 	return w.free.Load() - w.Spare(w.total.Load())
 }
 
-// Full reports whether produces are refused.
+// Full reports whether produces are being rejected.
 func (w *spaceMonitor) Full() bool { return w.low.Load() }
 
-// look reads the free space. If the file system does not report it, nothing changes.
+// look measures the free space. It does nothing if the file system does not report it.
 func (w *spaceMonitor) look() {
 	now, err := vfs.SpaceOf(w.root)
 	if err != nil {
@@ -134,7 +133,7 @@ func (w *spaceMonitor) look() {
 		if !w.low.Swap(true) {
 			w.emit(event.DiskFull{Free: now.Free, Floor: floor, NoInodes: noInodes})
 		}
-	case now.Free >= floor+floor/8: // the margin keeps the state from changing with every segment
+	case now.Free >= floor+floor/8: // hysteresis, so that the state does not flip with every segment
 		if w.low.Swap(false) {
 			w.emit(event.DiskHasRoom{Free: now.Free, Floor: floor})
 		}
@@ -147,9 +146,9 @@ func headroom(floor int64) int64 { return min(reserveMost, floor/2) }
 // spaceFor estimates the disk space for records whose keys and payloads total the given bytes.
 func spaceFor(records, bytes int) int64 { return int64(bytes + records*recordExtras) }
 
-// Acquire claims space for a write of size bytes, or returns an error that wraps [ErrDiskFull]. Set
-// accepted for messages that are already on this disk: they may use the space below the floor.
-// After a nil error the caller must call Release when the write has ended.
+// Acquire claims space for a write of size bytes, or returns an error wrapping [ErrDiskFull]. Set
+// accepted for messages that are already on this disk, which may use the space below the floor. On
+// success the caller must call release when the write completes.
 func (w *spaceMonitor) Acquire(size int64, accepted bool) error {
 	held, floor := w.held.Add(size), w.floor.Load()
 	if floor == 0 {
@@ -160,7 +159,7 @@ func (w *spaceMonitor) Acquire(size int64, accepted bool) error {
 	}
 	free := w.free.Load()
 	left := free - held - headroom(floor)
-	// New data leaves a margin for the error in these estimates.
+	// New data leaves a margin for estimation error.
 	if accepted && left >= 0 || !w.low.Load() && left-w.owed.Load() >= headroom(floor)/4 {
 		return nil
 	}
@@ -169,15 +168,15 @@ func (w *spaceMonitor) Acquire(size int64, accepted bool) error {
 		ErrDiskFull, free>>20, floor>>20)
 }
 
-// Release ends a write that Acquire allowed.
+// Release ends a write admitted by acquire.
 func (w *spaceMonitor) Release(size int64) {
 	w.taken.Add(size)
 	w.held.Add(-size)
 }
 
-// Owe adds size, which may be negative, to the space that is kept for dispatching.
+// Owe adds size, which may be negative, to the space reserved for dispatching.
 func (w *spaceMonitor) Owe(size int64) {
-	if now := w.owed.Add(size); now < 0 { // messages from before the start, or from a parked log
+	if now := w.owed.Add(size); now < 0 { // messages from a previous run or a spill log
 		w.owed.CompareAndSwap(now, 0)
 	}
 }
@@ -215,7 +214,7 @@ func (w *spaceMonitor) reserve() {
 }
 
 // MakeRoom releases one step of the reserve if the disk is about to run out, so that a metadata
-// change can succeed. It keeps the rest because whatever filled the disk may take that space too.
+// change can succeed. It holds back the rest because whatever filled the disk may take that too.
 func (w *spaceMonitor) MakeRoom() { w.releaseStep(keptFromChanges) }
 
 // RequestRoom schedules the release of one step for consumer state. It does not block.
@@ -230,7 +229,7 @@ func (w *spaceMonitor) releaseStep(keptSteps int64) {
 	})
 }
 
-// ReleaseReserve releases the whole reserve if the disk is full, for a stop or a start.
+// ReleaseReserve releases the whole reserve if the disk is full, for startup or shutdown.
 func (w *spaceMonitor) ReleaseReserve() {
 	w.resizeReserve(func(size, free, step int64) int64 {
 		if free >= reserveSteps*step {
@@ -240,7 +239,7 @@ func (w *spaceMonitor) ReleaseReserve() {
 	})
 }
 
-// Reclaim takes back the unused space after ReleaseReserve, leaving one step free.
+// Reclaim takes back the space left unused after releaseReserve, leaving one step free.
 func (w *spaceMonitor) Reclaim() {
 	w.resizeReserve(func(size, free, step int64) int64 {
 		return max(size, min(reserveSteps*step, size+free-step))

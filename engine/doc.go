@@ -1,119 +1,119 @@
-// Package engine is the queue of one node. It takes messages from producers, keeps them on disk,
-// and hands each message to one consumer at a time until a consumer acknowledges it. A program can
-// embed the engine as a library: see [Open].
+// Package engine implements a durable work queue that can be embedded in a Go program. It stores
+// messages on disk and leases each one to a single consumer at a time until it is acknowledged.
+//
+//	e, err := engine.Open("data", engine.Options{})
+//	...
+//	_, err = e.CreateTopic(engine.TopicSpec{Name: "orders"})
+//	err = e.Produce(engine.Message{Topic: "orders", Payload: []byte("two coffees")})
+//	d, err := e.ConsumeContext(ctx, &engine.ConsumeRequest{Topic: "orders", Wait: time.Minute})
+//	err = e.Ack(d.Topic, d.Handle)
+//	err = e.Close()
+//
+// Delivery is at least once. A message survives any crash or power loss once [Engine.Produce]
+// returns nil. It is redelivered if its lease expires or is released, or if a crash loses a recent
+// ack (see [Options.CommitInterval]), so consumers should be idempotent.
+//
+// An [Engine] is safe for concurrent use, and the zero value of every option selects a default.
+// Applications need only the methods of Engine; [Internals] exists for Narad's own cluster and
+// server.
 //
 // # Terms
 //
-//	topic            a named queue. It is divided into partitions.
-//	partition        an ordered log of messages in a directory of its own, topics/TOPIC/pNNNNN.
-//	offset           the place of a message in its partition: 0, 1, 2 and so on.
-//	high watermark   the next offset of a partition. Messages below it are visible to consumers.
-//	ingress log      one log per node. Every produced message is written there first, whatever its
-//	                 topic.
-//	checkpoint       the place in the ingress log below which every message is stored elsewhere.
-//	lease            the right of one consumer to a message, for the topic's visibility timeout.
-//	lease table      the leases and acks of a partition, in memory (package inflight).
-//	settled          an offset that no consumer will get again: it was acked, or its record is
-//	                 damaged and was skipped.
-//	frontier         the highest offset of a partition up to which all offsets are settled.
-//	consumer state   the frontier, and the offsets that are settled above it.
-//	incarnation      one life of a topic name. Deleting or purging the topic ends it; a new topic of
-//	                 the same name is another incarnation, with an ID of its own.
+//	topic            a named queue, divided into partitions
+//	partition        an ordered log of messages in its own directory, topics/TOPIC/pNNNNN
+//	offset           a message's position in its partition, starting at 0
+//	high watermark   a partition's next offset; messages below it are visible to consumers
+//	WAL              the node's ingress write-ahead log, where every message is written first
+//	checkpoint       the WAL position below which every message is stored elsewhere
+//	lease            one consumer's exclusive right to a message for the visibility timeout
+//	lease table      a partition's in-memory leases and acks (package inflight)
+//	settled          never to be delivered again: acked, or skipped because it is corrupt
+//	frontier         the highest offset up to which all of a partition's offsets are settled
+//	consumer state   the frontier and the settled offsets above it
+//	incarnation      a topic from its creation or a purge until the next purge or its deletion
 //
-// # The life of a message
+// # Message flow
 //
-//	producer                                                             consumer
-//	   │ Produce                                               Consume ▲     │ Ack
-//	   ▼                                                               │     ▼
-//	┌─────────────┐  dispatcher  ┌───────────────┐        ┌─────────────┐  committer  ┌───────┐
-//	│ ingress log │ ───────────► │ partition log │ ─────► │ lease table │ ──────────► │ files │
-//	└─────────────┘              └───────────────┘        └─────────────┘             └───────┘
+//		producer                                                             consumer
+//		   │ Produce                                               Consume ▲     │ Ack
+//		   ▼                                                               │     ▼
+//		┌─────────────┐  dispatcher  ┌───────────────┐        ┌─────────────┐  committer  ┌───────┐
+//		│     WAL     │ ───────────► │ partition log │ ─────► │ lease table │ ──────────► │ files │
+//		└─────────────┘              └───────────────┘        └─────────────┘             └───────┘
 //
-// Each step names the file of this package that performs it:
+//	 1. Produce validates the message, picks its partition and appends it to the WAL (package wal).
+//	    It returns after an fsync that is shared by concurrent producers. The message is now durable
+//	    but not yet visible.
+//	 2. The dispatcher reads the message back from the WAL and commits it to its partition log
+//	    (package segment): append, fsync, read back and verify, advance the high watermark. Only then
+//	    may the checkpoint pass it. Messages for an unavailable partition wait in a spill log.
+//	 3. Consume reserves the lowest offset that is neither settled nor leased, recording a nonce and
+//	    an expiry in the lease table, and only then reads the record. A request that finds nothing
+//	    parks in its topic's wait queue. A single task, the pump, serves all wait queues.
+//	 4. Ack settles the offset if the handle's lease is live, and the frontier advances over any
+//	    contiguous settled offsets. A lease that ends without an ack makes the message available
+//	    again.
+//	 5. The offset committer (package committer) writes the consumer state to consumer.ahead, first
+//	    to the page cache and then to disk (see [Options.CommitInterval]).
+//	 6. After a restart, a partition's first consume seeds its lease table from those files. Leases
+//	    are not persisted, so messages that were leased are redelivered.
+//	 7. If the topic has a retention period, old segments are removed, acked or not.
+package engine
+
+// Implementation notes
 //
-//  1. Produce (produce.go) checks the message, picks the partition and appends the message to the
-//     ingress log (package wal). Producers that write at the same time share one fsync. Produce
-//     returns when that fsync has returned. From here on the message survives a crash or a power
-//     loss, but no consumer can get it yet.
-//  2. The dispatcher (package dispatch) reads the message back from the ingress log and commits it
-//     to its partition log (package segment): append, fsync, read back and verify, raise the high
-//     watermark. Only then may the checkpoint of the ingress log pass the message. While a
-//     partition takes no messages, they wait for it in a parked log. The dispatcher learns the
-//     partition of each message from destination.go.
-//  3. Consume (consume.go) reserves the lowest offset that is neither settled nor leased. The lease
-//     table notes the lease with a nonce and an expiry. Only then does Consume read the record. A
-//     request that finds nothing waits in the queue of its topic, and one task, the pump, serves
-//     all these queues (pump.go).
-//  4. Ack (ack.go) settles the offset if the receipt handle names a live lease. The frontier
-//     advances over all settled offsets that follow it without a gap. A lease that ends without an
-//     ack makes the message available to the next consumer.
-//  5. The offset committer (package committer) writes the consumer state to the file
-//     consumer.ahead: to the page cache every T, and to the disk every D (Options.CommitInterval).
-//  6. After a crash, the first consume of a partition seeds its lease table from these files
-//     (partition.go). Leases are not stored: a message that was leased is delivered again.
-//  7. Retention (retention.go) removes old segments of a partition log, if the topic has a
-//     retention.
+// Invariants (package dispatch explains E2, E9, E11 and E12 in full):
 //
-// # Invariants
-//
-//	E1  A nil error of Produce comes after an fsync that covers the message (WAL-02, INV-03).
-//	E2  The checkpoint never passes a message whose commit is not confirmed. Package dispatch has
-//	    this invariant, E9, E11 and E12 in full.
-//	E3  The engine reserves an offset before it reads the record, and delivers the record only
-//	    while the lease lives (INF-10, CON-19).
-//	E4  Each reservation ends as the answer to exactly one request, or is released (INV-18).
-//	E5  The committer writes the state that the live lease table has at the time of the write
-//	    (COM-37).
-//	E6  A log that failed is closed and recovered from disk before it takes another commit
-//	    (LOG-25).
-//	E7  Each topic directory is marked with its incarnation, and the engine serves it for that
-//	    incarnation only. The engine never removes a directory under the topic's name. It first
-//	    sets the directory aside (MOV-09), or empties it in place where it cannot be renamed. A
-//	    directory that may hold messages is removed only if the metastore is known to be newer
-//	    than it; otherwise the engine keeps it (package topicdir).
-//	E8  The memory of an incarnation is dropped after its directory was set aside, and before the
-//	    name gets another directory. By then the committer has forgotten the incarnation, and no
-//	    lease table seeded from the old directory is left (COM-38, COM-50, COM-51).
-//	E9  A record of the ingress log is stored in the incarnation that it was accepted for, or
-//	    nowhere. It is discarded only if the metastore durably lacks that incarnation.
-//	E10 When nothing happens any more, no request waits for a message that can be handed out
-//	    (INV-17). Every event that makes a message available wakes the pump: a commit, a nack, an
-//	    expiry, a released reservation, room under a cap, a closed log, a request that joins.
-//	    Requests of one queue are served in the order in which they joined it (INV-19).
-//	E11 Between two starts, records of a partition are committed in the order of the ingress log.
+//	E1  Produce returns nil only after an fsync that covers the message (WAL-02, INV-03).
+//	E2  The checkpoint never passes a message whose commit is unconfirmed.
+//	E3  An offset is reserved before its record is read, and the record is delivered only while the
+//	    lease is live (INF-10, CON-19).
+//	E4  Every reservation is either returned to exactly one request or released (INV-18).
+//	E5  The committer writes the live lease table's state as of the time of the write (COM-37).
+//	E6  A failed log is closed and recovered from disk before it accepts another commit (LOG-25).
+//	E7  Each topic directory is marked with its incarnation, and is served for that incarnation
+//	    only. A directory is never removed under its topic's name: it is first renamed (MOV-09), or
+//	    emptied in place if it cannot be. A directory that may hold messages is removed only if the
+//	    metastore is known to be newer, and is quarantined otherwise (package topicdir).
+//	E8  An incarnation's in-memory state is dropped after its directory is renamed and before
+//	    another directory takes the name. By then the committer has forgotten the incarnation, and
+//	    no lease table seeded from the old directory remains (COM-38, COM-50, COM-51).
+//	E9  A WAL record is stored in the incarnation it was accepted for, or nowhere. It is discarded
+//	    only if that incarnation is durably absent from the metastore.
+//	E10 At quiescence, no request is waiting for a message that could be delivered (INV-17). Every
+//	    event that makes a message available wakes the pump: a commit, a nack, an expiry, a released
+//	    reservation, room under a cap, a closed log or a new waiter. Requests in the same queue are
+//	    served in arrival order (INV-19).
+//	E11 Within one run, a partition's records are committed in WAL order.
 //	E12 An accepted message is stored once.
 //
-// # The life of a topic
+// Topic lifecycle:
 //
-//	alive ──AlterTopic──► alive           retention and caps change at once; partitions can be added
-//	      ──PurgeTopic──► a new incarnation of the same name and settings, in one step
-//	      ──DeleteTopic─► gone
+//	live ──AlterTopic──► live           retention and caps change at once; partitions can be added
+//	     ──PurgeTopic──► a new incarnation with the same name and settings, atomically
+//	     ──DeleteTopic─► gone
 //
-// Each change commits with one record of the metastore. A lone node makes the directories before
-// the record (lifecycle.go). In a cluster the record comes first: each engine then follows its
-// replica, and makes the directories of its own partitions (follow.go). The other partitions are
-// known and not here (phase.go). Package topicdir has the crash-safety argument for both orders.
+// Each change commits with one metastore record. A single node creates the directories before the
+// record (lifecycle.go). In a cluster the record comes first; each engine then follows its replica
+// and creates directories for its own partitions (follower.go), and tracks the others as Elsewhere
+// (phase.go). Package topicdir has the crash-safety argument for both orders.
 //
-// A request that had found the old incarnation learns from the closed partition that it is gone,
-// and looks the name up again. Lease tables live in queue states, which are keyed by topic
-// name and partition (queuestate.go). So the old request can reserve an offset in the lease table
-// of the successor. It then reads from its own closed log, fails, and releases the reservation
-// (LOG-19).
+// A request that resolved the old incarnation finds its partition closed, and looks the name up
+// again. Because lease tables are keyed by topic name and partition (queuestate.go), it may
+// first reserve an offset in the successor's table. The read from its own closed log then fails,
+// and it releases the reservation (LOG-19).
 //
-// A partition that nobody has used for Options.IdleAfter is closed, log and lease table, as soon as
-// its files hold everything that is in memory (idle.go).
+// A partition that has been unused for Options.IdleAfter is closed as soon as its files match its
+// in-memory state (idle.go).
 //
-// # Files, and the packages below this one
+// Files:
 //
-//	start, stop  engine.go options.go meta.go cleanmark.go             datadir gate openfiles
-//	interface    aliases.go errors.go describe.go                      request view event
-//	topics       topic.go lifecycle.go alter.go pendingchange.go       topicdir
-//	             follower.go follow.go unserved.go
-//	partitions   partition.go phase.go refused.go queuestate.go logs.go
-//	produce      produce.go produce_batch.go ingress.go                diskspace
-//	dispatch     destination.go commit.go
-//	consume      consume.go batch.go scan.go take.go replay.go pump.go
-//	leases       ack.go sweep.go
-//	background   idle.go retention.go                                  retention age
-//	cluster      source.go (for moves) tap.go (for children)
-package engine
+//	API                options.go errors.go message.go request.go topic_spec.go context.go
+//	                   describe.go internal.go
+//	startup, shutdown  engine.go datadir.go metastore.go
+//	topics             topic.go lifecycle.go follower.go
+//	partitions         partition.go phase.go refused.go queuestate.go
+//	produce            produce.go ingress.go dispatch.go
+//	consume            consume.go batch.go scan.go take.go replay.go pump.go ack.go
+//	background         idle.go retention.go diskspace.go
+//	cluster            move.go tap.go

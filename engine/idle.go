@@ -5,13 +5,13 @@ import (
 	"narad/env"
 )
 
-// closeIdle closes the partitions that nobody has used for Options.IdleAfter. It has a task of its
-// own, because the sweeper must not wait for the disk.
+// closeIdle closes the partitions that have been unused for Options.IdleAfter. It runs in its own
+// task because the sweeper must not block on the disk.
 func (e *Engine) closeIdle() env.Instant {
 	since := e.env.Now().Add(-e.opts.IdleAfter)
 	for _, t := range e.allTopics() {
 		for _, p := range t.partitions() {
-			// closing would wake the waiting requests, and they would open the partition again
+			// Closing would wake the waiting requests, which would reopen the partition.
 			if t.waiting.Present() || env.Instant(p.used.Load()) >= since || e.closer.Stopped() {
 				continue
 			}
@@ -23,10 +23,9 @@ func (e *Engine) closeIdle() env.Instant {
 	return env.Forever
 }
 
-// closeIdle closes the log and the lease table of a partition that was not used for
-// Options.IdleAfter. It drops the lease table only if the files hold exactly its content: no lease,
-// no skipped offset that only memory knows, no ack since the last write, and that write durable and
-// complete. Otherwise everything stays open, and the next round tries again.
+// closeIdle closes an idle partition's log and lease table. It does so only if the files match the
+// table exactly: there are no leases, no skipped offsets known only in memory and no acks since the
+// last write, and that write is complete and durable. Otherwise the next round retries.
 func (p *partition) closeIdle() {
 	e := p.topic.engine
 	if !p.queue.fence.TryLock() {
@@ -49,7 +48,7 @@ func (p *partition) closeIdle() {
 	}
 	p.queue.mu.Unlock()
 	e.env.Point("engine: idle partition closed, not forgotten")
-	if had { // without a lease table the committer has no state of the partition
+	if had { // without a lease table the committer has nothing to forget
 		e.committer.Forget(p.key)
 	}
 	if log != nil {
@@ -58,7 +57,7 @@ func (p *partition) closeIdle() {
 	}
 }
 
-// isIdle needs p.queue.mu.
+// isIdle requires p.queue.mu.
 func (p *partition) isIdle() bool {
 	e := p.topic.engine
 	if env.Instant(p.used.Load()).Add(e.opts.IdleAfter) > e.env.Now() {

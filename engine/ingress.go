@@ -12,28 +12,28 @@ import (
 	"narad/wal"
 )
 
-// Ingress describes the ingress log at one moment.
+// Ingress is a snapshot of the WAL's state, as returned by [Internals.Ingress].
 type Ingress struct {
-	// Failed is the reason why every produce fails until the engine is opened again, nil while the
-	// log works (WAL-11).
+	// Failed is the error that fails every produce until the engine is reopened, or nil if the WAL
+	// is healthy (WAL-11).
 	Failed error
-	// Full reports that produces are refused with ErrDiskFull until the disk has room.
+	// Full reports that produces fail with ErrDiskFull until space is freed.
 	Full bool
-	// Next is one more than the number of the last durable record. Checkpoint is the number of the
-	// lowest record that may still have to be dispatched. Next - Checkpoint is the dispatch
-	// backlog. It includes records that are committed but come after one that is not.
+	// Next is the sequence number after the last durable record, and Checkpoint is the lowest one
+	// that may still need dispatching. Next - Checkpoint is the dispatch backlog, which includes
+	// committed records that follow an uncommitted one.
 	Next, Checkpoint uint64
 }
 
-// Ingress describes the ingress log. It does not block on I/O.
+// Ingress returns the state of the WAL. It does not block on I/O.
 func (e Internals) Ingress() Ingress {
-	stored, _ := e.wal.Checkpoint() // before Next, so that the difference is not negative
+	stored, _ := e.wal.Checkpoint() // read before Next, so that the difference is never negative
 	return Ingress{Failed: e.wal.Err(), Full: e.space.Full(), Next: e.wal.Next(), Checkpoint: stored}
 }
 
-// Backlog counts the accepted messages that may be in no partition yet, parked ones included. It is
-// 0 only if there is none. Messages that are parked for a quarantined topic do not count, because
-// no node can take them. Backlog does not block on I/O.
+// Backlog counts the accepted messages that may not have reached a partition yet, including spilled
+// ones. It is 0 only if there are none. Messages spilled for a quarantined topic do not count,
+// because no node can take them. Backlog does not block on I/O.
 func (e Internals) Backlog() int64 {
 	return e.dispatcher.Backlog(func(p ParkedLog) bool {
 		now, _ := e.meta.Get(p.Topic)
@@ -41,24 +41,24 @@ func (e Internals) Backlog() int64 {
 	})
 }
 
-// AwaitDispatched waits until each message that was accepted before the call is committed, parked
-// or discarded. It reports false if the clock reaches until first, or if the engine closes.
+// AwaitDispatched waits until every message accepted before the call has been committed, spilled or
+// discarded. It returns false if the deadline passes or the engine closes first.
 func (e Internals) AwaitDispatched(until env.Instant) bool { return e.dispatcher.Flush(until) }
 
-// isUnsure reports whether a topic may have ended without the knowledge of this node. A produce
-// asks before it looks the topic up: in between the node may catch up and become sure.
+// isUnsure reports whether this node's membership lease has expired, so that a topic may have ended
+// without its knowledge. A produce must check this before looking up the topic, because the node
+// may catch up in between.
 func (e *Engine) isUnsure() bool { return e.opts.Cluster != nil && !e.opts.Cluster.Sure() }
 
-// mayResend reports whether this node's ingress log may send records below a ceiling again, also
-// after a power loss. A ceiling beyond the end of the log dates from before a restore: those
-// records are gone, and the checkpoint might never reach it.
+// mayResend reports whether this node's WAL could resend records below a ceiling, even after a
+// power loss. A ceiling beyond the end of the WAL predates a restore: those records are gone, and
+// the checkpoint might never reach it.
 func (e *Engine) mayResend(c record.Ceiling) bool {
 	_, durable := e.wal.Checkpoint()
 	return e.wal.Origin(durable).Source() == c.Source && durable < c.Next && c.Next <= e.wal.Next()
 }
 
-// isFull reports whether err means that the disk or a quota has no space left, in a case that needs
-// no restart.
+// isFull reports whether err is an out-of-space or quota error that does not require a restart.
 func isFull(err error) bool {
 	var failed *wal.FailedError
 	return vfs.IsNoSpace(err) && !errors.As(err, &failed)
@@ -67,8 +67,8 @@ func isFull(err error) bool {
 // Stalled reports whether the disk is stalled; see Options.Stalled.
 func (e Internals) Stalled() bool { return e.opts.Stalled != nil && e.opts.Stalled() }
 
-// acquire admits a write of new messages, or returns ErrDiskStalled or ErrDiskFull. After a nil
-// error the caller must call e.space.Release.
+// acquire admits a write of new messages, or returns ErrDiskStalled or ErrDiskFull. On success the
+// caller must call e.space.release.
 func (e *Engine) acquire(size int64) error {
 	if e.Internals().Stalled() {
 		return ErrDiskStalled
@@ -84,7 +84,7 @@ func diskSize(records []segment.Record) int64 {
 	return spaceFor(len(records), bytes)
 }
 
-// writeAccepted runs write, which copies records of this node's ingress log, if there is room.
+// writeAccepted runs write, which copies records from this node's WAL, if there is space for them.
 func (e *Engine) writeAccepted(records []segment.Record, write func() error) error {
 	size := diskSize(records)
 	if err := e.space.Acquire(size, true); err != nil {
@@ -98,8 +98,8 @@ func (e *Engine) writeAccepted(records []segment.Record, write func() error) err
 	return err
 }
 
-// acquireProduce is acquire for the ingress log. It also claims the space that the messages will
-// need in their partitions, so that an accepted message can always be delivered.
+// acquireProduce is like acquire, for a WAL append. It also reserves the space that the messages
+// will need in their partitions, so that an accepted message can always be delivered.
 func (e *Engine) acquireProduce(size int64) error {
 	e.space.Owe(size)
 	err := e.acquire(size)
@@ -112,13 +112,13 @@ func (e *Engine) acquireProduce(size int64) error {
 // CheckHeadroom returns ErrDiskFull if only the space for acks and deletions is left.
 func (e Internals) CheckHeadroom() error { return e.space.CheckHeadroom() }
 
-// MakeRoom releases a little of the reserve file if the disk is full, for a metastore in the same
-// data directory.
+// MakeRoom releases part of the reserve file if the disk is full, for the benefit of a metastore in
+// the same data directory.
 func (e Internals) MakeRoom() { e.space.MakeRoom() }
 
-// ReleaseReserve releases the reserve file of a data directory if its disk is full. Call it before
-// opening anything that writes there ahead of the engine, which takes back what is left.
-// minFreeBytes is Options.MinFreeBytes.
+// ReleaseReserve frees a data directory's reserve file if its disk is full. It is only needed
+// before opening something else that writes there ahead of [Open], such as a replicated metastore;
+// the engine reclaims what is left. minFreeBytes is [Options.MinFreeBytes].
 func ReleaseReserve(dir string, minFreeBytes int64) {
 	if root, err := (vfs.OS{}).OpenRoot(dir, false); err == nil {
 		defer root.Close()
@@ -127,8 +127,8 @@ func ReleaseReserve(dir string, minFreeBytes int64) {
 }
 
 // MoveSpare returns how many bytes a moving partition must leave free on a disk of the given size.
-func (e *Engine) MoveSpare(total int64) int64 { return e.space.Spare(total) }
+func (e Internals) MoveSpare(total int64) int64 { return e.space.Spare(total) }
 
-// MoveRoom returns how many bytes of moving partitions fit into the data directory: negative if
-// none do, and 0 if that is unknown. It does not block.
-func (e *Engine) MoveRoom() int64 { return e.space.Room() }
+// MoveRoom returns how many bytes of incoming partitions fit in the data directory: negative if
+// there is no room, and 0 if unknown. It does not block.
+func (e Internals) MoveRoom() int64 { return e.space.Room() }

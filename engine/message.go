@@ -5,25 +5,62 @@ import (
 	"hash/fnv"
 	"slices"
 	"sync"
+	"time"
 
 	"narad/internal/base"
 	"narad/internal/record"
+	"narad/internal/waitqueue"
 )
 
-// Message is a message from a producer.
+// Limits on messages, topics and requests.
+const (
+	MaxPayload    = 1 << 20   // maximum payload size in bytes
+	MaxKey        = 1 << 16   // maximum key size in bytes
+	MaxPartitions = 108       // maximum number of partitions per topic
+	MaxWait       = time.Hour // maximum [ConsumeRequest.Wait]
+	// MaxCap is the maximum of [TopicSpec.MaxInFlight] and [TopicSpec.MaxAckedAhead]. It bounds the
+	// memory used by a lease table.
+	MaxCap = 1 << 20
+)
+
+// outOfRange returns an ErrInvalid that names a field, its value and its range.
+func outOfRange(field string, value any, allowed string) error {
+	return fmt.Errorf("%w: %s is %v, allowed is %s", ErrInvalid, field, value, allowed)
+}
+
+// AnyPartition is the index of a [PartitionSelector] that is not pinned.
+const AnyPartition = waitqueue.Any
+
+// PartitionSelector selects the partition of a produce or a consume. With the zero value a produce
+// is routed by key, or round-robin if it has none, and a consume reads from all partitions.
+type PartitionSelector struct {
+	offset int32 // from AnyPartition, so that the zero value is not partition 0
+}
+
+// Pin selects the partition with the given index, counted from 0. A request fails with [ErrInvalid]
+// if its topic has no such partition. Pin(AnyPartition) is the zero value.
+func Pin(index int32) PartitionSelector { return PartitionSelector{index - AnyPartition} }
+
+// Pinned reports whether s selects a single partition.
+func (s PartitionSelector) Pinned() bool { return s.offset != 0 }
+
+// Index returns the selected partition, or AnyPartition.
+func (s PartitionSelector) Index() int32 { return s.offset + AnyPartition }
+
+// Message is a message to produce. Topic and Payload are required.
 type Message struct {
 	Topic string
 	// Partition pins the message to a partition; see [Pin]. Default: the hash of Key decides, or
 	// round-robin if Key is empty.
 	Partition PartitionSelector
-	Key       []byte // may be empty
-	Payload   []byte // 1 byte to MaxPayload
-	// Incarnation, if not empty, is the incarnation for which the caller has checked the message.
-	// The engine stores the message in no other one.
-	Incarnation base.Incarnation
+	Key       []byte // optional; at most MaxKey bytes
+	Payload   []byte // 1 to MaxPayload bytes
+	// Incarnation, if set, makes the produce fail with [ErrTopicChanged] unless it equals the
+	// topic's current ID. Use it when the message was validated against that incarnation.
+	Incarnation Incarnation
 }
 
-// Check returns an error if a topic of this incarnation cannot take the message.
+// Check validates the message for the topic incarnation id.
 func (m *Message) Check(id base.Incarnation) error {
 	switch {
 	case m.Incarnation != "" && m.Incarnation != id:
@@ -31,61 +68,64 @@ func (m *Message) Check(id base.Incarnation) error {
 	case len(m.Payload) == 0:
 		return fmt.Errorf("%w: empty payload", ErrInvalid)
 	case len(m.Payload) > MaxPayload:
-		return fmt.Errorf("%w: payload has %d bytes, allowed are %d", ErrTooLarge, len(m.Payload), MaxPayload)
+		return fmt.Errorf("%w: payload is %d bytes, the limit is %d", ErrTooLarge, len(m.Payload), MaxPayload)
 	case len(m.Key) > MaxKey:
-		return fmt.Errorf("%w: key has %d bytes, allowed are %d", ErrTooLarge, len(m.Key), MaxKey)
+		return fmt.Errorf("%w: key is %d bytes, the limit is %d", ErrTooLarge, len(m.Key), MaxKey)
 	}
 	return nil
 }
 
-// PartitionOfKey returns the partition for a key in a topic with this many partitions.
+// PartitionOfKey returns the partition that a non-empty key maps to: its 32-bit FNV-1a hash modulo
+// partitions, which must be positive.
 func PartitionOfKey(key []byte, partitions int32) int32 {
 	h := fnv.New32a()
 	h.Write(key)
 	return int32(h.Sum32() % uint32(partitions))
 }
 
-// BatchError names the message for which a batch was refused. Nothing of the batch was stored.
+// BatchError identifies the message that caused [Engine.ProduceBatch] to reject a batch. No message
+// in the batch was stored.
 type BatchError struct {
-	Index int // of the message, from 0
+	Index int // of the message in the batch, from 0
 	Err   error
 }
 
 func (e *BatchError) Error() string { return fmt.Sprintf("message %d: %v", e.Index, e.Err) }
 
-// Unwrap returns the reason.
+// Unwrap returns e.Err.
 func (e *BatchError) Unwrap() error { return e.Err }
 
-// encodedBatch is a batch on its way into the ingress log.
+// encodedBatch is a batch encoded as WAL records.
 type encodedBatch struct {
 	buf        []byte
-	Records    [][]byte // parts of buf
+	Records    [][]byte // slices of buf
 	Partitions []int32
 }
 
-// encodedBatches holds unused batches. The choice of a batch has no visible effect.
+// encodedBatches does not affect determinism, because it is not observable which batch is reused.
 var encodedBatches = sync.Pool{New: func() any { return new(encodedBatch) }}
 
-// encodedKept bounds the memory of a batch that is kept.
+// encodedKept is the largest buffer, in bytes, that is returned to the pool.
 const encodedKept = 256 << 10
 
-// Free returns the batch for reuse.
+// Free returns the batch to the pool.
 func (b *encodedBatch) Free() {
 	if cap(b.buf) <= encodedKept {
 		encodedBatches.Put(b)
 	}
 }
 
-// newEncodedBatch returns a batch. The caller calls Free when it has stored the records.
+// newEncodedBatch returns a pooled batch. The caller must free it after storing the records.
 func newEncodedBatch() *encodedBatch { return encodedBatches.Get().(*encodedBatch) }
 
-// Encode fills b with a record like rec for each message, in the partition that choose picks.
+// Encode fills b with one record per message, using rec as a template and choose to pick
+// partitions.
 func (b *encodedBatch) Encode(messages []Message, rec record.Produce, choose func(partition int32, key []byte) int32) {
 	size := len(messages) * record.ProduceSize(rec)
 	for i := range messages {
 		size += len(messages[i].Key) + len(messages[i].Payload)
 	}
-	// large enough from the start, because the records are slices of it
+	// Grow once up front, because the records alias the buffer.
 	buf := slices.Grow(b.buf[:0], size)
 	b.Records, b.Partitions = b.Records[:0], b.Partitions[:0]
 	for i := range messages {

@@ -5,98 +5,101 @@ import (
 	"time"
 
 	"narad/env"
-	"narad/internal/metastore"
 	"narad/internal/openfiles"
 	"narad/internal/record"
 	"narad/internal/routing"
 )
 
-// Options configure an engine. The zero value of a field means its default.
+// Options configure an engine. The zero value of every field selects its default, so Options{} is
+// ready to use.
 type Options struct {
-	// Env gives the engine its clock, file system and tasks. Default: the operating system.
+	// Env provides the clock, file system and tasks. Default: the operating system.
 	Env *env.Env
-	// Metastore holds the topics. The caller closes it after the engine. Its contents must be as
-	// new as those of the data directory, so a replica must have caught up. Nil: the engine opens a
-	// metastore of its own in the data directory (metastore.OpenLocal).
-	Metastore metastore.Store
-	// Cluster makes the engine one of several that share Metastore, whose replica may then lag. The
-	// engine serves the partitions whose assignments name its volume. Nil: all partitions are here.
+	// Metastore stores the topics. It must be at least as new as the data directory, and the caller
+	// must close it after the engine. Default: the engine opens its own in the data directory.
+	Metastore Metastore
+	// Cluster is set by Narad's cluster package; applications leave it nil. It makes the engine one
+	// of several that share Metastore, whose replica may then lag, and restricts it to the
+	// partitions assigned to its volume.
 	Cluster routing.Cluster
-	// CommitInterval is the durability interval D of consumer state. After a power loss the acks of
-	// at most about the last D + T + one sync are lost, with T = min(WriteoutInterval, D), and
-	// their messages are delivered again. Default 1 s, from 10 ms to 60 s (CFG-01).
+	// CommitInterval is the durability interval D for consumer state. A power loss can lose the
+	// acks of about the last D + T + one sync, where T = min(WriteoutInterval, D), and those
+	// messages are redelivered. Default 1 s; range 10 ms to 60 s (CFG-01).
 	CommitInterval time.Duration
-	// WriteoutInterval bounds T, the interval at which consumer state goes to the page cache. After
-	// the process was killed, the acks of about the last T are lost. Default 100 ms, from 10 ms to
-	// 100 ms.
+	// WriteoutInterval bounds T, the interval at which consumer state is written to the page cache.
+	// If the process is killed, the acks of about the last T are lost. Default 100 ms; range 10 ms
+	// to 100 ms.
 	WriteoutInterval time.Duration
-	// SegmentBytes is the size at which a partition log begins a new segment. Default 64 MiB.
+	// SegmentBytes is the size at which a partition log starts a new segment. Default 64 MiB;
+	// minimum 4096.
 	SegmentBytes int64
-	// WALSegmentBytes is the size at which the ingress log begins a new segment. Default 64 MiB.
+	// WALSegmentBytes is the size at which the WAL starts a new segment. Default 64 MiB; minimum
+	// 4096.
 	WALSegmentBytes int64
-	// WALPreallocate prepares the files of the ingress log in advance; see wal.Options.Preallocate.
-	// Produces get faster, and up to two more files of WALSegmentBytes take disk space. Default
-	// off.
+	// WALPreallocate preallocates WAL segments; see [wal.Options.Preallocate]. It speeds up
+	// produces at the cost of up to two extra files of WALSegmentBytes. Default off.
 	WALPreallocate bool
-	// MinFreeBytes is the free space of the disk below which produces are refused with ErrDiskFull.
-	// Default: a twentieth of the disk, at most 256 MiB. Negative: no bound.
+	// MinFreeBytes is the free disk space below which produces fail with [ErrDiskFull]. Default 5%
+	// of the disk, at most 256 MiB. A negative value disables the check.
 	MinFreeBytes int64
-	// Stalled, if set, reports whether a disk operation is hanging. While it does, produces and
-	// commits from peers fail with ErrDiskStalled instead of waiting. It must not block.
+	// Stalled, if set, reports whether a disk operation is hanging. While it returns true, produces
+	// and commits from peers fail with [ErrDiskStalled] instead of waiting. It must not block.
 	Stalled func() bool
-	// OpenFiles is the limit of open files that the engine plans with; package openfiles divides
-	// it. Default: the limit of the process. Negative: none.
+	// OpenFiles is the file descriptor limit that the engine sizes its file caches for. Default:
+	// the process's limit. A negative value means unlimited.
 	OpenFiles int
-	// MaxConsumerFiles bounds the number of consumer.ahead files that are open at the same time.
-	// Default: the smaller of 4096 and a quarter of OpenFiles (COM-33).
+	// MaxConsumerFiles limits how many consumer.ahead files are open at once. Default: the smaller
+	// of 4096 and a quarter of OpenFiles (COM-33).
 	MaxConsumerFiles int
-	// DispatchWindow is the number of accepted messages that may be on their way from the ingress
-	// log to the partition logs; a quarter of it may be for one partition. Default: 16,384, and
-	// more with more than 256 partitions.
+	// DispatchWindow limits the number of messages in transit from the WAL to the partition logs.
+	// One partition may use a quarter of it. Default 16,384, or more if there are over 256
+	// partitions.
 	DispatchWindow int
-	// DispatchBytes bounds the size of the keys and payloads of these messages; a quarter of it may
-	// be for one partition. Default: 64 MiB.
+	// DispatchBytes limits the total size of those messages' keys and payloads. One partition may
+	// use a quarter of it. Default 64 MiB.
 	DispatchBytes int
-	// CacheBytes bounds the memory in which the logs of all partitions together cache frames that
-	// were read. In addition each log keeps its last frame. Default: 8 MiB for each log.
+	// CacheBytes limits the read cache shared by all partition logs. Each log also keeps its last
+	// frame. Default: a separate 8 MiB cache per log.
 	CacheBytes int64
-	// IdleAfter is the time without a use after which a partition's log and lease table are closed.
-	// The next use opens them again. Default 30 minutes.
+	// IdleAfter is how long a partition may go unused before its log and lease table are closed.
+	// The next use reopens them. Default 30 minutes; minimum 1 s.
 	IdleAfter time.Duration
-	// RetentionInterval is the time between two searches for expired records in open partitions.
-	// Default 1 minute.
+	// RetentionInterval is how often open partitions are checked for expired records. Default 1
+	// minute; range 1 s to 10 minutes.
 	RetentionInterval time.Duration
-	// ColdRetentionInterval is the same for closed partitions, in whole RetentionIntervals.
-	// Default: five of them.
+	// ColdRetentionInterval is how often closed partitions are checked, rounded down to a multiple
+	// of RetentionInterval. Default 5 × RetentionInterval.
 	ColdRetentionInterval time.Duration
-	// Codec compresses new records of the partition logs. Records of any codec can be read at any
-	// time. Default: no compression.
-	Codec record.Codec
-	// CompressionLevel is the effort of the codec. Default: the fastest level.
-	CompressionLevel record.Level
-	// Listener gets every event, in order. It is called under locks: it must be quick, must not
-	// block and must not call the engine. Logs, metrics and the simulator are listeners.
+	// Codec compresses new records in the partition logs. Existing records stay readable when it
+	// changes. Default [CodecNone].
+	Codec Codec
+	// CompressionLevel applies to [CodecZstd]. Default [LevelFastest].
+	CompressionLevel CompressionLevel
+	// Listener, if set, receives every event in order. It is called from many goroutines, with
+	// engine locks held, so it must be fast and safe for concurrent use, and must not block or call
+	// the engine. Logging, metrics and the simulator's checkers are listeners.
 	Listener func(Event)
-	// Coarse leaves out events that only a check of the rules or a trace of single messages needs,
-	// because each event costs an allocation: Accepted, Dispatched, Recognised, Leased,
-	// ConsumerSnapshot, Replayed, and the events of waiters and of the pump. The events that count
-	// messages stay: Stored for each commit, Delivered, Acked, and all ends of leases.
+	// Coarse saves an allocation per event by omitting those that only invariant checkers and
+	// per-message traces need: Accepted, Dispatched, Recognised, Leased, ConsumerSnapshot,
+	// Replayed, and the waiter and pump events. Events that count messages are still emitted:
+	// Stored for each commit, Delivered, Acked, and the end of every lease.
 	Coarse bool
-	// Tally counts delivered and acked messages in place of the Listener, without an event for
-	// each. Default: none.
+	// Counters, if set, is notified of deliveries and acks instead of Listener, which avoids
+	// allocating an event for each.
 	Tally Tally
-	// SharedReads lets deliveries share the memory of their keys and payloads with other reads,
-	// which saves a copy. The caller must not change them, and should drop them soon. Default: each
-	// delivery has its own memory.
+	// SharedReads saves a copy by letting a delivery's Key and Payload alias the read cache. The
+	// caller must not modify them, and should not retain them for long. By default each delivery
+	// owns its memory.
 	SharedReads bool
 }
 
-// Tally counts messages. The rules for a Listener hold for it, too.
+// Counters counts delivered and acked messages. Its methods are subject to the same rules as
+// [Options.Listener].
 type Tally interface {
-	// Delivered is called when messages of a partition are about to be returned to a consumer.
-	// bytes is the size of their keys and payloads.
+	// Delivered is called when messages from one partition are about to be returned to a consumer.
+	// bytes is the total size of their keys and payloads.
 	Delivered(key Key, messages, bytes int)
-	// Acked is called when an ack was accepted.
+	// Acked is called for each accepted ack.
 	Acked(key Key, at env.Instant)
 }
 
@@ -117,7 +120,8 @@ func (o Options) withDefaults() Options {
 	return o
 }
 
-// Validate returns an error that names the first option out of its range, and the range.
+// Validate returns an [ErrInvalid] that names the first out-of-range option and its range, or nil.
+// [Open] calls it.
 func (o Options) Validate() error {
 	o = o.withDefaults()
 	switch {

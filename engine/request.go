@@ -9,40 +9,42 @@ import (
 	"narad/internal/waitqueue"
 )
 
-// Delivery is a message handed to one consumer, with the handle of its lease.
+// Delivery is a message leased to a consumer. The consumer owns Key and Payload unless
+// [Options.SharedReads] is set.
 type Delivery struct {
 	Topic       string
 	Partition   int32
 	Offset      int64
 	Key         []byte
 	Payload     []byte
-	TimestampMs int64 // unix milliseconds of the commit, on the wall clock of this node
-	Handle      inflight.Handle
+	TimestampMs int64           // when it was committed to its partition, in Unix milliseconds
+	Handle      inflight.Handle // identifies the lease to Ack, Extend and Nack
 }
 
-// Size is the size of the message in bytes, as the bound of a batch counts it.
+// Size returns len(d.Key) + len(d.Payload), which is what counts towards [MaxConsumeBytes].
 func (d *Delivery) Size() int { return len(d.Key) + len(d.Payload) }
 
-// Lease names the lease behind a delivery.
 func (d *Delivery) Lease() inflight.Lease {
 	return inflight.Lease{Offset: d.Offset, Nonce: d.Handle.Nonce}
 }
 
-// ConsumeRequest asks for messages. Use it for one call of the engine.
+// ConsumeRequest describes one call to [Engine.Consume] or its variants. Only Topic is required. A
+// request must not be reused or copied after use.
 type ConsumeRequest struct {
 	Topic     string
 	Partition PartitionSelector // default: all partitions
-	// how long to wait for a message; 0 answers at once; at most MaxWait
+	// Wait is how long to wait if no message is available, capped at [MaxWait]. Zero means not to
+	// wait. A message becomes available shortly after Produce returns, so a consume that
+	// immediately follows a produce should wait.
 	Wait time.Duration
-	// Fit reports whether a message fits into the answer beside the messages before it. Set it if
-	// the encoding of the answer is bounded. ConsumeBatch calls it for each message, in the order
-	// of the answer. The first message that does not fit, and all messages after it, are released
-	// before ConsumeBatch returns, so that a consume issued on receipt of the answer can get them
-	// (CON-30, CON-32). The first message of the batch is part of the answer whatever Fit returns
-	// . Nil: all messages fit.
+	// Fit, if set, limits the size of an encoded response. ConsumeBatch calls it for each message
+	// in order, and it reports whether that message fits along with the previous ones. The first
+	// message that does not fit and all later ones are released before ConsumeBatch returns, so the
+	// next consume can receive them (CON-30, CON-32). The first message is always included,
+	// whatever Fit returns.
 	Fit func(*Delivery) bool
-	// Waiting, if set, is called before the request parks, perhaps more than once. Set up
-	// cancellation there if that is costly: a request that finds a message at once never needs it.
+	// Waiting, if set, is called before the request starts to wait, possibly more than once. Use it
+	// to defer costly cancellation setup, which a request that finds a message never needs.
 	Waiting func()
 
 	cancelled, waitEnded atomic.Bool
@@ -51,15 +53,16 @@ type ConsumeRequest struct {
 	parked waitqueue.Party
 }
 
-// Cancel makes the call return ErrCancelled as soon as it can. Any task may call it, at any time
-// and more than once. If the pump hands over a message at the same moment, the message is released
-// at once (INF-37).
+// Cancel makes the call return [ErrCancelled] as soon as possible. It may be called from any
+// goroutine, at any time and more than once. A message handed over at the same moment is released
+// immediately (INF-37).
 func (r *ConsumeRequest) Cancel() {
 	r.cancelled.Store(true)
 	r.wake()
 }
 
-// EndWait makes the engine act as if the wait were over. Unlike Cancel it releases no message.
+// EndWait ends the wait as if it had timed out. Unlike Cancel, it lets the call return a message
+// that was handed over at the same moment. It may be called from any goroutine.
 func (r *ConsumeRequest) EndWait() {
 	r.waitEnded.Store(true)
 	r.wake()
@@ -77,7 +80,8 @@ func (r *ConsumeRequest) wake() {
 // Cancelled reports whether Cancel was called.
 func (r *ConsumeRequest) Cancelled() bool { return r.cancelled.Load() }
 
-// Attach names the party that Cancel wakes. Only the code that serves the request calls it.
+// Attach sets the party that Cancel and EndWait wake. It is for the engine and Narad's cluster
+// packages; applications must not call it.
 func (r *ConsumeRequest) Attach(p waitqueue.Party) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -9,15 +9,14 @@ import (
 	"narad/segment"
 )
 
-// takeAttempts bounds how often one take starts over because its log was closed or its lease
-// lapsed.
+// takeAttempts limits how often take retries because its log was closed or its lease expired.
 const takeAttempts = 3
 
-// transient reports whether a take failed only because its log was closed meanwhile. The next
-// attempt opens the log again.
+// transient reports whether a take failed only because its log was closed concurrently. The next
+// attempt reopens it.
 func transient(err error) bool { return errors.Is(err, segment.ErrClosed) }
 
-// errNoTable reports that the lease table of the partition is not in memory.
+// errNoTable reports that the partition's lease table is not in memory.
 var errNoTable = errors.New("no consumer state")
 
 // take reserves the lowest available offset and then reads its record, never the other way round
@@ -49,8 +48,7 @@ func (p *partition) take(log *segment.Log, clock *scanClock, via event.Handout) 
 		if err == nil && p.stillLeased(lease) {
 			return p.delivery(lease, rec), nil
 		}
-		// the lease lapsed during the read; the consumer that has the offset now reads it for
-		// itself
+		// The lease expired during the read. Whoever holds the offset now does its own read.
 		slow := err == nil
 		if slow {
 			p.release(lease, event.CauseReadFail)
@@ -75,8 +73,8 @@ func (e *Engine) read(log *segment.Log, offset int64) (segment.Record, error) {
 	return log.Read(offset)
 }
 
-// reserve leases the lowest available offset. It reads the high watermark before it locks, which is
-// safe because the high watermark only grows.
+// reserve leases the lowest available offset. Reading the high watermark before locking is safe
+// because it only grows.
 func (p *partition) reserve(log *segment.Log, now env.Instant, via event.Handout) (lease inflight.Lease, err error) {
 	hw, oldest := log.HighWatermark(), log.Oldest()
 	outcome := inflight.Empty
@@ -101,8 +99,8 @@ func (p *partition) reserve(log *segment.Log, now env.Instant, via event.Handout
 	return lease, nil
 }
 
-// emitReserve emits the event of a reservation, or of the cap that withheld one although there are
-// records (OBS-09).
+// emitReserve reports a reservation, or the cap that withheld one despite available records
+// (OBS-09).
 func (p *partition) emitReserve(lease inflight.Lease, outcome inflight.Outcome, now env.Instant, hw, oldest int64, via event.Handout) {
 	switch outcome {
 	case inflight.Reserved:
@@ -122,7 +120,7 @@ func (p *partition) stillLeased(lease inflight.Lease) bool {
 	return p.isLeased(lease, p.topic.engine.env.Now())
 }
 
-// isLeased needs p.queue.mu.
+// isLeased requires p.queue.mu.
 func (p *partition) isLeased(lease inflight.Lease, now env.Instant) bool {
 	if p.queue.table == nil {
 		return false
@@ -131,8 +129,8 @@ func (p *partition) isLeased(lease inflight.Lease, now env.Instant) bool {
 	return ok && live.Nonce == lease.Nonce && now < live.Expiry
 }
 
-// unread handles a reservation whose record could not be read. It reports whether the offset is
-// settled now, so that the next reservation gets another offset.
+// unread handles a reservation whose record could not be read. It reports whether the offset is now
+// settled, in which case the next reservation gets a different one.
 func (p *partition) unread(lease inflight.Lease, err error) (resolved bool) {
 	var below *segment.FloorError
 	var corrupt *segment.CorruptError
@@ -144,13 +142,13 @@ func (p *partition) unread(lease inflight.Lease, err error) (resolved bool) {
 		p.skip(lease, err)
 		return true
 	}
-	// A closed log is not a gap, and an I/O error is not damage: release the reservation (LOG-13,
-	// LOG-17).
+	// A closed log is not a gap and an I/O error is not corruption, so release the reservation
+	// (LOG-13, LOG-17).
 	p.release(lease, event.CauseReadFail)
 	return false
 }
 
-// jump moves the frontier over the offsets that retention deleted, in one step (INF-32). If two
+// jump advances the frontier past all offsets deleted by retention in one step (INF-32). If two
 // requests race, the loser finds its reservation dropped and reserves again (INF-34).
 func (p *partition) jump(oldest int64) {
 	e := p.topic.engine
@@ -172,8 +170,8 @@ func (p *partition) jump(oldest int64) {
 	p.act(effect)
 }
 
-// skip settles an offset whose record can never be read, so that the damage costs this record only
-// (LOG-11, LOG-12).
+// skip settles an offset whose record is permanently unreadable, so that corruption loses only that
+// record (LOG-11, LOG-12).
 func (p *partition) skip(lease inflight.Lease, cause error) {
 	e := p.topic.engine
 	effect, _ := p.onTable(func(table *inflight.Table) inflight.Effect {

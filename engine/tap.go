@@ -5,10 +5,11 @@ import (
 	"narad/segment"
 )
 
-// This file serves readers that follow a partition without leases, such as fan-out. The methods
-// fail as [Engine.CommitHere] does if the partition is not here.
+// The methods below serve readers that follow a partition without leases, such as fan-out. They
+// fail like [Internals.CommitHere] if the partition is not local.
 
-// WatchLogs names the one function that hears when a log may have grown. It must not block.
+// WatchLogs sets the callback that runs when a partition log may have new records. fn must not
+// block.
 func (e Internals) WatchLogs(fn func(Key)) { e.logWatcher.Store(&fn) }
 
 func (p *partition) tellWatcher() {
@@ -34,7 +35,7 @@ func (e *Engine) at(a Address, fn func(*partition) error) error {
 	return fn(p)
 }
 
-// LogAt opens the log of a partition for reading. The engine may close it at any time.
+// LogAt opens a partition's log for reading. The engine may close it at any time.
 func (e Internals) LogAt(a Address) (log *segment.Log, err error) {
 	err = e.at(a, func(p *partition) (err error) {
 		log, err = p.openLog()
@@ -43,7 +44,8 @@ func (e Internals) LogAt(a Address) (log *segment.Log, err error) {
 	return log, err
 }
 
-// Glance describes a partition, with its log known. It leaves an idle log closed if it can.
+// PartitionStatus describes a partition. Unlike Describe it always fills in the log's fields,
+// opening the log only if they are not cached.
 func (e Internals) Glance(a Address) (v PartitionView, err error) {
 	err = e.at(a, func(p *partition) (err error) {
 		_, _, err = p.opened()
@@ -55,8 +57,8 @@ func (e Internals) Glance(a Address) (v PartitionView, err error) {
 	return v, err
 }
 
-// InDirectory lets fn keep a file of its own in the directory of a partition. The directory stays
-// in its place meanwhile, and no other task changes names there.
+// InDirectory runs fn on a partition's directory, so that the caller can keep its own file there.
+// While fn runs, the directory is not moved and no other task changes its entries.
 func (e Internals) InDirectory(a Address, fn func(vfs.Dir) error) error {
 	return e.at(a, func(p *partition) error {
 		p.queue.fence.Lock()

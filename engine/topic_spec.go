@@ -9,23 +9,27 @@ import (
 	"narad/internal/metastore"
 )
 
-// TopicSpec describes a topic to create. The zero value of a field means its default.
+// TopicSpec describes a topic to create. Only Name is required; the zero value of every other field
+// selects its default.
 type TopicSpec struct {
 	Name       string        // 1 to 200 characters of [A-Za-z0-9._-], not "." or ".."
 	Partitions int           // default 3, at most MaxPartitions
 	Visibility time.Duration // how long a lease lasts; default 30 s, in whole milliseconds
-	// RetentionMs is the time for which a message is kept at least, acked or not: 0 for ever,
-	// otherwise at least an hour. The message is gone after about twice that time.
+	// RetentionMs is the minimum time that a message is stored, acked or not, in milliseconds. The
+	// message is removed after at most about twice that time. It must be at least an hour, or 0,
+	// the default, which keeps messages forever: acking alone frees no disk space.
 	RetentionMs int64
-	MaxInFlight int // leases per partition; default 1024
-	// acks above an unacked message, per partition, before only that message is handed out; default
-	// 1024
+	MaxInFlight int // maximum leases per partition; default 1024, at most MaxCap
+	// MaxAckedAhead is how many acks a partition may accumulate above an unacked message before it
+	// delivers only that message. Default 1024, at most [MaxCap].
 	MaxAckedAhead int
-	// the user that creates it, which must exist in the metastore; empty for none
+	// Owner optionally names the creating user, who must exist in the metastore.
 	Owner string
-	// first version of its schema, checked by the caller; nil for none
+	// Schema is the optional first version of the topic's schema. The engine only stores it; the
+	// caller validates both the schema and the messages.
 	Schema json.RawMessage
-	// Tie makes the topic a child in the same step. Package fanout sets it.
+	// Tie atomically attaches the new topic to a fan-out parent. It is set by package
+	// cluster/fanout; applications leave it nil.
 	Tie *metastore.Tie
 }
 
@@ -37,8 +41,8 @@ func (s TopicSpec) withDefaults() TopicSpec {
 	return s
 }
 
-// Validate returns an error that wraps ErrInvalid if CreateTopic would refuse these settings for
-// any topic. It does not check the name.
+// Validate returns an error wrapping [ErrInvalid] if a setting is out of range. It does not check
+// the name.
 func (s TopicSpec) Validate() error { return s.withDefaults().validate() }
 
 func (s TopicSpec) validate() error {
@@ -58,8 +62,8 @@ func (s TopicSpec) validate() error {
 	return nil
 }
 
-// Record checks the name and the settings, and returns the record for the metastore. The caller
-// adds the incarnation and the time.
+// Record validates the name and settings, and returns the metastore record. The caller sets the
+// incarnation and creation time.
 func (s TopicSpec) Record() (metastore.Topic, error) {
 	if err := metastore.ValidateName(s.Name); err != nil {
 		return metastore.Topic{}, fmt.Errorf("%w: %w", ErrInvalid, err)
@@ -72,23 +76,24 @@ func (s TopicSpec) Record() (metastore.Topic, error) {
 	}, s.validate()
 }
 
-// TopicPatch holds new settings for a topic. A nil field leaves a setting as it is.
+// TopicPatch holds new settings for [Engine.AlterTopic]; see [TopicSpec] for their meaning. A nil
+// field leaves its setting unchanged, and at least one field must be set.
 type TopicPatch struct {
-	RetentionMs   *int64 // 0 means for ever
+	RetentionMs   *int64 // 0 means forever
 	MaxInFlight   *int   // 0 means the default
 	MaxAckedAhead *int   // 0 means the default
 	Partitions    *int   // may only grow
 }
 
-// Edit applies the patch to the metastore's present record, so that settings outside the patch keep
-// their value.
+// Edit applies the patch in place to the metastore's current record, so that other settings keep
+// their values.
 func (patch TopicPatch) Edit(now *metastore.Topic) (err error) {
 	*now, err = patch.Apply(*now)
 	return err
 }
 
-// Apply returns the settings after the patch, or an error that wraps ErrInvalid.
-func (patch TopicPatch) Apply(t metastore.Topic) (metastore.Topic, error) {
+// Apply returns t with the patch applied, or an error wrapping [ErrInvalid].
+func (patch TopicPatch) Apply(t Topic) (Topic, error) {
 	if patch == (TopicPatch{}) {
 		return t, fmt.Errorf("%w: the patch is empty", ErrInvalid)
 	}
@@ -104,7 +109,7 @@ func (patch TopicPatch) Apply(t metastore.Topic) (metastore.Topic, error) {
 	}
 	if patch.Partitions != nil {
 		if spec.Partitions = *patch.Partitions; spec.Partitions < int(t.Partitions) {
-			return t, fmt.Errorf("%w: %d partitions, the topic has %d and cannot shrink", ErrInvalid, spec.Partitions, t.Partitions)
+			return t, fmt.Errorf("%w: %d partitions requested, but the topic has %d and cannot shrink", ErrInvalid, spec.Partitions, t.Partitions)
 		}
 	}
 	spec = spec.withDefaults()

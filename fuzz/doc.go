@@ -1,10 +1,9 @@
-// Package fuzz holds the fuzz targets that need more than one package: whole simulated worlds, and
-// whole engines on real files. The targets for formats and parsers are in the packages of those
-// formats; docs/fuzz.md lists all targets.
+// Package fuzz holds the fuzz targets that span several packages: complete simulation runs, and
+// complete engines on real files. Targets for formats and parsers live in their own packages;
+// docs/fuzz.md lists them all. This package is not a stable API.
 //
-//	FuzzWorld   the input is the choices of a simulated world: clients, faults, schedule
-//	            (world_test.go)
-//	FuzzEngine  the input is operations on a real engine in a real directory, with crashes
+//	FuzzWorld   the input drives a simulation's clients, faults and schedule (world_test.go)
+//	FuzzEngine  the input is a sequence of operations and crashes on a real engine
 //	            (engine_test.go)
 //	FuzzCanary  FuzzEngine with a planted bug; TestCanary checks that it fails (canary_test.go)
 package fuzz

@@ -1,5 +1,8 @@
-// Package event has the events of an engine. The engine and the packages below it emit them. Logs,
-// metrics and the checkers of the simulator listen.
+// Package event defines the events that an engine passes to engine.Options.Listener. Logging,
+// metrics and the simulator's checkers are all built on them.
+//
+// Events are delivered synchronously, often with engine locks held. Listeners must treat them as
+// read-only, and should ignore types they do not recognize.
 package event
 
 import (
@@ -10,47 +13,49 @@ import (
 	"narad/inflight"
 	"narad/internal/base"
 	"narad/internal/metastore"
+	"narad/internal/waitqueue"
 	"narad/segment"
 	"narad/wal"
 )
 
-// Event is something that happened in the engine. Its dynamic type is one of the event types of
-// this package. See engine.Options.Listener.
+// Event is something that happened in the engine. Its dynamic type is one of the event types in
+// this package, or a dispatcher event.
 type Event interface {
-	// IsEvent marks the type.
+	// IsEvent is a marker method.
 	IsEvent()
 }
 
-// WaiterID names a parked request. Seq grows in the order in which the requests of a topic joined
-// their queues.
+// WaiterID identifies a parked request. Seq increases in the order in which a topic's requests
+// joined their queues.
 type WaiterID struct {
 	Topic       string
 	Incarnation base.Incarnation
-	Partition   int32 // engine.AnyPartition: in the shared queue
+	Partition   int32 // engine.AnyPartition for the shared queue
 	Seq         uint64
 }
 
 type (
-	// Opened reports that the engine has recovered its data directory and serves.
+	// Opened reports that the engine has recovered its data directory and is serving.
 	Opened struct {
-		Clean bool // the last stop was graceful
-		New   bool // nothing had been served from the directory before
+		Clean bool // the last shutdown was graceful
+		New   bool // the data directory had not been used before
 	}
-	// CleanMarkIgnored reports that the mark of a graceful stop is damaged. The engine treats the
-	// stop as unclean.
+	// CleanMarkIgnored reports that the clean shutdown mark is corrupt. The engine treats the
+	// shutdown as unclean.
 	CleanMarkIgnored struct{ Err error }
-	// ClockMarkIgnored reports that the file clock is damaged. Retention counts the age of existing
-	// messages from now on.
+	// ClockMarkIgnored reports that the clock file is corrupt. Retention counts the age of existing
+	// messages from now.
 	ClockMarkIgnored struct{ Err error }
 	// Accepted reports that Produce is about to return nil for a message.
 	Accepted struct {
 		Key         base.Key
 		Incarnation base.Incarnation
-		Seq         uint64 // in the ingress log
+		Seq         uint64 // WAL sequence number
 	}
-	// TopicCreated reports a topic that exists durably from now on.
+	// TopicCreated reports that a topic has been durably created.
 	TopicCreated struct{ Topic metastore.Topic }
-	// LeaseTableOpened reports that the lease table of a partition was seeded from disk.
+	// LeaseTableOpened reports that a partition's lease table was seeded from disk. Here and in
+	// other events, HW is the log's high watermark.
 	LeaseTableOpened struct {
 		Key         base.Key
 		Incarnation base.Incarnation
@@ -58,16 +63,16 @@ type (
 		Report      committer.Report
 		HW          int64
 	}
-	// FrontierClamped reports consumer state from beyond the end of the log. The engine cut it back
-	// to the end of the log, so that new messages are delivered. This means that files on the
-	// volume are missing or older than others.
+	// FrontierClamped reports consumer state beyond the end of the log, which means that files on
+	// the volume are missing or older than others. The engine has clamped it so that new messages
+	// are delivered.
 	FrontierClamped struct {
 		Key      base.Key
-		Frontier int64 // in the files
+		Frontier int64 // as found in the files
 		HW       int64
 	}
 	// OffsetFileRepaired reports a consumer.offset that was ahead of consumer.ahead after a
-	// graceful stop. The engine has rewritten it, and skips no message.
+	// graceful shutdown. The engine has rewritten it, so no message is skipped.
 	OffsetFileRepaired struct {
 		Key             base.Key
 		Found, Frontier int64
@@ -79,8 +84,8 @@ type (
 		Child    string
 		From, To int64
 	}
-	// ConsumerSnapshot reports that the committer took the live state of a partition in order to
-	// write it.
+	// ConsumerSnapshot reports that the committer took a snapshot of a partition's state to write
+	// it.
 	ConsumerSnapshot struct {
 		Key   base.Key
 		State inflight.State
@@ -98,7 +103,7 @@ type (
 		Oldest      int64
 		Handout     Handout
 	}
-	// Withheld reports that a partition had no available message although it has unsettled ones.
+	// Withheld reports that a partition has unsettled messages but could not lease any.
 	Withheld struct {
 		Key     base.Key
 		Outcome inflight.Outcome
@@ -121,7 +126,7 @@ type (
 		Key       base.Key
 		Offset    base.Offset
 		Nonce     base.Nonce
-		Committed int64 // the frontier after it
+		Committed int64 // the frontier after the ack
 		At        env.Instant
 	}
 	// LeaseEnded reports a lease that ended without an ack.
@@ -132,7 +137,7 @@ type (
 		Cause  Cause
 		At     env.Instant
 	}
-	// LeasesExpired reports leases that ended because they expired.
+	// LeasesExpired reports that Count leases expired.
 	LeasesExpired struct {
 		Key   base.Key
 		Count int
@@ -144,22 +149,22 @@ type (
 		Lease inflight.Lease
 		At    env.Instant
 	}
-	// HandleRefused reports an ack, extend or nack whose handle names no live lease.
+	// HandleRefused reports an ack, extend or nack whose handle has no live lease.
 	HandleRefused struct {
 		Key    base.Key
 		Handle inflight.Handle
 		At     env.Instant
 	}
-	// CorruptSkipped reports an offset whose record can never be read. The offset is settled, and
-	// the message is lost.
+	// CorruptSkipped reports an offset whose record is permanently unreadable. The offset is
+	// settled and the message is lost.
 	CorruptSkipped struct {
 		Key       base.Key
 		Offset    base.Offset
-		Committed int64 // the frontier after it
+		Committed int64 // the frontier after the skip
 		Err       error
 	}
-	// RetentionRemoved reports segments that retention removed from a partition, acked or not.
-	// Oldest is the lowest offset that is left.
+	// RetentionRemoved reports that retention removed segments from a partition, acked or not.
+	// Oldest is the lowest remaining offset.
 	RetentionRemoved struct {
 		Key         base.Key
 		Incarnation base.Incarnation
@@ -177,73 +182,73 @@ type (
 	// RetentionRun reports the end of one round over all partitions.
 	RetentionRun struct {
 		Took   time.Duration
-		Cold   bool // closed partitions were looked at too
-		Opened int  // of those, how many had something to remove
+		Cold   bool // closed partitions were checked too
+		Opened int  // closed partitions that had something to remove
 	}
-	// FrontierJumped reports that retention removed messages before they were consumed, and the
-	// frontier moved over them.
+	// FrontierJumped reports that retention removed unconsumed messages, and the frontier skipped
+	// past them.
 	FrontierJumped struct {
 		Key    base.Key
-		From   int64 // the frontier before it
+		From   int64 // the frontier before the jump
 		Oldest int64 // the next offset that a consumer gets
 	}
-	// JumpLost reports a consume that found its record removed by retention when another consume
-	// had moved the frontier already. It reserves again (INF-34).
+	// JumpLost reports a consume whose record was removed by retention after another consume had
+	// already advanced the frontier. It reserves again (INF-34).
 	JumpLost struct {
 		Key    base.Key
 		Oldest int64
 	}
 	// WaiterJoined reports a request that found nothing and joined its queue.
 	WaiterJoined struct{ Waiter WaiterID }
-	// WaiterLeft reports a request that left its queue without a message: its wait ended, it was
-	// cancelled, or the topic or the engine ended.
+	// WaiterLeft reports a request that left its queue without a message, because it timed out or
+	// was cancelled, the topic ended, or the engine closed.
 	WaiterLeft struct{ Waiter WaiterID }
-	// WaiterServed reports a request that the pump answered, with a message or an error.
+	// WaiterServed reports that the pump gave a request a message or an error.
 	WaiterServed struct {
 		Waiter WaiterID
 		Err    error
 	}
-	// PumpPass reports that the pump begins to serve a topic.
+	// PumpPass reports that the pump is starting a pass over a topic.
 	PumpPass struct {
 		Topic       string
 		Incarnation base.Incarnation
 	}
-	// PumpPutBack reports a waiter that the pump could not serve. Again means that the topic had
-	// seemed to have no waiters meanwhile, so that it is pumped once more (PUMP-07).
+	// PumpPutBack reports a waiter that the pump could not serve. Again means that the topic
+	// appeared to have no waiters in the meantime, so another pass is scheduled (PUMP-07).
 	PumpPutBack struct {
 		Waiter WaiterID
 		Again  bool
 	}
-	// WAL carries an event of the ingress log.
+	// WAL wraps an event from the write-ahead log.
 	WAL struct{ Event wal.Event }
-	// Log carries an event of a partition log.
+	// Log wraps an event from a partition log.
 	Log struct {
 		Key         base.Key
 		Incarnation base.Incarnation
 		Event       segment.Event
 	}
-	// Consumer carries an event of the offset committer.
+	// Consumer wraps an event from the offset committer.
 	Consumer struct{ Event committer.Event }
 )
 
 // Handout is the path by which a record was reserved.
 type Handout uint8
 
-// The paths.
+// Values of Handout.
 const (
 	HandoutScan Handout = iota // by the request's own scan
 	HandoutPump                // by the pump, for a parked request
 )
 
-// Cause is the reason why a lease ended without an ack and without expiring.
+// Cause is why a lease ended, other than by an ack or expiry.
 type Cause uint8
 
-// The causes.
+// Values of Cause.
 const (
 	CauseNack     Cause = iota // the consumer released it
 	CauseCancel                // handed over to a request that had been cancelled (INF-37)
-	CauseReadFail              // the record could not be read for now (LOG-13, LOG-17)
-	CauseCut                   // reserved for a batch and left out of its answer (CON-32)
+	CauseReadFail              // a transient read error (LOG-13, LOG-17)
+	CauseCut                   // reserved for a batch but left out of the response (CON-32)
 )
 
 func (c Cause) String() string {
@@ -284,3 +289,31 @@ func (PumpPass) IsEvent()         {}
 
 func (OffsetFileRepaired) IsEvent() {}
 func (CursorClamped) IsEvent()      {}
+
+// Disk space events.
+type (
+	// DiskFull reports that produces are now being rejected, because fewer than Floor bytes or too
+	// few inodes are free. Free and Floor are in bytes.
+	DiskFull struct {
+		Free, Floor int64
+		NoInodes    bool
+	}
+	// DiskHasRoom reports that produces are accepted again.
+	DiskHasRoom struct{ Free, Floor int64 }
+	// ReserveRemoved reports that Bytes of the reserve file were released.
+	ReserveRemoved struct{ Bytes int64 }
+)
+
+func (DiskFull) IsEvent()       {}
+func (DiskHasRoom) IsEvent()    {}
+func (ReserveRemoved) IsEvent() {}
+
+// Token wraps an event about a token or a hold in a topic's wait queue.
+type Token struct {
+	Topic       string
+	Incarnation base.Incarnation
+	Event       waitqueue.Event
+}
+
+// IsEvent implements [Event].
+func (Token) IsEvent() {}

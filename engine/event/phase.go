@@ -5,16 +5,16 @@ import (
 	"narad/internal/metastore"
 )
 
-// Phase is the state of a partition on this node. Package engine draws the changes.
+// Phase is the state of a partition on this node. engine/phase.go has the transition diagram.
 type Phase uint32
 
-// The phases.
+// Values of Phase.
 const (
-	Awaited   Phase = iota // it belongs here, and its directory is not ready
-	Serving                // it takes commits and acks, and gives leases
-	Frozen                 // it is about to move: it takes acks only
-	Sealed                 // its consumer state may have been handed over: it takes nothing
-	Elsewhere              // another node owns it
+	Awaited   Phase = iota // assigned here, but its directory is not ready
+	Serving                // accepts commits and acks, and grants leases
+	Frozen                 // about to move; accepts only acks
+	Sealed                 // its consumer state may have been handed over; accepts nothing
+	Elsewhere              // owned by another node
 	Retired                // its incarnation has ended
 	Closed                 // the engine is closed
 )
@@ -26,21 +26,21 @@ func (p Phase) String() string {
 // HasFiles reports whether the log and the lease table may be open.
 func (p Phase) HasFiles() bool { return p == Serving || p == Frozen || p == Sealed }
 
-// Events about partitions that can or cannot be served.
+// Partition and topic availability events.
 type (
-	// PartitionArrived reports that a node of a cluster begins to hold a partition, also at a
-	// start.
+	// PartitionArrived reports that a cluster node has started serving a partition, including at
+	// startup.
 	PartitionArrived struct {
 		Key         base.Key
 		Incarnation base.Incarnation
 		Epoch       uint64
 		Assignment  metastore.Assignment
 	}
-	// PartitionLeft reports that a partition was closed because another volume has got it.
+	// PartitionLeft reports that a partition was closed because it was assigned to another volume.
 	PartitionLeft struct {
 		Key         base.Key
 		Incarnation base.Incarnation
-		Epoch       uint64 // the last one here
+		Epoch       uint64 // its last epoch on this node
 	}
 	// PhaseChanged reports that a partition was frozen, sealed or thawed.
 	PhaseChanged struct {
@@ -49,17 +49,17 @@ type (
 		To          Phase
 		Epoch       uint64
 	}
-	// FollowFailed reports that directories could not be brought in step with the metastore. The
-	// engine retries.
+	// FollowFailed reports that directories could not be reconciled with the metastore. The engine
+	// retries.
 	FollowFailed struct{ Err error }
-	// PartitionRefused reports a partition that cannot be served, once for each reason.
+	// PartitionRefused reports a partition that cannot be served, once per distinct cause.
 	PartitionRefused struct {
 		Key base.Key
 		Err error
 	}
 	// PartitionServed reports that a refused partition is served again.
 	PartitionServed struct{ Key base.Key }
-	// TopicRefused reports a topic that cannot be served, once for each reason.
+	// TopicRefused reports a topic that cannot be served, once per distinct cause.
 	TopicRefused struct {
 		Topic metastore.Topic
 		Err   error

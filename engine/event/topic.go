@@ -5,59 +5,60 @@ import (
 	"narad/internal/metastore"
 )
 
-// Events of the life cycle of topics.
+// Topic lifecycle events.
 type (
-	// TopicOpened reports a topic that the engine found at the start.
+	// TopicOpened reports a topic that the engine found at startup.
 	TopicOpened struct{ Topic metastore.Topic }
-	// TopicAltered reports settings that are durable and about to be in effect.
+	// TopicAltered reports settings that are durable and about to take effect.
 	TopicAltered struct{ Topic metastore.Topic }
-	// TopicDeleted reports a topic that is durably gone. Its partitions are closed a little later.
+	// TopicDeleted reports that a topic has been durably deleted. Its partitions close shortly
+	// after.
 	TopicDeleted struct {
 		Name        string
 		Incarnation base.Incarnation
 	}
-	// TopicPurged reports that a topic's name durably belongs to a new incarnation. The partitions
-	// of the old one are closed a little later.
+	// TopicPurged reports that a topic's name now durably refers to a new incarnation. The old
+	// one's partitions close shortly after.
 	TopicPurged struct {
-		Old   base.Incarnation // incarnation
+		Old   base.Incarnation
 		Topic metastore.Topic
 	}
-	// RetireFailed reports that the directory of an ended incarnation could not be set aside, or
-	// that its successor's directory could not be moved to its place. The engine serves nothing
-	// from the old directory, and retries.
+	// RetireFailed reports a failure to mark an ended incarnation's directory stale, or to rename
+	// its successor's directory into place. The engine serves nothing from the old directory, and
+	// retries.
 	RetireFailed struct {
 		Name        string
 		Incarnation base.Incarnation
 		Err         error
 	}
-	// SetAside reports that a directory in topics/ was renamed and belongs to no topic any more.
+	// SetAside reports that the directory Name in topics/ was renamed to Stale, pending removal.
 	SetAside struct{ Name, Stale string }
-	// DirectoryKept reports a directory in topics/ that belongs to no topic and may hold messages,
-	// because the metastore may be older than it. Each start reports it again. When the metastore
-	// has the topic again, the next start uses the directory again. Otherwise the operator decides,
-	// and removes it.
+	// DirectoryKept reports that an orphaned directory in topics/ was quarantined, because it may
+	// hold messages and the metastore may be older than it. It is reported at every startup. If the
+	// topic reappears in the metastore, the next startup restores the directory. Otherwise it is up
+	// to an operator to remove it.
 	DirectoryKept struct {
-		Name        string           // the name that it had
-		Path        string           // its present path, below the data directory
-		Incarnation base.Incarnation // empty: not known
+		Name        string           // its original name
+		Path        string           // its current path, relative to the data directory
+		Incarnation base.Incarnation // empty if unknown
 	}
-	// PartitionKept reports a directory with data beyond the partition count of its topic. Path is
-	// below the data directory.
+	// PartitionKept reports a non-empty directory beyond its topic's partition count. Path is
+	// relative to the data directory.
 	PartitionKept struct{ Path string }
-	// StaleRemoved reports that a directory which was set aside has been removed.
+	// StaleRemoved reports that a stale directory has been removed.
 	StaleRemoved struct{ Stale string }
-	// Tidied reports that the cleaner has ended its work on a directory.
+	// Tidied reports that the cleaner has finished with a directory.
 	Tidied struct{ Name string }
-	// TidyFailed reports that a directory could not be removed, or not be moved to its place. The
-	// engine retries.
+	// TidyFailed reports that a directory could not be removed or renamed into place. The engine
+	// retries.
 	TidyFailed struct {
 		Name string
 		Err  error
 	}
-	// ChangePending reports that the outcome of some changes of topics is still unknown: the
-	// metastore's leader was lost in the middle of them. The engine asks again.
+	// ChangePending reports that the outcome of some topic changes is still unknown, because the
+	// metastore lost its leader during them. The engine keeps checking.
 	ChangePending struct{ Err error }
-	// LimitsSet reports new caps of a lease table.
+	// LimitsSet reports a lease table's new caps.
 	LimitsSet struct {
 		Key                        base.Key
 		MaxInFlight, MaxAckedAhead int
@@ -72,10 +73,10 @@ type (
 		Key         base.Key
 		Incarnation base.Incarnation
 	}
-	// ReportedLate reports an ack whose lease table was dropped before the report to the committer
+	// ReportedLate reports an ack whose lease table was dropped before the committer was notified
 	// (INF-39).
 	ReportedLate struct{ Key base.Key }
-	// LeaseTableDropped reports that the lease table of a partition was dropped from memory.
+	// LeaseTableDropped reports that a partition's lease table was dropped from memory.
 	LeaseTableDropped struct {
 		Key         base.Key
 		Incarnation base.Incarnation
@@ -86,7 +87,7 @@ type (
 // Drop is the reason why a lease table was dropped.
 type Drop uint8
 
-// The reasons.
+// Values of Drop.
 const (
 	DropRetired Drop = iota // its incarnation ended
 	DropIdle                // the partition was idle; the next use seeds the table from its files

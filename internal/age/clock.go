@@ -1,5 +1,6 @@
-// Package age knows how old a stored message is at least, whatever the wall clock has done.
-// Retention asks it, so that no message is removed early.
+// Package age computes a lower bound on the age of stored messages despite wall clock jumps, so
+// that retention never removes a message early. [Clock] tracks the jumps, [Mark] persists them
+// across restarts, and [Shift] corrects for partitions moved from another node.
 package age
 
 import (
@@ -9,15 +10,14 @@ import (
 	"narad/env"
 )
 
-// Clock decides which commit times are older than a retention. Records have stamps of the wall
-// clock, which may jump. The monotonic clock of the process does not jump.
+// Clock determines which commit times are older than a retention period. Records carry wall clock
+// timestamps, and Clock detects jumps in that clock by comparing it with the monotonic one.
 //
-// After a jump forward, everything stamped before it would look older than it is and be removed
-// early (RET-03). So Clock notes each jump of more than a second between two rounds, and counts
-// records that were stamped before the jump as younger by its length. A jump back needs no care.
-// Records then look younger, and stamps never decrease, so records live longer by the length of the
-// jump. A jump back that follows a jump forward cancels it. The file clock carries this knowledge
-// over restarts (file.go). Only one task at a time may use a Clock.
+// After a forward jump, earlier records would look older than they are and be removed early
+// (RET-03). Clock therefore records every jump of more than a second between readings, and
+// subtracts it from the age of earlier records. A backward jump is safe: records look younger and
+// timestamps never decrease, so they are just retained longer. It also cancels a preceding forward
+// jump. Clock is not safe for concurrent use.
 type Clock struct {
 	seen   bool
 	now    env.Instant
@@ -25,7 +25,7 @@ type Clock struct {
 	jumps  []wallJump // forward, oldest first
 }
 
-// wallJump is a jump forward: stamps below atMs come from a clock that was behind by byMs.
+// wallJump is a forward jump: timestamps below atMs came from a clock that was behind by byMs.
 type wallJump struct{ atMs, byMs int64 }
 
 const (
@@ -33,7 +33,7 @@ const (
 	jumpsMax        = 64
 )
 
-// Observe takes a reading of both clocks, made at the same instant.
+// Observe records simultaneous readings of the monotonic and wall clocks.
 func (c *Clock) Observe(now env.Instant, wallMs int64) {
 	jumped := wallMs - c.wallMs - now.Sub(c.now).Milliseconds()
 	seen := c.seen
@@ -41,8 +41,8 @@ func (c *Clock) Observe(now env.Instant, wallMs int64) {
 	switch {
 	case !seen:
 	case jumped > jumpToleranceMs:
-		// The time of the jump is somewhere between the two readings. Stamps from wallMs on were
-		// certainly made after it.
+		// The jump happened somewhere between the two readings, so only timestamps from wallMs on
+		// are certain to follow it.
 		c.jumps = append(c.jumps, wallJump{wallMs, jumped})
 		c.merge()
 	case jumped < -jumpToleranceMs:
@@ -50,8 +50,8 @@ func (c *Clock) Observe(now env.Instant, wallMs int64) {
 	}
 }
 
-// merge joins two neighbouring jumps when there are too many. Records stamped between the two then
-// look younger than they are. merge picks the pair for which that effect is smallest.
+// merge combines two adjacent jumps when there are too many. Records written between the two then
+// look younger than they are, so it picks the pair that minimizes that error.
 func (c *Clock) merge() {
 	if len(c.jumps) <= jumpsMax {
 		return
@@ -66,7 +66,7 @@ func (c *Clock) merge() {
 	c.jumps = slices.Delete(c.jumps, best, best+1)
 }
 
-// takeBack cancels jumps forward, the newest first, by a jump back.
+// takeBack offsets forward jumps, newest first, against a backward jump of ms.
 func (c *Clock) takeBack(ms int64) {
 	for n := len(c.jumps); n > 0 && ms > 0; n-- {
 		j := &c.jumps[n-1]

@@ -2,36 +2,40 @@ package age
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"hash/crc32"
+	"io/fs"
+
+	"narad/env"
+	"narad/env/vfs"
 )
 
-// This file holds the bytes of the file in which a node keeps what it knows of its wall
-// clock, for retention.
+// The clock file has this format:
 //
 //	offset  size  little-endian
 //	     0     8  magic "NARADAGE"
 //	     8     4  CRC-32C over [12, end of the file)
 //	    12        JSON: {"wall_ms":W,"jumps":[{"at_ms":A,"by_ms":B},…]}
 //
-// It is replaced atomically, so one that does not verify was damaged.
+// It is replaced atomically, so a file that fails verification is corrupt.
 
 // MarkName is the file's name in the data directory.
 const MarkName = "clock"
 
-// MaxMarkSize bounds the file, in bytes.
+// MaxMarkSize is the maximum file size in bytes.
 const MaxMarkSize = 1 << 20
 
-// Mark is the content of the file.
+// Mark is the content of the clock file.
 type Mark struct {
-	WallMs int64  `json:"wall_ms"` // the wall clock when it was read last, in unix milliseconds
+	WallMs int64  `json:"wall_ms"` // the last wall clock reading, in Unix milliseconds
 	Jumps  []Jump `json:"jumps"`   // forward, oldest first
 }
 
-// Jump records that stamps below AtMs were made when the clock showed ByMs less, or before a time
-// of which the node knows nothing.
+// Jump records that timestamps below AtMs were taken when the clock was ByMs behind, or before a
+// period that the node has no record of.
 type Jump struct {
 	AtMs int64 `json:"at_ms"`
 	ByMs int64 `json:"by_ms"`
@@ -44,10 +48,10 @@ const (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// ErrInvalidMark reports bytes that are no such file, or a damaged one.
-var ErrInvalidMark = errors.New("not a file about the clock, or damaged")
+// ErrInvalidMark reports a corrupt clock file.
+var ErrInvalidMark = errors.New("invalid or corrupt clock file")
 
-// EncodeMark returns the file of a mark.
+// EncodeMark returns the file contents for m.
 func EncodeMark(m Mark) ([]byte, error) {
 	payload, err := json.Marshal(m)
 	if err != nil {
@@ -57,11 +61,64 @@ func EncodeMark(m Mark) ([]byte, error) {
 	return append(b, payload...), nil
 }
 
-// DecodeMark reads the file of a mark; its error is ErrInvalidMark.
+// DecodeMark parses a clock file. The only error is ErrInvalidMark.
 func DecodeMark(b []byte) (m Mark, err error) {
 	if len(b) < headerSize || !bytes.HasPrefix(b, []byte(magic)) ||
 		binary.LittleEndian.Uint32(b[8:]) != crc32.Checksum(b[headerSize:], castagnoli) || json.Unmarshal(b[headerSize:], &m) != nil {
 		return Mark{}, ErrInvalidMark
 	}
 	return m, nil
+}
+
+// The clock file preserves the known jumps and the last wall clock reading across restarts. Without
+// it, a clock correction before a restart would make new messages look old. Downtime cannot be
+// distinguished from a clock change, so it counts as a jump. A message's age is therefore the
+// node's uptime since the message was stored, which is also the only time it could have been
+// consumed.
+
+// Load restores the state saved by the previous run. After an error the clock is still usable, and
+// treats all stored messages as new.
+func (c *Clock) Load(root vfs.Dir, now env.Instant, wallMs int64) error {
+	b, err := vfs.ReadFile(root, MarkName, MaxMarkSize)
+	m, derr := DecodeMark(b)
+	switch err = cmp.Or(err, derr); {
+	case errors.Is(err, fs.ErrNotExist): // no topic has had a retention yet
+		err = nil
+	case err != nil:
+		c.forget(now, wallMs)
+	default:
+		c.resume(m, now)
+	}
+	c.Observe(now, wallMs)
+	return err
+}
+
+// Save writes the clock file. Errors are ignored, because they only delay retention after the next
+// restart.
+func (c *Clock) Save(root vfs.Dir) {
+	if b, err := EncodeMark(c.mark()); err == nil {
+		vfs.ReplaceFile(root, MarkName, b)
+	}
+}
+
+func (c *Clock) mark() Mark {
+	m := Mark{WallMs: c.wallMs}
+	for _, j := range c.jumps {
+		m.Jumps = append(m.Jumps, Jump{AtMs: j.atMs, ByMs: j.byMs})
+	}
+	return m
+}
+
+// resume restores a previous run's state as if no time had passed since.
+func (c *Clock) resume(m Mark, now env.Instant) {
+	c.seen, c.now, c.wallMs, c.jumps = true, now, m.WallMs, nil
+	for _, j := range m.Jumps {
+		c.jumps = append(c.jumps, wallJump{j.AtMs, j.ByMs})
+	}
+}
+
+// forget discards all clock history, so that earlier records count as new.
+func (c *Clock) forget(now env.Instant, wallMs int64) {
+	c.seen, c.now, c.wallMs = true, now, wallMs
+	c.jumps = []wallJump{{wallMs, max(wallMs, 0)}}
 }

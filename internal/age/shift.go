@@ -5,15 +5,15 @@ import (
 	"slices"
 )
 
-// Shift corrects the commit times of a partition that has come from a node with another clock. It
-// is a jump forward that concerns this partition alone.
+// Shift corrects the commit times of a partition moved from a node with a different clock. It acts
+// as a forward jump for that partition only.
 type Shift struct {
-	AtMs int64 `json:"at_ms"` // the wall clock of this node when the partition came
+	AtMs int64 `json:"at_ms"` // this node's wall clock when the partition arrived
 	ByMs int64 `json:"by_ms"` // how far the commit times were behind that clock
 }
 
-// Cutoff corrects a result of [Clock.Cutoff]. Times from a clock that was ahead need no correction:
-// their records only live longer.
+// Cutoff corrects a result of [Clock.Cutoff]. Timestamps from a clock that was ahead need no
+// correction, since their records are just retained longer.
 func (s Shift) Cutoff(cutoff int64) int64 {
 	if cutoff >= s.AtMs || cutoff == math.MinInt64 {
 		return cutoff
@@ -21,21 +21,22 @@ func (s Shift) Cutoff(cutoff int64) int64 {
 	return cutoff - max(s.ByMs, 0)
 }
 
-// Local returns a commit time on the clock of this node. In doubt it returns a later time.
+// Local converts a commit time to this node's clock, erring on the late side.
 func (s Shift) Local(committedMs int64) int64 {
 	return max(committedMs, min(committedMs+s.ByMs, s.AtMs))
 }
 
-// Clone returns a copy for another task.
+// Clone returns a deep copy of c.
 func (c *Clock) Clone() *Clock {
 	clone := *c
 	clone.jumps = slices.Clone(c.jumps)
 	return &clone
 }
 
-// Present returns the commit time that counts as "now" for the ages of a partition's records.
+// Present returns the commit time that counts as "now" when computing the ages of a partition's
+// records.
 func (c *Clock) Present(retentionMs int64, s Shift) int64 {
-	if retentionMs == 0 || retentionMs >= c.wallMs { // it may get any retention later
+	if retentionMs == 0 || retentionMs >= c.wallMs { // the topic may be given any retention later
 		retentionMs = c.wallMs - 1
 	}
 	return s.Cutoff(c.Cutoff(retentionMs)) + retentionMs

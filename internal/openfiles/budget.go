@@ -1,7 +1,7 @@
-// Package openfiles divides the files that a process may open among the parts of an engine.
+// Package openfiles divides the process's file descriptor limit among the parts of an engine.
 //
-// A partition in use needs one open file, the end of its log. Other files are open only to save
-// time. Each kind of them has a share of the limit; beyond its share a file is opened for each use.
+// An active partition needs one open file, its last segment. Other files are kept open only as an
+// optimization: each kind gets a share of the limit, beyond which files are opened on every use.
 // More than half of the limit is left for logs and sockets.
 package openfiles
 
@@ -11,18 +11,18 @@ import (
 	"narad/env/vfs"
 )
 
-// consumersMost bounds the share of consumer.ahead (COM-33).
+// consumersMost caps the share for consumer.ahead files (COM-33).
 const consumersMost = 4096
 
-// Budget has the share of each kind of file, in descriptors.
+// Budget is the number of descriptors for each kind of file.
 type Budget struct {
 	Consumers int // consumer.ahead
 	Bounds    int // bounds files of partition logs
-	Dirs      int // directories of partitions
-	Parked    int // parked logs
+	Dirs      int // partition directories
+	Parked    int // spill logs
 }
 
-// Divide returns the budget for a limit of open files. 0 means that there is no limit.
+// Divide returns the budget for a descriptor limit. Zero or less means unlimited.
 func Divide(limit int) Budget {
 	if limit <= 0 {
 		limit = math.MaxInt32
@@ -35,7 +35,7 @@ func Divide(limit int) Budget {
 	}
 }
 
-// Limit returns the process's limit of open files, or 0 if the file system reports none.
+// Limit returns the process's descriptor limit, or 0 if the file system reports none.
 func Limit(fsys vfs.FS) int {
 	if l, ok := fsys.(interface{ OpenFileLimit() int }); ok {
 		return l.OpenFileLimit()

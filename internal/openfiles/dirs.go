@@ -9,26 +9,26 @@ import (
 	"narad/env/vfs"
 )
 
-// dirHandles is the number of descriptors of an open directory of the operating system.
+// dirHandles is the number of descriptors that an open OS directory uses.
 const dirHandles = 2
 
-// Dirs opens the directories of partition logs. A log needs its directory seldom: to begin, read
-// or remove a segment. Any number of tasks may use Dirs at once.
+// Dirs opens the directories of partition logs. A log needs its directory only rarely, to create,
+// read or remove a segment. Dirs is safe for concurrent use.
 type Dirs struct {
 	root vfs.Dir
 	left atomic.Int64 // directories that may still be kept open
 }
 
-// NewDirs returns the opener for directories below root, which must stay open as long as they do.
+// NewDirs returns a Dirs for directories below root, which must outlive them.
 func NewDirs(root vfs.Dir, b Budget) *Dirs {
 	d := &Dirs{root: root}
 	d.left.Store(int64(b.Dirs / dirHandles))
 	return d
 }
 
-// Open opens a directory. If the share is used up, the result holds no descriptor, and each call
-// opens the path again. So the caller must close the directory before it renames it. If the path
-// leads to another directory, calls fail with [vfs.ErrElsewhere].
+// Open opens a directory. Once the budget is exhausted, the result holds no descriptor and reopens
+// the path on every call, so the caller must close the directory before renaming it. If the path
+// resolves to a different directory, calls fail with [vfs.ErrElsewhere].
 func (d *Dirs) Open(path string) (vfs.Dir, error) {
 	dir, err := d.root.OpenDir(path)
 	if err != nil {
@@ -42,7 +42,7 @@ func (d *Dirs) Open(path string) (vfs.Dir, error) {
 	return &byPath{root: d.root, path: path, id: dir.ID()}, nil
 }
 
-// kept is a directory that uses a part of the share until it is closed.
+// kept is a directory that counts against the budget until it is closed.
 type kept struct {
 	vfs.Dir
 	dirs   *Dirs
@@ -56,7 +56,7 @@ func (k *kept) Close() error {
 	return k.Dir.Close()
 }
 
-// byPath is a directory that is open during a call only.
+// byPath is a directory that is open only for the duration of each call.
 type byPath struct {
 	root   vfs.Dir
 	path   string
@@ -90,7 +90,7 @@ func get[T any](d *byPath, call func(vfs.Dir, string) (T, error), name string) (
 	return v, err
 }
 
-// Open takes the short way if the root has one. After a failure the long way finds the reason.
+// Open uses the root's fast path if it has one. On failure the slow path determines the error.
 func (d *byPath) Open(name string) (vfs.File, error) {
 	if w, ok := d.root.(vfs.Walker); ok && !d.closed.Load() {
 		if f, id, err := w.OpenWithin(d.path, name); err == nil {

@@ -8,25 +8,26 @@ import (
 	"narad/segment"
 )
 
-// Commit asks a partition to store records that were accepted before, here or on another node.
+// Commit asks a partition to store records that this or another node has already accepted.
 type Commit struct {
 	At    dispatch.Address
-	Epoch uint64 // of the assignment that the sender knows; 0: any
-	// Records come from one ingress log. The partition leaves out each origin that it has.
+	Epoch uint64 // the assignment epoch known to the sender, or 0 for any
+	// Records all come from one WAL. The partition skips those whose origin it already has.
 	Records []segment.Record
-	// Find stores nothing: the receipt only lists the records that the partition has.
+	// Find makes the commit a query: nothing is stored, and the receipt lists the records that the
+	// partition has.
 	Find bool
-	// Abandoned, if set, reports whether the sender has given up. Nothing is stored then.
+	// Abandoned, if set, reports whether the sender has given up, in which case nothing is stored.
 	Abandoned func() bool
 }
 
-// Receipt is the answer to a [Commit].
+// Receipt is the response to a [Commit].
 type Receipt struct {
 	segment.Receipt
-	Awaited bool // consumers waited for the topic at the owner
+	Awaited bool // consumers were waiting on the topic at the owner
 }
 
-// Owners is the way to the partitions of other nodes.
+// Owners gives access to partitions on other nodes.
 type Owners interface {
 	// Reach reports whether the owner of a partition can be reached. It must not block.
 	Reach(dispatch.Address) dispatch.Reach
@@ -34,16 +35,17 @@ type Owners interface {
 	Send(Commit) (Receipt, error)
 }
 
-// Cluster is the view that an engine has of its cluster.
+// Cluster is an engine's view of its cluster.
 type Cluster interface {
 	Owners
 	// Volume returns the name that assignments use for this data directory.
 	Volume() string
-	// Sure reports whether the node knows of every deletion and purge that was answered.
+	// Sure reports whether the node's membership lease is valid, which guarantees that it knows of
+	// every acknowledged deletion and purge.
 	Sure() bool
 }
 
-// AddressOf returns the address of a place, which is the same in all epochs.
+// AddressOf returns a partition's address, which is the same in every epoch.
 func AddressOf(at metastore.Place) dispatch.Address {
 	return dispatch.Address{Topic: at.Topic, Incarnation: at.Incarnation, Partition: at.Partition}
 }

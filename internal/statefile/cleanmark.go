@@ -6,15 +6,15 @@ import (
 	"encoding/json"
 	"errors"
 	"hash/crc32"
+	"io/fs"
 
+	"narad/env/vfs"
 	"narad/internal/base"
 )
 
-// This file encodes the mark that a graceful stop leaves in the data directory.
-//
-// The mark exists exactly after a graceful stop, and holds the end of each log at that time. Logs
-// have no end mark of their own. Without this file, a damaged last frame, or a file that was cut
-// between two frames, would look like the remains of a crash.
+// The clean mark exists only after a graceful shutdown, and records where each log ended. Logs have
+// no end marker of their own, so without it a corrupt last frame or a file truncated between two
+// frames would look like the result of a crash.
 //
 //	offset  size  little-endian
 //	     0     8  magic "NARADCLN"
@@ -25,31 +25,31 @@ import (
 //	                     "partitions":[{"id":"…","partition":P,"high_watermark":H},…],
 //	                     "parked":[{"log":"…","next":N},…]}
 //
-// The file is replaced atomically, so a mark that does not verify was damaged. The stop then counts
-// as unclean. An unclean stop costs a sync of every consumer.ahead, and the check of the logs'
-// ends.
+// The file is replaced atomically, so a mark that fails verification is corrupt, and the shutdown
+// is treated as unclean. That costs a sync of every consumer.ahead, and the logs' ends go
+// unchecked.
 
 // CleanMarkName is the file's name in the data directory.
 const CleanMarkName = "clean"
 
-// MaxCleanMarkSize bounds the file, in bytes.
+// MaxCleanMarkSize is the maximum file size in bytes.
 const MaxCleanMarkSize = 1 << 28
 
-// CleanMark is the content of the file.
+// CleanMark is the content of the clean mark file.
 type CleanMark struct {
-	WALNext    uint64   `json:"wal_next"`            // the ingress log ended before this record
+	WALNext    uint64   `json:"wal_next"`            // the WAL's next sequence number
 	Metastore  uint64   `json:"metastore,omitempty"` // version of the metastore
 	Partitions []LogEnd `json:"partitions"`
 	Parked     []Parked `json:"parked,omitempty"`
 }
 
-// Parked is the end of a parked log, which holds the messages of a partition that takes none.
+// SpillEnd records where a spill log ended.
 type Parked struct {
 	Log  string `json:"log"`  // its directory in ingress/parked
-	Next uint64 `json:"next"` // it ended before this record
+	Next uint64 `json:"next"` // its next sequence number
 }
 
-// LogEnd is the end of a partition's log. A log that never held a record is not listed.
+// LogEnd records where a partition log ended. Logs that never held a record are omitted.
 type LogEnd struct {
 	ID            base.Incarnation `json:"id"` // incarnation of the topic
 	Partition     int32            `json:"partition"`
@@ -62,10 +62,10 @@ const (
 	cleanHeaderSize = 16
 )
 
-// ErrInvalidCleanMark reports bytes that are not a mark of this version, or a damaged mark.
-var ErrInvalidCleanMark = errors.New("not a clean mark of this version, or damaged")
+// ErrInvalidCleanMark reports a corrupt mark or an unsupported version.
+var ErrInvalidCleanMark = errors.New("clean mark is corrupt or has an unsupported version")
 
-// EncodeCleanMark returns the file of a mark.
+// EncodeCleanMark returns the file contents for m.
 func EncodeCleanMark(m CleanMark) ([]byte, error) {
 	payload, err := json.Marshal(m)
 	if err != nil {
@@ -81,11 +81,65 @@ func sum(b []byte) uint32 {
 	return crc32.Update(crc32.Checksum(b[:12], castagnoli), castagnoli, b[cleanHeaderSize:])
 }
 
-// DecodeCleanMark reads the file of a mark; its error is ErrInvalidCleanMark.
+// DecodeCleanMark parses a clean mark file. The only error is ErrInvalidCleanMark.
 func DecodeCleanMark(b []byte) (m CleanMark, err error) {
 	if len(b) < cleanHeaderSize || !bytes.HasPrefix(b, []byte(cleanMagic)) || b[8] != cleanVersion || b[9] != 0 || b[10] != 0 || b[11] != 0 ||
 		binary.LittleEndian.Uint32(b[12:]) != sum(b) || json.Unmarshal(b[cleanHeaderSize:], &m) != nil {
 		return CleanMark{}, ErrInvalidCleanMark
 	}
 	return m, nil
+}
+
+// ReadCleanMark returns the clean mark, or nil if the last shutdown was not graceful. If the mark
+// is unusable, it calls damaged and returns nil.
+func ReadCleanMark(root vfs.Dir, damaged func(error)) (*CleanMark, error) {
+	raw, err := vfs.ReadFile(root, CleanMarkName, MaxCleanMarkSize)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	if isOpaque(root, err) {
+		damaged(err)
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	m, err := DecodeCleanMark(raw)
+	if err != nil {
+		damaged(err)
+		return nil, nil
+	}
+	return &m, nil
+}
+
+// isOpaque reports whether the mark is unreadable because it is a directory or belongs to another
+// user, rather than because of a disk error.
+func isOpaque(root vfs.Dir, err error) bool {
+	if err == nil || errors.Is(err, fs.ErrPermission) {
+		return err != nil
+	}
+	info, serr := root.Stat(CleanMarkName)
+	return serr == nil && info.Dir
+}
+
+// RemoveCleanMark durably removes the mark. The engine calls it before accepting anything, so that
+// a later crash is seen as an unclean shutdown.
+func RemoveCleanMark(root vfs.Dir) error {
+	err := root.Remove(CleanMarkName)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	return root.Sync()
+}
+
+// WriteCleanMark durably stores the mark.
+func WriteCleanMark(root vfs.Dir, m CleanMark) error {
+	b, err := EncodeCleanMark(m)
+	if err != nil {
+		return err
+	}
+	return vfs.ReplaceFile(root, CleanMarkName, b)
 }

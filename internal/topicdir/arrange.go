@@ -21,8 +21,8 @@ func (t *Tree) Found(info metastore.Topic) (bool, error) {
 	return id == info.ID, ignoreMissing(err)
 }
 
-// Provide makes sure that a topic of a cluster has its directory. It makes one only if no partition
-// is lost with the missing one.
+// Provide ensures that a topic has its directory in a cluster. It creates one only if no partition
+// was lost with the missing one.
 func (t *Tree) Provide(info metastore.Topic) error {
 	l, err := t.list(info.ID)
 	if err != nil {
@@ -38,7 +38,7 @@ func (t *Tree) Provide(info metastore.Topic) error {
 	if found, err := t.findMoved(info); found || err != nil {
 		return err
 	}
-	// An empty directory of an earlier attempt goes too, because its sync may have failed (vfs D4).
+	// Also remove an empty directory from an earlier attempt, whose sync may have failed (vfs D4).
 	if err := t.Tidy(info.Name, Nobody); err != nil {
 		return err
 	}
@@ -46,9 +46,9 @@ func (t *Tree) Provide(info metastore.Topic) error {
 	return t.Make(info.Name, info)
 }
 
-// Arranged reports whether the list has exactly the partitions that are assigned to this volume. A
-// topic that has grown needs a round even if no new partition is here: it may have had them before
-// a recovery, and their unlisted directories must be handed over.
+// Arranged reports whether the list has exactly the partitions assigned to this volume. A topic
+// that has grown needs a round even if none of the new partitions is local: it may have had them
+// before a recovery, and their unlisted directories must be handed over.
 func (t *Tree) Arranged(id base.Incarnation, all []metastore.Assignment) bool {
 	for p, a := range all {
 		if _, listed := t.Holding(id, int32(p)); (listed || a.Volume == t.volume) && !t.Holds(id, int32(p), a) {
@@ -58,8 +58,9 @@ func (t *Tree) Arranged(id base.Incarnation, all []metastore.Assignment) bool {
 	return t.upToDate(t.lists[id], len(all))
 }
 
-// Arrange lets partitions arrive and leave until the topic is [Tree.Arranged]. The caller has
-// closed all partitions that the tree does not hold. A partition that fails stops no other one.
+// Arrange adds and removes partitions until the topic is [Tree.Arranged]. The caller must have
+// closed all partitions that the tree does not hold. A failure in one partition does not stop the
+// others.
 func (t *Tree) Arrange(info metastore.Topic, all []metastore.Assignment) error {
 	return t.In(info.Name, func(dir vfs.Dir) error {
 		entries, err := dir.List()
@@ -67,7 +68,7 @@ func (t *Tree) Arrange(info metastore.Topic, all []metastore.Assignment) error {
 			return err
 		}
 		r := arrangement{info.Name, dir, entries, t.holdings(info.ID)}
-		// A recovered metastore may have fewer partitions. If they return, their epochs start anew.
+		// A recovered metastore may have fewer partitions. If they return, their epochs restart.
 		maps.DeleteFunc(r.held, func(p int32, _ Holding) bool { return int(p) >= len(all) })
 		var failed error
 		for i, a := range all {
@@ -88,7 +89,7 @@ func (t *Tree) Arrange(info metastore.Topic, all []metastore.Assignment) error {
 	})
 }
 
-// arrangement is one round of changes in the directory of a topic.
+// arrangement is one round of changes to a topic's directory.
 type arrangement struct {
 	topic   string
 	dir     vfs.Dir
@@ -100,7 +101,7 @@ func (r *arrangement) had(name string) bool {
 	return slices.ContainsFunc(r.entries, func(e vfs.Info) bool { return e.Name == name })
 }
 
-// make makes a new partition. An heir keeps the files that it finds.
+// make creates a new partition. A successor volume keeps any files it finds there.
 func (r *arrangement) make(p int32, since uint64) error {
 	if err := vfs.MakeDir(r.dir, partitionName(p)); err != nil {
 		return err
@@ -121,14 +122,14 @@ func (r *arrangement) leave(p int32) error {
 	return nil
 }
 
-// install gives the copy of a move the name of the partition. It never replaces a directory.
+// install renames a move's incoming copy to the partition's name. It never replaces a directory.
 func (r *arrangement) install(p int32, since uint64) (err error) {
 	name, incoming := partitionName(p), Copy{Partition: p, Kind: Incoming, Epoch: since - 1}.Name()
 	switch _, listed := r.held[p]; {
 	case r.had(incoming):
 		err = r.leave(p)
 	case r.had(name) && !listed:
-		// The sync of an earlier attempt may have failed, so the rename is made anew (vfs D4).
+		// An earlier attempt's sync may have failed, so redo the rename (vfs D4).
 		err = r.dir.Rename(name, incoming)
 	default:
 		err = &CorruptError{File: Path(r.topic) + "/" + incoming,

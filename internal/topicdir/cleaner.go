@@ -11,14 +11,14 @@ import (
 	"narad/env/vfs"
 )
 
-// Retry is the pause after a job of the cleaner has failed.
+// Retry is the delay before the cleaner retries a failed job.
 const Retry = time.Second
 
-// ErrClosed reports work that was not done because the engine stops.
+// ErrClosed reports work that was skipped because the engine is shutting down.
 var ErrClosed = errors.New("the engine is closed")
 
-// cleaner is the task that removes directories in the background, one after the other. Without work
-// it sets no timer. The next start finds the work that a stop has left.
+// cleaner is the background task that removes directories, one at a time. It sets no timer while
+// idle. Work left at shutdown is rediscovered at the next startup.
 type cleaner struct {
 	loop  *env.Loop
 	pause env.Instant // the earliest time of the next attempt
@@ -27,11 +27,11 @@ type cleaner struct {
 	jobs []job
 }
 
-// job is work on one directory in topics/. It is repeated until it succeeds.
+// job is work on one directory in topics/. It is retried until it succeeds.
 type job struct {
 	name string
 	do   func(name string) error
-	met  bool // a new file has appeared during an attempt
+	met  bool // a new file appeared during an earlier attempt
 }
 
 // Start starts the cleaner.
@@ -42,10 +42,10 @@ func (t *Tree) Stop() { t.cleaner.loop.Stop() }
 
 func (t *Tree) stopped() bool { return t.cleaner.loop.Stopped() }
 
-// RemoveLater asks for the removal of a directory that was set aside.
+// RemoveLater schedules the removal of a stale directory.
 func (t *Tree) RemoveLater(name string) { t.cleaner.add(job{name: name, do: t.tryRemove}) }
 
-// TidyLater asks for [Tree.Tidy] of a directory that no topic has.
+// TidyLater schedules a [Tree.Tidy] of an orphaned directory.
 func (t *Tree) TidyLater(name string) { t.cleaner.add(job{name: name, do: t.tryTidy}) }
 
 func (c *cleaner) add(j job) {
@@ -80,7 +80,7 @@ func (t *Tree) clean() env.Instant {
 		t.opts.Emit(event.Tidied{Name: j.name})
 	case vfs.IsFixed(err): // a partition is a mount point, which the engine cannot remove
 		t.opts.Emit(event.TidyFailed{Name: j.name, Err: err})
-	case errors.Is(err, fs.ErrExist) && !j.met: // a move of the deleted topic has not ended yet
+	case errors.Is(err, fs.ErrExist) && !j.met: // a move of the deleted topic is still running
 		j.met, c.pause = true, t.opts.Env.Now().Add(Retry)
 		c.add(j)
 	default:
@@ -91,8 +91,8 @@ func (t *Tree) clean() env.Instant {
 	return env.Again
 }
 
-// tryTidy does nothing if a topic has the name, or may have it. The directory is then examined when
-// the outcome of the change is known, or by the next start.
+// tryTidy does nothing if a topic has the name or might have it. In that case the directory is
+// examined once the outcome of the change is known, or at the next startup.
 func (t *Tree) tryTidy(name string) error {
 	t.opts.Changing.Lock()
 	defer t.opts.Changing.Unlock()
@@ -102,8 +102,8 @@ func (t *Tree) tryTidy(name string) error {
 	return t.Tidy(name, Nobody)
 }
 
-// tryRemove removes a directory that was set aside. If a topic of that name was created since, the
-// directory was moved out of its way, and its new name is a job of its own.
+// tryRemove removes a stale directory. If a topic of that name has been created since, the
+// directory was renamed out of its way and has a separate job under its new name.
 func (t *Tree) tryRemove(name string) error {
 	dir, err := t.openStale(name)
 	if dir == nil || err != nil {
@@ -122,8 +122,8 @@ func (t *Tree) tryRemove(name string) error {
 	return nil
 }
 
-// openStale opens the directory, so that it stays the same one whatever its name becomes. It
-// returns nil if the directory is gone or a topic has the name.
+// openStale opens the directory, so that later renames do not affect the removal. It returns nil if
+// the directory is gone or a topic has the name.
 func (t *Tree) openStale(name string) (vfs.Dir, error) {
 	t.opts.Changing.Lock()
 	defer t.opts.Changing.Unlock()
@@ -137,9 +137,9 @@ func (t *Tree) openStale(name string) (vfs.Dir, error) {
 	return dir, err
 }
 
-// empty removes everything below an open directory, file by file, so that a stop does not have to
-// wait for all of it. The files that name the owner go last, after the rest is durably gone: a
-// crash in between must not leave messages whose owner is unknown.
+// empty removes everything below dir one file at a time, so that shutdown can interrupt it. The
+// files that identify the owner go last, once the rest is durably gone, so that a crash cannot
+// leave messages with an unknown owner.
 func (t *Tree) empty(dir vfs.Dir) error {
 	entries, err := dir.List()
 	if err != nil {
@@ -204,5 +204,5 @@ func (t *Tree) removeEmpty(name string, id vfs.ID) error {
 	if err != nil {
 		return err
 	}
-	return t.Sync() // after a failed sync in empty, messages could return without their owner
+	return t.Sync() // if a sync in empty failed, messages could otherwise reappear without their owner
 }

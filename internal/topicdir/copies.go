@@ -14,7 +14,7 @@ import (
 	"narad/segment"
 )
 
-// Kind is the purpose of a copy of a partition.
+// Kind is the state of a partition copy.
 //
 //	incoming ──flip or promotion──► the partition ──it has another owner──► old
 //	    └──────────────────────the move has ended──┬─────────────────────────┘
@@ -22,31 +22,31 @@ import (
 //	              the owner has all its records: spare; otherwise: aside
 type Kind string
 
-// The kinds.
+// Values of Kind. They appear in directory names.
 const (
-	Incoming Kind = "incoming" // the target of a move writes it
-	Old      Kind = "old"      // this node has served it
-	Spare    Kind = "spare"    // it is being removed
-	Aside    Kind = "aside"    // it stays until the operator removes it, or its topic ends
+	Incoming Kind = "incoming" // being written by the target of a move
+	Old      Kind = "old"      // formerly served by this node
+	Spare    Kind = "spare"    // being removed
+	Aside    Kind = "aside"    // quarantined until an operator removes it or its topic ends
 )
 
-// Copy names a directory beside the partitions of a topic. The engine never serves it.
+// Copy identifies a partition copy in a topic's directory. The engine never serves it.
 type Copy struct {
 	Partition int32
 	Kind      Kind
-	// Epoch is an epoch in which the owner of the time had the same records as the copy.
+	// Epoch is an epoch in which the partition's owner had the same records as the copy.
 	Epoch uint64
 	twin  int // distinguishes copies whose other fields are equal
 }
 
 var copyName = regexp.MustCompile(`^p(\d{5})\.(incoming|old|spare|aside)-(0|[1-9]\d{0,17})(\+*)$`)
 
-// Name returns the name of the copy in the directory of its topic.
+// Name returns the copy's directory name.
 func (c Copy) Name() string {
 	return fmt.Sprintf("%s.%s-%d%s", partitionName(c.Partition), c.Kind, c.Epoch, strings.Repeat("+", c.twin))
 }
 
-// ParseCopy returns the copy that has a name.
+// ParseCopy is the inverse of [Copy.Name].
 func ParseCopy(name string) (c Copy, ok bool) {
 	m := copyName.FindStringSubmatch(name)
 	if m == nil {
@@ -57,7 +57,7 @@ func ParseCopy(name string) (c Copy, ok bool) {
 	return Copy{int32(partition), Kind(m[2]), epoch, len(m[4])}, true
 }
 
-// Become durably gives a copy in the directory of its topic another kind.
+// Become durably changes the copy's kind by renaming it within its topic's directory.
 func (c *Copy) Become(topic vfs.Dir, kind Kind) error {
 	to := Copy{Partition: c.Partition, Kind: kind, Epoch: c.Epoch}
 	if err := to.take(topic, c.Name()); err != nil {
@@ -67,7 +67,7 @@ func (c *Copy) Become(topic vfs.Dir, kind Kind) error {
 	return topic.Sync()
 }
 
-// take renames a directory to c. A restored volume may have a copy of that name already.
+// take renames a directory to c. A restored volume may already have a copy of that name.
 func (c *Copy) take(topic vfs.Dir, from string) error {
 	for ; ; c.twin++ {
 		if err := topic.Rename(from, c.Name()); !errors.Is(err, fs.ErrExist) {
@@ -76,28 +76,28 @@ func (c *Copy) take(topic vfs.Dir, from string) error {
 	}
 }
 
-// ProgressName is the file in a copy that lists the offsets that were produced again.
+// ProgressName is the file in a copy that lists the offsets that have been reingested.
 const ProgressName = "reproduced"
 
-// The file of a [Manifest], in the directory of the copy.
+// The name and format of the [Manifest] file in a copy's directory.
 const (
 	ManifestName                = "manifest"
 	ManifestFile statefile.Kind = "NARADCPY"
 )
 
-// Manifest describes a partition at one moment. In an incoming copy it names the durable bytes; any
-// other bytes are the remains of a crash.
+// Manifest describes a partition at one moment. In an incoming copy it lists the durable bytes; any
+// others were left by a crash.
 type Manifest struct {
 	Files     []segment.File `json:"files"`
-	End       int64          `json:"end"`       // the offset behind the records of Files
+	End       int64          `json:"end"`       // the offset after the last record in Files
 	Committed int64          `json:"committed"` // the consumer state, below End
 	Ahead     []int64        `json:"ahead,omitempty"`
-	Cursors   []byte         `json:"cursors,omitempty"` // of the children, as JSON
+	Cursors   []byte         `json:"cursors,omitempty"` // fan-out cursors, as JSON
 	Shift     age.Shift      `json:"shift,omitzero"`
-	// Whole is set when the copy has once reached the end of its source.
+	// Whole is set once the copy has caught up with its source at least once.
 	Whole bool `json:"whole,omitempty"`
-	// Sealed is set if this was the last reading: the source can change no more.
+	// Sealed is set if this was the final read, after which the source cannot change.
 	Sealed bool `json:"sealed,omitempty"`
-	// Final is set before a flip or promotion is proposed. The copy changes no more after that.
+	// Final is set before a flip or promotion is proposed. The copy does not change after that.
 	Final bool `json:"final,omitempty"`
 }

@@ -7,23 +7,21 @@ import (
 	"narad/internal/statefile"
 )
 
-// This file has the format of the file that says how far each child of a topic has copied
-// one partition. The file lives in the directory of that partition, and is replaced as a whole.
-
-// CursorsName is the name of the file.
+// CursorsName is the file in a partition's directory that records how much of the partition each
+// fan-out child has copied. It is replaced atomically.
 const CursorsName = "fanout.cursors"
 
 const cursorsFile statefile.Kind = "NARADFAN"
 
-// ErrDamaged reports bytes that this program did not write.
+// ErrDamaged reports a corrupt cursors file.
 var ErrDamaged = statefile.ErrDamaged
 
-// Cursors is the content of the file.
+// Cursors is the content of the cursors file.
 type Cursors struct {
 	Incarnation base.Incarnation `json:"incarnation"` // of the parent
 	Partition   int32            `json:"partition"`
 	Lineage     uint64           `json:"lineage,omitempty"` // of the partition's assignment
-	// Version is the version of the metastore whose links have a cursor here.
+	// Version is the metastore version whose links have a cursor here.
 	Version uint64   `json:"version"`
 	Cursors []Cursor `json:"cursors"`
 }
@@ -32,25 +30,26 @@ type Cursors struct {
 type Cursor struct {
 	Child string `json:"child"`
 	Epoch string `json:"epoch"` // of the link
-	// Next is the first offset that the child may lack.
+	// Next is the first offset that the child may be missing.
 	Next base.Offset `json:"next_offset"`
-	// Dropped counts the records below Next that were gone before they were copied.
+	// Dropped counts the records below Next that were removed before they could be copied.
 	Dropped int64 `json:"dropped,omitempty"`
-	// Layout holds for the record at Next. If Grown is set, it holds from GrownFrom on.
+	// Layout applies to the record at Next. If Grown is set, it applies from GrownFrom on.
 	Layout    metastore.Layout `json:"layout,omitzero"`
 	Grown     metastore.Layout `json:"grown,omitzero"`
 	GrownFrom base.Offset      `json:"grown_from,omitempty"`
 }
 
-// InitialCursor returns the cursor of a link that has copied nothing of a partition yet.
+// InitialCursor returns the cursor of a link that has not copied anything from the partition yet.
 func InitialCursor(l metastore.Link, partition int32) Cursor {
 	return Cursor{Child: l.Child, Epoch: l.Epoch, Next: l.Start(partition).Offset, Layout: l.Layout}
 }
 
-// Write replaces the file in a directory, durably.
+// Write durably replaces the cursors file in dir.
 func (f Cursors) Write(dir vfs.Dir) error { return cursorsFile.Write(dir, CursorsName, f) }
 
-// ReadCursors reads the file in a directory. Errors: ErrDamaged, or one of the file system.
+// ReadCursors reads the cursors file in dir. It returns ErrDamaged or a file system error on
+// failure.
 func ReadCursors(dir vfs.Dir) (f Cursors, err error) {
 	if err := cursorsFile.Read(dir, CursorsName, &f); err != nil {
 		return Cursors{}, err

@@ -1,70 +1,70 @@
-// Package topicdir keeps the directories of topics and partitions in step with the metastore. It
-// makes, renames and removes directories. It never looks into a log.
+// Package topicdir keeps topic and partition directories in sync with the metastore. It creates,
+// renames and removes directories, and never looks inside a log. It also defines the small files
+// that travel with a partition: the fan-out cursors and a copy's manifest.
 //
-//	topics/NAME                  a topic. Only the incarnation in its file is served from it.
+//	topics/NAME                  a topic; served only for the incarnation in its incarnation file
 //	topics/NAME/p00003           a partition
-//	topics/NAME/p00003.KIND-7    a copy of that partition, from epoch 7 (copies.go)
-//	topics/NAME.next-ID          the new incarnation of a purge, before it gets the name
-//	topics/NAME.stale-ID         an incarnation that is gone; the cleaner removes it
-//	topics/NAME.kept-ID          an unknown incarnation that may hold messages (aside.go)
-//	owned/ID                     in a cluster: the partitions of an incarnation that are here
+//	topics/NAME/p00003.KIND-7    a copy of that partition from epoch 7 (copies.go)
+//	topics/NAME.next-ID          a purged topic's new incarnation, before it takes the name
+//	topics/NAME.stale-ID         an ended incarnation, which the cleaner removes (cleaner.go)
+//	topics/NAME.kept-ID          a quarantined orphan that may hold messages (orphans.go)
+//	owned/ID                     in a cluster, the incarnation's ownership list (list.go)
 //
-// A topic may have a name with such an ending. An ending has its meaning only if no topic has the
-// name.
+// These suffixes are legal in topic names, so they only have a meaning if no topic has the name.
 //
 // # Invariants
 //
-//	T1  A directory is never removed under the name of its topic. It is set aside first (MOV-09),
-//	    or emptied in place if it cannot be renamed.
+//	T1  A directory is never removed under its topic's name. It is first marked stale (MOV-09), or
+//	    emptied in place if it cannot be renamed.
 //	T2  A directory that may hold messages is removed only if the metastore is known to be newer.
-//	T3  A directory that was lost is never replaced by an empty one, unless the metastore names a
-//	    new volume.
-//	T4  In a cluster a partition is used only while it is listed.
-//	T5  In a cluster nothing is made or removed before the replica has caught up once.
+//	T3  A lost directory is never replaced by an empty one, unless the metastore assigns a new
+//	    volume.
+//	T4  In a cluster, a partition is used only while it is in the ownership list.
+//	T5  In a cluster, nothing is created or removed until the replica has caught up once.
 //
-// # Crash safety on a lone node: directories first
+// # Crash safety in single-node mode: directories first
 //
-// Each change commits with one record of the metastore. The steps before the record leave only
-// directories that the next start recognises, and the steps after it can be repeated. So a topic of
-// the metastore has all its directories, and a missing one was lost. │ is the commit point:
+// Each change commits with one metastore record. The steps before it leave only directories that
+// the next startup recognizes, and the steps after it are idempotent. A topic in the metastore
+// therefore has all its directories, and a missing one was lost. │ marks the commit point:
 //
 //	create  directories, synced │ record
-//	        crash before │: the next start removes a directory of no topic, without messages
-//	alter   directories of new partitions, synced │ record
-//	        crash before │: empty directories, which the next alteration uses
-//	purge   t.next-NEW, synced │ record: the name has the new ID; t → t.stale-OLD; t.next-NEW → t
-//	        crash before │: t.next-NEW is removed; after: the next start completes the renames
-//	delete  a file removal-N in the directory, synced │ record; t → t.stale-OLD
-//	        crash after │: the next start sets the directory aside, because of that file
+//	        crash before │: startup removes the orphan, which has no messages
+//	alter   new partition directories, synced │ record
+//	        crash before │: empty directories remain, which the next alteration reuses
+//	purge   t.next-NEW, synced │ record with the new ID; t → t.stale-OLD; t.next-NEW → t
+//	        crash before │: t.next-NEW is removed; after │: startup completes the renames
+//	delete  a removal-N file in the directory, synced │ record; t → t.stale-OLD
+//	        crash after │: startup sees that file and marks the directory stale
 //
 // # Crash safety in a cluster: record first
 //
-// Any node may write the record, and the owner may be down at that time. So the record no longer
-// proves that a directory was made. The list in owned/ proves it. Each step below is durable before
-// the next one begins:
+// Any node may write the record, even while the owner is down, so the record no longer proves that
+// a directory was created. The ownership list does. Each step below is durable before the next one
+// starts:
 //
-//	arrive  record; make pN, or rename the copy of the move to pN; list it; use it
-//	        crash before the list: nobody has used pN, and the steps are repeated
-//	leave   record; close it; pN → pN.old-EPOCH; take it off the list
-//	        crash before the rename: the steps are repeated. The list has the note of the move, so
-//	        a replica that lacks the record serves nothing.
+//	arrive  record; create pN, or rename the move's copy to pN; add it to the list; use it
+//	        crash before the list is written: pN is unused, and the steps are repeated
+//	leave   record; close it; pN → pN.old-EPOCH; remove it from the list
+//	        crash before the rename: the steps are repeated. The list records the offer, so a
+//	        replica that lacks the record serves nothing.
 //	delete  record; close it; t → t.stale-OLD; remove the list
 //	        crash before the rename: the list proves that this volume knew the topic, so a newer
-//	        state without the topic has deleted it
-//	purge   a delete, and then each partition arrives
+//	        state without it means that it was deleted
+//	purge   a delete, after which each partition arrives
 //
-// A partition that is listed and missing was lost. It answers errors, and all others are served.
+// A partition that is listed but missing was lost. Requests for it fail, and the others are served.
 //
-// A replica shows committed changes only, in their order. But it may start with an older state than
-// the directories have seen. Such a state lacks topics that exist, and assigns partitions that have
-// left. So a node first serves only partitions that its list and its replica agree on. The
-// comparison needs no quorum. After one Store.Confirm the replica is newer than anything on the
-// disk, and it stays newer while the process lives. Only then does the engine call [Tree.Arrange],
-// [Tree.Forget], [Tree.Clear] and [Tree.Start].
+// A replica shows only committed changes, in order, but it may start from an older state than the
+// directories reflect. Such a state lacks topics that exist and assigns partitions that have left.
+// A node therefore starts by serving only the partitions on which its lists and its replica agree,
+// which needs no quorum. After one Store.Confirm, the replica is newer than anything on disk for
+// the rest of the run. Only then does the engine call [Tree.Arrange], [Tree.Forget], [Tree.Clear]
+// and [Tree.Start].
 //
-// A list also names its volume. The operator gives a restored directory a new volume, and the
-// metastore makes that the heir of the old one. The heir serves each partition as it finds it, and
-// makes the missing ones (AVL-16). A list of another volume proves no deletion, because the
-// metastore may have been restored, too. Neither does a list that was newer than the replica at a
-// start: the replicas of the other nodes may have been rolled back as well.
+// A list also records its volume. An operator gives a restored data directory a new volume ID,
+// which the metastore makes the old one's successor. The successor serves each partition as it
+// finds it, and creates the missing ones (AVL-16). A list from another volume does not prove a
+// deletion, because the metastore may have been restored too. Neither does a list that was newer
+// than the replica at startup, because the other nodes' replicas may also have been rolled back.
 package topicdir

@@ -11,8 +11,8 @@ import (
 	"narad/segment"
 )
 
-// Identity ties the files of a partition to its incarnation and index. A file that strayed here
-// from another directory never counts.
+// Identity ties a partition's files to its incarnation and index, so that a file copied from
+// another directory is ignored.
 func Identity(incarnation base.Incarnation, index int32) uint64 {
 	h := fnv.New64a()
 	h.Write([]byte(incarnation))
@@ -20,9 +20,9 @@ func Identity(incarnation base.Incarnation, index int32) uint64 {
 	return h.Sum64()
 }
 
-// Belongs returns an error if dir is the directory of another partition: somebody exchanged them,
-// or restored one to the wrong place. The file bounds has the identity of its log. A missing or
-// damaged file proves nothing. Belongs needs no lock.
+// Belongs returns an error if dir is another partition's directory, because two were swapped or one
+// was restored to the wrong place. It checks the identity in the bounds file; a missing or corrupt
+// file proves nothing. It requires no lock.
 func (t *Tree) Belongs(dir vfs.Dir, key base.Key, id base.Incarnation) error {
 	b, err := vfs.ReadFile(dir, segment.BoundsFile, 1<<20)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -45,11 +45,11 @@ func (t *Tree) Belongs(dir vfs.Dir, key base.Key, id base.Incarnation) error {
 	if other == 0 {
 		return nil
 	}
-	return &CorruptError{PartitionPath(key) + "/" + segment.BoundsFile, at, fmt.Errorf("the directory is that of %s, not of partition %d of topic %s: "+
-		"put the right one in its place; if it is the right one, remove this file", t.ownerOf(other), key.Partition, key.Topic)}
+	return &CorruptError{PartitionPath(key) + "/" + segment.BoundsFile, at, fmt.Errorf("the directory belongs to %s, not to partition %d of topic %s: "+
+		"put the correct directory in its place or, if this is the correct one, remove this file", t.ownerOf(other), key.Partition, key.Topic)}
 }
 
-// ownerOf names the partition with an identity.
+// ownerOf describes the partition that has the given identity.
 func (t *Tree) ownerOf(identity uint64) string {
 	for _, info := range t.opts.Store.List("", 0) {
 		for p := range info.Partitions {
@@ -58,5 +58,5 @@ func (t *Tree) ownerOf(identity uint64) string {
 			}
 		}
 	}
-	return "a partition of a topic that is not here"
+	return "a partition of an unknown topic"
 }

@@ -14,29 +14,30 @@ import (
 	"narad/internal/statefile"
 )
 
-// ListDir is the directory of the lists, in the data directory. It is outside topics/, so that a
-// list outlives the loss of its topic's directory.
+// ListDir holds the ownership lists, relative to the data directory. It is outside topics/ so that
+// a list survives the loss of its topic's directory.
 const ListDir = "owned"
 
 const listFile statefile.Kind = "NARADOWN"
 
-// list has the partitions of one incarnation that were made or installed here.
+// list is an ownership list: the partitions of one incarnation that were created or installed here.
 type list struct {
 	Topic string `json:"topic"`
-	// Volume is empty until the metastore has assigned the partitions of a former lone node.
+	// Volume is empty until the metastore has assigned the partitions of a former single node.
 	Volume     string            `json:"volume"`
 	Partitions map[int32]Holding `json:"partitions"`
 	// Count is the number of partitions that the topic had when its directory was arranged.
 	Count int `json:"count,omitempty"`
-	// Version is a version of the metastore that had seen the topic.
+	// Version is a metastore version that includes the topic.
 	Version uint64 `json:"version,omitempty"`
-	// RolledBack is set from a start with an older replica until the metastore shows the topic.
+	// RolledBack is set if the node started with an older replica, until the metastore shows the
+	// topic.
 	RolledBack bool `json:"rolled_back,omitempty"`
 
 	unread error // why the file could not be read
 }
 
-// Holding is the entry of a partition in the list.
+// Holding is a partition's entry in an ownership list.
 type Holding struct {
 	Since uint64 `json:"since,omitempty"` // as in the assignment that brought it here
 	// Offered is the last epoch in which a target may have copied the partition, or 0.
@@ -44,7 +45,7 @@ type Holding struct {
 	Shift   age.Shift `json:"shift,omitzero"`
 }
 
-// Join reads the lists of a node in a cluster. At the first start in a cluster it writes them.
+// Join reads a cluster node's ownership lists, creating them on its first startup in a cluster.
 func (t *Tree) Join(volume string) error {
 	t.volume, t.lists = volume, map[base.Incarnation]*list{}
 	_, err := t.root.Stat(ListDir)
@@ -65,13 +66,13 @@ func (t *Tree) Join(volume string) error {
 				t.checkRollback(base.Incarnation(entry.Name))
 			}
 		}
-		return dir.Sync() // an earlier process may have died before its sync
+		return dir.Sync() // a previous process may have died before syncing
 	})
 }
 
-// checkRollback marks a list that is newer than the replica was at the start. The mark goes to disk
-// because the replica soon outgrows the list. A failure is ignored, so that a full disk does not
-// stop the start.
+// checkRollback flags a list that is newer than the replica was at startup. The flag is persisted
+// because the replica soon overtakes the list. Errors are ignored so that a full disk does not
+// block startup.
 func (t *Tree) checkRollback(id base.Incarnation) {
 	replica, ok := t.opts.Store.(metastore.Replicated)
 	if l := t.lists[id]; ok && l != nil && !l.RolledBack && l.Version > replica.InitialVersion() {
@@ -80,7 +81,7 @@ func (t *Tree) checkRollback(id base.Incarnation) {
 	}
 }
 
-// listLoneNode lists everything that the node has made alone, in one step.
+// listLoneNode atomically creates the lists for everything the node created in single-node mode.
 func (t *Tree) listLoneNode() error {
 	lists, err := t.loneLists()
 	if err != nil {
@@ -126,7 +127,7 @@ func (t *Tree) loneLists() (map[base.Incarnation]*list, error) {
 	return lists, nil
 }
 
-// ReadList reads the file of a list, for a tool that runs no engine.
+// ReadList reads an ownership list, for offline tools.
 func ReadList(dir vfs.Dir, name string) (topic string, held map[int32]Holding, err error) {
 	var l list
 	err = listFile.Read(dir, name, &l)
@@ -152,7 +153,7 @@ func (t *Tree) writeIn(path string, id base.Incarnation, l *list) error {
 	return t.in(path, func(dir vfs.Dir) error { return listFile.Write(dir, string(id), l) })
 }
 
-// holdings returns a copy of the entries of an incarnation.
+// holdings returns a copy of an incarnation's entries.
 func (t *Tree) holdings(id base.Incarnation) map[int32]Holding {
 	held := map[int32]Holding{}
 	if l := t.lists[id]; l != nil {
@@ -167,10 +168,11 @@ func (t *Tree) upToDate(l *list, count int) bool {
 	return l != nil && t.provesDeletion(l) && l.Count == count
 }
 
-// provesDeletion reports whether a current state without the list's topic has deleted it.
+// provesDeletion reports whether the absence of the list's topic from a current state proves that
+// it was deleted.
 func (t *Tree) provesDeletion(l *list) bool { return l.Volume == t.volume && !l.RolledBack }
 
-// writeList durably replaces the list of a topic with count partitions, unless it is the same.
+// writeList durably replaces the list of a topic with count partitions, if it has changed.
 func (t *Tree) writeList(info metastore.Topic, count int, held map[int32]Holding) error {
 	if l := t.lists[info.ID]; t.upToDate(l, count) && maps.Equal(l.Partitions, held) {
 		return nil
@@ -186,7 +188,7 @@ func (t *Tree) writeList(info metastore.Topic, count int, held map[int32]Holding
 	return nil
 }
 
-// Holding returns the entry of a partition in the list.
+// Holding returns a partition's entry in the list.
 func (t *Tree) Holding(id base.Incarnation, partition int32) (h Holding, listed bool) {
 	if l := t.lists[id]; l != nil {
 		h, listed = l.Partitions[partition]
@@ -194,7 +196,7 @@ func (t *Tree) Holding(id base.Incarnation, partition int32) (h Holding, listed 
 	return h, listed
 }
 
-// Holds reports whether the list has a partition for this very assignment.
+// Holds reports whether the list has the partition under exactly this assignment.
 func (t *Tree) Holds(id base.Incarnation, partition int32, a metastore.Assignment) bool {
 	h, listed := t.Holding(id, partition)
 	return listed && a.Volume == t.volume && h.Since == a.Since && !t.restored(t.lists[id])
@@ -214,7 +216,7 @@ func (t *Tree) MayBeNewer() bool {
 	return false
 }
 
-// NoteOffer durably notes that a target may copy a listed partition in an epoch.
+// NoteOffer durably records that a target may copy a listed partition in the given epoch.
 func (t *Tree) NoteOffer(info metastore.Topic, partition int32, epoch uint64) error {
 	held := t.holdings(info.ID)
 	h := held[partition]
@@ -223,8 +225,8 @@ func (t *Tree) NoteOffer(info metastore.Topic, partition int32, epoch uint64) er
 	return t.writeList(info, t.lists[info.ID].Count, held)
 }
 
-// Forget sets aside the directory of each listed incarnation that a state lacks, and removes its
-// list. The state must be newer than the lists.
+// Forget tidies the directory of each listed incarnation that is missing from state, and removes
+// its list. state must be newer than the lists.
 func (t *Tree) Forget(state *metastore.State, addressed Addressed) (err error) {
 	ended := maps.Clone(t.lists)
 	for _, name := range state.TopicNames() {
@@ -254,7 +256,7 @@ func (t *Tree) forget(id base.Incarnation, addressed Addressed) error {
 			return err
 		}
 	}
-	// This needs no sync: a list that comes back is forgotten again.
+	// No sync is needed: a list that reappears is removed again.
 	if err := ignoreMissing(t.root.Remove(ListDir + "/" + string(id))); err != nil {
 		return err
 	}
@@ -263,7 +265,7 @@ func (t *Tree) forget(id base.Incarnation, addressed Addressed) error {
 	return nil
 }
 
-// list returns the list of an incarnation, or nil. It tries an unread file again.
+// list returns an incarnation's list, or nil. It retries a file that could not be read before.
 func (t *Tree) list(id base.Incarnation) (*list, error) {
 	if l := t.lists[id]; l != nil && l.unread != nil {
 		t.readList(id)

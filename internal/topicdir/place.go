@@ -19,11 +19,11 @@ const (
 
 var staleName = regexp.MustCompile(`\` + staleMark + `[0-9a-f]{16}$`)
 
-// NextName returns the name under which a purge makes the directory of its new incarnation.
+// NextName returns the temporary directory name for the new incarnation of a purged topic.
 func NextName(info metastore.Topic) string { return info.Name + nextMark + string(info.ID) }
 
-// Make makes the directory tree of a topic at topics/name durable. The name must be free, or
-// that of an empty mount point.
+// Make durably creates a topic's directory tree at topics/name. The name must be unused or an empty
+// mount point.
 func (t *Tree) Make(name string, info metastore.Topic) error {
 	topics, err := t.root.OpenDir(Name)
 	if err != nil {
@@ -47,13 +47,13 @@ func (t *Tree) Make(name string, info metastore.Topic) error {
 	return topics.Sync()
 }
 
-// Grow makes the directories of the partitions [from, to) of a topic durable.
+// Grow durably creates the directories for a topic's partitions [from, to).
 func (t *Tree) Grow(name string, from, to int32) error {
 	return t.In(name, func(dir vfs.Dir) error { return makePartitions(dir, from, to) })
 }
 
-// makePartitions makes the directories of the partitions [from, to) durable. It makes empty
-// directories of an earlier attempt anew.
+// makePartitions durably creates the directories for partitions [from, to), recreating empty ones
+// left by an earlier attempt.
 func makePartitions(dir vfs.Dir, from, to int32) error {
 	for i := from; i < to; i++ {
 		if err := vfs.MakeDir(dir, partitionName(i)); err != nil {
@@ -63,8 +63,8 @@ func makePartitions(dir vfs.Dir, from, to int32) error {
 	return dir.Sync()
 }
 
-// isBare reports whether a directory could not be made because an empty one is there. SetAside
-// leaves an empty directory that it cannot remove.
+// isBare reports whether a mkdir failed because an empty directory exists. MarkStale leaves one
+// behind if it cannot remove it.
 func isBare(dir vfs.Dir, name string, err error) bool {
 	if !errors.Is(err, fs.ErrExist) {
 		return false
@@ -73,32 +73,32 @@ func isBare(dir vfs.Dir, name string, err error) bool {
 	return err == nil && empty
 }
 
-// IncarnationAt reads whose directory topics/name is.
+// IncarnationAt returns the incarnation that topics/name belongs to.
 func (t *Tree) IncarnationAt(name string) (base.Incarnation, error) {
 	dir, err := t.root.OpenDir(Path(name))
 	if err != nil {
 		return "", err
 	}
 	defer dir.Close()
-	id, err := vfs.ReadFile(dir, incarnationFile, 1<<20) // whatever else it may hold is a wrong id
+	id, err := vfs.ReadFile(dir, incarnationFile, 1<<20) // any other content is just a wrong ID
 	return base.Incarnation(id), err
 }
 
-// Place moves the directory of a topic to topics/<name>, from the place where it was made or kept.
-// A directory that is there already belongs to an incarnation that is gone, and is set aside.
+// Place renames a topic's directory from its temporary or quarantine name to topics/<name>. Any
+// directory already there belongs to an ended incarnation, and is marked stale.
 func (t *Tree) Place(info metastore.Topic, from string) error {
 	id, err := t.IncarnationAt(info.Name)
 	switch {
 	case err == nil && id == info.ID:
-		// An earlier attempt renamed the directory, and the sync after it failed. A second sync
-		// proves nothing about that name (vfs D4), so the directory is renamed once more.
+		// An earlier attempt renamed the directory, but its sync failed. Syncing again would prove
+		// nothing about that entry (vfs D4), so redo the rename.
 		err = t.root.Rename(Path(info.Name), Path(from))
-		if vfs.IsFixed(err) { // it was built there
+		if vfs.IsFixed(err) { // it was built in place
 			t.RemoveLater(from)
 			return t.Sync()
 		}
 	case err == nil || errors.Is(err, fs.ErrNotExist):
-		// a directory may have lost its file, or there is none
+		// The directory has lost its incarnation file, or does not exist.
 		err = t.SetAside(info.Name, id)
 	}
 	if err != nil {
@@ -115,12 +115,11 @@ func (t *Tree) Place(info metastore.Topic, from string) error {
 	return t.Sync()
 }
 
-// buildInPlace makes the directory tree of a purged topic in the empty directory that has its name
-// and cannot be replaced. The file incarnation comes last: without it the next start repeats all
-// steps.
+// buildInPlace creates a purged topic's tree inside an empty directory that cannot be replaced. The
+// incarnation file is written last, because without it the next startup repeats every step.
 func (t *Tree) buildInPlace(info metastore.Topic, from string) error {
 	if r, err := t.examine(from); err != nil || r.holds {
-		return errors.Join(err, fmt.Errorf("topics/%s is a mount point: move what topics/%s holds there by hand", info.Name, from))
+		return errors.Join(err, fmt.Errorf("topics/%s is a mount point: move the contents of topics/%s there manually", info.Name, from))
 	}
 	dir, err := t.root.OpenDir(Path(info.Name))
 	if err != nil {
@@ -137,8 +136,8 @@ func (t *Tree) buildInPlace(info metastore.Topic, from string) error {
 	return nil
 }
 
-// Locate makes sure that the directory with the topic's name is its own. A single failed call of
-// the disk refuses no topic: only damage counts at once.
+// Locate verifies that the directory under the topic's name belongs to it. It retries once after an
+// I/O error, so that only corruption refuses a topic immediately.
 func (t *Tree) Locate(info metastore.Topic) error {
 	err := t.locateOnce(info)
 	var damage *CorruptError
@@ -148,8 +147,8 @@ func (t *Tree) Locate(info metastore.Topic) error {
 	return t.locateOnce(info)
 }
 
-// locateOnce completes a purge that a crash interrupted behind its commit point, and gives a
-// directory that was kept its name back.
+// locateOnce also completes a purge that crashed after its commit point, and restores a quarantined
+// directory.
 func (t *Tree) locateOnce(info metastore.Topic) error {
 	id, err := t.IncarnationAt(info.Name)
 	if err == nil && id == info.ID {
@@ -164,17 +163,17 @@ func (t *Tree) locateOnce(info metastore.Topic) error {
 	case err != nil:
 		return fmt.Errorf("%s/%s cannot be read: %w", Path(info.Name), incarnationFile, err)
 	}
-	return damagedTopic(info, fmt.Errorf("the directory belongs to incarnation %.40q, the topic is incarnation %q: "+
-		"restore the right directory from a snapshot, or delete the topic; if it is the right one, write %s into the file", id, info.ID, info.ID))
+	return damagedTopic(info, fmt.Errorf("the directory belongs to incarnation %.40q, but the topic is incarnation %q: "+
+		"restore the correct directory from a snapshot, or delete the topic; if the directory is correct, write %s into the file", id, info.ID, info.ID))
 }
 
-// findMoved puts the directory of a topic in its place if a purge or keep had given it another
+// findMoved renames a topic's directory into place if a purge or quarantine left it under another
 // name.
 func (t *Tree) findMoved(info metastore.Topic) (found bool, err error) {
 	kept := keptMark + string(info.ID)
 	for _, from := range []string{NextName(info), info.Name + kept, NextName(info) + kept} {
 		at, err := t.IncarnationAt(from)
-		// an error of the disk does not prove that the directory is missing
+		// An I/O error does not prove that the directory is missing.
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return false, err
 		}
@@ -182,7 +181,7 @@ func (t *Tree) findMoved(info metastore.Topic) (found bool, err error) {
 			continue
 		}
 		if keptName.MatchString(from) {
-			// a directory of this name may belong to an older or newer metastore
+			// A directory under this name may belong to an older or newer metastore.
 			if err := t.Tidy(info.Name, anyone); err != nil {
 				return false, err
 			}
@@ -192,14 +191,14 @@ func (t *Tree) findMoved(info metastore.Topic) (found bool, err error) {
 	return false, nil
 }
 
-// missing returns an error that names the missing thing: the directory, or only the file in it.
+// missing returns an error that says whether the directory or only its incarnation file is missing.
 func (t *Tree) missing(info metastore.Topic, err error) error {
 	if _, serr := t.root.Stat(Path(info.Name)); errors.Is(serr, fs.ErrNotExist) {
 		return &CorruptError{File: Path(info.Name), Cause: fmt.Errorf("the directory is missing: "+
-			"restore it from a snapshot, or delete the topic to give its messages up: %w", err)}
+			"restore it from a snapshot, or delete the topic to abandon its messages: %w", err)}
 	}
 	return damagedTopic(info, fmt.Errorf("the file is missing: restore the directory from a snapshot, or delete the topic; "+
-		"if it is the right one, write %s into the file: %w", info.ID, err))
+		"if the directory is correct, write %s into the file: %w", info.ID, err))
 }
 
 func damagedTopic(info metastore.Topic, cause error) error {

@@ -12,41 +12,41 @@ import (
 	"narad/internal/metastore"
 )
 
-// Name is the directory of all topics, in the data directory.
+// Name is the directory that holds all topics, relative to the data directory.
 const Name = "topics"
 
-// Options connect a tree with its engine. All fields are needed.
+// Options connect a tree to its engine. All fields are required.
 type Options struct {
 	Env   *env.Env
 	Root  vfs.Dir // the data directory
 	Store metastore.Store
-	// Changing serialises all changes of the tree. Callers hold it, unless a method documents an
-	// exception or the engine is still starting.
+	// Changing serializes all changes to the tree. Callers must hold it, unless a method says
+	// otherwise or the engine is still starting.
 	Changing *env.Mutex
-	// Taken reports whether a topic has a name.
+	// Taken reports whether a topic of that name exists.
 	Taken func(name string) bool
 	// Undecided reports whether a change with an unknown outcome may give a topic the name.
 	Undecided func(name string) bool
 	Emit      func(event.Event)
 }
 
-// Tree is the directory topics/ of one engine.
+// Tree manages an engine's topics/ directory.
 type Tree struct {
 	opts    Options
 	root    vfs.Dir
 	cleaner cleaner
-	// incarnations that are known to have ended, and whose directories are not set aside yet
+	// incarnations known to have ended whose directories are not yet marked stale
 	gone map[base.Incarnation]bool
 
-	volume string // empty on a lone node
+	volume string // empty in single-node mode
 	lists  map[base.Incarnation]*list
 
 	mu sync.Mutex // guards the fields below
-	// incarnations that the metastore does not know, and whose directories are kept
+	// incarnations unknown to the metastore whose directories are quarantined
 	kept      map[base.Incarnation]bool
 	keptNames map[string]bool // in topics/
 	extra     []KeptDirectory // partitions that the metastore does not know
-	// by name in topics/, with the question that decides whether the directory is kept
+	// by name in topics/, with the predicate that decides whether to quarantine the directory
 	unidentified map[string]Addressed
 }
 
@@ -58,21 +58,21 @@ func New(o Options) *Tree {
 	return t
 }
 
-// Path returns the directory of a topic, below the data directory.
+// Path returns a topic's directory, relative to the data directory.
 func Path(name string) string { return Name + "/" + name }
 
-// PartitionPath returns the directory of a partition, below the data directory.
+// PartitionPath returns a partition's directory, relative to the data directory.
 func PartitionPath(k base.Key) string { return Path(k.Topic) + "/" + partitionName(k.Partition) }
 
 func partitionName(index int32) string { return fmt.Sprintf("p%05d", index) }
 
-// NewIncarnation draws the ID of an incarnation.
+// NewIncarnation generates a random incarnation ID.
 func NewIncarnation(e *env.Env) base.Incarnation {
 	seed := e.Seed("incarnation")
 	return base.Incarnation(hex.EncodeToString(seed[:8]))
 }
 
-// in runs do on the directory at a path below the data directory.
+// in runs do on the directory at path, relative to the data directory.
 func (t *Tree) in(path string, do func(vfs.Dir) error) error {
 	dir, err := t.root.OpenDir(path)
 	if err != nil {
@@ -85,14 +85,14 @@ func (t *Tree) in(path string, do func(vfs.Dir) error) error {
 // In runs do on the directory of a topic.
 func (t *Tree) In(topic string, do func(vfs.Dir) error) error { return t.in(Path(topic), do) }
 
-// Sync makes the names in topics/ durable.
+// Sync makes the entries of topics/ durable.
 func (t *Tree) Sync() error { return t.in(Name, vfs.Dir.Sync) }
 
-// CorruptError reports a file of the data directory whose content the engine did not write. Nothing
-// was changed.
+// CorruptError reports a corrupt, missing or misplaced file in the data directory. The engine
+// leaves such files untouched.
 type CorruptError struct {
-	File   string // path below the data directory
-	Offset int64  // of the damage, in bytes
+	File   string // relative to the data directory
+	Offset int64  // of the corruption, in bytes
 	Cause  error
 }
 

@@ -1,11 +1,11 @@
-// Package waitqueue keeps the line of consumers that wait for a message of one topic. It knows
-// neither messages nor networks. An [Entry] is a request of this node, or a token that stands for
-// the consumers of another node. A single [Pump] serves all queues.
+// Package waitqueue queues the consumers that are waiting for a message on one topic. It knows
+// nothing about messages or the network. An [Entry] is either a local request or a token that
+// represents another node's consumers. A single [Pump] serves all queues.
 //
 // An entry goes through these states:
 //
 //	        Join           Pop            Serve
-//	(new) ───────► queued ─────► popped ────────► answered
+//	(new) ───────► queued ─────► popped ────────► served
 //	                 │  ▲           │ │
 //	                 │  └─ PutBack ─┘ │
 //	                 └──────┬─────────┘
@@ -13,15 +13,15 @@
 //	                        ▼
 //	                      left
 //
-// The pump answers a request with a message. It answers a token with a [Hold]: the promise that the
-// pump keeps one message back until the holder claims it.
+// The pump serves a request with a message, and a token with a [Hold]: a promise to keep one
+// message back until the holder claims it.
 //
 // Invariants:
 //
-//   - An entry is answered or leaves, never both.
-//   - A holder has one token in a queue at most, and a token makes one hold at most (INV-21).
-//   - The pump serves the shared line only while there are more messages than holds (INV-20).
-//   - Each new entry and each end of a hold makes the pump look at the queue.
+//   - An entry is served or leaves, never both.
+//   - A holder has at most one token per queue, and a token yields at most one hold (INV-21).
+//   - The pump serves the shared FIFO only while there are more messages than holds (INV-20).
+//   - Every new entry and every hold that ends schedules a pass over the queue.
 //
-// Files: queue.go (entries), line.go (one FIFO), token.go, hold.go, pump.go, event.go.
+// Files: queue.go (entries), ring.go (one FIFO), token.go, hold.go, pump.go, event.go.
 package waitqueue

@@ -2,21 +2,21 @@ package waitqueue
 
 import "narad/env"
 
-// Event reports a step in the life of a token or of a hold.
+// Event reports a state change of a token or a hold.
 type Event struct {
 	Step   Step
 	Holder string
-	Seq    uint64 // the place of the token in the line
-	Popped bool   // the pump is deciding about the token
+	Seq    uint64 // the token's position in the queue
+	Popped bool   // the pump has popped the token
 	Hold   HoldID
 	At     env.Instant
-	Until  env.Instant // when the token or the hold lapses
+	Until  env.Instant // when the token or hold expires
 }
 
 // Step is the kind of an [Event].
 type Step string
 
-// The steps of a token.
+// Token transitions.
 const (
 	TokenJoined   Step = "token joined"
 	TokenReplaced Step = "token replaced"
@@ -24,7 +24,7 @@ const (
 	TokenSpent    Step = "token spent" // a hold begins
 )
 
-// The ends of a hold.
+// The ways a hold can end.
 const (
 	HoldClaimed Step = "hold claimed"
 	HoldPassed  Step = "hold passed"
@@ -32,7 +32,7 @@ const (
 	HoldDropped Step = "hold dropped" // the holder or the topic is gone
 )
 
-// observe needs q.mu.
+// observe requires q.mu.
 func (q *Queue) observe(v Event) {
 	v.At = q.pump.env.Now()
 	q.source.Observe(v)

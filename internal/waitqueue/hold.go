@@ -9,11 +9,11 @@ import (
 // HoldTime is how long a hold waits for its claim.
 const HoldTime = time.Second
 
-// HoldID names a hold among all holds of a pump. It is never 0.
+// HoldID identifies a hold uniquely within a pump. It is never 0.
 type HoldID uint64
 
-// Hold makes the pump keep one message back for a holder. It names no message and leases none, so a
-// consumer that scans by itself may still take the message.
+// Hold makes the pump keep one message back for a holder. It does not identify or lease a message,
+// so a consumer that scans on its own may still take it.
 type Hold struct {
 	ID     HoldID
 	Holder string
@@ -23,7 +23,7 @@ type Hold struct {
 	ended env.Waiter
 }
 
-// addHold needs q.mu.
+// addHold requires q.mu.
 func (q *Queue) addHold(holder string, now env.Instant) *Hold {
 	q.pump.lastHold++
 	h := &Hold{ID: q.pump.lastHold, Holder: holder, queue: q, until: now.Add(HoldTime)}
@@ -33,7 +33,7 @@ func (q *Queue) addHold(holder string, now env.Instant) *Hold {
 	return h
 }
 
-// Hold returns a hold of the holder, or nil if that hold has ended.
+// Hold returns the holder's hold with the given ID, or nil if it has ended.
 func (q *Queue) Hold(holder string, id HoldID) *Hold {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -48,20 +48,20 @@ func (q *Queue) Holds() int { return int(q.held.Load()) }
 
 // Unpromised returns the number of available messages minus the holds (TOK-05).
 func (q *Queue) Unpromised() int {
-	// A claim leases first and ends its hold second. Reading in the opposite order may count its
+	// A claim takes its lease before ending its hold. Reading in the opposite order may count the
 	// message twice, but never misses it.
 	holds := q.Holds()
 	return q.source.Available() - holds
 }
 
-// Claimed ends the hold. Call it after the claim has taken its leases: otherwise the pump promises
+// Claimed ends the hold. Call it after the claim has taken its leases, or the pump could promise
 // the same message again in between.
 func (h *Hold) Claimed() { h.end(HoldClaimed) }
 
-// Pass ends the hold, because no claim will come (TOK-08).
+// Pass ends a hold that will not be claimed (TOK-08).
 func (h *Hold) Pass() { h.end(HoldPassed) }
 
-// Await returns when the hold has ended. It ends the hold itself after [HoldTime] (TOK-12).
+// Await blocks until the hold ends, expiring it after [HoldTime] (TOK-12).
 func (h *Hold) Await() {
 	if !h.ended.ParkUntil(h.until) {
 		h.end(HoldLapsed)
@@ -83,7 +83,8 @@ func (h *Hold) endLocked(step Step) {
 	q.held.Add(-1)
 	q.observe(Event{Step: step, Holder: h.Holder, Hold: h.ID, Until: h.until})
 	if t := q.tokens[h.Holder]; t != nil && step == HoldLapsed {
-		// The holder may have vanished. At the end of the line it delays nobody a second time.
+		// The holder may be gone. Move its token to the back so that it does not delay others
+		// again.
 		q.removeToken(t)
 		q.addToken(t.holder, t.until, t.notify)
 	}

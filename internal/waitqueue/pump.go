@@ -9,23 +9,23 @@ import (
 
 // Source is the topic whose messages a queue waits for.
 type Source interface {
-	// ServeQueue pops entries and answers them while there are messages. Only the pump calls it.
+	// ServeQueue pops and serves entries while messages are available. Only the pump calls it.
 	ServeQueue()
 	// Available returns how many messages consumers could lease at this moment. It may read files.
 	Available() int
-	// Observe hears the events of tokens and holds, under the lock of the queue.
+	// Observe receives token and hold events. It is called with the queue's lock held.
 	Observe(Event)
 }
 
-// Pump is the one task that serves the queues of all topics (PUMP-02).
+// Pump is the single task that serves all topics' queues (PUMP-02).
 type Pump struct {
 	env  *env.Env
 	loop *env.Loop
-	// lastHold is the number of the newest hold. Only the task of the pump uses it.
+	// lastHold is the ID of the newest hold. Only the pump's task uses it.
 	lastHold HoldID
 
 	mu    sync.Mutex         // guards dirty and Queue.marked
-	dirty fifo.Queue[*Queue] // to be served, each once
+	dirty fifo.Queue[*Queue] // queues to serve, without duplicates
 }
 
 // NewPump returns a pump that has not started.
@@ -37,7 +37,7 @@ func (p *Pump) Start() { p.loop.Start("pump", p.round) }
 // Stop ends the task and waits for it.
 func (p *Pump) Stop() { p.loop.Stop() }
 
-// Backlog returns the number of queues that wait for the pump.
+// Backlog returns the number of queues waiting for the pump.
 func (p *Pump) Backlog() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -65,10 +65,10 @@ func (p *Pump) next() *Queue {
 	return q
 }
 
-// Init names the pump that serves the queue, and the source of its messages.
+// Init sets the queue's pump and message source.
 func (q *Queue) Init(p *Pump, s Source) { q.pump, q.source = p, s }
 
-// Notify has the queue served if an entry may be in it. Otherwise Notify is one atomic load
+// Notify schedules a pass if the queue may have entries. Otherwise it costs one atomic load
 // (PUMP-08, PUMP-09).
 func (q *Queue) Notify() {
 	if q.Present() {
@@ -76,7 +76,7 @@ func (q *Queue) Notify() {
 	}
 }
 
-// Mark has the queue served.
+// Mark schedules a pass over the queue unconditionally.
 func (q *Queue) Mark() {
 	p := q.pump
 	p.mu.Lock()

@@ -8,14 +8,14 @@ import (
 // Any is the partition of an entry that takes messages from all partitions.
 const Any int32 = -1
 
-// Party is the consumer behind an entry.
+// Party is the consumer that an entry represents.
 type Party interface {
-	// Wake makes the party look at its entry, its topic and its node again. It is called under the
-	// lock of the queue, so it must not block and must not call the queue.
+	// Wake makes the party recheck its entry, topic and node. It is called with the queue's lock
+	// held, so it must not block or call the queue.
 	Wake()
 }
 
-// Entry is a place in a queue. Use it for one Join. Queue.mu guards its state.
+// Entry is a position in a queue, good for one Join. Queue.mu guards its state.
 type Entry struct {
 	party     Party
 	seq       uint64
@@ -26,27 +26,27 @@ type Entry struct {
 // Init prepares an entry for a party that takes messages from one partition, or from [Any].
 func (e *Entry) Init(party Party, partition int32) { e.party, e.partition = party, partition }
 
-// Party returns the party that the entry stands for.
+// Party returns the party that the entry represents.
 func (e *Entry) Party() Party { return e.party }
 
 // Partition returns the partition that the entry is pinned to, or [Any].
 func (e *Entry) Partition() int32 { return e.partition }
 
-// Seq returns the place of the entry in the order of joining, from 1. It is 0 before Join.
+// Seq returns the entry's position in join order, starting at 1. It is 0 before Join.
 func (e *Entry) Seq() uint64 { return e.seq }
 
 type state uint8
 
 const (
 	queued   state = iota // in its FIFO
-	popped                // the server of the queue holds it
-	answered              // the party has its answer
+	popped                // held by the pump
+	answered              // the party has its result
 	left                  // gave up; the queue skips it
 )
 
-// Queue holds the parked requests of one topic. There is one FIFO for each partition that a
-// request is pinned to, and a shared FIFO for all others. So a pinned request never stands in front
-// of a request that another partition could serve (PUMP-14, PUMP-17).
+// Queue holds a topic's parked requests. There is one FIFO per pinned partition and a shared FIFO
+// for all other requests, so a pinned request never blocks one that another partition could serve
+// (PUMP-14, PUMP-17).
 //
 // A popped entry is in no FIFO. While it is popped, Present may be false; see PutBack.
 type Queue struct {
@@ -85,7 +85,7 @@ func (q *Queue) Live() int {
 	return n
 }
 
-// lineOf needs q.mu.
+// lineOf requires q.mu.
 func (q *Queue) lineOf(partition int32) *line {
 	if partition == Any {
 		return &q.shared
@@ -96,8 +96,7 @@ func (q *Queue) lineOf(partition int32) *line {
 	return &q.pinned[partition]
 }
 
-// count updates the totals after the FIFO of a partition gained or lost a live entry. It needs
-// q.mu.
+// count updates the totals after a partition's FIFO gained or lost a live entry. It requires q.mu.
 func (q *Queue) count(partition int32, by int) {
 	q.live += by
 	if partition != Any {
@@ -105,8 +104,8 @@ func (q *Queue) count(partition int32, by int) {
 	}
 }
 
-// Join puts an entry at the end of its FIFO. It reports false if the topic is gone. It calls
-// joined under the lock, before anything else can happen to the queue.
+// Join appends an entry to its FIFO, or returns false if the topic is gone. It calls joined under
+// the lock, before anything else can happen to the queue.
 func (q *Queue) Join(e *Entry, joined func()) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -139,9 +138,9 @@ func (q *Queue) Pop(partition int32) *Entry {
 }
 
 // PutBack returns a popped entry to the head of its FIFO, so that it keeps its turn (PUMP-16). back
-// is false if the waiter has left meanwhile. While the pump held the entry, the topic may have
-// seemed to have no entries, so that nobody asked the server to look. Then missed is true, and the
-// caller must have the topic pumped again (PUMP-07).
+// is false if the waiter has already left. missed is true if the queue appeared empty while the
+// entry was popped, so that a notification may have been skipped; the caller must then schedule
+// another pass (PUMP-07).
 func (q *Queue) PutBack(e *Entry) (back, missed bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -155,9 +154,8 @@ func (q *Queue) PutBack(e *Entry) (back, missed bool) {
 	return true, !q.present.Swap(true)
 }
 
-// Serve marks a popped entry as answered and wakes its party. It calls served under the lock,
-// before the party can see the change: set the answer there. Serve reports false if the entry has
-// left.
+// Serve marks a popped entry as served and wakes its party, or returns false if the entry has left.
+// It calls served under the lock before the party can observe the change, so set the result there.
 func (q *Queue) Serve(e *Entry, served func()) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -171,8 +169,8 @@ func (q *Queue) Serve(e *Entry, served func()) bool {
 	return true
 }
 
-// Leave removes an entry that was not served, wherever it is. From then on the pump gives it
-// nothing (PUMP-23). Leave reports false if the entry has its answer already.
+// Leave removes an unserved entry, whether queued or popped, after which the pump gives it nothing
+// (PUMP-23). It returns false if the entry has already been served.
 func (q *Queue) Leave(e *Entry, gone func()) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -194,15 +192,14 @@ func (q *Queue) leaveLocked(e *Entry) {
 	}
 }
 
-// IsServed reports whether the entry has its answer.
+// IsServed reports whether the entry has been served.
 func (q *Queue) IsServed(e *Entry) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return e.state == answered
 }
 
-// NextPinned returns the lowest partition with a pinned entry, from the given one on, or
-// -1.
+// NextPinned returns the lowest partition at or above from that has a pinned entry, or -1.
 func (q *Queue) NextPinned(from int32) int32 {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -224,7 +221,7 @@ func (q *Queue) IsRetired() bool {
 	return q.retired
 }
 
-// Retire refuses further entries and wakes the parked ones, which then look the topic up again.
+// Retire rejects further entries and wakes the parked ones, which then look the topic up again.
 func (q *Queue) Retire() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -233,8 +230,7 @@ func (q *Queue) Retire() {
 	q.wakeAllLocked()
 }
 
-// WakeAll wakes every party, which then looks at the state of the topic and the engine
-// again.
+// WakeAll wakes every party so that it rechecks the state of the topic and the engine.
 func (q *Queue) WakeAll() {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -12,18 +12,18 @@ import (
 	"narad/sim/workload"
 )
 
-// The power fails while orders are served. After a restart each order was served at least once.
-// The test runs the code of this program, and the real engine, on a simulated machine: a seed is a
-// run, and a run that failed comes again with its seed.
+// TestPowerFails cuts the power while orders are being served, and checks that every accepted order
+// is served at least once after the restart. It runs this program's code and the real engine on a
+// simulated machine, so a failure can be reproduced from its seed.
 func TestPowerFails(t *testing.T) {
 	for seed := range uint64(20) {
 		world := sim.New(sim.Options{Seed: seed})
 		machine := world.Machine("shop", sim.MachineConfig{Latency: sim.DefaultLatency()})
 		accepted, served := map[string]bool{}, map[string]int{}
 		world.Go("test", func() {
-			live(world, machine, accepted, served, world.Duration(time.Millisecond, 300*time.Millisecond))
+			runFor(world, machine, accepted, served, world.Duration(time.Millisecond, 300*time.Millisecond))
 			machine.PowerLoss()
-			live(world, machine, accepted, served, time.Minute)
+			runFor(world, machine, accepted, served, time.Minute)
 			world.Stop()
 		})
 		if err := world.Run(time.Hour); err != nil {
@@ -31,17 +31,17 @@ func TestPowerFails(t *testing.T) {
 		}
 		for order := range accepted {
 			if served[order] == 0 {
-				t.Errorf("seed %d: %s was accepted and never served", seed, order)
+				t.Errorf("seed %d: %s was accepted but never served", seed, order)
 			}
 		}
 	}
 }
 
-// live runs the program on the machine for a while: it sends orders and serves all that come.
-func live(world *sim.World, machine *sim.Machine, accepted map[string]bool, served map[string]int,
-	lasts time.Duration,
+// runFor boots the program on the machine, and lets it send and serve orders for a duration.
+func runFor(world *sim.World, machine *sim.Machine, accepted map[string]bool, served map[string]int,
+	duration time.Duration,
 ) {
-	begun := world.Now()
+	started := world.Now()
 	machine.Boot(func(e *env.Env) {
 		queue, err := engine.Open("data", engine.Options{Env: e})
 		if err != nil {
@@ -54,7 +54,7 @@ func live(world *sim.World, machine *sim.Machine, accepted map[string]bool, serv
 		}
 		e.Go("producer", func() {
 			for n := range 50 {
-				order := fmt.Sprintf("order %d of the life that began at %v", n, begun)
+				order := fmt.Sprintf("order %d of the run started at %v", n, started)
 				if send(queue, order) == nil {
 					accepted[order] = true
 				}
@@ -64,10 +64,10 @@ func live(world *sim.World, machine *sim.Machine, accepted map[string]bool, serv
 			err = work(queue, func(order string) { served[order]++ })
 		}
 	})
-	world.Env().Sleep(lasts)
+	world.Env().Sleep(duration)
 }
 
-// The simulator's own worlds run here as well: clients, faults and checks come with them.
+// TestWorld runs one of Narad's own workloads, which bring their own clients, faults and checks.
 func TestWorld(t *testing.T) {
 	if r := workload.Run(workload.Options{Seed: 1}); r.Err != nil {
 		t.Fatal(r.Err)

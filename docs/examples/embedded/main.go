@@ -1,4 +1,4 @@
-// Command embedded keeps a queue inside a program: it sends three orders and works through them.
+// Command embedded runs a queue in-process: it produces three orders and consumes them.
 package main
 
 import (
@@ -45,21 +45,18 @@ func run(dir string) error {
 
 const topic = "orders"
 
-// send returns nil when the order is on disk.
+// send returns nil once the order is durable.
 func send(queue *engine.Engine, order string) error {
-	return queue.Produce(engine.Message{
-		Topic: topic, Payload: []byte(order),
-	})
+	return queue.Produce(engine.Message{Topic: topic, Payload: []byte(order)})
 }
 
-// errIdle means that nothing came for a while.
+// errIdle reports that no order arrived within the wait.
 var errIdle = errors.New("no order")
 
-// work serves one order. The order comes again if the program dies before the ack.
+// work serves one order. The order is redelivered if the process dies before the ack. It calls
+// Consume rather than ConsumeContext so that it can also run in the simulator (crash_test.go).
 func work(queue *engine.Engine, serve func(order string)) error {
-	d, err := queue.Consume(&engine.ConsumeRequest{
-		Topic: topic, Wait: 5 * time.Second,
-	})
+	d, err := queue.Consume(&engine.ConsumeRequest{Topic: topic, Wait: 5 * time.Second})
 	if errors.Is(err, engine.ErrEmpty) {
 		return errIdle
 	}

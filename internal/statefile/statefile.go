@@ -1,11 +1,12 @@
-// Package statefile keeps a small value in a file that is replaced atomically.
+// Package statefile reads and writes small, checksummed files that are replaced atomically. The
+// clean shutdown mark has its own header (cleanmark.go); every other [Kind] has this format:
 //
 //	offset  size  little-endian
 //	     0     8  magic, which names the kind of file
 //	     8     4  CRC-32C over [12, end of the file)
 //	    12        JSON
 //
-// No crash leaves a file that does not verify. Such a file was damaged.
+// A crash never leaves a file that fails verification, so such a file is corrupt.
 package statefile
 
 import (
@@ -18,7 +19,7 @@ import (
 	"narad/env/vfs"
 )
 
-// Kind is the magic of a file: 8 characters.
+// Kind is a file's 8-byte magic.
 type Kind string
 
 const (
@@ -26,12 +27,13 @@ const (
 	sizeMax    = 1 << 28
 )
 
-// ErrDamaged reports a file of another kind, or a damaged one.
+// ErrDamaged reports a file that is corrupt or of a different kind.
 var ErrDamaged = errors.New("the file does not match its checksum")
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// Write makes the file hold v, durably. After an error it holds v or its former value.
+// Write durably replaces the file's contents with v. After an error the file holds either v or its
+// previous value.
 func (k Kind) Write(dir vfs.Dir, name string, v any) error {
 	payload, err := json.Marshal(v)
 	if err != nil {
@@ -41,7 +43,7 @@ func (k Kind) Write(dir vfs.Dir, name string, v any) error {
 	return vfs.ReplaceFile(dir, name, append(b, payload...))
 }
 
-// Read reads the file into v. The error is ErrDamaged, or that of the file system.
+// Read decodes the file into v. It returns ErrDamaged or a file system error on failure.
 func (k Kind) Read(dir vfs.Dir, name string, v any) error {
 	b, err := vfs.ReadFile(dir, name, sizeMax)
 	if err != nil {
@@ -54,3 +56,10 @@ func (k Kind) Read(dir vfs.Dir, name string, v any) error {
 	}
 	return nil
 }
+
+// VersionName is the file in a single node's ingress directory that records a metastore version
+// recent enough to contain the topics of all accepted messages.
+const VersionName = "metastore.version"
+
+// VersionFile is the format of that file.
+const VersionFile Kind = "NARADMSV"

@@ -10,13 +10,13 @@ import (
 	"narad/internal/topicdir"
 )
 
-// Metastore returns the metastore of the engine. Read and change schemas and users there, but
-// change topics through the engine only. The engine's own metastore is closed with the engine; a
-// store from Options.Metastore is not.
-func (e *Engine) Metastore() metastore.Store { return e.meta }
+// Metastore returns the engine's metadata store. Use it to read and change schemas and users, but
+// change topics only through the engine. [Engine.Close] closes the store unless it came from
+// [Options.Metastore].
+func (e *Engine) Metastore() Metastore { return e.meta }
 
-// openMetastore uses Options.Metastore or opens the engine's own metastore, and begins to serve its
-// topics.
+// openMetastore opens the engine's own metastore unless Options.Metastore is set, and starts
+// serving its topics.
 func (e *Engine) openMetastore(mark *statefile.CleanMark) error {
 	fresh := false
 	if e.meta = e.opts.Metastore; e.meta == nil {
@@ -30,7 +30,7 @@ func (e *Engine) openMetastore(mark *statefile.CleanMark) error {
 		l, local := e.meta.(*metastore.Local)
 		fresh = local && l.Recovery().Created
 	}
-	// the replica of a cluster catches up
+	// In a cluster the replica may lag, and will catch up.
 	if err := checkMetastoreVersion(mark, e.meta.Version()); err != nil && e.opts.Cluster == nil {
 		return err
 	}
@@ -38,7 +38,7 @@ func (e *Engine) openMetastore(mark *statefile.CleanMark) error {
 		Env: e.env, Root: e.root, Store: e.meta, Changing: e.changing, Emit: e.emit, Undecided: e.undecided,
 		Taken: func(name string) bool { _, err := e.topic(name); return err == nil },
 	})
-	// an earlier process may have died before the names were durable
+	// A previous process may have died before syncing its directory entries.
 	if err := e.dirs.Sync(); err != nil {
 		return err
 	}
@@ -49,7 +49,7 @@ func (e *Engine) openMetastore(mark *statefile.CleanMark) error {
 	case e.opts.Cluster != nil:
 		return e.dirs.Join(e.opts.Cluster.Volume())
 	case len(e.meta.State().Members()) > 1:
-		return errors.New("the data directory belongs to a cluster, and cannot be served alone")
+		return errors.New("the data directory belongs to a cluster and cannot be opened in single-node mode")
 	case fresh:
 		return e.dirs.RefuseStrangers(metastoreDirName)
 	}
@@ -70,8 +70,8 @@ func (e *Engine) closeMetastore() (err error) {
 	return err
 }
 
-// metaError turns an error of the metastore into the error that the engine's caller gets. Errors
-// about the leader pass unchanged.
+// metaError translates a metastore error for the engine's caller. Leadership errors remain
+// matchable with errors.Is.
 func metaError(doing, topic string, err error) error {
 	var clash *metastore.CaseClashError
 	switch {
@@ -89,8 +89,8 @@ func metaError(doing, topic string, err error) error {
 	return fmt.Errorf("engine: %s topic %s: %w", doing, topic, err)
 }
 
-// view returns the topic as clients see it. The owner comes from the metastore, because the
-// deletion of a user changes it without the engine.
+// view returns the topic as clients see it. The owner is read from the metastore, because deleting
+// a user changes it without involving the engine.
 func (t *topic) view() Topic {
 	info := *t.settings.Load()
 	if now, found := t.engine.meta.Get(info.Name); found && now.ID == info.ID {

@@ -13,13 +13,13 @@ import (
 	"narad/internal/topicdir"
 )
 
-// This file is the engine's share of a move; package cluster/move has the protocol. Each call names
-// an epoch, and fails with ErrElsewhere in any other.
+// The engine's side of a partition move; package cluster/move implements the protocol. Each call
+// specifies an epoch, and fails with ErrElsewhere if the partition is in a different one.
 
-// drainPoll is the pause between two looks at the leases and commits of a frozen partition.
+// drainPoll is how often Seal checks a frozen partition for leases and commits in progress.
 const drainPoll = time.Millisecond
 
-// inEpoch runs do under p.queue.mu if the partition is here in an epoch.
+// inEpoch runs do under p.queue.mu if the partition is local and in the given epoch.
 func (p *partition) inEpoch(epoch uint64, do func()) error {
 	p.queue.mu.Lock()
 	defer p.queue.mu.Unlock()
@@ -30,8 +30,9 @@ func (p *partition) inEpoch(epoch uint64, do func()) error {
 	return nil
 }
 
-// Offer durably notes that a target may copy a partition, and sets or renews the permit: for the
-// rest of the epoch the partition serves only until then. A permit that has run out is not renewed.
+// Offer durably records that a target may copy a partition, and sets or renews the permit: for the
+// rest of the epoch, the partition is served only until that instant. An expired permit is not
+// renewed.
 func (e Internals) Offer(at metastore.Place, permit env.Instant) error {
 	return e.at(routing.AddressOf(at), func(p *partition) error {
 		e.changing.Lock()
@@ -48,14 +49,14 @@ func (e Internals) Offer(at metastore.Place, permit env.Instant) error {
 	})
 }
 
-// Halted reports whether a partition serves no more in this epoch.
+// Halted reports whether a partition has stopped serving for the rest of this epoch.
 func (e Internals) Halted(at metastore.Place) (halted bool) {
 	e.at(routing.AddressOf(at), func(p *partition) error { return p.inEpoch(at.Epoch, func() { halted = p.halted() }) })
 	return halted
 }
 
-// Seal freezes an offered partition. It waits for the commits in progress, and for at most grace
-// for the open leases. Then it stops acks, too. Only a higher epoch undoes this, never the time.
+// Seal freezes an offered partition, waits for commits in progress and up to grace for outstanding
+// leases, and then stops acks too. Only a higher epoch undoes this; it never times out.
 func (e Internals) Seal(at metastore.Place, grace time.Duration) error {
 	until := e.env.Now().Add(grace)
 	return e.at(routing.AddressOf(at), func(p *partition) error {
@@ -75,9 +76,9 @@ func (e Internals) Seal(at metastore.Place, grace time.Duration) error {
 	})
 }
 
-// Manifest describes a partition for a copy. The consumer state comes from the lease table, and
-// from the same moment as the end of the log (MOV-04, MOV-05). presentMs is the commit time that
-// counts as "now" for the ages of its records.
+// Manifest describes a partition for copying. The consumer state is taken from the lease table at
+// the same moment as the end of the log (MOV-04, MOV-05). presentMs is the commit time that counts
+// as "now" when computing record ages.
 func (e Internals) Manifest(at metastore.Place) (m topicdir.Manifest, presentMs int64, err error) {
 	clock := e.retention.Clock()
 	err = e.at(routing.AddressOf(at), func(p *partition) (err error) {
@@ -100,9 +101,9 @@ func (e Internals) Manifest(at metastore.Place) (m topicdir.Manifest, presentMs 
 	return m, presentMs, err
 }
 
-// InTopic runs do on the directory of a partition's topic, in any epoch. No other task changes
-// names there meanwhile, so do must be short. InTopic fails until the replica has caught up since
-// the start, and while a partition that has left still has its name.
+// InTopic runs do on the directory of a partition's topic, in any epoch. It blocks all other
+// directory changes, so do must be quick. InTopic fails until the replica has caught up since
+// startup, and while a partition that has moved away has not been renamed yet.
 func (e Internals) InTopic(at metastore.Place, do func(vfs.Dir) error) error {
 	e.AwaitFollowed(e.meta.Version(), env.Forever)
 	return e.at(routing.AddressOf(at), func(p *partition) error {

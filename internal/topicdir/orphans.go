@@ -1,0 +1,372 @@
+package topicdir
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"narad/engine/event"
+	"narad/env/vfs"
+	"narad/internal/base"
+	"narad/internal/metastore"
+	"narad/internal/record"
+	"narad/wal"
+)
+
+// An orphan is a directory in topics/ that belongs to no topic. It is removed only in these cases:
+//
+//   - The topic was deleted. A removal-<n> file in the directory proves that the metastore had the
+//     topic at version n, so a later version without it is newer. This does not apply to a
+//     quarantined directory, because an older metastore may have advanced since. In a cluster the
+//     topic's ownership list is the proof.
+//   - The metastore confirmed that the incarnation is gone, and the engine marked the directory
+//     stale. The directory's name includes the incarnation.
+//   - It never received a message: no partition has a file, and neither the WAL nor a spill log has
+//     a message for it. A creation or purge interrupted before its commit point leaves one of these.
+//
+// A directory that no engine created is left alone, and is quarantined if a topic takes its name.
+//
+// Every other orphan is quarantined as topics/<name>.kept-<id>, because the metastore may be older
+// than it. If a later startup finds that incarnation in the metastore, the directory gets its name
+// back.
+const (
+	keptMark    = ".kept-"
+	removalMark = metastore.RemovalPrefix
+)
+
+var (
+	incarnationID = regexp.MustCompile(`^[0-9a-f]{16}$`)
+	keptName      = regexp.MustCompile(`\` + keptMark + `[0-9a-f]{16}$`)
+	marks         = regexp.MustCompile(`\.(next|stale|kept)-[0-9a-f]{16}`)
+)
+
+// isOurs reports whether an engine could have created a directory of this name in topics/.
+func isOurs(name string) bool { return metastore.ValidateName(marks.ReplaceAllString(name, "")) == nil }
+
+// remains describes a directory that belongs to no topic.
+type remains struct {
+	id base.Incarnation // empty if unknown
+	// a partition has a file, or the directory is foreign or already quarantined
+	holds   bool
+	made    bool // an engine created it
+	foreign bool // no engine created it, and it is not empty
+	decided bool // its incarnation is known to be gone
+}
+
+func (t *Tree) examine(name string) (r remains, err error) {
+	dir, err := t.root.OpenDir(Path(name))
+	if err != nil {
+		return r, err
+	}
+	defer dir.Close()
+	id, err := vfs.ReadFile(dir, incarnationFile, 1<<20)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return r, err
+	}
+	if incarnationID.Match(id) {
+		r.id = base.Incarnation(id)
+		r.decided = t.gone[r.id] || strings.HasSuffix(name, staleMark+string(r.id))
+		r.holds = strings.HasSuffix(name, keptMark+string(r.id)) // its messages may be in a spill log
+	}
+	entries, err := dir.List()
+	if err != nil {
+		return r, err
+	}
+	if suffix := keptName.FindString(name); suffix != "" && r.id == "" {
+		// A placeholder from Quarantine, or a quarantined directory with a corrupt incarnation
+		// file.
+		id := base.Incarnation(strings.TrimPrefix(suffix, keptMark))
+		if info, _ := t.opts.Store.Get(strings.TrimSuffix(name, suffix)); info.ID != id {
+			r.id, r.holds = id, true
+		}
+	}
+	for _, entry := range entries {
+		if entry.Dir && entry.Name != vfs.LostFound {
+			empty, err := vfs.IsEmptyDir(dir, entry.Name)
+			if err != nil {
+				return r, err
+			}
+			r.holds = r.holds || !empty
+		}
+		r.decided = r.decided || t.outlived(entry.Name) && !keptName.MatchString(name)
+		r.foreign = r.foreign || entry.Name != vfs.LostFound
+	}
+	r.made = metastore.IsTopicDir(entries)
+	r.foreign = r.foreign && !r.made
+	r.holds = r.holds || r.foreign
+	return r, nil
+}
+
+// outlived reports whether file is a removal marker that proves the metastore has advanced since it
+// had the topic.
+func (t *Tree) outlived(file string) bool {
+	n, found := strings.CutPrefix(file, removalMark)
+	if !found {
+		return false
+	}
+	version, err := strconv.ParseUint(n, 10, 64)
+	return err == nil && version < t.opts.Store.Version()
+}
+
+// MarkForRemoval durably writes the removal marker in topics/name before its topic is deleted. On a
+// full disk the deletion proceeds without it, and a crash at that point quarantines the directory.
+func (t *Tree) Foretell(name string) error {
+	if err := t.markRemoval(Path(name)); !vfs.IsFull(err) {
+		return ignoreMissing(err)
+	}
+	return nil
+}
+
+// Ended records that an incarnation has ended although its directory could not be marked stale.
+func (t *Tree) Ended(id base.Incarnation) { t.gone[id] = true }
+
+func (t *Tree) markRemoval(path string) error {
+	dir, err := t.root.OpenDir(path)
+	if err != nil {
+		return err
+	}
+	defer dir.Close()
+	mark := removalMark + strconv.FormatUint(t.opts.Store.Version(), 10)
+	// Remove a marker left by an attempt whose sync failed (vfs D4).
+	if err := dir.Remove(mark); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	f, err := dir.Create(mark)
+	if err != nil {
+		return err
+	}
+	f.Close()
+	return dir.Sync()
+}
+
+// freeName returns an unused name in topics/. The preferred name may be taken by a topic.
+func (t *Tree) freeName(topics vfs.Dir, name, mark string, id base.Incarnation) (string, error) {
+	for {
+		if !incarnationID.MatchString(string(id)) {
+			id = NewIncarnation(t.opts.Env)
+		}
+		_, err := topics.Stat(name + mark + string(id))
+		if errors.Is(err, fs.ErrNotExist) {
+			return name + mark + string(id), nil
+		}
+		if err != nil {
+			return "", err
+		}
+		id = ""
+	}
+}
+
+// MarkStale durably renames topics/name and schedules its removal. Its incarnation is gone and must
+// never be served again. A directory that cannot be renamed is emptied in place. A missing
+// directory is not an error.
+func (t *Tree) SetAside(name string, id base.Incarnation) error {
+	stale, err := t.moveAway(name, staleMark, id)
+	if vfs.IsFixed(err) {
+		return t.emptyInPlace(name)
+	}
+	if stale == "" {
+		return err
+	}
+	if err == nil {
+		t.opts.Emit(event.SetAside{Name: name, Stale: stale})
+	}
+	t.RemoveLater(stale) // even if the sync failed, because a retry will not find the old name
+	return err
+}
+
+// moveAway durably renames topics/name and returns its new name. The name is empty if there was no
+// such directory.
+func (t *Tree) moveAway(name, mark string, id base.Incarnation) (moved string, err error) {
+	topics, err := t.root.OpenDir(Name)
+	if err != nil {
+		return "", err
+	}
+	defer topics.Close()
+	to, err := t.freeName(topics, name, mark, id)
+	if err != nil {
+		return "", err
+	}
+	if err := topics.Rename(name, to); errors.Is(err, fs.ErrNotExist) {
+		return "", nil
+	} else if err != nil {
+		return "", err
+	}
+	return to, topics.Sync()
+}
+
+// emptyInPlace removes the contents of a directory that cannot be renamed, and then the directory
+// itself unless it is a mount point. An empty directory is never served; the next topic of that
+// name reuses it.
+func (t *Tree) emptyInPlace(name string) error {
+	dir, err := t.root.OpenDir(Path(name))
+	if err != nil {
+		return err
+	}
+	err = t.empty(dir)
+	if err == nil {
+		err = dir.Sync()
+	}
+	dir.Close()
+	if err == nil && t.stopped() {
+		err = ErrClosed
+	}
+	if err != nil {
+		return err
+	}
+	if err := t.root.Remove(Path(name)); err != nil && !vfs.IsFixed(err) && !errors.Is(err, fs.ErrExist) {
+		return err
+	}
+	t.opts.Emit(event.StaleRemoved{Stale: name})
+	return t.Sync()
+}
+
+// keep quarantines a directory that may hold messages, and emits an event. A directory that cannot
+// be renamed keeps its name.
+func (t *Tree) keep(name string, id base.Incarnation) (err error) {
+	kept := name
+	if !keptName.MatchString(name) {
+		var moved string
+		switch moved, err = t.moveAway(name, keptMark, id); {
+		case moved != "": // even if the sync failed, because a retry will not find the old name
+			kept = moved
+		case vfs.IsFixed(err):
+			err = nil
+		case err != nil:
+			return err
+		}
+	}
+	t.mu.Lock()
+	if t.keptNames[kept] = true; id != "" {
+		t.kept[id] = true
+	}
+	t.mu.Unlock()
+	t.opts.Emit(event.DirectoryKept{Name: name, Path: Path(kept), Incarnation: id})
+	return err
+}
+
+// Tidy frees the name of the orphan topics/name, by marking it stale or quarantining it.
+func (t *Tree) Tidy(name string, addressed Addressed) error {
+	r, err := t.examine(name)
+	switch {
+	case err != nil:
+		err = ignoreMissing(err)
+	case !r.decided && (r.holds || addressed(r.id) || t.postponed(name)(r.id)):
+		err = t.keep(name, r.id)
+	default:
+		t.Identified(name)
+		return t.SetAside(name, r.id)
+	}
+	if err == nil {
+		t.Identified(name)
+	}
+	return err
+}
+
+// Addressed reports whether accepted messages may still be in transit to an incarnation.
+type Addressed func(base.Incarnation) bool
+
+// Nobody is the [Addressed] for an incarnation that has no messages or is known to be gone.
+func Nobody(base.Incarnation) bool { return false }
+
+func anyone(base.Incarnation) bool { return true }
+
+// AddressedIn returns an [Addressed] backed by a WAL. It reads the undispatched messages once, on
+// first use.
+func AddressedIn(log *wal.Log) Addressed {
+	var topics map[base.Incarnation]string
+	var err error
+	return func(id base.Incarnation) bool {
+		if topics == nil {
+			topics, err = Addressees(log)
+		}
+		return topics[id] != "" || err != nil // the unread remainder could be for any incarnation
+	}
+}
+
+// Addressees returns the incarnations that have undispatched messages in a WAL, with their topic
+// names. After an error the result is incomplete.
+func Addressees(log *wal.Log) (map[base.Incarnation]string, error) {
+	topics := map[base.Incarnation]string{}
+	from, _ := log.Checkpoint()
+	r := log.NewReader(from)
+	defer r.Close()
+	for {
+		_, payload, ok, err := r.Next()
+		if err != nil || !ok {
+			return topics, err
+		}
+		if p, err := record.ParseProduce(payload); err == nil {
+			topics[p.Incarnation] = p.Topic
+		}
+	}
+}
+
+// directories lists the directories in topics/ that an engine could have created.
+func (t *Tree) directories() (names []string, err error) {
+	err = t.in(Name, func(topics vfs.Dir) error {
+		entries, err := topics.List()
+		for _, entry := range entries {
+			if entry.Dir && isOurs(entry.Name) {
+				names = append(names, entry.Name)
+			}
+		}
+		return err
+	})
+	return names, err
+}
+
+// strangers lists the directories in topics/ that belong to no topic.
+func (t *Tree) strangers() ([]string, error) {
+	names, err := t.directories()
+	return slices.DeleteFunc(names, t.opts.Taken), err
+}
+
+// Clear removes or quarantines orphaned directories at startup. The cleaner retries failures.
+// Orphans are never served.
+func (t *Tree) Clear(addressed Addressed) error {
+	names, err := t.strangers()
+	if err != nil {
+		return err
+	}
+	for _, name := range names {
+		r, err := t.examine(name)
+		switch {
+		case err == nil && r.foreign:
+			continue
+		case errors.Is(err, fs.ErrPermission): // only an operator can fix this
+			t.postpone(name, addressed)
+			t.opts.Emit(event.TidyFailed{Name: name, Err: err})
+			continue
+		case err == nil && r.decided && staleName.MatchString(name):
+			t.RemoveLater(name)
+			continue
+		}
+		t.postpone(name, addressed)
+		if err := t.Tidy(name, addressed); err != nil {
+			t.opts.Emit(event.TidyFailed{Name: name, Err: err})
+			t.TidyLater(name)
+		}
+	}
+	t.findExtraPartitions()
+	return nil
+}
+
+// RejectOrphans returns an error if topic directories exist although the metastore is new, and so
+// knows none of them.
+func (t *Tree) RefuseStrangers(metastoreDir string) error {
+	names, err := t.strangers()
+	for _, name := range names {
+		r, err := t.examine(name)
+		if err != nil {
+			return err
+		}
+		if r.made {
+			return &CorruptError{File: metastoreDir, Cause: fmt.Errorf("there is no metastore, but topics/%s exists: restore both from the same snapshot", name)}
+		}
+	}
+	return err
+}

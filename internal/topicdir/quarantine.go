@@ -1,0 +1,162 @@
+package topicdir
+
+import (
+	"errors"
+	"io/fs"
+	"maps"
+	"regexp"
+	"slices"
+	"strconv"
+
+	"narad/engine/event"
+	"narad/env/vfs"
+	"narad/internal/base"
+)
+
+// QuarantinedDir describes a directory in topics/ that is retained for an operator to inspect.
+type KeptDirectory struct {
+	Topic     string
+	Partition int32  // -1 for the whole topic
+	Path      string // relative to the data directory
+	Bytes     int64  // total size of the files that could be listed
+	MTime     int64  // of the newest file, in Unix nanoseconds
+}
+
+// Quarantined measures the quarantined directories that still exist. It requires no lock.
+func (t *Tree) KeptDirectories() (all []KeptDirectory) {
+	t.mu.Lock()
+	names := slices.Sorted(maps.Keys(t.keptNames))
+	extra := t.extra
+	t.mu.Unlock()
+	for _, k := range extra {
+		info, _ := t.opts.Store.Get(k.Topic)
+		if k.Partition >= info.Partitions && !errors.Is(t.measure(k.Path, &k), fs.ErrNotExist) {
+			all = append(all, k)
+		}
+	}
+	for _, name := range slices.DeleteFunc(names, t.opts.Taken) {
+		k := KeptDirectory{Topic: keptName.ReplaceAllString(name, ""), Partition: -1, Path: Path(name)}
+		if err := t.measure(k.Path, &k); !errors.Is(err, fs.ErrNotExist) {
+			all = append(all, k)
+		}
+	}
+	return all
+}
+
+// measure adds the files below path to k, skipping unreadable subdirectories.
+func (t *Tree) measure(path string, k *KeptDirectory) error {
+	return t.in(path, func(dir vfs.Dir) error {
+		entries, err := dir.List()
+		for _, entry := range entries {
+			if entry.Dir {
+				_ = t.measure(path+"/"+entry.Name, k)
+			} else {
+				k.Bytes, k.MTime = k.Bytes+entry.Size, max(k.MTime, entry.MTime)
+			}
+		}
+		return err
+	})
+}
+
+// IsQuarantined reports whether an incarnation has a quarantined directory. It requires no lock.
+func (t *Tree) Keeps(id base.Incarnation) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.kept[id]
+}
+
+// Quarantine ensures that [Tree.Clear] finds a directory to quarantine for each incarnation missing
+// from the metastore. If the real one is missing or unrecognizable, it durably creates an empty
+// placeholder. topics maps incarnations to topic names.
+func (t *Tree) Quarantine(topics map[base.Incarnation]string) error {
+	return t.in(Name, func(dir vfs.Dir) error {
+		for _, id := range slices.Sorted(maps.Keys(topics)) {
+			name := topics[id]
+			if info, _ := t.opts.Store.Get(name); info.ID == id || id == "" {
+				continue
+			}
+			// An unreadable directory counts as unidentified, which protects the messages too.
+			if at, err := t.IncarnationAt(name); at == id || ignoreMissing(err) != nil {
+				continue
+			}
+			if err := vfs.MakeDir(dir, name+keptMark+string(id)); err != nil {
+				return err
+			}
+		}
+		return dir.Sync()
+	})
+}
+
+var partitionDir = regexp.MustCompile(`^p(\d{5})($|\.)`)
+
+// findExtraPartitions reports non-empty directories beyond their topic's partition count, which
+// occur if the topic grew after the metastore was backed up. They stay in place, so growing the
+// topic again delivers their messages. Nothing depends on the report, so unreadable topics are
+// skipped.
+func (t *Tree) findExtraPartitions() {
+	var extra []KeptDirectory
+	for _, info := range t.opts.Store.List("", 0) {
+		_ = t.In(info.Name, func(dir vfs.Dir) error {
+			entries, err := dir.List()
+			for _, entry := range entries {
+				m := partitionDir.FindStringSubmatch(entry.Name)
+				if m == nil || entry.Name < partitionName(info.Partitions) {
+					continue
+				}
+				if empty, err := vfs.IsEmptyDir(dir, entry.Name); err == nil && !empty {
+					p, _ := strconv.Atoi(m[1])
+					path := Path(info.Name) + "/" + entry.Name
+					extra = append(extra, KeptDirectory{Topic: info.Name, Partition: int32(p), Path: path})
+					t.opts.Emit(event.PartitionKept{Path: path})
+				}
+			}
+			return err
+		})
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.extra = extra
+}
+
+// A directory is unidentified while the tree cannot tell who owns it, because it could not be
+// examined at startup or is not the one the metastore expects. It may be newer than the metastore,
+// so the engine discards no message that might belong to it.
+
+// Unidentified records that topics/name may belong to a different incarnation than its topic. If it
+// does and the topic is deleted, the directory is quarantined.
+func (t *Tree) Unidentified(name string) {
+	t.postpone(name, func(id base.Incarnation) bool { return id != "" })
+}
+
+// Identified records that topics/name belongs to its topic, or is gone.
+func (t *Tree) Identified(name string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	delete(t.unidentified, name)
+}
+
+// postpone defers the decision about a directory to its next [Tree.Tidy].
+func (t *Tree) postpone(name string, addressed Addressed) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.unidentified[name] = addressed
+}
+
+func (t *Tree) postponed(name string) Addressed {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if addressed := t.unidentified[name]; addressed != nil {
+		return addressed
+	}
+	return Nobody
+}
+
+// MayQuarantine reports whether an incarnation's directory is quarantined, or may be an
+// unidentified one. It requires no lock.
+func (t *Tree) MayKeep(topic string, id base.Incarnation) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	next, kept := topic+nextMark+string(id), keptMark+string(id)
+	return t.kept[id] || t.unidentified[topic] != nil || t.unidentified[topic+kept] != nil ||
+		t.unidentified[next] != nil || t.unidentified[next+kept] != nil
+}
