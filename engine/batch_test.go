@@ -67,19 +67,19 @@ func TestEncodedBatch(t *testing.T) {
 		for i := range messages {
 			messages[i] = Message{Partition: Pin(int32(i % 7)), Key: fmt.Appendf(nil, "key %d", i)[:i%8%6], Payload: bytes.Repeat([]byte{byte(i + n)}, 1+i%300)}
 		}
-		b.Encode(messages, record.Produce{Topic: "t", Incarnation: topic.info.ID, CreatedMs: int64(n)}, topic.choose)
-		require.Len(t, b.Records, n)
-		require.Len(t, b.Partitions, n)
+		b.encode(messages, record.Produce{Topic: "t", Incarnation: topic.info.ID, CreatedMs: int64(n)}, topic.choose)
+		require.Len(t, b.records, n)
+		require.Len(t, b.partitions, n)
 		for i, m := range messages {
-			got, err := record.ParseProduce(b.Records[i])
+			got, err := record.ParseProduce(b.records[i])
 			require.NoError(t, err)
 			want := record.Produce{
 				Topic: "t", Incarnation: topic.info.ID, Key: m.Key, Partition: m.Partition.Index(), CreatedMs: int64(n), Payload: m.Payload,
 			}
 			require.Equal(t, want, got)
-			require.Equal(t, m.Partition.Index(), b.Partitions[i])
+			require.Equal(t, m.Partition.Index(), b.partitions[i])
 		}
-		require.Zero(t, testing.AllocsPerRun(10, func() { b.Encode(messages, record.Produce{}, topic.choose) }))
+		require.Zero(t, testing.AllocsPerRun(10, func() { b.encode(messages, record.Produce{}, topic.choose) }))
 	}
 }
 
@@ -226,7 +226,7 @@ func TestBatchLeavesOutWhatLapsed(t *testing.T) {
 			require.NoError(t, b.scan(AnyPartition))
 			require.Len(t, b.items, 3)
 			e.env.Sleep(200 * time.Millisecond)
-			b.answer(nil)
+			b.finalize(nil)
 			require.Empty(t, b.items)
 		})
 		got, err := l.batch(&ConsumeRequest{}, 10)
@@ -272,7 +272,7 @@ func TestRefusedPartitionStopsNobody(t *testing.T) {
 				bad := topic.partitions()[1]
 				bad.queue.mu.Lock()
 				bad.enter(event.Awaited)
-				topic.hindrance.Store(&broken)
+				topic.dirErr.Store(&broken)
 				bad.queue.mu.Unlock()
 				require.NoError(t, e.Produce(Message{Topic: "t", Partition: Pin(0), Payload: []byte("x")}))
 				e.env.Sleep(200 * time.Millisecond)

@@ -45,10 +45,10 @@ func makeDataDir(root vfs.Dir, withMetastore bool) (fresh bool, err error) {
 	return fresh, root.Sync()
 }
 
-// checkIngressEnd returns an error if the WAL, whose next sequence number is next, is shorter than
+// checkWALEnd returns an error if the WAL, whose next sequence number is next, is shorter than
 // at shutdown. It may be longer, because records written before a failed write are retained
 // (WAL-10).
-func checkIngressEnd(m *statefile.CleanMark, next base.Seq) error {
+func checkWALEnd(m *statefile.CleanMark, next base.Seq) error {
 	if next < m.WALNext {
 		return &topicdir.CorruptError{File: walDirName, Offset: 0, Cause: fmt.Errorf("the WAL ended before record %d at shutdown but now ends before %d; "+
 			"restore it, or remove the file %s to continue without the missing records", m.WALNext, next, statefile.CleanMarkName)}
@@ -108,17 +108,17 @@ func writeVersionFile(root vfs.Dir, version uint64) error {
 	return statefile.VersionFile.Write(dir, statefile.VersionName, version)
 }
 
-// Unclean reports whether the previous run ended without a successful [Engine.Close], in which case
+// Unclean reports whether the previous run ended without a successful [Engine.close], in which case
 // acked messages may be redelivered. It is also true for a new data directory.
 func (e *Engine) Unclean() bool { return e.unclean }
 
-// expect checks the WAL against the clean mark, and records the high watermark that each partition
+// expectLogEnds checks the WAL against the clean mark, and records the high watermark that each partition
 // log must reach. If the WAL is too short, Open fails and leaves the mark in place.
-func (e *Engine) expect(m *statefile.CleanMark) error {
+func (e *Engine) expectLogEnds(m *statefile.CleanMark) error {
 	if m == nil {
 		return nil
 	}
-	if err := checkIngressEnd(m, e.wal.Next()); err != nil {
+	if err := checkWALEnd(m, e.wal.Next()); err != nil {
 		return err
 	}
 	ends := make(map[statefile.LogEnd]int64, len(m.Partitions))
@@ -135,8 +135,8 @@ func (e *Engine) expect(m *statefile.CleanMark) error {
 	return nil
 }
 
-// reaches returns an error if a newly opened log is shorter than when it was closed.
-func (p *partition) reaches(dir vfs.Dir, hw int64) error {
+// checkEnd returns an error if a newly opened log is shorter than when it was closed.
+func (p *partition) checkEnd(dir vfs.Dir, hw int64) error {
 	p.queue.mu.Lock()
 	end := p.end
 	p.queue.mu.Unlock()

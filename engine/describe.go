@@ -83,30 +83,30 @@ type cachedState struct {
 	headMs int64 // its commit time, 0 if not known
 }
 
-func (s *cachedState) NoteLog(log *segment.Log) {
+func (s *cachedState) noteLog(log *segment.Log) {
 	s.log, s.oldest, s.hw, s.extent = true, log.Oldest(), log.HighWatermark(), log.Extent()
 }
 
-func (s *cachedState) NoteTable(table *inflight.Table) {
+func (s *cachedState) noteTable(table *inflight.Table) {
 	s.consumer, s.committed, s.ahead = true, table.Committed(), table.AckedAhead()
 }
 
-// Fill sets the fields of v that describe the log and the consumer state.
-func (s *cachedState) Fill(v *PartitionView) {
+// fill sets the fields of v that describe the log and the consumer state.
+func (s *cachedState) fill(v *PartitionView) {
 	v.LogKnown, v.Oldest, v.HighWatermark = s.log, s.oldest, s.hw
 	v.Segments, v.Bytes, v.FirstMs = s.extent.Segments, s.extent.Bytes, s.extent.FirstMs
 	v.ConsumerKnown, v.Committed, v.AckedAhead = s.consumer, s.committed, s.ahead
 }
 
-// NoteFiles caches consumer state read from disk. headMs is the commit time of head, the lowest
+// noteFiles caches consumer state read from disk. headMs is the commit time of head, the lowest
 // unsettled offset, or 0 if that record is unreadable.
-func (s *cachedState) NoteFiles(state committer.State, head, headMs int64) {
+func (s *cachedState) noteFiles(state committer.State, head, headMs int64) {
 	s.head, s.headMs = head, headMs
 	s.consumer, s.committed, s.ahead = true, state.Committed, len(state.Ahead)
 }
 
-// CommittedAt returns the commit time of offset if noteFiles cached it.
-func (s *cachedState) CommittedAt(offset int64) (ms int64, ok bool) {
+// committedAt returns the commit time of offset if noteFiles cached it.
+func (s *cachedState) committedAt(offset int64) (ms int64, ok bool) {
 	return s.headMs, s.headMs != 0 && s.head == offset
 }
 
@@ -125,10 +125,10 @@ type PartitionStats struct {
 // cheap enough to poll, but it has no figures for partitions that have not been used since [Open];
 // [Engine.Stats] opens those. It returns [ErrTopicNotFound] or [ErrClosed] on failure.
 func (e *Engine) Describe(name string) (TopicView, error) {
-	if !e.gate.Enter() {
+	if !e.gate.enter() {
 		return TopicView{}, ErrClosed
 	}
-	defer e.gate.Leave()
+	defer e.gate.leave()
 	t, err := e.topic(name)
 	if err != nil {
 		return TopicView{}, err
@@ -156,15 +156,15 @@ func (p *partition) view() PartitionView {
 	if r := p.refusal.Load(); r != nil {
 		v.Refused = r.err.Error()
 	}
-	s := p.seen
+	s := p.cached
 	if p.log != nil {
-		s.NoteLog(p.log)
+		s.noteLog(p.log)
 	}
 	if p.queue.table != nil && p.queue.holder == p {
-		s.NoteTable(p.queue.table)
+		s.noteTable(p.queue.table)
 		v.Leases, v.Written = p.queue.table.Leases(), p.queue.table.Version() == p.queue.stored
 	}
-	s.Fill(&v)
+	s.fill(&v)
 	return v
 }
 
@@ -173,10 +173,10 @@ func (p *partition) view() PartitionView {
 // meantime. If another task is using the partition, LoadStats returns without waiting. It never
 // changes consumer state.
 func (e Internals) Learn(topic string, partition int32) error {
-	if !e.gate.Enter() {
+	if !e.gate.enter() {
 		return ErrClosed
 	}
-	defer e.gate.Leave()
+	defer e.gate.leave()
 	t, err := e.topic(topic)
 	if err != nil {
 		return err
@@ -185,10 +185,10 @@ func (e Internals) Learn(topic string, partition int32) error {
 		return err
 	}
 	p := t.partitions()[partition]
-	return p.judged(p.learn())
+	return p.noteOutcome(p.loadStats())
 }
 
-func (p *partition) learn() error {
+func (p *partition) loadStats() error {
 	if v := p.view(); v.LogKnown && v.ConsumerKnown || !p.queue.fence.TryLock() {
 		return nil
 	}
@@ -197,20 +197,20 @@ func (p *partition) learn() error {
 		if err != nil {
 			return err
 		}
-		return p.learnConsumer(log)
+		return p.loadConsumerStats(log)
 	}
 	since := p.topic.engine.env.Now()
 	log, err := p.openLogLocked()
 	if err != nil {
 		return err
 	}
-	err = p.learnConsumer(log)
+	err = p.loadConsumerStats(log)
 	p.closeUnused(log, since)
 	return err
 }
 
-// learnConsumer requires p.queue.fence, so that the lease table is not created concurrently.
-func (p *partition) learnConsumer(log *segment.Log) error {
+// loadConsumerStats requires p.queue.fence, so that the lease table is not created concurrently.
+func (p *partition) loadConsumerStats(log *segment.Log) error {
 	if p.view().ConsumerKnown {
 		return nil
 	}
@@ -229,19 +229,19 @@ func (p *partition) learnConsumer(log *segment.Log) error {
 	}
 	p.queue.mu.Lock()
 	defer p.queue.mu.Unlock()
-	p.seen.NoteFiles(state, head, headMs)
+	p.cached.noteFiles(state, head, headMs)
 	return nil
 }
 
-// CommittedAt returns the commit time of the record at offset, in Unix milliseconds on this node's
+// committedAt returns the commit time of the record at offset, in Unix milliseconds on this node's
 // wall clock. It reads the record, but does not open the log or count as a use. For a closed log it
 // only knows the lowest unsettled record, and only after LoadStats. ok is false if the time is
 // unknown or the record is unreadable.
 func (e Internals) CommittedAt(topic string, partition int32, offset int64) (ms int64, ok bool) {
-	if !e.gate.Enter() {
+	if !e.gate.enter() {
 		return 0, false
 	}
-	defer e.gate.Leave()
+	defer e.gate.leave()
 	t, err := e.topic(topic)
 	if err != nil || partition == AnyPartition || t.checkPartition(partition) != nil {
 		return 0, false
@@ -261,7 +261,7 @@ func (e Internals) CommittedAt(topic string, partition int32, offset int64) (ms 
 func (p *partition) headAt(offset int64) (ms int64, ok bool) {
 	p.queue.mu.Lock()
 	defer p.queue.mu.Unlock()
-	return p.seen.CommittedAt(offset)
+	return p.cached.committedAt(offset)
 }
 
 // QueueStates returns the number of queue states in memory, for leak detection. Those of a deleted

@@ -23,17 +23,17 @@ import (
 // use.
 
 const (
-	reserveFile = "reserve"
-	reserveMost = 32 << 20
-	floorMost   = 256 << 20
-	floorPart   = 20 // the default floor is 1/floorPart of the disk
-	spaceEvery  = time.Second
+	reserveFile     = "reserve"
+	maxReserve      = 32 << 20
+	maxDefaultFloor = 256 << 20
+	floorPart       = 20 // the default floor is 1/floorPart of the disk
+	spaceInterval   = time.Second
 	// A move leaves a tenth of the disk free, capped at maxSpare: twice the default floor.
-	spareMost = 2 * floorMost
+	maxSpare = 2 * maxDefaultFloor
 	// how often free space is rechecked while producers write one headroom's worth of bytes
-	spaceLooks   = 8
-	recordExtras = 128
-	minInodes    = 1024 // or 1/floorPart of all inodes, if that is less
+	refreshesPerHeadroom = 8
+	recordOverhead       = 128
+	minInodes            = 1024 // or 1/floorPart of all inodes, if that is less
 
 	// The reserve is released in steps. Consumer state leaves some for deletions, which leave some
 	// for a graceful shutdown.
@@ -75,16 +75,16 @@ func floorOf(minFree, total int64) int64 {
 	case minFree > 0:
 		return minFree
 	}
-	return min(floorMost, total/floorPart)
+	return min(maxDefaultFloor, total/floorPart)
 }
 
-// Start takes the first measurement, and starts the background task if there is a floor. dispatched
+// start takes the first measurement, and starts the background task if there is a floor. dispatched
 // reports whether the WAL has no backlog.
-func (w *spaceMonitor) Start(dispatched func() bool) {
-	w.Reclaim()
+func (w *spaceMonitor) start(dispatched func() bool) {
+	w.reclaim()
 	if w.floor.Load() > 0 {
 		w.loop.Start("space", func() env.Instant {
-			w.look()
+			w.refresh()
 			if w.wanted.Swap(false) {
 				w.releaseStep(keptFromAcks)
 			}
@@ -92,33 +92,33 @@ func (w *spaceMonitor) Start(dispatched func() bool) {
 				w.owed.Store(0) // discarded messages are never paid back
 			}
 			w.reserve()
-			return w.env.Now().Add(spaceEvery)
+			return w.env.Now().Add(spaceInterval)
 		})
 	}
 }
 
-func (w *spaceMonitor) Stop() { w.loop.Stop() }
+func (w *spaceMonitor) stop() { w.loop.Stop() }
 
-// Spare returns how many bytes a moving partition must leave free on a disk of the given size.
-func (w *spaceMonitor) Spare(total int64) int64 {
+// spare returns how many bytes a moving partition must leave free on a disk of the given size.
+func (w *spaceMonitor) spare(total int64) int64 {
 	floor := w.floor.Load()
-	return max(min(total/10, spareMost), floor+floor/8)
+	return max(min(total/10, maxSpare), floor+floor/8)
 }
 
-// Room returns the free bytes above spare at the last refresh, which may be negative. It returns 0
+// room returns the free bytes above spare at the last refresh, which may be negative. It returns 0
 // if free space is not monitored.
-func (w *spaceMonitor) Room() int64 {
+func (w *spaceMonitor) room() int64 {
 	if w.floor.Load() == 0 {
 		return 0
 	}
-	return w.free.Load() - w.Spare(w.total.Load())
+	return w.free.Load() - w.spare(w.total.Load())
 }
 
-// Full reports whether produces are being rejected.
-func (w *spaceMonitor) Full() bool { return w.low.Load() }
+// full reports whether produces are being rejected.
+func (w *spaceMonitor) full() bool { return w.low.Load() }
 
-// look measures the free space. It does nothing if the file system does not report it.
-func (w *spaceMonitor) look() {
+// refresh measures the free space. It does nothing if the file system does not report it.
+func (w *spaceMonitor) refresh() {
 	now, err := vfs.SpaceOf(w.root)
 	if err != nil {
 		return
@@ -141,21 +141,21 @@ func (w *spaceMonitor) look() {
 }
 
 // headroom returns the number of bytes that messages may never use.
-func headroom(floor int64) int64 { return min(reserveMost, floor/2) }
+func headroom(floor int64) int64 { return min(maxReserve, floor/2) }
 
 // spaceFor estimates the disk space for records whose keys and payloads total the given bytes.
-func spaceFor(records, bytes int) int64 { return int64(bytes + records*recordExtras) }
+func spaceFor(records, bytes int) int64 { return int64(bytes + records*recordOverhead) }
 
-// Acquire claims space for a write of size bytes, or returns an error wrapping [ErrDiskFull]. Set
+// acquire claims space for a write of size bytes, or returns an error wrapping [ErrDiskFull]. Set
 // accepted for messages that are already on this disk, which may use the space below the floor. On
 // success the caller must call release when the write completes.
-func (w *spaceMonitor) Acquire(size int64, accepted bool) error {
+func (w *spaceMonitor) acquire(size int64, accepted bool) error {
 	held, floor := w.held.Add(size), w.floor.Load()
 	if floor == 0 {
 		return nil
 	}
-	if w.taken.Load()+size >= headroom(floor)/spaceLooks {
-		w.look()
+	if w.taken.Load()+size >= headroom(floor)/refreshesPerHeadroom {
+		w.refresh()
 	}
 	free := w.free.Load()
 	left := free - held - headroom(floor)
@@ -168,23 +168,23 @@ func (w *spaceMonitor) Acquire(size int64, accepted bool) error {
 		ErrDiskFull, free>>20, floor>>20)
 }
 
-// Release ends a write admitted by acquire.
-func (w *spaceMonitor) Release(size int64) {
+// release ends a write admitted by acquire.
+func (w *spaceMonitor) release(size int64) {
 	w.taken.Add(size)
 	w.held.Add(-size)
 }
 
-// Owe adds size, which may be negative, to the space reserved for dispatching.
-func (w *spaceMonitor) Owe(size int64) {
+// owe adds size, which may be negative, to the space reserved for dispatching.
+func (w *spaceMonitor) owe(size int64) {
 	if now := w.owed.Add(size); now < 0 { // messages from a previous run or a spill log
 		w.owed.CompareAndSwap(now, 0)
 	}
 }
 
-// CheckHeadroom returns an error that wraps [ErrDiskFull] if no more than the headroom is free.
-func (w *spaceMonitor) CheckHeadroom() error {
-	w.look()
-	return w.Acquire(0, true)
+// checkHeadroom returns an error that wraps [ErrDiskFull] if no more than the headroom is free.
+func (w *spaceMonitor) checkHeadroom() error {
+	w.refresh()
+	return w.acquire(0, true)
 }
 
 // reserve creates or refills the reserve file if there is plenty of room for it.
@@ -213,12 +213,12 @@ func (w *spaceMonitor) reserve() {
 	}
 }
 
-// MakeRoom releases one step of the reserve if the disk is about to run out, so that a metadata
+// makeRoom releases one step of the reserve if the disk is about to run out, so that a metadata
 // change can succeed. It holds back the rest because whatever filled the disk may take that too.
-func (w *spaceMonitor) MakeRoom() { w.releaseStep(keptFromChanges) }
+func (w *spaceMonitor) makeRoom() { w.releaseStep(keptFromChanges) }
 
-// RequestRoom schedules the release of one step for consumer state. It does not block.
-func (w *spaceMonitor) RequestRoom() { w.wanted.Store(true) }
+// requestRoom schedules the release of one step for consumer state. It does not block.
+func (w *spaceMonitor) requestRoom() { w.wanted.Store(true) }
 
 func (w *spaceMonitor) releaseStep(keptSteps int64) {
 	w.resizeReserve(func(size, free, step int64) int64 {
@@ -229,8 +229,8 @@ func (w *spaceMonitor) releaseStep(keptSteps int64) {
 	})
 }
 
-// ReleaseReserve releases the whole reserve if the disk is full, for startup or shutdown.
-func (w *spaceMonitor) ReleaseReserve() {
+// releaseReserve releases the whole reserve if the disk is full, for startup or shutdown.
+func (w *spaceMonitor) releaseReserve() {
 	w.resizeReserve(func(size, free, step int64) int64 {
 		if free >= reserveSteps*step {
 			return size
@@ -239,8 +239,8 @@ func (w *spaceMonitor) ReleaseReserve() {
 	})
 }
 
-// Reclaim takes back the space left unused after releaseReserve, leaving one step free.
-func (w *spaceMonitor) Reclaim() {
+// reclaim takes back the space left unused after releaseReserve, leaving one step free.
+func (w *spaceMonitor) reclaim() {
 	w.resizeReserve(func(size, free, step int64) int64 {
 		return max(size, min(reserveSteps*step, size+free-step))
 	})
@@ -248,7 +248,7 @@ func (w *spaceMonitor) Reclaim() {
 
 // resizeReserve sets the size of an existing reserve file while the disk is below the floor.
 func (w *spaceMonitor) resizeReserve(choose func(size, free, step int64) int64) {
-	if w.look(); !w.low.Load() {
+	if w.refresh(); !w.low.Load() {
 		return
 	}
 	w.io.Lock()

@@ -531,30 +531,30 @@ func TestCleanMark(t *testing.T) {
 func TestGate(t *testing.T) {
 	for range 50 {
 		var g callGate
-		g.Init(env.OS())
+		g.init(env.OS())
 		var inside atomic.Int64
 		var group sync.WaitGroup
 		for range 4 {
 			group.Go(func() {
-				for g.Enter() {
+				for g.enter() {
 					inside.Add(1)
 					runtime.Gosched()
 					inside.Add(-1)
-					g.Leave()
+					g.leave()
 				}
 			})
 		}
 		var closed atomic.Int64
 		for range 2 {
 			group.Go(func() {
-				if g.Close() {
+				if g.close() {
 					closed.Add(1)
 				}
-				g.Wait()
+				g.wait()
 				if n := inside.Load(); n != 0 {
 					t.Errorf("%d calls are inside", n)
 				}
-				if g.Enter() || !g.IsClosed() {
+				if g.enter() || !g.isClosed() {
 					t.Error("it is open")
 				}
 			})

@@ -107,7 +107,7 @@ func TestClosedBeforeItWaits(t *testing.T) {
 		l.call(func(e *Engine) {
 			start := e.env.Now()
 			_, err := e.Consume(&ConsumeRequest{Topic: "t", Wait: 20 * time.Second, Waiting: func() {
-				require.True(t, e.gate.Close())
+				require.True(t, e.gate.close())
 				e.wakeAllWaiters()
 			}})
 			require.ErrorIs(t, err, ErrClosed)

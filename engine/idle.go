@@ -40,7 +40,7 @@ func (p *partition) closeIdle() {
 	log, dir := p.detach()
 	had := p.queue.table != nil
 	if had {
-		p.seen.NoteTable(p.queue.table)
+		p.cached.noteTable(p.queue.table)
 		p.queue.table, p.queue.holder = nil, nil
 		if e.listening() {
 			e.emit(event.LeaseTableDropped{Key: p.key, Incarnation: p.topic.info.ID, Why: event.DropIdle})

@@ -28,7 +28,7 @@ type Ingress struct {
 // Ingress returns the state of the WAL. It does not block on I/O.
 func (e Internals) Ingress() Ingress {
 	stored, _ := e.wal.Checkpoint() // read before Next, so that the difference is never negative
-	return Ingress{Failed: e.wal.Err(), Full: e.space.Full(), Next: e.wal.Next(), Checkpoint: stored}
+	return Ingress{Failed: e.wal.Err(), Full: e.space.full(), Next: e.wal.Next(), Checkpoint: stored}
 }
 
 // Backlog counts the accepted messages that may not have reached a partition yet, including spilled
@@ -45,10 +45,10 @@ func (e Internals) Backlog() int64 {
 // discarded. It returns false if the deadline passes or the engine closes first.
 func (e Internals) AwaitDispatched(until env.Instant) bool { return e.dispatcher.Flush(until) }
 
-// isUnsure reports whether this node's membership lease has expired, so that a topic may have ended
+// isProvisional reports whether this node's membership lease has expired, so that a topic may have ended
 // without its knowledge. A produce must check this before looking up the topic, because the node
 // may catch up in between.
-func (e *Engine) isUnsure() bool { return e.opts.Cluster != nil && !e.opts.Cluster.Sure() }
+func (e *Engine) isProvisional() bool { return e.opts.Cluster != nil && !e.opts.Cluster.Sure() }
 
 // mayResend reports whether this node's WAL could resend records below a ceiling, even after a
 // power loss. A ceiling beyond the end of the WAL predates a restore: those records are gone, and
@@ -73,7 +73,7 @@ func (e *Engine) acquire(size int64) error {
 	if e.Internals().Stalled() {
 		return ErrDiskStalled
 	}
-	return e.space.Acquire(size, false)
+	return e.space.acquire(size, false)
 }
 
 func diskSize(records []segment.Record) int64 {
@@ -87,13 +87,13 @@ func diskSize(records []segment.Record) int64 {
 // writeAccepted runs write, which copies records from this node's WAL, if there is space for them.
 func (e *Engine) writeAccepted(records []segment.Record, write func() error) error {
 	size := diskSize(records)
-	if err := e.space.Acquire(size, true); err != nil {
+	if err := e.space.acquire(size, true); err != nil {
 		return fmt.Errorf("%w: %w", dispatch.ErrNotStored, err)
 	}
-	defer e.space.Release(size)
+	defer e.space.release(size)
 	err := write()
 	if err == nil {
-		e.space.Owe(-size)
+		e.space.owe(-size)
 	}
 	return err
 }
@@ -101,34 +101,34 @@ func (e *Engine) writeAccepted(records []segment.Record, write func() error) err
 // acquireProduce is like acquire, for a WAL append. It also reserves the space that the messages
 // will need in their partitions, so that an accepted message can always be delivered.
 func (e *Engine) acquireProduce(size int64) error {
-	e.space.Owe(size)
+	e.space.owe(size)
 	err := e.acquire(size)
 	if err != nil {
-		e.space.Owe(-size)
+		e.space.owe(-size)
 	}
 	return err
 }
 
-// CheckHeadroom returns ErrDiskFull if only the space for acks and deletions is left.
-func (e Internals) CheckHeadroom() error { return e.space.CheckHeadroom() }
+// checkHeadroom returns ErrDiskFull if only the space for acks and deletions is left.
+func (e Internals) CheckHeadroom() error { return e.space.checkHeadroom() }
 
-// MakeRoom releases part of the reserve file if the disk is full, for the benefit of a metastore in
+// makeRoom releases part of the reserve file if the disk is full, for the benefit of a metastore in
 // the same data directory.
-func (e Internals) MakeRoom() { e.space.MakeRoom() }
+func (e Internals) MakeRoom() { e.space.makeRoom() }
 
-// ReleaseReserve frees a data directory's reserve file if its disk is full. It is only needed
+// releaseReserve frees a data directory's reserve file if its disk is full. It is only needed
 // before opening something else that writes there ahead of [Open], such as a replicated metastore;
 // the engine reclaims what is left. minFreeBytes is [Options.MinFreeBytes].
 func ReleaseReserve(dir string, minFreeBytes int64) {
 	if root, err := (vfs.OS{}).OpenRoot(dir, false); err == nil {
 		defer root.Close()
-		newSpaceMonitor(env.OS(), root, minFreeBytes, func(Event) {}).ReleaseReserve()
+		newSpaceMonitor(env.OS(), root, minFreeBytes, func(Event) {}).releaseReserve()
 	}
 }
 
 // MoveSpare returns how many bytes a moving partition must leave free on a disk of the given size.
-func (e Internals) MoveSpare(total int64) int64 { return e.space.Spare(total) }
+func (e Internals) MoveSpare(total int64) int64 { return e.space.spare(total) }
 
 // MoveRoom returns how many bytes of incoming partitions fit in the data directory: negative if
 // there is no room, and 0 if unknown. It does not block.
-func (e Internals) MoveRoom() int64 { return e.space.Room() }
+func (e Internals) MoveRoom() int64 { return e.space.room() }

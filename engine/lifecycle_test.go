@@ -766,17 +766,17 @@ func TestTopicNamedLikeAStaleDirectory(t *testing.T) {
 		l.topic(one(0))
 		var info Topic
 		l.call(func(e *Engine) { info, _ = e.Topic("t") })
-		like := "t.stale-" + string(info.ID)
-		l.topic(TopicSpec{Name: like, Partitions: 1})
-		l.produce(like, "kept")
+		template := "t.stale-" + string(info.ID)
+		l.topic(TopicSpec{Name: template, Partitions: 1})
+		l.produce(template, "kept")
 		l.delete("t")
 		l.sleep(2 * time.Second)
-		require.Equal(t, []string{like}, l.directories())
-		require.NotNil(t, l.mustConsume(like))
+		require.Equal(t, []string{template}, l.directories())
+		require.NotNil(t, l.mustConsume(template))
 		l.m.CrashProcess()
 		l.mustBoot()
 		l.sleep(2 * time.Second)
-		require.Equal(t, []string{"kept"}, l.all(like))
+		require.Equal(t, []string{"kept"}, l.all(template))
 
 		// And the other way round: the directory is there first.
 		l.topic(one(0))

@@ -17,7 +17,7 @@ const (
 	MaxPayload    = 1 << 20   // maximum payload size in bytes
 	MaxKey        = 1 << 16   // maximum key size in bytes
 	MaxPartitions = 108       // maximum number of partitions per topic
-	MaxWait       = time.Hour // maximum [ConsumeRequest.Wait]
+	MaxWait       = time.Hour // maximum [ConsumeRequest.wait]
 	// MaxCap is the maximum of [TopicSpec.MaxInFlight] and [TopicSpec.MaxAckedAhead]. It bounds the
 	// memory used by a lease table.
 	MaxCap = 1 << 20
@@ -25,7 +25,7 @@ const (
 
 // outOfRange returns an ErrInvalid that names a field, its value and its range.
 func outOfRange(field string, value any, allowed string) error {
-	return fmt.Errorf("%w: %s is %v, allowed is %s", ErrInvalid, field, value, allowed)
+	return fmt.Errorf("%w: %s is %v, must be %s", ErrInvalid, field, value, allowed)
 }
 
 // AnyPartition is the index of a [PartitionSelector] that is not pinned.
@@ -60,8 +60,8 @@ type Message struct {
 	Incarnation Incarnation
 }
 
-// Check validates the message for the topic incarnation id.
-func (m *Message) Check(id base.Incarnation) error {
+// check validates the message for the topic incarnation id.
+func (m *Message) check(id base.Incarnation) error {
 	switch {
 	case m.Incarnation != "" && m.Incarnation != id:
 		return ErrTopicChanged
@@ -98,19 +98,19 @@ func (e *BatchError) Unwrap() error { return e.Err }
 // encodedBatch is a batch encoded as WAL records.
 type encodedBatch struct {
 	buf        []byte
-	Records    [][]byte // slices of buf
-	Partitions []int32
+	records    [][]byte // slices of buf
+	partitions []int32
 }
 
 // encodedBatches does not affect determinism, because it is not observable which batch is reused.
 var encodedBatches = sync.Pool{New: func() any { return new(encodedBatch) }}
 
-// encodedKept is the largest buffer, in bytes, that is returned to the pool.
-const encodedKept = 256 << 10
+// maxPooledBatch is the largest buffer, in bytes, that is returned to the pool.
+const maxPooledBatch = 256 << 10
 
-// Free returns the batch to the pool.
-func (b *encodedBatch) Free() {
-	if cap(b.buf) <= encodedKept {
+// free returns the batch to the pool.
+func (b *encodedBatch) free() {
+	if cap(b.buf) <= maxPooledBatch {
 		encodedBatches.Put(b)
 	}
 }
@@ -118,22 +118,22 @@ func (b *encodedBatch) Free() {
 // newEncodedBatch returns a pooled batch. The caller must free it after storing the records.
 func newEncodedBatch() *encodedBatch { return encodedBatches.Get().(*encodedBatch) }
 
-// Encode fills b with one record per message, using rec as a template and choose to pick
+// encode fills b with one record per message, using rec as a template and choose to pick
 // partitions.
-func (b *encodedBatch) Encode(messages []Message, rec record.Produce, choose func(partition int32, key []byte) int32) {
+func (b *encodedBatch) encode(messages []Message, rec record.Produce, choose func(partition int32, key []byte) int32) {
 	size := len(messages) * record.ProduceSize(rec)
 	for i := range messages {
 		size += len(messages[i].Key) + len(messages[i].Payload)
 	}
 	// Grow once up front, because the records alias the buffer.
 	buf := slices.Grow(b.buf[:0], size)
-	b.Records, b.Partitions = b.Records[:0], b.Partitions[:0]
+	b.records, b.partitions = b.records[:0], b.partitions[:0]
 	for i := range messages {
 		m := &messages[i]
 		rec.Key, rec.Payload, rec.Partition = m.Key, m.Payload, choose(m.Partition.Index(), m.Key)
 		begin := len(buf)
 		buf = record.AppendProduce(buf, rec)
-		b.Records, b.Partitions = append(b.Records, buf[begin:len(buf):len(buf)]), append(b.Partitions, rec.Partition)
+		b.records, b.partitions = append(b.records, buf[begin:len(buf):len(buf)]), append(b.partitions, rec.Partition)
 	}
 	b.buf = buf
 }

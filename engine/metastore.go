@@ -11,7 +11,7 @@ import (
 )
 
 // Metastore returns the engine's metadata store. Use it to read and change schemas and users, but
-// change topics only through the engine. [Engine.Close] closes the store unless it came from
+// change topics only through the engine. [Engine.close] closes the store unless it came from
 // [Options.Metastore].
 func (e *Engine) Metastore() Metastore { return e.meta }
 
@@ -72,7 +72,7 @@ func (e *Engine) closeMetastore() (err error) {
 
 // metaError translates a metastore error for the engine's caller. Leadership errors remain
 // matchable with errors.Is.
-func metaError(doing, topic string, err error) error {
+func metaError(op, topic string, err error) error {
 	var clash *metastore.CaseClashError
 	switch {
 	case errors.Is(err, ErrInvalid):
@@ -86,7 +86,7 @@ func metaError(doing, topic string, err error) error {
 	case errors.Is(err, metastore.ErrInvalid):
 		return fmt.Errorf("%w: %w", ErrInvalid, err)
 	}
-	return fmt.Errorf("engine: %s topic %s: %w", doing, topic, err)
+	return fmt.Errorf("engine: %s topic %s: %w", op, topic, err)
 }
 
 // view returns the topic as clients see it. The owner is read from the metastore, because deleting

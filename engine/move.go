@@ -60,7 +60,7 @@ func (e Internals) Halted(at metastore.Place) (halted bool) {
 func (e Internals) Seal(at metastore.Place, grace time.Duration) error {
 	until := e.env.Now().Add(grace)
 	return e.at(routing.AddressOf(at), func(p *partition) error {
-		for ; !e.gate.IsClosed(); e.env.Sleep(drainPoll) {
+		for ; !e.gate.isClosed(); e.env.Sleep(drainPoll) {
 			err := p.inEpoch(at.Epoch, func() {
 				p.enter(max(p.phase(), event.Frozen))
 				leased := p.queue.table != nil && p.queue.table.Leases() > 0
@@ -80,7 +80,7 @@ func (e Internals) Seal(at metastore.Place, grace time.Duration) error {
 // the same moment as the end of the log (MOV-04, MOV-05). presentMs is the commit time that counts
 // as "now" when computing record ages.
 func (e Internals) Manifest(at metastore.Place) (m topicdir.Manifest, presentMs int64, err error) {
-	clock := e.retention.Clock()
+	clock := e.retention.clock()
 	err = e.at(routing.AddressOf(at), func(p *partition) (err error) {
 		for read := false; !read && err == nil; {
 			p.stamp(e.env.Now())

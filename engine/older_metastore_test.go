@@ -88,7 +88,7 @@ func (r relapse) play(t *testing.T) {
 			if l.m.ClearFaults(); r.change != nil {
 				r.change(l)
 			}
-			l.sleep(lookAgain + 2*parkAfter)
+			l.sleep(recheckInterval + 2*parkAfter)
 		}
 		l.m.CrashProcess()
 		l.m.ClearFaults()

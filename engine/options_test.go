@@ -68,7 +68,7 @@ func TestWriteoutInterval(t *testing.T) {
 
 // What is not configured, and documented. CFG-08, CFG-10
 func TestFixedTimes(t *testing.T) {
-	require.Equal(t, time.Second, sweepEvery)
+	require.Equal(t, time.Second, sweepInterval)
 }
 
 func TestCompressionLevelIsChecked(t *testing.T) {

@@ -24,7 +24,7 @@ type Delivery struct {
 // Size returns len(d.Key) + len(d.Payload), which is what counts towards [MaxConsumeBytes].
 func (d *Delivery) Size() int { return len(d.Key) + len(d.Payload) }
 
-func (d *Delivery) Lease() inflight.Lease {
+func (d *Delivery) lease() inflight.Lease {
 	return inflight.Lease{Offset: d.Offset, Nonce: d.Handle.Nonce}
 }
 

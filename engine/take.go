@@ -53,13 +53,13 @@ func (p *partition) take(log *segment.Log, clock *scanClock, via event.Handout) 
 		if slow {
 			p.release(lease, event.CauseReadFail)
 			err = ErrEmpty
-		} else if p.unread(lease, err) {
+		} else if p.handleReadError(lease, err) {
 			continue
 		}
 		if failed++; !slow && !transient(err) || failed == takeAttempts {
 			return nil, err
 		}
-		if e.gate.IsClosed() {
+		if e.gate.isClosed() {
 			return nil, ErrClosed
 		}
 	}
@@ -129,9 +129,9 @@ func (p *partition) isLeased(lease inflight.Lease, now env.Instant) bool {
 	return ok && live.Nonce == lease.Nonce && now < live.Expiry
 }
 
-// unread handles a reservation whose record could not be read. It reports whether the offset is now
+// handleReadError handles a reservation whose record could not be read. It reports whether the offset is now
 // settled, in which case the next reservation gets a different one.
-func (p *partition) unread(lease inflight.Lease, err error) (resolved bool) {
+func (p *partition) handleReadError(lease inflight.Lease, err error) (resolved bool) {
 	var below *segment.FloorError
 	var corrupt *segment.CorruptError
 	switch {

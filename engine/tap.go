@@ -12,7 +12,7 @@ import (
 // block.
 func (e Internals) WatchLogs(fn func(Key)) { e.logWatcher.Store(&fn) }
 
-func (p *partition) tellWatcher() {
+func (p *partition) notifyWatcher() {
 	if fn := p.topic.engine.logWatcher.Load(); fn != nil {
 		(*fn)(p.key)
 	}
@@ -20,14 +20,14 @@ func (p *partition) tellWatcher() {
 
 func (p *partition) advanced() {
 	p.topic.notify()
-	p.tellWatcher()
+	p.notifyWatcher()
 }
 
 func (e *Engine) at(a Address, fn func(*partition) error) error {
-	if !e.gate.Enter() {
+	if !e.gate.enter() {
 		return ErrClosed
 	}
-	defer e.gate.Leave()
+	defer e.gate.leave()
 	p, err := (&router{engine: e}).find(a)
 	if err != nil {
 		return err

@@ -50,10 +50,10 @@ func (s TopicSpec) validate() error {
 	case s.Partitions < 1 || s.Partitions > MaxPartitions:
 		return outOfRange("partitions", s.Partitions, fmt.Sprintf("1 to %d", MaxPartitions))
 	case s.Visibility < time.Millisecond || s.Visibility%time.Millisecond != 0:
-		return outOfRange("visibility timeout", s.Visibility, "whole milliseconds, at least one")
+		return outOfRange("visibility timeout", s.Visibility, "a positive whole number of milliseconds")
 	case s.RetentionMs != 0 && s.RetentionMs < 3_600_000:
 		// RET-01
-		return outOfRange("retention_ms", s.RetentionMs, "0 (for ever) or at least 3600000")
+		return outOfRange("retention_ms", s.RetentionMs, "0 (forever) or at least 3600000")
 	case s.MaxInFlight < 1 || s.MaxInFlight > MaxCap:
 		return outOfRange("max_in_flight_per_partition", s.MaxInFlight, fmt.Sprintf("1 to %d", MaxCap))
 	case s.MaxAckedAhead < 1 || s.MaxAckedAhead > MaxCap:
@@ -62,9 +62,9 @@ func (s TopicSpec) validate() error {
 	return nil
 }
 
-// Record validates the name and settings, and returns the metastore record. The caller sets the
+// record validates the name and settings, and returns the metastore record. The caller sets the
 // incarnation and creation time.
-func (s TopicSpec) Record() (metastore.Topic, error) {
+func (s TopicSpec) record() (metastore.Topic, error) {
 	if err := metastore.ValidateName(s.Name); err != nil {
 		return metastore.Topic{}, fmt.Errorf("%w: %w", ErrInvalid, err)
 	}
@@ -85,15 +85,15 @@ type TopicPatch struct {
 	Partitions    *int   // may only grow
 }
 
-// Edit applies the patch in place to the metastore's current record, so that other settings keep
+// edit applies the patch in place to the metastore's current record, so that other settings keep
 // their values.
-func (patch TopicPatch) Edit(now *metastore.Topic) (err error) {
-	*now, err = patch.Apply(*now)
+func (patch TopicPatch) edit(now *metastore.Topic) (err error) {
+	*now, err = patch.apply(*now)
 	return err
 }
 
-// Apply returns t with the patch applied, or an error wrapping [ErrInvalid].
-func (patch TopicPatch) Apply(t Topic) (Topic, error) {
+// apply returns t with the patch applied, or an error wrapping [ErrInvalid].
+func (patch TopicPatch) apply(t Topic) (Topic, error) {
 	if patch == (TopicPatch{}) {
 		return t, fmt.Errorf("%w: the patch is empty", ErrInvalid)
 	}

@@ -78,7 +78,7 @@ func TestRefusedTopic(t *testing.T) {
 					if !running {
 						l.mustBoot()
 					}
-					l.sleep(lookAgain + emptyRetryMax + time.Second)
+					l.sleep(recheckInterval + emptyRetryMax + time.Second)
 					require.Equal(t, numbered(0, 21), append(l.drained("t", 0), l.drained("t", 1)...))
 					require.Equal(t, numbered(0, 10), l.drained("u", 0))
 					require.Empty(t, l.engine.Internals().Parked())
@@ -120,7 +120,7 @@ func (l *lab) refusedTopic(both bool) {
 	})
 	l.produce("t", "0020") // to whichever partition
 	l.sendNumbered("v", 0, 0, 10)
-	l.sleep(lookAgain + parkAfter)
+	l.sleep(recheckInterval + parkAfter)
 	require.Equal(t, numbered(0, 10), l.drained("v", 0))
 	told := map[bool]int{false: 1, true: 2}
 	require.Equal(t, told[both], count[event.TopicRefused](l))
@@ -159,7 +159,7 @@ func TestDeleteRefusedTopic(t *testing.T) {
 		l.topic(TopicSpec{Name: "t", Partitions: 1})
 		l.sendNumbered("t", 0, 0, 5)
 		l.onDisk(func(topics vfs.Dir) { require.NoError(t, topics.Rename(kept, "u")) })
-		l.sleep(lookAgain + time.Second)
+		l.sleep(recheckInterval + time.Second)
 		require.Equal(t, numbered(0, 10), l.drained("u", 0))
 		require.Equal(t, numbered(0, 5), l.drained("t", 0))
 		l.close()

@@ -151,14 +151,14 @@ func TestWaitersAreServedInOrder(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(one(0))
-		var answers []func() (*Delivery, error)
+		var errs []func() (*Delivery, error)
 		for range 5 {
 			_, a := l.waiting(AnyPartition, 20*time.Second)
-			answers = append(answers, a)
+			errs = append(errs, a)
 		}
 		for i := range 5 {
 			l.produce("t", "a")
-			d, err := answers[i]()
+			d, err := errs[i]()
 			require.NoError(t, err)
 			require.EqualValues(t, i, d.Offset)
 		}
@@ -258,10 +258,10 @@ func TestLapsedAnswerIsNotGiven(t *testing.T) {
 			e.env.Sleep(200 * time.Millisecond)
 			d, err := topic.try(AnyPartition, event.HandoutPump)
 			require.NoError(t, err)
-			require.True(t, topic.answer(w, d, nil))
+			require.True(t, topic.respond(w, d, nil))
 			e.env.Sleep(2 * time.Second)
 			_, err = topic.served(w)
-			require.ErrorIs(t, err, errLapsed)
+			require.ErrorIs(t, err, errLeaseExpired)
 		})
 	})
 }

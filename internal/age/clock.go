@@ -30,7 +30,7 @@ type wallJump struct{ atMs, byMs int64 }
 
 const (
 	jumpToleranceMs = 1000
-	jumpsMax        = 64
+	maxJumps        = 64
 )
 
 // Observe records simultaneous readings of the monotonic and wall clocks.
@@ -46,14 +46,14 @@ func (c *Clock) Observe(now env.Instant, wallMs int64) {
 		c.jumps = append(c.jumps, wallJump{wallMs, jumped})
 		c.merge()
 	case jumped < -jumpToleranceMs:
-		c.takeBack(-jumped)
+		c.cancelJumps(-jumped)
 	}
 }
 
 // merge combines two adjacent jumps when there are too many. Records written between the two then
 // look younger than they are, so it picks the pair that minimizes that error.
 func (c *Clock) merge() {
-	if len(c.jumps) <= jumpsMax {
+	if len(c.jumps) <= maxJumps {
 		return
 	}
 	best, least := 0, math.Inf(1)
@@ -66,8 +66,8 @@ func (c *Clock) merge() {
 	c.jumps = slices.Delete(c.jumps, best, best+1)
 }
 
-// takeBack offsets forward jumps, newest first, against a backward jump of ms.
-func (c *Clock) takeBack(ms int64) {
+// cancelJumps offsets forward jumps, newest first, against a backward jump of ms.
+func (c *Clock) cancelJumps(ms int64) {
 	for n := len(c.jumps); n > 0 && ms > 0; n-- {
 		j := &c.jumps[n-1]
 		d := min(ms, j.byMs)

@@ -55,6 +55,6 @@ func TestAgeClock(t *testing.T) {
 				}
 			}
 		}
-		require.LessOrEqual(rt, len(c.jumps), jumpsMax)
+		require.LessOrEqual(rt, len(c.jumps), maxJumps)
 	})
 }

@@ -11,8 +11,8 @@ import (
 	"narad/env/vfs"
 )
 
-// consumersMost caps the share for consumer.ahead files (COM-33).
-const consumersMost = 4096
+// maxConsumers caps the share for consumer.ahead files (COM-33).
+const maxConsumers = 4096
 
 // Budget is the number of descriptors for each kind of file.
 type Budget struct {
@@ -28,7 +28,7 @@ func Divide(limit int) Budget {
 		limit = math.MaxInt32
 	}
 	return Budget{
-		Consumers: max(1, min(consumersMost, limit/4)),
+		Consumers: max(1, min(maxConsumers, limit/4)),
 		Bounds:    limit / 16,
 		Dirs:      limit / 16,
 		Parked:    max(1, limit/16),

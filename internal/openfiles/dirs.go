@@ -35,21 +35,21 @@ func (d *Dirs) Open(path string) (vfs.Dir, error) {
 		return nil, err
 	}
 	if d.left.Add(-1) >= 0 {
-		return &kept{Dir: dir, dirs: d}, nil
+		return &pinnedDir{Dir: dir, dirs: d}, nil
 	}
 	d.left.Add(1)
 	defer dir.Close()
 	return &byPath{root: d.root, path: path, id: dir.ID()}, nil
 }
 
-// kept is a directory that counts against the budget until it is closed.
-type kept struct {
+// pinnedDir is a directory that counts against the budget until it is closed.
+type pinnedDir struct {
 	vfs.Dir
 	dirs   *Dirs
 	closed atomic.Bool
 }
 
-func (k *kept) Close() error {
+func (k *pinnedDir) Close() error {
 	if !k.closed.Swap(true) {
 		k.dirs.left.Add(1)
 	}

@@ -38,7 +38,7 @@ func TestClosingFreesTheShareOnce(t *testing.T) {
 	dirs := NewDirs(newRoot(t), Budget{Dirs: dirHandles})
 	for range 3 {
 		first, second := open(t, dirs), open(t, dirs)
-		require.IsType(t, &kept{}, first)
+		require.IsType(t, &pinnedDir{}, first)
 		require.IsType(t, &byPath{}, second)
 		for _, dir := range []vfs.Dir{first, second} {
 			require.NoError(t, dir.Close())

@@ -24,7 +24,7 @@ type Kind string
 
 const (
 	headerSize = 12
-	sizeMax    = 1 << 28
+	maxSize    = 1 << 28
 )
 
 // ErrDamaged reports a file that is corrupt or of a different kind.
@@ -45,7 +45,7 @@ func (k Kind) Write(dir vfs.Dir, name string, v any) error {
 
 // Read decodes the file into v. It returns ErrDamaged or a file system error on failure.
 func (k Kind) Read(dir vfs.Dir, name string, v any) error {
-	b, err := vfs.ReadFile(dir, name, sizeMax)
+	b, err := vfs.ReadFile(dir, name, maxSize)
 	if err != nil {
 		return err
 	}

@@ -29,9 +29,9 @@ type cleaner struct {
 
 // job is work on one directory in topics/. It is retried until it succeeds.
 type job struct {
-	name string
-	do   func(name string) error
-	met  bool // a new file appeared during an earlier attempt
+	name       string
+	do         func(name string) error
+	sawNewFile bool // a new file appeared during an earlier attempt
 }
 
 // Start starts the cleaner.
@@ -80,8 +80,8 @@ func (t *Tree) clean() env.Instant {
 		t.opts.Emit(event.Tidied{Name: j.name})
 	case vfs.IsFixed(err): // a partition is a mount point, which the engine cannot remove
 		t.opts.Emit(event.TidyFailed{Name: j.name, Err: err})
-	case errors.Is(err, fs.ErrExist) && !j.met: // a move of the deleted topic is still running
-		j.met, c.pause = true, t.opts.Env.Now().Add(Retry)
+	case errors.Is(err, fs.ErrExist) && !j.sawNewFile: // a move of the deleted topic is still running
+		j.sawNewFile, c.pause = true, t.opts.Env.Now().Add(Retry)
 		c.add(j)
 	default:
 		t.opts.Emit(event.TidyFailed{Name: j.name, Err: err})

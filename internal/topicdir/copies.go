@@ -35,15 +35,15 @@ type Copy struct {
 	Partition int32
 	Kind      Kind
 	// Epoch is an epoch in which the partition's owner had the same records as the copy.
-	Epoch uint64
-	twin  int // distinguishes copies whose other fields are equal
+	Epoch     uint64
+	duplicate int // distinguishes copies whose other fields are equal
 }
 
 var copyName = regexp.MustCompile(`^p(\d{5})\.(incoming|old|spare|aside)-(0|[1-9]\d{0,17})(\+*)$`)
 
 // Name returns the copy's directory name.
 func (c Copy) Name() string {
-	return fmt.Sprintf("%s.%s-%d%s", partitionName(c.Partition), c.Kind, c.Epoch, strings.Repeat("+", c.twin))
+	return fmt.Sprintf("%s.%s-%d%s", partitionName(c.Partition), c.Kind, c.Epoch, strings.Repeat("+", c.duplicate))
 }
 
 // ParseCopy is the inverse of [Copy.Name].
@@ -69,7 +69,7 @@ func (c *Copy) Become(topic vfs.Dir, kind Kind) error {
 
 // take renames a directory to c. A restored volume may already have a copy of that name.
 func (c *Copy) take(topic vfs.Dir, from string) error {
-	for ; ; c.twin++ {
+	for ; ; c.duplicate++ {
 		if err := topic.Rename(from, c.Name()); !errors.Is(err, fs.ErrExist) {
 			return err
 		}

@@ -34,7 +34,7 @@ type list struct {
 	// topic.
 	RolledBack bool `json:"rolled_back,omitempty"`
 
-	unread error // why the file could not be read
+	readErr error // why the file could not be read
 }
 
 // Holding is a partition's entry in an ownership list.
@@ -50,7 +50,7 @@ func (t *Tree) Join(volume string) error {
 	t.volume, t.lists = volume, map[base.Incarnation]*list{}
 	_, err := t.root.Stat(ListDir)
 	if errors.Is(err, fs.ErrNotExist) {
-		err = t.listLoneNode()
+		err = t.listSingleNode()
 	}
 	if err != nil {
 		return err
@@ -81,9 +81,9 @@ func (t *Tree) checkRollback(id base.Incarnation) {
 	}
 }
 
-// listLoneNode atomically creates the lists for everything the node created in single-node mode.
-func (t *Tree) listLoneNode() error {
-	lists, err := t.loneLists()
+// listSingleNode atomically creates the lists for everything the node created in single-node mode.
+func (t *Tree) listSingleNode() error {
+	lists, err := t.singleNodeLists()
 	if err != nil {
 		return err
 	}
@@ -102,7 +102,7 @@ func (t *Tree) listLoneNode() error {
 	return t.root.Sync()
 }
 
-func (t *Tree) loneLists() (map[base.Incarnation]*list, error) {
+func (t *Tree) singleNodeLists() (map[base.Incarnation]*list, error) {
 	names, err := t.directories()
 	if err != nil || len(names) == 0 {
 		return nil, err
@@ -141,10 +141,10 @@ func (t *Tree) readList(id base.Incarnation) {
 		delete(t.lists, id)
 		return
 	case errors.Is(err, statefile.ErrDamaged):
-		l = &list{unread: &CorruptError{File: path, Cause: fmt.Errorf(
+		l = &list{readErr: &CorruptError{File: path, Cause: fmt.Errorf(
 			"%w: remove it to serve the partitions of its topic as they are", err)}}
 	case err != nil:
-		l = &list{unread: err}
+		l = &list{readErr: err}
 	}
 	t.lists[id] = l
 }
@@ -267,11 +267,11 @@ func (t *Tree) forget(id base.Incarnation, addressed Addressed) error {
 
 // list returns an incarnation's list, or nil. It retries a file that could not be read before.
 func (t *Tree) list(id base.Incarnation) (*list, error) {
-	if l := t.lists[id]; l != nil && l.unread != nil {
+	if l := t.lists[id]; l != nil && l.readErr != nil {
 		t.readList(id)
 	}
 	if l := t.lists[id]; l != nil {
-		return l, l.unread
+		return l, l.readErr
 	}
 	return nil, nil
 }

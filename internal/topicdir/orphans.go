@@ -34,21 +34,21 @@ import (
 // than it. If a later startup finds that incarnation in the metastore, the directory gets its name
 // back.
 const (
-	keptMark    = ".kept-"
-	removalMark = metastore.RemovalPrefix
+	quarantineMark = ".kept-"
+	removalMark    = metastore.RemovalPrefix
 )
 
 var (
-	incarnationID = regexp.MustCompile(`^[0-9a-f]{16}$`)
-	keptName      = regexp.MustCompile(`\` + keptMark + `[0-9a-f]{16}$`)
-	marks         = regexp.MustCompile(`\.(next|stale|kept)-[0-9a-f]{16}`)
+	incarnationID  = regexp.MustCompile(`^[0-9a-f]{16}$`)
+	quarantineName = regexp.MustCompile(`\` + quarantineMark + `[0-9a-f]{16}$`)
+	marks          = regexp.MustCompile(`\.(next|stale|kept)-[0-9a-f]{16}`)
 )
 
 // isOurs reports whether an engine could have created a directory of this name in topics/.
 func isOurs(name string) bool { return metastore.ValidateName(marks.ReplaceAllString(name, "")) == nil }
 
-// remains describes a directory that belongs to no topic.
-type remains struct {
+// orphan describes a directory that belongs to no topic.
+type orphan struct {
 	id base.Incarnation // empty if unknown
 	// a partition has a file, or the directory is foreign or already quarantined
 	holds   bool
@@ -57,7 +57,7 @@ type remains struct {
 	decided bool // its incarnation is known to be gone
 }
 
-func (t *Tree) examine(name string) (r remains, err error) {
+func (t *Tree) examine(name string) (r orphan, err error) {
 	dir, err := t.root.OpenDir(Path(name))
 	if err != nil {
 		return r, err
@@ -70,16 +70,16 @@ func (t *Tree) examine(name string) (r remains, err error) {
 	if incarnationID.Match(id) {
 		r.id = base.Incarnation(id)
 		r.decided = t.gone[r.id] || strings.HasSuffix(name, staleMark+string(r.id))
-		r.holds = strings.HasSuffix(name, keptMark+string(r.id)) // its messages may be in a spill log
+		r.holds = strings.HasSuffix(name, quarantineMark+string(r.id)) // its messages may be in a spill log
 	}
 	entries, err := dir.List()
 	if err != nil {
 		return r, err
 	}
-	if suffix := keptName.FindString(name); suffix != "" && r.id == "" {
+	if suffix := quarantineName.FindString(name); suffix != "" && r.id == "" {
 		// A placeholder from Quarantine, or a quarantined directory with a corrupt incarnation
 		// file.
-		id := base.Incarnation(strings.TrimPrefix(suffix, keptMark))
+		id := base.Incarnation(strings.TrimPrefix(suffix, quarantineMark))
 		if info, _ := t.opts.Store.Get(strings.TrimSuffix(name, suffix)); info.ID != id {
 			r.id, r.holds = id, true
 		}
@@ -92,7 +92,7 @@ func (t *Tree) examine(name string) (r remains, err error) {
 			}
 			r.holds = r.holds || !empty
 		}
-		r.decided = r.decided || t.outlived(entry.Name) && !keptName.MatchString(name)
+		r.decided = r.decided || t.outlived(entry.Name) && !quarantineName.MatchString(name)
 		r.foreign = r.foreign || entry.Name != vfs.LostFound
 	}
 	r.made = metastore.IsTopicDir(entries)
@@ -224,13 +224,13 @@ func (t *Tree) emptyInPlace(name string) error {
 	return t.Sync()
 }
 
-// keep quarantines a directory that may hold messages, and emits an event. A directory that cannot
+// quarantineDir quarantines a directory that may hold messages, and emits an event. A directory that cannot
 // be renamed keeps its name.
-func (t *Tree) keep(name string, id base.Incarnation) (err error) {
+func (t *Tree) quarantineDir(name string, id base.Incarnation) (err error) {
 	kept := name
-	if !keptName.MatchString(name) {
+	if !quarantineName.MatchString(name) {
 		var moved string
-		switch moved, err = t.moveAway(name, keptMark, id); {
+		switch moved, err = t.moveAway(name, quarantineMark, id); {
 		case moved != "": // even if the sync failed, because a retry will not find the old name
 			kept = moved
 		case vfs.IsFixed(err):
@@ -240,8 +240,8 @@ func (t *Tree) keep(name string, id base.Incarnation) (err error) {
 		}
 	}
 	t.mu.Lock()
-	if t.keptNames[kept] = true; id != "" {
-		t.kept[id] = true
+	if t.quarantinedNames[kept] = true; id != "" {
+		t.quarantined[id] = true
 	}
 	t.mu.Unlock()
 	t.opts.Emit(event.DirectoryKept{Name: name, Path: Path(kept), Incarnation: id})
@@ -255,7 +255,7 @@ func (t *Tree) Tidy(name string, addressed Addressed) error {
 	case err != nil:
 		err = ignoreMissing(err)
 	case !r.decided && (r.holds || addressed(r.id) || t.postponed(name)(r.id)):
-		err = t.keep(name, r.id)
+		err = t.quarantineDir(name, r.id)
 	default:
 		t.Identified(name)
 		return t.SetAside(name, r.id)
@@ -319,8 +319,8 @@ func (t *Tree) directories() (names []string, err error) {
 	return names, err
 }
 
-// strangers lists the directories in topics/ that belong to no topic.
-func (t *Tree) strangers() ([]string, error) {
+// orphans lists the directories in topics/ that belong to no topic.
+func (t *Tree) orphans() ([]string, error) {
 	names, err := t.directories()
 	return slices.DeleteFunc(names, t.opts.Taken), err
 }
@@ -328,7 +328,7 @@ func (t *Tree) strangers() ([]string, error) {
 // Clear removes or quarantines orphaned directories at startup. The cleaner retries failures.
 // Orphans are never served.
 func (t *Tree) Clear(addressed Addressed) error {
-	names, err := t.strangers()
+	names, err := t.orphans()
 	if err != nil {
 		return err
 	}
@@ -358,7 +358,7 @@ func (t *Tree) Clear(addressed Addressed) error {
 // RejectOrphans returns an error if topic directories exist although the metastore is new, and so
 // knows none of them.
 func (t *Tree) RefuseStrangers(metastoreDir string) error {
-	names, err := t.strangers()
+	names, err := t.orphans()
 	for _, name := range names {
 		r, err := t.examine(name)
 		if err != nil {

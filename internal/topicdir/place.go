@@ -170,7 +170,7 @@ func (t *Tree) locateOnce(info metastore.Topic) error {
 // findMoved renames a topic's directory into place if a purge or quarantine left it under another
 // name.
 func (t *Tree) findMoved(info metastore.Topic) (found bool, err error) {
-	kept := keptMark + string(info.ID)
+	kept := quarantineMark + string(info.ID)
 	for _, from := range []string{NextName(info), info.Name + kept, NextName(info) + kept} {
 		at, err := t.IncarnationAt(from)
 		// An I/O error does not prove that the directory is missing.
@@ -180,7 +180,7 @@ func (t *Tree) findMoved(info metastore.Topic) (found bool, err error) {
 		if err != nil || at != info.ID {
 			continue
 		}
-		if keptName.MatchString(from) {
+		if quarantineName.MatchString(from) {
 			// A directory under this name may belong to an older or newer metastore.
 			if err := t.Tidy(info.Name, anyone); err != nil {
 				return false, err

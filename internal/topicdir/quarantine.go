@@ -25,7 +25,7 @@ type KeptDirectory struct {
 // Quarantined measures the quarantined directories that still exist. It requires no lock.
 func (t *Tree) KeptDirectories() (all []KeptDirectory) {
 	t.mu.Lock()
-	names := slices.Sorted(maps.Keys(t.keptNames))
+	names := slices.Sorted(maps.Keys(t.quarantinedNames))
 	extra := t.extra
 	t.mu.Unlock()
 	for _, k := range extra {
@@ -35,7 +35,7 @@ func (t *Tree) KeptDirectories() (all []KeptDirectory) {
 		}
 	}
 	for _, name := range slices.DeleteFunc(names, t.opts.Taken) {
-		k := KeptDirectory{Topic: keptName.ReplaceAllString(name, ""), Partition: -1, Path: Path(name)}
+		k := KeptDirectory{Topic: quarantineName.ReplaceAllString(name, ""), Partition: -1, Path: Path(name)}
 		if err := t.measure(k.Path, &k); !errors.Is(err, fs.ErrNotExist) {
 			all = append(all, k)
 		}
@@ -62,7 +62,7 @@ func (t *Tree) measure(path string, k *KeptDirectory) error {
 func (t *Tree) Keeps(id base.Incarnation) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.kept[id]
+	return t.quarantined[id]
 }
 
 // Quarantine ensures that [Tree.Clear] finds a directory to quarantine for each incarnation missing
@@ -79,7 +79,7 @@ func (t *Tree) Quarantine(topics map[base.Incarnation]string) error {
 			if at, err := t.IncarnationAt(name); at == id || ignoreMissing(err) != nil {
 				continue
 			}
-			if err := vfs.MakeDir(dir, name+keptMark+string(id)); err != nil {
+			if err := vfs.MakeDir(dir, name+quarantineMark+string(id)); err != nil {
 				return err
 			}
 		}
@@ -156,7 +156,7 @@ func (t *Tree) postponed(name string) Addressed {
 func (t *Tree) MayKeep(topic string, id base.Incarnation) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	next, kept := topic+nextMark+string(id), keptMark+string(id)
-	return t.kept[id] || t.unidentified[topic] != nil || t.unidentified[topic+kept] != nil ||
+	next, kept := topic+nextMark+string(id), quarantineMark+string(id)
+	return t.quarantined[id] || t.unidentified[topic] != nil || t.unidentified[topic+kept] != nil ||
 		t.unidentified[next] != nil || t.unidentified[next+kept] != nil
 }

@@ -43,17 +43,17 @@ type Tree struct {
 
 	mu sync.Mutex // guards the fields below
 	// incarnations unknown to the metastore whose directories are quarantined
-	kept      map[base.Incarnation]bool
-	keptNames map[string]bool // in topics/
-	extra     []KeptDirectory // partitions that the metastore does not know
+	quarantined      map[base.Incarnation]bool
+	quarantinedNames map[string]bool // in topics/
+	extra            []KeptDirectory // partitions that the metastore does not know
 	// by name in topics/, with the predicate that decides whether to quarantine the directory
 	unidentified map[string]Addressed
 }
 
 // New returns a tree. It removes nothing in the background before [Tree.Start].
 func New(o Options) *Tree {
-	t := &Tree{opts: o, root: o.Root, gone: map[base.Incarnation]bool{}, kept: map[base.Incarnation]bool{}}
-	t.cleaner.loop, t.keptNames = o.Env.NewLoop(), map[string]bool{}
+	t := &Tree{opts: o, root: o.Root, gone: map[base.Incarnation]bool{}, quarantined: map[base.Incarnation]bool{}}
+	t.cleaner.loop, t.quarantinedNames = o.Env.NewLoop(), map[string]bool{}
 	t.unidentified = map[string]Addressed{}
 	return t
 }

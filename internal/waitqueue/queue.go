@@ -38,10 +38,10 @@ func (e *Entry) Seq() uint64 { return e.seq }
 type state uint8
 
 const (
-	queued   state = iota // in its FIFO
-	popped                // held by the pump
-	answered              // the party has its result
-	left                  // gave up; the queue skips it
+	queued state = iota // in its FIFO
+	popped              // held by the pump
+	served              // the party has its result
+	left                // gave up; the queue skips it
 )
 
 // Queue holds a topic's parked requests. There is one FIFO per pinned partition and a shared FIFO
@@ -61,8 +61,8 @@ type Queue struct {
 	joined     uint64
 	live       int    // in all FIFOs
 	pinnedLive int    // live ones in the pinned FIFOs
-	pinned     []line // by partition, up to the highest one that a request was ever pinned to
-	shared     line
+	pinned     []ring // by partition, up to the highest one that a request was ever pinned to
+	shared     ring
 	retired    bool              // the topic is gone, and no request may join
 	tokens     map[string]*token // by holder; queued or popped
 	holds      map[HoldID]*Hold
@@ -85,13 +85,13 @@ func (q *Queue) Live() int {
 	return n
 }
 
-// lineOf requires q.mu.
-func (q *Queue) lineOf(partition int32) *line {
+// ringOf requires q.mu.
+func (q *Queue) ringOf(partition int32) *ring {
 	if partition == Any {
 		return &q.shared
 	}
 	for int(partition) >= len(q.pinned) {
-		q.pinned = append(q.pinned, line{})
+		q.pinned = append(q.pinned, ring{})
 	}
 	return &q.pinned[partition]
 }
@@ -120,7 +120,7 @@ func (q *Queue) Join(e *Entry, joined func()) bool {
 func (q *Queue) joinLocked(e *Entry) {
 	q.joined++
 	e.seq = q.joined
-	q.lineOf(e.partition).pushBack(e)
+	q.ringOf(e.partition).pushBack(e)
 	q.count(e.partition, 1)
 	q.present.Store(true)
 }
@@ -129,7 +129,7 @@ func (q *Queue) joinLocked(e *Entry) {
 func (q *Queue) Pop(partition int32) *Entry {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	e := q.lineOf(partition).pop()
+	e := q.ringOf(partition).pop()
 	if e != nil {
 		e.state = popped
 		q.count(partition, -1)
@@ -149,22 +149,22 @@ func (q *Queue) PutBack(e *Entry) (back, missed bool) {
 		return false, false
 	}
 	e.state = queued
-	q.lineOf(e.partition).pushFront(e)
+	q.ringOf(e.partition).pushFront(e)
 	q.count(e.partition, 1)
 	return true, !q.present.Swap(true)
 }
 
 // Serve marks a popped entry as served and wakes its party, or returns false if the entry has left.
-// It calls served under the lock before the party can observe the change, so set the result there.
-func (q *Queue) Serve(e *Entry, served func()) bool {
+// It calls onServed under the lock before the party can observe the change, so set the result there.
+func (q *Queue) Serve(e *Entry, onServed func()) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.present.Store(q.live > 0)
 	if e.state == left {
 		return false
 	}
-	e.state = answered
-	served()
+	e.state = served
+	onServed()
 	e.party.Wake()
 	return true
 }
@@ -174,7 +174,7 @@ func (q *Queue) Serve(e *Entry, served func()) bool {
 func (q *Queue) Leave(e *Entry, gone func()) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if e.state == answered {
+	if e.state == served {
 		return false
 	}
 	q.leaveLocked(e)
@@ -187,7 +187,7 @@ func (q *Queue) leaveLocked(e *Entry) {
 	e.state = left
 	if was == queued {
 		q.count(e.partition, -1)
-		q.lineOf(e.partition).leave()
+		q.ringOf(e.partition).leave()
 		q.present.Store(q.live > 0)
 	}
 }
@@ -196,7 +196,7 @@ func (q *Queue) leaveLocked(e *Entry) {
 func (q *Queue) IsServed(e *Entry) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return e.state == answered
+	return e.state == served
 }
 
 // NextPinned returns the lowest partition at or above from that has a pinned entry, or -1.

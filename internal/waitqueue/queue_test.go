@@ -30,7 +30,7 @@ func TestPresentTakesNoLock(t *testing.T) {
 // ring.
 func TestFIFO(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		var f line
+		var f ring
 		var want []*Entry // the live ones, in order
 		var hand *Entry
 		t.Repeat(map[string]func(*rapid.T){
@@ -77,13 +77,13 @@ func TestFIFO(t *testing.T) {
 }
 
 func TestFIFOLetsGoOfItsRing(t *testing.T) {
-	var f line
+	var f ring
 	for range 10_000 {
 		f.pushBack(&Entry{})
 	}
 	for f.pop() != nil {
 	}
-	require.LessOrEqual(t, len(f.ring), lineSmall)
+	require.LessOrEqual(t, len(f.buf), smallRing)
 }
 
 // PUMP-20 (BUG-19): who leaves is marked where it stands: nobody else is looked at or moved until
@@ -97,15 +97,15 @@ func TestLeavingTouchesNobodyElse(t *testing.T) {
 		require.True(t, q.Join(all[i], func() {}))
 	}
 	f := &q.shared
-	before := append([]*Entry(nil), f.ring...)
+	before := append([]*Entry(nil), f.buf...)
 	for i := 0; i < n/2; i++ { // up to here, no more have left than are there
 		require.True(t, q.Leave(all[(i*7)%n], func() {}))
 	}
 	require.Equal(t, n, f.n, "a waiter that leaves takes its entry out")
 	require.Equal(t, n/2, f.live)
 	require.Zero(t, f.head)
-	require.Equal(t, len(before), len(f.ring))
+	require.Equal(t, len(before), len(f.buf))
 	for i := range before {
-		require.Same(t, before[i], f.ring[i], "entry %d moved", i)
+		require.Same(t, before[i], f.buf[i], "entry %d moved", i)
 	}
 }
