@@ -10,8 +10,8 @@ import (
 	"narad/internal/age"
 )
 
-// RET-03: whatever the wall clock does, while the node is up or down, and however the node stops,
-// no message goes before it was there for the retention; and it goes then (RET-05).
+// RET-03: regardless of wall clock jumps, downtime or how the node stops, a message is removed when
+// it has been stored for its retention and not before (RET-05).
 func TestRetentionClocksAndRestarts(t *testing.T) {
 	years := 56 * 365 * 24 * time.Hour
 	stops := map[string]func(l *lab){
@@ -58,7 +58,7 @@ func TestRetentionClocksAndRestarts(t *testing.T) {
 	}
 }
 
-// A damaged file makes no message look old, and is written anew.
+// A corrupt clock file makes no message look old, and is rewritten.
 func TestDamagedClockFile(t *testing.T) {
 	inHours(t, func(l *lab) {
 		require.NoError(t, l.boot(Options{}))

@@ -24,7 +24,7 @@ func copyDir(t *testing.T, from, to string) {
 	require.NoError(t, os.CopyFS(to, os.DirFS(from)))
 }
 
-// heard opens a real data directory and collects what is told.
+// heard opens a real data directory and collects the engine's events.
 func heard(t *testing.T, dir string, events *[]Event) *Engine {
 	e, err := Open(dir, Options{Listener: func(v Event) {
 		if k, ok := v.(event.DirectoryKept); ok {
@@ -35,8 +35,9 @@ func heard(t *testing.T, dir string, events *[]Event) *Engine {
 	return e
 }
 
-// A metastore that is older than the topics removes none: what may hold messages is kept under a name that says so, and gets its name back
-// with the metastore. It holds for messages that are still in the ingress log as well.
+// A rolled-back metastore causes no topic to be removed. Directories that may hold messages are
+// quarantined, and restored when the newer metastore returns. This includes messages that are still
+// in the WAL.
 func TestOlderMetastoreKeepsTopics(t *testing.T) {
 	for _, dispatched := range []bool{true, false} {
 		t.Run(fmt.Sprint("dispatched ", dispatched), func(t *testing.T) {
@@ -93,7 +94,8 @@ func TestOlderMetastoreKeepsTopics(t *testing.T) {
 	}
 }
 
-// fixedFS refuses to rename some directories, as overlay file systems and mount points do; a mount point cannot be removed either.
+// fixedFS cannot rename some directories, like an overlay file system or a mount point. A mount
+// point cannot be removed either.
 type fixedFS struct {
 	vfs.FS
 	fixed func(name string) bool
@@ -137,8 +139,8 @@ func (d *fixedDir) Remove(name string) error {
 	return d.Dir.Remove(name)
 }
 
-// A topic whose directory cannot be renamed is deleted, made again and purged like any other one, and the node starts afterwards, also after
-// a crash at any operation.
+// A topic whose directory cannot be renamed can still be deleted, recreated and purged, and the
+// node restarts afterwards, even after a crash at any operation.
 func TestDirectoriesThatCannotBeRenamed(t *testing.T) {
 	for _, mount := range []bool{false, true} {
 		t.Run(fmt.Sprint("mount ", mount), func(t *testing.T) {
@@ -215,8 +217,8 @@ func fixedStory(t *testing.T, mount bool, change func(e *Engine) error, n int) (
 	return struck
 }
 
-// A purge whose disk fails anywhere leaves an engine that opens after a restart and a power loss, with all that was accepted since, and
-// leaves no directory behind.
+// If any disk operation of a purge fails, the engine still opens after a restart or power loss, has
+// everything accepted since, and leaves no directory behind.
 func TestPurgeOnAFailingDisk(t *testing.T) {
 	seen := 0
 	for _, f := range []struct {
@@ -282,8 +284,8 @@ func purgeFails(t *testing.T, seed uint64, op sim.Op, fault sim.Fault, first, se
 	return struck
 }
 
-// A purge cannot move the old directory away, and then the topic is deleted. The next start removes
-// the old directory: it belongs to an incarnation that is gone, not to the one that was deleted.
+// A purge fails to rename the old directory, and then the topic is deleted. The next startup
+// removes the old directory, which belongs to the purged incarnation rather than the deleted one.
 func TestDeleteAfterAnIncompletePurge(t *testing.T) {
 	for first := range 8 { // any of the first calls that open topics/ fails
 		inWorld(t, func(l *lab) {

@@ -51,8 +51,7 @@ func offsets(ds []*Delivery) (list []int64) {
 	return list
 }
 
-// A batch is encoded into memory that an earlier one has used, and is what its messages would be
-// alone.
+// A batch encoded into a reused buffer equals its messages encoded individually.
 func TestEncodedBatch(t *testing.T) {
 	e, err := Open(t.TempDir(), Options{})
 	require.NoError(t, err)
@@ -83,8 +82,8 @@ func TestEncodedBatch(t *testing.T) {
 	}
 }
 
-// CON-27, CON-28, CON-49: a batch takes a partition's backlog in offset order before it goes on to
-// the next one, each record with a lease of its own.
+// CON-27, CON-28, CON-49: a batch drains one partition in offset order before moving to the next,
+// and each record has its own lease.
 func TestBatchExhaustsOnePartitionFirst(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -107,7 +106,7 @@ func TestBatchExhaustsOnePartitionFirst(t *testing.T) {
 	})
 }
 
-// CON-27, INF-26, Q-18: a batch stops at a partition's cap and goes on to the next.
+// CON-27, INF-26, Q-18: a batch moves to the next partition when one reaches its cap.
 func TestBatchStopsAtTheCap(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -122,8 +121,8 @@ func TestBatchStopsAtTheCap(t *testing.T) {
 	})
 }
 
-// CON-29: the record that reaches 4 MiB of keys and payloads is kept and the last; Q-36: counts are
-// clamped to 100.
+// CON-29: the record that reaches 4 MiB of keys and payloads is the last one included. Q-36: counts
+// are clamped to 100.
 func TestBatchBounds(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -145,8 +144,8 @@ func TestBatchBounds(t *testing.T) {
 	})
 }
 
-// CON-30, CON-32, Q-37: what does not fit into the answer is back before the answer leaves; the
-// first record is always in it.
+// CON-30, CON-32, Q-37: records that do not fit in the response are released before it is sent. The
+// first record is always included.
 func TestBatchIsCut(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -177,8 +176,8 @@ func (l *lab) ended(cause event.Cause) (n int) {
 	return n
 }
 
-// CON-28: a batch with a wait parks like a single consume, and tops up the record that the
-// wait brought.
+// CON-28: a batch with a wait parks like a single consume, and is topped up once a record
+// arrives.
 func TestBatchIsToppedUp(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -196,7 +195,7 @@ func TestBatchIsToppedUp(t *testing.T) {
 	})
 }
 
-// INF-37: a batch whose request is cancelled gives everything back at once.
+// INF-37: a cancelled batch releases all its leases immediately.
 func TestBatchCancelled(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -212,8 +211,7 @@ func TestBatchCancelled(t *testing.T) {
 	})
 }
 
-// CON-19: a record whose lease lapsed while the rest of the batch was read is not part of the
-// answer.
+// CON-19: a record whose lease expired while the rest of the batch was read is omitted.
 func TestBatchLeavesOutWhatLapsed(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -235,7 +233,7 @@ func TestBatchLeavesOutWhatLapsed(t *testing.T) {
 	})
 }
 
-// CON-49: an offset that comes back while a batch is read does not follow a higher one in it.
+// CON-49: an offset released while a batch is being read does not follow a higher one in it.
 func TestBatchStaysInOrder(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -257,9 +255,9 @@ func TestBatchStaysInOrder(t *testing.T) {
 	})
 }
 
-// CON-15, CON-14: a partition that cannot be opened withholds nothing of the others, before it or
-// behind it. When these have nothing, a consume waits as ever. Only who asks for that partition
-// gets the reason, and it is told once.
+// CON-15, CON-14: a partition that cannot be opened does not block those before or after it, and a
+// consume waits as usual if they are empty. Only pinned requests get the error, and the event is
+// emitted once.
 func TestRefusedPartitionStopsNobody(t *testing.T) {
 	for _, partitions := range []int{3, manyPartitions, manyPartitions + 1} {
 		inWorld(t, func(l *lab) {
@@ -359,7 +357,7 @@ func TestScansRotate(t *testing.T) {
 	})
 }
 
-// CON-09, CON-10, Q-50: a replay reads what is stored, settled or not, and changes nothing.
+// CON-09, CON-10, Q-50: a replay reads any stored message, settled or not, and changes nothing.
 func TestReplay(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -407,7 +405,7 @@ func TestReplayTouchesNoShard(t *testing.T) {
 	})
 }
 
-// API-16: each handle of a batch ack has the answer that the single call would give.
+// API-16: each handle in a batch ack gets the result of the equivalent single call.
 func TestAckBatch(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -430,8 +428,7 @@ func TestAckBatch(t *testing.T) {
 	})
 }
 
-// WAL-13: a batch is checked before anything of it is stored, and stored with consecutive sequence
-// numbers.
+// WAL-13: a batch is validated before any of it is stored, and gets consecutive sequence numbers.
 func TestProduceBatch(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()

@@ -9,10 +9,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// BenchmarkProduceBesideAcks is how many produces a second one caller gets while 64 partitions are
-// acked in every tick, under two cadences (D = 1 s: a sync per partition and second) and under one
-// (D = 100 ms: every changed partition is synced in every tick), and beside an idle committer
-// (PERF-07, COM-10).
+// BenchmarkProduceBesideAcks measures one caller's produce rate while 64 partitions are acked in
+// every tick: with two cadences (D = 1 s, one sync per partition per second), with one (D = 100 ms,
+// every changed partition synced in every tick), and with an idle committer (PERF-07, COM-10).
 func BenchmarkProduceBesideAcks(b *testing.B) {
 	for _, c := range []struct {
 		name     string

@@ -14,10 +14,11 @@ import (
 	"narad/sim/disk"
 )
 
-// Figures that the specification claims, each beside the design that it replaced. `narad-bench
-// engine` runs them and compares the ratios. A name is BenchmarkPERF, the number, and the variant.
+// Benchmarks for the specification's performance claims, each paired with the design it replaced.
+// `narad-bench engine` runs them and compares the ratios. Names consist of BenchmarkPERF, the
+// requirement number and the variant.
 
-// PERF-14: on a topic that nobody waits for, a notification allocates nothing.
+// PERF-14: notifying a topic without waiters does not allocate.
 func TestNotifyDoesNotAllocate(t *testing.T) {
 	topic := &topic{}
 	require.Zero(t, testing.AllocsPerRun(1000, topic.notify))
@@ -31,7 +32,7 @@ func BenchmarkPERF14(b *testing.B) {
 	}
 }
 
-// scanQueue is the replaced design: whoever leaves is searched for and the rest moves up.
+// scanQueue is the replaced design, in which leaving requires a linear search and a shift.
 type scanQueue struct{ list []*waiter }
 
 func (q *scanQueue) leave(w *waiter) {
@@ -43,8 +44,7 @@ func (q *scanQueue) leave(w *waiter) {
 	}
 }
 
-// BenchmarkPERF02 is a consumer that gives up its place among 1,000 and takes a new one (PERF-02,
-// PUMP-20).
+// BenchmarkPERF02 measures leaving and rejoining a queue of 1,000 consumers (PERF-02, PUMP-20).
 func BenchmarkPERF02(b *testing.B) {
 	const entries = 1000
 	ring := make([]*waiter, entries)
@@ -80,7 +80,7 @@ func BenchmarkPERF02(b *testing.B) {
 	})
 }
 
-// memoryBench is an engine on a disk that takes no time.
+// memoryBench returns an engine on a zero-latency disk.
 func memoryBench(b *testing.B, spec TopicSpec) *Engine {
 	b.Helper()
 	e, err := Open("data", Options{Env: env.OS().WithFS(disk.FS(disk.New(disk.Ordered)))})
@@ -91,8 +91,8 @@ func memoryBench(b *testing.B, spec TopicSpec) *Engine {
 	return e
 }
 
-// BenchmarkPERF03 is a look at all partitions that finds nothing: their logs resolved one by one,
-// and in one go (PERF-03, CON-13).
+// BenchmarkPERF03 measures an empty scan of all partitions, resolving their logs one by one and all
+// at once (PERF-03, CON-13).
 func BenchmarkPERF03(b *testing.B) {
 	for _, partitions := range []int{8, 12} {
 		e := memoryBench(b, TopicSpec{Name: "t", Partitions: partitions})
@@ -122,7 +122,7 @@ func BenchmarkPERF03(b *testing.B) {
 	}
 }
 
-// BenchmarkPERF13 is a produce that one of N parked consumers gets, on a disk that takes no time
+// BenchmarkPERF13 measures delivering a message to one of N parked consumers on a zero-latency disk
 // (PERF-13).
 func BenchmarkPERF13(b *testing.B) {
 	for _, parked := range []int{1, 100, 10_000} {

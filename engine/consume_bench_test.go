@@ -12,7 +12,7 @@ import (
 	"narad/internal/waitqueue"
 )
 
-// BenchmarkNotify is the wake notifier on a topic that nobody waits for (PERF-14).
+// BenchmarkNotify measures notifying a topic without waiters (PERF-14).
 func BenchmarkNotify(b *testing.B) {
 	t := &topic{}
 	b.ReportAllocs()
@@ -21,8 +21,8 @@ func BenchmarkNotify(b *testing.B) {
 	}
 }
 
-// BenchmarkEmptyConsume is a consume that finds nothing on any of its partitions (PERF-03). Up to
-// 16 partitions are resolved in one go.
+// BenchmarkEmptyConsume measures a consume that finds all partitions empty (PERF-03). Up to 16
+// partitions are resolved at once.
 func BenchmarkEmptyConsume(b *testing.B) {
 	for _, partitions := range []int{1, 8, 12, 16, 17} {
 		b.Run(fmt.Sprint(partitions), func(b *testing.B) {
@@ -39,8 +39,8 @@ func BenchmarkEmptyConsume(b *testing.B) {
 	}
 }
 
-// BenchmarkDeliverParked is a produce whose message a parked consumer gets, beside others that go
-// on waiting: the cost of a delivery must not follow their number (PERF-13, PUMP-04).
+// BenchmarkDeliverParked measures delivering to one parked consumer while others keep waiting. The
+// cost must not depend on their number (PERF-13, PUMP-04).
 func BenchmarkDeliverParked(b *testing.B) {
 	for _, parked := range []int{0, 1, 100, 10_000} {
 		b.Run(fmt.Sprint(parked), func(b *testing.B) {
@@ -74,7 +74,7 @@ func BenchmarkDeliverParked(b *testing.B) {
 	}
 }
 
-// consumeAll takes and acks until it is cancelled.
+// consumeAll consumes and acks until it is cancelled.
 func consumeAll(e *Engine, r *ConsumeRequest, delivered chan<- *Delivery) {
 	for {
 		d, err := e.Consume(r)
@@ -89,7 +89,7 @@ func consumeAll(e *Engine, r *ConsumeRequest, delivered chan<- *Delivery) {
 	}
 }
 
-// BenchmarkLeave is a consumer that gives up its place among many (PUMP-20).
+// BenchmarkLeave measures leaving a long wait queue (PUMP-20).
 func BenchmarkLeave(b *testing.B) {
 	for _, queue := range []int{1000, 100_000} {
 		b.Run(fmt.Sprint(queue), func(b *testing.B) {
@@ -114,8 +114,8 @@ func BenchmarkLeave(b *testing.B) {
 	}
 }
 
-// BenchmarkProduceConsumeAck is the life of messages through one engine with real files, one by one
-// and in batches of 100.
+// BenchmarkProduceConsumeAck measures the full message path on real files, singly and in batches of
+// 100.
 func BenchmarkProduceConsumeAck(b *testing.B) {
 	for _, size := range []int{256, 1024} {
 		for _, batch := range []int{1, 100} {

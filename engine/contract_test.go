@@ -18,9 +18,9 @@ import (
 	"narad/sim/disk"
 )
 
-// Clauses of the delivery contract that no other test pins, each as one short story.
+// Clauses of the delivery contract that no other test covers.
 
-// unsettled takes all that can be handed out at once, and keeps the leases.
+// unsettled leases everything that is available now, without acking it.
 func (l *lab) unsettled() (all []*Delivery) {
 	l.t.Helper()
 	for {
@@ -33,7 +33,7 @@ func (l *lab) unsettled() (all []*Delivery) {
 	}
 }
 
-// next takes the next message, which must be there at once.
+// next consumes a message that must be available immediately.
 func (l *lab) next() *Delivery {
 	l.t.Helper()
 	d, err := l.consume("t", 0)
@@ -46,9 +46,8 @@ var crashes = map[string]func(m *sim.Machine){
 	"power loss":    func(m *sim.Machine) { m.PowerLoss() },
 }
 
-// WAL-01, WAL-05, WAL-06, WAL-28: a 202 stands for a record of the node's own ingress log, which
-// stays there until its partition has it: after a crash the dispatcher commits it without anybody
-// asking.
+// WAL-01, WAL-05, WAL-06, WAL-28: a 202 means that the record is in the node's WAL, where it stays
+// until its partition has it. After a crash the dispatcher commits it unprompted.
 func TestDispatchGoesOnAfterACrash(t *testing.T) {
 	for name, crash := range crashes {
 		t.Run(name, func(t *testing.T) {
@@ -70,8 +69,8 @@ func TestDispatchGoesOnAfterACrash(t *testing.T) {
 	}
 }
 
-// WAL-15, DEL-10, FAIL-11, Q-66: what was committed above the checkpoint is recognised after a
-// crash, and is not committed again.
+// WAL-15, DEL-10, FAIL-11, Q-66: records committed above the checkpoint are recognized after a
+// crash and not committed again.
 func TestStoredOnceAboveTheCheckpoint(t *testing.T) {
 	for name, crash := range crashes {
 		t.Run(name, func(t *testing.T) {
@@ -102,8 +101,8 @@ func TestStoredOnceAboveTheCheckpoint(t *testing.T) {
 	}
 }
 
-// LOG-10: two stored copies of one message, which only a client makes that sends it twice, are
-// independent: both can be leased at once, and each is acked by itself.
+// LOG-10: a message that a client sends twice is stored as two independent copies, which are leased
+// and acked separately.
 func TestCopiesAreIndependent(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -125,8 +124,8 @@ func TestCopiesAreIndependent(t *testing.T) {
 	})
 }
 
-// WAL-08, FAIL-08, DEL-09, DEL-19: a produce that a crash cuts off may have been accepted or not.
-// Who sends it again loses nothing and may get it twice: there is no deduplication.
+// WAL-08, FAIL-08, DEL-09, DEL-19: a produce interrupted by a crash may or may not have been
+// accepted. Retrying loses nothing but may duplicate it, since there is no deduplication.
 func TestProduceWithoutAnAnswer(t *testing.T) {
 	copies := map[int]bool{}
 	for n := 1; ; n++ {
@@ -158,8 +157,8 @@ func TestProduceWithoutAnAnswer(t *testing.T) {
 	require.Equal(t, map[int]bool{1: true, 2: true}, copies)
 }
 
-// WAL-14: of a batch whose produce got no answer any part may have been accepted, message by
-// message; what is there is whole, and there once.
+// WAL-14: if a batch produce gets no response, any part of it may have been accepted. Each stored
+// message is intact and stored once.
 func TestBatchWithoutAnAnswer(t *testing.T) {
 	const size = 4
 	parts := map[int]int{}
@@ -199,8 +198,7 @@ func TestBatchWithoutAnAnswer(t *testing.T) {
 	require.True(t, parts[0] > 0 && parts[size] > 0 && len(parts) > 2, "%v", parts)
 }
 
-// LOG-01: a partition is one directory, and what is stored there is the only copy of a message
-// beside the ingress log's.
+// LOG-01: a partition is one directory, which holds the only copy of a message outside the WAL.
 func TestOneDirectoryForAPartition(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -249,9 +247,8 @@ func readAll(t *testing.T, dir vfs.Dir, at string, files map[string]string) {
 	}
 }
 
-// FAIL-01, FAIL-02, DEL-04: a consumer that dies with a lease changes nothing for producers and
-// other consumers; its message comes back after the visibility timeout, not before, and nothing is
-// lost.
+// FAIL-01, FAIL-02, DEL-04: a consumer that dies holding a lease does not affect other clients. Its
+// message is redelivered after the visibility timeout, and not before.
 func TestConsumerDies(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -271,9 +268,8 @@ func TestConsumerDies(t *testing.T) {
 	})
 }
 
-// FAIL-03, FAIL-04, DEL-04: a handler that outlives the visibility timeout loses its message to
-// another consumer, and its late ack is gone; one that extends its lease in time keeps it, for as
-// long as it goes on.
+// FAIL-03, FAIL-04, DEL-04: a handler that exceeds the visibility timeout loses its message to
+// another consumer, and its late ack fails. One that keeps extending its lease keeps the message.
 func TestSlowHandler(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -293,8 +289,8 @@ func TestSlowHandler(t *testing.T) {
 	})
 }
 
-// ORD-03, INV-34, DEL-05, Q-61: a message whose lease lapses, or that is given back, comes after
-// newer ones; given back, it comes at once, to whoever asks.
+// ORD-03, INV-34, DEL-05, Q-61: a message that expires or is nacked is redelivered after newer
+// ones. After a nack it is available to any consumer immediately.
 func TestRedeliveryReorders(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -311,9 +307,9 @@ func TestRedeliveryReorders(t *testing.T) {
 	})
 }
 
-// ORD-04, INV-34, Q-60, CON-08: behind a stranded lease a partition hands out nothing, not even
-// what was produced since, once the acked-ahead set is full; a consume that waits is answered at
-// the end of its wait, or when the lease lapses. Then the rest comes.
+// ORD-04, INV-34, Q-60, CON-08: once the acked-ahead set fills up behind a stranded lease, the
+// partition delivers nothing, not even new messages. A waiting consume returns at its deadline or
+// when the lease expires, after which delivery resumes.
 func TestStrandedLeaseReorders(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -341,8 +337,8 @@ func TestStrandedLeaseReorders(t *testing.T) {
 	})
 }
 
-// ORD-05, INV-34, DEL-07, DEL-08: acks of the last moments before a crash are undone, and their
-// messages come after newer ones, which consumers had finished long before.
+// ORD-05, INV-34, DEL-07, DEL-08: acks made just before a crash are lost, and their messages are
+// redelivered after newer ones that were processed long before.
 func TestCrashReorders(t *testing.T) {
 	for name, crash := range crashes {
 		t.Run(name, func(t *testing.T) {
@@ -366,8 +362,8 @@ func TestCrashReorders(t *testing.T) {
 	}
 }
 
-// FAIL-14, INV-09: a lower durability interval shortens what a power loss undoes: with D = 10 ms T
-// is 10 ms too, and an ack is safe after about two of them and a sync.
+// FAIL-14, INV-09: a shorter durability interval loses fewer acks in a power loss. With D = 10 ms,
+// T is 10 ms too, and an ack is safe after about two intervals and a sync.
 func TestShortDurabilityInterval(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		o := Options{CommitInterval: 10 * time.Millisecond}
@@ -384,8 +380,7 @@ func TestShortDurabilityInterval(t *testing.T) {
 	})
 }
 
-// PUMP-01, PUMP-02: one pump serves all topics: a topic starts no task of its own, and neither does
-// a consume that parks.
+// PUMP-01, PUMP-02: one pump serves all topics. Neither a topic nor a parked consume starts a task.
 func TestOnePump(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -415,8 +410,8 @@ func TestOnePump(t *testing.T) {
 	})
 }
 
-// PUMP-26: a waiter that never takes its answer gets one record, once, and the pump goes on to the
-// next waiter.
+// PUMP-26: a waiter that never collects its result is given one record, once, and the pump moves
+// on.
 func TestPumpWaitsForNobody(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -437,8 +432,8 @@ func TestPumpWaitsForNobody(t *testing.T) {
 	})
 }
 
-// PUMP-25: a busy topic does not use the pump: who finds a record by himself is not parked, and
-// commits that nobody waits for notify nobody.
+// PUMP-25: a busy topic does not use the pump. A consume that finds a record does not park, and
+// commits without waiters notify nobody.
 func TestBusyTopicsDoNotPump(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -463,8 +458,8 @@ func TestBusyTopicsDoNotPump(t *testing.T) {
 	})
 }
 
-// Q-23, LOG-13: the pump reads what it hands out. When it cannot, the record is free again, who
-// waited for it is told, and nobody else's wait suffers.
+// Q-23, LOG-13: the pump reads the records it delivers. If a read fails, the record is released,
+// its waiter gets the error, and other waiters are unaffected.
 func TestPumpCannotRead(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -498,8 +493,8 @@ func TestPumpCannotRead(t *testing.T) {
 	})
 }
 
-// an offset that was skipped as corrupt and lies above the frontier at a restart is skipped
-// again, and counted again: what is counted is skips, not offsets.
+// a corrupt offset above the frontier is skipped and counted again after a restart, because
+// the counter counts skips rather than offsets.
 func TestSkipsAreCountedAgain(t *testing.T) {
 	dir := rottenMiddle(t, one(time.Minute))
 	for range 2 {

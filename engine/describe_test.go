@@ -10,7 +10,7 @@ import (
 	"narad/internal/dispatch"
 )
 
-// OBS-10: lag can be seen without a consumer, and without opening anything.
+// OBS-10: lag is visible without a consumer and without opening anything.
 func TestDescribe(t *testing.T) {
 	dir := t.TempDir()
 	e, err := Open(dir, Options{})

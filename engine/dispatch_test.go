@@ -12,7 +12,7 @@ import (
 	"narad/sim"
 )
 
-// only makes a fault plan strike the files of one partition of topic t.
+// only restricts a fault plan to the files of one partition of topic t.
 func only(partition string) func(path string) bool {
 	return func(path string) bool {
 		return strings.Contains(path, "/t/"+partition+"/") && strings.HasSuffix(path, ".log")
@@ -38,7 +38,7 @@ func (l *lab) sendTo(partition int32, n int) {
 	})
 }
 
-// Constants of package dispatch that the stories of this package depend on.
+// Constants of package dispatch that these tests depend on.
 const (
 	parkAfter     = dispatch.ParkAfter
 	lookAhead     = 16 // windows that it reads past the checkpoint
@@ -46,7 +46,7 @@ const (
 	emptyRetryMax = 10 * time.Second // between attempts to empty a parked log
 )
 
-// ascending requires that nothing overtook anything, and nothing was sent twice.
+// ascending requires that nothing was reordered or sent twice.
 func ascending(t *testing.T, seqs []uint64) {
 	t.Helper()
 	for i := 1; i < len(seqs); i++ {
@@ -54,8 +54,8 @@ func ascending(t *testing.T, seqs []uint64) {
 	}
 }
 
-// A destination whose commit hangs gives up its slot after a second and holds nobody up; what came for it meanwhile follows in
-// order, and nothing in flight is sent again (WAL-19, ORD-02).
+// A destination whose commit hangs gives up its slot after a second and blocks no others. Its later
+// records follow in order, and nothing in flight is resent (WAL-19, ORD-02).
 func TestHungDestination(t *testing.T) {
 	latency := sim.DefaultLatency()
 	latency.Stalls, latency.Stall = 0, sim.Range{Min: 4 * time.Second, Max: 4 * time.Second}
@@ -84,7 +84,8 @@ func TestHungDestination(t *testing.T) {
 	})
 }
 
-// A destination that fails backs off alone, keeps the checkpoint below its records, and catches up in order (WAL-15, WAL-19, WAL-27, Q-45).
+// A failing destination backs off independently, holds the checkpoint below its records, and
+// catches up in order (WAL-15, WAL-19, WAL-27, Q-45).
 func TestFailingDestination(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -111,7 +112,7 @@ func TestFailingDestination(t *testing.T) {
 	})
 }
 
-// The look-ahead past a destination that is stuck is bounded, and reading goes on where it stopped (WAL-19).
+// Look-ahead past a stuck destination is bounded, and reading resumes where it stopped (WAL-19).
 func TestLookAheadIsBounded(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		require.NoError(t, l.boot(Options{DispatchWindow: 4}))
@@ -129,7 +130,7 @@ func TestLookAheadIsBounded(t *testing.T) {
 	})
 }
 
-// A full queue makes records pass over, never overtake.
+// Records skipped because their queue is full are not overtaken.
 func TestFullLaneKeepsOrder(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		require.NoError(t, l.boot(Options{DispatchWindow: 8}))
@@ -152,8 +153,8 @@ func TestFullLaneKeepsOrder(t *testing.T) {
 	})
 }
 
-// A record that fits no topic is kept and reported, holds up nobody else, nor the checkpoint for long, and is dispatched once it fits, before
-// what came later (WAL-27).
+// An unroutable record is held and reported. It blocks neither other records nor, for long, the
+// checkpoint, and is dispatched ahead of later records once it becomes routable (WAL-27).
 func TestHeldRecord(t *testing.T) {
 	for _, parked := range []bool{false, true} {
 		testHeldRecord(t, parked)
@@ -203,7 +204,7 @@ func testHeldRecord(t *testing.T, parked bool) {
 	})
 }
 
-// A consume that finds nothing has what gathers for its topic committed at once (WAL-23).
+// An empty consume flushes the records being batched for its topic immediately (WAL-23).
 func TestWantedTopicGathersNoFurther(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -225,8 +226,8 @@ func TestWantedTopicGathersNoFurther(t *testing.T) {
 	})
 }
 
-// While records of one topic gather, the dispatcher does not look at what becomes durable; but what a consumer is parked for, and
-// what one asks for, comes without that delay (WAL-23).
+// While batching records for one topic the dispatcher ignores newly durable records, unless a
+// consumer is parked on or asks for their topic (WAL-23).
 func TestPollingDispatcherHearsTheAwaited(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()

@@ -25,7 +25,8 @@ import (
 	"narad/wal"
 )
 
-// WAL-04, INF-09, API-03: a message is produced, delivered with a handle, acked, and gone for good.
+// WAL-04, INF-09, API-03: a message is produced, delivered with a handle, acked and never
+// redelivered.
 func TestStory(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -41,8 +42,8 @@ func TestStory(t *testing.T) {
 	})
 }
 
-// REC-07, REC-08, DEL-14, FAIL-31: after a graceful stop acked messages stay settled and leased
-// ones come back.
+// REC-07, REC-08, DEL-14, FAIL-31: after a graceful shutdown, acked messages stay settled and
+// leased ones are redelivered.
 func TestGracefulRestart(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -95,7 +96,7 @@ func TestPowerLoss(t *testing.T) {
 	})
 }
 
-// FAIL-12, WAL-03: whatever operation a crash hits, a message with a 202 is delivered afterwards.
+// FAIL-12, WAL-03: an accepted message is delivered after a crash at any operation.
 func TestCrashAtEveryOperation(t *testing.T) {
 	for _, kind := range []sim.CrashKind{sim.ProcessCrash, sim.PowerFailure} {
 		for n := 1; ; n++ {
@@ -128,8 +129,7 @@ func TestCrashAtEveryOperation(t *testing.T) {
 	}
 }
 
-// A creation that a crash interrupts anywhere leaves a node that starts, and a name that can be
-// created.
+// After a crash at any point in a topic's creation, the node starts and the topic can be created.
 func TestCreateTopicCrashAtEveryOperation(t *testing.T) {
 	for _, kind := range []sim.CrashKind{sim.ProcessCrash, sim.PowerFailure} {
 		for n := 1; ; n++ {
@@ -167,8 +167,8 @@ func TestCreateTopicCrashAtEveryOperation(t *testing.T) {
 	}
 }
 
-// WAL-10, WAL-11, WAL-12, WAL-29, FAIL-19, FAIL-20: a failed ingress log refuses all produces until
-// a restart, consumes go on, and what had a 202 is still there.
+// WAL-10, WAL-11, WAL-12, WAL-29, FAIL-19, FAIL-20: a failed WAL rejects all produces until a
+// restart, while consumes continue and accepted messages survive.
 func TestIngressLogFails(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -210,8 +210,8 @@ func TestIngressLogFails(t *testing.T) {
 	})
 }
 
-// LOG-25, WAL-27, Q-64: a partition log whose sync fails is reopened, and the commit is tried again
-// until it holds.
+// LOG-25, WAL-27, Q-64: a partition log whose sync fails is reopened, and the commit is retried
+// until it succeeds.
 func TestPartitionLogFails(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -232,7 +232,7 @@ func named(suffix string) func(string) bool {
 	return func(path string) bool { return strings.HasSuffix(path, suffix) }
 }
 
-// API-15, INF-25, INF-42, Q-56: handles that name nothing, or nothing of this topic.
+// API-15, INF-25, INF-42, Q-56: handles that match no lease, or belong to another topic.
 func TestHandlesThatNameNothing(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -253,7 +253,8 @@ func TestHandlesThatNameNothing(t *testing.T) {
 	})
 }
 
-// WAL-24, Q-47: keys stick to a partition, explicit choices are honoured, the rest goes round.
+// WAL-24, Q-47: a key always maps to the same partition, pins are honored, and other messages are
+// assigned round-robin.
 func TestPartitionChoice(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -340,7 +341,7 @@ func TestTopics(t *testing.T) {
 	})
 }
 
-// The rest runs on the operating system's disk.
+// The remaining tests use the real file system.
 
 func openReal(t *testing.T, dir string) *Engine {
 	t.Helper()
@@ -372,8 +373,8 @@ func TestOptions(t *testing.T) {
 	require.NoError(t, Options{CommitInterval: time.Minute}.Validate(), "CFG-01")
 }
 
-// rottenMiddle returns a data directory whose topic t holds three messages in partition 0, each of
-// its own commit, the second of which has rotted.
+// rottenMiddle returns a data directory in which partition 0 of topic t holds three separately
+// committed messages, the second of which is corrupt.
 func rottenMiddle(t *testing.T, spec TopicSpec) (dir string) {
 	t.Helper()
 	dir = t.TempDir()
@@ -396,8 +397,8 @@ func rottenMiddle(t *testing.T, spec TopicSpec) (dir string) {
 	return dir
 }
 
-// LOG-11, LOG-12, INF-35: a record that can never be read costs itself, its neighbours are
-// delivered, and the frontier passes it.
+// LOG-11, LOG-12, INF-35: an unreadable record is the only one lost. Its neighbors are delivered,
+// and the frontier passes it.
 func TestCorruptRecordIsSkipped(t *testing.T) {
 	dir := rottenMiddle(t, TopicSpec{Name: "t", Partitions: 1})
 	var skipped []int64
@@ -425,9 +426,8 @@ func TestCorruptRecordIsSkipped(t *testing.T) {
 	require.NoError(t, e.Close())
 }
 
-// Q-04, AVL-16 (BUG-150): consumer state from beyond the end of the log, as a volume restored in
-// parts has, settles nothing that is produced afterwards, not even when the first thing to touch
-// the partition is a commit.
+// Q-04, AVL-16 (BUG-150): consumer state beyond the end of the log, as on a partially restored
+// volume, does not settle later messages, even if a commit is the first use of the partition.
 func TestConsumerStateBeyondTheLog(t *testing.T) {
 	dir := t.TempDir()
 	e := openReal(t, dir)
@@ -482,8 +482,8 @@ func TestConsumerStateBeyondTheLog(t *testing.T) {
 	require.NoError(t, e.Close())
 }
 
-// A graceful stop says how far the logs went, so that a file which was cut between two frames, or
-// whose last frame rotted, is not taken for what a crash leaves.
+// A graceful shutdown records where the logs ended, so that a file truncated between frames or a
+// corrupt last frame is not mistaken for the result of a crash.
 func TestCleanMark(t *testing.T) {
 	dir := t.TempDir()
 	e := openReal(t, dir)
@@ -527,7 +527,7 @@ func TestCleanMark(t *testing.T) {
 	require.NoError(t, openReal(t, dir).Close())
 }
 
-// Once the gate is closed and waited for, nobody is inside, and nobody comes in.
+// After close and wait, no call is inside the gate and none can enter.
 func TestGate(t *testing.T) {
 	for range 50 {
 		var g callGate

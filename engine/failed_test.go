@@ -9,9 +9,9 @@ import (
 	"narad/sim"
 )
 
-// A change at which the metastore failed may turn out to be made at the next start. Until then no
-// other change takes the directory away that was made for it: the node would not start any more,
-// because of a topic in the directory of another incarnation.
+// A change during which the metastore failed may turn out to be applied at the next startup. Until
+// then no other change may remove the directory created for it, or the topic would be left with
+// another incarnation's directory and the node could not start.
 func TestChangesAfterTheMetastoreFailed(t *testing.T) {
 	changes := map[string]func(e *Engine) error{
 		"create": func(e *Engine) error { _, err := e.CreateTopic(TopicSpec{Name: "new"}); return err },

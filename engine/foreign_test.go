@@ -9,8 +9,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// A partition directory that is another one's is refused by name, whatever topic it came from; all
-// others are served.
+// A partition whose directory belongs to another partition, of any topic, is refused with an error
+// that names it. All others are served.
 func TestForeignPartitionIsRefused(t *testing.T) {
 	dir := t.TempDir()
 	e := openReal(t, dir)

@@ -13,8 +13,7 @@ import (
 	"narad/sim"
 )
 
-// A commit that hung has its slot taken away once, and when it ends at last there is none too few
-// and none too many (WAL-19).
+// A hung commit loses its slot once, and the slot count is exact when it finally ends (WAL-19).
 func TestSlotsComeBack(t *testing.T) {
 	latency := sim.DefaultLatency()
 	latency.Stalls, latency.Stall = 0, sim.Range{Min: 4 * time.Second, Max: 4 * time.Second}
@@ -34,7 +33,7 @@ func TestSlotsComeBack(t *testing.T) {
 	})
 }
 
-// Once the records that fitted nowhere have a place, what comes after them is not held any more.
+// Once unroutable records become routable, later records are no longer held.
 func TestHeldKeysAreLetGo(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -58,8 +57,7 @@ func TestHeldKeysAreLetGo(t *testing.T) {
 	})
 }
 
-// LOG-17: a waiter that could not be served for a reason that passes is tried again, although
-// nothing wakes the pump.
+// LOG-17: a waiter that hit a transient error is retried even if nothing wakes the pump.
 func TestPutBackForAPassingReason(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -83,7 +81,7 @@ func TestPutBackForAPassingReason(t *testing.T) {
 	})
 }
 
-// INF-37: a request that was cancelled before it had anything to wait in does not wait.
+// INF-37: a request cancelled before it joins the queue does not wait.
 func TestCancelledBeforeItWaits(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -99,7 +97,7 @@ func TestCancelledBeforeItWaits(t *testing.T) {
 	})
 }
 
-// A request that is about to wait when the engine closes does not hold it up.
+// A request that is about to wait does not block Close.
 func TestClosedBeforeItWaits(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -116,8 +114,8 @@ func TestClosedBeforeItWaits(t *testing.T) {
 	})
 }
 
-// LOG-19: what a consume that holds the closed log of a purged incarnation gives back to the
-// successor's lease table, it gives back to the successor's consumers.
+// LOG-19: if a consume on a purged incarnation releases a lease in the successor's table, the
+// successor's consumers are woken.
 func TestSuccessorIsWoken(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()

@@ -52,7 +52,7 @@ func (l *lab) directories() (names []string) {
 	return names
 }
 
-// all consumes and acks until there is nothing.
+// all consumes and acks until the topic is empty.
 func (l *lab) all(topic string) (payloads []string) {
 	l.t.Helper()
 	for {
@@ -66,8 +66,8 @@ func (l *lab) all(topic string) (payloads []string) {
 	}
 }
 
-// INF-42, LOG-18: a deleted topic is gone at once and for good, and a new one of its name begins
-// empty.
+// INF-42, LOG-18: a deleted topic is gone immediately and permanently, and a new one of the same
+// name starts empty.
 func TestDeleteTopic(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -101,8 +101,7 @@ func TestDeleteTopic(t *testing.T) {
 	})
 }
 
-// A purge deletes what is stored, what is leased and what is accepted and not dispatched; offsets
-// begin again.
+// A purge deletes stored, leased and undispatched messages, and restarts offsets at 0.
 func TestPurgeTopic(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -140,8 +139,8 @@ func TestPurgeTopic(t *testing.T) {
 	})
 }
 
-// struckAt runs a change with a crash armed at its n-th operation, for every n and both kinds,
-// until the crash comes too late.
+// struckAt runs a change with each kind of crash armed at its n-th operation, for increasing n
+// until the change completes.
 func struckAt(t *testing.T, change func(e *Engine) error, prepare func(l *lab), verify func(l *lab, done bool)) {
 	for _, kind := range []sim.CrashKind{sim.ProcessCrash, sim.PowerFailure} {
 		for n := 1; ; n++ {
@@ -317,8 +316,8 @@ func TestAlterTopicRefuses(t *testing.T) {
 	})
 }
 
-// Q-20, PUMP-19 (BUG-08): a consumer that waits is served when a cap is raised, and from a
-// partition that comes into being.
+// Q-20, PUMP-19 (BUG-08): a waiting consumer is served when a cap is raised, and from a newly added
+// partition.
 func TestAlterTopicWakes(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -354,8 +353,7 @@ func TestAlterTopicWakes(t *testing.T) {
 	})
 }
 
-// who waits on a topic that is deleted is told so; on one that is replaced he goes on
-// waiting.
+// waiters on a deleted topic get an error, and waiters on a replaced topic keep waiting.
 func TestWaitersOfAChangedTopic(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -387,7 +385,7 @@ func TestWaitersOfAChangedTopic(t *testing.T) {
 	})
 }
 
-// A topic that somebody waits for is not idle: closing it would wake him for nothing.
+// A topic with waiters is not idle, because closing it would wake them needlessly.
 func TestWaitersKeepATopicOpen(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		require.NoError(t, l.boot(Options{IdleAfter: time.Second}))
@@ -405,9 +403,9 @@ func TestWaitersKeepATopicOpen(t *testing.T) {
 	})
 }
 
-// LOG-17, LOG-19, LOG-20, BUG-44: a consume that holds the closed log of an incarnation which is
-// gone can reserve on its successor's lease table; it gives the reservation back, and the
-// successor's offset is delivered at once, with its frontier unmoved.
+// LOG-17, LOG-19, LOG-20, BUG-44: a consume holding an ended incarnation's closed log can reserve
+// an offset in the successor's lease table. It releases the reservation, and the offset is
+// delivered immediately with the frontier unchanged.
 func TestReservationOnASuccessor(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -458,7 +456,7 @@ func TestReservationOnASuccessor(t *testing.T) {
 	})
 }
 
-// INF-39, COM-37, BUG-118: an ack whose report to the committer comes after its lease table was dropped
+// INF-39, COM-37, BUG-118: an ack that notifies the committer after its lease table was dropped
 // writes nothing.
 func TestAckReportedAfterADrop(t *testing.T) {
 	inWorld(t, func(l *lab) {
@@ -487,8 +485,8 @@ func TestAckReportedAfterADrop(t *testing.T) {
 	})
 }
 
-// COM-50, COM-51, REC-12, S-20, BUG-124: whichever of a creation of a lease table and a drop comes first,
-// no lease table that was seeded from the old directory is there after the drop.
+// COM-50, COM-51, REC-12, S-20, BUG-124: however the creation of a lease table races with a drop,
+// no table seeded from the old directory survives the drop.
 func TestShardCreateRacesDrop(t *testing.T) {
 	createdFirst, droppedFirst := 0, 0
 	for seed := range uint64(600) {
@@ -542,9 +540,8 @@ func inSeed(t *testing.T, seed uint64, story func(l *lab)) {
 }
 
 // INV-01, INV-02, LOG-18, LOG-20, S-45: under any interleaving of producers, consumers, crashes and
-// an operator who deletes, recreates, purges and alters, a message is delivered only under the
-// incarnation that it was accepted for, and every one that was accepted for the last one is
-// delivered.
+// topic changes, a message is delivered only in the incarnation that accepted it, and every message
+// accepted by the last incarnation is delivered.
 func TestLifeCycleRaces(t *testing.T) {
 	purged, recreated, delivered, crashes := 0, 0, 0, 0
 	for seed := range uint64(60) {
@@ -665,8 +662,8 @@ func TestLifeCycleRaces(t *testing.T) {
 	require.Greater(t, crashes, 50)
 }
 
-// PUMP-13, INV-32, BUG-21: uniquely named topics that come and go leave nothing behind, in
-// memory or on the disk.
+// PUMP-13, INV-32, BUG-21: creating and deleting uniquely named topics leaks neither memory nor
+// files.
 func TestNameChurn(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -725,7 +722,7 @@ func TestAcceptedForADeletedIncarnation(t *testing.T) {
 	})
 }
 
-// A directory that cannot be set aside is never served from, and never in the way.
+// A directory that cannot be marked stale is never served and blocks nothing.
 func TestDirectoryThatCannotBeSetAside(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -759,7 +756,7 @@ func TestDirectoryThatCannotBeSetAside(t *testing.T) {
 	})
 }
 
-// A topic may have the name that a directory which was set aside would have.
+// A topic's name may look like that of a stale directory.
 func TestTopicNamedLikeAStaleDirectory(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -792,7 +789,7 @@ func TestTopicNamedLikeAStaleDirectory(t *testing.T) {
 	})
 }
 
-// A metastore that was lost takes no topic's messages with it.
+// Losing the metastore does not destroy any topic's messages.
 func TestOpenWithoutItsMetastore(t *testing.T) {
 	dir := t.TempDir()
 	e := openReal(t, dir)
@@ -828,8 +825,8 @@ func TestScanStampsWhatItUses(t *testing.T) {
 	})
 }
 
-// A partition that nobody uses is closed when its files say all that its memory says, not before,
-// and goes on where it was.
+// An unused partition is closed only once its files match its memory, and later resumes where it
+// left off.
 func TestIdlePartitionsClose(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		require.NoError(t, l.boot(Options{IdleAfter: 2 * time.Second}))
@@ -863,8 +860,8 @@ func TestIdlePartitionsClose(t *testing.T) {
 	})
 }
 
-// An ack is never lost by closing an idle partition, not even one that the committer has not been
-// told of, or cannot write.
+// Closing an idle partition never loses an ack, even one that the committer has not seen or cannot
+// write.
 func TestIdlePartitionWithUnwrittenAcks(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		require.NoError(t, l.boot(Options{IdleAfter: time.Second}))
@@ -904,7 +901,7 @@ func contains(part string) func(string) bool {
 	return func(path string) bool { return strings.Contains(path, part) }
 }
 
-// INV-32: a partition that is closed costs a few hundred bytes.
+// INV-32: a closed partition costs a few hundred bytes.
 func TestIdlePartitionIsSmall(t *testing.T) {
 	e := openReal(t, t.TempDir())
 	const topics = 100
@@ -927,7 +924,7 @@ func TestIdlePartitionIsSmall(t *testing.T) {
 	require.NoError(t, e.Close())
 }
 
-// The same races on the operating system's disk and scheduler, for the race detector.
+// The same races on the real file system and scheduler, for the race detector.
 func TestLifeCycleRacesForReal(t *testing.T) {
 	e := openReal(t, t.TempDir())
 	spec := TopicSpec{Name: "t", Partitions: 2, Visibility: 50 * time.Millisecond}
@@ -981,8 +978,8 @@ func TestLifeCycleRacesForReal(t *testing.T) {
 	require.NoError(t, e.Close())
 }
 
-// The committer may notice that the directory of a deleted topic is gone, as that goes before the
-// consumer state in memory. Listeners are told that nothing is wrong then, and only then.
+// A deleted topic's directory goes before its in-memory consumer state, so the committer may notice
+// that it is missing. The event is flagged as harmless in that case only.
 func TestStrandedOfADeletedTopic(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()

@@ -16,7 +16,7 @@ import (
 	"narad/sim/disk"
 )
 
-// COM-33: the committer keeps no more than a quarter of the files that the process may open.
+// COM-33: the committer uses at most a quarter of the descriptor limit.
 func TestConsumerFilesUnderALimit(t *testing.T) {
 	limit := limitFiles(t, 4000)
 	require.EqualValues(t, limit/4, Options{}.withDefaults().MaxConsumerFiles)
@@ -25,8 +25,7 @@ func TestConsumerFilesUnderALimit(t *testing.T) {
 	require.Equal(t, 4096, unlimited.withDefaults().MaxConsumerFiles)
 }
 
-// limitFiles lowers how many files the process may open until the test ends, and returns how many
-// those are.
+// limitFiles lowers the descriptor limit for the duration of the test, and returns the new limit.
 func limitFiles(t *testing.T, n uint64) uint64 {
 	var before syscall.Rlimit
 	require.NoError(t, syscall.Getrlimit(syscall.RLIMIT_NOFILE, &before))
@@ -37,9 +36,8 @@ func limitFiles(t *testing.T, n uint64) uint64 {
 	return low.Cur
 }
 
-// COM-33, COM-34, COM-43: many more partitions than a fifth of the files that there may be, each
-// used again and again, before and after a restart: a partition needs one file at all times, and
-// everything else it can do without for a while.
+// COM-33, COM-34, COM-43: far more partitions than a fifth of the descriptor limit are used
+// repeatedly, before and after a restart. Each needs only one file to stay open.
 func TestMorePartitionsThanFiles(t *testing.T) {
 	const partitions = 240
 	limitFiles(t, 480)

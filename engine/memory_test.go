@@ -8,8 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Messages that are larger than what may be on its way at a time still arrive, all of them.
-// (WAL-04)
+// Messages larger than DispatchBytes are all still delivered (WAL-04).
 func TestLittleMemory(t *testing.T) {
 	e, err := Open(t.TempDir(), Options{DispatchBytes: 1, CacheBytes: 1})
 	require.NoError(t, err)

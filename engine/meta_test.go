@@ -11,8 +11,7 @@ import (
 	"narad/internal/metastore"
 )
 
-// TestMetastoreOlderThanMessages: after a graceful stop a metastore of before is refused, and
-// nothing is set aside.
+// After a graceful shutdown, an older metastore is rejected and no directory is touched.
 func TestMetastoreOlderThanMessages(t *testing.T) {
 	dir := t.TempDir()
 	root, err := vfs.OS{}.OpenRoot(dir, false)

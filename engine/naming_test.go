@@ -16,10 +16,9 @@ import (
 	"narad/sim/disk"
 )
 
-// primesBesideRolls has the logs of some partitions roll with each commit while the committer
-// primes and levels their consumer state, on a disk that now and then loses names for good when the
-// sync of a partition's directory fails; then the power goes. It returns how many records were
-// committed.
+// primesBesideRolls makes several partition logs roll on every commit while the committer primes
+// and levels their consumer state, on a disk whose failed directory syncs sometimes lose entries
+// permanently. It then cuts the power, and returns how many records were committed.
 func primesBesideRolls(seed uint64) (committed int, err error) {
 	const partitions = 8
 	w := sim.New(sim.Options{Seed: seed, MaxSteps: 2_000_000})
@@ -103,8 +102,8 @@ func primesBesideRolls(seed uint64) (committed int, err error) {
 	return committed, err
 }
 
-// LOG-02, INV-04: a sync of a partition's directory that fails for the committer does not take the
-// name of a segment that is just beginning.
+// LOG-02, INV-04: a failed directory sync by the committer does not lose the entry of a new
+// segment.
 func TestPrimeBesideARoll(t *testing.T) {
 	total := 0
 	for seed := range uint64(160) {
@@ -115,9 +114,9 @@ func TestPrimeBesideARoll(t *testing.T) {
 	require.Greater(t, total, 10_000)
 }
 
-// Q-04, D4: the sync of a clamp's names fails. The files show it nevertheless, and the next open,
-// which finds nothing to clamp, makes it durable: a record committed then is not born settled after
-// a power loss.
+// Q-04, D4: the directory sync after a clamp fails, although the files show the clamp. The next
+// open finds nothing to clamp but still makes it durable, so a record committed then is not already
+// settled after a power loss.
 func TestClampAfterALostName(t *testing.T) {
 	for run := range 16 {
 		// of the directory's syncs: the first is the log's own; then those of consumer.ahead and
@@ -151,8 +150,8 @@ func TestClampAfterALostName(t *testing.T) {
 	}
 }
 
-// D4: the sync of the names of new partitions fails, and with it the alteration. The next one finds
-// them, and makes them durable.
+// D4: an alteration fails because syncing the new partitions' directories fails. The next one finds
+// them and makes them durable.
 func TestAlterAfterALostName(t *testing.T) {
 	for run := range 8 {
 		inWorldWith(t, sim.MachineConfig{Personality: disk.Adversarial}, func(l *lab) {

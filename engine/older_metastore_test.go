@@ -15,7 +15,7 @@ import (
 	"narad/sim/disk"
 )
 
-// backUpMetastore copies the metastore of a stopped engine. The result puts the copy back.
+// backUpMetastore copies a stopped engine's metastore, and returns a function that restores it.
 func (l *lab) backUpMetastore() (restore func()) {
 	open := func(path string) vfs.Dir {
 		dir, err := disk.FS(l.m.Disk()).OpenRoot(path, false)
@@ -41,14 +41,14 @@ func (l *lab) backUpMetastore() (restore func()) {
 	}
 }
 
-// hide makes each attempt fail to open a path, or anything below it.
+// hide makes every attempt to open path, or anything below it, fail.
 func (l *lab) hide(path string) {
 	below := func(p string) bool { return strings.HasPrefix(p, "data/"+path) }
 	l.m.SetFaults(sim.FaultPlan{OpenEIO: 1_000_000, Only: below})
 }
 
-// relapse is a story in which the engine starts once with a metastore that does not know the
-// incarnation of topic t. No message of that incarnation has reached its partition.
+// relapse is a scenario in which the engine starts once with a metastore that lacks topic t's
+// incarnation, none of whose messages has reached its partition.
 type relapse struct {
 	purged bool          // the older metastore knows an earlier incarnation
 	wait   time.Duration // between the produces and the stop
@@ -56,7 +56,7 @@ type relapse struct {
 	change func(*lab)    // after that start
 }
 
-// play demands all messages when the newer metastore is back.
+// play requires all messages to be delivered once the newer metastore is back.
 func (r relapse) play(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		spec := TopicSpec{Name: "t", Partitions: 1}
@@ -100,8 +100,8 @@ func (r relapse) play(t *testing.T) {
 	})
 }
 
-// A start with an older metastore discards no message, in the ingress log or in a parked log. That
-// holds after a purge too, and if any call on the directories of topics fails.
+// Starting with an older metastore discards no message in the WAL or a spill log, even after a
+// purge or if any operation on the topic directories fails.
 func TestOlderMetastoreDiscardsNothing(t *testing.T) {
 	create := func(l *lab) { l.topic(TopicSpec{Name: "t"}) }
 	stories := map[string]relapse{
@@ -128,8 +128,8 @@ func TestOlderMetastoreDiscardsNothing(t *testing.T) {
 	}
 }
 
-// A failed deletion leaves its removal file. Later changes of an older metastore do not turn that
-// file into a proof.
+// A failed deletion leaves its removal marker behind. Later changes to an older metastore must not
+// turn that marker into proof of deletion.
 func TestOlderMetastoreOutgrowsAFailedDeletion(t *testing.T) {
 	relapse{
 		fault: func(l *lab) {
@@ -145,7 +145,8 @@ func TestOlderMetastoreOutgrowsAFailedDeletion(t *testing.T) {
 	}.play(t)
 }
 
-// The directory of a purge was not in place yet. It is kept, and the newer metastore finds it.
+// A purge's new directory was not yet in place. It is quarantined, and found again with the newer
+// metastore.
 func TestOlderMetastoreMeetsAnIncompletePurge(t *testing.T) {
 	relapse{purged: true, fault: func(l *lab) {
 		info, _ := l.engine.meta.Get("t")

@@ -11,7 +11,7 @@ import (
 	"narad/internal/record"
 )
 
-// How often closed partitions are looked at is counted in rounds of retention.
+// Closed partitions are checked every so many retention rounds.
 func TestColdRetentionInterval(t *testing.T) {
 	for _, c := range []struct {
 		interval time.Duration
@@ -66,7 +66,7 @@ func TestWriteoutInterval(t *testing.T) {
 	}
 }
 
-// What is not configured, and documented. CFG-08, CFG-10
+// CFG-08, CFG-10: the documented intervals that are not configurable.
 func TestFixedTimes(t *testing.T) {
 	require.Equal(t, time.Second, sweepInterval)
 }

@@ -9,9 +9,9 @@ import (
 	"narad/sim"
 )
 
-// REC-07, INV-10, Q-66: a graceful stop leaves a message in the ingress log that nobody waits for,
-// and the checkpoint below it. A message of another topic that came later was delivered and acked:
-// the next start does not store it again.
+// REC-07, INV-10, Q-66: a graceful shutdown leaves an undispatched message in the WAL, with the
+// checkpoint below it. A later message for another topic was delivered and acked, and is not stored
+// again after the restart.
 func TestGracefulStopBringsNothingBack(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -49,9 +49,8 @@ func TestGracefulStopBringsNothingBack(t *testing.T) {
 	})
 }
 
-// WAL-20, Q-66: a commit that was stored, and whose answer was a failure, is found when the log has
-// been opened again, and is not stored once more. The sync of the log fails, and what was written
-// is there all the same.
+// WAL-20, Q-66: a commit whose sync fails although its data was written is recognized when the log
+// is reopened, and not stored again.
 func TestFailedCommitIsRecognised(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()

@@ -19,7 +19,7 @@ import (
 	"narad/sim/disk"
 )
 
-// checkpoint returns how far the ingress log is done, and its end.
+// checkpoint returns the WAL's checkpoint and its end.
 func (l *lab) checkpoint() (done, next uint64) {
 	done, _ = l.engine.wal.Checkpoint()
 	return done, l.engine.wal.Next()
@@ -58,7 +58,7 @@ func numbered(from, to int) (want []string) {
 	return want
 }
 
-// stopHow ends a life.
+// stopHow ends a run.
 var stops = map[string]func(l *lab){
 	"none":     func(*lab) {},
 	"graceful": func(l *lab) { l.close(); l.mustBoot() },
@@ -66,9 +66,9 @@ var stops = map[string]func(l *lab){
 	"power":    func(l *lab) { l.m.PowerLoss(); l.mustBoot() },
 }
 
-// A partition that takes nothing for long holds up nobody: the checkpoint of the ingress log passes
-// its messages, which wait in a log of their own, with all that comes later, over any restart; once
-// it takes them it gets all of them, in order and once, and the log is gone. (WAL-19, ORD-02)
+// WAL-19, ORD-02: a partition that stays unavailable blocks no others. Its messages move to a spill
+// log, which survives restarts, and the WAL checkpoint passes them. When it recovers it gets all of
+// them once and in order, and the spill log is removed.
 func TestParked(t *testing.T) {
 	for _, name := range slices.Sorted(maps.Keys(stops)) {
 		t.Run(name, func(t *testing.T) {
@@ -117,7 +117,7 @@ func TestParked(t *testing.T) {
 	}
 }
 
-// parkedDirs lists the directories of parked logs.
+// parkedDirs lists the spill log directories.
 func (l *lab) parkedDirs() (names []string) {
 	l.call(func(e *Engine) {
 		dir, err := e.root.OpenDir("ingress/parked")
@@ -135,8 +135,8 @@ func (l *lab) parkedDirs() (names []string) {
 	return names
 }
 
-// What comes while a parked log is being emptied comes behind what is in it, also what is just being
-// written there when its end is reached: syncs are slow, so there is always something.
+// Messages that arrive while a spill log is draining follow its contents, including those being
+// written just as its end is reached. Slow syncs ensure that there always are some.
 func TestParkedUnderTraffic(t *testing.T) {
 	latency := sim.DefaultLatency()
 	latency.Stalls, latency.Sync = 0, sim.Range{Min: 20 * time.Millisecond, Max: 40 * time.Millisecond}
@@ -158,8 +158,7 @@ func TestParkedUnderTraffic(t *testing.T) {
 	})
 }
 
-// What is parked for a topic goes with it, as what is in the ingress log does, also when the node
-// was down at the time.
+// Deleting a topic discards its spilled messages like those in the WAL, even if the node was down.
 func TestParkedOfDeletedTopic(t *testing.T) {
 	for _, how := range []string{"delete", "purge", "crash"} {
 		t.Run(how, func(t *testing.T) {
@@ -198,9 +197,8 @@ func TestParkedOfDeletedTopic(t *testing.T) {
 	}
 }
 
-// A parked log that cannot be written loses nothing: its messages stay in the ingress log, the
-// others go on, and the partition gets them from there once it takes them, whether or not the
-// parked log ever worked.
+// An unwritable spill log loses nothing. Its messages stay in the WAL while others proceed, and are
+// dispatched from there once the partition recovers, whether or not the spill log ever worked.
 func TestParkedLogFails(t *testing.T) {
 	for _, first := range []bool{true, false} {
 		t.Run(fmt.Sprintf("from the first message: %v", first), func(t *testing.T) {
@@ -239,8 +237,8 @@ func TestParkedLogFails(t *testing.T) {
 	}
 }
 
-// A parked log that is missing, or shorter than when the engine stopped, is not passed over in
-// silence. Later messages overtake it, so that they do not hold back the ingress log.
+// A spill log that is missing, or shorter than at shutdown, is reported. Later messages overtake
+// it, so that they do not hold back the WAL.
 func TestParkedLogIsMissing(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -279,7 +277,7 @@ func TestParkedLogIsMissing(t *testing.T) {
 	})
 }
 
-// A partition whose directory cannot be looked into does not keep the node from starting after a kill.
+// An unreadable partition directory does not prevent startup after a kill.
 func TestStartBesideARefusedPartition(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -301,8 +299,8 @@ func TestStartBesideARefusedPartition(t *testing.T) {
 	})
 }
 
-// parkingLife is a life in which a partition fails at first and works later, so that a parked log
-// is made, written, emptied and removed. If a sibling is not broken, a detour comes and goes.
+// parkingLife is a run in which a partition fails and then recovers, so that a spill log is
+// created, written, drained and removed. If a sibling is healthy, a reroute starts and ends too.
 func parkingLife(d *disk.Disk, hook disk.Hook, l *ledger, broken ...string) error {
 	next, failing := 0, true
 	faulty := func(op disk.Op) error {
@@ -336,8 +334,7 @@ func parkingLife(d *disk.Disk, hook disk.Hook, l *ledger, broken ...string) erro
 	})
 }
 
-// inOrder requires that the first copies of the messages of each partition are in the order in
-// which they were produced.
+// inOrder requires that the first copies of each partition's messages are in produce order.
 func (f *found) inOrder() error {
 	last, seen := map[Key]string{}, map[string]bool{}
 	for _, at := range slices.SortedFunc(maps.Keys(f.delivered), func(a, b place) int { return int(a.Offset - b.Offset) }) {
@@ -351,8 +348,8 @@ func (f *found) inOrder() error {
 	return nil
 }
 
-// INV-02, WAL-19: whatever operation of parking, emptying and removing a crash hits, every accepted
-// message is delivered, in order.
+// INV-02, WAL-19: after a crash at any operation of spilling, draining or removal, every accepted
+// message is delivered in order.
 func TestProofParkedCrashImages(t *testing.T) {
 	for _, personality := range []disk.Personality{disk.Adversarial, disk.Ordered} {
 		t.Run(personality.String(), func(t *testing.T) {

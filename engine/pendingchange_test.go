@@ -25,9 +25,8 @@ func (l *lab) replicated(q *metastore.Quorum, fate func() metastore.Fate) {
 	require.NoError(l.t, err)
 }
 
-// TestDoubt: a change of which the outcome is not known is found made or not, by the next change or
-// in the background, and the engine then is what the metastore says, before and after a restart.
-// Messages that are not part of it stay.
+// A change with an unknown outcome is resolved by the next change or in the background, after which
+// the engine agrees with the metastore, before and after a restart. Unrelated messages survive.
 func TestDoubt(t *testing.T) {
 	const ms = time.Millisecond
 	four := 4
@@ -110,7 +109,7 @@ func isLeaderless(err error) bool {
 	return rootOf(err) == metastore.ErrNoLeader
 }
 
-// rootOf returns the sentinel that an error is about.
+// rootOf returns the sentinel error that err wraps.
 func rootOf(err error) error {
 	for _, known := range []error{metastore.ErrNoLeader, ErrTopicExists, ErrTopicNotFound} {
 		if errors.Is(err, known) {
@@ -120,7 +119,7 @@ func rootOf(err error) error {
 	return err
 }
 
-// isAs requires that the engine serves the topics that the quorum has, and no others.
+// isAs requires that the engine serves exactly the quorum's topics.
 func (l *lab) isAs(q *metastore.Quorum) {
 	l.t.Helper()
 	var truth, served []Topic

@@ -14,7 +14,7 @@ import (
 	"narad/sim/disk"
 )
 
-// image is a disk that a crash may have left, and what a recovery of it has to live up to.
+// image is a disk state that a crash could leave, with the guarantees that recovery must meet.
 type image struct {
 	disk    *disk.Disk
 	promise promise
@@ -22,7 +22,7 @@ type image struct {
 	story   string // how it came about
 }
 
-// camera takes the images of crashes at every operation of a life. Use its hook in that life.
+// camera captures crash images at every operation of a run. Install its hook in that run.
 type camera struct {
 	disk    *disk.Disk
 	promise func() promise
@@ -39,14 +39,14 @@ func newCamera(d *disk.Disk, power int, story string, version func() int, p func
 	return &camera{disk: d, promise: p, version: version, power: power, story: story, stale: true, seen: map[uint64]int{}, last: -1}
 }
 
-// hook is called before each operation, so after the one before it.
+// hook runs before each operation, and thus after the previous one.
 func (c *camera) hook(op disk.Op) error {
 	c.shoot(op.String())
 	c.stale = c.stale || op.Kind.Changes()
 	return nil
 }
 
-// shoot takes the images of this moment, unless nothing has changed since the last.
+// shoot captures the current crash images, unless nothing has changed since the last call.
 func (c *camera) shoot(at string) {
 	version := c.version()
 	if !c.stale && version == c.last {
@@ -70,7 +70,7 @@ func (c *camera) keep(i image, hash uint64) {
 	c.images = append(c.images, i)
 }
 
-// state is all of a recovery that a second one has to repeat.
+// state is the part of a recovery's result that a second recovery must reproduce.
 type state struct {
 	topics []Topic
 	ends   map[Key]int64
@@ -88,8 +88,8 @@ func (f *found) state(p promise) state {
 	return s
 }
 
-// messages returns what is stored, without the places: a crash between a commit and its checkpoint
-// commits again (WAL-16).
+// messages returns the stored messages without their positions, because a crash between a commit
+// and its checkpoint commits them again (WAL-16).
 func (s state) messages() []string {
 	set := map[string]bool{}
 	for _, id := range s.copies { // order-free: into a set
@@ -98,7 +98,7 @@ func (s state) messages() []string {
 	return slices.Sorted(maps.Keys(set))
 }
 
-// prover opens images, counts them, and goes on with the crashes of the recoveries.
+// prover recovers and counts images, and recursively crashes those recoveries.
 type prover struct {
 	t        *testing.T
 	deepest  int
@@ -117,8 +117,8 @@ func (p *prover) fail(i image, err error) {
 	}
 }
 
-// prove opens an image: everything promised must be kept, and a recovery of what the recovery
-// leaves must find the same. It returns what was found, nil after a failure.
+// prove recovers an image, checks every guarantee, and checks that a second recovery finds the same
+// state. It returns what was found, or nil on failure.
 func (p *prover) prove(i image, depth int) *found {
 	p.images[depth]++
 	n := p.images[depth]
@@ -157,8 +157,7 @@ func (p *prover) prove(i image, depth int) *found {
 	return f
 }
 
-// repeat requires that recover(recover(x)) = recover(x), which a life without acks changes nothing
-// about.
+// repeat requires that recover(recover(x)) = recover(x) for a run without acks.
 func (p *prover) repeat(i image, f *found) {
 	p.repeats++
 	again, err := reopen(9, i.disk.Clone(), nil)
@@ -173,9 +172,9 @@ func (p *prover) repeat(i image, f *found) {
 	}
 }
 
-// converges requires that a recovery which was interrupted stores no other messages and settles
-// nothing else than the whole one. Without durable, when the interruption lost what the recovery
-// had found unsynced, it may have less of what nobody was promised.
+// converges requires an interrupted recovery to store and settle the same messages as an
+// uninterrupted one. If durable is false, the interruption lost unsynced data, so messages that
+// were never acknowledged may be missing.
 func converges(whole, got state, durable bool) error {
 	if !durable {
 		for _, id := range got.messages() {
@@ -212,10 +211,10 @@ func sameSettled(a, b state) error {
 	return nil
 }
 
-// INV-02, INV-04, INV-08, INV-09, INV-11, FAIL-10, FAIL-12, FAIL-13, AVL-17: whatever operation of
-// a story a crash hits, and whichever operations of the recoveries from it further crashes hit,
-// everything with a 202 is delivered or was acked, nothing else counts as settled, acks do not come
-// back beyond their windows, no high watermark falls, and a recovery repeats itself.
+// INV-02, INV-04, INV-08, INV-09, INV-11, FAIL-10, FAIL-12, FAIL-13, AVL-17: after a crash at any
+// operation of the scenario, and further crashes at any operation of recovery, every accepted
+// message is delivered or was acked, nothing else is settled, no ack outside its window is lost, no
+// high watermark decreases, and recovery is idempotent.
 func TestProofCrashImages(t *testing.T) {
 	for _, personality := range []disk.Personality{disk.Adversarial, disk.Ordered} {
 		t.Run(personality.String(), func(t *testing.T) {
@@ -237,7 +236,7 @@ func TestProofCrashImages(t *testing.T) {
 	}
 }
 
-// The checker of recoveries sees each kind of broken promise.
+// The recovery checker detects each kind of violation.
 func TestProofCrashNotices(t *testing.T) {
 	d, l, next := disk.New(disk.Adversarial), newLedger(), 0
 	require.NoError(t, tellLife(0, d, nil, l, &next))

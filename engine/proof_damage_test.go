@@ -22,7 +22,7 @@ import (
 	"narad/wal"
 )
 
-// specimen is a data directory of which every byte is on the disk, and what it has to yield.
+// specimen is a fully synced data directory and the messages it must deliver.
 type specimen struct {
 	name    string
 	disk    *disk.Disk
@@ -33,7 +33,7 @@ type specimen struct {
 	paths   []string
 }
 
-// specimens are small data directories: after a graceful stop, and after crashes at two moments.
+// specimens returns small data directories: one after a graceful shutdown and two after crashes.
 func specimens(t *testing.T) (list []*specimen) {
 	d, l, next := disk.New(disk.Adversarial), newLedger(), 0
 	for i, name := range []string{"stopped", "crashed", "crashed later"} {
@@ -96,7 +96,7 @@ func must(err error) {
 	}
 }
 
-// overwrite gives a file other contents, making it when it is missing.
+// overwrite replaces a file's contents, creating it if necessary.
 func overwrite(d *disk.Disk, path string, b []byte) {
 	root := openData(d)
 	defer root.Close()
@@ -115,7 +115,7 @@ func overwrite(d *disk.Disk, path string, b []byte) {
 	syncAll(root)
 }
 
-// verdict is what opening and draining a damaged directory came to.
+// verdict is the outcome of opening and draining a damaged directory.
 type verdict uint8
 
 const (
@@ -133,17 +133,17 @@ func (v verdict) String() string {
 	return [...]string{"kept", "acks undone", "refused", "named as lost", "counted as unreadable", "exempt", "LOST"}[v]
 }
 
-// allocated is how many bytes the process has allocated since it began.
+// allocated returns the total number of bytes that the process has allocated.
 func allocated() uint64 {
 	s := []metrics.Sample{{Name: "/gc/heap/allocs:bytes"}}
 	metrics.Read(s)
 	return s[0].Value.Uint64()
 }
 
-// storm is more than a directory of a few dozen kilobytes can give a reason to allocate.
+// storm is more memory than a directory of a few dozen kilobytes could justify allocating.
 const storm = 64 << 20
 
-// case of damage, opened and drained.
+// opened is a damaged directory that has been opened and drained.
 type opened struct {
 	*specimen
 	damage
@@ -152,7 +152,7 @@ type opened struct {
 	moved []place  // places that count as settled and were never acked
 }
 
-// judge opens a damaged copy and says what became of the messages.
+// judge opens a damaged copy and reports what happened to the messages.
 func (s *specimen) judge(x damage) (verdict, string) {
 	d := s.disk.Clone()
 	x.do(d)
@@ -221,8 +221,7 @@ func (s *specimen) judge(x damage) (verdict, string) {
 	return kept, ""
 }
 
-// namedAsLost returns the messages whose records in the ingress log were named as damaged before
-// they were dispatched.
+// namedAsLost returns the messages whose WAL records were reported as corrupt before dispatch.
 func (s *specimen) namedAsLost(f *found) map[string]bool {
 	ids := map[string]bool{}
 	for path, b := range s.files { // order-free: into a set
@@ -257,7 +256,7 @@ func (s *specimen) placeOf(id string) place {
 	return place{}
 }
 
-// refusals returns what was refused, the whole directory or partitions of it.
+// refusals returns the errors for a refused directory or its refused partitions.
 func (f *found) refusals() (list []error) {
 	if f.err != nil {
 		list = append(list, f.err)
@@ -284,8 +283,8 @@ func typed(err error) bool {
 		errors.As(err, &ofEngine) && ofEngine.File != ""
 }
 
-// An exemption is a class of damage that loses messages or deliveries, because the formats, which
-// the specification fixes, hold nothing that would tell. Each is as narrow as it can be said.
+// An exemption is a class of damage that loses messages or deliveries because the specified formats
+// cannot detect it. Each is defined as narrowly as possible.
 type exemption struct {
 	name   string
 	covers func(c opened) bool
@@ -377,7 +376,7 @@ func (c opened) newest(path string) (Key, string) {
 	return k, c.last(fmt.Sprintf("topics/%s/p%05d/", k.Topic, k.Partition), ".log")
 }
 
-// damage is one way to spoil a directory.
+// damage is one way to corrupt a directory.
 type damage struct {
 	hook  disk.Hook // while it is opened; nil: none
 	path  string
@@ -386,18 +385,18 @@ type damage struct {
 	other string // another file that is damaged too
 }
 
-// isNamed reports whether an error names the file, for damage that has no place in it.
+// isNamed reports whether an error names the file, for damage that has no byte offset.
 func (x damage) isNamed(err error) bool {
 	return (x.what == unreadable || x.what == directory) && strings.Contains(err.Error(), x.path[strings.LastIndex(x.path, "/")+1:])
 }
 
-// Damage of a file that nobody can read then.
+// Kinds of damage that make a file unreadable.
 const (
 	unreadable = "unreadable"
 	directory  = "replaced by a directory"
 )
 
-// damages lists all ways for a specimen.
+// damages enumerates all the damage for a specimen.
 func (s *specimen) damages(each func(damage)) {
 	for _, path := range s.paths {
 		s.bytes(path, each)
@@ -419,7 +418,7 @@ func dull(b []byte, i int) bool {
 	return true
 }
 
-// bytes truncates at every byte and alters every byte. Normally only some of the dull ones.
+// bytes truncates at every byte and flips bits in every byte. Below Soak it samples the dull ones.
 func (s *specimen) bytes(path string, each func(damage)) {
 	b := s.files[path]
 	for i := range b {
@@ -441,7 +440,7 @@ func (s *specimen) bytes(path string, each func(damage)) {
 	}
 }
 
-// numbers gives the files that hold one number, without a checksum, every small one.
+// numbers writes every small value to the files that hold a single unchecksummed number.
 func (s *specimen) numbers(path string, each func(damage)) {
 	if len(s.files[path]) != 8 {
 		return
@@ -515,8 +514,7 @@ func (s *specimen) swaps(path string, each func(damage)) {
 	}
 }
 
-// names removes the file and puts a copy of it under every other name that somebody could take it
-// for.
+// names removes the file, and copies it to every name that it could be mistaken for.
 func (s *specimen) names(path string, each func(damage)) {
 	s.whole(path, each)
 	for _, to := range s.plausible(path) {
@@ -524,7 +522,7 @@ func (s *specimen) names(path string, each func(damage)) {
 	}
 }
 
-// whole takes the whole file away: by its name, its contents, its kind or its permissions.
+// whole makes the entire file unavailable: removed, emptied, replaced by a directory or unreadable.
 func (s *specimen) whole(path string, each func(damage)) {
 	change := func(to func(root vfs.Dir)) func(*disk.Disk) {
 		return func(d *disk.Disk) {
@@ -546,7 +544,7 @@ func (s *specimen) whole(path string, each func(damage)) {
 	}})
 }
 
-// TestProofWholeFiles is the part of TestProofDamage that takes whole files away.
+// TestProofWholeFiles is the subset of TestProofDamage that affects whole files.
 func TestProofWholeFiles(t *testing.T) {
 	for _, s := range specimens(t) {
 		for _, path := range s.paths {
@@ -592,7 +590,7 @@ func (s *specimen) plausible(path string) (list []string) {
 	return list
 }
 
-// kindOf names what a file is.
+// kindOf returns a file's type.
 func kindOf(path string) string {
 	name := path[strings.LastIndex(path, "/")+1:]
 	if i := strings.IndexByte(name, '.'); i == 20 {
@@ -601,10 +599,9 @@ func kindOf(path string) string {
 	return name
 }
 
-// LOG-11, LOG-12, INV-02, Q-03, Q-04: whatever is damaged in a data directory, it ends in a
-// recovery that delivers everything accepted, in a typed error that names file and place, in
-// offsets that are counted as unreadable, or in one of the exemptions; never in a panic, a hang or
-// a storm of allocations.
+// LOG-11, LOG-12, INV-02, Q-03, Q-04: any damage to a data directory results in a recovery that
+// delivers every accepted message, a typed error that names the file and offset, offsets counted as
+// unreadable, or one of the exemptions. It never causes a panic, a hang or excessive allocation.
 func TestProofDamage(t *testing.T) {
 	for _, s := range specimens(t) {
 		t.Run(s.name, func(t *testing.T) {

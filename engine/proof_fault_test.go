@@ -21,7 +21,7 @@ import (
 	"narad/wal"
 )
 
-// tapFS tells of every file call of a process before it goes to the disk of the machine.
+// tapFS reports each of a process's file operations before passing it to the machine's disk.
 type tapFS struct {
 	fs  vfs.FS
 	tap func(op sim.Op, path string)
@@ -155,7 +155,7 @@ var applicable = map[sim.Op][]sim.Fault{
 	sim.OpResize:  {sim.FailEIO, sim.FailNoSpace},
 }
 
-// trial is one telling of the story with one thing that breaks.
+// trial is one run of the scenario with one injected fault.
 type trial struct {
 	at      int // the call that fails, counted from 1; 0: none
 	fault   sim.Fault
@@ -196,7 +196,7 @@ func (t *trial) String() string {
 	return fmt.Sprintf("%s fails with %v, %s; ending %d", what, t.fault, how, t.ending)
 }
 
-// tap counts a call and breaks it when its turn has come.
+// tap counts a call, and injects the fault if it is the chosen one.
 func (t *trial) tap(op sim.Op, path string) {
 	if t.healed {
 		return
@@ -223,7 +223,7 @@ func (t *trial) failf(format string, args ...any) {
 // ioError reports whether an error says that the disk failed.
 func ioError(err error) bool { return errors.Is(err, syscall.EIO) || errors.Is(err, syscall.ENOSPC) }
 
-// expect notes an error that no caller should see. I/O errors are fine while something is broken.
+// expect records an error that no caller should see. I/O errors are allowed during a fault.
 func (t *trial) expect(what string, err error, fine ...error) {
 	if err == nil || slices.ContainsFunc(fine, func(f error) bool { return errors.Is(err, f) }) {
 		return
@@ -272,7 +272,7 @@ func (t *trial) create() {
 	t.expect("create topic", err, ErrTopicExists)
 }
 
-// produce sends n messages one by one, in turn for both partitions.
+// produce sends n messages one by one, alternating between the two partitions.
 func (t *trial) produce(n, size int) {
 	for range n {
 		id := fmt.Sprintf("m%02d", t.next)
@@ -316,7 +316,7 @@ func (t *trial) consume(n int, wait time.Duration) {
 	}
 }
 
-// settle acks the leases with these numbers and gives the others back.
+// settle acks the leases with these indexes and nacks the others.
 func (t *trial) settle(which ...int) {
 	for i, d := range t.leases {
 		answer := t.engine.Nack
@@ -340,15 +340,15 @@ func (t *trial) close() {
 	t.promised(err == nil || !t.lasting)
 }
 
-// promised notes which acks the next life has to know: all that had time to be stored, if the disk
-// was well enough to take them, and else those that a graceful stop covered.
+// promised records which acks the next run must remember: all that had time to be stored if the
+// disk was healthy, and otherwise those covered by a graceful shutdown.
 func (t *trial) promised(well bool) {
 	if t.must = maps.Clone(t.ledger.firm); well {
 		t.must = t.ledger.promise().cached
 	}
 }
 
-// start boots until the engine opens. A disk that stays broken is repaired then.
+// start boots until the engine opens, repairing the disk if it stays broken.
 func (t *trial) start(fn func()) {
 	for attempt := 0; ; attempt++ {
 		if t.boot(fn) || len(t.errs) > 0 {
@@ -367,7 +367,7 @@ func (t *trial) start(fn func()) {
 	}
 }
 
-// story is told by a task of the outer world.
+// story runs the scenario in a task outside the machine.
 func (t *trial) story() {
 	t.start(func() {
 		t.create()
@@ -415,9 +415,9 @@ func (t *trial) story() {
 	t.start(func() { t.finish(p) })
 }
 
-// recovered requires that the engine, whatever broke before the disk was repaired, serves all it
-// accepted, without a restart; but for producing when the ingress log has latched, and for creating
-// topics when the metastore has.
+// recovered requires that once the disk is repaired, the engine serves everything it accepted
+// without a restart. Only produces after a WAL failure and topic creation after a metastore failure
+// may still fail.
 func (t *trial) recovered() {
 	if _, err := t.engine.Topic("t"); err != nil {
 		if t.kind == sim.OpAny {
@@ -445,7 +445,7 @@ func (t *trial) recovered() {
 	t.env.Sleep(firmWindow + 100*time.Millisecond)
 }
 
-// finish holds the last life against everything promised, and has it serve to the end.
+// finish checks the last run against all guarantees, and drains it.
 func (t *trial) finish(p promise) {
 	t.create()
 	f := newFound()
@@ -503,7 +503,7 @@ func (t *trial) acked(f *found) (list []inflight.Handle) {
 	return list
 }
 
-// run tells the story. Its error is everything that should not have been.
+// run runs the trial and returns all violations.
 func (t *trial) run() error {
 	t.w = sim.New(sim.Options{Seed: uint64(t.at)})
 	latency := sim.DefaultLatency()
@@ -518,10 +518,10 @@ func (t *trial) run() error {
 	return errors.Join(append(t.errs, err)...)
 }
 
-// WAL-10, WAL-11, WAL-12, LOG-25, COM-62, FAIL-19, FAIL-20, INV-02, INV-10: whichever file call of
-// a story fails, in whichever way, once or from then on, nothing panics or hangs, callers see what
-// is documented, a disk that was repaired opens, everything with a 202 is delivered, and no ack
-// that had time to be stored comes back.
+// WAL-10, WAL-11, WAL-12, LOG-25, COM-62, FAIL-19, FAIL-20, INV-02, INV-10: when any file operation
+// fails in any way, once or permanently, nothing panics or hangs, callers see only documented
+// errors, the repaired disk opens, every accepted message is delivered, and no ack that had time to
+// be stored is lost.
 func TestProofEveryCallFails(t *testing.T) {
 	whole := &trial{}
 	require.NoError(t, whole.run())
@@ -550,9 +550,8 @@ func TestProofEveryCallFails(t *testing.T) {
 	t.Logf("%d calls, %d combinations of call, fault and duration, %d failed: %v", len(whole.calls), combinations, failures, byKind)
 }
 
-// LOG-25: a commit that fails closes its log, at whatever instant of the first consume, which is
-// opening the same partition; the consume finds that nothing is there yet, or the failure of the
-// disk.
+// LOG-25: a failed commit closes its log at an arbitrary point during the first consume of the same
+// partition. The consume returns either ErrEmpty or the disk error.
 func TestProofFailedCommitMeetsFirstConsume(t *testing.T) {
 	met := 0
 	for seed := range uint64(pick(300, 5000)) {

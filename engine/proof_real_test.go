@@ -18,9 +18,9 @@ import (
 	"narad/sim/disk"
 )
 
-// mirrorFS carries out every call on a real file system and on a simulated disk, one call at a
-// time, and notes where the two differ. So the disk of the model has seen exactly what the real one
-// has, and knows what a crash may leave of it.
+// mirrorFS applies each call, one at a time, to both a real file system and a simulated disk, and
+// records any differences. The simulated disk thus sees exactly what the real one does, and can
+// enumerate its crash states.
 type mirrorFS struct {
 	real, model vfs.FS
 	at          string // where the root of the model is in the real one
@@ -28,7 +28,7 @@ type mirrorFS struct {
 	different   []string
 }
 
-// both carries out a call twice and compares the outcomes.
+// both runs a call on both sides and compares the outcomes.
 func (m *mirrorFS) both(what string, real, model func() error) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -39,7 +39,7 @@ func (m *mirrorFS) both(what string, real, model func() error) error {
 	return err
 }
 
-// fate is what callers tell errors apart by.
+// fate classifies an error the way callers do.
 func fate(err error) string {
 	for _, known := range []error{os.ErrNotExist, os.ErrExist, os.ErrInvalid, os.ErrClosed, vfs.ErrLocked, io.EOF} {
 		if errors.Is(err, known) {
@@ -204,7 +204,7 @@ func (m *mirrorFS) same(what string, equal bool) {
 	m.different = append(m.different, what+": the contents differ")
 }
 
-// materialise writes what can be seen of a disk into a real directory.
+// materialise writes a disk's visible contents to a real directory.
 func materialise(t *testing.T, d *disk.Disk, to string) {
 	root, err := disk.FS(d).OpenRoot("data", false)
 	if errors.Is(err, os.ErrNotExist) {
@@ -241,8 +241,7 @@ func (r atReal) OpenRoot(path string, create bool) (vfs.Dir, error) {
 	return r.OS.OpenRoot(filepath.Join(r.dir, path), create)
 }
 
-// tellReal tells a short story with the real engine, in real time, on real files, and takes images
-// of crashes on the way.
+// tellReal runs a short scenario in real time on real files, capturing crash images along the way.
 func tellReal(t *testing.T, m *mirrorFS, l *ledger, next *int) {
 	e := env.OS().WithFS(m)
 	s := &teller{ledger: l, env: e, next: next}
@@ -279,10 +278,10 @@ func tellReal(t *testing.T, m *mirrorFS, l *ledger, next *int) {
 	}
 }
 
-// INV-02, INV-04, INV-11: what crashes may leave of the files that a real engine writes on a real
-// file system is opened by a real engine, in real directories, which then delivers everything
-// accepted, counts nothing as settled that was not acked, and forgets no ack that a graceful stop
-// confirmed. The model of the disk behaves like the real one on the way.
+// INV-02, INV-04, INV-11: crash images of an engine running on a real file system are recovered in
+// real directories. Each recovery delivers every accepted message, settles nothing that was not
+// acked, and keeps every ack covered by a graceful shutdown. The disk model must match the real
+// file system throughout.
 func TestProofRealFiles(t *testing.T) {
 	d, l, next := disk.New(disk.Adversarial), newLedger(), 0
 	m := &mirrorFS{real: vfs.OS{}, at: t.TempDir()}
@@ -325,7 +324,7 @@ func TestProofRealFiles(t *testing.T) {
 	require.Greater(t, count, 50)
 }
 
-// sameAgain opens the directory once more after a graceful stop: everything is as it was.
+// sameAgain reopens the directory after a graceful shutdown, and requires the same state.
 func sameAgain(dir string, f *found, p promise) error {
 	again, engine := explore(env.OS().WithFS(atReal{dir: dir}), proofOptions())
 	if engine == nil {

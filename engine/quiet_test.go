@@ -20,8 +20,7 @@ import (
 	"narad/sim/disk"
 )
 
-// Quiet partitions, the retention gap, and what consumer state is rebuilt from: on the engine, in
-// virtual time.
+// Tests of quiet partitions, retention gaps and consumer state recovery, in virtual time.
 
 // quiet leaves one unsettled lease at the frontier and n-1 messages acked above it. It returns the
 // lease and when it was taken.
@@ -57,10 +56,10 @@ func (l *lab) withheld(o inflight.Outcome) (n int) {
 	return n
 }
 
-// REC-13, REC-14, REC-15, REC-16, REC-18, INF-30 (BUG-137): with one lease at the frontier and all
-// above it acked, consumers get nothing, which is no error and is seen as all_reserved, until the
-// lease lapses; that is one visibility timeout, whatever it is; then one ack of the hole clears the
-// whole run, and nobody had to do anything.
+// REC-13, REC-14, REC-15, REC-16, REC-18, INF-30 (BUG-137): with one lease at the frontier and
+// everything above it acked, consumers get nothing (reported as all_reserved, not an error) until
+// the lease expires after one visibility timeout. One ack of the hole then clears the whole run,
+// with no intervention.
 func TestQuietPartition(t *testing.T) {
 	for _, visibility := range []time.Duration{2 * time.Second, 5 * time.Second, 11 * time.Second} {
 		inWorld(t, func(l *lab) {
@@ -104,8 +103,8 @@ func TestExtendProlongsTheQuietWindow(t *testing.T) {
 	})
 }
 
-// REC-04, REC-13, REC-16: a crash in the quiet window ends it: the lease is forgotten, the run
-// above is not.
+// REC-04, REC-13, REC-16: a crash ends the quiet window: the lease is forgotten, but the acks above
+// it are not.
 func TestCrashEndsTheQuietWindow(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -121,8 +120,8 @@ func TestCrashEndsTheQuietWindow(t *testing.T) {
 	})
 }
 
-// REC-16, REC-18: messages whose consumers die, again and again and at different times, are all
-// delivered and acked in the end, with nobody but consumers doing anything.
+// REC-16, REC-18: messages whose consumers die repeatedly are all eventually delivered and acked,
+// with no intervention.
 func TestQuietWindowsLoseNothing(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -171,8 +170,8 @@ func (l *lab) logs(dir vfs.Dir) (names []string) {
 	return names
 }
 
-// withGap makes a topic of which retention removed all but the newest segments while no consumer
-// was there. It returns the oldest offset that is left.
+// withGap creates a topic from which retention has removed all but the newest segments before any
+// were consumed. It returns the oldest remaining offset.
 func (l *lab) withGap(o Options) (oldest int64) {
 	o.SegmentBytes = 4096
 	require.NoError(l.t, l.boot(o))
@@ -206,7 +205,7 @@ func jumps(l *lab) (all []event.FrontierJumped) {
 }
 
 // INF-32, INF-33, COM-60 (BUG-37, BUG-40): one consume crosses a retention gap in one step and
-// delivers the oldest message that is left; the jump is told once, and persisted like an ack.
+// delivers the oldest remaining message. The jump is reported once and persisted like an ack.
 func TestRetentionGap(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		oldest := l.withGap(Options{})
@@ -232,9 +231,8 @@ func TestRetentionGap(t *testing.T) {
 	})
 }
 
-// INF-34 (BUG-39): of several consumes that meet at a retention gap one jumps; the others reserve
-// again above it, and each gets a message. None is told that a lease is gone: it never had a
-// handle.
+// INF-34 (BUG-39): when several consumes reach a retention gap, one jumps and the others reserve
+// again above it. Each gets a message, and none gets ErrLeaseGone.
 func TestConsumesMeetAtTheGap(t *testing.T) {
 	lost := 0
 	for seed := range uint64(20) {
@@ -273,8 +271,8 @@ func TestConsumesMeetAtTheGap(t *testing.T) {
 	require.Positive(t, lost, "two consumes never met at the gap (S-25): the test proves nothing")
 }
 
-// INF-08, INF-10: consumes that come at the same time, while reads of the log are slow, claim first
-// and read second: no two get one offset, and none is read for nothing.
+// INF-08, INF-10: with slow reads, concurrent consumes reserve before they read, so no two get the
+// same offset and no read is wasted.
 func TestClaimComesBeforeRead(t *testing.T) {
 	slow := sim.DefaultLatency()
 	slow.Stalls, slow.Waits = 0, 1_000_000
@@ -314,7 +312,7 @@ func TestClaimComesBeforeRead(t *testing.T) {
 	})
 }
 
-// INF-22: whatever ends a lease without an ack puts the message back.
+// INF-22: every way of ending a lease without an ack makes the message available again.
 func TestEveryEndingPutsBack(t *testing.T) {
 	for name, end := range map[string]func(l *lab, d *Delivery){
 		"expiry": func(l *lab, d *Delivery) { l.sleep(3500 * time.Millisecond) },
@@ -346,8 +344,8 @@ func TestEveryEndingPutsBack(t *testing.T) {
 }
 
 // INF-41, REC-03, REC-04, REC-05 (BUG-134): after a crash the partition is rebuilt from its files
-// and its log alone: all that was acked before the last tick is settled, all else is delivered at
-// once, whoever had it leased.
+// and log alone. Everything acked before the last tick is settled, and everything else is
+// redelivered immediately.
 func TestRebuiltFromDiskAndLog(t *testing.T) {
 	for seed := range uint64(15) {
 		inSeed(t, seed, func(l *lab) {
@@ -422,8 +420,7 @@ func TestConsumerStateIsReadAtFirstTouch(t *testing.T) {
 	})
 }
 
-// REC-02 (BUG-133): what is settled is what the partition's own files say, whatever else the node
-// has on its disk.
+// REC-02 (BUG-133): only the partition's own files determine what is settled.
 func TestConsumerStateComesFromItsOwnFiles(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -446,8 +443,8 @@ func TestConsumerStateComesFromItsOwnFiles(t *testing.T) {
 	})
 }
 
-// COM-50, Q-59 (BUG-125): a slow disk under the consumer state of one partition, whose lease table is
-// being made under the create fence, holds up no other partition.
+// COM-50, Q-59 (BUG-125): a slow disk while one partition's lease table is created under the fence
+// does not block other partitions.
 func TestSlowStateHoldsUpNobody(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -487,8 +484,8 @@ func TestSlowStateHoldsUpNobody(t *testing.T) {
 	})
 }
 
-// COM-02, COM-10, COM-11: with D = 100 ms there is one cadence, as in releases before the two: what
-// was acked is on the disk about a tick later.
+// COM-02, COM-10, COM-11: with D = 100 ms there is a single cadence, as in earlier releases, and an
+// ack is on disk about one tick later.
 func TestSingleCadence(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		require.NoError(t, l.boot(Options{CommitInterval: 100 * time.Millisecond}))

@@ -11,7 +11,7 @@ import (
 	"narad/sim/disk"
 )
 
-// WAL-21, WAL-22, Q-46: a lone node goes around a damaged partition, and returns after the repair.
+// WAL-21, WAL-22, Q-46: a single node reroutes around a damaged partition until it is repaired.
 func TestRerouteAroundDamage(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -38,8 +38,8 @@ func TestRerouteAroundDamage(t *testing.T) {
 	})
 }
 
-// INV-02, INV-15: whatever operation of a reroute a crash hits, each message is stored once,
-// although its own partition works again at the next start.
+// INV-02, INV-15: after a crash at any operation of a reroute, each message is stored once, even
+// though its original partition works again after the restart.
 func TestProofRerouteCrashImages(t *testing.T) {
 	d, l := disk.New(disk.Adversarial), newLedger()
 	cam := newCamera(d, pick(4, 20), "reroute", func() int { return l.version }, l.promise)

@@ -21,7 +21,7 @@ func hourly(visibility time.Duration) TopicSpec {
 	return s
 }
 
-// inHours is inWorld for a story that takes some hours.
+// inHours is like inWorld, for scenarios that take hours.
 func inHours(t *testing.T, story func(l *lab)) {
 	t.Helper()
 	w := sim.New(sim.Options{Seed: 1})
@@ -60,9 +60,9 @@ func (l *lab) oldest() (oldest int64) {
 	return oldest
 }
 
-// On a quiet topic a message lives its retention, and is gone soon after; consumers that were
-// behind go on with the oldest one that is left, in one step that is told once and survives a
-// crash. RET-03, RET-05, RET-06, INF-32, INF-33, COM-60, FAIL-32, Q-02
+// RET-03, RET-05, RET-06, INF-32, INF-33, COM-60, FAIL-32, Q-02: on a quiet topic a message is
+// removed soon after its retention. Lagging consumers skip to the oldest remaining message in one
+// step, which is reported once and survives a crash.
 func TestRetentionOnAQuietTopic(t *testing.T) {
 	for _, stop := range []sim.CrashKind{sim.ProcessCrash, sim.PowerFailure} {
 		inHours(t, func(l *lab) {
@@ -123,8 +123,8 @@ func TestRetentionOnAQuietTopic(t *testing.T) {
 	}
 }
 
-// Under steady traffic nothing goes before its hour, and nothing is left after two. RET-03, RET-04,
-// RET-05
+// RET-03, RET-04, RET-05: under steady traffic, nothing is removed within an hour and nothing
+// remains after two.
 func TestRetentionUnderTraffic(t *testing.T) {
 	inHours(t, func(l *lab) {
 		require.NoError(t, l.boot(Options{SegmentBytes: 4096}))
@@ -147,7 +147,7 @@ func TestRetentionUnderTraffic(t *testing.T) {
 	})
 }
 
-// Without a retention nothing ever goes. RET-10
+// RET-10: without a retention, nothing is removed.
 func TestRetentionZeroKeepsEverything(t *testing.T) {
 	inHours(t, func(l *lab) {
 		l.mustBoot()
@@ -159,8 +159,8 @@ func TestRetentionZeroKeepsEverything(t *testing.T) {
 	})
 }
 
-// Closed partitions are looked at without being opened, opened when something has expired, and
-// closed again; also after a restart, and when nobody ever uses them.
+// Closed partitions are checked without being opened, opened only when something has expired, and
+// closed again. This also works after a restart and for partitions that are never used.
 func TestRetentionOfClosedPartitions(t *testing.T) {
 	isOpening := func(v Event) bool {
 		log, ok := v.(event.Log)
@@ -204,7 +204,7 @@ func TestRetentionOfClosedPartitions(t *testing.T) {
 	}
 }
 
-// A clock that jumps makes nothing go early. RET-03, Q-53
+// RET-03, Q-53: clock jumps never cause early removal.
 func TestRetentionAndClocksThatJump(t *testing.T) {
 	for _, jump := range []time.Duration{time.Hour, 10 * time.Hour, -time.Hour} {
 		for _, cold := range []bool{false, true} {
@@ -231,7 +231,7 @@ func TestRetentionAndClocksThatJump(t *testing.T) {
 	}
 }
 
-// An alteration of the retention is in effect at the next round.
+// A changed retention takes effect in the next round.
 func TestRetentionAltered(t *testing.T) {
 	inHours(t, func(l *lab) {
 		l.mustBoot()
@@ -256,8 +256,7 @@ func TestRetentionAltered(t *testing.T) {
 	})
 }
 
-// A consumer reads while retention removes under it: it gets the record or the next one that is
-// left. INF-34
+// INF-34: a consumer racing with retention gets either the record or the next remaining one.
 func TestRetentionUnderConsumers(t *testing.T) {
 	inHours(t, func(l *lab) {
 		require.NoError(t, l.boot(Options{SegmentBytes: 4096}))
@@ -290,8 +289,7 @@ func TestRetentionUnderConsumers(t *testing.T) {
 	})
 }
 
-// The codec of the options is what new frames are stored with; what was stored otherwise is still
-// read.
+// New frames use the configured codec, and frames in other codecs stay readable.
 func TestCodecOfTheNode(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		text := fmt.Sprintf("%2000d", 1)

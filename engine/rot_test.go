@@ -14,8 +14,8 @@ import (
 	"narad/wal"
 )
 
-// Messages that rot in the ingress log while the engine runs, before their partition could take them,
-// cost themselves: they are named, and all others are delivered without a restart.
+// WAL records that are corrupted before dispatch, while the engine runs, are the only ones lost.
+// They are reported, and all others are delivered without a restart.
 func TestIngressRecordRotsWhileServing(t *testing.T) {
 	for _, window := range []int{0, 4} { // read before, or not yet
 		inWorld(t, func(l *lab) {
@@ -51,7 +51,7 @@ func TestIngressRecordRotsWhileServing(t *testing.T) {
 	}
 }
 
-// A cut of the ingress log stalls nothing, and the checkpoint passes the lost end.
+// Truncating the WAL stalls nothing, and the checkpoint passes the lost tail.
 func TestIngressLogIsCutWhileServing(t *testing.T) {
 	for _, window := range []int{0, 4} { // read before, or not yet
 		inWorld(t, func(l *lab) {
@@ -83,7 +83,8 @@ func TestIngressLogIsCutWhileServing(t *testing.T) {
 	}
 }
 
-// A message that rots in a parked log is reported, and its bytes outlive that log.
+// A corrupt message in a spill log is reported, and its bytes are preserved after the log is
+// removed.
 func TestParkedRecordRots(t *testing.T) {
 	for _, stop := range []string{"none", "graceful", "killed"} {
 		inWorld(t, func(l *lab) {
@@ -112,7 +113,7 @@ func TestParkedRecordRots(t *testing.T) {
 
 const firstSegment = "/00000000000000000001.wal"
 
-// rot alters payloads in the ingress log or in a parked log.
+// rot corrupts payloads in the WAL or a spill log.
 func rot(t *testing.T, l *lab, dir string, payloads ...string) {
 	root := openData(l.m.Disk())
 	defer root.Close()

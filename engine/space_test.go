@@ -16,8 +16,8 @@ import (
 
 const mib = 1 << 20
 
-// fill takes all that is free on the disk of the machine, as another program would, and returns a
-// function that gives it back.
+// fill takes all free space on the machine's disk, as another process might, and returns a function
+// that frees it.
 func (l *lab) fill() (empty func()) {
 	root, err := disk.FS(l.m.Disk()).OpenRoot("other", true)
 	require.NoError(l.t, err)
@@ -40,7 +40,7 @@ func (l *lab) fill() (empty func()) {
 	}
 }
 
-// walFailures returns how many times the ingress log has latched.
+// walFailures returns how many times the WAL has failed.
 func (l *lab) walFailures() (n int) {
 	for _, v := range l.events {
 		if w, ok := v.(event.WAL); ok {
@@ -52,8 +52,8 @@ func (l *lab) walFailures() (n int) {
 	return n
 }
 
-// Producers fill the disk: they are refused with the reason before the ingress log fails,
-// everything else goes on, and so do they once a topic was deleted.
+// When producers fill the disk, they get ErrDiskFull before the WAL fails. Everything else keeps
+// working, and produces resume once a topic is deleted.
 func TestProducersStopAboveTheFloor(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.m.Disk().SetCapacity(64 * mib)
@@ -90,9 +90,9 @@ func TestProducersStopAboveTheFloor(t *testing.T) {
 	})
 }
 
-// Another program takes the last byte. The changes that make room can still be stored, acks are
-// kept over a stop, the node starts on the full disk, and when there is room producers go on
-// without a restart.
+// Another process takes the last free byte. Changes that free space still succeed, acks survive a
+// shutdown, the node starts on the full disk, and produces resume without a restart once there is
+// room.
 func TestFullDiskTakesItsRemedies(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		o := Options{SegmentBytes: mib, WALSegmentBytes: mib}
@@ -130,9 +130,8 @@ func TestFullDiskTakesItsRemedies(t *testing.T) {
 	})
 }
 
-// Every single operation meets a full disk for a while, with a probability, so that each kind is
-// hit at each place. Nothing is latched for ever: when there is room, all goes on without a
-// restart, and acks are kept.
+// For a while, any operation may randomly hit a full disk. No failure is permanent: once there is
+// room everything resumes without a restart, and no ack is lost.
 func TestNoSpaceAnywhereIsNotForEver(t *testing.T) {
 	for _, rate := range []int{30_000, 300_000, 1_000_000} {
 		inWorld(t, func(l *lab) {
@@ -173,7 +172,7 @@ func TestNoSpaceAnywhereIsNotForEver(t *testing.T) {
 	}
 }
 
-// Another program takes every byte that becomes free. Acks still reach the disk.
+// Another process takes every byte that becomes free. Acks still reach the disk.
 func TestReserveIsReleasedInSteps(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.m.Disk().SetCapacity(64 * mib)
@@ -202,7 +201,7 @@ func TestReserveIsReleasedInSteps(t *testing.T) {
 	})
 }
 
-// Whatever gets a 202 on a filling disk can be consumed without freeing space first.
+// Every message accepted on a filling disk can be consumed without freeing space first.
 func TestAcceptedMessagesFitTheirPartition(t *testing.T) {
 	for size := 3; size < 9; size++ {
 		inWorld(t, func(l *lab) {

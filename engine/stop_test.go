@@ -10,9 +10,8 @@ import (
 	"narad/sim"
 )
 
-// REC-07: a stop after an unclean start says so when the disk took none of the consumer state that
-// the crash had left in the page cache, and leaves no mark of a graceful one: a power loss may
-// still undo acks of any age.
+// REC-07: if consumer state left in the page cache by a crash could not be synced, the next Close
+// fails and writes no clean mark, because a power loss could still lose acks of any age.
 func TestStopBeforeConsumerStateIsDurable(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		require.NoError(t, l.boot(Options{CommitInterval: time.Minute}))

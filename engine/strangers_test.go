@@ -11,8 +11,8 @@ import (
 	"narad/engine/event"
 )
 
-// What others keep in a data directory stops nothing, from the first start on, and stays as it is.
-// A topic that takes the name of such a directory has it set aside whole.
+// Foreign files in a data directory are left untouched and break nothing, even on first startup. If
+// a topic takes a foreign directory's name, the directory is quarantined intact.
 func TestForeignNames(t *testing.T) {
 	dir := t.TempDir()
 	at := func(path string) string { return filepath.Join(dir, path) }
@@ -54,7 +54,7 @@ func TestForeignNames(t *testing.T) {
 	require.NoError(t, e.Close())
 }
 
-// A first start is none after an unclean stop.
+// A first startup is reported as new rather than as following an unclean shutdown.
 func TestNewDirectoryIsTold(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()

@@ -11,7 +11,7 @@ import (
 	"narad/inflight"
 )
 
-// counts is a Tally and a Listener.
+// counts is both a Counters and a Listener.
 type counts struct {
 	delivered, bytes, settled map[Key]int
 	events                    []Event
@@ -31,7 +31,7 @@ func (c *counts) listen(v Event) {
 	}
 }
 
-// A tally counts what events would have told, and the listener hears nothing of it.
+// Counters see the same totals as the events they replace, which the listener no longer receives.
 func TestTally(t *testing.T) {
 	c := &counts{map[Key]int{}, map[Key]int{}, map[Key]int{}, nil}
 	e, err := Open(t.TempDir(), Options{Listener: c.listen, Tally: c, Coarse: true})
@@ -76,8 +76,7 @@ func TestTally(t *testing.T) {
 	require.Len(t, c.events, 3, "refused handles")
 }
 
-// Deliveries own their bytes unless they are told to share them; either way they are the right
-// ones.
+// Deliveries own their bytes unless SharedReads is set, and are correct either way.
 func TestSharedReads(t *testing.T) {
 	for _, shared := range []bool{false, true} {
 		e, err := Open(t.TempDir(), Options{SharedReads: shared})

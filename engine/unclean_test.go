@@ -10,7 +10,7 @@ import (
 	"narad/sim"
 )
 
-// lastStart returns whether the last start found that the stop before it was clean.
+// lastStart reports whether the last startup found a clean mark.
 func (l *lab) lastStart() (clean bool) {
 	for _, v := range l.events {
 		if o, ok := v.(event.Opened); ok {
@@ -20,8 +20,8 @@ func (l *lab) lastStart() (clean bool) {
 	return clean
 }
 
-// REC-07: the mark of a graceful stop is durably gone before anything else happens: a power loss
-// soon after a start is none.
+// REC-07: the clean mark is durably removed before anything else happens, so a power loss soon
+// after startup is seen as unclean.
 func TestMarkDoesNotComeBack(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -37,9 +37,8 @@ func TestMarkDoesNotComeBack(t *testing.T) {
 	})
 }
 
-// what a process that was killed had in the page cache is on the disk soon after the next
-// start, although nobody uses the partition: a power loss then takes no ack that is older than the
-// window of the contract.
+// what a killed process left in the page cache is synced soon after the restart even if the
+// partition is unused, so a power loss then loses no ack outside the contract's window.
 func TestKilledThenPowerLoss(t *testing.T) {
 	inWorldWith(t, sim.MachineConfig{}, func(l *lab) {
 		l.mustBoot()

@@ -14,7 +14,7 @@ import (
 	"narad/sim/disk"
 )
 
-// onDisk does something to the topics of a machine whose engine is stopped.
+// onDisk modifies the topic directories of a machine whose engine is stopped.
 func (l *lab) onDisk(do func(topics vfs.Dir)) {
 	topics, err := disk.FS(l.m.Disk()).OpenRoot("data/topics", false)
 	require.NoError(l.t, err)
@@ -23,7 +23,7 @@ func (l *lab) onDisk(do func(topics vfs.Dir)) {
 	require.NoError(l.t, topics.Close())
 }
 
-// setID gives a file incarnation other contents.
+// setID overwrites an incarnation file.
 func setID(t *testing.T, topics vfs.Dir, topic string, id base.Incarnation) {
 	dir, err := topics.OpenDir(topic)
 	require.NoError(t, err)
@@ -31,9 +31,9 @@ func setID(t *testing.T, topics vfs.Dir, topic string, id base.Incarnation) {
 	require.NoError(t, dir.Close())
 }
 
-// A topic whose directory cannot be told to be its own is refused, with the file and what to do, and
-// costs the others nothing. What was accepted for it waits, and is delivered when somebody has put
-// the directory right, with or without a restart.
+// A topic whose directory cannot be verified is refused with an error that names the file and the
+// remedy, and other topics are unaffected. Its accepted messages wait, and are delivered after a
+// repair, with or without a restart.
 func TestRefusedTopic(t *testing.T) {
 	type how struct{ harm, mend func(topics vfs.Dir) }
 	id := "" // of the topic
@@ -93,7 +93,7 @@ func TestRefusedTopic(t *testing.T) {
 	}
 }
 
-// refusedTopic checks what an engine says of the topic t that it refuses, and maybe of u, and does for v.
+// refusedTopic checks that the engine refuses topic t, and possibly u, but serves v.
 func (l *lab) refusedTopic(both bool) {
 	t := l.t
 	l.call(func(e *Engine) {
@@ -130,8 +130,8 @@ func (l *lab) refusedTopic(both bool) {
 	require.NotEmpty(t, l.engine.Internals().Parked())
 }
 
-// Whoever deletes a refused topic gives up its messages, and not those of the topic whose directory
-// is in its place.
+// Deleting a refused topic abandons its own messages, but not those of the topic whose directory is
+// in its place.
 func TestDeleteRefusedTopic(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()

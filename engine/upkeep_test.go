@@ -14,8 +14,7 @@ import (
 	"narad/sim"
 )
 
-// A record that fits nowhere, and is parked by then, is tried again now and then, and all rest in
-// between.
+// An unroutable record that has been spilled is retried periodically, with no activity in between.
 func TestHeldRecordsRestBetweenTries(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -40,8 +39,8 @@ func TestHeldRecordsRestBetweenTries(t *testing.T) {
 	})
 }
 
-// INF-36, INV-07: which records are corrupt is in memory only, so a partition that has skipped one
-// above its frontier is not idle: closed, it would skip it again, and count it again.
+// INF-36, INV-07: skipped offsets are tracked only in memory, so a partition with one above its
+// frontier is not idle. Closing it would skip and count the record again.
 func TestIdlePartitionWithSkips(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		idle := Options{IdleAfter: 2 * time.Second}
@@ -81,8 +80,7 @@ func TestIdlePartitionWithSkips(t *testing.T) {
 	})
 }
 
-// INV-32: a directory that could not be removed is tried again a second later, although nothing
-// else happens.
+// INV-32: a failed directory removal is retried after a second, even if nothing else happens.
 func TestRemovalIsTriedAgain(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()

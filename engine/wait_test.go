@@ -11,7 +11,7 @@ import (
 	"narad/sim"
 )
 
-// waiting starts a consume that parks, and returns a function that waits for its answer.
+// waiting starts a consume that parks, and returns a function that waits for its result.
 func (l *lab) waiting(partition int32, wait time.Duration) (req *ConsumeRequest, answer func() (*Delivery, error)) {
 	req = &ConsumeRequest{Topic: "t", Partition: Pin(partition), Wait: wait}
 	var d *Delivery
@@ -94,7 +94,7 @@ func TestWokenByAckAtTheCap(t *testing.T) {
 	})
 }
 
-// PUMP-22, API-02: a wait that ends is answered with nothing, at its end.
+// PUMP-22, API-02: a wait that times out returns ErrEmpty at its deadline.
 func TestWaitEnds(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -108,7 +108,7 @@ func TestWaitEnds(t *testing.T) {
 	})
 }
 
-// PUMP-23, INF-37: a cancelled request ends at once and takes nothing with it.
+// PUMP-23, INF-37: a cancelled request returns immediately and holds no lease.
 func TestCancel(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -122,8 +122,8 @@ func TestCancel(t *testing.T) {
 	})
 }
 
-// INF-37, PUMP-11: a record that meets a cancelled request is released at once, whichever of the
-// two comes first.
+// INF-37, PUMP-11: a record handed to a cancelled request is released immediately, whichever
+// happens first.
 func TestCancelMeetsHandOver(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -146,7 +146,7 @@ func TestCancelMeetsHandOver(t *testing.T) {
 	})
 }
 
-// PUMP-16, PUMP-03: parked consumers are served in the order in which they came, one record each.
+// PUMP-16, PUMP-03: parked consumers are served in arrival order, one record each.
 func TestWaitersAreServedInOrder(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -166,7 +166,7 @@ func TestWaitersAreServedInOrder(t *testing.T) {
 	})
 }
 
-// PUMP-14, PUMP-17: a pinned consumer of an empty partition holds nobody up.
+// PUMP-14, PUMP-17: a consumer pinned to an empty partition blocks no others.
 func TestPinnedWaiterBlocksNobody(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -184,7 +184,7 @@ func TestPinnedWaiterBlocksNobody(t *testing.T) {
 	})
 }
 
-// PUMP-18: of a pinned and a shared waiter the pinned one is served first.
+// PUMP-18: a pinned waiter is served before a shared one.
 func TestPinnedWaitersComeFirst(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -201,7 +201,7 @@ func TestPinnedWaitersComeFirst(t *testing.T) {
 	})
 }
 
-// Close answers parked consumers instead of waiting for them.
+// Close fails parked consumers instead of waiting for them.
 func TestCloseAnswersWaiters(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -215,7 +215,7 @@ func TestCloseAnswersWaiters(t *testing.T) {
 	})
 }
 
-// PUMP-08, PUMP-09, PERF-14: on a topic that nobody waits for, the notifier allocates nothing.
+// PUMP-08, PUMP-09, PERF-14: notifying a topic without waiters does not allocate.
 func TestNotifyAllocatesNothing(t *testing.T) {
 	e := openReal(t, t.TempDir())
 	defer e.Close()
@@ -226,8 +226,7 @@ func TestNotifyAllocatesNothing(t *testing.T) {
 	require.Zero(t, testing.AllocsPerRun(1000, topic.notify))
 }
 
-// CON-15, LOG-17: a parked consumer is not failed because its partition's log was closed and opened
-// again.
+// CON-15, LOG-17: a parked consumer survives its partition's log being closed and reopened.
 func TestWaiterOutlivesAReopenedLog(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -242,7 +241,8 @@ func TestWaiterOutlivesAReopenedLog(t *testing.T) {
 	})
 }
 
-// CON-19: an answer whose lease lapsed on its way is not given; the request goes on waiting.
+// CON-19: a message whose lease expires during the hand-over is not returned, and the request keeps
+// waiting.
 func TestLapsedAnswerIsNotGiven(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -266,8 +266,8 @@ func TestLapsedAnswerIsNotGiven(t *testing.T) {
 	})
 }
 
-// PUMP-07: a wake-up that the topic dropped while its only queued waiter left and the pump held
-// another is made up for.
+// PUMP-07: if the only queued waiter leaves while the pump holds another, the wake-up dropped in
+// the meantime is recovered.
 func TestPutBackSeesTheMissedWakeUp(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()

@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Waiting is called by a consume that finds nothing, before it waits, and by no other.
+// Waiting is called only by a consume that finds nothing, before it waits.
 func TestWaiting(t *testing.T) {
 	e, err := Open(t.TempDir(), Options{})
 	require.NoError(t, err)

@@ -21,8 +21,8 @@ type lab struct {
 	proc   *sim.Process
 }
 
-// inWorld runs story as a task of a world without random faults and fails the test when the world
-// fails.
+// inWorld runs scenario as a task in a simulation without random faults, and fails the test if the
+// simulation fails.
 func inWorld(t *testing.T, story func(l *lab)) {
 	inWorldWith(t, sim.MachineConfig{}, story)
 }
@@ -126,7 +126,7 @@ func (l *lab) close() {
 
 func (l *lab) sleep(d time.Duration) { l.w.Env().Sleep(d) }
 
-// count returns how many events of the type of v were seen.
+// count returns the number of events of type T.
 func count[T Event](l *lab) (n int) {
 	for _, v := range l.events {
 		if _, ok := v.(T); ok {

@@ -10,9 +10,9 @@ import (
 	"narad/env"
 )
 
-// Whatever the wall clock does while the process lives, the cutoff passes no record that is younger
-// than the retention, and passes every record that is older by as much as the clock went anywhere.
-// RET-03, RET-05, Q-53
+// RET-03, RET-05, Q-53: however the wall clock jumps during a run, the cutoff never passes a record
+// younger than the retention, and passes every record that exceeds it by the total size of the
+// jumps.
 func TestAgeClock(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		const start = 1_700_000_000_000

@@ -22,7 +22,7 @@ import (
 	"narad/sim/simcluster"
 )
 
-// The tests of package engine hold the directories of a lone node. These hold them in a cluster.
+// Package engine tests directories in single-node mode. These tests cover clusters.
 
 type member = simcluster.Member
 
@@ -240,8 +240,8 @@ func TestRolledBackReplicaProvesNoDeletion(t *testing.T) {
 	})
 }
 
-// A recovered topic may have fewer partitions than its directories. When it grows again, they are
-// assigned anew, and a node must hand over its directory even if it gets no new partition.
+// A recovered topic may have fewer partitions than it has directories. When it grows again they are
+// reassigned, and a node must hand over its directory even if it gets no new partition.
 func TestExtraPartitionIsHandedOver(t *testing.T) {
 	tell(t, func(s *stage) {
 		grow := func(to int) {
@@ -268,8 +268,8 @@ func TestExtraPartitionIsHandedOver(t *testing.T) {
 	})
 }
 
-// AVL-16: a restored volume serves what it has, and makes what it lacks. It keeps the directory of
-// a topic that the metastore does not know.
+// AVL-16: a restored volume serves the partitions it has and creates the missing ones. It
+// quarantines the directory of a topic unknown to the metastore.
 func TestHeirs(t *testing.T) {
 	tell(t, func(s *stage) {
 		snapshot, old := s.m.Machine.Disk().Durable(), s.topic.ID
@@ -314,7 +314,7 @@ func (s *stage) status() (status cluster.Status) {
 	return status
 }
 
-// T2: a restored volume has only a parked message of a topic that the metastore does not know.
+// T2: a restored volume has only a spilled message for a topic unknown to the metastore.
 func TestHeirKeepsParkedMessages(t *testing.T) {
 	tell(t, func(s *stage) {
 		u := s.m.Create(engine.TopicSpec{Name: "u", Partitions: 1})
@@ -337,7 +337,7 @@ func TestHeirKeepsParkedMessages(t *testing.T) {
 	})
 }
 
-// MOV-09: the removal of a list is not synced, so the list may return when its name has a new topic.
+// MOV-09: removing a list is not synced, so it may reappear after its topic is recreated.
 func TestOldListSparesTheSuccessor(t *testing.T) {
 	tell(t, func(s *stage) {
 		old := string(s.topic.ID)
@@ -383,7 +383,7 @@ func TestLoneNodeBecomesTheFirstMember(t *testing.T) {
 
 var ofTheTree = regexp.MustCompile(`owned|topics`)
 
-// The owner dies, or its disk fails, at each file call with which it follows a change.
+// The owner crashes, or its disk fails, at each file operation while applying a change.
 func TestFailureAtEveryStep(t *testing.T) {
 	grow := func(e *engine.Engine) (engine.Topic, error) {
 		return e.AlterTopic("t", engine.TopicPatch{Partitions: new(9)})

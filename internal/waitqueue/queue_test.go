@@ -25,9 +25,8 @@ func TestPresentTakesNoLock(t *testing.T) {
 	require.Zero(t, testing.AllocsPerRun(1000, func() { q.Present() }))
 }
 
-// PUMP-20, INV-32: whatever is pushed, popped, put back and left, marked entries never outnumber
-// the live ones by more than one, the order is kept, and a queue that is empty again holds no large
-// ring.
+// PUMP-20, INV-32: under any sequence of operations, marked entries never outnumber live ones by
+// more than one, order is preserved, and an emptied queue releases a large buffer.
 func TestFIFO(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var f ring
@@ -86,8 +85,8 @@ func TestFIFOLetsGoOfItsRing(t *testing.T) {
 	require.LessOrEqual(t, len(f.buf), smallRing)
 }
 
-// PUMP-20 (BUG-19): who leaves is marked where it stands: nobody else is looked at or moved until
-// marked entries outnumber live ones.
+// PUMP-20 (BUG-19): a leaving entry is marked in place, and no others are touched until marked
+// entries outnumber live ones.
 func TestLeavingTouchesNobodyElse(t *testing.T) {
 	const n = 1000
 	q := &Queue{}

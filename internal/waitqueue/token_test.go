@@ -58,7 +58,7 @@ func TestTokenChangesWhileThePumpHasIt(t *testing.T) {
 	require.Zero(t, q.Holds())
 }
 
-// TOK-29: tokens that come and go leave nothing behind in the line.
+// TOK-29: tokens that come and go leave nothing behind in the queue.
 func TestRegistrationsDoNotGrowTheLine(t *testing.T) {
 	q := queueOf(0)
 	for range 1000 {
@@ -70,7 +70,7 @@ func TestRegistrationsDoNotGrowTheLine(t *testing.T) {
 	require.Zero(t, testing.AllocsPerRun(100, func() { q.Register("stays", time.Hour, nil) }))
 }
 
-// BenchmarkRegister shows that a registration costs the same in a short line and in a long one.
+// BenchmarkRegister shows that the cost of a registration does not depend on the queue's length.
 func BenchmarkRegister(b *testing.B) {
 	for _, kind := range []string{"new", "replace"} {
 		for _, entries := range []int{1, 1000} {
