@@ -212,7 +212,7 @@ func TestBatchCancelled(t *testing.T) {
 }
 
 // CON-19: a record whose lease expired while the rest of the batch was read is omitted.
-func TestBatchLeavesOutWhatLapsed(t *testing.T) {
+func TestBatchOmitsExpiredLeases(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(one(100 * time.Millisecond))
@@ -258,7 +258,7 @@ func TestBatchStaysInOrder(t *testing.T) {
 // CON-15, CON-14: a partition that cannot be opened does not block those before or after it, and a
 // consume waits as usual if they are empty. Only pinned requests get the error, and the event is
 // emitted once.
-func TestRefusedPartitionStopsNobody(t *testing.T) {
+func TestRefusedPartitionBlocksNoOthers(t *testing.T) {
 	for _, partitions := range []int{3, manyPartitions, manyPartitions + 1} {
 		inWorld(t, func(l *lab) {
 			l.mustBoot()
@@ -392,7 +392,7 @@ func TestReplay(t *testing.T) {
 }
 
 // REC-01, CON-09: a replay does not load consumer state.
-func TestReplayTouchesNoShard(t *testing.T) {
+func TestReplayLoadsNoConsumerState(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(one(0))

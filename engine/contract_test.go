@@ -48,7 +48,7 @@ var crashes = map[string]func(m *sim.Machine){
 
 // WAL-01, WAL-05, WAL-06, WAL-28: a 202 means that the record is in the node's WAL, where it stays
 // until its partition has it. After a crash the dispatcher commits it unprompted.
-func TestDispatchGoesOnAfterACrash(t *testing.T) {
+func TestDispatchResumesAfterCrash(t *testing.T) {
 	for name, crash := range crashes {
 		t.Run(name, func(t *testing.T) {
 			inWorld(t, func(l *lab) {
@@ -126,7 +126,7 @@ func TestCopiesAreIndependent(t *testing.T) {
 
 // WAL-08, FAIL-08, DEL-09, DEL-19: a produce interrupted by a crash may or may not have been
 // accepted. Retrying loses nothing but may duplicate it, since there is no deduplication.
-func TestProduceWithoutAnAnswer(t *testing.T) {
+func TestProduceWithoutResponse(t *testing.T) {
 	copies := map[int]bool{}
 	for n := 1; ; n++ {
 		struck := false
@@ -159,7 +159,7 @@ func TestProduceWithoutAnAnswer(t *testing.T) {
 
 // WAL-14: if a batch produce gets no response, any part of it may have been accepted. Each stored
 // message is intact and stored once.
-func TestBatchWithoutAnAnswer(t *testing.T) {
+func TestBatchWithoutResponse(t *testing.T) {
 	const size = 4
 	parts := map[int]int{}
 	for seed := range uint64(8) {
@@ -412,7 +412,7 @@ func TestOnePump(t *testing.T) {
 
 // PUMP-26: a waiter that never collects its result is given one record, once, and the pump moves
 // on.
-func TestPumpWaitsForNobody(t *testing.T) {
+func TestPumpNeverBlocksOnWaiter(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(one(time.Minute))
@@ -496,7 +496,7 @@ func TestPumpCannotRead(t *testing.T) {
 // a corrupt offset above the frontier is skipped and counted again after a restart, because
 // the counter counts skips rather than offsets.
 func TestSkipsAreCountedAgain(t *testing.T) {
-	dir := rottenMiddle(t, one(time.Minute))
+	dir := corruptMiddle(t, one(time.Minute))
 	for range 2 {
 		var skipped []int64
 		e, err := Open(dir, Options{Listener: func(v Event) {

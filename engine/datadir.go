@@ -112,8 +112,8 @@ func writeVersionFile(root vfs.Dir, version uint64) error {
 // acked messages may be redelivered. It is also true for a new data directory.
 func (e *Engine) Unclean() bool { return e.unclean }
 
-// expectLogEnds checks the WAL against the clean mark, and records the high watermark that each partition
-// log must reach. If the WAL is too short, Open fails and leaves the mark in place.
+// expectLogEnds checks the WAL against the clean mark, and records the high watermark that each
+// partition log must reach. If the WAL is too short, Open fails and leaves the mark in place.
 func (e *Engine) expectLogEnds(m *statefile.CleanMark) error {
 	if m == nil {
 		return nil

@@ -21,7 +21,7 @@ type TopicView struct {
 // PartitionView is the in-memory state of a partition.
 type PartitionView struct {
 	Partition int32
-	Elsewhere bool   // another node owns it; only Spill is known here
+	Elsewhere bool   // another node owns it; only Parked is known here
 	Open      bool   // the log is open
 	Refused   string // why the partition cannot be served; empty if its last use succeeded
 
@@ -46,7 +46,8 @@ type PartitionView struct {
 	// necessarily synced.
 	Written bool
 
-	// Spill describes the messages waiting for this partition to become available, or is nil.
+	// Parked describes the spill log that holds messages while the partition is unavailable, or is
+	// nil.
 	Parked *ParkedLog
 }
 

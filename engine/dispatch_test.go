@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"bytes"
 	"strings"
 	"testing"
 	"time"
@@ -205,7 +206,7 @@ func testHeldRecord(t *testing.T, parked bool) {
 }
 
 // An empty consume flushes the records being batched for its topic immediately (WAL-23).
-func TestWantedTopicGathersNoFurther(t *testing.T) {
+func TestEmptyConsumeFlushesDispatch(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(TopicSpec{Name: "t", Partitions: 2})
@@ -228,7 +229,7 @@ func TestWantedTopicGathersNoFurther(t *testing.T) {
 
 // While batching records for one topic the dispatcher ignores newly durable records, unless a
 // consumer is parked on or asks for their topic (WAL-23).
-func TestPollingDispatcherHearsTheAwaited(t *testing.T) {
+func TestPollingDispatcherWakesForWaiters(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(TopicSpec{Name: "t", Partitions: 2})
@@ -268,5 +269,84 @@ func TestPollingDispatcherHearsTheAwaited(t *testing.T) {
 			_, err := e.Consume(&ConsumeRequest{Topic: "u"})
 			require.ErrorIs(t, err, ErrEmpty)
 		})
+	})
+}
+
+// Messages larger than DispatchBytes are all still delivered (WAL-04).
+func TestMessagesLargerThanDispatchBytes(t *testing.T) {
+	e, err := Open(t.TempDir(), Options{DispatchBytes: 1, CacheBytes: 1})
+	require.NoError(t, err)
+	defer e.Close()
+	_, err = e.CreateTopic(TopicSpec{Name: "orders"})
+	require.NoError(t, err)
+	payload := bytes.Repeat([]byte("x"), 10_000)
+	const messages = 50
+	for range messages {
+		require.NoError(t, e.Produce(Message{Topic: "orders", Payload: payload}))
+	}
+	for range messages {
+		d, err := e.Consume(&ConsumeRequest{Topic: "orders", Wait: MaxWait})
+		require.NoError(t, err)
+		require.Equal(t, payload, d.Payload)
+		require.NoError(t, e.Ack("orders", d.Handle))
+	}
+	_, err = e.Consume(&ConsumeRequest{Topic: "orders", Wait: time.Millisecond})
+	require.ErrorIs(t, err, ErrEmpty)
+}
+
+// REC-07, INV-10, Q-66: a graceful shutdown leaves an undispatched message in the WAL, with the
+// checkpoint below it. A later message for another topic was delivered and acked, and is not stored
+// again after the restart.
+func TestGracefulStopRedeliversNothing(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		for _, name := range []string{"quiet", "busy"} {
+			l.topic(TopicSpec{Name: name, Partitions: 1})
+		}
+		send := func(topic, text string) {
+			l.call(func(e *Engine) {
+				require.NoError(t, e.Produce(Message{Topic: topic, Payload: []byte(text)}))
+			})
+		}
+		settle := func(want string) {
+			l.call(func(e *Engine) {
+				d, err := e.Consume(&ConsumeRequest{Topic: "busy", Wait: 5 * time.Second})
+				require.NoError(t, err)
+				require.Equal(t, want, string(d.Payload))
+				require.NoError(t, e.Ack("busy", d.Handle))
+			})
+		}
+		send("busy", "first")
+		settle("first")
+		send("quiet", "nobody waits for it")
+		send("busy", "second")
+		settle("second")
+		l.close()
+		l.mustBoot()
+		require.Less(t, l.engine.Internals().Ingress().Checkpoint, l.engine.Internals().Ingress().Next, "the message that nobody waits for was not dispatched")
+		l.call(func(e *Engine) {
+			_, err := e.Consume(&ConsumeRequest{Topic: "busy", Wait: time.Second})
+			require.ErrorIs(t, err, ErrEmpty)
+			d, err := e.Consume(&ConsumeRequest{Topic: "quiet", Wait: time.Second})
+			require.NoError(t, err)
+			require.Equal(t, "nobody waits for it", string(d.Payload))
+		})
+	})
+}
+
+// WAL-20, Q-66: a commit whose sync fails although its data was written is recognized when the log
+// is reopened, and not stored again.
+func TestFailedCommitIsRecognised(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(one(0))
+		l.m.SetFaults(sim.FaultPlan{SyncEIO: 1_000_000, Only: only("p00000")})
+		l.sendTo(0, 5)
+		l.sleep(time.Second)
+		l.m.ClearFaults()
+		l.sleep(2 * time.Second)
+		require.EqualValues(t, 6, l.engine.Internals().Ingress().Checkpoint)
+		require.Less(t, len(l.dispatchedTo(0)), 5, "some were recognised")
+		require.Len(t, l.unsettled(), 5)
 	})
 }

@@ -27,7 +27,7 @@ import (
 
 // WAL-04, INF-09, API-03: a message is produced, delivered with a handle, acked and never
 // redelivered.
-func TestStory(t *testing.T) {
+func TestProduceConsumeAck(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(one(0))
@@ -169,7 +169,7 @@ func TestCreateTopicCrashAtEveryOperation(t *testing.T) {
 
 // WAL-10, WAL-11, WAL-12, WAL-29, FAIL-19, FAIL-20: a failed WAL rejects all produces until a
 // restart, while consumes continue and accepted messages survive.
-func TestIngressLogFails(t *testing.T) {
+func TestWALFails(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(one(0))
@@ -233,7 +233,7 @@ func named(suffix string) func(string) bool {
 }
 
 // API-15, INF-25, INF-42, Q-56: handles that match no lease, or belong to another topic.
-func TestHandlesThatNameNothing(t *testing.T) {
+func TestInvalidHandles(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(one(0))
@@ -373,9 +373,9 @@ func TestOptions(t *testing.T) {
 	require.NoError(t, Options{CommitInterval: time.Minute}.Validate(), "CFG-01")
 }
 
-// rottenMiddle returns a data directory in which partition 0 of topic t holds three separately
+// corruptMiddle returns a data directory in which partition 0 of topic t holds three separately
 // committed messages, the second of which is corrupt.
-func rottenMiddle(t *testing.T, spec TopicSpec) (dir string) {
+func corruptMiddle(t *testing.T, spec TopicSpec) (dir string) {
 	t.Helper()
 	dir = t.TempDir()
 	e := openReal(t, dir)
@@ -400,7 +400,7 @@ func rottenMiddle(t *testing.T, spec TopicSpec) (dir string) {
 // LOG-11, LOG-12, INF-35: an unreadable record is the only one lost. Its neighbors are delivered,
 // and the frontier passes it.
 func TestCorruptRecordIsSkipped(t *testing.T) {
-	dir := rottenMiddle(t, TopicSpec{Name: "t", Partitions: 1})
+	dir := corruptMiddle(t, TopicSpec{Name: "t", Partitions: 1})
 	var skipped []int64
 	e, err := Open(dir, Options{Listener: func(v Event) {
 		if s, ok := v.(event.CorruptSkipped); ok {

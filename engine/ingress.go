@@ -45,9 +45,9 @@ func (e Internals) Backlog() int64 {
 // discarded. It returns false if the deadline passes or the engine closes first.
 func (e Internals) AwaitDispatched(until env.Instant) bool { return e.dispatcher.Flush(until) }
 
-// isProvisional reports whether this node's membership lease has expired, so that a topic may have ended
-// without its knowledge. A produce must check this before looking up the topic, because the node
-// may catch up in between.
+// isProvisional reports whether this node's membership lease has expired, so that a topic may have
+// ended without its knowledge. A produce must check this before looking up the topic, because the
+// node may catch up in between.
 func (e *Engine) isProvisional() bool { return e.opts.Cluster != nil && !e.opts.Cluster.Sure() }
 
 // mayResend reports whether this node's WAL could resend records below a ceiling, even after a

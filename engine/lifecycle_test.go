@@ -18,6 +18,7 @@ import (
 	"narad/env"
 	"narad/inflight"
 	"narad/internal/dispatch"
+	"narad/internal/testsize"
 	"narad/internal/topicdir"
 	"narad/segment"
 	"narad/sim"
@@ -139,11 +140,11 @@ func TestPurgeTopic(t *testing.T) {
 	})
 }
 
-// struckAt runs a change with each kind of crash armed at its n-th operation, for increasing n
+// crashAtEveryOp runs a change with each kind of crash armed at its n-th operation, for increasing n
 // until the change completes.
-func struckAt(t *testing.T, change func(e *Engine) error, prepare func(l *lab), verify func(l *lab, done bool)) {
+func crashAtEveryOp(t *testing.T, change func(e *Engine) error, prepare func(l *lab), verify func(l *lab, done bool)) {
 	for _, kind := range []sim.CrashKind{sim.ProcessCrash, sim.PowerFailure} {
-		for n := 1; ; n++ {
+		for n := 1; ; n += testsize.Pick(7, 2, 1) {
 			struck := false
 			inWorld(t, func(l *lab) {
 				l.mustBoot()
@@ -174,7 +175,7 @@ func struckAt(t *testing.T, change func(e *Engine) error, prepare func(l *lab), 
 }
 
 func TestDeleteTopicCrashAtEveryOperation(t *testing.T) {
-	struckAt(t, func(e *Engine) error { return e.DeleteTopic("t") },
+	crashAtEveryOp(t, func(e *Engine) error { return e.DeleteTopic("t") },
 		func(l *lab) {
 			l.topic(one(0))
 			l.produce("t", "a", "b")
@@ -197,7 +198,7 @@ func TestDeleteTopicCrashAtEveryOperation(t *testing.T) {
 
 // BUG-117: a recreated topic delivers all of its own messages and none of its predecessor's.
 func TestRecreateTopicCrashAtEveryOperation(t *testing.T) {
-	struckAt(t, func(e *Engine) error {
+	crashAtEveryOp(t, func(e *Engine) error {
 		if err := e.DeleteTopic("t"); err != nil {
 			return err
 		}
@@ -231,7 +232,7 @@ func TestRecreateTopicCrashAtEveryOperation(t *testing.T) {
 
 func TestPurgeTopicCrashAtEveryOperation(t *testing.T) {
 	var before Topic
-	struckAt(t, func(e *Engine) error {
+	crashAtEveryOp(t, func(e *Engine) error {
 		_, err := e.PurgeTopic("t")
 		return err
 	}, func(l *lab) {
@@ -262,7 +263,7 @@ func TestAlterTopicCrashAtEveryOperation(t *testing.T) {
 	partitions, limit, retention := 4, 9, int64(3_600_000)
 	patch := TopicPatch{Partitions: &partitions, MaxInFlight: &limit, RetentionMs: &retention}
 	var before Topic
-	struckAt(t, func(e *Engine) error {
+	crashAtEveryOp(t, func(e *Engine) error {
 		_, err := e.AlterTopic("t", patch)
 		return err
 	}, func(l *lab) {
@@ -487,9 +488,9 @@ func TestAckReportedAfterADrop(t *testing.T) {
 
 // COM-50, COM-51, REC-12, S-20, BUG-124: however the creation of a lease table races with a drop,
 // no table seeded from the old directory survives the drop.
-func TestShardCreateRacesDrop(t *testing.T) {
+func TestLeaseTableCreateRacesDrop(t *testing.T) {
 	createdFirst, droppedFirst := 0, 0
-	for seed := range uint64(600) {
+	for seed := range uint64(testsize.Pick(5, 50, 600)) {
 		inSeed(t, seed, func(l *lab) {
 			l.mustBoot()
 			l.topic(one(0))
@@ -521,11 +522,13 @@ func TestShardCreateRacesDrop(t *testing.T) {
 			require.ElementsMatch(t, []string{"x", "y"}, l.all("t"))
 		})
 	}
-	require.Positive(t, createdFirst)
-	require.Positive(t, droppedFirst)
+	if testsize.AtLeast(testsize.Long) {
+		require.Positive(t, createdFirst)
+		require.Positive(t, droppedFirst)
+	}
 }
 
-func inSeed(t *testing.T, seed uint64, story func(l *lab)) {
+func inSeed(t *testing.T, seed uint64, scenario func(l *lab)) {
 	t.Helper()
 	w := sim.New(sim.Options{Seed: seed})
 	l := &lab{t: t, w: w}
@@ -533,7 +536,7 @@ func inSeed(t *testing.T, seed uint64, story func(l *lab)) {
 	config.Latency.Stalls = 0
 	l.m = w.Machine("n1", config)
 	w.Go("story", func() {
-		story(l)
+		scenario(l)
 		w.Stop()
 	})
 	require.NoError(t, w.Run(time.Hour), "seed %d", seed)
@@ -544,7 +547,7 @@ func inSeed(t *testing.T, seed uint64, story func(l *lab)) {
 // accepted by the last incarnation is delivered.
 func TestLifeCycleRaces(t *testing.T) {
 	purged, recreated, delivered, crashes := 0, 0, 0, 0
-	for seed := range uint64(60) {
+	for seed := range uint64(testsize.Pick(1, 4, 60)) {
 		inSeed(t, seed, func(l *lab) {
 			options := Options{IdleAfter: time.Second, CommitInterval: 100 * time.Millisecond, SegmentBytes: 4096, WALSegmentBytes: 4096}
 			require.NoError(t, l.boot(options))
@@ -656,10 +659,12 @@ func TestLifeCycleRaces(t *testing.T) {
 		})
 	}
 	t.Log(purged, "purges,", recreated, "recreations,", delivered, "deliveries,", crashes, "crashes")
-	require.Greater(t, purged, 200)
-	require.Greater(t, recreated, 50)
-	require.Greater(t, delivered, 1000)
-	require.Greater(t, crashes, 50)
+	if testsize.AtLeast(testsize.Long) {
+		require.Greater(t, purged, 200)
+		require.Greater(t, recreated, 50)
+		require.Greater(t, delivered, 1000)
+		require.Greater(t, crashes, 50)
+	}
 }
 
 // PUMP-13, INV-32, BUG-21: creating and deleting uniquely named topics leaks neither memory nor
@@ -723,7 +728,7 @@ func TestAcceptedForADeletedIncarnation(t *testing.T) {
 }
 
 // A directory that cannot be marked stale is never served and blocks nothing.
-func TestDirectoryThatCannotBeSetAside(t *testing.T) {
+func TestDirectoryThatCannotBeMarkedStale(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(one(0))
@@ -925,7 +930,7 @@ func TestIdlePartitionIsSmall(t *testing.T) {
 }
 
 // The same races on the real file system and scheduler, for the race detector.
-func TestLifeCycleRacesForReal(t *testing.T) {
+func TestLifeCycleRacesOnRealFiles(t *testing.T) {
 	e := openReal(t, t.TempDir())
 	spec := TopicSpec{Name: "t", Partitions: 2, Visibility: 50 * time.Millisecond}
 	_, err := e.CreateTopic(spec)
@@ -980,7 +985,7 @@ func TestLifeCycleRacesForReal(t *testing.T) {
 
 // A deleted topic's directory goes before its in-memory consumer state, so the committer may notice
 // that it is missing. The event is flagged as harmless in that case only.
-func TestStrandedOfADeletedTopic(t *testing.T) {
+func TestAbandonedStateOfDeletedTopic(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(one(time.Minute))

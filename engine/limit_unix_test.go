@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/env"
+	"narad/internal/testsize"
 	"narad/sim/disk"
 )
 
@@ -39,6 +40,7 @@ func limitFiles(t *testing.T, n uint64) uint64 {
 // COM-33, COM-34, COM-43: far more partitions than a fifth of the descriptor limit are used
 // repeatedly, before and after a restart. Each needs only one file to stay open.
 func TestMorePartitionsThanFiles(t *testing.T) {
+	testsize.Require(t, testsize.Long) // syncs hundreds of real files
 	const partitions = 240
 	limitFiles(t, 480)
 	dir := filepath.Join(t.TempDir(), "data")

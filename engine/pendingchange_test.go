@@ -10,6 +10,7 @@ import (
 
 	"narad/env"
 	"narad/internal/metastore"
+	"narad/sim"
 )
 
 // replicated boots an engine on a replica of a quorum.
@@ -27,7 +28,7 @@ func (l *lab) replicated(q *metastore.Quorum, fate func() metastore.Fate) {
 
 // A change with an unknown outcome is resolved by the next change or in the background, after which
 // the engine agrees with the metastore, before and after a restart. Unrelated messages survive.
-func TestDoubt(t *testing.T) {
+func TestPendingChangeIsResolved(t *testing.T) {
 	const ms = time.Millisecond
 	four := 4
 	changes := map[string]func(e *Engine) error{
@@ -91,10 +92,10 @@ func TestDoubt(t *testing.T) {
 							fates = nil
 							l.replicated(q, next)
 						}
-						l.isAs(q)
+						l.requireMatches(q)
 						l.m.CrashProcess()
 						l.replicated(q, nil)
-						l.isAs(q)
+						l.requireMatches(q)
 						// a probe may come first, from another partition
 						for string(l.mustConsume("other").Payload) != "stays" {
 						}
@@ -119,8 +120,8 @@ func rootOf(err error) error {
 	return err
 }
 
-// isAs requires that the engine serves exactly the quorum's topics.
-func (l *lab) isAs(q *metastore.Quorum) {
+// requireMatches requires that the engine serves exactly the quorum's topics.
+func (l *lab) requireMatches(q *metastore.Quorum) {
 	l.t.Helper()
 	var truth, served []Topic
 	l.call(func(e *Engine) {
@@ -146,6 +147,49 @@ func (l *lab) isAs(q *metastore.Quorum) {
 			if string(d.Payload) == "probe" {
 				break
 			}
+		}
+	}
+}
+
+// A change during which the metastore failed may turn out to be applied at the next startup. Until
+// then no other change may remove the directory created for it, or the topic would be left with
+// another incarnation's directory and the node could not start.
+func TestChangesAfterTheMetastoreFailed(t *testing.T) {
+	changes := map[string]func(e *Engine) error{
+		"create": func(e *Engine) error { _, err := e.CreateTopic(TopicSpec{Name: "new"}); return err },
+		"purge":  func(e *Engine) error { _, err := e.PurgeTopic("old"); return err },
+		"delete": func(e *Engine) error { return e.DeleteTopic("old") },
+	}
+	for name, change := range changes {
+		for nth := 1; nth <= 2; nth++ { // the sync of the entry, and that of its confirmation
+			t.Run(name, func(t *testing.T) {
+				inWorld(t, func(l *lab) {
+					l.mustBoot()
+					l.topic(TopicSpec{Name: "old"})
+					l.m.ArmFault(sim.FailEIO, sim.OpSync, "data/metastore/topics.journal", nth)
+					l.call(func(e *Engine) {
+						require.ErrorIs(t, change(e), metastore.ErrFailed)
+						for range 3 {
+							for _, again := range changes { // order-free: all are refused
+								require.ErrorIs(t, again(e), metastore.ErrFailed)
+							}
+						}
+					})
+					l.m.CrashProcess()
+					l.mustBoot()
+					l.call(func(e *Engine) {
+						_, err := e.Topic("new")
+						if err != nil {
+							require.ErrorIs(t, err, ErrTopicNotFound)
+						}
+						if err == nil {
+							require.NoError(t, e.DeleteTopic("new"))
+						}
+						_, err = e.CreateTopic(TopicSpec{Name: "new"})
+						require.NoError(t, err)
+					})
+				})
+			})
 		}
 	}
 }

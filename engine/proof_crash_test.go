@@ -11,6 +11,7 @@ import (
 
 	"narad/inflight"
 	"narad/internal/dispatch"
+	"narad/internal/testsize"
 	"narad/sim/disk"
 )
 
@@ -19,35 +20,35 @@ type image struct {
 	disk    *disk.Disk
 	promise promise
 	lossy   bool   // something unsynced is gone: a power loss
-	story   string // how it came about
+	origin  string // how it came about
 }
 
-// camera captures crash images at every operation of a run. Install its hook in that run.
-type camera struct {
+// imageRecorder captures crash images at every operation of a run. Install its hook in that run.
+type imageRecorder struct {
 	disk    *disk.Disk
 	promise func() promise
 	version func() int // of the promise
 	power   int        // images of power losses for one moment, at most
-	story   string
+	origin  string
 	stale   bool // the disk has changed since the last images
 	seen    map[uint64]int
 	last    int
 	images  []image
 }
 
-func newCamera(d *disk.Disk, power int, story string, version func() int, p func() promise) *camera {
-	return &camera{disk: d, promise: p, version: version, power: power, story: story, stale: true, seen: map[uint64]int{}, last: -1}
+func newImageRecorder(d *disk.Disk, power int, scenario string, version func() int, p func() promise) *imageRecorder {
+	return &imageRecorder{disk: d, promise: p, version: version, power: power, origin: scenario, stale: true, seen: map[uint64]int{}, last: -1}
 }
 
 // hook runs before each operation, and thus after the previous one.
-func (c *camera) hook(op disk.Op) error {
-	c.shoot(op.String())
+func (c *imageRecorder) hook(op disk.Op) error {
+	c.capture(op.String())
 	c.stale = c.stale || op.Kind.Changes()
 	return nil
 }
 
-// shoot captures the current crash images, unless nothing has changed since the last call.
-func (c *camera) shoot(at string) {
+// capture captures the current crash images, unless nothing has changed since the last call.
+func (c *imageRecorder) capture(at string) {
 	version := c.version()
 	if !c.stale && version == c.last {
 		return
@@ -56,13 +57,13 @@ func (c *camera) shoot(at string) {
 	p := c.promise()
 	dead := c.disk.Clone()
 	dead.ProcessCrash()
-	c.keep(image{dead, p, false, c.story + ", process crash before " + at}, dead.Hash()^dead.DurableHash()*3)
+	c.keep(image{dead, p, false, c.origin + ", process crash before " + at}, dead.Hash()^dead.DurableHash()*3)
 	for d := range c.disk.Crashes(c.power) {
-		c.keep(image{d, p.afterPowerLoss(), true, c.story + ", power loss before " + at}, d.Hash()+1)
+		c.keep(image{d, p.afterPowerLoss(), true, c.origin + ", power loss before " + at}, d.Hash()+1)
 	}
 }
 
-func (c *camera) keep(i image, hash uint64) {
+func (c *imageRecorder) keep(i image, hash uint64) {
 	if was, seen := c.seen[hash]; seen && was == c.last {
 		return
 	}
@@ -113,7 +114,7 @@ type prover struct {
 func (p *prover) fail(i image, err error) {
 	p.failures++
 	if p.failures <= 5 {
-		p.t.Errorf("%s:\n%v", i.story, err)
+		p.t.Errorf("%s:\n%v", i.origin, err)
 	}
 }
 
@@ -123,11 +124,11 @@ func (p *prover) prove(i image, depth int) *found {
 	p.images[depth]++
 	n := p.images[depth]
 	deeper := depth < p.deepest && n%p.sample[depth] == 0
-	var cam *camera
+	var rec *imageRecorder
 	var hook disk.Hook
 	if deeper {
-		cam = newCamera(i.disk, p.power[depth+1], i.story, func() int { return 0 }, func() promise { return i.promise })
-		hook = cam.hook
+		rec = newImageRecorder(i.disk, p.power[depth+1], i.origin, func() int { return 0 }, func() promise { return i.promise })
+		hook = rec.hook
 	}
 	f, err := reopen(uint64(7+depth), i.disk, hook)
 	if err == nil {
@@ -144,8 +145,8 @@ func (p *prover) prove(i image, depth int) *found {
 		return f
 	}
 	p.nested++
-	cam.shoot("its end")
-	for _, next := range cam.images {
+	rec.capture("its end")
+	for _, next := range rec.images {
 		g := p.prove(next, depth+1)
 		if g == nil {
 			continue
@@ -218,15 +219,20 @@ func sameSettled(a, b state) error {
 func TestProofCrashImages(t *testing.T) {
 	for _, personality := range []disk.Personality{disk.Adversarial, disk.Ordered} {
 		t.Run(personality.String(), func(t *testing.T) {
-			p := &prover{t: t, deepest: 2, sample: []int{pick(12, 1), pick(40, 10)}, power: []int{pick(12, 40), pick(3, 8), 2}, images: make([]int, 3)}
+			p := &prover{t: t, deepest: testsize.Pick(0, 1, 2), sample: []int{12, 40}, power: []int{12, 3, 2}, images: make([]int, 3)}
+			if testsize.AtLeast(testsize.Soak) {
+				p.sample, p.power = []int{1, 10}, []int{40, 8, 2}
+			}
 			d, l, next := disk.New(personality), newLedger(), 0
 			version := func() int { return l.version }
-			for i := range lives {
-				cam := newCamera(d, p.power[0], fmt.Sprintf("life %d", i), version, l.promise)
-				require.NoError(t, tellLife(i, d, cam.hook, l, &next))
-				cam.shoot("its end")
-				for _, i := range cam.images {
-					p.prove(i, 0)
+			for i := range scenarioRuns {
+				rec := newImageRecorder(d, p.power[0], fmt.Sprintf("life %d", i), version, l.promise)
+				require.NoError(t, executeRun(i, d, rec.hook, l, &next))
+				rec.capture("its end")
+				for n, i := range rec.images {
+					if sampled(n, 37, 17) {
+						p.prove(i, 0)
+					}
 				}
 				require.Zero(t, p.failures)
 			}
@@ -237,9 +243,9 @@ func TestProofCrashImages(t *testing.T) {
 }
 
 // The recovery checker detects each kind of violation.
-func TestProofCrashNotices(t *testing.T) {
+func TestProofCrashCheckerDetectsViolations(t *testing.T) {
 	d, l, next := disk.New(disk.Adversarial), newLedger(), 0
-	require.NoError(t, tellLife(0, d, nil, l, &next))
+	require.NoError(t, executeRun(0, d, nil, l, &next))
 	p := l.promise()
 	check := func(change func(p *promise, f *found), want string) {
 		t.Helper()

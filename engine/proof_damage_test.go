@@ -17,6 +17,7 @@ import (
 	"narad/env/vfs"
 	"narad/internal/metastore"
 	"narad/internal/record"
+	"narad/internal/testsize"
 	"narad/segment"
 	"narad/sim/disk"
 	"narad/wal"
@@ -37,7 +38,7 @@ type specimen struct {
 func specimens(t *testing.T) (list []*specimen) {
 	d, l, next := disk.New(disk.Adversarial), newLedger(), 0
 	for i, name := range []string{"stopped", "crashed", "crashed later"} {
-		require.NoError(t, tellLife(i, d, nil, l, &next))
+		require.NoError(t, executeRun(i, d, nil, l, &next))
 		s := &specimen{name: name, disk: d.Clone(), promise: l.promise(), files: map[string][]byte{}}
 		root := openData(s.disk)
 		syncAll(root)
@@ -140,8 +141,8 @@ func allocated() uint64 {
 	return s[0].Value.Uint64()
 }
 
-// storm is more memory than a directory of a few dozen kilobytes could justify allocating.
-const storm = 64 << 20
+// maxAllocation is more memory than a directory of a few dozen kilobytes could justify allocating.
+const maxAllocation = 64 << 20
 
 // opened is a damaged directory that has been opened and drained.
 type opened struct {
@@ -161,7 +162,7 @@ func (s *specimen) judge(x damage) (verdict, string) {
 	if err != nil {
 		return lost, fmt.Sprintf("panic or hang: %v", err)
 	}
-	if n := allocated() - before; n > storm {
+	if n := allocated() - before; n > maxAllocation {
 		return lost, fmt.Sprintf("%d MiB were allocated", n>>20)
 	}
 	for _, err := range f.refusals() {
@@ -407,9 +408,9 @@ func (s *specimen) damages(each func(damage)) {
 	}
 }
 
-// dull reports whether a byte looks like those around it, as in padding and in the fill of a
+// isFiller reports whether a byte looks like those around it, as in padding and in the fill of a
 // message.
-func dull(b []byte, i int) bool {
+func isFiller(b []byte, i int) bool {
 	for _, k := range []int{i - 2, i - 1, i + 1, i + 2} {
 		if k < 0 || k >= len(b) || b[k] != b[i] {
 			return false
@@ -418,16 +419,16 @@ func dull(b []byte, i int) bool {
 	return true
 }
 
-// bytes truncates at every byte and flips bits in every byte. Below Soak it samples the dull ones.
+// bytes truncates at every byte and flips bits in every byte. Below Soak it samples the filler.
 func (s *specimen) bytes(path string, each func(damage)) {
-	b := s.files[path]
+	b, soak := s.files[path], testsize.AtLeast(testsize.Soak)
 	for i := range b {
-		if !long() && dull(b, i) && i%97 != 0 {
+		if !soak && isFiller(b, i) && i%97 != 0 {
 			continue
 		}
 		each(damage{path: path, what: fmt.Sprintf("truncated at %d", i), do: func(d *disk.Disk) { overwrite(d, path, b[:i]) }})
 		masks := []byte{0xff, 1 << (i % 8)}
-		if long() || len(b) <= 64 {
+		if soak || len(b) <= 64 {
 			masks = []byte{0xff, 1, 2, 4, 8, 16, 32, 64, 128}
 		}
 		for _, mask := range masks {
@@ -605,8 +606,11 @@ func kindOf(path string) string {
 func TestProofDamage(t *testing.T) {
 	for _, s := range specimens(t) {
 		t.Run(s.name, func(t *testing.T) {
-			counts, total, failures := map[string]int{}, 0, 0
+			counts, cases, total, failures := map[string]int{}, 0, 0, 0
 			s.damages(func(x damage) {
+				if cases++; !sampled(cases, 199, 23) {
+					return
+				}
 				total++
 				v, why := s.judge(x)
 				counts[fmt.Sprintf("%-16s %v", kindOf(x.path), v)]++

@@ -17,6 +17,7 @@ import (
 	"narad/env/vfs"
 	"narad/inflight"
 	"narad/internal/dispatch"
+	"narad/internal/testsize"
 	"narad/sim"
 	"narad/wal"
 )
@@ -367,8 +368,8 @@ func (t *trial) start(fn func()) {
 	}
 }
 
-// story runs the scenario in a task outside the machine.
-func (t *trial) story() {
+// scenario runs the scenario in a task outside the machine.
+func (t *trial) scenario() {
 	t.start(func() {
 		t.create()
 		t.produce(3, 30)
@@ -511,7 +512,7 @@ func (t *trial) run() error {
 	t.m = t.w.Machine("n1", sim.MachineConfig{Latency: latency})
 	t.ledger = newLedger()
 	t.w.Go("story", func() {
-		t.story()
+		t.scenario()
 		t.w.Stop()
 	})
 	err := t.w.Run(time.Hour)
@@ -526,12 +527,15 @@ func TestProofEveryCallFails(t *testing.T) {
 	whole := &trial{}
 	require.NoError(t, whole.run())
 	byKind := map[string]int{}
-	combinations, failures := 0, 0
+	cases, combinations, failures := 0, 0, 0
 	for at := 1; at <= len(whole.calls); at++ {
 		for _, fault := range applicable[whole.calls[at-1].op] {
 			for mode, lasting := range []bool{false, true} {
 				for ending := range 3 {
-					if !long() && ending != (at+int(fault)+mode)%3 {
+					if !testsize.AtLeast(testsize.Soak) && ending != (at+int(fault)+mode)%3 {
+						continue
+					}
+					if cases++; !sampled(cases, 61, 11) {
 						continue
 					}
 					trial := &trial{at: at, fault: fault, lasting: lasting, ending: ending}
@@ -554,7 +558,7 @@ func TestProofEveryCallFails(t *testing.T) {
 // partition. The consume returns either ErrEmpty or the disk error.
 func TestProofFailedCommitMeetsFirstConsume(t *testing.T) {
 	met := 0
-	for seed := range uint64(pick(300, 5000)) {
+	for seed := range uint64(testsize.Pick(10, 100, 300, 5000)) {
 		w := sim.New(sim.Options{Seed: seed})
 		m := w.Machine("n1", sim.MachineConfig{})
 		m.Boot(func(e *env.Env) {

@@ -15,6 +15,7 @@ import (
 
 	"narad/env"
 	"narad/env/vfs"
+	"narad/internal/testsize"
 	"narad/sim/disk"
 )
 
@@ -33,14 +34,14 @@ func (m *mirrorFS) both(what string, real, model func() error) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	err := real()
-	if twin := model(); fate(err) != fate(twin) {
+	if twin := model(); errorClass(err) != errorClass(twin) {
 		m.different = append(m.different, fmt.Sprintf("%s: really %v, in the model %v", what, err, twin))
 	}
 	return err
 }
 
-// fate classifies an error the way callers do.
-func fate(err error) string {
+// errorClass classifies an error the way callers do.
+func errorClass(err error) string {
 	for _, known := range []error{os.ErrNotExist, os.ErrExist, os.ErrInvalid, os.ErrClosed, vfs.ErrLocked, io.EOF} {
 		if errors.Is(err, known) {
 			return known.Error()
@@ -241,10 +242,10 @@ func (r atReal) OpenRoot(path string, create bool) (vfs.Dir, error) {
 	return r.OS.OpenRoot(filepath.Join(r.dir, path), create)
 }
 
-// tellReal runs a short scenario in real time on real files, capturing crash images along the way.
-func tellReal(t *testing.T, m *mirrorFS, l *ledger, next *int) {
+// runOnRealFiles runs a short scenario in real time on real files, capturing crash images along the way.
+func runOnRealFiles(t *testing.T, m *mirrorFS, l *ledger, next *int) {
 	e := env.OS().WithFS(m)
-	s := &teller{ledger: l, env: e, next: next}
+	s := &driver{ledger: l, env: e, next: next}
 	open := func() error {
 		o := s.options()
 		o.CommitInterval = 20 * time.Millisecond // so that a story is short
@@ -286,17 +287,17 @@ func TestProofRealFiles(t *testing.T) {
 	d, l, next := disk.New(disk.Adversarial), newLedger(), 0
 	m := &mirrorFS{real: vfs.OS{}, at: t.TempDir()}
 	version := func() int { l.mu.Lock(); defer l.mu.Unlock(); return l.version }
-	cam := newCamera(d, 4, "real files", version, l.promise)
-	m.model = disk.FS(d, cam.hook)
-	tellReal(t, m, l, &next)
+	rec := newImageRecorder(d, 4, "real files", version, l.promise)
+	m.model = disk.FS(d, rec.hook)
+	runOnRealFiles(t, m, l, &next)
 	require.Empty(t, m.different)
-	cam.shoot("its end")
+	rec.capture("its end")
 
-	wanted, base := pick(70, 100_000), t.TempDir()
-	step := max(1, len(cam.images)/wanted)
+	wanted, base := testsize.Pick(4, 15, 70, 100_000), t.TempDir()
+	step := max(1, len(rec.images)/wanted)
 	count, failures := 0, 0
-	for n := 0; n < len(cam.images); n += step {
-		i := cam.images[n]
+	for n := 0; n < len(rec.images); n += step {
+		i := rec.images[n]
 		dir := filepath.Join(base, fmt.Sprint(n))
 		require.NoError(t, os.Mkdir(dir, vfs.DirMode))
 		materialise(t, i.disk, dir)
@@ -314,14 +315,14 @@ func TestProofRealFiles(t *testing.T) {
 		}
 		if err != nil {
 			if failures++; failures <= 5 {
-				t.Errorf("%s:\n%v", i.story, err)
+				t.Errorf("%s:\n%v", i.origin, err)
 			}
 		}
 		count++
 		require.NoError(t, os.RemoveAll(dir))
 	}
-	t.Logf("%d images of %d, %d failed", count, len(cam.images), failures)
-	require.Greater(t, count, 50)
+	t.Logf("%d images of %d, %d failed", count, len(rec.images), failures)
+	require.Greater(t, count, testsize.Pick(3, 10, 50))
 }
 
 // sameAgain reopens the directory after a graceful shutdown, and requires the same state.

@@ -26,16 +26,9 @@ import (
 // Shared by the proofs (proof_*_test.go): successive runs of an engine on one disk, a ledger of the
 // guarantees they gave, and a checker that compares a recovery with the ledger.
 
-// long reports whether the proofs run at full depth.
-func long() bool { return testsize.AtLeast(testsize.Soak) }
-
-// pick returns the normal or the long extent of a proof.
-func pick(normal, deep int) int {
-	if long() {
-		return deep
-	}
-	return normal
-}
+// sampled reports whether case i of an enumeration runs at the current test size: one in short cases
+// with -short, one in normal by default, and all of them from Long on.
+func sampled(i, short, normal int) bool { return i%testsize.Pick(short, normal, 1) == 0 }
 
 // proofOptions make segments roll after a few messages.
 func proofOptions() Options { return Options{SegmentBytes: 4096, WALSegmentBytes: 4096} }
@@ -227,9 +220,9 @@ func (p promise) afterPowerLoss() promise {
 	return p
 }
 
-// life runs fn as the only process in a new simulation with its files on d, and kills it when fn
+// runProcess runs fn as the only process in a new simulation with its files on d, and kills it when fn
 // returns. The error is fn's, or a panic, deadlock or hang in the engine.
-func life(seed uint64, d *disk.Disk, hook disk.Hook, fn func(e *env.Env) error) error {
+func runProcess(seed uint64, d *disk.Disk, hook disk.Hook, fn func(e *env.Env) error) error {
 	w := sim.New(sim.Options{Seed: seed})
 	m := w.Machine("n1", sim.MachineConfig{})
 	var hooks []disk.Hook
@@ -445,8 +438,8 @@ func (f *found) check(p promise) error {
 // The scenario for the crash and damage proofs: one topic with two partitions, messages large
 // enough to roll every kind of segment, and acks in and out of order.
 
-// teller drives one run of the scenario.
-type teller struct {
+// driver drives one run of the scenario.
+type driver struct {
 	ledger *ledger
 	env    *env.Env
 	engine *Engine
@@ -454,7 +447,7 @@ type teller struct {
 	leases []*Delivery
 }
 
-func (s *teller) open() error {
+func (s *driver) open() error {
 	s.ledger.mu.Lock()
 	s.ledger.now = s.env.Now
 	s.ledger.mu.Unlock()
@@ -464,14 +457,14 @@ func (s *teller) open() error {
 	return err
 }
 
-func (s *teller) options() Options {
+func (s *driver) options() Options {
 	o := proofOptions()
 	o.Env, o.Listener = s.env, s.ledger.hear
 	return o
 }
 
 // produce stores n messages in one batch, alternating between the two partitions.
-func (s *teller) produce(n, size int) error {
+func (s *driver) produce(n, size int) error {
 	var ids []string
 	var batch []Message
 	for range n {
@@ -487,7 +480,7 @@ func (s *teller) produce(n, size int) error {
 }
 
 // consume leases n messages.
-func (s *teller) consume(n int) error {
+func (s *driver) consume(n int) error {
 	for range n {
 		d, err := s.engine.Consume(&ConsumeRequest{Topic: "t", Wait: 10 * time.Second})
 		if err != nil {
@@ -502,7 +495,7 @@ func (s *teller) consume(n int) error {
 }
 
 // ack settles the leases with these indexes, counted from the oldest remaining, and nacks the rest.
-func (s *teller) ack(which ...int) error {
+func (s *driver) ack(which ...int) error {
 	for i, d := range s.leases {
 		settle := s.engine.Nack
 		if slices.Contains(which, i) {
@@ -516,12 +509,12 @@ func (s *teller) ack(which ...int) error {
 	return nil
 }
 
-func (s *teller) sleep(d time.Duration) error {
+func (s *driver) sleep(d time.Duration) error {
 	s.env.Sleep(d)
 	return nil
 }
 
-func (s *teller) close() error {
+func (s *driver) close() error {
 	if err := s.engine.Close(); err != nil {
 		return err
 	}
@@ -529,9 +522,9 @@ func (s *teller) close() error {
 	return nil
 }
 
-// lives are the scenario's runs. The process exits after each.
-var lives = []func(s *teller) error{
-	func(s *teller) error { // a new directory; ends with a graceful stop
+// scenarioRuns are the scenario's runs. The process exits after each.
+var scenarioRuns = []func(s *driver) error{
+	func(s *driver) error { // a new directory; ends with a graceful stop
 		return first(
 			s.open,
 			func() error {
@@ -552,7 +545,7 @@ var lives = []func(s *teller) error{
 			s.close,
 		)
 	},
-	func(s *teller) error { // ends with a crash, acks parked above a gap
+	func(s *driver) error { // ends with a crash, acks parked above a gap
 		return first(
 			s.open,
 			func() error { return s.produce(2, 1600) },
@@ -563,7 +556,7 @@ var lives = []func(s *teller) error{
 		)
 	},
 	// starts from a crash, lives long enough for consumer.offset to be brought level
-	func(s *teller) error {
+	func(s *driver) error {
 		return first(
 			s.open,
 			func() error { return s.produce(2, 60) },
@@ -588,16 +581,16 @@ func first(steps ...func() error) error {
 	return nil
 }
 
-// tellLife executes one run of the scenario on a disk.
-func tellLife(number int, d *disk.Disk, hook disk.Hook, l *ledger, next *int) error {
-	return life(uint64(100+number), d, hook, func(e *env.Env) error {
-		return lives[number](&teller{ledger: l, env: e, next: next})
+// executeRun executes one run of the scenario on a disk.
+func executeRun(number int, d *disk.Disk, hook disk.Hook, l *ledger, next *int) error {
+	return runProcess(uint64(100+number), d, hook, func(e *env.Env) error {
+		return scenarioRuns[number](&driver{ledger: l, env: e, next: next})
 	})
 }
 
 // reopen explores a copy of a disk.
 func reopen(seed uint64, d *disk.Disk, hook disk.Hook) (f *found, err error) {
-	err = life(seed, d, hook, func(e *env.Env) error {
+	err = runProcess(seed, d, hook, func(e *env.Env) error {
 		f, _ = explore(e, proofOptions())
 		return nil
 	})
@@ -605,10 +598,10 @@ func reopen(seed uint64, d *disk.Disk, hook disk.Hook) (f *found, err error) {
 }
 
 // Without faults, the scenario runs as written and leaves the disk state that it claims to.
-func TestProofStory(t *testing.T) {
+func TestProofScenario(t *testing.T) {
 	d, l, next := disk.New(disk.Adversarial), newLedger(), 0
-	for i := range lives {
-		if err := tellLife(i, d, nil, l, &next); err != nil {
+	for i := range scenarioRuns {
+		if err := executeRun(i, d, nil, l, &next); err != nil {
 			t.Fatalf("life %d: %v", i, err)
 		}
 		f, err := reopen(1, d.Clone(), nil)

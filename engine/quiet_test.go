@@ -313,7 +313,7 @@ func TestClaimComesBeforeRead(t *testing.T) {
 }
 
 // INF-22: every way of ending a lease without an ack makes the message available again.
-func TestEveryEndingPutsBack(t *testing.T) {
+func TestEveryLeaseEndRedelivers(t *testing.T) {
 	for name, end := range map[string]func(l *lab, d *Delivery){
 		"expiry": func(l *lab, d *Delivery) { l.sleep(3500 * time.Millisecond) },
 		"nack":   func(l *lab, d *Delivery) { l.call(func(e *Engine) { require.NoError(l.t, e.Nack("t", d.Handle)) }) },
@@ -445,7 +445,7 @@ func TestConsumerStateComesFromItsOwnFiles(t *testing.T) {
 
 // COM-50, Q-59 (BUG-125): a slow disk while one partition's lease table is created under the fence
 // does not block other partitions.
-func TestSlowStateHoldsUpNobody(t *testing.T) {
+func TestSlowConsumerStateBlocksNoOthers(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(TopicSpec{Name: "t", Partitions: 4})

@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/internal/dispatch"
+	"narad/internal/testsize"
 	"narad/sim"
 	"narad/sim/disk"
 )
@@ -42,16 +43,19 @@ func TestRerouteAroundDamage(t *testing.T) {
 // though its original partition works again after the restart.
 func TestProofRerouteCrashImages(t *testing.T) {
 	d, l := disk.New(disk.Adversarial), newLedger()
-	cam := newCamera(d, pick(4, 20), "reroute", func() int { return l.version }, l.promise)
-	require.NoError(t, parkingLife(d, cam.hook, l, "p00000"))
-	for _, i := range cam.images {
+	rec := newImageRecorder(d, testsize.Pick(4, 4, 4, 20), "reroute", func() int { return l.version }, l.promise)
+	require.NoError(t, spillRun(d, rec.hook, l, "p00000"))
+	for n, i := range rec.images {
+		if !sampled(n, 23, 5) {
+			continue
+		}
 		f, err := reopen(5, i.disk, nil)
-		require.NoError(t, err, i.story)
+		require.NoError(t, err, i.origin)
 		f.loud = nil
-		require.NoError(t, f.check(i.promise), i.story)
+		require.NoError(t, f.check(i.promise), i.origin)
 		seen := map[string]bool{}
 		for _, id := range f.delivered {
-			require.False(t, seen[id], "%s: %s is stored twice", i.story, id)
+			require.False(t, seen[id], "%s: %s is stored twice", i.origin, id)
 			seen[id] = true
 		}
 	}

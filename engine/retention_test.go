@@ -2,6 +2,8 @@ package engine
 
 import (
 	"fmt"
+	"maps"
+	"slices"
 	"testing"
 	"time"
 
@@ -9,7 +11,9 @@ import (
 
 	"narad/engine/event"
 	"narad/env"
+	"narad/internal/age"
 	"narad/internal/record"
+	"narad/internal/testsize"
 	"narad/segment"
 	"narad/sim"
 )
@@ -22,7 +26,7 @@ func hourly(visibility time.Duration) TopicSpec {
 }
 
 // inHours is like inWorld, for scenarios that take hours.
-func inHours(t *testing.T, story func(l *lab)) {
+func inHours(t *testing.T, scenario func(l *lab)) {
 	t.Helper()
 	w := sim.New(sim.Options{Seed: 1})
 	l := &lab{t: t, w: w}
@@ -30,7 +34,7 @@ func inHours(t *testing.T, story func(l *lab)) {
 	latency.Stalls = 0
 	l.m = w.Machine("n1", sim.MachineConfig{Latency: latency})
 	w.Go("story", func() {
-		story(l)
+		scenario(l)
 		w.Stop()
 	})
 	require.NoError(t, w.Run(100*time.Hour))
@@ -149,6 +153,7 @@ func TestRetentionUnderTraffic(t *testing.T) {
 
 // RET-10: without a retention, nothing is removed.
 func TestRetentionZeroKeepsEverything(t *testing.T) {
+	testsize.Require(t, testsize.Default) // simulates many hours
 	inHours(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(one(time.Minute))
@@ -162,6 +167,7 @@ func TestRetentionZeroKeepsEverything(t *testing.T) {
 // Closed partitions are checked without being opened, opened only when something has expired, and
 // closed again. This also works after a restart and for partitions that are never used.
 func TestRetentionOfClosedPartitions(t *testing.T) {
+	testsize.Require(t, testsize.Default) // simulates many hours
 	isOpening := func(v Event) bool {
 		log, ok := v.(event.Log)
 		_, opened := log.Event.(segment.Recovered)
@@ -206,6 +212,7 @@ func TestRetentionOfClosedPartitions(t *testing.T) {
 
 // RET-03, Q-53: clock jumps never cause early removal.
 func TestRetentionAndClocksThatJump(t *testing.T) {
+	testsize.Require(t, testsize.Default) // simulates many hours
 	for _, jump := range []time.Duration{time.Hour, 10 * time.Hour, -time.Hour} {
 		for _, cold := range []bool{false, true} {
 			inHours(t, func(l *lab) {
@@ -233,6 +240,7 @@ func TestRetentionAndClocksThatJump(t *testing.T) {
 
 // A changed retention takes effect in the next round.
 func TestRetentionAltered(t *testing.T) {
+	testsize.Require(t, testsize.Default) // simulates many hours
 	inHours(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(one(time.Minute))
@@ -290,7 +298,7 @@ func TestRetentionUnderConsumers(t *testing.T) {
 }
 
 // New frames use the configured codec, and frames in other codecs stay readable.
-func TestCodecOfTheNode(t *testing.T) {
+func TestCodecOption(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		text := fmt.Sprintf("%2000d", 1)
 		for i, codec := range []record.Codec{record.CodecNone, record.CodecZstd, record.CodecNone} {
@@ -320,4 +328,81 @@ func TestCodecOfTheNode(t *testing.T) {
 	require.ErrorIs(t, Options{Codec: 2}.Validate(), ErrInvalid)
 	require.ErrorIs(t, Options{RetentionInterval: time.Millisecond}.Validate(), ErrInvalid)
 	require.ErrorIs(t, Options{ColdRetentionInterval: time.Second}.Validate(), ErrInvalid)
+}
+
+// RET-03: regardless of wall clock jumps, downtime or how the node stops, a message is removed when
+// it has been stored for its retention and not before (RET-05).
+func TestRetentionClocksAndRestarts(t *testing.T) {
+	testsize.Require(t, testsize.Default) // simulates many hours
+	years := 56 * 365 * 24 * time.Hour
+	stops := map[string]func(l *lab){
+		"graceful": func(l *lab) { l.close() },
+		"kill":     func(l *lab) { l.m.CrashProcess() },
+		"power":    func(l *lab) { l.m.PowerLoss() },
+	}
+	clocks := map[string]struct{ up, down, later time.Duration }{
+		"set right while up":                  {up: 10 * time.Hour},
+		"set while down":                      {down: 10 * time.Hour},
+		"set back while up":                   {up: -10 * time.Hour},
+		"set back while down":                 {down: -10 * time.Hour},
+		"in 1970 at the start, right later":   {down: -years, later: years},
+		"years ahead at the start, and later": {down: years, later: -years},
+		"set there and back":                  {up: 10 * time.Hour, down: -10 * time.Hour, later: 10 * time.Hour},
+	}
+	cases := 0
+	for _, how := range slices.Sorted(maps.Keys(stops)) {
+		for _, name := range slices.Sorted(maps.Keys(clocks)) {
+			if cases++; cases != 10 && !testsize.AtLeast(testsize.Long) {
+				continue // each case simulates 21 hours
+			}
+			stop, c := stops[how], clocks[name]
+			t.Run(how+" "+name, func(t *testing.T) {
+				inHours(t, func(l *lab) {
+					require.NoError(t, l.boot(Options{}))
+					l.topic(hourly(time.Second))
+					l.produce("t", "a")
+					start := l.w.Now()
+					l.sleep(time.Minute)
+					l.m.JumpWall(c.up)
+					l.sleep(5*time.Minute + 10*time.Second)
+					stop(l)
+					l.m.JumpWall(c.down)
+					require.NoError(t, l.boot(Options{}))
+					d, err := l.consume("t", time.Second)
+					require.NoError(t, err)
+					require.NotNil(t, d)
+					l.sleep(5 * time.Minute)
+					l.m.JumpWall(c.later)
+					l.produce("t", "b")
+					l.sleep(time.Hour - l.since(start) - 2*time.Second)
+					require.Empty(t, l.told(isRemoval))
+					l.sleep(20 * time.Hour) // as much as the clock may have gone back
+					require.NotEmpty(t, l.told(isRemoval))
+				})
+			})
+		}
+	}
+}
+
+// A corrupt clock file makes no message look old, and is rewritten.
+func TestDamagedClockFile(t *testing.T) {
+	inHours(t, func(l *lab) {
+		require.NoError(t, l.boot(Options{}))
+		l.topic(hourly(time.Second))
+		l.produce("t", "a")
+		l.sleep(10 * time.Minute)
+		l.close()
+		path := fmt.Sprint("data/", age.MarkName)
+		_, ino, err := l.m.Disk().Lookup(l.m.Disk().Root(), path)
+		require.NoError(t, err)
+		err = l.m.Disk().WriteAt(ino, []byte("x"), 20)
+		require.NoError(t, err)
+		l.m.JumpWall(10 * time.Hour)
+		require.NoError(t, l.boot(Options{}))
+		require.NotNil(t, l.mustConsume("t"))
+		l.sleep(45 * time.Minute)
+		require.Empty(t, l.told(isRemoval))
+		l.sleep(2 * time.Hour)
+		require.NotEmpty(t, l.told(isRemoval))
+	})
 }

@@ -129,8 +129,8 @@ func (p *partition) isLeased(lease inflight.Lease, now env.Instant) bool {
 	return ok && live.Nonce == lease.Nonce && now < live.Expiry
 }
 
-// handleReadError handles a reservation whose record could not be read. It reports whether the offset is now
-// settled, in which case the next reservation gets a different one.
+// handleReadError handles a reservation whose record could not be read. It reports whether the
+// offset is now settled, in which case the next reservation gets a different one.
 func (p *partition) handleReadError(lease inflight.Lease, err error) (resolved bool) {
 	var below *segment.FloorError
 	var corrupt *segment.CorruptError

@@ -202,7 +202,7 @@ func TestPinnedWaitersComeFirst(t *testing.T) {
 }
 
 // Close fails parked consumers instead of waiting for them.
-func TestCloseAnswersWaiters(t *testing.T) {
+func TestCloseFailsWaiters(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(one(0))
@@ -243,7 +243,7 @@ func TestWaiterOutlivesAReopenedLog(t *testing.T) {
 
 // CON-19: a message whose lease expires during the hand-over is not returned, and the request keeps
 // waiting.
-func TestLapsedAnswerIsNotGiven(t *testing.T) {
+func TestExpiredLeaseIsNotDelivered(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(one(time.Second))
@@ -340,4 +340,39 @@ func TestCommitCostsWhatItDelivers(t *testing.T) {
 		require.LessOrEqual(t, count[event.PumpPass](l), 2)
 		require.LessOrEqual(t, count[event.PumpPutBack](l), 2)
 	})
+}
+
+// Waiting is called only by a consume that finds nothing, before it waits.
+func TestWaiting(t *testing.T) {
+	e, err := Open(t.TempDir(), Options{})
+	require.NoError(t, err)
+	defer e.Close()
+	_, err = e.CreateTopic(TopicSpec{Name: "orders"})
+	require.NoError(t, err)
+	for _, count := range []int{0, 2} {
+		calls := 0
+		consume := func(wait time.Duration, then func(*ConsumeRequest)) error {
+			r := &ConsumeRequest{Topic: "orders", Wait: wait}
+			r.Waiting = func() { calls++; then(r) }
+			if count == 0 {
+				_, err := e.Consume(r)
+				return err
+			}
+			_, err := e.ConsumeBatch(r, count)
+			return err
+		}
+		nothing := func(*ConsumeRequest) {}
+		require.ErrorIs(t, consume(0, nothing), ErrEmpty)
+		require.Zero(t, calls, "it does not wait")
+		require.ErrorIs(t, consume(time.Minute, (*ConsumeRequest).Cancel), ErrCancelled)
+		require.Equal(t, 1, calls, "a cancellation from within is not lost")
+		require.NoError(t, e.Produce(Message{Topic: "orders", Partition: Pin(0), Payload: []byte("x")}))
+		require.Eventually(t, func() bool {
+			v, err := e.Describe("orders")
+			return err == nil && v.Partitions[0].HighWatermark > v.Partitions[0].Committed+1+int64(v.Partitions[0].Leases)
+		},
+			20*time.Second, time.Millisecond)
+		require.NoError(t, consume(time.Minute, nothing))
+		require.Equal(t, 1, calls, "a message was there")
+	}
 }

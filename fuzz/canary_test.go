@@ -18,59 +18,57 @@ import (
 // canaryVariable makes FuzzCanary run.
 const canaryVariable = "NARAD_CANARY"
 
-// FuzzCanary is FuzzEngine on a file system that never syncs the ingress log. A fuzzer that misses
-// this bug would miss any other. Its only seed produces, consumes and acks one message, which does
-// not show the bug.
+// FuzzCanary is FuzzEngine on a file system that never syncs the WAL. A fuzzer that misses this bug
+// would miss any other. Its only seed produces, consumes and acks one message, which does not
+// trigger the bug.
 func FuzzCanary(f *testing.F) {
 	if os.Getenv(canaryVariable) == "" {
-		f.Skip("it fails, as it should; TestCanary runs it")
+		f.Skip("fails by design; TestCanary runs it")
 	}
 	f.Add([]byte{0, 0, 1, 1, 3, 0, 2, 0})
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if err := runProgram(t, b, func(files vfs.FS) vfs.FS { return forgetful{files} }); err != nil {
+		if err := runProgram(t, b, func(files vfs.FS) vfs.FS { return noSync{files} }); err != nil {
 			t.Fatal(err)
 		}
 	})
 }
 
-// forgetful does not sync the ingress log, except for an engine that is opened for the first time.
-type forgetful struct{ vfs.FS }
+// noSync skips the syncs of WAL segments that are opened, as opposed to created.
+type noSync struct{ vfs.FS }
 
-func (f forgetful) OpenRoot(name string, create bool) (vfs.Dir, error) {
+func (f noSync) OpenRoot(name string, create bool) (vfs.Dir, error) {
 	d, err := f.FS.OpenRoot(name, create)
-	return forgetfulDir{d}, err
+	return noSyncDir{d}, err
 }
 
-type forgetfulDir struct{ vfs.Dir }
+type noSyncDir struct{ vfs.Dir }
 
-func (d forgetfulDir) OpenDir(name string) (vfs.Dir, error) {
+func (d noSyncDir) OpenDir(name string) (vfs.Dir, error) {
 	sub, err := d.Dir.OpenDir(name)
-	return forgetfulDir{sub}, err
+	return noSyncDir{sub}, err
 }
 
-func (d forgetfulDir) Open(name string) (vfs.File, error) {
+func (d noSyncDir) Open(name string) (vfs.File, error) {
 	f, err := d.Dir.Open(name)
 	if err == nil && strings.HasSuffix(name, ".wal") {
-		return forgetfulFile{f}, nil
+		return noSyncFile{f}, nil
 	}
 	return f, err
 }
 
-type forgetfulFile struct{ vfs.File }
+type noSyncFile struct{ vfs.File }
 
-func (forgetfulFile) Sync() error { return nil }
+func (noSyncFile) Sync() error { return nil }
 
 // The fuzzer finds the planted bug in seconds.
 func TestCanary(t *testing.T) {
-	if testing.Short() {
-		t.Skip("it builds an instrumented test")
-	}
+	testsize.Require(t, testsize.Long) // it builds an instrumented test binary
 	out := fuzzElsewhere(t, "FuzzCanary", "60s", nil)
 	require.Contains(t, out, "INV-", "the fuzzer did not find it")
 	require.Contains(t, out, "Failing input written to", out)
 }
 
-// FuzzWorld finds a planted bug of the engine.
+// FuzzWorld finds a bug planted in the engine.
 func TestCanaryWorld(t *testing.T) {
 	testsize.Require(t, testsize.Soak) // it builds the engine with a bug
 	all, err := mutants.Load()
@@ -89,8 +87,8 @@ func TestCanaryWorld(t *testing.T) {
 	t.Fatal("no such mutant")
 }
 
-// fuzzElsewhere builds a target with coverage and runs it in a directory of its own, for the files
-// that the fuzzer writes.
+// fuzzElsewhere builds a target with coverage and runs it in a temporary directory, so that
+// the fuzzer writes no files into the repository.
 func fuzzElsewhere(t *testing.T, target, budget string, build []string) string {
 	t.Helper()
 	dir := t.TempDir()

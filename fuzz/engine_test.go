@@ -11,12 +11,11 @@ import (
 
 	"narad/engine"
 	"narad/env/vfs"
-	"narad/internal/record"
 	"narad/sim/disk"
 	"narad/sim/realfs"
 )
 
-// Bounds of a program for an engine. Each crash opens another engine, each judgement two.
+// Limits on a program. Each crash opens one more engine, and each image check opens two.
 const (
 	engineOps     = 60
 	engineCrashes = 4
@@ -25,7 +24,7 @@ const (
 // FuzzEngine runs programs on a real engine in a real directory: produce, consume, settle, wait,
 // kill, lose power, stop. After a kill or a power loss, the recorded state of the files becomes a
 // new directory. At the end the process is killed once more. The states after that kill and after a
-// power loss are judged like those of narad-sim realfs.
+// power loss are checked as in narad-sim realfs.
 func FuzzEngine(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if err := runProgram(t, b, nil); err != nil {
@@ -44,10 +43,10 @@ type program struct {
 	personality disk.Personality
 
 	session *realfs.Session
-	made    int // number of directories made
+	made    int // number of directories created
 	crashes int
 	held    []realfs.Lease
-	stale   []realfs.Lease // handles of earlier lives
+	stale   []realfs.Lease // handles from earlier runs
 }
 
 const (
@@ -55,7 +54,7 @@ const (
 	programPartitions = 2
 )
 
-// Choose draws the outcome of a crash.
+// Choose returns the next input byte modulo n.
 func (p *program) Choose(n int) int {
 	if len(p.rest) == 0 {
 		return 0
@@ -71,7 +70,7 @@ func runProgram(t *testing.T, b []byte, between func(vfs.FS) vfs.FS) error {
 	shape := p.Choose(256)
 	p.options = engine.Options{
 		WALSegmentBytes: 4096 << (shape & 1), SegmentBytes: 4096 << (shape >> 1 & 1), WALPreallocate: shape&4 > 0,
-		CommitInterval: []time.Duration{10 * time.Millisecond, time.Second}[shape>>3&1], Codec: []record.Codec{record.CodecNone, record.CodecZstd}[shape>>4&1],
+		CommitInterval: []time.Duration{10 * time.Millisecond, time.Second}[shape>>3&1], Codec: []engine.Codec{engine.CodecNone, engine.CodecZstd}[shape>>4&1],
 	}
 	p.personality = disk.Personality(shape >> 5 & 1)
 	err := p.begin(nil)
@@ -98,7 +97,7 @@ func (p *program) begin(from *realfs.Image) (err error) {
 	return p.session.CreateTopic(engine.TopicSpec{Name: programTopic, Partitions: programPartitions, MaxAckedAhead: 4})
 }
 
-// end judges the state after the last life.
+// end checks the state after the last run.
 func (p *program) end(err error) error {
 	if p.session == nil {
 		return err // the engine did not open
@@ -174,7 +173,7 @@ func (p *program) ackStale() error {
 	return p.session.AckStale(p.stale[p.Choose(len(p.stale))])
 }
 
-// crash ends the life in the middle, and begins the next one with the remaining files.
+// crash aborts the run and restarts from the surviving files.
 func (p *program) crash(leave func(*realfs.Cut) *realfs.Image) error {
 	if p.crashes++; p.crashes > engineCrashes {
 		return nil
@@ -188,7 +187,7 @@ func (p *program) crash(leave func(*realfs.Cut) *realfs.Image) error {
 	return p.begin(image)
 }
 
-// stop ends the life gracefully and begins the next one.
+// stop shuts down gracefully and restarts.
 func (p *program) stop() error {
 	if p.crashes++; p.crashes > engineCrashes {
 		return nil
@@ -202,7 +201,7 @@ func (p *program) stop() error {
 	return p.begin(cut.Stopped())
 }
 
-// A program with every operation once shows no violation.
+// A program that uses every operation once finds no violation.
 func TestProgram(t *testing.T) {
 	all := []byte{0}
 	for i := range operations {

@@ -17,22 +17,22 @@ import (
 	"narad/sim/workload"
 )
 
-// worldLimits keep a world small, so that many of them run in a second. Most bugs need few clients
+// worldLimits keep a run small, so that many finish per second. Most bugs need few clients
 // and few faults.
 var worldLimits = workload.Limits{
 	Operations: 150, Strikes: 6, Traffic: 5 * time.Second, Producers: 3, Consumers: 3, Topics: 2, Partitions: 3, Size: 512, Policy: 1,
 }
 
-// worldSteps bounds a world. A harmless one takes some thousands of steps.
+// worldSteps bounds a run. A typical one takes a few thousand steps.
 const worldSteps = 400_000
 
-// worldProfiles are the kinds of worlds that still have an effect under the limits.
+// worldProfiles are the profiles that still have an effect under these limits.
 var worldProfiles = []workload.Profile{
 	workload.NodeProfile, workload.CancelProfile, workload.PinnedProfile, workload.CapsProfile, workload.SlowDiskProfile, workload.ReadErrorProfile,
 	workload.LockstepProfile, workload.DiskFaultProfile, workload.FewFilesProfile, workload.ChurnProfile, workload.GapProfile, workload.RotProfile,
 }
 
-// worldOf reads a world from bytes. The first is the profile. The second selects the choices after
+// worldOf decodes a run from bytes. The first is the profile. The second selects the choices after
 // the last given one: 0 for zeros, otherwise those of a seed. The rest are the choices as varints,
 // so that most need one byte, and a changed byte moves no other choice.
 func worldOf(b []byte) (o workload.Options, ok bool) {
@@ -60,15 +60,14 @@ func bytesOf(profile int, tail byte, choices []uint32) []byte {
 	return b
 }
 
-// worldMost bounds the bytes of a world. It allows more choices than a world with these limits
-// draws.
-const worldMost = 1 << 15
+// maxInput bounds the input size. It allows more choices than a run with these limits consumes.
+const maxInput = 1 << 15
 
-// FuzzWorld runs worlds whose every decision comes from the input, so that the fuzzer's coverage
-// guides the search. It writes a violation as a plan, which narad-sim can shrink, explain and draw.
+// FuzzWorld takes every decision of a simulation from the input, so that coverage guides the
+// search. It saves a violation as a plan, which narad-sim can shrink, explain and visualize.
 func FuzzWorld(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
-		o, ok := worldOf(b[:min(len(b), worldMost)])
+		o, ok := worldOf(b[:min(len(b), maxInput)])
 		if !ok {
 			return
 		}
@@ -80,7 +79,7 @@ func FuzzWorld(f *testing.F) {
 	})
 }
 
-// keepPlan writes the plan of a failing world and returns the command to continue with.
+// keepPlan writes the plan of a failing run and returns the command that reproduces it.
 func keepPlan(t *testing.T, o workload.Options, r workload.Result) string {
 	plan := workload.NewCase(o, r)
 	path := filepath.Join(os.TempDir(), fmt.Sprintf("narad-fuzz-%016x.json", r.Hash))
@@ -91,7 +90,7 @@ func keepPlan(t *testing.T, o workload.Options, r workload.Result) string {
 	return "reproduce: go run ./cmd/narad-sim -plan " + path + " -explain"
 }
 
-// Any bytes are a valid world, and equal bytes always give the same world.
+// Any input of two or more bytes decodes to a run, deterministically.
 func TestWorldOf(t *testing.T) {
 	choices := []uint32{0, 1, 127, 128, 1 << 31, 3}
 	o, ok := worldOf(bytesOf(1, 0, choices))
@@ -105,7 +104,7 @@ func TestWorldOf(t *testing.T) {
 	require.NotEmpty(t, o.Choices)
 }
 
-// The corpus consists of worlds with many events.
+// The corpus consists of eventful runs.
 func TestWorldCorpus(t *testing.T) {
 	if os.Getenv("NARAD_CORPUS") != "" {
 		makeWorldCorpus(t)
@@ -126,13 +125,13 @@ func TestWorldCorpus(t *testing.T) {
 		require.NoError(t, r.Err, file)
 		acked, faults = acked+r.Acked, faults+r.Faults()
 	}
-	require.Greater(t, acked, 5*len(files), "choices mean something else by now: NARAD_CORPUS=1 makes the corpus anew")
+	require.Greater(t, acked, 5*len(files), "the corpus is stale; regenerate it with NARAD_CORPUS=1")
 	require.Greater(t, faults, len(files))
 }
 
-// makeWorldCorpus selects, for each profile, a world that reaches many goals with few choices. It
-// runs with NARAD_CORPUS=1. Fewer choices make a different world, so delete the files of worlds
-// that have no faults left.
+// makeWorldCorpus selects, for each profile, a run that reaches many goals with few choices. It
+// runs with NARAD_CORPUS=1. Truncating the choices changes the run, so delete the files that no
+// longer contain faults.
 func makeWorldCorpus(t *testing.T) {
 	require.NoError(t, os.MkdirAll("testdata/fuzz/FuzzWorld", 0o755))
 	for i, profile := range worldProfiles {

@@ -129,7 +129,7 @@ func (s *stage) change(do func(e *engine.Engine) (engine.Topic, error)) {
 func purge(e *engine.Engine) (engine.Topic, error)  { return e.PurgeTopic("t") }
 func remove(e *engine.Engine) (engine.Topic, error) { return engine.Topic{}, e.DeleteTopic("t") }
 
-func TestEachOwnerMakesItsOwnDirectories(t *testing.T) {
+func TestEachOwnerCreatesItsDirectories(t *testing.T) {
 	tell(t, func(s *stage) {
 		require.Equal(t, []string{"incarnation", "p00000", "p00003"}, s.names(s.m, "topics/t"))
 		s.other.Do(func(n *node.Node) {
@@ -161,7 +161,7 @@ func TestStartWithoutAQuorum(t *testing.T) {
 }
 
 // T3
-func TestLostDirectoriesAreNotMadeAnew(t *testing.T) {
+func TestLostDirectoriesAreNotRecreated(t *testing.T) {
 	tell(t, func(s *stage) {
 		s.restartAfter(func() { require.NoError(t, vfs.RemoveAll(s.data(s.m), "topics/t/p00000")) })
 		s.change(func(e *engine.Engine) (engine.Topic, error) {
@@ -270,7 +270,7 @@ func TestExtraPartitionIsHandedOver(t *testing.T) {
 
 // AVL-16: a restored volume serves the partitions it has and creates the missing ones. It
 // quarantines the directory of a topic unknown to the metastore.
-func TestHeirs(t *testing.T) {
+func TestSuccessorVolume(t *testing.T) {
 	tell(t, func(s *stage) {
 		snapshot, old := s.m.Machine.Disk().Durable(), s.topic.ID
 		s.m.Produce("t", 0, "lost")
@@ -315,7 +315,7 @@ func (s *stage) status() (status cluster.Status) {
 }
 
 // T2: a restored volume has only a spilled message for a topic unknown to the metastore.
-func TestHeirKeepsParkedMessages(t *testing.T) {
+func TestSuccessorVolumeKeepsSpilledMessages(t *testing.T) {
 	tell(t, func(s *stage) {
 		u := s.m.Create(engine.TopicSpec{Name: "u", Partitions: 1})
 		s.other = s.Owner("u", 0)
@@ -355,7 +355,7 @@ func TestOldListSparesTheSuccessor(t *testing.T) {
 	})
 }
 
-func TestLoneNodeBecomesTheFirstMember(t *testing.T) {
+func TestSingleNodeBecomesFirstMember(t *testing.T) {
 	alone := true
 	options := func(_ *member, o *node.Options) {
 		if alone {
@@ -394,7 +394,7 @@ func TestFailureAtEveryStep(t *testing.T) {
 			harms = append(harms, "kill")
 		}
 		for _, harm := range harms {
-			for step, struck := 1, true; struck; step++ {
+			for step, struck := 1, true; struck; step += testsize.Pick(9, 3, 1) {
 				struck = false
 				t.Run(fmt.Sprintf("%s/%s/%d", name, harm, step), func(t *testing.T) {
 					tell(t, func(s *stage) {

@@ -19,7 +19,7 @@ import (
 //	incoming ──flip or promotion──► the partition ──it has another owner──► old
 //	    └──────────────────────the move has ended──┬─────────────────────────┘
 //	                                               ▼
-//	              the owner has all its records: spare; otherwise: aside
+//	              the owner has all its records: spare; otherwise: aside (quarantined)
 type Kind string
 
 // Values of Kind. They appear in directory names.

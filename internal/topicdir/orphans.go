@@ -26,7 +26,8 @@ import (
 //   - The metastore confirmed that the incarnation is gone, and the engine marked the directory
 //     stale. The directory's name includes the incarnation.
 //   - It never received a message: no partition has a file, and neither the WAL nor a spill log has
-//     a message for it. A creation or purge interrupted before its commit point leaves one of these.
+//     a message for it. A creation or purge interrupted before its commit point leaves one of
+//     these.
 //
 // A directory that no engine created is left alone, and is quarantined if a topic takes its name.
 //
@@ -224,8 +225,8 @@ func (t *Tree) emptyInPlace(name string) error {
 	return t.Sync()
 }
 
-// quarantineDir quarantines a directory that may hold messages, and emits an event. A directory that cannot
-// be renamed keeps its name.
+// quarantineDir quarantines a directory that may hold messages, and emits an event. A directory
+// that cannot be renamed keeps its name.
 func (t *Tree) quarantineDir(name string, id base.Incarnation) (err error) {
 	kept := name
 	if !quarantineName.MatchString(name) {

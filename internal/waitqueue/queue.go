@@ -155,7 +155,8 @@ func (q *Queue) PutBack(e *Entry) (back, missed bool) {
 }
 
 // Serve marks a popped entry as served and wakes its party, or returns false if the entry has left.
-// It calls onServed under the lock before the party can observe the change, so set the result there.
+// It calls onServed under the lock before the party can observe the change, so set the result
+// there.
 func (q *Queue) Serve(e *Entry, onServed func()) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -75,7 +75,7 @@ func TestFIFO(t *testing.T) {
 	})
 }
 
-func TestFIFOLetsGoOfItsRing(t *testing.T) {
+func TestFIFOReleasesItsBuffer(t *testing.T) {
 	var f ring
 	for range 10_000 {
 		f.pushBack(&Entry{})
@@ -87,7 +87,7 @@ func TestFIFOLetsGoOfItsRing(t *testing.T) {
 
 // PUMP-20 (BUG-19): a leaving entry is marked in place, and no others are touched until marked
 // entries outnumber live ones.
-func TestLeavingTouchesNobodyElse(t *testing.T) {
+func TestLeaveTouchesNoOtherEntry(t *testing.T) {
 	const n = 1000
 	q := &Queue{}
 	all := make([]*Entry, n)

@@ -59,7 +59,7 @@ func TestTokenChangesWhileThePumpHasIt(t *testing.T) {
 }
 
 // TOK-29: tokens that come and go leave nothing behind in the queue.
-func TestRegistrationsDoNotGrowTheLine(t *testing.T) {
+func TestRegistrationsDoNotGrowTheQueue(t *testing.T) {
 	q := queueOf(0)
 	for range 1000 {
 		q.Register("stays", time.Hour, nil)

@@ -55,7 +55,7 @@ func eachUnlink(t *testing.T, test func(l *lab, unlink func(file string))) {
 	}
 }
 
-func TestUnlinkedIngressLogAcceptsNothing(t *testing.T) {
+func TestUnlinkedWALAcceptsNothing(t *testing.T) {
 	eachUnlink(t, func(l *lab, unlink func(string)) {
 		l.topic(one(time.Minute))
 		l.produce("t", "first")
@@ -89,7 +89,7 @@ func TestUnlinkedPartitionLogConfirmsNothing(t *testing.T) {
 	})
 }
 
-func TestUnlinkedParkedLogTakesNothing(t *testing.T) {
+func TestUnlinkedSpillLogAcceptsNothing(t *testing.T) {
 	eachUnlink(t, func(l *lab, unlink func(string)) {
 		l.topic(one(time.Minute))
 		l.hide("topics/t/p00000")
@@ -135,7 +135,7 @@ func TestOffsetFileAhead(t *testing.T) {
 func TestOlderMetastoreWithoutTheDirectory(t *testing.T) {
 	for _, incarnation := range []string{"", "damaged", "0123456789abcdef"} {
 		for _, wait := range []time.Duration{0, 2 * parkAfter} {
-			t.Run(fmt.Sprint(incarnation, wait), relapse{
+			t.Run(fmt.Sprint(incarnation, wait), rollbackCase{
 				wait: wait,
 				fault: func(l *lab) {
 					if l.tamper("topics/t", moveAway); incarnation != "" {
@@ -180,7 +180,7 @@ func TestOlderMetastoreReportsExtraPartitions(t *testing.T) {
 }
 
 // The partition has a record that this node accepted before it was restored from a backup.
-func TestRetentionAfterARestoredIngressLog(t *testing.T) {
+func TestRetentionAfterWALRestore(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(one(time.Minute))

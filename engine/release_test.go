@@ -14,7 +14,7 @@ import (
 )
 
 // A hung commit loses its slot once, and the slot count is exact when it finally ends (WAL-19).
-func TestSlotsComeBack(t *testing.T) {
+func TestHungCommitReturnsItsSlot(t *testing.T) {
 	latency := sim.DefaultLatency()
 	latency.Stalls, latency.Stall = 0, sim.Range{Min: 4 * time.Second, Max: 4 * time.Second}
 	inWorldWith(t, sim.MachineConfig{Latency: latency}, func(l *lab) {
@@ -34,7 +34,7 @@ func TestSlotsComeBack(t *testing.T) {
 }
 
 // Once unroutable records become routable, later records are no longer held.
-func TestHeldKeysAreLetGo(t *testing.T) {
+func TestHeldKeysAreReleased(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(TopicSpec{Name: "t", Partitions: 2})
@@ -58,7 +58,7 @@ func TestHeldKeysAreLetGo(t *testing.T) {
 }
 
 // LOG-17: a waiter that hit a transient error is retried even if nothing wakes the pump.
-func TestPutBackForAPassingReason(t *testing.T) {
+func TestWaiterRetriedAfterTransientError(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(one(0))

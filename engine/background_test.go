@@ -15,7 +15,7 @@ import (
 )
 
 // An unroutable record that has been spilled is retried periodically, with no activity in between.
-func TestHeldRecordsRestBetweenTries(t *testing.T) {
+func TestHeldRecordsBackOff(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(TopicSpec{Name: "t", Partitions: 1})
@@ -81,7 +81,7 @@ func TestIdlePartitionWithSkips(t *testing.T) {
 }
 
 // INV-32: a failed directory removal is retried after a second, even if nothing else happens.
-func TestRemovalIsTriedAgain(t *testing.T) {
+func TestRemovalIsRetried(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(one(0))

@@ -93,7 +93,7 @@ func TestProducersStopAboveTheFloor(t *testing.T) {
 // Another process takes the last free byte. Changes that free space still succeed, acks survive a
 // shutdown, the node starts on the full disk, and produces resume without a restart once there is
 // room.
-func TestFullDiskTakesItsRemedies(t *testing.T) {
+func TestFullDiskAllowsFreeingSpace(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		o := Options{SegmentBytes: mib, WALSegmentBytes: mib}
 		l.m.Disk().SetCapacity(64 * mib)
@@ -132,7 +132,7 @@ func TestFullDiskTakesItsRemedies(t *testing.T) {
 
 // For a while, any operation may randomly hit a full disk. No failure is permanent: once there is
 // room everything resumes without a restart, and no ack is lost.
-func TestNoSpaceAnywhereIsNotForEver(t *testing.T) {
+func TestNoSpaceIsNeverPermanent(t *testing.T) {
 	for _, rate := range []int{30_000, 300_000, 1_000_000} {
 		inWorld(t, func(l *lab) {
 			require.NoError(t, l.boot(Options{SegmentBytes: 8192, WALSegmentBytes: 8192}))

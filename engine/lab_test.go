@@ -23,11 +23,11 @@ type lab struct {
 
 // inWorld runs scenario as a task in a simulation without random faults, and fails the test if the
 // simulation fails.
-func inWorld(t *testing.T, story func(l *lab)) {
-	inWorldWith(t, sim.MachineConfig{}, story)
+func inWorld(t *testing.T, scenario func(l *lab)) {
+	inWorldWith(t, sim.MachineConfig{}, scenario)
 }
 
-func inWorldWith(t *testing.T, config sim.MachineConfig, story func(l *lab)) {
+func inWorldWith(t *testing.T, config sim.MachineConfig, scenario func(l *lab)) {
 	t.Helper()
 	if config.Latency == (sim.Latency{}) {
 		config.Latency = sim.DefaultLatency()
@@ -37,7 +37,7 @@ func inWorldWith(t *testing.T, config sim.MachineConfig, story func(l *lab)) {
 	l := &lab{t: t, w: w}
 	l.m = w.Machine("n1", config)
 	w.Go("story", func() {
-		story(l)
+		scenario(l)
 		w.Stop()
 	})
 	require.NoError(t, w.Run(time.Hour))

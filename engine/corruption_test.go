@@ -16,7 +16,7 @@ import (
 
 // WAL records that are corrupted before dispatch, while the engine runs, are the only ones lost.
 // They are reported, and all others are delivered without a restart.
-func TestIngressRecordRotsWhileServing(t *testing.T) {
+func TestWALRecordCorruptedWhileServing(t *testing.T) {
 	for _, window := range []int{0, 4} { // read before, or not yet
 		inWorld(t, func(l *lab) {
 			require.NoError(t, l.boot(Options{DispatchWindow: window}))
@@ -52,7 +52,7 @@ func TestIngressRecordRotsWhileServing(t *testing.T) {
 }
 
 // Truncating the WAL stalls nothing, and the checkpoint passes the lost tail.
-func TestIngressLogIsCutWhileServing(t *testing.T) {
+func TestWALTruncatedWhileServing(t *testing.T) {
 	for _, window := range []int{0, 4} { // read before, or not yet
 		inWorld(t, func(l *lab) {
 			require.NoError(t, l.boot(Options{DispatchWindow: window}))
@@ -85,7 +85,7 @@ func TestIngressLogIsCutWhileServing(t *testing.T) {
 
 // A corrupt message in a spill log is reported, and its bytes are preserved after the log is
 // removed.
-func TestParkedRecordRots(t *testing.T) {
+func TestSpilledRecordCorrupted(t *testing.T) {
 	for _, stop := range []string{"none", "graceful", "killed"} {
 		inWorld(t, func(l *lab) {
 			l.mustBoot()

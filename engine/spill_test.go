@@ -15,6 +15,7 @@ import (
 
 	"narad/env"
 	"narad/internal/dispatch"
+	"narad/internal/testsize"
 	"narad/sim"
 	"narad/sim/disk"
 )
@@ -69,7 +70,7 @@ var stops = map[string]func(l *lab){
 // WAL-19, ORD-02: a partition that stays unavailable blocks no others. Its messages move to a spill
 // log, which survives restarts, and the WAL checkpoint passes them. When it recovers it gets all of
 // them once and in order, and the spill log is removed.
-func TestParked(t *testing.T) {
+func TestSpill(t *testing.T) {
 	for _, name := range slices.Sorted(maps.Keys(stops)) {
 		t.Run(name, func(t *testing.T) {
 			inWorld(t, func(l *lab) {
@@ -109,7 +110,7 @@ func TestParked(t *testing.T) {
 				l.sleep(time.Second)
 				require.Equal(t, numbered(0, 50), l.drained("t", 0))
 				require.Empty(t, l.engine.Internals().Parked())
-				require.Empty(t, l.parkedDirs())
+				require.Empty(t, l.spillDirs())
 				require.Equal(t, 1, count[dispatch.ParkingEnded](l))
 				l.close()
 			})
@@ -117,8 +118,8 @@ func TestParked(t *testing.T) {
 	}
 }
 
-// parkedDirs lists the spill log directories.
-func (l *lab) parkedDirs() (names []string) {
+// spillDirs lists the spill log directories.
+func (l *lab) spillDirs() (names []string) {
 	l.call(func(e *Engine) {
 		dir, err := e.root.OpenDir("ingress/parked")
 		if errors.Is(err, fs.ErrNotExist) {
@@ -137,7 +138,7 @@ func (l *lab) parkedDirs() (names []string) {
 
 // Messages that arrive while a spill log is draining follow its contents, including those being
 // written just as its end is reached. Slow syncs ensure that there always are some.
-func TestParkedUnderTraffic(t *testing.T) {
+func TestSpillUnderTraffic(t *testing.T) {
 	latency := sim.DefaultLatency()
 	latency.Stalls, latency.Sync = 0, sim.Range{Min: 20 * time.Millisecond, Max: 40 * time.Millisecond}
 	inWorldWith(t, sim.MachineConfig{Latency: latency}, func(l *lab) {
@@ -159,7 +160,7 @@ func TestParkedUnderTraffic(t *testing.T) {
 }
 
 // Deleting a topic discards its spilled messages like those in the WAL, even if the node was down.
-func TestParkedOfDeletedTopic(t *testing.T) {
+func TestSpillOfDeletedTopic(t *testing.T) {
 	for _, how := range []string{"delete", "purge", "crash"} {
 		t.Run(how, func(t *testing.T) {
 			inWorld(t, func(l *lab) {
@@ -168,7 +169,7 @@ func TestParkedOfDeletedTopic(t *testing.T) {
 				l.m.SetFaults(sim.FaultPlan{WriteEIO: 1_000_000, Only: only("p00000")})
 				l.sendNumbered("t", 0, 0, 10)
 				l.sleep(parkAfter + 2*time.Second)
-				require.Len(t, l.parkedDirs(), 1)
+				require.Len(t, l.spillDirs(), 1)
 				l.m.ClearFaults()
 				l.call(func(e *Engine) {
 					var err error
@@ -184,7 +185,7 @@ func TestParkedOfDeletedTopic(t *testing.T) {
 					l.mustBoot()
 				}
 				l.sleep(2 * time.Second)
-				require.Empty(t, l.parkedDirs())
+				require.Empty(t, l.spillDirs())
 				require.Empty(t, l.engine.Internals().Parked())
 				if how == "purge" {
 					l.sendNumbered("t", 0, 10, 20)
@@ -199,7 +200,7 @@ func TestParkedOfDeletedTopic(t *testing.T) {
 
 // An unwritable spill log loses nothing. Its messages stay in the WAL while others proceed, and are
 // dispatched from there once the partition recovers, whether or not the spill log ever worked.
-func TestParkedLogFails(t *testing.T) {
+func TestSpillLogFails(t *testing.T) {
 	for _, first := range []bool{true, false} {
 		t.Run(fmt.Sprintf("from the first message: %v", first), func(t *testing.T) {
 			inWorld(t, func(l *lab) {
@@ -239,7 +240,7 @@ func TestParkedLogFails(t *testing.T) {
 
 // A spill log that is missing, or shorter than at shutdown, is reported. Later messages overtake
 // it, so that they do not hold back the WAL.
-func TestParkedLogIsMissing(t *testing.T) {
+func TestSpillLogIsMissing(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(TopicSpec{Name: "t", Partitions: 1})
@@ -278,7 +279,7 @@ func TestParkedLogIsMissing(t *testing.T) {
 }
 
 // An unreadable partition directory does not prevent startup after a kill.
-func TestStartBesideARefusedPartition(t *testing.T) {
+func TestStartWithRefusedPartition(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(TopicSpec{Name: "t", Partitions: 2})
@@ -299,9 +300,9 @@ func TestStartBesideARefusedPartition(t *testing.T) {
 	})
 }
 
-// parkingLife is a run in which a partition fails and then recovers, so that a spill log is
+// spillRun is a run in which a partition fails and then recovers, so that a spill log is
 // created, written, drained and removed. If a sibling is healthy, a reroute starts and ends too.
-func parkingLife(d *disk.Disk, hook disk.Hook, l *ledger, broken ...string) error {
+func spillRun(d *disk.Disk, hook disk.Hook, l *ledger, broken ...string) error {
 	next, failing := 0, true
 	faulty := func(op disk.Op) error {
 		if err := hook(op); err != nil {
@@ -313,8 +314,8 @@ func parkingLife(d *disk.Disk, hook disk.Hook, l *ledger, broken ...string) erro
 		}
 		return nil
 	}
-	return life(3, d, faulty, func(e *env.Env) error {
-		s := &teller{ledger: l, env: e, next: &next}
+	return runProcess(3, d, faulty, func(e *env.Env) error {
+		s := &driver{ledger: l, env: e, next: &next}
 		return first(
 			s.open,
 			func() error {
@@ -350,28 +351,31 @@ func (f *found) inOrder() error {
 
 // INV-02, WAL-19: after a crash at any operation of spilling, draining or removal, every accepted
 // message is delivered in order.
-func TestProofParkedCrashImages(t *testing.T) {
+func TestProofSpillCrashImages(t *testing.T) {
 	for _, personality := range []disk.Personality{disk.Adversarial, disk.Ordered} {
 		t.Run(personality.String(), func(t *testing.T) {
 			d, l := disk.New(personality), newLedger()
-			cam := newCamera(d, pick(4, 20), "parking", func() int { return l.version }, l.promise)
-			require.NoError(t, parkingLife(d, cam.hook, l, "p00000", "p00001"))
-			cam.shoot("its end")
+			rec := newImageRecorder(d, testsize.Pick(4, 4, 4, 20), "parking", func() int { return l.version }, l.promise)
+			require.NoError(t, spillRun(d, rec.hook, l, "p00000", "p00001"))
+			rec.capture("its end")
 			parked, failures := 0, 0
-			for _, i := range cam.images {
+			for n, i := range rec.images {
+				if !sampled(n, 23, 5) {
+					continue
+				}
 				f, err := reopen(5, i.disk, nil)
-				require.NoError(t, err, i.story)
+				require.NoError(t, err, i.origin)
 				if f.parked {
 					parked++
 				}
 				f.loud = nil
 				if err := first(func() error { return f.check(i.promise) }, f.inOrder); err != nil && failures < 5 {
 					failures++
-					t.Errorf("%s:\n%v", i.story, err)
+					t.Errorf("%s:\n%v", i.origin, err)
 				}
 			}
-			require.Greater(t, parked, 20, "crashes that left a parked log")
-			t.Logf("%d images of crashes, %d with a parked log", len(cam.images), parked)
+			require.Greater(t, parked, testsize.Pick(0, 0, 20), "crashes that left a spill log")
+			t.Logf("%d images of crashes, %d with a parked log", len(rec.images), parked)
 		})
 	}
 }

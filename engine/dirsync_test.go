@@ -11,15 +11,16 @@ import (
 	"narad/committer"
 	"narad/engine/event"
 	"narad/env"
+	"narad/internal/testsize"
 	"narad/segment"
 	"narad/sim"
 	"narad/sim/disk"
 )
 
-// primesBesideRolls makes several partition logs roll on every commit while the committer primes
+// primeDuringRolls makes several partition logs roll on every commit while the committer primes
 // and levels their consumer state, on a disk whose failed directory syncs sometimes lose entries
 // permanently. It then cuts the power, and returns how many records were committed.
-func primesBesideRolls(seed uint64) (committed int, err error) {
+func primeDuringRolls(seed uint64) (committed int, err error) {
 	const partitions = 8
 	w := sim.New(sim.Options{Seed: seed, MaxSteps: 2_000_000})
 	latency := sim.DefaultLatency()
@@ -104,20 +105,20 @@ func primesBesideRolls(seed uint64) (committed int, err error) {
 
 // LOG-02, INV-04: a failed directory sync by the committer does not lose the entry of a new
 // segment.
-func TestPrimeBesideARoll(t *testing.T) {
-	total := 0
-	for seed := range uint64(160) {
-		n, err := primesBesideRolls(seed)
+func TestPrimeDuringSegmentRoll(t *testing.T) {
+	total, seeds := 0, testsize.Pick(2, 12, 160)
+	for seed := range uint64(seeds) {
+		n, err := primeDuringRolls(seed)
 		require.NoError(t, err, "seed %d", seed)
 		total += n
 	}
-	require.Greater(t, total, 10_000)
+	require.Greater(t, total, testsize.Pick(0, 0, 10_000))
 }
 
 // Q-04, D4: the directory sync after a clamp fails, although the files show the clamp. The next
 // open finds nothing to clamp but still makes it durable, so a record committed then is not already
 // settled after a power loss.
-func TestClampAfterALostName(t *testing.T) {
+func TestClampAfterFailedDirSync(t *testing.T) {
 	for run := range 16 {
 		// of the directory's syncs: the first is the log's own; then those of consumer.ahead and
 		// consumer.offset
@@ -152,7 +153,7 @@ func TestClampAfterALostName(t *testing.T) {
 
 // D4: an alteration fails because syncing the new partitions' directories fails. The next one finds
 // them and makes them durable.
-func TestAlterAfterALostName(t *testing.T) {
+func TestAlterAfterFailedDirSync(t *testing.T) {
 	for run := range 8 {
 		inWorldWith(t, sim.MachineConfig{Personality: disk.Adversarial}, func(l *lab) {
 			l.mustBoot()

@@ -8,8 +8,11 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/env"
 	"narad/env/vfs"
+	"narad/internal/metastore"
 	"narad/internal/statefile"
+	"narad/internal/testsize"
 	"narad/internal/topicdir"
 	"narad/sim"
 	"narad/sim/disk"
@@ -47,9 +50,9 @@ func (l *lab) hide(path string) {
 	l.m.SetFaults(sim.FaultPlan{OpenEIO: 1_000_000, Only: below})
 }
 
-// relapse is a scenario in which the engine starts once with a metastore that lacks topic t's
+// rollbackCase is a scenario in which the engine starts once with a metastore that lacks topic t's
 // incarnation, none of whose messages has reached its partition.
-type relapse struct {
+type rollbackCase struct {
 	purged bool          // the older metastore knows an earlier incarnation
 	wait   time.Duration // between the produces and the stop
 	fault  func(*lab)    // before the start with the older metastore
@@ -57,7 +60,7 @@ type relapse struct {
 }
 
 // play requires all messages to be delivered once the newer metastore is back.
-func (r relapse) play(t *testing.T) {
+func (r rollbackCase) play(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		spec := TopicSpec{Name: "t", Partitions: 1}
 		l.mustBoot()
@@ -104,18 +107,18 @@ func (r relapse) play(t *testing.T) {
 // purge or if any operation on the topic directories fails.
 func TestOlderMetastoreDiscardsNothing(t *testing.T) {
 	create := func(l *lab) { l.topic(TopicSpec{Name: "t"}) }
-	stories := map[string]relapse{
+	scenarios := map[string]rollbackCase{
 		"created":            {},
 		"created twice":      {change: create},
 		"purged":             {purged: true},
 		"purged and deleted": {purged: true, change: func(l *lab) { l.delete("t") }},
 	}
-	for name, r := range stories {
+	for name, r := range scenarios {
 		for _, r.wait = range []time.Duration{0, 2 * parkAfter} {
 			name := fmt.Sprint(name, " ", r.wait)
 			t.Run(name, r.play)
 			for _, path := range []string{"topics", "topics/t", "topics/t/incarnation"} {
-				for call := 1; call <= 8; call++ {
+				for call := 1; call <= testsize.Pick(1, 3, 8); call++ {
 					r := r
 					r.fault = func(l *lab) { l.m.ArmFault(sim.FailEIO, sim.OpAny, "data/"+path, call) }
 					t.Run(fmt.Sprint(name, " ", path, " ", call), r.play)
@@ -131,7 +134,7 @@ func TestOlderMetastoreDiscardsNothing(t *testing.T) {
 // A failed deletion leaves its removal marker behind. Later changes to an older metastore must not
 // turn that marker into proof of deletion.
 func TestOlderMetastoreOutgrowsAFailedDeletion(t *testing.T) {
-	relapse{
+	rollbackCase{
 		fault: func(l *lab) {
 			name := fmt.Sprint("t/removal-", l.engine.meta.Version())
 			l.onDisk(func(topics vfs.Dir) { require.NoError(t, vfs.ReplaceFile(topics, name, nil)) })
@@ -148,9 +151,64 @@ func TestOlderMetastoreOutgrowsAFailedDeletion(t *testing.T) {
 // A purge's new directory was not yet in place. It is quarantined, and found again with the newer
 // metastore.
 func TestOlderMetastoreMeetsAnIncompletePurge(t *testing.T) {
-	relapse{purged: true, fault: func(l *lab) {
+	rollbackCase{purged: true, fault: func(l *lab) {
 		info, _ := l.engine.meta.Get("t")
 		next := topicdir.NextName(info)
 		l.onDisk(func(topics vfs.Dir) { require.NoError(t, topics.Rename("t", next)) })
 	}}.play(t)
+}
+
+// After a graceful shutdown, an older metastore is rejected and no directory is touched.
+func TestMetastoreOlderThanMessages(t *testing.T) {
+	dir := t.TempDir()
+	root, err := vfs.OS{}.OpenRoot(dir, false)
+	require.NoError(t, err)
+	defer root.Close()
+	life := func(topics ...string) {
+		e, err := Open(dir, Options{})
+		require.NoError(t, err)
+		for _, name := range topics {
+			_, err := e.CreateTopic(TopicSpec{Name: name})
+			require.NoError(t, err)
+			require.NoError(t, e.Produce(Message{Topic: name, Payload: []byte(name)}))
+		}
+		require.NoError(t, e.Close())
+	}
+	life("early")
+	files := map[string][]byte{}
+	for _, name := range []string{metastore.SnapshotFile, metastore.JournalFile} {
+		d, err := root.OpenDir(metastoreDirName)
+		require.NoError(t, err)
+		files[name], err = vfs.ReadFile(d, name, 1<<20)
+		require.NoError(t, err)
+		require.NoError(t, d.Close())
+	}
+	life("late")
+	d, err := root.OpenDir(metastoreDirName)
+	require.NoError(t, err)
+	late := map[string][]byte{}
+	for name, b := range files {
+		late[name], err = vfs.ReadFile(d, name, 1<<20)
+		require.NoError(t, err)
+		require.NoError(t, vfs.ReplaceFile(d, name, b))
+	}
+	_, err = Open(dir, Options{})
+	var corrupt *CorruptError
+	require.ErrorAs(t, err, &corrupt)
+	require.Equal(t, metastoreDirName, corrupt.File)
+	_, err = Open(dir, Options{Metastore: metastore.NewQuorum().Open(env.OS(), nil)})
+	require.ErrorAs(t, err, &corrupt)
+
+	for name, b := range late { // restored
+		require.NoError(t, vfs.ReplaceFile(d, name, b))
+	}
+	require.NoError(t, d.Close())
+	e, err := Open(dir, Options{})
+	require.NoError(t, err)
+	for _, name := range []string{"early", "late"} {
+		got, err := e.Consume(&ConsumeRequest{Topic: name, Wait: 10 * time.Second})
+		require.NoError(t, err)
+		require.Equal(t, name, string(got.Payload))
+	}
+	require.NoError(t, e.Close())
 }

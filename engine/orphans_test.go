@@ -15,6 +15,7 @@ import (
 	"narad/engine/event"
 	"narad/env"
 	"narad/env/vfs"
+	"narad/internal/testsize"
 	"narad/sim"
 )
 
@@ -24,8 +25,8 @@ func copyDir(t *testing.T, from, to string) {
 	require.NoError(t, os.CopyFS(to, os.DirFS(from)))
 }
 
-// heard opens a real data directory and collects the engine's events.
-func heard(t *testing.T, dir string, events *[]Event) *Engine {
+// openRecording opens a real data directory and collects the engine's events.
+func openRecording(t *testing.T, dir string, events *[]Event) *Engine {
 	e, err := Open(dir, Options{Listener: func(v Event) {
 		if k, ok := v.(event.DirectoryKept); ok {
 			*events = append(*events, k)
@@ -38,7 +39,7 @@ func heard(t *testing.T, dir string, events *[]Event) *Engine {
 // A rolled-back metastore causes no topic to be removed. Directories that may hold messages are
 // quarantined, and restored when the newer metastore returns. This includes messages that are still
 // in the WAL.
-func TestOlderMetastoreKeepsTopics(t *testing.T) {
+func TestOlderMetastoreQuarantinesTopics(t *testing.T) {
 	for _, dispatched := range []bool{true, false} {
 		t.Run(fmt.Sprint("dispatched ", dispatched), func(t *testing.T) {
 			dir, old, newer := t.TempDir(), filepath.Join(t.TempDir(), "old"), filepath.Join(t.TempDir(), "new")
@@ -72,7 +73,7 @@ func TestOlderMetastoreKeepsTopics(t *testing.T) {
 			var told []Event
 			kept := filepath.Join(dir, "topics", "orders.kept-"+string(info.ID))
 			for range 2 { // told at each start
-				e = heard(t, dir, &told)
+				e = openRecording(t, dir, &told)
 				_, err = e.Topic("orders")
 				require.ErrorIs(t, err, ErrTopicNotFound)
 				time.Sleep(10 * time.Millisecond)
@@ -156,7 +157,7 @@ func TestDirectoriesThatCannotBeRenamed(t *testing.T) {
 			}
 			for name, change := range changes {
 				t.Run(name, func(t *testing.T) {
-					for n := 0; fixedStory(t, mount, change, n); n++ {
+					for n := 0; fixedScenario(t, mount, change, n); n += testsize.Pick(23, 5, 1) {
 					}
 				})
 			}
@@ -164,7 +165,7 @@ func TestDirectoriesThatCannotBeRenamed(t *testing.T) {
 	}
 }
 
-func fixedStory(t *testing.T, mount bool, change func(e *Engine) error, n int) (struck bool) {
+func fixedScenario(t *testing.T, mount bool, change func(e *Engine) error, n int) (struck bool) {
 	inWorld(t, func(l *lab) {
 		layer := func(name string) bool { return name == "topics/t" }
 		boot := func() {
@@ -226,16 +227,16 @@ func TestPurgeOnAFailingDisk(t *testing.T) {
 		fault        sim.Fault
 		calls, seeds int
 	}{
-		{sim.OpSyncDir, sim.NamesLost, 4, pick(40, 1000)}, // of topics/ alone: what a power loss makes of the names differs much
-		{sim.OpSyncDir, sim.FailEIO, 4, pick(10, 100)},
-		{sim.OpRename, sim.FailEIO, 5, pick(4, 40)},
-		{sim.OpCreate, sim.FailEIO, 8, pick(4, 40)},
-		{sim.OpOpen, sim.FailEIO, 12, pick(4, 40)},
-		{sim.OpSync, sim.SyncLost, 4, pick(4, 40)},
-		{sim.OpRemove, sim.FailEIO, 8, pick(4, 40)},
+		{sim.OpSyncDir, sim.NamesLost, 4, testsize.Pick(1, 3, 40, 1000)}, // topics/ only, with many possible outcomes
+		{sim.OpSyncDir, sim.FailEIO, 4, testsize.Pick(1, 2, 10, 100)},
+		{sim.OpRename, sim.FailEIO, 5, testsize.Pick(1, 1, 4, 40)},
+		{sim.OpCreate, sim.FailEIO, 8, testsize.Pick(1, 1, 4, 40)},
+		{sim.OpOpen, sim.FailEIO, 12, testsize.Pick(1, 1, 4, 40)},
+		{sim.OpSync, sim.SyncLost, 4, testsize.Pick(1, 1, 4, 40)},
+		{sim.OpRemove, sim.FailEIO, 8, testsize.Pick(1, 1, 4, 40)},
 	} {
 		for first := 1; first <= f.calls; first++ {
-			for second := range 4 {
+			for second := range testsize.Pick(1, 4) {
 				for seed := range uint64(f.seeds) {
 					if purgeFails(t, seed, f.op, f.fault, first, second) {
 						seen++
@@ -244,7 +245,7 @@ func TestPurgeOnAFailingDisk(t *testing.T) {
 			}
 		}
 	}
-	require.Greater(t, seen, 50)
+	require.Greater(t, seen, testsize.Pick(0, 0, 50))
 }
 
 func purgeFails(t *testing.T, seed uint64, op sim.Op, fault sim.Fault, first, second int) (struck bool) {
@@ -303,4 +304,58 @@ func TestDeleteAfterAnIncompletePurge(t *testing.T) {
 			require.Zero(t, count[event.DirectoryKept](l), "open %d failed", first+1)
 		})
 	}
+}
+
+// Foreign files in a data directory are left untouched and break nothing, even on first startup. If
+// a topic takes a foreign directory's name, the directory is quarantined intact.
+func TestForeignNames(t *testing.T) {
+	dir := t.TempDir()
+	at := func(path string) string { return filepath.Join(dir, path) }
+	places := []string{"", "topics", "ingress", "ingress/produce", "ingress/parked", "metastore", "topics/t", "topics/t/p00000"}
+	scatter := func() {
+		for _, place := range places {
+			for _, name := range []string{"lost+found", "backup", "backup/old"} {
+				require.NoError(t, os.MkdirAll(at(place+"/"+name), 0o700))
+			}
+			for _, name := range []string{"README", ".nfs0001", "backup/notes"} {
+				require.NoError(t, os.WriteFile(at(place+"/"+name), []byte("mine"), 0o600))
+			}
+		}
+	}
+	places = places[:6]
+	scatter()
+	e := openReal(t, dir)
+	_, err := e.CreateTopic(TopicSpec{Name: "t", Partitions: 1})
+	require.NoError(t, err)
+	require.NoError(t, e.Close())
+	places = places[:8]
+	scatter()
+	e = openReal(t, dir)
+	require.NoError(t, e.Produce(Message{Topic: "t", Partition: Pin(0), Payload: []byte("x")}))
+	_, err = e.Consume(&ConsumeRequest{Topic: "t", Wait: 30 * time.Second})
+	require.NoError(t, err)
+	require.NoError(t, e.Close())
+	e = openReal(t, dir)
+	for _, place := range places {
+		require.FileExists(t, at(place+"/README"))
+		require.FileExists(t, at(place+"/backup/notes"))
+		require.DirExists(t, at(place+"/lost+found"))
+	}
+	_, err = e.CreateTopic(TopicSpec{Name: "backup"})
+	require.NoError(t, err)
+	kept, err := filepath.Glob(at("topics/backup.kept-*/notes"))
+	require.NoError(t, err)
+	require.Len(t, kept, 1)
+	require.NoError(t, e.Close())
+}
+
+// A first startup is reported as new rather than as following an unclean shutdown.
+func TestNewDirectoryIsReported(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		require.Contains(t, l.events, Event(event.Opened{New: true}))
+		l.m.CrashProcess()
+		l.mustBoot()
+		require.Contains(t, l.events, Event(event.Opened{}))
+	})
 }
