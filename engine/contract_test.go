@@ -255,7 +255,7 @@ func TestConsumerDies(t *testing.T) {
 		l.topic(one(2 * time.Second))
 		l.produce("t", "a")
 		taken := l.w.Now()
-		require.Equal(t, "a", string(l.mustConsume("t").Payload)) // and is never heard of again
+		require.Equal(t, "a", string(l.mustConsume("t").Payload)) // and then disappears
 		l.produce("t", "b")
 		require.NoError(t, l.ack(l.mustConsume("t")))
 		again, err := l.consume("t", 10*time.Second)
@@ -528,7 +528,7 @@ func TestManyLogsAtOnce(t *testing.T) {
 				visits++
 				require.Equal(t, visits == 1, log == nil, "only the first is resolved by the visit")
 				if visits == 2 {
-					topic.logs.mu.Lock() // a second look-up would hang, which fails the world
+					topic.logs.mu.Lock() // a second lookup would deadlock and fail the simulation
 				}
 				return false, nil
 			})

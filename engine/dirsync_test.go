@@ -120,8 +120,8 @@ func TestPrimeDuringSegmentRoll(t *testing.T) {
 // settled after a power loss.
 func TestClampAfterFailedDirSync(t *testing.T) {
 	for run := range 16 {
-		// of the directory's syncs: the first is the log's own; then those of consumer.ahead and
-		// consumer.offset
+		// Which directory sync fails: the first is the log's, followed by those for consumer.ahead
+		// and consumer.offset.
 		nth := 2 + run%2
 		inWorldWith(t, sim.MachineConfig{Personality: disk.Adversarial}, func(l *lab) {
 			l.mustBoot()
@@ -142,7 +142,7 @@ func TestClampAfterFailedDirSync(t *testing.T) {
 			require.Equal(t, "new", string(l.mustConsume("t").Payload))
 			l.sleep(time.Second) // until its commit is checkpointed
 			for range run {
-				l.w.Choose(2) // another power loss each time
+				l.w.Choose(2) // a different power loss each time
 			}
 			l.m.PowerLoss()
 			l.mustBoot()
@@ -171,7 +171,7 @@ func TestAlterAfterFailedDirSync(t *testing.T) {
 			})
 			l.sleep(time.Second) // until their commits are checkpointed
 			for range run {
-				l.w.Choose(2) // another power loss each time
+				l.w.Choose(2) // a different power loss each time
 			}
 			l.m.PowerLoss()
 			l.mustBoot()

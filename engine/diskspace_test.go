@@ -9,6 +9,7 @@ import (
 
 	"narad/engine/event"
 	"narad/env/vfs"
+	"narad/internal/testsize"
 	"narad/sim"
 	"narad/sim/disk"
 	"narad/wal"
@@ -55,6 +56,7 @@ func (l *lab) walFailures() (n int) {
 // When producers fill the disk, they get ErrDiskFull before the WAL fails. Everything else keeps
 // working, and produces resume once a topic is deleted.
 func TestProducersStopAboveTheFloor(t *testing.T) {
+	testsize.Require(t, testsize.Default)
 	inWorld(t, func(l *lab) {
 		l.m.Disk().SetCapacity(64 * mib)
 		require.NoError(t, l.boot(Options{MinFreeBytes: 8 * mib, SegmentBytes: mib, WALSegmentBytes: mib}))
@@ -174,6 +176,7 @@ func TestNoSpaceIsNeverPermanent(t *testing.T) {
 
 // Another process takes every byte that becomes free. Acks still reach the disk.
 func TestReserveIsReleasedInSteps(t *testing.T) {
+	testsize.Require(t, testsize.Long) // refills the disk many times
 	inWorld(t, func(l *lab) {
 		l.m.Disk().SetCapacity(64 * mib)
 		require.NoError(t, l.boot(Options{SegmentBytes: mib, WALSegmentBytes: mib}))

@@ -44,7 +44,7 @@ const (
 	parkAfter     = dispatch.ParkAfter
 	lookAhead     = 16 // windows that it reads past the checkpoint
 	walRetry      = time.Second
-	emptyRetryMax = 10 * time.Second // between attempts to empty a parked log
+	emptyRetryMax = 10 * time.Second // between attempts to drain a spill log
 )
 
 // ascending requires that nothing was reordered or sent twice.
@@ -212,7 +212,7 @@ func TestEmptyConsumeFlushesDispatch(t *testing.T) {
 		l.topic(TopicSpec{Name: "t", Partitions: 2})
 		l.sendTo(0, 1) // opens the log
 		l.sleep(time.Second)
-		l.sendTo(0, 3) // one after the other: the last two gather
+		l.sendTo(0, 3) // sequential, so the last two are batched
 		l.call(func(e *Engine) {
 			e.env.Sleep(2 * time.Millisecond)
 			topic, err := e.topic("t")
@@ -239,7 +239,7 @@ func TestPollingDispatcherWakesForWaiters(t *testing.T) {
 		l.sleep(time.Second)
 		next := func(e *Engine) uint64 { return e.dispatcher.State().Next }
 		kept := func(what string, fn func(e *Engine)) {
-			l.sendTo(0, 3) // one after the other: the last two gather
+			l.sendTo(0, 3) // sequential, so the last two are batched
 			l.call(func(e *Engine) {
 				for i := 0; i < 40 && !e.dispatcher.Polling(); i++ {
 					e.env.Sleep(time.Millisecond)

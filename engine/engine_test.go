@@ -77,7 +77,7 @@ func TestProcessCrash(t *testing.T) {
 		l.m.CrashProcess()
 		l.mustBoot()
 		require.Contains(t, l.events, Event(event.Opened{Clean: false}))
-		again := l.mustConsume("t") // at once, although b's lease would have lived
+		again := l.mustConsume("t") // immediately, although b's lease would still be live
 		require.Equal(t, b.Offset, again.Offset)
 	})
 }
@@ -122,7 +122,7 @@ func TestCrashAtEveryOperation(t *testing.T) {
 				}
 			})
 			if !struck {
-				require.Greater(t, n, 10, "the story has more operations than that")
+				require.Greater(t, n, 10, "the scenario has more operations than that")
 				break
 			}
 		}
@@ -493,7 +493,7 @@ func TestCleanMark(t *testing.T) {
 	_, err = e.Consume(&ConsumeRequest{Topic: "t", Partition: Pin(0), Wait: 10 * time.Second})
 	require.NoError(t, err)
 	require.NoError(t, e.Close())
-	// the partition is not opened, what is known of it is kept
+	// The partition is not opened, so its recorded end is carried over.
 	require.NoError(t, openReal(t, dir).Close())
 
 	mark := filepath.Join(dir, statefile.CleanMarkName)
@@ -504,7 +504,7 @@ func TestCleanMark(t *testing.T) {
 	require.Len(t, m.Partitions, 1)
 	require.EqualValues(t, 1, m.Partitions[0].HighWatermark)
 	require.EqualValues(t, 2, m.WALNext)
-	for i := range raw { // damaged anywhere, it is no mark
+	for i := range raw { // corruption anywhere invalidates the mark
 		raw[i] ^= 1
 		_, err := statefile.DecodeCleanMark(raw)
 		require.Error(t, err, "byte %d", i)

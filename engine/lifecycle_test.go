@@ -159,7 +159,7 @@ func crashAtEveryOp(t *testing.T, change func(e *Engine) error, prepare func(l *
 				}
 				verify(l, done)
 				l.sleep(2 * time.Second)
-				l.m.PowerLoss() // what the start found is durable
+				l.m.PowerLoss() // the recovered state is durable
 				l.mustBoot()
 				l.sleep(time.Second)
 				for _, name := range l.directories() {
@@ -440,7 +440,7 @@ func TestReservationOnASuccessor(t *testing.T) {
 			require.EqualValues(t, -1, s[0].Committed)
 			require.Zero(t, s[0].Leases)
 
-			// What the old log said while it was open is nothing to the successor either.
+			// Earlier reads from the old log must not affect the successor either.
 			p.jump(3)
 			lease, _, _ := func() (inflight.Lease, inflight.Outcome, inflight.Effect) {
 				p.queue.mu.Lock()
@@ -554,7 +554,7 @@ func TestLifeCycleRaces(t *testing.T) {
 			l.topic(TopicSpec{Name: "t", Partitions: 2, Visibility: 500 * time.Millisecond})
 			accepted := map[string]string{} // payload: incarnation
 			seen := map[string]bool{}
-			// sure returns the incarnation that fn certainly met, if it is certain.
+			// sure returns the incarnation that fn ran against, if that is certain.
 			sure := func(e *Engine, fn func()) string {
 				before, err := e.Topic("t")
 				fn()
@@ -721,7 +721,7 @@ func TestAcceptedForADeletedIncarnation(t *testing.T) {
 		l.m.SetFaults(sim.FaultPlan{})
 		require.Equal(t, []string{"new"}, l.all("t"))
 		require.Equal(t, 2, count[dispatch.RecordDiscarded](l))
-		l.m.CrashProcess() // and again from the ingress log
+		l.m.CrashProcess() // and again from the WAL
 		l.mustBoot()
 		require.Empty(t, l.all("t"))
 	})
@@ -882,7 +882,7 @@ func TestIdlePartitionWithUnwrittenAcks(t *testing.T) {
 		l.sleep(time.Minute)
 		require.Nil(t, p.queue.table)
 		require.Equal(t, []string{"b"}, l.all("t"))
-		// The committer is told after the lock is released.
+		// The committer is notified after the lock is released.
 		l.produce("t", "c")
 		c := l.mustConsume("t")
 		l.sleep(time.Second)
@@ -931,6 +931,7 @@ func TestIdlePartitionIsSmall(t *testing.T) {
 
 // The same races on the real file system and scheduler, for the race detector.
 func TestLifeCycleRacesOnRealFiles(t *testing.T) {
+	testsize.Require(t, testsize.Default)
 	e := openReal(t, t.TempDir())
 	spec := TopicSpec{Name: "t", Partitions: 2, Visibility: 50 * time.Millisecond}
 	_, err := e.CreateTopic(spec)

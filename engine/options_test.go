@@ -45,7 +45,7 @@ func TestWriteoutInterval(t *testing.T) {
 			l.topic(one(time.Minute))
 			l.produce("t", "x")
 			l.ack(l.mustConsume("t"))
-			l.sleep(2 * time.Second) // the first window of a partition is another matter
+			l.sleep(2 * time.Second) // a partition's first write follows different timing
 			l.produce("t", "y")
 			d := l.mustConsume("t")
 			l.events = nil

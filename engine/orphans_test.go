@@ -72,7 +72,7 @@ func TestOlderMetastoreQuarantinesTopics(t *testing.T) {
 
 			var told []Event
 			kept := filepath.Join(dir, "topics", "orders.kept-"+string(info.ID))
-			for range 2 { // told at each start
+			for range 2 { // reported at every startup
 				e = openRecording(t, dir, &told)
 				_, err = e.Topic("orders")
 				require.ErrorIs(t, err, ErrTopicNotFound)

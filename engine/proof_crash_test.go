@@ -103,11 +103,11 @@ func (s state) messages() []string {
 type prover struct {
 	t        *testing.T
 	deepest  int
-	sample   []int // by depth: of so many images, one is examined for crashes of its recovery
+	sample   []int // by depth: one in this many images has its recovery crashed
 	power    []int // by depth: images of power losses for one moment
 	images   []int // by depth
 	nested   int   // recoveries that were crashed at every operation
-	repeats  int   // recoveries that were compared with the one of their result
+	repeats  int   // recoveries that were repeated and compared
 	failures int
 }
 
@@ -219,18 +219,18 @@ func sameSettled(a, b state) error {
 func TestProofCrashImages(t *testing.T) {
 	for _, personality := range []disk.Personality{disk.Adversarial, disk.Ordered} {
 		t.Run(personality.String(), func(t *testing.T) {
-			p := &prover{t: t, deepest: testsize.Pick(0, 1, 2), sample: []int{12, 40}, power: []int{12, 3, 2}, images: make([]int, 3)}
+			p := &prover{t: t, deepest: testsize.Pick(0, 1, 2), sample: []int{12, 40}, power: []int{testsize.Pick(2, 4, 12), testsize.Pick(1, 1, 3), 2}, images: make([]int, 3)}
 			if testsize.AtLeast(testsize.Soak) {
 				p.sample, p.power = []int{1, 10}, []int{40, 8, 2}
 			}
 			d, l, next := disk.New(personality), newLedger(), 0
 			version := func() int { return l.version }
 			for i := range scenarioRuns {
-				rec := newImageRecorder(d, p.power[0], fmt.Sprintf("life %d", i), version, l.promise)
+				rec := newImageRecorder(d, p.power[0], fmt.Sprintf("run %d", i), version, l.promise)
 				require.NoError(t, executeRun(i, d, rec.hook, l, &next))
 				rec.capture("its end")
 				for n, i := range rec.images {
-					if sampled(n, 37, 17) {
+					if sampled(n, 23, 11) {
 						p.prove(i, 0)
 					}
 				}

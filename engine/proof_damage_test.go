@@ -121,8 +121,8 @@ type verdict uint8
 
 const (
 	kept     verdict = iota // everything accepted is delivered, or was acked
-	returned                // the same, but acks that were stored have come undone
-	refused                 // a typed error that names a file and a place in it
+	returned                // the same, but stored acks were lost
+	refused                 // a typed error that names a file and an offset
 	// the lost messages are those of accepted records that were named as damaged
 	told
 	skipped // the lost offsets are exactly those that were counted as unreadable
@@ -293,9 +293,9 @@ type exemption struct {
 
 var exemptions = []exemption{
 	{
-		// The last frame of the ingress log that is above the checkpoint, for the same reason, and
-		// the frames from a sector of zeros on, which a write leaves that was not completed. Told
-		// as wal.TailCut, but for a file that ends between two frames. Everything else is refused.
+		// For the same reason, the WAL's last frame above the checkpoint, and all frames from a
+		// zeroed sector on, which look like an incomplete write. These are reported as wal.TailCut
+		// unless the file ends between two frames. All other damage is refused.
 		"end of the ingress log",
 		func(c opened) bool {
 			if strings.HasPrefix(c.what, "byte") && !slices.Equal(c.gone, []string{slices.Max(c.promise.accepted)}) {
@@ -306,9 +306,9 @@ var exemptions = []exemption{
 		},
 	},
 	{
-		// consumer.offset is 8 bytes without a checksum, and the larger of the two frontiers counts
-		// at most the end of the log, and then loudly. So a larger number settles
-		// what is below it. A smaller one does nothing.
+		// consumer.offset is 8 bytes without a checksum. The larger of the two frontiers wins
+		// clamped with a warning to the end of the log. A larger number therefore
+		// settles the offsets below it, and a smaller one has no effect.
 		"consumer.offset altered to a larger frontier",
 		func(c opened) bool {
 			if kindOf(c.path) != "consumer.offset" && !strings.HasSuffix(c.what, "consumer.offset") {
@@ -322,9 +322,9 @@ var exemptions = []exemption{
 		},
 	},
 	{
-		// Frames of a partition log say their offset, not their partition. Where two partitions
-		// have frames of one layout, and messages that differ in one sector only, exchanging that
-		// sector makes each the other's frame.
+		// Partition log frames record their offset but not their partition. If two partitions have
+		// frames of the same layout whose messages differ in only one sector, swapping that sector
+		// swaps the frames.
 		"sectors of two partitions exchanged",
 		func(c opened) bool {
 			return c.other != "" && len(c.moved) == 0 && c.only(func(at place) bool {
@@ -547,6 +547,7 @@ func (s *specimen) whole(path string, each func(damage)) {
 
 // TestProofWholeFiles is the subset of TestProofDamage that affects whole files.
 func TestProofWholeFiles(t *testing.T) {
+	testsize.Require(t, testsize.Default)
 	for _, s := range specimens(t) {
 		for _, path := range s.paths {
 			s.whole(path, func(x damage) {

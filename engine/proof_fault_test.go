@@ -161,7 +161,7 @@ type trial struct {
 	at      int // the call that fails, counted from 1; 0: none
 	fault   sim.Fault
 	lasting bool // so do all later calls of its kind, until the repair
-	ending  int  // how the last life but one ends: 0 process crash, 1 power loss, 2 graceful stop
+	ending  int  // how the second-to-last run ends: 0 process crash, 1 power loss, 2 graceful shutdown
 
 	w      *sim.World
 	m      *sim.Machine
@@ -170,13 +170,13 @@ type trial struct {
 	kind   sim.Op // of the call that failed; sim.OpAny before
 	healed bool
 	next   int
-	must   map[place]bool // acks that have to be known to the next life
+	must   map[place]bool // acks that the next run must remember
 	errs   []error
 
-	// of the life under way
+	// state of the current run
 	env    *env.Env
 	engine *Engine
-	sticky error // the ingress log has failed
+	sticky error // the WAL has failed
 	leases []*Delivery
 }
 
@@ -284,9 +284,9 @@ func (t *trial) produce(n, size int) {
 		var failed *wal.FailedError
 		switch {
 		case t.sticky != nil && !errors.Is(err, ErrProduceFailed):
-			t.failf("produce after the ingress log has failed: %v", err) // WAL-11
+			t.failf("produce after the WAL has failed: %v", err) // WAL-11
 		case err == nil || errors.Is(err, ErrTopicNotFound) && t.kind != sim.OpAny: // its creation failed
-		case errors.Is(err, ErrDiskFull) && ioError(err) && !t.healed: // it goes on by itself
+		case errors.Is(err, ErrDiskFull) && ioError(err) && !t.healed: // it recovers on its own
 		case !errors.Is(err, ErrProduceFailed) || !ioError(err):
 			t.failf("produce: %w", err)
 		case errors.As(err, &failed):
@@ -384,7 +384,7 @@ func (t *trial) scenario() {
 		t.close()
 	})
 	t.start(func() {
-		t.create() // in case that it failed
+		t.create() // in case it failed
 		t.produce(2, 1300)
 		t.consume(4, time.Second)
 		t.settle(1, 2)
@@ -408,7 +408,7 @@ func (t *trial) scenario() {
 		}
 	})
 	t.repair()
-	t.must = nil // the last life checks by itself
+	t.must = nil // the last run does its own checks
 	p := t.ledger.promise()
 	if t.ending == 1 {
 		p = p.afterPowerLoss()

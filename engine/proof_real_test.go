@@ -24,7 +24,7 @@ import (
 // enumerate its crash states.
 type mirrorFS struct {
 	real, model vfs.FS
-	at          string // where the root of the model is in the real one
+	at          string // the real directory that corresponds to the model's root
 	mu          sync.Mutex
 	different   []string
 }
@@ -248,7 +248,7 @@ func runOnRealFiles(t *testing.T, m *mirrorFS, l *ledger, next *int) {
 	s := &driver{ledger: l, env: e, next: next}
 	open := func() error {
 		o := s.options()
-		o.CommitInterval = 20 * time.Millisecond // so that a story is short
+		o.CommitInterval = 20 * time.Millisecond // keeps the scenario short
 		l.mu.Lock()
 		l.now = e.Now
 		l.mu.Unlock()
@@ -284,6 +284,7 @@ func runOnRealFiles(t *testing.T, m *mirrorFS, l *ledger, next *int) {
 // acked, and keeps every ack covered by a graceful shutdown. The disk model must match the real
 // file system throughout.
 func TestProofRealFiles(t *testing.T) {
+	testsize.Require(t, testsize.Default)
 	d, l, next := disk.New(disk.Adversarial), newLedger(), 0
 	m := &mirrorFS{real: vfs.OS{}, at: t.TempDir()}
 	version := func() int { l.mu.Lock(); defer l.mu.Unlock(); return l.version }
@@ -293,7 +294,7 @@ func TestProofRealFiles(t *testing.T) {
 	require.Empty(t, m.different)
 	rec.capture("its end")
 
-	wanted, base := testsize.Pick(4, 15, 70, 100_000), t.TempDir()
+	wanted, base := testsize.Pick(15, 15, 70, 100_000), t.TempDir()
 	step := max(1, len(rec.images)/wanted)
 	count, failures := 0, 0
 	for n := 0; n < len(rec.images); n += step {
@@ -302,8 +303,8 @@ func TestProofRealFiles(t *testing.T) {
 		require.NoError(t, os.Mkdir(dir, vfs.DirMode))
 		materialise(t, i.disk, dir)
 		f, engine := explore(env.OS().WithFS(atReal{dir: dir}), proofOptions())
-		// In real time nobody knows how long a tick took: only a graceful stop is held to keep
-		// every ack.
+		// In real time the length of a tick is unknown, so only a graceful shutdown is required to
+		// keep every ack.
 		p := i.promise
 		p.cached = p.stopped
 		err := f.check(p)
@@ -322,7 +323,7 @@ func TestProofRealFiles(t *testing.T) {
 		require.NoError(t, os.RemoveAll(dir))
 	}
 	t.Logf("%d images of %d, %d failed", count, len(rec.images), failures)
-	require.Greater(t, count, testsize.Pick(3, 10, 50))
+	require.Greater(t, count, testsize.Pick(10, 10, 50))
 }
 
 // sameAgain reopens the directory after a graceful shutdown, and requires the same state.

@@ -180,7 +180,7 @@ type promise struct {
 	tried    map[string]bool
 	holds    map[place]string
 	acked    map[place]bool // everything that may count as settled
-	cached   map[place]bool // of these, what has to after the death of the process
+	cached   map[place]bool // the subset that must be settled after a process crash
 	firm     map[place]bool // … and after a power loss
 	stopped  map[place]bool // … because a graceful stop covers it
 	hw       map[Key]int64
@@ -252,12 +252,12 @@ type found struct {
 	delivered map[place]string
 	skipped   map[place]error // CorruptSkipped
 	refused   map[Key]error   // partitions that cannot be consumed
-	altered   error           // a message that is not as it was produced
-	loud      []Event         // reports of what should not be
+	altered   error           // a message whose contents changed
+	loud      []Event         // unexpected events
 	aside     []Event         // directories that belong to no topic
-	cut       []Event         // ends of files that were taken for unfinished writes
-	parked    bool            // there was a parked log
-	named     []wal.Damaged   // of the ingress log
+	cut       []Event         // file tails that were treated as incomplete writes
+	parked    bool            // there was a spill log
+	named     []wal.Damaged   // WAL records reported as corrupt
 }
 
 func newFound() *found {
@@ -555,7 +555,7 @@ var scenarioRuns = []func(s *driver) error{
 			func() error { return s.produce(3, 300) }, // not dispatched any more
 		)
 	},
-	// starts from a crash, lives long enough for consumer.offset to be brought level
+	// starts after a crash, and runs until consumer.offset has caught up
 	func(s *driver) error {
 		return first(
 			s.open,
@@ -602,14 +602,14 @@ func TestProofScenario(t *testing.T) {
 	d, l, next := disk.New(disk.Adversarial), newLedger(), 0
 	for i := range scenarioRuns {
 		if err := executeRun(i, d, nil, l, &next); err != nil {
-			t.Fatalf("life %d: %v", i, err)
+			t.Fatalf("run %d: %v", i, err)
 		}
 		f, err := reopen(1, d.Clone(), nil)
 		if err == nil {
 			err = f.check(l.promise())
 		}
 		if err != nil {
-			t.Fatalf("after life %d: %v", i, err)
+			t.Fatalf("after run %d: %v", i, err)
 		}
 	}
 	files := map[string]int64{}
@@ -622,7 +622,7 @@ func TestProofScenario(t *testing.T) {
 			}
 		}
 		if n == 0 {
-			t.Errorf("the story leaves no %s: %v", want, files)
+			t.Errorf("the scenario leaves no %s: %v", want, files)
 		}
 	}
 	t.Logf("%d messages, %v", next, files)

@@ -401,7 +401,7 @@ func TestConsumerStateIsReadAtFirstTouch(t *testing.T) {
 		}
 		l.close()
 		l.events = nil
-		// Whoever reads consumer state now would fail.
+		// Any read of consumer state would now fail.
 		l.m.SetFaults(sim.FaultPlan{ReadEIO: 1_000_000, Only: func(path string) bool { return strings.Contains(path, "consumer.") }})
 		l.mustBoot()
 		l.sleep(3 * time.Second)
@@ -501,7 +501,7 @@ func TestSingleCadence(t *testing.T) {
 		require.EqualValues(t, 2, l.mustConsume("t").Offset)
 	})
 	lost := 0
-	// the same with the default loses it now and then: the test can tell
+	// Control: with the default interval the ack is sometimes lost.
 	for seed := range uint64(12) {
 		inSeed(t, seed, func(l *lab) {
 			l.mustBoot()

@@ -65,7 +65,7 @@ func TestRefusedTopic(t *testing.T) {
 					l.sendNumbered("t", 0, 0, 10)
 					l.sendNumbered("u", 0, 0, 10)
 					l.sleep(time.Second)
-					l.sendNumbered("t", 0, 10, 20) // some are in the ingress log only
+					l.sendNumbered("t", 0, 10, 20) // some are only in the WAL
 					info, err := l.engine.Topic("t")
 					require.NoError(t, err)
 					id = string(info.ID)

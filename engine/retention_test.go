@@ -130,6 +130,7 @@ func TestRetentionOnAQuietTopic(t *testing.T) {
 // RET-03, RET-04, RET-05: under steady traffic, nothing is removed within an hour and nothing
 // remains after two.
 func TestRetentionUnderTraffic(t *testing.T) {
+	testsize.Require(t, testsize.Default)
 	inHours(t, func(l *lab) {
 		require.NoError(t, l.boot(Options{SegmentBytes: 4096}))
 		l.topic(hourly(time.Minute))
@@ -376,7 +377,7 @@ func TestRetentionClocksAndRestarts(t *testing.T) {
 					l.produce("t", "b")
 					l.sleep(time.Hour - l.since(start) - 2*time.Second)
 					require.Empty(t, l.told(isRemoval))
-					l.sleep(20 * time.Hour) // as much as the clock may have gone back
+					l.sleep(20 * time.Hour) // covers the largest backward jump
 					require.NotEmpty(t, l.told(isRemoval))
 				})
 			})

@@ -223,7 +223,7 @@ func TestSpillLogFails(t *testing.T) {
 				done, next := l.checkpoint()
 				require.Less(t, done, next)
 				l.m.SetFaults(sim.FaultPlan{WriteEIO: 1_000_000, NoSpace: 1_000_000, Only: parked})
-				if !first { // what is in the parked log comes first, and that cannot be opened while it cannot be written
+				if !first { // the spill log goes first, and cannot be opened while it is unwritable
 					l.m.ClearFaults()
 				}
 				l.sleep(emptyRetryMax + 5*time.Second)
@@ -375,7 +375,7 @@ func TestProofSpillCrashImages(t *testing.T) {
 				}
 			}
 			require.Greater(t, parked, testsize.Pick(0, 0, 20), "crashes that left a spill log")
-			t.Logf("%d images of crashes, %d with a parked log", len(rec.images), parked)
+			t.Logf("%d images of crashes, %d with a spill log", len(rec.images), parked)
 		})
 	}
 }

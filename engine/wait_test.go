@@ -8,6 +8,7 @@ import (
 
 	"narad/engine/event"
 	"narad/internal/dispatch"
+	"narad/internal/testsize"
 	"narad/sim"
 )
 
@@ -125,6 +126,7 @@ func TestCancel(t *testing.T) {
 // INF-37, PUMP-11: a record handed to a cancelled request is released immediately, whichever
 // happens first.
 func TestCancelMeetsHandOver(t *testing.T) {
+	testsize.Require(t, testsize.Default)
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(one(0))
@@ -297,6 +299,7 @@ func TestPutBackSeesTheMissedWakeUp(t *testing.T) {
 
 // PUMP-12, PERF-01, CON-03: ten thousand parked consumers cost nothing while nothing happens.
 func TestParkedConsumersCostNothing(t *testing.T) {
+	testsize.Require(t, testsize.Default)
 	steps := func(parked int) (idle int64) {
 		inWorld(t, func(l *lab) {
 			l.mustBoot()
