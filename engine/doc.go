@@ -41,23 +41,25 @@
 //		│     WAL     │ ───────────► │ partition log │ ─────► │ lease table │ ──────────► │ files │
 //		└─────────────┘              └───────────────┘        └─────────────┘             └───────┘
 //
-//	 1. Produce validates the message, picks its partition and appends it to the WAL (package wal).
-//	    It returns after an fsync that is shared by concurrent producers. The message is now durable
-//	    but not yet visible.
-//	 2. The dispatcher reads the message back from the WAL and commits it to its partition log
-//	    (package segment): append, fsync, read back and verify, advance the high watermark. Only then
-//	    may the checkpoint pass it. Messages for an unavailable partition wait in a spill log.
-//	 3. Consume reserves the lowest offset that is neither settled nor leased, recording a nonce and
-//	    an expiry in the lease table, and only then reads the record. A request that finds nothing
-//	    parks in its topic's wait queue. A single task, the pump, serves all wait queues.
-//	 4. Ack settles the offset if the handle's lease is live, and the frontier advances over any
-//	    contiguous settled offsets. A lease that ends without an ack makes the message available
-//	    again.
-//	 5. The offset committer (package committer) writes the consumer state to consumer.ahead, first
-//	    to the page cache and then to disk (see [Options.CommitInterval]).
-//	 6. After a restart, a partition's first consume seeds its lease table from those files. Leases
-//	    are not persisted, so messages that were leased are redelivered.
-//	 7. If the topic has a retention period, old segments are removed, acked or not.
+// A message goes through these steps:
+//
+//  1. Produce validates the message, picks its partition and appends it to the WAL (package wal).
+//     It returns after an fsync that is shared by concurrent producers. The message is now durable
+//     but not yet visible.
+//  2. The dispatcher reads the message back from the WAL and commits it to its partition log
+//     (package segment): append, fsync, read back and verify, advance the high watermark. Only then
+//     may the checkpoint pass it. Messages for an unavailable partition wait in a spill log.
+//  3. Consume reserves the lowest offset that is neither settled nor leased, recording a nonce and
+//     an expiry in the lease table, and only then reads the record. A request that finds nothing
+//     parks in its topic's wait queue. A single task, the pump, serves all wait queues.
+//  4. Ack settles the offset if the handle's lease is live, and the frontier advances over any
+//     contiguous settled offsets. A lease that ends without an ack makes the message available
+//     again.
+//  5. The offset committer (package committer) writes the consumer state to consumer.ahead, first
+//     to the page cache and then to disk (see [Options.CommitInterval]).
+//  6. After a restart, a partition's first consume seeds its lease table from those files. Leases
+//     are not persisted, so messages that were leased are redelivered.
+//  7. If the topic has a retention period, old segments are removed, acked or not.
 package engine
 
 // Implementation notes

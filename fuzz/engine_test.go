@@ -11,6 +11,7 @@ import (
 
 	"narad/engine"
 	"narad/env/vfs"
+	"narad/internal/testsize"
 	"narad/sim/disk"
 	"narad/sim/realfs"
 )
@@ -26,6 +27,7 @@ const (
 // new directory. At the end the process is killed once more. The states after that kill and after a
 // power loss are checked as in narad-sim realfs.
 func FuzzEngine(f *testing.F) {
+	testsize.Require(f, testsize.Default) // the corpus syncs real files
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if err := runProgram(t, b, nil); err != nil {
 			t.Fatal(err)

@@ -40,8 +40,8 @@ type Cluster interface {
 	Owners
 	// Volume returns the name that assignments use for this data directory.
 	Volume() string
-	// Sure reports whether the node's membership lease is valid, which guarantees that it knows of
-	// every acknowledged deletion and purge.
+	// MembershipValid reports whether the node's membership lease is valid, which guarantees that
+	// it knows of every acknowledged deletion and purge.
 	Sure() bool
 }
 

@@ -394,7 +394,7 @@ func TestFailureAtEveryStep(t *testing.T) {
 			harms = append(harms, "kill")
 		}
 		for _, harm := range harms {
-			for step, struck := 1, true; struck; step += testsize.Pick(9, 3, 1) {
+			for step, struck := 1, true; struck; step += testsize.Pick(3, 1) {
 				struck = false
 				t.Run(fmt.Sprintf("%s/%s/%d", name, harm, step), func(t *testing.T) {
 					tell(t, func(s *stage) {
