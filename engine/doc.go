@@ -34,12 +34,12 @@
 //
 // # Message flow
 //
-//		producer                                                             consumer
-//		   │ Produce                                               Consume ▲     │ Ack
-//		   ▼                                                               │     ▼
-//		┌─────────────┐  dispatcher  ┌───────────────┐        ┌─────────────┐  committer  ┌───────┐
-//		│     WAL     │ ───────────► │ partition log │ ─────► │ lease table │ ──────────► │ files │
-//		└─────────────┘              └───────────────┘        └─────────────┘             └───────┘
+//	producer                                                             consumer
+//	   │ Produce                                               Consume ▲     │ Ack
+//	   ▼                                                               │     ▼
+//	┌─────────────┐  dispatcher  ┌───────────────┐        ┌─────────────┐  committer  ┌───────┐
+//	│     WAL     │ ───────────► │ partition log │ ─────► │ lease table │ ──────────► │ files │
+//	└─────────────┘              └───────────────┘        └─────────────┘             └───────┘
 //
 // A message goes through these steps:
 //
