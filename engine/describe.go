@@ -3,15 +3,133 @@ package engine
 import (
 	"narad/committer"
 	"narad/env"
+	"narad/inflight"
+	"narad/internal/age"
 	"narad/segment"
 )
 
-// Describe describes a topic from memory: it opens nothing and does no I/O. Learn finds the rest.
+// TopicView is the in-memory state of a topic, as returned by [Engine.Describe].
+type TopicView struct {
+	Topic  Topic
+	Parked int // number of waiting consume requests
+	// Placed is false after a purge until the new directory has been renamed into place.
+	Placed     bool
+	Refused    string // why the whole topic cannot be served, or empty
+	Partitions []PartitionView
+}
+
+// PartitionView is the in-memory state of a partition.
+type PartitionView struct {
+	Partition int32
+	Elsewhere bool   // another node owns it; only Parked is known here
+	Open      bool   // the log is open
+	Refused   string // why the partition cannot be served; empty if its last use succeeded
+
+	Shift age.Shift // corrects the commit times of records moved here from another node
+
+	// LogKnown reports whether the following five fields are valid. They are once the log has been
+	// opened in this run.
+	LogKnown      bool
+	Oldest        int64 // lowest retained offset
+	HighWatermark int64 // the next offset
+	Segments      int
+	Bytes         int64
+	FirstMs       int64 // commit time of the oldest record in Unix milliseconds, or 0 if unknown
+
+	// ConsumerKnown reports whether the consumer state has been read in this run, so that Committed
+	// and AckedAhead are valid.
+	ConsumerKnown bool
+	Committed     int64 // the frontier, or -1 if nothing is settled
+	AckedAhead    int
+	Leases        int
+	// Written reports that the lease table is open and fully written to its files, though not
+	// necessarily synced.
+	Written bool
+
+	// Parked describes the spill log that holds messages while the partition is unavailable, or is
+	// nil.
+	Parked *ParkedLog
+}
+
+// Lag returns the number of messages above the frontier, settled or not, or 0 if unknown.
+func (v *PartitionView) Lag() int64 {
+	if !v.LogKnown || !v.ConsumerKnown {
+		return 0
+	}
+	return max(v.HighWatermark-v.Committed-1, 0)
+}
+
+// Missed returns the number of unconsumed messages removed by retention that the frontier has not
+// yet passed, or 0 if unknown.
+func (v *PartitionView) Missed() int64 {
+	if !v.LogKnown || !v.ConsumerKnown {
+		return 0
+	}
+	return max(v.Oldest-v.Committed-1, 0)
+}
+
+// cachedState is the last known state of a partition's log and consumer state, captured when they
+// were closed or read from their files. Neither changes while closed. The caller provides locking.
+type cachedState struct {
+	log    bool
+	oldest int64
+	hw     int64
+	extent segment.Extent
+
+	consumer  bool
+	committed int64
+	ahead     int
+
+	head   int64 // the lowest unsettled offset when LoadStats ran
+	headMs int64 // its commit time, 0 if not known
+}
+
+func (s *cachedState) noteLog(log *segment.Log) {
+	s.log, s.oldest, s.hw, s.extent = true, log.Oldest(), log.HighWatermark(), log.Extent()
+}
+
+func (s *cachedState) noteTable(table *inflight.Table) {
+	s.consumer, s.committed, s.ahead = true, table.Committed(), table.AckedAhead()
+}
+
+// fill sets the fields of v that describe the log and the consumer state.
+func (s *cachedState) fill(v *PartitionView) {
+	v.LogKnown, v.Oldest, v.HighWatermark = s.log, s.oldest, s.hw
+	v.Segments, v.Bytes, v.FirstMs = s.extent.Segments, s.extent.Bytes, s.extent.FirstMs
+	v.ConsumerKnown, v.Committed, v.AckedAhead = s.consumer, s.committed, s.ahead
+}
+
+// noteFiles caches consumer state read from disk. headMs is the commit time of head, the lowest
+// unsettled offset, or 0 if that record is unreadable.
+func (s *cachedState) noteFiles(state committer.State, head, headMs int64) {
+	s.head, s.headMs = head, headMs
+	s.consumer, s.committed, s.ahead = true, state.Committed, len(state.Ahead)
+}
+
+// committedAt returns the commit time of offset if noteFiles cached it.
+func (s *cachedState) committedAt(offset int64) (ms int64, ok bool) {
+	return s.headMs, s.headMs != 0 && s.head == offset
+}
+
+// PartitionStats is the current state of a partition, as returned by [Engine.Stats].
+type PartitionStats struct {
+	Partition     int32
+	Oldest        int64 // lowest retained offset
+	HighWatermark int64 // the next offset; everything below is visible
+	Committed     int64 // the frontier: all offsets up to and including it are settled; -1 for none
+	Leases        int   // live leases
+	AckedAhead    int   // settled offsets above the frontier
+	Refused       error // why the partition cannot be served; if set, only Partition is valid
+}
+
+// Describe returns a snapshot of a topic and its partitions from memory. It does no I/O, so it is
+// cheap enough to poll, but it has no figures for partitions that have not been used since [Open];
+// [Engine.Stats] opens those. It returns [ErrTopicNotFound] or [ErrClosed] on failure.
 func (e *Engine) Describe(name string) (TopicView, error) {
-	if !e.gate.Enter() {
+	if !e.gate.enter() {
 		return TopicView{}, ErrClosed
 	}
-	defer e.gate.Leave()
+	defer e.gate.leave()
 	t, err := e.topic(name)
 	if err != nil {
 		return TopicView{}, err
@@ -39,27 +157,27 @@ func (p *partition) view() PartitionView {
 	if r := p.refusal.Load(); r != nil {
 		v.Refused = r.err.Error()
 	}
-	s := p.seen
+	s := p.cached
 	if p.log != nil {
-		s.NoteLog(p.log)
+		s.noteLog(p.log)
 	}
 	if p.queue.table != nil && p.queue.holder == p {
-		s.NoteTable(p.queue.table)
+		s.noteTable(p.queue.table)
 		v.Leases, v.Written = p.queue.table.Leases(), p.queue.table.Version() == p.queue.stored
 	}
-	s.Fill(&v)
+	s.fill(&v)
 	return v
 }
 
-// Learn reads the state of a partition from its files if Describe does not know it. A partition
-// needs this at most once between two starts. Learn opens the log as a first use would, and closes
-// it again unless another task has used it meanwhile. If another task is using the partition, Learn
-// does not wait and learns nothing. It delivers no message and leaves consumer state as it is.
+// LoadStats reads a partition's state from disk if Describe does not have it, which is needed at
+// most once per run. It opens the log, and closes it again unless another task has used it in the
+// meantime. If another task is using the partition, LoadStats returns without waiting. It never
+// changes consumer state.
 func (e Internals) Learn(topic string, partition int32) error {
-	if !e.gate.Enter() {
+	if !e.gate.enter() {
 		return ErrClosed
 	}
-	defer e.gate.Leave()
+	defer e.gate.leave()
 	t, err := e.topic(topic)
 	if err != nil {
 		return err
@@ -68,10 +186,10 @@ func (e Internals) Learn(topic string, partition int32) error {
 		return err
 	}
 	p := t.partitions()[partition]
-	return p.judged(p.learn())
+	return p.noteOutcome(p.loadStats())
 }
 
-func (p *partition) learn() error {
+func (p *partition) loadStats() error {
 	if v := p.view(); v.LogKnown && v.ConsumerKnown || !p.queue.fence.TryLock() {
 		return nil
 	}
@@ -80,20 +198,20 @@ func (p *partition) learn() error {
 		if err != nil {
 			return err
 		}
-		return p.learnConsumer(log)
+		return p.loadConsumerStats(log)
 	}
 	since := p.topic.engine.env.Now()
 	log, err := p.openLogLocked()
 	if err != nil {
 		return err
 	}
-	err = p.learnConsumer(log)
+	err = p.loadConsumerStats(log)
 	p.closeUnused(log, since)
 	return err
 }
 
-// learnConsumer needs p.queue.fence, so that no task creates the lease table meanwhile.
-func (p *partition) learnConsumer(log *segment.Log) error {
+// loadConsumerStats requires p.queue.fence, so that the lease table is not created concurrently.
+func (p *partition) loadConsumerStats(log *segment.Log) error {
 	if p.view().ConsumerKnown {
 		return nil
 	}
@@ -112,19 +230,19 @@ func (p *partition) learnConsumer(log *segment.Log) error {
 	}
 	p.queue.mu.Lock()
 	defer p.queue.mu.Unlock()
-	p.seen.NoteFiles(state, head, headMs)
+	p.cached.noteFiles(state, head, headMs)
 	return nil
 }
 
-// CommittedAt returns the commit time of the record at an offset, in unix milliseconds on the wall
-// clock of this node. It reads the record, but opens no log and does not count as a use. For a
-// closed log it knows only the lowest unsettled record, and only after Learn. ok is false if the
-// time is not known or the record cannot be read.
+// committedAt returns the commit time of the record at offset, in Unix milliseconds on this node's
+// wall clock. It reads the record, but does not open the log or count as a use. For a closed log it
+// only knows the lowest unsettled record, and only after LoadStats. ok is false if the time is
+// unknown or the record is unreadable.
 func (e Internals) CommittedAt(topic string, partition int32, offset int64) (ms int64, ok bool) {
-	if !e.gate.Enter() {
+	if !e.gate.enter() {
 		return 0, false
 	}
-	defer e.gate.Leave()
+	defer e.gate.leave()
 	t, err := e.topic(topic)
 	if err != nil || partition == AnyPartition || t.checkPartition(partition) != nil {
 		return 0, false
@@ -144,16 +262,16 @@ func (e Internals) CommittedAt(topic string, partition int32, offset int64) (ms 
 func (p *partition) headAt(offset int64) (ms int64, ok bool) {
 	p.queue.mu.Lock()
 	defer p.queue.mu.Unlock()
-	return p.seen.CommittedAt(offset)
+	return p.cached.committedAt(offset)
 }
 
-// QueueStates returns the number of queue states in memory. It counts all topics, and for about a
-// second also topics that are gone (PUMP-13). Use it to look for leaks.
+// QueueStates returns the number of queue states in memory, for leak detection. Those of a deleted
+// topic linger for about a second (PUMP-13).
 func (e Internals) QueueStates() int {
 	e.queueStates.mu.Lock()
 	defer e.queueStates.mu.Unlock()
 	return len(e.queueStates.byKey)
 }
 
-// Now returns the time on the clock of the events.
+// Now returns the current time on the clock used for event timestamps.
 func (e Internals) Now() env.Instant { return e.env.Now() }

@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"bytes"
 	"strings"
 	"testing"
 	"time"
@@ -12,7 +13,7 @@ import (
 	"narad/sim"
 )
 
-// only makes a fault plan strike the files of one partition of topic t.
+// only restricts a fault plan to the files of one partition of topic t.
 func only(partition string) func(path string) bool {
 	return func(path string) bool {
 		return strings.Contains(path, "/t/"+partition+"/") && strings.HasSuffix(path, ".log")
@@ -38,15 +39,15 @@ func (l *lab) sendTo(partition int32, n int) {
 	})
 }
 
-// Constants of package dispatch that the stories of this package depend on.
+// Constants of package dispatch that these tests depend on.
 const (
 	parkAfter     = dispatch.ParkAfter
 	lookAhead     = 16 // windows that it reads past the checkpoint
 	walRetry      = time.Second
-	emptyRetryMax = 10 * time.Second // between attempts to empty a parked log
+	emptyRetryMax = 10 * time.Second // between attempts to drain a spill log
 )
 
-// ascending requires that nothing overtook anything, and nothing was sent twice.
+// ascending requires that nothing was reordered or sent twice.
 func ascending(t *testing.T, seqs []uint64) {
 	t.Helper()
 	for i := 1; i < len(seqs); i++ {
@@ -54,8 +55,8 @@ func ascending(t *testing.T, seqs []uint64) {
 	}
 }
 
-// A destination whose commit hangs gives up its slot after a second and holds nobody up; what came for it meanwhile follows in
-// order, and nothing in flight is sent again (WAL-19, ORD-02).
+// A destination whose commit hangs gives up its slot after a second and blocks no others. Its later
+// records follow in order, and nothing in flight is resent (WAL-19, ORD-02).
 func TestHungDestination(t *testing.T) {
 	latency := sim.DefaultLatency()
 	latency.Stalls, latency.Stall = 0, sim.Range{Min: 4 * time.Second, Max: 4 * time.Second}
@@ -84,7 +85,8 @@ func TestHungDestination(t *testing.T) {
 	})
 }
 
-// A destination that fails backs off alone, keeps the checkpoint below its records, and catches up in order (WAL-15, WAL-19, WAL-27, Q-45).
+// A failing destination backs off independently, holds the checkpoint below its records, and
+// catches up in order (WAL-15, WAL-19, WAL-27, Q-45).
 func TestFailingDestination(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -111,7 +113,7 @@ func TestFailingDestination(t *testing.T) {
 	})
 }
 
-// The look-ahead past a destination that is stuck is bounded, and reading goes on where it stopped (WAL-19).
+// Look-ahead past a stuck destination is bounded, and reading resumes where it stopped (WAL-19).
 func TestLookAheadIsBounded(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		require.NoError(t, l.boot(Options{DispatchWindow: 4}))
@@ -129,7 +131,7 @@ func TestLookAheadIsBounded(t *testing.T) {
 	})
 }
 
-// A full queue makes records pass over, never overtake.
+// Records skipped because their queue is full are not overtaken.
 func TestFullLaneKeepsOrder(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		require.NoError(t, l.boot(Options{DispatchWindow: 8}))
@@ -152,8 +154,8 @@ func TestFullLaneKeepsOrder(t *testing.T) {
 	})
 }
 
-// A record that fits no topic is kept and reported, holds up nobody else, nor the checkpoint for long, and is dispatched once it fits, before
-// what came later (WAL-27).
+// An unroutable record is held and reported. It blocks neither other records nor, for long, the
+// checkpoint, and is dispatched ahead of later records once it becomes routable (WAL-27).
 func TestHeldRecord(t *testing.T) {
 	for _, parked := range []bool{false, true} {
 		testHeldRecord(t, parked)
@@ -203,14 +205,14 @@ func testHeldRecord(t *testing.T, parked bool) {
 	})
 }
 
-// A consume that finds nothing has what gathers for its topic committed at once (WAL-23).
-func TestWantedTopicGathersNoFurther(t *testing.T) {
+// An empty consume flushes the records being batched for its topic immediately (WAL-23).
+func TestEmptyConsumeFlushesDispatch(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(TopicSpec{Name: "t", Partitions: 2})
 		l.sendTo(0, 1) // opens the log
 		l.sleep(time.Second)
-		l.sendTo(0, 3) // one after the other: the last two gather
+		l.sendTo(0, 3) // sequential, so the last two are batched
 		l.call(func(e *Engine) {
 			e.env.Sleep(2 * time.Millisecond)
 			topic, err := e.topic("t")
@@ -225,9 +227,9 @@ func TestWantedTopicGathersNoFurther(t *testing.T) {
 	})
 }
 
-// While records of one topic gather, the dispatcher does not look at what becomes durable; but what a consumer is parked for, and
-// what one asks for, comes without that delay (WAL-23).
-func TestPollingDispatcherHearsTheAwaited(t *testing.T) {
+// While batching records for one topic the dispatcher ignores newly durable records, unless a
+// consumer is parked on or asks for their topic (WAL-23).
+func TestPollingDispatcherWakesForWaiters(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(TopicSpec{Name: "t", Partitions: 2})
@@ -237,7 +239,7 @@ func TestPollingDispatcherHearsTheAwaited(t *testing.T) {
 		l.sleep(time.Second)
 		next := func(e *Engine) uint64 { return e.dispatcher.State().Next }
 		kept := func(what string, fn func(e *Engine)) {
-			l.sendTo(0, 3) // one after the other: the last two gather
+			l.sendTo(0, 3) // sequential, so the last two are batched
 			l.call(func(e *Engine) {
 				for i := 0; i < 40 && !e.dispatcher.Polling(); i++ {
 					e.env.Sleep(time.Millisecond)
@@ -267,5 +269,84 @@ func TestPollingDispatcherHearsTheAwaited(t *testing.T) {
 			_, err := e.Consume(&ConsumeRequest{Topic: "u"})
 			require.ErrorIs(t, err, ErrEmpty)
 		})
+	})
+}
+
+// Messages larger than DispatchBytes are all still delivered (WAL-04).
+func TestMessagesLargerThanDispatchBytes(t *testing.T) {
+	e, err := Open(t.TempDir(), Options{DispatchBytes: 1, CacheBytes: 1})
+	require.NoError(t, err)
+	defer e.Close()
+	_, err = e.CreateTopic(TopicSpec{Name: "orders"})
+	require.NoError(t, err)
+	payload := bytes.Repeat([]byte("x"), 10_000)
+	const messages = 50
+	for range messages {
+		require.NoError(t, e.Produce(Message{Topic: "orders", Payload: payload}))
+	}
+	for range messages {
+		d, err := e.Consume(&ConsumeRequest{Topic: "orders", Wait: MaxWait})
+		require.NoError(t, err)
+		require.Equal(t, payload, d.Payload)
+		require.NoError(t, e.Ack("orders", d.Handle))
+	}
+	_, err = e.Consume(&ConsumeRequest{Topic: "orders", Wait: time.Millisecond})
+	require.ErrorIs(t, err, ErrEmpty)
+}
+
+// REC-07, INV-10, Q-66: a graceful shutdown leaves an undispatched message in the WAL, with the
+// checkpoint below it. A later message for another topic was delivered and acked, and is not stored
+// again after the restart.
+func TestGracefulStopRedeliversNothing(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		for _, name := range []string{"quiet", "busy"} {
+			l.topic(TopicSpec{Name: name, Partitions: 1})
+		}
+		send := func(topic, text string) {
+			l.call(func(e *Engine) {
+				require.NoError(t, e.Produce(Message{Topic: topic, Payload: []byte(text)}))
+			})
+		}
+		settle := func(want string) {
+			l.call(func(e *Engine) {
+				d, err := e.Consume(&ConsumeRequest{Topic: "busy", Wait: 5 * time.Second})
+				require.NoError(t, err)
+				require.Equal(t, want, string(d.Payload))
+				require.NoError(t, e.Ack("busy", d.Handle))
+			})
+		}
+		send("busy", "first")
+		settle("first")
+		send("quiet", "nobody waits for it")
+		send("busy", "second")
+		settle("second")
+		l.close()
+		l.mustBoot()
+		require.Less(t, l.engine.Internals().Ingress().Checkpoint, l.engine.Internals().Ingress().Next, "the message that nobody waits for was not dispatched")
+		l.call(func(e *Engine) {
+			_, err := e.Consume(&ConsumeRequest{Topic: "busy", Wait: time.Second})
+			require.ErrorIs(t, err, ErrEmpty)
+			d, err := e.Consume(&ConsumeRequest{Topic: "quiet", Wait: time.Second})
+			require.NoError(t, err)
+			require.Equal(t, "nobody waits for it", string(d.Payload))
+		})
+	})
+}
+
+// WAL-20, Q-66: a commit whose sync fails although its data was written is recognized when the log
+// is reopened, and not stored again.
+func TestFailedCommitIsRecognised(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(one(0))
+		l.m.SetFaults(sim.FaultPlan{SyncEIO: 1_000_000, Only: only("p00000")})
+		l.sendTo(0, 5)
+		l.sleep(time.Second)
+		l.m.ClearFaults()
+		l.sleep(2 * time.Second)
+		require.EqualValues(t, 6, l.engine.Internals().Ingress().Checkpoint)
+		require.Less(t, len(l.dispatchedTo(0)), 5, "some were recognised")
+		require.Len(t, l.unsettled(), 5)
 	})
 }

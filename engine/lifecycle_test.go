@@ -18,6 +18,7 @@ import (
 	"narad/env"
 	"narad/inflight"
 	"narad/internal/dispatch"
+	"narad/internal/testsize"
 	"narad/internal/topicdir"
 	"narad/segment"
 	"narad/sim"
@@ -52,7 +53,7 @@ func (l *lab) directories() (names []string) {
 	return names
 }
 
-// all consumes and acks until there is nothing.
+// all consumes and acks until the topic is empty.
 func (l *lab) all(topic string) (payloads []string) {
 	l.t.Helper()
 	for {
@@ -66,8 +67,8 @@ func (l *lab) all(topic string) (payloads []string) {
 	}
 }
 
-// INF-42, LOG-18: a deleted topic is gone at once and for good, and a new one of its name begins
-// empty.
+// INF-42, LOG-18: a deleted topic is gone immediately and permanently, and a new one of the same
+// name starts empty.
 func TestDeleteTopic(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -101,8 +102,7 @@ func TestDeleteTopic(t *testing.T) {
 	})
 }
 
-// A purge deletes what is stored, what is leased and what is accepted and not dispatched; offsets
-// begin again.
+// A purge deletes stored, leased and undispatched messages, and restarts offsets at 0.
 func TestPurgeTopic(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -140,11 +140,11 @@ func TestPurgeTopic(t *testing.T) {
 	})
 }
 
-// struckAt runs a change with a crash armed at its n-th operation, for every n and both kinds,
-// until the crash comes too late.
-func struckAt(t *testing.T, change func(e *Engine) error, prepare func(l *lab), verify func(l *lab, done bool)) {
+// crashAtEveryOp runs a change with each kind of crash armed at its n-th operation, for increasing n
+// until the change completes.
+func crashAtEveryOp(t *testing.T, change func(e *Engine) error, prepare func(l *lab), verify func(l *lab, done bool)) {
 	for _, kind := range []sim.CrashKind{sim.ProcessCrash, sim.PowerFailure} {
-		for n := 1; ; n++ {
+		for n := 1; ; n += testsize.Pick(7, 2, 1) {
 			struck := false
 			inWorld(t, func(l *lab) {
 				l.mustBoot()
@@ -159,7 +159,7 @@ func struckAt(t *testing.T, change func(e *Engine) error, prepare func(l *lab), 
 				}
 				verify(l, done)
 				l.sleep(2 * time.Second)
-				l.m.PowerLoss() // what the start found is durable
+				l.m.PowerLoss() // the recovered state is durable
 				l.mustBoot()
 				l.sleep(time.Second)
 				for _, name := range l.directories() {
@@ -175,7 +175,7 @@ func struckAt(t *testing.T, change func(e *Engine) error, prepare func(l *lab), 
 }
 
 func TestDeleteTopicCrashAtEveryOperation(t *testing.T) {
-	struckAt(t, func(e *Engine) error { return e.DeleteTopic("t") },
+	crashAtEveryOp(t, func(e *Engine) error { return e.DeleteTopic("t") },
 		func(l *lab) {
 			l.topic(one(0))
 			l.produce("t", "a", "b")
@@ -198,7 +198,7 @@ func TestDeleteTopicCrashAtEveryOperation(t *testing.T) {
 
 // BUG-117: a recreated topic delivers all of its own messages and none of its predecessor's.
 func TestRecreateTopicCrashAtEveryOperation(t *testing.T) {
-	struckAt(t, func(e *Engine) error {
+	crashAtEveryOp(t, func(e *Engine) error {
 		if err := e.DeleteTopic("t"); err != nil {
 			return err
 		}
@@ -232,7 +232,7 @@ func TestRecreateTopicCrashAtEveryOperation(t *testing.T) {
 
 func TestPurgeTopicCrashAtEveryOperation(t *testing.T) {
 	var before Topic
-	struckAt(t, func(e *Engine) error {
+	crashAtEveryOp(t, func(e *Engine) error {
 		_, err := e.PurgeTopic("t")
 		return err
 	}, func(l *lab) {
@@ -263,7 +263,7 @@ func TestAlterTopicCrashAtEveryOperation(t *testing.T) {
 	partitions, limit, retention := 4, 9, int64(3_600_000)
 	patch := TopicPatch{Partitions: &partitions, MaxInFlight: &limit, RetentionMs: &retention}
 	var before Topic
-	struckAt(t, func(e *Engine) error {
+	crashAtEveryOp(t, func(e *Engine) error {
 		_, err := e.AlterTopic("t", patch)
 		return err
 	}, func(l *lab) {
@@ -317,8 +317,8 @@ func TestAlterTopicRefuses(t *testing.T) {
 	})
 }
 
-// Q-20, PUMP-19 (BUG-08): a consumer that waits is served when a cap is raised, and from a
-// partition that comes into being.
+// Q-20, PUMP-19 (BUG-08): a waiting consumer is served when a cap is raised, and from a newly added
+// partition.
 func TestAlterTopicWakes(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -354,8 +354,7 @@ func TestAlterTopicWakes(t *testing.T) {
 	})
 }
 
-// who waits on a topic that is deleted is told so; on one that is replaced he goes on
-// waiting.
+// waiters on a deleted topic get an error, and waiters on a replaced topic keep waiting.
 func TestWaitersOfAChangedTopic(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -387,7 +386,7 @@ func TestWaitersOfAChangedTopic(t *testing.T) {
 	})
 }
 
-// A topic that somebody waits for is not idle: closing it would wake him for nothing.
+// A topic with waiters is not idle, because closing it would wake them needlessly.
 func TestWaitersKeepATopicOpen(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		require.NoError(t, l.boot(Options{IdleAfter: time.Second}))
@@ -405,9 +404,9 @@ func TestWaitersKeepATopicOpen(t *testing.T) {
 	})
 }
 
-// LOG-17, LOG-19, LOG-20, BUG-44: a consume that holds the closed log of an incarnation which is
-// gone can reserve on its successor's lease table; it gives the reservation back, and the
-// successor's offset is delivered at once, with its frontier unmoved.
+// LOG-17, LOG-19, LOG-20, BUG-44: a consume holding an ended incarnation's closed log can reserve
+// an offset in the successor's lease table. It releases the reservation, and the offset is
+// delivered immediately with the frontier unchanged.
 func TestReservationOnASuccessor(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -441,7 +440,7 @@ func TestReservationOnASuccessor(t *testing.T) {
 			require.EqualValues(t, -1, s[0].Committed)
 			require.Zero(t, s[0].Leases)
 
-			// What the old log said while it was open is nothing to the successor either.
+			// Earlier reads from the old log must not affect the successor either.
 			p.jump(3)
 			lease, _, _ := func() (inflight.Lease, inflight.Outcome, inflight.Effect) {
 				p.queue.mu.Lock()
@@ -458,7 +457,7 @@ func TestReservationOnASuccessor(t *testing.T) {
 	})
 }
 
-// INF-39, COM-37, BUG-118: an ack whose report to the committer comes after its lease table was dropped
+// INF-39, COM-37, BUG-118: an ack that notifies the committer after its lease table was dropped
 // writes nothing.
 func TestAckReportedAfterADrop(t *testing.T) {
 	inWorld(t, func(l *lab) {
@@ -487,11 +486,11 @@ func TestAckReportedAfterADrop(t *testing.T) {
 	})
 }
 
-// COM-50, COM-51, REC-12, S-20, BUG-124: whichever of a creation of a lease table and a drop comes first,
-// no lease table that was seeded from the old directory is there after the drop.
-func TestShardCreateRacesDrop(t *testing.T) {
+// COM-50, COM-51, REC-12, S-20, BUG-124: however the creation of a lease table races with a drop,
+// no table seeded from the old directory survives the drop.
+func TestLeaseTableCreateRacesDrop(t *testing.T) {
 	createdFirst, droppedFirst := 0, 0
-	for seed := range uint64(600) {
+	for seed := range uint64(testsize.Pick(5, 50, 600)) {
 		inSeed(t, seed, func(l *lab) {
 			l.mustBoot()
 			l.topic(one(0))
@@ -523,11 +522,13 @@ func TestShardCreateRacesDrop(t *testing.T) {
 			require.ElementsMatch(t, []string{"x", "y"}, l.all("t"))
 		})
 	}
-	require.Positive(t, createdFirst)
-	require.Positive(t, droppedFirst)
+	if testsize.AtLeast(testsize.Long) {
+		require.Positive(t, createdFirst)
+		require.Positive(t, droppedFirst)
+	}
 }
 
-func inSeed(t *testing.T, seed uint64, story func(l *lab)) {
+func inSeed(t *testing.T, seed uint64, scenario func(l *lab)) {
 	t.Helper()
 	w := sim.New(sim.Options{Seed: seed})
 	l := &lab{t: t, w: w}
@@ -535,26 +536,25 @@ func inSeed(t *testing.T, seed uint64, story func(l *lab)) {
 	config.Latency.Stalls = 0
 	l.m = w.Machine("n1", config)
 	w.Go("story", func() {
-		story(l)
+		scenario(l)
 		w.Stop()
 	})
 	require.NoError(t, w.Run(time.Hour), "seed %d", seed)
 }
 
 // INV-01, INV-02, LOG-18, LOG-20, S-45: under any interleaving of producers, consumers, crashes and
-// an operator who deletes, recreates, purges and alters, a message is delivered only under the
-// incarnation that it was accepted for, and every one that was accepted for the last one is
-// delivered.
+// topic changes, a message is delivered only in the incarnation that accepted it, and every message
+// accepted by the last incarnation is delivered.
 func TestLifeCycleRaces(t *testing.T) {
 	purged, recreated, delivered, crashes := 0, 0, 0, 0
-	for seed := range uint64(60) {
+	for seed := range uint64(testsize.Pick(1, 4, 60)) {
 		inSeed(t, seed, func(l *lab) {
 			options := Options{IdleAfter: time.Second, CommitInterval: 100 * time.Millisecond, SegmentBytes: 4096, WALSegmentBytes: 4096}
 			require.NoError(t, l.boot(options))
 			l.topic(TopicSpec{Name: "t", Partitions: 2, Visibility: 500 * time.Millisecond})
 			accepted := map[string]string{} // payload: incarnation
 			seen := map[string]bool{}
-			// sure returns the incarnation that fn certainly met, if it is certain.
+			// sure returns the incarnation that fn ran against, if that is certain.
 			sure := func(e *Engine, fn func()) string {
 				before, err := e.Topic("t")
 				fn()
@@ -659,14 +659,16 @@ func TestLifeCycleRaces(t *testing.T) {
 		})
 	}
 	t.Log(purged, "purges,", recreated, "recreations,", delivered, "deliveries,", crashes, "crashes")
-	require.Greater(t, purged, 200)
-	require.Greater(t, recreated, 50)
-	require.Greater(t, delivered, 1000)
-	require.Greater(t, crashes, 50)
+	if testsize.AtLeast(testsize.Long) {
+		require.Greater(t, purged, 200)
+		require.Greater(t, recreated, 50)
+		require.Greater(t, delivered, 1000)
+		require.Greater(t, crashes, 50)
+	}
 }
 
-// PUMP-13, INV-32, BUG-21: uniquely named topics that come and go leave nothing behind, in
-// memory or on the disk.
+// PUMP-13, INV-32, BUG-21: creating and deleting uniquely named topics leaks neither memory nor
+// files.
 func TestNameChurn(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -719,14 +721,14 @@ func TestAcceptedForADeletedIncarnation(t *testing.T) {
 		l.m.SetFaults(sim.FaultPlan{})
 		require.Equal(t, []string{"new"}, l.all("t"))
 		require.Equal(t, 2, count[dispatch.RecordDiscarded](l))
-		l.m.CrashProcess() // and again from the ingress log
+		l.m.CrashProcess() // and again from the WAL
 		l.mustBoot()
 		require.Empty(t, l.all("t"))
 	})
 }
 
-// A directory that cannot be set aside is never served from, and never in the way.
-func TestDirectoryThatCannotBeSetAside(t *testing.T) {
+// A directory that cannot be marked stale is never served and blocks nothing.
+func TestDirectoryThatCannotBeMarkedStale(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(one(0))
@@ -759,24 +761,24 @@ func TestDirectoryThatCannotBeSetAside(t *testing.T) {
 	})
 }
 
-// A topic may have the name that a directory which was set aside would have.
+// A topic's name may look like that of a stale directory.
 func TestTopicNamedLikeAStaleDirectory(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(one(0))
 		var info Topic
 		l.call(func(e *Engine) { info, _ = e.Topic("t") })
-		like := "t.stale-" + string(info.ID)
-		l.topic(TopicSpec{Name: like, Partitions: 1})
-		l.produce(like, "kept")
+		template := "t.stale-" + string(info.ID)
+		l.topic(TopicSpec{Name: template, Partitions: 1})
+		l.produce(template, "kept")
 		l.delete("t")
 		l.sleep(2 * time.Second)
-		require.Equal(t, []string{like}, l.directories())
-		require.NotNil(t, l.mustConsume(like))
+		require.Equal(t, []string{template}, l.directories())
+		require.NotNil(t, l.mustConsume(template))
 		l.m.CrashProcess()
 		l.mustBoot()
 		l.sleep(2 * time.Second)
-		require.Equal(t, []string{"kept"}, l.all(like))
+		require.Equal(t, []string{"kept"}, l.all(template))
 
 		// And the other way round: the directory is there first.
 		l.topic(one(0))
@@ -792,7 +794,7 @@ func TestTopicNamedLikeAStaleDirectory(t *testing.T) {
 	})
 }
 
-// A metastore that was lost takes no topic's messages with it.
+// Losing the metastore does not destroy any topic's messages.
 func TestOpenWithoutItsMetastore(t *testing.T) {
 	dir := t.TempDir()
 	e := openReal(t, dir)
@@ -828,8 +830,8 @@ func TestScanStampsWhatItUses(t *testing.T) {
 	})
 }
 
-// A partition that nobody uses is closed when its files say all that its memory says, not before,
-// and goes on where it was.
+// An unused partition is closed only once its files match its memory, and later resumes where it
+// left off.
 func TestIdlePartitionsClose(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		require.NoError(t, l.boot(Options{IdleAfter: 2 * time.Second}))
@@ -863,8 +865,8 @@ func TestIdlePartitionsClose(t *testing.T) {
 	})
 }
 
-// An ack is never lost by closing an idle partition, not even one that the committer has not been
-// told of, or cannot write.
+// Closing an idle partition never loses an ack, even one that the committer has not seen or cannot
+// write.
 func TestIdlePartitionWithUnwrittenAcks(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		require.NoError(t, l.boot(Options{IdleAfter: time.Second}))
@@ -880,7 +882,7 @@ func TestIdlePartitionWithUnwrittenAcks(t *testing.T) {
 		l.sleep(time.Minute)
 		require.Nil(t, p.queue.table)
 		require.Equal(t, []string{"b"}, l.all("t"))
-		// The committer is told after the lock is released.
+		// The committer is notified after the lock is released.
 		l.produce("t", "c")
 		c := l.mustConsume("t")
 		l.sleep(time.Second)
@@ -904,7 +906,7 @@ func contains(part string) func(string) bool {
 	return func(path string) bool { return strings.Contains(path, part) }
 }
 
-// INV-32: a partition that is closed costs a few hundred bytes.
+// INV-32: a closed partition costs a few hundred bytes.
 func TestIdlePartitionIsSmall(t *testing.T) {
 	e := openReal(t, t.TempDir())
 	const topics = 100
@@ -927,8 +929,9 @@ func TestIdlePartitionIsSmall(t *testing.T) {
 	require.NoError(t, e.Close())
 }
 
-// The same races on the operating system's disk and scheduler, for the race detector.
-func TestLifeCycleRacesForReal(t *testing.T) {
+// The same races on the real file system and scheduler, for the race detector.
+func TestLifeCycleRacesOnRealFiles(t *testing.T) {
+	testsize.Require(t, testsize.Default)
 	e := openReal(t, t.TempDir())
 	spec := TopicSpec{Name: "t", Partitions: 2, Visibility: 50 * time.Millisecond}
 	_, err := e.CreateTopic(spec)
@@ -981,9 +984,9 @@ func TestLifeCycleRacesForReal(t *testing.T) {
 	require.NoError(t, e.Close())
 }
 
-// The committer may notice that the directory of a deleted topic is gone, as that goes before the
-// consumer state in memory. Listeners are told that nothing is wrong then, and only then.
-func TestStrandedOfADeletedTopic(t *testing.T) {
+// A deleted topic's directory goes before its in-memory consumer state, so the committer may notice
+// that it is missing. The event is flagged as harmless in that case only.
+func TestAbandonedStateOfDeletedTopic(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(one(time.Minute))

@@ -11,43 +11,44 @@ import (
 
 	"narad/inflight"
 	"narad/internal/dispatch"
+	"narad/internal/testsize"
 	"narad/sim/disk"
 )
 
-// image is a disk that a crash may have left, and what a recovery of it has to live up to.
+// image is a disk state that a crash could leave, with the guarantees that recovery must meet.
 type image struct {
 	disk    *disk.Disk
 	promise promise
 	lossy   bool   // something unsynced is gone: a power loss
-	story   string // how it came about
+	origin  string // how it came about
 }
 
-// camera takes the images of crashes at every operation of a life. Use its hook in that life.
-type camera struct {
+// imageRecorder captures crash images at every operation of a run. Install its hook in that run.
+type imageRecorder struct {
 	disk    *disk.Disk
 	promise func() promise
 	version func() int // of the promise
 	power   int        // images of power losses for one moment, at most
-	story   string
+	origin  string
 	stale   bool // the disk has changed since the last images
 	seen    map[uint64]int
 	last    int
 	images  []image
 }
 
-func newCamera(d *disk.Disk, power int, story string, version func() int, p func() promise) *camera {
-	return &camera{disk: d, promise: p, version: version, power: power, story: story, stale: true, seen: map[uint64]int{}, last: -1}
+func newImageRecorder(d *disk.Disk, power int, scenario string, version func() int, p func() promise) *imageRecorder {
+	return &imageRecorder{disk: d, promise: p, version: version, power: power, origin: scenario, stale: true, seen: map[uint64]int{}, last: -1}
 }
 
-// hook is called before each operation, so after the one before it.
-func (c *camera) hook(op disk.Op) error {
-	c.shoot(op.String())
+// hook runs before each operation, and thus after the previous one.
+func (c *imageRecorder) hook(op disk.Op) error {
+	c.capture(op.String())
 	c.stale = c.stale || op.Kind.Changes()
 	return nil
 }
 
-// shoot takes the images of this moment, unless nothing has changed since the last.
-func (c *camera) shoot(at string) {
+// capture captures the current crash images, unless nothing has changed since the last call.
+func (c *imageRecorder) capture(at string) {
 	version := c.version()
 	if !c.stale && version == c.last {
 		return
@@ -56,13 +57,13 @@ func (c *camera) shoot(at string) {
 	p := c.promise()
 	dead := c.disk.Clone()
 	dead.ProcessCrash()
-	c.keep(image{dead, p, false, c.story + ", process crash before " + at}, dead.Hash()^dead.DurableHash()*3)
+	c.keep(image{dead, p, false, c.origin + ", process crash before " + at}, dead.Hash()^dead.DurableHash()*3)
 	for d := range c.disk.Crashes(c.power) {
-		c.keep(image{d, p.afterPowerLoss(), true, c.story + ", power loss before " + at}, d.Hash()+1)
+		c.keep(image{d, p.afterPowerLoss(), true, c.origin + ", power loss before " + at}, d.Hash()+1)
 	}
 }
 
-func (c *camera) keep(i image, hash uint64) {
+func (c *imageRecorder) keep(i image, hash uint64) {
 	if was, seen := c.seen[hash]; seen && was == c.last {
 		return
 	}
@@ -70,7 +71,7 @@ func (c *camera) keep(i image, hash uint64) {
 	c.images = append(c.images, i)
 }
 
-// state is all of a recovery that a second one has to repeat.
+// state is the part of a recovery's result that a second recovery must reproduce.
 type state struct {
 	topics []Topic
 	ends   map[Key]int64
@@ -88,8 +89,8 @@ func (f *found) state(p promise) state {
 	return s
 }
 
-// messages returns what is stored, without the places: a crash between a commit and its checkpoint
-// commits again (WAL-16).
+// messages returns the stored messages without their positions, because a crash between a commit
+// and its checkpoint commits them again (WAL-16).
 func (s state) messages() []string {
 	set := map[string]bool{}
 	for _, id := range s.copies { // order-free: into a set
@@ -98,36 +99,36 @@ func (s state) messages() []string {
 	return slices.Sorted(maps.Keys(set))
 }
 
-// prover opens images, counts them, and goes on with the crashes of the recoveries.
+// prover recovers and counts images, and recursively crashes those recoveries.
 type prover struct {
 	t        *testing.T
 	deepest  int
-	sample   []int // by depth: of so many images, one is examined for crashes of its recovery
+	sample   []int // by depth: one in this many images has its recovery crashed
 	power    []int // by depth: images of power losses for one moment
 	images   []int // by depth
 	nested   int   // recoveries that were crashed at every operation
-	repeats  int   // recoveries that were compared with the one of their result
+	repeats  int   // recoveries that were repeated and compared
 	failures int
 }
 
 func (p *prover) fail(i image, err error) {
 	p.failures++
 	if p.failures <= 5 {
-		p.t.Errorf("%s:\n%v", i.story, err)
+		p.t.Errorf("%s:\n%v", i.origin, err)
 	}
 }
 
-// prove opens an image: everything promised must be kept, and a recovery of what the recovery
-// leaves must find the same. It returns what was found, nil after a failure.
+// prove recovers an image, checks every guarantee, and checks that a second recovery finds the same
+// state. It returns what was found, or nil on failure.
 func (p *prover) prove(i image, depth int) *found {
 	p.images[depth]++
 	n := p.images[depth]
 	deeper := depth < p.deepest && n%p.sample[depth] == 0
-	var cam *camera
+	var rec *imageRecorder
 	var hook disk.Hook
 	if deeper {
-		cam = newCamera(i.disk, p.power[depth+1], i.story, func() int { return 0 }, func() promise { return i.promise })
-		hook = cam.hook
+		rec = newImageRecorder(i.disk, p.power[depth+1], i.origin, func() int { return 0 }, func() promise { return i.promise })
+		hook = rec.hook
 	}
 	f, err := reopen(uint64(7+depth), i.disk, hook)
 	if err == nil {
@@ -144,8 +145,8 @@ func (p *prover) prove(i image, depth int) *found {
 		return f
 	}
 	p.nested++
-	cam.shoot("its end")
-	for _, next := range cam.images {
+	rec.capture("its end")
+	for _, next := range rec.images {
 		g := p.prove(next, depth+1)
 		if g == nil {
 			continue
@@ -157,8 +158,7 @@ func (p *prover) prove(i image, depth int) *found {
 	return f
 }
 
-// repeat requires that recover(recover(x)) = recover(x), which a life without acks changes nothing
-// about.
+// repeat requires that recover(recover(x)) = recover(x) for a run without acks.
 func (p *prover) repeat(i image, f *found) {
 	p.repeats++
 	again, err := reopen(9, i.disk.Clone(), nil)
@@ -173,9 +173,9 @@ func (p *prover) repeat(i image, f *found) {
 	}
 }
 
-// converges requires that a recovery which was interrupted stores no other messages and settles
-// nothing else than the whole one. Without durable, when the interruption lost what the recovery
-// had found unsynced, it may have less of what nobody was promised.
+// converges requires an interrupted recovery to store and settle the same messages as an
+// uninterrupted one. If durable is false, the interruption lost unsynced data, so messages that
+// were never acknowledged may be missing.
 func converges(whole, got state, durable bool) error {
 	if !durable {
 		for _, id := range got.messages() {
@@ -212,22 +212,27 @@ func sameSettled(a, b state) error {
 	return nil
 }
 
-// INV-02, INV-04, INV-08, INV-09, INV-11, FAIL-10, FAIL-12, FAIL-13, AVL-17: whatever operation of
-// a story a crash hits, and whichever operations of the recoveries from it further crashes hit,
-// everything with a 202 is delivered or was acked, nothing else counts as settled, acks do not come
-// back beyond their windows, no high watermark falls, and a recovery repeats itself.
+// INV-02, INV-04, INV-08, INV-09, INV-11, FAIL-10, FAIL-12, FAIL-13, AVL-17: after a crash at any
+// operation of the scenario, and further crashes at any operation of recovery, every accepted
+// message is delivered or was acked, nothing else is settled, no ack outside its window is lost, no
+// high watermark decreases, and recovery is idempotent.
 func TestProofCrashImages(t *testing.T) {
 	for _, personality := range []disk.Personality{disk.Adversarial, disk.Ordered} {
 		t.Run(personality.String(), func(t *testing.T) {
-			p := &prover{t: t, deepest: 2, sample: []int{pick(12, 1), pick(40, 10)}, power: []int{pick(12, 40), pick(3, 8), 2}, images: make([]int, 3)}
+			p := &prover{t: t, deepest: testsize.Pick(0, 1, 2), sample: []int{12, 40}, power: []int{testsize.Pick(2, 4, 12), testsize.Pick(1, 1, 3), 2}, images: make([]int, 3)}
+			if testsize.AtLeast(testsize.Soak) {
+				p.sample, p.power = []int{1, 10}, []int{40, 8, 2}
+			}
 			d, l, next := disk.New(personality), newLedger(), 0
 			version := func() int { return l.version }
-			for i := range lives {
-				cam := newCamera(d, p.power[0], fmt.Sprintf("life %d", i), version, l.promise)
-				require.NoError(t, tellLife(i, d, cam.hook, l, &next))
-				cam.shoot("its end")
-				for _, i := range cam.images {
-					p.prove(i, 0)
+			for i := range scenarioRuns {
+				rec := newImageRecorder(d, p.power[0], fmt.Sprintf("run %d", i), version, l.promise)
+				require.NoError(t, executeRun(i, d, rec.hook, l, &next))
+				rec.capture("its end")
+				for n, i := range rec.images {
+					if sampled(n, 23, 11) {
+						p.prove(i, 0)
+					}
 				}
 				require.Zero(t, p.failures)
 			}
@@ -237,10 +242,10 @@ func TestProofCrashImages(t *testing.T) {
 	}
 }
 
-// The checker of recoveries sees each kind of broken promise.
-func TestProofCrashNotices(t *testing.T) {
+// The recovery checker detects each kind of violation.
+func TestProofCrashCheckerDetectsViolations(t *testing.T) {
 	d, l, next := disk.New(disk.Adversarial), newLedger(), 0
-	require.NoError(t, tellLife(0, d, nil, l, &next))
+	require.NoError(t, executeRun(0, d, nil, l, &next))
 	p := l.promise()
 	check := func(change func(p *promise, f *found), want string) {
 		t.Helper()

@@ -15,32 +15,33 @@ import (
 
 	"narad/env"
 	"narad/env/vfs"
+	"narad/internal/testsize"
 	"narad/sim/disk"
 )
 
-// mirrorFS carries out every call on a real file system and on a simulated disk, one call at a
-// time, and notes where the two differ. So the disk of the model has seen exactly what the real one
-// has, and knows what a crash may leave of it.
+// mirrorFS applies each call, one at a time, to both a real file system and a simulated disk, and
+// records any differences. The simulated disk thus sees exactly what the real one does, and can
+// enumerate its crash states.
 type mirrorFS struct {
 	real, model vfs.FS
-	at          string // where the root of the model is in the real one
+	at          string // the real directory that corresponds to the model's root
 	mu          sync.Mutex
 	different   []string
 }
 
-// both carries out a call twice and compares the outcomes.
+// both runs a call on both sides and compares the outcomes.
 func (m *mirrorFS) both(what string, real, model func() error) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	err := real()
-	if twin := model(); fate(err) != fate(twin) {
+	if twin := model(); errorClass(err) != errorClass(twin) {
 		m.different = append(m.different, fmt.Sprintf("%s: really %v, in the model %v", what, err, twin))
 	}
 	return err
 }
 
-// fate is what callers tell errors apart by.
-func fate(err error) string {
+// errorClass classifies an error the way callers do.
+func errorClass(err error) string {
 	for _, known := range []error{os.ErrNotExist, os.ErrExist, os.ErrInvalid, os.ErrClosed, vfs.ErrLocked, io.EOF} {
 		if errors.Is(err, known) {
 			return known.Error()
@@ -204,7 +205,7 @@ func (m *mirrorFS) same(what string, equal bool) {
 	m.different = append(m.different, what+": the contents differ")
 }
 
-// materialise writes what can be seen of a disk into a real directory.
+// materialise writes a disk's visible contents to a real directory.
 func materialise(t *testing.T, d *disk.Disk, to string) {
 	root, err := disk.FS(d).OpenRoot("data", false)
 	if errors.Is(err, os.ErrNotExist) {
@@ -241,14 +242,13 @@ func (r atReal) OpenRoot(path string, create bool) (vfs.Dir, error) {
 	return r.OS.OpenRoot(filepath.Join(r.dir, path), create)
 }
 
-// tellReal tells a short story with the real engine, in real time, on real files, and takes images
-// of crashes on the way.
-func tellReal(t *testing.T, m *mirrorFS, l *ledger, next *int) {
+// runOnRealFiles runs a short scenario in real time on real files, capturing crash images along the way.
+func runOnRealFiles(t *testing.T, m *mirrorFS, l *ledger, next *int) {
 	e := env.OS().WithFS(m)
-	s := &teller{ledger: l, env: e, next: next}
+	s := &driver{ledger: l, env: e, next: next}
 	open := func() error {
 		o := s.options()
-		o.CommitInterval = 20 * time.Millisecond // so that a story is short
+		o.CommitInterval = 20 * time.Millisecond // keeps the scenario short
 		l.mu.Lock()
 		l.now = e.Now
 		l.mu.Unlock()
@@ -279,31 +279,32 @@ func tellReal(t *testing.T, m *mirrorFS, l *ledger, next *int) {
 	}
 }
 
-// INV-02, INV-04, INV-11: what crashes may leave of the files that a real engine writes on a real
-// file system is opened by a real engine, in real directories, which then delivers everything
-// accepted, counts nothing as settled that was not acked, and forgets no ack that a graceful stop
-// confirmed. The model of the disk behaves like the real one on the way.
+// INV-02, INV-04, INV-11: crash images of an engine running on a real file system are recovered in
+// real directories. Each recovery delivers every accepted message, settles nothing that was not
+// acked, and keeps every ack covered by a graceful shutdown. The disk model must match the real
+// file system throughout.
 func TestProofRealFiles(t *testing.T) {
+	testsize.Require(t, testsize.Default)
 	d, l, next := disk.New(disk.Adversarial), newLedger(), 0
 	m := &mirrorFS{real: vfs.OS{}, at: t.TempDir()}
 	version := func() int { l.mu.Lock(); defer l.mu.Unlock(); return l.version }
-	cam := newCamera(d, 4, "real files", version, l.promise)
-	m.model = disk.FS(d, cam.hook)
-	tellReal(t, m, l, &next)
+	rec := newImageRecorder(d, 4, "real files", version, l.promise)
+	m.model = disk.FS(d, rec.hook)
+	runOnRealFiles(t, m, l, &next)
 	require.Empty(t, m.different)
-	cam.shoot("its end")
+	rec.capture("its end")
 
-	wanted, base := pick(70, 100_000), t.TempDir()
-	step := max(1, len(cam.images)/wanted)
+	wanted, base := testsize.Pick(15, 15, 70, 100_000), t.TempDir()
+	step := max(1, len(rec.images)/wanted)
 	count, failures := 0, 0
-	for n := 0; n < len(cam.images); n += step {
-		i := cam.images[n]
+	for n := 0; n < len(rec.images); n += step {
+		i := rec.images[n]
 		dir := filepath.Join(base, fmt.Sprint(n))
 		require.NoError(t, os.Mkdir(dir, vfs.DirMode))
 		materialise(t, i.disk, dir)
 		f, engine := explore(env.OS().WithFS(atReal{dir: dir}), proofOptions())
-		// In real time nobody knows how long a tick took: only a graceful stop is held to keep
-		// every ack.
+		// In real time the length of a tick is unknown, so only a graceful shutdown is required to
+		// keep every ack.
 		p := i.promise
 		p.cached = p.stopped
 		err := f.check(p)
@@ -315,17 +316,17 @@ func TestProofRealFiles(t *testing.T) {
 		}
 		if err != nil {
 			if failures++; failures <= 5 {
-				t.Errorf("%s:\n%v", i.story, err)
+				t.Errorf("%s:\n%v", i.origin, err)
 			}
 		}
 		count++
 		require.NoError(t, os.RemoveAll(dir))
 	}
-	t.Logf("%d images of %d, %d failed", count, len(cam.images), failures)
-	require.Greater(t, count, 50)
+	t.Logf("%d images of %d, %d failed", count, len(rec.images), failures)
+	require.Greater(t, count, testsize.Pick(10, 10, 50))
 }
 
-// sameAgain opens the directory once more after a graceful stop: everything is as it was.
+// sameAgain reopens the directory after a graceful shutdown, and requires the same state.
 func sameAgain(dir string, f *found, p promise) error {
 	again, engine := explore(env.OS().WithFS(atReal{dir: dir}), proofOptions())
 	if engine == nil {

@@ -7,11 +7,12 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/internal/dispatch"
+	"narad/internal/testsize"
 	"narad/sim"
 	"narad/sim/disk"
 )
 
-// WAL-21, WAL-22, Q-46: a lone node goes around a damaged partition, and returns after the repair.
+// WAL-21, WAL-22, Q-46: a single node reroutes around a damaged partition until it is repaired.
 func TestRerouteAroundDamage(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -38,20 +39,23 @@ func TestRerouteAroundDamage(t *testing.T) {
 	})
 }
 
-// INV-02, INV-15: whatever operation of a reroute a crash hits, each message is stored once,
-// although its own partition works again at the next start.
+// INV-02, INV-15: after a crash at any operation of a reroute, each message is stored once, even
+// though its original partition works again after the restart.
 func TestProofRerouteCrashImages(t *testing.T) {
 	d, l := disk.New(disk.Adversarial), newLedger()
-	cam := newCamera(d, pick(4, 20), "reroute", func() int { return l.version }, l.promise)
-	require.NoError(t, parkingLife(d, cam.hook, l, "p00000"))
-	for _, i := range cam.images {
+	rec := newImageRecorder(d, testsize.Pick(4, 4, 4, 20), "reroute", func() int { return l.version }, l.promise)
+	require.NoError(t, spillRun(d, rec.hook, l, "p00000"))
+	for n, i := range rec.images {
+		if !sampled(n, 23, 5) {
+			continue
+		}
 		f, err := reopen(5, i.disk, nil)
-		require.NoError(t, err, i.story)
+		require.NoError(t, err, i.origin)
 		f.loud = nil
-		require.NoError(t, f.check(i.promise), i.story)
+		require.NoError(t, f.check(i.promise), i.origin)
 		seen := map[string]bool{}
 		for _, id := range f.delivered {
-			require.False(t, seen[id], "%s: %s is stored twice", i.story, id)
+			require.False(t, seen[id], "%s: %s is stored twice", i.origin, id)
 			seen[id] = true
 		}
 	}

@@ -2,6 +2,8 @@ package engine
 
 import (
 	"fmt"
+	"maps"
+	"slices"
 	"testing"
 	"time"
 
@@ -9,7 +11,9 @@ import (
 
 	"narad/engine/event"
 	"narad/env"
+	"narad/internal/age"
 	"narad/internal/record"
+	"narad/internal/testsize"
 	"narad/segment"
 	"narad/sim"
 )
@@ -21,8 +25,8 @@ func hourly(visibility time.Duration) TopicSpec {
 	return s
 }
 
-// inHours is inWorld for a story that takes some hours.
-func inHours(t *testing.T, story func(l *lab)) {
+// inHours is like inWorld, for scenarios that take hours.
+func inHours(t *testing.T, scenario func(l *lab)) {
 	t.Helper()
 	w := sim.New(sim.Options{Seed: 1})
 	l := &lab{t: t, w: w}
@@ -30,7 +34,7 @@ func inHours(t *testing.T, story func(l *lab)) {
 	latency.Stalls = 0
 	l.m = w.Machine("n1", sim.MachineConfig{Latency: latency})
 	w.Go("story", func() {
-		story(l)
+		scenario(l)
 		w.Stop()
 	})
 	require.NoError(t, w.Run(100*time.Hour))
@@ -60,9 +64,9 @@ func (l *lab) oldest() (oldest int64) {
 	return oldest
 }
 
-// On a quiet topic a message lives its retention, and is gone soon after; consumers that were
-// behind go on with the oldest one that is left, in one step that is told once and survives a
-// crash. RET-03, RET-05, RET-06, INF-32, INF-33, COM-60, FAIL-32, Q-02
+// RET-03, RET-05, RET-06, INF-32, INF-33, COM-60, FAIL-32, Q-02: on a quiet topic a message is
+// removed soon after its retention. Lagging consumers skip to the oldest remaining message in one
+// step, which is reported once and survives a crash.
 func TestRetentionOnAQuietTopic(t *testing.T) {
 	for _, stop := range []sim.CrashKind{sim.ProcessCrash, sim.PowerFailure} {
 		inHours(t, func(l *lab) {
@@ -123,9 +127,10 @@ func TestRetentionOnAQuietTopic(t *testing.T) {
 	}
 }
 
-// Under steady traffic nothing goes before its hour, and nothing is left after two. RET-03, RET-04,
-// RET-05
+// RET-03, RET-04, RET-05: under steady traffic, nothing is removed within an hour and nothing
+// remains after two.
 func TestRetentionUnderTraffic(t *testing.T) {
+	testsize.Require(t, testsize.Default)
 	inHours(t, func(l *lab) {
 		require.NoError(t, l.boot(Options{SegmentBytes: 4096}))
 		l.topic(hourly(time.Minute))
@@ -147,8 +152,9 @@ func TestRetentionUnderTraffic(t *testing.T) {
 	})
 }
 
-// Without a retention nothing ever goes. RET-10
+// RET-10: without a retention, nothing is removed.
 func TestRetentionZeroKeepsEverything(t *testing.T) {
+	testsize.Require(t, testsize.Default) // simulates many hours
 	inHours(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(one(time.Minute))
@@ -159,9 +165,10 @@ func TestRetentionZeroKeepsEverything(t *testing.T) {
 	})
 }
 
-// Closed partitions are looked at without being opened, opened when something has expired, and
-// closed again; also after a restart, and when nobody ever uses them.
+// Closed partitions are checked without being opened, opened only when something has expired, and
+// closed again. This also works after a restart and for partitions that are never used.
 func TestRetentionOfClosedPartitions(t *testing.T) {
+	testsize.Require(t, testsize.Default) // simulates many hours
 	isOpening := func(v Event) bool {
 		log, ok := v.(event.Log)
 		_, opened := log.Event.(segment.Recovered)
@@ -204,8 +211,9 @@ func TestRetentionOfClosedPartitions(t *testing.T) {
 	}
 }
 
-// A clock that jumps makes nothing go early. RET-03, Q-53
+// RET-03, Q-53: clock jumps never cause early removal.
 func TestRetentionAndClocksThatJump(t *testing.T) {
+	testsize.Require(t, testsize.Default) // simulates many hours
 	for _, jump := range []time.Duration{time.Hour, 10 * time.Hour, -time.Hour} {
 		for _, cold := range []bool{false, true} {
 			inHours(t, func(l *lab) {
@@ -231,8 +239,9 @@ func TestRetentionAndClocksThatJump(t *testing.T) {
 	}
 }
 
-// An alteration of the retention is in effect at the next round.
+// A changed retention takes effect in the next round.
 func TestRetentionAltered(t *testing.T) {
+	testsize.Require(t, testsize.Default) // simulates many hours
 	inHours(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(one(time.Minute))
@@ -256,8 +265,7 @@ func TestRetentionAltered(t *testing.T) {
 	})
 }
 
-// A consumer reads while retention removes under it: it gets the record or the next one that is
-// left. INF-34
+// INF-34: a consumer racing with retention gets either the record or the next remaining one.
 func TestRetentionUnderConsumers(t *testing.T) {
 	inHours(t, func(l *lab) {
 		require.NoError(t, l.boot(Options{SegmentBytes: 4096}))
@@ -290,9 +298,8 @@ func TestRetentionUnderConsumers(t *testing.T) {
 	})
 }
 
-// The codec of the options is what new frames are stored with; what was stored otherwise is still
-// read.
-func TestCodecOfTheNode(t *testing.T) {
+// New frames use the configured codec, and frames in other codecs stay readable.
+func TestCodecOption(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		text := fmt.Sprintf("%2000d", 1)
 		for i, codec := range []record.Codec{record.CodecNone, record.CodecZstd, record.CodecNone} {
@@ -322,4 +329,81 @@ func TestCodecOfTheNode(t *testing.T) {
 	require.ErrorIs(t, Options{Codec: 2}.Validate(), ErrInvalid)
 	require.ErrorIs(t, Options{RetentionInterval: time.Millisecond}.Validate(), ErrInvalid)
 	require.ErrorIs(t, Options{ColdRetentionInterval: time.Second}.Validate(), ErrInvalid)
+}
+
+// RET-03: regardless of wall clock jumps, downtime or how the node stops, a message is removed when
+// it has been stored for its retention and not before (RET-05).
+func TestRetentionClocksAndRestarts(t *testing.T) {
+	testsize.Require(t, testsize.Default) // simulates many hours
+	years := 56 * 365 * 24 * time.Hour
+	stops := map[string]func(l *lab){
+		"graceful": func(l *lab) { l.close() },
+		"kill":     func(l *lab) { l.m.CrashProcess() },
+		"power":    func(l *lab) { l.m.PowerLoss() },
+	}
+	clocks := map[string]struct{ up, down, later time.Duration }{
+		"set right while up":                  {up: 10 * time.Hour},
+		"set while down":                      {down: 10 * time.Hour},
+		"set back while up":                   {up: -10 * time.Hour},
+		"set back while down":                 {down: -10 * time.Hour},
+		"in 1970 at the start, right later":   {down: -years, later: years},
+		"years ahead at the start, and later": {down: years, later: -years},
+		"set there and back":                  {up: 10 * time.Hour, down: -10 * time.Hour, later: 10 * time.Hour},
+	}
+	cases := 0
+	for _, how := range slices.Sorted(maps.Keys(stops)) {
+		for _, name := range slices.Sorted(maps.Keys(clocks)) {
+			if cases++; cases != 10 && !testsize.AtLeast(testsize.Long) {
+				continue // each case simulates 21 hours
+			}
+			stop, c := stops[how], clocks[name]
+			t.Run(how+" "+name, func(t *testing.T) {
+				inHours(t, func(l *lab) {
+					require.NoError(t, l.boot(Options{}))
+					l.topic(hourly(time.Second))
+					l.produce("t", "a")
+					start := l.w.Now()
+					l.sleep(time.Minute)
+					l.m.JumpWall(c.up)
+					l.sleep(5*time.Minute + 10*time.Second)
+					stop(l)
+					l.m.JumpWall(c.down)
+					require.NoError(t, l.boot(Options{}))
+					d, err := l.consume("t", time.Second)
+					require.NoError(t, err)
+					require.NotNil(t, d)
+					l.sleep(5 * time.Minute)
+					l.m.JumpWall(c.later)
+					l.produce("t", "b")
+					l.sleep(time.Hour - l.since(start) - 2*time.Second)
+					require.Empty(t, l.told(isRemoval))
+					l.sleep(20 * time.Hour) // covers the largest backward jump
+					require.NotEmpty(t, l.told(isRemoval))
+				})
+			})
+		}
+	}
+}
+
+// A corrupt clock file makes no message look old, and is rewritten.
+func TestDamagedClockFile(t *testing.T) {
+	inHours(t, func(l *lab) {
+		require.NoError(t, l.boot(Options{}))
+		l.topic(hourly(time.Second))
+		l.produce("t", "a")
+		l.sleep(10 * time.Minute)
+		l.close()
+		path := fmt.Sprint("data/", age.MarkName)
+		_, ino, err := l.m.Disk().Lookup(l.m.Disk().Root(), path)
+		require.NoError(t, err)
+		err = l.m.Disk().WriteAt(ino, []byte("x"), 20)
+		require.NoError(t, err)
+		l.m.JumpWall(10 * time.Hour)
+		require.NoError(t, l.boot(Options{}))
+		require.NotNil(t, l.mustConsume("t"))
+		l.sleep(45 * time.Minute)
+		require.Empty(t, l.told(isRemoval))
+		l.sleep(2 * time.Hour)
+		require.NotEmpty(t, l.told(isRemoval))
+	})
 }

@@ -8,10 +8,11 @@ import (
 
 	"narad/engine/event"
 	"narad/internal/dispatch"
+	"narad/internal/testsize"
 	"narad/sim"
 )
 
-// waiting starts a consume that parks, and returns a function that waits for its answer.
+// waiting starts a consume that parks, and returns a function that waits for its result.
 func (l *lab) waiting(partition int32, wait time.Duration) (req *ConsumeRequest, answer func() (*Delivery, error)) {
 	req = &ConsumeRequest{Topic: "t", Partition: Pin(partition), Wait: wait}
 	var d *Delivery
@@ -94,7 +95,7 @@ func TestWokenByAckAtTheCap(t *testing.T) {
 	})
 }
 
-// PUMP-22, API-02: a wait that ends is answered with nothing, at its end.
+// PUMP-22, API-02: a wait that times out returns ErrEmpty at its deadline.
 func TestWaitEnds(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -108,7 +109,7 @@ func TestWaitEnds(t *testing.T) {
 	})
 }
 
-// PUMP-23, INF-37: a cancelled request ends at once and takes nothing with it.
+// PUMP-23, INF-37: a cancelled request returns immediately and holds no lease.
 func TestCancel(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -122,9 +123,10 @@ func TestCancel(t *testing.T) {
 	})
 }
 
-// INF-37, PUMP-11: a record that meets a cancelled request is released at once, whichever of the
-// two comes first.
+// INF-37, PUMP-11: a record handed to a cancelled request is released immediately, whichever
+// happens first.
 func TestCancelMeetsHandOver(t *testing.T) {
+	testsize.Require(t, testsize.Default)
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(one(0))
@@ -146,19 +148,19 @@ func TestCancelMeetsHandOver(t *testing.T) {
 	})
 }
 
-// PUMP-16, PUMP-03: parked consumers are served in the order in which they came, one record each.
+// PUMP-16, PUMP-03: parked consumers are served in arrival order, one record each.
 func TestWaitersAreServedInOrder(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(one(0))
-		var answers []func() (*Delivery, error)
+		var errs []func() (*Delivery, error)
 		for range 5 {
 			_, a := l.waiting(AnyPartition, 20*time.Second)
-			answers = append(answers, a)
+			errs = append(errs, a)
 		}
 		for i := range 5 {
 			l.produce("t", "a")
-			d, err := answers[i]()
+			d, err := errs[i]()
 			require.NoError(t, err)
 			require.EqualValues(t, i, d.Offset)
 		}
@@ -166,7 +168,7 @@ func TestWaitersAreServedInOrder(t *testing.T) {
 	})
 }
 
-// PUMP-14, PUMP-17: a pinned consumer of an empty partition holds nobody up.
+// PUMP-14, PUMP-17: a consumer pinned to an empty partition blocks no others.
 func TestPinnedWaiterBlocksNobody(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -184,7 +186,7 @@ func TestPinnedWaiterBlocksNobody(t *testing.T) {
 	})
 }
 
-// PUMP-18: of a pinned and a shared waiter the pinned one is served first.
+// PUMP-18: a pinned waiter is served before a shared one.
 func TestPinnedWaitersComeFirst(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -201,8 +203,8 @@ func TestPinnedWaitersComeFirst(t *testing.T) {
 	})
 }
 
-// Close answers parked consumers instead of waiting for them.
-func TestCloseAnswersWaiters(t *testing.T) {
+// Close fails parked consumers instead of waiting for them.
+func TestCloseFailsWaiters(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(one(0))
@@ -215,7 +217,7 @@ func TestCloseAnswersWaiters(t *testing.T) {
 	})
 }
 
-// PUMP-08, PUMP-09, PERF-14: on a topic that nobody waits for, the notifier allocates nothing.
+// PUMP-08, PUMP-09, PERF-14: notifying a topic without waiters does not allocate.
 func TestNotifyAllocatesNothing(t *testing.T) {
 	e := openReal(t, t.TempDir())
 	defer e.Close()
@@ -226,8 +228,7 @@ func TestNotifyAllocatesNothing(t *testing.T) {
 	require.Zero(t, testing.AllocsPerRun(1000, topic.notify))
 }
 
-// CON-15, LOG-17: a parked consumer is not failed because its partition's log was closed and opened
-// again.
+// CON-15, LOG-17: a parked consumer survives its partition's log being closed and reopened.
 func TestWaiterOutlivesAReopenedLog(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -242,8 +243,9 @@ func TestWaiterOutlivesAReopenedLog(t *testing.T) {
 	})
 }
 
-// CON-19: an answer whose lease lapsed on its way is not given; the request goes on waiting.
-func TestLapsedAnswerIsNotGiven(t *testing.T) {
+// CON-19: a message whose lease expires during the hand-over is not returned, and the request keeps
+// waiting.
+func TestExpiredLeaseIsNotDelivered(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(one(time.Second))
@@ -258,16 +260,16 @@ func TestLapsedAnswerIsNotGiven(t *testing.T) {
 			e.env.Sleep(200 * time.Millisecond)
 			d, err := topic.try(AnyPartition, event.HandoutPump)
 			require.NoError(t, err)
-			require.True(t, topic.answer(w, d, nil))
+			require.True(t, topic.respond(w, d, nil))
 			e.env.Sleep(2 * time.Second)
 			_, err = topic.served(w)
-			require.ErrorIs(t, err, errLapsed)
+			require.ErrorIs(t, err, errLeaseExpired)
 		})
 	})
 }
 
-// PUMP-07: a wake-up that the topic dropped while its only queued waiter left and the pump held
-// another is made up for.
+// PUMP-07: if the only queued waiter leaves while the pump holds another, the wake-up dropped in
+// the meantime is recovered.
 func TestPutBackSeesTheMissedWakeUp(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -297,6 +299,7 @@ func TestPutBackSeesTheMissedWakeUp(t *testing.T) {
 
 // PUMP-12, PERF-01, CON-03: ten thousand parked consumers cost nothing while nothing happens.
 func TestParkedConsumersCostNothing(t *testing.T) {
+	testsize.Require(t, testsize.Default)
 	steps := func(parked int) (idle int64) {
 		inWorld(t, func(l *lab) {
 			l.mustBoot()
@@ -340,4 +343,39 @@ func TestCommitCostsWhatItDelivers(t *testing.T) {
 		require.LessOrEqual(t, count[event.PumpPass](l), 2)
 		require.LessOrEqual(t, count[event.PumpPutBack](l), 2)
 	})
+}
+
+// Waiting is called only by a consume that finds nothing, before it waits.
+func TestWaiting(t *testing.T) {
+	e, err := Open(t.TempDir(), Options{})
+	require.NoError(t, err)
+	defer e.Close()
+	_, err = e.CreateTopic(TopicSpec{Name: "orders"})
+	require.NoError(t, err)
+	for _, count := range []int{0, 2} {
+		calls := 0
+		consume := func(wait time.Duration, then func(*ConsumeRequest)) error {
+			r := &ConsumeRequest{Topic: "orders", Wait: wait}
+			r.Waiting = func() { calls++; then(r) }
+			if count == 0 {
+				_, err := e.Consume(r)
+				return err
+			}
+			_, err := e.ConsumeBatch(r, count)
+			return err
+		}
+		nothing := func(*ConsumeRequest) {}
+		require.ErrorIs(t, consume(0, nothing), ErrEmpty)
+		require.Zero(t, calls, "it does not wait")
+		require.ErrorIs(t, consume(time.Minute, (*ConsumeRequest).Cancel), ErrCancelled)
+		require.Equal(t, 1, calls, "a cancellation from within is not lost")
+		require.NoError(t, e.Produce(Message{Topic: "orders", Partition: Pin(0), Payload: []byte("x")}))
+		require.Eventually(t, func() bool {
+			v, err := e.Describe("orders")
+			return err == nil && v.Partitions[0].HighWatermark > v.Partitions[0].Committed+1+int64(v.Partitions[0].Leases)
+		},
+			20*time.Second, time.Millisecond)
+		require.NoError(t, consume(time.Minute, nothing))
+		require.Equal(t, 1, calls, "a message was there")
+	}
 }

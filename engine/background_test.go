@@ -1,0 +1,111 @@
+package engine
+
+import (
+	"bytes"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/engine/event"
+	"narad/internal/record"
+	"narad/internal/topicdir"
+	"narad/sim"
+)
+
+// An unroutable record that has been spilled is retried periodically, with no activity in between.
+func TestHeldRecordsBackOff(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(TopicSpec{Name: "t", Partitions: 1})
+		idle := func() int64 {
+			l.sleep(time.Second)
+			before := l.w.Stats().Steps
+			l.sleep(10 * time.Second)
+			return l.w.Stats().Steps - before
+		}
+		without := idle()
+		l.call(func(e *Engine) {
+			info, err := e.Topic("t")
+			require.NoError(t, err)
+			_, err = e.wal.Append(record.AppendProduce(nil, record.Produce{Topic: "t", Incarnation: info.ID, Partition: 2, Payload: []byte("early")}))
+			require.NoError(t, err)
+		})
+		l.sleep(parkAfter + 2*time.Second)
+		more := idle() - without
+		require.Positive(t, more)
+		require.Less(t, more, int64(100), "steps of all tasks in ten seconds")
+	})
+}
+
+// INF-36, INV-07: skipped offsets are tracked only in memory, so a partition with one above its
+// frontier is not idle. Closing it would skip and count the record again.
+func TestIdlePartitionWithSkips(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		idle := Options{IdleAfter: 2 * time.Second}
+		require.NoError(t, l.boot(idle))
+		l.topic(one(time.Minute))
+		for _, payload := range []string{"first", "second", "third"} {
+			l.produce("t", payload)
+			l.sleep(time.Second) // a commit of its own
+		}
+		l.close()
+		d := l.m.Disk()
+		info, ino, err := d.Lookup(d.Root(), "data/topics/t/p00000/00000000000000000000.log")
+		require.NoError(t, err)
+		b := make([]byte, info.Size)
+		_, err = d.ReadAt(ino, b, 0)
+		require.NoError(t, err)
+		at := bytes.Index(b, []byte("second"))
+		require.Positive(t, at)
+		d.FlipBit(ino, int64(at)*8)
+
+		require.NoError(t, l.boot(idle))
+		first, third := l.mustConsume("t"), l.mustConsume("t")
+		require.Equal(t, "third", string(third.Payload))
+		l.call(func(e *Engine) {
+			require.NoError(t, e.Nack("t", first.Handle))
+			require.NoError(t, e.Nack("t", third.Handle))
+		})
+		l.sleep(time.Minute)
+		p := l.engine.topics["t"].partitions()[0]
+		require.NotNil(t, p.queue.table)
+		require.Equal(t, 1, count[event.CorruptSkipped](l))
+		for range 2 {
+			require.NoError(t, l.ack(l.mustConsume("t")))
+		}
+		l.sleep(time.Minute)
+		require.Nil(t, p.queue.table, "the frontier has passed it")
+	})
+}
+
+// INV-32: a failed directory removal is retried after a second, even if nothing else happens.
+func TestRemovalIsRetried(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(one(0))
+		l.produce("t", "a")
+		require.NoError(t, l.ack(l.mustConsume("t")))
+		l.m.AimFault(sim.FailEIO, sim.OpRemove, contains(".stale-"))
+		l.delete("t")
+		l.sleep(topicdir.Retry / 2)
+		require.Equal(t, 1, count[event.TidyFailed](l))
+		require.Zero(t, count[event.StaleRemoved](l))
+		l.sleep(topicdir.Retry)
+		require.Equal(t, 1, count[event.StaleRemoved](l))
+	})
+}
+
+// Seed 2902: the rename succeeded and its sync failed. The next attempt found the old name gone.
+func TestRemovalAfterAFailedSync(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(one(0))
+		l.m.AimFault(sim.FailEIO, sim.OpSyncDir, func(path string) bool { return strings.HasSuffix(path, "topics") })
+		l.delete("t")
+		l.sleep(2 * topicdir.Retry)
+		require.Equal(t, 1, count[event.RetireFailed](l))
+		require.Equal(t, 1, count[event.StaleRemoved](l))
+	})
+}

@@ -1,0 +1,100 @@
+package engine
+
+import (
+	"errors"
+	"fmt"
+
+	"narad/engine/event"
+	"narad/internal/metastore"
+	"narad/internal/statefile"
+	"narad/internal/topicdir"
+)
+
+// Metastore returns the engine's metadata store. Use it to read and change schemas and users, but
+// change topics only through the engine. [Engine.close] closes the store unless it came from
+// [Options.Metastore].
+func (e *Engine) Metastore() Metastore { return e.meta }
+
+// openMetastore opens the engine's own metastore unless Options.Metastore is set, and starts
+// serving its topics.
+func (e *Engine) openMetastore(mark *statefile.CleanMark) error {
+	fresh := false
+	if e.meta = e.opts.Metastore; e.meta == nil {
+		var err error
+		if e.metaDir, err = e.root.OpenDir(metastoreDirName); err != nil {
+			return err
+		}
+		if e.meta, err = metastore.OpenLocal(e.env, e.metaDir); err != nil {
+			return err
+		}
+		l, local := e.meta.(*metastore.Local)
+		fresh = local && l.Recovery().Created
+	}
+	// In a cluster the replica may lag, and will catch up.
+	if err := checkMetastoreVersion(mark, e.meta.Version()); err != nil && e.opts.Cluster == nil {
+		return err
+	}
+	e.dirs = topicdir.New(topicdir.Options{
+		Env: e.env, Root: e.root, Store: e.meta, Changing: e.changing, Emit: e.emit, Undecided: e.undecided,
+		Taken: func(name string) bool { _, err := e.topic(name); return err == nil },
+	})
+	// A previous process may have died before syncing its directory entries.
+	if err := e.dirs.Sync(); err != nil {
+		return err
+	}
+	for _, t := range e.meta.List("", 0) {
+		e.adoptTopic(t, event.TopicOpened{Topic: t})
+	}
+	switch {
+	case e.opts.Cluster != nil:
+		return e.dirs.Join(e.opts.Cluster.Volume())
+	case len(e.meta.State().Members()) > 1:
+		return errors.New("the data directory belongs to a cluster and cannot be opened in single-node mode")
+	case fresh:
+		return e.dirs.RefuseStrangers(metastoreDirName)
+	}
+	return nil
+}
+
+// closeMetastore closes the engine's own metastore and its directory, if they are open.
+func (e *Engine) closeMetastore() (err error) {
+	if e.opts.Metastore != nil {
+		return nil
+	}
+	if e.meta != nil {
+		err = e.meta.Close()
+	}
+	if e.metaDir != nil {
+		err = errors.Join(err, e.metaDir.Close())
+	}
+	return err
+}
+
+// metaError translates a metastore error for the engine's caller. Leadership errors remain
+// matchable with errors.Is.
+func metaError(op, topic string, err error) error {
+	var clash *metastore.CaseClashError
+	switch {
+	case errors.Is(err, ErrInvalid):
+		return err
+	case errors.Is(err, metastore.ErrExists), errors.As(err, &clash):
+		return fmt.Errorf("%w: %w", ErrTopicExists, err)
+	case errors.Is(err, metastore.ErrFamily):
+		return err
+	case errors.Is(err, metastore.ErrNotFound):
+		return fmt.Errorf("%w: %w", ErrTopicNotFound, err)
+	case errors.Is(err, metastore.ErrInvalid):
+		return fmt.Errorf("%w: %w", ErrInvalid, err)
+	}
+	return fmt.Errorf("engine: %s topic %s: %w", op, topic, err)
+}
+
+// view returns the topic as clients see it. The owner is read from the metastore, because deleting
+// a user changes it without involving the engine.
+func (t *topic) view() Topic {
+	info := *t.settings.Load()
+	if now, found := t.engine.meta.Get(info.Name); found && now.ID == info.ID {
+		info.Owner = now.Owner
+	}
+	return info
+}

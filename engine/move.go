@@ -1,0 +1,121 @@
+package engine
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"narad/engine/event"
+	"narad/env"
+	"narad/env/vfs"
+	"narad/internal/metastore"
+	"narad/internal/routing"
+	"narad/internal/topicdir"
+)
+
+// The engine's side of a partition move; package cluster/move implements the protocol. Each call
+// specifies an epoch, and fails with ErrElsewhere if the partition is in a different one.
+
+// drainPoll is how often Seal checks a frozen partition for leases and commits in progress.
+const drainPoll = time.Millisecond
+
+// inEpoch runs do under p.queue.mu if the partition is local and in the given epoch.
+func (p *partition) inEpoch(epoch uint64, do func()) error {
+	p.queue.mu.Lock()
+	defer p.queue.mu.Unlock()
+	if !p.phase().HasFiles() || p.epoch != epoch {
+		return ErrElsewhere
+	}
+	do()
+	return nil
+}
+
+// Offer durably records that a target may copy a partition, and sets or renews the permit: for the
+// rest of the epoch, the partition is served only until that instant. An expired permit is not
+// renewed.
+func (e Internals) Offer(at metastore.Place, permit env.Instant) error {
+	return e.at(routing.AddressOf(at), func(p *partition) error {
+		e.changing.Lock()
+		defer e.changing.Unlock()
+		err := p.inEpoch(at.Epoch, func() {
+			if p.permitted() {
+				p.permit = permit
+			}
+		})
+		if err != nil {
+			return err
+		}
+		return e.dirs.NoteOffer(p.topic.info, p.index, at.Epoch)
+	})
+}
+
+// Halted reports whether a partition has stopped serving for the rest of this epoch.
+func (e Internals) Halted(at metastore.Place) (halted bool) {
+	e.at(routing.AddressOf(at), func(p *partition) error { return p.inEpoch(at.Epoch, func() { halted = p.halted() }) })
+	return halted
+}
+
+// Seal freezes an offered partition, waits for commits in progress and up to grace for outstanding
+// leases, and then stops acks too. Only a higher epoch undoes this; it never times out.
+func (e Internals) Seal(at metastore.Place, grace time.Duration) error {
+	until := e.env.Now().Add(grace)
+	return e.at(routing.AddressOf(at), func(p *partition) error {
+		for ; !e.gate.isClosed(); e.env.Sleep(drainPoll) {
+			err := p.inEpoch(at.Epoch, func() {
+				p.enter(max(p.phase(), event.Frozen))
+				leased := p.queue.table != nil && p.queue.table.Leases() > 0
+				if p.commits.Load() == 0 && (!leased || e.env.Now() >= until) {
+					p.enter(event.Sealed)
+				}
+			})
+			if err != nil || p.phase() == event.Sealed {
+				return err
+			}
+		}
+		return ErrClosed
+	})
+}
+
+// Manifest describes a partition for copying. The consumer state is taken from the lease table at
+// the same moment as the end of the log (MOV-04, MOV-05). presentMs is the commit time that counts
+// as "now" when computing record ages.
+func (e Internals) Manifest(at metastore.Place) (m topicdir.Manifest, presentMs int64, err error) {
+	clock := e.retention.clock()
+	err = e.at(routing.AddressOf(at), func(p *partition) (err error) {
+		for read := false; !read && err == nil; {
+			p.stamp(e.env.Now())
+			if _, err := p.open(); err != nil {
+				return err
+			}
+			err = p.inEpoch(at.Epoch, func() {
+				if read = p.log != nil && p.queue.table != nil; read {
+					s := p.queue.table.Snapshot(nil)
+					m.Committed, m.Ahead, m.Sealed = s.Committed, s.Ahead, p.phase() == event.Sealed
+					m.Files, m.End = p.log.Files()
+					presentMs = clock.Present(p.topic.settings.Load().RetentionMs, p.shift)
+				}
+			})
+		}
+		return err
+	})
+	return m, presentMs, err
+}
+
+// InTopic runs do on the directory of a partition's topic, in any epoch. It blocks all other
+// directory changes, so do must be quick. InTopic fails until the replica has caught up since
+// startup, and while a partition that has moved away has not been renamed yet.
+func (e Internals) InTopic(at metastore.Place, do func(vfs.Dir) error) error {
+	e.AwaitFollowed(e.meta.Version(), env.Forever)
+	return e.at(routing.AddressOf(at), func(p *partition) error {
+		e.changing.Lock()
+		defer e.changing.Unlock()
+		lingers := slices.ContainsFunc(p.topic.partitions(), func(p *partition) bool {
+			_, listed := e.dirs.Holding(at.Incarnation, p.index)
+			return listed && !p.here()
+		})
+		if lingers || p.phase() == event.Retired || !p.topic.placed.Load() || !e.follower.cleared.Load() {
+			return fmt.Errorf("%w: %s", ErrNotPlaced, at.Topic)
+		}
+		return e.dirs.In(at.Topic, do)
+	})
+}

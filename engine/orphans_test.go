@@ -1,0 +1,361 @@
+package engine
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/engine/event"
+	"narad/env"
+	"narad/env/vfs"
+	"narad/internal/testsize"
+	"narad/sim"
+)
+
+// copyDir copies the files of a directory without subdirectories.
+func copyDir(t *testing.T, from, to string) {
+	require.NoError(t, os.RemoveAll(to))
+	require.NoError(t, os.CopyFS(to, os.DirFS(from)))
+}
+
+// openRecording opens a real data directory and collects the engine's events.
+func openRecording(t *testing.T, dir string, events *[]Event) *Engine {
+	e, err := Open(dir, Options{Listener: func(v Event) {
+		if k, ok := v.(event.DirectoryKept); ok {
+			*events = append(*events, k)
+		}
+	}})
+	require.NoError(t, err)
+	return e
+}
+
+// A rolled-back metastore causes no topic to be removed. Directories that may hold messages are
+// quarantined, and restored when the newer metastore returns. This includes messages that are still
+// in the WAL.
+func TestOlderMetastoreQuarantinesTopics(t *testing.T) {
+	for _, dispatched := range []bool{true, false} {
+		t.Run(fmt.Sprint("dispatched ", dispatched), func(t *testing.T) {
+			dir, old, newer := t.TempDir(), filepath.Join(t.TempDir(), "old"), filepath.Join(t.TempDir(), "new")
+			meta := filepath.Join(dir, metastoreDirName)
+			e := openReal(t, dir)
+			_, err := e.CreateTopic(TopicSpec{Name: "a"})
+			require.NoError(t, err)
+			require.NoError(t, e.Close())
+			copyDir(t, meta, old)
+
+			e = openReal(t, dir)
+			info, err := e.CreateTopic(TopicSpec{Name: "orders", Partitions: 1})
+			require.NoError(t, err)
+			if !dispatched {
+				e.dispatcher.Stop()
+			}
+			require.NoError(t, e.Produce(Message{Topic: "orders", Partition: Pin(0), Payload: []byte("one")}))
+			if dispatched {
+				require.Eventually(t, func() bool {
+					d, err := e.Consume(&ConsumeRequest{Topic: "orders", Wait: time.Second})
+					return err == nil && e.Nack("orders", d.Handle) == nil
+				}, time.Minute, time.Millisecond)
+				require.NoError(t, e.Close())
+			} else {
+				require.NoError(t, errors.Join(e.wal.Close(), e.committer.Close(), e.closeMetastore(), e.closeRoot()))
+			}
+			copyDir(t, meta, newer)
+			copyDir(t, old, meta)
+			os.Remove(filepath.Join(dir, "clean")) // as the error advises
+
+			var told []Event
+			kept := filepath.Join(dir, "topics", "orders.kept-"+string(info.ID))
+			for range 2 { // reported at every startup
+				e = openRecording(t, dir, &told)
+				_, err = e.Topic("orders")
+				require.ErrorIs(t, err, ErrTopicNotFound)
+				time.Sleep(10 * time.Millisecond)
+				require.DirExists(t, kept)
+				require.NoError(t, e.Close())
+			}
+			require.Len(t, told, 2)
+			require.Equal(t, "topics/orders.kept-"+string(info.ID), told[1].(event.DirectoryKept).Path)
+
+			os.Remove(filepath.Join(dir, "clean"))
+			copyDir(t, newer, meta)
+			e = openReal(t, dir)
+			d, err := e.Consume(&ConsumeRequest{Topic: "orders", Wait: 30 * time.Second})
+			require.NoError(t, err)
+			require.Equal(t, "one", string(d.Payload))
+			require.NoDirExists(t, kept)
+			require.NoError(t, e.Close())
+		})
+	}
+}
+
+// fixedFS cannot rename some directories, like an overlay file system or a mount point. A mount
+// point cannot be removed either.
+type fixedFS struct {
+	vfs.FS
+	fixed func(name string) bool
+	mount bool
+}
+
+type fixedDir struct {
+	vfs.Dir
+	fs   fixedFS
+	path string
+}
+
+func (s fixedFS) OpenRoot(path string, create bool) (vfs.Dir, error) {
+	d, err := s.FS.OpenRoot(path, create)
+	return &fixedDir{d, s, ""}, err
+}
+
+func (d *fixedDir) OpenDir(name string) (vfs.Dir, error) {
+	sub, err := d.Dir.OpenDir(name)
+	if err != nil {
+		return nil, err
+	}
+	return &fixedDir{sub, d.fs, d.path + name + "/"}, nil
+}
+
+func (d *fixedDir) Rename(from, to string) error {
+	_, err := d.Stat(to)
+	if info, serr := d.Stat(from); serr == nil && info.Dir && (d.fs.fixed(d.path+from) || d.fs.mount && err == nil && d.fs.fixed(d.path+to)) {
+		if d.fs.mount {
+			return &os.LinkError{Op: "rename", Old: from, New: to, Err: syscall.EBUSY}
+		}
+		return &os.LinkError{Op: "rename", Old: from, New: to, Err: syscall.EXDEV}
+	}
+	return d.Dir.Rename(from, to)
+}
+
+func (d *fixedDir) Remove(name string) error {
+	if d.fs.mount && d.fs.fixed(d.path+name) {
+		return &os.PathError{Op: "remove", Path: name, Err: syscall.EBUSY}
+	}
+	return d.Dir.Remove(name)
+}
+
+// A topic whose directory cannot be renamed can still be deleted, recreated and purged, and the
+// node restarts afterwards, even after a crash at any operation.
+func TestDirectoriesThatCannotBeRenamed(t *testing.T) {
+	for _, mount := range []bool{false, true} {
+		t.Run(fmt.Sprint("mount ", mount), func(t *testing.T) {
+			changes := map[string]func(e *Engine) error{
+				"delete": func(e *Engine) error {
+					if err := e.DeleteTopic("t"); err != nil {
+						return err
+					}
+					_, err := e.CreateTopic(one(0))
+					return err
+				},
+				"purge": func(e *Engine) error { _, err := e.PurgeTopic("t"); return err },
+			}
+			for name, change := range changes {
+				t.Run(name, func(t *testing.T) {
+					for n := 0; fixedScenario(t, mount, change, n); n += testsize.Pick(23, 5, 1) {
+					}
+				})
+			}
+		})
+	}
+}
+
+func fixedScenario(t *testing.T, mount bool, change func(e *Engine) error, n int) (struck bool) {
+	inWorld(t, func(l *lab) {
+		layer := func(name string) bool { return name == "topics/t" }
+		boot := func() {
+			opened := l.w.Env().NewEvent()
+			var err error
+			l.proc = l.m.Boot(func(e *env.Env) {
+				files := fixedFS{e.FS(), layer, mount}
+				l.engine, err = Open("data", Options{Env: e.WithFS(files), Listener: func(v Event) { l.events = append(l.events, v) }})
+				opened.Set()
+			})
+			require.True(t, opened.WaitUntil(l.w.Now().Add(time.Minute)))
+			require.NoError(t, err)
+		}
+		l.mustBoot()
+		l.topic(one(0))
+		l.produce("t", "old")
+		require.NotNil(t, l.mustConsume("t"))
+		l.close()
+		boot()
+		l.produce("t", "older")
+		if n > 0 {
+			l.m.ArmCrash(sim.PowerFailure, n)
+		}
+		done := false
+		l.proc.Call("change", env.Forever, func() { done = change(l.engine) == nil })
+		struck = !l.proc.Alive()
+		l.m.Disarm()
+		if n == 0 {
+			require.True(t, done)
+			struck = true
+		}
+		if !l.proc.Alive() {
+			boot()
+		}
+		l.sleep(2 * time.Second)
+		l.m.PowerLoss()
+		boot()
+		if done {
+			require.Empty(t, l.all("t"))
+		} else {
+			l.call(func(e *Engine) { e.CreateTopic(one(0)) })
+		}
+		l.produce("t", "new")
+		all := l.all("t")
+		require.Equal(t, "new", all[len(all)-1])
+		require.Zero(t, count[event.DirectoryKept](l))
+		l.sleep(2 * time.Second)
+		require.Equal(t, []string{"t"}, l.directories())
+	})
+	return struck
+}
+
+// If any disk operation of a purge fails, the engine still opens after a restart or power loss, has
+// everything accepted since, and leaves no directory behind.
+func TestPurgeOnAFailingDisk(t *testing.T) {
+	seen := 0
+	for _, f := range []struct {
+		op           sim.Op
+		fault        sim.Fault
+		calls, seeds int
+	}{
+		{sim.OpSyncDir, sim.NamesLost, 4, testsize.Pick(1, 3, 40, 1000)}, // topics/ only, with many possible outcomes
+		{sim.OpSyncDir, sim.FailEIO, 4, testsize.Pick(1, 2, 10, 100)},
+		{sim.OpRename, sim.FailEIO, 5, testsize.Pick(1, 1, 4, 40)},
+		{sim.OpCreate, sim.FailEIO, 8, testsize.Pick(1, 1, 4, 40)},
+		{sim.OpOpen, sim.FailEIO, 12, testsize.Pick(1, 1, 4, 40)},
+		{sim.OpSync, sim.SyncLost, 4, testsize.Pick(1, 1, 4, 40)},
+		{sim.OpRemove, sim.FailEIO, 8, testsize.Pick(1, 1, 4, 40)},
+	} {
+		for first := 1; first <= f.calls; first++ {
+			for second := range testsize.Pick(1, 4) {
+				for seed := range uint64(f.seeds) {
+					if purgeFails(t, seed, f.op, f.fault, first, second) {
+						seen++
+					}
+				}
+			}
+		}
+	}
+	require.Greater(t, seen, testsize.Pick(0, 0, 50))
+}
+
+func purgeFails(t *testing.T, seed uint64, op sim.Op, fault sim.Fault, first, second int) (struck bool) {
+	at := fmt.Sprintf("seed %d: %v of %v number %d, then %d", seed, fault, op, first, second)
+	inSeed(t, seed, func(l *lab) {
+		l.mustBoot()
+		l.topic(one(0))
+		l.produce("t", "old")
+		require.NotNil(t, l.mustConsume("t"))
+		path := ""
+		if op == sim.OpSyncDir {
+			path = "data/topics"
+		}
+		l.m.ArmFault(fault, op, path, first)
+		if second > 0 {
+			l.m.ArmFault(fault, op, path, first+second)
+		}
+		purged := false
+		l.call(func(e *Engine) { _, err := e.PurgeTopic("t"); purged = err == nil })
+		l.sleep(time.Duration(seed%3) * 1500 * time.Millisecond)
+		struck = l.m.Armed() == 0
+		l.m.ClearFaults()
+		l.m.CrashProcess()
+		require.NoError(t, l.boot(Options{}), at)
+		if purged {
+			l.produce("t", "new")
+		}
+		l.sleep(time.Duration(seed%5) * 5 * time.Millisecond)
+		l.m.PowerLoss()
+		require.NoError(t, l.boot(Options{}), at)
+		if all := l.all("t"); purged {
+			require.Equal(t, []string{"new"}, slices.Compact(all), at)
+		}
+		l.sleep(3 * time.Second)
+		require.Equal(t, []string{"t"}, l.directories(), at)
+	})
+	return struck
+}
+
+// A purge fails to rename the old directory, and then the topic is deleted. The next startup
+// removes the old directory, which belongs to the purged incarnation rather than the deleted one.
+func TestDeleteAfterAnIncompletePurge(t *testing.T) {
+	for first := range 8 { // any of the first calls that open topics/ fails
+		inWorld(t, func(l *lab) {
+			l.mustBoot()
+			l.topic(one(0))
+			l.produce("t", "old")
+			require.NotNil(t, l.mustConsume("t"))
+			l.m.ArmFault(sim.FailEIO, sim.OpOpen, "data/topics", first+1)
+			l.call(func(e *Engine) { e.PurgeTopic("t") }) // it may fail
+			l.m.ClearFaults()
+			l.call(func(e *Engine) { require.NoError(t, e.DeleteTopic("t")) })
+			l.m.CrashProcess()
+			l.mustBoot()
+			l.sleep(time.Second)
+			require.Zero(t, count[event.DirectoryKept](l), "open %d failed", first+1)
+		})
+	}
+}
+
+// Foreign files in a data directory are left untouched and break nothing, even on first startup. If
+// a topic takes a foreign directory's name, the directory is quarantined intact.
+func TestForeignNames(t *testing.T) {
+	dir := t.TempDir()
+	at := func(path string) string { return filepath.Join(dir, path) }
+	places := []string{"", "topics", "ingress", "ingress/produce", "ingress/parked", "metastore", "topics/t", "topics/t/p00000"}
+	scatter := func() {
+		for _, place := range places {
+			for _, name := range []string{"lost+found", "backup", "backup/old"} {
+				require.NoError(t, os.MkdirAll(at(place+"/"+name), 0o700))
+			}
+			for _, name := range []string{"README", ".nfs0001", "backup/notes"} {
+				require.NoError(t, os.WriteFile(at(place+"/"+name), []byte("mine"), 0o600))
+			}
+		}
+	}
+	places = places[:6]
+	scatter()
+	e := openReal(t, dir)
+	_, err := e.CreateTopic(TopicSpec{Name: "t", Partitions: 1})
+	require.NoError(t, err)
+	require.NoError(t, e.Close())
+	places = places[:8]
+	scatter()
+	e = openReal(t, dir)
+	require.NoError(t, e.Produce(Message{Topic: "t", Partition: Pin(0), Payload: []byte("x")}))
+	_, err = e.Consume(&ConsumeRequest{Topic: "t", Wait: 30 * time.Second})
+	require.NoError(t, err)
+	require.NoError(t, e.Close())
+	e = openReal(t, dir)
+	for _, place := range places {
+		require.FileExists(t, at(place+"/README"))
+		require.FileExists(t, at(place+"/backup/notes"))
+		require.DirExists(t, at(place+"/lost+found"))
+	}
+	_, err = e.CreateTopic(TopicSpec{Name: "backup"})
+	require.NoError(t, err)
+	kept, err := filepath.Glob(at("topics/backup.kept-*/notes"))
+	require.NoError(t, err)
+	require.Len(t, kept, 1)
+	require.NoError(t, e.Close())
+}
+
+// A first startup is reported as new rather than as following an unclean shutdown.
+func TestNewDirectoryIsReported(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		require.Contains(t, l.events, Event(event.Opened{New: true}))
+		l.m.CrashProcess()
+		l.mustBoot()
+		require.Contains(t, l.events, Event(event.Opened{}))
+	})
+}

@@ -1,0 +1,211 @@
+package engine
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/engine/event"
+	"narad/env/vfs"
+	"narad/internal/base"
+	"narad/internal/metastore"
+	"narad/internal/topicdir"
+	"narad/sim/disk"
+)
+
+// onDisk modifies the topic directories of a machine whose engine is stopped.
+func (l *lab) onDisk(do func(topics vfs.Dir)) {
+	topics, err := disk.FS(l.m.Disk()).OpenRoot("data/topics", false)
+	require.NoError(l.t, err)
+	do(topics)
+	require.NoError(l.t, topics.Sync())
+	require.NoError(l.t, topics.Close())
+}
+
+// setID overwrites an incarnation file.
+func setID(t *testing.T, topics vfs.Dir, topic string, id base.Incarnation) {
+	dir, err := topics.OpenDir(topic)
+	require.NoError(t, err)
+	require.NoError(t, vfs.ReplaceFile(dir, metastore.IncarnationFile, []byte(id)))
+	require.NoError(t, dir.Close())
+}
+
+// A topic whose directory cannot be verified is refused with an error that names the file and the
+// remedy, and other topics are unaffected. Its accepted messages wait, and are delivered after a
+// repair, with or without a restart.
+func TestRefusedTopic(t *testing.T) {
+	type how struct{ harm, mend func(topics vfs.Dir) }
+	id := "" // of the topic
+	set := func(to string) func(vfs.Dir) {
+		return func(topics vfs.Dir) { setID(t, topics, "t", base.Incarnation(to)) }
+	}
+	move := func(from, to string) func(vfs.Dir) {
+		return func(topics vfs.Dir) { require.NoError(t, topics.Rename(from, to)) }
+	}
+	mend := func(topics vfs.Dir) { setID(t, topics, "t", base.Incarnation(id)) }
+	for name, h := range map[string]how{
+		"emptied":                {set(""), mend},
+		"one bit":                {set("0123456789abcdeg"), mend},
+		"another one's":          {set("0123456789abcdef"), mend},
+		"file missing":           {func(topics vfs.Dir) { require.NoError(t, topics.Remove("t/"+metastore.IncarnationFile)) }, mend},
+		"directory missing":      {move("t", "elsewhere+"), move("elsewhere+", "t")},
+		"empty directory":        {func(d vfs.Dir) { move("t", "elsewhere+")(d); require.NoError(t, d.Mkdir("t")) }, func(d vfs.Dir) { require.NoError(t, d.Remove("t")); move("elsewhere+", "t")(d) }},
+		"exchanged with another": {func(d vfs.Dir) { move("t", "x")(d); move("u", "t")(d); move("x", "u")(d) }, func(d vfs.Dir) { move("t", "x")(d); move("u", "t")(d); move("x", "u")(d) }},
+	} {
+		for _, running := range []bool{true, false} {
+			t.Run(name, func(t *testing.T) {
+				inWorld(t, func(l *lab) {
+					l.mustBoot()
+					l.topic(TopicSpec{Name: "t", Partitions: 2})
+					l.topic(TopicSpec{Name: "u", Partitions: 1})
+					l.topic(TopicSpec{Name: "v", Partitions: 1})
+					l.sendNumbered("t", 0, 0, 10)
+					l.sendNumbered("u", 0, 0, 10)
+					l.sleep(time.Second)
+					l.sendNumbered("t", 0, 10, 20) // some are only in the WAL
+					info, err := l.engine.Topic("t")
+					require.NoError(t, err)
+					id = string(info.ID)
+					l.m.CrashProcess()
+					l.onDisk(h.harm)
+					l.mustBoot()
+					l.refusedTopic(name == "exchanged with another")
+					if !running {
+						l.close()
+					}
+					l.onDisk(h.mend)
+					if !running {
+						l.mustBoot()
+					}
+					l.sleep(recheckInterval + emptyRetryMax + time.Second)
+					require.Equal(t, numbered(0, 21), append(l.drained("t", 0), l.drained("t", 1)...))
+					require.Equal(t, numbered(0, 10), l.drained("u", 0))
+					require.Empty(t, l.engine.Internals().Parked())
+					view, err := l.engine.Describe("t")
+					require.NoError(t, err)
+					require.Empty(t, view.Refused)
+					require.Equal(t, running, count[event.TopicServed](l) > 0)
+					l.close()
+				})
+			})
+		}
+	}
+}
+
+// refusedTopic checks that the engine refuses topic t, and possibly u, but serves v.
+func (l *lab) refusedTopic(both bool) {
+	t := l.t
+	l.call(func(e *Engine) {
+		named := func(err error) {
+			require.ErrorIs(t, err, ErrTopicRefused)
+			require.ErrorIs(t, err, ErrRefused)
+			require.ErrorContains(t, err, "topics/t")
+			require.ErrorContains(t, err, "restore")
+		}
+		_, err := e.Consume(&ConsumeRequest{Topic: "t", Wait: time.Second})
+		named(err)
+		_, err = e.Consume(&ConsumeRequest{Topic: "t", Partition: Pin(0), Wait: time.Second})
+		named(err)
+		named(e.Produce(Message{Topic: "t", Partition: Pin(0), Payload: []byte("x")}))
+		_, err = e.PurgeTopic("t")
+		named(err)
+		more := 3
+		_, err = e.AlterTopic("t", TopicPatch{Partitions: &more})
+		named(err)
+		view, err := e.Describe("t")
+		require.NoError(t, err)
+		require.Contains(t, view.Refused, "topics/t")
+		require.NotEmpty(t, view.Partitions[1].Refused)
+	})
+	l.produce("t", "0020") // to whichever partition
+	l.sendNumbered("v", 0, 0, 10)
+	l.sleep(recheckInterval + parkAfter)
+	require.Equal(t, numbered(0, 10), l.drained("v", 0))
+	told := map[bool]int{false: 1, true: 2}
+	require.Equal(t, told[both], count[event.TopicRefused](l))
+	require.Zero(t, count[event.PartitionRefused](l))
+	done, next := l.checkpoint()
+	require.Equal(t, next, done)
+	require.NotEmpty(t, l.engine.Internals().Parked())
+}
+
+// Deleting a refused topic abandons its own messages, but not those of the topic whose directory is
+// in its place.
+func TestDeleteRefusedTopic(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(TopicSpec{Name: "t", Partitions: 1})
+		l.topic(TopicSpec{Name: "u", Partitions: 1})
+		l.sendNumbered("t", 0, 0, 10)
+		l.sendNumbered("u", 0, 0, 10)
+		l.sleep(time.Second)
+		l.close()
+		l.onDisk(func(topics vfs.Dir) {
+			require.NoError(t, topics.Rename("t", "lost+"))
+			require.NoError(t, topics.Rename("u", "t"))
+		})
+		l.mustBoot()
+		l.produce("t", "x")
+		l.sleep(parkAfter + 2*time.Second)
+		require.Len(t, l.spillDirs(), 1)
+		u, err := l.engine.Topic("u")
+		require.NoError(t, err)
+		l.call(func(e *Engine) { require.NoError(t, e.DeleteTopic("t")) })
+		l.sleep(time.Second)
+		require.Empty(t, l.spillDirs())
+		kept := "t.kept-" + string(u.ID)
+		require.Contains(t, l.events, Event(event.DirectoryKept{Name: "t", Path: topicdir.Path(kept), Incarnation: u.ID}))
+		l.topic(TopicSpec{Name: "t", Partitions: 1})
+		l.sendNumbered("t", 0, 0, 5)
+		l.onDisk(func(topics vfs.Dir) { require.NoError(t, topics.Rename(kept, "u")) })
+		l.sleep(recheckInterval + time.Second)
+		require.Equal(t, numbered(0, 10), l.drained("u", 0))
+		require.Equal(t, numbered(0, 5), l.drained("t", 0))
+		l.close()
+	})
+}
+
+// A partition whose directory belongs to another partition, of any topic, is refused with an error
+// that names it. All others are served.
+func TestForeignPartitionIsRefused(t *testing.T) {
+	dir := t.TempDir()
+	e := openReal(t, dir)
+	for _, name := range []string{"salaries", "menu"} {
+		_, err := e.CreateTopic(TopicSpec{Name: name, Partitions: 2})
+		require.NoError(t, err)
+		for p := range int32(2) {
+			require.NoError(t, e.Produce(Message{Topic: name, Partition: Pin(p), Payload: []byte(name)}))
+			d, err := e.Consume(&ConsumeRequest{Topic: name, Partition: Pin(p), Wait: 30 * time.Second})
+			require.NoError(t, err)
+			require.NoError(t, e.Nack(name, d.Handle))
+		}
+	}
+	require.NoError(t, e.Close())
+	at := func(path string) string { return filepath.Join(dir, "topics", path) }
+	copyDir(t, at("salaries/p00000"), at("menu/p00000"))
+	copyDir(t, at("salaries/p00000"), at("salaries/p00001")) // of the same topic
+
+	e = openReal(t, dir)
+	for _, c := range []struct {
+		topic     string
+		partition int32
+		owner     string
+	}{{"menu", 0, "partition 0 of topic salaries"}, {"salaries", 1, "partition 0 of topic salaries"}, {"menu", 1, ""}, {"salaries", 0, ""}} {
+		d, err := e.Consume(&ConsumeRequest{Topic: c.topic, Partition: Pin(c.partition), Wait: time.Second})
+		if c.owner == "" {
+			require.NoError(t, err)
+			require.Equal(t, c.topic, string(d.Payload))
+			continue
+		}
+		var corrupt *CorruptError
+		require.ErrorAs(t, err, &corrupt)
+		require.ErrorContains(t, err, c.owner)
+		require.ErrorContains(t, err, "topics/"+c.topic+"/p0000")
+	}
+	require.NoError(t, e.Close())
+	_, err := os.Stat(at("menu/p00000"))
+	require.NoError(t, err)
+}

@@ -1,0 +1,89 @@
+package engine
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/engine/event"
+	"narad/internal/statefile"
+	"narad/sim"
+)
+
+// REC-07: if consumer state left in the page cache by a crash could not be synced, the next Close
+// fails and writes no clean mark, because a power loss could still lose acks of any age.
+func TestStopBeforeConsumerStateIsDurable(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		require.NoError(t, l.boot(Options{CommitInterval: time.Minute}))
+		l.topic(one(time.Minute))
+		l.produce("t", "a")
+		require.NoError(t, l.ack(l.mustConsume("t")))
+		l.sleep(time.Second)
+		l.m.CrashProcess()
+		require.NoError(t, l.boot(Options{CommitInterval: time.Minute}))
+		l.m.SetFaults(sim.FaultPlan{SyncEIO: 1_000_000, Only: contains("consumer.ahead")})
+		l.call(func(e *Engine) { require.ErrorContains(t, e.Close(), "not exact on the disk") })
+		l.proc.Wait()
+		l.m.ClearFaults()
+		_, _, err := l.m.Disk().Lookup(l.m.Disk().Root(), "data/"+statefile.CleanMarkName)
+		require.Error(t, err)
+		l.mustBoot()
+		l.sleep(2 * time.Second)
+		l.m.PowerLoss()
+		l.mustBoot()
+		require.Empty(t, l.all("t"))
+	})
+}
+
+// lastStart reports whether the last startup found a clean mark.
+func (l *lab) lastStart() (clean bool) {
+	for _, v := range l.events {
+		if o, ok := v.(event.Opened); ok {
+			clean = o.Clean
+		}
+	}
+	return clean
+}
+
+// REC-07: the clean mark is durably removed before anything else happens, so a power loss soon
+// after startup is seen as unclean.
+func TestCleanMarkRemovalIsDurable(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(one(0))
+		for range 40 { // an unsynced removal survives some power losses
+			l.close()
+			l.mustBoot()
+			require.True(t, l.lastStart())
+			l.m.PowerLoss()
+			l.mustBoot()
+			require.False(t, l.lastStart())
+		}
+	})
+}
+
+// what a killed process left in the page cache is synced soon after the restart even if the
+// partition is unused, so a power loss then loses no ack outside the contract's window.
+func TestKilledThenPowerLoss(t *testing.T) {
+	inWorldWith(t, sim.MachineConfig{}, func(l *lab) {
+		l.mustBoot()
+		l.topic(one(0))
+		for range 40 {
+			l.produce("t", "a", "b", "c")
+			require.NoError(t, l.ack(l.mustConsume("t")))
+			l.sleep(1500 * time.Millisecond) // the file is there, and its window durable
+			require.NoError(t, l.ack(l.mustConsume("t")))
+			l.sleep(150 * time.Millisecond) // in the page cache, most times
+			l.m.CrashProcess()
+			l.mustBoot()
+			l.sleep(2 * time.Second)
+			l.m.PowerLoss()
+			l.mustBoot()
+			d := l.mustConsume("t")
+			require.Equal(t, "c", string(d.Payload))
+			require.NoError(t, l.ack(d))
+			l.sleep(3 * time.Second)
+		}
+	})
+}
