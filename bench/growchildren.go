@@ -22,7 +22,7 @@ const (
 )
 
 // FanoutRun holds the measurements of a parent with a given number of children.
-type FamilyRun struct {
+type FanoutRun struct {
 	Children int            `json:"children"`
 	Paced    bool           `json:"paced"`
 	Messages int            `json:"messages"`
@@ -40,12 +40,12 @@ func (o Options) growChildren() (report.Section, error) {
 	}}}
 	s.Notes = []string{fmt.Sprintf("%d producers send single messages of %d bytes to 3 partitions. "+
 		"The CPU time of a copy is the difference to the run without children.", fanoutProducers, fanoutPayload)}
-	var all []FamilyRun
+	var all []FanoutRun
 	for _, producers := range []string{"paced", "flat out"} {
 		var alone float64
 		for _, children := range pick(o, []int{0, 2}, []int{0, 1, 10, 100}) {
 			o.Progress("%d children, %s", children, producers)
-			r := FamilyRun{Children: children, Paced: producers == "paced"}
+			r := FanoutRun{Children: children, Paced: producers == "paced"}
 			if err := o.runFanout(&r); err != nil {
 				return s, err
 			}
@@ -61,7 +61,7 @@ func (o Options) growChildren() (report.Section, error) {
 	return s, nil
 }
 
-func (o Options) runFanout(r *FamilyRun) error {
+func (o Options) runFanout(r *FanoutRun) error {
 	dir, err := os.MkdirTemp(o.Dir, "children")
 	if err != nil {
 		return err
@@ -90,7 +90,7 @@ func (o Options) runFanout(r *FamilyRun) error {
 	return nil
 }
 
-func (r *FamilyRun) produce(n *node.Node, d time.Duration) error {
+func (r *FanoutRun) produce(n *node.Node, d time.Duration) error {
 	m := engine.Message{Topic: "parent", Payload: make([]byte, fanoutPayload)}
 	took, errs := make([][]int64, fanoutProducers), make([]error, fanoutProducers)
 	start := time.Now()
@@ -113,7 +113,7 @@ func (r *FamilyRun) produce(n *node.Node, d time.Duration) error {
 	return errors.Join(errs...)
 }
 
-func (r *FamilyRun) catchUp(n *node.Node, parent engine.Topic) error {
+func (r *FanoutRun) catchUp(n *node.Node, parent engine.Topic) error {
 	lag := func() (most int64) {
 		for _, c := range n.Fanout.Here() {
 			most = max(most, c.Lag)

@@ -272,7 +272,7 @@ func TestBatcherIsBounded(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		require.ErrorIs(t, b.Close(ctx), context.DeadlineExceeded)
-		require.ErrorIs(t, got, ErrNoAnswer)
+		require.ErrorIs(t, got, ErrNoResponse)
 		require.True(t, errors.Is(got, context.Canceled))
 	})
 }

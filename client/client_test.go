@@ -99,7 +99,7 @@ func TestNoResponse(t *testing.T) {
 	err := f.client.Produce(t.Context(), Outgoing{Topic: "t", Payload: []byte("x")})
 	var e *Error
 	require.ErrorAs(t, err, &e)
-	require.ErrorIs(t, err, ErrNoAnswer)
+	require.ErrorIs(t, err, ErrNoResponse)
 	require.False(t, e.Unsent)
 
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
@@ -132,7 +132,7 @@ func TestContextAndRetryAfter(t *testing.T) {
 	time.AfterFunc(50*time.Millisecond, stop)
 	_, err := f.client.Consume(ctx, "t", ConsumeOptions{Wait: time.Minute})
 	require.ErrorIs(t, err, context.Canceled)
-	require.ErrorIs(t, err, ErrNoAnswer)
+	require.ErrorIs(t, err, ErrNoResponse)
 }
 
 // Requests carry the client's name; topic names and keys are escaped.

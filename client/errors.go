@@ -36,7 +36,7 @@ var (
 	ErrServer = errors.New("server error")
 	// ErrNoResponse reports that there was no response. Unless Error.Unsent is true, the operation
 	// may have taken effect.
-	ErrNoAnswer = errors.New("no response")
+	ErrNoResponse = errors.New("no response")
 )
 
 // Error describes a failed operation. Use errors.Is to test for its kind, such as [ErrNotFound].
@@ -73,7 +73,7 @@ func (e *Error) Unwrap() []error {
 func (e *Error) kind() error {
 	switch e.Status {
 	case 0:
-		return ErrNoAnswer
+		return ErrNoResponse
 	case http.StatusUnauthorized:
 		return ErrUnauthorized
 	case http.StatusForbidden:
@@ -152,7 +152,7 @@ func retryable(err error) bool {
 		return false
 	}
 	switch e.kind() {
-	case ErrNoAnswer, ErrUnavailable, ErrTooMany, ErrServer:
+	case ErrNoResponse, ErrUnavailable, ErrTooMany, ErrServer:
 		return true
 	}
 	return false

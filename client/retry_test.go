@@ -88,7 +88,7 @@ func TestRetryAfterExtendsBackoff(t *testing.T) {
 func TestTimeout(t *testing.T) {
 	hang := func(request) reply { return reply{status: 204, after: time.Hour} }
 	virtual(t, oneNode, Options{Attempts: 2, Timeout: 3 * time.Second}, hang, func(t *testing.T, c *Client, tr *transport) {
-		require.ErrorIs(t, c.Ack(t.Context(), "t", "0:0:1"), ErrNoAnswer)
+		require.ErrorIs(t, c.Ack(t.Context(), "t", "0:0:1"), ErrNoResponse)
 		require.InDelta(t, 3.05, tr.requests[1].at.Seconds(), 0.06)
 		_, err := c.Consume(t.Context(), "t", ConsumeOptions{Wait: 10 * time.Second})
 		require.ErrorIs(t, err, context.DeadlineExceeded)
@@ -176,7 +176,7 @@ func TestAllBreakersOpen(t *testing.T) {
 	for _, nodes := range []string{oneNode, "http://a:1,http://b:1"} {
 		virtual(t, nodes, Options{Attempts: 1}, statuses(0), func(t *testing.T, c *Client, tr *transport) {
 			for range 40 {
-				require.ErrorIs(t, c.Ack(t.Context(), "t", "0:0:1"), ErrNoAnswer)
+				require.ErrorIs(t, c.Ack(t.Context(), "t", "0:0:1"), ErrNoResponse)
 			}
 			require.Len(t, tr.requests, 40)
 		})

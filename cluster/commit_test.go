@@ -110,7 +110,7 @@ func TestLostCommitResponse(t *testing.T) {
 		s.sender.Produce("t", 0, "b")
 		s.awaitStored(0, 2)
 		s.Sleep(20 * time.Second)
-		require.NotEmpty(t, simcluster.EventsOf[dispatch.Parked](s.sender))
+		require.NotEmpty(t, simcluster.EventsOf[dispatch.Spilled](s.sender))
 		s.owner.Kill()
 		s.sender.Kill()
 		s.World.Net().Heal()

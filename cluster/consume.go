@@ -15,7 +15,7 @@ func newConsumers(n *Node) *consume.Service {
 // Consume is [engine.Engine.Consume] across all nodes. A request pinned to a remote partition may
 // fail with ErrOwnerSilent, ErrOwnerDead or ErrUnavailable.
 func (n *Node) Consume(r *engine.ConsumeRequest) (*engine.Delivery, error) {
-	if n.Lone() && !n.Stalled() {
+	if n.SingleNode() && !n.Stalled() {
 		return n.Engine.Consume(r)
 	}
 	ds, err := n.ConsumeBatch(r, 1)
@@ -31,7 +31,7 @@ func (n *Node) ConsumeBatch(r *engine.ConsumeRequest, count int) (ds []*engine.D
 	if n.Stalled() { // the scan could hang, and the client should use another node
 		return nil, engine.ErrDiskStalled
 	}
-	if n.Lone() {
+	if n.SingleNode() {
 		return n.Engine.ConsumeBatch(r, count)
 	}
 	deadline := n.env.Now().Add(min(max(r.Wait, 0), engine.MaxWait))
@@ -44,7 +44,7 @@ func (n *Node) ConsumeBatch(r *engine.ConsumeRequest, count int) (ds []*engine.D
 
 // Replay is [engine.Engine.Replay] at the partition's owner. It fails like a pinned consume.
 func (n *Node) Replay(topic string, partition int32, offset int64) (d *engine.Delivery, err error) {
-	if n.Lone() {
+	if n.SingleNode() {
 		return n.Engine.Replay(topic, partition, offset)
 	}
 	err = n.withCatchUp(func() (err error) {

@@ -36,7 +36,7 @@ type confirmer struct {
 // CatchUp returns nil once this node has applied every change acknowledged before the call. Its
 // errors wrap ErrUnavailable.
 func (n *Node) CatchUp() error {
-	if n.Lone() {
+	if n.SingleNode() {
 		return nil
 	}
 	c := n.confirmer
@@ -53,7 +53,7 @@ func (n *Node) confirm() error {
 	if err := n.store.Confirm(); err != nil {
 		return fmt.Errorf("%w: %w", engine.ErrUnavailable, err)
 	}
-	if !n.AwaitFollowed(n.store.Version(), n.env.Now().Add(followWait)) {
+	if !n.AwaitApplied(n.store.Version(), n.env.Now().Add(followWait)) {
 		return errLagging
 	}
 	return nil
@@ -63,7 +63,7 @@ func (n *Node) confirm() error {
 // retries once (C3).
 func (n *Node) withCatchUp(request func() error) error {
 	err := request()
-	if err == nil || n.Lone() || !errors.Is(err, engine.ErrTopicNotFound) {
+	if err == nil || n.SingleNode() || !errors.Is(err, engine.ErrTopicNotFound) {
 		return err
 	}
 	if err := n.CatchUp(); err != nil {
@@ -77,7 +77,7 @@ func (n *Node) serveFollow(r *rpc.Request) (wire.Message, error) {
 	if err := r.Decode(&want); err != nil {
 		return nil, err
 	}
-	if !n.AwaitFollowed(want.Sequence, r.Deadline) {
+	if !n.AwaitApplied(want.Sequence, r.Deadline) {
 		return nil, toPeer(errLagging)
 	}
 	return nil, nil
@@ -119,7 +119,7 @@ func (n *Node) lagging(ids []string, version uint64) (rest []string) {
 // Spread returns result, the outcome of a metadata change. On success it first waits briefly for
 // the other members to apply the change, so that a client sees it on any node.
 func (n *Node) Spread(result error) error {
-	if result == nil && !n.Lone() {
+	if result == nil && !n.SingleNode() {
 		n.lagging(slices.DeleteFunc(n.livePeers(), n.calls.Unreachable), n.store.Version())
 	}
 	return result
@@ -128,7 +128,7 @@ func (n *Node) Spread(result error) error {
 // AwaitMembers waits until every member has applied version or is marked dead. This node must
 // already have that version. After [EndWait] it returns an error wrapping metastore.ErrUncertain.
 func (n *Node) AwaitMembers(version uint64) error {
-	if n.Lone() {
+	if n.SingleNode() {
 		return nil
 	}
 	until := n.env.Now().Add(EndWait)
@@ -139,7 +139,7 @@ func (n *Node) AwaitMembers(version uint64) error {
 		rest = slices.DeleteFunc(rest, func(id string) bool { return !slices.Contains(live, id) })
 		rest = n.lagging(rest, version)
 	}
-	if !n.AwaitFollowed(version, n.env.Now().Add(followWait)) {
+	if !n.AwaitApplied(version, n.env.Now().Add(followWait)) {
 		rest = append(rest, n.ID())
 	}
 	if len(rest) > 0 {
@@ -152,12 +152,12 @@ func (n *Node) AwaitMembers(version uint64) error {
 
 // BeginShutdown announces that the node is about to stop. Requests then no longer wait for a silent
 // member to be marked dead, which takes longer than a shutdown may.
-func (n *Node) Hurry() { n.shuttingDown.Store(true) }
+func (n *Node) BeginShutdown() { n.shuttingDown.Store(true) }
 
 // Metastore returns the store for users and schemas. Changes to them, and Propose, wait as in
 // [Node.Spread].
 func (n *Node) Metastore() metastore.Store {
-	if n.Lone() {
+	if n.SingleNode() {
 		return n.Engine.Metastore()
 	}
 	return metastore.Intercept(n.store, func(p metastore.Plan) error {

@@ -63,7 +63,7 @@ func (n *Node) fault() error {
 	case vfs.IsNoSpace(err) && n.diskFull():
 	case err != nil:
 		return err
-	case !n.Sure():
+	case !n.MembershipValid():
 		return errNoHeartbeat
 	}
 	return nil
@@ -80,7 +80,7 @@ func (n *Node) Degraded() (codes []string) {
 	if n.diskFull() {
 		codes = append(codes, "disk_full")
 	}
-	if len(n.Parked()) > 0 {
+	if len(n.SpillLogs()) > 0 {
 		codes = append(codes, "messages_parked")
 	}
 	return codes

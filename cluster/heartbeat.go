@@ -54,7 +54,7 @@ func (h *heartbeater) beat() env.Instant {
 	sent := n.env.Now() // the leader receives it later, so its timeout also expires later
 	version, err := h.send()
 	h.failing.Store(err != nil)
-	if err != nil || !n.AwaitFollowed(version, n.env.Now().Add(time.Second)) {
+	if err != nil || !n.AwaitApplied(version, n.env.Now().Add(time.Second)) {
 		h.failures.Add(1)
 		return n.env.Now().Add(heartbeatRetry)
 	}
@@ -66,7 +66,7 @@ func (h *heartbeater) beat() env.Instant {
 func (h *heartbeater) send() (version uint64, err error) {
 	n := h.node
 	beat := wire.Heartbeat{
-		Volume: n.Volume(), APIAddr: n.opts.APIAddr, Level: metastore.Level, Followed: n.Followed(),
+		Volume: n.Volume(), APIAddr: n.opts.APIAddr, Level: metastore.Level, Followed: n.AppliedVersion(),
 	}
 	leader, _ := n.store.Leader()
 	switch leader {
@@ -85,7 +85,7 @@ func (h *heartbeater) send() (version uint64, err error) {
 // changes made before that time, and no leader will mark it dead within [DeadAfter] of it. ok is
 // false until the first acknowledgement after startup.
 func (n *Node) Confirmed() (at env.Instant, ok bool) {
-	if n.Lone() {
+	if n.SingleNode() {
 		return n.env.Now(), true
 	}
 	if sent := n.heartbeater.confirmed.Load(); sent != nil {
@@ -97,7 +97,7 @@ func (n *Node) Confirmed() (at env.Instant, ok bool) {
 // MembershipValid reports whether the node holds an unexpired membership lease, and so knows that
 // it is not marked dead. While it does, no delete or purge completes before this node has applied
 // it.
-func (n *Node) Sure() bool {
+func (n *Node) MembershipValid() bool {
 	at, ok := n.Confirmed()
 	return ok && n.env.Now() < at.Add(membershipLease)
 }

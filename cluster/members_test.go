@@ -24,7 +24,7 @@ func awaitDead(c *simcluster.Cluster, m *simcluster.Member) time.Duration {
 }
 
 func isSure(m *simcluster.Member) (sure bool) {
-	m.Do(func(n *node.Node) { sure = n.Sure() })
+	m.Do(func(n *node.Node) { sure = n.MembershipValid() })
 	return sure
 }
 
@@ -61,7 +61,7 @@ func TestNewLeaderWaitsInFull(t *testing.T) {
 		for range 4 {
 			c.Sleep(20 * time.Second)
 			require.False(t, memberRecord(c, m).Dead)
-			require.NoError(t, c.Leader().Try(func(n *node.Node) error { return n.Store().HandOver() }))
+			require.NoError(t, c.Leader().Try(func(n *node.Node) error { return n.Store().TransferLeadership() }))
 		}
 		require.GreaterOrEqual(t, awaitDead(c, m), cluster.DeadAfter-time.Second)
 	})
@@ -131,8 +131,8 @@ func TestReportsForOperators(t *testing.T) {
 		asked.Machine.JumpWall(time.Hour)
 		down.Stop()
 		c.Sleep(5 * time.Second)
-		survey := func() (s cluster.Survey) {
-			asked.Do(func(n *node.Node) { s, _ = n.Survey("a", engine.AnyPartition) })
+		survey := func() (s cluster.TopicStats) {
+			asked.Do(func(n *node.Node) { s, _ = n.TopicStats("a", engine.AnyPartition) })
 			return s
 		}
 		parts := survey().Partitions

@@ -9,7 +9,7 @@ import (
 
 // Move describes a partition that has a target.
 type Move struct {
-	metastore.Place
+	metastore.PartitionEpoch
 	From, To metastore.Member
 }
 
@@ -20,7 +20,7 @@ func movesOf(s *metastore.State) (moves []Move) {
 	for _, m := range s.Moves() {
 		from, _ := s.Member(m.Assignment.Owner)
 		to, _ := s.Member(m.Assignment.Target)
-		moves = append(moves, Move{m.Place, from, to})
+		moves = append(moves, Move{m.PartitionEpoch, from, to})
 	}
 	return moves
 }
@@ -49,7 +49,7 @@ func (n *Node) AbortMove(
 	store := metastore.Guarded(n.Metastore(), guards...)
 	return move, store.Propose(func(s *metastore.State) (metastore.Change, error) {
 		now, err := abortable(s, topic, partition, move.To.ID)
-		return metastore.CallOff(now.Place), err
+		return metastore.CancelMove(now.PartitionEpoch), err
 	})
 }
 

@@ -11,7 +11,7 @@ import (
 
 // MaxMoves limits concurrent moves in a cluster. Moves that are stuck because their source is down
 // do not count.
-const MovesMax = 8
+const MaxMoves = 8
 
 // planRound plans moves and removes drained members. It has its own task because it waits for
 // status reports, which must not delay failure detection.
@@ -35,7 +35,7 @@ func (c *controller) planRound() env.Instant {
 func (c *controller) stepDownIfFaulty() {
 	n := c.node
 	if n.opts.Check() != nil && n.anyPeer(func(s Status) bool { return !s.Faulty }) {
-		_ = n.store.HandOver()
+		_ = n.store.TransferLeadership()
 	}
 }
 
@@ -97,16 +97,16 @@ type planner struct {
 // so a new leader continues where the old one stopped. The tracker only guides the choices.
 func nextStep(s *metastore.State, t *moveTracker) metastore.Change {
 	p := newPlanner(s, t)
-	slots, evict := MovesMax, metastore.Change{}
+	slots, evict := MaxMoves, metastore.Change{}
 	for _, m := range p.moves {
 		switch {
 		case p.shouldCallOff(m):
-			return metastore.CallOff(m.Place)
+			return metastore.CancelMove(m.PartitionEpoch)
 		case p.stuckReason(m) == "":
 			slots--
 		case m.From.Alive() && !p.down(m.From.ID):
 			slots--
-			evict = metastore.CallOff(m.Place)
+			evict = metastore.CancelMove(m.PartitionEpoch)
 		}
 	}
 	if len(p.receivers) == 0 || s.Knows(metastore.LevelMoves) != nil {
@@ -151,12 +151,12 @@ func newPlanner(s *metastore.State, t *moveTracker) *planner {
 }
 
 // places yields each partition with its assignment.
-func places(s *metastore.State) iter.Seq2[metastore.Place, metastore.Assignment] {
-	return func(yield func(metastore.Place, metastore.Assignment) bool) {
+func places(s *metastore.State) iter.Seq2[metastore.PartitionEpoch, metastore.Assignment] {
+	return func(yield func(metastore.PartitionEpoch, metastore.Assignment) bool) {
 		for _, name := range s.TopicNames() {
 			t, _ := s.Topic(name)
 			for i, a := range s.Assignments(name) {
-				at := metastore.Place{Topic: name, Incarnation: t.ID, Partition: int32(i), Epoch: a.Epoch}
+				at := metastore.PartitionEpoch{Topic: name, Incarnation: t.ID, Partition: int32(i), Epoch: a.Epoch}
 				if !yield(at, a) {
 					return
 				}
@@ -183,16 +183,16 @@ func (p *planner) shouldCallOff(m Move) bool {
 	if p.down(m.From.ID) || reason == SourceFailing {
 		return false
 	}
-	colocates := p.hasTwin(m.To.ID, m.Place) // the link may be newer than the move
+	colocates := p.hasTwin(m.To.ID, m.PartitionEpoch) // the link may be newer than the move
 	if !m.From.Draining {
 		return reason != "" || colocates && m.To.Filling
 	}
-	to := p.bestTarget(m.Place)
-	return !p.avoids(to, m.Place) && (reason != "" || colocates && !p.hasTwin(to, m.Place))
+	to := p.bestTarget(m.PartitionEpoch)
+	return !p.avoids(to, m.PartitionEpoch) && (reason != "" || colocates && !p.hasTwin(to, m.PartitionEpoch))
 }
 
 // avoids reports whether a move to a member is expected to fail.
-func (p *planner) avoids(to string, at metastore.Place) bool {
+func (p *planner) avoids(to string, at metastore.PartitionEpoch) bool {
 	return p.full(to) || p.now < p.history(at, to).retryAt
 }
 
@@ -208,7 +208,7 @@ func rank(b bool) int {
 
 // bestTarget ranks the receivers for a partition that must move. It excludes none: if all are bad,
 // the move shows why, and continues once the cause is fixed.
-func (p *planner) bestTarget(at metastore.Place) string {
+func (p *planner) bestTarget(at metastore.PartitionEpoch) string {
 	cost := func(id string) []int {
 		return []int{
 			rank(p.avoids(id, at)),
@@ -278,7 +278,7 @@ func (p *planner) fill() metastore.Change {
 
 // choose returns a partition of the topic that the two members share most unevenly. It prefers
 // one that has not failed, and then one whose copy can resume.
-func (p *planner) choose(from, to string) (best metastore.Place, found bool) {
+func (p *planner) choose(from, to string) (best metastore.PartitionEpoch, found bool) {
 	excess := map[string]int{}
 	for at, a := range places(p.state) {
 		switch home(a) {
@@ -288,7 +288,7 @@ func (p *planner) choose(from, to string) (best metastore.Place, found bool) {
 			excess[at.Topic]--
 		}
 	}
-	cost := func(at metastore.Place) []int {
+	cost := func(at metastore.PartitionEpoch) []int {
 		return []int{
 			rank(p.avoids(to, at)), rank(!p.hasPartialCopy(to, at)),
 			p.topicFailures[at.Topic], -excess[at.Topic],
@@ -308,7 +308,7 @@ func (p *planner) choose(from, to string) (best metastore.Place, found bool) {
 // hasTwin reports whether a member has the same partition of the topic's parent or of a child. A
 // replica on the same node as its parent adds no redundancy (FAN-02). Both ends of a move count,
 // because it may be cancelled.
-func (p *planner) hasTwin(member string, at metastore.Place) bool {
+func (p *planner) hasTwin(member string, at metastore.PartitionEpoch) bool {
 	has := func(topic string) bool {
 		all := p.state.Assignments(topic)
 		return int(at.Partition) < len(all) &&

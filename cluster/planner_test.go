@@ -47,7 +47,7 @@ func TestPlannerSettles(t *testing.T) {
 				apply(step)
 			} else if len(moves) > 0 {
 				m := rapid.SampledFrom(moves).Draw(t, "done")
-				apply(metastore.Flip(m.Place))
+				apply(metastore.Flip(m.PartitionEpoch))
 			} else {
 				break
 			}

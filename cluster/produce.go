@@ -23,7 +23,7 @@ func (n *Node) ProduceBatch(topic string, messages []engine.Message) error {
 }
 
 func (n *Node) produce(accept func() error) error {
-	if n.Lone() {
+	if n.SingleNode() {
 		return accept()
 	}
 	n.producing.Add(1) // before the check, so that Status misses no produce

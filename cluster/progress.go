@@ -58,14 +58,16 @@ type route struct {
 	to          string
 }
 
-func routeOf(at metastore.Place, to string) route { return route{at.Incarnation, at.Partition, to} }
+func routeOf(at metastore.PartitionEpoch, to string) route {
+	return route{at.Incarnation, at.Partition, to}
+}
 
 // routeHistory is what the leader has seen on a route.
 type routeHistory struct {
 	StuckMove // Reason is the last failure, and empty after progress
 
-	at       metastore.Place // of the latest move
-	stuck    bool            // the latest move is stuck now
+	at       metastore.PartitionEpoch // of the latest move
+	stuck    bool                     // the latest move is stuck now
 	restarts int
 	failures int // how often it became stuck while the source was up
 	copied   int64
@@ -125,21 +127,21 @@ func (t *moveTracker) update(
 
 // track returns the history of a move's route, and notes a new epoch.
 func (t *moveTracker) track(m Move) *routeHistory {
-	key := routeOf(m.Place, m.To.ID)
+	key := routeOf(m.PartitionEpoch, m.To.ID)
 	h := t.routes[key]
 	switch {
 	case h == nil:
 		h = &routeHistory{}
 		h.Topic, h.Partition, h.From, h.To = m.Topic, m.Partition, m.From.ID, m.To.ID
 		t.routes[key] = h
-	case h.at == m.Place:
+	case h.at == m.PartitionEpoch:
 		return h
 	case h.stuck, t.now < h.graceUntil:
 		h.restarts = 0
 	default:
 		h.restarts++
 	}
-	h.at, h.stuck, h.copied, h.needs, h.progressAt = m.Place, false, 0, 0, t.now
+	h.at, h.stuck, h.copied, h.needs, h.progressAt = m.PartitionEpoch, false, 0, 0, t.now
 	return h
 }
 
@@ -197,13 +199,13 @@ func (t *moveTracker) down(id string) bool {
 func (t *moveTracker) report(id string) *Status { return cmp.Or(t.reports[id], &Status{}) }
 
 // history returns a copy of a route's history, which is empty if the route was never tried.
-func (t *moveTracker) history(at metastore.Place, to string) routeHistory {
+func (t *moveTracker) history(at metastore.PartitionEpoch, to string) routeHistory {
 	return *cmp.Or(t.routes[routeOf(at, to)], &routeHistory{})
 }
 
 // stuckReason returns the code of a move that is stuck now, or "".
 func (t *moveTracker) stuckReason(m Move) string {
-	if h := t.history(m.Place, m.To.ID); h.at == m.Place && h.stuck {
+	if h := t.history(m.PartitionEpoch, m.To.ID); h.at == m.PartitionEpoch && h.stuck {
 		return h.Code
 	}
 	return ""
@@ -231,8 +233,8 @@ func (t *moveTracker) stuckMoves(s *metastore.State) (all []StuckMove) {
 }
 
 // hasPartialCopy reports whether a member could resume an earlier copy of a partition.
-func (t *moveTracker) hasPartialCopy(id string, at metastore.Place) bool {
-	return slices.ContainsFunc(t.report(id).Work.Partial, func(p metastore.Place) bool {
+func (t *moveTracker) hasPartialCopy(id string, at metastore.PartitionEpoch) bool {
+	return slices.ContainsFunc(t.report(id).Work.Partial, func(p metastore.PartitionEpoch) bool {
 		return routeOf(p, id) == routeOf(at, id)
 	})
 }

@@ -136,7 +136,7 @@ func TestStuckMovesYieldTheirSlots(t *testing.T) {
 		m.AwaitReady()
 		require.NoError(t, decommission(c, m.ID))
 		c.Await("the healthy partitions", 10*time.Second, func() bool {
-			require.LessOrEqual(t, len(c.Quorum.State().Moves()), cluster.MovesMax)
+			require.LessOrEqual(t, len(c.Quorum.State().Moves()), cluster.MaxMoves)
 			return c.Quorum.State().Load(m.ID).Owned == 25
 		})
 		require.Equal(t, []string{cluster.SourceFailing}, blockers(c, m))
@@ -154,14 +154,14 @@ func TestDeadSourceHoldsNoSlots(t *testing.T) {
 		c.Sleep(3 * time.Second)
 		pair[0].Kill()
 		moves := c.Quorum.State().Moves()
-		require.Len(t, moves, cluster.MovesMax)
+		require.Len(t, moves, cluster.MaxMoves)
 		fresh := c.Add()
 		fresh.Start()
 		c.Await("its share", 2*time.Minute, func() bool { return c.Quorum.State().Load(fresh.ID).Owned >= 7 })
 		require.Subset(t, c.Quorum.State().Moves(), moves)
 
 		leader := c.Leader()
-		leader.Do(func(n *node.Node) { require.NoError(t, n.Store().HandOver()) })
+		leader.Do(func(n *node.Node) { require.NoError(t, n.Store().TransferLeadership()) })
 		require.NotEqual(t, leader.ID, c.Leader().ID)
 		fresh = c.Add()
 		fresh.Start()

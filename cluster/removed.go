@@ -72,7 +72,7 @@ func (r *replica) show(got wire.State) error {
 	}
 	s, err := metastore.LoadState(got.Sequence, slices.Values(records))
 	if err == nil {
-		r.Show(s)
+		r.Publish(s)
 	}
 	return err
 }

@@ -52,7 +52,7 @@ func (n *Node) Status() Status {
 	}
 	status.Producing = n.producing.Load()
 	status.Backlog = uint64(n.Backlog())
-	if !n.Lone() {
+	if !n.SingleNode() {
 		status.Silence = n.controller.silences()
 		if stuck := n.controller.stuck.Load(); stuck != nil {
 			status.Stuck = *stuck
@@ -80,7 +80,7 @@ func (n *Node) serveStatus(*rpc.Request) (wire.Message, error) {
 
 // StatusOf asks a member for its report.
 func (n *Node) StatusOf(id string) (s Status, err error) {
-	if id == n.ID() || n.Lone() {
+	if id == n.ID() || n.SingleNode() {
 		return n.Status(), nil
 	}
 	call := rpc.Call{Peer: id, Op: wire.OpStatus, Budget: reportWait}
@@ -106,7 +106,7 @@ type MemberView struct {
 // Members describes the current members according to the local replica. It returns nil in
 // single-node mode.
 func (n *Node) Members() (views []MemberView) {
-	if n.Lone() {
+	if n.SingleNode() {
 		return nil
 	}
 	s := n.State()

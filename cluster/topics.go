@@ -40,7 +40,7 @@ func (n *Node) CreateTopic(spec engine.TopicSpec, guards ...metastore.Guard) (en
 // awaitForming waits briefly for a new cluster's initial members to join.
 func (n *Node) awaitForming() {
 	until := n.env.Now().Add(formingWait)
-	for !n.Lone() && n.env.Now() < until {
+	for !n.SingleNode() && n.env.Now() < until {
 		if s := n.State(); s.Topics() > 0 || len(s.Members()) >= max(n.opts.Expected, 1) {
 			return
 		}
@@ -87,7 +87,7 @@ func (n *Node) PurgeTopic(name string, guards ...metastore.Guard) (engine.Topic,
 // topic with this name (C1).
 func (n *Node) awaitEnd(name string) error {
 	end, open := n.State().End(name)
-	if !open || n.Lone() {
+	if !open || n.SingleNode() {
 		return nil
 	}
 	if err := n.AwaitMembers(end.Sequence); err != nil {

@@ -83,7 +83,7 @@ func TestStopEndsTheWaitOfADelete(t *testing.T) {
 		c.World.Net().Isolate(aFollower(c).ID)
 		leader.Go(func(n *node.Node) {
 			n.Env().Sleep(2 * time.Second)
-			n.Hurry()
+			n.BeginShutdown()
 		})
 		took := c.Took(func() { require.ErrorIs(t, deleteAt(leader, "a"), metastore.ErrUncertain) })
 		require.Less(t, took, 5*time.Second)

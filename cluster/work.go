@@ -9,12 +9,12 @@ import (
 // Work is the part of a node's status that package move provides. Operators see its JSON.
 type Work struct {
 	Moves  []MoveProgress // inbound moves
-	Asides []Aside
+	Asides []QuarantinedCopy
 	// Owes is set while an old copy may hold records that must be reingested.
 	Owes      bool
 	OwesError string // the last reingest failure, if any
 	// Partial lists the unfinished copies from which a move to this node could resume.
-	Partial []metastore.Place
+	Partial []metastore.PartitionEpoch
 }
 
 // MoveProgress is the target's report of a move.
@@ -40,7 +40,7 @@ type MoveProgress struct {
 }
 
 // QuarantinedCopy is a copy that a node keeps for the operator and does not serve.
-type Aside struct {
+type QuarantinedCopy struct {
 	Kind      string    `json:"kind"` // partition or topic_incarnation
 	Topic     string    `json:"topic"`
 	Partition int32     `json:"partition"` // -1: the whole topic
@@ -50,7 +50,7 @@ type Aside struct {
 }
 
 // QuarantinedBytes returns the total size of the quarantined copies.
-func (w Work) AsideBytes() (sum int64) {
+func (w Work) QuarantinedBytes() (sum int64) {
 	for _, a := range w.Asides {
 		sum += a.Bytes
 	}

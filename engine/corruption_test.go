@@ -93,19 +93,19 @@ func TestSpilledRecordCorrupted(t *testing.T) {
 			l.hide("topics/t/p00000")
 			l.sendNumbered("t", 0, 0, 10)
 			l.sleep(2 * parkAfter)
-			dir := l.engine.Internals().Parked()[0].Dir
+			dir := l.engine.Internals().SpillLogs()[0].Dir
 			rot(t, l, dir, "0005")
 			l.m.ClearFaults()
 			stops[stop](l)
 			l.sleep(2 * emptyRetryMax)
 			require.Equal(t, append(numbered(0, 5), numbered(6, 10)...), l.drained("t", 0))
-			require.Empty(t, l.engine.Internals().Parked())
+			require.Empty(t, l.engine.Internals().SpillLogs())
 			root := openData(l.m.Disk())
 			defer root.Close()
 			kept, err := vfs.ReadFile(root, dir+".00000000000000000006.lost", 1<<10)
 			require.NoError(t, err)
 			require.Contains(t, string(kept), "1005")
-			require.Equal(t, 1, count[dispatch.ParkedDamaged](l))
+			require.Equal(t, 1, count[dispatch.SpillDamaged](l))
 			l.close()
 		})
 	}

@@ -145,11 +145,11 @@ func (p *partition) checkEnd(dir vfs.Dir, hw int64) error {
 
 // markClean durably records that everything is on disk, along with the end of each log.
 func (e *Engine) markClean() error {
-	parked, err := e.dispatcher.ParkedEnds()
+	parked, err := e.dispatcher.SpillEnds()
 	if err != nil {
 		return err
 	}
-	m := statefile.CleanMark{WALNext: e.wal.Next(), Metastore: e.meta.Version(), Parked: parked}
+	m := statefile.CleanMark{WALNext: e.wal.Next(), Metastore: e.meta.Version(), SpillLogs: parked}
 	for _, t := range e.allTopics() {
 		for _, p := range t.partitions() {
 			p.queue.mu.Lock()
@@ -201,7 +201,7 @@ func (e *Engine) quarantineUnknown() error {
 	if err != nil {
 		return err
 	}
-	for _, p := range e.Internals().Parked() {
+	for _, p := range e.Internals().SpillLogs() {
 		topics[p.Incarnation] = p.Topic
 	}
 	return e.dirs.Quarantine(topics)

@@ -48,7 +48,7 @@ type PartitionView struct {
 
 	// Parked describes the spill log that holds messages while the partition is unavailable, or is
 	// nil.
-	Parked *ParkedLog
+	Parked *SpillLog
 }
 
 // Lag returns the number of messages above the frontier, settled or not, or 0 if unknown.
@@ -142,7 +142,7 @@ func (e *Engine) Describe(name string) (TopicView, error) {
 	for i, p := range parts {
 		v.Partitions[i] = p.view()
 	}
-	for _, parked := range e.Internals().Parked() {
+	for _, parked := range e.Internals().SpillLogs() {
 		if p := int(parked.Partition); parked.Topic == name && parked.Incarnation == t.info.ID && p < len(parts) {
 			v.Partitions[p].Parked = &parked
 		}
@@ -173,7 +173,7 @@ func (p *partition) view() PartitionView {
 // most once per run. It opens the log, and closes it again unless another task has used it in the
 // meantime. If another task is using the partition, LoadStats returns without waiting. It never
 // changes consumer state.
-func (e Internals) Learn(topic string, partition int32) error {
+func (e Internals) LoadStats(topic string, partition int32) error {
 	if !e.gate.enter() {
 		return ErrClosed
 	}

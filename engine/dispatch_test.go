@@ -41,7 +41,7 @@ func (l *lab) sendTo(partition int32, n int) {
 
 // Constants of package dispatch that these tests depend on.
 const (
-	parkAfter     = dispatch.ParkAfter
+	parkAfter     = dispatch.SpillAfter
 	lookAhead     = 16 // windows that it reads past the checkpoint
 	walRetry      = time.Second
 	emptyRetryMax = 10 * time.Second // between attempts to drain a spill log
@@ -186,7 +186,7 @@ func testHeldRecord(t *testing.T, parked bool) {
 			l.sleep(2 * time.Second)
 			stored, _ = l.engine.wal.Checkpoint()
 			require.EqualValues(t, 54, stored)
-			require.Len(t, l.engine.Internals().Parked(), 2)
+			require.Len(t, l.engine.Internals().SpillLogs(), 2)
 		}
 		l.call(func(e *Engine) {
 			three := 3
@@ -198,7 +198,7 @@ func testHeldRecord(t *testing.T, parked bool) {
 		require.Equal(t, []uint64{1, 2, 54}, l.dispatchedTo(2))
 		stored, _ = l.engine.wal.Checkpoint()
 		require.EqualValues(t, 55, stored)
-		left := l.engine.Internals().Parked()
+		left := l.engine.Internals().SpillLogs()
 		require.Len(t, left, 1, "what nobody can read is never dropped")
 		require.Equal(t, "ingress/parked/unreadable", left[0].Dir)
 		require.EqualValues(t, 1, left[0].Messages)

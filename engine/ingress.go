@@ -35,9 +35,9 @@ func (e Internals) Ingress() Ingress {
 // ones. It is 0 only if there are none. Messages spilled for a quarantined topic do not count,
 // because no node can take them. Backlog does not block on I/O.
 func (e Internals) Backlog() int64 {
-	return e.dispatcher.Backlog(func(p ParkedLog) bool {
+	return e.dispatcher.Backlog(func(p SpillLog) bool {
 		now, _ := e.meta.Get(p.Topic)
-		return now.ID != p.Incarnation && e.dirs.Keeps(p.Incarnation)
+		return now.ID != p.Incarnation && e.dirs.IsQuarantined(p.Incarnation)
 	})
 }
 
@@ -48,7 +48,9 @@ func (e Internals) AwaitDispatched(until env.Instant) bool { return e.dispatcher
 // isProvisional reports whether this node's membership lease has expired, so that a topic may have
 // ended without its knowledge. A produce must check this before looking up the topic, because the
 // node may catch up in between.
-func (e *Engine) isProvisional() bool { return e.opts.Cluster != nil && !e.opts.Cluster.Sure() }
+func (e *Engine) isProvisional() bool {
+	return e.opts.Cluster != nil && !e.opts.Cluster.MembershipValid()
+}
 
 // mayResend reports whether this node's WAL could resend records below a ceiling, even after a
 // power loss. A ceiling beyond the end of the WAL predates a restore: those records are gone, and

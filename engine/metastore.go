@@ -51,7 +51,7 @@ func (e *Engine) openMetastore(mark *statefile.CleanMark) error {
 	case len(e.meta.State().Members()) > 1:
 		return errors.New("the data directory belongs to a cluster and cannot be opened in single-node mode")
 	case fresh:
-		return e.dirs.RefuseStrangers(metastoreDirName)
+		return e.dirs.RejectOrphans(metastoreDirName)
 	}
 	return nil
 }
@@ -79,7 +79,7 @@ func metaError(op, topic string, err error) error {
 		return err
 	case errors.Is(err, metastore.ErrExists), errors.As(err, &clash):
 		return fmt.Errorf("%w: %w", ErrTopicExists, err)
-	case errors.Is(err, metastore.ErrFamily):
+	case errors.Is(err, metastore.ErrLinkConflict):
 		return err
 	case errors.Is(err, metastore.ErrNotFound):
 		return fmt.Errorf("%w: %w", ErrTopicNotFound, err)

@@ -33,7 +33,7 @@ func (p *partition) inEpoch(epoch uint64, do func()) error {
 // Offer durably records that a target may copy a partition, and sets or renews the permit: for the
 // rest of the epoch, the partition is served only until that instant. An expired permit is not
 // renewed.
-func (e Internals) Offer(at metastore.Place, permit env.Instant) error {
+func (e Internals) Offer(at metastore.PartitionEpoch, permit env.Instant) error {
 	return e.at(routing.AddressOf(at), func(p *partition) error {
 		e.changing.Lock()
 		defer e.changing.Unlock()
@@ -50,14 +50,14 @@ func (e Internals) Offer(at metastore.Place, permit env.Instant) error {
 }
 
 // Halted reports whether a partition has stopped serving for the rest of this epoch.
-func (e Internals) Halted(at metastore.Place) (halted bool) {
+func (e Internals) Halted(at metastore.PartitionEpoch) (halted bool) {
 	e.at(routing.AddressOf(at), func(p *partition) error { return p.inEpoch(at.Epoch, func() { halted = p.halted() }) })
 	return halted
 }
 
 // Seal freezes an offered partition, waits for commits in progress and up to grace for outstanding
 // leases, and then stops acks too. Only a higher epoch undoes this; it never times out.
-func (e Internals) Seal(at metastore.Place, grace time.Duration) error {
+func (e Internals) Seal(at metastore.PartitionEpoch, grace time.Duration) error {
 	until := e.env.Now().Add(grace)
 	return e.at(routing.AddressOf(at), func(p *partition) error {
 		for ; !e.gate.isClosed(); e.env.Sleep(drainPoll) {
@@ -79,7 +79,7 @@ func (e Internals) Seal(at metastore.Place, grace time.Duration) error {
 // Manifest describes a partition for copying. The consumer state is taken from the lease table at
 // the same moment as the end of the log (MOV-04, MOV-05). presentMs is the commit time that counts
 // as "now" when computing record ages.
-func (e Internals) Manifest(at metastore.Place) (m topicdir.Manifest, presentMs int64, err error) {
+func (e Internals) Manifest(at metastore.PartitionEpoch) (m topicdir.Manifest, presentMs int64, err error) {
 	clock := e.retention.clock()
 	err = e.at(routing.AddressOf(at), func(p *partition) (err error) {
 		for read := false; !read && err == nil; {
@@ -104,8 +104,8 @@ func (e Internals) Manifest(at metastore.Place) (m topicdir.Manifest, presentMs 
 // InTopic runs do on the directory of a partition's topic, in any epoch. It blocks all other
 // directory changes, so do must be quick. InTopic fails until the replica has caught up since
 // startup, and while a partition that has moved away has not been renamed yet.
-func (e Internals) InTopic(at metastore.Place, do func(vfs.Dir) error) error {
-	e.AwaitFollowed(e.meta.Version(), env.Forever)
+func (e Internals) InTopic(at metastore.PartitionEpoch, do func(vfs.Dir) error) error {
+	e.AwaitApplied(e.meta.Version(), env.Forever)
 	return e.at(routing.AddressOf(at), func(p *partition) error {
 		e.changing.Lock()
 		defer e.changing.Unlock()

@@ -86,7 +86,7 @@ type Options struct {
 	Coarse bool
 	// Counters, if set, is notified of deliveries and acks instead of Listener, which avoids
 	// allocating an event for each.
-	Tally Tally
+	Counters Counters
 	// SharedReads saves a copy by letting a delivery's Key and Payload alias the read cache. The
 	// caller must not modify them, and should not retain them for long. By default each delivery
 	// owns its memory.
@@ -95,7 +95,7 @@ type Options struct {
 
 // Counters counts delivered and acked messages. Its methods are subject to the same rules as
 // [Options.Listener].
-type Tally interface {
+type Counters interface {
 	// Delivered is called when messages from one partition are about to be returned to a consumer.
 	// bytes is the total size of their keys and payloads.
 	Delivered(key Key, messages, bytes int)

@@ -101,7 +101,7 @@ func (c *counts) listen(v Event) {
 // Counters see the same totals as the events they replace, which the listener no longer receives.
 func TestCounters(t *testing.T) {
 	c := &counts{map[Key]int{}, map[Key]int{}, map[Key]int{}, nil}
-	e, err := Open(t.TempDir(), Options{Listener: c.listen, Tally: c, Coarse: true})
+	e, err := Open(t.TempDir(), Options{Listener: c.listen, Counters: c, Coarse: true})
 	require.NoError(t, err)
 	_, err = e.CreateTopic(TopicSpec{Name: "t", Partitions: 2})
 	require.NoError(t, err)

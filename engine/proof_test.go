@@ -295,7 +295,7 @@ func (f *found) hear(v Event) {
 		f.loud = append(f.loud, v)
 	case event.SetAside:
 		f.aside = append(f.aside, v)
-	case dispatch.ParkingBegan:
+	case dispatch.SpillBegan:
 		f.parked = true
 	}
 }
@@ -317,7 +317,7 @@ func explore(e *env.Env, o Options) (*found, *Engine) {
 		return f, nil
 	}
 	for end := e.Now().Add(5 * time.Second); e.Now() < end; e.Sleep(5 * time.Millisecond) {
-		if stored, _ := engine.wal.Checkpoint(); stored == engine.wal.Next() && len(engine.Internals().Parked()) == 0 {
+		if stored, _ := engine.wal.Checkpoint(); stored == engine.wal.Next() && len(engine.Internals().SpillLogs()) == 0 {
 			break
 		}
 	}

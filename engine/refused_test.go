@@ -83,7 +83,7 @@ func TestRefusedTopic(t *testing.T) {
 					l.sleep(recheckInterval + emptyRetryMax + time.Second)
 					require.Equal(t, numbered(0, 21), append(l.drained("t", 0), l.drained("t", 1)...))
 					require.Equal(t, numbered(0, 10), l.drained("u", 0))
-					require.Empty(t, l.engine.Internals().Parked())
+					require.Empty(t, l.engine.Internals().SpillLogs())
 					view, err := l.engine.Describe("t")
 					require.NoError(t, err)
 					require.Empty(t, view.Refused)
@@ -129,7 +129,7 @@ func (l *lab) refusedTopic(both bool) {
 	require.Zero(t, count[event.PartitionRefused](l))
 	done, next := l.checkpoint()
 	require.Equal(t, next, done)
-	require.NotEmpty(t, l.engine.Internals().Parked())
+	require.NotEmpty(t, l.engine.Internals().SpillLogs())
 }
 
 // Deleting a refused topic abandons its own messages, but not those of the topic whose directory is

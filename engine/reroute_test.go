@@ -33,8 +33,8 @@ func TestRerouteAroundDamage(t *testing.T) {
 		l.sendNumbered("t", 0, 20, 30)
 		l.sleep(15 * time.Second)
 		require.Equal(t, numbered(20, 30), l.drained("t", 0))
-		require.Zero(t, count[dispatch.ParkingBegan](l))
-		require.Equal(t, 1, count[dispatch.DetourEnded](l))
+		require.Zero(t, count[dispatch.SpillBegan](l))
+		require.Equal(t, 1, count[dispatch.RerouteEnded](l))
 		l.close()
 	})
 }

@@ -79,7 +79,7 @@ func (r rollbackCase) play(t *testing.T) {
 		l.hide("topics/t/p00000")
 		l.sendNumbered("t", 0, 0, 10)
 		l.sleep(r.wait)
-		require.Equal(t, r.wait > parkAfter, len(l.engine.Internals().Parked()) == 1)
+		require.Equal(t, r.wait > parkAfter, len(l.engine.Internals().SpillLogs()) == 1)
 		l.m.CrashProcess()
 		l.m.ClearFaults()
 		newer := l.backUpMetastore()

@@ -95,7 +95,7 @@ func TestUnlinkedSpillLogAcceptsNothing(t *testing.T) {
 		l.hide("topics/t/p00000")
 		l.sendNumbered("t", 0, 0, 5)
 		l.sleep(2 * parkAfter)
-		unlink(l.engine.Internals().Parked()[0].Dir + "/00000000000000000001.wal")
+		unlink(l.engine.Internals().SpillLogs()[0].Dir + "/00000000000000000001.wal")
 		l.sendNumbered("t", 0, 5, 10)
 		l.sleep(parkAfter)
 		l.m.ClearFaults()
@@ -148,7 +148,7 @@ func TestOlderMetastoreWithoutTheDirectory(t *testing.T) {
 					l.topic(TopicSpec{Name: "b"})
 					stops["graceful"](l)
 					l.sleep(3 * parkAfter)
-					require.Len(l.t, l.engine.Internals().Parked(), 1)
+					require.Len(l.t, l.engine.Internals().SpillLogs(), 1)
 					require.Zero(l.t, l.engine.Internals().Backlog(), "quarantine must not block a decommission")
 					l.onDisk(func(d vfs.Dir) { require.NoError(l.t, d.Rename("moved away", "t")) })
 				},
@@ -162,7 +162,7 @@ func TestOlderMetastoreReportsExtraPartitions(t *testing.T) {
 		grow := func(e *Engine) {
 			_, err := e.AlterTopic("t", TopicPatch{Partitions: new(3)})
 			require.NoError(t, err)
-			require.Empty(t, e.Internals().KeptDirectories())
+			require.Empty(t, e.Internals().Quarantined())
 		}
 		l.mustBoot()
 		l.topic(one(time.Minute))
@@ -173,7 +173,7 @@ func TestOlderMetastoreReportsExtraPartitions(t *testing.T) {
 		l.close()
 		older()
 		l.mustBoot()
-		l.call(func(e *Engine) { require.Len(t, e.Internals().KeptDirectories(), 1) })
+		l.call(func(e *Engine) { require.Len(t, e.Internals().Quarantined(), 1) })
 		l.call(grow)
 		require.Equal(t, numbered(0, 5), l.drained("t", 1))
 	})

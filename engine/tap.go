@@ -46,7 +46,7 @@ func (e Internals) LogAt(a Address) (log *segment.Log, err error) {
 
 // PartitionStatus describes a partition. Unlike Describe it always fills in the log's fields,
 // opening the log only if they are not cached.
-func (e Internals) Glance(a Address) (v PartitionView, err error) {
+func (e Internals) PartitionStatus(a Address) (v PartitionView, err error) {
 	err = e.at(a, func(p *partition) (err error) {
 		_, _, err = p.opened()
 		for v = p.view(); err == nil && !v.LogKnown; v = p.view() {

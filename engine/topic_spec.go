@@ -30,7 +30,7 @@ type TopicSpec struct {
 	Schema json.RawMessage
 	// Tie atomically attaches the new topic to a fan-out parent. It is set by package
 	// cluster/fanout; applications leave it nil.
-	Tie *metastore.Tie
+	Tie *metastore.ParentLink
 }
 
 func (s TopicSpec) withDefaults() TopicSpec {

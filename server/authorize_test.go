@@ -183,7 +183,7 @@ func TestChangeIsOvertaken(t *testing.T) {
 		})
 		require.NoError(t, err)
 		n := newNode(t, Options{})
-		n.engine, n.server.queue = e, cluster.Alone(e)
+		n.engine, n.server.queue = e, cluster.NewSingleNode(e)
 		eve := withEve(n)
 		other = c.other
 		r := n.do(c.method, "/v1/topics"+c.path, []byte(`{"name":"u"}`), asClient, eve)

@@ -52,7 +52,7 @@ func (x *exchange) readBody(limit int64, b *budget) ([]byte, error) {
 	x.releaseAll()
 	x.held, x.charged = x.held[:0], 0
 	// A shorter remainder is drained by net/http or plainhttp after the handler returns.
-	if n := x.r.ContentLength; n < 0 || n-read >= plainhttp.DrainedMost {
+	if n := x.r.ContentLength; n < 0 || n-read >= plainhttp.MaxDrainBytes {
 		x.discardBody(limit)
 	}
 	return nil, err

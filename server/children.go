@@ -41,7 +41,7 @@ type attachRequest struct {
 }
 
 // maxDelayMs is the maximum fan-out delay, one year, in milliseconds.
-const maxDelayMs = metastore.DelayMsMax
+const maxDelayMs = metastore.MaxDelayMs
 
 // childRequest decodes the body of a children route. These routes respond 400 rather than 413 to an
 // oversized body.
@@ -153,8 +153,8 @@ func (s *Server) pauseChild(x *exchange) error {
 		return err
 	}
 	unprintable := func(r rune) bool { return !unicode.IsPrint(r) }
-	if len(req.Reason) > metastore.PauseReasonMax || strings.ContainsFunc(req.Reason, unprintable) {
-		return badf("reason must be at most %d bytes of printable text", metastore.PauseReasonMax)
+	if len(req.Reason) > metastore.MaxPauseReason || strings.ContainsFunc(req.Reason, unprintable) {
+		return badf("reason must be at most %d bytes of printable text", metastore.MaxPauseReason)
 	}
 	return s.setPause(x, parent, metastore.Pause{
 		Paused: true, Reason: req.Reason, By: x.user, AtMs: time.Now().UnixMilli(),

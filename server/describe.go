@@ -83,7 +83,7 @@ func (s *Server) getTopic(x *exchange) error {
 	if _, err := x.pathTopic(ActionRead); err != nil {
 		return err
 	}
-	view, err := s.queue.Survey(x.topic, one)
+	view, err := s.queue.TopicStats(x.topic, one)
 	if err != nil {
 		return err
 	}
@@ -104,7 +104,7 @@ const (
 	statusUnavailable = "owner_unavailable"
 )
 
-func (s *Server) statOf(p *cluster.PartitionSurvey) partitionBody {
+func (s *Server) statOf(p *cluster.PartitionStats) partitionBody {
 	stat := partitionBody{
 		Index: p.Partition, Segments: p.Segments, Oldest: p.Oldest, Next: p.HighWatermark,
 		HighWatermark: p.HighWatermark, SizeBytes: p.Bytes, OldestSegmentAt: p.FirstMs / 1000,

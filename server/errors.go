@@ -106,7 +106,7 @@ func metastoreStatus(err error) int {
 		return http.StatusServiceUnavailable
 	case errors.As(err, &clash), errors.Is(err, metastore.ErrExists), errors.Is(err, metastore.ErrUserExists),
 		errors.Is(err, metastore.ErrSchemaConflict), errors.Is(err, metastore.ErrSchemaBudget),
-		errors.Is(err, metastore.ErrFamily), errors.Is(err, metastore.ErrTopicChanged),
+		errors.Is(err, metastore.ErrLinkConflict), errors.Is(err, metastore.ErrTopicChanged),
 		errors.Is(err, metastore.ErrOlderMember):
 		return http.StatusConflict
 	case errors.Is(err, metastore.ErrNotFound), errors.Is(err, metastore.ErrUserNotFound),

@@ -93,7 +93,7 @@ var (
 // noStore disables caching. A cached consume would deliver one message to many consumers, and other
 // responses go stale immediately.
 func (x *exchange) noStore() {
-	if a, ok := x.ResponseWriter.(*plainhttp.Answer); ok {
+	if a, ok := x.ResponseWriter.(*plainhttp.Response); ok {
 		a.NoStore()
 		return
 	}
@@ -117,7 +117,7 @@ func (x *exchange) noContent() error {
 // unreachable. It does not retain body, but may write the newline into its spare capacity.
 func (x *exchange) json(status int, body []byte) error {
 	body = append(body, '\n')
-	if a, ok := x.ResponseWriter.(*plainhttp.Answer); ok {
+	if a, ok := x.ResponseWriter.(*plainhttp.Response); ok {
 		x.status, x.out = status, x.out+int64(len(body))
 		return a.JSON(status, body)
 	}

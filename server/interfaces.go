@@ -153,7 +153,7 @@ type Topics interface {
 	CreateTopic(spec engine.TopicSpec, guards ...metastore.Guard) (engine.Topic, error)
 	AlterTopic(name string, patch engine.TopicPatch, guards ...metastore.Guard) (engine.Topic, error)
 	DeleteTopic(name string, guards ...metastore.Guard) error
-	Survey(topic string, partition int32) (cluster.Survey, error)
+	TopicStats(topic string, partition int32) (cluster.TopicStats, error)
 }
 
 var _ Queue = (*cluster.Node)(nil)

@@ -52,9 +52,9 @@ type nodeStatusBody struct {
 }
 
 type quarantineBody struct {
-	Copies int             `json:"copies"`
-	Bytes  int64           `json:"bytes"`
-	List   []cluster.Aside `json:"list"`
+	Copies int                       `json:"copies"`
+	Bytes  int64                     `json:"bytes"`
+	List   []cluster.QuarantinedCopy `json:"list"`
 }
 
 func (s *Server) members(x *exchange) error {
@@ -103,7 +103,7 @@ func newNodeStatusBody(v cluster.MemberView) *nodeStatusBody {
 		BrokenLinks:     v.BrokenLinks,
 		ProduceInFlight: v.Status.Producing, DispatchBacklog: v.Status.Backlog,
 		Quarantine: quarantineBody{
-			Copies: len(work.Asides), Bytes: work.AsideBytes(),
+			Copies: len(work.Asides), Bytes: work.QuarantinedBytes(),
 			List: listOf(work.Asides[:min(len(work.Asides), maxQuarantineListed)]),
 		},
 	}

@@ -49,7 +49,7 @@ func (x *exchange) reserve(bytes int64) error {
 
 // waited extends the body's read deadline by the time the server kept the client waiting.
 func (x *exchange) waited(d time.Duration) {
-	if a, ok := x.ResponseWriter.(*plainhttp.Answer); ok {
+	if a, ok := x.ResponseWriter.(*plainhttp.Response); ok {
 		a.ExtendRead(d)
 		return
 	}

@@ -40,7 +40,7 @@ func newNode(t testing.TB, o Options) *node {
 	n := &node{t: t, disk: &failingFS{}}
 	e, err := engine.Open(t.TempDir(), engine.Options{Env: env.OS().WithFS(n.disk), Listener: n.listen})
 	require.NoError(t, err)
-	n.engine, n.server = e, New(cluster.Alone(e), o)
+	n.engine, n.server = e, New(cluster.NewSingleNode(e), o)
 	web := httptest.NewServer(n.server)
 	n.url, n.http = web.URL, web.Client()
 	n.http.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
@@ -160,7 +160,7 @@ func newServed(t testing.TB, o Options) *served {
 	next := s.server.handler
 	s.server.handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		s.inside.Add(1)
-		if _, ok := w.(*plainhttp.Answer); ok {
+		if _, ok := w.(*plainhttp.Response); ok {
 			s.plain.Add(1)
 		}
 		next.ServeHTTP(w, r)

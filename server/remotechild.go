@@ -46,7 +46,7 @@ func (x *exchange) remoteLinkBodyOf(l *metastore.Link) *remoteLinkBody {
 	return b
 }
 
-func (x *exchange) remoteChildBody(t metastore.Tie) topicBody {
+func (x *exchange) remoteChildBody(t metastore.ParentLink) topicBody {
 	b := topicBody{Name: t.Child, ID: base.Incarnation(t.Epoch), CreatedAt: t.Remote.CreatedAt}
 	b.linksBody = childLinks(t.Parent, &t.Link)
 	b.Remote = x.remoteLinkBodyOf(&t.Link)
@@ -54,21 +54,21 @@ func (x *exchange) remoteChildBody(t metastore.Tie) topicBody {
 }
 
 // remoteChild looks up a remote child by name.
-func (s *Server) remoteChild(name string) (metastore.Tie, bool) {
+func (s *Server) remoteChild(name string) (metastore.ParentLink, bool) {
 	if s.opts.Remotes == nil {
-		return metastore.Tie{}, false
+		return metastore.ParentLink{}, false
 	}
-	return s.queue.Metastore().State().Stub(name)
+	return s.queue.Metastore().State().RemoteChild(name)
 }
 
 // pathRemoteChild returns the child named in the path, if it is remote.
-func (x *exchange) pathRemoteChild() (metastore.Tie, bool) {
+func (x *exchange) pathRemoteChild() (metastore.ParentLink, bool) {
 	t, found := x.s.remoteChild(x.r.PathValue("child"))
 	return t, found && t.Parent == x.topic
 }
 
 // editRemoteChild applies a change to a remote child and responds with its new state.
-func (x *exchange) editRemoteChild(t metastore.Tie, change func(*remote.Remotes) error) error {
+func (x *exchange) editRemoteChild(t metastore.ParentLink, change func(*remote.Remotes) error) error {
 	if err := x.mayUseRemotes(); err != nil {
 		return err
 	}
@@ -82,7 +82,7 @@ func (x *exchange) editRemoteChild(t metastore.Tie, change func(*remote.Remotes)
 	return x.value(http.StatusOK, x.remoteChildBody(now))
 }
 
-func (x *exchange) detachRemoteChild(t metastore.Tie) error {
+func (x *exchange) detachRemoteChild(t metastore.ParentLink) error {
 	force, err := x.flagParam("force")
 	if err != nil {
 		return err
@@ -126,7 +126,7 @@ func (x *exchange) topicsAfter(after string, limit int) (all []topicBody) {
 	for _, t := range x.s.queue.Topics(after, limit) {
 		all = append(all, x.s.topicBodyOf(&t))
 	}
-	for _, t := range x.s.queue.Metastore().State().Stubs() {
+	for _, t := range x.s.queue.Metastore().State().RemoteChildren() {
 		if t.Child > after {
 			all = append(all, x.remoteChildBody(t))
 		}
@@ -155,7 +155,7 @@ func (s *Server) attachRemote(x *exchange, parent engine.Topic, q *attachRequest
 	if err != nil {
 		return remoteError(err)
 	}
-	stub := x.remoteChildBody(a.Tie)
+	stub := x.remoteChildBody(a.ParentLink)
 	if spec.DryRun {
 		return x.value(http.StatusOK, map[string]any{
 			"dry_run": true, "attach_offsets": stub.AttachOffsets, "checks": a.Checks,

@@ -127,7 +127,7 @@ func (s *Server) remoteBodyOf(r *metastore.Remote, nodes []remote.Report) remote
 	if r.CAPEM != "" {
 		b.CASum = fmt.Sprintf("%x", sha512.Sum512([]byte(r.CAPEM)))
 	}
-	for _, t := range s.queue.Metastore().State().Stubs() {
+	for _, t := range s.queue.Metastore().State().RemoteChildren() {
 		if t.Remote.Name == r.Name {
 			b.Links = append(b.Links, t.Parent+"/"+t.Child)
 		}

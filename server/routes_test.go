@@ -440,7 +440,7 @@ func TestWaitIsClamped(t *testing.T) {
 	r = n.get("/v1/topics/orders/consume?wait=50ms")
 	require.Equal(t, 204, r.status)
 	require.NotContains(t, r.header, "X-Narad-Wait-Clamped")
-	require.Equal(t, 10*time.Second, New(cluster.Alone(n.engine), Options{}).opts.MaxConsumeWait)
+	require.Equal(t, 10*time.Second, New(cluster.NewSingleNode(n.engine), Options{}).opts.MaxConsumeWait)
 }
 
 // FAIL-19, API-08: once the ingress WAL fails, produces get 500 until a restart. The response hides

@@ -115,7 +115,7 @@ func TestChangesWithoutALeader(t *testing.T) {
 	eng, err := engine.Open(t.TempDir(), engine.Options{Env: e, Metastore: store})
 	require.NoError(t, err)
 	defer eng.Close()
-	s := New(cluster.Alone(eng), Options{Schemas: NewSchemas(store, schema.NewChecker(schema.CheckerOptions{}))})
+	s := New(cluster.NewSingleNode(eng), Options{Schemas: NewSchemas(store, schema.NewChecker(schema.CheckerOptions{}))})
 	do := func(method, path, body string) *httptest.ResponseRecorder {
 		r := httptest.NewRequest(method, path, strings.NewReader(body))
 		r.Header.Set("X-Narad-Client", "test")

@@ -21,7 +21,7 @@ func host(t *testing.T, spoil func(http.Handler) http.Handler) *Server {
 	t.Helper()
 	e, err := engine.Open(t.TempDir(), engine.Options{})
 	require.NoError(t, err)
-	var h http.Handler = server.New(cluster.Alone(e), server.Options{})
+	var h http.Handler = server.New(cluster.NewSingleNode(e), server.Options{})
 	if spoil != nil {
 		h = spoil(h)
 	}

@@ -261,7 +261,7 @@ func TestParkedConsumersFollowAMove(t *testing.T) {
 			all = append(all, s.park(m), s.start(m, &engine.ConsumeRequest{Wait: long, Partition: engine.Pin(0)}, 1).parked())
 		}
 		topic, _ := s.Quorum.State().Topic("t")
-		place := metastore.Place{Topic: "t", Incarnation: topic.ID, Epoch: 1}
+		place := metastore.PartitionEpoch{Topic: "t", Incarnation: topic.ID, Epoch: 1}
 		s.NoError(s.a2.Try(func(n *node.Node) error {
 			return n.Store().Propose(func(*metastore.State) (metastore.Change, error) {
 				return metastore.SetTarget(place, s.a1.ID), nil

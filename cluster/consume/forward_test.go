@@ -107,7 +107,7 @@ func TestSlowOwnerHidesNoOther(t *testing.T) {
 		s.store(1, 2)
 		s.World.Net().ConfigureLink(s.b1.ID, s.a1.ID, delay(10*hop))
 		for range 2 {
-			s.served(consume.Patience+2*hop, s.ask(s.a1, 0, 1))
+			s.served(consume.ProbeTimeout+2*hop, s.ask(s.a1, 0, 1))
 		}
 		s.Sleep(2 * hop)
 		s.Zero(s.leases(), "the slow probe was given up")

@@ -26,7 +26,7 @@ func (r *request) probe(waitForSlow bool) ([]*engine.Delivery, error) {
 			return nil, engine.ErrCancelled
 		}
 		c := r.call(route.owners[(first+i)%n], wire.Consume{}, CallBudget)
-		if !c.await(r.env.Now().Add(Patience)) {
+		if !c.await(r.env.Now().Add(ProbeTimeout)) {
 			slow = append(slow, c)
 			r.watchClient()
 		} else if ds, err := c.result(); route.final(err) {
@@ -55,7 +55,7 @@ func (r *route) final(err error) bool {
 
 // claim fetches the message that an owner holds for this node (TOK-42).
 func (r *request) claim(owner string, hold uint64) ([]*engine.Delivery, error) {
-	c := r.call(owner, wire.Consume{Claim: hold}, min(max(r.left(), Patience), CallBudget))
+	c := r.call(owner, wire.Consume{Claim: hold}, min(max(r.left(), ProbeTimeout), CallBudget))
 	c.await(env.Forever)
 	ds, err := c.result()
 	switch {

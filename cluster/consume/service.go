@@ -18,7 +18,7 @@ const (
 	// CallBudget bounds a probe, a claim and a registration.
 	CallBudget = 500 * time.Millisecond
 	// ProbeTimeout is how long a consumer waits for one owner before it probes the next.
-	Patience = 50 * time.Millisecond
+	ProbeTimeout = 50 * time.Millisecond
 
 	minRetry, maxRetry = 25 * time.Millisecond, 500 * time.Millisecond // registration backoff
 	minPoll, maxPoll   = 100 * time.Millisecond, time.Second

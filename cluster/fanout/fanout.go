@@ -93,7 +93,7 @@ func (f *Fanout) Close() {
 // FinalCursors stops sending a sealed partition to remote children for the rest of its epoch, and
 // returns the cursors for its next owner. It waits up to a second for in-flight requests. ok is
 // false if no cursor is running, in which case the partition's file is up to date.
-func (f *Fanout) FinalCursors(at metastore.Place) (cursors topicdir.Cursors, ok bool) {
+func (f *Fanout) FinalCursors(at metastore.PartitionEpoch) (cursors topicdir.Cursors, ok bool) {
 	d := f.feedOf(at.Key())
 	if d == nil || d.at.Incarnation != at.Incarnation || d.assignment.Epoch != at.Epoch {
 		return topicdir.Cursors{}, false

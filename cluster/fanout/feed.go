@@ -106,7 +106,7 @@ func (d *feed) follow() error {
 	if state == d.followed || !d.current(state) {
 		return nil
 	}
-	log, err := d.fanout.engine.Glance(d.at)
+	log, err := d.fanout.engine.PartitionStatus(d.at)
 	if err != nil {
 		return err
 	}
@@ -140,7 +140,7 @@ func (d *feed) load() error {
 		return errBehind // the directory may still be that of an earlier epoch
 	}
 	// Opening the log clamps the file. Until it opens, the operator may replace the directory.
-	if _, err := d.fanout.engine.Glance(d.at); err != nil {
+	if _, err := d.fanout.engine.PartitionStatus(d.at); err != nil {
 		return err
 	}
 	var file topicdir.Cursors
@@ -183,7 +183,7 @@ func (d *feed) firstCursor(s *metastore.State, l metastore.Link, log engine.Part
 			c, lineage, saved = found, d.found.Lineage, true
 		}
 	}
-	agreed := s.Common(metastore.Place{
+	agreed := s.Common(metastore.PartitionEpoch{
 		Topic: d.at.Topic, Incarnation: d.at.Incarnation, Partition: d.at.Partition, Epoch: lineage,
 	})
 	// The metastore does not know where a restored log ends, but its own cursor file matches it.

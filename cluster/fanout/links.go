@@ -65,13 +65,13 @@ func (f *Fanout) Create(
 }
 
 // NewTie returns a link with a new epoch and without attach points.
-func (f *Fanout) NewTie(parent engine.Topic, child string, delayMs int64) metastore.Tie {
+func (f *Fanout) NewTie(parent engine.Topic, child string, delayMs int64) metastore.ParentLink {
 	seed := f.env.Seed("attach epoch")
 	link := metastore.Link{Child: child, Epoch: hex.EncodeToString(seed[:8]), DelayMs: delayMs}
-	return metastore.Tie{Parent: parent.Name, ParentID: parent.ID, Link: link}
+	return metastore.ParentLink{Parent: parent.Name, ParentID: parent.ID, Link: link}
 }
 
-func (f *Fanout) startAtEnds(tie *metastore.Tie, parent engine.Topic) error {
+func (f *Fanout) startAtEnds(tie *metastore.ParentLink, parent engine.Topic) error {
 	ends, err := f.Ends(parent)
 	for _, p := range ends {
 		tie.Starts = append(tie.Starts, metastore.Start{Offset: p.End, Lineage: p.Lineage})

@@ -123,7 +123,7 @@ func (s *localSink) split(b Batch) []*bucket {
 func (s *localSink) sendBucket(k *bucket) {
 	for len(k.records) > 0 {
 		n := 0
-		for bytes := 0; n < min(len(k.records), wire.CopyRecordsMax) && bytes < copyBytes; n++ {
+		for bytes := 0; n < min(len(k.records), wire.MaxCopyRecords) && bytes < copyBytes; n++ {
 			bytes += sizeOf(k.records[n])
 		}
 		m := &wire.Copy{To: s.target(k.partition), Records: k.records[:n]}

@@ -166,7 +166,7 @@ func TestTopicEndsQuietlyUnderProducers(t *testing.T) {
 			f.Sleep(10 * time.Second)
 			for _, m := range f.Members {
 				require.Empty(t, simcluster.EventsOf[dispatch.RecordHeld](m))
-				require.Empty(t, simcluster.EventsOf[dispatch.ParkingBegan](m))
+				require.Empty(t, simcluster.EventsOf[dispatch.SpillBegan](m))
 				require.Zero(t, m.Node.Backlog())
 			}
 		})

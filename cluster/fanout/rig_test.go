@@ -163,7 +163,7 @@ func (f *rig) move(topic string, target *simcluster.Member) {
 	f.must(func(n *node.Node) error {
 		return n.Store().Propose(func(s *metastore.State) (metastore.Change, error) {
 			moved, _ := s.Topic(topic)
-			at := metastore.Place{Topic: topic, Incarnation: moved.ID, Epoch: 1}
+			at := metastore.PartitionEpoch{Topic: topic, Incarnation: moved.ID, Epoch: 1}
 			return metastore.SetTarget(at, target.ID), nil
 		})
 	})

@@ -173,7 +173,7 @@ var (
 
 // followed waits until the engine has applied a metastore version.
 func (f *Fanout) followed(version uint64, until env.Instant) bool {
-	return f.opts.Calls == nil || f.engine.AwaitFollowed(version, until)
+	return f.opts.Calls == nil || f.engine.AwaitApplied(version, until)
 }
 
 // respond handles one node's part of askAll.
@@ -185,8 +185,8 @@ func (f *Fanout) respond(op wire.Op, q *wire.AboutParent, until env.Instant) ([]
 	case wire.OpSettle:
 		f.inbox.settle(until)
 	case wire.OpFlush:
-		ofParent := func(p engine.ParkedLog) bool { return p.Incarnation == q.ID }
-		if !f.engine.AwaitDispatched(until) || slices.ContainsFunc(f.engine.Parked(), ofParent) {
+		ofParent := func(p engine.SpillLog) bool { return p.Incarnation == q.ID }
+		if !f.engine.AwaitDispatched(until) || slices.ContainsFunc(f.engine.SpillLogs(), ofParent) {
 			return nil, errUndispatched
 		}
 	case wire.OpHurry:
@@ -208,8 +208,8 @@ func (f *Fanout) respond(op wire.Op, q *wire.AboutParent, until env.Instant) ([]
 // partitionsOf describes a topic's readable local partitions.
 func (f *Fanout) partitionsOf(state *metastore.State, name string) (all []Partition) {
 	for _, at := range f.partitionsHere(state, name) {
-		_ = f.engine.Learn(name, at.Partition) // loads the frontier; errors resurface below
-		log, err := f.engine.Glance(at)
+		_ = f.engine.LoadStats(name, at.Partition) // loads the frontier; errors resurface below
+		log, err := f.engine.PartitionStatus(at)
 		if err != nil {
 			continue
 		}

@@ -31,7 +31,7 @@ const (
 // Events for leftover copies. Dir is relative to the data directory.
 type (
 	// CopyQuarantined reports a copy that is kept for the operator (MOV-12).
-	CopySetAside struct {
+	CopyQuarantined struct {
 		Dir string
 		// Damage is why the copy's records could not be reingested, or nil.
 		Damage error
@@ -57,8 +57,8 @@ type visit struct {
 	retry       time.Duration
 	owes        bool // records may still have to be reingested
 	err         error
-	quarantined []cluster.Aside
-	partial     []metastore.Place // copies kept for a move to resume from
+	quarantined []cluster.QuarantinedCopy
+	partial     []metastore.PartitionEpoch // copies kept for a move to resume from
 }
 
 // summary is the result of a round.
@@ -95,12 +95,12 @@ func (l *leftovers) work() cluster.Work {
 	w := last.work
 	w.Owes = w.Owes || last.outdated(l.node.State())
 	w.Asides, w.Partial = slices.Clip(w.Asides), slices.Clip(w.Partial) // other callers share the summary
-	for _, k := range l.node.KeptDirectories() {
+	for _, k := range l.node.Quarantined() {
 		kind := "topic_incarnation"
 		if k.Partition >= 0 {
 			kind = "partition"
 		}
-		w.Asides = append(w.Asides, cluster.Aside{
+		w.Asides = append(w.Asides, cluster.QuarantinedCopy{
 			Kind: kind, Topic: k.Topic, Partition: k.Partition,
 			Dir: k.Path, Bytes: k.Bytes, ModTime: time.Unix(0, k.MTime).UTC(),
 		})
@@ -122,7 +122,7 @@ func (l *leftovers) round() env.Instant {
 			v = &visit{epochs: epochs, again: e.Now(), retry: minLeftoverRetry, owes: true}
 		}
 		if e.Now() >= v.again && !l.loop.Stopped() {
-			l.visit(metastore.Place{Topic: name, Incarnation: topic.ID}, v)
+			l.visit(metastore.PartitionEpoch{Topic: name, Incarnation: topic.ID}, v)
 		}
 		topics[topic.ID], next = v, min(next, v.again)
 		sum.work.Asides, sum.work.Owes = append(sum.work.Asides, v.quarantined...), sum.work.Owes || v.owes
@@ -137,7 +137,7 @@ func (l *leftovers) round() env.Instant {
 }
 
 // visit processes the copies in a topic's directory and schedules the next visit.
-func (l *leftovers) visit(topic metastore.Place, v *visit) {
+func (l *leftovers) visit(topic metastore.PartitionEpoch, v *visit) {
 	copies, err := l.list(topic)
 	view, _ := l.node.Engine.Describe(topic.Topic)
 	v.quarantined, v.partial, v.err = nil, nil, err
@@ -152,7 +152,7 @@ func (l *leftovers) visit(topic metastore.Place, v *visit) {
 		} else if result == errResumable {
 			v.partial = append(v.partial, topic)
 		}
-		if left.Kind == topicdir.Aside {
+		if left.Kind == topicdir.Quarantined {
 			v.quarantined = append(v.quarantined, left.describe())
 		}
 	}
@@ -166,7 +166,7 @@ func (l *leftovers) visit(topic metastore.Place, v *visit) {
 	}
 }
 
-func (l *leftovers) list(topic metastore.Place) (copies []topicdir.Copy, err error) {
+func (l *leftovers) list(topic metastore.PartitionEpoch) (copies []topicdir.Copy, err error) {
 	err = l.node.InTopic(topic, func(dir vfs.Dir) error {
 		entries, err := dir.List()
 		for _, entry := range entries {
@@ -183,7 +183,7 @@ func (l *leftovers) list(topic metastore.Place) (copies []topicdir.Copy, err err
 type leftover struct {
 	*leftovers
 	topicdir.Copy
-	at   metastore.Place
+	at   metastore.PartitionEpoch
 	owes bool
 
 	// Set by reingest.
@@ -214,7 +214,7 @@ func (l *leftover) settle() error {
 	switch me := l.node.Volume(); {
 	case l.Kind == topicdir.Spare:
 		return l.remove()
-	case l.Kind == topicdir.Aside, !found:
+	case l.Kind == topicdir.Quarantined, !found:
 		return nil
 	case l.Kind != topicdir.Incoming:
 	case a.TargetVolume == me && a.Epoch == l.Epoch, a.Volume == me && a.Copied && a.Since == l.Epoch+1:
@@ -296,7 +296,7 @@ func (m *Mover) serveHolds(r *rpc.Request) (wire.Message, error) {
 	if err := r.Decode(&at); err != nil {
 		return nil, err
 	}
-	manifest, _, err := m.node.Manifest(metastore.Place(at))
+	manifest, _, err := m.node.Manifest(metastore.PartitionEpoch(at))
 	return &wire.Holds{End: manifest.End}, err
 }
 
@@ -305,9 +305,9 @@ func (l *leftover) become(kind topicdir.Kind) error {
 }
 
 func (l *leftover) quarantine(damage error) error {
-	err := l.become(topicdir.Aside)
-	if l.Kind == topicdir.Aside {
-		l.node.Emit(CopySetAside{l.path(), damage})
+	err := l.become(topicdir.Quarantined)
+	if l.Kind == topicdir.Quarantined {
+		l.node.Emit(CopyQuarantined{l.path(), damage})
 	}
 	return err
 }
@@ -332,8 +332,8 @@ func (l *leftover) remove() error {
 }
 
 // describe reports a quarantined copy. Its size is 0 if the directory cannot be read.
-func (l *leftover) describe() cluster.Aside {
-	a := cluster.Aside{Kind: "partition", Topic: l.at.Topic, Partition: l.Partition, Dir: l.path()}
+func (l *leftover) describe() cluster.QuarantinedCopy {
+	a := cluster.QuarantinedCopy{Kind: "partition", Topic: l.at.Topic, Partition: l.Partition, Dir: l.path()}
 	_ = l.in(func(dir vfs.Dir) error {
 		entries, err := dir.List()
 		for _, entry := range entries {

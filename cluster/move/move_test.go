@@ -125,7 +125,7 @@ func TestSealedSourceCancelsMove(t *testing.T) {
 		_, err := s.source.Consume("t", 0, 0)
 		require.ErrorIs(t, err, engine.ErrEmpty)
 		s.produce(s.source, 1)
-		require.InDelta(t, move.Patience, s.end(), float64(time.Second))
+		require.InDelta(t, move.SealTimeout, s.end(), float64(time.Second))
 		s.settle(s.source, 2)
 		s.begin(s.target)
 		require.ErrorIs(t, s.propose(metastore.Flip(first)), metastore.ErrAssignmentChanged)
@@ -142,7 +142,7 @@ func TestCancelledMoveKeepsLeases(t *testing.T) {
 		s.store(1)
 		open, first := s.take(s.source, 0), s.place()
 		s.whenSealed(s.isolate(s.target))
-		require.NoError(t, s.propose(metastore.CallOff(first)))
+		require.NoError(t, s.propose(metastore.CancelMove(first)))
 		s.Sleep(100 * time.Millisecond)
 		late := s.source.Try(func(n *node.Node) error { return n.Seal(first, 0) })
 		require.ErrorIs(t, late, engine.ErrElsewhere) // RequestNamesEpoch

@@ -32,7 +32,7 @@ type Settings struct {
 	Rate int64
 	// FinalCursors returns the cursors of a sealed partition's children. If it is nil or reports
 	// false, the move takes them from their file, which lags behind.
-	FinalCursors func(metastore.Place) (topicdir.Cursors, bool)
+	FinalCursors func(metastore.PartitionEpoch) (topicdir.Cursors, bool)
 }
 
 var errEnded = errors.New("the move is not in progress on this node")
@@ -46,16 +46,16 @@ type Mover struct {
 	loop      *env.Loop
 	tasks     *env.Group
 	unwatch   func()
-	cursors   func(metastore.Place) (topicdir.Cursors, bool)
+	cursors   func(metastore.PartitionEpoch) (topicdir.Cursors, bool)
 
 	mu    sync.Mutex // guards moves
-	moves map[metastore.Place]*move
+	moves map[metastore.PartitionEpoch]*move
 }
 
 // move is this node's view of a move.
 type move struct {
 	*Mover
-	at     metastore.Place
+	at     metastore.PartitionEpoch
 	from   string
 	ended  *env.Event // set when the epoch ends or the node stops
 	source *source    // nil unless this node is the source
@@ -69,7 +69,7 @@ type move struct {
 // Start registers the move handlers on a node with peers. Call it before the node's own Start.
 func Start(n *cluster.Node, s Settings) *Mover {
 	e := n.Env()
-	m := &Mover{node: n, env: e, loop: e.NewLoop(), tasks: e.NewGroup(), moves: map[metastore.Place]*move{}}
+	m := &Mover{node: n, env: e, loop: e.NewLoop(), tasks: e.NewGroup(), moves: map[metastore.PartitionEpoch]*move{}}
 	m.throttle.rate = cmp.Or(max(s.Rate, 0), DefaultRate)
 	m.leftovers, m.cursors = newLeftovers(m), s.FinalCursors
 	n.Calls().Handle(wire.OpManifest, rpc.Unbounded, m.serveManifest)
@@ -107,7 +107,7 @@ func (m *Mover) all() []*move {
 }
 
 // find returns a move that is in progress or whose task is still running, or nil.
-func (m *Mover) find(at metastore.Place) *move {
+func (m *Mover) find(at metastore.PartitionEpoch) *move {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.moves[at]
@@ -117,7 +117,7 @@ func (m *Mover) find(at metastore.Place) *move {
 func (m *Mover) reconcile() env.Instant {
 	state := m.node.State()
 	for _, found := range state.Moves() {
-		mv := m.find(found.Place)
+		mv := m.find(found.PartitionEpoch)
 		if mv == nil {
 			mv = m.begin(found)
 		}
@@ -147,7 +147,7 @@ func (m *Mover) locked(do func()) {
 }
 
 func (m *Mover) begin(found metastore.Move) *move {
-	mv := &move{Mover: m, at: found.Place, from: found.Assignment.Owner, ended: m.env.NewEvent(), deadSince: env.Forever}
+	mv := &move{Mover: m, at: found.PartitionEpoch, from: found.Assignment.Owner, ended: m.env.NewEvent(), deadSince: env.Forever}
 	var run func()
 	switch m.node.Volume() {
 	case found.Assignment.Volume:
@@ -202,7 +202,7 @@ func (m *Mover) serveSilence(r *rpc.Request) (wire.Message, error) {
 	if err := r.Decode(&at); err != nil {
 		return nil, err
 	}
-	if mv := m.find(metastore.Place(at)); mv != nil {
+	if mv := m.find(metastore.PartitionEpoch(at)); mv != nil {
 		return &wire.Silence{For: mv.silence()}, nil
 	}
 	return nil, errEnded

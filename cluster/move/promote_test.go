@@ -30,7 +30,7 @@ func (s *stage) promote() {
 	}
 	s.settle(s.source, 1)
 	s.Sleep(time.Minute)
-	require.ErrorIs(s.T, s.propose(metastore.CallOff(s.place())), metastore.ErrSourceSilent) // WaitForDead
+	require.ErrorIs(s.T, s.propose(metastore.CancelMove(s.place())), metastore.ErrSourceDead) // WaitForDead
 	s.end()
 	require.Equal(s.T, s.target, s.owner())
 	require.InDelta(s.T, cluster.DeadAfter+move.PromoteAfter+5*time.Second, s.World.Now().Sub(cut), float64(10*time.Second))
@@ -144,7 +144,7 @@ func TestPromotedCopyHasNoAcksAboveItsEnd(t *testing.T) {
 		s.Sleep(3 * time.Second)
 		s.source.Kill()
 		s.end()
-		require.Less(t, s.Quorum.State().Common(metastore.Place{Topic: "t"}), int64(31))
+		require.Less(t, s.Quorum.State().Common(metastore.PartitionEpoch{Topic: "t"}), int64(31))
 		s.store(3)
 		require.Equal(t, 3, s.drain())
 		require.Empty(t, simcluster.EventsOf[event.FrontierClamped](s.target), "the engine had to repair it")

@@ -48,7 +48,7 @@ func sizeOf(dir vfs.Dir, name string) int64 {
 }
 
 // largestAborted returns the name of the largest incoming copy from an epoch before at, or "".
-func largestAborted(topic vfs.Dir, at metastore.Place) (name string) {
+func largestAborted(topic vfs.Dir, at metastore.PartitionEpoch) (name string) {
 	entries, _ := topic.List() // after an error the move starts from scratch
 	var most int64
 	for _, entry := range entries {

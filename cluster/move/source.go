@@ -22,7 +22,7 @@ const (
 	// Grace is how long a freeze waits for outstanding leases to be acked.
 	Grace = 100 * time.Millisecond
 	// SealTimeout is how long a sealed source waits for its target before it cancels the move.
-	Patience = 5 * time.Second
+	SealTimeout = 5 * time.Second
 
 	sourcePoll = 500 * time.Millisecond
 	renewEvery = Permit / 6
@@ -50,8 +50,8 @@ func (s *source) run() {
 			if s.offered.Load() && now >= env.Instant(s.renewAt.Load()) {
 				_ = s.offer()
 			}
-		case !s.sealed.Load() || now.Sub(env.Instant(s.askedAt.Load())) >= Patience:
-			_ = s.propose(metastore.CallOff(s.at))
+		case !s.sealed.Load() || now.Sub(env.Instant(s.askedAt.Load())) >= SealTimeout:
+			_ = s.propose(metastore.CancelMove(s.at))
 		}
 	}
 }
@@ -81,7 +81,7 @@ func (m *Mover) admit(r *rpc.Request, q wire.Message, at *wire.Place) (*source, 
 	if err := r.Decode(q); err != nil {
 		return nil, err
 	}
-	mv := m.find(metastore.Place(*at))
+	mv := m.find(metastore.PartitionEpoch(*at))
 	if mv == nil || mv.source == nil || mv.source.to != r.Peer || !mv.active() {
 		return nil, errEnded
 	}

@@ -75,9 +75,9 @@ func (s *stage) owner() *member { return s.Owner("t", 0) }
 
 func (s *stage) assignment() metastore.Assignment { return s.Quorum.State().Assignments("t")[0] }
 
-func (s *stage) place() metastore.Place {
+func (s *stage) place() metastore.PartitionEpoch {
 	t, _ := s.Quorum.State().Topic("t")
-	return metastore.Place{Topic: "t", Incarnation: t.ID, Epoch: s.assignment().Epoch}
+	return metastore.PartitionEpoch{Topic: "t", Incarnation: t.ID, Epoch: s.assignment().Epoch}
 }
 
 func (s *stage) propose(c metastore.Change) error {

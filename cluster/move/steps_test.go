@@ -186,7 +186,7 @@ func (s *stage) continueWithout(victim *member) (outcome string) {
 	require.Empty(s.T, s.assignment().Target)
 	outcome = "done without it"
 	if s.assignment().Lineage > 0 { // FAIL-27: only records past the end of the copy are lost
-		end := s.Quorum.State().Common(metastore.Place{Topic: "t"})
+		end := s.Quorum.State().Common(metastore.PartitionEpoch{Topic: "t"})
 		require.GreaterOrEqual(s.T, end, int64(10))
 		s.accepted, outcome = s.accepted[:end], "promoted for ever"
 	}

@@ -31,7 +31,7 @@ const (
 	// Backoff grows beyond SealTimeout, so that a target that keeps failing does not keep its
 	// source sealed.
 	minRetry = 50 * time.Millisecond
-	maxRetry = Patience + 2*sourcePoll
+	maxRetry = SealTimeout + 2*sourcePoll
 
 	chunkBudget = 15 * time.Second
 	installWait = 5 * time.Second
@@ -84,7 +84,7 @@ func (t *target) run() {
 	if a.Since != t.at.Epoch+1 || !a.Copied {
 		return
 	}
-	t.node.AwaitFollowed(state.Sequence(), t.env.Now().Add(installWait))
+	t.node.AwaitApplied(state.Sequence(), t.env.Now().Add(installWait))
 	now := t.env.Now()
 	t.node.Emit(cluster.MoveEnded{
 		MoveProgress: t.report(), Took: now.Sub(t.began), Frozen: now.Sub(min(t.sealedAt, now)),

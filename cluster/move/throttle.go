@@ -27,4 +27,4 @@ func (t *throttle) turn(now env.Instant, bytes int64) env.Instant {
 }
 
 // chunk returns a chunk size small enough that no move waits more than a second for its turn.
-func (t *throttle) chunk() int64 { return min(max(t.rate/cluster.MovesMax, 1), wire.MaxChunk) }
+func (t *throttle) chunk() int64 { return min(max(t.rate/cluster.MaxMoves, 1), wire.MaxChunk) }

@@ -31,7 +31,7 @@ type Spec struct {
 
 // Attached is the result of an attach or a dry run.
 type Attached struct {
-	metastore.Tie
+	metastore.ParentLink
 	Checks   Checks
 	Warnings []string
 }
@@ -44,9 +44,9 @@ func (m *Remotes) Attach(
 	if !slices.Contains([]string{FromAttach, FromUnconsumed, FromEarliest}, spec.From) {
 		return a, fmt.Errorf("%w link: from must be attach, unconsumed or earliest", metastore.ErrInvalid)
 	}
-	a.Tie, a.Warnings = m.fanout.NewTie(parent, spec.Child, spec.DelayMs), m.warnings(parent)
+	a.ParentLink, a.Warnings = m.fanout.NewTie(parent, spec.Child, spec.DelayMs), m.warnings(parent)
 	a.Remote = &spec.RemoteLink
-	plan := func(*metastore.State) (metastore.Change, error) { return metastore.AttachRemote(a.Tie), nil }
+	plan := func(*metastore.State) (metastore.Change, error) { return metastore.AttachRemote(a.ParentLink), nil }
 	if err := m.dryRun(plan); err != nil {
 		return a, err
 	}
@@ -93,7 +93,7 @@ func (m *Remotes) warnings(parent engine.Topic) []string {
 }
 
 // Pause pauses a link once its in-flight requests finish.
-func (m *Remotes) Pause(tie metastore.Tie, pause metastore.Pause, guards ...metastore.Guard) error {
+func (m *Remotes) Pause(tie metastore.ParentLink, pause metastore.Pause, guards ...metastore.Guard) error {
 	edit := func(p *metastore.Pause, _ *metastore.RemoteLink) { *p = pause }
 	return m.editChild(tie, edit, guards...)
 }
@@ -101,7 +101,7 @@ func (m *Remotes) Pause(tie metastore.Tie, pause metastore.Pause, guards ...meta
 // Resume resumes a link and rechecks its target immediately. If acceptTarget is set, the link
 // adopts whichever remote topic now has the name. It may fail with Checks, *QuotaError or
 // metastore.ErrNotAttached.
-func (m *Remotes) Resume(tie metastore.Tie, acceptTarget bool, guards ...metastore.Guard) error {
+func (m *Remotes) Resume(tie metastore.ParentLink, acceptTarget bool, guards ...metastore.Guard) error {
 	var checks Checks
 	if acceptTarget {
 		if err := m.spend(childWrites); err != nil {
@@ -123,7 +123,7 @@ var ErrNotBlocked = errors.New("this record does not block the child")
 
 // Skip drops the record that is blocking a cursor. It may fail with ErrNotBlocked, *QuotaError or
 // metastore.ErrNotAttached.
-func (m *Remotes) Skip(tie metastore.Tie, record metastore.Skip, guards ...metastore.Guard) error {
+func (m *Remotes) Skip(tie metastore.ParentLink, record metastore.Skip, guards ...metastore.Guard) error {
 	parent, _ := m.store.Get(tie.Parent)
 	for _, child := range m.fanout.Children(parent) {
 		blocks := func(p fanout.Progress) bool {
@@ -134,14 +134,14 @@ func (m *Remotes) Skip(tie metastore.Tie, record metastore.Skip, guards ...metas
 			continue
 		}
 		return m.editChild(tie, func(_ *metastore.Pause, l *metastore.RemoteLink) {
-			l.Skips = append(l.Skips[max(0, len(l.Skips)+1-metastore.SkipsMax):], record)
+			l.Skips = append(l.Skips[max(0, len(l.Skips)+1-metastore.MaxSkips):], record)
 		}, guards...)
 	}
 	return ErrNotBlocked
 }
 
 func (m *Remotes) editChild(
-	tie metastore.Tie, edit func(*metastore.Pause, *metastore.RemoteLink), guards ...metastore.Guard,
+	tie metastore.ParentLink, edit func(*metastore.Pause, *metastore.RemoteLink), guards ...metastore.Guard,
 ) error {
 	if err := m.spend(childWrites); err != nil {
 		return err
@@ -151,7 +151,7 @@ func (m *Remotes) editChild(
 
 // Detach removes a remote child. It may fail with metastore.ErrNotAttached or the errors of
 // [Remotes.Shipped].
-func (m *Remotes) Detach(tie metastore.Tie, force bool, guards ...metastore.Guard) error {
+func (m *Remotes) Detach(tie metastore.ParentLink, force bool, guards ...metastore.Guard) error {
 	if !force {
 		if err := m.Shipped(tie.Parent, tie.Child); err != nil {
 			return err

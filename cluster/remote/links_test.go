@@ -20,7 +20,7 @@ func TestChecksRefuseAnAttach(t *testing.T) {
 			var checks remote.Checks
 			require.ErrorAs(t, r.tryAttach(1, ""), &checks)
 			require.Equal(t, want, checks.Failure().Class)
-			require.Empty(t, r.Quorum.State().Stubs())
+			require.Empty(t, r.Quorum.State().RemoteChildren())
 			r.topic, r.intercept = `{"id":"one"}`, nil
 		}
 		for class, topic := range map[remote.Class]string{

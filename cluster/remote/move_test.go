@@ -32,10 +32,10 @@ func TestMoveRepeatsNoRecord(t *testing.T) {
 			}
 			r.attach(1)
 			traffic()
-			at := metastore.Place{Topic: "orders", Incarnation: r.parent.ID, Epoch: 1}
+			at := metastore.PartitionEpoch{Topic: "orders", Incarnation: r.parent.ID, Epoch: 1}
 			target := r.Others(r.Owner("orders", 0))[0]
 			if r.propose(metastore.SetTarget(at, target.ID)); aborted {
-				r.propose(metastore.CallOff(at))
+				r.propose(metastore.CancelMove(at))
 			}
 			traffic()
 			require.Zero(t, r.level())

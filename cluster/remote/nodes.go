@@ -154,7 +154,7 @@ func (m *Remotes) serve() {
 		if err := json.Unmarshal(body.JSON, &q); err != nil {
 			return nil, err
 		}
-		m.opts.Engine.Internals().AwaitFollowed(q.Version, m.env.Now().Add(askTimeout/2))
+		m.opts.Engine.Internals().AwaitApplied(q.Version, m.env.Now().Add(askTimeout/2))
 		return &wire.AboutRemotes{JSON: must(json.Marshal(m.respond(q)))}, nil
 	})
 }

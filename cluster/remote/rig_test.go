@@ -119,7 +119,7 @@ type rig struct {
 	first    *simcluster.Member
 	settings remote.Settings // for the next start of a node
 	parent   engine.Topic
-	tie      metastore.Tie
+	tie      metastore.ParentLink
 	produced int
 }
 
@@ -160,7 +160,7 @@ func (r *rig) tryAttach(lanes int, from string) error {
 	return r.try(func(m *remote.Remotes) error {
 		link := metastore.RemoteLink{Name: "far", Topic: "copy", Lanes: lanes, From: cmp.Or(from, "attach")}
 		a, err := m.Attach(r.parent, remote.Spec{Child: "stub", RemoteLink: link})
-		r.tie = a.Tie
+		r.tie = a.ParentLink
 		return err
 	})
 }

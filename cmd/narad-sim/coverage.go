@@ -135,7 +135,7 @@ func pointTable(s sim.Stats) string {
 	never, beyond, uncut := 0, 0, 0
 	for _, name := range names {
 		p := s.Points[name]
-		if why := workload.Beyond(name); why != "" && p.Passed == 0 {
+		if why := workload.Unreachable(name); why != "" && p.Passed == 0 {
 			beyond++
 			fmt.Fprintf(t, "–\t\t\t\t\t  %s (%s)\n", name, why)
 			continue

@@ -31,7 +31,7 @@ func (f *realfsFlags) register(set *pflag.FlagSet) {
 	set.IntVar(&f.rounds, "rounds", 10, "number of rounds; each takes one data directory through several restarts")
 	set.Uint64Var(&f.config.Seed, "seed", 1, "seed for the first round's clients, crash points and surviving data (scheduling stays random)")
 	set.StringVar(&f.personality, "disk", "both", "power-loss model: adversarial, ordered, or both (alternating)")
-	set.IntVar(&f.config.Lives, "lives", 2, "engine runs per round; each starts from a crash image of the previous one")
+	set.IntVar(&f.config.Sessions, "lives", 2, "engine runs per round; each starts from a crash image of the previous one")
 	set.DurationVar(&f.config.Run, "run", 400*time.Millisecond, "load duration per run; at a few milliseconds most crash points are checked exhaustively")
 	set.IntVar(&f.config.Cuts, "cuts", 5, "crash points per run, chosen at random file operations")
 	set.IntVar(&f.config.Draws, "draws", 5, "power-loss images to sample per crash point")
@@ -44,7 +44,7 @@ func (f *realfsFlags) register(set *pflag.FlagSet) {
 
 func (f *realfsFlags) validate(set *pflag.FlagSet) error {
 	switch c := f.config; {
-	case f.rounds < 1 || c.Lives < 1 || c.Cuts < 1 || c.Draws < 1 || c.Enumerate < 1 || c.Run <= 0:
+	case f.rounds < 1 || c.Sessions < 1 || c.Cuts < 1 || c.Draws < 1 || c.Enumerate < 1 || c.Run <= 0:
 		return errors.New("--rounds, --lives, --cuts, --draws, --enumerate and --run must be positive")
 	case f.personality != "both" && f.personality != "adversarial" && f.personality != "ordered":
 		return fmt.Errorf("--disk must be adversarial, ordered or both, not %q", f.personality)
@@ -70,7 +70,7 @@ func (f *realfsFlags) run() int {
 // recheck checks a saved image again.
 func (f realfsFlags) recheck() int {
 	start := time.Now()
-	v, err := realfs.Again(f.image)
+	v, err := realfs.Recheck(f.image)
 	if err != nil {
 		return verdict{what: "the image", took: time.Since(start), failures: []string{err.Error()}}.write(os.Stdout)
 	}
@@ -145,7 +145,7 @@ func (f realfsFlags) print(c realfs.Counts, took time.Duration) {
   images: %d (kill %d, power loss %d, graceful stop %d)
   after recovery: %d messages delivered, %d offsets settled, %d acks lost
   oldest lost ack: %v before a kill, %v before a power loss
-`, english.Plural(c.Rounds, "round", ""), c.Lives, took.Round(time.Millisecond), c.Changes, c.Cuts, c.Enumerated, c.Messages, c.Accepted, c.Acks,
+`, english.Plural(c.Rounds, "round", ""), c.Sessions, took.Round(time.Millisecond), c.Changes, c.Cuts, c.Enumerated, c.Messages, c.Accepted, c.Acks,
 		c.Images, c.Killed, c.Power, c.Graceful, c.Delivered, c.Settled, c.Back,
 		c.OldestKilled.Round(time.Millisecond), c.OldestPower.Round(time.Millisecond))
 }

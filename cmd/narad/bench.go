@@ -117,7 +117,7 @@ func (b *load) createTopic(ctx context.Context) error {
 		// An earlier attempt created it and its response was lost; nobody else uses this random
 		// name.
 		return nil
-	case errors.Is(err, client.ErrNoAnswer):
+	case errors.Is(err, client.ErrNoResponse):
 		return fmt.Errorf("topic %s may have been created: %w", b.topic, err)
 	}
 	return err

@@ -39,7 +39,7 @@ func served(t *testing.T) string {
 	t.Helper()
 	e, err := engine.Open(t.TempDir(), engine.Options{})
 	require.NoError(t, err)
-	web := httptest.NewServer(server.New(cluster.Alone(e), server.Options{}))
+	web := httptest.NewServer(server.New(cluster.NewSingleNode(e), server.Options{}))
 	t.Cleanup(func() {
 		web.Close()
 		e.Close()

@@ -30,8 +30,8 @@ func (moving) AskMembers(bool) []cluster.MemberView {
 
 func (m moving) Moves() (moves []cluster.Move) {
 	for i, target := range m.AskMembers(true) {
-		at := metastore.Place{Topic: "t", Partition: int32(i)}
-		moves = append(moves, cluster.Move{Place: at, From: metastore.Member{ID: "a"}, To: target.Member})
+		at := metastore.PartitionEpoch{Topic: "t", Partition: int32(i)}
+		moves = append(moves, cluster.Move{PartitionEpoch: at, From: metastore.Member{ID: "a"}, To: target.Member})
 	}
 	return moves
 }
@@ -50,7 +50,7 @@ func TestMovesShowRateAndTimeLeft(t *testing.T) {
 	e, err := engine.Open(t.TempDir(), engine.Options{})
 	require.NoError(t, err)
 	defer e.Close()
-	web := httptest.NewServer(server.New(cluster.Alone(e), server.Options{Cluster: moving{}}))
+	web := httptest.NewServer(server.New(cluster.NewSingleNode(e), server.Options{Cluster: moving{}}))
 	defer web.Close()
 	for line, want := range map[string]string{
 		"":                     "t 0 a b copying 100 B 11 B/s 1m22s - t 1 a c - 0 B 0 B/s - target_dead",

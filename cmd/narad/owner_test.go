@@ -31,7 +31,7 @@ func TestClientUnderstandsAbsentOwners(t *testing.T) {
 	for cause, status := range map[error]int{
 		engine.ErrOwnerSilent: 502, engine.ErrOwnerDead: 503, engine.ErrUnavailable: 503,
 	} {
-		web := httptest.NewServer(server.New(failingAcks{cluster.Alone(e), cause}, server.Options{}))
+		web := httptest.NewServer(server.New(failingAcks{cluster.NewSingleNode(e), cause}, server.Options{}))
 		defer web.Close()
 		api, err := client.New(web.URL, client.Options{Attempts: 1})
 		require.NoError(t, err)

@@ -13,7 +13,7 @@ import (
 )
 
 // waitTimeout limits every wait for an expected event. It only serves to detect a hang.
-const waitTimeout = testcluster.Patience
+const waitTimeout = testcluster.Timeout
 
 // pollEvery is the time between two checks for an expected event.
 const pollEvery = 5 * time.Millisecond

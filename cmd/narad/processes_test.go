@@ -54,7 +54,7 @@ func (c *processes) add() *testcluster.Node {
 func (c *processes) until(try func() error) {
 	c.t.Helper()
 	err := try()
-	for end := time.Now().Add(testcluster.Patience); err != nil && time.Now().Before(end); err = try() {
+	for end := time.Now().Add(testcluster.Timeout); err != nil && time.Now().Before(end); err = try() {
 		time.Sleep(50 * time.Millisecond)
 	}
 	require.NoError(c.t, err)
@@ -68,7 +68,7 @@ func unless(ok bool, trouble any) error {
 }
 
 func (c *processes) at(n *testcluster.Node) *client.Client {
-	api, err := client.New(n.URL(), client.Options{Attempts: 1, Timeout: testcluster.Patience})
+	api, err := client.New(n.URL(), client.Options{Attempts: 1, Timeout: testcluster.Timeout})
 	require.NoError(c.t, err)
 	c.t.Cleanup(api.Close)
 	return api

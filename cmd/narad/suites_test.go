@@ -38,7 +38,7 @@ func TestSuiteRollingRestart(t *testing.T) {
 	testsize.Require(t, testsize.Long)
 	v := suite(t, torture.Config{Plan: torture.Rolling})
 	require.Equal(t, 3, v.Stops)
-	require.Zero(t, v.Undone+v.Doubles)
+	require.Zero(t, v.Undone+v.Duplicates)
 }
 
 // CHK-06, FAIL-09, FAIL-15, AVL-06, AVL-10, AVL-11: with one or two nodes killed, the others accept
@@ -53,7 +53,7 @@ func TestSuiteNodesKilled(t *testing.T) {
 func TestSuiteNodeReplaced(t *testing.T) {
 	testsize.Require(t, testsize.Long)
 	v := suite(t, torture.Config{Plan: torture.Replace, Kills: 1})
-	require.Zero(t, v.Undone+v.Doubles)
+	require.Zero(t, v.Undone+v.Duplicates)
 }
 
 func TestSuiteStorm(t *testing.T) {

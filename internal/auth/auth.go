@@ -18,7 +18,7 @@ import (
 )
 
 // MaxPasswordBytes is the longest allowed password. bcrypt ignores anything beyond it.
-const PasswordBytesMax = 72
+const MaxPasswordBytes = 72
 
 // Limits on concurrent bcrypt calls, each of which occupies a CPU for about 50 ms.
 const (
@@ -33,7 +33,7 @@ var (
 	// ErrTooMany reports too many failed logins. The credentials were not checked.
 	ErrTooMany = errors.New("too many failed logins; try again later")
 	// ErrPassword reports a new password that is empty or too long.
-	ErrPassword = fmt.Errorf("a password has 1 to %d bytes", PasswordBytesMax)
+	ErrPassword = fmt.Errorf("a password has 1 to %d bytes", MaxPasswordBytes)
 )
 
 // Users is the part of the metastore that an authenticator reads.
@@ -102,7 +102,7 @@ func (a *Authenticator) Hash(ctx context.Context, password string) ([]byte, erro
 
 // CheckPassword returns ErrPassword if a password is empty or too long.
 func CheckPassword(password string) error {
-	if password == "" || len(password) > PasswordBytesMax {
+	if password == "" || len(password) > MaxPasswordBytes {
 		return ErrPassword
 	}
 	return nil

@@ -185,7 +185,7 @@ func readPassword(dir vfs.Dir) (string, error) {
 		return "", fmt.Errorf("auth: open %s: %w", PasswordFile, err)
 	}
 	defer f.Close()
-	text := make([]byte, 4*PasswordBytesMax)
+	text := make([]byte, 4*MaxPasswordBytes)
 	n, err := f.ReadAt(text, 0)
 	if err != nil && !errors.Is(err, io.EOF) {
 		return "", fmt.Errorf("auth: read %s: %w", PasswordFile, err)

@@ -96,10 +96,10 @@ func (a *Authenticator) run(ctx context.Context, f *flight, password string, sto
 		a.finish(f, err)
 		return
 	}
-	if len(password) > PasswordBytesMax {
+	if len(password) > MaxPasswordBytes {
 		// No user has such a password, but bcrypt would reject it immediately. Compare a shorter
 		// one with the dummy hash to take the usual time.
-		password = password[:PasswordBytesMax]
+		password = password[:MaxPasswordBytes]
 	}
 	matches := bcrypt.CompareHashAndPassword(stored, []byte(password)) == nil
 	a.verifying.give()

@@ -257,10 +257,10 @@ func (d *Dispatcher) Flush(until env.Instant) bool {
 // Backlog counts the messages that may exist only on this node's disk: those above the checkpoint
 // and those in spill logs for which ignore, if not nil, returns false. It returns 0 only if there
 // are none. Backlog does no I/O.
-func (d *Dispatcher) Backlog(ignore func(ParkedLog) bool) int64 {
+func (d *Dispatcher) Backlog(ignore func(SpillLog) bool) int64 {
 	done := d.needed() // read first, because a message is spilled before it is marked done
 	n := int64(d.log.Next() - done)
-	for _, p := range d.Parked() {
+	for _, p := range d.SpillLogs() {
 		if ignore == nil || !ignore(p) {
 			n += max(p.Messages, 1) // the size of a log from a previous run may be unknown
 		}

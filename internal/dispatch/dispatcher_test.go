@@ -145,7 +145,7 @@ func (r *rig) start() {
 	r.d = New(Options{Env: r.env, Root: root, Router: r, Bytes: 64 << 20, SegmentBytes: 1 << 20})
 	r.log, err = wal.Open(r.env, dir, wal.Options{OnDurable: r.d.Durable})
 	require.NoError(r.t, err)
-	require.NoError(r.t, r.d.FindParked(nil))
+	require.NoError(r.t, r.d.FindSpillLogs(nil))
 	r.d.Start(r.log)
 }
 
@@ -220,16 +220,16 @@ func TestFailingTarget(t *testing.T) {
 		r.env.Sleep(time.Second)
 		require.Equal(t, []string{"x"}, good.payloads())
 		require.Equal(t, first, r.checkpoint())
-		r.env.Sleep(ParkAfter + time.Second)
+		r.env.Sleep(SpillAfter + time.Second)
 		require.Equal(t, r.log.Next(), r.checkpoint())
-		require.EqualValues(t, 1, r.d.Parked()[0].Messages)
+		require.EqualValues(t, 1, r.d.SpillLogs()[0].Messages)
 		r.send(to(0), "b")
 		bad.failing = nil
 		r.env.Sleep(maxDrainRetry + time.Second)
 		r.send(to(0), "c")
 		r.env.Sleep(time.Second)
 		require.Equal(t, []string{"a", "b", "c"}, bad.payloads())
-		require.Empty(t, r.d.Parked())
+		require.Empty(t, r.d.SpillLogs())
 	})
 }
 

@@ -87,24 +87,24 @@ type (
 		Seqs     []uint64
 	}
 	// Redirected reports an attempt to commit provisional records to their topic's successor.
-	Inherited struct {
+	Redirected struct {
 		From, To Address
 		Seqs     []uint64
 	}
 	// RedirectFailed reports that the successor did not accept the records. The redirect is
 	// retried.
-	InheritanceFailed struct {
+	RedirectFailed struct {
 		Key Key
 		Err error
 	}
 	// RerouteBegan reports that a partition's messages are going to the sibling To because of Err.
-	DetourBegan struct {
+	RerouteBegan struct {
 		Key Key
 		To  int32
 		Err error
 	}
 	// RerouteEnded reports that a reroute has been unused for several seconds.
-	DetourEnded struct {
+	RerouteEnded struct {
 		Key Key
 		To  int32
 	}
@@ -114,7 +114,7 @@ type (
 type (
 	// SpillBegan reports that an unavailable partition's messages now go to a spill log. Err is the
 	// cause, or nil if the log was found at startup.
-	ParkingBegan struct {
+	SpillBegan struct {
 		Key         Key
 		Incarnation base.Incarnation
 		Dir         string // relative to the data directory
@@ -122,38 +122,38 @@ type (
 	}
 	// Spilled reports messages, by WAL sequence number, that are durable in a spill log and no
 	// longer needed in the WAL.
-	Parked struct {
+	Spilled struct {
 		Key         Key
 		Incarnation base.Incarnation
 		Seqs        []uint64
 	}
 	// SpillDelivered reports spilled messages that the partition has confirmed.
-	ParkedDelivered struct {
+	SpillDelivered struct {
 		Key     Key
 		Records int
 	}
 	// SpillEnded reports that a spill log has been drained. New messages go directly to the
 	// partition again.
-	ParkingEnded struct {
+	SpillEnded struct {
 		Key         Key
 		Incarnation base.Incarnation
 	}
 	// SpillDamaged reports corruption in the spill log in Dir. The affected messages are lost. The
 	// file that holds their bytes is renamed to <Dir>.<Kept> when the spill log is removed.
-	ParkedDamaged struct {
+	SpillDamaged struct {
 		Key    Key
 		Dir    string
 		Damage wal.Damaged
 	}
 	// SpillFailed reports that a spill log cannot be opened, read or removed. The operation is
 	// retried.
-	ParkingFailed struct {
+	SpillFailed struct {
 		Key Key
 		Err error
 	}
 	// SpillDiscarded reports that a spill log and its messages were removed because the topic was
 	// deleted or purged.
-	ParkedDiscarded struct {
+	SpillDiscarded struct {
 		Key         Key
 		Incarnation base.Incarnation
 		Records     int64
@@ -197,37 +197,37 @@ func (RecordDiscarded) IsEvent() {}
 func (Checkpointed) IsEvent() {}
 
 // IsEvent implements [Event].
-func (ParkingBegan) IsEvent() {}
+func (SpillBegan) IsEvent() {}
 
 // IsEvent implements [Event].
-func (Parked) IsEvent() {}
+func (Spilled) IsEvent() {}
 
 // IsEvent implements [Event].
-func (ParkedDelivered) IsEvent() {}
+func (SpillDelivered) IsEvent() {}
 
 // IsEvent implements [Event].
-func (ParkingEnded) IsEvent() {}
+func (SpillEnded) IsEvent() {}
 
 // IsEvent implements [Event].
-func (ParkingFailed) IsEvent() {}
+func (SpillFailed) IsEvent() {}
 
 // IsEvent implements [Event].
-func (ParkedDamaged) IsEvent() {}
+func (SpillDamaged) IsEvent() {}
 
 // IsEvent implements [Event].
-func (ParkedDiscarded) IsEvent() {}
+func (SpillDiscarded) IsEvent() {}
 
 // IsEvent implements [Event].
 func (Rerouted) IsEvent() {}
 
 // IsEvent implements [Event].
-func (Inherited) IsEvent() {}
+func (Redirected) IsEvent() {}
 
 // IsEvent implements [Event].
-func (DetourBegan) IsEvent() {}
+func (RerouteBegan) IsEvent() {}
 
 // IsEvent implements [Event].
-func (DetourEnded) IsEvent() {}
+func (RerouteEnded) IsEvent() {}
 
 // IsEvent implements [Event].
-func (InheritanceFailed) IsEvent() {}
+func (RedirectFailed) IsEvent() {}

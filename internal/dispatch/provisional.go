@@ -89,7 +89,7 @@ func (d *Dispatcher) decide(span provisionalSpan) {
 	if successor == (Address{}) {
 		d.release(span.at, span.to)
 	} else if err := d.redirect(span, successor); err != nil {
-		d.emit(InheritanceFailed{successor.key(), err})
+		d.emit(RedirectFailed{successor.key(), err})
 	}
 }
 
@@ -106,7 +106,7 @@ func (d *Dispatcher) redirect(span provisionalSpan, successor Address) error {
 		start := d.now()
 		s, err := d.readProvisional(reader, &span)
 		if err == nil && len(s.records) > 0 {
-			d.emit(Inherited{span.at, successor, s.seqs()})
+			d.emit(Redirected{span.at, successor, s.seqs()})
 			err = d.sendInTopic(dest, &s)
 		}
 		if err != nil {
@@ -127,7 +127,7 @@ func (d *Dispatcher) readProvisional(reader *wal.Reader, span *provisionalSpan) 
 			return s, err
 		}
 		span.from = seq + 1
-		if p, err := record.ParseProduce(payload); err == nil && p.Unsure && addressOf(p) == span.at {
+		if p, err := record.ParseProduce(payload); err == nil && p.Provisional && addressOf(p) == span.at {
 			s.records = append(s.records, segment.Record{
 				Key: slices.Clone(p.Key), Payload: slices.Clone(p.Payload), Origin: d.log.Origin(seq),
 			})

@@ -103,7 +103,7 @@ func (d *Dispatcher) mayRead() bool {
 func (d *Dispatcher) place(seq uint64, payload []byte, now env.Instant) {
 	p, dest, err := d.resolve(payload)
 	d.window.add(seq)
-	if p.Unsure && d.opts.Authority != nil {
+	if p.Provisional && d.opts.Authority != nil {
 		d.keepProvisional(addressOf(p), seq)
 	}
 	switch {

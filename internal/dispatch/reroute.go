@@ -64,7 +64,7 @@ func (d *Dispatcher) openReroute(from, to Address, next uint64) (*reroute, error
 	if o := d.outages[from]; o != nil {
 		why = o.why
 	}
-	d.emit(DetourBegan{from.key(), to.Partition, why})
+	d.emit(RerouteBegan{from.key(), to.Partition, why})
 	return t, nil
 }
 
@@ -126,7 +126,7 @@ func (d *Dispatcher) forgetReroute(t *reroute) bool {
 		delete(d.reroutes, t.from)
 	}
 	if t.marked {
-		d.emit(DetourEnded{t.from.key(), t.to.Partition})
+		d.emit(RerouteEnded{t.from.key(), t.to.Partition})
 	}
 	return true
 }

@@ -23,10 +23,10 @@ func TestSpillDrainWaitsForInFlightCommit(t *testing.T) {
 		}
 		for range 8 {
 			d.failing = errors.New("broken")
-			for send(); len(r.d.Parked()) == 0; {
+			for send(); len(r.d.SpillLogs()) == 0; {
 				r.env.Sleep(10 * time.Millisecond)
 			}
-			for d.failing = nil; len(r.d.Parked()) > 0; {
+			for d.failing = nil; len(r.d.SpillLogs()) > 0; {
 				send()
 			}
 			require.True(t, r.d.Flush(r.env.Now().Add(time.Minute))) // the disk may stall

@@ -28,16 +28,16 @@ const maxChangeBytes = 1 << 20
 // state does not determine, such as timestamps and random IDs, so that it applies identically on
 // every node.
 type Change struct {
-	Op     string          `json:"op"`
-	Topic  *Topic          `json:"topic,omitempty"`
-	Schema json.RawMessage `json:"schema,omitempty"`
-	Base   int             `json:"base,omitempty"` // latest schema version before an append
-	User   *userRecord     `json:"user,omitempty"`
-	Move   *moveStep       `json:"move,omitempty"`
-	Member *Member         `json:"member,omitempty"`
-	Remote *Remote         `json:"remote,omitempty"`
-	Tie    *Tie            `json:"tie,omitempty"`
-	UpTo   uint64          `json:"up_to,omitempty"` // a state sequence number
+	Op         string          `json:"op"`
+	Topic      *Topic          `json:"topic,omitempty"`
+	Schema     json.RawMessage `json:"schema,omitempty"`
+	Base       int             `json:"base,omitempty"` // latest schema version before an append
+	User       *userRecord     `json:"user,omitempty"`
+	Move       *moveStep       `json:"move,omitempty"`
+	Member     *Member         `json:"member,omitempty"`
+	Remote     *Remote         `json:"remote,omitempty"`
+	ParentLink *ParentLink     `json:"tie,omitempty"`
+	UpTo       uint64          `json:"up_to,omitempty"` // a state sequence number
 	// AvoidTargets keeps a child's new partitions off the targets of its parent's moves. It is part
 	// of the change so that entries from older releases replay as before.
 	AvoidTargets bool `json:"avoid_targets,omitempty"`
@@ -63,8 +63,8 @@ func (c Change) Name() string {
 		return c.Topic.Name
 	case c.User != nil:
 		return c.User.Name
-	case c.Tie != nil:
-		return c.Tie.Child
+	case c.ParentLink != nil:
+		return c.ParentLink.Child
 	case c.Move != nil:
 		return c.Move.Topic
 	case c.Member != nil:
@@ -187,12 +187,12 @@ func (c *Change) checkRoom(in contents, before []Schema) error {
 	}
 	size := int64(len(c.Schema))
 	switch {
-	case len(before) >= SchemaVersionsMax:
+	case len(before) >= MaxSchemaVersions:
 		return fmt.Errorf("%w: the topic has %d versions", ErrSchemaBudget, len(before))
-	case schemaBytes(before)+size > SchemaTopicBytesMax:
-		return fmt.Errorf("%w: the topic's versions would take more than %d bytes", ErrSchemaBudget, SchemaTopicBytesMax)
-	case in.schemaTotal()+size > SchemaTotalBytesMax:
-		return fmt.Errorf("%w: all schemas would take more than %d bytes", ErrSchemaBudget, SchemaTotalBytesMax)
+	case schemaBytes(before)+size > MaxTopicSchemaBytes:
+		return fmt.Errorf("%w: the topic's versions would take more than %d bytes", ErrSchemaBudget, MaxTopicSchemaBytes)
+	case in.schemaTotal()+size > MaxTotalSchemaBytes:
+		return fmt.Errorf("%w: all schemas would take more than %d bytes", ErrSchemaBudget, MaxTotalSchemaBytes)
 	}
 	return nil
 }

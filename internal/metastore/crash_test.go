@@ -107,7 +107,7 @@ func newScenario() *scenario {
 	remove("b")
 	create("b", 4)
 	// The names are long so that entries span sectors, which are lost independently.
-	long := strings.Repeat("x", NameLengthMax-1)
+	long := strings.Repeat("x", MaxNameLength-1)
 	create(long+"1", 5)
 	create(long+"2", 6)
 	update(long+"1", 9)

@@ -20,7 +20,7 @@ const (
 )
 
 // ParentLink is a link together with its parent.
-type Tie struct {
+type ParentLink struct {
 	Parent   string           `json:"parent"`
 	ParentID base.Incarnation `json:"parent_id,omitempty"` // the incarnation that the attach points refer to
 	Link
@@ -29,9 +29,9 @@ type Tie struct {
 // CreateChild returns a plan that creates a topic as a child, placing its partitions away from the
 // owners of the parent's (FAN-02). schema may be nil. The plan fails with the errors of
 // [Store.CreateWithSchema] and [Attach].
-func CreateChild(tie Tie, child Topic, schema json.RawMessage) Plan {
+func CreateChild(tie ParentLink, child Topic, schema json.RawMessage) Plan {
 	return func(s *State) (c Change, err error) {
-		c = Change{Op: opCreateChild, Topic: &child, Tie: &tie}
+		c = Change{Op: opCreateChild, Topic: &child, ParentLink: &tie}
 		c.AvoidTargets = s.hasTargetsToAvoid(tie.Parent)
 		if schema != nil {
 			c.Schema, err = compactDocument(schema)
@@ -42,20 +42,20 @@ func CreateChild(tie Tie, child Topic, schema json.RawMessage) Plan {
 
 // Attach returns a plan that makes an incarnation of a topic a child. A child without a schema
 // adopts the parent's versions. Errors: ErrNotFound, ErrInvalid, ErrLinkConflict, ErrSchemaBudget.
-func Attach(tie Tie, childID base.Incarnation) Plan {
-	return Change{Op: opAttach, Topic: &Topic{Name: tie.Child, ID: childID}, Tie: &tie}.always
+func Attach(tie ParentLink, childID base.Incarnation) Plan {
+	return Change{Op: opAttach, Topic: &Topic{Name: tie.Child, ID: childID}, ParentLink: &tie}.always
 }
 
 // Detach returns a plan that removes a link. Errors: ErrNotAttached.
 func Detach(parent string, l Link) Plan {
 	l = Link{Child: l.Child, Epoch: l.Epoch}
-	return Change{Op: opDetach, Tie: &Tie{Parent: parent, Link: l}}.always
+	return Change{Op: opDetach, ParentLink: &ParentLink{Parent: parent, Link: l}}.always
 }
 
 // SetPause returns a plan that pauses or resumes a link. Errors: ErrNotAttached, ErrInvalid.
 func SetPause(parent string, l Link, p Pause) Plan {
 	l = Link{Child: l.Child, Epoch: l.Epoch, Pause: p}
-	return Change{Op: opPause, Tie: &Tie{Parent: parent, Link: l}}.always
+	return Change{Op: opPause, ParentLink: &ParentLink{Parent: parent, Link: l}}.always
 }
 
 var errNoLink = fmt.Errorf("%w: the change is missing its link or topic", ErrInvalid)
@@ -86,27 +86,27 @@ func (s *State) createChild(c *Change) error {
 }
 
 func (s *State) attach(c *Change) error {
-	if c.Topic == nil || c.Tie == nil || c.Topic.Name != c.Tie.Child || c.Tie.Remote != nil {
+	if c.Topic == nil || c.ParentLink == nil || c.Topic.Name != c.ParentLink.Child || c.ParentLink.Remote != nil {
 		return errNoLink
 	}
-	if err := s.checkParent(c.Tie); err != nil {
+	if err := s.checkParent(c.ParentLink); err != nil {
 		return err
 	}
 	if err := s.checkChild(c.Topic); err != nil {
 		return err
 	}
-	parent, child := s.editEntry(c.Tie.Parent), s.editEntry(c.Tie.Child)
+	parent, child := s.editEntry(c.ParentLink.Parent), s.editEntry(c.ParentLink.Child)
 	if len(child.Schemas) > 0 && !slices.EqualFunc(parent.Schemas, child.Schemas, sameSchema) {
-		return fmt.Errorf("%w: %s has a different schema from %s", ErrFamily, child.Name, parent.Name)
+		return fmt.Errorf("%w: %s has a different schema from %s", ErrLinkConflict, child.Name, parent.Name)
 	}
-	link := c.Tie.Link
+	link := c.ParentLink.Link
 	link.Layout = LayoutOf(parent.Topic, child.Topic)
 	parent.Children, child.Parent = append(parent.Children, link), parent.Name
 	return s.adoptSchemas(parent, child)
 }
 
 // checkParent returns an error if the parent cannot take another link.
-func (s *State) checkParent(t *Tie) error {
+func (s *State) checkParent(t *ParentLink) error {
 	if err := t.check(); err != nil {
 		return err
 	}
@@ -117,11 +117,11 @@ func (s *State) checkParent(t *Tie) error {
 	case parent == nil:
 		return fmt.Errorf("%w: %s", ErrNotFound, t.Parent)
 	case parent.ID != t.ParentID:
-		return fmt.Errorf("%w: %w: %s", ErrFamily, ErrTopicChanged, t.Parent)
+		return fmt.Errorf("%w: %w: %s", ErrLinkConflict, ErrTopicChanged, t.Parent)
 	case parent.Parent != "":
-		return fmt.Errorf("%w: %s is a child, and cannot have children", ErrFamily, t.Parent)
-	case len(parent.Children) >= ChildrenMax:
-		return fmt.Errorf("%w: %s has %d children already", ErrFamily, t.Parent, ChildrenMax)
+		return fmt.Errorf("%w: %s is a child, and cannot have children", ErrLinkConflict, t.Parent)
+	case len(parent.Children) >= MaxChildren:
+		return fmt.Errorf("%w: %s has %d children already", ErrLinkConflict, t.Parent, MaxChildren)
 	}
 	return t.fits(&parent.Topic)
 }
@@ -133,11 +133,11 @@ func (s *State) checkChild(t *Topic) error {
 	case child == nil:
 		return fmt.Errorf("%w: %s", ErrNotFound, t.Name)
 	case child.ID != t.ID:
-		return fmt.Errorf("%w: %w: %s", ErrFamily, ErrTopicChanged, t.Name)
+		return fmt.Errorf("%w: %w: %s", ErrLinkConflict, ErrTopicChanged, t.Name)
 	case child.Parent != "":
-		return fmt.Errorf("%w: %s is a child of %s already", ErrFamily, t.Name, child.Parent)
+		return fmt.Errorf("%w: %s is a child of %s already", ErrLinkConflict, t.Name, child.Parent)
 	case len(child.Children) > 0:
-		return fmt.Errorf("%w: %s has children, and cannot be a child", ErrFamily, t.Name)
+		return fmt.Errorf("%w: %s has children, and cannot be a child", ErrLinkConflict, t.Name)
 	}
 	return nil
 }
@@ -157,23 +157,23 @@ func sameSchema(a, b Schema) bool {
 func (s *State) adoptSchemas(parent, child *entry) error {
 	more := parent.Schemas[len(child.Schemas):]
 	child.Schemas = append(slices.Clip(child.Schemas), more...)
-	if s.schemas += schemaBytes(more); s.schemas > SchemaTotalBytesMax {
+	if s.schemas += schemaBytes(more); s.schemas > MaxTotalSchemaBytes {
 		return fmt.Errorf("%w: including the children's copies, all schemas would take more than %d bytes",
-			ErrSchemaBudget, SchemaTotalBytesMax)
+			ErrSchemaBudget, MaxTotalSchemaBytes)
 	}
 	return nil
 }
 
 // editLink returns the link that a change refers to, for modification.
 func (s *State) editLink(c *Change) (*Link, error) {
-	if c.Tie == nil {
+	if c.ParentLink == nil {
 		return nil, errNoLink
 	}
-	if l, ok := s.Link(c.Tie.Parent, c.Tie.Child); !ok || l.Epoch != c.Tie.Epoch {
+	if l, ok := s.Link(c.ParentLink.Parent, c.ParentLink.Child); !ok || l.Epoch != c.ParentLink.Epoch {
 		return nil, ErrNotAttached
 	}
-	links := s.editEntry(c.Tie.Parent).Children
-	return &links[linkIndex(links, c.Tie.Child)], nil
+	links := s.editEntry(c.ParentLink.Parent).Children
+	return &links[linkIndex(links, c.ParentLink.Child)], nil
 }
 
 func (s *State) pause(c *Change) error {
@@ -181,14 +181,14 @@ func (s *State) pause(c *Change) error {
 	if err != nil {
 		return err
 	}
-	l.Pause = c.Tie.Pause
+	l.Pause = c.ParentLink.Pause
 	return l.check()
 }
 
 func (s *State) detach(c *Change) error {
 	_, err := s.editLink(c)
 	if err == nil {
-		s.unlink(c.Tie.Parent, c.Tie.Child)
+		s.unlink(c.ParentLink.Parent, c.ParentLink.Child)
 	}
 	return err
 }
@@ -215,7 +215,7 @@ func (s *State) propagateToLinks(op string, before *entry) error {
 		return nil
 	case before.Parent != "" && op == opSchema:
 		return fmt.Errorf("%w: %s takes its schema from its parent %s",
-			ErrFamily, before.Name, before.Parent)
+			ErrLinkConflict, before.Name, before.Parent)
 	case before.Parent != "" && op == opDelete:
 		s.unlink(before.Parent, before.Name)
 	}

@@ -43,7 +43,7 @@ func newLinkFixture(t *testing.T) *linkFixture {
 		require.Equal(t, h.bytesOf(next), h.bytesOf(loaded))
 		require.Equal(t, h.bytesOf(next), h.bytesOf(journal.state()))
 		require.Equal(t, loaded.schemas, next.schemas)
-		h.Show(next)
+		h.Publish(next)
 		return nil
 	})
 	return h
@@ -63,7 +63,7 @@ func linkableTopic(name string) Topic {
 
 func (h *linkFixture) createChild(child string, delayMs int64) error {
 	link := Link{Child: child, Epoch: relativeID, DelayMs: delayMs, Starts: []Start{{Offset: 5}}}
-	return h.Propose(CreateChild(Tie{"parent", relativeID, link}, linkableTopic(child), nil))
+	return h.Propose(CreateChild(ParentLink{"parent", relativeID, link}, linkableTopic(child), nil))
 }
 
 func (h *linkFixture) retain(ms int64) error {
@@ -75,12 +75,12 @@ func (h *linkFixture) retain(ms int64) error {
 func TestRetentionCoversEachDelay(t *testing.T) {
 	h := newLinkFixture(t)
 	require.NoError(t, h.Create(linkableTopic("parent")))
-	require.ErrorIs(t, h.createChild("a", DelayMsMax+1), ErrInvalid)
+	require.ErrorIs(t, h.createChild("a", MaxDelayMs+1), ErrInvalid)
 	require.NoError(t, h.retain(DelayMarginMs+10))
 	require.ErrorIs(t, h.createChild("a", 1<<63-1), ErrInvalid)
-	require.ErrorIs(t, h.createChild("a", 11), ErrFamily)
+	require.ErrorIs(t, h.createChild("a", 11), ErrLinkConflict)
 	require.NoError(t, h.createChild("a", 10))
-	require.ErrorIs(t, h.retain(DelayMarginMs+9), ErrFamily)
+	require.ErrorIs(t, h.retain(DelayMarginMs+9), ErrLinkConflict)
 	require.NoError(t, h.Delete("a", relativeID))
 	require.NoError(t, h.retain(DelayMarginMs))
 }
@@ -92,14 +92,14 @@ func TestParentChangesReachChildren(t *testing.T) {
 	_, err := h.AppendSchema("parent", relativeID, 1, json.RawMessage(`true`))
 	require.NoError(t, err)
 	_, err = h.AppendSchema("a", relativeID, 2, json.RawMessage(`true`))
-	require.ErrorIs(t, err, ErrFamily)
+	require.ErrorIs(t, err, ErrLinkConflict)
 	require.ErrorIs(t, h.Propose(Detach("parent", Link{Child: "a", Epoch: "earlier"})), ErrNotAttached)
 
 	purged := linkableTopic("parent")
 	purged.ID = "fedcba9876543210"
 	require.NoError(t, h.Replace(relativeID, purged))
 	require.Zero(t, h.State().Children("parent")[0].Start(0))
-	require.ErrorIs(t, h.createChild("b", 0), ErrFamily, "its attach points are those of the old incarnation")
+	require.ErrorIs(t, h.createChild("b", 0), ErrLinkConflict, "its attach points are those of the old incarnation")
 
 	require.NoError(t, h.Delete("parent", purged.ID))
 	require.Empty(t, h.State().Parent("a"))
@@ -109,10 +109,10 @@ func TestParentChangesReachChildren(t *testing.T) {
 func TestChildrenAreBounded(t *testing.T) {
 	h := newLinkFixture(t)
 	require.NoError(t, h.Create(linkableTopic("parent")))
-	for i := range ChildrenMax {
+	for i := range MaxChildren {
 		require.NoError(t, h.createChild(fmt.Sprint("c", i), 0))
 	}
-	require.ErrorIs(t, h.createChild("more", 0), ErrFamily)
+	require.ErrorIs(t, h.createChild("more", 0), ErrLinkConflict)
 }
 
 // FAN-02

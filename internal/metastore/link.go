@@ -11,10 +11,10 @@ import (
 
 // Link limits.
 const (
-	ChildrenMax    = 108
-	DelayMsMax     = 31_536_000_000 // a year
+	MaxChildren    = 108
+	MaxDelayMs     = 31_536_000_000 // a year
 	DelayMarginMs  = 3_600_000      // a parent's retention must exceed each delay by this much
-	PauseReasonMax = 256            // bytes
+	MaxPauseReason = 256            // bytes
 )
 
 // Link connects a child to its parent. It is stored in the parent's entry.
@@ -60,7 +60,7 @@ type Pause struct {
 
 var (
 	// ErrLinkConflict means that a change conflicts with a topic's fan-out links.
-	ErrFamily = errors.New("fan-out conflict")
+	ErrLinkConflict = errors.New("fan-out conflict")
 	// ErrNotAttached means that a topic is not a child of this parent.
 	ErrNotAttached = errors.New("no such child")
 )
@@ -107,13 +107,13 @@ func (l *Link) check() error {
 	switch {
 	case !validID(base.Incarnation(l.Epoch)):
 		return fmt.Errorf("%w link: epoch %q is not 16 hexadecimal digits", ErrInvalid, l.Epoch)
-	case l.DelayMs < 0 || l.DelayMs > DelayMsMax:
+	case l.DelayMs < 0 || l.DelayMs > MaxDelayMs:
 		return fmt.Errorf("%w link: delay is %d ms, must be 0 to %d",
-			ErrInvalid, l.DelayMs, int64(DelayMsMax))
+			ErrInvalid, l.DelayMs, int64(MaxDelayMs))
 	case slices.ContainsFunc(l.Starts, func(s Start) bool { return s.Offset < 0 }):
 		return fmt.Errorf("%w link: negative attach point", ErrInvalid)
-	case len(l.Pause.Reason) > PauseReasonMax:
-		return fmt.Errorf("%w link: the reason is longer than %d bytes", ErrInvalid, PauseReasonMax)
+	case len(l.Pause.Reason) > MaxPauseReason:
+		return fmt.Errorf("%w link: the reason is longer than %d bytes", ErrInvalid, MaxPauseReason)
 	}
 	return cmp.Or(ValidateName(l.Child), l.Remote.check())
 }
@@ -121,16 +121,16 @@ func (l *Link) check() error {
 // fits returns an error if the parent's retention could delete records before the child receives
 // them (RET-09).
 func (l *Link) fits(parent *Topic) error {
-	if l.Remote != nil && parent.RetentionMs != 0 && parent.RetentionMs < RemoteRetentionMsMin {
+	if l.Remote != nil && parent.RetentionMs != 0 && parent.RetentionMs < MinRemoteRetentionMs {
 		return fmt.Errorf("%w: the remote child %s needs a retention of 24 hours or more in %s",
-			ErrFamily, l.Child, parent.Name)
+			ErrLinkConflict, l.Child, parent.Name)
 	}
 	needs := l.DelayMs + DelayMarginMs
 	if l.DelayMs == 0 || parent.RetentionMs == 0 || parent.RetentionMs >= needs {
 		return nil
 	}
 	return fmt.Errorf("%w: the delay of %s needs a retention of %d ms or more in %s, not %d ms",
-		ErrFamily, l.Child, needs, parent.Name, parent.RetentionMs)
+		ErrLinkConflict, l.Child, needs, parent.Name, parent.RetentionMs)
 }
 
 // checkLinks checks that parents and children in a loaded state refer to each other.

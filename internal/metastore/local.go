@@ -71,7 +71,7 @@ func (l *Local) commit(plan Plan) error {
 		l.failure = fmt.Errorf("%w: %w", ErrFailed, err)
 		return l.failure
 	}
-	l.Show(next)
+	l.Publish(next)
 	return nil
 }
 

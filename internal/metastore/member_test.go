@@ -86,7 +86,7 @@ func TestNoChangeAboveMemberLevel(t *testing.T) {
 	h.put(Member{ID: "b", Volume: "1", Level: Level})
 	h.put(Member{ID: "c", Volume: "1", Level: LevelMembers, Dead: true})
 	require.NoError(t, h.topic(opCreate, "t", 1))
-	move := SetTarget(Place{Topic: "t", Incarnation: "0123456789abcdef", Epoch: 1}, "b")
+	move := SetTarget(PartitionEpoch{Topic: "t", Incarnation: "0123456789abcdef", Epoch: 1}, "b")
 	require.ErrorIs(t, h.try(move), ErrOlderMember)
 	h.put(Member{ID: "c", Volume: "1", Level: Level})
 	require.NoError(t, h.try(move))

@@ -94,7 +94,7 @@ func (m *Memory) Follow() {
 	q := m.quorum
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	m.Show(q.state)
+	m.Publish(q.state)
 }
 
 func (m *Memory) commit(plan Plan) error {

@@ -24,13 +24,13 @@ var (
 	ErrAssignmentChanged = errors.New("the partition's assignment has changed")
 	// ErrSourceDead means that the owner is marked dead. A move can then be neither started nor
 	// cancelled, because the copy may be all that is left of the partition.
-	ErrSourceSilent = errors.New("the owner of the partition is marked dead")
+	ErrSourceDead = errors.New("the owner of the partition is marked dead")
 	// ErrSourceAlive means that a copy cannot be promoted because the owner is not marked dead.
 	ErrSourceAlive = errors.New("the owner of the partition is not marked dead")
 )
 
 // PartitionEpoch identifies a partition in one assignment epoch.
-type Place struct {
+type PartitionEpoch struct {
 	Topic       string           `json:"topic"`
 	Incarnation base.Incarnation `json:"incarnation"`
 	Partition   int32            `json:"partition"`
@@ -38,17 +38,17 @@ type Place struct {
 }
 
 // Key returns the topic name and the partition.
-func (p Place) Key() base.Key { return base.Key{Topic: p.Topic, Partition: p.Partition} }
+func (p PartitionEpoch) Key() base.Key { return base.Key{Topic: p.Topic, Partition: p.Partition} }
 
 // Move is a partition that has a target.
 type Move struct {
-	Place      Place
-	Assignment Assignment
+	PartitionEpoch PartitionEpoch
+	Assignment     Assignment
 }
 
 // moveStep is the argument of a move operation.
 type moveStep struct {
-	Place
+	PartitionEpoch
 	Target string `json:"target,omitempty"`
 	End    int64  `json:"end,omitempty"`
 }
@@ -65,26 +65,28 @@ const NoEnd = math.MaxInt64
 
 // SetTarget returns a change that starts a move to a member. Errors: ErrNotFound,
 // ErrAssignmentChanged, ErrSourceDead, ErrNoReceiver.
-func SetTarget(at Place, member string) Change {
-	return Change{Op: opSetTarget, Move: &moveStep{Place: at, Target: member}}
+func SetTarget(at PartitionEpoch, member string) Change {
+	return Change{Op: opSetTarget, Move: &moveStep{PartitionEpoch: at, Target: member}}
 }
 
 // CancelMove returns a change that ends a move and leaves the partition with its owner. Errors:
 // ErrNotFound, ErrAssignmentChanged, and ErrSourceDead while the target is alive.
-func CallOff(at Place) Change { return Change{Op: opCancelMove, Move: &moveStep{Place: at}} }
+func CancelMove(at PartitionEpoch) Change {
+	return Change{Op: opCancelMove, Move: &moveStep{PartitionEpoch: at}}
+}
 
 // Flip returns a change that makes the target the owner. The target must durably hold everything
 // that the sealed owner has. Errors: ErrNotFound, ErrAssignmentChanged.
-func Flip(at Place) Change { return Change{Op: opFlip, Move: &moveStep{Place: at}} }
+func Flip(at PartitionEpoch) Change { return Change{Op: opFlip, Move: &moveStep{PartitionEpoch: at}} }
 
 // Promote returns a change that makes the target the owner in place of a dead one. The target must
 // durably hold the records below end. Errors: those of Flip, and ErrSourceAlive.
-func Promote(at Place, end int64) Change {
-	return Change{Op: opPromote, Move: &moveStep{Place: at, End: end}}
+func Promote(at PartitionEpoch, end int64) Change {
+	return Change{Op: opPromote, Move: &moveStep{PartitionEpoch: at, End: end}}
 }
 
 // Assignment returns a partition's current assignment, ignoring at.Epoch.
-func (s *State) Assignment(at Place) (Assignment, bool) {
+func (s *State) Assignment(at PartitionEpoch) (Assignment, bool) {
 	e := s.entry(at.Topic)
 	if e == nil || e.ID != at.Incarnation || at.Partition < 0 || int(at.Partition) >= len(e.Assignments) {
 		return Assignment{}, false
@@ -97,7 +99,7 @@ func (s *State) Moves() (moves []Move) {
 	for _, e := range s.entries {
 		for p := range e.Assignments {
 			if a := &e.Assignments[p]; a.Target != "" {
-				moves = append(moves, Move{Place{e.Name, e.ID, int32(p), a.Epoch}, *a})
+				moves = append(moves, Move{PartitionEpoch{e.Name, e.ID, int32(p), a.Epoch}, *a})
 			}
 		}
 	}
@@ -106,7 +108,7 @@ func (s *State) Moves() (moves []Move) {
 
 // Common returns the offset below which a copy from an earlier epoch matches the current owner's
 // log: the lowest end of any takeover since then, or NoEnd.
-func (s *State) Common(at Place) int64 {
+func (s *State) Common(at PartitionEpoch) int64 {
 	end := int64(NoEnd)
 	if e := s.entry(at.Topic); e != nil {
 		for _, t := range e.Takeovers {
@@ -122,7 +124,7 @@ func (s *State) stepMove(c *Change) error {
 	if c.Move == nil || c.Move.End < 0 {
 		return fmt.Errorf("%w: %s is missing its partition or end offset", ErrInvalid, c.Op)
 	}
-	a, found := s.Assignment(c.Move.Place)
+	a, found := s.Assignment(c.Move.PartitionEpoch)
 	switch {
 	case !found:
 		return ErrNotFound
@@ -151,7 +153,7 @@ func (s *State) step(a *Assignment, c *Change) error {
 	case opSetTarget:
 		target, found := s.Member(c.Move.Target)
 		if owner.Dead {
-			return ErrSourceSilent
+			return ErrSourceDead
 		}
 		if !found || !target.Receives() || target.ID == a.Owner {
 			return fmt.Errorf("target %q: %w", c.Move.Target, ErrNoReceiver)
@@ -159,7 +161,7 @@ func (s *State) step(a *Assignment, c *Change) error {
 		a.Target, a.TargetVolume = target.ID, target.Volume
 	case opCancelMove:
 		if target, _ := s.Member(a.Target); owner.Dead && target.Alive() {
-			return ErrSourceSilent
+			return ErrSourceDead
 		}
 		a.endMove()
 	default:

@@ -9,7 +9,7 @@ import (
 
 func TestMoveChanges(t *testing.T) {
 	s, topic := &State{}, Topic{Name: "t", ID: "00000000000000aa", Partitions: 1, VisibilityMs: 1, MaxInFlight: 1, MaxAckedAhead: 1}
-	at := func(epoch uint64) Place { return Place{"t", topic.ID, 0, epoch} }
+	at := func(epoch uint64) PartitionEpoch { return PartitionEpoch{"t", topic.ID, 0, epoch} }
 	put := func(id string, dead bool) Change {
 		return PutMember(Member{ID: id, Volume: id, Dead: dead, Level: Level})
 	}
@@ -20,14 +20,14 @@ func TestMoveChanges(t *testing.T) {
 		{put("a", false), nil}, {put("b", false), nil}, {Change{Op: opCreate, Topic: &topic}, nil},
 		{Change{Op: opFlip}, ErrInvalid},
 		{Flip(at(1)), ErrAssignmentChanged},
-		{SetTarget(Place{"t", topic.ID, 1, 1}, "b"), ErrNotFound},
-		{SetTarget(Place{"t", "00000000000000bb", 0, 1}, "b"), ErrNotFound},
+		{SetTarget(PartitionEpoch{"t", topic.ID, 1, 1}, "b"), ErrNotFound},
+		{SetTarget(PartitionEpoch{"t", "00000000000000bb", 0, 1}, "b"), ErrNotFound},
 		{SetTarget(at(1), "a"), ErrNoReceiver}, {SetTarget(at(1), "c"), ErrNoReceiver},
 		{SetTarget(at(1), "b"), nil}, {SetTarget(at(1), "b"), ErrAssignmentChanged},
 		{Promote(at(1), 5), ErrSourceAlive},
 		// an interrupted death voids the promotion
-		{put("a", true), nil}, {CallOff(at(1)), ErrSourceSilent}, {put("a", false), nil}, {put("a", true), nil},
-		{Promote(at(1), 5), ErrAssignmentChanged}, {SetTarget(at(2), "b"), ErrSourceSilent},
+		{put("a", true), nil}, {CancelMove(at(1)), ErrSourceDead}, {put("a", false), nil}, {put("a", true), nil},
+		{Promote(at(1), 5), ErrAssignmentChanged}, {SetTarget(at(2), "b"), ErrSourceDead},
 		// two promotions and a flip
 		{put("a", false), nil}, {SetTarget(at(2), "b"), nil}, {Flip(at(1)), ErrAssignmentChanged},
 		{put("a", true), nil}, {Promote(at(2), 5), nil}, {put("a", false), nil},

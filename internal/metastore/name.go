@@ -8,7 +8,7 @@ import (
 
 // MaxNameLength is the longest topic name in bytes. File names that include it must fit in 255
 // bytes.
-const NameLengthMax = 200
+const MaxNameLength = 200
 
 // ValidateName returns an error wrapping ErrInvalid unless name has 1 to 200 characters from A-Z
 // a-z 0-9 . _ - and is neither "." nor "..". A valid name is thus a safe path element.
@@ -16,8 +16,8 @@ func ValidateName(name string) error {
 	if name == "" || name == "." || name == ".." {
 		return fmt.Errorf("%w topic: name %q", ErrInvalid, name)
 	}
-	if len(name) > NameLengthMax {
-		return fmt.Errorf("%w topic: name is %d characters long, the limit is %d", ErrInvalid, len(name), NameLengthMax)
+	if len(name) > MaxNameLength {
+		return fmt.Errorf("%w topic: name is %d characters long, the limit is %d", ErrInvalid, len(name), MaxNameLength)
 	}
 	if !allNameBytes(name) {
 		return fmt.Errorf("%w topic: name %q has a character outside A-Z a-z 0-9 . _ -", ErrInvalid, name)

@@ -14,7 +14,7 @@ const (
 )
 
 // MaxRemotes limits the number of remotes.
-const RemotesMax = 64
+const MaxRemotes = 64
 
 // Remote is another cluster that remote children send records to. It is immutable once in a state.
 type Remote struct {
@@ -87,7 +87,7 @@ func PutRemote(r Remote) Change { return Change{Op: opPutRemote, Remote: &r} }
 // for a new remote of that name. Errors: ErrRemoteNotFound, ErrRemoteConflict.
 func DeleteRemote(name string, force bool) Plan {
 	return func(s *State) (Change, error) {
-		for _, t := range s.Stubs() {
+		for _, t := range s.RemoteChildren() {
 			if t.Remote.Name == name && !force && s.Remote(name) != nil {
 				return Change{}, fmt.Errorf("%w: the child %s of %s uses %s",
 					ErrRemoteConflict, t.Child, t.Parent, name)
@@ -111,8 +111,8 @@ func (s *State) putRemote(c *Change) error {
 		return fmt.Errorf("%w: %s exists", ErrRemoteConflict, r.Name)
 	case found:
 		r.Revision, s.remotes[at] = s.remotes[at].Revision+1, &r
-	case len(s.remotes) >= RemotesMax:
-		return fmt.Errorf("%w: there are %d remotes already", ErrRemoteConflict, RemotesMax)
+	case len(s.remotes) >= MaxRemotes:
+		return fmt.Errorf("%w: there are %d remotes already", ErrRemoteConflict, MaxRemotes)
 	default:
 		r.Revision, s.remotes = 1, slices.Insert(s.remotes, at, &r)
 	}

@@ -18,10 +18,10 @@ const (
 
 // Remote child limits.
 const (
-	RemoteChildrenMax    = 16 // per parent
-	LanesMax             = 8
-	SkipsMax             = 4000
-	RemoteRetentionMsMin = 24 * 3_600_000 // the parent's retention
+	MaxRemoteChildren    = 16 // per parent
+	MaxLanes             = 8
+	MaxSkips             = 4000
+	MinRemoteRetentionMs = 24 * 3_600_000 // the parent's retention
 )
 
 // RemoteLink holds the link fields specific to a remote child. It is immutable once in a state.
@@ -43,11 +43,11 @@ type Skip struct {
 }
 
 // RemoteChildren returns all remote children. It is linear in the number of topics.
-func (s *State) Stubs() (all []Tie) {
+func (s *State) RemoteChildren() (all []ParentLink) {
 	for _, e := range s.entries {
 		for _, l := range e.Children {
 			if l.Remote != nil {
-				all = append(all, Tie{e.Name, e.ID, l})
+				all = append(all, ParentLink{e.Name, e.ID, l})
 			}
 		}
 	}
@@ -55,45 +55,45 @@ func (s *State) Stubs() (all []Tie) {
 }
 
 // RemoteChild returns the remote child with this name.
-func (s *State) Stub(name string) (Tie, bool) {
+func (s *State) RemoteChild(name string) (ParentLink, bool) {
 	if s.entry(name) != nil {
-		return Tie{}, false
+		return ParentLink{}, false
 	}
 	t, found := s.findRemoteChild(name)
 	return t, found && t.Child == name
 }
 
 // findRemoteChild finds a remote child by name, ignoring case.
-func (s *State) findRemoteChild(name string) (Tie, bool) {
-	for _, t := range s.Stubs() {
+func (s *State) findRemoteChild(name string) (ParentLink, bool) {
+	for _, t := range s.RemoteChildren() {
 		if strings.EqualFold(t.Child, name) {
 			return t, true
 		}
 	}
-	return Tie{}, false
+	return ParentLink{}, false
 }
 
 // AttachRemote returns a change that adds a remote child. Errors: ErrNotFound, ErrRemoteNotFound,
 // ErrInvalid, ErrLinkConflict.
-func AttachRemote(tie Tie) Change { return Change{Op: opAttachRemote, Tie: &tie} }
+func AttachRemote(tie ParentLink) Change { return Change{Op: opAttachRemote, ParentLink: &tie} }
 
 // EditRemoteChild returns a plan that calls edit to modify a link's pause and remote fields.
 // Errors: ErrNotAttached, ErrInvalid.
-func EditRemoteChild(tie Tie, edit func(*Pause, *RemoteLink)) Plan {
+func EditRemoteChild(tie ParentLink, edit func(*Pause, *RemoteLink)) Plan {
 	return func(s *State) (Change, error) {
-		now, found := s.Stub(tie.Child)
+		now, found := s.RemoteChild(tie.Child)
 		if !found || now.Epoch != tie.Epoch || now.ParentID != tie.ParentID {
 			return Change{}, ErrNotAttached
 		}
 		l := Link{Child: now.Child, Epoch: now.Epoch, Pause: now.Pause, Remote: new(*now.Remote)}
 		l.Remote.Skips = slices.Clone(l.Remote.Skips)
 		edit(&l.Pause, l.Remote)
-		return Change{Op: opSetRemoteChild, Tie: &Tie{Parent: now.Parent, Link: l}}, nil
+		return Change{Op: opSetRemoteChild, ParentLink: &ParentLink{Parent: now.Parent, Link: l}}, nil
 	}
 }
 
 func (s *State) attachRemote(c *Change) error {
-	t := c.Tie
+	t := c.ParentLink
 	if t == nil || t.Remote == nil {
 		return errNoLink
 	}
@@ -104,7 +104,7 @@ func (s *State) attachRemote(c *Change) error {
 		return ErrRemoteNotFound
 	}
 	if existing, taken := s.clash(t.Child); taken {
-		return fmt.Errorf("%w: the topic %s exists, and a remote child needs a new name", ErrFamily, existing)
+		return fmt.Errorf("%w: the topic %s exists, and a remote child needs a new name", ErrLinkConflict, existing)
 	}
 	siblings := 0
 	for _, l := range s.Children(t.Parent) {
@@ -112,12 +112,12 @@ func (s *State) attachRemote(c *Change) error {
 			continue
 		}
 		if l.Remote.Name == t.Remote.Name && l.Remote.Topic == t.Remote.Topic {
-			return fmt.Errorf("%w: %s copies to that topic already", ErrFamily, l.Child)
+			return fmt.Errorf("%w: %s copies to that topic already", ErrLinkConflict, l.Child)
 		}
 		siblings++
 	}
-	if siblings >= RemoteChildrenMax {
-		return fmt.Errorf("%w: %s has %d remote children already", ErrFamily, t.Parent, siblings)
+	if siblings >= MaxRemoteChildren {
+		return fmt.Errorf("%w: %s has %d remote children already", ErrLinkConflict, t.Parent, siblings)
 	}
 	parent := s.editEntry(t.Parent)
 	parent.Children = append(parent.Children, t.Link)
@@ -129,10 +129,10 @@ func (s *State) setRemoteChild(c *Change) error {
 	if err != nil {
 		return err
 	}
-	if l.Remote == nil || c.Tie.Remote == nil {
+	if l.Remote == nil || c.ParentLink.Remote == nil {
 		return errNoLink
 	}
-	l.Pause, l.Remote = c.Tie.Pause, c.Tie.Remote
+	l.Pause, l.Remote = c.ParentLink.Pause, c.ParentLink.Remote
 	return l.check()
 }
 
@@ -141,10 +141,10 @@ func (r *RemoteLink) check() error {
 	switch {
 	case r == nil:
 		return nil
-	case r.Lanes < 1 || r.Lanes > LanesMax:
-		return fmt.Errorf("%w link: %d lanes, must be 1 to %d", ErrInvalid, r.Lanes, LanesMax)
-	case len(r.Skips) > SkipsMax:
-		return fmt.Errorf("%w link: more than %d skipped records", ErrInvalid, SkipsMax)
+	case r.Lanes < 1 || r.Lanes > MaxLanes:
+		return fmt.Errorf("%w link: %d lanes, must be 1 to %d", ErrInvalid, r.Lanes, MaxLanes)
+	case len(r.Skips) > MaxSkips:
+		return fmt.Errorf("%w link: more than %d skipped records", ErrInvalid, MaxSkips)
 	}
 	return ValidateName(r.Topic)
 }

@@ -47,7 +47,7 @@ func NewReplica(propose Propose) *Replica {
 func (r *Replica) State() *State { return r.state.Load() }
 
 // Publish replaces the state that reads use. Only the code that applies changes may call it.
-func (r *Replica) Show(s *State) {
+func (r *Replica) Publish(s *State) {
 	if r.initial.Load() == nil {
 		r.initial.Store(new(s.sequence))
 	}

@@ -25,12 +25,12 @@ type Replicated interface {
 	// leader. Errors: ErrNoLeader, ErrUncertain.
 	RemoveServer(node string) error
 	// TransferLeadership passes leadership to another voter. It does nothing on a follower.
-	HandOver() error
+	TransferLeadership() error
 	// Ready returns nil if the replica has caught up and is in contact with a leader.
 	Ready() error
 	// InitialVersion returns the version that this replica had on disk when it was opened.
 	InitialVersion() uint64
 	// Publish replaces the state that reads use, in memory only. It is for a removed server, which
 	// no longer receives entries.
-	Show(*State)
+	Publish(*State)
 }

@@ -8,10 +8,10 @@ import (
 
 // Schema limits.
 const (
-	SchemaBytesMax      = 256 << 10 // per document, without insignificant whitespace
-	SchemaVersionsMax   = 1000      // per topic
-	SchemaTopicBytesMax = 4 << 20   // all versions of a topic
-	SchemaTotalBytesMax = 256 << 20 // all topics
+	MaxSchemaBytes      = 256 << 10 // per document, without insignificant whitespace
+	MaxSchemaVersions   = 1000      // per topic
+	MaxTopicSchemaBytes = 4 << 20   // all versions of a topic
+	MaxTotalSchemaBytes = 256 << 20 // all topics
 )
 
 // Schema is one version of a topic's schema.
@@ -33,8 +33,8 @@ func compactDocument(document json.RawMessage) (json.RawMessage, error) {
 // checkDocument returns an error that wraps ErrInvalid if the document cannot be stored.
 func checkDocument(document json.RawMessage) error {
 	switch {
-	case len(document) == 0 || len(document) > SchemaBytesMax:
-		return fmt.Errorf("%w schema: %d bytes, must be 1 to %d", ErrInvalid, len(document), SchemaBytesMax)
+	case len(document) == 0 || len(document) > MaxSchemaBytes:
+		return fmt.Errorf("%w schema: %d bytes, must be 1 to %d", ErrInvalid, len(document), MaxSchemaBytes)
 	case !json.Valid(document):
 		return fmt.Errorf("%w schema: not a single JSON value", ErrInvalid)
 	}

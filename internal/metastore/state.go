@@ -232,7 +232,7 @@ func newBuilder(s *State) *builder {
 		b.entries[e.Name] = e
 		b.folded[foldName(e.Name)] = e.Name
 	}
-	for _, t := range s.Stubs() {
+	for _, t := range s.RemoteChildren() {
 		b.folded[foldName(t.Child)] = t.Child
 	}
 	for _, u := range s.users {

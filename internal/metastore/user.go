@@ -17,8 +17,8 @@ const (
 
 // User limits.
 const (
-	UserNameLengthMax = 64
-	PatternLengthMax  = 255
+	MaxUserNameLength = 64
+	MaxPatternLength  = 255
 	maxPasswordHash   = 1 << 10
 )
 
@@ -77,8 +77,8 @@ func ValidateUserName(name string) error {
 	switch {
 	case name == "" || name == "." || name == ".." || !allNameBytes(name):
 		return fmt.Errorf("%w user: name %q must consist of the characters A-Z a-z 0-9 . _ -", ErrInvalid, name)
-	case len(name) > UserNameLengthMax:
-		return fmt.Errorf("%w user: name is %d characters long, the limit is %d", ErrInvalid, len(name), UserNameLengthMax)
+	case len(name) > MaxUserNameLength:
+		return fmt.Errorf("%w user: name is %d characters long, the limit is %d", ErrInvalid, len(name), MaxUserNameLength)
 	}
 	return nil
 }
@@ -123,8 +123,8 @@ func ValidateGrants(grants []Grant) error {
 }
 
 func checkPattern(p string) error {
-	if p == "" || len(p) > PatternLengthMax || !allNameBytes(strings.TrimSuffix(p, "*")) {
-		return fmt.Errorf("%w grant: pattern %q must be 1 to %d characters from A-Z a-z 0-9 . _ -, optionally ending in *", ErrInvalid, p, PatternLengthMax)
+	if p == "" || len(p) > MaxPatternLength || !allNameBytes(strings.TrimSuffix(p, "*")) {
+		return fmt.Errorf("%w grant: pattern %q must be 1 to %d characters from A-Z a-z 0-9 . _ -, optionally ending in *", ErrInvalid, p, MaxPatternLength)
 	}
 	return nil
 }

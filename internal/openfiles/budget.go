@@ -19,7 +19,7 @@ type Budget struct {
 	Consumers int // consumer.ahead
 	Bounds    int // bounds files of partition logs
 	Dirs      int // partition directories
-	Parked    int // spill logs
+	SpillLogs int // spill logs
 }
 
 // Divide returns the budget for a descriptor limit. Zero or less means unlimited.
@@ -31,7 +31,7 @@ func Divide(limit int) Budget {
 		Consumers: max(1, min(maxConsumers, limit/4)),
 		Bounds:    limit / 16,
 		Dirs:      limit / 16,
-		Parked:    max(1, limit/16),
+		SpillLogs: max(1, limit/16),
 	}
 }
 

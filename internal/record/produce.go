@@ -50,12 +50,12 @@ type Produce struct {
 	Payload     []byte
 	// Provisional is set if the node's membership lease had expired when it accepted the message,
 	// so the incarnation may already have ended.
-	Unsure bool
+	Provisional bool
 }
 
 func (p *Produce) format() byte {
 	switch {
-	case p.Unsure:
+	case p.Provisional:
 		return produceFormat3
 	case p.Incarnation != "":
 		return produceFormat2
@@ -125,7 +125,7 @@ func ParseProduceLike(b []byte, like Produce) (p Produce, err error) {
 	if len(b) != 0 {
 		return Produce{}, errProduceTrailing
 	}
-	p.Partition, p.Unsure = int32(partition), format == produceFormat3
+	p.Partition, p.Provisional = int32(partition), format == produceFormat3
 	p.Topic, p.Incarnation = sameString(topic, like.Topic), base.Incarnation(sameString(incarnation, string(like.Incarnation)))
 	return p, nil
 }
@@ -182,10 +182,10 @@ var (
 )
 
 // SpilledSize returns the number of bytes that AppendSpilled appends for p.
-func ParkedSize(p Produce) int { return spilledHeader + ProduceSize(p) }
+func SpilledSize(p Produce) int { return spilledHeader + ProduceSize(p) }
 
 // AppendSpilled appends the encoding of a message and its origin to dst.
-func AppendParked(dst []byte, o Origin, p Produce) []byte {
+func AppendSpilled(dst []byte, o Origin, p Produce) []byte {
 	dst = append(dst, spilledFormat)
 	dst = binary.BigEndian.AppendUint64(dst, o.Log)
 	dst = binary.BigEndian.AppendUint64(dst, o.Seq)
@@ -194,7 +194,7 @@ func AppendParked(dst []byte, o Origin, p Produce) []byte {
 
 // ParseSpilled decodes all of b. Key and Payload alias b. It returns ErrFormat, ErrShort or
 // ErrLength.
-func ParseParked(b []byte) (Origin, Produce, error) {
+func ParseSpilled(b []byte) (Origin, Produce, error) {
 	switch {
 	case len(b) > 0 && b[0] != spilledFormat:
 		return Origin{}, Produce{}, errSpilledFormat

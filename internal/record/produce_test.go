@@ -63,7 +63,7 @@ func TestProduceFormats(t *testing.T) {
 			require.Error(t, err)
 		case 2, 3:
 			require.NoError(t, err)
-			require.Equal(t, format == 3, p.Unsure)
+			require.Equal(t, format == 3, p.Provisional)
 			require.Equal(t, b, AppendProduce(nil, p))
 		default:
 			require.ErrorIs(t, err, ErrFormat)

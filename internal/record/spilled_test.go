@@ -13,20 +13,20 @@ func TestSpilled(t *testing.T) {
 		{Payload: []byte("what nobody could read")},
 	} {
 		o := Origin{Log: 1<<63 + 5, Seq: 99}
-		b := AppendParked([]byte("before"), o, p)[len("before"):]
-		require.Len(t, b, ParkedSize(p))
-		origin, back, err := ParseParked(b)
+		b := AppendSpilled([]byte("before"), o, p)[len("before"):]
+		require.Len(t, b, SpilledSize(p))
+		origin, back, err := ParseSpilled(b)
 		require.NoError(t, err)
 		require.Equal(t, o, origin)
 		require.Equal(t, string(p.Key)+string(p.Payload), string(back.Key)+string(back.Payload))
 		require.Equal(t, []any{p.Topic, p.Incarnation, p.Partition, p.CreatedMs}, []any{back.Topic, back.Incarnation, back.Partition, back.CreatedMs})
 		for n := range b {
-			_, _, err := ParseParked(b[:n])
+			_, _, err := ParseSpilled(b[:n])
 			require.Error(t, err, "%d bytes", n)
 		}
-		_, _, err = ParseParked(append(b, 0))
+		_, _, err = ParseSpilled(append(b, 0))
 		require.ErrorIs(t, err, ErrLength)
 	}
-	_, _, err := ParseParked([]byte{2})
+	_, _, err := ParseSpilled([]byte{2})
 	require.ErrorIs(t, err, ErrFormat)
 }

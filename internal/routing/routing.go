@@ -42,10 +42,10 @@ type Cluster interface {
 	Volume() string
 	// MembershipValid reports whether the node's membership lease is valid, which guarantees that
 	// it knows of every acknowledged deletion and purge.
-	Sure() bool
+	MembershipValid() bool
 }
 
 // AddressOf returns a partition's address, which is the same in every epoch.
-func AddressOf(at metastore.Place) dispatch.Address {
+func AddressOf(at metastore.PartitionEpoch) dispatch.Address {
 	return dispatch.Address{Topic: at.Topic, Incarnation: at.Incarnation, Partition: at.Partition}
 }

@@ -119,13 +119,13 @@ func TestNext(t *testing.T) {
 	base := func(n int64) *int64 { return &n }
 	v1 := []byte(`{"type":"integer"}`)
 	history := [][]byte{v1}
-	many := make([][]byte, VersionsMax)
+	many := make([][]byte, MaxVersions)
 	for i := range many {
 		many[i] = v1
 	}
 	full := [][]byte{}
 	for range 16 {
-		full = append(full, []byte(`{"title":"`+strings.Repeat("a", DocumentBytesMax-12)+`"}`))
+		full = append(full, []byte(`{"title":"`+strings.Repeat("a", MaxDocumentBytes-12)+`"}`))
 	}
 	full = append(full, v1)
 	for _, c := range []struct {

@@ -102,8 +102,8 @@ func (c *compiled) root() *jsonschema.Schema { return c.graph.nodes[0] }
 
 // compile checks and compiles a document. If bounded is false, it ignores the cost limits.
 func compile(topic string, n int, document []byte, bounded bool) (*compiled, *Error) {
-	if len(document) > DocumentBytesMax {
-		return nil, reject(ReasonMalformed, "the document is larger than %d bytes", DocumentBytesMax)
+	if len(document) > MaxDocumentBytes {
+		return nil, reject(ReasonMalformed, "the document is larger than %d bytes", MaxDocumentBytes)
 	}
 	v, err := decode(document, maxDocumentDepth, "document")
 	if err != nil {

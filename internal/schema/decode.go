@@ -10,7 +10,7 @@ import (
 
 // Limits on JSON input.
 const (
-	DocumentBytesMax = 256 << 10 // document size
+	MaxDocumentBytes = 256 << 10 // document size
 	maxDocumentDepth = 64        // nesting depth of a document
 	maxPayloadDepth  = 256       // nesting depth of a message
 	maxExponent      = 1000      // absolute value of a number's exponent

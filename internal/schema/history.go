@@ -6,8 +6,8 @@ import (
 
 // Limits on one topic's schema history.
 const (
-	VersionsMax     = 1000
-	HistoryBytesMax = 4 << 20 // total size of all versions
+	MaxVersions     = 1000
+	MaxHistoryBytes = 4 << 20 // total size of all versions
 )
 
 // Next validates a document as the next version of a topic's schema, given the history from version
@@ -22,8 +22,8 @@ func Next(topic string, history [][]byte, base *int64, document []byte) ([]byte,
 	if base != nil && *base != int64(len(history)) {
 		return nil, fmt.Errorf("%w: the newest version is %d, not %d", ErrVersion, len(history), *base)
 	}
-	if len(document) > DocumentBytesMax {
-		return nil, reject(ReasonMalformed, "the document is larger than %d bytes", DocumentBytesMax)
+	if len(document) > MaxDocumentBytes {
+		return nil, reject(ReasonMalformed, "the document is larger than %d bytes", MaxDocumentBytes)
 	}
 	if v, err := decode(document, maxDocumentDepth, "document"); err != nil {
 		return nil, err
@@ -62,10 +62,10 @@ func checkRoom(history [][]byte, document []byte) error {
 		size += len(version)
 	}
 	switch {
-	case len(history) >= VersionsMax:
-		return fmt.Errorf("%w: it has %d versions", ErrFull, VersionsMax)
-	case size > HistoryBytesMax:
-		return fmt.Errorf("%w: its versions would take more than %d bytes", ErrFull, HistoryBytesMax)
+	case len(history) >= MaxVersions:
+		return fmt.Errorf("%w: it has %d versions", ErrFull, MaxVersions)
+	case size > MaxHistoryBytes:
+		return fmt.Errorf("%w: its versions would take more than %d bytes", ErrFull, MaxHistoryBytes)
 	}
 	return nil
 }

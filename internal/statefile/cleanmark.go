@@ -37,14 +37,14 @@ const MaxCleanMarkSize = 1 << 28
 
 // CleanMark is the content of the clean mark file.
 type CleanMark struct {
-	WALNext    uint64   `json:"wal_next"`            // the WAL's next sequence number
-	Metastore  uint64   `json:"metastore,omitempty"` // version of the metastore
-	Partitions []LogEnd `json:"partitions"`
-	Parked     []Parked `json:"parked,omitempty"`
+	WALNext    uint64     `json:"wal_next"`            // the WAL's next sequence number
+	Metastore  uint64     `json:"metastore,omitempty"` // version of the metastore
+	Partitions []LogEnd   `json:"partitions"`
+	SpillLogs  []SpillEnd `json:"parked,omitempty"`
 }
 
 // SpillEnd records where a spill log ended.
-type Parked struct {
+type SpillEnd struct {
 	Log  string `json:"log"`  // its directory in ingress/parked
 	Next uint64 `json:"next"` // its next sequence number
 }

@@ -36,7 +36,7 @@ type Node struct {
 	Binary string
 	Env    []string // overrides the variables of the cluster
 	Args   []string // arguments of Binary; initially "serve"
-	Place
+	Endpoint
 
 	cluster *Cluster
 	process atomic.Pointer[Process]
@@ -78,7 +78,7 @@ func (c *Cluster) Add() (n *Node, err error) {
 	id := fmt.Sprintf("n%d", len(c.Nodes)+1)
 	n = &Node{ID: id, Dir: filepath.Join(c.config.Dir, id), Binary: c.config.Binary, cluster: c}
 	n.Args = []string{"serve"}
-	if n.Place, err = c.config.Network.Attach(n); err != nil {
+	if n.Endpoint, err = c.config.Network.Attach(n); err != nil {
 		return nil, err
 	}
 	c.Nodes = append(c.Nodes, n)
@@ -148,7 +148,7 @@ func (n *Node) environ() []string {
 	return slices.Concat(own, c.config.Env, n.Env)
 }
 
-var asker = &http.Client{Timeout: Patience, Transport: &http.Transport{DisableKeepAlives: true}}
+var asker = &http.Client{Timeout: Timeout, Transport: &http.Transport{DisableKeepAlives: true}}
 
 // Get returns the body of a response, which must have status 200.
 func (n *Node) Get(path string) (string, error) {
@@ -166,7 +166,7 @@ func (n *Node) Get(path string) (string, error) {
 
 // AwaitReady waits until /readyz answers 200.
 func (n *Node) AwaitReady() error {
-	for deadline := time.Now().Add(Patience); ; time.Sleep(25 * time.Millisecond) {
+	for deadline := time.Now().Add(Timeout); ; time.Sleep(25 * time.Millisecond) {
 		_, err := n.Get("/readyz")
 		if err == nil {
 			return nil

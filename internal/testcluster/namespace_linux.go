@@ -58,12 +58,12 @@ type namespaces struct {
 
 func (s *namespaces) String() string { return "network namespaces" }
 
-func (s *namespaces) Attach(*Node) (Place, error) {
+func (s *namespaces) Attach(*Node) (Endpoint, error) {
 	keeper := exec.Command("sleep", "2147483647")
 	keeper.SysProcAttr = ownGroup()
 	keeper.SysProcAttr.Cloneflags = syscall.CLONE_NEWNET
 	if err := keeper.Start(); err != nil {
-		return Place{}, fmt.Errorf("testcluster: %w", err)
+		return Endpoint{}, fmt.Errorf("testcluster: %w", err)
 	}
 	s.keepers = append(s.keepers, keeper)
 	i, pid := strconv.Itoa(len(s.keepers)), strconv.Itoa(keeper.Process.Pid)
@@ -73,7 +73,7 @@ func (s *namespaces) Attach(*Node) (Place, error) {
 		nsenter -t $2 -n sh -ec "ip addr add 10.77.$1.2/24 dev eth0; ip link set eth0 up
 			ip link set lo up; ip route add default via 10.77.$1.1"`, i, pid)
 	host := "10.77." + i + ".2"
-	return Place{
+	return Endpoint{
 		API: host + ":7942", Peer: host + ":7943", listen: host + ":7943",
 		launcher: []string{"nsenter", "-t", pid, "-n"},
 	}, err

@@ -12,7 +12,7 @@ import (
 // Network connects the nodes of one cluster.
 type Network interface {
 	// Attach allocates addresses for a new node.
-	Attach(*Node) (Place, error)
+	Attach(*Node) (Endpoint, error)
 	// Close releases the addresses.
 	Close()
 }
@@ -27,7 +27,7 @@ type Cuttable interface {
 }
 
 // Endpoint holds a node's addresses as host:port. They are stable across restarts.
-type Place struct {
+type Endpoint struct {
 	API      string   // for clients
 	Peer     string   // other nodes dial it
 	listen   string   // where the node listens for peers
@@ -52,10 +52,10 @@ func newLoopback() *loopback {
 	return l
 }
 
-func (l *loopback) Attach(*Node) (Place, error) {
+func (l *loopback) Attach(*Node) (Endpoint, error) {
 	api, err := l.free()
 	peer, perr := l.free()
-	return Place{API: api, Peer: peer, listen: peer}, errors.Join(err, perr)
+	return Endpoint{API: api, Peer: peer, listen: peer}, errors.Join(err, perr)
 }
 
 func (l *loopback) Close() {}

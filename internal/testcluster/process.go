@@ -16,7 +16,7 @@ import (
 )
 
 // Timeout bounds the wait for an event that must happen. Only a hang exceeds it.
-const Patience = 60 * time.Second
+const Timeout = 60 * time.Second
 
 // DataDir is the data directory of a server, below its working directory.
 const DataDir = "data"
@@ -84,8 +84,8 @@ func (p *Process) Serving() (string, error) {
 		return p.addr, nil
 	case <-p.gone:
 		return "", fmt.Errorf("testcluster: the server did not start:\n%s", p.Log())
-	case <-time.After(Patience):
-		return "", fmt.Errorf("testcluster: the server does not serve after %v:\n%s", Patience, p.Log())
+	case <-time.After(Timeout):
+		return "", fmt.Errorf("testcluster: the server does not serve after %v:\n%s", Timeout, p.Log())
 	}
 }
 
@@ -109,8 +109,8 @@ func (p *Process) Wait() (int, error) {
 	select {
 	case <-p.gone:
 		return p.cmd.ProcessState.ExitCode(), nil
-	case <-time.After(Patience):
-		return 0, fmt.Errorf("testcluster: the server does not end within %v:\n%s", Patience, p.stacks())
+	case <-time.After(Timeout):
+		return 0, fmt.Errorf("testcluster: the server does not end within %v:\n%s", Timeout, p.stacks())
 	}
 }
 
@@ -119,7 +119,7 @@ func (p *Process) stacks() string {
 	p.Signal(syscall.SIGQUIT)
 	select {
 	case <-p.gone:
-	case <-time.After(Patience):
+	case <-time.After(Timeout):
 	}
 	return p.Log()
 }

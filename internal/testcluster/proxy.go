@@ -32,7 +32,7 @@ func Proxies() Cuttable {
 
 func (p *proxies) String() string { return "proxies" }
 
-func (p *proxies) Attach(n *Node) (Place, error) {
+func (p *proxies) Attach(n *Node) (Endpoint, error) {
 	place, err := p.loopback.Attach(n)
 	if err != nil {
 		return place, err

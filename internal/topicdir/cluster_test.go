@@ -48,7 +48,7 @@ func (o *older) Get(name string) (metastore.Topic, bool) { return o.State().Topi
 
 func (o *older) List(after string, limit int) []metastore.Topic {
 	r := metastore.NewReplica(nil)
-	r.Show(o.State())
+	r.Publish(o.State())
 	return r.List(after, limit)
 }
 
@@ -330,7 +330,7 @@ func TestSuccessorVolumeKeepsSpilledMessages(t *testing.T) {
 		for _, change := range []func(){func() { s.m.Machine.ReplaceDisk(snapshot) }, func() {}} {
 			s.restartAfter(change)
 			s.Sleep(20 * time.Second)
-			require.Len(t, s.m.Node.Parked(), 1)
+			require.Len(t, s.m.Node.SpillLogs(), 1)
 			require.Zero(t, s.status().Backlog, "quarantine must not block a decommission")
 			require.Contains(t, s.names(s.m, "topics"), "u.kept-"+string(u.ID))
 		}

@@ -24,10 +24,10 @@ type Kind string
 
 // Values of Kind. They appear in directory names.
 const (
-	Incoming Kind = "incoming" // being written by the target of a move
-	Old      Kind = "old"      // formerly served by this node
-	Spare    Kind = "spare"    // being removed
-	Aside    Kind = "aside"    // quarantined until an operator removes it or its topic ends
+	Incoming    Kind = "incoming" // being written by the target of a move
+	Old         Kind = "old"      // formerly served by this node
+	Spare       Kind = "spare"    // being removed
+	Quarantined Kind = "aside"    // quarantined until an operator removes it or its topic ends
 )
 
 // Copy identifies a partition copy in a topic's directory. The engine never serves it.

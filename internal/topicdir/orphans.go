@@ -115,7 +115,7 @@ func (t *Tree) outlived(file string) bool {
 
 // MarkForRemoval durably writes the removal marker in topics/name before its topic is deleted. On a
 // full disk the deletion proceeds without it, and a crash at that point quarantines the directory.
-func (t *Tree) Foretell(name string) error {
+func (t *Tree) MarkForRemoval(name string) error {
 	if err := t.markRemoval(Path(name)); !vfs.IsFull(err) {
 		return ignoreMissing(err)
 	}
@@ -164,7 +164,7 @@ func (t *Tree) freeName(topics vfs.Dir, name, mark string, id base.Incarnation) 
 // MarkStale durably renames topics/name and schedules its removal. Its incarnation is gone and must
 // never be served again. A directory that cannot be renamed is emptied in place. A missing
 // directory is not an error.
-func (t *Tree) SetAside(name string, id base.Incarnation) error {
+func (t *Tree) MarkStale(name string, id base.Incarnation) error {
 	stale, err := t.moveAway(name, staleMark, id)
 	if vfs.IsFixed(err) {
 		return t.emptyInPlace(name)
@@ -259,7 +259,7 @@ func (t *Tree) Tidy(name string, addressed Addressed) error {
 		err = t.quarantineDir(name, r.id)
 	default:
 		t.Identified(name)
-		return t.SetAside(name, r.id)
+		return t.MarkStale(name, r.id)
 	}
 	if err == nil {
 		t.Identified(name)
@@ -358,7 +358,7 @@ func (t *Tree) Clear(addressed Addressed) error {
 
 // RejectOrphans returns an error if topic directories exist although the metastore is new, and so
 // knows none of them.
-func (t *Tree) RefuseStrangers(metastoreDir string) error {
+func (t *Tree) RejectOrphans(metastoreDir string) error {
 	names, err := t.orphans()
 	for _, name := range names {
 		r, err := t.examine(name)

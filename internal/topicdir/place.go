@@ -99,7 +99,7 @@ func (t *Tree) Place(info metastore.Topic, from string) error {
 		}
 	case err == nil || errors.Is(err, fs.ErrNotExist):
 		// The directory has lost its incarnation file, or does not exist.
-		err = t.SetAside(info.Name, id)
+		err = t.MarkStale(info.Name, id)
 	}
 	if err != nil {
 		return err

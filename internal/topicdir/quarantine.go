@@ -14,7 +14,7 @@ import (
 )
 
 // QuarantinedDir describes a directory in topics/ that is retained for an operator to inspect.
-type KeptDirectory struct {
+type QuarantinedDir struct {
 	Topic     string
 	Partition int32  // -1 for the whole topic
 	Path      string // relative to the data directory
@@ -23,7 +23,7 @@ type KeptDirectory struct {
 }
 
 // Quarantined measures the quarantined directories that still exist. It requires no lock.
-func (t *Tree) KeptDirectories() (all []KeptDirectory) {
+func (t *Tree) Quarantined() (all []QuarantinedDir) {
 	t.mu.Lock()
 	names := slices.Sorted(maps.Keys(t.quarantinedNames))
 	extra := t.extra
@@ -35,7 +35,7 @@ func (t *Tree) KeptDirectories() (all []KeptDirectory) {
 		}
 	}
 	for _, name := range slices.DeleteFunc(names, t.opts.Taken) {
-		k := KeptDirectory{Topic: quarantineName.ReplaceAllString(name, ""), Partition: -1, Path: Path(name)}
+		k := QuarantinedDir{Topic: quarantineName.ReplaceAllString(name, ""), Partition: -1, Path: Path(name)}
 		if err := t.measure(k.Path, &k); !errors.Is(err, fs.ErrNotExist) {
 			all = append(all, k)
 		}
@@ -44,7 +44,7 @@ func (t *Tree) KeptDirectories() (all []KeptDirectory) {
 }
 
 // measure adds the files below path to k, skipping unreadable subdirectories.
-func (t *Tree) measure(path string, k *KeptDirectory) error {
+func (t *Tree) measure(path string, k *QuarantinedDir) error {
 	return t.in(path, func(dir vfs.Dir) error {
 		entries, err := dir.List()
 		for _, entry := range entries {
@@ -59,7 +59,7 @@ func (t *Tree) measure(path string, k *KeptDirectory) error {
 }
 
 // IsQuarantined reports whether an incarnation has a quarantined directory. It requires no lock.
-func (t *Tree) Keeps(id base.Incarnation) bool {
+func (t *Tree) IsQuarantined(id base.Incarnation) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.quarantined[id]
@@ -94,7 +94,7 @@ var partitionDir = regexp.MustCompile(`^p(\d{5})($|\.)`)
 // topic again delivers their messages. Nothing depends on the report, so unreadable topics are
 // skipped.
 func (t *Tree) findExtraPartitions() {
-	var extra []KeptDirectory
+	var extra []QuarantinedDir
 	for _, info := range t.opts.Store.List("", 0) {
 		_ = t.In(info.Name, func(dir vfs.Dir) error {
 			entries, err := dir.List()
@@ -106,7 +106,7 @@ func (t *Tree) findExtraPartitions() {
 				if empty, err := vfs.IsEmptyDir(dir, entry.Name); err == nil && !empty {
 					p, _ := strconv.Atoi(m[1])
 					path := Path(info.Name) + "/" + entry.Name
-					extra = append(extra, KeptDirectory{Topic: info.Name, Partition: int32(p), Path: path})
+					extra = append(extra, QuarantinedDir{Topic: info.Name, Partition: int32(p), Path: path})
 					t.opts.Emit(event.PartitionKept{Path: path})
 				}
 			}
@@ -153,7 +153,7 @@ func (t *Tree) postponed(name string) Addressed {
 
 // MayQuarantine reports whether an incarnation's directory is quarantined, or may be an
 // unidentified one. It requires no lock.
-func (t *Tree) MayKeep(topic string, id base.Incarnation) bool {
+func (t *Tree) MayQuarantine(topic string, id base.Incarnation) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	next, kept := topic+nextMark+string(id), quarantineMark+string(id)

@@ -44,8 +44,8 @@ type Tree struct {
 	mu sync.Mutex // guards the fields below
 	// incarnations unknown to the metastore whose directories are quarantined
 	quarantined      map[base.Incarnation]bool
-	quarantinedNames map[string]bool // in topics/
-	extra            []KeptDirectory // partitions that the metastore does not know
+	quarantinedNames map[string]bool  // in topics/
+	extra            []QuarantinedDir // partitions that the metastore does not know
 	// by name in topics/, with the predicate that decides whether to quarantine the directory
 	unidentified map[string]Addressed
 }

@@ -155,7 +155,7 @@ func (c *Children) storedInChild(child *childShadow, k *Copy) {
 
 func (c *Children) see(n *Node, event any) {
 	switch v := event.(type) {
-	case move.Reproducing:
+	case move.Reingesting:
 		for _, m := range v.Messages {
 			if id, _ := MessageID(m.Payload); c.children[v.Place.Topic] != nil {
 				c.children[v.Place.Topic].again[id] = true

@@ -112,7 +112,7 @@ func (n *Node) ListenAbove() func(any) {
 		}
 		n.seeForwarding(v)
 		n.seeRequester(v)
-		if v, is := v.(move.Reproducing); is {
+		if v, is := v.(move.Reingesting); is {
 			n.reingests(v)
 		}
 		n.cluster.tell(n, v)

@@ -72,7 +72,7 @@ func (c *Nodes) seeStored(n *Node, v engine.Event) {
 			n.fail(model.Violate("INV-31", "records for %v went to a sibling, and there was no fault", v.From))
 		}
 		c.allow(v.Seqs, homeAt(v.To))
-	case dispatch.Inherited:
+	case dispatch.Redirected:
 		n.Goal("a message of an unsure node went to the successor of its topic")
 		c.allow(v.Seqs, homeAt(v.To))
 	}

@@ -66,7 +66,7 @@ func (c *Nodes) reassign(at incKey, a metastore.Assignment) {
 		c.Disturb(h.Owner, a.Owner)()
 	}
 	if a.Volume != h.Volume {
-		place := metastore.Place{Topic: at.Topic, Incarnation: at.incarnation, Partition: at.Partition, Epoch: h.Epoch}
+		place := metastore.PartitionEpoch{Topic: at.Topic, Incarnation: at.incarnation, Partition: at.Partition, Epoch: h.Epoch}
 		h.successors[a.Since] = c.newSuccessor(c.shadow(at), a, c.state.Common(place))
 	}
 	h.Assignment = a
@@ -82,7 +82,7 @@ func (c *Nodes) newSuccessor(old *partition, a metastore.Assignment, end int64) 
 	end = min(end, int64(len(old.records)))
 	successor := newPart(old.key, old.topic)
 	successor.since, successor.records = a.Since, slices.Clone(old.records[:end])
-	successor.model = old.model.Heir(end, old.flipped)
+	successor.model = old.model.Successor(end, old.flipped)
 	for _, k := range successor.records {
 		k.Node = c.withVolume(a.Volume)
 	}
@@ -149,7 +149,7 @@ func (c *Nodes) owns(n *Node, p *partition) bool {
 
 // reingests checks that a node re-ingests a stored message only if the current owner may lack it
 // (FAIL-27, MOV-12).
-func (n *Node) reingests(v move.Reproducing) {
+func (n *Node) reingests(v move.Reingesting) {
 	n.Goal("an old copy was produced again")
 	at := incKey{v.Place.Key(), v.Place.Incarnation}
 	for i, m := range v.Messages {

@@ -54,9 +54,9 @@ func (n *Node) Latched() bool { return n.LatchedIn(n.run) }
 // after the process that sent it has been replaced.
 func (n *Node) LatchedIn(run int) bool { return n.latchedIn >= max(run, 1) }
 
-// Life returns a number that identifies the node's current run. It increases at every start and
+// RunID returns a number that identifies the node's current run. It increases at every start and
 // exit.
-func (n *Node) Life() int { return n.run }
+func (n *Node) RunID() int { return n.run }
 
 func (n *Node) seeLatch(v wal.Event) {
 	switch v := v.(type) {

@@ -74,7 +74,7 @@ type Node struct {
 	meddled    map[engine.Key]bool
 
 	// Removed counts the effects of retention.
-	Removed Gone
+	Removed RetentionStats
 	// Causes counts redeliveries by the end of the previous lease.
 	Causes map[model.Ending]int
 	// Goals counts how often each situation was reached.

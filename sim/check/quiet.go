@@ -103,7 +103,7 @@ func (n *Node) retries(v engine.Event) {
 		n.cancelRetry(v.Key) // the commit was retried and is still in progress
 	case dispatch.Stored:
 		delete(n.cycle.failed, v.Key)
-	case dispatch.Parked:
+	case dispatch.Spilled:
 		delete(n.cycle.failed, v.Key)
 	}
 }

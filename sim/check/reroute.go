@@ -27,7 +27,7 @@ type reroute struct {
 // seeRerouted handles the events that matter for reroutes.
 func (n *Node) seeRerouted(v engine.Event) {
 	switch v := v.(type) {
-	case dispatch.DispatchFailed, dispatch.DestinationHung, dispatch.ParkingBegan:
+	case dispatch.DispatchFailed, dispatch.DestinationHung, dispatch.SpillBegan:
 		n.reroutes.troubled = n.run
 	case dispatch.Rerouted:
 		n.rerouted(v)

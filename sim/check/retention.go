@@ -52,8 +52,8 @@ type retention struct {
 	copies   map[uint64][]location // the places where each record was stored
 }
 
-// Gone counts the effects of retention.
-type Gone struct {
+// RetentionStats counts the effects of retention.
+type RetentionStats struct {
 	Segments, Records int64
 	Jumps             int
 	Messages          int // accepted messages that were never acked

@@ -191,6 +191,6 @@ func TestRetentionIsAllowed(t *testing.T) {
 		require.True(t, a.Messages.list[second].expired)
 		require.False(t, a.Messages.list[other].expired)
 		require.ErrorContains(t, a.Messages.Lost(), "INV-02: message 2 ")
-		require.Equal(t, Gone{Segments: 1, Records: 1, Jumps: 1, Messages: 2}, a.Removed)
+		require.Equal(t, RetentionStats{Segments: 1, Records: 1, Jumps: 1, Messages: 2}, a.Removed)
 	}))
 }

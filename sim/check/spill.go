@@ -28,9 +28,9 @@ func newSpillShadow() spillShadow {
 func (n *Node) seeSpill(v engine.Event) {
 	s := &n.spill
 	switch v := v.(type) {
-	case dispatch.ParkingBegan:
+	case dispatch.SpillBegan:
 		s.dirs[incKey{v.Key, v.Incarnation}] = dataDir + "/" + v.Dir
-	case dispatch.Parked:
+	case dispatch.Spilled:
 		n.messagesSpilled(incKey{v.Key, v.Incarnation}, v.Seqs)
 	case dispatch.Dispatched:
 		s.committed(v.Seq)
@@ -38,13 +38,13 @@ func (n *Node) seeSpill(v engine.Event) {
 		s.committed(v.Seq)
 	case dispatch.RecordDiscarded:
 		delete(s.left, v.Seq)
-	case dispatch.ParkedDelivered:
+	case dispatch.SpillDelivered:
 		n.Goals["parked and delivered"] += v.Records
-	case dispatch.ParkingEnded:
+	case dispatch.SpillEnded:
 		if left := s.count(incKey{v.Key, v.Incarnation}); left > 0 {
 			n.fail(model.Violate("INV-02", "the spill log for %s/%d was removed with %d uncommitted messages", v.Key.Topic, v.Key.Partition, left))
 		}
-	case dispatch.ParkedDiscarded:
+	case dispatch.SpillDiscarded:
 		if !n.isGone(topicKey{v.Key.Topic, v.Incarnation}) {
 			n.fail(model.Violate("INV-02", "%d spilled messages for %s/%d were discarded although the topic exists", v.Records, v.Key.Topic, v.Key.Partition))
 		}

@@ -308,16 +308,16 @@ func TestUsedUntilItsLeaseExpired(t *testing.T) {
 // Regression test for a false alarm at seed 76965.
 func TestLatchedInRespondingRun(t *testing.T) {
 	require.NoError(t, watched(t, func(_ *sim.World, n *Node, see func(...engine.Event)) {
-		healthy := n.Life()
+		healthy := n.RunID()
 		require.False(t, n.LatchedIn(healthy))
 		n.Crashed(sim.ProcessCrash, disk.Report{})
 		n.Listen()(log(wal.Failed{Err: errBroken}))
-		failed := n.Life()
+		failed := n.RunID()
 		require.True(t, n.Latched())
 		n.Crashed(sim.ProcessCrash, disk.Report{})
 		n.Listen()
 		require.False(t, n.Latched(), "the successor has its log opened anew")
 		require.True(t, n.LatchedIn(failed))
-		require.False(t, n.LatchedIn(n.Life()))
+		require.False(t, n.LatchedIn(n.RunID()))
 	}))
 }

@@ -340,7 +340,7 @@ func (p *Partition) Jump(from, oldest int64) ([]Dropped, error) {
 
 // Successor returns the model of the partition at its next owner, which has the records below hw.
 // Leases do not move. If whole is set, the successor must have every ack that the old owner has.
-func (p *Partition) Heir(hw int64, whole bool) *Partition {
+func (p *Partition) Successor(hw int64, whole bool) *Partition {
 	next := NewPartition(p.Visibility)
 	next.HW, next.offsets = hw, slices.Clone(p.offsets[:min(hw, int64(len(p.offsets)))])
 	for _, e := range next.above(-1) {

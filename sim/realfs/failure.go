@@ -45,7 +45,7 @@ func (i *Image) save(dir string, cause error) error {
 }
 
 // Recheck checks a copy of the image saved in a [Failure]'s directory.
-func Again(dir string) (Verdict, error) {
+func Recheck(dir string) (Verdict, error) {
 	text, err := os.ReadFile(filepath.Join(dir, factsFile))
 	if err != nil {
 		return Verdict{}, fmt.Errorf("realfs: %w", err)

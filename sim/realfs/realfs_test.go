@@ -28,7 +28,7 @@ func TestRounds(t *testing.T) {
 		require.NoError(t, err)
 		require.Empty(t, left)
 	}
-	require.Equal(t, 4, c.Lives)
+	require.Equal(t, 4, c.Sessions)
 	require.Positive(t, c.Killed)
 	require.Positive(t, c.Power)
 	require.Positive(t, c.Delivered)
@@ -94,7 +94,7 @@ func TestPlanted(t *testing.T) {
 			var counts Counts
 			var failure *Failure
 			for seed := uint64(1); seed < 20; seed++ {
-				err := Round(Config{Dir: t.TempDir(), Seed: seed, Lives: 1, Run: 300 * time.Millisecond, Cuts: 12, Draws: 4, Enumerate: 1, wrapFS: wrap}, &counts)
+				err := Round(Config{Dir: t.TempDir(), Seed: seed, Sessions: 1, Run: 300 * time.Millisecond, Cuts: 12, Draws: 4, Enumerate: 1, wrapFS: wrap}, &counts)
 				if errors.As(err, &failure) {
 					break
 				}
@@ -105,7 +105,7 @@ func TestPlanted(t *testing.T) {
 			require.ErrorAs(t, failure, &violation)
 			require.Contains(t, c.want, violation.Invariant, failure)
 			for range 2 { // checking does not modify the saved image
-				_, err := Again(failure.Dir)
+				_, err := Recheck(failure.Dir)
 				require.ErrorAs(t, err, &violation)
 				require.Contains(t, c.want, violation.Invariant, err)
 			}
@@ -182,7 +182,7 @@ func TestJudge(t *testing.T) {
 	require.NoError(t, os.WriteFile(filepath.Join(full, "x"), nil, 0o600))
 	_, err = image.Judge(full)
 	require.ErrorContains(t, err, "not empty")
-	_, err = Again(t.TempDir())
+	_, err = Recheck(t.TempDir())
 	require.ErrorIs(t, err, os.ErrNotExist)
 }
 

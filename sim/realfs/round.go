@@ -20,7 +20,7 @@ type Config struct {
 	// seeds the clients, cuts and crash outcomes, but not goroutine scheduling or real disks
 	Seed        uint64
 	Personality disk.Personality
-	Lives       int           // sessions per round, each starting from an image of the previous one; default 2
+	Sessions    int           // sessions per round, each starting from an image of the previous one; default 2
 	Run         time.Duration // duration of a session's traffic; default 400 ms
 	Cuts        int           // cuts per session, at random changes; default 5
 	Draws       int           // power-loss images per cut; default 5
@@ -31,14 +31,14 @@ type Config struct {
 }
 
 func (c Config) withDefaults() Config {
-	c.Lives, c.Run = cmp.Or(c.Lives, 2), cmp.Or(c.Run, 400*time.Millisecond)
+	c.Sessions, c.Run = cmp.Or(c.Sessions, 2), cmp.Or(c.Run, 400*time.Millisecond)
 	c.Cuts, c.Draws, c.Enumerate = cmp.Or(c.Cuts, 5), cmp.Or(c.Draws, 5), cmp.Or(c.Enumerate, 16)
 	return c
 }
 
 // Counts accumulates the results of rounds.
 type Counts struct {
-	Rounds, Lives, Cuts, Changes    int
+	Rounds, Sessions, Cuts, Changes int
 	Messages, Accepted, Acks        int
 	Images, Killed, Power, Graceful int
 	Enumerated                      int // cuts checked exhaustively
@@ -58,7 +58,7 @@ func Round(c Config, counts *Counts) error {
 	counts.Rounds++
 	r.shape = randomShape(r.rng)
 	var from *Image
-	for range r.config.Lives {
+	for range r.config.Sessions {
 		if from, err = r.runSession(from); err != nil {
 			break
 		}
@@ -95,7 +95,7 @@ func (r *round) runSession(from *Image) (next *Image, err error) {
 	cuts := r.takeCuts(s)
 	trafficErr := r.traffic(s)
 	cuts.close()
-	r.counts.Lives++
+	r.counts.Sessions++
 	r.counts.Changes += s.Changes()
 	end, graceful := s.Cut(), r.rng.IntN(3) == 0
 	if graceful {

@@ -27,7 +27,7 @@ func (e Event) words() string {
 		if v.Clean {
 			return "the node is serving after a graceful stop"
 		}
-		if e.Life <= 1 {
+		if e.Boot <= 1 {
 			return "the node is serving for the first time"
 		}
 		return "the node is serving after an unclean stop"

@@ -78,7 +78,7 @@ const maxTraceRows = 300
 // HTML writes the report as one self-contained file.
 func (r *Recording) HTML(w io.Writer) error {
 	f := r.Focus()
-	trace := r.Story()
+	trace := r.Trace()
 	data, err := json.Marshal(r.draw(f, trace))
 	if err != nil {
 		return fmt.Errorf("report: %w", err)
@@ -111,7 +111,7 @@ func (r *Recording) HTML(w io.Writer) error {
 		}
 	}
 	for _, c := range r.Crashes {
-		p.Crashes = append(p.Crashes, crashRow{clock(c.At), c.Node, c.Kind.String(), crashWords(c), c.Life})
+		p.Crashes = append(p.Crashes, crashRow{clock(c.At), c.Node, c.Kind.String(), crashWords(c), c.Boot})
 	}
 	for _, o := range f.Offsets[:min(len(f.Offsets), maxCopies)] {
 		if doc := r.copyPage(f.Node, f.Key, o); doc != nil {

@@ -85,7 +85,7 @@ func TestTrace(t *testing.T) {
 		}
 	}
 	in("INV-06: ack of offset", "\nrule: ", "about: node n1, partition topic", "produce of message", "202 for record", "is committed as offset", "is leased under nonce", "accepted; the frontier is", "! check")
-	list := r.Story()
+	list := r.Trace()
 	for i, e := range list { // the events of a call come after the call
 		if e.Kind != "client" || e.task == 0 {
 			continue

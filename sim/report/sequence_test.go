@@ -25,7 +25,7 @@ var dumped = regexp.MustCompile(`\{[A-Z]\w*:|\b(engine|wal|segment|committer)\.[
 // Every row of the trace has exactly one actor, and shows the state of all other lanes.
 func TestSequence(t *testing.T) {
 	r := failing(t, 6)
-	f, trace := r.Focus(), r.Story()
+	f, trace := r.Focus(), r.Trace()
 	q := r.sequence(f, trace)
 	require.True(t, q.State)
 	require.LessOrEqual(t, len(q.Lanes), maxLanes+leaseLanes)
@@ -63,7 +63,7 @@ func TestSequence(t *testing.T) {
 func TestSteps(t *testing.T) {
 	r := failing(t, 6)
 	s := r.sequencer(r.Focus())
-	list := s.steps(r.Story())
+	list := s.steps(r.Trace())
 	require.NotEmpty(t, list)
 	require.LessOrEqual(t, len(list), maxSteps)
 	text := ""
@@ -94,7 +94,7 @@ func TestFewSteps(t *testing.T) {
 // time.
 func TestWords(t *testing.T) {
 	say := func(v engine.Event) string {
-		return Event{Event: workload.Event{At: env.Instant(3e9), Clock: env.Instant(1000e9), Life: 2, Event: v}}.words()
+		return Event{Event: workload.Event{At: env.Instant(3e9), Clock: env.Instant(1000e9), Boot: 2, Event: v}}.words()
 	}
 	key := engine.Key{Topic: "topic0", Partition: 3}
 	for want, v := range map[string]engine.Event{ // order-free: each on its own

@@ -31,7 +31,7 @@ type Entry struct {
 // Trace returns the events about the failure's subject, from when it was produced until the
 // failure, along with the node's crashes and restarts. Without a subject it returns all events
 // except file calls.
-func (r *Recording) Story() []Entry {
+func (r *Recording) Trace() []Entry {
 	f := r.Focus()
 	var list []Entry
 	tasks := map[int64]bool{} // tasks with an event in the trace
@@ -238,7 +238,7 @@ func (r *Recording) Explain(w io.Writer) {
 		}
 	}
 	fmt.Fprintln(w)
-	for _, e := range r.Story() {
+	for _, e := range r.Trace() {
 		mark := map[string]string{"client": "→", "engine": " ", "disk": "·", "fault": "✗", "life": "○", "failure": "!"}[e.Kind]
 		fmt.Fprintf(w, "%14.9f %s %-26s %s\n", float64(e.At)/1e9, mark, e.Who, e.Text)
 	}

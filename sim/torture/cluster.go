@@ -158,7 +158,7 @@ func (c *clusterRun) eachPartition(visit func(topic string, p client.PartitionSt
 // spreadTopics creates the topics and waits until every node knows them. On a busy machine an
 // election can happen at any time, during which a node that lacks a topic returns 503.
 func (c *clusterRun) spreadTopics() error {
-	return await("the topics", testcluster.Patience, func() error {
+	return await("the topics", testcluster.Timeout, func() error {
 		err := c.createTopics()
 		for _, l := range c.servers {
 			for i := 0; i < c.Topics && err == nil; i++ {
@@ -175,7 +175,7 @@ func (c *clusterRun) learnOwners() error {
 		return err
 	}
 	c.known.owners = map[copyID]string{}
-	return await("the owners", testcluster.Patience, func() error {
+	return await("the owners", testcluster.Timeout, func() error {
 		return c.eachPartition(func(topic string, p client.PartitionStats) error {
 			c.known.owners[copyID{topic: topic, partition: p.Index}] = p.Owner
 			return nil
@@ -217,7 +217,7 @@ func (c *clusterRun) drain() error {
 			}
 		})
 	}
-	return await("an empty queue", testcluster.Patience+c.Visibility, c.isEmpty)
+	return await("an empty queue", testcluster.Timeout+c.Visibility, c.isEmpty)
 }
 
 const drainWait = 200 * time.Millisecond

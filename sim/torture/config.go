@@ -57,7 +57,7 @@ type Progress struct {
 
 func (c Config) withDefaults() Config {
 	if c.Plan = cmp.Or(c.Plan, Storm); c.Plan == Calm {
-		c.Prompt, c.Visibility = true, max(c.Visibility, testcluster.Patience) // so that no lease expires
+		c.Prompt, c.Visibility = true, max(c.Visibility, testcluster.Timeout) // so that no lease expires
 	}
 	c.Kills, c.Topics, c.Partitions = cmp.Or(c.Kills, 200), cmp.Or(c.Topics, 3), cmp.Or(c.Partitions, 6)
 	c.Producers, c.Consumers, c.Visibility = cmp.Or(c.Producers, 64), cmp.Or(c.Consumers, 64), cmp.Or(c.Visibility, 1500*time.Millisecond)

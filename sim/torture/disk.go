@@ -66,14 +66,14 @@ func (r *run) failDisk() time.Duration {
 // restart.
 func (r *run) awaitProduce() {
 	l := r.now()
-	for deadline := time.Now().Add(testcluster.Patience); ; time.Sleep(20 * time.Millisecond) {
+	for deadline := time.Now().Add(testcluster.Timeout); ; time.Sleep(20 * time.Millisecond) {
 		m, number := r.newMessage(r.rng)
 		err := l.client.Produce(context.Background(), m)
 		r.mu.Lock()
 		r.history.produced = append(r.history.produced, produceOp{number, outcomeOf(err)})
 		if err != nil && time.Now().After(deadline) {
 			r.violations = append(r.violations, fmt.Sprintf("produces still fail %v after disk space was freed: %v",
-				testcluster.Patience, err))
+				testcluster.Timeout, err))
 		}
 		r.mu.Unlock()
 		if err == nil || time.Now().After(deadline) {

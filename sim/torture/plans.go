@@ -39,7 +39,7 @@ func (c *clusterRun) flow(seconds float64) error {
 		return c.acked
 	}
 	want := acked() + int(seconds*float64(c.Rate))
-	return await("messages to flow", 2*testcluster.Patience, func() error {
+	return await("messages to flow", 2*testcluster.Timeout, func() error {
 		if left := want - acked(); left > 0 {
 			return fmt.Errorf("%d acks are missing", left)
 		}
@@ -105,7 +105,7 @@ func (c *clusterRun) sendTo(down *testcluster.Node) (number int, result outcome)
 // sendAround produces to a partition of a node that is down, and waits for the delivery.
 func (c *clusterRun) sendAround(down *testcluster.Node) error {
 	number, result := c.sendTo(down)
-	return await("a rerouted message", testcluster.Patience, func() error {
+	return await("a rerouted message", testcluster.Timeout, func() error {
 		if result != ok { // send has already checked the failure
 			number, result = c.sendTo(down)
 		}

@@ -16,7 +16,7 @@ import (
 
 const (
 	ballastMessage = 256 << 10
-	moveTimeout    = 5 * testcluster.Patience
+	moveTimeout    = 5 * testcluster.Timeout
 )
 
 // replace swaps each original node for a new one, up to Config.Kills of them.
@@ -89,7 +89,7 @@ func (c *clusterRun) join() error {
 func (c *clusterRun) decommission(n *testcluster.Node) error {
 	c.servers[n].ending.Store(true) // it will eventually reject produces
 	path := "/v1/cluster/members/" + n.ID + "/decommission"
-	err := await("the decommission to start", testcluster.Patience, func() error {
+	err := await("the decommission to start", testcluster.Timeout, func() error {
 		return c.newest().Call(context.Background(), "POST", path, nil, nil, nil)
 	})
 	if err != nil {

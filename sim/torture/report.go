@@ -17,7 +17,7 @@ type Report struct {
 	Took                 time.Duration
 	Kills                int            // while serving
 	Stops                int            // by SIGTERM, under load
-	Troubles             map[string]int // disk faults by kind
+	DiskFaults           map[string]int // disk faults by kind
 	KilledStarting       int            // kills during startup
 	Cuts                 int            // network partitions
 	Figures              [][2]string    // name and value of each measurement by a cluster plan
@@ -29,7 +29,7 @@ type Report struct {
 	Acks, Nacks, Extends Outcomes
 	Deliveries           int
 	Copies               int // stored copies that were delivered
-	Doubles              int // messages delivered from more than one stored copy
+	Duplicates           int // messages delivered from more than one stored copy
 	Undone               int // deliveries after an ack with 204, each explained by a kill
 	OldestUndone         time.Duration
 	Linearizable         int // copies with a linearizable history
@@ -66,7 +66,7 @@ func (v *Report) check(h *history, drained time.Duration) {
 		[...]*Outcomes{ack: &v.Acks, nack: &v.Nacks, extend: &v.Extends}[s.verb].add(s.outcome)
 	}
 	f := h.check()
-	v.Deliveries, v.Copies, v.Doubles, v.Undone, v.OldestUndone, v.Violations = len(h.deliveries), f.copies, f.doubles, f.undone, f.oldest, f.violations
+	v.Deliveries, v.Copies, v.Duplicates, v.Undone, v.OldestUndone, v.Violations = len(h.deliveries), f.copies, f.doubles, f.undone, f.oldest, f.violations
 	l := h.linearize(drained)
 	v.Linearizable, v.Undecided, v.Drawing = l.checked, l.unknown, l.page
 	for _, c := range l.illegal {
@@ -90,7 +90,7 @@ func (v *Report) lines() [][2]string {
 		{"disk", v.diskFaults()},
 		{"starts", fmt.Sprintf("%d, the slowest took %s", v.Starts, rounded(v.SlowestStart))},
 		{"produced", fmt.Sprintf("%d got 202, %d unknown, %d never sent", v.Produced.OK, v.Produced.Unknown, v.Produced.Refused)},
-		{"delivered", fmt.Sprintf("%d times, %d stored copies, %d messages from more than one copy", v.Deliveries, v.Copies, v.Doubles)},
+		{"delivered", fmt.Sprintf("%d times, %d stored copies, %d messages from more than one copy", v.Deliveries, v.Copies, v.Duplicates)},
 		{"acks", answers(v.Acks)}, {"nacks", answers(v.Nacks)}, {"extends", answers(v.Extends)},
 		{"acks undone by a kill", fmt.Sprintf("%d, at most %s old (limit %s)", v.Undone, rounded(v.OldestUndone), rounded(v.Window))},
 		{"porcupine", fmt.Sprintf("%d copies linearizable, %d timed out", v.Linearizable, v.Undecided)},
@@ -98,12 +98,12 @@ func (v *Report) lines() [][2]string {
 }
 
 func (v *Report) diskFaults() string {
-	if len(v.Troubles) == 0 {
+	if len(v.DiskFaults) == 0 {
 		return "never failed"
 	}
 	var all []string
-	for _, what := range slices.Sorted(maps.Keys(v.Troubles)) {
-		all = append(all, fmt.Sprintf("%s ×%d", what, v.Troubles[what]))
+	for _, what := range slices.Sorted(maps.Keys(v.DiskFaults)) {
+		all = append(all, fmt.Sprintf("%s ×%d", what, v.DiskFaults[what]))
 	}
 	return strings.Join(all, ", ")
 }

@@ -217,7 +217,7 @@ func (r *run) underLoad(faults func() error) error {
 // lease can last, or until it times out.
 func (r *run) drain() {
 	quietFor := r.Visibility + 2*time.Second
-	for deadline := time.Now().Add(testcluster.Patience); ; {
+	for deadline := time.Now().Add(testcluster.Timeout); ; {
 		var drainers sync.WaitGroup
 		for i := range r.Consumers {
 			c := consumer{run: r, rng: rand.New(rand.NewPCG(r.Seed, uint64(1<<20+i)))}
@@ -285,7 +285,7 @@ func (r *run) restartAndConsume() error {
 func (r *run) check(drained time.Duration) *Report {
 	r.history.visibility, r.history.maxLostAckAge = r.Visibility, r.Window
 	v := &Report{
-		Kills: r.killed, Cuts: r.cuts, Stops: r.stopped, Troubles: r.diskFaults, KilledStarting: r.starting, Pauses: r.pauses, Starts: len(r.boots), SlowestStart: slices.Max(r.boots),
+		Kills: r.killed, Cuts: r.cuts, Stops: r.stopped, DiskFaults: r.diskFaults, KilledStarting: r.starting, Pauses: r.pauses, Starts: len(r.boots), SlowestStart: slices.Max(r.boots),
 		Window: r.Window, Visibility: r.Visibility, Seed: r.Seed, Shape: fmt.Sprintf("%d topics × %d partitions, %d producers, %d consumers", r.Topics, r.Partitions, r.Producers, r.Consumers),
 	}
 	v.check(&r.history, drained)

@@ -78,7 +78,7 @@ func (n *node) knows(topic string) (still func() bool) {
 	}
 	state := n.member.State()
 	_, known := state.Topic(topic)
-	known = known && n.member.Followed() == state.Sequence()
+	known = known && n.member.AppliedVersion() == state.Sequence()
 	return func() bool { return known && n.member.State() == state }
 }
 
@@ -92,11 +92,11 @@ func (n *node) accept(eng *engine.Engine, ids []int, messages []engine.Message) 
 	if f == nil {
 		return send(eng, messages)
 	}
-	start, sure, knew, sending := f.e.Now(), n.member.Sure(), n.knows(topic), n.check.Sending(topic)
+	start, sure, knew, sending := f.e.Now(), n.member.MembershipValid(), n.knows(topic), n.check.Sending(topic)
 	err := send(n.member, messages)
 	took := f.e.Now().Sub(start)
 	if err == nil {
-		sending.Accepted(ids, sure && n.member.Sure() && took < time.Second)
+		sending.Accepted(ids, sure && n.member.MembershipValid() && took < time.Second)
 		f.orphaned = f.orphaned || 2*f.serving() <= len(f.present())
 	}
 	me, _ := n.member.State().Member(n.name)

@@ -49,7 +49,7 @@ func (f *clusterRun) administer(what string, request func(at *node) error) {
 	}
 	refusals := []error{
 		nil, metastore.ErrMemberNotFound, metastore.ErrNotFound, metastore.ErrAssignmentChanged,
-		metastore.ErrSourceSilent, metastore.ErrNoReceiver, engine.ErrTopicNotFound,
+		metastore.ErrSourceDead, metastore.ErrNoReceiver, engine.ErrTopicNotFound,
 	}
 	is := func(refusal error) bool { return errors.Is(err, refusal) }
 	if !errors.As(err, new(cluster.Refusal)) && !slices.ContainsFunc(refusals, is) {
@@ -98,7 +98,7 @@ func (f *clusterRun) beginMove(topic string, partition int32, to *node) {
 	f.administer("move", func(at *node) error {
 		return at.member.Store().Propose(func(s *metastore.State) (metastore.Change, error) {
 			t, _ := s.Topic(topic)
-			place := metastore.Place{Topic: topic, Incarnation: t.ID, Partition: partition}
+			place := metastore.PartitionEpoch{Topic: topic, Incarnation: t.ID, Partition: partition}
 			a, _ := s.Assignment(place)
 			place.Epoch = a.Epoch
 			return metastore.SetTarget(place, to.name), nil

@@ -26,8 +26,8 @@ type Limits struct {
 	// number of messages per client call. For both, 0 means no limit.
 	FaultsBelow int `json:"faults_below,omitempty"`
 	Batch       int `json:"batch,omitempty"`
-	// ScenesBelow is the number of scenarios allowed, plus one. 0 means no limit.
-	ScenesBelow int `json:"scenes_below,omitempty"`
+	// ScenariosBelow is the number of scenarios allowed, plus one. 0 means no limit.
+	ScenariosBelow int `json:"scenes_below,omitempty"`
 	// Without lists the client calls to skip, in ascending order. Calls are numbered from 0,
 	// including skipped ones. Clients do not retry a skipped call.
 	Without []int `json:"without,omitempty"`
@@ -65,7 +65,7 @@ func (r *run) used(policy sim.Policy) Limits {
 	l := Limits{
 		Operations: r.operations, Strikes: r.strikes, Traffic: r.plan.Traffic, Producers: r.plan.Producers, Consumers: r.plan.Consumers,
 		Topics: len(r.plan.Topics), Size: r.plan.Size, FaultsBelow: r.faults + 1, Batch: r.batch,
-		ScenesBelow: r.scenarios + 1,
+		ScenariosBelow: r.scenarios + 1,
 	}
 	if r.limits != nil {
 		for _, number := range r.limits.Without {
@@ -138,7 +138,7 @@ func (r *run) mayFail() bool {
 
 // mayPlay counts a scenario that is about to begin, and reports whether it may.
 func (r *run) mayPlay() bool {
-	if r.limits != nil && r.limits.ScenesBelow > 0 && r.scenarios+1 >= r.limits.ScenesBelow {
+	if r.limits != nil && r.limits.ScenariosBelow > 0 && r.scenarios+1 >= r.limits.ScenariosBelow {
 		return false
 	}
 	r.scenarios++

@@ -178,7 +178,7 @@ func (n *node) options(e *env.Env) engine.Options {
 		WALPreallocate: p.Preallocate, SharedReads: p.SharedReads, DispatchBytes: p.DispatchBytes, CacheBytes: p.CacheBytes,
 	}
 	if n.blackBox {
-		o.Listener, o.Coarse, o.Tally = func(engine.Event) {}, true, &tally{}
+		o.Listener, o.Coarse, o.Counters = func(engine.Event) {}, true, &tally{}
 	} else {
 		o.Listener = n.run.watch.listen(n, n.check.Listen())
 	}

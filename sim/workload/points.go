@@ -67,8 +67,8 @@ var points = []string{
 	"wal: torn tail cut, not synced",
 }
 
-// Beyond explains why the node profile cannot reach a point, or returns "" if it can.
-func Beyond(point string) string {
+// Unreachable explains why the node profile cannot reach a point, or returns "" if it can.
+func Unreachable(point string) string {
 	if slices.Contains(clusterPoints, point) {
 		return "cluster profile only"
 	}

@@ -18,10 +18,10 @@ import (
 // tally receives the counts that the engine reports to the broker in place of events.
 type tally struct{ delivered, settled int }
 
-// Delivered implements [engine.Tally].
+// Delivered implements [engine.Counters].
 func (t *tally) Delivered(_ engine.Key, messages, _ int) { t.delivered += messages }
 
-// Acked implements [engine.Tally].
+// Acked implements [engine.Counters].
 func (t *tally) Acked(engine.Key, env.Instant) { t.settled++ }
 
 // position identifies a stored copy of a message.

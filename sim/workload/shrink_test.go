@@ -78,7 +78,7 @@ func TestLimitsCut(t *testing.T) {
 	r := Run(Options{Seed: 5, Profile: CapsProfile})
 	require.Positive(t, r.Used.Strikes)
 	l := r.Used
-	l.Operations, l.Strikes, l.ScenesBelow = 20, 0, 1
+	l.Operations, l.Strikes, l.ScenariosBelow = 20, 0, 1
 	cut := Run(Options{Seed: 5, Profile: CapsProfile, Limits: &l})
 	require.NoError(t, cut.Err)
 	require.LessOrEqual(t, cut.Used.Operations, 20)

@@ -48,7 +48,7 @@ type Event struct {
 	At    env.Instant
 	Clock env.Instant // reading of the process's clock
 	Node  string
-	Life  int
+	Boot  int
 	Task  sim.Task // the task that reported it
 	Event engine.Event
 }
@@ -57,7 +57,7 @@ type Event struct {
 type Crashed struct {
 	At   env.Instant
 	Node string
-	Life int
+	Boot int
 	Kind sim.CrashKind
 	Lost disk.Report
 	Task sim.Task // the task that caused the crash, or the zero Task for a timer
@@ -115,7 +115,7 @@ func (w *Watch) listen(n *node, next func(engine.Event)) func(engine.Event) {
 	}
 	boot := n.boots
 	return func(v engine.Event) {
-		e := Event{At: n.run.w.Now(), Node: n.name, Life: boot, Task: n.run.w.Current(), Event: v}
+		e := Event{At: n.run.w.Now(), Node: n.name, Boot: boot, Task: n.run.w.Current(), Event: v}
 		if p := n.m.Process(); p != nil {
 			e.Clock = p.Env().Now()
 		}

@@ -61,10 +61,10 @@ func storeSchemaBudgets(t *testing.T, reopen func() metastore.Store) {
 	s := reopen()
 	big := func(n int) json.RawMessage { return json.RawMessage(`"` + strings.Repeat("x", n-2) + `"`) }
 	a := Topic("a", 1)
-	require.ErrorIs(t, s.CreateWithSchema(a, big(metastore.SchemaBytesMax+1)), metastore.ErrInvalid)
-	require.NoError(t, s.CreateWithSchema(a, big(metastore.SchemaBytesMax)))
-	for v := 1; v < metastore.SchemaTopicBytesMax/metastore.SchemaBytesMax; v++ {
-		_, err := s.AppendSchema("a", a.ID, v, big(metastore.SchemaBytesMax))
+	require.ErrorIs(t, s.CreateWithSchema(a, big(metastore.MaxSchemaBytes+1)), metastore.ErrInvalid)
+	require.NoError(t, s.CreateWithSchema(a, big(metastore.MaxSchemaBytes)))
+	for v := 1; v < metastore.MaxTopicSchemaBytes/metastore.MaxSchemaBytes; v++ {
+		_, err := s.AppendSchema("a", a.ID, v, big(metastore.MaxSchemaBytes))
 		require.NoError(t, err)
 	}
 	held := s.Schemas("a")

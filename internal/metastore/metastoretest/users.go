@@ -74,7 +74,7 @@ func storeRefusesUsers(t *testing.T, reopen func() metastore.Store) {
 	}
 	many := make([]string, 10_000) // too large for one change
 	for i := range many {
-		many[i] = strings.Repeat("p", metastore.PatternLengthMax)
+		many[i] = strings.Repeat("p", metastore.MaxPatternLength)
 	}
 	require.ErrorIs(t, s.SetGrants("u", []metastore.Grant{{Action: "produce", Patterns: many}}, 2), metastore.ErrInvalid)
 	got, _ := reopen().User("u")

@@ -181,7 +181,7 @@ func scanOutcome(t testing.TB, raft, want string) string {
 		return "made good"
 	}
 	shown := &Store{Replica: metastore.NewReplica(nil)}
-	shown.Show(found.replica.state)
+	shown.Publish(found.replica.state)
 	require.Equal(t, want, contents(shown))
 	if found.damage[logFile] != nil || found.fromReplica {
 		return "made good"

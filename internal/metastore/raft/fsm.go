@@ -249,7 +249,7 @@ func (f *fsm) replace(got replicaFile) error {
 func (f *fsm) publish(s *metastore.State) {
 	f.state = s
 	if s.Sequence() >= f.replica.Version() {
-		f.replica.Show(s)
+		f.replica.Publish(s)
 	}
 	f.moved.wake()
 }

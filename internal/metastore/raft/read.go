@@ -29,7 +29,7 @@ func Read(dataDir string) (topics []metastore.Topic, sequence uint64, rebuilt []
 		}
 	}
 	shown := metastore.NewReplica(nil)
-	shown.Show(state)
+	shown.Publish(state)
 	return shown.List("", 0), state.Sequence(), rebuilt, nil
 }
 

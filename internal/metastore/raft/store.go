@@ -240,7 +240,7 @@ func (s *Store) notifyStop(cause error) {
 
 // Close implements [metastore.Store]. A leader first transfers leadership.
 func (s *Store) Close() error {
-	if err := s.HandOver(); err != nil {
+	if err := s.TransferLeadership(); err != nil {
 		s.config.Logger.Info("metastore: leadership transfer failed", "error", err)
 	}
 	if !s.quit() {

@@ -18,7 +18,7 @@ var (
 
 // List length limits.
 const (
-	CopyRecordsMax = 1 << 16
+	MaxCopyRecords = 1 << 16
 	maxFanoutItems = 1 << 10 // partitions of a parent, or its children
 )
 
@@ -45,7 +45,7 @@ type Copy struct {
 // Fields implements [Message].
 func (m *Copy) Fields(c *Codec) {
 	m.To.fields(c)
-	List(c, &m.Records, CopyRecordsMax, func(c *Codec, r *segment.Record) {
+	List(c, &m.Records, MaxCopyRecords, func(c *Codec, r *segment.Record) {
 		copyOrigin(c, &r.Origin)
 		Bytes(c, &r.Key)
 		Bytes(c, &r.Payload)

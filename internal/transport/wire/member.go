@@ -7,7 +7,7 @@ var (
 	OpHeartbeat = newOp(1, "heartbeat") // Heartbeat → Version; leader only
 	OpFollow    = newOp(2, "follow")    // Version → nothing, once the node has applied it
 	OpStatus    = newOp(3, "status")    // nothing → Report
-	OpSurvey    = newOp(4, "survey")    // StatsRequest → Report
+	OpStats     = newOp(4, "survey")    // StatsRequest → Report
 	OpState     = newOp(5, "state")     // StateRequest → State
 	OpLinks     = newOp(6, "links")     // nothing → Report
 )
@@ -69,13 +69,13 @@ func (m *State) Fields(c *Codec) {
 }
 
 // StatsRequest asks an owner for statistics on some partitions.
-type Survey struct {
+type StatsRequest struct {
 	Topic      string
 	Partitions []int32
 }
 
 // Fields implements [Message].
-func (m *Survey) Fields(c *Codec) {
+func (m *StatsRequest) Fields(c *Codec) {
 	String(c, &m.Topic)
 	List(c, &m.Partitions, 1<<20, Int[int32])
 }

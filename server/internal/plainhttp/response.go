@@ -56,14 +56,14 @@ func (b *body) Close() error { return nil }
 
 // MaxDrainBytes limits how much of an unread body is discarded in order to reuse the connection.
 // net/http has the same limit.
-const DrainedMost = 256 << 10
+const MaxDrainBytes = 256 << 10
 
 // drain reads the rest of the body. It returns false if that is too large or does not arrive.
 func (b *body) drain() bool {
 	if b.missing() == 0 {
 		return true
 	}
-	if b.left >= DrainedMost {
+	if b.left >= MaxDrainBytes {
 		return false
 	}
 	buf := GetBuffer(b.left)
@@ -85,7 +85,7 @@ func (c *conn) bodyRead() {
 
 // Response is the ResponseWriter for a plain request. It is sent when the handler returns, or
 // immediately by [Response.JSON].
-type Answer struct {
+type Response struct {
 	conn    *conn
 	header  http.Header
 	status  int
@@ -100,7 +100,7 @@ type Answer struct {
 // maxRetainedResponse limits the size of the response buffer that an idle connection retains.
 const maxRetainedResponse = 4 << 10
 
-func (a *Answer) reset() {
+func (a *Response) reset() {
 	clear(a.header)
 	if a.body = a.body[:0]; cap(a.body) > maxRetainedResponse {
 		a.body = nil
@@ -109,7 +109,7 @@ func (a *Answer) reset() {
 }
 
 // Header implements [http.ResponseWriter].
-func (a *Answer) Header() http.Header {
+func (a *Response) Header() http.Header {
 	if a.header == nil {
 		a.header = http.Header{}
 	}
@@ -117,14 +117,14 @@ func (a *Answer) Header() http.Header {
 }
 
 // WriteHeader implements [http.ResponseWriter].
-func (a *Answer) WriteHeader(status int) {
+func (a *Response) WriteHeader(status int) {
 	if a.status == 0 && status >= http.StatusOK {
 		a.status = status
 	}
 }
 
 // Write implements [http.ResponseWriter].
-func (a *Answer) Write(p []byte) (int, error) {
+func (a *Response) Write(p []byte) (int, error) {
 	a.WriteHeader(http.StatusOK)
 	switch {
 	case !hasBody(a.status):
@@ -143,7 +143,7 @@ func hasBody(status int) bool {
 // JSON responds with a JSON body and the matching headers, without retaining body. It writes
 // immediately, so that the handler learns of a failure. The exception is a request whose body has
 // not fully arrived: JSON then buffers the response and returns nil.
-func (a *Answer) JSON(status int, body []byte) error {
+func (a *Response) JSON(status int, body []byte) error {
 	a.WriteHeader(status)
 	// Drain the request body after the handler has returned and released its memory.
 	if a.conn.body.missing() > 0 {
@@ -154,14 +154,14 @@ func (a *Answer) JSON(status int, body []byte) error {
 }
 
 // NoStore disables caching. It is cheaper than setting the header.
-func (a *Answer) NoStore() { a.noStore = true }
+func (a *Response) NoStore() { a.noStore = true }
 
 // ExtendRead gives the client d more time to send the body.
-func (a *Answer) ExtendRead(d time.Duration) { a.conn.since = a.conn.since.Add(d) }
+func (a *Response) ExtendRead(d time.Duration) { a.conn.since = a.conn.since.Add(d) }
 
 // finish sends the response if it has not been sent. After an error the client may have received
 // part of it, so the connection must not be reused.
-func (a *Answer) finish() error {
+func (a *Response) finish() error {
 	if a.sent {
 		return a.failed
 	}
@@ -172,7 +172,7 @@ func (a *Answer) finish() error {
 // oneWrite is the largest body that is copied after the head to send both in one write.
 const oneWrite = 32 << 10
 
-func (a *Answer) send(body []byte, isJSON bool) error {
+func (a *Response) send(body []byte, isJSON bool) error {
 	a.sent = true
 	a.closes = len(a.header["Connection"]) > 0 || a.conn.server.stopping.Load() || !a.conn.body.drain()
 	a.conn.unwatch()
@@ -180,7 +180,7 @@ func (a *Answer) send(body []byte, isJSON bool) error {
 	return a.failed
 }
 
-func (a *Answer) sendNow(body []byte, isJSON bool) error {
+func (a *Response) sendNow(body []byte, isJSON bool) error {
 	size := responseHeadSize
 	if len(body) <= oneWrite {
 		size += len(body)
@@ -201,7 +201,7 @@ func (a *Answer) sendNow(body []byte, isJSON bool) error {
 const responseHeadSize = 512
 
 // appendHead appends the status line and headers, formatted as net/http would.
-func (a *Answer) appendHead(dst []byte, length int, isJSON bool) []byte {
+func (a *Response) appendHead(dst []byte, length int, isJSON bool) []byte {
 	dst = append(dst, "HTTP/1.1 "...)
 	dst = strconv.AppendInt(dst, int64(a.status), 10)
 	dst = append(append(dst, ' '), http.StatusText(a.status)...)

@@ -34,7 +34,7 @@ func run(t *testing.T, seed uint64, body func(*lab)) {
 		for i := range l.machines {
 			l.boot(i)
 		}
-		require.NoError(t, l.stores[1].HandOver())
+		require.NoError(t, l.stores[1].TransferLeadership())
 		l.rest()
 		body(l)
 		l.Stop()
@@ -101,8 +101,8 @@ func TestContractAtAFollower(t *testing.T) {
 				l.machines[1].CrashProcess()
 				l.boot(1)
 				s = l.stores[1]
-				replica.Show(s.State())
-				s.Watch(func() { replica.Show(s.State()) })
+				replica.Publish(s.State())
+				s.Watch(func() { replica.Publish(s.State()) })
 				return s.Ready()
 			}))
 			return bridge{replica, func() error { return inWorld(func(*lab) error { return s.Close() }) }}
@@ -167,7 +167,7 @@ func TestAnEmptyVolumeHasNoVote(t *testing.T) {
 func TestTheLeaderLeaves(t *testing.T) {
 	run(t, 1, func(l *lab) {
 		require.ErrorIs(t, l.stores[1].RemoveServer("n0"), metastore.ErrNoLeader)
-		require.NoError(t, l.stores[0].HandOver())
+		require.NoError(t, l.stores[0].TransferLeadership())
 		require.Equal(t, "n1", l.q.Leader())
 		require.NoError(t, l.stores[1].RemoveServer("n0"))
 		require.Len(t, l.stores[2].Servers(), 2)

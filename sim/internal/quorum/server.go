@@ -140,7 +140,7 @@ func (s *Store) apply() env.Instant {
 	}
 	s.applied, s.applyAt = s.stored-q.w.Choose(s.stored-s.applied), 0
 	q.w.Logf("metastore: %s shows version %d", s.node(), q.log[s.applied].state.Sequence())
-	s.Show(q.log[s.applied].state)
+	s.Publish(q.log[s.applied].state)
 	q.wakeAll()
 	return env.Forever
 }

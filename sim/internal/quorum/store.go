@@ -35,7 +35,7 @@ func (q *Quorum) Open(m *sim.Machine) *Store {
 	s := &Store{volume: q.volumeOf(m), q: q, process: m.Process(), giveUp: env.Forever}
 	s.store, s.wake = s, q.w.Env().NewWaiter()
 	s.Replica = metastore.NewReplica(s.propose)
-	s.Show(q.log[s.applied].state)
+	s.Publish(q.log[s.applied].state)
 	if s.ledAt = q.w.Now(); q.last() == 0 {
 		q.bootstrap(m)
 	}
@@ -78,7 +78,7 @@ func (s *Store) RemoveServer(node string) error {
 }
 
 // TransferLeadership implements [metastore.Replicated].
-func (s *Store) HandOver() error {
+func (s *Store) TransferLeadership() error {
 	if !s.leads() {
 		return nil
 	}

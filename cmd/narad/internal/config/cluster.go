@@ -16,8 +16,8 @@ const minSecret = 16
 // Peer is an entry of cluster.peers.
 type Peer struct{ ID, Addr string }
 
-// Lone reports whether the node has no peers.
-func (c Cluster) Lone() bool { return len(c.Peers) == 0 }
+// SingleNode reports whether the node has no peers.
+func (c Cluster) SingleNode() bool { return len(c.Peers) == 0 }
 
 // PeerList returns the entries of Peers.
 func (c Cluster) PeerList() (peers []Peer) {
@@ -42,7 +42,7 @@ func (c Cluster) Advertised() string {
 // ForClients returns the address at which clients can reach one of this node's listeners.
 func (c Cluster) ForClients(listening string) string {
 	host, port, _ := net.SplitHostPort(listening)
-	if isWildcard(host) && !c.Lone() {
+	if isWildcard(host) && !c.SingleNode() {
 		host, _, _ = net.SplitHostPort(c.Advertised())
 	}
 	return net.JoinHostPort(host, port)
@@ -67,7 +67,7 @@ func isDialable(addr string) bool {
 func (l *loader) cluster(joining bool) {
 	c := &l.loaded.Config
 	l.certificates()
-	if c.Cluster.Lone() {
+	if c.Cluster.SingleNode() {
 		if len(c.Cluster.InitialMembers) > 1 {
 			l.conflict("cluster.initial_members", "it needs cluster.peers")
 		}

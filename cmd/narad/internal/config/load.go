@@ -233,20 +233,20 @@ func (l *loader) flag(f Flag) {
 
 // Problem describes one invalid config value.
 type Problem struct {
-	Key     string // for example "http.addr", or the name of an environment variable without a key
-	Value   string // as written by the operator; empty for a secret
-	Origin  string // for example "the file narad.json, line 3" or "the flag --addr"
-	Trouble string // the reason, and the allowed values
+	Key    string // for example "http.addr", or the name of an environment variable without a key
+	Value  string // as written by the operator; empty for a secret
+	Origin string // for example "the file narad.json, line 3" or "the flag --addr"
+	Reason string // the reason, and the allowed values
 }
 
 func (p Problem) String() string {
 	switch {
 	case p.Key == "":
-		return fmt.Sprintf("%s: %s", p.Origin, p.Trouble)
+		return fmt.Sprintf("%s: %s", p.Origin, p.Reason)
 	case p.Value == "":
-		return fmt.Sprintf("%s (from %s): %s", p.Key, p.Origin, p.Trouble)
+		return fmt.Sprintf("%s (from %s): %s", p.Key, p.Origin, p.Reason)
 	}
-	return fmt.Sprintf("%s is %s (from %s): %s", p.Key, p.Value, p.Origin, p.Trouble)
+	return fmt.Sprintf("%s is %s (from %s): %s", p.Key, p.Value, p.Origin, p.Reason)
 }
 
 // Error lists all problems of a configuration.

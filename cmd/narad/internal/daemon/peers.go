@@ -17,7 +17,7 @@ import (
 
 // openPort starts serving the cluster port. A single node has none.
 func (n *daemon) openPort() (err error) {
-	if n.config.Cluster.Lone() {
+	if n.config.Cluster.SingleNode() {
 		return nil
 	}
 	if s := n.config.Security; s.TLSCertFile != "" {
@@ -59,7 +59,7 @@ func (n *daemon) raftConfig() raft.Config {
 			return n.broker.CheckHeadroom()
 		},
 	}
-	if c.Lone() {
+	if c.SingleNode() {
 		return r
 	}
 	r.Addr, r.Listener, r.Dial = c.Advertised(), n.port.Streams(), n.port.DialStream
@@ -74,7 +74,7 @@ func (n *daemon) raftConfig() raft.Config {
 // A single node assumes that it owns every partition, so it would store messages where the cluster
 // never looks.
 func (n *daemon) rejectMemberWithoutPeers() error {
-	if n.config.Cluster.Lone() && len(n.meta.State().Members()) > 0 {
+	if n.config.Cluster.SingleNode() && len(n.meta.State().Members()) > 0 {
 		return fmt.Errorf("the data directory %s belongs to a cluster: set cluster.peers", n.displayDir)
 	}
 	return nil
@@ -93,7 +93,7 @@ func (n *daemon) nodeOptions() node.Options {
 	o.Remote = n.remoteSettings()
 	o.Store, o.Check, o.Degraded = n.meta, n.watchdog.filesErr, n.degraded
 	o.Listener = n.observer.ListenCluster
-	if c := n.config.Cluster; !c.Lone() {
+	if c := n.config.Cluster; !c.SingleNode() {
 		o.Net, o.APIAddr = n.port.Net(), c.ForClients(n.listeners.main.Addr().String())
 		o.Expected = cmp.Or(len(c.InitialMembers), len(c.Peers))
 		o.Slots = 4 * runtime.GOMAXPROCS(0)
@@ -103,7 +103,7 @@ func (n *daemon) nodeOptions() node.Options {
 
 // observePeers connects the cluster metrics to the observer.
 func (n *daemon) observePeers() {
-	if n.broker.Lone() {
+	if n.broker.SingleNode() {
 		return
 	}
 	c := observe.Cluster{Member: n.broker, Refused: n.port.Refused}

@@ -56,7 +56,7 @@ func (x *inspector) listDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 func (x *inspector) copyDirectory(d vfs.Dir, n *Node, c topicdir.Copy) {
 	n.Kind, n.Size = KindCopyDir, x.sizeBelow(d, n.Name)
 	n.Summary = fmt.Sprintf("%s copy of partition %d, from epoch %d; not read", c.Kind, c.Partition, c.Epoch)
-	if c.Kind == topicdir.Aside {
+	if c.Kind == topicdir.Quarantined {
 		x.warn(n, -1, "aside", "a partition copy that was quarantined after a takeover",
 			"It is not served, and uses "+bytesText(n.Size)+" until you remove it.")
 		return

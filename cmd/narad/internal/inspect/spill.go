@@ -10,7 +10,7 @@ import (
 )
 
 // A spill log has the WAL's format, with an extra header before each message. See
-// [record.ParseParked].
+// [record.ParseSpilled].
 
 // spillDirectory inspects the spill logs. Each holds the messages of one unavailable partition.
 func (x *inspector) spillDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
@@ -34,7 +34,7 @@ func (x *inspector) spillDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 func (x *inspector) spillLog(d vfs.Dir, n *Node, entries []vfs.Info) {
 	end := x.mark.WALNext
 	x.mark.WALNext = 0
-	for _, p := range x.mark.Parked {
+	for _, p := range x.mark.SpillLogs {
 		if p.Log == n.Name {
 			x.mark.WALNext = p.Next
 		}
@@ -56,7 +56,7 @@ func (x *inspector) spillLog(d vfs.Dir, n *Node, entries []vfs.Info) {
 
 // checkSpillLogs reports spill logs that existed at the last clean shutdown and are now missing.
 func (x *inspector) checkSpillLogs(ingress vfs.Dir, n *Node) {
-	for _, p := range x.mark.Parked {
+	for _, p := range x.mark.SpillLogs {
 		if _, err := ingress.Stat(parkedName + "/" + p.Log); errors.Is(err, fs.ErrNotExist) {
 			x.damage(n, -1, 0, "parked-missing", fmt.Sprintf("spill log %s existed at the last clean shutdown but is missing", p.Log),
 				"Its messages are gone. The broker starts, but the partition accepts no messages until the log is restored or the clean file is removed.", adviceLost)
@@ -67,7 +67,7 @@ func (x *inspector) checkSpillLogs(ingress vfs.Dir, n *Node) {
 // parse decodes the message in a frame of the current log.
 func (x *inspector) parse(payload []byte) (record.Produce, error) {
 	if x.spill {
-		_, p, err := record.ParseParked(payload)
+		_, p, err := record.ParseSpilled(payload)
 		return p, err
 	}
 	return record.ParseProduce(payload)

@@ -16,7 +16,7 @@ func TestSpillLog(t *testing.T) {
 	var frames []byte
 	for seq := range uint64(3) {
 		message := record.Produce{Topic: "orders", Incarnation: "0123456789abcdef", Partition: 1, Payload: []byte("parked")}
-		frames = record.AppendWALFrame(frames, seq+1, record.AppendParked(nil, record.Origin{Log: 1, Seq: seq}, message))
+		frames = record.AppendWALFrame(frames, seq+1, record.AppendSpilled(nil, record.Origin{Log: 1, Seq: seq}, message))
 	}
 	const dir = "ingress/parked/orders.0123456789abcdef.p00001"
 	parked := m.with("ingress/parked/", nil).with(dir+"/", nil).with(dir+"/00000000000000000001.wal", frames).with(dir+"/checkpoint", point(2))
@@ -34,7 +34,7 @@ func TestSpillLog(t *testing.T) {
 	require.Equal(t, 1, findingsOf(cut(parked, dir+"/00000000000000000001.wal", len(frames)-1).verify(), "wal-tail-after-clean-stop"))
 	mark, err := statefile.DecodeCleanMark(m.bytes(cleanName))
 	require.NoError(t, err)
-	mark.Parked = []statefile.Parked{{Log: "orders.0123456789abcdef.p00001", Next: 4}}
+	mark.SpillLogs = []statefile.SpillEnd{{Log: "orders.0123456789abcdef.p00001", Next: 4}}
 	b, err := statefile.EncodeCleanMark(mark)
 	require.NoError(t, err)
 	require.Zero(t, parked.with(cleanName, b).verify().Totals.Damage)

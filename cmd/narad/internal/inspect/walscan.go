@@ -88,7 +88,7 @@ func (w *walScan) run() {
 // scan.
 func (w *walScan) unused() (bool, error) {
 	if !w.looked {
-		rest, err := wal.LookBehind(w.s.file, w.at, w.s.size)
+		rest, err := wal.InspectRest(w.s.file, w.at, w.s.size)
 		if err != nil {
 			return false, &readError{w.at, err}
 		}

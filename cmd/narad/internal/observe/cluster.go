@@ -122,10 +122,10 @@ func (o *Observer) ListenCluster(v cluster.Event) {
 			"from", v.From, "to", v.To, "reason", v.Code, "error", v.Message)
 	case cluster.MoveEnded:
 		o.moveEnded(v)
-	case move.Reproducing:
+	case move.Reingesting:
 		o.say(slog.LevelWarn, "re-ingesting messages from an old copy because the owner may lack them",
 			"topic", v.Place.Topic, "partition", v.Place.Partition, "messages", len(v.Messages))
-	case move.CopySetAside:
+	case move.CopyQuarantined:
 		if v.Damage != nil {
 			o.say(slog.LevelError, "quarantined a corrupt old copy of a partition; "+
 				"it may hold messages that the owner lacks", "dir", v.Dir, "error", v.Damage)

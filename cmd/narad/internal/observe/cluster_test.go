@@ -33,7 +33,7 @@ func (leader) Confirmed() (env.Instant, bool)         { return env.OS().Now().Ad
 
 func (leader) Status() cluster.Status {
 	return cluster.Status{
-		Work:  cluster.Work{Asides: []cluster.Aside{{Bytes: 3}, {Bytes: 4}}},
+		Work:  cluster.Work{Asides: []cluster.QuarantinedCopy{{Bytes: 3}, {Bytes: 4}}},
 		Stuck: []cluster.StuckMove{{Reason: cluster.Reason{Code: cluster.TargetFull}}},
 	}
 }

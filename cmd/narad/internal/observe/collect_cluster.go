@@ -93,7 +93,7 @@ func (p *polledCluster) collectMoves(to chan<- prometheus.Metric, all []cluster.
 	}
 	gauge(to, descMoving, float64(len(p.Work.Moves)))
 	gauge(to, descQuarantined, float64(len(p.Work.Asides)))
-	gauge(to, descQuarantinedBytes, float64(p.Work.AsideBytes()))
+	gauge(to, descQuarantinedBytes, float64(p.Work.QuarantinedBytes()))
 }
 
 func (p *polledCluster) collectLeader(to chan<- prometheus.Metric, s *metastore.State) {

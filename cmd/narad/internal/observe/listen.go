@@ -70,7 +70,7 @@ func (o *Observer) count(v engine.Event) (loud bool) {
 // tally counts delivered and settled messages.
 type tally struct{ o *Observer }
 
-// Delivered implements [engine.Tally].
+// Delivered implements [engine.Counters].
 func (t tally) Delivered(key engine.Key, messages, bytes int) {
 	if p := t.o.topics.part(key); p != nil {
 		p.consumed.Add(uint64(messages))
@@ -78,7 +78,7 @@ func (t tally) Delivered(key engine.Key, messages, bytes int) {
 	}
 }
 
-// Acked implements [engine.Tally].
+// Acked implements [engine.Counters].
 func (t tally) Acked(key engine.Key, at env.Instant) {
 	if p := t.o.topics.part(key); p != nil {
 		p.acked.Add(1)
@@ -159,9 +159,9 @@ func (o *Observer) countTrouble(v engine.Event) {
 		o.node.fail(errCommit)
 	case dispatch.DispatchStalled:
 		o.node.fail(errStalled)
-	case dispatch.ParkedDamaged:
+	case dispatch.SpillDamaged:
 		o.node.fail(errDamaged)
-	case dispatch.ParkingFailed:
+	case dispatch.SpillFailed:
 		o.node.fail(errSpill)
 	case event.RetentionFailed:
 		o.node.fail(errUnlink)

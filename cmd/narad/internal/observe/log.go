@@ -123,7 +123,7 @@ func neverSuppressed(v engine.Event) bool {
 	switch v := v.(type) {
 	case event.CorruptSkipped, event.FrontierJumped, event.FrontierClamped, event.PartitionRefused, event.TopicRefused:
 		return true
-	case fanout.Dropped, fanout.Abandoned, fanout.Replaying, dispatch.ParkedDamaged:
+	case fanout.Dropped, fanout.Abandoned, fanout.Replaying, dispatch.SpillDamaged:
 		return true
 	case event.OffsetFileRepaired, event.CursorClamped, event.PartitionKept:
 		return true
@@ -193,16 +193,16 @@ func lineOf(v engine.Event) (level slog.Level, text string, attrs []any) {
 		return slog.LevelWarn, "partition commit is taking more than a second", partitionAttrs(v.Key, "messages", v.Records)
 	case dispatch.DestinationBehind:
 		return slog.LevelWarn, "partition is not keeping up; its messages are waiting in the WAL", partitionAttrs(v.Key, "from", v.Seq)
-	case dispatch.DetourBegan:
+	case dispatch.RerouteBegan:
 		return slog.LevelWarn, "partition is unavailable; rerouting its messages to another partition",
 			partitionAttrs(v.Key, "to", v.To, "error", v.Err)
-	case dispatch.DetourEnded:
+	case dispatch.RerouteEnded:
 		return slog.LevelInfo, "stopped rerouting messages",
 			partitionAttrs(v.Key, "to", v.To)
-	case dispatch.InheritanceFailed:
+	case dispatch.RedirectFailed:
 		return slog.LevelWarn, "messages for a replaced topic are waiting for its successor",
 			partitionAttrs(v.Key, "error", v.Err)
-	case dispatch.Inherited:
+	case dispatch.Redirected:
 		return slog.LevelWarn, "redirected messages for a replaced topic to its successor",
 			[]any{"topic", v.To.Topic, "old_id", v.From.Incarnation, "messages", len(v.Seqs)}
 	case dispatch.DestinationCaughtUp:
@@ -211,8 +211,8 @@ func lineOf(v engine.Event) (level slog.Level, text string, attrs []any) {
 		return slog.LevelError, "WAL record matches no topic; keeping it", []any{"record", v.Seq, "error", v.Err}
 	case event.TopicCreated, event.TopicDeleted, event.TopicPurged, event.TopicAltered, event.RetireFailed, event.DirectoryKept, event.TidyFailed:
 		return topicLine(v)
-	case dispatch.ParkingBegan, dispatch.Parked, dispatch.ParkedDelivered, dispatch.ParkingEnded,
-		dispatch.ParkingFailed, dispatch.ParkedDiscarded, dispatch.ParkedDamaged:
+	case dispatch.SpillBegan, dispatch.Spilled, dispatch.SpillDelivered, dispatch.SpillEnded,
+		dispatch.SpillFailed, dispatch.SpillDiscarded, dispatch.SpillDamaged:
 		return spillLine(v)
 	case event.FollowFailed:
 		return slog.LevelError, "could not reconcile the directories with the metastore; retrying", []any{"error", v.Err}
@@ -264,7 +264,7 @@ func topicLine(v engine.Event) (level slog.Level, text string, attrs []any) {
 // spillLine returns the log line for a spill log event.
 func spillLine(v engine.Event) (level slog.Level, text string, attrs []any) {
 	switch v := v.(type) {
-	case dispatch.ParkingBegan:
+	case dispatch.SpillBegan:
 		if v.Err == nil {
 			return slog.LevelWarn, "spilled messages from a previous run are waiting for their partition", partitionAttrs(v.Key, "dir", v.Dir)
 		}
@@ -275,15 +275,15 @@ func spillLine(v engine.Event) (level slog.Level, text string, attrs []any) {
 		}
 		return slog.LevelError, "partition has failed; spilling its messages until it is repaired",
 			partitionAttrs(v.Key, "dir", v.Dir, "error", v.Err)
-	case dispatch.ParkingEnded:
+	case dispatch.SpillEnded:
 		return slog.LevelInfo, "spill log drained", partitionAttrs(v.Key)
-	case dispatch.ParkedDamaged:
+	case dispatch.SpillDamaged:
 		v.Damage.File = v.Dir + "/" + v.Damage.File
 		_, _, damage := damageLine(v.Damage)
 		return slog.LevelError, "spilled messages are corrupt and lost; all others will be delivered", partitionAttrs(v.Key, damage...)
-	case dispatch.ParkingFailed:
+	case dispatch.SpillFailed:
 		return slog.LevelError, "spill log failed; retrying", partitionAttrs(v.Key, "error", v.Err)
-	case dispatch.ParkedDiscarded:
+	case dispatch.SpillDiscarded:
 		return slog.LevelInfo, "discarded the spilled messages of a deleted topic", partitionAttrs(v.Key, "id", v.Incarnation, "messages", v.Records)
 	}
 	return slog.LevelDebug, "", nil

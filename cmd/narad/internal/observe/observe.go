@@ -126,7 +126,7 @@ func (o *Observer) Coarse() bool { return o.trace == nil && !o.debug }
 
 // Tally is the value for engine.Options.Tally. It is nil if Listen receives an event for each
 // message.
-func (o *Observer) Tally() engine.Tally {
+func (o *Observer) Tally() engine.Counters {
 	if !o.Coarse() {
 		return nil
 	}

@@ -41,7 +41,7 @@ func newRig(t *testing.T, c Config) *rig {
 }
 
 func (r *rig) open(opts engine.Options) {
-	opts.Listener, opts.Coarse, opts.Tally = r.o.Listen, r.o.Coarse(), r.o.Tally()
+	opts.Listener, opts.Coarse, opts.Counters = r.o.Listen, r.o.Coarse(), r.o.Tally()
 	e, err := engine.Open(r.dir, opts)
 	require.NoError(r.t, err)
 	r.e = e
@@ -100,7 +100,7 @@ func (r *rig) dispatched(topic string, partition int32, hw int64) {
 // serve puts a server around it.
 func (r *rig) serve(o server.Options) *httptest.Server {
 	o.Observer, o.Metrics, o.StatusPage = r.o, r.o.Handler(), r.o.ServeStatus
-	s := httptest.NewServer(http.HandlerFunc(server.New(cluster.Alone(r.e), o).ServeHTTP))
+	s := httptest.NewServer(http.HandlerFunc(server.New(cluster.NewSingleNode(r.e), o).ServeHTTP))
 	r.t.Cleanup(s.Close)
 	return s
 }

@@ -22,7 +22,7 @@ type vitals struct {
 	backlog   atomic.Uint64
 	walCause  atomic.Pointer[string]
 	views     atomic.Pointer[[]engine.TopicView] // sorted by name
-	spills    atomic.Pointer[[]engine.ParkedLog]
+	spills    atomic.Pointer[[]engine.SpillLog]
 
 	space struct {
 		sync.Mutex // guards the fields below
@@ -89,12 +89,12 @@ func (o *Observer) reconcile(e *engine.Engine) {
 		}
 	}
 	o.vitals.views.Store(&views)
-	parked := e.Internals().Parked()
+	parked := e.Internals().SpillLogs()
 	o.vitals.spills.Store(&parked)
 }
 
 // spillLogs returns the latest description of the spill logs.
-func (v *vitals) spillLogs() []engine.ParkedLog {
+func (v *vitals) spillLogs() []engine.SpillLog {
 	if parked := v.spills.Load(); parked != nil {
 		return *parked
 	}
@@ -138,7 +138,7 @@ func (v *vitals) learn(ctx context.Context, e *engine.Engine) (err error) {
 			if time.Now().After(until) || ctx.Err() != nil {
 				return err
 			}
-			failed := e.Internals().Learn(t.Topic.Name, p.Partition)
+			failed := e.Internals().LoadStats(t.Topic.Name, p.Partition)
 			if errors.Is(failed, engine.ErrClosed) {
 				return nil
 			}

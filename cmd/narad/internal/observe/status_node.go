@@ -82,7 +82,7 @@ func (n *nodeStatus) check(totals *totalStatus) {
 const maxSpillsShown = 5
 
 // checkSpills lists the unavailable partitions.
-func (n *nodeStatus) checkSpills(parked []engine.ParkedLog) {
+func (n *nodeStatus) checkSpills(parked []engine.SpillLog) {
 	for i, p := range parked {
 		if i == maxSpillsShown {
 			n.Troubles = append(n.Troubles, trouble{true, fmt.Sprintf("%d more partitions are unavailable.", len(parked)-i)})

@@ -189,7 +189,7 @@ func FuzzStatus(f *testing.F) {
 // The page lists an unavailable partition, with where its messages are, since when and why.
 func TestStatusNamesUnavailablePartitions(t *testing.T) {
 	n := &nodeStatus{}
-	parked := []engine.ParkedLog{
+	parked := []engine.SpillLog{
 		{Topic: "orders", Partition: 3, Dir: "ingress/parked/orders.x.p00003", Messages: 17, SinceMs: 1_000, Err: planted},
 		{Dir: "ingress/parked/unreadable", Messages: 1},
 	}
