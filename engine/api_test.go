@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/engine"
+	"narad/inflight"
 )
 
 func openWithTopic(t *testing.T) *engine.Engine {
@@ -50,4 +51,13 @@ func TestConsumeContext(t *testing.T) {
 	got, err := e.ConsumeBatchContext(t.Context(), &engine.ConsumeRequest{Topic: "t", Wait: time.Minute}, 10)
 	require.NoError(t, err)
 	require.Len(t, got, 1)
+}
+
+func TestAckBatchRejectsUnknownOp(t *testing.T) {
+	e := openWithTopic(t)
+	require.NoError(t, e.Produce(engine.Message{Topic: "t", Payload: []byte("x")}))
+	d, err := e.Consume(&engine.ConsumeRequest{Topic: "t", Wait: time.Minute})
+	require.NoError(t, err)
+	require.ErrorIs(t, e.AckBatch("t", []inflight.Handle{d.Handle}, 99)[0], engine.ErrInvalid)
+	require.NoError(t, e.Ack("t", d.Handle), "the lease must be untouched")
 }

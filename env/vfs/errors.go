@@ -9,9 +9,6 @@ import (
 // mount point (EBUSY) or, for a rename, is in a lower layer of an overlay file system (EXDEV).
 func IsFixed(err error) bool { return errors.Is(err, syscall.EBUSY) || errors.Is(err, syscall.EXDEV) }
 
-// IsFull reports whether err means that the disk (ENOSPC) or the user's quota (EDQUOT) is full.
-func IsFull(err error) bool { return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) }
-
 // IsOutOfFiles reports whether err means that the process (EMFILE) or the system (ENFILE) is out of
 // file descriptors.
 func IsOutOfFiles(err error) bool {

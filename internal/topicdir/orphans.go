@@ -116,7 +116,7 @@ func (t *Tree) outlived(file string) bool {
 // MarkForRemoval durably writes the removal marker in topics/name before its topic is deleted. On a
 // full disk the deletion proceeds without it, and a crash at that point quarantines the directory.
 func (t *Tree) MarkForRemoval(name string) error {
-	if err := t.markRemoval(Path(name)); !vfs.IsFull(err) {
+	if err := t.markRemoval(Path(name)); !vfs.IsNoSpace(err) {
 		return ignoreMissing(err)
 	}
 	return nil
