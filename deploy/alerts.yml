@@ -6,7 +6,7 @@ groups:
         expr: 'narad_ingress_wal_failed == 1'
         for: 0s
         labels: {severity: page}
-        annotations: {summary: 'Repair the disk (`dmesg`, free space), then restart the node (docs/operators.md#the-ingress-log-has-failed). Until then every produce gets 500. Consumers keep working, and accepted messages are safe.'}
+        annotations: {summary: 'Repair the disk (`dmesg`, free space), then restart the node (docs/operators.md#the-ingress-wal-has-failed). Until then every produce gets 500. Consumers keep working, and accepted messages are safe.'}
       - alert: The disk is full
         expr: 'narad_produce_refused_disk_full == 1'
         for: 0s
@@ -26,7 +26,7 @@ groups:
         expr: 'increase(narad_errors_total{component="ingress",kind="damaged"}[15m]) > 0'
         for: 0s
         labels: {severity: page}
-        annotations: {summary: 'The log names each corrupt WAL region and the file where its bytes were saved. See WAL corruption (docs/operators.md#the-ingress-log-is-damaged).'}
+        annotations: {summary: 'The log names each corrupt WAL region and the file where its bytes were saved. See WAL corruption (docs/operators.md#the-ingress-wal-is-damaged).'}
       - alert: The metastore has no leader
         expr: 'narad_raft_has_leader == 0'
         for: 1m

@@ -154,8 +154,8 @@ func (x *exchange) fail(err error) {
 	_ = x.json(status, errorBody(textOf(err), own.Fields)) // an error means the client is gone
 }
 
-// produceLogInterval rate-limits logging of failed produces. Once the ingress WAL has failed, they all
-// fail for the same reason.
+// produceLogInterval rate-limits logging of failed produces. Once the ingress WAL has failed, they
+// all fail for the same reason.
 const produceLogInterval = 10 * time.Second
 
 // logInternal logs err if its cause is hidden from the client.

@@ -98,8 +98,8 @@ func (x *exchange) detachRemoteChild(t metastore.ParentLink) error {
 	return x.noContent()
 }
 
-// asRemoteChild handles ErrTopicNotFound for a name that belongs to a remote child. Any other error is
-// returned unchanged.
+// asRemoteChild handles ErrTopicNotFound for a name that belongs to a remote child. Any other error
+// is returned unchanged.
 func (x *exchange) asRemoteChild(err error) error {
 	if err == nil || !errors.Is(err, engine.ErrTopicNotFound) {
 		return err

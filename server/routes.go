@@ -125,8 +125,8 @@ func (s *Server) topicRoutes() []route {
 	}
 }
 
-// withLongDeadline extends the write deadline so that h can wait for an unresponsive member to be declared
-// dead.
+// withLongDeadline extends the write deadline so that h can wait for an unresponsive member to be
+// declared dead.
 func (s *Server) withLongDeadline(h handler) handler {
 	return func(x *exchange) error {
 		until := time.Now().Add(cluster.EndWait + s.opts.WriteTimeout)

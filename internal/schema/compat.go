@@ -7,8 +7,8 @@ import (
 	"github.com/santhosh-tekuri/jsonschema/v6"
 )
 
-// maxComparisons limits a comparison of two documents, in pairs of subschemas. A change that needs more
-// is rejected.
+// maxComparisons limits a comparison of two documents, in pairs of subschemas. A change that needs
+// more is rejected.
 const maxComparisons = 100_000
 
 // Compatible returns nil if newer provably accepts every message that older accepts. Otherwise the
