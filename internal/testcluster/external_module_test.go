@@ -6,10 +6,13 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"narad/internal/testsize"
 )
 
 // A program in another module uses the engine, the client and the simulator as docs/library.md says.
 func TestOutsideProgram(t *testing.T) {
+	testsize.Require(t, testsize.Default)
 	for _, args := range [][]string{{"vet", "./..."}, {"test", "-count=1", "./..."}, {"run", "."}} {
 		c := exec.Command("go", args...)
 		c.Dir = "../../docs/examples/embedded"

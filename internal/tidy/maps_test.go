@@ -13,6 +13,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"narad/internal/testsize"
 )
 
 // orderFree marks a loop over a map whose order cannot be observed. A reason must follow the mark.
@@ -200,7 +202,10 @@ func (c *checker) Import(p string) (*types.Package, error) {
 	return c.std.Import(p)
 }
 
-func TestMapOrder(t *testing.T) { hold(t, ordersMaps) }
+func TestMapOrder(t *testing.T) {
+	testsize.Require(t, testsize.Default)
+	hold(t, ordersMaps)
+}
 
 func TestMapOrderIsSeenBroken(t *testing.T) {
 	body := func(imports, body string) map[string]string {

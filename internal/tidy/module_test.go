@@ -63,19 +63,25 @@ func (m *module) at(n ast.Node) string {
 func (m *module) add(name string, src []byte) error {
 	f := &file{path: name, src: src}
 	if strings.HasSuffix(name, ".go") {
-		parsed, err := parser.ParseFile(m.fset, name, src, parser.ParseComments|parser.SkipObjectResolution)
+		tree, err := parser.ParseFile(m.fset, name, src, parser.ParseComments|parser.SkipObjectResolution)
 		if err != nil {
 			return err
 		}
-		f.ast = parsed
+		f.ast = tree
 	}
 	m.files = append(m.files, f)
 	return nil
 }
 
+// parsed caches the result of read. The tests run sequentially and do not modify it.
+var parsed *module
+
 // read parses the module that contains this test.
 func read(t *testing.T) *module {
 	t.Helper()
+	if parsed != nil {
+		return parsed
+	}
 	root, err := filepath.Abs("../..")
 	require.NoError(t, err)
 	require.FileExists(t, filepath.Join(root, "go.mod"))
@@ -107,6 +113,7 @@ func read(t *testing.T) *module {
 	}))
 	slices.SortFunc(m.files, func(a, b *file) int { return strings.Compare(a.path, b.path) })
 	require.NotEmpty(t, m.production())
+	parsed = m
 	return m
 }
 

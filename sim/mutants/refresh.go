@@ -119,6 +119,11 @@ func (t *Tree) relocate(f *gitdiff.File) (diff string, ok bool) {
 		hunks = append(hunks, newHunk(fragment))
 	}
 	names := slices.Sorted(maps.Keys(t.sources))
+	// Unless its package has moved, look only there: a short hunk resembles code in many places.
+	elsewhere := func(name string) bool { return path.Dir(name) != path.Dir(f.OldName) }
+	if local := slices.DeleteFunc(slices.Clone(names), elsewhere); len(local) > 0 {
+		names = local
+	}
 	best, ok := bestOf(len(names), func(i int) (total int) {
 		for _, h := range hunks {
 			at, ok := h.find(t.sources[names[i]])

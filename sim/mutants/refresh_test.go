@@ -46,6 +46,7 @@ func TestRefresh(t *testing.T) {
 	for name, c := range map[string]struct {
 		file, source string
 		other        string // a second file in the package
+		foreign      string // a file in another package
 		wantErr      string
 	}{
 		"current":         {file: "wal/commit.go", source: syncSource},
@@ -56,6 +57,9 @@ func TestRefresh(t *testing.T) {
 		"similar code": {
 			file: "wal/log.go", source: edit("durable", "synced"), other: edit("commit", "stop", "Sync", "Close"),
 		},
+		"rewritten, with a lookalike in another package": {
+			file: "wal/commit.go", source: edit("Sync()", "Sync(true)"), foreign: syncSource, wantErr: "no unique match",
+		},
 		"ambiguous": {file: "wal/log.go", source: syncSource, other: syncSource, wantErr: "no unique match"},
 		"rewritten": {file: "wal/commit.go", source: edit("Sync()", "Sync(true)"), wantErr: "no unique match"},
 	} {
@@ -63,6 +67,7 @@ func TestRefresh(t *testing.T) {
 			root, pkg := t.TempDir(), path.Dir(c.file)
 			require.NoError(t, os.CopyFS(root, fstest.MapFS{
 				c.file:               {Data: []byte(c.source)},
+				"segment/log.go":     {Data: []byte(c.foreign)},
 				pkg + "/other.go":    {Data: []byte(c.other)},
 				pkg + "/wal_test.go": {Data: []byte("func TestCommit(t *testing.T) {}")},
 			}))

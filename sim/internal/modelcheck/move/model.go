@@ -11,7 +11,7 @@
 // delivered, the partition is served and old copies are removed. Only messages held solely by a
 // lost volume may be lost.
 //
-//	go test -v ./sim/internal/modelcheck/move    # prints the shortest failing trace without each rule
+// With -v, the tests print the shortest failing trace without each rule.
 //
 // The implementation differs in two ways. A model node has room for only one copy, so TailFirst
 // makes it wait, whereas the code gives each copy its own directory. Any model node may succeed a
