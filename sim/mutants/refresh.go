@@ -94,6 +94,10 @@ func (t *Tree) Refresh(m Mutant) (Mutant, error) {
 	header, body := m.header, m.text[len(m.header):]
 	if len(m.Tests) > 0 && !slices.Contains(t.tests[m.Tests[0]], m.Package) {
 		packages := t.tests[m.Tests[0]]
+		sameName := func(pkg string) bool { return path.Base(pkg) == path.Base(m.Package) }
+		if i := slices.IndexFunc(packages, sameName); i >= 0 {
+			packages = packages[i : i+1]
+		}
 		if len(packages) != 1 {
 			return m, fmt.Errorf("mutants: %s: %d packages define %s", m.Name, len(packages), m.Tests[0])
 		}
