@@ -61,24 +61,24 @@ func TestSecurityIsTheDefault(t *testing.T) {
 	as := func(p *process, stdin string, args ...string) result { return p.cli(stdin, args...) }
 	require.Equal(t, 1, as(p, "wrong\n", append(root, "topic", "ls")...).status)
 	require.Equal(t, 0, as(p, password, append(root, "topic", "add", "orders")...).status)
-	r := as(p, password+"\nuser password\n", append(root, "user", "add", "worker", "--grant=produce:ord*", "--user-password-stdin")...)
+	r := as(p, password+"\nfirst-s3cret\n", append(root, "user", "add", "worker", "--grant=produce:ord*", "--user-password-stdin")...)
 	require.Equal(t, result{0, "created user worker\n", ""}, r)
 	worker := []string{"-u", "worker", "--password-stdin"}
-	require.Equal(t, 0, as(p, "user password\n", append(worker, "pub", "orders", "hello")...).status)
-	r = as(p, "user password\n", append(worker, "sub", "orders", "--count=1")...)
+	require.Equal(t, 0, as(p, "first-s3cret\n", append(worker, "pub", "orders", "hello")...).status)
+	r = as(p, "first-s3cret\n", append(worker, "sub", "orders", "--count=1")...)
 	require.Equal(t, 1, r.status)
 	require.Contains(t, r.stderr, "403")
-	require.Equal(t, 1, as(p, "user password\n", append(worker, "user", "ls")...).status)
-	require.Equal(t, 0, as(p, "user password\nnew password\n", append(worker, "user", "passwd", "--new-password-stdin")...).status)
+	require.Equal(t, 1, as(p, "first-s3cret\n", append(worker, "user", "ls")...).status)
+	require.Equal(t, 0, as(p, "first-s3cret\nsecond-s3cret\n", append(worker, "user", "passwd", "--new-password-stdin")...).status)
 	p.signal(syscall.SIGTERM)
 	require.Equal(t, exitOK, p.exit(), p.log())
 
 	q := startWith(t, dir, []string{"NARAD_ADMIN_PASSWORD=another"}).serving()
 	require.Equal(t, 1, as(q, "another\n", append(root, "topic", "ls")...).status, "the password is set once")
 	require.Equal(t, "hello\n", as(q, password, append(root, "sub", "orders", "--count=1", "--raw")...).stdout)
-	require.Equal(t, 1, as(q, "user password\n", append(worker, "pub", "orders", "x")...).status)
-	require.Equal(t, 0, as(q, "new password\n", append(worker, "pub", "orders", "x")...).status)
-	for _, secret := range []string{password, "user password", "new password", "another"} {
+	require.Equal(t, 1, as(q, "first-s3cret\n", append(worker, "pub", "orders", "x")...).status)
+	require.Equal(t, 0, as(q, "second-s3cret\n", append(worker, "pub", "orders", "x")...).status)
+	for _, secret := range []string{password, "first-s3cret", "second-s3cret", "another"} {
 		require.NotContains(t, p.log()+q.log(), secret)
 	}
 	left, err := os.ReadFile(file)
