@@ -16,6 +16,8 @@ SIM := bin/narad-sim
 # The packages whose tests depend on the test size.
 SIZED = $(shell go list -f '{{.ImportPath}} {{.TestImports}} {{.XTestImports}}' $(PKG) | \
 	awk '/ .*internal\/testsize/ {print $$1}')
+CONCURRENT := ^narad/(cmd/narad|bench/load|client|server.*|internal/metastore/raft)$$
+SEQUENTIAL := ^narad/(cluster/move|sim/workload|sim/internal/modelcheck/.*|internal/tidy)$$
 
 .PHONY: help build short test long soak lint race sim determinism mutants refresh-mutants fuzz \
 	bench bench-smoke dist
@@ -45,11 +47,10 @@ lint: ## run gofmt, vet and staticcheck
 	go mod verify
 
 # Simulated tasks run one at a time, so enumerations and models give the detector nothing to find.
+# Only the packages that use real goroutines and sockets run at the long size.
 race: ## run the tests under the race detector
-	go test -race -timeout 30m $$(go list ./... | \
-		grep -vE '^narad/(engine|wal|segment|cluster/move|sim/workload|sim/internal/modelcheck/.*)$$')
-	go test -race -timeout 30m ./engine ./wal ./segment \
-		-skip 'Proof|Enumer|Crash|Every|Lives|Histories|Program|Flip'
+	NARAD_TEST_SIZE=long go test -race -timeout 30m $$(go list ./... | grep -E '$(CONCURRENT)')
+	go test -race -timeout 30m $$(go list ./... | grep -vE '$(CONCURRENT)|$(SEQUENTIAL)')
 
 sim: build ## simulate SEEDS new seeds, clusters, and crashes on real files
 	$(SIM) -first $(DAY)00000 -seeds $(SEEDS)
