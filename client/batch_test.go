@@ -44,7 +44,7 @@ func payloads(t *testing.T, body string) (all []string) {
 	return all
 }
 
-// Payloads and keys of any content arrive unchanged.
+// Arbitrary payloads and keys arrive unchanged.
 func TestProduceBatch(t *testing.T) {
 	want := []string{`{"a": 1.50}`, `[1, 2]`, ` {"a":1} `, `"text"`, "plain", "\xff\x00", `{"a":"` + "\xff" + `"}`, "{broken}", "true", "[", "0"}
 	var messages []Outgoing
@@ -68,8 +68,8 @@ func TestProduceBatch(t *testing.T) {
 	})
 }
 
-// If the server does not support batches, the client sends single messages from then on. If only
-// the topic is unknown, it does not.
+// If the server does not support batches, the client falls back to single messages from then on. A
+// 404 for an unknown topic does not trigger the fallback.
 func TestBatchFallsBack(t *testing.T) {
 	old := func(q request) reply {
 		if strings.HasSuffix(q.path, "/batch") {
@@ -230,7 +230,7 @@ func TestBatcherRetriesWithoutRejectedMessage(t *testing.T) {
 }
 
 // The batcher respects its concurrency limit. A caller that fills a batch at the limit blocks until
-// its context is cancelled. Close aborts everything.
+// its context is cancelled. Close aborts requests in flight when its own context expires.
 func TestBatcherIsBounded(t *testing.T) {
 	var mu sync.Mutex
 	now, most := 0, 0

@@ -93,7 +93,7 @@ func TestRetrySucceeds(t *testing.T) {
 	require.Equal(t, int32(1), f.calls.Load())
 }
 
-// After a lost response the outcome is unknown; after a refused connection nothing was done.
+// After a lost response the outcome is unknown; after a refused connection nothing was sent.
 func TestNoResponse(t *testing.T) {
 	f := newFake(t, Options{Attempts: 1}, hangUp)
 	err := f.client.Produce(t.Context(), Outgoing{Topic: "t", Payload: []byte("x")})
@@ -161,7 +161,7 @@ func TestRequests(t *testing.T) {
 	require.Equal(t, "partition=0", f.last.URL.RawQuery)
 }
 
-// Key and payload come back as they were produced.
+// The key and payload are decoded exactly as they were produced.
 func TestDecodeMessage(t *testing.T) {
 	for _, c := range []struct{ fields, key, payload string }{
 		{`"payload":{"a": [1,  2]}`, "", `{"a": [1,  2]}`},

@@ -57,7 +57,7 @@ func TestAckRetry(t *testing.T) {
 	})
 }
 
-// Backoff is random, below a bound that doubles.
+// Backoff is randomized, with an upper bound that doubles on each retry.
 func TestBackoff(t *testing.T) {
 	longest := map[int]time.Duration{}
 	for range 200 {
@@ -149,7 +149,8 @@ func countNode(tr *transport, node string) (n int) {
 	return n
 }
 
-// A recovered node is used as before. Errors caused by the request do not count against the node.
+// A recovered node rejoins the rotation. Errors caused by the request do not count against the
+// node.
 func TestBreakerCloses(t *testing.T) {
 	code := 502
 	virtual(t, "http://a:1,http://b:1", Options{Attempts: 1}, func(q request) reply {
@@ -171,7 +172,7 @@ func TestBreakerCloses(t *testing.T) {
 	})
 }
 
-// If there is only one node, or no node works, the client still sends every request.
+// The client still sends every request if there is only one node or all nodes are failing.
 func TestAllBreakersOpen(t *testing.T) {
 	for _, nodes := range []string{oneNode, "http://a:1,http://b:1"} {
 		virtual(t, nodes, Options{Attempts: 1}, statuses(0), func(t *testing.T, c *Client, tr *transport) {

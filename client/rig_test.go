@@ -36,8 +36,8 @@ type reply struct {
 	status int
 	body   string
 	header http.Header
-	after  time.Duration // how long the node takes
-	err    error         // no response
+	after  time.Duration // response latency
+	err    error         // returned instead of a response
 }
 
 var epoch time.Time

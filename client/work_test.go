@@ -13,16 +13,16 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// broker imitates a queue: it delivers messages and counts the acks and nacks of each.
+// broker is a fake queue that delivers messages and counts each one's acks and nacks.
 type broker struct {
 	mu       sync.Mutex
 	next     int
-	messages int            // to hand out
+	messages int            // total to deliver
 	acked    map[string]int // by handle
 	nacked   map[string]int
 	extended map[string][]time.Duration
 	lost     map[string]bool // handles whose lease is gone
-	most     int             // largest batch asked for
+	most     int             // largest batch requested
 }
 
 func newBroker(messages int) *broker {
@@ -64,8 +64,8 @@ func (b *broker) answer(q request) reply {
 	return reply{status: 200, body: `{"name":"t","visibility_timeout_ms":30000}`}
 }
 
-// All workers are busy, and every message is handled once and acked. At the end no goroutine is
-// left.
+// Work keeps all workers busy, handles and acks every message exactly once, and leaks no
+// goroutines.
 func TestWork(t *testing.T) {
 	b := newBroker(500)
 	virtual(t, oneNode, Options{}, b.answer, func(t *testing.T, c *Client, tr *transport) {
@@ -96,7 +96,7 @@ func TestWork(t *testing.T) {
 	})
 }
 
-// A lease is renewed after each third of the visibility timeout, but only while its handler runs.
+// A lease is renewed every third of the visibility timeout, but only while its handler is running.
 func TestWorkRenews(t *testing.T) {
 	b := newBroker(1)
 	virtual(t, oneNode, Options{}, b.answer, func(t *testing.T, c *Client, _ *transport) {
@@ -111,7 +111,7 @@ func TestWorkRenews(t *testing.T) {
 	})
 }
 
-// When a lease is lost, the context of its handler ends. Then the client neither renews the lease
+// When a lease is lost, its handler's context is cancelled, and the client neither renews the lease
 // nor acks the message.
 func TestWorkStopsAtALostLease(t *testing.T) {
 	b := newBroker(1)
@@ -138,8 +138,8 @@ func TestWorkStopsAtALostLease(t *testing.T) {
 	})
 }
 
-// A renewal that gets no response is retried. After a visibility timeout without success, the
-// client considers the lease lost.
+// A renewal that fails is retried. After a full visibility timeout without success, the client
+// considers the lease lost.
 func TestWorkRenewalTimesOut(t *testing.T) {
 	b := newBroker(1)
 	answer := func(q request) reply {

@@ -21,8 +21,8 @@ import (
 	"narad/internal/transport/wire"
 )
 
-// BenchmarkForwardedAck forwards acks of live leases over TLS, with both ends in this process. A
-// window of 4 is the rejected design (PERF-10). The widest one makes a call for each ack (PERF-11).
+// BenchmarkForwardedAck forwards acks for live leases over TLS, with both ends in this process. A
+// window of 4 is the rejected design (PERF-10). The widest window makes one call per ack (PERF-11).
 func BenchmarkForwardedAck(b *testing.B) {
 	for _, callers := range []int{1, 16, 512} {
 		for _, window := range []int{4, 128, 1 << 20} {

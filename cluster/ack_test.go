@@ -24,7 +24,7 @@ const ackTrip = 100 * time.Millisecond // round trip
 type ackScenario struct {
 	*simcluster.Cluster
 	front *simcluster.Member
-	calls map[wire.Op]int // of the front
+	calls map[wire.Op]int // calls made by front
 }
 
 func withAcks(t *testing.T, window int, scenario func(s *ackScenario)) {
@@ -54,7 +54,7 @@ func (s *ackScenario) leases(partition int32, count int) (handles []inflight.Han
 	return handles
 }
 
-// start begins an operation after the earlier ones.
+// start starts an operation in the background, ordered after those already started.
 func (s *ackScenario) start(client cluster.Client, h inflight.Handle, op engine.AckOp) (result func() error) {
 	var err error
 	wait := s.front.Go(func(n *node.Node) { err = n.AckFor(client, "a", h, op) })
@@ -90,7 +90,7 @@ func (s *ackScenario) batchSizes() (sizes []int) {
 	return sizes
 }
 
-// FWD-01, FWD-03, FWD-04, FWD-05, FWD-06, FWD-07, FWD-23; the constants of acks in CFG-09
+// FWD-01, FWD-03, FWD-04, FWD-05, FWD-06, FWD-07, FWD-23; the ack constants in CFG-09
 func TestAckWindow(t *testing.T) {
 	withAcks(t, 0, func(s *ackScenario) {
 		require.Less(t, s.ackAll(s.leases(1, 128)), ackTrip*11/10)
@@ -218,7 +218,8 @@ func TestAckAtLaggingOwner(t *testing.T) {
 	})
 }
 
-// A partitioned node settles its own leases, but cannot know that another lease is gone.
+// A partitioned node settles its own leases, but cannot tell whether an unknown lease is gone
+//
 func TestAckAfterMembershipLeaseExpires(t *testing.T) {
 	withAcks(t, 0, func(s *ackScenario) {
 		h := s.leases(0, 1)[0]

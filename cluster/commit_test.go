@@ -33,7 +33,7 @@ func withCommits(t *testing.T, partitions int, scenario func(s commitScenario)) 
 	})
 }
 
-// stored returns the payloads of a partition of t.
+// stored returns the payloads in a partition of t.
 func (s commitScenario) stored(partition int32) (payloads []string) {
 	s.Owner("t", partition).Do(func(n *node.Node) {
 		for {
@@ -237,7 +237,7 @@ func TestProvisionalMessagesGoToTheSuccessor(t *testing.T) {
 	}
 }
 
-// A replica that shows a deletion is not enough to discard a message.
+// A deletion seen only in the local replica is not enough to discard a message.
 func TestDiscardNeedsTheLeader(t *testing.T) {
 	withCommits(t, 1, func(s commitScenario) {
 		s.owner.Kill()

@@ -73,7 +73,8 @@ func TestAllMembersAreReplaced(t *testing.T) {
 	})
 }
 
-// withBacklog has a member without partitions. Its one message cannot reach the owner.
+// withBacklog runs a scenario in which m owns no partitions and has accepted one message that
+// cannot reach its owner.
 func withBacklog(t *testing.T, scenario func(c *simcluster.Cluster, m, owner *simcluster.Member)) {
 	simcluster.Run(t, simcluster.Config{Nodes: 5}, func(c *simcluster.Cluster) {
 		c.Members[0].Create(engine.TopicSpec{Name: "a", Partitions: 1})
@@ -122,7 +123,7 @@ func TestForgottenMemberHandsOver(t *testing.T) {
 		awaitServers(c, 4)
 		owner.Start()
 		owner.AwaitReady()
-		require.NoError(t, decommission(c, owner.ID)) // the replica of m names the wrong owner
+		require.NoError(t, decommission(c, owner.ID)) // makes the owner in m's replica stale
 		awaitServers(c, 3)
 		owner.Stop()
 

@@ -19,7 +19,7 @@ import (
 
 const floor = 4 << 20
 
-// smallDisks gives every node a disk of 16 MiB.
+// smallDisks gives every node a 16 MiB disk.
 var smallDisks = simcluster.Config{Options: func(m *simcluster.Member, o *node.Options) {
 	m.Machine.Disk().SetCapacity(4 * floor)
 	o.Engine.MinFreeBytes, o.Engine.WALSegmentBytes = floor, 1<<20
@@ -136,7 +136,7 @@ func TestDrainingNodeRefusesProducesAtOnce(t *testing.T) {
 	})
 }
 
-// A leader without file descriptors keeps its connections, but accepts no new ones.
+// A leader that has run out of file descriptors keeps its connections but accepts no new ones.
 func TestFaultyLeaderHandsOver(t *testing.T) {
 	faulty := map[string]bool{}
 	config := simcluster.Config{Options: func(m *simcluster.Member, o *node.Options) {

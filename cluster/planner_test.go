@@ -12,7 +12,7 @@ import (
 	"narad/internal/metastore/metastoretest"
 )
 
-// The planner terminates for any cluster. Draining members are then empty, new members have their
+// The planner converges for any cluster: draining members end up empty, new members get their
 // share, and dead members keep all their partitions.
 func TestPlannerSettles(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {

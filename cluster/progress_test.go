@@ -56,7 +56,8 @@ func damage(t *testing.T, m *simcluster.Member, dir, name string, at int64) {
 	})
 }
 
-// tightFloor leaves a disk of tightDisk bytes room to run, but not for a copy of a megabyte.
+// With tightFloor, a disk of tightDisk bytes has enough space to run but not to receive a 1 MiB
+// copy.
 const tightFloor, tightDisk = 64 << 20, 72<<20 + 900<<10
 
 func withFloor(nodes int) simcluster.Config {
@@ -101,7 +102,8 @@ func TestFreedSpaceEndsEveryBackoff(t *testing.T) {
 	}
 }
 
-// The member is above its floor and ready, but a copy would have to leave more space free.
+// The member is ready and above its free-space floor, but an incoming copy needs more headroom than
+// that.
 func TestNoMoveToANearlyFullMember(t *testing.T) {
 	simcluster.Run(t, withFloor(4), func(c *simcluster.Cluster) {
 		load(c, "a", 12, 10)
@@ -145,7 +147,7 @@ func TestStuckMovesYieldTheirSlots(t *testing.T) {
 	})
 }
 
-// The moves of a dead source stay, because their copies may be all that is left.
+// Moves from a dead source are not cancelled, because their copies may be the only ones left.
 func TestDeadSourceHoldsNoSlots(t *testing.T) {
 	simcluster.Run(t, throttled(6, 2000), func(c *simcluster.Cluster) {
 		load(c, "a", 48, 5000)

@@ -28,7 +28,7 @@ type hookedStore struct {
 
 type replicated struct{ metastore.Replicated }
 
-// revocable grants everything, except to plans that run while it is revoked.
+// revocable allows everything, except for checks made inside a plan while revoked is set.
 type revocable struct {
 	wordAuth
 	revoked, planning bool
@@ -48,7 +48,7 @@ func (a *revocable) hook(store metastore.Replicated) metastore.Replicated {
 	}), replicated{store}}
 }
 
-// pickyRemote passes the checks of an attach, and rejects every record.
+// pickyRemote passes the attach checks but rejects every record.
 type pickyRemote struct{}
 
 func (r pickyRemote) Connect(*metastore.Remote) (remote.Conn, error) { return r, nil }
@@ -101,7 +101,7 @@ func TestChangesAreGuarded(t *testing.T) {
 			auth.revoked = false
 			w = send(request, body)
 			require.Less(t, w.Code, 300, "%s %s: %s", request, body, w.Body)
-			c.Sleep(15 * time.Second) // for quotas and the planner
+			c.Sleep(15 * time.Second) // let quotas refill and the planner run
 		}
 		check("POST /users", `{"username":"root","password":"p"}`)
 		require.Equal(t, 201, send("POST /users", `{"username":"ann","password":"p"}`).Code)
@@ -198,7 +198,8 @@ type readerFunc func([]byte) (int, error)
 
 func (f readerFunc) Read(p []byte) (int, error) { return f(p) }
 
-// A request that proposes nothing is refused too if its password changes before its body arrives.
+// Even a request that proposes no change is rejected if the user's password changes before the body
+// arrives.
 func TestRevocationDuringTheBody(t *testing.T) {
 	n := newNode(t, Options{})
 	withEve(n)
@@ -213,7 +214,7 @@ func TestRevocationDuringTheBody(t *testing.T) {
 	require.Equal(t, 401, w.Code, w.Body.String())
 }
 
-// withEve adds a user who owns the topic t and may consume only open*. It returns her credentials.
+// withEve adds a user who owns topic t and may consume only from open*. It returns her credentials.
 func withEve(n *node) string {
 	secure(n.t, n)
 	user := `{"username":"eve","password":"p","grants":[

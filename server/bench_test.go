@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// nullWriter is a ResponseWriter that keeps nothing but headers and status.
+// nullWriter is a ResponseWriter that keeps only the headers, the status and the last write.
 type nullWriter struct {
 	header http.Header
 	status int
@@ -27,8 +27,8 @@ func (w *nullWriter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// handlerBench calls the handler without a connection. So it measures the cost of this package,
-// without net/http.
+// handlerBench calls the handler directly, to measure this package without net/http's connection
+// handling.
 func handlerBench(b *testing.B, o Options) (*node, func(method, path string, body []byte) *nullWriter) {
 	n := newNode(b, o)
 	n.disk.skipSync.Store(true)

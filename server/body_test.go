@@ -21,12 +21,12 @@ import (
 type meter struct {
 	rest    []byte
 	arrived int
-	reads   []int // len of the buffer of each read
+	reads   []int // buffer size of each read
 	t       *testing.T
 	x       *exchange
 }
 
-// held is how much memory the exchange has for its body.
+// held returns the number of bytes that the exchange holds for its body.
 func (m *meter) held() (bytes int) {
 	for _, b := range m.x.held {
 		bytes += cap(*b)
@@ -42,14 +42,14 @@ func (m *meter) Read(p []byte) (int, error) {
 	if len(m.rest) == 0 {
 		return 0, io.EOF
 	}
-	n := copy(p, m.rest[:min(len(m.rest), 5000)]) // as it comes from a network
+	n := copy(p, m.rest[:min(len(m.rest), 5000)]) // small reads, as from a network
 	m.rest = m.rest[n:]
 	m.arrived += n
 	return n, nil
 }
 
-// A body with a small declared length gets one exact buffer. Any other buffer grows with the bytes
-// that arrive. A body that stalls holds at most 1 MiB more than has arrived.
+// A body with a small declared length gets a single buffer of that size. Otherwise the buffer grows
+// as bytes arrive, so a stalled body holds at most 1 MiB more than it has sent.
 func TestReadBody(t *testing.T) {
 	const limit = 3 << 20
 	for _, size := range []int{0, 1, bodyExact - 1, bodyExact, bodyExact + 1, 3 * bodyExact, 4 * bodyExact, 4*bodyExact + 1,
@@ -117,7 +117,7 @@ func TestHugeUpload(t *testing.T) {
 	require.Equal(t, 413, n.chunked("/v1/topics", append(payload, 'x')).status)
 }
 
-// dial opens a plain connection, to misbehave on.
+// dial opens a raw connection, for tests that need a misbehaving client.
 func (s *served) dial() net.Conn {
 	s.t.Helper()
 	c, err := net.Dial("tcp", s.addr)
@@ -139,7 +139,7 @@ func TestSlowClients(t *testing.T) {
 	require.NoError(t, err)
 	s.produceTo("orders", "", "others are served")
 	for _, c := range []net.Conn{slowHead, slowBody} {
-		answer, err := io.ReadAll(c) // ends because the server closes
+		answer, err := io.ReadAll(c) // returns when the server closes the connection
 		require.False(t, errors.Is(err, errTimeout(err)), "the server keeps a client that does not send")
 		require.NotContains(t, string(answer), "202 Accepted")
 	}

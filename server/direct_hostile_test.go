@@ -41,14 +41,14 @@ func transcript(t *testing.T, addr string, pieces ...string) (answers []string) 
 		}
 		body, err := io.ReadAll(resp.Body)
 		if resp.ContentLength < 0 && errors.Is(err, syscall.ECONNRESET) {
-			err = nil // the close ends this body; it is a reset if a later piece came before it
+			err = nil // the close ends this body, and shows up as a reset if input was unread
 		}
 		resp.Header.Del("Date")
 		answers = append(answers, fmt.Sprint(resp.Status, resp.Header, resp.ContentLength, resp.Close, string(body), err))
 	}
 }
 
-// last ends the connection on both servers in the same way.
+// last is a final request that makes both servers close the connection in the same way.
 const last = "GET /healthz HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"
 
 // Fragmented, late and oversized requests, and those that follow them, get the same responses as
@@ -143,8 +143,8 @@ func TestDirectNothingAfterPartialResponse(t *testing.T) {
 	}
 }
 
-// responsesUntilCutOff counts the responses begun for a client that reads nothing until the write
-// timeout has passed. There is at most one.
+// responsesUntilCutOff counts the responses that the server starts to send to a client that reads
+// nothing until the write timeout has passed. There must be at most one.
 func responsesUntilCutOff(t *testing.T, timeout time.Duration) int {
 	s := newServed(t, Options{WriteTimeout: timeout})
 	s.topic(`"name":"orders","visibility_timeout_ms":600000`)
@@ -191,7 +191,7 @@ func TestDirectRefusedBatchHoldsNothing(t *testing.T) {
 	require.Equal(t, 202, resp.StatusCode, "the connection goes on")
 }
 
-// An operator can leave everything to net/http.
+// NoDirect disables the fast path, so net/http serves every request.
 func TestNoDirect(t *testing.T) {
 	s := newServed(t, Options{NoDirect: true})
 	s.topic(`"name":"orders"`)

@@ -48,7 +48,7 @@ func post(target, body string) string {
 
 func get(target string) string { return "GET " + target + plainTail + "\r\n" }
 
-// Responses, and whether the connection stays open, match net/http.
+// The responses, and whether the connection stays open, are the same as with net/http.
 func TestDirectRespondsAsNetHTTP(t *testing.T) {
 	s := newServed(t, Options{})
 	s.topic(`"name":"orders"`)

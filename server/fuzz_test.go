@@ -19,7 +19,7 @@ import (
 	"narad/server/conformance"
 )
 
-// rawSeeds are requests that no fixture of package conformance can express.
+// rawSeeds are requests that the conformance cases cannot express.
 var rawSeeds = []string{
 	"", "\r\n\r\n", "GET", "GET / HTTP/1.1\r\n\r\n", "GET /healthz HTTP/1.0\r\n\r\n", "GET /healthz HTTP/1.1\r\nHost: a\r\nHost: b\r\n\r\n",
 	"GET //v1//topics HTTP/1.1\r\nHost: x\r\n\r\n", "GET /v1/topics/..%2f..%2fetc HTTP/1.1\r\nHost: x\r\n\r\n", "GET /v1/topics/%00/consume HTTP/1.1\r\nHost: x\r\n\r\n",

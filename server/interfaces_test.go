@@ -56,8 +56,8 @@ func (n *node) users(names ...string) {
 
 func as(user string) string { return "X-User: " + user }
 
-// Authentication comes first, then the content guard, then routes and methods; health needs no
-// credentials.
+// Authentication comes first, then the content guard, then route and method matching. Health checks
+// need no credentials.
 func TestAuthenticationComesFirst(t *testing.T) {
 	n := newNode(t, Options{Auth: wordAuth{}, Metrics: http.NotFoundHandler()})
 	for _, c := range []struct {
@@ -104,8 +104,8 @@ func TestRights(t *testing.T) {
 	require.Equal(t, 403, r.status, "who is deleted at this moment: %s", r.body)
 	for _, c := range []struct {
 		method, path, body string
-		allowed            string // users, beside root
-		status             int    // of those
+		allowed            string // users other than root
+		status             int    // for the allowed users
 	}{
 		{"POST", "/v1/topics/orders/produce", "x", "pia", 202},
 		{"POST", "/v1/topics/orders/produce/batch", `{"messages":[{"payload":1}]}`, "pia", 202},
@@ -123,12 +123,12 @@ func TestRights(t *testing.T) {
 		{"GET", "/v1/remotes", "", "adm", 412},
 		{"POST", "/v1/cluster/members/narad/decommission", "", "adm", 409},
 		{"GET", "/v1/topics/absent", "", "", 404},
-		// changing something that does not exist
+		// Modifying a topic that does not exist.
 		{"DELETE", "/v1/topics/absent", "", "ann pia con rea adm", 404},
 		{"POST", "/v1/topics/absent/produce", "x", "", 404},
 		{"GET", "/v1/topics/absent/consume", "", "", 404},
 		{"POST", "/v1/topics/absent/ack?receipt_handle=0:0:1", "", "", 404},
-		{"DELETE", "/v1/topics/orders", "", "ann", 204}, // last
+		{"DELETE", "/v1/topics/orders", "", "ann", 204}, // must come last
 	} {
 		users := strings.Fields(c.allowed)
 		if !strings.HasPrefix(c.path, "/v1/topics/orders") || c.method != "DELETE" || strings.Contains(c.path, "children") {
@@ -152,8 +152,8 @@ func TestRights(t *testing.T) {
 	require.Equal(t, 403, n.do("POST", "/v1/topics", []byte(`{"name":"other"}`), asClient, as("ann")).status)
 }
 
-// A page is cut before hidden topics are filtered out, so it can be short and still have a next
-// page.
+// Pagination happens before unreadable topics are filtered out, so a page can be short and still
+// have a successor.
 func TestListHidesUnreadableTopics(t *testing.T) {
 	n := newNode(t, Options{Auth: wordAuth{map[string]bool{"rea 3 b": true, "rea 3 d": true}}})
 	n.users("root")
@@ -218,7 +218,7 @@ func TestClientIP(t *testing.T) {
 	}
 }
 
-// recorder keeps all reports to an observer.
+// recorder is an Observer that records every call.
 type recorder struct {
 	mu       sync.Mutex
 	inFlight int
@@ -243,7 +243,7 @@ func (o *recorder) with(f func()) {
 	f()
 }
 
-// last waits for the end of a request and returns it.
+// last waits for the n-th request to finish and returns it.
 func (o *recorder) last(t *testing.T, n int) (r Request) {
 	t.Helper()
 	require.Eventually(t, func() bool {
@@ -354,7 +354,7 @@ func TestSchemasAreConsulted(t *testing.T) {
 	require.Equal(t, []string{"orders {}"}, p.appended)
 }
 
-// A node is not ready while its metastore is not, and gives the reason. (API-10, AVL-05, FAIL-21)
+// A node is not ready while its metastore is not ready, and reports why. (API-10, AVL-05, FAIL-21)
 func TestReadiness(t *testing.T) {
 	var trouble error
 	n := newNode(t, Options{Metrics: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "up 1\n") })})
@@ -396,7 +396,7 @@ func TestStatusPage(t *testing.T) {
 	require.Equal(t, "/status/data true true", n.do("GET", "/status/data", nil, as("root")).body)
 }
 
-// API-09: each error of the metastore has its status.
+// API-09: each metastore error maps to the right status.
 func TestMetastoreStatuses(t *testing.T) {
 	for err, status := range map[error]int{
 		metastore.ErrNoLeader: 503, metastore.ErrUncertain: 503, metastore.ErrClosed: 503, metastore.ErrFailed: 500,

@@ -87,7 +87,7 @@ func TestBodiesShareMemory(t *testing.T) {
 	}
 	s.server.memory.Release(2 << 20)
 	require.Equal(t, 202, s.post("/v1/topics/orders/produce", half).status)
-	// larger than the whole limit
+	// A body larger than the whole limit is still accepted.
 	batch := `{"messages":[{"payload":1}]` + strings.Repeat(" ", 5<<20) + `}`
 	require.Equal(t, 202, s.post("/v1/topics/orders/produce/batch", batch).status)
 	// The response can arrive before the exchange releases its memory.
@@ -110,7 +110,7 @@ func TestResponsesShareMemory(t *testing.T) {
 		require.Equal(t, 503, r.status, query)
 		require.Equal(t, "1", r.header.Get("Retry-After"))
 	}
-	s.server.memory.Release(300_000) // for two of them
+	s.server.memory.Release(300_000) // enough for two messages
 	for _, count := range []int{2, 1} {
 		require.Eventually(t, func() bool { return s.server.memory.hasFree(300_000) }, testTimeout, time.Millisecond)
 		r := s.do("GET", "/v1/topics/orders/consume?max=3", nil, asClient)
@@ -121,7 +121,7 @@ func TestResponsesShareMemory(t *testing.T) {
 	require.Eventually(t, func() bool { return s.server.memory.hasFree(1 << 20) }, testTimeout, time.Millisecond)
 }
 
-// The cost of a reservation for a small request.
+// BenchmarkReserve measures the cost of a reservation for a small request.
 func BenchmarkReserve(b *testing.B) {
 	x := &exchange{s: &Server{memory: newMemory(1 << 30)}}
 	for b.Loop() {

@@ -28,7 +28,7 @@ func TestMessageForm(t *testing.T) {
 		{"", "<&>\u2028\x01", `,"payload":"\u003c\u0026\u003e\u2028\u0001"`},
 		{"", "{} {}", `,"payload":"{} {}"`},
 		{"", "\xff\xfe", `,"payload":"//4=","payload_encoding":"base64"`},
-		// Grammatical JSON, but not UTF-8.
+		// Syntactically valid JSON, but not UTF-8.
 		{"", "\"\xff\"", `,"payload":"Iv8i","payload_encoding":"base64"`},
 		{"k", "1", `,"key":"k","payload":1`},
 		{"<\x00\u2029", "1", `,"key":"\u003c\u0000\u2029","payload":1`},

@@ -24,7 +24,7 @@ import (
 	"narad/server/internal/plainhttp"
 )
 
-// node is a real engine on the real disk behind the handler under test.
+// node is the handler under test, backed by a real engine on a real disk.
 type node struct {
 	t      testing.TB
 	engine *engine.Engine
@@ -64,10 +64,10 @@ type reply struct {
 	status int
 	header http.Header
 	body   string
-	length int64 // Content-Length, -1 without
+	length int64 // Content-Length, or -1 if absent
 }
 
-// do sends one request. A header is "Name: value".
+// do sends one request. Each header has the form "Name: value".
 func (n *node) do(method, path string, body []byte, headers ...string) reply {
 	n.t.Helper()
 	req, err := http.NewRequest(method, n.url+path, bytes.NewReader(body))
@@ -143,15 +143,15 @@ func parseMessage(t require.TestingT, body string) (m received) {
 	return m
 }
 
-// served is a node behind Serve, with its listener, limits and stop.
+// served is a node running under Serve, with a real listener, limits and graceful shutdown.
 type served struct {
 	*node
 	addr   string
 	cancel context.CancelFunc
 	result chan error
-	inside atomic.Int32 // requests that the handler has begun
+	inside atomic.Int32 // requests that the handler has started
 	plain  atomic.Int32 // of these, requests that bypassed net/http
-	ended  atomic.Int32 // requests that the handler has ended
+	ended  atomic.Int32 // requests that the handler has finished
 }
 
 func newServed(t testing.TB, o Options) *served {
@@ -203,7 +203,7 @@ func (s *served) stopped() error {
 type failingFS struct {
 	vfs.OS
 	failSync atomic.Bool
-	skipSync atomic.Bool // for tests that do not care
+	skipSync atomic.Bool // for tests that do not need durability
 }
 
 var errDisk = errors.New("the disk at /secret/path is broken")

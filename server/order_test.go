@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// A malformed request is 400, even if its topic does not exist or the server lacks the feature.
+// A malformed request gets 400, even if its topic does not exist or the server lacks the feature.
 func TestValidationComesFirst(t *testing.T) {
 	n := newNode(t, Options{})
 	n.topic(`"name":"orders"`)
@@ -85,7 +85,7 @@ func TestResponsesAreNotCacheable(t *testing.T) {
 		require.Equal(t, status, r.status, "%s %s", method, path)
 		require.Equal(t, []string{"no-store"}, r.header["Cache-Control"], "%s %s", method, path)
 	}
-	// the second goes through net/http
+	// The second set of headers forces the request through net/http.
 	for _, headers := range [][]string{{asClient}, {asClient, "Pragma: x"}} {
 		s.produceTo("orders", "?partition=0", `"x"`)
 		s.http.CloseIdleConnections() // a connection stays with net/http once handed over

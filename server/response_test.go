@@ -89,7 +89,7 @@ func TestBatchResponseIsBounded(t *testing.T) {
 	}
 }
 
-// awaitStored waits until partition 0 of a topic holds that many messages.
+// awaitStored waits until partition 0 of a topic holds count messages.
 func (n *node) awaitStored(topic string, count int64) {
 	n.t.Helper()
 	require.Eventually(n.t, func() bool {

@@ -15,8 +15,7 @@ import (
 	"narad/cluster"
 )
 
-// Each line is a request and its expected status. Error bodies take one of three forms, checked
-// below.
+// Each row is a request and its expected status. requireForm checks the format of each response.
 func TestStatuses(t *testing.T) {
 	n := newNode(t, Options{})
 	n.topic(`"name":"orders"`)
@@ -173,7 +172,8 @@ func requireForm(t *testing.T, name, method string, r reply) {
 	}
 }
 
-// Limits and defaults of a new topic, strict bodies. RET-01 for the retention.
+// Topic creation enforces its limits, including on retention (RET-01), and parses the body
+// strictly.
 func TestCreateTopic(t *testing.T) {
 	n := newNode(t, Options{})
 	n.topic(`"name":"taken"`)
@@ -233,7 +233,7 @@ func TestCreateTopic(t *testing.T) {
 	}
 }
 
-// CFG-03, CFG-04, CFG-05, CFG-07: the meaning of an absent field, of zero, and of a number.
+// CFG-03, CFG-04, CFG-05, CFG-07: how absent, zero and explicit values are interpreted.
 func TestTopicObject(t *testing.T) {
 	n := newNode(t, Options{})
 	before := time.Now().Unix()
@@ -342,7 +342,7 @@ func TestDeliverAndAck(t *testing.T) {
 	require.Equal(t, 410, settle(m.Handle, "true"))
 	require.Equal(t, 410, settle(m.Handle, "0"))
 
-	// A nack makes the message available at once, under another handle (DEL-05).
+	// A nack makes the message available immediately, under a new handle (DEL-05).
 	require.Equal(t, 204, settle(second.Handle, "0"))
 	again := n.consumeOne("orders", "")
 	require.Equal(t, int64(1), again.Offset)
@@ -359,8 +359,8 @@ func TestDeliverAndAck(t *testing.T) {
 	require.Equal(t, 204, settle(third.Handle, ""))
 }
 
-// API-15: a malformed handle reaches no lease table. A valid handle without a lease reaches only
-// its own.
+// API-15: a malformed handle reaches no lease table. A well-formed handle with no lease reaches
+// only its own partition's table.
 func TestMalformedHandleTouchesNoShard(t *testing.T) {
 	n := newNode(t, Options{})
 	n.topic(`"name":"orders"`)
@@ -403,8 +403,8 @@ func TestLongPoll(t *testing.T) {
 	require.Equal(t, `"late"`, string(parseMessage(t, r.body).Payload))
 }
 
-// API-02: 204 after the wait; when the in-flight cap is hit; when the acked-ahead cap is hit and
-// the hole is leased.
+// API-02: a consume gets 204 when the wait expires, when the in-flight cap is reached, and when the
+// acked-ahead cap is reached while the hole is leased.
 func TestNothingToConsume(t *testing.T) {
 	n := newNode(t, Options{})
 	n.topic(`"name":"capped","max_in_flight_per_partition":1,"visibility_timeout_ms":60000`)
@@ -478,7 +478,7 @@ func TestInternalErrorText(t *testing.T) {
 	require.Contains(t, logged.String(), "/secret/path")
 }
 
-// A closed engine did nothing: 503 (API-05 and FAIL-05 for the ack).
+// A request to a closed engine has no effect and gets 503 (API-05 and FAIL-05 for the ack).
 func TestClosedEngine(t *testing.T) {
 	n := newNode(t, Options{})
 	n.topic(`"name":"orders"`)

@@ -72,7 +72,7 @@ func TestSchemaChangesThatRace(t *testing.T) {
 		name   string
 		others []string
 		base   *int64
-		want   int // status, 0 for none
+		want   int // error status, or 0 for success
 	}{
 		{"alone", nil, nil, 0},
 		{"checked again", []string{`{"type":"number"}`}, nil, 0},
@@ -105,7 +105,7 @@ func TestSchemaOfRecreatedTopic(t *testing.T) {
 	require.NoError(t, s.Check(t.Context(), &old, []byte(`"x"`)))
 	require.NoError(t, n.engine.DeleteTopic("orders"))
 	young := n.withSchema("orders", `{"type":"number"}`)
-	// a late request, whose message the engine will refuse
+	// A late request for the old incarnation, whose message the engine would reject.
 	_ = s.Check(t.Context(), &old, []byte(`"x"`))
 	require.Equal(t, 400, statusOf(s.Check(t.Context(), &young, []byte(`"x"`))))
 	require.NoError(t, s.Check(t.Context(), &young, []byte(`1`)))
@@ -144,7 +144,7 @@ func TestSchemaCheckCancelled(t *testing.T) {
 	require.True(t, err == nil || err == errClientLeft, "%v", err)
 }
 
-// A topic without a schema costs next to nothing.
+// BenchmarkNoSchema measures the check for a topic without a schema, which should be nearly free.
 func BenchmarkNoSchema(b *testing.B) {
 	n := newNode(b, Options{})
 	s := newSchemas(n, schema.CheckerOptions{})

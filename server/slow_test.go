@@ -17,7 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// heapInUse returns the bytes of the heap that are in use now.
+// heapInUse returns the number of heap bytes currently in use.
 func heapInUse() int64 {
 	runtime.GC()
 	runtime.GC() // the first collection leaves pooled objects
@@ -49,7 +49,8 @@ func TestStalledUploadsPinLittle(t *testing.T) {
 	s.produceTo("orders", "", "others are served")
 }
 
-// The total size of batch bodies is bounded, and each one's share is released however it ends.
+// The total size of batch bodies in flight is bounded, and each request releases its share however
+// it ends.
 func TestBatchBudget(t *testing.T) {
 	s := newServed(t, Options{MaxBatchBodyBytes: 4 << 20})
 	s.topic(`"name":"orders"`)

@@ -58,7 +58,8 @@ func TestGracefulStop(t *testing.T) {
 	}
 	require.Less(t, time.Since(start), 9*time.Second, "parked consumes were waited for")
 
-	// New connections are refused. Requests on open connections get this response.
+	// New connections are refused. Calling the handler directly shows what requests on open
+	// connections get.
 	require.Eventually(t, func() bool {
 		c, err := net.Dial("tcp", s.addr)
 		if err == nil {
@@ -172,7 +173,7 @@ func TestPanicExitsProcess(t *testing.T) {
 		s.routes = http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic("planted") })
 		web := httptest.NewServer(s)
 		http.Get(web.URL)
-		os.Exit(0) // the request ended: the panic was swallowed
+		os.Exit(0) // reached only if the panic was swallowed
 	}
 	cmd := exec.Command(os.Args[0], "-test.run=^TestPanicExitsProcess$")
 	cmd.Env = append(os.Environ(), "NARAD_TEST_PANIC=1")

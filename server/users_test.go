@@ -20,7 +20,7 @@ import (
 	"narad/internal/schema"
 )
 
-// syncBuffer is a log that may be written by several goroutines.
+// syncBuffer is a log buffer that is safe for concurrent writes.
 type syncBuffer struct {
 	mu sync.Mutex
 	bytes.Buffer
@@ -32,7 +32,7 @@ func (b *syncBuffer) Write(p []byte) (int, error) {
 	return b.Buffer.Write(p)
 }
 
-// secure turns security on, with the root user, and returns what has been logged.
+// secure enables security, creates the root user, and returns the buffer that captures the log.
 func secure(t testing.TB, n *node) *syncBuffer {
 	t.Helper()
 	a, err := auth.New(n.engine.Metastore(), auth.Options{Cost: bcrypt.MinCost})
@@ -94,7 +94,7 @@ func TestUsersWithoutSecurity(t *testing.T) {
 	n := newNode(t, Options{})
 	require.Equal(t, "[]\n", n.get("/v1/users").body)
 	require.Equal(t, 201, n.post("/v1/users", `{"username":"boss","password":"p","grants":[{"action":"admin"}]}`).status)
-	// it would lock everybody out
+	// A non-root user named "admin" would lock everyone out.
 	require.Equal(t, 409, n.post("/v1/users", `{"username":"admin","password":"p"}`).status)
 	put := func(path, body string) int { return n.do("PUT", path, []byte(body), asClient).status }
 	require.Equal(t, 200, put("/v1/users/boss/grants", `{"grants":[{"action":"consume","patterns":["a*"]}]}`))

@@ -57,7 +57,7 @@ func TestTokensEndWithTheirSession(t *testing.T) {
 	})
 }
 
-// TOK-06, TOK-33, TOK-22: the token alone makes the owner read the state of a closed partition.
+// TOK-06, TOK-33, TOK-22: a token is enough to make the owner load a closed partition's state.
 func TestOwnerReturnsWithABacklog(t *testing.T) {
 	run(t, 2, func(s *stage) {
 		s.stock(0, 1)
@@ -253,7 +253,7 @@ func TestClaimHasOneBudget(t *testing.T) {
 	})
 }
 
-// MOV-15: consumers that were parked before a move are served by the new owner.
+// MOV-15: consumers that parked before a move are served by the new owner.
 func TestParkedConsumersFollowAMove(t *testing.T) {
 	run(t, 1, func(s *stage) {
 		var all []*consumer

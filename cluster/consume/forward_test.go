@@ -76,7 +76,7 @@ func TestReplayAnywhere(t *testing.T) {
 		want, _ := s.replay(s.b1, 1)
 		got, err := s.replay(s.a1, 1)
 		s.NoError(err)
-		want.Key = nil // empty, and the wire has one form for that
+		want.Key = nil // the wire format does not distinguish an empty key from nil
 		s.Equal(want, got)
 		_, err = s.replay(s.a1, 2)
 		s.ErrorIs(err, engine.ErrEmpty)
@@ -115,7 +115,7 @@ func TestSlowOwnerHidesNoOther(t *testing.T) {
 	})
 }
 
-// CON-46, INV-18. Rule CancelCalls: the cancel alone takes a whole batch back.
+// CON-46, INV-18. Rule CancelCalls: cancelling the call is enough to release the whole batch.
 func TestClientLeavesWithReplyInFlight(t *testing.T) {
 	for _, partition := range []int32{0, engine.AnyPartition} {
 		run(t, 1, func(s *stage) {
@@ -132,7 +132,7 @@ func TestClientLeavesWithReplyInFlight(t *testing.T) {
 	}
 }
 
-// Rule GiveBack: the owner has forgotten the reply when the cancel comes.
+// Rule GiveBack: the owner has already forgotten the reply when the cancellation arrives.
 func TestLateReplyGoesBack(t *testing.T) {
 	run(t, 1, func(s *stage) {
 		s.store(0, 5)
@@ -166,7 +166,8 @@ func TestStopEndsAllWaits(t *testing.T) {
 	})
 }
 
-// A long poll keeps the reply of a distant owner if there is no other, and claims otherwise.
+// A long poll accepts a distant owner's reply if that is the only owner, and otherwise falls back
+// to a claim.
 func TestDistantOwners(t *testing.T) {
 	for partitions, hops := range map[int]time.Duration{1: 2, 2: 5} {
 		run(t, partitions, func(s *stage) {

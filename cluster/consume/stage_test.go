@@ -25,13 +25,13 @@ const (
 
 type member = simcluster.Member
 
-// stage is a cluster of four nodes with the topic "t". The names are those of sim/internal/modelcheck/token: b1
-// owns partition 0, b2 owns partition 1 if there is one, and a1 and a2 are gateways.
+// stage is a four-node cluster with the topic "t". Node names follow sim/internal/modelcheck/token:
+// b1 owns partition 0, b2 owns partition 1 if there is one, and a1 and a2 are gateways.
 type stage struct {
 	*simcluster.Cluster
 	*require.Assertions
 	b1, b2, a1, a2 *member
-	calls          map[wire.Op]int // that have ended, at any node
+	calls          map[wire.Op]int // completed calls, across all nodes
 }
 
 func run(t *testing.T, partitions int, scenario func(s *stage)) {
@@ -95,7 +95,7 @@ type consumer struct {
 	*engine.ConsumeRequest
 	s     *stage
 	wait  func()
-	ended env.Instant // 0: not yet
+	ended env.Instant // 0 while in flight
 	got   []*engine.Delivery
 	err   error
 }
@@ -116,7 +116,7 @@ func (s *stage) ask(m *member, wait time.Duration, count int) *consumer {
 	return s.start(m, &engine.ConsumeRequest{Wait: wait}, count)
 }
 
-// park returns a consumer whose tokens are registered.
+// park starts a consumer and waits until its tokens are registered.
 func (s *stage) park(m *member) *consumer { return s.ask(m, long, 1).parked() }
 
 func (c *consumer) parked() *consumer {
@@ -137,7 +137,7 @@ func (c *consumer) fails(err error) {
 	c.s.ErrorIs(c.err, err)
 }
 
-// served requires that each consumer gets one message within a time from now.
+// served requires that each consumer receives one message within the given time.
 func (s *stage) served(within time.Duration, consumers ...*consumer) {
 	began := s.World.Now()
 	for _, c := range consumers {
@@ -146,7 +146,7 @@ func (s *stage) served(within time.Duration, consumers ...*consumer) {
 	}
 }
 
-// leases returns the number of live leases of partition 0.
+// leases returns the number of live leases on partition 0.
 func (s *stage) leases() (n int) {
 	s.b1.Do(func(at *node.Node) {
 		v, err := at.Engine.Describe("t")
@@ -156,7 +156,7 @@ func (s *stage) leases() (n int) {
 	return n
 }
 
-// atOwner counts the steps of one kind in the wait queues of a member.
+// atOwner counts the steps of one kind in a member's wait queues.
 func atOwner(m *member, step waitqueue.Step) (n int) {
 	for _, v := range simcluster.EventsOf[event.Token](m) {
 		if v.Event.Step == step {
@@ -166,7 +166,7 @@ func atOwner(m *member, step waitqueue.Step) (n int) {
 	return n
 }
 
-// atHome counts the steps of one kind that a member took for its consumers.
+// atHome counts the steps of one kind that a member took on behalf of its own consumers.
 func atHome(m *member, step consume.Step) (n int) {
 	for _, v := range simcluster.EventsOf[consume.Event](m) {
 		if v.Step == step {

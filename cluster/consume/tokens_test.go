@@ -206,7 +206,7 @@ func TestShorterRegistrationAndWithdrawal(t *testing.T) {
 	})
 }
 
-// TOK-27. Rule PassOn: the notification comes while its consumer takes a local batch.
+// TOK-27. Rule PassOn: the notification arrives while its consumer is collecting a local batch.
 func TestWakeUpIsPassedOn(t *testing.T) {
 	for _, neighbour := range []bool{true, false} {
 		run(t, 2, func(s *stage) {

@@ -48,7 +48,7 @@ func TestPowerLossAtEachStepOfACopy(t *testing.T) {
 	require.Less(t, repeated, 90, "the steps do not reach the end of the copy")
 }
 
-// F4: the first records under a new layout are sent again after a crash.
+// F4: the first records under a new layout are resent after a crash.
 func TestNewLayoutSurvivesACrash(t *testing.T) {
 	report(t, lone, func(f *rig) {
 		f.createChild(2, 0)
@@ -196,7 +196,8 @@ func TestCopiesWaitWhileTheDiskIsNearlyFull(t *testing.T) {
 	})
 }
 
-// RET-08, FAN-05: after a crash the cursor is behind copied records. Those are not lost.
+// RET-08, FAN-05: after a crash the cursor trails records that were already copied. They must not
+// be counted as lost.
 func TestRetentionLossIsCountedExactly(t *testing.T) {
 	report(t, lone, func(f *rig) {
 		f.alter("parent", engine.TopicPatch{RetentionMs: new(time.Hour.Milliseconds())})
@@ -265,8 +266,9 @@ func TestOnlyTheFailedPartitionGetsItsRecordsAgain(t *testing.T) {
 	})
 }
 
-// FAN-02, FAN-03: the replica has everything that the lost volume had. The replacement's records
-// arrive too, although their offsets are below the attach point or were used before.
+// FAN-02, FAN-03: the replica holds everything that was on the lost volume. Records from the
+// replacement volume are copied too, even though their offsets are reused or below the attach
+// point.
 func TestReplicaOutlivesTheVolumeOfItsParent(t *testing.T) {
 	report(t, three, func(f *rig) {
 		f.produce(anyPartition, 30)

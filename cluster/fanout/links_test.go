@@ -19,7 +19,7 @@ import (
 
 const anyPartition = engine.AnyPartition
 
-// messages are still in the WAL of another node when the link changes.
+// messages are still in another node's WAL when the link changes.
 func TestChildGetsExactlyTheMessagesOfItsLinks(t *testing.T) {
 	runBoth(t, func(f *rig) {
 		change := func(fn func(*node.Node) error) {
@@ -73,7 +73,7 @@ func TestAttachNeedsEachOwnerAndDetachDoesNot(t *testing.T) {
 		require.False(t, f.child().Complete)
 		f.must(f.detach)
 		require.ErrorIs(t, f.at.Try(f.attach), fanout.ErrNoAttachPoint)
-		f.Sleep(time.Minute) // until the dead mark
+		f.Sleep(time.Minute) // until the node is marked dead
 		require.ErrorIs(t, f.at.Try(f.attach), fanout.ErrNoAttachPoint)
 		require.Empty(t, f.Quorum.State().Children("parent"))
 	})
@@ -115,7 +115,7 @@ func TestChildFollowsAParentThatGrowsOrIsPurged(t *testing.T) {
 	})
 }
 
-// FAN-08, TIM-03: only the clock of the parent's owner counts, also across its restart.
+// FAN-08, TIM-03: the delay depends only on the parent owner's clock, even across its restart.
 func TestDelayChildIsNeitherEarlyNorLate(t *testing.T) {
 	report(t, three, func(f *rig) {
 		f.createChild(3, 45*time.Second)
@@ -159,7 +159,7 @@ func TestIdleParentCloses(t *testing.T) {
 	}
 }
 
-// The file still has the cursor of the first link when the second one begins.
+// The file still holds the first link's cursor when the second link starts.
 func TestSecondAttachIgnoresTheOldCursor(t *testing.T) {
 	report(t, lone, func(f *rig) {
 		f.createChild(3, 0)

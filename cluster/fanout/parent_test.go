@@ -52,7 +52,7 @@ func TestChildFollowsARepairedParent(t *testing.T) {
 	}
 }
 
-// The parent loses all its records, and new ones get the same offsets in the same second.
+// The parent loses all its records, and new ones reuse the same offsets within the same second.
 func TestChildTellsEqualOriginsApart(t *testing.T) {
 	report(t, lone, func(f *rig) {
 		f.createChild(1, 0)
@@ -72,7 +72,7 @@ func TestChildTellsEqualOriginsApart(t *testing.T) {
 	})
 }
 
-// A local child recognises repeated records only in the partition that got them first.
+// A local child detects duplicates only in the partition that first received the records.
 func TestMissingCursorOfALocalChildIsReported(t *testing.T) {
 	runBoth(t, func(f *rig) {
 		f.createChild(2, 0)
@@ -91,7 +91,8 @@ func TestMissingCursorOfALocalChildIsReported(t *testing.T) {
 	})
 }
 
-// The child grew after the metastore was backed up, so its cursor names partitions that it lacks.
+// The child grew after the metastore was backed up, so its cursor refers to partitions that the
+// restored child does not have.
 func TestCursorFollowsAnOlderMetastore(t *testing.T) {
 	report(t, lone, func(f *rig) {
 		f.createChild(2, 0)

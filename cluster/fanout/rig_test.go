@@ -19,7 +19,7 @@ import (
 // rig is a scenario with the topics "parent" and "child". Payloads are consecutive numbers from 0.
 type rig struct {
 	*simcluster.Cluster
-	at       *simcluster.Member // takes the requests
+	at       *simcluster.Member // the node that receives requests
 	parent   engine.Topic
 	produced int
 }
@@ -130,7 +130,7 @@ func (f *rig) stored(partition int32) (numbers []int) {
 	}
 }
 
-// requireChild requires that the child has exactly these numbers, each once.
+// requireChild requires that the child contains exactly these numbers, once each.
 func (f *rig) requireChild(want ...[]int) {
 	f.T.Helper()
 	child, _ := f.at.Node.State().Topic("child")
@@ -150,7 +150,7 @@ func (f *rig) restart(m *simcluster.Member) {
 	m.AwaitReady()
 }
 
-// sent counts the records that the workers of a node gave to their sinks.
+// sent counts the records that a node's workers passed to their sinks.
 func sent(m *simcluster.Member) (records int64) {
 	for _, v := range simcluster.EventsOf[fanout.Sending](m) {
 		records += v.Below - v.From
@@ -158,7 +158,7 @@ func sent(m *simcluster.Member) (records int64) {
 	return records
 }
 
-// move begins the first move of partition 0.
+// move starts the first move of partition 0.
 func (f *rig) move(topic string, target *simcluster.Member) {
 	f.must(func(n *node.Node) error {
 		return n.Store().Propose(func(s *metastore.State) (metastore.Change, error) {

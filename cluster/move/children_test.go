@@ -19,7 +19,7 @@ func (s *stage) createChild(delay time.Duration) {
 	}))
 }
 
-// FAN-08: the clock of the target is ahead, and the delay is not cut short.
+// FAN-08: a target whose clock is ahead does not cut the delay short.
 func TestDelaySurvivesAMove(t *testing.T) {
 	run(t, 1, func(s *stage) {
 		s.createChild(25 * time.Second)

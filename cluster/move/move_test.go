@@ -18,7 +18,7 @@ import (
 	"narad/sim/simcluster"
 )
 
-// MOV-01, MOV-03, MOV-04, MOV-06, MOV-08, DEL-12, FAIL-24: only the open lease comes back.
+// MOV-01, MOV-03, MOV-04, MOV-06, MOV-08, DEL-12, FAIL-24: only the open lease is redelivered.
 func TestOnlyOpenLeasesComeBack(t *testing.T) {
 	run(t, 1, func(s *stage) {
 		s.store(20)
@@ -40,7 +40,7 @@ func TestOnlyOpenLeasesComeBack(t *testing.T) {
 	})
 }
 
-// MOV-05, REC-09, Q-07: after a crash the two files of the source differ.
+// MOV-05, REC-09, Q-07: after a crash the source's two consumer state files disagree.
 func TestMoveCopiesTheLargerFrontier(t *testing.T) {
 	for _, lost := range []string{"consumer.offset", "consumer.ahead"} {
 		run(t, 1, func(s *stage) {
@@ -60,7 +60,7 @@ func TestMoveCopiesTheLargerFrontier(t *testing.T) {
 func TestThereAndBackUnderLoad(t *testing.T) {
 	for seed := range uint64(4) {
 		run(t, seed, func(s *stage) {
-			s.moveTo(s.target) // it has no file yet
+			s.moveTo(s.target) // the partition has no files yet
 			stop := s.load(s.leader, func() bool { return true })
 			for range 2 {
 				for _, to := range []*member{s.source, s.target, s.leader, s.target} {
@@ -150,7 +150,7 @@ func TestCancelledMoveKeepsLeases(t *testing.T) {
 	})
 }
 
-// OnlyEntriesThaw, NoteMove: the source never learns that the flip has landed.
+// OnlyEntriesThaw, NoteMove: the source never learns that the flip committed.
 func TestNeitherTimeNorARestartThaws(t *testing.T) {
 	run(t, 1, func(s *stage) {
 		s.store(3)
@@ -169,7 +169,7 @@ func TestNeitherTimeNorARestartThaws(t *testing.T) {
 	})
 }
 
-// KeepCopy: the target learns late that its flip has landed, and restarts meanwhile.
+// KeepCopy: the target is slow to learn that its flip committed, and restarts in the meantime.
 func TestFlipWithAnUnknownOutcome(t *testing.T) {
 	run(t, 1, func(s *stage) {
 		s.store(9)
@@ -189,7 +189,7 @@ func TestFlipWithAnUnknownOutcome(t *testing.T) {
 	})
 }
 
-// MOV-14: the copy respects its rate, reports its progress, and continues after a power loss.
+// MOV-14: the copy respects its rate limit, reports progress, and resumes after a power loss.
 func TestThrottledCopyResumes(t *testing.T) {
 	runAt(t, 1, 4000, func(s *stage) {
 		s.store(64)
@@ -221,7 +221,7 @@ func TestSlowSource(t *testing.T) {
 	})
 }
 
-// The permit of a healthy source is renewed.
+// A healthy source keeps getting its permit renewed.
 func TestLongCopy(t *testing.T) {
 	runAt(t, 1, 40, func(s *stage) {
 		s.store(8)
@@ -264,7 +264,7 @@ func TestRetentionOutrunsTheCopy(t *testing.T) {
 	})
 }
 
-// A copy that cannot be verified is made twice, and freezes nothing.
+// A copy that fails verification is attempted twice and never freezes the partition.
 func TestUnverifiableCopy(t *testing.T) {
 	run(t, 1, func(s *stage) {
 		s.store(3)
@@ -275,18 +275,18 @@ func TestUnverifiableCopy(t *testing.T) {
 		s.begin(s.target)
 		s.Sleep(2 * time.Second)
 		require.Equal(t, "copy_unverifiable", work(s.target).Moves[0].Blocked)
-		s.end() // the planner gives it up
+		s.end() // the planner cancels the move
 		require.Zero(t, entered(s.source, event.Frozen))
 		s.awaitDirs(s.target)
 	})
 }
 
-// RET-03: the clock of the target is ahead by more than the retention. The messages keep their age.
-// At the end the partition has no record left, and moves once more.
+// RET-03: messages keep their age even though the target's clock is ahead by more than the
+// retention period. Once they have all expired, the empty partition moves again.
 func TestCopiesCarryAges(t *testing.T) {
 	run(t, 1, func(s *stage) {
 		s.target.Kill()
-		s.target.Machine.Wipe() // it knows of no jump
+		s.target.Machine.Wipe() // so that it cannot detect the clock jump
 		s.target.Machine.JumpWall(3 * time.Hour)
 		s.target.Start()
 		s.store(3)
@@ -305,7 +305,7 @@ func TestCopiesCarryAges(t *testing.T) {
 	})
 }
 
-// A copy must not take the room that the target needs for produces.
+// A copy must not use up the disk space that the target needs for produces.
 func TestTargetWithoutRoom(t *testing.T) {
 	run(t, 1, func(s *stage) {
 		for range 3 {

@@ -17,8 +17,8 @@ import (
 	"narad/sim/simcluster"
 )
 
-// promote cuts the source off when the target has 4 records. The source stores 3 more, and the
-// first 5 are acked there.
+// promote forces a promotion by isolating the source once the target has 4 records. The source then
+// stores 3 more, and the first 5 are acked there.
 func (s *stage) promote() {
 	s.store(4)
 	s.settle(s.source, 1)
@@ -57,7 +57,8 @@ func TestSourceReturnsAfterThePromotion(t *testing.T) {
 	})
 }
 
-// AllEnds, TailFirst: the partition has moved on, and comes back to the source at once.
+// AllEnds, TailFirst: the partition has since moved again, and is moved back to the source as soon
+// as the source returns.
 func TestSourceReturnsAndBecomesTheTarget(t *testing.T) {
 	run(t, 1, func(s *stage) {
 		s.promote()
@@ -71,7 +72,7 @@ func TestSourceReturnsAndBecomesTheTarget(t *testing.T) {
 	})
 }
 
-// A source that was removed meanwhile comes back to hand over.
+// A source that was removed from the cluster while away returns and hands over its records.
 func TestRemovedSourceHandsOver(t *testing.T) {
 	run(t, 1, func(s *stage) {
 		s.Add().Start()
@@ -86,7 +87,7 @@ func TestRemovedSourceHandsOver(t *testing.T) {
 	})
 }
 
-// QuarantineLast: the source loses power at each file call of its return.
+// QuarantineLast: the returning source loses power at each file operation in turn.
 func TestSourceDiesWhileItReturns(t *testing.T) {
 	for step, hit := 1, true; hit; step += stride(4) {
 		run(t, 1, func(s *stage) {
@@ -103,7 +104,7 @@ func TestSourceDiesWhileItReturns(t *testing.T) {
 	}
 }
 
-// EntryEndsFence: a source that is back in time keeps the partition.
+// EntryEndsFence: a source that returns in time keeps the partition.
 func TestSourceReturnsBeforeThePromotion(t *testing.T) {
 	run(t, 1, func(s *stage) {
 		s.store(4)
@@ -120,7 +121,7 @@ func TestSourceReturnsBeforeThePromotion(t *testing.T) {
 	})
 }
 
-// one clock that runs twice as fast promotes no sooner.
+// a single clock running at double speed does not bring the promotion forward.
 func TestPromotionNeedsBothClocks(t *testing.T) {
 	for fast := range 2 {
 		run(t, 1, func(s *stage) {
@@ -171,7 +172,7 @@ func TestPartialCopyIsNotPromoted(t *testing.T) {
 	})
 }
 
-// AskBeforeDrop: the new owner loses its volume before it has said that it has the partition.
+// AskBeforeDrop: the new owner loses its volume before confirming that it has the partition.
 func TestNewOwnerLosesItsVolume(t *testing.T) {
 	run(t, 1, func(s *stage) {
 		s.store(9)
@@ -186,7 +187,7 @@ func TestNewOwnerLosesItsVolume(t *testing.T) {
 	})
 }
 
-// NameVolumes, AVL-16: the source comes back with an older copy of its volume, which knows no move.
+// NameVolumes, AVL-16: the source returns with a snapshot of its volume that predates the move.
 func TestRestoredSourceServesNothing(t *testing.T) {
 	run(t, 1, func(s *stage) {
 		s.store(3)

@@ -29,9 +29,9 @@ type stage struct {
 	*simcluster.Cluster
 	source, target, leader *member
 
-	rate     int64           // of nodes that start from now on
-	made     int             // messages
-	accepted []string        // their names
+	rate     int64           // for nodes started from now on
+	made     int             // number of messages produced
+	accepted []string        // names of the accepted messages
 	acked    map[string]bool // the ack was sent
 	final    map[string]bool // the ack must be durable
 	onEvent  func(*member, engine.Event)
@@ -90,7 +90,7 @@ func (s *stage) begin(to *member) {
 	require.NoError(s.T, s.propose(metastore.SetTarget(s.place(), to.ID)))
 }
 
-// end waits for the end of the move, and returns the time until then.
+// end waits for the move to end and returns how long that took.
 func (s *stage) end() time.Duration {
 	s.T.Helper()
 	return s.Await("the end of the move", 5*time.Minute, func() bool { return s.assignment().Target == "" })
@@ -114,7 +114,7 @@ func once(m *member, op sim.Op, ending string, do func()) {
 	})
 }
 
-// beginUntil begins the move, and returns when do has run at a file call of the target.
+// beginUntil starts the move and returns once do has run at the given file operation on the target.
 func (s *stage) beginUntil(op sim.Op, ending string, do func()) {
 	s.T.Helper()
 	done := false
@@ -123,7 +123,7 @@ func (s *stage) beginUntil(op sim.Op, ending string, do func()) {
 	s.Await("a call to "+ending, time.Minute, func() bool { return done })
 }
 
-// whenCopied runs do when the target has a whole copy and the source still serves.
+// whenCopied runs do when the target has a complete copy and the source is still serving.
 func (s *stage) whenCopied(do func()) { s.beginUntil(sim.OpOpen, "bounds", do) }
 
 // whenSealed runs do between the final read and the flip.
@@ -131,7 +131,7 @@ func (s *stage) whenSealed(do func()) { s.beginUntil(sim.OpCreate, "consumer.ahe
 
 func (s *stage) isolate(m *member) func() { return func() { s.World.Net().Isolate(m.ID) } }
 
-// produce has a node accept messages. Seven of them fill a segment.
+// produce produces count messages on m. Seven of them fill a segment.
 func (s *stage) produce(m *member, count int) {
 	for range count {
 		s.made++
@@ -141,7 +141,7 @@ func (s *stage) produce(m *member, count int) {
 	}
 }
 
-// store produces messages at the owner, and waits until the partition has them.
+// store produces messages on the owner and waits for them to reach the partition.
 func (s *stage) store(count int) {
 	for range count {
 		s.produce(s.owner(), 1)
@@ -151,7 +151,7 @@ func (s *stage) store(count int) {
 
 func nameOf(d *engine.Delivery) string { return strings.TrimSpace(string(d.Payload)) }
 
-// take returns a message, or nil.
+// take consumes one message. It returns nil if there is none.
 func (s *stage) take(m *member, wait time.Duration) *engine.Delivery {
 	d, err := m.Consume("t", engine.AnyPartition, wait)
 	if err != nil {
@@ -183,7 +183,7 @@ func (s *stage) missing() []string {
 	return slices.DeleteFunc(slices.Clone(s.accepted), func(name string) bool { return s.acked[name] })
 }
 
-// drain consumes at the owner until each accepted message is acked and no more come. It returns
+// drain consumes on the owner until every accepted message is acked and no more arrive. It returns
 // the number of deliveries.
 func (s *stage) drain() (count int) {
 	s.T.Helper()
@@ -198,7 +198,7 @@ func (s *stage) drain() (count int) {
 	}
 }
 
-// dirs returns the directories that a member has of the topic.
+// dirs lists the topic's subdirectories on a member.
 func dirs(m *member) (names []string) {
 	d := m.Machine.Disk()
 	if _, dir, err := d.Lookup(d.Root(), "data/topics/t"); err == nil {
@@ -212,7 +212,7 @@ func dirs(m *member) (names []string) {
 	return names
 }
 
-// awaitDirs waits until a member has exactly these directories of the topic.
+// awaitDirs waits until the topic's subdirectories on a member are exactly want.
 func (s *stage) awaitDirs(m *member, want ...string) {
 	s.T.Helper()
 	for until := s.World.Now().Add(time.Minute); s.World.Now() < until && !slices.Equal(dirs(m), want); {
@@ -231,7 +231,7 @@ func powerOff(m *member) {
 	m.Machine.Process().Wait()
 }
 
-// entered counts how often the partition has entered a phase at a member.
+// entered counts the times that the partition entered a phase on a member.
 func entered(m *member, phase event.Phase) (n int) {
 	for _, v := range simcluster.EventsOf[event.PhaseChanged](m) {
 		if v.To == phase {

@@ -20,11 +20,11 @@ import (
 // stride returns the distance between tested steps, given the distance at size Long.
 func stride(n int) int { return testsize.Pick(6*n, 3*n, n, 1) }
 
-// A step is a call of source or target that changes one of these files or directories.
+// A step is a file operation, on the source or target, that modifies a path matching ofAMove.
 var ofAMove = regexp.MustCompile(`owned|\.(incoming|old|spare|aside)-|topics/t$|p00000$`)
 
-// atStep crashes the victim, if any, at the n-th step from now, and calls also at that step. The
-// returned function stops counting and reports whether the step was reached.
+// atStep crashes the victim, if any, at the n-th step from now, and runs also, if set, at that
+// step. The returned function stops counting and reports whether the step was reached.
 func (s *stage) atStep(n int, victim *member, kind sim.CrashKind, also func(at *member)) (struck func() bool) {
 	over := false
 	for _, m := range []*member{s.source, s.target} {
@@ -82,8 +82,8 @@ const (
 	forever = long + time.Second
 )
 
-// INV-30, S-44: source, target and leader fail at each step of a move under load. They return soon,
-// late or never.
+// INV-30, S-44: the source, target or leader fails at each step of a move under load, and returns
+// soon, late or never.
 func TestFailureAtEveryStep(t *testing.T) {
 	faults := []fault{{"target", "disk", brief}}
 	for _, victim := range []string{"source", "target", "leader"} {
@@ -161,7 +161,7 @@ func (s *stage) arm(b fault, victim *member, step int) (struck func() bool) {
 	return s.atStep(step, nil, 0, func(at *member) { at.Machine.AimFault(sim.FailEIO, sim.OpAny, ofAMove.MatchString) })
 }
 
-// requireOrder requires that only the owner has the partition, and returns how the move has ended.
+// requireOrder requires that only the owner has the partition, and returns the move's outcome.
 func (s *stage) requireOrder() (outcome string) {
 	s.awaitDirs(s.owner(), "p00000")
 	switch a := s.assignment(); {

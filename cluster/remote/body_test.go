@@ -10,7 +10,7 @@ import (
 	"narad/segment"
 )
 
-// A body keeps keys and payloads byte for byte, and keeps its limit.
+// A request body preserves keys and payloads byte for byte and respects the size limit.
 func TestBody(t *testing.T) {
 	payloads := rapid.StringMatching(` ?(\{\}|\{"a": 1\}|\{\},\{\}|null|"x"|.+) ?`)
 	rapid.Check(t, func(t *rapid.T) {

@@ -88,7 +88,7 @@ func TestDetachKeepsUnshippedRecords(t *testing.T) {
 		r.intercept = nil
 		r.level()
 
-		r.Members[2].Kill() // its WAL may have messages
+		r.Members[2].Kill() // its WAL may hold messages
 		r.Sleep(time.Minute)
 		require.ErrorAs(t, r.try(detach), &unshipped)
 		require.Equal(t, []string{"n3"}, unshipped.Silent)

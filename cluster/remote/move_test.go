@@ -60,8 +60,8 @@ func TestMissingCursorIsReported(t *testing.T) {
 	})
 }
 
-// After a crash the file may be older than the cursor: it is written once a second, and a repair
-// may have put back one from a backup.
+// After a crash the cursor file may be stale: it is written only once a second, and a repair may
+// have restored it from a backup.
 func TestOlderCursorIsReported(t *testing.T) {
 	run(t, one, func(r *rig) {
 		inParent := func(fn func(vfs.Dir) error) {

@@ -33,7 +33,7 @@ type message struct {
 
 // other models a remote cluster with one topic.
 type other struct {
-	topic    string // its description
+	topic    string // the topic's JSON description
 	password string
 	stored   []message
 	// intercept, if set, sits between the nodes and the cluster. Status 0 means no response.
@@ -117,7 +117,7 @@ type rig struct {
 	*simcluster.Cluster
 	other
 	first    *simcluster.Member
-	settings remote.Settings // for the next start of a node
+	settings remote.Settings // applied when a node next starts
 	parent   engine.Topic
 	tie      metastore.ParentLink
 	produced int
@@ -176,7 +176,7 @@ func (r *rig) restart(m *simcluster.Member) {
 	m.AwaitReady()
 }
 
-// produce produces numbered messages with 30 keys.
+// produce produces numbered messages spread over 30 keys.
 func (r *rig) produce(count, padding int) {
 	batch := make([]engine.Message, count)
 	for i := range batch {
@@ -218,7 +218,8 @@ func (r *rig) catchUp() {
 	r.await(func(c fanout.Child, s remote.Status) bool { return c.Lag == 0 && s.State == remote.Running })
 }
 
-// level waits for the child. It must have all messages, and their first copies in order per key.
+// level waits for the child to catch up and returns the number of duplicates. The child must have
+// every message, with the first copies in order per key.
 func (r *rig) level() (duplicates int) {
 	r.T.Helper()
 	r.catchUp()

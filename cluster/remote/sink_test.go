@@ -14,8 +14,7 @@ import (
 	"narad/sim/simcluster"
 )
 
-// Without faults each record arrives once, also across graceful restarts. FAN-10
-// Q-154
+// Without faults each record arrives exactly once, even across graceful restarts. FAN-10, Q-154
 func TestLanes(t *testing.T) {
 	run(t, one, func(r *rig) {
 		require.NoError(t, r.update(remote.Edit{Limits: []byte(`{"max_in_flight":5,"compression":"zstd"}`)}))
@@ -74,7 +73,7 @@ func TestUnreliableNetwork(t *testing.T) {
 	}
 }
 
-// During an outage the parent works as before, the remote gets few requests, and the headroom
+// During an outage the parent is unaffected, the remote gets few requests, and the headroom
 // shrinks. FAN-12, FAN-13, FAIL-33
 func TestOutage(t *testing.T) {
 	for _, status := range []int{0, 503} {
@@ -104,8 +103,8 @@ func TestOutage(t *testing.T) {
 	}
 }
 
-// Retention takes records that are blocked. Records that other lanes had sent are not counted as
-// lost. FAIL-34, FAN-13
+// Retention deletes blocked records. Records that other lanes already sent are not counted as lost.
+// FAIL-34, FAN-13
 func TestRetentionOvertakes(t *testing.T) {
 	testsize.Require(t, testsize.Default)
 	run(t, simcluster.Config{Nodes: 1, Limit: 3 * day}, func(r *rig) {
@@ -198,7 +197,8 @@ func TestRefusalsAreRespected(t *testing.T) {
 	}
 }
 
-// A topic that was replaced during an outage gets nothing until an administrator accepts it.
+// A target topic that was replaced during an outage receives nothing until an administrator accepts
+// it.
 func TestTargetReplaced(t *testing.T) {
 	for _, status := range []int{404, 503} {
 		run(t, one, func(r *rig) {
@@ -220,7 +220,7 @@ func TestTargetReplaced(t *testing.T) {
 	}
 }
 
-// A topic that fails alone does not stop another link to the same remote.
+// A failure confined to one topic does not stall another link to the same remote.
 func TestLinksFailIndependently(t *testing.T) {
 	for _, status := range []int{404, 500} {
 		run(t, one, func(r *rig) {

@@ -14,7 +14,7 @@ import (
 	"narad/internal/metastore"
 )
 
-// users is a metastore of users in memory.
+// users is an in-memory user store.
 type users struct {
 	mu      sync.Mutex
 	version uint64
@@ -81,7 +81,7 @@ func TestVerify(t *testing.T) {
 	}
 }
 
-// bcrypt ignores everything after 72 bytes. A longer password must not pass for that reason.
+// bcrypt ignores everything after 72 bytes, which must not let a longer password pass.
 func TestLongPassword(t *testing.T) {
 	a, u := newTest(t)
 	longest := fmt.Sprintf("%072d", 7)
@@ -102,7 +102,7 @@ func TestVerifiedCredentials(t *testing.T) {
 	u.put(t, "ann", "old")
 	u.put(t, "bob", "old")
 	require.NoError(t, a.Verify(t.Context(), "ann", "old"))
-	holdAll(t, a)() // the helper works: it takes all slots and returns them
+	holdAll(t, a)() // sanity check: the helper takes every slot and releases it
 	release := holdAll(t, a)
 
 	// Verified credentials need no slot; other credentials do.
@@ -112,19 +112,19 @@ func TestVerifiedCredentials(t *testing.T) {
 	require.ErrorIs(t, a.Verify(short, "bob", "old"), context.DeadlineExceeded)
 	release()
 
-	u.put(t, "ann", "new") // a change of the password ends what was verified
+	u.put(t, "ann", "new") // a password change invalidates the cached credentials
 	require.ErrorIs(t, a.Verify(t.Context(), "ann", "old"), ErrCredentials)
 	require.NoError(t, a.Verify(t.Context(), "ann", "new"))
 	u.remove("ann")
 	require.ErrorIs(t, a.Verify(t.Context(), "ann", "new"), ErrCredentials)
 	require.NotContains(t, a.known, "ann") // deleted users leave the cache
-	u.put(t, "ann", "third")               // another user with the same name
+	u.put(t, "ann", "third")               // a different user with the same name
 	require.ErrorIs(t, a.Verify(t.Context(), "ann", "new"), ErrCredentials)
-	u.put(t, "ann", "new") // the same password, another salt
+	u.put(t, "ann", "new") // same password, different salt
 	require.NoError(t, a.Verify(t.Context(), "ann", "new"))
 }
 
-// holdAll takes all slots for verification.
+// holdAll takes every verification slot.
 func holdAll(t testing.TB, a *Authenticator) (release func()) {
 	for range verifySlots {
 		require.NoError(t, a.verifying.take(t.Context(), true))
@@ -136,7 +136,7 @@ func holdAll(t testing.TB, a *Authenticator) (release func()) {
 	}
 }
 
-// The password changes while bcrypt compares with the old one.
+// The password changes while a comparison against the old hash is in flight.
 func TestPasswordChangesMeanwhile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, u := newTest(t)
@@ -161,15 +161,15 @@ func TestNameBudget(t *testing.T) {
 			require.ErrorIs(t, a.Verify(t.Context(), "ann", fmt.Sprint(i)), ErrCredentials)
 		}
 		require.ErrorIs(t, a.Verify(t.Context(), "ann", "x"), ErrTooMany)
-		// The right password gets the same answer as a wrong one.
+		// The right password gets the same error as a wrong one.
 		require.ErrorIs(t, a.Verify(t.Context(), "ann", "secret"), ErrTooMany)
 		require.NoError(t, a.Verify(t.Context(), "bob", "secret"))
 		time.Sleep(nameEvery - 1)
 		require.ErrorIs(t, a.Verify(t.Context(), "ann", "x"), ErrTooMany)
 		time.Sleep(time.Nanosecond)
 		require.NoError(t, a.Verify(t.Context(), "ann", "secret"))
-		// The successful attempt was refunded, and the credentials are remembered. From now on the
-		// failures of others cannot lock ann out.
+		// The successful attempt was refunded and the credentials are cached, so other clients'
+		// failures can no longer lock ann out.
 		require.ErrorIs(t, a.Verify(t.Context(), "ann", "x"), ErrCredentials)
 		require.ErrorIs(t, a.Verify(t.Context(), "ann", "y"), ErrTooMany)
 		require.NoError(t, a.Verify(t.Context(), "ann", "secret"))
@@ -178,7 +178,7 @@ func TestNameBudget(t *testing.T) {
 			require.ErrorIs(t, a.Verify(t.Context(), "ann", fmt.Sprint(i)), ErrCredentials)
 		}
 		require.ErrorIs(t, a.Verify(t.Context(), "ann", "z"), ErrTooMany)
-		// Failures are also counted for names of users that do not exist.
+		// Failures are also counted for nonexistent users.
 		for i := range nameBurst {
 			require.ErrorIs(t, a.Verify(t.Context(), "nobody", fmt.Sprint(i)), ErrCredentials)
 		}
@@ -186,7 +186,7 @@ func TestNameBudget(t *testing.T) {
 	})
 }
 
-// Parallel attempts are charged like consecutive ones.
+// Concurrent attempts are charged the same as sequential ones.
 func TestNameBudgetAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, u := newTest(t)
@@ -252,8 +252,8 @@ func TestBudgetForgets(t *testing.T) {
 	require.NotContains(t, b.names, "x")
 }
 
-// A request that is cancelled does not fail the others that wait for the same result, even if it
-// was the first.
+// Cancelling a request does not fail others waiting for the same result, even if it started the
+// flight.
 func TestOneFlightForAll(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, u := newTest(t)
@@ -280,7 +280,7 @@ func TestOneFlightForAll(t *testing.T) {
 	})
 }
 
-// When no request waits for a flight any more, it leaves the queue and its attempt is refunded.
+// Once its last waiter is gone, a flight leaves the queue and its attempt is refunded.
 func TestAbandonedFlight(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, u := newTest(t)
@@ -328,7 +328,7 @@ func TestSlotsPreferCleanNames(t *testing.T) {
 	})
 }
 
-// A slot is not lost when the caller that gets it is cancelled at the same moment.
+// A slot is not leaked if its recipient is cancelled at the same moment.
 func TestSlotsAreNotLost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSlots(1)
@@ -341,7 +341,7 @@ func TestSlotsAreNotLost(t *testing.T) {
 				}
 			}()
 			synctest.Wait()
-			cancel() // the waiter finds a slot and the end of its context, and may see either first
+			cancel() // the waiter may see either the slot or the cancellation first
 			s.give()
 			synctest.Wait()
 			require.Equal(t, 1, s.free)
@@ -376,7 +376,7 @@ func TestCleanNamesComeFirst(t *testing.T) {
 	})
 }
 
-// A successful attempt takes nothing from the shared budget, even if the name has recent failures.
+// A successful attempt is not charged to the shared budget, even if the name has recent failures.
 func TestSuccessIsFree(t *testing.T) {
 	now := time.Unix(1000, 0)
 	b := newBudget(func() time.Time { return now })
@@ -409,7 +409,7 @@ func TestMay(t *testing.T) {
 		{"writer", "logs.", "", []Action{Produce, Read}},
 		{"writer", "logs.a", "", []Action{Produce, Read}},
 		{"writer", "logs", "", nil},
-		// Ownership gives neither produce nor consume.
+		// Ownership grants neither produce nor consume.
 		{"writer", "other", "writer", []Action{Read, Manage}},
 		{"writer", "orders", "writer", []Action{Produce, Read, Manage}},
 		{"writer", "other", "reader", nil},
@@ -432,7 +432,7 @@ func TestMay(t *testing.T) {
 		require.Equal(t, c.want, got, "%s on %s of %q", c.user, c.topic, c.owner)
 	}
 
-	u.put(t, "writer", "x") // a revoked grant counts at once
+	u.put(t, "writer", "x") // revocation takes effect immediately
 	require.False(t, a.May("writer", Produce, "orders", ""))
 	reads := u.reads
 	for range 100 {

@@ -49,12 +49,12 @@ func TestSeedRoot(t *testing.T) {
 	require.True(t, root.Root)
 	require.Equal(t, int64(5000), root.CreatedAtMs)
 
-	done, err = seed("another") // there is a root user already: nothing changes
+	done, err = seed("another") // no-op: the root user already exists
 	require.NoError(t, err)
 	require.Equal(t, RootExists, done)
 	require.NoError(t, a.Verify(t.Context(), RootName, password))
 
-	// An earlier start wrote the file and stopped before it made the user.
+	// An earlier run wrote the file but stopped before creating the user.
 	u.remove(RootName)
 	done, err = seed("")
 	require.NoError(t, err)
@@ -97,7 +97,7 @@ func TestSeedRootRefusesAnotherFile(t *testing.T) {
 	require.NoError(t, a.Verify(t.Context(), RootName, "mine"))
 }
 
-// In a data directory of an older release the root user has another name. No second one is created.
+// Older releases gave the root user a different name. Seeding must not create a second one.
 func TestSeedRootKeepsTheFormerOne(t *testing.T) {
 	path, dir := rootDir(t)
 	a, u := newTest(t)
@@ -142,7 +142,7 @@ func TestSeedRootNeedsRandomness(t *testing.T) {
 	require.NoError(t, err)
 }
 
-// raced is a store in which another node makes the user first.
+// raced is a store in which another node creates the user first.
 type raced struct{ *users }
 
 func (raced) CreateUser(metastore.User) error { return metastore.ErrUserExists }
@@ -184,7 +184,8 @@ func TestSeedRootWaitsForALeader(t *testing.T) {
 	})
 }
 
-// overtaken is a store in which another node creates the root user during this node's first try.
+// overtaken is a store in which another node creates the root user during this node's first
+// attempt.
 type overtaken struct {
 	*users
 	hash   []byte
@@ -197,7 +198,8 @@ func (o overtaken) CreateUser(u metastore.User) error {
 	return o.answer
 }
 
-// A node that loses the race for the root user starts, and leaves no wrong password behind.
+// A node that loses the race to create the root user still starts, and leaves no stale password
+// file behind.
 func TestSeedRootLosesTheRace(t *testing.T) {
 	for _, answer := range []error{metastore.ErrNoLeader, metastore.ErrUncertain, metastore.ErrUserExists} {
 		path, dir := rootDir(t)

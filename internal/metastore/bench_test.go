@@ -37,7 +37,7 @@ func BenchmarkGet(b *testing.B) {
 	}
 }
 
-// BenchmarkChange is a durable create and delete on the machine's own disk.
+// BenchmarkChange measures a durable create and delete on a real disk.
 func BenchmarkChange(b *testing.B) {
 	l := filled(b, openDir(b, vfs.OS{}, b.TempDir()), 100)
 	for b.Loop() {

@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestStore is the contract of Store, on a real and on a simulated disk.
+// TestStore runs the Store conformance suite on a real and a simulated disk.
 func TestStore(t *testing.T) {
 	for world, fs := range map[string]func() vfs.FS{
 		"os":   func() vfs.FS { return vfs.OS{} },

@@ -142,8 +142,8 @@ func compareNames(a, b Topic) int {
 	return 0
 }
 
-// play opens the store on a disk and applies the remaining changes until one fails. It returns how
-// many were acknowledged, and the error that stopped it.
+// play opens the store on a disk and applies the remaining changes until one fails. It reports the
+// number acknowledged so far to answered, and returns the error that stopped it.
 func (st *scenario) play(fs vfs.FS, answered func(n int)) error {
 	dir, err := fs.OpenRoot("meta", true)
 	if err != nil {
@@ -165,8 +165,8 @@ func (st *scenario) play(fs vfs.FS, answered func(n int)) error {
 	return l.Close()
 }
 
-// verify opens a disk after a crash, checks that its version lies between two bounds, and returns
-// it.
+// verify opens the store after a crash, checks that its version is in [low, high] and that its
+// state matches that version, and returns the version.
 func (st *scenario) verify(t testing.TB, d *disk.Disk, low, high int, what any) int {
 	dir, err := disk.FS(d).OpenRoot("meta", true)
 	require.NoError(t, err, "%v", what)
@@ -198,7 +198,7 @@ func TestEveryCrash(t *testing.T) {
 				process := d.Clone()
 				process.ProcessCrash()
 				served := st.verify(t, process, answered, high, what)
-				for image := range process.Crashes(0) { // a power failure right after the open
+				for image := range process.Crashes(0) { // a power loss right after opening
 					images++
 					st.verify(t, image, served, served, what)
 				}
@@ -329,7 +329,7 @@ func TestLatch(t *testing.T) {
 	broken := false
 	dir := openDir(t, disk.FS(d, func(op disk.Op) error {
 		if broken && op.Kind == disk.OpSync {
-			broken = false // only once: the next would succeed
+			broken = false // fail only once, so that a retry would succeed
 			return syscall.EIO
 		}
 		return nil

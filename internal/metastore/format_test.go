@@ -79,7 +79,7 @@ func stateOf(t testing.TB, sequence uint64, topics ...Topic) *State {
 	return s
 }
 
-// mustEntry appends the entry of a change.
+// mustEntry appends the journal entry for a change.
 func mustEntry(t testing.TB, dst []byte, store identity, sequence uint64, c Change) []byte {
 	payload, err := c.Encode()
 	require.NoError(t, err)
@@ -100,7 +100,7 @@ func sampleJournal(t testing.TB) (journal []byte, ends []int) {
 	return journal, ends
 }
 
-// confirm fills the cells of a journal for these changes.
+// confirm returns a copy of the journal with the confirmation cells set for the given changes.
 func confirm(journal []byte, changes ...uint64) []byte {
 	b := slices.Clone(journal)
 	for _, n := range changes {
@@ -143,7 +143,7 @@ func TestVersion1(t *testing.T) {
 	}
 	journal, _ := sampleJournal(t)
 	for _, old := range []string{"journal", "confirmed"} {
-		// A crash in the first open may leave the new snapshot with the old journal.
+		// A crash during the first open may leave the new snapshot with the old journal.
 		for _, snapshot := range [][]byte{golden("snapshot"), sampleSnapshot(t)} {
 			l, err := openFiles(t, snapshot, golden(old))
 			require.NoError(t, err)
@@ -167,7 +167,7 @@ func TestVersion1(t *testing.T) {
 	}
 }
 
-// openFiles opens a store made of these two files; nil is a missing one.
+// openFiles opens a store consisting of these two files. A nil file is not created.
 func openFiles(t testing.TB, snapshot, journal []byte) (*Local, error) {
 	dir := openDir(t, disk.FS(disk.New(disk.Adversarial)), "meta")
 	for name, b := range map[string][]byte{snapshotName: snapshot, journalName: journal} {
@@ -201,7 +201,7 @@ func TestOpenSample(t *testing.T) {
 	require.Equal(t, storeID, l.store)
 }
 
-// A failed open is a nil Store, which callers may compare with nil.
+// A failed open returns a nil Store, not a typed nil pointer.
 func TestFailedOpenIsNil(t *testing.T) {
 	dir := openDir(t, disk.FS(disk.New(disk.Adversarial)), "meta")
 	require.NoError(t, vfs.ReplaceFile(dir, snapshotName, []byte("x")))
@@ -229,7 +229,7 @@ func TestJournalCutAnywhere(t *testing.T) {
 			for whole+1 < len(ends) && ends[whole+1] <= size {
 				whole++
 			}
-			// A tail of zeros may complete nothing: no entry ends in a zero byte.
+			// A tail of zeros cannot complete an entry, because no entry ends in a zero byte.
 			require.Equal(t, Recovery{Topics: l.Recovery().Topics, Sequence: uint64(2 + whole), Replayed: whole, Cut: int64(len(cut) - ends[whole])}, l.Recovery(), "%d bytes", size)
 		}
 	}
@@ -362,10 +362,10 @@ func TestMisplacedFiles(t *testing.T) {
 	_, err = openFiles(t, []byte{}, []byte{})
 	requireCorrupt(t, err, snapshotName)
 
-	l, err := openFiles(t, nil, empty(storeID, 0)) // a creation that stopped half-way
+	l, err := openFiles(t, nil, empty(storeID, 0)) // creation was interrupted halfway
 	require.NoError(t, err)
 	require.True(t, l.Recovery().Created)
-	// stopped between snapshot and journal, the entries lost
+	// Interrupted between writing the snapshot and the journal, and the old entries were lost.
 	l, err = openFiles(t, snapshot, empty(storeID, 0))
 	require.NoError(t, err)
 	require.EqualValues(t, 2, l.Version())
@@ -377,7 +377,7 @@ func TestMisplacedFiles(t *testing.T) {
 	alien := mustEntry(t, slices.Clone(journal), other, 6, Change{Op: opCreate, Topic: ref(topic("d", 4))})
 	l, err = openFiles(t, snapshot, alien)
 	require.NoError(t, err)
-	require.NotZero(t, l.Recovery().Cut) // no entry of this store
+	require.NotZero(t, l.Recovery().Cut) // not an entry of this store
 	for _, c := range []Change{
 		{Op: opCreate, Topic: ref(topic("c", 9))}, {Op: opDelete, Topic: ref(topic("c", 9))}, {Op: opUpdate, Topic: ref(topic("d", 9))},
 		{Op: "rename", Topic: ref(topic("d", 9))}, {Op: opCreate, Topic: &Topic{Name: "d"}}, {Op: opCreate}, {Op: opDeleteUser},
@@ -436,7 +436,7 @@ func FuzzOpen(f *testing.F) {
 	})
 }
 
-// repair puts the right checksums into a mutated file, so that the fuzzer gets past them.
+// repair recomputes the checksums of a mutated file, so that the fuzzer gets past them.
 func repair(b []byte) []byte {
 	b = slices.Clone(b)
 	if len(b) < headerSize {

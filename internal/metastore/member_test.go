@@ -7,7 +7,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// history applies changes. After each one the records and a snapshot must give the same state.
+// history applies changes, and checks after each one that the state round-trips through a snapshot
+// and through records.
 type history struct {
 	*State
 	t *testing.T

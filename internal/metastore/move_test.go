@@ -25,10 +25,10 @@ func TestMoveChanges(t *testing.T) {
 		{SetTarget(at(1), "a"), ErrNoReceiver}, {SetTarget(at(1), "c"), ErrNoReceiver},
 		{SetTarget(at(1), "b"), nil}, {SetTarget(at(1), "b"), ErrAssignmentChanged},
 		{Promote(at(1), 5), ErrSourceAlive},
-		// an interrupted death voids the promotion
+		// The source comes back, however briefly, which voids the promotion.
 		{put("a", true), nil}, {CancelMove(at(1)), ErrSourceDead}, {put("a", false), nil}, {put("a", true), nil},
 		{Promote(at(1), 5), ErrAssignmentChanged}, {SetTarget(at(2), "b"), ErrSourceDead},
-		// two promotions and a flip
+		// Two promotions and a flip.
 		{put("a", false), nil}, {SetTarget(at(2), "b"), nil}, {Flip(at(1)), ErrAssignmentChanged},
 		{put("a", true), nil}, {Promote(at(2), 5), nil}, {put("a", false), nil},
 		{SetTarget(at(3), "a"), nil}, {put("b", true), nil}, {Promote(at(3), 9), nil}, {put("b", false), nil},
@@ -55,7 +55,7 @@ func TestMoveChanges(t *testing.T) {
 	require.Zero(t, s.Common(at(4)))
 	require.Len(t, s.entry("t").Takeovers, 1)
 
-	// The lost cluster went on to epoch 1000, or was itself recovered from this state before.
+	// The lost cluster had advanced to epoch 1000, or had itself been recovered from this state.
 	const nowMs = 1_800_000_000_000
 	require.Zero(t, s.Recovered(0).Common(at(1000)))
 	earlier := s.Recovered(nowMs).Assignments("t")[0].Epoch

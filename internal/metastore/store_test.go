@@ -14,7 +14,7 @@ import (
 	"narad/sim/disk"
 )
 
-// topic returns a valid topic; the number makes the id.
+// topic returns a valid topic whose ID is derived from number.
 func topic(name string, number int) Topic {
 	return Topic{
 		Name: name, ID: base.Incarnation(fmt.Sprintf("%016x", number)), Partitions: 3, RetentionMs: 3_600_000, VisibilityMs: 30_000,
@@ -70,8 +70,8 @@ func TestReadersAndWriters(t *testing.T) {
 					t.Errorf("version %d after %d", version, last)
 				}
 				last = version
-				// Each writer has one topic of the pair at a time, with as many partitions as its
-				// name says.
+				// Each writer has at most one of its two topics at a time, and the last digit of
+				// the name is the partition count.
 				for _, topic := range l.List("", 0) {
 					if topic.Partitions != int32(topic.Name[len(topic.Name)-1]-'0') {
 						t.Errorf("torn topic %+v", topic)

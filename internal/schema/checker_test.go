@@ -164,8 +164,8 @@ func TestNext(t *testing.T) {
 	require.False(t, errors.Is(err, ErrIncompatible))
 }
 
-// A property with the name of an annotation is not an annotation; neither is a value that looks
-// like one.
+// A property named like an annotation is not an annotation, and neither is a value that looks like
+// one.
 func TestAnnotations(t *testing.T) {
 	same := func(a, b string) bool {
 		x, err := decode([]byte(a), 64, "")

@@ -254,7 +254,7 @@ var families = [][]string{
 	{"anyOf", "properties", "$ref", "items"},
 }
 
-// twins are pairs of keywords that an error in the comparison could confuse.
+// twins are pairs of keywords that a bug in the comparison could confuse.
 var twins = map[string]string{
 	"minimum": "exclusiveMinimum", "exclusiveMinimum": "minimum", "maximum": "exclusiveMaximum", "exclusiveMaximum": "maximum",
 	"items": "contains", "minItems": "minContains", "const": "enum",
@@ -325,7 +325,7 @@ func (d *generator) keyword(k string, depth int) any {
 	}
 }
 
-// change returns a copy of a schema with a few changes, most of which make it wider.
+// change returns a copy of a schema with a few changes, most of which widen it.
 func (d *generator) change(v any) any {
 	switch v := v.(type) {
 	case []any:
@@ -370,8 +370,8 @@ func (d *generator) change(v any) any {
 	}
 }
 
-// wider returns a value that usually makes the schema wider. Sometimes it does not; then the
-// comparison must notice.
+// wider returns a value that usually widens the schema. When it does not, the comparison must
+// notice.
 func (d *generator) wider(k string, v any) any {
 	switch value := v.(type) {
 	case []any:
@@ -464,8 +464,8 @@ func (d *generator) instanceOf(document map[string]any, schema any, depth int) a
 	}
 }
 
-// FuzzCompatible checks that the comparison always ends without a panic, and that every document is
-// compatible with itself.
+// FuzzCompatible checks that the comparison always terminates without panicking, and that every
+// document is compatible with itself.
 func FuzzCompatible(f *testing.F) {
 	for _, seed := range []string{
 		`{"properties":{"a":{"$ref":"#"}}}`, `{"anyOf":[{"type":"string"},{"$ref":"#/$defs/a"}],"$defs":{"a":{"items":{"$ref":"#"}}}}`,
@@ -484,8 +484,8 @@ func FuzzCompatible(f *testing.F) {
 	})
 }
 
-// FuzzMessages checks that the validation ends with a verdict for every schema and message. A
-// message that encoding/json accepts must not be called malformed, unless it exceeds a limit.
+// FuzzMessages checks that validation reaches a verdict for every schema and message, and never
+// accepts a message that encoding/json rejects.
 func FuzzMessages(f *testing.F) {
 	f.Add([]byte(`{"properties":{"a":{"type":"string"}},"items":{"uniqueItems":true}}`), []byte(`{"a":1,"a":"x"}`))
 	f.Add([]byte(`true`), []byte(`[1e5,"\ud800",{"":null}]`))

@@ -11,8 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestMembersAgreeWithTheValidator compares this package's checks of members with those of the
-// validator, for random schemas and instances of all drafts.
+// TestMembersAgreeWithTheValidator compares this package's member checks with the validator's, on
+// random schemas and instances for drafts 6 through 2020-12.
 func TestMembersAgreeWithTheValidator(t *testing.T) {
 	addresses := []string{
 		"https://json-schema.org/draft/2020-12/schema", "https://json-schema.org/draft/2019-09/schema",
@@ -53,7 +53,7 @@ func TestMembersAgreeWithTheValidator(t *testing.T) {
 	require.Greater(t, invalid, seeds/2)
 }
 
-// BenchmarkValidate checks a message of 1 KiB with a typical schema.
+// BenchmarkValidate validates a 1 KiB message against a typical schema.
 func BenchmarkValidate(b *testing.B) {
 	document := `{"type":"object","required":["id","items"],"additionalProperties":false,"properties":{
 		"id":{"type":"string","pattern":"^[0-9a-f]{8}$"},"at":{"type":"string","format":"date-time"},
@@ -79,7 +79,7 @@ func BenchmarkValidate(b *testing.B) {
 	run("validator", func() error { return plain.root().Validate(v) })
 }
 
-// BenchmarkCompile compiles a document with the largest allowed number of subschemas.
+// BenchmarkCompile compiles a document with the maximum number of subschemas.
 func BenchmarkCompile(b *testing.B) {
 	document := []byte(manyProperties(maxSubschemas - 1))
 	for b.Loop() {

@@ -31,7 +31,7 @@ func reasonOf(t testing.TB, err error) Reason {
 func nested(n int) string { return strings.Repeat(`[`, n) + strings.Repeat(`]`, n) }
 
 func TestDocuments(t *testing.T) {
-	// 62 levels of not, one object and one array: the largest allowed depth
+	// The maximum depth: 62 levels of "not", one object and one array.
 	deep := strings.Repeat(`{"not":`, 62) + `{"enum":[0]}` + strings.Repeat(`}`, 62)
 	ways := func(n int) string {
 		return `{"$defs":{"a":{"type":"string"}},"anyOf":[` + strings.TrimSuffix(strings.Repeat(`{"$ref":"#/$defs/a"},`, n), ",") + `]}`
@@ -199,7 +199,7 @@ func TestReport(t *testing.T) {
 	require.EqualError(t, err, "invalid argument: schema: jsonschema validation failed with 'narad://schema/orders/1#'\n"+
 		"- at '/a~1b': got number, want string\n- at '/c/1': minimum: got 2, want 3")
 
-	// The report is short, even if a message has many errors.
+	// The report stays short even if a message has many errors.
 	wide := mustCompile(t, `{"items":{"anyOf":[{"type":"string"},{"type":"null"},{"const":"`+strings.Repeat("ä", 3000)+`"}]}}`)
 	err = wide.Validate([]byte(`[` + strings.TrimSuffix(strings.Repeat(`0,`, 500_000), ",") + `]`))
 	require.Equal(t, ReasonInvalid, reasonOf(t, err))

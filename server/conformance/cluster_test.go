@@ -49,8 +49,8 @@ func TestCluster(t *testing.T) {
 	}
 }
 
-// runUndisturbed reruns a failed case if an RPC timed out or was cancelled meanwhile. A consume
-// skips a slow owner after 50 ms, which can reorder messages, and the cases expect order.
+// runUndisturbed runs a case, and reruns it if it failed while an RPC timed out or was cancelled. A
+// consume skips a slow owner after 50 ms, which can reorder messages, and the cases expect order.
 func runUndisturbed(t *testing.T, nodes []*testcluster.Node, target Target, s Case) (err error) {
 	for range 4 {
 		before := callsGivenUp(t, nodes)
@@ -76,7 +76,7 @@ func callsGivenUp(t *testing.T, nodes []*testcluster.Node) (series []string) {
 
 // TestClusterBehindABalancer sends each step to a different node, with security on.
 func TestClusterBehindABalancer(t *testing.T) {
-	testsize.Require(t, testsize.Soak) // a change must reach all nodes within a second, so it needs a quiet machine
+	testsize.Require(t, testsize.Soak) // needs an idle machine: changes must propagate within 1 s
 	nodes := launch(t, "NARAD_SECURITY_ENABLED=true", "NARAD_ADMIN_PASSWORD="+adminPassword)
 	require.NotZero(t, runAll(t, Target{
 		URL: nodes[0].URL(), User: "admin", Password: adminPassword, Features: []string{"secured"},

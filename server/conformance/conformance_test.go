@@ -119,7 +119,7 @@ type process struct {
 	cmd  *exec.Cmd
 	addr string
 	gone chan struct{}
-	log  strings.Builder // may be read after gone is closed
+	log  strings.Builder // safe to read once gone is closed
 }
 
 // start runs "narad serve" on a free port, in a new directory.

@@ -39,7 +39,7 @@ func (p *process) ask(request string) (net.Conn, *bufio.Reader) {
 // awaitInFlight waits until the metrics show n requests in flight.
 func (p *process) awaitInFlight(n int) {
 	p.t.Helper()
-	want := fmt.Sprintf("\nnarad_http_requests_in_flight %d\n", n+1) // and the one that asks
+	want := fmt.Sprintf("\nnarad_http_requests_in_flight %d\n", n+1) // plus the metrics request itself
 	require.Eventually(p.t, func() bool {
 		resp, err := http.Get("http://" + p.addr + "/metrics")
 		require.NoError(p.t, err)
@@ -118,7 +118,7 @@ func TestStop(t *testing.T) {
 	require.Zero(t, p.cmd.ProcessState.ExitCode(), p.log.String())
 }
 
-// When the disk is full, produce gets 500 until the restart, while consume and ack still work.
+// Once the disk is full, produces get 500 until a restart, while consumes and acks still work.
 func TestProduceFailed(t *testing.T) {
 	testsize.Require(t, testsize.Default) // builds the binary
 	t.Parallel()
@@ -144,8 +144,8 @@ func TestProduceFailed(t *testing.T) {
 		Step{Do: "GET /healthz", Expect: Expect{Status: 200}}))
 }
 
-// If a client disconnects while its consume is waiting, the message goes to the next consumer at
-// once, whatever the visibility timeout is.
+// If a client disconnects while its consume is waiting, the next consumer gets the message
+// immediately, regardless of the visibility timeout.
 func TestClientLeaves(t *testing.T) {
 	testsize.Require(t, testsize.Default) // builds the binary
 	t.Parallel()
@@ -159,7 +159,7 @@ func TestClientLeaves(t *testing.T) {
 		gone.Close()
 	}
 	// If the server writes to the socket before it notices the disconnect, the message counts as
-	// delivered. So wait until it has noticed.
+	// delivered, so wait until it has noticed.
 	p.awaitInFlight(0)
 	_, err := io.WriteString(c, produceHello)
 	require.NoError(t, err)

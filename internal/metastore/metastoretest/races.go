@@ -21,7 +21,7 @@ func storeHeld(t *testing.T, reopen func() metastore.Store) {
 	given.PasswordHash[0], given.Grants[0].Action, given.Grants[0].Patterns[0], document[0] = 'X', "X", "X", 'X'
 	hash, grants := []byte("h2"), []metastore.Grant{{Action: metastore.ActionCreate, Patterns: []string{"p"}}}
 	users, user, schemas, topics := s.Users(), first(s.User("u")), s.Schemas("a"), s.List("", 0)
-	for _, u := range append(s.Users(), first(s.User("u"))) { // another reader writes to its values
+	for _, u := range append(s.Users(), first(s.User("u"))) { // another reader mutates its results
 		u.PasswordHash[0], u.Grants[0].Action, u.Grants[0].Patterns[0] = 'Y', "Y", "Y"
 	}
 	_ = append(s.Schemas("a"), metastore.Schema{Version: 9})

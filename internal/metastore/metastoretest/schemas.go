@@ -14,7 +14,7 @@ import (
 
 func doc(n int) json.RawMessage { return fmt.Appendf(nil, `{"title":"<%d> &  "}`, n) }
 
-// Schema versions count from one, survive a purge and a restart, and are deleted with their topic.
+// Schema versions start at 1, survive a purge and a restart, and are deleted with their topic.
 func storeSchemas(t *testing.T, reopen func() metastore.Store) {
 	s := reopen()
 	plain, with := Topic("plain", 1), Topic("with", 2)

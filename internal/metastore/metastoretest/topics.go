@@ -27,7 +27,7 @@ func storeCreates(t *testing.T, reopen func() metastore.Store) {
 		require.Equal(t, []string{"a", "b_-B", "m", "z.9"}, names(s.List("", 0)))
 		require.Equal(t, []string{"a", "b_-B"}, names(s.List("", 2)))
 		require.Equal(t, []string{"m", "z.9"}, names(s.List("b_-B", 2)))
-		// the topic of a page token may be deleted
+		// The topic named by a page token may no longer exist.
 		require.Equal(t, []string{"m"}, names(s.List("c", 1)))
 		require.Empty(t, s.List("z.9", 0))
 		require.EqualValues(t, 4, s.Version())
@@ -45,7 +45,7 @@ func storeUpdates(t *testing.T, reopen func() metastore.Store) {
 	require.NoError(t, err)
 	require.Equal(t, want, got)
 	version := s.Version()
-	got, err = s.Update("a", want.ID, grow) // an update without a change writes nothing
+	got, err = s.Update("a", want.ID, grow) // a no-op update writes nothing
 	require.NoError(t, err)
 	require.Equal(t, want, got)
 	require.Equal(t, version, s.Version())
@@ -115,7 +115,7 @@ func storeDeletes(t *testing.T, reopen func() metastore.Store) {
 	_, found := s.Get("a")
 	require.False(t, found)
 	successor := Topic("A", 2)
-	require.NoError(t, s.Create(successor)) // the name is free again, in any case
+	require.NoError(t, s.Create(successor)) // the name is free again, regardless of case
 	s = reopen()
 	require.ErrorIs(t, s.Delete("A", old.ID), metastore.ErrOtherIncarnation)
 	got, _ := s.Get("A")
@@ -209,7 +209,7 @@ func storePages(t *testing.T, reopen func() metastore.Store) {
 	for page := s.List(token, 3); len(page) > 0; page = s.List(token, 3) {
 		seen = append(seen, names(page)...)
 		token = page[len(page)-1].Name
-		if len(seen)%2 == 0 { // between two pages
+		if len(seen)%2 == 0 { // between pages
 			require.NoError(t, s.Delete(token, page[len(page)-1].ID))
 		}
 	}

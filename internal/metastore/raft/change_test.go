@@ -53,7 +53,7 @@ func TestChangesAtEveryNode(t *testing.T) {
 	})
 }
 
-// A follower that stalls in its turn delays the others briefly, and then plans again.
+// A follower that stalls during its turn delays the others briefly, and then replans its change.
 func TestTurnExpires(t *testing.T) {
 	withThree(t, func(t *testing.T, c *cluster) {
 		c.create(0, "a")
@@ -107,8 +107,8 @@ func TestChangeOutlivesItsLeader(t *testing.T) {
 	})
 }
 
-// A lone survivor, even after a restart, is not ready and rejects changes but serves all reads. The
-// cluster recovers soon after the others return. AVL-05, AVL-07, AVL-15, API-10
+// The only surviving node, even after a restart, is not ready and rejects changes but serves all
+// reads. The cluster recovers soon after the others return. AVL-05, AVL-07, AVL-15, API-10
 func TestWithoutQuorum(t *testing.T) {
 	testsize.Require(t, testsize.Default)
 	withThree(t, func(t *testing.T, c *cluster) {
@@ -164,7 +164,7 @@ func TestConfirmNeedsVoters(t *testing.T) {
 	})
 }
 
-// A replica with a slow disk is not ready, and Confirm waits for it, at a leader and at a follower.
+// A replica with a slow disk is not ready, and Confirm waits for it, on both leader and follower.
 func TestSlowReplica(t *testing.T) {
 	withMachines(t, func(t *testing.T, c *cluster) {
 		var slow atomic.Bool
@@ -190,7 +190,7 @@ func TestSlowReplica(t *testing.T) {
 	})
 }
 
-// A leader whose disk fails leaves Raft, and returns as the same server.
+// A leader whose disk fails drops out of Raft, and later rejoins as the same server.
 func TestDiskFailsInACluster(t *testing.T) {
 	withMachines(t, func(t *testing.T, c *cluster) {
 		var disks [3]badDisk

@@ -16,19 +16,19 @@ import (
 	"narad/internal/metastore/metastoretest"
 )
 
-// cluster is up to five real stores in virtual time. The first three are every node's peers.
+// cluster runs up to five real stores in virtual time. The first three are every node's peers.
 type cluster struct {
 	*network
 	t       *testing.T
 	root    string
-	stores  [5]atomic.Pointer[Store] // nil: down
+	stores  [5]atomic.Pointer[Store] // nil while down
 	tune    func(i int, c *Config)
 	stopped atomic.Pointer[error]
-	// Unless this is set, a leader writes member records, as the controller of a node does.
+	// Unless noRecords is set, the leader writes member records, as a node's controller would.
 	noRecords atomic.Bool
 }
 
-// withMachines runs a test on machines that are all down.
+// withMachines runs a test with every machine initially down.
 func withMachines(t *testing.T, test func(*testing.T, *cluster)) {
 	root := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
@@ -40,7 +40,7 @@ func withMachines(t *testing.T, test func(*testing.T, *cluster)) {
 	})
 }
 
-// withThree runs a test on three ready nodes, of which the first one leads.
+// withThree runs a test on three ready nodes, with node 0 as the leader.
 func withThree(t *testing.T, test func(*testing.T, *cluster)) {
 	withMachines(t, func(t *testing.T, c *cluster) {
 		c.start(0, 1, 2)
@@ -96,7 +96,7 @@ func (c *cluster) writeRecords(s *Store) {
 
 func leads(s *Store) bool { return s != nil && s.current().leads(s.current().raft.CurrentTerm()) }
 
-// leader returns a machine that believes that it leads, or -1.
+// leader returns a machine that believes it is the leader, or -1.
 func (c *cluster) leader() int {
 	for i := range c.stores {
 		if leads(c.store(i)) {
@@ -135,7 +135,7 @@ func (c *cluster) backUp(i int) (restore func()) {
 	}
 }
 
-// await polls for a virtual minute.
+// await polls check for up to a minute of virtual time.
 func (c *cluster) await(check func() error) {
 	c.t.Helper()
 	for end := time.Now().Add(time.Minute); check() != nil; time.Sleep(100 * time.Millisecond) {
@@ -170,7 +170,8 @@ func (c *cluster) ready() (err error) {
 	return err
 }
 
-// agree waits until all running nodes are ready. Their replicas must be equal and have the topics.
+// agree waits until all running nodes are ready, and requires that their replicas are identical and
+// contain the given topics.
 func (c *cluster) agree(topics ...string) {
 	c.t.Helper()
 	c.await(c.ready)
@@ -195,7 +196,7 @@ func (c *cluster) create(i int, topic string) {
 	require.Contains(c.t, c.store(i).State().TopicNames(), topic)
 }
 
-// mark changes the record of a member.
+// mark updates a member's record.
 func (c *cluster) mark(i int, change func(*metastore.Member)) {
 	require.NoError(c.t, c.store(c.leader()).Propose(func(s *metastore.State) (metastore.Change, error) {
 		m, _ := s.Member(name(i))

@@ -22,7 +22,7 @@ import (
 	"go.etcd.io/bbolt"
 )
 
-// badDisk fails writes while it is on.
+// badDisk fails writes while refuses is set.
 type badDisk struct {
 	refuses atomic.Bool
 	left    atomic.Int64 // writes to allow before failing
@@ -88,7 +88,7 @@ func TestWriteFailureRestartsRaft(t *testing.T) {
 	}
 }
 
-// An acknowledged change must be in the files that the next start finds.
+// An acknowledged change must be in the files that the next run opens.
 func TestReplacedDirectoryLosesNoChange(t *testing.T) {
 	var c Config
 	quick(&c)
@@ -106,7 +106,8 @@ func TestReplacedDirectoryLosesNoChange(t *testing.T) {
 	require.Equal(t, want, contents(open(t, dir, Config{})))
 }
 
-// A single node cannot catch up from an older copy, so it waits for its own files.
+// A single node has no peer to catch up from, so it rejects an older copy and waits for its own
+// files to return.
 func TestOlderDirectoryIsRefusedWhileOpen(t *testing.T) {
 	var c Config
 	quick(&c)
@@ -153,7 +154,7 @@ func TestBriefWriteFailureIsRetried(t *testing.T) {
 func TestUnreadableEntry(t *testing.T) {
 	dir := t.TempDir()
 	raft, want := runTwice(t, dir)
-	require.NoError(t, os.Remove(filepath.Join(raft, fsmFile))) // all entries are applied again
+	require.NoError(t, os.Remove(filepath.Join(raft, fsmFile))) // forces every entry to be reapplied
 	c := Config{}
 	quick(&c)
 	var reads atomic.Int64

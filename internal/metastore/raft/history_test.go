@@ -22,14 +22,15 @@ import (
 // Kinds of client operation on one topic or user.
 const (
 	opCreate  = "create"
-	opGrow    = "grow" // one partition more, or another password
+	opGrow    = "grow" // add a partition, or change the password
 	opRead    = "read" // through the leader
 	opReplace = "replace"
 	opRemove  = "remove"
-	opFinal   = "final" // what all replicas show at the end
+	opFinal   = "final" // the state of all replicas at the end
 )
 
-// input is an operation; number makes the incarnation or the value, next that of a replacement.
+// input is an operation. number determines the incarnation or value, and next the incarnation of a
+// replacement.
 type input struct {
 	kind         string
 	user         bool
@@ -40,8 +41,8 @@ type input struct {
 // output is an operation's result.
 type output struct {
 	answer string // "ok", "exists", "absent", "other" (incarnation) or "unknown"
-	value  int    // partitions; of opFinal also:
-	number int    // incarnation, -1: absent
+	value  int    // partition count
+	number int    // opFinal only: the incarnation, or -1 if absent
 }
 
 // register is the state of one name: a topic, or a user whose value is the password.
@@ -111,7 +112,7 @@ type history struct {
 	clock atomic.Int64
 	mu    sync.Mutex // guards the fields below
 	ops   map[string][]porcupine.Operation
-	seen  map[string]int // answers
+	seen  map[string]int // count of each response
 }
 
 func newHistory() *history {
@@ -149,10 +150,10 @@ type client struct {
 	id      int
 	cluster *cluster
 	history *history
-	known   map[string]int // incarnation of a topic, as far as it knows
+	known   map[string]int // last known incarnation of each topic
 	minted  *atomic.Int64
-	nodes   []int // that it talks to
-	reads   bool  // and nothing else
+	nodes   []int // the nodes it talks to
+	reads   bool  // issue only reads
 
 	// Bugs to plant.
 	staleReads   bool // read from any replica without confirming
@@ -234,7 +235,7 @@ func (c *client) do(s *Store, i input) output {
 		if c.known[i.name] = i.number; i.kind == opReplace {
 			c.known[i.name] = i.next
 		}
-	} else if now, found := s.Get(i.name); found { // what it should have asked for
+	} else if now, found := s.Get(i.name); found { // learn the current incarnation
 		fmt.Sscanf(string(now.ID), "%x", &i.number)
 		c.known[i.name] = i.number
 	}
@@ -266,7 +267,7 @@ func (c *client) answer(err error, value int) output {
 	case errors.Is(err, metastore.ErrExists), errors.Is(err, metastore.ErrUserExists):
 		return output{answer: "exists"}
 	case errors.Is(err, metastore.ErrNoLeader), errors.Is(err, metastore.ErrClosed), errors.Is(err, metastore.ErrInvalid):
-		// Invalid is a replacement that did not know of the newest number of partitions.
+		// ErrInvalid means that a replacement used a stale partition count.
 		return output{answer: "none"}
 	case errors.Is(err, metastore.ErrUncertain) && c.falseRefusal:
 		return output{answer: "none"}

@@ -31,7 +31,7 @@ func (c *cluster) requireFenced(i int, reason string) {
 	require.ErrorContains(c.t, err, reason)
 }
 
-// replaceN2 gives up on machine 2 and starts its successor on machine 3.
+// replaceN2 marks n2 dead and starts its replacement on machine 3.
 func (c *cluster) replaceN2() {
 	c.mark(2, func(m *metastore.Member) { m.Dead = true })
 	c.impersonate(func(*Config) {})

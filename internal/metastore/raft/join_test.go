@@ -45,9 +45,8 @@ func TestUnreachablePeerBlocksBootstrap(t *testing.T) {
 	}
 }
 
-// A joiner that knows only a follower finds the leader. It votes after it has a member record, and
-// is ready after all living members know that. (V1, V5)
-//
+// A joiner that knows only a follower finds the leader. It becomes a voter once it has a member
+// record, and ready once all live members know that it votes. (V1, V5) Q-150
 func TestJoining(t *testing.T) {
 	withThree(t, func(t *testing.T, c *cluster) {
 		c.tune = func(_ int, cfg *Config) { cfg.Peers = cfg.Peers[1:2] }
@@ -106,7 +105,7 @@ func TestRemoval(t *testing.T) {
 	})
 }
 
-// A node returns at an address that no other one has among its peers.
+// A node returns at an address that is not in any other node's peer list.
 func TestOneAddressChanges(t *testing.T) {
 	withThree(t, func(t *testing.T, c *cluster) {
 		c.crash(2)

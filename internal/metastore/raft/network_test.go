@@ -18,8 +18,8 @@ type network struct {
 	listeners map[string]*listener
 	ends      map[*end]bool
 	reach     func(from, to int) bool
-	delay     time.Duration // of each write
-	prefix    string        // of addresses
+	delay     time.Duration // added to each write
+	prefix    string        // address prefix
 }
 
 func newNetwork() *network {
@@ -30,7 +30,7 @@ func newNetwork() *network {
 
 func (n *network) addr(machine int) string { return fmt.Sprint(n.prefix, machine) }
 
-// takeAddress routes the address of another machine to taker, and returns it.
+// takeAddress routes another machine's address to taker, and returns that address.
 func (n *network) takeAddress(taker, other int) string {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -67,7 +67,7 @@ type listener struct {
 	machine int
 	conns   chan net.Conn
 	closed  chan struct{}
-	started atomic.Bool // as the real port, it refuses connections before the first Accept
+	started atomic.Bool // like the real port, refuse connections until the first Accept
 }
 
 func (l *listener) Addr() net.Addr { return nil }
@@ -115,14 +115,14 @@ func (n *network) dial(from int, addr string, limit time.Duration) (net.Conn, er
 
 // end is one end of a connection.
 type end struct {
-	net.Conn // the methods that nobody calls
+	net.Conn // nil; supplies the unused methods
 	net      *network
 	machine  int
 	other    *end
 	woken    chan struct{}
 	inbox    []byte
 	closed   bool
-	refused  bool // the other machine does not know this connection
+	refused  bool // the remote machine has no record of this connection
 	deadline time.Time
 }
 

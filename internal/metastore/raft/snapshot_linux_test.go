@@ -66,7 +66,7 @@ func TestFailedSnapshots(t *testing.T) {
 	require.NoError(t, os.WriteFile(filepath.Join(s.dir, listed[0].ID, stateFile), bytes.Repeat([]byte("y"), 9000), 0o600))
 	_, _, err = s.Open(listed[0].ID)
 	require.ErrorContains(t, err, stateFile)
-	// What an older version left behind is removed.
+	// Temporary directories left by an older version are removed.
 	require.NoError(t, os.MkdirAll(filepath.Join(s.dir, "1-2-3"+tmpSuffix), 0o755))
 	_, err = openSnapshots(dir, true, slog.New(slog.DiscardHandler), &counts{})
 	require.NoError(t, err)

@@ -46,7 +46,7 @@ func contents(s metastore.Store) string {
 	return fmt.Sprintf("%sversion %d", b.String(), s.Version())
 }
 
-// populate makes one of everything.
+// populate creates a user, topics and schemas, and also updates and deletes a topic.
 func populate(t testing.TB, s metastore.Store) {
 	require.NoError(t, s.CreateUser(metastoretest.User("u")))
 	a := metastoretest.Topic("a", 1)
@@ -78,7 +78,7 @@ func TestImport(t *testing.T) {
 	want := contents(l)
 	require.NoError(t, l.Close())
 
-	// Not while another process may change it.
+	// The import must not run while another process holds the lock.
 	root, err := vfs.OS{}.OpenRoot(dir, false)
 	require.NoError(t, err)
 	defer root.Close()
@@ -88,7 +88,7 @@ func TestImport(t *testing.T) {
 	require.ErrorIs(t, err, vfs.ErrLocked)
 	require.NoError(t, lock.Close())
 
-	// A start that was interrupted leaves something behind.
+	// Simulate the leftovers of an interrupted start.
 	require.NoError(t, os.MkdirAll(filepath.Join(dir, newDir, "snapshots", "half"), 0o700))
 	for life := range 3 {
 		s := open(t, dir, Config{})
@@ -102,11 +102,11 @@ func TestImport(t *testing.T) {
 		if life == 0 { // interrupted before the rename of Local's directory
 			require.NoError(t, os.Rename(filepath.Join(dir, importedDir), filepath.Join(dir, localDir)))
 		}
-		if life == 1 { // nothing but Raft's own files is needed
+		if life == 1 { // Raft's own files are sufficient
 			require.NoError(t, os.Remove(filepath.Join(dir, raftDir, fsmFile)))
 		}
 	}
-	// Somebody went back to Local and made changes: there are two metastores.
+	// Someone reverted to Local and made changes, so the two metastores have diverged.
 	require.NoError(t, os.Rename(filepath.Join(dir, importedDir), filepath.Join(dir, localDir)))
 	l = localAt()
 	require.NoError(t, l.Create(metastoretest.Topic("elsewhere", 9)))
@@ -234,7 +234,7 @@ func TestStaleAndUndecodableEntries(t *testing.T) {
 	require.ErrorIs(t, f.Response().(error), errStale)
 	require.Equal(t, want, contents(s))
 	require.EqualValues(t, 5, s.Status().UndecodedEntries)
-	// Raft counts an entry as applied a moment after the replica has answered.
+	// Raft counts an entry as applied shortly after the replica returns its result.
 	require.Eventually(t, func() bool { return s.current().raft.AppliedIndex() == s.Status().DurableIndex }, time.Minute, time.Millisecond)
 	require.NoError(t, s.Close())
 	require.Equal(t, want, contents(open(t, dir, Config{})))
@@ -294,7 +294,7 @@ func TestSingleNodeStatus(t *testing.T) {
 	s := open(t, dir, Config{Logger: slog.New(slog.NewTextHandler(&logged, nil))})
 	require.NoError(t, s.Ready())
 	populate(t, s)
-	// a change returns when the replica has it, and Raft counts it as applied a moment later
+	// A change returns once the replica has it, but Raft counts it as applied slightly later.
 	require.NoError(t, s.AwaitCaughtUp(t.Context()))
 	st := s.Status()
 	require.IsType(t, &hraft.InmemTransport{}, s.current().trans.transport)

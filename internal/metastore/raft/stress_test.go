@@ -76,7 +76,7 @@ func (w *nemesis) restore(i int) {
 }
 
 // lose replaces a volume, often while one node lags and the third is down. As in a rolling
-// replacement, the volume before must have been ready.
+// replacement, it first waits for the previously replaced volume to become ready.
 func (w *nemesis) lose(one, lags int, replace func()) {
 	for _, s := range w.running() {
 		if !s.settled.Load() {
@@ -105,7 +105,7 @@ func stress(t *testing.T, plant func(*client)) *history {
 		minted := &atomic.Int64{}
 		for id := range 6 {
 			cl := &client{id: id, cluster: c, history: h, known: map[string]int{}, minted: minted}
-			if cl.nodes = []int{0, 1, 2}; id < 3 { // a cut does not make all clients wait at one node
+			if cl.nodes = []int{0, 1, 2}; id < 3 { // so that a partition cannot block every client on one node
 				cl.nodes = []int{id}
 			}
 			cl.reads = id == 0

@@ -30,8 +30,8 @@ func TestVolumeLost(t *testing.T) {
 	})
 }
 
-// One voter lags, one loses the confirmed topic with its volume, and the third is briefly down.
-// Nobody may lead until it is back. (V1, V2, V3) AVL-13
+// One voter lags, one loses the confirmed topic with its volume, and the third is briefly down. No
+// leader may be elected until the third is back. (V1, V2, V3) AVL-13
 func TestWipedVoter(t *testing.T) {
 	testsize.Require(t, testsize.Default)
 	for _, restored := range []bool{false, true} {
@@ -53,7 +53,7 @@ func TestWipedVoter(t *testing.T) {
 	}
 }
 
-// Peers recognise an older copy that nobody has declared, of a leader and of a follower. (V3)
+// Peers detect a leader or follower that was restored from an older copy without declaring it. (V3)
 func TestUndeclaredCopy(t *testing.T) {
 	testsize.Require(t, testsize.Default)
 	for i := range 2 {
@@ -74,7 +74,7 @@ func TestUndeclaredCopy(t *testing.T) {
 	}
 }
 
-// After a recovery, a volume of the former cluster returns only as a new server. (V6)
+// After a recovery, a volume from the former cluster can rejoin only as a new server. (V6)
 func TestRecover(t *testing.T) {
 	withThree(t, func(t *testing.T, c *cluster) {
 		c.create(1, "a")

@@ -23,7 +23,7 @@ func TestHandlerSeesCallerAndDeadline(t *testing.T) {
 	})
 }
 
-// longer is the request of opEcho with a field that b does not know.
+// longer is an opEcho request with an extra field that b does not know.
 type longer struct{ newer bool }
 
 func (m *longer) Fields(c *wire.Codec) {
@@ -86,7 +86,7 @@ func TestCancelWakesOnlyItsHandler(t *testing.T) {
 		r.slow(opOther, Messaging, 2*time.Second)
 		early, p, other := r.start(opTest, 0), r.start(opTest, 0), r.start(opOther, 0)
 		r.start(opTest, 0)
-		early.Cancel() // during the dial that it caused
+		early.Cancel() // while the dial that it triggered is in progress
 		r.requireFailure(early.Wait(nil), ErrNotSent, ErrCancelled)
 		require.False(t, p.Await(r.Now().Add(time.Second)))
 		p.Cancel()
@@ -103,7 +103,7 @@ func TestUndoRunsOnlyIfReplyWasMissed(t *testing.T) {
 	const handling = 100 * time.Millisecond
 	for name, c := range map[string]struct {
 		cancelAfter  time.Duration
-		held, broken bool // the reply
+		held, broken bool // whether the reply is held up, and whether the session breaks
 		undone       int
 	}{
 		"during the handler":     {handling / 2, false, false, 1},

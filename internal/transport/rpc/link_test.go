@@ -13,7 +13,7 @@ import (
 	"narad/sim"
 )
 
-// changes checks that up and down alternate, and counts them.
+// changes counts a peer's link changes and checks that up and down alternate.
 func (r *rig) changes(e *Endpoint, peer string, inbound bool) *int {
 	n := new(int)
 	e.Watch(func(c Change) {

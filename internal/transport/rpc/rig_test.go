@@ -20,7 +20,7 @@ const (
 // rig is a simulation with two nodes. The test runs on a, and b serves.
 type rig struct {
 	*testing.T
-	*env.Env // of a
+	*env.Env // a's environment
 	w        *sim.World
 	client   *sim.Machine
 	server   *sim.Machine
@@ -39,7 +39,7 @@ func echo(r *Request) (wire.Message, error) {
 	return &m, r.Decode(&m)
 }
 
-// inWorld runs a test. It fails if a task outlives the Close of the endpoints.
+// inWorld runs a test in a simulation. It fails if any task outlives the endpoints' Close.
 func inWorld(t *testing.T, seed uint64, test func(r *rig)) *sim.World {
 	w := sim.New(sim.Options{Seed: seed, Policy: sim.Policy{Kind: sim.Uniform}})
 	r := &rig{T: t, w: w, client: w.Machine("a", sim.MachineConfig{})}
@@ -79,7 +79,7 @@ func (r *rig) start(op wire.Op, budget time.Duration) *Pending {
 	return r.a.Start(Call{Peer: "b", Op: op, Budget: budget})
 }
 
-// slow makes b take d for an operation. It returns the count of the runs.
+// slow makes b take d to handle op. It returns a counter of handler runs.
 func (r *rig) slow(op wire.Op, class Class, d time.Duration) *int {
 	runs := new(int)
 	r.b.Handle(op, class, func(*Request) (wire.Message, error) {
@@ -101,7 +101,7 @@ func (r *rig) undoable(d time.Duration, m wire.Message) *int {
 	return undone
 }
 
-// raw opens a session to b that has no endpoint behind it.
+// raw opens a bare session to b, bypassing a's endpoint.
 func (r *rig) raw() env.Session {
 	s, err := r.client.Net().Dial("b", "b", env.Forever)
 	require.NoError(r, err)

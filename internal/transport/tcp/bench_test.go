@@ -40,7 +40,7 @@ func ownCall(b *testing.B, class rpc.Class) func() error {
 	return func() error { return client.Call(call, nil) }
 }
 
-// health serves a unary call whose code comes with gRPC.
+// health serves a unary call whose generated code ships with gRPC.
 type health struct {
 	grpc_health_v1.UnimplementedHealthServer
 }

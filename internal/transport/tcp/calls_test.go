@@ -32,7 +32,7 @@ func caller(t testing.TB, class rpc.Class, h rpc.Handler) *rpc.Endpoint {
 	return client
 }
 
-// The simulator runs one task at a time, and uses no call twice. This test does both.
+// This test covers what the simulator does not: truly parallel tasks and reused call objects.
 func TestParallelCallersGetTheirOwnReplies(t *testing.T) {
 	for _, class := range []rpc.Class{rpc.Inline, rpc.Transfers} {
 		client := caller(t, class, func(r *rpc.Request) (wire.Message, error) {

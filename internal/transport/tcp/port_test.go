@@ -39,7 +39,7 @@ func open(t testing.TB, node string, c Config) *Port {
 
 func (p *Port) addr() string { return p.listener.Addr().String() }
 
-// greeter is a node that writes a word to each admitted stream.
+// greeter starts a node that writes "welcome" to each admitted stream.
 func greeter(t testing.TB, c Config) *Port {
 	p := open(t, "b", c)
 	p.services[forStreams].started.Store(true)
@@ -64,7 +64,7 @@ func visit(t *testing.T, c Config, addr string) error {
 	return err
 }
 
-// rest returns the bytes that come before the other end hangs up.
+// rest reads until the other end hangs up.
 func rest(t *testing.T, c net.Conn) []byte {
 	defer c.Close()
 	c.SetReadDeadline(time.Now().Add(time.Minute))

@@ -15,7 +15,7 @@ import (
 
 var update = flag.Bool("update", false, "write the golden files")
 
-// samples holds one value or more of each message, by the name of its golden file.
+// samples holds at least one value of each message type, keyed by golden file name.
 var samples = map[string]Message{}
 
 // sample adds a message to the golden test and to the fuzz target.

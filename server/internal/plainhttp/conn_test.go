@@ -24,7 +24,7 @@ func post(target, body string) string {
 
 func get(target string) string { return "GET " + target + plainTail + "\r\n" }
 
-// newServer returns a server without a listener that takes any path.
+// newServer returns a server that has no listener and treats every path as plain.
 func newServer() *Server {
 	return &Server{
 		web: &http.Server{
@@ -37,7 +37,7 @@ func newServer() *Server {
 	}
 }
 
-// pipeConn returns a connection that nobody serves, and its client.
+// pipeConn returns a connection that is not being served, and its client end.
 func pipeConn(t testing.TB) (*conn, net.Conn) {
 	client, server := net.Pipe()
 	t.Cleanup(func() {
@@ -83,7 +83,7 @@ func TestPlainHeadsAreSmall(t *testing.T) {
 	}
 }
 
-// Date is the time of the response, which may be long after the request.
+// The Date header is the time of the response, which may be long after the request.
 func TestDate(t *testing.T) {
 	c, _ := pipeConn(t)
 	c.began = time.Now().Add(-time.Hour)
@@ -95,7 +95,8 @@ func TestDate(t *testing.T) {
 	require.False(t, at.Before(before), text)
 }
 
-// The first head's timeout starts with the connection, even if net/http reads the rest of it.
+// The first request's header timeout starts when the connection opens, even if net/http reads the
+// rest of the head.
 func TestHeaderTimeoutIsHandedOver(t *testing.T) {
 	const timeout = 5 * time.Second
 	c, client := pipeConn(t)
