@@ -26,7 +26,7 @@
 //	lifecycle  node.go health.go errors.go events.go
 //	members    heartbeat.go (every node) controller.go (the leader) status.go removed.go
 //	placement  planner.go (chooses moves) progress.go (detects stuck ones) moves.go
-//	           decommission.go
+//	           decommission.go work.go (reports from package move)
 //	topics     topics.go follow.go (waits for replicas) stats.go
 //	messages   produce.go commit.go consume.go ack.go ackqueue.go (forwards acks)
 package cluster

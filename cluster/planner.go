@@ -44,7 +44,7 @@ func needsPlanning(s *metastore.State) bool {
 	return slices.ContainsFunc(s.Members(), changing) || len(s.Moves()) > 0
 }
 
-// plan proposes the planner's steps. It contacts the store only if there is one.
+// plan proposes the planner's steps. It makes no proposal if there is nothing to do.
 func (c *controller) plan(term uint64) {
 	n, t := c.node, &c.tracker
 	s := n.State()

@@ -66,7 +66,7 @@ func routeOf(at metastore.PartitionEpoch, to string) route {
 type routeHistory struct {
 	StuckMove // Reason is the last failure, and empty after progress
 
-	at       metastore.PartitionEpoch // of the latest move
+	at       metastore.PartitionEpoch // epoch of the latest move
 	stuck    bool                     // the latest move is stuck now
 	restarts int
 	failures int // how often it became stuck while the source was up

@@ -14,7 +14,7 @@ const reportWait = 2 * time.Second
 // Status is a node's report on itself.
 type Status struct {
 	Volume    string
-	Version   uint64 // of its replica
+	Version   uint64 // metastore version of its replica
 	Leaving   bool   // it has reached the last step of its decommission
 	Producing int64  // produces in progress
 	Backlog   uint64 // accepted messages that may not be in their partitions yet
@@ -26,7 +26,7 @@ type Status struct {
 	Faulty         bool     // NotReady has a cause other than a full disk or a decommission
 	DiskFull       bool     // it is below its free-space floor
 	HasRoom        bool     // the opposite; an older release reports neither
-	MoveRoom       int64    // see engine.Engine.MoveRoom
+	MoveRoom       int64    // see engine.Internals.MoveRoom
 	Degraded       []string // see Node.Degraded
 	Refused        int      // partitions that it owns and cannot serve
 	FailedBeats    int64    // heartbeats since the last acknowledged one
@@ -99,7 +99,7 @@ type MemberView struct {
 	Silence     time.Duration // since its last heartbeat; 0 if the leader did not respond
 	Status      *Status       // nil if the member was not asked or did not respond
 	StatusErr   error
-	Stuck       []StuckMove  // of its partitions, according to the leader
+	Stuck       []StuckMove  // stuck moves of its partitions, according to the leader
 	BrokenLinks []BrokenLink // only if all members were asked
 }
 

@@ -26,13 +26,13 @@ func (n *Node) CreateTopic(spec engine.TopicSpec, guards ...metastore.Guard) (en
 		return engine.Topic{}, err
 	}
 	n.awaitForming()
-	// Others can use the topic as soon as it exists, so the wait comes first.
+	// Wait first, because others can use the topic as soon as it exists.
 	if err := n.awaitEnd(spec.Name); err != nil {
 		return engine.Topic{}, err
 	}
 	t, err := n.Engine.CreateTopic(spec, guards...)
 	if err == nil {
-		err = n.awaitEnd(spec.Name) // a delete may have come in between
+		err = n.awaitEnd(spec.Name) // a delete may have raced with the create
 	}
 	return t, n.Spread(err)
 }

@@ -48,7 +48,7 @@ type feed struct {
 
 	mu       sync.Mutex // guards the fields below and the workers' progress
 	workers  []*worker  // copy-on-write
-	version  uint64     // of followed
+	version  uint64     // metastore version of followed
 	unsaved  bool
 	draining bool // workers start no more batches for remote children
 }

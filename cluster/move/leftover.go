@@ -209,7 +209,7 @@ func (l *leftover) in(do func(vfs.Dir) error) error {
 
 // settle removes or quarantines the copy, unless a move needs it (M8, M9).
 func (l *leftover) settle() error {
-	state := l.node.State() // after the listing, so that it is not older than the copy
+	state := l.node.State() // read after the listing, so it is no older than the copy
 	a, found := state.Assignment(l.at)
 	switch me := l.node.Volume(); {
 	case l.Kind == topicdir.Spare:

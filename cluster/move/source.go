@@ -35,8 +35,8 @@ type source struct {
 	*move
 	to string
 
-	offered atomic.Bool  // by this process
-	sealed  atomic.Bool  // at the request of the target
+	offered atomic.Bool  // this process has offered the partition
+	sealed  atomic.Bool  // the target has asked to seal it
 	renewAt atomic.Int64 // env.Instant
 	askedAt atomic.Int64 // env.Instant of the target's last request
 }

@@ -52,7 +52,7 @@ const (
 type target struct {
 	*move
 	began     env.Instant
-	sealedAt  env.Instant  // of the first request to seal, or Forever
+	sealedAt  env.Instant  // time of the first seal request, or Forever
 	badCopies int          // copies that could not be verified
 	whole     bool         // as in the manifest
 	missed    int64        // base of the file whose chunk failed in the last round, or NoEnd

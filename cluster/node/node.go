@@ -69,7 +69,7 @@ func (n *Node) PurgeTopic(name string, guards ...metastore.Guard) (t engine.Topi
 	return t, err
 }
 
-// Close stops gracefully.
+// Close shuts the node down gracefully.
 func (n *Node) Close() error {
 	if n.mover != nil {
 		n.mover.Close()

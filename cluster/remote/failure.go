@@ -93,7 +93,7 @@ type Failure struct {
 	message int           // 1-based index of the rejected message; 0 if unknown
 }
 
-// Failf returns a failure.
+// Failf returns a Failure of class c with a formatted message.
 func Failf(c Class, format string, args ...any) *Failure {
 	return &Failure{Class: c, Why: fmt.Sprintf(format, args...)}
 }

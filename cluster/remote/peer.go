@@ -38,7 +38,7 @@ type peer struct {
 	inFlight   int64
 	waiters    []*env.Event // lanes waiting for an in-flight slot
 	chunkBytes int
-	accepted   int // since chunkBytes changed
+	accepted   int // requests accepted since chunkBytes last changed
 	contact    Contact
 }
 

@@ -48,7 +48,7 @@ type Remotes struct {
 	loop    *env.Loop
 	unwatch func()
 	checks  *env.Group
-	scope   scope // of checks
+	scope   scope // cancels the checks
 
 	mu      sync.Mutex       // guards the fields below and the state of peers, targets and sinks
 	state   *metastore.State // the state that peers and targets reflect

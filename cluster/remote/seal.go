@@ -23,7 +23,7 @@ type secret string
 
 var zeroNonce [12]byte
 
-// must wraps functions that fail only on invalid sizes. All sizes here are constant.
+// must wraps calls that cannot fail with the arguments used here, such as constant key sizes.
 func must[T any](v T, err error) T {
 	if err != nil {
 		panic(err)

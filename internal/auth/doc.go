@@ -13,8 +13,8 @@
 //	A5  Concurrent requests with the same new credentials share one bcrypt run. Cancelling one
 //	    request does not fail the others.
 //	A6  At most 2 passwords are hashed at once.
-//	A7  Passwords, hashes and credentials are never logged, never included in an error, and never
-//	    kept longer than a request.
+//	A7  Passwords, hashes and credentials are never logged or included in an error. A password is
+//	    never kept longer than the requests that carry it.
 //
 // # Credentials
 //

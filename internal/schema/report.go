@@ -98,7 +98,7 @@ func escapeToken(token string) string {
 // cut truncates text to maxText bytes of valid UTF-8.
 func cut(text string) string { return truncate(strings.ToValidUTF8(text, "\uFFFD"), maxText) }
 
-// truncate shortens text to at most limit bytes, ending in "…", without splitting a character.
+// truncate shortens text to no more than most bytes, ending in "…", without splitting a character.
 func truncate(text string, most int) string {
 	const more = "…"
 	if len(text) <= most {

@@ -39,7 +39,7 @@ func (p *process) ask(request string) (net.Conn, *bufio.Reader) {
 // awaitInFlight waits until the metrics show n requests in flight.
 func (p *process) awaitInFlight(n int) {
 	p.t.Helper()
-	want := fmt.Sprintf("\nnarad_http_requests_in_flight %d\n", n+1) // plus the metrics request itself
+	want := fmt.Sprintf("\nnarad_http_requests_in_flight %d\n", n+1) // plus the scrape itself
 	require.Eventually(p.t, func() bool {
 		resp, err := http.Get("http://" + p.addr + "/metrics")
 		require.NoError(p.t, err)

@@ -154,7 +154,7 @@ func TestBriefWriteFailureIsRetried(t *testing.T) {
 func TestUnreadableEntry(t *testing.T) {
 	dir := t.TempDir()
 	raft, want := runTwice(t, dir)
-	require.NoError(t, os.Remove(filepath.Join(raft, fsmFile))) // forces every entry to be reapplied
+	require.NoError(t, os.Remove(filepath.Join(raft, fsmFile))) // forces a full replay
 	c := Config{}
 	quick(&c)
 	var reads atomic.Int64

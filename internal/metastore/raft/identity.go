@@ -127,7 +127,8 @@ func (s *Store) fence(reason string) error {
 	return errors.Join(fencedError(reason), s.updateVolume(func(v *volume) { v.Fenced = reason }))
 }
 
-// stopIfFenced waits for a verdict. It stops the node before it writes, as the disk may be stalled.
+// stopIfFenced waits for a verdict. It stops the node before recording the verdict, because the
+// disk may be stalled.
 func (s *Store) stopIfFenced() {
 	select {
 	case <-s.fenced.ended:
@@ -196,9 +197,10 @@ type process struct {
 	id             hraft.ServerID
 	instance, addr string
 	dirBirth       int64
-	// predecessor is the instance that seemed to have exited when this one appeared, and outlived
-	// the one that this process has proved to be a copy. A cloned VM that takes the IP address
-	// resets its connections just as a reboot does, so only the original's return exposes it.
+	// predecessor identifies the process that appeared to have exited when this one started.
+	// outlived identifies the process that this one has proved to be a copy. A cloned VM that takes
+	// over the IP address resets connections just as a reboot does, so only the original's return
+	// exposes it.
 	predecessor, outlived string
 
 	ctx    context.Context // cancelled when the process is superseded

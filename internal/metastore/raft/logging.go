@@ -103,8 +103,8 @@ func (l *logger) StandardWriter(o *hclog.StandardLoggerOptions) io.Writer {
 // longer than a normal election.
 const noLeaderWarning = 5 * time.Second
 
-// stateLogger logs leader changes, loss of the leader and unresponsive members. It is silent on a
-// single node.
+// event holds the state for logging leader changes, loss of the leader and unresponsive members.
+// Nothing is logged on a single node.
 type event struct {
 	instance *instance
 	leader   hraft.ServerID
@@ -112,7 +112,7 @@ type event struct {
 	silent   map[hraft.ServerID]bool
 }
 
-// logStateChanges runs a stateLogger until the instance stops.
+// logStateChanges logs Raft state changes until the instance stops.
 func (l *instance) logStateChanges() {
 	seen := make(chan hraft.Observation, 64)
 	o := hraft.NewObserver(seen, false, nil)

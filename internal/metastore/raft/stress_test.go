@@ -105,7 +105,7 @@ func stress(t *testing.T, plant func(*client)) *history {
 		minted := &atomic.Int64{}
 		for id := range 6 {
 			cl := &client{id: id, cluster: c, history: h, known: map[string]int{}, minted: minted}
-			if cl.nodes = []int{0, 1, 2}; id < 3 { // so that a partition cannot block every client on one node
+			if cl.nodes = []int{0, 1, 2}; id < 3 { // so one isolated node cannot block all clients
 				cl.nodes = []int{id}
 			}
 			cl.reads = id == 0
