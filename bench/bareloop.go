@@ -11,7 +11,7 @@ type bareLoop struct {
 	file  vfs.File
 	block []byte
 	size  int64 // size of the prewritten file; 0: the file grows with each write
-	at    int64 // where the next block is written
+	at    int64 // offset of the next write
 }
 
 // newBareLoop creates the file name in root. If size is not 0, it prewrites that many bytes and the

@@ -17,8 +17,8 @@ import (
 	"narad/internal/testsize"
 )
 
-// For each write, the meter counts the time since the oldest ack in it. Acks after the snapshot
-// belong to the next write.
+// The meter measures each write from the oldest ack that it covers. Acks after the snapshot belong
+// to the next write.
 func TestMeter(t *testing.T) {
 	m := newMeter(1)
 	m.ack(0)
@@ -38,7 +38,7 @@ func TestMeter(t *testing.T) {
 	require.Less(t, m.latePage[1], m.latePage[0])
 }
 
-// Every design writes all acks to the disk.
+// Every design eventually syncs every ack.
 func TestDesigns(t *testing.T) {
 	for _, d := range []Design{twoCadences, eachTick, parallelTick} {
 		t.Run(d.Name, func(t *testing.T) {
@@ -81,7 +81,7 @@ func TestMeasure(t *testing.T) {
 	require.Positive(t, c.Close)
 }
 
-// The judge finds an undone ack with its age, and notices that it is older than promised.
+// judge reports undone acks with their age, and detects one outside the guaranteed window.
 func TestReturnedJudge(t *testing.T) {
 	r := Returned{Promised: 100}
 	acks := map[messageID]int64{{0, 1}: 1000, {0, 2}: 1900, {1, 1}: 1950}
@@ -134,8 +134,8 @@ func isState(name string) bool { return len(name) > 9 && name[len(name)-9:] == "
 
 func (lyingFile) Sync() error { return nil }
 
-// After a power loss, a correct disk undoes at most the promised acks. A disk that ignores syncs
-// undoes more, and the benchmark notices it.
+// On a correct disk, a power loss undoes only acks within the guaranteed window. A disk that
+// ignores syncs loses older ones, which the benchmark must detect.
 func TestPowerCut(t *testing.T) {
 	testsize.Require(t, testsize.Default)
 	o := Options{Dir: t.TempDir(), Quick: true, Progress: t.Logf}
@@ -170,9 +170,8 @@ func TestJudge(t *testing.T) {
 	require.Equal(t, refuted, judgeFlat(1.3, 1.2))
 }
 
-// Each round is compared with the rounds of ten before and after it. So the ratios are right even
-// if the machine becomes slower and slower. A round without measurable work does not cause a
-// failure.
+// Each round is compared with the baseline rounds on either side, so ratios stay correct on a
+// machine that is slowing down. A round with no measurable work is not an error.
 func TestCompare(t *testing.T) {
 	r := compare(costs{{cpu: 10}, {cpu: 20}, {cpu: 30}, {cpu: 40}}, costs{{cpu: 15}, {cpu: 50}, {cpu: 70}}, false)
 	require.Equal(t, comparison{cost{cpu: 25}, cost{cpu: 50}, 2, []report.Ratio{1, 2, 2}}, r)
@@ -189,7 +188,7 @@ func TestCompare(t *testing.T) {
 	require.NoError(t, err)
 }
 
-// If a part fails, the other parts still run, and its results so far are kept.
+// A failed part keeps its partial results and does not stop the others.
 func TestGrowthParts(t *testing.T) {
 	part := func(name string, rows int, err error) growthPart {
 		return growthPart{name, func() (report.Section, error) {
@@ -220,7 +219,7 @@ func TestGrowthParts(t *testing.T) {
 	require.EqualError(t, err, `growth has no part "e"; the parts are a, b, c, d`)
 }
 
-// This test runs Growth with small sizes and checks that every section has numbers.
+// Run Growth's parts at small sizes and check that each produces results.
 func TestGrowthSections(t *testing.T) {
 	testsize.Require(t, testsize.Long)
 	o := Options{Dir: t.TempDir(), Quick: true, Progress: t.Logf}

@@ -21,15 +21,15 @@ type Options struct {
 	Dir string
 	// Quick runs a smoke test, whose results are meaningless.
 	Quick bool
-	// Progress prints the current step.
+	// Progress reports the current step.
 	Progress func(format string, args ...any)
 	// Child returns a process that runs [Traffic] in dir. Cadence kills it.
 	Child func(dir string, interval time.Duration) *exec.Cmd
-	// Server starts a server with its data in dir. If it is nil, Growth skips the part over HTTP.
+	// Server starts a server with its data in dir. If nil, Growth skips the HTTP part.
 	Server func(dir string) (*load.Server, error)
 	// Big adds measurements that take minutes.
 	Big bool
-	// Only is the name of the only part of Growth to run. Empty: all parts.
+	// Only restricts Growth to the named part. Empty means all parts.
 	Only string
 
 	injectFaults func(vfs.FS) vfs.FS // for tests: injects faults above the recorder
@@ -47,11 +47,11 @@ func pick[T any](o Options, quick, full T) T {
 type Cell struct {
 	Design  Design `json:"design"`
 	Dirty   int    `json:"dirty"`   // number of partitions with continuous acks
-	Payload int    `json:"payload"` // bytes of a message
+	Payload int    `json:"payload"` // message size in bytes
 	Writers int    `json:"writers"` // number of concurrent producers
 
 	Tick     report.Latency `json:"tick"`     // duration of a tick
-	Writeout report.Latency `json:"writeout"` // duration of the sync of one partition
+	Writeout report.Latency `json:"writeout"` // time to sync one partition
 	// LatePage is the time from an ack until it reaches the page cache, during which a process
 	// crash undoes it.
 	LatePage report.Latency `json:"late_page"`
@@ -62,17 +62,17 @@ type Cell struct {
 	Idle     float64        `json:"commits_beside_idle"` // produce rate without acks, before and after
 	Syncs    float64        `json:"syncs_per_second"`
 	OwnSyncs float64        `json:"committer_syncs_per_second"` // syncs of consumer state
-	First    time.Duration  `json:"first_tick_ns"`              // longest tick with first writes
-	// Close is the duration of closing the design after acks in every partition.
+	First    time.Duration  `json:"first_tick_ns"`              // longest tick during the initial writes
+	// Close is the time to shut down with pending acks in every partition.
 	Close    time.Duration `json:"close_ns"`
 	Bytes    float64       `json:"bytes_per_second"`
-	OwnBytes float64       `json:"committer_bytes_per_second"` // bytes of consumer state
+	OwnBytes float64       `json:"committer_bytes_per_second"` // consumer state bytes
 }
 
 // OfIdle returns the produce rate with concurrent acks, relative to the rate without.
 func (c Cell) OfIdle() float64 { return c.Commits / c.Idle }
 
-// ackEvery is the time between two acks in the same partition.
+// ackEvery is the interval between acks on one partition.
 const ackEvery = 50 * time.Millisecond
 
 // measure runs the benchmark for one combination of parameters.
@@ -135,7 +135,7 @@ func (o Options) fill(c *Cell, m *meter, design persister, prod *producers, file
 	stop = ackAll(m, design)
 	busy, err := prod.run(beside)
 	done := files.Counts().Since(before)
-	err = errors.Join(err, ticked(m)) // on a slow disk a tick can take longer than the produces
+	err = errors.Join(err, ticked(m)) // on a slow disk, one tick can outlast the produce phase
 	stop()
 	if err != nil {
 		return err
@@ -160,7 +160,7 @@ func (c *Cell) fromMeter(m *meter) {
 	c.LatePage, c.LateDisk = report.Distribution(m.latePage), report.Distribution(m.lateDisk)
 }
 
-// ackAll acks a message in every partition each ackEvery, until stop is called.
+// ackAll acks one message per partition every ackEvery, until stop is called.
 func ackAll(m *meter, p persister) (stop func()) {
 	quit, done := make(chan struct{}), make(chan struct{})
 	go func() {
@@ -181,10 +181,10 @@ func ackAll(m *meter, p persister) (stop func()) {
 	return func() { close(quit); <-done }
 }
 
-// primeLimit is how long the benchmark waits for the first writes of all partitions, or for a tick.
+// primeLimit bounds the wait for the initial writes, or for a tick.
 const primeLimit = time.Minute
 
-// primed waits until the state of n partitions has been written for the first time.
+// primed waits for the initial state write of n partitions.
 func primed(m *meter, n int) error {
 	for start := time.Now(); m.windowCount() < n; time.Sleep(time.Millisecond) {
 		if time.Since(start) > primeLimit {
@@ -195,7 +195,7 @@ func primed(m *meter, n int) error {
 	return ticked(m)
 }
 
-// ticked waits until a tick has finished since the last reset of the meter.
+// ticked waits until a tick has completed since the meter was last reset.
 func ticked(m *meter) error {
 	for start := time.Now(); m.longestTick() == 0; time.Sleep(time.Millisecond) {
 		if time.Since(start) > primeLimit {

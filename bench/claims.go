@@ -36,7 +36,7 @@ func judge(ratio, wanted float64) string {
 	return refuted
 }
 
-// judgeFlat checks a claim that a cost does not grow: ratio must not exceed most.
+// judgeFlat checks a claim of constant cost: ratio must not exceed most.
 func judgeFlat(ratio, most float64) string {
 	if ratio <= most {
 		return reproduced
@@ -118,7 +118,7 @@ func (o Options) codeClaims() ([]Claim, error) {
 	}, nil
 }
 
-// diskClaims measures the claims about the committer on this disk.
+// diskClaims measures the committer's claims on this disk.
 func (o Options) diskClaims() ([]Claim, error) {
 	cells := map[string]Cell{}
 	for _, want := range []struct {

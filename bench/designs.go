@@ -12,23 +12,22 @@ import (
 	"narad/internal/base"
 )
 
-// Design is a way to persist the settled offsets of partitions.
+// Design is a strategy for persisting consumer offsets.
 type Design struct {
 	Name string `json:"name"`
-	// T is the time between two ticks. A tick writes the state of changed partitions to the page
-	// cache.
+	// T is the tick interval. Each tick writes the state of dirty partitions to the page cache.
 	T        time.Duration `json:"t_ns"`
-	D        time.Duration `json:"d_ns"`     // time between two syncs of the same partition
+	D        time.Duration `json:"d_ns"`     // sync interval per partition
 	Parallel int           `json:"parallel"` // number of concurrent syncs
-	// Real selects the real committer, which derives T from D. Other designs are models that issue
-	// the same writes and syncs without its safety, so that other parameters can be measured.
+	// Real selects the real committer, which derives T from D. Otherwise a model issues the same
+	// writes and syncs without the safety guarantees, so that other parameters can be measured.
 	Real bool `json:"real"`
 }
 
-// tickTime is T of the designs that are compared.
+// tickTime is the T shared by the compared designs.
 const tickTime = 100 * time.Millisecond
 
-// The designs that are compared with each other.
+// The compared designs.
 var (
 	twoCadences = Design{
 		Name: "two cadences", T: tickTime, D: time.Second, Parallel: 1, Real: true,
@@ -65,7 +64,7 @@ func makePartitions(root vfs.Dir, n int) error {
 
 func partitionDir(i int) string { return fmt.Sprintf("p%d", i) }
 
-// real is the committer of this module.
+// real adapts the production committer.
 type real struct{ *committer.Committer }
 
 func startCommitter(e *env.Env, root vfs.Dir, m *meter, d Design) (persister, error) {
@@ -93,8 +92,8 @@ func startCommitter(e *env.Env, root vfs.Dir, m *meter, d Design) (persister, er
 
 func (r real) Dirty(i int) { r.Committer.Dirty(base.Key{Topic: "t", Partition: int32(i)}) }
 
-// model imitates the committer. In each tick it writes one sector for each changed partition. It
-// syncs the file of each partition once in D, and distributes these syncs over the ticks.
+// model imitates the committer. Each tick writes one sector per dirty partition. Each partition's
+// file is synced once per D, with the syncs spread across ticks.
 type model struct {
 	d     Design
 	m     *meter
@@ -110,7 +109,7 @@ type model struct {
 	since   []time.Time // time of the first write since the last sync
 }
 
-// windowBytes is the size of a small state in the file consumer.ahead.
+// windowBytes is the size of a small state record in consumer.ahead.
 const windowBytes = vfs.SectorSize
 
 func startModel(root vfs.Dir, m *meter, d Design) (persister, error) {
@@ -131,7 +130,7 @@ func startModel(root vfs.Dir, m *meter, d Design) (persister, error) {
 	return s, nil
 }
 
-// openWindow creates the state file of a partition and makes it durable, like the committer.
+// openWindow durably creates a partition's state file, as the committer does.
 func openWindow(root vfs.Dir, name string) (vfs.File, error) {
 	d, err := root.OpenDir(name)
 	if err != nil {
@@ -191,7 +190,7 @@ func (s *model) run() error {
 	}
 }
 
-// tick writes the state of all changed partitions and syncs the files that are due in this turn.
+// tick writes the state of all dirty partitions and syncs the files that are due this turn.
 func (s *model) tick(turn, turns int) (worked bool, err error) {
 	s.mu.Lock()
 	dirty := s.dirty
@@ -221,7 +220,7 @@ func (s *model) tick(turn, turns int) (worked bool, err error) {
 	return len(dirty)+len(due) > 0, s.syncAll(due)
 }
 
-// syncAll syncs the files of partitions, s.d.Parallel of them at the same time.
+// syncAll syncs the due partitions' files, s.d.Parallel at a time.
 func (s *model) syncAll(due []int) error {
 	next := make(chan int, len(due))
 	for _, i := range due {

@@ -20,10 +20,11 @@
 //
 //	cadence.go, designs.go, meter.go, producers.go  consumer state: measurements, compared designs,
 //	                                                delays, and the effect on produces
-//	returned.go, traffic.go                      acks that a crash undoes
-//	claims.go, gobench.go                        figures in the specification
-//	growth.go                                    the parts of Growth and their tables
-//	growcost.go                                  how the cost of a message is measured
-//	growengine.go, growdisk.go, growstate.go     engines with many topics, partitions, messages …
-//	rawloop.go, rawbatch.go                      comparison with bare writes and syncs
+//	returned.go, traffic.go                         acks that a crash undoes
+//	claims.go, gobench.go                           figures in the specification
+//	growth.go                                       Growth's parts and their tables
+//	growcost.go                                     measuring per-message cost
+//	growengine.go, growdisk.go, growstate.go        engines with many topics, partitions, messages
+//	growchildren.go                                 topics with many fan-out children
+//	rawloop.go, rawbatch.go, bareloop.go            comparison with bare writes and syncs
 package bench

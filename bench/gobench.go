@@ -10,10 +10,9 @@ import (
 	"golang.org/x/perf/benchfmt"
 )
 
-// goBench runs the Go benchmarks of the PERF requirements. It returns nanoseconds and
-// allocations for each operation, by the rest of the benchmark's name. Of several runs it takes the
-// smallest value, because disturbances only make a run slower. goBench needs the source code and
-// the go command.
+// goBench runs the Go benchmarks for the PERF requirements and returns ns/op and allocs/op, keyed
+// by the name after "PERF". It keeps the minimum across runs, because noise only slows a run down.
+// It requires the source tree and the go command.
 func goBench(o Options, packages ...string) (ns, allocs map[string]float64, err error) {
 	args := []string{
 		"test", "-run", "^$", "-bench", "^BenchmarkPERF", "-benchmem",

@@ -14,11 +14,11 @@ import (
 	"narad/engine"
 )
 
-// The traffic of the parent.
+// Load on the parent topic.
 const (
 	fanoutProducers = 16
 	fanoutPayload   = 100  // bytes
-	fanoutPace      = 5000 // messages per second, where the producers do not run flat out
+	fanoutPace      = 5000 // messages per second in paced runs
 )
 
 // FanoutRun holds the measurements of a parent with a given number of children.
@@ -28,12 +28,12 @@ type FanoutRun struct {
 	Messages int            `json:"messages"`
 	Rate     float64        `json:"produces_per_second"`
 	Latency  report.Latency `json:"produce_latency"`
-	Lag      int64          `json:"lag_messages"` // of the slowest child, when the producers stop
-	CatchUp  time.Duration  `json:"catch_up_ns"`  // from then until no child lags
-	CPU      float64        `json:"cpu_us"`       // for a message and all its copies
+	Lag      int64          `json:"lag_messages"` // slowest child's lag when the producers stop
+	CatchUp  time.Duration  `json:"catch_up_ns"`  // time until every child has caught up
+	CPU      float64        `json:"cpu_us"`       // per message, including its copies
 }
 
-// growChildren measures what children cost their parent on a single node.
+// growChildren measures the cost of fan-out to the parent on a single node.
 func (o Options) growChildren() (report.Section, error) {
 	s := report.Section{Title: "Number of children", Table: report.Table{Columns: []string{
 		"producers", "children", "produces/s", "p50", "p99", "lag at the end", "level after", "CPU µs/copy",
@@ -79,7 +79,7 @@ func (o Options) runFanout(r *FanoutRun) error {
 	if err != nil {
 		return err
 	}
-	// The first round opens all logs, and does not count.
+	// The first round only opens the logs; its results are discarded.
 	for _, d := range []time.Duration{20 * time.Millisecond, pick(o, 50*time.Millisecond, 3*time.Second)} {
 		cpu := load.OwnCPU()
 		if err := errors.Join(r.produce(n, d), r.catchUp(n, parent)); err != nil {

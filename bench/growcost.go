@@ -12,14 +12,14 @@ import (
 	"narad/committer"
 )
 
-// cost is the time for one message, in µs.
+// cost is the time per message, in µs.
 type cost struct{ cpu, wall float64 }
 
-// costRounds is how often measureCost measures.
+// costRounds is the number of rounds that measureCost times.
 const costRounds = 3
 
-// measureCost returns the cost of each for one message. It measures several rounds of n messages
-// and returns the smallest cost, because disturbances only make a round slower.
+// measureCost returns the per-message cost of calling each. It times several rounds of n messages
+// and returns the minimum, because noise only slows a round down.
 func measureCost(n int, each func(i int) error) (cost, error) {
 	best := cost{math.Inf(1), math.Inf(1)}
 	runtime.GC()
@@ -30,7 +30,7 @@ func measureCost(n int, each func(i int) error) (cost, error) {
 				return best, err
 			}
 		}
-		if round == 0 { // the first round only warms up
+		if round == 0 { // warm-up round
 			continue
 		}
 		micro := float64(time.Microsecond) * float64(n)
@@ -42,20 +42,19 @@ func measureCost(n int, each func(i int) error) (cost, error) {
 
 // pace is the schedule of compareWithTen.
 type pace struct {
-	warm   time.Duration // time to warm up the larger size with messages
+	warm   time.Duration // warm-up time for the larger size
 	rest   time.Duration // pause after the warm-up, so that the committer becomes idle
-	round  time.Duration // length of a round
-	after  time.Duration // pause after a round, for its deferred work
-	rounds int           // number of rounds of the larger size, each between two rounds of ten
-	skip   int           // number of first rounds that do not count
-	// bursts means that some work happens every 30 s. The mean of the rounds is then used, because
-	// a median would omit it.
+	round  time.Duration // duration of a round
+	after  time.Duration // pause after a round, to capture deferred work
+	rounds int           // rounds at the larger size, each between two baseline rounds
+	skip   int           // initial rounds to discard
+	// bursts is set if some work recurs every 30 s. Rounds are then averaged, because a median
+	// would miss that work.
 	bursts bool
 }
 
-// afterRound is the pause after a round. The committer syncs the state of a partition up to a
-// second and a tick after a message. This work belongs to the round that caused it, not to the next
-// one.
+// afterRound is the pause after a round. The committer syncs a partition's state up to one second
+// plus one tick after a message, and that work must be charged to the round that caused it.
 const afterRound = 1200 * time.Millisecond
 
 // restAfter is how long the committer stays busy after the last message.
@@ -68,18 +67,17 @@ func (o Options) brief() pace {
 		pace{rest: restAfter, round: time.Second, after: afterRound, rounds: 8, skip: 1})
 }
 
-// idle is the pace for many partitions that were used only once. Half a minute after its first
-// message, the committer writes the consumer.offset of a partition, so idle waits for that.
+// idle is the pace for many partitions that were used only once. It waits out the consumer.offset
+// write that follows 30 s after a partition's first message.
 func (o Options) idle() pace {
 	p := o.brief()
 	p.rest = pick(o, 0, committer.OffsetFileEvery+restAfter)
 	return p
 }
 
-// steady is the pace for partitions that are all in use. The committer writes the consumer.offset
-// of each partition half a minute after its first message, and then every half minute, for many
-// partitions at about the same time. The warm-up lasts until all exist, and the rounds cover four
-// of these periods.
+// steady is the pace when all partitions are active. The committer writes each partition's
+// consumer.offset 30 s after its first message and every 30 s thereafter, so the writes come in
+// bursts. The warm-up lasts until all these files exist, and the rounds span four periods.
 func (o Options) steady() pace {
 	return pick(o, pace{round: 10 * time.Millisecond, rounds: 2}, pace{
 		warm: committer.OffsetFileEvery + restAfter, rest: restAfter,
@@ -87,11 +85,11 @@ func (o Options) steady() pace {
 	})
 }
 
-// subject is an engine or a server at one size, for example with 1000 topics.
+// subject is an engine or server under test at one size, such as 1000 topics.
 type subject struct {
 	each  func(i int) error    // produces, consumes and acks one message
 	cpu   func() time.Duration // CPU time used so far
-	done  int                  // number of messages so far
+	done  int                  // messages sent so far
 	close func() error
 }
 
@@ -110,17 +108,17 @@ func (s *subject) round(d, after time.Duration) (cost, error) {
 	return cost{float64(s.cpu()-cpu) / micro, float64(took) / micro}, nil
 }
 
-// flat is the smallest size. All others are compared with it.
+// flat is the baseline size against which all others are compared.
 const flat = 10
 
-// comparison holds the cost of a message at size ten and at another size.
+// comparison holds the per-message cost at the baseline size and at another size.
 type comparison struct {
 	ten, size cost
-	ratio     report.Ratio   // of the CPU times
-	ratios    []report.Ratio // the ratio in each round, ascending
+	ratio     report.Ratio   // CPU time ratio
+	ratios    []report.Ratio // per-round ratios, ascending
 }
 
-// costs are the costs of several rounds.
+// costs holds one cost per round.
 type costs []cost
 
 func (all costs) median() cost {
@@ -179,7 +177,7 @@ func (o Options) compareWithTen(
 	return compare(append(tens, last)[p.skip:], sizes[p.skip:], p.bursts), nil
 }
 
-// compare compares the rounds of a size with the rounds of ten before, between and after them.
+// compare compares each round in sizes with the baseline rounds on either side of it.
 func compare(tens, sizes costs, bursts bool) comparison {
 	tensAround := make(costs, len(sizes))
 	var ratios []float64

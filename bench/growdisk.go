@@ -17,24 +17,23 @@ import (
 	"narad/internal/openfiles"
 )
 
-// Titles of the sections with many partitions in use. The data of each section is a list of
-// [Point].
+// Titles of the sections on many active partitions. Each section's data is a list of [Point].
 const (
 	DiskTitle = "Partitions used in turn, on the real disk"
 	HTTPTitle = "Partitions used in turn, over HTTP"
 )
 
-// Names of the series in the section DiskTitle.
+// Series names in the DiskTitle section.
 const (
 	DiskWhole = "produce, consume and ack"
 	DiskCalls = "cost at ten plus the required write and sync"
 )
 
-// stateSlot is the size of one of the two slots in a file with consumer state, in bytes (COM-12).
+// stateSlot is the size in bytes of each of a consumer state file's two slots (COM-12).
 const stateSlot = 4096
 
 // room returns how many active partitions this process, or a server that it starts, can keep open.
-// Each needs one descriptor of its own.
+// Each needs one file descriptor.
 func room() int {
 	limit := (vfs.OS{}).OpenFileLimit()
 	if limit == 0 {
@@ -44,16 +43,15 @@ func room() int {
 	return limit - b.Consumers - b.Bounds - b.Dirs - filesOfProcess
 }
 
-// filesOfProcess is the number of open files reserved for everything else.
+// filesOfProcess is the number of descriptors reserved for everything else.
 const filesOfProcess = 200
 
-// usedOnDisk returns the sizes for which the process can open enough files.
+// usedOnDisk returns the sizes that fit within the open file limit.
 func (o Options) usedOnDisk() []int {
 	return slices.DeleteFunc(o.usedSizes(), func(n int) bool { return n+flat > room() })
 }
 
-// growHTTP measures a server with N partitions in use. Its only client sends the messages one by
-// one.
+// growHTTP measures a server with N active partitions, using one sequential client.
 func (o Options) growHTTP() (report.Section, error) {
 	g := newGrowth(HTTPTitle, "partitions", "ten")
 	if o.Server == nil {
@@ -66,7 +64,7 @@ func (o Options) growHTTP() (report.Section, error) {
 		"in turns with ten. The range in brackets is the middle half of the rounds."), err
 }
 
-// onServer returns a subject with a server that has n partitions, all used in turn.
+// onServer returns a server subject whose n partitions are used round-robin.
 func (o Options) onServer(n int) (*subject, error) {
 	dir, err := os.MkdirTemp(o.Dir, "server-")
 	if err != nil {
@@ -102,12 +100,12 @@ func (o Options) onServer(n int) (*subject, error) {
 
 func (o Options) size() int { return pick(o, load.MinSize, 1024) }
 
-// growDisk measures an engine with N partitions in use, on the real disk.
+// growDisk measures an engine with N active partitions on the real disk.
 //
-// Some of the growth is required by the specification: for each partition with new acks, the
-// committer must write and sync a file (COM-03, COM-05), one file after the other (COM-09). With
-// more partitions than messages in an interval, each message costs a write and a sync.
-// growDisk measures the cost of these calls alone, for comparison.
+// Some growth follows from the specification: the committer must write and sync one file per
+// partition with new acks (COM-03, COM-05), sequentially (COM-09). Once partitions outnumber the
+// messages in an interval, every message costs a write and a sync. For comparison, growDisk also
+// measures those calls in isolation.
 func (o Options) growDisk() (report.Section, error) {
 	g := newGrowth(DiskTitle, "partitions", "ten")
 	sizes := o.usedOnDisk()
@@ -138,7 +136,7 @@ func (o Options) growDisk() (report.Section, error) {
 			"messages of a second.", c.cpu, c.wall, most)), nil
 }
 
-// onDisk returns a subject with n partitions on the real disk, all used in turn.
+// onDisk returns a subject whose n partitions are on the real disk and used round-robin.
 func (o Options) onDisk(n int) (*subject, error) {
 	dir, err := os.MkdirTemp(o.Dir, "partitions-")
 	if err != nil {
@@ -155,8 +153,7 @@ func (o Options) onDisk(n int) (*subject, error) {
 	return s, nil
 }
 
-// demanded returns the cost of one write and one sync of consumer state, with the files of n
-// partitions.
+// demanded returns the cost of one consumer state write and sync, spread over n files.
 func (o Options) demanded(n int) (c cost, err error) {
 	path, err := os.MkdirTemp(o.Dir, "files-")
 	if err != nil {
@@ -183,7 +180,7 @@ func (o Options) demanded(n int) (c cost, err error) {
 	}
 	var begin time.Time
 	var cpu time.Duration
-	// The first round also writes the new files to the disk; only the second counts.
+	// Only the second round counts, because the first also flushes the new files.
 	for round := range 2 {
 		begin, cpu = time.Now(), load.OwnCPU()
 		for tick := range slices.Chunk(files, filesOfTick) {
@@ -196,10 +193,10 @@ func (o Options) demanded(n int) (c cost, err error) {
 	return cost{float64(load.OwnCPU()-cpu) / micro, float64(time.Since(begin)) / micro}, nil
 }
 
-// filesOfTick is about the number of partitions that get a message in 100 ms.
+// filesOfTick approximates how many partitions receive a message in 100 ms.
 const filesOfTick = 500
 
-// writeAndSync writes a record of consumer state to each file and then syncs each file.
+// writeAndSync writes a state record to every file, then syncs them all.
 func writeAndSync(files []vfs.File, at int64) error {
 	record := make([]byte, vfs.SectorSize)
 	for _, f := range files {

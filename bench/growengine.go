@@ -13,8 +13,8 @@ import (
 	"narad/sim/disk"
 )
 
-// memoryEngine returns an engine on a simulated disk without delays, so that only the work of the
-// engine is measured. It may keep the files of all partitions open.
+// memoryEngine returns an engine on a zero-latency simulated disk, so that only the engine's own
+// work is measured. Its file budget covers all partitions.
 func memoryEngine() (*engine.Engine, error) {
 	world := env.OS().WithFS(disk.FS(disk.New(disk.Ordered)))
 	return engine.Open("data", engine.Options{Env: world, MaxConsumerFiles: 20_000})
@@ -40,8 +40,7 @@ func takeOne(e *engine.Engine, topic string, partition int32) error {
 	return e.Ack(topic, d.Handle)
 }
 
-// filler prepares an engine. It returns the function that sends one message, and one that ends
-// everything that the filler has started.
+// filler populates an engine. It returns a function that sends one message, and a cleanup function.
 type filler func(e *engine.Engine) (each func(i int) error, end func(), err error)
 
 // inMemory returns a subject with an engine on a simulated disk.
@@ -62,7 +61,7 @@ func onEngine(open func() (*engine.Engine, error), fill filler) (*subject, error
 	}, nil
 }
 
-// manyTopics returns a subject with n topics. Only the first one gets messages.
+// manyTopics returns a subject with n topics, of which only the first is active.
 func manyTopics(n int) (*subject, error) {
 	return inMemory(func(e *engine.Engine) (func(int) error, func(), error) {
 		for i := range n {
@@ -75,17 +74,17 @@ func manyTopics(n int) (*subject, error) {
 	})
 }
 
-// manyPartitions returns a subject with n open partitions on a simulated disk. The first used ones
-// get messages in turn.
+// manyPartitions is usedInTurn on a simulated disk.
 func manyPartitions(n, used int) (*subject, error) { return usedInTurn(n, used, memoryEngine) }
 
-// perTopic is the number of partitions in each topic.
+// perTopic is the number of partitions per topic.
 const perTopic = 100
 
-// topicOf returns the name of the topic with the i-th partition.
+// topicOf returns the name of the topic that holds the i-th partition.
 func topicOf(i int) string { return fmt.Sprintf("t%06d", i/perTopic) }
 
-// usedInTurn returns a subject with n open partitions. The first used ones get messages in turn.
+// usedInTurn returns a subject with n open partitions. Messages go round-robin to the first used
+// partitions.
 func usedInTurn(n, used int, open func() (*engine.Engine, error)) (*subject, error) {
 	return onEngine(open, func(e *engine.Engine) (func(int) error, func(), error) {
 		use := func(i int) error { return through(e, topicOf(i), int32(i%perTopic)) }
@@ -104,8 +103,8 @@ func usedInTurn(n, used int, open func() (*engine.Engine, error)) (*subject, err
 	})
 }
 
-// manyParked returns a subject with n waiting consumers. They wait for messages of the topic in use
-// if same is true, and otherwise of another topic.
+// manyParked returns a subject with n parked consumers. They wait on the active topic if same is
+// set, and on an idle one otherwise.
 func manyParked(n int, same bool) (*subject, error) {
 	return inMemory(func(e *engine.Engine) (func(int) error, func(), error) {
 		for _, name := range []string{"used", "other"} {
@@ -115,7 +114,7 @@ func manyParked(n int, same bool) (*subject, error) {
 		}
 		topic := map[bool]string{false: "other", true: "used"}[same]
 		p := parkConsumers(e, topic, n)
-		// By now nearly all of them are waiting.
+		// Give the consumers time to park.
 		time.Sleep(time.Duration(n) * 20 * time.Microsecond)
 		return func(int) error {
 			if !same {
@@ -130,9 +129,9 @@ func manyParked(n int, same bool) (*subject, error) {
 	})
 }
 
-// parked are consumers that wait for a message, ack it, and wait again.
+// parked is a set of consumers that long-poll and ack in a loop.
 type parked struct {
-	acked    chan error // gets the result of each ack
+	acked    chan error // receives each ack's result
 	requests []*engine.ConsumeRequest
 	group    sync.WaitGroup
 }

@@ -13,7 +13,7 @@ import (
 	"narad/engine"
 )
 
-// backlogSizes are numbers of waiting messages.
+// backlogSizes returns the backlogs to measure, in messages.
 func (o Options) backlogSizes() []int {
 	sizes := pick(o, []int{1000, 10_000}, []int{1000, 10_000, 100_000, 1_000_000})
 	if o.Big {
@@ -22,7 +22,7 @@ func (o Options) backlogSizes() []int {
 	return sizes
 }
 
-// growBacklog measures messages of a topic in which N messages wait, on the real disk.
+// growBacklog measures per-message cost with a backlog of N messages, on the real disk.
 func (o Options) growBacklog() (report.Section, error) {
 	g := newGrowth("Number of waiting messages", "messages", "the fewest")
 	dir, err := os.MkdirTemp(o.Dir, "backlog-")
@@ -44,7 +44,7 @@ func (o Options) growBacklog() (report.Section, error) {
 		if err := fillTopic(e, "t", n-filled); err != nil {
 			return g.s, err
 		}
-		few := min(pick(o, 25, 500), n/10) // the measurement must not use up the backlog
+		few := min(pick(o, 25, 500), n/10) // do not exhaust the backlog
 		take, err := measureCost(few, func(int) error { return takeOne(e, "t", engine.AnyPartition) })
 		if err != nil {
 			return g.s, err
@@ -61,7 +61,7 @@ func (o Options) growBacklog() (report.Section, error) {
 		"Without --big the largest size is a million."), nil
 }
 
-// growAhead measures messages of a partition in which N messages are acked above an unacked one.
+// growAhead measures per-message cost with N messages acked ahead of an unacked one.
 func (o Options) growAhead() (report.Section, error) {
 	g := newGrowth("Number of messages acked above an unacked one", "acked ahead", "the fewest")
 	for _, n := range pick(o, []int{1, 64}, []int{1, 16, 128, 512, 1024}) {
@@ -78,7 +78,7 @@ func (o Options) growAhead() (report.Section, error) {
 
 func (o Options) aheadCost(n int) (cost, error) {
 	best := cost{math.Inf(1), math.Inf(1)}
-	for range pick(o, 1, 5) { // each time with a new engine, because the number grows
+	for range pick(o, 1, 5) { // use a fresh engine, because the acked-ahead count grows
 		e, err := memoryEngine()
 		if err != nil {
 			return best, err
@@ -107,14 +107,14 @@ func (o Options) aheadCost(n int) (cost, error) {
 	return best, nil
 }
 
-// Footprint is the memory for one idle object, such as a topic.
+// Footprint is the memory used by one idle object, such as a topic.
 type Footprint struct {
 	Object string  `json:"what"`
-	N      int     `json:"n"`     // number of objects in the measurement
-	Bytes  float64 `json:"bytes"` // for each of them
+	N      int     `json:"n"`     // number of objects measured
+	Bytes  float64 `json:"bytes"` // per object
 }
 
-// memory measures the memory for idle topics, partitions and consumers, on the real disk.
+// memory measures the footprint of idle topics, partitions and consumers, on the real disk.
 func (o Options) memory() (report.Section, error) {
 	s := report.Section{Title: "Memory for idle objects", Table: report.Table{
 		Columns: []string{"", "number", "bytes each"},
@@ -155,7 +155,7 @@ func (o Options) memory() (report.Section, error) {
 			return s, err
 		}
 	}
-	time.Sleep(300 * time.Millisecond) // until the committer has its state too
+	time.Sleep(300 * time.Millisecond) // let the committer allocate its state too
 	add("partition after a message", parts, before)
 	waiting := pick(o, 100, 10_000)
 	before = inUse()
@@ -169,7 +169,7 @@ func (o Options) memory() (report.Section, error) {
 	return s, nil
 }
 
-// inUse returns the size of heap and stacks after a garbage collection.
+// inUse returns the heap and stack size after a garbage collection.
 func inUse() uint64 {
 	runtime.GC()
 	runtime.GC()
@@ -178,9 +178,9 @@ func inUse() uint64 {
 	return m.HeapAlloc + m.StackInuse
 }
 
-// Start is the time from the start of an engine until it delivers the first message.
+// Start records the time from opening an engine to its first delivery.
 type Start struct {
-	Messages int           `json:"messages"`   // waiting messages
+	Messages int           `json:"messages"`   // backlog size
 	Bytes    int64         `json:"bytes"`      // size of the data directory
 	Clean    time.Duration `json:"clean_ns"`   // after a graceful stop
 	Unclean  time.Duration `json:"unclean_ns"` // after a crash
@@ -211,7 +211,7 @@ func (o Options) startUp() (report.Section, error) {
 		if st.Clean, err = timeStart(data); err != nil {
 			return s, err
 		}
-		// Without this file the engine recovers the data as after a crash.
+		// Removing the clean-shutdown marker forces crash recovery.
 		if err := os.Remove(filepath.Join(data, "clean")); err != nil {
 			return s, err
 		}
@@ -242,7 +242,7 @@ func fillDirectory(data string, n int) error {
 	return errors.Join(err, e.Close())
 }
 
-// timeStart returns the time from the start of an engine until it delivers a message.
+// timeStart returns the time from opening an engine to its first delivery.
 func timeStart(data string) (time.Duration, error) {
 	begin := time.Now()
 	e, err := engine.Open(data, engine.Options{})
@@ -254,7 +254,7 @@ func timeStart(data string) (time.Duration, error) {
 	return took, errors.Join(err, e.Close())
 }
 
-// treeBytes returns the size of all files in dir and its subdirectories.
+// treeBytes returns the total size of the files under dir.
 func treeBytes(dir string) (n int64) {
 	filepath.Walk(dir, func(_ string, info os.FileInfo, err error) error {
 		if err == nil && info.Mode().IsRegular() {

@@ -10,8 +10,8 @@ import (
 	"narad/bench/report"
 )
 
-// Growth measures how costs grow with the number of topics, partitions, consumers and messages. If
-// a part fails, the others still run, and the results of the failed part so far are kept.
+// Growth measures how costs scale with the number of topics, partitions, consumers and messages. A
+// failed part keeps its partial results and does not stop the others.
 func Growth(o Options) ([]report.Section, error) {
 	return o.inParts([]growthPart{
 		{"topics", o.growTopics}, {"partitions", o.growPartitions}, {"disk", o.growDisk},
@@ -51,22 +51,22 @@ func (o Options) inParts(parts []growthPart) (sections []report.Section, failed 
 	return sections, failed
 }
 
-// FlatTitles are the titles of the sections with costs that should not grow. The data of each
-// section is a list of [Point].
+// FlatTitles lists the sections whose costs should stay constant. Each section's data is a list of
+// [Point].
 var FlatTitles = []string{"Number of topics", "Number of open partitions", "Number of waiting consumers"}
 
-// Point is the cost of a message at one size, for example with 1000 topics.
+// Point is the per-message cost at one size, such as 1000 topics.
 type Point struct {
 	Series string  `json:"series"`
 	N      int     `json:"n"`
 	CPU    float64 `json:"cpu_us"` // µs of CPU time for produce, dispatch, consume and ack
-	Wall   float64 `json:"micros"` // µs of real time, for a message without others at the same time
+	Wall   float64 `json:"micros"` // µs of wall time, one message at a time
 	// Of10 is the CPU time relative to size ten, or to the smallest size.
 	Of10   report.Ratio   `json:"of_at_ten"`
-	Rounds []report.Ratio `json:"rounds,omitempty"` // the ratio in each round, ascending
+	Rounds []report.Ratio `json:"rounds,omitempty"` // per-round ratios, ascending
 }
 
-// relative formats the ratio, followed by the range of the middle half of the rounds.
+// relative formats the ratio, followed by the rounds' interquartile range.
 func (p Point) relative() string {
 	text := report.Number(float64(p.Of10))
 	if n := len(p.Rounds); n > 0 {
@@ -81,7 +81,7 @@ type growth struct {
 	s     report.Section
 	cpu   report.Plot
 	all   []Point
-	first map[string]float64 // CPU time of the smallest size, by series
+	first map[string]float64 // CPU time at the smallest size, by series
 }
 
 func newGrowth(title, x, against string) *growth {
@@ -101,7 +101,7 @@ func (g *growth) add(series string, n int, c cost) {
 	g.put(series, n, c, report.Ratio(c.cpu/g.first[series]))
 }
 
-// put adds a point with a given ratio, and with the ratios of the rounds if there are any.
+// put adds a point with an explicit ratio and optional per-round ratios.
 func (g *growth) put(series string, n int, c cost, ratio report.Ratio, rounds ...report.Ratio) {
 	if n == flat {
 		g.first[series] = c.cpu
@@ -120,10 +120,10 @@ func (g *growth) section(notes ...string) report.Section {
 
 func (o Options) sizes() []int { return pick(o, []int{10, 100}, []int{10, 100, 1000, 10_000}) }
 
-// usedSizes are the sizes for partitions that are all in use. Each takes minutes to measure.
+// usedSizes returns the numbers of active partitions to test. Each takes minutes to measure.
 func (o Options) usedSizes() []int { return pick(o, []int{20}, []int{1000, 10_000}) }
 
-// series is one line in a plot of costs.
+// series is one line in a cost plot.
 type series struct {
 	name  string
 	build func(n int) (*subject, error) // returns the subject of size n
@@ -150,14 +150,14 @@ func (o Options) grow(g *growth, p pace, sizes []int, all ...series) error {
 const inTurns = "Measured on a simulated disk without delays, so that only the engine's work counts. " +
 	"Each size alternates with size ten. Brackets show the interquartile range of the rounds. "
 
-// growTopics measures a topic among N topics.
+// growTopics measures per-message cost with N topics.
 func (o Options) growTopics() (report.Section, error) {
 	g := newGrowth(FlatTitles[0], "topics", "ten")
 	err := o.grow(g, o.brief(), o.sizes(), series{"one of them in use", manyTopics})
 	return g.section(inTurns), err
 }
 
-// growPartitions measures messages in an engine with N open partitions.
+// growPartitions measures per-message cost with N open partitions.
 func (o Options) growPartitions() (report.Section, error) {
 	g := newGrowth(FlatTitles[1], "partitions", "ten")
 	ten := series{"ten of them in use", func(n int) (*subject, error) { return manyPartitions(n, flat) }}
@@ -170,7 +170,7 @@ func (o Options) growPartitions() (report.Section, error) {
 		"partitions in use cause more writes."), err
 }
 
-// growParked measures messages while N consumers wait.
+// growParked measures per-message cost with N parked consumers.
 func (o Options) growParked() (report.Section, error) {
 	g := newGrowth(FlatTitles[2], "consumers", "ten")
 	other := func(n int) (*subject, error) { return manyParked(n, false) }

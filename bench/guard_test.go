@@ -15,13 +15,13 @@ import (
 	"narad/wal"
 )
 
-// These tests limit the number of syncs of the engine. They run in the simulator, where this number
-// is the same in every run with the same seed. So a change that causes more syncs fails a test.
+// These tests bound the engine's sync count. They run in the simulator, where the count is
+// deterministic, so any change that adds syncs fails them.
 
-// ledger counts events of an engine.
+// ledger counts engine events.
 type ledger struct {
-	batches, records int // syncs of the ingress WAL, and the records in them
-	writeouts        int // syncs of consumer state
+	batches, records int // WAL syncs, and the records that they covered
+	writeouts        int // consumer state syncs
 }
 
 func (l *ledger) listen(v engine.Event) {
@@ -73,7 +73,7 @@ func produce(t *testing.T, e *engine.Engine, partition int32) {
 	require.NoError(t, e.Produce(engine.Message{Topic: "t", Partition: engine.Pin(partition), Payload: []byte("x")}))
 }
 
-// A single writer causes one sync of the ingress WAL for each message, or for each batch.
+// A single writer costs one WAL sync per message or batch.
 func TestSyncsOfOneWriter(t *testing.T) {
 	inWorld(t, 3, func(w *sim.World, call func(func(*engine.Engine)), l *ledger) {
 		for i := range 50 {
@@ -92,7 +92,7 @@ func TestSyncsOfOneWriter(t *testing.T) {
 	})
 }
 
-// Sixty-four writers share syncs: a sync has the messages of at least 16 writers on average.
+// With 64 writers, group commit averages at least 16 messages per sync.
 func TestSyncsOfManyWriters(t *testing.T) {
 	const writers, each = 64, 20
 	inWorld(t, 3, func(w *sim.World, call func(func(*engine.Engine)), l *ledger) {
@@ -111,8 +111,7 @@ func TestSyncsOfManyWriters(t *testing.T) {
 	})
 }
 
-// The state of a partition is synced once in an interval, however many messages are acked (COM-05,
-// COM-06).
+// A partition's state is synced once per interval, regardless of the ack rate (COM-05, COM-06).
 func TestSyncsOfAcks(t *testing.T) {
 	const partitions, seconds, pause = 8, 5, 20 * time.Millisecond
 	inWorld(t, partitions, func(w *sim.World, call func(func(*engine.Engine)), l *ledger) {

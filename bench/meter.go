@@ -11,14 +11,14 @@ type meter struct {
 	mu    sync.Mutex
 	parts []partMeter
 
-	windows  int     // number of states written, for all partitions together
-	ticks    []int64 // duration of each tick, in nanoseconds like all below
-	outs     []int64 // duration of each sync of a partition
-	latePage []int64 // time from an ack until it is in the page cache
-	lateDisk []int64 // time from an ack until it is on the disk
+	windows  int     // state writes across all partitions
+	ticks    []int64 // tick durations; all samples are in nanoseconds
+	outs     []int64 // per-partition sync durations
+	latePage []int64 // time from ack to page cache
+	lateDisk []int64 // time from ack to disk
 }
 
-// partMeter has the time of the oldest ack in each stage, or 0 if there is none:
+// partMeter holds the time of the oldest ack in each stage, or 0 if there is none:
 //
 //	acked (in memory) → taken (being written) → written (in the page cache) → on the disk
 type partMeter struct {
@@ -51,7 +51,7 @@ func (m *meter) ack(i int) {
 	p.acked = oldest(p.acked, now())
 }
 
-// snapshot returns the frontier of a partition, which the caller is going to write.
+// snapshot returns a partition's frontier, which the caller is about to write.
 func (m *meter) snapshot(i int) int64 {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -60,7 +60,7 @@ func (m *meter) snapshot(i int) int64 {
 	return p.frontier
 }
 
-// windowWritten records that the last snapshot of a partition is in the page cache.
+// windowWritten records that a partition's last snapshot has reached the page cache.
 func (m *meter) windowWritten(i int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -73,7 +73,7 @@ func (m *meter) windowWritten(i int) {
 	p.written, p.taken = oldest(p.written, p.taken), 0
 }
 
-// writtenOut records that the state of a partition is on the disk.
+// writtenOut records that a partition's state is durable.
 func (m *meter) writtenOut(i int, took time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -92,14 +92,14 @@ func (m *meter) tickDone(took time.Duration) {
 	m.ticks = append(m.ticks, int64(took))
 }
 
-// reset deletes all samples. It keeps the acks that are not on the disk yet.
+// reset discards all samples but keeps tracking acks that are not yet durable.
 func (m *meter) reset() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.ticks, m.outs, m.latePage, m.lateDisk = nil, nil, nil, nil
 }
 
-// windowCount returns the number of states written so far.
+// windowCount returns the number of state writes so far.
 func (m *meter) windowCount() int {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -27,15 +27,15 @@ func startProducers(e *env.Env, root vfs.Dir, payload, writers int) (*producers,
 	if err != nil {
 		return nil, err
 	}
-	l, err := wal.Open(e, dir, wal.Options{}) // the log will close dir
+	l, err := wal.Open(e, dir, wal.Options{}) // the log takes ownership of dir
 	return &producers{log: l, payload: make([]byte, payload), writers: writers}, err
 }
 
-// slice counts the operations in one period of time.
+// slice holds the measurements for one time slice.
 type slice struct {
 	count   int64
 	seconds float64
-	latency [][]int64 // nanoseconds, a list for each writer
+	latency [][]int64 // nanoseconds, per writer
 }
 
 func (s *slice) add(t slice) {

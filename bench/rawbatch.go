@@ -19,21 +19,21 @@ const (
 	rawBatchWriters = 16
 	rawBatch        = 100
 	rawBatchSize    = 256
-	rawBatchWrite   = 1 << 20 // bytes of one write of the bare loop
+	rawBatchWrite   = 1 << 20 // bytes per write in the bare loop
 )
 
-// RawBatchTurns is the result of RawBatches, with a value for each turn.
+// RawBatchTurns is the result of RawBatches, with one value per turn.
 type RawBatchTurns struct {
-	// Produces is the rate of messages, including the time until all are stored in partitions.
+	// Produces is the message rate, including the time to dispatch everything to partitions.
 	Produces []float64 `json:"produces_per_second"`
 	Bare     []float64 `json:"bare_bytes_per_second"`
-	// Ratio is twice the stored payload bytes ÷ the bytes of the bare loop.
+	// Ratio is twice the payload throughput divided by the bare loop's throughput.
 	Ratio report.Ratio `json:"ratio"`
 }
 
-// RawBatches compares batches produced to an embedded engine with a bare loop that writes 1 MiB to
-// a prewritten file and syncs it. The engine writes each message twice, to the ingress WAL and to
-// its partition, and the time counts until both are done. Engine and loop are measured alternately.
+// RawBatches compares batch produces to an embedded engine with a bare loop that writes and syncs 1
+// MiB in a prewritten file. The engine writes each message twice, to the WAL and to its partition,
+// and both writes are timed. Engine and loop are measured alternately.
 func RawBatches(o Options) (s report.Section, err error) {
 	s = report.Section{Title: RawBatchTitle, Table: report.Table{
 		Columns: []string{"", "messages/s", "MB/s of payload, twice", "bare loop, MB/s", "engine ÷ bare"},
@@ -92,8 +92,8 @@ func (o Options) rawBatchTurns(t *RawBatchTurns) error {
 	return nil
 }
 
-// batchesFor produces batches for the time d and returns the number of messages per second. The
-// time includes the wait until all messages are stored in partitions.
+// batchesFor produces batches for d and returns messages per second, including the time to dispatch
+// them to partitions.
 func batchesFor(d time.Duration, e *engine.Engine) (rate float64, err error) {
 	payload := make([]byte, rawBatchSize)
 	batch := make([]engine.Message, rawBatch)

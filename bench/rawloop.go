@@ -14,9 +14,9 @@ import (
 // RawLoopTitle is the title of the section that RawLoop returns.
 const RawLoopTitle = "Embedded produce by one writer, compared with a bare write and sync"
 
-// RawLoop compares the produces of one writer to an embedded engine with two bare loops that write
-// and sync the same frame. The first loop appends to a growing file. The other writes to a
-// prewritten file, which is faster. All three are measured alternately.
+// RawLoop compares a single writer's produces to an embedded engine with two bare loops that write
+// and sync the same frame. One appends to a growing file; the other overwrites a prewritten file,
+// which is faster. All three are measured alternately.
 func RawLoop(o Options, size int) (s report.Section, err error) {
 	s = report.Section{Title: RawLoopTitle, Table: report.Table{Columns: []string{
 		"ingress log", "produces/s", "append loop/s", "engine ÷ append", "prewritten loop/s",
@@ -40,14 +40,14 @@ func RawLoop(o Options, size int) (s report.Section, err error) {
 	return s, nil
 }
 
-// RawTurns is the result of RawLoop for one kind of files.
+// RawTurns is the result of RawLoop for one preallocation setting.
 type RawTurns struct {
-	// Prepared means that the engine creates the files of its ingress WAL in advance.
+	// Prepared is set if the engine preallocates its WAL segments.
 	Prepared  bool           `json:"prepared"`
 	Produces  []float64      `json:"produces_per_second"`
-	Appends   []float64      `json:"appends_per_second"` // rate of the loop that appends
+	Appends   []float64      `json:"appends_per_second"` // rate of the append loop
 	OfAppends report.Ratio   `json:"of_appends"`         // Produces ÷ Appends
-	Bare      []float64      `json:"bare_per_second"`    // rate of the loop with a prewritten file
+	Bare      []float64      `json:"bare_per_second"`    // rate of the prewritten loop
 	Ratio     report.Ratio   `json:"ratio"`              // Produces ÷ Bare
 	Produce   report.Latency `json:"produce"`
 	Append    report.Latency `json:"append"`
@@ -123,7 +123,7 @@ func (o Options) takeTurns(
 		if err != nil {
 			return err
 		}
-		awaitDispatch(e) // otherwise the next turn of the bare loop would compete with this work
+		awaitDispatch(e) // keep dispatch from competing with the next bare loop
 		t.Bare, t.Appends = append(t.Bare, a.rate()), append(t.Appends, c.rate())
 		t.Produces = append(t.Produces, b.rate())
 		ratios, ofAppends = append(ratios, b.rate()/a.rate()), append(ofAppends, b.rate()/c.rate())

@@ -27,7 +27,7 @@ type Returned struct {
 	Interval time.Duration `json:"d_ns"`
 	Acks     int           `json:"acks"`   // acks before the crash
 	Back     int           `json:"back"`   // undone acks, in the worst image
-	Mean     float64       `json:"mean"`   // undone acks, mean of all images
+	Mean     float64       `json:"mean"`   // undone acks, averaged over all images
 	Images   int           `json:"images"` // number of images
 	// Oldest is the age of the oldest undone ack at the time of the crash.
 	Oldest   time.Duration `json:"oldest"`
@@ -38,7 +38,7 @@ type Returned struct {
 // Kept reports whether every undone ack was within the guaranteed window.
 func (r Returned) Kept() bool { return r.Oldest <= r.Promised }
 
-// acksSeen has the time at which each ack returned, in nanoseconds of the wall clock.
+// acksSeen records when each ack returned, in Unix nanoseconds.
 type acksSeen struct {
 	mu   sync.Mutex
 	acks map[messageID]int64
@@ -50,7 +50,7 @@ func (a *acksSeen) add(p messageID, at int64) {
 	a.acks[p] = at
 }
 
-// judge compares the messages that are delivered after a crash with the acks before it.
+// judge compares the messages delivered after a crash with those acked before it.
 func (r *Returned) judge(acks map[messageID]int64, crash int64, again map[messageID]bool) {
 	back := 0
 	for p, at := range acks {
@@ -64,7 +64,7 @@ func (r *Returned) judge(acks map[messageID]int64, crash int64, again map[messag
 	r.Acks, r.Back = len(acks), max(r.Back, back)
 }
 
-// returnedAcks kills a process under load, and cuts the power under load, for several intervals D.
+// returnedAcks measures a process kill and a power loss under load, for several intervals D.
 func (o Options) returnedAcks() (report.Section, error) {
 	s := report.Section{Title: "Acks that a crash undoes", Table: report.Table{
 		Columns: []string{"crash", "D", "acks", "undone, at most", "on average", "images", "oldest undone ack", "promised", "kept"},
@@ -164,14 +164,14 @@ func (o Options) killed(d time.Duration) (r Returned, err error) {
 	return r, nil
 }
 
-// tickAllowance is an upper bound for the duration of a tick and of a kill. A killed process cannot
+// tickAllowance is the assumed upper bound on a tick plus the kill, because a killed process cannot
 // report how long its last tick took.
 const tickAllowance = 50 * time.Millisecond
 
 func tickOf(d time.Duration) time.Duration { return min(d, 100*time.Millisecond) }
 
-// powerCut runs an engine and records its file operations. Then it examines the contents that a
-// power loss could leave on the disk.
+// powerCut records an engine's file operations, then examines the disk images that a power loss
+// could leave.
 func (o Options) powerCut(d time.Duration) (r Returned, err error) {
 	o.Progress("cut the power, D %v", d)
 	r = Returned{Crash: "power loss", Interval: d}
@@ -190,8 +190,7 @@ func (o Options) powerCut(d time.Duration) (r Returned, err error) {
 	e, err := engine.Open(data, engine.Options{
 		Env: world, CommitInterval: d,
 		Listener: func(v engine.Event) {
-			// All these events come from the same task, so load and store need not be atomic
-			// together.
+			// These events all come from one task, so the load and store cannot race.
 			if took := persistTime(v); took > 0 {
 				longest.Store(max(longest.Load(), int64(took)))
 			}
@@ -207,7 +206,7 @@ func (o Options) powerCut(d time.Duration) (r Returned, err error) {
 		ended <- traffic(e, &stop, func(p messageID) { seen.add(p, time.Now().UnixNano()) })
 	}()
 	time.Sleep(o.crashRun(d))
-	// Only acks that are in the list now were certainly made before the power loss.
+	// Only the acks recorded so far are known to precede the power loss.
 	seen.mu.Lock()
 	acks := make(map[messageID]int64, len(seen.acks))
 	for p, at := range seen.acks {
@@ -237,7 +236,7 @@ func (o Options) powerCut(d time.Duration) (r Returned, err error) {
 	return r, nil
 }
 
-// persistTime returns the duration of a tick or of a sync of consumer state, 0 for other events.
+// persistTime returns the duration of a tick or consumer state sync, or 0 for other events.
 func persistTime(v engine.Event) time.Duration {
 	if c, ok := v.(event.Consumer); ok {
 		switch c := c.Event.(type) {

@@ -12,12 +12,12 @@ import (
 	"narad/engine"
 )
 
-// Parameters of the traffic before a crash.
+// Parameters of the pre-crash traffic.
 const (
 	trafficTopic      = "acks"
 	trafficPartitions = 16
 	trafficBatch      = 32
-	// trafficPause is the pause of producers and consumers between two batches.
+	// trafficPause is how long producers and consumers sleep between batches.
 	trafficPause     = 10 * time.Millisecond
 	trafficConsumers = 4
 )
@@ -49,7 +49,7 @@ func traffic(e *engine.Engine, stop *atomic.Bool, onAck func(messageID)) error {
 	return err
 }
 
-// produceTraffic produces a little more than the consumers can take.
+// produceTraffic produces slightly faster than the consumers can keep up.
 func produceTraffic(e *engine.Engine, stop *atomic.Bool) error {
 	batch := make([]engine.Message, trafficConsumers*trafficBatch)
 	for i := range batch {
@@ -85,8 +85,8 @@ func trafficRequest(wait time.Duration) *engine.ConsumeRequest {
 	return &engine.ConsumeRequest{Topic: trafficTopic, Wait: wait}
 }
 
-// Traffic runs an engine with traffic in dir until the process is killed. For each ack it writes a
-// line with the partition, the offset and the time in unix nanoseconds.
+// Traffic runs an engine under load in dir until the process is killed. For each ack it writes a
+// line with the partition, the offset and the time in Unix nanoseconds.
 func Traffic(dir string, interval time.Duration, w io.Writer) error {
 	e, err := engine.Open(dir, engine.Options{CommitInterval: interval})
 	if err != nil {
@@ -102,7 +102,7 @@ func Traffic(dir string, interval time.Duration, w io.Writer) error {
 	})
 }
 
-// delivered opens the data after a crash and returns all messages that are delivered.
+// delivered reopens dir after a crash and returns every message that the engine delivers.
 func delivered(dir string, o engine.Options) (map[messageID]bool, error) {
 	e, err := engine.Open(dir, o)
 	if err != nil {
@@ -110,7 +110,7 @@ func delivered(dir string, o engine.Options) (map[messageID]bool, error) {
 	}
 	all := map[messageID]bool{}
 	for {
-		// Accepted messages that were not dispatched before the crash arrive a moment later.
+		// Wait briefly for messages that were accepted but not dispatched before the crash.
 		ds, err := e.ConsumeBatch(trafficRequest(200*time.Millisecond), 1000)
 		if errors.Is(err, engine.ErrEmpty) {
 			return all, e.Close()

@@ -22,14 +22,14 @@ const MaxBody = 1 << 20
 type Log struct {
 	file *os.File
 	size int64
-	at   int64 // where the next batch is written
+	at   int64 // offset of the next batch
 
 	mu      sync.Mutex    // guards the next three fields
 	staged  []byte        // data for the next batch
-	waiting chan struct{} // closed when the staged data is on the disk
+	waiting chan struct{} // closed once the staged data is synced
 	failed  error
-	wake    chan struct{} // wakes up run when there is staged data
-	done    chan struct{} // closed when run has finished
+	wake    chan struct{} // signals run that data is staged
+	done    chan struct{} // closed when run exits
 }
 
 // Open creates and syncs a zero-filled file of the given size. The log wraps around when it is
@@ -55,7 +55,7 @@ func Open(path string, size int64) (*Log, error) {
 	return l, nil
 }
 
-// Append stores data and returns when it is on the disk.
+// Append writes data and returns once it is durable.
 func (l *Log) Append(data []byte) error {
 	l.mu.Lock()
 	l.staged = append(l.staged, data...)
@@ -103,7 +103,7 @@ func (l *Log) write(batch []byte) error {
 	return fdatasync(l.file)
 }
 
-// Close closes the log. Call it only when no Append is running.
+// Close closes the log. It must not be called concurrently with Append.
 func (l *Log) Close() error {
 	close(l.wake)
 	<-l.done

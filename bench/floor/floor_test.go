@@ -22,7 +22,7 @@ func open(t *testing.T, size int64) (*Log, string) {
 	return l, path
 }
 
-// After the response, the body of each request is in the file exactly once.
+// Every acknowledged body is in the file exactly once.
 func TestAppend(t *testing.T) {
 	l, path := open(t, 1<<20)
 	var group sync.WaitGroup

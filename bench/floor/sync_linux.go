@@ -5,8 +5,8 @@ import (
 	"syscall"
 )
 
-// fdatasync syncs the data of a file, like Narad's ingress WAL. It does not use f.Fd, which would
-// switch the file to blocking mode for good.
+// fdatasync syncs a file's data, as Narad's WAL does. It avoids f.Fd, which would permanently
+// switch the file to blocking mode.
 func fdatasync(f *os.File) error {
 	raw, err := f.SyscallConn()
 	if err != nil {

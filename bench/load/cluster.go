@@ -12,18 +12,18 @@ import (
 	"narad/internal/testcluster"
 )
 
-// Placement assigns the clients of a run to nodes.
+// Placement determines which nodes the clients connect to.
 type Placement string
 
-// The placements. The last two send single messages to partition 0, through a third node.
+// Placements. AtOwner and OffOwner send single messages to partition 0 through a third node.
 const (
 	Everywhere Placement = "at all nodes"
-	AtOneNode  Placement = "at one node" // the consumers; producers are at all nodes
+	AtOneNode  Placement = "at one node" // consumers only; producers use all nodes
 	AtOwner    Placement = "at the owner"
 	OffOwner   Placement = "at another node"
 )
 
-// ClusterResult has the measurements of a run on a cluster. Its CPU time is that of all nodes.
+// ClusterResult holds the results of a cluster run. CPU time is summed over all nodes.
 type ClusterResult struct {
 	Result
 	Nodes     int       `json:"nodes"`
@@ -32,7 +32,7 @@ type ClusterResult struct {
 	Remote float64 `json:"remote_share"`
 }
 
-// RunCluster runs a load against nodes that are ready.
+// RunCluster runs a load against nodes, which must be ready.
 func RunCluster(s Spec, nodes []*testcluster.Node, p Placement) (ClusterResult, error) {
 	t := &nodeSet{remote: remote{server: &Server{Host: nodes[0].API}}, nodes: nodes, placement: p}
 	if p == AtOwner || p == OffOwner {
@@ -62,13 +62,13 @@ func (t *nodeSet) awaitIdle() time.Duration { return awaitIdle(t.cpu, idleLimit)
 
 func (t *nodeSet) park(n int) (func(), error) {
 	var hosts []string
-	for i := range n { // each topic gets consumers at each node
+	for i := range n { // park consumers for every topic on every node
 		hosts = append(hosts, t.nodes[i/idleTopics%len(t.nodes)].API)
 	}
 	return t.parkAt(hosts)
 }
 
-// owners returns the index of the node of each partition.
+// owners returns the index of each partition's owner node.
 func (t *nodeSet) owners(topic string) (owners []int, err error) {
 	var described struct {
 		Partitions []struct {
@@ -84,7 +84,7 @@ func (t *nodeSet) owners(topic string) (owners []int, err error) {
 	return owners, err
 }
 
-// nodesOf returns the nodes of the i-th producer and of the i-th consumer.
+// nodesOf returns the node indexes for the i-th producer and consumer.
 func (t *nodeSet) nodesOf(i, owner int) (producer, consumer int) {
 	n := len(t.nodes)
 	switch t.placement {
@@ -118,7 +118,7 @@ func (t *nodeSet) start(
 	return t.remote.start(topic, s, ps, cs, batch)
 }
 
-// count counts messages that were consumed at a node. A receipt handle begins with the partition.
+// count tallies the messages consumed at node at, taking each partition from the receipt handle.
 func (t *nodeSet) count(got []received, owners []int, at int) {
 	t.delivered.Add(int64(len(got)))
 	for _, m := range got {

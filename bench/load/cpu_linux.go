@@ -8,9 +8,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// processCPU returns the CPU time of a process, including threads that have finished. It reads the
-// CPU clock of the process, whose number is derived from the process ID as in
-// clock_getcpuclockid(3). The times in /proc are less exact: they have steps of 10 ms.
+// processCPU returns a process's CPU time, including exited threads. It reads the process's CPU
+// clock, whose ID is derived from the PID as in clock_getcpuclockid(3), because /proc has only 10
+// ms resolution.
 func processCPU(pid int) (time.Duration, bool) {
 	const allThreads = 2 // CPUCLOCK_SCHED for the whole process
 	var t unix.Timespec

@@ -5,7 +5,7 @@
 // loop, messages are due at a constant rate and latency counts from the due time. This avoids
 // coordinated omission: a stalled server is charged for every message that it delays.
 //
-// # Why a special HTTP client
+// # Why a custom HTTP client
 //
 // Client and server usually share one machine's cores, and net/http's client would use more CPU
 // than the server. This client supports only what it needs: HTTP/1.1, persistent connections,
@@ -23,7 +23,7 @@
 //	run.go                    the runs
 //	ledger.go                 tracks every message
 //	session.go                clients as state machines
-//	wire.go                   requests and answers
+//	wire.go                   requests and responses
 //	loop*.go                  connections
 //	remote.go, embedded.go    runs against a server, and against an engine in this process
 //	cluster.go                runs against several nodes

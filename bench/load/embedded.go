@@ -16,7 +16,7 @@ import (
 	"narad/inflight"
 )
 
-// embedded is an engine in this process. It counts the operations on its files.
+// embedded is an in-process engine whose file operations are counted.
 type embedded struct {
 	engine *engine.Engine
 	files  *tap.FS
@@ -123,7 +123,7 @@ func (t *embedded) take(c *consumer, wait time.Duration, batch int) ([]*engine.D
 	return []*engine.Delivery{d}, err
 }
 
-// cancel ends the wait of an embedded consumer.
+// cancel interrupts an embedded consumer's long poll.
 func (c *consumer) cancel() {
 	if r := c.asked.Load(); r != nil {
 		r.Cancel()
@@ -137,7 +137,7 @@ func (t *embedded) ack(topic string, handles []inflight.Handle) []error {
 	return t.engine.AckBatch(topic, handles, engine.OpAck)
 }
 
-// park starts n consumers that wait for messages of idle topics.
+// park starts n consumers that long-poll idle topics.
 func (t *embedded) park(n int) (stop func(), err error) {
 	for i := range min(n, idleTopics) {
 		if err := t.createTopic(idleTopic(i), 3); err != nil && !errors.Is(err, engine.ErrTopicExists) {
@@ -172,12 +172,12 @@ func (t *embedded) park(n int) (stop func(), err error) {
 	}, nil
 }
 
-// idleTopics is the number of topics without messages, for parked consumers.
+// idleTopics is the number of empty topics on which consumers are parked.
 const idleTopics = 10
 
 func idleTopic(i int) string { return "idle-" + strconv.Itoa(i%idleTopics) }
 
-// inProcess is the target for an engine in this process.
+// inProcess is the target for an embedded engine.
 type inProcess struct{ *embedded }
 
 func (t *inProcess) local() bool        { return true }
@@ -213,7 +213,7 @@ func (t *inProcess) start(
 	}, nil
 }
 
-// clients are goroutines in this process.
+// clients is a group of client goroutines.
 type clients struct {
 	sync.WaitGroup
 	mu  sync.Mutex // guards err
@@ -226,7 +226,7 @@ func (c *clients) fail(err error) {
 	c.err = errors.Join(c.err, err)
 }
 
-// wait waits until all clients have finished and returns their errors.
+// wait waits for all clients to exit and returns their errors.
 func (c *clients) wait() error {
 	c.Wait()
 	c.mu.Lock()

@@ -7,35 +7,35 @@ import (
 	"time"
 )
 
-// ledger tracks every message of a run by a number that is embedded in its payload.
+// ledger tracks every message in a run by the ID embedded in its payload.
 type ledger struct {
-	next     atomic.Int64 // number of the next message
+	next     atomic.Int64 // next message ID
 	accepted atomic.Int64 // messages that the server has accepted
-	settled  atomic.Int64 // different messages that were acked
+	settled  atomic.Int64 // distinct messages acked
 	sending  atomic.Int64 // producers with a request in flight
-	// window limits the messages that are accepted but not acked. Producers wait when it is
-	// reached. 0: no limit.
+	// window caps the number of accepted but unacked messages; producers block at the cap. Zero
+	// means no limit.
 	window int64
 
-	mu    sync.Mutex // guards the growth of pages
+	mu    sync.Mutex // serializes growing pages
 	pages atomic.Pointer[[]*page]
 
-	unanswered atomic.Int64 // messages of failed produces, whose outcome is unknown
+	unanswered atomic.Int64 // messages in failed produces, whose outcome is unknown
 	unknown    atomic.Int64 // deliveries of messages that were never produced
 	refused    atomic.Int64 // acks without a valid lease
 }
 
-// page has the state of pageSize consecutive messages.
+// page holds the state of pageSize consecutive messages.
 type page struct {
 	ok  [pageSize]atomic.Bool  // accepted
 	got [pageSize]atomic.Int32 // number of deliveries
 	end [pageSize]atomic.Bool  // acked
-	due [pageSize]int64        // time in nanoseconds; the producer writes it before it sends
+	due [pageSize]int64        // nanoseconds; written by the producer before sending
 }
 
 const pageSize = 1 << 14
 
-// page returns the page with a message, and creates it if necessary.
+// page returns the page that holds message id, allocating it if necessary.
 func (b *ledger) page(id int64) *page {
 	at := int(id / pageSize)
 	if list := b.pages.Load(); list != nil && at < len(*list) {
@@ -48,13 +48,13 @@ func (b *ledger) page(id int64) *page {
 		list = *old
 	}
 	for len(list) <= at {
-		list = append(list[:len(list):len(list)], new(page)) // a copy: readers may use the old list
+		list = append(list[:len(list):len(list)], new(page)) // copy, since readers may hold the old list
 	}
 	b.pages.Store(&list)
 	return list[at]
 }
 
-// take reserves numbers for n messages that are due at the given time. It returns the first number.
+// take reserves IDs for n messages that are due at the given time, and returns the first.
 func (b *ledger) take(n int, due int64) int64 {
 	first := b.next.Add(int64(n)) - int64(n)
 	for i := range int64(n) {
@@ -71,8 +71,8 @@ func (b *ledger) accept(first int64, n int) {
 	b.accepted.Add(int64(n))
 }
 
-// deliver records a delivery and returns the time when the message was due. ok is false if the
-// message was never produced.
+// deliver records a delivery and returns the message's due time. ok is false if the message was
+// never produced.
 func (b *ledger) deliver(id int64) (due int64, ok bool) {
 	if id < 0 || id >= b.next.Load() {
 		b.unknown.Add(1)
@@ -98,10 +98,10 @@ func (b *ledger) full() bool {
 // Account summarises the messages of a run.
 type Account struct {
 	Accepted   int64 `json:"accepted"`
-	Delivered  int64 `json:"delivered"`  // different messages that were delivered
+	Delivered  int64 `json:"delivered"`  // distinct messages delivered
 	Lost       int64 `json:"lost"`       // accepted messages missing after the queue was drained
-	Duplicates int64 `json:"duplicates"` // repeated deliveries
-	Unanswered int64 `json:"unanswered"` // messages of failed produces
+	Duplicates int64 `json:"duplicates"` // redeliveries
+	Unanswered int64 `json:"unanswered"` // messages in failed produces
 	Refused    int64 `json:"refused"`    // acks without a valid lease
 	Strange    int64 `json:"strange"`    // deliveries of messages that were never produced
 }

@@ -16,7 +16,7 @@ import (
 	"narad/server"
 )
 
-// host returns a real server behind a handler that can falsify its answers.
+// host starts a real server. If set, spoil wraps its handler to tamper with requests or responses.
 func host(t *testing.T, spoil func(http.Handler) http.Handler) *Server {
 	t.Helper()
 	e, err := engine.Open(t.TempDir(), engine.Options{})
@@ -33,7 +33,7 @@ func host(t *testing.T, spoil func(http.Handler) http.Handler) *Server {
 	return &Server{Host: strings.TrimPrefix(s.URL, "http://")}
 }
 
-// brief returns a short run for tests that do not look at the numbers.
+// brief returns a short run for tests that ignore performance.
 func brief(m Mode) Spec {
 	return Spec{Mode: m, Clients: 4, Size: 200, Partitions: 3, Duration: 400 * time.Millisecond, Messages: 200}
 }
@@ -46,8 +46,8 @@ func clean(t *testing.T, r Result) {
 	require.Positive(t, r.Messages())
 }
 
-// Every mode keeps account of every message: over HTTP and embedded, with single messages and
-// batches, in closed and in open loops.
+// Every mode accounts for every message: over HTTP and embedded, singly and in batches, in closed
+// and open loops.
 func TestModes(t *testing.T) {
 	testsize.Require(t, testsize.Default)
 	s := host(t, nil)
@@ -106,7 +106,7 @@ func TestLossIsSeen(t *testing.T) {
 	require.Equal(t, r.Account.Accepted, r.Account.Delivered+1)
 }
 
-// Repeated deliveries are counted. In this test the server nacks a message instead of acking it.
+// Redeliveries are counted. The test forces one by turning an ack into a nack.
 func TestDuplicateIsCounted(t *testing.T) {
 	n := 0
 	s := host(t, func(h http.Handler) http.Handler {
@@ -120,14 +120,14 @@ func TestDuplicateIsCounted(t *testing.T) {
 		})
 	})
 	spec := brief(Full)
-	// The message is delivered again while the consumers are still running.
+	// Run long enough for the redelivery to reach a consumer.
 	spec.Clients, spec.Partitions, spec.Duration = 2, 3, 300*time.Millisecond
 	r, err := RunServer(spec, s)
 	require.NoError(t, err)
 	require.EqualValues(t, 1, r.Account.Duplicates)
 }
 
-// If the server refuses requests, the run fails.
+// A rejected request fails the run.
 func TestRefusal(t *testing.T) {
 	s := host(t, func(h http.Handler) http.Handler {
 		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -154,7 +154,7 @@ func TestValidate(t *testing.T) {
 	require.Error(t, err)
 }
 
-// In an open loop, the latency of every message that was due during a stall includes the stall.
+// In an open loop, a stall counts towards the latency of every message that was due during it.
 func TestOpenLoop(t *testing.T) {
 	s := newSchedule(1000, 1)
 	first := s.next()
@@ -171,7 +171,7 @@ func TestOpenLoop(t *testing.T) {
 	require.GreaterOrEqual(t, p.samples.produce[0], int64(900*time.Millisecond))
 }
 
-// StartNarad starts the real server, and its CPU time is known.
+// StartNarad starts the real binary and can read its CPU time.
 func TestProcess(t *testing.T) {
 	testsize.Require(t, testsize.Long)
 	path, err := FindServer("", t.TempDir())
@@ -186,7 +186,7 @@ func TestProcess(t *testing.T) {
 	require.Equal(t, err == nil, known)
 	if before := OwnCPU(); known {
 		own, _ := processCPU(os.Getpid())
-		// The kernel measures the two values in different ways.
+		// Allow slack, because the kernel measures the two values differently.
 		require.LessOrEqual(t, before*4/5, own)
 		require.LessOrEqual(t, own, OwnCPU()*6/5)
 		_, known = processCPU(1 << 22) // larger than any process ID

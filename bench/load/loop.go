@@ -12,18 +12,18 @@ import (
 
 // loop runs sessions, each with its own connection.
 type loop struct {
-	errs      chan error // the first error of a session
+	errs      chan error // first session error
 	abandoned atomic.Bool
 	group     sync.WaitGroup
 }
 
-// startLoop starts the sessions. A session ends when its method next returns never.
+// startLoop starts the sessions. A session ends when its next method returns never.
 func startLoop(hosts []string, all []session) (*loop, error) {
 	l := &loop{errs: make(chan error, 1)}
 	return l, driveAll(l, hosts, all)
 }
 
-// wait waits until all sessions have finished. It returns the first error.
+// wait waits for all sessions to end and returns the first error.
 func (l *loop) wait() error {
 	l.group.Wait()
 	select {
@@ -119,7 +119,7 @@ func readMore(c net.Conn, in []byte) ([]byte, error) {
 	return in[:len(in)+n], err
 }
 
-// grown returns in with free capacity of at least 1 KiB.
+// grown returns in with at least 1 KiB of spare capacity.
 func grown(in []byte) []byte {
 	if cap(in)-len(in) < 1024 {
 		in = append(make([]byte, 0, max(8192, 2*cap(in))), in...)

@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// driveAll runs all sessions in one thread, which waits for events with epoll.
+// driveAll runs all sessions on a single epoll thread.
 func driveAll(l *loop, hosts []string, all []session) error {
 	conns, err := dialAll(hosts, len(all))
 	if err != nil {
@@ -43,27 +43,27 @@ type polled struct {
 	session
 	fd      int
 	file    *os.File // owns fd
-	in      []byte   // received data that is not processed yet
-	out     []byte   // data that is not sent yet because the socket was full
-	again   int64    // time at which next must be called again, or 0
-	waiting bool     // has no request in progress
+	in      []byte   // received but not yet parsed
+	out     []byte   // unsent because the socket buffer was full
+	again   int64    // when to call next again, or 0
+	waiting bool     // no request in flight
 	over    bool
 }
 
-// poller serves all sessions in one thread.
+// poller serves all sessions on one thread.
 type poller struct {
 	loop   *loop
 	epoll  int // file descriptor
 	timer  int // file descriptor
 	all    []*polled
 	live   int   // sessions that have not ended
-	idle   int   // sessions without a request in progress
-	alarm  int64 // time for which the timer is set
+	idle   int   // sessions with no request in flight
+	alarm  int64 // timer deadline
 	events [256]unix.EpollEvent
 }
 
-// add adds a session. It duplicates the descriptor of the connection, so that the Go runtime no
-// longer manages it.
+// add registers a session. It duplicates the connection's descriptor to take it away from the Go
+// runtime's poller.
 func (p *poller) add(i int, s session, c net.Conn) error {
 	defer c.Close()
 	tcp, ok := c.(*net.TCPConn)
@@ -94,7 +94,7 @@ func (p *poller) run() {
 	}
 	for p.live > 0 {
 		p.setAlarm()
-		// Wake up at least every 10 ms: sessions may be waiting for the progress of others.
+		// Wake at least every 10 ms, because a session may be waiting on another's progress.
 		n, err := unix.EpollWait(p.epoll, p.events[:], 10)
 		if err != nil && err != unix.EINTR {
 			p.loop.fail(fmt.Errorf("load: epoll: %w", err))
@@ -118,7 +118,7 @@ func (p *poller) run() {
 	}
 }
 
-// ask sends the next request of a session, if it has one now.
+// ask sends the session's next request, if one is ready.
 func (p *poller) ask(q *polled) {
 	out, again := q.next()
 	switch {
@@ -155,7 +155,7 @@ func (p *poller) askWaiting() {
 	}
 }
 
-// setAlarm sets the timer to the time at which the next session is due.
+// setAlarm arms the timer for the next session that is due.
 func (p *poller) setAlarm() {
 	if p.idle == 0 {
 		return
@@ -198,14 +198,14 @@ func (p *poller) write(q *polled, out []byte) error {
 	if err != nil {
 		return fmt.Errorf("load: write: %w", err)
 	}
-	if n < len(out) { // the socket is full: epoll reports when it accepts data again
+	if n < len(out) { // socket buffer full: wait for EPOLLOUT
 		q.out = append(q.out[:0], out[n:]...)
 		return p.watch(q, unix.EPOLLIN|unix.EPOLLOUT)
 	}
 	return nil
 }
 
-// watch changes the events for which epoll reports a connection.
+// watch sets a connection's epoll event mask.
 func (p *poller) watch(q *polled, events uint32) error {
 	for i, other := range p.all {
 		if other == q {
@@ -216,7 +216,7 @@ func (p *poller) watch(q *polled, events uint32) error {
 	return nil
 }
 
-// ready handles the events of a connection.
+// ready handles a connection's epoll events.
 func (p *poller) ready(q *polled, events uint32) {
 	if q.over {
 		return

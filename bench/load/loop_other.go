@@ -23,7 +23,7 @@ func driveAll(l *loop, hosts []string, all []session) error {
 			}
 		})
 	}
-	l.group.Go(func() { // closing the connections ends sessions that are waiting for a response
+	l.group.Go(func() { // closing the connections unblocks sessions that are awaiting a response
 		for !l.abandoned.Load() && live.Load() > 0 {
 			time.Sleep(10 * time.Millisecond)
 		}

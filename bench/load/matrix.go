@@ -12,8 +12,8 @@ import (
 
 // MatrixOptions configure Matrix.
 type MatrixOptions struct {
-	Dir      string // for the data of embedded engines
-	Quick    bool   // run only briefly, as a test
+	Dir      string // data directory for embedded engines
+	Quick    bool   // run a brief smoke test
 	Progress func(format string, args ...any)
 	Server   func() (*Server, error) // starts a server
 }
@@ -26,7 +26,7 @@ const (
 	IdleTitle     = "Idle, with parked consumers"
 )
 
-// Matrix executes all runs of the benchmark report.
+// Matrix runs every configuration in the benchmark report.
 func Matrix(o MatrixOptions) ([]report.Section, error) {
 	var all []report.Section
 	for _, part := range []func() (report.Section, error){o.embedded, o.overHTTP, o.latency, o.idle} {
@@ -51,7 +51,7 @@ func (o MatrixOptions) duration() time.Duration {
 	return 2 * time.Second
 }
 
-// scaled sets the duration of the runs. For a quick run it also reduces all other numbers.
+// scaled fills in default durations and, for a quick run, scales everything down.
 func (o MatrixOptions) scaled(specs []Spec) []Spec {
 	for i := range specs {
 		s := &specs[i]
@@ -93,7 +93,7 @@ func (o MatrixOptions) embedded() (report.Section, error) {
 	return s, err
 }
 
-// overHTTP starts a new server for each group of runs, so that old data does not influence them.
+// overHTTP starts a fresh server for each group of runs, so that earlier data cannot skew them.
 func (o MatrixOptions) overHTTP() (report.Section, error) {
 	s := NewSection(HTTPTitle)
 	for _, specs := range [][]Spec{
@@ -162,7 +162,7 @@ func (o MatrixOptions) latency() (report.Section, error) {
 
 func (o MatrixOptions) idle() (report.Section, error) {
 	s := NewSection(IdleTitle)
-	idle := 5 * o.duration() // an idle server uses so little CPU time that a short run is inexact
+	idle := 5 * o.duration() // idle CPU usage is too low to measure in a short run
 	err := o.served(&s, []Spec{
 		{Mode: Idle, Clients: 1, Duration: idle},
 		{Mode: Idle, Clients: 1, Elsewhere: 600, Duration: idle},
@@ -176,7 +176,7 @@ func (o MatrixOptions) idle() (report.Section, error) {
 	return s, err
 }
 
-// served executes several runs against one new server.
+// served runs specs against one fresh server.
 func (o MatrixOptions) served(s *report.Section, specs []Spec) (err error) {
 	server, err := o.Server()
 	if err != nil {
@@ -195,7 +195,7 @@ func (o MatrixOptions) served(s *report.Section, specs []Spec) (err error) {
 
 var errSkip = errors.New("load: run skipped")
 
-// runs executes each spec with one and adds the results to a section.
+// runs calls one for each spec and adds the results to s.
 func (o MatrixOptions) runs(
 	s *report.Section, specs []Spec, one func(Spec) (Result, error),
 ) error {
@@ -216,7 +216,7 @@ func (o MatrixOptions) runs(
 	return nil
 }
 
-// describe returns a short text for a run, for tables and progress.
+// describe returns a run's label for tables and progress output.
 func describe(s Spec) string {
 	s = s.withDefaults()
 	text := fmt.Sprintf("%s, %d clients, %d B", s.Mode, s.Clients, s.Size)
@@ -244,7 +244,7 @@ func NewSection(title string) report.Section {
 	}}}
 }
 
-// AddRow adds a result to a section made by NewSection.
+// AddRow adds a result to a section created by NewSection.
 func AddRow(s *report.Section, r Result) {
 	name := describe(r.Spec)
 	if r.Embedded {
@@ -262,7 +262,7 @@ func AddRow(s *report.Section, r Result) {
 	}
 }
 
-// syncSection returns a table with the syncs of embedded runs by kind of file.
+// syncSection tabulates the embedded runs' syncs by kind of file.
 func syncSection(all []Result) report.Section {
 	s := report.Section{Title: "Syncs per message, by kind of file (embedded)", Table: report.Table{
 		Columns: []string{"run", "all"},
@@ -275,7 +275,7 @@ func syncSection(all []Result) report.Section {
 		if r.Spec.Mode == Drain {
 			continue
 		}
-		// Both numbers include the time of the deferred work.
+		// Both figures include deferred work.
 		messages := float64(r.SyncCount.Total().Syncs) / r.Syncs
 		cells := []any{describe(r.Spec), r.Syncs}
 		for _, c := range r.SyncCount {

@@ -11,11 +11,11 @@ import (
 type RawStats struct {
 	Rate    float64        `json:"per_second"` // requests per second
 	Latency report.Latency `json:"latency"`
-	CPU     float64        `json:"cpu_us"` // µs of the server's CPU time for a request
+	CPU     float64        `json:"cpu_us"` // server CPU µs per request
 }
 
-// Raw measures a server that is not Narad. The clients send POST requests to the path / with bodies
-// of the given size. Raw uses the same HTTP client as the other runs.
+// Raw measures a non-Narad server by POSTing bodies of the given size to "/". It uses the same HTTP
+// client as the other runs.
 func Raw(server *Server, clients, size int, d time.Duration) (RawStats, error) {
 	var ph phase
 	ph.produce.Store(true)

@@ -14,16 +14,16 @@ import (
 // remote is the target for a server.
 type remote struct {
 	server          *Server
-	hosts           []string // the producers and then the consumers connect to them in turn
-	produceQuery    string   // ends the URL of each produce
+	hosts           []string // assigned round-robin to producers, then consumers
+	produceQuery    string   // appended to each produce URL
 	asked           bool     // supportsBatches is known
 	supportsBatches bool
 }
 
 func (t *remote) local() bool { return false }
 
-// batches asks for a batch from a topic that does not exist. Only a server that supports batches
-// answers 404; others refuse the parameter max.
+// batches probes for batch support by consuming a batch from a nonexistent topic. A server with
+// support responds 404; others reject the max parameter.
 func (t *remote) batches() bool {
 	if t.asked {
 		return t.supportsBatches
@@ -75,7 +75,7 @@ func (t *remote) start(
 	return l.wait, func() { l.abandoned.Store(true) }, nil
 }
 
-// park opens n connections with consumers that wait at idle topics.
+// park opens n connections that long-poll idle topics.
 func (t *remote) park(n int) (func(), error) { return t.parkAt(slices.Repeat(t.hosts, n)) }
 
 // parkAt parks one consumer for each entry of hosts.
@@ -102,7 +102,7 @@ func (t *remote) parkAt(hosts []string) (func(), error) {
 	}, nil
 }
 
-// parkWait is the wait in the requests of parked consumers.
+// parkWait is the long-poll timeout for parked consumers.
 const parkWait = 10 * time.Second
 
 // idler is a session that repeats the same consume request.

@@ -10,7 +10,7 @@ import (
 	"narad/bench/report"
 )
 
-// target receives the messages: a server or an embedded engine.
+// target is the system under load: a server or an embedded engine.
 type target interface {
 	createTopic(name string, partitions int) error
 	// start starts the clients. wait returns when all of them have exited, and abandon cancels
@@ -18,7 +18,7 @@ type target interface {
 	start(
 		topic string, s Spec, ps []*producer, cs []*consumer, batch int,
 	) (wait func() error, abandon func(), err error)
-	park(n int) (stop func(), err error) // starts consumers that wait at idle topics
+	park(n int) (stop func(), err error) // parks consumers on idle topics
 	cpu() time.Duration
 	awaitIdle() time.Duration // waits for deferred work and returns how long it took
 	counts() tap.Counts
@@ -26,16 +26,16 @@ type target interface {
 	local() bool   // the target runs in this process
 }
 
-// Parameters of runs.
+// Run parameters.
 const (
-	warmUp     = 300 * time.Millisecond // longest time before the measurement
+	warmUp     = 300 * time.Millisecond // maximum warm-up time
 	pollWait   = 10 * time.Second       // how long a consume waits for a message
-	idleLimit  = 3 * time.Second        // longest wait for deferred work
+	idleLimit  = 3 * time.Second        // maximum wait for deferred work
 	drainBatch = 100
 	drainers   = 4
 )
 
-// stuckLimit is how long a run continues without progress. It is longer than a lease of 30 s.
+// stuckLimit is how long a run may go without progress. It exceeds the 30 s lease.
 var stuckLimit = 40 * time.Second
 
 var topicNumber atomic.Int64
@@ -56,7 +56,7 @@ func RunServer(s Spec, server *Server) (Result, error) {
 	return run(s, &remote{server: server, hosts: []string{server.Host}})
 }
 
-// RunEmbedded runs a load against an engine in this process, with its data in dir.
+// RunEmbedded runs a load against an in-process engine with its data in dir.
 func RunEmbedded(s Spec, dir string) (Result, error) {
 	e, err := openEmbedded(dir, s.Prepared)
 	if err != nil {
@@ -113,7 +113,7 @@ func (r *runner) consumers(n int) []*consumer {
 	return list
 }
 
-// reading has the values of all clocks and counters at one moment.
+// reading is a snapshot of all clocks and counters.
 type reading struct {
 	at       int64
 	cpu, own time.Duration
@@ -139,7 +139,7 @@ func (r *runner) measure() (begin, end reading) {
 	return begin, r.read()
 }
 
-// produce runs mode Produce.
+// produce runs Produce mode.
 func (r *runner) produce() (Result, error) {
 	r.ps = r.producers(r.s.Clients)
 	r.phase.produce.Store(true)
@@ -173,7 +173,7 @@ func (r *runner) empty(clients, batch int) error {
 	return errors.Join(wait(), stuck)
 }
 
-// drained waits until no produce is in progress and all accepted messages are acked.
+// drained waits until no produce is in flight and every accepted message is acked.
 func (r *runner) drained() error {
 	last, since := int64(-1), time.Now()
 	for {
@@ -192,7 +192,7 @@ func (r *runner) drained() error {
 	}
 }
 
-// drain runs mode Drain: it fills the topic and measures how fast the clients empty it.
+// drain runs Drain mode: it fills the topic and measures how fast the clients empty it.
 func (r *runner) drain() (Result, error) {
 	fill := r.s
 	if fill.Batch = drainBatch; !r.t.batches() {
@@ -215,11 +215,11 @@ func (r *runner) drain() (Result, error) {
 	r.phase.measuring.Store(false)
 	r.phase.consume.Store(false)
 	abandon()
-	err = errors.Join(wait(), stuck) // after this the clients no longer write to their samples
+	err = errors.Join(wait(), stuck) // the samples are safe to read after this
 	return r.checked(r.result(begin, end), err)
 }
 
-// fill produces the messages for mode Drain.
+// fill produces the backlog for Drain mode.
 func (r *runner) fill(s Spec) error {
 	r.phase.produce.Store(true)
 	ps := r.producers(16)
@@ -238,7 +238,7 @@ func (r *runner) fill(s Spec) error {
 	return wait()
 }
 
-// full runs mode Full.
+// full runs Full mode.
 func (r *runner) full() (Result, error) {
 	if r.s.Rate == 0 {
 		r.ledger.window = int64(max(1024, 4*r.s.Clients*r.s.Batch))
@@ -260,14 +260,14 @@ func (r *runner) full() (Result, error) {
 	return r.checked(r.result(begin, end), err)
 }
 
-// idle runs mode Idle: it measures the cost of waiting consumers.
+// idle runs Idle mode, which measures the cost of parked consumers.
 func (r *runner) idle() (Result, error) {
 	r.t.awaitIdle()
 	begin, end := r.measure()
 	return r.checked(r.result(begin, end), nil)
 }
 
-// result computes the result from two readings. It first waits for the deferred work of the server.
+// result waits for the server's deferred work, then computes the result from two readings.
 func (r *runner) result(begin, end reading) Result {
 	res := Result{
 		Spec: r.s, Embedded: r.t.local(), Measured: time.Duration(end.at - begin.at),
@@ -288,7 +288,7 @@ func (r *runner) result(begin, end reading) Result {
 	res.Produce, res.Consume = report.Distribution(produce...), report.Distribution(consume...)
 	res.Ack, res.Through = report.Distribution(ack...), report.Distribution(through...)
 	res.Late = report.Distribution(late...)
-	// CPU time and syncs include the deferred work, so divide them by all messages until then.
+	// CPU time and syncs include deferred work, so divide by all messages handled up to now.
 	all := float64(rest.settled - begin.settled)
 	if r.s.Mode == Produce {
 		all = float64(rest.accepted - begin.accepted)
@@ -304,7 +304,7 @@ func (r *runner) result(begin, end reading) Result {
 	return res
 }
 
-// checked adds the account of all messages to a result. Lost messages are an error.
+// checked adds the message accounting to a result. Lost messages are an error.
 func (r *runner) checked(res Result, err error) (Result, error) {
 	res.Account = r.ledger.account(err == nil)
 	return res, errors.Join(err, res.Account.err())

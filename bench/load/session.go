@@ -25,17 +25,17 @@ const (
 	never = -1
 )
 
-// phase is the current part of a run. The runner sets it, and the clients follow it.
+// phase is the current stage of a run. The runner sets it and the clients poll it.
 type phase struct {
 	measuring atomic.Bool // clients collect samples
 	produce   atomic.Bool // producers send messages
-	consume   atomic.Bool // consumers ask for messages
+	consume   atomic.Bool // consumers request messages
 }
 
-// schedule determines the times at which messages are due in an open loop.
+// schedule assigns due times in an open loop.
 type schedule struct {
 	start    int64
-	interval float64      // nanoseconds between two requests
+	interval float64      // nanoseconds between requests
 	taken    atomic.Int64 // number of requests so far
 }
 
@@ -50,15 +50,15 @@ func (s *schedule) next() int64 {
 	return s.start + int64(float64(s.taken.Add(1)-1)*s.interval)
 }
 
-// samples are the latencies that one client has measured, in nanoseconds.
+// samples holds one client's latencies, in nanoseconds.
 type samples struct {
 	produce, consume, ack, through []int64
-	// late has the delays of the client itself in an open loop: it was idle but sent too late.
+	// late holds the client's own open-loop delays: it was idle, yet sent after the due time.
 	late []int64
 }
 
-// producer is a session that produces messages. In a closed loop it sends as soon as it has an
-// answer, in an open loop when messages are due.
+// producer is a session that produces messages. In a closed loop it sends as soon as it gets a
+// response; in an open loop, when messages are due.
 type producer struct {
 	ledger   *ledger
 	phase    *phase
@@ -67,9 +67,9 @@ type producer struct {
 	batch    int
 
 	samples samples
-	due     int64 // time at which the next messages are due, 0 if not determined yet
-	idle    int64 // time since which the producer waits for that
-	first   int64 // number of the first message in the current request
+	due     int64 // next due time, or 0 if not yet assigned
+	idle    int64 // when the producer began waiting for due
+	first   int64 // first message ID in the current request
 	sent    int64 // start of the current request
 	counted bool  // the current request started during the measurement
 }
@@ -110,7 +110,7 @@ func (p *producer) may() (again int64, ok bool) {
 	return 0, true
 }
 
-// begin reserves numbers for the messages of a request.
+// begin reserves message IDs for a request.
 func (p *producer) begin(at int64) {
 	p.sent, p.counted = at, p.phase.measuring.Load()
 	due := at
@@ -133,7 +133,7 @@ func (p *producer) reply(a response) error {
 	return nil
 }
 
-// failed records a failed produce, whose messages may be stored or not.
+// failed records a failed produce, whose messages may or may not have been stored.
 func (p *producer) failed() {
 	p.ledger.unanswered.Add(int64(p.batch))
 	p.ledger.sending.Add(-1)
@@ -156,10 +156,10 @@ type consumer struct {
 	topic  string
 	ask    []byte                                // consume request for a server
 	asked  atomic.Pointer[engine.ConsumeRequest] // current request to an embedded engine
-	seen   func([]received)                      // if set, it gets each delivery of a server
+	seen   func([]received)                      // if set, called with each delivery from a server
 
 	samples samples
-	leased  []received // messages that are not acked yet
+	leased  []received // messages not yet acked
 	out     []byte     // ack request for them
 	acking  bool       // the current request is an ack
 	sent    int64      // start of the current request
@@ -202,7 +202,7 @@ func (c *consumer) reply(a response) error {
 		return err
 	}
 	if len(c.leased) > 0 {
-		// Build the ack now: the receipt handles point into the response, which is not valid later.
+		// Build the ack now, because the receipt handles alias the response buffer.
 		c.out = ackRequest(c.out[:0], c.host, c.topic, c.leased)
 	}
 	c.record(now())
@@ -228,8 +228,8 @@ func (c *consumer) record(at int64) {
 
 var statusField = []byte(`"status":`)
 
-// acked handles the response to an ack. For one message the status of the response is the result;
-// for several, the body has a list of results.
+// acked handles an ack response. A single ack's result is the HTTP status; a batch's results are in
+// the body.
 func (c *consumer) acked(a response) error {
 	switch {
 	case a.status == 204 || a.status == 410:
@@ -251,8 +251,8 @@ func (c *consumer) acked(a response) error {
 	return nil
 }
 
-// recordAcks records the acks of the leased messages. done reports whether the ack of the i-th
-// message succeeded; otherwise its lease was no longer valid.
+// recordAcks records the acks of the leased messages. done reports whether the i-th ack succeeded;
+// a failure means that the lease was gone.
 func (c *consumer) recordAcks(done func(i int) bool) {
 	n := int64(0)
 	for i, m := range c.leased {

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// Single is a client with one connection, which sends one request after the other.
+// Single is a sequential client with one connection.
 type Single struct {
 	host    string
 	conn    net.Conn

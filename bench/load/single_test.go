@@ -11,8 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// If a connection was idle for long, the client opens a new one, because the server may have closed
-// it. Otherwise a closed connection is an error that names the request.
+// The client redials after a long idle period, because the server may have closed the connection.
+// Otherwise a closed connection yields an error that names the request.
 func TestSingleAfterRest(t *testing.T) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)

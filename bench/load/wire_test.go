@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// net/http can parse the requests from a template, and the numbers are at the right places.
+// Templated requests parse with net/http and carry the right message IDs.
 func TestProduceTemplate(t *testing.T) {
 	for _, n := range []int{1, 3} {
 		tpl := produceTemplate("h:1", "t", "", n, 100)
@@ -85,7 +85,7 @@ func TestAckRequest(t *testing.T) {
 	require.Equal(t, []string{"a", "b"}, body.Handles)
 }
 
-// parseResponse waits until a response is complete, however it is split.
+// parseResponse reports an incomplete response wherever the input is cut.
 func TestParseAnswer(t *testing.T) {
 	for _, c := range []struct {
 		text   string

@@ -17,7 +17,7 @@ type Latency struct {
 	P99   time.Duration `json:"p99_ns"`
 	P999  time.Duration `json:"p999_ns"`
 	Max   time.Duration `json:"max_ns"`
-	// Curve is duration in nanoseconds by percentile, for plots.
+	// Curve holds (1/(1-quantile), nanoseconds) points, for plots.
 	Curve [][2]float64 `json:"curve,omitempty"`
 }
 
@@ -27,7 +27,7 @@ const (
 	longest  = int64(10 * time.Minute)
 )
 
-// Distribution returns the distribution of durations in nanoseconds, exact to three digits.
+// Distribution summarizes samples in nanoseconds, to three significant digits.
 func Distribution(samples ...[]int64) Latency {
 	h := hdrhistogram.New(shortest, longest, 3)
 	for _, list := range samples {
@@ -55,7 +55,7 @@ func at(h *hdrhistogram.Histogram, q float64) time.Duration {
 // Milliseconds returns a duration in milliseconds, for plots.
 func Milliseconds(d time.Duration) float64 { return float64(d) / float64(time.Millisecond) }
 
-// Median returns the median of a list, or NaN if the list is empty. It does not change the list.
+// Median returns the median of list, or NaN if it is empty. It does not modify list.
 func Median(list []float64) float64 {
 	if len(list) == 0 {
 		return math.NaN()

@@ -6,14 +6,14 @@ import (
 	"time"
 )
 
-// colours is the number of different colours for series.
+// colours is the size of the series palette.
 const colours = 6
 
-// WriteHTML writes one page with all reports. The page loads nothing from the network.
+// WriteHTML writes all reports as one self-contained page.
 func WriteHTML(w io.Writer, reports ...*Report) error { return page.Execute(w, reports) }
 
 var page = template.Must(template.New("report").Funcs(template.FuncMap{
-	// The method svg escapes all texts itself.
+	// Plot.svg escapes its own text.
 	"svg":    func(p Plot) template.HTML { return template.HTML(p.svg()) },
 	"colour": func(i int) int { return i % colours },
 	"lines":  func(m Machine) []string { return m.lines() },

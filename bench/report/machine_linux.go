@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// readSystem fills in the facts that Linux reports. Unknown ones stay empty.
+// readSystem fills in what Linux reports, and leaves the other fields unchanged.
 func (m *Machine) readSystem(dir string) {
 	if b, err := os.ReadFile("/proc/cpuinfo"); err == nil {
 		for line := range strings.Lines(string(b)) {
@@ -31,7 +31,7 @@ func (m *Machine) readSystem(dir string) {
 	m.FileSystem = fileSystem(dir)
 }
 
-// text returns a zero-terminated text.
+// text converts a NUL-terminated C string.
 func text(b []byte) string {
 	if i := bytes.IndexByte(b, 0); i >= 0 {
 		b = b[:i]
@@ -39,7 +39,7 @@ func text(b []byte) string {
 	return string(b)
 }
 
-// fileSystem returns the type and the options of the file system with dir.
+// fileSystem returns the type and mount options of the file system that holds dir.
 func fileSystem(dir string) string {
 	var st unix.Stat_t
 	if unix.Stat(dir, &st) != nil {

@@ -2,5 +2,5 @@
 
 package report
 
-// readSystem does nothing: these facts are only known on Linux.
+// readSystem is a no-op outside Linux.
 func (m *Machine) readSystem(string) {}

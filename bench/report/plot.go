@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// Sizes of a plot, in SVG units.
+// Plot dimensions, in SVG units.
 const (
 	plotWidth, plotHeight = 560.0, 300.0
 	marginLeft            = 64.0
@@ -20,7 +20,7 @@ const (
 type axis struct {
 	log      bool
 	low, top float64 // range of the values, or of their logarithms
-	from, to float64 // range of the coordinates
+	from, to float64 // coordinate range
 }
 
 func newAxis(log bool, values []float64, from, to float64) axis {
@@ -68,7 +68,7 @@ func (a axis) ticks() (list []float64) {
 	return list
 }
 
-// logRoom returns the free space at both ends of a logarithmic axis, in decades.
+// logRoom returns the padding at each end of a logarithmic axis, in decades.
 func logRoom(span float64) float64 {
 	if span < 0.3 {
 		return 0.25 // all values are nearly the same
@@ -108,7 +108,7 @@ func tickStep(span float64) float64 {
 	return 10 * power
 }
 
-// tickText returns a short text for a number: 20k, 1.5M.
+// tickText abbreviates a number, as in 20k or 1.5M.
 func tickText(v float64) string {
 	for _, u := range []struct {
 		from float64
@@ -125,7 +125,7 @@ func tickText(v float64) string {
 	return fmt.Sprintf("%.4g", v)
 }
 
-// svg returns the plot as SVG. The style sheet of the page defines the colours.
+// svg renders the plot. The page's style sheet defines the colours.
 func (p *Plot) svg() string {
 	var xs, ys []float64
 	for _, s := range p.Series {

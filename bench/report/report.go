@@ -11,33 +11,33 @@ import (
 	"time"
 )
 
-// Report has the results of one run of a benchmark.
+// Report holds the results of one benchmark run.
 type Report struct {
 	Name     string    `json:"name"`    // name of the benchmark
 	Command  string    `json:"command"` // command that repeats the run
-	Program  string    `json:"program"` // hash of the benchmark program; see [Program]
+	Program  string    `json:"program"` // hash of the benchmark binary; see [Program]
 	Started  time.Time `json:"started"`
 	Seconds  float64   `json:"seconds"` // duration of the run
 	Machine  Machine   `json:"machine"`
 	Sections []Section `json:"sections"`
 }
 
-// Section has the results for one question.
+// Section holds the results of one experiment.
 type Section struct {
 	Title string   `json:"title"`
 	Notes []string `json:"notes,omitempty"`
 	Table Table    `json:"table"`
 	Plots []Plot   `json:"plots,omitempty"`
-	Data  any      `json:"data,omitempty"` // the exact numbers in the table
+	Data  any      `json:"data,omitempty"` // unrounded values behind the table
 }
 
-// Table has rows of text, with rounded numbers.
+// Table holds formatted rows.
 type Table struct {
 	Columns []string   `json:"columns"`
 	Rows    [][]string `json:"rows"`
 }
 
-// Add appends a row. It rounds numbers to three digits.
+// Add appends a row, rounding floats and durations to three significant digits.
 func (t *Table) Add(cells ...any) {
 	row := make([]string, len(cells))
 	for i, c := range cells {
@@ -46,7 +46,7 @@ func (t *Table) Add(cells ...any) {
 	t.Rows = append(t.Rows, row)
 }
 
-// Cell returns the text for a value in a table.
+// Cell formats a value for a table.
 func Cell(v any) string {
 	switch v := v.(type) {
 	case string:
@@ -62,7 +62,7 @@ func Cell(v any) string {
 	}
 }
 
-// Plot has several lines with common axes.
+// Plot is a line chart of several series.
 type Plot struct {
 	Title  string   `json:"title"`
 	X      string   `json:"x"` // label and unit
@@ -78,8 +78,8 @@ type Series struct {
 	Points [][2]float64 `json:"points"` // x and y, ascending in x
 }
 
-// Add appends a point to a series and creates the series if necessary. It ignores points that are
-// NaN or infinite, because their value could not be measured.
+// Add appends a point to a series, creating the series if necessary. It ignores NaN and infinite
+// points, which stand for failed measurements.
 func (p *Plot) Add(series string, x, y float64) {
 	if !finite(x) || !finite(y) {
 		return
@@ -100,7 +100,7 @@ func (r *Report) WriteJSON(w io.Writer) error {
 	return e.Encode(r)
 }
 
-// Read reads a report that WriteJSON has written.
+// Read parses a report written by WriteJSON.
 func Read(r io.Reader) (*Report, error) {
 	var rep Report
 	if err := json.NewDecoder(r).Decode(&rep); err != nil {

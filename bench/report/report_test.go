@@ -61,7 +61,7 @@ func TestJSON(t *testing.T) {
 	require.Error(t, err)
 }
 
-// If a value was too small to be measured, the report lacks only this figure.
+// An unmeasurable ratio leaves the rest of the report intact.
 func TestRatio(t *testing.T) {
 	type row struct{ Of, Good Ratio }
 	for _, v := range []float64{math.NaN(), math.Inf(1), math.Inf(-1)} {
@@ -87,7 +87,7 @@ func TestRatio(t *testing.T) {
 	}
 }
 
-// The page loads nothing from the network, and all texts are escaped.
+// The page is self-contained, and all text is escaped.
 func TestHTML(t *testing.T) {
 	var b bytes.Buffer
 	require.NoError(t, WriteHTML(&b, sample(), sample()))
@@ -99,7 +99,7 @@ func TestHTML(t *testing.T) {
 	require.Equal(t, 2, strings.Count(page, "<svg"))
 }
 
-// A plot is well-formed XML, and all its points are inside the frame.
+// A plot is well-formed XML and omits points that cannot be drawn.
 func TestPlot(t *testing.T) {
 	nothing := Plot{Title: "nothing"}
 	flat := Plot{Title: "flat"}

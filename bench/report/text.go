@@ -12,7 +12,7 @@ import (
 	"github.com/dustin/go-humanize"
 )
 
-// Number rounds a number to three digits and groups thousands: 1234567 becomes "1,230,000" and
+// Number rounds to three significant digits and groups thousands: 1234567 becomes "1,230,000" and
 // 0.012345 becomes "0.0123".
 func Number(v float64) string {
 	switch {
@@ -27,7 +27,7 @@ func Number(v float64) string {
 	return strconv.FormatFloat(v, 'f', max(0, 2-int(math.Floor(math.Log10(math.Abs(v))))), 64)
 }
 
-// Duration formats a duration with three digits in the best unit. Zero is a dash.
+// Duration formats a duration to three significant digits. Zero is a dash.
 func Duration(d time.Duration) string {
 	ns := float64(d)
 	switch {
@@ -43,7 +43,7 @@ func Duration(d time.Duration) string {
 	return Number(ns/1e9) + " s"
 }
 
-// Bytes formats a number of bytes with three digits in the best binary unit.
+// Bytes formats a size to three significant digits, in binary units.
 func Bytes(n float64) string {
 	for _, unit := range []string{"B", "KiB", "MiB"} {
 		if math.Abs(n) < 1024 {
@@ -86,8 +86,8 @@ func (r *Report) WriteMarkdown(w io.Writer) {
 	fmt.Fprintln(w)
 }
 
-// write writes the table with aligned columns. Columns are separated by rule, as in Markdown, or by
-// two blanks if rule is empty.
+// write writes the table with aligned columns, separated by rule, as in Markdown, or by two spaces
+// if rule is empty.
 func (t *Table) write(w io.Writer, indent, rule string) {
 	if len(t.Columns) == 0 {
 		return

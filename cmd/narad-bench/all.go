@@ -17,7 +17,7 @@ import (
 	"narad/bench/report"
 )
 
-// parts are the benchmarks in the whole report, in their order there.
+// parts lists the benchmarks in the full report, in order.
 var parts = []struct {
 	name string
 	args []string
@@ -108,13 +108,13 @@ func (a *app) all(ctx context.Context, out, dir, narad string, fresh bool) error
 	return err
 }
 
-// stoppedAt reports an interrupt during a part of the report.
+// stoppedAt reports which part was interrupted.
 type stoppedAt struct{ part string }
 
 func (s stoppedAt) Error() string { return "run the same command again to continue with " + s.part }
 func (stoppedAt) Unwrap() error   { return errStopped }
 
-// part runs one benchmark in a new process. The JSON file gets its final name only when it is
+// part runs one benchmark in a child process. The JSON file is renamed into place only once it is
 // complete.
 func (a *app) part(ctx context.Context, name string, args []string, file, dir, narad string) error {
 	self, err := os.Executable()
@@ -130,7 +130,7 @@ func (a *app) part(ctx context.Context, name string, args []string, file, dir, n
 		args = append(args, "--narad", narad)
 	}
 	cmd := exec.CommandContext(ctx, self, args...)
-	// After an interrupt, unlike after a kill, the process removes its files.
+	// Interrupt rather than kill, so that the child removes its files.
 	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) }
 	cmd.Stderr = a.stderr
 	if err := cmd.Run(); err != nil {
@@ -142,8 +142,8 @@ func (a *app) part(ctx context.Context, name string, args []string, file, dir, n
 // partial is the suffix of incomplete results.
 const partial = ".part"
 
-// found returns the results of a part, if this binary has measured them. If the part has failed,
-// it returns the results up to the failure, with a note. It returns nil if there are none.
+// found returns a part's results if this binary produced them. For a failed part it returns the
+// partial results with a note. It returns nil if there are none.
 func found(file, program string, quick bool) *report.Report {
 	whole := isCurrent(file, program, quick)
 	if !whole {
@@ -172,15 +172,14 @@ func readReport(file string) (*report.Report, error) {
 	return report.Read(f)
 }
 
-// isCurrent reports whether a file has complete results of this binary, measured with the same
-// value of --quick.
+// isCurrent reports whether file holds complete results from this binary with the same --quick
+// setting.
 func isCurrent(file, program string, quick bool) bool {
 	r, err := readReport(file)
 	return err == nil && r.Program == program && strings.Contains(r.Command, "--quick") == quick
 }
 
-// data returns the exact numbers of a section in a report, by the name of the report and the title
-// of the section.
+// data returns a section's unrounded values, given the report name and section title.
 func data[T any](reports []*report.Report, name, title string) (all []T) {
 	for _, r := range reports {
 		for _, s := range r.Sections {

@@ -12,7 +12,7 @@ import (
 	"narad/internal/testcluster"
 )
 
-// clusterBench starts real nodes on loopback for each question.
+// clusterBench starts real nodes on loopback for each experiment.
 type clusterBench struct {
 	*app
 	narad, work string
@@ -57,7 +57,7 @@ type clusterRun struct {
 	placement load.Placement
 }
 
-// measure makes runs on a new cluster.
+// measure executes runs on a fresh cluster.
 func (b *clusterBench) measure(nodes int, runs ...clusterRun) (all []load.ClusterResult, err error) {
 	dir, err := os.MkdirTemp(b.work, "cluster-")
 	if err != nil {
@@ -89,7 +89,7 @@ func (b *clusterBench) flow() (report.Section, error) {
 	for _, batch := range []int{1, 100} {
 		spec := load.Spec{Mode: load.Full, Batch: batch, Duration: b.duration}
 		if batch > 1 {
-			spec.Clients = 18 // a node lets one identity ask for 1024 messages at a time
+			spec.Clients = 18 // a node limits one identity to 1024 requested messages at a time
 		}
 		one, err := b.measure(1, clusterRun{spec, load.AtOneNode})
 		if err != nil {

@@ -87,18 +87,18 @@ func serveFloor(ctx context.Context, addr, file string) error {
 	if err := srv.Serve(ln); !errors.Is(err, http.ErrServerClosed) {
 		return err
 	}
-	return nil // an append may still be running, so do not close the log before the process ends
+	return nil // leave the log open, because an append may still be in flight
 }
 
-// committerRest is how long a server still syncs consumer state after the last ack.
+// committerRest is how long a server keeps syncing consumer state after the last ack.
 const committerRest = 1200 * time.Millisecond
 
-// contest has the results of both servers for one number of clients.
+// contest holds both servers' results for one client count.
 type contest struct {
 	Clients int             `json:"clients"`
-	Narad   []load.Result   `json:"narad"` // a result for each turn
-	Floor   []load.RawStats `json:"floor"` // a result for each turn
-	Ratio   report.Ratio    `json:"ratio"` // median of the ratios of the rates
+	Narad   []load.Result   `json:"narad"` // one per turn
+	Floor   []load.RawStats `json:"floor"` // one per turn
+	Ratio   report.Ratio    `json:"ratio"` // median throughput ratio
 }
 
 func (a *app) floorHTTP(dir string, flags serverFlags, size, partitions int) (s report.Section, err error) {

@@ -20,7 +20,7 @@ func (a *app) growthCommand() *cobra.Command {
 			return a.report(cmd.Context(), "growth", func(dir string) ([]report.Section, error) {
 				o := a.options(dir)
 				o.Big, o.Only = big, only
-				// Look for the command only when a part needs it.
+				// Locate the binary only if a part needs it.
 				find := sync.OnceValues(func() (string, error) { return load.FindServer(narad, dir) })
 				o.Server = func(data string) (*load.Server, error) {
 					path, err := find()

@@ -99,7 +99,7 @@ func shown(s report.Section, r load.Result) report.Section {
 	return s
 }
 
-// server returns the server of --url, or starts a new one.
+// server returns the server named by --url, or starts a new one.
 func (a *app) server(dir string, f serverFlags) (*load.Server, error) {
 	if f.url != "" {
 		return load.Remote(f.url)

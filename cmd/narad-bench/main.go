@@ -11,8 +11,8 @@
 //
 // Each command prints tables. It can also write JSON and an HTML page with plots.
 //
-// Files: main.go (what all commands share), cadence.go, load.go, floor.go, growth.go (growth and
-// engine), sim.go, all.go (the whole report), targets.go (comparison with the aims of the project).
+// Files: main.go (shared code), cadence.go, load.go, cluster.go, floor.go, growth.go (growth and
+// engine), sim.go, all.go (the full report), targets.go (comparison with the project's targets).
 package main
 
 import (
@@ -45,13 +45,13 @@ func main() {
 	}
 }
 
-// passed prints the last line of a complete run.
+// passed prints the final line of a successful run.
 func (a *app) passed() {
 	fmt.Fprintf(a.stdout, "ok    %s in %s\n", a.measured, report.Duration(time.Since(a.began)))
 }
 
-// failed returns the last line of a run with an error. Before the measurement starts, an error
-// means wrong usage.
+// failed returns the final line of a failed run. An error before the measurement starts is a usage
+// error.
 func (a *app) failed(err error) string {
 	if a.measured == "" {
 		return fmt.Sprintf("narad-bench: %v", err)
@@ -99,7 +99,7 @@ func (a *app) root() *cobra.Command {
 	return root
 }
 
-// naradUsage is the help for the flag --narad.
+// naradUsage is the help text for --narad.
 const naradUsage = "narad binary for servers; default: the one next to this binary, " +
 	"or a new build"
 
@@ -113,7 +113,7 @@ func (a *app) progress(format string, args ...any) {
 }
 
 // report runs a benchmark in a temporary directory and writes its results with a description of the
-// machine. After a failure it writes the results so far.
+// machine. On failure it writes the partial results.
 func (a *app) report(
 	ctx context.Context, name string, run func(dir string) ([]report.Section, error),
 ) error {
@@ -175,8 +175,8 @@ func untilDone(
 	}
 }
 
-// removeAll removes a directory. It tries several times, because an interrupted benchmark may still
-// be creating files there.
+// removeAll removes a directory. It retries, because an interrupted benchmark may still be creating
+// files there.
 func removeAll(dir string) {
 	for range 100 {
 		if os.RemoveAll(dir) == nil {
@@ -186,7 +186,8 @@ func removeAll(dir string) {
 	}
 }
 
-// startProfile writes a CPU profile to a file until stop is called. Without a name it does nothing.
+// startProfile writes a CPU profile to the named file until stop is called. It is a no-op if name
+// is empty.
 func startProfile(name string) (stop func() error, err error) {
 	if name == "" {
 		return func() error { return nil }, nil
@@ -204,7 +205,7 @@ func startProfile(name string) (stop func() error, err error) {
 	}, nil
 }
 
-// commandLine returns the command that repeats this run, without the flags for paths.
+// commandLine returns the command that repeats this run, omitting path flags.
 func commandLine() string {
 	words := []string{"narad-bench"}
 	for i := 1; i < len(os.Args); i++ {

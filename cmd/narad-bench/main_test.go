@@ -32,7 +32,7 @@ func execute(t *testing.T, args ...string) (string, error) {
 	return out.String(), err
 }
 
-// A run prints a table and writes JSON and a page. It removes all other files.
+// A run prints a table, writes JSON and HTML, and leaves no other files.
 func TestOutputs(t *testing.T) {
 	testsize.Require(t, testsize.Default)
 	dir, out := t.TempDir(), t.TempDir()
@@ -69,7 +69,7 @@ func TestRefusals(t *testing.T) {
 	}
 }
 
-// The floor server listens on the given address and ends with its context.
+// The floor server listens on the given address and stops when its context is cancelled.
 func TestServeFloor(t *testing.T) {
 	host, err := load.FreePort()
 	require.NoError(t, err)
@@ -88,7 +88,7 @@ func TestServeFloor(t *testing.T) {
 	require.NoError(t, <-ended)
 }
 
-// Results are reused only if the same program has measured them with the same value of --quick.
+// Results are reused only if they come from the same binary and --quick setting.
 func TestIsCurrent(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "x.json")
 	require.False(t, isCurrent(file, "mine", false))
@@ -107,7 +107,7 @@ func TestIsCurrent(t *testing.T) {
 	require.False(t, isCurrent(file, "mine", false))
 }
 
-// If a part has failed, the report contains its results up to the failure, with a note.
+// A failed part contributes its partial results and a note.
 func TestFound(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "x.json")
 	require.Nil(t, found(file, "mine", false))
@@ -126,7 +126,7 @@ func TestFound(t *testing.T) {
 	require.Len(t, found(file, "mine", false).Sections, 1)
 }
 
-// After an interrupt, a command ends at once and leaves no files.
+// An interrupted command returns immediately and leaves no files.
 func TestStopped(t *testing.T) {
 	testsize.Require(t, testsize.Default)
 	a := &app{stdout: io.Discard, stderr: io.Discard, dir: t.TempDir()}

@@ -19,7 +19,7 @@ type simSpeed struct {
 	Steps     float64          `json:"steps_per_second"`
 	Simulated float64          `json:"simulated_seconds_per_second"`
 	PerMinute float64          `json:"seeds_per_minute"`
-	Length    time.Duration    `json:"mean_length_ns"` // mean simulated time of a world
+	Length    time.Duration    `json:"mean_length_ns"` // mean simulated time per seed
 }
 
 func (a *app) simCommand() *cobra.Command {

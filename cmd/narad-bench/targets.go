@@ -26,8 +26,8 @@ func (t *targetTable) row(name, sign string, want, got float64, met bool) {
 	t.Table.Add(name, sign+report.Number(want), got, map[bool]string{true: "yes", false: "no"}[met])
 }
 
-// targets compares the results of all benchmarks with the aims of the project. The aims are for a
-// machine with two cores that runs the client as well.
+// targets compares all results with the project's performance targets, which assume a two-core
+// machine that also runs the client.
 func targets(reports []*report.Report) *report.Report {
 	t := &targetTable{report.Section{Title: "Targets", Table: report.Table{
 		Columns: []string{"", "target", "measured", "met"},
@@ -60,7 +60,7 @@ func (t *targetTable) produce(reports []*report.Report) {
 		const name, most = "embedded produce in batches of 100 × 256 B", 1_000_000
 		if rate >= most {
 			t.atLeast(name+", messages a second", most, rate)
-		} else { // the disk may be too slow for that rate, so compare with the disk
+		} else { // the disk may be too slow for that rate, so compare with its bandwidth
 			t.atLeast(name+" ÷ bare write and sync", 0.5, float64(r.Ratio))
 		}
 	}

@@ -20,7 +20,7 @@ import (
 // Op is a kind of call.
 type Op string
 
-// The kinds of calls that can fail.
+// Operations that can fail.
 const (
 	Read   Op = "read"
 	Write  Op = "write" // including any call that extends a file
@@ -30,7 +30,7 @@ const (
 	Remove Op = "remove"
 )
 
-// Ops are all kinds.
+// Ops lists every Op.
 var Ops = []Op{Read, Write, Sync, Create, Rename, Remove}
 
 // Disk is a mounted directory. It is safe for concurrent use.
@@ -54,7 +54,7 @@ func Mount(below, at string) (*Disk, error) {
 	raw := &faulty{fs.NewNodeFS(root, &fs.Options{}), d}
 	options := &fuse.MountOptions{
 		DirectMount: true, Name: "faultdisk", FsName: below,
-		DisabledCapabilities: fuse.CAP_PASSTHROUGH, // the kernel would write past the faults
+		DisabledCapabilities: fuse.CAP_PASSTHROUGH, // passthrough would bypass fault injection
 	}
 	if d.server, err = fuse.NewServer(raw, at, options); err != nil {
 		return nil, fmt.Errorf("faultdisk: mount %s: %w", at, err)
@@ -77,7 +77,7 @@ func (d *Disk) FailWhile(rule func(Op) syscall.Errno) {
 	d.rule = rule
 }
 
-// FailOnce fails only the n-th next call of a kind, counting from 1.
+// FailOnce fails only the n-th op call from now, counting from 1.
 func (d *Disk) FailOnce(op Op, n int, errno syscall.Errno) {
 	d.FailWhile(func(called Op) syscall.Errno {
 		if called != op {
@@ -104,7 +104,7 @@ func (d *Disk) Hang() {
 	d.hung = cmp.Or(d.hung, make(chan struct{}))
 }
 
-// Heal ends all faults.
+// Heal clears all faults.
 func (d *Disk) Heal() {
 	d.mu.Lock()
 	defer d.mu.Unlock()

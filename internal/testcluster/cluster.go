@@ -17,24 +17,24 @@ import (
 // Config describes a cluster.
 type Config struct {
 	Binary  string   // path of the narad binary
-	Dir     string   // gets a working directory for each node
+	Dir     string   // parent of the nodes' working directories
 	Nodes   int      // initial members; 1 means a single node
 	Env     []string // for all nodes; security is off unless an entry turns it on
 	Network Network  // nil: [Loopback]; the cluster closes it
 }
 
-// Cluster is a set of nodes that know each other.
+// Cluster is a set of nodes configured as peers.
 type Cluster struct {
 	Nodes  []*Node // n1, n2, …
 	config Config
 }
 
-// Node is one member, across restarts. The caller may change Binary and Env between processes.
+// Node is one member, across restarts. The caller may change Binary and Env between runs.
 type Node struct {
 	ID     string
 	Dir    string // working directory; the data is in DataDir below it
 	Binary string
-	Env    []string // overrides the variables of the cluster
+	Env    []string // overrides Config.Env
 	Args   []string // arguments of Binary; initially "serve"
 	Endpoint
 
@@ -47,7 +47,7 @@ func New(config Config) (*Cluster, error) {
 	if config.Network == nil {
 		config.Network = Loopback()
 	}
-	if strings.ContainsRune(config.Binary, filepath.Separator) { // a node has its own directory
+	if strings.ContainsRune(config.Binary, filepath.Separator) { // nodes run in their own directories
 		config.Binary, _ = filepath.Abs(config.Binary)
 	}
 	c := &Cluster{config: config}
@@ -60,7 +60,7 @@ func New(config Config) (*Cluster, error) {
 	return c, nil
 }
 
-// Launch returns a cluster whose nodes are ready.
+// Launch starts a cluster and waits until its nodes are ready.
 func Launch(config Config) (*Cluster, error) {
 	c, err := New(config)
 	if err != nil {
@@ -107,16 +107,16 @@ func StartAll(nodes ...*Node) error {
 	return nil
 }
 
-// URL returns the address of the node for clients.
+// URL returns the node's client URL.
 func (n *Node) URL() string { return "http://" + n.API }
 
-// Process returns the newest process of the node, or nil before the first start.
+// Process returns the node's latest process, or nil before the first start.
 func (n *Node) Process() *Process { return n.process.Load() }
 
 // Running reports whether the node's process is alive.
 func (n *Node) Running() bool { return n.Process() != nil && !n.Process().Ended() }
 
-// Start starts a process and does not wait for it.
+// Start starts the node without waiting for it to be ready.
 func (n *Node) Start() error {
 	p, err := run(n.Dir, n.environ(), slices.Concat(n.launcher, []string{n.Binary}, n.Args))
 	if err == nil {
@@ -150,7 +150,7 @@ func (n *Node) environ() []string {
 
 var asker = &http.Client{Timeout: Timeout, Transport: &http.Transport{DisableKeepAlives: true}}
 
-// Get returns the body of a response, which must have status 200.
+// Get returns the response body for path. Any status but 200 is an error.
 func (n *Node) Get(path string) (string, error) {
 	answer, err := asker.Get(n.URL() + path)
 	if err != nil {
@@ -164,7 +164,7 @@ func (n *Node) Get(path string) (string, error) {
 	return string(body), err
 }
 
-// AwaitReady waits until /readyz answers 200.
+// AwaitReady waits until /readyz returns 200.
 func (n *Node) AwaitReady() error {
 	for deadline := time.Now().Add(Timeout); ; time.Sleep(25 * time.Millisecond) {
 		_, err := n.Get("/readyz")
@@ -193,7 +193,7 @@ func (n *Node) Stop() error {
 // Kill sends SIGKILL and waits for the process to exit.
 func (n *Node) Kill() error { return n.Process().Kill() }
 
-// Wipe gives a stopped node an empty volume.
+// Wipe deletes a stopped node's data directory.
 func (n *Node) Wipe() error {
 	if n.Running() {
 		return errors.New("testcluster: " + n.ID + " still runs")

@@ -10,7 +10,7 @@ import (
 	"narad/internal/testsize"
 )
 
-// A program in another module uses the engine, the client and the simulator as docs/library.md says.
+// An external module can use the engine, client and simulator as docs/library.md describes.
 func TestOutsideProgram(t *testing.T) {
 	testsize.Require(t, testsize.Default)
 	for _, args := range [][]string{{"vet", "./..."}, {"test", "-count=1", "./..."}, {"run", "."}} {

@@ -41,10 +41,10 @@ func unshared(name string, args ...string) *exec.Cmd {
 	return cmd
 }
 
-// Namespaces returns a network with a namespace for each node, whose cuts drop packets. It returns
-// nil unless [InHub] has started this process.
+// Namespaces returns a network with one namespace per node, where cuts drop packets. It returns nil
+// unless this process was started by [InHub].
 func Namespaces() Cuttable {
-	// A new namespace has no address at all. A stray variable must not change a real network.
+	// Require a namespace with no addresses, so that a leaked variable cannot alter a real network.
 	if addrs, err := net.InterfaceAddrs(); os.Getenv(hubVariable) == "" || err != nil || len(addrs) > 0 {
 		return nil
 	}

@@ -29,7 +29,7 @@ type Cuttable interface {
 // Endpoint holds a node's addresses as host:port. They are stable across restarts.
 type Endpoint struct {
 	API      string   // for clients
-	Peer     string   // other nodes dial it
+	Peer     string   // advertised to other nodes
 	listen   string   // where the node listens for peers
 	launcher []string // command prefix that runs a process at this endpoint
 }
@@ -38,7 +38,7 @@ type Endpoint struct {
 // port of a node that is down.
 type loopback struct {
 	host string
-	port int // the last one given out
+	port int // last port allocated
 }
 
 // Loopback returns a network without faults.

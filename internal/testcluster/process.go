@@ -18,15 +18,15 @@ import (
 // Timeout bounds the wait for an event that must happen. Only a hang exceeds it.
 const Timeout = 60 * time.Second
 
-// DataDir is the data directory of a server, below its working directory.
+// DataDir is a server's data directory, relative to its working directory.
 const DataDir = "data"
 
 // Process is a running server.
 type Process struct {
 	cmd  *exec.Cmd
-	addr string        // valid once the server serves
+	addr string        // valid once up is closed
 	up   chan struct{} // closed when addr is known
-	gone chan struct{} // closed when the process has ended
+	gone chan struct{} // closed when the process exits
 
 	mu     sync.Mutex // guards stderr
 	stderr bytes.Buffer
@@ -64,7 +64,7 @@ func run(dir string, environ, command []string) (*Process, error) {
 	return p, nil
 }
 
-// read handles one line of the log.
+// read handles one log line.
 func (p *Process) read(line []byte) {
 	var entry struct{ Msg, Addr string }
 	if json.Unmarshal(line, &entry) == nil && entry.Msg == "serving" {
@@ -101,7 +101,7 @@ func (p *Process) Kill() error {
 // Pid returns the process ID.
 func (p *Process) Pid() int { return p.cmd.Process.Pid }
 
-// Signal sends one signal.
+// Signal sends s to the process.
 func (p *Process) Signal(s os.Signal) error { return p.cmd.Process.Signal(s) }
 
 // Wait waits for the process to exit and returns its status.
@@ -124,7 +124,7 @@ func (p *Process) stacks() string {
 	return p.Log()
 }
 
-// Log returns the log of the server so far.
+// Log returns the server's log so far.
 func (p *Process) Log() string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -137,7 +137,7 @@ func (p *Process) SaveLog() error {
 	return os.WriteFile(name, []byte(p.Log()), 0o600)
 }
 
-// Listener returns the address of an additional listener, "" when there is none.
+// Listener returns the address of the named additional listener, or "" if there is none.
 func (p *Process) Listener(name string) string {
 	for line := range strings.Lines(p.Log()) {
 		var entry struct{ Msg, Listener, Addr string }

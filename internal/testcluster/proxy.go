@@ -101,7 +101,7 @@ func (p *proxies) relay(src, dst net.Conn, link [2]*Node) {
 	}
 }
 
-// dialler returns the node whose process has the other end of a connection, or nil.
+// dialler returns the node whose process owns the other end of conn, or nil.
 func (p *proxies) dialler(conn net.Conn) *Node {
 	p.mu.Lock()
 	nodes := slices.Clone(p.nodes)
@@ -121,7 +121,7 @@ func (p *proxies) dialler(conn net.Conn) *Node {
 	return nil
 }
 
-// socketOf returns the name that /proc has for a socket, or "".
+// socketOf returns a socket's name in /proc, or "".
 func socketOf(local, remote net.Addr) string {
 	hasPort := func(field string, addr net.Addr) bool {
 		return strings.HasSuffix(field, fmt.Sprintf(":%04X", addr.(*net.TCPAddr).Port))

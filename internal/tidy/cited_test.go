@@ -21,17 +21,17 @@ type requirement struct {
 	id   string
 	area string
 	n    int
-	open bool // it has a box without a tick
+	open bool // its checkbox is unticked
 }
 
 var (
 	defined = regexp.MustCompile(`^- (?:\[.\] )?\*\*([A-Z]+)-(\d+)\b`)
 	goals   = regexp.MustCompile(`\bS-(\d+)\b`)
-	// cites finds an ID, or the first and the last of several: COM-01..COM-03, COM-01…03.
+	// cites matches an ID or a range of IDs: COM-01..COM-03, COM-01…03.
 	cites = regexp.MustCompile(`\b([A-Z]{1,4})-(\d+)(?:(?:\.\.|…|–)(?:[A-Z]{1,4}-)?(\d+))?`)
 )
 
-// requirements reads all lines that define an ID, in the order of areas and numbers.
+// requirements parses every line that defines an ID, sorted by area and number.
 func requirements(text string) (all []requirement) {
 	add := func(area, number string, open bool) {
 		n, _ := strconv.Atoi(number)
@@ -55,8 +55,8 @@ func requirements(text string) (all []requirement) {
 	return slices.CompactFunc(all, func(a, b requirement) bool { return a.id == b.id })
 }
 
-// proves reports whether a citation in this file counts: the file is a test, or a checker of
-// simulated worlds.
+// proves reports whether citations in path count: it must be a test, or simulator, fuzz or
+// benchmark code, or a mutant.
 func proves(path string) bool {
 	switch {
 	case strings.HasSuffix(path, "_test.go"):
@@ -67,7 +67,7 @@ func proves(path string) bool {
 	return false
 }
 
-// cited calls note with the area and number of every ID in a text. It expands ranges.
+// cited calls note with the area and number of every ID in text, expanding ranges.
 func cited(text string, note func(area string, n int)) {
 	for _, m := range cites.FindAllStringSubmatch(text, -1) {
 		first, _ := strconv.Atoi(m[2])
@@ -81,8 +81,8 @@ func cited(text string, note func(area string, n int)) {
 	}
 }
 
-// citations collects the citations of the module. The value is false for an ID that only mutants
-// cite, because a mutant may plant a bug of several nodes in the form that one node can have.
+// citations collects the module's citations. An ID cited only by mutants maps to false, because a
+// mutant may inject the single-node form of a cluster bug.
 func citations(t *testing.T, root string) map[string]map[int]bool {
 	found := map[string]map[int]bool{}
 	err := filepath.WalkDir(root, func(path string, d os.DirEntry, err error) error {
@@ -111,11 +111,10 @@ func citations(t *testing.T, root string) map[string]map[int]bool {
 	return found
 }
 
-// notYet is the heading of the section with the requirements that one node cannot meet. They cannot
-// be cited.
+// notYet heads the section that lists unmet requirements. Tests must not cite them.
 const notYet = "\n## Not at this stage\n"
 
-// excused returns the lines that the table lists in its first column.
+// excused returns the IDs in the first column of the notYet table.
 func excused(text string) map[string]map[int]bool {
 	_, section, _ := strings.Cut(text, notYet)
 	all := map[string]map[int]bool{}
@@ -132,8 +131,8 @@ func excused(text string) map[string]map[int]bool {
 	return all
 }
 
-// TestCited checks that a test, a checker or a mutant cites every requirement, except for those
-// that are listed as not met at this stage, of which none may be cited.
+// TestCited checks that every requirement is cited by a test, checker or mutant, unless it is
+// listed as unmet, in which case only mutants may cite it.
 func TestCited(t *testing.T) {
 	const root = "../.."
 	text, err := os.ReadFile(filepath.Join(root, "docs", "requirements.md"))
@@ -171,8 +170,8 @@ func TestCited(t *testing.T) {
 	}
 }
 
-// TestInvariantsNameTheirChecker checks that the documentation of sim/check names the checker of
-// each invariant, except for those of a later stage.
+// TestInvariantsNameTheirChecker checks that the sim/check documentation names a checker for every
+// invariant that is not listed as unmet.
 func TestInvariantsNameTheirChecker(t *testing.T) {
 	text, err := os.ReadFile("../../docs/requirements.md")
 	if err != nil {

@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// Each row of docs/delivery.md contains a promise and names its proof: an invariant that is checked
-// in every simulated world, and tests.
+// Each row of docs/delivery.md states a guarantee and cites its evidence: tests, and invariants
+// that every simulation checks.
 
 var (
 	invariants = regexp.MustCompile(`\bINV-\d+`)
@@ -23,10 +23,10 @@ type clause struct {
 	text       string
 	invariants []string
 	tests      [][2]string // package, test
-	profiles   []string    // profiles of the simulator
+	profiles   []string    // simulator profiles
 }
 
-// clauses reads the rows of the contract.
+// clauses parses the contract's rows.
 func clauses(text string) (all []clause) {
 	for line := range strings.Lines(text) {
 		cells := strings.Split(strings.Trim(strings.TrimSpace(line), "|"), " | ")
@@ -47,7 +47,7 @@ func clauses(text string) (all []clause) {
 	return all
 }
 
-// contains reports whether a file of the pattern has the text.
+// contains reports whether any file matching pattern contains text.
 func contains(t *testing.T, pattern, text string) bool {
 	files, err := filepath.Glob(pattern)
 	if err != nil {

@@ -11,8 +11,8 @@ import (
 	"testing"
 )
 
-// simulated lists the packages whose code runs in the simulator. Every choice in them must come
-// from the world that they are given; otherwise a run cannot be repeated.
+// simulated lists the packages that run in the simulator. They must take all nondeterminism from
+// their env.Env, or runs would not be reproducible.
 var simulated = []string{
 	"cluster",
 	"cluster/consume",
@@ -55,14 +55,14 @@ const (
 	useSorted  = "go through the keys in an order of their own"
 )
 
-// bannedImports lists forbidden packages; the packages below them are forbidden too.
+// bannedImports lists forbidden packages, including their subpackages.
 var bannedImports = map[string]string{
 	"os": useFiles, "net": useNetwork, "math/rand": useStream, "crypto/rand": useStream, "hash/maphash": useStream,
 	"log": useEvents, "context": useWaiter, "runtime": "what the runtime is up to is no input",
 	"syscall": useFiles, "golang.org/x/sys": useFiles, "testing": "that is for tests",
 }
 
-// bannedNames lists forbidden names of packages that are allowed otherwise.
+// bannedNames lists forbidden identifiers in otherwise allowed packages.
 var bannedNames = map[string]map[string]string{
 	"time": {
 		"Now": useClock, "Since": useClock, "Until": useClock, "Sleep": useClock, "After": useClock, "AfterFunc": useClock,
@@ -99,7 +99,7 @@ func isDeterministic(m *module) (broken []string) {
 	return broken
 }
 
-// bannedImport returns what to use instead of a package, "" when it is allowed.
+// bannedImport returns what to use instead of a package, or "" if it is allowed.
 func bannedImport(p string) string {
 	for ; p != "."; p = path.Dir(p) {
 		if instead, ok := bannedImports[p]; ok {
@@ -109,7 +109,7 @@ func bannedImport(p string) string {
 	return ""
 }
 
-// banned reports a forbidden use in one node of the syntax tree, and what to use instead.
+// banned reports a forbidden construct in an AST node, and what to use instead.
 func banned(n ast.Node, imported map[string]string) (what, instead string) {
 	switch n := n.(type) {
 	case *ast.GoStmt:
@@ -142,7 +142,7 @@ func banned(n ast.Node, imported map[string]string) (what, instead string) {
 	return "", ""
 }
 
-// localNames maps the names that a file gives its imports to their paths.
+// localNames maps a file's import names to their paths.
 func localNames(f *file) map[string]string {
 	names := map[string]string{}
 	for _, spec := range f.ast.Imports {
@@ -219,7 +219,7 @@ func TestNoDotImportsIsSeenBroken(t *testing.T) {
 	})
 }
 
-// Code that moves out of a simulated package must not leave the rule by that.
+// Moving code out of a simulated package must not exempt it from the rule.
 func TestSimulatedListIsComplete(t *testing.T) {
 	for _, f := range read(t).production() {
 		for _, p := range imports(f) {

@@ -1,19 +1,18 @@
-// Package tidy tests the rules that hold for the whole source of the module. It contains only
-// tests.
+// Package tidy enforces module-wide source rules. It contains only tests.
 //
-// Each rule is a function that takes the parsed sources of the module and returns the places that
-// break it. A second test plants violations in invented sources, so that a rule which no longer
-// finds anything fails too. Each failure names the problem, the reason for the rule, and the right
-// way.
+// Each rule is a function from the module's parsed sources to a list of violations. A companion
+// test runs it on synthetic sources with known violations, so that a rule that stops matching also
+// fails. Each failure states the problem, the reason for the rule, and the fix.
 //
 //   - lattice_test.go: which package may import which, and which may use the operating system.
-//   - determinism_test.go: the names that simulated code must not use, and their replacements.
-//   - maps_test.go: no loop over a map whose order can be observed; needs type information.
-//   - text_test.go: package comments, formatting, forbidden marks, skipped tests, paths of one
-//     machine.
-//   - references_test.go: the files, tests and headings that prose names exist.
+//   - determinism_test.go: identifiers that simulated code must not use, and their replacements.
+//   - maps_test.go: no observable map iteration order; needs type information.
+//   - text_test.go: package comments, formatting, unfinished-work markers, skipped tests,
+//     machine-specific paths.
+//   - references_test.go: files, tests and headings mentioned in prose must exist.
 //   - cited_test.go: which lines of docs/requirements.md a test, checker or mutant cites; -v prints
 //     the table.
-//   - delivery_test.go: the test reads the sources and docs that state the delivery contract.
-//   - module_test.go: reads the sources.
+//   - delivery_test.go: the tests, invariants and profiles cited in docs/delivery.md must exist.
+//   - width_test.go: prose wraps at 100 columns.
+//   - module_test.go: loads the sources.
 package tidy

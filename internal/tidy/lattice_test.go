@@ -11,10 +11,10 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// lattice lists which package may import which within the module. In "a, b < c, d # why" the
-// packages c and d may import a and b, and everything that these may import. The reason explains
-// why c and d may import nothing else. Packages of one line must not import each other. Tests may
-// import any package. Every package of the module must be listed; a future one may be.
+// lattice defines the allowed imports within the module. "a, b < c, d # why" lets c and d import a,
+// b and anything that those may import; the reason explains why nothing else is allowed. Packages
+// on the right of one line must not import each other. Tests may import anything. Every package
+// must be listed, and planned ones may be.
 const lattice = `
 NONE < env/vfs # a disk has no clock and no tasks, so it can be simulated below both
 NONE < internal/fifo, internal/minheap, internal/base # generic containers and identifiers

@@ -17,11 +17,11 @@ import (
 	"narad/internal/testsize"
 )
 
-// orderFree marks a loop over a map whose order cannot be observed. A reason must follow the mark.
+// orderFree marks a map iteration whose order is unobservable. It must be followed by a reason.
 const orderFree = "order-free:"
 
-// ordersMaps finds the loops over maps: by range, and by an iterator of package maps whose result
-// is not sorted.
+// ordersMaps finds map iterations: range loops, and iterators from package maps whose result is not
+// sorted.
 func ordersMaps(m *module) (broken []string) {
 	c := newChecker(m)
 	for _, name := range simulated {
@@ -67,7 +67,7 @@ func (c *checker) walks(f *file, info *types.Info) (broken []string) {
 	return broken
 }
 
-// hasMap looks through named types and type parameters. A value that may be a map counts as one.
+// hasMap reports whether t may be a map, looking through named types and type parameters.
 func hasMap(t types.Type) bool {
 	if p, ok := t.(*types.TypeParam); ok {
 		return mayBe(p, hasMap)
@@ -103,8 +103,7 @@ func mayBe(p *types.TypeParam, is func(types.Type) bool) bool {
 	return false
 }
 
-// called returns the name of the called function if it belongs to an imported package, otherwise
-// "".
+// called returns the callee's qualified name if it is in an imported package, or else "".
 func called(n *ast.CallExpr, imported map[string]string) string {
 	fun := n.Fun
 	if index, ok := fun.(*ast.IndexExpr); ok {
@@ -118,7 +117,7 @@ func called(n *ast.CallExpr, imported map[string]string) string {
 	return ""
 }
 
-// markedLines returns the lines with a mark and a reason.
+// markedLines returns the lines that carry an orderFree marker with a reason.
 func markedLines(m *module, f *file) map[int]bool {
 	lines := map[int]bool{}
 	for _, group := range f.ast.Comments {
@@ -131,9 +130,8 @@ func markedLines(m *module, f *file) map[int]bool {
 	return lines
 }
 
-// checker finds the types in the module's packages. It reads packages of the standard library from
-// their sources. The types of other modules are unknown to it, so it reports every loop over their
-// values.
+// checker type-checks the module's packages, loading the standard library from source. It cannot
+// resolve types from other modules, so every range over such a value is reported.
 type checker struct {
 	m       *module
 	std     types.Importer
@@ -141,7 +139,7 @@ type checker struct {
 	done    map[string]*checked
 }
 
-// standard keeps the packages that it has read, for all checkers.
+// standard caches standard library packages across checkers.
 var standard = importer.ForCompiler(token.NewFileSet(), "source", nil)
 
 type checked struct {
@@ -159,7 +157,7 @@ func newChecker(m *module) *checker {
 	return c
 }
 
-// sources returns the files of a package that are built on this system.
+// sources returns the package's files that build on this platform.
 func (c *checker) sources(name string) (found []*file) {
 	for _, f := range c.m.production() {
 		if f.pkg() != name {
@@ -183,7 +181,7 @@ func (c *checker) check(name string) *checked {
 	config := types.Config{
 		Importer:         c,
 		IgnoreFuncBodies: !slices.Contains(simulated, name),
-		Error:            func(error) {}, // code that does not compile fails elsewhere
+		Error:            func(error) {}, // the compiler reports these
 	}
 	done := &checked{info: &types.Info{Types: map[ast.Expr]types.TypeAndValue{}, Uses: map[*ast.Ident]types.Object{}, Defs: map[*ast.Ident]types.Object{}}}
 	done.pkg, _ = config.Check(modulePath+"/"+name, c.m.fset, parsed, done.info)

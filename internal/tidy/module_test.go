@@ -19,16 +19,16 @@ import (
 
 const modulePath = "narad"
 
-// module contains the parsed sources of the module, or invented ones.
+// module holds parsed sources, real or synthetic.
 type module struct {
 	fset  *token.FileSet
 	files []*file // ordered by path
 }
 
 type file struct {
-	path string // relative to the root of the module, with slashes
+	path string // slash-separated, relative to the module root
 	src  []byte
-	ast  *ast.File // nil for a file that is not Go
+	ast  *ast.File // nil for non-Go files
 }
 
 // pkg returns the path of the file's package, relative to the module; "." for the root.
@@ -36,7 +36,7 @@ func (f *file) pkg() string { return path.Dir(f.path) }
 
 func (f *file) test() bool { return strings.HasSuffix(f.path, "_test.go") }
 
-// production returns the Go files that are not tests.
+// production returns the non-test Go files.
 func (m *module) production() []*file {
 	return slices.DeleteFunc(m.golang(), (*file).test)
 }
@@ -45,7 +45,7 @@ func (m *module) golang() []*file {
 	return slices.DeleteFunc(slices.Clone(m.files), func(f *file) bool { return f.ast == nil })
 }
 
-// packages returns the files of each package, with the packages in order.
+// packages returns the sorted package names and each package's files.
 func (m *module) packages() (names []string, files map[string][]*file) {
 	files = map[string][]*file{}
 	for _, f := range m.golang() {
@@ -54,7 +54,7 @@ func (m *module) packages() (names []string, files map[string][]*file) {
 	return slices.Sorted(maps.Keys(files)), files
 }
 
-// at returns the position of a node as text.
+// at formats a node's position as file:line.
 func (m *module) at(n ast.Node) string {
 	p := m.fset.Position(n.Pos())
 	return fmt.Sprintf("%s:%d", p.Filename, p.Line)
@@ -92,7 +92,7 @@ func read(t *testing.T) *module {
 		}
 		if hidden := strings.HasPrefix(d.Name(), ".") || d.Name() == "testdata" || d.Name() == "vendor"; d.IsDir() {
 			_, err := os.Stat(filepath.Join(p, "go.mod"))
-			// another module has its own rules
+			// Nested modules have their own rules.
 			if other := err == nil; p != root && (hidden || other) {
 				return filepath.SkipDir
 			}
@@ -117,7 +117,7 @@ func read(t *testing.T) *module {
 	return m
 }
 
-// plant makes a module from invented sources, by path.
+// plant builds a module from synthetic sources, keyed by path.
 func plant(t *testing.T, sources map[string]string) *module {
 	t.Helper()
 	m := &module{fset: token.NewFileSet()}
@@ -127,7 +127,7 @@ func plant(t *testing.T, sources map[string]string) *module {
 	return m
 }
 
-// rule returns the violations of a rule, one line each.
+// rule returns one line per violation.
 type rule func(m *module) []string
 
 func hold(t *testing.T, r rule) {
@@ -137,8 +137,8 @@ func hold(t *testing.T, r rule) {
 	}
 }
 
-// planted is a source with known violations. The rule must find exactly these: one violation with
-// each text.
+// planted is a test case with known violations. The rule must report exactly one for each string in
+// want.
 type planted struct {
 	name    string
 	sources map[string]string
@@ -158,5 +158,5 @@ func (r rule) check(t *testing.T, cases []planted) {
 	}
 }
 
-// inFile returns an invented module of one file.
+// inFile returns the sources of a one-file module.
 func inFile(name, src string) map[string]string { return map[string]string{name: src} }

@@ -20,7 +20,7 @@ var (
 	notAnchor = regexp.MustCompile(`[^\w -]`)
 )
 
-// prose returns a page, or the comments of a Go file.
+// prose returns a Markdown file's text, or a Go file's comments.
 func (f *file) prose() string {
 	if f.ast == nil {
 		return string(f.src)
@@ -32,8 +32,8 @@ func (f *file) prose() string {
 	return text.String()
 }
 
-// targets returns everything that prose can name: files by any end of their path, tests, and
-// headings as "page#anchor".
+// targets returns everything that prose can refer to: files by any path suffix, tests, and headings
+// as "page#anchor".
 func (m *module) targets() map[string]bool {
 	known := map[string]bool{}
 	for _, f := range m.files {
@@ -54,7 +54,7 @@ func (m *module) targets() map[string]bool {
 	return known
 }
 
-// leadsSomewhere finds names of files and tests, and links, whose target does not exist.
+// leadsSomewhere finds dangling file names, test names and links.
 func leadsSomewhere(m *module) (broken []string) {
 	known := m.targets()
 	for _, f := range m.files {

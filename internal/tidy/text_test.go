@@ -12,8 +12,8 @@ import (
 	"testing"
 )
 
-// isDocumented requires, in one file of each package, a comment directly above the package clause,
-// as go doc shows it.
+// isDocumented requires every package to have a doc comment directly above a package clause, where
+// go doc finds it.
 func isDocumented(m *module) (broken []string) {
 	names, files := m.packages()
 	for _, name := range names {
@@ -48,7 +48,7 @@ func isFormatted(m *module) (broken []string) {
 	return broken
 }
 
-// The marks are put together here, so that this file does not contain them.
+// The patterns are split so that this file does not match them.
 var (
 	marks  = regexp.MustCompile(`\b(TO` + `DO|FIX` + `ME|X` + `XX)\b`)
 	places = regexp.MustCompile(`(^|[\s"'` + "`" + `(])(/wo` + `rk/|/ho` + `me/\w|/ro` + `ot/)`)

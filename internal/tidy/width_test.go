@@ -8,21 +8,20 @@ import (
 	"unicode/utf8"
 )
 
-// maxColumns is how wide a line of prose may be.
+// maxColumns is the maximum width of a line of prose.
 const maxColumns = 100
 
 var (
 	comment   = regexp.MustCompile(`^\s*//`)
 	directive = regexp.MustCompile(`^\s*//(go:|lint:)`)
-	// notProse matches tables, code, headings and lines with links, which are as wide as they need
-	// to be.
+	// notProse matches tables, code, headings and lines with links, which are exempt.
 	notProse = regexp.MustCompile(`^(\||\s{4}|#)|\]\(`)
 )
 
-// proseWraps finds comments and lines of pages for which a reader would scroll sideways.
+// proseWraps finds over-long comments and Markdown lines.
 func proseWraps(m *module) (broken []string) {
 	for _, f := range m.files {
-		if f.test() || f.path == "docs/requirements.md" { // a list with a line for each requirement
+		if f.test() || f.path == "docs/requirements.md" { // one line per requirement
 			continue
 		}
 		fenced := false

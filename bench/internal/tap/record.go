@@ -11,8 +11,8 @@ import (
 // ErrNoRecord is returned by CutPower if the file system was not created with Recording.
 var ErrNoRecord = errors.New("tap: the file system keeps no record")
 
-// Recording returns a file system that passes all calls to below, counts them, and records them.
-// All files must be created through it. It keeps their contents in memory.
+// Recording wraps below in a file system that counts and records calls. All files must be created
+// through it. It keeps their contents in memory.
 func Recording(below vfs.FS) *FS {
 	r := recorder.New(below, disk.New(disk.Adversarial), nil)
 	return &FS{below: r, record: r}
@@ -21,8 +21,8 @@ func Recording(below vfs.FS) *FS {
 // Cut is the state of the disk at a simulated power loss.
 type Cut struct{ disk *disk.Disk }
 
-// CutPower simulates a power loss and returns the state of the disk. The real files do not change.
-// The power loss happens at some moment during the call.
+// CutPower simulates a power loss at some point during the call and returns the disk's state. The
+// real files are unaffected.
 func (t *FS) CutPower() (Cut, error) {
 	if t.record == nil {
 		return Cut{}, ErrNoRecord
@@ -33,8 +33,8 @@ func (t *FS) CutPower() (Cut, error) {
 // Least returns the disk with only the synced data.
 func (c Cut) Least() vfs.FS { return disk.FS(c.disk.Durable()) }
 
-// Image returns one possible content of the disk after the power loss. choose decides which
-// unsynced sectors, file sizes and names have survived.
+// Image returns one possible disk image after the power loss. choose decides which unsynced
+// sectors, file sizes and directory entries survive.
 func (c Cut) Image(choose disk.Chooser) vfs.FS {
 	d := c.disk.Clone()
 	d.PowerLoss(choose)

@@ -1,8 +1,7 @@
-// Package tap is a file system that passes all calls to another one and counts them. It counts
-// reads, writes, bytes and syncs, and measures the time of syncs, for each kind of file. It can
-// also record the calls, in order to simulate a power loss (see [FS.CutPower]).
+// Package tap wraps a file system to count reads, writes, bytes, syncs and sync time per kind of
+// file. It can also record calls in order to simulate a power loss (see [FS.CutPower]).
 //
-// Files: tap.go (counting), record.go (power cuts).
+// Files: tap.go (counting), record.go (power loss).
 package tap
 
 import (
@@ -15,14 +14,14 @@ import (
 	"narad/sim/recorder"
 )
 
-// Kind is the purpose of a file, recognised by its name.
+// Kind classifies a file by its name.
 type Kind int
 
-// The kinds of files. Directory counts the syncs of directories.
+// File kinds. Directory counts directory syncs.
 const (
-	Ingress    Kind = iota // segments of the ingress WAL
-	Checkpoint             // checkpoint of the ingress WAL
-	Partition              // segments of partition logs
+	Ingress    Kind = iota // WAL segments
+	Checkpoint             // WAL checkpoint
+	Partition              // partition log segments
 	Ahead                  // consumer.ahead
 	Offset                 // consumer.offset
 	Other
@@ -54,20 +53,20 @@ func kindOf(name string) Kind {
 	return Other
 }
 
-// Count has the counters for one kind of files.
+// Count holds the counters for one kind of file.
 type Count struct {
 	Reads     int64         `json:"reads"`
 	ReadBytes int64         `json:"read_bytes"`
 	Writes    int64         `json:"writes"`
-	Bytes     int64         `json:"bytes"` // written bytes
+	Bytes     int64         `json:"bytes"` // bytes written
 	Syncs     int64         `json:"syncs"`
 	SyncTime  time.Duration `json:"sync_ns"`
 }
 
-// Counts has the counters for all kinds of files at one moment.
+// Counts is a snapshot of the counters for every kind.
 type Counts [Kinds]Count
 
-// Since returns the differences to earlier counters.
+// Since returns the change since an earlier snapshot.
 func (c Counts) Since(before Counts) (d Counts) {
 	for k := range c {
 		d[k] = Count{
@@ -93,17 +92,17 @@ func (c Counts) Total() (t Count) {
 
 type counter struct {
 	reads, readBytes, writes, bytes, syncs, syncTime atomic.Int64
-	_                                                [16]byte // fills up the cache line
+	_                                                [16]byte // pads to a cache line
 }
 
 // FS is a file system that counts all calls. Create it with [New] or [Recording].
 type FS struct {
 	below    vfs.FS
 	counters [Kinds]counter
-	record   *recorder.FS // the same as below if calls are recorded, otherwise nil
+	record   *recorder.FS // same as below when recording, otherwise nil
 }
 
-// New returns a file system that passes all calls to below and counts them.
+// New wraps below in a file system that counts calls.
 func New(below vfs.FS) *FS { return &FS{below: below} }
 
 // Counts returns the counters.
@@ -133,7 +132,7 @@ func (t *FS) OpenRoot(name string, create bool) (vfs.Dir, error) {
 	return &dir{d, t}, nil
 }
 
-// OpenFileLimit returns the limit of the file system below, or 0 if it has no such method.
+// OpenFileLimit returns the underlying file system's limit, or 0 if it reports none.
 func (t *FS) OpenFileLimit() int {
 	if l, ok := t.below.(interface{ OpenFileLimit() int }); ok {
 		return l.OpenFileLimit()
@@ -141,7 +140,7 @@ func (t *FS) OpenFileLimit() int {
 	return 0
 }
 
-// dir is a directory that counts. Methods that need not be counted come from the embedded vfs.Dir.
+// dir is an instrumented vfs.Dir.
 type dir struct {
 	vfs.Dir
 	tap *FS
@@ -178,7 +177,7 @@ func (d *dir) Sync() error {
 	return err
 }
 
-// file is a file that counts.
+// file is an instrumented vfs.File.
 type file struct {
 	vfs.File
 	tap  *FS
@@ -208,8 +207,8 @@ func (f *file) Sync() error {
 	return err
 }
 
-// deviceFile is a file on a drive with a write cache. SyncToDevice counts as a sync of the file,
-// and FlushDevice as a sync of the kind Directory.
+// deviceFile is a file on a drive with a write cache. SyncToDevice counts as a file sync, and
+// FlushDevice as a Directory sync.
 type deviceFile struct {
 	*file
 	device vfs.DeviceSyncer

@@ -23,7 +23,7 @@ func open(t *testing.T, files vfs.FS) vfs.Dir {
 	return d
 }
 
-// The file system behaves like the one below it, with and without a record.
+// The wrapper passes the conformance suite, with and without recording.
 func TestConformance(t *testing.T) {
 	testsize.Require(t, testsize.Default)
 	vfstest.Run(t, func(t *testing.T) vfs.Dir { return open(t, New(vfs.OS{})) })
