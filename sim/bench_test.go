@@ -7,7 +7,7 @@ import (
 	"narad/env"
 )
 
-// BenchmarkPingPong measures a switch between two tasks over waiters.
+// BenchmarkPingPong measures a context switch between two tasks, using waiters.
 func BenchmarkPingPong(b *testing.B) {
 	w := New(Options{})
 	e := w.Env()
@@ -33,7 +33,7 @@ func BenchmarkPingPong(b *testing.B) {
 	b.ReportMetric(float64(w.Steps())/b.Elapsed().Seconds()/1e6, "Msteps/s")
 }
 
-// BenchmarkSleepers measures timer events with 64 tasks that sleep.
+// BenchmarkSleepers measures timer events with 64 sleeping tasks.
 func BenchmarkSleepers(b *testing.B) {
 	w := New(Options{})
 	e := w.Env()
@@ -72,7 +72,7 @@ func BenchmarkLeap(b *testing.B) {
 	}
 }
 
-// BenchmarkReadySet measures a switch among 64 runnable tasks, each step with a draw.
+// BenchmarkReadySet measures a switch among 64 runnable tasks, with a random choice per step.
 func BenchmarkReadySet(b *testing.B) {
 	w := New(Options{})
 	e := w.Env()
@@ -90,7 +90,7 @@ func BenchmarkReadySet(b *testing.B) {
 	}
 }
 
-// BenchmarkSpawn measures a task from start to end.
+// BenchmarkSpawn measures a task from spawn to exit.
 func BenchmarkSpawn(b *testing.B) {
 	w := New(Options{})
 	e := w.Env()
@@ -111,7 +111,7 @@ func BenchmarkSpawn(b *testing.B) {
 	}
 }
 
-// BenchmarkWorld measures making and running a small world.
+// BenchmarkWorld measures creating and running a small World.
 func BenchmarkWorld(b *testing.B) {
 	b.ReportAllocs()
 	for i := range b.N {
@@ -145,7 +145,7 @@ func BenchmarkCall(b *testing.B) {
 	}
 }
 
-// BenchmarkWrite measures writes of 4 KiB with their latencies.
+// BenchmarkWrite measures 4 KiB writes with simulated latency.
 func BenchmarkWrite(b *testing.B) {
 	w := New(Options{})
 	m := w.Machine("m", MachineConfig{})

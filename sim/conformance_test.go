@@ -37,9 +37,9 @@ func TestProcessEnvConforms(t *testing.T) {
 	}
 }
 
-// remote runs functions in a task of a simulated process, so that a test outside the simulator can
-// use its files. The task really blocks while waiting for a function, which is safe because nothing
-// else runs in that world.
+// remote runs functions in a simulated process's task, so that a test outside the simulator can use
+// its files. The task blocks for real while waiting for a function, which is safe because nothing
+// else runs in that simulation.
 type remote struct {
 	calls chan func()
 	done  chan struct{}

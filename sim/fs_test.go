@@ -15,7 +15,7 @@ import (
 	"narad/sim/disk"
 )
 
-// onDisk runs body in a process of a machine and returns the machine.
+// onDisk runs body in a process on a new machine and returns the machine.
 func onDisk(t *testing.T, seed uint64, config MachineConfig, body func(w *World, m *Machine, d vfs.Dir)) *Machine {
 	t.Helper()
 	var m *Machine
@@ -30,7 +30,7 @@ func onDisk(t *testing.T, seed uint64, config MachineConfig, body func(w *World,
 	return m
 }
 
-// contents reads a file of a machine from outside.
+// contents reads a machine's file from outside the simulation.
 func contents(t *testing.T, m *Machine, name string) []byte {
 	t.Helper()
 	d, err := disk.FS(m.Disk()).OpenRoot("/data", false)
@@ -40,7 +40,7 @@ func contents(t *testing.T, m *Machine, name string) []byte {
 	return b
 }
 
-// makeFile makes a durable file of n bytes.
+// makeFile creates a durable file of n bytes.
 func makeFile(t *testing.T, d vfs.Dir, name string, n int, fill byte) vfs.File {
 	t.Helper()
 	f, err := d.Create(name)

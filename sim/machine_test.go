@@ -16,7 +16,7 @@ import (
 	"narad/sim/disk"
 )
 
-// run runs body as a task of the outer world, and fails the test when the run fails.
+// run runs body as a top-level task, and fails the test if the run fails.
 func run(t *testing.T, o Options, body func(w *World)) *World {
 	t.Helper()
 	w := New(o)
@@ -28,7 +28,7 @@ func run(t *testing.T, o Options, body func(w *World)) *World {
 	return w
 }
 
-// forever is a main that never returns.
+// forever is a main function that never returns.
 func forever(e *env.Env) { e.NewWaiter().Park() }
 
 func TestKillRunsDefersAndFencesTheirEffects(t *testing.T) {
@@ -224,7 +224,7 @@ func TestNothingLeaks(t *testing.T) {
 		w.Env().Sleep(2 * time.Second)
 	})
 	require.Zero(t, w.tasks())
-	for range 100 { // a goroutine that has ended may still be counted for a moment
+	for range 100 { // an exited goroutine may still be counted briefly
 		if runtime.NumGoroutine() <= before {
 			return
 		}
@@ -247,7 +247,7 @@ func TestNothingLeaksOnGoexit(t *testing.T) {
 		})
 		w.Go("asserting", func() {
 			w.Env().Sleep(time.Second)
-			runtime.Goexit() // FailNow does this
+			runtime.Goexit() // as FailNow does
 		})
 		w.Run(time.Hour)
 		returned = true
@@ -406,7 +406,7 @@ func TestPause(t *testing.T) {
 		w.Env().Sleep(10*time.Second + 1)
 		require.Equal(t, 10, ticks)
 		m.Pause(time.Minute)
-		m.Pause(time.Second) // the longer pause counts
+		m.Pause(time.Second) // the longer pause wins
 		require.Equal(t, TimedOut, p.Call("stalled", w.Now().Add(30*time.Second), func() { ticks += 1000 }))
 		require.Equal(t, 10, ticks)
 		w.Env().Sleep(30*time.Second + 1)
@@ -541,7 +541,7 @@ func TestPermitAtDeadline(t *testing.T) {
 				given = true
 				waiter.Unpark()
 			})
-			e.Sleep(1) // so that the sleep of the giver comes first in only half of the runs
+			e.Sleep(1) // so that the giver's sleep comes first in only half the runs
 			got := waiter.ParkUntil(env.Instant(time.Second))
 			seen[fmt.Sprintf("permit %v given %v", got, given)]++
 			if got {

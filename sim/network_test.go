@@ -26,7 +26,7 @@ func TestNetConforms(t *testing.T) {
 	}
 }
 
-// listen copies the bytes of all sessions that reach the machine to out.
+// listen copies the data from every session that the machine accepts to out.
 func listen(e *env.Env, m *Machine, out io.Writer) {
 	for {
 		s, _ := m.Net().Accept()
@@ -38,7 +38,7 @@ func dial(m *Machine, to string) (env.Session, error) {
 	return m.Net().Dial(to, to, m.Process().Env().Now().Add(time.Second))
 }
 
-// line is a session from a to b. Both ends note their input, and "$" for its end.
+// line is a session from a to b. Each end records its input, and "$" at EOF.
 type line struct {
 	a, b         *Machine
 	fromA, fromB env.Session

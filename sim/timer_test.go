@@ -29,7 +29,7 @@ func TestTimerHeapAgainstASortedList(t *testing.T) {
 				if len(model) > 0 {
 					i := rapid.IntRange(0, len(model)-1).Draw(t, "which")
 					h.disarm(model[i].timer)
-					h.disarm(model[i].timer) // a second time changes nothing
+					h.disarm(model[i].timer) // disarming twice is a no-op
 					model = slices.Delete(model, i, i+1)
 				}
 			case 3:

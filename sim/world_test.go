@@ -17,7 +17,7 @@ import (
 	"narad/sim/disk"
 )
 
-// busy is a world with some events of every kind. It returns their order.
+// busy runs a simulation with every kind of event and returns their order.
 func busy(o Options) (*World, string, error) {
 	w := New(o)
 	var order strings.Builder
@@ -139,7 +139,7 @@ func TestWorldsRunInParallel(t *testing.T) {
 	}
 }
 
-// orders counts each order of n tasks that become runnable at one instant.
+// orders counts, across seeds, each order in which simultaneously runnable tasks execute.
 func orders(t *testing.T, seeds int, policy Policy, tasks func(w *World, say func(string))) map[string]int {
 	seen := map[string]int{}
 	for seed := range uint64(seeds) {
@@ -318,7 +318,7 @@ func TestStopAndFail(t *testing.T) {
 	require.NoError(t, w.Run(time.Hour))
 	require.Equal(t, env.Instant(time.Minute), w.Now())
 
-	// After a run without a failure, a world can run more tasks.
+	// After a successful run, a World can run more tasks.
 	ran := false
 	w.Go("later", func() { ran = true })
 	require.NoError(t, w.Run(time.Hour))

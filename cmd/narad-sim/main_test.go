@@ -23,7 +23,7 @@ func TestParse(t *testing.T) {
 	}
 }
 
-// The report of a failure ends with the command that repeats it.
+// A failure report ends with the command that reproduces it.
 func TestFailureReproduces(t *testing.T) {
 	r := workload.Result{Seed: 42, Err: errors.New("INV-02: message 7 was lost")}
 	require.Equal(t, "seed 42 FAILED: INV-02: message 7 was lost\nreproduce: go run ./cmd/narad-sim -seed 42\n", failure(r, workload.NodeProfile))

@@ -27,8 +27,7 @@ func TestRealfsForwardsFlagsExceptMutant(t *testing.T) {
 	require.ElementsMatch(t, []string{"--rounds=3", "--json=true", "--run=1s"}, f.forward)
 }
 
-// A bug of the catalogue that only a power loss shows is found on real files, in a build with that
-// bug.
+// A mutant that only a power loss exposes is caught on real files.
 func TestRealfsFindsAMutant(t *testing.T) {
 	testsize.Require(t, testsize.Soak) // it rebuilds the binary
 	require.Equal(t, 1, runRealfs([]string{"-mutant", "roll-without-directory-sync", "-rounds", "30", "-dir", t.TempDir()}))

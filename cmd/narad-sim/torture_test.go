@@ -25,7 +25,7 @@ func TestTortureFlags(t *testing.T) {
 	}
 }
 
-// The verdict and the page contain the violations.
+// The verdict and the HTML report list the violations.
 func TestTortureVerdict(t *testing.T) {
 	f := tortureFlags{report: filepath.Join(t.TempDir(), "report.html")}
 	require.Empty(t, f.verdict(&torture.Report{}, nil).failures)
@@ -43,8 +43,8 @@ func TestTortureVerdict(t *testing.T) {
 	require.Error(t, f.writeReport(lost))
 }
 
-// Two bugs of the catalogue are found in the server: a start that ignores acks ahead of a gap, and
-// acks that only compare the offset.
+// Torture catches two server mutants: recovery that ignores acks ahead of a gap, and acks that
+// compare only the offset.
 func TestTortureFindsMutants(t *testing.T) {
 	testsize.Require(t, testsize.Soak) // it kills servers for a minute
 	for _, name := range []string{"bug-135-ahead-ignored", "bug-024-ack-by-offset"} {

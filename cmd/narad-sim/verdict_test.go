@@ -13,15 +13,15 @@ import (
 	"narad/sim/workload"
 )
 
-// render returns the last lines of a command and its exit status.
+// render returns a verdict's text and exit status.
 func render(v verdict) (string, int) {
 	var b strings.Builder
 	code := v.write(&b)
 	return b.String(), code
 }
 
-// The last lines of a campaign show ok or FAIL, the number of seeds, the violated rules, and the
-// next command.
+// A campaign's summary shows ok or FAIL, the seed count, the violated invariants and the command to
+// run next.
 func TestCampaignVerdict(t *testing.T) {
 	c := workload.Campaign{First: 1, Seeds: 300, Profile: workload.NodeProfile}
 	s := workload.Summary{Seeds: 300, Real: 11230 * time.Millisecond}

@@ -10,8 +10,7 @@ import (
 	"narad/client"
 )
 
-// The report shows messages while they wait, are leased and are settled. It also shows waiting
-// consumers.
+// The report tracks messages as they are queued, leased and settled, and shows waiting consumers.
 func TestBacklog(t *testing.T) {
 	s := served(t)
 	require.Equal(t, 0, narad("", s, "topic", "add", "orders", "--max-acked-ahead=1", "--visibility=1h").status)

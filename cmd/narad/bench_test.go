@@ -12,7 +12,7 @@ import (
 
 const onlyHeads = "TOPIC  PARTS  RETENTION  VISIBILITY\n"
 
-// The command creates a topic, with the given name or a random one, and deletes it at the end.
+// bench creates a topic, with the given name or a random one, and deletes it afterwards.
 func TestBench(t *testing.T) {
 	s := served(t)
 	for _, args := range []string{"--batch=1", "--batch=30", "mine --partitions=4"} {
@@ -25,7 +25,7 @@ func TestBench(t *testing.T) {
 	require.Equal(t, 1, narad("", s, "bench", "not/a name", "--count=5").status)
 }
 
-// The command does not use an existing topic.
+// bench rejects an existing topic.
 func TestBenchRejectsExistingTopic(t *testing.T) {
 	s := served(t)
 	require.Equal(t, 0, narad("", s, "topic", "add", "orders").status)
@@ -36,7 +36,7 @@ func TestBenchRejectsExistingTopic(t *testing.T) {
 	require.Equal(t, "precious\n", narad("", s, "sub", "orders", "--count=1", "--raw").stdout)
 }
 
-// The command exits on an interrupt or a closed output pipe, and deletes its topic in both cases.
+// bench exits on an interrupt or a closed output pipe, and deletes its topic either way.
 func TestBenchCleansUpWhenInterrupted(t *testing.T) {
 	s := served(t)
 	path := buildBinary(t)

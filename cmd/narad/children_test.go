@@ -58,7 +58,7 @@ func TestConsumersMoveToTheReplica(t *testing.T) {
 	publish()
 	command(catchUp, "")
 
-	// The volume also had a partition of the replica. The parent still has those messages.
+	// The lost volume also held a replica partition, but the parent still has those messages.
 	api, err := client.New(server, client.Options{})
 	require.NoError(t, err)
 	for until := time.Now().Add(time.Minute); len(missing) > 0; {

@@ -260,8 +260,7 @@ func runToExit(t *testing.T, dir string, args ...string) (int, string) {
 	return exit.ExitCode(), string(out)
 }
 
-// Operator mistakes cause a one-line error that shows the path as it was typed, before any data is
-// touched.
+// Operator mistakes produce a one-line error with the path as typed, before any data is touched.
 func TestStartErrors(t *testing.T) {
 	taken, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
@@ -300,7 +299,7 @@ func TestUnwritableDirectory(t *testing.T) {
 }
 
 // SIGTERM and SIGINT stop a server with status 0. Its log shows the data directory only as the user
-// wrote it.
+// typed it.
 func TestSignalsStop(t *testing.T) {
 	dir := t.TempDir()
 	for _, s := range []syscall.Signal{syscall.SIGTERM, syscall.SIGINT} {
@@ -338,7 +337,7 @@ func TestSecondSignal(t *testing.T) {
 	p.sending(t)
 	start := time.Now()
 	p.signal(syscall.SIGTERM)
-	require.Eventually(t, func() bool { // the listener is closed: the stop has begun
+	require.Eventually(t, func() bool { // a closed listener means that shutdown has begun
 		c, err := net.Dial("tcp", p.addr)
 		if err == nil {
 			c.Close()
@@ -352,7 +351,7 @@ func TestSecondSignal(t *testing.T) {
 	require.Contains(t, p.log(), "received a second signal; exiting immediately")
 }
 
-// Two signals at the same moment, as timeout(1) sends them, count as one: the stop is graceful.
+// Two simultaneous signals, as timeout(1) sends, count as one, so the shutdown is graceful.
 func TestDuplicateSignalIsIgnored(t *testing.T) {
 	p := start(t, t.TempDir()).serving()
 	c := p.sending(t)

@@ -85,7 +85,7 @@ func (c *processes) wipe(n *testcluster.Node) {
 	c.create(n, "after-the-wipe", 3)
 	for _, topic := range []string{"local", "after-the-wipe"} {
 		own := c.partitionOf(n, topic)
-		c.until(func() error { // a message takes another partition if this one is slow
+		c.until(func() error { // a message is rerouted if this partition is slow
 			c.produce(n, topic, own)
 			stats := c.describe(n, topic).PartitionStats[own]
 			return unless(stats.Next > 0, stats)
@@ -94,7 +94,8 @@ func (c *processes) wipe(n *testcluster.Node) {
 	}
 }
 
-// killAll also starts one node without the others: it serves its own partitions (AVL-04).
+// killAll kills every node, then checks that one restarted alone serves its own partitions
+// (AVL-04).
 func (c *processes) killAll() {
 	first := c.Nodes[0]
 	own := c.partitionOf(first, "local")
@@ -115,7 +116,7 @@ func (c *processes) killAll() {
 	c.drain(first, "last")
 }
 
-// The node with the data is not the one that would bootstrap a new cluster.
+// The node that holds the data is not the one that would bootstrap a new cluster.
 func TestOneNodeBecomesThree(t *testing.T) {
 	c := newProcesses(t, 3)
 	old := c.Nodes[1]
@@ -139,7 +140,7 @@ func TestOneNodeBecomesThree(t *testing.T) {
 	require.ErrorContains(t, testcluster.StartAll(old), "belongs to a cluster")
 }
 
-// balanced waits for a number of voters with the same number of partitions.
+// balanced waits until the given number of voters each own the given number of partitions.
 func (c *processes) balanced(voters, partitions int) {
 	c.t.Helper()
 	c.members(c.Nodes[0], func(all []listedMember) bool {
@@ -199,7 +200,8 @@ func TestSecuredClusterSharesAdminPassword(t *testing.T) {
 	}
 }
 
-// roll restarts each node after change, the leader first. Topics and messages flow meanwhile.
+// roll stops each node, leader first, applies change and restarts it. It creates a topic and
+// produces while each node is down.
 func (c *processes) roll(round string, change func(*testcluster.Node)) {
 	nodes := c.leaderFirst()
 	for i, n := range nodes {
@@ -244,7 +246,7 @@ func olderBinary(t *testing.T) string {
 }
 
 func TestRollingUpgrade(t *testing.T) {
-	testsize.Require(t, testsize.Soak) // it builds a second program
+	testsize.Require(t, testsize.Soak) // it builds a second binary
 	c := newProcesses(t, 3)
 	newer, older := c.Nodes[0].Binary, olderBinary(t)
 	for _, n := range c.Nodes {
@@ -257,7 +259,7 @@ func TestRollingUpgrade(t *testing.T) {
 	var upgraded *testcluster.Node
 	c.roll("upgrade", func(n *testcluster.Node) {
 		if upgraded != nil {
-			c.start(n) // once more with the older program, beside the newer one
+			c.start(n) // restart on the older binary, in a mixed-version cluster
 			c.command(upgraded, attach, exitFailed, "older release")
 			require.NoError(t, n.Stop())
 		}

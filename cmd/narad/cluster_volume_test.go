@@ -16,20 +16,20 @@ import (
 	"narad/internal/testsize"
 )
 
-// persist repeats a command until it succeeds, because a loaded machine may have an election.
+// persist retries a command until it succeeds, because a loaded machine can trigger an election.
 func persist(t *testing.T, stdin string, args ...string) (stdout string) {
 	t.Helper()
 	require.EventuallyWithT(t, func(t *assert.CollectT) {
 		r := narad(stdin, args...)
-		if stdout = r.stdout; !strings.Contains(r.stderr, "exists") { // an earlier try has worked
+		if stdout = r.stdout; !strings.Contains(r.stderr, "exists") { // "exists" means that an earlier attempt succeeded
 			assert.Equal(t, exitOK, r.status, r.stderr)
 		}
 	}, time.Minute, 200*time.Millisecond)
 	return stdout
 }
 
-// One volume is left, one comes from a backup, and one is gone. The first two serve their messages
-// again. AVL-16
+// One volume survives, one is restored from a backup, and one is lost. The first two serve their
+// messages again (AVL-16).
 func TestRecoverFromQuorumLoss(t *testing.T) {
 	testsize.Require(t, testsize.Long)
 	c := newProcesses(t, 3)
@@ -45,7 +45,7 @@ func TestRecoverFromQuorumLoss(t *testing.T) {
 	var partitions []string // by node
 	for _, n := range c.Nodes {
 		own := fmt.Sprint("--partition=", c.partitionOf(n, "orders"))
-		c.until(func() error { // a message takes another partition if this one is slow
+		c.until(func() error { // a message is rerouted if this partition is slow
 			persist(t, "", "--server="+c.Nodes[0].URL(), "pub", "orders", "precious", own)
 			return readable(own)
 		})
@@ -70,7 +70,7 @@ func TestRecoverFromQuorumLoss(t *testing.T) {
 	persist(t, "", "--server="+c.Nodes[0].URL(), "topic", "add", "after")
 }
 
-// The steps of "A fenced volume" in docs/recovery.md, after a start without the real disk.
+// Follows "A fenced volume" in docs/recovery.md, after a node starts with its disk unmounted.
 func TestSalvageOfFencedVolume(t *testing.T) {
 	t.Parallel()
 	c := newProcesses(t, 4)

@@ -84,8 +84,7 @@ func TestTopicLifecycle(t *testing.T) {
 	require.Equal(t, 1, narad("", s, "topic", "rm", "-f", "orders").status)
 }
 
-// pub produces a message many times. sub --peek and replay read the messages without consuming
-// them.
+// pub can repeat a message, and sub --peek and replay read messages without consuming them.
 func TestPubManyPeekReplay(t *testing.T) {
 	s := served(t)
 	require.Equal(t, 0, narad("", s, "topic", "add", "orders").status)
@@ -177,8 +176,7 @@ func TestReportShowsUnavailablePartitions(t *testing.T) {
 		strings.ReplaceAll(got.stdout, "  \n", "\n"))
 }
 
-// The commands for users send and print grants. They read each password from one line of standard
-// input.
+// The user commands send and print grants, and read each password from one line of standard input.
 func TestUserCommands(t *testing.T) {
 	r := newRecorder(t, always(201, `{"username":"u","grants":[{"action":"produce","patterns":["a","b*"]},{"action":"admin"}]}`))
 	root := []string{"-s", r.url, "-u", "root", "--password-stdin"}
@@ -209,7 +207,7 @@ func TestUserCommands(t *testing.T) {
 	require.Equal(t, 1, narad("old\n", append(root, "user", "add", "u", "--user-password-stdin")...).status)
 }
 
-// For the server and the credentials, a flag overrides the variable, which overrides the context.
+// For the server and credentials, flags override environment variables, which override the context.
 func TestPrecedence(t *testing.T) {
 	page := always(200, `{"topics":[],"next_page_token":""}`)
 	r := newRecorder(t, page)
@@ -276,7 +274,7 @@ func TestContexts(t *testing.T) {
 	require.Len(t, left, 1, "no temporary file is left")
 }
 
-// The command warns before it sends credentials unencrypted to another machine.
+// The CLI warns before sending credentials unencrypted to another host.
 func TestUnencryptedCredentialsWarning(t *testing.T) {
 	for url, want := range map[string]bool{
 		"http://127.0.0.1:1": false, "http://localhost:1": false, "http://[::1]:1": false, "https://narad.example": false,
@@ -308,8 +306,8 @@ func TestNotImplemented(t *testing.T) {
 	require.Contains(t, narad("", "-s", r.url, "topic", "wait", "a", "b", "--lag-zero").stderr, "b is not a child of a")
 }
 
-// The exit status of topic wait is 0 if the child has caught up, 1 after the timeout, and 2 if it
-// is paused or blocked.
+// topic wait exits with 0 once the child has caught up, 1 on timeout, and 2 if the child is paused
+// or blocked.
 func TestTopicWait(t *testing.T) {
 	r := newRecorder(t, nil)
 	for _, c := range []struct {
@@ -387,7 +385,7 @@ func TestPrintConfig(t *testing.T) {
 	require.Contains(t, got.stderr, "only listen on a loopback address")
 }
 
-// Errors contain advice for users without a server, without a password or with a misspelt command.
+// Errors suggest a remedy for an unreachable server, missing credentials or a misspelt command.
 func TestAdvice(t *testing.T) {
 	free, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)

@@ -16,7 +16,7 @@ import (
 
 var (
 	counterType = regexp.MustCompile(`(?m)^# TYPE narad_(\w+) counter$`)
-	// topicSample matches a sample that is about a topic or a link.
+	// topicSample matches a sample with a topic or parent label.
 	topicSample = regexp.MustCompile(`(?m)^narad_(\w+)\{.*\b(?:topic|parent)=.*\} (\S+)$`)
 )
 
@@ -39,8 +39,8 @@ func (c *processes) topicCounters() map[string]float64 {
 	return sums
 }
 
-// Each node sends every kind of request to each partition. A counter that is not listed must be 0.
-// The nodes also run with a consume wait above 30 s.
+// Each node sends every kind of request to each partition. Unlisted counters must be 0. The test
+// also covers a maximum consume wait above 30 s.
 func TestCountersSumAcrossACluster(t *testing.T) {
 	t.Parallel()
 	c := newProcesses(t, 3,
@@ -86,7 +86,7 @@ func TestCountersSumAcrossACluster(t *testing.T) {
 	c.until(func() error {
 		got := c.topicCounters()
 		delete(got, "storage_flush_bytes_total") // depends on batching
-		delete(got, "reserve_withheld_total")    // depends on how often a waiter looks
+		delete(got, "reserve_withheld_total")    // depends on how often a waiter polls
 		return unless(fmt.Sprint(got) == fmt.Sprint(want), got)
 	})
 }

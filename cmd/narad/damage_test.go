@@ -13,8 +13,8 @@ import (
 	"narad/client"
 )
 
-// One file of a stopped server is corrupt or stale. The server starts exactly when inspect predicts
-// that it will, and then has every message and redelivers none.
+// Corrupt or roll back one file of a stopped server. The server must start exactly when inspect
+// predicts that it will, with no message lost and no acked message redelivered.
 func TestDamageAtRest(t *testing.T) {
 	older, stopped := t.TempDir(), t.TempDir()
 	p := start(t, stopped).serving()
@@ -101,7 +101,7 @@ func produceThree(t *testing.T, p *process, topic string) {
 		require.NoError(t, c.Produce(t.Context(), client.Outgoing{Topic: topic, Payload: []byte("waits")}))
 	}
 	var handles []string
-	for range 2 { // once they were delivered, the WAL is not needed any more
+	for range 2 { // once these are delivered, the WAL is no longer needed
 		m, err := c.Consume(t.Context(), topic, client.ConsumeOptions{Wait: 10 * time.Second})
 		require.NoError(t, err)
 		handles = append(handles, m.Handle)

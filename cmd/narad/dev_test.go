@@ -22,7 +22,7 @@ func listening(port int) bool {
 	return err == nil
 }
 
-// unusedPorts returns the first of six free ports, below the range that the kernel picks from.
+// unusedPorts returns the first of six consecutive free ports below the ephemeral range.
 func unusedPorts() int {
 	first := 10_000 + rand.IntN(20_000)
 	for port := first; port < first+6; port++ {
@@ -65,7 +65,7 @@ func TestDevelopmentCluster(t *testing.T) {
 	c.create(nodes[2], "more", 3)
 
 	require.NoError(t, supervisor.Process.Kill())
-	c.until(func() error { // a node closes its cluster port after its data
+	c.until(func() error { // a node closes its cluster port after its data directory
 		return unless(!listening(port+1) && !listening(port+5), "nodes outlive their supervisor")
 	})
 

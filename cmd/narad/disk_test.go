@@ -44,7 +44,7 @@ func TestDiskFails(t *testing.T) {
 	require.True(t, v.Passed())
 }
 
-// faultyDisk puts the data directory of a node on a disk that fails on demand.
+// faultyDisk puts a node's data directory on a disk that fails on demand.
 func (c *processes) faultyDisk(n *testcluster.Node) *faultdisk.Disk {
 	dir := filepath.Join(n.Dir, testcluster.DataDir)
 	require.NoError(c.t, os.Mkdir(dir, 0o700))
@@ -59,7 +59,7 @@ func (c *processes) faultyDisk(n *testcluster.Node) *faultdisk.Disk {
 	return disk
 }
 
-// unready waits until /readyz fails with a reason.
+// unready waits until /readyz fails with the given reason.
 func (c *processes) unready(n *testcluster.Node, reason string) {
 	c.t.Helper()
 	c.until(func() error {
@@ -72,7 +72,7 @@ func TestHungDiskFailsOnlyItsNode(t *testing.T) {
 	testsize.Require(t, testsize.Long)
 	t.Parallel()
 	c := newProcesses(t, 3)
-	sick, peer := c.Nodes[0], c.Nodes[1] // the founder is the first leader
+	sick, peer := c.Nodes[0], c.Nodes[1] // the bootstrapping node is the first leader
 	disk := c.faultyDisk(sick)
 	c.start(c.Nodes...)
 	c.create(peer, "jobs", 3)
@@ -102,7 +102,7 @@ func TestHungSingleNodeRefusesChanges(t *testing.T) {
 	c.create(n, "jobs", 3)
 
 	disk.Hang()
-	go c.at(n).CreateTopic(t.Context(), client.TopicSpec{Name: "hangs"}) // an idle node has no I/O
+	go c.at(n).CreateTopic(t.Context(), client.TopicSpec{Name: "hangs"}) // an idle node does no I/O
 	c.unready(n, "the disk is stalled")
 	c.command(n, "topic add during", exitFailed, "the disk is stalled")
 

@@ -21,7 +21,7 @@ func TestInspectCommand(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, e.Produce(engine.Message{Topic: "orders", Partition: engine.Pin(1), Payload: []byte("two coffees")}))
 
-	// A server is running.
+	// Inspect while the broker is running.
 	r := narad("", "inspect", dir)
 	require.Equal(t, exitOK, r.status)
 	require.Contains(t, r.stdout, "orders/")
@@ -76,10 +76,10 @@ func TestInspectUsage(t *testing.T) {
 	}
 }
 
-// The command reads the whole data directory of a stopped server, including the Raft metastore.
+// inspect reads a stopped server's entire data directory, including the Raft metastore.
 func TestInspectServerDirectory(t *testing.T) {
 	dir := t.TempDir()
-	// This engine writes the format of an older version.
+	// An embedded engine writes the older metastore format.
 	old, err := engine.Open(filepath.Join(dir, "data"), engine.Options{})
 	require.NoError(t, err)
 	_, err = old.CreateTopic(engine.TopicSpec{Name: "older"})

@@ -22,9 +22,9 @@ const (
 	killUndone = 2100 * time.Millisecond
 )
 
-// The test sends requests to a real server process and kills it with SIGKILL again and again,
-// sometimes during a recovery. Then it drains the queue and checks everything that the clients saw.
-// NARAD_KILLS sets the number of kills (2, or 5 in long runs). See also narad-sim torture.
+// TestKill repeatedly SIGKILLs a real server under load, sometimes during recovery. It then drains
+// the queue and checks the clients' history. NARAD_KILLS sets the number of kills (default 2, or 5
+// in long runs). See also narad-sim torture.
 //
 // FAIL-10, FAIL-12, FAIL-37, DEL-01, DEL-06, DEL-07, DEL-17, REC-05, REC-07, API-04; see package
 // torture for the invariants.
@@ -46,10 +46,10 @@ func TestKill(t *testing.T) {
 	require.Greater(t, v.Produced.OK, 20*kills, "too little load to say anything")
 }
 
-// A crash loses only the leases. After the restart, leased messages are delivered at once and not
-// only after their visibility timeout. Messages that were acked some time before the crash are not
-// delivered again. Old receipt handles are invalid. The lock of the data directory ended with the
-// process. (FAIL-10, FAIL-12, FAIL-37, DEL-06, REC-04)
+// A crash loses only leases. After the restart, leased messages are redelivered without waiting for
+// their visibility timeout, messages acked well before the crash are not redelivered, and old
+// receipt handles are invalid. The data directory lock dies with the process. (FAIL-10, FAIL-12,
+// FAIL-37, DEL-06, REC-04)
 func TestKillRedeliversLeased(t *testing.T) {
 	dir := t.TempDir()
 	p := start(t, dir).serving()

@@ -23,7 +23,7 @@ func (q failingAcks) AckFor(cluster.Client, string, inflight.Handle, engine.AckO
 	return q.err
 }
 
-// The server uses the messages from which the client knows that an ack had no effect. (API-07)
+// The client can tell from the server's error messages that an ack had no effect (API-07).
 func TestClientUnderstandsAbsentOwners(t *testing.T) {
 	e, err := engine.Open(t.TempDir(), engine.Options{})
 	require.NoError(t, err)

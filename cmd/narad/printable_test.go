@@ -19,7 +19,7 @@ func TestPrintable(t *testing.T) {
 		"reordered: \u202etxt.exe": `reordered: \u202etxt.exe`,
 	} {
 		require.Equal(t, want, printable(text))
-		for size := 1; size < 5; size++ { // the writes may split characters
+		for size := 1; size < 5; size++ { // writes may split a multi-byte character
 			var out bytes.Buffer
 			w := &printableWriter{w: &out}
 			for rest := text + "\n"; rest != ""; rest = rest[min(size, len(rest)):] {
@@ -31,14 +31,14 @@ func TestPrintable(t *testing.T) {
 	}
 }
 
-// Control characters in an error of the server are escaped before it is printed.
+// Control characters in a server error are escaped.
 func TestServerErrorIsEscaped(t *testing.T) {
 	r := newRecorder(t, always(400, `{"error":"\u001b[2Jgone"}`))
 	got := narad("", "-s", r.url, "topic", "info", "t")
 	require.Equal(t, result{1, "", `narad: the server responded 400: \x1b[2Jgone` + "\n"}, got)
 }
 
-// A key that would break its line is printed in hex.
+// A key with control characters is printed in hex.
 func TestKeyOnItsLine(t *testing.T) {
 	require.Equal(t, "key=610a62 (binary) ", keyText([]byte("a\nb")))
 	require.False(t, strings.Contains(keyText([]byte("\x1b[2J")), "\x1b"))

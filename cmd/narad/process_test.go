@@ -12,10 +12,10 @@ import (
 	"narad/internal/testsize"
 )
 
-// waitTimeout limits every wait for an expected event. It only serves to detect a hang.
+// waitTimeout bounds every wait for an expected event. It only guards against hangs.
 const waitTimeout = testcluster.Timeout
 
-// pollEvery is the time between two checks for an expected event.
+// pollEvery is the polling interval for expected events.
 const pollEvery = 5 * time.Millisecond
 
 func TestMain(m *testing.M) { testcluster.Main(m) }
@@ -64,7 +64,7 @@ func (p *process) listener(name string) string {
 
 func (p *process) log() string { return p.Log() }
 
-// serving waits until the server serves.
+// serving waits until the server is serving.
 func (p *process) serving() *process {
 	p.t.Helper()
 	addr, err := p.Serving()
@@ -87,7 +87,7 @@ func (p *process) kill() {
 	require.NoError(p.t, p.Kill())
 }
 
-// signal sends one signal.
+// signal sends s to the process.
 func (p *process) signal(s syscall.Signal) {
 	p.t.Helper()
 	require.NoError(p.t, p.Signal(s))
@@ -101,10 +101,10 @@ func (p *process) exit() int {
 	return code
 }
 
-// errorLines returns the log lines of level error.
+// errorLines returns error-level and unstructured log lines.
 func (p *process) errorLines() []string { return p.ErrorLines(false) }
 
-// message returns a message for a topic. It creates the topic if necessary.
+// message returns a message for the topic "orders", creating the topic if necessary.
 func message(t *testing.T, p *process) client.Outgoing {
 	t.Helper()
 	_, err := p.client().CreateTopic(t.Context(), client.TopicSpec{Name: "orders"})

@@ -21,7 +21,7 @@ import (
 type processes struct {
 	*testcluster.Cluster
 	t    *testing.T
-	sent map[string][]string // the accepted payloads of each topic that nobody has received yet
+	sent map[string][]string // accepted but undelivered payloads, by topic
 }
 
 func newProcesses(t *testing.T, nodes int, env ...string) *processes {
@@ -50,7 +50,7 @@ func (c *processes) add() *testcluster.Node {
 	return n
 }
 
-// until repeats try until it succeeds.
+// until calls try until it succeeds.
 func (c *processes) until(try func() error) {
 	c.t.Helper()
 	err := try()
@@ -74,7 +74,7 @@ func (c *processes) at(n *testcluster.Node) *client.Client {
 	return api
 }
 
-// command repeats a command line until it exits with status and its output contains text.
+// command retries a command line until it exits with status and its output contains text.
 func (c *processes) command(n *testcluster.Node, line string, status int, text string) {
 	c.t.Helper()
 	c.until(func() error {
@@ -99,7 +99,7 @@ func (c *processes) members(n *testcluster.Node, ok func([]listedMember) bool) {
 	})
 }
 
-// leaderFirst returns the nodes, beginning with the leader.
+// leaderFirst returns the nodes, starting with the leader.
 func (c *processes) leaderFirst() []*testcluster.Node {
 	at := 0
 	c.members(c.Nodes[0], func(all []listedMember) bool {
@@ -121,7 +121,7 @@ func (c *processes) create(n *testcluster.Node, topic string, partitions int) ti
 	return time.Since(began)
 }
 
-// describe fails at once if the node does not know the topic.
+// describe fetches a topic from n, failing immediately if n does not know it.
 func (c *processes) describe(n *testcluster.Node, name string) (topic client.Topic) {
 	c.t.Helper()
 	api := c.at(n)
@@ -161,7 +161,7 @@ func (c *processes) drain(n *testcluster.Node, topic string) {
 	c.until(func() error {
 		batch, err := api.ConsumeBatch(c.t.Context(), topic, client.ConsumeOptions{})
 		for _, m := range batch {
-			_ = api.Ack(c.t.Context(), topic, m.Handle) // the lease may have ended
+			_ = api.Ack(c.t.Context(), topic, m.Handle) // the lease may have expired
 			came := func(payload string) bool { return payload == string(m.Payload) }
 			c.sent[topic] = slices.DeleteFunc(c.sent[topic], came)
 		}

@@ -45,7 +45,7 @@ func (r region) run(stdin, line string) string {
 	return persist(r.t, stdin, strings.Fields(line+" -u admin -p root -s "+r.Nodes[1].URL())...)
 }
 
-// expect repeats a request until the response has the given status and contains texts.
+// expect retries a request until the response has the given status and contains texts.
 func (r region) expect(line, body string, status int, texts ...string) (resp string) {
 	r.t.Helper()
 	method, path, _ := strings.Cut(line, " ")
@@ -60,7 +60,7 @@ func (r region) expect(line, body string, status int, texts ...string) (resp str
 		b, _ := io.ReadAll(response.Body)
 		resp = string(b)
 		if uncertain && status == http.StatusNoContent && response.StatusCode == http.StatusNotFound {
-			return // an earlier try has worked
+			return // an earlier attempt succeeded
 		}
 		uncertain = uncertain || response.StatusCode == http.StatusServiceUnavailable
 		require.Equal(t, status, response.StatusCode, resp)
@@ -93,8 +93,8 @@ func (r region) kill() {
 	}
 }
 
-// The remote cluster goes down for a while and catches up by itself. Then the source is lost, and
-// the remote has its messages. FAN-10, FAN-12, FAN-13, FAIL-33
+// The remote cluster goes down for a while and catches up automatically. The source is then lost,
+// and the remote still has its messages (FAN-10, FAN-12, FAN-13, FAIL-33).
 func TestTwoClusters(t *testing.T) {
 	there := newRegion(t)
 	url, ca := there.front()
@@ -140,7 +140,7 @@ func TestTwoClusters(t *testing.T) {
 		if err != nil {
 			continue
 		}
-		if want, found := missing[string(m.Key)]; found { // a consume drops space around JSON
+		if want, found := missing[string(m.Key)]; found { // consume strips whitespace around JSON
 			require.True(t, strings.TrimSpace(want) == string(m.Payload), "%.40q is %.40q", want, m.Payload)
 			delete(missing, string(m.Key))
 		}
@@ -170,7 +170,7 @@ func (r region) expectRoutesOfRemotes() {
 		`narad_remote_credential_key_current{remote="dr"} 1`)
 }
 
-// expectNoPassword searches the metastores and the logs.
+// expectNoPassword checks that the password is in no metastore or log.
 func (r region) expectNoPassword() {
 	for _, n := range r.Nodes {
 		require.NotContains(r.t, n.Process().Log(), copierPassword)

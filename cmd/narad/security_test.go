@@ -30,8 +30,8 @@ func (p *process) cli(stdin string, args ...string) result {
 	return result{cmd.ProcessState.ExitCode(), stdout.String(), stderr.String()}
 }
 
-// By default a server requires credentials. The password of the root user is only in a file that
-// only the owner may read. Users may do what their grants permit. All of this survives a restart.
+// By default a server requires credentials. The root password is stored only in an owner-readable
+// file, and users are limited to their grants. All of this survives a restart.
 func TestSecurityIsTheDefault(t *testing.T) {
 	dir := t.TempDir()
 	p := startWith(t, dir, nil).serving()
@@ -86,7 +86,7 @@ func TestSecurityIsTheDefault(t *testing.T) {
 	require.Equal(t, text, left, "the file is never overwritten")
 }
 
-// The operator can set the password of the root user.
+// The operator can set the root password.
 func TestAdminPassword(t *testing.T) {
 	dir := t.TempDir()
 	p := startWith(t, dir, []string{"NARAD_ADMIN_PASSWORD=of the environment"}).serving()
@@ -127,7 +127,7 @@ func TestAuxiliaryListeners(t *testing.T) {
 	require.Contains(t, []int{401, 404}, status)
 }
 
-// Only the user of the server may access its files, even if a library sets wider permissions.
+// Only the server's user can access its files, even if a library requests wider permissions.
 func TestFilesArePrivate(t *testing.T) {
 	dir := t.TempDir()
 	p := start(t, dir).serving()

@@ -17,8 +17,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// startLogging runs a server that writes its log to a pipe, and waits until it serves. It returns
-// the reading end of the pipe and the URL of the server.
+// startLogging starts a server that logs to a pipe, and waits until it is serving. It returns the
+// pipe's read end and the server's URL.
 func startLogging(t *testing.T, more ...string) (cmd *exec.Cmd, log *os.File, url string) {
 	t.Helper()
 	path := buildBinary(t)
@@ -29,7 +29,7 @@ func startLogging(t *testing.T, more ...string) (cmd *exec.Cmd, log *os.File, ur
 	cmd.Stderr = w
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // without a terminal, like a service
 	heard := make(chan os.Signal, 1)
-	signal.Notify(heard, syscall.SIGHUP) // under nohup the server would inherit that it is ignored
+	signal.Notify(heard, syscall.SIGHUP) // under nohup the server would inherit an ignored SIGHUP
 	t.Cleanup(func() { signal.Stop(heard) })
 	require.NoError(t, cmd.Start())
 	w.Close()
@@ -67,7 +67,7 @@ func exitStatus(t *testing.T, cmd *exec.Cmd) int {
 func TestServerSurvivesClosedLog(t *testing.T) {
 	cmd, log, url := startLogging(t)
 	log.Close()
-	for _, name := range []string{"a", "b", "c"} { // each causes a line in the log
+	for _, name := range []string{"a", "b", "c"} { // each writes a log line
 		makeTopic(t, url, name)
 	}
 	require.NoError(t, cmd.Process.Signal(syscall.SIGTERM))

@@ -11,15 +11,15 @@ import (
 	"narad/sim/torture"
 )
 
-// suite runs a plan on three real processes. Each request goes to any node. The run fails on a
-// message that is missing, that nobody produced or that has the wrong topic (CHK-03), and porcupine
+// suite runs a plan on three real processes, sending each request to an arbitrary node. The run
+// fails if a message is lost, was never produced or has the wrong topic (CHK-03), and porcupine
 // checks each history (CHK-05). CI runs the suites on every change (CHK-04).
 func suite(t *testing.T, c torture.Config) *torture.Report {
 	t.Parallel()
 	path := buildBinary(t)
 	c.Binary, c.Dir, c.Seed = path, t.TempDir(), uint64(time.Now().UnixNano())
 	c.Nodes, c.Topics, c.Partitions, c.Producers, c.Consumers, c.Rate = 3, 2, 3, 4, 8, 150
-	c.Window = 10 * time.Second // TestKill holds the age of undone acks
+	c.Window = 10 * time.Second // TestKill enforces the tight bound on undone acks
 	v, err := torture.Run(t.Context(), c)
 	require.NoError(t, err)
 	t.Log("\n" + v.Text())

@@ -17,12 +17,12 @@ import (
 	"narad/wal"
 )
 
-// found is the event for recovery finding the test topic.
+// found is the event emitted when recovery finds the test topic.
 var found = event.TopicOpened{Topic: engine.Topic{Name: "t", Partitions: 1, VisibilityMs: 1000, MaxInFlight: 10, MaxAckedAhead: 10}}
 
 func logged(v segment.Event) engine.Event { return event.Log{Key: key, Event: v} }
 
-// ask passes an empty response to the checker, as a client that asked now would.
+// ask reports an empty consume response to the checker at the current time.
 func ask(w *sim.World, n *Node) {
 	if err := n.Empty("t", engine.AnyPartition, w.Now()); err != nil {
 		w.Fail(err)
@@ -35,7 +35,7 @@ func TestQuietWindow(t *testing.T) {
 	require.NoError(t, watched(t, func(w *sim.World, n *Node, see func(...engine.Event)) {
 		see(start...)
 		w.Env().Sleep(1900 * time.Millisecond)
-		ask(w, n) // the lease may have lived until a moment ago
+		ask(w, n) // the lease may have only just expired
 	}))
 	for name, c := range map[string]struct {
 		fails bool
@@ -97,7 +97,7 @@ func TestQuietWindow(t *testing.T) {
 	}
 }
 
-// INV-26: a consume with a closed log may only release its lease.
+// INV-26: a consume on a closed log may only release its lease.
 func TestClosedLogIsInert(t *testing.T) {
 	closed := []engine.Event{found, event.Opened{}, stored(5), open(-1), logged(segment.Closed{Next: 5}), leased(0, 1)}
 	give := event.LeaseEnded{Key: key, Nonce: spread(1), Cause: event.CauseReadFail}

@@ -18,8 +18,8 @@ func TestServedInTurn(t *testing.T) {
 	const parts, bound = 4, 2*4 + 30
 	other := engine.Key{Topic: "fair", Partition: 1}
 	for name, c := range map[string]struct {
-		consumes int // under way
-		allowed  int // answers from other partitions
+		consumes int // consumes in flight
+		allowed  int // responses allowed from other partitions
 	}{
 		"no consume is under way":      {0, bound},
 		"a consume waits there":        {1, bound + parts},
@@ -34,7 +34,7 @@ func TestServedInTurn(t *testing.T) {
 					consumes.Go("consume", n.ConsumeBegins)
 				}
 				consumes.Wait()
-				require.NoError(t, n.Served("fair", 0)) // the first response of a run begins the count
+				require.NoError(t, n.Served("fair", 0)) // a run's first response starts the count
 				for range c.allowed {
 					require.NoError(t, n.Served("fair", 0))
 				}

@@ -18,7 +18,7 @@ import (
 	"narad/wal"
 )
 
-// second is the incarnation after that of the other tests, whose ID is empty.
+// second is the ID of the successor incarnation. The first incarnation's ID is empty.
 const second = "second"
 
 func again() engine.Topic {
@@ -173,7 +173,7 @@ func TestRecordsHeldAfterADeletion(t *testing.T) {
 	require.NoError(t, watched(t, held(true, engine.Address{Topic: "t"})))
 	notices(t, "INV-03", held(false, engine.Address{Topic: "t"}))
 	notices(t, "INV-03", held(true, engine.Address{Topic: "t", Incarnation: "unknown"}))
-	notices(t, "INV-03", held(true, engine.Address{})) // a record that cannot be read
+	notices(t, "INV-03", held(true, engine.Address{})) // an unreadable record
 }
 
 // A change sent while the process was down is in progress in the next run, and if its outcome is
@@ -202,7 +202,7 @@ func TestChangeSentBeforeAStart(t *testing.T) {
 	notices(t, "INV-02", func(_ *sim.World, n *Node, _ func(...engine.Event)) {
 		n.Changing("t")
 		n.Changed("t", false)
-		restart(n, old) // it is certain now that the change was not made
+		restart(n, old) // the change is now known not to have been applied
 		restart(n, again())
 	})
 }

@@ -37,7 +37,7 @@ func watched(t *testing.T, feed func(w *sim.World, n *Node, see func(...engine.E
 	return w.Run(time.Hour)
 }
 
-// notices asserts that the checker reports this invariant for feed.
+// notices asserts that feed makes the checker report a violation of invariant.
 func notices(t *testing.T, invariant string, feed func(w *sim.World, n *Node, see func(...engine.Event))) {
 	t.Helper()
 	err := watched(t, feed)
@@ -263,8 +263,8 @@ func TestMessages(t *testing.T) {
 	require.NoError(t, m.Lost(), "an ack without an answer may have landed")
 }
 
-// At quiescence it is legal that no request is parked, that there is no message for the parked
-// ones, that a cap withholds it, or that it was delivered.
+// Quiescence is legal if no request is parked, or if the parked requests' messages do not exist,
+// are withheld by a cap, or were delivered.
 func TestLegalQuiescence(t *testing.T) {
 	require.NoError(t, watched(t, func(w *sim.World, n *Node, see func(...engine.Event)) {
 		see(stored(1), open(-1), event.WaiterJoined{Waiter: waiting(engine.AnyPartition, 1)}, event.WaiterLeft{Waiter: waiting(engine.AnyPartition, 1)})
@@ -299,5 +299,5 @@ func TestBatch(t *testing.T) {
 	require.Error(t, Batch([]*engine.Delivery{at(0, 1), at(0, 2)}, 10, 1), "more than fit")
 }
 
-// spread makes a nonce from a small number, so that no nonce reveals the next one.
+// spread turns a small number into a nonce, so that nonces are not consecutive.
 func spread(number int64) base.Nonce { return base.Nonce(number << 32) }

@@ -140,8 +140,8 @@ func TestRetentionViolations(t *testing.T) {
 	}
 }
 
-// gap creates a log of three records, of which two were removed, and a lease table without a
-// settled offset.
+// gap creates a three-record log with the first two removed, and a lease table with nothing
+// settled.
 func (a *ages) gap() {
 	a.commit(0, 2)
 	a.pass(61 * time.Minute)

@@ -232,25 +232,25 @@ func TestFailureForATopicThatIsGone(t *testing.T) {
 func TestUpkeepIsAllowed(t *testing.T) {
 	require.NoError(t, watched(t, func(w *sim.World, n *Node, see func(...engine.Event)) {
 		see(found, event.Opened{})
-		// a log that fails each time after it was opened
+		// A log that fails after every open.
 		for range 2 {
 			see(logged(segment.Recovered{}), logged(segment.Poisoned{}), dispatch.DispatchFailed{Key: key, Err: errBroken}, logged(segment.Closed{}))
 		}
-		// the second failure in a row, which may wait longer than the first
+		// A second consecutive failure may back off for longer than the first.
 		w.Env().Sleep(60 * time.Millisecond)
 		n.Quiet(w.Now())
 		see(dispatch.Stored{Key: key})
-		// a clock that stands still, and a log that lost all records with a commit time
+		// A stopped clock, and a log that lost all its timestamped records.
 		see(logged(segment.Recovered{}), logged(segment.Committed{Next: 5, StampMs: 100}), logged(segment.Committed{Base: 5, Next: 6, StampMs: 100}))
 		see(logged(segment.Recovered{Oldest: 6, Next: 6}), logged(segment.Committed{Base: 6, Next: 7, StampMs: 50}))
-		// removals of segments below the bounds, and of other files
+		// Removing segments below the bounds, and other files.
 		dir := aDirectory(t, n, 7)
 		for _, name := range []string{"00000000000000000003.log", "00000000000000000007.log.tmp", "00000000000000000007.idx", "bounds"} {
 			n.Unlinked(dir + name)
 		}
 		n.Unlinked(topicsPath + "/t.stale-1/p00000/00000000000000000007.log")
 	}))
-	// the engine's view matches the disk
+	// The engine's view matches the disk.
 	require.NoError(t, watched(t, func(_ *sim.World, n *Node, see func(...engine.Event)) {
 		n.Excused = func(error) bool { return true }
 		see(found, event.Opened{})
@@ -265,7 +265,7 @@ func TestUpkeepIsAllowed(t *testing.T) {
 		root := aNextDirectory(t, n)
 		see(event.RetireFailed{Name: "t", Err: errBroken})
 		require.NoError(t, root.Rename("topics/t.next-second", "topics/t"))
-		see(event.TidyFailed{Name: "t", Err: errBroken}) // the sync behind it failed
+		see(event.TidyFailed{Name: "t", Err: errBroken}) // the sync that followed it failed
 		n.MatchesDisk(says(engine.TopicView{Topic: again()}))
 		n.MatchesDisk(says(engine.TopicView{Topic: again(), Placed: true}))
 		require.Empty(t, n.expected.unplaced)
@@ -276,11 +276,11 @@ func TestUpkeepIsAllowed(t *testing.T) {
 		n.Stopped()
 	}))
 	require.NoError(t, watched(t, func(_ *sim.World, n *Node, see func(...engine.Event)) {
-		// nothing says where the log begins
+		// Without bounds, the start of the log is unknown.
 		n.Unlinked(aDirectory(t, n, -1) + "00000000000000000007.log")
 		see(windowed()...)
 		see(consumer(committer.WrittenOut{Key: ckey, Err: errBroken}), consumer(committer.TickDone{}), consumer(committer.WrittenOut{Key: ckey, Err: errBroken}))
-		// that one was tried in the tick
+		// That writeout was attempted during the tick.
 		see(consumer(committer.TickDone{Start: env.Instant(2 * time.Second)}))
 	}))
 }

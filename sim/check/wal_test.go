@@ -9,7 +9,8 @@ import (
 	"narad/wal"
 )
 
-// WAL-17, WAL-18: the checkpoint that a recovery must find, after each way of losing a newer one.
+// WAL-17, WAL-18: the minimum checkpoint that recovery must find, for each way of losing a newer
+// one.
 func TestCheckpointDemanded(t *testing.T) {
 	broken := errors.New("EIO")
 	stored := func(seq uint64) wal.Event { return wal.CheckpointStored{Seq: seq} }
@@ -53,7 +54,7 @@ func TestCheckpointDemanded(t *testing.T) {
 // committed.
 func TestCheckpointPassesDamage(t *testing.T) {
 	for name, c := range map[string]struct {
-		synced, committed uint64 // the records below
+		synced, committed uint64 // exclusive upper bounds
 		legal             bool
 	}{
 		"never synced":          {synced: 3, committed: 3, legal: true},

@@ -22,8 +22,8 @@ func eachB(b *testing.B, fn func(b *testing.B, p Personality)) {
 	}
 }
 
-// BenchmarkAppendSync measures a log: append 1 KiB and sync. The file is emptied now and then to
-// bound memory.
+// BenchmarkAppendSync measures a 1 KiB append and sync. The file is truncated periodically to bound
+// memory.
 func BenchmarkAppendSync(b *testing.B) {
 	eachB(b, func(b *testing.B, p Personality) {
 		d := New(p)
@@ -72,7 +72,7 @@ func BenchmarkRead1K(b *testing.B) {
 	}
 }
 
-// pending16 returns a disk on which 16 sectors of a log of 16 KiB are not synced.
+// pending16 returns a disk with a 16 KiB log of which 16 sectors are unsynced.
 func pending16(b *testing.B, p Personality) *Disk {
 	d := New(p)
 	f := newFile(b, d, "log")
@@ -95,7 +95,7 @@ func BenchmarkPowerLoss16(b *testing.B) {
 		rng := newPCG(1)
 		b.ReportAllocs()
 		for b.Loop() {
-			d.Clone().PowerLoss(rng) // the clone takes about half of the time
+			d.Clone().PowerLoss(rng) // cloning takes about half the time
 		}
 	})
 }
@@ -114,7 +114,7 @@ func BenchmarkClone(b *testing.B) {
 	}
 }
 
-// BenchmarkCrashImage makes one of the 2^16 images of a log with 16 unsynced sectors.
+// BenchmarkCrashImage generates one of the 2^16 images of a log with 16 unsynced sectors.
 func BenchmarkCrashImage(b *testing.B) {
 	eachB(b, func(b *testing.B, p Personality) {
 		d := pending16(b, p)
@@ -143,7 +143,7 @@ func BenchmarkHash1M(b *testing.B) {
 	}
 }
 
-// BenchmarkFSAppendSync does the same through vfs, as an engine does.
+// BenchmarkFSAppendSync is BenchmarkAppendSync through vfs, as an engine uses it.
 func BenchmarkFSAppendSync(b *testing.B) {
 	dir := openRoot(b, New(Adversarial))
 	f, err := dir.Create("log")

@@ -10,8 +10,8 @@ import (
 	"narad/env/vfs"
 )
 
-// Several goroutines use a disk while others clone it and enumerate its images. The race detector
-// checks this test.
+// Several goroutines use a disk while others clone it and enumerate its images. This test relies on
+// the race detector.
 func TestConcurrentUse(t *testing.T) {
 	d := New(Adversarial)
 	dir := openRoot(t, d)

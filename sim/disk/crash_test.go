@@ -24,7 +24,7 @@ func newPCG(seed uint64) *pcg { return &pcg{Rand: rand.New(rand.NewPCG(seed, 0))
 
 func (p *pcg) Choose(n int) int { p.draws++; return p.IntN(n) }
 
-// requireSound checks the invariants of a disk between two calls.
+// requireSound checks a disk's internal invariants between calls.
 func requireSound(t require.TestingT, d *Disk) {
 	used := int64(0)
 	refs := map[Ino]int{}
@@ -111,7 +111,7 @@ func TestSampledIsEnumerated(t *testing.T) {
 	})
 }
 
-// Sampling soon covers all 512 outcomes of a program.
+// Sampling quickly covers every outcome of a program.
 func TestSampledCovers(t *testing.T) {
 	each(t, func(t *testing.T, p Personality) {
 		d := New(p)
@@ -129,7 +129,7 @@ func TestSampledCovers(t *testing.T) {
 	})
 }
 
-// Without crashes, disks of both personalities behave like the plain trees of the oracle.
+// Without crashes, both personalities behave like the oracle's plain trees.
 func TestPlainBehaviour(t *testing.T) {
 	each(t, func(t *testing.T, p Personality) {
 		rapid.Check(t, func(t *rapid.T) {
@@ -161,7 +161,7 @@ func (o *oracle) visible(dir *object, prefix string) (s string) {
 	return s
 }
 
-// Writeback only removes outcomes, and readers do not notice it.
+// Writeback only narrows the set of outcomes, and is invisible to readers.
 func TestBackground(t *testing.T) {
 	each(t, func(t *testing.T, p Personality) {
 		rapid.Check(t, func(t *rapid.T) {
@@ -238,7 +238,7 @@ func busy(t testing.TB, d *Disk) {
 	run(t, d, "write a CD", "rename a e/a", "rename d/f3 b", "remove d/f4", "sync b", "failsync d/f7 visible", "write d/f7 Z @1")
 }
 
-// Equal operations and equal choices give equal disks.
+// The same operations and choices produce the same disk.
 func TestPure(t *testing.T) {
 	each(t, func(t *testing.T, p Personality) {
 		images, enumerated := map[uint64]bool{}, map[string]bool{}
@@ -373,7 +373,7 @@ func TestCrashesLimit(t *testing.T) {
 	})
 }
 
-// There are more outcomes of names than can be counted.
+// The number of directory outcomes can exceed a uint64.
 func TestCrashesOfManyNames(t *testing.T) {
 	d := New(Adversarial)
 	for i := range 100 {
@@ -431,11 +431,11 @@ func TestHash(t *testing.T) {
 	require.Len(t, hashes, 1+len(different))
 }
 
-// Writeback stops where the chooser says.
+// Writeback stops at the point that the chooser selects.
 func TestBackgroundInPart(t *testing.T) {
 	d := New(Adversarial)
 	run(t, d, "durable a A", "write a B @1", "write a C @2", "write a D @1", "create b", "create c")
-	// b survives, c does not; the size is that after B; sector 1 has the contents B.
+	// b survives and c does not; the size is as of the write of B; sector 1 holds B.
 	d.Background(&script{anything, 1, 0, 1, 1})
 	require.Equal(t, "a=ADC b= c=", show(d))
 	require.Equal(t, "a=AB b=", show(d.Durable()))
@@ -445,8 +445,8 @@ func TestBackgroundInPart(t *testing.T) {
 	}, states(d))
 }
 
-// There are more appends than the disk remembers. Whatever sizes it merged, an Ordered disk never
-// shows a size without its data.
+// With more appends than the disk tracks, it merges sizes. An Ordered disk must still never expose
+// a size without its data.
 func TestManyAppendsOrdered(t *testing.T) {
 	const all = "ABCDEFGHIJKLMNOPQRSTUVWXYZ"
 	d := New(Ordered)

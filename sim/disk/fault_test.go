@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Rule D4: readers see the right contents around a failed sync, and so does the disk.
+// Rule D4: after a failed sync, both the visible and the durable contents are as specified.
 func TestFailedSync(t *testing.T) {
 	each(t, func(t *testing.T, p Personality) {
 		for _, c := range []struct {
@@ -39,7 +39,7 @@ func TestFailedSync(t *testing.T) {
 	})
 }
 
-// When the sync of a truncation fails, the old bytes are still on the disk.
+// If a truncation's sync fails, the old bytes remain on disk.
 func TestFailedSyncOfTruncation(t *testing.T) {
 	d := New(Adversarial)
 	run(t, d, "durable a AB", "truncate a 512", "failsync a hidden")
@@ -102,7 +102,7 @@ func TestNoSpace(t *testing.T) {
 		// Writes into reserved space need no further space.
 		run(t, d, "write a AB", "write b C", "write b D @1")
 		require.EqualValues(t, 3*pageSize, d.Used())
-		// A write without enough space writes the prefix that has room.
+		// A write that runs out of space writes the prefix that fits.
 		_, b, _ := d.Lookup(d.Root(), "b")
 		err := d.WriteAt(b, []byte(strings.Repeat("E", 8192)), 1024)
 		require.ErrorIs(t, err, syscall.ENOSPC)
@@ -122,7 +122,7 @@ func TestNoSpace(t *testing.T) {
 		d.Release(b)
 		require.EqualValues(t, 2*pageSize, d.Used())
 		requireSound(t, d)
-		// A power loss that brings b back takes its space again.
+		// A power loss that restores b also restores its space usage.
 		d.PowerLoss(&script{keepAll})
 		require.EqualValues(t, 2*pageSize, d.Used())
 		requireSound(t, d)
@@ -208,7 +208,7 @@ func TestPendingIsBounded(t *testing.T) {
 				require.LessOrEqual(t, s.node.dirty[i].newest(), maxVersions+2*maxPendingSizes)
 			}
 		}
-		// The extreme outcomes are still possible, whatever the disk has forgotten.
+		// The extreme outcomes remain possible, whatever history the disk has dropped.
 		seen := show(d)
 		kept := d.Clone()
 		kept.PowerLoss(&script{keepAll})
@@ -224,8 +224,8 @@ func TestPendingIsBounded(t *testing.T) {
 	})
 }
 
-// requireNoStaleB checks, on an Ordered disk, that b of TestPendingIsBounded is empty or has the
-// data of every growth.
+// requireNoStaleB checks that on an Ordered disk, TestPendingIsBounded's file b is either empty or
+// has the data of every write that extended it.
 func requireNoStaleB(t *testing.T, d *Disk) {
 	_, b, err := d.Lookup(d.Root(), "b")
 	require.NoError(t, err)

@@ -62,8 +62,8 @@ func TestMatchesOperatingSystem(t *testing.T) {
 	})
 }
 
-// sourceFirst checks the source of a rename before the target, as Linux does for two paths. When
-// there are two reasons to refuse, the operating system's Dir may report the other one.
+// sourceFirst checks a rename's source before its target, as Linux does for two paths. When both
+// are invalid, the OS implementation of Dir may report the other error.
 type sourceFirst struct{ vfs.Dir }
 
 func (d sourceFirst) OpenDir(name string) (vfs.Dir, error) {
@@ -104,7 +104,7 @@ func TestHookSeesEveryCall(t *testing.T) {
 	}, ops)
 }
 
-// The N-th call fails, for all N: the caller gets the error, and the call has no effect.
+// For every N, failing the N-th call returns the error to the caller and has no effect.
 func TestHookFailsCall(t *testing.T) {
 	run := func(d *Disk, hook Hook) (err error) {
 		dir, err := FS(d, hook).OpenRoot("x", true)
@@ -174,7 +174,7 @@ func TestCrashClosesHandles(t *testing.T) {
 	}
 }
 
-// A hook that crashes the machine in the middle of a call stops that call too.
+// A hook that crashes the machine mid-call also aborts that call.
 func TestHookCrashes(t *testing.T) {
 	d := New(Adversarial)
 	dir := openRoot(t, d, func(op Op) error {
@@ -225,7 +225,7 @@ func TestErrors(t *testing.T) {
 		var pe *fs.PathError
 		require.ErrorAs(t, c.err, &pe)
 	}
-	// A removed directory that is still open takes no new names.
+	// No entries can be created in a removed directory that is still open.
 	d.Hold(sub)
 	require.NoError(t, d.Remove(root, "d/sub"))
 	require.ErrorIs(t, call(d.Create(sub, "x")), fs.ErrNotExist)

@@ -49,7 +49,7 @@ func TestGolden(t *testing.T) {
 
 type goldenCase struct {
 	title   string
-	lines   []string // comments and program, as they are in the file
+	lines   []string // comments and program, verbatim
 	program []string
 	want    map[string][]string
 }

@@ -6,12 +6,12 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Two disks that reached one state in different ways have equal hashes, and every difference
-// between states changes the hash.
+// Disks that reach the same state by different routes hash equally, and any difference in state
+// changes the hash.
 func TestStateHash(t *testing.T) {
 	reach := func(before int, more ...func(d *Disk, f Ino)) uint64 {
 		d := New(Adversarial)
-		for range before { // numbers and stamps advance, and no file remains
+		for range before { // advances inode numbers and stamps without leaving a file
 			f, err := d.Create(d.Root(), "gone")
 			require.NoError(t, err)
 			require.NoError(t, d.WriteAt(f, []byte("gone"), 0))

@@ -20,9 +20,9 @@ type oracle struct {
 	clock       int
 	root        *object
 	objects     []*object
-	// everything that has an order: operations on names, and explicit sizes on an Ordered disk
+	// ordered operations: directory changes and, on an Ordered disk, explicit size changes
 	events    []*event
-	committed int // Ordered: events up to this moment are durable
+	committed int // Ordered: events up to this time are durable
 }
 
 type object struct {
@@ -32,8 +32,8 @@ type object struct {
 	made     *event
 	cur      []byte
 	sizes    []sizeEvent
-	history  map[int64][]contents // of each sector, oldest first
-	synced   int                  // moment of the last sync
+	history  map[int64][]contents // per sector, oldest first
+	synced   int                  // time of the last sync
 }
 
 type sizeEvent struct {
@@ -54,13 +54,13 @@ type nameKey_ struct {
 
 type event struct {
 	at       int
-	from, to *nameKey_ // a name that an object left, and a name that an object got
+	from, to *nameKey_ // the object's old and new names
 	what     *object
 	gone     *object // a directory that was removed
-	move     bool    // of a directory to another parent
+	move     bool    // a directory moved to another parent
 	durable  bool
 	synced   map[*object]bool
-	size     bool // an explicit size, not an operation on a name
+	size     bool // an explicit size change, not a directory change
 }
 
 func newOracle(p Personality) *oracle {
@@ -78,7 +78,7 @@ func (o *oracle) find(p string) (dir *object, name string, what *object) {
 	return dir, name, dir.children[name]
 }
 
-// do repeats a step that succeeded on the disk.
+// do replays a step that succeeded on the disk.
 func (o *oracle) do(line string) {
 	o.clock++
 	w := strings.Fields(line)
@@ -174,7 +174,7 @@ func (o *oracle) resize(f *object, size int64, growOnly bool) {
 	}
 }
 
-// note appends the present contents of a sector to its history.
+// note appends a sector's current contents to its history.
 func (o *oracle) note(f *object, s int64) {
 	var b sector
 	if off := s * sectorSize; off < int64(len(f.cur)) {
@@ -351,7 +351,7 @@ func (o *oracle) tree(dir *object, prefix string, names map[*object]map[string]*
 	return out
 }
 
-// file lists the contents a file may have when the journal survived up to the moment last.
+// file lists a file's possible contents if the journal survived up to time last.
 func (o *oracle) file(f *object, last int) map[string]bool {
 	out := map[string]bool{}
 	sectors := slices.Sorted(maps.Keys(f.history))
@@ -397,11 +397,11 @@ func (o *oracle) sizesOK(f *object, kept, last int) bool {
 	return true
 }
 
-// contentsOK reports whether sector s may have its v-th contents (-1: never written) when the first
+// contentsOK reports whether sector s may hold its v-th version (-1: never written) when the first
 // `kept` sizes survive.
 func (o *oracle) contentsOK(f *object, kept int, s int64, v int) bool {
 	h := f.history[s]
-	at, next := 0, math.MaxInt // the contents are those between these moments
+	at, next := 0, math.MaxInt // the interval during which this version was current
 	if v >= 0 {
 		at = h[v].at
 	}
@@ -437,7 +437,7 @@ var (
 
 func drawStep(t *rapid.T) string {
 	pick := func(from []string) string { return rapid.SampledFrom(from).Draw(t, "path") }
-	// Most steps use few files, so that they affect each other.
+	// Most steps use only a few files, so that they interact.
 	switch rapid.SampledFrom([]string{
 		"create", "create", "mkdir", "mkdir", "remove", "rename", "rename", "write", "write", "write", "put",
 		"truncate", "preallocate", "sync", "syncdir", "syncdir",
@@ -466,8 +466,8 @@ func drawStep(t *rapid.T) string {
 	return "syncdir " + rapid.SampledFrom([]string{".", ".", "d", "e"}).Draw(t, "dir")
 }
 
-// attempt carries out a step. It returns false when the step is impossible, for example because a
-// path is missing.
+// attempt runs a step. It returns false if the step is impossible, for example because a path is
+// missing.
 func attempt(d *Disk, line string) (ok bool) {
 	w := strings.Fields(line)
 	if p := w[1]; p != "." && w[0] != "create" && w[0] != "mkdir" {
@@ -482,7 +482,7 @@ func attempt(d *Disk, line string) (ok bool) {
 	return step(d, line) == nil
 }
 
-// preludes are starting points from which the random steps soon affect each other.
+// preludes are initial states from which random steps quickly interact.
 var preludes = [][]string{
 	nil,
 	{"mkdir d", "mkdir e", "syncdir ."},
@@ -512,8 +512,8 @@ func drawProgram(t *rapid.T, d *Disk, o *oracle) (done []string) {
 	return done
 }
 
-// atLimit reports whether the next step could make the disk forget contents or a size. The
-// definition forgets nothing.
+// atLimit reports whether the next step could make the disk drop a sector version or a size, which
+// the oracle never does.
 func atLimit(d *Disk) bool {
 	for _, s := range d.table {
 		if len(s.node.sizes) >= maxPendingSizes {
@@ -528,7 +528,7 @@ func atLimit(d *Disk) bool {
 	return false
 }
 
-// The enumeration equals the definition, for any program.
+// The enumeration matches the oracle for any program.
 func TestEnumerationMatchesOracle(t *testing.T) {
 	each(t, func(t *testing.T, p Personality) {
 		rapid.Check(t, func(t *rapid.T) {

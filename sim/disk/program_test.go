@@ -179,7 +179,7 @@ func describe(b []byte) string {
 	return strings.Join(runs, "+")
 }
 
-// states describes the images of a crash, sorted.
+// states returns sorted descriptions of all crash images.
 func states(d *Disk) []string {
 	var out []string
 	for img := range d.Crashes(0) {

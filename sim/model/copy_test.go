@@ -43,7 +43,7 @@ func (o *owner) expire() {
 	}
 }
 
-// step does one legal operation.
+// step performs one legal operation.
 func (o *owner) step() {
 	o.pass(300)
 	o.expire()
@@ -136,7 +136,7 @@ func TestLegalHistoriesPass(t *testing.T) {
 	}
 }
 
-// Each way of breaking a history is detected whenever it really breaks the history.
+// Each mutation is detected whenever it makes the history illegal.
 func TestIllegalHistoriesFail(t *testing.T) {
 	breakers := map[string]func(o *owner){
 		"two live leases": func(o *owner) {
@@ -181,7 +181,8 @@ func TestIllegalHistoriesFail(t *testing.T) {
 				for range 3 + o.rng.IntN(8) {
 					o.step()
 				}
-				// no lease lives, and no operation of unknown outcome explains the next one
+				// Ensure that no lease is live and no operation of unknown outcome explains the
+				// next one.
 				o.now += 2 * visibility
 				kept := o.ops[:0]
 				for _, op := range o.ops {
@@ -190,7 +191,7 @@ func TestIllegalHistoriesFail(t *testing.T) {
 					}
 				}
 				o.ops = kept
-				o.instant(OpCrash, 0) // and the copy is not settled for good
+				o.instant(OpCrash, 0) // and the copy is not permanently settled
 				spoil(o)
 				o.now += 10
 				o.add(CopyInput{Op: OpFinal, Call: o.now}, OK, o.now)

@@ -11,8 +11,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// visible is the lease time of generated histories. slop is the uncertainty of an expiry, from
-// clocks and the duration of calls.
+// visible is the lease duration in generated histories. slop is the uncertainty in an expiry due to
+// clocks and call latency.
 const (
 	visible = int64(20)
 	slop    = int64(2)
@@ -24,7 +24,7 @@ type generator struct {
 	t     *rapid.T
 	now   int64
 	nonce int64
-	state copyState // low is the real end of the lease
+	state copyState // low is the lease's true expiry
 	ops   []porcupine.Operation
 }
 
@@ -44,7 +44,7 @@ func (g *generator) lapse() {
 	}
 }
 
-// step does one operation of a correct owner.
+// step performs one operation as a correct owner.
 func (g *generator) step() {
 	g.now += int64(g.pick(8))
 	g.lapse()
@@ -62,7 +62,7 @@ func (g *generator) step() {
 		}
 	case 4:
 		g.instant(OpCrash, 0)
-		// the ack survives the crash, or comes back
+		// The crash may or may not undo the ack.
 		if g.state = (copyState{was: g.state.was}); g.state.was && g.pick(2) == 0 {
 			g.state.phase = settled
 		}
@@ -122,7 +122,7 @@ func both(t *rapid.T, ops []porcupine.Operation) (byPorcupine, byIntervals bool)
 	return verdict == porcupine.Ok, legal
 }
 
-// compact undoes [Operations].
+// compact is the inverse of [Operations].
 func compact(ops []porcupine.Operation) (history []CopyOperation) {
 	for _, op := range ops {
 		in := op.Input.(CopyInput)
@@ -148,8 +148,8 @@ func TestOraclesAreSound(t *testing.T) {
 	})
 }
 
-// Both checkers reject a history with an inserted operation that no correct owner makes, and agree
-// on every other history.
+// Both checkers reject a history with an inserted operation that no correct owner performs, and
+// agree on every other history.
 func TestOraclesDetect(t *testing.T) {
 	// After a crash and with a new nonce, no earlier operation can explain a later one.
 	lease := func(g *generator) int64 {
@@ -211,7 +211,7 @@ func TestOraclesDetect(t *testing.T) {
 	}
 }
 
-// The two checkers agree on random histories, and some of these are legal and some are not.
+// The two checkers agree on random histories, both legal and illegal.
 func TestOraclesAgree(t *testing.T) {
 	legal, illegal := 0, 0
 	rapid.Check(t, func(t *rapid.T) {
@@ -219,7 +219,7 @@ func TestOraclesAgree(t *testing.T) {
 		if len(g.ops) == 0 {
 			return
 		}
-		// change something, which may or may not break the history
+		// Apply mutations, which may or may not make the history illegal.
 		for range rapid.IntRange(1, 3).Draw(t, "changes") {
 			op := &g.ops[rapid.IntRange(0, len(g.ops)-1).Draw(t, "op")]
 			in := op.Input.(CopyInput)

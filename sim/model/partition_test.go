@@ -181,7 +181,7 @@ func acked(t *testing.T) *Partition {
 	return p
 }
 
-// Acks that were not written anywhere may come back after a crash, and are counted.
+// A crash may undo acks that were not persisted, and the redelivery is attributed to it.
 func TestCrashWindowsAllow(t *testing.T) {
 	p := acked(t)
 	p.WroteWindow()
@@ -192,8 +192,8 @@ func TestCrashWindowsAllow(t *testing.T) {
 	require.Equal(t, CrashedAcked, why)
 }
 
-// DEL-03, ORD-01: a redelivery needs a cause. With one it is correct, although a newer message was
-// delivered and settled before it: no order is promised.
+// DEL-03, ORD-01: a redelivery needs a cause. Given one, it is legal even after a newer message was
+// delivered and settled, because order is not guaranteed.
 func TestCausesOfRedelivery(t *testing.T) {
 	p := serving(t, 5)
 	next := int64(100)
@@ -219,7 +219,7 @@ func TestCausesOfRedelivery(t *testing.T) {
 	require.Equal(t, CrashedLeased, again())
 }
 
-// INV-23: a lease that is not released in time is noticed, but not too early.
+// INV-23: an overdue lease is detected, but not too early.
 func TestOverdue(t *testing.T) {
 	p := serving(t, 5)
 	lease(t, p, 0, 1, 0)
@@ -230,8 +230,8 @@ func TestOverdue(t *testing.T) {
 	require.Zero(t, o)
 }
 
-// INV-10, INV-13: when the state does not fit into a slot, a graceful stop keeps the lowest
-// offsets, and all that fit.
+// INV-10, INV-13: if the state overflows a slot, a graceful stop keeps as many of the lowest
+// offsets as fit.
 func TestStopAfterOverflow(t *testing.T) {
 	stopped := func() *Partition {
 		p := serving(t, 5)

@@ -10,8 +10,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// registry is a simple correct owner of one topic name. It generates legal histories. The
-// operations take effect one after the other, and their calls overlap like those of many clients.
+// registry is a simple correct owner of one topic name. It generates legal histories, in which
+// operations take effect serially while their calls overlap as if from many clients.
 type registry struct {
 	rng   *rand.Rand
 	now   int64
@@ -155,7 +155,7 @@ func TestIllegalTopicHistoriesFail(t *testing.T) {
 	}
 }
 
-// finish ends the operations in progress and leaves the name free for certain.
+// finish completes the pending operations and ensures that the name is free.
 func (r *registry) finish() {
 	r.now += 100
 	r.h.Crash(r.now)

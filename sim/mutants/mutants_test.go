@@ -61,7 +61,7 @@ expect: INV-03
 	require.ErrorContains(t, err, "stale")
 }
 
-// A failing test is a catch. A failing build, or a name that matches no test, is not.
+// A failing test catches a mutant. A build failure, or a name that matches no test, does not.
 func TestJudgeOfTests(t *testing.T) {
 	m := Mutant{Name: "m", Package: "./wal", Tests: []string{"TestX", "TestY"}}
 	run := func(script string) (o Outcome, err error) {

@@ -17,8 +17,8 @@ import (
 	"narad/sim/model"
 )
 
-// Real files recover from crashes, on both models of the disk. (INV-01, INV-02, INV-04,
-// INV-07…INV-11)
+// Real files recover from crashes under both disk personalities (INV-01, INV-02, INV-04,
+// INV-07…INV-11).
 func TestRounds(t *testing.T) {
 	var c Counts
 	for seed := range uint64(2) {
@@ -35,10 +35,10 @@ func TestRounds(t *testing.T) {
 	t.Logf("%+v", c)
 }
 
-// noSync is a file system that does not sync the files that its filter accepts.
+// noSync is a file system that skips syncs of the files that forget selects.
 type noSync struct {
 	vfs.FS
-	forget func(name string) bool // the name of a file, "." for directories
+	forget func(name string) bool // takes a file name, or "." for directories
 }
 
 func (n noSync) OpenRoot(name string, create bool) (vfs.Dir, error) {
@@ -113,8 +113,8 @@ func TestPlanted(t *testing.T) {
 	}
 }
 
-// stopped is a short session that stops gracefully. Three are delivered, two of them acked,
-// and one is never delivered.
+// stopped returns the image of a short session that stops gracefully. Of four messages, three are
+// delivered and two of those acked.
 func stopped(t *testing.T) *Image {
 	t.Helper()
 	s, err := Begin(t.TempDir(), nil, disk.Adversarial, engine.Options{})
@@ -139,7 +139,7 @@ func stopped(t *testing.T) *Image {
 	return end.Stopped()
 }
 
-// The judge finds each kind of difference between an image and the facts.
+// Judge detects each kind of mismatch between an image and the facts.
 func TestJudge(t *testing.T) {
 	image := stopped(t)
 	v, err := image.Judge(t.TempDir())

@@ -25,7 +25,7 @@ func TestConformance(t *testing.T) {
 	vfstest.Run(t, func(t *testing.T) vfs.Dir { return open(t, New(vfs.OS{}, disk.New(disk.Adversarial), nil)) })
 }
 
-// slowSync is a file whose sync runs a function before it returns.
+// slowSync is a file system whose syncs call a function before returning.
 type slowSync struct {
 	vfs.FS
 	during *func()
@@ -94,7 +94,7 @@ func TestWriteWaitsForSync(t *testing.T) {
 	require.Equal(t, "x", string(content))
 }
 
-// A write of several pages is shown half done, and then happens as a whole.
+// A multi-page write is first exposed half done, and then applied in full.
 func TestHalfway(t *testing.T) {
 	files := New(vfs.OS{}, disk.New(disk.Adversarial), func(string) string { return "here" })
 	var sizes []int
@@ -125,7 +125,7 @@ func TestHalfway(t *testing.T) {
 	require.EqualValues(t, 25200, size)
 }
 
-// The record equals the real directory after any operation.
+// The record matches the real directory after any sequence of operations.
 func TestRecordFollows(t *testing.T) {
 	for seed := range uint64(10) {
 		files := New(vfs.OS{}, disk.New(disk.Adversarial), nil)

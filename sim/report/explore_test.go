@@ -92,7 +92,7 @@ func TestExploreSkipsUnsuitableRuns(t *testing.T) {
 	require.NotEmpty(t, r.decisive())
 }
 
-// The report of a failure without a fault explains that none is needed.
+// If a failure needs no fault, the report says so.
 func TestDecisiveWithoutFaults(t *testing.T) {
 	r := &Recording{}
 	r.Result.Err = model.Violate("INV-17", "all is at rest")

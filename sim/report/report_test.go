@@ -64,7 +64,7 @@ func TestRecordingChangesNothing(t *testing.T) {
 	require.Contains(t, r.State, "tasks")
 }
 
-// The trace follows the offset that the check names, from when it was produced.
+// The trace follows the offset named by the failed check, starting at its produce.
 func TestTrace(t *testing.T) {
 	r := failing(t, 6)
 	f := r.Focus()
@@ -86,7 +86,7 @@ func TestTrace(t *testing.T) {
 	}
 	in("INV-06: ack of offset", "\nrule: ", "about: node n1, partition topic", "produce of message", "202 for record", "is committed as offset", "is leased under nonce", "accepted; the frontier is", "! check")
 	list := r.Trace()
-	for i, e := range list { // the events of a call come after the call
+	for i, e := range list { // a call's events follow the call
 		if e.Kind != "client" || e.task == 0 {
 			continue
 		}
@@ -105,7 +105,7 @@ var (
 	outside = regexp.MustCompile(`(?i)(src|href)\s*=\s*["']?(https?:)?//|@import|url\(`)
 )
 
-// The page is well-formed, contains the evidence and needs no other file.
+// The page is well-formed and self-contained, and includes the evidence.
 func TestPage(t *testing.T) {
 	r := failing(t, 6)
 	var page bytes.Buffer
@@ -146,7 +146,7 @@ func TestPage(t *testing.T) {
 	}
 }
 
-// wellFormed parses the page as XML with the entities of HTML.
+// wellFormed parses the page as XML with HTML entities.
 func wellFormed(t *testing.T, html string) {
 	d := xml.NewDecoder(strings.NewReader(html))
 	d.Entity = xml.HTMLEntity
@@ -206,7 +206,7 @@ func TestThin(t *testing.T) {
 	require.InDelta(t, 49.999, l.Items[len(l.Items)-1].To, 0.001, "the end is still there")
 }
 
-// The drawing of a long run has fewer items, but short lanes keep all of theirs.
+// A long run's drawing is downsampled, but short lanes keep all their items.
 func TestThinDrawing(t *testing.T) {
 	d := drawing{End: 1000}
 	d.Groups = []group{{Name: "disk"}}

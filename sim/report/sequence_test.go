@@ -19,7 +19,7 @@ import (
 	"narad/wal"
 )
 
-// dumped matches a Go value that was printed without a sentence.
+// dumped matches a raw Go value printed in place of a description.
 var dumped = regexp.MustCompile(`\{[A-Z]\w*:|\b(engine|wal|segment|committer)\.[A-Z]`)
 
 // Every row of the trace has exactly one actor, and shows the state of all other lanes.
@@ -59,7 +59,7 @@ func TestSequence(t *testing.T) {
 	require.NotEmpty(t, q.Rows[len(q.Rows)-1].Frontier, "the last row shows the partition's state")
 }
 
-// There are few steps, in order; a call and its consequences are one step.
+// The summary has few steps, in order. A call and its consequences form one step.
 func TestSteps(t *testing.T) {
 	r := failing(t, 6)
 	s := r.sequencer(r.Focus())
@@ -90,8 +90,8 @@ func TestFewSteps(t *testing.T) {
 	require.Contains(t, few[maxSteps/4].Text, "more steps, see below")
 }
 
-// No event is printed as a Go value, not even one without a sentence of its own. Instants are true
-// time.
+// No event is printed as a raw Go value, even one with no dedicated description. Instants are shown
+// in true time.
 func TestWords(t *testing.T) {
 	say := func(v engine.Event) string {
 		return Event{Event: workload.Event{At: env.Instant(3e9), Clock: env.Instant(1000e9), Boot: 2, Event: v}}.words()

@@ -13,8 +13,8 @@ import (
 	"narad/sim"
 )
 
-// toy is a world with a planted failure: two writers update a counter without a lock, and only a
-// crash at the wrong time shows it.
+// toy is a simulation with a planted bug: two writers update a counter without a lock, which only a
+// badly timed crash exposes.
 func toy(in Input, trace *sim.Trace) Outcome {
 	choices := in.Choices
 	if choices == nil && in.Tail == 0 {
@@ -79,7 +79,7 @@ func shrinkToy(t *testing.T, in Input, workers int) Result {
 	return r
 }
 
-// A failing run becomes at least ten times shorter and keeps its failure.
+// A failing run shrinks at least tenfold and still fails the same way.
 func TestShrink(t *testing.T) {
 	in, before := failingToy(t)
 	r := shrinkToy(t, in, 2)
@@ -112,7 +112,7 @@ func TestShrinkKeepsItsBudget(t *testing.T) {
 	require.Less(t, r.Runs, 120)
 }
 
-// The one decision that the failure needs is reported.
+// The single decision that the failure depends on is reported.
 func TestNeighbours(t *testing.T) {
 	in, _ := failingToy(t)
 	r := shrinkToy(t, in, 2)

@@ -7,12 +7,12 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// A message is delivered at second 10 and again at second 20. Only the right fault explains that.
+// A message is delivered at 10 s and again at 20 s. Only a matching fault excuses the redelivery.
 func TestFaultsExplainRedeliveries(t *testing.T) {
 	const s = time.Second
 	first, behind, beside := copyID{"t", 0, 0}, copyID{"t", 0, 1}, copyID{"t", 1, 0}
 	for name, c := range map[string]struct {
-		acked bool // the first delivery
+		acked bool // whether the first delivery was acked
 		again copyID
 		fault fault
 		legal bool

@@ -66,7 +66,7 @@ var beyondOneCopy = []string{
 func TestHistoryCheck(t *testing.T) {
 	for name, c := range map[string]struct {
 		tell func(*builder)
-		want string // the text of the only violation; empty for none
+		want string // text of the only expected violation, or "" for none
 	}{
 		"delivered and acknowledged": {func(s *builder) {
 			s.produce(1, ok)
@@ -84,7 +84,7 @@ func TestHistoryCheck(t *testing.T) {
 			s.settle("b", ack, refused)
 			s.restart(false)
 			s.settle("c", ack, refused)
-			s.deliver(1, 0, "d") // the crash made the server forget the lease
+			s.deliver(1, 0, "d") // the crash dropped the lease
 			s.settle("d", ack, ok)
 			s.wait(100 * time.Millisecond)
 			s.restart(false)
@@ -94,7 +94,7 @@ func TestHistoryCheck(t *testing.T) {
 			s.deliver(2, 1, "f")
 			s.settle("f", ack, unknown)
 			s.restart(true)
-			s.deliver(2, 1, "g") // it is unknown whether the ack arrived
+			s.deliver(2, 1, "g") // the ack's outcome is unknown
 			s.settle("g", ack, ok)
 		}, ""},
 		"an unknown produce that never arrived, one that did": {func(s *builder) {
@@ -232,7 +232,7 @@ func TestHistoryCheck(t *testing.T) {
 	}
 }
 
-// Both forms of the report contain the violations.
+// The text and HTML reports both list the violations.
 func TestReport(t *testing.T) {
 	s := newStory()
 	s.produce(1, ok)
@@ -255,7 +255,7 @@ func TestReport(t *testing.T) {
 	require.False(t, (&Report{Undecided: 1}).Passed(), "what was not decided has not passed")
 }
 
-// A server that does not start is an error, not a verdict.
+// A server that fails to start yields an error, not a verdict.
 func TestRunWithoutServer(t *testing.T) {
 	_, err := Run(t.Context(), Config{Binary: "false", Dir: t.TempDir()})
 	require.ErrorContains(t, err, "the server did not start")

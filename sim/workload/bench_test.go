@@ -2,8 +2,8 @@ package workload
 
 import "testing"
 
-// BenchmarkLong runs a run with three machines for ten simulated minutes. sim-s/s is simulated
-// over real time.
+// BenchmarkLong simulates three machines for ten minutes. sim-s/s is simulated seconds per real
+// second.
 func BenchmarkLong(b *testing.B) {
 	var simulated float64
 	for i := range b.N {
@@ -16,7 +16,7 @@ func BenchmarkLong(b *testing.B) {
 	b.ReportMetric(simulated/b.Elapsed().Seconds(), "sim-s/s")
 }
 
-// BenchmarkNode runs a run of the default profile.
+// BenchmarkNode runs one seed of the default profile.
 func BenchmarkNode(b *testing.B) {
 	for i := range b.N {
 		if r := Run(Options{Seed: uint64(i + 1)}); r.Err != nil {

@@ -12,8 +12,8 @@ import (
 	"narad/sim/disk"
 )
 
-// docs/simulator.md lists exactly what a seed draws: every field of a plan, its habits, its topics,
-// its scheduling and its disk.
+// docs/simulator.md lists exactly what a seed generates: every field of a plan, its habits, topics,
+// scheduling and disk.
 func TestPlanFieldsAreDocumented(t *testing.T) {
 	text, err := os.ReadFile("../../docs/simulator.md")
 	require.NoError(t, err)
@@ -49,7 +49,7 @@ func TestPlanFieldsAreDocumented(t *testing.T) {
 	require.Empty(t, listed, "docs/simulator.md lists what is not drawn")
 }
 
-// Each seed draws its own mix: plans differ in nearly every field.
+// Each seed generates its own mix: plans differ in nearly every field.
 func TestPlansDiffer(t *testing.T) {
 	values := map[string]map[any]bool{}
 	var see func(prefix string, v reflect.Value)

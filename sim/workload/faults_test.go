@@ -9,8 +9,8 @@ import (
 )
 
 // COM-16, COM-25, COM-47, COM-48, COM-62, LOG-25, WAL-11, S-11, S-12, S-13, S-15, S-16, S-18, S-22,
-// S-42: runs whose disk fails for a while, in every way that the contract must survive, have no
-// violation and reach their goals.
+// S-42: runs with every transient disk fault that the contract must survive have no violations and
+// reach their goals.
 func TestDiskFaults(t *testing.T) {
 	seeds := testsize.Pick(1, 4, 60)
 	reached := map[string]int{}

@@ -10,22 +10,22 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Runs set each option of the engine that the broker sets.
+// The workload sets every engine option that the broker sets.
 func TestWorkloadSetsBrokerOptions(t *testing.T) {
 	drawn := engineOptions(t, ".")
 	broker := engineOptions(t, "../../cmd/narad/internal/daemon")
 	require.Contains(t, broker, "Coarse", "the options of the broker were not found")
-	// no effect in a run: a simulated disk does not report its free space
+	// No effect in simulation, because the disk does not report free space.
 	delete(broker, "MinFreeBytes")
-	// never true in a run: a simulated call stalls for 3 s at most, which is below the timeout
+	// Never true in simulation, because a call stalls for at most 3 s, which is below the timeout.
 	delete(broker, "Stalled")
 	for name := range broker { // order-free: each on its own
 		require.Contains(t, drawn, name, "the broker sets engine.Options.%s, and the workload does not", name)
 	}
 }
 
-// engineOptions returns the fields of engine.Options that the source in dir sets, in a literal or
-// by name.
+// engineOptions returns the engine.Options fields that the source in dir sets, in literals or by
+// assignment.
 func engineOptions(t *testing.T, dir string) map[string]bool {
 	files, err := filepath.Glob(filepath.Join(dir, "*.go"))
 	require.NoError(t, err)
@@ -57,7 +57,7 @@ func isIdent(x ast.Expr, name string) bool {
 	return ok && id.Name == name
 }
 
-// fieldsSet adds the fields that a function sets, in literals of engine.Options and by assignments.
+// fieldsSet adds to set the engine.Options fields that f sets, in literals or by assignment.
 func fieldsSet(f *ast.FuncDecl, set map[string]bool) {
 	ast.Inspect(f, func(n ast.Node) bool {
 		switch n := n.(type) {

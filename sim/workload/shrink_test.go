@@ -16,8 +16,8 @@ import (
 	"narad/sim/shrink"
 )
 
-// planted is Run with a failure that does not come from the engine: a message was delivered again
-// because a crash undid its ack.
+// planted is Run with an artificial failure, reported whenever a crash undoes an ack and causes a
+// redelivery.
 func planted(o Options) Result {
 	r := Run(o)
 	if n := r.Causes[model.CrashedAcked.String()]; n > 0 && r.Err == nil {
@@ -26,12 +26,12 @@ func planted(o Options) Result {
 	return r
 }
 
-// A failing run becomes much smaller, keeps its fingerprint, and repeats from its plan. The
-// factor depends on the run of the seed; docs/simulator.md has figures.
+// A failing run shrinks substantially, keeps its fingerprint, and replays from its plan. The factor
+// varies by seed; see docs/simulator.md.
 func TestShrinkFailingRun(t *testing.T) {
 	testsize.Require(t, testsize.Long)
 	var first Result
-	o := Options{Profile: NodeProfile, Record: true} // small enough for the time of a test
+	o := Options{Profile: NodeProfile, Record: true} // small enough for a test
 	o.Limits = &Limits{Operations: 250, Strikes: 6, Traffic: 10 * time.Second, Producers: 3, Consumers: 3, Topics: 2, Partitions: 4, Size: 300, Policy: 1}
 	for o.Seed = 1; ; o.Seed++ {
 		require.Less(t, o.Seed, uint64(100), "no seed has the planted failure")

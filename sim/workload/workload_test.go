@@ -42,8 +42,8 @@ func TestSameSeedSameRun(t *testing.T) {
 	require.NotEqual(t, first.Hash, Run(Options{Seed: 101}).Hash)
 }
 
-// A failed sync of a window also lost its pages, and an immediate crash hid the failure from the
-// check of INV-08.
+// Regression test: a window's failed sync also dropped its pages, and an immediate crash hid the
+// failure from the INV-08 check.
 func TestCrashAfterFailedSync(t *testing.T) {
 	require.NoError(t, Run(Options{Seed: 2078700524}).Err)
 }

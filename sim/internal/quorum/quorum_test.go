@@ -15,7 +15,7 @@ import (
 	"narad/sim/internal/quorum"
 )
 
-// lab is a world of three voters. The first one leads.
+// lab simulates three voters, the first of which is the leader.
 type lab struct {
 	*sim.World
 	t        *testing.T
@@ -67,7 +67,7 @@ func (l *lab) shows(i int, name string) bool {
 	return found
 }
 
-// bridge lets goroutines use a store that lives in a world.
+// bridge lets ordinary goroutines use a store that runs in the simulator.
 type bridge struct {
 	*metastore.Replica
 	close func() error

@@ -7,7 +7,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// member loads the configuration of node a of three, with further variables without "NARAD_".
+// member loads the configuration of node a in a three-node cluster. changes holds extra environment
+// variables, without the "NARAD_" prefix.
 func member(changes string) (*Loaded, error) {
 	variables := map[string]string{}
 	for v := range strings.FieldsSeq("NODE_ID=a CLUSTER_PEERS=a@ha:1,b@hb:1,c@hc:1 " +

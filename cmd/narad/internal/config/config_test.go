@@ -23,7 +23,7 @@ func file(text string) Sources { return Sources{File: []byte(text)} }
 
 func isDefault(l *Loaded, key string) bool { return l.Origin(key) == "the default" }
 
-// problems returns the texts of all problems.
+// problems returns the message of each validation problem.
 func problems(t *testing.T, from Sources) []string {
 	t.Helper()
 	_, err := load(from)
@@ -94,9 +94,10 @@ func TestPrecedence(t *testing.T) {
 	require.True(t, isDefault(l, "log.level"))
 }
 
-// Every key can be set in the file and by its variable, if it has one. Lines shows the new value.
+// Every key can be set in the file and by its environment variable, if any. Lines shows the new
+// value.
 func TestEveryKey(t *testing.T) {
-	// Values that differ from the default, where default+1 is not allowed.
+	// Non-default values for keys where default+1 is invalid.
 	other := map[string]string{
 		"http.addr": ":1", "http.write_timeout": "40s", "http.shutdown_grace": "11s", "http.max_consume_wait": "9s", "http.metrics_addr": ":2",
 		"http.pprof_addr": "localhost:3", "cluster.node_id": "other", "cluster.addr": ":4", "storage.data_dir": "/x", "storage.codec": "zstd",

@@ -86,7 +86,7 @@ func TestStatusPageAddress(t *testing.T) {
 	}
 }
 
-// openError explains missing permissions and all other errors. This test needs no real directory.
+// openError explains permission errors and wraps all others. No real directory is needed.
 func TestOpenError(t *testing.T) {
 	const dir = "/srv/someone/.narad/data"
 	n := &daemon{config: &config.Loaded{Config: config.Config{Storage: config.Storage{DataDir: dir}}}, displayDir: "~/.narad/data"}

@@ -16,11 +16,11 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// waitTimeout only serves to detect a hang.
+// waitTimeout only guards against hangs.
 const waitTimeout = time.Minute
 
-// While the node opens, /healthz succeeds, /readyz fails, and other requests wait. Then the node
-// serves them and all later requests on the same listener.
+// During startup, /healthz succeeds, /readyz fails and other requests block. The node then serves
+// them, and all later requests, on the same listener.
 func TestStartup(t *testing.T) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
@@ -59,7 +59,7 @@ func TestStartup(t *testing.T) {
 	require.NoError(t, o.close())
 }
 
-// If the node fails to open, waiting requests end.
+// If startup fails, blocked requests are released.
 func TestStartupFails(t *testing.T) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
@@ -78,7 +78,8 @@ func TestStartupFails(t *testing.T) {
 	ln.Close()
 }
 
-// A member's start may wait for DNS or for its previous process, while other nodes could serve.
+// A cluster member's startup may block on DNS or on its previous process. It then responds 503,
+// because other nodes could serve the request.
 func TestBlockedStartRespondsWithReason(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		member := &daemon{config: &config.Loaded{}}

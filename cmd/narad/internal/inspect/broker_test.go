@@ -39,7 +39,7 @@ func makeStore(t *testing.T) (crashed, stopped string) {
 		d, err := e.Consume(&engine.ConsumeRequest{Topic: "orders", Partition: engine.Pin(int32(i % 2)), Wait: 5 * time.Second})
 		require.NoError(t, err)
 		if i == 4 {
-			second = d // not acked: the later messages are settled ahead of it
+			second = d // left unacked, so later messages are acked ahead of it
 			continue
 		}
 		require.NoError(t, e.Ack("orders", d.Handle))
@@ -58,7 +58,7 @@ func makeStore(t *testing.T) (crashed, stopped string) {
 	return crashed, stopped
 }
 
-// settledPartitions counts the partitions whose consumer.ahead holds all the acks of makeStore.
+// settledPartitions counts the partitions whose consumer.ahead holds all of makeStore's acks.
 func settledPartitions(t *testing.T, dir string) (n int) {
 	r, err := Run(env.OS(), dir, Options{})
 	require.NoError(t, err)
@@ -101,7 +101,7 @@ func TestBrokerDirectoryIsClean(t *testing.T) {
 	}
 }
 
-// hashTree covers names, contents and times of everything in a directory.
+// hashTree hashes the names, contents and modification times of everything under dir.
 func hashTree(t *testing.T, dir string) string {
 	h := sha256.New()
 	require.NoError(t, filepath.WalkDir(dir, func(p string, e fs.DirEntry, err error) error {
@@ -195,14 +195,14 @@ func TestSwappedPartitions(t *testing.T) {
 // The broker refuses to start exactly when the report predicts it.
 func TestVerdictMatchesBroker(t *testing.T) {
 	crashed, stopped := makeStore(t)
-	made := t.TempDir() // with more than one segment in each log
+	made := t.TempDir() // has several segments per log
 	writeFixture(t, made)
 	require.NoError(t, os.Remove(filepath.Join(made, "clean")))
 	refusals, sample := 0, sampler(97, 17)
 	for _, dir := range []string{crashed, stopped, made} {
 		for _, name := range damageable(t, dir) {
 			if dir == stopped && strings.HasPrefix(name, "topics") {
-				continue // nothing differs from the crashed one
+				continue // identical to the crashed copy
 			}
 			for _, change := range changes() {
 				if sample() {
@@ -228,7 +228,7 @@ func damageable(t *testing.T, dir string) (names []string) {
 	return names
 }
 
-// changes returns the kinds of damage to the bytes of a file; a nil result removes the file.
+// changes returns functions that corrupt a file's bytes. A nil result removes the file.
 func changes() (list []func(b []byte) []byte) {
 	list = append(list, func([]byte) []byte { return nil })
 	for _, part := range []float64{0, 0.1, 0.3, 0.6, 0.8, 0.97} {
@@ -306,7 +306,7 @@ func TestLostOffsetsMatchBroker(t *testing.T) {
 	require.NotZero(t, lost)
 }
 
-// damageLog flips, overwrites, duplicates or removes a part of a log file.
+// damageLog flips, overwrites, duplicates or removes part of a log file.
 func damageLog(rng *rand.Rand, b []byte) []byte {
 	b = slices.Clone(b)
 	if len(b) == 0 {

@@ -14,7 +14,7 @@ import (
 	"narad/sim/simcluster"
 )
 
-// A member has only some partitions of a topic, and copies of others.
+// A member owns only some of a topic's partitions, and may hold copies of others.
 func TestClusterMemberDirectory(t *testing.T) {
 	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
 		topic := c.Members[0].Create(engine.TopicSpec{Name: "t"})

@@ -25,8 +25,8 @@ func TestFixtureIsClean(t *testing.T) {
 	require.True(t, r.Locked && r.Complete && r.Verified)
 }
 
-// Every byte of every file is changed in several ways. There is always a report. Where a checksum
-// covers the byte, the report names the file and a range with that byte, or a place before it.
+// Corrupt every byte of every file in several ways. Inspection always yields a report. If a
+// checksum covers the byte, the report names the file and a range that contains or precedes it.
 func TestEveryByte(t *testing.T) {
 	m, sample := fixture(t), sampler(23, 5)
 	for _, name := range m.names() {
@@ -46,8 +46,8 @@ func TestEveryByte(t *testing.T) {
 				b[i] ^= mask
 				r := m.with(name, b).verify()
 				if name == jourFile && i >= 48 && i < 64 {
-					// The cell is now unusable, but the changes exist and the next start rewrites
-					// it.
+					// The cell is now unusable, but the changes are intact and the next start
+					// rewrites it.
 					continue
 				}
 				if slices.Contains(checksummed, name) {
@@ -67,7 +67,7 @@ func TestEveryByte(t *testing.T) {
 	}
 }
 
-// A partition that the broker refuses is damage, and so is bit rot in a final frame.
+// A partition that the broker rejects is damage, and so is bit rot in a final frame.
 func TestRefusedPartitions(t *testing.T) {
 	m := fixture(t)
 	find := func(m *memory, code string) *Finding {
@@ -161,7 +161,7 @@ func TestRandomDamageAtEveryPath(t *testing.T) {
 	}
 }
 
-// Arbitrary bytes under every file name and with every magic.
+// FuzzFile inspects arbitrary bytes under every file name and with every magic number.
 func FuzzFile(f *testing.F) {
 	m := fixture(f)
 	names := []string{wal1, wal2, pointFile, log1, log2, aheadPath, levelPath, idFile, snapFile, jourFile, "clean"}
@@ -192,7 +192,7 @@ func FuzzFile(f *testing.F) {
 	})
 }
 
-// A size in a header is not trusted: a small file never causes a large allocation.
+// Sizes in headers are not trusted, so a small file never causes a large allocation.
 func TestAllocationsAreBounded(t *testing.T) {
 	m, sample := fixture(t), sampler(31, 7)
 	for _, name := range []string{wal1, wal2, log1, log2, aheadPath, snapFile, jourFile} {
@@ -220,7 +220,7 @@ type repeated struct {
 	block  []byte
 	n      int64
 	number func(block []byte, i int64)
-	broken int64 // a block with a wrong last byte, -1: none
+	broken int64 // index of a block with a corrupt last byte, or -1
 }
 
 func (r repeated) Size() int64 { return int64(len(r.block)) * r.n }
@@ -262,7 +262,7 @@ func peakHeap(t *testing.T, m *memory, o Options) (*Report, uint64) {
 	return r, peak - min(peak, start)
 }
 
-// Files above 64 MiB are streamed, also when they are damaged.
+// Files above 64 MiB are streamed, even when damaged.
 func TestLargeFilesAreStreamed(t *testing.T) {
 	testsize.Require(t, testsize.Default)
 	payload := bytes.Repeat([]byte("x"), 64<<10)

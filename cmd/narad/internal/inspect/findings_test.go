@@ -37,7 +37,7 @@ func unconfirmed(m *memory) *memory {
 
 func point(seq uint64) []byte { return binary.BigEndian.AppendUint64(nil, seq) }
 
-// walFrame is the size of a frame of the fixture's WAL.
+// walFrame is the size of each frame in the fixture's WAL.
 const walFrame = 79
 
 // Each kind of finding has the right code, location and prediction of whether a broker would start.
@@ -113,7 +113,7 @@ func TestFindings(t *testing.T) {
 		{"snapshot alone", crash.without(jourFile), "metastore", "metastore", 0, SeverityDamage},
 		{"journal alone", crash.without(snapFile), "metastore", "metastore", 0, SeverityDamage},
 
-		// The rest.
+		// Everything else.
 		{"unknown file", crash.with("topics/orders/p00000/core", nil), "unknown", "topics/orders/p00000/core", -1, SeverityWarning},
 		{"unknown directory", crash.with("backup/", nil), "unknown", "backup", -1, SeverityWarning},
 		{"file of another release", crash.with("topics/orders/p00000/hwm", nil), "other-release", "topics/orders/p00000/hwm", -1, SeverityNote},
@@ -216,7 +216,7 @@ func TestHeadersOnly(t *testing.T) {
 	require.Equal(t, Damaged, r.Outcome, "a file that is named is read in full")
 }
 
-// A copy of a file may have any name.
+// A copied file is recognized under any name.
 func TestRenamedFilesAreRecognized(t *testing.T) {
 	m := fixture(t)
 	for name, kind := range map[string]Kind{wal2: KindWAL, log2: KindLog, aheadPath: KindAhead, snapFile: KindSnapshot, jourFile: KindJournal} {
@@ -296,7 +296,7 @@ func TestGolden(t *testing.T) {
 	golden(t, "ahead.txt", text.Bytes())
 }
 
-// scrub removes the random parts.
+// scrub removes a report's nondeterministic fields.
 func scrub(r *Report) {
 	visit(r.Root, 0, func(n *Node, _ int) {
 		if n.Metastore != nil {
@@ -317,7 +317,7 @@ func golden(t *testing.T, name string, got []byte) {
 	require.Equal(t, string(want), string(got))
 }
 
-// Names and payloads come from a disk and may contain any byte; the output is printable.
+// The output is printable, even though names and payloads on disk may contain any byte.
 func TestOutputIsPrintable(t *testing.T) {
 	m := fixture(t)
 	b := record.AppendFrame(nil, 6, record.AppendRecord(nil, []byte("\x1b[31m\x00"), baseMs+100, []byte("a\nb\xff\x1b]0;x\x07")))
@@ -349,11 +349,11 @@ func TestLostAndSettled(t *testing.T) {
 	}{
 		// 0 and 1 are lost; the frontier is 6
 		{flipped(m, log1, 30), 0},
-		// 6 to 13: 6 is the frontier, 8, 10 and 11 are ahead
+		// 6 to 13 are lost; 6 is the frontier, and 8, 10 and 11 are acked ahead
 		{flipped(m, log2, 40), 8 - 1 - 3},
 		// no offset is settled
 		{flipped(m.without(aheadPath).without(levelPath), log1, 30), 2},
-		{flipped(m.without(aheadPath).with(levelPath, point(0)), log1, 30), 2 - 1}, // 0 is
+		{flipped(m.without(aheadPath).with(levelPath, point(0)), log1, 30), 2 - 1}, // 0 is settled
 	} {
 		r, err := c.m.run("/topics/orders/p00000", Options{Verify: true})
 		require.NoError(t, err)

@@ -17,10 +17,9 @@ import (
 	"narad/internal/statefile"
 )
 
-// The tests use this directory, as a broker leaves it after a clean shutdown. The WAL has
-// two segments, and half of the second one is dispatched. One topic has two partitions. The first
-// partition has a sealed and an active segment, plain and compressed frames, and both slots of its
-// consumer.ahead are in use.
+// The fixture is a data directory after a clean shutdown. The WAL has two segments, the second half
+// dispatched. There is one topic with two partitions. The first partition has a sealed and an
+// active segment, plain and compressed frames, and both consumer.ahead slots in use.
 const (
 	fixtureID = "0123456789abcdef"
 	wal1      = "ingress/produce/00000000000000000001.wal"
@@ -36,7 +35,7 @@ const (
 	baseMs    = 1_767_225_600_000
 )
 
-// checksummed lists the files in which every changed byte is noticed.
+// checksummed lists the files in which any changed byte is detected.
 var checksummed = []string{wal1, wal2, log1, log2, snapFile, jourFile, idFile, "clean"}
 
 // fixture builds the store in memory.
@@ -67,7 +66,7 @@ func writeFixture(t testing.TB, dir string) {
 	writeConsumer(t, filepath.Join(dir, "topics/orders/p00000"))
 }
 
-// walBytes returns a segment of the WAL with n records.
+// walBytes returns a WAL segment with n records.
 func walBytes(first uint64, n int) (b []byte) {
 	for i := range n {
 		seq := first + uint64(i)
@@ -79,7 +78,7 @@ func walBytes(first uint64, n int) (b []byte) {
 	return b
 }
 
-// logBytes returns frames of a partition log with the given numbers of records.
+// logBytes returns partition log frames with the given record counts.
 func logBytes(codec record.Codec, base int64, counts ...int) (b []byte) {
 	var w record.FrameWriter
 	for _, n := range counts {
@@ -103,7 +102,7 @@ func openDir(t testing.TB, dir string) vfs.Dir {
 	return d
 }
 
-// writeMetastore leaves a snapshot of one topic and a journal of two changes.
+// writeMetastore writes a snapshot with one topic and a journal with two changes.
 func writeMetastore(t testing.TB, dir string) {
 	topic := metastore.Topic{Name: "orders", ID: fixtureID, Partitions: 2, VisibilityMs: 30_000, MaxInFlight: 16, MaxAckedAhead: 16, CreatedAt: 1}
 	d := openDir(t, dir)
@@ -120,7 +119,7 @@ func writeMetastore(t testing.TB, dir string) {
 	require.NoError(t, s.Close())
 }
 
-// writeConsumer leaves two slots, the second one newer, and an older consumer.offset.
+// writeConsumer writes two slots, the second newer, and an older consumer.offset.
 func writeConsumer(t testing.TB, dir string) {
 	d := openDir(t, dir)
 	id := owner{known: true, incarnation: fixtureID}.identity()

@@ -22,7 +22,7 @@ import (
 // creating a lock fails the test.
 type memory struct {
 	t     testing.TB
-	files map[string]content // by path below "/"; a path that ends in "/" is a directory
+	files map[string]content // keyed by path relative to "/"; directories end in "/"
 	held  bool               // a broker holds the lock
 }
 
@@ -31,7 +31,7 @@ type content interface {
 	Size() int64
 }
 
-// plain is a file in memory. A read that reaches the byte bad fails.
+// plain is an in-memory file. Reads that reach offset bad fail.
 type plain struct {
 	b   []byte
 	bad int // -1: none
@@ -73,7 +73,7 @@ func load(t testing.TB, dir string) *memory {
 	return m
 }
 
-// with returns the tree with new contents of one file.
+// with returns a copy of the tree with one file's contents replaced.
 func (m *memory) with(name string, b []byte) *memory {
 	return m.withContent(name, plain{b, -1})
 }
@@ -85,7 +85,7 @@ func (m *memory) withContent(name string, c content) *memory {
 	return &other
 }
 
-// without returns the tree without a file, or without a directory and everything below it.
+// without returns a copy of the tree with a file or subtree removed.
 func (m *memory) without(name string) *memory {
 	other := *m
 	other.files = maps.Clone(m.files)
@@ -95,7 +95,7 @@ func (m *memory) without(name string) *memory {
 	return &other
 }
 
-// renamed returns the tree with a new name for one file.
+// renamed returns a copy of the tree with one file renamed.
 func (m *memory) renamed(name, other string) *memory {
 	return m.withContent(other, m.files[name]).without(name)
 }
@@ -109,12 +109,12 @@ func (m *memory) bytes(name string) []byte {
 // names lists the files in order.
 func (m *memory) names() []string { return slices.Sorted(maps.Keys(m.files)) }
 
-// run inspects a path of the tree.
+// run inspects a path in the tree.
 func (m *memory) run(at string, o Options) (*Report, error) {
 	return Run(env.OS().WithFS(m), at, o)
 }
 
-// verify inspects the whole tree in full.
+// verify inspects the whole tree with Verify set.
 func (m *memory) verify() *Report {
 	m.t.Helper()
 	r, err := m.run("/", Options{Verify: true})

@@ -41,7 +41,7 @@ func TestSpillLog(t *testing.T) {
 	require.Equal(t, 1, findingsOf(m.with(cleanName, b).verify(), "parked-missing"))
 }
 
-// findingsOf counts the findings with a code.
+// findingsOf counts the findings with the given code.
 func findingsOf(r *Report, code string) (n int) {
 	for _, f := range r.Findings {
 		if f.Code == code {

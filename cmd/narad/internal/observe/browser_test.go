@@ -19,7 +19,7 @@ import (
 )
 
 // browser starts a headless Chromium, or skips the test if there is none. The test fails if the
-// page writes to the console, or breaks a rule of its content security policy.
+// page writes to the console or violates its content security policy.
 func browser(t *testing.T) context.Context {
 	path := os.Getenv("NARAD_CHROMIUM")
 	for _, name := range []string{"chromium", "chromium-browser", "google-chrome", "google-chrome-stable"} {
@@ -52,7 +52,7 @@ func browser(t *testing.T) context.Context {
 	return ctx
 }
 
-// page is the page in the browser.
+// page drives the status page in the browser.
 type page struct {
 	t   *testing.T
 	ctx context.Context
@@ -115,7 +115,7 @@ func TestPageInABrowser(t *testing.T) {
 	const evil = `node-1 <img src=x onerror="document.title='broken'">`
 	r := newRig(t, Config{Node: evil, Version: "1.4.0"})
 	names := []string{"orders.created", "payments.settled", "emails.outgoing", "thumbnails", "audit-log", "search.reindex", "webhooks"}
-	topics := 160 // creating one takes a few syncs
+	topics := 160 // each takes a few syncs to create
 	if testsize.AtLeast(testsize.Soak) || os.Getenv("NARAD_SCREENSHOTS") != "" {
 		topics = 1000
 	}
@@ -139,7 +139,7 @@ func TestPageInABrowser(t *testing.T) {
 	require.Equal(t, "thumbnails", p.text("#rows .name"), "the largest lag first")
 	p.shot("light", false)
 
-	// By keyboard: filter, go to the topic, open it.
+	// Using only the keyboard: filter, move to the topic, and open it.
 	p.do(chromedp.Focus(chromedp.CSS("#q")), chromedp.SendKeys(chromedp.CSS("#q"), "ORDERS"))
 	p.until(`document.querySelectorAll("#rows tr").length === 1`)
 	require.Contains(t, p.text("#summary"), "1 of "+grouped(topics)+" topics match")
@@ -154,7 +154,7 @@ func TestPageInABrowser(t *testing.T) {
 	p.do(chromedp.Click(chromedp.CSS("#close")))
 	p.until(`document.querySelector("#detail").hidden`)
 
-	// The page updates itself until the user stops it.
+	// The page refreshes until the user pauses it.
 	before := p.text("#rows td")
 	r.produce("orders.created", 0, 7)
 	p.until(fmt.Sprintf(`document.querySelector("#rows td").textContent !== %q`, before))

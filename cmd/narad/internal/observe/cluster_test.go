@@ -13,7 +13,7 @@ import (
 	"narad/internal/transport/wire"
 )
 
-// leader is a member that leads while node b is dead in the middle of its decommission.
+// leader fakes the leader of a cluster in which node b died during its decommission.
 type leader struct {
 	metastore.Store
 	self metastore.Member
@@ -45,7 +45,7 @@ func (leader) Blocked(v cluster.MemberView) []cluster.Reason {
 	return []cluster.Reason{{Code: "owner_dead", Message: "it is dead"}}
 }
 
-// join gives the rig's node some peers and a history with them.
+// join gives the rig's node some peers and records activity with them.
 func (r *rig) join() {
 	r.o.SetCluster(Cluster{
 		Member:  leader{r.e.Metastore(), metastore.Member{ID: r.o.config.Node, Volume: "va"}},

@@ -105,7 +105,7 @@ func typeName(v engine.Event) string {
 	return "WindowWritten"
 }
 
-// A scrape of 1,000 topics with 3 partitions each.
+// BenchmarkScrape scrapes 1,000 topics with 3 partitions each.
 func BenchmarkScrape(b *testing.B) {
 	o := fullObserver(b)
 	b.ReportAllocs()
@@ -197,7 +197,7 @@ func TestFailedWALIsReported(t *testing.T) {
 	page := r.o.statusFor(statusQuery{order: "name", page: 1, size: 1}, everything)
 	require.Contains(t, page.Node.WALFailed, "planted")
 	require.True(t, page.Node.Troubles[0].Severe)
-	_ = r.e.Close() // it cannot be clean
+	_ = r.e.Close() // a clean close is impossible
 	r.open(engine.Options{})
 	r.poll()
 	require.Equal(t, 0.0, value(t, gather(t, r), "narad_ingress_wal_failed", ""))
@@ -225,7 +225,7 @@ func TestWritesFailing(t *testing.T) {
 
 func everything(string, string) bool { return true }
 
-// failingDisk fails the syncs of the WAL while fails is set.
+// failingDisk fails WAL syncs while fails is set.
 type failingDisk struct {
 	vfs.FS
 	fails atomic.Bool
@@ -273,8 +273,8 @@ func (f failingFile) Sync() error {
 	return f.File.Sync()
 }
 
-// The cost of a node with 300 idle topics: one description every five seconds, and one sample every
-// two.
+// BenchmarkIdle measures polling 300 idle topics: one description every five seconds, and one
+// sample every two.
 func BenchmarkIdle(b *testing.B) {
 	o, err := New(Config{})
 	require.NoError(b, err)

@@ -20,7 +20,7 @@ import (
 	"narad/wal"
 )
 
-// lines returns what the log writes for events at a level.
+// lines returns the log output for events at the given level.
 func lines(level slog.Level, events ...engine.Event) string {
 	var out bytes.Buffer
 	l := NewEventLog(slog.New(slog.NewTextHandler(&out, &slog.HandlerOptions{Level: level})), nil, nil)
@@ -127,7 +127,7 @@ func (w *stuckWriter) Write(p []byte) (int, error) {
 	return w.out.Write(p)
 }
 
-// A log that cannot be written never delays the engine. It reports how many lines it dropped.
+// A blocked log never delays the engine, and reports how many lines it dropped.
 func TestLogNeverBlocks(t *testing.T) {
 	w := &stuckWriter{gate: make(chan struct{})}
 	l := NewEventLog(slog.New(slog.NewTextHandler(w, nil)), nil, nil)
@@ -136,7 +136,7 @@ func TestLogNeverBlocks(t *testing.T) {
 	}
 	close(w.gate)
 	l.Close()
-	l.Listen(event.CorruptSkipped{}) // after Close: ignored
+	l.Listen(event.CorruptSkipped{}) // ignored after Close
 	require.Regexp(t, `dropped.*lines=(99|100)\b`, w.out.String())
 }
 
@@ -183,7 +183,7 @@ func TestLogRepeats(t *testing.T) {
 	}
 }
 
-// The warning is the only record of the offsets that a damaged consumer.offset has skipped.
+// The warning is the only record of the offsets skipped because of a damaged consumer.offset.
 func TestLogNamesEachSkippedRange(t *testing.T) {
 	var events []engine.Event
 	for p := range int32(2 * repeatAll) {

@@ -56,7 +56,7 @@ func workload(t *testing.T) *rig {
 	require.NoError(t, r.e.Ack("orders", ahead.Handle))
 	r.dispatched("orders", 1, 5)
 
-	// Events that would need much time or a broken disk.
+	// Inject the events that would take too long or need a broken disk.
 	key, ckey := engine.Key{Topic: "orders", Partition: 1}, base.Key{Topic: "orders", Partition: 1}
 	for _, v := range []engine.Event{
 		event.LeasesExpired{Key: key, Count: 2}, event.CorruptSkipped{Key: key, Offset: 4, Err: planted},
@@ -82,7 +82,7 @@ func workload(t *testing.T) *rig {
 		return len(m.GetMetric()) == 2 && m.Metric[0].Histogram.GetSampleCount() > 0 && m.Metric[1].Histogram.GetSampleCount() > 0
 	}, 20*time.Second, 20*time.Millisecond)
 	r.poll()
-	r.poll() // learned by the first round
+	r.poll() // the first round loads the stats
 	r.o.node.boot.Set(0.1)
 	childEvents(r.o)
 	return r
@@ -117,7 +117,7 @@ type documented struct {
 	labels []string
 }
 
-// metricTable reads the table.
+// metricTable parses that table.
 func metricTable(t *testing.T) map[string]documented { return metricsOn(t, "observability.md") }
 
 func metricsOn(t *testing.T, page string) map[string]documented {
@@ -204,7 +204,7 @@ func TestMetricsMatchDocs(t *testing.T) {
 	require.Less(t, age, 120.0)
 }
 
-// value returns the one sample with these labels.
+// value returns the sample with the given labels.
 func value(t *testing.T, families map[string]*dto.MetricFamily, name, labels string) float64 {
 	t.Helper()
 	require.Contains(t, families, name)
@@ -232,7 +232,7 @@ func TestSeriesEndWithTheirTopic(t *testing.T) {
 	r.o.Listen(event.LeaseEnded{Key: late, Cause: event.CauseNack})
 	r.o.Waited("orders", server.WaitHit, time.Second)
 	r.o.ProduceRefused("orders", "schema")
-	for range 2 { // at once, and after the next description
+	for range 2 { // immediately, and after the next poll
 		for name, f := range gather(t, r) {
 			for _, m := range f.GetMetric() {
 				require.NotContains(t, fmt.Sprint(m.GetLabel()), "orders", name)
@@ -374,7 +374,7 @@ func TestAlerts(t *testing.T) {
 	require.Greater(t, len(rows), 10)
 	want := "# Prometheus alerting rules, generated from the table in docs/observability.md by TestAlerts.\ngroups:\n  - name: narad\n    rules:\n"
 	quote := func(s string) string { return "'" + strings.ReplaceAll(s, "'", "''") + "'" }
-	link := regexp.MustCompile(`\[([^]]+)\]\(([^)]+)\)`) // a reader of an alert cannot follow it
+	link := regexp.MustCompile(`\[([^]]+)\]\(([^)]+)\)`) // links cannot be followed from an alert
 	for _, r := range rows {
 		wait := r[3]
 		if wait == "0" {

@@ -18,7 +18,7 @@ type gatedReader struct {
 	mu   sync.Mutex
 	err  error
 	text bytes.Buffer
-	asks chan struct{} // a Write has begun
+	asks chan struct{} // signalled when a Write begins
 }
 
 func (r *gatedReader) Write(p []byte) (int, error) {
@@ -39,7 +39,7 @@ func reportDropped(to io.Writer, lines uint64) { fmt.Fprintf(to, "dropped %d\n",
 func TestOutputNeverWaitsForItsReader(t *testing.T) {
 	r := &gatedReader{asks: make(chan struct{}, 1)}
 	o := NewOutput(r, reportDropped)
-	r.mu.Lock() // the reader stands still
+	r.mu.Lock() // stall the reader
 	o.Write([]byte("first\n"))
 	<-r.asks
 	line := strings.Repeat("x", 1023) + "\n"
@@ -60,7 +60,7 @@ func TestOutputEndsWithoutItsReader(t *testing.T) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	o.Write([]byte("first\n"))
-	o.Close(time.Millisecond) // returns
+	o.Close(time.Millisecond) // must not block
 	o.Write([]byte("late\n"))
 	require.Equal(t, uint64(1), o.Dropped())
 }
@@ -72,7 +72,7 @@ func TestOutputOutlivesItsReader(t *testing.T) {
 	<-r.asks
 	require.Eventually(t, func() bool { return o.Dropped() == 2 }, time.Minute, time.Millisecond)
 	r.mu.Lock()
-	r.err = nil // another reader
+	r.err = nil // a new reader attaches
 	r.mu.Unlock()
 	o.Write([]byte("three\n"))
 	o.Close(time.Minute)

@@ -16,14 +16,14 @@ import (
 	"narad/server"
 )
 
-// rig is an engine with an observer. The test decides when the loops of the observer run.
+// rig is an engine with an observer whose loops the test runs by hand.
 type rig struct {
 	t   *testing.T
 	dir string
 	o   *Observer
 	e   *engine.Engine
-	log *bytes.Buffer // read it after close
-	at  time.Time     // of the next sample
+	log *bytes.Buffer // read only after close
+	at  time.Time     // time of the next sample
 }
 
 func newRig(t *testing.T, c Config) *rig {
@@ -97,7 +97,7 @@ func (r *rig) dispatched(topic string, partition int32, hw int64) {
 	}, 10*time.Second, time.Millisecond)
 }
 
-// serve puts a server around it.
+// serve starts an HTTP server for the rig.
 func (r *rig) serve(o server.Options) *httptest.Server {
 	o.Observer, o.Metrics, o.StatusPage = r.o, r.o.Handler(), r.o.ServeStatus
 	s := httptest.NewServer(http.HandlerFunc(server.New(cluster.NewSingleNode(r.e), o).ServeHTTP))

@@ -144,7 +144,7 @@ func (onlyAnn) May(user string, _ server.Action, topic, _ string) bool {
 	return user == "ann" && topic == "hers"
 }
 
-// The page has three files. Its headers forbid the browser to ask other servers.
+// The page consists of three files, whose headers forbid requests to other origins.
 func TestStatusFiles(t *testing.T) {
 	r := newRig(t, Config{})
 	for path, kind := range map[string]string{"/status": "text/html", "/status/app.js": "text/javascript", "/status/style.css": "text/css", "/status/data": "application/json"} {
@@ -186,7 +186,7 @@ func FuzzStatus(f *testing.F) {
 	})
 }
 
-// The page lists an unavailable partition, with where its messages are, since when and why.
+// The page lists an unavailable partition with its spill directory, start time and cause.
 func TestStatusNamesUnavailablePartitions(t *testing.T) {
 	n := &nodeStatus{}
 	parked := []engine.SpillLog{
@@ -206,7 +206,7 @@ func TestStatusNamesUnavailablePartitions(t *testing.T) {
 	require.Equal(t, "2 more partitions are unavailable.", n.Troubles[maxSpillsShown].Text)
 }
 
-// The page shows no age before a poller has read the time of the oldest message.
+// The page shows no age until a poller has read the oldest message's timestamp.
 func TestAnUnknownAgeIsNotShown(t *testing.T) {
 	r := newRig(t, Config{})
 	r.topic("t", 3)

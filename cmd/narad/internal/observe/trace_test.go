@@ -18,14 +18,14 @@ import (
 	"narad/internal/dispatch"
 )
 
-// traced returns the spans of events that are a second apart, as lines "name start-end outcome", by
-// trace and start.
+// traced feeds events one second apart and returns the spans as "name start-end outcome" lines,
+// sorted by trace and start time.
 func traced(t *testing.T, events ...engine.Event) (lines []string) {
 	seen := tracetest.NewSpanRecorder()
 	tr := startTracer(sdktrace.NewTracerProvider(sdktrace.WithSpanProcessor(seen)))
 	begin := time.Unix(1000, 0)
 	tr.mu.Lock()
-	tr.closed = true // run here, at the times that the test wants
+	tr.closed = true // drive the tracer synchronously, with fake timestamps
 	close(tr.queue)
 	tr.mu.Unlock()
 	tr.done.Wait()
@@ -79,13 +79,13 @@ func TestTraceOfAMessage(t *testing.T) {
 		event.LeaseEnded{Key: key, Offset: 7, Nonce: 1, Cause: event.CauseNack}, event.Delivered{Key: key, Offset: 7, Nonce: 2},
 		event.Delivered{Key: key, Offset: 7, Nonce: 3}, event.Acked{Key: key, Offset: 7, Nonce: 3}))
 	require.Equal(t, []string{
-		"0 message orders 0-3 5 ack", // committed before its producer was answered
+		"0 message orders 0-3 5 ack", // committed before the produce response
 		"0 wait 0-2 delivered",
 		"0 process 2-3 5 ack",
 	}, traced(t, dispatch.Dispatched{Key: key, Seq: 1, Offset: 5}, event.Accepted{Key: key, Seq: 1},
 		event.Delivered{Key: key, Offset: 5, Nonce: 1}, event.Acked{Key: key, Offset: 5, Nonce: 1}))
 	require.Equal(t, []string{
-		"0 message orders 0-1 3 ack", // from before the restart
+		"0 message orders 0-1 3 ack", // produced before the restart
 		"0 process 0-1 3 ack",
 	}, traced(t, event.Delivered{Key: key, Offset: 3, Nonce: 1}, event.Acked{Key: key, Offset: 3, Nonce: 1}))
 }

@@ -84,34 +84,35 @@ func TestEachRuleIsNeeded(t *testing.T) {
 		rule, want string
 		world      Bounds
 	}{
-		// D copies and flips. S knows nothing of it, and keeps serving.
+		// D copies and flips. S is unaware and keeps serving.
 		{"FreezeFirst", two, Bounds{Nodes: 2, Messages: 1, Moves: 1}},
-		// S is frozen, waits, and serves again. The flip was only slow, and commits.
+		// S is frozen, times out and resumes serving. The flip was only slow, and commits.
 		{"OnlyEntriesThaw", two, Bounds{Nodes: 2, Messages: 1, Moves: 1}},
-		// D has done the final read. S takes an ack. D does not know of it.
+		// D has done the final read. S accepts an ack that D never sees.
 		{"StopAcks", again, Bounds{Nodes: 2, Messages: 1, Moves: 1}},
 		// D copies, S crashes, D is promoted. S starts with an old replica, and serves.
 		{"NoteMove", two, Bounds{Nodes: 2, Messages: 1, Moves: 1, Crashes: 1}},
-		// The move is cancelled, and S knows it. D does not, and freezes S. No entry ends that.
+		// The move is cancelled. S knows, but D does not and freezes S. No entry ever thaws it.
 		{"RequestNamesEpoch", lost, Bounds{Nodes: 2, Messages: 1, Moves: 1}},
 
-		// S is cut off from leader and D, but not from consumers. D is promoted, and S keeps serving.
+		// S is cut off from the leader and D, but not from consumers. D is promoted, and S keeps
+		// serving.
 		{"Fence", two, Bounds{Nodes: 2, Messages: 1, Moves: 1, Cuts: 1}},
 		// The promotion is in flight. The link heals, the leader tells S that it is the owner, S
 		// serves again. The promotion commits.
 		{"EntryEndsFence", two, Bounds{Nodes: 2, Messages: 1, Moves: 1, Cuts: 1}},
-		// A move is cancelled, and D becomes the target again. The flip of the first move commits.
+		// A move is cancelled, and D becomes the target again. The first move's flip commits.
 		{"FlipNamesEpoch", two, Bounds{Nodes: 2, Messages: 1, Moves: 2}},
-		// D has a copy of a move that was cancelled, and is the target again. S is cut off before
-		// D asks anything: it knows of no move, and keeps serving. D is promoted with the old copy.
+		// D has a copy from a cancelled move, and is the target again. S is cut off before D
+		// contacts it, so it knows of no move and keeps serving. D is promoted with the old copy.
 		{"CopyOfThisMove", two, Bounds{Nodes: 2, Messages: 1, Moves: 2, Cuts: 1}},
 		// The flip commits, D loses power, and nobody has the partition.
 		{"SyncFirst", lost, Bounds{Nodes: 2, Messages: 1, Moves: 1, Crashes: 1}},
-		// D hears nothing of its flip, gives up and cleans up. The flip commits.
+		// D gets no response to its flip, gives up and cleans up. The flip commits.
 		{"KeepCopy", lost, Bounds{Nodes: 2, Messages: 1, Moves: 1}},
 		// S dies permanently. The move is cancelled, and now nobody may take over.
 		{"WaitForDead", lost, Bounds{Nodes: 2, Messages: 1, Moves: 1, Deaths: 1}},
-		// D has no records, but knows that record 0 of S is acked. It is promoted. Its own record 0
+		// D has no records, but knows that S's record 0 is acked. It is promoted. Its own record 0
 		// counts as acked and is never delivered.
 		{"CutAcks", lost, Bounds{Nodes: 2, Messages: 2, Moves: 1, Crashes: 1}},
 
@@ -120,22 +121,23 @@ func TestEachRuleIsNeeded(t *testing.T) {
 		// The same, but D has stored m2 in the meantime. Both have one record, so nothing seems to
 		// be missing.
 		{"EndInEntry", lost, Bounds{Nodes: 2, Messages: 2, Moves: 1, Crashes: 1}},
-		// The same, and D has handed over all it has to E. S looks at that change only.
+		// The same, and D has handed everything over to E. S checks only that change.
 		{"AllEnds", lost, Bounds{Nodes: 3, Messages: 2, Moves: 2, Crashes: 1}},
-		// S returns with m1, and is the target now. It copies the partition of D over its own.
+		// S returns with m1, and is now the target. It copies D's partition over its own.
 		{"TailFirst", lost, Bounds{Nodes: 2, Messages: 1, Moves: 2, Crashes: 1}},
-		// S loses its volume. D has a copy of a move that was cancelled, and removes it, since the
-		// leader says that S is the owner.
+		// S loses its volume. D has a copy from a cancelled move and removes it, because the leader
+		// reports S as the owner.
 		{"AskBeforeDrop", lost, Bounds{Nodes: 2, Messages: 1, Moves: 1, Wipes: 1}},
 		// S quarantines its old copy, and crashes before re-ingesting the rest of it.
 		{"QuarantineLast", lost, Bounds{Nodes: 2, Messages: 1, Moves: 1, Crashes: 2}},
 
 		// S is frozen. Its volume is replaced by an older copy, which knows of no move, and serves.
 		{"NameVolumes", two, Bounds{Nodes: 2, Messages: 1, Moves: 1, Wipes: 1}},
-		// D has a copy and is promoted. S has a new volume, misses its partition, and creates one.
+		// D has a copy and is promoted. S has a new volume, finds its partition missing, and
+		// creates one.
 		{"SuccessorByEntry", two, Bounds{Nodes: 2, Messages: 1, Moves: 1, Wipes: 1}},
-		// D was the owner, S was promoted, D re-ingested m1. S gets an older copy of its volume,
-		// and D the partition. Both have one record, but not the same.
+		// D was the owner, S was promoted, and D re-ingested m1. S is restored from an older copy
+		// of its volume, and the partition moves to D. Each has one record, but not the same one.
 		{"SuccessorProvesNothing", lost, Bounds{Nodes: 2, Messages: 1, Moves: 2, Crashes: 1, Wipes: 1}},
 	} {
 		if !soak() && (x.world.Nodes > 2 || x.world.Moves > 1 && x.world.Wipes > 0) {

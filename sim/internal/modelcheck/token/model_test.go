@@ -51,7 +51,7 @@ func TestHolds(t *testing.T) {
 	}
 }
 
-// The model and the code stay in step: a test of the real code names each rule.
+// To keep model and code in sync, every rule must be named by a test of the real code.
 func TestEachRuleHasATest(t *testing.T) {
 	read := func(pattern string) (text string) {
 		names, _ := filepath.Glob(pattern)
@@ -87,7 +87,7 @@ func TestWalks(t *testing.T) {
 	}
 }
 
-// In a steady stream everybody gets a turn.
+// No consumer starves under a steady stream.
 func TestFair(t *testing.T) {
 	for _, w := range []World{
 		{Owners: 1, Home: []int{0, 1, 2}, At: []int{0}, Fair: 2},
@@ -111,7 +111,7 @@ func TestRules(t *testing.T) {
 		world World
 		wrong string
 	}{
-		// A1 and A2 have tokens at B1. One record comes, and both are notified.
+		// A1 and A2 have tokens at B1. One record arrives, and both are notified.
 		"BUG-50": {GateByHolds, two, tooMany},
 		// B1 reserves a record for A1, whose client has left. A1 passes. The record stays reserved.
 		"BUG-51": {ReserveByClaim, leaves, nobody},
@@ -119,8 +119,8 @@ func TestRules(t *testing.T) {
 		"ReserveFirst": {ReserveFirst, two, tooMany},
 		// A1 is notified, claims and gets the record. The hold stays, and counts against the next one.
 		"BUG-52": {ClaimEndsHold, two, stays},
-		// A2 is notified. A probe of A1 takes the record, ends A2's hold, and A1 parks. The next record
-		// comes: A1 is notified, and the claim of A2 is still in flight.
+		// A2 is notified. A1's probe takes the record and ends A2's hold, and A1 parks. The next
+		// record arrives: A1 is notified while A2's claim is still in flight.
 		"BUG-53": {ProbeKeepsHold, two, tooMany},
 		// A1 is notified after its client has left, and passes. The hold stays.
 		"BUG-54": {PassEndsHold, leaves, stays},
@@ -131,8 +131,8 @@ func TestRules(t *testing.T) {
 		"LocalWaitsForHold": {LocalWaitsForHold, stream, starves},
 		// A1a has the only record. A2 registers and is notified.
 		"BUG-68": {CountLeased, two, tooMany},
-		// B1 may lease one record, A1a has it, and a second one is there. A2 is notified, claims, gets
-		// nothing, registers, is notified ... at the speed of the network.
+		// B1 may lease one record, which A1a holds, and a second is waiting. A2 is notified,
+		// claims, gets nothing, registers and is notified again, looping at network speed.
 		"CountCap": {CountCap, func() World { w := capped; w.Loose = true; return w }(), forever},
 		// As above, but A2 is not notified. A1a acks, and nobody runs the pump.
 		"AckPumps": {AckPumps, capped, waits},
@@ -142,44 +142,45 @@ func TestRules(t *testing.T) {
 		// A1 registers twice.
 		"BUG-57": {ReplaceToken, World{Owners: 1, Home: []int{1}, At: []int{0}, Extras: 1},
 			"a node has two tokens in the queue"},
-		// B1a gets a record and parks behind A1. A1 registers again and stands behind B1a, which
-		// gets the next record as well. This repeats for every record.
+		// B1a gets a record and parks behind A1. A1 registers again and queues behind B1a, which
+		// gets the next record too. This repeats for every record.
 		"KeepPlace": {KeepPlace, stream, starves},
 		// A1b (waits 500 ms) and A1a (1 s) register. The first registration arrives last, and the
 		// token expires while A1a is parked.
 		"NeverShorten": {NeverShorten, times, waits},
-		// Three are parked at A1. One is woken; A1 registers for the next, who leaves soon. The
-		// token expires while the third is parked.
+		// Three consumers are parked at A1. One is woken; A1 registers for the next, which soon
+		// leaves. The token expires while the third is parked.
 		"LongestTTL": {LongestTTL, World{Owners: 1, Home: []int{1, 1, 1}, At: []int{0, 0},
 			Timed: true, Wait: []int{3, 1, 3}}, waits},
-		// A1a (1 s) shares the registration of A1b (500 ms).
+		// A1a (1 s) shares A1b's registration (500 ms).
 		"BUG-63": {ShareOnlyIfLong, times, waits},
-		// The clock of B1 is ahead. The token expires when it arrives.
+		// B1's clock is ahead. The token expires on arrival.
 		"BUG-56, ahead": {DurationNotTime, two, waits},
-		// The clock of B2 is behind. A1 dies, and its token stays.
+		// B2's clock is behind. A1 dies, and its token remains.
 		"BUG-56, behind": {DurationNotTime, World{Owners: 2, Home: []int{2}, At: []int{1},
 			Timed: true, Wait: []int{3}, Faults: 1, Fault: Vanish, Bound: 99},
 			"a token of a dead node remains"},
 		// The last client of A1 leaves, and A1 removes its token. A1a parks and registers. The
 		// removal arrives last.
 		"BUG-70": {LetLapse, leaves, waits},
-		// A record comes between the probe and the registration of A1.
+		// A record arrives between A1's probe and its registration.
 		"BUG-67": {RegisterPumps, two, waits},
 
-		// A2a is notified, but a probe of A1 takes the record. A2a parks again, without a token.
+		// A2a is notified, but A1's probe takes the record. A2a parks again, without a token.
 		"RegisterOnPark": {RegisterOnPark, two, waits},
-		// A1a is notified by B1, but B1a takes the record. While A1a claims in vain, B2 stores one and
-		// notifies A1, which passes: nobody is parked. Then A1a parks, without a token at B2.
+		// A1a is notified by B1, but B1a takes the record. During A1a's failed claim, B2 stores a
+		// record and notifies A1, which passes because nobody is parked. A1a then parks without a
+		// token at B2.
 		"RegisterOnPark, two owners": {RegisterOnPark,
 			World{Owners: 2, Home: []int{0, 2}, At: []int{0, 1}}, waits},
 		// A1a and A1b are parked. A1a is notified and gets a record. A1b has no token.
 		"RenewOnNotify": {RenewOnNotify, leaves, waits},
-		// As RegisterOnPark: A2a believes that its token still stands.
+		// Like RegisterOnPark: A2a assumes that its token is still valid.
 		"BUG-59": {ForgetSpent, two, waits},
 		// A1a is notified by B1, and registers again at B2, too.
 		"BUG-60": {ForgetOnlyThat, World{Owners: 2, Home: []int{2}, At: []int{0, 1}, Fair: 1},
 			"one record costs more than one registration"},
-		// B1's response to the registration arrives after the notification that has spent the token.
+		// B1's response to the registration arrives after the notification that spent the token.
 		"MarkWhenSent": {MarkWhenSent, two, waits},
 		// A1a is woken, and its client leaves.
 		"BUG-61": {PassOn, leaves, stays},

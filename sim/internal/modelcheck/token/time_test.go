@@ -7,7 +7,7 @@ import (
 	"narad/sim/internal/modelcheck"
 )
 
-// worst is the longest time, in ticks of 250 ms, that a record waits while a consumer does.
+// worst returns the longest time, in 250 ms ticks, that a record waits while a consumer is parked.
 func worst(t *testing.T, w World) int {
 	ticks := 0
 	w.Timed, w.Bound, w.Worst = true, 99, &ticks
@@ -17,7 +17,7 @@ func worst(t *testing.T, w World) int {
 	return ticks
 }
 
-// After one fault of each kind, a record waits for these ticks at most.
+// For each kind of fault, one occurrence delays a record by at most the given ticks.
 func TestFaults(t *testing.T) {
 	for name, test := range map[string]struct {
 		fault Fault
@@ -43,7 +43,7 @@ func TestFaults(t *testing.T) {
 	}
 }
 
-// Faults that both ends notice cost nothing, even two of them.
+// Faults that both ends detect cause no delay, even when there are two.
 func TestTwoFaults(t *testing.T) {
 	testsize.Require(t, testsize.Soak)
 	w := World{Owners: 1, Home: []int{1, 2}, At: []int{0}, Faults: 2, Fault: Break | Restart | Die}
@@ -88,8 +88,8 @@ func TestRulesForFaults(t *testing.T) {
 	}
 }
 
-// BUG-72: B1 is of an older release and refuses claims. A refused claim is sent again as a probe;
-// the hold runs to its deadline. Without that, the record is never delivered.
+// BUG-72: B1 runs an older release and rejects claims. A rejected claim is retried as a probe, and
+// the hold runs to its deadline. Without the retry, the record is never delivered.
 func TestOldOwner(t *testing.T) {
 	w := World{Owners: 1, Home: []int{1, 2}, At: []int{0, 0}, Old: 1}
 	if ticks := worst(t, w); ticks != hold {

@@ -13,8 +13,7 @@ var designed = Rules{Wait: Living, Creates: true, Ask: true, Checked: true, Conf
 	Verified: true, Caught: true, Back: Follow, First: true, Applied: true, Pending: true, Start: true,
 	List: true, Order: true}
 
-// Bounds: changes of the topic, deaths, nodes with an empty replica, directories that the disk
-// loses.
+// The bounds are: topic changes, deaths, nodes with an empty replica, and lost directories.
 var small = Bounds{2, 1, 0, 0}
 
 func holds(t *testing.T, r Rules, b Bounds) {
@@ -58,8 +57,8 @@ func TestDesignOnWalks(t *testing.T) {
 	}
 }
 
-// If the leader can tell how old a message is, compared with the incarnation that has the name now,
-// then no message from before a delete comes back either. Here it always can.
+// If the leader can order a message relative to the name's current incarnation, then no message
+// from before a delete reappears either. In this model it always can.
 func TestAges(t *testing.T) {
 	testsize.Require(t, testsize.Soak)
 	r := designed
@@ -67,7 +66,7 @@ func TestAges(t *testing.T) {
 	holds(t, r, small)
 }
 
-// A purge is acknowledged although node 2 never applies it: somebody has to mark it dead for that.
+// A purge is acknowledged even if node 2 never applies it, once node 2 is marked dead.
 func TestNobodyBlocks(t *testing.T) {
 	testsize.Require(t, testsize.Soak)
 	for wait, want := range map[Wait]bool{Living: true, Everybody: false} {
@@ -121,7 +120,8 @@ func TestWithoutFollow(t *testing.T) {
 	breaks(t, 1, small, func(r *Rules) { r.Back = Discard })
 }
 
-// What Follow costs: the node could not know of the purge, and nobody can know that it came later.
+// The cost of Follow: the node cannot know about the purge, and nobody can tell that the purge came
+// after the message.
 //
 //  1. node 1 has had no response from the leader for a while: its membership lease expires
 //  2. node 1 accepts a message for incarnation 1: 202

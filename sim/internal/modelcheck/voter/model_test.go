@@ -64,7 +64,7 @@ func TestStartCountMissesRestore(t *testing.T) {
 	breaks(t, 1, restored, false, func(r *Rules) { r.Told, r.Marks = false, Lower })
 }
 
-// Even if all were always connected, so that everybody knew the newest count of each.
+// The same holds even if all nodes are always connected and know each other's latest count.
 //
 //  1. leader 1 appends the creation of topic 1
 //  2. the volume of machine 2 is copied
@@ -77,8 +77,8 @@ func TestStartCountMissesRestoreWhenConnected(t *testing.T) {
 	breaks(t, 1, restored, false, func(r *Rules) { r.Told, r.Marks, r.All = false, Equal, true })
 }
 
-// Even if a volume counted all that it writes. Machine 3 cannot know what only machine 1 has seen:
-// no mark suffices, so the operator has to declare the restore.
+// The same holds even if a volume counts every write. Machine 3 cannot know what only machine 1 has
+// seen, so no marker suffices and the operator must declare the restore.
 //
 //  1. leader 1 appends the creation of topic 1
 //  2. the volume of machine 2 is copied
@@ -90,7 +90,7 @@ func TestWriteCountMissesRestore(t *testing.T) {
 	breaks(t, 1, restored, false, func(r *Rules) { r.Told, r.Marks = false, Writes })
 }
 
-// That count is enough only if all are always connected.
+// A write count suffices only if all nodes are always connected.
 func TestWriteCountDetectsRestoreWhenConnected(t *testing.T) {
 	testsize.Require(t, testsize.Soak)
 	r := designed
@@ -123,7 +123,7 @@ func TestWithoutAllEmpty(t *testing.T) {
 	breaks(t, 1, replaced, false, func(r *Rules) { r.AllEmpty = false })
 }
 
-// Each initial member bootstraps the cluster when all are empty.
+// Without this rule, every initial member bootstraps the cluster when all are empty.
 //
 //  1. machine 1 learns that machine 2 is empty
 //  2. machine 1 learns that machine 3 is empty
@@ -138,7 +138,7 @@ func TestWithoutOneBegins(t *testing.T) {
 	breaks(t, 2, begun, true, func(r *Rules) { r.OneBegins = false })
 }
 
-// A node that is ready as soon as it has a leader and the data.
+// It is unsafe to report ready as soon as a node has a leader and the data.
 //
 //  1. the volume of machine 2 is lost, it starts with an empty one
 //  2. leader 1 removes the old server of machine 2
@@ -149,7 +149,7 @@ func TestReadyWithData(t *testing.T) {
 	breaks(t, 4, replaced, false, func(r *Rules) { r.Ready = HasData })
 }
 
-// A server of hashicorp/raft refuses its vote to a candidate that has none in its own, older log.
+// A hashicorp/raft server denies its vote to a candidate that is not a voter in its own, older log.
 //
 //  1. the volume of machine 2 is lost, it starts with an empty one
 //  2. leader 1 removes the old server of machine 2
@@ -163,7 +163,7 @@ func TestReadyWithVote(t *testing.T) {
 	breaks(t, 4, replaced, false, func(r *Rules) { r.Ready = HasVote })
 }
 
-// Nothing is lost without this rule. It only shortens the time for which all must be up.
+// Nothing is lost without this rule. It only shortens the time for which all nodes must be up.
 func TestCaughtUpIsForSpeed(t *testing.T) {
 	testsize.Require(t, testsize.Soak)
 	r := designed
@@ -171,8 +171,8 @@ func TestCaughtUpIsForSpeed(t *testing.T) {
 	holds(t, r, replaced, false)
 }
 
-// The group becomes whole again after a loss, and never if the old server stays in it: then it is
-// one of four forever, and none of the others may be down.
+// The group regains full strength after a loss only if the old server is removed. Otherwise it
+// remains one of four voters forever, and none of the others may be down.
 func TestRemoveOld(t *testing.T) {
 	for _, remove := range []bool{true, false} {
 		r := designed
@@ -190,8 +190,8 @@ func TestRemoveOld(t *testing.T) {
 	}
 }
 
-// Three servers, one lost and one down: nobody can be elected, and so the lost one cannot be
-// removed until the other is back.
+// With one of three servers lost and another down, no leader can be elected, so the lost server
+// cannot be removed until the other returns.
 func TestOneLostOneDown(t *testing.T) {
 	m := Model(designed, replaced, false)
 	m.Steps(m.First, func(s State, what string, a, _ int) {
