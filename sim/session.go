@@ -34,7 +34,7 @@ type session struct {
 	link          *linkState // link to the other end
 
 	inFlight []packet // in flight to the other end, in order
-	timer    timer    // the arrival of flying[0]
+	timer    timer    // arrival of inFlight[0]
 	held     bool     // in-flight packets are held at a cut link
 	hungUp   bool     // no more packets will be sent
 	unacked  int      // bytes written here that the peer has not read

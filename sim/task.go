@@ -39,7 +39,7 @@ type task struct {
 	at       *place // the crash site it is at, if any
 	call     *call  // the Process.Call that waits for the task; nil: none
 	stack    []byte
-	prev     *task // neighbours in the list of the process
+	prev     *task // neighbours in the process's task list
 	next     *task
 }
 

@@ -45,8 +45,8 @@ func TestRegressions(t *testing.T) {
 }
 `
 
-// writeRegression writes the plan into testdata/regressions of a package. It also writes the test
-// that replays all plans there, unless that test exists.
+// writeRegression writes the plan into a package's testdata/regressions, and adds the test that
+// replays those plans if it is missing.
 func writeRegression(c workload.Case, dir string) error {
 	if c.Error == "" {
 		r := workload.Run(recording(c))

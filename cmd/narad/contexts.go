@@ -25,8 +25,8 @@ type contexts struct {
 	Contexts map[string]login `json:"contexts"`
 }
 
-// contextsPath returns the path of the contexts file: in NARAD_CONFIG_DIR, or in the subdirectory
-// narad of the user's configuration directory.
+// contextsPath returns the path of the contexts file, in NARAD_CONFIG_DIR or else in narad/ under
+// the user's configuration directory.
 func contextsPath() (string, error) {
 	if dir := os.Getenv("NARAD_CONFIG_DIR"); dir != "" {
 		return filepath.Join(dir, contextsFile), nil

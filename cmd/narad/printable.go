@@ -55,7 +55,7 @@ func (p *printableWriter) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// partialRune returns the length of the incomplete character at the end of a text, or 0.
+// partialRune returns the length of the incomplete character at the end of text, or 0.
 func partialRune(text []byte) int {
 	for n := 1; n < utf8.UTFMax && n <= len(text); n++ {
 		if end := text[len(text)-n:]; utf8.RuneStart(end[0]) {

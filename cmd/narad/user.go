@@ -21,7 +21,7 @@ func (a *app) userCommand() *cobra.Command {
 const grantUsage = "permission as ACTION:TOPIC,TOPIC…, or admin; ACTION is produce, consume or create, " +
 	"and TOPIC may end in *; can be repeated"
 
-// parseGrants parses texts like "produce:orders,billing-*" and "admin".
+// parseGrants parses grants such as "produce:orders,billing-*" and "admin".
 func parseGrants(texts []string) ([]client.Grant, error) {
 	grants := []client.Grant{}
 	for _, text := range texts {

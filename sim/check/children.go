@@ -26,7 +26,7 @@ type Children struct {
 	moved          bool // a parent partition has moved
 }
 
-// link is the ground truth for one attach.
+// link is the ground truth for one fan-out link, from attach to detach.
 type link struct {
 	metastore.Link
 	asked env.Instant // at or before the attach request

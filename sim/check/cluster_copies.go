@@ -84,7 +84,7 @@ func (c *Nodes) allow(seqs []uint64, to incKey) {
 	}
 }
 
-// readCopies reads the records below next that it has not seen yet, from the log's last bytes.
+// readCopies reads the not yet seen records below next from the tail of the log.
 func (n *Node) readCopies(p *partition, next, last int64) {
 	for have := int64(len(p.records)); have < next && !p.gone; have = int64(len(p.records)) {
 		path, size := n.newest(p.directory(), logSuffix, uint64(have))

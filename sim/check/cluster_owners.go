@@ -43,7 +43,7 @@ func (c *Nodes) shadow(at incKey) *partition {
 	if p := c.withVolume(h.Volume).cycle.all[at]; p != nil {
 		return p
 	}
-	// the owner never knew it
+	// The owner never learned of the partition.
 	return newPart(at.Key, c.incarnations[topicKey{at.Topic, at.incarnation}].topic)
 }
 

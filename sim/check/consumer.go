@@ -138,8 +138,8 @@ func (n *Node) offsetFileWritten(p *partition, v committer.OffsetFileWritten) {
 	if v.Err != nil {
 		return
 	}
-	// consumer.ahead is written first. After a failed window write, the window before it may
-	// have become durable meanwhile.
+	// consumer.ahead is written first. After a failed window write, the previous window may
+	// have since become durable.
 	if v.Frontier > p.model.Durable.Committed && !p.slots.failures.cache {
 		n.failPart(p, model.Violate("INV-14", "consumer.offset holds %d, ahead of the durable frontier %d", v.Frontier, p.model.Durable.Committed))
 	}

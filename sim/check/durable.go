@@ -265,7 +265,7 @@ func (n *Node) durableLog(p *partition, v segment.Event) {
 	case segment.CommitFailed:
 		n.afterFailedCommit(p, tail, v.Err)
 	}
-	if n.tail.logs == nil { // no log of this run was opened before
+	if n.tail.logs == nil { // first log opened in this run
 		n.tail.logs = map[*partition]logTail{}
 	}
 	n.tail.logs[p] = tail
@@ -348,7 +348,7 @@ func partitionAt(dir string) (key engine.Key, ok bool) {
 func (n *Node) durableConsumer(v committer.Event) {
 	switch v := v.(type) {
 	case committer.WindowWritten:
-		if n.tail.torn == nil { // no log of this run was opened before
+		if n.tail.torn == nil { // no log has been opened in this run yet
 			n.tail.torn = map[base.Key]bool{}
 		}
 		if v.Err == nil || failedAt(v.Err, "write") {
@@ -489,7 +489,7 @@ func (n *Node) durablySettled(p *partition) {
 	}
 	root, err := disk.FS(n.Machine.Disk().Clone()).OpenRoot(p.directory(), false)
 	if err != nil {
-		return // the directory of its topic is being moved
+		return // its topic's directory is being renamed
 	}
 	defer root.Close()
 	s, _, err := committer.Recover(root, p.identity(), p.model.HW)

@@ -99,7 +99,7 @@ func (n *Node) reach(v committer.Event) {
 		}
 		if r.failedOut {
 			r.failedOut = false
-			n.Goal("S-12") // a full rewrite after a writeout that failed
+			n.Goal("S-12") // a full rewrite after a failed writeout
 		}
 		if r.unsynced == 0 {
 			r.unsynced = n.now()
@@ -121,7 +121,7 @@ func (n *Node) reach(v committer.Event) {
 		case v.OneOff:
 			n.Goal("S-16")
 		case v.Err != nil && r.evicted && r.again:
-			n.Goal("S-15") // evicted, reopened, and a reopen refused
+			n.Goal("S-15") // evicted, reopened, and a reopen rejected
 		case v.Err == nil && r.evicted:
 			r.again = true
 		}

@@ -54,7 +54,7 @@ type lifecycle struct {
 	// true time of the cleanup task's last event
 	tidiedAt int64
 
-	recordOf  map[uint64]topicKey // destinations of the accepted records of the WAL
+	recordOf  map[uint64]topicKey // destination of each accepted WAL record
 	discarded map[uint64]bool
 }
 
@@ -88,7 +88,7 @@ func (n *Node) topic(t engine.Topic, born int64) *topicShadow {
 	return s
 }
 
-// addPart adds a partition. Its key refers to it once its predecessor was dropped.
+// addPart adds a partition. Its key resolves to it once its predecessor has been dropped.
 func (n *Node) addPart(p *partition) {
 	n.cycle.all[incKey{p.key, p.topic.ID}] = p
 	n.order = append(n.order, p)
@@ -104,8 +104,8 @@ func (n *Node) addPart(p *partition) {
 	n.parts[p.key] = p
 }
 
-// Changing records that an operator sent a change of a topic name, perhaps to a process that has
-// not started yet.
+// Changing records that an operator has sent a change for the named topic, perhaps to a process
+// that has not started yet.
 func (n *Node) Changing(name string) { n.cycle.open[name]++ }
 
 // Changed records the end of a change after [Node.Changing]. A change of unknown outcome may take
@@ -120,7 +120,7 @@ func (n *Node) Changed(name string, known bool) {
 // changing reports whether a topic of this name may appear or disappear.
 func (n *Node) changing(name string) bool { return n.cycle.open[name] > 0 || n.cycle.doubt[name] }
 
-// seeTopic handles the events of a topic's life cycle. It returns false for other events.
+// seeTopic handles topic lifecycle events. It returns false for other events.
 func (n *Node) seeTopic(v engine.Event) bool {
 	switch v := v.(type) {
 	case event.TopicCreated:
@@ -326,7 +326,7 @@ func (n *Node) acceptedFor(v event.Accepted) {
 	n.mayDiscard(v.Seq)
 }
 
-// Incarnation returns the ID of the newest known incarnation of a name, "" for none.
+// Incarnation returns the ID of the name's newest known incarnation, or "" if there is none.
 func (n *Node) Incarnation(name string) base.Incarnation {
 	for _, s := range slices.Backward(n.cycle.order) {
 		if s.key.name == name {

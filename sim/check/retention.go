@@ -29,14 +29,14 @@ type recordAges struct {
 type written struct {
 	earliest, latest int64 // true time
 	wall             int64 // difference between the wall clock and true time
-	run              int   // of the node
+	run              int   // the node's run
 }
 
 // jump is a jump of the frontier over removed records.
 type jump struct {
 	to      int64 // the frontier after it
 	at      int64 // true time
-	run     int   // of the node
+	run     int   // the node's run
 	stopped bool  // a graceful stop has made the jump durable
 }
 
@@ -49,7 +49,7 @@ type retention struct {
 	downFrom int64                 // true time at which the current downtime began
 	accepted []uint64              // sequence numbers accepted in this run, in order
 	sent     map[uint64]int        // message IDs that got a 202, by sequence number
-	copies   map[uint64][]location // the places where each record was stored
+	copies   map[uint64][]location // where each record was stored
 }
 
 // RetentionStats counts the effects of retention.
@@ -73,7 +73,7 @@ func (n *Node) keeps(key engine.Key) *partition {
 	return nil
 }
 
-// keptAt records the place of a stored record.
+// keptAt records where a record is stored.
 func (n *Node) keptAt(key engine.Key, seq uint64, offset int64) {
 	p := n.keeps(key)
 	if p == nil {
@@ -151,7 +151,7 @@ func (n *Node) aged(p *partition, v segment.Event) error {
 	return nil
 }
 
-// write records the time of writing for the unknown records below next.
+// write records the write time of the untracked records below next.
 func (k *recordAges) write(next int64, s written) {
 	for int64(len(k.records)) < next {
 		k.records = append(k.records, s)

@@ -9,9 +9,9 @@ import (
 	"narad/sim/model"
 )
 
-// A change by AlterTopic is in effect when the call returns, for open lease tables and for later
-// ones, and it survives crashes. The checks of caps (INV-16, INV-17) and ages (INV-29) therefore
-// use the promised settings, not the engine's.
+// An AlterTopic change is in effect when the call returns, for both open and future lease tables,
+// and survives crashes. The cap checks (INV-16, INV-17) and age checks (INV-29) therefore use the
+// promised settings, not the engine's.
 
 // alteration tracks the alterations in progress for one topic name.
 type alteration struct {

@@ -256,7 +256,7 @@ func TestUpkeepIsAllowed(t *testing.T) {
 		see(found, event.Opened{})
 		see(windowed()...)
 		see(event.ConsumerSnapshot{Key: key, State: inflight.State{Committed: -1}}, consumer(committer.WindowWritten{Key: ckey, Committed: -1, Err: errBroken}))
-		// one before it has the same state
+		// The previous window holds the same state.
 		n.MatchesDisk(says(engine.TopicView{Partitions: []engine.PartitionView{{Written: true}}}))
 		see(ackedFirst(1)...)
 		see(event.ConsumerSnapshot{Key: key, State: inflight.State{Committed: 0}}, consumer(committer.WindowWritten{Key: ckey, Err: errBroken}))

@@ -140,7 +140,7 @@ func (d *Disk) Rename(dir Ino, source, target string) error {
 	return nil
 }
 
-// checkRename returns why from cannot be renamed to to, 0 when it can.
+// checkRename returns the error that prevents the rename, or 0.
 func (d *Disk) checkRename(from, to pathEntry) syscall.Errno {
 	moved := d.node(from.ino)
 	if moved.dir && d.above(from.ino, to.dir) {
@@ -237,7 +237,7 @@ func (d *Disk) SyncDir(dir Ino) error {
 	return nil
 }
 
-// get returns the inode with this name, 0 when there is none.
+// get returns the inode with this name, or 0 if there is none.
 func get(entries []dirent, name string) Ino {
 	if at, ok := search(entries, name); ok {
 		return entries[at].ino

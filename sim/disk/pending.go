@@ -139,7 +139,7 @@ func (d *Disk) detach(dir Ino, name string) {
 	}
 }
 
-// lastOn returns the stamp of the last pending operation on a name, 0 when there is none.
+// lastOn returns the stamp of the last pending operation on a name, or 0 if there is none.
 func (d *Disk) lastOn(dir Ino, name string) uint64 {
 	for i := len(d.pending) - 1; i >= 0; i-- {
 		if d.pending[i].touches(dir, name) {

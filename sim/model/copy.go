@@ -141,8 +141,8 @@ func describeCopy(in CopyInput, out CopyOutput) string {
 }
 
 // CopyOperation is an operation on a copy and its outcome. Histories are stored in this form
-// because it holds no pointers and has a third of the size of porcupine's form; most histories
-// never reach porcupine.
+// because it holds no pointers and is a third the size of porcupine's; most histories never reach
+// porcupine.
 type CopyOperation struct {
 	CopyInput
 	Client int32

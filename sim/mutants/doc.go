@@ -9,10 +9,10 @@
 //	symptom: after a power loss the frontier falls back to consumer.offset
 //	rule: COM-14
 //	expect: INV-12 INV-09 INV-11
-//	profile: big (optional: the kind of world that shows the bug soonest)
+//	profile: big (optional: the profile that exposes the bug soonest)
 //
-// Some bugs cannot appear in a simulated world, such as a bug in the disk access of another
-// operating system, or in a warning. Their headers name the tests that must fail instead:
+// Some bugs cannot appear in simulation, such as one in another operating system's disk access, or
+// in a warning. Their headers name the tests that must fail instead:
 //
 //	test: ./committer TestFlipWaitsForTheFlush
 //

@@ -25,7 +25,7 @@ var patches embed.FS
 type Mutant struct {
 	Name    string   // name of the patch file, without its extension
 	Title   string   // the bug
-	Symptom string   // the effect that an observer sees
+	Symptom string   // the observable effect
 	Rule    string   // the requirements that the bug breaks
 	Expect  []string // the checks that may catch the bug, the likeliest first
 	Package string   // the package of Tests; empty: the simulator finds the bug
@@ -115,7 +115,7 @@ func (m Mutant) String() string { return m.text }
 // Path returns where the patch belongs in the catalogue: under the package that it changes first.
 func (m Mutant) Path() string { return path.Join(path.Dir(m.files[0].NewName), m.Name+".patch") }
 
-// Files returns the source files that the mutant changes, relative to the root of the module.
+// Files returns the source files that the mutant changes, relative to the module root.
 func (m Mutant) Files() (names []string) {
 	for _, f := range m.files {
 		names = append(names, f.NewName)
@@ -141,8 +141,8 @@ func (m Mutant) Mutated(root string) (map[string][]byte, error) {
 	return changed, nil
 }
 
-// apply replaces the lines that a fragment removes or keeps by the lines that it adds or keeps. The
-// old lines may have moved, but they must occur in the source exactly once.
+// apply replaces a fragment's old lines with its new ones. The old lines may have moved, but must
+// occur in the source exactly once.
 func apply(source []byte, f *gitdiff.TextFragment) ([]byte, error) {
 	before, after := sides(f.Lines)
 	if n := bytes.Count(source, before); n != 1 {
@@ -164,8 +164,8 @@ func sides(lines []gitdiff.Line) (before, after []byte) {
 	return before, after
 }
 
-// Overlay writes the changed files, and the overlay file for "go build -overlay", into dir. It
-// returns the path of the overlay file. root is the root of the module.
+// Overlay writes the changed files and an overlay file for "go build -overlay" into dir, and
+// returns the overlay file's path. root is the module root.
 func (m Mutant) Overlay(root, dir string) (string, error) {
 	changed, err := m.Mutated(root)
 	if err != nil {

@@ -40,8 +40,8 @@ type report struct {
 // invariant finds the name of the check in an error.
 var invariant = regexp.MustCompile(`\b(INV|AVL|API|ORD|COM|CON|INF|LOG|PUMP|REC|WAL|Q)-\d+\b`)
 
-// Run builds the simulator with the mutant and runs seeds until one fails. root is the root of the
-// module; extra are further arguments for the simulator.
+// Run builds the simulator with the mutant and runs seeds until one fails. root is the module root,
+// and extra holds additional simulator arguments.
 func (m Mutant) Run(root string, seeds int, first uint64, extra ...string) (Outcome, error) {
 	o := Outcome{Name: m.Name, Title: m.Title, Files: m.Files()}
 	args := append([]string{"-json", "-failfast", "-seeds", strconv.Itoa(seeds), "-first", strconv.FormatUint(first, 10)}, extra...)

@@ -269,7 +269,7 @@ type locks struct{ real, twin io.Closer }
 // Close implements io.Closer.
 func (l locks) Close() error { return closeBoth(l.real, l.twin) }
 
-// file does not implement vfs.DeviceSyncer: every sync writes the data of the file too.
+// file does not implement vfs.DeviceSyncer, so every sync is a full sync.
 type file struct {
 	rec        *FS
 	real, twin vfs.File

@@ -66,7 +66,7 @@ func (r *Recording) draw(f Focus, trace []Entry) drawing {
 	return d
 }
 
-// dropNode removes the name of the node from the lanes when there is only one node.
+// dropNode removes the node name from lane labels if there is only one node.
 func (r *Recording) dropNode(d *drawing) {
 	nodes := map[string]bool{}
 	for _, e := range r.Events {

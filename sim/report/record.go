@@ -43,14 +43,14 @@ type Crashed struct {
 	Files []string // for a power loss: each changed file with its change
 }
 
-// DiskCall is a file call with the name of its task.
+// DiskCall is a file call, with its task's name.
 type DiskCall struct {
 	sim.DiskCall
 	Who   string
 	Order int
 }
 
-// Line is a log line with the name of its task.
+// Line is a log line, with its task's name.
 type Line struct {
 	At    env.Instant
 	Who   string

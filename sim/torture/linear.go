@@ -117,7 +117,7 @@ func (h *history) input(op model.CopyOp, handle string, call, ret time.Duration)
 	}
 }
 
-// nonceOf returns the nonce of a receipt handle (partition:offset:nonce), 0 for an invalid handle.
+// nonceOf returns the nonce in a receipt handle (partition:offset:nonce), or 0 if it is invalid.
 func nonceOf(handle string) int64 {
 	n, err := strconv.ParseInt(handle[strings.LastIndexByte(handle, ':')+1:], 10, 64)
 	if err != nil {

@@ -42,7 +42,7 @@ type node struct {
 	blackBox bool
 	// a topic change failed in the metastore, which rejects further changes until a restart
 	changeFailed bool
-	topicsMade   bool // the topics of the plan were seen to exist
+	topicsMade   bool // the plan's topics are known to exist
 	parked       int  // consumers that only wait
 	topics       topicHistories
 	cancelled    []*cancelledConsume

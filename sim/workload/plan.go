@@ -30,7 +30,7 @@ type plan struct {
 	Wait        time.Duration // maximum consume wait
 	Pause       time.Duration // maximum pause after an empty consume
 	Parked      int           // consumers that only wait
-	Latency     sim.Latency   // of the disk
+	Latency     sim.Latency   // disk latency
 	ReadErrors  int           // failing reads of partition logs, in ppm
 	// maximum pause between topic changes; 0 disables them
 	Churn    time.Duration
@@ -43,9 +43,9 @@ type plan struct {
 	// LookupErrors: consumer state lookups fail occasionally.
 	LookupErrors bool
 	IdleAfter    time.Duration // idle timeout for partitions; 0: the default
-	Retention    time.Duration // of the topics; 0: none
+	Retention    time.Duration // topic retention; 0: none
 	WallJumps    bool
-	// messages of one partition that are acked ahead; 0: no such messages
+	// number of messages to ack ahead in one partition; 0: none
 	Wide int
 	Gaps bool          // episodes at retention gaps
 	Rot  time.Duration // maximum time between bit flips; 0 disables them
@@ -58,7 +58,7 @@ type plan struct {
 	Lies int
 	// if not 0, clients act at multiples of it, so that many events coincide
 	Grid        time.Duration
-	Codec       record.Codec // of partition logs
+	Codec       record.Codec // partition log codec
 	Level       record.Level // compression level
 	SharedReads bool         // deliveries share memory with other reads
 	// ColdRetention is the time between two retention checks of closed partitions; 0: the default.
@@ -126,8 +126,8 @@ func policyOf(seed uint64, profile Profile) sim.Policy {
 // pumpsPoint is where the pump has found no message for a parked request.
 const pumpsPoint = "engine: scanned for a waiter, not answered"
 
-// primedPoint lies, among others, between the prime of a partition's consumer state and its first
-// window.
+// primedPoint is passed, among other times, between priming a partition's consumer state and
+// writing its first window.
 const primedPoint = "committer: snapshot taken, not written"
 
 const asidePoint = "engine: directory set aside, consumer state not dropped"

@@ -75,12 +75,12 @@ func Unreachable(point string) string {
 	return beyond[point]
 }
 
-// beyond contains the points of a metastore with several voters.
+// beyond lists the points that only a multi-voter metastore reaches.
 var beyond = map[string]string{
 	"metastore: change made, not shown":       "only with several voters, profile replicated",
 	"metastore: change planned, not proposed": "only with several voters, profile replicated",
 }
 
-// elsewhere contains the points that no simulated machine passes: its disk has no cache that must
-// be flushed.
+// elsewhere lists the points that no simulated machine reaches, because its disk has no device
+// cache to flush.
 var elsewhere = []string{"committer: at the device, not flushed"}

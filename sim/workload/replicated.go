@@ -9,9 +9,9 @@ import (
 	"narad/sim"
 )
 
-// ReplicatedProfile is churn on a metastore of several voters. Sometimes there is no leader, or the
-// leader is lost during a change. The change then happens, happens later or does not happen, and
-// the node's replica shows it late.
+// ReplicatedProfile runs churn on a multi-voter metastore. Sometimes there is no leader, or the
+// leader is lost during a change. The change then commits immediately, later or never, and the
+// node's replica lags.
 const ReplicatedProfile Profile = "replicated"
 
 func replicated(w *sim.World, p *plan) {
@@ -19,7 +19,7 @@ func replicated(w *sim.World, p *plan) {
 	p.Churn = pick(w, time.Second, 200*time.Millisecond)
 }
 
-// metastore returns the store for the engine's topics. nil means that the engine uses its own.
+// metastore returns the store for the engine's topics, or nil if the engine uses its own.
 func (n *node) metastore(e *env.Env) metastore.Store {
 	if n.run.plan.Flavour != string(ReplicatedProfile) {
 		return nil
@@ -30,7 +30,7 @@ func (n *node) metastore(e *env.Env) metastore.Store {
 	return n.quorum.Open(e, n.fate)
 }
 
-// fate draws the outcome of a change of the metastore.
+// fate picks the outcome of a metastore change.
 func (n *node) fate() (f metastore.Fate) {
 	w := n.run.w
 	if n.run.draining {
@@ -51,9 +51,8 @@ func (n *node) fate() (f metastore.Fate) {
 	return f
 }
 
-// refusedLeaderless reports whether an error means that nothing happened because there was no
-// leader.
+// refusedLeaderless reports whether err means that the change was rejected for lack of a leader.
 func refusedLeaderless(err error) bool { return errors.Is(err, metastore.ErrNoLeader) }
 
-// isUncertain reports whether an error means that a change may have happened, or may still happen.
+// isUncertain reports whether err means that a change may have committed, or may still commit.
 func isUncertain(err error) bool { return errors.Is(err, metastore.ErrUncertain) }

@@ -60,8 +60,8 @@ func retentionGap(w *sim.World, p *plan) {
 	p.Policy.LingerFor = pick(w, 60*time.Millisecond, 400*time.Millisecond)
 }
 
-// gapLoop starts the episodes. Retention has removed an hour's backlog, and several consumers fetch
-// the rest, possibly during a purge or a crash.
+// gapLoop runs the episodes. In each, retention removes an hour-old backlog and several consumers
+// fetch the rest, possibly during a purge or a crash.
 func (n *node) gapLoop() {
 	r := n.run
 	o := &operator{node: n}
@@ -127,7 +127,7 @@ func (n *node) rush(eng *engine.Engine, topic int) {
 	}
 }
 
-// clockLoop moves the wall clock of the node.
+// clockLoop steps the node's wall clock.
 func (n *node) clockLoop() {
 	r := n.run
 	for !r.stopping {

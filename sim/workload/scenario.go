@@ -119,7 +119,7 @@ func (s *stage) put(partition int) {
 	s.send([]int{id}, []engine.Message{m})
 }
 
-// putMany produces n small messages to a partition, up to a hundred in each call.
+// putMany produces n small messages to a partition, up to a hundred per call.
 func (s *stage) putMany(partition, n int) {
 	for ; n > 0; n -= 100 {
 		var ids []int

@@ -27,12 +27,12 @@ type Watch struct {
 	Done    func(Result)
 
 	open     []*seenCall     // calls in progress
-	messages map[int64][]int // the messages of the next produce, by the task of the client
+	messages map[int64][]int // the next produce's messages, by client task
 }
 
 // Call is a client request.
 type Call struct {
-	Client     string // task of the client
+	Client     string // the client's task
 	Node, Name string
 	Number     int   // its number for Limits.Without, or -1 if it cannot be skipped
 	Task       int64 // ID of the task that served it, or 0
@@ -63,7 +63,7 @@ type Crashed struct {
 	Task sim.Task // the task that caused the crash, or the zero Task for a timer
 }
 
-// trace returns the observer of the kernel's events, nil without a watch.
+// trace returns the kernel trace, or nil if there is no watch.
 func (w *Watch) trace() *sim.Trace {
 	if w == nil {
 		return nil

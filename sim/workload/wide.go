@@ -62,8 +62,8 @@ func (n *node) wideLoop() {
 	}
 }
 
-// ackSome acks a random part of the held messages, so that much of the state changes between two
-// ticks.
+// ackSome acks a random subset of the held messages, so that the state changes substantially
+// between ticks.
 func (n *node) ackSome(c *consumer) {
 	r := n.run
 	var now []held
@@ -86,7 +86,7 @@ func (n *node) produceWide(spec engine.TopicSpec) {
 	n.produce(ids, messages)
 }
 
-// tearLoop cuts the power while a window of many sectors is written and not synced.
+// tearLoop cuts the power while a multi-sector window is written but unsynced.
 func (n *node) tearLoop() {
 	r := n.run
 	for !r.stopping && r.plan.Wide == wideTorn {

@@ -230,7 +230,7 @@ func capital(s string) string {
 	return s
 }
 
-// wrap writes a text in lines of at most textWidth columns, as far as its words allow.
+// wrap word-wraps text at textWidth columns.
 func (t *textWriter) wrap(first, rest, text string) {
 	line, indent := first, utf8.RuneCountInString(first)
 	used := indent

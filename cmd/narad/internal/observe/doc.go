@@ -37,9 +37,10 @@
 //	poll.go, sources.go    loops
 //	raft.go                metastore series
 //	cluster.go, calls.go   members, moves and calls; collect_cluster.go has their series
-//	log.go, repeat.go      log lines
+//	children.go            fan-out series; remotes.go covers remote children
+//	log*.go, repeat.go     log lines; output.go buffers them
 //	trace.go, otlp.go      traces
-//	status.go, rates.go    the status page, with web/
+//	status*.go, rates.go   the status page, with waiting.go and web/
 //
 // docs/observability.md lists all metrics. A test compares the list with the code.
 package observe

@@ -124,7 +124,7 @@ func (o *Observer) Handler() http.Handler { return o.handler }
 // Coarse is the value for engine.Options.Coarse. Only debug lines and traces need detailed events.
 func (o *Observer) Coarse() bool { return o.trace == nil && !o.debug }
 
-// Tally is the value for engine.Options.Tally. It is nil if Listen receives an event for each
+// Tally is the value for engine.Options.Counters. It is nil if Listen receives an event for each
 // message.
 func (o *Observer) Tally() engine.Counters {
 	if !o.Coarse() {

@@ -12,8 +12,8 @@ import (
 	sdktrace "go.opentelemetry.io/otel/sdk/trace"
 )
 
-// Only this file uses the exporter. It is by far the largest dependency, because it needs the
-// protocol buffers of OTLP.
+// Only this file uses the exporter, which is by far the largest dependency because it pulls in
+// OTLP's protocol buffers.
 
 // newTracer starts a tracer if the environment asks for one, with OTEL_TRACES_EXPORTER=otlp or an
 // OTLP endpoint. The exporter and the sampler read the other OTEL_* variables themselves. It

@@ -206,8 +206,8 @@ func (v *vitals) walk() error {
 	return nil
 }
 
-// measureTree returns the size of all files, and the number of directories that still have to be
-// removed. It ignores files that disappear while it runs.
+// measureTree returns the total file size under dir and the number of orphan directories awaiting
+// removal. It ignores files that disappear while it runs.
 func measureTree(dir string) (bytes int64, orphans int, err error) {
 	topics := filepath.Join(dir, "topics")
 	err = filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
