@@ -62,7 +62,7 @@ type Cell struct {
 	Idle     float64        `json:"commits_beside_idle"` // produce rate without acks, before and after
 	Syncs    float64        `json:"syncs_per_second"`
 	OwnSyncs float64        `json:"committer_syncs_per_second"` // syncs of consumer state
-	First    time.Duration  `json:"first_tick_ns"`              // longest tick during the initial writes
+	First    time.Duration  `json:"first_tick_ns"`              // longest tick while priming
 	// Close is the time to shut down with pending acks in every partition.
 	Close    time.Duration `json:"close_ns"`
 	Bytes    float64       `json:"bytes_per_second"`

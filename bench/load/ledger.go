@@ -48,7 +48,7 @@ func (b *ledger) page(id int64) *page {
 		list = *old
 	}
 	for len(list) <= at {
-		list = append(list[:len(list):len(list)], new(page)) // copy, since readers may hold the old list
+		list = append(list[:len(list):len(list)], new(page)) // copy: readers may hold the old list
 	}
 	b.pages.Store(&list)
 	return list[at]

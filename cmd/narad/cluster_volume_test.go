@@ -21,7 +21,7 @@ func persist(t *testing.T, stdin string, args ...string) (stdout string) {
 	t.Helper()
 	require.EventuallyWithT(t, func(t *assert.CollectT) {
 		r := narad(stdin, args...)
-		if stdout = r.stdout; !strings.Contains(r.stderr, "exists") { // "exists" means that an earlier attempt succeeded
+		if stdout = r.stdout; !strings.Contains(r.stderr, "exists") { // an earlier try succeeded
 			assert.Equal(t, exitOK, r.status, r.stderr)
 		}
 	}, time.Minute, 200*time.Millisecond)

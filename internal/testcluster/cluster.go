@@ -47,7 +47,7 @@ func New(config Config) (*Cluster, error) {
 	if config.Network == nil {
 		config.Network = Loopback()
 	}
-	if strings.ContainsRune(config.Binary, filepath.Separator) { // nodes run in their own directories
+	if strings.ContainsRune(config.Binary, filepath.Separator) { // nodes run in other directories
 		config.Binary, _ = filepath.Abs(config.Binary)
 	}
 	c := &Cluster{config: config}

@@ -18,7 +18,7 @@ type walShadow struct {
 	opened      bool                // the log was opened in this run
 	sent        map[uint64]bool     // records whose commit was confirmed in this run
 	recoveredAt uint64              // the checkpoint at the start of this run
-	storedAs    map[uint64]location // locations of the records whose commit was confirmed in any run
+	storedAs    map[uint64]location // location of each record confirmed in any run
 }
 
 // newWALShadow returns the state of an empty WAL, whose first sequence number is 1.

@@ -195,7 +195,7 @@ func idlers(w *sim.World, p *plan) {
 	p.Think, p.Pause, p.Wait = pick(w, 500*time.Millisecond, 2*time.Second), 6*time.Second, 50*time.Millisecond
 	p.Crashes = 2 + w.Choose(6)
 	p.Habits.Forget, p.Habits.Late, p.Habits.Extend = 0, 0, 0 // a lease keeps its partition open
-	if w.Choose(3) == 0 {                                     // test exactly that in a third of the runs
+	if w.Choose(3) == 0 {                                     // a third of the runs test that
 		p.Habits.Forget, p.Habits.Extend = 10, 50
 		for i := range p.Topics {
 			p.Topics[i].Visibility = 5 * time.Second
