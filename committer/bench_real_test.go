@@ -11,12 +11,12 @@ import (
 	"narad/internal/testsize"
 )
 
-// dirtyCounts are the numbers of changed partitions that PERF-06, PERF-08 and COM-33 speak of, and
-// beyond.
+// dirtyCounts are the dirty partition counts cited by PERF-06, PERF-08 and COM-33, plus larger
+// ones.
 var dirtyCounts = []int{12, 64, 256, 1024, 10_000}
 
-// realCommitter is a committer without its task on the operating system's disk, all of whose
-// partitions are primed.
+// realCommitter is a committer on the real file system, with every partition primed and no
+// background task.
 type realCommitter struct {
 	*Committer
 	keys   []Key
@@ -53,7 +53,7 @@ func (r *realCommitter) ackAll() {
 	}
 }
 
-// windows is a tick without its writeouts.
+// windows runs a tick without its writeouts.
 func (r *realCommitter) windows() {
 	r.beginTick()
 	r.writeWindows()
@@ -80,7 +80,7 @@ func forDirty(b *testing.B, measure func(b *testing.B, r *realCommitter)) {
 	}
 }
 
-// BenchmarkWindows is a tick that writes every partition into the page cache, without a sync.
+// BenchmarkWindows measures a tick that writes every partition to the page cache without syncing.
 func BenchmarkWindows(b *testing.B) {
 	forDirty(b, func(b *testing.B, r *realCommitter) {
 		for b.Loop() {
@@ -90,7 +90,7 @@ func BenchmarkWindows(b *testing.B) {
 	})
 }
 
-// BenchmarkWriteout makes every partition durable.
+// BenchmarkWriteout measures making every partition durable.
 func BenchmarkWriteout(b *testing.B) {
 	forDirty(b, func(b *testing.B, r *realCommitter) {
 		for b.Loop() {

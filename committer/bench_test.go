@@ -15,7 +15,7 @@ func BenchmarkDirtyAgain(b *testing.B) {
 	}
 }
 
-// BenchmarkTick is a tick that writes 256 windows, on a disk that takes no time.
+// BenchmarkTick measures a tick that writes 256 windows to a zero-latency disk.
 func BenchmarkTick(b *testing.B) {
 	r := newRig(b, 256, func(o *Options) { o.MaxOpen = 256 })
 	r.c.o.Event = func(Event) {}

@@ -36,7 +36,7 @@ func TestCadence(t *testing.T) {
 	require.Equal(t, cadence{interval: 10 * time.Millisecond, tick: 10 * time.Millisecond, turns: 1}, newCadence(10*time.Millisecond, 20*time.Millisecond))
 }
 
-// COM-04, COM-33: bounds and defaults of the options.
+// COM-04, COM-33: option bounds and defaults.
 func TestOptions(t *testing.T) {
 	good := Options{Root: newRig(t, 0, nil).root, Path: func(Key) string { return "x" }, MaxOpen: 1,
 		State: func(Key, []int64) (s State, id uint64, ok bool) { return }}
@@ -62,8 +62,7 @@ func TestOptions(t *testing.T) {
 	require.Equal(t, []any{100 * time.Millisecond, 30 * time.Second, 2, 4096, 8}, []any{maxTick, OffsetFileEvery, slotCount, slotSize, len(encodeOffset(0))})
 }
 
-// COM-06: the hash spreads the partitions of one topic, and topics of one partition, over all
-// ticks.
+// COM-06: the hash spreads one topic's partitions, and single-partition topics, over all ticks.
 func TestTurnsSpread(t *testing.T) {
 	c := newCadence(time.Second, maxTick)
 	for name, key := range map[string]func(i int) Key{
@@ -80,8 +79,8 @@ func TestTurnsSpread(t *testing.T) {
 	}
 }
 
-// COM-03, COM-20..COM-23, COM-42: the first tick makes and primes the file inside the directory,
-// with its name, before it writes the window; later ticks write the window and sync nothing.
+// COM-03, COM-20..COM-23, COM-42: the first tick creates and primes the file, and syncs its
+// directory entry, before writing the window. Later ticks write the window without syncing.
 func TestFirstAndLaterTicks(t *testing.T) {
 	r := newRig(t, 1, nil)
 	r.c.schedule.turn = r.c.schedule.turnOf(part0(0)) + 2 // its turn is far away
@@ -106,7 +105,7 @@ func TestFirstAndLaterTicks(t *testing.T) {
 }
 
 // COM-05, COM-06, COM-08, COM-09, COM-13..COM-15: a partition written since its last writeout is
-// written out once an interval, on its turn; the roles flip; a quiet one is not synced.
+// written out once per interval, on its turn, and its slots swap roles. An idle one is not synced.
 func TestWriteoutTakesTurns(t *testing.T) {
 	r := newRig(t, 30, nil)
 	for range 20 { // prime them all
@@ -157,8 +156,8 @@ func TestSingleCadence(t *testing.T) {
 	}
 }
 
-// COM-07, Q-10: a write that waited an interval goes at the next tick whatever the turn, not
-// before.
+// COM-07, Q-10: a write that has waited a full interval is written out on the next tick, regardless
+// of its turn, and no sooner.
 func TestOverdue(t *testing.T) {
 	r := newRig(t, 1, nil)
 	k := part0(0)
@@ -172,7 +171,7 @@ func TestOverdue(t *testing.T) {
 	r.events = nil
 	for r.still.now.Sub(wrote) < time.Second {
 		notItsTurn()
-		r.ack(k, r.shards[k].Committed+1) // fresh writes do not make the oldest one younger
+		r.ack(k, r.shards[k].Committed+1) // newer writes do not reset the age of the oldest
 		r.tick()
 		require.Empty(t, all[WrittenOut](r))
 	}
@@ -184,8 +183,8 @@ func TestOverdue(t *testing.T) {
 	require.Less(t, out.Start.Sub(wrote), 1100*time.Millisecond, "D + T")
 }
 
-// COM-19: written by the tick at 0.3 s, the record survives a process crash from then on; written
-// out at 0.7 s, a power loss too.
+// COM-19: the record survives a process crash once the tick at 0.3 s has written it, and a power
+// loss once it is written out at 0.7 s.
 func TestWorkedExample(t *testing.T) {
 	r := newRig(t, 1, nil)
 	k := part0(0)
@@ -223,8 +222,8 @@ func TestWorkedExample(t *testing.T) {
 	require.Positive(t, kept)
 }
 
-// COM-16, BUG-102: after a failed writeout the anchor stands. The next tick writes the whole window
-// even without an ack, and only then does a sync count.
+// COM-16, BUG-102: a failed writeout leaves the anchor unchanged. The next tick rewrites the whole
+// window even without an ack, and only then is a sync trusted.
 func TestFailedWriteout(t *testing.T) {
 	for _, visible := range []bool{true, false} {
 		r := newRig(t, 1, nil)
@@ -261,8 +260,8 @@ func TestFailedWriteout(t *testing.T) {
 	}
 }
 
-// COM-21, COM-22, COM-61, MOV-06: a move's copy has slot 0 only; the prime extends it, anchors on
-// it, and the sequence goes on above.
+// COM-21, COM-22, COM-61, MOV-06: a file copied by a move has only slot 0. The prime extends the
+// file, anchors on that slot, and continues from its sequence number.
 func TestPrimeOfAMovesCopy(t *testing.T) {
 	r := newRig(t, 1, nil)
 	k := part0(0)
@@ -276,7 +275,7 @@ func TestPrimeOfAMovesCopy(t *testing.T) {
 	ops := r.log()
 	require.Equal(t, []string{
 		"write p0/consumer.ahead 4096+4096",
-		"write p0/consumer.ahead 0+512", // the newest record again, so that the sync is real
+		"write p0/consumer.ahead 0+512", // rewrites the newest record, so that the sync is not a no-op
 		"sync p0/consumer.ahead",
 		"syncdir p0",
 		"write p0/consumer.ahead 4096+512",
@@ -288,8 +287,8 @@ func TestPrimeOfAMovesCopy(t *testing.T) {
 	require.False(t, p.Created)
 }
 
-// COM-22, S-13: both slots valid, the newest in slot 1: the window is slot 0. A foreign slot is not
-// valid, an older format neither.
+// COM-22, S-13: if both slots are valid and slot 1 is newer, slot 0 becomes the window. Foreign
+// slots and older formats are invalid.
 func TestPrimeChoosesTheNewest(t *testing.T) {
 	for _, c := range []struct {
 		name   string
@@ -321,7 +320,7 @@ func slotBytes(identity, seq uint64, committed int64) []byte {
 	return encode(record{identity: identity, seq: seq, state: State{Committed: committed}})
 }
 
-// place puts a durable file into a partition's directory.
+// place writes a durable file in a partition's directory.
 func (r *rig) place(k Key, name string, data []byte) {
 	dir, err := r.root.OpenDir(r.path(k))
 	require.NoError(r.t, err)
@@ -329,9 +328,9 @@ func (r *rig) place(k Key, name string, data []byte) {
 	require.NoError(r.t, vfs.ReplaceFile(dir, name, data))
 }
 
-// COM-24, BUG-100, S-11: the newest slot is in the page cache of a dead process only. A power loss
-// at any operation of the prime and the window after it leaves a record no older than the durable
-// one.
+// COM-24, BUG-100, S-11: a crashed process left the newest slot only in the page cache. A power
+// loss at any operation of the prime or the following window write leaves a record at least as new
+// as the durable one.
 func TestPrimeAfterAProcessCrash(t *testing.T) {
 	r := newRig(t, 1, nil)
 	k := part0(0)
@@ -358,8 +357,8 @@ func TestPrimeAfterAProcessCrash(t *testing.T) {
 	r.images(k, func(s State) { require.Equal(t, int64(1), s.Committed, "the prime made it durable") })
 }
 
-// COM-25, BUG-128, Q-57: a failed prime writes no window in that tick, is tried again, and a tick
-// that tried one gives no warning however long it took.
+// COM-25, BUG-128, Q-57: a failed prime writes no window in that tick and is retried. A tick that
+// attempted a prime logs no warning, however long it took.
 func TestFailedPrime(t *testing.T) {
 	for _, kind := range []disk.OpKind{disk.OpCreate, disk.OpWrite, disk.OpSync, disk.OpSyncDir, disk.OpOpenDir, disk.OpStat} {
 		r := newRig(t, 1, nil)
@@ -390,8 +389,8 @@ func TestFailedPrime(t *testing.T) {
 	}
 }
 
-// D4: after a failed sync of a prime the retry does not believe a sync of the same pages: the
-// newest record reaches the disk under a new name.
+// D4: after a prime's sync fails, the retry does not trust another sync of the same pages. It
+// writes the newest record to a new file instead.
 func TestPrimeAfterItsSyncFailed(t *testing.T) {
 	r := newRig(t, 1, nil)
 	k := part0(0)
@@ -417,7 +416,8 @@ func TestPrimeAfterItsSyncFailed(t *testing.T) {
 	r.images(k, func(s State) { require.GreaterOrEqual(t, s.Committed, int64(1)) })
 }
 
-// COM-26, BUG-110: in-order acks alone make a consumer.ahead, also where only consumer.offset was.
+// COM-26, BUG-110: even in-order acks create consumer.ahead, including in a directory that had only
+// consumer.offset.
 func TestUpgrade(t *testing.T) {
 	r := newRig(t, 3, nil)
 	for i := range 3 {
@@ -475,8 +475,8 @@ func (r *rig) offset(k Key) int64 {
 	return v
 }
 
-// Q-03, BUG-132: a consumer.offset of a wrong size is replaced as a whole, so that no crash ever
-// shows a frontier that was never reached.
+// Q-03, BUG-132: a consumer.offset of the wrong size is replaced atomically, so that a crash never
+// exposes a frontier that was not reached.
 func TestOffsetFileWrongSizeIsReplaced(t *testing.T) {
 	for _, old := range [][]byte{nil, {}, {1}, {0, 0, 0, 0, 0, 0, 0, 9, 9}, make([]byte, 40)} {
 		r := newRig(t, 1, nil)
@@ -484,7 +484,7 @@ func TestOffsetFileWrongSizeIsReplaced(t *testing.T) {
 		if old != nil {
 			r.place(k, OffsetFile, old)
 		}
-		r.ack(k, 1) // the frontier is -1, so that a 0 would be a loss
+		r.ack(k, 1) // the frontier is -1, so reading 0 would lose a message
 		r.flush()
 		r.hook = func(op disk.Op) error {
 			r.images(k, func(s State) { require.Equal(t, State{Committed: -1, Ahead: []int64{1}}, s) })
@@ -516,7 +516,8 @@ func TestOffsetFileNeverRegresses(t *testing.T) {
 	require.Equal(t, int64(50), r.offset(k))
 }
 
-// The same if no window follows the prime, because the lease table is gone or its writes fail.
+// A higher consumer.offset is also preserved if no window write follows the prime, because the
+// lease table is gone or the writes fail.
 func TestOffsetFileWaitsForWindow(t *testing.T) {
 	for _, gone := range []bool{true, false} {
 		r := newRig(t, 1, nil)
@@ -542,9 +543,8 @@ func TestOffsetFileWaitsForWindow(t *testing.T) {
 	}
 }
 
-// COM-31, INV-10: after Close both files are exact and durable, also right after a power loss. That
-// includes partitions whose last ack came just before, partitions without an ack since an unclean
-// start, and partitions that failed once.
+// COM-31, INV-10: after Close both files are exact and survive an immediate power loss. This
+// includes partitions that were just acked, have had no ack since an unclean start, or failed once.
 func TestClose(t *testing.T) {
 	r := newRig(t, 6, func(o *Options) { o.MaxOpen = 2 })
 	for i := range 4 {
@@ -579,7 +579,7 @@ func TestClose(t *testing.T) {
 	require.Empty(t, r.c.schedule.dirty, "nothing is taken after the end")
 }
 
-// COM-31: the error of Close names the partitions that are not durable.
+// COM-31: Close's error names the partitions that are not durable.
 func TestCloseThatFails(t *testing.T) {
 	r := newRig(t, 3, nil)
 	for i := range 3 {
@@ -608,7 +608,7 @@ func TestCloseThatFails(t *testing.T) {
 	require.NoError(t, r.c.finish(), "a stranded partition without a shard has nothing to persist")
 }
 
-// removeDir takes a partition's directory away from its path, durably.
+// removeDir durably unlinks a partition's directory from its path.
 func (r *rig) removeDir(k Key) {
 	require.NoError(r.t, r.root.Rename(r.path(k), "gone-"+r.path(k)))
 	require.NoError(r.t, r.root.Sync())
@@ -633,9 +633,9 @@ func (r *rig) list(path string) (names []string) {
 	return names
 }
 
-// COM-33..COM-35, INV-32, BUG-114, S-15, S-16: descriptors stay below the limit, the least recently
-// written durable one goes first, and when none is durable one-off descriptors serve writes and
-// writeouts.
+// COM-33..COM-35, INV-32, BUG-114, S-15, S-16: open descriptors stay within the limit. The least
+// recently written durable partition is evicted first. If none is durable, writes and writeouts use
+// temporary descriptors.
 func TestDescriptors(t *testing.T) {
 	r := newRig(t, 5, func(o *Options) { o.MaxOpen = 2 })
 	held := func() (out []int) {
@@ -662,7 +662,7 @@ func TestDescriptors(t *testing.T) {
 	r.flush()
 	require.Equal(t, []int{0, 1}, held())
 
-	r.ack(part0(1), 1) // now 0 is the one written longest ago, and durable
+	r.ack(part0(1), 1) // 0 is now durable and least recently written
 	r.c.beginTick()
 	r.c.writeWindows()
 	r.ack(part0(2), 0)
@@ -671,7 +671,7 @@ func TestDescriptors(t *testing.T) {
 	evicted, _ := last[Evicted](r)
 	require.Equal(t, part0(0), evicted.Key)
 
-	r.ack(part0(0), 1) // 1 and 2 are not durable: neither may go
+	r.ack(part0(0), 1) // 1 and 2 are not durable, so neither may be evicted
 	r.ack(part0(3), 0)
 	r.c.writeWindows()
 	require.Equal(t, []int{1, 2}, held())
@@ -686,7 +686,7 @@ func TestDescriptors(t *testing.T) {
 	held()
 }
 
-// COM-34: whatever is written in whatever order, nothing is evicted that is not durable.
+// COM-34: only durable partitions are evicted, whatever the order of writes.
 func TestEvictionAtRandom(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	r := newRig(t, 12, func(o *Options) { o.MaxOpen = 3 })
@@ -729,8 +729,8 @@ func TestEvictionAtRandom(t *testing.T) {
 	}
 }
 
-// COM-43, COM-44, BUG-115, BUG-120: an evicted descriptor is opened again only where it leads to
-// the same file in the same directory; nothing is created.
+// COM-43, COM-44, BUG-115, BUG-120: an evicted file is reopened only if its path still resolves to
+// the same file in the same directory. Nothing is created.
 func TestReopenIsRefused(t *testing.T) {
 	for _, c := range []struct {
 		name   string
@@ -811,7 +811,7 @@ func TestReopenedIsConfirmedOnce(t *testing.T) {
 	require.Equal(t, []Abandoned{{Key: k}}, all[Abandoned](r))
 }
 
-// COM-48: an ordinary error after a descriptor was opened again asks for a check all the same.
+// COM-48: an ordinary error forces another identity check, even right after a reopen.
 func TestReopenedAndFailedIsCheckedAgain(t *testing.T) {
 	r := newRig(t, 2, func(o *Options) { o.MaxOpen = 1 })
 	k := part0(0)
@@ -855,8 +855,8 @@ func TestAbandonedUntilForget(t *testing.T) {
 	r.durable(k, 0)
 }
 
-// COM-45, BUG-122: a directory that is gone before the first prime makes the committer abandon the
-// partition. A directory that comes back at the path does not get the acks of the old lease table.
+// COM-45, BUG-122: the committer abandons a partition whose directory is gone before the first
+// prime. A directory that later appears at that path does not get the old lease table's acks.
 func TestGoneBeforePrime(t *testing.T) {
 	r := newRig(t, 1, nil)
 	k := part0(0)
@@ -870,8 +870,8 @@ func TestGoneBeforePrime(t *testing.T) {
 	require.Empty(t, r.list("p0"))
 }
 
-// INV-25, BUG-117: the state of a lease table that names its directory is never written into
-// another one, even if no prime came before the exchange.
+// INV-25, BUG-117: a lease table that identifies its directory never has its state written to
+// another one, even if the directory is swapped before the first prime.
 func TestStateNamesItsDirectory(t *testing.T) {
 	r := newRig(t, 1, nil)
 	k := part0(0)
@@ -882,7 +882,7 @@ func TestStateNamesItsDirectory(t *testing.T) {
 	require.Empty(t, r.list("p0"))
 	require.Len(t, all[Abandoned](r), 1)
 
-	// The directory also distinguishes a successor that was made before the Forget.
+	// The directory also distinguishes a successor created before Forget.
 	r.seed(k)
 	r.ack(k, 3)
 	r.flush()
@@ -893,7 +893,8 @@ func TestStateNamesItsDirectory(t *testing.T) {
 	r.durable(k, 0, 3)
 }
 
-// COM-38, BUG-118: a lease table with another identity ends the old state even before the Forget.
+// COM-38, BUG-118: a lease table with a different identity supersedes the old state, even before
+// Forget.
 func TestSuccessorBeforeForget(t *testing.T) {
 	r := newRig(t, 1, nil)
 	k := part0(0)
@@ -913,11 +914,11 @@ func TestSuccessorBeforeForget(t *testing.T) {
 	require.Equal(t, int64(-1), s.Committed)
 }
 
-// COM-41: the path leads elsewhere between pinning and opening: the file is dropped unused.
+// COM-41: if the directory is replaced between pinning and opening, the file is closed unused.
 func TestReplacedWhilePinned(t *testing.T) {
 	for _, at := range []disk.OpKind{disk.OpOpen, disk.OpCreate} {
 		r := newRig(t, 1, nil)
-		r.shards[part0(0)].Dir = vfs.ID{} // the shard does not help
+		r.shards[part0(0)].Dir = vfs.ID{} // the shard does not identify its directory
 		r.ack(part0(0), 0)
 		r.hook = func(op disk.Op) error {
 			if op.Kind == at {
@@ -931,7 +932,7 @@ func TestReplacedWhilePinned(t *testing.T) {
 		require.Len(t, all[Abandoned](r), 1)
 		require.Empty(t, r.list("p0"))
 	}
-	// The same while levelling.
+	// Likewise while updating consumer.offset.
 	r := newRig(t, 1, nil)
 	r.ack(part0(0), 0)
 	r.flush()
@@ -948,8 +949,8 @@ func TestReplacedWhilePinned(t *testing.T) {
 	require.NotContains(t, r.list("gone-p0"), OffsetFile)
 }
 
-// COM-47, COM-48, BUG-121, S-18: EIO of a stat is an ordinary error: reported, retried, and the
-// identities are checked again before anything is written.
+// COM-47, COM-48, BUG-121, S-18: EIO from stat is an ordinary error. It is reported and retried,
+// and identities are rechecked before the next write.
 func TestStatErrorDoesNotAbandon(t *testing.T) {
 	r := newRig(t, 1, nil)
 	k := part0(0)
@@ -979,8 +980,8 @@ func TestStatErrorDoesNotAbandon(t *testing.T) {
 	require.Len(t, all[Abandoned](r), 1)
 }
 
-// COM-36, INV-13, BUG-129, S-23: offsets that do not fit are delivered again after a crash, and
-// they are the highest ones.
+// COM-36, INV-13, BUG-129, S-23: if the offsets do not all fit, the highest are dropped and
+// redelivered after a crash.
 func TestOverflow(t *testing.T) {
 	r := newRig(t, 1, nil)
 	k := part0(0)
@@ -997,7 +998,8 @@ func TestOverflow(t *testing.T) {
 	require.Less(t, w.Stored, 3000)
 }
 
-// COM-37: without a lease table there is no write and no error, and the mark is gone.
+// COM-37: a partition without a lease table causes no write and no error, and its dirty mark is
+// cleared.
 func TestNoLeaseTableNoWrite(t *testing.T) {
 	r := newRig(t, 2, nil)
 	r.ack(part0(0), 0)
@@ -1013,8 +1015,8 @@ func TestNoLeaseTableNoWrite(t *testing.T) {
 	require.Empty(t, r.c.schedule.dirty)
 }
 
-// BUG-98: an ack that comes after the snapshot, while it is taken or written, is written by the
-// next tick.
+// BUG-98: an ack that misses the snapshot, because it arrives while the snapshot is being taken or
+// written, is written by the next tick.
 func TestAckDuringTick(t *testing.T) {
 	for _, where := range []string{"snapshot", "write", "sync"} {
 		r := newRig(t, 1, nil)
@@ -1046,8 +1048,8 @@ func TestAckDuringTick(t *testing.T) {
 	}
 }
 
-// COM-39, COM-38, BUG-118: a forget while the snapshot is being taken: the snapshot is not written.
-// An ack of the successor that came before the forget is not forgotten.
+// COM-39, COM-38, BUG-118: a Forget during a snapshot discards the snapshot, but not an earlier ack
+// on the successor.
 func TestForgetDuringSnapshot(t *testing.T) {
 	r := newRig(t, 1, nil)
 	k := part0(0)
@@ -1074,7 +1076,7 @@ func TestForgetDuringSnapshot(t *testing.T) {
 	r.durable(k, -1, 2)
 }
 
-// The same during the snapshot for a prime: no file is made for a dropped lease table.
+// A Forget during a prime's snapshot creates no file for the dropped lease table.
 func TestForgetDuringPrime(t *testing.T) {
 	r := newRig(t, 1, nil)
 	k := part0(0)
@@ -1093,7 +1095,7 @@ func TestForgetDuringPrime(t *testing.T) {
 	require.Empty(t, r.c.schedule.files)
 }
 
-// COM-61: a fresh prime after a Forget continues the sequence of the file.
+// COM-61: a new prime after Forget continues from the file's sequence number.
 func TestSequenceContinuesAfterForget(t *testing.T) {
 	r := newRig(t, 1, nil)
 	k := part0(0)
@@ -1114,7 +1116,7 @@ func TestSequenceContinuesAfterForget(t *testing.T) {
 	}
 }
 
-// COM-62: one partition's error neither stops the others nor makes its own changes clean.
+// COM-62: one partition's error does not block the others, and that partition stays dirty.
 func TestErrorsAreIsolated(t *testing.T) {
 	r := newRig(t, 3, nil)
 	for i := range 3 {
@@ -1134,8 +1136,7 @@ func TestErrorsAreIsolated(t *testing.T) {
 	require.Equal(t, int64(1), r.recovered(part0(1)).Committed)
 }
 
-// A window write that tears the page cache is not made durable as an anchor before it was written
-// again.
+// A window torn in the page cache must be rewritten before it is synced and becomes the anchor.
 func TestTornWriteNeverFlips(t *testing.T) {
 	r := newRig(t, 1, nil)
 	k := part0(0)
@@ -1162,8 +1163,9 @@ func (r *rig) writeoutDue(k Key, want bool) {
 	require.Equal(r.t, want, p.due(r.still.now.Add(time.Hour), time.Second, true))
 }
 
-// COM-46, COM-52, COM-55: the texts, and their rates. COM-53: ticks that primed do not count.
-// COM-54: after a long tick the next starts at once. COM-56: the two do not silence each other.
+// COM-46, COM-52, COM-55: warning texts and rate limits. COM-53: ticks that primed are exempt.
+// COM-54: after a long tick the next starts immediately. COM-56: the two warnings do not suppress
+// each other.
 func TestWarnings(t *testing.T) {
 	require.Equal(t, "consumer offset commits cannot keep to their interval: persisted offsets lag acks by about the flush time", TickLateText)
 	require.Equal(t, "consumer offsets wait longer than their durability interval for a device flush: a power loss would redeliver more acks than it promises", WriteoutLateText)
@@ -1205,7 +1207,7 @@ func TestWarnings(t *testing.T) {
 	require.Equal(t, 1, waits[0].Partitions)
 }
 
-// COM-54: T after the start of a tick, or at once.
+// COM-54: the next tick starts T after the previous one started, or immediately if that has passed.
 func TestNextTick(t *testing.T) {
 	c := newCadence(time.Second, maxTick)
 	at := func(ms int64) env.Instant { return env.Instant(ms * int64(time.Millisecond)) }
@@ -1214,8 +1216,8 @@ func TestNextTick(t *testing.T) {
 	require.Equal(t, at(170), c.next(at(0), at(170)))
 }
 
-// after an unclean start a resync makes the state files of a partition durable within an
-// interval, with a lease table or without one, spread over the turns.
+// after an unclean start, a resync makes each partition's state files durable within an
+// interval, whether or not it has a lease table. Resyncs are spread over the turns.
 func TestResync(t *testing.T) {
 	for _, alive := range []bool{true, false} {
 		r := newRig(t, 20, nil)
@@ -1265,7 +1267,7 @@ func TestResyncWithoutAFile(t *testing.T) {
 }
 
 // REC-03, REC-10, REC-11, COM-32, BUG-111: recovery takes the larger frontier, drops the offsets
-// that it has passed, and moves it over those that follow it.
+// that it covers, and advances it over those that directly follow it.
 func TestRecover(t *testing.T) {
 	type want struct {
 		committed int64
@@ -1339,7 +1341,8 @@ func TestRecoverReportsErrors(t *testing.T) {
 	}
 }
 
-// Q-04, BUG-150: after a clamp, Reseed leaves nothing that a later crash could take for settled.
+// Q-04, BUG-150: after a clamp, Reseed leaves nothing that a later recovery could mistake for
+// settled.
 func TestReseed(t *testing.T) {
 	r := newRig(t, 1, nil)
 	k := part0(0)
@@ -1352,7 +1355,7 @@ func TestReseed(t *testing.T) {
 	require.True(t, report.Clamped)
 	require.Equal(t, 1, report.Discarded)
 	require.Equal(t, int64(7), report.Frontier)
-	r.hook = func(disk.Op) error { // a crash in between clamps again: never below, never lost
+	r.hook = func(disk.Op) error { // a crash midway clamps again, never lower and without loss
 		r.images(k, func(s State) { require.GreaterOrEqual(t, s.Committed, int64(3)) })
 		return nil
 	}
@@ -1362,8 +1365,7 @@ func TestReseed(t *testing.T) {
 	require.Equal(t, int64(3), r.offset(k))
 }
 
-// An operator sees the content of each slot, the winning one, and the reason why the other one
-// lost.
+// ReadSlots shows an operator each slot's contents, which slot wins, and why the other lost.
 func TestReadSlots(t *testing.T) {
 	r := newRig(t, 1, nil)
 	dir, err := r.root.OpenDir("p0")

@@ -28,8 +28,8 @@ func (d *swappingDir) OpenWithin(dir, base string) (vfs.File, vfs.ID, error) {
 	return d.Dir.(vfs.Walker).OpenWithin(dir, base)
 }
 
-// COM-41: consumer.offset is overwritten at once only when it was found in the directory of the
-// prime, and the path still leads there.
+// COM-41: consumer.offset is overwritten in place only if it was found in the primed directory and
+// the path still resolves to that directory.
 func TestOffsetFileWhileDirectoryIsSwapped(t *testing.T) {
 	path := t.TempDir()
 	root, err := vfs.OS{}.OpenRoot(path, false)

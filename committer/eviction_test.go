@@ -9,12 +9,11 @@ import (
 	"narad/env/vfs"
 )
 
-// unusedFile is an open file that is never called.
+// unusedFile is a placeholder for an open file. Its methods are never called.
 type unusedFile struct{ vfs.File }
 
-// COM-34: the evicted descriptor is always that of the partition written longest ago, among those
-// that may be closed. There is one exactly when any may be closed, and the memory for all others is
-// bounded.
+// COM-34: the victim is always the least recently written of the evictable partitions, and there is
+// one if and only if any is evictable. Memory for all other entries is bounded.
 func TestVictims(t *testing.T) {
 	took, swept := 0, false
 	for seed := range uint64(20) {
@@ -25,11 +24,11 @@ func TestVictims(t *testing.T) {
 			parts[i] = &consumerFile{key: part0(i)}
 			r.files[part0(i)] = parts[i]
 		}
-		often := 1 + rng.IntN(300) // a victim is needed each so many steps
+		often := 1 + rng.IntN(300) // higher values make evictions rarer
 		for range 5000 {
 			p, before := parts[rng.IntN(len(parts))], len(r.evictions.entries)
 			switch what := rng.IntN(10); {
-			case what == 0 && rng.IntN(20) == 0: // forgotten, and a successor
+			case what == 0 && rng.IntN(20) == 0: // forgotten and replaced by a successor
 				r.forget(p.key)
 				fresh := &consumerFile{key: p.key}
 				parts[p.key.Partition], r.files[p.key] = fresh, fresh
@@ -42,7 +41,7 @@ func TestVictims(t *testing.T) {
 					took++
 					r.takeHandle(victim)
 				}
-			case what == 2 && rng.IntN(often) == 0: // taken for one that may be closed, and kept after all
+			case what == 2 && rng.IntN(often) == 0: // chosen as a victim, but then kept
 				victim := r.evictions.take()
 				require.Same(t, longestAgo(parts), victim)
 				if victim != nil {
@@ -79,8 +78,8 @@ func longestAgo(parts []*consumerFile) (victim *consumerFile) {
 	return victim
 }
 
-// COM-39, COM-45: the committer leaves a partition alone that is being forgotten, was forgotten, or
-// is abandoned.
+// COM-39, COM-45: the committer does not touch a partition that is being forgotten, was forgotten,
+// or is abandoned.
 func TestWithFile(t *testing.T) {
 	r := newRig(t, 1, nil)
 	k := part0(0)
@@ -107,8 +106,8 @@ func TestWithFile(t *testing.T) {
 	require.False(t, done())
 }
 
-// COM-34: a partition that was primed, and had no window write because its lease table was dropped,
-// can lose its descriptor to others.
+// COM-34: a primed partition can be evicted even if its lease table was dropped before any window
+// write.
 func TestPrimedOnlyMakesRoom(t *testing.T) {
 	r := newRig(t, 2, func(o *Options) { o.MaxOpen = 1 })
 	r.ack(part0(0), 0)

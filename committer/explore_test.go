@@ -10,7 +10,7 @@ import (
 	"narad/sim/disk"
 )
 
-// offsets is a set of the offsets 0, 1 and 2.
+// offsets is a subset of the offsets 0, 1 and 2.
 type offsets uint8
 
 const allOffsets offsets = 1<<3 - 1
@@ -27,29 +27,29 @@ func setOf(s State) (o offsets) {
 
 func (o offsets) in(p offsets) bool { return o&^p == 0 }
 
-// system is one partition with its committer, its disk, and the rules that must hold.
+// system is one partition with its committer, its disk and its invariants.
 type system struct {
 	*rig
 	k     Key
-	check bool // look at all crash images of the operations to come
+	check bool // check every crash image of subsequent operations
 
-	// identity of the directory at the path and of the shard that will be made from it
+	// identity of the directory at the path, and of the next shard seeded from it
 	incarnation uint64
-	acked       offsets // by clients, of this incarnation
+	acked       offsets // acked by clients in this incarnation
 	durable     offsets // what the last successful writeout or prime made durable
 	cached      offsets // what the last successful window write put into the page cache
 	window      offsets // in the window
-	anchor      int     // slot that must not be written, -1: none
-	primed      bool    // since the start or the forget
-	stale       bool    // the path does not lead to the live shard's directory
-	gone        bool    // the path leads nowhere
+	anchor      int     // slot that must not be written, or -1
+	primed      bool    // since startup or the last Forget
+	stale       bool    // the path does not resolve to the live shard's directory
+	gone        bool    // the path does not exist
 	retired     int
-	// a sync failed since the power went last: pages may be clean and not on the disk
+	// a sync has failed since the last power loss, so clean pages may not be on disk
 	lostPages bool
 
-	changes  int    // of the disk
-	lookedAt look   // when the images were enumerated last
-	views    []view // what they show of the partition
+	changes  int    // number of changes to the disk
+	lookedAt look   // when the images were last enumerated
+	views    []view // the partition as seen in each image
 	images   int
 }
 
@@ -60,7 +60,7 @@ func newSystem(t testing.TB) *system {
 	return s
 }
 
-// onEvent follows the shadow of the disk that the invariants are stated in.
+// onEvent updates the shadow state that the invariants refer to.
 func (s *system) onEvent(v Event) {
 	switch v := v.(type) {
 	case Primed:
@@ -83,7 +83,7 @@ func (s *system) onEvent(v Event) {
 	}
 }
 
-// beforeOp looks at the world before an operation changes it.
+// beforeOp checks the state before an operation changes it.
 func (s *system) beforeOp(op disk.Op) error {
 	if op.Kind == disk.OpWrite && op.Path == "p0/consumer.ahead" && s.primed && int64(s.anchor) == op.Off/slotSize {
 		s.failf("COM-14: write to the anchor")
@@ -100,14 +100,14 @@ func (s *system) beforeOp(op disk.Op) error {
 	return nil
 }
 
-// operator makes the changes that do not come from the committer. Hooks do not see them.
+// operator returns a directory for changes made outside the committer. It bypasses the hooks.
 func (s *system) operator() vfs.Dir {
 	root, err := disk.FS(s.rig.disk).OpenRoot("/", false)
 	require.NoError(s.t, err)
 	return root
 }
 
-// makeShard reads the state files as they can be read now.
+// makeShard seeds a shard from the current contents of the state files.
 func (s *system) makeShard() {
 	if s.gone {
 		require.NoError(s.t, s.operator().Mkdir("p0"))
@@ -145,8 +145,7 @@ func (s *system) restart() {
 	s.c.Resync(s.k)
 }
 
-// die lets every operation from the n-th changing one on have no effect, as if the process were
-// dead.
+// die simulates a crash by turning the n-th mutating operation and all later ones into no-ops.
 func (s *system) die(n int) {
 	s.rig.hook = func(op disk.Op) error {
 		if op.Kind.Changes() {
@@ -159,7 +158,7 @@ func (s *system) die(n int) {
 	}
 }
 
-// fail lets the first operation of a kind fail.
+// fail makes the first operation of the given kind fail.
 func (s *system) fail(kind disk.OpKind, effect func(op disk.Op) error) {
 	armed := true
 	s.rig.hook = func(op disk.Op) error {
@@ -179,13 +178,13 @@ func (s *system) failf(format string, args ...any) {
 func (s *system) part() *consumerFile { return s.c.schedule.files[s.k] }
 
 func (s *system) tickOnly() bool {
-	s.c.schedule.turn = s.c.schedule.turnOf(s.k) // what is touched goes at once
+	s.c.schedule.turn = s.c.schedule.turnOf(s.k) // make this tick the partition's turn
 	s.c.beginTick()
 	s.c.writeWindows()
 	return true
 }
 
-// action is a step; it reports false when it makes no sense here.
+// action is one step. It reports false if it does not apply in the current state.
 type action struct {
 	name string
 	do   func(s *system) bool

@@ -17,25 +17,23 @@ import (
 	"narad/sim/disk"
 )
 
-// view is the part of a disk image that belongs to the partition: everything by which a later
-// process could distinguish it.
+// view is the partition's part of a disk image: everything that a later process could observe.
 type view struct {
-	gone       bool // the path leads nowhere
+	gone       bool // the path does not exist
 	ahead      int64
-	tmp        [2]int64 // sizes of what replaces consumer.ahead and consumer.offset, -1: not there
+	tmp        [2]int64 // temp file sizes for consumer.ahead and consumer.offset; -1 if absent
 	slot       [slotCount]slotView
 	offset     int64
 	offsetKind uint8 // 0 absent, 1 a frontier, 2 unusable
 }
 
 type slotView struct {
-	kind     uint8 // 0 blank, 1 a record, 2 of another identity, 3 unusable
+	kind     uint8 // 0 blank, 1 a record, 2 foreign, 3 unusable
 	sequence uint64
 	settled  offsets
 }
 
-// look notes the time of the last enumeration of images, so that it is not repeated before a
-// change.
+// look records when images were last enumerated, to skip the work until something changes.
 type look struct {
 	changes     int
 	durable     offsets
@@ -48,7 +46,7 @@ type look struct {
 func (s *system) lookAtImages() {
 	now := look{s.changes, s.durable, s.stale, s.gone, s.incarnation, s.rig.disk}
 	if now == s.lookedAt {
-		return // acks were added at most, and what an image holds is settled still
+		return // at most acks were added, so whatever an image holds is still settled
 	}
 	s.lookedAt = now
 	s.views = s.views[:0]
@@ -130,7 +128,7 @@ func slotViewOf(r SlotReport) slotView {
 	return slotView{kind: 2}
 }
 
-// hasher is FNV-1a by words.
+// hasher is word-wise FNV-1a.
 type hasher uint64
 
 func (h *hasher) add(words ...uint64) {
@@ -150,9 +148,9 @@ func (h *hasher) flags(bits ...bool) {
 	h.add(w)
 }
 
-// canon writes states in a normal form. States that differ only by the numbers that the sequence
-// happens to have, or by which of the two slots is which, have the same future: code compares
-// sequences, adds one to the highest, and treats the slots alike.
+// canon writes states in canonical form. States that differ only in absolute sequence numbers, or
+// by swapping the slots, behave identically, because the code only compares sequence numbers,
+// increments the highest, and treats the slots symmetrically.
 type canon struct {
 	sequences []uint64
 	swap      bool
@@ -201,11 +199,11 @@ func (c *canon) sum(views []view) (sum uint64) {
 	return sum
 }
 
-// fingerprint distinguishes states by everything that can matter later: the visible disk now and in
-// every image, the committer's roles, and the knowledge of the oracle.
+// fingerprint hashes everything that can affect later behavior: the visible disk, every crash
+// image, the committer's roles and the oracle's state.
 func (s *system) fingerprint() uint64 {
 	visible, _ := s.viewOf(s.rig.disk)
-	var synced []view // pages that are clean and lost: the same images now, others after a sync
+	var synced []view // lost clean pages leave the same images now, but different ones after a sync
 	if s.lostPages && !s.gone {
 		synced = s.afterSync()
 	}
@@ -305,7 +303,7 @@ func (s *system) clone(t testing.TB) *system {
 	}
 	for i := range to.dirty {
 		p := to.dirty[i].p
-		// forgotten since; systems of other goroutines share nothing with this one
+		// Copy a forgotten partition too, so that systems on different goroutines share nothing.
 		if twins[p] == nil && p != nil {
 			gone := *p
 			twins[p] = &gone
@@ -315,18 +313,18 @@ func (s *system) clone(t testing.TB) *system {
 	return &c
 }
 
-// step is an action with all the ways it can go.
+// step is an action with all of its variants.
 type step struct {
 	name string
 	ways func(s *system) []func(s *system) bool
 }
 
-// one is a step that goes one way.
+// one returns a step with a single variant.
 func one(do func(s *system) bool) func(*system) []func(*system) bool {
 	return func(*system) []func(*system) bool { return []func(*system) bool{do} }
 }
 
-// ackAhead settles any one offset that is not the lowest unsettled.
+// ackAhead settles any single offset other than the lowest unsettled one.
 func ackAhead(s *system) (ways []func(*system) bool) {
 	live := s.shards[s.k]
 	if live == nil {
@@ -359,8 +357,8 @@ func prime(s *system) bool {
 	return true
 }
 
-// crashes kill the process between two operations, or within a tick or a level before one of their
-// changes.
+// crashes kill the process between two operations, or before any disk change during a tick or a
+// consumer.offset update.
 func crashes(s *system) []func(*system) bool {
 	ways := []func(*system) bool{func(s *system) bool { s.rig.disk.ProcessCrash(); s.restart(); return true }}
 	for n := 1; n <= 4; n++ {
@@ -372,12 +370,12 @@ func crashes(s *system) []func(*system) bool {
 	return ways
 }
 
-// powerLosses go on with each of the images.
+// powerLosses continue from each possible image.
 func powerLosses(s *system) (ways []func(*system) bool) {
 	for img := range s.rig.disk.Crashes(0) {
 		ways = append(ways, func(s *system) bool {
 			s.rig.disk = img
-			s.cached = 0 // its loss was judged on the image
+			s.cached = 0 // any loss was already checked on the image
 			s.lostPages = false
 			s.changes++
 			s.restart()
@@ -412,7 +410,7 @@ func actionNamed(name string) func(*system) bool {
 	return actions[slices.IndexFunc(actions, func(a action) bool { return a.name == name })].do
 }
 
-// many are finer actions, with more failures, tried up to a smaller length.
+// many returns finer-grained actions with more failures, which are explored to a smaller depth.
 func many() (steps []step) {
 	for _, a := range actions {
 		steps = append(steps, step{a.name, one(a.do)})
@@ -420,19 +418,18 @@ func many() (steps []step) {
 	return append(steps, step{"power loss", powerLosses})
 }
 
-// way is one way of one step.
+// way identifies one variant of one step.
 type way struct{ step, way uint8 }
 
-// explorer walks all sequences of steps, breadth first. States that have the same fingerprint are
-// one, reached by several sequences.
+// explorer walks all sequences of steps, breadth first, merging states with the same fingerprint.
 type explorer struct {
 	t       *testing.T
 	steps   []step
-	unmixed bool // go on from every sequence, whatever state it leads to
+	unmixed bool // extend every sequence, without merging states
 
 	mu     sync.Mutex // guards the fields below
 	seen   map[uint64]int32
-	next   [][]int32 // by state: where each way leads
+	next   [][]int32 // by state: the successor for each variant
 	moves  int
 	images int
 	byStep []int
@@ -456,7 +453,7 @@ type witness struct {
 	path  []way
 }
 
-// Helper is on every path of every check, and slow.
+// Helper is a no-op, because every check calls it and the real one is slow.
 func (w *witness) Helper() {}
 
 func (w *witness) Errorf(format string, args ...any) {
@@ -478,7 +475,7 @@ func (x *explorer) add(fingerprint uint64) (id int32, fresh bool) {
 	return id, !known
 }
 
-// from returns the state after a sequence of steps by name, each going its first way.
+// from returns the state after a sequence of named steps, taking the first variant of each.
 func (x *explorer) from(text string) node {
 	w := &witness{T: x.t, steps: x.steps}
 	s := newSystem(w)
@@ -508,8 +505,7 @@ func (x *explorer) run(root node, depth int) {
 	}
 }
 
-// expand takes every step from every node, on all cores. It returns the new states, if they are to
-// be kept.
+// expand takes every step from every node, in parallel. If keep is set, it returns the new states.
 func (x *explorer) expand(level []node, keep bool) (fresh []node) {
 	var group sync.WaitGroup
 	var next atomic.Int64
@@ -534,7 +530,7 @@ func (x *explorer) expand(level []node, keep bool) (fresh []node) {
 
 func compareWays(a, b way) int { return int(a.step)<<8 + int(a.way) - int(b.step)<<8 - int(b.way) }
 
-// leave takes every way of every step from n.
+// leave takes every variant of every step from n.
 func (x *explorer) leave(n *node, found func(node)) {
 	for i, st := range x.steps {
 		for k, do := range st.ways(n.state) {
@@ -563,7 +559,7 @@ func (x *explorer) leave(n *node, found func(node)) {
 	}
 }
 
-// sequences counts the sequences of 1 to depth steps from a state, each way of a step for itself.
+// sequences counts the sequences of 1 to depth steps from a state, counting variants separately.
 func (x *explorer) sequences(from int32, depth int) (total uint64) {
 	reached := map[int32]uint64{from: 1}
 	for range depth {
@@ -580,9 +576,9 @@ func (x *explorer) sequences(from int32, depth int) (total uint64) {
 }
 
 // INV-08 (what a window write put into the page cache), INV-10, INV-11, INV-12, INV-25,
-// COM-14..COM-18, COM-20..COM-25, COM-31, COM-37..COM-45: every sequence of seven of the twelve
-// actions over three offsets, each in every way it can go, with every admissible image of a power
-// loss before each operation that changes the disk and after each action.
+// COM-14..COM-18, COM-20..COM-25, COM-31, COM-37..COM-45: runs every sequence of seven of the
+// twelve actions, in all variants, over three offsets. Every possible power-loss image is checked
+// before each disk change and after each action.
 func TestEverySequence(t *testing.T) {
 	d := testsize.Pick(3, 5, 7, 9)
 	x := newExplorer(t, twelve)
@@ -617,8 +613,8 @@ func TestMergedStatesAreEquivalent(t *testing.T) {
 	t.Logf("length %d: %d moves merged, %d not", d, merged.moves, unmixed.moves)
 }
 
-// roots are sequences to go on from: a bug of the prime or the flip shows only some steps after
-// these.
+// roots are prefixes to explore from, because a bug in the prime or the flip only shows a few steps
+// after them.
 var roots = []string{
 	"",
 	"ack lowest; tick; writeout; ack highest; tick",
@@ -626,8 +622,8 @@ var roots = []string{
 	"ack lowest; tick; writeout; ack lowest; tick; writeout; level; ack highest",
 }
 
-// The same with finer actions: failures of single operations, deaths of the process within them, a
-// directory removed.
+// Like TestEverySequence, with finer-grained actions: single operations that fail, crashes during
+// them, and a removed directory.
 func TestEverySequenceWithFailures(t *testing.T) {
 	d := testsize.Pick(1, 2, 4, 6)
 	x := newExplorer(t, many())

@@ -14,13 +14,13 @@ import (
 	"narad/sim/disk"
 )
 
-// drives lets the disk of a rig be two, each with a cache that only FlushDevice empties: partitions
-// with an even number are on device 1, the others on device 2.
+// drives splits a rig's disk into two devices, each with a cache that only FlushDevice empties.
+// Even partitions are on device 1, odd ones on device 2.
 type drives struct {
 	r       *rig
 	handed  map[uint64][]handedTo
 	flushes map[uint64]int
-	broken  map[uint64]bool // flushes of the device fail, and what it held is lost
+	broken  map[uint64]bool // the device's flushes fail and lose its cache
 	handing int             // calls of SyncToDevice
 	before  func(device uint64)
 }
@@ -44,7 +44,7 @@ func onDrives(t testing.TB, partitions int, change func(o *Options)) (*rig, *dri
 	return r, d
 }
 
-// on makes the drives those of the disk of r, with nothing in their caches.
+// on attaches the drives to r's disk, with empty caches.
 func (d *drives) on(r *rig) {
 	*d = drives{r: r, handed: map[uint64][]handedTo{}, flushes: map[uint64]int{}, broken: map[uint64]bool{}, before: d.before}
 	for _, s := range r.shards { // order-free: all get the same
@@ -52,7 +52,7 @@ func (d *drives) on(r *rig) {
 	}
 }
 
-// deviceOf is the device of a path below the root.
+// deviceOf returns the device of a path below the root.
 func deviceOf(path string) uint64 {
 	var partition uint64
 	if n, _ := fmt.Sscanf(path, "p%d", &partition); n == 0 {
@@ -152,8 +152,8 @@ func (f driveFile) SyncToDevice() error {
 
 func (f driveFile) FlushDevice() error { return f.d.flush(deviceOf(f.path)) }
 
-// COM-05, COM-27, COM-59: the primes and the writeouts of a tick are synced file by file, and each
-// device is flushed once.
+// COM-05, COM-27, COM-59: a tick syncs its primes and writeouts file by file, and flushes each
+// device once.
 func TestOneFlushForEachDevice(t *testing.T) {
 	r, d := onDrives(t, 6, nil)
 	for i := range 6 {
@@ -183,8 +183,7 @@ func TestOneFlushForEachDevice(t *testing.T) {
 	require.Equal(t, map[uint64]int{1: 1, 2: 1}, d.flushes, "six writeouts share a flush for each device")
 }
 
-// COM-15, COM-58 (BUG-104): nothing flips, and nothing counts as durable, before the flush of its
-// device.
+// COM-15, COM-58 (BUG-104): nothing flips or counts as durable until its device is flushed.
 func TestFlipWaitsForTheFlush(t *testing.T) {
 	r, d := onDrives(t, 1, nil)
 	r.ack(part0(0), 0)
@@ -211,8 +210,8 @@ func TestFlipWaitsForTheFlush(t *testing.T) {
 	r.durable(part0(0), 1)
 }
 
-// COM-16, COM-59, COM-62: a failed flush fails the partitions of its device and no others. Their
-// roles do not swap, and the whole window is written again.
+// COM-16, COM-59, COM-62: a failed flush fails only the partitions on that device. Their slots do
+// not swap roles, and the whole window is rewritten.
 func TestFailedFlushFailsItsDevice(t *testing.T) {
 	r, d := onDrives(t, 4, func(o *Options) { o.Interval = 100 * time.Millisecond })
 	for i := range 4 {
@@ -251,7 +250,7 @@ func TestFailedFlushFailsItsDevice(t *testing.T) {
 	}
 }
 
-// COM-25, COM-58: a prime whose device does not flush lets no window be written; the next tick
+// COM-25, COM-58: if a prime's device fails to flush, no window is written, and the next tick
 // primes a new file.
 func TestPrimeWaitsForTheFlush(t *testing.T) {
 	r, d := onDrives(t, 2, nil)
@@ -279,8 +278,8 @@ func TestPrimeWaitsForTheFlush(t *testing.T) {
 	require.NoError(t, r.c.finish())
 }
 
-// COM-39, COM-58: a partition that is forgotten between its sync and the flush neither flips nor
-// keeps the others from it.
+// COM-39, COM-58: a partition forgotten between its sync and the flush does not flip, and does not
+// stop the others from flipping.
 func TestForgetBeforeTheFlush(t *testing.T) {
 	r, d := onDrives(t, 3, func(o *Options) { o.Interval = 100 * time.Millisecond })
 	for _, i := range []int{0, 2} {
@@ -304,9 +303,9 @@ func TestForgetBeforeTheFlush(t *testing.T) {
 	r.durable(part0(2), 1)
 }
 
-// INV-08, INV-11, COM-58, COM-59: whatever is acked, flushed, broken, crashed and cut off, on two
-// drives with caches, recovery finds nothing that was not acked and all that the last successful
-// writeout or prime held.
+// INV-08, INV-11, COM-58, COM-59: under any sequence of acks, flushes, failures, crashes and power
+// losses on two caching drives, recovery finds only acked offsets, including all those in the last
+// successful writeout or prime.
 func TestTwoDrives(t *testing.T) {
 	flushed := 0
 	rapid.Check(t, func(rt *rapid.T) {

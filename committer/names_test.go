@@ -21,8 +21,8 @@ func (r *rig) losingNames() {
 	}
 }
 
-// D4, COM-25: a process died after the sync of a new consumer.ahead's name had failed. The next
-// process sees the file, and a successful sync of the directory then proves nothing.
+// D4, COM-25: a process died after failing to sync a new consumer.ahead's directory entry. The next
+// process sees the file, but a successful directory sync then proves nothing.
 func TestPrimeAfterALostName(t *testing.T) {
 	r := newRig(t, 1, nil)
 	k := part0(0)
@@ -37,8 +37,8 @@ func TestPrimeAfterALostName(t *testing.T) {
 	r.durable(k, 0)
 }
 
-// D4: a prime failed before its sync of the directory and left a name, and the sync of another task
-// lost it.
+// D4: a prime failed before its directory sync, and another task's failed sync lost the entry that
+// it left.
 func TestPrimeAfterAnotherTaskLostItsName(t *testing.T) {
 	r := newRig(t, 1, nil)
 	k := part0(0)
@@ -54,7 +54,7 @@ func TestPrimeAfterAnotherTaskLostItsName(t *testing.T) {
 	r.durable(k, 0)
 }
 
-// D4, COM-28: a consumer.offset whose name is not known to be durable is put in place once more.
+// D4, COM-28: consumer.offset is recreated if its directory entry is not known to be durable.
 func TestOffsetFileAfterLostName(t *testing.T) {
 	r := newRig(t, 1, nil)
 	k := part0(0)

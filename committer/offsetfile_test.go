@@ -9,7 +9,7 @@ import (
 	"narad/sim/disk"
 )
 
-// seconds is how many ticks they take.
+// seconds is the number of ticks per second.
 const seconds = 10
 
 // offsetWrites returns the frontiers written to k's consumer.offset, and whether each was synced.
@@ -23,7 +23,7 @@ func (r *rig) offsetWrites(k Key) (frontiers []int64, durable []bool) {
 	return frontiers, durable
 }
 
-// lasting requires consumer.offset to say v whatever a power loss leaves.
+// lasting requires consumer.offset to hold v after any power loss.
 func (r *rig) lasting(k Key, v int64) {
 	r.t.Helper()
 	for img := range r.disk.Crashes(0) {
@@ -61,7 +61,7 @@ func TestOffsetFileSyncedWhenQuiet(t *testing.T) {
 	require.Equal(t, []bool{false, false, false}, durable)
 	require.Zero(t, syncs)
 
-	r.ticks(32 * seconds) // it trailed, and is brought level
+	r.ticks(32 * seconds) // it was lagging, and catches up
 	frontiers, durable := r.offsetWrites(k)
 	require.Equal(t, next-1, frontiers[3])
 	require.False(t, durable[3])
@@ -76,14 +76,14 @@ func TestOffsetFileSyncedWhenQuiet(t *testing.T) {
 	r.ticks(100 * seconds)
 	require.Len(t, all[OffsetFileWritten](r), 5)
 
-	use(40 * seconds) // beginning again
+	use(40 * seconds) // busy again
 	_, durable = r.offsetWrites(k)
 	require.False(t, durable[len(durable)-1])
 	require.NoError(t, r.c.finish())
 	r.lasting(k, next-1)
 }
 
-// COM-31, INV-10: Close also syncs a consumer.offset that was up to date already.
+// COM-31, INV-10: Close syncs consumer.offset even if it was already up to date.
 func TestCloseSyncsCurrentOffsetFile(t *testing.T) {
 	r := newRig(t, 3, nil)
 	for i := range 3 {
@@ -178,8 +178,8 @@ func TestMarkDuringThePrime(t *testing.T) {
 	require.False(t, r.c.Exact(k))
 }
 
-// Exact is false from a mark on until all that follows from it is on the disk, whether or not the
-// partition was primed before the mark.
+// Exact is false from a mark until all resulting writes are durable, whether or not the partition
+// was already primed.
 func TestExact(t *testing.T) {
 	r := newRig(t, 1, nil)
 	k := part0(0)

@@ -104,9 +104,9 @@ func TestRealFS(t *testing.T) {
 	}
 }
 
-// COM-28, COM-29, COM-41, COM-45: on the real file system consumer.offset is made once and
-// overwritten in place from then on; a wrong size is replaced, and neither a directory in the place
-// of the primed one nor a link is written to.
+// COM-28, COM-29, COM-41, COM-45: on the real file system, consumer.offset is created once and then
+// overwritten in place. A file of the wrong size is replaced. Nothing is written through a link, or
+// to a directory that replaced the primed one.
 func TestOffsetFileOnRealFS(t *testing.T) {
 	path := t.TempDir()
 	root, err := vfs.OS{}.OpenRoot(path, false)

@@ -47,8 +47,8 @@ func (s *shard) ack(offset int64) {
 	}
 }
 
-// rig is a committer without its task, on a simulated disk with partitions t/0, t/1 … in
-// directories p0, p1 …
+// rig is a committer without a background task, on a simulated disk that has partitions t/0, t/1, …
+// in directories p0, p1, …
 type rig struct {
 	t      testing.TB
 	still  *still
@@ -97,7 +97,7 @@ func (r *rig) onOp(op disk.Op) error {
 	return nil
 }
 
-// start makes a fresh committer on the disk.
+// start creates a new committer on the disk.
 func (r *rig) start(change func(o *Options)) {
 	o := Options{
 		Interval: time.Second, Root: r.root, MaxOpen: 8,
@@ -121,7 +121,7 @@ func (r *rig) start(change func(o *Options)) {
 	r.c = c
 }
 
-// seed makes the lease table of k anew from its directory.
+// seed rebuilds k's lease table from its directory.
 func (r *rig) seed(k Key) *shard {
 	dir, err := r.root.OpenDir(r.path(k))
 	require.NoError(r.t, err)
@@ -134,7 +134,7 @@ func (r *rig) seed(k Key) *shard {
 
 func (r *rig) path(k Key) string { return r.c.o.Path(k) }
 
-// crash ends the process; the page cache stays.
+// crash kills the process, preserving the page cache.
 func (r *rig) crash() {
 	r.disk.ProcessCrash()
 	clear(r.shards)
@@ -165,7 +165,7 @@ func (r *rig) ticks(n int) {
 	}
 }
 
-// writeout writes out one partition, whatever its turn.
+// writeout writes out one partition, regardless of its turn.
 func (r *rig) writeout(k Key) {
 	r.c.beginTick()
 	r.c.writeoutStep(r.c.schedule.files[k])
@@ -191,8 +191,7 @@ func recoveredOn(t testing.TB, d *disk.Disk, path string) State {
 	return s
 }
 
-// images calls check with the state that recovery finds in k, after every power loss that is
-// possible now.
+// images calls check with k's recovered state for every power-loss image that is possible now.
 func (r *rig) images(k Key, check func(s State)) (count int) {
 	for img := range r.disk.Crashes(0) {
 		check(recoveredOn(r.t, img, r.path(k)))
@@ -201,7 +200,7 @@ func (r *rig) images(k Key, check func(s State)) (count int) {
 	return count
 }
 
-// durable requires that recovery finds s after every power loss that could be now.
+// durable requires recovery to find the given state after any power loss at this point.
 func (r *rig) durable(k Key, committed int64, ahead ...int64) {
 	r.t.Helper()
 	r.images(k, func(s State) {
@@ -210,7 +209,7 @@ func (r *rig) durable(k Key, committed int64, ahead ...int64) {
 	})
 }
 
-// failOn makes the next operations of a kind on a path fail, n of them; n < 0: all.
+// failOn fails the next n operations of the given kind on path, or all of them if n < 0.
 func (r *rig) failOn(kind disk.OpKind, path string, n int, err error) {
 	r.hook = func(op disk.Op) error {
 		if n != 0 && op.Kind == kind && op.Path == path {
@@ -242,7 +241,7 @@ func last[T Event](r *rig) (e T, ok bool) {
 	return e, false
 }
 
-// log returns the operations since the last call that change something, as text.
+// log formats the mutating operations since the last call.
 func (r *rig) log() (out []string) {
 	for _, op := range r.ops {
 		if !op.Kind.Changes() {

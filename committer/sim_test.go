@@ -19,25 +19,25 @@ import (
 type ledger struct {
 	key  Key
 	live *shard
-	// true time of each ack, or of the start of the committer whose life found it settled
+	// true time of each ack, or of the start of the run that recovered it as settled
 	acked   map[int64]env.Instant
 	ever    map[int64]bool
-	taken   map[int64]bool // settled in the snapshot that State gave last
-	window  map[int64]bool // written into the window last
+	taken   map[int64]bool // settled in the latest snapshot from State
+	window  map[int64]bool // in the latest window write
 	cached  map[int64]bool // what a process crash must not lose
 	durable map[int64]bool // what a power loss must not lose
 	asked   int            // calls to State
 	forgot  int            // value of asked when the last Forget returned
 	exact   bool           // Close returned nil and nothing was acked since
-	busy    bool           // an ack is not reported yet, or a forget is under way
+	busy    bool           // an ack is not yet reported, or a Forget is in progress
 
-	seeded     bool          // in this life, and since it was forgotten last
-	died       env.Instant   // when that ended
-	bound      time.Duration // how old an ack may have been then that is gone now
-	powerBound time.Duration // and if the power goes before it is seeded again
+	seeded     bool          // in this run, and since the last Forget
+	died       env.Instant   // when seeded last became false
+	bound      time.Duration // maximum age at that time of an ack that was lost
+	powerBound time.Duration // the same, if power is lost before it is reseeded
 }
 
-// found notes that the committer has the settled offsets from now on.
+// found records that the committer knows the settled offsets as of now.
 func (l *ledger) found(now env.Instant) {
 	for o := range l.acked { // order-free: each is set to the same
 		l.acked[o] = now
@@ -73,11 +73,11 @@ type harness struct {
 	parts    []*ledger
 	options  Options
 	faulty   bool
-	starved  bool // tasks are set aside now and then, for longer than any bound of time allows
+	starved  bool // tasks are sometimes descheduled for longer than any time bound allows
 	c        *Committer
-	slowest  time.Duration // tick of this life
-	tickAt   env.Instant   // when the last one began
-	tickEnd  env.Instant   // and ended
+	slowest  time.Duration // slowest tick of this run
+	tickAt   env.Instant   // when the last tick began
+	tickEnd  env.Instant   // when it ended
 	crashes  [3]int
 	lostAcks int
 	forgets  int
@@ -126,7 +126,7 @@ func (u *harness) run() error {
 func (u *harness) end(life *sim.Process) bool {
 	kind := u.w.Choose(3)
 	if kind == 2 && u.c == nil {
-		kind = 0 // it is starting still
+		kind = 0 // it is still starting
 	}
 	u.crashes[kind]++
 	for _, l := range u.parts {
@@ -175,21 +175,20 @@ func (u *harness) end(life *sim.Process) bool {
 	return true
 }
 
-// bury notes the period whose acks of l may be missing, because its process ended or it was
-// forgotten.
+// bury records how far back l's acks may be lost, because its process ended or it was forgotten.
 func (u *harness) bury(l *ledger) {
 	if !l.seeded {
 		return
 	}
 	tick := min(u.options.Interval, maxTick)
-	// the tick that the end cut short counts too
+	// The interrupted tick counts too.
 	slowest := max(u.slowest, u.w.Now().Sub(u.tickAt)-tick)
 	l.seeded, l.died = false, u.w.Now()
 	l.bound = max(tick, slowest) + slowest               // INV-08
 	l.powerBound = u.options.Interval + tick + 2*slowest // INV-09
 }
 
-// frozen takes no more acks.
+// frozen returns a copy of s that takes no more acks.
 func frozen(s *shard) *shard {
 	if s == nil {
 		return nil
@@ -205,7 +204,7 @@ func (u *harness) powerLost() {
 	}
 }
 
-// live is a process: it opens its partitions, checks their contents, and acks until it dies.
+// live is one run of the process: it opens its partitions, checks them, and acks until it dies.
 func (u *harness) live(e *env.Env, unclean bool) {
 	u.c = nil
 	u.m.ClearFaults()
@@ -223,7 +222,7 @@ func (u *harness) live(e *env.Env, unclean bool) {
 	require.NoError(u.t, err)
 	u.c, u.tickAt = c, u.w.Now()
 	for _, l := range u.parts {
-		l.found(u.w.Now()) // before, nothing could become durable
+		l.found(u.w.Now()) // nothing could become durable before now
 	}
 	if unclean {
 		for _, l := range u.parts {
@@ -239,8 +238,8 @@ func (u *harness) live(e *env.Env, unclean bool) {
 	}
 }
 
-// mkdirs makes missing directories. The process can die here too, and leave names that the next one
-// must make durable.
+// mkdirs creates missing directories. The process can die here too, leaving entries that the next
+// one must make durable.
 func (u *harness) mkdirs(root vfs.Dir) {
 	paths := []string{"t"}
 	for _, l := range u.parts {
@@ -257,7 +256,7 @@ func (u *harness) mkdirs(root vfs.Dir) {
 	require.NoError(u.t, root.Sync())
 }
 
-// seed makes the lease table of a partition from its files and checks their contents.
+// seed builds a partition's lease table from its files and checks their contents.
 func (u *harness) seed(root vfs.Dir, l *ledger, clean bool) {
 	dir, err := root.OpenDir(u.path(l.key))
 	require.NoError(u.t, err)
@@ -283,9 +282,9 @@ func (u *harness) seed(root vfs.Dir, l *ledger, clean bool) {
 	l.live = &shard{State: s, identity: 1}
 }
 
-// checkAges checks the time bounds of INV-08 and INV-09 for acks that are gone.
+// checkAges checks lost acks against the time bounds of INV-08 and INV-09.
 func (u *harness) checkAges(l *ledger, got map[int64]bool) {
-	for o, at := range l.acked { // order-free: every one is judged alone
+	for o, at := range l.acked { // order-free: each is checked independently
 		if got[o] {
 			continue
 		}
@@ -346,7 +345,7 @@ func (u *harness) ackForEver(e *env.Env, c *Committer, root vfs.Dir, l *ledger) 
 	}
 }
 
-// onEvent follows the shadow of the disk.
+// onEvent updates the shadow state of the disk.
 func (u *harness) onEvent(v Event) {
 	u.seen[fmt.Sprintf("%T", v)]++
 	switch v := v.(type) {
@@ -390,9 +389,9 @@ func (u *harness) onEvent(v Event) {
 	}
 }
 
-// INV-08, INV-09, INV-10, INV-11, COM-39, COM-57, Q-08: the committer's task in simulated worlds,
-// with acks, forgets, crashes anywhere, losses of power and closes; then the same with failing
-// writes and syncs.
+// INV-08, INV-09, INV-10, INV-11, COM-39, COM-57, Q-08: simulates the committer's task with acks,
+// forgets, crashes at any point, power losses and closes, and then again with failing writes and
+// syncs.
 func TestSimulation(t *testing.T) {
 	seeds := testsize.Pick(5, 30, 150, 5000)
 	for _, faulty := range []bool{false, true} {
@@ -448,7 +447,7 @@ func TestRedeliveryBounds(t *testing.T) {
 		require.NoError(rt, u.run())
 		require.Empty(rt, u.failures)
 		if u.starved {
-			return // not judged by time
+			return // time bounds do not apply
 		}
 		for i, n := range u.crashes {
 			crashes[i] += n
@@ -472,15 +471,15 @@ func TestSimulationIsDeterministic(t *testing.T) {
 	}
 }
 
-// COM-39, Q-58: a forget that comes while the partition's window, prime or writeout is under way
-// returns when that has ended, and nothing of it comes later.
+// COM-39, Q-58: Forget waits for the partition's in-progress window write, prime or writeout, and
+// no part of that operation happens afterwards.
 func TestForgetWaits(t *testing.T) {
 	waited := 0
 	for seed := range uint64(60) {
 		w := sim.New(sim.Options{Seed: seed})
 		slow := sim.Range{Min: 30 * time.Millisecond, Max: 60 * time.Millisecond}
 		m := w.Machine("m", sim.MachineConfig{Latency: sim.Latency{Write: slow, Sync: slow, Meta: slow, Waits: 1_000_000}})
-		under := &counter{} // operations on the partition that are under way
+		under := &counter{} // in-progress operations on the partition
 		m.Boot(func(e *env.Env) {
 			root, err := e.FS().OpenRoot("/data", true)
 			require.NoError(t, err)
@@ -518,8 +517,8 @@ func TestForgetWaits(t *testing.T) {
 	require.Greater(t, waited, 50)
 }
 
-// COM-01, COM-09, BUG-109: one task does all writes, so that no two syncs are under way at a time,
-// however slow they are and however many partitions are due.
+// COM-01, COM-09, BUG-109: a single task does all writes, so syncs never overlap, however slow they
+// are and however many partitions are due.
 func TestOneWriteoutAtATime(t *testing.T) {
 	w := sim.New(sim.Options{Seed: 1})
 	slow := sim.Range{Min: time.Millisecond, Max: 5 * time.Millisecond}
@@ -558,7 +557,7 @@ func TestOneWriteoutAtATime(t *testing.T) {
 	require.Equal(t, 1, under.most)
 }
 
-// counter counts operations under way, and the most at a time.
+// counter tracks the current, peak and total number of operations.
 type counter struct{ now, most, all int }
 
 func (c *counter) begin() {
@@ -569,7 +568,7 @@ func (c *counter) begin() {
 
 func (c *counter) end() { c.now-- }
 
-// watch counts the operations under way on files below a directory.
+// watch counts in-progress operations on files below a directory.
 type watch struct {
 	vfs.Dir
 	under *counter

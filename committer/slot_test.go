@@ -25,7 +25,7 @@ func encode(r record) []byte {
 	return b
 }
 
-// sealed computes the checksum of a hand-made record anew.
+// sealed recomputes the checksum of a hand-built record.
 func sealed(rec []byte) []byte {
 	length := binary.LittleEndian.Uint32(rec[36:])
 	binary.LittleEndian.PutUint32(rec[checksumAt:], checksum(rec[:headerSize+length]))
@@ -48,8 +48,7 @@ func TestSlotGolden(t *testing.T) {
 	require.Equal(t, strings.ReplaceAll(string(want), "\r\n", "\n"), got)
 }
 
-// COM-17: whatever byte of a record is damaged, the slot is recognised as damaged, with a named
-// reason.
+// COM-17: corrupting any byte of a record is detected, and reported with a specific reason.
 func TestEverySlotByteFlipped(t *testing.T) {
 	whole := encode(record{identity: 5, seq: 3, state: State{Committed: 100, Ahead: []int64{102, 105, 106, 4000}}})
 	length := headerSize + int(binary.LittleEndian.Uint32(whole[36:]))
@@ -63,7 +62,7 @@ func TestEverySlotByteFlipped(t *testing.T) {
 				require.ErrorIs(t, err, ErrMagic, "byte %d", i)
 			case i == 4:
 				require.ErrorIs(t, err, ErrVersion, "byte %d", i)
-			case i >= 36 && i < 40: // a length that still fits its slot shows in the checksum
+			case i >= 36 && i < 40: // if the length still fits the slot, the checksum catches it
 				require.True(t, errorIsAny(err, ErrLength, ErrChecksum), "byte %d: %v", i, err)
 			default:
 				require.ErrorIs(t, err, ErrChecksum, "byte %d", i)
@@ -121,7 +120,7 @@ func TestImpossibleContents(t *testing.T) {
 	require.ErrorIs(t, err, ErrLength)
 }
 
-// genState draws states of all shapes: dense, sparse, long runs, far apart.
+// genState generates states of all shapes: dense, sparse, long runs and large gaps.
 func genState(t *rapid.T) State {
 	s := State{Committed: rapid.Int64Range(-1, 1<<40).Draw(t, "committed")}
 	next := s.Committed + 1
@@ -135,7 +134,8 @@ func genState(t *rapid.T) State {
 	return s
 }
 
-// COM-63: frontier and set come back as one; COM-36: if not all fit, exactly the lowest.
+// COM-63: the frontier and the set round-trip together. COM-36: if the offsets do not all fit,
+// exactly the lowest are kept.
 func TestSlotRoundTrip(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s := genState(t)
@@ -153,8 +153,8 @@ func TestSlotRoundTrip(t *testing.T) {
 	})
 }
 
-// the default caps always fit, whatever the order of the acks. COM-36, INV-13: more than a
-// slot holds keeps the lowest.
+// the default caps always fit, in any ack order. COM-36, INV-13: an overflowing slot keeps
+// the lowest offsets.
 func TestSlotCapacity(t *testing.T) {
 	alternate := State{Committed: 10}
 	for i := range int64(2048) {
@@ -179,7 +179,7 @@ func TestSlotCapacity(t *testing.T) {
 	require.Equal(t, maxCount, stored)
 }
 
-// The last run is cut where the slot ends, also when its length would take one byte more.
+// The last run is truncated at the end of the slot, even if its length would need one more byte.
 func TestRunsEndInsideARun(t *testing.T) {
 	require.Equal(t, 0, cutRun(5, 0))
 	require.Equal(t, 5, cutRun(5, 1))
@@ -209,7 +209,7 @@ func TestStateIsAsserted(t *testing.T) {
 	}
 }
 
-// BUG-132, Q-03: consumer.offset of a wrong size or below -1 counts as absent.
+// BUG-132, Q-03: a consumer.offset that has the wrong size or is below -1 is treated as absent.
 func TestDecodeOffset(t *testing.T) {
 	v, err := decodeOffset(encodeOffset(1 << 40))
 	require.NoError(t, err)
@@ -285,8 +285,8 @@ func errorIsAny(err error, targets ...error) bool {
 	return false
 }
 
-// REC-10: no bytes make the decoder panic or return an impossible state. An accepted state survives
-// a round trip.
+// REC-10: no input makes the decoder panic or return an impossible state. An accepted state
+// survives a round trip.
 func FuzzDecodeSlot(f *testing.F) {
 	f.Add(make([]byte, slotSize))
 	f.Add(encode(record{identity: 5, seq: 3, state: State{Committed: 100, Ahead: []int64{102, 105, 106, 4000}}}))
@@ -296,7 +296,7 @@ func FuzzDecodeSlot(f *testing.F) {
 			b = b[:slotSize]
 		}
 		tryDecode(t, b)
-		if len(b) >= headerSize { // again with the gates that random bytes do not pass
+		if len(b) >= headerSize { // retry past the checks that random bytes fail
 			c := slices.Clone(b)
 			copy(c, slotMagic[:])
 			c[4] = slotVersion
@@ -319,7 +319,7 @@ func tryDecode(t *testing.T, b []byte) {
 	require.True(t, slices.Equal(r.state.Ahead, again.state.Ahead))
 }
 
-// BUG-132: no contents of consumer.offset are read as a frontier but 8 bytes of a number from -1.
+// BUG-132: consumer.offset decodes to a frontier only if it is 8 bytes holding a number >= -1.
 func FuzzDecodeOffset(f *testing.F) {
 	f.Add([]byte{})
 	f.Add(encodeOffset(77))

@@ -48,7 +48,7 @@ func TestIdlePartitionWithSkips(t *testing.T) {
 		l.topic(one(time.Minute))
 		for _, payload := range []string{"first", "second", "third"} {
 			l.produce("t", payload)
-			l.sleep(time.Second) // a commit of its own
+			l.sleep(time.Second) // force a separate commit
 		}
 		l.close()
 		d := l.m.Disk()

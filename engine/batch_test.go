@@ -16,7 +16,7 @@ import (
 	"narad/internal/record"
 )
 
-// batch asks for a batch and returns it.
+// batch consumes a batch and returns it.
 func (l *lab) batch(r *ConsumeRequest, count int) (got []*Delivery, err error) {
 	l.t.Helper()
 	r.Topic = "t"
@@ -166,7 +166,7 @@ func TestBatchIsCut(t *testing.T) {
 	})
 }
 
-// ended counts the leases that ended for a cause.
+// ended counts the leases that ended with the given cause.
 func (l *lab) ended(cause event.Cause) (n int) {
 	for _, v := range l.events {
 		if e, ok := v.(event.LeaseEnded); ok && e.Cause == cause {
@@ -188,7 +188,7 @@ func TestBatchIsToppedUp(t *testing.T) {
 			got, err = e.ConsumeBatch(&ConsumeRequest{Topic: "t", Partition: Pin(0), Wait: 10 * time.Second}, 10)
 		})
 		l.sleep(100 * time.Millisecond)
-		l.into(0, texts(4)...) // one commit: all of them are there when the first is handed over
+		l.into(0, texts(4)...) // one commit, so all are visible when the first is handed over
 		done()
 		require.NoError(t, err)
 		require.Equal(t, []int64{0, 1, 2, 3}, offsets(got))

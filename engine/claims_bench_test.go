@@ -96,7 +96,7 @@ func memoryBench(b *testing.B, spec TopicSpec) *Engine {
 func BenchmarkPERF03(b *testing.B) {
 	for _, partitions := range []int{8, 12} {
 		e := memoryBench(b, TopicSpec{Name: "t", Partitions: partitions})
-		// opens everything
+		// Open every partition first.
 		_, err := e.Consume(&ConsumeRequest{Topic: "t"})
 		require.ErrorIs(b, err, ErrEmpty)
 		t, err := e.topic("t")

@@ -52,7 +52,7 @@ func BenchmarkDeliverParked(b *testing.B) {
 				requests[i] = &ConsumeRequest{Topic: "t", Wait: MaxWait}
 				consumers.Go(func() { consumeAll(e, requests[i], delivered) })
 			}
-			time.Sleep(time.Duration(parked) * 20 * time.Microsecond) // they are parked
+			time.Sleep(time.Duration(parked) * 20 * time.Microsecond) // let them park
 			b.ReportAllocs()
 			b.ResetTimer()
 			for range b.N {

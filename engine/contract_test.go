@@ -61,7 +61,7 @@ func TestDispatchResumesAfterCrash(t *testing.T) {
 				crash(l.m)
 				l.m.ClearFaults()
 				l.mustBoot()
-				l.sleep(time.Second) // no client does anything
+				l.sleep(time.Second) // no client activity
 				require.Equal(t, []uint64{1, 2, 3, 4, 5}, l.dispatchedTo(0))
 				require.Len(t, l.unsettled(), 5)
 			})
@@ -85,7 +85,7 @@ func TestStoredOnceAboveTheCheckpoint(t *testing.T) {
 				require.EqualValues(t, 1, stored)
 				require.Equal(t, []uint64{2, 3, 4}, l.dispatchedTo(1))
 				crash(l.m)
-				l.mustBoot() // and again, with the checkpoint where it was
+				l.mustBoot() // restart again, with the checkpoint unchanged
 				l.sleep(time.Second)
 				crash(l.m)
 				l.m.ClearFaults()
@@ -170,7 +170,7 @@ func TestBatchWithoutResponse(t *testing.T) {
 				l.topic(one(0))
 				var batch []Message
 				sent := map[string]bool{}
-				// each fills more than a sector: the disk may keep some of them
+				// Each spans more than a sector, so the disk may keep only some of them.
 				for i := range size {
 					payload := fmt.Sprintf("%d %02000d", i, i)
 					sent[payload] = true
@@ -349,9 +349,9 @@ func TestCrashReorders(t *testing.T) {
 				l.sleep(100 * time.Millisecond)
 				a, b := l.next(), l.next()
 				require.NoError(t, l.ack(b))
-				l.sleep(1300 * time.Millisecond) // this one is safe
+				l.sleep(1300 * time.Millisecond) // this ack is durable
 				require.NoError(t, l.ack(a))
-				crash(l.m) // within a tick of it
+				crash(l.m) // within a tick of the ack
 				l.mustBoot()
 				l.sleep(100 * time.Millisecond)
 				require.Equal(t, a.Offset, l.next().Offset, "after b, and although its ack was answered")
@@ -384,7 +384,7 @@ func TestShortDurabilityInterval(t *testing.T) {
 func TestOnePump(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
-		l.topic(one(0)) // the first and the others alike
+		l.topic(one(0)) // exclude any cost of the first topic
 		const topics, consumers = 5, 20
 		before := l.w.Stats().Tasks
 		for i := range topics {
@@ -466,7 +466,7 @@ func TestPumpCannotRead(t *testing.T) {
 		l.topic(TopicSpec{Name: "t", Partitions: 1, MaxInFlight: 1})
 		l.topic(TopicSpec{Name: "u", Partitions: 1})
 		for range 3 {
-			l.produce("t", strings.Repeat("x", 600_000)) // more than is read at once
+			l.produce("t", strings.Repeat("x", 600_000)) // larger than a single read
 			l.sleep(time.Second)
 		}
 		l.close()

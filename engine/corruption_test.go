@@ -17,7 +17,7 @@ import (
 // WAL records that are corrupted before dispatch, while the engine runs, are the only ones lost.
 // They are reported, and all others are delivered without a restart.
 func TestWALRecordCorruptedWhileServing(t *testing.T) {
-	for _, window := range []int{0, 4} { // read before, or not yet
+	for _, window := range []int{0, 4} { // already read, or not yet
 		inWorld(t, func(l *lab) {
 			require.NoError(t, l.boot(Options{DispatchWindow: window}))
 			l.topic(TopicSpec{Name: "t", Partitions: 2})
@@ -53,7 +53,7 @@ func TestWALRecordCorruptedWhileServing(t *testing.T) {
 
 // Truncating the WAL stalls nothing, and the checkpoint passes the lost tail.
 func TestWALTruncatedWhileServing(t *testing.T) {
-	for _, window := range []int{0, 4} { // read before, or not yet
+	for _, window := range []int{0, 4} { // already read, or not yet
 		inWorld(t, func(l *lab) {
 			require.NoError(t, l.boot(Options{DispatchWindow: window}))
 			l.topic(TopicSpec{Name: "t", Partitions: 1})

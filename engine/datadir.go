@@ -108,7 +108,7 @@ func writeVersionFile(root vfs.Dir, version uint64) error {
 	return statefile.VersionFile.Write(dir, statefile.VersionName, version)
 }
 
-// Unclean reports whether the previous run ended without a successful [Engine.close], in which case
+// Unclean reports whether the previous run ended without a successful [Engine.Close], in which case
 // acked messages may be redelivered. It is also true for a new data directory.
 func (e *Engine) Unclean() bool { return e.unclean }
 

@@ -127,7 +127,7 @@ func TestClampAfterFailedDirSync(t *testing.T) {
 			l.mustBoot()
 			l.topic(one(0))
 			l.produce("t", "a", "b")
-			l.sleep(time.Second) // until both are in the log: a clamp counts what is there as settled
+			l.sleep(time.Second) // wait until both are in the log, which a clamp treats as settled
 			var identity uint64
 			l.call(func(e *Engine) { identity = e.topics["t"].partitions()[0].identity() })
 			l.mustConsume("t")

@@ -103,7 +103,7 @@ func TestFullDiskAllowsFreeingSpace(t *testing.T) {
 		l.topic(TopicSpec{Name: "old", Partitions: 3})
 		l.topic(one(time.Minute))
 		l.produce("t", "a", "b", "c")
-		l.sleep(5 * time.Second) // the reserve is there
+		l.sleep(5 * time.Second) // the reserve is allocated
 		empty := l.fill()
 		l.call(func(e *Engine) {
 			room, err := vfs.SpaceOf(e.root)

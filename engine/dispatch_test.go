@@ -42,7 +42,7 @@ func (l *lab) sendTo(partition int32, n int) {
 // Constants of package dispatch that these tests depend on.
 const (
 	parkAfter     = dispatch.SpillAfter
-	lookAhead     = 16 // windows that it reads past the checkpoint
+	lookAhead     = 16 // windows read past the checkpoint
 	walRetry      = time.Second
 	emptyRetryMax = 10 * time.Second // between attempts to drain a spill log
 )

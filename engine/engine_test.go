@@ -73,7 +73,7 @@ func TestProcessCrash(t *testing.T) {
 		l.produce("t", "a", "b")
 		a, b := l.mustConsume("t"), l.mustConsume("t")
 		require.NoError(t, l.ack(a))
-		l.sleep(300 * time.Millisecond) // two ticks and the prime
+		l.sleep(300 * time.Millisecond) // two ticks plus the prime
 		l.m.CrashProcess()
 		l.mustBoot()
 		require.Contains(t, l.events, Event(event.Opened{Clean: false}))
@@ -227,7 +227,7 @@ func TestPartitionLogFails(t *testing.T) {
 	})
 }
 
-// named limits faults to files of a kind.
+// named limits faults to files with the given suffix.
 func named(suffix string) func(string) bool {
 	return func(path string) bool { return strings.HasSuffix(path, suffix) }
 }
@@ -444,20 +444,20 @@ func TestConsumerStateBeyondTheLog(t *testing.T) {
 	require.NoError(t, e.Close())
 	require.NoError(t, os.Remove(filepath.Join(dir, "topics", "t", "p00000", fmt.Sprintf("%020d.log", 0))))
 
-	e = openReal(t, dir) // the bounds of the log say how far it went
+	e = openReal(t, dir) // the log's bounds record where it ended
 	var short *segment.DamageError
 	_, err = e.Consume(&ConsumeRequest{Topic: "t", Partition: Pin(0)})
 	require.ErrorAs(t, err, &short)
 	require.NoError(t, e.Close())
 	require.NoError(t, os.Remove(filepath.Join(dir, "topics", "t", "p00000", segment.BoundsFile)))
 
-	e = openReal(t, dir) // and so did the graceful stop
+	e = openReal(t, dir) // and so does the clean mark
 	var damaged *CorruptError
 	_, err = e.Consume(&ConsumeRequest{Topic: "t", Partition: Pin(0)})
 	require.ErrorAs(t, err, &damaged)
 	require.Contains(t, damaged.File, "topics/t/p00000")
 	require.NoError(t, e.Close())
-	// an operator accepts the loss
+	// An operator accepts the loss.
 	require.NoError(t, os.Remove(filepath.Join(dir, statefile.CleanMarkName)))
 
 	var clamped []event.FrontierClamped
@@ -519,7 +519,7 @@ func TestCleanMark(t *testing.T) {
 	require.NoError(t, os.WriteFile(wal, nil, 0o600))
 	require.NoError(t, os.Remove(filepath.Join(dir, "ingress", "produce", "checkpoint")))
 	var damaged *CorruptError
-	for range 2 { // and again: nothing was forgotten
+	for range 2 { // twice, to show that nothing was forgotten
 		_, err = Open(dir, Options{})
 		require.ErrorAs(t, err, &damaged)
 	}

@@ -269,7 +269,7 @@ func TestAlterTopicCrashAtEveryOperation(t *testing.T) {
 	}, func(l *lab) {
 		l.topic(one(0))
 		l.produce("t", "old")
-		l.sleep(time.Second) // until its commit is checkpointed: a crash stores it once
+		l.sleep(time.Second) // wait for the checkpoint, so that a crash cannot duplicate it
 		l.call(func(e *Engine) { before, _ = e.Topic("t") })
 	}, func(l *lab, done bool) {
 		after := before
@@ -682,7 +682,7 @@ func TestNameChurn(t *testing.T) {
 				l.produce(name, "d")
 			}
 			wait := l.start(func(e *Engine) {
-				for range 3 { // until there is nothing, and the topic goes
+				for range 3 { // drain the topic, then wait until it is deleted
 					_, _ = e.Consume(&ConsumeRequest{Topic: name, Wait: time.Minute})
 				}
 			})
@@ -709,7 +709,7 @@ func TestAcceptedForADeletedIncarnation(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(one(0))
-		// nothing can be dispatched
+		// Block all dispatching.
 		l.m.SetFaults(sim.FaultPlan{WriteEIO: 1_000_000, Only: contains(".log")})
 		l.produce("t", "old 0", "old 1")
 		l.sleep(100 * time.Millisecond)
@@ -721,7 +721,7 @@ func TestAcceptedForADeletedIncarnation(t *testing.T) {
 		l.m.SetFaults(sim.FaultPlan{})
 		require.Equal(t, []string{"new"}, l.all("t"))
 		require.Equal(t, 2, count[dispatch.RecordDiscarded](l))
-		l.m.CrashProcess() // and again from the WAL
+		l.m.CrashProcess() // replay it from the WAL
 		l.mustBoot()
 		require.Empty(t, l.all("t"))
 	})
@@ -843,7 +843,7 @@ func TestIdlePartitionsClose(t *testing.T) {
 		l.sleep(40 * time.Second)
 		require.NotNil(t, p().queue.table, "there is a lease")
 		require.NoError(t, l.ack(a))
-		// consumer.offset is level after 30 s at most, and synced after 30 more
+		// consumer.offset catches up within 30 s, and is synced 30 s later.
 		l.sleep(70 * time.Second)
 		require.Nil(t, p().queue.table)
 		require.Nil(t, p().log)
@@ -901,7 +901,7 @@ func TestIdlePartitionWithUnwrittenAcks(t *testing.T) {
 	})
 }
 
-// contains limits faults to paths with a part in them.
+// contains limits faults to paths that contain part.
 func contains(part string) func(string) bool {
 	return func(path string) bool { return strings.Contains(path, part) }
 }
@@ -984,8 +984,8 @@ func TestLifeCycleRacesOnRealFiles(t *testing.T) {
 	require.NoError(t, e.Close())
 }
 
-// A deleted topic's directory goes before its in-memory consumer state, so the committer may notice
-// that it is missing. The event is flagged as harmless in that case only.
+// A deleted topic's directory is removed before its in-memory consumer state, so the committer may
+// notice that it is missing. The event is flagged as harmless in that case only.
 func TestAbandonedStateOfDeletedTopic(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()

@@ -11,7 +11,7 @@ import (
 )
 
 // Metastore returns the engine's metadata store. Use it to read and change schemas and users, but
-// change topics only through the engine. [Engine.close] closes the store unless it came from
+// change topics only through the engine. [Engine.Close] closes the store unless it came from
 // [Options.Metastore].
 func (e *Engine) Metastore() Metastore { return e.meta }
 

@@ -13,11 +13,11 @@ import (
 	"narad/internal/record"
 )
 
-// Closed partitions are checked every so many retention rounds.
+// Closed partitions are checked only every few retention rounds.
 func TestColdRetentionInterval(t *testing.T) {
 	for _, c := range []struct {
 		interval time.Duration
-		cold     int // of twelve rounds
+		cold     int // out of twelve rounds
 	}{{0, 2}, {time.Minute, 12}, {2*time.Minute + 59*time.Second, 6}, {100 * 365 * 24 * time.Hour, 0}} {
 		inWorld(t, func(l *lab) {
 			require.NoError(t, l.boot(Options{ColdRetentionInterval: c.interval}))

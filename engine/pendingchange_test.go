@@ -51,7 +51,7 @@ func TestPendingChangeIsResolved(t *testing.T) {
 				t.Run(fmt.Sprintf("%s %s %s", kind, outcome, then), func(t *testing.T) {
 					inWorld(t, func(l *lab) {
 						q := metastore.NewQuorum()
-						// the leader is away for a while
+						// There is no leader for a while.
 						fates := []metastore.Fate{{}, {}, fate, {NoLeader: true}, {NoLeader: true}}
 						next := func() (f metastore.Fate) {
 							if len(fates) > 0 {
@@ -96,7 +96,7 @@ func TestPendingChangeIsResolved(t *testing.T) {
 						l.m.CrashProcess()
 						l.replicated(q, nil)
 						l.requireMatches(q)
-						// a probe may come first, from another partition
+						// A probe from another partition may arrive first.
 						for string(l.mustConsume("other").Payload) != "stays" {
 						}
 					})
@@ -141,7 +141,7 @@ func (l *lab) requireMatches(q *metastore.Quorum) {
 		if now.Name == "other" {
 			continue
 		}
-		for { // what is there is delivered, the probe at last
+		for { // drain the topic up to the probe
 			d := l.mustConsume(now.Name)
 			require.NoError(l.t, l.ack(d))
 			if string(d.Payload) == "probe" {
@@ -161,7 +161,7 @@ func TestChangesAfterTheMetastoreFailed(t *testing.T) {
 		"delete": func(e *Engine) error { return e.DeleteTopic("old") },
 	}
 	for name, change := range changes {
-		for nth := 1; nth <= 2; nth++ { // the sync of the entry, and that of its confirmation
+		for nth := 1; nth <= 2; nth++ { // fail the entry's sync, then its confirmation's
 			t.Run(name, func(t *testing.T) {
 				inWorld(t, func(l *lab) {
 					l.mustBoot()

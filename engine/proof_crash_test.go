@@ -19,16 +19,16 @@ import (
 type image struct {
 	disk    *disk.Disk
 	promise promise
-	lossy   bool   // something unsynced is gone: a power loss
-	origin  string // how it came about
+	lossy   bool   // unsynced data was dropped, as in a power loss
+	origin  string // how the image was produced
 }
 
 // imageRecorder captures crash images at every operation of a run. Install its hook in that run.
 type imageRecorder struct {
 	disk    *disk.Disk
 	promise func() promise
-	version func() int // of the promise
-	power   int        // images of power losses for one moment, at most
+	version func() int // returns the promise's version
+	power   int        // maximum power-loss images per crash point
 	origin  string
 	stale   bool // the disk has changed since the last images
 	seen    map[uint64]int
@@ -104,7 +104,7 @@ type prover struct {
 	t        *testing.T
 	deepest  int
 	sample   []int // by depth: one in this many images has its recovery crashed
-	power    []int // by depth: images of power losses for one moment
+	power    []int // by depth: power-loss images per crash point
 	images   []int // by depth
 	nested   int   // recoveries that were crashed at every operation
 	repeats  int   // recoveries that were repeated and compared

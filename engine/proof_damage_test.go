@@ -28,8 +28,8 @@ type specimen struct {
 	name    string
 	disk    *disk.Disk
 	promise promise
-	copies  map[place]string // what each place holds, after everything is dispatched
-	stored  map[place]string // … and before
+	copies  map[place]string // contents of each place once everything is dispatched
+	stored  map[place]string // contents of each place before that
 	files   map[string][]byte
 	paths   []string
 }
@@ -123,7 +123,7 @@ const (
 	kept     verdict = iota // everything accepted is delivered, or was acked
 	returned                // the same, but stored acks were lost
 	refused                 // a typed error that names a file and an offset
-	// the lost messages are those of accepted records that were named as damaged
+	// only messages whose WAL records were reported as corrupt are lost
 	told
 	skipped // the lost offsets are exactly those that were counted as unreadable
 	exempt  // something is lost for one of the reasons in exemptions
@@ -149,8 +149,8 @@ type opened struct {
 	*specimen
 	damage
 	found *found
-	gone  []string // accepted messages that are lost without having been counted as unreadable
-	moved []place  // places that count as settled and were never acked
+	gone  []string // accepted messages that were lost but not counted as unreadable
+	moved []place  // places that are settled but were never acked
 }
 
 // judge opens a damaged copy and reports what happened to the messages.
@@ -379,7 +379,7 @@ func (c opened) newest(path string) (Key, string) {
 
 // damage is one way to corrupt a directory.
 type damage struct {
-	hook  disk.Hook // while it is opened; nil: none
+	hook  disk.Hook // optional; active while the directory is opened
 	path  string
 	what  string
 	do    func(d *disk.Disk)
@@ -489,7 +489,7 @@ func (s *specimen) sectors(path string, each func(damage)) {
 	}
 }
 
-// swaps exchanges sectors between files of a kind.
+// swaps exchanges sectors between files of the same type.
 func (s *specimen) swaps(path string, each func(damage)) {
 	sectors := func(b []byte) int { return len(b) / vfs.SectorSize }
 	for _, other := range s.paths {

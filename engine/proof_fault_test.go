@@ -158,16 +158,16 @@ var applicable = map[sim.Op][]sim.Fault{
 
 // trial is one run of the scenario with one injected fault.
 type trial struct {
-	at      int // the call that fails, counted from 1; 0: none
+	at      int // 1-based index of the call that fails, or 0 for none
 	fault   sim.Fault
-	lasting bool // so do all later calls of its kind, until the repair
+	lasting bool // later calls of the same kind also fail, until the repair
 	ending  int  // how the second-to-last run ends: 0 process crash, 1 power loss, 2 graceful shutdown
 
 	w      *sim.World
 	m      *sim.Machine
 	ledger *ledger
-	calls  []call // what was called
-	kind   sim.Op // of the call that failed; sim.OpAny before
+	calls  []call // the calls that were made
+	kind   sim.Op // kind of the failed call; sim.OpAny until one fails
 	healed bool
 	next   int
 	must   map[place]bool // acks that the next run must remember

@@ -232,7 +232,7 @@ func writeDir(t *testing.T, dir vfs.Dir, to string) {
 	}
 }
 
-// atReal is a file system whose paths start in a real directory.
+// atReal is a file system rooted at a real directory.
 type atReal struct {
 	vfs.OS
 	dir string

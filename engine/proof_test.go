@@ -64,12 +64,12 @@ func sortedPlaces[V any](m map[place]V) []place {
 
 // ledger is a listener that records the guarantees that engines gave their callers.
 type ledger struct {
-	mu       sync.Mutex // guards the fields below; in the real world several tasks report
-	version  int        // grows with every entry
+	mu       sync.Mutex // guards the fields below, which real goroutines update concurrently
+	version  int        // incremented on every entry
 	now      func() env.Instant
 	accepted map[string]bool       // produced with a nil error
-	tried    map[string]bool       // given to Produce
-	holds    map[place]string      // what consumers got from there
+	tried    map[string]bool       // passed to Produce
+	holds    map[place]string      // what consumers received from each place
 	settled  map[place]env.Instant // when it was acked
 	firm     map[place]bool        // a graceful stop covers the ack
 	hw       map[Key]int64
@@ -147,7 +147,7 @@ func (l *ledger) trying(ids []string) {
 	}
 }
 
-// consumed notes what a place holds. That never changes.
+// consumed records a place's contents, which must never change.
 func (l *ledger) consumed(d *Delivery) error {
 	id, err := idOf(d.Payload)
 	if err != nil {
@@ -181,12 +181,12 @@ type promise struct {
 	holds    map[place]string
 	acked    map[place]bool // everything that may count as settled
 	cached   map[place]bool // the subset that must be settled after a process crash
-	firm     map[place]bool // … and after a power loss
-	stopped  map[place]bool // … because a graceful stop covers it
+	firm     map[place]bool // the subset that must be settled after a power loss
+	stopped  map[place]bool // the subset covered by a graceful shutdown
 	hw       map[Key]int64
 }
 
-// promise returns what is promised at this moment.
+// promise returns the current guarantees.
 func (l *ledger) promise() promise {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -242,7 +242,7 @@ func runProcess(seed uint64, d *disk.Disk, hook disk.Hook, fn func(e *env.Env) e
 
 // found is the result of opening a data directory.
 type found struct {
-	err       error // of Open
+	err       error // returned by Open
 	clean     bool
 	topics    []Topic
 	hw        map[Key]int64 // recovered
@@ -371,9 +371,9 @@ func (f *found) lost(p promise) (ids []string) {
 	return ids
 }
 
-// unacked returns the places that count as settled and were never acked.
+// unacked returns the places that are settled but were never acked.
 func (f *found) unacked(p promise) (list []place) {
-	for k, s := range f.seeded { // order-free: sorted by the caller's use in messages only
+	for k, s := range f.seeded { // order-free: the order only affects failure messages
 		for o := int64(0); o < max(f.ends[k], s.Committed+1) && o < 1000; o++ {
 			if at := (place{k, o}); isSettled(s, o) && !p.acked[at] {
 				list = append(list, at)
@@ -545,14 +545,14 @@ var scenarioRuns = []func(s *driver) error{
 			s.close,
 		)
 	},
-	func(s *driver) error { // ends with a crash, acks parked above a gap
+	func(s *driver) error { // ends with a crash, with acks above a gap
 		return first(
 			s.open,
 			func() error { return s.produce(2, 1600) },
 			func() error { return s.consume(4) },
 			func() error { return s.ack(1, 2, 3) },
 			func() error { return s.sleep(450 * time.Millisecond) },
-			func() error { return s.produce(3, 300) }, // not dispatched any more
+			func() error { return s.produce(3, 300) }, // not dispatched before the crash
 		)
 	},
 	// starts after a crash, and runs until consumer.offset has caught up

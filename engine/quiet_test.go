@@ -46,7 +46,7 @@ func (l *lab) committed() (frontier int64) {
 	return frontier
 }
 
-// withheld counts the reservations that ended with an outcome.
+// withheld counts the reservations that had the given outcome.
 func (l *lab) withheld(o inflight.Outcome) (n int) {
 	for _, v := range l.events {
 		if w, ok := v.(event.Withheld); ok && w.Outcome == o {
@@ -178,7 +178,7 @@ func (l *lab) withGap(o Options) (oldest int64) {
 	l.topic(one(5 * time.Second))
 	for i := range 40 {
 		l.produce("t", fmt.Sprint("m", i)+strings.Repeat(".", 400))
-		l.sleep(50 * time.Millisecond) // a commit each
+		l.sleep(50 * time.Millisecond) // one commit each
 	}
 	l.close()
 	dir := l.partitionDir()
@@ -284,7 +284,7 @@ func TestClaimComesBeforeRead(t *testing.T) {
 			l.produce("t", fmt.Sprint("m", i))
 			l.sleep(300 * time.Millisecond)
 		}
-		l.call(func(e *Engine) { // load the lease table, so that the consumes meet
+		l.call(func(e *Engine) { // load the lease table, so that the consumes race
 			_, err := e.Stats("t")
 			require.NoError(t, err)
 		})
@@ -494,7 +494,7 @@ func TestSingleCadence(t *testing.T) {
 		require.NoError(t, l.ack(l.mustConsume("t")))
 		l.sleep(300 * time.Millisecond)
 		require.NoError(t, l.ack(l.mustConsume("t")))
-		// two ticks and a sync; with the default it would be a second
+		// Two ticks and a sync. The default interval would take a second.
 		l.sleep(250 * time.Millisecond)
 		l.m.PowerLoss()
 		require.NoError(t, l.boot(Options{CommitInterval: 100 * time.Millisecond}))

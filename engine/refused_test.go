@@ -38,7 +38,7 @@ func setID(t *testing.T, topics vfs.Dir, topic string, id base.Incarnation) {
 // repair, with or without a restart.
 func TestRefusedTopic(t *testing.T) {
 	type how struct{ harm, mend func(topics vfs.Dir) }
-	id := "" // of the topic
+	id := "" // the topic's incarnation
 	set := func(to string) func(vfs.Dir) {
 		return func(topics vfs.Dir) { setID(t, topics, "t", base.Incarnation(to)) }
 	}
@@ -120,7 +120,7 @@ func (l *lab) refusedTopic(both bool) {
 		require.Contains(t, view.Refused, "topics/t")
 		require.NotEmpty(t, view.Partitions[1].Refused)
 	})
-	l.produce("t", "0020") // to whichever partition
+	l.produce("t", "0020") // to any partition
 	l.sendNumbered("v", 0, 0, 10)
 	l.sleep(recheckInterval + parkAfter)
 	require.Equal(t, numbered(0, 10), l.drained("v", 0))

@@ -23,7 +23,7 @@ func TestRerouteAroundDamage(t *testing.T) {
 		require.Empty(t, l.drained("t", 1))
 		l.sleep(time.Second)
 		require.Equal(t, numbered(0, 10), l.drained("t", 1))
-		l.sleep(2 * time.Second) // the partition answers probes, and still takes no record
+		l.sleep(2 * time.Second) // the partition responds to probes, but still rejects records
 		l.sendNumbered("t", 0, 10, 20)
 		l.sleep(500 * time.Millisecond)
 		require.Equal(t, numbered(10, 20), l.drained("t", 1))

@@ -18,7 +18,7 @@ import (
 	"narad/sim"
 )
 
-// hourly is a topic of one partition that keeps messages for an hour.
+// hourly is a single-partition topic with a retention of one hour.
 func hourly(visibility time.Duration) TopicSpec {
 	s := one(visibility)
 	s.RetentionMs = time.Hour.Milliseconds()
@@ -74,14 +74,14 @@ func TestRetentionOnAQuietTopic(t *testing.T) {
 			l.topic(hourly(time.Minute))
 			start := l.w.Now()
 			l.produce("t", "a", "b", "c")
-			d := l.mustConsume("t") // a is leased, and stays so until it is gone
+			d := l.mustConsume("t") // a stays leased until it is removed
 			l.sleep(time.Hour - l.since(start) - time.Second)
 			require.Empty(t, l.told(isRemoval))
 			l.call(func(e *Engine) {
 				_, err := e.Replay("t", 0, 0)
 				require.NoError(t, err)
 			})
-			// the last record is an hour old, and a round has passed
+			// Wait until the last record is an hour old and a round has passed.
 			l.sleep(62*time.Minute - l.since(start) + time.Hour/2)
 			require.Equal(t, []Event{event.RetentionRemoved{
 				Key: Key{Topic: "t", Partition: 0}, Incarnation: l.told(isRemoval)[0].(event.RetentionRemoved).Incarnation, Segments: 1, Records: 3,
@@ -276,7 +276,7 @@ func TestRetentionUnderConsumers(t *testing.T) {
 		}
 		l.sleep(31*time.Minute + 30*time.Second)
 		got := map[int64]bool{}
-		for range 60 { // two consumers, while the segments go one by one
+		for range 60 { // two consumers, while segments are removed one by one
 			waits := []func(){}
 			for range 2 {
 				waits = append(waits, l.start(func(e *Engine) {

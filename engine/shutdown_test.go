@@ -72,9 +72,9 @@ func TestKilledThenPowerLoss(t *testing.T) {
 		for range 40 {
 			l.produce("t", "a", "b", "c")
 			require.NoError(t, l.ack(l.mustConsume("t")))
-			l.sleep(1500 * time.Millisecond) // the file is there, and its window durable
+			l.sleep(1500 * time.Millisecond) // the file exists and its window is durable
 			require.NoError(t, l.ack(l.mustConsume("t")))
-			l.sleep(150 * time.Millisecond) // in the page cache, most times
+			l.sleep(150 * time.Millisecond) // usually only in the page cache
 			l.m.CrashProcess()
 			l.mustBoot()
 			l.sleep(2 * time.Second)

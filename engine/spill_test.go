@@ -59,7 +59,7 @@ func numbered(from, to int) (want []string) {
 	return want
 }
 
-// stopHow ends a run.
+// stops lists the ways to end a run.
 var stops = map[string]func(l *lab){
 	"none":     func(*lab) {},
 	"graceful": func(l *lab) { l.close(); l.mustBoot() },

@@ -124,14 +124,14 @@ func TestOffsetFileAhead(t *testing.T) {
 				return
 			}
 			l.mustConsume("t")
-			stops["power"](l) // the repair outlives the proof
+			stops["power"](l) // the repair persists after the clean mark is gone
 			require.Equal(t, numbered(1, 10), l.drained("t", 0))
 			require.Equal(t, 1, count[event.OffsetFileRepaired](l))
 		})
 	}
 }
 
-// The directory cannot vouch for the topic, and the older metastore outgrows the newer one.
+// The directory cannot identify the topic, and the older metastore advances past the newer one.
 func TestOlderMetastoreWithoutTheDirectory(t *testing.T) {
 	for _, incarnation := range []string{"", "damaged", "0123456789abcdef"} {
 		for _, wait := range []time.Duration{0, 2 * parkAfter} {

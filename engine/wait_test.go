@@ -104,7 +104,7 @@ func TestWaitEnds(t *testing.T) {
 		_, err := l.consume("t", 2*time.Second)
 		require.ErrorIs(t, err, ErrEmpty)
 		require.InDelta(t, 2, l.w.Now().Sub(start).Seconds(), 0.1)
-		l.produce("t", "a") // and left no reservation behind
+		l.produce("t", "a") // the wait left no reservation behind
 		require.Equal(t, "a", string(l.mustConsume("t").Payload))
 	})
 }

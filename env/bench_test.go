@@ -7,7 +7,7 @@ import (
 	"narad/env"
 )
 
-// Two tasks wake each other in turn; the seam must cost nothing against raw channels.
+// Two tasks wake each other in turn. The abstraction must add no overhead over raw channels.
 func BenchmarkPingPong(b *testing.B) {
 	b.Run("waiter", func(b *testing.B) {
 		e := env.OS()

@@ -11,8 +11,8 @@ import (
 	"narad/env"
 )
 
-// In the real world each task wakes the next one, in the order of Add. The end gets a permit when
-// all are awake, and earlier once the deadline has passed.
+// In the real environment each task wakes the next, in Add order. The end waiter gets a permit once
+// all are awake, or earlier if the deadline passes.
 func TestRelay(t *testing.T) {
 	for _, late := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {

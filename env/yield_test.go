@@ -9,7 +9,7 @@ import (
 	"narad/env"
 )
 
-// A wait by yielding ends with a permit or at its deadline, not a timer's tick later.
+// A yielding wait ends on a permit or at its deadline, not a timer tick later.
 func TestYieldUntil(t *testing.T) {
 	e := env.OS()
 	w := e.NewWaiter()

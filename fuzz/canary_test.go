@@ -15,7 +15,7 @@ import (
 	"narad/sim/mutants"
 )
 
-// canaryVariable makes FuzzCanary run.
+// canaryVariable is the environment variable that enables FuzzCanary.
 const canaryVariable = "NARAD_CANARY"
 
 // FuzzCanary is FuzzEngine on a file system that never syncs the WAL. A fuzzer that misses this bug

@@ -11,8 +11,8 @@ import (
 	"narad/internal/testsize"
 )
 
-// traffic keeps inFlight leases out and settles them in the order that a consumer group does:
-// mostly in order, some late.
+// traffic keeps inFlight leases outstanding and settles them as a consumer group would: mostly in
+// order, some late.
 type traffic struct {
 	table *Table
 	now   env.Instant
@@ -21,7 +21,7 @@ type traffic struct {
 }
 
 func newTraffic(inFlight int) *traffic {
-	// Acks go round the ring of leases, each a quarter of it behind or ahead of its neighbours.
+	// Acks cycle through the ring of leases, with consecutive acks a quarter of the ring apart.
 	tr := &traffic{table: New(Options{MaxInFlight: inFlight, MaxAckedAhead: inFlight}), out: make([]Lease, inFlight)}
 	for i := range tr.out {
 		tr.out[i], _, _ = tr.table.Reserve(tr.now, 1<<60)
@@ -52,8 +52,7 @@ func (tr *traffic) step() bool {
 	return outcome == Reserved
 }
 
-// TestNoAllocations: reserve, ack, extend, nack and expire allocate nothing once the tables have
-// grown.
+// Reserve, ack, extend, nack and expire do not allocate once the tables have grown.
 func TestNoAllocations(t *testing.T) {
 	for _, inFlight := range []int{1, 7, 1000}[:testsize.Pick(2, 2, 3)] {
 		tr := newTraffic(inFlight)
@@ -88,7 +87,8 @@ func BenchmarkReserveAck(b *testing.B) {
 	}
 }
 
-// BenchmarkGapCloses is the worst ack: it moves the frontier over a full acked-ahead set.
+// BenchmarkGapCloses measures the worst-case ack, which advances the frontier over a full
+// acked-ahead set.
 func BenchmarkGapCloses(b *testing.B) {
 	s := New(Options{MaxInFlight: 2048, MaxAckedAhead: 2048})
 	leases := make([]Lease, 2048)

@@ -7,14 +7,14 @@ import (
 	"narad/env"
 )
 
-// BenchmarkPERF04 measures the expiry of one delivery among 50,000 leased ones: with a queue that
-// every expiry shifts, and with the lease table (PERF-04, BUG-88). Each lease has its own expiry
-// time; one expires, one is taken.
+// BenchmarkPERF04 measures expiring one of 50,000 leases, comparing a queue that shifts on every
+// expiry with the lease table (PERF-04, BUG-88). Expiry times are distinct, and each iteration
+// expires one lease and takes another.
 func BenchmarkPERF04(b *testing.B) {
 	const leases = 50_000
 	type entry struct {
 		offset int64
-		_      [2]int64 // a nonce and an expiry: entries have their real size
+		_      [2]int64 // a nonce and an expiry, for a realistic entry size
 	}
 	b.Run("shift", func(b *testing.B) {
 		queue := make([]entry, leases)

@@ -12,10 +12,11 @@ import (
 	"narad/internal/testsize"
 )
 
-// TestEverySequence runs every sequence of operations up to a length over three offsets against the
-// model: reserve; ack, nack, extend, give-back and skip with every handle ever issued, dead ones
-// too; forged acks; expire; a step of half a visibility timeout; every jump, and a look at the next
-// expiry. Sequences that lead to the same state, down to the order of the heap, are continued once.
+// TestEverySequence checks every bounded sequence of operations on three offsets against the model.
+// The operations are: reserve; ack, nack, extend, release and skip with every handle ever issued,
+// including stale ones; forged acks; expire; advancing half a visibility timeout; every jump; and
+// querying the next expiry. Sequences that reach the same state, including heap order, are extended
+// only once.
 //
 // INF-02 INF-12 INF-13 INF-14 INF-15 INF-16 INF-17 INF-18 INF-25 INF-33 INF-35 INF-40 INV-05 INV-06
 // INV-07
@@ -102,7 +103,7 @@ func (p *pair) clone() *pair {
 	if s.nonces == nil {
 		s.nonces = env.NewStream(s.opts.Seed)
 	}
-	// shared: nonces differ between branches and the fingerprint renames them
+	// Sharing is safe: nonces differ between branches, and the fingerprint normalizes them.
 	p.table.nonces = s.nonces
 	c.table, c.model, c.handles = &s, p.model.clone(), slices.Clone(p.handles)
 	c.nonces = map[base.Nonce]bool{}
@@ -112,8 +113,8 @@ func (p *pair) clone() *pair {
 	return &c
 }
 
-// fingerprint describes the whole state of both sides, with nonces as the number of the handle and
-// instants relative to now.
+// fingerprint describes the full state of the table and the model, with nonces replaced by handle
+// indexes and instants relative to now.
 func (p *pair) fingerprint() string {
 	var b []byte
 	add := func(numbers ...int64) {

@@ -150,7 +150,7 @@ func (k opKind) String() string {
 	return [...]string{"reserve", "ack", "nack", "extend", "release", "skip", "expire", "step", "jump", "limits", "rebuild", "append"}[k]
 }
 
-// op is one operation: on the handle (offset, nonce), or with the number n.
+// op is one operation. Its argument is either the handle (offset, nonce) or the number n.
 type op struct {
 	kind   opKind
 	offset int64
@@ -163,13 +163,13 @@ func (o op) String() string {
 	return fmt.Sprintf("%s(%d:%d,%d)", o.kind, o.offset, o.nonce, o.n)
 }
 
-// pair is a table and its specification, driven together.
+// pair is a table and its model, driven in lockstep.
 type pair struct {
 	table   *Table
 	model   *model
 	now     env.Instant
 	hw      int64
-	handles []Lease // all that were ever given out
+	handles []Lease // every handle ever issued
 	nonces  map[base.Nonce]bool
 	// the largest limits so far, and the highest offset handed out
 	inFlightMax, aheadMax int
@@ -366,7 +366,7 @@ func (p *pair) invariants() error {
 	return nil
 }
 
-// appendTo appends all leases in the order of their slots.
+// appendTo appends all leases in slot order.
 func (t *leaseMap) appendTo(dst []Lease) []Lease {
 	for _, l := range t.slots {
 		if l.Nonce != 0 {

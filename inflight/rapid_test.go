@@ -11,8 +11,8 @@ import (
 	"narad/internal/testsize"
 )
 
-// TestRandomHistories drives a table and the model of model_test.go with long histories of every
-// operation, live, stale and forged handles among them, at small caps.
+// TestRandomHistories drives a table and the model in model_test.go through long histories of all
+// operations, with small caps and with live, stale and forged handles.
 //
 // INF-02 INF-03 INF-04 INF-06 INF-11 INF-12 INF-17 INF-18 INF-26 INF-27 INF-28 INF-29 INF-33 INF-35
 // REC-03 REC-11 INV-16
@@ -40,8 +40,8 @@ func TestRandomHistories(t *testing.T) {
 	})
 }
 
-// TestManyRandomHistories is the same with plain random numbers, for many more histories and larger
-// caps.
+// TestManyRandomHistories is like TestRandomHistories, but uses a plain RNG to run many more
+// histories with larger caps.
 func TestManyRandomHistories(t *testing.T) {
 	runs := testsize.Pick(50, 200, 3000, 300_000)
 	applied := 0
@@ -75,7 +75,7 @@ func (p *pair) draw(pick func(name string, n int) int, limits func() Options) op
 		if len(p.handles) == 0 {
 			return op{kind: opReserve}
 		}
-		// Mostly a recent handle; it may be stale in every way.
+		// Usually pick a recent handle, which may be stale for any reason.
 		back := pick("handle", min(len(p.handles), 8))
 		l := p.handles[len(p.handles)-1-back]
 		o.offset, o.nonce = l.Offset, l.Nonce

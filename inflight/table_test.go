@@ -14,7 +14,7 @@ import (
 const (
 	visibility = 30 * time.Second
 	start      = env.Instant(1000)
-	lapse      = start + env.Instant(visibility) // when a lease taken at start lapses
+	lapse      = start + env.Instant(visibility) // when a lease taken at start expires
 )
 
 func newTable(o Options) *Table {
@@ -44,7 +44,7 @@ func ack(t *testing.T, s *Table, now env.Instant, l Lease, want bool) Effect {
 	return effect
 }
 
-// nothing settled is -1, the high watermark is exclusive.
+// the frontier is -1 when nothing is settled, and the high watermark is exclusive.
 func TestEmptyAndOneRecord(t *testing.T) {
 	s := newTable(Options{})
 	require.EqualValues(t, -1, s.Committed())
@@ -67,7 +67,7 @@ func TestDefaults(t *testing.T) {
 	require.Equal(t, start.Add(30*time.Second), l.Expiry)
 }
 
-// INF-06: one ack moves the frontier over the whole run; INF-02: and not before.
+// INF-06: one ack advances the frontier over the whole run. INF-02: it does not advance earlier.
 func TestOutOfOrderAcks(t *testing.T) {
 	s := newTable(Options{})
 	var leases []Lease
@@ -143,7 +143,7 @@ func TestSecondHolder(t *testing.T) {
 	ack(t, s, lapse, second, true)
 }
 
-// INF-15: the second ack of one message is refused, on the frontier, ahead of it and below it.
+// INF-15: a second ack is rejected, whether the message is at, above or below the frontier.
 func TestAckTwice(t *testing.T) {
 	s := newTable(Options{})
 	a, b := reserve(t, s, start, 2, 0), reserve(t, s, start, 2, 1)
@@ -156,8 +156,8 @@ func TestAckTwice(t *testing.T) {
 	require.Equal(t, version, s.Version())
 }
 
-// INF-16, Q-17: from now, not from the old expiry. INF-17, INF-18: the first deadline passes
-// without effect.
+// INF-16, Q-17: an extension counts from now, not from the old expiry. INF-17, INF-18: the original
+// deadline passes without effect.
 func TestExtend(t *testing.T) {
 	s := newTable(Options{})
 	l := reserve(t, s, start, 1, 0)
@@ -202,7 +202,8 @@ func TestEqualExpiry(t *testing.T) {
 	ack(t, s, lapse, third, true)
 }
 
-// INF-26, Q-19, Q-20: no lease beyond the in-flight cap. Every call that frees a slot reports that.
+// INF-26, Q-19, Q-20: no lease is granted beyond the in-flight cap, and every call that frees a
+// slot reports it.
 func TestInFlightCap(t *testing.T) {
 	s := newTable(Options{MaxInFlight: 2})
 	a, b := reserve(t, s, start, 9, 0), reserve(t, s, start, 9, 1)
@@ -222,11 +223,11 @@ func TestInFlightCap(t *testing.T) {
 	require.Equal(t, Freed|Uncapped, effect)
 	require.Zero(t, s.SetLimits(Options{MaxInFlight: 1}))
 	refuse(t, s, start, 9, InFlightCap)
-	ack(t, s, start, a, true) // never refused for a cap
+	ack(t, s, start, a, true) // caps never reject an ack
 }
 
-// INF-27, Q-20: at the acked-ahead cap, the first unsettled offset is still leased, and no other.
-// INF-28: acks are accepted beyond the cap.
+// INF-27, Q-20: at the acked-ahead cap, only the first unsettled offset can be leased. INF-28: acks
+// are accepted beyond the cap.
 func TestAckedAheadCap(t *testing.T) {
 	s := newTable(Options{MaxAckedAhead: 2})
 	var leases []Lease
@@ -251,8 +252,9 @@ func TestAckedAheadCap(t *testing.T) {
 	reserve(t, s, start, 9, 6)
 }
 
-// REC-13, REC-14, REC-15, INF-30: one forgotten lease at the frontier, all offsets above acked:
-// all_reserved until the lease lapses, then one ack clears the run. INV-24
+// REC-13, REC-14, REC-15, INF-30, INV-24: with an abandoned lease at the frontier and everything
+// above it acked, Reserve reports all_reserved until the lease expires. One ack then clears the
+// run.
 func TestQuietPartition(t *testing.T) {
 	for _, v := range []time.Duration{time.Second, visibility} {
 		s := newTable(Options{Visibility: v})
@@ -268,8 +270,8 @@ func TestQuietPartition(t *testing.T) {
 	}
 }
 
-// INF-32, INF-33, Q-02: one step to oldest-1. Lower offsets are dropped, and the oldest retained
-// one is next.
+// INF-32, INF-33, Q-02: the frontier jumps to oldest-1 in one step. Lower offsets are dropped, and
+// the oldest retained one is leased next.
 func TestRetentionJump(t *testing.T) {
 	s := newTable(Options{})
 	a, b, c := reserve(t, s, start, 9, 0), reserve(t, s, start, 9, 1), reserve(t, s, start, 9, 2)
@@ -292,7 +294,7 @@ func TestRetentionJump(t *testing.T) {
 	ok, _ = s.Release(a.Offset, a.Nonce)
 	require.False(t, ok)
 	ack(t, s, start, d, true)
-	ok, _ = s.JumpTo(3) // up to acked offsets: the frontier goes on over them
+	ok, _ = s.JumpTo(3) // lands next to acked offsets, so the frontier passes them too
 	require.True(t, ok)
 	require.EqualValues(t, 3, s.Committed())
 	ok, _ = s.JumpTo(1_000_000_000)
@@ -336,7 +338,7 @@ func TestRelease(t *testing.T) {
 	reserve(t, s, start, 5, 0)
 }
 
-// INF-11, ORD-08: returned offsets go out before newer ones, the lowest first.
+// INF-11, ORD-08: released offsets are leased before newer ones, lowest first.
 func TestLowestFirst(t *testing.T) {
 	s := newTable(Options{})
 	var leases []Lease
@@ -351,8 +353,8 @@ func TestLowestFirst(t *testing.T) {
 	}
 }
 
-// REC-03, REC-11: restored offsets are settled. Offsets below the frontier, or next to it, leave
-// the set.
+// REC-03, REC-11: restored offsets are settled. Those below or adjacent to the frontier are dropped
+// from the set.
 func TestRestore(t *testing.T) {
 	s := Restore(Options{}, State{Committed: 4, Ahead: []int64{1, 4, 5, 6, 8, 9, 1 << 50}})
 	require.Equal(t, State{Committed: 6, Ahead: []int64{8, 9}}, s.Snapshot(nil))
@@ -413,13 +415,13 @@ func TestStaleDeadlinesAreBounded(t *testing.T) {
 	require.Equal(t, 1, released)
 }
 
-// INF-01: an unused lease table has no memory for leases.
+// INF-01: an unused lease table allocates no memory for leases.
 func TestMemory(t *testing.T) {
 	s := newTable(Options{})
 	require.Zero(t, cap(s.deadlines.entries)+cap(s.leases.slots)+cap(s.acked.words)+cap(s.returned.words))
 }
 
-// Saturation: a visibility timeout beyond the end of the clock never lapses.
+// A visibility timeout that would overflow the clock saturates and never expires.
 func TestForever(t *testing.T) {
 	s := newTable(Options{Visibility: math.MaxInt64})
 	l := reserve(t, s, start, 1, 0)

@@ -67,7 +67,7 @@ func BenchmarkBounds(b *testing.B) {
 	l.bounds.now.End, l.bounds.dirty = 1, false
 }
 
-// BenchmarkCommitParallel commits one record each from many callers, which share syncs.
+// BenchmarkCommitParallel commits single records from many callers, which share syncs.
 func BenchmarkCommitParallel(b *testing.B) {
 	dir, _ := realDir(b)
 	l := open(b, dir.Dir, Options{})

@@ -63,7 +63,7 @@ func TestBoundsContradictions(t *testing.T) {
 		require.ErrorIs(t, err, record.ErrSequence)
 	}
 	cell := boundsCell(goldenBounds)
-	for _, flag := range []uint16{0, 2, 257} { // 0: with a checksum
+	for _, flag := range []uint16{0, 2, 257} { // 0 is invalid together with a checksum
 		binary.BigEndian.PutUint16(cell[10:], flag)
 		binary.BigEndian.PutUint32(cell[40:], crc32.Checksum(cell[:40], castagnoli))
 		_, err := ParseBounds(cell)
@@ -105,8 +105,8 @@ func FuzzParseBounds(f *testing.F) {
 	})
 }
 
-// eachShare runs a test of logs that hold the file bounds open, and of logs that open it for each
-// write.
+// eachShare runs a test both with logs that keep the bounds file open and with logs that open it
+// for each write.
 func eachShare(t *testing.T, test func(t *testing.T, files *FileShare)) {
 	for _, files := range []*FileShare{nil, NewFileShare(0)} {
 		t.Run(shareName(files), func(t *testing.T) { test(t, files) })
@@ -120,8 +120,7 @@ func shareName(files *FileShare) string {
 	return "bounds not held"
 }
 
-// boundedLog makes a log of several segments, of which retention has removed the first, and returns
-// it closed.
+// boundedLog creates and closes a multi-segment log whose first segment was removed by retention.
 func boundedLog(t testing.TB, dir vfs.Dir, files *FileShare) (o Options, next int64) {
 	o = Options{SegmentBytes: 1000, Identity: 7, Files: files}
 	l := open(t, dir, o)
@@ -149,7 +148,7 @@ func requireRefused(t testing.TB, dir vfs.Dir, o Options, cause error) {
 	require.ErrorAs(t, err, &damage)
 	require.ErrorIs(t, err, cause)
 	require.Equal(t, before, dump(t, dir))
-	require.NoError(t, dir.Remove(BoundsFile)) // what the operator does to accept the loss
+	require.NoError(t, dir.Remove(BoundsFile)) // how an operator accepts the loss
 	l, err := Open(env.OS(), dir, o)
 	require.NoError(t, err)
 	_, err = l.Commit(recs(1000, 1, 10))
@@ -157,9 +156,9 @@ func requireRefused(t testing.TB, dir vfs.Dir, o Options, cause error) {
 	require.NoError(t, l.Close())
 }
 
-// LOG-07, LOG-09, INV-04: Open refuses a log that lost durable frames at its end, or its oldest
-// file, or that belongs to another partition, and changes nothing. Without the file bounds it
-// opens.
+// LOG-07, LOG-09, INV-04: Open rejects, without modifying it, a log that has lost durable frames at
+// its end, has lost its oldest file, or belongs to another partition. Removing the bounds file lets
+// it open.
 func TestBoundsRefuse(t *testing.T) {
 	for name, c := range map[string]struct {
 		cause  error
@@ -295,7 +294,7 @@ func TestBoundsFinishARemoval(t *testing.T) {
 		dir, h := memDir(t)
 		o, next := boundedLog(t, dir.Dir, files)
 		oldest := logFiles(t, dir.Dir)[0]
-		bigSegment(t, dir.Dir, 0, 1, int(oldest), 10) // it is back
+		bigSegment(t, dir.Dir, 0, 1, int(oldest), 10) // the removed segment reappears
 		h.reset()
 		l := open(t, dir, o)
 		require.Equal(t, oldest, l.Oldest())
@@ -314,7 +313,7 @@ func TestBoundsFinishARemoval(t *testing.T) {
 	})
 }
 
-// RET-04: when the file cannot be written, retention goes on without it.
+// RET-04: retention proceeds even if the bounds file cannot be written.
 func TestRetainWithoutBounds(t *testing.T) {
 	eachShare(t, func(t *testing.T, files *FileShare) {
 		for _, op := range []string{"write", "sync"} {
@@ -436,7 +435,7 @@ func TestLyingDisk(t *testing.T) {
 	})
 }
 
-// lied reports whether a write was acknowledged and not done.
+// lied reports whether the disk acknowledged a write that it did not perform.
 func lied(w *sim.World) bool {
 	for f := range w.Stats().Faults { // order-free: any
 		if f.Fault == sim.LostWrite || f.Fault == sim.Misdirected {

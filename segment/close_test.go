@@ -15,8 +15,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// A closed log answers every read with ErrClosed, below its floor and above its watermark too, and
-// still knows its bounds.
+// A closed log fails every read with ErrClosed, even below its floor or above its watermark, and
+// still reports its bounds.
 func TestClosedLog(t *testing.T) { // LOG-14, LOG-15, LOG-16, BUG-44
 	dir, _ := realDir(t)
 	o := Options{SegmentBytes: 500}
@@ -31,7 +31,7 @@ func TestClosedLog(t *testing.T) { // LOG-14, LOG-15, LOG-16, BUG-44
 	var ev events
 	o.Event = ev.add
 	l = open(t, dir, o)
-	requireRead(t, l, 19, rec(19, 200)) // is in the cache now
+	requireRead(t, l, 19, rec(19, 200)) // now cached
 	ev.take()
 	require.NoError(t, l.Close())
 	require.NoError(t, l.Close(), "again")
@@ -59,7 +59,7 @@ func TestClosedEmptyLog(t *testing.T) { // LOG-14
 	require.Zero(t, l.HighWatermark())
 }
 
-// A poisoned log that is closed is closed, for commits too.
+// Once a poisoned log is closed, it reports ErrClosed, even for commits.
 func TestClosedAfterPoison(t *testing.T) { // LOG-14
 	dir, h := realDir(t)
 	l := open(t, dir, Options{})
@@ -71,7 +71,7 @@ func TestClosedAfterPoison(t *testing.T) { // LOG-14
 	require.Equal(t, ErrClosed, err)
 }
 
-// OnAdvance fires after every step of the watermark, and on close, when reads already answer
+// OnAdvance fires each time the watermark advances, and on close, by which time reads return
 // ErrClosed.
 func TestOnAdvance(t *testing.T) { // LOG-23
 	dir, _ := realDir(t)
@@ -87,7 +87,7 @@ func TestOnAdvance(t *testing.T) { // LOG-23
 	require.Equal(t, []error{nil, nil, ErrClosed}, seen)
 }
 
-// A failed commit moves no watermark and wakes no task.
+// A failed commit neither advances the watermark nor wakes a task.
 func TestOnAdvanceNotAfterFailure(t *testing.T) { // LOG-23, LOG-06
 	dir, h := realDir(t)
 	n := 0
@@ -98,7 +98,7 @@ func TestOnAdvanceNotAfterFailure(t *testing.T) { // LOG-23, LOG-06
 	require.Zero(t, n)
 }
 
-// Reads that race with Close answer ErrClosed or the right record.
+// Reads that race with Close return ErrClosed or the correct record.
 func TestReadsThatOverlapClose(t *testing.T) { // LOG-13, LOG-14, BUG-44
 	for round := range testsize.Pick(3, 10, 30) {
 		dir, _ := realDir(t)
@@ -190,7 +190,7 @@ func isClosed(l *Log) bool {
 	return l.closed
 }
 
-// Close lets the running commit finish and refuses the waiting ones. Each commit returns its true
+// Close lets the running commit finish and rejects the waiting ones. Each commit returns its true
 // outcome.
 func TestCommitsThatOverlapClose(t *testing.T) { // LOG-05, LOG-14
 	dir, h := realDir(t)

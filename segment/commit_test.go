@@ -34,7 +34,7 @@ func TestCommitAndRead(t *testing.T) { // LOG-07
 	requireRead(t, l, 7, rec(7, 10))
 }
 
-// A commit is write, sync, read back, and only then does the watermark move.
+// A commit writes, syncs and reads back, and only then advances the watermark.
 func TestCommitOrder(t *testing.T) { // LOG-02, LOG-03, INV-04, BUG-139
 	dir, h := realDir(t)
 	var l *Log
@@ -84,7 +84,7 @@ func TestNewSegmentIsNamedBeforeItIsWritten(t *testing.T) { // LOG-02
 		"write " + BoundsFile, "write " + BoundsFile}, h.ops())
 	h.reset()
 	commit(t, l, 1, rec(1, 200))
-	index := indexName(0) // of the one that is sealed now; not synced, it is a hint
+	index := indexName(0) // for the newly sealed segment; only a hint, so not synced
 	require.Equal(t, []string{"create " + second, "syncdir .", "read " + first, "remove " + index, "create " + index, "write " + index,
 		"write " + second, "sync " + second, "read " + second, "write " + BoundsFile}, h.ops())
 	requireAll(t, l, recs(0, 2, 200))
@@ -117,7 +117,7 @@ func TestRollAndReopen(t *testing.T) {
 	require.Zero(t, l.Oldest())
 }
 
-// Retention may have removed a sealed segment. The log then begins at the name of the next one.
+// If retention removed a sealed segment, the log starts at the next segment's base offset.
 func TestFloor(t *testing.T) {
 	dir, _ := realDir(t)
 	o := Options{SegmentBytes: 1000}
@@ -146,7 +146,7 @@ func TestFloor(t *testing.T) {
 	}
 }
 
-// Commit times follow the wall clock but never go back, not even over a restart or a roll.
+// Commit times follow the wall clock but never decrease, even across a restart or a roll.
 func TestCommitTimesNeverDecrease(t *testing.T) {
 	dir, _ := realDir(t)
 	c := &clock{}
@@ -189,7 +189,7 @@ func TestFailedWriteIsCutAndItsOffsetsUsedAgain(t *testing.T) { // LOG-06
 			size := len(fileBytes(t, dir, 0))
 			ev.take()
 			h.before = failOn(op)
-			if op == "write" { // a prefix arrives
+			if op == "write" { // partial write
 				h.before = func(c call) error {
 					if c.op == "write" {
 						b := append(fileBytes(t, dir.Dir, 0), "half a frame"...)
@@ -238,7 +238,7 @@ func TestReadBackMismatch(t *testing.T) { // LOG-06, Q-63, BUG-139
 		require.Equal(t, hw, l.HighWatermark())
 		require.NoError(t, l.Err())
 	}
-	// A whole, valid frame that is another one: a write that went elsewhere leaves the old bytes.
+	// A valid frame, but the wrong one, as when a misdirected write leaves the old bytes in place.
 	h.after = func(c call, p []byte, err error) error {
 		if c.op == "read" && c.at > base {
 			other := record.AppendFrame(nil, 2, record.AppendRecord(nil, []byte("k3"), 1, rec(3, 10).Payload))
@@ -253,8 +253,8 @@ func TestReadBackMismatch(t *testing.T) { // LOG-06, Q-63, BUG-139
 	requireAll(t, l, recs(0, 3, 10))
 }
 
-// After a failed sync the log tries nothing again: it takes no commits until it is reopened. Its
-// records stay readable, and the unsynced one counts only after it was written again.
+// A failed sync is never retried: the log rejects commits until it is reopened. Its records stay
+// readable, and the unsynced one becomes visible only after it is rewritten.
 func TestFailedSyncPoisons(t *testing.T) { // LOG-06, LOG-25, INV-04, Q-64
 	dir, h := realDir(t)
 	var ev events
@@ -284,7 +284,7 @@ func TestFailedSyncPoisons(t *testing.T) { // LOG-06, LOG-25, INV-04, Q-64
 	h.reset()
 	l = reopen(t, l, dir, o)
 	require.NoError(t, l.Err())
-	requireAll(t, l, recs(0, 2, 10)) // LOG-08: stored, never answered for, kept
+	requireAll(t, l, recs(0, 2, 10)) // LOG-08: stored but never acknowledged, and kept
 	wrote := false
 	for _, c := range h.calls {
 		wrote = wrote || c.op == "write"
@@ -394,12 +394,12 @@ func TestZstdLog(t *testing.T) {
 	}
 	require.Less(t, len(fileBytes(t, dir, 0)), 5000)
 	requireAll(t, l, all)
-	l = reopen(t, l, dir, Options{}) // any codec is read
+	l = reopen(t, l, dir, Options{}) // every codec is readable
 	commit(t, l, 200, rec(200, 10))
 	requireAll(t, l, append(all, rec(200, 10)))
 }
 
-// Callers that wait for the disk share its next sync, and offsets follow the order of the calls.
+// Waiting callers share the next sync, and offsets are assigned in call order.
 func TestConcurrentCommitsShareSyncs(t *testing.T) { // LOG-07
 	dir, h := realDir(t)
 	l := open(t, dir, Options{})
@@ -407,7 +407,7 @@ func TestConcurrentCommitsShareSyncs(t *testing.T) { // LOG-07
 	h.reset()
 	gate := make(chan struct{})
 	h.before = func(c call) error {
-		if c.n == 1 { // the sync of the first commit
+		if c.n == 1 { // the first commit's sync
 			<-gate
 		}
 		return nil
@@ -425,7 +425,7 @@ func TestConcurrentCommitsShareSyncs(t *testing.T) { // LOG-07
 				requireRead(t, l, base+int64(j), rec(i*100+j, 20))
 			}
 		})
-		require.Eventually(t, func() bool { // caller i is in before caller i+1 is made
+		require.Eventually(t, func() bool { // wait until caller i is queued before starting caller i+1
 			l.mu.Lock()
 			defer l.mu.Unlock()
 			return l.leading && len(l.queue) == i-1
@@ -463,7 +463,7 @@ func TestConcurrentCommitsShareFailure(t *testing.T) { // LOG-25
 	requireAll(t, l, recs(0, 1, 10))
 }
 
-// In steady state a commit allocates nothing, whatever the number of its records.
+// In steady state a commit does not allocate, regardless of its record count.
 func TestCommitAllocatesNothing(t *testing.T) {
 	if poolsLeak {
 		t.Skip("the race detector empties pools at random")

@@ -26,9 +26,9 @@ type state struct {
 	at        string
 	disk      *disk.Disk
 	confirmed []Record   // every offset that was ever below a watermark, in order
-	removed   int        // offsets that retention has removed
-	removable int        // offsets that it was told to remove
-	maybe     [][]Record // what may follow: commits whose outcome is not a confirmation
+	removed   int        // number of offsets that retention has removed
+	removable int        // number of offsets that it was asked to remove
+	maybe     [][]Record // unconfirmed commits, which may follow the confirmed records
 }
 
 // driver runs a log on a simulated disk and snapshots the state before each disk call.
@@ -54,9 +54,9 @@ func newDriver(t testing.TB, d *disk.Disk, o Options) *driver {
 	return s
 }
 
-// unsynced names the files that this test leaves unsynced, among those that the log never syncs for
-// their own sake. In other tests each write to them is durable at once, because unsynced files
-// multiply the images of everything else.
+// unsynced selects which of the files that the log never explicitly syncs a test leaves unsynced.
+// Writes to the others are durable immediately, because each unsynced file multiplies the number of
+// crash images.
 type unsynced int
 
 const (
@@ -73,7 +73,7 @@ func (u unsynced) settles(name string) bool {
 	return name == BoundsFile && u > hintsUnsynced || strings.HasSuffix(name, indexSuffix) && u > indexUnsynced
 }
 
-// settled is a directory in which every write of some files is durable at once.
+// settled is a directory in which writes to certain files are durable immediately.
 type settled struct {
 	vfs.Dir
 	but unsynced
@@ -125,7 +125,7 @@ func (s *driver) open() error {
 	s.log = l
 	got, err := contents(l)
 	if err != nil && s.fault != nil {
-		got, err = contents(l) // a read that failed may be tried again
+		got, err = contents(l) // a failed read may be retried
 	}
 	require.NoError(s.t, err, "at %s", s.state.at)
 	s.state.admit(s.t, int(l.Oldest()), got)
@@ -133,7 +133,7 @@ func (s *driver) open() error {
 	return nil
 }
 
-// contents reads a log that has no damage.
+// contents reads all records of an undamaged log.
 func contents(l *Log) (all []Record, err error) {
 	for off := l.Oldest(); off < l.HighWatermark(); off++ {
 		r, err := l.Read(off)
@@ -146,7 +146,7 @@ func contents(l *Log) (all []Record, err error) {
 	return all, nil
 }
 
-// admit checks the contents of a log that was opened in some state, from its oldest offset on.
+// admit checks the contents of a log recovered from s, starting at its oldest offset.
 func (s *state) admit(t testing.TB, oldest int, got []Record) {
 	if oldest < s.removed || oldest > s.removable {
 		t.Fatalf("at %s: oldest offset %d, expected from %d to %d", s.at, oldest, s.removed, s.removable)
@@ -173,7 +173,7 @@ func (s *state) admit(t testing.TB, oldest int, got []Record) {
 
 func same(a, b Record) bool { return bytes.Equal(a.Key, b.Key) && bytes.Equal(a.Payload, b.Payload) }
 
-// commit commits n records; when the log is poisoned by it, it reopens.
+// commit commits n records, and reopens the log if that poisons it.
 func (s *driver) commit(n, size int) error {
 	r := recs(s.next, n, size)
 	s.next += n
@@ -182,7 +182,7 @@ func (s *driver) commit(n, size int) error {
 	base, err := s.log.Commit(r)
 	if err != nil {
 		require.Equal(s.t, int64(len(s.state.confirmed)), s.log.HighWatermark())
-		if s.log.Err() == nil { // it was cut off, and nothing brings it back
+		if s.log.Err() == nil { // the commit was truncated and cannot reappear
 			s.state.maybe = s.state.maybe[:len(s.state.maybe)-1]
 		}
 		return err
@@ -197,8 +197,8 @@ func (s *driver) reopen() error {
 	return s.open()
 }
 
-// program runs steps like "1", "4" (commit so many small records), "big" (one record over several
-// sectors), "many" (more than a frame) and "reopen".
+// program runs steps such as "1" or "4" (commit that many small records), "big" (one record
+// spanning several sectors), "many" (more than one frame) and "reopen".
 func (s *driver) program(steps ...string) {
 	require.NoError(s.t, s.open())
 	for _, step := range steps {
@@ -229,8 +229,8 @@ func (s *driver) step(step string) error {
 	panic(step)
 }
 
-// retain removes the segments whose offsets are all below a bound. Here the commit time of a record
-// is its offset.
+// retain removes the segments whose offsets are all below a bound. In these tests a record's commit
+// time equals its offset.
 func (s *driver) retain(below int) error {
 	s.state.removable = max(s.state.removable, below)
 	before := int(s.log.Oldest())
@@ -249,7 +249,7 @@ func (s *driver) retain(below int) error {
 
 var crashOptions = Options{SegmentBytes: 600, FrameBytes: 500}
 
-// tally counts the images of this package's tests.
+// tally counts the images examined by this package's tests.
 var tally disk.Tally
 
 func TestMain(m *testing.M) {
@@ -265,17 +265,17 @@ type checker struct {
 	t   testing.TB
 	opt Options
 	unsynced
-	limit  int // of images per crash
-	looked int // images
+	limit  int // maximum images per crash
+	looked int // images examined
 	*checked
 }
 
-// checked has the checks that were done already. Checkers that share it do not repeat them.
+// checked records completed checks, so that checkers sharing it do not repeat them.
 type checked struct {
-	states    checks // where the power was lost
-	images    checks // what that left
-	recovered checks // what an open made of that
-	opened    checks // what a loss of power left of that, which is opened only
+	states    checks // states in which power was lost
+	images    checks // the resulting images
+	recovered checks // those images after recovery
+	opened    checks // images from a further power loss, which are only opened
 }
 
 // newChecker returns a checker that examines up to limit images per crash, or all if limit is 0.
@@ -295,7 +295,7 @@ type checks struct {
 // log's obligations. Nothing else influences what happens next.
 type place struct{ disk, memory, debts uint64 }
 
-// first reports whether the place was not seen with that depth or a larger one, and notes it.
+// first records a visit, and reports whether the place was not yet seen at this depth or more.
 func (c *checks) first(at place, depth int) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -315,15 +315,14 @@ func (c *checker) driver(d *disk.Disk) *driver {
 	return s
 }
 
-// crash checks every image that a power loss may leave, and the one that the death of the process
-// leaves.
+// crash checks every image that a power loss could leave, and the one that a process crash leaves.
 func (c *checker) crash(s state, depth int) {
 	debts := s.obligation()
 	if !c.states.first(place{disk: s.disk.StateHash(), debts: debts}, depth) {
 		return
 	}
 	for img := range tally.Crashes(s.disk, c.limit) {
-		c.image(s, img, img.Hash(), debts, depth) // nothing of it is unsynced
+		c.image(s, img, img.Hash(), debts, depth) // fully synced
 	}
 	dead := s.disk.Clone()
 	dead.ProcessCrash()
@@ -381,7 +380,7 @@ func (c *checker) image(s state, img *disk.Disk, hash, debts uint64, depth int) 
 		return
 	}
 	tally.Recovered()
-	if depth > 0 { // crashes in the recovery of this image
+	if depth > 0 { // crash during this image's recovery
 		again := img.Clone()
 		st := c.driver(again)
 		st.state, st.keep = s, true
@@ -400,14 +399,14 @@ func (c *checker) image(s state, img *disk.Disk, hash, debts uint64, depth int) 
 		return
 	}
 	st.state.at += ", recovered"
-	c.durable(st) // everything below the watermark is. LOG-24
-	// Recovering once more changes nothing.
+	c.durable(st) // LOG-24: everything below the watermark is durable
+	// Recovery is idempotent.
 	first := dump(c.t, st.dir)
 	require.NoError(c.t, st.reopen())
 	if second := dump(c.t, st.dir); first != second {
 		require.Equal(c.t, first, second, "at %s", s.at)
 	}
-	// The log goes on, and its new commits survive too.
+	// The log accepts new commits, and they survive too.
 	st.next = 1000
 	require.NoError(c.t, st.commit(2, 20), "at %s", s.at)
 	st.state.at += ", committed again"
@@ -415,7 +414,7 @@ func (c *checker) image(s state, img *disk.Disk, hash, debts uint64, depth int) 
 	require.NoError(c.t, st.log.Close())
 }
 
-// durable checks that no power loss removes anything from the contents of an open log.
+// durable checks that an open log's contents survive any power loss.
 func (c *checker) durable(st *driver) {
 	debts := st.state.obligation()
 	for img := range tally.Crashes(st.disk, c.limit) {
@@ -453,10 +452,10 @@ var programs = [][]string{
 	{"big", "big", "1", "below 2", "big", "retain", "reopen", "1"},
 }
 
-// After every call of small programs, every image a power loss may leave recovers: nothing that was
-// visible is gone or changed, offsets are dense, and this holds again for a second crash at every
-// call of the recovery. The bounds that a crash leaves never refuse the log.
-// LOG-02, LOG-07, LOG-08, LOG-09, LOG-24, RET-04, INV-04
+// LOG-02, LOG-07, LOG-08, LOG-09, LOG-24, RET-04, INV-04: every power-loss image after every call
+// of some small programs recovers. Nothing that was visible is lost or changed, and offsets are
+// dense. The same holds for a second crash at every call of the recovery. Bounds left by a crash
+// never cause the log to be rejected.
 func TestEveryCrashImageRecovers(t *testing.T) {
 	for _, p := range []disk.Personality{disk.Adversarial, disk.Ordered} {
 		for i, program := range programs {
@@ -492,9 +491,9 @@ func everyImage(t *testing.T, p disk.Personality, program []string, u unsynced, 
 	require.Greater(t, c.looked, len(s.states))
 }
 
-// LOG-24, INV-04; G10: crashes in the recovery, and in the recovery after those, with every image
-// of the unsynced bounds: after every call of the last step of every short program, and of each
-// recovery.
+// LOG-24, INV-04, G10: crashes during recovery, and during the recovery that follows, with every
+// image of the unsynced bounds. A crash is injected after every call in the last step of every
+// short program, and in each recovery.
 func TestNestedCrashesWithUnsyncedBounds(t *testing.T) {
 	testsize.Require(t, testsize.Default)
 	steps := []string{"1", "4", "big", "below 1", "retain", "reopen"}
@@ -528,7 +527,7 @@ func (c *checker) lastStep(p disk.Personality, program []string, depth int) {
 	require.NoError(c.t, s.log.Close())
 }
 
-// extend visits a program and every one of up to length steps that begins with it.
+// extend visits a program and all its extensions of up to length steps.
 func extend(program, steps []string, length int, visit func([]string)) {
 	visit(program)
 	if len(program) == length {
@@ -569,7 +568,7 @@ func breakAt(d *disk.Disk, n int, kind string, hit *bool) disk.Hook {
 	}
 }
 
-// applied carries a call out, or half of it, and fails all the same.
+// applied performs a call, or half of it, and then fails anyway.
 func applied(d *disk.Disk, op disk.Op, half bool, hit *bool) error {
 	if half != (op.Kind == disk.OpWrite && half) {
 		*hit = false
@@ -617,7 +616,7 @@ func TestFailEveryCallOnce(t *testing.T) { // LOG-06, LOG-24, LOG-25, INV-04
 				s.fault = func(op disk.Op) error {
 					calls++
 					err := broken(op)
-					s.keep = hit // what comes before is what the test above looks at
+					s.keep = hit // the crash tests above cover the states before the fault
 					return err
 				}
 				failures := s.survive("4", "big", "reopen", "1", "below 5", "many", "reopen", "retain", "1", "big", "1")
@@ -645,8 +644,8 @@ func TestFailEveryCallOnce(t *testing.T) { // LOG-06, LOG-24, LOG-25, INV-04
 	}
 }
 
-// survive runs a program in which calls fail: a step that fails is tried again, after a restart
-// when the log is poisoned. It returns how many steps failed.
+// survive runs a program under faults, retrying each failed step, after a restart if the log is
+// poisoned. It returns the number of failures.
 func (s *driver) survive(steps ...string) (failures int) {
 	must := func(do func() error) {
 		for try := 0; ; try++ {

@@ -21,7 +21,7 @@ func Example() {
 	check(err)
 	defer log.Close()
 
-	// A record that has an origin is stored once, however often it is sent.
+	// A record with an origin is stored once, however often it is sent.
 	recs := []segment.Record{{Payload: []byte("hello"), Origin: segment.Origin{Log: 1, Seq: 7}}}
 	for range 2 {
 		_, err = log.CommitOnce(recs, nil)

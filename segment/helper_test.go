@@ -17,7 +17,7 @@ import (
 	"narad/env/vfs"
 )
 
-// hooked puts a hook before every call of a directory and its files that reaches the disk.
+// hooked wraps a directory and its files, running a hook before every call that reaches the disk.
 type hooked struct {
 	vfs.Dir
 	h *hook
@@ -29,18 +29,18 @@ type hookedFile struct {
 	name string
 }
 
-// hook sees the calls and may make one fail.
+// hook observes calls and can fail them.
 type hook struct {
 	mu    sync.Mutex
 	calls []call
-	// before is asked before the call is applied; an error keeps it from being applied.
+	// before runs before the call. If it returns an error, the call is not performed.
 	before func(c call) error
 	// after may change the result of the call.
 	after func(c call, p []byte, err error) error
 }
 
 type call struct {
-	n    int // counted from 0
+	n    int // zero-based
 	op   string
 	name string
 	at   int64
@@ -138,7 +138,7 @@ func (f hookedFile) Truncate(n int64) error {
 	return f.h.call("truncate", f.name, n, nil, func() error { return f.File.Truncate(n) })
 }
 
-// realDir returns a new directory of the real file system behind a hook.
+// realDir returns a new hooked directory on the real file system.
 func realDir(t testing.TB) (hooked, *hook) {
 	dir, err := vfs.OS{}.OpenRoot(t.TempDir(), false)
 	require.NoError(t, err)
@@ -181,7 +181,7 @@ func reopen(t testing.TB, l *Log, dir vfs.Dir, o Options) *Log {
 	return open(t, dir, o)
 }
 
-// rec makes a record that differs from all others.
+// rec returns a record that is unique to i.
 func rec(i, size int) Record {
 	payload := fmt.Appendf(nil, "%d:", i)
 	for len(payload) < size {
@@ -244,7 +244,7 @@ func logFiles(t testing.TB, dir vfs.Dir) (bases []int64) {
 	return bases
 }
 
-// writeFile makes a file hold b.
+// writeFile sets a file's contents to b.
 func writeFile(t testing.TB, dir vfs.Dir, name string, b []byte) {
 	t.Helper()
 	f, err := dir.Open(name)

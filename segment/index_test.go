@@ -38,7 +38,7 @@ func TestIndexDamage(t *testing.T) {
 	for i := range len(b) * 8 {
 		b[i/8] ^= 1 << (i % 8)
 		_, err := ParseIndex(b)
-		if at := i / 8; at == 10 || at == 11 { // reserved, under the checksum
+		if at := i / 8; at == 10 || at == 11 { // reserved, but covered by the checksum
 			require.ErrorIs(t, err, record.ErrChecksum)
 		}
 		require.Error(t, err, "bit %d", i)
@@ -94,7 +94,7 @@ func FuzzParseIndex(f *testing.F) {
 	})
 }
 
-// sealedLog makes a log whose first segment, of many frames, is sealed, and returns it closed.
+// sealedLog creates and closes a log whose first segment is sealed and has many frames.
 func sealedLog(t testing.TB, dir vfs.Dir) (n int) {
 	l := open(t, dir, Options{SegmentBytes: 300_000})
 	for ; len(logFiles(t, dir)) < 2; n++ {
@@ -141,7 +141,7 @@ func TestIndexIsUsedOrRebuilt(t *testing.T) {
 			l := open(t, dir, Options{Event: told.add})
 			told.take()
 			h.reset()
-			for off := n - 2; off >= 0; off-- { // backwards: each block is looked up
+			for off := n - 2; off >= 0; off-- { // backwards, to force a lookup for each block
 				requireRead(t, l, int64(off), rec(off, 10_000))
 			}
 			require.Empty(t, told.take(), "a wrong index is not damage of the log")
@@ -153,7 +153,8 @@ func TestIndexIsUsedOrRebuilt(t *testing.T) {
 	}
 }
 
-// Damage in a segment with an index costs its frame, and no index is kept of a segment with damage.
+// Corruption in an indexed segment loses only the affected frame, and no index is kept for a
+// corrupt segment.
 func TestIndexOfADamagedSegment(t *testing.T) {
 	for _, indexed := range []bool{true, false} {
 		dir, _ := memDir(t)
@@ -178,7 +179,7 @@ func TestIndexOfADamagedSegment(t *testing.T) {
 	}
 }
 
-// A segment that has damage when it is sealed gets no index, and its lost offsets stay known.
+// A segment that is corrupt when sealed gets no index, and its lost offsets are still reported.
 func TestSealedWithDamage(t *testing.T) { // LOG-11, LOG-12
 	dir, _ := memDir(t)
 	o := Options{SegmentBytes: 1000}
@@ -217,11 +218,11 @@ func TestOrphanIndexes(t *testing.T) { // INV-32
 	require.Len(t, entries, 4)
 }
 
-// LOG-11, INV-01: the index shows that a sealed segment was exchanged as a whole, whatever its
-// frames contain, and reads of it are refused. Other segments are served. Without the index the
-// exchanged segment is served too. A damaged segment does not count as exchanged.
+// LOG-11, INV-01: the index reveals that a sealed segment was replaced by another file, even one
+// with valid frames. Reads of it fail, while other segments are served. Without the index, the
+// replacement is served too. A corrupt segment is not mistaken for a replaced one.
 func TestSealedSegmentExchanged(t *testing.T) {
-	other := func(size int) []byte { // frames of the same offsets, of another log
+	other := func(size int) []byte { // another log's frames for the same offsets
 		dir, _ := memDir(t)
 		l := open(t, dir.Dir, Options{SegmentBytes: 1000})
 		for i := range 3 {
@@ -260,7 +261,7 @@ func TestSealedSegmentExchanged(t *testing.T) {
 			before := dump(t, dir.Dir)
 			l = open(t, dir.Dir, o)
 			lost := 0
-			for range 2 { // the second time from memory
+			for range 2 { // the second result is cached
 				lost = 0
 				for off := range int64(3) {
 					_, err := l.Read(off)
@@ -302,13 +303,13 @@ func TestNoIndexBeforeALostName(t *testing.T) {
 	s := newDriver(t, d, crashOptions)
 	require.NoError(t, s.open())
 	s.operation("1")
-	s.operation(namesLost) // closes and opens, and reads everything
+	s.operation(namesLost) // reopens the log and reads everything
 	require.Len(t, logFiles(t, s.dir), 2)
 	s.mark("read")
 	for _, st := range s.states {
 		newChecker(t, 0).crash(st, 1)
 	}
-	s.operation("1") // gives the name again
+	s.operation("1") // recreates the directory entry
 	require.NoError(t, s.reopen())
 	_, err := s.dir.Stat(indexName(0))
 	require.NoError(t, err, "now it is there")

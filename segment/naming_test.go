@@ -21,7 +21,7 @@ func TestDirectoryChangesHoldNamingLock(t *testing.T) {
 	d := disk.New(disk.Adversarial)
 	root, err := disk.FS(d, func(op disk.Op) error {
 		counts := op.Kind == disk.OpSyncDir ||
-			// an index is a hint
+			// An index is only a hint.
 			op.Kind == disk.OpCreate && !strings.HasSuffix(op.Path, indexSuffix) || op.Kind == disk.OpRename
 		if counts {
 			require.False(t, turn.TryLock(), "%v %s", op.Kind, op.Path)

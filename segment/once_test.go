@@ -32,8 +32,8 @@ func withSimulatedLog(t *testing.T, seed uint64, story func(e *env.Env, l *Log))
 	require.NoError(t, w.Run(time.Hour))
 }
 
-// commits that overlap in time and in their records store each origin once, and each receipt
-// names the same offset for it.
+// concurrent commits with overlapping records store each origin once, and every receipt
+// reports the same offset for it.
 func TestCommitOnceInAnyOrder(t *testing.T) {
 	for seed := range uint64(20) {
 		withSimulatedLog(t, seed, func(e *env.Env, l *Log) {

@@ -61,8 +61,8 @@ func TestStored(t *testing.T) {
 	})
 }
 
-// Stored stops as soon as earlier frames can have no such records: here the last frame already
-// shows that all records are older.
+// Stored stops scanning once earlier frames cannot match. Here the last frame already shows that
+// all records are older.
 func TestStoredStopsEarly(t *testing.T) {
 	dir, _ := realDir(t)
 	l := open(t, dir, Options{SegmentBytes: 1000})
@@ -82,7 +82,7 @@ func TestStoredStopsEarly(t *testing.T) {
 	require.LessOrEqual(t, len(l.cache.blocks), 2)
 }
 
-// Retention keeps records that may be sent again, because otherwise the log would take them for new
+// Retention keeps records that may be resent, because the log would otherwise mistake them for new
 // ones.
 func TestRetainKeepsResendableRecords(t *testing.T) {
 	dir, _ := realDir(t)

@@ -21,13 +21,13 @@ import (
 // its sync are one operation because they are one call, though a power loss can fall between them.
 // Each operation updates the bounds.
 var operations = []string{
-	// append and sync: within a sector, over a whole segment, and several frames
+	// append and sync: part of a sector, more than a segment, several frames
 	"1", "big", "many",
 	"roll",
 	"compact", "retain", // remove all sealed segments, and all segments
-	// a commit fails and is cut off: no space in its third frame; it does not read back
+	// a commit fails and is truncated: no space for its third frame, or a failed read-back
 	"full", "unread",
-	// a sync fails and its pages are lost, readable until evicted or not; close, open
+	// a sync fails and loses its pages, which may stay readable until evicted; then reopen
 	"shown", "hidden",
 	"reopen",
 }
@@ -80,12 +80,12 @@ func (s *driver) operation(op string) {
 
 func (s *driver) segments() int { return len(s.log.segs) }
 
-// failing makes a commit of n records fail, at the first call to a segment that is the one.
+// failing commits n records, and fails the first segment call for which one returns true.
 func (s *driver) failing(n, size int, one func(disk.OpKind) bool, with func(disk.Op) error) {
 	s.next += 500
 	failed := false
 	s.fault = func(op disk.Op) error {
-		// a new one may be open by its temporary name
+		// A new segment may still be open under its temporary name.
 		if failed || !strings.Contains(op.Path, fileSuffix) || !one(op.Kind) {
 			return nil
 		}
@@ -98,8 +98,7 @@ func (s *driver) failing(n, size int, one func(disk.OpKind) bool, with func(disk
 	require.Error(s.t, err)
 }
 
-// loseName makes the next segment begin with a name that is not durable, unless the newest one is
-// empty.
+// loseName starts a segment whose directory entry is not durable, unless the newest one is empty.
 func (s *driver) loseName() {
 	n := s.segments()
 	if n > 0 && s.log.segs[n-1].size == 0 {
@@ -123,7 +122,7 @@ func (s *driver) loseName() {
 	require.NoError(s.t, s.reopen())
 }
 
-// third is true of the third call of that kind.
+// third returns a predicate that matches the third call of the given kind.
 func third(kind disk.OpKind) func(disk.OpKind) bool {
 	n := 0
 	return func(k disk.OpKind) bool {
@@ -187,12 +186,12 @@ type explorer struct {
 	unsynced
 	files      *FileShare
 	operations []string
-	// called for each state of the disk that a last operation passes
+	// every is called for each disk state that a program's last operation passes through.
 	every func(t *testing.T, worker int, s state)
-	all   bool // makes every program longer
+	all   bool // extend every program, without merging states
 
-	known            map[place]bool // places
-	examined, passed atomic.Int64   // operations, and states in them
+	known            map[place]bool // places already reached
+	examined, passed atomic.Int64   // operations examined, and states passed through
 }
 
 func (x *explorer) story(t testing.TB) *driver {
@@ -208,7 +207,7 @@ func (s *driver) place() place {
 	return place{s.disk.StateHash(), s.log.memory(), s.state.obligation()}
 }
 
-// start returns where the empty program leads.
+// start returns the state reached by the empty program.
 func (x *explorer) start(t testing.TB) []reached {
 	s := x.story(t)
 	defer s.log.Close()
@@ -219,7 +218,7 @@ func (x *explorer) start(t testing.TB) []reached {
 
 // longer extends each program by each operation, and returns the new states.
 func (x *explorer) longer(t *testing.T, from []reached, workers int) (to []reached) {
-	// in an order that does not depend on the speed of the tasks
+	// Indexed, so that the order does not depend on scheduling.
 	ends := make([]reached, len(from)*len(x.operations))
 	var next atomic.Int64
 	t.Run(fmt.Sprint("length ", len(from[0].program)+1), func(t *testing.T) {
@@ -266,7 +265,7 @@ func (x *explorer) operation(t *testing.T, worker int, from reached, op string) 
 		st.at += fmt.Sprint(" of ", to.program)
 		x.every(t, worker, st)
 	}
-	got, err := contents(s.log) // last, because it changes what the log remembers
+	got, err := contents(s.log) // last, because it changes the log's in-memory state
 	require.NoError(t, err, "%v", to.program)
 	s.state.admit(t, int(s.log.Oldest()), got)
 	require.NoError(t, s.log.Close())
@@ -285,7 +284,7 @@ func TestCrashInEveryProgram(t *testing.T) {
 		unsynced
 		files      *FileShare
 		operations []string
-		nested     []int // crashes in recoveries, by the length of the program
+		nested     []int // depth of nested crashes, by program length
 	}{
 		{noneUnsynced, nil, operations, []int{2, 2, 0}},
 		{indexUnsynced, nil, withNamesLost, []int{1, 1, 0}},
@@ -336,9 +335,9 @@ func TestCrashInEveryProgram(t *testing.T) {
 	}
 }
 
-// D4, RET-04: a process found a segment in the page cache after the sync of its name had failed.
-// Then retention left only that segment. After a power failure it was gone, while the bounds still
-// promised it.
+// Regression test (D4, RET-04): a process found a segment in the page cache after its directory
+// sync had failed, and retention then removed all others. A power loss dropped that segment while
+// the bounds still required it.
 func TestRetainLeavesOnlyUnsyncedSegment(t *testing.T) {
 	for _, p := range []disk.Personality{disk.Adversarial, disk.Ordered} {
 		for _, removal := range []string{"compact", "retain"} {
@@ -362,8 +361,8 @@ func power(base, exponent int) int {
 	return n
 }
 
-// The reductions skip no image: examining all programs one by one gives the same images and the
-// same debts.
+// The reductions skip no image: examining every program individually yields the same images and
+// obligations.
 func TestReductionsLoseNothing(t *testing.T) {
 	testsize.Require(t, testsize.Long)
 	length := testsize.Pick(2, 2, 2, 3)

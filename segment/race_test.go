@@ -2,5 +2,5 @@
 
 package segment
 
-// pools are emptied at random under the race detector.
+// The race detector makes sync.Pool drop items at random.
 const poolsLeak = true

@@ -69,7 +69,7 @@ func TestOneBadReadIsNotCorruption(t *testing.T) { // LOG-13, BUG-43
 	require.Zero(t, bad)
 }
 
-// Each read that finds damage reports it once, with its place.
+// Each read that finds corruption reports it once, with its location.
 func TestCorruptReadEmitsEvent(t *testing.T) { // LOG-11
 	s := newSample(t, record.CodecNone)
 	middle := s.bases[1]
@@ -86,7 +86,7 @@ func TestCorruptReadEmitsEvent(t *testing.T) { // LOG-11
 	require.Equal(t, []Event{CorruptRead{fileName(middle), f.at, f.Base, record.ErrChecksum}}, ev.take())
 }
 
-// Records handed out belong to the caller.
+// Returned records belong to the caller.
 func TestReadReturnsACopy(t *testing.T) {
 	dir, _ := memDir(t)
 	l := open(t, dir, Options{})
@@ -100,8 +100,8 @@ func TestReadReturnsACopy(t *testing.T) {
 	requireRead(t, l, 0, rec(0, 100))
 }
 
-// A view is the record that Read returns, in memory that reads share. It stays valid whatever the
-// log does later.
+// A view is the same record that Read returns, but in memory shared between reads. It stays valid
+// whatever the log does later.
 func TestViewShares(t *testing.T) { // LOG-14
 	dir, _ := memDir(t)
 	o := Options{SegmentBytes: 100_000}
@@ -112,7 +112,7 @@ func TestViewShares(t *testing.T) { // LOG-14
 	}
 	l = reopen(t, l, dir, o)
 	var views []Record
-	for i := range n { // the cache forgets the first ones meanwhile
+	for i := range n { // evicts the first ones from the cache
 		v, err := l.View(int64(i))
 		require.NoError(t, err)
 		views = append(views, v)
@@ -176,7 +176,7 @@ func TestSealedSegmentsStayCold(t *testing.T) {
 	require.Equal(t, len(l.segs), warm())
 }
 
-// A reader that goes through a log, or follows its tail, reads each byte about once.
+// A reader that scans a log or follows its tail reads each byte about once.
 func TestSequentialReadersReadOnce(t *testing.T) {
 	dir, h := memDir(t)
 	o := Options{SegmentBytes: 200_000}
@@ -201,7 +201,7 @@ func TestSequentialReadersReadOnce(t *testing.T) {
 	require.Less(t, read(), total*21/10, "once for the read-back, once for the reader")
 	l = reopen(t, l, dir, o)
 	h.reset()
-	for i := range n { // goes through
+	for i := range n { // scans from the start
 		requireRead(t, l, int64(i), rec(i, 300))
 	}
 	require.Less(t, read(), total*21/10, "once for the index, once for the reader")
@@ -231,7 +231,7 @@ func TestFewOpenFiles(t *testing.T) {
 	}
 }
 
-// The cache stays within its bounds whatever is read.
+// The cache stays within its limits for any read pattern.
 func TestCacheBounds(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var c cache
@@ -255,7 +255,7 @@ func TestCacheBounds(t *testing.T) {
 	})
 }
 
-// Any sequence of commits, failures, restarts and reads agrees with a list.
+// Under any sequence of commits, failures, restarts and reads, the log matches a slice model.
 func TestAgainstAModel(t *testing.T) { // LOG-02, LOG-07, LOG-08
 	rapid.Check(t, func(t *rapid.T) {
 		d := disk.New(disk.Adversarial)
@@ -324,7 +324,7 @@ func TestAgainstAModel(t *testing.T) { // LOG-02, LOG-07, LOG-08
 				require.Equal(t, ErrClosed, err)
 				reopen()
 			},
-			// the old log and its files are simply forgotten
+			// Abandon the old log without closing its files.
 			"crash": func(t *rapid.T) { reopen() },
 			"": func(t *rapid.T) {
 				require.Equal(t, int64(len(model)), l.HighWatermark())
@@ -339,8 +339,8 @@ func TestAgainstAModel(t *testing.T) { // LOG-02, LOG-07, LOG-08
 	})
 }
 
-// Readers and committers at once, on the real file system. Run with -race it also shows that they
-// share nothing they should not.
+// Concurrent readers and committers on the real file system. With -race, this also checks for data
+// races.
 func TestReadersAndCommitters(t *testing.T) { // LOG-04, INV-04
 	dir, _ := realDir(t)
 	l := open(t, dir, Options{SegmentBytes: 20_000})

@@ -21,7 +21,7 @@ import (
 	"narad/sim/disk"
 )
 
-// memDir returns a directory of a simulated disk, behind a hook.
+// memDir returns a hooked directory on a simulated disk.
 func memDir(t testing.TB) (hooked, *hook) {
 	dir, err := disk.FS(disk.New(disk.Adversarial)).OpenRoot("p", true)
 	require.NoError(t, err)
@@ -68,7 +68,7 @@ func newSample(t testing.TB, codec record.Codec) sample {
 	return s
 }
 
-// dir puts the sample on a new disk, with one file changed.
+// dir writes the sample to a new disk, with one file changed.
 func (s sample) dir(t testing.TB, base int64, b []byte) vfs.Dir {
 	dir, _ := memDir(t)
 	for i, file := range s.files {
@@ -80,7 +80,7 @@ func (s sample) dir(t testing.TB, base int64, b []byte) vfs.Dir {
 	return dir
 }
 
-// frameOf returns the frame of a segment that holds a byte.
+// frameOf returns the frame that contains the given byte of a segment.
 func (s sample) frameOf(base, at int64) scanned {
 	for _, f := range s.frames[base] {
 		if at < f.endAt() {
@@ -90,8 +90,8 @@ func (s sample) frameOf(base, at int64) scanned {
 	panic("beyond the file")
 }
 
-// Cutting the newest file anywhere loses the frames that are not whole and nothing else; the log
-// goes on.
+// Truncating the newest file at any byte loses only the incomplete frames, and the log stays
+// usable.
 func TestTruncatedAtEveryByte(t *testing.T) { // LOG-09, LOG-12
 	s := newSample(t, record.CodecNone)
 	active := s.bases[2]
@@ -118,9 +118,9 @@ func TestTruncatedAtEveryByte(t *testing.T) { // LOG-09, LOG-12
 	}
 }
 
-// A flip of any bit costs the offsets of its frame and no others: reads return CorruptError. Only
-// if no intact frame follows, and the damage is in the lengths, the frame is cut. The check runs
-// twice, because recovery must leave the same state.
+// A bit flip loses only the offsets in its frame, for which reads return CorruptError. The frame is
+// truncated only if its lengths are corrupt and no intact frame follows. The check runs twice,
+// because recovery must be idempotent.
 func TestEveryFlipCostsItsFrameOnly(t *testing.T) { // LOG-12, LOG-11
 	for _, codec := range []record.Codec{record.CodecNone, record.CodecZstd} {
 		s := newSample(t, codec)
@@ -132,7 +132,7 @@ func TestEveryFlipCostsItsFrameOnly(t *testing.T) { // LOG-12, LOG-11
 				}
 				f := s.frameOf(base, int64(at))
 				for bit := range 8 {
-					// all of the headers
+					// Flip every bit of the headers.
 					if bit == at%8 || int64(at) < f.at+record.FrameHeaderSize {
 						what := fmt.Sprintf("%v, segment %d, byte %d, bit %d", codec, base, at, bit)
 						last := base == s.bases[2] && f.endAt() == int64(len(s.files[base]))
@@ -150,7 +150,7 @@ func TestEveryFlipCostsItsFrameOnly(t *testing.T) { // LOG-12, LOG-11
 	}
 }
 
-// flip reports whether the offsets of the frame are still there, unreadable.
+// flip reports whether the frame's offsets remain in the log as unreadable.
 func (s sample) flip(t *testing.T, base int64, f scanned, at, bit int, last bool, what string) (kept bool) {
 	b := bytes.Clone(s.files[base])
 	b[at] ^= 1 << bit
@@ -191,8 +191,8 @@ func (s sample) requireLost(t *testing.T, l *Log, f scanned, last bool, what str
 	return kept
 }
 
-// Larger damage: any run of bytes overwritten with anything, in any file, costs at most the frames
-// that it touches, and never gives wrong records.
+// Overwriting any byte range in any file loses at most the frames it touches, and never yields
+// wrong records.
 func TestRandomDamage(t *testing.T) { // LOG-12
 	s := newSample(t, record.CodecNone)
 	rapid.Check(t, func(rt *rapid.T) {
@@ -206,7 +206,7 @@ func TestRandomDamage(t *testing.T) { // LOG-12
 			clear(b[from:to])
 		case "noise":
 			copy(b[from:to], noise.Draw(rt, "noise"))
-		case "frames": // other bytes of the file, frames among them, which may hide the true ones
+		case "frames": // other parts of the file, whose frames may mask the real ones
 			at := rapid.IntRange(0, len(b)-1).Draw(rt, "source")
 			copy(b[from:to], append(bytes.Clone(b[at:]), s.files[base]...))
 			from, to = 0, len(b)
@@ -243,8 +243,8 @@ func TestRandomDamage(t *testing.T) { // LOG-12
 	})
 }
 
-// A frame inside a message is not a frame: a torn tail whose message looks like part of this very
-// log is cut as a whole, and one that was whole once is kept as a gap.
+// A frame embedded in a message is not mistaken for a real one. A torn tail whose payload looks
+// like part of this log is truncated entirely, and a frame that was once complete is kept as a gap.
 func TestMessageThatLooksLikeTheLog(t *testing.T) { // LOG-09
 	dir, _ := memDir(t)
 	l := open(t, dir, Options{})
@@ -309,12 +309,12 @@ func TestIntactFramesThatDoNotBelong(t *testing.T) { // LOG-07, LOG-09
 	require.Equal(t, first, fileBytes(t, dir, 0))
 }
 
-// Behind damage, bytes that look like very many long frames are not hashed again and again: a scan
-// hashes at most a few times the size of the file. The newest segment is then refused, and a sealed
-// one gets a gap.
+// After corruption, data that looks like many long frames is not hashed repeatedly: a scan hashes
+// at most a few times the file size. If it hits that limit, the newest segment is rejected, and a
+// sealed one gets a gap.
 func TestSearchIsBounded(t *testing.T) {
 	testsize.Require(t, testsize.Default)
-	// headers back to back, each of a frame up to the end of the file
+	// Back-to-back headers, each claiming a frame that extends to the end of the file.
 	plausible := func(size int) []byte {
 		b := make([]byte, 0, size)
 		for len(b)+record.FrameHeaderSize < size {
@@ -347,7 +347,7 @@ func TestSearchIsBounded(t *testing.T) {
 	}
 }
 
-// A segment under another one's name is refused.
+// A segment stored under another segment's name is rejected.
 func TestMisnamedSegment(t *testing.T) {
 	s := newSample(t, record.CodecNone)
 	newest := s.bases[len(s.bases)-1]
@@ -361,14 +361,14 @@ func TestMisnamedSegment(t *testing.T) {
 	}
 }
 
-// When the newest segment has an index, there was a later one: its file is missing. LOG-09, INV-04
+// LOG-09, INV-04: an index on the newest segment proves that a later segment is missing.
 func TestNewestSegmentIsMissing(t *testing.T) {
 	dir, _ := memDir(t)
 	sealedLog(t, dir.Dir)
 	bases := logFiles(t, dir.Dir)
 	newest := bases[len(bases)-1]
 	require.NoError(t, dir.Dir.Remove(fileName(newest)))
-	for range 2 { // trying again changes nothing
+	for range 2 { // retrying changes nothing
 		_, err := Open(env.OS(), dir.Dir, Options{})
 		var damage *DamageError
 		require.ErrorAs(t, err, &damage)
@@ -408,7 +408,7 @@ func TestUndecodableFrames(t *testing.T) { // LOG-11, LOG-12
 	}
 }
 
-// Opening reads the newest segment and no other.
+// Open reads only the newest segment.
 func TestOpenReadsTheNewestSegmentOnly(t *testing.T) {
 	dir, h := memDir(t)
 	o := Options{SegmentBytes: 1000}
@@ -428,8 +428,8 @@ func TestOpenReadsTheNewestSegmentOnly(t *testing.T) {
 	require.Equal(t, int64(100), l.HighWatermark())
 }
 
-// Open changes nothing below its watermark before the newest segment and the directory are synced,
-// and fails when either cannot be.
+// Open changes nothing below its watermark until the newest segment and the directory are synced,
+// and fails if either sync does.
 func TestOpenSyncs(t *testing.T) { // LOG-24
 	for _, op := range []string{"list", "open", "size", "read", "write", "sync", "syncdir"} {
 		t.Run(op, func(t *testing.T) {
@@ -449,7 +449,7 @@ func TestOpenSyncs(t *testing.T) { // LOG-24
 	}
 }
 
-// Other files of the partition's directory are neither looked at nor touched.
+// Unrelated files in the partition's directory are neither read nor modified.
 func TestForeignFiles(t *testing.T) {
 	dir, h := memDir(t)
 	names := []string{"consumer.offset", "consumer.ahead", "hwm", "0.log", "0000000000000000000x.log", "00000000000000000000.index",
@@ -475,7 +475,7 @@ func TestForeignFiles(t *testing.T) {
 	require.Error(t, err)
 }
 
-// A missing sealed file in the middle, or a short one, is a gap up to its successor's name.
+// A missing or short sealed segment in the middle leaves a gap up to its successor's base offset.
 func TestShortSealedSegment(t *testing.T) { // LOG-12
 	s := newSample(t, record.CodecNone)
 	middle := s.bases[1]
@@ -498,7 +498,7 @@ func TestShortSealedSegment(t *testing.T) { // LOG-12
 	}
 }
 
-// refused reports whether a log was not opened because of damage.
+// refused reports whether Open failed because of corruption.
 func refused(err error) bool {
 	var damage *DamageError
 	return errors.As(err, &damage)
@@ -543,8 +543,8 @@ func FuzzOpen(f *testing.F) {
 	})
 }
 
-// Recovery verifies a frame before it writes it again; otherwise it would make damage durable. A
-// frame that permanently reads differently is not a torn tail if the bounds go beyond it.
+// Recovery verifies a frame before rewriting it, or it would make corruption durable. A frame that
+// keeps reading back differently is not a torn tail if the bounds extend past it.
 func TestFrameThatReadsDifferentlyUnderRecovery(t *testing.T) { // LOG-24, LOG-25
 	for _, reads := range []int{1, math.MaxInt} {
 		dir, h := memDir(t)
@@ -556,7 +556,7 @@ func TestFrameThatReadsDifferentlyUnderRecovery(t *testing.T) { // LOG-24, LOG-2
 		n := 0
 		h.after = func(c call, p []byte, err error) error {
 			if c.op == "read" && c.name != BoundsFile {
-				if n++; n > 1 && n-1 <= reads { // the scan took one
+				if n++; n > 1 && n-1 <= reads { // the first read is the scan's
 					clear(p)
 				}
 			}
@@ -617,7 +617,7 @@ func TestFrameThatVanishesUnderRecovery(t *testing.T) { // LOG-24, LOG-25, LOG-0
 				require.NoError(t, s.log.Close())
 			}
 			require.Greater(t, evictions, 5)
-			if seed == 0 { // the disk had written nothing of it
+			if seed == 0 { // none of it reached the disk
 				require.Greater(t, vanished, 3, "of %d", evictions)
 			}
 			require.Greater(t, evictions, vanished, "it is durable at last")
@@ -625,8 +625,8 @@ func TestFrameThatVanishesUnderRecovery(t *testing.T) { // LOG-24, LOG-25, LOG-0
 	}
 }
 
-// failSyncVisibly makes syncs of segments fail and leaves the written bytes readable. Before that,
-// the disk writes some of them, drawn from a seed; with seed 0 none.
+// failSyncVisibly makes segment syncs fail while leaving the written bytes readable. The seed
+// chooses which of them reach the disk first. With seed 0, none do.
 func failSyncVisibly(d *disk.Disk, seed uint64) disk.Hook {
 	return func(op disk.Op) error {
 		if op.Kind != disk.OpSync || !strings.HasSuffix(op.Path, fileSuffix) {

@@ -45,7 +45,7 @@ func (l *timed) reopen(t testing.TB, o Options) {
 	t.Cleanup(func() { log.Close() })
 }
 
-// at commits one record at a time of the wall clock.
+// at commits one record at the given wall clock time.
 func (l *timed) at(t testing.TB, ms int64) {
 	l.clock.wall = env.Wall(ms) * env.Wall(time.Millisecond)
 	_, err := l.Commit([]Record{rec(l.next, 100)})
@@ -62,11 +62,11 @@ func (l *timed) removed() (all []Removed) {
 	return all
 }
 
-// two records of 100 bytes fill a segment
+// Two 100-byte records fill a segment.
 var pairs = Options{SegmentBytes: 200}
 
-// Whole segments go, oldest first, and only when their last record is older than the cutoff.
-// RET-03, RET-04
+// RET-03, RET-04: whole segments are removed, oldest first, and only if their last record is older
+// than the cutoff.
 func TestRetainRemovesWholeSegments(t *testing.T) {
 	require.EqualValues(t, 64<<20, Options{}.withDefaults().SegmentBytes, "CFG-08")
 	l := newTimed(t, pairs)
@@ -170,7 +170,7 @@ func TestRetainRollsTheActiveSegment(t *testing.T) {
 	}
 }
 
-// A log that was never written has nothing to remove, and gets no file.
+// Retention on a log that was never written removes nothing and creates no file.
 func TestRetainOfNothing(t *testing.T) {
 	l := newTimed(t, Options{})
 	r, err := l.Retain(NeverMs)
@@ -197,7 +197,7 @@ func TestRetainAfterTheClockWentBack(t *testing.T) {
 	require.Equal(t, 2, r.Segments)
 }
 
-// The times come from the records: a missing, a wrong and an unreadable index file change nothing.
+// Retention reads times from the records, so a missing, wrong or unreadable index has no effect.
 func TestRetainReadsTheLastRecord(t *testing.T) {
 	for name, spoil := range map[string]func(t *testing.T, l *timed){
 		"index":    func(*testing.T, *timed) {},
@@ -227,8 +227,8 @@ func TestRetainReadsTheLastRecord(t *testing.T) {
 	}
 }
 
-// Unreadable records keep no segment alive: a segment with a damaged end is removed by its last
-// readable record, and one without any readable record together with its successor.
+// Unreadable records do not keep a segment alive. One with a corrupt end expires with its last
+// readable record, and one with no readable record expires with its successor.
 func TestRetainOfDamagedSegments(t *testing.T) {
 	l := newTimed(t, pairs)
 	for _, ms := range []int64{10, 20, 30, 40, 50, 60, 70} {
@@ -240,8 +240,8 @@ func TestRetainOfDamagedSegments(t *testing.T) {
 		b[len(b)-fromEnd] ^= 1
 		writeFile(t, l.dir.Dir, fileName(base), b)
 	}
-	flip(0, 5) // the record of 20
-	flip(2, 5) // that of 40 and that of 30
+	flip(0, 5) // the record at time 20
+	flip(2, 5) // the records at times 40 and 30
 	flip(2, 5+len(fileBytes(t, l.dir.Dir, 2))/2)
 	l.Log = nil
 	l.reopen(t, pairs)
@@ -293,7 +293,7 @@ func TestReadsThatOverlapRetain(t *testing.T) {
 			close(proceed)
 			err = <-answer
 			var floor *FloorError
-			if at == "open" { // the name is gone
+			if at == "open" { // the file is already unlinked
 				require.ErrorAs(t, err, &floor)
 			} else if err != nil {
 				require.ErrorAs(t, err, &floor)
@@ -306,8 +306,7 @@ func TestReadsThatOverlapRetain(t *testing.T) {
 	}
 }
 
-// A removal that fails half-way is completed by the next call; the offsets are gone at once all the
-// same.
+// A removal that fails halfway is completed by the next call, but its offsets are gone immediately.
 func TestRetainResumesAfterFailure(t *testing.T) {
 	for _, op := range []string{"remove", "syncdir"} {
 		t.Run(op, func(t *testing.T) {
@@ -329,7 +328,7 @@ func TestRetainResumesAfterFailure(t *testing.T) {
 	}
 }
 
-// On a full disk no successor can be made, but sealed segments go and make room.
+// On a full disk no new segment can be created, but sealed ones are still removed to free space.
 func TestRetainOnAFullDisk(t *testing.T) {
 	l := newTimed(t, pairs)
 	for _, ms := range []int64{10, 20, 30} {
@@ -346,8 +345,8 @@ func TestRetainOnAFullDisk(t *testing.T) {
 	require.Equal(t, int64(3), r.Oldest)
 }
 
-// Random histories of commits, clocks that go both ways, restarts, codecs and retention against a
-// list. RET-03, RET-04, RET-05, G2, G8
+// RET-03, RET-04, RET-05, G2, G8: checks random histories of commits, clock jumps in both
+// directions, restarts, codecs and retention against a slice model.
 func TestRetainAgainstAModel(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		l := newTimed(t, Options{})
@@ -358,7 +357,7 @@ func TestRetainAgainstAModel(t *testing.T) {
 			}
 		}
 		l.reopen(t, options())
-		var stamps []int64 // of all records
+		var stamps []int64 // commit times of all records
 		wall, floor, oldest, cut := int64(1000), int64(0), int64(0), int64(0)
 		rt.Repeat(map[string]func(*rapid.T){
 			"commit": func(rt *rapid.T) {
@@ -370,7 +369,7 @@ func TestRetainAgainstAModel(t *testing.T) {
 			"restart": func(rt *rapid.T) {
 				l.reopen(t, options())
 				if int64(len(stamps)) == oldest {
-					floor = 0 // there is nothing that it could be compared with
+					floor = 0 // an empty log has no earlier commit time
 				}
 			},
 			"retain": func(rt *rapid.T) {

@@ -6,8 +6,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Logs that share the memory for decoded records keep the limit together, except for the newest
-// block of each.
+// Logs that share a cache of decoded records stay within its limit in total, apart from each log's
+// newest block.
 func TestCacheShare(t *testing.T) {
 	share := NewCacheShare(100)
 	a, b := cache{share: share}, cache{share: share}

@@ -17,7 +17,7 @@ import (
 	"narad/sim/disk"
 )
 
-// shareDir returns a directory of a simulated disk behind a hook.
+// shareDir returns a hooked directory on a simulated disk.
 func shareDir(t testing.TB, d *disk.Disk, name string) (hooked, *hook) {
 	dir, err := disk.FS(d).OpenRoot(name, true)
 	require.NoError(t, err)
@@ -47,7 +47,7 @@ func TestFileShareLimitsOpenFiles(t *testing.T) {
 	require.NoError(t, logs[0].Close())
 	require.NoError(t, logs[0].Close(), "again")
 	require.Equal(t, share-1, d.Held(BoundsFile))
-	for _, i := range []int{4, 3} { // the first one takes what came back
+	for _, i := range []int{4, 3} { // the first one takes the freed slot
 		_, err := logs[i].Retain(NeverMs)
 		require.NoError(t, err)
 		require.Equal(t, share, d.Held(BoundsFile))
@@ -179,7 +179,7 @@ func TestFileShareConcurrentTakes(t *testing.T) {
 	require.EqualValues(t, share, s.left.Load())
 }
 
-// A log that is refused for damage gives its share back.
+// A log that fails to open because of corruption releases its slot.
 func TestFileShareReleasedAfterFailedOpen(t *testing.T) {
 	d := disk.New(disk.Adversarial)
 	dir, _ := shareDir(t, d, "p")
@@ -191,7 +191,7 @@ func TestFileShareReleasedAfterFailedOpen(t *testing.T) {
 	require.Zero(t, d.Held(BoundsFile))
 }
 
-// Many logs use one share at once.
+// Many logs use one share concurrently.
 func TestFileShareManyLogs(t *testing.T) {
 	const share, n, rounds = 3, 8, 5
 	d := disk.New(disk.Adversarial)
@@ -215,7 +215,7 @@ func TestFileShareManyLogs(t *testing.T) {
 					l.Commit(recs(c, 1, 200))
 				}
 				if i%2 == 0 {
-					l.Close() // others take over
+					l.Close() // frees its slot for the others
 					return
 				}
 				if _, err := l.Retain(NeverMs); err != nil {
@@ -269,7 +269,7 @@ func (l *unsharedLog) open() {
 	require.NoError(l.t, err)
 }
 
-// commit makes one commit and requires the end that the file then holds.
+// commit commits one record and requires the bounds file to record the given end.
 func (l *unsharedLog) commit(says int64) {
 	l.t.Helper()
 	next := l.log.HighWatermark()
@@ -278,14 +278,14 @@ func (l *unsharedLog) commit(says int64) {
 	require.Zero(l.t, l.disk.Held(BoundsFile), "it is open for a write only")
 }
 
-// says returns the content of the file.
+// says returns the contents of the bounds file.
 func (l *unsharedLog) says() StoredBounds {
 	b, err := vfs.ReadFile(l.dir.Dir, BoundsFile, 1<<20)
 	require.NoError(l.t, err)
 	return CombineBounds(b, 0)
 }
 
-// writes counts the writes of the file since the last look.
+// writes counts the writes to the bounds file since the last call.
 func (l *unsharedLog) writes() (n int) {
 	for _, op := range l.hook.ops() {
 		if op == "write "+BoundsFile {
@@ -296,8 +296,7 @@ func (l *unsharedLog) writes() (n int) {
 	return n
 }
 
-// Without a share the log writes its bounds at the first commit, then once each half minute, and
-// when it is closed.
+// Without a slot, the log writes its bounds on the first commit, then every 30 s, and on Close.
 func TestBoundsWrittenPeriodically(t *testing.T) {
 	l := newTeller(t, Options{})
 	l.commit(1)
@@ -315,7 +314,7 @@ func TestBoundsWrittenPeriodically(t *testing.T) {
 	require.NoError(t, l.log.Close())
 	require.EqualValues(t, 6, l.says().End)
 	require.Equal(t, 1, l.writes())
-	for range 4 { // for two minutes, each second
+	for range 4 { // once a second for two minutes
 		l.open()
 		require.Zero(t, l.writes(), "the file says it")
 		require.NoError(t, l.log.Close())
@@ -335,7 +334,7 @@ func TestBoundsWrittenPeriodically(t *testing.T) {
 	require.True(t, s.HasCRC)
 }
 
-// fileCRC returns the checksum of the frame of one record at an offset of the first segment.
+// fileCRC returns the checksum of the single-record frame at offset in the first segment.
 func fileCRC(t testing.TB, dir vfs.Dir, offset int64) (crc uint32) {
 	f, err := dir.Open(fileName(0))
 	require.NoError(t, err)
@@ -348,8 +347,7 @@ func fileCRC(t testing.TB, dir vfs.Dir, offset int64) (crc uint32) {
 	return crc
 }
 
-// If a process dies before it has written the bounds, the next open writes them, whatever the clock
-// showed before.
+// If a process dies before writing the bounds, the next Open writes them, regardless of the clock.
 func TestBoundsWrittenOnOpen(t *testing.T) {
 	l := newTeller(t, Options{})
 	l.commit(1)
@@ -368,8 +366,7 @@ func TestBoundsWrittenOnOpen(t *testing.T) {
 	require.Equal(t, [2]error{}, l.says().Cells)
 }
 
-// Retention writes the end of all commits into both cells and syncs them, before any file is
-// removed.
+// Retention writes the committed end to both cells and syncs them before removing any file.
 func TestBoundsWrittenOnRetain(t *testing.T) {
 	l := newTeller(t, Options{SegmentBytes: 100})
 	l.commit(1)
@@ -402,8 +399,8 @@ func TestBoundsWrittenOnRetain(t *testing.T) {
 	require.Zero(t, l.writes(), "nothing was left to tell")
 }
 
-// RET-04: retention goes on without bounds that do not open, and so does a commit; the next segment
-// begins them anew.
+// RET-04: retention and commits proceed if the bounds file cannot be opened. The next segment
+// recreates it.
 func TestRetainWhenBoundsDoNotOpen(t *testing.T) {
 	l := newTeller(t, Options{SegmentBytes: 100})
 	l.commit(1)
@@ -423,13 +420,13 @@ func TestRetainWhenBoundsDoNotOpen(t *testing.T) {
 	l.hook.before = nil
 	commit(t, l.log, 2, rec(2, 200))
 	l.clock.now = l.clock.now.Add(storeEvery)
-	l.commit(4) // begins a segment, and with it a file
+	l.commit(4) // starts a segment, which recreates the bounds file
 	require.Equal(t, Bounds{Oldest: 2, End: 4, HasCRC: true, CRC: l.says().CRC}, l.says().Bounds)
 	require.Equal(t, [2]error{}, l.says().Cells)
 }
 
-// The operator removes the file under an open log, to accept a loss: nothing fails, and the log
-// opens as it was closed.
+// If an operator removes the bounds file under an open log to accept a loss, nothing fails, and the
+// log reopens unchanged.
 func TestBoundsRemovedUnderALog(t *testing.T) {
 	for _, then := range []string{"commit", "close", "retain"} {
 		l := newTeller(t, Options{SegmentBytes: 100})
@@ -448,7 +445,7 @@ func TestBoundsRemovedUnderALog(t *testing.T) {
 		}
 		next := l.log.HighWatermark()
 		require.NoError(t, l.log.Close())
-		if then != "retain" { // which begins a segment, and with it a file
+		if then != "retain" { // retention starts a segment, which recreates the bounds file
 			_, err := l.dir.Stat(BoundsFile)
 			require.ErrorIs(t, err, fs.ErrNotExist, then)
 		}
@@ -458,7 +455,7 @@ func TestBoundsRemovedUnderALog(t *testing.T) {
 	}
 }
 
-// After a failed write of the bounds the next commit writes them, and not only half a minute later.
+// A failed bounds write is retried on the next commit rather than 30 s later.
 func TestBoundsWriteIsRetried(t *testing.T) {
 	l := newTeller(t, Options{SegmentBytes: 100})
 	l.hook.before = func(c call) error {
@@ -470,6 +467,6 @@ func TestBoundsWriteIsRetried(t *testing.T) {
 	commit(t, l.log, 0, rec(0, 200))
 	l.hook.before = nil
 	l.clock.now++
-	commit(t, l.log, 1, rec(1, 200)) // begins a segment, and with it the file
+	commit(t, l.log, 1, rec(1, 200)) // starts a segment, which recreates the bounds file
 	require.EqualValues(t, 2, l.says().End)
 }

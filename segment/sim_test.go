@@ -15,7 +15,7 @@ import (
 
 // seen is an outside observer's view of one log across crashes.
 type seen struct {
-	hw        int64            // highest watermark ever shown
+	hw        int64            // highest watermark ever observed
 	at        map[int64]string // what an offset held when it was read or confirmed
 	attempts  map[string]bool  // every payload ever committed, confirmed or not
 	confirmed int
@@ -150,12 +150,13 @@ func (k *seen) read(w *sim.World, l *Log, off int64) {
 	if err == nil {
 		k.holds(w, off, string(r.Payload))
 	} else if isCorrupt(err) || err == ErrAboveHW {
-		// no fault here damages anything
+		// None of the injected faults corrupts data.
 		w.Fail(fmt.Errorf("offset %d of %d: %w", off, l.HighWatermark(), err))
 	}
 }
 
-// holds notes the record at an offset, which never changes, and that a caller committed it.
+// holds records an offset's payload, and checks that it never changes and that a caller committed
+// it.
 func (k *seen) holds(w *sim.World, off int64, payload string) {
 	if was, ok := k.at[off]; ok && was != payload {
 		w.Fail(fmt.Errorf("offset %d holds %.12q, was %.12q", off, payload, was))
@@ -166,9 +167,9 @@ func (k *seen) holds(w *sim.World, off int64, payload string) {
 	k.at[off] = payload
 }
 
-// Committers, readers, closes, crashes of both kinds, failing calls, and pages that vanish after a
-// failed sync: the record at an offset never changes, and no watermark ever falls. LOG-02, LOG-07,
-// LOG-08, LOG-09, LOG-14, LOG-24, LOG-25, INV-04
+// LOG-02, LOG-07, LOG-08, LOG-09, LOG-14, LOG-24, LOG-25, INV-04: the record at an offset never
+// changes and the watermark never decreases, under committers, readers, closes, process crashes,
+// power losses, failing calls, and pages that vanish after a failed sync.
 func TestInTheSimulator(t *testing.T) {
 	seeds := testsize.Pick[uint64](8, 40, 150, 20_000)
 	var sum seen
@@ -188,7 +189,7 @@ func TestInTheSimulator(t *testing.T) {
 	}
 }
 
-// The same seed is the same run.
+// The same seed produces the same run.
 func TestSimulatedRunsRepeat(t *testing.T) {
 	for seed := range uint64(5) {
 		_, a, _ := simulate(seed)
@@ -199,9 +200,9 @@ func TestSimulatedRunsRepeat(t *testing.T) {
 	}
 }
 
-// rollsBesideRetention rolls and removes segments at the same time on a disk that now and then
-// loses names for good when the sync of a directory fails; then the power goes. It returns how many
-// records were confirmed.
+// rollsBesideRetention rolls and removes segments concurrently, on a disk whose failed directory
+// syncs sometimes lose entries permanently. It then cuts the power, and returns how many records
+// were confirmed.
 func rollsBesideRetention(seed uint64) (confirmed int, err error) {
 	w := sim.New(sim.Options{Seed: seed, MaxSteps: 2_000_000})
 	m := w.Machine("m", sim.MachineConfig{Personality: disk.Personality(seed % 2), Faults: sim.FaultPlan{SyncDirLost: 150_000}})

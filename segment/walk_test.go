@@ -12,8 +12,8 @@ import (
 	"narad/internal/record"
 )
 
-// bigSegment writes a whole segment of frames of n records of 1 KiB each and returns the offset
-// after it.
+// bigSegment writes a segment with n records of the given size per frame, and returns the next
+// offset.
 func bigSegment(t testing.TB, dir vfs.Dir, base, bytes int64, n, size int) int64 {
 	f, err := dir.Create(fileName(base))
 	require.NoError(t, err)
@@ -42,7 +42,7 @@ func bigSegment(t testing.TB, dir vfs.Dir, base, bytes int64, n, size int) int64
 	return next
 }
 
-// BenchmarkFirstRead reads one record of a sealed segment of 64 MiB that was not read before.
+// BenchmarkFirstRead measures the first read from a sealed 64 MiB segment.
 func BenchmarkFirstRead(b *testing.B) {
 	for _, n := range []int{1, 64, 1024} {
 		b.Run(fmt.Sprintf("frame=%d", n), func(b *testing.B) {
@@ -60,14 +60,14 @@ func BenchmarkFirstRead(b *testing.B) {
 	}
 }
 
-// BenchmarkOpenReal opens logs of full segments on the real file system: only the active one, here
-// half full, counts.
+// BenchmarkOpenReal opens logs of full segments on the real file system. Only the active segment,
+// here half full, affects the cost.
 func BenchmarkOpenReal(b *testing.B) {
 	for _, segments := range []int{1, 16, 64} {
 		b.Run(fmt.Sprintf("segments=%d", segments), func(b *testing.B) {
 			dir, _ := realDir(b)
 			base := int64(0)
-			for range segments - 1 { // sealed ones are not looked into: sparse files do
+			for range segments - 1 { // sealed segments are not read, so sparse files suffice
 				f, err := dir.Create(fileName(base))
 				require.NoError(b, err)
 				require.NoError(b, f.Truncate(64<<20))
@@ -98,8 +98,8 @@ func heap() uint64 {
 	return m.HeapAlloc
 }
 
-// BenchmarkSequentialReadReal reads records in order from the page cache: frames of one large
-// record, and of many small ones. Each shape is read as copies and as views.
+// BenchmarkSequentialReadReal reads records in order from the page cache, as copies and as views.
+// Frames hold either one large record or many small ones.
 func BenchmarkSequentialReadReal(b *testing.B) {
 	for _, shape := range []struct{ records, bytes int }{{1, 1 << 20}, {1, 64 << 10}, {1, 1000}, {64, 1000}, {1024, 1000}, {8, 16 << 10}} {
 		dir, _ := realDir(b)
@@ -125,8 +125,8 @@ func BenchmarkSequentialReadReal(b *testing.B) {
 	}
 }
 
-// BenchmarkRawRead is the baseline for BenchmarkSequentialReadReal: it reads into fresh memory and
-// computes the checksum, in pieces of the size of a block of small records, and of a large record.
+// BenchmarkRawRead is the baseline for BenchmarkSequentialReadReal. It reads into fresh memory and
+// computes the checksum, in chunks the size of a block of small records or of one large record.
 func BenchmarkRawRead(b *testing.B) {
 	dir, _ := realDir(b)
 	bigSegment(b, dir.Dir, 0, 64<<20, 1, 1<<20)

@@ -38,7 +38,7 @@ func TestAppendDoesNotAllocate(t *testing.T) {
 	require.NoError(t, l.Close())
 }
 
-// Reading in order allocates nothing either.
+// Sequential reads do not allocate.
 func TestReadDoesNotAllocate(t *testing.T) {
 	l := newRig(t).open(Options{})
 	payload := make([]byte, 1000)
@@ -83,7 +83,7 @@ func BenchmarkGroupCommit(b *testing.B) {
 	}
 }
 
-const benchTurn = 100 // syncs of a yardstick, and records of each writer, in a turn
+const benchTurn = 100 // syncs per baseline, and records per writer, in each round
 
 func groupCommit(b *testing.B, writers int, payload []byte, o Options) {
 	d, err := vfs.OS{}.OpenRoot(b.TempDir(), false)
@@ -109,7 +109,7 @@ func groupCommit(b *testing.B, writers int, payload []byte, o Options) {
 	defer barrier.stop()
 	turn.run()
 	barrier.run()
-	if o.Preallocate { // on to the first prepared segment
+	if o.Preallocate { // advance to the first prepared segment
 		require.Eventually(b, func() bool {
 			require.NoError(b, l.SetCheckpoint(l.Next()))
 			_, err := l.Append(make([]byte, 1024))
@@ -151,7 +151,7 @@ func groupCommit(b *testing.B, writers int, payload []byte, o Options) {
 	}
 }
 
-// mallocs is how many objects the process has allocated.
+// mallocs returns the number of objects that the process has allocated.
 func mallocs() uint64 {
 	s := []metrics.Sample{{Name: "/gc/heap/allocs:objects"}}
 	metrics.Read(s)
@@ -253,7 +253,7 @@ type baseline struct {
 	file   vfs.File
 	frames []byte
 	at     int64
-	limit  int64 // where it begins anew; 0: it grows
+	limit  int64 // offset at which writes wrap around; 0 lets the file grow
 }
 
 func newYardstick(b testing.TB, d vfs.Dir, name string, payload []byte, records int) *baseline {
@@ -285,7 +285,7 @@ func (y *baseline) turn() time.Duration {
 	return time.Since(start)
 }
 
-// next returns where the next write goes.
+// next returns the offset of the next write.
 func (y *baseline) next() int64 {
 	if y.limit > 0 && y.at+int64(len(y.frames)) > y.limit {
 		y.at = 0

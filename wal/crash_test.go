@@ -25,7 +25,7 @@ import (
 // under -short, one in every normal by default, and all of them at the larger sizes.
 func sample(i, short, normal int) bool { return i%testsize.Pick(short, normal, 1) == 0 }
 
-// tally counts the images of this package's tests.
+// tally counts the images examined by this package's tests.
 var tally disk.Tally
 
 func TestMain(m *testing.M) {
@@ -58,9 +58,9 @@ func isPayloadOf(seq uint64, b []byte) bool {
 // promise records what the log has guaranteed at some moment, and which appends were requested.
 type promise struct {
 	next            uint64 // every record below is durable
-	asked           uint64 // one beyond the last record that was given to Append
+	asked           uint64 // one past the last record passed to Append
 	stored, durable uint64 // checkpoint
-	wanted          uint64 // checkpoint that was given to SetCheckpoint
+	wanted          uint64 // last checkpoint passed to SetCheckpoint
 }
 
 // crasher runs a program and examines crashes.
@@ -68,15 +68,15 @@ type crasher struct {
 	t      testing.TB
 	disk   *disk.Disk
 	rig    *rig
-	limit  int           // images per moment
+	limit  int           // maximum images per crash point
 	delay  time.Duration // Options.CheckpointSync
 	images int
 	fatal  bool // a write or sync of a segment has failed since the log was opened
 
 	prepare  bool // Options.Preallocate
-	harmless bool // what failed was only the preparation of a segment
+	harmless bool // only a segment's preparation failed
 
-	watchFrom int // step from which on crashes are examined; -1: as the test says
+	watchFrom int // first step in which crashes are examined; -1 leaves it to the test
 
 	mu  sync.Mutex // guards the fields below
 	log *Log
@@ -191,7 +191,7 @@ func (c *crasher) watch() {
 	c.rig.hooks.after = func(o op) { c.examine("after "+o.kind+" "+o.name, c.disk) }
 }
 
-// examine opens every image that a crash can leave now. Hooks call it.
+// examine opens every image that a crash could leave now. It is called from hooks.
 func (c *crasher) examine(when string, d *disk.Disk) {
 	if c.t.Failed() {
 		return
@@ -286,14 +286,14 @@ func requireRecords(t testing.TB, l *Log, from, next uint64, when string) {
 	}
 }
 
-// openRig returns a rig on a disk that has the directory.
+// openRig returns a rig on a disk where the directory already exists.
 func openRig(t testing.TB, d *disk.Disk) *rig { return newDiskRig(t, d) }
 
 var programs = []string{
 	"", "", "r", "r", "bbb", "bbb", "bbcbbbb", "bbcbbbb", "a", "b", "aaaa", "bb", "bbb", "abcew", "aar", "bkb", "bewbew", "bbbcwbcw", "abewrab", "aawcacawrb", "ererar", "bbewabkew",
 }
 
-// preparing are programs for a log that prepares its segments.
+// preparing lists programs for a log that prepares its segments.
 var preparing = []string{"bpbbbpbbb", "bbpbbbpcbbb", "bpbpewbbpewbbbpbbb", "apkbpbr", "bbpbbpbewpbbpkbbpbbew"}
 
 // randomPrograms returns the fixed programs followed by count random ones.
@@ -345,9 +345,9 @@ func TestCrashAtEveryMoment(t *testing.T) {
 	}
 }
 
-// INV-03, WAL-02, WAL-06, WAL-17, WAL-18, WAL-19: the same for every program of up to this many
-// steps, with rolls and compactions in between. Crashes are examined in the last step of each
-// program and in its close, because the earlier steps are a shorter program.
+// INV-03, WAL-02, WAL-06, WAL-17, WAL-18, WAL-19: like TestCrashAtEveryMoment, for every program up
+// to a given length, including rolls and compactions. Crashes are examined only in each program's
+// last step and its close, because the earlier steps form a shorter program.
 func TestCrashInEveryShortProgram(t *testing.T) {
 	t.Parallel()
 	kinds := []struct {
@@ -390,7 +390,7 @@ func TestCrashInEveryShortProgram(t *testing.T) {
 	}
 }
 
-// A process that dies in the middle of a write leaves any prefix of it.
+// A process that dies during a write may leave any prefix of it.
 func TestKilledInTheMiddleOfAWrite(t *testing.T) {
 	t.Parallel()
 	for i, program := range append(randomPrograms(3, 12), preparing...) {
@@ -403,7 +403,7 @@ func TestKilledInTheMiddleOfAWrite(t *testing.T) {
 		}
 		c.rig.hooks.before = func(o op) (int, error) {
 			if o.kind != "write" || !strings.HasSuffix(o.name, segmentSuffix) {
-				return 0, nil // a write within one sector happens whole or not at all
+				return 0, nil // a write within one sector is atomic
 			}
 			p := c.promise()
 			for n := 1; n < o.size && !t.Failed(); n += 1 + o.size/17 {
@@ -422,7 +422,7 @@ func TestKilledInTheMiddleOfAWrite(t *testing.T) {
 	}
 }
 
-// A crash in the middle of an open, and another one in the middle of the next open.
+// Crashes during Open, and again during the next Open.
 func TestCrashWhileOpening(t *testing.T) {
 	t.Parallel()
 	rng := rand.New(rand.NewPCG(3, 4))
@@ -471,7 +471,7 @@ func TestCrashWhileOpening(t *testing.T) {
 // faultMode is one way for a disk call to fail.
 type faultMode struct {
 	name string
-	// fail breaks the disk and returns the error of the call, or nil when it does not apply to it.
+	// fail injects the fault and returns the call's error, or nil if the fault does not apply.
 	fail func(c *crasher, o op) (short int, err error)
 }
 
@@ -523,10 +523,10 @@ var faultModes = []faultMode{
 	}},
 }
 
-// WAL-10, WAL-11, WAL-12, Q-44; BUG-143, BUG-144: the N-th call to the disk fails, for every N.
-// After a failed write or sync the log writes nothing more to a segment, and durable records stay
-// readable. A log that is opened afterwards on the same machine has every durable record. It keeps
-// them through a power failure, although the pages of the failed sync will never be written.
+// WAL-10, WAL-11, WAL-12, Q-44, BUG-143, BUG-144: fails the N-th disk call, for every N. After a
+// failed write or sync the log never writes to a segment again, and durable records stay readable.
+// Reopening on the same machine finds every durable record, and keeps them across a power loss,
+// even though the pages of the failed sync are never written back.
 func TestEveryCallFails(t *testing.T) {
 	t.Parallel()
 	list := []string{"abbabc", "bbewbb", "aacwaraa"}
@@ -568,7 +568,7 @@ func (c *crasher) failNth(b faultMode, n int, program string) bool {
 		}
 		short, err := b.fail(c, o)
 		if err == nil {
-			n++ // does not apply; the next one
+			n++ // not applicable; try the next call
 			return 0, nil
 		}
 		failed, c.fatal = o, segment && (o.kind == "write" || o.kind == "sync") && !errors.Is(err, syscall.ENOSPC)
@@ -589,7 +589,7 @@ func (c *crasher) failNth(b faultMode, n int, program string) bool {
 	kept.ProcessCrash()
 	least := p.stored
 	if failed.name == checkpointName {
-		least = p.durable // the page cache may have gone back
+		least = p.durable // the page cache may have reverted
 	}
 	c.checkImage(when+", reopened", kept, p, least)
 	lost := c.disk.Durable()
@@ -613,7 +613,7 @@ func (c *crasher) runBroken(program string) {
 		require.NoError(c.t, err, "one call failed while opening, so opening again must do")
 		c.fatal = false
 		c.mu.Lock()
-		c.log, c.p.asked = l, l.Next() // what was asked for and is not there will never be
+		c.log, c.p.asked = l, l.Next() // requested records that are missing now will never appear
 		c.mu.Unlock()
 	}
 	open()
@@ -648,7 +648,7 @@ func (c *crasher) afterFailure(err error) {
 	require.False(c.t, c.harmless, "the append failed because a segment could not be prepared: %v", err)
 	stored, _ := c.log.Checkpoint()
 	requireRecords(c.t, c.log, stored, c.log.Next(), "after a failure")
-	if c.log.Err() == nil { // no segment could be created: the same records may be appended again
+	if c.log.Err() == nil { // segment creation failed, so the append can be retried
 		c.mu.Lock()
 		c.p.asked = c.log.Next()
 		c.mu.Unlock()

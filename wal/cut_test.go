@@ -8,7 +8,7 @@ import (
 	"narad/env/vfs"
 )
 
-// survivors returns the payloads that a reader finds, from a record on.
+// survivors returns the payloads that a reader finds, starting at from.
 func survivors(t *testing.T, l *Log, from uint64) []string {
 	r, got := l.NewReader(from), []string{}
 	defer r.Close()

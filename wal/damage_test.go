@@ -45,7 +45,7 @@ func requireLost(t testing.TB, r *rig, o Options, payloads []string, lost ...uin
 		got := map[uint64]string{}
 		recovered := eventsOf[Recovered](r)
 		first := recovered[len(recovered)-1].Checkpoint
-		for seq := range first { // what was done may be removed at any time
+		for seq := range first { // processed records may be removed at any time
 			delete(want, seq)
 		}
 		reader := l.NewReader(first)
@@ -204,7 +204,7 @@ func TestPlainCheckpoint(t *testing.T) {
 func TestDamagedCheckpoint(t *testing.T) {
 	payloads := samplePayloads()
 	damaged := [][]byte{point(3)[:5], append(point(3), 0), bytes.Repeat([]byte{7}, 5000), point(1 << 40)}
-	// a smaller number, a larger one within the log, one beyond it
+	// The flips yield smaller values, larger ones within the log, and ones beyond its end.
 	for bit := range checkpointSize * 8 {
 		b := appendCheckpoint(nil, 3)
 		b[bit/8] ^= 1 << (bit % 8)

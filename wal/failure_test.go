@@ -16,7 +16,7 @@ import (
 	"narad/sim/disk"
 )
 
-// failOnce makes the next call of that kind on a name with that suffix fail.
+// failOnce fails the next call of the given kind on a file with the given suffix.
 func (r *rig) failOnce(kind, suffix string, short int, err error) {
 	r.hooks.mu.Lock()
 	defer r.hooks.mu.Unlock()
@@ -123,8 +123,8 @@ func TestFullDiskRollbackFails(t *testing.T) {
 	l.Close()
 }
 
-// WAL-11, BUG-143: a failure is permanent, whatever happens to its cause. It fails waiting, staged
-// and later appends, and the log writes and syncs nothing more.
+// WAL-11, BUG-143: a failure is permanent, even if its cause goes away. It fails waiting, staged
+// and later appends, and the log never writes or syncs again.
 func TestFailureLatches(t *testing.T) {
 	for _, kind := range []string{"write", "sync"} {
 		t.Run(kind, func(t *testing.T) {
@@ -152,7 +152,7 @@ func TestFailureLatches(t *testing.T) {
 			}
 			r.hooks.mu.Unlock()
 			results := make(chan error, 20)
-			for range 20 { // in the batch, staged behind it, and waiting for room
+			for range 20 { // in the batch, staged after it, and waiting for room
 				go func() {
 					_, err := l.Append(make([]byte, 50))
 					results <- err
@@ -234,7 +234,7 @@ func TestFailedCreateDoesNotLatch(t *testing.T) {
 	require.NoError(t, l.Close())
 }
 
-// A batch that crosses into a segment that cannot be created is durable up to there.
+// If a batch crosses into a segment that cannot be created, the part before it is durable.
 func TestFailedCreateInsideABatch(t *testing.T) {
 	r := newRig(t)
 	l := r.open(Options{SegmentBytes: 300})
@@ -272,8 +272,8 @@ func TestFailedCreateLeavesOrphan(t *testing.T) {
 	}
 }
 
-// After a failed sync of the directory the new name may not be durable: no record in that file may
-// be acknowledged.
+// After a failed directory sync the new entry may not be durable, so no record in that file may be
+// acknowledged.
 func TestFailedDirectorySyncLatches(t *testing.T) {
 	r := newRig(t)
 	l := r.open(Options{SegmentBytes: 300})
@@ -443,7 +443,7 @@ func TestReaderSkipsCorruption(t *testing.T) {
 // INV-02; seed 29959: pages that a failed sync left only in memory can be evicted between
 // verification and rewrite. The log still opens, with an earlier end.
 func TestFrameThatVanishesUnderLoad(t *testing.T) {
-	for _, size := range []int{10, 1200} { // within a sector and over several
+	for _, size := range []int{10, 1200} { // within one sector, and spanning several
 		vanished := 0
 		for n := 1; ; n++ {
 			d := disk.New(disk.Adversarial)

@@ -36,11 +36,11 @@ func TestGroupWaitWaitsForWokenWriters(t *testing.T) {
 	g.committed(took, 5, 0)
 	sameWait(t, g, 1, true, 5001, false) // no room for more
 	g.committed(took, 1, 0)
-	sameWait(t, g, 0, false, 6000, false) // alone
+	sameWait(t, g, 0, false, 6000, false) // a single writer
 }
 
-// The batch waits for writers that the relay has not woken yet, up to a limit, and for a moment
-// after the relay has ended. When all writers came back, a relay wakes the next ones.
+// The batch waits, up to a limit, for writers that the relay has not woken yet, and briefly after
+// the relay ends. If all writers returned, the next batch is also woken by a relay.
 func TestGroupWaitWaitsForARelay(t *testing.T) {
 	const took, window = 400 * time.Microsecond, 400 * time.Microsecond / waitShare
 	g := &groupWait{}
@@ -63,7 +63,7 @@ func TestGroupWaitWaitsForARelay(t *testing.T) {
 	_, wait := g.wait(1, false, true, limit)
 	require.False(t, wait, "as late as that nobody is waited for")
 	g.toSkip = 0
-	synced(false) // as they did not all come
+	synced(false) // because not all writers returned
 
 	sameWait(t, g, 10, false, start, false)
 	synced(true)
@@ -90,12 +90,12 @@ func TestGroupWaitWaitsForAStream(t *testing.T) {
 		now = now.Add(window)
 		sameWait(t, g, staged+50, false, now, true)
 	}
-	sameWait(t, g, 250, false, now.Add(window), false) // nobody came in the last window
+	sameWait(t, g, 250, false, now.Add(window), false) // no arrivals in the last window
 
 	g.committed(took, 100, 0)
 	sameWait(t, g, 0, false, now, true)
 	sameWait(t, g, 40, false, now.Add(window), true)
-	// they come slower than a sync takes the others
+	// Writers now arrive more slowly than syncs could serve them.
 	sameWait(t, g, 41, false, now.Add(2*window), false)
 
 	g = &groupWait{}
@@ -110,7 +110,7 @@ func TestGroupWaitWaitsForAStream(t *testing.T) {
 	require.Equal(t, maxWaitSyncs*waitShare, waits)
 }
 
-// Close waits for a writer that commits.
+// Close waits for a writer that is committing.
 func TestCloseWaitsForTheWriterThatCommits(t *testing.T) {
 	w := sim.New(sim.Options{Seed: 1})
 	m := w.Machine("m", sim.MachineConfig{Latency: sim.Latency{Sync: sim.Range{Min: time.Millisecond, Max: time.Millisecond}}})
@@ -151,12 +151,12 @@ func TestGroupWaitBacksOff(t *testing.T) {
 		}
 	}
 	require.Equal(t, 21, waited, "seven waits with rests of 1, 2, 4 … 64 batches, then one in 65")
-	for waited := 0; waited < 20; { // they come back, but for one
+	for waited := 0; waited < 20; { // all but one return
 		g.committed(took, 3, 2)
 		if until, wait := g.wait(2, false, false, now); wait {
 			waited++
 			now = until
-			sameWait(t, g, 4, false, now, true) // most are back: once more as long
+			sameWait(t, g, 4, false, now, true) // most have returned, so the wait is extended once
 			sameWait(t, g, 4, false, now.Add(took/waitShare), false)
 			require.Zero(t, g.skipped)
 		}

@@ -12,21 +12,21 @@ import (
 	"narad/sim/disk"
 )
 
-// op is a call that changes a disk or makes it durable.
+// op is a call that modifies or syncs a disk.
 type op struct {
 	kind string // create, rename, remove, syncdir, write, sync, truncate
 	name string
-	size int // bytes of a write
+	size int // size of a write in bytes
 	off  int64
 	data []byte
 }
 
-// hooks see every op of a directory. They are called with no lock of the log held, one at a time.
+// hooks observe every op on a directory. They run one at a time, with none of the log's locks held.
 type hooks struct {
 	mu sync.Mutex
-	// an error is what the op fails with; short bytes of a write are written all the same
+	// If before returns an error, the op fails with it. A write still stores its first short bytes.
 	before func(o op) (short int, err error)
-	after  func(o op) // not called when before failed it
+	after  func(o op) // not called if before failed the op
 }
 
 // around runs a call between its hooks. fail replaces the call when it must fail.
@@ -58,7 +58,7 @@ type hookFailed struct{}
 
 func (inHook) FailNow() { panic(hookFailed{}) }
 
-// guard calls a hook and returns when a requirement in it fails.
+// guard runs a hook, and returns normally if an assertion in it fails.
 func guard(hook func()) {
 	defer func() {
 		if v := recover(); v != nil && v != (hookFailed{}) {
@@ -81,7 +81,7 @@ func (d hookDir) Create(name string) (f vfs.File, err error) {
 	if err != nil {
 		return nil, err
 	}
-	// it is renamed before it is used
+	// The file is renamed before it is used.
 	return &hookFile{File: f, name: strings.TrimSuffix(name, tmpSuffix), h: d.h}, nil
 }
 
@@ -164,7 +164,7 @@ func newDiskRig(t testing.TB, d *disk.Disk) *rig {
 	return r
 }
 
-// writeLog puts files into a fresh directory.
+// writeLog writes files to a new directory.
 func writeLog(t testing.TB, files map[string][]byte) *rig {
 	r := newDiskRig(t, disk.New(disk.Adversarial))
 	d := r.dir()
@@ -249,7 +249,7 @@ func (r *rig) names() (names []string) {
 	return names
 }
 
-// readAll returns the payloads of the records from on, and their end.
+// readAll returns the payloads starting at from, and the next sequence number.
 func readAll(t testing.TB, l *Log, from uint64) (payloads []string, next uint64) {
 	t.Helper()
 	r := l.NewReader(from)

@@ -120,8 +120,8 @@ func TestAppendCopiesPayloads(t *testing.T) {
 	require.NoError(t, l.Close())
 }
 
-// Batches get consecutive numbers however many writers compete and however small the staging bound
-// is.
+// Batches get consecutive sequence numbers, however many writers compete and however small the
+// staging limit is.
 func TestConcurrentAppends(t *testing.T) {
 	for _, bound := range []int{1, 200, 4 << 20} {
 		t.Run(fmt.Sprint(bound), func(t *testing.T) {
@@ -168,8 +168,7 @@ func TestConcurrentAppends(t *testing.T) {
 	}
 }
 
-// WAL-02: while a sync is under way appends are staged, and one write and one sync then cover all
-// of them.
+// WAL-02: appends are staged while a sync is in progress, and then share one write and one sync.
 func TestGroupCommit(t *testing.T) {
 	r := newRig(t)
 	l := r.open(Options{})
@@ -249,7 +248,7 @@ func TestAppendsAreStagedInOrder(t *testing.T) {
 	}
 	firsts := make([]uint64, 4)
 	var group sync.WaitGroup
-	// written, staged, too large to be staged, would fit
+	// In order: being written, staged, too large to stage, small enough to fit.
 	for i, size := range []int{10, 10, 180, 10} {
 		group.Go(func() {
 			var err error
@@ -389,11 +388,11 @@ func TestReaderBuffered(t *testing.T) {
 	seq, b, ok := reader.Buffered()
 	require.True(t, ok)
 	require.Equal(t, uint64(2), seq)
-	reader.scan.buf[len(reader.scan.buf)-1] ^= 1 // of the third record
+	reader.scan.buf[len(reader.scan.buf)-1] ^= 1 // corrupt the third record
 	_, _, ok = reader.Buffered()
 	require.False(t, ok)
 	require.Equal(t, "b", string(b), "it is valid until the next read")
-	for want := range uint64(2) { // the file has the right bytes, and the reader looks there again
+	for want := range uint64(2) { // the file is intact, and the reader rereads it
 		seq, _, ok, err := reader.Next()
 		require.NoError(t, err)
 		require.True(t, ok)
@@ -407,7 +406,7 @@ func TestReaderBuffered(t *testing.T) {
 	require.NoError(t, l.Close())
 }
 
-// A reader never shows a record that is not durable, though its bytes may be in the file already.
+// A reader never returns a record that is not durable, even if its bytes are already in the file.
 func TestReaderStopsAtDurableEnd(t *testing.T) {
 	r := newRig(t)
 	l := r.open(Options{})
@@ -464,8 +463,8 @@ func TestCheckpointRange(t *testing.T) {
 	require.NoError(t, l.Close())
 }
 
-// WAL-18, Q-43: the value is in the file when SetCheckpoint returns. WAL-17: its sync follows
-// within the bound, not with every store.
+// WAL-18, Q-43: the value is in the file when SetCheckpoint returns. WAL-17: it is synced within
+// the time bound, rather than on every store.
 func TestCheckpointSyncIsDeferred(t *testing.T) {
 	r := newRig(t)
 	l := r.open(Options{CheckpointSync: 50 * time.Millisecond})
@@ -516,7 +515,7 @@ func TestCompaction(t *testing.T) {
 	require.NoError(t, l.Close())
 }
 
-// Each removal is durable before the next: no crash leaves a gap between segments.
+// Each removal is durable before the next starts, so a crash never leaves a gap between segments.
 func TestRemovalsAreDurableOneByOne(t *testing.T) {
 	r := newRig(t)
 	l := r.open(Options{SegmentBytes: 100, CheckpointSync: time.Millisecond})

@@ -63,8 +63,8 @@ func (m *machine) read(t *rapid.T) {
 	}
 }
 
-// readBuffered reads one record, and then the records that the same read brought. Their bytes stay
-// valid until the next read.
+// readBuffered reads one record, and then those buffered by the same read. Their bytes stay valid
+// until the next read.
 func (m *machine) readBuffered(t *rapid.T) {
 	m.read(t)
 	got := map[uint64][]byte{}
@@ -102,7 +102,7 @@ func (m *machine) reopen(t *rapid.T) {
 	m.open()
 }
 
-// powerLoss drops any part of the unsynced data under the running log, and opens the rest.
+// powerLoss drops an arbitrary part of the running log's unsynced data, and reopens what is left.
 func (m *machine) powerLoss(t *rapid.T) {
 	stored, durable := m.log.Checkpoint()
 	image := m.disk.Clone()
@@ -118,7 +118,7 @@ func (m *machine) powerLoss(t *rapid.T) {
 	require.LessOrEqual(t, m.stored, stored)
 }
 
-// chooser lets rapid draw the image that a power loss leaves.
+// chooser lets rapid choose the image that a power loss leaves.
 type chooser struct{ t *rapid.T }
 
 func (c chooser) Choose(n int) int { return rapid.IntRange(0, n-1).Draw(c.t, "survives") }
@@ -139,8 +139,8 @@ func (m *machine) check(t *rapid.T) {
 	require.False(t, ok)
 }
 
-// WAL-02, WAL-06, WAL-18, INV-03: random histories of everything a log can do, with restarts and
-// power failures.
+// WAL-02, WAL-06, WAL-18, INV-03: random histories of all log operations, with restarts and power
+// losses.
 func TestHistories(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		d := disk.New(rapid.SampledFrom([]disk.Personality{disk.Adversarial, disk.Ordered}).Draw(rt, "disk"))

@@ -10,7 +10,7 @@ import (
 	"narad/sim/disk"
 )
 
-// fill appends records and returns the origins of all that the log has.
+// fill appends n records and returns the origins of all records in the log.
 func fill(t *testing.T, l *Log, n int) (all []record.Origin) {
 	for range n {
 		_, err := l.Append([]byte("x"))
@@ -37,7 +37,7 @@ func TestOrigins(t *testing.T) {
 	require.Equal(t, first[0].Source(), second[4].Source())
 	require.NoError(t, l.Close())
 
-	for range 3 { // with nothing new
+	for range 3 { // without new records
 		l = r.open(Options{})
 		require.Equal(t, second, fill(t, l, 0))
 		require.NoError(t, l.Close())
@@ -94,7 +94,7 @@ func TestOriginsAfterCrashWhileOpening(t *testing.T) {
 	}
 }
 
-// Names are forgotten when the segments with their records are gone.
+// Names are dropped once the segments holding their records are removed.
 func TestNamesAreForgotten(t *testing.T) {
 	r := newRig(t)
 	for range 5 {

@@ -60,10 +60,9 @@ func onPrepared(l *Log) func() bool {
 	}
 }
 
-// An append into a prepared segment changes neither the file's size nor anything but the bytes of
-// its frame.
+// An append to a prepared segment writes only its frame, and does not change the file size.
 func TestAppendsIntoPreparedSegment(t *testing.T) {
-	const size = 3<<20 + 77 // in several steps, and not in whole sectors
+	const size = 3<<20 + 77 // needs several steps, and is not sector-aligned
 	r := newDiskRig(t, disk.New(disk.Adversarial))
 	o := preparedOptions(size)
 	l := r.open(o)
@@ -89,7 +88,7 @@ func TestAppendsIntoPreparedSegment(t *testing.T) {
 	got, next := readAll(t, l, 2)
 	require.Equal(t, []string{"two", "three", "four"}, got)
 
-	require.NoError(t, l.SetCheckpoint(next)) // this one is not left, it would free nothing
+	require.NoError(t, l.SetCheckpoint(next)) // no roll, because it would free nothing
 	require.Eventually(t, func() bool { stored, durable := l.Checkpoint(); return stored == durable }, time.Minute, time.Millisecond)
 	require.NoError(t, l.Close())
 	require.Equal(t, []string{segmentName(2), checkpointName}, r.names())
@@ -117,7 +116,7 @@ func TestRecycling(t *testing.T) {
 		rolled := len(eventsOf[SegmentRolled](r))
 		appendUntil(t, l, func() bool { return len(eventsOf[SegmentRolled](r)) > rolled })
 		require.NoError(t, l.SetCheckpoint(l.Next()))
-		awaitRemovals(t, l) // or the next file is prepared before there is one to be used again
+		awaitRemovals(t, l) // otherwise the next file is prepared before one can be recycled
 		prepared := len(eventsOf[SegmentPrepared](r))
 		appendUntil(t, l, func() bool { return len(eventsOf[SegmentPrepared](r)) > prepared })
 		require.Equal(t, SegmentPrepared{Recycled: true}, eventsOf[SegmentPrepared](r)[prepared])
@@ -128,7 +127,7 @@ func TestRecycling(t *testing.T) {
 	require.NoError(t, l.Close())
 }
 
-// The event of a prepared or recycled file comes before any task can use the file.
+// The event for a prepared or recycled file is emitted before any task can use the file.
 func TestEventsComeBeforeUse(t *testing.T) {
 	r := newDiskRig(t, disk.New(disk.Adversarial))
 	var l *Log
@@ -175,7 +174,7 @@ func TestReaderOfRecycledSegment(t *testing.T) {
 	o.Preallocate = true
 	l = r.open(o)
 	reader := l.NewReader(1)
-	_, _, ok, err := reader.Next() // with it the reader has got 256 KiB, two records and a half
+	_, _, ok, err := reader.Next() // buffers 256 KiB, or two and a half records
 	require.NoError(t, err)
 	require.True(t, ok)
 	require.NoError(t, l.SetCheckpoint(6))
@@ -200,7 +199,7 @@ func TestReaderOfRecycledSegment(t *testing.T) {
 	require.NoError(t, l.Close())
 }
 
-// WAL-10: whatever fails while a segment is prepared, appends go on and the next segment grows.
+// WAL-10: if preparing a segment fails at any step, appends continue in a segment that grows.
 func TestFailedPreparation(t *testing.T) {
 	for _, kind := range []string{"create", "preallocate", "write", "sync"} {
 		t.Run(kind, func(t *testing.T) {
@@ -286,7 +285,7 @@ func TestFailedRecyclingIsNotUsed(t *testing.T) {
 
 // A record larger than a segment does not overwrite a prepared segment's trailer.
 func TestLargeRecordAfterPreparation(t *testing.T) {
-	// a full segment is left, or one whose records are done with
+	// The log rolls because the segment is either full or fully processed.
 	for _, idle := range []bool{false, true} {
 		r := newDiskRig(t, disk.New(disk.Adversarial))
 		l := r.open(preparedOptions(4000))
@@ -333,15 +332,15 @@ func TestCloseEndsPreparation(t *testing.T) {
 	require.NotContains(t, r.names(), preparedName)
 }
 
-// preparedSegment is a segment as it is in use: frames, zeros, trailer.
+// preparedSegment returns the contents of a prepared segment in use: frames, zeros, trailer.
 func preparedSegment(frames []byte, limit int) []byte {
 	b := make([]byte, limit)
 	copy(b, frames)
 	return record.AppendWALTrailer(b, int64(limit))
 }
 
-// WAL-30: a killed process leaves any prefix of a write, and a power failure any of its sectors.
-// Recovery finds the whole frames before the first damaged one.
+// WAL-30: a killed process may leave any prefix of a write, and a power loss any subset of its
+// sectors. Recovery finds the complete frames before the first torn one.
 func TestTornPreparedSegment(t *testing.T) {
 	payloads := samplePayloads()
 	whole := segmentOf(1, payloads...)
@@ -405,7 +404,7 @@ func TestUntrimmedSealedSegment(t *testing.T) {
 		r := writeLog(t, map[string][]byte{segmentName(1): first, segmentName(7): segmentOf(7, payloads...)})
 		requireSame(t, r, both)
 		require.Empty(t, eventsOf[TailCut](r))
-		for i := range whole { // a lost frame is missed
+		for i := range whole { // a lost frame is detected
 			if !sample(i, 13, 3) {
 				continue
 			}
@@ -444,7 +443,7 @@ func TestPreparedSegmentWithoutFrames(t *testing.T) {
 	require.NoError(t, d.Close())
 }
 
-// A record whose end looks like a trailer is a record.
+// A record that ends in bytes resembling a trailer is still read as a record.
 func TestRecordThatLooksLikeATrailer(t *testing.T) {
 	head := segmentOf(1, "one", strings.Repeat("x", 84))
 	b := record.AppendWALTrailer(nil, int64(len(head)))

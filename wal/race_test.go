@@ -2,5 +2,5 @@
 
 package wal
 
-// pools are emptied at random under the race detector.
+// The race detector makes sync.Pool drop items at random.
 const poolsLeak = true

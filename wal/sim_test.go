@@ -19,15 +19,15 @@ import (
 // shadow is an outside observer's view of a log across crashes and restarts.
 type shadow struct {
 	world   *sim.World
-	acked   map[uint64]string // what Append returned for, by sequence number
-	next    uint64            // one beyond the last of them
-	stored  uint64            // checkpoint that survives the process
-	durable uint64            // checkpoint that survives a power failure
-	wanted  uint64            // last checkpoint asked for
-	power   bool              // there was a power failure since the log was last open
+	acked   map[uint64]string // acknowledged payloads, by sequence number
+	next    uint64            // one past the last acknowledged record
+	stored  uint64            // checkpoint that survives a process crash
+	durable uint64            // checkpoint that survives a power loss
+	wanted  uint64            // last checkpoint requested
+	power   bool              // power was lost since the log was last open
 
 	prepare  bool
-	prepared int // segments that were prepared when they were needed
+	prepared int // segments that were prepared in time
 	recycled int
 	unlucky  int // preparations that failed
 	appends  int
@@ -47,7 +47,7 @@ func (s *shadow) see(v Event) {
 		if v.Err == nil {
 			s.durable, s.stored = v.Seq, max(s.stored, v.Seq)
 		} else {
-			s.stored = s.durable // the page cache may have gone back (rule D4)
+			s.stored = s.durable // the page cache may have reverted (rule D4)
 		}
 	case SegmentRolled:
 		if v.Prepared {
@@ -79,7 +79,7 @@ func (s *shadow) see(v Event) {
 	}
 }
 
-// serve is a process: a log, writers, and a reader that moves the checkpoint.
+// serve is one run of the process: a log, writers, and a reader that advances the checkpoint.
 func (s *shadow) serve(e *env.Env) {
 	dir, err := e.FS().OpenRoot("wal", true)
 	if err != nil {
@@ -91,7 +91,7 @@ func (s *shadow) serve(e *env.Env) {
 		if errors.As(err, &corrupt) {
 			s.failf("a log that saw no damage does not open: %v", err)
 		}
-		s.stored = s.durable // perhaps the sync of the checkpoint failed
+		s.stored = s.durable // the checkpoint's sync may have failed
 		return
 	}
 	tasks := e.NewGroup()

@@ -16,7 +16,7 @@ import (
 	"narad/internal/testsize"
 )
 
-// segmentOf encodes records from first on.
+// segmentOf encodes records numbered from first.
 func segmentOf(first uint64, payloads ...string) (b []byte) {
 	for i, p := range payloads {
 		b = record.AppendWALFrame(b, first+uint64(i), []byte(p))
@@ -42,7 +42,7 @@ func requireSame(t *testing.T, r *rig, want []string) {
 	}
 }
 
-// WAL-30: wherever the file ends, the whole frames before are recovered and the rest is cut.
+// WAL-30: wherever the file ends, complete frames are recovered and the rest is truncated.
 func TestTruncatedAtEveryByte(t *testing.T) {
 	payloads := samplePayloads()
 	whole := segmentOf(1, payloads...)
@@ -66,8 +66,8 @@ func TestTruncatedAtEveryByte(t *testing.T) {
 	}
 }
 
-// A changed byte in any frame but the last costs that record and no other. In the last frame it
-// looks like a torn write, and only that frame is cut.
+// A corrupt byte in any frame but the last loses only that record. In the last frame it looks like
+// a torn write, and only that frame is truncated.
 func TestEveryByteFlipped(t *testing.T) {
 	payloads := samplePayloads()
 	whole := segmentOf(1, payloads...)
@@ -81,7 +81,7 @@ func TestEveryByteFlipped(t *testing.T) {
 			b[i] ^= flip
 			r := writeLog(t, map[string][]byte{segmentName(1): b})
 			if i >= lastFrame+8 && i < lastFrame+16 {
-				// whole, but with another number: no torn write looks like that
+				// A complete frame with the wrong sequence number cannot be a torn write.
 				requireLost(t, r, Options{}, payloads, 6)
 				continue
 			}
@@ -99,7 +99,7 @@ func TestEveryByteFlipped(t *testing.T) {
 	}
 }
 
-// A changed length moves the place of the next frame. The log notices every such change.
+// A corrupt length shifts the next frame's position. The log detects every such change.
 func TestEveryLengthChanged(t *testing.T) {
 	payloads := samplePayloads()
 	whole := segmentOf(1, payloads...)
@@ -169,7 +169,7 @@ func TestChain(t *testing.T) {
 	tests := []struct {
 		name       string
 		files      map[string][]byte
-		cause      error // nil: opens
+		cause      error // nil if Open succeeds
 		file       string
 		first      uint64
 		next       uint64
@@ -238,8 +238,8 @@ func TestChain(t *testing.T) {
 	}
 }
 
-// A power failure may keep later sectors of a write and lose earlier ones. None of its frames was
-// acknowledged: the log opens without them. Every subset of lost sectors is tried, at several
+// A power loss may keep later sectors of a write and lose earlier ones. None of its frames was
+// acknowledged, so the log opens without them. Every subset of lost sectors is tried, at several
 // alignments.
 func TestLostSectors(t *testing.T) {
 	for _, lead := range []int{1, 200, 491, 492, 493, 500, 511, 512 - record.WALHeaderSize, 600} {
@@ -305,7 +305,7 @@ func TestPayloadThatLooksLikeFrames(t *testing.T) {
 		require.EqualValues(t, 2, l.Next())
 		require.NoError(t, l.Close())
 	}
-	// Damaged but complete and last: still only its own frame is lost.
+	// A corrupt but complete last frame still loses only itself.
 	b := bytes.Clone(whole)
 	b[len(b)-1] ^= 1
 	r := writeLog(t, map[string][]byte{segmentName(1): b})
@@ -313,7 +313,7 @@ func TestPayloadThatLooksLikeFrames(t *testing.T) {
 	require.NoError(t, err)
 	require.EqualValues(t, 2, l.Next())
 	require.NoError(t, l.Close())
-	// With a real successor it is damage.
+	// With a real frame after it, it is treated as corruption.
 	b = record.AppendWALFrame(b, 3, []byte("real"))
 	requireLost(t, writeLog(t, map[string][]byte{segmentName(1): b}), Options{}, []string{"one", evil, "real"}, 2)
 }
@@ -340,7 +340,7 @@ func forgeCRC(b []byte, at int, want uint32) {
 	four := b[at : at+4]
 	clear(four)
 	base := crc32.ChecksumIEEE(b)
-	var rows [32][2]uint64 // effect of each bit, and which bit
+	var rows [32][2]uint64 // each bit's effect, and the bit itself
 	for i := range 32 {
 		binary.LittleEndian.PutUint32(four, 1<<i)
 		rows[i] = [2]uint64{uint64(crc32.ChecksumIEEE(b) ^ base), 1 << i}
@@ -398,7 +398,7 @@ func TestParseSegmentName(t *testing.T) {
 	}
 }
 
-// readAround returns the records around damaged places. The segment must have their frames.
+// readAround returns the records on either side of corrupt ranges. Their frames must be in segment.
 func readAround(t *testing.T, l *Log, from uint64, segment []byte) (payloads []string) {
 	r := l.NewReader(from)
 	defer r.Close()
@@ -437,7 +437,7 @@ func FuzzOpen(f *testing.F) {
 		l.mu.Lock()
 		damaged := l.segments[0].first > 1 || len(l.segments[0].damaged()) > 0
 		l.mu.Unlock()
-		if damaged { // damage costs only the records that it hit (W7)
+		if damaged { // corruption loses only the records it touches (W7)
 			from, _ := l.Checkpoint()
 			got := readAround(t, l, from, segment)
 			require.NoError(t, l.Close())

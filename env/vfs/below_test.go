@@ -10,7 +10,7 @@ import (
 	"narad/internal/testsize"
 )
 
-// freshBelow makes a directory below a root.
+// freshBelow creates a subdirectory of a root.
 func freshBelow(t *testing.T) vfs.Dir {
 	root := fresh(t)
 	require.NoError(t, root.Mkdir("a"))

@@ -15,8 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// both opens one file of a directory below the root twice: as an os.File, and by a descriptor of
-// its own.
+// both opens a file in a subdirectory twice: as an os.File, and through a raw descriptor.
 func both(t *testing.T, contents string) (plain, own File) {
 	path := t.TempDir()
 	require.NoError(t, os.MkdirAll(filepath.Join(path, "a"), 0o700))
@@ -38,7 +37,7 @@ func both(t *testing.T, contents string) (plain, own File) {
 	return plain, own
 }
 
-// For any calls in any order, a file returns the same bytes, counts, sizes and kinds of errors as
+// For any sequence of calls, a raw handle returns the same bytes, counts, sizes and error kinds as
 // an os.File.
 func TestHandleIsAFile(t *testing.T) {
 	plain, own := both(t, "0123456789")
@@ -209,7 +208,7 @@ func TestHandleCalls(t *testing.T) {
 	require.NoError(t, pipe.Close())
 }
 
-// openFiles is how many descriptors the process has.
+// openFiles returns the number of descriptors that the process has open.
 func openFiles(t *testing.T) int {
 	all, err := os.ReadDir("/proc/self/fd")
 	require.NoError(t, err)

@@ -15,7 +15,8 @@ import (
 	"narad/env/vfs"
 )
 
-// Preallocate takes the space, not only the size: a later write cannot meet a full disk.
+// Preallocate reserves blocks rather than just setting the size, so later writes cannot run out of
+// space.
 func TestOSPreallocateTakesSpace(t *testing.T) {
 	const size = 1 << 20
 	path := t.TempDir()
@@ -40,8 +41,8 @@ func TestOSPreallocateTakesSpace(t *testing.T) {
 	require.GreaterOrEqual(t, st.Blocks*512, int64(size))
 }
 
-// One call writes all of a buffer, also where the file does not reach yet, and leaves the rest of
-// it alone.
+// One call writes the whole buffer, even past the end of the file, and leaves the rest of the file
+// unchanged.
 func TestOSWriteAtSync(t *testing.T) {
 	d, err := vfs.OS{}.OpenRoot(t.TempDir(), false)
 	require.NoError(t, err)

@@ -16,8 +16,7 @@ import (
 	"narad/env/vfs"
 )
 
-// outside returns a pinned empty directory, its path, and the path of a file that lies outside of
-// it.
+// outside returns a pinned empty directory, its path, and the path of a file outside it.
 func outside(t *testing.T) (d vfs.Dir, path, secret string) {
 	path = t.TempDir()
 	secret = filepath.Join(t.TempDir(), "secret")
@@ -125,7 +124,7 @@ func TestOSPipeIsRefused(t *testing.T) {
 	require.ErrorIs(t, d.Rename("pipe/f", "no/f"), syscall.ENOTDIR)
 }
 
-// The package wraps the errors of the system, so errors.Is still finds them.
+// System errors are wrapped, so errors.Is still matches them.
 func TestOSErrorsKeepTheirCause(t *testing.T) {
 	d := fresh(t)
 	require.NoError(t, d.Mkdir("a"))
@@ -154,7 +153,7 @@ func TestOSErrorsKeepTheirCause(t *testing.T) {
 
 const lockInChild = "NARAD_TEST_LOCK_IN"
 
-// A lock holds against other processes and ends with the one that took it, however that dies.
+// A lock excludes other processes, and is released however its holder exits.
 func TestOSLockBetweenProcesses(t *testing.T) {
 	if dir := os.Getenv(lockInChild); dir != "" {
 		holdLock(dir)

@@ -45,7 +45,7 @@ func TestReadOnlyRefusesChanges(t *testing.T) {
 	require.Len(t, entries, 2)
 }
 
-// The descriptor itself can only read, so that a disk mounted read-only can be looked at.
+// The descriptor itself is read-only, so that a read-only mount can be inspected.
 func TestReadOnlyDescriptor(t *testing.T) {
 	path := t.TempDir()
 	require.NoError(t, os.WriteFile(filepath.Join(path, "a"), []byte("abc"), 0o600))

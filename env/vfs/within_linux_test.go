@@ -12,8 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// tree is a root with the directory a/b and the file f in it, another file of that name in other/b,
-// and links to both.
+// tree creates a root containing the files a/b/f and other/b/f, and links to both.
 func tree(t *testing.T) (path string, root Dir) {
 	path = t.TempDir()
 	for _, dir := range []string{"a/b", "other/b"} {
@@ -75,7 +74,7 @@ func TestWithinIsStatAndOpen(t *testing.T) {
 	}
 }
 
-// leadsTo is the directory at name, over links too.
+// leadsTo returns the ID of the directory at name, following links.
 func leadsTo(t *testing.T, root Dir, name string) ID {
 	d, err := root.OpenDir(name)
 	require.NoError(t, err)
@@ -83,7 +82,7 @@ func leadsTo(t *testing.T, root Dir, name string) ID {
 	return d.ID()
 }
 
-// anyOf returns the first of kinds that err is.
+// anyOf returns the first of kinds that err matches.
 func anyOf(err error, kinds ...error) (error, bool) {
 	for _, kind := range kinds {
 		if errors.Is(err, kind) {
@@ -93,8 +92,7 @@ func anyOf(err error, kinds ...error) (error, bool) {
 	return nil, false
 }
 
-// A file that was opened within a directory is like any other, and waits for the disk like any
-// other.
+// A file from OpenWithin behaves like any other, including on Sync.
 func TestOpenedWithin(t *testing.T) {
 	_, root := tree(t)
 	f, _, err := root.(Walker).OpenWithin("a/b", "f")
@@ -167,7 +165,7 @@ func filesIn(t *testing.T, part string) (n int) {
 // A failed lookup leaks no file, on either the fast or the slow path.
 func TestWithinLeaksNoFiles(t *testing.T) {
 	_, root := tree(t)
-	path := t.Name() // of what lies outside of the root, too
+	path := t.Name() // also matches files outside the root
 	w := root.(Walker)
 	before := filesIn(t, path)
 	for _, dir := range []string{"a/b", "in", "a", "out", "none", "a/b/f", "..", ""} {

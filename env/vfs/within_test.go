@@ -10,11 +10,11 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// watched counts the files that are open through it, and lets something happen between two calls.
+// watched counts the files open through it, and runs a hook between calls.
 type watched struct {
 	Dir
 	open   int
-	opened func() // after each Open, and each Stat
+	opened func() // runs after each Open and Stat
 }
 
 type watchedFile struct {
@@ -42,7 +42,7 @@ func (w *watched) Stat(name string) (Info, error) {
 	return w.Dir.Stat(name)
 }
 
-// walker is a watched one that finds everything by one walk.
+// walker is a watched directory that resolves paths in a single walk.
 type walker struct{ *watched }
 
 func (w walker) StatWithin(dir, base string) (d, f ID, err error) {
@@ -63,7 +63,7 @@ func (w walker) OpenWithin(dir, base string) (File, ID, error) {
 	return f, in.ID, err
 }
 
-// Every kind of directory gives the same answers, and a refused file is closed exactly once.
+// Every kind of directory returns the same results, and a rejected file is closed exactly once.
 func TestSameWithinOnAllDirs(t *testing.T) {
 	path, root, _ := pinned(t, "a/b")
 	d, err := root.Stat("a/b")
@@ -147,7 +147,7 @@ func TestSameWithinDetectsReplacement(t *testing.T) {
 	require.ErrorIs(t, SameWithin(w, "a/b", d.ID, "f", f.ID), ErrElsewhere)
 }
 
-// pinned is a root at a path of the system with a directory pinned below it.
+// pinned returns a root on the real file system and a pinned directory below it.
 func pinned(t *testing.T, name string) (path string, root, d Dir) {
 	path = t.TempDir()
 	root, err := OS{}.OpenRoot(path, false)
@@ -159,7 +159,7 @@ func pinned(t *testing.T, name string) (path string, root, d Dir) {
 	return path, root, d
 }
 
-// fill makes the files that the calls need.
+// fill creates the files that the calls need.
 func fill(t *testing.T, path string) {
 	require.NoError(t, os.MkdirAll(filepath.Join(path, "sub"), 0o700))
 	for _, name := range []string{"f", "spare"} {

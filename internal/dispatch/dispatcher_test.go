@@ -17,7 +17,7 @@ import (
 	"narad/wal"
 )
 
-// The window grows with the destinations and always has room for four full queues.
+// The window grows with the number of destinations, and always has room for four full queues.
 func TestLimits(t *testing.T) {
 	for _, c := range []struct{ option, queues, window, each int }{
 		{0, 1, 16384, 4096},
@@ -33,16 +33,16 @@ func TestLimits(t *testing.T) {
 	}
 }
 
-// target is a destination in memory.
+// target is an in-memory destination.
 type target struct {
 	rig       *rig
 	at        Address
 	awaited   bool
-	takes     time.Duration // a commit
+	takes     time.Duration // commit latency
 	failing   error
-	mute      bool // a commit stores its records and fails
+	mute      bool // commits store their records but return an error
 	reach     Reach
-	offered   int // records of all attempts
+	offered   int // records across all attempts
 	gathering int
 	got       []segment.Record
 }
@@ -90,7 +90,7 @@ func (d *target) payloads() (got []string) {
 	return got
 }
 
-// rig is a dispatcher between a real WAL, on a simulated disk, and destinations in memory.
+// rig is a dispatcher between a real WAL on a simulated disk and in-memory destinations.
 type rig struct {
 	t       *testing.T
 	env     *env.Env
@@ -98,9 +98,9 @@ type rig struct {
 	d       *Dispatcher
 	targets map[Address]*target
 	deleted map[string]bool // incarnations
-	inside  int             // commits that run, and the most at a time
+	inside  int             // running commits, and their peak
 	most    int
-	// partitions is the number that the router reports. With 0 nothing is rerouted.
+	// partitions is the count that the router reports. Zero disables rerouting.
 	partitions int32
 }
 
@@ -169,7 +169,7 @@ func (r *rig) checkpoint() uint64 {
 	return seq
 }
 
-// At most 16 commits run at a time, and at most one of a destination.
+// At most 16 commits run at a time, and at most one per destination.
 func TestCommitSlots(t *testing.T) {
 	withRig(t, func(r *rig) {
 		for i := range int32(40) {
@@ -189,8 +189,8 @@ func TestCommitSlots(t *testing.T) {
 	})
 }
 
-// Messages for an address without a destination are kept, and go there first once there is one.
-// Messages for a deleted topic are discarded. (WAL-19, WAL-27)
+// Messages for an address with no destination are held, and sent first once it has one. Messages
+// for a deleted topic are discarded (WAL-19, WAL-27).
 func TestRouting(t *testing.T) {
 	withRig(t, func(r *rig) {
 		first := r.log.Next()
@@ -233,7 +233,7 @@ func TestFailingTarget(t *testing.T) {
 	})
 }
 
-// Nothing is left of a topic that was deleted, and its messages do not hold back the checkpoint.
+// A deleted topic leaves no state behind, and its messages do not hold back the checkpoint.
 func TestRetire(t *testing.T) {
 	withRig(t, func(r *rig) {
 		d := r.target(to(0))

@@ -11,7 +11,7 @@ import (
 
 // WAL-23, CFG-10: how long records linger before a commit starts.
 func TestPacing(t *testing.T) {
-	// when the oldest record came; now, unless a case says more
+	// Arrival time of the oldest record. It is also the current time, unless a case overrides it.
 	const came = env.Instant(time.Second)
 	ms := func(n int) env.Instant { return came.Add(time.Duration(n) * time.Millisecond) }
 	awaited := gathered{awaited: true, records: 1, oldest: came, latency: 10 * time.Millisecond}
@@ -56,7 +56,7 @@ func TestPacing(t *testing.T) {
 	}
 }
 
-// Busy mode begins with the eighth commit, and looks at the last eight only.
+// Busy mode starts at the eighth commit, and considers only the last eight.
 func TestBusy(t *testing.T) {
 	p := pacing{}
 	for i := range 20 {

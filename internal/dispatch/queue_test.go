@@ -31,7 +31,7 @@ func TestSendQueue(t *testing.T) {
 	require.True(t, q.accepts(100, 1<<20))
 	q.pop(1)
 	require.Zero(t, q.bytes)
-	q.skip(3) // one that had no place before
+	q.skip(3) // previously unroutable
 	require.True(t, len(q.skipped) > 3 && q.skipped[2] == 3)
 	big := pending{payload: make([]byte, commitBytes)}
 	q.push(big)

@@ -22,7 +22,8 @@ func withSiblings(t *testing.T, scenario func(r *rig, p []*target)) {
 	})
 }
 
-// WAL-21, TIM-07, Q-46: messages take the next sibling after 3 s. Probes carry no message.
+// WAL-21, TIM-07, Q-46: messages are rerouted to the next sibling after 3 s. Probes carry no
+// message.
 func TestRerouteAfterFailures(t *testing.T) {
 	withSiblings(t, func(r *rig, p []*target) {
 		p[3].failing = errBroken
@@ -51,7 +52,7 @@ func TestRerouteAfterFailures(t *testing.T) {
 	})
 }
 
-// WAL-21, WAL-22: a dead mark reroutes at once, and only to a live sibling.
+// WAL-21, WAL-22: an owner marked dead triggers an immediate reroute, and only to a live sibling.
 func TestRerouteFromDeadOwner(t *testing.T) {
 	withSiblings(t, func(r *rig, p []*target) {
 		p[0].reach, p[1].reach, p[2].reach = Dead, Dead, Unreachable
@@ -62,7 +63,7 @@ func TestRerouteFromDeadOwner(t *testing.T) {
 	})
 }
 
-// An old outage does not shorten the 3 s of the next one.
+// An earlier outage does not shorten the next one's 3 s delay.
 func TestOutageEndsWithoutTraffic(t *testing.T) {
 	withSiblings(t, func(r *rig, p []*target) {
 		for _, lasts := range []time.Duration{2 * RerouteAfter, time.Second} {
@@ -136,7 +137,7 @@ func TestUnresponsiveSiblingIsChecked(t *testing.T) {
 	})
 }
 
-// a partition of this node is asked before its records go to a sibling.
+// a local partition is checked before its records are rerouted to a sibling.
 func TestFailingLocalPartitionIsChecked(t *testing.T) {
 	withSiblings(t, func(r *rig, p []*target) {
 		p[0].reach, p[0].mute = Here, true

@@ -38,7 +38,7 @@ func TestEnvelopeRoundTrip(t *testing.T) {
 }
 
 func TestEnvelopeFormats(t *testing.T) {
-	// in layout 3: a field of unknown type, and the payload p
+	// Layout 3, with a field of unknown type and the payload "p".
 	b := AppendRecord(nil, []byte("key"), 1, []byte{3, 9, 1, 'x', 'p'})
 	for format := range 256 {
 		b[0] = byte(format)

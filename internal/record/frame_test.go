@@ -75,7 +75,7 @@ func TestFrameLayout(t *testing.T) {
 }
 
 func TestZstdFrameIsReadFromGolden(t *testing.T) {
-	// Compressed bytes may change with the library; that old ones are read may not.
+	// Compressed output may change with the zstd version, but old frames must stay readable.
 	recs := [][]byte{bytes.Repeat([]byte("narad "), 40), bytes.Repeat([]byte{0}, 300)}
 	path := filepath.Join("testdata", "frame-zstd.hex")
 	if *updateFrames {
@@ -147,8 +147,7 @@ func TestFrameRoundTrip(t *testing.T) {
 	})
 }
 
-// Every flip of every bit of a frame is an error with a name, and which one is a property of the
-// field.
+// Every bit flip in a frame yields a sentinel error, which depends on the field that was hit.
 func TestEveryFlipOfAFrameIsNamed(t *testing.T) { // LOG-06
 	one := goldenFrame()
 	for _, c := range []struct {
@@ -175,7 +174,7 @@ func allowedErrors(i int) []error {
 	case i < 2:
 		return []error{ErrMagic}
 	case i == 2:
-		// none ↔ zstd is a known codec: lengths or checksum tell
+		// Flipping none ↔ zstd yields a valid codec, so the lengths or the checksum catch it.
 		return []error{ErrCodec, ErrLength, ErrChecksum}
 	case i < 7:
 		return []error{ErrCount, ErrChecksum}
@@ -299,7 +298,7 @@ func TestFrameWriterRefuses(t *testing.T) {
 	require.Panics(t, func() { AppendFrame(nil, 0) })
 }
 
-// The limit for writers is the limit for readers: the largest frame that can be built is read back.
+// Writers and readers share one limit: the largest frame that can be built can be read back.
 func TestLargestFrame(t *testing.T) {
 	testsize.Require(t, testsize.Soak) // takes 768 MiB
 	var w FrameWriter
@@ -350,7 +349,7 @@ func FuzzParseFrame(f *testing.F) {
 	f.Add(z)
 	f.Add([]byte{})
 	f.Fuzz(func(t *testing.T, b []byte) {
-		// also try with a checksum that fits, or nothing deep is ever reached
+		// Also try with a valid checksum, or the fuzzer never reaches the deeper checks.
 		if len(b) >= FrameHeaderSize {
 			c := bytes.Clone(b)
 			if h, err := ParseFrameHeader(c); err == nil && h.Size() <= int64(len(c)) {

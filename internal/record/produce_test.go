@@ -59,7 +59,7 @@ func TestProduceFormats(t *testing.T) {
 		b[0] = byte(format)
 		p, err := ParseProduce(b)
 		switch format {
-		case 1: // the incarnation is taken for the key and so on: whatever it is, it is not a record
+		case 1: // the fields are misaligned (incarnation read as key), so parsing fails
 			require.Error(t, err)
 		case 2, 3:
 			require.NoError(t, err)
@@ -69,7 +69,7 @@ func TestProduceFormats(t *testing.T) {
 			require.ErrorIs(t, err, ErrFormat)
 		}
 	}
-	// Written by a version that knows incarnations for a topic that has none.
+	// Written by an incarnation-aware version, for a topic that has no incarnation.
 	withoutID := append([]byte{2}, 0, 0, 0, 1, 't', 0, 0, 0, 0)
 	withoutID = append(withoutID, AppendProduce(nil, Produce{Topic: "t"})[6:]...)
 	got, err := ParseProduce(withoutID)
@@ -102,7 +102,7 @@ func TestProduceAliases(t *testing.T) {
 	require.Equal(t, produceSample.Topic, p.Topic, "strings are copies: they outlive the buffer")
 }
 
-// A hostile length must not make the decoder reserve memory for it.
+// A hostile length must not make the decoder allocate that much memory.
 func TestProduceHostileLengths(t *testing.T) {
 	good := AppendProduce(nil, produceSample)
 	var before, after runtime.MemStats

@@ -70,8 +70,8 @@ func TestWALFrameShort(t *testing.T) {
 	}
 }
 
-// WAL-30: a changed bit in the header or the payload of a frame is always noticed, and the error
-// names the fault.
+// WAL-30: a bit flip in a frame's header or payload is always detected, and the error identifies
+// the fault.
 func TestWALFrameFlips(t *testing.T) {
 	good := AppendWALFrame(nil, 0x1122334455667788, []byte("some payload"))
 	for i := range good {
@@ -83,7 +83,7 @@ func TestWALFrameFlips(t *testing.T) {
 			case i < 4:
 				require.ErrorIs(t, err, ErrMagic, "byte %d ^ %#x", i, flip)
 			case i < 8:
-				want := ErrShort // longer than what is there
+				want := ErrShort // the length exceeds the buffer
 				if length := binary.BigEndian.Uint32(b[4:]); length == 0 || length > MaxWALRecord {
 					want = ErrLength
 				} else if length < 12 {

@@ -26,15 +26,15 @@ import (
 
 type member = simcluster.Member
 
-// stage has a topic t of six partitions. Partitions 0 and 3 are at m, with one message each.
+// stage has a topic t with six partitions. Node m owns partitions 0 and 3, each with one message.
 type stage struct {
 	*simcluster.Cluster
 	m, other *member
 	topic    engine.Topic
-	older    *older // if set, the next start of m gets it
+	older    *older // if set, m uses it on its next start
 }
 
-// older is a replica that has lost its newest changes, until state is nil.
+// older is a replica that appears to have lost its latest changes while state is non-nil.
 type older struct {
 	metastore.Replicated
 	state *metastore.State
@@ -230,7 +230,7 @@ func TestRolledBackReplicaProvesNoDeletion(t *testing.T) {
 		s.Leader()
 		s.other.Go(func(n *node.Node) { require.NoError(t, n.Engine.DeleteTopic("u")) })()
 
-		// The evidence must survive a crash, because the replica outgrows it.
+		// The evidence must survive a crash, because the replica's version later passes it.
 		s.older = &older{state: backup}
 		s.m.Start()
 		s.Sleep(5 * time.Second)

@@ -9,7 +9,7 @@ import (
 	"narad/env"
 )
 
-// PUMP-08, PUMP-09 (BUG-22): a notification of an empty queue takes no lock.
+// PUMP-08, PUMP-09 (BUG-22): notifying an empty queue takes no lock.
 func TestNotifyTakesNoLock(t *testing.T) {
 	var q Queue
 	q.Init(NewPump(env.OS()), nil)
@@ -27,7 +27,7 @@ func TestNotifyTakesNoLock(t *testing.T) {
 	}
 }
 
-// PUMP-08, PUMP-09: a notification of a queue with entries allocates nothing.
+// PUMP-08, PUMP-09: notifying a non-empty queue does not allocate.
 func TestMarkAllocatesNothing(t *testing.T) {
 	var q Queue
 	q.Init(NewPump(env.OS()), nil)

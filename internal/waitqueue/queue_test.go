@@ -8,7 +8,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// PUMP-08 (BUG-22): Present needs no lock, so it returns although another task holds it.
+// PUMP-08 (BUG-22): Present is lock-free, so it returns even while another task holds the lock.
 func TestPresentTakesNoLock(t *testing.T) {
 	var q Queue
 	require.True(t, q.Join(&Entry{partition: Any}, func() {}))
@@ -97,7 +97,7 @@ func TestLeaveTouchesNoOtherEntry(t *testing.T) {
 	}
 	f := &q.shared
 	before := append([]*Entry(nil), f.buf...)
-	for i := 0; i < n/2; i++ { // up to here, no more have left than are there
+	for i := 0; i < n/2; i++ { // marked entries do not outnumber live ones yet
 		require.True(t, q.Leave(all[(i*7)%n], func() {}))
 	}
 	require.Equal(t, n, f.n, "a waiter that leaves takes its entry out")

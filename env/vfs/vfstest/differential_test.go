@@ -11,8 +11,8 @@ import (
 	"narad/internal/testsize"
 )
 
-// Each broken disk lies in one way; the driver must notice all of them and nothing in two sound
-// disks.
+// Each broken disk misbehaves in one way. The driver must catch them all, and find no difference
+// between two correct disks.
 func TestDifferentialNotices(t *testing.T) {
 	for name, spoil := range map[string]func(d vfs.Dir) vfs.Dir{
 		"a rename that refuses to replace": func(d vfs.Dir) vfs.Dir { return shyRename{d} },
