@@ -234,7 +234,7 @@ func (p *partition) loadConsumerStats(log *segment.Log) error {
 	return nil
 }
 
-// committedAt returns the commit time of the record at offset, in Unix milliseconds on this node's
+// CommittedAt returns the commit time of the record at offset, in Unix milliseconds on this node's
 // wall clock. It reads the record, but does not open the log or count as a use. For a closed log it
 // only knows the lowest unsettled record, and only after LoadStats. ok is false if the time is
 // unknown or the record is unreadable.

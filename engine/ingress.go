@@ -111,14 +111,14 @@ func (e *Engine) acquireProduce(size int64) error {
 	return err
 }
 
-// checkHeadroom returns ErrDiskFull if only the space for acks and deletions is left.
+// CheckHeadroom returns ErrDiskFull if only the space for acks and deletions is left.
 func (e Internals) CheckHeadroom() error { return e.space.checkHeadroom() }
 
-// makeRoom releases part of the reserve file if the disk is full, for the benefit of a metastore in
+// MakeRoom releases part of the reserve file if the disk is full, for the benefit of a metastore in
 // the same data directory.
 func (e Internals) MakeRoom() { e.space.makeRoom() }
 
-// releaseReserve frees a data directory's reserve file if its disk is full. It is only needed
+// ReleaseReserve frees a data directory's reserve file if its disk is full. It is only needed
 // before opening something else that writes there ahead of [Open], such as a replicated metastore;
 // the engine reclaims what is left. minFreeBytes is [Options.MinFreeBytes].
 func ReleaseReserve(dir string, minFreeBytes int64) {

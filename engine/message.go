@@ -17,7 +17,7 @@ const (
 	MaxPayload    = 1 << 20   // maximum payload size in bytes
 	MaxKey        = 1 << 16   // maximum key size in bytes
 	MaxPartitions = 108       // maximum number of partitions per topic
-	MaxWait       = time.Hour // maximum [ConsumeRequest.wait]
+	MaxWait       = time.Hour // maximum [ConsumeRequest.Wait]
 	// MaxCap is the maximum of [TopicSpec.MaxInFlight] and [TopicSpec.MaxAckedAhead]. It bounds the
 	// memory used by a lease table.
 	MaxCap = 1 << 20

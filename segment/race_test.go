@@ -2,5 +2,5 @@
 
 package segment
 
-// The race detector makes sync.Pool drop items at random.
+// poolsLeak is set because the race detector makes sync.Pool drop items at random.
 const poolsLeak = true

@@ -7,7 +7,7 @@
 //	topics/NAME/p00003.KIND-7    a copy of that partition from epoch 7 (copies.go)
 //	topics/NAME.next-ID          a purged topic's new incarnation, before it takes the name
 //	topics/NAME.stale-ID         an ended incarnation, which the cleaner removes (cleaner.go)
-//	topics/NAME.quarantined-ID          a quarantined orphan that may hold messages (orphans.go)
+//	topics/NAME.kept-ID          a quarantined orphan that may hold messages (orphans.go)
 //	owned/ID                     in a cluster, the incarnation's ownership list (list.go)
 //
 // These suffixes are legal in topic names, so they only have a meaning if no topic has the name.
