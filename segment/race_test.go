@@ -2,5 +2,5 @@
 
 package segment
 
-// pools are emptied at random under the race detector.
+// poolsLeak is set because the race detector makes sync.Pool drop items at random.
 const poolsLeak = true
