@@ -125,7 +125,7 @@ func (o Options) growDisk() (report.Section, error) {
 	g.put(DiskCalls, most, cost{ten + c.cpu, c.wall}, report.Ratio(1+c.cpu/ten))
 	return g.section(
 		"Messages to an embedded engine, one after the other. The time of a message includes the syncs "+
-			"of the ingress log and of the partition. Each size is measured in turns with ten. "+
+			"of the ingress WAL and of the partition. Each size is measured alternately with ten. "+
 			"The range "+
 			"in brackets is the middle half of the rounds.",
 		fmt.Sprintf("The last row is an estimate: the cost at ten plus a write of consumer "+

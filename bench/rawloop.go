@@ -19,7 +19,7 @@ const RawLoopTitle = "Embedded produce by one writer, compared with a bare write
 // which is faster. All three are measured alternately.
 func RawLoop(o Options, size int) (s report.Section, err error) {
 	s = report.Section{Title: RawLoopTitle, Table: report.Table{Columns: []string{
-		"ingress log", "produces/s", "append loop/s", "engine ÷ append", "prewritten loop/s",
+		"ingress WAL", "produces/s", "append loop/s", "engine ÷ append", "prewritten loop/s",
 		"engine ÷ prewritten", "produce p50", "p99", "append p50", "p99", "prewritten p50", "p99",
 	}}}
 	s.Notes = []string{"Medians of the turns. Meanwhile the engine also dispatches each message: it " +

@@ -96,10 +96,10 @@ func groupCommit(b *testing.B, writers int, payload []byte, o Options) {
 	o.OnDurable = func() { syncs.Add(1) }
 	l, err := Open(env.OS(), dir, o)
 	require.NoError(b, err)
-	bare, ideal := newYardstick(b, d, "bare", payload, 1), newYardstick(b, d, "ideal", payload, writers)
-	zeros := newYardstick(b, d, "zeros", payload, writers)
+	bare, ideal := newBaseline(b, d, "bare", payload, 1), newBaseline(b, d, "ideal", payload, writers)
+	zeros := newBaseline(b, d, "zeros", payload, writers)
 	zeros.prepare()
-	meeting := newYardstick(b, d, "barrier", payload, writers)
+	meeting := newBaseline(b, d, "barrier", payload, writers)
 	if o.Preallocate {
 		meeting.prepare()
 	}
@@ -256,7 +256,7 @@ type baseline struct {
 	limit  int64 // offset at which writes wrap around; 0 lets the file grow
 }
 
-func newYardstick(b testing.TB, d vfs.Dir, name string, payload []byte, records int) *baseline {
+func newBaseline(b testing.TB, d vfs.Dir, name string, payload []byte, records int) *baseline {
 	f, err := d.Create(name)
 	require.NoError(b, err)
 	y := &baseline{b: b, file: f}

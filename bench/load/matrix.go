@@ -152,7 +152,7 @@ func (o MatrixOptions) latency() (report.Section, error) {
 		"The latency of a message counts from the time when it was due. So a server that stalls is "+
 			"charged for all messages that it has delayed. “client late” is the delay in the "+
 			"load generator.",
-		fmt.Sprintf("Each message waits for two syncs: of the ingress log and of its "+
+		fmt.Sprintf("Each message waits for two syncs: of the ingress WAL and of its "+
 			"partition. Just before, "+
 			"a bare write of 1 KiB and its sync in a prewritten file, after a pause of %s, "+
 			"took p50 %s p99 %s.",

@@ -22,7 +22,7 @@ import (
 func TestPowerLossAtEachStepOfACopy(t *testing.T) {
 	repeated := 0
 	for step := 1; step <= 90; step++ {
-		config := lone
+		config := singleNode
 		config.Seed = uint64(step)
 		report(t, config, func(f *rig) {
 			f.createChild(2, time.Second)
@@ -50,7 +50,7 @@ func TestPowerLossAtEachStepOfACopy(t *testing.T) {
 
 // F4: the first records under a new layout are resent after a crash.
 func TestNewLayoutSurvivesACrash(t *testing.T) {
-	report(t, lone, func(f *rig) {
+	report(t, singleNode, func(f *rig) {
 		f.createChild(2, 0)
 		f.Sleep(100 * time.Millisecond)
 		f.alter("child", engine.TopicPatch{Partitions: new(5)})
@@ -65,7 +65,7 @@ func TestNewLayoutSurvivesACrash(t *testing.T) {
 
 // FAN-04, Q-86
 func TestCursorsOutliveTheProcess(t *testing.T) {
-	report(t, lone, func(f *rig) {
+	report(t, singleNode, func(f *rig) {
 		f.createChild(3, 0)
 		f.produce(0, 10)
 		f.Sleep(2 * time.Second)
@@ -86,7 +86,7 @@ func (f *rig) inParent(fn func(vfs.Dir) error) {
 }
 
 func TestDamagedCursorsCostOnlyWork(t *testing.T) {
-	report(t, lone, func(f *rig) {
+	report(t, singleNode, func(f *rig) {
 		f.produce(0, 10)
 		f.createChild(3, 0)
 		want := f.produce(0, 10)
@@ -109,7 +109,7 @@ func TestDamagedCursorsCostOnlyWork(t *testing.T) {
 // An operator silently restores one partition's files. New records reuse the offsets of records
 // that the child already has.
 func TestReusedOffsetsAreNotDuplicates(t *testing.T) {
-	report(t, lone, func(f *rig) {
+	report(t, singleNode, func(f *rig) {
 		f.createChild(1, 0)
 		first := f.produce(0, 5)
 		f.Sleep(5 * time.Second)
@@ -136,7 +136,7 @@ func TestReusedOffsetsAreNotDuplicates(t *testing.T) {
 }
 
 func TestDamagedRecordsAreCounted(t *testing.T) {
-	report(t, lone, func(f *rig) {
+	report(t, singleNode, func(f *rig) {
 		f.createChild(3, 0)
 		f.pause(true)
 		f.produce(0, 3)
@@ -158,7 +158,7 @@ func TestDamagedRecordsAreCounted(t *testing.T) {
 
 // Each partition of a maximum-size parent is a distinct source for a child partition.
 func TestChildRemembersEachPartitionOfItsParent(t *testing.T) {
-	report(t, lone, func(f *rig) {
+	report(t, singleNode, func(f *rig) {
 		f.alter("parent", engine.TopicPatch{Partitions: new(engine.MaxPartitions)})
 		f.createChild(1, 0)
 		var want []int
@@ -178,9 +178,9 @@ func TestChildRemembersEachPartitionOfItsParent(t *testing.T) {
 }
 
 func TestCopiesWaitWhileTheDiskIsNearlyFull(t *testing.T) {
-	config := lone
+	config := singleNode
 	config.Options = func(m *simcluster.Member, o *node.Options) {
-		alone(m, o)
+		singleNodeOptions(m, o)
 		m.Machine.Disk().SetCapacity(64 << 20)
 		o.Engine.MinFreeBytes = 1 << 20
 	}
@@ -199,7 +199,7 @@ func TestCopiesWaitWhileTheDiskIsNearlyFull(t *testing.T) {
 // RET-08, FAN-05: after a crash the cursor trails records that were already copied. They must not
 // be counted as lost.
 func TestRetentionLossIsCountedExactly(t *testing.T) {
-	report(t, lone, func(f *rig) {
+	report(t, singleNode, func(f *rig) {
 		f.alter("parent", engine.TopicPatch{RetentionMs: new(time.Hour.Milliseconds())})
 		f.produce(0, 3)
 		f.createChild(3, 0)
@@ -222,9 +222,9 @@ func TestRetentionLossIsCountedExactly(t *testing.T) {
 
 // FAN-06, FAN-07: the log closes after the worker obtains it but before the worker reads.
 func TestClosedLogIsNotAGap(t *testing.T) {
-	config := lone
+	config := singleNode
 	config.Options = func(m *simcluster.Member, o *node.Options) {
-		alone(m, o)
+		singleNodeOptions(m, o)
 		o.Engine.IdleAfter = time.Minute
 	}
 	report(t, config, func(f *rig) {

@@ -141,9 +141,9 @@ func TestDelayChildIsNeitherEarlyNorLate(t *testing.T) {
 
 // Neither a caught-up child nor one with a year's delay keeps the parent's log open.
 func TestIdleParentCloses(t *testing.T) {
-	config := lone
+	config := singleNode
 	config.Options = func(m *simcluster.Member, o *node.Options) {
-		alone(m, o)
+		singleNodeOptions(m, o)
 		o.Engine.IdleAfter = time.Minute
 	}
 	for _, delay := range []time.Duration{0, 365 * 24 * time.Hour} {
@@ -161,7 +161,7 @@ func TestIdleParentCloses(t *testing.T) {
 
 // The file still holds the first link's cursor when the second link starts.
 func TestSecondAttachIgnoresTheOldCursor(t *testing.T) {
-	report(t, lone, func(f *rig) {
+	report(t, singleNode, func(f *rig) {
 		f.createChild(3, 0)
 		first := f.produce(0, 5)
 		f.Sleep(2 * time.Second)

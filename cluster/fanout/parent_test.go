@@ -24,7 +24,7 @@ import (
 func TestChildFollowsARepairedParent(t *testing.T) {
 	const name = "00000000000000000000.log"
 	for _, keepCursors := range []bool{true, false} {
-		report(t, lone, func(f *rig) {
+		report(t, singleNode, func(f *rig) {
 			f.produce(0, 5)
 			f.Sleep(2 * time.Second)
 			dir, err := disk.FS(f.at.Machine.Disk()).OpenRoot("data/topics/parent/p00000", false)
@@ -54,7 +54,7 @@ func TestChildFollowsARepairedParent(t *testing.T) {
 
 // The parent loses all its records, and new ones reuse the same offsets within the same second.
 func TestChildTellsEqualOriginsApart(t *testing.T) {
-	report(t, lone, func(f *rig) {
+	report(t, singleNode, func(f *rig) {
 		f.createChild(1, 0)
 		var want []int
 		for range 3 {
@@ -94,7 +94,7 @@ func TestMissingCursorOfALocalChildIsReported(t *testing.T) {
 // The child grew after the metastore was backed up, so its cursor refers to partitions that the
 // restored child does not have.
 func TestCursorFollowsAnOlderMetastore(t *testing.T) {
-	report(t, lone, func(f *rig) {
+	report(t, singleNode, func(f *rig) {
 		f.createChild(2, 0)
 		f.pause(true)
 		want := f.produce(0, 20)

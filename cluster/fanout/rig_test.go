@@ -25,11 +25,11 @@ type rig struct {
 }
 
 var (
-	three = simcluster.Config{}
-	lone  = simcluster.Config{Nodes: 1, Options: alone}
+	three      = simcluster.Config{}
+	singleNode = simcluster.Config{Nodes: 1, Options: singleNodeOptions}
 )
 
-func alone(_ *simcluster.Member, o *node.Options) { o.Net, o.Store = nil, nil }
+func singleNodeOptions(_ *simcluster.Member, o *node.Options) { o.Net, o.Store = nil, nil }
 
 func report(t *testing.T, config simcluster.Config, scenario func(f *rig)) {
 	simcluster.Run(t, config, func(c *simcluster.Cluster) {
@@ -41,7 +41,7 @@ func report(t *testing.T, config simcluster.Config, scenario func(f *rig)) {
 
 // runBoth runs a scenario on a single node and in a cluster.
 func runBoth(t *testing.T, scenario func(f *rig)) {
-	t.Run("lone", func(t *testing.T) { report(t, lone, scenario) })
+	t.Run("lone", func(t *testing.T) { report(t, singleNode, scenario) })
 	t.Run("cluster", func(t *testing.T) { report(t, three, scenario) })
 }
 

@@ -73,7 +73,7 @@ messages are due at a constant rate, and their latency counts from the time when
 	f.IntVar(&s.Messages, "messages", 0, "number of messages in mode drain (default: chosen by "+
 		"the program)")
 	f.BoolVar(&s.Prepared, "prepared", false, "with --embedded: create the files of the "+
-		"ingress log in advance")
+		"ingress WAL in advance")
 	return c
 }
 

@@ -30,7 +30,7 @@ const (
 )
 
 var kindNames = [Kinds]string{
-	"ingress log", "checkpoint", "partition logs", "consumer.ahead", "consumer.offset", "other files",
+	"ingress WAL", "checkpoint", "partition logs", "consumer.ahead", "consumer.offset", "other files",
 	"directories",
 }
 

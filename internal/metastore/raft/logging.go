@@ -103,9 +103,9 @@ func (l *logger) StandardWriter(o *hclog.StandardLoggerOptions) io.Writer {
 // longer than a normal election.
 const noLeaderWarning = 5 * time.Second
 
-// event holds the state for logging leader changes, loss of the leader and unresponsive members.
+// stateLogger holds the state for logging leader changes, loss of the leader and unresponsive members.
 // Nothing is logged on a single node.
-type event struct {
+type stateLogger struct {
 	instance *instance
 	leader   hraft.ServerID
 	warned   bool
@@ -118,7 +118,7 @@ func (l *instance) logStateChanges() {
 	o := hraft.NewObserver(seen, false, nil)
 	l.raft.RegisterObserver(o)
 	defer l.raft.DeregisterObserver(o)
-	n := &event{instance: l, silent: map[hraft.ServerID]bool{}}
+	n := &stateLogger{instance: l, silent: map[hraft.ServerID]bool{}}
 	since := time.NewTimer(noLeaderWarning)
 	defer since.Stop()
 	for {
@@ -136,7 +136,7 @@ func (l *instance) logStateChanges() {
 }
 
 // observe handles an observation from hashicorp/raft and reports whether the leader changed.
-func (n *event) observe(what any) bool {
+func (n *stateLogger) observe(what any) bool {
 	switch v := what.(type) {
 	case hraft.LeaderObservation:
 		if v.LeaderID != "" {
@@ -158,7 +158,7 @@ func (n *event) observe(what any) bool {
 }
 
 // logLeader logs the current leader if it has changed.
-func (n *event) logLeader() {
+func (n *stateLogger) logLeader() {
 	if n.instance.voters() < 2 {
 		return
 	}
