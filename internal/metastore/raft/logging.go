@@ -103,8 +103,8 @@ func (l *logger) StandardWriter(o *hclog.StandardLoggerOptions) io.Writer {
 // longer than a normal election.
 const noLeaderWarning = 5 * time.Second
 
-// stateLogger holds the state for logging leader changes, loss of the leader and unresponsive members.
-// Nothing is logged on a single node.
+// stateLogger holds the state for logging leader changes, loss of the leader and unresponsive
+// members. Nothing is logged on a single node.
 type stateLogger struct {
 	instance *instance
 	leader   hraft.ServerID
