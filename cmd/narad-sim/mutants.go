@@ -222,7 +222,7 @@ func mutantTable(outcomes []mutants.Outcome) string {
 	return b.String()
 }
 
-// mutantMarkdown formats the table of sim/mutants/README.md.
+// mutantMarkdown formats the outcomes as a Markdown table.
 func mutantMarkdown(all []mutants.Mutant, outcomes []mutants.Outcome) string {
 	var b strings.Builder
 	fmt.Fprintln(&b, "| mutant | what it does | breaks | caught by | at seed | seeds | CPU s |")
