@@ -186,6 +186,7 @@ func TestFlipWithAnUnknownOutcome(t *testing.T) {
 		powerOff(s.target)
 		s.target.Start()
 		require.Equal(t, 9, s.drain())
+		s.awaitDirs(s.source) // had the target lost its copy, the source would quarantine its own
 	})
 }
 
