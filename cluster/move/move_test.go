@@ -183,10 +183,11 @@ func TestFlipWithAnUnknownOutcome(t *testing.T) {
 		s.Sleep(10 * time.Second)
 		require.Equal(t, []string{"p00000.old-0"}, dirs(s.source)) // AskBeforeDrop
 		require.Equal(t, "flip_pending", work(s.target).Moves[0].Phase)
+		// The target keeps its copy and retries only the flip, without going back to the source.
+		require.Contains(t, work(s.target).Moves[0].LastError, metastore.ErrNoLeader.Error())
 		powerOff(s.target)
 		s.target.Start()
 		require.Equal(t, 9, s.drain())
-		s.awaitDirs(s.source) // had the target lost its copy, the source would quarantine its own
 	})
 }
 
