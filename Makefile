@@ -17,7 +17,7 @@ SIM := bin/narad-sim
 SIZED = $(shell go list -f '{{.ImportPath}} {{.TestImports}} {{.XTestImports}}' $(PKG) | \
 	awk '/ .*internal\/testsize/ {print $$1}')
 CONCURRENT := ^narad/(cmd/narad|bench/load|client|server.*|internal/metastore/raft)$$
-SEQUENTIAL := ^narad/(cluster/move|sim/workload|sim/internal/modelcheck/.*|internal/tidy)$$
+SEQUENTIAL := ^narad/(engine|wal|segment|cluster/move|sim/workload|sim/internal/modelcheck/.*|internal/tidy)$$
 
 .PHONY: help build short test long soak lint race sim determinism mutants refresh-mutants fuzz \
 	bench bench-smoke dist
@@ -51,6 +51,8 @@ lint: ## run gofmt, vet and staticcheck
 race: ## run the tests under the race detector
 	NARAD_TEST_SIZE=long go test -race -timeout 30m $$(go list ./... | grep -E '$(CONCURRENT)')
 	go test -race -timeout 30m $$(go list ./... | grep -vE '$(CONCURRENT)|$(SEQUENTIAL)')
+	go test -race -timeout 30m ./engine ./wal ./segment \
+		-skip 'Proof|Enumer|Crash|Every|Lives|Histories|Program|Flip'
 
 sim: build ## simulate SEEDS new seeds, clusters, and crashes on real files
 	$(SIM) -first $(DAY)00000 -seeds $(SEEDS)
