@@ -93,7 +93,8 @@ func read(t *testing.T) *module {
 		if hidden := strings.HasPrefix(d.Name(), ".") || d.Name() == "testdata" || d.Name() == "vendor"; d.IsDir() {
 			_, err := os.Stat(filepath.Join(p, "go.mod"))
 			// Nested modules have their own rules.
-			if other := err == nil; p != root && (hidden || other) {
+			generated := filepath.Dir(p) == root && slices.Contains([]string{"bin", "dist", "figures"}, d.Name())
+			if other := err == nil; p != root && (hidden || other || generated) {
 				return filepath.SkipDir
 			}
 			return nil
