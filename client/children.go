@@ -26,7 +26,8 @@ type Child struct {
 
 // Children returns the child topics of a topic.
 func (c *Client) Children(ctx context.Context, name string) (k Children, err error) {
-	return k, c.get(ctx, topicPath(name, "/children"), "", &k)
+	err = c.get(ctx, topicPath(name, "/children"), "", &k)
+	return k, err
 }
 
 // Attach links child to parent, so that it receives a copy of every message produced from now on,

@@ -130,12 +130,14 @@ func (c *Client) DeleteTopic(ctx context.Context, name string) error {
 
 // Topic describes a topic, including its partitions. It returns [ErrNotFound] if there is none.
 func (c *Client) Topic(ctx context.Context, name string) (t Topic, err error) {
-	return t, c.get(ctx, topicPath(name, ""), "", &t)
+	err = c.get(ctx, topicPath(name, ""), "", &t)
+	return t, err
 }
 
 // Schemas returns a topic's schema history.
 func (c *Client) Schemas(ctx context.Context, name string) (s Schemas, err error) {
-	return s, c.get(ctx, topicPath(name, "/schema"), "", &s)
+	err = c.get(ctx, topicPath(name, "/schema"), "", &s)
+	return s, err
 }
 
 // Topics returns all topics visible to the user, sorted by name and without PartitionStats.

@@ -35,12 +35,14 @@ func (c *Client) CreateUser(ctx context.Context, name, password string, grants [
 
 // Users returns all users, ordered by name.
 func (c *Client) Users(ctx context.Context) (all []User, err error) {
-	return all, c.get(ctx, "/v1/users", "", &all)
+	err = c.get(ctx, "/v1/users", "", &all)
+	return all, err
 }
 
 // User describes a user. It returns [ErrNotFound] if there is none.
 func (c *Client) User(ctx context.Context, name string) (u User, err error) {
-	return u, c.get(ctx, userPath(name, ""), "", &u)
+	err = c.get(ctx, userPath(name, ""), "", &u)
+	return u, err
 }
 
 // DeleteUser deletes a user. The user's topics remain, without an owner.

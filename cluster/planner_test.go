@@ -7,7 +7,6 @@ import (
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
-	"narad/env"
 	"narad/internal/metastore"
 	"narad/internal/metastore/metastoretest"
 )
@@ -16,7 +15,7 @@ import (
 // share, and dead members keep all their partitions.
 func TestPlannerSettles(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		store := metastore.NewQuorum().Open(env.OS(), nil)
+		store := metastoretest.NewStore()
 		apply := func(c metastore.Change) {
 			require.NoError(t, store.Propose(func(*metastore.State) (metastore.Change, error) { return c, nil }))
 		}

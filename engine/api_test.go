@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/engine"
+	"narad/engine/event"
 	"narad/inflight"
 )
 
@@ -60,4 +61,30 @@ func TestAckBatchRejectsUnknownOp(t *testing.T) {
 	require.NoError(t, err)
 	require.ErrorIs(t, e.AckBatch("t", []inflight.Handle{d.Handle}, 99)[0], engine.ErrInvalid)
 	require.NoError(t, e.Ack("t", d.Handle), "the lease must be untouched")
+}
+
+func TestProduceContext(t *testing.T) {
+	// The listener runs inside Produce, so it can hold up a call as a hung disk would.
+	ctx, cancel := context.WithCancel(t.Context())
+	resume := make(chan struct{})
+	e, err := engine.Open(t.TempDir(), engine.Options{Listener: func(v engine.Event) {
+		if _, ok := v.(event.Accepted); ok {
+			cancel()
+			<-resume
+		}
+	}})
+	require.NoError(t, err)
+	defer e.Close()
+	_, err = e.CreateTopic(engine.TopicSpec{Name: "t"})
+	require.NoError(t, err)
+
+	err = e.ProduceContext(ctx, engine.Message{Topic: "t", Payload: []byte("a")})
+	close(resume)
+	require.ErrorIs(t, err, context.Canceled)
+	require.ErrorIs(t, err, engine.ErrProduceFailed, "the outcome is unknown")
+
+	batch := []engine.Message{{Payload: []byte("b")}}
+	require.Equal(t, context.Canceled, e.ProduceBatchContext(ctx, "t", batch), "nothing is stored")
+	require.NoError(t, e.ProduceBatchContext(t.Context(), "t", batch))
+	require.ErrorIs(t, e.ProduceBatchContext(t.Context(), "x", batch), engine.ErrTopicNotFound)
 }

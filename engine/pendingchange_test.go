@@ -11,15 +11,16 @@ import (
 	"narad/env"
 	"narad/internal/metastore"
 	"narad/sim"
+	"narad/sim/quorum"
 )
 
 // replicated boots an engine on a replica of a quorum.
-func (l *lab) replicated(q *metastore.Quorum, fate func() metastore.Fate) {
+func (l *lab) replicated(q *quorum.Quorum) {
 	l.t.Helper()
 	var err error
 	opened := l.w.Env().NewEvent()
 	l.proc = l.m.Boot(func(e *env.Env) {
-		l.engine, err = Open("data", Options{Env: e, Metastore: q.Open(e, fate), Listener: func(v Event) { l.events = append(l.events, v) }})
+		l.engine, err = Open("data", Options{Env: e, Metastore: q.Open(l.m), Listener: func(v Event) { l.events = append(l.events, v) }})
 		opened.Set()
 	})
 	require.True(l.t, opened.WaitUntil(l.w.Now().Add(time.Minute)))
@@ -37,29 +38,29 @@ func TestPendingChangeIsResolved(t *testing.T) {
 		"purge":  func(e *Engine) error { _, err := e.PurgeTopic("t"); return err },
 		"alter":  func(e *Engine) error { _, err := e.AlterTopic("t", TopicPatch{Partitions: &four}); return err },
 	}
-	fates := map[string]metastore.Fate{
-		"made":        {Lost: true, Applied: true},
-		"not made":    {Lost: true},
-		"made late":   {Lost: true, Applied: true, After: 20 * ms},
-		"shown late":  {Lost: true, Applied: true, Lag: 20 * ms},
-		"no leader":   {NoLeader: true},
-		"nothing bad": {},
+	faults := map[string]quorum.Fault{
+		"committed":      {Uncertain: true, Commits: true},
+		"dropped":        {Uncertain: true},
+		"committed late": {Uncertain: true, Commits: true, After: 20 * ms},
+		"applied late":   {Uncertain: true, Commits: true, Lag: 20 * ms},
+		"no leader":      {NoLeader: true},
+		"no fault":       {},
 	}
 	for kind, change := range changes {
-		for outcome, fate := range fates {
+		for outcome, fault := range faults {
 			for _, then := range []string{"wait", "again", "crash"} {
 				t.Run(fmt.Sprintf("%s %s %s", kind, outcome, then), func(t *testing.T) {
 					inWorld(t, func(l *lab) {
-						q := metastore.NewQuorum()
+						q := quorum.New(l.w)
 						// There is no leader for a while.
-						fates := []metastore.Fate{{}, {}, fate, {NoLeader: true}, {NoLeader: true}}
-						next := func() (f metastore.Fate) {
-							if len(fates) > 0 {
-								f, fates = fates[0], fates[1:]
+						faults := []quorum.Fault{{}, {}, fault, {NoLeader: true}, {NoLeader: true}}
+						q.Inject = func() (f quorum.Fault) {
+							if len(faults) > 0 {
+								f, faults = faults[0], faults[1:]
 							}
 							return f
 						}
-						l.replicated(q, next)
+						l.replicated(q)
 						l.topic(one(time.Second))
 						l.topic(TopicSpec{Name: "other"})
 						l.produce("t", "old")
@@ -67,9 +68,9 @@ func TestPendingChangeIsResolved(t *testing.T) {
 						var err error
 						l.call(func(e *Engine) { err = change(e) })
 						switch {
-						case fate.Lost:
+						case fault.Uncertain:
 							require.ErrorIs(t, err, metastore.ErrUncertain)
-						case fate.NoLeader:
+						case fault.NoLeader:
 							require.ErrorIs(t, err, metastore.ErrNoLeader)
 						default:
 							require.NoError(t, err)
@@ -89,12 +90,13 @@ func TestPendingChangeIsResolved(t *testing.T) {
 						case "crash":
 							l.sleep(30 * ms)
 							l.m.CrashProcess()
-							fates = nil
-							l.replicated(q, next)
+							faults = nil
+							l.replicated(q)
 						}
 						l.requireMatches(q)
 						l.m.CrashProcess()
-						l.replicated(q, nil)
+						q.Inject = nil
+						l.replicated(q)
 						l.requireMatches(q)
 						// A probe from another partition may arrive first.
 						for string(l.mustConsume("other").Payload) != "stays" {
@@ -121,11 +123,12 @@ func rootOf(err error) error {
 }
 
 // requireMatches requires that the engine serves exactly the quorum's topics.
-func (l *lab) requireMatches(q *metastore.Quorum) {
+func (l *lab) requireMatches(q *quorum.Quorum) {
 	l.t.Helper()
 	var truth, served []Topic
 	l.call(func(e *Engine) {
-		for _, now := range q.Open(e.env, nil).List("", 0) {
+		for _, name := range q.State().TopicNames() {
+			now, _ := q.State().Topic(name)
 			truth = append(truth, now)
 			got, err := e.Topic(now.Name)
 			require.NoError(l.t, err)

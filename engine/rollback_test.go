@@ -8,9 +8,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/env"
 	"narad/env/vfs"
 	"narad/internal/metastore"
+	"narad/internal/metastore/metastoretest"
 	"narad/internal/statefile"
 	"narad/internal/testsize"
 	"narad/internal/topicdir"
@@ -196,7 +196,7 @@ func TestMetastoreOlderThanMessages(t *testing.T) {
 	var corrupt *CorruptError
 	require.ErrorAs(t, err, &corrupt)
 	require.Equal(t, metastoreDirName, corrupt.File)
-	_, err = Open(dir, Options{Metastore: metastore.NewQuorum().Open(env.OS(), nil)})
+	_, err = Open(dir, Options{Metastore: metastoretest.NewStore()})
 	require.ErrorAs(t, err, &corrupt)
 
 	for name, b := range late { // restored

@@ -14,8 +14,8 @@ import (
 	broker "narad/cluster/node"
 	"narad/cluster/remote"
 	"narad/engine"
-	"narad/env"
 	"narad/internal/metastore"
+	"narad/internal/metastore/metastoretest"
 	"narad/internal/schema"
 	"narad/sim/simcluster"
 )
@@ -172,7 +172,7 @@ func TestChangeIsOvertaken(t *testing.T) {
 		{recreate("eve"), "DELETE", "/t", 409, "topic changed since it was read"},
 	} {
 		var other func(metastore.Store) error
-		store := metastore.NewQuorum().Open(env.OS(), nil)
+		store := metastoretest.NewStore()
 		e, err := engine.Open(t.TempDir(), engine.Options{
 			Metastore: metastore.Intercept(store, func(plan metastore.Plan) error {
 				if other != nil {

@@ -15,7 +15,8 @@ import (
 // memoryTimeout. Meanwhile their bodies stay in the socket buffers, which throttles the clients.
 type memory struct {
 	*semaphore.Weighted
-	total int64 // bytes
+	total   int64         // bytes
+	timeout time.Duration // memoryTimeout, except in tests
 }
 
 // memoryTimeout is the longest wait for memory. It is shorter than the default read timeout.
@@ -26,7 +27,9 @@ var errNoMemory = &Error{
 	Text: "the server is out of memory for request and response bodies; retry",
 }
 
-func newMemory(bytes int64) *memory { return &memory{semaphore.NewWeighted(bytes), bytes} }
+func newMemory(bytes int64) *memory {
+	return &memory{semaphore.NewWeighted(bytes), bytes, memoryTimeout}
+}
 
 // reserve grows the exchange's reservation to bytes, capped at the node's limit. The reservation is
 // released when the exchange ends.
@@ -36,7 +39,7 @@ func (x *exchange) reserve(bytes int64) error {
 	}
 	m, began := x.s.memory, time.Now()
 	// The request's own context would make plainhttp start watching the connection.
-	ctx, cancel := context.WithTimeout(context.Background(), memoryTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), m.timeout)
 	defer cancel()
 	more := min(bytes, m.total) - x.reserved
 	if m.Acquire(ctx, more) != nil {

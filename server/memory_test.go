@@ -54,6 +54,7 @@ func TestMemoryIsServedInOrder(t *testing.T) {
 // its whole body, and its connection stays usable.
 func TestBodiesShareMemory(t *testing.T) {
 	s := newServed(t, Options{MemoryBytes: 2 << 20, ReadTimeout: testTimeout})
+	s.server.memory.timeout = 200 * time.Millisecond
 	s.topic(`"name":"orders"`)
 	half := strings.Repeat("x", 1<<20)
 	const clients = 12
@@ -97,6 +98,7 @@ func TestBodiesShareMemory(t *testing.T) {
 // A message is released for the next consumer if there is no memory for its response.
 func TestResponsesShareMemory(t *testing.T) {
 	s := newServed(t, Options{MemoryBytes: 1 << 20})
+	s.server.memory.timeout = 200 * time.Millisecond
 	s.topic(`"name":"orders","visibility_timeout_ms":600000`)
 	payload := bytes.Repeat([]byte("1"), 100_000)
 	for range 3 {

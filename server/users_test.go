@@ -14,9 +14,9 @@ import (
 
 	"narad/cluster"
 	"narad/engine"
-	"narad/env"
 	"narad/internal/auth"
 	"narad/internal/metastore"
+	"narad/internal/metastore/metastoretest"
 	"narad/internal/schema"
 )
 
@@ -109,10 +109,14 @@ func TestUsersWithoutSecurity(t *testing.T) {
 // do messages, which need only the local disk. (API-09, AVL-01, AVL-03, AVL-04, AVL-07, FAIL-21,
 // WAL-25, INV-31, BUG-162)
 func TestChangesWithoutALeader(t *testing.T) {
-	var fate metastore.Fate
-	e := env.OS()
-	store := metastore.NewQuorum().Open(e, func() metastore.Fate { return fate })
-	eng, err := engine.Open(t.TempDir(), engine.Options{Env: e, Metastore: store})
+	leaderless, inner := false, metastoretest.NewStore()
+	store := metastore.Intercept(inner, func(plan metastore.Plan) error {
+		if leaderless {
+			return metastore.ErrNoLeader
+		}
+		return inner.Propose(plan)
+	})
+	eng, err := engine.Open(t.TempDir(), engine.Options{Metastore: store})
 	require.NoError(t, err)
 	defer eng.Close()
 	s := New(cluster.NewSingleNode(eng), Options{Schemas: NewSchemas(store, schema.NewChecker(schema.CheckerOptions{}))})
@@ -136,7 +140,7 @@ func TestChangesWithoutALeader(t *testing.T) {
 		{"DELETE", "/v1/topics/orders", ""},
 	}
 	topic, user := do("GET", "/v1/topics/orders/schema", "").Body.String(), do("GET", "/v1/users", "").Body.String()
-	fate = metastore.Fate{NoLeader: true}
+	leaderless = true
 	for _, c := range changes {
 		w := do(c[0], c[1], c[2])
 		require.Equal(t, 503, w.Code, "%s %s: %s", c[0], c[1], w.Body)
@@ -148,7 +152,7 @@ func TestChangesWithoutALeader(t *testing.T) {
 	leased := do("GET", "/v1/topics/orders/consume?wait=10s", "")
 	require.Equal(t, 200, leased.Code)
 	require.Equal(t, 204, do("POST", "/v1/topics/orders/ack?receipt_handle="+parseMessage(t, leased.Body.String()).Handle, "").Code)
-	fate = metastore.Fate{}
+	leaderless = false
 	for _, c := range changes {
 		require.Less(t, do(c[0], c[1], c[2]).Code, 300, c)
 	}

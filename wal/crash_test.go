@@ -184,6 +184,8 @@ func (c *crasher) checkpoint(seq uint64) error {
 
 // watch examines every crash before and after each op from now on.
 func (c *crasher) watch() {
+	c.rig.hooks.mu.Lock()
+	defer c.rig.hooks.mu.Unlock()
 	c.rig.hooks.before = func(o op) (int, error) {
 		c.examine("before "+o.kind+" "+o.name, c.disk)
 		return 0, nil

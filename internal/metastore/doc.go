@@ -1,12 +1,11 @@
 // Package metastore stores a node's or cluster's metadata: topics with their settings, schemas and
 // fan-out links, users, members and partition assignments, and remotes.
 //
-// [Store] has four implementations:
+// [Store] has three implementations:
 //
 //   - [Local] serves a single node from two files in a directory.
 //   - Package internal/metastore/raft replicates with hashicorp/raft.
-//   - [Memory] simulates one node's view of a replicated store, including leader loss.
-//   - Package sim/internal/quorum simulates a whole cluster's store, including membership.
+//   - Package sim/quorum simulates a whole cluster's store, including membership.
 //
 // All of them share the immutable [State], the [Change] that leads from one state to the next, and
 // [Replica], which serves reads and plans changes.

@@ -62,13 +62,13 @@ env/vfs < sim/disk # a simulated disk is only a disk
 sim/disk < sim/recorder # it mirrors real file operations, whoever issues them
 env, sim/disk < sim # the kernel knows no engine, so it cannot favour one
 sim < sim/shrink # the kernel's tools know no engine
-internal/metastore, sim < sim/internal/quorum # the Raft model knows no engine
-cluster/node, sim/internal/quorum < sim/simcluster # a test cluster includes no checker
+internal/metastore, sim < sim/quorum # the Raft model knows no engine
+cluster/node, sim/quorum < sim/simcluster # a test cluster includes no checker
 NONE < sim/internal/modelcheck, sim/internal/modelcheck/token # a model shares no code with its protocol
 sim/internal/modelcheck < sim/internal/modelcheck/voter, sim/internal/modelcheck/topic, sim/internal/modelcheck/move # a model shares no code with its protocol
 NONE < sim/model # the reference queue shares no code with the real one
 cluster/node, sim, sim/model < sim/check # checkers see the engine through its events and its disk
-sim/internal/quorum, sim/check, sim/shrink < sim/workload # production never imports workloads
+sim/quorum, sim/check, sim/shrink < sim/workload # production never imports workloads
 sim/workload < sim/report # no run depends on its report
 engine, sim/model, sim/recorder < sim/realfs # it runs engines on real files, without workloads
 NONE < internal/faultdisk, internal/testcluster # they work with any process

@@ -20,7 +20,7 @@ import (
 	"narad/engine"
 	"narad/env"
 	"narad/sim"
-	"narad/sim/internal/quorum"
+	"narad/sim/quorum"
 )
 
 // Config describes a cluster.

@@ -8,7 +8,7 @@ import (
 	"narad/env"
 	"narad/sim"
 	"narad/sim/check"
-	"narad/sim/internal/quorum"
+	"narad/sim/quorum"
 )
 
 // ClusterProfile runs three to five nodes that share a metastore. Clients may use any node.

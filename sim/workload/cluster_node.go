@@ -106,7 +106,7 @@ func (f *clusterRun) named(name string) *node {
 func (n *node) open(e *env.Env) (*engine.Engine, error) {
 	f := n.run.cluster
 	if f == nil {
-		return engine.Open("data", n.options(e))
+		return n.openEngine(e)
 	}
 	o := cluster.Options{
 		Engine: n.options(e), Store: f.quorum.Open(n.m), Net: n.m.Net(),
@@ -134,6 +134,7 @@ func (n *node) open(e *env.Env) (*engine.Engine, error) {
 // close closes everything that open opened.
 func (n *node) close(eng *engine.Engine) error {
 	if n.member == nil {
+		defer n.closeStore()
 		return eng.Close()
 	}
 	err := n.member.Close()

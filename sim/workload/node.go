@@ -6,11 +6,11 @@ import (
 
 	"narad/engine"
 	"narad/env"
-	"narad/internal/metastore"
 	"narad/sim"
 	"narad/sim/check"
 	"narad/sim/disk"
 	"narad/sim/model"
+	"narad/sim/quorum"
 )
 
 // Machine phases, for counting crashes by phase.
@@ -50,7 +50,8 @@ type node struct {
 	// true time at which the newest request began or ended
 	calledAt env.Instant
 	// the node's metastore, when it has several voters
-	quorum *metastore.Quorum
+	quorum *quorum.Quorum
+	store  *quorum.Store
 }
 
 func (r *run) addNode(name string) {
@@ -173,7 +174,7 @@ func (n *node) boot() {
 func (n *node) options(e *env.Env) engine.Options {
 	p := n.run.plan
 	o := engine.Options{
-		Env: e, Metastore: n.metastore(e), CommitInterval: p.Interval, WriteoutInterval: p.Tick, SegmentBytes: p.Segment, WALSegmentBytes: p.WALSegment,
+		Env: e, CommitInterval: p.Interval, WriteoutInterval: p.Tick, SegmentBytes: p.Segment, WALSegmentBytes: p.WALSegment,
 		OpenFiles: 16 * p.Files, MaxConsumerFiles: files(p), IdleAfter: p.IdleAfter, ColdRetentionInterval: p.ColdRetention, Codec: p.Codec, CompressionLevel: p.Level,
 		WALPreallocate: p.Preallocate, SharedReads: p.SharedReads, DispatchBytes: p.DispatchBytes, CacheBytes: p.CacheBytes,
 	}

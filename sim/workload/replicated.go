@@ -4,12 +4,14 @@ import (
 	"errors"
 	"time"
 
+	"narad/engine"
 	"narad/env"
 	"narad/internal/metastore"
 	"narad/sim"
+	"narad/sim/quorum"
 )
 
-// ReplicatedProfile runs churn on a multi-voter metastore. Sometimes there is no leader, or the
+// ReplicatedProfile runs churn on a replicated metastore. Sometimes there is no leader, or the
 // leader is lost during a change. The change then commits immediately, later or never, and the
 // node's replica lags.
 const ReplicatedProfile Profile = "replicated"
@@ -19,30 +21,43 @@ func replicated(w *sim.World, p *plan) {
 	p.Churn = pick(w, time.Second, 200*time.Millisecond)
 }
 
-// metastore returns the store for the engine's topics, or nil if the engine uses its own.
-func (n *node) metastore(e *env.Env) metastore.Store {
-	if n.run.plan.Flavour != string(ReplicatedProfile) {
-		return nil
+// openEngine opens a single node's engine, on a replica of the quorum if the profile has one.
+func (n *node) openEngine(e *env.Env) (*engine.Engine, error) {
+	o := n.options(e)
+	if n.run.plan.Flavour == string(ReplicatedProfile) {
+		if n.quorum == nil {
+			n.quorum = quorum.New(n.run.w)
+			n.quorum.Inject = n.metastoreFault
+		}
+		n.store = n.quorum.Open(n.m)
+		o.Metastore = n.store
+		for n.store.Confirm() != nil { // outside a cluster, the engine needs a current store
+		}
 	}
-	if n.quorum == nil {
-		n.quorum = metastore.NewQuorum()
+	eng, err := engine.Open("data", o)
+	if err != nil {
+		n.closeStore()
 	}
-	return n.quorum.Open(e, n.fate)
+	return eng, err
 }
 
-// fate picks the outcome of a metastore change.
-func (n *node) fate() (f metastore.Fate) {
+func (n *node) closeStore() {
+	if n.store != nil {
+		n.store.Close()
+	}
+}
+
+func (n *node) metastoreFault() (f quorum.Fault) {
 	w := n.run.w
 	if n.run.draining {
 		return f
 	}
-	f.Takes = w.Duration(0, 20*time.Millisecond)
 	switch w.Choose(10) {
 	case 0:
 		f.NoLeader = true
 	case 1, 2:
-		f.Lost = true
-		if f.Applied = w.Choose(3) > 0; f.Applied {
+		f.Uncertain = true
+		if f.Commits = w.Choose(3) > 0; f.Commits {
 			f.After = pick(w, 0, w.Duration(0, 50*time.Millisecond))
 			f.Lag = pick(w, 0, w.Duration(0, 200*time.Millisecond))
 		}

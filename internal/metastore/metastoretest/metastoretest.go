@@ -3,6 +3,7 @@ package metastoretest
 
 import (
 	"fmt"
+	"sync"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -10,6 +11,34 @@ import (
 	"narad/internal/base"
 	"narad/internal/metastore"
 )
+
+// NewStore returns an empty store that lives in memory.
+func NewStore() metastore.Store {
+	s := &memory{}
+	s.Replica = metastore.NewReplica(s.commit)
+	return s
+}
+
+type memory struct {
+	*metastore.Replica
+	mu sync.Mutex // serializes changes
+}
+
+func (s *memory) commit(plan metastore.Plan) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	change, err := plan(s.State())
+	if err != nil || change.IsNone() {
+		return err
+	}
+	next, err := s.State().Apply(change)
+	if err == nil {
+		s.Publish(next)
+	}
+	return err
+}
+
+func (s *memory) Close() error { return nil }
 
 // Topic returns a valid topic whose ID is derived from number.
 func Topic(name string, number int) metastore.Topic {

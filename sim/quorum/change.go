@@ -2,10 +2,22 @@ package quorum
 
 import (
 	"slices"
+	"time"
 
 	"narad/env"
 	"narad/internal/metastore"
 )
+
+// Fault overrides the outcome of one change, to reach timings that partitions and crashes rarely
+// produce. The zero value is no fault.
+type Fault struct {
+	NoLeader bool // the change fails with ErrNoLeader and has no effect
+	// Uncertain makes the change fail with ErrUncertain. The other fields apply only then.
+	Uncertain bool
+	Commits   bool          // the change commits anyway, unless another one is proposed first
+	After     time.Duration // delay until it commits
+	Lag       time.Duration // further delay until the proposer's replica applies it
+}
 
 // proposal is a change on its way to the leader.
 type proposal struct {
@@ -15,6 +27,7 @@ type proposal struct {
 	encoded       []byte
 	index         int  // its log index; 0 until committed
 	overtaken     bool // another change came first
+	injected      bool // abandoned by its proposer because of a Fault
 }
 
 // settle commits a proposal if the state is still the one it was planned against.
@@ -30,6 +43,15 @@ func (q *Quorum) settle(p *proposal) {
 
 // propose plans and commits a change, replanning whenever another change overtakes it.
 func (s *Store) propose(plan metastore.Plan) error {
+	var fault Fault
+	if s.q.Inject != nil {
+		fault = s.q.Inject()
+	}
+	if fault.NoLeader {
+		return metastore.ErrNoLeader
+	}
+	// As after a real leader change, an earlier uncertain change has committed by now or never will.
+	s.q.pending = slices.DeleteFunc(s.q.pending, func(p *proposal) bool { return p.injected })
 	for {
 		if err := s.confirm(); err != nil {
 			return err
@@ -46,6 +68,10 @@ func (s *Store) propose(plan metastore.Plan) error {
 			return err
 		}
 		s.process.Env().Point("metastore: change planned, not proposed")
+		if fault.Uncertain {
+			s.abandon(p, fault)
+			return metastore.ErrUncertain
+		}
 		if err := s.send(p); err != nil || !p.overtaken {
 			return err
 		}
@@ -88,6 +114,15 @@ func (s *Store) send(p *proposal) error {
 		return metastore.ErrUncertain
 	}
 	return nil
+}
+
+// abandon submits a proposal as the fault says, without waiting for the result.
+func (s *Store) abandon(p *proposal, f Fault) {
+	if f.Commits {
+		p.arrives, p.injected = s.q.w.Now().Add(f.After), true
+		s.q.pending = append(s.q.pending, p)
+		s.q.Stall(s.machine, f.After+f.Lag)
+	}
 }
 
 // roundTrip sleeps for one round trip to the leader.

@@ -12,7 +12,7 @@ import (
 	"narad/internal/metastore"
 	"narad/internal/metastore/metastoretest"
 	"narad/sim"
-	"narad/sim/internal/quorum"
+	"narad/sim/quorum"
 )
 
 // lab simulates three voters, the first of which is the leader.

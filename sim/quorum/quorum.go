@@ -28,6 +28,8 @@ type Quorum struct {
 	Trip, Lag sim.Range
 	// OnCommit, if set, sees each change before any replica does. It must not park.
 	OnCommit func(before, after *metastore.State)
+	// Inject, if set, is called once per change and chooses a fault for it.
+	Inject func() Fault
 
 	w       *sim.World
 	log     []entry // the committed entries; the first one is empty
