@@ -65,6 +65,7 @@ func TestFullReservesFit(t *testing.T) {
 // API-11, CON-30, CON-32, INV-28: a batch consume response is one object of at most 8 MiB. Messages
 // that did not fit are immediately available to the next request, in offset order.
 func TestBatchResponseIsBounded(t *testing.T) {
+	testsize.Require(t, testsize.Default)
 	n := newNode(t, Options{})
 	n.topic(`"name":"orders","visibility_timeout_ms":60000`)
 	const count = 6

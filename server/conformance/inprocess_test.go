@@ -17,6 +17,7 @@ import (
 	"narad/internal/auth"
 	"narad/internal/metastore"
 	"narad/internal/schema"
+	"narad/internal/testsize"
 	"narad/server"
 )
 
@@ -57,11 +58,13 @@ func TestInProcess(t *testing.T) {
 
 // The children-rights case checks Q-85.
 func TestInProcessSecured(t *testing.T) {
+	testsize.Require(t, testsize.Default)
 	url := serveNode(t, server.Options{}, true)
 	require.NotZero(t, runAll(t, Target{URL: url, User: auth.RootName, Password: adminPassword, Features: []string{"secured"}}))
 }
 
 func TestInProcessSmallCaps(t *testing.T) {
+	testsize.Require(t, testsize.Default)
 	url := serve(t, server.Options{MaxConsumesPerIdentity: 2, MaxProducesPerIdentity: 2, MaxBatchBodyBytes: 1})
 	require.NoError(t, Run(t.Context(), Target{URL: url, Features: []string{"small-caps"}}, caseNamed(t, "caps")))
 }

@@ -50,7 +50,7 @@ func (s *Store) propose(plan metastore.Plan) error {
 	if fault.NoLeader {
 		return metastore.ErrNoLeader
 	}
-	// As after a real leader change, an earlier uncertain change has committed by now or never will.
+	// As after an election, an earlier uncertain change has committed by now or never will.
 	s.q.pending = slices.DeleteFunc(s.q.pending, func(p *proposal) bool { return p.injected })
 	for {
 		if err := s.confirm(); err != nil {

@@ -13,6 +13,7 @@ import (
 	"narad/engine"
 	"narad/env/vfs"
 	"narad/inflight"
+	"narad/internal/testsize"
 	"narad/sim/disk"
 	"narad/sim/model"
 )
@@ -80,6 +81,7 @@ func (noSyncFile) Sync() error { return nil }
 
 // A missing sync is detected. The failing image is saved and fails again when rechecked.
 func TestPlanted(t *testing.T) {
+	testsize.Require(t, testsize.Default)
 	for name, c := range map[string]struct {
 		forget func(name string) bool
 		want   string

@@ -9,6 +9,7 @@ import (
 
 	"narad/env/vfs"
 	"narad/env/vfs/vfstest"
+	"narad/internal/testsize"
 	"narad/sim/disk"
 )
 
@@ -22,6 +23,7 @@ func open(t *testing.T, files vfs.FS) vfs.Dir {
 
 // A file system behaves the same with and without the recorder.
 func TestConformance(t *testing.T) {
+	testsize.Require(t, testsize.Default)
 	vfstest.Run(t, func(t *testing.T) vfs.Dir { return open(t, New(vfs.OS{}, disk.New(disk.Adversarial), nil)) })
 }
 

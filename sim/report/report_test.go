@@ -15,6 +15,7 @@ import (
 
 	"narad/engine"
 	"narad/engine/event"
+	"narad/internal/testsize"
 	"narad/sim/model"
 	"narad/sim/workload"
 )
@@ -51,6 +52,7 @@ func (w *wrapped) Unwrap() error { return w.err }
 
 // Recording does not change a run.
 func TestRecordingChangesNothing(t *testing.T) {
+	testsize.Require(t, testsize.Default)
 	o := workload.Options{Seed: 5, Profile: workload.NodeProfile}
 	c := workload.NewCase(o, workload.Result{})
 	r := Record(c, c.Options())
@@ -107,6 +109,7 @@ var (
 
 // The page is well-formed and self-contained, and includes the evidence.
 func TestPage(t *testing.T) {
+	testsize.Require(t, testsize.Default)
 	r := failing(t, 6)
 	var page bytes.Buffer
 	require.NoError(t, r.HTML(&page))
@@ -208,6 +211,7 @@ func TestThin(t *testing.T) {
 
 // A long run's drawing is downsampled, but short lanes keep all their items.
 func TestThinDrawing(t *testing.T) {
+	testsize.Require(t, testsize.Default)
 	d := drawing{End: 1000}
 	d.Groups = []group{{Name: "disk"}}
 	for i := range 100 {

@@ -178,6 +178,9 @@ func (n *node) options(e *env.Env) engine.Options {
 		OpenFiles: 16 * p.Files, MaxConsumerFiles: files(p), IdleAfter: p.IdleAfter, ColdRetentionInterval: p.ColdRetention, Codec: p.Codec, CompressionLevel: p.Level,
 		WALPreallocate: p.Preallocate, SharedReads: p.SharedReads, DispatchBytes: p.DispatchBytes, CacheBytes: p.CacheBytes,
 	}
+	if n.store != nil {
+		o.Metastore = n.store
+	}
 	if n.blackBox {
 		o.Listener, o.Coarse, o.Counters = func(engine.Event) {}, true, &tally{}
 	} else {

@@ -33,7 +33,6 @@ var points = []string{
 	"engine: served, answer not taken",
 	"engine: topic retired, directory in place",
 	"engine: waiter popped, not served",
-	"metastore: change made, not shown",
 	"metastore: change planned, not proposed",
 	"metastore: change synced, not confirmed",
 	"metastore: change written, not synced",
@@ -77,7 +76,6 @@ func Unreachable(point string) string {
 
 // beyond lists the points that only a multi-voter metastore reaches.
 var beyond = map[string]string{
-	"metastore: change made, not shown":       "only with several voters, profile replicated",
 	"metastore: change planned, not proposed": "only with several voters, profile replicated",
 }
 

@@ -23,18 +23,16 @@ func replicated(w *sim.World, p *plan) {
 
 // openEngine opens a single node's engine, on a replica of the quorum if the profile has one.
 func (n *node) openEngine(e *env.Env) (*engine.Engine, error) {
-	o := n.options(e)
 	if n.run.plan.Flavour == string(ReplicatedProfile) {
 		if n.quorum == nil {
 			n.quorum = quorum.New(n.run.w)
 			n.quorum.Inject = n.metastoreFault
 		}
 		n.store = n.quorum.Open(n.m)
-		o.Metastore = n.store
 		for n.store.Confirm() != nil { // outside a cluster, the engine needs a current store
 		}
 	}
-	eng, err := engine.Open("data", o)
+	eng, err := engine.Open("data", n.options(e))
 	if err != nil {
 		n.closeStore()
 	}

@@ -17,9 +17,11 @@ import (
 	"narad/env/vfs"
 	"narad/internal/metastore"
 	"narad/internal/metastore/metastoretest"
+	"narad/internal/testsize"
 )
 
 func TestStore(t *testing.T) {
+	testsize.Require(t, testsize.Default)
 	metastoretest.Run(t, func(t *testing.T) func() metastore.Store {
 		dir := t.TempDir()
 		return func() metastore.Store { return open(t, dir, Config{}) }

@@ -270,6 +270,7 @@ func requireVerdict(t *testing.T, from, name string, change func(b []byte) []byt
 // A partition log fails to deliver exactly the offsets that the report calls lost, and ends where
 // the report says.
 func TestLostOffsetsMatchBroker(t *testing.T) {
+	testsize.Require(t, testsize.Default)
 	m := fixture(t)
 	m.files["topics/orders/p00000/"] = plain{}
 	m = m.without("clean").without(aheadPath).without(levelPath)

@@ -16,6 +16,7 @@ import (
 	"narad/engine"
 	"narad/engine/event"
 	"narad/internal/dispatch"
+	"narad/internal/testsize"
 )
 
 // traced feeds events one second apart and returns the spans as "name start-end outcome" lines,
@@ -92,6 +93,7 @@ func TestTraceOfAMessage(t *testing.T) {
 
 // The tracer follows a bounded number of messages and evicts the oldest, whatever consumers do.
 func TestTracerIsBounded(t *testing.T) {
+	testsize.Require(t, testsize.Default)
 	tr := startTracer(sdktrace.NewTracerProvider())
 	require.NoError(t, tr.close())
 	now := time.Now()

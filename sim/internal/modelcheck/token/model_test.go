@@ -101,6 +101,7 @@ func TestFair(t *testing.T) {
 
 // Disabling any rule leads to a violation. Each case's comment gives its shortest trace.
 func TestRules(t *testing.T) {
+	testsize.Require(t, testsize.Default)
 	two := World{Owners: 1, Home: []int{1, 2}, At: []int{0, 0}}
 	leaves := World{Owners: 1, Home: []int{1, 1}, At: []int{0, 0}, Leaves: 1}
 	capped := World{Owners: 1, Home: []int{1, 2}, At: []int{0, 0}, Cap: 1}
