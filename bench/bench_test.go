@@ -1,17 +1,11 @@
 package bench
 
 import (
-	"encoding/json"
-	"errors"
-	"io"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
-	"narad/bench/load"
-	"narad/bench/report"
-	"narad/engine"
 	"narad/env"
 	"narad/env/vfs"
 	"narad/internal/testsize"
@@ -168,83 +162,4 @@ func TestJudge(t *testing.T) {
 	require.Equal(t, refuted, judge(1, 5.5))
 	require.Equal(t, reproduced, judgeFlat(1.1, 1.2))
 	require.Equal(t, refuted, judgeFlat(1.3, 1.2))
-}
-
-// Each round is compared with the baseline rounds on either side, so ratios stay correct on a
-// machine that is slowing down. A round with no measurable work is not an error.
-func TestCompare(t *testing.T) {
-	r := compare(costs{{cpu: 10}, {cpu: 20}, {cpu: 30}, {cpu: 40}}, costs{{cpu: 15}, {cpu: 50}, {cpu: 70}}, false)
-	require.Equal(t, comparison{cost{cpu: 25}, cost{cpu: 50}, 2, []report.Ratio{1, 2, 2}}, r)
-	require.Equal(t, "2.00 (1.00–2.00)", Point{Of10: r.ratio, Rounds: r.ratios}.relative())
-	require.Equal(t, "2.00 (1.25–3.00)", Point{Of10: 2, Rounds: []report.Ratio{1, 1.25, 2, 3, 9}}.relative())
-	require.Equal(t, "1.50", Point{Of10: 1.5}.relative())
-
-	r = compare(costs{{cpu: 10, wall: 2}, {cpu: 30, wall: 4}, {cpu: 10, wall: 2}}, costs{{cpu: 20, wall: 3}, {cpu: 60, wall: 5}}, true)
-	require.Equal(t, comparison{cost{20, 3}, cost{40, 4}, 2, []report.Ratio{1, 3}}, r)
-
-	r = compare(costs{{}, {}}, costs{{cpu: 1}}, false)
-	require.Equal(t, "– (–––)", Point{Of10: r.ratio, Rounds: r.ratios}.relative())
-	_, err := json.Marshal(Point{Of10: r.ratio, Rounds: r.ratios})
-	require.NoError(t, err)
-}
-
-// A failed part keeps its partial results and does not stop the others.
-func TestGrowthParts(t *testing.T) {
-	part := func(name string, rows int, err error) growthPart {
-		return growthPart{name, func() (report.Section, error) {
-			s := report.Section{Title: name}
-			for range rows {
-				s.Table.Add("x")
-			}
-			return s, err
-		}}
-	}
-	parts := []growthPart{part("a", 1, nil), part("b", 1, io.EOF), part("c", 0, io.EOF), part("d", 0, nil)}
-	titles := func(sections []report.Section) (all string) {
-		for _, s := range sections {
-			all += s.Title
-		}
-		return all
-	}
-	o := Options{Progress: t.Logf}
-	sections, err := o.inParts(parts)
-	require.Equal(t, "abd", titles(sections))
-	require.EqualError(t, err, "growth: b: EOF\ngrowth: c: EOF")
-	o.Only = "d"
-	sections, err = o.inParts(parts)
-	require.NoError(t, err)
-	require.Equal(t, "d", titles(sections))
-	o.Only = "e"
-	_, err = o.inParts(parts)
-	require.EqualError(t, err, `growth has no part "e"; the parts are a, b, c, d`)
-}
-
-// Run Growth's parts at small sizes and check that each produces results.
-func TestGrowthSections(t *testing.T) {
-	testsize.Require(t, testsize.Long)
-	o := Options{Dir: t.TempDir(), Quick: true, Progress: t.Logf}
-	narad, err := load.FindServer("", t.TempDir())
-	require.NoError(t, err)
-	o.Server = func(dir string) (*load.Server, error) { return load.StartNarad(narad, dir) }
-	for _, part := range []func() error{
-		func() error {
-			_, err := o.compareWithTen(5, o.brief(), func(n int) (*subject, error) { return manyParked(n, true) })
-			return err
-		},
-		func() error { _, err := o.aheadCost(3); return err },
-		func() error { s, err := o.growPartitions(); require.Len(t, s.Table.Rows, 4); return err },
-		func() error { s, err := o.growDisk(); require.Len(t, s.Table.Rows, 3); return err },
-		func() error { s, err := o.growChildren(); require.Len(t, s.Table.Rows, 4); return err },
-		func() error {
-			s, err := o.growHTTP()
-			require.NoError(t, err)
-			require.Len(t, s.Table.Rows, 2)
-			return nil
-		},
-		func() error { s, err := o.memory(); require.Len(t, s.Table.Rows, 3); return err },
-	} {
-		require.NoError(t, part())
-	}
-	_, err = delivered(t.TempDir(), engine.Options{})
-	require.True(t, errors.Is(err, engine.ErrTopicNotFound))
 }

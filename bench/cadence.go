@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"narad/bench/internal/tap"
-	"narad/bench/load"
 	"narad/bench/report"
 	"narad/env"
 	"narad/env/vfs"
@@ -25,12 +24,6 @@ type Options struct {
 	Progress func(format string, args ...any)
 	// Child returns a process that runs [Traffic] in dir. Cadence kills it.
 	Child func(dir string, interval time.Duration) *exec.Cmd
-	// Server starts a server with its data in dir. If nil, Growth skips the HTTP part.
-	Server func(dir string) (*load.Server, error)
-	// Big adds measurements that take minutes.
-	Big bool
-	// Only restricts Growth to the named part. Empty means all parts.
-	Only string
 
 	injectFaults func(vfs.FS) vfs.FS // for tests: injects faults above the recorder
 }

@@ -1,11 +1,11 @@
 // Package bench measures the engine and its parts on the machine's own disk, without HTTP. It
 // answers these questions:
 //
-//	Cadence     What does it cost to persist consumer state, and which acks does a crash undo?
-//	Claims      Does this machine reproduce the figures in the specification?
-//	Growth      How do costs grow with the number of topics, partitions, consumers and messages?
-//	RawLoop     How much slower is a produce than a bare write and sync?
-//	RawBatches  The same for batches.
+//	Cadence  What does it cost to persist consumer state, and which acks does a crash undo?
+//	Claims   Does this machine reproduce the figures in the specification?
+//
+// Its Go benchmarks compare produces with bare writes and syncs, and measure how costs grow with
+// the number of topics, partitions, consumers, children and messages.
 //
 // Results are ratios within one run. A shared disk's speed changes from minute to minute, so the
 // alternatives are measured in alternating rounds.
@@ -22,9 +22,4 @@
 //	                                                delays, and the effect on produces
 //	returned.go, traffic.go                         acks that a crash undoes
 //	claims.go, gobench.go                           figures in the specification
-//	growth.go                                       Growth's parts and their tables
-//	growcost.go                                     measuring per-message cost
-//	growengine.go, growdisk.go, growstate.go        engines with many topics, partitions, messages
-//	growchildren.go                                 topics with many fan-out children
-//	rawloop.go, rawbatch.go, bareloop.go            comparison with bare writes and syncs
 package bench

@@ -26,7 +26,6 @@ var parts = []struct {
 	{"load", []string{"load", "--matrix"}},
 	{"cadence", []string{"cadence"}},
 	{"engine", []string{"engine"}},
-	{"growth", []string{"growth"}},
 	{"sim", []string{"sim"}},
 }
 
@@ -37,7 +36,7 @@ func (a *app) allCommand() *cobra.Command {
 		Use: "all --out DIR", Short: "Run all benchmarks and write the results to a directory",
 		Args: cobra.NoArgs,
 		Long: `Run all benchmarks and write the results to DIR: a JSON file for each benchmark, report.html with all
-plots, and report.md with all tables. This takes about half an hour. Run nothing else on the machine.
+plots, and report.md with all tables. This takes several minutes. Run nothing else on the machine.
 
 After an interrupt, run the same command again: it continues where it stopped and keeps the results
 that the same program has written to DIR. If a benchmark fails, the report contains its results up to
@@ -126,7 +125,7 @@ func (a *app) part(ctx context.Context, name string, args []string, file, dir, n
 	if a.quick {
 		args = append(args, "--quick")
 	}
-	if narad != "" && (name == "floor" || name == "load" || name == "growth") {
+	if narad != "" && (name == "floor" || name == "load") {
 		args = append(args, "--narad", narad)
 	}
 	cmd := exec.CommandContext(ctx, self, args...)

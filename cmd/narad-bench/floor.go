@@ -13,7 +13,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"narad/bench"
 	"narad/bench/floor"
 	"narad/bench/load"
 	"narad/bench/report"
@@ -28,26 +27,15 @@ func (a *app) floorCommand() *cobra.Command {
 	var server serverFlags
 	var size, partitions int
 	c := &cobra.Command{
-		Use: "floor", Short: "Compare produces with a minimal server and with bare writes",
+		Use: "floor", Short: "Compare produces with a minimal server",
 		Args: cobra.NoArgs,
 		Long: `Compare the produces of a Narad server with the floor, a minimal server that makes the same promise:
 it answers 202 after the message is on the disk. Both servers get the same load in turns. The result
-is the median of the ratios.
-
-Then compare the produces of an embedded engine with a loop of bare writes and syncs, for single
-messages and for batches.`,
+is the median of the ratios.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return a.report(cmd.Context(), "floor", func(dir string) ([]report.Section, error) {
 				http, err := a.floorHTTP(dir, server, size, partitions)
-				if err != nil {
-					return nil, err
-				}
-				raw, err := bench.RawLoop(a.options(dir), size)
-				if err != nil {
-					return nil, err
-				}
-				batches, err := bench.RawBatches(a.options(dir))
-				return []report.Section{http, raw, batches}, err
+				return []report.Section{http}, err
 			})
 		},
 	}

@@ -3,16 +3,15 @@
 //	narad-bench cadence   cost of persisting consumer state, and acks that a crash undoes
 //	narad-bench load      throughput and latency, over HTTP or embedded
 //	narad-bench cluster   three nodes compared with one; consumers that wait at another node
-//	narad-bench floor     produces, compared with a minimal server and with bare writes
+//	narad-bench floor     produces, compared with a minimal server
 //	narad-bench engine    figures in the specification, compared with this machine
-//	narad-bench growth    how costs grow with topics, partitions, consumers and messages
 //	narad-bench sim       speed of the simulator
 //	narad-bench all       everything, into one directory
 //
 // Each command prints tables. It can also write JSON and an HTML page with plots.
 //
-// Files: main.go (shared code), cadence.go, load.go, cluster.go, floor.go, growth.go (growth and
-// engine), sim.go, all.go (the full report), targets.go (comparison with the project's targets).
+// Files: main.go (shared code), cadence.go, load.go, cluster.go, floor.go, engine.go, sim.go,
+// all.go (the full report), targets.go (comparison with the project's targets).
 package main
 
 import (
@@ -94,8 +93,7 @@ func (a *app) root() *cobra.Command {
 	f.StringVar(&a.profile, "cpuprofile", "",
 		"write a CPU profile of this process to this file, for go tool pprof")
 	root.AddCommand(a.cadenceCommand(), a.trafficCommand(), a.loadCommand(), a.clusterCommand(),
-		a.floorCommand(),
-		a.floorServeCommand(), a.engineCommand(), a.growthCommand(), a.simCommand(), a.allCommand())
+		a.floorCommand(), a.floorServeCommand(), a.engineCommand(), a.simCommand(), a.allCommand())
 	return root
 }
 

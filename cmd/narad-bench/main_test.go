@@ -14,7 +14,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/bench"
 	"narad/bench/load"
 	"narad/bench/report"
 	"narad/internal/testsize"
@@ -62,7 +61,7 @@ func TestSim(t *testing.T) {
 func TestRefusals(t *testing.T) {
 	for _, args := range [][]string{
 		{"load", "--mode", "sideways"}, {"load", "--clients", "-1"}, {"load", "--url", "ftp://x"}, {"load", "extra"}, {"all"}, {"nothing"},
-		{"growth", "--dir", filepath.Join(t.TempDir(), "missing")},
+		{"engine", "--dir", filepath.Join(t.TempDir(), "missing")},
 	} {
 		_, err := execute(t, args...)
 		require.Error(t, err, args)
@@ -152,17 +151,17 @@ func TestTargets(t *testing.T) {
 		return load.Result{Spec: load.Spec{Mode: load.Full, Clients: clients, Batch: 1}, Acked: rate}
 	}
 	rs := []*report.Report{
-		{Name: "floor", Sections: []report.Section{{Title: floorTitle, Data: []contest{{Clients: 1, Ratio: 0.95}, {Clients: 64, Ratio: 0.5}}}}},
+		{Name: "floor", Sections: []report.Section{{Title: floorTitle, Data: []contest{{Clients: 1, Ratio: 0.95}, {Clients: 64, Ratio: 0.5}, {Clients: 256, Ratio: report.Ratio(math.NaN())}}}}},
 		{Name: "load", Sections: []report.Section{{Title: load.HTTPTitle, Data: []load.Result{full(2, 1), full(64, 20_000), full(256, 12_000)}}}},
-		{Name: "growth", Sections: []report.Section{{Title: bench.FlatTitles[0], Data: []bench.Point{{Series: "s", N: 10, Of10: 1}, {Series: "s", N: 100, Of10: 1.5}, {Series: "unseen", N: 100, Of10: report.Ratio(math.NaN())}}}}},
+		{Name: "load", Sections: []report.Section{{Title: load.IdleTitle, Data: []load.Result{{Spec: load.Spec{Elsewhere: 600}, CoresUsed: 1.5}}}}},
 	}
 	table := targets(rs).Sections[0].Table
 	var got []string
 	for _, row := range table.Rows {
 		got = append(got, row[2]+" "+row[3])
 	}
-	require.Equal(t, []string{"0.950 yes", "0.500 no", "20,000 yes", "12,000 no", "1.50 no", "– no"}, got)
-	require.True(t, strings.HasPrefix(table.Rows[4][1], "≤"))
+	require.Equal(t, []string{"0.950 yes", "0.500 no", "– no", "20,000 yes", "12,000 no", "1.50 no"}, got)
+	require.True(t, strings.HasPrefix(table.Rows[5][1], "≤"))
 }
 
 // The last line of a run states its outcome.

@@ -2,9 +2,7 @@ package main
 
 import (
 	"fmt"
-	"slices"
 
-	"narad/bench"
 	"narad/bench/load"
 	"narad/bench/report"
 )
@@ -35,7 +33,6 @@ func targets(reports []*report.Report) *report.Report {
 	t.produce(reports)
 	t.flow(reports)
 	t.wait(reports)
-	t.growth(reports)
 	r := &report.Report{
 		Name: "targets", Command: commandLine(), Started: reports[0].Started,
 		Machine: reports[0].Machine, Sections: []report.Section{t.Section},
@@ -49,20 +46,6 @@ func targets(reports []*report.Report) *report.Report {
 func (t *targetTable) produce(reports []*report.Report) {
 	for _, c := range data[contest](reports, "floor", floorTitle) {
 		t.atLeast(fmt.Sprintf("produce over HTTP ÷ floor, %d clients", c.Clients), 0.9, float64(c.Ratio))
-	}
-	for _, r := range data[bench.RawTurns](reports, "floor", bench.RawLoopTitle) {
-		files := map[bool]string{false: "growing", true: "prepared"}[r.Prepared]
-		t.atLeast("embedded produce ÷ bare append and sync, one writer, "+files+" files",
-			0.85, float64(r.OfAppends))
-	}
-	for _, r := range data[bench.RawBatchTurns](reports, "floor", bench.RawBatchTitle) {
-		rate := report.Median(r.Produces)
-		const name, most = "embedded produce in batches of 100 × 256 B", 1_000_000
-		if rate >= most {
-			t.atLeast(name+", messages a second", most, rate)
-		} else { // the disk may be too slow for that rate, so compare with its bandwidth
-			t.atLeast(name+" ÷ bare write and sync", 0.5, float64(r.Ratio))
-		}
 	}
 }
 
@@ -96,28 +79,6 @@ func (t *targetTable) wait(reports []*report.Report) {
 	for _, r := range data[load.Result](reports, "load", load.IdleTitle) {
 		if r.Spec.Elsewhere > 0 {
 			t.atMost(fmt.Sprintf("cores used while %d consumers wait", r.Spec.Elsewhere), 0.01, r.CoresUsed)
-		}
-	}
-}
-
-// growth adds a row for the largest size of each series.
-func (t *targetTable) growth(reports []*report.Report) {
-	for _, title := range append(slices.Clone(bench.FlatTitles), bench.HTTPTitle, bench.DiskTitle) {
-		last := map[string]bench.Point{}
-		var order []string
-		for _, p := range data[bench.Point](reports, "growth", title) {
-			if p.Series == bench.DiskCalls {
-				continue // an estimate for comparison, without a target
-			}
-			if _, ok := last[p.Series]; !ok {
-				order = append(order, p.Series)
-			}
-			last[p.Series] = p
-		}
-		for _, name := range order {
-			p := last[name]
-			t.atMost(fmt.Sprintf("cost of a message, %s: %s, %d compared with ten", title, name, p.N),
-				1.2, float64(p.Of10))
 		}
 	}
 }

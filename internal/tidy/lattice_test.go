@@ -80,7 +80,7 @@ env/vfs < bench/report # it renders results regardless of their subject
 sim/recorder < bench/internal/tap # it counts file operations, whoever issues them
 NONE < bench/floor # the baseline server shares no code with Narad
 engine, bench/report, bench/internal/tap, internal/testcluster < bench/load # it drives the engine, or any server over HTTP
-bench/load, cluster/node < bench # it measures the engine without HTTP
+bench/load < bench # it measures the engine without HTTP
 bench, bench/floor, sim/workload < cmd/narad-bench # it shares no code with the server that it starts
 engine < fuzz # cross-package targets, without HTTP
 NONE < internal/testsize # only tests import it
