@@ -99,11 +99,14 @@ func (b *ledger) full() bool {
 type Account struct {
 	Accepted   int64 `json:"accepted"`
 	Delivered  int64 `json:"delivered"`  // distinct messages delivered
-	Lost       int64 `json:"lost"`       // accepted messages missing after the queue was drained
 	Duplicates int64 `json:"duplicates"` // redeliveries
 	Unanswered int64 `json:"unanswered"` // messages in failed produces
 	Refused    int64 `json:"refused"`    // acks without a valid lease
 	Strange    int64 `json:"strange"`    // deliveries of messages that were never produced
+
+	// Lost is the number of accepted messages that were never delivered. It is nil if the run
+	// failed before the queue was drained, because the missing messages may still be queued.
+	Lost *int64 `json:"lost"`
 }
 
 // account summarizes the run. If drained is true the queue is empty, so undelivered messages are
@@ -111,24 +114,36 @@ type Account struct {
 func (b *ledger) account(drained bool) (a Account) {
 	a.Accepted, a.Unanswered = b.accepted.Load(), b.unanswered.Load()
 	a.Refused, a.Strange = b.refused.Load(), b.unknown.Load()
+	var missing int64
 	for id := range b.next.Load() {
 		p := b.page(id)
 		got := int64(p.got[id%pageSize].Load())
 		if got > 0 {
 			a.Delivered++
 			a.Duplicates += got - 1
-		} else if drained && p.ok[id%pageSize].Load() {
-			a.Lost++
+		} else if p.ok[id%pageSize].Load() {
+			missing++
 		}
+	}
+	if drained {
+		a.Lost = &missing
 	}
 	return a
 }
 
+// lost formats Lost.
+func (a Account) lost() string {
+	if a.Lost == nil {
+		return "unknown"
+	}
+	return fmt.Sprint(*a.Lost)
+}
+
 // err returns an error if messages were lost or delivered without being produced.
 func (a Account) err() error {
-	if a.Lost > 0 || a.Strange > 0 {
-		return fmt.Errorf("load: %d messages were lost, and %d were delivered that were never produced",
-			a.Lost, a.Strange)
+	if a.Lost != nil && *a.Lost > 0 || a.Strange > 0 {
+		return fmt.Errorf("load: messages lost: %s; delivered but never produced: %d",
+			a.lost(), a.Strange)
 	}
 	return nil
 }

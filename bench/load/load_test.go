@@ -1,9 +1,11 @@
 package load
 
 import (
+	"encoding/json"
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -42,7 +44,8 @@ func clean(t *testing.T, r Result) {
 	t.Helper()
 	require.Positive(t, r.Account.Accepted)
 	require.Equal(t, r.Account.Accepted, r.Account.Delivered)
-	require.Zero(t, r.Account.Lost+r.Account.Duplicates+r.Account.Strange+r.Account.Refused+r.Account.Unanswered)
+	require.Equal(t, "0", r.Account.lost())
+	require.Zero(t, r.Account.Duplicates+r.Account.Strange+r.Account.Refused+r.Account.Unanswered)
 	require.Positive(t, r.Messages())
 }
 
@@ -104,6 +107,14 @@ func TestLossIsSeen(t *testing.T) {
 	r, err := RunServer(spec, s)
 	require.ErrorContains(t, err, "1 of")
 	require.Equal(t, r.Account.Accepted, r.Account.Delivered+1)
+
+	// The drain failed, so neither the table nor the JSON may claim that nothing was lost.
+	section := NewSection("")
+	AddRow(&section, r)
+	require.Equal(t, "unknown", section.Table.Rows[0][slices.Index(section.Table.Columns, "lost")])
+	encoded, err := json.Marshal(r.Account)
+	require.NoError(t, err)
+	require.Contains(t, string(encoded), `"lost":null`)
 }
 
 // Redeliveries are counted. The test forces one by turning an ack into a nack.

@@ -256,7 +256,7 @@ func AddRow(s *report.Section, r Result) {
 	}
 	s.Table.Add(name, r.Messages(), r.Produce.P50, r.Produce.P99, r.Consume.P50, r.Consume.P99,
 		r.Ack.P50, r.Ack.P99, r.Through.P50, r.Through.P99, r.Late.P99, r.CPU, r.ClientCPU, r.CoresUsed,
-		syncs, r.Account.Lost, r.Account.Duplicates)
+		syncs, r.Account.lost(), r.Account.Duplicates)
 	if s.Data == nil {
 		s.Data = []Result{r}
 	}
