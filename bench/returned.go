@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"narad/bench/internal/tap"
+	"narad/bench/load"
 	"narad/bench/report"
 	"narad/committer"
 	"narad/engine"
@@ -200,11 +201,12 @@ func (o Options) powerCut(d time.Duration) (r Returned, err error) {
 		return r, err
 	}
 	seen := acksSeen{acks: map[messageID]int64{}}
-	var stop atomic.Bool
-	ended := make(chan error, 1)
-	go func() {
-		ended <- traffic(e, &stop, func(p messageID) { seen.add(p, time.Now().UnixNano()) })
-	}()
+	wait, stop, err := load.Background(trafficSpec, e, trafficTopic, func(m *engine.Delivery) {
+		seen.add(messageID{m.Partition, m.Offset}, time.Now().UnixNano())
+	})
+	if err != nil {
+		return r, errors.Join(err, e.Close())
+	}
 	time.Sleep(o.crashRun(d))
 	// Only the acks recorded so far are known to precede the power loss.
 	seen.mu.Lock()
@@ -215,8 +217,8 @@ func (o Options) powerCut(d time.Duration) (r Returned, err error) {
 	seen.mu.Unlock()
 	cut, err := files.CutPower()
 	crash := time.Now().UnixNano()
-	stop.Store(true)
-	if err = errors.Join(err, <-ended, e.Close()); err != nil {
+	stop()
+	if err = errors.Join(err, wait(), e.Close()); err != nil {
 		return r, err
 	}
 	r.TookPart = time.Duration(longest.Load())

@@ -20,12 +20,13 @@ import (
 type embedded struct {
 	engine *engine.Engine
 	files  *tap.FS
+	onAck  func(*engine.Delivery) // if set, called after each successful ack
 }
 
 func openEmbedded(dir string, prepared bool) (*embedded, error) {
 	files := tap.New(vfs.OS{})
 	e, err := engine.Open(dir, engine.Options{Env: env.OS().WithFS(files), WALPreallocate: prepared})
-	return &embedded{e, files}, err
+	return &embedded{engine: e, files: files}, err
 }
 
 func (t *embedded) createTopic(name string, partitions int) error {
@@ -99,7 +100,10 @@ func (t *embedded) consume(group *clients, c *consumer, wait time.Duration, batc
 			c.record(now())
 			c.sent = now()
 			answers := t.ack(c.topic, handles)
-			for _, err := range answers {
+			for i, err := range answers {
+				if err == nil && t.onAck != nil {
+					t.onAck(ds[i])
+				}
 				if err != nil && !errors.Is(err, engine.ErrLeaseGone) {
 					group.fail(fmt.Errorf("load: ack: %w", err))
 					return

@@ -8,6 +8,7 @@ import (
 
 	"narad/bench/internal/tap"
 	"narad/bench/report"
+	"narad/engine"
 )
 
 // target is the system under load: a server or an embedded engine.
@@ -64,6 +65,24 @@ func RunEmbedded(s Spec, dir string) (Result, error) {
 	}
 	r, err := run(s, &inProcess{e})
 	return r, errors.Join(err, e.close())
+}
+
+// Background creates a topic in e and starts a Full load on it, without measuring or draining. It
+// calls onAck after each ack, from several goroutines. wait returns when all clients have exited,
+// which they do after stop or on an error.
+func Background(
+	s Spec, e *engine.Engine, topic string, onAck func(*engine.Delivery),
+) (wait func() error, stop func(), err error) {
+	r := &runner{s: s.withDefaults(), t: &inProcess{&embedded{engine: e, onAck: onAck}}, topic: topic}
+	if err := r.t.createTopic(topic, r.s.Partitions); err != nil {
+		return nil, nil, err
+	}
+	wait, abandon, err := r.startFull()
+	return wait, func() {
+		r.phase.produce.Store(false)
+		r.phase.consume.Store(false)
+		abandon()
+	}, err
 }
 
 func run(s Spec, t target) (Result, error) {
@@ -238,8 +257,8 @@ func (r *runner) fill(s Spec) error {
 	return wait()
 }
 
-// full runs Full mode.
-func (r *runner) full() (Result, error) {
+// startFull starts the clients of Full mode.
+func (r *runner) startFull() (wait func() error, abandon func(), err error) {
 	if r.s.Rate == 0 {
 		r.ledger.window = int64(max(1024, 4*r.s.Clients*r.s.Batch))
 	}
@@ -247,7 +266,12 @@ func (r *runner) full() (Result, error) {
 	r.ps, r.cs = r.producers(producing), r.consumers(r.s.Clients-producing+r.s.Parked)
 	r.phase.produce.Store(true)
 	r.phase.consume.Store(true)
-	wait, abandon, err := r.t.start(r.topic, r.s, r.ps, r.cs, r.s.Batch)
+	return r.t.start(r.topic, r.s, r.ps, r.cs, r.s.Batch)
+}
+
+// full runs Full mode.
+func (r *runner) full() (Result, error) {
+	wait, abandon, err := r.startFull()
 	if err != nil {
 		return Result{}, err
 	}
