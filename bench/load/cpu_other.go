@@ -2,14 +2,9 @@
 
 package load
 
-import (
-	"os/exec"
-	"time"
-)
+import "time"
 
 func processCPU(int) (time.Duration, bool) { return 0, false }
 
 // OwnCPU returns the CPU time of this process, or 0 on systems where it is unknown.
 func OwnCPU() time.Duration { return 0 }
-
-func killWithParent(*exec.Cmd) {}

@@ -7,7 +7,6 @@ import (
 	"net"
 	"net/http"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"time"
 
@@ -186,5 +185,5 @@ func startFloor(file string) (*load.Server, error) {
 	if err != nil {
 		return nil, err
 	}
-	return load.Start(host, "/", exec.Command(self, "floor-serve", "--addr", host, "--file", file))
+	return load.Start(host, "/", self, "floor-serve", "--addr", host, "--file", file)
 }

@@ -21,12 +21,17 @@ var Binary = sync.OnceValues(func() (string, error) {
 		return "", err
 	}
 	built = dir
+	return Build(dir)
+})
+
+// Build builds narad into dir and returns its path. It must run inside the source tree.
+func Build(dir string) (string, error) {
 	path := filepath.Join(dir, "narad")
 	if out, err := exec.Command("go", "build", "-o", path, "narad/cmd/narad").CombinedOutput(); err != nil {
 		return "", fmt.Errorf("narad does not build: %w\n%s", err, out)
 	}
 	return path, nil
-})
+}
 
 // Main runs the tests and removes the built binary.
 func Main(m interface{ Run() int }) {

@@ -10,8 +10,6 @@ import (
 	"slices"
 	"strings"
 	"sync/atomic"
-	"syscall"
-	"time"
 )
 
 // Config describes a cluster.
@@ -118,7 +116,7 @@ func (n *Node) Running() bool { return n.Process() != nil && !n.Process().Ended(
 
 // Start starts the node without waiting for it to be ready.
 func (n *Node) Start() error {
-	p, err := run(n.Dir, n.environ(), slices.Concat(n.launcher, []string{n.Binary}, n.Args))
+	p, err := Run(n.Dir, n.environ(), slices.Concat(n.launcher, []string{n.Binary}, n.Args))
 	if err == nil {
 		n.process.Store(p)
 	}
@@ -166,28 +164,20 @@ func (n *Node) Get(path string) (string, error) {
 
 // AwaitReady waits until /readyz returns 200.
 func (n *Node) AwaitReady() error {
-	for deadline := time.Now().Add(Timeout); ; time.Sleep(25 * time.Millisecond) {
+	return n.named(n.Process().Await(func() error {
 		_, err := n.Get("/readyz")
-		if err == nil {
-			return nil
-		}
-		if !n.Running() || time.Now().After(deadline) {
-			return fmt.Errorf("testcluster: %s is not ready: %w\n%s", n.ID, err, n.Process().Log())
-		}
-	}
+		return err
+	}))
 }
 
 // Stop sends SIGTERM and waits for the process to exit with status 0.
-func (n *Node) Stop() error {
-	p := n.Process()
-	if err := p.Signal(syscall.SIGTERM); err != nil {
-		return fmt.Errorf("testcluster: %s: %w\n%s", n.ID, err, p.Log())
+func (n *Node) Stop() error { return n.named(n.Process().Stop()) }
+
+func (n *Node) named(err error) error {
+	if err == nil {
+		return nil
 	}
-	code, err := p.Wait()
-	if err == nil && code != 0 {
-		err = fmt.Errorf("testcluster: the graceful stop of %s ended with %d:\n%s", n.ID, code, p.Log())
-	}
-	return err
+	return fmt.Errorf("%s: %w", n.ID, err)
 }
 
 // Kill sends SIGKILL and waits for the process to exit.

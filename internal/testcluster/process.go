@@ -36,10 +36,11 @@ type Process struct {
 // extends the arguments.
 func Start(binary, dir string, environ []string, more ...string) (*Process, error) {
 	command := []string{binary, "serve", "--addr", "127.0.0.1:0", "--data-dir", DataDir}
-	return run(dir, environ, append(command, more...))
+	return Run(dir, environ, append(command, more...))
 }
 
-func run(dir string, environ, command []string) (*Process, error) {
+// Run starts any command in dir. environ extends a minimal environment.
+func Run(dir string, environ, command []string) (*Process, error) {
 	p := &Process{up: make(chan struct{}), gone: make(chan struct{})}
 	p.cmd = exec.Command(command[0], command[1:]...)
 	p.cmd.Dir = dir
@@ -87,6 +88,31 @@ func (p *Process) Serving() (string, error) {
 	case <-time.After(Timeout):
 		return "", fmt.Errorf("testcluster: the server does not serve after %v:\n%s", Timeout, p.Log())
 	}
+}
+
+// Await polls ready until it returns nil. It fails if the process exits or Timeout passes first.
+func (p *Process) Await(ready func() error) error {
+	for deadline := time.Now().Add(Timeout); ; time.Sleep(25 * time.Millisecond) {
+		err := ready()
+		if err == nil {
+			return nil
+		}
+		if p.Ended() || time.Now().After(deadline) {
+			return fmt.Errorf("testcluster: the server is not ready: %w\n%s", err, p.Log())
+		}
+	}
+}
+
+// Stop sends SIGTERM and waits for the process to exit with status 0.
+func (p *Process) Stop() error {
+	if err := p.Signal(syscall.SIGTERM); err != nil {
+		return fmt.Errorf("testcluster: %w\n%s", err, p.Log())
+	}
+	code, err := p.Wait()
+	if err == nil && code != 0 {
+		err = fmt.Errorf("testcluster: the graceful stop ended with %d:\n%s", code, p.Log())
+	}
+	return err
 }
 
 // Kill sends SIGKILL if the server is still running, and waits for it to exit.
