@@ -32,6 +32,7 @@ import (
 
 	"narad/bench"
 	"narad/bench/report"
+	"narad/internal/version"
 )
 
 func main() {
@@ -80,9 +81,10 @@ type app struct {
 func (a *app) root() *cobra.Command {
 	root := &cobra.Command{
 		Use: "narad-bench", Short: "Measure Narad on this machine", Args: cobra.NoArgs,
-		SilenceUsage: true, SilenceErrors: true,
+		SilenceUsage: true, SilenceErrors: true, Version: version.String(),
 		RunE: func(c *cobra.Command, _ []string) error { return c.Help() },
 	}
+	root.SetVersionTemplate("narad-bench {{.Version}}\n")
 	f := root.PersistentFlags()
 	f.StringVar(&a.dir, "dir", ".",
 		"directory on the disk to measure; everything created there is removed afterwards")

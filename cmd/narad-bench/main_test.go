@@ -17,6 +17,7 @@ import (
 	"narad/bench/load"
 	"narad/bench/report"
 	"narad/internal/testsize"
+	"narad/internal/version"
 )
 
 func execute(t *testing.T, args ...string) (string, error) {
@@ -56,6 +57,12 @@ func TestSim(t *testing.T) {
 	text, err := execute(t, "sim", "--quick", "--dir", t.TempDir())
 	require.NoError(t, err)
 	require.Contains(t, text, "seeds/min")
+}
+
+func TestVersionFlag(t *testing.T) {
+	text, err := execute(t, "--version")
+	require.NoError(t, err)
+	require.Equal(t, "narad-bench "+version.String()+"\n", text)
 }
 
 func TestRefusals(t *testing.T) {

@@ -6,6 +6,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"narad/internal/version"
 )
 
 // options are the flags of one command.
@@ -53,7 +55,9 @@ Flags may be written with one dash or two: -seed 42 is --seed 42.`,
   narad-sim --plan min.json --explain      # show the events that led to it`,
 		SilenceErrors: true,
 		SilenceUsage:  true,
+		Version:       version.String(),
 	})
+	root.SetVersionTemplate("narad-sim {{.Version}}\n")
 	root.AddCommand(bind(&mutantFlags{}, &cobra.Command{
 		Use:   "mutants",
 		Short: "Inject known bugs and report which check catches each",

@@ -6,6 +6,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/stretchr/testify/require"
+
+	"narad/internal/version"
 )
 
 // parseInto parses and validates a command line without running it.
@@ -66,5 +68,16 @@ func TestExitStatus(t *testing.T) {
 		"mutants -only there-is-no-such-thing": exitUsage,
 	} {
 		require.Equal(t, want, execute(strings.Fields(line)), line)
+	}
+}
+
+func TestVersionFlag(t *testing.T) {
+	for _, arg := range []string{"--version", "-version"} {
+		var out strings.Builder
+		root := newRootCommand(new(int))
+		root.SetOut(&out)
+		root.SetArgs(doubleDashes(root, []string{arg}))
+		require.NoError(t, root.Execute())
+		require.Equal(t, "narad-sim "+version.String()+"\n", out.String())
 	}
 }

@@ -19,6 +19,7 @@ import (
 
 	"narad/cluster"
 	"narad/engine"
+	"narad/internal/version"
 	"narad/server"
 )
 
@@ -239,11 +240,8 @@ func TestHelpAndVersion(t *testing.T) {
 }
 
 func TestVersionFlag(t *testing.T) {
-	defer func(old string) { release = old }(release)
-	release = "v1.2.3"
 	r := narad("", "--version")
-	require.Equal(t, result{stdout: "narad " + version() + "\n"}, r)
-	require.Regexp(t, `^narad v1\.2\.3 .*go1\.`, r.stdout)
+	require.Equal(t, result{stdout: "narad " + version.String() + "\n"}, r)
 	require.Equal(t, narad("", "version"), r)
 }
 

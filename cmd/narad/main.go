@@ -33,18 +33,17 @@
 package main
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"io"
 	"os"
-	"runtime/debug"
 	"strings"
 	"syscall"
 
 	"github.com/spf13/cobra"
 
 	"narad/cmd/narad/internal/observe"
+	"narad/internal/version"
 )
 
 // Exit statuses.
@@ -138,7 +137,7 @@ func (a *app) root() *cobra.Command {
 		Short:         "A durable, at-least-once work queue",
 		Long:          "Narad is a durable, at-least-once work queue on partitioned logs.\n\n" + exitSection,
 		Example:       firstSteps,
-		Version:       version(),
+		Version:       version.String(),
 		SilenceUsage:  true,
 		SilenceErrors: true,
 		Args:          noArgs,
@@ -216,35 +215,8 @@ func (a *app) versionCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "version", Short: "Print the version", Args: noArgs,
 		RunE: func(*cobra.Command, []string) error {
-			_, err := fmt.Fprintln(a.stdout, "narad", version())
+			_, err := fmt.Fprintln(a.stdout, "narad", version.String())
 			return err
 		},
 	}
-}
-
-// release is set by the linker in release builds; see .ci/dist.
-var release string
-
-// version returns the module version, commit, "(modified)" if the tree was dirty, commit time and
-// Go version.
-func version() string {
-	info, ok := debug.ReadBuildInfo()
-	if !ok {
-		return "(unknown)"
-	}
-	text := cmp.Or(release, info.Main.Version)
-	settings := map[string]string{}
-	for _, s := range info.Settings {
-		settings[s.Key] = s.Value
-	}
-	if revision := settings["vcs.revision"]; revision != "" {
-		text += " " + revision
-		if settings["vcs.modified"] == "true" {
-			text += " (modified)"
-		}
-		if settings["vcs.time"] != "" {
-			text += " " + settings["vcs.time"]
-		}
-	}
-	return text + " " + info.GoVersion
 }

@@ -19,6 +19,7 @@ import (
 	"narad/cmd/narad/internal/config"
 	"narad/cmd/narad/internal/daemon"
 	"narad/cmd/narad/internal/observe"
+	"narad/internal/version"
 )
 
 // maxConfigFile is the maximum size of a config file in bytes.
@@ -148,7 +149,8 @@ func (a *app) serve(c *config.Loaded, shownDir string) error {
 	ctx, stop := a.untilSignal(logger)
 	defer stop()
 	err := daemon.Run(ctx, daemon.Options{
-		Config: c, DisplayDir: shownDir, Logger: logger, LogDropped: a.log.Dropped, Version: version(),
+		Config: c, DisplayDir: shownDir, Logger: logger, LogDropped: a.log.Dropped,
+		Version: version.String(),
 	})
 	if err == nil {
 		logger.Info("stopped; consumer state is durable")

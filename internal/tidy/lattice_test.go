@@ -53,10 +53,11 @@ NONE < server/internal/plainhttp # a faster net/http, unaware of queues
 cluster/node, internal/schema, internal/auth, server/internal/plainhttp < server # production links no simulator
 NONE < server/conformance, client # black-box users share no code with the server
 server < cmd/narad/internal/observe # the engine and the server do not know their listeners
+NONE < internal/version # all binaries report their build in the same way
 NONE < cmd/narad/internal/config # configuration is validated before anything starts
 internal/topicdir < cmd/narad/internal/inspect # it reads files without running a broker
 cmd/narad/internal/config, cmd/narad/internal/observe, internal/metastore/raft, internal/transport/tcp, cluster/remote/https < cmd/narad/internal/daemon # the server does not depend on the CLI
-client, cmd/narad/internal/inspect, cmd/narad/internal/daemon < cmd/narad # the shipped binary contains no simulator
+client, cmd/narad/internal/inspect, cmd/narad/internal/daemon, internal/version < cmd/narad # the shipped binary contains no simulator
 
 env/vfs < sim/disk # a simulated disk is only a disk
 sim/disk < sim/recorder # it mirrors real file operations, whoever issues them
@@ -74,14 +75,14 @@ engine, sim/model, sim/recorder < sim/realfs # it runs engines on real files, wi
 NONE < internal/faultdisk, internal/testcluster # they work with any process
 client, sim/model, internal/faultdisk, internal/testcluster < sim/torture # it treats the server as a black box
 NONE < sim/mutants # mutants are text patches, built as overlays
-sim/report, sim/mutants, sim/realfs, sim/torture < cmd/narad-sim # the simulator binary contains no server
+sim/report, sim/mutants, sim/realfs, sim/torture, internal/version < cmd/narad-sim # the simulator binary contains no server
 
 env/vfs < bench/report # it renders results regardless of their subject
 sim/recorder < bench/internal/tap # it counts file operations, whoever issues them
 NONE < bench/floor # the baseline server shares no code with Narad
 engine, bench/report, bench/internal/tap, internal/testcluster < bench/load # it drives the engine, or any server over HTTP
 bench/load < bench # it measures the engine without HTTP
-bench, bench/floor, sim/workload < cmd/narad-bench # it shares no code with the server that it starts
+bench, bench/floor, sim/workload, internal/version < cmd/narad-bench # it shares no code with the server that it starts
 engine < fuzz # cross-package targets, without HTTP
 NONE < internal/testsize # only tests import it
 NONE < internal/tidy # it reads source files
