@@ -52,7 +52,8 @@ cluster/move, cluster/remote < cluster/node # one assembly of a broker, for the 
 NONE < server/internal/plainhttp # a faster net/http, unaware of queues
 cluster/node, internal/schema, internal/auth, server/internal/plainhttp < server # production links no simulator
 NONE < server/conformance, client # black-box users share no code with the server
-server < cmd/narad/internal/observe # the engine and the server do not know their listeners
+NONE < internal/webstyle # a style sheet is independent of the pages
+server, internal/webstyle < cmd/narad/internal/observe # the engine and the server do not know their listeners
 NONE < internal/version # all binaries report their build in the same way
 NONE < cmd/narad/internal/config # configuration is validated before anything starts
 internal/topicdir < cmd/narad/internal/inspect # it reads files without running a broker
@@ -70,14 +71,14 @@ sim/internal/modelcheck < sim/internal/modelcheck/voter, sim/internal/modelcheck
 NONE < sim/model # the reference queue shares no code with the real one
 cluster/node, sim, sim/model < sim/check # checkers see the engine through its events and its disk
 sim/internal/quorum, sim/check, sim/shrink < sim/workload # production never imports workloads
-sim/workload < sim/report # no run depends on its report
+sim/workload, internal/webstyle < sim/report # no run depends on its report
 engine, sim/model, sim/recorder < sim/realfs # it runs engines on real files, without workloads
 NONE < internal/faultdisk, internal/testcluster # they work with any process
-client, sim/model, internal/faultdisk, internal/testcluster < sim/torture # it treats the server as a black box
+client, sim/model, internal/faultdisk, internal/testcluster, internal/webstyle < sim/torture # it treats the server as a black box
 NONE < sim/mutants # mutants are text patches, built as overlays
 sim/report, sim/mutants, sim/realfs, sim/torture, internal/version < cmd/narad-sim # the simulator binary contains no server
 
-env/vfs < bench/report # it renders results regardless of their subject
+env/vfs, internal/webstyle < bench/report # it renders results regardless of their subject
 sim/recorder < bench/internal/tap # it counts file operations, whoever issues them
 NONE < bench/floor # the baseline server shares no code with Narad
 engine, bench/report, bench/internal/tap, internal/testcluster < bench/load # it drives the engine, or any server over HTTP

@@ -18,6 +18,7 @@ import (
 
 	"narad/engine/event"
 	"narad/env"
+	"narad/internal/webstyle"
 	"narad/sim/workload"
 )
 
@@ -57,6 +58,7 @@ type page struct {
 	State     string
 	Data      template.JS
 	Script    template.JS
+	Style     template.CSS
 }
 
 type crashRow struct {
@@ -86,6 +88,7 @@ func (r *Recording) HTML(w io.Writer) error {
 	p := page{
 		Failed: r.Result.Err != nil, Focus: f, About: f.String(), State: r.State, Decisive: r.decisive(), Needed: r.Needed,
 		Data: template.JS(data), Script: template.JS(pageJS), Facts: r.facts(), Summary: r.summary(),
+		Style: template.CSS(webstyle.CSS),
 	}
 	p.Title = "no violation"
 	if p.Failed {

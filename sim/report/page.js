@@ -21,7 +21,7 @@
   function theme() {
     var css = getComputedStyle(document.documentElement);
     function of(name) { return css.getPropertyValue(name).trim(); }
-    INK = of("--ink"); SOFT = of("--soft"); LINE = of("--line"); BAND = of("--band"); FOCUS = of("--focus");
+    INK = of("--text"); SOFT = of("--dim"); LINE = of("--line"); BAND = of("--band"); FOCUS = of("--focus");
     COLOURS.power = INK; COLOURS.event = SOFT; COLOURS.overdue = SOFT;
   }
   var view = { a: DATA.from, b: DATA.to };
@@ -56,13 +56,13 @@
       shown.forEach(function (k) {
         var name = k instanceof Array ? k[1] : k, key = k instanceof Array ? k[0] : k;
         var s = el("span"), i = el("i");
-        i.style.background = { power: "var(--ink)", event: "var(--soft)", overdue: "var(--soft)" }[key] || COLOURS[key];
+        i.style.background = { power: "var(--text)", event: "var(--dim)", overdue: "var(--dim)" }[key] || COLOURS[key];
         s.appendChild(i);
         s.appendChild(document.createTextNode(name));
         box.appendChild(s);
       });
     });
-    [["#0072b2", "high watermark"], ["var(--ink)", "frontier"]].forEach(function (l) {
+    [["#0072b2", "high watermark"], ["var(--text)", "frontier"]].forEach(function (l) {
       var s = el("span"), i = el("i");
       i.style.background = l[0]; i.style.height = "3px";
       s.appendChild(i); s.appendChild(document.createTextNode(l[1]));

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"narad/internal/webstyle"
 )
 
 // Report is the result of a run.
@@ -125,11 +127,12 @@ func (v *Report) Text() string {
 
 var page = template.Must(template.New("").Parse(`<!DOCTYPE html>
 <html lang="en"><meta charset="utf-8"><title>narad-sim torture</title>
-<style>body{font:15px/1.5 system-ui,sans-serif;max-width:60em;margin:2em auto;padding:0 1em}td{padding:.1em 1em .1em 0;vertical-align:top}
-.passed{color:#00683c}.failed{color:#b00020}li{font-family:monospace}iframe{width:100%;height:40em;border:1px solid #999}</style>
+<style>` + webstyle.CSS + `
+.passed { color: var(--good) } .failed { color: var(--bad) } iframe { height: 40em }</style>
+<body class="report">
 <h1>narad-sim torture: <span class="{{if .Passed}}passed">passed{{else}}failed">FAILED{{end}}</span></h1>
 <table>{{range .Lines}}<tr><td>{{index . 0}}</td><td>{{index . 1}}</td></tr>{{end}}</table>
-{{with .Violations}}<h2>Violations</h2><ol>{{range .}}<li>{{.}}</li>{{end}}</ol>{{end}}
+{{with .Violations}}<h2>Violations</h2><ol class="mono">{{range .}}<li>{{.}}</li>{{end}}</ol>{{end}}
 {{with .Drawing}}<h2>The first history that is not linearizable</h2><iframe srcdoc="{{.}}"></iframe>{{end}}
 </html>
 `))

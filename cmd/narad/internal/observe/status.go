@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"narad/engine"
+	"narad/internal/webstyle"
 	"narad/server"
 )
 
@@ -59,6 +60,9 @@ func (o *Observer) ServeStatus(w http.ResponseWriter, r *http.Request, mayRead f
 	if err != nil {
 		http.Error(w, "the page is missing", http.StatusInternalServerError)
 		return
+	}
+	if strings.HasSuffix(asset.file, ".css") {
+		body = append([]byte(webstyle.CSS), body...)
 	}
 	h.Set("Content-Type", asset.kind)
 	h.Set("Content-Length", strconv.Itoa(len(body)))
