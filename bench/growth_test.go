@@ -99,7 +99,9 @@ func (p pace) compare(b *testing.B, ten, large subject) {
 func (s subject) cost(b *testing.B, d time.Duration) float64 {
 	begin, cpu, n := time.Now(), s.cpu(), 0
 	for ; n == 0 || time.Since(begin) < scaled(d); n++ {
-		require.NoError(b, s.send())
+		if err := s.send(); err != nil {
+			b.Fatal(err)
+		}
 	}
 	time.Sleep(scaled(1200 * time.Millisecond))
 	return float64((s.cpu() - cpu).Microseconds()) / float64(n)
