@@ -77,7 +77,7 @@ refresh-mutants: ## adapt the mutant patches after a refactoring
 fuzz: ## fuzz a rotating share of the targets; TARGETS=all FUZZTIME=60s runs them all
 	.ci/fuzz $(FUZZTIME) $(TARGETS)
 
-bench: ## measure everything into figures/; needs an idle machine
+bench: ## write the benchmark report to figures/; needs an idle machine
 	go run ./cmd/narad-bench all --out figures
 
 bench-smoke: build ## run every benchmark once, without looking at the results
