@@ -24,7 +24,7 @@ func TestPointsAreListed(t *testing.T) {
 		if err != nil {
 			return err
 		}
-		if entry.IsDir() && (entry.Name() == "sim" || entry.Name() == "env" || entry.Name() == "testdata" || strings.HasPrefix(entry.Name(), ".") && path != root) {
+		if entry.IsDir() && (entry.Name() == "env" || entry.Name() == "testdata" || strings.HasPrefix(entry.Name(), ".") && path != root) {
 			return filepath.SkipDir
 		}
 		if !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") {
