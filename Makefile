@@ -52,7 +52,7 @@ race: ## run the tests under the race detector
 	NARAD_TEST_SIZE=long go test -race -timeout 30m $$(go list ./... | grep -E '$(CONCURRENT)')
 	go test -race -timeout 30m $$(go list ./... | grep -vE '$(CONCURRENT)|$(SEQUENTIAL)')
 	go test -race -timeout 30m ./engine ./wal ./segment \
-		-skip 'Proof|Enumer|Crash|Every|Lives|Histories|Program|Flip'
+		-skip 'Proof|Enumer|Crash|Every|SimulatedRestarts|Histories|Program|Flip'
 
 sim: build ## simulate SEEDS new seeds, clusters, and crashes on real files
 	$(SIM) -first $(DAY)00000 -seeds $(SEEDS)

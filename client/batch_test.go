@@ -107,7 +107,7 @@ func TestConsumeBatch(t *testing.T) {
 	}, func(t *testing.T, c *Client, _ *transport) {
 		got, err := c.ConsumeBatch(t.Context(), "t", ConsumeOptions{})
 		require.NoError(t, err)
-		require.Equal(t, "1:2:3", got[0].Handle, "a server that does not know max")
+		require.Equal(t, "1:2:3", got[0].Handle, "server without max support")
 	})
 	virtual(t, oneNode, Options{}, statuses(204), func(t *testing.T, c *Client, _ *transport) {
 		_, err := c.ConsumeBatch(t.Context(), "t", ConsumeOptions{})
@@ -119,7 +119,7 @@ func TestConsumeBatch(t *testing.T) {
 // result for each.
 func TestSettle(t *testing.T) {
 	tries := map[string]int{}
-	answer := func(q request) reply {
+	respond := func(q request) reply {
 		var body struct {
 			Handles []string `json:"receipt_handles"`
 		}
@@ -144,7 +144,7 @@ func TestSettle(t *testing.T) {
 		}
 		return reply{status: 200, body: `{"results":[` + strings.Join(results, ",") + `]}`}
 	}
-	virtual(t, oneNode, Options{}, answer, func(t *testing.T, c *Client, tr *transport) {
+	virtual(t, oneNode, Options{}, respond, func(t *testing.T, c *Client, tr *transport) {
 		handles := []string{"lost", "unknown", "later", "never"}
 		for i := range 246 {
 			handles = append(handles, fmt.Sprint(i))
@@ -165,7 +165,7 @@ func TestSettle(t *testing.T) {
 		require.Equal(t, "extend=0", tr.requests[0].query)
 	})
 	virtual(t, oneNode, Options{}, func(request) reply { return reply{status: 200, body: `{"results":[]}`} }, func(t *testing.T, c *Client, _ *transport) {
-		require.Error(t, c.Settle(t.Context(), "t", VerbAck, []string{"a"})[0], "an answer for fewer handles is no success")
+		require.Error(t, c.Settle(t.Context(), "t", VerbAck, []string{"a"})[0], "a response with too few handles must fail")
 	})
 }
 
@@ -206,7 +206,7 @@ func TestBatcherLimits(t *testing.T) {
 
 // If the server rejects a batch because of one message, the rest are resent without it.
 func TestBatcherRetriesWithoutRejectedMessage(t *testing.T) {
-	answer := func(q request) reply {
+	respond := func(q request) reply {
 		for i, p := range strings.Split(q.body, `{"payload"`)[1:] {
 			if strings.Contains(p, "poison") {
 				return reply{status: 400, body: fmt.Sprintf(`{"error":"message %d: invalid argument"}`, i)}
@@ -214,7 +214,7 @@ func TestBatcherRetriesWithoutRejectedMessage(t *testing.T) {
 		}
 		return reply{status: 202}
 	}
-	virtual(t, oneNode, Options{}, answer, func(t *testing.T, c *Client, tr *transport) {
+	virtual(t, oneNode, Options{}, respond, func(t *testing.T, c *Client, tr *transport) {
 		b := c.NewBatcher(BatcherOptions{})
 		outcome := map[string]error{}
 		for _, p := range []string{`{"n":0}`, `{"poison":1}`, `{"n":2}`, `{"poison":3}`} {
@@ -233,11 +233,11 @@ func TestBatcherRetriesWithoutRejectedMessage(t *testing.T) {
 // its context is cancelled. Close aborts requests in flight when its own context expires.
 func TestBatcherIsBounded(t *testing.T) {
 	var mu sync.Mutex
-	now, most := 0, 0
-	answer := func(request) reply {
+	now, peak := 0, 0
+	respond := func(request) reply {
 		mu.Lock()
 		now++
-		most = max(most, now)
+		peak = max(peak, now)
 		mu.Unlock()
 		time.Sleep(time.Second)
 		mu.Lock()
@@ -245,7 +245,7 @@ func TestBatcherIsBounded(t *testing.T) {
 		mu.Unlock()
 		return reply{status: 202}
 	}
-	virtual(t, oneNode, Options{}, answer, func(t *testing.T, c *Client, tr *transport) {
+	virtual(t, oneNode, Options{}, respond, func(t *testing.T, c *Client, tr *transport) {
 		b := c.NewBatcher(BatcherOptions{Messages: 1, InFlight: 3})
 		var done sync.WaitGroup
 		done.Add(9)
@@ -253,7 +253,7 @@ func TestBatcherIsBounded(t *testing.T) {
 			require.NoError(t, b.Send(t.Context(), Outgoing{Topic: "t", Payload: []byte("x")}, func(error) { done.Done() }))
 		}
 		done.Wait()
-		require.Equal(t, 3, most)
+		require.Equal(t, 3, peak)
 		require.Equal(t, 3*time.Second, time.Since(epoch))
 
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
@@ -263,7 +263,7 @@ func TestBatcherIsBounded(t *testing.T) {
 		}
 		require.ErrorIs(t, b.Produce(ctx, Outgoing{Topic: "t", Payload: []byte("late")}), context.DeadlineExceeded)
 		require.NoError(t, b.Close(t.Context()))
-		require.Len(t, tr.requests, 13, "the message of who gave up is sent all the same")
+		require.Len(t, tr.requests, 13, "a cancelled caller's message is still sent")
 	})
 	virtual(t, oneNode, Options{}, func(request) reply { return reply{status: 202, after: time.Hour} }, func(t *testing.T, c *Client, _ *transport) {
 		b := c.NewBatcher(BatcherOptions{})

@@ -122,7 +122,7 @@ func TestContextAndRetryAfter(t *testing.T) {
 	defer cancel()
 	start := time.Now()
 	require.ErrorIs(t, f.client.Ack(ctx, "t", "0:0:1"), ErrUnavailable)
-	require.Equal(t, int32(1), f.calls.Load(), "tried again before Retry-After")
+	require.Equal(t, int32(1), f.calls.Load(), "retried before Retry-After")
 	require.Less(t, time.Since(start), 30*time.Second)
 
 	block := make(chan struct{})

@@ -24,11 +24,11 @@ func TestAckRetry(t *testing.T) {
 		codes []int
 		want  error
 	}{
-		{"landed, the answer was lost", []int{0, 410}, nil},
+		{"applied, response lost", []int{0, 410}, nil},
 		{"landed behind a proxy", []int{502, 410}, nil},
 		{"landed, the gateway gave up", []int{504, 410}, nil},
 		{"not applied, then gone", []int{503, 410}, ErrLeaseLost},
-		{"not applied, but before that unknown", []int{502, 503, 410}, nil},
+		{"not applied after an unknown outcome", []int{502, 503, 410}, nil},
 		{"gone at once", []int{410}, ErrLeaseLost},
 		{"too many, then gone", []int{429, 410}, ErrLeaseLost},
 		{"unknown, then another refusal", []int{502, 404}, ErrNotFound},
@@ -47,7 +47,7 @@ func TestAckRetry(t *testing.T) {
 		})
 	}
 	virtual(t, oneNode, Options{}, statuses(0, 410), func(t *testing.T, c *Client, _ *transport) {
-		require.ErrorIs(t, c.Extend(t.Context(), "t", "0:0:1"), ErrLeaseLost, "an extension that landed leaves the lease alive")
+		require.ErrorIs(t, c.Extend(t.Context(), "t", "0:0:1"), ErrLeaseLost, "an applied extend keeps the lease alive")
 	})
 	virtual(t, oneNode, Options{}, statuses(0, 404), func(t *testing.T, c *Client, _ *transport) {
 		require.NoError(t, c.DeleteTopic(t.Context(), "t"))

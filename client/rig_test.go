@@ -18,7 +18,7 @@ import (
 type transport struct {
 	mu       sync.Mutex
 	requests []request
-	answer   func(request) reply
+	respond  func(request) reply
 }
 
 // request is a request as received by a node.
@@ -51,7 +51,7 @@ func (tr *transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	tr.mu.Lock()
 	tr.requests = append(tr.requests, q)
 	tr.mu.Unlock()
-	a := tr.answer(q)
+	a := tr.respond(q)
 	select {
 	case <-time.After(a.after):
 	case <-r.Context().Done():
@@ -85,11 +85,11 @@ func (tr *transport) count(part string) (n int) {
 }
 
 // virtual runs a test in virtual time with a client for the given nodes.
-func virtual(t *testing.T, nodes string, o Options, answer func(request) reply, test func(*testing.T, *Client, *transport)) {
+func virtual(t *testing.T, nodes string, o Options, respond func(request) reply, test func(*testing.T, *Client, *transport)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		epoch = time.Now()
-		tr := &transport{answer: answer}
+		tr := &transport{respond: respond}
 		o.HTTP = &http.Client{Transport: tr, CheckRedirect: noRedirect}
 		c, err := New(nodes, o)
 		require.NoError(t, err)

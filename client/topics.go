@@ -78,8 +78,8 @@ type PartitionStats struct {
 	Owner         string `json:"owner_node,omitempty"`
 	Status        string `json:"status"` // "ok" or "owner_unavailable"
 	Liveness      string `json:"owner_liveness,omitempty"`
-	// Parked is the number of accepted messages spilled while the partition is unavailable.
-	Parked   int64 `json:"parked_messages,omitempty"`
+	// Spilled is the number of accepted messages spilled while the partition is unavailable.
+	Spilled  int64 `json:"parked_messages,omitempty"`
 	*Backlog       // nil if unknown
 }
 

@@ -22,14 +22,14 @@ type broker struct {
 	nacked   map[string]int
 	extended map[string][]time.Duration
 	lost     map[string]bool // handles whose lease is gone
-	most     int             // largest batch requested
+	peak     int             // largest batch requested
 }
 
 func newBroker(messages int) *broker {
 	return &broker{messages: messages, acked: map[string]int{}, nacked: map[string]int{}, extended: map[string][]time.Duration{}, lost: map[string]bool{}}
 }
 
-func (b *broker) answer(q request) reply {
+func (b *broker) respond(q request) reply {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	values, _ := url.ParseQuery(q.query)
@@ -37,7 +37,7 @@ func (b *broker) answer(q request) reply {
 	case strings.HasSuffix(q.path, "/consume"):
 		var limit int
 		fmt.Sscan(values.Get("max"), &limit)
-		b.most = max(b.most, limit)
+		b.peak = max(b.peak, limit)
 		var out []string
 		for ; len(out) < limit && b.next < b.messages; b.next++ {
 			out = append(out, fmt.Sprintf(`{"topic":"t","partition":0,"offset":%d,"payload":{},"receipt_handle":"0:%d:1"}`, b.next, b.next))
@@ -68,14 +68,14 @@ func (b *broker) answer(q request) reply {
 // goroutines.
 func TestWork(t *testing.T) {
 	b := newBroker(500)
-	virtual(t, oneNode, Options{}, b.answer, func(t *testing.T, c *Client, tr *transport) {
+	virtual(t, oneNode, Options{}, b.respond, func(t *testing.T, c *Client, tr *transport) {
 		ctx, stop := context.WithCancel(t.Context())
 		var mu sync.Mutex
-		seen, now, most := map[int64]int{}, 0, 0
+		seen, now, peak := map[int64]int{}, 0, 0
 		err := c.Work(ctx, "t", WorkOptions{Workers: 7}, func(_ context.Context, m *Message) error {
 			mu.Lock()
 			now++
-			most = max(most, now)
+			peak = max(peak, now)
 			mu.Unlock()
 			time.Sleep(time.Duration(m.Offset%13) * time.Millisecond)
 			mu.Lock()
@@ -89,8 +89,8 @@ func TestWork(t *testing.T) {
 		require.NoError(t, err)
 		require.Len(t, seen, 500)
 		require.Len(t, b.acked, 500)
-		require.Equal(t, 7, most)
-		require.Equal(t, 7, b.most)
+		require.Equal(t, 7, peak)
+		require.Equal(t, 7, b.peak)
 		require.Empty(t, b.nacked)
 		require.Equal(t, "GET /v1/topics/t", tr.paths()[0], "the visibility timeout is asked for")
 	})
@@ -99,7 +99,7 @@ func TestWork(t *testing.T) {
 // A lease is renewed every third of the visibility timeout, but only while its handler is running.
 func TestWorkRenews(t *testing.T) {
 	b := newBroker(1)
-	virtual(t, oneNode, Options{}, b.answer, func(t *testing.T, c *Client, _ *transport) {
+	virtual(t, oneNode, Options{}, b.respond, func(t *testing.T, c *Client, _ *transport) {
 		ctx, stop := context.WithCancel(t.Context())
 		require.NoError(t, c.Work(ctx, "t", WorkOptions{Visibility: 30 * time.Second, Drain: time.Hour}, func(context.Context, *Message) error {
 			stop()
@@ -115,7 +115,7 @@ func TestWorkRenews(t *testing.T) {
 // nor acks the message.
 func TestWorkStopsAtALostLease(t *testing.T) {
 	b := newBroker(1)
-	virtual(t, oneNode, Options{}, b.answer, func(t *testing.T, c *Client, tr *transport) {
+	virtual(t, oneNode, Options{}, b.respond, func(t *testing.T, c *Client, tr *transport) {
 		ctx, stop := context.WithCancel(t.Context())
 		var cause error
 		var reports []error
@@ -133,7 +133,7 @@ func TestWorkStopsAtALostLease(t *testing.T) {
 		require.ErrorIs(t, cause, ErrLeaseLost)
 		require.Len(t, reports, 1)
 		require.ErrorIs(t, reports[0], ErrLeaseLost)
-		require.Equal(t, 1, tr.count("/ack"), "one renewal that was refused, nothing after it")
+		require.Equal(t, 1, tr.count("/ack"), "no renewals after a rejected one")
 		require.Equal(t, 70*time.Second, time.Since(epoch))
 	})
 }
@@ -142,13 +142,13 @@ func TestWorkStopsAtALostLease(t *testing.T) {
 // considers the lease lost.
 func TestWorkRenewalTimesOut(t *testing.T) {
 	b := newBroker(1)
-	answer := func(q request) reply {
+	respond := func(q request) reply {
 		if strings.HasSuffix(q.path, "/ack") {
 			return reply{status: 503, body: `{"error":"x"}`}
 		}
-		return b.answer(q)
+		return b.respond(q)
 	}
-	virtual(t, oneNode, Options{}, answer, func(t *testing.T, c *Client, _ *transport) {
+	virtual(t, oneNode, Options{}, respond, func(t *testing.T, c *Client, _ *transport) {
 		ctx, stop := context.WithCancel(t.Context())
 		var lost time.Duration
 		require.NoError(t, c.Work(ctx, "t", WorkOptions{Visibility: 30 * time.Second}, func(ctx context.Context, _ *Message) error {
@@ -164,7 +164,7 @@ func TestWorkRenewalTimesOut(t *testing.T) {
 // When a handler fails, its message is nacked and the error reported. ErrNack is not reported.
 func TestWorkNacks(t *testing.T) {
 	b := newBroker(2)
-	virtual(t, oneNode, Options{}, b.answer, func(t *testing.T, c *Client, _ *transport) {
+	virtual(t, oneNode, Options{}, b.respond, func(t *testing.T, c *Client, _ *transport) {
 		ctx, stop := context.WithCancel(t.Context())
 		broken := errors.New("broken")
 		var reports []error
@@ -186,7 +186,7 @@ func TestWorkNacks(t *testing.T) {
 // On shutdown, running handlers get the drain period before their context is cancelled.
 func TestWorkDrains(t *testing.T) {
 	b := newBroker(2)
-	virtual(t, oneNode, Options{}, b.answer, func(t *testing.T, c *Client, _ *transport) {
+	virtual(t, oneNode, Options{}, b.respond, func(t *testing.T, c *Client, _ *transport) {
 		ctx, stop := context.WithTimeout(t.Context(), time.Second)
 		defer stop()
 		require.NoError(t, c.Work(ctx, "t", WorkOptions{Drain: 5 * time.Second}, func(ctx context.Context, m *Message) error {
@@ -206,13 +206,13 @@ func TestWorkDrains(t *testing.T) {
 // Work survives a temporary outage, and returns when the server rejects it.
 func TestWorkSurvivesOutage(t *testing.T) {
 	b := newBroker(1)
-	answer := func(q request) reply {
+	respond := func(q request) reply {
 		if time.Since(epoch) < time.Minute {
 			return reply{status: 503}
 		}
-		return b.answer(q)
+		return b.respond(q)
 	}
-	virtual(t, oneNode, Options{}, answer, func(t *testing.T, c *Client, tr *transport) {
+	virtual(t, oneNode, Options{}, respond, func(t *testing.T, c *Client, tr *transport) {
 		ctx, stop := context.WithCancel(t.Context())
 		reports := 0
 		require.NoError(t, c.Work(ctx, "t", WorkOptions{Visibility: time.Second, Report: func(error) { reports++ }}, func(context.Context, *Message) error {

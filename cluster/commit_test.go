@@ -25,8 +25,8 @@ type commitScenario struct {
 }
 
 func withCommits(t *testing.T, partitions int, scenario func(s commitScenario)) {
-	roomy := func(_ *simcluster.Member, o *node.Options) { o.Engine.DispatchBytes = 8 * wire.MaxBody }
-	simcluster.Run(t, simcluster.Config{Options: roomy}, func(c *simcluster.Cluster) {
+	largeBuffer := func(_ *simcluster.Member, o *node.Options) { o.Engine.DispatchBytes = 8 * wire.MaxBody }
+	simcluster.Run(t, simcluster.Config{Options: largeBuffer}, func(c *simcluster.Cluster) {
 		topic := c.Leader().Create(engine.TopicSpec{Name: "t", Partitions: partitions})
 		owner := c.Owner("t", 0)
 		scenario(commitScenario{c, topic, owner, c.Others(owner, c.Leader())[0]})

@@ -9,7 +9,7 @@ import (
 )
 
 func TestHeartbeatRacesTheDeadMark(t *testing.T) {
-	p := liveness{lastSeen: 1, condemned: true}
+	p := liveness{lastSeen: 1, markingDead: true}
 	require.ErrorIs(t, p.onHeartbeat(wire.Heartbeat{}, 2), errMarkingDead)
 	require.EqualValues(t, 1, p.lastSeen)
 }

@@ -23,7 +23,7 @@ func awaitDead(c *simcluster.Cluster, m *simcluster.Member) time.Duration {
 	return c.Await("the dead mark", time.Minute, func() bool { return memberRecord(c, m).Dead })
 }
 
-func isSure(m *simcluster.Member) (sure bool) {
+func leaseValid(m *simcluster.Member) (sure bool) {
 	m.Do(func(n *node.Node) { sure = n.MembershipValid() })
 	return sure
 }
@@ -42,10 +42,10 @@ func TestDeadMark(t *testing.T) {
 		require.Empty(t, simcluster.EventsOf[cluster.VerdictRefused](c.Leader()))
 
 		c.World.Net().Isolate(m.ID)
-		unsure := c.Await("doubt", time.Minute, func() bool { return !isSure(m) })
+		expired := c.Await("doubt", time.Minute, func() bool { return !leaseValid(m) })
 		later := awaitDead(c, m)
-		require.Greater(t, later, 4*time.Second, "a member is unsure before it is marked")
-		require.InDelta(t, 28, (unsure + later).Seconds(), 3.5)
+		require.Greater(t, later, 4*time.Second, "the membership lease expires before the dead mark")
+		require.InDelta(t, 28, (expired + later).Seconds(), 3.5)
 
 		c.World.Net().Heal()
 		m.AwaitReady()
@@ -131,18 +131,18 @@ func TestReportsForOperators(t *testing.T) {
 		asked.Machine.JumpWall(time.Hour)
 		down.Stop()
 		c.Sleep(5 * time.Second)
-		survey := func() (s cluster.TopicStats) {
+		topicStats := func() (s cluster.TopicStats) {
 			asked.Do(func(n *node.Node) { s, _ = n.TopicStats("a", engine.AnyPartition) })
 			return s
 		}
-		parts := survey().Partitions
+		parts := topicStats().Partitions
 		require.EqualValues(t, 1, parts[1].Unsettled())
 		require.InDelta(t, 5000, parts[1].OldestAgeMs, 2000)
 		require.Equal(t, cluster.OwnerUnreachable, parts[2].Missing)
 
 		awaitDead(c, down)
 		c.Sleep(time.Second)
-		require.Equal(t, cluster.OwnerDead, survey().Partitions[2].Missing)
+		require.Equal(t, cluster.OwnerDead, topicStats().Partitions[2].Missing)
 		var views []cluster.MemberView
 		asked.Do(func(n *node.Node) { views = n.AskMembers(true) })
 		require.Len(t, views, 3)

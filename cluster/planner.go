@@ -235,17 +235,17 @@ func (p *planner) drain() (change metastore.Change, retry bool) {
 			continue
 		}
 		to, failures := p.bestTarget(at), 0
-		doomed := p.avoids(to, at)
+		avoided := p.avoids(to, at)
 		for _, m := range p.receivers {
 			h := p.history(at, m.ID)
 			failures += h.failures
-			doomed = doomed || h.Code == SourceFailing && p.now < h.retryAt
+			avoided = avoided || h.Code == SourceFailing && p.now < h.retryAt
 		}
 		cost := []int{
-			rank(doomed), failures, rank(!p.hasPartialCopy(to, at)), p.topicFailures[at.Topic],
+			rank(avoided), failures, rank(!p.hasPartialCopy(to, at)), p.topicFailures[at.Topic],
 		}
 		if least == nil || slices.Compare(cost, least) < 0 {
-			least, change, retry = cost, metastore.SetTarget(at, to), doomed
+			least, change, retry = cost, metastore.SetTarget(at, to), avoided
 		}
 	}
 	return change, retry

@@ -58,7 +58,7 @@ func TestPlannerSettles(t *testing.T) {
 
 func requireSettled(t *rapid.T, before, after *metastore.State) {
 	p := newPlanner(after, &moveTracker{})
-	most := p.weight[p.receivers[len(p.receivers)-1].ID]
+	heaviest := p.weight[p.receivers[len(p.receivers)-1].ID]
 	for _, m := range before.Members() {
 		require.False(t, p.member(m.ID).Filling)
 		switch {
@@ -67,7 +67,7 @@ func requireSettled(t *rapid.T, before, after *metastore.State) {
 		case m.Draining:
 			require.Zero(t, p.weight[m.ID])
 		case m.Filling:
-			require.GreaterOrEqual(t, p.weight[m.ID], most-1)
+			require.GreaterOrEqual(t, p.weight[m.ID], heaviest-1)
 		}
 	}
 }

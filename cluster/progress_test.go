@@ -77,9 +77,9 @@ func TestDecommissionFindsTheTargetWithRoom(t *testing.T) {
 			require.Equal(t, []string{cluster.TargetFull}, blockers(c, source))
 		}
 		require.NotEmpty(t, simcluster.EventsOf[cluster.StuckMove](c.Leader()))
-		roomy := c.Others(source, c.Member(c.Quorum.State().Assignments("a")[0].Target))[0]
-		roomy.Machine.Disk().SetCapacity(1 << 30)
-		c.Await("the move", 10*time.Second, func() bool { return c.Owner("a", 0) == roomy })
+		largeBuffer := c.Others(source, c.Member(c.Quorum.State().Assignments("a")[0].Target))[0]
+		largeBuffer.Machine.Disk().SetCapacity(1 << 30)
+		c.Await("the move", 10*time.Second, func() bool { return c.Owner("a", 0) == largeBuffer })
 		awaitServers(c, 3)
 	})
 }

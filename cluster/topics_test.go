@@ -71,12 +71,12 @@ func TestDeleteWaitsForAllMembers(t *testing.T) {
 			}
 			require.NoError(t, deleteAt(c.Leader(), "a"))
 			require.True(t, memberRecord(c, away).Dead)
-			require.False(t, isSure(away))
+			require.False(t, leaseValid(away))
 		})
 	}
 }
 
-func TestStopEndsTheWaitOfADelete(t *testing.T) {
+func TestStopInterruptsDelete(t *testing.T) {
 	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
 		leader := c.Leader()
 		leader.Create(engine.TopicSpec{Name: "a"})
@@ -101,7 +101,7 @@ func TestCreateWaitsForTheDeleteBeforeIt(t *testing.T) {
 
 		leader.Go(func(n *node.Node) { _, _ = n.CreateTopic(engine.TopicSpec{Name: "a"}) })
 		c.Await("the topic", cluster.EndWait, func() bool { return c.Quorum.State().Topics() == 2 })
-		require.False(t, isSure(away))
+		require.False(t, leaseValid(away))
 		away.Produce("a", 0, "accepted for the old topic")
 		c.World.Net().Heal()
 		c.Await("the message in the new topic", time.Minute, func() bool {

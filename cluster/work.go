@@ -8,8 +8,8 @@ import (
 
 // Work is the part of a node's status that package move provides. Operators see its JSON.
 type Work struct {
-	Moves  []MoveProgress // inbound moves
-	Asides []QuarantinedCopy
+	Moves       []MoveProgress    // inbound moves
+	Quarantined []QuarantinedCopy `json:"Asides"`
 	// Owes is set while an old copy may hold records that must be reingested.
 	Owes      bool
 	OwesError string // the last reingest failure, if any
@@ -51,7 +51,7 @@ type QuarantinedCopy struct {
 
 // QuarantinedBytes returns the total size of the quarantined copies.
 func (w Work) QuarantinedBytes() (sum int64) {
-	for _, a := range w.Asides {
+	for _, a := range w.Quarantined {
 		sum += a.Bytes
 	}
 	return sum

@@ -42,7 +42,7 @@ func TestOptions(t *testing.T) {
 		State: func(Key, []int64) (s State, id uint64, ok bool) { return }}
 	require.NoError(t, good.withDefaults().validate())
 	require.Equal(t, time.Second, good.withDefaults().Interval)
-	for _, spoil := range []func(o *Options){
+	for _, corrupt := range []func(o *Options){
 		func(o *Options) { o.Interval = 9 * time.Millisecond },
 		func(o *Options) { o.Interval = time.Minute + 1 },
 		func(o *Options) { o.Interval = -1 },
@@ -54,7 +54,7 @@ func TestOptions(t *testing.T) {
 		func(o *Options) { o.State = nil },
 	} {
 		bad := good
-		spoil(&bad)
+		corrupt(&bad)
 		_, err := Start(env.OS(), bad)
 		require.Error(t, err)
 	}
@@ -252,7 +252,7 @@ func TestFailedWriteout(t *testing.T) {
 		r.ops = nil
 		r.tick()
 		w, ok := last[WindowWritten](r)
-		require.True(t, ok, "nobody acked, but the window is written")
+		require.True(t, ok, "the window is written even without acks")
 		require.Equal(t, 1-anchor, w.Slot)
 		require.Equal(t, int64(1), w.Committed)
 		require.Equal(t, 1-anchor, r.c.schedule.files[k].anchor, "and written out at once, whatever the turn")
@@ -262,7 +262,7 @@ func TestFailedWriteout(t *testing.T) {
 
 // COM-21, COM-22, COM-61, MOV-06: a file copied by a move has only slot 0. The prime extends the
 // file, anchors on that slot, and continues from its sequence number.
-func TestPrimeOfAMovesCopy(t *testing.T) {
+func TestPrimeMovedCopy(t *testing.T) {
 	r := newRig(t, 1, nil)
 	k := part0(0)
 	rec := encode(record{identity: 1, seq: 40, state: State{Committed: 6, Ahead: []int64{9}}})
@@ -447,7 +447,7 @@ func TestOffsetFile(t *testing.T) {
 	at := map[Key][]env.Instant{}
 	for _, l := range all[OffsetFileWritten](r) {
 		require.NoError(t, l.Err)
-		require.Equal(t, l.Key == quiet, l.Created, "the one that exists is written in place")
+		require.Equal(t, l.Key == quiet, l.Created, "an existing file is written in place")
 		at[l.Key] = append(at[l.Key], l.End)
 	}
 	require.Len(t, at[busy], 3)
@@ -580,7 +580,7 @@ func TestClose(t *testing.T) {
 }
 
 // COM-31: Close's error names the partitions that are not durable.
-func TestCloseThatFails(t *testing.T) {
+func TestCloseFailure(t *testing.T) {
 	r := newRig(t, 3, nil)
 	for i := range 3 {
 		r.ack(part0(i), 0)
@@ -690,15 +690,15 @@ func TestDescriptors(t *testing.T) {
 func TestEvictionAtRandom(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	r := newRig(t, 12, func(o *Options) { o.MaxOpen = 3 })
-	tell := r.c.o.Event
+	emit := r.c.o.Event
 	r.c.o.Event = func(v Event) {
-		tell(v)
+		emit(v)
 		if e, ok := v.(Evicted); ok {
 			p := r.c.schedule.files[e.Key]
 			require.True(t, p.idle(), "evicted although not durable")
 			for _, q := range r.c.schedule.files {
 				if q.handle != nil && q.idle() && q.key != r.c.current.key {
-					require.Greater(t, q.lastWrite, p.lastWrite, "another one was written longer ago")
+					require.Greater(t, q.lastWrite, p.lastWrite, "another partition has waited longer")
 				}
 			}
 		}
@@ -713,7 +713,7 @@ func TestEvictionAtRandom(t *testing.T) {
 			r.tick()
 		}
 		require.LessOrEqual(t, r.c.schedule.open, 3)
-		require.LessOrEqual(t, len(r.c.schedule.evictions.entries), 2*3+minEvictions+1, "what does not stand is swept out")
+		require.LessOrEqual(t, len(r.c.schedule.evictions.entries), 2*3+minEvictions+1, "stale entries are swept")
 		n := 0
 		for _, p := range r.c.schedule.files {
 			if p.handle != nil {
@@ -769,7 +769,7 @@ func TestReopenIsRefused(t *testing.T) {
 		for _, op := range r.log() {
 			require.NotContains(t, op, "p0", "%s: no level either", c.name)
 		}
-		require.Len(t, all[Abandoned](r), 1, "%s: told once", c.name)
+		require.Len(t, all[Abandoned](r), 1, "%s: reported once", c.name)
 	}
 }
 
@@ -812,7 +812,7 @@ func TestReopenedIsConfirmedOnce(t *testing.T) {
 }
 
 // COM-48: an ordinary error forces another identity check, even right after a reopen.
-func TestReopenedAndFailedIsCheckedAgain(t *testing.T) {
+func TestFailedReopenIsRechecked(t *testing.T) {
 	r := newRig(t, 2, func(o *Options) { o.MaxOpen = 1 })
 	k := part0(0)
 	for _, p := range []int{0, 1} {
@@ -1233,11 +1233,11 @@ func TestResync(t *testing.T) {
 			}
 			r.c.Resync(part0(i))
 		}
-		most := 0
+		peak := 0
 		for range 10 {
-			most = max(most, r.tick().Primed)
+			peak = max(peak, r.tick().Primed)
 		}
-		require.Less(t, most, 8, "they do not come as one burst")
+		require.Less(t, peak, 8, "they are not issued in one burst")
 		for i := range 20 {
 			require.Equal(t, State{Committed: 0, Ahead: []int64{2}}, r.recovered(part0(i)))
 			r.durable(part0(i), 0, 2)

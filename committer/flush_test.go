@@ -244,7 +244,7 @@ func TestFailedFlushFailsItsDevice(t *testing.T) {
 	d.broken[1] = false
 	r.events = nil
 	r.tick()
-	require.Len(t, all[WindowWritten](r), 2, "both windows again, though nobody acked")
+	require.Len(t, all[WindowWritten](r), 2, "both windows are rewritten without new acks")
 	for i := range 4 {
 		r.durable(part0(i), 1)
 	}
@@ -344,7 +344,7 @@ func TestTwoDrives(t *testing.T) {
 			})
 			for i := range partitions {
 				got := settledIn(r.seed(part0(i)).State)
-				require.NoError(rt, covers(acked[i], got), "partition %d recovered what nobody acked", i)
+				require.NoError(rt, covers(acked[i], got), "partition %d recovered an offset that was never acked", i)
 				require.NoError(rt, covers(got, durable[i]), "partition %d", i)
 				r.c.Resync(part0(i))
 			}

@@ -97,5 +97,5 @@ func TestDirectoryChangesHoldNamingLock(t *testing.T) {
 	r.ack(k, 0)
 	r.ticks(320)
 	require.Equal(t, 2+3, checked, "of the prime, and of the level")
-	require.True(t, turn.TryLock(), "it is given back")
+	require.True(t, turn.TryLock(), "it is released")
 }

@@ -110,12 +110,12 @@ func (u *harness) path(k Key) string { return fmt.Sprintf("t/p%d", k.Partition) 
 
 // run restarts the process repeatedly, ending each run with a crash, a power loss or a Close.
 func (u *harness) run() error {
-	u.w.Go("story", func() {
+	u.w.Go("script", func() {
 		unclean := false
 		for range 3 + u.w.Choose(5) {
-			life := u.m.Boot(func(e *env.Env) { u.live(e, unclean) })
+			proc := u.m.Boot(func(e *env.Env) { u.live(e, unclean) })
 			u.w.Env().Sleep(u.w.Duration(0, 4*u.options.Interval) + 50*time.Millisecond)
-			unclean = u.end(life)
+			unclean = u.end(proc)
 		}
 		u.w.Stop()
 	})
@@ -123,7 +123,7 @@ func (u *harness) run() error {
 }
 
 // end stops a process and reports whether the stop was unclean.
-func (u *harness) end(life *sim.Process) bool {
+func (u *harness) end(proc *sim.Process) bool {
 	kind := u.w.Choose(3)
 	if kind == 2 && u.c == nil {
 		kind = 0 // it is still starting
@@ -149,7 +149,7 @@ func (u *harness) end(life *sim.Process) bool {
 			quiet = quiet && l.exact && !l.busy
 		}
 		var err error
-		if life.Call("close", env.Forever, func() { err = u.c.Close() }) != sim.Done {
+		if proc.Call("close", env.Forever, func() { err = u.c.Close() }) != sim.Done {
 			u.failf("close did not end")
 		}
 		if err != nil && !u.faulty && quiet {
@@ -409,10 +409,10 @@ func TestSimulation(t *testing.T) {
 			}
 			require.Empty(t, u.failures, "seed %d, faulty %v", seed, faulty)
 		}
-		t.Logf("faulty %v: %d process crashes, %d losses of power, %d closes, %d forgets, %d acks came back, events %v",
+		t.Logf("faulty %v: %d process crashes, %d power losses, %d closes, %d forgets, %d acks undone, events %v",
 			faulty, crashes[0], crashes[1], crashes[2], forgets, lost, seen)
 		if testsize.AtLeast(testsize.Long) {
-			require.Positive(t, lost, "crashes that lose nothing prove nothing")
+			require.Positive(t, lost, "no crash lost anything, so the test is vacuous")
 			require.Positive(t, seen["one-off"])
 			require.Positive(t, seen["evicted"])
 		}
@@ -454,8 +454,8 @@ func TestRedeliveryBounds(t *testing.T) {
 		}
 		lost += u.lostAcks
 	})
-	t.Logf("%d process crashes, %d losses of power, %d closes, %d acks came back", crashes[0], crashes[1], crashes[2], lost)
-	require.Positive(t, lost, "crashes that lose nothing prove nothing")
+	t.Logf("%d process crashes, %d power losses, %d closes, %d acks undone", crashes[0], crashes[1], crashes[2], lost)
+	require.Positive(t, lost, "no crash lost anything, so the test is vacuous")
 	for _, n := range crashes {
 		require.Greater(t, n, 20)
 	}
@@ -554,16 +554,16 @@ func TestOneWriteoutAtATime(t *testing.T) {
 	})
 	require.NoError(t, w.Run(time.Hour))
 	require.Greater(t, written, 60)
-	require.Equal(t, 1, under.most)
+	require.Equal(t, 1, under.peak)
 }
 
 // counter tracks the current, peak and total number of operations.
-type counter struct{ now, most, all int }
+type counter struct{ now, peak, all int }
 
 func (c *counter) begin() {
 	c.now++
 	c.all++
-	c.most = max(c.most, c.now)
+	c.peak = max(c.peak, c.now)
 }
 
 func (c *counter) end() { c.now-- }

@@ -272,7 +272,7 @@ func TestChooseSlots(t *testing.T) {
 	var corrupt *CorruptError
 	require.ErrorAs(t, s.Slot[1].Err, &corrupt)
 	require.Equal(t, int64(slotSize), corrupt.Offset)
-	require.Equal(t, uint64(9), s.Slot[1].Sequence, "inspection still sees what the foreigner holds")
+	require.Equal(t, uint64(9), s.Slot[1].Sequence, "inspection still sees the foreign directory's contents")
 	require.Contains(t, chooseSlots(file(slot(1, 4, 40), slot(1, 5, 50)), 1).Slot[0].Lost, "4 is below 5")
 }
 

@@ -32,7 +32,7 @@ func TestHeldRecordsBackOff(t *testing.T) {
 			_, err = e.wal.Append(record.AppendProduce(nil, record.Produce{Topic: "t", Incarnation: info.ID, Partition: 2, Payload: []byte("early")}))
 			require.NoError(t, err)
 		})
-		l.sleep(parkAfter + 2*time.Second)
+		l.sleep(spillAfter + 2*time.Second)
 		more := idle() - without
 		require.Positive(t, more)
 		require.Less(t, more, int64(100), "steps of all tasks in ten seconds")

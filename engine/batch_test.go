@@ -312,7 +312,7 @@ func TestRefusedPartitionBlocksNoOthers(t *testing.T) {
 				require.NoError(t, e.Produce(Message{Topic: "t", Partition: Pin(1), Payload: []byte("x")}))
 				d, err = e.Consume(&ConsumeRequest{Topic: "t", Wait: 5 * time.Second})
 				require.NoError(t, err)
-				require.EqualValues(t, 1, d.Partition, "who waits sees that it is mended")
+				require.EqualValues(t, 1, d.Partition, "a waiting consumer sees the repair")
 				require.Equal(t, 1, count[event.PartitionServed](l))
 			})
 		})

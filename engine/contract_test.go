@@ -118,7 +118,9 @@ func TestCopiesAreIndependent(t *testing.T) {
 		require.EqualValues(t, []int64{0, 1}, []int64{copies[0].Offset, copies[1].Offset})
 		require.NotEqual(t, copies[0].Handle.Nonce, copies[1].Handle.Nonce)
 		require.NoError(t, l.ack(copies[1]))
-		l.call(func(e *Engine) { require.NoError(t, e.Extend("t", copies[0].Handle), "the ack of one settles one") })
+		l.call(func(e *Engine) {
+			require.NoError(t, e.Extend("t", copies[0].Handle), "an ack settles only its own message")
+		})
 		require.NoError(t, l.ack(copies[0]))
 		require.ErrorIs(t, l.ack(copies[1]), ErrLeaseGone)
 	})
@@ -129,16 +131,16 @@ func TestCopiesAreIndependent(t *testing.T) {
 func TestProduceWithoutResponse(t *testing.T) {
 	copies := map[int]bool{}
 	for n := 1; ; n++ {
-		struck := false
+		injected := false
 		inWorld(t, func(l *lab) {
 			l.mustBoot()
 			l.topic(one(0))
 			l.m.ArmCrash(sim.ProcessCrash, n)
-			answered := l.proc.Call("produce", env.Forever, func() {
+			responded := l.proc.Call("produce", env.Forever, func() {
 				require.NoError(t, l.engine.Produce(Message{Topic: "t", Partition: Pin(0), Payload: []byte("m")}))
 			}) == sim.Done
-			struck = !answered
-			if !struck {
+			injected = !responded
+			if !injected {
 				return
 			}
 			l.mustBoot()
@@ -150,7 +152,7 @@ func TestProduceWithoutResponse(t *testing.T) {
 			}
 			copies[len(got)] = true
 		})
-		if !struck {
+		if !injected {
 			break
 		}
 	}
@@ -164,7 +166,7 @@ func TestBatchWithoutResponse(t *testing.T) {
 	parts := map[int]int{}
 	for seed := range uint64(8) {
 		for n := 1; ; n++ {
-			struck := false
+			injected := false
 			inSeed(t, seed<<32+uint64(n), func(l *lab) {
 				l.mustBoot()
 				l.topic(one(0))
@@ -177,8 +179,8 @@ func TestBatchWithoutResponse(t *testing.T) {
 					batch = append(batch, Message{Partition: Pin(0), Payload: []byte(payload)})
 				}
 				l.m.ArmCrash(sim.PowerFailure, n)
-				struck = l.proc.Call("produce", env.Forever, func() { require.NoError(t, l.engine.ProduceBatch("t", batch)) }) != sim.Done
-				if !struck {
+				injected = l.proc.Call("produce", env.Forever, func() { require.NoError(t, l.engine.ProduceBatch("t", batch)) }) != sim.Done
+				if !injected {
 					return
 				}
 				l.mustBoot()
@@ -190,7 +192,7 @@ func TestBatchWithoutResponse(t *testing.T) {
 				}
 				parts[len(got)]++
 			})
-			if !struck {
+			if !injected {
 				break
 			}
 		}
@@ -282,7 +284,7 @@ func TestSlowHandler(t *testing.T) {
 		}
 		other := l.next()
 		require.Equal(t, slow.Offset, other.Offset)
-		require.Empty(t, l.unsettled(), "the lease that is extended is still held")
+		require.Empty(t, l.unsettled(), "the extended lease is still held")
 		require.ErrorIs(t, l.ack(slow), ErrLeaseGone)
 		require.NoError(t, l.ack(other))
 		require.NoError(t, l.ack(careful))
@@ -354,7 +356,7 @@ func TestCrashReorders(t *testing.T) {
 				crash(l.m) // within a tick of the ack
 				l.mustBoot()
 				l.sleep(100 * time.Millisecond)
-				require.Equal(t, a.Offset, l.next().Offset, "after b, and although its ack was answered")
+				require.Equal(t, a.Offset, l.next().Offset, "after b, although its ack succeeded")
 				require.EqualValues(t, 2, l.next().Offset)
 				require.Empty(t, l.unsettled())
 			})
@@ -390,7 +392,7 @@ func TestOnePump(t *testing.T) {
 		for i := range topics {
 			l.topic(TopicSpec{Name: fmt.Sprint("t", i), Partitions: 4})
 		}
-		require.EqualValues(t, topics, l.w.Stats().Tasks-before, "a task for each call, which the test makes")
+		require.EqualValues(t, topics, l.w.Stats().Tasks-before, "one task per call, started by the test")
 		before = l.w.Stats().Tasks
 		got := 0
 		for i := range consumers {
@@ -421,9 +423,9 @@ func TestPumpNeverBlocksOnWaiter(t *testing.T) {
 			dead.ready.Init(e.env)
 			require.True(t, e.topics["t"].waiting.Join(&dead.Entry, func() {}))
 		})
-		_, answer := l.waiting(AnyPartition, 20*time.Second)
+		_, result := l.waiting(AnyPartition, 20*time.Second)
 		l.produce("t", "a", "b", "c")
-		d, err := answer()
+		d, err := result()
 		require.NoError(t, err)
 		require.Equal(t, "b", string(d.Payload))
 		require.Equal(t, "c", string(l.mustConsume("t").Payload))
@@ -439,9 +441,9 @@ func TestBusyTopicsDoNotPump(t *testing.T) {
 		l.mustBoot()
 		l.topic(one(0))
 		const n = 50
-		_, answer := l.waiting(AnyPartition, 20*time.Second)
+		_, result := l.waiting(AnyPartition, 20*time.Second)
 		l.produce("t", "quiet")
-		_, err := answer()
+		_, err := result()
 		require.NoError(t, err)
 		require.Positive(t, count[event.PumpPass](l), "a quiet one does")
 		l.events = nil
@@ -473,7 +475,7 @@ func TestPumpCannotRead(t *testing.T) {
 		l.mustBoot() // nothing is cached
 		require.NoError(t, l.ack(l.mustConsume("t")))
 		before := l.mustConsume("t")
-		_, answer := l.waiting(AnyPartition, 20*time.Second)
+		_, result := l.waiting(AnyPartition, 20*time.Second)
 		var other *Delivery
 		served := l.start(func(e *Engine) {
 			var err error
@@ -482,7 +484,7 @@ func TestPumpCannotRead(t *testing.T) {
 		})
 		l.m.SetFaults(sim.FaultPlan{ReadEIO: 1_000_000, Only: only("p00000")})
 		require.NoError(t, l.ack(before)) // frees the cap: the pump takes the next one
-		_, err := answer()
+		_, err := result()
 		require.ErrorIs(t, err, syscall.EIO)
 		require.Equal(t, 1, count[event.LeaseEnded](l))
 		l.produce("u", "other")
@@ -495,7 +497,7 @@ func TestPumpCannotRead(t *testing.T) {
 
 // a corrupt offset above the frontier is skipped and counted again after a restart, because
 // the counter counts skips rather than offsets.
-func TestSkipsAreCountedAgain(t *testing.T) {
+func TestSkipsAreRecounted(t *testing.T) {
 	dir := corruptMiddle(t, one(time.Minute))
 	for range 2 {
 		var skipped []int64

@@ -92,7 +92,7 @@ func TestSpilledRecordCorrupted(t *testing.T) {
 			l.topic(TopicSpec{Name: "t", Partitions: 1})
 			l.hide("topics/t/p00000")
 			l.sendNumbered("t", 0, 0, 10)
-			l.sleep(2 * parkAfter)
+			l.sleep(2 * spillAfter)
 			dir := l.engine.Internals().SpillLogs()[0].Dir
 			rot(t, l, dir, "0005")
 			l.m.ClearFaults()

@@ -145,11 +145,11 @@ func (p *partition) checkEnd(dir vfs.Dir, hw int64) error {
 
 // markClean durably records that everything is on disk, along with the end of each log.
 func (e *Engine) markClean() error {
-	parked, err := e.dispatcher.SpillEnds()
+	spillEnds, err := e.dispatcher.SpillEnds()
 	if err != nil {
 		return err
 	}
-	m := statefile.CleanMark{WALNext: e.wal.Next(), Metastore: e.meta.Version(), SpillLogs: parked}
+	m := statefile.CleanMark{WALNext: e.wal.Next(), Metastore: e.meta.Version(), SpillLogs: spillEnds}
 	for _, t := range e.allTopics() {
 		for _, p := range t.partitions() {
 			p.queue.mu.Lock()

@@ -21,7 +21,7 @@ type TopicView struct {
 // PartitionView is the in-memory state of a partition.
 type PartitionView struct {
 	Partition int32
-	Elsewhere bool   // another node owns it; only Parked is known here
+	Elsewhere bool   // another node owns it; only Spilled is known here
 	Open      bool   // the log is open
 	Refused   string // why the partition cannot be served; empty if its last use succeeded
 
@@ -46,9 +46,9 @@ type PartitionView struct {
 	// necessarily synced.
 	Written bool
 
-	// Parked describes the spill log that holds messages while the partition is unavailable, or is
+	// Spilled describes the spill log that holds messages while the partition is unavailable, or is
 	// nil.
-	Parked *SpillLog
+	Spilled *SpillLog `json:"Parked"`
 }
 
 // Lag returns the number of messages above the frontier, settled or not, or 0 if unknown.
@@ -142,9 +142,9 @@ func (e *Engine) Describe(name string) (TopicView, error) {
 	for i, p := range parts {
 		v.Partitions[i] = p.view()
 	}
-	for _, parked := range e.Internals().SpillLogs() {
-		if p := int(parked.Partition); parked.Topic == name && parked.Incarnation == t.info.ID && p < len(parts) {
-			v.Partitions[p].Parked = &parked
+	for _, spill := range e.Internals().SpillLogs() {
+		if p := int(spill.Partition); spill.Topic == name && spill.Incarnation == t.info.ID && p < len(parts) {
+			v.Partitions[p].Spilled = &spill
 		}
 	}
 	return v, nil

@@ -56,7 +56,7 @@ func TestDescribe(t *testing.T) {
 	defer e.Close()
 	v, err = e.Describe("t")
 	require.NoError(t, err)
-	require.False(t, v.Partitions[1].LogKnown, "nobody has looked yet")
+	require.False(t, v.Partitions[1].LogKnown, "not loaded yet")
 	require.NoError(t, e.Internals().LoadStats("t", 1))
 	v, err = e.Describe("t")
 	require.NoError(t, err)
@@ -77,7 +77,7 @@ func TestDescribe(t *testing.T) {
 	require.NoError(t, e.Internals().LoadStats("t", 1))
 	v, err = e.Describe("t")
 	require.NoError(t, err)
-	require.True(t, v.Partitions[1].Open, "one that is used is not closed")
+	require.True(t, v.Partitions[1].Open, "an active partition stays open")
 	require.Equal(t, 1, v.Partitions[1].Leases)
 }
 

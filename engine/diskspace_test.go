@@ -122,7 +122,7 @@ func TestFullDiskAllowsFreeingSpace(t *testing.T) {
 		l.close()
 		require.NoError(t, l.boot(o))
 		d := l.mustConsume("t")
-		require.Equal(t, "b", string(d.Payload), "what was acked on the full disk stays away")
+		require.Equal(t, "b", string(d.Payload), "messages acked on the full disk are not redelivered")
 		require.NoError(t, l.ack(d))
 		empty()
 		l.sleep(3 * time.Second)
@@ -169,7 +169,7 @@ func TestNoSpaceIsNeverPermanent(t *testing.T) {
 			l.close()
 			require.NoError(t, l.boot(Options{}))
 			_, err := l.consume("t", 3*time.Second)
-			require.ErrorIs(t, err, ErrEmpty, "all that was acked stays away")
+			require.ErrorIs(t, err, ErrEmpty, "acked messages are not redelivered")
 		})
 	}
 }

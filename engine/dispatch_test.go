@@ -41,7 +41,7 @@ func (l *lab) sendTo(partition int32, n int) {
 
 // Constants of package dispatch that these tests depend on.
 const (
-	parkAfter     = dispatch.SpillAfter
+	spillAfter    = dispatch.SpillAfter
 	lookAhead     = 16 // windows read past the checkpoint
 	walRetry      = time.Second
 	emptyRetryMax = 10 * time.Second // between attempts to drain a spill log
@@ -94,7 +94,7 @@ func TestFailingDestination(t *testing.T) {
 		l.m.SetFaults(sim.FaultPlan{WriteEIO: 1_000_000, Only: only("p00000")})
 		l.sendTo(0, 20)
 		l.sendTo(1, 20)
-		l.sleep(parkAfter - 300*time.Millisecond)
+		l.sleep(spillAfter - 300*time.Millisecond)
 		require.Empty(t, l.dispatchedTo(0))
 		require.Len(t, l.dispatchedTo(1), 20)
 		failures := count[dispatch.DispatchFailed](l)
@@ -121,7 +121,7 @@ func TestLookAheadIsBounded(t *testing.T) {
 		l.m.SetFaults(sim.FaultPlan{WriteEIO: 1_000_000, Only: only("p00000")})
 		l.sendTo(0, 1)
 		l.sendTo(1, 200)
-		l.sleep(parkAfter / 2)
+		l.sleep(spillAfter / 2)
 		require.Len(t, l.dispatchedTo(1), lookAhead*4-1)
 		l.m.ClearFaults()
 		l.sleep(5 * time.Second)
@@ -179,7 +179,7 @@ func testHeldRecord(t *testing.T, parked bool) {
 		l.sendTo(0, 50)
 		l.sleep(3 * time.Second)
 		require.Len(t, l.dispatchedTo(0), 50)
-		require.Equal(t, 3, count[dispatch.RecordHeld](l), "once each, however often they are tried again")
+		require.Equal(t, 3, count[dispatch.RecordHeld](l), "once each, regardless of retries")
 		stored, _ := l.engine.wal.Checkpoint()
 		require.EqualValues(t, 1, stored)
 		if parked {
@@ -199,7 +199,7 @@ func testHeldRecord(t *testing.T, parked bool) {
 		stored, _ = l.engine.wal.Checkpoint()
 		require.EqualValues(t, 55, stored)
 		left := l.engine.Internals().SpillLogs()
-		require.Len(t, left, 1, "what nobody can read is never dropped")
+		require.Len(t, left, 1, "unreadable records are never dropped")
 		require.Equal(t, "ingress/parked/unreadable", left[0].Dir)
 		require.EqualValues(t, 1, left[0].Messages)
 	})
@@ -244,7 +244,7 @@ func TestPollingDispatcherWakesForWaiters(t *testing.T) {
 				for i := 0; i < 40 && !e.dispatcher.Polling(); i++ {
 					e.env.Sleep(time.Millisecond)
 				}
-				require.True(t, e.dispatcher.Polling(), "it hears: the test proves nothing")
+				require.True(t, e.dispatcher.Polling(), "it was notified, so the test is vacuous")
 				require.NoError(t, e.Produce(Message{Topic: "t", Partition: Pin(0), Payload: []byte("x")}))
 				require.NotEqual(t, e.wal.Next(), next(e), "it was read: the test proves nothing")
 				fn(e)
@@ -318,18 +318,18 @@ func TestGracefulStopRedeliversNothing(t *testing.T) {
 		}
 		send("busy", "first")
 		settle("first")
-		send("quiet", "nobody waits for it")
+		send("quiet", "it has no waiter")
 		send("busy", "second")
 		settle("second")
 		l.close()
 		l.mustBoot()
-		require.Less(t, l.engine.Internals().Ingress().Checkpoint, l.engine.Internals().Ingress().Next, "the message that nobody waits for was not dispatched")
+		require.Less(t, l.engine.Internals().Ingress().Checkpoint, l.engine.Internals().Ingress().Next, "the message without a waiter was not dispatched")
 		l.call(func(e *Engine) {
 			_, err := e.Consume(&ConsumeRequest{Topic: "busy", Wait: time.Second})
 			require.ErrorIs(t, err, ErrEmpty)
 			d, err := e.Consume(&ConsumeRequest{Topic: "quiet", Wait: time.Second})
 			require.NoError(t, err)
-			require.Equal(t, "nobody waits for it", string(d.Payload))
+			require.Equal(t, "it has no waiter", string(d.Payload))
 		})
 	})
 }

@@ -100,7 +100,7 @@ func TestPowerLoss(t *testing.T) {
 func TestCrashAtEveryOperation(t *testing.T) {
 	for _, kind := range []sim.CrashKind{sim.ProcessCrash, sim.PowerFailure} {
 		for n := 1; ; n++ {
-			struck := false
+			injected := false
 			inWorld(t, func(l *lab) {
 				l.mustBoot()
 				l.topic(one(0))
@@ -110,8 +110,8 @@ func TestCrashAtEveryOperation(t *testing.T) {
 					accepted = l.engine.Produce(Message{Topic: "t", Partition: Pin(0), Payload: []byte("m")}) == nil
 				})
 				l.proc.WaitUntil(l.w.Now().Add(100 * time.Millisecond)) // let it be dispatched
-				struck = !l.proc.Alive()
-				if !struck {
+				injected = !l.proc.Alive()
+				if !injected {
 					return
 				}
 				l.mustBoot()
@@ -121,7 +121,7 @@ func TestCrashAtEveryOperation(t *testing.T) {
 					require.Equal(t, "m", string(d.Payload))
 				}
 			})
-			if !struck {
+			if !injected {
 				require.Greater(t, n, 10, "the scenario has more operations than that")
 				break
 			}
@@ -133,7 +133,7 @@ func TestCrashAtEveryOperation(t *testing.T) {
 func TestCreateTopicCrashAtEveryOperation(t *testing.T) {
 	for _, kind := range []sim.CrashKind{sim.ProcessCrash, sim.PowerFailure} {
 		for n := 1; ; n++ {
-			struck := false
+			injected := false
 			inWorld(t, func(l *lab) {
 				l.mustBoot()
 				l.m.ArmCrash(kind, n)
@@ -142,9 +142,9 @@ func TestCreateTopicCrashAtEveryOperation(t *testing.T) {
 					_, err := l.engine.CreateTopic(one(0))
 					created = err == nil
 				})
-				struck = !l.proc.Alive()
+				injected = !l.proc.Alive()
 				l.m.Disarm()
-				if !struck {
+				if !injected {
 					return
 				}
 				l.mustBoot()
@@ -159,7 +159,7 @@ func TestCreateTopicCrashAtEveryOperation(t *testing.T) {
 				l.produce("t", "x")
 				require.Equal(t, "x", string(l.mustConsume("t").Payload))
 			})
-			if !struck {
+			if !injected {
 				require.Greater(t, n, 10)
 				break
 			}
@@ -221,7 +221,7 @@ func TestPartitionLogFails(t *testing.T) {
 		l.sleep(time.Second)
 		require.Greater(t, count[dispatch.DispatchFailed](l), 1)
 		_, err := l.consume("t", 0)
-		require.Error(t, err, "nothing is visible that is not durable")
+		require.Error(t, err, "only durable records are visible")
 		l.m.SetFaults(sim.FaultPlan{})
 		require.Equal(t, "a", string(l.mustConsume("t").Payload))
 	})

@@ -36,7 +36,7 @@ func inWorldWith(t *testing.T, config sim.MachineConfig, scenario func(l *lab)) 
 	w := sim.New(sim.Options{Seed: 1})
 	l := &lab{t: t, w: w}
 	l.m = w.Machine("n1", config)
-	w.Go("story", func() {
+	w.Go("script", func() {
 		scenario(l)
 		w.Stop()
 	})

@@ -98,7 +98,7 @@ func TestDeleteTopic(t *testing.T) {
 		l.produce("t", "new")
 		require.Equal(t, []string{"new"}, l.all("t"))
 		l.sleep(time.Second)
-		require.Equal(t, []string{"t"}, l.directories(), "what was set aside is removed")
+		require.Equal(t, []string{"t"}, l.directories(), "the quarantined directory is removed")
 	})
 }
 
@@ -145,16 +145,16 @@ func TestPurgeTopic(t *testing.T) {
 func crashAtEveryOp(t *testing.T, change func(e *Engine) error, prepare func(l *lab), verify func(l *lab, done bool)) {
 	for _, kind := range []sim.CrashKind{sim.ProcessCrash, sim.PowerFailure} {
 		for n := 1; ; n += testsize.Pick(7, 2, 1) {
-			struck := false
+			injected := false
 			inWorld(t, func(l *lab) {
 				l.mustBoot()
 				prepare(l)
 				l.m.ArmCrash(kind, n)
 				done := false
 				l.proc.Call("change", env.Forever, func() { done = change(l.engine) == nil })
-				struck = !l.proc.Alive()
+				injected = !l.proc.Alive()
 				l.m.Disarm()
-				if struck {
+				if injected {
 					l.mustBoot()
 				}
 				verify(l, done)
@@ -166,7 +166,7 @@ func crashAtEveryOp(t *testing.T, change func(e *Engine) error, prepare func(l *
 					require.NotContains(t, name, "-", "a directory was left behind by a crash at operation %d", n)
 				}
 			})
-			if !struck {
+			if !injected {
 				require.Greater(t, n, 5)
 				break
 			}
@@ -185,9 +185,9 @@ func TestDeleteTopicCrashAtEveryOperation(t *testing.T) {
 		func(l *lab, done bool) {
 			var exists bool
 			l.call(func(e *Engine) { exists = len(e.Topics("", 0)) == 1 })
-			require.False(l.t, done && exists, "a deletion that was answered is durable")
+			require.False(l.t, done && exists, "an acknowledged deletion is durable")
 			if exists {
-				require.Contains(l.t, l.all("t"), "b", "a deletion that did not happen deleted nothing")
+				require.Contains(l.t, l.all("t"), "b", "a failed deletion removes nothing")
 				l.delete("t")
 			}
 			l.topic(one(0))
@@ -355,7 +355,7 @@ func TestAlterTopicWakes(t *testing.T) {
 }
 
 // waiters on a deleted topic get an error, and waiters on a replaced topic keep waiting.
-func TestWaitersOfAChangedTopic(t *testing.T) {
+func TestWaitersAfterTopicChange(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(one(0))
@@ -535,7 +535,7 @@ func inSeed(t *testing.T, seed uint64, scenario func(l *lab)) {
 	config := sim.MachineConfig{Latency: sim.DefaultLatency()}
 	config.Latency.Stalls = 0
 	l.m = w.Machine("n1", config)
-	w.Go("story", func() {
+	w.Go("script", func() {
 		scenario(l)
 		w.Stop()
 	})
@@ -545,7 +545,7 @@ func inSeed(t *testing.T, seed uint64, scenario func(l *lab)) {
 // INV-01, INV-02, LOG-18, LOG-20, S-45: under any interleaving of producers, consumers, crashes and
 // topic changes, a message is delivered only in the incarnation that accepted it, and every message
 // accepted by the last incarnation is delivered.
-func TestLifeCycleRaces(t *testing.T) {
+func TestLifecycleRaces(t *testing.T) {
 	purged, recreated, delivered, crashes := 0, 0, 0, 0
 	for seed := range uint64(testsize.Pick(1, 4, 60)) {
 		inSeed(t, seed, func(l *lab) {
@@ -697,7 +697,7 @@ func TestNameChurn(t *testing.T) {
 		require.Empty(t, e.queueStates.vacant)
 		left := e.dispatcher.State()
 		require.Zero(t, left.Queues)
-		require.Equal(t, left.Next, left.Checkpoint, "nothing of a deleted topic holds the checkpoint back")
+		require.Equal(t, left.Next, left.Checkpoint, "a deleted topic does not block the checkpoint")
 		require.Zero(t, e.pump.Backlog())
 		require.Empty(t, l.directories())
 	})
@@ -728,7 +728,7 @@ func TestAcceptedForADeletedIncarnation(t *testing.T) {
 }
 
 // A directory that cannot be marked stale is never served and blocks nothing.
-func TestDirectoryThatCannotBeMarkedStale(t *testing.T) {
+func TestMarkStaleFailure(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(one(0))
@@ -808,7 +808,7 @@ func TestOpenWithoutItsMetastore(t *testing.T) {
 }
 
 // LOG-22: a scan that finds a message on its first partition opens and stamps only that one.
-func TestScanStampsWhatItUses(t *testing.T) {
+func TestScanStampsUsedPartitions(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		require.NoError(t, l.boot(Options{}))
 		l.topic(TopicSpec{Name: "t", Partitions: 3})
@@ -930,7 +930,7 @@ func TestIdlePartitionIsSmall(t *testing.T) {
 }
 
 // The same races on the real file system and scheduler, for the race detector.
-func TestLifeCycleRacesOnRealFiles(t *testing.T) {
+func TestLifecycleRacesOnRealFiles(t *testing.T) {
 	testsize.Require(t, testsize.Default)
 	e := openReal(t, t.TempDir())
 	spec := TopicSpec{Name: "t", Partitions: 2, Visibility: 50 * time.Millisecond}

@@ -44,28 +44,28 @@ func TestMorePartitionsThanFiles(t *testing.T) {
 	const partitions = 240
 	limitFiles(t, 480)
 	dir := filepath.Join(t.TempDir(), "data")
-	most := 0
-	for life := range 2 {
+	peak := 0
+	for run := range 2 {
 		e, err := Open(dir, Options{CommitInterval: 100 * time.Millisecond})
 		require.NoError(t, err)
-		for i := 0; life == 0 && i < partitions; i += 80 {
+		for i := 0; run == 0 && i < partitions; i += 80 {
 			_, err := e.CreateTopic(TopicSpec{Name: fmt.Sprintf("t%d", i/80), Partitions: 80})
 			require.NoError(t, err)
 		}
 		for round := range 2 {
 			for i := range partitions {
-				topic, payload := fmt.Sprintf("t%d", i/80), fmt.Sprintf("%d in %d of %d", i, round, life)
+				topic, payload := fmt.Sprintf("t%d", i/80), fmt.Sprintf("%d in %d of %d", i, round, run)
 				require.NoError(t, e.Produce(Message{Topic: topic, Partition: Pin(int32(i % 80)), Payload: []byte(payload)}))
 				d, err := e.Consume(&ConsumeRequest{Topic: topic, Partition: Pin(int32(i % 80)), Wait: 20 * time.Second})
 				require.NoError(t, err)
-				require.Equal(t, payload, string(d.Payload), "what was acked does not come again, also in the second life")
+				require.Equal(t, payload, string(d.Payload), "acked messages are not redelivered, even after a restart")
 				require.NoError(t, e.Ack(topic, d.Handle))
 			}
 			if open, err := os.ReadDir("/proc/self/fd"); err == nil {
-				most = max(most, len(open))
+				peak = max(peak, len(open))
 			}
 		}
 		require.NoError(t, e.Close())
 	}
-	t.Logf("at most %d files were open", most)
+	t.Logf("at most %d files were open", peak)
 }

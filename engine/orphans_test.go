@@ -70,18 +70,18 @@ func TestOlderMetastoreQuarantinesTopics(t *testing.T) {
 			copyDir(t, old, meta)
 			os.Remove(filepath.Join(dir, "clean")) // as the error advises
 
-			var told []Event
+			var reported []Event
 			kept := filepath.Join(dir, "topics", "orders.kept-"+string(info.ID))
 			for range 2 { // reported at every startup
-				e = openRecording(t, dir, &told)
+				e = openRecording(t, dir, &reported)
 				_, err = e.Topic("orders")
 				require.ErrorIs(t, err, ErrTopicNotFound)
 				time.Sleep(10 * time.Millisecond)
 				require.DirExists(t, kept)
 				require.NoError(t, e.Close())
 			}
-			require.Len(t, told, 2)
-			require.Equal(t, "topics/orders.kept-"+string(info.ID), told[1].(event.DirectoryKept).Path)
+			require.Len(t, reported, 2)
+			require.Equal(t, "topics/orders.kept-"+string(info.ID), reported[1].(event.DirectoryKept).Path)
 
 			os.Remove(filepath.Join(dir, "clean"))
 			copyDir(t, newer, meta)
@@ -142,7 +142,7 @@ func (d *fixedDir) Remove(name string) error {
 
 // A topic whose directory cannot be renamed can still be deleted, recreated and purged, and the
 // node restarts afterwards, even after a crash at any operation.
-func TestDirectoriesThatCannotBeRenamed(t *testing.T) {
+func TestDirectoryRenameFailure(t *testing.T) {
 	for _, mount := range []bool{false, true} {
 		t.Run(fmt.Sprint("mount ", mount), func(t *testing.T) {
 			changes := map[string]func(e *Engine) error{
@@ -165,7 +165,7 @@ func TestDirectoriesThatCannotBeRenamed(t *testing.T) {
 	}
 }
 
-func fixedScenario(t *testing.T, mount bool, change func(e *Engine) error, n int) (struck bool) {
+func fixedScenario(t *testing.T, mount bool, change func(e *Engine) error, n int) (injected bool) {
 	inWorld(t, func(l *lab) {
 		layer := func(name string) bool { return name == "topics/t" }
 		boot := func() {
@@ -191,11 +191,11 @@ func fixedScenario(t *testing.T, mount bool, change func(e *Engine) error, n int
 		}
 		done := false
 		l.proc.Call("change", env.Forever, func() { done = change(l.engine) == nil })
-		struck = !l.proc.Alive()
+		injected = !l.proc.Alive()
 		l.m.Disarm()
 		if n == 0 {
 			require.True(t, done)
-			struck = true
+			injected = true
 		}
 		if !l.proc.Alive() {
 			boot()
@@ -215,7 +215,7 @@ func fixedScenario(t *testing.T, mount bool, change func(e *Engine) error, n int
 		l.sleep(2 * time.Second)
 		require.Equal(t, []string{"t"}, l.directories())
 	})
-	return struck
+	return injected
 }
 
 // If any disk operation of a purge fails, the engine still opens after a restart or power loss, has
@@ -248,7 +248,7 @@ func TestPurgeOnAFailingDisk(t *testing.T) {
 	require.Greater(t, seen, testsize.Pick(0, 0, 50))
 }
 
-func purgeFails(t *testing.T, seed uint64, op sim.Op, fault sim.Fault, first, second int) (struck bool) {
+func purgeFails(t *testing.T, seed uint64, op sim.Op, fault sim.Fault, first, second int) (injected bool) {
 	at := fmt.Sprintf("seed %d: %v of %v number %d, then %d", seed, fault, op, first, second)
 	inSeed(t, seed, func(l *lab) {
 		l.mustBoot()
@@ -266,7 +266,7 @@ func purgeFails(t *testing.T, seed uint64, op sim.Op, fault sim.Fault, first, se
 		purged := false
 		l.call(func(e *Engine) { _, err := e.PurgeTopic("t"); purged = err == nil })
 		l.sleep(time.Duration(seed%3) * 1500 * time.Millisecond)
-		struck = l.m.Armed() == 0
+		injected = l.m.Armed() == 0
 		l.m.ClearFaults()
 		l.m.CrashProcess()
 		require.NoError(t, l.boot(Options{}), at)
@@ -282,7 +282,7 @@ func purgeFails(t *testing.T, seed uint64, op sim.Op, fault sim.Fault, first, se
 		l.sleep(3 * time.Second)
 		require.Equal(t, []string{"t"}, l.directories(), at)
 	})
-	return struck
+	return injected
 }
 
 // A purge fails to rename the old directory, and then the topic is deleted. The next startup

@@ -37,7 +37,7 @@ func TestPendingChangeIsResolved(t *testing.T) {
 		"purge":  func(e *Engine) error { _, err := e.PurgeTopic("t"); return err },
 		"alter":  func(e *Engine) error { _, err := e.AlterTopic("t", TopicPatch{Partitions: &four}); return err },
 	}
-	fates := map[string]metastore.Fate{
+	outcomes := map[string]metastore.Fate{
 		"made":        {Lost: true, Applied: true},
 		"not made":    {Lost: true},
 		"made late":   {Lost: true, Applied: true, After: 20 * ms},
@@ -46,16 +46,16 @@ func TestPendingChangeIsResolved(t *testing.T) {
 		"nothing bad": {},
 	}
 	for kind, change := range changes {
-		for outcome, fate := range fates {
+		for outcome, fate := range outcomes {
 			for _, then := range []string{"wait", "again", "crash"} {
 				t.Run(fmt.Sprintf("%s %s %s", kind, outcome, then), func(t *testing.T) {
 					inWorld(t, func(l *lab) {
 						q := metastore.NewQuorum()
 						// There is no leader for a while.
-						fates := []metastore.Fate{{}, {}, fate, {NoLeader: true}, {NoLeader: true}}
+						outcomes := []metastore.Fate{{}, {}, fate, {NoLeader: true}, {NoLeader: true}}
 						next := func() (f metastore.Fate) {
-							if len(fates) > 0 {
-								f, fates = fates[0], fates[1:]
+							if len(outcomes) > 0 {
+								f, outcomes = outcomes[0], outcomes[1:]
 							}
 							return f
 						}
@@ -89,7 +89,7 @@ func TestPendingChangeIsResolved(t *testing.T) {
 						case "crash":
 							l.sleep(30 * ms)
 							l.m.CrashProcess()
-							fates = nil
+							outcomes = nil
 							l.replicated(q, next)
 						}
 						l.requireMatches(q)

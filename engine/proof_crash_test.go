@@ -180,13 +180,13 @@ func converges(whole, got state, durable bool) error {
 	if !durable {
 		for _, id := range got.messages() {
 			if !slices.Contains(whole.messages(), id) {
-				return fmt.Errorf("the interrupted recovery came to %s, which the whole one did not have", id)
+				return fmt.Errorf("interrupted recovery found %s, but uninterrupted recovery did not", id)
 			}
 		}
 		return nil
 	}
 	if !slices.Equal(got.messages(), whole.messages()) {
-		return fmt.Errorf("the interrupted recovery came to %v, the whole one to %v", got.messages(), whole.messages())
+		return fmt.Errorf("interrupted recovery found %v, uninterrupted recovery %v", got.messages(), whole.messages())
 	}
 	return sameSettled(whole, got)
 }

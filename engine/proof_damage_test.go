@@ -23,8 +23,8 @@ import (
 	"narad/wal"
 )
 
-// specimen is a fully synced data directory and the messages it must deliver.
-type specimen struct {
+// fixture is a fully synced data directory and the messages it must deliver.
+type fixture struct {
 	name    string
 	disk    *disk.Disk
 	promise promise
@@ -35,11 +35,11 @@ type specimen struct {
 }
 
 // specimens returns small data directories: one after a graceful shutdown and two after crashes.
-func specimens(t *testing.T) (list []*specimen) {
+func specimens(t *testing.T) (list []*fixture) {
 	d, l, next := disk.New(disk.Adversarial), newLedger(), 0
 	for i, name := range []string{"stopped", "crashed", "crashed later"} {
 		require.NoError(t, executeRun(i, d, nil, l, &next))
-		s := &specimen{name: name, disk: d.Clone(), promise: l.promise(), files: map[string][]byte{}}
+		s := &fixture{name: name, disk: d.Clone(), promise: l.promise(), files: map[string][]byte{}}
 		root := openData(s.disk)
 		syncAll(root)
 		f, err := reopen(1, s.disk.Clone(), nil)
@@ -124,7 +124,7 @@ const (
 	returned                // the same, but stored acks were lost
 	refused                 // a typed error that names a file and an offset
 	// only messages whose WAL records were reported as corrupt are lost
-	told
+	reported
 	skipped // the lost offsets are exactly those that were counted as unreadable
 	exempt  // something is lost for one of the reasons in exemptions
 	lost    // anything else
@@ -146,7 +146,7 @@ const maxAllocation = 64 << 20
 
 // opened is a damaged directory that has been opened and drained.
 type opened struct {
-	*specimen
+	*fixture
 	damage
 	found *found
 	gone  []string // accepted messages that were lost but not counted as unreadable
@@ -154,7 +154,7 @@ type opened struct {
 }
 
 // judge opens a damaged copy and reports what happened to the messages.
-func (s *specimen) judge(x damage) (verdict, string) {
+func (s *fixture) judge(x damage) (verdict, string) {
 	d := s.disk.Clone()
 	x.do(d)
 	before := allocated()
@@ -167,7 +167,7 @@ func (s *specimen) judge(x damage) (verdict, string) {
 	}
 	for _, err := range f.refusals() {
 		if !typed(err) && !x.isNamed(err) {
-			return lost, fmt.Sprintf("an error that does not say what is damaged, and where: %v", err)
+			return lost, fmt.Sprintf("error does not identify the damage and its location: %v", err)
 		}
 	}
 	if f.err != nil {
@@ -178,10 +178,10 @@ func (s *specimen) judge(x damage) (verdict, string) {
 	}
 	for _, at := range sortedPlaces(f.delivered) {
 		if id := f.delivered[at]; !s.promise.tried[id] {
-			return lost, fmt.Sprintf("%v holds %s, which nobody produced", at, id)
+			return lost, fmt.Sprintf("%v holds %s, which was never produced", at, id)
 		}
 	}
-	c := opened{specimen: s, damage: x, found: f, moved: f.unacked(s.promise)}
+	c := opened{fixture: s, damage: x, found: f, moved: f.unacked(s.promise)}
 	counted := map[string]bool{}
 	for at := range f.skipped { // order-free: into a set
 		counted[s.copies[at]] = true
@@ -201,8 +201,8 @@ func (s *specimen) judge(x damage) (verdict, string) {
 				return exempt, e.name
 			}
 		}
-		return lost, fmt.Sprintf("%v, settled and never acked %v; watermarks %v, refused %v, cuts %v, loud %v, set aside %v",
-			c.gone, c.moved, f.ends, f.refused, f.cut, f.loud, f.aside)
+		return lost, fmt.Sprintf("%v, settled but never acked %v; watermarks %v, refused %v, cuts %v, reported %v, quarantined %v",
+			c.gone, c.moved, f.ends, f.refused, f.cut, f.loud, f.quarantined)
 	}
 	for _, at := range sortedPlaces(f.skipped) {
 		if _, known := s.copies[at]; !known && !strings.HasPrefix(x.what, "copied to") {
@@ -213,7 +213,7 @@ func (s *specimen) judge(x damage) (verdict, string) {
 	case len(f.refused) > 0:
 		return refused, ""
 	case len(lostByName) > 0:
-		return told, ""
+		return reported, ""
 	case len(f.skipped) > 0:
 		return skipped, ""
 	case len(f.returned(s.promise)) > 0:
@@ -223,7 +223,7 @@ func (s *specimen) judge(x damage) (verdict, string) {
 }
 
 // namedAsLost returns the messages whose WAL records were reported as corrupt before dispatch.
-func (s *specimen) namedAsLost(f *found) map[string]bool {
+func (s *fixture) namedAsLost(f *found) map[string]bool {
 	ids := map[string]bool{}
 	for path, b := range s.files { // order-free: into a set
 		first, ok := wal.ParseSegmentName(path[strings.LastIndex(path, "/")+1:])
@@ -248,7 +248,7 @@ func (s *specimen) namedAsLost(f *found) map[string]bool {
 }
 
 // placeOf returns where a message is stored in the intact directory.
-func (s *specimen) placeOf(id string) place {
+func (s *fixture) placeOf(id string) place {
 	for _, at := range sortedPlaces(s.copies) {
 		if s.copies[at] == id {
 			return at
@@ -347,7 +347,7 @@ func (c opened) only(fits func(at place) bool) bool {
 }
 
 // key returns the partition that a file belongs to.
-func (s *specimen) key(path string) (k Key) {
+func (s *fixture) key(path string) (k Key) {
 	if part := strings.Split(path, "/"); len(part) == 4 {
 		k.Topic = part[1]
 		fmt.Sscanf(part[2], "p%05d", &k.Partition)
@@ -356,7 +356,7 @@ func (s *specimen) key(path string) (k Key) {
 }
 
 // last returns the last file below a directory with that suffix.
-func (s *specimen) last(dir, suffix string) (path string) {
+func (s *fixture) last(dir, suffix string) (path string) {
 	for _, p := range s.paths {
 		if strings.HasPrefix(p, dir) && strings.HasSuffix(p, suffix) {
 			path = p
@@ -398,7 +398,7 @@ const (
 )
 
 // damages enumerates all the damage for a specimen.
-func (s *specimen) damages(each func(damage)) {
+func (s *fixture) damages(each func(damage)) {
 	for _, path := range s.paths {
 		s.bytes(path, each)
 		s.numbers(path, each)
@@ -420,7 +420,7 @@ func isFiller(b []byte, i int) bool {
 }
 
 // bytes truncates at every byte and flips bits in every byte. Below Soak it samples the filler.
-func (s *specimen) bytes(path string, each func(damage)) {
+func (s *fixture) bytes(path string, each func(damage)) {
 	b, soak := s.files[path], testsize.AtLeast(testsize.Soak)
 	for i := range b {
 		if !soak && isFiller(b, i) && i%97 != 0 {
@@ -442,7 +442,7 @@ func (s *specimen) bytes(path string, each func(damage)) {
 }
 
 // numbers writes every small value to the files that hold a single unchecksummed number.
-func (s *specimen) numbers(path string, each func(damage)) {
+func (s *fixture) numbers(path string, each func(damage)) {
 	if len(s.files[path]) != 8 {
 		return
 	}
@@ -452,7 +452,7 @@ func (s *specimen) numbers(path string, each func(damage)) {
 }
 
 // sectors zeroes and swaps sectors.
-func (s *specimen) sectors(path string, each func(damage)) {
+func (s *fixture) sectors(path string, each func(damage)) {
 	b := s.files[path]
 	n := (len(b) + vfs.SectorSize - 1) / vfs.SectorSize
 	sector := func(b []byte, i int) []byte { return b[i*vfs.SectorSize : min(len(b), (i+1)*vfs.SectorSize)] }
@@ -485,12 +485,12 @@ func (s *specimen) sectors(path string, each func(damage)) {
 		}})
 	}
 	if len(b) > 0 {
-		each(damage{path: path, what: "contents appended once more", do: func(d *disk.Disk) { overwrite(d, path, append(slices.Clone(b), b...)) }})
+		each(damage{path: path, what: "contents appended twice", do: func(d *disk.Disk) { overwrite(d, path, append(slices.Clone(b), b...)) }})
 	}
 }
 
 // swaps exchanges sectors between files of the same type.
-func (s *specimen) swaps(path string, each func(damage)) {
+func (s *fixture) swaps(path string, each func(damage)) {
 	sectors := func(b []byte) int { return len(b) / vfs.SectorSize }
 	for _, other := range s.paths {
 		if other <= path || kindOf(other) != kindOf(path) {
@@ -516,7 +516,7 @@ func (s *specimen) swaps(path string, each func(damage)) {
 }
 
 // names removes the file, and copies it to every name that it could be mistaken for.
-func (s *specimen) names(path string, each func(damage)) {
+func (s *fixture) names(path string, each func(damage)) {
 	s.whole(path, each)
 	for _, to := range s.plausible(path) {
 		each(damage{path: path, what: "copied to " + to, do: func(d *disk.Disk) { overwrite(d, to, s.files[path]) }})
@@ -524,7 +524,7 @@ func (s *specimen) names(path string, each func(damage)) {
 }
 
 // whole makes the entire file unavailable: removed, emptied, replaced by a directory or unreadable.
-func (s *specimen) whole(path string, each func(damage)) {
+func (s *fixture) whole(path string, each func(damage)) {
 	change := func(to func(root vfs.Dir)) func(*disk.Disk) {
 		return func(d *disk.Disk) {
 			root := openData(d)
@@ -562,7 +562,7 @@ func TestProofWholeFiles(t *testing.T) {
 }
 
 // plausible returns other names for a file of that kind.
-func (s *specimen) plausible(path string) (list []string) {
+func (s *fixture) plausible(path string) (list []string) {
 	dir, name := path[:strings.LastIndex(path, "/")+1], path[strings.LastIndex(path, "/")+1:]
 	list = append(list, path+".tmp", path+".bak", dir+"next-segment.prep")
 	for _, other := range s.paths { // over another file of the same kind

@@ -158,10 +158,10 @@ var applicable = map[sim.Op][]sim.Fault{
 
 // trial is one run of the scenario with one injected fault.
 type trial struct {
-	at      int // 1-based index of the call that fails, or 0 for none
-	fault   sim.Fault
-	lasting bool // later calls of the same kind also fail, until the repair
-	ending  int  // how the second-to-last run ends: 0 process crash, 1 power loss, 2 graceful shutdown
+	at         int // 1-based index of the call that fails, or 0 for none
+	fault      sim.Fault
+	persistent bool // later calls of the same kind also fail, until the repair
+	ending     int  // how the second-to-last run ends: 0 process crash, 1 power loss, 2 graceful shutdown
 
 	w      *sim.World
 	m      *sim.Machine
@@ -187,7 +187,7 @@ type call struct {
 
 func (t *trial) String() string {
 	how := "once"
-	if t.lasting {
+	if t.persistent {
 		how = "lasting"
 	}
 	what := "no call"
@@ -206,7 +206,7 @@ func (t *trial) tap(op sim.Op, path string) {
 	switch {
 	case len(t.calls) == t.at:
 		t.kind = op
-	case t.kind == sim.OpAny || !t.lasting || t.kind != op:
+	case t.kind == sim.OpAny || !t.persistent || t.kind != op:
 		return
 	}
 	t.m.ArmFault(t.fault, op, "", 1)
@@ -243,7 +243,7 @@ func (t *trial) boot(fn func()) (opened bool) {
 		t.ledger.now = e.Now
 		o := proofOptions()
 		o.Env = e.WithFS(tapFS{e.FS(), t.tap})
-		o.Listener = t.hear
+		o.Listener = t.observe
 		if t.engine, err = Open("data", o); err == nil {
 			opened = true
 			fn()
@@ -257,7 +257,7 @@ func (t *trial) boot(fn func()) (opened bool) {
 	return opened
 }
 
-func (t *trial) hear(v Event) {
+func (t *trial) observe(v Event) {
 	if s, ok := v.(event.LeaseTableOpened); ok {
 		for at := range t.must { // order-free: each on its own
 			if at.Key == s.Key && !isSettled(s.State, at.Offset) {
@@ -265,7 +265,7 @@ func (t *trial) hear(v Event) {
 			}
 		}
 	}
-	t.ledger.hear(v)
+	t.ledger.observe(v)
 }
 
 func (t *trial) create() {
@@ -308,7 +308,7 @@ func (t *trial) consume(n int, wait time.Duration) {
 		}
 		at := place{Key{Topic: "t", Partition: d.Partition}, d.Offset}
 		if _, again := t.ledger.settled[at]; again {
-			t.failf("%v was acked and is delivered again", at)
+			t.failf("%v was redelivered after its ack", at)
 		}
 		if err := t.ledger.consumed(d); err != nil {
 			t.failf("%w", err)
@@ -320,11 +320,11 @@ func (t *trial) consume(n int, wait time.Duration) {
 // settle acks the leases with these indexes and nacks the others.
 func (t *trial) settle(which ...int) {
 	for i, d := range t.leases {
-		answer := t.engine.Nack
+		result := t.engine.Nack
 		if slices.Contains(which, i) {
-			answer = t.engine.Ack
+			result = t.engine.Ack
 		}
-		if err := answer("t", d.Handle); err != nil {
+		if err := result("t", d.Handle); err != nil {
 			t.failf("settle: %w", err)
 		}
 	}
@@ -338,13 +338,13 @@ func (t *trial) close() {
 	if err == nil {
 		t.ledger.confirm()
 	}
-	t.promised(err == nil || !t.lasting)
+	t.promised(err == nil || !t.persistent)
 }
 
 // promised records which acks the next run must remember: all that had time to be stored if the
 // disk was healthy, and otherwise those covered by a graceful shutdown.
 func (t *trial) promised(well bool) {
-	if t.must = maps.Clone(t.ledger.firm); well {
+	if t.must = maps.Clone(t.ledger.durableAck); well {
 		t.must = t.ledger.promise().cached
 	}
 }
@@ -357,12 +357,12 @@ func (t *trial) start(fn func()) {
 		}
 		switch {
 		case t.healed:
-			t.failf("the engine does not open on a disk that was repaired")
+			t.failf("the engine fails to open on the repaired disk")
 			return
-		case t.lasting && attempt == 1:
+		case t.persistent && attempt == 1:
 			t.repair()
-		case !t.lasting && attempt == 1:
-			t.failf("one call failed, and the engine does not open a second time")
+		case !t.persistent && attempt == 1:
+			t.failf("the engine fails to reopen after a single failed call")
 			return
 		}
 	}
@@ -401,7 +401,7 @@ func (t *trial) scenario() {
 		case 0:
 			t.m.CrashProcess()
 		case 1:
-			t.must = t.ledger.promise().firm
+			t.must = t.ledger.promise().durableAck
 			t.m.PowerLoss()
 		default:
 			t.close()
@@ -439,11 +439,11 @@ func (t *trial) recovered() {
 	}
 	for id, ok := range t.ledger.accepted { // order-free: each on its own
 		if ok && !there[id] {
-			t.failf("%s was accepted, and is not delivered although the disk is well again", id)
+			t.failf("%s was accepted but not delivered after the disk recovered", id)
 		}
 	}
 	t.settle(0, 2, 3)
-	t.env.Sleep(firmWindow + 100*time.Millisecond)
+	t.env.Sleep(durableWindow + 100*time.Millisecond)
 }
 
 // finish checks the last run against all guarantees, and drains it.
@@ -471,7 +471,7 @@ func (t *trial) finish(p promise) {
 		f.seeded[k] = tp.partitions()[n].queue.table.Snapshot(nil)
 	}
 	if err := f.check(p); err != nil {
-		t.failf("the last life: %w", err)
+		t.failf("final run: %w", err)
 	}
 	handles := t.acked(f)
 	for i, err := range t.engine.AckBatch("t", handles, OpAck) {
@@ -511,7 +511,7 @@ func (t *trial) run() error {
 	latency.Stalls = 0
 	t.m = t.w.Machine("n1", sim.MachineConfig{Latency: latency})
 	t.ledger = newLedger()
-	t.w.Go("story", func() {
+	t.w.Go("script", func() {
 		t.scenario()
 		t.w.Stop()
 	})
@@ -530,7 +530,7 @@ func TestProofEveryCallFails(t *testing.T) {
 	cases, combinations, failures := 0, 0, 0
 	for at := 1; at <= len(whole.calls); at++ {
 		for _, fault := range applicable[whole.calls[at-1].op] {
-			for mode, lasting := range []bool{false, true} {
+			for mode, persistent := range []bool{false, true} {
 				for ending := range 3 {
 					if !testsize.AtLeast(testsize.Soak) && ending != (at+int(fault)+mode)%3 {
 						continue
@@ -538,7 +538,7 @@ func TestProofEveryCallFails(t *testing.T) {
 					if cases++; !sampled(cases, 61, 11) {
 						continue
 					}
-					trial := &trial{at: at, fault: fault, lasting: lasting, ending: ending}
+					trial := &trial{at: at, fault: fault, persistent: persistent, ending: ending}
 					err := trial.run()
 					combinations++
 					byKind[fmt.Sprintf("%v: %v", whole.calls[at-1].op, fault)]++

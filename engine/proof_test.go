@@ -42,7 +42,7 @@ func payload(id string, size int) []byte {
 func idOf(body []byte) (string, error) {
 	id, fill, ok := strings.Cut(string(body), ":")
 	if !ok || strings.Trim(fill, string(rune('a'+len(id)%26))) != "" {
-		return "", fmt.Errorf("a message came back altered: %.40q", body)
+		return "", fmt.Errorf("a message was corrupted: %.40q", body)
 	}
 	return id, nil
 }
@@ -64,24 +64,24 @@ func sortedPlaces[V any](m map[place]V) []place {
 
 // ledger is a listener that records the guarantees that engines gave their callers.
 type ledger struct {
-	mu       sync.Mutex // guards the fields below, which real goroutines update concurrently
-	version  int        // incremented on every entry
-	now      func() env.Instant
-	accepted map[string]bool       // produced with a nil error
-	tried    map[string]bool       // passed to Produce
-	holds    map[place]string      // what consumers received from each place
-	settled  map[place]env.Instant // when it was acked
-	firm     map[place]bool        // a graceful stop covers the ack
-	hw       map[Key]int64
-	loud     []Event // failures and losses that were reported
+	mu         sync.Mutex // guards the fields below, which real goroutines update concurrently
+	version    int        // incremented on every entry
+	now        func() env.Instant
+	accepted   map[string]bool       // produced with a nil error
+	tried      map[string]bool       // passed to Produce
+	holds      map[place]string      // what consumers received from each place
+	settled    map[place]env.Instant // when it was acked
+	durableAck map[place]bool        // a graceful stop covers the ack
+	hw         map[Key]int64
+	loud       []Event // failures and losses that were reported
 }
 
 func newLedger() *ledger {
 	return &ledger{accepted: map[string]bool{}, tried: map[string]bool{}, holds: map[place]string{},
-		settled: map[place]env.Instant{}, firm: map[place]bool{}, hw: map[Key]int64{}}
+		settled: map[place]env.Instant{}, durableAck: map[place]bool{}, hw: map[Key]int64{}}
 }
 
-func (l *ledger) hear(v Event) {
+func (l *ledger) observe(v Event) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch v := v.(type) {
@@ -108,7 +108,7 @@ func (l *ledger) hear(v Event) {
 func (l *ledger) reseed(v event.LeaseTableOpened) {
 	l.version++
 	for at := range l.settled { // order-free: each on its own
-		if at.Key == v.Key && !l.firm[at] {
+		if at.Key == v.Key && !l.durableAck[at] {
 			if l.settled[at] = l.now(); !isSettled(v.State, at.Offset) {
 				delete(l.settled, at)
 			}
@@ -126,7 +126,7 @@ func (l *ledger) confirm() {
 	defer l.mu.Unlock()
 	l.version++
 	for at := range l.settled { // order-free: each on its own
-		l.firm[at] = true
+		l.durableAck[at] = true
 	}
 }
 
@@ -161,7 +161,7 @@ func (l *ledger) consumed(d *Delivery) error {
 		return fmt.Errorf("%v held %s and holds %s now", at, was, id)
 	}
 	if !l.tried[id] {
-		return fmt.Errorf("%v holds %s, which nobody produced", at, id)
+		return fmt.Errorf("%v holds %s, which was never produced", at, id)
 	}
 	l.holds[at] = id
 	return nil
@@ -170,20 +170,20 @@ func (l *ledger) consumed(d *Delivery) error {
 // How long after its ack a message may still be redelivered: one tick after a process crash, and D
 // + T after a power loss, each plus the priming tick and a margin (REC-05, REC-06).
 const (
-	cacheWindow = 300 * time.Millisecond
-	firmWindow  = 1400 * time.Millisecond
+	cacheWindow   = 300 * time.Millisecond
+	durableWindow = 1400 * time.Millisecond
 )
 
 // promise is the set of guarantees that a recovery must meet.
 type promise struct {
-	accepted []string
-	tried    map[string]bool
-	holds    map[place]string
-	acked    map[place]bool // everything that may count as settled
-	cached   map[place]bool // the subset that must be settled after a process crash
-	firm     map[place]bool // the subset that must be settled after a power loss
-	stopped  map[place]bool // the subset covered by a graceful shutdown
-	hw       map[Key]int64
+	accepted   []string
+	tried      map[string]bool
+	holds      map[place]string
+	acked      map[place]bool // everything that may count as settled
+	cached     map[place]bool // the subset that must be settled after a process crash
+	durableAck map[place]bool // the subset that must be settled after a power loss
+	stopped    map[place]bool // the subset covered by a graceful shutdown
+	hw         map[Key]int64
 }
 
 // promise returns the current guarantees.
@@ -191,7 +191,7 @@ func (l *ledger) promise() promise {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	p := promise{tried: l.tried, holds: maps.Clone(l.holds), acked: map[place]bool{}, cached: map[place]bool{},
-		firm: maps.Clone(l.firm), stopped: maps.Clone(l.firm), hw: maps.Clone(l.hw)}
+		durableAck: maps.Clone(l.durableAck), stopped: maps.Clone(l.durableAck), hw: maps.Clone(l.hw)}
 	for id, ok := range l.accepted { // order-free: sorted below
 		if ok {
 			p.accepted = append(p.accepted, id)
@@ -204,11 +204,11 @@ func (l *ledger) promise() promise {
 	}
 	for at, when := range l.settled { // order-free: into sets
 		p.acked[at] = true
-		if l.firm[at] || now.Sub(when) > cacheWindow {
+		if l.durableAck[at] || now.Sub(when) > cacheWindow {
 			p.cached[at] = true
 		}
-		if now.Sub(when) > firmWindow {
-			p.firm[at] = true
+		if now.Sub(when) > durableWindow {
+			p.durableAck[at] = true
 		}
 	}
 	return p
@@ -216,7 +216,7 @@ func (l *ledger) promise() promise {
 
 // afterPowerLoss returns the guarantees that still hold after a power loss.
 func (p promise) afterPowerLoss() promise {
-	p.cached = p.firm
+	p.cached = p.durableAck
 	return p
 }
 
@@ -242,22 +242,22 @@ func runProcess(seed uint64, d *disk.Disk, hook disk.Hook, fn func(e *env.Env) e
 
 // found is the result of opening a data directory.
 type found struct {
-	err       error // returned by Open
-	clean     bool
-	topics    []Topic
-	hw        map[Key]int64 // recovered
-	ends      map[Key]int64 // after everything accepted was dispatched
-	seeded    map[Key]inflight.State
-	reports   map[Key]bool // consumer state with a slot or file that counted as damaged
-	delivered map[place]string
-	skipped   map[place]error // CorruptSkipped
-	refused   map[Key]error   // partitions that cannot be consumed
-	altered   error           // a message whose contents changed
-	loud      []Event         // unexpected events
-	aside     []Event         // directories that belong to no topic
-	cut       []Event         // file tails that were treated as incomplete writes
-	parked    bool            // there was a spill log
-	named     []wal.Damaged   // WAL records reported as corrupt
+	err         error // returned by Open
+	clean       bool
+	topics      []Topic
+	hw          map[Key]int64 // recovered
+	ends        map[Key]int64 // after everything accepted was dispatched
+	seeded      map[Key]inflight.State
+	reports     map[Key]bool // consumer state with a slot or file that counted as damaged
+	delivered   map[place]string
+	skipped     map[place]error // CorruptSkipped
+	refused     map[Key]error   // partitions that cannot be consumed
+	altered     error           // a message whose contents changed
+	loud        []Event         // unexpected events
+	quarantined []Event         // directories that belong to no topic
+	cut         []Event         // file tails that were treated as incomplete writes
+	parked      bool            // there was a spill log
+	named       []wal.Damaged   // WAL records reported as corrupt
 }
 
 func newFound() *found {
@@ -265,7 +265,7 @@ func newFound() *found {
 		skipped: map[place]error{}, refused: map[Key]error{}}
 }
 
-func (f *found) hear(v Event) {
+func (f *found) observe(v Event) {
 	switch v := v.(type) {
 	case event.Opened:
 		f.clean = v.Clean
@@ -293,8 +293,8 @@ func (f *found) hear(v Event) {
 		}
 	case event.FrontierClamped, event.FrontierJumped, dispatch.RecordHeld, dispatch.DispatchStalled, dispatch.DispatchFailed:
 		f.loud = append(f.loud, v)
-	case event.SetAside:
-		f.aside = append(f.aside, v)
+	case event.DirQuarantined:
+		f.quarantined = append(f.quarantined, v)
 	case dispatch.SpillBegan:
 		f.parked = true
 	}
@@ -309,7 +309,7 @@ func explore(e *env.Env, o Options) (*found, *Engine) {
 	o.Listener = func(v Event) {
 		mu.Lock()
 		defer mu.Unlock()
-		f.hear(v)
+		f.observe(v)
 	}
 	engine, err := Open("data", o)
 	if err != nil {
@@ -407,7 +407,7 @@ func (f *found) check(p promise) error {
 		errs = append(errs, fmt.Errorf("settled and never acked: %v", list))
 	}
 	if list := f.returned(p); len(list) > 0 {
-		errs = append(errs, fmt.Errorf("acked long before and delivered again: %v", list))
+		errs = append(errs, fmt.Errorf("redelivered long after its ack: %v", list))
 	}
 	for k, hw := range p.hw { // order-free: each on its own
 		if _, opened := f.hw[k]; opened && f.hw[k] < hw {
@@ -420,7 +420,7 @@ func (f *found) check(p promise) error {
 			errs = append(errs, fmt.Errorf("%v held %s and holds %s", at, was, id))
 		}
 		if !p.tried[id] {
-			errs = append(errs, fmt.Errorf("%v holds %s, which nobody produced", at, id))
+			errs = append(errs, fmt.Errorf("%v holds %s, which was never produced", at, id))
 		}
 	}
 	for _, at := range sortedPlaces(f.skipped) {
@@ -459,7 +459,7 @@ func (s *driver) open() error {
 
 func (s *driver) options() Options {
 	o := proofOptions()
-	o.Env, o.Listener = s.env, s.ledger.hear
+	o.Env, o.Listener = s.env, s.ledger.observe
 	return o
 }
 
@@ -629,30 +629,30 @@ func TestProofScenario(t *testing.T) {
 }
 
 // walk visits all files on a disk in path order.
-func walk(d *disk.Disk, tell func(path string, size int64)) {
+func walk(d *disk.Disk, emit func(path string, size int64)) {
 	root, err := disk.FS(d).OpenRoot("data", false)
 	if err != nil {
 		panic(err)
 	}
 	defer root.Close()
-	walkDir(root, "data", tell)
+	walkDir(root, "data", emit)
 }
 
-func walkDir(dir vfs.Dir, at string, tell func(path string, size int64)) {
+func walkDir(dir vfs.Dir, at string, emit func(path string, size int64)) {
 	entries, err := dir.List()
 	if err != nil {
 		panic(err)
 	}
 	for _, e := range entries {
 		if !e.Dir {
-			tell(at+"/"+e.Name, e.Size)
+			emit(at+"/"+e.Name, e.Size)
 			continue
 		}
 		sub, err := dir.OpenDir(e.Name)
 		if err != nil {
 			panic(err)
 		}
-		walkDir(sub, at+"/"+e.Name, tell)
+		walkDir(sub, at+"/"+e.Name, emit)
 		sub.Close()
 	}
 }

@@ -221,7 +221,7 @@ func TestRetentionGap(t *testing.T) {
 		again, err := l.consume("t", 0)
 		require.NoError(t, err)
 		require.Equal(t, oldest, again.Offset)
-		require.Len(t, jumps(l), 1, "the jump came back")
+		require.Len(t, jumps(l), 1, "the jump was undone")
 		l.sleep(1500 * time.Millisecond)
 		l.m.PowerLoss()
 		require.NoError(t, l.boot(Options{SegmentBytes: 4096}))
@@ -241,7 +241,7 @@ func TestConsumesMeetAtTheGap(t *testing.T) {
 		slow := sim.DefaultLatency()
 		slow.Stalls, slow.Waits = 0, 1_000_000
 		l.m = w.Machine("n1", sim.MachineConfig{Latency: slow})
-		w.Go("story", func() {
+		w.Go("script", func() {
 			oldest := l.withGap(Options{})
 			const consumers = 4
 			var waits []func()
@@ -250,7 +250,7 @@ func TestConsumesMeetAtTheGap(t *testing.T) {
 				waits = append(waits, l.start(func(e *Engine) {
 					d, err := e.Consume(&ConsumeRequest{Topic: "t", Wait: 2 * time.Second})
 					if err != nil {
-						t.Errorf("INF-34: a consume at the gap answered %v", err)
+						t.Errorf("INF-34: a consume at the gap returned %v", err)
 						return
 					}
 					got[i] = d.Offset
@@ -416,7 +416,7 @@ func TestConsumerStateIsReadAtFirstTouch(t *testing.T) {
 			_, err := e.Consume(&ConsumeRequest{Topic: "t", Partition: Pin(1)})
 			require.ErrorIs(t, err, ErrEmpty)
 		})
-		require.Equal(t, 1, count[event.LeaseTableOpened](l), "of the partition that was touched, and no other")
+		require.Equal(t, 1, count[event.LeaseTableOpened](l), "only for the touched partition")
 	})
 }
 
@@ -480,7 +480,7 @@ func TestSlowConsumerStateBlocksNoOthers(t *testing.T) {
 		}
 		require.Less(t, l.w.Now().Sub(start), time.Second)
 		first()
-		require.Greater(t, l.w.Now().Sub(start), time.Second, "the first one was not held up: the test proves nothing")
+		require.Greater(t, l.w.Now().Sub(start), time.Second, "the first call was not delayed, so the test is vacuous")
 	})
 }
 

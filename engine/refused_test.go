@@ -37,7 +37,7 @@ func setID(t *testing.T, topics vfs.Dir, topic string, id base.Incarnation) {
 // remedy, and other topics are unaffected. Its accepted messages wait, and are delivered after a
 // repair, with or without a restart.
 func TestRefusedTopic(t *testing.T) {
-	type how struct{ harm, mend func(topics vfs.Dir) }
+	type how struct{ damage, repair func(topics vfs.Dir) }
 	id := "" // the topic's incarnation
 	set := func(to string) func(vfs.Dir) {
 		return func(topics vfs.Dir) { setID(t, topics, "t", base.Incarnation(to)) }
@@ -45,12 +45,12 @@ func TestRefusedTopic(t *testing.T) {
 	move := func(from, to string) func(vfs.Dir) {
 		return func(topics vfs.Dir) { require.NoError(t, topics.Rename(from, to)) }
 	}
-	mend := func(topics vfs.Dir) { setID(t, topics, "t", base.Incarnation(id)) }
+	repair := func(topics vfs.Dir) { setID(t, topics, "t", base.Incarnation(id)) }
 	for name, h := range map[string]how{
-		"emptied":                {set(""), mend},
-		"one bit":                {set("0123456789abcdeg"), mend},
-		"another one's":          {set("0123456789abcdef"), mend},
-		"file missing":           {func(topics vfs.Dir) { require.NoError(t, topics.Remove("t/"+metastore.IncarnationFile)) }, mend},
+		"emptied":                {set(""), repair},
+		"one bit":                {set("0123456789abcdeg"), repair},
+		"another one's":          {set("0123456789abcdef"), repair},
+		"file missing":           {func(topics vfs.Dir) { require.NoError(t, topics.Remove("t/"+metastore.IncarnationFile)) }, repair},
 		"directory missing":      {move("t", "elsewhere+"), move("elsewhere+", "t")},
 		"empty directory":        {func(d vfs.Dir) { move("t", "elsewhere+")(d); require.NoError(t, d.Mkdir("t")) }, func(d vfs.Dir) { require.NoError(t, d.Remove("t")); move("elsewhere+", "t")(d) }},
 		"exchanged with another": {func(d vfs.Dir) { move("t", "x")(d); move("u", "t")(d); move("x", "u")(d) }, func(d vfs.Dir) { move("t", "x")(d); move("u", "t")(d); move("x", "u")(d) }},
@@ -70,13 +70,13 @@ func TestRefusedTopic(t *testing.T) {
 					require.NoError(t, err)
 					id = string(info.ID)
 					l.m.CrashProcess()
-					l.onDisk(h.harm)
+					l.onDisk(h.damage)
 					l.mustBoot()
 					l.refusedTopic(name == "exchanged with another")
 					if !running {
 						l.close()
 					}
-					l.onDisk(h.mend)
+					l.onDisk(h.repair)
 					if !running {
 						l.mustBoot()
 					}
@@ -122,10 +122,10 @@ func (l *lab) refusedTopic(both bool) {
 	})
 	l.produce("t", "0020") // to any partition
 	l.sendNumbered("v", 0, 0, 10)
-	l.sleep(recheckInterval + parkAfter)
+	l.sleep(recheckInterval + spillAfter)
 	require.Equal(t, numbered(0, 10), l.drained("v", 0))
-	told := map[bool]int{false: 1, true: 2}
-	require.Equal(t, told[both], count[event.TopicRefused](l))
+	reported := map[bool]int{false: 1, true: 2}
+	require.Equal(t, reported[both], count[event.TopicRefused](l))
 	require.Zero(t, count[event.PartitionRefused](l))
 	done, next := l.checkpoint()
 	require.Equal(t, next, done)
@@ -149,7 +149,7 @@ func TestDeleteRefusedTopic(t *testing.T) {
 		})
 		l.mustBoot()
 		l.produce("t", "x")
-		l.sleep(parkAfter + 2*time.Second)
+		l.sleep(spillAfter + 2*time.Second)
 		require.Len(t, l.spillDirs(), 1)
 		u, err := l.engine.Topic("u")
 		require.NoError(t, err)

@@ -33,7 +33,7 @@ func inHours(t *testing.T, scenario func(l *lab)) {
 	latency := sim.DefaultLatency()
 	latency.Stalls = 0
 	l.m = w.Machine("n1", sim.MachineConfig{Latency: latency})
-	w.Go("story", func() {
+	w.Go("script", func() {
 		scenario(l)
 		w.Stop()
 	})
@@ -42,7 +42,7 @@ func inHours(t *testing.T, scenario func(l *lab)) {
 
 func (l *lab) since(start env.Instant) time.Duration { return l.w.Now().Sub(start) }
 
-func (l *lab) told(keep func(Event) bool) (all []Event) {
+func (l *lab) reported(keep func(Event) bool) (all []Event) {
 	for _, v := range l.events {
 		if keep(v) {
 			all = append(all, v)
@@ -76,7 +76,7 @@ func TestRetentionOnAQuietTopic(t *testing.T) {
 			l.produce("t", "a", "b", "c")
 			d := l.mustConsume("t") // a stays leased until it is removed
 			l.sleep(time.Hour - l.since(start) - time.Second)
-			require.Empty(t, l.told(isRemoval))
+			require.Empty(t, l.reported(isRemoval))
 			l.call(func(e *Engine) {
 				_, err := e.Replay("t", 0, 0)
 				require.NoError(t, err)
@@ -84,9 +84,9 @@ func TestRetentionOnAQuietTopic(t *testing.T) {
 			// Wait until the last record is an hour old and a round has passed.
 			l.sleep(62*time.Minute - l.since(start) + time.Hour/2)
 			require.Equal(t, []Event{event.RetentionRemoved{
-				Key: Key{Topic: "t", Partition: 0}, Incarnation: l.told(isRemoval)[0].(event.RetentionRemoved).Incarnation, Segments: 1, Records: 3,
-				Bytes: l.told(isRemoval)[0].(event.RetentionRemoved).Bytes, Oldest: 3,
-			}}, l.told(isRemoval))
+				Key: Key{Topic: "t", Partition: 0}, Incarnation: l.reported(isRemoval)[0].(event.RetentionRemoved).Incarnation, Segments: 1, Records: 3,
+				Bytes: l.reported(isRemoval)[0].(event.RetentionRemoved).Bytes, Oldest: 3,
+			}}, l.reported(isRemoval))
 			l.produce("t", "d", "e")
 			l.sleep(time.Second) // until they are committed
 			l.call(func(e *Engine) {
@@ -97,11 +97,11 @@ func TestRetentionOnAQuietTopic(t *testing.T) {
 				_, err := e.Replay("t", 0, 3)
 				require.NoError(t, err)
 			})
-			require.Empty(t, l.told(isJump))
+			require.Empty(t, l.reported(isJump))
 			next := l.mustConsume("t")
 			require.Equal(t, "d", string(next.Payload))
 			require.Equal(t, int64(3), next.Offset)
-			require.Equal(t, []Event{event.FrontierJumped{Key: Key{Topic: "t", Partition: 0}, From: -1, Oldest: 3}}, l.told(isJump))
+			require.Equal(t, []Event{event.FrontierJumped{Key: Key{Topic: "t", Partition: 0}, From: -1, Oldest: 3}}, l.reported(isJump))
 			require.ErrorIs(t, l.ack(d), ErrLeaseGone)
 
 			l.sleep(3 * time.Second) // the committer writes the jump like an ack
@@ -114,7 +114,7 @@ func TestRetentionOnAQuietTopic(t *testing.T) {
 			l.events = nil
 			again := l.mustConsume("t")
 			require.Equal(t, int64(3), again.Offset)
-			require.Empty(t, l.told(isJump), "the jump was persisted")
+			require.Empty(t, l.reported(isJump), "the jump was persisted")
 			require.NoError(t, l.ack(again))
 			require.NoError(t, l.ack(l.mustConsume("t")))
 			l.sleep(2 * time.Hour)
@@ -122,7 +122,7 @@ func TestRetentionOnAQuietTopic(t *testing.T) {
 			require.ErrorIs(t, err, ErrEmpty)
 			require.Equal(t, int64(5), l.oldest(), "acked messages go as well")
 			l.produce("t", "f")
-			require.Equal(t, int64(5), l.mustConsume("t").Offset, "offsets never begin again")
+			require.Equal(t, int64(5), l.mustConsume("t").Offset, "offsets never restart")
 		})
 	}
 }
@@ -148,7 +148,7 @@ func TestRetentionUnderTraffic(t *testing.T) {
 				require.LessOrEqual(t, now.Sub(written[oldest]), 2*time.Hour+2*time.Minute)
 			}
 		}
-		require.Greater(t, len(l.told(isRemoval)), 10)
+		require.Greater(t, len(l.reported(isRemoval)), 10)
 	})
 }
 
@@ -188,31 +188,31 @@ func TestRetentionOfClosedPartitions(t *testing.T) {
 			l.topic(spec)
 			l.produce("t", "a", "b") // in two of three partitions
 			l.sleep(time.Minute)
-			require.Len(t, l.told(isClosing), 2)
+			require.Len(t, l.reported(isClosing), 2)
 			if restart {
 				l.close()
 				require.NoError(t, l.boot(o))
 			}
 			l.events = nil
 			l.sleep(58 * time.Minute)
-			require.Empty(t, l.told(isOpening))
+			require.Empty(t, l.reported(isOpening))
 			l.sleep(7 * time.Minute)
-			require.Len(t, l.told(isOpening), 2)
-			require.Len(t, l.told(isClosing), 2)
-			require.Len(t, l.told(isRemoval), 2)
+			require.Len(t, l.reported(isOpening), 2)
+			require.Len(t, l.reported(isClosing), 2)
+			require.Len(t, l.reported(isRemoval), 2)
 			l.sleep(4 * time.Hour)
-			require.Len(t, l.told(isOpening), 2, "an empty log is left alone")
+			require.Len(t, l.reported(isOpening), 2, "an empty log is left alone")
 			l.produce("t", "c")
 			l.sleep(time.Minute)
-			require.Len(t, l.told(isClosing), 3)
+			require.Len(t, l.reported(isClosing), 3)
 			l.sleep(time.Hour + 6*time.Minute)
-			require.Len(t, l.told(isRemoval), 3)
+			require.Len(t, l.reported(isRemoval), 3)
 		})
 	}
 }
 
 // RET-03, Q-53: clock jumps never cause early removal.
-func TestRetentionAndClocksThatJump(t *testing.T) {
+func TestRetentionWithClockJumps(t *testing.T) {
 	testsize.Require(t, testsize.Default) // simulates many hours
 	for _, jump := range []time.Duration{time.Hour, 10 * time.Hour, -time.Hour} {
 		for _, cold := range []bool{false, true} {
@@ -230,9 +230,9 @@ func TestRetentionAndClocksThatJump(t *testing.T) {
 				l.sleep(10 * time.Second)
 				l.produce("t", "b") // stamped after the jump
 				l.sleep(time.Hour - l.since(start) - time.Second)
-				require.Empty(t, l.told(isRemoval))
+				require.Empty(t, l.reported(isRemoval))
 				l.sleep(2*time.Hour + 15*time.Minute + max(0, -jump) - l.since(start))
-				require.NotEmpty(t, l.told(isRemoval))
+				require.NotEmpty(t, l.reported(isRemoval))
 				require.Equal(t, int64(2), l.oldest())
 			})
 		}
@@ -376,9 +376,9 @@ func TestRetentionClocksAndRestarts(t *testing.T) {
 					l.m.JumpWall(c.later)
 					l.produce("t", "b")
 					l.sleep(time.Hour - l.since(start) - 2*time.Second)
-					require.Empty(t, l.told(isRemoval))
+					require.Empty(t, l.reported(isRemoval))
 					l.sleep(20 * time.Hour) // covers the largest backward jump
-					require.NotEmpty(t, l.told(isRemoval))
+					require.NotEmpty(t, l.reported(isRemoval))
 				})
 			})
 		}
@@ -402,8 +402,8 @@ func TestDamagedClockFile(t *testing.T) {
 		require.NoError(t, l.boot(Options{}))
 		require.NotNil(t, l.mustConsume("t"))
 		l.sleep(45 * time.Minute)
-		require.Empty(t, l.told(isRemoval))
+		require.Empty(t, l.reported(isRemoval))
 		l.sleep(2 * time.Hour)
-		require.NotEmpty(t, l.told(isRemoval))
+		require.NotEmpty(t, l.reported(isRemoval))
 	})
 }

@@ -79,7 +79,7 @@ func (r rollbackCase) play(t *testing.T) {
 		l.hide("topics/t/p00000")
 		l.sendNumbered("t", 0, 0, 10)
 		l.sleep(r.wait)
-		require.Equal(t, r.wait > parkAfter, len(l.engine.Internals().SpillLogs()) == 1)
+		require.Equal(t, r.wait > spillAfter, len(l.engine.Internals().SpillLogs()) == 1)
 		l.m.CrashProcess()
 		l.m.ClearFaults()
 		newer := l.backUpMetastore()
@@ -91,7 +91,7 @@ func (r rollbackCase) play(t *testing.T) {
 			if l.m.ClearFaults(); r.change != nil {
 				r.change(l)
 			}
-			l.sleep(recheckInterval + 2*parkAfter)
+			l.sleep(recheckInterval + 2*spillAfter)
 		}
 		l.m.CrashProcess()
 		l.m.ClearFaults()
@@ -114,7 +114,7 @@ func TestOlderMetastoreDiscardsNothing(t *testing.T) {
 		"purged and deleted": {purged: true, change: func(l *lab) { l.delete("t") }},
 	}
 	for name, r := range scenarios {
-		for _, r.wait = range []time.Duration{0, 2 * parkAfter} {
+		for _, r.wait = range []time.Duration{0, 2 * spillAfter} {
 			name := fmt.Sprint(name, " ", r.wait)
 			t.Run(name, r.play)
 			for _, path := range []string{"topics", "topics/t", "topics/t/incarnation"} {
@@ -164,7 +164,7 @@ func TestMetastoreOlderThanMessages(t *testing.T) {
 	root, err := vfs.OS{}.OpenRoot(dir, false)
 	require.NoError(t, err)
 	defer root.Close()
-	life := func(topics ...string) {
+	run := func(topics ...string) {
 		e, err := Open(dir, Options{})
 		require.NoError(t, err)
 		for _, name := range topics {
@@ -174,7 +174,7 @@ func TestMetastoreOlderThanMessages(t *testing.T) {
 		}
 		require.NoError(t, e.Close())
 	}
-	life("early")
+	run("early")
 	files := map[string][]byte{}
 	for _, name := range []string{metastore.SnapshotFile, metastore.JournalFile} {
 		d, err := root.OpenDir(metastoreDirName)
@@ -183,7 +183,7 @@ func TestMetastoreOlderThanMessages(t *testing.T) {
 		require.NoError(t, err)
 		require.NoError(t, d.Close())
 	}
-	life("late")
+	run("late")
 	d, err := root.OpenDir(metastoreDirName)
 	require.NoError(t, err)
 	late := map[string][]byte{}

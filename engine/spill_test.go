@@ -82,7 +82,7 @@ func TestSpill(t *testing.T) {
 				l.m.SetFaults(sim.FaultPlan{WriteEIO: 1_000_000, Only: only("p00000")})
 				l.sendNumbered("t", 0, 10, 30)
 				l.sendNumbered("u", 1, 0, 10)
-				l.sleep(parkAfter + 2*time.Second)
+				l.sleep(spillAfter + 2*time.Second)
 				done, next := l.checkpoint()
 				require.Equal(t, next, done)
 				require.Equal(t, 1, count[dispatch.SpillBegan](l))
@@ -168,7 +168,7 @@ func TestSpillOfDeletedTopic(t *testing.T) {
 				l.topic(TopicSpec{Name: "t", Partitions: 1})
 				l.m.SetFaults(sim.FaultPlan{WriteEIO: 1_000_000, Only: only("p00000")})
 				l.sendNumbered("t", 0, 0, 10)
-				l.sleep(parkAfter + 2*time.Second)
+				l.sleep(spillAfter + 2*time.Second)
 				require.Len(t, l.spillDirs(), 1)
 				l.m.ClearFaults()
 				l.call(func(e *Engine) {
@@ -212,7 +212,7 @@ func TestSpillLogFails(t *testing.T) {
 					return only("p00000")(path) || first && parked(path)
 				}})
 				l.sendNumbered("t", 0, 0, 20)
-				l.sleep(parkAfter + 2*time.Second)
+				l.sleep(spillAfter + 2*time.Second)
 				l.m.SetFaults(sim.FaultPlan{WriteEIO: 1_000_000, NoSpace: 1_000_000, Only: func(path string) bool {
 					return only("p00000")(path) || parked(path)
 				}})
@@ -247,7 +247,7 @@ func TestSpillLogIsMissing(t *testing.T) {
 		l.topic(TopicSpec{Name: "u", Partitions: 2})
 		l.m.SetFaults(sim.FaultPlan{WriteEIO: 1_000_000, Only: only("p00000")})
 		l.sendNumbered("t", 0, 0, 20)
-		l.sleep(parkAfter + 2*time.Second)
+		l.sleep(spillAfter + 2*time.Second)
 		l.close()
 		l.m.ClearFaults()
 		name := ""
@@ -323,7 +323,7 @@ func spillRun(d *disk.Disk, hook disk.Hook, l *ledger, broken ...string) error {
 				return err
 			},
 			func() error { return s.produce(6, 40) },
-			func() error { return s.sleep(parkAfter + time.Second) },
+			func() error { return s.sleep(spillAfter + time.Second) },
 			func() error { return s.produce(4, 1500) },
 			func() error { return s.sleep(1500 * time.Millisecond) },
 			func() error { failing = false; return s.produce(4, 1500) },

@@ -76,7 +76,7 @@ func TestUnlinkedPartitionLogConfirmsNothing(t *testing.T) {
 		l.mustConsume("t")
 		unlink("topics/t/p00000/00000000000000000000.log")
 		l.sendNumbered("t", 0, 5, 10)
-		l.sleep(3 * parkAfter)
+		l.sleep(3 * spillAfter)
 		for range 9 { // the open file still serves its records
 			l.mustConsume("t")
 		}
@@ -94,10 +94,10 @@ func TestUnlinkedSpillLogAcceptsNothing(t *testing.T) {
 		l.topic(one(time.Minute))
 		l.hide("topics/t/p00000")
 		l.sendNumbered("t", 0, 0, 5)
-		l.sleep(2 * parkAfter)
+		l.sleep(2 * spillAfter)
 		unlink(l.engine.Internals().SpillLogs()[0].Dir + "/00000000000000000001.wal")
 		l.sendNumbered("t", 0, 5, 10)
-		l.sleep(parkAfter)
+		l.sleep(spillAfter)
 		l.m.ClearFaults()
 		l.sleep(time.Minute)
 		require.Subset(l.t, l.drained("t", 0), numbered(5, 10))
@@ -134,7 +134,7 @@ func TestOffsetFileAhead(t *testing.T) {
 // The directory cannot identify the topic, and the older metastore advances past the newer one.
 func TestOlderMetastoreWithoutTheDirectory(t *testing.T) {
 	for _, incarnation := range []string{"", "damaged", "0123456789abcdef"} {
-		for _, wait := range []time.Duration{0, 2 * parkAfter} {
+		for _, wait := range []time.Duration{0, 2 * spillAfter} {
 			t.Run(fmt.Sprint(incarnation, wait), rollbackCase{
 				wait: wait,
 				fault: func(l *lab) {
@@ -147,7 +147,7 @@ func TestOlderMetastoreWithoutTheDirectory(t *testing.T) {
 					l.topic(TopicSpec{Name: "a"})
 					l.topic(TopicSpec{Name: "b"})
 					stops["graceful"](l)
-					l.sleep(3 * parkAfter)
+					l.sleep(3 * spillAfter)
 					require.Len(l.t, l.engine.Internals().SpillLogs(), 1)
 					require.Zero(l.t, l.engine.Internals().Backlog(), "quarantine must not block a decommission")
 					l.onDisk(func(d vfs.Dir) { require.NoError(l.t, d.Rename("moved away", "t")) })

@@ -13,7 +13,7 @@ import (
 )
 
 // waiting starts a consume that parks, and returns a function that waits for its result.
-func (l *lab) waiting(partition int32, wait time.Duration) (req *ConsumeRequest, answer func() (*Delivery, error)) {
+func (l *lab) waiting(partition int32, wait time.Duration) (req *ConsumeRequest, result func() (*Delivery, error)) {
 	req = &ConsumeRequest{Topic: "t", Partition: Pin(partition), Wait: wait}
 	var d *Delivery
 	var err error
@@ -30,10 +30,10 @@ func TestWokenByCommit(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(one(0))
-		_, answer := l.waiting(AnyPartition, 10*time.Second)
+		_, result := l.waiting(AnyPartition, 10*time.Second)
 		start := l.w.Now()
 		l.produce("t", "a")
-		d, err := answer()
+		d, err := result()
 		require.NoError(t, err)
 		require.Equal(t, "a", string(d.Payload))
 		require.Less(t, l.w.Now().Sub(start), time.Second)
@@ -47,10 +47,10 @@ func TestWokenByNack(t *testing.T) {
 		l.topic(one(0))
 		l.produce("t", "a")
 		d := l.mustConsume("t")
-		_, answer := l.waiting(AnyPartition, 20*time.Second)
+		_, result := l.waiting(AnyPartition, 20*time.Second)
 		start := l.w.Now()
 		l.call(func(e *Engine) { require.NoError(t, e.Nack("t", d.Handle)) })
-		again, err := answer()
+		again, err := result()
 		require.NoError(t, err)
 		require.Equal(t, d.Offset, again.Offset)
 		require.NotEqual(t, d.Handle, again.Handle)
@@ -67,8 +67,8 @@ func TestWokenByExpiry(t *testing.T) {
 		l.produce("t", "a")
 		d := l.mustConsume("t")
 		leased := l.w.Now()
-		_, answer := l.waiting(AnyPartition, 20*time.Second)
-		again, err := answer()
+		_, result := l.waiting(AnyPartition, 20*time.Second)
+		again, err := result()
 		require.NoError(t, err)
 		require.Equal(t, d.Offset, again.Offset)
 		require.GreaterOrEqual(t, l.w.Now().Sub(leased), 2*time.Second-10*time.Millisecond)
@@ -87,9 +87,9 @@ func TestWokenByAckAtTheCap(t *testing.T) {
 		a := l.mustConsume("t")
 		_, err := l.consume("t", 0)
 		require.ErrorIs(t, err, ErrEmpty)
-		_, answer := l.waiting(AnyPartition, 20*time.Second)
+		_, result := l.waiting(AnyPartition, 20*time.Second)
 		require.NoError(t, l.ack(a))
-		b, err := answer()
+		b, err := result()
 		require.NoError(t, err)
 		require.Equal(t, "b", string(b.Payload))
 	})
@@ -114,9 +114,9 @@ func TestCancel(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(one(0))
-		req, answer := l.waiting(AnyPartition, 20*time.Second)
+		req, result := l.waiting(AnyPartition, 20*time.Second)
 		l.call(func(*Engine) { req.Cancel(); req.Cancel() })
-		_, err := answer()
+		_, err := result()
 		require.ErrorIs(t, err, ErrCancelled)
 		l.produce("t", "a")
 		require.Equal(t, "a", string(l.mustConsume("t").Payload))
@@ -131,13 +131,13 @@ func TestCancelMeetsHandOver(t *testing.T) {
 		l.mustBoot()
 		l.topic(one(0))
 		for range 4000 {
-			req, answer := l.waiting(AnyPartition, 20*time.Second)
+			req, result := l.waiting(AnyPartition, 20*time.Second)
 			l.start(func(*Engine) {
 				l.sleep(l.w.Duration(0, 4*time.Millisecond)) // about what a commit takes
 				req.Cancel()
 			})
 			l.produce("t", "a")
-			d, err := answer()
+			d, err := result()
 			if err != nil {
 				require.ErrorIs(t, err, ErrCancelled)
 				d = l.mustConsume("t") // long before any visibility timeout
@@ -169,7 +169,7 @@ func TestWaitersAreServedInOrder(t *testing.T) {
 }
 
 // PUMP-14, PUMP-17: a consumer pinned to an empty partition blocks no others.
-func TestPinnedWaiterBlocksNobody(t *testing.T) {
+func TestPinnedWaiterDoesNotBlockOthers(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(TopicSpec{Name: "t", Partitions: 2})
@@ -208,10 +208,10 @@ func TestCloseFailsWaiters(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(one(0))
-		_, answer := l.waiting(AnyPartition, 20*time.Second)
+		_, result := l.waiting(AnyPartition, 20*time.Second)
 		start := l.w.Now()
 		l.close()
-		_, err := answer()
+		_, err := result()
 		require.ErrorIs(t, err, ErrClosed)
 		require.Less(t, l.w.Now().Sub(start), time.Second)
 	})
@@ -233,10 +233,10 @@ func TestWaiterOutlivesAReopenedLog(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(one(0))
-		_, answer := l.waiting(AnyPartition, 20*time.Second)
+		_, result := l.waiting(AnyPartition, 20*time.Second)
 		l.m.ArmFault(sim.SyncLost, sim.OpSync, "data/topics/t/p00000/00000000000000000000.log", 1)
 		l.produce("t", "a")
-		d, err := answer()
+		d, err := result()
 		require.NoError(t, err)
 		require.Equal(t, "a", string(d.Payload))
 		require.Positive(t, count[dispatch.DispatchFailed](l), "the log was never closed: the test proves nothing")
@@ -284,7 +284,7 @@ func TestPutBackSeesTheMissedWakeUp(t *testing.T) {
 			}
 			require.Same(t, &a.Entry, topic.waiting.Pop(AnyPartition))
 			require.True(t, topic.waiting.Leave(&b.Entry, func() {}))
-			require.False(t, topic.waiting.Present(), "from here on notify drops what comes")
+			require.False(t, topic.waiting.Present(), "notify now drops further signals")
 			back, missed := topic.waiting.PutBack(&a.Entry)
 			require.True(t, back)
 			require.True(t, missed)
@@ -325,7 +325,7 @@ func TestParkedConsumersCostNothing(t *testing.T) {
 
 // PUMP-03, PUMP-04, PUMP-15 (BUG-01): a commit of one record costs two reservations at most,
 // however many consumers are parked.
-func TestCommitCostsWhatItDelivers(t *testing.T) {
+func TestCommitCostIsProportionalToDeliveries(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(one(0))

@@ -26,13 +26,13 @@ func BenchmarkPingPong(b *testing.B) {
 	})
 }
 
-func pingPong(b *testing.B, wake, wait, answer func()) {
+func pingPong(b *testing.B, wake, wait, respond func()) {
 	b.ReportAllocs()
 	n := b.N
 	done := make(chan struct{})
 	go func() {
 		for range n {
-			answer()
+			respond()
 		}
 		close(done)
 	}()

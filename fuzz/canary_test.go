@@ -74,7 +74,7 @@ func TestCanaryWorld(t *testing.T) {
 	all, err := mutants.Load()
 	require.NoError(t, err)
 	for _, m := range all {
-		if m.Name != "bug-138-answer-before-fsync" {
+		if m.Name != "bug-138-ack-before-fsync" {
 			continue
 		}
 		overlay, err := m.Overlay("..", t.TempDir())

@@ -18,7 +18,7 @@ import (
 // REC-03 REC-11 INV-16
 func TestRandomHistories(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		small := func(name string, most int) int { return rapid.IntRange(1, most).Draw(t, name) }
+		small := func(name string, hi int) int { return rapid.IntRange(1, hi).Draw(t, name) }
 		limits := func() Options {
 			return Options{Visibility: time.Duration(small("visibility", 6)), MaxInFlight: small("in flight", 6), MaxAckedAhead: small("ahead", 5)}
 		}
@@ -47,12 +47,12 @@ func TestManyRandomHistories(t *testing.T) {
 	applied := 0
 	for seed := range uint64(runs) {
 		r := rand.New(rand.NewPCG(seed, 1))
-		most := 3 + r.IntN(2)*r.IntN(150)
+		hi := 3 + r.IntN(2)*r.IntN(150)
 		limits := func() Options {
-			return Options{Visibility: time.Duration(1 + r.IntN(60)), MaxInFlight: 1 + r.IntN(most), MaxAckedAhead: 1 + r.IntN(most)}
+			return Options{Visibility: time.Duration(1 + r.IntN(60)), MaxInFlight: 1 + r.IntN(hi), MaxAckedAhead: 1 + r.IntN(hi)}
 		}
 		p := newPair(limits(), State{Committed: -1 + int64(r.IntN(3))}, int64(r.IntN(400)))
-		for range 60 + most {
+		for range 60 + hi {
 			step := p.draw(func(_ string, n int) int { return r.IntN(n) }, limits)
 			if err := p.apply(step); err != nil {
 				t.Fatalf("seed %d: %v: %v", seed, step, err)

@@ -213,7 +213,7 @@ func TestBoundsRefuse(t *testing.T) {
 }
 
 // The last frame of a sealed segment is checked when the newest one is empty.
-func TestBoundsOfASealedEnd(t *testing.T) {
+func TestSealedEndBounds(t *testing.T) {
 	for _, indexed := range []bool{true, false} {
 		dir, _ := memDir(t)
 		o := Options{SegmentBytes: 100}
@@ -378,7 +378,7 @@ func TestLyingDisk(t *testing.T) {
 			var err error
 			lying := sim.Fault(0)
 			w.Go("driver", func() {
-				life := func(do func(l *Log)) {
+				run := func(do func(l *Log)) {
 					m.Boot(func(e *env.Env) {
 						dir, derr := e.FS().OpenRoot("p", true)
 						if derr != nil {
@@ -398,16 +398,16 @@ func TestLyingDisk(t *testing.T) {
 						l.Commit(recs(i, 1+w.Choose(3), 20+w.Choose(900)))
 					}
 				}
-				life(commits)
+				run(commits)
 				if kind := w.Choose(3); kind > 0 {
 					lying = []sim.Fault{sim.LostWrite, sim.Misdirected}[kind-1]
 					m.ArmFault(lying, sim.OpWrite, "p/"+fileName(0), 1+w.Choose(4))
 				}
-				life(commits)
+				run(commits)
 				m.ClearFaults()
 				m.PowerLoss()
 				was := hw
-				life(func(l *Log) {
+				run(func(l *Log) {
 					if l.HighWatermark() < was && !lied(w) {
 						w.Fail(fmt.Errorf("watermark %d, was %d", l.HighWatermark(), was))
 					}

@@ -47,7 +47,7 @@ func TestClosedLog(t *testing.T) { // LOG-14, LOG-15, LOG-16, BUG-44
 	require.Equal(t, int64(20), l.HighWatermark())
 	require.Equal(t, bases[1], l.Oldest())
 	// LOG-17
-	require.Equal(t, []Event{Closed{Next: 20}}, ev.take(), "no read of a closed log is told as corrupt")
+	require.Equal(t, []Event{Closed{Next: 20}}, ev.take(), "reads of a closed log are not reported as corruption")
 }
 
 func TestClosedEmptyLog(t *testing.T) { // LOG-14
@@ -99,7 +99,7 @@ func TestOnAdvanceNotAfterFailure(t *testing.T) { // LOG-23, LOG-06
 }
 
 // Reads that race with Close return ErrClosed or the correct record.
-func TestReadsThatOverlapClose(t *testing.T) { // LOG-13, LOG-14, BUG-44
+func TestReadsConcurrentWithClose(t *testing.T) { // LOG-13, LOG-14, BUG-44
 	for round := range testsize.Pick(3, 10, 30) {
 		dir, _ := realDir(t)
 		var ev events
@@ -136,7 +136,7 @@ func TestReadsThatOverlapClose(t *testing.T) { // LOG-13, LOG-14, BUG-44
 
 // If Close overtakes a read, the read returns ErrClosed or its record, whatever the file call
 // returned.
-func TestReadThatFailsUnderClose(t *testing.T) { // LOG-13, LOG-14, LOG-17, BUG-43, BUG-44
+func TestReadFailsDuringClose(t *testing.T) { // LOG-13, LOG-14, LOG-17, BUG-43, BUG-44
 	for _, op := range []string{"open", "read"} {
 		for _, how := range []string{"error", "garbage", "short"} {
 			t.Run(op+" "+how, func(t *testing.T) {
@@ -192,7 +192,7 @@ func isClosed(l *Log) bool {
 
 // Close lets the running commit finish and rejects the waiting ones. Each commit returns its true
 // outcome.
-func TestCommitsThatOverlapClose(t *testing.T) { // LOG-05, LOG-14
+func TestCommitsConcurrentWithClose(t *testing.T) { // LOG-05, LOG-14
 	dir, h := realDir(t)
 	l := open(t, dir, Options{})
 	commit(t, l, 0, rec(0, 10))

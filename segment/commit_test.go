@@ -38,8 +38,8 @@ func TestCommitAndRead(t *testing.T) { // LOG-07
 func TestCommitOrder(t *testing.T) { // LOG-02, LOG-03, INV-04, BUG-139
 	dir, h := realDir(t)
 	var l *Log
-	var told []int64
-	l = open(t, dir, Options{OnAdvance: func() { told = append(told, l.HighWatermark()) }})
+	var reported []int64
+	l = open(t, dir, Options{OnAdvance: func() { reported = append(reported, l.HighWatermark()) }})
 	commit(t, l, 0, rec(0, 10))
 	h.reset()
 	h.before = func(c call) error {
@@ -53,7 +53,7 @@ func TestCommitOrder(t *testing.T) { // LOG-02, LOG-03, INV-04, BUG-139
 	commit(t, l, 1, rec(1, 10))
 	name := fileName(0)
 	require.Equal(t, []string{"write " + name, "sync " + name, "read " + name, "write " + BoundsFile}, h.ops())
-	require.Equal(t, []int64{1, 2}, told)
+	require.Equal(t, []int64{1, 2}, reported)
 }
 
 // Every frame is synced before the next one is written, and none is visible before all are.
@@ -70,7 +70,7 @@ func TestLargeCommitSyncsFrameByFrame(t *testing.T) { // LOG-02
 	for range 4 {
 		want = append(want, "write "+name, "sync "+name, "read "+name)
 	}
-	require.Equal(t, append(want, "write "+BoundsFile), h.ops(), "what is durable is said once, at the end, and not synced")
+	require.Equal(t, append(want, "write "+BoundsFile), h.ops(), "bounds are written once, at the end, without a sync")
 	requireAll(t, l, append(recs(0, 1, 10), recs(1, 7, 400)...))
 }
 
@@ -179,7 +179,7 @@ func TestCommitTimesNeverDecrease(t *testing.T) {
 	}
 }
 
-func TestFailedWriteIsCutAndItsOffsetsUsedAgain(t *testing.T) { // LOG-06
+func TestFailedWriteIsTruncatedAndOffsetsReused(t *testing.T) { // LOG-06
 	for _, op := range []string{"write", "read"} {
 		t.Run(op, func(t *testing.T) {
 			dir, h := realDir(t)
@@ -459,7 +459,7 @@ func TestConcurrentCommitsShareFailure(t *testing.T) { // LOG-25
 	}
 	close(gate)
 	wg.Wait()
-	require.Equal(t, 1, h.count("sync"), "the commits that waited are not tried")
+	require.Equal(t, 1, h.count("sync"), "queued commits are not attempted")
 	requireAll(t, l, recs(0, 1, 10))
 }
 

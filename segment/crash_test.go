@@ -168,7 +168,7 @@ func (s *state) admit(t testing.TB, oldest int, got []Record) {
 			return
 		}
 	}
-	t.Fatalf("at %s: %d records that nobody committed there, first %q", s.at, len(tail), tail[0].Payload)
+	t.Fatalf("at %s: %d records were never committed there, first %q", s.at, len(tail), tail[0].Payload)
 }
 
 func same(a, b Record) bool { return bytes.Equal(a.Key, b.Key) && bytes.Equal(a.Payload, b.Payload) }
@@ -236,12 +236,12 @@ func (s *driver) retain(below int) error {
 	before := int(s.log.Oldest())
 	_, err := s.log.Retain(int64(below))
 	if oldest := int(s.log.Oldest()); oldest > max(before, below) {
-		s.t.Fatalf("told to remove below %d, removed below %d", below, oldest)
+		s.t.Fatalf("asked to remove below %d, removed below %d", below, oldest)
 	}
 	if err == nil {
 		s.state.removed = int(s.log.Oldest())
 		if all := len(s.state.confirmed); below == all && s.state.removed != all {
-			s.t.Fatalf("told to remove all %d, removed below %d", all, s.state.removed)
+			s.t.Fatalf("asked to remove all %d, removed below %d", all, s.state.removed)
 		}
 	}
 	return err

@@ -125,8 +125,8 @@ func TestIndexIsUsedOrRebuilt(t *testing.T) {
 		{"empty", func(b []byte) []byte { return []byte{} }, true},
 		{"torn", func(b []byte) []byte { return b[:100] }, true},
 		{"of another end", with(func(x *Index) { x.End++ }), true},
-		{"lies about a place", with(func(x *Index) { x.Entries[3].At++ }), true},
-		{"lies about an offset", with(func(x *Index) { x.Entries[3].Offset++ }), true},
+		{"wrong position", with(func(x *Index) { x.Entries[3].At++ }), true},
+		{"wrong offset", with(func(x *Index) { x.Entries[3].Offset++ }), true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			dir, h := memDir(t)
@@ -137,25 +137,25 @@ func TestIndexIsUsedOrRebuilt(t *testing.T) {
 			if b := c.file(good); b != nil {
 				writeFile(t, dir.Dir, indexName(0), b)
 			}
-			var told events
-			l := open(t, dir, Options{Event: told.add})
-			told.take()
+			var reported events
+			l := open(t, dir, Options{Event: reported.add})
+			reported.take()
 			h.reset()
 			for off := n - 2; off >= 0; off-- { // backwards, to force a lookup for each block
 				requireRead(t, l, int64(off), rec(off, 10_000))
 			}
-			require.Empty(t, told.take(), "a wrong index is not damage of the log")
+			require.Empty(t, reported.take(), "a bad index is not log corruption")
 			require.Equal(t, c.walked, h.count("create") == 1, "%v", h.ops())
 			now, err := vfs.ReadFile(dir.Dir, indexName(0), 1<<20)
 			require.NoError(t, err)
-			require.True(t, string(good) == string(now), "what the log wrote when it sealed the segment, and what a walk finds, differ")
+			require.True(t, string(good) == string(now), "the index written at seal time differs from a rescan")
 		})
 	}
 }
 
 // Corruption in an indexed segment loses only the affected frame, and no index is kept for a
 // corrupt segment.
-func TestIndexOfADamagedSegment(t *testing.T) {
+func TestDamagedSegmentIndex(t *testing.T) {
 	for _, indexed := range []bool{true, false} {
 		dir, _ := memDir(t)
 		n := sealedLog(t, dir.Dir)
@@ -236,17 +236,17 @@ func TestSealedSegmentExchanged(t *testing.T) {
 		refused bool
 		lost    int
 	}{
-		"as it was":                {func(b []byte) []byte { return b }, false, 0},
-		"same sizes":               {func([]byte) []byte { return other(400) }, true, 0},
-		"other sizes":              {func([]byte) []byte { return other(300) }, true, 0},
-		"of fewer offsets":         {func(b []byte) []byte { return b[:len(b)*2/3] }, false, 1},
-		"last frame damaged":       {func(b []byte) []byte { b[len(b)-3] ^= 1; return b }, false, 1},
-		"last checksum damaged":    {func(b []byte) []byte { b[len(b)*2/3+24] ^= 1; return b }, false, 1},
-		"other, and damaged":       {func([]byte) []byte { b := other(400); b[len(b)/2] ^= 1; return b }, true, 0},
-		"other, last one damaged":  {func([]byte) []byte { b := other(400); b[len(b)-3] ^= 1; return b }, false, -1},
-		"bytes behind":             {func(b []byte) []byte { return append(b, 1, 2, 3) }, false, 0},
-		"last frame of other only": {func(b []byte) []byte { o := other(400); copy(b[len(b)*2/3:], o[len(o)*2/3:]); return b }, true, 0},
-		"other, with bytes behind": {func([]byte) []byte { return append(other(400), 1, 2, 3) }, true, 0},
+		"as it was":                  {func(b []byte) []byte { return b }, false, 0},
+		"same sizes":                 {func([]byte) []byte { return other(400) }, true, 0},
+		"other sizes":                {func([]byte) []byte { return other(300) }, true, 0},
+		"of fewer offsets":           {func(b []byte) []byte { return b[:len(b)*2/3] }, false, 1},
+		"last frame damaged":         {func(b []byte) []byte { b[len(b)-3] ^= 1; return b }, false, 1},
+		"last checksum damaged":      {func(b []byte) []byte { b[len(b)*2/3+24] ^= 1; return b }, false, 1},
+		"other, and damaged":         {func([]byte) []byte { b := other(400); b[len(b)/2] ^= 1; return b }, true, 0},
+		"other, last one damaged":    {func([]byte) []byte { b := other(400); b[len(b)-3] ^= 1; return b }, false, -1},
+		"bytes behind":               {func(b []byte) []byte { return append(b, 1, 2, 3) }, false, 0},
+		"last frame of other only":   {func(b []byte) []byte { o := other(400); copy(b[len(b)*2/3:], o[len(o)*2/3:]); return b }, true, 0},
+		"other, with trailing bytes": {func([]byte) []byte { return append(other(400), 1, 2, 3) }, true, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir, _ := memDir(t)

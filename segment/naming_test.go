@@ -50,7 +50,7 @@ func TestDirectoryChangesHoldNamingLock(t *testing.T) {
 	require.NoError(t, l.Close())
 	require.Positive(t, seen[disk.OpRename])
 	require.Greater(t, seen[disk.OpSyncDir], 6)
-	require.True(t, turn.TryLock(), "it is given back")
+	require.True(t, turn.TryLock(), "it is released")
 }
 
 func openDir(t *testing.T, d vfs.Dir, name string) vfs.Dir {

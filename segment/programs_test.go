@@ -138,7 +138,7 @@ func third(kind disk.OpKind) func(disk.OpKind) bool {
 func (l *Log) memory() uint64 {
 	var h sum
 	k := &l.bounds
-	h.add(int(l.hw.Load()), int(l.oldest.Load()), int(l.floor), len(l.doomed))
+	h.add(int(l.hw.Load()), int(l.oldest.Load()), int(l.floor), len(l.obsolete))
 	h.bools(l.poison != nil, k.exists, k.named, k.blank, k.dirty, k.now.HasCRC)
 	if k.share != nil {
 		h.bools(k.file != nil, k.env.Now().Sub(k.stored) >= storeEvery)
@@ -194,7 +194,7 @@ type explorer struct {
 	examined, passed atomic.Int64   // operations examined, and states passed through
 }
 
-func (x *explorer) story(t testing.TB) *driver {
+func (x *explorer) scenario(t testing.TB) *driver {
 	o := crashOptions
 	o.Files = x.files
 	s := newDriver(t, disk.New(x.p), o)
@@ -209,7 +209,7 @@ func (s *driver) place() place {
 
 // start returns the state reached by the empty program.
 func (x *explorer) start(t testing.TB) []reached {
-	s := x.story(t)
+	s := x.scenario(t)
 	defer s.log.Close()
 	at := reached{place: s.place()}
 	x.known = map[place]bool{at.place: true}
@@ -247,7 +247,7 @@ func (x *explorer) longer(t *testing.T, from []reached, workers int) (to []reach
 // operation runs one more operation after a program, checks the states it passes through, and
 // returns the state it reaches.
 func (x *explorer) operation(t *testing.T, worker int, from reached, op string) reached {
-	s := x.story(t)
+	s := x.scenario(t)
 	for _, earlier := range from.program {
 		s.operation(earlier)
 	}

@@ -245,7 +245,7 @@ func TestRandomDamage(t *testing.T) { // LOG-12
 
 // A frame embedded in a message is not mistaken for a real one. A torn tail whose payload looks
 // like part of this log is truncated entirely, and a frame that was once complete is kept as a gap.
-func TestMessageThatLooksLikeTheLog(t *testing.T) { // LOG-09
+func TestMessageResemblingLog(t *testing.T) { // LOG-09
 	dir, _ := memDir(t)
 	l := open(t, dir, Options{})
 	commit(t, l, 0, rec(0, 10))
@@ -280,7 +280,7 @@ func TestMessageThatLooksLikeTheLog(t *testing.T) { // LOG-09
 
 // No crash leaves an intact frame that does not continue the log, so Open rejects it without
 // modifying the file. After a corrupt frame, such a frame could be payload, and is truncated.
-func TestIntactFramesThatDoNotBelong(t *testing.T) { // LOG-07, LOG-09
+func TestIntactForeignFrames(t *testing.T) { // LOG-07, LOG-09
 	first := record.AppendFrame(nil, 0, record.AppendRecord(nil, nil, 1, []byte("a")))
 	frame := func(base int64) []byte {
 		return record.AppendFrame(nil, base, record.AppendRecord(nil, nil, 1, []byte("b")))
@@ -545,7 +545,7 @@ func FuzzOpen(f *testing.F) {
 
 // Recovery verifies a frame before rewriting it, or it would make corruption durable. A frame that
 // keeps reading back differently is not a torn tail if the bounds extend past it.
-func TestFrameThatReadsDifferentlyUnderRecovery(t *testing.T) { // LOG-24, LOG-25
+func TestFrameChangesDuringRecovery(t *testing.T) { // LOG-24, LOG-25
 	for _, reads := range []int{1, math.MaxInt} {
 		dir, h := memDir(t)
 		l := open(t, dir, Options{})
@@ -569,7 +569,7 @@ func TestFrameThatReadsDifferentlyUnderRecovery(t *testing.T) { // LOG-24, LOG-2
 		} else {
 			require.ErrorIs(t, err, ErrEndMissing)
 		}
-		require.Greater(t, n, 2, "it was looked at again")
+		require.Greater(t, n, 2, "it was rechecked")
 		h.after = nil
 		require.Equal(t, whole, fileBytes(t, dir, 0))
 		requireAll(t, open(t, dir, Options{}), recs(0, 2, 10))
@@ -579,7 +579,7 @@ func TestFrameThatReadsDifferentlyUnderRecovery(t *testing.T) { // LOG-24, LOG-2
 // A frame whose sync failed stays readable until its pages are evicted, which can happen between
 // any two calls of recovery. The log then opens without it, even if some of its sectors reached the
 // disk.
-func TestFrameThatVanishesUnderRecovery(t *testing.T) { // LOG-24, LOG-25, LOG-09
+func TestFrameVanishesDuringRecovery(t *testing.T) { // LOG-24, LOG-25, LOG-09
 	for seed := range uint64(8) {
 		for _, size := range []int{10, 1200} {
 			vanished, evictions := 0, 0

@@ -147,7 +147,7 @@ func (l *Log) detach(n int, lastMs int64) Removed {
 		v.Bytes += s.size
 		s.warm(l.env)
 		s.gone = true
-		l.doomed = append(l.doomed, s.base)
+		l.obsolete = append(l.obsolete, s.base)
 		if f := s.abandonedLocked(); f != nil {
 			files = append(files, f)
 		}
@@ -171,7 +171,7 @@ func (l *Log) detach(n int, lastMs int64) Removed {
 // unlink makes the new oldest offset durable and then deletes the files of detached segments. It
 // resumes where a failed call left off, always in order, so that a crash leaves a contiguous log.
 func (l *Log) unlink() error {
-	if len(l.doomed) > 0 {
+	if len(l.obsolete) > 0 {
 		if err := l.nameLast(); err != nil {
 			return err
 		}
@@ -180,13 +180,13 @@ func (l *Log) unlink() error {
 		}
 		l.env.Point("segment: oldest offset raised, files still there")
 	}
-	for len(l.doomed) > 0 {
-		if err := l.unlinkOne(l.doomed[0]); err != nil {
+	for len(l.obsolete) > 0 {
+		if err := l.unlinkOne(l.obsolete[0]); err != nil {
 			return err
 		}
-		l.doomed = l.doomed[1:]
+		l.obsolete = l.obsolete[1:]
 	}
-	l.doomed = nil
+	l.obsolete = nil
 	return nil
 }
 

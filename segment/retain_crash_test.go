@@ -26,7 +26,7 @@ func TestRetainOnAFullDiskCrash(t *testing.T) {
 		s.keep = true
 		require.NoError(t, s.retain(3), "retention works on a full disk too")
 		s.mark("after the removals")
-		require.GreaterOrEqual(t, s.state.removed, 2, "several segments went at once")
+		require.GreaterOrEqual(t, s.state.removed, 2, "several segments were removed at once")
 		for _, st := range s.states {
 			c.crash(st, 0)
 		}

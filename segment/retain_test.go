@@ -95,10 +95,10 @@ func TestRetainRemovesWholeSegments(t *testing.T) {
 		require.Equal(t, want, r, "cutoff %d", step.cutoff)
 		require.Equal(t, step.oldest, l.Oldest())
 		require.Equal(t, step.oldest, logFiles(t, l.dir)[0])
-		if told := l.removed(); step.segments > 0 {
-			require.Equal(t, []Removed{{step.segments, r.Records, r.Bytes, step.oldest, step.cutoff - 1}}, told)
+		if reported := l.removed(); step.segments > 0 {
+			require.Equal(t, []Removed{{step.segments, r.Records, r.Bytes, step.oldest, step.cutoff - 1}}, reported)
 		} else {
-			require.Empty(t, told)
+			require.Empty(t, reported)
 		}
 		next, known, err := Peek(l.dir)
 		require.NoError(t, err)
@@ -199,7 +199,7 @@ func TestRetainAfterTheClockWentBack(t *testing.T) {
 
 // Retention reads times from the records, so a missing, wrong or unreadable index has no effect.
 func TestRetainReadsTheLastRecord(t *testing.T) {
-	for name, spoil := range map[string]func(t *testing.T, l *timed){
+	for name, corrupt := range map[string]func(t *testing.T, l *timed){
 		"index":    func(*testing.T, *timed) {},
 		"no index": func(t *testing.T, l *timed) { require.NoError(t, l.dir.Dir.Remove(indexName(0))) },
 		"index of another segment": func(t *testing.T, l *timed) {
@@ -214,7 +214,7 @@ func TestRetainReadsTheLastRecord(t *testing.T) {
 				l.at(t, ms)
 			}
 			require.NoError(t, l.Close())
-			spoil(t, l)
+			corrupt(t, l)
 			l.Log = nil
 			l.reopen(t, pairs)
 			r, err := l.Retain(20)
@@ -259,7 +259,7 @@ func TestRetainOfDamagedSegments(t *testing.T) {
 
 // A read in progress when its segment is removed returns the record or a FloorError, and the file
 // is closed afterwards.
-func TestReadsThatOverlapRetain(t *testing.T) {
+func TestReadsConcurrentWithRetain(t *testing.T) {
 	for _, at := range []string{"open", "read"} {
 		t.Run(at, func(t *testing.T) {
 			dir, h := realDir(t)
@@ -281,17 +281,17 @@ func TestReadsThatOverlapRetain(t *testing.T) {
 				}
 				return nil
 			}
-			answer := make(chan error)
+			result := make(chan error)
 			go func() {
 				_, err := l.Read(0)
-				answer <- err
+				result <- err
 			}()
 			<-inside
 			r, err := l.Retain(time.Now().Add(time.Hour).UnixMilli())
 			require.NoError(t, err)
 			require.Equal(t, int64(5), r.Oldest)
 			close(proceed)
-			err = <-answer
+			err = <-result
 			var floor *FloorError
 			if at == "open" { // the file is already unlinked
 				require.ErrorAs(t, err, &floor)
@@ -379,7 +379,7 @@ func TestRetainAgainstAModel(t *testing.T) {
 				r, err := l.Retain(cutoff)
 				require.NoError(rt, err)
 				for off := before; off < r.Oldest; off++ {
-					require.Less(rt, stamps[off], cutoff, "offset %d went early", off)
+					require.Less(rt, stamps[off], cutoff, "offset %d was removed early", off)
 				}
 				if n := len(stamps); n > 0 && stamps[n-1] < cutoff {
 					require.Equal(rt, int64(n), r.Oldest, "all are expired")

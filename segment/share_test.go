@@ -32,8 +32,8 @@ func TestFileShareLimitsOpenFiles(t *testing.T) {
 	const share, n = 2, 5
 	d := disk.New(disk.Adversarial)
 	o := Options{SegmentBytes: 100, Files: NewFileShare(share)}
-	most := 0
-	look := func(call) error { most = max(most, d.Held(BoundsFile)); return nil }
+	peak := 0
+	look := func(call) error { peak = max(peak, d.Held(BoundsFile)); return nil }
 	var logs []*Log
 	for i := range n {
 		dir, h := shareDir(t, d, fmt.Sprint(i))
@@ -55,12 +55,12 @@ func TestFileShareLimitsOpenFiles(t *testing.T) {
 	}
 	for _, i := range []int{2, 3} {
 		require.NoError(t, logs[i].Close())
-		require.Equal(t, share, d.Held(BoundsFile), "it had none to give back")
+		require.Equal(t, share, d.Held(BoundsFile), "it had none to release")
 	}
 	require.NoError(t, logs[4].Close())
 	require.NoError(t, logs[1].Close())
 	require.Zero(t, d.Held(BoundsFile))
-	require.LessOrEqual(t, most, share+1, "one more while it is written")
+	require.LessOrEqual(t, peak, share+1, "one more while it is written")
 	require.EqualValues(t, share, o.Files.left.Load())
 }
 
@@ -255,7 +255,7 @@ type unsharedLog struct {
 	log   *Log
 }
 
-func newTeller(t *testing.T, o Options) *unsharedLog {
+func newUnsharedLog(t *testing.T, o Options) *unsharedLog {
 	l := &unsharedLog{t: t, disk: disk.New(disk.Adversarial), o: o}
 	l.dir, l.hook = shareDir(t, l.disk, "p")
 	l.o.Files = NewFileShare(0)
@@ -270,16 +270,16 @@ func (l *unsharedLog) open() {
 }
 
 // commit commits one record and requires the bounds file to record the given end.
-func (l *unsharedLog) commit(says int64) {
+func (l *unsharedLog) commit(wantEnd int64) {
 	l.t.Helper()
 	next := l.log.HighWatermark()
 	commit(l.t, l.log, next, rec(int(next), 200))
-	require.Equal(l.t, says, l.says().End)
+	require.Equal(l.t, wantEnd, l.storedBounds().End)
 	require.Zero(l.t, l.disk.Held(BoundsFile), "it is open for a write only")
 }
 
-// says returns the contents of the bounds file.
-func (l *unsharedLog) says() StoredBounds {
+// storedBounds returns the contents of the bounds file.
+func (l *unsharedLog) storedBounds() StoredBounds {
 	b, err := vfs.ReadFile(l.dir.Dir, BoundsFile, 1<<20)
 	require.NoError(l.t, err)
 	return CombineBounds(b, 0)
@@ -298,7 +298,7 @@ func (l *unsharedLog) writes() (n int) {
 
 // Without a slot, the log writes its bounds on the first commit, then every 30 s, and on Close.
 func TestBoundsWrittenPeriodically(t *testing.T) {
-	l := newTeller(t, Options{})
+	l := newUnsharedLog(t, Options{})
 	l.commit(1)
 	require.Equal(t, 2, l.writes(), "both cells of a new file")
 	l.commit(1)
@@ -312,11 +312,11 @@ func TestBoundsWrittenPeriodically(t *testing.T) {
 	l.commit(4)
 	require.Equal(t, 1, l.writes())
 	require.NoError(t, l.log.Close())
-	require.EqualValues(t, 6, l.says().End)
+	require.EqualValues(t, 6, l.storedBounds().End)
 	require.Equal(t, 1, l.writes())
 	for range 4 { // once a second for two minutes
 		l.open()
-		require.Zero(t, l.writes(), "the file says it")
+		require.Zero(t, l.writes(), "it is recorded in the file")
 		require.NoError(t, l.log.Close())
 		require.Zero(t, l.writes(), "and no commit was made")
 	}
@@ -328,7 +328,7 @@ func TestBoundsWrittenPeriodically(t *testing.T) {
 	}
 	require.Equal(t, 4, l.writes())
 	require.NoError(t, l.log.Close())
-	s := l.says()
+	s := l.storedBounds()
 	require.EqualValues(t, 126, s.End)
 	require.Equal(t, fileCRC(t, l.dir, 125), s.CRC)
 	require.True(t, s.HasCRC)
@@ -349,7 +349,7 @@ func fileCRC(t testing.TB, dir vfs.Dir, offset int64) (crc uint32) {
 
 // If a process dies before writing the bounds, the next Open writes them, regardless of the clock.
 func TestBoundsWrittenOnOpen(t *testing.T) {
-	l := newTeller(t, Options{})
+	l := newUnsharedLog(t, Options{})
 	l.commit(1)
 	l.commit(1)
 	l.commit(1)
@@ -357,18 +357,18 @@ func TestBoundsWrittenOnOpen(t *testing.T) {
 	l.dir, l.hook = shareDir(t, l.disk, "p")
 	l.clock.now = 0
 	l.open()
-	require.EqualValues(t, 3, l.says().End)
-	require.Equal(t, fileCRC(t, l.dir, 2), l.says().CRC)
+	require.EqualValues(t, 3, l.storedBounds().End)
+	require.Equal(t, fileCRC(t, l.dir, 2), l.storedBounds().CRC)
 	require.NoError(t, l.dir.Remove(BoundsFile))
 	require.NoError(t, l.log.Close())
 	l.open()
-	require.EqualValues(t, 3, l.says().End)
-	require.Equal(t, [2]error{}, l.says().Cells)
+	require.EqualValues(t, 3, l.storedBounds().End)
+	require.Equal(t, [2]error{}, l.storedBounds().Cells)
 }
 
 // Retention writes the committed end to both cells and syncs them before removing any file.
 func TestBoundsWrittenOnRetain(t *testing.T) {
-	l := newTeller(t, Options{SegmentBytes: 100})
+	l := newUnsharedLog(t, Options{SegmentBytes: 100})
 	l.commit(1)
 	l.commit(1)
 	l.commit(1)
@@ -381,10 +381,10 @@ func TestBoundsWrittenOnRetain(t *testing.T) {
 			ops = append(ops, op)
 		}
 	}
-	tells := []string{"open bounds", "write bounds", "write bounds", "sync bounds"}
-	want := append(slices.Clone(tells), "remove "+fileName(0), "remove "+fileName(1))
+	wantOps := []string{"open bounds", "write bounds", "write bounds", "sync bounds"}
+	want := append(slices.Clone(wantOps), "remove "+fileName(0), "remove "+fileName(1))
 	// once the active segment is sealed
-	want = append(append(want, tells...), "remove "+fileName(2))
+	want = append(append(want, wantOps...), "remove "+fileName(2))
 	require.Equal(t, want, ops)
 	b, err := vfs.ReadFile(l.dir.Dir, BoundsFile, 1<<20)
 	require.NoError(t, err)
@@ -396,13 +396,13 @@ func TestBoundsWrittenOnRetain(t *testing.T) {
 	}
 	l.hook.reset()
 	require.NoError(t, l.log.Close())
-	require.Zero(t, l.writes(), "nothing was left to tell")
+	require.Zero(t, l.writes(), "nothing was left to write")
 }
 
 // RET-04: retention and commits proceed if the bounds file cannot be opened. The next segment
 // recreates it.
 func TestRetainWhenBoundsDoNotOpen(t *testing.T) {
-	l := newTeller(t, Options{SegmentBytes: 100})
+	l := newUnsharedLog(t, Options{SegmentBytes: 100})
 	l.commit(1)
 	l.hook.before = func(c call) error {
 		if c.op == "open" && c.name == BoundsFile {
@@ -421,15 +421,15 @@ func TestRetainWhenBoundsDoNotOpen(t *testing.T) {
 	commit(t, l.log, 2, rec(2, 200))
 	l.clock.now = l.clock.now.Add(storeEvery)
 	l.commit(4) // starts a segment, which recreates the bounds file
-	require.Equal(t, Bounds{Oldest: 2, End: 4, HasCRC: true, CRC: l.says().CRC}, l.says().Bounds)
-	require.Equal(t, [2]error{}, l.says().Cells)
+	require.Equal(t, Bounds{Oldest: 2, End: 4, HasCRC: true, CRC: l.storedBounds().CRC}, l.storedBounds().Bounds)
+	require.Equal(t, [2]error{}, l.storedBounds().Cells)
 }
 
 // If an operator removes the bounds file under an open log to accept a loss, nothing fails, and the
 // log reopens unchanged.
 func TestBoundsRemovedUnderALog(t *testing.T) {
 	for _, then := range []string{"commit", "close", "retain"} {
-		l := newTeller(t, Options{SegmentBytes: 100})
+		l := newUnsharedLog(t, Options{SegmentBytes: 100})
 		l.commit(1)
 		l.commit(1)
 		require.NoError(t, l.dir.Remove(BoundsFile))
@@ -451,13 +451,13 @@ func TestBoundsRemovedUnderALog(t *testing.T) {
 		}
 		l.open()
 		require.Equal(t, oldest, l.log.Oldest(), then)
-		require.Equal(t, Bounds{Oldest: oldest, End: next, HasCRC: l.says().HasCRC, CRC: l.says().CRC}, l.says().Bounds, then)
+		require.Equal(t, Bounds{Oldest: oldest, End: next, HasCRC: l.storedBounds().HasCRC, CRC: l.storedBounds().CRC}, l.storedBounds().Bounds, then)
 	}
 }
 
 // A failed bounds write is retried on the next commit rather than 30 s later.
 func TestBoundsWriteIsRetried(t *testing.T) {
-	l := newTeller(t, Options{SegmentBytes: 100})
+	l := newUnsharedLog(t, Options{SegmentBytes: 100})
 	l.hook.before = func(c call) error {
 		if c.name == BoundsFile {
 			return errDisk
@@ -468,5 +468,5 @@ func TestBoundsWriteIsRetried(t *testing.T) {
 	l.hook.before = nil
 	l.clock.now++
 	commit(t, l.log, 1, rec(1, 200)) // starts a segment, which recreates the bounds file
-	require.EqualValues(t, 2, l.says().End)
+	require.EqualValues(t, 2, l.storedBounds().End)
 }

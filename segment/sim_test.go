@@ -40,17 +40,17 @@ func simulate(seed uint64) (*seen, uint64, error) {
 	})
 	o := Options{SegmentBytes: 1500, FrameBytes: 700}
 	w.Go("driver", func() {
-		for life := range 12 {
-			if life < 11 {
+		for run := range 12 {
+			if run < 11 {
 				m.ArmCrash(sim.CrashKind(w.Choose(2)), 1+w.Choose(120))
 			} else {
 				m.ClearFaults()
 			}
 			var quiet bool
-			p := m.Boot(func(e *env.Env) { quiet = live(w, e, o, known, life == 11) })
+			p := m.Boot(func(e *env.Env) { quiet = live(w, e, o, known, run == 11) })
 			p.WaitUntil(w.Now().Add(time.Minute))
-			if life == 11 && !quiet {
-				w.Fail(fmt.Errorf("the last life did not come to its end"))
+			if run == 11 && !quiet {
+				w.Fail(fmt.Errorf("the final run did not finish"))
 			}
 			m.Disarm()
 			if p.Alive() {
@@ -88,7 +88,7 @@ func live(w *sim.World, e *env.Env, o Options, known *seen, last bool) bool {
 				e.Sleep(time.Duration(w.Choose(40)) * time.Millisecond)
 				l.Close()
 				if _, err := l.Read(0); err != ErrClosed {
-					w.Fail(fmt.Errorf("a closed log answers %v", err))
+					w.Fail(fmt.Errorf("a closed log returned %v", err))
 				}
 			})
 		}
@@ -162,7 +162,7 @@ func (k *seen) holds(w *sim.World, off int64, payload string) {
 		w.Fail(fmt.Errorf("offset %d holds %.12q, was %.12q", off, payload, was))
 	}
 	if !k.attempts[payload] {
-		w.Fail(fmt.Errorf("offset %d holds %.12q, which nobody committed", off, payload))
+		w.Fail(fmt.Errorf("offset %d holds %.12q, which was never committed", off, payload))
 	}
 	k.at[off] = payload
 }

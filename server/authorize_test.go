@@ -48,14 +48,14 @@ func (a *revocable) hook(store metastore.Replicated) metastore.Replicated {
 	}), replicated{store}}
 }
 
-// pickyRemote passes the attach checks but rejects every record.
-type pickyRemote struct{}
+// strictRemote passes the attach checks but rejects every record.
+type strictRemote struct{}
 
-func (r pickyRemote) Connect(*metastore.Remote) (remote.Conn, error) { return r, nil }
-func (pickyRemote) Restricted() bool                                 { return true }
-func (pickyRemote) Close()                                           {}
+func (r strictRemote) Connect(*metastore.Remote) (remote.Conn, error) { return r, nil }
+func (strictRemote) Restricted() bool                                 { return true }
+func (strictRemote) Close()                                           {}
 
-func (pickyRemote) Prepare(q remote.Request) (func() (remote.Response, error), func()) {
+func (strictRemote) Prepare(q remote.Request) (func() (remote.Response, error), func()) {
 	r := remote.Response{Status: 400, Body: []byte(`{"error":"message 0: no"}`)}
 	switch {
 	case q.Password == "":
@@ -72,7 +72,7 @@ func (pickyRemote) Prepare(q remote.Request) (func() (remote.Response, error), f
 // between the handler's checks and the change. A new route must be added here.
 func TestChangesAreGuarded(t *testing.T) {
 	auth := &revocable{}
-	remotes := remote.Settings{Connector: pickyRemote{}, Secret: strings.Repeat("1", 32), HopEncrypted: true}
+	remotes := remote.Settings{Connector: strictRemote{}, Secret: strings.Repeat("1", 32), HopEncrypted: true}
 	config := simcluster.Config{Nodes: 5, Options: func(_ *simcluster.Member, o *broker.Options) {
 		o.Store, o.Remote, o.Move.Rate = auth.hook(o.Store), remotes, 1
 	}}

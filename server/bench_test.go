@@ -96,13 +96,13 @@ func BenchmarkFlow(b *testing.B) {
 	c, err := net.Dial("tcp", s.addr)
 	require.NoError(b, err)
 	defer c.Close()
-	answers := bufio.NewReader(c)
+	responses := bufio.NewReader(c)
 	payload := strings.Repeat("x", 1024)
 	ask := func(request string) (int, []byte) {
 		if _, err := io.WriteString(c, request); err != nil {
 			b.Fatal(err)
 		}
-		resp, err := http.ReadResponse(answers, nil)
+		resp, err := http.ReadResponse(responses, nil)
 		if err != nil {
 			b.Fatal(err)
 		}

@@ -139,9 +139,9 @@ func TestSlowClients(t *testing.T) {
 	require.NoError(t, err)
 	s.produceTo("orders", "", "others are served")
 	for _, c := range []net.Conn{slowHead, slowBody} {
-		answer, err := io.ReadAll(c) // returns when the server closes the connection
-		require.False(t, errors.Is(err, errTimeout(err)), "the server keeps a client that does not send")
-		require.NotContains(t, string(answer), "202 Accepted")
+		response, err := io.ReadAll(c) // returns when the server closes the connection
+		require.False(t, errors.Is(err, errTimeout(err)), "the server did not disconnect a silent client")
+		require.NotContains(t, string(response), "202 Accepted")
 	}
 	s.consumeOne("orders", "")
 	require.Equal(t, 204, s.get("/v1/topics/orders/consume").status, "half a message is none")
@@ -182,18 +182,18 @@ func TestConnectionLimit(t *testing.T) {
 		_, err := io.WriteString(c, "GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n")
 		require.NoError(t, err)
 	}
-	answered := func(c net.Conn, within time.Duration) bool {
+	responded := func(c net.Conn, within time.Duration) bool {
 		require.NoError(t, c.SetReadDeadline(time.Now().Add(within)))
 		_, err := c.Read(make([]byte, 1))
 		return err == nil
 	}
 	first, second, third := s.dial(), s.dial(), s.dial()
 	ask(first)
-	require.True(t, answered(first, testTimeout))
+	require.True(t, responded(first, testTimeout))
 	ask(second)
-	require.True(t, answered(second, testTimeout))
+	require.True(t, responded(second, testTimeout))
 	ask(third)
-	require.False(t, answered(third, 300*time.Millisecond))
+	require.False(t, responded(third, 300*time.Millisecond))
 	first.Close()
-	require.True(t, answered(third, testTimeout))
+	require.True(t, responded(third, testTimeout))
 }

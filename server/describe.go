@@ -46,8 +46,8 @@ type partitionBody struct {
 	OwnerNode       string `json:"owner_node"`
 	Status          string `json:"status"`
 	OwnerLiveness   string `json:"owner_liveness,omitempty"`
-	// Parked counts accepted messages spilled while the partition is unavailable.
-	Parked       int64 `json:"parked_messages,omitempty"`
+	// Spilled counts accepted messages spilled while the partition is unavailable.
+	Spilled      int64 `json:"parked_messages,omitempty"`
 	*backlogBody       // nil if unknown
 }
 
@@ -108,7 +108,7 @@ func (s *Server) statOf(p *cluster.PartitionStats) partitionBody {
 	stat := partitionBody{
 		Index: p.Partition, Segments: p.Segments, Oldest: p.Oldest, Next: p.HighWatermark,
 		HighWatermark: p.HighWatermark, SizeBytes: p.Bytes, OldestSegmentAt: p.FirstMs / 1000,
-		OwnerNode: cmp.Or(p.Owner, s.opts.NodeID), Status: statusOK, Parked: p.ParkedMessages,
+		OwnerNode: cmp.Or(p.Owner, s.opts.NodeID), Status: statusOK, Spilled: p.SpilledMessages,
 	}
 	if p.Missing != "" {
 		stat.Status, stat.OwnerLiveness = statusUnavailable, p.Missing

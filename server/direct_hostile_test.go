@@ -19,7 +19,7 @@ import (
 )
 
 // transcript sends pieces to a server, half-closes, and returns all responses in comparable form.
-func transcript(t *testing.T, addr string, pieces ...string) (answers []string) {
+func transcript(t *testing.T, addr string, pieces ...string) (responses []string) {
 	t.Helper()
 	c, err := net.Dial("tcp", addr)
 	require.NoError(t, err)
@@ -37,14 +37,14 @@ func transcript(t *testing.T, addr string, pieces ...string) (answers []string) 
 	for from := bufio.NewReader(c); ; {
 		resp, err := http.ReadResponse(from, nil)
 		if err != nil {
-			return answers
+			return responses
 		}
 		body, err := io.ReadAll(resp.Body)
 		if resp.ContentLength < 0 && errors.Is(err, syscall.ECONNRESET) {
 			err = nil // the close ends this body, and shows up as a reset if input was unread
 		}
 		resp.Header.Del("Date")
-		answers = append(answers, fmt.Sprint(resp.Status, resp.Header, resp.ContentLength, resp.Close, string(body), err))
+		responses = append(responses, fmt.Sprint(resp.Status, resp.Header, resp.ContentLength, resp.Close, string(body), err))
 	}
 }
 
@@ -71,34 +71,34 @@ func TestDirectPiecesAsNetHTTP(t *testing.T) {
 	}
 	foreign := strings.ReplaceAll(post("/v1/topics/orders/produce", body), clientHeader, "X-Other")
 	for name, pieces := range map[string][]string{
-		"a line end behind a POST":         {produce + "\r\n", ack, last},
-		"and more of them":                 {produce + "\r\n\r\n" + ack + "\n" + last},
-		"too many":                         {produce + "\r\n\r\n\r\n" + ack, last},
-		"one by one":                       {produce, "\r", "\n", "\r", ack, last},
-		"one by one, too many":             {produce, "\r\n", "\r\n", "\r\n", ack, last},
-		"behind a GET":                     {get("/v1/topics/none/consume") + "\r\n", ack, last},
-		"before all":                       {"\r\n" + ack, last},
-		"404 before the body is there":     refused("/v1/topics/nowhere/produce", body),
-		"404 with little missing":          refused("/v1/topics/nowhere/produce/batch", "12345678"),
-		"400 before the body is there":     refused("/v1/topics/orders/produce?partition=", body),
-		"410 with a body":                  refused("/v1/topics/none/ack?receipt_handle=0:0:1", body),
-		"the most that is drained":         refused("/v1/topics/nowhere/produce", strings.Repeat("y", 250000)),
-		"413":                              refused("/v1/topics/none/ack", body),
-		"415":                              {foreign[:200], foreign[200:] + ack, last},
-		"a refused body that ends early":   {ack + post("/v1/topics/nowhere/produce", body)[:2000]},
-		"a client that ends its side":      {get("/v1/topics/none/consume?wait=10s") + produce + ack},
-		"sent while a consume waits":       {get("/v1/topics/none/consume?wait=200ms"), produce, ack + last},
-		"the last byte while one waits":    {get("/v1/topics/none/consume?wait=200ms") + ack[:len(ack)-1], ack[len(ack)-1:], last},
-		"of a body":                        {get("/v1/topics/none/consume?wait=200ms") + produce[:len(produce)-1], produce[len(produce)-1:], last},
-		"the first byte while one waits":   {get("/v1/topics/none/consume?wait=200ms"), produce[:1], produce[1:], last},
-		"a head in three pieces":           {ack, produce[:1], produce[1:40], produce[40:] + last},
-		"many at once":                     {strings.Repeat(produce+get("/v1/topics/none/consume")+ack, 100) + last},
-		"other routes in between":          {ack + get("/v1/topics/none") + ack + get("/nowhere") + ack + last},
-		"chunks, then a plain one":         {"POST /v1/topics/orders/produce" + plainTail + "Transfer-Encoding: chunked\r\n\r\n1\r\nx\r\n0\r\n\r\n" + produce, last},
-		"chunks that hide a request":       {"POST /v1/topics/orders/produce" + plainTail + fmt.Sprintf("Content-Length: 5\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n%s", produce), last},
-		"HTTP/2":                           {"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"},
-		"a wait for 100":                   {"POST /v1/topics/orders/produce" + plainTail + "Expect: 100-continue\r\nContent-Length: 1\r\n\r\n", "x", last},
-		"an address with what hides a dot": {get("/v1/topics/%2e%2e/consume") + last},
+		"newline after a POST":           {produce + "\r\n", ack, last},
+		"and more of them":               {produce + "\r\n\r\n" + ack + "\n" + last},
+		"too many":                       {produce + "\r\n\r\n\r\n" + ack, last},
+		"one by one":                     {produce, "\r", "\n", "\r", ack, last},
+		"one by one, too many":           {produce, "\r\n", "\r\n", "\r\n", ack, last},
+		"behind a GET":                   {get("/v1/topics/none/consume") + "\r\n", ack, last},
+		"before all":                     {"\r\n" + ack, last},
+		"404 before the body is there":   refused("/v1/topics/nowhere/produce", body),
+		"404 with little missing":        refused("/v1/topics/nowhere/produce/batch", "12345678"),
+		"400 before the body is there":   refused("/v1/topics/orders/produce?partition=", body),
+		"410 with a body":                refused("/v1/topics/none/ack?receipt_handle=0:0:1", body),
+		"largest drained body":           refused("/v1/topics/nowhere/produce", strings.Repeat("y", 250000)),
+		"413":                            refused("/v1/topics/none/ack", body),
+		"415":                            {foreign[:200], foreign[200:] + ack, last},
+		"a refused body that ends early": {ack + post("/v1/topics/nowhere/produce", body)[:2000]},
+		"client half-close":              {get("/v1/topics/none/consume?wait=10s") + produce + ack},
+		"sent while a consume waits":     {get("/v1/topics/none/consume?wait=200ms"), produce, ack + last},
+		"the last byte while one waits":  {get("/v1/topics/none/consume?wait=200ms") + ack[:len(ack)-1], ack[len(ack)-1:], last},
+		"of a body":                      {get("/v1/topics/none/consume?wait=200ms") + produce[:len(produce)-1], produce[len(produce)-1:], last},
+		"the first byte while one waits": {get("/v1/topics/none/consume?wait=200ms"), produce[:1], produce[1:], last},
+		"a head in three pieces":         {ack, produce[:1], produce[1:40], produce[40:] + last},
+		"many at once":                   {strings.Repeat(produce+get("/v1/topics/none/consume")+ack, 100) + last},
+		"other routes in between":        {ack + get("/v1/topics/none") + ack + get("/nowhere") + ack + last},
+		"chunks, then a plain one":       {"POST /v1/topics/orders/produce" + plainTail + "Transfer-Encoding: chunked\r\n\r\n1\r\nx\r\n0\r\n\r\n" + produce, last},
+		"chunks that hide a request":     {"POST /v1/topics/orders/produce" + plainTail + fmt.Sprintf("Content-Length: 5\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n%s", produce), last},
+		"HTTP/2":                         {"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"},
+		"a wait for 100":                 {"POST /v1/topics/orders/produce" + plainTail + "Expect: 100-continue\r\nContent-Length: 1\r\n\r\n", "x", last},
+		"address with an escaped dot":    {get("/v1/topics/%2e%2e/consume") + last},
 	} {
 		want := transcript(t, other.Listener.Addr().String(), pieces...)
 		require.Equal(t, want, transcript(t, s.addr, pieces...), "%s", name)
@@ -163,12 +163,12 @@ func responsesUntilCutOff(t *testing.T, timeout time.Duration) int {
 		return stats[0].Leases
 	}
 	require.Eventually(t, func() bool { return leases() == count }, testTimeout, time.Millisecond)
-	require.Eventually(t, func() bool { return leases() == 0 }, testTimeout, time.Millisecond, "they are free again when it could not be sent")
+	require.Eventually(t, func() bool { return leases() == 0 }, testTimeout, time.Millisecond, "they are released when the response cannot be sent")
 	require.NoError(t, c.SetReadDeadline(time.Now().Add(testTimeout)))
 	all, _ := io.ReadAll(c) // EOF or a reset
-	answers := strings.Count(string(all), "HTTP/1.1 ")
-	require.LessOrEqual(t, answers, 1)
-	return answers
+	responses := strings.Count(string(all), "HTTP/1.1 ")
+	require.LessOrEqual(t, responses, 1)
+	return responses
 }
 
 // A rejected batch holds none of the budget while its remainder is drained.
@@ -188,7 +188,7 @@ func TestDirectRefusedBatchHoldsNothing(t *testing.T) {
 	require.Equal(t, 503, resp.StatusCode, text)
 	require.Equal(t, "application/json", resp.Header.Get("Content-Type"))
 	resp, _ = ask(t, c, from, post("/v1/topics/orders/produce", "x"))
-	require.Equal(t, 202, resp.StatusCode, "the connection goes on")
+	require.Equal(t, 202, resp.StatusCode, "the connection stays usable")
 }
 
 // NoDirect disables the fast path, so net/http serves every request.

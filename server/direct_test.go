@@ -27,10 +27,10 @@ func ask(t testing.TB, c net.Conn, from *bufio.Reader, request string) (*http.Re
 	t.Helper()
 	_, err := io.WriteString(c, request)
 	require.NoError(t, err)
-	return answered(t, from, request)
+	return responded(t, from, request)
 }
 
-func answered(t testing.TB, from *bufio.Reader, request string) (*http.Response, string) {
+func responded(t testing.TB, from *bufio.Reader, request string) (*http.Response, string) {
 	t.Helper()
 	method, _, _ := strings.Cut(request, " ")
 	resp, err := http.ReadResponse(from, &http.Request{Method: method})
@@ -160,7 +160,7 @@ func TestDirectHandsOver(t *testing.T) {
 			time.Sleep(5 * time.Millisecond) // so that they are usually read separately
 		}
 		for _, want := range []int{202, 202, 200, 202} {
-			resp, _ := answered(t, from, "GET")
+			resp, _ := responded(t, from, "GET")
 			require.Equal(t, want, resp.StatusCode, "%q", sends)
 		}
 		c.Close()
@@ -184,7 +184,7 @@ func TestDirectParkedClientSends(t *testing.T) {
 	_, err = io.WriteString(c, post("/v1/topics/orders/produce", "next"))
 	require.NoError(t, err)
 	for _, want := range []int{204, 202} {
-		resp, _ := answered(t, from, "GET")
+		resp, _ := responded(t, from, "GET")
 		require.Equal(t, want, resp.StatusCode)
 	}
 	require.Equal(t, int32(2), s.plain.Load())
@@ -202,7 +202,7 @@ func TestDirectStaysDirect(t *testing.T) {
 		require.Eventually(t, func() bool { v, err := s.engine.Describe("orders"); return err == nil && v.Parked == 1 }, testTimeout, time.Millisecond)
 		resp, _ := ask(t, producer, fromProducer, post("/v1/topics/orders/produce", "x"))
 		require.Equal(t, 202, resp.StatusCode)
-		resp, body := answered(t, fromConsumer, "GET")
+		resp, body := responded(t, fromConsumer, "GET")
 		require.Equal(t, 200, resp.StatusCode)
 		resp, _ = ask(t, consumer, fromConsumer, post("/v1/topics/orders/ack?receipt_handle="+parseMessage(t, body).Handle, ""))
 		require.Equal(t, 204, resp.StatusCode)
@@ -226,7 +226,7 @@ func TestDirectDisconnectCancels(t *testing.T) {
 	began := time.Now()
 	c.Close()
 	require.Eventually(t, parked(0), testTimeout, time.Millisecond)
-	require.Less(t, time.Since(began), 9*time.Second, "the consume waited on for a client that had left")
+	require.Less(t, time.Since(began), 9*time.Second, "the consume kept waiting after its client disconnected")
 }
 
 // An idle connection is closed neither before the idle timeout nor long after it, however often the

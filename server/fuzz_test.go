@@ -81,12 +81,12 @@ func rawRequest(t testing.TB, step conformance.Step) string {
 // requireResponses reads responses until the server closes the connection.
 func requireResponses(t *testing.T, c net.Conn) {
 	t.Helper()
-	answers := bufio.NewReader(c)
+	responses := bufio.NewReader(c)
 	for {
-		resp, err := http.ReadResponse(answers, &http.Request{Method: "GET"})
+		resp, err := http.ReadResponse(responses, &http.Request{Method: "GET"})
 		if err != nil {
 			var timeout net.Error
-			require.False(t, errors.As(err, &timeout) && timeout.Timeout(), "no answer, and the connection is open")
+			require.False(t, errors.As(err, &timeout) && timeout.Timeout(), "no response, but the connection is open")
 			return // closed, or a HEAD response was misread as having a body
 		}
 		if resp.StatusCode == http.StatusContinue {
@@ -96,11 +96,11 @@ func requireResponses(t *testing.T, c net.Conn) {
 		if err != nil {
 			return // HEAD again
 		}
-		requireKnownAnswer(t, resp, body)
+		requireKnownResponse(t, resp, body)
 	}
 }
 
-func requireKnownAnswer(t *testing.T, resp *http.Response, body []byte) {
+func requireKnownResponse(t *testing.T, resp *http.Response, body []byte) {
 	t.Helper()
 	require.Contains(t, []int{200, 201, 202, 204, 301, 307, 400, 404, 405, 409, 410, 412, 413, 415, 417, 429, 431, 501, 503, 505}, resp.StatusCode, "%q", body)
 	if resp.StatusCode < 400 || resp.Header.Get("Content-Type") != "application/json" || len(body) == 0 {

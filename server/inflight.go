@@ -12,14 +12,14 @@ var (
 
 // inFlightLimiter limits how many requests of one kind each identity may have in flight.
 type inFlightLimiter struct {
-	most int // per identity; unlimited if not positive
+	upTo int // per identity; unlimited if not positive
 
 	mu   sync.Mutex
 	used map[string]int
 }
 
 func newInFlightLimiter(limit int) *inFlightLimiter {
-	return &inFlightLimiter{most: limit, used: map[string]int{}}
+	return &inFlightLimiter{upTo: limit, used: map[string]int{}}
 }
 
 // permit is one request's share of a limit.
@@ -35,7 +35,7 @@ var noPermit = &permit{}
 // enter acquires min(n, limit) slots for the exchange's identity. It returns nil if not enough are
 // free.
 func (c *inFlightLimiter) enter(x *exchange, n int) *permit {
-	if c.most <= 0 {
+	if c.upTo <= 0 {
 		return noPermit
 	}
 	p := &x.permit
@@ -52,10 +52,10 @@ func (p *permit) grow(n int) bool {
 	if c == nil {
 		return true
 	}
-	n = min(n, c.most)
+	n = min(n, c.upTo)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.used[p.id]+n-p.n > c.most {
+	if c.used[p.id]+n-p.n > c.upTo {
 		return false
 	}
 	c.used[p.id] += n - p.n

@@ -101,7 +101,7 @@ func TestRights(t *testing.T) {
 	require.Equal(t, 201, created.status)
 	require.Contains(t, created.body, `"owner":"ann"`)
 	r := n.do("POST", "/v1/topics", []byte(`{"name":"other"}`), asClient, as("root"))
-	require.Equal(t, 403, r.status, "who is deleted at this moment: %s", r.body)
+	require.Equal(t, 403, r.status, "user being deleted: %s", r.body)
 	for _, c := range []struct {
 		method, path, body string
 		allowed            string // users other than root
@@ -194,7 +194,7 @@ func TestCapsPerIdentity(t *testing.T) {
 	require.NoError(t, err)
 	require.Eventually(t, func() bool { v, err := s.engine.Describe("orders"); return err == nil && v.Parked == 1 }, testTimeout, time.Millisecond)
 	require.Equal(t, 429, s.do("GET", "/v1/topics/orders/consume", nil, as("root")).status)
-	require.Equal(t, 403, s.do("GET", "/v1/topics/orders/consume", nil, as("ann")).status, "another one is not held up")
+	require.Equal(t, 403, s.do("GET", "/v1/topics/orders/consume", nil, as("ann")).status, "other callers are not blocked")
 	c.Close()
 	require.Eventually(t, func() bool { return s.do("GET", "/v1/topics/orders/consume", nil, as("root")).status == 204 }, testTimeout, time.Millisecond)
 
@@ -298,27 +298,27 @@ func TestObserver(t *testing.T) {
 	})
 }
 
-// pickySchemas is a fake Schemas that rejects payloads containing "bad".
-type pickySchemas struct {
+// strictSchemas is a fake Schemas that rejects payloads containing "bad".
+type strictSchemas struct {
 	Schemas
 	appended []string
 }
 
-func (p *pickySchemas) Check(_ context.Context, _ *engine.Topic, payload []byte) error {
+func (p *strictSchemas) Check(_ context.Context, _ *engine.Topic, payload []byte) error {
 	if strings.Contains(string(payload), "bad") {
 		return &Error{Status: 400, Text: "invalid argument: schema: bad"}
 	}
 	return nil
 }
 
-func (p *pickySchemas) CheckFirst(_ context.Context, _ string, doc json.RawMessage) (json.RawMessage, error) {
+func (p *strictSchemas) CheckFirst(_ context.Context, _ string, doc json.RawMessage) (json.RawMessage, error) {
 	if string(doc) == "7" {
 		return nil, &Error{Status: 400, Text: "invalid argument: schema: 7"}
 	}
 	return doc, nil
 }
 
-func (p *pickySchemas) Append(
+func (p *strictSchemas) Append(
 	_ context.Context, t *engine.Topic, base *int64, doc json.RawMessage, guards ...metastore.Guard,
 ) error {
 	if base != nil && *base != 1 {
@@ -328,12 +328,12 @@ func (p *pickySchemas) Append(
 	return nil
 }
 
-func (p *pickySchemas) Current(*engine.Topic) (int, json.RawMessage) {
+func (p *strictSchemas) Current(*engine.Topic) (int, json.RawMessage) {
 	return 1, json.RawMessage(`{"a":1}`)
 }
 
 func TestSchemasAreConsulted(t *testing.T) {
-	o, p := &recorder{}, &pickySchemas{}
+	o, p := &recorder{}, &strictSchemas{}
 	n := newNode(t, Options{Schemas: p, Observer: o})
 	require.Equal(t, 400, n.post("/v1/topics", `{"name":"orders","schema":7}`).status)
 	require.Equal(t, 201, n.post("/v1/topics", `{"name":"orders","schema":{"type":"object"}}`).status)
@@ -349,28 +349,28 @@ func TestSchemasAreConsulted(t *testing.T) {
 	require.Equal(t, `{"error":"message 1: invalid argument: schema: bad"}`+"\n", r.body)
 	require.Equal(t, 2, o.refused)
 	require.Equal(t, 409, n.do("PATCH", "/v1/topics/orders", []byte(`{"retention_ms":0,"schema":{},"schema_base_version":2}`), asClient).status)
-	require.Contains(t, n.get("/v1/topics/orders").body, `"retention_ms":0`, "what came before the refusal stays")
+	require.Contains(t, n.get("/v1/topics/orders").body, `"retention_ms":0`, "messages before the rejection are kept")
 	require.Equal(t, 200, n.do("PATCH", "/v1/topics/orders", []byte(`{"schema":{},"schema_base_version":1}`), asClient).status)
 	require.Equal(t, []string{"orders {}"}, p.appended)
 }
 
 // A node is not ready while its metastore is not ready, and reports why. (API-10, AVL-05, FAIL-21)
 func TestReadiness(t *testing.T) {
-	var trouble error
+	var problem error
 	n := newNode(t, Options{Metrics: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "up 1\n") })})
-	checked, err := cluster.Open(t.TempDir(), cluster.Options{Check: func() error { return trouble }})
+	checked, err := cluster.Open(t.TempDir(), cluster.Options{Check: func() error { return problem }})
 	require.NoError(t, err)
 	defer checked.Close()
 	n.server.queue = checked
 	require.Equal(t, `{"status":"ready"}`+"\n", n.get("/readyz").body)
-	trouble = errors.New("no leader is known")
+	problem = errors.New("no leader is known")
 	r := n.get("/readyz")
 	require.Equal(t, 503, r.status)
 	require.Equal(t, `{"error":"not ready: no leader is known"}`+"\n", r.body)
 	require.Equal(t, 200, n.get("/healthz").status)
 	require.Contains(t, n.get("/v1/cluster/members").body, `"leader":false`)
 	require.Equal(t, "up 1\n", n.get("/metrics").body)
-	trouble = nil
+	problem = nil
 	require.Equal(t, 200, n.get("/readyz").status)
 
 	ops := httptest.NewServer(n.server.OpsHandler())
@@ -414,7 +414,7 @@ func TestMetastoreStatuses(t *testing.T) {
 
 // swapSchemas recreates the topic while a message is being validated.
 type swapSchemas struct {
-	pickySchemas
+	strictSchemas
 	swap func()
 	ids  []string
 }

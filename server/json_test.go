@@ -177,7 +177,7 @@ func TestParseBatchStops(t *testing.T) {
 	require.Less(t, allocs, 30.0)
 	p := batchParser{b: body}
 	require.Error(t, p.parse())
-	require.Less(t, p.i, 20000, "the parser read on after the message that is too many")
+	require.Less(t, p.i, 20000, "the parser read past the message limit")
 }
 
 func BenchmarkParseBatch(b *testing.B) {

@@ -103,8 +103,8 @@ func newNodeStatusBody(v cluster.MemberView) *nodeStatusBody {
 		BrokenLinks:     v.BrokenLinks,
 		ProduceInFlight: v.Status.Producing, DispatchBacklog: v.Status.Backlog,
 		Quarantine: quarantineBody{
-			Copies: len(work.Asides), Bytes: work.QuarantinedBytes(),
-			List: listOf(work.Asides[:min(len(work.Asides), maxQuarantineListed)]),
+			Copies: len(work.Quarantined), Bytes: work.QuarantinedBytes(),
+			List: listOf(work.Quarantined[:min(len(work.Quarantined), maxQuarantineListed)]),
 		},
 	}
 }

@@ -83,7 +83,7 @@ func TestBodiesShareMemory(t *testing.T) {
 		require.Equal(t, 503, resp.StatusCode, text)
 		require.Equal(t, "1", resp.Header.Get("Retry-After"))
 		resp, _ = ask(t, c, from, get("/healthz"))
-		require.Equal(t, 200, resp.StatusCode, "the connection goes on")
+		require.Equal(t, 200, resp.StatusCode, "the connection stays usable")
 	}
 	s.server.memory.Release(2 << 20)
 	require.Equal(t, 202, s.post("/v1/topics/orders/produce", half).status)

@@ -74,7 +74,7 @@ func TestBatchResponseIsBounded(t *testing.T) {
 	}
 	n.awaitStored("orders", count)
 	next := int64(0)
-	for answers := 1; next < count; answers++ {
+	for responses := 1; next < count; responses++ {
 		r := n.do("GET", "/v1/topics/orders/consume?max=100", nil, asClient)
 		require.Equal(t, 200, r.status)
 		require.LessOrEqual(t, len(r.body), 8<<20)

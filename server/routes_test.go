@@ -252,7 +252,7 @@ func TestTopicObject(t *testing.T) {
 		require.NoError(t, json.Unmarshal([]byte(created.body), &body))
 		require.Regexp(t, "^[0-9a-f]{16}$", body["id"])
 		require.GreaterOrEqual(t, int64(body["created_at"].(float64)), before)
-		require.NotContains(t, body, "role", "absent in the answer of a create")
+		require.NotContains(t, body, "role", "absent from the create response")
 		require.NotContains(t, body, "owner", "absent while security is off")
 
 		info := n.get("/v1/topics/" + c.name)
@@ -383,22 +383,22 @@ func TestMalformedHandleTouchesNoShard(t *testing.T) {
 func TestLongPoll(t *testing.T) {
 	n := newNode(t, Options{})
 	n.topic(`"name":"orders"`)
-	answers := make(chan reply, 1)
+	responses := make(chan reply, 1)
 	go func() {
 		resp, err := n.http.Get(n.url + "/v1/topics/orders/consume?wait=10s")
 		if err != nil {
-			answers <- reply{body: err.Error()}
+			responses <- reply{body: err.Error()}
 			return
 		}
-		answers <- readReply(t, resp)
+		responses <- readReply(t, resp)
 	}()
 	select {
-	case r := <-answers:
-		require.Fail(t, "answered without a message", r.body)
+	case r := <-responses:
+		require.Fail(t, "returned without a message", r.body)
 	case <-time.After(200 * time.Millisecond):
 	}
 	n.produceTo("orders", "", "late")
-	r := <-answers
+	r := <-responses
 	require.Equal(t, 200, r.status, r.body)
 	require.Equal(t, `"late"`, string(parseMessage(t, r.body).Payload))
 }

@@ -66,7 +66,7 @@ func (o *overtaken) AppendSchema(name string, id base.Incarnation, base int, doc
 	return o.Store.AppendSchema(name, id, base, document)
 }
 
-func TestSchemaChangesThatRace(t *testing.T) {
+func TestConcurrentSchemaChanges(t *testing.T) {
 	base := func(n int64) *int64 { return &n }
 	for _, c := range []struct {
 		name   string
@@ -76,8 +76,8 @@ func TestSchemaChangesThatRace(t *testing.T) {
 	}{
 		{"alone", nil, nil, 0},
 		{"checked again", []string{`{"type":"number"}`}, nil, 0},
-		{"checked again, and not compatible any more", []string{`{"type":["number","null"]}`}, nil, 400},
-		{"with the version that was seen", []string{`{"type":"number"}`}, base(1), 409},
+		{"rechecked and no longer compatible", []string{`{"type":["number","null"]}`}, nil, 400},
+		{"with the observed version", []string{`{"type":"number"}`}, base(1), 409},
 		{"overtaken twice", []string{`{"type":"number"}`, `{"type":"number","x":1}`}, nil, 409},
 	} {
 		t.Run(c.name, func(t *testing.T) {

@@ -80,7 +80,7 @@ func TestBatchBudget(t *testing.T) {
 
 // A client that stops reading mid-response is disconnected, and its messages are released
 // immediately.
-func TestClientThatStopsReading(t *testing.T) {
+func TestClientStopsReading(t *testing.T) {
 	s := newServed(t, Options{WriteTimeout: 500 * time.Millisecond})
 	s.topic(`"name":"orders","visibility_timeout_ms":600000`)
 	for range 4 { // in base64 this exceeds the loopback socket buffers
@@ -141,12 +141,12 @@ func TestManyConnections(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, extra.SetReadDeadline(time.Now().Add(100*time.Millisecond)))
 	_, err = extra.Read(make([]byte, 1))
-	require.Error(t, err, "one connection more than there may be was served")
+	require.Error(t, err, "a connection over the limit was served")
 	conns[0].Close()
 	require.NoError(t, extra.SetReadDeadline(time.Now().Add(testTimeout)))
-	answer, err := io.ReadAll(extra)
+	response, err := io.ReadAll(extra)
 	require.NoError(t, err)
-	require.True(t, bytes.HasPrefix(answer, []byte("HTTP/1.1 200 OK")))
+	require.True(t, bytes.HasPrefix(response, []byte("HTTP/1.1 200 OK")))
 }
 
 // A rejected body is not read: the response arrives before the client has sent it.
@@ -156,7 +156,7 @@ func TestRefusedBodyIsNotRead(t *testing.T) {
 	c := s.dial()
 	_, err := io.WriteString(c, "POST /v1/topics/orders/produce HTTP/1.1\r\nHost: x\r\nX-Narad-Client: x\r\nContent-Length: 1048577\r\n\r\n")
 	require.NoError(t, err)
-	answer, err := io.ReadAll(c)
+	response, err := io.ReadAll(c)
 	require.NoError(t, err)
-	require.True(t, bytes.HasPrefix(answer, []byte("HTTP/1.1 413 ")), "%s", answer)
+	require.True(t, bytes.HasPrefix(response, []byte("HTTP/1.1 413 ")), "%s", response)
 }

@@ -22,16 +22,16 @@ import (
 
 // parked starts a long poll and returns a channel for its response.
 func (s *served) parked(topic string) <-chan reply {
-	answers := make(chan reply, 1)
+	responses := make(chan reply, 1)
 	go func() {
 		resp, err := (&http.Client{Transport: &http.Transport{}}).Get(s.url + "/v1/topics/" + topic + "/consume?wait=10s")
 		if err != nil {
-			answers <- reply{body: err.Error()}
+			responses <- reply{body: err.Error()}
 			return
 		}
-		answers <- readReply(s.t, resp)
+		responses <- readReply(s.t, resp)
 	}()
-	return answers
+	return responses
 }
 
 // Graceful shutdown completes long polls, finishes requests in flight and accepts nothing new.
@@ -52,8 +52,8 @@ func TestGracefulStop(t *testing.T) {
 
 	start := time.Now()
 	s.cancel()
-	for _, answer := range waiting {
-		r := <-answer
+	for _, response := range waiting {
+		r := <-response
 		require.Equal(t, 204, r.status, r.body)
 	}
 	require.Less(t, time.Since(start), 9*time.Second, "parked consumes were waited for")
@@ -101,8 +101,8 @@ func TestStopClosesBusyConnections(t *testing.T) {
 	s.cancel()
 	require.NoError(t, s.stopped())
 	require.Contains(t, logged.String(), "grace period expired")
-	answer, _ := io.ReadAll(upload)
-	require.NotContains(t, string(answer), "202 Accepted")
+	response, _ := io.ReadAll(upload)
+	require.NotContains(t, string(response), "202 Accepted")
 }
 
 // Serve reports a listener failure.
@@ -130,8 +130,8 @@ func TestDisconnectCancels(t *testing.T) {
 	began := time.Now()
 	cancel()
 	require.Eventually(t, parked(0), testTimeout, time.Millisecond)
-	require.Less(t, time.Since(began), 9*time.Second, "the consume waited on for a client that had left")
-	s.produceTo("orders", "", "for who is there")
+	require.Less(t, time.Since(began), 9*time.Second, "the consume kept waiting after its client disconnected")
+	s.produceTo("orders", "", "for an existing user")
 	require.Equal(t, int64(0), s.consumeOne("orders", "").Offset)
 }
 

@@ -72,11 +72,11 @@ func (s *Server) createTopic(x *exchange) error {
 	if err != nil {
 		return err
 	}
-	answer := s.topicBodyOf(&t)
+	response := s.topicBodyOf(&t)
 	if !req.hasParent() {
-		answer.linksBody = linksBody{} // the API omits role from this response
+		response.linksBody = linksBody{} // the API omits role from this response
 	}
-	return x.value(http.StatusCreated, answer)
+	return x.value(http.StatusCreated, response)
 }
 
 // firstSchema returns the schema of a new topic, or nil.

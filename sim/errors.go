@@ -74,11 +74,11 @@ func (t ParkedTask) String() string {
 func (w *World) deadlock() error { return &DeadlockError{w.parked()} }
 
 func (w *World) outOfTime() error {
-	return fmt.Errorf("%w at %v; the tasks are\n%s", ErrTime, w.Now().Sub(0), describe(w.parked()))
+	return fmt.Errorf("%w at %v; tasks:\n%s", ErrTime, w.Now().Sub(0), describe(w.parked()))
 }
 
 func (w *World) outOfSteps() error {
-	return fmt.Errorf("%w: %d at %v; the tasks are\n%s", ErrSteps, w.steps, w.Now().Sub(0), describe(w.parked()))
+	return fmt.Errorf("%w: %d at %v; tasks:\n%s", ErrSteps, w.steps, w.Now().Sub(0), describe(w.parked()))
 }
 
 // maxStacks bounds the number of stacks in a report.

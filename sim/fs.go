@@ -128,8 +128,8 @@ func (d *dir) Rename(source, target string) error {
 func (d *dir) Remove(name string) error {
 	return d.named(OpRemove, name, func() error {
 		err := d.inner.Remove(name)
-		if told := d.p.machine.OnRemove; err == nil && told != nil {
-			told(d.at(name))
+		if onRemove := d.p.machine.OnRemove; err == nil && onRemove != nil {
+			onRemove(d.at(name))
 		}
 		return err
 	})

@@ -340,7 +340,7 @@ func TestReadersSeeTornWritesOfOthers(t *testing.T) {
 	require.Less(t, torn, 150)
 }
 
-func TestFilesOutsideOfARun(t *testing.T) {
+func TestFilesOutsideRun(t *testing.T) {
 	w := New(Options{})
 	m := w.Machine("m", MachineConfig{})
 	p := m.Boot(forever)

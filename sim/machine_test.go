@@ -76,7 +76,7 @@ func TestKillRunsDefersAndFencesTheirEffects(t *testing.T) {
 					say("defer with effects")
 				}()
 				e.NewWaiter().Park()
-				say("went on")
+				say("continued")
 			})
 			forever(e)
 		})
@@ -111,7 +111,7 @@ func TestDeadHandlesStayDeadAfterReboot(t *testing.T) {
 			d, err := e.FS().OpenRoot("/", true)
 			require.NoError(t, err)
 			_, err = d.Lock("lock")
-			require.NoError(t, err, "the death of the process released it")
+			require.NoError(t, err, "the process crash released it")
 			_, err = d.Lock("lock")
 			require.ErrorIs(t, err, vfs.ErrLocked)
 			if old == nil {
@@ -296,7 +296,7 @@ func TestCallOutcomes(t *testing.T) {
 		require.Equal(t, start.Add(time.Second), w.Now())
 		require.False(t, late)
 		w.Env().Sleep(5 * time.Second)
-		require.True(t, late, "it goes on alone")
+		require.True(t, late, "it resumes by itself")
 
 		w.Go("killer", func() { w.Env().Sleep(time.Second); m.CrashProcess() })
 		start = w.Now()
@@ -410,7 +410,7 @@ func TestPause(t *testing.T) {
 		require.Equal(t, TimedOut, p.Call("stalled", w.Now().Add(30*time.Second), func() { ticks += 1000 }))
 		require.Equal(t, 10, ticks)
 		w.Env().Sleep(30*time.Second + 1)
-		require.Equal(t, 1011, ticks, "what was due runs at the end of the pause")
+		require.Equal(t, 1011, ticks, "due timers fire when the pause ends")
 		w.Env().Sleep(time.Second)
 		require.Equal(t, 1012, ticks)
 
@@ -435,7 +435,7 @@ func TestPause(t *testing.T) {
 		}
 		m.Pause(time.Second)
 		w.Env().Sleep(time.Second - 1)
-		require.True(t, booted, "what was runnable before the pause stalls, too")
+		require.True(t, booted, "tasks runnable before the pause also stall")
 		w.Env().Sleep(2)
 		require.False(t, booted)
 		m.CrashProcess()

@@ -204,9 +204,9 @@ func (b *backend) Point(name string) {
 	at.Passed++
 	if p.machine != nil {
 		t.at = at
-		struck := p.strike("point", name)
+		injected := p.strike("point", name)
 		t.at = nil
-		if struck {
+		if injected {
 			w.self("Point") // unwinds if the crash killed this process
 			return
 		}

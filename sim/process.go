@@ -60,7 +60,7 @@ func (p *Process) Wait() { p.WaitUntil(env.Forever) }
 func (p *Process) WaitUntil(deadline env.Instant) bool {
 	t := p.w.self("Wait")
 	if t.proc == p {
-		panic("sim: a task waits for the end of its own process")
+		panic("sim: a task cannot wait for its own process to end")
 	}
 	for !p.dead {
 		waiter := p.w.outer.env.NewWaiter()

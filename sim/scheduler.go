@@ -139,10 +139,10 @@ func (w *World) linger(t *task, at *place) {
 
 // Linger changes [Policy.Linger] and [Policy.LingerFor] from now on. An empty point disables
 // lingering, and a zero duration keeps the current maximum.
-func (w *World) Linger(point string, most time.Duration) {
+func (w *World) Linger(point string, limit time.Duration) {
 	w.sched.Linger = point
-	if most > 0 {
-		w.sched.LingerFor = most
+	if limit > 0 {
+		w.sched.LingerFor = limit
 	}
 }
 

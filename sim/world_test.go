@@ -246,7 +246,7 @@ func TestReplayToleratesEditedChoices(t *testing.T) {
 	require.NoError(t, err)
 }
 
-func TestPanicCarriesTheStackOfTheTask(t *testing.T) {
+func TestPanicIncludesTaskStack(t *testing.T) {
 	w := New(Options{})
 	w.Go("bystander", func() { w.Env().NewWaiter().Park() })
 	w.Go("culprit", func() {
@@ -277,7 +277,7 @@ func TestDeadlockListsParkedTasks(t *testing.T) {
 	require.Contains(t, err.Error(), "world/first#1: park")
 	require.Contains(t, err.Error(), "waitForGodot")
 	require.Contains(t, err.Error(), "m.1/main#3: accept")
-	require.NotContains(t, err.Error(), "suspend", "frames of the kernel are left out")
+	require.NotContains(t, err.Error(), "suspend", "kernel frames are omitted")
 }
 
 //go:noinline
@@ -329,7 +329,7 @@ func TestStopAndFail(t *testing.T) {
 		w.Fail(first)
 		w.Fail(second)
 		w.Env().Point("the run ends here")
-		t.Error("went on after Fail")
+		t.Error("continued after Fail")
 	})
 	require.Equal(t, first, w.Run(time.Hour))
 }

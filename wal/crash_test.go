@@ -248,7 +248,7 @@ func (c *crasher) check(when string, image *disk.Disk, p promise, leastCheckpoin
 	hold(next >= p.next, "durable records are lost")
 	hold(next <= p.asked, "records are invented")
 	stored, durable := l.Checkpoint()
-	hold(stored >= leastCheckpoint, "the checkpoint went back") // WAL-17, WAL-18
+	hold(stored >= leastCheckpoint, "the checkpoint regressed") // WAL-17, WAL-18
 	hold(stored <= p.wanted, "the checkpoint is ahead")         // WAL-19
 	hold(stored == durable, "the checkpoint is not durable")
 	recovered := eventsOf[Recovered](r)[0]
@@ -263,13 +263,13 @@ func (c *crasher) check(when string, image *disk.Disk, p promise, leastCheckpoin
 		require.NoError(c.t, err, "%s, then opened, then power lost", when)
 	}
 	defer l2.Close()
-	hold(l2.Next() == next, "what was recovered was not durable")
+	hold(l2.Next() == next, "recovered records were not durable")
 	point, _ := l2.Checkpoint()
 	hold(point >= durable, "the recovered checkpoint was not durable")
 	requireRecords(c.t, l2, stored, next, when)
 	first, err := l2.Append([]byte("after"))
 	hold(err == nil, "the recovered log takes no records")
-	hold(first == next, "the recovered log goes on elsewhere")
+	hold(first == next, "the recovered log continues at the wrong sequence number")
 }
 
 func requireRecords(t testing.TB, l *Log, from, next uint64, when string) {
@@ -281,7 +281,7 @@ func requireRecords(t testing.TB, l *Log, from, next uint64, when string) {
 			return
 		}
 		if err != nil || !ok || got != seq || !isPayloadOf(seq, payload) {
-			require.Fail(t, "a record is not what was appended", "%s: record %d of %d … %d: number %d, %v, %v", when, seq, from, next, got, ok, err)
+			require.Fail(t, "a record differs from the one appended", "%s: record %d of %d … %d: number %d, %v, %v", when, seq, from, next, got, ok, err)
 		}
 	}
 }
@@ -391,7 +391,7 @@ func TestCrashInEveryShortProgram(t *testing.T) {
 }
 
 // A process that dies during a write may leave any prefix of it.
-func TestKilledInTheMiddleOfAWrite(t *testing.T) {
+func TestKilledMidWrite(t *testing.T) {
 	t.Parallel()
 	for i, program := range append(randomPrograms(3, 12), preparing...) {
 		if !sample(i, 9, 5) {
@@ -610,7 +610,7 @@ func (c *crasher) runBroken(program string) {
 			c.fatal = false
 			l, err = c.rig.tryOpen(c.options())
 		}
-		require.NoError(c.t, err, "one call failed while opening, so opening again must do")
+		require.NoError(c.t, err, "reopening must succeed after a single failed call")
 		c.fatal = false
 		c.mu.Lock()
 		c.log, c.p.asked = l, l.Next() // requested records that are missing now will never appear

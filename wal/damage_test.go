@@ -62,7 +62,7 @@ func requireLost(t testing.TB, r *rig, o Options, payloads []string, lost ...uin
 		more := fmt.Sprintf("more in round %d", round)
 		seq, err := l.Append([]byte(more))
 		require.NoError(t, err)
-		require.Greater(t, seq, uint64(len(payloads)), "a number is never used again")
+		require.Greater(t, seq, uint64(len(payloads)), "sequence numbers are never reused")
 		want[seq] = more
 		require.NoError(t, l.Close())
 		o.End = 0
@@ -174,7 +174,7 @@ func TestMissingSegments(t *testing.T) {
 	files := map[string][]byte{checkpointName: appendCheckpoint(nil, 7)}
 	_, err := writeLog(t, files).tryOpen(Options{})
 	require.ErrorIs(t, err, errAhead)
-	require.ErrorContains(t, err, segmentName(7), "the error says how to go on")
+	require.ErrorContains(t, err, segmentName(7), "the error names the remedy")
 	r := writeLog(t, files)
 	l, err := r.tryOpen(Options{End: 7})
 	require.NoError(t, err)

@@ -39,7 +39,7 @@ func frameBytes(payloads ...string) (size int) {
 
 // WAL-09, WAL-10, BUG-144: recovery finds the records that were written before the failure,
 // including those whose append returned an error.
-func TestRecordsAheadOfAFailureSurvive(t *testing.T) {
+func TestRecordsBeforeFailureSurvive(t *testing.T) {
 	r := newRig(t)
 	l := r.open(Options{})
 	_, err := l.Append([]byte("acknowledged"))
@@ -50,7 +50,7 @@ func TestRecordsAheadOfAFailureSurvive(t *testing.T) {
 	require.ErrorAs(t, err, &failed)
 	require.ErrorIs(t, err, syscall.EIO)
 	require.Equal(t, err, l.Err())
-	require.EqualValues(t, 2, l.Next(), "an answer of failure promises nothing")
+	require.EqualValues(t, 2, l.Next(), "a failed append guarantees nothing")
 	require.NoError(t, l.Close())
 
 	l = r.open(Options{})
@@ -263,7 +263,7 @@ func TestFailedCreateLeavesOrphan(t *testing.T) {
 		if size == 0 {
 			require.NoError(t, err)
 		} else {
-			require.Error(t, err, "a file with bytes is nobody's to overwrite")
+			require.Error(t, err, "a non-empty file must not be overwritten")
 			require.NoError(t, l.Err())
 		}
 		require.NoError(t, f.Close())
@@ -338,7 +338,7 @@ func TestCheckpointFailures(t *testing.T) {
 			require.NoError(t, l.Err())
 			b, ok := d.Durable().DurableFile("wal/checkpoint")
 			require.True(t, ok)
-			require.Equal(t, appendCheckpoint(nil, 2), b, "what is called durable is on the disk")
+			require.Equal(t, appendCheckpoint(nil, 2), b, "records reported as durable are on disk")
 			require.NoError(t, l.Close())
 		})
 	}
@@ -442,7 +442,7 @@ func TestReaderSkipsCorruption(t *testing.T) {
 
 // INV-02; seed 29959: pages that a failed sync left only in memory can be evicted between
 // verification and rewrite. The log still opens, with an earlier end.
-func TestFrameThatVanishesUnderLoad(t *testing.T) {
+func TestFrameVanishesDuringLoad(t *testing.T) {
 	for _, size := range []int{10, 1200} { // within one sector, and spanning several
 		vanished := 0
 		for n := 1; ; n++ {

@@ -61,7 +61,7 @@ func TestGroupWaitWaitsForARelay(t *testing.T) {
 		require.Equal(t, limit, until)
 	}
 	_, wait := g.wait(1, false, true, limit)
-	require.False(t, wait, "as late as that nobody is waited for")
+	require.False(t, wait, "writers that late are not awaited")
 	g.toSkip = 0
 	synced(false) // because not all writers returned
 
@@ -76,7 +76,7 @@ func TestGroupWaitWaitsForARelay(t *testing.T) {
 	sameWait(t, g, 5, false, awake.Add(window), false)
 	g.committed(took, 1, 0)
 	_, ok := g.useRelay(start)
-	require.False(t, ok, "a writer that is alone is not waited for")
+	require.False(t, ok, "a single writer does not wait")
 }
 
 // The wait is extended, up to a limit, while writers arrive faster than syncs could serve them.
@@ -111,7 +111,7 @@ func TestGroupWaitWaitsForAStream(t *testing.T) {
 }
 
 // Close waits for a writer that is committing.
-func TestCloseWaitsForTheWriterThatCommits(t *testing.T) {
+func TestCloseWaitsForCommittingWriter(t *testing.T) {
 	w := sim.New(sim.Options{Seed: 1})
 	m := w.Machine("m", sim.MachineConfig{Latency: sim.Latency{Sync: sim.Range{Min: time.Millisecond, Max: time.Millisecond}}})
 	m.Boot(func(e *env.Env) {

@@ -209,7 +209,7 @@ func TestGroupCommit(t *testing.T) {
 		defer l.mu.Unlock()
 		return l.staged == 52
 	}, 5*time.Second, time.Millisecond)
-	require.Empty(t, done, "WAL-02: nobody is answered before the sync returns")
+	require.Empty(t, done, "WAL-02: no append is acknowledged before the sync returns")
 	require.EqualValues(t, 1, l.Next())
 	release <- true
 	require.EqualValues(t, 1, <-done)

@@ -210,8 +210,8 @@ func TestFailedPreparation(t *testing.T) {
 			require.False(t, eventsOf[SegmentRolled](r)[0].Prepared)
 			events := eventsOf[SegmentPrepared](r)
 			require.ErrorIs(t, events[0].Err, syscall.ENOSPC)
-			require.Len(t, events, 1, "it is not tried again until the next segment")
-			require.NotContains(t, r.names(), preparedName, "its space is given back")
+			require.Len(t, events, 1, "it is not retried until the next segment")
+			require.NotContains(t, r.names(), preparedName, "its space is freed")
 			appendUntil(t, l, onPrepared(l))
 			require.NoError(t, l.Err())
 			require.NoError(t, l.Close())
@@ -444,7 +444,7 @@ func TestPreparedSegmentWithoutFrames(t *testing.T) {
 }
 
 // A record that ends in bytes resembling a trailer is still read as a record.
-func TestRecordThatLooksLikeATrailer(t *testing.T) {
+func TestRecordResemblingTrailer(t *testing.T) {
 	head := segmentOf(1, "one", strings.Repeat("x", 84))
 	b := record.AppendWALTrailer(nil, int64(len(head)))
 	evil := strings.Repeat("x", 84) + string(b)

@@ -36,12 +36,12 @@ func TestFailureReachesQueuedAppends(t *testing.T) {
 			}
 			r.hooks.mu.Unlock()
 			start := func() chan error {
-				answer := make(chan error, 1)
+				result := make(chan error, 1)
 				go func() {
 					_, err := l.Append(make([]byte, 150))
-					answer <- err
+					result <- err
 				}()
-				return answer
+				return result
 			}
 			counts := func(staged, queued int) {
 				for {
@@ -71,7 +71,7 @@ func TestFailureReachesQueuedAppends(t *testing.T) {
 					require.ErrorIs(t, err, syscall.ENOSPC)
 				}
 			case <-time.After(10 * time.Second):
-				t.Fatal("the append that waited for room has no answer")
+				t.Fatal("the append waiting for space never returned")
 			}
 			l.Close()
 		})
@@ -79,7 +79,7 @@ func TestFailureReachesQueuedAppends(t *testing.T) {
 }
 
 // With real goroutines, writers return immediately, late or never, and every append completes.
-func TestWritersThatRelay(t *testing.T) {
+func TestRelayingWriters(t *testing.T) {
 	r := newRig(t)
 	l := r.open(Options{})
 	const writers, appends = 64, 200

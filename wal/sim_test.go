@@ -26,13 +26,13 @@ type shadow struct {
 	wanted  uint64            // last checkpoint requested
 	power   bool              // power was lost since the log was last open
 
-	prepare  bool
-	prepared int // segments that were prepared in time
-	recycled int
-	unlucky  int // preparations that failed
-	appends  int
-	deaths   int
-	failures int
+	prepare     bool
+	prepared    int // segments that were prepared in time
+	recycled    int
+	failedPreps int // preparations that failed
+	appends     int
+	deaths      int
+	failures    int
 }
 
 func (s *shadow) failf(format string, args ...any) { s.world.Fail(fmt.Errorf(format, args...)) }
@@ -55,7 +55,7 @@ func (s *shadow) see(v Event) {
 		}
 	case SegmentPrepared:
 		if v.Err != nil {
-			s.unlucky++
+			s.failedPreps++
 		} else if v.Recycled {
 			s.recycled++
 		}
@@ -153,7 +153,7 @@ func (s *shadow) read(e *env.Env, l *Log) {
 			continue
 		}
 		if want, ok := s.acked[seq]; ok && want != string(p) {
-			s.failf("record %d is not what was acknowledged", seq)
+			s.failf("record %d differs from the one acknowledged", seq)
 		}
 		if s.world.Choose(5) == 0 {
 			s.store(l, seq+1)
@@ -197,25 +197,25 @@ func simulate(seed uint64, length time.Duration) (*shadow, *sim.World, error) {
 
 // WAL-02, WAL-10, WAL-17, WAL-18, WAL-19, INV-03: simulated runs with crashes, I/O errors and
 // random interleavings. The same seed produces the same run.
-func TestSimulatedLives(t *testing.T) {
+func TestSimulatedRestarts(t *testing.T) {
 	seeds := testsize.Pick(4, 12, 40, 4000)
-	lives := make([]*shadow, seeds)
+	shadows := make([]*shadow, seeds)
 	errs := make([]error, seeds)
 	hashes := make([]uint64, seeds)
 	sim.RunParallel(seeds, func(i int) {
 		s, w, err := simulate(uint64(i), 2*time.Second)
-		lives[i], errs[i], hashes[i] = s, err, w.Hash()
+		shadows[i], errs[i], hashes[i] = s, err, w.Hash()
 	})
 	acked, deaths, failures := 0, 0, 0
-	prepared, recycled, unlucky := 0, 0, 0
-	for i, s := range lives {
+	prepared, recycled, failedPreps := 0, 0, 0
+	for i, s := range shadows {
 		assert.NoError(t, errs[i], "seed %d", i)
 		acked += len(s.acked)
 		deaths += s.deaths
 		failures += s.failures
 		prepared += s.prepared
 		recycled += s.recycled
-		unlucky += s.unlucky
+		failedPreps += s.failedPreps
 	}
 	if testsize.AtLeast(testsize.Long) {
 		require.Greater(t, acked, 20*seeds)
@@ -223,10 +223,10 @@ func TestSimulatedLives(t *testing.T) {
 		require.Greater(t, failures, 0)
 		require.Greater(t, prepared, seeds)
 		require.Greater(t, recycled, seeds/4)
-		require.Greater(t, unlucky, 0)
+		require.Greater(t, failedPreps, 0)
 	}
 	t.Logf("%d records acknowledged, %d appends failed, %d deaths; %d prepared segments used, %d recycled, %d preparations failed",
-		acked, failures, deaths, prepared, recycled, unlucky)
+		acked, failures, deaths, prepared, recycled, failedPreps)
 	_, again, err := simulate(3, 2*time.Second)
 	require.NoError(t, err)
 	require.Equal(t, hashes[3], again.Hash())

@@ -118,7 +118,7 @@ func TestEveryLengthChanged(t *testing.T) {
 			requireLost(t, writeLog(t, files), Options{End: 7}, payloads, 2)
 		}
 	}
-	require.Less(t, impossible, 600, "lengths that no frame has are no unfinished write either")
+	require.Less(t, impossible, 600, "an impossible length is not a torn write either")
 }
 
 // Corruption in a sealed segment loses only the records it touches. A file that ends early on a
@@ -294,7 +294,7 @@ func TestHoleFarBackIsDamage(t *testing.T) {
 
 // A payload made of frames with the very next sequence numbers must not stop the log from opening,
 // wherever its own frame is torn.
-func TestPayloadThatLooksLikeFrames(t *testing.T) {
+func TestPayloadResemblingFrames(t *testing.T) {
 	evil := string(segmentOf(3, "three", "four")) + strings.Repeat("-", 13) + string(segmentOf(3, "three again"))
 	whole := segmentOf(1, "one", evil)
 	start := len(segmentOf(1, "one"))

@@ -85,7 +85,7 @@ func TestKeeperRepairsALostToken(t *testing.T) {
 }
 
 // CON-24, CON-36
-func TestGatewayProbesAgain(t *testing.T) {
+func TestGatewayRetriesProbe(t *testing.T) {
 	run(t, 1, func(s *stage) {
 		free := s.stock(0, 3)
 		fake(s.b1, wire.OpRegister, &wire.Registered{}, nil)

@@ -110,7 +110,7 @@ func TestSlowOwnerHidesNoOther(t *testing.T) {
 			s.served(consume.ProbeTimeout+2*hop, s.ask(s.a1, 0, 1))
 		}
 		s.Sleep(2 * hop)
-		s.Zero(s.leases(), "the slow probe was given up")
+		s.Zero(s.leases(), "the slow probe was abandoned")
 		s.ask(s.a1, 0, 1).gets(1) // a request with no wait still waits for the last remaining owner
 	})
 }

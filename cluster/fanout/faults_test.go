@@ -19,7 +19,7 @@ import (
 )
 
 // FAN-04, FAN-14: power is lost at each step of a copy. The child grows before the retry.
-func TestPowerLossAtEachStepOfACopy(t *testing.T) {
+func TestPowerLossAtEachCopyStep(t *testing.T) {
 	repeated := 0
 	for step := 1; step <= 90; step++ {
 		config := singleNode
@@ -245,20 +245,20 @@ func TestClosedLogIsNotAGap(t *testing.T) {
 }
 
 // FAN-14
-func TestOnlyTheFailedPartitionGetsItsRecordsAgain(t *testing.T) {
+func TestOnlyFailedPartitionIsResent(t *testing.T) {
 	report(t, three, func(f *rig) {
 		f.createChild(3, 0)
 		f.at = f.Owner("parent", 0)
-		away, answered := f.Owner("child", 0), 0
+		away, responded := f.Owner("child", 0), 0
 		away.Kill()
 		f.at.Node.Calls().Observe(func(op wire.Op, _ time.Duration, err error) {
 			if op == wire.OpCopy && err == nil {
-				answered++
+				responded++
 			}
 		})
 		want := f.produce(0, 30)
 		f.Sleep(20 * time.Second)
-		require.Equal(t, 1, answered)
+		require.Equal(t, 1, responded)
 		require.Len(t, simcluster.EventsOf[fanout.Stalled](f.at), 1)
 		f.restart(away)
 		f.awaitLevel()

@@ -94,7 +94,7 @@ func TestOwnerWithOldMetadata(t *testing.T) {
 	})
 }
 
-func TestChildFollowsAParentThatGrowsOrIsPurged(t *testing.T) {
+func TestChildFollowsGrownOrPurgedParent(t *testing.T) {
 	runBoth(t, func(f *rig) {
 		f.produce(anyPartition, 30)
 		f.createChild(3, 0)

@@ -53,7 +53,7 @@ func TestChildFollowsARepairedParent(t *testing.T) {
 }
 
 // The parent loses all its records, and new ones reuse the same offsets within the same second.
-func TestChildTellsEqualOriginsApart(t *testing.T) {
+func TestChildDistinguishesEqualOrigins(t *testing.T) {
 	report(t, singleNode, func(f *rig) {
 		f.createChild(1, 0)
 		var want []int
@@ -73,7 +73,7 @@ func TestChildTellsEqualOriginsApart(t *testing.T) {
 }
 
 // A local child detects duplicates only in the partition that first received the records.
-func TestMissingCursorOfALocalChildIsReported(t *testing.T) {
+func TestMissingLocalChildCursorIsReported(t *testing.T) {
 	runBoth(t, func(f *rig) {
 		f.createChild(2, 0)
 		f.alter("child", engine.TopicPatch{Partitions: new(5)})

@@ -36,7 +36,7 @@ func TestDelaySurvivesAMove(t *testing.T) {
 }
 
 // The source had acked a record that neither the promoted copy nor the child has.
-func TestChildGetsTheRecordsOfAReturningSource(t *testing.T) {
+func TestChildGetsReturningSourceRecords(t *testing.T) {
 	run(t, 1, func(s *stage) {
 		s.createChild(0)
 		s.promote()

@@ -94,13 +94,13 @@ func (l *leftovers) work() cluster.Work {
 	last := l.last.Load()
 	w := last.work
 	w.Owes = w.Owes || last.outdated(l.node.State())
-	w.Asides, w.Partial = slices.Clip(w.Asides), slices.Clip(w.Partial) // other callers share the summary
+	w.Quarantined, w.Partial = slices.Clip(w.Quarantined), slices.Clip(w.Partial) // other callers share the summary
 	for _, k := range l.node.Quarantined() {
 		kind := "topic_incarnation"
 		if k.Partition >= 0 {
 			kind = "partition"
 		}
-		w.Asides = append(w.Asides, cluster.QuarantinedCopy{
+		w.Quarantined = append(w.Quarantined, cluster.QuarantinedCopy{
 			Kind: kind, Topic: k.Topic, Partition: k.Partition,
 			Dir: k.Path, Bytes: k.Bytes, ModTime: time.Unix(0, k.MTime).UTC(),
 		})
@@ -125,7 +125,7 @@ func (l *leftovers) round() env.Instant {
 			l.visit(metastore.PartitionEpoch{Topic: name, Incarnation: topic.ID}, v)
 		}
 		topics[topic.ID], next = v, min(next, v.again)
-		sum.work.Asides, sum.work.Owes = append(sum.work.Asides, v.quarantined...), sum.work.Owes || v.owes
+		sum.work.Quarantined, sum.work.Owes = append(sum.work.Quarantined, v.quarantined...), sum.work.Owes || v.owes
 		sum.work.Partial = append(sum.work.Partial, v.partial...)
 		if v.owes && v.err != nil {
 			sum.work.OwesError = v.err.Error()

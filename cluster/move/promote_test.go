@@ -49,10 +49,10 @@ func TestSourceReturnsAfterThePromotion(t *testing.T) {
 		s.source.Kill()
 		s.source.Start()
 		require.Zero(t, s.drain())
-		asides := work(s.source).Asides
-		require.Len(t, asides, 1)
-		require.Equal(t, "topics/t/p00000.aside-0", asides[0].Dir)
-		require.Greater(t, asides[0].Bytes, int64(7*600))
+		quarantined := work(s.source).Quarantined
+		require.Len(t, quarantined, 1)
+		require.Equal(t, "topics/t/p00000.aside-0", quarantined[0].Dir)
+		require.Greater(t, quarantined[0].Bytes, int64(7*600))
 		require.True(t, simcluster.EventsOf[cluster.MoveEnded](s.target)[0].Promoted)
 	})
 }
@@ -92,10 +92,10 @@ func TestSourceDiesWhileItReturns(t *testing.T) {
 	for step, hit := 1, true; hit; step += stride(4) {
 		run(t, 1, func(s *stage) {
 			s.promote()
-			struck := s.atStep(step, s.source, sim.PowerFailure, nil)
+			injected := s.atStep(step, s.source, sim.PowerFailure, nil)
 			s.World.Net().Heal()
 			s.Sleep(15 * time.Second)
-			if hit = struck(); hit {
+			if hit = injected(); hit {
 				s.source.Start()
 			}
 			s.drain()

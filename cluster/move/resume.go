@@ -50,14 +50,14 @@ func sizeOf(dir vfs.Dir, name string) int64 {
 // largestAborted returns the name of the largest incoming copy from an epoch before at, or "".
 func largestAborted(topic vfs.Dir, at metastore.PartitionEpoch) (name string) {
 	entries, _ := topic.List() // after an error the move starts from scratch
-	var most int64
+	var peak int64
 	for _, entry := range entries {
 		c, _ := topicdir.ParseCopy(entry.Name)
 		if c.Kind != topicdir.Incoming || c.Partition != at.Partition || c.Epoch >= at.Epoch {
 			continue
 		}
-		if size := logBytes(topic, entry.Name); size > most {
-			name, most = entry.Name, size
+		if size := logBytes(topic, entry.Name); size > peak {
+			name, peak = entry.Name, size
 		}
 	}
 	return name

@@ -157,7 +157,7 @@ func (s *stage) take(m *member, wait time.Duration) *engine.Delivery {
 	if err != nil {
 		return nil
 	}
-	require.False(s.T, s.final[nameOf(d)], "%s came again after its ack", nameOf(d))
+	require.False(s.T, s.final[nameOf(d)], "%s was redelivered after its ack", nameOf(d))
 	return d
 }
 

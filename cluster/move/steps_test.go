@@ -25,7 +25,7 @@ var ofAMove = regexp.MustCompile(`owned|\.(incoming|old|spare|aside)-|topics/t$|
 
 // atStep crashes the victim, if any, at the n-th step from now, and runs also, if set, at that
 // step. The returned function stops counting and reports whether the step was reached.
-func (s *stage) atStep(n int, victim *member, kind sim.CrashKind, also func(at *member)) (struck func() bool) {
+func (s *stage) atStep(n int, victim *member, kind sim.CrashKind, also func(at *member)) (injected func() bool) {
 	over := false
 	for _, m := range []*member{s.source, s.target} {
 		for _, op := range []sim.Op{sim.OpCreate, sim.OpWrite, sim.OpSync, sim.OpSyncDir, sim.OpRename, sim.OpRemove} {
@@ -71,9 +71,9 @@ func (s *stage) load(m *member, stands func() bool) (stop func()) {
 
 // fault is the failure injected at one step.
 type fault struct {
-	victim string // source, target or leader
-	harm   string // kill, power, cut, or disk (the active machine's next file operation fails)
-	away   time.Duration
+	victim  string // source, target or leader
+	failure string // kill, power, cut, or disk (the active machine's next file operation fails)
+	away    time.Duration
 }
 
 const (
@@ -99,7 +99,7 @@ func TestFailureAtEveryStep(t *testing.T) {
 		}
 		for step, outcome := 1+i%every, ""; outcome != "not struck" && !t.Failed(); step += every {
 			outcome = "not struck" // in case -run filters the subtest out
-			t.Run(fmt.Sprintf("%s_%s_%v/%d", b.victim, b.harm, b.away, step), func(t *testing.T) {
+			t.Run(fmt.Sprintf("%s_%s_%v/%d", b.victim, b.failure, b.away, step), func(t *testing.T) {
 				run(t, uint64(i), func(s *stage) { outcome = s.injectFault(b, step) })
 			})
 			outcomes[outcome]++
@@ -120,9 +120,9 @@ func (s *stage) injectFault(b fault, step int) (outcome string) {
 	s.store(10)
 	s.settle(s.source, 2)
 	s.Sleep(2 * time.Second) // these acks are durable
-	struck := s.arm(b, victim, step)
+	injected := s.arm(b, victim, step)
 	s.source.Go(func(n *node.Node) { n.Consume(&engine.ConsumeRequest{Topic: "t", Partition: engine.Pin(0)}) })() // a lease stays open
-	stop := s.load(client, func() bool { return victim != s.source && s.owner() == s.source && b.harm != "disk" })
+	stop := s.load(client, func() bool { return victim != s.source && s.owner() == s.source && b.failure != "disk" })
 	s.leader.Go(func(n *node.Node) {
 		n.Store().Propose(func(*metastore.State) (metastore.Change, error) {
 			return metastore.SetTarget(s.place(), s.target.ID), nil
@@ -130,7 +130,7 @@ func (s *stage) injectFault(b fault, step int) (outcome string) {
 	})
 	s.Sleep(400 * time.Millisecond)
 	stop()
-	if s.Sleep(time.Second); !struck() {
+	if s.Sleep(time.Second); !injected() {
 		return "not struck"
 	}
 	s.Sleep(b.away)
@@ -149,8 +149,8 @@ func (s *stage) injectFault(b fault, step int) (outcome string) {
 	return s.requireOrder()
 }
 
-func (s *stage) arm(b fault, victim *member, step int) (struck func() bool) {
-	switch b.harm {
+func (s *stage) arm(b fault, victim *member, step int) (injected func() bool) {
+	switch b.failure {
 	case "kill":
 		return s.atStep(step, victim, sim.ProcessCrash, nil)
 	case "power":

@@ -79,7 +79,7 @@ func TestDetachKeepsUnshippedRecords(t *testing.T) {
 	run(t, three, func(r *rig) {
 		detach := func(m *remote.Remotes) error { return m.Detach(r.tie, false) }
 		r.attach(1)
-		r.always(answer(503, "away"))
+		r.always(respond(503, "away"))
 		r.produce(9, 0)
 		var unshipped *remote.UnshippedError
 		require.ErrorAs(t, r.try(detach), &unshipped)
@@ -102,7 +102,7 @@ func TestDetachKeepsUnshippedRecords(t *testing.T) {
 	})
 }
 
-func TestRemoteRemovedAndAddedAgain(t *testing.T) {
+func TestRemoteRemovedAndReadded(t *testing.T) {
 	run(t, one, func(r *rig) {
 		r.attach(1)
 		require.ErrorIs(t, r.try(func(m *remote.Remotes) error { return m.Delete("far", false) }), metastore.ErrRemoteConflict)

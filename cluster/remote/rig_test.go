@@ -39,21 +39,21 @@ type other struct {
 	// intercept, if set, sits between the nodes and the cluster. Status 0 means no response.
 	intercept func(q remote.Request, serve func() remote.Response) remote.Response
 
-	requests, packed, inFlight, mostInFlight int
+	requests, packed, inFlight, peakInFlight int
 }
 
-func answer(status int, text string) remote.Response {
+func respond(status int, text string) remote.Response {
 	return remote.Response{Status: status, Body: fmt.Appendf(nil, `{"error":%q}`, text)}
 }
 
 func (o *other) serve(q remote.Request) remote.Response {
 	switch {
 	case q.Password != o.password:
-		return answer(401, "who?")
+		return respond(401, "who?")
 	case q.Path == "/v1/users":
-		return answer(403, "no")
+		return respond(403, "no")
 	case o.topic == "":
-		return answer(404, "topic not found")
+		return respond(404, "topic not found")
 	case strings.HasSuffix(q.Path, "/children"):
 		return remote.Response{Status: 200, Body: []byte(`{"children":[{"remote":{}}]}`)}
 	case q.Body == nil:
@@ -61,11 +61,11 @@ func (o *other) serve(q remote.Request) remote.Response {
 	}
 	batch := messagesOf(q)
 	if len(batch) == 0 || len(batch) > 1000 {
-		return answer(400, "allowed are 1 to 1000")
+		return respond(400, "allowed are 1 to 1000")
 	}
 	for i, m := range batch {
 		if strings.Contains(string(m.Payload), "poison") {
-			return answer(400, fmt.Sprintf("message %d: it fails the schema", i))
+			return respond(400, fmt.Sprintf("message %d: it fails the schema", i))
 		}
 	}
 	if o.stored = append(o.stored, batch...); q.Zstd {
@@ -99,7 +99,7 @@ func (l line) Prepare(q remote.Request) (func() (remote.Response, error), func()
 	cancelled := l.env.NewEvent()
 	return func() (r remote.Response, err error) {
 		l.requests, l.inFlight = l.requests+1, l.inFlight+1
-		l.mostInFlight = max(l.mostInFlight, l.inFlight)
+		l.peakInFlight = max(l.peakInFlight, l.inFlight)
 		l.env.Sleep(20 * time.Millisecond)
 		if l.inFlight--; l.intercept == nil {
 			return l.serve(q), nil

@@ -21,7 +21,7 @@ func TestLanes(t *testing.T) {
 		r.attach(8)
 		r.produce(900, 0)
 		require.Zero(t, r.level())
-		require.Equal(t, 5, r.mostInFlight)
+		require.Equal(t, 5, r.peakInFlight)
 		require.Positive(t, r.packed)
 
 		r.settings.HeldBytes = 1
@@ -42,23 +42,23 @@ func TestUnreliableNetwork(t *testing.T) {
 	for seed := range seeds {
 		run(t, simcluster.Config{Seed: seed}, func(r *rig) {
 			t.Log("seed", seed)
-			dice, unanswered, crashes := rand.New(rand.NewPCG(seed, 1)), 0, seed%3 == 2
-			r.attach(1 + dice.IntN(8))
+			rng, noResponse, crashes := rand.New(rand.NewPCG(seed, 1)), 0, seed%3 == 2
+			r.attach(1 + rng.IntN(8))
 			r.intercept = func(q remote.Request, serve func() remote.Response) remote.Response {
 				faults := []int{0, 0, 200, 202, 302, 404, 429, 503}
-				n := dice.IntN(40)
+				n := rng.IntN(40)
 				if n >= len(faults) {
 					return serve()
 				}
 				if n == 0 && serve().Status == 202 {
-					unanswered += len(messagesOf(q))
+					noResponse += len(messagesOf(q))
 				}
 				return remote.Response{Status: faults[n], Body: []byte("{}")}
 			}
 			for range 15 {
-				r.produce(1+dice.IntN(60), 0)
-				r.Sleep(time.Duration(1000+dice.IntN(8000)) * time.Millisecond)
-				if m := r.Members[dice.IntN(3)]; crashes && dice.IntN(3) == 0 {
+				r.produce(1+rng.IntN(60), 0)
+				r.Sleep(time.Duration(1000+rng.IntN(8000)) * time.Millisecond)
+				if m := r.Members[rng.IntN(3)]; crashes && rng.IntN(3) == 0 {
 					m.Kill()
 					m.Start()
 					m.AwaitReady()
@@ -67,7 +67,7 @@ func TestUnreliableNetwork(t *testing.T) {
 			}
 			r.intercept = nil
 			if duplicates := r.level(); !crashes {
-				require.Equal(t, unanswered, duplicates)
+				require.Equal(t, noResponse, duplicates)
 			}
 		})
 	}
@@ -79,7 +79,7 @@ func TestOutage(t *testing.T) {
 	for _, status := range []int{0, 503} {
 		run(t, three, func(r *rig) {
 			r.attach(2)
-			r.always(answer(status, "away"))
+			r.always(respond(status, "away"))
 			r.produce(90, 0)
 			r.Sleep(2 * time.Minute)
 			before := r.requests
@@ -164,7 +164,7 @@ func TestSlowLinkToAnOlderServer(t *testing.T) {
 			case len(q.Body) > 70<<10:
 				return remote.Response{}
 			case q.Zstd || len(messagesOf(q)) > 100:
-				return answer(400, "what?")
+				return respond(400, "what?")
 			}
 			return serve()
 		}
@@ -180,7 +180,7 @@ func TestSlowLinkToAnOlderServer(t *testing.T) {
 func TestRefusalsAreRespected(t *testing.T) {
 	for class, a := range map[remote.Class]remote.Response{
 		remote.AuthFailed: {Status: 401}, remote.Throttled: {Status: 429, RetryAfter: 30 * time.Second},
-		remote.Forbidden: answer(403, "no"),
+		remote.Forbidden: respond(403, "no"),
 	} {
 		run(t, one, func(r *rig) {
 			r.attach(1)
@@ -203,7 +203,7 @@ func TestTargetReplaced(t *testing.T) {
 	for _, status := range []int{404, 503} {
 		run(t, one, func(r *rig) {
 			r.attach(1)
-			r.always(answer(status, "away"))
+			r.always(respond(status, "away"))
 			r.produce(9, 0)
 			r.Sleep(5 * time.Second)
 			r.intercept, r.topic = nil, `{"id":"two"}`
@@ -232,7 +232,7 @@ func TestLinksFailIndependently(t *testing.T) {
 			})
 			r.intercept = func(q remote.Request, serve func() remote.Response) remote.Response {
 				if strings.Contains(q.Path, "copy") {
-					return answer(status, "broken")
+					return respond(status, "broken")
 				}
 				return serve()
 			}

@@ -63,7 +63,7 @@ func TestRegressionIsReady(t *testing.T) {
 	out, err := exec.Command("gofmt", "-l", test).CombinedOutput()
 	require.NoError(t, err)
 	require.Empty(t, string(out), "it is formatted")
-	require.NoError(t, writeRegression(c, dir), "a second one finds the test there")
+	require.NoError(t, writeRegression(c, dir), "a second run finds the existing test")
 }
 
 func TestReportIsWritten(t *testing.T) {

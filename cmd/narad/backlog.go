@@ -68,8 +68,8 @@ func noteOn(t client.Topic) string {
 // in-flight or acked-ahead limit.
 func noteOnPartition(t client.Topic, p client.PartitionStats) string {
 	switch {
-	case p.Parked > 0:
-		return fmt.Sprintf("is unavailable (%d spilled)", p.Parked)
+	case p.Spilled > 0:
+		return fmt.Sprintf("is unavailable (%d spilled)", p.Spilled)
 	case p.Backlog == nil || p.Waiting == 0 || p.Leased == 0:
 		return ""
 	case t.MaxAckedAhead > 0 && p.AckedAhead >= t.MaxAckedAhead:

@@ -30,7 +30,7 @@ func TestBacklog(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, []int64{3, 1}, []int64{line().Waiting, line().Leased})
 	require.Equal(t, 0, narad("", s, "sub", "orders", "--count=1").status)
-	require.Equal(t, "partition 0 is waiting for the ack of message 0", line().Note, "another one is acked, and more may not be")
+	require.Equal(t, "partition 0 is waiting for the ack of message 0", line().Note, "acked-ahead is at its limit")
 	info := narad("", s, "topic", "info", "orders").stdout
 	require.Contains(t, info, "waiting          2 messages\nleased           1 message\n")
 	require.Contains(t, info, "ok, is waiting for the ack of message 0\n")
@@ -49,7 +49,7 @@ func TestNotes(t *testing.T) {
 	for want, topic := range map[string]client.Topic{
 		"partition 0 is waiting for the ack of message 17": {MaxAckedAhead: 9, PartitionStats: []client.PartitionStats{stuck}},
 		"partition 0 is at its in-flight limit (2)":        {MaxInFlight: 2, PartitionStats: []client.PartitionStats{stuck}},
-		"partition 0 is unavailable (3 spilled)":           {PartitionStats: []client.PartitionStats{{Status: "owner_unavailable", Parked: 3}}},
+		"partition 0 is unavailable (3 spilled)":           {PartitionStats: []client.PartitionStats{{Status: "owner_unavailable", Spilled: 3}}},
 		"no consumers":                                     {PartitionStats: []client.PartitionStats{idle}},
 		"":                                                 {PartitionStats: []client.PartitionStats{fresh, {Status: "owner_unavailable"}}},
 		"partition 0 is at its in-flight limit (2); 2 more partitions are blocked": {MaxInFlight: 2, PartitionStats: []client.PartitionStats{stuck, stuck, stuck}},

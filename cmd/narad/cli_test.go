@@ -279,9 +279,9 @@ func TestStartErrors(t *testing.T) {
 		{[]string{"serve", free, "--data-dir=file/below"}, "the data directory file/below, or one of its parents, is not a directory"},
 		{[]string{"server", "start", "--dev", "--port=0", "--data-dir=~/file"}, "the data directory ~/file, or one of its parents, is not a directory"},
 	} {
-		status, said := runToExit(t, dir, c.args...)
-		require.Equal(t, exitFailed, status, said)
-		require.Equal(t, "narad: "+c.want+"\n", said)
+		status, output := runToExit(t, dir, c.args...)
+		require.Equal(t, exitFailed, status, output)
+		require.Equal(t, "narad: "+c.want+"\n", output)
 	}
 	require.NoDirExists(t, filepath.Join(dir, "untouched"))
 	require.NoError(t, running.client().Produce(t.Context(), message(t, running)), "the running server is not disturbed")
@@ -293,9 +293,9 @@ func TestUnwritableDirectory(t *testing.T) {
 	}
 	dir := t.TempDir()
 	require.NoError(t, os.Mkdir(filepath.Join(dir, "sealed"), 0o500))
-	status, said := runToExit(t, dir, "serve", "--addr=127.0.0.1:0", "--data-dir=sealed")
+	status, output := runToExit(t, dir, "serve", "--addr=127.0.0.1:0", "--data-dir=sealed")
 	require.Equal(t, exitFailed, status)
-	require.Equal(t, "narad: cannot write to the data directory sealed: permission denied\n", said)
+	require.Equal(t, "narad: cannot write to the data directory sealed: permission denied\n", output)
 }
 
 // SIGTERM and SIGINT stop a server with status 0. Its log shows the data directory only as the user
@@ -387,16 +387,16 @@ func TestDevelopmentServer(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, cmd.Start())
 	t.Cleanup(func() { cmd.Process.Kill() })
-	var said bytes.Buffer
-	for !strings.Contains(said.String(), "msg=serving") {
-		_, err := io.CopyN(&said, pipe, 1)
-		require.NoError(t, err, said.String())
+	var output bytes.Buffer
+	for !strings.Contains(output.String(), "msg=serving") {
+		_, err := io.CopyN(&output, pipe, 1)
+		require.NoError(t, err, output.String())
 	}
 	require.NoError(t, cmd.Process.Signal(syscall.SIGTERM))
 	rest, err := io.ReadAll(pipe)
 	require.NoError(t, err)
 	require.NoError(t, cmd.Wait())
-	log := said.String() + string(rest)
+	log := output.String() + string(rest)
 	require.Regexp(t, `msg=serving addr=(127\.0\.0\.1:\d+) status_page=http://127\.0\.0\.1:\d+/status data_dir=~/\.narad/data .*version=`, log)
 	require.Contains(t, log, "data_dir=~/.narad/data")
 	require.NotContains(t, log, home)

@@ -51,7 +51,7 @@ func TestThreeProcesses(t *testing.T) {
 func (c *processes) killOne(leader, survivor *testcluster.Node) {
 	pinned := client.ConsumeOptions{Partition: new(c.partitionOf(leader, "local"))}
 	require.NoError(c.t, leader.Kill())
-	c.t.Log("the first change after the crash of the leader took", c.create(survivor, "kept", 3))
+	c.t.Log("first change after the leader crash took", c.create(survivor, "kept", 3))
 	c.produce(survivor, "kept", 0, 1, 2)
 	_, err := c.at(survivor).Consume(c.t.Context(), "local", pinned)
 	require.Contains(c.t, []int{http.StatusBadGateway, http.StatusServiceUnavailable}, statusIn(err))
@@ -124,7 +124,7 @@ func TestOneNodeBecomesThree(t *testing.T) {
 	old.Env = withoutPeers
 	c.start(old)
 	_, err := net.Dial("tcp", old.Peer)
-	require.Error(t, err, "a lone node opens no cluster port")
+	require.Error(t, err, "a single node opens no cluster port")
 	c.command(old, "cluster join", exitFailed, "not a cluster member")
 	c.create(old, "orders", 3)
 	c.produce(old, "orders", 0, 1, 2)

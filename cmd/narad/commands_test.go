@@ -21,21 +21,21 @@ import (
 
 // recorder is a server with scripted responses that records all requests.
 type recorder struct {
-	url    string
-	mu     sync.Mutex
-	asked  []string // "METHOD path?query user:password body"
-	answer func(method, path string) (int, string)
+	url     string
+	mu      sync.Mutex
+	asked   []string // "METHOD path?query user:password body"
+	respond func(method, path string) (int, string)
 }
 
 func newRecorder(t *testing.T, resp func(method, path string) (int, string)) *recorder {
-	r := &recorder{answer: resp}
+	r := &recorder{respond: resp}
 	web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
 		body, _ := io.ReadAll(q.Body)
 		user, password, _ := q.BasicAuth()
 		r.mu.Lock()
 		r.asked = append(r.asked, strings.TrimSpace(fmt.Sprintf("%s %s %s:%s %s", q.Method, q.URL.RequestURI(), user, password, body)))
 		r.mu.Unlock()
-		status, text := r.answer(q.Method, q.URL.Path)
+		status, text := r.respond(q.Method, q.URL.Path)
 		w.WriteHeader(status)
 		io.WriteString(w, text)
 	}))
@@ -124,7 +124,7 @@ func TestReplayGaps(t *testing.T) {
 	oldest := 2
 	r := newRecorder(t, nil)
 	calls := 0
-	r.answer = func(_, path string) (int, string) {
+	r.respond = func(_, path string) (int, string) {
 		if strings.HasSuffix(path, "/consume") {
 			calls++
 			if calls == 1 {
@@ -145,7 +145,7 @@ func TestReplayGaps(t *testing.T) {
 	require.Contains(t, got.stderr, "[p0 @0] cannot be read")
 	require.Contains(t, got.stderr, "1 record could not be read")
 
-	r.answer = always(200, `{"name":"t","partitions":1,"partition_stats":[{"index":0,"status":"owner_unavailable"}]}`)
+	r.respond = always(200, `{"name":"t","partitions":1,"partition_stats":[{"index":0,"status":"owner_unavailable"}]}`)
 	require.Contains(t, narad("", "-s", r.url, "replay", "t", "--partition=0").stderr, "partition 0 of t is not available: owner_unavailable")
 	require.Contains(t, narad("", "-s", r.url, "server", "report").stdout+"", "TOTAL")
 }
@@ -184,18 +184,18 @@ func TestUserCommands(t *testing.T) {
 	require.Equal(t, result{0, "created user u\n", ""}, got)
 	require.Equal(t, `POST /v1/users root:rootpw {"username":"u","password":"userpw","grants":[{"action":"produce","patterns":["a","b*"]},{"action":"admin"}]}`, r.last())
 
-	r.answer = always(200, `{"username":"u","grants":[{"action":"produce","patterns":["a","b*"]},{"action":"admin"}]}`)
+	r.respond = always(200, `{"username":"u","grants":[{"action":"produce","patterns":["a","b*"]},{"action":"admin"}]}`)
 	require.Equal(t, result{0, "grants of u: produce:a,b* admin\n", ""}, narad("rootpw", append(root, "user", "grant", "u", "--grant=consume:x")...))
 	require.Equal(t, `PUT /v1/users/u/grants root:rootpw {"grants":[{"action":"consume","patterns":["x"]}]}`, r.last())
 
-	r.answer = always(200, `[{"username":"root","root":true,"created_at_ms":0},{"username":"u","grants":[{"action":"create","patterns":["*"]}]}]`)
+	r.respond = always(200, `[{"username":"root","root":true,"created_at_ms":0},{"username":"u","grants":[{"action":"create","patterns":["*"]}]}]`)
 	got = narad("rootpw\n", append(root, "user", "ls")...)
 	require.Equal(t, "USER  CREATED               GRANTS\nroot  1970-01-01T00:00:00Z  root\nu     1970-01-01T00:00:00Z  create:*\n", got.stdout)
 	var users []map[string]any
 	require.NoError(t, json.Unmarshal([]byte(narad("x", append(root, "user", "ls", "--json")...).stdout), &users))
 	require.Len(t, users, 2)
 
-	r.answer = always(204, "")
+	r.respond = always(204, "")
 	require.Equal(t, result{0, "deleted user u\n", ""}, narad("rootpw\n", append(root, "user", "rm", "u", "-f")...))
 	require.Equal(t, 1, narad("rootpw\nno\n", append(root, "user", "rm", "u")...).status)
 	require.Equal(t, 0, narad("rootpw\nyes\n", append(root, "user", "rm", "u")...).status)
@@ -227,8 +227,8 @@ func TestPrecedence(t *testing.T) {
 	require.Equal(t, "ctx:ctxpw", who())
 	require.Equal(t, "me:pw", who("-u", "me", "-p", "pw"))
 	require.Equal(t, "ctx:pw", who("-p", "pw"))
-	require.Equal(t, "me:", who("-u", "me"), "no password of the context for another user")
-	require.Equal(t, ":", who("-s", r.url), "nothing of the context for a server that is named")
+	require.Equal(t, "me:", who("-u", "me"), "context password is not used for another user")
+	require.Equal(t, ":", who("-s", r.url), "an explicit server ignores the context")
 
 	r2 := newRecorder(t, page)
 	t.Setenv("NARAD_CONFIG_DIR", filepath.Dir(path))
@@ -302,7 +302,7 @@ func TestNotImplemented(t *testing.T) {
 		require.Equal(t, 1, got.status, args)
 		require.Contains(t, got.stderr, "the server responded 501: fan-out is not part of this server", args)
 	}
-	r.answer = always(200, `{"children":[]}`)
+	r.respond = always(200, `{"children":[]}`)
 	require.Contains(t, narad("", "-s", r.url, "topic", "wait", "a", "b", "--lag-zero").stderr, "b is not a child of a")
 }
 
@@ -311,9 +311,9 @@ func TestNotImplemented(t *testing.T) {
 func TestTopicWait(t *testing.T) {
 	r := newRecorder(t, nil)
 	for _, c := range []struct {
-		answers []string
-		status  int
-		says    string
+		responses []string
+		status    int
+		wantMsg   string
 	}{
 		{[]string{`"lag_messages":3,"lag_complete":true`, `"lag_messages":0,"lag_complete":false`, `"lag_messages":0,"lag_complete":true`}, 0, ""},
 		{[]string{`"lag_messages":3,"lag_complete":true`}, 1, "3 messages behind"},
@@ -321,14 +321,14 @@ func TestTopicWait(t *testing.T) {
 		{[]string{`"lag_messages":3,"blocked_at":{"partition":1,"offset":5}`}, 2, "is blocked"},
 	} {
 		n := 0
-		r.answer = func(string, string) (int, string) {
-			text := c.answers[min(n, len(c.answers)-1)]
+		r.respond = func(string, string) (int, string) {
+			text := c.responses[min(n, len(c.responses)-1)]
 			n++
 			return 200, `{"children":[{"name":"a",` + text + `},{"name":"b",` + text + `}]}`
 		}
 		got := narad("", "-s", r.url, "topic", "wait", "p", "b", "--lag-zero", "--interval=1ms", "--timeout=50ms")
 		require.Equal(t, c.status, got.status, got.stderr)
-		require.Contains(t, got.stderr, c.says)
+		require.Contains(t, got.stderr, c.wantMsg)
 	}
 }
 
@@ -343,14 +343,14 @@ func TestSchemaCommands(t *testing.T) {
 	}
 	require.Contains(t, narad("", "-s", r.url, "topic", "add", "t", "--schema={").stderr, "is not valid JSON")
 	require.Contains(t, narad("", "-s", r.url, "topic", "add", "t", "--schema=@absent").stderr, "no such file")
-	r.answer = always(200, `{"name":"t"}`)
+	r.respond = always(200, `{"name":"t"}`)
 	require.Equal(t, 0, narad("", "-s", r.url, "topic", "edit", "t", "--schema=true", "--schema-base-version=0").status)
 	require.Equal(t, `PATCH /v1/topics/t : {"schema":true,"schema_base_version":0}`, r.last())
 
-	r.answer = always(200, `{"topic":"t","version":2,"versions":[{"version":1,"schema":true},{"version":2,"schema":{"a":1}}]}`)
+	r.respond = always(200, `{"topic":"t","version":2,"versions":[{"version":1,"schema":true},{"version":2,"schema":{"a":1}}]}`)
 	require.Equal(t, "version 1\ntrue\nversion 2\n{\n  \"a\": 1\n}\n", narad("", "-s", r.url, "topic", "schema", "t").stdout)
 	require.Equal(t, "{\n  \"a\": 1\n}\n", narad("", "-s", r.url, "topic", "schema", "t", "--current").stdout)
-	r.answer = always(200, `{"topic":"t","version":0,"versions":[]}`)
+	r.respond = always(200, `{"topic":"t","version":0,"versions":[]}`)
 	require.Equal(t, "topic t has no schema\n", narad("", "-s", r.url, "topic", "schema", "t").stdout)
 	require.Equal(t, 1, narad("", "-s", r.url, "topic", "schema", "t", "--current").status)
 }

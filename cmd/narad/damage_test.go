@@ -47,7 +47,7 @@ func TestDamageAtRest(t *testing.T) {
 	}
 	for _, c := range []struct {
 		name, file string
-		spoil      func(t *testing.T, path string)
+		corrupt    func(t *testing.T, path string)
 		refused    bool
 	}{
 		{"checkpoint flipped", "ingress/produce/checkpoint", flip, false},
@@ -65,7 +65,7 @@ func TestDamageAtRest(t *testing.T) {
 			home := t.TempDir()
 			require.NoError(t, os.CopyFS(home, os.DirFS(stopped)))
 			data := filepath.Join(home, "data")
-			c.spoil(t, filepath.Join(data, c.file))
+			c.corrupt(t, filepath.Join(data, c.file))
 			r := narad("", "inspect", "--verify", data)
 			require.Equal(t, c.refused, strings.Contains(r.stdout, "refuses to start"), r.stdout)
 			p := start(t, home)

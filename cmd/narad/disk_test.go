@@ -72,24 +72,24 @@ func TestHungDiskFailsOnlyItsNode(t *testing.T) {
 	testsize.Require(t, testsize.Long)
 	t.Parallel()
 	c := newProcesses(t, 3)
-	sick, peer := c.Nodes[0], c.Nodes[1] // the bootstrapping node is the first leader
-	disk := c.faultyDisk(sick)
+	faulty, peer := c.Nodes[0], c.Nodes[1] // the bootstrapping node is the first leader
+	disk := c.faultyDisk(faulty)
 	c.start(c.Nodes...)
 	c.create(peer, "jobs", 3)
-	p := c.partitionOf(sick, "jobs")
+	p := c.partitionOf(faulty, "jobs")
 
 	disk.Hang()
 	c.create(peer, "during", 3)
-	c.unready(sick, "the disk is stalled")
-	c.command(sick, "pub jobs x", exitFailed, "the disk is stalled")
-	_, err := sick.Get("/v1/topics/jobs/consume")
+	c.unready(faulty, "the disk is stalled")
+	c.command(faulty, "pub jobs x", exitFailed, "the disk is stalled")
+	_, err := faulty.Get("/v1/topics/jobs/consume")
 	require.ErrorContains(t, err, "the disk is stalled")
 	c.command(peer, "cluster status", exitFailed, "the disk is stalled")
 	c.produce(peer, "jobs", p)
 	c.drain(peer, "jobs")
 
 	disk.Heal()
-	c.healthy(sick)
+	c.healthy(faulty)
 }
 
 func TestHungSingleNodeRefusesChanges(t *testing.T) {

@@ -59,8 +59,8 @@ func TestInspectUsage(t *testing.T) {
 	dir := t.TempDir()
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "x"), []byte("text"), 0o600))
 	for _, c := range []struct {
-		args []string
-		says string
+		args    []string
+		wantMsg string
 	}{
 		{[]string{"inspect"}, "needs one file or directory"},
 		{[]string{"inspect", "a", "b"}, "needs one file or directory"},
@@ -71,7 +71,7 @@ func TestInspectUsage(t *testing.T) {
 	} {
 		r := narad("", c.args...)
 		require.Equal(t, exitUsage, r.status, c.args)
-		require.Contains(t, r.stderr, c.says)
+		require.Contains(t, r.stderr, c.wantMsg)
 		require.Empty(t, r.stdout)
 	}
 }

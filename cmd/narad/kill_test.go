@@ -43,7 +43,7 @@ func TestKill(t *testing.T) {
 	t.Log("\n" + v.Text())
 	require.Empty(t, v.Violations[:min(len(v.Violations), 20)])
 	require.True(t, v.Passed())
-	require.Greater(t, v.Produced.OK, 20*kills, "too little load to say anything")
+	require.Greater(t, v.Produced.OK, 20*kills, "too little load for a meaningful test")
 }
 
 // A crash loses only leases. After the restart, leased messages are redelivered without waiting for

@@ -60,11 +60,11 @@ func (c *processes) until(try func() error) {
 	require.NoError(c.t, err)
 }
 
-func unless(ok bool, trouble any) error {
+func unless(ok bool, problem any) error {
 	if ok {
 		return nil
 	}
-	return fmt.Errorf("not yet: %+v", trouble)
+	return fmt.Errorf("not yet: %+v", problem)
 }
 
 func (c *processes) at(n *testcluster.Node) *client.Client {

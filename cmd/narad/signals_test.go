@@ -28,9 +28,9 @@ func startLogging(t *testing.T, more ...string) (cmd *exec.Cmd, log *os.File, ur
 	cmd.Env = append(os.Environ(), "NARAD_SECURITY_ENABLED=false", "NARAD_NODE_ID=n1")
 	cmd.Stderr = w
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // without a terminal, like a service
-	heard := make(chan os.Signal, 1)
-	signal.Notify(heard, syscall.SIGHUP) // under nohup the server would inherit an ignored SIGHUP
-	t.Cleanup(func() { signal.Stop(heard) })
+	received := make(chan os.Signal, 1)
+	signal.Notify(received, syscall.SIGHUP) // under nohup the server would inherit an ignored SIGHUP
+	t.Cleanup(func() { signal.Stop(received) })
 	require.NoError(t, cmd.Start())
 	w.Close()
 	t.Cleanup(func() { cmd.Process.Kill(); cmd.Wait(); log.Close() })
@@ -94,10 +94,10 @@ func TestHangupWithoutATerminal(t *testing.T) {
 	require.NoError(t, cmd.Process.Signal(syscall.SIGHUP))
 	makeTopic(t, url, "a")
 	require.NoError(t, cmd.Process.Signal(syscall.SIGTERM))
-	said, err := io.ReadAll(log)
+	output, err := io.ReadAll(log)
 	require.NoError(t, err)
 	require.Zero(t, exitStatus(t, cmd))
-	require.Contains(t, string(said), "SIGHUP has no effect")
+	require.Contains(t, string(output), "SIGHUP has no effect")
 }
 
 // A command exits quietly when its output pipe is closed, as by head(1), and does not fail when
@@ -111,12 +111,12 @@ func TestCommandsWithClosedOutput(t *testing.T) {
 		t.Cleanup(func() { w.Close() })
 		return w
 	}
-	var said strings.Builder
+	var output strings.Builder
 	version := exec.Command(path, "version")
-	version.Stdout, version.Stderr = gone(), &said
+	version.Stdout, version.Stderr = gone(), &output
 	require.NoError(t, version.Start())
 	require.Equal(t, exitPipe, exitStatus(t, version))
-	require.Empty(t, said.String())
+	require.Empty(t, output.String())
 
 	_, _, url := startLogging(t)
 	makeTopic(t, url, "a")

@@ -31,8 +31,8 @@ type (
 		Incarnation base.Incarnation
 		Err         error
 	}
-	// SetAside reports that the directory Name in topics/ was renamed to Stale, pending removal.
-	SetAside struct{ Name, Stale string }
+	// DirQuarantined reports that the directory Name in topics/ was renamed to Stale, pending removal.
+	DirQuarantined struct{ Name, Stale string }
 	// DirectoryKept reports that an orphaned directory in topics/ was quarantined, because it may
 	// hold messages and the metastore may be older than it. It is reported at every startup. If the
 	// topic reappears in the metastore, the next startup restores the directory. Otherwise it is up
@@ -99,7 +99,7 @@ func (TopicAltered) IsEvent()      {}
 func (TopicDeleted) IsEvent()      {}
 func (TopicPurged) IsEvent()       {}
 func (RetireFailed) IsEvent()      {}
-func (SetAside) IsEvent()          {}
+func (DirQuarantined) IsEvent()    {}
 func (DirectoryKept) IsEvent()     {}
 func (PartitionKept) IsEvent()     {}
 func (StaleRemoved) IsEvent()      {}

@@ -62,7 +62,7 @@ var locks = []test{
 		t.moment()
 		m.Unlock()
 		if t.ordered {
-			assert.False(t, m.TryLock(), "the task that waited was passed over")
+			assert.False(t, m.TryLock(), "the waiting task was skipped")
 		}
 		g.Wait()
 		assert.True(t, m.TryLock())
@@ -110,27 +110,27 @@ var locks = []test{
 	}},
 	{"Event/wakes all waiters", func(t *T) {
 		v, g := t.NewEvent(), t.NewGroup()
-		told := make([]bool, 20)
+		notified := make([]bool, 20)
 		ready := false
-		for i := range told {
+		for i := range notified {
 			g.Go("wait", func() {
 				if i%2 == 0 {
 					v.Wait()
-					told[i] = ready
+					notified[i] = ready
 					return
 				}
-				told[i] = v.WaitUntil(t.later()) && ready
+				notified[i] = v.WaitUntil(t.later()) && ready
 			})
 		}
 		t.moment()
 		ready = true
 		v.Set()
 		g.Wait()
-		assert.NotContains(t, told, false)
+		assert.NotContains(t, notified, false)
 	}},
 	{"Event/a timeout affects only its own waiter", func(t *T) {
 		v, g := t.NewEvent(), t.NewGroup()
-		g.Go("patient", v.Wait)
+		g.Go("waiter", v.Wait)
 		for range 3 {
 			deadline := t.Now().Add(time.Millisecond)
 			assert.False(t, v.WaitUntil(deadline))

@@ -10,7 +10,7 @@ import (
 )
 
 var waiters = []test{
-	{"Waiter/a permit given before is kept", func(t *T) {
+	{"Waiter/an early permit is kept", func(t *T) {
 		w := t.NewWaiter()
 		w.Unpark()
 		w.Park()
@@ -141,7 +141,7 @@ var waiters = []test{
 		g.Wait()
 		assert.NotContains(t, woken, false)
 	}},
-	{"Waiter/a relay wakes everybody, parked already or not", func(t *T) {
+	{"Waiter/a relay wakes all waiters, parked or not", func(t *T) {
 		const n = 40
 		var relay env.Relay
 		end := t.NewWaiter()

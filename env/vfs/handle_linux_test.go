@@ -41,7 +41,7 @@ func both(t *testing.T, contents string) (plain, own File) {
 // an os.File.
 func TestHandleIsAFile(t *testing.T) {
 	plain, own := both(t, "0123456789")
-	type answer struct {
+	type result struct {
 		n       int64
 		b       string
 		err     bool
@@ -50,47 +50,47 @@ func TestHandleIsAFile(t *testing.T) {
 		invalid bool
 		op      string
 	}
-	told := func(n int64, b []byte, err error) answer {
-		a := answer{n: n, b: string(b), err: err != nil, eof: err == io.EOF, closed: errors.Is(err, fs.ErrClosed), invalid: errors.Is(err, fs.ErrInvalid)}
+	toResult := func(n int64, b []byte, err error) result {
+		a := result{n: n, b: string(b), err: err != nil, eof: err == io.EOF, closed: errors.Is(err, fs.ErrClosed), invalid: errors.Is(err, fs.ErrInvalid)}
 		if p := (*fs.PathError)(nil); errors.As(err, &p) {
 			a.op = p.Op
 		}
 		return a
 	}
-	read := func(n int, at int64) func(f File) answer {
-		return func(f File) answer {
+	read := func(n int, at int64) func(f File) result {
+		return func(f File) result {
 			b := make([]byte, n)
 			m, err := f.ReadAt(b, at)
-			return told(int64(m), b, err)
+			return toResult(int64(m), b, err)
 		}
 	}
-	write := func(s string, at int64) func(f File) answer {
-		return func(f File) answer {
+	write := func(s string, at int64) func(f File) result {
+		return func(f File) result {
 			n, err := f.WriteAt([]byte(s), at)
-			return told(int64(n), nil, err)
+			return toResult(int64(n), nil, err)
 		}
 	}
-	synced := func(s string, at int64) func(f File) answer {
-		return func(f File) answer { return told(0, nil, f.(SyncWriter).WriteAtSync([]byte(s), at)) }
+	synced := func(s string, at int64) func(f File) result {
+		return func(f File) result { return toResult(0, nil, f.(SyncWriter).WriteAtSync([]byte(s), at)) }
 	}
-	size := func(f File) answer {
+	size := func(f File) result {
 		n, err := f.Size()
-		return told(n, nil, err)
+		return toResult(n, nil, err)
 	}
-	sizing := func(set func(f File, n int64) error, n int64) func(f File) answer {
-		return func(f File) answer { return told(0, nil, set(f, n)) }
+	sizing := func(set func(f File, n int64) error, n int64) func(f File) result {
+		return func(f File) result { return toResult(0, nil, set(f, n)) }
 	}
-	steps := []func(f File) answer{
+	steps := []func(f File) result{
 		read(4, 2), read(10, 0), read(11, 0), read(4, 8), read(1, 10), read(1, 100), read(0, 3), read(0, 100), read(1, -1), read(0, -1),
 		write("abc", 1), read(10, 0), write("", 3), write("", -1), write("x", -1), write("tail", 20), size, read(24, 0),
 		synced("SYNC", 2), read(10, 0), synced("", 5), synced("far", 40), size, synced("x", -1),
 		sizing(File.Truncate, 5), size, read(5, 0), sizing(File.Truncate, 9), read(9, 0), sizing(File.Truncate, -1),
 		sizing(File.Preallocate, 4096), size, sizing(File.Preallocate, 0), sizing(File.Preallocate, 100), size, sizing(File.Preallocate, -1),
-		func(f File) answer { return told(0, nil, f.Sync()) },
-		func(f File) answer { return told(0, nil, f.Close()) },
-		func(f File) answer { return told(0, nil, f.Close()) },
+		func(f File) result { return toResult(0, nil, f.Sync()) },
+		func(f File) result { return toResult(0, nil, f.Close()) },
+		func(f File) result { return toResult(0, nil, f.Close()) },
 		read(1, 0), write("x", 0), synced("x", 0), size, sizing(File.Truncate, 1), sizing(File.Preallocate, 1),
-		func(f File) answer { return told(0, nil, f.Sync()) },
+		func(f File) result { return toResult(0, nil, f.Sync()) },
 	}
 	refused := 0
 	for i, step := range steps {
@@ -186,7 +186,7 @@ func TestWriteThenSyncFallback(t *testing.T) {
 	_, err := own.ReadAt(b, 0)
 	require.NoError(t, err)
 	require.Equal(t, "abcdef.", string(b))
-	require.ErrorIs(t, orWriteThenSync(own, []byte("x"), 0, 0, unix.EIO), unix.EIO, "another failure is one")
+	require.ErrorIs(t, orWriteThenSync(own, []byte("x"), 0, 0, unix.EIO), unix.EIO, "other errors are still failures")
 }
 
 // Calls are retried on EINTR, and Sync reaches the kernel, as shown by a pipe rejecting it.

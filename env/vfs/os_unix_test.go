@@ -48,7 +48,7 @@ func TestOSFinalLinkIsNotFollowed(t *testing.T) {
 		require.Equal(t, leadsTo, target, "nothing replaced the link")
 	}
 	_, err := os.Stat(filepath.Join(path, "none"))
-	require.ErrorIs(t, err, fs.ErrNotExist, "nothing was made at the end of a dangling link")
+	require.ErrorIs(t, err, fs.ErrNotExist, "the dangling link's target was not created")
 }
 
 func TestOSLinkCannotLeadOut(t *testing.T) {

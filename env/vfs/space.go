@@ -19,8 +19,8 @@ type Space struct {
 	FreeInodes, Inodes int64
 }
 
-// SpaceTeller is an optional interface of a [Dir] whose file system reports its free space.
-type SpaceTeller interface {
+// SpaceReporter is an optional interface of a [Dir] whose file system reports its free space.
+type SpaceReporter interface {
 	// Space returns the space of the file system that holds the directory. It ignores quotas.
 	Space() (Space, error)
 }
@@ -28,7 +28,7 @@ type SpaceTeller interface {
 // SpaceOf returns the space of the file system that holds d. If it is unknown, the error wraps
 // errors.ErrUnsupported.
 func SpaceOf(d Dir) (Space, error) {
-	if t, ok := d.(SpaceTeller); ok {
+	if t, ok := d.(SpaceReporter); ok {
 		return t.Space()
 	}
 	return Space{}, errors.ErrUnsupported

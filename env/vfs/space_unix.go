@@ -4,7 +4,7 @@ package vfs
 
 import "golang.org/x/sys/unix"
 
-// Space implements [SpaceTeller].
+// Space implements [SpaceReporter].
 func (d *osDir) Space() (s Space, err error) {
 	err = control(d.self, "statfs", func(fd uintptr) error {
 		var f unix.Statfs_t

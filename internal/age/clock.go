@@ -58,8 +58,8 @@ func (c *Clock) merge() {
 	}
 	best, least := 0, math.Inf(1)
 	for i, j := range c.jumps[:len(c.jumps)-1] {
-		if harm := float64(j.byMs) * float64(c.jumps[i+1].atMs-j.atMs+1); harm < least {
-			best, least = i, harm
+		if cost := float64(j.byMs) * float64(c.jumps[i+1].atMs-j.atMs+1); cost < least {
+			best, least = i, cost
 		}
 	}
 	c.jumps[best+1].byMs += c.jumps[best].byMs

@@ -189,19 +189,19 @@ func TestSeedRootWaitsForALeader(t *testing.T) {
 type overtaken struct {
 	*users
 	hash   []byte
-	answer error
+	result error
 }
 
 func (o overtaken) CreateUser(u metastore.User) error {
 	u.PasswordHash = o.hash
 	o.users.CreateUser(u)
-	return o.answer
+	return o.result
 }
 
 // A node that loses the race to create the root user still starts, and leaves no stale password
 // file behind.
 func TestSeedRootLosesTheRace(t *testing.T) {
-	for _, answer := range []error{metastore.ErrNoLeader, metastore.ErrUncertain, metastore.ErrUserExists} {
+	for _, result := range []error{metastore.ErrNoLeader, metastore.ErrUncertain, metastore.ErrUserExists} {
 		path, dir := rootDir(t)
 		synctest.Test(t, func(t *testing.T) {
 			a, u := newTest(t)
@@ -210,7 +210,7 @@ func TestSeedRootLosesTheRace(t *testing.T) {
 			hash, err := a.Hash(ctx, "of the winner")
 			require.NoError(t, err)
 			for range 2 {
-				done, err := a.SeedRoot(ctx, overtaken{u, hash, answer}, dir, "", time.Now(), rand.Reader)
+				done, err := a.SeedRoot(ctx, overtaken{u, hash, result}, dir, "", time.Now(), rand.Reader)
 				require.NoError(t, err)
 				require.Equal(t, RootExists, done)
 				require.NoFileExists(t, filepath.Join(path, PasswordFile))

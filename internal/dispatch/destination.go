@@ -48,7 +48,7 @@ type Router interface {
 var ErrDiscard = errors.New("the topic was deleted")
 
 // errUnreadable reports an accepted WAL record that this binary cannot decode.
-var errUnreadable = errors.New("dispatch: this program cannot read the record")
+var errUnreadable = errors.New("dispatch: this binary cannot decode the record")
 
 // A destination may wrap one of these errors to report that the call stored nothing.
 var (

@@ -65,7 +65,7 @@ func (d *target) Find(records []segment.Record) (had []segment.Stored, err error
 func (d *target) Commit(records []segment.Record) (segment.Receipt, error) {
 	d.offered += len(records)
 	d.rig.inside++
-	d.rig.most = max(d.rig.most, d.rig.inside)
+	d.rig.peak = max(d.rig.peak, d.rig.inside)
 	d.rig.env.Sleep(d.takes)
 	d.rig.inside--
 	had, err := d.Find(records)
@@ -78,7 +78,7 @@ func (d *target) Commit(records []segment.Record) (segment.Receipt, error) {
 		d.got = append(d.got, r)
 	}
 	if d.mute {
-		return segment.Receipt{}, errors.New("no answer")
+		return segment.Receipt{}, errors.New("no response")
 	}
 	return receipt, nil
 }
@@ -99,7 +99,7 @@ type rig struct {
 	targets map[Address]*target
 	deleted map[string]bool // incarnations
 	inside  int             // running commits, and their peak
-	most    int
+	peak    int
 	// partitions is the count that the router reports. Zero disables rerouting.
 	partitions int32
 }
@@ -179,7 +179,7 @@ func TestCommitSlots(t *testing.T) {
 			r.send(to(i%40), "x")
 		}
 		r.env.Sleep(3 * time.Second)
-		require.Equal(t, commitSlots, r.most)
+		require.Equal(t, commitSlots, r.peak)
 		for _, d := range r.targets {
 			require.Len(t, d.got, 3)
 			require.Zero(t, d.gathering)

@@ -45,7 +45,7 @@ func (d *Dispatcher) keepProvisional(at Address, seq uint64) {
 	u := &d.provisional
 	if u.byAddress == nil {
 		u.byAddress = make(map[Address]*provisionalSpan)
-		d.tasks.Go("unsure records", d.resolveProvisional)
+		d.tasks.Go("provisional records", d.resolveProvisional)
 	}
 	span := u.byAddress[at]
 	if span == nil {

@@ -37,7 +37,7 @@ func TestSendQueue(t *testing.T) {
 	q.push(big)
 	q.push(big)
 	q.begin(0)
-	require.Equal(t, 1, q.inFlight, "a commit is bounded in bytes, and has one record at least")
+	require.Equal(t, 1, q.inFlight, "a commit is bounded in bytes but has at least one record")
 }
 
 // WAL-19: a queue holds copies. Their memory is proportional to the queued bytes, and is reused
@@ -56,7 +56,7 @@ func TestQueueCopiesRecords(t *testing.T) {
 		q.begin(0)
 		for _, r := range q.batch() {
 			require.Equal(t, want(r.seq), string(r.key)+string(r.payload))
-			require.Equal(t, len(r.key), cap(r.key), "an append to it hits nobody else's bytes")
+			require.Equal(t, len(r.key), cap(r.key), "appending to it does not overwrite other records")
 			require.Equal(t, len(r.payload), cap(r.payload))
 		}
 		q.inFlight = 0

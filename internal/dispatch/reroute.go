@@ -84,7 +84,7 @@ func (d *Dispatcher) useReroute(from, to Address, next uint64) (t *reroute, mark
 // addReroute registers t and starts the task that expires it. d.mu must be held.
 func (d *Dispatcher) addReroute(t *reroute) {
 	d.reroutes[t.from] = append(d.reroutes[t.from], t)
-	d.tasks.Go("detour", func() {
+	d.tasks.Go("reroute", func() {
 		for !d.halted.WaitUntil(d.now().Add(rerouteIdle)) && !d.closeReroute(t) {
 		}
 	})

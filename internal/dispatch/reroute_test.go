@@ -66,10 +66,10 @@ func TestRerouteFromDeadOwner(t *testing.T) {
 // An earlier outage does not shorten the next one's 3 s delay.
 func TestOutageEndsWithoutTraffic(t *testing.T) {
 	withSiblings(t, func(r *rig, p []*target) {
-		for _, lasts := range []time.Duration{2 * RerouteAfter, time.Second} {
+		for _, duration := range []time.Duration{2 * RerouteAfter, time.Second} {
 			p[0].failing = errBroken
-			r.send(to(0), lasts.String())
-			r.env.Sleep(lasts)
+			r.send(to(0), duration.String())
+			r.env.Sleep(duration)
 			p[0].failing = nil
 			r.env.Sleep(time.Minute)
 		}

@@ -144,7 +144,7 @@ func compareNames(a, b Topic) int {
 
 // play opens the store on a disk and applies the remaining changes until one fails. It reports the
 // number acknowledged so far to answered, and returns the error that stopped it.
-func (st *scenario) play(fs vfs.FS, answered func(n int)) error {
+func (st *scenario) play(fs vfs.FS, acked func(n int)) error {
 	dir, err := fs.OpenRoot("meta", true)
 	if err != nil {
 		return err
@@ -155,12 +155,12 @@ func (st *scenario) play(fs vfs.FS, answered func(n int)) error {
 		return err
 	}
 	l.compactMin = 1200 // a compaction every few changes
-	answered(int(l.Version()))
+	acked(int(l.Version()))
 	for n := int(l.Version()); n < len(st.changes); n++ {
 		if err := st.changes[n](l); err != nil {
 			return err
 		}
-		answered(n + 1)
+		acked(n + 1)
 	}
 	return l.Close()
 }
@@ -174,7 +174,7 @@ func (st *scenario) verify(t testing.TB, d *disk.Disk, low, high int, what any) 
 	l, err := openLocal(env.OS(), dir)
 	require.NoError(t, err, "%v", what)
 	version := int(l.Version())
-	require.True(t, version >= low && version <= high, "%v: version %d, answered %d, tried %d", what, version, low, high)
+	require.True(t, version >= low && version <= high, "%v: version %d, acknowledged %d, attempted %d", what, version, low, high)
 	got := l.List("", 0)
 	require.Equal(t, len(st.states[version]), len(got), "%v", what)
 	for i := range got {
@@ -192,19 +192,19 @@ func TestEveryCrash(t *testing.T) {
 	for _, p := range []disk.Personality{disk.Adversarial, disk.Ordered} {
 		t.Run(p.String(), func(t *testing.T) {
 			st, d := newScenario(), disk.New(p)
-			images, answered := 0, 0
+			images, acked := 0, 0
 			check := func(what any) {
-				high := min(answered+1, len(st.changes))
+				high := min(acked+1, len(st.changes))
 				process := d.Clone()
 				process.ProcessCrash()
-				served := st.verify(t, process, answered, high, what)
+				served := st.verify(t, process, acked, high, what)
 				for image := range process.Crashes(0) { // a power loss right after opening
 					images++
 					st.verify(t, image, served, served, what)
 				}
 				for image := range d.Crashes(2000) {
 					images++
-					served := st.verify(t, image, answered, high, what)
+					served := st.verify(t, image, acked, high, what)
 					for second := range image.Crashes(0) {
 						images++
 						st.verify(t, second, served, served, what)
@@ -217,9 +217,9 @@ func TestEveryCrash(t *testing.T) {
 				}
 				return nil
 			}
-			require.NoError(t, st.play(disk.FS(d, hook), func(n int) { answered = n }))
+			require.NoError(t, st.play(disk.FS(d, hook), func(n int) { acked = n }))
 			check("the end")
-			require.Equal(t, len(st.changes), answered)
+			require.Equal(t, len(st.changes), acked)
 			t.Logf("%d images", images)
 			require.Greater(t, images, 300)
 		})
@@ -231,9 +231,9 @@ func TestEveryCrash(t *testing.T) {
 func TestCrashInRecovery(t *testing.T) {
 	testsize.Require(t, testsize.Long)
 	st, d := newScenario(), disk.New(disk.Adversarial)
-	images, answered := 0, 0
+	images, acked := 0, 0
 	reopen := func(image *disk.Disk, what any) {
-		low, high := answered, min(answered+1, len(st.changes))
+		low, high := acked, min(acked+1, len(st.changes))
 		hook := func(op disk.Op) error {
 			if !op.Kind.Changes() {
 				return nil
@@ -266,7 +266,7 @@ func TestCrashInRecovery(t *testing.T) {
 		}
 		return nil
 	}
-	require.NoError(t, st.play(disk.FS(d, hook), func(n int) { answered = n }))
+	require.NoError(t, st.play(disk.FS(d, hook), func(n int) { acked = n }))
 	t.Logf("%d images", images)
 	require.Greater(t, images, 500)
 }
@@ -281,7 +281,7 @@ func TestEveryFailure(t *testing.T) {
 			failures := 0
 			for n := 1; ; n++ {
 				st, d := newScenario(), disk.New(disk.Adversarial)
-				answered, failed := 0, false
+				acked, failed := 0, false
 				var failedOp disk.Op
 				hook := func(op disk.Op) error {
 					if op.N != n {
@@ -296,7 +296,7 @@ func TestEveryFailure(t *testing.T) {
 					}
 					return cause
 				}
-				err := st.play(disk.FS(d, hook), func(n int) { answered = n })
+				err := st.play(disk.FS(d, hook), func(n int) { acked = n })
 				if !failed {
 					require.NoError(t, err)
 					break
@@ -306,15 +306,15 @@ func TestEveryFailure(t *testing.T) {
 				if err != nil {
 					require.ErrorIs(t, err, cause, what)
 				} // otherwise the failure was harmless: a close, or a missing temporary file
-				high := min(answered+1, len(st.changes))
+				high := min(acked+1, len(st.changes))
 				images := slices.Collect(d.Crashes(500))
 				d.ProcessCrash()
-				served := st.verify(t, d, answered, high, what)
+				served := st.verify(t, d, acked, high, what)
 				for image := range d.Crashes(0) {
 					st.verify(t, image, served, served, what)
 				}
 				for _, image := range images {
-					st.verify(t, image, answered, high, what)
+					st.verify(t, image, acked, high, what)
 				}
 			}
 			require.Greater(t, failures, 50)
@@ -360,7 +360,7 @@ func TestRandomCrashes(t *testing.T) {
 		personality := disk.Personality(rapid.IntRange(0, 1).Draw(t, "personality"))
 		d := disk.New(personality)
 		states := []map[string]Topic{{}}
-		answered, minted := 0, 0
+		acked, minted := 0, 0
 		chooser := choose(func(n int) int { return rapid.IntRange(0, n-1).Draw(t, "survives") })
 		for range rapid.IntRange(1, 6).Draw(t, "lives") {
 			stop := rapid.IntRange(1, 60).Draw(t, "stop") // calls until this run crashes
@@ -377,11 +377,11 @@ func TestRandomCrashes(t *testing.T) {
 			l := openAlive(t, disk.FS(d, hook), dead)
 			for l != nil && l.failure == nil {
 				version := int(l.Version())
-				if version < answered || version >= len(states) {
-					t.Fatalf("version %d, answered %d of %d", version, answered, len(states)-1)
+				if version < acked || version >= len(states) {
+					t.Fatalf("version %d, acknowledged %d of %d", version, acked, len(states)-1)
 				}
 				states = states[:version+1] // an unacknowledged change was not applied
-				answered = version
+				acked = version
 				state := states[version]
 				if got := l.List("", 0); len(got) != len(state) {
 					t.Fatalf("%v, want %v", got, state)
@@ -415,7 +415,7 @@ func TestRandomCrashes(t *testing.T) {
 					_, err = l.Update(name, was.ID, func(t *Topic) error { t.Partitions++; return nil })
 				}
 				if err == nil {
-					answered++
+					acked++
 				} else if !errors.Is(err, dead) {
 					t.Fatal(err)
 				}

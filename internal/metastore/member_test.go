@@ -56,7 +56,7 @@ func TestAssignments(t *testing.T) {
 	for _, id := range []string{"b", "a", "c"} {
 		h.put(Member{ID: id, Volume: "1"})
 	}
-	require.Equal(t, "bb", h.owners("old"), "the lone node keeps its partitions")
+	require.Equal(t, "bb", h.owners("old"), "a single node keeps its partitions")
 	require.NoError(t, h.topic(opCreate, "new", 4))
 	require.Equal(t, "abca", h.owners("new"))
 

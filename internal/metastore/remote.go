@@ -150,8 +150,8 @@ func (r *Remote) check() error {
 
 func (l *RemoteLimits) check() error {
 	for _, f := range []struct {
-		name               string
-		value, least, most int64
+		name          string
+		value, lo, hi int64
 	}{
 		{"max_in_flight", l.MaxInFlight, 1, 256},
 		{"request_timeout_ms", l.RequestTimeoutMs, 5000, 120_000},
@@ -159,9 +159,9 @@ func (l *RemoteLimits) check() error {
 		{"conn_max_age_ms", l.ConnMaxAgeMs, 10_000, 3_600_000},
 		{"check_interval_ms", l.CheckIntervalMs, 10_000, 3_600_000},
 	} {
-		if f.value < f.least || f.value > f.most {
+		if f.value < f.lo || f.value > f.hi {
 			return fmt.Errorf("%w remote: %s is %d, must be %d to %d",
-				ErrInvalid, f.name, f.value, f.least, f.most)
+				ErrInvalid, f.name, f.value, f.lo, f.hi)
 		}
 	}
 	if l.Compression != "none" && l.Compression != "zstd" {

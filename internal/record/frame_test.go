@@ -148,7 +148,7 @@ func TestFrameRoundTrip(t *testing.T) {
 }
 
 // Every bit flip in a frame yields a sentinel error, which depends on the field that was hit.
-func TestEveryFlipOfAFrameIsNamed(t *testing.T) { // LOG-06
+func TestEveryFrameBitFlipIsReported(t *testing.T) { // LOG-06
 	one := goldenFrame()
 	for _, c := range []struct {
 		name string

@@ -10,7 +10,7 @@ import (
 func TestSpilled(t *testing.T) {
 	for _, p := range []Produce{
 		{Topic: "t", Incarnation: "0123456789abcdef", Key: []byte("k"), Partition: 3, CreatedMs: 77, Payload: []byte("x")},
-		{Payload: []byte("what nobody could read")},
+		{Payload: []byte("unreadable record")},
 	} {
 		o := Origin{Log: 1<<63 + 5, Seq: 99}
 		b := AppendSpilled([]byte("before"), o, p)[len("before"):]

@@ -124,6 +124,6 @@ func FuzzWALFrame(f *testing.F) {
 			return
 		}
 		require.LessOrEqual(t, n, len(b))
-		require.Equal(t, b[:n], AppendWALFrame(nil, seq, payload), "what is accepted is what would be written")
+		require.Equal(t, b[:n], AppendWALFrame(nil, seq, payload), "accepted input re-encodes identically")
 	})
 }

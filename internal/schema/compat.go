@@ -69,7 +69,7 @@ func compatible(older, newer *compiled) error {
 // may depend on it. Negative verdicts never depend on an assumption.
 type comparison struct {
 	older, newer *compiled
-	same         *sameness
+	same         *equivalence
 	verdicts     map[pair]bool // whether newer covers older
 	trail        []pair        // positive verdicts, oldest first
 	left         int           // remaining work budget
@@ -84,7 +84,7 @@ func newComparison(older, newer *compiled) *comparison {
 		older: older, newer: newer, verdicts: map[pair]bool{}, left: maxComparisons,
 		required: map[*jsonschema.Schema]map[string]bool{},
 	}
-	c.same = &sameness{older: older, newer: newer, assumed: map[pair]bool{}, left: &c.left}
+	c.same = &equivalence{older: older, newer: newer, assumed: map[pair]bool{}, left: &c.left}
 	return c
 }
 

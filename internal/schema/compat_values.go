@@ -48,9 +48,9 @@ var scalars = []scalar{
 	least("minLength", func(s *jsonschema.Schema) *int { return s.MinLength }),
 	least("minItems", func(s *jsonschema.Schema) *int { return s.MinItems }),
 	least("minProperties", func(s *jsonschema.Schema) *int { return s.MinProperties }),
-	most("maxLength", func(s *jsonschema.Schema) *int { return s.MaxLength }),
-	most("maxItems", func(s *jsonschema.Schema) *int { return s.MaxItems }),
-	most("maxProperties", func(s *jsonschema.Schema) *int { return s.MaxProperties }),
+	atMost("maxLength", func(s *jsonschema.Schema) *int { return s.MaxLength }),
+	atMost("maxItems", func(s *jsonschema.Schema) *int { return s.MaxItems }),
+	atMost("maxProperties", func(s *jsonschema.Schema) *int { return s.MaxProperties }),
 	{"pattern", func(n *jsonschema.Schema) bool { return n.Pattern != nil },
 		func(o, n *jsonschema.Schema) bool {
 			return o.Pattern != nil && o.Pattern.String() == n.Pattern.String()
@@ -67,7 +67,7 @@ func least(keyword string, of func(*jsonschema.Schema) *int) scalar {
 		func(o, n *jsonschema.Schema) bool { return of(o) != nil && *of(o) >= *of(n) }}
 }
 
-func most(keyword string, of func(*jsonschema.Schema) *int) scalar {
+func atMost(keyword string, of func(*jsonschema.Schema) *int) scalar {
 	return scalar{keyword, func(n *jsonschema.Schema) bool { return of(n) != nil },
 		func(o, n *jsonschema.Schema) bool { return of(o) != nil && *of(o) <= *of(n) }}
 }

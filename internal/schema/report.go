@@ -98,13 +98,13 @@ func escapeToken(token string) string {
 // cut truncates text to maxText bytes of valid UTF-8.
 func cut(text string) string { return truncate(strings.ToValidUTF8(text, "\uFFFD"), maxText) }
 
-// truncate shortens text to no more than most bytes, ending in "…", without splitting a character.
-func truncate(text string, most int) string {
+// truncate shortens text to maxLen bytes, ending in "…", without splitting a character.
+func truncate(text string, maxLen int) string {
 	const more = "…"
-	if len(text) <= most {
+	if len(text) <= maxLen {
 		return text
 	}
-	end := most - len(more)
+	end := maxLen - len(more)
 	for !utf8.RuneStart(text[end]) {
 		end--
 	}

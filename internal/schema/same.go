@@ -77,8 +77,8 @@ func sameDocument(a, b any) bool {
 	return canonical(withoutAnnotations(a)) == canonical(withoutAnnotations(b))
 }
 
-// sameness compares subschemas of two documents, including everything that they refer to.
-type sameness struct {
+// equivalence compares subschemas of two documents, including everything that they refer to.
+type equivalence struct {
 	older, newer *compiled
 	assumed      map[pair]bool // pairs that were or are being compared
 	left         *int          // work that the comparison may still do
@@ -89,7 +89,7 @@ type pair struct{ older, newer *jsonschema.Schema }
 // same reports whether two subschemas are the same apart from annotations. If a recursion returns
 // to a pair that is being compared, same assumes that the pair is equal; a real difference is found
 // elsewhere in it.
-func (c *sameness) same(older, newer *jsonschema.Schema) bool {
+func (c *equivalence) same(older, newer *jsonschema.Schema) bool {
 	p := pair{older, newer}
 	if c.assumed[p] {
 		return true
@@ -115,7 +115,7 @@ func (c *sameness) same(older, newer *jsonschema.Schema) bool {
 
 // differ returns false. It forgets all pairs, because some may depend on an assumption that turned
 // out to be wrong.
-func (c *sameness) differ() bool {
+func (c *equivalence) differ() bool {
 	clear(c.assumed)
 	return false
 }

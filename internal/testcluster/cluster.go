@@ -152,14 +152,14 @@ var asker = &http.Client{Timeout: Timeout, Transport: &http.Transport{DisableKee
 
 // Get returns the response body for path. Any status but 200 is an error.
 func (n *Node) Get(path string) (string, error) {
-	answer, err := asker.Get(n.URL() + path)
+	resp, err := asker.Get(n.URL() + path)
 	if err != nil {
 		return "", err
 	}
-	defer answer.Body.Close()
-	body, err := io.ReadAll(answer.Body)
-	if err == nil && answer.StatusCode != http.StatusOK {
-		err = fmt.Errorf("GET %s at %s: %s: %s", path, n.ID, answer.Status, body)
+	defer resp.Body.Close()
+	body, err := io.ReadAll(resp.Body)
+	if err == nil && resp.StatusCode != http.StatusOK {
+		err = fmt.Errorf("GET %s at %s: %s: %s", path, n.ID, resp.Status, body)
 	}
 	return string(body), err
 }

@@ -11,7 +11,7 @@ import (
 )
 
 // An external module can use the engine, client and simulator as docs/library.md describes.
-func TestOutsideProgram(t *testing.T) {
+func TestExternalModule(t *testing.T) {
 	testsize.Require(t, testsize.Default)
 	for _, args := range [][]string{{"vet", "./..."}, {"test", "-count=1", "./..."}, {"run", "."}} {
 		c := exec.Command("go", args...)

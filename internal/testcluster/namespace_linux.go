@@ -11,14 +11,14 @@ import (
 )
 
 // hubVariable marks a process that [InHub] has started.
-const hubVariable = "FLEET_HUB"
+const hubVariable = "NARAD_TESTCLUSTER_HUB"
 
 // InHub returns a command that re-executes this binary in a new network namespace. That namespace
 // routes between the nodes, so the host's network is never touched. It fails if the host does not
 // allow namespaces.
 func InHub() (*exec.Cmd, error) {
 	if os.Getenv(hubVariable) != "" {
-		return nil, errors.New("testcluster: the namespace of this process is not empty")
+		return nil, errors.New("testcluster: this process's network namespace is not empty")
 	}
 	trial := unshared("sh", "-ec", `ip link add name v1 type veth peer name v2
 		ip rule add from 10.0.0.1 blackhole; nsenter -t $$ -n true

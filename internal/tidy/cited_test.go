@@ -184,12 +184,12 @@ func TestInvariantsNameTheirChecker(t *testing.T) {
 	later := excused(string(text))
 	for _, r := range requirements(string(text)) {
 		if r.area == "INV" && !later["INV"][r.n] && !strings.Contains(string(doc), "\n//\t"+r.id+" ") {
-			t.Errorf("package sim/check does not say where %s is checked", r.id)
+			t.Errorf("package sim/check does not document where %s is checked", r.id)
 		}
 	}
 }
 
-func TestCitedSeesWhatItShould(t *testing.T) {
+func TestCitedFindsCitations(t *testing.T) {
 	got := requirements("- [ ] **COM-02** x [scope: node] [check: unit]\n- [x] **COM-01** x [scope: cluster]\n- **INV-01 Name.** x INV-02\n- S-01 a. S-03 b.\n- **BUG-7** x COM-05\nCOM-09\n")
 	want := []requirement{
 		{"BUG-7", "BUG", 7, false}, {"COM-01", "COM", 1, false}, {"COM-02", "COM", 2, true}, {"INV-01", "INV", 1, false}, {"S-01", "S", 1, false},

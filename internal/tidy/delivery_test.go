@@ -78,17 +78,17 @@ func TestDeliveryContract(t *testing.T) {
 		}
 		for _, v := range c.tests {
 			if !contains(t, filepath.Join(root, v[0], "*_test.go"), "func "+v[1]+"(t *testing.T)") {
-				t.Errorf("%q names %s of package %s, which is not there", c.text, v[1], v[0])
+				t.Errorf("%q names %s in package %s, which does not exist", c.text, v[1], v[0])
 			}
 		}
 		for _, inv := range c.invariants {
 			if !contains(t, filepath.Join(root, "sim", "check", "*.go"), inv) && !contains(t, filepath.Join(root, "sim", "model", "*.go"), inv) {
-				t.Errorf("%q names %s, which no checker of simulated worlds has", c.text, inv)
+				t.Errorf("%q names %s, which no simulator checker covers", c.text, inv)
 			}
 		}
 		for _, p := range c.profiles {
 			if !contains(t, filepath.Join(root, "sim", "workload", "*.go"), `Profile = "`+p+`"`) {
-				t.Errorf("%q names the profile %s, which is not there", c.text, p)
+				t.Errorf("%q names unknown profile %s", c.text, p)
 			}
 		}
 	}

@@ -49,17 +49,17 @@ const (
 	useClock   = "read env.Env.Now or Wall, or take the instant as an argument; wait with Waiter.ParkUntil or Env.Sleep"
 	useFiles   = "reach files through vfs.Dir"
 	useStream  = "draw from env.Env.Stream"
-	useEvents  = "tell the engine's listener; whoever listens may log"
+	useEvents  = "emit an event and let the listener log it"
 	useNetwork = "reach peers through env.Net; sockets are the server's"
 	letItCrash = "a simulated crash unwinds tasks by a panic, which must reach the root of the task"
-	useSorted  = "go through the keys in an order of their own"
+	useSorted  = "iterate over sorted keys"
 )
 
 // bannedImports lists forbidden packages, including their subpackages.
 var bannedImports = map[string]string{
 	"os": useFiles, "net": useNetwork, "math/rand": useStream, "crypto/rand": useStream, "hash/maphash": useStream,
-	"log": useEvents, "context": useWaiter, "runtime": "what the runtime is up to is no input",
-	"syscall": useFiles, "golang.org/x/sys": useFiles, "testing": "that is for tests",
+	"log": useEvents, "context": useWaiter, "runtime": "runtime state is not deterministic",
+	"syscall": useFiles, "golang.org/x/sys": useFiles, "testing": "allowed only in tests",
 }
 
 // bannedNames lists forbidden identifiers in otherwise allowed packages.
@@ -208,7 +208,7 @@ func TestDeterminismIsSeenBroken(t *testing.T) {
 			[]string{"sync.WaitGroup", "sync.Cond", "sync.Map"}},
 		{"locks on memory", body(`"sync"`, "var a sync.Mutex; var b sync.RWMutex; _, _ = a, b"), nil},
 		{"a test", inFile("wal/a_test.go", "package wal\nimport \"time\"\nfunc f() { go f(); time.Now() }\n"), nil},
-		{"a package that is real", inFile("server/a.go", "package server\nfunc f() { go f() }\n"), nil},
+		{"a non-simulated package", inFile("server/a.go", "package server\nfunc f() { go f() }\n"), nil},
 	})
 }
 

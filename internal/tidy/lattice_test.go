@@ -172,7 +172,7 @@ func keepsLattice(m *module) (broken []string) {
 	names, _ := m.packages()
 	for _, name := range names {
 		if _, ok := layers[name]; !ok {
-			broken = append(broken, fmt.Sprintf("package %s is not in the lattice: give it a place in lattice_test.go", name))
+			broken = append(broken, fmt.Sprintf("package %s is not in the lattice: add it to lattice_test.go", name))
 		}
 	}
 	for _, f := range m.production() {

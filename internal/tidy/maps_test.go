@@ -237,7 +237,7 @@ func TestMapOrderIsSeenBroken(t *testing.T) {
 		{"marked on the line above", body("", "// order-free: counts\nfor range m {}"), nil},
 		{"marked without a reason", body("", "for range m { // order-free:\n}"), []string{"range over a map"}},
 		{"marked two lines above", body("", "// order-free: counts\n\nfor range m {}"), []string{"range over a map"}},
-		{"a package that is real", inFile("server/a.go", "package server\nfunc f(m map[int]int) { for range m {} }\n"), nil},
+		{"a non-simulated package", inFile("server/a.go", "package server\nfunc f(m map[int]int) { for range m {} }\n"), nil},
 		{"a file of another system", inFile("wal/a_plan9.go", "package wal\nfunc f(m map[int]int) { for range m {} }\n"), nil},
 	})
 }

@@ -55,11 +55,11 @@ var (
 )
 
 func isFinished(m *module) (broken []string) {
-	return grep(m, marks, "is a mark of unfinished work: finish it, or write down in prose what is not done")
+	return grep(m, marks, "marks unfinished work: finish it or document the limitation")
 }
 
 func namesNoPlace(m *module) (broken []string) {
-	return grep(m, places, "is a path of one machine: nobody else has it")
+	return grep(m, places, "is a machine-specific path")
 }
 
 func grep(m *module, pattern *regexp.Regexp, why string) (broken []string) {
@@ -78,7 +78,7 @@ func saysWhyItSkips(m *module) (broken []string) {
 	for _, f := range m.golang() {
 		ast.Inspect(f.ast, func(n ast.Node) bool {
 			if call, ok := n.(*ast.CallExpr); ok && skipsSilently(call) {
-				broken = append(broken, fmt.Sprintf("%s: a test is skipped without a reason: say what is missing here", m.at(call)))
+				broken = append(broken, fmt.Sprintf("%s: test skipped without a reason: state what is missing", m.at(call)))
 			}
 			return true
 		})

@@ -39,7 +39,7 @@ func (t *Tree) Provide(info metastore.Topic) error {
 		return err
 	}
 	// Also remove an empty directory from an earlier attempt, whose sync may have failed (vfs D4).
-	if err := t.Tidy(info.Name, Nobody); err != nil {
+	if err := t.Tidy(info.Name, NoneAddressed); err != nil {
 		return err
 	}
 	info.Partitions = 0

@@ -99,7 +99,7 @@ func (t *Tree) tryTidy(name string) error {
 	if t.opts.Taken(name) || t.opts.Undecided(name) {
 		return nil
 	}
-	return t.Tidy(name, Nobody)
+	return t.Tidy(name, NoneAddressed)
 }
 
 // tryRemove removes a stale directory. If a topic of that name has been created since, the

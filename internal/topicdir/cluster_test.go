@@ -59,7 +59,7 @@ func (o *older) Confirm() error {
 	return o.Replicated.Confirm()
 }
 
-func tell(t *testing.T, story func(s *stage)) {
+func runScenario(t *testing.T, scenario func(s *stage)) {
 	t.Helper()
 	s := &stage{}
 	options := func(_ *member, o *node.Options) {
@@ -73,7 +73,7 @@ func tell(t *testing.T, story func(s *stage)) {
 		s.m.Produce("t", 0, "a")
 		s.m.Produce("t", 3, "b")
 		c.Sleep(2 * time.Second)
-		story(s)
+		scenario(s)
 	})
 }
 
@@ -130,7 +130,7 @@ func purge(e *engine.Engine) (engine.Topic, error)  { return e.PurgeTopic("t") }
 func remove(e *engine.Engine) (engine.Topic, error) { return engine.Topic{}, e.DeleteTopic("t") }
 
 func TestEachOwnerCreatesItsDirectories(t *testing.T) {
-	tell(t, func(s *stage) {
+	runScenario(t, func(s *stage) {
 		require.Equal(t, []string{"incarnation", "p00000", "p00003"}, s.names(s.m, "topics/t"))
 		s.other.Do(func(n *node.Node) {
 			_, err := n.Engine.Consume(&engine.ConsumeRequest{Topic: "t", Partition: engine.Pin(0)})
@@ -147,7 +147,7 @@ func TestEachOwnerCreatesItsDirectories(t *testing.T) {
 
 // AVL-04
 func TestStartWithoutAQuorum(t *testing.T) {
-	tell(t, func(s *stage) {
+	runScenario(t, func(s *stage) {
 		for _, m := range s.Members {
 			m.Kill()
 		}
@@ -162,7 +162,7 @@ func TestStartWithoutAQuorum(t *testing.T) {
 
 // T3
 func TestLostDirectoriesAreNotRecreated(t *testing.T) {
-	tell(t, func(s *stage) {
+	runScenario(t, func(s *stage) {
 		s.restartAfter(func() { require.NoError(t, vfs.RemoveAll(s.data(s.m), "topics/t/p00000")) })
 		s.change(func(e *engine.Engine) (engine.Topic, error) {
 			return e.AlterTopic("t", engine.TopicPatch{Partitions: new(9)})
@@ -182,7 +182,7 @@ func TestLostDirectoriesAreNotRecreated(t *testing.T) {
 
 // An error never means "not listed".
 func TestDamagedList(t *testing.T) {
-	tell(t, func(s *stage) {
+	runScenario(t, func(s *stage) {
 		list := "owned/" + string(s.topic.ID)
 		s.restartAfter(func() {
 			f, err := s.data(s.m).Open(list)
@@ -198,7 +198,7 @@ func TestDamagedList(t *testing.T) {
 
 // T5: the replica shows an ended incarnation of t, and lacks the topic u.
 func TestOlderReplicaDestroysNothing(t *testing.T) {
-	tell(t, func(s *stage) {
+	runScenario(t, func(s *stage) {
 		before := s.Quorum.State()
 		s.change(purge)
 		s.m.Create(engine.TopicSpec{Name: "u"})
@@ -219,7 +219,7 @@ func TestOlderReplicaDestroysNothing(t *testing.T) {
 // T2: the metadata of all nodes was rolled back without `narad cluster recover`, so the volume is
 // the same. To the node, the cluster then looks as if it had deleted the topic.
 func TestRolledBackReplicaProvesNoDeletion(t *testing.T) {
-	tell(t, func(s *stage) {
+	runScenario(t, func(s *stage) {
 		backup := s.Quorum.State()
 		u := s.m.Create(engine.TopicSpec{Name: "u", Partitions: 3})
 		for p := range u.Partitions {
@@ -243,7 +243,7 @@ func TestRolledBackReplicaProvesNoDeletion(t *testing.T) {
 // A recovered topic may have fewer partitions than it has directories. When it grows again they are
 // reassigned, and a node must hand over its directory even if it gets no new partition.
 func TestExtraPartitionIsHandedOver(t *testing.T) {
-	tell(t, func(s *stage) {
+	runScenario(t, func(s *stage) {
 		grow := func(to int) {
 			s.change(func(e *engine.Engine) (engine.Topic, error) {
 				return e.AlterTopic("t", engine.TopicPatch{Partitions: &to})
@@ -261,7 +261,7 @@ func TestExtraPartitionIsHandedOver(t *testing.T) {
 			require.NoError(t, dir.Mkdir("p00006"))
 			require.NoError(t, dir.Remove("p00007/bounds")) // it names the partition
 		})
-		require.Len(t, s.status().Work.Asides, 1)
+		require.Len(t, s.status().Work.Quarantined, 1)
 		grow(8)
 		require.NotSame(t, s.m, s.Owner("t", 7))
 		s.expect("t", 7, "extra")
@@ -271,7 +271,7 @@ func TestExtraPartitionIsHandedOver(t *testing.T) {
 // AVL-16: a restored volume serves the partitions it has and creates the missing ones. It
 // quarantines the directory of a topic unknown to the metastore.
 func TestSuccessorVolume(t *testing.T) {
-	tell(t, func(s *stage) {
+	runScenario(t, func(s *stage) {
 		snapshot, old := s.m.Machine.Disk().Durable(), s.topic.ID
 		s.m.Produce("t", 0, "lost")
 		s.expect("t", 0, "a", "lost")
@@ -299,13 +299,13 @@ func TestSuccessorVolume(t *testing.T) {
 		s.expect("t", 0)
 		require.Equal(t, []string{"t", "t.kept-" + string(old)}, s.names(s.m, "topics"))
 
-		asides := s.status().Work.Asides
-		require.Len(t, asides, 1)
-		require.Equal(t, "t", asides[0].Topic)
-		require.Equal(t, "topics/t.kept-"+string(old), asides[0].Dir)
-		require.Greater(t, asides[0].Bytes, int64(len(old)))
-		require.NoError(t, vfs.RemoveAll(s.data(s.m), asides[0].Dir))
-		require.Empty(t, s.status().Work.Asides)
+		quarantined := s.status().Work.Quarantined
+		require.Len(t, quarantined, 1)
+		require.Equal(t, "t", quarantined[0].Topic)
+		require.Equal(t, "topics/t.kept-"+string(old), quarantined[0].Dir)
+		require.Greater(t, quarantined[0].Bytes, int64(len(old)))
+		require.NoError(t, vfs.RemoveAll(s.data(s.m), quarantined[0].Dir))
+		require.Empty(t, s.status().Work.Quarantined)
 	})
 }
 
@@ -316,7 +316,7 @@ func (s *stage) status() (status cluster.Status) {
 
 // T2: a restored volume has only a spilled message for a topic unknown to the metastore.
 func TestSuccessorVolumeKeepsSpilledMessages(t *testing.T) {
-	tell(t, func(s *stage) {
+	runScenario(t, func(s *stage) {
 		u := s.m.Create(engine.TopicSpec{Name: "u", Partitions: 1})
 		s.other = s.Owner("u", 0)
 		s.m = s.Others(s.other)[0]
@@ -339,7 +339,7 @@ func TestSuccessorVolumeKeepsSpilledMessages(t *testing.T) {
 
 // MOV-09: removing a list is not synced, so it may reappear after its topic is recreated.
 func TestOldListSparesTheSuccessor(t *testing.T) {
-	tell(t, func(s *stage) {
+	runScenario(t, func(s *stage) {
 		old := string(s.topic.ID)
 		list, _ := s.m.Machine.Disk().DurableFile("data/owned/" + old)
 		s.change(purge)
@@ -389,22 +389,22 @@ func TestFailureAtEveryStep(t *testing.T) {
 		return e.AlterTopic("t", engine.TopicPatch{Partitions: new(9)})
 	}
 	for name, change := range map[string]func(*engine.Engine) (engine.Topic, error){"purge": purge, "delete": remove, "grow": grow} {
-		harms := []string{"power", "disk"}
+		damages := []string{"power", "disk"}
 		if testsize.AtLeast(testsize.Soak) {
-			harms = append(harms, "kill")
+			damages = append(damages, "kill")
 		}
-		for _, harm := range harms {
-			for step, struck := 1, true; struck; step += testsize.Pick(3, 1) {
-				struck = false
-				t.Run(fmt.Sprintf("%s/%s/%d", name, harm, step), func(t *testing.T) {
-					tell(t, func(s *stage) {
-						left := s.arm(harm, step)
+		for _, damage := range damages {
+			for step, injected := 1, true; injected; step += testsize.Pick(3, 1) {
+				injected = false
+				t.Run(fmt.Sprintf("%s/%s/%d", name, damage, step), func(t *testing.T) {
+					runScenario(t, func(s *stage) {
+						left := s.arm(damage, step)
 						s.change(change)
 						s.Sleep(3 * time.Second)
 						s.m.Machine.Disarm()
 						s.m.Machine.ClearFaults()
 						s.requireFollowed(name == "grow")
-						struck = *left <= 0
+						injected = *left <= 0
 					})
 				})
 			}
@@ -412,7 +412,7 @@ func TestFailureAtEveryStep(t *testing.T) {
 	}
 }
 
-func (s *stage) arm(harm string, step int) (left *int) {
+func (s *stage) arm(damage string, step int) (left *int) {
 	for s.Leader() == s.m { // the change itself succeeds
 		s.Quorum.Depose()
 		s.Sleep(time.Second)
@@ -425,7 +425,7 @@ func (s *stage) arm(harm string, step int) (left *int) {
 		return step == 0
 	}
 	for _, op := range []sim.Op{sim.OpCreate, sim.OpSync, sim.OpSyncDir, sim.OpRename, sim.OpRemove} {
-		switch harm {
+		switch damage {
 		case "kill":
 			s.m.Machine.AimCrash(sim.ProcessCrash, op, due)
 		case "power":

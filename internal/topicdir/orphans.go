@@ -173,7 +173,7 @@ func (t *Tree) MarkStale(name string, id base.Incarnation) error {
 		return err
 	}
 	if err == nil {
-		t.opts.Emit(event.SetAside{Name: name, Stale: stale})
+		t.opts.Emit(event.DirQuarantined{Name: name, Stale: stale})
 	}
 	t.RemoveLater(stale) // even if the sync failed, because a retry will not find the old name
 	return err
@@ -270,8 +270,8 @@ func (t *Tree) Tidy(name string, addressed Addressed) error {
 // Addressed reports whether accepted messages may still be in transit to an incarnation.
 type Addressed func(base.Incarnation) bool
 
-// Nobody is the [Addressed] for an incarnation that has no messages or is known to be gone.
-func Nobody(base.Incarnation) bool { return false }
+// NoneAddressed is the [Addressed] for an incarnation that has no messages or is known to be gone.
+func NoneAddressed(base.Incarnation) bool { return false }
 
 func anyone(base.Incarnation) bool { return true }
 

@@ -104,7 +104,7 @@ func (t *Tree) Place(info metastore.Topic, from string) error {
 	if err != nil {
 		return err
 	}
-	t.opts.Env.Point("engine: old directory set aside, new one not in place")
+	t.opts.Env.Point("engine: old directory quarantined, new one not in place")
 	err = t.root.Rename(Path(from), Path(info.Name))
 	if vfs.IsFixed(err) {
 		err = t.buildInPlace(info, from)

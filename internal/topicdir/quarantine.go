@@ -148,7 +148,7 @@ func (t *Tree) postponed(name string) Addressed {
 	if addressed := t.unidentified[name]; addressed != nil {
 		return addressed
 	}
-	return Nobody
+	return NoneAddressed
 }
 
 // MayQuarantine reports whether an incarnation's directory is quarantined, or may be an

@@ -60,7 +60,7 @@ func TestFIFO(t *testing.T) {
 			},
 			"leave": func(t *rapid.T) {
 				if len(want) == 0 {
-					t.Skip("nobody is there")
+					t.Skip("no waiters")
 				}
 				i := rapid.IntRange(0, len(want)-1).Draw(t, "who")
 				want[i].state = left
@@ -100,7 +100,7 @@ func TestLeaveTouchesNoOtherEntry(t *testing.T) {
 	for i := 0; i < n/2; i++ { // marked entries do not outnumber live ones yet
 		require.True(t, q.Leave(all[(i*7)%n], func() {}))
 	}
-	require.Equal(t, n, f.n, "a waiter that leaves takes its entry out")
+	require.Equal(t, n, f.n, "a departing waiter removes its entry")
 	require.Equal(t, n/2, f.live)
 	require.Zero(t, f.head)
 	require.Equal(t, len(before), len(f.buf))

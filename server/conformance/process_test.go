@@ -71,13 +71,13 @@ func TestStop(t *testing.T) {
 	testsize.Require(t, testsize.Default) // builds the binary
 	t.Parallel()
 	p := openServer(t)
-	open, answers := p.ask(createOrders)
-	resp, _ := readResponse(t, answers)
+	open, responses := p.ask(createOrders)
+	resp, _ := readResponse(t, responses)
 	require.Equal(t, 201, resp.StatusCode)
 	send := func(request string) (*http.Response, string) {
 		_, err := io.WriteString(open, request)
 		require.NoError(t, err)
-		return readResponse(t, answers)
+		return readResponse(t, responses)
 	}
 	resp, _ = send(produceHello)
 	require.Equal(t, 202, resp.StatusCode)
@@ -90,8 +90,8 @@ func TestStop(t *testing.T) {
 	_, err := fmt.Fprintf(open, "POST /v1/topics/orders/ack HTTP/1.1\r\nHost: x\r\nX-Narad-Client: x\r\nContent-Length: 100\r\n\r\n{\"receipt_handles\":[%q", handle)
 	require.NoError(t, err)
 	_, parked := p.ask("GET /v1/topics/orders/consume?wait=10s HTTP/1.1\r\nHost: x\r\n\r\n")
-	late, lateAnswers := p.ask("GET /readyz HTTP/1.1\r\nHost: x\r\n\r\n")
-	resp, _ = readResponse(t, lateAnswers)
+	late, lateResponses := p.ask("GET /readyz HTTP/1.1\r\nHost: x\r\n\r\n")
+	resp, _ = readResponse(t, lateResponses)
 	require.Equal(t, 200, resp.StatusCode)
 	half := "POST /v1/topics/orders/produce HTTP/1.1\r\nHost: x\r\nX-Narad-Client: x\r\nContent-Length: 5\r\n\r\nhe"
 	_, err = io.WriteString(late, half) // an unfinished request keeps this connection open too
@@ -103,11 +103,11 @@ func TestStop(t *testing.T) {
 	require.Equal(t, 204, resp.StatusCode, body)
 	_, err = io.WriteString(late, "llo")
 	require.NoError(t, err)
-	resp, _ = readResponse(t, lateAnswers)
-	require.Equal(t, 202, resp.StatusCode, "what was under way is done")
+	resp, _ = readResponse(t, lateResponses)
+	require.Equal(t, 202, resp.StatusCode, "in-flight requests complete")
 	_, err = io.WriteString(open, "]}"+strings.Repeat(" ", 100-len(`{"receipt_handles":["`)-len(handle)-len(`"]}`)))
 	require.NoError(t, err)
-	resp, body = readResponse(t, answers)
+	resp, body = readResponse(t, responses)
 	require.Equal(t, 200, resp.StatusCode, body)
 	require.Equal(t, `{"results":[{"status":204}]}`+"\n", body, "acks are served to the end")
 	select {
@@ -167,7 +167,7 @@ func TestClientLeaves(t *testing.T) {
 	require.Equal(t, 202, resp.StatusCode)
 	deadline := time.Now().Add(stepTimeout)
 	for status := 0; status != 200; {
-		require.True(t, time.Now().Before(deadline), "the message stays with a client that has left")
+		require.True(t, time.Now().Before(deadline), "the message is still leased to a disconnected client")
 		_, err := io.WriteString(c, "GET /v1/topics/orders/consume?wait=1s HTTP/1.1\r\nHost: x\r\n\r\n")
 		require.NoError(t, err)
 		resp, _ = readResponse(t, r)

@@ -64,7 +64,7 @@ func TestQuietWindow(t *testing.T) {
 			w.Env().Sleep(time.Second)
 			ask(w, n)
 		}},
-		"it was refused in another life": {true, func(w *sim.World, n *Node, see func(...engine.Event)) {
+		"it was rejected in an earlier run": {true, func(w *sim.World, n *Node, see func(...engine.Event)) {
 			see(event.PartitionRefused{Key: key}, found)
 			w.Env().Sleep(9 * time.Second)
 			ask(w, n)
@@ -159,7 +159,7 @@ func TestCopiesHaveCauses(t *testing.T) {
 	commit := func(at int64) engine.Event { return logged(segment.Committed{Base: at, Next: at + 1}) }
 	sent := func(seq uint64, at int64) engine.Event { return dispatch.Dispatched{Key: key, Seq: seq, Offset: at} }
 	synced := event.WAL{Event: wal.BatchSynced{First: 1, Next: 9}}
-	reborn := func(checkpoint uint64) []engine.Event {
+	recreated := func(checkpoint uint64) []engine.Event {
 		return []engine.Event{event.WAL{Event: wal.Recovered{First: 1, Next: 9, Checkpoint: checkpoint}}, found, event.Opened{}}
 	}
 	all := func(parts ...[]engine.Event) (list []engine.Event) {
@@ -168,25 +168,25 @@ func TestCopiesHaveCauses(t *testing.T) {
 		}
 		return list
 	}
-	first := all(reborn(1), []engine.Event{synced, commit(0), sent(1, 0)})
+	first := all(recreated(1), []engine.Event{synced, commit(0), sent(1, 0)})
 	for name, c := range map[string]struct {
 		attempts int
 		fails    bool
 		events   []engine.Event
 	}{
-		"once":                            {1, false, first},
-		"a second produce":                {2, false, all(first, []engine.Event{commit(1), sent(2, 1)})},
-		"a record that nobody produced":   {1, true, all(first, []engine.Event{commit(1), sent(2, 1)})},
-		"committed twice":                 {1, true, all(first, []engine.Event{commit(1), sent(1, 1)})},
-		"recognised after a crash":        {1, false, all(first, []engine.Event{nil}, reborn(1), []engine.Event{logged(segment.Recovered{Next: 1}), dispatch.Recognised{Key: key, Seq: 1}})},
-		"taken for another one":           {2, true, all(first, []engine.Event{commit(1), sent(2, 1), nil}, reborn(1), []engine.Event{logged(segment.Recovered{Next: 2}), dispatch.Recognised{Key: key, Seq: 1, Offset: 1}})},
-		"again after a crash":             {2, true, all(first, []engine.Event{nil}, reborn(1), []engine.Event{logged(segment.Recovered{Next: 1}), commit(1), sent(1, 1)})},
-		"again below the checkpoint":      {1, true, all(first, []engine.Event{event.WAL{Event: wal.CheckpointStored{Seq: 2}}, nil}, reborn(2), []engine.Event{logged(segment.Recovered{Next: 1}), commit(1), sent(1, 1)})},
-		"failed, stored and stored again": {1, true, all(first, []engine.Event{logged(segment.CommitFailed{}), logged(segment.Recovered{Next: 2})})},
-		"stored by a commit that failed":  {2, false, all(first, []engine.Event{logged(segment.CommitFailed{}), logged(segment.Recovered{Next: 2})})},
-		"stored by nothing":               {1, true, all(reborn(1), []engine.Event{logged(segment.Recovered{}), synced, commit(0), sent(1, 0), logged(segment.Recovered{Next: 2})})},
-		"visible and never told, a crash": {2, false, all(first, []engine.Event{commit(1), nil}, reborn(1), []engine.Event{logged(segment.Recovered{Next: 2})})},
-		"a crash before it was visible":   {2, false, all(first, []engine.Event{nil}, reborn(1), []engine.Event{logged(segment.Recovered{Next: 2})})},
+		"once":                              {1, false, first},
+		"a second produce":                  {2, false, all(first, []engine.Event{commit(1), sent(2, 1)})},
+		"a record that was never produced":  {1, true, all(first, []engine.Event{commit(1), sent(2, 1)})},
+		"committed twice":                   {1, true, all(first, []engine.Event{commit(1), sent(1, 1)})},
+		"recognised after a crash":          {1, false, all(first, []engine.Event{nil}, recreated(1), []engine.Event{logged(segment.Recovered{Next: 1}), dispatch.Recognised{Key: key, Seq: 1}})},
+		"mistaken for another record":       {2, true, all(first, []engine.Event{commit(1), sent(2, 1), nil}, recreated(1), []engine.Event{logged(segment.Recovered{Next: 2}), dispatch.Recognised{Key: key, Seq: 1, Offset: 1}})},
+		"again after a crash":               {2, true, all(first, []engine.Event{nil}, recreated(1), []engine.Event{logged(segment.Recovered{Next: 1}), commit(1), sent(1, 1)})},
+		"again below the checkpoint":        {1, true, all(first, []engine.Event{event.WAL{Event: wal.CheckpointStored{Seq: 2}}, nil}, recreated(2), []engine.Event{logged(segment.Recovered{Next: 1}), commit(1), sent(1, 1)})},
+		"failed, stored and stored again":   {1, true, all(first, []engine.Event{logged(segment.CommitFailed{}), logged(segment.Recovered{Next: 2})})},
+		"stored by a commit that failed":    {2, false, all(first, []engine.Event{logged(segment.CommitFailed{}), logged(segment.Recovered{Next: 2})})},
+		"stored by nothing":                 {1, true, all(recreated(1), []engine.Event{logged(segment.Recovered{}), synced, commit(0), sent(1, 0), logged(segment.Recovered{Next: 2})})},
+		"visible but unreported at a crash": {2, false, all(first, []engine.Event{commit(1), nil}, recreated(1), []engine.Event{logged(segment.Recovered{Next: 2})})},
+		"a crash before it was visible":     {2, false, all(first, []engine.Event{nil}, recreated(1), []engine.Event{logged(segment.Recovered{Next: 2})})},
 	} {
 		err := feed(c.attempts, func(*Node) []engine.Event { return c.events })
 		if c.fails {

@@ -15,12 +15,12 @@ import (
 // Children checks INV-33 for one topic's children. It reads the parent's and children's records
 // from the disks, and verifies fan-out events against them.
 type Children struct {
-	nodes    *Nodes
-	parent   string
-	links    []*link // includes detached links
-	children map[string]*childShadow
-	last     map[stream]uint64
-	born     map[*Copy]env.Instant // true time at which each parent record became visible
+	nodes     *Nodes
+	parent    string
+	links     []*link // includes detached links
+	children  map[string]*childShadow
+	last      map[stream]uint64
+	visibleAt map[*Copy]env.Instant // true time at which each parent record became visible
 	// A promoted copy may repeat records. A dead node may deliver old messages after an attach.
 	promoted, died bool
 	moved          bool // a parent partition has moved
@@ -52,7 +52,7 @@ type stream struct {
 // NewChildren returns the checker for a parent and the names that its children may have.
 func NewChildren(nodes *Nodes, parent string, names []string) *Children {
 	c := &Children{nodes: nodes, parent: parent, children: map[string]*childShadow{}, last: map[stream]uint64{}}
-	c.born = map[*Copy]env.Instant{}
+	c.visibleAt = map[*Copy]env.Instant{}
 	for _, name := range names {
 		c.children[name] = &childShadow{asked: env.Forever, copies: map[int][]*Copy{}, again: map[int]bool{}}
 	}
@@ -65,7 +65,7 @@ func (c *Children) Observer() Observer {
 }
 
 // Attaching records the start of an attach. Call the returned function if the outcome is known.
-func (c *Children) Attaching(child string) (answered func()) {
+func (c *Children) Attaching(child string) (responded func()) {
 	k := c.children[child]
 	before := k.asked
 	k.asked = min(before, c.nodes.now())
@@ -117,7 +117,7 @@ func (c *Children) stored(k *Copy) {
 	}
 	for _, l := range c.links {
 		if k.Key.Topic == c.parent && !l.ended {
-			l.owed, c.born[k] = append(l.owed, k), c.nodes.now()
+			l.owed, c.visibleAt[k] = append(l.owed, k), c.nodes.now()
 		}
 	}
 }
@@ -195,7 +195,7 @@ func (c *Children) sending(n *Node, l *link, k *Copy) {
 		c.nodes.Goal("INV-33 delayed")
 		// A moved record was timestamped by another node's clock. Clocks may also run slightly
 		// fast.
-		waited := c.moved && c.nodes.now().Sub(c.born[k]).Milliseconds() >= l.DelayMs*99/100
+		waited := c.moved && c.nodes.now().Sub(c.visibleAt[k]).Milliseconds() >= l.DelayMs*99/100
 		if age := n.Machine.Wall().UnixMilli() - k.Record.CommittedMs; age <= l.DelayMs && !waited {
 			c.fail("%v was sent to %s after %d ms, but the delay is %d ms", k, l.Child, age, l.DelayMs)
 		}
@@ -203,7 +203,7 @@ func (c *Children) sending(n *Node, l *link, k *Copy) {
 	e := &c.nodes.Messages.list[k.Message]
 	plain := e.attempts == 1 && len(e.stored) == 1 && e.receipt != nil && e.receipt.sure &&
 		!e.receipt.node.destroyed && !c.died
-	if plain && e.open == 0 && e.answered < int64(l.asked) {
+	if plain && e.open == 0 && e.responded < int64(l.asked) {
 		c.fail("message %d was accepted before %s was attached, but was sent to it", k.Message, l.Child)
 	}
 }

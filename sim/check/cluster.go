@@ -115,7 +115,7 @@ func (n *Node) ListenAbove() func(any) {
 		if v, is := v.(move.Reingesting); is {
 			n.reingests(v)
 		}
-		n.cluster.tell(n, v)
+		n.cluster.emit(n, v)
 	}
 }
 
@@ -123,10 +123,10 @@ func (n *Node) ListenAbove() func(any) {
 func (c *Nodes) see(n *Node, v engine.Event) {
 	c.seeStored(n, v)
 	c.seeOwner(n, v)
-	c.tell(n, v)
+	c.emit(n, v)
 }
 
-func (c *Nodes) tell(n *Node, v any) {
+func (c *Nodes) emit(n *Node, v any) {
 	for _, o := range c.observers {
 		if o.Event != nil {
 			o.Event(n, v)

@@ -73,7 +73,7 @@ func (c *Nodes) seeStored(n *Node, v engine.Event) {
 		}
 		c.allow(v.Seqs, homeAt(v.To))
 	case dispatch.Redirected:
-		n.Goal("a message of an unsure node went to the successor of its topic")
+		n.Goal("a provisional message went to its topic's successor")
 		c.allow(v.Seqs, homeAt(v.To))
 	}
 }
@@ -92,7 +92,7 @@ func (n *Node) readCopies(p *partition, next, last int64) {
 		if last != wholeFile && last < size {
 			b = b[:last]
 		}
-		n.readFrames(p, b[:n.look(path, size-int64(len(b)), b)], next)
+		n.readFrames(p, b[:n.peek(path, size-int64(len(b)), b)], next)
 		if int64(len(p.records)) == have {
 			n.failPart(p, model.Violate("INV-04", "offset %d is visible but not on disk", have))
 			return
@@ -149,10 +149,10 @@ func (c *Nodes) stored(p *partition, k *Copy) {
 // causeOf checks that a copy has a cause (INV-15, WAL-20, DEL-11). A record's first copy requires a
 // produce. Any other requires a reroute, or that the partition lost the first.
 func (c *Nodes) causeOf(k *Copy, e *message, p *partition) error {
-	strays := c.wasRerouted(k)
+	rerouted := c.wasRerouted(k)
 	for _, twin := range c.origins[k.Origin] {
 		switch {
-		case twin.home() != k.home() && (strays || c.wasRerouted(twin)):
+		case twin.home() != k.home() && (rerouted || c.wasRerouted(twin)):
 			c.Goal("S-39 rerouted")
 		case twin.home() != k.home(), slices.Contains(p.records, twin):
 			return model.Violate("INV-15", "record %d is stored as %v and again as offset %d", k.Origin.Seq, twin, k.Offset)
@@ -166,7 +166,7 @@ func (c *Nodes) causeOf(k *Copy, e *message, p *partition) error {
 	case len(records) > e.attempts+e.again:
 		return model.Violate("INV-15", "message %d was produced %d times and accepted as %d records", k.Message, e.attempts, len(records))
 	case e.again > 0: // it keeps the partition of its old copy
-	case !strays && !e.address.leadsTo(k.Key.Partition):
+	case !rerouted && !e.address.leadsTo(k.Key.Partition):
 		return model.Violate("INV-01", "message %d is in the wrong partition and was not rerouted (WAL-24)", k.Message)
 	case e.attempts == 1 && e.receipt != nil && e.receipt.sure && e.receipt.Incarnation != k.Incarnation:
 		return model.Violate("INV-01", "message %d was accepted for incarnation %s under a valid membership lease, but is stored in %s", k.Message, e.receipt.Incarnation, k.Incarnation)
@@ -182,7 +182,7 @@ func (c *Nodes) overtakes(k *Copy, e *message) {
 	later := c.newest[key]
 	switch {
 	case key.key == "" || len(e.stored) > 0:
-	case later == nil || !e.accepted || c.Messages.list[later.Message].first < e.answered:
+	case later == nil || !e.accepted || c.Messages.list[later.Message].first < e.responded:
 		c.newest[key] = k
 	case c.wasRerouted(k) || c.wasRerouted(later):
 		c.Goal("INV-34 reroute")

@@ -48,15 +48,15 @@ func (c *Nodes) givenBack(nonce base.Nonce) bool {
 }
 
 // Returned records a consume's response. Call it from the process that received the request.
-func (c *Nodes) Returned(asked *Node, answers []*engine.Delivery) {
-	for _, d := range answers {
+func (c *Nodes) Returned(asked *Node, responses []*engine.Delivery) {
+	for _, d := range responses {
 		g := c.leases[d.Handle.Nonce]
 		if g == nil || g.returned || g.back {
 			asked.fail(model.Violate("INV-18", "a consume returned nonce %d, which is not an undelivered lease", d.Handle.Nonce))
 			return
 		}
 		if g.returned = true; g.node != asked {
-			asked.Goal("a message was consumed at another node than its owner")
+			asked.Goal("a message was consumed through a non-owner")
 		}
 	}
 }

@@ -41,7 +41,7 @@ func (s Sending) Accepted(ids []int, sure bool) {
 		if sure && owed.outdated < s.at {
 			n.fail(model.Violate("INV-02", "message %d was accepted under a valid membership lease for an incarnation whose removal was acknowledged at %v", ids[i], time.Duration(owed.outdated)))
 		}
-		if s.announced != nil && s.announced.born > owed.born {
+		if s.announced != nil && s.announced.visibleAt > owed.visibleAt {
 			owed = s.announced
 		}
 		n.Messages.list[ids[i]].receipt = &receipt{v, n, sure, owed}

@@ -150,7 +150,7 @@ func (c *Nodes) owns(n *Node, p *partition) bool {
 // reingests checks that a node re-ingests a stored message only if the current owner may lack it
 // (FAIL-27, MOV-12).
 func (n *Node) reingests(v move.Reingesting) {
-	n.Goal("an old copy was produced again")
+	n.Goal("an old copy was reingested")
 	at := incKey{v.Place.Key(), v.Place.Incarnation}
 	for i, m := range v.Messages {
 		id, err := MessageID(m.Payload)

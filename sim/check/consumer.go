@@ -69,7 +69,7 @@ func (n *Node) seeConsumer(v committer.Event) {
 		n.Goal("S-21") // a tick longer than T
 	case committer.Abandoned:
 		p := n.partOf(v.Key)
-		if !p.gone && !n.meddled[p.key] {
+		if !p.gone && !n.tamperedKeys[p.key] {
 			n.failPart(p, model.Violate("INV-25", "the committer abandoned the partition, although its directory was not changed"))
 		}
 		p.stranded = true

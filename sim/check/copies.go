@@ -75,11 +75,11 @@ func (l location) mayBeGone() bool {
 // recognised checks that a record which the engine deduplicated really is stored.
 func (n *Node) recognised(p *partition, v dispatch.Recognised) {
 	n.Goal("INV-15 recognised")
-	at, told := n.log.storedAs[v.Seq]
+	at, found := n.log.storedAs[v.Seq]
 	seq, taken := p.stored.seqs[v.Offset]
 	switch {
-	case told && at.p != p && n.wasRerouted(v.Seq) && (!taken || seq == v.Seq): // the other copy
-	case told && (at.p != p || at.offset != v.Offset) && !at.mayBeGone():
+	case found && at.p != p && n.wasRerouted(v.Seq) && (!taken || seq == v.Seq): // the other copy
+	case found && (at.p != p || at.offset != v.Offset) && !at.mayBeGone():
 		n.failPart(p, model.Violate("INV-15", "record %d is stored as offset %d but was deduplicated against offset %d", v.Seq, at.offset, v.Offset))
 	case taken && seq != v.Seq, v.Offset >= p.model.HW:
 		n.failPart(p, model.Violate("INV-02", "record %d was deduplicated against offset %d, which holds a different record", v.Seq, v.Offset))

@@ -79,7 +79,7 @@ func (n *Node) corruptSkipped(p *partition, v event.CorruptSkipped) {
 		n.Messages.list[id].corrupt = true
 		n.Corrupt++
 	case p.garbage[v.Offset]:
-		n.Goal("garbage of a commit that was not confirmed was skipped")
+		n.Goal("garbage from an unconfirmed commit was skipped")
 	default:
 		n.failPart(p, model.Violate("INV-02", "offset %d was skipped as corrupt although no corruption was injected: %v", v.Offset, v.Err))
 		return

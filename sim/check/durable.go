@@ -107,7 +107,7 @@ func (n *Node) seeDurable(v engine.Event) {
 		n.durableTopic("topic purged", nextPath(v.Topic.Name, v.Topic.ID), v.Topic)
 	case event.TopicDeleted:
 		n.durableMetastore("topic deleted")
-	case event.SetAside:
+	case event.DirQuarantined:
 		n.survives("INV-25", "directory renamed away", topicsPath+"/"+v.Stale, 0, 0)
 	}
 }
@@ -115,7 +115,7 @@ func (n *Node) seeDurable(v engine.Event) {
 // survives checks that a power loss could lose neither bytes [from, to) of a file nor a directory
 // entry on its path.
 func (n *Node) survives(invariant, what, path string, from, to int64) {
-	if lost := n.Machine.Disk().AtStake(path, from, to); lost != "" {
+	if lost := n.Machine.Disk().AtRisk(path, from, to); lost != "" {
 		n.fail(model.Violate(invariant, "%s, but a power loss now could lose part of %s: %s", what, path, lost))
 	}
 }
@@ -127,8 +127,8 @@ func (n *Node) staysGone(invariant, what, path string) {
 	}
 }
 
-// look reads the visible contents of a file.
-func (n *Node) look(path string, at int64, b []byte) int {
+// peek reads the visible contents of a file.
+func (n *Node) peek(path string, at int64, b []byte) int {
 	d := n.Machine.Disk()
 	_, ino, err := d.Lookup(d.Root(), path)
 	if err != nil {
@@ -138,15 +138,15 @@ func (n *Node) look(path string, at int64, b []byte) int {
 	return count
 }
 
-// newest returns the last file in dir that has this suffix and a number up to most, and its size.
-func (n *Node) newest(dir, suffix string, most uint64) (path string, size int64) {
+// newest returns the last file in dir that has this suffix and a number <= upTo, and its size.
+func (n *Node) newest(dir, suffix string, upTo uint64) (path string, size int64) {
 	d := n.Machine.Disk()
 	_, ino, err := d.Lookup(d.Root(), dir)
 	if err != nil {
 		return "", 0
 	}
 	entries, _ := d.List(ino)
-	limit := fmt.Sprintf("%020d%s", most, suffix)
+	limit := fmt.Sprintf("%020d%s", upTo, suffix)
 	for _, e := range entries {
 		if strings.HasSuffix(e.Name, suffix) && len(e.Name) == len(limit) && e.Name <= limit {
 			path, size = dir+"/"+e.Name, e.Size
@@ -195,7 +195,7 @@ func (n *Node) durableWAL(v wal.Event) {
 
 // durableCheckpoint checks that the file durably holds this checkpoint or a later one.
 func (n *Node) durableCheckpoint(seq uint64) {
-	if n.Machine.Disk().AtStake(pointPath, 0, wholeFile) == "" {
+	if n.Machine.Disk().AtRisk(pointPath, 0, wholeFile) == "" {
 		return // the durable contents are those that were stored last
 	}
 	if b, there := n.Machine.Disk().DurableFile(pointPath); there && len(b) >= 8 && binary.BigEndian.Uint64(b) < seq {
@@ -207,7 +207,7 @@ func (n *Node) durableCheckpoint(seq uint64) {
 // cache.
 func (n *Node) cachedCheckpoint(seq uint64) {
 	var b [8]byte
-	if n.look(pointPath, 0, b[:]) == len(b) && binary.BigEndian.Uint64(b[:]) < seq {
+	if n.peek(pointPath, 0, b[:]) == len(b) && binary.BigEndian.Uint64(b[:]) < seq {
 		n.fail(model.Violate("INV-03", "checkpoint %d was reported stored, but the file holds %d", seq, binary.BigEndian.Uint64(b[:])))
 	}
 }
@@ -217,7 +217,7 @@ func (n *Node) cachedCheckpoint(seq uint64) {
 func (n *Node) frameAt(seq uint64) int64 {
 	var b [record.WALHeaderSize]byte
 	for at := int64(0); at < n.tail.end; {
-		if n.look(n.tail.file, at, b[:]) < len(b) {
+		if n.peek(n.tail.file, at, b[:]) < len(b) {
 			return at
 		}
 		h, err := record.ParseWALHeader(b[:])
@@ -285,19 +285,19 @@ func (n *Node) afterFailedCommit(p *partition, tail logTail, err error) {
 	}
 }
 
-// checkReopened checks that the engine reopens a poisoned log before using it again (LOG-25). told
+// checkReopened checks that the engine reopens a poisoned log before using it again (LOG-25). flag
 // selects the field that records whether this caller has already seen the failure.
-func (n *Node) checkReopened(key engine.Key, err error, told func(*logTail) *bool) {
+func (n *Node) checkReopened(key engine.Key, err error, flag func(*logTail) *bool) {
 	p := n.parts[key]
 	tail, known := n.tail.logs[p]
 	if p == nil || p.gone || !known || !tail.poisoned {
 		return
 	}
 	var poison *segment.PoisonedError
-	if errors.As(err, &poison) && *told(&tail) {
+	if errors.As(err, &poison) && *flag(&tail) {
 		n.failPart(p, model.Violate("INV-04", "a failed log was reused without being reopened (LOG-25): %v", err))
 	}
-	*told(&tail) = true
+	*flag(&tail) = true
 	n.tail.logs[p] = tail
 }
 
@@ -305,7 +305,7 @@ func (n *Node) checkReopened(key engine.Key, err error, told func(*logTail) *boo
 // time, or 0 if unknown. After bit rot, or a power loss that left garbage, the log may not know it
 // either.
 func (n *Node) stampsRise(p *partition, before int64, v segment.Committed) error {
-	if v.StampMs >= before || len(p.rotten) > 0 || len(p.garbage) > 0 || p.garbled || n.meddled[p.key] || n.Machine.Disk().Lied() {
+	if v.StampMs >= before || len(p.rotten) > 0 || len(p.garbage) > 0 || p.garbled || n.tamperedKeys[p.key] || n.Machine.Disk().Lied() {
 		return nil
 	}
 	return model.Violate("INV-29", "offset %d has timestamp %d, before its predecessor's %d (Q-53)", v.Base, v.StampMs, before)
@@ -396,7 +396,7 @@ func failedAt(err error, op string) bool {
 // describes.
 func (n *Node) holdsRecord(p *partition, what string, slot int, sequence uint64) {
 	var b [aheadSlot]byte
-	held := n.look(p.directory()+"/"+committer.AheadFile, int64(slot)*aheadSlot, b[:])
+	held := n.peek(p.directory()+"/"+committer.AheadFile, int64(slot)*aheadSlot, b[:])
 	if held == 0 || n.tampered(p) {
 		return // the directory was moved meanwhile
 	}
@@ -413,7 +413,7 @@ func (n *Node) holdsRecord(p *partition, what string, slot int, sequence uint64)
 // holdsFrontier checks that consumer.offset holds the frontier that was written.
 func (n *Node) holdsFrontier(p *partition, frontier int64) {
 	var b [8]byte
-	held := n.look(p.directory()+"/"+committer.OffsetFile, 0, b[:])
+	held := n.peek(p.directory()+"/"+committer.OffsetFile, 0, b[:])
 	if has := int64(binary.BigEndian.Uint64(b[:])); held > 0 && has != frontier && !n.tampered(p) {
 		n.failPart(p, model.Violate("INV-14", "%d was written to consumer.offset, but the file holds %d", frontier, has))
 	}
@@ -421,7 +421,7 @@ func (n *Node) holdsFrontier(p *partition, frontier int64) {
 
 // tampered reports whether something other than the engine may have changed a partition's files.
 func (n *Node) tampered(p *partition) bool {
-	return p.gone || p.left || n.meddled[p.key] || n.Machine.Disk().Lied()
+	return p.gone || p.left || n.tamperedKeys[p.key] || n.Machine.Disk().Lied()
 }
 
 // durableSlot checks that a slot's record is durable. For slot -1 it checks only the file's
@@ -430,7 +430,7 @@ func (n *Node) durableSlot(p *partition, what string, slot int) {
 	path := p.directory() + "/" + committer.AheadFile
 	var header [aheadHeader]byte
 	from := int64(max(slot, 0)) * aheadSlot
-	if slot < 0 || n.look(path, from, header[:]) < len(header) {
+	if slot < 0 || n.peek(path, from, header[:]) < len(header) {
 		n.survives("INV-12", what, path, 0, 0)
 		return
 	}

@@ -71,7 +71,7 @@ var goals = []Goal{
 	{"S-38", "a cancel raced a forwarded batch reply", Cluster},
 	{"S-39 resent", "a commit was stored but reported as failed, and was resent to the same partition", OneNode},
 	{"S-39 rerouted", "the same, sent to another partition after 3 s", Cluster},
-	{"parked and delivered", "messages were spilled for an unavailable partition and later delivered", OneNode},
+	{"spilled and delivered", "messages were spilled for an unavailable partition and later delivered", OneNode},
 	{"S-40", "the node crashed with out-of-order confirmations above its checkpoint", OneNode},
 	{"S-41", "power lost within 250 ms of a checkpoint store", OneNode},
 	{"S-42", "the WAL's disk failed in the middle of a batch", OneNode},

@@ -24,7 +24,7 @@ type incKey struct {
 // topicShadow tracks one incarnation of a topic across runs.
 type topicShadow struct {
 	key         topicKey
-	born        int64 // true time of its creation, -1 when unknown
+	visibleAt   int64 // true time of its creation, -1 when unknown
 	gone        bool  // durably deleted or purged
 	goneAt      int64
 	renamedAway bool // its directory was renamed away
@@ -69,13 +69,13 @@ func newLifecycle() lifecycle {
 // Topic records a topic before its first event, or a higher number of partitions.
 func (n *Node) Topic(t engine.Topic) { n.topic(t, -1) }
 
-func (n *Node) topic(t engine.Topic, born int64) *topicShadow {
+func (n *Node) topic(t engine.Topic, visibleAt int64) *topicShadow {
 	c := &n.cycle
 	key := topicKey{t.Name, t.ID}
 	n.absence(t.Name).end(n.now())
 	s := c.known[key]
 	if s == nil {
-		s = &topicShadow{key: key, born: born, topic: t}
+		s = &topicShadow{key: key, visibleAt: visibleAt, topic: t}
 		c.known[key] = s
 		c.order = append(c.order, s)
 	}
@@ -146,13 +146,13 @@ func (n *Node) seeTopic(v engine.Event) bool {
 		n.purged(topicKey{v.Topic.Name, v.Old}, v.Topic)
 		n.topicGone(topicKey{v.Topic.Name, v.Old})
 		n.topic(v.Topic, n.now())
-	case event.SetAside:
+	case event.DirQuarantined:
 		for _, s := range n.cycle.order {
 			s.renamedAway = s.renamedAway || s.gone && s.key.name == v.Name
 		}
 	case event.RetireFailed:
 		if n.excused(v.Err) {
-			n.Goal("the directory of a topic that is gone could not be set aside")
+			n.Goal("a deleted topic's directory could not be quarantined")
 			break
 		}
 		n.fail(model.Violate("INV-25", "could not rename the directory of %s %s on a healthy disk: %v", v.Name, v.Incarnation, v.Err))
@@ -479,9 +479,9 @@ func (n *Node) Belongs(id int, d *engine.Delivery) error {
 		return model.Violate("INV-01", "message %d was delivered with nonce %d, which no lease table for %s/%d ever issued", id, d.Handle.Nonce, d.Topic, d.Partition)
 	}
 	n.Messages.list[id].storedAt(location{p, d.Offset})
-	born := n.cycle.known[topicKey{d.Topic, p.topic.ID}].born
-	if end, known := n.Messages.answeredBy(id); known && born >= 0 && end < born {
-		return model.Violate("INV-01", "message %d was accepted at %d but delivered from incarnation %s of %s, created at %d", id, end, p.topic.ID, d.Topic, born)
+	visibleAt := n.cycle.known[topicKey{d.Topic, p.topic.ID}].visibleAt
+	if end, known := n.Messages.respondedBy(id); known && visibleAt >= 0 && end < visibleAt {
+		return model.Violate("INV-01", "message %d was accepted at %d but delivered from incarnation %s of %s, created at %d", id, end, p.topic.ID, d.Topic, visibleAt)
 	}
 	return n.holds(p, d.Offset, id)
 }

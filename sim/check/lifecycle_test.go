@@ -36,13 +36,13 @@ func leasedBy(incarnation base.Incarnation, nonce, offset int64) engine.Event {
 // purged returns the events for purging a topic that has an open lease table.
 func purged() []engine.Event {
 	return []engine.Event{
-		event.TopicPurged{Old: "", Topic: again()}, event.SetAside{Name: "t"},
+		event.TopicPurged{Old: "", Topic: again()}, event.DirQuarantined{Name: "t"},
 		event.LeaseTableDropped{Key: key, Why: event.DropRetired}, consumer(committer.Forgotten{Key: ckey}),
 	}
 }
 
 // Every lifecycle check can fail.
-func TestLifeCycleViolations(t *testing.T) {
+func TestLifecycleViolations(t *testing.T) {
 	type see = func(...engine.Event)
 	for name, c := range map[string]struct {
 		invariant string
@@ -53,14 +53,14 @@ func TestLifeCycleViolations(t *testing.T) {
 			see(purged()...)
 			see(seeded(""))
 		}},
-		"a shard of an incarnation that nobody made": {"INV-25", func(_ *sim.World, _ *Node, see see) { see(seeded("unknown")) }},
+		"a shard for an unknown incarnation": {"INV-25", func(_ *sim.World, _ *Node, see see) { see(seeded("unknown")) }},
 		"a shard of the successor before the drop": {"INV-25", func(_ *sim.World, _ *Node, see see) {
 			see(stored(5), open(-1), event.TopicPurged{Topic: again()}, seeded(second))
 		}},
-		"dropped before the directory was set aside": {"INV-25", func(_ *sim.World, _ *Node, see see) {
+		"dropped before the directory was quarantined": {"INV-25", func(_ *sim.World, _ *Node, see see) {
 			see(stored(5), open(-1), event.TopicDeleted{Name: "t"}, consumer(committer.Forgotten{Key: ckey}))
 		}},
-		"a lease table dropped before the directory was set aside": {"INV-25", func(_ *sim.World, _ *Node, see see) {
+		"a lease table dropped before the directory was quarantined": {"INV-25", func(_ *sim.World, _ *Node, see see) {
 			see(stored(5), open(-1), event.TopicDeleted{Name: "t"}, event.LeaseTableDropped{Key: key, Why: event.DropRetired})
 		}},
 		"retired although it is there": {"INV-25", func(_ *sim.World, _ *Node, see see) {
@@ -71,26 +71,26 @@ func TestLifeCycleViolations(t *testing.T) {
 			n.Crashed(sim.PowerFailure, disk.Report{})
 			n.Listen()(event.TopicOpened{Topic: engine.Topic{Name: "t", Partitions: 1}})
 		}},
-		"a topic is gone and nobody changed it": {"INV-02", func(_ *sim.World, n *Node, see see) {
+		"a topic disappears without a change": {"INV-02", func(_ *sim.World, n *Node, see see) {
 			n.Crashed(sim.ProcessCrash, disk.Report{})
 			n.Listen()(event.Opened{})
 		}},
-		"a topic is replaced and nobody changed it": {"INV-02", func(_ *sim.World, n *Node, see see) {
+		"a topic is replaced without a change": {"INV-02", func(_ *sim.World, n *Node, see see) {
 			n.Crashed(sim.ProcessCrash, disk.Report{})
 			n.Listen()(event.TopicOpened{Topic: again()})
 		}},
-		"a record of a topic that is there is discarded": {"INV-02", func(_ *sim.World, _ *Node, see see) {
+		"a live topic's record is discarded": {"INV-02", func(_ *sim.World, _ *Node, see see) {
 			see(log(wal.BatchSynced{First: 1, Next: 3}), event.Accepted{Key: key, Seq: 1}, dispatch.RecordDiscarded{Seq: 1})
 		}},
 		"a record of a topic that is there was discarded": {"INV-02", func(_ *sim.World, _ *Node, see see) {
 			see(log(wal.BatchSynced{First: 1, Next: 3}), dispatch.RecordDiscarded{Seq: 1}, event.Accepted{Key: key, Seq: 1})
 		}},
-		"what an old consume reserved is answered": {"INV-01", func(_ *sim.World, _ *Node, see see) {
+		"a stale reservation is delivered": {"INV-01", func(_ *sim.World, _ *Node, see see) {
 			see(stored(5), open(-1))
 			see(purged()...)
 			see(seeded(second), leasedBy("", 7, 0), event.Delivered{Key: key, Offset: 0, Nonce: spread(7)})
 		}},
-		"what an old consume reserved is acked": {"INV-01", func(_ *sim.World, _ *Node, see see) {
+		"a stale reservation is acked": {"INV-01", func(_ *sim.World, _ *Node, see see) {
 			see(stored(5), open(-1))
 			see(purged()...)
 			see(seeded(second), leasedBy("", 7, 0), event.Acked{Key: key, Offset: 0, Nonce: spread(7), Committed: 0})
@@ -103,15 +103,15 @@ func TestLifeCycleViolations(t *testing.T) {
 			see(ackedFirst(7)...)
 			see(event.LeaseTableDropped{Key: key, Why: event.DropIdle}, open(-1))
 		}},
-		"a directory that could not be set aside": {"INV-25", func(_ *sim.World, _ *Node, see see) { see(event.RetireFailed{Name: "t"}) }},
-		"a directory that could not be removed":   {"INV-32", func(_ *sim.World, _ *Node, see see) { see(event.TidyFailed{Name: "t"}) }},
+		"a directory that could not be quarantined": {"INV-25", func(_ *sim.World, _ *Node, see see) { see(event.RetireFailed{Name: "t"}) }},
+		"a directory that could not be removed":     {"INV-32", func(_ *sim.World, _ *Node, see see) { see(event.TidyFailed{Name: "t"}) }},
 	} {
 		t.Run(name, func(t *testing.T) { notices(t, c.invariant, c.feed) })
 	}
 }
 
 // A purge, a lease on the successor and an interrupted deletion are not violations.
-func TestLegalLifeCycle(t *testing.T) {
+func TestLegalLifecycle(t *testing.T) {
 	require.NoError(t, watched(t, func(_ *sim.World, n *Node, see func(...engine.Event)) {
 		see(stored(5), open(-1))
 		see(ackedFirst(1)...)
@@ -137,7 +137,7 @@ func TestIdleWhileTopicIsDeleted(t *testing.T) {
 	require.NoError(t, watched(t, func(_ *sim.World, n *Node, see func(...engine.Event)) {
 		see(stored(5), open(-1), event.TopicDeleted{Name: "t"})
 		see(event.LeaseTableDropped{Key: key, Why: event.DropIdle}, consumer(committer.Forgotten{Key: ckey}))
-		see(event.SetAside{Name: "t"}, consumer(committer.Forgotten{Key: ckey}))
+		see(event.DirQuarantined{Name: "t"}, consumer(committer.Forgotten{Key: ckey}))
 		require.True(t, n.parts[key].dropped)
 	}))
 }
@@ -150,7 +150,7 @@ func TestIdleWhileItsTopicIsPurged(t *testing.T) {
 		see(stored(5), open(-1), event.TopicPurged{Topic: again()})
 		see(event.LeaseTableDropped{Key: key, Why: event.DropIdle}, consumer(committer.Forgotten{Key: ckey}))
 		require.False(t, n.parts[key].dropped)
-		see(open(-1), event.SetAside{Name: "t"}, event.LeaseTableDropped{Key: key, Why: event.DropRetired}, consumer(committer.Forgotten{Key: ckey}))
+		see(open(-1), event.DirQuarantined{Name: "t"}, event.LeaseTableDropped{Key: key, Why: event.DropRetired}, consumer(committer.Forgotten{Key: ckey}))
 		see(seeded(second))
 	}))
 }

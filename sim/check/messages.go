@@ -40,23 +40,23 @@ func (m *Messages) topicGone(node, topic string, at int64) {
 	m.gone[topicOf{node, topic}] = at
 }
 
-// answeredBy returns when the last attempt to produce a message completed. It returns false while
+// respondedBy returns when the last attempt to produce a message completed. It returns false while
 // an attempt may still be in progress.
-func (m *Messages) answeredBy(id int) (int64, bool) {
+func (m *Messages) respondedBy(id int) (int64, bool) {
 	e := &m.list[id]
-	return e.answered, e.open == 0
+	return e.responded, e.open == 0
 }
 
 type message struct {
-	topic    string
-	node     string
-	payload  []byte
-	address  Address
-	attempts int
-	open     int   // attempts without a conclusive response
-	first    int64 // true time of the first attempt
-	answered int64 // true time of the newest conclusive response
-	accepted bool
+	topic     string
+	node      string
+	payload   []byte
+	address   Address
+	attempts  int
+	open      int   // attempts without a conclusive response
+	first     int64 // true time of the first attempt
+	responded int64 // true time of the newest conclusive response
+	accepted  bool
 	// deliveries counts deliveries to clients.
 	deliveries int
 	acked      bool // a client's ack succeeded
@@ -87,9 +87,9 @@ func (m *Messages) New(node, topic string, size int) (id int, payload []byte) {
 type Address struct {
 	Key       []byte
 	Partition int32 // the chosen partition, or [engine.AnyPartition]
-	// Fewest and Most bound the topic's partition count when the message was accepted. Most is 0 if
-	// unknown.
-	Fewest, Most int
+	// MinPartitions and MaxPartitions bound the topic's partition count when the message was
+	// accepted. MaxPartitions is 0 if unknown.
+	MinPartitions, MaxPartitions int
 }
 
 // Addressed records the destination of a message.
@@ -98,16 +98,16 @@ func (m *Messages) Addressed(id int, a Address) { m.list[id].address = a }
 // leadsTo reports whether a message with this address may be in the partition.
 func (a Address) leadsTo(partition int32) bool {
 	switch {
-	case a.Most == 0:
+	case a.MaxPartitions == 0:
 		return true
 	case a.Partition != engine.AnyPartition:
 		return partition == a.Partition
 	case len(a.Key) == 0:
-		return int(partition) < a.Most
+		return int(partition) < a.MaxPartitions
 	}
 	h := fnv.New32a()
 	h.Write(a.Key)
-	for n := a.Fewest; n <= a.Most; n++ {
+	for n := a.MinPartitions; n <= a.MaxPartitions; n++ {
 		if int32(h.Sum32()%uint32(n)) == partition {
 			return true
 		}
@@ -148,7 +148,7 @@ func (m *Messages) Unsent(id int) {
 // Accepted records that a produce got a 202.
 func (m *Messages) Accepted(id int) {
 	e := &m.list[id]
-	e.accepted, e.answered = true, m.now()
+	e.accepted, e.responded = true, m.now()
 	e.open--
 }
 
@@ -206,7 +206,7 @@ func (m *Messages) provenance(node string, d *engine.Delivery) (int, error) {
 	case len(e.stored) > 0: // the cluster checks have verified its location
 	case !e.address.leadsTo(d.Partition) && !m.wasRerouted(e, d.Partition):
 		return 0, model.Violate("INV-01", "message %d, key %q, was sent to partition %d but delivered from %d; the topic has %d to %d partitions (WAL-24)",
-			id, e.address.Key, e.address.Partition, d.Partition, e.address.Fewest, e.address.Most)
+			id, e.address.Key, e.address.Partition, d.Partition, e.address.MinPartitions, e.address.MaxPartitions)
 	}
 	return id, nil
 }
@@ -221,12 +221,12 @@ func (m *Messages) Intact(id int, d *engine.Delivery) error {
 
 // Batch checks the bounds and order of a received batch (INV-28). asked is the number of messages
 // requested; fits, if not 0, is the number that the response had room for.
-func Batch(answers []*engine.Delivery, asked, fits int) error {
+func Batch(responses []*engine.Delivery, asked, fits int) error {
 	bytes, last := 0, map[int32]int64{}
-	for i, d := range answers {
+	for i, d := range responses {
 		// CON-28
-		if _, seen := last[d.Partition]; seen && i > 1 && answers[i-1].Partition != d.Partition && answers[0].Partition != d.Partition {
-			return model.Violate("INV-28", "a batch returns to partition %d after partition %d", d.Partition, answers[i-1].Partition)
+		if _, seen := last[d.Partition]; seen && i > 1 && responses[i-1].Partition != d.Partition && responses[0].Partition != d.Partition {
+			return model.Violate("INV-28", "a batch returns to partition %d after partition %d", d.Partition, responses[i-1].Partition)
 		}
 		if before, seen := last[d.Partition]; seen && d.Offset <= before {
 			return model.Violate("INV-28", "a batch has offset %d of partition %d after offset %d", d.Offset, d.Partition, before)
@@ -237,7 +237,7 @@ func Batch(answers []*engine.Delivery, asked, fits int) error {
 		}
 		bytes += d.Size()
 	}
-	switch n := len(answers); {
+	switch n := len(responses); {
 	case n == 0:
 		return model.Violate("INV-28", "a batch returned no message and no error")
 	case n > min(asked, engine.MaxConsumeBatch), fits > 0 && n > fits:
@@ -270,7 +270,7 @@ func (m *Messages) Lost() error {
 		}
 		if e.accepted && !e.acked && !e.ackUnknown {
 			return model.Violate("INV-02", "message %d of %s, first sent at %v, got a 202 at %v but was never acked; it was delivered %d times and stored at %v",
-				id, e.topic, time.Duration(e.first), time.Duration(e.answered), e.deliveries, e.where())
+				id, e.topic, time.Duration(e.first), time.Duration(e.responded), e.deliveries, e.where())
 		}
 	}
 	return nil

@@ -68,10 +68,10 @@ type Node struct {
 	lastRead map[int64]tableState // by task
 	// overflows counts the windows that were read back because they could not hold all offsets.
 	// mayBeClean is set once a graceful stop has begun.
-	overflows  int
-	mayBeClean bool
-	lastNonce  base.Nonce
-	meddled    map[engine.Key]bool
+	overflows    int
+	mayBeClean   bool
+	lastNonce    base.Nonce
+	tamperedKeys map[engine.Key]bool
 
 	// Removed counts the effects of retention.
 	Removed RetentionStats
@@ -79,8 +79,8 @@ type Node struct {
 	Causes map[model.Ending]int
 	// Goals counts how often each situation was reached.
 	Goals map[string]int
-	// Leases, Acks and Commits count events. Quiets counts quiescence checks.
-	Leases, Acks, Commits, Quiets int
+	// Event counters.
+	Leases, Acks, Commits, QuiescenceChecks int
 	// Idled counts the partitions closed for being idle.
 	Idled int
 	idled engine.Key // the last one

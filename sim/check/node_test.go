@@ -168,26 +168,26 @@ func TestViolations(t *testing.T) {
 			n.Crashed(sim.PowerFailure, disk.Report{})
 			n.Listen()(open(-1))
 		}},
-		"a lease that nobody releases": {"INV-23", func(_ *sim.World, n *Node, see see) {
+		"a lease that is never released": {"INV-23", func(_ *sim.World, n *Node, see see) {
 			see(stored(5), open(-1), event.Leased{Key: key, Lease: inflight.Lease{Nonce: spread(1), Expiry: env.Instant(time.Second)}, HW: 5})
 			n.Redelivery(env.Instant(2100 * time.Millisecond))
 		}},
-		"a waiter that nobody serves": {"INV-17", func(w *sim.World, n *Node, see see) {
+		"a waiter that is never served": {"INV-17", func(w *sim.World, n *Node, see see) {
 			see(stored(5), open(-1), event.WaiterJoined{Waiter: waiting(engine.AnyPartition, 1)})
 			n.Quiet(w.Now())
 		}},
-		"a pinned waiter that nobody serves": {"INV-17", func(w *sim.World, n *Node, see see) {
+		"a pinned waiter that is never served": {"INV-17", func(w *sim.World, n *Node, see see) {
 			see(stored(5), open(-1), event.WaiterJoined{Waiter: waiting(0, 1)})
 			n.Quiet(w.Now())
 		}},
-		"a lease that nobody was given": {"INV-18", func(w *sim.World, n *Node, see see) {
+		"a lease that was never delivered": {"INV-18", func(w *sim.World, n *Node, see see) {
 			see(stored(5), open(-1), leased(0, 1))
 			n.Quiet(w.Now())
 		}},
-		"a lease that two were given": {"INV-18", func(_ *sim.World, _ *Node, see see) {
+		"a lease delivered twice": {"INV-18", func(_ *sim.World, _ *Node, see see) {
 			see(stored(5), open(-1), leased(0, 1), event.Delivered{Key: key, Nonce: spread(1)}, event.Delivered{Key: key, Nonce: spread(1)})
 		}},
-		"a handle that was never good": {"INV-18", func(_ *sim.World, _ *Node, see see) {
+		"a handle that was never valid": {"INV-18", func(_ *sim.World, _ *Node, see see) {
 			see(stored(5), open(-1), leased(0, 1), event.Delivered{Key: key, Nonce: spread(1), At: env.Instant(time.Second)})
 		}},
 		"a later waiter before an earlier one": {"INV-19", func(_ *sim.World, _ *Node, see see) {
@@ -252,15 +252,15 @@ func TestMessages(t *testing.T) {
 	violates(deliver("n1", "t", 0, []byte("?")))
 	violates(deliver("n2", "t", 0, payload))
 	violates(deliver("n1", "u", 0, payload))
-	spoilt := append([]byte{}, payload...)
-	spoilt[20] ^= 1
-	violates(deliver("n1", "t", 0, spoilt))
+	corrupted := append([]byte{}, payload...)
+	corrupted[20] ^= 1
+	violates(deliver("n1", "t", 0, corrupted))
 	require.NoError(t, deliver("n1", "t", 0, payload))
-	require.NoError(t, m.Lost(), "nobody was told that it is accepted")
+	require.NoError(t, m.Lost(), "it was never acknowledged")
 	m.Accepted(id)
 	violates(m.Lost())
 	m.Acked(id, false)
-	require.NoError(t, m.Lost(), "an ack without an answer may have landed")
+	require.NoError(t, m.Lost(), "an ack without a response may have been applied")
 }
 
 // Quiescence is legal if no request is parked, or if the parked requests' messages do not exist,
@@ -285,7 +285,7 @@ func TestBatch(t *testing.T) {
 	big := &engine.Delivery{Offset: 1, Payload: make([]byte, engine.MaxConsumeBytes)}
 	require.NoError(t, Batch([]*engine.Delivery{at(0, 5), at(1, 2), at(1, 3), at(0, 6)}, 4, 0), "the first may be from the wait")
 	require.NoError(t, Batch([]*engine.Delivery{at(0, 0), big}, 4, 2))
-	for name, answers := range map[string][]*engine.Delivery{
+	for name, responses := range map[string][]*engine.Delivery{
 		"nothing":      nil,
 		"too many":     {at(0, 1), at(0, 2), at(0, 3), at(0, 4)},
 		"out of order": {at(0, 2), at(0, 1)},
@@ -293,7 +293,7 @@ func TestBatch(t *testing.T) {
 		"too large":    {big, at(0, 2)},
 	} {
 		var v *model.Violation
-		require.ErrorAs(t, Batch(answers, 3, 0), &v, name)
+		require.ErrorAs(t, Batch(responses, 3, 0), &v, name)
 		require.Equal(t, "INV-28", v.Invariant)
 	}
 	require.Error(t, Batch([]*engine.Delivery{at(0, 1), at(0, 2)}, 10, 1), "more than fit")

@@ -91,7 +91,7 @@ func (n *Node) seeLog(p *partition, v segment.Event) {
 		}
 		p.opened = n.run
 		p.recoveredGarbage(v.Next)
-		if !n.meddled[p.key] {
+		if !n.tamperedKeys[p.key] {
 			n.failPart(p, p.model.Advance(v.Next))
 		}
 	case segment.Committed:
@@ -162,7 +162,7 @@ func (n *Node) seeTable(v engine.Event) {
 		n.corruptSkipped(n.parts[v.Key], v)
 	case event.FrontierClamped:
 		p := n.parts[v.Key]
-		if n.meddled[v.Key] {
+		if n.tamperedKeys[v.Key] {
 			break
 		}
 		n.failPart(p, model.Violate("INV-11", "the recovered frontier %d is beyond the end of the log, %d", v.Frontier, v.HW))

@@ -46,11 +46,11 @@ func (n *Node) guessable(v event.Leased) {
 	n.lastNonce = v.Lease.Nonce
 }
 
-// Meddled records that a partition's files were modified externally, so the engine's complaints
+// Tampered records that a partition's files were modified externally, so the engine's complaints
 // about them are not violations.
-func (n *Node) Meddled(key engine.Key) {
-	if n.meddled == nil {
-		n.meddled = map[engine.Key]bool{}
+func (n *Node) Tampered(key engine.Key) {
+	if n.tamperedKeys == nil {
+		n.tamperedKeys = map[engine.Key]bool{}
 	}
-	n.meddled[key] = true
+	n.tamperedKeys[key] = true
 }

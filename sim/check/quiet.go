@@ -177,7 +177,7 @@ func (n *Node) closedLog(v engine.Event) {
 	case event.LeaseEnded:
 		if r, ok := n.inert[task]; ok && r.nonce == int64(v.Nonce) {
 			delete(n.inert, task)
-			n.Goal("a reservation on a closed log was given back")
+			n.Goal("a reservation on a closed log was released")
 		}
 	case event.FrontierJumped:
 		n.changedByClosed(task, v.Key, "moved the frontier")

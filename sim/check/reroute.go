@@ -14,8 +14,8 @@ import (
 
 // rerouteShadow tracks the records that a node has rerouted.
 type rerouteShadow struct {
-	homes    map[uint64]engine.Key // by record, across all runs
-	troubled int                   // the latest run in which a partition failed a commit
+	homes   map[uint64]engine.Key // by record, across all runs
+	faulted int                   // the latest run in which a partition failed a commit
 }
 
 // reroute is a route from a partition to a sibling that some message took.
@@ -28,7 +28,7 @@ type reroute struct {
 func (n *Node) seeRerouted(v engine.Event) {
 	switch v := v.(type) {
 	case dispatch.DispatchFailed, dispatch.DestinationHung, dispatch.SpillBegan:
-		n.reroutes.troubled = n.run
+		n.reroutes.faulted = n.run
 	case dispatch.Rerouted:
 		n.rerouted(v)
 	case dispatch.Dispatched:
@@ -68,7 +68,7 @@ func (n *Node) wasRerouted(seq uint64) bool {
 
 // mayBeInBoth reports whether a record stored at the given location may also be stored in p.
 func (n *Node) mayBeInBoth(seq uint64, at location, p *partition) bool {
-	return at.p != p && n.wasRerouted(seq) && n.reroutes.troubled == n.run
+	return at.p != p && n.wasRerouted(seq) && n.reroutes.faulted == n.run
 }
 
 // wasRerouted reports whether a reroute may have brought a message to a partition.

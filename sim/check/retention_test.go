@@ -36,16 +36,16 @@ func aging(t *testing.T, feed func(a *ages)) error {
 type ages struct {
 	*Node
 	topic engine.Topic
-	tell  func(engine.Event)
+	emit  func(engine.Event)
 }
 
 func (a *ages) boot() {
-	a.tell = a.Listen()
-	a.tell(event.TopicOpened{Topic: a.topic})
-	a.tell(event.Opened{})
+	a.emit = a.Listen()
+	a.emit(event.TopicOpened{Topic: a.topic})
+	a.emit(event.Opened{})
 }
 
-func (a *ages) log(v segment.Event) { a.tell(event.Log{Key: key, Event: v}) }
+func (a *ages) log(v segment.Event) { a.emit(event.Log{Key: key, Event: v}) }
 
 func (a *ages) commit(base, next int64) {
 	a.log(segment.Committed{Base: base, Next: next, StampMs: int64(a.Machine.Wall()) / int64(time.Millisecond)})
@@ -53,13 +53,13 @@ func (a *ages) commit(base, next int64) {
 
 func (a *ages) confirm(next int64) {
 	for o := range next {
-		a.tell(dispatch.Dispatched{Key: key, Seq: uint64(o) + 1, Offset: o})
+		a.emit(dispatch.Dispatched{Key: key, Seq: uint64(o) + 1, Offset: o})
 	}
 }
 
 func (a *ages) remove(oldest int64) {
 	a.log(segment.Removed{Oldest: oldest})
-	a.tell(event.RetentionRemoved{Key: key, Segments: 1, Records: 1, Oldest: oldest})
+	a.emit(event.RetentionRemoved{Key: key, Segments: 1, Records: 1, Oldest: oldest})
 }
 
 func (a *ages) pass(d time.Duration) { a.World.Env().Sleep(d) }
@@ -79,7 +79,7 @@ func TestRetentionViolations(t *testing.T) {
 			a.pass(40 * time.Minute)
 			a.remove(2)
 		},
-		"removed early after a jump of the clock": func(a *ages) {
+		"removed early after a clock jump": func(a *ages) {
 			a.commit(0, 1)
 			a.pass(30 * time.Minute)
 			a.Machine.JumpWall(time.Hour)
@@ -92,34 +92,34 @@ func TestRetentionViolations(t *testing.T) {
 		},
 		"a jump without a gap": func(a *ages) {
 			a.commit(0, 3)
-			a.tell(open(-1))
-			a.tell(event.FrontierJumped{Key: key, From: -1, Oldest: 2})
+			a.emit(open(-1))
+			a.emit(event.FrontierJumped{Key: key, From: -1, Oldest: 2})
 		},
 		"a jump to somewhere else": func(a *ages) {
 			a.gap()
-			a.tell(event.FrontierJumped{Key: key, From: -1, Oldest: 1})
+			a.emit(event.FrontierJumped{Key: key, From: -1, Oldest: 1})
 		},
 		"a jump past the oldest": func(a *ages) {
 			a.gap()
-			a.tell(event.FrontierJumped{Key: key, From: -1, Oldest: 3})
+			a.emit(event.FrontierJumped{Key: key, From: -1, Oldest: 3})
 		},
 		"a jump from somewhere else": func(a *ages) {
 			a.gap()
-			a.tell(event.FrontierJumped{Key: key, From: 0, Oldest: 2})
+			a.emit(event.FrontierJumped{Key: key, From: 0, Oldest: 2})
 		},
 		"a jump twice": func(a *ages) {
 			a.gap()
-			a.tell(event.FrontierJumped{Key: key, From: -1, Oldest: 2})
-			a.tell(event.FrontierJumped{Key: key, From: 1, Oldest: 2})
+			a.emit(event.FrontierJumped{Key: key, From: -1, Oldest: 2})
+			a.emit(event.FrontierJumped{Key: key, From: 1, Oldest: 2})
 		},
 		"a jump that a graceful stop lost": func(a *ages) {
 			a.gap()
 			a.confirm(3)
-			a.tell(event.FrontierJumped{Key: key, From: -1, Oldest: 2})
+			a.emit(event.FrontierJumped{Key: key, From: -1, Oldest: 2})
 			a.Stopped()
 			a.boot()
 			a.log(segment.Recovered{Oldest: 2, Next: 3})
-			a.tell(open(0))
+			a.emit(open(0))
 		},
 		"a completed removal undone": func(a *ages) {
 			a.gap()
@@ -146,7 +146,7 @@ func (a *ages) gap() {
 	a.commit(0, 2)
 	a.pass(61 * time.Minute)
 	a.commit(2, 3)
-	a.tell(open(-1))
+	a.emit(open(-1))
 	a.remove(2)
 }
 
@@ -157,32 +157,32 @@ func TestRetentionIsAllowed(t *testing.T) {
 		id, _ := a.Messages.New("n1", "t", 10)
 		second, _ := a.Messages.New("n1", "t", 10)
 		other, _ := a.Messages.New("n1", "t", 10)
-		a.tell(log(wal.BatchSynced{First: 1, Next: 4}))
+		a.emit(log(wal.BatchSynced{First: 1, Next: 4}))
 		for i, m := range []int{id, second, other} {
 			a.Messages.list[m].accepted = true
-			a.tell(event.Accepted{Key: key, Seq: uint64(i) + 1})
+			a.emit(event.Accepted{Key: key, Seq: uint64(i) + 1})
 			a.AcceptedAs("t", []int{m})
 		}
 		a.log(segment.Committed{Next: 2, StampMs: int64(a.Machine.Wall()) / int64(time.Millisecond)})
-		a.tell(dispatch.Dispatched{Key: key, Seq: 1, Offset: 0})
-		a.tell(dispatch.Dispatched{Key: key, Seq: 2, Offset: 1})
-		a.tell(open(-1))
-		a.tell(event.Leased{Key: key, Lease: inflight.Lease{Nonce: spread(1), Expiry: env.Instant(time.Second)}, HW: 2})
+		a.emit(dispatch.Dispatched{Key: key, Seq: 1, Offset: 0})
+		a.emit(dispatch.Dispatched{Key: key, Seq: 2, Offset: 1})
+		a.emit(open(-1))
+		a.emit(event.Leased{Key: key, Lease: inflight.Lease{Nonce: spread(1), Expiry: env.Instant(time.Second)}, HW: 2})
 		a.pass(61 * time.Minute)
 		a.Kept()
 		a.log(segment.Committed{Base: 2, Next: 3, StampMs: int64(a.Machine.Wall()) / int64(time.Millisecond)})
-		a.tell(dispatch.Dispatched{Key: key, Seq: 3, Offset: 2})
+		a.emit(dispatch.Dispatched{Key: key, Seq: 3, Offset: 2})
 		a.remove(2)
-		a.tell(event.FrontierJumped{Key: key, From: -1, Oldest: 2})
+		a.emit(event.FrontierJumped{Key: key, From: -1, Oldest: 2})
 		now := a.World.Now()
-		a.tell(event.Leased{Key: key, Lease: inflight.Lease{Offset: 2, Nonce: spread(2), Expiry: now.Add(time.Second)}, At: now, HW: 3, Oldest: 2})
-		a.tell(event.Acked{Key: key, Offset: 2, Nonce: spread(2), Committed: 2, At: now})
+		a.emit(event.Leased{Key: key, Lease: inflight.Lease{Offset: 2, Nonce: spread(2), Expiry: now.Add(time.Second)}, At: now, HW: 3, Oldest: 2})
+		a.emit(event.Acked{Key: key, Offset: 2, Nonce: spread(2), Committed: 2, At: now})
 		a.Client(1, "t", inflight.Handle{Offset: 2, Nonce: spread(2)}, model.OpAck, int64(now), int64(now), model.OK)
 		a.pass(time.Second)
 		a.Stopped()
 		a.boot()
 		a.log(segment.Recovered{Oldest: 2, Next: 3})
-		a.tell(open(2))
+		a.emit(open(2))
 		if v := a.Histories(time.Second); v.Illegal != nil {
 			a.World.Fail(v.Illegal)
 		}

@@ -39,7 +39,7 @@ func (n *Node) seeSpill(v engine.Event) {
 	case dispatch.RecordDiscarded:
 		delete(s.left, v.Seq)
 	case dispatch.SpillDelivered:
-		n.Goals["parked and delivered"] += v.Records
+		n.Goals["spilled and delivered"] += v.Records
 	case dispatch.SpillEnded:
 		if left := s.count(incKey{v.Key, v.Incarnation}); left > 0 {
 			n.fail(model.Violate("INV-02", "the spill log for %s/%d was removed with %d uncommitted messages", v.Key.Topic, v.Key.Partition, left))
@@ -48,7 +48,7 @@ func (n *Node) seeSpill(v engine.Event) {
 		if !n.isGone(topicKey{v.Key.Topic, v.Incarnation}) {
 			n.fail(model.Violate("INV-02", "%d spilled messages for %s/%d were discarded although the topic exists", v.Records, v.Key.Topic, v.Key.Partition))
 		}
-		n.Goal("a parked log went with its topic")
+		n.Goal("a spill log was discarded with its topic")
 	}
 }
 

@@ -85,8 +85,8 @@ func aNextDirectory(t *testing.T, n *Node) vfs.Dir {
 	return root
 }
 
-// says returns a describe function that always returns v.
-func says(v engine.TopicView) func(string) (engine.TopicView, error) {
+// describing returns a describe function that always returns v.
+func describing(v engine.TopicView) func(string) (engine.TopicView, error) {
 	return func(string) (engine.TopicView, error) { return v, nil }
 }
 
@@ -98,7 +98,7 @@ func TestUpkeepViolations(t *testing.T) {
 		feed      func(w *sim.World, n *Node, see see)
 	}{
 		// LOG-25
-		"a log that failed is not opened again for a commit": {"INV-04", func(_ *sim.World, _ *Node, see see) {
+		"a failed log is not reopened for a commit": {"INV-04", func(_ *sim.World, _ *Node, see see) {
 			see(logged(segment.Recovered{}), logged(segment.Poisoned{}), dispatch.DispatchFailed{Key: key, Err: errBroken}, refusedCommit())
 		}},
 		"nor for retention": {"INV-04", func(_ *sim.World, _ *Node, see see) { // LOG-25
@@ -110,12 +110,12 @@ func TestUpkeepViolations(t *testing.T) {
 			see(logged(segment.Committed{Next: 1, StampMs: 100}), logged(segment.Committed{Base: 1, Next: 2, StampMs: 99}))
 		}},
 		//
-		"also after the log was opened again": {"INV-29", func(_ *sim.World, _ *Node, see see) {
+		"even after the log was reopened": {"INV-29", func(_ *sim.World, _ *Node, see see) {
 			see(logged(segment.Committed{Next: 1, StampMs: 100}), logged(segment.Closed{Next: 1}), logged(segment.Recovered{Next: 1}),
 				logged(segment.Committed{Base: 1, Next: 2, StampMs: 99}))
 		}},
 		// RET-04
-		"a segment is removed before it is durable that the log begins behind it": {"INV-29", func(_ *sim.World, n *Node, _ see) {
+		"a segment is removed before the new oldest offset is durable": {"INV-29", func(_ *sim.World, n *Node, _ see) {
 			n.Unlinked(aDirectory(t, n, 7) + "00000000000000000007.log")
 		}},
 		"more descriptors than may be": {"INV-32", func(w *sim.World, n *Node, _ see) { // COM-33
@@ -137,7 +137,7 @@ func TestUpkeepViolations(t *testing.T) {
 			n.Closing()
 			n.Stopped()
 		}},
-		"a writeout that failed is not tried again": {"COM-16", func(_ *sim.World, _ *Node, see see) {
+		"a failed writeout is not retried": {"COM-16", func(_ *sim.World, _ *Node, see see) {
 			see(windowed()...)
 			see(consumer(committer.WrittenOut{Key: ckey, Err: errBroken}), consumer(committer.TickDone{}), consumer(committer.TickDone{}))
 		}},
@@ -145,13 +145,13 @@ func TestUpkeepViolations(t *testing.T) {
 			see(windowed()...)
 			see(consumer(committer.TickDone{Start: env.Instant(time.Second)}))
 		}},
-		"a stop that failed counts as graceful": {"REC-07", func(_ *sim.World, n *Node, see see) {
+		"a failed stop counts as graceful": {"REC-07", func(_ *sim.World, n *Node, see see) {
 			n.Closing()
 			see(consumer(committer.Closed{Err: errBroken}))
 			n.Crashed(sim.ProcessCrash, disk.Report{})
 			n.Listen()(event.Opened{Clean: true})
 		}},
-		"nobody goes on to remove what could not be removed": {"INV-32", func(w *sim.World, n *Node, see see) {
+		"a failed removal is not retried": {"INV-32", func(w *sim.World, n *Node, see see) {
 			n.Excused = func(error) bool { return true }
 			see(found, event.Opened{}, event.TidyFailed{Name: "t.stale-1", Err: errBroken})
 			w.Env().Sleep(900 * time.Millisecond)
@@ -161,44 +161,44 @@ func TestUpkeepViolations(t *testing.T) {
 			n.Quiet(w.Now())
 		}},
 		// COM-36
-		"a window that does not hold all counts as written": {"INV-13", func(_ *sim.World, n *Node, see see) {
+		"an incomplete window counts as written": {"INV-13", func(_ *sim.World, n *Node, see see) {
 			see(found, event.Opened{}, stored(5), open(-1), leased(0, 1), leased(1, 2), event.Acked{Key: key, Offset: 1, Nonce: spread(2), Committed: -1})
 			see(event.ConsumerSnapshot{Key: key, State: inflight.State{Committed: -1, Ahead: []int64{1}}}, consumer(committer.Primed{Key: ckey, Anchor: 1}))
 			see(consumer(committer.WindowWritten{Key: ckey, Committed: -1, Ahead: 1}))
-			n.MatchesDisk(says(engine.TopicView{Partitions: []engine.PartitionView{{Written: true}}}))
+			n.MatchesDisk(describing(engine.TopicView{Partitions: []engine.PartitionView{{Written: true}}}))
 		}},
 		"a window that was not written counts as written": {"INV-13", func(_ *sim.World, n *Node, see see) {
 			see(found, event.Opened{}, stored(5), open(-1))
 			see(ackedFirst(1)...)
 			see(event.ConsumerSnapshot{Key: key, State: inflight.State{Committed: 0}}, consumer(committer.Primed{Key: ckey, Anchor: 1}))
 			see(consumer(committer.WindowWritten{Key: ckey, Err: errBroken}))
-			n.MatchesDisk(says(engine.TopicView{Partitions: []engine.PartitionView{{Written: true}}}))
+			n.MatchesDisk(describing(engine.TopicView{Partitions: []engine.PartitionView{{Written: true}}}))
 		}},
 		"a window is not in its file": {"INV-12", func(_ *sim.World, n *Node, see see) {
 			aFile(t, n, committer.AheadFile, make([]byte, 2*aheadSlot))
 			see(windowed()...)
 		}},
 		// COM-29
-		"consumer.offset says something else": {"INV-14", func(_ *sim.World, n *Node, see see) {
+		"consumer.offset disagrees": {"INV-14", func(_ *sim.World, n *Node, see see) {
 			aFile(t, n, committer.OffsetFile, make([]byte, 8))
 			see(consumer(committer.OffsetFileWritten{Key: ckey, Frontier: -1}))
 		}},
-		"a topic that was purged is in its place and counts as not placed": {"INV-31", func(_ *sim.World, n *Node, see see) {
+		"a purged topic is placed but reported as unplaced": {"INV-31", func(_ *sim.World, n *Node, see see) {
 			n.Excused = func(error) bool { return true }
 			see(found, event.Opened{}, event.TopicPurged{Topic: again()})
 			root := aNextDirectory(t, n)
 			see(event.RetireFailed{Name: "t", Err: errBroken})
-			n.MatchesDisk(says(engine.TopicView{Topic: again()})) // not yet
+			n.MatchesDisk(describing(engine.TopicView{Topic: again()})) // not yet
 			require.NoError(t, root.Rename("topics/t.next-second", "topics/t"))
-			n.MatchesDisk(says(engine.TopicView{Topic: again()}))
+			n.MatchesDisk(describing(engine.TopicView{Topic: again()}))
 		}},
-		"nobody goes on to move a directory to its place": {"INV-31", func(w *sim.World, n *Node, see see) {
+		"a failed directory move is not retried": {"INV-31", func(w *sim.World, n *Node, see see) {
 			n.Excused = func(error) bool { return true }
 			see(found, event.Opened{}, event.TopicPurged{Topic: again()}, event.RetireFailed{Name: "t", Err: errBroken})
 			w.Env().Sleep(900 * time.Millisecond)
-			n.MatchesDisk(says(engine.TopicView{Topic: again()})) // not yet
+			n.MatchesDisk(describing(engine.TopicView{Topic: again()})) // not yet
 			w.Env().Sleep(200 * time.Millisecond)
-			n.MatchesDisk(says(engine.TopicView{Topic: again()}))
+			n.MatchesDisk(describing(engine.TopicView{Topic: again()}))
 		}},
 		// WAL-27
 		"a commit that failed once waits too long": {"INV-31", func(w *sim.World, n *Node, see see) {
@@ -213,14 +213,14 @@ func TestUpkeepViolations(t *testing.T) {
 
 // A commit in progress when its topic is removed fails and its records are discarded, so neither it
 // nor earlier failed commits are retried (WAL-27). Regression test for a false alarm at seed 52151.
-func TestFailureForATopicThatIsGone(t *testing.T) {
+func TestFailureForDeletedTopic(t *testing.T) {
 	failed, purged := dispatch.DispatchFailed{Key: key}, event.TopicPurged{Topic: again()}
 	for name, events := range map[string][]engine.Event{"after": {purged, failed}, "before": {failed, purged}, "both": {failed, purged, failed}} {
 		t.Run(name, func(t *testing.T) {
 			require.NoError(t, watched(t, func(w *sim.World, n *Node, see func(...engine.Event)) {
 				see(found, event.Opened{})
 				see(events...)
-				see(event.SetAside{Name: "t"}, event.LeaseTableDropped{Key: key, Why: event.DropRetired}, consumer(committer.Forgotten{Key: ckey}))
+				see(event.DirQuarantined{Name: "t"}, event.LeaseTableDropped{Key: key, Why: event.DropRetired}, consumer(committer.Forgotten{Key: ckey}))
 				w.Env().Sleep(200 * time.Millisecond)
 				n.Quiet(w.Now())
 			}))
@@ -257,17 +257,17 @@ func TestUpkeepIsAllowed(t *testing.T) {
 		see(windowed()...)
 		see(event.ConsumerSnapshot{Key: key, State: inflight.State{Committed: -1}}, consumer(committer.WindowWritten{Key: ckey, Committed: -1, Err: errBroken}))
 		// The previous window holds the same state.
-		n.MatchesDisk(says(engine.TopicView{Partitions: []engine.PartitionView{{Written: true}}}))
+		n.MatchesDisk(describing(engine.TopicView{Partitions: []engine.PartitionView{{Written: true}}}))
 		see(ackedFirst(1)...)
 		see(event.ConsumerSnapshot{Key: key, State: inflight.State{Committed: 0}}, consumer(committer.WindowWritten{Key: ckey, Err: errBroken}))
-		n.MatchesDisk(says(engine.TopicView{Partitions: []engine.PartitionView{{}}}))
+		n.MatchesDisk(describing(engine.TopicView{Partitions: []engine.PartitionView{{}}}))
 		see(event.TopicPurged{Topic: again()})
 		root := aNextDirectory(t, n)
 		see(event.RetireFailed{Name: "t", Err: errBroken})
 		require.NoError(t, root.Rename("topics/t.next-second", "topics/t"))
 		see(event.TidyFailed{Name: "t", Err: errBroken}) // the sync that followed it failed
-		n.MatchesDisk(says(engine.TopicView{Topic: again()}))
-		n.MatchesDisk(says(engine.TopicView{Topic: again(), Placed: true}))
+		n.MatchesDisk(describing(engine.TopicView{Topic: again()}))
+		n.MatchesDisk(describing(engine.TopicView{Topic: again(), Placed: true}))
 		require.Empty(t, n.expected.unplaced)
 	}))
 	require.NoError(t, watched(t, func(_ *sim.World, n *Node, see func(...engine.Event)) {
@@ -316,7 +316,7 @@ func TestLatchedInRespondingRun(t *testing.T) {
 		require.True(t, n.Latched())
 		n.Crashed(sim.ProcessCrash, disk.Report{})
 		n.Listen()
-		require.False(t, n.Latched(), "the successor has its log opened anew")
+		require.False(t, n.Latched(), "the successor's log is reopened")
 		require.True(t, n.LatchedIn(failed))
 		require.False(t, n.LatchedIn(n.RunID()))
 	}))

@@ -135,7 +135,7 @@ func (n *Node) delivered(p *partition, v event.Delivered) {
 // Quiet runs the quiescence checks. Call it when every task in the process is waiting for a timer
 // or a client. monotonic is the process's clock reading.
 func (n *Node) Quiet(monotonic env.Instant) {
-	n.Quiets++
+	n.QuiescenceChecks++
 	n.Tidied()
 	if n.cluster == nil { // a cluster member is also quiescent while a retry waits for a peer
 		n.Retried()

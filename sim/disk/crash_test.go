@@ -100,7 +100,7 @@ func TestSampledIsEnumerated(t *testing.T) {
 				img := d.Clone()
 				img.PowerLoss(newPCG(seed))
 				requireSound(t, img)
-				require.True(t, want[img.Hash()], "drew what the enumeration does not have: %s", show(img))
+				require.True(t, want[img.Hash()], "generated an image that is not in the enumeration: %s", show(img))
 				require.Equal(t, img.Hash(), img.DurableHash())
 				seen[img.Hash()] = true
 			}

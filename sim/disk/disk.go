@@ -71,7 +71,7 @@ type Disk struct {
 	generation uint64 // counts crashes; handles of an earlier generation are closed
 	capacity   int64  // bytes; 0 is unlimited
 	usedPages  int64
-	lied       bool     // the disk has lost, misdirected or corrupted data; see AtStake
+	lied       bool     // the disk has lost, misdirected or corrupted data; see AtRisk
 	slab       []sector // room for new sectors
 	loss       choice   // scratch
 }

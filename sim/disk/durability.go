@@ -6,13 +6,13 @@ import (
 	"strings"
 )
 
-// AtStake describes what a power loss right now could take from the file at path: a visible byte in
+// AtRisk describes what a power loss right now could lose from the file at path: a visible byte in
 // [from, to), its size, or its name or that of an ancestor directory other than the first. It
 // returns "" if nothing could be lost or the path does not exist. A negative from is relative to
 // the end of the file, and a negative to means the end. For a directory, only names are checked.
 //
-// AtStake always returns "" once [Disk.Lied] is true.
-func (d *Disk) AtStake(path string, from, to int64) string {
+// AtRisk always returns "" once [Disk.Lied] is true.
+func (d *Disk) AtRisk(path string, from, to int64) string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.lied {
@@ -27,7 +27,7 @@ func (d *Disk) AtStake(path string, from, to int64) string {
 		}
 		// The process does not have to sync the name of the first directory.
 		if below && (get(n.durable, name) != child || d.lastOn(n.ino, name) != 0) {
-			return fmt.Sprintf("the name %s in %s", name, n.name)
+			return fmt.Sprintf("the directory entry %s in %s", name, n.name)
 		}
 		n, below = d.node(child), true
 	}
@@ -40,16 +40,16 @@ func (d *Disk) AtStake(path string, from, to int64) string {
 	if from < 0 {
 		from = max(0, n.size+from)
 	}
-	return n.atStake(from, to)
+	return n.atRisk(from, to)
 }
 
-func (n *inode) atStake(from, to int64) string {
-	least := n.durableSize
+func (n *inode) atRisk(from, to int64) string {
+	minSize := n.durableSize
 	for _, op := range n.sizes {
-		least = min(least, op.prev, op.size)
+		minSize = min(minSize, op.prev, op.size)
 	}
-	if least < to {
-		return fmt.Sprintf("the size %d of %s, which may be %d", n.size, n.name, least)
+	if minSize < to {
+		return fmt.Sprintf("it may shrink from %d bytes to %d", n.size, minSize)
 	}
 	for i := range n.dirty {
 		e := &n.dirty[i]

@@ -7,9 +7,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// AtStake and MayReturn are checked against every crash image of random programs, on both
-// personalities: when nothing is at stake, no image may differ. Covers rules D1 to D4.
-func TestAtStakeMatchesCrashImages(t *testing.T) {
+// AtRisk and MayReturn are checked against every crash image of random programs, on both
+// personalities: when nothing is at risk, no image may differ. Covers rules D1 to D4.
+func TestAtRiskMatchesCrashImages(t *testing.T) {
 	for _, p := range []Personality{Adversarial, Ordered} {
 		safe, risky := 0, 0
 		for seed := range uint64(400) {
@@ -57,7 +57,7 @@ func TestAtStakeMatchesCrashImages(t *testing.T) {
 					info, _, _ := d.Lookup(dir, name)
 					seen := make([]byte, info.Size)
 					_, _ = d.ReadAt(f, seen, 0)
-					lost := d.AtStake(path, 0, -1)
+					lost := d.AtRisk(path, 0, -1)
 					differs := func(img *Disk) bool {
 						got, ok := img.DurableFile(path)
 						return !ok || len(got) < len(seen) || string(got[:len(seen)]) != string(seen)
@@ -65,7 +65,7 @@ func TestAtStakeMatchesCrashImages(t *testing.T) {
 					if lost == "" {
 						safe++
 						for img := range d.Crashes(0) {
-							require.False(t, differs(img), "seed %d: %s was said to be safe", seed, path)
+							require.False(t, differs(img), "seed %d: %s was reported as safe", seed, path)
 						}
 					} else {
 						risky++

@@ -22,8 +22,8 @@ type owner struct {
 
 const visibility = 1000
 
-func (o *owner) pass(most int64) int64 {
-	o.now += 1 + o.rng.Int64N(most)
+func (o *owner) pass(limit int64) int64 {
+	o.now += 1 + o.rng.Int64N(limit)
 	return o.now
 }
 
@@ -158,7 +158,7 @@ func TestIllegalHistoriesFail(t *testing.T) {
 			o.add(CopyInput{Op: OpExtend, Nonce: o.nonce + 1, Call: o.now + 1}, Gone, o.now+2)
 			o.add(CopyInput{Op: OpAck, Nonce: o.nonce + 1, Call: o.now + 3}, OK, o.now+4)
 		},
-		"delivered again after it was settled": func(o *owner) {
+		"redelivered after it was settled": func(o *owner) {
 			o.instant(OpReserve, o.nonce+1)
 			o.add(CopyInput{Op: OpAck, Nonce: o.nonce + 1, Call: o.now + 1}, OK, o.now+2)
 			o.now += 5
@@ -174,7 +174,7 @@ func TestIllegalHistoriesFail(t *testing.T) {
 			o.instant(OpReserve, o.nonce+1)
 		},
 	}
-	for name, spoil := range breakers {
+	for name, corrupt := range breakers {
 		t.Run(name, func(t *testing.T) {
 			for seed := range uint64(200) {
 				o := &owner{rng: rand.New(rand.NewPCG(seed, 2))}
@@ -192,7 +192,7 @@ func TestIllegalHistoriesFail(t *testing.T) {
 				}
 				o.ops = kept
 				o.instant(OpCrash, 0) // and the copy is not permanently settled
-				spoil(o)
+				corrupt(o)
 				o.now += 10
 				o.add(CopyInput{Op: OpFinal, Call: o.now}, OK, o.now)
 				require.Equal(t, porcupine.Illegal, judge(o.ops), "seed %d", seed)

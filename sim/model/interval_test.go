@@ -11,11 +11,11 @@ import (
 	"pgregory.net/rapid"
 )
 
-// visible is the lease duration in generated histories. slop is the uncertainty in an expiry due to
+// visible is the lease duration in generated histories. tolerance is the uncertainty in an expiry due to
 // clocks and call latency.
 const (
-	visible = int64(20)
-	slop    = int64(2)
+	visible   = int64(20)
+	tolerance = int64(2)
 )
 
 // generator simulates a copy: an owner that leases it and clients that hold handles, at instants
@@ -33,7 +33,7 @@ func (g *generator) pick(n int) int { return rapid.IntRange(0, n-1).Draw(g.t, "p
 func (g *generator) instant(op CopyOp, nonce int64) {
 	in := CopyInput{Op: op, Nonce: nonce, Call: g.now, Ret: g.now}
 	if op == OpReserve {
-		in.ExpiryLow, in.ExpiryHigh = g.now+visible-slop, g.now+visible+slop
+		in.ExpiryLow, in.ExpiryHigh = g.now+visible-tolerance, g.now+visible+tolerance
 	}
 	g.ops = append(g.ops, porcupine.Operation{Input: in, Call: g.now, Output: OK, Return: g.now})
 }
@@ -79,7 +79,7 @@ func (g *generator) handle(op CopyOp) {
 	}
 	nonce := max(1, g.nonce-int64(g.pick(2)))
 	in := CopyInput{Op: op, Nonce: nonce, Call: g.now - int64(g.pick(int(min(g.now+1, 5)))), Ret: g.now + int64(g.pick(5))}
-	in.ExpiryLow, in.ExpiryHigh = in.Call+visible-slop, in.Ret+visible+slop
+	in.ExpiryLow, in.ExpiryHigh = in.Call+visible-tolerance, in.Ret+visible+tolerance
 	out := Gone
 	if g.state.phase == leased && g.state.nonce == nonce {
 		out = OK
@@ -161,7 +161,7 @@ func TestOraclesDetect(t *testing.T) {
 	}
 	call := func(g *generator, op CopyOp, nonce, after int64, out CopyOutput) {
 		in := CopyInput{Op: op, Nonce: nonce, Call: g.now + after, Ret: g.now + after + 1}
-		in.ExpiryLow, in.ExpiryHigh = in.Call+visible-slop, in.Ret+visible+slop
+		in.ExpiryLow, in.ExpiryHigh = in.Call+visible-tolerance, in.Ret+visible+tolerance
 		g.ops = append(g.ops, porcupine.Operation{Input: in, Call: in.Call, Output: out, Return: in.Ret})
 	}
 	breaks := map[string]func(g *generator){
@@ -172,16 +172,16 @@ func TestOraclesDetect(t *testing.T) {
 			g.nonce++
 			g.instant(OpReserve, g.nonce)
 		},
-		"an ack of a lapsed lease": func(g *generator) { call(g, OpAck, lease(g), visible+slop+1, OK) },
+		"an ack of a lapsed lease": func(g *generator) { call(g, OpAck, lease(g), visible+tolerance+1, OK) },
 		"a live handle refused":    func(g *generator) { call(g, OpAck, lease(g), 1, Gone) },
 		"an extended lease refused": func(g *generator) {
 			n := lease(g)
-			call(g, OpExtend, n, visible-slop-2, OK)
-			call(g, OpNack, n, visible+slop+3, Gone)
+			call(g, OpExtend, n, visible-tolerance-2, OK)
+			call(g, OpNack, n, visible+tolerance+3, Gone)
 		},
 		"acked twice":        func(g *generator) { n := lease(g); call(g, OpAck, n, 1, OK); call(g, OpAck, n, 3, OK) },
 		"acked after a nack": func(g *generator) { n := lease(g); call(g, OpNack, n, 1, OK); call(g, OpAck, n, 3, OK) },
-		"an ack with a nonce that was never given": func(g *generator) { lease(g); call(g, OpAck, g.nonce+1, 1, OK) },
+		"an ack with a nonce that was never issued": func(g *generator) { lease(g); call(g, OpAck, g.nonce+1, 1, OK) },
 		"an ack of a lease that a crash ended": func(g *generator) {
 			n := lease(g)
 			g.now++
@@ -193,8 +193,8 @@ func TestOraclesDetect(t *testing.T) {
 			g.now++
 			g.instant(OpFinal, 0)
 		},
-		"given back under another nonce": func(g *generator) { g.instant(OpRelease, lease(g)+1) },
-		"given back after it was acked":  func(g *generator) { n := lease(g); call(g, OpAck, n, 1, OK); g.now += 5; g.instant(OpRelease, n) },
+		"released under another nonce": func(g *generator) { g.instant(OpRelease, lease(g)+1) },
+		"released after it was acked":  func(g *generator) { n := lease(g); call(g, OpAck, n, 1, OK); g.now += 5; g.instant(OpRelease, n) },
 	}
 	for name, breakIt := range breaks { // order-free: subtests
 		t.Run(name, func(t *testing.T) {

@@ -52,13 +52,13 @@ func TestViolations(t *testing.T) {
 			_, err := p.Reserve(0, Lease{2, second}, 0, 0, 5, 9, 9)
 			return err
 		}},
-		"a nonce is used again": {"INV-05", func(t *testing.T) error {
+		"a nonce is reused": {"INV-05", func(t *testing.T) error {
 			p := serving(t, 5)
 			lease(t, p, 0, 1, 0)
 			_, err := p.Reserve(1, Lease{1, second}, 0, 0, 5, 9, 9)
 			return err
 		}},
-		"a nonce is used again after a crash": {"INV-05", func(t *testing.T) error {
+		"a nonce is reused after a crash": {"INV-05", func(t *testing.T) error {
 			p := serving(t, 5)
 			lease(t, p, 0, 1, 0)
 			p.Crash(true)

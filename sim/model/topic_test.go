@@ -85,7 +85,7 @@ func TestLegalTopicHistoriesPass(t *testing.T) {
 func TestIllegalTopicHistoriesFail(t *testing.T) {
 	done := func(id string) TopicOutput { return TopicOutput{ID: id} }
 	refused, unknown := TopicOutput{Result: TopicRefused}, TopicOutput{Result: TopicUnknown}
-	for name, spoil := range map[string]func(r *registry){
+	for name, corrupt := range map[string]func(r *registry){
 		"an acknowledged create is lost": func(r *registry) {
 			r.do(TopicCreate, done("x"))
 			r.do(TopicGet, refused)
@@ -120,7 +120,7 @@ func TestIllegalTopicHistoriesFail(t *testing.T) {
 			r.do(TopicPurge, done("y"))
 			r.do(TopicGet, done("x"))
 		},
-		"an incarnation that nobody created": func(r *registry) {
+		"an incarnation that was never created": func(r *registry) {
 			r.do(TopicCreate, done("x"))
 			r.do(TopicGet, done("z"))
 		},
@@ -130,7 +130,7 @@ func TestIllegalTopicHistoriesFail(t *testing.T) {
 			r.do(TopicCreate, unknown)
 			r.do(TopicGet, done("x"))
 		},
-		"what had not happened at the crash happens after it": func(r *registry) {
+		"an operation pending at the crash takes effect after it": func(r *registry) {
 			r.do(TopicCreate, done("x"))
 			r.do(TopicDelete, unknown)
 			r.h.Crash(r.now + 7)
@@ -148,7 +148,7 @@ func TestIllegalTopicHistoriesFail(t *testing.T) {
 					r.step()
 				}
 				r.finish()
-				spoil(r)
+				corrupt(r)
 				require.Equal(t, porcupine.Illegal, judgeTopic(&r.h), "seed %d\n%v", seed, &r.h)
 			}
 		})

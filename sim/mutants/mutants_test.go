@@ -28,7 +28,7 @@ func TestPatchesApply(t *testing.T) {
 				_, err := parser.ParseFile(token.NewFileSet(), name, text, 0)
 				require.NoError(t, err)
 				require.False(t, strings.HasSuffix(name, "_test.go"), "a mutant changes production source")
-				require.False(t, strings.HasPrefix(name, "sim/"), "a mutant must not weaken what watches it")
+				require.False(t, strings.HasPrefix(name, "sim/"), "a mutant must not weaken the checkers")
 			}
 		})
 	}

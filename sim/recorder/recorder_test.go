@@ -63,8 +63,8 @@ func (f slowFile) Sync() error {
 func TestWriteWaitsForSync(t *testing.T) {
 	var during func()
 	files := New(slowSync{vfs.OS{}, &during}, disk.New(disk.Adversarial), func(string) string { return "here" })
-	var told, at []int // number of changes at the end of each write
-	files.OnChange(func(n int) { told = append(told, n) })
+	var reported, at []int // number of changes at the end of each write
+	files.OnChange(func(n int) { reported = append(reported, n) })
 	d := open(t, files)
 	f, err := d.Create("a")
 	require.NoError(t, err)
@@ -88,7 +88,7 @@ func TestWriteWaitsForSync(t *testing.T) {
 	beside.Wait()
 	require.Equal(t, []int{5}, at, "root, create, write, sync, and only then the write")
 	require.NoError(t, d.Sync())
-	require.Equal(t, []int{1, 2, 3, 4, 5, 6}, told)
+	require.Equal(t, []int{1, 2, 3, 4, 5, 6}, reported)
 	content, ok := files.Cut().DurableFile("here/a")
 	require.True(t, ok, "the directory has the name that it was given")
 	require.Equal(t, "x", string(content))

@@ -90,8 +90,8 @@ func (f *Focus) read(err error) {
 	switch {
 	case errors.As(err, &v):
 		f.Invariant, f.Detail, f.Demand = v.Invariant, v.Detail, rules[v.Invariant]
-		if strings.Contains(v.Detail, lifeCycle) {
-			f.Demand = rules[lifeCycle]
+		if strings.Contains(v.Detail, lifecycle) {
+			f.Demand = rules[lifecycle]
 		}
 	case errors.As(err, &crash):
 		f.Invariant, f.Detail, f.Demand = "panic", text, "No engine task panics."

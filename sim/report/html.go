@@ -61,7 +61,7 @@ type page struct {
 
 type crashRow struct {
 	At, Node, Kind, Text string
-	Life                 int
+	Boot                 int
 }
 
 type copyPage struct {

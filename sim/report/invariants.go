@@ -66,9 +66,9 @@ var rules = map[string]string{
 	"Q-08":    "After a kill, the next process first syncs everything the killed process wrote.",
 	"REC-07":  "A start is clean only after a graceful stop, and only if the files have not changed since.",
 
-	lifeCycle: "Creating, purging and deleting a topic are linearizable: some order of these operations explains every response.",
+	lifecycle: "Creating, purging and deleting a topic are linearizable: some order of these operations explains every response.",
 }
 
-// lifeCycle marks a failure whose evidence is a topic's history. Such a failure can name any
+// lifecycle marks a failure whose evidence is a topic's history. Such a failure can name any
 // invariant.
-const lifeCycle = "life cycle"
+const lifecycle = "life cycle"

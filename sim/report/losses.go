@@ -46,11 +46,11 @@ func (r *Recording) unsynced(machine, lost string) string {
 	path, what, _ := strings.Cut(lost, " ")
 	path = "data/" + path
 	synced, where := sim.OpSync, path
-	does := func(op sim.Op) bool { return op == sim.OpWrite || op == sim.OpResize }
+	changes := func(op sim.Op) bool { return op == sim.OpWrite || op == sim.OpResize }
 	verb, object := "written", "the file"
 	if strings.HasPrefix(what, "is ") { // gone or back: the cause is an operation on its name
 		synced, where = sim.OpSyncDir, path[:strings.LastIndexByte(path, '/')]
-		does = func(op sim.Op) bool { return op == sim.OpCreate || op == sim.OpRename || op == sim.OpRemove }
+		changes = func(op sim.Op) bool { return op == sim.OpCreate || op == sim.OpRename || op == sim.OpRemove }
 		verb, object = "created, renamed or removed", "its directory"
 	}
 	for _, c := range slices.Backward(r.Disk) {
@@ -58,7 +58,7 @@ func (r *Recording) unsynced(machine, lost string) string {
 		case c.Machine != machine:
 		case c.Op == synced && c.Path == where && strings.HasPrefix(c.Text, "ok"):
 			return "" // a sync followed: the loss has another cause
-		case c.Path == path && does(c.Op):
+		case c.Path == path && changes(c.Op):
 			return fmt.Sprintf(" (last %s at %.6f by %s, with no completed sync of %s since)", verb, c.End.Sub(0).Seconds(), c.Who, object)
 		}
 	}
@@ -75,8 +75,8 @@ func (r *Recording) expected(f Focus) string {
 }
 
 var (
-	lostName  = regexp.MustCompile(`: the name (\S+) in (\S+)`)
-	lostBytes = regexp.MustCompile(`: (sector \d+|the size \d+) of `)
+	lostName  = regexp.MustCompile(`: the directory entry (\S+) in (\S+)`)
+	lostBytes = regexp.MustCompile(`: (sector \d+ of|it may shrink from) `)
 	mayReturn = regexp.MustCompile(`could bring back (\S+)`)
 )
 

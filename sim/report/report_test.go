@@ -184,7 +184,7 @@ func TestUntil(t *testing.T) {
 	require.Contains(t, r.State, "supervisor")
 }
 
-func TestFocusOfALostMessage(t *testing.T) {
+func TestFocusOnLostMessage(t *testing.T) {
 	r := &Recording{}
 	r.Result.Err = model.Violate("INV-02", "message %d got a 202 and was never acked; it was delivered 1 times, stored at [{n1 {topic0 3} 5}]", 17)
 	f := r.Focus()

@@ -73,7 +73,7 @@ func clientName(task string) string {
 	if _, short, ok := strings.Cut(name, " "); ok {
 		name = short // without the node
 	}
-	if strings.HasPrefix(name, "story#") {
+	if strings.HasPrefix(name, "script#") {
 		return "final scenario"
 	}
 	return taskNumber.ReplaceAllString(name, " $1")

@@ -136,11 +136,11 @@ func TestFocusOfChecks(t *testing.T) {
 	}
 	scene := engine.Key{Topic: "scene", Partition: 2}
 	require.Equal(t, scene, focus(errorAt("n1", scene, model.Violate("INV-12", "slot 0 was written while it is the anchor"))).Key)
-	f := focus(model.Violate("INV-12", "n1: primed, and a power loss now could take of data/topics/scene/p00002/consumer.ahead: the name consumer.ahead in p00002"))
+	f := focus(model.Violate("INV-12", "n1: primed, but a power loss now could lose part of data/topics/scene/p00002/consumer.ahead: the directory entry consumer.ahead in p00002"))
 	require.Equal(t, scene, f.Key)
 	require.Equal(t, []string{"data/topics/scene/p00002/consumer.ahead"}, f.Files)
 	require.Equal(t, []int64{0, 1}, focus(errorAt("n1", scene, model.Violate("INV-07", "after the ack of 1 the frontier is 1, expected -1"))).Offsets)
-	require.Equal(t, rules[lifeCycle], focus(model.Violate("INV-02", "n1: the life cycle of topic topic0 is not legal:\n…")).Demand)
+	require.Equal(t, rules[lifecycle], focus(model.Violate("INV-02", "n1: the lifecycle of topic topic0 is not legal:\n…")).Demand)
 	for id := range rules { // order-free: each on its own
 		require.NotEmpty(t, rules[id])
 	}
@@ -154,22 +154,22 @@ func TestMissing(t *testing.T) {
 	}
 	missing := func(what string, calls ...DiskCall) string {
 		r := &Recording{Disk: calls}
-		r.Result.Err = errorAt("n1", engine.Key{}, model.Violate("INV-03", "a batch is reported as durable, and a power loss now could take of %s: %s", file, what))
+		r.Result.Err = errorAt("n1", engine.Key{}, model.Violate("INV-03", "batch acknowledged, but a power loss now could lose part of %s: %s", file, what))
 		return r.missing(r.Focus())
 	}
-	sector, name := "sector 0 of 00000000000000000001.wal", "the name 00000000000000000001.wal in produce"
+	sector, name := "sector 0 of 00000000000000000001.wal", "the directory entry 00000000000000000001.wal in produce"
 	require.Equal(t, "ingress/produce/00000000000000000001.wal was last written at 2.000000 by n1.1/wal sync#15, with no completed sync of the file since.",
 		missing(sector, call(1, sim.OpSync, file), call(2, sim.OpWrite, file)))
 	require.Empty(t, missing(sector, call(1, sim.OpWrite, file), call(2, sim.OpSync, file)), "it was synced, so the cause lies elsewhere")
 	require.Contains(t, missing(name, call(1, sim.OpCreate, file), call(2, sim.OpSync, file)), "no completed sync of its directory")
 	require.Empty(t, missing(name, call(1, sim.OpCreate, file), call(2, sim.OpSyncDir, "data/ingress/produce")))
 	require.Empty(t, missing("something else"))
-	var told []string
+	var reported []string
 	f := Focus{Node: "n1", Files: []string{file}}
 	for _, c := range f.fileCalls([]DiskCall{call(1, sim.OpWrite, file), call(2, sim.OpRead, file), call(3, sim.OpWrite, "data/other"), call(4, sim.OpSyncDir, "data/ingress/produce")}) {
-		told = append(told, c.Op.String())
+		reported = append(reported, c.Op.String())
 	}
-	require.Equal(t, "write syncdir", strings.Join(told, " "), "only calls that affect the file are listed")
+	require.Equal(t, "write syncdir", strings.Join(reported, " "), "only calls that affect the file are listed")
 }
 
 // The report explains an ack that was lost because nothing was written before the crash.

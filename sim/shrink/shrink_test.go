@@ -86,7 +86,7 @@ func TestShrink(t *testing.T) {
 	require.True(t, r.Done)
 	require.LessOrEqual(t, len(r.Input.Choices)*10, len(before.Choices))
 	require.LessOrEqual(t, r.Outcome.Weight*10, before.Weight)
-	require.Equal(t, []int64{2, 1}, r.Outcome.Bounds, "two writers and one round are the least that lose an update")
+	require.Equal(t, []int64{2, 1}, r.Outcome.Bounds, "a lost update needs at least two writers and one round")
 	again := toy(r.Input, nil)
 	require.Equal(t, "lost updates", again.Fingerprint)
 }

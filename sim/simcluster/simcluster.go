@@ -61,7 +61,7 @@ func Run(t testing.TB, config Config, scenario func(c *Cluster)) {
 		founders = append(founders, c.Add().Machine)
 	}
 	c.Quorum = quorum.New(c.World, founders...)
-	c.World.Go("story", func() {
+	c.World.Go("script", func() {
 		for _, m := range c.Members {
 			m.Start()
 		}

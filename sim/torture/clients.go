@@ -104,7 +104,7 @@ func (l *server) mayFail(what string, status int) bool {
 			return true
 		}
 		// A request can race with the server closing an idle connection.
-		return l.unanswered.Add(1) <= 2
+		return l.noResponse.Add(1) <= 2
 	case http.StatusServiceUnavailable:
 		return what == "settle" || l.ending.Load()
 	}

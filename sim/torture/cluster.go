@@ -253,10 +253,10 @@ type member struct {
 
 // members queries the newest node, which is never the one being decommissioned.
 func (c *clusterRun) members() ([]member, error) {
-	var answer struct{ Members []member }
+	var resp struct{ Members []member }
 	err := c.newest().Call(context.Background(), "GET", "/v1/cluster/members",
-		url.Values{"detail": {"true"}}, nil, &answer)
-	return answer.Members, err
+		url.Values{"detail": {"true"}}, nil, &resp)
+	return resp.Members, err
 }
 
 func (c *clusterRun) newest() *client.Client {

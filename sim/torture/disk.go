@@ -34,7 +34,7 @@ func (r *run) failDisk() time.Duration {
 	// The process may be paused. An error only means that it has exited.
 	r.now().process.Signal(syscall.SIGCONT)
 	began := time.Now()
-	lasts := 100*time.Millisecond + time.Duration(r.rng.Int64N(int64(time.Second)))
+	duration := 100*time.Millisecond + time.Duration(r.rng.Int64N(int64(time.Second)))
 	what := ""
 	switch r.rng.IntN(4) {
 	case 0:
@@ -54,7 +54,7 @@ func (r *run) failDisk() time.Duration {
 		r.disk.FailOnce(op, 1+r.rng.IntN(50), syscall.EIO)
 	}
 	r.diskFaults[what]++
-	time.Sleep(lasts)
+	time.Sleep(duration)
 	r.disk.Heal()
 	if what == "full" {
 		r.awaitProduce()

@@ -50,7 +50,7 @@ func TestFaultsExplainRedeliveries(t *testing.T) {
 
 // The model ends every lease when the owner stops. A node that has handed over its partitions is no
 // longer their owner.
-func TestStopOfAFormerOwnerEndsNoLease(t *testing.T) {
+func TestFormerOwnerStopKeepsLeases(t *testing.T) {
 	move := fault{moving, "", 0, time.Minute}
 	h := clusterHistory{
 		owners: map[copyID]string{{}: "a"},

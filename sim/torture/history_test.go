@@ -19,7 +19,7 @@ type builder struct {
 	process int
 }
 
-func newStory() *builder {
+func newBuilder() *builder {
 	return &builder{h: history{visibility: time.Second, maxLostAckAge: 200 * time.Millisecond}}
 }
 
@@ -65,8 +65,8 @@ var beyondOneCopy = []string{
 // The checker finds each kind of violation, and accepts correct histories.
 func TestHistoryCheck(t *testing.T) {
 	for name, c := range map[string]struct {
-		tell func(*builder)
-		want string // text of the only expected violation, or "" for none
+		build func(*builder)
+		want  string // text of the only expected violation, or "" for none
 	}{
 		"delivered and acknowledged": {func(s *builder) {
 			s.produce(1, ok)
@@ -74,7 +74,7 @@ func TestHistoryCheck(t *testing.T) {
 			s.settle("a", ack, ok)
 			s.settle("a", ack, refused)
 		}, ""},
-		"every legal way to come again": {func(s *builder) {
+		"every legal redelivery": {func(s *builder) {
 			s.produce(1, ok)
 			s.deliver(1, 0, "a")
 			s.settle("a", nack, ok)
@@ -140,7 +140,7 @@ func TestHistoryCheck(t *testing.T) {
 			s.wait(900 * time.Millisecond)
 			s.deliver(1, 0, "b")
 		}, "leased to two at once"},
-		"an extension without an answer promises nothing": {func(s *builder) {
+		"an extend without a response guarantees nothing": {func(s *builder) {
 			s.deliver(1, 0, "a")
 			s.wait(900 * time.Millisecond)
 			s.settle("a", extend, unknown)
@@ -213,8 +213,8 @@ func TestHistoryCheck(t *testing.T) {
 			s.deliver(1, 0, "b")
 		}, "after a graceful stop"},
 	} {
-		s := newStory()
-		c.tell(s)
+		s := newBuilder()
+		c.build(s)
 		f := s.h.check()
 		l := s.h.linearize(s.clock)
 		require.Zero(t, l.unknown, name)
@@ -234,7 +234,7 @@ func TestHistoryCheck(t *testing.T) {
 
 // The text and HTML reports both list the violations.
 func TestReport(t *testing.T) {
-	s := newStory()
+	s := newBuilder()
 	s.produce(1, ok)
 	s.deliver(1, 0, "a")
 	s.settle("a", ack, ok)
@@ -252,7 +252,7 @@ func TestReport(t *testing.T) {
 	require.Contains(t, page.String(), "FAILED")
 	require.Contains(t, page.String(), "INV-06: t/0 @0: history is not linearizable")
 	require.NotContains(t, page.String(), "<iframe srcdoc=\"\"")
-	require.False(t, (&Report{Undecided: 1}).Passed(), "what was not decided has not passed")
+	require.False(t, (&Report{Undecided: 1}).Passed(), "an undecided check does not count as passed")
 }
 
 // A server that fails to start yields an error, not a verdict.

@@ -24,11 +24,11 @@ func (r *run) killAll() error {
 // killOnce lets the load run, kills the server and starts a new one. Most processes are
 // short-lived, but some run long enough to expose the loss of an old ack.
 func (r *run) killOnce(n int) error {
-	lasts := 100*time.Millisecond + time.Duration(r.rng.Int64N(int64(900*time.Millisecond)))
+	duration := 100*time.Millisecond + time.Duration(r.rng.Int64N(int64(900*time.Millisecond)))
 	if n%4 == 2 {
-		lasts = r.Window + 500*time.Millisecond + time.Duration(r.rng.Int64N(int64(time.Second)))
+		duration = r.Window + 500*time.Millisecond + time.Duration(r.rng.Int64N(int64(time.Second)))
 	}
-	stopped, err := r.live(lasts)
+	stopped, err := r.live(duration)
 	if err != nil {
 		return err
 	}
@@ -92,12 +92,12 @@ func (r *run) terminate() (code int, err error) {
 
 // live lets the server run for the given duration, sometimes pausing it. It returns the time spent
 // paused.
-func (r *run) live(lasts time.Duration) (stopped time.Duration, err error) {
+func (r *run) live(duration time.Duration) (stopped time.Duration, err error) {
 	if !r.Pauses || r.rng.IntN(5) > 0 {
-		time.Sleep(lasts)
+		time.Sleep(duration)
 		return 0, nil
 	}
-	before := time.Duration(r.rng.Int64N(int64(lasts)))
+	before := time.Duration(r.rng.Int64N(int64(duration)))
 	time.Sleep(before)
 	p, began := r.now().process, time.Now()
 	if err := p.Signal(syscall.SIGSTOP); err != nil {
@@ -112,7 +112,7 @@ func (r *run) live(lasts time.Duration) (stopped time.Duration, err error) {
 		return 0, fmt.Errorf("torture: %w", err)
 	}
 	stopped = time.Since(began)
-	time.Sleep(lasts - before)
+	time.Sleep(duration - before)
 	return stopped, nil
 }
 

@@ -78,7 +78,7 @@ func rounded(d time.Duration) time.Duration { return d.Round(time.Millisecond) }
 
 // lines returns the report's rows.
 func (v *Report) lines() [][2]string {
-	answers := func(o Outcomes) string {
+	responses := func(o Outcomes) string {
 		return fmt.Sprintf("%d got 204, %d got 410, %d unknown", o.OK, o.Refused, o.Unknown)
 	}
 	return slices.Concat([][2]string{
@@ -91,7 +91,7 @@ func (v *Report) lines() [][2]string {
 		{"starts", fmt.Sprintf("%d, the slowest took %s", v.Starts, rounded(v.SlowestStart))},
 		{"produced", fmt.Sprintf("%d got 202, %d unknown, %d never sent", v.Produced.OK, v.Produced.Unknown, v.Produced.Refused)},
 		{"delivered", fmt.Sprintf("%d times, %d stored copies, %d messages from more than one copy", v.Deliveries, v.Copies, v.Duplicates)},
-		{"acks", answers(v.Acks)}, {"nacks", answers(v.Nacks)}, {"extends", answers(v.Extends)},
+		{"acks", responses(v.Acks)}, {"nacks", responses(v.Nacks)}, {"extends", responses(v.Extends)},
 		{"acks undone by a kill", fmt.Sprintf("%d, at most %s old (limit %s)", v.Undone, rounded(v.OldestUndone), rounded(v.Window))},
 		{"porcupine", fmt.Sprintf("%d copies linearizable, %d timed out", v.Linearizable, v.Undecided)},
 	}, v.Figures, [][2]string{{"violations", fmt.Sprint(len(v.Violations))}})

@@ -21,7 +21,7 @@ type server struct {
 	process    *testcluster.Process
 	client     *client.Client
 	ending     atomic.Bool  // the cluster node is about to exit, so its requests may fail
-	unanswered atomic.Int32 // produces that got no response before that
+	noResponse atomic.Int32 // produces that got no response before that
 }
 
 // run is the state of one call of Run. Clients append their observations under mu.

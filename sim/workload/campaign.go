@@ -37,7 +37,7 @@ type Summary struct {
 	Total               Result // the sums of all counters
 	WithoutProcessCrash int    // seeds without a process crash, except for those that ended early
 	// seeds that ended early because the disk violated an assumption of the delivery contract
-	Conceded int
+	EndedEarly int
 
 	lengths             []time.Duration // simulated duration of each run
 	shortSim, shortReal time.Duration   // totals for runs shorter than an hour
@@ -162,8 +162,8 @@ func (s *Summary) add(r Result) {
 	if r.Diverged {
 		s.Diverged = append(s.Diverged, r.Seed)
 	}
-	if r.Conceded {
-		s.Conceded++
+	if r.EndedEarly {
+		s.EndedEarly++
 	} else if r.Stats.ProcessCrashes == 0 {
 		s.WithoutProcessCrash++
 	}
@@ -206,7 +206,7 @@ func (t *Result) sum(r Result) {
 	t.Delivered += r.Delivered
 	t.Leases += r.Leases
 	t.Commits += r.Commits
-	t.Quiets += r.Quiets
+	t.QuiescenceChecks += r.QuiescenceChecks
 	t.GracefulStops += r.GracefulStops
 	t.RecoveryCrashes += r.RecoveryCrashes
 	t.Histories += r.Histories

@@ -74,7 +74,7 @@ func (r *run) driveCluster() error {
 		f.parts = append(f.parts, p)
 		f.check.Observe(p.Observer)
 	}
-	r.w.Go("story", f.script)
+	r.w.Go("script", f.script)
 	if err := r.w.Run(r.watch.limit(clusterTime)); err != nil {
 		return err
 	}
@@ -89,7 +89,7 @@ func (f *clusterRun) script() {
 	f.awaitReady()
 	f.createTopics()
 	f.startTraffic()
-	f.nap(f.plan.Traffic)
+	f.sleep(f.plan.Traffic)
 	f.stopping = true
 	f.clients.Wait()
 	f.heal()

@@ -39,7 +39,7 @@ func withChildren(f *clusterRun) part {
 func (y *fanoutOperator) forEach(task func(child string)) func() {
 	return func() {
 		for _, name := range y.names {
-			y.clients.Go("family", func() { task(name) })
+			y.clients.Go("fan-out client", func() { task(name) })
 		}
 	}
 }
@@ -81,7 +81,7 @@ func (y *fanoutOperator) attach(child string) {
 	spec := engine.TopicSpec{
 		Name: child, Partitions: pick(y.w, y.plan.Topics[0].Partitions, 1+y.w.Choose(4)), Visibility: 2 * time.Second,
 	}
-	answered := y.children.Attaching(child)
+	done := y.children.Attaching(child)
 	if y.request("attach", func(b *broker.Node, parent engine.Topic) error {
 		if t, err := b.Topic(child); err == nil {
 			return b.Fanout.Attach(parent, t, delayMs)
@@ -89,7 +89,7 @@ func (y *fanoutOperator) attach(child string) {
 		_, err := b.Fanout.Create(parent, spec, delayMs)
 		return err
 	}) {
-		answered()
+		done()
 	}
 }
 

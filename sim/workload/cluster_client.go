@@ -100,7 +100,7 @@ func (n *node) accept(eng *engine.Engine, ids []int, messages []engine.Message) 
 		f.orphaned = f.orphaned || 2*f.serving() <= len(f.present())
 	}
 	me, _ := n.member.State().Member(n.name)
-	slow := took > maxProduceTime && n.check.Runs(start) && !n.troubled
+	slow := took > maxProduceTime && n.check.Runs(start) && !n.faulted
 	if knew() && !me.Draining && !me.Removed && (slow || errors.Is(err, engine.ErrUnavailable)) {
 		f.fail("INV-31", "%s: a produce to a known topic took %v and returned %v", n.name, took, err)
 	}
@@ -177,7 +177,7 @@ type leaver struct {
 func (l leaver) OnLeave(fn func()) (stop func() bool) {
 	e := l.node.proc.Env()
 	stopped := e.NewEvent()
-	e.Go("leaver", func() {
+	e.Go("disconnect", func() {
 		if !stopped.WaitUntil(e.Now().Add(l.after)) {
 			fn()
 		}

@@ -175,7 +175,7 @@ func (f *clusterRun) sourceAway() {
 // until it has handed over its messages.
 func (f *clusterRun) leaverWithBacklog() {
 	n := f.anyNode()
-	n.troubled, n.failing, f.diskFailed = true, true, true
+	n.faulted, n.failing, f.diskFailed = true, true, true
 	n.m.SetFaults(sim.FaultPlan{ReadEIO: 1_000_000, Only: isWAL})
 	defer f.check.Disturb(n.name)()
 	f.send(n, 0, 2)

@@ -230,7 +230,7 @@ func (f *clusterRun) failDisk(n *node, d time.Duration) {
 	kind := pick(f.w, faultKinds...)
 	plan := kind.plan(pick(f.w, 30_000, 300_000, 1_000_000))
 	plan.Only = kind.only
-	n.troubled, n.failing, f.diskFailed = true, true, true
+	n.faulted, n.failing, f.diskFailed = true, true, true
 	n.m.SetFaults(plan)
 	f.during(d, f.check.Disturb(n.name), n.m.ClearFaults)
 	if n.failing = false; n.needsRestart() {

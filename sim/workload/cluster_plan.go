@@ -68,7 +68,7 @@ func clustered(w *sim.World, p *plan) {
 	p.IdleAfter, p.Files = pick(w, 0, 0, time.Second), pick(w, 0, 0, 2)
 	// about 30 to 200 produces
 	p.Think = p.Traffic * time.Duration(p.Producers) / time.Duration(15+w.Choose(85))
-	p.Habits.Batch = min(p.Habits.Batch, 20)
+	p.Clients.Batch = min(p.Clients.Batch, 20)
 	for i := range p.Topics {
 		p.Topics[i].Partitions = pick(w, 3, 3, 1, 2, 4, 6)
 	}

@@ -18,15 +18,15 @@ type clusterScenario struct {
 
 var clusterScenarios = []clusterScenario{
 	{"owner away", (*clusterRun).ownerAway},
-	{"lost answer", (*clusterRun).lostResponse},
+	{"lost response", (*clusterRun).lostResponse},
 	{"crowd of acks", (*clusterRun).ackBurst},
 	{"sparse stream", (*clusterRun).sparseStream},
 	{"lost notification", (*clusterRun).lostNotification},
 	{"lost notification", (*clusterRun).lostNotification}, // listed twice because it has two outcomes
 	{"older owner", (*clusterRun).olderOwner},
 	{"leaving consumers", (*clusterRun).leavingConsumers},
-	{"unsure producer", (*clusterRun).provisionalProducer},
-	{"leaver with a backlog", (*clusterRun).leaverWithBacklog},
+	{"provisional producer", (*clusterRun).provisionalProducer},
+	{"decommission with a backlog", (*clusterRun).leaverWithBacklog},
 	{"source away", (*clusterRun).sourceAway},
 	{"source away", (*clusterRun).sourceAway}, // listed twice because it has two outcomes
 }
@@ -39,7 +39,7 @@ func (f *clusterRun) playScenario() bool {
 	}
 	s := pick(f.w, clusterScenarios...)
 	f.w.Logf("nemesis: scenario %q begins", s.name)
-	f.check.Goal("scenes: " + s.name)
+	f.check.Goal("cluster scenario: " + s.name)
 	f.stopping, f.staying = false, true
 	s.play(f)
 	f.stopping, f.staying = true, false

@@ -39,20 +39,20 @@ func (f *clusterRun) servedWithin(limit time.Duration, calm bool, served *env.Ev
 	return inTime
 }
 
-// calmDown waits for the effects of earlier faults to pass, and reports whether time bounds can be
+// stopFaults waits for the effects of earlier faults to pass, and reports whether time bounds can be
 // enforced.
-func (f *clusterRun) calmDown() bool {
+func (f *clusterRun) stopFaults() bool {
 	f.e.Sleep(7 * time.Second)
 	return f.check.Calm(f.e.Now())
 }
 
-// intercept runs answer before an operation's handler until end is called. The handler only runs if
-// answer returns nil, nil.
-func (f *clusterRun) intercept(at *node, op wire.Op, answer rpc.Handler) (end func()) {
+// intercept runs h before an operation's handler until end is called. The handler only runs if
+// h returns nil, nil.
+func (f *clusterRun) intercept(at *node, op wire.Op, h rpc.Handler) (end func()) {
 	calls, calm := at.member.Calls(), f.check.Disturb(at.name)
 	class, handler := calls.Handler(op)
 	calls.Handle(op, class, func(r *rpc.Request) (wire.Message, error) {
-		if reply, err := answer(r); reply != nil || err != nil {
+		if reply, err := h(r); reply != nil || err != nil {
 			return reply, err
 		}
 		return handler(r)
@@ -66,7 +66,7 @@ func (f *clusterRun) intercept(at *node, op wire.Op, answer rpc.Handler) (end fu
 // sparseStream checks that several consumers on one node are served without waiting for a timer
 // (TOK-13, TOK-40). Then a client disconnects at the instant of its notification (S-29).
 func (f *clusterRun) sparseStream() {
-	calm := f.calmDown()
+	calm := f.stopFaults()
 	at := f.other(f.ownerOf(0))
 	var line []*env.Event
 	for range 3 {
@@ -87,7 +87,7 @@ func (f *clusterRun) sparseStream() {
 
 // lostNotification loses one notification, or all of them at a gateway (S-34).
 func (f *clusterRun) lostNotification() {
-	calm := f.calmDown()
+	calm := f.stopFaults()
 	at, goal, lose := f.other(f.ownerOf(0)), "S-34 probe", 1000
 	for _, a := range f.quorum.State().Assignments(f.plan.Topics[0].Name) {
 		if a.Owner == at.name {
@@ -108,7 +108,7 @@ func (f *clusterRun) lostNotification() {
 
 // olderOwner makes an owner reject a claim's optional fields (S-33).
 func (f *clusterRun) olderOwner() {
-	calm := f.calmDown()
+	calm := f.stopFaults()
 	_, served := f.parkAt(f.other(f.ownerOf(0)), engine.MaxConsumeBatch)
 	defer f.intercept(f.ownerOf(0), wire.OpConsume, func(r *rpc.Request) (wire.Message, error) {
 		var m wire.Consume

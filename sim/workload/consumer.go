@@ -35,12 +35,12 @@ func (n *node) newConsumer(topic int) *consumer {
 }
 
 // consumeLoop consumes until the traffic ends, handling each message according to the plan's
-// habits.
+// client mix.
 func (n *node) consumeLoop() {
 	r := n.run
 	n.createTopics()
 	c := n.newConsumer(r.w.Choose(len(r.plan.Topics)))
-	if percent(r.w, r.plan.Habits.Pinned) {
+	if percent(r.w, r.plan.Clients.Pinned) {
 		c.partition = int32(r.w.Choose(c.spec.Partitions))
 	}
 	for !r.stopping {
@@ -52,10 +52,10 @@ func (n *node) consumeLoop() {
 			continue
 		}
 		c.ackHeld()
-		if percent(r.w, r.plan.Habits.Replay) {
+		if percent(r.w, r.plan.Clients.Replay) {
 			c.replay()
 		}
-		r.nap(r.pause(r.plan.Pause))
+		r.sleep(r.pause(r.plan.Pause))
 	}
 	c.ackHeld()
 }
@@ -68,14 +68,14 @@ func (c *consumer) receive(wait time.Duration) []held {
 		wait = 0
 	}
 	q := c.newCall(wait)
-	if percent(r.w, r.plan.Habits.Batch) {
+	if percent(r.w, r.plan.Clients.Batch) {
 		q.count = r.batchOf(1 + r.w.Choose(20))
 		if r.w.Choose(3) == 0 {
 			q.limit(r.w.Choose(10))
 		}
 	}
 	timeout := wait + 20*time.Second
-	leaves := percent(r.w, r.plan.Habits.Cancel)
+	leaves := percent(r.w, r.plan.Clients.Cancel)
 	if leaves {
 		timeout = r.duration(0, wait)
 	}
@@ -156,7 +156,7 @@ func (c *consumer) accept(q *consumeCall) (got []held) {
 	if q.err != nil {
 		if errors.Is(q.err, engine.ErrEmpty) {
 			// A partition that fails every operation appears empty.
-			refused := c.node.troubled && r.plan.Stuck > 0
+			refused := c.node.faulted && r.plan.Stuck > 0
 			if err := c.node.check.Empty(c.spec.Name, c.partition, q.asked); err != nil && !refused {
 				r.w.Fail(err)
 			}
@@ -188,7 +188,7 @@ func (c *consumer) accept(q *consumeCall) (got []held) {
 		}
 		got = append(got, held{id, d.Handle, d})
 	}
-	if n := c.node; c.partition == engine.AnyPartition && r.cluster == nil && n.engine != nil && !n.troubled && r.plan.ReadErrors == 0 && !r.plan.LookupErrors {
+	if n := c.node; c.partition == engine.AnyPartition && r.cluster == nil && n.engine != nil && !n.faulted && r.plan.ReadErrors == 0 && !r.plan.LookupErrors {
 		if err := n.check.Served(c.spec.Name, q.deliveries[0].Partition); err != nil {
 			r.w.Fail(err)
 			return nil
@@ -200,7 +200,7 @@ func (c *consumer) accept(q *consumeCall) (got []held) {
 // checkWait checks how long a consume waited before returning empty.
 func (c *consumer) checkWait(q *consumeCall) {
 	n, r := c.node, c.node.run
-	prompt := !n.troubled && r.plan.Latency.Stalls <= sim.DefaultLatency().Stalls && r.plan.ReadErrors == 0
+	prompt := !n.faulted && r.plan.Latency.Stalls <= sim.DefaultLatency().Stalls && r.plan.ReadErrors == 0
 	if at, ok := n.adopted[q.req.Topic]; ok && at.Add(starve(r.plan.Policy)) >= q.asked {
 		return // CON-06
 	}
@@ -221,8 +221,8 @@ func (c *consumer) checkError(err error, asked env.Instant) {
 	case errors.Is(err, engine.ErrLeaseGone), errors.Is(err, engine.ErrOffsetGone):
 		c.node.run.fail("INV-29", "%s: a consume from %s returned 410 although it carries no handle: %v", c.node.name, c.spec.Name, err)
 	case c.node.run.plan.ReadErrors > 0: // the disk causes such errors
-	case c.node.conceded(err), c.node.run.cluster.explains(c.node, err, asked):
-	case (c.node.run.plan.FaultGap > 0 || c.node.run.plan.Stuck > 0 || c.node.run.plan.LookupErrors) && (ioError(err) || c.node.troubled && errors.Is(err, engine.ErrNotPlaced)):
+	case c.node.endedEarly(err), c.node.run.cluster.explains(c.node, err, asked):
+	case (c.node.run.plan.FaultGap > 0 || c.node.run.plan.Stuck > 0 || c.node.run.plan.LookupErrors) && (ioError(err) || c.node.faulted && errors.Is(err, engine.ErrNotPlaced)):
 	default:
 		c.node.run.fail("INV-02", "%s: consume from %s failed on a healthy disk: %v", c.node.name, c.spec.Name, err)
 	}
@@ -301,14 +301,14 @@ func (n *node) checkCancelled() {
 // leaks checks that removed topics have left nothing in memory (PUMP-13). It runs some time after
 // the last removal.
 func (n *node) leaks() {
-	seats, partitions := 0, 0
+	members, partitions := 0, 0
 	if n.call("seats", time.Minute, func(eng *engine.Engine) {
-		seats = eng.Internals().QueueStates()
+		members = eng.Internals().QueueStates()
 		for _, t := range eng.Topics("", 1000) {
 			partitions += int(t.Partitions)
 		}
-	}) == responded && seats > partitions {
-		n.run.fail("PUMP-13", "%s: %d partitions have in-memory state, but only %d exist", n.name, seats, partitions)
+	}) == responded && members > partitions {
+		n.run.fail("PUMP-13", "%s: %d partitions have in-memory state, but only %d exist", n.name, members, partitions)
 	}
 }
 

@@ -25,7 +25,7 @@ func (r *run) heal() {
 // needsRestart reports whether the WAL or the metastore has failed and rejects writes until a
 // restart. A node must recover from every other failure by itself.
 func (n *node) needsRestart() bool {
-	return n.troubled && (n.engine == nil || n.changeFailed || n.check.Latched())
+	return n.faulted && (n.engine == nil || n.changeFailed || n.check.Latched())
 }
 
 // drain consumes and acks until no message is left. On timeout it fails the run and returns false.

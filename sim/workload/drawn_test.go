@@ -12,7 +12,7 @@ import (
 	"narad/sim/disk"
 )
 
-// docs/simulator.md lists exactly what a seed generates: every field of a plan, its habits, topics,
+// docs/simulator.md lists exactly what a seed generates: every field of a plan, its clients, topics,
 // scheduling and disk.
 func TestPlanFieldsAreDocumented(t *testing.T) {
 	text, err := os.ReadFile("../../docs/simulator.md")
@@ -36,17 +36,17 @@ func TestPlanFieldsAreDocumented(t *testing.T) {
 		}
 	}
 	p := plan{}
-	add("", p, "Habits", "Policy", "Latency", "Topics", "Cluster")
+	add("", p, "Clients", "Policy", "Latency", "Topics", "Cluster")
 	add("Cluster.", clusterPlan{})
-	add("Habits.", p.Habits)
+	add("Clients.", p.Clients)
 	add("Policy.", p.Policy, "ChangeGap")
 	add("Latency.", p.Latency, "Meta")
 	names = append(names, "Topics", "Topics.Partitions", "Topics.Visibility", "Topics.MaxInFlight", "Topics.MaxAckedAhead", "Topics.RetentionMs")
 	for _, name := range names {
-		require.True(t, listed[name], "docs/simulator.md does not say how %s is drawn", name)
+		require.True(t, listed[name], "docs/simulator.md does not describe how %s is generated", name)
 		delete(listed, name)
 	}
-	require.Empty(t, listed, "docs/simulator.md lists what is not drawn")
+	require.Empty(t, listed, "docs/simulator.md lists a field that is not generated")
 }
 
 // Each seed generates its own mix: plans differ in nearly every field.

@@ -23,7 +23,7 @@ func diskFaults(w *sim.World, p *plan) {
 		p.Faults = faultsNamed("syncs of partition logs", "writes of partition logs")
 		p.FaultGap, p.Think, p.Wait = 200*time.Millisecond, 150*time.Millisecond, 4*time.Second
 		p.Consumers = 4
-		p.Habits.Hold, p.Habits.Forget = 0, 0
+		p.Clients.Hold, p.Clients.Forget = 0, 0
 		return
 	case 1: // the WAL fails
 		p.Faults = faultsNamed("syncs of the ingress log", "writes of the ingress log", "syncs of the ingress directory")
@@ -194,7 +194,7 @@ func (n *node) faultWindows() {
 		plan := kind.plan(pick(r.w, 30_000, 300_000, 1_000_000))
 		active := func(string) bool { return starts || n.engine != nil && !n.stopping }
 		plan.Only = func(path string) bool { return active(path) && kind.only(path) }
-		n.troubled, n.failing = true, true
+		n.faulted, n.failing = true, true
 		n.check.Goal("faults: " + kind.name)
 		n.m.SetFaults(plan)
 		for range r.plan.Aimed {

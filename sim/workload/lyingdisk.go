@@ -60,12 +60,12 @@ func isA[E error](err error) bool {
 	return errors.As(err, &e)
 }
 
-// conceded ends the run if err reports corruption and the disk really did cause some.
-func (n *node) conceded(err error) bool {
+// endedEarly ends the run if err reports corruption and the disk really did cause some.
+func (n *node) endedEarly(err error) bool {
 	if !n.garbage && !n.run.lied() || !isCorruption(err) {
 		return false
 	}
-	n.check.Goal("refused, as a disk broke its rules")
+	n.check.Goal("refused after a disk broke its contract")
 	n.run.concede()
 	return true
 }
@@ -135,7 +135,7 @@ func (r *run) excuse(err error) error {
 	if slices.Contains(anyDiskInvariants, v.Invariant) {
 		return err
 	}
-	r.nodes[0].check.Goal("a disk that lied was believed")
+	r.nodes[0].check.Goal("a disk fault went undetected")
 	r.over = true
 	return nil
 }

@@ -84,7 +84,7 @@ func (n *node) stopAmongAcks() {
 	r.linger(ackedPoint, 60*time.Millisecond)
 	topic := r.w.Choose(len(r.plan.Topics))
 	for range 2 {
-		n.call("rush", time.Minute, func(eng *engine.Engine) { n.rush(eng, topic) })
+		n.call("burst", time.Minute, func(eng *engine.Engine) { n.burst(eng, topic) })
 	}
 	r.e.Sleep(r.duration(0, 20*time.Millisecond))
 	n.stopGracefully()
@@ -116,7 +116,7 @@ func (n *node) stopGracefully() (stopped bool) {
 	if eng == nil || n.member != nil && n.stopping {
 		return false
 	}
-	if n.troubled && !n.run.draining && n.run.w.Choose(2) == 0 {
+	if n.faulted && !n.run.draining && n.run.w.Choose(2) == 0 {
 		n.m.CrashProcess()
 		return false
 	}
@@ -130,7 +130,7 @@ func (n *node) stopGracefully() (stopped bool) {
 		if err = n.close(eng); err == nil {
 			n.engine = nil
 			n.check.Stopped() // from this instant, a crash loses nothing
-		} else if n.troubled && ioError(err) { // Close reports state that it could not make durable
+		} else if n.faulted && ioError(err) { // Close reports state that it could not make durable
 			n.check.Goal("a stop was not graceful on a failing disk")
 			n.m.CrashProcess()
 		}

@@ -33,11 +33,11 @@ type node struct {
 	engine  *engine.Engine // nil while the node is down or recovering
 	boots   int
 	stopped bool // set by run.script to keep the supervisor from restarting the node
-	// stopping: a graceful stop is in progress. failing: disk faults are being injected. troubled:
+	// stopping: a graceful stop is in progress. failing: disk faults are being injected. faulted:
 	// faults were injected since the last boot.
-	stopping, failing, troubled bool
-	killed                      bool // the last process ended in a process crash
-	garbage                     bool // a power loss left garbage in new sectors
+	stopping, failing, faulted bool
+	killed                     bool // the last process ended in a process crash
+	garbage                    bool // a power loss left garbage in new sectors
 	// the engine emits only the broker's coarse events, so only clients check it
 	blackBox bool
 	// a topic change failed in the metastore, which rejects further changes until a restart
@@ -77,7 +77,7 @@ func (n *node) newChecker() {
 	r := n.run
 	n.check = check.New(check.Config{
 		World: r.w, Machine: n.m, Interval: r.plan.Interval, Tick: r.plan.Tick, Starve: starve(r.plan.Policy), Files: files(r.plan), Messages: r.messages,
-		Excused: func(err error) bool { return n.troubled && ioError(err) },
+		Excused: func(err error) bool { return n.faulted && ioError(err) },
 	})
 	n.m.OnRemove = n.check.Unlinked
 	r.checkers = append(r.checkers, n.check)
@@ -147,18 +147,18 @@ func (n *node) boot() {
 	n.killed = false
 	n.abandonLocalAcks()
 	n.boots++
-	n.stopping, n.troubled, n.changeFailed = false, n.failing, false
+	n.stopping, n.faulted, n.changeFailed = false, n.failing, false
 	if n.run.plan.LookupErrors {
 		n.m.ClearFaults() // disarm the faults meant for the previous process
 	}
 	n.m.Mark(phaseRecovery)
 	n.proc = n.m.Boot(func(e *env.Env) {
 		eng, err := n.open(e)
-		if err != nil && n.troubled && ioError(err) {
+		if err != nil && n.faulted && ioError(err) {
 			n.check.Goal("a start was refused by a failing disk")
 			return
 		}
-		if n.conceded(err) {
+		if n.endedEarly(err) {
 			return
 		}
 		if err != nil {

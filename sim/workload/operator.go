@@ -48,7 +48,7 @@ func (h *topicHistories) check(node string) (unknown int, err error) {
 		case porcupine.Unknown:
 			unknown++
 		case porcupine.Illegal:
-			return unknown, model.Violate("INV-02", "%s: the life cycle of topic %s is not linearizable:\n%v", node, name, t)
+			return unknown, model.Violate("INV-02", "%s: the lifecycle of topic %s is not linearizable:\n%v", node, name, t)
 		}
 	}
 	return unknown, nil
@@ -61,7 +61,7 @@ func (n *node) operateLoop() {
 	o := &operator{node: n, id: r.nextID}
 	n.createTopics()
 	for !r.stopping {
-		r.nap(r.pause(r.plan.Churn))
+		r.sleep(r.pause(r.plan.Churn))
 		if r.stopping {
 			return
 		}
@@ -156,7 +156,7 @@ func (o *operator) purgeWhileOpening(topic int, filled bool) {
 		if filled {
 			n.backlog(r.plan.Topics[topic])
 		}
-		n.call("rush", time.Minute, func(eng *engine.Engine) { n.rush(eng, topic) })
+		n.call("burst", time.Minute, func(eng *engine.Engine) { n.burst(eng, topic) })
 		r.e.Sleep(pick(r.w, 0, r.w.Duration(0, time.Millisecond), r.w.Duration(0, 20*time.Millisecond)))
 		o.purge(r.plan.Topics[topic].Name)
 	}
@@ -327,7 +327,7 @@ func (n *node) failedChange(err error) change {
 	failed := errors.Is(err, metastore.ErrFailed)
 	n.changeFailed = latched || failed
 	switch {
-	case err == nil || !n.troubled || !ioError(err) && !errors.Is(err, engine.ErrNotPlaced):
+	case err == nil || !n.faulted || !ioError(err) && !errors.Is(err, engine.ErrNotPlaced):
 		return changeWent
 	// Concurrent changes get the same error, which does not say which of them was in progress.
 	case failed:

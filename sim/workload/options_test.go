@@ -14,7 +14,7 @@ import (
 func TestWorkloadSetsBrokerOptions(t *testing.T) {
 	drawn := engineOptions(t, ".")
 	broker := engineOptions(t, "../../cmd/narad/internal/daemon")
-	require.Contains(t, broker, "Coarse", "the options of the broker were not found")
+	require.Contains(t, broker, "Coarse", "the broker's options were not found")
 	// No effect in simulation, because the disk does not report free space.
 	delete(broker, "MinFreeBytes")
 	// Never true in simulation, because a call stalls for at most 3 s, which is below the timeout.

@@ -69,14 +69,14 @@ type plan struct {
 	Preallocate   bool   // preallocate WAL files
 	Writeback     int    // ppm of writes after which the kernel writes pages back
 	Evict         int    // ppm of reads before which the pages of the file are evicted
-	Flavour       string // the profile that adjusted the plan
-	Habits        habits
+	Variant       string // the profile that adjusted the plan
+	Clients       clientMix
 	Cluster       *clusterPlan // nil in single-node mode
 }
 
-// habits are the percentages with which clients misbehave in each way. All other messages are acked
+// clientMix holds the percentage of each kind of client misbehaviour. All other messages are acked
 // immediately.
-type habits struct {
+type clientMix struct {
 	Hold      int // collect a few and ack them in any order
 	Late      int // ack after the lease expired
 	Forget    int
@@ -93,8 +93,8 @@ type habits struct {
 
 // String implements fmt.Stringer.
 func (p plan) String() string {
-	return fmt.Sprintf("machines=%d disk=%d policy=%+v traffic=%v D=%v T=%v segment=%d wal=%d topics=%d producers=%d consumers=%d think=%v size=%d crashes=%d grid=%v flavour=%s wait=%v pause=%v parked=%d read errors=%d churn=%v idle=%v faults=%v files=%d lookup errors=%t retention=%v wall jumps=%t codec=%v/%v shared=%t cold=%v dispatch=%d cache=%d prealloc=%t writeback=%d evict=%d rot=%v kinds=%v aimed=%d starts=%t arm=%q garbage=%t lies=%d stuck=%v wide=%d gaps=%t linger=%q habits=%+v",
-		p.Machines, p.Personality, p.Policy, p.Traffic, p.Interval, p.Tick, p.Segment, p.WALSegment, len(p.Topics), p.Producers, p.Consumers, p.Think, p.Size, p.Crashes, p.Grid, p.Flavour, p.Wait, p.Pause, p.Parked, p.ReadErrors, p.Churn, p.IdleAfter, p.FaultGap, p.Files, p.LookupErrors, p.Retention, p.WallJumps, p.Codec, p.Level, p.SharedReads, p.ColdRetention, p.DispatchBytes, p.CacheBytes, p.Preallocate, p.Writeback, p.Evict, p.Rot, p.Faults, p.Aimed, p.FaultyStarts, p.Arm, p.Garbage, p.Lies, p.Stuck, p.Wide, p.Gaps, p.Policy.Linger, p.Habits) + p.Cluster.describe()
+	return fmt.Sprintf("machines=%d disk=%d policy=%+v traffic=%v D=%v T=%v segment=%d wal=%d topics=%d producers=%d consumers=%d think=%v size=%d crashes=%d grid=%v variant=%s wait=%v pause=%v parked=%d read errors=%d churn=%v idle=%v faults=%v files=%d lookup errors=%t retention=%v wall jumps=%t codec=%v/%v shared=%t cold=%v dispatch=%d cache=%d prealloc=%t writeback=%d evict=%d rot=%v kinds=%v aimed=%d starts=%t arm=%q garbage=%t lies=%d stuck=%v wide=%d gaps=%t linger=%q habits=%+v",
+		p.Machines, p.Personality, p.Policy, p.Traffic, p.Interval, p.Tick, p.Segment, p.WALSegment, len(p.Topics), p.Producers, p.Consumers, p.Think, p.Size, p.Crashes, p.Grid, p.Variant, p.Wait, p.Pause, p.Parked, p.ReadErrors, p.Churn, p.IdleAfter, p.FaultGap, p.Files, p.LookupErrors, p.Retention, p.WallJumps, p.Codec, p.Level, p.SharedReads, p.ColdRetention, p.DispatchBytes, p.CacheBytes, p.Preallocate, p.Writeback, p.Evict, p.Rot, p.Faults, p.Aimed, p.FaultyStarts, p.Arm, p.Garbage, p.Lies, p.Stuck, p.Wide, p.Gaps, p.Policy.Linger, p.Clients) + p.Cluster.describe()
 }
 
 // policyOf derives the scheduling policy directly from the seed, because it is needed before the
@@ -130,7 +130,7 @@ const pumpsPoint = "engine: scanned for a waiter, not answered"
 // writing its first window.
 const primedPoint = "committer: snapshot taken, not written"
 
-const asidePoint = "engine: directory set aside, consumer state not dropped"
+const quarantinePoint = "engine: directory quarantined, consumer state not dropped"
 
 // servedPoint is where a parked request has been served but has not read its result.
 const servedPoint = "engine: served, answer not taken"
@@ -154,7 +154,7 @@ var lifecyclePoints = []string{
 	"engine: consumer state read, lease table not stored",
 	"committer: snapshot taken, not written",
 	"engine: topic retired, directory in place",
-	asidePoint, asidePoint, asidePoint,
+	quarantinePoint, quarantinePoint, quarantinePoint,
 }
 
 // lingerAt are the points at which a run may hold tasks, to check that concurrent tasks do no harm.
@@ -200,7 +200,7 @@ func drawPlan(w *sim.World, policy sim.Policy) plan {
 		Pause:       100 * time.Millisecond,
 		Latency:     sim.DefaultLatency(),
 	}
-	p.Habits = habits{
+	p.Clients = clientMix{
 		Hold: w.Choose(60), Late: w.Choose(8), Forget: w.Choose(8), Nack: w.Choose(12), Extend: w.Choose(10),
 		Double: w.Choose(8), Forge: w.Choose(6), Pinned: pick(w, 0, 30, 60), Cancel: w.Choose(20), Impatient: w.Choose(6),
 		Batch: pick(w, 0, 0, 10, 40), Replay: pick(w, 0, 5, 20),
@@ -236,7 +236,7 @@ func calmPlan(traffic time.Duration) plan {
 		Topics: []engine.TopicSpec{{Name: "topic0", Partitions: 4, Visibility: 5 * time.Second}},
 		Wait:   4 * time.Second, Pause: 100 * time.Millisecond, Latency: sim.DefaultLatency(),
 		Producers: 2, Consumers: 3, Think: time.Second, Size: 200, Crashes: 20,
-		Habits: habits{Hold: 20, Late: 1, Forget: 2, Nack: 2, Extend: 2, Double: 2, Forge: 1, Cancel: 5, Impatient: 1},
+		Clients: clientMix{Hold: 20, Late: 1, Forget: 2, Nack: 2, Extend: 2, Double: 2, Forge: 1, Cancel: 5, Impatient: 1},
 	}
 }
 

@@ -8,7 +8,7 @@ func Points() []string { return slices.Concat(points, clusterPoints) }
 
 // clusterPoints are only reached by cluster runs.
 var clusterPoints = []string{
-	"consume: wait over, still in the lobby",
+	"consume: wait over, still registered",
 	"engine: partitions closed, directories not arranged",
 	"fanout: copied, cursor not moved",
 	"fanout: log found, not read",
@@ -23,11 +23,11 @@ var points = []string{
 	"committer: window written, not synced",
 	"engine: acked, not reported",
 	"engine: consumer state read, lease table not stored",
-	"engine: directory set aside, consumer state not dropped",
+	"engine: directory quarantined, consumer state not dropped",
 	"engine: found nothing, not parked",
 	"engine: idle partition closed, not forgotten",
 	"engine: log resolved, nothing reserved",
-	"engine: old directory set aside, new one not in place",
+	"engine: old directory quarantined, new one not in place",
 	"engine: reserved, not read",
 	"engine: scanned for a waiter, not answered",
 	"engine: served, answer not taken",

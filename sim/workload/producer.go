@@ -18,7 +18,7 @@ func (n *node) produceLoop() {
 		r.e.Sleep(r.pause(r.plan.Think))
 		spec := r.plan.Topics[r.w.Choose(len(r.plan.Topics))]
 		count := 1
-		if percent(r.w, r.plan.Habits.Batch) {
+		if percent(r.w, r.plan.Clients.Batch) {
 			count = r.batchOf(2 + r.w.Choose(15))
 		}
 		ids, messages := make([]int, count), make([]engine.Message, count)
@@ -51,7 +51,7 @@ func (n *node) produce(ids []int, messages []engine.Message) {
 		n := n.next()
 		checker := n.check
 		timeout := 20 * time.Second
-		if percent(r.w, r.plan.Habits.Impatient) {
+		if percent(r.w, r.plan.Clients.Impatient) {
 			timeout = r.duration(0, 5*time.Millisecond)
 		}
 		for i, id := range ids {
@@ -127,11 +127,11 @@ func (n *node) address(m engine.Message) check.Address {
 	a := check.Address{Key: m.Key, Partition: m.Partition.Index()}
 	for _, spec := range n.run.plan.Topics {
 		if spec.Name == m.Topic {
-			a.Fewest, a.Most = spec.Partitions, spec.Partitions
+			a.MinPartitions, a.MaxPartitions = spec.Partitions, spec.Partitions
 		}
 	}
-	if a.Most > 0 && n.run.plan.Churn > 0 {
-		a.Most += maxAddedPartitions
+	if a.MaxPartitions > 0 && n.run.plan.Churn > 0 {
+		a.MaxPartitions += maxAddedPartitions
 	}
 	return a
 }

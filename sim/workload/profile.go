@@ -56,17 +56,17 @@ func planFor(w *sim.World, seed uint64, policy sim.Policy, profile Profile) plan
 	roll := 0
 	if profile == NodeProfile {
 		if seed%wideSeeds == wideSeeds/2 {
-			p.Flavour = string(WideProfile)
+			p.Variant = string(WideProfile)
 			widen(w, &p, [...]int{wideTorn, wideTorn, wideFull}[seed/wideSeeds%3])
 			return p
 		}
 		switch {
 		case seed%faultSeeds == 4:
-			p.Flavour = string(DiskFaultProfile)
+			p.Variant = string(DiskFaultProfile)
 			anyFault(w, &p)
 			return p
 		case seed%lieSeeds == 7:
-			p.Flavour = string(LyingProfile)
+			p.Variant = string(LyingProfile)
 			lies(w, &p)
 			return p
 		}
@@ -79,7 +79,7 @@ func planFor(w *sim.World, seed uint64, policy sim.Policy, profile Profile) plan
 	for _, f := range profileSpecs {
 		if f.profile == profile || profile == NodeProfile && roll < f.share {
 			f.adjust(w, &p)
-			p.Flavour = string(f.profile)
+			p.Variant = string(f.profile)
 			break
 		}
 		roll -= f.share
@@ -89,7 +89,7 @@ func planFor(w *sim.World, seed uint64, policy sim.Policy, profile Profile) plan
 
 // cancelStorm makes most waits end early, at any instant, while few messages arrive.
 func cancelStorm(w *sim.World, p *plan) {
-	p.Habits.Cancel = 50 + w.Choose(50)
+	p.Clients.Cancel = 50 + w.Choose(50)
 	p.Consumers = 2 + w.Choose(8)
 	p.Wait = pick(w, 5*time.Millisecond, 50*time.Millisecond, 300*time.Millisecond, 2*time.Second)
 	p.Pause = pick(w, 2*time.Millisecond, 20*time.Millisecond)
@@ -100,7 +100,7 @@ func cancelStorm(w *sim.World, p *plan) {
 
 // pinnedMix mixes pinned and topic-wide consumers.
 func pinnedMix(w *sim.World, p *plan) {
-	p.Habits.Pinned = 40 + w.Choose(50)
+	p.Clients.Pinned = 40 + w.Choose(50)
 	p.Consumers = 5 + w.Choose(6)
 	p.Think = pick(w, 50*time.Millisecond, 200*time.Millisecond)
 	for i := range p.Topics {
@@ -113,15 +113,15 @@ func sparseStream(w *sim.World, p *plan) {
 	p.Producers = 1 + w.Choose(2)
 	p.Think = pick(w, 2*time.Second, 5*time.Second)
 	p.Wait = 10 * time.Second
-	p.Habits.Nack += 20
-	p.Habits.Forget += 10
+	p.Clients.Nack += 20
+	p.Clients.Forget += 10
 	p.Crashes = min(p.Crashes, 2)
 }
 
 // capPressure makes the caps so small that they withhold messages most of the time.
 func capPressure(w *sim.World, p *plan) {
-	p.Habits.Hold = 30 + w.Choose(40)
-	p.Habits.Late += 5
+	p.Clients.Hold = 30 + w.Choose(40)
+	p.Clients.Late += 5
 	p.Arm = primedPoint
 	p.Consumers = 3 + w.Choose(6)
 	for i := range p.Topics {
@@ -155,7 +155,7 @@ func bigMessages(w *sim.World, p *plan) {
 	p.Topics = p.Topics[:1]
 	p.Topics[0].Partitions = 1
 	p.Topics[0].MaxInFlight, p.Topics[0].MaxAckedAhead = 1024, 1024
-	p.Habits.Batch = 80
+	p.Clients.Batch = 80
 	p.Segment, p.WALSegment = 64<<20, 64<<20
 }
 
@@ -180,8 +180,8 @@ func parkedDuringChurn(w *sim.World, p *plan) {
 	p.Consumers, p.Producers = 4+w.Choose(4), 1
 	p.Think, p.Pause, p.Wait = pick(w, 500*time.Millisecond, 2*time.Second), 20*time.Millisecond, 10*time.Second
 	p.Crashes = min(p.Crashes, 3)
-	p.Habits.Pinned = pick(w, 0, 30, 60)
-	p.Habits.Hold, p.Habits.Late = 0, 0
+	p.Clients.Pinned = pick(w, 0, 30, 60)
+	p.Clients.Hold, p.Clients.Late = 0, 0
 	p.Policy.Linger = pick(w, "", pumpsPoint, arrivalPoint, "engine: topic retired, directory in place", "engine: acked, not reported", "engine: acked, not reported")
 	p.Policy.LingerFor = pick(w, 8*time.Millisecond, 60*time.Millisecond)
 }
@@ -194,9 +194,9 @@ func idlers(w *sim.World, p *plan) {
 	p.Consumers, p.Producers = 1+w.Choose(2), 1
 	p.Think, p.Pause, p.Wait = pick(w, 500*time.Millisecond, 2*time.Second), 6*time.Second, 50*time.Millisecond
 	p.Crashes = 2 + w.Choose(6)
-	p.Habits.Forget, p.Habits.Late, p.Habits.Extend = 0, 0, 0 // a lease keeps its partition open
-	if w.Choose(3) == 0 {                                     // a third of the runs test that
-		p.Habits.Forget, p.Habits.Extend = 10, 50
+	p.Clients.Forget, p.Clients.Late, p.Clients.Extend = 0, 0, 0 // a lease keeps its partition open
+	if w.Choose(3) == 0 {                                        // a third of the runs test that
+		p.Clients.Forget, p.Clients.Extend = 10, 50
 		for i := range p.Topics {
 			p.Topics[i].Visibility = 5 * time.Second
 		}
@@ -211,7 +211,7 @@ func lingerAtLifecycle(w *sim.World, p *plan) {
 	if w.Choose(4) > 0 {
 		p.Policy.Linger = lifecyclePoints[w.Choose(len(lifecyclePoints))]
 		p.Policy.LingerFor = pick(w, 8*time.Millisecond, 60*time.Millisecond, 400*time.Millisecond)
-		if p.Policy.Linger == asidePoint {
+		if p.Policy.Linger == quarantinePoint {
 			// A tick must happen while the task is held.
 			p.Policy.LingerFor, p.Interval = 400*time.Millisecond, 100*time.Millisecond
 		}
@@ -233,7 +233,7 @@ func lockstep(w *sim.World, p *plan) {
 	p.Crashes = min(p.Crashes, 3)
 	p.Topics = p.Topics[:1]
 	p.Topics[0].Visibility = pick(w, 5*time.Millisecond, 50*time.Millisecond, time.Second)
-	p.Habits.Cancel = pick(w, 0, 20, 60)
+	p.Clients.Cancel = pick(w, 0, 20, 60)
 	if p.Policy.Linger == servedPoint { // leases that expire while the task is held there
 		p.Topics[0].Visibility, p.Wait = 5*time.Millisecond, pick(w, 40*time.Millisecond, 2*time.Second)
 	}
@@ -248,7 +248,7 @@ func twoWaiters(w *sim.World, p *plan) {
 	p.Consumers, p.Producers = 2, 1
 	p.Wait, p.Pause, p.Think = 40*time.Millisecond, 50*time.Millisecond, 40*time.Millisecond
 	p.Traffic, p.Crashes = 20*time.Second, 1
-	p.Habits.Pinned, p.Habits.Batch = 0, 0
+	p.Clients.Pinned, p.Clients.Batch = 0, 0
 	p.Topics[0].Partitions = 1 + w.Choose(2)
 	p.Topics[0].Visibility = time.Second
 

@@ -44,7 +44,7 @@ func TestProfiles(t *testing.T) {
 			if !testsize.AtLeast(testsize.Long) {
 				return // too few seeds to reach every goal
 			}
-			require.Positive(t, s.Total.Quiets, "no node was ever quiescent")
+			require.Positive(t, s.Total.QuiescenceChecks, "no node was ever quiescent")
 			for _, goal := range reaches[f.profile] {
 				require.Positive(t, s.Total.Goals[goal], "%s was never reached", goal)
 			}

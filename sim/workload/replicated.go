@@ -21,7 +21,7 @@ func replicated(w *sim.World, p *plan) {
 
 // metastore returns the store for the engine's topics, or nil if the engine uses its own.
 func (n *node) metastore(e *env.Env) metastore.Store {
-	if n.run.plan.Flavour != string(ReplicatedProfile) {
+	if n.run.plan.Variant != string(ReplicatedProfile) {
 		return nil
 	}
 	if n.quorum == nil {

@@ -24,8 +24,8 @@ func shortRetention(w *sim.World, p *plan) {
 	p.Size = pick(w, 50, 3000)
 	p.IdleAfter = pick(w, 0, 10*time.Second, 10*time.Minute)
 	p.WallJumps = w.Choose(3) == 0
-	p.Habits.Replay = 20
-	p.Habits.Late = 0
+	p.Clients.Replay = 20
+	p.Clients.Late = 0
 	for i := range p.Topics {
 		p.Topics[i].RetentionMs = time.Hour.Milliseconds()
 		p.Topics[i].Visibility = pick(w, 5*time.Second, 2*time.Minute, 80*time.Minute)
@@ -51,7 +51,7 @@ func retentionGap(w *sim.World, p *plan) {
 		p.Topics = append(p.Topics, p.Topics[0])
 		p.Topics[len(p.Topics)-1].Name = fmt.Sprintf("topic%d", len(p.Topics)-1)
 	}
-	p.Habits.Replay, p.Habits.Late = 20, 0
+	p.Clients.Replay, p.Clients.Late = 20, 0
 	for i := range p.Topics {
 		p.Topics[i].RetentionMs = time.Hour.Milliseconds()
 		p.Topics[i].Partitions = 1 + w.Choose(2)
@@ -66,9 +66,9 @@ func (n *node) gapLoop() {
 	r := n.run
 	o := &operator{node: n}
 	n.createTopics()
-	r.nap(2 * r.plan.Retention) // by then some messages of every backlog are removed
+	r.sleep(2 * r.plan.Retention) // by then some messages of every backlog are removed
 	for !r.stopping {
-		r.nap(r.pause(12 * time.Minute))
+		r.sleep(r.pause(12 * time.Minute))
 		if r.stopping {
 			return
 		}
@@ -76,7 +76,7 @@ func (n *node) gapLoop() {
 		spec := r.plan.Topics[topic]
 		n.backlog(spec)
 		if r.w.Choose(3) > 0 {
-			n.call("rush", time.Minute, func(eng *engine.Engine) { n.rush(eng, topic) })
+			n.call("burst", time.Minute, func(eng *engine.Engine) { n.burst(eng, topic) })
 		}
 		if r.w.Choose(4) > 0 {
 			r.clients.Go(n.name+" purger", func() { o.purge(spec.Name) })
@@ -84,7 +84,7 @@ func (n *node) gapLoop() {
 		}
 		for range 6 { // these consumers race with the new incarnation
 			r.e.Sleep(r.duration(0, 60*time.Millisecond))
-			n.call("rush", time.Minute, func(eng *engine.Engine) { n.rush(eng, topic) })
+			n.call("burst", time.Minute, func(eng *engine.Engine) { n.burst(eng, topic) })
 		}
 	}
 }
@@ -102,22 +102,22 @@ func (n *node) backlog(spec engine.TopicSpec) {
 	n.run.e.Sleep(100 * time.Millisecond)
 }
 
-// rushLoop starts several consumers at the same instant, so that they race at a retention gap.
-func (n *node) rushLoop() {
+// burstLoop starts several consumers at the same instant, so that they race at a retention gap.
+func (n *node) burstLoop() {
 	r := n.run
 	n.createTopics()
 	for !r.stopping {
-		r.nap(r.pause(r.plan.Retention * 4 / 3))
-		n.call("rush", time.Minute, func(eng *engine.Engine) { n.rush(eng, r.w.Choose(len(r.plan.Topics))) })
+		r.sleep(r.pause(r.plan.Retention * 4 / 3))
+		n.call("burst", time.Minute, func(eng *engine.Engine) { n.burst(eng, r.w.Choose(len(r.plan.Topics))) })
 	}
 }
 
-func (n *node) rush(eng *engine.Engine, topic int) {
+func (n *node) burst(eng *engine.Engine, topic int) {
 	r := n.run
 	c := n.newConsumer(topic)
 	c.partition = int32(r.w.Choose(c.spec.Partitions))
 	for range 2 + r.w.Choose(4) {
-		n.proc.Env().Go("rush", func() {
+		n.proc.Env().Go("burst", func() {
 			q := c.newCall(0)
 			q.ask(eng)
 			for _, h := range c.accept(q) {
@@ -131,7 +131,7 @@ func (n *node) rush(eng *engine.Engine, topic int) {
 func (n *node) clockLoop() {
 	r := n.run
 	for !r.stopping {
-		r.nap(r.pause(90 * time.Minute))
+		r.sleep(r.pause(90 * time.Minute))
 		if r.stopping {
 			return
 		}
@@ -153,7 +153,7 @@ func (n *node) watchAges() {
 func (n *node) watchIdle() {
 	for !n.run.stopping {
 		n.run.e.Sleep(20 * time.Second)
-		if n.engine != nil && n.calls == 0 && !n.troubled {
+		if n.engine != nil && n.calls == 0 && !n.faulted {
 			n.check.Idle(n.calledAt, n.run.plan.IdleAfter)
 		}
 	}
@@ -164,7 +164,7 @@ func (n *node) readLoop() {
 	r := n.run
 	n.createTopics()
 	for !r.stopping {
-		r.nap(r.pause(20 * time.Minute))
+		r.sleep(r.pause(20 * time.Minute))
 		if !r.stopping {
 			n.newConsumer(r.w.Choose(len(r.plan.Topics))).replayAtTheEnds()
 		}
@@ -180,7 +180,7 @@ func (n *node) tuneLoop() {
 	n.createTopics()
 	o := &operator{node: n}
 	for range 2 {
-		r.nap(r.pause(r.plan.Retention * 3 / 2))
+		r.sleep(r.pause(r.plan.Retention * 3 / 2))
 		if r.stopping {
 			return
 		}
@@ -197,8 +197,8 @@ func (p *plan) every(d time.Duration) time.Duration {
 	return d
 }
 
-// nap sleeps until d has passed or the traffic ends.
-func (r *run) nap(d time.Duration) {
+// sleep blocks until d has passed or the traffic ends.
+func (r *run) sleep(d time.Duration) {
 	for end := r.e.Now().Add(d); r.e.Now() < end && !r.stopping; {
 		r.e.Sleep(min(end.Sub(r.e.Now()), time.Minute))
 	}

@@ -24,16 +24,16 @@ func rot(w *sim.World, p *plan) {
 	p.Consumers = 1 + w.Choose(3)
 	p.Pause = pick(w, 100*time.Millisecond, 2*time.Second) // messages must stay stored for a while
 	p.Traffic = min(p.Traffic, 15*time.Second)
-	p.Habits.Replay = 20
+	p.Clients.Replay = 20
 	p.Size = min(p.Size, 3000)
 	p.IdleAfter = pick(w, 0, time.Second)
 	switch w.Choose(6) {
 	// bursts of messages, and a consumer that forgets some of them and stays away until its
 	// partition is closed
 	case 0:
-		p.Rot, p.Think, p.Habits.Batch = 300*time.Millisecond, 3*time.Second, 60
+		p.Rot, p.Think, p.Clients.Batch = 300*time.Millisecond, 3*time.Second, 60
 		p.Producers, p.Consumers, p.Pause = 1, 1, 6*time.Second
-		p.Habits.Forget, p.Habits.Late = 25, 0
+		p.Clients.Forget, p.Clients.Late = 25, 0
 		p.IdleAfter = time.Second
 		for i := range p.Topics {
 			p.Topics[i].Visibility = 500 * time.Millisecond
@@ -41,7 +41,7 @@ func rot(w *sim.World, p *plan) {
 	case 1: // a corrupt message blocks others that consumers are waiting for
 		p.Consumers, p.Wait, p.Pause = 5, 4*time.Second, 20*time.Millisecond
 		p.Policy.Linger, p.Policy.LingerFor = "engine: reserved, not read", 60*time.Millisecond
-		p.Habits.Hold, p.Habits.Late = 0, 0
+		p.Clients.Hold, p.Clients.Late = 0, 0
 		for i := range p.Topics {
 			p.Topics[i].Partitions, p.Topics[i].MaxInFlight, p.Topics[i].MaxAckedAhead = 1, 2+w.Choose(3), 1
 		}

@@ -88,14 +88,14 @@ type Result struct {
 	Causes      map[string]int // redeliveries by their cause
 
 	Tried, Accepted, Acked, Delivered int
-	Leases, Commits, Quiets           int
+	Leases, Commits, QuiescenceChecks int
 	GracefulStops                     int
 	Corrupt                           int // records skipped as corrupt
 	RecoveryCrashes                   int
 	Histories, UnknownHistories       int
 
 	// the run ended early because its disk violated an assumption of the delivery contract
-	Conceded bool
+	EndedEarly bool
 }
 
 // run is the state of one simulation.
@@ -184,7 +184,7 @@ func (r *run) drive() error {
 	if r.plan.Cluster != nil {
 		return r.driveCluster()
 	}
-	r.w.Go("story", r.script)
+	r.w.Go("script", r.script)
 	if err := r.w.Run(r.watch.limit(r.plan.Traffic + 3*r.plan.Retention + 2*r.drainLimit(maxMessages) + scenarioTime)); err != nil || r.over {
 		return err
 	}
@@ -249,7 +249,7 @@ func (r *run) script() {
 			r.clients.Go(n.name+" returner", n.returnLoop)
 		}
 		if r.plan.Retention > 0 {
-			r.clients.Go(n.name+" rush", n.rushLoop)
+			r.clients.Go(n.name+" burst", n.burstLoop)
 			r.clients.Go(n.name+" ages", n.watchAges)
 			r.clients.Go(n.name+" tuner", n.tuneLoop)
 			r.clients.Go(n.name+" reader", n.readLoop)
@@ -299,7 +299,7 @@ func (r *run) result(o Options, err error) Result {
 	res := Result{
 		Seed: o.Seed, Err: err, Plan: r.plan.String(), Hash: r.w.Hash(), Choices: r.w.Choices(),
 		Simulated: r.w.Now().Sub(0), Stats: r.w.Stats(), Goals: map[string]int{}, Causes: map[string]int{},
-		GracefulStops: r.stops, Conceded: r.over,
+		GracefulStops: r.stops, EndedEarly: r.over,
 	}
 	res.Tried, res.Accepted, res.Acked, res.Delivered = r.messages.Counts()
 	res.RecoveryCrashes = res.Stats.CrashPhases[phaseRecovery]
@@ -307,7 +307,7 @@ func (r *run) result(o Options, err error) Result {
 	for _, n := range r.checkers {
 		res.Leases += n.Leases
 		res.Commits += n.Commits
-		res.Quiets += n.Quiets
+		res.QuiescenceChecks += n.QuiescenceChecks
 		res.Corrupt += n.Corrupt
 		for g, c := range n.Goals { // order-free: sums
 			res.Goals[g] += c

@@ -64,7 +64,7 @@ type stage struct {
 func (n *node) playScenario() {
 	r := n.run
 	roll := r.w.Choose(len(scenarios) * 100 / scenarioPercent)
-	if roll == 0 || roll > len(scenarios) || r.plan.Lies > 0 || r.plan.Garbage || r.plan.Flavour == string(ReplicatedProfile) {
+	if roll == 0 || roll > len(scenarios) || r.plan.Lies > 0 || r.plan.Garbage || r.plan.Variant == string(ReplicatedProfile) {
 		return
 	}
 	if !r.mayPlay() {
@@ -72,7 +72,7 @@ func (n *node) playScenario() {
 	}
 	sc := scenarios[roll-1]
 	s := &stage{r, n, engine.TopicSpec{Name: "scene", Partitions: sc.partitions, Visibility: sc.visibility}}
-	n.check.Goal("scene: " + sc.name)
+	n.check.Goal("scenario: " + sc.name)
 	if r.w.Logging() {
 		r.w.Logf("scenario: %s", sc.name)
 	}
@@ -266,7 +266,7 @@ func (s *stage) isOpen(partition int) (open bool) {
 
 // fails makes the disk fail until the scenario ends.
 func (s *stage) fails(plan sim.FaultPlan) {
-	s.node.troubled = true
+	s.node.faulted = true
 	s.node.m.SetFaults(plan)
 }
 

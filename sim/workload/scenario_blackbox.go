@@ -85,7 +85,7 @@ func (c *blackBox) raceArrivals() {
 	r.linger(pick(r.w, pumpsPoint, pumpsPoint, arrivalPoint, "engine: waiter popped, not served", servedPoint), 60*time.Millisecond)
 	all := r.e.NewGroup()
 	for range 1 + r.w.Choose(2) {
-		all.Go("customer", func() {
+		all.Go("consumer", func() {
 			r.e.Sleep(r.w.Duration(0, 5*time.Millisecond))
 			c.visit(pick(r.w, engine.AnyPartition, engine.AnyPartition, int32(r.w.Choose(c.spec.Partitions))), pick(r.w, 15*time.Second, 15*time.Second, 40*time.Millisecond))
 		})
@@ -105,7 +105,7 @@ func (c *blackBox) raceLeave() {
 	c.finish()
 	r.linger(pumpsPoint, 400*time.Millisecond)
 	stays := r.e.NewGroup()
-	stays.Go("customer", func() { c.visit(engine.AnyPartition, 15*time.Second) })
+	stays.Go("consumer", func() { c.visit(engine.AnyPartition, 15*time.Second) })
 	r.e.Sleep(500 * time.Millisecond)
 	c.visit(engine.AnyPartition, r.w.Duration(time.Millisecond, 40*time.Millisecond))
 	c.send()
@@ -120,7 +120,7 @@ func (c *blackBox) redeliver() {
 	c.send()
 	got := c.ask(engine.AnyPartition, 15*time.Second, 0)
 	waits := r.e.NewGroup()
-	waits.Go("customer", func() { c.visit(engine.AnyPartition, 15*time.Second) })
+	waits.Go("consumer", func() { c.visit(engine.AnyPartition, 15*time.Second) })
 	r.e.Sleep(500 * time.Millisecond)
 	if r.w.Choose(2) == 0 {
 		for _, d := range got {
@@ -135,7 +135,7 @@ func (c *blackBox) send() {
 	r := c.run
 	id, payload := c.messages.New(c.node.name, c.spec.Name, r.w.Choose(300))
 	m := engine.Message{Topic: c.spec.Name, Partition: engine.Pin(int32(r.w.Choose(c.spec.Partitions))), Payload: payload}
-	c.messages.Addressed(id, check.Address{Partition: m.Partition.Index(), Most: c.spec.Partitions})
+	c.messages.Addressed(id, check.Address{Partition: m.Partition.Index(), MaxPartitions: c.spec.Partitions})
 	c.messages.Attempted(id)
 	c.available = append(c.available, availability{never, m.Partition.Index()})
 	var err error
@@ -225,11 +225,11 @@ func (c *blackBox) got(q *consumeCall, d *engine.Delivery) {
 		at = &copySeen{message: id}
 		c.copies[position{d.Partition, d.Offset}] = at
 	}
-	lasts := c.spec.Visibility - c.spec.Visibility/1000 // allows for clock drift
+	duration := c.spec.Visibility - c.spec.Visibility/1000 // allows for clock drift
 	switch now := c.run.e.Now(); {
 	case at.acked:
 		c.run.fail("INV-15", "%s: offset %d of partition %d was redelivered after its ack, without a crash", c.node.name, d.Offset, d.Partition)
-	case at.held && now < at.asked.Add(lasts):
+	case at.held && now < at.asked.Add(duration):
 		c.run.fail("INV-05", "%s: offset %d of partition %d was delivered twice within one lease", c.node.name, d.Offset, d.Partition)
 	}
 	at.asked, at.held = q.asked, true

@@ -144,7 +144,7 @@ func stopWithAFault(s *stage) {
 			s.node.m.CrashProcess()
 			s.boot()
 		}
-		s.node.troubled = true
+		s.node.faulted = true
 		way := pick(s.run.w, sim.FailEIO, sim.SyncLost, sim.SyncVisible)
 		s.node.m.AimFault(way, pick(s.run.w, sim.OpSync, sim.OpSync, sim.OpAny), isConsumerState)
 		s.restart(func() { s.node.m.ClearFaults() })
@@ -177,7 +177,7 @@ func stateMeetsEnd(s *stage) {
 		}
 	}
 	identity := s.node.check.Identity(s.key(0))
-	s.node.check.Meddled(s.key(0))
+	s.node.check.Tampered(s.key(0))
 	s.restart(func() {
 		s.byHand(s.dir(0), func(d vfs.Dir) error { return committer.Reseed(d, identity, state) })
 	})
@@ -208,7 +208,7 @@ func failsForAWhile(s *stage) {
 	o := &operator{node: n}
 	purged := r.e.NewGroup()
 	if r.w.Choose(3) > 0 { // the faults begin at a step of the purge
-		n.troubled = true
+		n.faulted = true
 		op, steps := sim.OpAny, r.w.Choose(12)
 		if r.w.Choose(2) == 0 { // the rename of the old directory, or of the new one
 			op, steps = sim.OpRename, r.w.Choose(2)

@@ -144,7 +144,7 @@ func lostWrite(s *stage) {
 	s.stored(0, 1)
 	s.ack(s.must("INV-02", 0))
 	dir := s.dir(0)
-	s.node.troubled = true
+	s.node.faulted = true
 	s.node.m.SetEvict(1_000_000)
 	s.node.m.AimFault(sim.LostWrite, sim.OpWrite, func(path string) bool { return strings.HasPrefix(path, dir) && isPartitionLog(path) })
 	s.put(0)
@@ -159,7 +159,7 @@ func cutWhileStopped(s *stage) {
 		s.put(0)
 		s.stored(0, i+1)
 	}
-	s.node.check.Meddled(s.key(0))
+	s.node.check.Tampered(s.key(0))
 	s.restart(func() {
 		s.byHand(s.dir(0), func(d vfs.Dir) error {
 			if err := d.Remove(segment.BoundsFile); err != nil {
@@ -168,7 +168,7 @@ func cutWhileStopped(s *stage) {
 			return cutLast(s, d)
 		})
 	})
-	s.node.troubled = true
+	s.node.faulted = true
 	h, err := s.take(0, 0)
 	var corrupt *engine.CorruptError
 	if !errors.As(err, &corrupt) {

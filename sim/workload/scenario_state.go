@@ -24,7 +24,7 @@ func stateBeyondLog(s *stage) {
 		s.ack(s.must("INV-02", 0))
 	}
 	beyond := int64(2 + s.run.w.Choose(100))
-	s.node.check.Meddled(s.key(0))
+	s.node.check.Tampered(s.key(0))
 	s.restart(func() { s.setOffset(0, binary.BigEndian.AppendUint64(nil, uint64(beyond))) })
 	s.put(0)
 	s.ack(s.must("AVL-16", 0))
@@ -84,7 +84,7 @@ func directoryReplaced(s *stage) {
 func (s *stage) moveAway() held {
 	s.put(0)
 	h := s.must("INV-02", 0)
-	s.node.check.Meddled(s.key(0))
+	s.node.check.Tampered(s.key(0))
 	s.byHand("data", func(d vfs.Dir) error { return d.Rename("topics/"+s.spec.Name+"/p00000", "moved-away") })
 	return h
 }
@@ -120,7 +120,7 @@ func fileReplaced(s *stage) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return
 	}
-	s.node.check.Meddled(s.key(0))
+	s.node.check.Tampered(s.key(0))
 	s.byHand(s.dir(0), func(d vfs.Dir) error { return vfs.ReplaceFile(d, committer.AheadFile, before) })
 	s.ack(second)
 	s.run.e.Sleep(s.wait())

@@ -12,36 +12,36 @@ import (
 	"narad/sim/model"
 )
 
-// handle processes a message according to a randomly chosen habit.
+// handle processes a message according to a behaviour drawn from the client mix.
 func (c *consumer) handle(h held) {
 	r := c.node.run
-	habit := r.plan.Habits
+	mix := r.plan.Clients
 	roll := r.w.Choose(100)
 	under := func(share int) bool {
 		roll -= share
 		return roll < 0
 	}
 	switch {
-	case under(habit.Hold):
+	case under(mix.Hold):
 		c.held = append(c.held, h)
 		if len(c.held) > 1+r.w.Choose(12) {
 			c.ackHeld()
 		}
-	case under(habit.Late):
+	case under(mix.Late):
 		r.e.Sleep(c.spec.Visibility + r.duration(0, 2*time.Second))
 		c.ack(h)
-	case under(habit.Forget):
-	case under(habit.Nack):
+	case under(mix.Forget):
+	case under(mix.Nack):
 		c.settle(h, model.OpNack, queue.Nack)
-	case under(habit.Extend):
+	case under(mix.Extend):
 		r.e.Sleep(r.duration(0, c.spec.Visibility))
 		c.settle(h, model.OpExtend, queue.Extend)
 		r.e.Sleep(r.duration(0, c.spec.Visibility))
 		c.ack(h)
-	case under(habit.Double):
+	case under(mix.Double):
 		c.ack(h)
 		c.ack(h)
-	case under(habit.Forge):
+	case under(mix.Forge):
 		forged := h
 		forged.handle.Nonce = base.Nonce(1 + int64(r.w.Choose(1<<30)))
 		c.settle(forged, model.OpAck, queue.Ack)
@@ -60,7 +60,7 @@ func (c *consumer) ackHeld() {
 	}
 	hs := c.held
 	c.held = nil
-	if len(hs) > 1 && percent(r.w, r.plan.Habits.Batch) {
+	if len(hs) > 1 && percent(r.w, r.plan.Clients.Batch) {
 		switch r.w.Choose(8) {
 		case 7:
 			c.settleBatch(hs, model.OpNack, engine.OpNack)
@@ -144,7 +144,7 @@ func (c *consumer) settled(h held, op model.CopyOp, got callOutcome, err error, 
 		if out = model.Unknown; isUnavailable(err) {
 			return // a history that needs this operation is illegal (INV-27)
 		}
-	case err != nil && n.troubled && ioError(err): // the partition could not be opened
+	case err != nil && n.faulted && ioError(err): // the partition could not be opened
 		out = model.Unknown
 	case err != nil:
 		r.fail("API-04", "%s: settle returned %v", n.name, err)

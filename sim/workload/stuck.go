@@ -46,7 +46,7 @@ func (n *node) stuckLoop() {
 		if r.w.Choose(2) == 0 {
 			dir = fmt.Sprintf("data/topics/%s/p", spec.Name)
 		}
-		n.troubled, n.failing = true, true
+		n.faulted, n.failing = true, true
 		n.m.SetFaults(failEverything(dir, r.w.Choose(2) == 0))
 		for end := r.e.Now().Add(r.duration(3*time.Second, r.plan.Stuck)); r.e.Now() < end && !r.stopping; {
 			r.e.Sleep(100 * time.Millisecond)
@@ -63,7 +63,7 @@ func (n *node) recovers() {
 	boot := n.boots
 	n.run.e.Sleep(4 * time.Second)
 	if n.boots == boot {
-		n.troubled = false
+		n.faulted = false
 	}
 }
 
@@ -105,7 +105,7 @@ func stuckPartition(s *stage) {
 	r.e.Sleep(6 * time.Second)
 	for range 2 {
 		if s.maybeRestart() {
-			n.check.Goal("a graceful stop with a parked log")
+			n.check.Goal("a graceful stop with a spill log")
 		}
 		s.put(0)
 	}

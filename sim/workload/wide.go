@@ -22,7 +22,7 @@ const (
 func widen(w *sim.World, p *plan, messages int) {
 	p.Wide = messages
 	p.Producers, p.Consumers = 0, 0
-	p.Habits = habits{}
+	p.Clients = clientMix{}
 	p.Traffic = 25 * time.Second
 	p.Interval = 3 * time.Second
 	p.Crashes = 1

@@ -14,7 +14,7 @@ import (
 func TestNodeProfile(t *testing.T) {
 	s := Campaign{First: 1, Seeds: testsize.Pick(3, 11, 60)}.Run(func(r Result) {
 		require.NoError(t, r.Err, "seed %d", r.Seed)
-		require.True(t, r.Conceded || r.Stats.ProcessCrashes > 0, "seed %d has no process crash", r.Seed)
+		require.True(t, r.EndedEarly || r.Stats.ProcessCrashes > 0, "seed %d has no process crash", r.Seed)
 	})
 	x := s.Total
 	require.Zero(t, s.WithoutProcessCrash)

@@ -14,17 +14,17 @@ import (
 // Each broken disk misbehaves in one way. The driver must catch them all, and find no difference
 // between two correct disks.
 func TestDifferentialNotices(t *testing.T) {
-	for name, spoil := range map[string]func(d vfs.Dir) vfs.Dir{
+	for name, corrupt := range map[string]func(d vfs.Dir) vfs.Dir{
 		"a rename that refuses to replace": func(d vfs.Dir) vfs.Dir { return shyRename{d} },
 		"a rename that copies":             func(d vfs.Dir) vfs.Dir { return copyingRename{d} },
-		"a truncate that keeps the bytes":  func(d vfs.Dir) vfs.Dir { return spoiltFiles{d, func(f vfs.File) vfs.File { return lazyTruncate{f} }} },
-		"a write that loses its last byte": func(d vfs.Dir) vfs.Dir { return spoiltFiles{d, func(f vfs.File) vfs.File { return shortWrite{f} }} },
-		"a lock that excludes nobody":      func(d vfs.Dir) vfs.Dir { return blindLock{d} },
+		"a truncate that keeps the bytes":  func(d vfs.Dir) vfs.Dir { return brokenFiles{d, func(f vfs.File) vfs.File { return lazyTruncate{f} }} },
+		"a write that loses its last byte": func(d vfs.Dir) vfs.Dir { return brokenFiles{d, func(f vfs.File) vfs.File { return shortWrite{f} }} },
+		"a lock that is not exclusive":     func(d vfs.Dir) vfs.Dir { return blindLock{d} },
 	} {
 		t.Run(name, func(t *testing.T) {
 			noticed := false
 			for seed := uint64(0); seed < 20 && !noticed; seed++ {
-				noticed = compare(spoil(osDir(t)), osDir(t), 300, seed) != nil
+				noticed = compare(corrupt(osDir(t)), osDir(t), 300, seed) != nil
 			}
 			require.True(t, noticed)
 		})
@@ -76,17 +76,17 @@ func (d copyingRename) Rename(source, target string) error {
 	return err
 }
 
-type spoiltFiles struct {
+type brokenFiles struct {
 	vfs.Dir
-	spoil func(f vfs.File) vfs.File
+	corrupt func(f vfs.File) vfs.File
 }
 
-func (d spoiltFiles) Create(name string) (vfs.File, error) {
+func (d brokenFiles) Create(name string) (vfs.File, error) {
 	f, err := d.Dir.Create(name)
 	if err != nil {
 		return nil, err
 	}
-	return d.spoil(f), nil
+	return d.corrupt(f), nil
 }
 
 type lazyTruncate struct{ vfs.File }

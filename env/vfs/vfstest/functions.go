@@ -40,7 +40,7 @@ var functions = []test{
 			require.Equal(t, []string{"f"}, listNames(t, d), "nothing else is left behind")
 		}
 	}},
-	{"ReplaceFile/over what a crash left", func(t *testing.T, d vfs.Dir) {
+	{"ReplaceFile/over a crash leftover", func(t *testing.T, d vfs.Dir) {
 		put(t, d, "f", "old")
 		put(t, d, "f.tmp", strings.Repeat("left", 1000))
 		require.NoError(t, vfs.ReplaceFile(d, "f", []byte("new")))

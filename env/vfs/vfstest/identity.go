@@ -9,7 +9,7 @@ import (
 )
 
 var identity = []test{
-	{"ID/a file has one across handles and names", func(t *testing.T, d vfs.Dir) {
+	{"ID/stable for a file across handles and names", func(t *testing.T, d vfs.Dir) {
 		mkdir(t, d, "a")
 		f := create(t, d, "a/f", "x")
 		require.NotZero(t, f.ID())
@@ -20,7 +20,7 @@ var identity = []test{
 		require.Equal(t, f.ID(), stat(t, d, "g").ID)
 		require.Equal(t, f.ID(), open(t, d, "g").ID())
 	}},
-	{"ID/a directory has one across handles and names", func(t *testing.T, d vfs.Dir) {
+	{"ID/stable for a directory across handles and names", func(t *testing.T, d vfs.Dir) {
 		mkdir(t, d, "a", "b")
 		a := openDir(t, d, "a")
 		require.NotZero(t, a.ID())
@@ -58,7 +58,7 @@ var identity = []test{
 		require.NotEqual(t, old.ID(), recreated.ID())
 		require.NotEqual(t, old.ID(), stat(t, d, "f").ID)
 	}},
-	{"ID/differs for a recreated file when nobody holds the old one", func(t *testing.T, d vfs.Dir) {
+	{"ID/differs for a recreated file after the old one is closed", func(t *testing.T, d vfs.Dir) {
 		seen := map[vfs.ID]bool{}
 		for range 50 {
 			put(t, d, "f", "x")

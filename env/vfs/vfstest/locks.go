@@ -24,7 +24,7 @@ var locks = []test{
 		require.NoError(t, held.Close())
 		lock(t, d, "a/lock")
 	}},
-	{"Lock/creates its file and keeps what is in it", func(t *testing.T, d vfs.Dir) {
+	{"Lock/creates its file and preserves its contents", func(t *testing.T, d vfs.Dir) {
 		held := lock(t, d, "new")
 		require.Equal(t, []string{"new"}, listNames(t, d))
 		require.NoError(t, held.Close())

@@ -56,7 +56,7 @@ var moves = []test{
 		require.NoError(t, openDir(t, d, "a").Sync())
 		require.NoError(t, openDir(t, d, "b").Sync())
 	}},
-	{"Rename/a directory with what is in it", func(t *testing.T, d vfs.Dir) {
+	{"Rename/a directory with its contents", func(t *testing.T, d vfs.Dir) {
 		mkdir(t, d, "a", "a/b", "c")
 		put(t, d, "a/b/f", "x")
 		require.NoError(t, d.Rename("a", "c/d"))
@@ -72,7 +72,7 @@ var moves = []test{
 		require.Equal(t, "x", get(t, d, "b/f"))
 		require.Equal(t, id, stat(t, d, "b").ID)
 	}},
-	{"Rename/a directory over one that is not empty", func(t *testing.T, d vfs.Dir) {
+	{"Rename/a directory over a non-empty one", func(t *testing.T, d vfs.Dir) {
 		mkdir(t, d, "a", "b")
 		put(t, d, "a/f", "x")
 		put(t, d, "b/g", "y")
@@ -130,7 +130,7 @@ var moves = []test{
 		require.NoError(t, d.Remove("a"))
 		requireMissing(t, d, "a")
 	}},
-	{"Remove/a directory that is not empty", func(t *testing.T, d vfs.Dir) {
+	{"Remove/a non-empty directory", func(t *testing.T, d vfs.Dir) {
 		mkdir(t, d, "a")
 		put(t, d, "a/f", "x")
 		require.ErrorIs(t, d.Remove("a"), fs.ErrExist)
@@ -148,7 +148,7 @@ var moves = []test{
 		require.Equal(t, "ab\x00\x00", contents(t, f))
 		requireMissing(t, d, "f")
 	}},
-	{"Remove/a new file of the name is another", func(t *testing.T, d vfs.Dir) {
+	{"Remove/a recreated file is distinct", func(t *testing.T, d vfs.Dir) {
 		f := create(t, d, "f", "old")
 		require.NoError(t, d.Remove("f"))
 		g := create(t, d, "f", "")

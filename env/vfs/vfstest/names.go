@@ -154,7 +154,7 @@ var names = []test{
 		}), fs.ErrExist)
 	}},
 
-	{"Open/reads and writes what is there", func(t *testing.T, d vfs.Dir) {
+	{"Open/reads and writes existing contents", func(t *testing.T, d vfs.Dir) {
 		put(t, d, "f", "abc")
 		f := open(t, d, "f")
 		require.Equal(t, "abc", contents(t, f))
@@ -188,7 +188,7 @@ var names = []test{
 		require.NoError(t, f.Truncate(3))
 		require.EqualValues(t, 3, stat(t, d, "a/f").Size)
 	}},
-	{"Stat/MTime is that of the contents", func(t *testing.T, d vfs.Dir) {
+	{"Stat/MTime tracks the contents", func(t *testing.T, d vfs.Dir) {
 		f := create(t, d, "f", "12345")
 		before := stat(t, d, "f").MTime
 		require.NotZero(t, before)
@@ -219,7 +219,7 @@ var names = []test{
 			require.Equal(t, stat(t, d, info.Name), info)
 		}
 	}},
-	{"List/shows what other handles did", func(t *testing.T, d vfs.Dir) {
+	{"List/reflects changes through other handles", func(t *testing.T, d vfs.Dir) {
 		mkdir(t, d, "a")
 		one, two := openDir(t, d, "a"), openDir(t, d, "a")
 		put(t, one, "f", "x")

@@ -50,7 +50,7 @@ func RunFS(t *testing.T, fresh func(t *testing.T) (files vfs.FS, base string)) {
 		put(t, openRoot(t, files, base+"/a/b/c", true), "f", "x")
 		require.Equal(t, "x", get(t, openRoot(t, files, base, false), "a/b/c/f"))
 	})
-	run("OpenRoot/create keeps what is there", func(t *testing.T, files vfs.FS, base string) {
+	run("OpenRoot/create preserves existing contents", func(t *testing.T, files vfs.FS, base string) {
 		put(t, openRoot(t, files, base+"/a", true), "f", "x")
 		again := openRoot(t, files, base+"/a", true)
 		require.Equal(t, "x", get(t, again, "f"))
@@ -212,7 +212,7 @@ func concurrently(n int, fn func(i int) error) []error {
 func requireOneWinner(t *testing.T, errs []error, loser error) {
 	t.Helper()
 	winner := slices.Index(errs, nil)
-	require.GreaterOrEqual(t, winner, 0, "nobody won: %v", errs)
+	require.GreaterOrEqual(t, winner, 0, "no caller won: %v", errs)
 	for _, err := range slices.Delete(slices.Clone(errs), winner, winner+1) {
 		require.True(t, errors.Is(err, loser), "want %v, got %v", loser, err)
 	}

@@ -91,11 +91,11 @@ func TestChangeOutlivesItsLeader(t *testing.T) {
 		slow := 0
 		for step := range 12 {
 			leader, began := c.leader(), time.Now()
-			s, answer := c.store((leader+1)%3), make(chan error, 1)
-			go func() { answer <- count(s) }()
+			s, result := c.store((leader+1)%3), make(chan error, 1)
+			go func() { result <- count(s) }()
 			time.Sleep(time.Duration(step+3) * time.Millisecond)
 			c.crash(leader)
-			require.NoError(t, <-answer)
+			require.NoError(t, <-result)
 			require.Equal(t, step+1, counted(s))
 			if time.Since(began) > 3*time.Second {
 				slow++

@@ -35,7 +35,7 @@ func runTwice(t testing.TB, dir string) (raft, want string) {
 
 // Files that do not belong together are rejected and left untouched.
 func TestMismatchedFilesAreRejected(t *testing.T) {
-	for name, spoil := range map[string]func(dir string) error{
+	for name, damage := range map[string]func(dir string) error{
 		"no log":       func(dir string) error { return os.Remove(filepath.Join(dir, logFile)) },
 		"an empty log": func(dir string) error { return os.WriteFile(filepath.Join(dir, logFile), nil, 0o600) },
 		"both damaged": func(dir string) error {
@@ -45,7 +45,7 @@ func TestMismatchedFilesAreRejected(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
 			raft, _ := runTwice(t, dir)
-			require.NoError(t, spoil(raft))
+			require.NoError(t, damage(raft))
 			before := copyFile(t, filepath.Join(raft, fsmFile))
 			_, err := Open(dir, Config{forTests: forTests{noSync: true}})
 			var corrupt *metastore.CorruptError
@@ -74,7 +74,7 @@ func TestNewerFormat(t *testing.T) {
 // A corrupt file is rebuilt from the others, and a copy of it is quarantined.
 func TestOneFileDamaged(t *testing.T) {
 	testsize.Require(t, testsize.Default)
-	for name, spoil := range map[string]func(path string) error{
+	for name, damage := range map[string]func(path string) error{
 		"overwritten": func(path string) error { return os.WriteFile(path, bytes.Repeat([]byte("x"), 9000), 0o600) },
 		"cut short":   func(path string) error { return os.Truncate(path, int64(2*os.Getpagesize())) },
 		"of before":   func(path string) error { return os.Rename(filepath.Join(filepath.Dir(path), "early"), path) },
@@ -100,7 +100,7 @@ func TestOneFileDamaged(t *testing.T) {
 				dir := t.TempDir()
 				raft, want := runTwice(t, dir)
 				path := filepath.Join(raft, file)
-				require.NoError(t, spoil(path))
+				require.NoError(t, damage(path))
 				damaged := copyFile(t, path)
 				var logged bytes.Buffer
 				for range 2 {
@@ -143,9 +143,9 @@ func TestEveryByte(t *testing.T) {
 		for at := 0; at < len(good); at += 1 + rand.IntN(stride) {
 			_, err := f.WriteAt([]byte{good[at] ^ 1<<rand.IntN(8)}, int64(at))
 			require.NoError(t, err)
-			answer := scanOutcome(t, raft, want)
-			results[filepath.Base(path)+": "+answer]++
-			if answer == "made good" && results[filepath.Base(path)+": made good"]%50 == 1 {
+			result := scanOutcome(t, raft, want)
+			results[filepath.Base(path)+": "+result]++
+			if result == "made good" && results[filepath.Base(path)+": made good"]%50 == 1 {
 				copied := t.TempDir()
 				require.NoError(t, os.CopyFS(copied, os.DirFS(dir)))
 				s := open(t, copied, Config{})

@@ -208,7 +208,7 @@ func TestRestartsLeakNothing(t *testing.T) {
 // A file corrupted under a running store is rebuilt when Raft restarts, and reads never go
 // backwards.
 func TestDamageWhileRunning(t *testing.T) {
-	for name, spoil := range map[string]func(f *os.File, good []byte) error{
+	for name, damage := range map[string]func(f *os.File, good []byte) error{
 		"a record": func(f *os.File, good []byte) error {
 			_, err := f.WriteAt(bytes.ReplaceAll(good, []byte(`"partitions":9`), []byte(`"partitions":8`)), 0)
 			return err
@@ -227,7 +227,7 @@ func TestDamageWhileRunning(t *testing.T) {
 			path := filepath.Join(dir, raftDir, fsmFile)
 			f, err := os.OpenFile(path, os.O_RDWR, 0)
 			require.NoError(t, err)
-			require.NoError(t, errors.Join(spoil(f, copyFile(t, path)), f.Close()))
+			require.NoError(t, errors.Join(damage(f, copyFile(t, path)), f.Close()))
 			if name == "a record" { // only a full scan finds it
 				d.refuses.Store(true)
 			}

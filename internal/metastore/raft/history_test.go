@@ -40,7 +40,7 @@ type input struct {
 
 // output is an operation's result.
 type output struct {
-	answer string // "ok", "exists", "absent", "other" (incarnation) or "unknown"
+	result string // "ok", "exists", "absent", "other" (incarnation) or "unknown"
 	value  int    // partition count
 	number int    // opFinal only: the incarnation, or -1 if absent
 }
@@ -58,9 +58,9 @@ var model = (&porcupine.NondeterministicModel{
 	Init: func() []any { return []any{register{}} },
 	Step: func(state, in, out any) []any {
 		now, i, o := state.(register), in.(input), out.(output)
-		after, answer, value := now.step(i)
-		if o.answer == "unknown" {
-			if answer == "ok" {
+		after, result, value := now.step(i)
+		if o.result == "unknown" {
+			if result == "ok" {
 				return []any{now, after}
 			}
 			return []any{now}
@@ -71,7 +71,7 @@ var model = (&porcupine.NondeterministicModel{
 			}
 			return nil
 		}
-		if o.answer != answer || answer == "ok" && (i.kind == opGrow || i.kind == opRead) && !i.user && o.value != value {
+		if o.result != result || result == "ok" && (i.kind == opGrow || i.kind == opRead) && !i.user && o.value != value {
 			return nil
 		}
 		return []any{after}
@@ -79,7 +79,7 @@ var model = (&porcupine.NondeterministicModel{
 }).ToModel()
 
 // step returns the state after an operation, and its expected response.
-func (t register) step(i input) (after register, answer string, value int) {
+func (t register) step(i input) (after register, result string, value int) {
 	switch {
 	case i.kind == opCreate && t.there:
 		return t, "exists", 0
@@ -122,12 +122,12 @@ func newHistory() *history {
 func (h *history) add(client int, i input, call int64, o output) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.seen[o.answer]++
-	if o.answer == "none" { // rejected before it had any effect, so it carries no information
+	h.seen[o.result]++
+	if o.result == "none" { // rejected before it had any effect, so it carries no information
 		return
 	}
 	ret := h.clock.Add(1)
-	if o.answer == "unknown" {
+	if o.result == "unknown" {
 		ret = math.MaxInt64
 	}
 	key := fmt.Sprint(i.user, i.name)
@@ -176,7 +176,7 @@ func (c *client) run(end time.Time) {
 		call := c.history.clock.Add(1)
 		o := c.do(s, i)
 		c.history.add(c.id, i, call, o)
-		if o.answer == "none" {
+		if o.result == "none" {
 			last = c.anyNode()
 		}
 		time.Sleep(time.Duration(rand.IntN(800)) * time.Millisecond)
@@ -230,8 +230,8 @@ func (c *client) do(s *Store, i input) output {
 	case i.kind == opRemove:
 		err = s.Delete(i.name, id(i.number))
 	}
-	o := c.answer(err, int(after.Partitions))
-	if o.answer == "ok" && !i.user {
+	o := c.result(err, int(after.Partitions))
+	if o.result == "ok" && !i.user {
 		if c.known[i.name] = i.number; i.kind == opReplace {
 			c.known[i.name] = i.next
 		}
@@ -256,23 +256,23 @@ func (c *client) read(s *Store, name string, id base.Incarnation) (metastore.Top
 	return now, nil
 }
 
-func (c *client) answer(err error, value int) output {
+func (c *client) result(err error, value int) output {
 	switch {
 	case err == nil:
-		return output{answer: "ok", value: value}
+		return output{result: "ok", value: value}
 	case errors.Is(err, metastore.ErrOtherIncarnation):
-		return output{answer: "other"}
+		return output{result: "other"}
 	case errors.Is(err, metastore.ErrNotFound), errors.Is(err, metastore.ErrUserNotFound):
-		return output{answer: "absent"}
+		return output{result: "absent"}
 	case errors.Is(err, metastore.ErrExists), errors.Is(err, metastore.ErrUserExists):
-		return output{answer: "exists"}
+		return output{result: "exists"}
 	case errors.Is(err, metastore.ErrNoLeader), errors.Is(err, metastore.ErrClosed), errors.Is(err, metastore.ErrInvalid):
 		// ErrInvalid means that a replacement used a stale partition count.
-		return output{answer: "none"}
+		return output{result: "none"}
 	case errors.Is(err, metastore.ErrUncertain) && c.falseRefusal:
-		return output{answer: "none"}
+		return output{result: "none"}
 	case errors.Is(err, metastore.ErrUncertain):
-		return output{answer: "unknown"}
+		return output{result: "unknown"}
 	}
 	panic(err)
 }
@@ -284,7 +284,7 @@ func TestModel(t *testing.T) {
 		for _, line := range lines {
 			f := strings.Fields(line)
 			i := input{kind: f[0], name: "x"}
-			o := output{answer: f[2]}
+			o := output{result: f[2]}
 			fmt.Sscan(f[1], &i.number)
 			if len(f) > 3 {
 				fmt.Sscan(f[3], &o.value)
@@ -311,13 +311,13 @@ func TestModel(t *testing.T) {
 func (h *history) finish(s *Store) {
 	for n := range 3 {
 		name := fmt.Sprint("x", n)
-		o := output{answer: opFinal, number: -1}
+		o := output{result: opFinal, number: -1}
 		if t, found := s.Get(name); found {
 			fmt.Sscanf(string(t.ID), "%x", &o.number)
 			o.value = int(t.Partitions)
 		}
 		h.add(99, input{kind: opFinal, name: name}, h.clock.Add(1), o)
-		o = output{answer: opFinal, number: -1}
+		o = output{result: opFinal, number: -1}
 		if u, found := s.User(name); found {
 			o.number = 0
 			fmt.Sscan(string(u.PasswordHash), &o.value)

@@ -90,11 +90,11 @@ func (l *instance) removeServer(id hraft.ServerID) error {
 	return l.awaitConfigChange("server removed", id, l.raft.RemoveServer(id, 0, enqueueTimeout))
 }
 
-func (l *instance) awaitConfigChange(news string, id hraft.ServerID, f hraft.Future) error {
+func (l *instance) awaitConfigChange(what string, id hraft.ServerID, f hraft.Future) error {
 	err := l.outcome(f)
 	if err == nil {
 		node, volume := splitID(id)
-		l.config.Logger.Info("metastore: "+news, "member", node, "volume", volume)
+		l.config.Logger.Info("metastore: "+what, "member", node, "volume", volume)
 	}
 	return err
 }

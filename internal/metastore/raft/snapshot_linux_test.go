@@ -22,8 +22,8 @@ func TestFailedSnapshots(t *testing.T) {
 	if os.Getenv("NARAD_SNAPSHOTS") == "" {
 		c := exec.Command(os.Args[0], "-test.run=^TestFailedSnapshots$", "-test.v")
 		c.Env = append(os.Environ(), "NARAD_SNAPSHOTS="+t.TempDir())
-		said, err := c.CombinedOutput()
-		require.NoError(t, err, string(said))
+		output, err := c.CombinedOutput()
+		require.NoError(t, err, string(output))
 		return
 	}
 	dir := os.Getenv("NARAD_SNAPSHOTS")

@@ -90,19 +90,19 @@ func TestImport(t *testing.T) {
 
 	// Simulate the leftovers of an interrupted start.
 	require.NoError(t, os.MkdirAll(filepath.Join(dir, newDir, "snapshots", "half"), 0o700))
-	for life := range 3 {
+	for run := range 3 {
 		s := open(t, dir, Config{})
-		require.Equal(t, want, contents(s), "life %d", life)
-		require.NoError(t, s.Create(metastoretest.Topic("more", life)))
-		require.NoError(t, s.Delete("more", metastoretest.Topic("more", life).ID))
+		require.Equal(t, want, contents(s), "run %d", run)
+		require.NoError(t, s.Create(metastoretest.Topic("more", run)))
+		require.NoError(t, s.Delete("more", metastoretest.Topic("more", run).ID))
 		want = contents(s)
 		require.NoError(t, s.Close())
 		_, err = os.Stat(filepath.Join(dir, localDir))
 		require.ErrorIs(t, err, os.ErrNotExist)
-		if life == 0 { // interrupted before the rename of Local's directory
+		if run == 0 { // interrupted before the rename of Local's directory
 			require.NoError(t, os.Rename(filepath.Join(dir, importedDir), filepath.Join(dir, localDir)))
 		}
-		if life == 1 { // Raft's own files are sufficient
+		if run == 1 { // Raft's own files are sufficient
 			require.NoError(t, os.Remove(filepath.Join(dir, raftDir, fsmFile)))
 		}
 	}
@@ -170,13 +170,13 @@ func TestSnapshots(t *testing.T) {
 	require.LessOrEqual(t, len(snapshots), snapshotsKept)
 
 	replica := filepath.Join(dir, raftDir, fsmFile)
-	for name, spoil := range map[string]func(){
+	for name, damage := range map[string]func(){
 		"nothing":       func() {},
 		"lost":          func() { require.NoError(t, os.Remove(replica)) },
 		"older":         func() { require.NoError(t, os.WriteFile(replica, early, 0o600)) },
 		"half restored": func() { require.NoError(t, os.WriteFile(filepath.Join(dir, raftDir, restoreFile), []byte("x"), 0o600)) },
 	} {
-		spoil()
+		damage()
 		s = open(t, dir, c)
 		require.Equal(t, want, contents(s), name)
 		require.NoError(t, s.Close())
@@ -310,6 +310,6 @@ func TestSingleNodeStatus(t *testing.T) {
 	require.NoError(t, s.Close())
 	require.Equal(t, "shutdown", s.Status().State)
 	require.Error(t, s.Ready())
-	require.Empty(t, logged.String(), "a node alone has nothing to tell")
+	require.Empty(t, logged.String(), "a single node has nothing to report")
 	require.NotContains(t, logged.String(), "hash of u")
 }

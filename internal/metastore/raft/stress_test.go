@@ -140,8 +140,8 @@ func TestStress(t *testing.T) {
 		t.Run("", func(t *testing.T) {
 			h := stress(t, func(*client) {})
 			require.Equal(t, porcupine.Ok, h.judge())
-			for answer, n := range h.seen {
-				total[answer] += n
+			for result, n := range h.seen {
+				total[result] += n
 			}
 		})
 	}
@@ -149,8 +149,8 @@ func TestStress(t *testing.T) {
 	if *stressRuns == 0 && !testsize.AtLeast(testsize.Long) {
 		return // one run may miss an outcome
 	}
-	for _, answer := range []string{"ok", "exists", "absent"} {
-		require.NotZero(t, total[answer], "%s never happened", answer)
+	for _, result := range []string{"ok", "exists", "absent"} {
+		require.NotZero(t, total[result], "%s never happened", result)
 	}
 }
 

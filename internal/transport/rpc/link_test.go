@@ -135,14 +135,14 @@ type callOutcome struct {
 
 // stress makes calls while links break, and returns their outcomes.
 func (r *rig) stress() []callOutcome {
-	fates, lastInline := make([]callOutcome, 200), -1
+	outcomes, lastInline := make([]callOutcome, 200), -1
 	r.changes(r.a, "b", false)
 	r.changes(r.b, "a", true)
 	serve := func(q *Request) (wire.Message, error) {
 		var m numbered
 		require.NoError(r, q.Decode(&m))
-		fates[m.n].ran++
-		q.Undo(func() { fates[m.n].undone++ })
+		outcomes[m.n].ran++
+		q.Undo(func() { outcomes[m.n].undone++ })
 		if q.handler.class == Inline {
 			require.Greater(r, m.n, lastInline, "requests keep their order")
 			lastInline = m.n
@@ -156,21 +156,21 @@ func (r *rig) stress() []callOutcome {
 	config := r.w.Net().Config()
 	config.Break, config.Slow, config.SlowBy.Max = 40_000, 20_000, time.Second/2
 	r.w.Net().Configure(config)
-	for i := range fates {
+	for i := range outcomes {
 		p := r.a.Start(Call{
 			Peer: "b", Op: opTest + wire.Op(r.w.Choose(2)), Body: &numbered{i},
 			Budget: r.w.Duration(0, 200*time.Millisecond),
 		})
 		r.Go("caller", func() {
 			var got numbered
-			if fates[i].err = p.Wait(&got); fates[i].err == nil {
+			if outcomes[i].err = p.Wait(&got); outcomes[i].err == nil {
 				require.Equal(r, i, got.n)
 			}
 		})
 		r.Sleep(r.w.Duration(0, 10*time.Millisecond))
 	}
 	r.Sleep(10 * time.Second)
-	return fates
+	return outcomes
 }
 
 func TestOutcomesAreAccurateUnderStress(t *testing.T) {

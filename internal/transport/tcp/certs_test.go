@@ -21,11 +21,11 @@ type issued struct {
 }
 
 // issue creates a certificate, or a CA certificate if there is no parent.
-func issue(t *testing.T, parent *issued, life time.Duration) *issued {
+func issue(t *testing.T, parent *issued, validity time.Duration) *issued {
 	public, private, err := ed25519.GenerateKey(rand.Reader)
 	require.NoError(t, err)
 	i := &issued{key: private, cert: &x509.Certificate{
-		Subject: pkix.Name{CommonName: rand.Text()}, NotAfter: time.Now().Add(life),
+		Subject: pkix.Name{CommonName: rand.Text()}, NotAfter: time.Now().Add(validity),
 		IsCA: parent == nil, BasicConstraintsValid: true,
 	}}
 	if parent == nil {

@@ -153,9 +153,9 @@ func TestLazyDeadline(t *testing.T) {
 	l.want(start.Add(4*time.Second), 10*time.Second)
 	require.Equal(t, []time.Time{start.Add(10 * time.Second)}, set)
 	l.want(start.Add(6*time.Second), 10*time.Second)
-	require.Len(t, set, 2, "one that comes in less than half the time is set anew")
+	require.Len(t, set, 2, "a deadline less than half the timeout away is reset")
 	l.want(start.Add(7*time.Second), time.Second)
-	require.Equal(t, start.Add(8*time.Second), set[2], "one that is earlier is always set")
+	require.Equal(t, start.Add(8*time.Second), set[2], "an earlier deadline is always set")
 
 	require.False(t, l.early(os.ErrDeadlineExceeded), "the real one has passed")
 	l.want(time.Now(), time.Hour)
@@ -188,7 +188,7 @@ func FuzzPlain(f *testing.F) {
 			for _, b := range [][]byte{first, second} {
 				c.buf, c.at = bytes.Clone(b), 0
 				if !c.parse() {
-					require.Zero(t, c.at, "nothing is taken from what is handed over")
+					require.Zero(t, c.at, "no bytes are consumed before the handover")
 					continue
 				}
 				from := bufio.NewReader(bytes.NewReader(b))

@@ -83,7 +83,7 @@ func TestPrecedence(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, step.addr, l.HTTP.Addr)
 		require.Equal(t, step.from, l.Origin("http.addr"))
-		require.Equal(t, "data", l.Storage.DataDir, "an empty variable is one that is not set")
+		require.Equal(t, "data", l.Storage.DataDir, "an empty variable counts as unset")
 	}
 	from = Sources{Mode: map[string]string{"http.addr": "127.0.0.1:7"}, ModeName: "the mode"}
 	l, err := load(from)
@@ -151,7 +151,7 @@ func TestEveryKey(t *testing.T) {
 
 // Out-of-range values are rejected with the key, value, origin and range.
 func TestRanges(t *testing.T) {
-	for _, c := range []struct{ key, good, bad, says string }{
+	for _, c := range []struct{ key, good, bad, wantMsg string }{
 		// CFG-01
 		{"storage.consumer_offset_commit_interval_ms", "10 100 60000", "9 60001 0 -1 1.5 1e3", "an integer from 10 to 60000"},
 		{"storage.consumer_offset_writeout_interval_ms", "10 100", "9 101", "from 10 to 100"},
@@ -195,7 +195,7 @@ func TestRanges(t *testing.T) {
 			found := problems(t, file(text(value)))
 			require.Len(t, found, 1, value)
 			require.Contains(t, found[0], c.key+" is "+value+" (from the file narad.json, line 1): ")
-			require.Contains(t, found[0], c.says)
+			require.Contains(t, found[0], c.wantMsg)
 		}
 	}
 	require.Equal(t, []string{"http.port is 65536 (from the flag --port): it must be a port from 0 to 65535"},
@@ -205,7 +205,7 @@ func TestRanges(t *testing.T) {
 }
 
 func TestFileIsStrict(t *testing.T) {
-	for _, c := range []struct{ text, says string }{
+	for _, c := range []struct{ text, wantMsg string }{
 		{`{"http":{"adr":":1"}}`, "http.adr (from the file narad.json, line 1): unknown key"},
 		{"{\"http\":{\n\n\"max_consume\":1}}", "line 3): unknown key; did you mean http.max_consume_wait?"},
 		{`{"addr":":1"}`, "addr (from the file narad.json, line 1): unknown key; did you mean http.addr?"},
@@ -228,7 +228,7 @@ func TestFileIsStrict(t *testing.T) {
 	} {
 		found := problems(t, file(c.text))
 		require.Len(t, found, 1, "%s: %q", c.text, found)
-		require.Contains(t, found[0], c.says)
+		require.Contains(t, found[0], c.wantMsg)
 	}
 	l, err := load(file(`{"storage":{"high_watermark_sync_interval_ms":5}}`))
 	require.NoError(t, err)
@@ -244,7 +244,7 @@ func TestAllProblemsAreReported(t *testing.T) {
 }
 
 func TestConflictingKeys(t *testing.T) {
-	for _, c := range []struct{ text, says string }{
+	for _, c := range []struct{ text, wantMsg string }{
 		{`{"http":{"write_timeout":"10s"}}`, "http.write_timeout is 10s (from the file narad.json, line 1): it must be more than http.max_consume_wait, which is 10s (from the default)"},
 		{`{"http":{"max_consume_wait":"0s","shutdown_grace":"30s"}}`, "http.write_timeout is 30s (from the default): it must be more than http.max_consume_wait, which is 30s"},
 		{`{"http":{"shutdown_grace":"9s"}}`, "it must be at least http.max_consume_wait"},
@@ -255,7 +255,7 @@ func TestConflictingKeys(t *testing.T) {
 	} {
 		found := problems(t, file(c.text))
 		require.Len(t, found, 1, "%s: %q", c.text, found)
-		require.Contains(t, found[0], c.says)
+		require.Contains(t, found[0], c.wantMsg)
 	}
 	for _, fine := range []string{`{"http":{"addr":"127.0.0.1:0","metrics_addr":"127.0.0.1:0"}}`, `{"http":{"metrics_addr":"127.0.0.1:1","pprof_addr":"127.0.0.2:1"}}`} {
 		_, err := load(file(fine))

@@ -176,10 +176,10 @@ func (l *loader) fromFile(s setting, e entry, origin string) {
 
 // compact returns a JSON value on one line, truncated for an error message.
 func compact(raw json.RawMessage) string {
-	const most = 80
+	const maxLen = 80
 	text := strings.Join(strings.Fields(string(raw)), " ")
-	if len(text) > most {
-		return strings.ToValidUTF8(text[:most], "") + "…"
+	if len(text) > maxLen {
+		return strings.ToValidUTF8(text[:maxLen], "") + "…"
 	}
 	return text
 }

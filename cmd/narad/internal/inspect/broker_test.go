@@ -176,18 +176,18 @@ func TestSwappedPartitions(t *testing.T) {
 	require.NoError(t, os.Rename(one, one+".aside"))
 	require.NoError(t, os.Rename(two, one))
 	require.NoError(t, os.Rename(one+".aside", two))
-	var said []string
+	var output []string
 	for _, f := range verifyDir(t, dir).Findings {
 		if f.Code == "partition-foreign" {
-			said = append(said, f.What)
+			output = append(output, f.What)
 		}
 	}
-	require.Equal(t, []string{"the directory belongs to partition 1 of topic orders", "the directory belongs to partition 0 of topic orders"}, said)
+	require.Equal(t, []string{"the directory belongs to partition 1 of topic orders", "the directory belongs to partition 0 of topic orders"}, output)
 	e, err := engine.Open(dir, engine.Options{})
 	require.NoError(t, err)
 	for i := range 2 {
 		_, err = e.Consume(&engine.ConsumeRequest{Topic: "orders", Partition: engine.Pin(int32(i))})
-		require.ErrorContains(t, err, strings.TrimPrefix(said[i], "the directory belongs to "))
+		require.ErrorContains(t, err, strings.TrimPrefix(output[i], "the directory belongs to "))
 	}
 	require.NoError(t, e.Close())
 }
@@ -255,12 +255,12 @@ func requireVerdict(t *testing.T, from, name string, change func(b []byte) []byt
 		require.NoError(t, os.WriteFile(file, b, 0o600))
 	}
 	r := verifyDir(t, dir)
-	says := false
+	found := false
 	for _, f := range r.Findings {
-		says = says || strings.Contains(f.Effect, "refuses to start")
+		found = found || strings.Contains(f.Effect, "refuses to start")
 	}
 	e, err := engine.Open(dir, engine.Options{WALSegmentBytes: 4096, SegmentBytes: 4096})
-	require.Equal(t, err != nil, says, "%s of %d bytes: the broker says %v, the report %+v", name, len(b), err, r.Findings)
+	require.Equal(t, err != nil, found, "%s of %d bytes: broker returned %v, report is %+v", name, len(b), err, r.Findings)
 	if err == nil {
 		require.NoError(t, e.Close())
 	}

@@ -258,7 +258,7 @@ func peakHeap(t *testing.T, m *memory, o Options) (*Report, uint64) {
 	}
 	r, err := m.run("/", o)
 	require.NoError(t, err)
-	require.NotZero(t, peak, "no progress was told")
+	require.NotZero(t, peak, "no progress was reported")
 	return r, peak - min(peak, start)
 }
 

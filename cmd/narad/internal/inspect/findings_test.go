@@ -62,25 +62,25 @@ func TestFindings(t *testing.T) {
 		{"torn end below the checkpoint", cut(crash, wal2, walFrame+3), "wal-tail-dispatched", wal2, walFrame, SeverityDamage},
 		{"checkpoint beyond the end", cut(crash, wal2, walFrame), "checkpoint-ahead", pointFile, 0, SeverityDamage},
 		{"damage before whole frames", flipped(crash, wal2, walFrame+40), "wal-frame", wal2, walFrame, SeverityDamage},
-		{"damage in a segment that is done with", flipped(crash, wal1, 40), "wal-frame", wal1, 0, SeverityDamage},
+		{"damage in a consumed segment", flipped(crash, wal1, 40), "wal-frame", wal1, 0, SeverityDamage},
 		{"sealed end", cut(crash.with(pointFile, point(2)), wal1, 4*walFrame-1), "wal-sealed-tail", wal1, 3 * walFrame, SeverityDamage},
 		{"gap between segments", crash.renamed(wal2, strings.Replace(wal2, "5.wal", "6.wal", 1)), "wal-chain", wal1, -2, SeverityDamage},
 		{"segments that overlap", crash.renamed(wal2, strings.Replace(wal2, "5.wal", "4.wal", 1)), "wal-chain", wal1, -2, SeverityDamage},
 		{"segment with another name", crash.renamed(wal1, "ingress/produce/1.wal"), "wal-name", "ingress/produce/1.wal", -1, SeverityDamage},
-		{"record that is no message", crash.with(wal2, record.AppendWALFrame(cut(crash, wal2, 3*walFrame).bytes(wal2)[:3*walFrame:3*walFrame], 8, []byte("?"))), "wal-record", wal2, 3 * walFrame, SeverityDamage},
-		{"message for a topic that is gone", crash.with(wal2, record.AppendWALFrame(cut(crash, wal2, 3*walFrame).bytes(wal2)[:3*walFrame:3*walFrame], 8, record.AppendProduce(nil, record.Produce{Topic: "gone"}))), "wal-orphan", wal2, 3 * walFrame, SeverityDamage},
+		{"undecodable record", crash.with(wal2, record.AppendWALFrame(cut(crash, wal2, 3*walFrame).bytes(wal2)[:3*walFrame:3*walFrame], 8, []byte("?"))), "wal-record", wal2, 3 * walFrame, SeverityDamage},
+		{"message for a deleted topic", crash.with(wal2, record.AppendWALFrame(cut(crash, wal2, 3*walFrame).bytes(wal2)[:3*walFrame:3*walFrame], 8, record.AppendProduce(nil, record.Produce{Topic: "gone"}))), "wal-orphan", wal2, 3 * walFrame, SeverityDamage},
 		{"checkpoint of 3 bytes", cut(crash, pointFile, 3), "checkpoint-damaged", pointFile, 3, SeverityDamage},
 		{"checkpoint below the log", crash.without(wal1).with(pointFile, point(3)), "checkpoint-behind", pointFile, 0, SeverityNote},
 		{"prepared segment", crash.with("ingress/produce/next-segment.prep", nil), "leftover", "ingress/produce/next-segment.prep", -1, SeverityNote},
 
 		// Partitions.
-		{"torn end of the active segment", cut(crash, log2, len(crash.bytes(log2))-1), "log-torn-tail", log2, -2, SeverityNote},
+		{"torn tail in the active segment", cut(crash, log2, len(crash.bytes(log2))-1), "log-torn-tail", log2, -2, SeverityNote},
 		{"the same after a clean shutdown", cut(clean, log2, len(clean.bytes(log2))-1), "log-tail-after-clean-stop", log2, -2, SeverityDamage},
 		{"damage inside", flipped(crash, log1, 30), "log-frame", log1, 0, SeverityDamage},
 		{"damage inside a compressed frame", flipped(crash, log2, 40), "log-frame", log2, 0, SeverityDamage},
 		{"sealed segment without its last frame", crash.with(log1, logBytes(record.CodecNone, 0, 2, 1)), "log-short", log1, -2, SeverityDamage},
-		{"record that is no message", crash.with(log2, record.AppendFrame(nil, 6, []byte{1})), "log-record", log2, 0, SeverityDamage},
-		{"time that runs backwards", crash.with(log2, record.AppendFrame(nil, 6, record.AppendRecord(nil, nil, 5, nil))), "log-time", log2, 0, SeverityWarning},
+		{"undecodable record", crash.with(log2, record.AppendFrame(nil, 6, []byte{1})), "log-record", log2, 0, SeverityDamage},
+		{"decreasing timestamps", crash.with(log2, record.AppendFrame(nil, 6, record.AppendRecord(nil, nil, 5, nil))), "log-time", log2, 0, SeverityWarning},
 		{"segment begun and not named", crash.with(log2+".tmp", nil), "leftover", log2 + ".tmp", -1, SeverityNote},
 
 		// Consumer state.
@@ -141,12 +141,12 @@ func TestFindings(t *testing.T) {
 }
 
 // The effects of a crash are not reported as damage.
-func TestHarmlessIsNotDamage(t *testing.T) {
+func TestBenignStatesAreNotDamage(t *testing.T) {
 	m := fixture(t).without("clean")
 	for name, m := range map[string]*memory{
 		"empty newest segment of the WAL":     m.with("ingress/produce/00000000000000000009.wal", nil),
 		"empty newest segment of a partition": m.with("topics/orders/p00000/00000000000000000016.log", nil),
-		"zeros behind the WAL":                m.with(wal2, append(bytes.Clone(m.bytes(wal2)), make([]byte, 700)...)),
+		"zeros after the WAL tail":            m.with(wal2, append(bytes.Clone(m.bytes(wal2)), make([]byte, 700)...)),
 		"no checkpoint":                       m.without(pointFile),
 		"empty checkpoint":                    m.with(pointFile, nil),
 		"zero checkpoint":                     m.with(pointFile, make([]byte, 8)),
@@ -213,7 +213,7 @@ func TestHeadersOnly(t *testing.T) {
 	r, err = flipped(m, log1, 40).run("/"+log1, Options{})
 	require.NoError(t, err)
 	require.True(t, r.Complete)
-	require.Equal(t, Damaged, r.Outcome, "a file that is named is read in full")
+	require.Equal(t, Damaged, r.Outcome, "an explicitly named file is read in full")
 }
 
 // A copied file is recognized under any name.

@@ -19,11 +19,11 @@ func TestSpillLog(t *testing.T) {
 		frames = record.AppendWALFrame(frames, seq+1, record.AppendSpilled(nil, record.Origin{Log: 1, Seq: seq}, message))
 	}
 	const dir = "ingress/parked/orders.0123456789abcdef.p00001"
-	parked := m.with("ingress/parked/", nil).with(dir+"/", nil).with(dir+"/00000000000000000001.wal", frames).with(dir+"/checkpoint", point(2))
-	r := parked.verify()
+	spilled := m.with("ingress/parked/", nil).with(dir+"/", nil).with(dir+"/00000000000000000001.wal", frames).with(dir+"/checkpoint", point(2))
+	r := spilled.verify()
 	require.Zero(t, r.Totals.Damage, "%+v", r.Findings)
 	require.Equal(t, 1, findingsOf(r, "parked"))
-	noted := parked.with("ingress/detours/", nil).with("ingress/detours/orders.01.p00001.to00002", []byte{})
+	noted := spilled.with("ingress/detours/", nil).with("ingress/detours/orders.01.p00001.to00002", []byte{})
 	require.Len(t, noted.verify().Findings, len(r.Findings), "a reroute marker is not an orphan")
 	visit(r.Root, 0, func(n *Node, _ int) {
 		if n.file == dir {
@@ -31,14 +31,14 @@ func TestSpillLog(t *testing.T) {
 		}
 	})
 
-	require.Equal(t, 1, findingsOf(cut(parked, dir+"/00000000000000000001.wal", len(frames)-1).verify(), "wal-tail-after-clean-stop"))
+	require.Equal(t, 1, findingsOf(cut(spilled, dir+"/00000000000000000001.wal", len(frames)-1).verify(), "wal-tail-after-clean-stop"))
 	mark, err := statefile.DecodeCleanMark(m.bytes(cleanName))
 	require.NoError(t, err)
 	mark.SpillLogs = []statefile.SpillEnd{{Log: "orders.0123456789abcdef.p00001", Next: 4}}
 	b, err := statefile.EncodeCleanMark(mark)
 	require.NoError(t, err)
-	require.Zero(t, parked.with(cleanName, b).verify().Totals.Damage)
-	require.Equal(t, 1, findingsOf(m.with(cleanName, b).verify(), "parked-missing"))
+	require.Zero(t, spilled.with(cleanName, b).verify().Totals.Damage)
+	require.Equal(t, 1, findingsOf(m.with(cleanName, b).verify(), "spilled-missing"))
 }
 
 // findingsOf counts the findings with the given code.

@@ -262,12 +262,12 @@ func (t *textWriter) verdict(r *Report) {
 			parts = append(parts, plural(int64(p.n), p.one, p.many))
 		}
 	}
-	answer := map[Outcome]string{Clean: "No damage", Damaged: "DAMAGED", Unreadable: "Partly UNREADABLE"}[r.Outcome]
+	headline := map[Outcome]string{Clean: "No damage", Damaged: "DAMAGED", Unreadable: "Partly UNREADABLE"}[r.Outcome]
 	if len(parts) > 0 {
-		answer += ": " + strings.Join(parts, ", ")
+		headline += ": " + strings.Join(parts, ", ")
 	}
 	t.printf("\n")
-	t.wrap("", "", fmt.Sprintf("%s. Read %s, %s; nothing was changed.", answer, plural(int64(c.Files), "file", "files"), bytesText(c.Bytes)))
+	t.wrap("", "", fmt.Sprintf("%s. Read %s, %s; nothing was changed.", headline, plural(int64(c.Files), "file", "files"), bytesText(c.Bytes)))
 	if !r.Complete {
 		t.wrap("", "", "Only frame headers were read, so damage inside frames is not reported; --verify reads everything.")
 	}

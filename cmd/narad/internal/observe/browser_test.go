@@ -38,11 +38,11 @@ func browser(t *testing.T) context.Context {
 	t.Cleanup(cancel)
 	ctx, cancel = context.WithTimeout(ctx, 90*time.Second)
 	t.Cleanup(cancel)
-	said := chromedp.Console(ctx)
+	output := chromedp.Console(ctx)
 	t.Cleanup(func() {
 		require.NoError(t, chromedp.Cancel(ctx))
 		var complaints []string
-		for m, err := range said {
+		for m, err := range output {
 			if err == nil && !strings.Contains(m.URL, "favicon") {
 				complaints = append(complaints, m.String())
 			}
@@ -128,7 +128,7 @@ func TestPageInABrowser(t *testing.T) {
 	const wide = "document.documentElement.scrollWidth > innerWidth"
 	p.do(chromedp.Navigate(url), chromedp.WaitVisible(chromedp.CSS("#rows .name")))
 	require.Equal(t, "Narad status", evaluate[string](p, "document.title"))
-	require.Equal(t, evil, p.text("#node"), "shown as the text that it is")
+	require.Equal(t, evil, p.text("#node"), "rendered as plain text")
 	require.Equal(t, fmt.Sprint("Page 1 of ", (topics+49)/50), p.text("#page"))
 	require.Contains(t, p.text("#summary"), grouped(topics)+" topics, "+grouped(3*topics)+" partitions")
 	require.Equal(t, []int{50, 8}, []int{p.count("#rows tr"), p.count("#cards .card")})
@@ -148,7 +148,7 @@ func TestPageInABrowser(t *testing.T) {
 	require.Equal(t, "orders.created", p.text("#h-detail"))
 	require.Contains(t, p.text("#detail-about"), "in flight ≤ 1,024")
 	require.Greater(t, p.count("#parts .extent rect"), 3)
-	require.Equal(t, "orders.created", evaluate[string](p, "document.activeElement.title"), "drawing anew keeps the focus")
+	require.Equal(t, "orders.created", evaluate[string](p, "document.activeElement.title"), "redrawing keeps the focus")
 	require.Equal(t, "true", evaluate[string](p, `document.querySelector("#rows .name").getAttribute("aria-expanded")`))
 	p.shot("dark", true)
 	p.do(chromedp.Click(chromedp.CSS("#close")))

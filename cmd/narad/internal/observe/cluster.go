@@ -113,24 +113,24 @@ func (o *Observer) ListenCluster(v cluster.Event) {
 		o.peers.ackFailures.WithLabelValues("ack", "client_gone").Inc()
 	case cluster.MemberChanged:
 		level, text := memberLine(v.Before, v.After)
-		o.say(level, text, "member", v.After.ID, "addr", v.After.Addr)
+		o.report(level, text, "member", v.After.ID, "addr", v.After.Addr)
 	case cluster.VerdictRefused:
-		o.say(slog.LevelError, "no heartbeats from most voters, so none is being marked dead; "+
+		o.report(slog.LevelError, "no heartbeats from most voters, so none is being marked dead; "+
 			"check this node's connectivity", "silent", v.Silent)
 	case cluster.StuckMove:
-		o.say(slog.LevelWarn, "partition move is stuck", "topic", v.Topic, "partition", v.Partition,
+		o.report(slog.LevelWarn, "partition move is stuck", "topic", v.Topic, "partition", v.Partition,
 			"from", v.From, "to", v.To, "reason", v.Code, "error", v.Message)
 	case cluster.MoveEnded:
 		o.moveEnded(v)
 	case move.Reingesting:
-		o.say(slog.LevelWarn, "re-ingesting messages from an old copy because the owner may lack them",
+		o.report(slog.LevelWarn, "re-ingesting messages from an old copy because the owner may lack them",
 			"topic", v.Place.Topic, "partition", v.Place.Partition, "messages", len(v.Messages))
 	case move.CopyQuarantined:
 		if v.Damage != nil {
-			o.say(slog.LevelError, "quarantined a corrupt old copy of a partition; "+
+			o.report(slog.LevelError, "quarantined a corrupt old copy of a partition; "+
 				"it may hold messages that the owner lacks", "dir", v.Dir, "error", v.Damage)
 		} else {
-			o.say(slog.LevelWarn, "quarantined an old copy of a partition; remove it when no longer needed", "dir", v.Dir)
+			o.report(slog.LevelWarn, "quarantined an old copy of a partition; remove it when no longer needed", "dir", v.Dir)
 		}
 	}
 }
@@ -144,12 +144,12 @@ func (o *Observer) moveEnded(v cluster.MoveEnded) {
 	o.peers.moves.WithLabelValues(outcome).Inc()
 	o.peers.moveBytes.Add(float64(v.Copied))
 	o.peers.moveSeconds.took(v.Took)
-	o.say(level, text, "topic", v.Topic, "partition", v.Partition, "from", v.Source,
+	o.report(level, text, "topic", v.Topic, "partition", v.Partition, "from", v.Source,
 		"bytes", v.Copied, "took", v.Took.String(), "frozen", v.Frozen.String())
 }
 
-// say queues a log line.
-func (o *Observer) say(level slog.Level, text string, attrs ...any) {
+// report queues a log line.
+func (o *Observer) report(level slog.Level, text string, attrs ...any) {
 	o.log.Listen(line{level, text, attrs})
 }
 

@@ -33,7 +33,7 @@ func (leader) Confirmed() (env.Instant, bool)         { return env.OS().Now().Ad
 
 func (leader) Status() cluster.Status {
 	return cluster.Status{
-		Work:  cluster.Work{Asides: []cluster.QuarantinedCopy{{Bytes: 3}, {Bytes: 4}}},
+		Work:  cluster.Work{Quarantined: []cluster.QuarantinedCopy{{Bytes: 3}, {Bytes: 4}}},
 		Stuck: []cluster.StuckMove{{Reason: cluster.Reason{Code: cluster.TargetFull}}},
 	}
 }
@@ -94,6 +94,6 @@ func TestOnlyAdministratorsSeeTheMembers(t *testing.T) {
 	require.Nil(t, r.o.statusFor(q, func(topic, _ string) bool { return topic != "" }).Cluster)
 	s := r.o.statusFor(q, func(_, _ string) bool { return true })
 	require.Equal(t, []moveStatus{{From: "b", To: "a", Blocked: "source_dead"}}, s.Cluster.Moves)
-	require.Contains(t, s.Node.Troubles, trouble{true, "Node b is dead. Its messages are unavailable until it returns."})
-	require.Contains(t, s.Node.Troubles, trouble{false, "Decommissioning b is blocked: it is dead."})
+	require.Contains(t, s.Node.Problems, problem{true, "Node b is dead. Its messages are unavailable until it returns."})
+	require.Contains(t, s.Node.Problems, problem{false, "Decommissioning b is blocked: it is dead."})
 }

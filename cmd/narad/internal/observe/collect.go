@@ -181,10 +181,10 @@ func collectView(to chan<- prometheus.Metric, v *engine.TopicView, heads map[eng
 }
 
 func spilledMessages(p *engine.PartitionView) int64 {
-	if p.Parked == nil {
+	if p.Spilled == nil {
 		return 0
 	}
-	return p.Parked.Messages
+	return p.Spilled.Messages
 }
 
 // ageOf returns the age of the lowest unsettled message of a partition.

@@ -92,7 +92,7 @@ func (p *polledCluster) collectMoves(to chan<- prometheus.Metric, all []cluster.
 		gauge(to, descMovesBlocked, blocked[reason], reason)
 	}
 	gauge(to, descMoving, float64(len(p.Work.Moves)))
-	gauge(to, descQuarantined, float64(len(p.Work.Asides)))
+	gauge(to, descQuarantined, float64(len(p.Work.Quarantined)))
 	gauge(to, descQuarantinedBytes, float64(p.Work.QuarantinedBytes()))
 }
 

@@ -140,12 +140,12 @@ func (o *Observer) countRare(v engine.Event) {
 	case dispatch.RecordHeld:
 		o.node.held.Inc()
 	default:
-		o.countTrouble(v)
+		o.countProblem(v)
 	}
 }
 
-// countTrouble counts errors.
-func (o *Observer) countTrouble(v engine.Event) {
+// countProblem counts errors.
+func (o *Observer) countProblem(v engine.Event) {
 	switch v := v.(type) {
 	case dispatch.DispatchFailed:
 		if v.Postponed() {

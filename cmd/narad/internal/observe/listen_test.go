@@ -196,7 +196,7 @@ func TestFailedWALIsReported(t *testing.T) {
 	require.Equal(t, 1.0, value(t, families, "narad_errors_total", "component=ingress kind=wal_failed"))
 	page := r.o.statusFor(statusQuery{order: "name", page: 1, size: 1}, everything)
 	require.Contains(t, page.Node.WALFailed, "planted")
-	require.True(t, page.Node.Troubles[0].Severe)
+	require.True(t, page.Node.Problems[0].Severe)
 	_ = r.e.Close() // a clean close is impossible
 	r.open(engine.Options{})
 	r.poll()

@@ -148,28 +148,28 @@ func TestLogRepeats(t *testing.T) {
 	left := int64(0)
 	r := newRepeats(func(n int64) { left += n })
 	at := time.Unix(1000, 0)
-	say := func(text string, partition int) {
+	report := func(text string, partition int) {
 		r.write(at, line{slog.LevelWarn, text, []any{"topic", "t", "partition", partition, "error", planted}}, out)
 	}
 	for range 50 {
-		say("disk failed", 1)
-		say("disk failed", 2)
-		say("other", 1)
+		report("disk failed", 1)
+		report("disk failed", 2)
+		report("other", 1)
 	}
 	require.Len(t, got, 3*repeatEach)
 	require.EqualValues(t, 3*(50-repeatEach), left)
 	at = at.Add(repeatWindow)
 	got = nil
-	say("disk failed", 1)
+	report("disk failed", 1)
 	require.Equal(t, []string{"disk failed[topic t partition 1 error planted repeated 47]", "disk failed[topic t partition 1 error planted]"}, got)
 	got = nil
 	r.sweep(at, out)
-	require.Len(t, got, 2, "those of which nothing more is heard are summed up too")
+	require.Len(t, got, 2, "messages that stop repeating are also summarized")
 
 	got = nil
 	at = at.Add(2 * repeatWindow)
 	for partition := range 1000 {
-		say("everything failed", partition)
+		report("everything failed", partition)
 	}
 	require.Len(t, got, repeatAll, "a disk with many partitions")
 	r.flush(out)
@@ -178,7 +178,7 @@ func TestLogRepeats(t *testing.T) {
 	got = nil
 	at = at.Add(repeatWindow)
 	for i := range 3 * eventQueue {
-		say("more partitions than anybody has", i)
+		report("more partitions than anybody has", i)
 		require.LessOrEqual(t, len(r.windows), eventQueue+1)
 	}
 }

@@ -264,7 +264,7 @@ func TestSeriesAreBounded(t *testing.T) {
 		r.o.SchemaStarted()
 		r.o.SchemaFinished(0, fmt.Sprint("reason", i))
 	}
-	require.Equal(t, before+1, series(), "one more: the other reason of a schema")
+	require.Equal(t, before+1, series(), "plus the second schema reason")
 	require.Less(t, len(r.o.requests.byKey), 5)
 }
 
@@ -307,11 +307,11 @@ func TestLagOfClosedPartitions(t *testing.T) {
 func TestLint(t *testing.T) {
 	r := workload(t)
 	s := r.serve(server.Options{MetricsOpen: true})
-	answer, err := http.Get(s.URL + "/metrics")
+	resp, err := http.Get(s.URL + "/metrics")
 	require.NoError(t, err)
-	defer answer.Body.Close()
-	require.Equal(t, 200, answer.StatusCode)
-	body, err := io.ReadAll(answer.Body)
+	defer resp.Body.Close()
+	require.Equal(t, 200, resp.StatusCode)
+	body, err := io.ReadAll(resp.Body)
 	require.NoError(t, err)
 	problems, err := promlint.New(strings.NewReader(string(body))).Lint()
 	require.NoError(t, err)

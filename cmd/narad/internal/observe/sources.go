@@ -89,14 +89,14 @@ func (o *Observer) reconcile(e *engine.Engine) {
 		}
 	}
 	o.vitals.views.Store(&views)
-	parked := e.Internals().SpillLogs()
-	o.vitals.spills.Store(&parked)
+	spills := e.Internals().SpillLogs()
+	o.vitals.spills.Store(&spills)
 }
 
 // spillLogs returns the latest description of the spill logs.
 func (v *vitals) spillLogs() []engine.SpillLog {
-	if parked := v.spills.Load(); parked != nil {
-		return *parked
+	if spills := v.spills.Load(); spills != nil {
+		return *spills
 	}
 	return nil
 }

@@ -153,7 +153,7 @@ type (
 		DataBytes int64      `json:"data_bytes,omitempty"`
 		OpenLogs  int        `json:"open_logs"`
 		Rates     rateStatus `json:"rates"`
-		Troubles  []trouble  `json:"troubles"`
+		Problems  []problem  `json:"troubles"`
 	}
 	// rateStatus has samples, oldest first.
 	rateStatus struct {
@@ -168,7 +168,7 @@ type (
 		Lag       []float32 `json:"lag"`
 		Late      []float32 `json:"late_s"`
 	}
-	trouble struct {
+	problem struct {
 		Severe bool   `json:"severe"`
 		Text   string `json:"text"`
 	}

@@ -76,21 +76,21 @@ func livenessOf(v cluster.MemberView) string {
 }
 
 func (n *nodeStatus) checkCluster(members []memberStatus, polled *polledCluster) {
-	say := func(severe bool, text string, args ...any) {
-		n.Troubles = append(n.Troubles, trouble{severe, fmt.Sprintf(text, args...)})
+	report := func(severe bool, text string, args ...any) {
+		n.Problems = append(n.Problems, problem{severe, fmt.Sprintf(text, args...)})
 	}
 	if !slices.ContainsFunc(members, func(m memberStatus) bool { return m.Leader }) {
-		say(true, "There is no known leader: topics and users cannot be changed.")
+		report(true, "There is no known leader: topics and users cannot be changed.")
 	}
 	for _, m := range members {
 		if m.Status != "alive" {
-			say(m.Status == "dead", "Node %s is %s. Its messages are unavailable until it returns.", m.ID, m.Status)
+			report(m.Status == "dead", "Node %s is %s. Its messages are unavailable until it returns.", m.ID, m.Status)
 		}
 		for _, r := range polled.blocked[m.ID] {
-			say(false, "Decommissioning %s is blocked: %s.", m.ID, r.Message)
+			report(false, "Decommissioning %s is blocked: %s.", m.ID, r.Message)
 		}
 	}
-	if len(polled.Work.Asides) > 0 {
-		say(false, "This node has quarantined partition copies; narad cluster members --detail lists them.")
+	if len(polled.Work.Quarantined) > 0 {
+		report(false, "This node has quarantined partition copies; narad cluster members --detail lists them.")
 	}
 }

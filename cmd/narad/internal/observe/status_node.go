@@ -12,7 +12,7 @@ func (o *Observer) nodeStatus(now time.Time, totals *totalStatus) *nodeStatus {
 	v := &o.vitals
 	n := &nodeStatus{
 		Name: o.config.Node, Version: o.config.Version, UptimeS: now.Sub(o.config.Started).Seconds(), Backlog: v.backlog.Load(),
-		IntervalS: o.config.CommitInterval.Seconds(), Rates: o.rates.status(), Troubles: []trouble{},
+		IntervalS: o.config.CommitInterval.Seconds(), Rates: o.rates.status(), Problems: []problem{},
 	}
 	if cause := v.walCause.Load(); cause != nil && v.walFailed.Load() {
 		n.WALFailed = *cause
@@ -30,7 +30,7 @@ func (o *Observer) nodeStatus(now time.Time, totals *totalStatus) *nodeStatus {
 	v.tree.Unlock()
 	for _, t := range v.current() {
 		if t.Refused != "" {
-			n.Troubles = append(n.Troubles, trouble{true, "A topic cannot be served. " + t.Refused})
+			n.Problems = append(n.Problems, problem{true, "A topic cannot be served. " + t.Refused})
 		}
 		for i := range t.Partitions {
 			p := &t.Partitions[i]
@@ -38,7 +38,7 @@ func (o *Observer) nodeStatus(now time.Time, totals *totalStatus) *nodeStatus {
 				n.OpenLogs++
 			}
 			if p.Refused != "" && t.Refused == "" {
-				n.Troubles = append(n.Troubles, trouble{true, fmt.Sprintf("Partition %d of topic %s cannot be served. %s", p.Partition, t.Topic.Name, p.Refused)})
+				n.Problems = append(n.Problems, problem{true, fmt.Sprintf("Partition %d of topic %s cannot be served. %s", p.Partition, t.Topic.Name, p.Refused)})
 			}
 		}
 	}
@@ -50,31 +50,31 @@ func (o *Observer) nodeStatus(now time.Time, totals *totalStatus) *nodeStatus {
 
 // Thresholds for the page's warnings. docs/observability.md has similar alerts.
 const (
-	backlogTrouble = 50_000  // messages
-	spaceTrouble   = 1 << 30 // bytes
+	backlogProblem = 50_000  // messages
+	spaceProblem   = 1 << 30 // bytes
 )
 
 // check lists the problems that an operator should look at.
 func (n *nodeStatus) check(totals *totalStatus) {
-	say := func(severe bool, text string, args ...any) {
-		n.Troubles = append(n.Troubles, trouble{severe, fmt.Sprintf(text, args...)})
+	report := func(severe bool, text string, args ...any) {
+		n.Problems = append(n.Problems, problem{severe, fmt.Sprintf(text, args...)})
 	}
 	if n.WALFailed != "" {
-		say(true, "The WAL has failed: every produce gets 500 until this process is restarted. %s", n.WALFailed)
+		report(true, "The WAL has failed: every produce gets 500 until this process is restarted. %s", n.WALFailed)
 	}
 	if n.Full {
-		say(true, "The disk is nearly full: every produce gets 503 until space is freed.")
-	} else if n.Total > 0 && (n.Available < spaceTrouble || n.Available < n.Total/20) {
-		say(n.Available < spaceTrouble/4, "The disk is nearly full.")
+		report(true, "The disk is nearly full: every produce gets 503 until space is freed.")
+	} else if n.Total > 0 && (n.Available < spaceProblem || n.Available < n.Total/20) {
+		report(n.Available < spaceProblem/4, "The disk is nearly full.")
 	}
-	if n.Backlog > backlogTrouble {
-		say(false, "Messages are backing up in the WAL: partitions are not keeping up.")
+	if n.Backlog > backlogProblem {
+		report(false, "Messages are backing up in the WAL: partitions are not keeping up.")
 	}
 	if n.DiskS > 3*n.IntervalS+1 {
-		say(false, "Consumer state on disk is %.0f s behind: a power loss would undo the acks from that period.", n.DiskS)
+		report(false, "Consumer state on disk is %.0f s behind: a power loss would undo the acks from that period.", n.DiskS)
 	}
 	if totals.Missed > 0 {
-		say(false, "Retention has removed %d unconsumed messages.", totals.Missed)
+		report(false, "Retention has removed %d unconsumed messages.", totals.Missed)
 	}
 }
 
@@ -82,10 +82,10 @@ func (n *nodeStatus) check(totals *totalStatus) {
 const maxSpillsShown = 5
 
 // checkSpills lists the unavailable partitions.
-func (n *nodeStatus) checkSpills(parked []engine.SpillLog) {
-	for i, p := range parked {
+func (n *nodeStatus) checkSpills(spills []engine.SpillLog) {
+	for i, p := range spills {
 		if i == maxSpillsShown {
-			n.Troubles = append(n.Troubles, trouble{true, fmt.Sprintf("%d more partitions are unavailable.", len(parked)-i)})
+			n.Problems = append(n.Problems, problem{true, fmt.Sprintf("%d more partitions are unavailable.", len(spills)-i)})
 			return
 		}
 		text := fmt.Sprintf("Partition %d of %s is unavailable. %d spilled to %s", p.Partition, p.Topic, p.Messages, p.Dir)
@@ -98,7 +98,7 @@ func (n *nodeStatus) checkSpills(parked []engine.SpillLog) {
 		if p.Err != nil {
 			text += ": " + p.Err.Error()
 		}
-		n.Troubles = append(n.Troubles, trouble{true, text + "."})
+		n.Problems = append(n.Problems, problem{true, text + "."})
 	}
 }
 

@@ -24,9 +24,9 @@ func ask(t *testing.T, r *rig, path string, mayRead func(topic, owner string) bo
 }
 
 func askData(t *testing.T, r *rig, query string, mayRead func(topic, owner string) bool) (s status) {
-	answer := ask(t, r, "/status/data?"+query, mayRead)
-	require.Equal(t, 200, answer.StatusCode)
-	require.NoError(t, json.NewDecoder(answer.Body).Decode(&s))
+	resp := ask(t, r, "/status/data?"+query, mayRead)
+	require.Equal(t, 200, resp.StatusCode)
+	require.NoError(t, json.NewDecoder(resp.Body).Decode(&s))
 	return s
 }
 
@@ -71,10 +71,10 @@ func TestStatusData(t *testing.T) {
 	require.Nil(t, askData(t, r, "topic=none", everything).Topic)
 
 	for _, bad := range []string{"sort=secret", "page=0", "page=x", "size=0", "size=201", "size=-1", "sort=--lag"} {
-		answer := ask(t, r, "/status/data?"+bad, everything)
-		require.Equal(t, 400, answer.StatusCode, bad)
+		resp := ask(t, r, "/status/data?"+bad, everything)
+		require.Equal(t, 400, resp.StatusCode, bad)
 		var e struct{ Error string }
-		require.NoError(t, json.NewDecoder(answer.Body).Decode(&e))
+		require.NoError(t, json.NewDecoder(resp.Body).Decode(&e))
 		require.NotEmpty(t, e.Error)
 	}
 }
@@ -88,13 +88,13 @@ func TestStatusShowsOnlyReadableTopics(t *testing.T) {
 	r.dispatched("secret", 0, 3)
 	mine := func(topic, owner string) bool { return topic == "mine" }
 	for _, query := range []string{"", "topic=secret", "q=secret", "sort=-lag"} {
-		answer := ask(t, r, "/status/data?"+query, mine)
-		body, err := io.ReadAll(answer.Body)
+		resp := ask(t, r, "/status/data?"+query, mine)
+		body, err := io.ReadAll(resp.Body)
 		require.NoError(t, err)
 		require.NotContains(t, string(body), "secret", query)
 		var s status
 		require.NoError(t, json.Unmarshal(body, &s))
-		require.Nil(t, s.Node, "figures of the node are for those who may read everything")
+		require.Nil(t, s.Node, "node statistics require read access to all topics")
 		require.Nil(t, s.Topic)
 		require.Equal(t, totalStatus{Topics: 1, Partitions: 3}, s.Totals)
 	}
@@ -113,12 +113,12 @@ func TestStatusBehindAuth(t *testing.T) {
 		if user != "" {
 			request.SetBasicAuth(user, "password")
 		}
-		answer, err := http.DefaultClient.Do(request)
+		resp, err := http.DefaultClient.Do(request)
 		require.NoError(t, err)
-		defer answer.Body.Close()
-		body, err := io.ReadAll(answer.Body)
+		defer resp.Body.Close()
+		body, err := io.ReadAll(resp.Body)
 		require.NoError(t, err)
-		return answer.StatusCode, string(body)
+		return resp.StatusCode, string(body)
 	}
 	for _, path := range []string{"/status", "/status/data", "/status/app.js", "/metrics"} {
 		code, _ := get(path, "")
@@ -148,12 +148,12 @@ func (onlyAnn) May(user string, _ server.Action, topic, _ string) bool {
 func TestStatusFiles(t *testing.T) {
 	r := newRig(t, Config{})
 	for path, kind := range map[string]string{"/status": "text/html", "/status/app.js": "text/javascript", "/status/style.css": "text/css", "/status/data": "application/json"} {
-		answer := ask(t, r, path, everything)
-		require.Equal(t, 200, answer.StatusCode, path)
-		h := answer.Header
+		resp := ask(t, r, path, everything)
+		require.Equal(t, 200, resp.StatusCode, path)
+		h := resp.Header
 		require.Contains(t, h.Get("Content-Type"), kind)
 		require.Equal(t, []string{pagePolicy, "nosniff", "no-store"}, []string{h.Get("Content-Security-Policy"), h.Get("X-Content-Type-Options"), h.Get("Cache-Control")})
-		body, err := io.ReadAll(answer.Body)
+		body, err := io.ReadAll(resp.Body)
 		require.NoError(t, err)
 		for _, foreign := range []string{"http://", "https://", "innerHTML", "onclick=", "<style", "eval("} {
 			text := strings.ReplaceAll(string(body), "http://www.w3.org/2000/svg", "")
@@ -189,21 +189,21 @@ func FuzzStatus(f *testing.F) {
 // The page lists an unavailable partition with its spill directory, start time and cause.
 func TestStatusNamesUnavailablePartitions(t *testing.T) {
 	n := &nodeStatus{}
-	parked := []engine.SpillLog{
+	spills := []engine.SpillLog{
 		{Topic: "orders", Partition: 3, Dir: "ingress/parked/orders.x.p00003", Messages: 17, SinceMs: 1_000, Err: planted},
 		{Dir: "ingress/parked/unreadable", Messages: 1},
 	}
-	n.checkSpills(parked)
-	require.Len(t, n.Troubles, 2)
-	require.Equal(t, "Partition 3 of orders is unavailable. 17 spilled to ingress/parked/orders.x.p00003 since 1970-01-01T00:00:01Z: planted.", n.Troubles[0].Text)
-	require.Contains(t, n.Troubles[1].Text, "cannot be read")
-	n.Troubles = nil
+	n.checkSpills(spills)
+	require.Len(t, n.Problems, 2)
+	require.Equal(t, "Partition 3 of orders is unavailable. 17 spilled to ingress/parked/orders.x.p00003 since 1970-01-01T00:00:01Z: planted.", n.Problems[0].Text)
+	require.Contains(t, n.Problems[1].Text, "cannot be read")
+	n.Problems = nil
 	for range maxSpillsShown {
-		parked = append(parked, parked[0])
+		spills = append(spills, spills[0])
 	}
-	n.checkSpills(parked)
-	require.Len(t, n.Troubles, maxSpillsShown+1)
-	require.Equal(t, "2 more partitions are unavailable.", n.Troubles[maxSpillsShown].Text)
+	n.checkSpills(spills)
+	require.Len(t, n.Problems, maxSpillsShown+1)
+	require.Equal(t, "2 more partitions are unavailable.", n.Problems[maxSpillsShown].Text)
 }
 
 // The page shows no age until a poller has read the oldest message's timestamp.

@@ -64,7 +64,7 @@ func traced(t *testing.T, events ...engine.Event) (lines []string) {
 	return lines
 }
 
-func TestTraceOfAMessage(t *testing.T) {
+func TestMessageTrace(t *testing.T) {
 	key := engine.Key{Topic: "orders", Partition: 2}
 	require.Equal(t, []string{
 		"0 message orders 0-6 7 ack",

@@ -64,5 +64,5 @@ func (n *nodeStatus) nameWaiting(topics []topicStatus) {
 	if more > 0 {
 		text += fmt.Sprintf("; and %d more topics", more)
 	}
-	n.Troubles = append(n.Troubles, trouble{Text: text + "."})
+	n.Problems = append(n.Problems, problem{Text: text + "."})
 }

@@ -23,16 +23,16 @@ func TestStatusNamesAHeldPartition(t *testing.T) {
 		r.o.fresh.at = time.Time{}
 		return askData(t, r, "topic=orders&q=none", everything)
 	}
-	require.Empty(t, status().Node.Troubles)
+	require.Empty(t, status().Node.Problems)
 
 	require.NoError(t, r.e.Ack("orders", second.Handle))
 	s := status()
 	require.Equal(t, []string{"partition 1 is waiting for the ack of message 0"}, s.Topic.Notes)
 	require.Equal(t, "is waiting for the ack of message 0", s.Topic.Parts[1].Note)
-	require.Equal(t, []trouble{{Text: "Messages are waiting. orders: partition 1 is waiting for the ack of message 0."}}, s.Node.Troubles)
+	require.Equal(t, []problem{{Text: "Messages are waiting. orders: partition 1 is waiting for the ack of message 0."}}, s.Node.Problems)
 
 	require.NoError(t, r.e.Ack("orders", held.Handle))
-	require.Empty(t, status().Node.Troubles)
+	require.Empty(t, status().Node.Problems)
 }
 
 // A topic has no consumers if its messages are old and none is leased or being acked.
@@ -54,8 +54,8 @@ func TestNoConsumersNote(t *testing.T) {
 	}
 	n := nodeStatus{}
 	n.nameWaiting([]topicStatus{{Name: "a", Notes: []string{"x"}}, {Name: "b"}, {Name: "c", Notes: []string{"y", "z"}}})
-	require.Equal(t, []trouble{{Text: "Messages are waiting. a: x; c: y."}}, n.Troubles)
+	require.Equal(t, []problem{{Text: "Messages are waiting. a: x; c: y."}}, n.Problems)
 	n = nodeStatus{}
 	n.nameWaiting(make([]topicStatus, 9))
-	require.Empty(t, n.Troubles)
+	require.Empty(t, n.Problems)
 }

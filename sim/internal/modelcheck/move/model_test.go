@@ -63,7 +63,7 @@ func TestDesignHoldsOnWalks(t *testing.T) {
 
 // Promoting an incomplete copy is safe, because the source re-ingests the rest when it returns. The
 // rule exists to limit that cost, which could be a whole partition.
-func TestPartOfACopyIsEnough(t *testing.T) {
+func TestPartialCopySuffices(t *testing.T) {
 	b := Bounds{Nodes: 2, Messages: 2, Moves: 1, Cuts: 1}
 	if soak() {
 		b.Moves, b.Crashes = 2, 1

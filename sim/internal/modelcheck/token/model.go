@@ -114,18 +114,18 @@ type State struct {
 
 // Consumer is a client that asks for one record at a time.
 type Consumer struct {
-	Does       Doing
+	State      ConsumerState
 	At         uint8 // the owner it is talking to
 	Wait, Call uint8 // timers for the client's wait and its current call
 	Try        uint8 // abandoned calls; tells a late response from the current one
 	Over       uint8 // times it was passed over in a steady stream
 }
 
-// Doing is the state of a consumer.
-type Doing uint8
+// ConsumerState is the state of a consumer.
+type ConsumerState uint8
 
 const (
-	Away Doing = iota
+	Away ConsumerState = iota
 	Probing
 	Parked
 	Woken // notified of a record, but has not acted yet
@@ -187,7 +187,7 @@ const (
 	None Kind = iota
 	Probe
 	Claim
-	Answer // the response to either
+	Response // the response to either
 	Register
 	Registered // its response, which matters only without MarkWhenSent
 	Notify

@@ -22,11 +22,11 @@ func (w *World) Next(s State, describe bool, emit func(State, string, string)) {
 	}
 	extra := int(s.Extra) < w.Extras
 	for c, home := range w.Home {
-		does := s.Consumers[c].Does
-		step(does == Away && s.more(w), func() { r.arrive(c) })
-		step(does == Woken, func() { r.act(c) })
-		step(does != Away && does != Dead && int(s.Left) < w.Leaves, func() { r.Left++; r.leave(c) })
-		step(does == Parked && home >= w.Owners && extra, func() {
+		state := s.Consumers[c].State
+		step(state == Away && s.more(w), func() { r.arrive(c) })
+		step(state == Woken, func() { r.act(c) })
+		step(state != Away && state != Dead && int(s.Left) < w.Leaves, func() { r.Left++; r.leave(c) })
+		step(state == Parked && home >= w.Owners && extra, func() {
 			r.say("%c polls again.", c)
 			r.Extra++
 			r.probe(c, 0)
@@ -71,7 +71,7 @@ func (r *run) stuck() string {
 	}
 	waits, acks := false, false
 	for _, k := range r.Consumers {
-		waits = waits || k.Does == Parked
+		waits = waits || k.State == Parked
 	}
 	for _, record := range r.Records {
 		acks = acks || record.Is == Held && r.Cap > 0
@@ -95,7 +95,7 @@ func (r *run) stuck() string {
 // busy reports whether an instantaneous step or a call is in progress.
 func (s *State) busy() bool {
 	for _, k := range s.Consumers {
-		if k.Does == Probing || k.Does == Woken || k.Does == Claiming {
+		if k.State == Probing || k.State == Woken || k.State == Claiming {
 			return true
 		}
 	}
@@ -109,7 +109,7 @@ func (s *State) moves() bool {
 		}
 	}
 	for _, k := range s.Consumers {
-		if k.Does == Woken {
+		if k.State == Woken {
 			return true
 		}
 	}
@@ -119,7 +119,7 @@ func (s *State) moves() bool {
 // calm reports whether every consumer is parked and nothing is in flight.
 func (s *State) calm(w *World) bool {
 	for c := range w.Home {
-		if s.Consumers[c].Does != Parked {
+		if s.Consumers[c].State != Parked {
 			return false
 		}
 	}
@@ -150,7 +150,7 @@ func (r *run) sortTwins() {
 				at = at*10 + i + 1
 			}
 		}
-		return (int(k.Does)*10+int(k.At))*1_000_000 + at
+		return (int(k.State)*10+int(k.At))*1_000_000 + at
 	}
 	for c := 1; c < len(r.Home); c++ {
 		for d := c; d > 0 && r.Home[d-1] == r.Home[d] && key(d-1) > key(d); d-- {

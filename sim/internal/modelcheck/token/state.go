@@ -67,7 +67,7 @@ func (r *run) lease(i, c int) (nonce uint8) {
 	record := &r.Records[i]
 	*record = Record{Is: Sent, Lease: r.in(lease), Nonce: record.Nonce, For: uint8(c + 1),
 		Try: r.Consumers[c].Try}
-	if r.Consumers[c].Does == Dead {
+	if r.Consumers[c].State == Dead {
 		record.For = 0
 	}
 	if r.Faults+r.Leaves > 0 || r.Timed { // otherwise leases cannot be confused
@@ -90,7 +90,7 @@ func (r *run) promises(owner int) int {
 		}
 	}
 	for _, k := range r.Consumers {
-		if k.Does == Woken && int(k.At) == owner {
+		if k.State == Woken && int(k.At) == owner {
 			count++
 		}
 	}
@@ -180,7 +180,7 @@ func take(line []Waiter, who uint8) {
 
 func (r *run) parked(home int) int {
 	for c, at := range r.Home {
-		if at == home && r.Consumers[c].Does == Parked {
+		if at == home && r.Consumers[c].State == Parked {
 			return c
 		}
 	}
@@ -222,7 +222,7 @@ func (r *run) sort() {
 	}
 }
 
-var name = [...]string{Probe: "a probe", Claim: "a claim", Answer: "a response",
+var name = [...]string{Probe: "a probe", Claim: "a claim", Response: "a response",
 	Register: "a registration", Registered: "a confirmation", Notify: "a notification",
 	Pass: "a pass", Release: "a release", Cancel: "a cancel", Retire: "a removal"}
 

@@ -32,7 +32,7 @@ func (r *run) probe(c, owner int) {
 		return
 	}
 	k := &r.Consumers[c]
-	k.Does, k.At, k.Call = Probing, uint8(owner), r.in(budget)
+	k.State, k.At, k.Call = Probing, uint8(owner), r.in(budget)
 	r.call(c, Message{Kind: Probe})
 }
 
@@ -47,13 +47,13 @@ func (r *run) call(c int, m Message) {
 // has a token.
 func (r *run) park(c int) {
 	home, k := r.Home[c], &r.Consumers[c]
-	again := k.Does == Claiming
-	k.Does, k.At, k.Call = Parked, 0, 0
+	again := k.State == Claiming
+	k.State, k.At, k.Call = Parked, 0, 0
 	r.say("%c parks.", c)
 	if home < r.Owners {
 		r.join(home, Waiter{Who: uint8(10 + c)})
 		r.pump(home)
-		if k.Does != Parked {
+		if k.State != Parked {
 			return
 		}
 	}
@@ -96,7 +96,7 @@ func (r *run) believe(home, owner int, ttl uint8) {
 func (r *run) ttl(home, c int) uint8 {
 	longest := r.Consumers[c].Wait
 	for other, k := range r.Consumers[:len(r.Home)] {
-		if r.Home[other] == home && k.Does == Parked && !r.off(LongestTTL) {
+		if r.Home[other] == home && k.State == Parked && !r.off(LongestTTL) {
 			longest = max(longest, k.Wait)
 		}
 	}
@@ -126,7 +126,7 @@ func (r *run) deliver(i int) {
 		r.pump(to)
 	case Claim:
 		r.claimed(m, from, to)
-	case Answer:
+	case Response:
 		r.responded(m, from, to)
 	case Register:
 		r.say("%n has a token of %n.", to, from)
@@ -179,7 +179,7 @@ func (r *run) deliver(i int) {
 func (r *run) claimed(m Message, from, to int) {
 	if to < r.Old {
 		r.say("%n does not support claims and rejects the one from %n.", to, from)
-		r.send(Message{Kind: Answer, From: m.To, To: m.From, Consumer: m.Consumer, Try: m.Try,
+		r.send(Message{Kind: Response, From: m.To, To: m.From, Consumer: m.Consumer, Try: m.Try,
 			Refused: true})
 		return
 	}
@@ -201,7 +201,7 @@ func (r *run) claimed(m Message, from, to int) {
 }
 
 func (r *run) respond(m Message, record int) {
-	reply := Message{Kind: Answer, From: m.To, To: m.From, Consumer: m.Consumer, Try: m.Try}
+	reply := Message{Kind: Response, From: m.To, To: m.From, Consumer: m.Consumer, Try: m.Try}
 	if record >= 0 {
 		reply.Record, reply.Nonce = uint8(record+1), r.lease(record, int(m.Consumer)-1)
 	}
@@ -211,14 +211,14 @@ func (r *run) respond(m Message, record int) {
 // responded handles an owner's response to a probe or claim.
 func (r *run) responded(m Message, owner, home int) {
 	c := int(m.Consumer) - 1
-	waits := r.Consumers[c].Try == m.Try && r.Consumers[c].Does != Dead
+	waits := r.Consumers[c].Try == m.Try && r.Consumers[c].State != Dead
 	switch {
 	case waits && m.Refused && !r.off(RetryPlain):
 		r.say("%c retries at %n with a plain probe.", c, owner)
 		r.call(c, Message{Kind: Probe})
 	case waits && m.Record > 0:
 		r.give(c, int(m.Record)-1, m.Nonce)
-	case waits && r.Consumers[c].Does == Probing:
+	case waits && r.Consumers[c].State == Probing:
 		r.say("%c learns that %n has nothing.", c, owner)
 		r.probe(c, owner+1)
 	case waits:
@@ -236,7 +236,7 @@ func (r *run) responded(m Message, owner, home int) {
 func (r *run) wake(home, owner int) {
 	if c := r.parked(home); c >= 0 {
 		r.say("%c is woken.", c)
-		r.Consumers[c].Does, r.Consumers[c].At = Woken, uint8(owner)
+		r.Consumers[c].State, r.Consumers[c].At = Woken, uint8(owner)
 		return
 	}
 	r.say("%n passes.", home)
@@ -249,7 +249,7 @@ func (r *run) act(c int) {
 	home, k := r.Home[c], &r.Consumers[c]
 	owner := int(k.At)
 	r.say("%c claims at %n.", c, owner)
-	k.Does, k.Call = Claiming, r.in(budget)
+	k.State, k.Call = Claiming, r.in(budget)
 	r.leaveLine(home, uint8(10+c))
 	r.call(c, Message{Kind: Claim})
 }
@@ -279,7 +279,7 @@ func (r *run) give(c, i int, nonce uint8) {
 func (r *run) overtake(by int) {
 	for c := range r.Home {
 		k := &r.Consumers[c]
-		if c != by && k.Does >= Parked {
+		if c != by && k.State >= Parked {
 			if k.Over++; int(k.Over) > r.Fair {
 				r.wrong = "one consumer starves while others are served"
 			}
@@ -297,7 +297,7 @@ func (r *run) leave(c int) {
 // giveUp abandons c's call. The owner releases whatever it reserved for it.
 func (r *run) giveUp(c int) {
 	k := &r.Consumers[c]
-	if k.Does == Probing || k.Does == Claiming {
+	if k.State == Probing || k.State == Claiming {
 		if !r.off(CancelCalls) {
 			r.call(c, Message{Kind: Cancel})
 		}
@@ -310,7 +310,7 @@ func (r *run) gone(c int) {
 	home, was := r.Home[c], r.Consumers[c]
 	r.Consumers[c] = Consumer{Try: was.Try}
 	r.leaveLine(home, uint8(10+c))
-	if was.Does == Woken && !r.off(PassOn) {
+	if was.State == Woken && !r.off(PassOn) {
 		r.wake(home, int(was.At))
 	}
 	for owner := range r.Owners {

@@ -40,7 +40,7 @@ func (w *World) time(r *run, s State, step func(bool, func())) {
 	}
 	w.faults(r, s, step)
 	// A consumer abandons a silent probe after 50 ms, which is less than a tick.
-	silent := slices.IndexFunc(s.Consumers[:], func(k Consumer) bool { return k.Does == Probing })
+	silent := slices.IndexFunc(s.Consumers[:], func(k Consumer) bool { return k.State == Probing })
 	step(!waits && silent >= 0 && !r.off(GoOn), func() { r.timeOut(silent) })
 	step(!waits && (silent < 0 || r.off(GoOn)), r.tick)
 }
@@ -51,7 +51,7 @@ func (r *run) tick() {
 		r.wrong = r.stuck()
 	}
 	waits := slices.ContainsFunc(r.Consumers[:], func(k Consumer) bool {
-		return k.Does != Away && k.Does != Dead
+		return k.State != Away && k.State != Dead
 	})
 	down := func(timers ...*uint8) {
 		for _, timer := range timers {
@@ -119,7 +119,7 @@ func (r *run) timeOut(c int) {
 	if !r.off(DoubtAfterFailure) {
 		r.Nodes[r.Home[c]].Tokens[owner] = Token{}
 	}
-	if k.Does == Probing {
+	if k.State == Probing {
 		r.probe(c, owner+1)
 	} else {
 		r.park(c)
@@ -211,7 +211,7 @@ func (r *run) fails(m Message) {
 	case m.Kind == Release || m.Kind == Cancel && !r.Nodes[m.From].Dead:
 		r.send(m)
 	case c >= 0 && r.Consumers[c].Try == m.Try &&
-		(r.Consumers[c].Does == Probing || r.Consumers[c].Does == Claiming):
+		(r.Consumers[c].State == Probing || r.Consumers[c].State == Claiming):
 		r.timeOut(c)
 	}
 }
@@ -258,10 +258,10 @@ func (r *run) disconnectAll(n int) {
 }
 
 // end kills a process, along with its clients and everything not on disk.
-func (r *run) end(n int, clients Doing) {
+func (r *run) end(n int, clients ConsumerState) {
 	for c, home := range r.Home {
 		if home == n {
-			r.Consumers[c] = Consumer{Does: clients, Try: (r.Consumers[c].Try + 1) % 8}
+			r.Consumers[c] = Consumer{State: clients, Try: (r.Consumers[c].Try + 1) % 8}
 			for i := range r.Records {
 				if int(r.Records[i].For) == c+1 {
 					r.Records[i].For = 0

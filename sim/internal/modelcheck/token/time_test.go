@@ -64,7 +64,7 @@ func TestRulesForFaults(t *testing.T) {
 		ticks, without int
 	}{
 		// The response to A1a's probe is lost, with a record that B1 has leased.
-		"CancelCalls": {CancelCalls, one, Lose, Answer, 2, lease},
+		"CancelCalls": {CancelCalls, one, Lose, Response, 2, lease},
 		// A probe is late. A1a parks. The probe gets the record, and nobody waits for its response.
 		"GiveBack": {GiveBack, one, Delay, Probe, 0, lease},
 		// A1a probes B1, which is silent. The record is at B2.

@@ -11,7 +11,7 @@ func (w world) accept(s State, n int, emit modelcheck.Emit[State]) {
 	}
 	e := s.shows(n)
 	take := func(s State, topic, provisional uint8) {
-		s.m = message{ingress, uint8(n), topic, provisional, s.answered, s.last}
+		s.m = message{ingress, uint8(n), topic, provisional, s.acked, s.last}
 		emit(s, "node $a accepts a message for incarnation $b: 202", n+1, int(topic))
 	}
 	if e.topic != 0 {
@@ -23,7 +23,7 @@ func (w world) accept(s State, n int, emit modelcheck.Emit[State]) {
 		return
 	}
 	s.wrong = 3
-	for _, e := range s.log[s.answered : s.last+1] {
+	for _, e := range s.log[s.acked : s.last+1] {
 		if e.topic == 0 {
 			s.wrong = 0
 		}

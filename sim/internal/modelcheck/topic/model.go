@@ -37,9 +37,9 @@ type Rules struct {
 type Wait uint8
 
 const (
-	Nobody Wait = iota
-	Living      // all that are not marked dead
-	Everybody
+	NoNodes   Wait = iota
+	LiveNodes      // all that are not marked dead
+	AllNodes
 )
 
 // Back selects the fate of a provisional message whose incarnation is gone. A message is
@@ -86,9 +86,9 @@ type State struct {
 	dying   uint8        // nodes that the leader is about to mark dead
 	newest  uint8        // latest incarnation
 
-	asked, answered uint8 // entries of the pending change and of the last acknowledged one
-	dirs, made      uint8 // the owner's directories and its list of them, as sets of incarnations
-	broken          uint8 // directories that the disk lost
+	asked, acked uint8 // entries of the pending change and of the last acknowledged one
+	dirs, made   uint8 // the owner's directories and its list of them, as sets of incarnations
+	broken       uint8 // directories that the disk lost
 
 	changes, deaths, replays uint8
 	m                        message
@@ -105,7 +105,7 @@ var wrongs = []string{"",
 
 // Model returns the protocol, starting with one topic that every node has applied.
 func Model(r Rules, b Bounds) modelcheck.Protocol[State] {
-	s := State{last: 1, newest: 1, answered: 1, applied: [nodes]uint8{1, 1}, dirs: 2}
+	s := State{last: 1, newest: 1, acked: 1, applied: [nodes]uint8{1, 1}, dirs: 2}
 	if s.log[1].topic = 1; r.List {
 		s.made = s.dirs
 	}
@@ -195,10 +195,10 @@ func (w world) respond(s State, emit modelcheck.Emit[State]) {
 		for _, e := range s.log[s.asked : s.last+1] {
 			dead = dead || has(e.dead, uint8(n))
 		}
-		wait = wait || s.applied[n] < need && (w.Wait == Everybody || w.Wait == Living && !dead)
+		wait = wait || s.applied[n] < need && (w.Wait == AllNodes || w.Wait == LiveNodes && !dead)
 	}
 	if to.asked = 0; !wait {
-		to.answered = s.asked
+		to.acked = s.asked
 		emit(to, "the change is acknowledged", 0, 0)
 	}
 	s.asked = 0

@@ -9,7 +9,7 @@ import (
 
 const maxStates = 20_000_000
 
-var designed = Rules{Wait: Living, Creates: true, Ask: true, Checked: true, Confirm: true,
+var designed = Rules{Wait: LiveNodes, Creates: true, Ask: true, Checked: true, Confirm: true,
 	Verified: true, Caught: true, Back: Follow, First: true, Applied: true, Pending: true, Start: true,
 	List: true, Order: true}
 
@@ -67,15 +67,15 @@ func TestAges(t *testing.T) {
 }
 
 // A purge is acknowledged even if node 2 never applies it, once node 2 is marked dead.
-func TestNobodyBlocks(t *testing.T) {
+func TestNoCallBlocks(t *testing.T) {
 	testsize.Require(t, testsize.Soak)
-	for wait, want := range map[Wait]bool{Living: true, Everybody: false} {
+	for wait, want := range map[Wait]bool{LiveNodes: true, AllNodes: false} {
 		r := designed
 		r.Wait = wait
 		m := Model(r, small)
 		m.Wrong = func(s State) string {
-			if s.answered > 1 && s.applied[1] == 1 {
-				return "answered without node 2"
+			if s.acked > 1 && s.applied[1] == 1 {
+				return "acknowledged without node 2"
 			}
 			return ""
 		}
@@ -91,7 +91,7 @@ func TestNobodyBlocks(t *testing.T) {
 // 4. node 1 applies entry 2
 // 5. node 1 discards the message
 func TestWithoutWait(t *testing.T) {
-	breaks(t, 1, small, func(r *Rules) { r.Wait = Nobody })
+	breaks(t, 1, small, func(r *Rules) { r.Wait = NoNodes })
 }
 
 // 1. a client deletes the topic

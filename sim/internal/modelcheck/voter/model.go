@@ -28,9 +28,9 @@ type Rules struct {
 	OneBegins bool // only the first initial member bootstraps it
 	Ready     Ready
 	// the operator declares a volume to be an older copy, and it starts as a new server
-	Told  bool
-	Marks Marks
-	All   bool // idealized: every machine learns all marks immediately
+	Notified bool
+	Marks    Marks
+	All      bool // idealized: every machine learns all marks immediately
 }
 
 // Ready selects when a machine with a new volume reports readiness.
@@ -102,8 +102,8 @@ type State struct {
 var wrongs = []string{"",
 	"a confirmed change is lost, or there are two clusters",
 	"two servers wrongly believe that their logs match",
-	"all machines are up and connected, but nobody can be elected",
-	"all machines are ready, but nobody can be elected when one is down",
+	"all machines are up and connected, but no leader can be elected",
+	"all machines are ready, but no leader can be elected when one is down",
 }
 
 // Model returns the protocol. It starts with three empty volumes if fresh is set, and with a
@@ -161,12 +161,12 @@ type world struct {
 	Bounds
 }
 
-func (w world) next(s State, tell modelcheck.Emit[State]) {
+func (w world) next(s State, notify modelcheck.Emit[State]) {
 	emit := func(to State, what string, a, b int) {
 		if w.All {
 			w.shareMarks(&to)
 		}
-		tell(to, what, a, b)
+		notify(to, what, a, b)
 	}
 	for a := range machines {
 		w.campaign(s, a, emit)

@@ -10,7 +10,7 @@ import (
 const maxStates = 20_000_000
 
 var designed = Rules{NewID: true, Named: true, RemoveOld: true, CaughtUp: true, AllEmpty: true,
-	OneBegins: true, Ready: Known, Told: true}
+	OneBegins: true, Ready: Known, Notified: true}
 
 var (
 	replaced = Bounds{Term: 4, Topics: 1, Lost: 2}
@@ -61,7 +61,7 @@ func TestDesignWithLargerBounds(t *testing.T) {
 //  6. leader 2 sends its log to machine 1
 func TestStartCountMissesRestore(t *testing.T) {
 	testsize.Require(t, testsize.Soak)
-	breaks(t, 1, restored, false, func(r *Rules) { r.Told, r.Marks = false, Lower })
+	breaks(t, 1, restored, false, func(r *Rules) { r.Notified, r.Marks = false, Lower })
 }
 
 // The same holds even if all nodes are always connected and know each other's latest count.
@@ -74,7 +74,7 @@ func TestStartCountMissesRestore(t *testing.T) {
 //  6. leader 2 sends its log to machine 1
 func TestStartCountMissesRestoreWhenConnected(t *testing.T) {
 	testsize.Require(t, testsize.Soak)
-	breaks(t, 1, restored, false, func(r *Rules) { r.Told, r.Marks, r.All = false, Equal, true })
+	breaks(t, 1, restored, false, func(r *Rules) { r.Notified, r.Marks, r.All = false, Equal, true })
 }
 
 // The same holds even if a volume counts every write. Machine 3 cannot know what only machine 1 has
@@ -87,14 +87,14 @@ func TestStartCountMissesRestoreWhenConnected(t *testing.T) {
 //  5. machine 2 is elected, with its own vote and those of 3
 //  6. leader 2 sends its log to machine 1
 func TestWriteCountMissesRestore(t *testing.T) {
-	breaks(t, 1, restored, false, func(r *Rules) { r.Told, r.Marks = false, Writes })
+	breaks(t, 1, restored, false, func(r *Rules) { r.Notified, r.Marks = false, Writes })
 }
 
 // A write count suffices only if all nodes are always connected.
 func TestWriteCountDetectsRestoreWhenConnected(t *testing.T) {
 	testsize.Require(t, testsize.Soak)
 	r := designed
-	r.Told, r.Marks, r.All = false, Writes, true
+	r.Notified, r.Marks, r.All = false, Writes, true
 	holds(t, r, Bounds{Term: 3, Topics: 1, Copies: 1}, false)
 }
 

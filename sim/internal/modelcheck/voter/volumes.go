@@ -139,7 +139,7 @@ func (w world) restore(s State, a int, emit modelcheck.Emit[State]) {
 	}
 	s.restores++
 	s.lost |= 1 << a
-	if s.at[a] = s.saved; w.Told {
+	if s.at[a] = s.saved; w.Notified {
 		w.fresh(&s, a)
 	} else if w.Marks != None {
 		s.at[a].mark = mark{s.at[a].mark.count + 1, 100}
