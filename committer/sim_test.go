@@ -130,7 +130,7 @@ func (u *harness) end(proc *sim.Process) bool {
 	}
 	u.crashes[kind]++
 	for _, l := range u.parts {
-		u.bury(l)
+		u.recordLossBound(l)
 		if kind != 0 {
 			l.bound = l.powerBound
 		}
@@ -175,8 +175,9 @@ func (u *harness) end(proc *sim.Process) bool {
 	return true
 }
 
-// bury records how far back l's acks may be lost, because its process ended or it was forgotten.
-func (u *harness) bury(l *ledger) {
+// recordLossBound records how far back l's acks may be lost, because its process ended or it was
+// forgotten.
+func (u *harness) recordLossBound(l *ledger) {
 	if !l.seeded {
 		return
 	}
@@ -317,7 +318,7 @@ func (u *harness) ackForEver(e *env.Env, c *Committer, root vfs.Dir, l *ledger) 
 		l.busy = true
 		if u.w.Choose(40) == 39 && !u.faulty {
 			l.live = nil
-			u.bury(l)
+			u.recordLossBound(l)
 			c.Forget(l.key)
 			l.forgot = l.asked
 			u.forgets++

@@ -174,8 +174,8 @@ func (w *spaceMonitor) release(size int64) {
 	w.held.Add(-size)
 }
 
-// owe adds size, which may be negative, to the space reserved for dispatching.
-func (w *spaceMonitor) owe(size int64) {
+// reserveForDispatch adds size, which may be negative, to the space reserved for dispatching.
+func (w *spaceMonitor) reserveForDispatch(size int64) {
 	if now := w.owed.Add(size); now < 0 { // messages from a previous run or a spill log
 		w.owed.CompareAndSwap(now, 0)
 	}

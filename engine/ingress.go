@@ -95,7 +95,7 @@ func (e *Engine) writeAccepted(records []segment.Record, write func() error) err
 	defer e.space.release(size)
 	err := write()
 	if err == nil {
-		e.space.owe(-size)
+		e.space.reserveForDispatch(-size)
 	}
 	return err
 }
@@ -103,10 +103,10 @@ func (e *Engine) writeAccepted(records []segment.Record, write func() error) err
 // acquireProduce is like acquire, for a WAL append. It also reserves the space that the messages
 // will need in their partitions, so that an accepted message can always be delivered.
 func (e *Engine) acquireProduce(size int64) error {
-	e.space.owe(size)
+	e.space.reserveForDispatch(size)
 	err := e.acquire(size)
 	if err != nil {
-		e.space.owe(-size)
+		e.space.reserveForDispatch(-size)
 	}
 	return err
 }

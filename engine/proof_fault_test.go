@@ -320,11 +320,11 @@ func (t *trial) consume(n int, wait time.Duration) {
 // settle acks the leases with these indexes and nacks the others.
 func (t *trial) settle(which ...int) {
 	for i, d := range t.leases {
-		result := t.engine.Nack
+		settle := t.engine.Nack
 		if slices.Contains(which, i) {
-			result = t.engine.Ack
+			settle = t.engine.Ack
 		}
-		if err := result("t", d.Handle); err != nil {
+		if err := settle("t", d.Handle); err != nil {
 			t.failf("settle: %w", err)
 		}
 	}

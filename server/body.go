@@ -82,7 +82,7 @@ func (x *exchange) bufferBody(limit int64, b *budget) (body []byte, read int64, 
 	if err := x.reserve(size); err != nil {
 		return nil, 0, err
 	}
-	g := grower{x: x, budget: b, limit: limit, buf: x.buffer(size)}
+	g := bodyBuffer{x: x, budget: b, limit: limit, buf: x.buffer(size)}
 	if declared >= 0 {
 		g.limit, g.exact = declared, true
 	}
@@ -99,10 +99,10 @@ func (x *exchange) tooLarge(limit int64) error {
 	return fmt.Errorf("%w: the limit is %d bytes", errBodyTooLarge, limit)
 }
 
-// grower reads a stream into memory that grows as data arrives. It uses one growing buffer up to 1
-// MiB, adds a buffer for each further MiB, and joins them at the end. A stalled client therefore
-// holds only what it has sent, rounded up to the current buffer.
-type grower struct {
+// bodyBuffer reads a stream into memory that grows as data arrives. It uses one growing buffer up
+// to 1 MiB, adds a buffer for each further MiB, and joins them at the end. A stalled client
+// therefore holds only what it has sent, rounded up to the current buffer.
+type bodyBuffer struct {
 	x      *exchange
 	budget *budget
 	limit  int64
@@ -112,10 +112,10 @@ type grower struct {
 	probe  [1]byte
 }
 
-func (g *grower) size() int64 { return int64(len(g.full))*bodyPart + int64(len(g.buf)) }
+func (g *bodyBuffer) size() int64 { return int64(len(g.full))*bodyPart + int64(len(g.buf)) }
 
 // fill reads until EOF and leaves the whole stream in buf.
-func (g *grower) fill(from io.Reader) error {
+func (g *bodyBuffer) fill(from io.Reader) error {
 	for {
 		if g.exact && g.size() == g.limit {
 			g.join()
@@ -145,7 +145,7 @@ func (g *grower) fill(from io.Reader) error {
 
 // room returns the destination for the next read. At a MiB boundary that is the one-byte probe, so
 // no buffer is added until more data has actually arrived.
-func (g *grower) room() []byte {
+func (g *bodyBuffer) room() []byte {
 	if len(g.buf) == cap(g.buf) {
 		return g.probe[:]
 	}
@@ -158,7 +158,7 @@ func (g *grower) room() []byte {
 }
 
 // took accounts for n bytes just read.
-func (g *grower) took(n int) error {
+func (g *bodyBuffer) took(n int) error {
 	size := g.size() + int64(n)
 	if size > g.limit {
 		return g.x.tooLarge(g.limit)
@@ -180,7 +180,7 @@ func (g *grower) took(n int) error {
 // grow enlarges the first buffer once it is full. By then the client has shown that it is sending,
 // so grow reserves memory for the whole body. Reserving incrementally could leave two requests
 // waiting for each other.
-func (g *grower) grow() error {
+func (g *bodyBuffer) grow() error {
 	if err := g.x.reserve(g.limit); err != nil {
 		return err
 	}
@@ -198,7 +198,7 @@ func (g *grower) grow() error {
 var joining = make(chan struct{}, runtime.GOMAXPROCS(0))
 
 // join copies all buffers into one.
-func (g *grower) join() {
+func (g *bodyBuffer) join() {
 	if len(g.full) == 0 {
 		return
 	}

@@ -66,7 +66,7 @@ func (x *exchange) decode(c coding, body []byte, limit int64, b *budget) ([]byte
 		return nil, err
 	}
 	defer d.done()
-	g := grower{x: x, budget: b, limit: limit, buf: x.buffer(bodyFirst)}
+	g := bodyBuffer{x: x, budget: b, limit: limit, buf: x.buffer(bodyFirst)}
 	switch err := g.fill(d); {
 	case errors.Is(err, errBodyUnread):
 		return nil, errUndecoded

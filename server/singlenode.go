@@ -33,20 +33,20 @@ func (singleNode) Joining() []metastore.Server                 { return nil }
 func (singleNode) Blocked(cluster.MemberView) []cluster.Reason { return nil }
 func (singleNode) Moves() []cluster.Move                       { return nil }
 
-func (l singleNode) MayDecommission(id string) error { return l.response(id, errOnlyMember) }
+func (l singleNode) MayDecommission(id string) error { return l.forSelf(id, errOnlyMember) }
 
 func (l singleNode) Decommission(id string, _ ...metastore.Guard) error { return l.MayDecommission(id) }
 
 func (l singleNode) CancelDecommission(id string, _ ...metastore.Guard) error {
-	return l.response(id, nil)
+	return l.forSelf(id, nil)
 }
 
 func (l singleNode) Forget(id string, _ ...metastore.Guard) (bool, error) {
-	return true, l.response(id, errForgetLeader)
+	return true, l.forSelf(id, errForgetLeader)
 }
 
-// response returns result if id names this node, and ErrMemberNotFound otherwise.
-func (l singleNode) response(id string, result error) error {
+// forSelf returns result if id names this node, and ErrMemberNotFound otherwise.
+func (l singleNode) forSelf(id string, result error) error {
 	if id != l.s.opts.NodeID {
 		return metastore.ErrMemberNotFound
 	}

@@ -78,7 +78,7 @@ func (w *World) park(p *Process, waiter *env.Waiter, until env.Instant, what str
 			return w.takePermit(waiter)
 		}
 		at := p.trueTime(until)
-		if w.leap(t, at) {
+		if w.fastForward(t, at) {
 			return false
 		}
 		t.timer.kind = timerWake
@@ -138,7 +138,7 @@ func (w *World) sleep(t *task, d int64, what string) {
 		w.reschedule(t)
 		return
 	}
-	if w.leap(t, w.now+d) {
+	if w.fastForward(t, w.now+d) {
 		return
 	}
 	t.timer.kind = timerWake
@@ -158,9 +158,9 @@ func (w *World) reschedule(t *task) {
 	w.suspend(t)
 }
 
-// leap advances true time directly to the running task's deadline if nothing else can happen before
-// then. This saves a round trip through the driver.
-func (w *World) leap(t *task, at int64) bool {
+// fastForward advances true time directly to the running task's deadline if nothing else can happen
+// before then. This saves a round trip through the driver.
+func (w *World) fastForward(t *task, at int64) bool {
 	if !w.alone(t) || at > w.end || len(w.timers.items) > 0 && w.timers.items[0].at <= at {
 		return false
 	}

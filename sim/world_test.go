@@ -251,7 +251,7 @@ func TestPanicIncludesTaskStack(t *testing.T) {
 	w.Go("bystander", func() { w.Env().NewWaiter().Park() })
 	w.Go("culprit", func() {
 		w.Env().Sleep(time.Second)
-		explode()
+		panicNow()
 	})
 	err := w.Run(time.Hour)
 	var p *PanicError
@@ -263,7 +263,7 @@ func TestPanicIncludesTaskStack(t *testing.T) {
 }
 
 //go:noinline
-func explode() { panic("boom") }
+func panicNow() { panic("boom") }
 
 func TestDeadlockListsParkedTasks(t *testing.T) {
 	w := New(Options{})

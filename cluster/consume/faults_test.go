@@ -17,7 +17,7 @@ import (
 // TOK-03, TOK-12, Q-25. Rule LapsedToBack is in package waitqueue.
 func TestVanishedHolderCostsOneHold(t *testing.T) {
 	run(t, 1, func(s *stage) {
-		free := s.stock(0, 1)
+		free := s.addMessages(0, 1)
 		s.park(s.a1)
 		c := s.park(s.a2)
 		s.World.Net().Isolate(s.a1.ID)
@@ -30,7 +30,7 @@ func TestVanishedHolderCostsOneHold(t *testing.T) {
 //
 func TestFailedNotificationIsAPass(t *testing.T) {
 	run(t, 1, func(s *stage) {
-		free := s.stock(0, 1)
+		free := s.addMessages(0, 1)
 		s.park(s.a1)
 		c := s.park(s.a2)
 		fake(s.a1, wire.OpNotify, nil, errors.New("broken"))
@@ -42,7 +42,7 @@ func TestFailedNotificationIsAPass(t *testing.T) {
 // TOK-18. Rule BelongToLink.
 func TestTokensEndWithTheirSession(t *testing.T) {
 	run(t, 1, func(s *stage) {
-		free := s.stock(0, 2)
+		free := s.addMessages(0, 2)
 		s.park(s.a1)
 		first, second := s.park(s.a2), s.park(s.a2)
 		fake(s.a1, wire.OpNotify, &wire.Notified{Woken: true}, nil)
@@ -60,7 +60,7 @@ func TestTokensEndWithTheirSession(t *testing.T) {
 // TOK-06, TOK-33, TOK-22: a token is enough to make the owner load a closed partition's state.
 func TestOwnerReturnsWithABacklog(t *testing.T) {
 	run(t, 2, func(s *stage) {
-		s.stock(0, 1)
+		s.addMessages(0, 1)
 		s.store(0, 1)
 		s.NoError(s.b1.Ack(s.ask(s.b1, 0, 1).gets(1)[0]))
 		first := s.park(s.b2)
@@ -76,7 +76,7 @@ func TestOwnerReturnsWithABacklog(t *testing.T) {
 // TOK-23, TOK-41
 func TestKeeperRepairsALostToken(t *testing.T) {
 	run(t, 2, func(s *stage) {
-		free := s.stock(0, 1)
+		free := s.addMessages(0, 1)
 		c := s.park(s.b2)
 		loseTokens(s.b1)
 		free(1)
@@ -87,7 +87,7 @@ func TestKeeperRepairsALostToken(t *testing.T) {
 // CON-24, CON-36
 func TestGatewayRetriesProbe(t *testing.T) {
 	run(t, 1, func(s *stage) {
-		free := s.stock(0, 3)
+		free := s.addMessages(0, 3)
 		fake(s.b1, wire.OpRegister, &wire.Registered{}, nil)
 		first, second := s.ask(s.a1, long, 2).parked(), s.park(s.a1)
 		free(3)
@@ -182,7 +182,7 @@ func TestTopicWithoutALiveOwner(t *testing.T) {
 func TestPollingWhereTokensCannotWork(t *testing.T) {
 	for _, refusal := range []error{wire.ErrTrailing, nil} {
 		run(t, 2, func(s *stage) {
-			free := s.stock(0, 1)
+			free := s.addMessages(0, 1)
 			fake(s.b1, wire.OpRegister, &wire.Registered{Unreachable: true}, refusal)
 			c := s.ask(s.b2, long, 1)
 			s.Sleep(5 * time.Second)
@@ -215,7 +215,7 @@ func (s *stage) age() *[]wire.Consume {
 // CON-35, CON-43, CON-44, CON-45, TOK-14, TOK-15, Q-31, Q-32. Rule RetryPlain.
 func TestOlderOwner(t *testing.T) {
 	run(t, 2, func(s *stage) {
-		free, freeLocal := s.stock(0, 4), s.stock(1, 2)
+		free, freeLocal := s.addMessages(0, 4), s.addMessages(1, 2)
 		c := s.ask(s.b2, long, 10).parked()
 		refused := s.age()
 		free(1)
@@ -242,7 +242,7 @@ func TestOlderOwner(t *testing.T) {
 // TOK-38
 func TestClaimHasOneBudget(t *testing.T) {
 	run(t, 2, func(s *stage) {
-		free, freeLocal := s.stock(0, 1), s.stock(1, 1)
+		free, freeLocal := s.addMessages(0, 1), s.addMessages(1, 1)
 		c := s.ask(s.b2, long, 10).parked()
 		s.age()
 		s.World.Net().ConfigureLink(s.b2.ID, s.b1.ID, delay(300*time.Millisecond))

@@ -52,7 +52,7 @@ func TestForwardedBatchLimits(t *testing.T) {
 // CON-22, CON-48, Q-33
 func TestPinnedConsumeWaitsAtTheOwner(t *testing.T) {
 	run(t, 2, func(s *stage) {
-		free := s.stock(0, 3)
+		free := s.addMessages(0, 3)
 		s.store(1, 1)
 		c := s.start(s.b2, &engine.ConsumeRequest{Wait: long, Partition: engine.Pin(0)}, 10)
 		s.Sleep(20 * time.Second)

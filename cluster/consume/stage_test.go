@@ -76,8 +76,8 @@ func (s *stage) store(partition int32, n int) {
 	s.Sleep(time.Second)
 }
 
-// stock stores and leases n messages. The returned function releases some of them instantly.
-func (s *stage) stock(partition int32, n int) (free func(n int)) {
+// addMessages stores and leases n messages. The returned function releases some of them instantly.
+func (s *stage) addMessages(partition int32, n int) (free func(n int)) {
 	s.store(partition, n)
 	owner := s.Owner("t", partition)
 	ds := s.start(owner, &engine.ConsumeRequest{Partition: engine.Pin(partition)}, n).gets(n)

@@ -19,7 +19,7 @@ import (
 // Rule ClaimEndsHold, Rule ForgetSpent, Rule ForgetOnlyThat, Rule RenewOnNotify, Rule ReleasePumps.
 func TestSparseStream(t *testing.T) {
 	run(t, 2, func(s *stage) {
-		free, freeOther := s.stock(0, 3), s.stock(1, 1)
+		free, freeOther := s.addMessages(0, 3), s.addMessages(1, 1)
 		line := []*consumer{s.park(s.a1), s.park(s.a1), s.park(s.a1), s.park(s.a1)}
 		before := atOwner(s.b2, waitqueue.TokenReplaced)
 		clear(s.calls)
@@ -37,7 +37,7 @@ func TestSparseStream(t *testing.T) {
 // TOK-40
 func TestBurstReachesAll(t *testing.T) {
 	run(t, 1, func(s *stage) {
-		free := s.stock(0, 3)
+		free := s.addMessages(0, 3)
 		line := []*consumer{s.park(s.a1), s.park(s.a1), s.park(s.a1)}
 		free(3)
 		s.served(7*hop, line...)
@@ -48,10 +48,10 @@ func TestBurstReachesAll(t *testing.T) {
 // Rule GateByHolds, Rule ReserveByClaim, Rule ReserveFirst, Rule CountLeased.
 func TestOneMessageWakesOneNode(t *testing.T) {
 	run(t, 1, func(s *stage) {
-		s.stock(0, 1) // stays leased, so that the next one is acked ahead
+		s.addMessages(0, 1) // stays leased, so that the next one is acked ahead
 		s.store(0, 1)
 		s.NoError(s.b1.Ack(s.ask(s.b1, 0, 1).gets(1)[0]))
-		free := s.stock(0, 20)
+		free := s.addMessages(0, 20)
 		first := s.park(s.a1)
 		for i := range 20 {
 			second := s.park([]*member{s.a2, s.a1}[i%2])
@@ -68,7 +68,7 @@ func TestOneMessageWakesOneNode(t *testing.T) {
 // TOK-11, TOK-39, Q-26. Rule ProbeKeepsHold, Rule RegisterOnPark.
 func TestProbeTakesAHeldMessage(t *testing.T) {
 	run(t, 1, func(s *stage) {
-		free := s.stock(0, 2)
+		free := s.addMessages(0, 2)
 		c := s.park(s.a1)
 		free(1)
 		thief := s.ask(s.a1, 0, 1)
@@ -85,7 +85,7 @@ func TestProbeTakesAHeldMessage(t *testing.T) {
 // TOK-08, TOK-16, TOK-28, TOK-36. Rule PassEndsHold, Rule PumpAfterHold, Rule LetLapse.
 func TestStaleTokenPasses(t *testing.T) {
 	run(t, 1, func(s *stage) {
-		free := s.stock(0, 2)
+		free := s.addMessages(0, 2)
 		s.park(s.a1).Cancel()
 		c := s.park(s.a2)
 		free(1)
@@ -99,7 +99,7 @@ func TestStaleTokenPasses(t *testing.T) {
 // PUMP-21, TOK-19. Rule LocalWaitsForHold, Rule KeepPlace, Rule ReplaceToken.
 func TestTokensAndLocalConsumersTakeTurns(t *testing.T) {
 	run(t, 1, func(s *stage) {
-		free := s.stock(0, 3)
+		free := s.addMessages(0, 3)
 		first, second, third := s.park(s.b1), s.park(s.a1), s.park(s.b1)
 		s.Sleep(5 * time.Second)
 		s.Equal(2, atOwner(s.b1, waitqueue.TokenReplaced))
@@ -125,7 +125,7 @@ func TestNoHoldBeyondTheCap(t *testing.T) {
 // TOK-30, TOK-32. Rule RegisterPumps.
 func TestMessageBetweenProbeAndRegistration(t *testing.T) {
 	run(t, 1, func(s *stage) {
-		free := s.stock(0, 1)
+		free := s.addMessages(0, 1)
 		c := s.ask(s.a1, long, 1)
 		s.Sleep(3 * hop / 2)
 		s.Zero(atHome(s.a1, consume.Registered))
@@ -151,7 +151,7 @@ func TestNotificationOvertakesTheResponse(t *testing.T) {
 // TOK-17, TOK-24, TOK-25, Q-30. Rule WindowInTTL, Rule ShareOnlyIfLong, Rule LongestTTL.
 func TestSharing(t *testing.T) {
 	run(t, 1, func(s *stage) {
-		free := s.stock(0, 2)
+		free := s.addMessages(0, 2)
 		first := s.ask(s.a1, 500*time.Millisecond, 1)
 		s.Sleep(hop)
 		s.ask(s.a1, 500*time.Millisecond, 1).parked()
@@ -171,7 +171,7 @@ func TestSharing(t *testing.T) {
 func TestClockSkew(t *testing.T) {
 	for _, skew := range []time.Duration{-time.Hour, time.Hour} {
 		run(t, 1, func(s *stage) {
-			free := s.stock(0, 2)
+			free := s.addMessages(0, 2)
 			s.a1.Machine.JumpWall(skew)
 			c := s.park(s.a1)
 			free(1)
@@ -210,7 +210,7 @@ func TestShorterRegistrationAndWithdrawal(t *testing.T) {
 func TestWakeUpIsPassedOn(t *testing.T) {
 	for _, neighbour := range []bool{true, false} {
 		run(t, 2, func(s *stage) {
-			free, freeLocal := s.stock(0, 1), s.stock(1, 1)
+			free, freeLocal := s.addMessages(0, 1), s.addMessages(1, 1)
 			slow := func(*engine.Delivery) bool { s.b2.Node.Env().Sleep(2 * hop); return true }
 			s.start(s.b2, &engine.ConsumeRequest{Wait: long, Fit: slow}, 2).parked()
 			home, within := s.a1, 6*hop
@@ -228,7 +228,7 @@ func TestWakeUpIsPassedOn(t *testing.T) {
 //
 func TestBatchClaimRespectsOtherHolds(t *testing.T) {
 	run(t, 1, func(s *stage) {
-		free := s.stock(0, 5)
+		free := s.addMessages(0, 5)
 		first, second := s.ask(s.a1, long, 100).parked(), s.ask(s.a2, long, 100).parked()
 		s.World.Net().ConfigureLink(s.a2.ID, s.b1.ID, delay(2*hop))
 		free(5)

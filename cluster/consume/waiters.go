@@ -128,9 +128,9 @@ func (l *topicWaiters) follow(r *route) {
 	}
 }
 
-// scout wakes one waiter to probe on behalf of all, if a probe is due. It returns when the next one
-// is.
-func (l *topicWaiters) scout(now env.Instant) env.Instant {
+// wakeProber wakes one waiter to probe on behalf of all, if a probe is due. It returns when the
+// next one is.
+func (l *topicWaiters) wakeProber(now env.Instant) env.Instant {
 	order, every := wakeProbe, Refresh
 	if slices.ContainsFunc(l.tokens, func(t *token) bool { return t.unsupported }) {
 		order, every = wakePoll, l.pause

@@ -58,8 +58,8 @@ func (c *check) routine(targetID string) *Failure {
 	return firstFailure(c.describe, same, c.noLoop, c.produces)
 }
 
-// thorough is the check before an attach. source and the topic may be empty.
-func (c *check) thorough(store metastore.Store, source string) *Failure {
+// fullCheck is the check before an attach. source and the topic may be empty.
+func (c *check) fullCheck(store metastore.Store, source string) *Failure {
 	if f := firstFailure(c.requiresAuth, c.nonAdmin); f != nil || c.topic == "" {
 		return f
 	}

@@ -183,7 +183,7 @@ func (m *Remotes) probe(q *Probe) (v Verdict) {
 	}
 	c, ended, running := &check{peer: p, scope: new(scope), topic: q.Topic}, m.env.NewEvent(), m.env.NewGroup()
 	running.Go("remote probe", func() {
-		v.Failure = c.thorough(m.store, q.Source)
+		v.Failure = c.fullCheck(m.store, q.Source)
 		ended.Set()
 	})
 	m.scope.run(func() { ended.WaitUntil(m.env.Now().Add(checkTimeout)) }, ended.Set)

@@ -138,7 +138,7 @@ func (r *reading) replay(ctx context.Context, index int, start startPoint, to *i
 
 // read prints the records in [offset, end) and returns the next offset to read.
 func (r *reading) read(ctx context.Context, p client.PartitionStats, offset, end int64) (int64, error) {
-	for offset < end && !r.enough() {
+	for offset < end && !r.limitReached() {
 		m, err := r.client.Replay(ctx, r.topic, p.Index, offset)
 		switch {
 		case ctx.Err() != nil:
@@ -177,13 +177,13 @@ func (r *reading) skipUnreadable(ctx context.Context, index int, offset int64) (
 	return offset + 1, nil
 }
 
-func (r *reading) enough() bool { return r.limit > 0 && r.printed >= r.limit }
+func (r *reading) limitReached() bool { return r.limit > 0 && r.printed >= r.limit }
 
 // peek prints existing and newly arriving records without consuming them.
 func (s *subscription) peek(ctx context.Context, start startPoint) error {
 	r := reading{app: s.app, client: s.client, topic: s.topic, raw: s.raw, limit: s.count}
 	next := map[int]int64{}
-	for !r.enough() && ctx.Err() == nil {
+	for !r.limitReached() && ctx.Err() == nil {
 		t, err := s.client.Topic(ctx, s.topic)
 		if err != nil {
 			return untilDone(ctx, err)
@@ -204,7 +204,7 @@ func (s *subscription) peek(ctx context.Context, start startPoint) error {
 				return untilDone(ctx, err)
 			}
 		}
-		if !r.enough() {
+		if !r.limitReached() {
 			pause(ctx, peekEvery)
 		}
 	}

@@ -31,7 +31,8 @@ type (
 		Incarnation base.Incarnation
 		Err         error
 	}
-	// DirQuarantined reports that the directory Name in topics/ was renamed to Stale, pending removal.
+	// DirQuarantined reports that the directory Name in topics/ was renamed to Stale, pending
+	// removal.
 	DirQuarantined struct{ Name, Stale string }
 	// DirectoryKept reports that an orphaned directory in topics/ was quarantined, because it may
 	// hold messages and the metastore may be older than it. It is reported at every startup. If the

@@ -44,24 +44,24 @@ type Disk struct {
 	failed map[Op]int
 }
 
-// Mount exposes the directory below at the mount point at, until [Disk.Close]. Both must exist.
-func Mount(below, at string) (*Disk, error) {
-	root, err := fs.NewLoopbackRoot(below)
+// Mount exposes the directory backing at mountPoint until [Disk.Close]. Both must exist.
+func Mount(backing, mountPoint string) (*Disk, error) {
+	root, err := fs.NewLoopbackRoot(backing)
 	if err != nil {
 		return nil, fmt.Errorf("faultdisk: %w", err)
 	}
 	d := &Disk{failed: map[Op]int{}}
 	raw := &faulty{fs.NewNodeFS(root, &fs.Options{}), d}
 	options := &fuse.MountOptions{
-		DirectMount: true, Name: "faultdisk", FsName: below,
+		DirectMount: true, Name: "faultdisk", FsName: backing,
 		DisabledCapabilities: fuse.CAP_PASSTHROUGH, // passthrough would bypass fault injection
 	}
-	if d.server, err = fuse.NewServer(raw, at, options); err != nil {
-		return nil, fmt.Errorf("faultdisk: mount %s: %w", at, err)
+	if d.server, err = fuse.NewServer(raw, mountPoint, options); err != nil {
+		return nil, fmt.Errorf("faultdisk: mount %s: %w", mountPoint, err)
 	}
 	go d.server.Serve()
 	if err := d.server.WaitMount(); err != nil {
-		return nil, fmt.Errorf("faultdisk: mount %s: %w", at, err)
+		return nil, fmt.Errorf("faultdisk: mount %s: %w", mountPoint, err)
 	}
 	return d, nil
 }

@@ -191,13 +191,13 @@ func (s *State) applyUser(c *Change) {
 	if after := c.userAfter(before); after != nil {
 		users = append(users, after)
 	} else {
-		s.disown(c.User.Name)
+		s.clearOwner(c.User.Name)
 	}
 	s.users = append(users, rest...)
 }
 
-// disown clears the owner of a user's topics.
-func (s *State) disown(owner string) {
+// clearOwner clears the owner of a user's topics.
+func (s *State) clearOwner(owner string) {
 	s.entries = slices.Clone(s.entries)
 	for i, e := range s.entries {
 		s.entries[i] = e.without(owner)

@@ -67,7 +67,7 @@ func (t *Tree) Arrange(info metastore.Topic, all []metastore.Assignment) error {
 		if err != nil {
 			return err
 		}
-		r := arrangement{info.Name, dir, entries, t.holdings(info.ID)}
+		r := arrangement{info.Name, dir, entries, t.entriesOf(info.ID)}
 		// A recovered metastore may have fewer partitions. If they return, their epochs restart.
 		maps.DeleteFunc(r.held, func(p int32, _ Holding) bool { return int(p) >= len(all) })
 		var failed error

@@ -153,8 +153,8 @@ func (t *Tree) writeIn(path string, id base.Incarnation, l *list) error {
 	return t.in(path, func(dir vfs.Dir) error { return listFile.Write(dir, string(id), l) })
 }
 
-// holdings returns a copy of an incarnation's entries.
-func (t *Tree) holdings(id base.Incarnation) map[int32]Holding {
+// entriesOf returns a copy of an incarnation's entries.
+func (t *Tree) entriesOf(id base.Incarnation) map[int32]Holding {
 	held := map[int32]Holding{}
 	if l := t.lists[id]; l != nil {
 		maps.Copy(held, l.Partitions)
@@ -218,7 +218,7 @@ func (t *Tree) MayBeNewer() bool {
 
 // NoteOffer durably records that a target may copy a listed partition in the given epoch.
 func (t *Tree) NoteOffer(info metastore.Topic, partition int32, epoch uint64) error {
-	held := t.holdings(info.ID)
+	held := t.entriesOf(info.ID)
 	h := held[partition]
 	h.Offered = epoch
 	held[partition] = h

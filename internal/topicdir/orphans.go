@@ -273,7 +273,7 @@ type Addressed func(base.Incarnation) bool
 // NoneAddressed is the [Addressed] for an incarnation that has no messages or is known to be gone.
 func NoneAddressed(base.Incarnation) bool { return false }
 
-func anyone(base.Incarnation) bool { return true }
+func allAddressed(base.Incarnation) bool { return true }
 
 // AddressedIn returns an [Addressed] backed by a WAL. It reads the undispatched messages once, on
 // first use.

@@ -182,7 +182,7 @@ func (t *Tree) findMoved(info metastore.Topic) (found bool, err error) {
 		}
 		if quarantineName.MatchString(from) {
 			// A directory under this name may belong to an older or newer metastore.
-			if err := t.Tidy(info.Name, anyone); err != nil {
+			if err := t.Tidy(info.Name, allAddressed); err != nil {
 				return false, err
 			}
 		}

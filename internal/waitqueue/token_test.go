@@ -10,14 +10,14 @@ import (
 	"narad/env"
 )
 
-// stock is a source with a fixed number of messages. The test plays the pump.
-type stock int
+// fixedSource is a source with a fixed number of messages. The test plays the pump.
+type fixedSource int
 
-func (stock) ServeQueue()      {}
-func (stock) Observe(Event)    {}
-func (s stock) Available() int { return int(s) }
+func (fixedSource) ServeQueue()      {}
+func (fixedSource) Observe(Event)    {}
+func (s fixedSource) Available() int { return int(s) }
 
-func queueOf(messages stock) *Queue {
+func queueOf(messages fixedSource) *Queue {
 	q := new(Queue)
 	q.Init(NewPump(env.OS()), messages)
 	return q

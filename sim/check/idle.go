@@ -12,9 +12,9 @@ import (
 	"narad/sim/model"
 )
 
-// untidy handles directories that could not be removed. The engine must retry until it succeeds or
-// the process ends (INV-32).
-func (n *Node) untidy(v engine.Event) {
+// seeCleanupFailure handles directories that could not be removed. The engine must retry until it
+// succeeds or the process ends (INV-32).
+func (n *Node) seeCleanupFailure(v engine.Event) {
 	switch v := v.(type) {
 	case event.TidyFailed:
 		n.cycle.failedRemovals[v.Name] = n.now()

@@ -157,7 +157,7 @@ func (n *Node) seeTopic(v engine.Event) bool {
 		}
 		n.fail(model.Violate("INV-25", "could not rename the directory of %s %s on a healthy disk: %v", v.Name, v.Incarnation, v.Err))
 	case event.TidyFailed:
-		n.untidy(v)
+		n.seeCleanupFailure(v)
 		if n.excused(v.Err) {
 			break
 		}
@@ -173,7 +173,7 @@ func (n *Node) seeTopic(v engine.Event) bool {
 	case dispatch.RecordDiscarded:
 		n.recordDiscarded(v.Seq)
 	case event.StaleRemoved, event.Tidied:
-		n.untidy(v)
+		n.seeCleanupFailure(v)
 	default:
 		return false
 	}

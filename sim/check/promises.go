@@ -15,7 +15,7 @@ func (n *Node) seePromises(v engine.Event) {
 	case event.Opened:
 		n.cleanStart(v)
 	case event.Leased:
-		n.guessable(v)
+		n.checkNonce(v)
 	case event.ConsumerSnapshot:
 		n.readState(v)
 	case event.Consumer:
@@ -38,8 +38,8 @@ func (n *Node) cleanStart(v event.Opened) {
 // near is so small that only one in 2^43 pairs of random nonces is closer.
 const near = 1 << 20
 
-// guessable checks that a nonce does not reveal the next one (INF-23, INF-25).
-func (n *Node) guessable(v event.Leased) {
+// checkNonce checks that a nonce does not reveal the next one (INF-23, INF-25).
+func (n *Node) checkNonce(v event.Leased) {
 	if d := v.Lease.Nonce - n.lastNonce; n.lastNonce != 0 && d > -near && d < near {
 		n.fail(model.Violate("INF-23", "nonce %d was followed by %d, so a client can guess the next one", n.lastNonce, v.Lease.Nonce))
 	}

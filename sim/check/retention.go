@@ -20,9 +20,9 @@ type recordAges struct {
 	jumps   []jump
 
 	// a previous, shorter retention in milliseconds that may still be applied; 0: none
-	shorter  int64
-	shorterT int64 // the true time until which it may be applied
-	retuned  int64 // true time of the last change of the retention
+	shorter          int64
+	shorterT         int64 // the true time until which it may be applied
+	retentionChanged int64 // true time of the last change of the retention
 }
 
 // written is the time at which a record was written.
@@ -181,12 +181,12 @@ func (n *Node) checkOldEnough(p *partition, newest int64) error {
 
 func (p *partition) retention() int64 { return p.topic.RetentionMs * int64(time.Millisecond) }
 
-// retuned records a retention change. A round in progress may still use the old value.
-func (p *partition) retuned(ms, now int64) {
+// retentionChanged records a retention change. A round in progress may still use the old value.
+func (p *partition) retentionChanged(ms, now int64) {
 	if before := p.topic.RetentionMs; before > 0 && before < ms {
 		p.ages.shorter, p.ages.shorterT = before, now+int64(2*time.Minute)
 	}
-	p.topic.RetentionMs, p.ages.retuned = ms, now
+	p.topic.RetentionMs, p.ages.retentionChanged = ms, now
 }
 
 // Kept checks that no record is older than about twice the retention (RET-05).
@@ -202,7 +202,7 @@ func (n *Node) Kept() {
 			continue
 		}
 		age := n.now() - k.records[k.low].latest
-		if limit := 2*p.retention() + int64(settle) + n.age.moved + n.age.down; age > limit && n.now()-k.retuned > limit {
+		if limit := 2*p.retention() + int64(settle) + n.age.moved + n.age.down; age > limit && n.now()-k.retentionChanged > limit {
 			n.failPart(p, model.Violate("INV-29", "offset %d still exists at age %v, but the retention is %v (RET-05)", k.low, time.Duration(age), time.Duration(p.retention())))
 		}
 	}

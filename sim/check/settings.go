@@ -94,7 +94,7 @@ func (n *Node) settle(s *topicShadow, t engine.Topic) {
 	s.topic = t
 	for _, p := range n.order {
 		if p.is(s.key) && p.topic.RetentionMs != t.RetentionMs {
-			p.retuned(t.RetentionMs, n.now())
+			p.retentionChanged(t.RetentionMs, n.now())
 		}
 	}
 }

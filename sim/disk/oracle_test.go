@@ -197,20 +197,20 @@ func (o *oracle) syncDir(dir *object) {
 			complete = complete && (k == nil || e.synced[k.dir])
 		}
 		if complete {
-			o.endure(e)
+			o.makeDurable(e)
 		}
 	}
 }
 
-// endure makes e durable, together with its dependencies.
-func (o *oracle) endure(e *event) {
+// makeDurable makes e durable, together with its dependencies.
+func (o *oracle) makeDurable(e *event) {
 	if e.durable {
 		return
 	}
 	e.durable = true
 	for _, earlier := range o.events {
 		if earlier.at < e.at && restsOn(e, earlier) {
-			o.endure(earlier)
+			o.makeDurable(earlier)
 		}
 	}
 }

@@ -11,8 +11,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// visible is the lease duration in generated histories. tolerance is the uncertainty in an expiry due to
-// clocks and call latency.
+// visible is the lease duration in generated histories. tolerance is the uncertainty in an expiry
+// due to clocks and call latency.
 const (
 	visible   = int64(20)
 	tolerance = int64(2)

@@ -259,7 +259,7 @@ func (c *chart) finish(end env.Instant, leases, writes int) partDoc {
 	}
 	c.Leases = c.Leases[max(0, len(c.Leases)-leases):]
 	for _, l := range c.Slots {
-		l.thin(at, writes)
+		l.downsample(at, writes)
 	}
 	return c.partDoc
 }

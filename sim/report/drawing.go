@@ -60,7 +60,7 @@ func (r *Recording) draw(f Focus, trace []Entry) drawing {
 		{"engine tasks", r.tasks()},
 		{"disk", r.files()},
 	}
-	d.thin()
+	d.downsample()
 	d.Parts = r.partitions(f)
 	r.dropNode(&d)
 	return d
@@ -102,8 +102,8 @@ const (
 	maxItems     = 20_000
 )
 
-// thin merges items in the longest lanes until the total fits the page.
-func (d *drawing) thin() {
+// downsample merges items in the longest lanes until the total fits the page.
+func (d *drawing) downsample() {
 	var lengths []int
 	for _, g := range d.Groups {
 		for _, l := range g.Lanes {
@@ -113,7 +113,7 @@ func (d *drawing) thin() {
 	limit := fairShare(lengths, maxItems, maxLaneItems)
 	for _, g := range d.Groups {
 		for _, l := range g.Lanes {
-			l.thin(d.End, limit)
+			l.downsample(d.End, limit)
 		}
 	}
 }

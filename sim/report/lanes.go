@@ -38,9 +38,9 @@ func (s *laneSet) sorted() []*lane {
 	return s.lanes
 }
 
-// thin merges adjacent items of the same kind that are too close to tell apart, until the lane has
-// at most limit items.
-func (l *lane) thin(end float64, limit int) {
+// downsample merges adjacent items of the same kind that are too close to tell apart, until the
+// lane has at most limit items.
+func (l *lane) downsample(end float64, limit int) {
 	slices.SortStableFunc(l.Items, func(a, b item) int {
 		if a.From < b.From {
 			return -1

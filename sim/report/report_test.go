@@ -200,14 +200,14 @@ func TestThin(t *testing.T) {
 	for i := range 50_000 {
 		l.Items = append(l.Items, item{From: float64(i) / 1000, To: float64(i) / 1000, Kind: "write", Text: "w"})
 	}
-	l.thin(50, maxLaneItems)
+	l.downsample(50, maxLaneItems)
 	require.LessOrEqual(t, len(l.Items), maxLaneItems)
 	require.Contains(t, l.Items[0].Text, "more, starting with: w")
 	require.InDelta(t, 49.999, l.Items[len(l.Items)-1].To, 0.001, "the end is still there")
 }
 
 // A long run's drawing is downsampled, but short lanes keep all their items.
-func TestThinDrawing(t *testing.T) {
+func TestDownsampleDrawing(t *testing.T) {
 	d := drawing{End: 1000}
 	d.Groups = []group{{Name: "disk"}}
 	for i := range 100 {
@@ -218,7 +218,7 @@ func TestThinDrawing(t *testing.T) {
 		}
 		d.Groups[0].Lanes = append(d.Groups[0].Lanes, l)
 	}
-	d.thin()
+	d.downsample()
 	total := 0
 	for _, l := range d.Groups[0].Lanes {
 		total += len(l.Items)

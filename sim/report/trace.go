@@ -192,7 +192,7 @@ const minFold = 5
 func fold(list []Entry) (folded []Entry) {
 	for i := 0; i < len(list); {
 		n := 1
-		for i+n < len(list) && alike(list[i], list[i+n]) {
+		for i+n < len(list) && similar(list[i], list[i+n]) {
 			n++
 		}
 		if n < minFold {
@@ -208,8 +208,8 @@ func fold(list []Entry) (folded []Entry) {
 	return folded
 }
 
-// alike reports whether two entries differ only in their numbers.
-func alike(a, b Entry) bool {
+// similar reports whether two entries differ only in their numbers.
+func similar(a, b Entry) bool {
 	return a.Kind == b.Kind && strings.Map(noDigits, a.Text) == strings.Map(noDigits, b.Text)
 }
 

@@ -91,13 +91,13 @@ func (e event) String() string {
 type lockstep struct {
 	mu     sync.Mutex
 	turn   *sync.Cond
-	sides  [2]lockside
+	sides  [2]lockstepSide
 	rounds int64 // events that both runs have passed
 	left   int
 	found  *Divergence
 }
 
-type lockside struct {
+type lockstepSide struct {
 	here   bool
 	event  event
 	stack  func() string
@@ -175,14 +175,14 @@ func (l *lockstep) meet(side int, e event, stack func() string) {
 	}
 }
 
-func (s *lockside) pass() {
+func (s *lockstepSide) pass() {
 	s.ring[s.events%historyLen] = s.event
 	s.events++
 	s.here = false
 }
 
 // describe returns the side's position. It must be called on the side's own goroutine.
-func (s *lockside) describe() Side {
+func (s *lockstepSide) describe() Side {
 	t := Side{What: s.event.String(), Skipped: max(0, s.events-historyLen)}
 	if s.stack != nil {
 		t.Stack = s.stack()

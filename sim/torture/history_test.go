@@ -23,8 +23,8 @@ func newBuilder() *builder {
 	return &builder{h: history{visibility: time.Second, maxLostAckAge: 200 * time.Millisecond}}
 }
 
-// nonced makes a receipt handle from a letter.
-func nonced(letter string) string { return fmt.Sprintf("0:0:%d", letter[0]) }
+// handleFor makes a receipt handle from a letter.
+func handleFor(letter string) string { return fmt.Sprintf("0:0:%d", letter[0]) }
 
 func (s *builder) tick() time.Duration {
 	s.clock += time.Millisecond
@@ -38,12 +38,12 @@ func (s *builder) produce(message int, o outcome) {
 }
 
 func (s *builder) deliver(message int, offset int64, handle string) {
-	s.h.deliveries = append(s.h.deliveries, delivery{copyID{"t", 0, offset}, nonced(handle), message, s.process, s.tick(), s.tick()})
+	s.h.deliveries = append(s.h.deliveries, delivery{copyID{"t", 0, offset}, handleFor(handle), message, s.process, s.tick(), s.tick()})
 }
 
 func (s *builder) settle(handle string, v verb, o outcome) {
 	for _, d := range s.h.deliveries {
-		if d.handle == nonced(handle) {
+		if d.handle == handleFor(handle) {
 			s.h.settled = append(s.h.settled, settleOp{d.copy, d.handle, v, s.process, s.tick(), s.tick(), o})
 			return
 		}

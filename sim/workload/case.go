@@ -38,11 +38,11 @@ func NewCase(o Options, r Result) Case {
 	if r.Choices != nil {
 		c.Choices = r.Choices
 	}
-	c.saw(r)
+	c.setResult(r)
 	return c
 }
 
-func (c *Case) saw(r Result) {
+func (c *Case) setResult(r Result) {
 	c.Fingerprint, c.Hash, c.Plan, c.Error = Fingerprint(r.Err), fmt.Sprintf("%016x", r.Hash), r.Plan, ""
 	if r.Err != nil {
 		c.Error = r.Err.Error()

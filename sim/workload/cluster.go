@@ -49,7 +49,7 @@ var features = []func(*clusterRun) part{
 	func(f *clusterRun) part { return part{traffic: f.operate} },
 	withChildren,
 	members,
-	ambush,
+	strikeAfterChanges,
 }
 
 // clusterTime limits a cluster run's simulated time.
@@ -67,7 +67,7 @@ func (r *run) driveCluster() error {
 	f.quorum.OnCommit, f.quorum.Lag.Max = f.check.Committed, r.plan.Cluster.Lag
 	r.w.Net().Configure(r.plan.Cluster.Net)
 	for _, n := range r.nodes {
-		f.enrol(n)
+		f.registerNode(n)
 	}
 	for _, feature := range features {
 		p := feature(f)

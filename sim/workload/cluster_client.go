@@ -167,14 +167,14 @@ func (f *clusterRun) isPeerIOError(err error) bool {
 	return false
 }
 
-// leaver is a client that disconnects after a delay.
-type leaver struct {
+// disconnectingClient is a client that disconnects after a delay.
+type disconnectingClient struct {
 	node  *node
 	after time.Duration
 }
 
 // OnLeave implements cluster.Client.
-func (l leaver) OnLeave(fn func()) (stop func() bool) {
+func (l disconnectingClient) OnLeave(fn func()) (stop func() bool) {
 	e := l.node.proc.Env()
 	stopped := e.NewEvent()
 	e.Go("disconnect", func() {

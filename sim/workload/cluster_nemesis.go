@@ -63,9 +63,9 @@ func (f *clusterRun) nemesis() {
 	}
 }
 
-// ambush strikes just after metastore changes, in a quarter of the runs. That is when nodes create,
-// rename and remove directories, which a randomly timed strike would miss.
-func ambush(f *clusterRun) (p part) {
+// strikeAfterChanges strikes just after metastore changes, in a quarter of the runs. That is when
+// nodes create, rename and remove directories, which a randomly timed strike would miss.
+func strikeAfterChanges(f *clusterRun) (p part) {
 	if !f.w.Chance(1, 4) {
 		return p
 	}
@@ -74,7 +74,7 @@ func ambush(f *clusterRun) (p part) {
 			return
 		}
 		n := f.anyNode()
-		f.w.Logf("nemesis: ambush at %s", n.name)
+		f.w.Logf("nemesis: strike at %s after a metastore change", n.name)
 		f.clients.Go("nemesis", func() {
 			if f.e.Sleep(f.w.Duration(0, f.plan.Cluster.Lag)); f.w.Chance(1, 2) {
 				pick(f.w, f.failDisk, f.failDisk, f.cutOff, f.stallReplica, f.takeDown)(n, f.w.Duration(0, 2*time.Second))

@@ -26,8 +26,8 @@ type membership struct {
 	gone    bool // it will never run again
 }
 
-// enrol registers a node's current volume with the cluster checker.
-func (f *clusterRun) enrol(n *node) {
+// registerNode registers a node's current volume with the cluster checker.
+func (f *clusterRun) registerNode(n *node) {
 	f.check.Add(n.check, f.quorum.Volume(n.m))
 	if f.plan.Cluster.Skew {
 		by := pick(f.w, 0, time.Hour, -time.Hour)
@@ -57,7 +57,7 @@ func (f *clusterRun) join() *node {
 	f.addNode(fmt.Sprintf("n%d", len(f.nodes)+1))
 	n := f.nodes[len(f.nodes)-1]
 	n.topicsMade = true
-	f.enrol(n)
+	f.registerNode(n)
 	f.check.Disturb(n.name)()
 	f.switchOn(n)
 	return n
@@ -77,7 +77,7 @@ func (f *clusterRun) wipe(n *node) {
 	n.check.Destroy()
 	n.m.Wipe()
 	n.newChecker()
-	f.enrol(n)
+	f.registerNode(n)
 	f.check.Disturb(n.name)()
 	f.check.Goal("a volume was wiped")
 }

@@ -129,7 +129,7 @@ func (f *clusterRun) ackBurst() {
 	}
 	defer f.check.Disturb(at.name)() // a client that disconnects gets an error
 	ackAndLeave := func(_ queue, topic string, h inflight.Handle) error {
-		return at.member.AckFor(leaver{at, f.w.Duration(0, 20*time.Millisecond)}, topic, h, engine.OpAck)
+		return at.member.AckFor(disconnectingClient{at, f.w.Duration(0, 20*time.Millisecond)}, topic, h, engine.OpAck)
 	}
 	for _, h := range c.accept(q) {
 		f.clients.Go("acker", func() { c.ack(h) })
@@ -149,7 +149,7 @@ func (f *clusterRun) leavingConsumers() {
 		q := c.newCall(time.Second)
 		q.count = 3
 		at.call("consume", time.Minute, func(eng *engine.Engine) {
-			leaver{at, f.w.Duration(0, 3*time.Millisecond)}.OnLeave(q.req.Cancel)
+			disconnectingClient{at, f.w.Duration(0, 3*time.Millisecond)}.OnLeave(q.req.Cancel)
 			q.ask(eng)
 		})
 	}

@@ -39,8 +39,8 @@ func (f *clusterRun) servedWithin(limit time.Duration, calm bool, served *env.Ev
 	return inTime
 }
 
-// stopFaults waits for the effects of earlier faults to pass, and reports whether time bounds can be
-// enforced.
+// stopFaults waits for the effects of earlier faults to pass, and reports whether time bounds can
+// be enforced.
 func (f *clusterRun) stopFaults() bool {
 	f.e.Sleep(7 * time.Second)
 	return f.check.Calm(f.e.Now())

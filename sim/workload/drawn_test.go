@@ -12,8 +12,8 @@ import (
 	"narad/sim/disk"
 )
 
-// docs/simulator.md lists exactly what a seed generates: every field of a plan, its clients, topics,
-// scheduling and disk.
+// docs/simulator.md lists exactly what a seed generates: every field of a plan, its clients,
+// topics, scheduling and disk.
 func TestPlanFieldsAreDocumented(t *testing.T) {
 	text, err := os.ReadFile("../../docs/simulator.md")
 	require.NoError(t, err)

@@ -136,7 +136,7 @@ func isIndex(path string) bool { return FileKind(path) == kindIndex }
 
 func isOther(path string) bool { return FileKind(path) == kindOther }
 
-func anything(string) bool { return true }
+func anyPath(string) bool { return true }
 
 // writeFaults makes writes and metadata operations fail.
 func writeFaults(rate int) sim.FaultPlan {
@@ -158,8 +158,8 @@ var faultKinds = []faultKind{
 	{"syncs of consumer state", isConsumerState, syncFaults},
 	{"writes of consumer state", isConsumerState, writeFaults},
 	{"syncs of consumer directories", isPartitionDir, func(rate int) sim.FaultPlan { return sim.FaultPlan{SyncDirEIO: rate} }},
-	{"reads", anything, func(rate int) sim.FaultPlan { return sim.FaultPlan{ReadEIO: rate / 10} }},
-	{"lookups", anything, func(rate int) sim.FaultPlan { return sim.FaultPlan{OpenEIO: rate / 10} }},
+	{"reads", anyPath, func(rate int) sim.FaultPlan { return sim.FaultPlan{ReadEIO: rate / 10} }},
+	{"lookups", anyPath, func(rate int) sim.FaultPlan { return sim.FaultPlan{OpenEIO: rate / 10} }},
 	{"syncs of partition logs", isPartitionLog, syncFaults},
 	{"writes of partition logs", isPartitionLog, writeFaults},
 	{"syncs of the ingress log", isWAL, syncFaults},
@@ -171,8 +171,8 @@ var faultKinds = []faultKind{
 	{"other names", isOther, updateFaults},
 	{kindOffset, func(path string) bool { return FileKind(path) == kindOffset }, updateFaults},
 	{kindBounds, func(path string) bool { return FileKind(path) == kindBounds }, updateFaults},
-	{"directories", anything, func(rate int) sim.FaultPlan { return sim.FaultPlan{SyncDirEIO: rate, MetaEIO: rate} }},
-	{"a full disk", anything, func(rate int) sim.FaultPlan { return sim.FaultPlan{NoSpace: max(rate, 300_000)} }},
+	{"directories", anyPath, func(rate int) sim.FaultPlan { return sim.FaultPlan{SyncDirEIO: rate, MetaEIO: rate} }},
+	{"a full disk", anyPath, func(rate int) sim.FaultPlan { return sim.FaultPlan{NoSpace: max(rate, 300_000)} }},
 }
 
 // faultWindows injects one kind of disk fault at a time until the traffic ends. In some runs faults

@@ -66,12 +66,12 @@ func (n *node) endedEarly(err error) bool {
 		return false
 	}
 	n.check.Goal("refused after a disk broke its contract")
-	n.run.concede()
+	n.run.endEarly()
 	return true
 }
 
-// concede ends the run early, because nothing can be checked after data loss.
-func (r *run) concede() {
+// endEarly ends the run early, because nothing can be checked after data loss.
+func (r *run) endEarly() {
 	r.over = true
 	r.w.Stop()
 }

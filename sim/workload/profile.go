@@ -166,7 +166,7 @@ func churn(w *sim.World, p *plan) {
 	p.Traffic = min(p.Traffic, 20*time.Second)
 	switch w.Choose(8) {
 	case 0:
-		idlers(w, p)
+		idleConsumers(w, p)
 	case 1:
 		parkedDuringChurn(w, p)
 	default:
@@ -186,9 +186,9 @@ func parkedDuringChurn(w *sim.World, p *plan) {
 	p.Policy.LingerFor = pick(w, 8*time.Millisecond, 60*time.Millisecond)
 }
 
-// idlers keeps consumers away until their partitions are closed as idle. They return while a
+// idleConsumers keeps consumers away until their partitions are closed as idle. They return while a
 // partition is closing, and their acks must be as safe as any others.
-func idlers(w *sim.World, p *plan) {
+func idleConsumers(w *sim.World, p *plan) {
 	p.Churn = 3 * time.Second
 	p.IdleAfter = time.Second
 	p.Consumers, p.Producers = 1+w.Choose(2), 1

@@ -111,7 +111,7 @@ type run struct {
 	stopping bool // the traffic has ended
 	draining bool // the faults have ended
 	drained  bool // no message is left
-	over     bool // the run ended early, see concede
+	over     bool // the run ended early, see endEarly
 	clients  *env.Group
 	stops    int
 	crashes  int

@@ -39,7 +39,7 @@ func shrinkWith(ctx context.Context, c Case, o shrink.Options, run func(Options)
 	}
 	c.Choices, c.Limits = res.Input.Choices, boundsToLimits(res.Input.Bounds)
 	c.Limits.Without = res.Input.Without
-	c.saw(run(c.Options()))
+	c.setResult(run(c.Options()))
 	return c, res, nil
 }
 

@@ -93,7 +93,7 @@ func storeSchemaRaces(t *testing.T, reopen func() metastore.Store) {
 	require.NoError(t, s.Create(a))
 	var all sync.WaitGroup
 	var mu sync.Mutex
-	made := map[int]string{}
+	created := map[int]string{}
 	for w := range 4 {
 		all.Go(func() {
 			for i := range 6 {
@@ -103,10 +103,10 @@ func storeSchemaRaces(t *testing.T, reopen func() metastore.Store) {
 					continue
 				}
 				mu.Lock()
-				if _, again := made[v]; err != nil || again {
+				if _, again := created[v]; err != nil || again {
 					t.Errorf("version %d, again: %v, %v", v, again, err)
 				}
-				made[v] = string(d)
+				created[v] = string(d)
 				mu.Unlock()
 			}
 		})
@@ -114,10 +114,10 @@ func storeSchemaRaces(t *testing.T, reopen func() metastore.Store) {
 	all.Wait()
 	for range 2 {
 		got := s.Schemas("a")
-		require.Len(t, got, len(made))
+		require.Len(t, got, len(created))
 		for i, v := range got {
 			require.Equal(t, i+1, v.Version)
-			require.Equal(t, made[v.Version], string(v.Document))
+			require.Equal(t, created[v.Version], string(v.Document))
 		}
 		s = reopen()
 	}
@@ -128,7 +128,7 @@ func storeCreateRaces(t *testing.T, reopen func() metastore.Store) {
 	s := reopen()
 	var all sync.WaitGroup
 	var mu sync.Mutex
-	var made []metastore.Topic
+	var created []metastore.Topic
 	for w, name := range []string{"orders", "Orders", "ORDERS", "orders"} {
 		all.Go(func() {
 			topic := Topic(name, w)
@@ -136,7 +136,7 @@ func storeCreateRaces(t *testing.T, reopen func() metastore.Store) {
 			var clash *metastore.CaseClashError
 			if err == nil {
 				mu.Lock()
-				made = append(made, topic)
+				created = append(created, topic)
 				mu.Unlock()
 			} else if !errors.Is(err, metastore.ErrExists) && !errors.As(err, &clash) {
 				t.Error(err)
@@ -144,7 +144,7 @@ func storeCreateRaces(t *testing.T, reopen func() metastore.Store) {
 		})
 	}
 	all.Wait()
-	require.Len(t, made, 1)
-	require.Equal(t, made, s.List("", 0))
-	require.Equal(t, made, reopen().List("", 0))
+	require.Len(t, created, 1)
+	require.Equal(t, created, s.List("", 0))
+	require.Equal(t, created, reopen().List("", 0))
 }

@@ -102,7 +102,7 @@ func (p *proposal) try(a attempt) error {
 func (p *proposal) prepare(s *Store) (done bool, err error) {
 	now := s.State()
 	if p.inDoubt {
-		switch author, known := s.authors.of(p.after + 1); {
+		switch author, known := s.recentChanges.of(p.after + 1); {
 		case now.Sequence() == p.after:
 			return false, nil // resend the same entry: at most one copy is applied (R2)
 		case !known:
@@ -141,14 +141,14 @@ func encode(after, author uint64, c metastore.Change) ([]byte, error) {
 // authorship records which proposal produced a version.
 type authorship struct{ version, author uint64 }
 
-// authors is a ring buffer of the replica's recent changes, in which a proposal looks up its
+// recentChanges is a ring buffer of the replica's recent changes, in which a proposal looks up its
 // outcome after losing the leader.
-type authors struct {
+type recentChanges struct {
 	mu     sync.Mutex // guards newest
 	newest [1024]authorship
 }
 
-func (a *authors) note(all []authorship) {
+func (a *recentChanges) note(all []authorship) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for _, one := range all {
@@ -156,7 +156,7 @@ func (a *authors) note(all []authorship) {
 	}
 }
 
-func (a *authors) of(version uint64) (author uint64, known bool) {
+func (a *recentChanges) of(version uint64) (author uint64, known bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	one := a.newest[version%uint64(len(a.newest))]

@@ -49,9 +49,9 @@ type fsm struct {
 	bytes  atomic.Int64 // size of the file
 	counts *counts      // shared with the store
 
-	snapshots *snapshotStore
-	moved     *signal
-	authors   *authors
+	snapshots     *snapshotStore
+	moved         *signal
+	recentChanges *recentChanges
 }
 
 // ApplyBatch applies entries in order, as many as possible in one transaction. For each entry it
@@ -97,11 +97,11 @@ func (f *fsm) Apply(l *hraft.Log) any { return f.ApplyBatch([]*hraft.Log{l})[0] 
 
 // batch holds entries that are applied in memory but not yet on disk.
 type batch struct {
-	state   *metastore.State
-	at      position
-	changed []metastore.Record
-	authors []authorship
-	counts  *counts
+	state         *metastore.State
+	at            position
+	changed       []metastore.Record
+	recentChanges []authorship
+	counts        *counts
 }
 
 func (f *fsm) newBatch() *batch {
@@ -151,7 +151,7 @@ func (b *batch) apply(c metastore.Change, author uint64) (refused any, err error
 	}
 	b.state, b.at.sequence = next, next.Sequence()
 	b.changed = append(b.changed, changed...)
-	b.authors = append(b.authors, authorship{next.Sequence(), author})
+	b.recentChanges = append(b.recentChanges, authorship{next.Sequence(), author})
 	return nil, nil
 }
 
@@ -184,7 +184,7 @@ func (f *fsm) flush(b *batch) {
 	f.counts.stalled.Store(false)
 	f.at.Store(&b.at)
 	f.bytes.Store(f.disk.size())
-	f.authors.note(b.authors)
+	f.recentChanges.note(b.recentChanges)
 	f.publish(b.state)
 }
 

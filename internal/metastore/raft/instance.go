@@ -80,7 +80,7 @@ func (s *Store) startInstance() (*instance, error) {
 	l.files.logs.onFail = l.logFailed
 	l.fsm = &fsm{
 		health: l.health, dir: s.dir, config: s.config, replica: s.Replica, disk: l.files.disk,
-		closing: l.closing, counts: s.counts, snapshots: snaps, moved: &l.moved, authors: &s.authors,
+		closing: l.closing, counts: s.counts, snapshots: snaps, moved: &l.moved, recentChanges: &s.recentChanges,
 	}
 	l.fsm.publish(found.replica.state)
 	l.fsm.at.Store(&found.replica.at)

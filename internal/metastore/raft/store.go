@@ -26,11 +26,11 @@ type Store struct {
 	counts   *counts
 	instance atomic.Pointer[instance] // the latest Raft instance
 
-	volume   volume      // as read by Open
-	volumeMu sync.Mutex  // guards the volume file
-	settled  atomic.Bool // mirrors volume.Settled
-	contacts contacts
-	authors  authors
+	volume        volume      // as read by Open
+	volumeMu      sync.Mutex  // guards the volume file
+	settled       atomic.Bool // mirrors volume.Settled
+	contacts      contacts
+	recentChanges recentChanges
 
 	processID string          // identifies this process in handshakes
 	dirBirth  int64           // see handshake.DirBirth

@@ -50,7 +50,7 @@ type conn struct {
 	out       []byte     // frames queued for the writer
 	err       error      // why the session has ended
 	finishing bool       // the writer closes the session when out is empty
-	received  env.Instant
+	lastRead  env.Instant
 	nextCheck env.Instant // when the watcher next wakes
 	// Each of these is the start of a wait, or env.Forever.
 	expecting env.Instant // for replies
@@ -63,7 +63,7 @@ func (e *Endpoint) open(s env.Session, dialled bool) *conn {
 	c := &conn{
 		e: e, session: s, dialled: dialled,
 		writer: e.env.NewWaiter(), watcher: e.env.NewWaiter(), ended: e.env.NewEvent(),
-		received: e.env.Now(), expecting: env.Forever, pinged: env.Forever, writing: env.Forever,
+		lastRead: e.env.Now(), expecting: env.Forever, pinged: env.Forever, writing: env.Forever,
 	}
 	c.in = bufio.NewReaderSize(c, readBuffer)
 	e.mu.Lock()
@@ -175,7 +175,7 @@ func (c *conn) Read(p []byte) (int, error) {
 	n, err := c.session.Read(p)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.received, c.pinged = c.e.env.Now(), env.Forever
+	c.lastRead, c.pinged = c.e.env.Now(), env.Forever
 	return n, err
 }
 
@@ -204,15 +204,15 @@ func (c *conn) readBody(size int) ([]byte, error) {
 		return body, err
 	}
 	body := make([]byte, size)
-	reported := c.e.env.Now()
+	lastPong := c.e.env.Now()
 	for part := range slices.Chunk(body, chunk) {
 		if _, err := io.ReadFull(c.in, part); err != nil {
 			return nil, err
 		}
 		// On a slow link the peer's ping is queued after this frame.
-		if now := c.e.env.Now(); now.Sub(reported) >= busyPing {
+		if now := c.e.env.Now(); now.Sub(lastPong) >= busyPing {
 			c.signal(wire.FramePong, 0)
-			reported = now
+			lastPong = now
 		}
 	}
 	return body, nil
@@ -256,7 +256,7 @@ func (c *conn) watch() {
 func (c *conn) check(now env.Instant) (env.Instant, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	silent, stalled := min(c.received.Add(idleLimit), c.pinged.Add(ioTimeout)), c.writing.Add(ioTimeout)
+	silent, stalled := min(c.lastRead.Add(idleLimit), c.pinged.Add(ioTimeout)), c.writing.Add(ioTimeout)
 	switch {
 	case c.err != nil:
 		return 0, c.err
@@ -278,7 +278,7 @@ func (c *conn) check(now env.Instant) (env.Instant, error) {
 
 // pingLocked sends a ping if one is due, and returns when to check again.
 func (c *conn) pingLocked(now env.Instant) env.Instant {
-	due := min(c.received.Add(idlePing), max(c.received, c.expecting).Add(busyPing))
+	due := min(c.lastRead.Add(idlePing), max(c.lastRead, c.expecting).Add(busyPing))
 	if now < due {
 		return due
 	}

@@ -53,17 +53,17 @@ func TestMutualCertificates(t *testing.T) {
 		return Config{Secret: secret, Certificates: certificates}
 	}
 	good := with("secret", issue(t, authority, time.Hour))
-	require.NoError(t, visit(t, good, greeter(t, good).addr()))
+	require.NoError(t, visit(t, good, startWelcomeNode(t, good).addr()))
 	for name, bad := range map[string]Config{
 		"no certificate":    member,
 		"another authority": with("secret", issue(t, issue(t, nil, time.Hour), time.Hour)),
 		"expired":           with("secret", issue(t, authority, -time.Hour)),
 		"another secret":    with("guess", issue(t, authority, time.Hour)),
 	} {
-		require.Error(t, visit(t, bad, greeter(t, good).addr()), name)
-		require.Error(t, visit(t, good, greeter(t, bad).addr()), name)
+		require.Error(t, visit(t, bad, startWelcomeNode(t, good).addr()), name)
+		require.Error(t, visit(t, good, startWelcomeNode(t, bad).addr()), name)
 	}
-	require.ErrorContains(t, visit(t, good, greeter(t, member).addr()), "has no certificate")
+	require.ErrorContains(t, visit(t, good, startWelcomeNode(t, member).addr()), "has no certificate")
 }
 
 func TestUnusableFilesAreNamed(t *testing.T) {

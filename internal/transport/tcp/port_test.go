@@ -39,8 +39,8 @@ func open(t testing.TB, node string, c Config) *Port {
 
 func (p *Port) addr() string { return p.listener.Addr().String() }
 
-// greeter starts a node that writes "welcome" to each admitted stream.
-func greeter(t testing.TB, c Config) *Port {
+// startWelcomeNode starts a node that writes "welcome" to each admitted stream.
+func startWelcomeNode(t testing.TB, c Config) *Port {
 	p := open(t, "b", c)
 	p.services[forStreams].started.Store(true)
 	go func() {
@@ -83,7 +83,7 @@ func TestNetConforms(t *testing.T) {
 }
 
 func TestStreamsWorkWhileSessionsDoNot(t *testing.T) {
-	b := greeter(t, member)
+	b := startWelcomeNode(t, member)
 	_, err := open(t, "a", member).Net().Dial("b", b.addr(), env.Forever)
 	require.ErrorIs(t, err, errNotServing)
 	b.Net().Close()
@@ -100,13 +100,13 @@ func TestNodesNeedOneCommonSecret(t *testing.T) {
 		{old, changing, nil}, {changing, changed, nil},
 		{old, changed, errClosedEarly}, {Config{}, old, errClosedEarly},
 	} {
-		require.ErrorIs(t, visit(t, c.a, greeter(t, c.b).addr()), c.want)
-		require.ErrorIs(t, visit(t, c.b, greeter(t, c.a).addr()), c.want)
+		require.ErrorIs(t, visit(t, c.a, startWelcomeNode(t, c.b).addr()), c.want)
+		require.ErrorIs(t, visit(t, c.b, startWelcomeNode(t, c.a).addr()), c.want)
 	}
 }
 
-// outsider completes the TLS handshake, which needs no secret.
-func outsider(t *testing.T, p *Port) (_ *conn, sessionKey []byte) {
+// dialWithoutSecret completes the TLS handshake, which needs no secret.
+func dialWithoutSecret(t *testing.T, p *Port) (_ *conn, sessionKey []byte) {
 	secured, err := tls.Dial("tcp", p.addr(), &tls.Config{InsecureSkipVerify: true})
 	require.NoError(t, err)
 	c := &conn{Conn: secured}
@@ -116,8 +116,8 @@ func outsider(t *testing.T, p *Port) (_ *conn, sessionKey []byte) {
 }
 
 func TestUnauthenticatedClientGetsNoData(t *testing.T) {
-	b := greeter(t, member)
-	c, key := outsider(t, b)
+	b := startWelcomeNode(t, member)
+	c, key := dialWithoutSecret(t, b)
 	captured := b.clientHello(key, forStreams, "")
 	c.Write(captured)
 	require.Contains(t, string(rest(t, c)), "welcome", "the bytes are valid in their own session")
@@ -129,7 +129,7 @@ func TestUnauthenticatedClientGetsNoData(t *testing.T) {
 		"a frame of 4 GiB":        bytes.Repeat([]byte{0xff}, 1<<10),
 		"garbage":                 garbage,
 	} {
-		c, _ := outsider(t, b)
+		c, _ := dialWithoutSecret(t, b)
 		c.Write(first)
 		require.Empty(t, rest(t, c), name)
 	}
@@ -137,7 +137,7 @@ func TestUnauthenticatedClientGetsNoData(t *testing.T) {
 }
 
 func TestPortRequiresTLS13(t *testing.T) {
-	b := greeter(t, member)
+	b := startWelcomeNode(t, member)
 	older := &tls.Config{InsecureSkipVerify: true, MaxVersion: tls.VersionTLS12}
 	_, err := tls.Dial("tcp", b.addr(), older)
 	require.ErrorContains(t, err, "protocol version")
@@ -162,7 +162,7 @@ func TestFakeListenerCannotEchoTheProof(t *testing.T) {
 }
 
 func TestIdleClientsCannotLockOutMembers(t *testing.T) {
-	b := greeter(t, member)
+	b := startWelcomeNode(t, member)
 	for range maxHandshakes + 20 {
 		idle, err := net.Dial("tcp", b.addr())
 		require.NoError(t, err)
@@ -180,7 +180,7 @@ func TestDialToSilentListenerTimesOut(t *testing.T) {
 }
 
 func TestOnlyPersistentHangUpsBlameTheSecret(t *testing.T) {
-	a, addr := open(t, "a", member), greeter(t, Config{Secret: "other"}).addr()
+	a, addr := open(t, "a", member), startWelcomeNode(t, Config{Secret: "other"}).addr()
 	_, err := a.DialStream(addr, time.Minute)
 	require.NotContains(t, err.Error(), "secret", "the peer may just be exiting")
 	a.hangUps[addr] = a.hangUps[addr].Add(-hangUpGrace)

@@ -197,7 +197,7 @@ func (t *textWriter) findings(r *Report) {
 			}
 		}
 		t.printf("\n")
-		t.wrap("  ", "  ", capital(f.What)+".")
+		t.wrap("  ", "  ", capitalize(f.What)+".")
 		t.wrap("  Effect: ", "          ", f.Effect)
 		if f.Advice != "" {
 			t.wrap("  Do:     ", "          ", f.Advice)
@@ -223,7 +223,7 @@ func printable(s string) string {
 	}, s), "?")
 }
 
-func capital(s string) string {
+func capitalize(s string) string {
 	if s != "" && s[0] >= 'a' && s[0] <= 'z' {
 		return string(s[0]-'a'+'A') + s[1:]
 	}

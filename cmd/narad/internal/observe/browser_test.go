@@ -137,7 +137,7 @@ func TestPageInABrowser(t *testing.T) {
 	p.do(chromedp.Click(chromedp.CSS(`th[data-id="lag"] button`)))
 	p.until(`document.querySelector('th[data-id="lag"]').ariaSort === "descending"`)
 	require.Equal(t, "thumbnails", p.text("#rows .name"), "the largest lag first")
-	p.shot("light", false)
+	p.screenshot("light", false)
 
 	// Using only the keyboard: filter, move to the topic, and open it.
 	p.do(chromedp.Focus(chromedp.CSS("#q")), chromedp.SendKeys(chromedp.CSS("#q"), "ORDERS"))
@@ -150,7 +150,7 @@ func TestPageInABrowser(t *testing.T) {
 	require.Greater(t, p.count("#parts .extent rect"), 3)
 	require.Equal(t, "orders.created", evaluate[string](p, "document.activeElement.title"), "redrawing keeps the focus")
 	require.Equal(t, "true", evaluate[string](p, `document.querySelector("#rows .name").getAttribute("aria-expanded")`))
-	p.shot("dark", true)
+	p.screenshot("dark", true)
 	p.do(chromedp.Click(chromedp.CSS("#close")))
 	p.until(`document.querySelector("#detail").hidden`)
 
@@ -165,7 +165,7 @@ func TestPageInABrowser(t *testing.T) {
 	p.do(chromedp.EmulateViewport(390, 844, chromedp.EmulateMobile), chromedp.Navigate(url+"#q=nothing-like-this"), chromedp.Reload(),
 		chromedp.WaitVisible(chromedp.CSS("#rows .empty")))
 	require.False(t, evaluate[bool](p, wide), "nothing sticks out")
-	p.shot("narrow", false)
+	p.screenshot("narrow", false)
 }
 
 // grouped formats a number as the page does.
@@ -176,8 +176,8 @@ func grouped(n int) string {
 	return fmt.Sprintf("%d,%03d", n/1000, n%1000)
 }
 
-// shot takes a screenshot and saves it in the directory named by NARAD_SCREENSHOTS.
-func (p page) shot(name string, dark bool) {
+// screenshot takes a screenshot and saves it in the directory named by NARAD_SCREENSHOTS.
+func (p page) screenshot(name string, dark bool) {
 	p.t.Helper()
 	scheme := "light"
 	if dark {

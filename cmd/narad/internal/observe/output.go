@@ -64,7 +64,7 @@ func (o *Output) Close(timeout time.Duration) {
 
 func (o *Output) run() {
 	defer close(o.done)
-	var output uint64
+	var reported uint64
 	for spare := []byte(nil); ; {
 		lines, more := o.next(spare)
 		if !more {
@@ -73,9 +73,9 @@ func (o *Output) run() {
 		// Keep going after an error: a new reader may attach.
 		if n, err := o.to.Write(lines); err != nil {
 			o.dropped.Add(linesOf(lines[n:]))
-		} else if dropped := o.dropped.Load(); dropped > output {
-			o.report(o.to, dropped-output)
-			output = dropped
+		} else if dropped := o.dropped.Load(); dropped > reported {
+			o.report(o.to, dropped-reported)
+			reported = dropped
 		}
 		spare = lines[:0]
 	}

@@ -12,8 +12,8 @@ import (
 // soak enables models that take minutes and 2.5 GB.
 func soak() bool { return testsize.AtLeast(testsize.Soak) }
 
-// designed has all rules enabled except the named ones.
-func designed(off ...string) (r Rules) {
+// rulesWithout has all rules enabled except the named ones.
+func rulesWithout(off ...string) (r Rules) {
 	v := reflect.ValueOf(&r).Elem()
 	for i := range v.NumField() {
 		v.Field(i).SetBool(true)
@@ -39,7 +39,7 @@ func TestDesignHolds(t *testing.T) {
 		if i >= 2 && !soak() {
 			return
 		}
-		r := modelcheck.Heals(World{designed(), b})
+		r := modelcheck.Heals(World{rulesWithout(), b})
 		t.Logf("%+v: %v", b, r)
 		if r.Violation != "" {
 			t.Fail()
@@ -54,7 +54,7 @@ func TestDesignHoldsOnWalks(t *testing.T) {
 	if soak() {
 		walks = 100_000
 	}
-	r := modelcheck.HealsOnWalks(World{designed(), b}, 1, walks)
+	r := modelcheck.HealsOnWalks(World{rulesWithout(), b}, 1, walks)
 	t.Logf("%+v: %v", b, r)
 	if r.Violation != "" {
 		t.Fail()
@@ -68,7 +68,7 @@ func TestPartialCopySuffices(t *testing.T) {
 	if soak() {
 		b.Moves, b.Crashes = 2, 1
 	}
-	if r := modelcheck.Heals(World{designed("WholeCopy"), b}); r.Violation != "" {
+	if r := modelcheck.Heals(World{rulesWithout("WholeCopy"), b}); r.Violation != "" {
 		t.Error(r)
 	}
 }
@@ -143,7 +143,7 @@ func TestEachRuleIsNeeded(t *testing.T) {
 		if !soak() && (x.world.Nodes > 2 || x.world.Moves > 1 && x.world.Wipes > 0) {
 			continue
 		}
-		r := modelcheck.Heals(World{designed(x.rule), x.world})
+		r := modelcheck.Heals(World{rulesWithout(x.rule), x.world})
 		t.Logf("without %s: %v", x.rule, r)
 		if !strings.Contains(r.Violation, x.want) {
 			t.Errorf("without %s: want %q, got %q", x.rule, x.want, r.Violation)

@@ -27,7 +27,7 @@ func (w *World) Next(s State, describe bool, emit func(State, string, string)) {
 		step(state == Woken, func() { r.act(c) })
 		step(state != Away && state != Dead && int(s.Left) < w.Leaves, func() { r.Left++; r.leave(c) })
 		step(state == Parked && home >= w.Owners && extra, func() {
-			r.say("%c polls again.", c)
+			r.appendDesc("%c polls again.", c)
 			r.Extra++
 			r.probe(c, 0)
 		})
@@ -50,7 +50,7 @@ func (w *World) Next(s State, describe bool, emit func(State, string, string)) {
 		for owner := range w.Owners {
 			live := s.Nodes[home].Tokens[owner].Fresh > 0
 			step(c >= 0 && live && (extra || calm && len(w.Home) > 1), func() {
-				r.say("%n registers again at %n.", home, owner)
+				r.appendDesc("%n registers again at %n.", home, owner)
 				if !calm {
 					r.Extra++
 				}

@@ -226,8 +226,8 @@ var name = [...]string{Probe: "a probe", Claim: "a claim", Response: "a response
 	Register: "a registration", Registered: "a confirmation", Notify: "a notification",
 	Pass: "a pass", Release: "a release", Cancel: "a cancel", Retire: "a removal"}
 
-// say appends to the step's description. %n is a node, %c a consumer and %r a record.
-func (r *run) say(format string, who ...int) {
+// appendDesc appends to the step's description. %n is a node, %c a consumer and %r a record.
+func (r *run) appendDesc(format string, who ...int) {
 	if !r.describe {
 		return
 	}

@@ -11,7 +11,7 @@ type run struct {
 
 // arrive handles a new request. The node checks its own partitions first.
 func (r *run) arrive(c int) {
-	r.say("%c asks.", c)
+	r.appendDesc("%c asks.", c)
 	if len(r.Wait) > 0 {
 		r.Consumers[c].Wait = r.in(r.Wait[c])
 	}
@@ -49,7 +49,7 @@ func (r *run) park(c int) {
 	home, k := r.Home[c], &r.Consumers[c]
 	again := k.State == Claiming
 	k.State, k.At, k.Call = Parked, 0, 0
-	r.say("%c parks.", c)
+	r.appendDesc("%c parks.", c)
 	if home < r.Owners {
 		r.join(home, Waiter{Who: uint8(10 + c)})
 		r.pump(home)
@@ -112,13 +112,13 @@ func (r *run) deliver(i int) {
 	r.remove(i)
 	from, to := int(m.From), int(m.To)
 	if r.Nodes[to].Dead {
-		r.say("Nobody gets "+name[m.Kind]+" for %n.", to)
+		r.appendDesc("Nobody gets "+name[m.Kind]+" for %n.", to)
 		return
 	}
 	switch m.Kind {
 	case Probe: // the owner reserves and reads a record, if it has one
 		record := r.ready(to)
-		r.say("%n gets the probe of %n: %r.", to, from, record)
+		r.appendDesc("%n gets the probe of %n: %r.", to, from, record)
 		if r.off(ProbeKeepsHold) {
 			r.endHold(to, from, true)
 		}
@@ -129,7 +129,7 @@ func (r *run) deliver(i int) {
 	case Response:
 		r.responded(m, from, to)
 	case Register:
-		r.say("%n has a token of %n.", to, from)
+		r.appendDesc("%n has a token of %n.", to, from)
 		r.token(to, from, m.TTL)
 		if r.off(MarkWhenSent) {
 			r.send(Message{Kind: Registered, From: m.To, To: m.From, TTL: m.TTL})
@@ -138,10 +138,10 @@ func (r *run) deliver(i int) {
 			r.pump(to)
 		}
 	case Registered:
-		r.say("%n learns that %n has its token.", to, from)
+		r.appendDesc("%n learns that %n has its token.", to, from)
 		r.believe(to, from, m.TTL)
 	case Notify:
-		r.say("%n learns that %n has a record.", to, from)
+		r.appendDesc("%n learns that %n has a record.", to, from)
 		if !r.off(ForgetSpent) {
 			r.Nodes[to].Tokens[from] = Token{}
 		}
@@ -153,7 +153,7 @@ func (r *run) deliver(i int) {
 			r.keep(to, from)
 		}
 	case Pass:
-		r.say("%n learns that %n cannot use it.", to, from)
+		r.appendDesc("%n learns that %n cannot use it.", to, from)
 		if !r.off(PassEndsHold) {
 			r.endHold(to, from, false)
 		}
@@ -164,13 +164,13 @@ func (r *run) deliver(i int) {
 		for i, record := range r.Records {
 			if record.Is == Sent && (m.Kind == Release && i+1 == int(m.Record) && record.Nonce == m.Nonce ||
 				m.Kind == Cancel && r.At[i] == to && record.For == m.Consumer && record.Try == m.Try) {
-				r.say("%n takes %r back.", to, i)
+				r.appendDesc("%n takes %r back.", to, i)
 				r.free(i)
 			}
 		}
 		r.pump(to)
 	case Retire:
-		r.say("%n removes the token of %n.", to, from)
+		r.appendDesc("%n removes the token of %n.", to, from)
 		r.leaveLine(to, uint8(from+1))
 	}
 }
@@ -178,7 +178,7 @@ func (r *run) deliver(i int) {
 // claimed handles a claim: it ends the hold, reserves and reads.
 func (r *run) claimed(m Message, from, to int) {
 	if to < r.Old {
-		r.say("%n does not support claims and rejects the one from %n.", to, from)
+		r.appendDesc("%n does not support claims and rejects the one from %n.", to, from)
 		r.send(Message{Kind: Response, From: m.To, To: m.From, Consumer: m.Consumer, Try: m.Try,
 			Refused: true})
 		return
@@ -195,7 +195,7 @@ func (r *run) claimed(m Message, from, to int) {
 	if r.off(ReserveByClaim) {
 		record = r.first(to, Reserved)
 	}
-	r.say("%n gets the claim of %n: %r.", to, from, record)
+	r.appendDesc("%n gets the claim of %n: %r.", to, from, record)
 	r.respond(m, record)
 	r.pump(to)
 }
@@ -214,32 +214,32 @@ func (r *run) responded(m Message, owner, home int) {
 	waits := r.Consumers[c].Try == m.Try && r.Consumers[c].State != Dead
 	switch {
 	case waits && m.Refused && !r.off(RetryPlain):
-		r.say("%c retries at %n with a plain probe.", c, owner)
+		r.appendDesc("%c retries at %n with a plain probe.", c, owner)
 		r.call(c, Message{Kind: Probe})
 	case waits && m.Record > 0:
 		r.give(c, int(m.Record)-1, m.Nonce)
 	case waits && r.Consumers[c].State == Probing:
-		r.say("%c learns that %n has nothing.", c, owner)
+		r.appendDesc("%c learns that %n has nothing.", c, owner)
 		r.probe(c, owner+1)
 	case waits:
-		r.say("%c is too late at %n.", c, owner)
+		r.appendDesc("%c is too late at %n.", c, owner)
 		r.park(c)
 	case m.Record > 0 && !r.off(GiveBack):
-		r.say("%n gives %r back to %n.", home, int(m.Record)-1, owner)
+		r.appendDesc("%n gives %r back to %n.", home, int(m.Record)-1, owner)
 		r.send(Message{Kind: Release, From: m.To, To: m.From, Record: m.Record, Nonce: m.Nonce})
 	case m.Record > 0:
-		r.say("%n gets %r, but nobody is waiting for it.", home, int(m.Record)-1)
+		r.appendDesc("%n gets %r, but nobody is waiting for it.", home, int(m.Record)-1)
 	}
 }
 
 // wake picks a parked consumer to make the claim, or passes if there is none.
 func (r *run) wake(home, owner int) {
 	if c := r.parked(home); c >= 0 {
-		r.say("%c is woken.", c)
+		r.appendDesc("%c is woken.", c)
 		r.Consumers[c].State, r.Consumers[c].At = Woken, uint8(owner)
 		return
 	}
-	r.say("%n passes.", home)
+	r.appendDesc("%n passes.", home)
 	r.send(Message{Kind: Pass, From: uint8(home), To: uint8(owner)})
 }
 
@@ -248,7 +248,7 @@ func (r *run) wake(home, owner int) {
 func (r *run) act(c int) {
 	home, k := r.Home[c], &r.Consumers[c]
 	owner := int(k.At)
-	r.say("%c claims at %n.", c, owner)
+	r.appendDesc("%c claims at %n.", c, owner)
 	k.State, k.Call = Claiming, r.in(budget)
 	r.leaveLine(home, uint8(10+c))
 	r.call(c, Message{Kind: Claim})
@@ -256,11 +256,11 @@ func (r *run) act(c int) {
 
 // give delivers record i to the client.
 func (r *run) give(c, i int, nonce uint8) {
-	r.say("%c gets %r.", c, i)
+	r.appendDesc("%c gets %r.", c, i)
 	record := &r.Records[i]
 	switch {
 	case record.Is != Sent || record.Nonce != nonce:
-		r.say("Its lease has ended.")
+		r.appendDesc("Its lease has ended.")
 		if r.Failed == 0 {
 			r.wrong = "a client gets a record that is not leased to it"
 		}
@@ -289,7 +289,7 @@ func (r *run) overtake(by int) {
 
 // leave ends a request because the client disconnected or its wait expired.
 func (r *run) leave(c int) {
-	r.say("%c leaves.", c)
+	r.appendDesc("%c leaves.", c)
 	r.giveUp(c)
 	r.gone(c)
 }
@@ -337,7 +337,7 @@ func (r *run) pump(owner int) {
 			r.give(first-10, record, r.lease(record, first-10))
 			continue
 		}
-		r.say("%n notifies %n that it has a record.", owner, first-1)
+		r.appendDesc("%n notifies %n that it has a record.", owner, first-1)
 		r.hold(owner, first-1)
 		r.send(Message{Kind: Notify, From: uint8(owner), To: uint8(first - 1)})
 		if r.off(ReserveByClaim) {
@@ -351,7 +351,7 @@ func (r *run) pump(owner int) {
 
 // commit stores a record in a partition.
 func (r *run) commit(record int) {
-	r.say("%n stores %r.", r.At[record], record)
+	r.appendDesc("%n stores %r.", r.At[record], record)
 	r.Records[record].Is = Ready
 	if r.Fair > 0 {
 		r.Frames = 1
@@ -361,7 +361,7 @@ func (r *run) commit(record int) {
 
 // ack settles a record, which may make room for another lease.
 func (r *run) ack(record int) {
-	r.say("%r is acked.", record)
+	r.appendDesc("%r is acked.", record)
 	r.Records[record] = Record{Is: Done}
 	if !r.off(AckPumps) {
 		r.pump(r.At[record])
@@ -370,7 +370,7 @@ func (r *run) ack(record int) {
 
 // back returns a record after a nack or lease expiry.
 func (r *run) back(record int) {
-	r.say("%r returns to %n.", record, r.At[record])
+	r.appendDesc("%r returns to %n.", record, r.At[record])
 	r.free(record)
 	if !r.off(ReleasePumps) {
 		r.pump(r.At[record])

@@ -15,12 +15,12 @@ func (w *World) time(r *run, s State, step func(bool, func())) {
 		when(k.Call, func() { r.timeOut(c) })
 	}
 	for i, record := range s.Records {
-		when(record.Lease, func() { r.say("Its lease expires."); r.back(i) })
+		when(record.Lease, func() { r.appendDesc("Its lease expires."); r.back(i) })
 	}
 	for n, node := range s.Nodes {
 		for _, waiter := range node.Line {
 			when(waiter.Left, func() {
-				r.say("At %n the token of %n expires.", n, int(waiter.Who)-1)
+				r.appendDesc("At %n the token of %n expires.", n, int(waiter.Who)-1)
 				r.leaveLine(n, waiter.Who)
 			})
 		}
@@ -46,7 +46,7 @@ func (w *World) time(r *run, s State, step func(bool, func())) {
 }
 
 func (r *run) tick() {
-	r.say("250 ms pass.")
+	r.appendDesc("250 ms pass.")
 	if r.Failed == 0 && r.Old == 0 && !r.Loose {
 		r.wrong = r.stuck()
 	}
@@ -114,7 +114,7 @@ func (r *run) checkDeadNode(n int) {
 func (r *run) timeOut(c int) {
 	k := &r.Consumers[c]
 	owner := int(k.At)
-	r.say("%c gives up on %n.", c, owner)
+	r.appendDesc("%c gives up on %n.", c, owner)
 	r.giveUp(c)
 	if !r.off(DoubtAfterFailure) {
 		r.Nodes[r.Home[c]].Tokens[owner] = Token{}
@@ -128,7 +128,7 @@ func (r *run) timeOut(c int) {
 
 // lapse expires an unclaimed hold, so that the record can be promised to the next waiter.
 func (r *run) lapse(owner, peer int) {
-	r.say("%n stops waiting for the claim from %n.", owner, peer)
+	r.appendDesc("%n stops waiting for the claim from %n.", owner, peer)
 	r.endHold(owner, peer, false)
 	for _, waiter := range r.Nodes[owner].Line {
 		if int(waiter.Who) == peer+1 && !r.off(LapsedToBack) {
@@ -143,7 +143,7 @@ func (r *run) lapse(owner, peer int) {
 // keep runs the keeper, which registers if a consumer is parked and the owner has no token.
 func (r *run) keep(home, owner int) {
 	if c := r.parked(home); c >= 0 && r.Nodes[home].Tokens[owner].Fresh == 0 {
-		r.say("The keeper of %n registers at %n.", home, owner)
+		r.appendDesc("The keeper of %n registers at %n.", home, owner)
 		r.register(home, owner, c)
 	}
 }
@@ -152,7 +152,7 @@ func (w *World) faults(r *run, s State, step func(bool, func())) {
 	fail := func(kind Fault, what func()) {
 		step(int(s.Failed) < w.Faults && w.Fault&kind != 0, func() {
 			r.Failed++
-			r.say("FAULT:")
+			r.appendDesc("FAULT:")
 			what()
 		})
 	}
@@ -162,18 +162,18 @@ func (w *World) faults(r *run, s State, step func(bool, func())) {
 		}
 		from, to := int(m.From), int(m.To)
 		fail(Lose, func() {
-			r.say(name[m.Kind]+" from %n to %n is lost.", from, to)
+			r.appendDesc(name[m.Kind]+" from %n to %n is lost.", from, to)
 			r.remove(i)
 			r.doubt(m)
 		})
 		fail(Delay, func() {
-			r.say(name[m.Kind]+" from %n to %n is late.", from, to)
+			r.appendDesc(name[m.Kind]+" from %n to %n is late.", from, to)
 			r.Net[i].Late = true
 			r.sort()
 			r.doubt(m)
 		})
 		fail(Break, func() {
-			r.say("the connection breaks, with "+name[m.Kind]+" from %n to %n.", from, to)
+			r.appendDesc("the connection breaks, with "+name[m.Kind]+" from %n to %n.", from, to)
 			r.remove(i)
 			r.fails(m)
 			r.disconnect(from, to)
@@ -181,18 +181,18 @@ func (w *World) faults(r *run, s State, step func(bool, func())) {
 	}
 	for n := range s.Nodes {
 		if n < w.Owners {
-			fail(Restart, func() { r.say("%n restarts.", n); r.end(n, Away); r.disconnectAll(n) })
+			fail(Restart, func() { r.appendDesc("%n restarts.", n); r.end(n, Away); r.disconnectAll(n) })
 			for _, waiter := range s.Nodes[n].Line {
 				if waiter.Who > 0 && waiter.Who < 10 {
 					fail(Drop, func() {
-						r.say("%n drops the token of %n.", n, int(waiter.Who)-1)
+						r.appendDesc("%n drops the token of %n.", n, int(waiter.Who)-1)
 						r.leaveLine(n, waiter.Who)
 					})
 				}
 			}
 		} else if slices.Contains(w.Home, n) && !s.Nodes[n].Dead {
-			fail(Die, func() { r.say("the process of %n dies.", n); r.end(n, Dead); r.disconnectAll(n) })
-			fail(Vanish, func() { r.say("the machine of %n is gone.", n); r.end(n, Dead) })
+			fail(Die, func() { r.appendDesc("the process of %n dies.", n); r.end(n, Dead); r.disconnectAll(n) })
+			fail(Vanish, func() { r.appendDesc("the machine of %n is gone.", n); r.end(n, Dead) })
 		}
 	}
 }

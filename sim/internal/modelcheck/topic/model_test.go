@@ -9,7 +9,7 @@ import (
 
 const maxStates = 20_000_000
 
-var designed = Rules{Wait: LiveNodes, Creates: true, Ask: true, Checked: true, Confirm: true,
+var rulesWithout = Rules{Wait: LiveNodes, Creates: true, Ask: true, Checked: true, Confirm: true,
 	Verified: true, Caught: true, Back: Follow, First: true, Applied: true, Pending: true, Start: true,
 	List: true, Order: true}
 
@@ -27,7 +27,7 @@ func holds(t *testing.T, r Rules, b Bounds) {
 // breaks checks that disabling a rule leads to the given violation.
 func breaks(t *testing.T, wrong int, b Bounds, without func(*Rules)) {
 	t.Helper()
-	r := designed
+	r := rulesWithout
 	without(&r)
 	result := modelcheck.All(Model(r, b), maxStates)
 	if t.Log(result); result.Violation != wrongs[wrong] {
@@ -36,21 +36,21 @@ func breaks(t *testing.T, wrong int, b Bounds, without func(*Rules)) {
 }
 
 func TestDesign(t *testing.T) {
-	holds(t, designed, Bounds{1, 1, 0, 0})
-	holds(t, designed, Bounds{1, 0, 1, 1})
+	holds(t, rulesWithout, Bounds{1, 1, 0, 0})
+	holds(t, rulesWithout, Bounds{1, 0, 1, 1})
 }
 
 func TestDesignWithLargerBounds(t *testing.T) {
 	testsize.Require(t, testsize.Soak)
 	bounds := []Bounds{small, {3, 0, 1, 0}, {2, 0, 1, 1}, {1, 1, 1, 0}, {1, 2, 0, 0}}
 	for _, b := range bounds {
-		holds(t, designed, b)
+		holds(t, rulesWithout, b)
 	}
 }
 
 // Random walks in a model too large to explore exhaustively.
 func TestDesignOnWalks(t *testing.T) {
-	if r := modelcheck.Walk(Model(designed, Bounds{4, 2, 1, 1}), 1, 1000, 60); r.Violation != "" {
+	if r := modelcheck.Walk(Model(rulesWithout, Bounds{4, 2, 1, 1}), 1, 1000, 60); r.Violation != "" {
 		t.Error(r)
 	} else {
 		t.Log(r)
@@ -61,7 +61,7 @@ func TestDesignOnWalks(t *testing.T) {
 // from before a delete reappears either. In this model it always can.
 func TestAges(t *testing.T) {
 	testsize.Require(t, testsize.Soak)
-	r := designed
+	r := rulesWithout
 	r.Back, r.Strict = ByAge, true
 	holds(t, r, small)
 }
@@ -70,7 +70,7 @@ func TestAges(t *testing.T) {
 func TestNoCallBlocks(t *testing.T) {
 	testsize.Require(t, testsize.Soak)
 	for wait, want := range map[Wait]bool{LiveNodes: true, AllNodes: false} {
-		r := designed
+		r := rulesWithout
 		r.Wait = wait
 		m := Model(r, small)
 		m.Wrong = func(s State) string {
@@ -179,7 +179,7 @@ func TestWithoutVerified(t *testing.T) {
 // local replica first saves requests.
 func TestCaughtIsForSpeed(t *testing.T) {
 	testsize.Require(t, testsize.Soak)
-	r := designed
+	r := rulesWithout
 	r.Caught = false
 	holds(t, r, Bounds{1, 1, 1, 0})
 	holds(t, r, Bounds{2, 0, 1, 1})

@@ -9,7 +9,7 @@ import (
 
 const maxStates = 20_000_000
 
-var designed = Rules{NewID: true, Named: true, RemoveOld: true, CaughtUp: true, AllEmpty: true,
+var rulesWithout = Rules{NewID: true, Named: true, RemoveOld: true, CaughtUp: true, AllEmpty: true,
 	OneBegins: true, Ready: Known, Notified: true}
 
 var (
@@ -29,7 +29,7 @@ func holds(t *testing.T, r Rules, b Bounds, fresh bool) {
 // breaks checks that disabling a rule leads to the given violation.
 func breaks(t *testing.T, wrong int, b Bounds, fresh bool, without func(*Rules)) {
 	t.Helper()
-	r := designed
+	r := rulesWithout
 	without(&r)
 	result := modelcheck.All(Model(r, b, fresh), maxStates)
 	if t.Log(result); result.Violation != wrongs[wrong] {
@@ -38,17 +38,17 @@ func breaks(t *testing.T, wrong int, b Bounds, fresh bool, without func(*Rules))
 }
 
 func TestDesign(t *testing.T) {
-	holds(t, designed, Bounds{Term: 3, Topics: 1, Lost: 1}, false)
-	holds(t, designed, Bounds{Term: 2, Lost: 1}, true)
+	holds(t, rulesWithout, Bounds{Term: 3, Topics: 1, Lost: 1}, false)
+	holds(t, rulesWithout, Bounds{Term: 2, Lost: 1}, true)
 }
 
 func TestDesignWithLargerBounds(t *testing.T) {
 	testsize.Require(t, testsize.Soak)
-	holds(t, designed, replaced, false)
-	holds(t, designed, restored, false)
-	holds(t, designed, Bounds{Term: 4, Topics: 1, Lost: 1, Copies: 1}, false)
-	holds(t, designed, begun, true)
-	holds(t, designed, Bounds{Term: 4, Topics: 1, Lost: 1, Back: 1}, false)
+	holds(t, rulesWithout, replaced, false)
+	holds(t, rulesWithout, restored, false)
+	holds(t, rulesWithout, Bounds{Term: 4, Topics: 1, Lost: 1, Copies: 1}, false)
+	holds(t, rulesWithout, begun, true)
+	holds(t, rulesWithout, Bounds{Term: 4, Topics: 1, Lost: 1, Back: 1}, false)
 }
 
 // A restored volume cannot be detected by its start count.
@@ -93,7 +93,7 @@ func TestWriteCountMissesRestore(t *testing.T) {
 // A write count suffices only if all nodes are always connected.
 func TestWriteCountDetectsRestoreWhenConnected(t *testing.T) {
 	testsize.Require(t, testsize.Soak)
-	r := designed
+	r := rulesWithout
 	r.Notified, r.Marks, r.All = false, Writes, true
 	holds(t, r, Bounds{Term: 3, Topics: 1, Copies: 1}, false)
 }
@@ -166,7 +166,7 @@ func TestReadyWithVote(t *testing.T) {
 // Nothing is lost without this rule. It only shortens the time for which all nodes must be up.
 func TestCaughtUpIsForSpeed(t *testing.T) {
 	testsize.Require(t, testsize.Soak)
-	r := designed
+	r := rulesWithout
 	r.CaughtUp = false
 	holds(t, r, replaced, false)
 }
@@ -175,7 +175,7 @@ func TestCaughtUpIsForSpeed(t *testing.T) {
 // remains one of four voters forever, and none of the others may be down.
 func TestRemoveOld(t *testing.T) {
 	for _, remove := range []bool{true, false} {
-		r := designed
+		r := rulesWithout
 		r.RemoveOld = remove
 		m := Model(r, Bounds{Term: 4, Topics: 1, Lost: 1}, false)
 		m.Wrong = func(s State) string {
@@ -193,7 +193,7 @@ func TestRemoveOld(t *testing.T) {
 // With one of three servers lost and another down, no leader can be elected, so the lost server
 // cannot be removed until the other returns.
 func TestOneLostOneDown(t *testing.T) {
-	m := Model(designed, replaced, false)
+	m := Model(rulesWithout, replaced, false)
 	m.Steps(m.First, func(s State, what string, a, _ int) {
 		if s.lost != 0 && a == 3 && (s.electable(1) || !s.electable(-1)) {
 			t.Error(what)
