@@ -184,6 +184,8 @@ func (c *crasher) checkpoint(seq uint64) error {
 
 // watch examines every crash before and after each op from now on.
 func (c *crasher) watch() {
+	c.rig.hooks.mu.Lock()
+	defer c.rig.hooks.mu.Unlock()
 	c.rig.hooks.before = func(o op) (int, error) {
 		c.examine("before "+o.kind+" "+o.name, c.disk)
 		return 0, nil
@@ -392,6 +394,7 @@ func TestCrashInEveryShortProgram(t *testing.T) {
 
 // A process that dies during a write may leave any prefix of it.
 func TestKilledMidWrite(t *testing.T) {
+	testsize.Require(t, testsize.Default)
 	t.Parallel()
 	for i, program := range append(randomPrograms(3, 12), preparing...) {
 		if !sample(i, 9, 5) {
@@ -424,6 +427,7 @@ func TestKilledMidWrite(t *testing.T) {
 
 // Crashes during Open, and again during the next Open.
 func TestCrashWhileOpening(t *testing.T) {
+	testsize.Require(t, testsize.Default)
 	t.Parallel()
 	rng := rand.New(rand.NewPCG(3, 4))
 	count := 0
