@@ -257,7 +257,7 @@ func TestProofCrashCheckerDetectsViolations(t *testing.T) {
 		change(&q, f)
 		require.ErrorContains(t, f.check(q), want)
 	}
-	check(func(p *promise, _ *found) { p.tried = map[string]bool{} }, "nobody produced")
+	check(func(p *promise, _ *found) { p.tried = map[string]bool{} }, "never produced")
 	check(func(p *promise, _ *found) { p.accepted = append(p.accepted, "m99") }, "lost [m99]")
 	check(func(p *promise, _ *found) { clear(p.acked) }, "never acked")
 	check(func(p *promise, _ *found) { p.hw[Key{Topic: "t", Partition: 0}] = 99 }, "high watermark was 99")

@@ -258,7 +258,7 @@ func TestPanicIncludesTaskStack(t *testing.T) {
 	require.ErrorAs(t, err, &p)
 	require.Equal(t, "boom", p.Value)
 	require.Contains(t, p.Task, "culprit")
-	require.Contains(t, string(p.Stack), "explode")
+	require.Contains(t, string(p.Stack), "panicNow")
 	require.Equal(t, err, w.Run(time.Hour), "a failed world stays failed")
 }
 

@@ -71,4 +71,4 @@ var rules = map[string]string{
 
 // lifecycle marks a failure whose evidence is a topic's history. Such a failure can name any
 // invariant.
-const lifecycle = "life cycle"
+const lifecycle = "lifecycle"

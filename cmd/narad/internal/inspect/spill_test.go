@@ -38,7 +38,7 @@ func TestSpillLog(t *testing.T) {
 	b, err := statefile.EncodeCleanMark(mark)
 	require.NoError(t, err)
 	require.Zero(t, spilled.with(cleanName, b).verify().Totals.Damage)
-	require.Equal(t, 1, findingsOf(m.with(cleanName, b).verify(), "spilled-missing"))
+	require.Equal(t, 1, findingsOf(m.with(cleanName, b).verify(), "parked-missing"))
 }
 
 // findingsOf counts the findings with the given code.
