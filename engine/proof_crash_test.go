@@ -261,7 +261,7 @@ func TestProofCrashCheckerDetectsViolations(t *testing.T) {
 	check(func(p *promise, _ *found) { p.accepted = append(p.accepted, "m99") }, "lost [m99]")
 	check(func(p *promise, _ *found) { clear(p.acked) }, "never acked")
 	check(func(p *promise, _ *found) { p.hw[Key{Topic: "t", Partition: 0}] = 99 }, "high watermark was 99")
-	check(func(p *promise, f *found) { p.cached = map[place]bool{sortedPlaces(f.delivered)[0]: true} }, "delivered again")
+	check(func(p *promise, f *found) { p.cached = map[place]bool{sortedPlaces(f.delivered)[0]: true} }, "redelivered")
 	check(func(p *promise, f *found) { f.err = errors.New("broken") }, "does not open")
 	check(func(p *promise, f *found) { f.skipped[place{}] = errors.New("broken") }, "unreadable")
 	check(func(p *promise, f *found) { f.loud = append(f.loud, dispatch.RecordHeld{}) }, "RecordHeld")
