@@ -180,13 +180,13 @@ func converges(whole, got state, durable bool) error {
 	if !durable {
 		for _, id := range got.messages() {
 			if !slices.Contains(whole.messages(), id) {
-				return fmt.Errorf("the interrupted recovery came to %s, which the whole one did not have", id)
+				return fmt.Errorf("interrupted recovery found %s, but uninterrupted recovery did not", id)
 			}
 		}
 		return nil
 	}
 	if !slices.Equal(got.messages(), whole.messages()) {
-		return fmt.Errorf("the interrupted recovery came to %v, the whole one to %v", got.messages(), whole.messages())
+		return fmt.Errorf("interrupted recovery found %v, uninterrupted recovery %v", got.messages(), whole.messages())
 	}
 	return sameSettled(whole, got)
 }
@@ -257,11 +257,11 @@ func TestProofCrashCheckerDetectsViolations(t *testing.T) {
 		change(&q, f)
 		require.ErrorContains(t, f.check(q), want)
 	}
-	check(func(p *promise, _ *found) { p.tried = map[string]bool{} }, "nobody produced")
+	check(func(p *promise, _ *found) { p.tried = map[string]bool{} }, "never produced")
 	check(func(p *promise, _ *found) { p.accepted = append(p.accepted, "m99") }, "lost [m99]")
 	check(func(p *promise, _ *found) { clear(p.acked) }, "never acked")
 	check(func(p *promise, _ *found) { p.hw[Key{Topic: "t", Partition: 0}] = 99 }, "high watermark was 99")
-	check(func(p *promise, f *found) { p.cached = map[place]bool{sortedPlaces(f.delivered)[0]: true} }, "delivered again")
+	check(func(p *promise, f *found) { p.cached = map[place]bool{sortedPlaces(f.delivered)[0]: true} }, "redelivered")
 	check(func(p *promise, f *found) { f.err = errors.New("broken") }, "does not open")
 	check(func(p *promise, f *found) { f.skipped[place{}] = errors.New("broken") }, "unreadable")
 	check(func(p *promise, f *found) { f.loud = append(f.loud, dispatch.RecordHeld{}) }, "RecordHeld")

@@ -246,24 +246,24 @@ func TestReplayToleratesEditedChoices(t *testing.T) {
 	require.NoError(t, err)
 }
 
-func TestPanicCarriesTheStackOfTheTask(t *testing.T) {
+func TestPanicIncludesTaskStack(t *testing.T) {
 	w := New(Options{})
 	w.Go("bystander", func() { w.Env().NewWaiter().Park() })
 	w.Go("culprit", func() {
 		w.Env().Sleep(time.Second)
-		explode()
+		panicNow()
 	})
 	err := w.Run(time.Hour)
 	var p *PanicError
 	require.ErrorAs(t, err, &p)
 	require.Equal(t, "boom", p.Value)
 	require.Contains(t, p.Task, "culprit")
-	require.Contains(t, string(p.Stack), "explode")
+	require.Contains(t, string(p.Stack), "panicNow")
 	require.Equal(t, err, w.Run(time.Hour), "a failed world stays failed")
 }
 
 //go:noinline
-func explode() { panic("boom") }
+func panicNow() { panic("boom") }
 
 func TestDeadlockListsParkedTasks(t *testing.T) {
 	w := New(Options{})
@@ -277,7 +277,7 @@ func TestDeadlockListsParkedTasks(t *testing.T) {
 	require.Contains(t, err.Error(), "world/first#1: park")
 	require.Contains(t, err.Error(), "waitForGodot")
 	require.Contains(t, err.Error(), "m.1/main#3: accept")
-	require.NotContains(t, err.Error(), "suspend", "frames of the kernel are left out")
+	require.NotContains(t, err.Error(), "suspend", "kernel frames are omitted")
 }
 
 //go:noinline
@@ -329,7 +329,7 @@ func TestStopAndFail(t *testing.T) {
 		w.Fail(first)
 		w.Fail(second)
 		w.Env().Point("the run ends here")
-		t.Error("went on after Fail")
+		t.Error("continued after Fail")
 	})
 	require.Equal(t, first, w.Run(time.Hour))
 }

@@ -52,7 +52,7 @@ func TestForwardedBatchLimits(t *testing.T) {
 // CON-22, CON-48, Q-33
 func TestPinnedConsumeWaitsAtTheOwner(t *testing.T) {
 	run(t, 2, func(s *stage) {
-		free := s.stock(0, 3)
+		free := s.addMessages(0, 3)
 		s.store(1, 1)
 		c := s.start(s.b2, &engine.ConsumeRequest{Wait: long, Partition: engine.Pin(0)}, 10)
 		s.Sleep(20 * time.Second)
@@ -110,7 +110,7 @@ func TestSlowOwnerHidesNoOther(t *testing.T) {
 			s.served(consume.ProbeTimeout+2*hop, s.ask(s.a1, 0, 1))
 		}
 		s.Sleep(2 * hop)
-		s.Zero(s.leases(), "the slow probe was given up")
+		s.Zero(s.leases(), "the slow probe was abandoned")
 		s.ask(s.a1, 0, 1).gets(1) // a request with no wait still waits for the last remaining owner
 	})
 }

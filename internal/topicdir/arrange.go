@@ -39,7 +39,7 @@ func (t *Tree) Provide(info metastore.Topic) error {
 		return err
 	}
 	// Also remove an empty directory from an earlier attempt, whose sync may have failed (vfs D4).
-	if err := t.Tidy(info.Name, Nobody); err != nil {
+	if err := t.Tidy(info.Name, NoneAddressed); err != nil {
 		return err
 	}
 	info.Partitions = 0
@@ -67,7 +67,7 @@ func (t *Tree) Arrange(info metastore.Topic, all []metastore.Assignment) error {
 		if err != nil {
 			return err
 		}
-		r := arrangement{info.Name, dir, entries, t.holdings(info.ID)}
+		r := arrangement{info.Name, dir, entries, t.entriesOf(info.ID)}
 		// A recovered metastore may have fewer partitions. If they return, their epochs restart.
 		maps.DeleteFunc(r.held, func(p int32, _ Holding) bool { return int(p) >= len(all) })
 		var failed error

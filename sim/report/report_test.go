@@ -187,7 +187,7 @@ func TestUntil(t *testing.T) {
 	require.Contains(t, r.State, "supervisor")
 }
 
-func TestFocusOfALostMessage(t *testing.T) {
+func TestFocusOnLostMessage(t *testing.T) {
 	r := &Recording{}
 	r.Result.Err = model.Violate("INV-02", "message %d got a 202 and was never acked; it was delivered 1 times, stored at [{n1 {topic0 3} 5}]", 17)
 	f := r.Focus()
@@ -203,14 +203,14 @@ func TestThin(t *testing.T) {
 	for i := range 50_000 {
 		l.Items = append(l.Items, item{From: float64(i) / 1000, To: float64(i) / 1000, Kind: "write", Text: "w"})
 	}
-	l.thin(50, maxLaneItems)
+	l.downsample(50, maxLaneItems)
 	require.LessOrEqual(t, len(l.Items), maxLaneItems)
 	require.Contains(t, l.Items[0].Text, "more, starting with: w")
 	require.InDelta(t, 49.999, l.Items[len(l.Items)-1].To, 0.001, "the end is still there")
 }
 
 // A long run's drawing is downsampled, but short lanes keep all their items.
-func TestThinDrawing(t *testing.T) {
+func TestDownsampleDrawing(t *testing.T) {
 	testsize.Require(t, testsize.Default)
 	d := drawing{End: 1000}
 	d.Groups = []group{{Name: "disk"}}
@@ -222,7 +222,7 @@ func TestThinDrawing(t *testing.T) {
 		}
 		d.Groups[0].Lanes = append(d.Groups[0].Lanes, l)
 	}
-	d.thin()
+	d.downsample()
 	total := 0
 	for _, l := range d.Groups[0].Lanes {
 		total += len(l.Items)

@@ -49,7 +49,7 @@ var features = []func(*clusterRun) part{
 	func(f *clusterRun) part { return part{traffic: f.operate} },
 	withChildren,
 	members,
-	ambush,
+	strikeAfterChanges,
 }
 
 // clusterTime limits a cluster run's simulated time.
@@ -67,14 +67,14 @@ func (r *run) driveCluster() error {
 	f.quorum.OnCommit, f.quorum.Lag.Max = f.check.Committed, r.plan.Cluster.Lag
 	r.w.Net().Configure(r.plan.Cluster.Net)
 	for _, n := range r.nodes {
-		f.enrol(n)
+		f.registerNode(n)
 	}
 	for _, feature := range features {
 		p := feature(f)
 		f.parts = append(f.parts, p)
 		f.check.Observe(p.Observer)
 	}
-	r.w.Go("story", f.script)
+	r.w.Go("script", f.script)
 	if err := r.w.Run(r.watch.limit(clusterTime)); err != nil {
 		return err
 	}
@@ -89,7 +89,7 @@ func (f *clusterRun) script() {
 	f.awaitReady()
 	f.createTopics()
 	f.startTraffic()
-	f.nap(f.plan.Traffic)
+	f.sleep(f.plan.Traffic)
 	f.stopping = true
 	f.clients.Wait()
 	f.heal()

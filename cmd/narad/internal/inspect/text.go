@@ -197,7 +197,7 @@ func (t *textWriter) findings(r *Report) {
 			}
 		}
 		t.printf("\n")
-		t.wrap("  ", "  ", capital(f.What)+".")
+		t.wrap("  ", "  ", capitalize(f.What)+".")
 		t.wrap("  Effect: ", "          ", f.Effect)
 		if f.Advice != "" {
 			t.wrap("  Do:     ", "          ", f.Advice)
@@ -223,7 +223,7 @@ func printable(s string) string {
 	}, s), "?")
 }
 
-func capital(s string) string {
+func capitalize(s string) string {
 	if s != "" && s[0] >= 'a' && s[0] <= 'z' {
 		return string(s[0]-'a'+'A') + s[1:]
 	}
@@ -262,12 +262,12 @@ func (t *textWriter) verdict(r *Report) {
 			parts = append(parts, plural(int64(p.n), p.one, p.many))
 		}
 	}
-	answer := map[Outcome]string{Clean: "No damage", Damaged: "DAMAGED", Unreadable: "Partly UNREADABLE"}[r.Outcome]
+	headline := map[Outcome]string{Clean: "No damage", Damaged: "DAMAGED", Unreadable: "Partly UNREADABLE"}[r.Outcome]
 	if len(parts) > 0 {
-		answer += ": " + strings.Join(parts, ", ")
+		headline += ": " + strings.Join(parts, ", ")
 	}
 	t.printf("\n")
-	t.wrap("", "", fmt.Sprintf("%s. Read %s, %s; nothing was changed.", answer, plural(int64(c.Files), "file", "files"), bytesText(c.Bytes)))
+	t.wrap("", "", fmt.Sprintf("%s. Read %s, %s; nothing was changed.", headline, plural(int64(c.Files), "file", "files"), bytesText(c.Bytes)))
 	if !r.Complete {
 		t.wrap("", "", "Only frame headers were read, so damage inside frames is not reported; --verify reads everything.")
 	}

@@ -38,11 +38,11 @@ func browser(t *testing.T) context.Context {
 	t.Cleanup(cancel)
 	ctx, cancel = context.WithTimeout(ctx, 90*time.Second)
 	t.Cleanup(cancel)
-	said := chromedp.Console(ctx)
+	output := chromedp.Console(ctx)
 	t.Cleanup(func() {
 		require.NoError(t, chromedp.Cancel(ctx))
 		var complaints []string
-		for m, err := range said {
+		for m, err := range output {
 			if err == nil && !strings.Contains(m.URL, "favicon") {
 				complaints = append(complaints, m.String())
 			}
@@ -128,7 +128,7 @@ func TestPageInABrowser(t *testing.T) {
 	const wide = "document.documentElement.scrollWidth > innerWidth"
 	p.do(chromedp.Navigate(url), chromedp.WaitVisible(chromedp.CSS("#rows .name")))
 	require.Equal(t, "Narad status", evaluate[string](p, "document.title"))
-	require.Equal(t, evil, p.text("#node"), "shown as the text that it is")
+	require.Equal(t, evil, p.text("#node"), "rendered as plain text")
 	require.Equal(t, fmt.Sprint("Page 1 of ", (topics+49)/50), p.text("#page"))
 	require.Contains(t, p.text("#summary"), grouped(topics)+" topics, "+grouped(3*topics)+" partitions")
 	require.Equal(t, []int{50, 8}, []int{p.count("#rows tr"), p.count("#cards .card")})
@@ -137,7 +137,7 @@ func TestPageInABrowser(t *testing.T) {
 	p.do(chromedp.Click(chromedp.CSS(`th[data-id="lag"] button`)))
 	p.until(`document.querySelector('th[data-id="lag"]').ariaSort === "descending"`)
 	require.Equal(t, "thumbnails", p.text("#rows .name"), "the largest lag first")
-	p.shot("light", false)
+	p.screenshot("light", false)
 
 	// Using only the keyboard: filter, move to the topic, and open it.
 	p.do(chromedp.Focus(chromedp.CSS("#q")), chromedp.SendKeys(chromedp.CSS("#q"), "ORDERS"))
@@ -148,9 +148,9 @@ func TestPageInABrowser(t *testing.T) {
 	require.Equal(t, "orders.created", p.text("#h-detail"))
 	require.Contains(t, p.text("#detail-about"), "in flight ≤ 1,024")
 	require.Greater(t, p.count("#parts .extent rect"), 3)
-	require.Equal(t, "orders.created", evaluate[string](p, "document.activeElement.title"), "drawing anew keeps the focus")
+	require.Equal(t, "orders.created", evaluate[string](p, "document.activeElement.title"), "redrawing keeps the focus")
 	require.Equal(t, "true", evaluate[string](p, `document.querySelector("#rows .name").getAttribute("aria-expanded")`))
-	p.shot("dark", true)
+	p.screenshot("dark", true)
 	p.do(chromedp.Click(chromedp.CSS("#close")))
 	p.until(`document.querySelector("#detail").hidden`)
 
@@ -165,7 +165,7 @@ func TestPageInABrowser(t *testing.T) {
 	p.do(chromedp.EmulateViewport(390, 844, chromedp.EmulateMobile), chromedp.Navigate(url+"#q=nothing-like-this"), chromedp.Reload(),
 		chromedp.WaitVisible(chromedp.CSS("#rows .empty")))
 	require.False(t, evaluate[bool](p, wide), "nothing sticks out")
-	p.shot("narrow", false)
+	p.screenshot("narrow", false)
 }
 
 // grouped formats a number as the page does.
@@ -176,8 +176,8 @@ func grouped(n int) string {
 	return fmt.Sprintf("%d,%03d", n/1000, n%1000)
 }
 
-// shot takes a screenshot and saves it in the directory named by NARAD_SCREENSHOTS.
-func (p page) shot(name string, dark bool) {
+// screenshot takes a screenshot and saves it in the directory named by NARAD_SCREENSHOTS.
+func (p page) screenshot(name string, dark bool) {
 	p.t.Helper()
 	scheme := "light"
 	if dark {
