@@ -48,6 +48,9 @@ func (p *Process) Boots() int { return p.boot }
 // Alive reports whether the process has neither crashed nor exited.
 func (p *Process) Alive() bool { return !p.dead }
 
+// Tasks returns the number of the process's tasks that have not ended.
+func (p *Process) Tasks() int { return p.tasks.n }
+
 // Exited reports whether all tasks of the process returned on their own.
 func (p *Process) Exited() bool { return p.exited }
 

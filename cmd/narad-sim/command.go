@@ -32,7 +32,9 @@ func newRootCommand(status *int) *cobra.Command {
 	bind := func(o options, cmd *cobra.Command) *cobra.Command {
 		o.register(cmd.Flags())
 		cmd.Flags().SortFlags = false
-		cmd.Args = cobra.NoArgs
+		if cmd.Args == nil {
+			cmd.Args = cobra.NoArgs
+		}
 		cmd.PreRunE = func(*cobra.Command, []string) error { return o.validate(cmd.Flags()) }
 		cmd.Run = func(*cobra.Command, []string) { *status = o.run() }
 		return cmd
@@ -43,12 +45,13 @@ func newRootCommand(status *int) *cobra.Command {
 		Long: `Run real engines in a deterministic simulator that injects crashes, power
 losses, stalls and disk faults, and check every invariant. The same seed always
 produces the same run. Without flags, narad-sim runs the node profile over the
-default seeds on all cores.
+default seeds, and a sample of every other profile, on all cores.
 
 Ctrl-C prints the results so far. The exit status is 0 on success, 1 after a
 violation, 2 for a usage error, and 130 if interrupted before any violation.
 Flags may be written with one dash or two: -seed 42 is --seed 42.`,
 		Example: `  narad-sim --profile cluster --seeds 10000 --resume FILE
+  narad-sim --seeds 99999 --shard 3/16     # one machine's part; see "merge"
   narad-sim --twice                        # check determinism
   narad-sim --seed 42                      # replay a seed with its event log
   narad-sim --seed 42 --shrink -o min.json # minimize a failure
@@ -58,6 +61,17 @@ Flags may be written with one dash or two: -seed 42 is --seed 42.`,
 		Version:       version.String(),
 	})
 	root.SetVersionTemplate("narad-sim {{.Version}}\n")
+	root.AddCommand(bind(&mergeFlags{}, &cobra.Command{
+		Use:   "merge DIR|FILE...",
+		Short: "Combine the results of a sharded campaign",
+		Long: `Read the JSON files that "narad-sim --shard k/n" wrote, group the failures and
+print the command that replays each group. Directories are searched recursively.
+A missing or interrupted shard is a failure; shards from different campaigns or
+builds are a usage error.`,
+		Example: `  narad-sim merge shards
+  narad-sim merge --junit report.xml --json report.json shards`,
+		Args: cobra.MinimumNArgs(1),
+	}))
 	root.AddCommand(bind(&mutantFlags{}, &cobra.Command{
 		Use:   "mutants",
 		Short: "Inject known bugs and report which check catches each",

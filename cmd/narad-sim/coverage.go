@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -149,6 +150,47 @@ func pointTable(s sim.Stats) string {
 	}
 	t.Flush()
 	return fmt.Sprintf("\nnamed points: preemptions, delays and crashes at each (%d of %d never reached, %d more unreachable here, %d never preempted or never crashed)\n%s", never, len(names), beyond, uncut, b.String())
+}
+
+// excuseTable shows how often the checkers tolerated each deviation, and the closest call for each
+// budget.
+func excuseTable(total workload.Result) string {
+	var b strings.Builder
+	t := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
+	fmt.Fprint(t, "\nexcuses: what the checkers tolerated, how often and why\n")
+	for _, e := range slices.SortedFunc(maps.Keys(total.Excuses), func(a, b check.Excuse) int {
+		return cmp.Or(cmp.Compare(a.What, b.What), cmp.Compare(a.Cause, b.Cause))
+	}) {
+		fmt.Fprintf(t, "  %s\t%d\t%s\n", e.What, total.Excuses[e], e.Cause)
+	}
+	fmt.Fprint(t, "\nbudgets: the largest share that any run used\n")
+	for _, name := range slices.Sorted(maps.Keys(total.Budgets)) {
+		fmt.Fprintf(t, "  %s\t%.0f%%\n", name, 100*total.Budgets[name])
+	}
+	t.Flush()
+	return b.String()
+}
+
+// pairTable lists the features and faults of the cluster profile that never met in one run.
+func pairTable(s workload.Summary) string {
+	if len(s.Pairs) == 0 {
+		return ""
+	}
+	var b strings.Builder
+	all := workload.Pairs()
+	fmt.Fprintf(&b, "\nfeature × fault pairs in cluster runs: %d of %d never met\n", len(all)-len(s.Pairs), len(all))
+	last := ""
+	for _, p := range all {
+		switch {
+		case s.Pairs[p] > 0:
+		case p.Feature == last:
+			b.WriteString(", " + p.Fault)
+		default:
+			fmt.Fprintf(&b, "\n  %s × %s", p.Feature, p.Fault)
+			last = p.Feature
+		}
+	}
+	return strings.Replace(b.String(), "\n\n", "\n", 1) + "\n"
 }
 
 func ids(goals []check.Goal) (list []string) {

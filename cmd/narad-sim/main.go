@@ -1,8 +1,9 @@
 // Command narad-sim runs real engines in a deterministic simulator that injects crashes, power
 // losses, stalls and restarts, and checks their behaviour.
 //
-//	narad-sim             run the node profile over many seeds, on all cores
+//	narad-sim             run the node profile and a sample of the others, on all cores
 //	narad-sim --seed 42   replay one seed with its event log
+//	narad-sim merge DIR   combine the results of a campaign that ran with --shard
 //	narad-sim mutants     inject known bugs and report which check catches each
 //	narad-sim realfs      crash-test engines on a real file system
 //	narad-sim torture     kill real servers under client load
@@ -51,6 +52,8 @@ type flags struct {
 	cpu      string
 	goals    string
 	resume   string
+	shard    shard
+	out      string
 	failure  failureFlags
 }
 
@@ -67,6 +70,8 @@ func (f *flags) register(set *pflag.FlagSet) {
 	set.StringVar(&f.goals, "goals", goalsAuto, "fail on unreached coverage goals: auto (for the default seeds), require or ignore")
 	set.StringVar(&f.cpu, "cpuprofile", "", "write a CPU profile of the campaign to `file`")
 	set.StringVar(&f.resume, "resume", "", "record passing seeds in `file`, and skip those already there")
+	set.Var(&f.shard, "shard", "run part `k/n` of the seeds, for k from 1 to n, and write JSON and JUnit XML for narad-sim merge")
+	set.StringVar(&f.out, "out", "shards", "with --shard: the `directory` for the results")
 	set.Uint64Var(&f.seed, "seed", 0, "replay a single seed with its event log")
 	set.BoolVar(&f.quiet, "quiet", false, "with --seed: omit the event log")
 	f.failure.register(set)
@@ -77,7 +82,14 @@ func (f *flags) validate(set *pflag.FlagSet) error {
 		return err
 	}
 	f.single = set.Changed("seed") || f.failure.plan != ""
+	f.campaign.Sample = !slices.ContainsFunc([]string{"profile", "seeds", "first", "shard", "resume", "hashes"}, set.Changed)
 	switch {
+	case f.shard.Of > 0 && (f.single || f.resume != "" || f.hashes):
+		return errors.New("--shard cannot be combined with --seed, --plan, --resume or --hashes")
+	case f.shard.Of > f.campaign.Seeds:
+		return fmt.Errorf("%d seeds cannot fill %d shards", f.campaign.Seeds, f.shard.Of)
+	case f.shard.Of == 0 && set.Changed("out"):
+		return errors.New("--out needs --shard")
 	case f.campaign.Seeds < 1 || f.campaign.Workers < 0:
 		return errors.New("--seeds must be at least 1, and --workers must not be negative")
 	case f.goals != goalsAuto && f.goals != goalsRequire && f.goals != goalsIgnore:
@@ -159,6 +171,13 @@ func campaign(f flags) int {
 		}
 		defer stop()
 	}
+	var results *shardFile
+	if f.shard.Of > 0 {
+		var err error
+		if results, err = f.beginShard(); err != nil {
+			return usageError("narad-sim", err)
+		}
+	}
 	var j *journal
 	if f.resume != "" {
 		var err error
@@ -170,7 +189,7 @@ func campaign(f flags) int {
 	}
 	var p *progress
 	if !f.json && !f.hashes {
-		p = newProgress(f.campaign.Seeds-f.campaign.Earlier(), "seeds")
+		p = newProgress(f.campaign.Runs()-f.campaign.Earlier(), "seeds")
 	}
 	var failed int
 	var simulated time.Duration
@@ -180,26 +199,30 @@ func campaign(f flags) int {
 	var hashes []string
 	s := f.campaign.Run(func(r workload.Result) {
 		j.record(r)
+		results.record(r)
 		hashes = append(hashes, fmt.Sprintf("%8d %016x", r.Seed, r.Hash))
 		if r.Err != nil {
 			failed++
 			p.clear()
-			fmt.Fprint(os.Stderr, failure(r, f.campaign.Profile))
+			fmt.Fprint(os.Stderr, failure(r, r.Profile))
 		}
 		simulated += r.Simulated
 		p.set(len(hashes), "%d failed, %v simulated", failed, simulated.Round(time.Second))
 	})
 	p.clear()
+	if err := results.write(f.out, s); err != nil {
+		return usageError("narad-sim", err)
+	}
 	return summarize(f, s, hashes)
 }
 
 // summarize prints the result of a campaign and returns the exit status.
 func summarize(f flags, s workload.Summary, hashes []string) int {
-	for _, seed := range s.Diverged[:min(len(s.Diverged), 3)] {
-		fmt.Fprint(os.Stderr, divergence(seed, f.campaign.Profile))
+	for _, r := range s.Diverged[:min(len(s.Diverged), 3)] {
+		fmt.Fprint(os.Stderr, divergence(r.Seed, r.Profile))
 	}
 	var missed []string
-	if !s.Stopped && goalsRequired(f.goals, f.campaign) {
+	if !s.Stopped && f.shard.Of == 0 && goalsRequired(f.goals, f.campaign) {
 		missed = ids(check.Unreached(s.Total.Goals, scopeOf(f.campaign)))
 	}
 	v := campaignVerdict(s, f.campaign, missed)
@@ -212,7 +235,8 @@ func summarize(f flags, s workload.Summary, hashes []string) int {
 		fmt.Println(strings.Join(hashes, "\n"))
 		return v.write(os.Stderr)
 	case f.tables:
-		fmt.Print(table(s, f.campaign), goalTable(s.Total.Goals, scopeOf(f.campaign)), faultTable(s.Total.Stats), pointTable(s.Total.Stats), "\n")
+		fmt.Print(table(s, f.campaign), goalTable(s.Total.Goals, scopeOf(f.campaign)), faultTable(s.Total.Stats), pointTable(s.Total.Stats),
+			excuseTable(s.Total), pairTable(s), "\n")
 	default:
 		fmt.Print(summaryLine(s))
 	}

@@ -56,12 +56,18 @@ func openJournal(path string, c workload.Campaign) (*journal, error) {
 }
 
 func journalHead(c workload.Campaign) (string, error) {
+	build, err := binaryHash()
+	return fmt.Sprintf("narad-sim %s profile=%s twice=%t\n", build, c.Profile, c.Twice), err
+}
+
+// binaryHash identifies the running binary.
+func binaryHash() (string, error) {
 	self, err := os.Executable()
 	if err != nil {
 		return "", err
 	}
 	binary, err := os.ReadFile(self)
-	return fmt.Sprintf("narad-sim %.8x profile=%s twice=%t\n", sha256.Sum256(binary), c.Profile, c.Twice), err
+	return fmt.Sprintf("%.8x", sha256.Sum256(binary)), err
 }
 
 // record appends the seed if it passed. It is a no-op on a nil journal.

@@ -28,9 +28,12 @@ func table(s workload.Summary, c workload.Campaign) string {
 	row := func(name, format string, args ...any) { fmt.Fprintf(t, "%s\t%s\n", name, fmt.Sprintf(format, args...)) }
 	x := s.Total
 	row("seeds", "%d (%d to %d), profile %s", s.Seeds, c.First, c.First+uint64(c.Seeds)-1, c.Profile)
+	if c.Sample {
+		row("", "%d of them sample the other profiles", c.Runs()-c.Seeds)
+	}
 	row("failures", "%d%s", len(s.Failures), seeds(s.Failures))
 	if c.Twice {
-		row("run twice", "%d with equal trace hashes, %d diverged %v", s.Seeds-len(s.Diverged), len(s.Diverged), s.Diverged)
+		row("run twice", "%d with equal trace hashes, %d diverged%s", s.Seeds-len(s.Diverged), len(s.Diverged), seeds(s.Diverged))
 	}
 	row("simulated time", "%v in %v: %.0f times real time; %.0f times per core for runs under an hour", s.Simulated.Round(time.Second), s.Real.Round(time.Millisecond), s.Simulated.Seconds()/s.Real.Seconds(), s.ShortRatio())
 	row("speed", "%.0f seeds a minute, %d at a time; median run %v of simulated time", float64(s.Seeds)/s.Real.Minutes(), workers(c), s.Median().Round(100*time.Millisecond))
@@ -99,19 +102,23 @@ type campaignJSON struct {
 }
 
 type failureJSON struct {
-	Seed  uint64 `json:"seed"`
-	Error string `json:"error"`
+	Seed    uint64           `json:"seed"`
+	Profile workload.Profile `json:"profile"`
+	Error   string           `json:"error"`
 }
 
 func summaryJSON(s workload.Summary) campaignJSON {
 	x := s.Total
 	r := campaignJSON{
-		Seeds: s.Seeds, Failures: []failureJSON{}, Diverged: s.Diverged, RealS: s.Real.Seconds(), SimS: s.Simulated.Seconds(),
+		Seeds: s.Seeds, Failures: []failureJSON{}, RealS: s.Real.Seconds(), SimS: s.Simulated.Seconds(),
 		Steps: x.Stats.Steps, Crashes: x.Stats.ProcessCrashes, Power: x.Stats.PowerLosses, Recovery: x.RecoveryCrashes,
 		Torn: x.Stats.Losses.TornWrites, Accepted: x.Accepted, Acked: x.Acked, Causes: x.Causes, Goals: x.Goals,
 	}
+	for _, d := range s.Diverged {
+		r.Diverged = append(r.Diverged, d.Seed)
+	}
 	for _, f := range s.Failures {
-		r.Failures = append(r.Failures, failureJSON{f.Seed, f.Err.Error()})
+		r.Failures = append(r.Failures, failureJSON{f.Seed, f.Profile, f.Err.Error()})
 	}
 	return r
 }

@@ -104,22 +104,22 @@ func usageError(command string, err error) int {
 func campaignVerdict(s workload.Summary, c workload.Campaign, missed []string) verdict {
 	s.Seeds += c.Earlier()
 	v := verdict{what: english.Plural(s.Seeds, "seed", ""), took: s.Real, interrupted: s.Stopped}
-	if s.Seeds < c.Seeds {
-		v.what = fmt.Sprintf("%d of %d seeds", s.Seeds, c.Seeds)
+	if s.Seeds < c.Runs() {
+		v.what = fmt.Sprintf("%d of %d seeds", s.Seeds, c.Runs())
 	}
 	if n := len(s.Failures); n > 0 {
 		kinds := make([]string, n)
 		for i, f := range s.Failures {
 			kinds[i] = kindOf(f.Err)
 		}
-		v.fail(reproduce(s.Failures[0].Seed, c.Profile)+" -explain", tally(kinds, "seed")...)
+		v.fail(reproduce(s.Failures[0].Seed, s.Failures[0].Profile)+" -explain", tally(kinds, "seed")...)
 	}
 	if n := len(s.Diverged); n > 0 {
-		again := fmt.Sprintf("-seeds 1 -first %d -twice", s.Diverged[0])
-		v.fail(reproduceIn(again, c.Profile), "nondeterminism in "+english.Plural(n, "seed", ""))
+		again := fmt.Sprintf("-seeds 1 -first %d -twice", s.Diverged[0].Seed)
+		v.fail(reproduceIn(again, s.Diverged[0].Profile), "nondeterminism in "+english.Plural(n, "seed", ""))
 	}
 	if n := len(s.Undecided); n > 0 {
-		v.fail(reproduce(s.Undecided[0], c.Profile), "history check timed out in "+english.Plural(n, "seed", ""))
+		v.fail(reproduce(s.Undecided[0].Seed, s.Undecided[0].Profile), "history check timed out in "+english.Plural(n, "seed", ""))
 	}
 	if len(missed) > 0 {
 		again := fmt.Sprintf("-first %d -seeds %d -tables", c.First, c.Seeds)

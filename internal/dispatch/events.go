@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"narad/internal/base"
+	"narad/internal/record"
 	"narad/wal"
 )
 
@@ -108,6 +109,23 @@ type (
 		Key Key
 		To  int32
 	}
+)
+
+// Events that trace every call to a destination, for checkers. Options.Coarse disables them.
+type (
+	// Routed reports that a batch for Home is about to be sent to To, which is Home or a sibling.
+	Routed struct {
+		Home, To Address
+		Origins  []record.Origin
+	}
+	// CallBegan reports a commit or, if Find is set, a lookup. A commit without records is a probe.
+	CallBegan struct {
+		At      Address
+		Origins []record.Origin
+		Find    bool
+	}
+	// CallEnded reports the result of the call that the same task began last.
+	CallEnded struct{ Err error }
 )
 
 // Spill log events.
@@ -231,3 +249,12 @@ func (RerouteEnded) IsEvent() {}
 
 // IsEvent implements [Event].
 func (RedirectFailed) IsEvent() {}
+
+// IsEvent implements [Event].
+func (Routed) IsEvent() {}
+
+// IsEvent implements [Event].
+func (CallBegan) IsEvent() {}
+
+// IsEvent implements [Event].
+func (CallEnded) IsEvent() {}

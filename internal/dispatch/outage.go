@@ -102,7 +102,7 @@ func (d *Dispatcher) probe(at Address, o *outage) {
 		if dest == nil {
 			return
 		}
-		_, err := dest.Commit(nil)
+		_, err := d.traced(dest).Commit(nil)
 		d.mu.Lock()
 		if err == nil && d.hasOverdueCall(dest) {
 			err = errSilent // the probe needs no disk, so it proves nothing while a commit hangs

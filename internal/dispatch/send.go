@@ -4,6 +4,7 @@ import (
 	"errors"
 	"time"
 
+	"narad/internal/record"
 	"narad/segment"
 )
 
@@ -64,6 +65,9 @@ func (d *Dispatcher) sendInTopic(home Destination, s *commitBatch) error {
 	d.mu.Lock()
 	to := d.choose(home)
 	inDoubt := d.inDoubt(home, to, s)
+	if d.detailed() {
+		d.emit(Routed{home.Address(), to.Address(), originsOf(s.records)})
+	}
 	d.mu.Unlock()
 	for _, dest := range inDoubt {
 		if err := d.findAt(dest, s); err != nil || len(s.records) == 0 {
@@ -80,7 +84,7 @@ func (d *Dispatcher) sendInTopic(home Destination, s *commitBatch) error {
 // unavailable destination, whose records may then be stored twice (WAL-20).
 func (d *Dispatcher) findAt(dest Destination, s *commitBatch) error {
 	began := d.call(dest, s)
-	had, err := dest.Find(s.records)
+	had, err := d.traced(dest).Find(s.records)
 	if err == nil {
 		s.placed = append(s.placed, placement{at: dest.Address(), Receipt: segment.Receipt{Had: had}})
 		s.records = segment.Without(s.records, had)
@@ -97,7 +101,7 @@ func (d *Dispatcher) findAt(dest Destination, s *commitBatch) error {
 // commitAt makes one commit attempt and updates the destination's health.
 func (d *Dispatcher) commitAt(dest Destination, s *commitBatch) error {
 	at, began := dest.Address(), d.call(dest, s)
-	receipt, err := dest.Commit(s.records)
+	receipt, err := d.traced(dest).Commit(s.records)
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if err != nil {
@@ -112,6 +116,41 @@ func (d *Dispatcher) commitAt(dest Destination, s *commitBatch) error {
 	}
 	s.placed = append(s.placed, placement{at, receipt, segment.Without(s.records, receipt.Had)})
 	return nil
+}
+
+// traced returns dest, wrapped to report its calls if events are detailed.
+func (d *Dispatcher) traced(dest Destination) Destination {
+	if d.detailed() {
+		return tracedDestination{dest, d}
+	}
+	return dest
+}
+
+type tracedDestination struct {
+	Destination
+	d *Dispatcher
+}
+
+func (t tracedDestination) Commit(records []segment.Record) (segment.Receipt, error) {
+	t.d.emit(CallBegan{At: t.Address(), Origins: originsOf(records)})
+	receipt, err := t.Destination.Commit(records)
+	t.d.emit(CallEnded{err})
+	return receipt, err
+}
+
+func (t tracedDestination) Find(records []segment.Record) ([]segment.Stored, error) {
+	t.d.emit(CallBegan{At: t.Address(), Origins: originsOf(records), Find: true})
+	had, err := t.Destination.Find(records)
+	t.d.emit(CallEnded{err})
+	return had, err
+}
+
+func originsOf(records []segment.Record) []record.Origin {
+	origins := make([]record.Origin, len(records))
+	for i, r := range records {
+		origins[i] = r.Origin
+	}
+	return origins
 }
 
 func mayBeStored(err error) bool {

@@ -94,7 +94,7 @@ func (c *Children) committed(_, state *metastore.State) {
 		l.ended = now.Epoch != l.Epoch
 	}
 	for _, l := range state.Children(c.parent) {
-		if k := c.children[l.Child]; c.link(l.Epoch) == nil {
+		if k := c.children[l.Child]; l.Remote == nil && c.link(l.Epoch) == nil {
 			c.links, k.closed = append(c.links, &link{Link: l, asked: k.asked, sent: map[*Copy]bool{}}), false
 			if len(k.copies) > 0 {
 				c.nodes.Goal("INV-33 attached again")
@@ -145,7 +145,7 @@ func (c *Children) storedInChild(child *childShadow, k *Copy) {
 		c.fail("%v matches no parent record; message %d is at %v", k, k.Message, originals)
 	case child.closed:
 		c.fail("%v was stored after the detach was acknowledged", k)
-	case len(kept) >= len(originals) && !c.promoted:
+	case len(kept) >= len(originals) && !(c.promoted && c.nodes.Excuse("duplicate in child", "parent copy promoted")):
 		c.fail("duplicate in child: message %d is at %v in the parent, at %v in the child, and again at %v", k.Message, originals, kept, k)
 	case k.Origin.Seq < c.last[way] && len(twins) == 0:
 		c.fail("%v is out of order: parent offset %d arrived after offset %d", k, k.Origin.Seq, c.last[way])
@@ -162,17 +162,22 @@ func (c *Children) see(n *Node, event any) {
 			}
 		}
 	case fanout.Sending:
+		if c.children[v.Child] == nil {
+			break // a remote child
+		}
 		for _, k := range recordsAt(n, v.Cursor, v.From, v.Below) {
 			c.sending(n, c.link(v.Epoch), k)
 		}
 	case fanout.Copied:
 		for _, k := range recordsAt(n, v.Cursor, v.From, v.Below) {
-			if l := c.link(v.Epoch); !l.ended && !c.has(l, k) { // FAN-14
+			if l := c.link(v.Epoch); l != nil && !l.ended && !c.has(l, k) { // FAN-14
 				c.fail("the cursor for %s advanced past %v, which the child does not have", v.Child, k)
 			}
 		}
-	case fanout.Dropped: // FAN-06: these runs are too short for retention and have no bit rot
-		c.fail("%s skipped offsets %d to %d of %v, which still exist", v.Child, v.From, v.Below-1, v.Parent)
+	case fanout.Dropped: // FAN-06
+		if p := n.cycle.all[homeAt(v.Parent)]; p == nil || v.Below > p.ages.highest {
+			c.fail("%s skipped offsets %d to %d of %v, which still exist", v.Child, v.From, v.Below-1, v.Parent)
+		}
 	}
 }
 
@@ -218,7 +223,8 @@ func (c *Children) Pending() string {
 	parent, _ := c.nodes.state.Topic(c.parent)
 	for _, l := range c.links {
 		l.owed = slices.DeleteFunc(l.owed, func(k *Copy) bool {
-			return l.ended || k.Incarnation != parent.ID || k.Node.destroyed || k.Behind || c.has(l, k)
+			return l.ended || k.Incarnation != parent.ID || k.Node.destroyed || k.Behind || c.has(l, k) ||
+				c.nodes.Expired(k)
 		})
 		if len(l.owed) > 0 {
 			return fmt.Sprintf("child %s is missing %v (INV-33)", l.Child, l.owed[0])

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"narad/cluster"
 	"narad/cluster/move"
 	"narad/engine"
 	"narad/env"
@@ -21,24 +22,26 @@ type Nodes struct {
 	World    *sim.World
 	Messages *Messages
 	// Prompt is set if every disk stall, slow link and delayed task is announced with
-	// [Nodes.Disturb]. Only then can the checks enforce time bounds and require a cause for each
+	// [Nodes.Fault]. Only then can the checks enforce time bounds and require a cause for each
 	// error.
 	Prompt bool
+	// RPCs counts the requests that nodes have served to their peers.
+	RPCs int64
 
 	all          []*Node // includes destroyed volumes
 	observers    []Observer
 	state        *metastore.State
-	changedAt    env.Instant // time of the latest metastore change
+	moves        []metastore.Move // those of state
 	incarnations map[topicKey]*topicIncarnation
 	names        map[string]*nameShadow
 	homes        map[incKey]*home
 	origins      map[record.Origin][]*Copy
-	reroutes     map[rerouteKey]bool
+	reroutes     map[attempt]bool
+	attempts     map[attempt]Cause // what would excuse a second copy
 	leases       map[base.Nonce]*grant
 	newest       map[keyOfTopic]*Copy // per key, the stored message that was sent last
-	disturbed    map[string]*disturbance
-
-	requesters map[string]*requester
+	faults       []*fault
+	requesters   map[string]*requester
 }
 
 // Observer lets additional checkers follow a cluster. Any function may be nil, and none may block.
@@ -58,8 +61,9 @@ func NewNodes(w *sim.World, messages *Messages) *Nodes {
 	return &Nodes{
 		World: w, Messages: messages, state: &metastore.State{},
 		incarnations: map[topicKey]*topicIncarnation{}, names: map[string]*nameShadow{}, homes: map[incKey]*home{},
-		origins: map[record.Origin][]*Copy{}, reroutes: map[rerouteKey]bool{}, leases: map[base.Nonce]*grant{},
-		newest: map[keyOfTopic]*Copy{}, disturbed: map[string]*disturbance{},
+		origins: map[record.Origin][]*Copy{}, reroutes: map[attempt]bool{}, attempts: map[attempt]Cause{},
+		leases:     map[base.Nonce]*grant{},
+		newest:     map[keyOfTopic]*Copy{},
 		requesters: map[string]*requester{},
 	}
 }
@@ -71,11 +75,19 @@ type member struct {
 	destroyed bool   // the volume is permanently lost
 	retired   bool   // the node has left the cluster and was shut down
 	source    uint32 // its WAL's ID in record origins; 0 until seen in a commit
+
+	node      *cluster.Node   // of the latest process that started
+	replica   metastore.Store // of the latest process
+	appliedAt env.Instant     // when the replica last changed
+	heardAt   env.Instant     // when the last acknowledged heartbeat reached a leader
+	downAt    env.Instant     // when the last process ended
+	// by task, the peer whose token registration or consume it is serving
+	registering, consuming map[int64]string
 }
 
 // Add registers n as the checker for a volume.
 func (c *Nodes) Add(n *Node, volume string) {
-	n.cluster, n.volume = c, volume
+	n.cluster, n.volume, n.heardAt, n.downAt = c, volume, never, c.now()
 	c.all = append(c.all, n)
 }
 
@@ -139,6 +151,7 @@ func (c *Nodes) down(n *Node) {
 	if c == nil {
 		return
 	}
+	n.downAt = c.now()
 	for _, o := range c.observers {
 		if o.Down != nil {
 			o.Down(n)
@@ -148,7 +161,7 @@ func (c *Nodes) down(n *Node) {
 
 // Committed records a metastore change.
 func (c *Nodes) Committed(before, after *metastore.State) {
-	c.state, c.changedAt = after, c.now()
+	c.state, c.moves = after, after.Moves()
 	c.followTopics(before)
 	c.followOwners()
 	c.followMembers(before)

@@ -40,10 +40,10 @@ func (k *Copy) String() string {
 	return fmt.Sprintf("%s %s/%d offset %d", k.Node.name, k.Key.Topic, k.Key.Partition, k.Offset)
 }
 
-// rerouteKey identifies an attempt to commit a record to a partition other than its original one.
-type rerouteKey struct {
-	seq uint64
-	to  incKey
+// attempt identifies the commits of one record to one partition.
+type attempt struct {
+	origin record.Origin
+	to     incKey
 }
 
 type keyOfTopic struct{ topic, key string }
@@ -67,20 +67,17 @@ func (c *Nodes) seeStored(n *Node, v engine.Event) {
 	case dispatch.Recognised:
 		n.Goal("INV-15 recognised")
 		n.confirmed(incKey{v.Key, v.Incarnation}, v.Offset, v.Seq)
-	case dispatch.Rerouted:
-		if c.Calm(c.now()) && !n.isGone(topicKey{v.From.Topic, v.From.Incarnation}) { // WAL-21
-			n.fail(model.Violate("INV-31", "records for %v went to a sibling, and there was no fault", v.From))
+	case dispatch.Routed:
+		for _, origin := range v.Origins {
+			if v.To != v.Home {
+				c.reroutes[attempt{origin, homeAt(v.To)}] = true
+			}
 		}
-		c.allow(v.Seqs, homeAt(v.To))
 	case dispatch.Redirected:
 		n.Goal("a provisional message went to its topic's successor")
-		c.allow(v.Seqs, homeAt(v.To))
-	}
-}
-
-func (c *Nodes) allow(seqs []uint64, to incKey) {
-	for _, seq := range seqs {
-		c.reroutes[rerouteKey{seq, to}] = true
+		for _, seq := range v.Seqs {
+			c.reroutes[attempt{record.Origin{Seq: seq}, homeAt(v.To)}] = true
+		}
 	}
 }
 
@@ -152,10 +149,15 @@ func (c *Nodes) causeOf(k *Copy, e *message, p *partition) error {
 	rerouted := c.wasRerouted(k)
 	for _, twin := range c.origins[k.Origin] {
 		switch {
-		case twin.home() != k.home() && (rerouted || c.wasRerouted(twin)):
-			c.Goal("S-39 rerouted")
-		case twin.home() != k.home(), slices.Contains(p.records, twin):
+		case slices.Contains(p.records, twin):
 			return model.Violate("INV-15", "record %d is stored as %v and again as offset %d", k.Origin.Seq, twin, k.Offset)
+		case twin.home() == k.home(): // the partition lost it in a promotion
+		case twin.Incarnation != k.Incarnation && (c.wasRedirected(k) || c.wasRedirected(twin)):
+			c.Excuse("duplicate", "provisional message, topic replaced")
+		case (rerouted || c.wasRerouted(twin)) && c.Excuse("duplicate", c.attempts[attempt{k.Origin, k.home()}]):
+			c.Goal("S-39 rerouted")
+		default:
+			return model.Violate("INV-15", "record %d is stored as %v and again as %v", k.Origin.Seq, twin, k)
 		}
 	}
 	records := map[record.Origin]bool{k.Origin: true}
@@ -174,7 +176,23 @@ func (c *Nodes) causeOf(k *Copy, e *message, p *partition) error {
 	return nil
 }
 
-func (c *Nodes) wasRerouted(k *Copy) bool { return c.reroutes[rerouteKey{k.Origin.Seq, k.home()}] }
+func (c *Nodes) wasRerouted(k *Copy) bool {
+	return c.reroutes[attempt{k.Origin, k.home()}] || c.wasRedirected(k)
+}
+
+// wasRedirected ignores the record's source, which the event does not name.
+func (c *Nodes) wasRedirected(k *Copy) bool {
+	return c.reroutes[attempt{record.Origin{Seq: k.Origin.Seq}, k.home()}]
+}
+
+// Exists reports whether the partition's current owner has the record.
+func (c *Nodes) Exists(k *Copy) bool {
+	records := c.shadow(k.home()).records
+	return k.Offset < int64(len(records)) && records[k.Offset] == k && !k.Node.destroyed && !c.Expired(k)
+}
+
+// Expired reports whether retention has removed the record.
+func (c *Nodes) Expired(k *Copy) bool { return k.Offset < c.shadow(k.home()).ages.highest }
 
 // overtakes counts a message stored after a later one with the same key (INV-34, ORD-06, ORD-07).
 func (c *Nodes) overtakes(k *Copy, e *message) {

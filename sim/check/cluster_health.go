@@ -1,6 +1,7 @@
 package check
 
 import (
+	"slices"
 	"time"
 
 	"narad/env"
@@ -8,41 +9,63 @@ import (
 	"narad/sim/model"
 )
 
-// Every error, reroute, lost lease and member marked dead must be explained by a fault. This file
-// tracks the periods without faults.
+// Every error, lost lease and missing token needs a cause: a fault that the simulator injected into
+// the very nodes involved, or into the link between them. This file keeps the record of faults.
 
-// aftermath is how long a fault's effects may last after it ends, for reconnects, elections and
-// probes.
-const aftermath = 6 * time.Second
+// Cause names a fault that can excuse a deviation from the calm behaviour.
+type Cause string
 
-// disturbance summarizes one node's faults, other than restarts and pauses.
-type disturbance struct {
-	open  int
-	ended env.Instant
+// Causes.
+const (
+	Partitioned Cause = "network partition"
+	BadLink     Cause = "degraded link"
+	Down        Cause = "node down or just restarted"
+	PowerLoss   Cause = "half-open session after a power loss"
+	Paused      Cause = "paused process"
+	DiskFault   Cause = "disk errors"
+	DiskFull    Cause = "full disk"
+	DiskHung    Cause = "hung disk"
+	Election    Cause = "forced election"
+	ReplicaLag  Cause = "replica lag"
+	Membership  Cause = "membership change"
+	Move        Cause = "partition move"
+	Intercepted Cause = "intercepted RPC"
+	Delays      Cause = "random delays" // see Nodes.Prompt
+)
+
+const (
+	// aftermath is how long a fault's effects may last after it ends, for reconnects, elections and
+	// probes.
+	aftermath = 6 * time.Second
+	// halfOpen is how long a peer may keep an idle session to a machine that lost power. It only
+	// notices at its next ping or call.
+	halfOpen = 11 * time.Second
+)
+
+// fault is an injected fault on a node or, if peer is set, on the link between two nodes.
+type fault struct {
+	cause      Cause
+	node, peer string
+	until      env.Instant // the end of its aftermath; Forever while it is active
 }
 
-// Disturb records a network, disk or replica fault on the given nodes, lasting until end is called.
-func (c *Nodes) Disturb(nodes ...string) (end func()) {
-	add := func(count int) {
-		for _, name := range nodes {
-			if c.disturbed[name] == nil {
-				c.disturbed[name] = &disturbance{}
-			}
-			c.disturbed[name].open += count
-			c.disturbed[name].ended = max(c.disturbed[name].ended, c.now())
+// Fault records a fault on a node, lasting until end is called.
+func (c *Nodes) Fault(cause Cause, node string) (end func()) { return c.LinkFault(cause, node, "") }
+
+// LinkFault records a fault between two nodes, in either direction, lasting until end is called.
+func (c *Nodes) LinkFault(cause Cause, node, peer string) (end func()) {
+	f := &fault{cause, node, peer, env.Forever}
+	c.faults = append(c.faults, f)
+	return func() {
+		f.until = c.now().Add(aftermath)
+		if cause == PowerLoss {
+			f.until = c.now().Add(halfOpen)
 		}
+		// Only the latest of several identical faults matters.
+		c.faults = slices.DeleteFunc(c.faults, func(o *fault) bool {
+			return o != f && o.cause == cause && o.node == node && o.peer == peer && o.until <= f.until
+		})
 	}
-	add(1)
-	return func() { add(-1) }
-}
-
-// halfOpen is how long a peer may keep an idle session to a machine that lost power. It only
-// notices at its next ping or call.
-const halfOpen = 11 * time.Second
-
-func (c *Nodes) lostPower(node string) {
-	c.Disturb(node)()
-	c.disturbed[node].ended = c.now().Add(halfOpen - aftermath)
 }
 
 // Runs reports whether the node has been serving without restarts or pauses since the given time.
@@ -51,42 +74,154 @@ func (n *Node) Runs(since env.Instant) bool {
 	return n.cluster.Prompt && n.serving && !n.closing && max(n.booted, n.pausedUntil) <= since
 }
 
-// Healthy reports whether the node has been free of faults and their aftermath since the given
+// interruption returns why the node may not have been responsive at some point since the given
 // time.
-func (n *Node) Healthy(since env.Instant) bool {
+func (n *Node) interruption(since env.Instant) Cause {
 	before := since.Add(-aftermath)
-	d := n.cluster.disturbed[n.name]
-	if d != nil && (d.open > 0 || d.ended > before) {
-		return false
+	switch {
+	case n.pausedUntil > before:
+		return Paused
+	case n.Runs(before), n.run == 1 && n.Runs(since.Add(-time.Second)):
+		return ""
 	}
-	return n.Runs(before) || n.run == 1 && n.pausedUntil == never && n.Runs(since.Add(-time.Second))
+	return Down
 }
 
-// Calm reports whether all nodes have been healthy since the given time and no partition is moving.
-func (c *Nodes) Calm(since env.Instant) bool {
-	for _, n := range c.all {
-		if !n.destroyed && !n.retired && !n.Healthy(since) {
-			return false
+// Cause returns a fault that may have affected an exchange among the given nodes since the given
+// time, or "". Faults on other nodes, and on links to them, do not count. Without nodes, it
+// considers the whole cluster.
+func (c *Nodes) Cause(since env.Instant, nodes ...*Node) Cause {
+	everywhere := len(nodes) == 0
+	if everywhere {
+		nodes = c.present()
+	}
+	involved := func(name string) bool {
+		return everywhere || slices.ContainsFunc(nodes, func(n *Node) bool { return n.name == name })
+	}
+	for _, f := range c.faults {
+		if f.until > since && involved(f.node) && (f.peer == "" || involved(f.peer)) {
+			return f.cause
 		}
 	}
-	return len(c.state.Moves()) == 0
+	if !c.Prompt {
+		return Delays
+	}
+	for _, n := range nodes {
+		if cause := n.interruption(since); cause != "" {
+			return cause
+		}
+		if m, _ := c.state.Member(n.name); m.Volume != n.volume {
+			return Membership // it is still joining
+		}
+	}
+	for _, m := range c.moves {
+		if involved(m.Assignment.Owner) || involved(m.Assignment.Target) {
+			return Move
+		}
+	}
+	return ""
 }
 
-// Agreed reports whether the replicas of a calm cluster have been identical since the given time.
-func (c *Nodes) Agreed(since env.Instant) bool { return c.changedAt.Add(time.Second) < since }
+// CauseOrLag is like Cause, for exchanges that also need the nodes to agree on the metadata.
+func (c *Nodes) CauseOrLag(since env.Instant, nodes ...*Node) Cause {
+	if cause := c.Cause(since, nodes...); cause != "" {
+		return cause
+	}
+	if len(nodes) == 0 {
+		nodes = c.present()
+	}
+	for _, n := range nodes {
+		if n.replica.State() != c.state || n.appliedAt.Add(time.Second) >= since {
+			return ReplicaLag
+		}
+	}
+	return ""
+}
 
-// followMembers checks that a member is only marked dead after a fault (AVL-09, TOK-35).
+// Excuse reports whether cause is set, and if so counts its use for the deviation named what.
+func (c *Nodes) Excuse(what string, cause Cause) bool { return c.all[0].Excuse(what, cause) }
+
+// Calm reports whether the whole cluster has been free of faults and moves since the given time.
+func (c *Nodes) Calm(since env.Instant) bool { return c.Cause(since) == "" }
+
+func (c *Nodes) present() []*Node {
+	return slices.DeleteFunc(slices.Clone(c.all), func(n *Node) bool { return n.destroyed || n.retired })
+}
+
+// named returns the checker for a node's current volume.
+func (c *Nodes) named(name string) *Node {
+	for _, n := range slices.Backward(c.all) {
+		if n.name == name {
+			return n
+		}
+	}
+	return nil
+}
+
+// Path returns the nodes that a request for a partition involves: the one that received it and the
+// owner. It returns nil, meaning any node, if the partition does not exist or the receiver does not
+// know its owner, because the request may then need the leader.
+func (c *Nodes) Path(from *Node, topic string, partition int32) []*Node {
+	all := c.state.Assignments(topic)
+	if partition < 0 || int(partition) >= len(all) || from.replica == nil || from.replica.State() != c.state {
+		return nil
+	}
+	return []*Node{from, c.withVolume(all[partition].Volume)}
+}
+
+// Follows tells the checker which metastore replica the node's new process uses.
+func (n *Node) Follows(replica metastore.Store) {
+	n.replica, n.appliedAt = replica, n.World.Now()
+	replica.Watch(func() { n.appliedAt = n.World.Now() })
+}
+
+// followMembers checks that a member is marked dead only after 30 s of true time without an
+// acknowledged heartbeat (AVL-09, TOK-35).
 func (c *Nodes) followMembers(before *metastore.State) {
 	for _, m := range c.state.Members() {
 		was, _ := before.Member(m.ID)
 		if m.Dead && !was.Dead {
-			c.Goal("a member was marked dead")
-			if c.withVolume(m.Volume).Healthy(c.now().Add(-30 * time.Second)) {
-				c.World.Fail(model.Violate("AVL-09", "%s was marked dead although it had been healthy for 30 s", m.ID))
-			}
+			c.markedDead(c.withVolume(m.Volume))
 		}
 		if m != was && len(before.TopicNames()) > 0 {
-			c.Disturb(m.ID)()
+			c.Fault(Membership, m.ID)()
 		}
 	}
 }
+
+func (c *Nodes) markedDead(n *Node) {
+	c.Goal("a member was marked dead")
+	switch silence := c.now().Sub(n.heardAt); {
+	case !lasted(silence, deadAfter):
+		n.fail(model.Violate("AVL-09", "marked dead only %v after a leader acknowledged its heartbeat", silence))
+	case n.serving && n.node != nil && n.node.MembershipValid():
+		n.fail(model.Violate("AVL-09", "marked dead while its membership lease was valid"))
+	case !c.Excuse("dead mark", c.Cause(c.now().Add(-deadAfter))):
+		n.fail(model.Violate("AVL-09", "marked dead although there was no fault for %v", deadAfter))
+	}
+}
+
+// DeadMarks checks that a member is marked dead if it has been down for long enough while all the
+// others were healthy (AVL-09).
+func (c *Nodes) DeadMarks() {
+	since := c.now().Add(-deadAfter - 2*aftermath)
+	for _, n := range c.present() {
+		if m, _ := c.state.Member(n.name); n.serving || n.downAt > since || m.Volume != n.volume || !m.Alive() {
+			continue
+		}
+		others := slices.DeleteFunc(c.present(), func(o *Node) bool { return o == n })
+		if len(others) > 1 && len(others)+1 == len(c.state.Members()) && c.Cause(since, others...) == "" {
+			n.fail(model.Violate("AVL-09", "down for %v, and not marked dead", c.now().Sub(n.downAt)))
+		}
+	}
+}
+
+// The contract's durations are spelled out rather than imported, so that changing one in the engine
+// fails the checks.
+const (
+	deadAfter    = 30 * time.Second // AVL-09
+	rerouteAfter = 3 * time.Second  // WAL-21
+)
+
+// lasted reports whether a machine's clock can have advanced by d in the given true time.
+func lasted(elapsed, d time.Duration) bool { return elapsed >= d-d/1_000_000*driftPPM }

@@ -19,18 +19,22 @@ type grant struct {
 	run      int
 	p        *partition
 	at       env.Instant
-	returned bool // returned by a consume on any node
-	back     bool // released by a node rather than a client
+	path     []*Node // the owner and the requester, if known
+	returned bool    // returned by a consume on any node
+	back     bool    // released by a node rather than a client
 }
 
 // granted registers a new lease. If the previous lease expired, a consume must have returned it, or
 // a fault must have lost it between nodes (INV-18, CON-38, CON-46).
 func (c *Nodes) granted(n *Node, p *partition, l inflight.Lease, why model.Ending) {
 	history := p.copyOf(l.Offset)
-	if last := history.grant; why == model.Expired && last != nil && !last.returned && c.Calm(last.at) {
-		n.failPart(p, model.Violate("INV-18", "the lease on offset %d granted at %v neither reached a client nor was released, although there was no fault", l.Offset, time.Duration(last.at)))
+	if last := history.grant; why == model.Expired && last != nil && !last.returned && !c.Excuse("lost lease", c.Cause(last.at, last.path...)) {
+		n.failPart(p, model.Violate("INV-18", "the lease on offset %d granted at %v neither reached a client nor was released, although there was no fault between the nodes involved", l.Offset, time.Duration(last.at)))
 	}
 	history.grant = &grant{node: n, run: n.run, p: p, at: c.now()}
+	if peer, forwarded := n.consuming[n.World.Current().ID()]; forwarded {
+		history.grant.path = []*Node{n, c.named(peer)}
+	}
 	c.leases[l.Nonce] = history.grant
 }
 

@@ -41,7 +41,7 @@ func (s Sending) Accepted(ids []int, sure bool) {
 		if sure && owed.outdated < s.at {
 			n.fail(model.Violate("INV-02", "message %d was accepted under a valid membership lease for an incarnation whose removal was acknowledged at %v", ids[i], time.Duration(owed.outdated)))
 		}
-		if s.announced != nil && s.announced.visibleAt > owed.visibleAt {
+		if s.announced != nil && s.announced.createdIn > owed.createdIn {
 			owed = s.announced
 		}
 		n.Messages.list[ids[i]].receipt = &receipt{v, n, sure, owed}
@@ -55,7 +55,7 @@ func (m *Messages) IsStored(id int) bool { return len(m.list[id].stored) > 0 }
 func (c *Nodes) lost() string {
 	for id := range c.Messages.list {
 		e := &c.Messages.list[id]
-		if e.receipt != nil && !e.done() && !e.excused() {
+		if e.receipt != nil && !e.done() && c.lossCause(e) == "" {
 			return fmt.Sprintf("message %d of %s got a 202 as record %d of %s but was never acked; it is stored at %v",
 				id, e.topic, e.receipt.Seq, e.receipt.node.name, e.stored)
 		}
@@ -68,9 +68,25 @@ func (e *message) done() bool {
 	return (e.acked || e.ackUnknown) && slices.ContainsFunc(e.stored, func(k *Copy) bool { return k.Acked })
 }
 
-// excused reports whether the message was lost with its topic or with a destroyed volume.
-func (e *message) excused() bool {
-	r := e.receipt
-	return r.owed.gone || r.node.destroyed && len(e.stored) == 0 ||
-		slices.ContainsFunc(e.stored, func(k *Copy) bool { return k.Node.destroyed })
+// lossCause returns why an accepted message may remain undelivered, or "".
+func (c *Nodes) lossCause(e *message) Cause {
+	switch r := e.receipt; {
+	case r.owed.gone:
+		return "topic deleted or purged"
+	case r.node.destroyed && len(e.stored) == 0,
+		slices.ContainsFunc(e.stored, func(k *Copy) bool { return k.Node.destroyed }):
+		return "volume destroyed"
+	case slices.ContainsFunc(e.stored, c.Expired):
+		return "retention"
+	}
+	return ""
+}
+
+// CountLosses counts the excuses for undelivered messages. Call it once, after the last drain.
+func (c *Nodes) CountLosses() {
+	for id := range c.Messages.list {
+		if e := &c.Messages.list[id]; e.receipt != nil && !e.done() {
+			c.Excuse("lost message", c.lossCause(e))
+		}
+	}
 }

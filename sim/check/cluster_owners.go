@@ -63,7 +63,9 @@ func (c *Nodes) followOwners() {
 func (c *Nodes) reassign(at incKey, a metastore.Assignment) {
 	h := c.homes[at]
 	if a != h.Assignment {
-		c.Disturb(h.Owner, a.Owner)()
+		for _, node := range []string{h.Owner, h.Target, a.Owner} {
+			c.Fault(Move, node)()
+		}
 	}
 	if a.Volume != h.Volume {
 		place := metastore.PartitionEpoch{Topic: at.Topic, Incarnation: at.incarnation, Partition: at.Partition, Epoch: h.Epoch}
@@ -83,6 +85,7 @@ func (c *Nodes) newSuccessor(old *partition, a metastore.Assignment, end int64) 
 	successor := newPart(old.key, old.topic)
 	successor.since, successor.records = a.Since, slices.Clone(old.records[:end])
 	successor.model = old.model.Successor(end, old.flipped)
+	successor.ages = old.ages.movedTo(c.withVolume(a.Volume), end)
 	for _, k := range successor.records {
 		k.Node = c.withVolume(a.Volume)
 	}

@@ -12,7 +12,7 @@ import (
 // topicIncarnation is the ground truth for one incarnation of a topic. Replicas may lag behind it.
 type topicIncarnation struct {
 	topic     engine.Topic // latest settings
-	visibleAt uint64       // metastore version at creation
+	createdIn uint64       // metastore version at creation
 	gone      bool
 	outdated  env.Instant // when a client first learned that it is gone; Forever until then
 }
@@ -47,7 +47,7 @@ func (c *Nodes) followTopics(before *metastore.State) {
 		t, _ := c.state.Topic(name)
 		key, s := topicKey{name, t.ID}, c.name(name)
 		if c.incarnations[key] == nil {
-			c.incarnations[key] = &topicIncarnation{visibleAt: c.state.Sequence(), outdated: env.Forever}
+			c.incarnations[key] = &topicIncarnation{createdIn: c.state.Sequence(), outdated: env.Forever}
 			s.incarnations, s.taken = append(s.incarnations, c.incarnations[key]), min(s.taken, c.now())
 		}
 		c.incarnations[key].topic = t
@@ -93,16 +93,16 @@ func (c *Nodes) Announced(t engine.Topic) {
 		c.World.Fail(model.Violate("AVL-01", "a change to %s returned incarnation %s, which no quorum has committed", t.Name, t.ID))
 		return
 	}
-	if s.announced == nil || s.announced.visibleAt < l.visibleAt {
+	if s.announced == nil || s.announced.createdIn < l.createdIn {
 		s.announced = l
 	}
-	c.Outdated(t.Name, l.visibleAt-1)
+	c.Outdated(t.Name, l.createdIn-1)
 }
 
 // Outdated records a response showing that all incarnations up to version have ended.
 func (c *Nodes) Outdated(name string, version uint64) {
 	for _, l := range c.name(name).incarnations {
-		if l.visibleAt <= version {
+		if l.createdIn <= version {
 			l.outdated = min(l.outdated, c.now())
 		}
 	}

@@ -59,7 +59,7 @@ func (n *Node) recommitted(p *partition, v dispatch.Dispatched) {
 	if v.Seq < n.log.recoveredAt && !n.spill.ever[v.Seq] {
 		n.failPart(p, model.Violate("INV-15", "record %d was committed again, below the recovered checkpoint %d", v.Seq, n.log.recoveredAt))
 	}
-	if at, again := n.log.storedAs[v.Seq]; again && !at.mayBeGone() && !n.mayBeInBoth(v.Seq, at, p) {
+	if at, again := n.log.storedAs[v.Seq]; again && !n.Excuse("duplicate", n.duplicateCause(v.Seq, at, p)) {
 		n.failPart(p, model.Violate("INV-15", "record %d is stored as offset %d and again as offset %d", v.Seq, at.offset, v.Offset))
 	}
 	n.log.storedAs[v.Seq] = location{p, v.Offset}

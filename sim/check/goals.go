@@ -88,6 +88,7 @@ var goals = []Goal{
 	{"INV-33 sent again", "a child was sent a record that it already had", Cluster},
 	{"INV-33 attached again", "a child with records was reattached", Cluster},
 	{"INV-33 delayed", "a record went to a delay child", Cluster},
+	{"INV-33 remote", "a record went to a remote child", Cluster},
 	{"INV-34 dispatchers", "messages with one key were reordered by going through two nodes", Cluster},
 	{"INV-34 reroute", "messages with one key were reordered because their partition's owner was down", Cluster},
 }

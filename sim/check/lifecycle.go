@@ -138,7 +138,7 @@ func (n *Node) seeTopic(v engine.Event) bool {
 	case event.TopicDeleted:
 		n.forgetFailures(v.Name)
 		n.topicGone(topicKey{v.Name, v.Incarnation})
-		n.cycle.known[topicKey{v.Name, v.Incarnation}].silent = n.excused(syscall.ENOSPC)
+		n.cycle.known[topicKey{v.Name, v.Incarnation}].silent = n.excused("unrecorded topic deletion", syscall.ENOSPC)
 		n.absence(v.Name).here = false
 	case event.TopicPurged:
 		n.Goal("purged under load")
@@ -151,14 +151,14 @@ func (n *Node) seeTopic(v engine.Event) bool {
 			s.renamedAway = s.renamedAway || s.gone && s.key.name == v.Name
 		}
 	case event.RetireFailed:
-		if n.excused(v.Err) {
+		if n.excused("failed quarantine", v.Err) {
 			n.Goal("a deleted topic's directory could not be quarantined")
 			break
 		}
 		n.fail(model.Violate("INV-25", "could not rename the directory of %s %s on a healthy disk: %v", v.Name, v.Incarnation, v.Err))
 	case event.TidyFailed:
 		n.seeCleanupFailure(v)
-		if n.excused(v.Err) {
+		if n.excused("failed directory removal", v.Err) {
 			break
 		}
 		n.fail(model.Violate("INV-32", "directory %s could not be removed on a healthy disk: %v", v.Name, v.Err))
@@ -238,7 +238,7 @@ func (n *Node) vanished(s *topicShadow) {
 		n.fail(model.Violate("INV-02", "topic %s, incarnation %s, disappeared although no client was changing it", s.key.name, s.key.incarnation))
 	}
 	n.topicGone(s.key)
-	s.silent = n.excused(syscall.ENOSPC)
+	s.silent = n.excused("unrecorded topic deletion", syscall.ENOSPC)
 	n.endGone()
 	if n.cycle.known[topicKey{s.key.name, n.Incarnation(s.key.name)}].gone {
 		n.absence(s.key.name).here = false
@@ -426,7 +426,7 @@ func (n *Node) renamedAway(p *partition) bool {
 	if n.cluster != nil && p.hereIn != n.run {
 		return true // this run has not used the directory
 	}
-	return n.cycle.known[topicKey{p.key.Topic, p.topic.ID}].renamedAway || p.gone && n.excused(syscall.EIO)
+	return n.cycle.known[topicKey{p.key.Topic, p.topic.ID}].renamedAway || p.gone && n.excused("failed quarantine", syscall.EIO)
 }
 
 func (n *Node) crashCopiesOf(p *partition) { p.crashCopies(n.now()) }

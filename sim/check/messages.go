@@ -283,3 +283,20 @@ func (e *message) where() (places []string) {
 	slices.Sort(places)
 	return places
 }
+
+// Len returns the number of messages created so far.
+func (m *Messages) Len() int { return len(m.list) }
+
+// Produced checks that a client produced exactly this message to the topic (INV-01), and returns
+// its ID and how many records the topic has had for it.
+func (m *Messages) Produced(topic string, key, payload []byte) (id, copies int, err error) {
+	id, err = MessageID(payload)
+	if err != nil || id >= len(m.list) {
+		return 0, 0, model.Violate("INV-01", "no client produced %q", payload[:min(len(payload), 40)])
+	}
+	e := &m.list[id]
+	if e.topic != topic || !bytes.Equal(e.payload, payload) || !bytes.Equal(e.address.Key, key) {
+		return 0, 0, model.Violate("INV-01", "message %d arrived with a different topic, key or payload", id)
+	}
+	return id, len(e.stored), nil
+}

@@ -51,6 +51,7 @@ type Node struct {
 	log         walShadow
 	spill       spillShadow
 	reroutes    rerouteShadow
+	outages     outages // of the current run
 	tail        walTail
 	waiters     map[topicKey]*waitShadow // of the current run
 	topics      []topicKey               // the keys of waiters, in the order of their first event
@@ -79,6 +80,8 @@ type Node struct {
 	Causes map[model.Ending]int
 	// Goals counts how often each situation was reached.
 	Goals map[string]int
+	// Excuses counts the tolerated deviations.
+	Excuses map[Excuse]int
 	// Event counters.
 	Leases, Acks, Commits, QuiescenceChecks int
 	// Idled counts the partitions closed for being idle.
@@ -95,7 +98,7 @@ const never env.Instant = -1 << 62
 func New(c Config) *Node {
 	return &Node{
 		Config: c, name: c.Machine.Name(), tick: min(cmp.Or(c.Tick, 100*time.Millisecond), c.Interval),
-		parts: map[engine.Key]*partition{}, log: newWALShadow(), spill: newSpillShadow(), cycle: newLifecycle(), pausedUntil: never, inert: map[int64]inert{}, taken: map[int64][]taken{}, turns: map[topicKey]*turn{}, Causes: map[model.Ending]int{}, Goals: map[string]int{},
+		parts: map[engine.Key]*partition{}, log: newWALShadow(), spill: newSpillShadow(), cycle: newLifecycle(), pausedUntil: never, inert: map[int64]inert{}, taken: map[int64][]taken{}, turns: map[topicKey]*turn{}, Causes: map[model.Ending]int{}, Goals: map[string]int{}, Excuses: map[Excuse]int{},
 	}
 }
 
@@ -111,7 +114,7 @@ func (n *Node) Listen() func(engine.Event) {
 	}
 	run := n.run
 	n.ticks = tickShadow{}
-	n.expected = newExpected()
+	n.expected, n.outages = newExpected(), newOutages()
 	n.forgetWaiters()
 	n.log.began()
 	clear(n.inert)
@@ -172,7 +175,10 @@ func (n *Node) failPart(p *partition, err error) {
 	}
 }
 
-func (n *Node) excused(err error) bool { return n.Excused != nil && n.Excused(err) }
+// excused reports whether an injected disk fault explains err, and counts it as an excuse for what.
+func (n *Node) excused(what string, err error) bool {
+	return n.Excused != nil && n.Excused(err) && n.Excuse(what, DiskFault)
+}
 
 // Goal records that a situation was reached.
 func (n *Node) Goal(name string) { n.Goals[name]++ }
@@ -181,7 +187,7 @@ func (n *Node) Goal(name string) { n.Goals[name]++ }
 func (n *Node) Crashed(kind sim.CrashKind, report disk.Report) {
 	power := kind == sim.PowerFailure
 	if power && n.cluster != nil {
-		n.cluster.lostPower(n.name)
+		n.cluster.Fault(PowerLoss, n.name)()
 	}
 	n.run++
 	n.serving = false
@@ -246,6 +252,7 @@ func (n *Node) see(v engine.Event) {
 	n.seeExpected(v)
 	n.seeSpill(v)
 	n.seeRerouted(v)
+	n.seeCalls(v)
 	switch v := v.(type) {
 	case event.Opened:
 		n.serving, n.booted = true, n.World.Now()

@@ -14,8 +14,7 @@ import (
 
 // rerouteShadow tracks the records that a node has rerouted.
 type rerouteShadow struct {
-	homes   map[uint64]engine.Key // by record, across all runs
-	faulted int                   // the latest run in which a partition failed a commit
+	homes map[uint64]engine.Key // by record, across all runs
 }
 
 // reroute is a route from a partition to a sibling that some message took.
@@ -27,8 +26,6 @@ type reroute struct {
 // seeRerouted handles the events that matter for reroutes.
 func (n *Node) seeRerouted(v engine.Event) {
 	switch v := v.(type) {
-	case dispatch.DispatchFailed, dispatch.DestinationHung, dispatch.SpillBegan:
-		n.reroutes.faulted = n.run
 	case dispatch.Rerouted:
 		n.rerouted(v)
 	case dispatch.Dispatched:
@@ -66,9 +63,15 @@ func (n *Node) wasRerouted(seq uint64) bool {
 	return rerouted
 }
 
-// mayBeInBoth reports whether a record stored at the given location may also be stored in p.
-func (n *Node) mayBeInBoth(seq uint64, at location, p *partition) bool {
-	return at.p != p && n.wasRerouted(seq) && n.reroutes.faulted == n.run
+// duplicateCause returns why a record stored at the given location may also be stored in p, or "".
+func (n *Node) duplicateCause(seq uint64, at location, p *partition) Cause {
+	switch {
+	case at.mayBeGone():
+		return "first copy damaged or removed"
+	case at.p != p && n.wasRerouted(seq) && n.outages.everUnavailable[incKey{at.p.key, at.p.topic.ID}]:
+		return "lost response, " + failing
+	}
+	return ""
 }
 
 // wasRerouted reports whether a reroute may have brought a message to a partition.

@@ -18,11 +18,24 @@ type recordAges struct {
 	durable int64 // the lowest offset after the last completed removal
 	records []written
 	jumps   []jump
+	// how far a former owner's clock was ahead; its records are retained that much longer
+	ahead int64
 
 	// a previous, shorter retention in milliseconds that may still be applied; 0: none
 	shorter          int64
 	shorterT         int64 // the true time until which it may be applied
 	retentionChanged int64 // true time of the last change of the retention
+}
+
+// movedTo returns the ages of the records below end on their next owner, whose wall clock excuses
+// nothing. The copy may predate the last removals.
+func (k *recordAges) movedTo(n *Node, end int64) recordAges {
+	moved := recordAges{highest: k.highest, records: slices.Clone(k.records[:min(end, int64(len(k.records)))])}
+	for i := range moved.records {
+		moved.ahead = max(moved.ahead, k.ahead+moved.records[i].wall-n.wallOffset())
+		moved.records[i].wall = n.wallOffset()
+	}
+	return moved
 }
 
 // written is the time at which a record was written.
@@ -198,11 +211,11 @@ func (n *Node) Kept() {
 	}
 	for _, p := range n.order {
 		k := &p.ages
-		if p.topic.RetentionMs == 0 || p.gone || k.low >= int64(len(k.records)) {
+		if p.topic.RetentionMs == 0 || p.gone || p.left || k.low >= int64(len(k.records)) {
 			continue
 		}
 		age := n.now() - k.records[k.low].latest
-		if limit := 2*p.retention() + int64(settle) + n.age.moved + n.age.down; age > limit && n.now()-k.retentionChanged > limit {
+		if limit := 2*p.retention() + int64(settle) + n.age.moved + n.age.down + k.ahead; age > limit && n.now()-k.retentionChanged > limit {
 			n.failPart(p, model.Violate("INV-29", "offset %d still exists at age %v, but the retention is %v (RET-05)", k.low, time.Duration(age), time.Duration(p.retention())))
 		}
 	}
@@ -293,6 +306,7 @@ func (n *Node) Expire() {
 		if e := &n.Messages.list[id]; !left && !e.acked && !e.expired {
 			e.expired = true
 			n.Removed.Messages++
+			n.Excuse("lost message", "retention")
 		}
 	}
 }

@@ -27,9 +27,10 @@ type tokenShadow struct {
 }
 
 type holderShadow struct {
-	stands bool
-	until  env.Instant // of its newest token, on the owner's clock
-	spent  env.Instant // true time of its last notification
+	stands  bool
+	demoted bool        // its hold lapsed, so its token is about to move to the back
+	until   env.Instant // of its newest token, on the owner's clock
+	spent   env.Instant // true time of its last notification
 }
 
 // requester records one node's requests to the owners.
@@ -95,7 +96,11 @@ func (n *Node) seeToken(token event.Token) {
 
 // tokenJoined checks that a node has only one token, with the TTL that it requested (INV-21).
 func (n *Node) tokenJoined(h *holderShadow, v waitqueue.Event) error {
+	demoted := h.demoted && v.Until == h.until
+	h.demoted = false
 	switch ttl := v.Until.Sub(v.At); {
+	case n.registering[n.World.Current().ID()] != v.Holder && !demoted: // TOK-16
+		return model.Violate("INV-21", "%s got a token without registering one", v.Holder)
 	case h.stands && v.Step == waitqueue.TokenJoined:
 		return model.Violate("INV-21", "%s has two tokens in one queue", v.Holder)
 	case h.stands && v.Until < h.until:
@@ -145,8 +150,14 @@ func (n *Node) holdEnded(s *waitShadow, v waitqueue.Event) error {
 		s.passed = v.At
 	case waitqueue.HoldLapsed:
 		n.Goal("S-28 deadline")
-		if c.Calm(c.now().Add(-waitqueue.HoldTime)) && !c.requester(v.Holder).plainClaims {
-			return model.Violate("INV-22", "a hold of %s lapsed without a fault", v.Holder)
+		h := s.holder(v.Holder)
+		h.demoted = h.stands
+		cause := c.Cause(c.now().Add(-waitqueue.HoldTime), n, c.named(v.Holder))
+		if cause == "" && c.requester(v.Holder).plainClaims {
+			cause = "older owner"
+		}
+		if !c.Excuse("lapsed hold", cause) {
+			return model.Violate("INV-22", "a hold of %s lapsed without a fault between the two nodes", v.Holder)
 		}
 	}
 	return nil
@@ -156,7 +167,7 @@ func (n *Node) holdEnded(s *waitShadow, v waitqueue.Event) error {
 // (INV-22).
 func (n *Node) checkTokensPresent(monotonic env.Instant) {
 	c, since := n.cluster, n.World.Now().Add(-tokenTravel)
-	if c == nil || !c.Calm(since) || !c.Agreed(since.Add(-time.Second)) {
+	if c == nil || !c.Prompt {
 		return
 	}
 	for _, p := range n.order {
@@ -169,7 +180,8 @@ func (n *Node) checkTokensPresent(monotonic env.Instant) {
 			}
 			n.Goal("INV-22 a consumer was parked at another node")
 			h := n.waitersOf(p.key.Topic, p.topic.ID).holder(other.name)
-			if h.spent < since && (!h.stands || monotonic >= h.until) {
+			if h.spent < since && (!h.stands || monotonic >= h.until) &&
+				!c.Excuse("missing token", c.CauseOrLag(since.Add(-time.Second), n, other)) {
 				n.failPart(p, model.Violate("INV-22", "%s has a parked consumer but no token", other.name))
 			}
 		}

@@ -8,14 +8,17 @@ import (
 	"time"
 
 	"narad/sim"
+	"narad/sim/check"
 )
 
 // Campaign runs a range of seeds in parallel.
 type Campaign struct {
-	Profile  Profile
-	First    uint64          // the first seed
-	Seeds    int             // number of consecutive seeds
-	Workers  int             // seeds to run in parallel; default: GOMAXPROCS
+	Profile Profile
+	First   uint64 // the first seed
+	Seeds   int    // number of consecutive seeds
+	Workers int    // seeds to run in parallel; default: GOMAXPROCS
+	// Sample adds a few seeds of every other profile.
+	Sample   bool
 	Twice    bool            // run every seed twice and compare the trace hashes
 	FailFast bool            // start no new seeds after the first failure
 	Passed   map[uint64]bool // seeds to skip because an earlier campaign passed them
@@ -29,13 +32,14 @@ type Summary struct {
 	Seeds    int
 	Stopped  bool // Campaign.Stop was closed before all seeds had run
 	Failures []Result
-	Diverged []uint64 // seeds whose two runs differed
-	// seeds for which a linearizability check timed out; they do not count as passed
-	Undecided           []uint64
+	Diverged []Result // runs whose repetition differed
+	// runs for which a linearizability check timed out; they do not count as passed
+	Undecided           []Result
 	Real                time.Duration
 	Simulated           time.Duration
-	Total               Result // the sums of all counters
-	WithoutProcessCrash int    // seeds without a process crash, except for those that ended early
+	Pairs               map[Pair]int // cluster runs in which a feature met a fault
+	Total               Result       // the sums of all counters
+	WithoutProcessCrash int          // seeds without a process crash, except for those that ended early
 	// seeds that ended early because the disk violated an assumption of the delivery contract
 	EndedEarly int
 
@@ -69,6 +73,7 @@ func (c Campaign) Run(each func(Result)) Summary {
 		workers = runtime.GOMAXPROCS(0)
 	}
 	start := time.Now()
+	sample := c.sample()
 	var next atomic.Int64
 	var failed atomic.Bool
 	results := make(chan Result)
@@ -77,13 +82,16 @@ func (c Campaign) Run(each func(Result)) Summary {
 		group.Go(func() {
 			for {
 				i := next.Add(1) - 1
-				if i >= int64(c.Seeds) || c.FailFast && failed.Load() {
+				if i >= int64(c.Seeds+len(sample)) || c.FailFast && failed.Load() {
 					return
 				}
-				if c.Passed[c.First+uint64(i)] {
+				run := Options{Profile: c.Profile, Seed: c.First + uint64(i)}
+				if i >= int64(c.Seeds) {
+					run = sample[i-int64(c.Seeds)]
+				} else if c.Passed[run.Seed] {
 					continue
 				}
-				o := c.one(c.First + uint64(i))
+				o := c.one(run)
 				if o.Err != nil || o.Diverged {
 					failed.Store(true)
 				}
@@ -99,8 +107,9 @@ func (c Campaign) Run(each func(Result)) Summary {
 		group.Wait()
 		close(results)
 	}()
-	s := Summary{Total: Result{
+	s := Summary{Pairs: map[Pair]int{}, Total: Result{
 		Goals: map[string]int{}, Causes: map[string]int{},
+		Excuses: map[check.Excuse]int{}, Budgets: map[string]float64{},
 		Stats: sim.Stats{Points: map[string]sim.PlaceCount{}, Calls: map[sim.CallPlace]sim.PlaceCount{}, Faults: map[sim.FaultCount]int{}},
 	}}
 	for {
@@ -129,11 +138,27 @@ func (c Campaign) Earlier() (count int) {
 	return count
 }
 
-func (c Campaign) one(seed uint64) Result {
-	o := timed(Options{Seed: seed, Profile: c.Profile})
+// Runs returns the number of runs in the campaign, including the sample.
+func (c Campaign) Runs() int { return c.Seeds + len(c.sample()) }
+
+// clusterSample is the number of cluster seeds in a sample. Other profiles get one seed each.
+const clusterSample = 40
+
+func (c Campaign) sample() (runs []Options) {
+	for _, p := range Profiles() {
+		for i := range uint64(clusterSample) {
+			if c.Sample && p != c.Profile && (i == 0 || p == ClusterProfile) {
+				runs = append(runs, Options{Profile: p, Seed: c.First + i})
+			}
+		}
+	}
+	return runs
+}
+
+func (c Campaign) one(run Options) Result {
+	o := timed(run)
 	if c.Twice {
-		again := Run(Options{Seed: seed, Profile: c.Profile})
-		o.Diverged = again.Hash != o.Hash
+		o.Diverged = Run(run).Hash != o.Hash
 	}
 	return o
 }
@@ -157,15 +182,20 @@ func (s *Summary) add(r Result) {
 		s.Failures = append(s.Failures, r)
 	}
 	if r.UnknownHistories > 0 {
-		s.Undecided = append(s.Undecided, r.Seed)
+		s.Undecided = append(s.Undecided, r)
 	}
 	if r.Diverged {
-		s.Diverged = append(s.Diverged, r.Seed)
+		s.Diverged = append(s.Diverged, r)
 	}
 	if r.EndedEarly {
 		s.EndedEarly++
 	} else if r.Stats.ProcessCrashes == 0 {
 		s.WithoutProcessCrash++
+	}
+	for _, p := range Pairs() {
+		if r.Goals[FeatureGoal+p.Feature] > 0 && r.Goals[FaultGoal+p.Fault] > 0 {
+			s.Pairs[p]++
+		}
 	}
 	s.Total.sum(r)
 }
@@ -213,6 +243,12 @@ func (t *Result) sum(r Result) {
 	t.UnknownHistories += r.UnknownHistories
 	for g, n := range r.Goals { // order-free: sums
 		t.Goals[g] += n
+	}
+	for e, n := range r.Excuses { // order-free: sums
+		t.Excuses[e] += n
+	}
+	for name, share := range r.Budgets { // order-free: maxima
+		t.Budgets[name] = max(t.Budgets[name], share)
 	}
 	for c, n := range r.Causes { // order-free: sums
 		t.Causes[c] += n

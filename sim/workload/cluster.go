@@ -22,6 +22,7 @@ type clusterRun struct {
 	topics      topicHistories
 	parts       []part
 	fanout      fanout.Settings
+	far         *remoteCluster    // nil without a remote child
 	cuts        map[[2]string]int // number of active faults on each directed link
 	orphaned    bool              // a message was accepted while a majority was down
 	diskFailed  bool              // some disk has failed
@@ -42,18 +43,20 @@ type part struct {
 	verdict func() error
 }
 
-// features build the parts before any node starts. They may make random choices and change the
+// partBuilders build the parts before any node starts. They may make random choices and change the
 // plan.
-var features = []func(*clusterRun) part{
+var partBuilders = []func(*clusterRun) part{
 	func(f *clusterRun) part { return part{traffic: f.nemesis} },
 	func(f *clusterRun) part { return part{traffic: f.operate} },
 	withChildren,
+	withRemoteChild,
+	withBursts,
 	members,
 	strikeAfterChanges,
 }
 
 // clusterTime limits a cluster run's simulated time.
-const clusterTime = time.Hour
+const clusterTime = 4 * time.Hour
 
 // driveCluster runs the cluster simulation and then the final checks.
 func (r *run) driveCluster() error {
@@ -69,8 +72,11 @@ func (r *run) driveCluster() error {
 	for _, n := range r.nodes {
 		f.registerNode(n)
 	}
-	for _, feature := range features {
-		p := feature(f)
+	for _, name := range f.plan.Cluster.Features {
+		f.check.Goal(FeatureGoal + string(name))
+	}
+	for _, build := range partBuilders {
+		p := build(f)
 		f.parts = append(f.parts, p)
 		f.check.Observe(p.Observer)
 	}
@@ -93,12 +99,15 @@ func (f *clusterRun) script() {
 	f.stopping = true
 	f.clients.Wait()
 	f.heal()
+	f.age()
 	f.drainAll()
 	if f.playScenario() {
 		f.drainAll()
 	}
 	f.await("INV-32", "a directory is left over", drainLimit, f.check.Residue)
+	f.checkRetainedState()
 	f.restartInTurn()
+	f.check.CountLosses()
 	f.w.Stop()
 }
 
@@ -121,6 +130,7 @@ func (f *clusterRun) startTraffic() {
 func (f *clusterRun) watchNodes() {
 	for !f.stopping {
 		f.e.Sleep(f.plan.Traffic/100 + 37*time.Millisecond)
+		f.check.DeadMarks()
 		for _, n := range f.nodes {
 			if n.engine == nil || n.check.Closed() {
 				continue
@@ -148,6 +158,7 @@ func (f *clusterRun) heal() {
 func (f *clusterRun) await(invariant, what string, limit time.Duration, pending func() string) {
 	start := f.e.Now()
 	for why := pending(); why != ""; why = pending() {
+		f.checkRates()
 		waited := f.e.Now().Sub(start)
 		if waited > limit {
 			f.fail(invariant, "%s after %v; %s", what, limit, why)

@@ -21,9 +21,9 @@ type fanoutOperator struct {
 	names    []string
 }
 
-// withChildren enables fan-out in a third of the runs.
+// withChildren adds local children.
 func withChildren(f *clusterRun) part {
-	if !f.w.Chance(1, 3) {
+	if !f.has(children) {
 		return part{}
 	}
 	y := &fanoutOperator{clusterRun: f, parent: f.plan.Topics[0].Name, names: []string{"kid1", "kid2"}[:1+f.w.Choose(2)]}
@@ -70,7 +70,7 @@ func (y *fanoutOperator) request(what string, do func(b *broker.Node, parent eng
 			err = do(n.member, parent)
 		}
 	})
-	if got == responded && errors.Is(err, fanout.ErrNoAttachPoint) && y.check.Calm(asked) && y.check.Agreed(asked) {
+	if got == responded && errors.Is(err, fanout.ErrNoAttachPoint) && !y.check.Excuse("failed attach", y.check.CauseOrLag(asked)) {
 		y.fail("INV-33", "%s: an attach failed although there was no fault: %v", n.name, err)
 	}
 	return got == responded && err == nil

@@ -10,6 +10,7 @@ import (
 	"narad/env"
 	"narad/inflight"
 	"narad/internal/record"
+	"narad/sim/check"
 	"narad/sim/model"
 )
 
@@ -83,7 +84,8 @@ func (n *node) knows(topic string) (still func() bool) {
 }
 
 // maxProduceTime allows for a few syncs on a healthy disk.
-const maxProduceTime = 100 * time.Millisecond
+// Each message of a batch may start a new WAL file.
+const maxProduceTime, maxRollTime = 100 * time.Millisecond, 15 * time.Millisecond
 
 // accept produces messages in the node's process. A member that knows the topic must return 202
 // promptly, whatever has happened to its peers (INV-31, AVL-02, AVL-03).
@@ -100,11 +102,16 @@ func (n *node) accept(eng *engine.Engine, ids []int, messages []engine.Message) 
 		f.orphaned = f.orphaned || 2*f.serving() <= len(f.present())
 	}
 	me, _ := n.member.State().Member(n.name)
-	slow := took > maxProduceTime && n.check.Runs(start) && !n.faulted
-	if knew() && !me.Draining && !me.Removed && (slow || errors.Is(err, engine.ErrUnavailable)) {
+	slow := took > maxProduceTime+time.Duration(len(ids))*maxRollTime && n.check.Runs(start) && !n.faulted
+	if knew() && !n.stalled("refused produce", err) && !me.Draining && !me.Removed && (slow || errors.Is(err, engine.ErrUnavailable)) {
 		f.fail("INV-31", "%s: a produce to a known topic took %v and returned %v", n.name, took, err)
 	}
 	return err
+}
+
+// stalled reports whether err is the node's report of its own hung disk.
+func (n *node) stalled(what string, err error) bool {
+	return errors.Is(err, engine.ErrDiskStalled) && n.hungSince != env.Forever && n.check.Excuse(what, check.DiskHung)
 }
 
 func (f *clusterRun) serving() (count int) {
@@ -120,7 +127,7 @@ func (f *clusterRun) serving() (count int) {
 // topic-wide consume (INV-31, CON-18).
 func (f *clusterRun) consumed(q *consumeCall, knew bool) {
 	f.check.Returned(q.node.check, q.deliveries)
-	if knew && !q.req.Partition.Pinned() && isAway(q.err) {
+	if knew && !q.req.Partition.Pinned() && isAway(q.err) && !q.node.stalled("failed consume", q.err) {
 		f.fail("INV-31", "%s: a topic-wide consume from %s failed: %v", q.node.name, q.req.Topic, q.err)
 	}
 }
@@ -145,21 +152,26 @@ func isUnavailable(err error) bool { return errors.Is(err, engine.ErrUnavailable
 
 func isAway(err error) bool { return isUnavailable(err) || errors.Is(err, engine.ErrOwnerSilent) }
 
-// explains reports whether a fault on another node can cause err. It fails the run if there was no
-// such fault (CHK-01). f is nil in single-node mode.
-func (f *clusterRun) explains(n *node, err error, asked env.Instant) bool {
+// explains reports whether a fault on another node can cause err, for a request to the given
+// partition or to engine.AnyPartition. It fails the run if there was no fault on the request's path
+// (CHK-01). f is nil in single-node mode.
+func (f *clusterRun) explains(n *node, topic string, partition int32, err error, asked env.Instant) bool {
 	if f == nil || err == nil || !isAway(err) && !f.isPeerIOError(err) {
 		return false
 	}
-	if f.check.Calm(asked) && f.check.Agreed(asked) {
-		f.fail("INV-31", "%s: a request failed although there was no fault: %v", n.name, err)
+	path := f.check.Path(n.check, topic, partition)
+	if strings.Contains(err.Error(), "has not caught up") {
+		path = nil // an owner's membership lease has expired, which depends on the quorum
+	}
+	if !f.check.Excuse("failed request", f.check.CauseOrLag(asked, path...)) {
+		f.fail("INV-31", "%s: a request failed although there was no fault on its path: %v", n.name, err)
 	}
 	return true
 }
 
 // isPeerIOError is like ioError for errors from a peer, which arrive only as text.
 func (f *clusterRun) isPeerIOError(err error) bool {
-	for _, cause := range []error{syscall.EIO, syscall.ENOSPC, record.ErrChecksum, record.ErrMagic, engine.ErrNotPlaced} {
+	for _, cause := range []error{syscall.EIO, syscall.ENOSPC, record.ErrChecksum, record.ErrMagic, engine.ErrNotPlaced, engine.ErrDiskFull, engine.ErrDiskStalled} {
 		if f.diskFailed && strings.Contains(err.Error(), cause.Error()) {
 			return true
 		}

@@ -10,6 +10,7 @@ import (
 	"narad/engine"
 	"narad/internal/metastore"
 	"narad/sim"
+	"narad/sim/check"
 )
 
 // This file holds the operator actions that add and decommission nodes and move partitions.
@@ -79,14 +80,14 @@ func members(f *clusterRun) (p part) {
 }
 
 func (f *clusterRun) switchOff(n *node, volume string) {
-	defer f.check.Disturb(n.name)()
+	defer f.check.Fault(check.Membership, n.name)()
 	for slices.ContainsFunc(f.quorum.Servers(), func(s metastore.Server) bool { return s.Volume == volume }) {
 		f.e.Sleep(time.Second)
 	}
 	if f.quorum.Volume(n.m) == volume {
 		f.w.Logf("nemesis: %s was removed and is shut down", n.name)
 		f.check.Goal("a node was decommissioned")
-		f.disturbAll()()
+		f.faultEverywhere(check.Membership)()
 		n.gone = true
 		n.m.PowerLoss()
 		n.check.Retire()
@@ -177,7 +178,7 @@ func (f *clusterRun) leaverWithBacklog() {
 	n := f.anyNode()
 	n.faulted, n.failing, f.diskFailed = true, true, true
 	n.m.SetFaults(sim.FaultPlan{ReadEIO: 1_000_000, Only: isWAL})
-	defer f.check.Disturb(n.name)()
+	defer f.check.Fault(check.DiskFault, n.name)()
 	f.send(n, 0, 2)
 	f.decommission(n, 0)
 	f.e.Sleep(10 * time.Second)

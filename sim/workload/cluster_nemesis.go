@@ -2,10 +2,13 @@ package workload
 
 import (
 	"slices"
+	"strings"
 	"time"
 
+	"narad/env"
 	"narad/internal/metastore"
 	"narad/sim"
+	"narad/sim/check"
 )
 
 // clusterStrike is a cluster fault that targets node n, lasts about d, and then undoes itself.
@@ -27,7 +30,11 @@ var clusterStrikes = []clusterStrike{
 	{"flap", (*clusterRun).flap},
 	{"bad links", (*clusterRun).degradeLinks},
 	{"replica", (*clusterRun).stallReplica},
+	{"election", (*clusterRun).depose},
 	{"disk", (*clusterRun).failDisk},
+	{"full disk", (*clusterRun).fillDisk},
+	{"hung disk", (*clusterRun).hangDisk},
+	{"rename", (*clusterRun).failRenames},
 	{"clock", (*clusterRun).jumpClock},
 	{"wipe", (*clusterRun).wipeVolume},
 	{"rolling restart", (*clusterRun).rollingRestart},
@@ -56,11 +63,23 @@ func (f *clusterRun) nemesis() {
 			n = leader
 		}
 		d := max(f.w.Duration(0, f.plan.Cluster.Outage), f.w.Duration(0, f.plan.Cluster.Outage))
-		f.w.Logf("nemesis: %s at %s for %v", name, n.name, d)
-		f.check.Goal("strikes: " + name)
-		at := slices.IndexFunc(clusterStrikes, func(s clusterStrike) bool { return s.name == name })
-		f.clients.Go("nemesis", func() { clusterStrikes[at].do(f, n, d) })
+		f.strike(name, n, d)
+		if f.w.Chance(1, 4) { // an operator reacts while the fault lasts
+			name, other, after := pick(f.w, "decommission", "move", "join"), f.other(n), f.w.Duration(0, d/2)
+			f.clients.Go("operator", func() {
+				if f.during(after); !f.stopping && !other.gone {
+					f.strike(name, other, d/2)
+				}
+			})
+		}
 	}
+}
+
+func (f *clusterRun) strike(name string, n *node, d time.Duration) {
+	f.w.Logf("nemesis: %s at %s for %v", name, n.name, d)
+	f.check.Goal(FaultGoal + name)
+	at := slices.IndexFunc(clusterStrikes, func(s clusterStrike) bool { return s.name == name })
+	f.clients.Go("nemesis", func() { clusterStrikes[at].do(f, n, d) })
 }
 
 // strikeAfterChanges strikes just after metastore changes, in a quarter of the runs. That is when
@@ -98,26 +117,23 @@ func (f *clusterRun) during(d time.Duration, ends ...func()) {
 
 // cut drops traffic from one set of nodes to another until end is called.
 func (f *clusterRun) cut(from, to []*node) (end func()) {
-	var ways [][2]string
-	var names []string
+	var ends []func()
 	for _, a := range from {
 		for _, b := range to {
-			if way := [2]string{a.name, b.name}; a != b {
-				ways, names = append(ways, way), append(names, a.name, b.name)
-				f.cuts[way]++
-				f.w.Net().Partition(a.name, b.name)
+			way := [2]string{a.name, b.name}
+			if a == b {
+				continue
 			}
+			f.cuts[way]++
+			f.w.Net().Partition(a.name, b.name)
+			ends = append(ends, f.check.LinkFault(check.Partitioned, a.name, b.name), func() {
+				if f.cuts[way]--; f.cuts[way] == 0 {
+					f.w.Net().Reopen(a.name, b.name)
+				}
+			})
 		}
 	}
-	calm := f.check.Disturb(names...)
-	return func() {
-		calm()
-		for _, way := range ways {
-			if f.cuts[way]--; f.cuts[way] == 0 {
-				f.w.Net().Reopen(way[0], way[1])
-			}
-		}
-	}
+	return func() { f.during(0, ends...) }
 }
 
 // separate partitions two groups in both directions.
@@ -176,15 +192,15 @@ func (f *clusterRun) degradeLinks(n *node, d time.Duration) {
 		}
 	}
 	configure(bad)
-	f.during(d, f.disturbAll(), func() { configure(healthyNet) })
+	f.during(d, f.check.Fault(check.BadLink, n.name), func() { configure(healthyNet) })
 }
 
-func (f *clusterRun) disturbAll() (end func()) {
-	var names []string
+func (f *clusterRun) faultEverywhere(cause check.Cause) (end func()) {
+	var ends []func()
 	for _, n := range f.nodes {
-		names = append(names, n.name)
+		ends = append(ends, f.check.Fault(cause, n.name))
 	}
-	return f.check.Disturb(names...)
+	return func() { f.during(0, ends...) }
 }
 
 func (f *clusterRun) takeDown(n *node, d time.Duration) {
@@ -207,21 +223,27 @@ func (f *clusterRun) pauseNode(n *node, d time.Duration) {
 }
 
 // jumpClock steps a wall clock, unless the run has children: a delay child correctly waits for a
-// clock that was set back (TIM-03), and the drain cannot wait for an hour.
+// clock that was set back (TIM-03), and the drain cannot wait for an hour. Retention under
+// clock steps is left to the single-node profiles.
 func (f *clusterRun) jumpClock(n *node, _ time.Duration) {
-	if !f.hasChildren {
+	if !f.hasChildren && !f.has(retention) {
 		n.m.JumpWall(pick(f.w, time.Hour, -time.Hour))
 	}
 }
 
-// stallReplica makes a replica lag, or forces an election.
+// stallReplica makes a replica lag.
 func (f *clusterRun) stallReplica(n *node, d time.Duration) {
-	if f.w.Chance(1, 3) {
-		f.quorum.Depose()
-		d = 0
-	}
 	f.quorum.Stall(n.m, d)
-	f.during(d, f.disturbAll(), func() { f.quorum.Stall(n.m, 0) })
+	f.during(d, f.check.Fault(check.ReplicaLag, n.name), func() { f.quorum.Stall(n.m, 0) })
+}
+
+// depose forces two elections, so that a former leader may lead again.
+func (f *clusterRun) depose(_ *node, d time.Duration) {
+	for range 2 {
+		f.quorum.Depose()
+		f.faultEverywhere(check.Election)()
+		f.during(d)
+	}
 }
 
 // failDisk makes one kind of file operation fail. Afterwards it restarts the node if its WAL has
@@ -232,9 +254,66 @@ func (f *clusterRun) failDisk(n *node, d time.Duration) {
 	plan.Only = kind.only
 	n.faulted, n.failing, f.diskFailed = true, true, true
 	n.m.SetFaults(plan)
-	f.during(d, f.check.Disturb(n.name), n.m.ClearFaults)
+	f.during(d, f.check.Fault(check.DiskFault, n.name), n.m.ClearFaults)
 	if n.failing = false; n.needsRestart() {
 		n.m.CrashProcess()
+	}
+}
+
+// fillDisk lets another process take nearly all of the free space, down to below the floor, below
+// the headroom or to nothing.
+func (f *clusterRun) fillDisk(n *node, d time.Duration) {
+	volume := n.m.Disk()
+	n.faulted, n.failing, f.diskFailed = true, true, true
+	volume.SetCapacity(volume.Used() + pick[int64](f.w, minFree*3/4, minFree/4, 0))
+	f.during(d, f.check.Fault(check.DiskFull, n.name), func() { volume.SetCapacity(f.capacity()) })
+	if n.failing = false; n.needsRestart() {
+		n.m.CrashProcess()
+	}
+}
+
+// hangDisk blocks every file operation until the fault ends.
+func (f *clusterRun) hangDisk(n *node, d time.Duration) {
+	if n.hungSince != env.Forever {
+		return
+	}
+	n.hungSince, f.diskFailed = f.e.Now(), true
+	defer f.check.Fault(check.DiskHung, n.name)()
+	until, hung := f.e.Now().Add(d), f.plan.Latency
+	n.check.Paused(until.Add(time.Second)) // tasks that need the disk are as good as paused
+	for hung.Stalls = 1_000_000; f.e.Now() < until; f.e.Sleep(min(until.Sub(f.e.Now()), time.Second)) {
+		hung.Stall.Min, hung.Stall.Max = until.Sub(f.e.Now()), until.Sub(f.e.Now())
+		n.m.SetLatency(hung)
+	}
+	n.m.SetLatency(f.plan.Latency)
+	f.e.Sleep(time.Second)
+	n.hungSince = env.Forever
+}
+
+// failRenames fails or interrupts the next renames of topic and partition directories on every
+// node, and then causes some.
+func (f *clusterRun) failRenames(n *node, d time.Duration) {
+	isDir := func(path string) bool {
+		name := path[strings.LastIndexByte(path, '/')+1:]
+		return strings.Contains(path, "/topics/") && strings.Count(path, "/") <= 3 && !strings.HasPrefix(name, "incarnation")
+	}
+	end := f.faultEverywhere(check.DiskFault)
+	for _, n := range f.present() {
+		if f.w.Chance(1, 3) {
+			n.m.AimCrash(sim.CrashKind(f.w.Choose(2)), sim.OpRename, isDir)
+		} else {
+			n.faulted, n.failing, f.diskFailed = true, true, true
+			n.m.AimFault(sim.FailEIO, sim.OpRename, isDir)
+		}
+	}
+	if f.plan.Churn > 0 && f.w.Chance(1, 2) {
+		f.purge(n, pick(f.w, f.plan.Topics...).Name)
+	} else {
+		f.move(n, d)
+	}
+	f.during(d, end)
+	for _, n := range f.present() {
+		n.m.ClearFaults()
 	}
 }
 

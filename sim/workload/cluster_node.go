@@ -14,6 +14,7 @@ import (
 	"narad/internal/metastore"
 	"narad/internal/transport/rpc"
 	"narad/internal/transport/wire"
+	"narad/sim/check"
 )
 
 // membership is the part of a node that only a cluster needs.
@@ -22,14 +23,30 @@ type membership struct {
 	held   int          // number of faults that are keeping the machine down
 	// by topic, when the replica last assigned a partition to this node after the topic had no live
 	// owner
-	adopted map[string]env.Instant
-	gone    bool // it will never run again
+	adopted   map[string]env.Instant
+	hungSince env.Instant // Forever unless its disk is hung
+	gone      bool        // it will never run again
+}
+
+const (
+	minFree      = 1 << 20         // the free-space floor, on disks that report their size
+	stallTimeout = 5 * time.Second // of the daemon's disk watchdog
+)
+
+// capacity returns the size of a disk in bytes, or 0 if it is unlimited and reports none.
+func (f *clusterRun) capacity() int64 {
+	if f.has(spaceFloor) {
+		return 256 << 20
+	}
+	return 0
 }
 
 // registerNode registers a node's current volume with the cluster checker.
 func (f *clusterRun) registerNode(n *node) {
 	f.check.Add(n.check, f.quorum.Volume(n.m))
-	if f.plan.Cluster.Skew {
+	n.hungSince = env.Forever
+	n.m.Disk().SetCapacity(f.capacity())
+	if f.has(clockSkew) {
 		by := pick(f.w, 0, time.Hour, -time.Hour)
 		n.m.JumpWall(by)
 		if time.Duration(n.m.Wall()-f.nodes[0].m.Wall()).Abs() > 59*time.Minute {
@@ -58,7 +75,7 @@ func (f *clusterRun) join() *node {
 	n := f.nodes[len(f.nodes)-1]
 	n.topicsMade = true
 	f.registerNode(n)
-	f.check.Disturb(n.name)()
+	f.check.Fault(check.Membership, n.name)()
 	f.switchOn(n)
 	return n
 }
@@ -78,7 +95,7 @@ func (f *clusterRun) wipe(n *node) {
 	n.m.Wipe()
 	n.newChecker()
 	f.registerNode(n)
-	f.check.Disturb(n.name)()
+	f.check.Fault(check.Membership, n.name)()
 	f.check.Goal("a volume was wiped")
 }
 
@@ -112,21 +129,27 @@ func (n *node) open(e *env.Env) (*engine.Engine, error) {
 		Engine: n.options(e), Store: f.quorum.Open(n.m), Net: n.m.Net(),
 		Expected: f.plan.Machines, AckWindow: f.plan.Cluster.AckWindow,
 	}
+	o.Engine.MinFreeBytes = minFree
+	o.Engine.Stalled = func() bool { return n.hungSince < f.e.Now().Add(-stallTimeout) }
 	n.watchAdoptions(o.Store)
+	n.check.Follows(o.Store)
 	listen := n.check.ListenAbove()
 	o.Listener = func(v cluster.Event) { listen(v) }
-	children := f.fanout
-	children.Event = func(v fanout.Event) { listen(v) }
-	member, err := broker.Open("data", broker.Options{Options: o, Fanout: children, Move: move.Settings{Rate: f.plan.Cluster.MoveRate}})
+	settings := f.fanout
+	settings.Event = func(v fanout.Event) { listen(v) }
+	member, err := broker.Open("data", broker.Options{
+		Options: o, Fanout: settings, Move: move.Settings{Rate: f.plan.Cluster.MoveRate}, Remote: f.far.settings(e),
+	})
 	if err != nil {
 		o.Store.Close()
 		return nil, err
 	}
-	if f.plan.Cluster.Old && n == f.nodes[1] {
+	if f.has(olderPeer) && n == f.nodes[1] {
 		member.Calls().Handle(wire.OpAckBatch, rpc.Inline, func(*rpc.Request) (wire.Message, error) {
 			return nil, wire.Errorf(wire.Refused, "unsupported rpc operation")
 		})
 	}
+	n.check.Serves(member.Node)
 	n.member = member
 	return member.Engine, nil
 }

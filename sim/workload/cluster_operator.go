@@ -107,7 +107,7 @@ func (f *clusterRun) change(n *node, name string, op model.TopicOp, do func(*bro
 func (f *clusterRun) changeFailed(n *node, err error, asked env.Instant) {
 	expected := isUnavailable(err) || isUncertain(err) || refusedLeaderless(err) || f.isPeerIOError(err) ||
 		errors.Is(err, engine.ErrClosed) || errors.Is(err, metastore.ErrClosed)
-	if !expected || f.check.Calm(asked) {
+	if !expected || !f.check.Excuse("failed metadata change", f.check.Cause(asked)) {
 		f.fail("AVL-01", "%s: a topic change failed, and no fault explains it: %v", n.name, err)
 	}
 }

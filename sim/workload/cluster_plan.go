@@ -17,10 +17,9 @@ type clusterPlan struct {
 	Outage    time.Duration // maximum strike duration
 	Strikes   []string      // the kinds of strikes
 	Roam      int           // percentage of calls before which a client picks another node
-	Skew      bool          // the wall clocks differ by hours
+	Features  []feature
 	AckWindow int
 	MoveRate  int64 // bytes per second
-	Old       bool  // the second node does not support ack batches
 }
 
 func (c *clusterPlan) describe() string {
@@ -51,7 +50,7 @@ func clustered(w *sim.World, p *plan) {
 	p.Cluster = &clusterPlan{
 		Net: healthyNet, Lag: pick(w, 10*time.Millisecond, 10*time.Millisecond, 300*time.Millisecond),
 		Outage: pick(w, time.Second, 5*time.Second, 8*time.Second), Strikes: drawStrikes(w),
-		Roam: pick(w, 0, 30, 100, 100), Skew: w.Chance(1, 3), AckWindow: pick(w, 0, 1, 2), Old: w.Chance(1, 8),
+		Roam: pick(w, 0, 30, 100, 100), AckWindow: pick(w, 0, 1, 2),
 		MoveRate: pick[int64](w, 0, 0, 32<<10, 4<<10),
 	}
 	if w.Chance(1, 5) { // long enough for members to be marked dead
@@ -62,16 +61,13 @@ func clustered(w *sim.World, p *plan) {
 			p.Cluster.Strikes, p.Crashes = append(p.Cluster.Strikes, "move", "move", "move"), min(p.Crashes, 5)
 		}
 	}
-	if w.Chance(1, 3) {
-		p.Churn = p.Traffic / time.Duration(1+w.Choose(5))
-	}
-	p.IdleAfter, p.Files = pick(w, 0, 0, time.Second), pick(w, 0, 0, 2)
 	// about 30 to 200 produces
 	p.Think = p.Traffic * time.Duration(p.Producers) / time.Duration(15+w.Choose(85))
 	p.Clients.Batch = min(p.Clients.Batch, 20)
 	for i := range p.Topics {
-		p.Topics[i].Partitions = pick(w, 3, 3, 1, 2, 4, 6)
+		p.Topics[i].Partitions = pick(w, 3, 3, 1, 1, 2, 4, 6)
 	}
+	drawFeatures(w, p)
 	drawDelays(w, p)
 }
 

@@ -6,6 +6,7 @@ import (
 
 	"narad/engine"
 	"narad/inflight"
+	"narad/sim/check"
 	"narad/sim/model"
 )
 
@@ -127,7 +128,7 @@ func (f *clusterRun) ackBurst() {
 	if f.w.Chance(1, 2) {
 		defer f.cut([]*node{at}, []*node{owner})()
 	}
-	defer f.check.Disturb(at.name)() // a client that disconnects gets an error
+	defer f.check.Fault(check.Intercepted, at.name)() // a client that disconnects gets an error
 	ackAndLeave := func(_ queue, topic string, h inflight.Handle) error {
 		return at.member.AckFor(disconnectingClient{at, f.w.Duration(0, 20*time.Millisecond)}, topic, h, engine.OpAck)
 	}
@@ -166,7 +167,7 @@ func (f *clusterRun) provisionalProducer() {
 		f.create(f.other(away), spec)
 	}
 	for partition := range spec.Partitions {
-		f.send(away, int32(partition), 1)
+		f.send(away, int32(partition), pick(f.w, 1, 1, 3))
 	}
 	f.e.Sleep(pick(f.w, 0, 5*time.Second))
 	if f.w.Chance(1, 3) {

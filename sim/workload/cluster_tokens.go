@@ -8,6 +8,7 @@ import (
 	"narad/env"
 	"narad/internal/transport/rpc"
 	"narad/internal/transport/wire"
+	"narad/sim/check"
 )
 
 // parkAt parks a consumer on the first topic. It sets served when it gets a message, and acks it.
@@ -49,7 +50,7 @@ func (f *clusterRun) stopFaults() bool {
 // intercept runs h before an operation's handler until end is called. The handler only runs if
 // h returns nil, nil.
 func (f *clusterRun) intercept(at *node, op wire.Op, h rpc.Handler) (end func()) {
-	calls, calm := at.member.Calls(), f.check.Disturb(at.name)
+	calls, calm := at.member.Calls(), f.check.Fault(check.Intercepted, at.name)
 	class, handler := calls.Handler(op)
 	calls.Handle(op, class, func(r *rpc.Request) (wire.Message, error) {
 		if reply, err := h(r); reply != nil || err != nil {

@@ -162,7 +162,7 @@ func (c *consumer) accept(q *consumeCall) (got []held) {
 			}
 			c.checkWait(q)
 		}
-		c.checkError(q.err, q.asked)
+		c.checkError(q.req.Partition.Index(), q.err, q.asked)
 		return nil
 	}
 	if q.count > 0 {
@@ -188,7 +188,8 @@ func (c *consumer) accept(q *consumeCall) (got []held) {
 		}
 		got = append(got, held{id, d.Handle, d})
 	}
-	if n := c.node; c.partition == engine.AnyPartition && r.cluster == nil && n.engine != nil && !n.faulted && r.plan.ReadErrors == 0 && !r.plan.LookupErrors {
+	// A crowd's simultaneous consumes finish in bunches, so their order says nothing about rotation.
+	if n := c.node; c.partition == engine.AnyPartition && r.plan.Parked == 0 && r.cluster == nil && n.engine != nil && !n.faulted && r.plan.ReadErrors == 0 && !r.plan.LookupErrors {
 		if err := n.check.Served(c.spec.Name, q.deliveries[0].Partition); err != nil {
 			r.w.Fail(err)
 			return nil
@@ -213,7 +214,7 @@ func (c *consumer) checkWait(q *consumeCall) {
 }
 
 // checkError checks a consume's error.
-func (c *consumer) checkError(err error, asked env.Instant) {
+func (c *consumer) checkError(partition int32, err error, asked env.Instant) {
 	switch {
 	case errors.Is(err, engine.ErrEmpty), errors.Is(err, engine.ErrClosed), errors.Is(err, engine.ErrCancelled):
 	case errors.Is(err, engine.ErrTopicNotFound) && c.node.run.plan.changes():
@@ -221,7 +222,7 @@ func (c *consumer) checkError(err error, asked env.Instant) {
 	case errors.Is(err, engine.ErrLeaseGone), errors.Is(err, engine.ErrOffsetGone):
 		c.node.run.fail("INV-29", "%s: a consume from %s returned 410 although it carries no handle: %v", c.node.name, c.spec.Name, err)
 	case c.node.run.plan.ReadErrors > 0: // the disk causes such errors
-	case c.node.endedEarly(err), c.node.run.cluster.explains(c.node, err, asked):
+	case c.node.endedEarly(err), c.node.run.cluster.explains(c.node, c.spec.Name, partition, err, asked):
 	case (c.node.run.plan.FaultGap > 0 || c.node.run.plan.Stuck > 0 || c.node.run.plan.LookupErrors) && (ioError(err) || c.node.faulted && errors.Is(err, engine.ErrNotPlaced)):
 	default:
 		c.node.run.fail("INV-02", "%s: consume from %s failed on a healthy disk: %v", c.node.name, c.spec.Name, err)
@@ -271,7 +272,7 @@ func (c *consumer) replayOf(partition int32, offset int64) {
 		}
 	case errors.Is(err, engine.ErrOffsetGone) && (offset < n.check.Low(c.spec.Name, partition) || n.check.IsRotten(engine.Key{Topic: c.spec.Name, Partition: partition}, offset)):
 	default:
-		c.checkError(err, asked)
+		c.checkError(partition, err, asked)
 	}
 }
 

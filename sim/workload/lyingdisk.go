@@ -135,7 +135,7 @@ func (r *run) excuse(err error) error {
 	if slices.Contains(anyDiskInvariants, v.Invariant) {
 		return err
 	}
-	r.nodes[0].check.Goal("a disk fault went undetected")
+	r.nodes[0].check.Excuse("violation of "+v.Invariant, "lying disk")
 	r.over = true
 	return nil
 }

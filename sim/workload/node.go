@@ -219,6 +219,7 @@ func (n *node) call(name string, timeout time.Duration, fn func(*engine.Engine))
 		return unsent
 	}
 	n.run.requests++
+	n.run.checkRates()
 	seen := n.run.watch.call(n, name, number)
 	n.calls++
 	n.calledAt = e.Now()

@@ -89,7 +89,7 @@ func (n *node) produce(ids []int, messages []engine.Message) {
 			return
 		case errors.Is(err, engine.ErrClosed):
 			r.e.Sleep(r.pause(200 * time.Millisecond))
-		case isUnavailable(err) && r.cluster.explains(n, err, asked):
+		case isUnavailable(err) && r.cluster.explains(n, messages[0].Topic, engine.AnyPartition, err, asked):
 			for _, id := range ids {
 				r.messages.Unsent(id)
 			}
@@ -110,6 +110,9 @@ func (n *node) produce(ids []int, messages []engine.Message) {
 			r.e.Sleep(r.pause(200 * time.Millisecond))
 		// The engine rolled the messages back, but a power loss may undo the rollback.
 		case errors.Is(err, engine.ErrDiskFull) && (r.plan.FaultGap > 0 || r.cluster != nil && r.cluster.diskFailed):
+			attempt++
+			r.e.Sleep(r.pause(200 * time.Millisecond))
+		case errors.Is(err, engine.ErrDiskStalled) && r.cluster != nil && r.cluster.diskFailed:
 			attempt++
 			r.e.Sleep(r.pause(200 * time.Millisecond))
 		default:

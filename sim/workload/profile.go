@@ -34,6 +34,7 @@ var profileSpecs = []profileSpec{
 	{WideProfile, 0, wide},
 	{RetentionProfile, 1, shortRetention},
 	{ParkedProfile, 0, manyParked},
+	{SwarmProfile, 0, swarm},
 	{ReplicatedProfile, 0, replicated},
 	{ClusterProfile, 0, clustered},
 }
@@ -47,6 +48,7 @@ const wideSeeds = 25
 const (
 	faultSeeds = 12
 	lieSeeds   = 30
+	swarmSeeds = 10
 )
 
 // planFor generates a plan for a profile. Most runs of the node profile borrow the adjustments of
@@ -64,6 +66,10 @@ func planFor(w *sim.World, seed uint64, policy sim.Policy, profile Profile) plan
 		case seed%faultSeeds == 4:
 			p.Variant = string(DiskFaultProfile)
 			anyFault(w, &p)
+			return p
+		case seed%swarmSeeds == 5:
+			p.Variant = string(SwarmProfile)
+			swarm(w, &p)
 			return p
 		case seed%lieSeeds == 7:
 			p.Variant = string(LyingProfile)

@@ -62,7 +62,7 @@ type Options struct {
 	// if not 0, seeds the choices past the end of Choices, which are otherwise zero
 	Tail     uint64
 	Limits   *Limits   // nil: none
-	MaxSteps int64     // if not 0, fail with sim.ErrSteps after this many steps
+	MaxSteps int64     // fail with sim.ErrSteps after this many steps; 0: a generous default
 	Watch    *Watch    // nil: no observer
 	Log      io.Writer // receives a human-readable event log; may be nil
 	Record   bool      // keep the choices and client calls in the result
@@ -71,6 +71,7 @@ type Options struct {
 // Result is the outcome of a run, with its statistics.
 type Result struct {
 	Seed      uint64
+	Profile   Profile
 	Err       error    // the first violation, or nil
 	Plan      string   // human-readable description
 	Hash      uint64   // trace hash; equal for identical runs
@@ -86,6 +87,8 @@ type Result struct {
 	Operations  int // client requests that reached a node, including those of the drain
 	Goals       map[string]int
 	Causes      map[string]int // redeliveries by their cause
+	Excuses     map[check.Excuse]int
+	Budgets     map[string]float64 // the largest share of each budget that was used
 
 	Tried, Accepted, Acked, Delivered int
 	Leases, Commits, QuiescenceChecks int
@@ -108,6 +111,7 @@ type run struct {
 	cluster  *clusterRun   // nil in single-node mode
 	checkers []*check.Node // of all volumes that ever existed
 	verdict  check.Verdict
+	spending spending
 	stopping bool // the traffic has ended
 	draining bool // the faults have ended
 	drained  bool // no message is left
@@ -149,14 +153,14 @@ const historyBudget = 2 * time.Second
 // Log.
 func Run(o Options) Result {
 	policy := o.Limits.policy(policyOf(o.Seed, o.Profile))
-	so := sim.Options{Seed: o.Seed, Choices: o.Choices, Record: o.Record, Log: o.Log, Policy: policy, FileKind: FileKind, Trace: o.Watch.trace(), MaxSteps: o.MaxSteps}
+	so := sim.Options{Seed: o.Seed, Choices: o.Choices, Record: o.Record, Log: o.Log, Policy: policy, FileKind: FileKind, Trace: o.Watch.trace(), MaxSteps: cmp.Or(o.MaxSteps, maxSteps)}
 	if o.Tail != 0 {
 		so.Seed, so.Tail = o.Tail, true
 	}
 	var r *run
 	so.MayFail = func() bool { return r.mayFail() }
 	w := sim.New(so)
-	r = &run{w: w, e: w.Env(), record: o.Record, batch: 1, messages: &check.Messages{Now: func() int64 { return int64(w.Now()) }}, limits: o.Limits, watch: o.Watch}
+	r = &run{spending: spending{peak: map[string]float64{}}, w: w, e: w.Env(), record: o.Record, batch: 1, messages: &check.Messages{Now: func() int64 { return int64(w.Now()) }}, limits: o.Limits, watch: o.Watch}
 	if o.Profile == LongProfile {
 		r.plan = calmPlan(10 * time.Minute)
 	} else {
@@ -288,6 +292,7 @@ func (r *run) script() {
 		return
 	}
 	r.residue()
+	r.checkRetainedState()
 	r.restartQuietly()
 	for _, n := range r.nodes {
 		n.playScenario()
@@ -297,7 +302,8 @@ func (r *run) script() {
 
 func (r *run) result(o Options, err error) Result {
 	res := Result{
-		Seed: o.Seed, Err: err, Plan: r.plan.String(), Hash: r.w.Hash(), Choices: r.w.Choices(),
+		Seed: o.Seed, Profile: cmp.Or(o.Profile, NodeProfile), Excuses: map[check.Excuse]int{}, Budgets: r.spending.peak,
+		Err: err, Plan: r.plan.String(), Hash: r.w.Hash(), Choices: r.w.Choices(),
 		Simulated: r.w.Now().Sub(0), Stats: r.w.Stats(), Goals: map[string]int{}, Causes: map[string]int{},
 		GracefulStops: r.stops, EndedEarly: r.over,
 	}
@@ -311,6 +317,9 @@ func (r *run) result(o Options, err error) Result {
 		res.Corrupt += n.Corrupt
 		for g, c := range n.Goals { // order-free: sums
 			res.Goals[g] += c
+		}
+		for e, c := range n.Excuses { // order-free: sums
+			res.Excuses[e] += c
 		}
 		for e, c := range n.Causes { // order-free: sums
 			res.Causes[e.String()] += c

@@ -36,7 +36,7 @@ func blockedPartition(s *stage) {
 		case err == nil:
 			got++
 		case !ioError(err):
-			s.client().checkError(err, asked)
+			s.client().checkError(engine.AnyPartition, err, asked)
 		default:
 			last = err
 		}

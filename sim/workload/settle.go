@@ -140,7 +140,7 @@ func (c *consumer) settled(h held, op model.CopyOp, got callOutcome, err error, 
 		out = model.Gone
 	case errors.Is(err, engine.ErrLeaseGone):
 		out = model.Gone
-	case r.cluster.explains(n, err, env.Instant(call)):
+	case r.cluster.explains(n, c.spec.Name, h.handle.Partition, err, env.Instant(call)):
 		if out = model.Unknown; isUnavailable(err) {
 			return // a history that needs this operation is illegal (INV-27)
 		}

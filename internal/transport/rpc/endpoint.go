@@ -86,9 +86,12 @@ func (e *Endpoint) Handle(op wire.Op, class Class, h Handler) {
 }
 
 // Handler returns an operation's registered class and handler, so that a simulation can wrap them.
+// The handler is nil if there is none.
 func (e *Endpoint) Handler(op wire.Op) (Class, Handler) {
-	h := e.handlers[op].Load()
-	return h.class, h.run
+	if h := e.handlers[op].Load(); h != nil {
+		return h.class, h.run
+	}
+	return 0, nil
 }
 
 // Watch registers fn to be called on each [Change]. fn blocks the session, so it may start calls

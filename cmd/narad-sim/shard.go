@@ -1,0 +1,294 @@
+package main
+
+import (
+	"cmp"
+	"encoding/json"
+	"encoding/xml"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/dustin/go-humanize/english"
+	"github.com/spf13/pflag"
+
+	"narad/sim/check"
+	"narad/sim/workload"
+)
+
+// shard is the value of --shard. Index counts from 1; Of is 0 without the flag.
+type shard struct {
+	Index int `json:"index"`
+	Of    int `json:"of"`
+}
+
+func (s *shard) Type() string { return "k/n" }
+
+func (s *shard) String() string {
+	if s.Of == 0 {
+		return ""
+	}
+	return fmt.Sprintf("%d/%d", s.Index, s.Of)
+}
+
+func (s *shard) Set(text string) error {
+	k, n, _ := strings.Cut(text, "/")
+	s.Index, _ = strconv.Atoi(k)
+	s.Of, _ = strconv.Atoi(n)
+	if !s.valid() {
+		return errors.New("want k/n with 1 ≤ k ≤ n, such as 3/16")
+	}
+	return nil
+}
+
+func (s *shard) valid() bool { return 1 <= s.Index && s.Index <= s.Of }
+
+// part returns the shard's range of seeds. The ranges differ in size by at most one.
+func (s *shard) part(c campaignID) (first uint64, seeds int) {
+	size, extra, i := c.Seeds/s.Of, c.Seeds%s.Of, s.Index-1
+	if seeds = size; i < extra {
+		seeds++
+	}
+	return c.First + uint64(i*size+min(i, extra)), seeds
+}
+
+// campaignID is what all the shards of a campaign have in common.
+type campaignID struct {
+	Build   string           `json:"build"` // hash of the binary, on which a seed's run depends
+	Profile workload.Profile `json:"profile"`
+	First   uint64           `json:"first"`
+	Seeds   int              `json:"seeds"`
+	Twice   bool             `json:"twice"`
+	Goals   bool             `json:"require_goals"`
+}
+
+// shardFile is the JSON result of one shard, or of a merged campaign.
+type shardFile struct {
+	Campaign campaignID     `json:"campaign"`
+	Shard    shard          `json:"shard,omitzero"`
+	Ran      int            `json:"seeds_run"`
+	Seconds  float64        `json:"real_seconds"`
+	Failures []shardFailure `json:"failures"`
+	Goals    map[string]int `json:"goals"`
+	// Problems lists the failures of a merged campaign that belong to no seed.
+	Problems []string `json:"problems,omitempty"`
+}
+
+type shardFailure struct {
+	Seed   uint64 `json:"seed"`
+	Group  string `json:"group"` // equal for failures that probably have one cause
+	Error  string `json:"error"`
+	Replay string `json:"replay"`
+}
+
+// beginShard narrows the campaign to its shard, and removes that shard's previous results so that
+// they cannot stand in for a run that dies.
+func (f *flags) beginShard() (*shardFile, error) {
+	build, err := binaryHash()
+	c := &f.campaign
+	s := &shardFile{Shard: f.shard, Failures: []shardFailure{}, Campaign: campaignID{
+		build, c.Profile, c.First, c.Seeds, c.Twice, goalsRequired(f.goals, *c),
+	}}
+	c.First, c.Seeds = f.shard.part(s.Campaign)
+	return s, errors.Join(err, os.MkdirAll(f.out, 0o755), os.RemoveAll(s.path(f.out)+".json"), os.RemoveAll(s.path(f.out)+".xml"))
+}
+
+func (s *shardFile) path(dir string) string {
+	return filepath.Join(dir, fmt.Sprintf("shard-%d-of-%d", s.Shard.Index, s.Shard.Of))
+}
+
+// record adds a run's result. Like write, it does nothing on a nil file.
+func (s *shardFile) record(r workload.Result) {
+	f := shardFailure{Seed: r.Seed, Replay: reproduce(r.Seed, r.Profile)}
+	switch {
+	case s == nil:
+		return
+	case r.Err != nil:
+		f.Group, f.Error = workload.Fingerprint(r.Err), r.Err.Error()
+		f.Replay += " -explain"
+	case r.Diverged:
+		f.Group, f.Error = "nondeterminism", "two runs of the seed had different trace hashes"
+		f.Replay = reproduceIn(fmt.Sprintf("-seeds 1 -first %d -twice", r.Seed), r.Profile)
+	case r.UnknownHistories > 0:
+		f.Group, f.Error = "history check timed out", "a linearizability check timed out"
+	default:
+		return
+	}
+	s.Failures = append(s.Failures, f)
+}
+
+func (s *shardFile) write(dir string, sum workload.Summary) error {
+	if s == nil {
+		return nil
+	}
+	s.Ran, s.Seconds, s.Goals = sum.Seeds, sum.Real.Seconds(), sum.Total.Goals
+	s.Problems = s.incomplete()
+	return errors.Join(s.writeJUnit(s.path(dir)+".xml"), s.writeJSON(s.path(dir)+".json"))
+}
+
+func (s *shardFile) incomplete() []string {
+	if _, seeds := s.Shard.part(s.Campaign); s.Ran != seeds {
+		return []string{fmt.Sprintf("shard %v ran %d of %d seeds", &s.Shard, s.Ran, seeds)}
+	}
+	return nil
+}
+
+func (s *shardFile) writeJSON(path string) error {
+	text, err := json.MarshalIndent(s, "", "  ")
+	return errors.Join(err, os.WriteFile(path, append(text, '\n'), 0o644))
+}
+
+// writeJUnit writes one test case for each failure and one for all the seeds that passed, because
+// CI systems cope badly with a million cases.
+func (s *shardFile) writeJUnit(path string) error {
+	type failure struct {
+		Message string `xml:"message,attr"`
+		Text    string `xml:",chardata"`
+	}
+	type testCase struct {
+		Class   string   `xml:"classname,attr"`
+		Name    string   `xml:"name,attr"`
+		Failure *failure `xml:"failure"`
+	}
+	class := "narad-sim." + string(s.Campaign.Profile)
+	cases := []testCase{{Class: class, Name: english.Plural(s.Ran-len(s.Failures), "passing seed", "")}}
+	for _, f := range s.Failures {
+		cases = append(cases, testCase{class, fmt.Sprint("seed ", f.Seed), &failure{f.Group, f.Error + "\n\n" + f.Replay}})
+	}
+	for _, p := range s.Problems {
+		cases = append(cases, testCase{class, p, &failure{Message: p}})
+	}
+	text, err := xml.MarshalIndent(struct {
+		XMLName  xml.Name   `xml:"testsuite"`
+		Name     string     `xml:"name,attr"`
+		Tests    int        `xml:"tests,attr"`
+		Failures int        `xml:"failures,attr"`
+		Time     float64    `xml:"time,attr"`
+		Cases    []testCase `xml:"testcase"`
+	}{Name: strings.TrimSpace(class + " " + s.Shard.String()), Tests: len(cases), Failures: len(cases) - 1, Time: s.Seconds, Cases: cases}, "", "  ")
+	return errors.Join(err, os.WriteFile(path, fmt.Appendf(nil, "%s%s\n", xml.Header, text), 0o644))
+}
+
+// mergeFlags are the options of narad-sim merge.
+type mergeFlags struct {
+	json, junit string
+	paths       []string
+}
+
+func (f *mergeFlags) register(set *pflag.FlagSet) {
+	set.StringVar(&f.json, "json", "", "write the merged report to `file` as JSON")
+	set.StringVar(&f.junit, "junit", "", "write the merged report to `file` as JUnit XML")
+}
+
+func (f *mergeFlags) validate(set *pflag.FlagSet) error {
+	f.paths = set.Args()
+	return nil
+}
+
+func (f *mergeFlags) run() int {
+	shards, err := readShards(f.paths)
+	if err != nil {
+		return usageError("narad-sim merge", err)
+	}
+	all := mergeShards(shards)
+	if f.json != "" {
+		err = all.writeJSON(f.json)
+	}
+	if f.junit != "" {
+		err = errors.Join(err, all.writeJUnit(f.junit))
+	}
+	if err != nil {
+		return usageError("narad-sim merge", err)
+	}
+	return all.report(os.Stdout)
+}
+
+// readShards reads the shards of one campaign, by index. It returns at least one.
+func readShards(paths []string) (map[int]*shardFile, error) {
+	shards, source := map[int]*shardFile{}, map[int]string{}
+	var first *shardFile
+	for _, root := range paths {
+		err := filepath.WalkDir(root, func(path string, entry fs.DirEntry, err error) error {
+			if err != nil || entry.IsDir() {
+				return err
+			}
+			if named, _ := filepath.Match("shard-*-of-*.json", entry.Name()); !named && path != root {
+				return nil
+			}
+			text, err := os.ReadFile(path)
+			if err != nil {
+				return err
+			}
+			s := new(shardFile)
+			err = json.Unmarshal(text, s)
+			switch first = cmp.Or(first, s); {
+			case err != nil || !s.Shard.valid() || s.Shard.Of > s.Campaign.Seeds:
+				return fmt.Errorf("%s is not the result of narad-sim --shard", path)
+			case s.Campaign != first.Campaign || s.Shard.Of != first.Shard.Of:
+				return fmt.Errorf("%s and %s come from different campaigns or binaries", source[first.Shard.Index], path)
+			case shards[s.Shard.Index] != nil:
+				return fmt.Errorf("%s and %s are both shard %v", source[s.Shard.Index], path, &s.Shard)
+			}
+			shards[s.Shard.Index], source[s.Shard.Index] = s, path
+			return nil
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
+	if first == nil {
+		return nil, fmt.Errorf("found no shard-K-of-N.json in %s", strings.Join(paths, ", "))
+	}
+	return shards, nil
+}
+
+func mergeShards(shards map[int]*shardFile) *shardFile {
+	first := shards[slices.Min(slices.Collect(maps.Keys(shards)))]
+	all := &shardFile{Campaign: first.Campaign, Failures: []shardFailure{}, Goals: map[string]int{}}
+	for i := 1; i <= first.Shard.Of; i++ {
+		s := shards[i]
+		if s == nil {
+			all.Problems = append(all.Problems, fmt.Sprintf("shard %d/%d is missing", i, first.Shard.Of))
+			continue
+		}
+		all.Ran, all.Seconds = all.Ran+s.Ran, max(all.Seconds, s.Seconds)
+		all.Failures, all.Problems = append(all.Failures, s.Failures...), append(all.Problems, s.incomplete()...)
+		for goal, count := range s.Goals { // order-free: sums
+			all.Goals[goal] += count
+		}
+	}
+	missed := ids(check.Unreached(all.Goals, scopeOf(workload.Campaign{Profile: all.Campaign.Profile})))
+	if all.Campaign.Goals && len(all.Problems) == 0 && len(missed) > 0 {
+		all.Problems = append(all.Problems, "goals never reached: "+strings.Join(missed, ", "))
+	}
+	slices.SortFunc(all.Failures, func(a, b shardFailure) int { return cmp.Compare(a.Seed, b.Seed) })
+	return all
+}
+
+// report prints the failures by group, the most frequent first, and returns the exit status.
+func (s *shardFile) report(to io.Writer) int {
+	byGroup := map[string][]shardFailure{}
+	for _, f := range s.Failures {
+		byGroup[f.Group] = append(byGroup[f.Group], f)
+	}
+	v := verdict{
+		what: fmt.Sprintf("%d of %d seeds", s.Ran, s.Campaign.Seeds), took: time.Duration(s.Seconds * float64(time.Second)),
+		failures: s.Problems,
+	}
+	for _, group := range slices.SortedFunc(maps.Values(byGroup), func(a, b []shardFailure) int {
+		return cmp.Or(len(b)-len(a), cmp.Compare(a[0].Seed, b[0].Seed))
+	}) {
+		f, seeds := group[0], english.Plural(len(group), "seed", "")
+		text, _, _ := strings.Cut(f.Error, "\n")
+		fmt.Fprintf(to, "%s, first %d: %s\n  replay: %s\n", seeds, f.Seed, text, f.Replay)
+		v.fail(f.Replay, kindOf(errors.New(f.Error))+" in "+seeds)
+	}
+	return v.write(to)
+}

@@ -1,0 +1,203 @@
+package check
+
+import (
+	"errors"
+	"slices"
+
+	"narad/env"
+	"narad/internal/dispatch"
+	"narad/internal/record"
+	"narad/sim/model"
+)
+
+// The checker keeps its own view of which partitions a dispatcher may treat as unavailable, from
+// the calls that the dispatcher makes, in true time. A reroute needs a dead owner or 3 s of
+// failures on that partition (WAL-21). A second copy also needs the first one's response to have
+// been lost (WAL-20). Each failed call needs a fault.
+
+// Causes of reroutes and duplicates.
+const (
+	ownerDead Cause = "owner marked dead"
+	failing   Cause = "3 s of failed commits"
+	lateWrite Cause = "an abandoned commit arrived late"
+)
+
+// outages is one run's view of its destinations.
+type outages struct {
+	health map[incKey]*health
+	open   []*call
+	// the partitions whose failures have lasted long enough for a reroute
+	everUnavailable map[incKey]bool
+	sends           map[int64]*send // the batch that each task is sending
+}
+
+// health summarizes the calls to one partition since its last successful commit.
+type health struct {
+	since   env.Instant // when the first failed call began
+	failing bool        // no probe has succeeded since the last failure
+}
+
+// call is a commit, probe or lookup in progress.
+type call struct {
+	dispatch.CallBegan
+	task  int64
+	began env.Instant
+	path  []*Node
+}
+
+// send is one attempt to place a batch.
+type send struct {
+	// copies holds the batch's existing copies in the same topic, and why their partition was
+	// unavailable at some point during the attempt, if it was.
+	copies []existingCopy
+}
+
+type existingCopy struct {
+	*Copy
+	cause Cause
+}
+
+func newOutages() outages {
+	return outages{health: map[incKey]*health{}, everUnavailable: map[incKey]bool{}, sends: map[int64]*send{}}
+}
+
+func (n *Node) seeCalls(v any) {
+	switch v := v.(type) {
+	case dispatch.Routed:
+		n.routed(v)
+	case dispatch.CallBegan:
+		n.callBegan(v)
+	case dispatch.CallEnded:
+		n.callEnded(v)
+	}
+}
+
+// unavailable returns why the dispatcher may avoid a partition now, or "".
+func (n *Node) unavailable(at incKey) Cause {
+	if n.seesDeadOwner(at) {
+		return ownerDead
+	}
+	now, h := n.World.Now(), n.outages.health[at]
+	if n.hasOverdueCall(at) || h != nil && h.failing && lasted(now.Sub(h.since), rerouteAfter) {
+		return failing
+	}
+	return ""
+}
+
+func (n *Node) hasOverdueCall(at incKey) bool {
+	return slices.ContainsFunc(n.outages.open, func(c *call) bool {
+		return homeAt(c.At) == at && lasted(n.World.Now().Sub(c.began), rerouteAfter)
+	})
+}
+
+// seesDeadOwner reports whether the node's replica shows the partition's owner as dead.
+func (n *Node) seesDeadOwner(at incKey) bool {
+	if n.cluster == nil {
+		return false
+	}
+	state := n.replica.State()
+	all := state.Assignments(at.Topic)
+	if t, _ := state.Topic(at.Topic); t.ID != at.incarnation || int(at.Partition) >= len(all) {
+		return false
+	}
+	owner, _ := state.Member(all[at.Partition].Owner)
+	return !owner.Alive() && owner.ID != n.name
+}
+
+func (n *Node) routed(v dispatch.Routed) {
+	home, to := homeAt(v.Home), homeAt(v.To)
+	s := &send{}
+	n.outages.sends[n.World.Current().ID()] = s
+	switch {
+	case len(v.Origins) == 0:
+	case to == home:
+	case !n.Excuse("reroute", n.unavailable(home)):
+		n.fail(model.Violate("WAL-21", "records for %v went to a sibling, but its owner is not marked dead and commits have not been failing for %v", v.Home, rerouteAfter))
+	case n.seesDeadOwner(to):
+		n.fail(model.Violate("WAL-22", "records for %v went to %v, whose owner is marked dead", v.Home, v.To))
+	}
+	if n.cluster == nil {
+		return
+	}
+	for _, origin := range v.Origins {
+		for _, k := range n.cluster.origins[origin] {
+			if k.Incarnation == to.incarnation && k.home() != to {
+				s.copies = append(s.copies, existingCopy{k, n.unavailable(k.home())})
+			}
+		}
+	}
+}
+
+// noteUnavailable updates the causes of the current task's existing copies.
+func (n *Node) noteUnavailable() *send {
+	s := n.outages.sends[n.World.Current().ID()]
+	for i := 0; s != nil && i < len(s.copies); i++ {
+		if k := &s.copies[i]; k.cause == "" {
+			k.cause = n.unavailable(k.home())
+		}
+	}
+	return s
+}
+
+func (n *Node) callBegan(v dispatch.CallBegan) {
+	c := &call{CallBegan: v, task: n.World.Current().ID(), began: n.World.Now()}
+	n.outages.open = append(n.outages.open, c)
+	if n.cluster == nil {
+		return
+	}
+	c.path = n.cluster.Path(n, v.At.Topic, v.At.Partition)
+	s := n.noteUnavailable()
+	if v.Find || s == nil {
+		return
+	}
+	gone := n.isGone(topicKey{v.At.Topic, v.At.Incarnation})
+	for _, k := range s.copies {
+		if k.cause == "" && !gone && n.cluster.Exists(k.Copy) && slices.Contains(v.Origins, k.Origin) {
+			n.fail(model.Violate("INV-15", "record %d is sent to %v although it is stored as %v, which is available", k.Origin.Seq, v.At, k.Copy))
+		}
+	}
+	for _, origin := range v.Origins {
+		n.cluster.attempts[attempt{origin, homeAt(v.At)}] = s.causeFor(origin)
+	}
+}
+
+// causeFor returns what excuses a second copy of a record that this attempt stores.
+func (s *send) causeFor(origin record.Origin) Cause {
+	for _, k := range s.copies {
+		if k.Origin == origin && k.cause != "" {
+			return "lost response, " + k.cause
+		}
+	}
+	return lateWrite
+}
+
+func (n *Node) callEnded(v dispatch.CallEnded) {
+	o, task := &n.outages, n.World.Current().ID()
+	i := slices.IndexFunc(o.open, func(c *call) bool { return c.task == task })
+	c := o.open[i]
+	o.open = slices.Delete(o.open, i, i+1)
+	at := homeAt(c.At)
+	h, probe := o.health[at], len(c.Origins) == 0
+	slow := lasted(n.World.Now().Sub(c.began), rerouteAfter)
+	switch postponed := errors.Is(v.Err, dispatch.ErrLater); {
+	case v.Err == nil && !probe && !c.Find:
+		delete(o.health, at)
+	case slow, v.Err != nil && (!postponed || probe && h != nil):
+		if h == nil {
+			h = &health{since: c.began}
+			o.health[at] = h
+		}
+		h.since, h.failing = min(h.since, c.began), true
+		o.everUnavailable[at] = o.everUnavailable[at] || n.unavailable(at) != ""
+	case v.Err == nil && probe && h != nil && !n.hasOverdueCall(at):
+		h.failing = false
+	}
+	if n.cluster == nil {
+		return
+	}
+	n.noteUnavailable()
+	if v.Err != nil && !n.isGone(topicKey{at.Topic, at.incarnation}) &&
+		!n.Excuse("failed commit", n.cluster.CauseOrLag(c.began, c.path...)) {
+		n.fail(model.Violate("INV-31", "a commit to %v failed without a fault on this node, its owner or their link: %v", c.At, v.Err))
+	}
+}

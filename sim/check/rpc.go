@@ -1,0 +1,82 @@
+package check
+
+import (
+	"narad/cluster"
+	"narad/engine"
+	"narad/internal/transport/rpc"
+	"narad/internal/transport/wire"
+	"narad/sim/model"
+)
+
+// Serves wraps the RPC handlers of the node's new process, so that the checks see what peers really
+// asked for and were told.
+func (n *Node) Serves(member *cluster.Node) {
+	n.node, n.registering, n.consuming = member, map[int64]string{}, map[int64]string{}
+	calls := member.Calls()
+	for op := range wire.Op(255) {
+		class, handler := calls.Handler(op)
+		if handler == nil {
+			continue
+		}
+		switch op {
+		case wire.OpHeartbeat:
+			handler = n.checkHeartbeats(handler)
+		case wire.OpRegister:
+			handler = n.notePeer(n.registering, handler)
+		case wire.OpConsume:
+			handler = n.notePeer(n.consuming, handler)
+		case wire.OpCommit:
+			handler = n.checkCommits(handler)
+		}
+		calls.Handle(op, class, func(r *rpc.Request) (wire.Message, error) {
+			n.cluster.RPCs++
+			return handler(r)
+		})
+	}
+}
+
+// checkHeartbeats records the true arrival time of each acknowledged heartbeat.
+func (n *Node) checkHeartbeats(serve rpc.Handler) rpc.Handler {
+	return func(r *rpc.Request) (wire.Message, error) {
+		arrived := n.World.Now()
+		reply, err := serve(r)
+		if beat := new(wire.Heartbeat); err == nil && r.Decode(beat) == nil {
+			from := n.cluster.withVolume(beat.Volume)
+			from.heardAt = max(from.heardAt, arrived)
+		}
+		return reply, err
+	}
+}
+
+// notePeer records in peers whose request a task is serving.
+func (n *Node) notePeer(peers map[int64]string, serve rpc.Handler) rpc.Handler {
+	return func(r *rpc.Request) (wire.Message, error) {
+		task := n.World.Current().ID()
+		peers[task] = r.Peer
+		defer delete(peers, task)
+		return serve(r)
+	}
+}
+
+// checkCommits checks that an owner does not deny having a partition. The sender would count that
+// as a failure and give up the messages' order (WAL-21).
+func (n *Node) checkCommits(serve rpc.Handler) rpc.Handler {
+	return func(r *rpc.Request) (wire.Message, error) {
+		var m wire.Commit
+		owned := r.Decode(&m) == nil && n.hosts(&m)
+		reply, err := serve(r)
+		if wire.StatusOf(err) == wire.Elsewhere && owned && n.hosts(&m) {
+			n.fail(model.Violate("WAL-21", "the owner of %s/%d told %s that the partition is elsewhere: %v", m.Topic, m.Partition, r.Peer, err))
+		}
+		return reply, err
+	}
+}
+
+// hosts reports whether the commit's partition is in service on this node, and the node is at least
+// as current as the sender.
+func (n *Node) hosts(m *wire.Commit) bool {
+	at := incKey{engine.Key{Topic: m.Topic, Partition: m.Partition}, m.Incarnation}
+	p, h := n.cycle.all[at], n.cluster.homes[at]
+	return p != nil && h != nil && h.Epoch == m.Epoch && n.node.AppliedVersion() >= m.Version &&
+		!n.closing && !p.left && !p.refused && p.hereIn == n.run && !n.isGone(topicKey{m.Topic, m.Incarnation})
+}

@@ -1,0 +1,81 @@
+package workload
+
+import (
+	"time"
+
+	"narad/env"
+)
+
+// Budgets turn livelocks, RPC storms and leaks into failures, although they break no invariant.
+// Each is several times what healthy runs need; narad-sim --tables shows the closest call.
+
+// maxSteps ends a livelock in which no simulated time passes.
+const maxSteps = 100_000_000
+
+// budget is a token bucket. It fills with time and with the work that clients ask for.
+type budget struct {
+	name string
+	// allowances per node and second, and per client request or message
+	perSecond, perUnit float64
+	burst              float64
+	used               func(*run) int64
+}
+
+var rateBudgets = []budget{
+	{"scheduler steps", 1000, 400, 50_000, func(r *run) int64 { return r.w.Steps() }},
+	{"RPCs", 50, 20, 2000, func(r *run) int64 {
+		if r.cluster == nil {
+			return 0
+		}
+		return r.cluster.check.RPCs
+	}},
+}
+
+// spending is a run's position against the budgets.
+type spending struct {
+	peak       map[string]float64 // the largest share of each budget so far
+	at         env.Instant        // of the last check
+	units      int
+	used, debt [2]float64 // by index in rateBudgets
+}
+
+// checkRates charges what was used since the last check, at most once a second. It has no task of
+// its own, which would keep a deadlocked run alive.
+func (r *run) checkRates() {
+	s := &r.spending
+	elapsed, units := r.e.Now().Sub(s.at), r.requests+r.messages.Len()
+	if elapsed < time.Second {
+		return
+	}
+	for i, b := range rateBudgets {
+		used := float64(b.used(r))
+		allowed := b.perSecond*elapsed.Seconds()*float64(len(r.nodes)) + b.perUnit*float64(units-s.units)
+		s.debt[i] += used - s.used[i]
+		r.spend(b.name, s.debt[i], allowed+b.burst)
+		s.debt[i], s.used[i] = max(s.debt[i]-allowed, 0), used
+	}
+	s.at, s.units = r.e.Now(), units
+}
+
+// checkRetainedState checks that what a drained node keeps depends on its partitions and peers,
+// and not on the traffic that it has seen.
+func (r *run) checkRetainedState() {
+	for _, n := range r.nodes {
+		if n.engine == nil {
+			continue
+		}
+		partitions := 0
+		for _, t := range n.engine.Topics("", 0) {
+			partitions += int(t.Partitions)
+		}
+		r.spend("tasks after the drain", float64(n.proc.Tasks()), float64(30+20*len(r.nodes)+3*partitions))
+		r.spend("open files after the drain", float64(n.m.Disk().Held("")), float64(30+10*partitions))
+	}
+}
+
+func (r *run) spend(name string, used, limit float64) {
+	r.spending.peak[name] = max(r.spending.peak[name], used/limit)
+	if used > limit {
+		r.fail("budget", "%.0f %s, but the budget is %.0f", used, name, limit)
+	}
+}

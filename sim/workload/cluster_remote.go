@@ -1,0 +1,181 @@
+package workload
+
+import (
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/klauspost/compress/zstd"
+
+	"narad/cluster/remote"
+	"narad/engine"
+	"narad/env"
+	"narad/internal/metastore"
+	"narad/sim/check"
+)
+
+// remoteCluster models the HTTP API of another cluster, to which a remote child copies the first
+// topic from its earliest offset. It must receive every record that the parent still has, and a
+// record twice only for a cause (INV-33).
+type remoteCluster struct {
+	*clusterRun
+	parent   string
+	batchMax int // 100 for an older release, which also lacks compression
+	failures int // percentage of requests that fail while the traffic lasts
+
+	owed     []*check.Copy
+	received map[int]*arrival // by message
+}
+
+// arrival records when the remote cluster stored a message.
+type arrival struct {
+	count int
+	first env.Instant
+	lost  bool // a response to it was lost
+}
+
+const remoteName, remotePassword = "far", "a password of enough length"
+
+func withRemoteChild(f *clusterRun) part {
+	if !f.has(remoteChild) {
+		return part{}
+	}
+	c := &remoteCluster{
+		clusterRun: f, parent: f.plan.Topics[0].Name, received: map[int]*arrival{},
+		batchMax: pick(f.w, 100, 1000), failures: pick(f.w, 0, 5, 30),
+	}
+	f.far = c
+	stored := func(k *check.Copy) {
+		if k.Key.Topic == c.parent {
+			c.owed = append(c.owed, k)
+		}
+	}
+	return part{Observer: check.Observer{Stored: stored}, traffic: c.keepAttached, pending: c.pending}
+}
+
+// settings returns the settings for a node's process. c may be nil.
+func (c *remoteCluster) settings(e *env.Env) remote.Settings {
+	if c == nil {
+		return remote.Settings{}
+	}
+	return remote.Settings{Secret: "a cluster secret of enough length", HopEncrypted: true, Connector: remoteConn{c, e}}
+}
+
+func (c *remoteCluster) attached() bool { return c.quorum.State().Parent(remoteName) != "" }
+
+// keepAttached creates the link, and recreates it if the parent is deleted. Any attempt may fail.
+func (c *remoteCluster) keepAttached() {
+	for c.during(c.pause(c.plan.Traffic / 2)); !c.stopping; c.during(2 * time.Second) {
+		if c.attached() {
+			continue
+		}
+		n, lanes := c.anyNode(), pick(c.w, 1, 1, 3)
+		n.call("attach", changeTimeout, func(*engine.Engine) {
+			_ = n.member.Remotes.Create(remoteName, remote.Edit{URL: new("https://far"), Username: new("u"), Password: new(remotePassword)}, "")
+			if parent, err := n.member.Topic(c.parent); err == nil {
+				link := metastore.RemoteLink{Name: remoteName, Topic: "copy", Lanes: lanes, From: remote.FromEarliest}
+				_, _ = n.member.Remotes.Attach(parent, remote.Spec{Child: remoteName, RemoteLink: link})
+			}
+		})
+	}
+}
+
+func (c *remoteCluster) pending() string {
+	if !c.attached() {
+		return ""
+	}
+	parent, _ := c.quorum.State().Topic(c.parent)
+	c.owed = slices.DeleteFunc(c.owed, func(k *check.Copy) bool {
+		return c.received[k.Message] != nil || k.Incarnation != parent.ID || !c.check.Exists(k)
+	})
+	if len(c.owed) > 0 {
+		return fmt.Sprintf("the remote child is missing %v (INV-33)", c.owed[0])
+	}
+	return ""
+}
+
+// decoder starts no goroutines, and DecodeAll is safe for concurrent use.
+var decoder, _ = zstd.NewReader(nil, zstd.WithDecoderConcurrency(1))
+
+func (c *remoteCluster) serve(q remote.Request, responseLost bool) remote.Response {
+	reject := func(status int, text string) remote.Response {
+		return remote.Response{Status: status, Body: fmt.Appendf(nil, `{"error":%q}`, text)}
+	}
+	switch {
+	case q.Password != remotePassword:
+		return reject(401, "unauthorized")
+	case strings.HasPrefix(q.Path, "/v1/users"):
+		return reject(403, "forbidden")
+	case q.Body == nil:
+		return remote.Response{Status: 200, Body: []byte(`{"id":"one"}`)}
+	case q.Zstd && c.batchMax == 100:
+		return reject(415, "unsupported encoding")
+	case q.Zstd:
+		q.Body, _ = decoder.DecodeAll(q.Body, nil)
+	}
+	var batch struct {
+		Messages []struct{ Key, Payload []byte } // simulated payloads travel as base64
+	}
+	if err := json.Unmarshal(q.Body, &batch); err != nil || len(batch.Messages) > c.batchMax {
+		c.fail("INV-33", "the remote cluster got an invalid batch of %d messages: %v", len(batch.Messages), err)
+	}
+	if len(batch.Messages) == 0 {
+		return reject(400, "the batch is empty")
+	}
+	for _, m := range batch.Messages {
+		c.store(m.Key, m.Payload, responseLost)
+	}
+	return remote.Response{Status: 202, Body: fmt.Appendf(nil, `{"accepted":%d}`, len(batch.Messages))}
+}
+
+func (c *remoteCluster) store(key, payload []byte, responseLost bool) {
+	id, copies, err := c.messages.Produced(c.parent, key, payload)
+	if err != nil {
+		c.w.Fail(err)
+		return
+	}
+	a := c.received[id]
+	if a == nil {
+		a = &arrival{first: c.e.Now()}
+		c.received[id] = a
+		c.check.Goal("INV-33 remote")
+	}
+	if a.count++; a.count > copies {
+		cause := c.check.Cause(a.first)
+		if a.lost {
+			cause = "lost response"
+		}
+		if !c.check.Excuse("duplicate in remote child", cause) {
+			c.fail("INV-33", "the remote cluster got message %d %d times, although there was no fault", id, a.count)
+		}
+	}
+	a.lost = a.lost || responseLost
+}
+
+// remoteConn connects one process to the remote cluster.
+type remoteConn struct {
+	far *remoteCluster
+	env *env.Env
+}
+
+func (c remoteConn) Connect(*metastore.Remote) (remote.Conn, error) { return c, nil }
+func (c remoteConn) Restricted() bool                               { return true }
+func (c remoteConn) Close()                                         {}
+
+func (c remoteConn) Prepare(q remote.Request) (do func() (remote.Response, error), cancel func()) {
+	w, cancelled := c.far.w, c.env.NewEvent()
+	return func() (remote.Response, error) {
+		c.env.Sleep(w.Duration(time.Millisecond, 40*time.Millisecond))
+		switch {
+		case c.far.stopping || !percent(w, c.far.failures):
+			return c.far.serve(q, false), nil
+		case w.Chance(1, 2):
+			return remote.Response{Status: pick(w, 503, 429, 502)}, nil
+		}
+		c.far.serve(q, true)
+		cancelled.WaitUntil(c.env.Now().Add(w.Duration(0, 5*time.Second)))
+		return remote.Response{}, &remote.Failure{Class: remote.Unavailable, TimedOut: true}
+	}, cancelled.Set
+}

@@ -1,0 +1,137 @@
+package workload
+
+import (
+	"slices"
+	"time"
+
+	"narad/engine"
+	"narad/internal/record"
+	"narad/sim"
+)
+
+// Swarm testing gives each seed a random subset of features and faults. A run with everything
+// enabled would dilute each of them, and a scripted run only finds what its author expected.
+
+// Prefixes of the keys in Result.Goals that name a run's features and the faults that struck it.
+const (
+	FeatureGoal = "feature: "
+	FaultGoal   = "fault: "
+)
+
+// feature names something that only some cluster runs use.
+type feature string
+
+const (
+	children    feature = "children"
+	remoteChild feature = "remote child"
+	retention   feature = "retention"
+	clockSkew   feature = "clock skew" // the wall clocks differ by hours
+	olderPeer   feature = "older peer" // the second node does not support ack batches
+	spaceFloor  feature = "free-space floor"
+	bursts      feature = "bursts"
+)
+
+// clusterFeatures lists the features, each enabled in one of every oneIn runs.
+var clusterFeatures = []struct {
+	name   feature
+	oneIn  int
+	adjust func(*sim.World, *plan) // may be nil
+}{
+	{children, 3, nil},
+	{remoteChild, 4, nil},
+	{clockSkew, 3, nil},
+	{olderPeer, 8, nil},
+	{spaceFloor, 6, nil},
+	{bursts, 4, nil},
+	{retention, 4, func(_ *sim.World, p *plan) {
+		for i := range p.Topics {
+			p.Topics[i].RetentionMs = time.Hour.Milliseconds()
+		}
+	}},
+	{"topic changes", 3, func(w *sim.World, p *plan) { p.Churn = p.Traffic / time.Duration(1+w.Choose(5)) }},
+	{"idle eviction", 3, func(_ *sim.World, p *plan) { p.IdleAfter = time.Second }},
+	{"few descriptors", 3, func(_ *sim.World, p *plan) { p.Files = 2 }},
+	{"compression", 8, func(_ *sim.World, p *plan) { p.Codec = record.CodecZstd }},
+	{"large messages", 12, func(_ *sim.World, p *plan) { p.Size, p.Cluster.MoveRate = 40_000, 0 }},
+}
+
+func drawFeatures(w *sim.World, p *plan) {
+	for _, f := range clusterFeatures {
+		needed := f.name == spaceFloor && slices.Contains(p.Cluster.Strikes, "full disk")
+		if !w.Chance(1, f.oneIn) && !needed {
+			continue
+		}
+		if p.Cluster.Features = append(p.Cluster.Features, f.name); f.adjust != nil {
+			f.adjust(w, p)
+		}
+	}
+}
+
+func (f *clusterRun) has(name feature) bool { return slices.Contains(f.plan.Cluster.Features, name) }
+
+// Pair is a feature and a fault of the cluster profile.
+type Pair struct{ Feature, Fault string }
+
+// Pairs lists every combination of a feature and a fault.
+func Pairs() (all []Pair) {
+	for _, f := range clusterFeatures {
+		for _, s := range clusterStrikes {
+			all = append(all, Pair{string(f.name), s.name})
+		}
+	}
+	return all
+}
+
+// withBursts sends a few large batches to one partition, which fill the batches of every later
+// stage too.
+func withBursts(f *clusterRun) (p part) {
+	if f.has(bursts) {
+		p.traffic = func() {
+			f.during(f.pause(f.plan.Traffic))
+			f.send(f.anyNode(), 0, f.batchOf(f.w.Choose(250)+1))
+		}
+	}
+	return p
+}
+
+// age leaves the backlog alone for some retention rounds, and occasionally until it has expired.
+func (f *clusterRun) age() {
+	if !f.has(retention) {
+		return
+	}
+	if f.e.Sleep(70 * time.Second); f.w.Chance(1, 12) {
+		f.e.Sleep(2*time.Hour + 20*time.Minute)
+		for _, n := range f.present() {
+			n.check.Kept()
+		}
+	}
+}
+
+// SwarmProfile combines a random subset of the single-node profiles and request shapes.
+const SwarmProfile Profile = "swarm"
+
+func swarm(w *sim.World, p *plan) {
+	for _, adjust := range []func(*sim.World, *plan){pinnedMix, capPressure, cancelStorm, churn} {
+		if w.Chance(1, 4) {
+			adjust(w, p)
+		}
+	}
+	if w.Chance(2, 3) {
+		diskFaults(w, p)
+	}
+	pick(w, crowd, largeBatches)(w, p)
+}
+
+// crowd parks enough consumers to make the wait queue grow and shrink.
+func crowd(w *sim.World, p *plan) {
+	p.Parked, p.Traffic = 70+w.Choose(300), min(p.Traffic, 10*time.Second)
+}
+
+// largeBatches makes single produces span several WAL files, and single commits several frames.
+func largeBatches(w *sim.World, p *plan) {
+	p.Size, p.Clients.Batch = pick(w, 20_000, 400_000), 80
+	p.Traffic, p.Producers, p.Think = min(p.Traffic, 5*time.Second), 1, 500*time.Millisecond
+	p.DispatchBytes, p.Codec = 0, record.CodecNone
+	p.Topics = []engine.TopicSpec{p.Topics[0]}
+	p.Topics[0].Partitions = 1 + w.Choose(2)
+}
