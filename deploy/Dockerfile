@@ -8,6 +8,14 @@ COPY . .
 RUN CGO_ENABLED=0 go build -trimpath -o /narad ./cmd/narad \
  && mkdir -p /data && chmod 700 /data
 
+# The simulator, for kubernetes/campaign.yaml: docker build --target sim …
+FROM build AS build-sim
+RUN CGO_ENABLED=0 go build -trimpath -o /narad-sim ./cmd/narad-sim
+
+FROM busybox:1.37 AS sim
+COPY --from=build-sim /narad-sim /usr/local/bin/narad-sim
+USER 65532
+
 FROM gcr.io/distroless/static-debian12:nonroot
 COPY --from=build /narad /usr/local/bin/narad
 COPY --from=build --chown=nonroot:nonroot /data /var/lib/narad

@@ -16,7 +16,7 @@ jobs:
       fail-fast: false
       matrix:
         target:
-          - sim SEEDS=60000
+          - sim
           - mutants PART=0/2
           - mutants PART=1/2
           - fuzz TARGETS=all FUZZTIME=5m
@@ -27,3 +27,63 @@ jobs:
         with:
           go-version-file: go.mod
       - run: make ${{ matrix.target }}
+
+  # Every shard must run the same binary, because a seed's run depends on the code.
+  build:
+    runs-on: ubuntu-latest
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-go@v5
+        with:
+          go-version-file: go.mod
+      - run: go build -o narad-sim ./cmd/narad-sim
+      - uses: actions/upload-artifact@v4
+        with:
+          name: narad-sim
+          path: narad-sim
+
+  shard:
+    needs: build
+    runs-on: ubuntu-latest
+    timeout-minutes: 120
+    strategy:
+      fail-fast: false
+      matrix:
+        profile: [node, cluster]
+        shard: [1, 2, 3, 4, 5, 6, 7, 8]
+    steps:
+      - uses: actions/download-artifact@v4
+        with:
+          name: narad-sim
+      - run: |
+          chmod +x narad-sim
+          ./narad-sim --profile ${{ matrix.profile }} --first ${{ github.run_number }}000000 \
+            --seeds 200000 --shard ${{ matrix.shard }}/8
+      - uses: actions/upload-artifact@v4
+        if: ${{ !cancelled() }}
+        with:
+          name: shard-${{ matrix.profile }}-${{ matrix.shard }}
+          path: shards
+
+  merge:
+    needs: shard
+    if: ${{ !cancelled() }}
+    runs-on: ubuntu-latest
+    strategy:
+      fail-fast: false
+      matrix:
+        profile: [node, cluster]
+    steps:
+      - uses: actions/download-artifact@v4
+        with:
+          name: narad-sim
+      - uses: actions/download-artifact@v4
+        with:
+          pattern: shard-${{ matrix.profile }}-*
+          path: shards
+      - run: chmod +x narad-sim && ./narad-sim merge --junit report.xml --json report.json shards
+      - uses: actions/upload-artifact@v4
+        if: ${{ !cancelled() }}
+        with:
+          name: report-${{ matrix.profile }}
+          path: report.*
