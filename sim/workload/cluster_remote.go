@@ -23,7 +23,7 @@ type remoteCluster struct {
 	*clusterRun
 	parent   string
 	batchMax int // 100 for an older release, which also lacks compression
-	failures int // percentage of requests that fail while the traffic lasts
+	failures int // percentage of requests that fail from the attach until the traffic ends
 
 	owed     []*check.Copy
 	received map[int]*arrival // by message
@@ -76,7 +76,8 @@ func (c *remoteCluster) keepAttached() {
 			_ = n.member.Remotes.Create(remoteName, remote.Edit{URL: new("https://far"), Username: new("u"), Password: new(remotePassword)}, "")
 			if parent, err := n.member.Topic(c.parent); err == nil {
 				link := metastore.RemoteLink{Name: remoteName, Topic: "copy", Lanes: lanes, From: remote.FromEarliest}
-				_, _ = n.member.Remotes.Attach(parent, remote.Spec{Child: remoteName, RemoteLink: link})
+				_, err = n.member.Remotes.Attach(parent, remote.Spec{Child: remoteName, RemoteLink: link})
+				c.w.Logf("attach remote child: %v", err)
 			}
 		})
 	}
@@ -169,7 +170,7 @@ func (c remoteConn) Prepare(q remote.Request) (do func() (remote.Response, error
 	return func() (remote.Response, error) {
 		c.env.Sleep(w.Duration(time.Millisecond, 40*time.Millisecond))
 		switch {
-		case c.far.stopping || !percent(w, c.far.failures):
+		case c.far.stopping || !c.far.attached() || !percent(w, c.far.failures):
 			return c.far.serve(q, false), nil
 		case w.Chance(1, 2):
 			return remote.Response{Status: pick(w, 503, 429, 502)}, nil
