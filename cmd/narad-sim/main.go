@@ -4,6 +4,7 @@
 //	narad-sim             run the node profile and a sample of the others, on all cores
 //	narad-sim --seed 42   replay one seed with its event log
 //	narad-sim merge DIR   combine the results of a campaign that ran with --shard
+//	narad-sim crash       crash-test any program
 //	narad-sim mutants     inject known bugs and report which check catches each
 //	narad-sim realfs      crash-test engines on a real file system
 //	narad-sim torture     kill real servers under client load

@@ -1,6 +1,7 @@
 package check
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -70,8 +71,10 @@ func (c *Nodes) LinkFault(cause Cause, node, peer string) (end func()) {
 
 // Runs reports whether the node has been serving without restarts or pauses since the given time.
 // Its network links and disk may have failed.
-func (n *Node) Runs(since env.Instant) bool {
-	return n.cluster.Prompt && n.serving && !n.closing && max(n.booted, n.pausedUntil) <= since
+func (n *Node) Runs(since env.Instant) bool { return n.cluster.Prompt && n.up(since) }
+
+func (n *Node) up(since env.Instant) bool {
+	return n.serving && !n.closing && max(n.booted, n.pausedUntil) <= since
 }
 
 // interruption returns why the node may not have been responsive at some point since the given
@@ -81,7 +84,7 @@ func (n *Node) interruption(since env.Instant) Cause {
 	switch {
 	case n.pausedUntil > before:
 		return Paused
-	case n.Runs(before), n.run == 1 && n.Runs(since.Add(-time.Second)):
+	case n.up(before), n.run == 1 && n.up(since.Add(-time.Second)):
 		return ""
 	}
 	return Down
@@ -98,28 +101,32 @@ func (c *Nodes) Cause(since env.Instant, nodes ...*Node) Cause {
 	involved := func(name string) bool {
 		return everywhere || slices.ContainsFunc(nodes, func(n *Node) bool { return n.name == name })
 	}
-	for _, f := range c.faults {
-		if f.until > since && involved(f.node) && (f.peer == "" || involved(f.peer)) {
-			return f.cause
-		}
-	}
-	if !c.Prompt {
-		return Delays
-	}
 	for _, n := range nodes {
 		if cause := n.interruption(since); cause != "" {
 			return cause
 		}
-		if m, _ := c.state.Member(n.name); m.Volume != n.volume {
-			return Membership // it is still joining
+	}
+	var planned Cause // reported only if there is no real fault
+	for _, f := range c.faults {
+		switch {
+		case f.until <= since || !involved(f.node) || f.peer != "" && !involved(f.peer):
+		case f.cause == Move || f.cause == Membership:
+			planned = f.cause
+		default:
+			return f.cause
 		}
 	}
-	for _, m := range c.moves {
-		if involved(m.Assignment.Owner) || involved(m.Assignment.Target) {
-			return Move
-		}
+	joining := func(n *Node) bool { m, _ := c.state.Member(n.name); return m.Volume != n.volume }
+	moving := func(m metastore.Move) bool { return involved(m.Assignment.Owner) || involved(m.Assignment.Target) }
+	switch {
+	case slices.ContainsFunc(nodes, joining):
+		return Membership
+	case slices.ContainsFunc(c.moves, moving):
+		return Move
+	case planned == "" && !c.Prompt:
+		return Delays
 	}
-	return ""
+	return planned
 }
 
 // CauseOrLag is like Cause, for exchanges that also need the nodes to agree on the metadata.
@@ -191,12 +198,13 @@ func (c *Nodes) followMembers(before *metastore.State) {
 
 func (c *Nodes) markedDead(n *Node) {
 	c.Goal("a member was marked dead")
+	since := c.now().Add(-deadAfter)
 	switch silence := c.now().Sub(n.heardAt); {
 	case !lasted(silence, deadAfter):
 		n.fail(model.Violate("AVL-09", "marked dead only %v after a leader acknowledged its heartbeat", silence))
 	case n.serving && n.node != nil && n.node.MembershipValid():
 		n.fail(model.Violate("AVL-09", "marked dead while its membership lease was valid"))
-	case !c.Excuse("dead mark", c.Cause(c.now().Add(-deadAfter))):
+	case !c.Excuse("dead mark", cmp.Or(c.Cause(since, n), c.Cause(since))):
 		n.fail(model.Violate("AVL-09", "marked dead although there was no fault for %v", deadAfter))
 	}
 }

@@ -68,6 +68,18 @@ func members(f *clusterRun) (p part) {
 			}
 		}
 	}
+	// A node is no voter while its volume is being replaced, so its decommission can be accepted
+	// although too few voters remain. The cluster then blocks it, and the operator cancels it.
+	p.drain = func() {
+		for ; !f.drained; f.e.Sleep(time.Second) {
+			all := slices.DeleteFunc(slices.Clone(f.quorum.State().Members()), func(m metastore.Member) bool { return m.Removed })
+			staying := slices.DeleteFunc(slices.Clone(all), func(m metastore.Member) bool { return m.Draining })
+			if i := slices.IndexFunc(all, func(m metastore.Member) bool { return m.Draining }); i >= 0 && len(staying) < 3 {
+				f.check.Excuse("blocked decommission", "fewer than three voters would remain")
+				f.administer("cancel decommission", func(at *node) error { return at.member.CancelDecommission(all[i].ID) })
+			}
+		}
+	}
 	p.pending = func() string {
 		for _, n := range f.present() {
 			if m, _ := f.quorum.State().Member(n.name); m.Draining || m.Filling || m.Removed {
