@@ -84,7 +84,7 @@ func (n *node) knows(topic string) (still func() bool) {
 }
 
 // maxProduceTime allows for a few syncs on a healthy disk.
-// Each message of a batch may start a new WAL file.
+// Each message ahead in the WAL may start a new WAL file.
 const maxProduceTime, maxRollTime = 100 * time.Millisecond, 15 * time.Millisecond
 
 // accept produces messages in the node's process. A member that knows the topic must return 202
@@ -102,7 +102,11 @@ func (n *node) accept(eng *engine.Engine, ids []int, messages []engine.Message) 
 		f.orphaned = f.orphaned || 2*f.serving() <= len(f.present())
 	}
 	me, _ := n.member.State().Member(n.name)
-	slow := took > maxProduceTime+time.Duration(len(ids))*maxRollTime && n.check.Runs(start) && !n.faulted
+	ahead := len(ids)
+	if f.has(bursts) {
+		ahead += maxBurst
+	}
+	slow := took > maxProduceTime+time.Duration(ahead)*maxRollTime && n.check.Runs(start) && !n.faulted
 	if knew() && !n.stalled("refused produce", err) && !me.Draining && !me.Removed && (slow || errors.Is(err, engine.ErrUnavailable)) {
 		f.fail("INV-31", "%s: a produce to a known topic took %v and returned %v", n.name, took, err)
 	}

@@ -63,7 +63,10 @@ func (c *remoteCluster) settings(e *env.Env) remote.Settings {
 	return remote.Settings{Secret: "a cluster secret of enough length", HopEncrypted: true, Connector: remoteConn{c, e}}
 }
 
-func (c *remoteCluster) attached() bool { return c.quorum.State().Parent(remoteName) != "" }
+func (c *remoteCluster) attached() bool {
+	_, found := c.quorum.State().Link(c.parent, remoteName)
+	return found
+}
 
 // keepAttached creates the link, and recreates it if the parent is deleted. Any attempt may fail.
 func (c *remoteCluster) keepAttached() {

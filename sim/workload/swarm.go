@@ -47,6 +47,9 @@ var clusterFeatures = []struct {
 		for i := range p.Topics {
 			p.Topics[i].RetentionMs = time.Hour.Milliseconds()
 		}
+		if slices.Contains(p.Cluster.Features, remoteChild) {
+			p.Topics[0].RetentionMs *= 24 // the minimum for its parent
+		}
 	}},
 	{"topic changes", 3, func(w *sim.World, p *plan) { p.Churn = p.Traffic / time.Duration(1+w.Choose(5)) }},
 	{"idle eviction", 3, func(_ *sim.World, p *plan) { p.IdleAfter = time.Second }},
@@ -82,13 +85,14 @@ func Pairs() (all []Pair) {
 	return all
 }
 
-// withBursts sends a few large batches to one partition, which fill the batches of every later
-// stage too.
+const maxBurst = 250
+
+// withBursts sends a large batch to one partition, which fills the batches of every later stage.
 func withBursts(f *clusterRun) (p part) {
 	if f.has(bursts) {
 		p.traffic = func() {
 			f.during(f.pause(f.plan.Traffic))
-			f.send(f.anyNode(), 0, f.batchOf(f.w.Choose(250)+1))
+			f.send(f.anyNode(), 0, f.batchOf(1+f.w.Choose(maxBurst)))
 		}
 	}
 	return p
