@@ -44,9 +44,10 @@ func withRemoteChild(f *clusterRun) part {
 	}
 	c := &remoteCluster{
 		clusterRun: f, parent: f.plan.Topics[0].Name, received: map[int]*arrival{},
-		batchMax: pick(f.w, 100, 1000), failures: pick(f.w, 0, 5, 30),
+		batchMax: pick(f.w, 100, 100, 1000), failures: pick(f.w, 0, 5, 30),
 	}
 	f.far = c
+	f.w.Logf("remote cluster: batches of %d, %d%% of requests fail", c.batchMax, c.failures)
 	stored := func(k *check.Copy) {
 		if k.Key.Topic == c.parent {
 			c.owed = append(c.owed, k)

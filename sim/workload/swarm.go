@@ -60,7 +60,9 @@ var clusterFeatures = []struct {
 
 func drawFeatures(w *sim.World, p *plan) {
 	for _, f := range clusterFeatures {
-		needed := f.name == spaceFloor && slices.Contains(p.Cluster.Strikes, "full disk")
+		// A remote child splits its requests only if it has a backlog.
+		needed := f.name == spaceFloor && slices.Contains(p.Cluster.Strikes, "full disk") ||
+			f.name == bursts && slices.Contains(p.Cluster.Features, remoteChild) && w.Chance(1, 2)
 		if !w.Chance(1, f.oneIn) && !needed {
 			continue
 		}
@@ -92,7 +94,7 @@ func withBursts(f *clusterRun) (p part) {
 	if f.has(bursts) {
 		p.traffic = func() {
 			f.during(f.pause(f.plan.Traffic))
-			f.send(f.anyNode(), 0, f.batchOf(1+f.w.Choose(maxBurst)))
+			f.send(f.anyNode(), 0, f.batchOf(pick(f.w, 30, maxBurst/2, maxBurst)))
 		}
 	}
 	return p
