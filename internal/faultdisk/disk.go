@@ -4,12 +4,14 @@
 // tested against a failing disk. It needs /dev/fuse and permission to mount; [Mount] reports if
 // either is missing.
 //
-// It does not simulate power loss; see package sim/realfs for that.
+// It does not simulate power loss, but [MountObserved] reports every change, from which package
+// sim/crash derives the states that a power loss could leave.
 package faultdisk
 
 import (
 	"cmp"
 	"fmt"
+	"os/exec"
 	"sync"
 	"syscall"
 
@@ -35,7 +37,8 @@ var Ops = []Op{Read, Write, Sync, Create, Rename, Remove}
 
 // Disk is a mounted directory. It is safe for concurrent use.
 type Disk struct {
-	server *fuse.Server
+	server     *fuse.Server
+	mountPoint string
 
 	mu     sync.Mutex // guards the fields below
 	rule   func(Op) syscall.Errno
@@ -46,28 +49,47 @@ type Disk struct {
 
 // Mount exposes the directory backing at mountPoint until [Disk.Close]. Both must exist.
 func Mount(backing, mountPoint string) (*Disk, error) {
+	return mount(backing, mountPoint, func(raw fuse.RawFileSystem) fuse.RawFileSystem { return raw })
+}
+
+// mount injects faults above the file system that wrap puts around the passthrough.
+func mount(backing, mountPoint string, wrap func(fuse.RawFileSystem) fuse.RawFileSystem) (*Disk, error) {
 	root, err := fs.NewLoopbackRoot(backing)
 	if err != nil {
 		return nil, fmt.Errorf("faultdisk: %w", err)
 	}
-	d := &Disk{failed: map[Op]int{}}
-	raw := &faulty{fs.NewNodeFS(root, &fs.Options{}), d}
+	d := &Disk{failed: map[Op]int{}, mountPoint: mountPoint}
+	raw := &faulty{wrap(fs.NewNodeFS(root, &fs.Options{})), d}
 	options := &fuse.MountOptions{
 		DirectMount: true, Name: "faultdisk", FsName: backing,
-		DisabledCapabilities: fuse.CAP_PASSTHROUGH, // passthrough would bypass fault injection
+		// Each of these would hide calls: writes, truncations by open, and lookups.
+		DisabledCapabilities: fuse.CAP_PASSTHROUGH | fuse.CAP_ATOMIC_O_TRUNC,
+		DisableReadDirPlus:   true,
 	}
 	if d.server, err = fuse.NewServer(raw, mountPoint, options); err != nil {
 		return nil, fmt.Errorf("faultdisk: mount %s: %w", mountPoint, err)
 	}
 	go d.server.Serve()
 	if err := d.server.WaitMount(); err != nil {
+		d.Close()
 		return nil, fmt.Errorf("faultdisk: mount %s: %w", mountPoint, err)
 	}
 	return d, nil
 }
 
-// Close unmounts the directory, which must no longer be in use.
-func (d *Disk) Close() error { return d.server.Unmount() }
+// Close unmounts the directory. If a process still uses it, the mount is detached instead.
+func (d *Disk) Close() error {
+	err := d.server.Unmount()
+	if err == nil || syscall.Unmount(d.mountPoint, syscall.MNT_FORCE|syscall.MNT_DETACH) == nil {
+		return nil
+	}
+	for _, helper := range []string{"fusermount3", "fusermount"} {
+		if exec.Command(helper, "-uz", d.mountPoint).Run() == nil {
+			return nil
+		}
+	}
+	return fmt.Errorf("faultdisk: unmount %s: %w", d.mountPoint, err)
+}
 
 // FailWhile fails every call for which rule returns an errno, until [Disk.Heal]. Calls to rule are
 // serialized.

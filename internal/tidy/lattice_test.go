@@ -71,10 +71,12 @@ sim/internal/modelcheck < sim/internal/modelcheck/voter, sim/internal/modelcheck
 NONE < sim/model # the reference queue shares no code with the real one
 cluster/node, sim, sim/model < sim/check # checkers see the engine through its events and its disk
 sim/quorum, sim/check, sim/shrink < sim/workload # production never imports workloads
-sim/workload, internal/webstyle < sim/report # no run depends on its report
 engine, sim/model, sim/recorder < sim/realfs # it runs engines on real files, without workloads
 NONE < internal/faultdisk, internal/testcluster # they work with any process
 client, sim/model, internal/faultdisk, internal/testcluster, internal/webstyle < sim/torture # it treats the server as a black box
+sim/realfs, internal/faultdisk < sim/crash # it treats the program under test as a black box
+client < sim/crash/serve # it treats the server as a black box
+sim/workload, sim/crash, internal/webstyle < sim/report # no run depends on its report
 NONE < sim/mutants # mutants are text patches, built as overlays
 sim/report, sim/mutants, sim/realfs, sim/torture, internal/version < cmd/narad-sim # the simulator binary contains no server
 
@@ -103,7 +105,7 @@ sim # prints stacks when a run is stuck
 sim/mutants # builds and runs mutated binaries
 sim/realfs # real directories
 internal/faultdisk # mounts a file system
-internal/testcluster, sim/torture # start, load and kill processes
+internal/testcluster, sim/torture, sim/crash, sim/crash/serve # start, load and kill processes
 internal/testsize # reads the environment
 `
 

@@ -198,7 +198,7 @@ func (d *Disk) image(ch *choice, o *owner) *Disk {
 	img := &Disk{
 		Now: d.Now, Device: d.Device, personality: d.personality, owner: o, nextIno: d.nextIno,
 		stamp: d.stamp, clock: d.clock, generation: d.generation, capacity: d.capacity,
-		table: make([]slot, 0, len(ch.space.nodes)),
+		table: make([]slot, 0, len(ch.space.nodes)), TargetSyncSuffices: d.TargetSyncSuffices,
 	}
 	files := ch.files
 	for i, n := range ch.space.nodes {
@@ -210,6 +210,10 @@ func (d *Disk) image(ch *choice, o *owner) *Disk {
 			files = files[1:]
 		default:
 			n = n.settled(o)
+		}
+		if aliases := ch.space.aliases[n.ino]; n.aliases != aliases || n.durableAliases != aliases {
+			n = n.owned(o)
+			n.aliases, n.durableAliases = aliases, aliases
 		}
 		img.usedPages += n.pages
 		img.table = append(img.table, slot{n.ino, n})

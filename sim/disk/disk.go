@@ -54,6 +54,9 @@ type Disk struct {
 	Now func() int64
 	// Device is the vfs.ID.Device of everything on the disk. Set it before use.
 	Device uint64
+	// TargetSyncSuffices makes a rename between two directories durable once the target directory
+	// is synced, which is what most programs assume. Set it before use.
+	TargetSyncSuffices bool
 
 	mu          sync.Mutex // guards everything below
 	personality Personality
@@ -108,6 +111,7 @@ func (d *Disk) share() *Disk {
 	return &Disk{
 		Now: d.Now, Device: d.Device, personality: d.personality, owner: new(owner), nextIno: d.nextIno,
 		stamp: d.stamp, clock: d.clock, lied: d.lied, moves: d.moves, generation: d.generation, capacity: d.capacity,
+		TargetSyncSuffices: d.TargetSyncSuffices,
 	}
 }
 

@@ -22,6 +22,8 @@
 // After a power loss the disk holds the durable image and an admissible subset of the unsynced
 // state. [Disk.PowerLoss] picks one such outcome using a [Chooser], and [Disk.Crashes] enumerates
 // all distinct images. Given the same operations and choices, both produce the same disks.
+// [Disk.Without] builds the outcome that lacks particular changes, which is how a failure is
+// minimized and explained.
 //
 // An [Adversarial] disk admits these outcomes:
 //
@@ -65,7 +67,7 @@
 //
 // # Not modelled
 //
-//   - Hard links, symbolic links, permissions, extended attributes, holes of sparse files.
+//   - Symbolic links, permissions, extended attributes, holes of sparse files.
 //   - The loss of modification times: they always survive.
 //   - Stale bytes, either beyond the end of a file or from other files in new blocks: both read as
 //     zeros.

@@ -4,6 +4,7 @@ import (
 	"iter"
 	"math"
 	"math/bits"
+	"slices"
 )
 
 // Count summarizes an enumeration of crash images.
@@ -132,6 +133,13 @@ func (e *enumeration) walk(dir *inode, path uint64) (h uint64) {
 		case n.dir:
 			h += hashDir(p) + e.walk(n, p)
 		case n.unsynced():
+			if e.ch.space.aliases[n.ino] > 0 {
+				same := func(f fileChoice) bool { return f.node == n }
+				if i := slices.IndexFunc(e.ch.files, same); i >= 0 {
+					e.files[i].path += p // the names of one file share its state
+					continue
+				}
+			}
 			f := e.ch.add(n)
 			f.versions = resized(f.versions, len(n.dirty))
 			if len(e.files) < cap(e.files) {

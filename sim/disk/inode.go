@@ -31,6 +31,8 @@ type inode struct {
 	linked        bool // a visible name leads to it
 	durableLinked bool // a durable name leads to it
 	refs          int  // pending operations that mention it
+	// hard links: the number of visible and of durable names beyond the first
+	aliases, durableAliases int32
 
 	// directory
 	parent  Ino      // visible

@@ -95,9 +95,41 @@ func (d *Disk) makeLocked(op string, dir Ino, path string, isDir bool) (Ino, err
 	return n.ino, nil
 }
 
+// Link gives the file f another name, a hard link. It fails with fs.ErrExist if the name is taken.
+func (d *Disk) Link(f, dir Ino, path string) error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	const op = "link"
+	n, err := d.file(op, f)
+	if err != nil {
+		return err
+	}
+	at, err := d.walk(op, dir, path)
+	switch {
+	case err != nil:
+		return err
+	case at.ino != 0:
+		return nameError(op, path, syscall.EEXIST)
+	case !n.linked || !at.dir.linked:
+		return nameError(op, path, syscall.ENOENT)
+	}
+	d.stamp++
+	d.own(f).aliases++
+	parent := d.own(at.dir.ino)
+	set(&parent.entries, at.name, f)
+	parent.mtime = d.now()
+	d.record(nameOp{kind: opLink, dir: parent.ino, name: at.name, ino: f})
+	return nil
+}
+
 // Rename atomically renames source to target, both relative to dir, replacing a file or empty
 // directory at target. The rename is not durable until [Disk.SyncDir].
 func (d *Disk) Rename(dir Ino, source, target string) error {
+	return d.RenameAt(dir, source, dir, target)
+}
+
+// RenameAt is like Rename, but target is relative to toDir.
+func (d *Disk) RenameAt(dir Ino, source string, toDir Ino, target string) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	const op = "rename"
@@ -105,7 +137,7 @@ func (d *Disk) Rename(dir Ino, source, target string) error {
 	if err != nil {
 		return err
 	}
-	to, err := d.walk(op, dir, target)
+	to, err := d.walk(op, toDir, target)
 	if err != nil {
 		return err
 	}
@@ -199,6 +231,10 @@ func (d *Disk) Remove(dir Ino, path string) error {
 // unlink removes the visible name of an inode.
 func (d *Disk) unlink(i Ino) {
 	n := d.own(i)
+	if n.aliases > 0 {
+		n.aliases--
+		return
+	}
 	n.linked = false
 	if d.holds[i] == 0 {
 		d.usedPages -= n.pages

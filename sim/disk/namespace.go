@@ -6,6 +6,8 @@ type namespace struct {
 	changed []changedDir
 	nodes   []*inode // reachable, by number
 	parents []Ino    // the parent of each directory in nodes
+	// for each file with hard links, the number of names beyond the first
+	aliases map[Ino]int32
 	reach   []bool   // scratch, one entry for each slot of the table
 	parent  []Ino    // scratch
 	stack   []*inode // scratch
@@ -69,6 +71,7 @@ func (d *Disk) spread(s *namespace, ops []bool) {
 func (s *namespace) visit(d *Disk) {
 	s.reach = resized(s.reach, len(d.table))
 	clear(s.reach)
+	s.aliases = nil
 	s.parent = resized(s.parent, len(d.table))
 	s.stack = append(s.stack[:0], d.node(rootIno))
 	at := d.find(rootIno)
@@ -78,6 +81,12 @@ func (s *namespace) visit(d *Disk) {
 		s.stack = s.stack[:len(s.stack)-1]
 		for _, e := range s.entries(dir) {
 			at := d.find(e.ino)
+			if s.reach[at] {
+				if s.aliases == nil {
+					s.aliases = map[Ino]int32{}
+				}
+				s.aliases[e.ino]++
+			}
 			s.reach[at], s.parent[at] = true, dir.ino
 			if n := d.table[at].node; n.dir {
 				s.stack = append(s.stack, n)

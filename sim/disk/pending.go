@@ -178,6 +178,9 @@ func (d *Disk) syncNames(dir Ino) {
 		}
 		if op.toDir == dir {
 			op.synced |= 2
+			if d.TargetSyncSuffices {
+				op.synced |= 1
+			}
 		}
 		if !op.stuck && (op.kind == opRename && op.synced == 3 || op.kind != opRename && op.synced == 1) {
 			take[i] = true
@@ -237,20 +240,32 @@ func (d *Disk) applyDurable(take []bool) {
 	}
 }
 
+func (n *inode) dropDurableName() {
+	if n.durableAliases > 0 {
+		n.durableAliases--
+	} else {
+		n.durableLinked = false
+	}
+}
+
 func (d *Disk) applyOne(op *nameOp) {
 	switch op.kind {
 	case opLink:
 		set(&d.own(op.dir).durable, op.name, op.ino)
-		d.own(op.ino).durableLinked = true
+		n := d.own(op.ino)
+		if n.durableLinked {
+			n.durableAliases++
+		}
+		n.durableLinked = true
 	case opUnlink:
 		remove(&d.own(op.dir).durable, op.name)
-		d.own(op.replaced).durableLinked = false
+		d.own(op.replaced).dropDurableName()
 	case opRename:
 		remove(&d.own(op.dir).durable, op.name)
 		set(&d.own(op.toDir).durable, op.toName, op.ino)
 		d.own(op.ino).durableLinked = true
 		if op.replaced != 0 {
-			d.own(op.replaced).durableLinked = false
+			d.own(op.replaced).dropDurableName()
 		}
 	case opSize:
 		n := d.own(op.ino)

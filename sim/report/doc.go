@@ -8,5 +8,7 @@
 // for clients, engine tasks, files and faults, and each partition's frontier, high watermark,
 // leases and consumer.ahead slots.
 //
+// [CrashHTML] presents the result of package crash in the same style.
+//
 // This package is not a stable API.
 package report
