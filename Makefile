@@ -1,4 +1,4 @@
-# Run "make" for the list of targets. They need Go and nothing else.
+# Run "make" for the list of targets. Unless noted, they need Go and nothing else.
 SHELL := bash
 .SHELLFLAGS := -euo pipefail -c
 MAKEFLAGS += --no-print-directory
@@ -9,6 +9,7 @@ DAY ?= $(shell echo $$(( $$(date +%s) / 86400 )))
 SEEDS ?= 1500
 PART ?= 0/1
 FUZZTIME ?= 3s
+CRASHTIME ?= 10m
 VERSION ?= $(shell git describe --tags --always --dirty)
 PLATFORMS ?= linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64
 
@@ -19,7 +20,7 @@ SIZED = $(shell go list -f '{{.ImportPath}} {{.TestImports}} {{.XTestImports}}' 
 CONCURRENT := ^narad/(cmd/narad|bench/load|client|server.*|internal/metastore/raft)$$
 SEQUENTIAL := ^narad/(engine|wal|segment|cluster/move|sim/workload|sim/internal/modelcheck/.*|internal/tidy)$$
 
-.PHONY: help build short test long soak lint race sim determinism mutants refresh-mutants fuzz \
+.PHONY: help build short test long soak lint race sim determinism crash mutants refresh-mutants fuzz \
 	bench bench-smoke dist
 
 help: ## list the targets
@@ -67,6 +68,11 @@ determinism: build ## compare trace hashes across runs, core counts and the race
 	$(SIM) -hashes -seeds 30 >bin/hashes
 	GOMAXPROCS=1 $(SIM) -hashes -seeds 30 | cmp bin/hashes -
 	$(SIM)-race -hashes -seeds 30 | cmp bin/hashes -
+
+crash: build ## restart a real server after power losses for CRASHTIME; needs FUSE
+	go build -o bin/crash-serve ./sim/crash/serve
+	$(SIM) crash --time $(CRASHTIME) --seed $(DAY) --check-timeout 1m \
+		--workload 'bin/crash-serve load bin/narad' --check 'bin/crash-serve verify bin/narad'
 
 mutants: build ## check that every planted bug is caught; PART=k/n runs a share
 	$(SIM) mutants -seeds 2000 -part $(PART)

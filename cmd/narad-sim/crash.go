@@ -132,6 +132,11 @@ func (f *crashFlags) search(ctx context.Context) (int, error) {
 			return 0, err
 		}
 		file.Close()
+		defer func() {
+			if info, err := os.Lstat(f.report); err == nil && info.Mode().IsRegular() && info.Size() == 0 {
+				os.Remove(f.report)
+			}
+		}()
 	}
 	began := time.Now()
 	bar := newProgress(int(f.config.Budget.Seconds()), "s")

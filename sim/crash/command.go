@@ -24,19 +24,30 @@ func (c *Config) command(script, dir string) *exec.Cmd {
 	return cmd
 }
 
+const originHint = "Commands run in the directory under test; $CRASH_ORIGIN is the one you started in"
+
 var (
-	// shellWord matches a redirection of output with its target, or a word including its quotes.
-	shellWord        = regexp.MustCompile(`(?:>\s*)?(?:'[^']*'|"(?:\\.|[^"\\])*"|\\.|[^\s;&|()<>'"\\])+`)
+	// shellToken matches the end of a command, a redirection of output with its target, or a word
+	// including its quotes.
+	shellToken       = regexp.MustCompile(`[;&|(\n]|(?:>\s*)?(?:'[^']*'|"(?:\\.|[^"\\])*"|\\.|[^\s;&|()<>'"\\])+`)
 	scriptExtensions = strings.Fields(".sh .bash .py .js .mjs .ts .rb .pl .php .lua .tcl .sql .jar .java .go")
+	// fileCommands modify or print their arguments instead of running them.
+	fileCommands = strings.Fields("chmod cp echo fallocate git install ln mv printf rm rsync sed " +
+		"shred sync tee touch truncate unlink")
 )
 
 // anchor makes the relative paths of programs and scripts in a command line refer to origin,
 // because the command runs elsewhere. It leaves other files alone, which the command might modify.
 func anchor(script, origin string) string {
-	return shellWord.ReplaceAllStringFunc(script, func(word string) string {
+	inFileCommand := false
+	return shellToken.ReplaceAllStringFunc(script, func(word string) string {
+		if strings.Contains(";&|(\n", word) || slices.Contains(fileCommands, word) {
+			inFileCommand = len(word) > 1
+			return word
+		}
 		name := strings.Trim(word, `'"`)
 		info, err := os.Stat(filepath.Join(origin, name))
-		if err != nil || filepath.IsAbs(name) || !info.Mode().IsRegular() {
+		if err != nil || inFileCommand || filepath.IsAbs(name) || !info.Mode().IsRegular() {
 			return word
 		}
 		isProgram := strings.Contains(name, "/") && info.Mode()&0o111 != 0

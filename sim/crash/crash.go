@@ -160,10 +160,12 @@ func Run(ctx context.Context, c Config) (*Result, error) {
 // recordAll records the workload once without faults, validates the check, and then records the
 // runs with faults.
 func (s *search) recordAll(ctx context.Context) error {
+	began := time.Now()
 	r, err := record(ctx, s.config, s.scratch, injection{})
 	if err != nil {
 		return err
 	}
+	timeout := min(s.config.WorkloadTimeout, 3*time.Since(began)+2*time.Second)
 	if err := s.summarize(r); err != nil {
 		return err
 	}
@@ -183,7 +185,7 @@ func (s *search) recordAll(ctx context.Context) error {
 			// call of a periodic workload.
 			low, high := i*calls/runs, (i+1)*calls/runs
 			n := 1 + low + (i+int(s.config.Seed%1024))%(high-low)
-			faulty, err := record(ctx, s.config, s.scratch, injection{fault, n})
+			faulty, err := record(ctx, s.config, s.scratch, injection{fault, n, timeout})
 			if err != nil {
 				return err
 			}
@@ -232,7 +234,7 @@ func (s *search) validateCheck(ctx context.Context, t *trace) error {
 		when, hint string
 	}{
 		{len(t.ops), "after the complete workload, without any power loss",
-			"The check must pass there. It runs on a copy of the directory, under another path"},
+			"The check must pass there. It runs on a copy of the directory, under another path.\n" + originHint},
 		{t.start, "on the directory as it was before the workload",
 			"The power can fail before the first write, so the check must accept that state.\n" +
 				"To start from an existing store, create it with --setup"},
@@ -267,7 +269,7 @@ type saved struct {
 
 // write stores the state's files and acks in dir.
 func (st *state) write(dir string) error {
-	err := realfs.Export(st.image, st.image.Root(), filepath.Join(dir, stateDir), st.trace.attrs)
+	err := realfs.Export(st.image, st.image.Root(), filepath.Join(dir, stateDir), st.trace.attrsAt(st.point))
 	if err != nil {
 		return err
 	}

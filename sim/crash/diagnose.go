@@ -96,6 +96,27 @@ func (m *minimizer) rewind() {
 	}
 }
 
+// faultMatters reports whether the injected fault, if any, is the cause of the failure.
+func (m *minimizer) faultMatters() bool {
+	st, t := m.state, m.state.trace
+	var other *state
+	switch {
+	case m.err != nil || t.fault == "" || t.fault == FullDisk && len(st.lost) > 0:
+		return false
+	case t.fault == FullDisk && t.ops[st.point-1].kind == opAck:
+		return true
+	case t.fault == FullDisk: // unless the damage is transient, as in any update that is not atomic
+		other = t.state(t.at(len(t.ops)), len(t.ops), nil)
+	default: // unless the check also fails had the fsync succeeded
+		d := t.at(t.start - 1)
+		d.Sync(t.ops[t.start-1].file)
+		other = t.state(t.replay(d, t.start, st.point), st.point, st.lost)
+	}
+	var o Outcome
+	o, m.err = m.check(other)
+	return o.failed() == (t.fault == FullDisk)
+}
+
 // Failure is a distinct way in which the check failed.
 type Failure struct {
 	Kind    Kind   `json:"kind"`
@@ -128,7 +149,7 @@ const (
 
 // Step is an operation that led to a failure.
 type Step struct {
-	Number    int    `json:"number"` // position in the recording, from 1
+	Number    int    `json:"number"` // position among the workload's operations and acks, from 1
 	Operation string `json:"operation"`
 	Fate      string `json:"fate,omitempty"` // what the power loss did to it; "" if it survived
 }
@@ -137,7 +158,7 @@ type Step struct {
 var variable = regexp.MustCompile(`[0-9a-f]*[0-9][0-9a-f]*|\b[0-9a-f]{2}/|tmp[._-]\w+$`)
 
 // diagnose explains a state that has been minimized.
-func diagnose(st *state) *Failure {
+func diagnose(st *state, faultMatters bool) *Failure {
 	t := st.trace
 	f := &Failure{Count: 1}
 	fates := map[int]string{}
@@ -154,7 +175,7 @@ func diagnose(st *state) *Failure {
 	last := &t.ops[st.point-1] // the operation that made the losses harmful
 	var subject []string
 	switch {
-	case t.fault != "" && culprit < 0:
+	case faultMatters:
 		f.explainFault(t)
 		subject = []string{t.faulted}
 	case culprit < 0:
@@ -169,9 +190,9 @@ func diagnose(st *state) *Failure {
 		}
 	default:
 		subject = f.explainLoss(&t.ops[culprit], last)
-		if t.fault != "" {
-			f.Summary += fmt.Sprintf(" (in a run where the %s failed)", t.faulted)
-		}
+	}
+	if t.fault != "" && !faultMatters {
+		f.Summary += fmt.Sprintf(" (in a run where the %s failed)", t.faulted)
 	}
 	f.signature = string(f.Kind) + variable.ReplaceAllString(strings.Join(subject, "\n"), "#")
 	if f.Kind == NotAtomic {
@@ -311,7 +332,7 @@ func steps(st *state, fates map[int]string) (out []Step) {
 		files[t.ops[i].file] = true
 	}
 	context, lost := 0, 0
-	for i := last; i >= 0; i-- {
+	for i := last; i >= t.setupEnd; i-- {
 		o := &t.ops[i]
 		switch {
 		case fates[i] != "":
@@ -324,7 +345,7 @@ func steps(st *state, fates map[int]string) (out []Step) {
 		default:
 			continue
 		}
-		out = append(out, Step{i + 1, o.String(), fates[i]})
+		out = append(out, Step{i + 1 - t.setupEnd, o.String(), fates[i]})
 	}
 	if lost > maxLost {
 		out = append(out, Step{Operation: english.Plural(lost-maxLost, "earlier operation", ""), Fate: "lost"})
@@ -336,9 +357,9 @@ func steps(st *state, fates map[int]string) (out []Step) {
 // Scope says under which models the failure was seen.
 func (f *Failure) Scope() string {
 	if f.Ext4 {
-		return "possible on ext4 too"
+		return "under the posix and the ext4 model"
 	}
-	return "allowed by POSIX; these losses do no harm under --model ext4"
+	return "under the posix model; the ext4 model prevents these losses or makes them harmless"
 }
 
 // Write prints the failure for a terminal.
@@ -346,7 +367,9 @@ func (f *Failure) Write(w io.Writer, number int) {
 	fmt.Fprintf(w, "failure %d: %s\n", number, f.Summary)
 	width := 0
 	for _, s := range f.Steps {
-		width = max(width, len(s.Operation))
+		if s.Fate != "" {
+			width = max(width, len(s.Operation))
+		}
 	}
 	for _, s := range f.Steps {
 		line := fmt.Sprintf("  %7d  %-*s", s.Number, width, s.Operation)

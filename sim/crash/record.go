@@ -13,6 +13,7 @@ import (
 	"strings"
 	"sync"
 	"syscall"
+	"time"
 
 	"narad/internal/faultdisk"
 	"narad/sim/disk"
@@ -40,7 +41,6 @@ type recorder struct {
 	names   map[disk.Ino][]entry
 	line    []byte // incomplete output
 	ackHash uint64
-	bytes   int64
 	notes   []string
 	err     error // the recording is unusable
 
@@ -59,6 +59,8 @@ type entry struct {
 type injection struct {
 	fault Fault
 	n     int
+	// The workload is killed after this long, because it may wait for the fault to clear.
+	timeout time.Duration
 }
 
 func newRecorder(inject injection) *recorder {
@@ -76,7 +78,7 @@ func (r *recorder) endSetup() {
 	r.syncAll()
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.trace.start, r.armed = len(r.trace.ops), true
+	r.trace.setupEnd, r.trace.start, r.armed = len(r.trace.ops), len(r.trace.ops), true
 }
 
 func (r *recorder) syncAll() {
@@ -102,7 +104,7 @@ func (r *recorder) printed(p []byte) {
 		if line == "ack" || strings.HasPrefix(line, "ack ") || strings.HasPrefix(line, "ack\t") {
 			r.trace.acks = append(r.trace.acks, line)
 			r.ackHash = maphash.Comparable(keySeed, [2]uint64{r.ackHash, maphash.String(keySeed, line)})
-			r.bytes += int64(len(line))
+			r.trace.bytes += int64(len(line))
 			r.add(op{kind: opAck, path: line})
 		}
 	}
@@ -168,15 +170,13 @@ func (r *recorder) After(c *faultdisk.Call) {
 		r.renamed(c)
 		return
 	case faultdisk.CallUnmodeled:
-		delete(r.inodes, c.File) // a special file may reuse the number of a removed one
-		r.inodes[faultdisk.Root] = r.disk.Root()
+		if c.File != faultdisk.Root {
+			delete(r.inodes, c.File) // a special file may reuse the number of a removed one
+		}
 		r.note(c.Name)
 		return
 	case faultdisk.CallChmod:
-		if attr, ok := r.trace.attrs[o.file]; ok {
-			attr.Mode = fs.FileMode(c.Mode).Perm()
-			r.trace.attrs[o.file] = attr
-		}
+		r.trace.chmods = append(r.trace.chmods, chmod{len(r.trace.ops), o.file, fs.FileMode(c.Mode).Perm()})
 		return
 	case faultdisk.CallWrite:
 		o.kind, o.data, o.size = opWrite, c.Data, int64(len(c.Data))
@@ -266,12 +266,12 @@ func (r *recorder) path(ino disk.Ino) string {
 func (r *recorder) add(o op) {
 	writes := o.kind == opWrite || o.kind == opZero
 	if writes {
-		r.bytes += o.size
+		r.trace.bytes += o.size
 	}
 	switch {
 	case r.err != nil:
 		return
-	case r.bytes > maxRecordedBytes || len(r.trace.ops) >= maxRecordedOps:
+	case r.trace.bytes > maxRecordedBytes || len(r.trace.ops) >= maxRecordedOps:
 		r.err = errors.New("the workload wrote more than 1 GiB or made more than 2 million calls; " +
 			"use a smaller one, because a few hundred transactions are enough")
 		return

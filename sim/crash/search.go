@@ -78,10 +78,14 @@ func (s *search) run(ctx context.Context) error {
 	defer stop()
 	s.stop = stop
 	states := make(chan *state)
+	sent := map[stateKey]bool{}
+	for key := range s.outcomes { // those that validated the check
+		sent[key] = true
+	}
 	var end Stop
 	group.Go(func() error {
 		defer close(states)
-		end = s.generate(searching, states)
+		end = s.generate(searching, sent, states)
 		return nil
 	})
 	for job := range s.config.Jobs {
@@ -126,7 +130,7 @@ func (s *search) run(ctx context.Context) error {
 
 // generate sends each distinct state once. It visits all points in every round and takes a few more
 // losses from each, so that a short search covers the whole workload with the simplest losses.
-func (s *search) generate(ctx context.Context, states chan<- *state) Stop {
+func (s *search) generate(ctx context.Context, sent map[stateKey]bool, states chan<- *state) Stop {
 	rng := rand.New(rand.NewPCG(s.config.Seed, 0))
 	var key, other []*cursor
 	for _, i := range rng.Perm(len(s.cursors)) {
@@ -136,7 +140,7 @@ func (s *search) generate(ctx context.Context, states chan<- *state) Stop {
 			other = append(other, c)
 		}
 	}
-	sent, end := map[stateKey]bool{}, Exhausted
+	end := Exhausted
 	const maxBatch = 128
 	for cursors, batch := append(key, other...), 2; len(cursors) > 0; batch = min(2*batch, maxBatch) {
 		var unfinished []*cursor
@@ -152,7 +156,7 @@ func (s *search) generate(ctx context.Context, states chan<- *state) Stop {
 				if sent[st.key] {
 					continue
 				}
-				if len(sent) == s.config.MaxStates && len(sent) > 0 {
+				if s.config.MaxStates > 0 && len(sent) >= s.config.MaxStates {
 					return EnoughStates
 				}
 				sent[st.key] = true
@@ -315,10 +319,11 @@ func (s *search) investigate(ctx, searching context.Context, st *state, job int)
 		}
 		return !stopped.IsZero() && (time.Since(stopped) > diagnosisGrace || s.found() > 0)
 	}
-	if m.minimize(); m.err != nil {
+	m.minimize()
+	f := diagnose(m.state, m.faultMatters())
+	if m.err != nil {
 		return m.err
 	}
-	f := diagnose(m.state)
 	f.Minimal = !m.incomplete
 
 	s.reporting.Lock()
@@ -335,7 +340,7 @@ func (s *search) investigate(ctx, searching context.Context, st *state, job int)
 	}
 	if !f.failed() && m.state != st {
 		// An unreliable result may have misled the minimizer.
-		m.state, f = st, diagnose(st)
+		m.state, f = st, diagnose(st, false)
 		if err := s.confirm(ctx, f, st, job); err != nil {
 			return err
 		}

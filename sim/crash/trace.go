@@ -3,8 +3,12 @@ package crash
 import (
 	"fmt"
 	"hash/maphash"
+	"io/fs"
+	"maps"
 	"path"
 	"sort"
+
+	"github.com/dustin/go-humanize/english"
 
 	"narad/sim/disk"
 	"narad/sim/realfs"
@@ -59,7 +63,7 @@ func (o *op) String() string {
 	case opRemove:
 		return "remove " + o.path
 	case opWrite:
-		return fmt.Sprintf("write %s, %d bytes at %d", o.path, o.size, o.off)
+		return fmt.Sprintf("write %s, %s at offset %d", o.path, english.Plural(int(o.size), "byte", ""), o.off)
 	case opZero:
 		return fmt.Sprintf("punch a hole in %s, %d bytes at %d", o.path, o.size, o.off)
 	case opTruncate:
@@ -144,21 +148,28 @@ func (o *op) write(d *disk.Disk) error {
 // trace is a recorded run of the workload. A point is a number of completed operations, and stands
 // for a power loss at that instant.
 type trace struct {
-	ops   []op
-	acks  []string
-	attrs map[disk.Ino]realfs.Attr
-	// The first point of interest: the end of the setup, or the injected fault.
-	start    int
+	ops      []op
+	acks     []string
+	bytes    int64                    // written or printed
+	attrs    map[disk.Ino]realfs.Attr // at creation
+	chmods   []chmod
+	symlinks bool
+
+	setupEnd int
+	start    int    // the first point to search: the end of the setup, or the injected fault
 	fault    Fault  // "" if none was injected
 	faulted  string // describes the call that failed
-	symlinks bool
 
 	snapshots []*disk.Disk // of every stride-th point
 	stride    int
 }
 
-// maxSnapshots trades memory for the time to reach a point.
-const maxSnapshots = 256
+// chmod is a change of permissions, which is never lost.
+type chmod struct {
+	point int
+	file  disk.Ino
+	mode  fs.FileMode
+}
 
 func newDisk(m Model) *disk.Disk {
 	p := disk.Adversarial
@@ -172,7 +183,9 @@ func newDisk(m Model) *disk.Disk {
 
 // index prepares the trace for [trace.at].
 func (t *trace) index(m Model) {
-	t.stride = len(t.ops)/maxSnapshots + 8
+	// Each snapshot may take an eighth of the bytes written, to track unsynced sectors.
+	snapshots := min(256, 4<<30/(t.bytes+1)+1)
+	t.stride = len(t.ops)/int(snapshots) + 8
 	d := newDisk(m)
 	for p := 0; p <= len(t.ops); p += t.stride {
 		t.snapshots = append(t.snapshots, d.Clone())
@@ -201,6 +214,18 @@ func (t *trace) acksAt(point int) []string {
 		return nil
 	}
 	return t.acks[:t.ops[point-1].acks]
+}
+
+// attrsAt returns the attributes of the files at a point.
+func (t *trace) attrsAt(point int) map[disk.Ino]realfs.Attr {
+	attrs := maps.Clone(t.attrs)
+	for _, c := range t.chmods {
+		if attr, ok := attrs[c.file]; ok && c.point <= point {
+			attr.Mode = c.mode
+			attrs[c.file] = attr
+		}
+	}
+	return attrs
 }
 
 // opOf returns the index of the operation that made a change.

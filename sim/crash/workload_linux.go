@@ -1,12 +1,14 @@
 package crash
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"syscall"
 	"time"
 
@@ -37,22 +39,26 @@ func record(ctx context.Context, c *Config, scratch string, inject injection) (*
 		return nil, fmt.Errorf("%w: %w\nIt needs /dev/fuse, and either root or fusermount3 (package fuse3). "+
 			"In Docker, add: --device /dev/fuse --cap-add SYS_ADMIN", ErrNoFUSE, err)
 	}
-	run := func(role, script string) error {
+	run := func(role, script string, timeout time.Duration, mayFail bool) error {
 		cmd := c.command(script, mountPoint)
 		cmd.Stdout = stdout
 		start := func() error { return r.startWatched(cmd, mountPoint) }
-		status, err := supervise(ctx, cmd, start, c.WorkloadTimeout, output)
-		if err == nil && status != "" && !r.injected() {
-			err = fmt.Errorf("the %s %s%s", role, status, quoted(output.String()))
+		status, err := supervise(ctx, cmd, start, timeout, output)
+		if err != nil || status == "" || mayFail {
+			return err
 		}
-		return err
+		hint := originHint
+		if strings.HasPrefix(status, stillRunning) {
+			hint = "It must exit by itself. If it is slow rather than hung, raise --workload-timeout"
+		}
+		return fmt.Errorf("the %s %s%s\n%s", role, status, quoted(output.String()), hint)
 	}
 	if c.Setup != "" {
-		err = run("setup", c.Setup)
+		err = run("setup", c.Setup, c.WorkloadTimeout, false)
 	}
 	if err == nil {
 		r.endSetup()
-		err = run("workload", c.Workload)
+		err = run("workload", c.Workload, cmp.Or(inject.timeout, c.WorkloadTimeout), inject.fault != "")
 	}
 	err = errors.Join(err, mount.Close())
 
@@ -72,12 +78,6 @@ func record(ctx context.Context, c *Config, scratch string, inject injection) (*
 		return nil, err
 	}
 	return r, removeAll(dir)
-}
-
-func (r *recorder) injected() bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.trace.fault != ""
 }
 
 // readOutput returns a pipe for the workload's standard output, and copies from it to the recorder

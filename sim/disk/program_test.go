@@ -23,7 +23,7 @@ import (
 //	failsync a visible  failsync a hidden   evict a
 //	lose a C @0         misdirect a C @0 b @1
 //	short a CD @0 600   only the first 600 bytes of the write
-//	processcrash
+//	processcrash        link a b
 
 func run(t testing.TB, d *Disk, program ...string) {
 	t.Helper()
@@ -66,6 +66,8 @@ func step(d *Disk, line string) error {
 		return d.Remove(d.Root(), p)
 	case "rename":
 		return d.Rename(d.Root(), p, w[2])
+	case "link":
+		return d.Link(ino(p), d.Root(), w[2])
 	case "write":
 		return d.WriteAt(ino(p), letters(w[2]), number(3)*sectorSize)
 	case "put":

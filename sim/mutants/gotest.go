@@ -3,6 +3,7 @@ package mutants
 import (
 	"errors"
 	"fmt"
+	"os"
 	"os/exec"
 	"regexp"
 	"strings"
@@ -40,7 +41,9 @@ func (m Mutant) runTests(root string) (Outcome, error) {
 	err := m.withOverlay(root, func(overlay string) error {
 		test := goCommand(root, "test", overlay, "-vet=off", "-count=1", "-timeout=5m",
 			"-run", "^("+strings.Join(m.Tests, "|")+")$", m.Package)
-		test.Env = append(test.Env, "NARAD_TEST_SIZE=long")
+		test.Env = append(test.Env, "NARAD_TEST_SIZE=long",
+			// A test that builds the server must get the bug too.
+			"GOFLAGS="+os.Getenv("GOFLAGS")+" -overlay="+overlay)
 		out, err := test.CombinedOutput()
 		if test.ProcessState != nil {
 			o.CPUSeconds = (test.ProcessState.UserTime() + test.ProcessState.SystemTime()).Round(time.Millisecond).Seconds()

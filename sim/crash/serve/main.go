@@ -56,7 +56,7 @@ func ack(fact, subject string) { fmt.Println("ack", fact, subject) }
 // load runs the server twice, so that the recording includes a shutdown and a recovery.
 func load(ctx context.Context, binary string) error {
 	for _, name := range []string{"a", "b"} {
-		s, err := start(ctx, binary)
+		s, err := start(ctx, binary, true)
 		if err != nil {
 			return err
 		}
@@ -171,7 +171,9 @@ func verify(ctx context.Context, binary string) error {
 		words := strings.Fields(lines.Text())
 		f[words[1]] = append(f[words[1]], words[2])
 	}
-	s, err := start(ctx, binary)
+	// Checking a password takes longer than the rest, so do it only for crashes in the first start,
+	// which creates the root user.
+	s, err := start(ctx, binary, len(f) == 0)
 	if err != nil {
 		return err
 	}

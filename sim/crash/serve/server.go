@@ -31,7 +31,7 @@ type server struct {
 }
 
 // start runs a single node that takes a snapshot every few changes, and waits until it is ready.
-func start(ctx context.Context, binary string) (*server, error) {
+func start(ctx context.Context, binary string, secure bool) (*server, error) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		return nil, err
@@ -47,7 +47,7 @@ func start(ctx context.Context, binary string) (*server, error) {
 		"NARAD_NODE_ID=n1", "NARAD_DATA_DIR=" + dataDir, "NARAD_HTTP_ADDR=" + l.Addr().String(),
 		"NARAD_ADMIN_PASSWORD=" + password, "NARAD_LOG_LEVEL=warn", "NARAD_LOG_FORMAT=text",
 		"NARAD_CLUSTER_RAFT_SNAPSHOT_THRESHOLD=3", "NARAD_CLUSTER_RAFT_SNAPSHOT_INTERVAL=20ms",
-		"NARAD_CLUSTER_RAFT_TRAILING_LOGS=1",
+		"NARAD_CLUSTER_RAFT_TRAILING_LOGS=1", fmt.Sprint("NARAD_SECURITY_ENABLED=", secure),
 	}
 	if err := s.cmd.Start(); err != nil {
 		return nil, err
