@@ -49,22 +49,25 @@ type Disk struct {
 
 // Mount exposes the directory backing at mountPoint until [Disk.Close]. Both must exist.
 func Mount(backing, mountPoint string) (*Disk, error) {
-	return mount(backing, mountPoint, func(raw fuse.RawFileSystem) fuse.RawFileSystem { return raw })
+	return mount(backing, mountPoint, &fs.Options{}, func(raw fuse.RawFileSystem) fuse.RawFileSystem { return raw })
 }
 
 // mount injects faults above the file system that wrap puts around the passthrough.
-func mount(backing, mountPoint string, wrap func(fuse.RawFileSystem) fuse.RawFileSystem) (*Disk, error) {
+func mount(
+	backing, mountPoint string, o *fs.Options, wrap func(fuse.RawFileSystem) fuse.RawFileSystem,
+) (*Disk, error) {
 	root, err := fs.NewLoopbackRoot(backing)
 	if err != nil {
 		return nil, fmt.Errorf("faultdisk: %w", err)
 	}
 	d := &Disk{failed: map[Op]int{}, mountPoint: mountPoint}
-	raw := &faulty{wrap(fs.NewNodeFS(root, &fs.Options{})), d}
+	raw := &faulty{wrap(fs.NewNodeFS(root, o)), d}
 	options := &fuse.MountOptions{
 		DirectMount: true, Name: "faultdisk", FsName: backing,
 		// Each of these would hide calls: writes, truncations by open, and lookups.
 		DisabledCapabilities: fuse.CAP_PASSTHROUGH | fuse.CAP_ATOMIC_O_TRUNC,
 		DisableReadDirPlus:   true,
+		DisableXAttrs:        o.DisableXAttrs,
 	}
 	if d.server, err = fuse.NewServer(raw, mountPoint, options); err != nil {
 		return nil, fmt.Errorf("faultdisk: mount %s: %w", mountPoint, err)

@@ -6,15 +6,21 @@ import (
 	"bytes"
 	"sync"
 	"syscall"
+	"time"
 
+	"github.com/hanwen/go-fuse/v2/fs"
 	"github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
 )
 
 // MountObserved is like [Mount], and reports every change and sync to o. Syncs are not forwarded to
-// backing, whose contents are therefore not durable.
+// backing, whose contents are therefore not durable. Nothing else may modify backing, because the
+// kernel caches its names and attributes. Extended attributes are not supported.
 func MountObserved(backing, mountPoint string, o Observer) (*Disk, error) {
-	return mount(backing, mountPoint, func(raw fuse.RawFileSystem) fuse.RawFileSystem {
+	cache := time.Minute
+	options := &fs.Options{EntryTimeout: &cache, AttrTimeout: &cache}
+	options.DisableXAttrs = true
+	return mount(backing, mountPoint, options, func(raw fuse.RawFileSystem) fuse.RawFileSystem {
 		return &observed{RawFileSystem: raw, observer: o}
 	})
 }

@@ -134,6 +134,8 @@ func TestVerdicts(t *testing.T) {
 			kind: TornWrite, says: "f was overwritten in place"},
 		{name: "append on ext4", setup: "touch f", workload: "printf %09000d 0 >>f; sync f", model: Ext4,
 			check: "case $(wc -c <f) in 0|9000) ;; *) exit 1; esac", kind: TornWrite, says: "an append to f"},
+		{name: "append across a page", setup: "printf %04090d 1 >f", workload: "printf %020d 1 >>f; sync f",
+			check: "! grep -qaP '\\x00' f", kind: TornWrite, says: "an append to f"},
 		{name: "two files out of order", workload: "echo 1 >>a; echo 1 >>b", setup: "touch a b",
 			check: "! grep -q 1 b || grep -q 1 a", kind: MissingSync, says: "fsync of a before the write to b"},
 		{name: "unsynced parent", workload: "mkdir -p a/b; echo 1 >a/b/f; sync a/b/f a/b .; echo ack",

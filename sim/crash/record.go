@@ -28,7 +28,7 @@ const (
 )
 
 // recorder builds a trace from the calls on the mount and the workload's output. It mirrors each
-// operation to a disk, which assigns the inode numbers and stamps that every replay will reproduce.
+// operation to a disk, which assigns the inode numbers that every replay will reproduce.
 type recorder struct {
 	// poll passes the output that is already printed to [recorder.printed]. It runs before each
 	// call, so an ack is ordered before the calls that follow it and after those that it follows.
@@ -285,8 +285,20 @@ func (r *recorder) add(o op) {
 		r.err = fmt.Errorf("cannot record %q: %w", &o, err)
 		return
 	}
-	o.stamp, o.acks, o.ackHash = r.disk.Stamp(), len(r.trace.acks), r.ackHash
+	if n := len(r.trace.ops); n > r.trace.start && r.trace.ops[n-1].continuedBy(&o) {
+		first := &r.trace.ops[n-1]
+		first.data, first.size = append(first.data, o.data...), first.size+o.size
+		return
+	}
+	o.acks, o.ackHash = len(r.trace.acks), r.ackHash
 	r.trace.ops = append(r.trace.ops, o)
+}
+
+// continuedBy reports whether next looks like the rest of the same write(2): FUSE sends a first
+// page that is only partly written in a request of its own.
+func (o *op) continuedBy(next *op) bool {
+	return o.kind == opWrite && next.kind == opWrite && o.file == next.file &&
+		o.size < pageSize && o.off+o.size == next.off && next.off%pageSize == 0
 }
 
 // verify compares the recording with the real files. A difference means that a change was missed,

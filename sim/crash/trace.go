@@ -181,15 +181,19 @@ func newDisk(m Model) *disk.Disk {
 	return d
 }
 
-// index prepares the trace for [trace.at].
+// index takes the snapshots and assigns the stamps, which are the same under every model.
 func (t *trace) index(m Model) {
 	// Each snapshot may take an eighth of the bytes written, to track unsynced sectors.
 	snapshots := min(256, 4<<30/(t.bytes+1)+1)
 	t.stride = len(t.ops)/int(snapshots) + 8
 	d := newDisk(m)
-	for p := 0; p <= len(t.ops); p += t.stride {
-		t.snapshots = append(t.snapshots, d.Clone())
-		t.replay(d, p, min(p+t.stride, len(t.ops)))
+	for p := range len(t.ops) + 1 {
+		if p%t.stride == 0 {
+			t.snapshots = append(t.snapshots, d.Clone())
+		}
+		if p < len(t.ops) {
+			t.ops[p].stamp = t.replay(d, p, p+1).Stamp()
+		}
 	}
 }
 

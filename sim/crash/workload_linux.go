@@ -36,8 +36,8 @@ func record(ctx context.Context, c *Config, scratch string, inject injection) (*
 	defer stopReading()
 	mount, err := faultdisk.MountObserved(backing, mountPoint, r)
 	if err != nil {
-		return nil, fmt.Errorf("%w: %w\nIt needs /dev/fuse, and either root or fusermount3 (package fuse3). "+
-			"In Docker, add: --device /dev/fuse --cap-add SYS_ADMIN", ErrNoFUSE, err)
+		return nil, fmt.Errorf("%w (%s)\nIt needs /dev/fuse, and either root or fusermount3 (package fuse3). "+
+			"In Docker, add: --device /dev/fuse --cap-add SYS_ADMIN", ErrNoFUSE, strings.TrimSpace(err.Error()))
 	}
 	run := func(role, script string, timeout time.Duration, mayFail bool) error {
 		cmd := c.command(script, mountPoint)
