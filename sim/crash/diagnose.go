@@ -155,7 +155,7 @@ type Step struct {
 }
 
 // variable matches the parts of file names that differ between files with the same role.
-var variable = regexp.MustCompile(`[0-9a-f]*[0-9][0-9a-f]*|\b[0-9a-f]{2}/|tmp[._-]\w+$`)
+var variable = regexp.MustCompile(`/[0-9a-f]{2}\b|[0-9a-f]*[0-9][0-9a-f]*|tmp[._-]\w+$`)
 
 // diagnose explains a state that has been minimized.
 func diagnose(st *state, faultMatters bool) *Failure {
@@ -359,7 +359,7 @@ func (f *Failure) Scope() string {
 	if f.Ext4 {
 		return "under the posix and the ext4 model"
 	}
-	return "under the posix model; the ext4 model prevents these losses or makes them harmless"
+	return "under the posix model; the ext4 model rules out this state, but maybe not others (--model ext4)"
 }
 
 // Write prints the failure for a terminal.

@@ -156,7 +156,7 @@ func (s *search) generate(ctx context.Context, sent map[stateKey]bool, states ch
 				if sent[st.key] {
 					continue
 				}
-				if s.config.MaxStates > 0 && len(sent) >= s.config.MaxStates {
+				if s.config.MaxStates > 0 && max(len(sent), s.checked()) >= s.config.MaxStates {
 					return EnoughStates
 				}
 				sent[st.key] = true
@@ -359,6 +359,13 @@ func (s *search) investigate(ctx, searching context.Context, st *state, job int)
 		s.stop()
 	}
 	return nil
+}
+
+// checked returns the number of states so far, including those of minimizations.
+func (s *search) checked() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.result.States
 }
 
 func (s *search) found() int {
