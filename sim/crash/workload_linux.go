@@ -44,6 +44,9 @@ func record(ctx context.Context, c *Config, scratch string, inject injection) (*
 		cmd.Stdout = stdout
 		start := func() error { return r.startWatched(cmd, mountPoint) }
 		status, err := supervise(ctx, cmd, start, timeout, output)
+		r.mu.Lock()
+		r.poll()
+		r.mu.Unlock()
 		if err != nil || status == "" || mayFail {
 			return err
 		}
@@ -142,7 +145,7 @@ func supervise(
 	if cmd.Stderr = w; cmd.Stdout == nil {
 		cmd.Stdout = w
 	}
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	err = start()
 	w.Close()
 	if err != nil {
