@@ -149,8 +149,17 @@ func (o *observed) Writev(cancel <-chan struct{}, in *fuse.WriteIn, data [][]byt
 }
 
 func (o *observed) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *fuse.AttrOut) fuse.Status {
-	call := func() fuse.Status { return o.RawFileSystem.SetAttr(cancel, in, out) }
-	if size, ok := in.GetSize(); ok {
+	size, resized := in.GetSize()
+	call := func() fuse.Status {
+		s := o.RawFileSystem.SetAttr(cancel, in, out)
+		if s == fuse.ENOENT && !resized {
+			// fchmod and futimens arrive without their descriptor, so the passthrough cannot find a
+			// file that was removed. Its attributes no longer matter.
+			return o.GetAttr(cancel, &fuse.GetAttrIn{InHeader: in.InHeader}, out)
+		}
+		return s
+	}
+	if resized {
 		return o.do(&Call{Kind: CallTruncate, File: o.inode(in.NodeId), Size: int64(size)}, nil, call)
 	}
 	if mode, ok := in.GetMode(); ok {

@@ -76,7 +76,7 @@ func (c *Config) check(ctx context.Context, dir, acks string, job int) (Outcome,
 	cmd, output := c.command(c.Check, dir), new(tail)
 	cmd.Stdin = input
 	cmd.Env = append(cmd.Env, "CRASH_ACKS="+acks, "CRASH_JOB="+strconv.Itoa(job))
-	status, err := supervise(ctx, cmd, cmd.Start, c.CheckTimeout, output)
+	status, _, err := supervise(ctx, cmd, cmd.Start, dir, c.CheckTimeout, output)
 	if status == "" {
 		return Outcome{}, err
 	}

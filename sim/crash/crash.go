@@ -88,10 +88,22 @@ func (c *Config) setDefaults() (err error) {
 	if c.Progress == nil {
 		c.Progress = func(*Result) {}
 	}
-	if c.Scratch, err = filepath.Abs(c.Scratch); err == nil {
-		c.Origin, err = filepath.Abs(c.Origin)
+	if c.Origin, err = filepath.Abs(c.Origin); err != nil {
+		return err
 	}
-	return err
+	if c.Out != "" { // so that a replay command works from any directory
+		if c.Out, err = filepath.Abs(c.Out); err != nil {
+			return err
+		}
+	}
+	// Paths below Scratch are compared with those that the kernel reports.
+	if c.Scratch, err = filepath.Abs(c.Scratch); err == nil {
+		c.Scratch, err = filepath.EvalSymlinks(c.Scratch)
+	}
+	if err != nil {
+		return fmt.Errorf("scratch directory: %w", err)
+	}
+	return nil
 }
 
 // Result is the outcome of a crash test.
@@ -139,17 +151,20 @@ func Run(ctx context.Context, c Config) (*Result, error) {
 			return nil, err
 		}
 	}
-	scratch, err := os.MkdirTemp(c.Scratch, "narad-crash-scratch-")
+	scratch, remove, err := newScratch(c.Scratch)
 	if err != nil {
 		return nil, err
 	}
-	defer removeAll(scratch)
+	defer remove()
 	s := newSearch(&c, scratch)
 	if err = s.recordAll(ctx); err == nil {
 		err = s.run(ctx)
 	}
 	if ctx.Err() != nil {
 		s.result.Stopped, err = Interrupted, nil
+		if s.result.FailingStates > 0 && len(s.result.Failures) == 0 {
+			s.note("the check failed on some states, but the search was interrupted before it confirmed that")
+		}
 	}
 	if err != nil {
 		return nil, err
@@ -217,7 +232,7 @@ func (s *search) summarize(r *recorder) error {
 	switch {
 	case res.Operations == res.Syncs:
 		return errors.New("the workload changed no file in the directory under test\n" +
-			"It must keep its data in its working directory, which is also given as $CRASH_DIR")
+			"It must keep its data in its working directory, which is also given as $CRASH_DIR" + r.noteLines())
 	case res.Acks == 0:
 		s.note(`the workload printed no "ack" lines, so the check cannot tell if a confirmed write was lost`)
 	case res.Acks > 1 && res.Syncs > 1 && firstAck == res.Operations:
@@ -269,7 +284,7 @@ type saved struct {
 
 // write stores the state's files and acks in dir.
 func (st *state) write(dir string) error {
-	err := realfs.Export(st.image, st.image.Root(), filepath.Join(dir, stateDir), st.trace.attrsAt(st.point))
+	err := realfs.Export(st.image, st.image.Root(), filepath.Join(dir, stateDir), st.attrs())
 	if err != nil {
 		return err
 	}
@@ -326,11 +341,11 @@ func Replay(ctx context.Context, c Config, dir string) (Outcome, error) {
 	if err := c.setDefaults(); err != nil {
 		return Outcome{}, err
 	}
-	scratch, err := os.MkdirTemp(c.Scratch, "narad-crash-scratch-")
+	scratch, remove, err := newScratch(c.Scratch)
 	if err != nil {
 		return Outcome{}, err
 	}
-	defer removeAll(scratch)
+	defer remove()
 	// Recovery modifies the files. cp keeps hard links and holes.
 	cp := exec.Command("cp", "-a", "--", filepath.Join(dir, stateDir), filepath.Join(dir, acksFile), scratch)
 	if out, err := cp.CombinedOutput(); err != nil {

@@ -28,8 +28,17 @@ var programs = map[string]func(){
 	"dsync":    func() { writeNew(unix.O_DSYNC) },
 	"osync":    func() { writeNew(unix.O_SYNC) },
 	"direct":   func() { writeNew(unix.O_DIRECT | unix.O_DSYNC) },
-	"mmap":     func() { mapNew(false) },
-	"msync":    func() { mapNew(true) },
+	"mmap":     func() { mapNew(func([]byte) {}) },
+	"msync":    func() { mapNew(func(m []byte) { must(0, unix.Msync(m, unix.MS_SYNC)) }) },
+	"mmapsync": func() { mapNew(func([]byte) { unix.Sync() }) },
+	"unlinked": func() {
+		f := must(os.Create("t"))
+		must(0, errors.Join(os.Remove("t"), f.Chmod(0o600), f.Truncate(9), f.Sync()))
+	},
+	// A crash test whose workload starts $DAEMON and hangs.
+	"victim": func() {
+		must(Run(context.Background(), Config{Scratch: os.Getenv("SCRATCH"), Workload: os.Getenv("DAEMON") + "; sleep 600", Check: "true"}))
+	},
 	// Four writers append to their own files. Writer w omits the fsync if $LAZY is w.
 	"writers": func() {
 		var wg sync.WaitGroup
@@ -63,12 +72,10 @@ func writeNew(flags int) {
 	fmt.Println("ack")
 }
 
-func mapNew(sync bool) {
+func mapNew(sync func([]byte)) {
 	m := must(unix.Mmap(must(unix.Open("f", unix.O_RDWR, 0)), 0, 4, unix.PROT_WRITE|unix.PROT_READ, unix.MAP_SHARED))
 	copy(m, "new\n")
-	if sync {
-		must(0, unix.Msync(m, unix.MS_SYNC))
-	}
+	sync(m)
 	fmt.Println("ack")
 }
 
@@ -118,7 +125,7 @@ func TestVerdicts(t *testing.T) {
 		model                  Model
 		faults                 []Fault
 		kind                   Kind   // of the only failure; "" for none
-		says                   string // in its summary or advice
+		says                   string // in its description
 	}{
 		{name: "atomic replace", workload: "echo new >t; sync t; mv t f; sync .; echo ack"},
 		{name: "rename without fsync", workload: "echo new >t; mv t f; sync .",
@@ -150,6 +157,13 @@ func TestVerdicts(t *testing.T) {
 			check: "test f -ef g && { " + oldOrNew + "; }"},
 		{name: "symbolic link", setup: "echo old >a; ln -s a f", workload: "echo new >b; sync b; ln -s b t; mv -T t f",
 			kind: MissingDirSync, says: "the creation of b"},
+		{name: "absolute symbolic link", setup: "mkdir d; echo old >a; ln -s $CRASH_DIR/a d/l; ln -s $PWD/d/l f",
+			workload: "echo new >t; sync t; mv t a; sync .; echo ack"},
+		{name: "unusual names", workload: `d=$(printf 'a\\\377'); mkdir "$d"; echo new >"$d/t"; sync; mv "$d/t" f`,
+			check: "true"},
+		{name: "removed while open", workload: "$SELF unlinked"},
+		{name: "chmod after rename", workload: "echo 1 >t; sync t; mv t g; sync .; chmod +x g",
+			check: "! test -e g || test -x g", kind: NotAtomic, says: "rename t to g"},
 		{name: "buffered write", workload: "$SELF buffered", kind: MissingSync, says: "fsync of f before the ack"},
 		{name: "O_DSYNC", workload: "$SELF dsync"},
 		{name: "O_SYNC", workload: "$SELF osync"},
@@ -164,7 +178,7 @@ func TestVerdicts(t *testing.T) {
 			kind: IgnoredError, says: "the fsync of f failed with EIO"},
 		{name: "full disk handled", workload: "echo new >t && sync t && mv t f && sync . && echo ack", faults: full},
 		{name: "full disk ignored", workload: "echo new >t; sync t; mv t f; sync .", faults: full,
-			kind: IgnoredError, says: "the write to t failed with ENOSPC"},
+			kind: IgnoredError, says: "  write to t fails with ENOSPC"},
 		{name: "fault is not the cause", workload: "echo new >g; sync g; echo new >f", faults: fsync,
 			check: "test -s f", kind: NotAtomic, says: "truncate f"},
 	} {
@@ -190,7 +204,7 @@ func TestVerdicts(t *testing.T) {
 			require.Len(t, r.Failures, 1, "%s", &text)
 			f := r.Failures[0]
 			require.Equal(t, tt.kind, f.Kind, "%s", &text)
-			require.Contains(t, f.Summary+"\n"+f.Missing, tt.says)
+			require.Contains(t, text.String(), tt.says)
 			again, err := Replay(t.Context(), Config{CheckTimeout: time.Hour}, filepath.Dir(f.State))
 			require.NoError(t, err)
 			require.Equal(t, f.Status, again.Status)
@@ -199,14 +213,63 @@ func TestVerdicts(t *testing.T) {
 }
 
 func TestSyncSystemCallIsRecorded(t *testing.T) {
-	r, err := run(t.Context(), t, Config{
-		Setup: oldFile, Workload: "echo new >t; sync; mv t f; sync -f .; echo ack", Check: oldOrNew,
-	})
-	require.NoError(t, err)
-	if len(r.Notes) > 0 {
-		t.Skip("this machine has no seccomp notifications:", r.Notes)
+	for _, workload := range []string{"echo new >t; sync; mv t f; sync -f .; echo ack", "$SELF mmapsync"} {
+		r, err := run(t.Context(), t, Config{Setup: oldFile, Workload: workload, Check: oldOrNew})
+		require.NoError(t, err)
+		if len(r.Notes) > 0 {
+			t.Skip("this machine has no seccomp notifications:", r.Notes)
+		}
+		require.Zero(t, r.FailingStates, workload)
 	}
-	require.Zero(t, r.FailingStates)
+}
+
+// daemon returns a command that leaves a process running by way of launcher, and a function that
+// reports whether all such processes have ended. They share a lock.
+func daemon(t *testing.T, launcher string) (command string, ended func() bool) {
+	for _, tool := range []string{"flock", "setsid", "timeout"} {
+		if _, err := exec.LookPath(tool); err != nil {
+			t.Skip(err)
+		}
+	}
+	lock := must(os.Create(filepath.Join(t.TempDir(), "lock")))
+	t.Cleanup(func() { lock.Close() })
+	command = fmt.Sprintf(`exec 9<%s; flock -s 9; { %s sh -c 'echo; exec sleep 600' 2>&- & } | read _`,
+		shellQuote(lock.Name()), launcher)
+	return command, func() bool {
+		defer unix.Flock(int(lock.Fd()), unix.LOCK_UN)
+		return unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB) == nil
+	}
+}
+
+func eventually(t *testing.T, condition func() bool, what string) {
+	t.Helper()
+	require.Eventually(t, condition, time.Minute, 5*time.Millisecond, what)
+}
+
+func TestDaemonsAreKilled(t *testing.T) {
+	for _, launcher := range []string{"", "cd /; env -i timeout 600", "cd /; setsid", "env -i setsid"} {
+		command, ended := daemon(t, launcher)
+		r, err := run(t.Context(), t, Config{Workload: "touch f; " + command, Check: command})
+		require.NoError(t, err)
+		eventually(t, ended, launcher)
+		require.Contains(t, r.Notes[0], "the workload left processes running")
+	}
+}
+
+func TestKillLeavesNothingBehind(t *testing.T) {
+	_, err := run(t.Context(), t, Config{Workload: "touch f", Check: "true"}) // skips without FUSE
+	require.NoError(t, err)
+	command, ended := daemon(t, "setsid")
+	scratch, started := t.TempDir(), filepath.Join(t.TempDir(), "started")
+	cmd := exec.Command(os.Getenv("SELF"), "victim")
+	cmd.Env = append(os.Environ(), "SCRATCH="+scratch, "DAEMON="+command+"; : >"+started)
+	require.NoError(t, cmd.Start())
+	defer cmd.Wait()
+	defer cmd.Process.Kill()
+	eventually(t, func() bool { return unix.Access(started, unix.F_OK) == nil }, "start")
+	require.NoError(t, cmd.Process.Kill())
+	eventually(t, ended, "processes")
+	eventually(t, func() bool { return len(must(os.ReadDir(scratch))) == 0 }, "mount and files")
 }
 
 // The last state equals what the same commands leave on a real file system.
@@ -256,6 +319,7 @@ func TestNoVerdict(t *testing.T) {
 		"the workload failed (exit status 3):\n    broken": {Workload: "echo broken; exit 3", Check: "true"},
 		"the setup failed":               {Setup: "false", Workload: oldFile, Check: "true"},
 		"the workload was still running": {Workload: "exec 3>f; sleep 600", Check: "true", WorkloadTimeout: short},
+		"Note: sockets, FIFOs":           {Workload: "mkfifo p; false", Check: "true"},
 		"changed no file":                {Workload: "true", Check: "true"},
 		"without any power loss":         {Workload: oldFile, Check: "false"},
 		"before the workload":            {Workload: oldFile, Check: "test -e f"},

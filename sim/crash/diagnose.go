@@ -149,7 +149,7 @@ const (
 
 // Step is an operation that led to a failure.
 type Step struct {
-	Number    int    `json:"number"` // position among the workload's operations and acks, from 1
+	Number    int    `json:"number"` // position among the workload's operations and acks, from 1; or 0
 	Operation string `json:"operation"`
 	Fate      string `json:"fate,omitempty"` // what the power loss did to it; "" if it survived
 }
@@ -332,7 +332,13 @@ func steps(st *state, fates map[int]string) (out []Step) {
 		files[t.ops[i].file] = true
 	}
 	context, lost := 0, 0
-	for i := last; i >= t.setupEnd; i-- {
+	for i := last; i >= t.setupEnd-1; i-- {
+		if t.fault == FullDisk && i == t.start-1 { // a call that failed is not in the trace
+			out = append(out, Step{Operation: t.faulted + " fails with ENOSPC"})
+		}
+		if i < t.setupEnd {
+			break
+		}
 		o := &t.ops[i]
 		switch {
 		case fates[i] != "":
@@ -372,7 +378,7 @@ func (f *Failure) Write(w io.Writer, number int) {
 		}
 	}
 	for _, s := range f.Steps {
-		line := fmt.Sprintf("  %7d  %-*s", s.Number, width, s.Operation)
+		line := fmt.Sprintf("  %7.0d  %-*s", s.Number, width, s.Operation) // 0 is left blank
 		if s.Fate != "" {
 			line += "  <- " + s.Fate
 		}

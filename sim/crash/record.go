@@ -116,6 +116,14 @@ func (r *recorder) note(text string) {
 	}
 }
 
+// noteLines formats the notes for the end of an error, which they may explain.
+func (r *recorder) noteLines() (text string) {
+	for _, note := range r.notes {
+		text += "\nNote: " + note
+	}
+	return text
+}
+
 // Before implements [faultdisk.Observer]. It injects the fault.
 func (r *recorder) Before(c *faultdisk.Call) syscall.Errno {
 	r.mu.Lock()
@@ -306,10 +314,11 @@ func (o *op) continuedBy(next *op) bool {
 func (r *recorder) verify(backing string) error {
 	recorded := map[string]disk.Ino{}
 	walk(r.disk, r.disk.Root(), "", func(p string, ino disk.Ino) { recorded[p] = ino })
-	err := fs.WalkDir(os.DirFS(backing), ".", func(p string, e fs.DirEntry, err error) error {
-		if err != nil || p == "." || e.Type()&^(fs.ModeDir|fs.ModeSymlink) != 0 {
+	err := filepath.WalkDir(backing, func(p string, e fs.DirEntry, err error) error {
+		if err != nil || p == backing || e.Type()&^(fs.ModeDir|fs.ModeSymlink) != 0 {
 			return err
 		}
+		p = p[len(backing)+1:]
 		ino, ok := recorded[p]
 		if !ok {
 			return fmt.Errorf("%s was not recorded", p)

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"path"
 	"sort"
+	"strings"
 
 	"github.com/dustin/go-humanize/english"
 
@@ -148,6 +149,7 @@ func (o *op) write(d *disk.Disk) error {
 // trace is a recorded run of the workload. A point is a number of completed operations, and stands
 // for a power loss at that instant.
 type trace struct {
+	dir      string // where the workload ran
 	ops      []op
 	acks     []string
 	bytes    int64                    // written or printed
@@ -177,7 +179,7 @@ func newDisk(m Model) *disk.Disk {
 		p = disk.Ordered
 	}
 	d := disk.New(p)
-	d.TargetSyncSuffices = true
+	d.TargetSyncSuffices, d.AnyName = true, true
 	return d
 }
 
@@ -220,18 +222,6 @@ func (t *trace) acksAt(point int) []string {
 	return t.acks[:t.ops[point-1].acks]
 }
 
-// attrsAt returns the attributes of the files at a point.
-func (t *trace) attrsAt(point int) map[disk.Ino]realfs.Attr {
-	attrs := maps.Clone(t.attrs)
-	for _, c := range t.chmods {
-		if attr, ok := attrs[c.file]; ok && c.point <= point {
-			attr.Mode = c.mode
-			attrs[c.file] = attr
-		}
-	}
-	return attrs
-}
-
 // opOf returns the index of the operation that made a change.
 func (t *trace) opOf(c disk.Change) int {
 	return sort.Search(len(t.ops), func(i int) bool { return t.ops[i].stamp >= c.Stamp })
@@ -270,15 +260,42 @@ func (t *trace) state(d *disk.Disk, point int, lost []disk.Change) *state {
 	s := &state{trace: t, point: point, lost: lost}
 	s.image = d.Without(func(c disk.Change) bool { return set[c] })
 	s.key.image = s.image.Hash()
-	if t.symlinks {
+	if t.symlinks || len(t.chmods) > 0 {
+		type file struct {
+			path string
+			realfs.Attr
+		}
+		attrs := s.attrs()
 		walk(s.image, s.image.Root(), "", func(p string, ino disk.Ino) {
-			s.key.image += maphash.Comparable(keySeed, [2]string{p, t.attrs[ino].Target})
+			s.key.image += maphash.Comparable(keySeed, file{p, attrs[ino]})
 		})
 	}
 	if point > 0 {
 		s.key.acks = t.ops[point-1].ackHash
 	}
 	return s
+}
+
+// attrs returns the attributes of the files. Absolute symbolic links into the directory under test
+// become relative, because the state is checked under another path.
+func (s *state) attrs() map[disk.Ino]realfs.Attr {
+	t := s.trace
+	attrs := maps.Clone(t.attrs)
+	for _, c := range t.chmods {
+		if attr, ok := attrs[c.file]; ok && c.point <= s.point {
+			attr.Mode = c.mode
+			attrs[c.file] = attr
+		}
+	}
+	if t.symlinks {
+		walk(s.image, s.image.Root(), "", func(p string, ino disk.Ino) {
+			if rest, ok := strings.CutPrefix(attrs[ino].Target+"/", t.dir+"/"); ok {
+				up := strings.Repeat("../", strings.Count(p, "/"))
+				attrs[ino] = realfs.Attr{Target: path.Clean("./" + up + rest)}
+			}
+		})
+	}
+	return attrs
 }
 
 // walk calls visit for everything below dir, whose path is prefix.

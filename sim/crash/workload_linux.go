@@ -29,6 +29,7 @@ func record(ctx context.Context, c *Config, scratch string, inject injection) (*
 		return nil, err
 	}
 	r, output := newRecorder(inject), new(tail)
+	r.trace.dir = mountPoint
 	stdout, stopReading, err := r.readOutput(output)
 	if err != nil {
 		return nil, err
@@ -42,11 +43,15 @@ func record(ctx context.Context, c *Config, scratch string, inject injection) (*
 	run := func(role, script string, timeout time.Duration, mayFail bool) error {
 		cmd := c.command(script, mountPoint)
 		cmd.Stdout = stdout
-		start := func() error { return r.startWatched(cmd, mountPoint) }
-		status, err := supervise(ctx, cmd, start, timeout, output)
+		start := func() error { return r.startWatched(cmd, backing, mountPoint) }
+		status, survivors, err := supervise(ctx, cmd, start, mountPoint, timeout, output)
 		r.mu.Lock()
+		defer r.mu.Unlock()
 		r.poll()
-		r.mu.Unlock()
+		if survivors && status == "" {
+			r.note("the " + role + " left processes running, which were killed; " +
+				"if they had work to do, it must wait for them")
+		}
 		if err != nil || status == "" || mayFail {
 			return err
 		}
@@ -54,7 +59,7 @@ func record(ctx context.Context, c *Config, scratch string, inject injection) (*
 		if strings.HasPrefix(status, stillRunning) {
 			hint = "It must exit by itself. If it is slow rather than hung, raise --workload-timeout"
 		}
-		return fmt.Errorf("the %s %s%s\n%s", role, status, quoted(output.String()), hint)
+		return fmt.Errorf("the %s %s%s\n%s%s", role, status, quoted(output.String()), hint, r.noteLines())
 	}
 	if c.Setup != "" {
 		err = run("setup", c.Setup, c.WorkloadTimeout, false)
@@ -113,13 +118,9 @@ func (r *recorder) readOutput(output *tail) (w *os.File, stop func(), err error)
 }
 
 // startWatched starts cmd and records its calls to sync and syncfs, which FUSE does not see.
-func (r *recorder) startWatched(cmd *exec.Cmd, mountPoint string) error {
+func (r *recorder) startWatched(cmd *exec.Cmd, backing, mountPoint string) error {
 	watching, err := startTrappingSync(cmd, func() {
-		// Write back mapped pages first, as the call itself would.
-		if fd, err := unix.Open(mountPoint, unix.O_RDONLY|unix.O_CLOEXEC, 0); err == nil {
-			unix.Syncfs(fd)
-			unix.Close(fd)
-		}
+		writeBack(backing, mountPoint)
 		r.syncAll()
 	})
 	if !watching {
@@ -131,25 +132,42 @@ func (r *recorder) startWatched(cmd *exec.Cmd, mountPoint string) error {
 	return err
 }
 
-// supervise starts cmd in a process group of its own and waits for it, then kills what remains of
-// the group. The status is "" if the command succeeded, and otherwise says how it failed. Standard
-// error goes to output, as does standard output unless it is already set.
+// writeBack makes the kernel send the modified pages of all mapped files. It goes file by file,
+// because syncfs on a FUSE mount does not wait for them.
+func writeBack(backing, mountPoint string) {
+	filepath.WalkDir(backing, func(p string, e os.DirEntry, err error) error {
+		if err != nil || !e.Type().IsRegular() {
+			return nil
+		}
+		const flags = unix.O_RDONLY | unix.O_CLOEXEC | unix.O_NONBLOCK | unix.O_NOFOLLOW
+		if fd, err := unix.Open(mountPoint+p[len(backing):], flags, 0); err == nil {
+			unix.SyncFileRange(fd, 0, 0, unix.SYNC_FILE_RANGE_WRITE_AND_WAIT)
+			unix.Close(fd)
+		}
+		return nil
+	})
+}
+
+// supervise starts cmd, which runs in dir, in a session of its own and waits for it. Then it kills
+// the processes that cmd left running, and reports whether there were any. The status is "" if the
+// command succeeded, and otherwise says how it failed. Standard error goes to output, as does
+// standard output unless it is already set.
 func supervise(
-	ctx context.Context, cmd *exec.Cmd, start func() error, timeout time.Duration, output *tail,
-) (status string, err error) {
+	ctx context.Context, cmd *exec.Cmd, start func() error, dir string, timeout time.Duration, output *tail,
+) (status string, survivors bool, err error) {
 	pipe, w, err := os.Pipe()
 	if err != nil {
-		return "", err
+		return "", false, err
 	}
 	defer pipe.Close()
 	if cmd.Stderr = w; cmd.Stdout == nil {
 		cmd.Stdout = w
 	}
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	err = start()
 	w.Close()
 	if err != nil {
-		return "", err
+		return "", false, err
 	}
 	copied := make(chan struct{})
 	go func() {
@@ -162,19 +180,20 @@ func supervise(
 	stop := context.AfterFunc(limited, kill)
 	err = cmd.Wait()
 	killed := !stop()
-	kill()
-	// The pipe stays open only if a process has left the group.
+	survivors = killSurvivors(cmd.Process.Pid, dir)
+	// The pipe stays open only if a process has escaped.
 	pipe.SetReadDeadline(time.Now().Add(time.Second))
 	<-copied
 	switch {
 	case err == nil:
-		return "", nil
 	case ctx.Err() != nil:
-		return "", ctx.Err()
+		return "", survivors, ctx.Err()
 	case killed:
-		return fmt.Sprintf("%s after %v and was killed", stillRunning, timeout), nil
+		status = fmt.Sprintf("%s after %v and was killed", stillRunning, timeout)
+	default:
+		status = fmt.Sprintf("failed (%v)", err)
 	}
-	return fmt.Sprintf("failed (%v)", err), nil
+	return status, survivors, nil
 }
 
 // defaultScratch prefers memory, where the check's own syncs cost nothing.

@@ -16,8 +16,10 @@ func record(context.Context, *Config, string, injection) (*recorder, error) {
 	return nil, errNotLinux
 }
 
-func supervise(context.Context, *exec.Cmd, func() error, time.Duration, *tail) (string, error) {
-	return "", errNotLinux
+func supervise(context.Context, *exec.Cmd, func() error, string, time.Duration, *tail) (string, bool, error) {
+	return "", false, errNotLinux
 }
+
+func newScratch(string) (string, func(), error) { return "", nil, errNotLinux }
 
 func defaultScratch() string { return os.TempDir() }

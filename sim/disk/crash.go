@@ -199,6 +199,7 @@ func (d *Disk) image(ch *choice, o *owner) *Disk {
 		Now: d.Now, Device: d.Device, personality: d.personality, owner: o, nextIno: d.nextIno,
 		stamp: d.stamp, clock: d.clock, generation: d.generation, capacity: d.capacity,
 		table: make([]slot, 0, len(ch.space.nodes)), TargetSyncSuffices: d.TargetSyncSuffices,
+		AnyName: d.AnyName,
 	}
 	files := ch.files
 	for i, n := range ch.space.nodes {

@@ -57,6 +57,9 @@ type Disk struct {
 	// TargetSyncSuffices makes a rename between two directories durable once the target directory
 	// is synced, which is what most programs assume. Set it before use.
 	TargetSyncSuffices bool
+	// AnyName skips [vfs.CheckName], so that names may contain backslashes and invalid UTF-8, as on
+	// Linux. Set it before use.
+	AnyName bool
 
 	mu          sync.Mutex // guards everything below
 	personality Personality
@@ -111,7 +114,7 @@ func (d *Disk) share() *Disk {
 	return &Disk{
 		Now: d.Now, Device: d.Device, personality: d.personality, owner: new(owner), nextIno: d.nextIno,
 		stamp: d.stamp, clock: d.clock, lied: d.lied, moves: d.moves, generation: d.generation, capacity: d.capacity,
-		TargetSyncSuffices: d.TargetSyncSuffices,
+		TargetSyncSuffices: d.TargetSyncSuffices, AnyName: d.AnyName,
 	}
 }
 

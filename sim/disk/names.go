@@ -41,7 +41,7 @@ type pathEntry struct {
 
 // walk resolves path relative to dir.
 func (d *Disk) walk(op string, dir Ino, path string) (pathEntry, error) {
-	if err := vfs.CheckName(op, path); err != nil {
+	if err := vfs.CheckName(op, path); err != nil && !d.AnyName {
 		return pathEntry{}, err
 	}
 	n := d.alive(dir)

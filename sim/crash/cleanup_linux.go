@@ -1,0 +1,105 @@
+package crash
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"os/exec"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+)
+
+// killSurvivors kills the processes that were started by the command that had the process ID leader
+// and ran in dir. It waits for them to release their files and ports, and reports whether there
+// were any.
+func killSurvivors(leader int, dir string) (found bool) {
+	for deadline := time.Now().Add(5 * time.Second); time.Now().Before(deadline); {
+		pids := survivors(leader, dir)
+		if len(pids) == 0 {
+			break
+		}
+		found = true
+		for _, pid := range pids {
+			syscall.Kill(pid, syscall.SIGKILL)
+		}
+		time.Sleep(time.Millisecond)
+	}
+	syscall.Kill(-leader, syscall.SIGKILL) // in case /proc is not mounted
+	return found
+}
+
+func survivors(leader int, dir string) (pids []int) {
+	proc, err := os.Open("/proc")
+	if err != nil {
+		return nil
+	}
+	defer proc.Close()
+	names, _ := proc.Readdirnames(-1)
+	// This runs after every check, so skip the processes that are older than the command, unless
+	// process IDs have wrapped around. The last field of loadavg is the newest ID.
+	loadavg, _ := os.ReadFile("/proc/loadavg")
+	newest, _ := strconv.Atoi(string(bytes.TrimSpace(loadavg[bytes.LastIndexByte(loadavg, ' ')+1:])))
+	for _, name := range names {
+		pid, err := strconv.Atoi(name)
+		if err == nil && (newest < leader || leader < pid && pid <= newest) && startedBy("/proc/"+name, leader, dir) {
+			pids = append(pids, pid)
+		}
+	}
+	return pids
+}
+
+// startedBy reports whether the process with the directory proc is running and belongs to the
+// command. A daemon has left the session, but still has the command's environment or, if it has
+// overwritten that with a process title, its working directory.
+func startedBy(proc string, leader int, dir string) bool {
+	stat, _ := os.ReadFile(proc + "/stat")
+	fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))
+	const state, session, terminal, threads = 0, 3, 4, 17
+	if len(fields) <= threads || fields[state] == "Z" && fields[threads] == "1" {
+		return false
+	}
+	if fields[session] == strconv.Itoa(leader) {
+		return true
+	}
+	if fields[terminal] != "0" {
+		return false // perhaps a user who is looking at the directory
+	}
+	if cwd, _ := os.Readlink(proc + "/cwd"); strings.HasPrefix(cwd+"/", dir+"/") {
+		return true
+	}
+	environ, _ := os.ReadFile(proc + "/environ")
+	return bytes.Contains(environ, []byte("CRASH_DIR="+dir+"\x00"))
+}
+
+// watchdog cleans up the scratch directory $1 if its input ends without a line, which means that we
+// were killed. Otherwise the commands would keep running and the mount would stay, unusable.
+const watchdog = `read _ && exit
+for p in $(grep -lsF "CRASH_DIR=$1/" /proc/[0-9]*/environ); do
+	p=${p#/proc/}; kill -KILL "-${p%/*}" "${p%/*}"
+done
+for d in "$1"/record-*; do umount -l "$d/data" || fusermount3 -uz "$d/data"; done
+rm -rf "$1"`
+
+// newScratch creates a directory below parent. It is deleted by remove, or when this process dies.
+func newScratch(parent string) (dir string, remove func(), err error) {
+	if dir, err = os.MkdirTemp(parent, "narad-crash-scratch-"); err != nil {
+		return "", nil, fmt.Errorf("create a scratch directory: %w", err)
+	}
+	cmd := exec.Command("/bin/sh", "-c", watchdog, "narad-crash-watchdog", dir)
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
+	input, err := cmd.StdinPipe()
+	if err == nil {
+		err = cmd.Start()
+	}
+	if err != nil {
+		os.Remove(dir)
+		return "", nil, err
+	}
+	return dir, func() {
+		removeAll(dir)
+		fmt.Fprintln(input)
+		cmd.Wait()
+	}, nil
+}
