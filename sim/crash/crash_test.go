@@ -313,6 +313,17 @@ func TestEachStateIsCheckedOnce(t *testing.T) {
 	require.Len(t, slices.Compact(lines), r.States)
 }
 
+// A short search of a long workload must not be spent on losing whole writes.
+func TestTornWritesAreTriedEarly(t *testing.T) {
+	r, err := run(t.Context(), t, Config{
+		Setup:    "touch f",
+		Workload: "for i in $(seq 100); do printf %01024d 1 >>f; sync f; done",
+		Check:    `! grep -qaP '\x00[01]' f`, MaxStates: 60, MaxFailures: 1,
+	})
+	require.NoError(t, err)
+	require.Len(t, r.Failures, 1)
+}
+
 func TestNoVerdict(t *testing.T) {
 	const short = 200 * time.Millisecond
 	for want, c := range map[string]Config{

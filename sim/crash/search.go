@@ -142,13 +142,19 @@ func (s *search) generate(ctx context.Context, sent map[stateKey]bool, states ch
 	}
 	end := Exhausted
 	const maxBatch = 128
+	// A bug with torn writes tends to show at most points, so a sample of them gets as far as those
+	// losses in the first round, which may be the only one if the check is slow.
+	const sampleEvery, sampleBatch = 16, 16
 	for cursors, batch := append(key, other...), 2; len(cursors) > 0; batch = min(2*batch, maxBatch) {
 		var unfinished []*cursor
-		for _, c := range cursors {
+		for i, c := range cursors {
 			d := c.trace.at(c.point)
 			l := newLosses(c.trace, d.Unsynced(), c.key)
-			first, fresh := c.next, 0
-			for ; c.next < first+batch && !l.over(c.next); c.next++ {
+			first, fresh, count := c.next, 0, batch
+			if first == 0 && i%sampleEvery == 0 {
+				count = sampleBatch
+			}
+			for ; c.next < first+count && !l.over(c.next); c.next++ {
 				if ctx.Err() != nil {
 					return OutOfTime
 				}
