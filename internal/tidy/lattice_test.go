@@ -29,8 +29,9 @@ env, internal/record < wal, segment # each log owns its files; siblings meet in 
 env, internal/record < inflight, committer # leases and offsets are tested separately; siblings meet in engine only
 env, internal/base < internal/metastore # metadata is independent of message storage
 env < internal/waitqueue, internal/age # waiters and message ages depend only on tasks and clocks
-NONE < internal/schema # documents and messages are plain bytes
-internal/metastore < internal/auth # users and grants are independent of HTTP
+NONE < internal/admit # it counts units, whatever the resource
+internal/admit < internal/schema # documents and messages are plain bytes
+internal/metastore, internal/admit < internal/auth # users and grants are independent of HTTP
 internal/metastore < internal/metastore/metastoretest # a conformance suite depends on no implementation
 internal/metastore < internal/metastore/raft # uses real goroutines, sockets and clocks, so only binaries link it
 wal, segment, internal/statefile < internal/dispatch # it is unaware of topics, so a destination can be remote
