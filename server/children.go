@@ -81,6 +81,9 @@ func (s *Server) attachChild(x *exchange) error {
 	if s.opts.Children == nil {
 		return errNoFanout
 	}
+	x.claimSchemaBytes(func(s *metastore.State) int64 { // the child adopts the parent's versions
+		return s.SchemaBytes(parent.Name) - s.SchemaBytes(child.Name)
+	})
 	if err := s.opts.Children.Attach(parent, child, req.DelayMs, x.guard); err != nil {
 		return err
 	}

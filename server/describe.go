@@ -95,6 +95,9 @@ func (s *Server) getTopic(x *exchange) error {
 	}
 	if s.opts.Schemas != nil {
 		body.SchemaVersion, body.Schema = s.opts.Schemas.Current(&view.Topic)
+		if err := x.reserve(int64(len(body.Schema))); err != nil {
+			return err
+		}
 	}
 	return x.value(http.StatusOK, body)
 }

@@ -44,19 +44,21 @@ type Auth interface {
 }
 
 // Schemas validates messages and schema changes. Without one, topics have no schemas and attempts
-// to add one are rejected. Errors are *Error, or come from the engine or the metastore.
+// to add one are rejected. Errors are *Error, or come from the engine or the metastore. user is
+// who the work is charged to: a user name, or the client's address if security is off.
 type Schemas interface {
 	// Check validates a payload before it is produced to t. A batch is validated in full before any
 	// of it is stored. Check runs for every message, so it must be nearly free for a topic without
 	// a schema. ctx is cancelled when the client disconnects.
-	Check(ctx context.Context, t *engine.Topic, payload []byte) error
+	Check(ctx context.Context, user string, t *engine.Topic, payload []byte) error
 	// CheckFirst validates the schema of a topic being created. It returns the document to store,
 	// or nil for no schema.
-	CheckFirst(ctx context.Context, topic string, doc json.RawMessage) (json.RawMessage, error)
+	CheckFirst(ctx context.Context, user, topic string, doc json.RawMessage) (json.RawMessage, error)
 	// Append makes doc the latest schema of t, unless it already is. base is the version the client
 	// expects to be current, or nil.
 	Append(
-		ctx context.Context, t *engine.Topic, base *int64, doc json.RawMessage, guards ...metastore.Guard,
+		ctx context.Context, user string, t *engine.Topic, base *int64, doc json.RawMessage,
+		guards ...metastore.Guard,
 	) error
 	// Current returns the latest schema of t and its version, or 0 and nil.
 	Current(t *engine.Topic) (version int, doc json.RawMessage)

@@ -5,6 +5,7 @@ import (
 	"net/http"
 
 	"narad/engine"
+	"narad/internal/metastore"
 )
 
 // patchRequest is the body of PATCH /v1/topics/{topic}. Absent and null fields are nil.
@@ -50,7 +51,11 @@ func (s *Server) patchTopic(x *exchange) error {
 		if s.opts.Schemas == nil {
 			return errNoSchemas
 		}
-		if err := s.opts.Schemas.Append(x.r.Context(), &t, req.SchemaBase, req.Schema, x.guard); err != nil {
+		x.claimSchemaBytes(func(s *metastore.State) int64 { // each child gets a copy
+			return int64(len(req.Schema) * (1 + len(s.Children(t.Name))))
+		})
+		err := s.opts.Schemas.Append(x.r.Context(), x.identity(), &t, req.SchemaBase, req.Schema, x.guard)
+		if err != nil {
 			return err
 		}
 	}

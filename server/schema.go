@@ -4,87 +4,64 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"net/http"
-	"sync"
-	"sync/atomic"
+	"strconv"
 
 	"narad/engine"
+	"narad/internal/admit"
 	"narad/internal/metastore"
 	"narad/internal/schema"
 )
 
-// NewSchemas returns a [Schemas] that keeps schemas in store and validates with checker.
+// NewSchemas returns a [Schemas] that keeps schemas in store and validates with checker. It watches
+// store from then on, to release compiled schemas that were deleted or superseded.
 func NewSchemas(store metastore.Store, checker *schema.Checker) Schemas {
+	store.Watch(func() {
+		state := store.State()
+		checker.Retain(func(key schema.Key) bool {
+			latest, id := state.LatestSchema(key.Topic)
+			return latest.Version == key.Version && string(id) == key.ID
+		})
+	})
 	return &topicSchemas{store: store, checker: checker}
 }
 
 type topicSchemas struct {
 	store   metastore.Store
 	checker *schema.Checker
-	newest  sync.Map // incarnation ID → newestSchema
-	kept    atomic.Int64
-}
-
-// maxCachedSchemas bounds the newest cache, which is cleared when it overflows.
-const maxCachedSchemas = 100_000
-
-// newestSchema is a topic's latest schema as of one store version.
-type newestSchema struct {
-	at       uint64
-	version  int // 0 if there is no schema
-	document json.RawMessage
-}
-
-// newestOf returns a topic's latest schema, rereading the store only after it changes. The cache is
-// keyed by incarnation, so a recreated topic never sees its predecessor's schema.
-func (s *topicSchemas) newestOf(t *engine.Topic) newestSchema {
-	// Read the version first, so the cached schema may be newer than at but never older.
-	at := s.store.Version()
-	if found, ok := s.newest.Load(t.ID); ok {
-		if n := found.(newestSchema); n.at == at {
-			return n
-		}
-	}
-	n := newestSchema{at: at}
-	if all := s.store.Schemas(t.Name); len(all) > 0 {
-		n.version, n.document = all[len(all)-1].Version, all[len(all)-1].Document
-	}
-	if now, ok := s.store.Get(t.Name); !ok || now.ID != t.ID {
-		return n // may belong to another incarnation, so do not cache it
-	}
-	if s.kept.Add(1) > maxCachedSchemas {
-		s.newest.Clear()
-		s.kept.Store(0)
-	}
-	s.newest.Store(t.ID, n)
-	return n
 }
 
 // Check implements [Schemas].
-func (s *topicSchemas) Check(ctx context.Context, t *engine.Topic, payload []byte) error {
-	n := s.newestOf(t)
-	if n.version == 0 {
+func (s *topicSchemas) Check(ctx context.Context, user string, t *engine.Topic, payload []byte) error {
+	// If id is not t.ID, the engine rejects the message and the caller checks it again.
+	latest, id := s.store.State().LatestSchema(t.Name)
+	if latest.Version == 0 {
 		return nil
 	}
-	return schemaError(s.checker.Check(ctx, schema.Key{ID: string(t.ID), Version: n.version}, t.Name, n.document, payload))
+	key := schema.Key{Topic: t.Name, ID: string(id), Version: latest.Version}
+	return schemaError(s.checker.Check(ctx, user, key, latest.Document, payload))
 }
 
 // CheckFirst implements [Schemas].
-func (s *topicSchemas) CheckFirst(ctx context.Context, topic string, doc json.RawMessage) (json.RawMessage, error) {
-	return s.next(ctx, topic, nil, nil, doc)
+func (s *topicSchemas) CheckFirst(
+	ctx context.Context, user, topic string, doc json.RawMessage,
+) (json.RawMessage, error) {
+	return s.next(ctx, user, topic, nil, nil, doc)
 }
 
 // Append implements [Schemas]. If the schema changes concurrently it retries once against the new
 // version, unless the client specified a base version.
 func (s *topicSchemas) Append(
-	ctx context.Context, t *engine.Topic, base *int64, doc json.RawMessage, guards ...metastore.Guard,
+	ctx context.Context, user string, t *engine.Topic, base *int64, doc json.RawMessage,
+	guards ...metastore.Guard,
 ) error {
 	for tries := 1; ; tries++ {
 		var history [][]byte
 		for _, version := range s.store.Schemas(t.Name) {
 			history = append(history, version.Document)
 		}
-		next, err := s.next(ctx, t.Name, history, base, doc)
+		next, err := s.next(ctx, user, t.Name, history, base, doc)
 		if err != nil || next == nil {
 			return err
 		}
@@ -95,9 +72,11 @@ func (s *topicSchemas) Append(
 	}
 }
 
-func (s *topicSchemas) next(ctx context.Context, topic string, history [][]byte, base *int64, doc json.RawMessage) (next json.RawMessage, err error) {
-	err = s.checker.Document(ctx, func() (err error) {
-		next, err = schema.Next(topic, history, base, doc)
+func (s *topicSchemas) next(
+	ctx context.Context, user, topic string, history [][]byte, base *int64, doc json.RawMessage,
+) (next json.RawMessage, err error) {
+	err = s.checker.Document(ctx, user, func() (err error) {
+		next, err = schema.Next(ctx, topic, history, base, doc)
 		return err
 	})
 	return next, schemaError(err)
@@ -126,28 +105,71 @@ func schemaError(err error) error {
 
 // Current implements [Schemas].
 func (s *topicSchemas) Current(t *engine.Topic) (version int, doc json.RawMessage) {
-	n := s.newestOf(t)
-	return n.version, n.document
+	latest, _ := s.store.State().LatestSchema(t.Name)
+	return latest.Version, latest.Document
+}
+
+// schemaHeadroom is the part of the schema quota that is left to admins, and to users whose topics
+// hold at most a quarter of it.
+const schemaHeadroom = 32 << 20
+
+var schemaQuota = admit.Limit{
+	Name: "schema_bytes", Capacity: metastore.MaxTotalSchemaBytes - schemaHeadroom, Headroom: schemaHeadroom,
+}
+
+// claimSchemaBytes makes the request's change conditional on the user's share of the schema quota.
+// growth returns the bytes that the change adds.
+func (x *exchange) claimSchemaBytes(growth func(*metastore.State) int64) {
+	x.guards = append(x.guards, func(s *metastore.State) error {
+		n := growth(s)
+		if n <= 0 || x.mayIn(s, ActionAdmin, "") {
+			return nil
+		}
+		total, owned := s.SchemaUsage(x.user)
+		if err := schemaQuota.Check(total, owned, n); err != nil {
+			return &Error{Status: http.StatusConflict, Text: fmt.Sprintf(
+				"%v: %v: the topics of user %q hold %d bytes of schemas, and the rest is reserved for others",
+				metastore.ErrSchemaBudget, err, x.user, owned)}
+		}
+		return nil
+	})
 }
 
 func (s *Server) schemaRoutes() []route {
 	return []route{{"GET /v1/topics/{topic}/schema", s.getSchema}}
 }
 
-// getSchema returns all versions of a topic's schema.
+// getSchema returns all versions of a topic's schema. It writes the stored documents without
+// copying them, because a client may take its time to read several megabytes.
 func (s *Server) getSchema(x *exchange) error {
 	t, err := x.pathTopic(ActionRead)
 	if err != nil {
 		return err
 	}
-	body := struct {
-		Topic    string             `json:"topic"`
-		Version  int                `json:"version"`
-		Versions []metastore.Schema `json:"versions"`
-	}{t.Name, 0, s.queue.Metastore().Schemas(t.Name)}
-	if body.Versions == nil {
-		body.Versions = []metastore.Schema{}
+	versions := s.queue.Metastore().Schemas(t.Name)
+	parts := [][]byte{fmt.Appendf(nil, `{"topic":%s,"version":%d,"versions":[`, encode(t.Name), len(versions))}
+	for i, v := range versions {
+		if i > 0 {
+			parts = append(parts, []byte(","))
+		}
+		parts = append(parts, fmt.Appendf(nil, `{"version":%d,"schema":`, v.Version), v.Document, []byte("}"))
 	}
-	body.Version = len(body.Versions)
-	return x.value(http.StatusOK, body)
+	parts = append(parts, []byte("]}\n"))
+	size := 0
+	for _, part := range parts {
+		size += len(part)
+	}
+	// The response keeps the documents alive even if the topic is deleted.
+	if err := x.reserve(int64(size)); err != nil {
+		return err
+	}
+	h := x.Header()
+	h["X-Content-Type-Options"], h["Content-Type"] = headerNosniff, headerJSON
+	h["Content-Length"] = []string{strconv.Itoa(size)}
+	for _, part := range parts {
+		if _, err := x.Write(part); err != nil {
+			break // the client is gone
+		}
+	}
+	return nil
 }

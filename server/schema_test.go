@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"encoding/json"
+	"strings"
 	"testing"
 	"time"
 
@@ -31,14 +32,12 @@ func TestSchemaBusy(t *testing.T) {
 	n := newNode(t, Options{})
 	checker := schema.NewChecker(schema.CheckerOptions{Slots: 1, Wait: time.Millisecond})
 	n.server.opts.Schemas = NewSchemas(n.engine.Metastore(), checker)
-	n.withSchema("orders", `{"type":"string"}`)
-	large := make([]byte, 20<<10)
-	for i := range large {
-		large[i] = 'x'
-	}
-	large[0], large[len(large)-1] = '"', '"'
+	n.withSchema("orders", `{"items":{"type":"integer","multipleOf":1}}`)
+	// A message that takes unusually long for its size needs the slot that a document holds.
+	large := []byte(`[` + strings.Repeat("0,", 1000) + `0]`)
+	require.Equal(t, 202, n.post("/v1/topics/orders/produce", `"compiles"`).status)
 	held, release := make(chan struct{}), make(chan struct{})
-	go checker.InSlot(context.Background(), func() error { close(held); <-release; return nil })
+	go checker.Document(context.Background(), "127.0.0.1", func() error { close(held); <-release; return nil })
 	<-held
 	r := n.do("POST", "/v1/topics/orders/produce", large, asClient)
 	require.Equal(t, 503, r.status)
@@ -84,7 +83,7 @@ func TestConcurrentSchemaChanges(t *testing.T) {
 			n := newNode(t, Options{})
 			topic := n.withSchema("orders", `{"type":"integer"}`)
 			s := NewSchemas(&overtaken{n.engine.Metastore(), c.others}, schema.NewChecker(schema.CheckerOptions{}))
-			err := s.Append(t.Context(), &topic, c.base, json.RawMessage(`{"type":["number","string"]}`))
+			err := s.Append(t.Context(), "u", &topic, c.base, json.RawMessage(`{"type":["number","string"]}`))
 			all := n.engine.Metastore().Schemas("orders")
 			if c.want == 0 {
 				require.NoError(t, err)
@@ -102,19 +101,19 @@ func TestSchemaOfRecreatedTopic(t *testing.T) {
 	n := newNode(t, Options{})
 	s := newSchemas(n, schema.CheckerOptions{})
 	old := n.withSchema("orders", `{"type":"string"}`)
-	require.NoError(t, s.Check(t.Context(), &old, []byte(`"x"`)))
+	require.NoError(t, s.Check(t.Context(), "u", &old, []byte(`"x"`)))
 	require.NoError(t, n.engine.DeleteTopic("orders"))
 	young := n.withSchema("orders", `{"type":"number"}`)
 	// A late request for the old incarnation, whose message the engine would reject.
-	_ = s.Check(t.Context(), &old, []byte(`"x"`))
-	require.Equal(t, 400, statusOf(s.Check(t.Context(), &young, []byte(`"x"`))))
-	require.NoError(t, s.Check(t.Context(), &young, []byte(`1`)))
+	_ = s.Check(t.Context(), "u", &old, []byte(`"x"`))
+	require.Equal(t, 400, statusOf(s.Check(t.Context(), "u", &young, []byte(`"x"`))))
+	require.NoError(t, s.Check(t.Context(), "u", &young, []byte(`1`)))
 
 	require.NoError(t, n.engine.DeleteTopic("orders"))
 	n.topic(`"name":"orders"`)
 	none, err := n.engine.Topic("orders")
 	require.NoError(t, err)
-	require.NoError(t, s.Check(t.Context(), &none, []byte(`anything`)))
+	require.NoError(t, s.Check(t.Context(), "u", &none, []byte(`anything`)))
 	version, document := s.Current(&none)
 	require.Zero(t, version)
 	require.Nil(t, document)
@@ -125,10 +124,10 @@ func TestSchemaChangeAppliesImmediately(t *testing.T) {
 	n := newNode(t, Options{})
 	s := newSchemas(n, schema.CheckerOptions{})
 	topic := n.withSchema("orders", `{"type":"string"}`)
-	require.Error(t, s.Check(t.Context(), &topic, []byte(`null`)))
-	require.NoError(t, s.Append(t.Context(), &topic, nil, json.RawMessage(`{"type":["string","null"]}`)))
-	require.NoError(t, s.Check(t.Context(), &topic, []byte(`null`)))
-	require.NoError(t, s.Append(t.Context(), &topic, nil, json.RawMessage(`{"type":["string","null"],"title":"t"}`)))
+	require.Error(t, s.Check(t.Context(), "u", &topic, []byte(`null`)))
+	require.NoError(t, s.Append(t.Context(), "u", &topic, nil, json.RawMessage(`{"type":["string","null"]}`)))
+	require.NoError(t, s.Check(t.Context(), "u", &topic, []byte(`null`)))
+	require.NoError(t, s.Append(t.Context(), "u", &topic, nil, json.RawMessage(`{"type":["string","null"],"title":"t"}`)))
 	version, _ := s.Current(&topic)
 	require.Equal(t, 2, version)
 }
@@ -140,7 +139,7 @@ func TestSchemaCheckCancelled(t *testing.T) {
 	topic := n.withSchema("orders", `{"type":"string"}`)
 	ctx, leave := context.WithCancel(t.Context())
 	leave()
-	err := s.Check(ctx, &topic, []byte(`"x"`))
+	err := s.Check(ctx, "u", &topic, []byte(`"x"`))
 	require.True(t, err == nil || err == errClientLeft, "%v", err)
 }
 
@@ -153,7 +152,7 @@ func BenchmarkNoSchema(b *testing.B) {
 	require.NoError(b, err)
 	b.ReportAllocs()
 	for b.Loop() {
-		if err := s.Check(b.Context(), &topic, nil); err != nil {
+		if err := s.Check(b.Context(), "u", &topic, nil); err != nil {
 			b.Fatal(err)
 		}
 	}

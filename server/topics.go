@@ -87,7 +87,7 @@ func (s *Server) firstSchema(x *exchange, req *createRequest) (json.RawMessage, 
 	if s.opts.Schemas == nil {
 		return nil, errNoSchemas
 	}
-	return s.opts.Schemas.CheckFirst(x.r.Context(), req.Name, req.Schema)
+	return s.opts.Schemas.CheckFirst(x.r.Context(), x.identity(), req.Name, req.Schema)
 }
 
 // checkParent validates the parent and the delay.
@@ -113,6 +113,7 @@ func (q *createRequest) hasParent() bool { return q.Parent != nil && *q.Parent !
 // create creates the topic, as a child if the request names a parent.
 func (s *Server) create(x *exchange, req *createRequest, spec engine.TopicSpec) (engine.Topic, error) {
 	if !req.hasParent() {
+		x.claimSchemaBytes(func(*metastore.State) int64 { return int64(len(spec.Schema)) })
 		return s.queue.CreateTopic(spec, x.guard)
 	}
 	parent, err := x.managed(*req.Parent)
@@ -128,6 +129,9 @@ func (s *Server) create(x *exchange, req *createRequest, spec engine.TopicSpec) 
 	if req.Partitions == nil {
 		spec.Partitions = int(parent.Partitions)
 	}
+	x.claimSchemaBytes(func(s *metastore.State) int64 {
+		return max(s.SchemaBytes(parent.Name), int64(len(spec.Schema)))
+	})
 	return s.opts.Children.Create(parent, spec, req.FanoutDelayMs, x.guard)
 }
 

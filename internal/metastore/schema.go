@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
+
+	"narad/internal/base"
 )
 
 // Schema limits.
@@ -19,6 +21,35 @@ type Schema struct {
 	Version int `json:"version"`
 	// Document is compact JSON. It is shared and must not be modified.
 	Document json.RawMessage `json:"schema"`
+}
+
+// LatestSchema returns the newest version of a topic's schema, which is 0 if there is none, and the
+// incarnation that it belongs to.
+func (s *State) LatestSchema(topic string) (Schema, base.Incarnation) {
+	e := s.entry(topic)
+	if e == nil || len(e.Schemas) == 0 {
+		return Schema{}, ""
+	}
+	return e.Schemas[len(e.Schemas)-1], e.ID
+}
+
+// SchemaBytes returns the size of all versions of a topic's schema.
+func (s *State) SchemaBytes(topic string) int64 {
+	if e := s.entry(topic); e != nil {
+		return schemaBytes(e.Schemas)
+	}
+	return 0
+}
+
+// SchemaUsage returns the bytes that count towards MaxTotalSchemaBytes, for all topics and for those
+// of one owner. It is linear in the number of topics.
+func (s *State) SchemaUsage(owner string) (total, owned int64) {
+	for _, e := range s.entries {
+		if e.Owner == owner {
+			owned += schemaBytes(e.Schemas)
+		}
+	}
+	return s.schemas, owned
 }
 
 // compactDocument returns a copy of document without insignificant whitespace.

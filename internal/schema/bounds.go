@@ -16,57 +16,42 @@ const (
 	// maxChain is the longest chain of subschemas applied to the same value, such as references to
 	// references.
 	maxChain  = 256
-	maxWork   = 1 << 20 // steps of the analysis itself
-	maxSubset = 5       // patterns for which every combination is analysed
+	maxSubset = 5 // patterns for which every combination is analysed
 )
 
-// Beyond these limits, validation counts as expensive (S6).
-const (
-	requiredCheap = 1024 // required names in a subschema
-	patternsCheap = 64   // patternProperties in a subschema
-	appliedCheap  = 64   // subschemas applied to one value
-)
-
-// checkBounds rejects a document whose subschemas could apply to the same value too many times. If
-// costly is true, the document is allowed but every validation counts as expensive.
+// checkBounds rejects a document whose subschemas could apply to the same value too many times.
 //
 // The analysis starts from the root and a hypothetical value, and works out which subschemas apply
 // to it and how many times. It then derives the subschemas for each kind of member and repeats. If
 // a recursion reaches a member along two paths, the count doubles at each level and soon exceeds
 // maxPaths.
-func checkBounds(g *graph) (costly bool, err *Error) {
+func checkBounds(m *meter, g *graph) *Error {
 	order, err := inPlaceOrder(g)
 	if err != nil {
-		return true, err
+		return err
 	}
 	if err := checkNegated(g); err != nil {
-		return true, err
+		return err
 	}
-	for _, s := range g.nodes {
-		if len(s.Required) > requiredCheap || len(s.PatternProperties) > patternsCheap {
-			costly = true
-		}
-	}
-	w := &pathWalker{graph: g, order: order, seen: map[string]bool{}, work: maxWork}
+	w := &pathWalker{meter: m, graph: g, order: order, seen: map[string]bool{}}
 	w.visit(map[int]int{0: 1})
 	for len(w.queue) > 0 && w.err == nil {
 		next := w.queue[len(w.queue)-1]
 		w.queue = w.queue[:len(w.queue)-1]
 		w.members(next)
 	}
-	return costly || w.costly, w.err
+	return w.err
 }
 
 // pathWalker explores the sets of subschemas that can apply to one value. Each set maps a
 // subschema's index to the number of times it applies.
 type pathWalker struct {
-	graph  *graph
-	order  []int
-	seen   map[string]bool // sets already explored, by countsKey
-	queue  []map[int]int   // sets to explore
-	work   int             // steps left
-	costly bool
-	err    *Error
+	graph *graph
+	order []int
+	seen  map[string]bool // sets already explored, by countsKey
+	queue []map[int]int   // sets to explore
+	meter *meter
+	err   *Error
 }
 
 // visit queues a set unless it has been seen. seeds are the subschemas that the enclosing array or
@@ -75,6 +60,7 @@ func (w *pathWalker) visit(seeds map[int]int) {
 	if w.err != nil || len(seeds) == 0 {
 		return
 	}
+	w.meter.spend(500 * int64(len(seeds)))
 	k := countsKey(seeds)
 	if w.seen[k] {
 		return
@@ -82,6 +68,7 @@ func (w *pathWalker) visit(seeds map[int]int) {
 	w.seen[k] = true
 	all := w.close(seeds)
 	if w.err == nil {
+		w.meter.hold(int64(len(k) + 48*len(all) + 200))
 		w.queue = append(w.queue, all)
 	}
 }
@@ -93,10 +80,8 @@ func (w *pathWalker) close(seeds map[int]int) map[int]int {
 	for n := range seeds {
 		pending.add(n)
 	}
-	applied := 0
 	for len(pending.nodes) > 0 && w.err == nil {
 		n := pending.next()
-		applied += all[n]
 		if all[n] > maxPaths {
 			w.err = reject(ReasonPaths, "more than %d validation paths apply the subschema at %s to one value",
 				maxPaths, locationOf(w.graph.nodes[n]))
@@ -112,24 +97,18 @@ func (w *pathWalker) close(seeds map[int]int) map[int]int {
 			w.spend()
 		}
 	}
-	if applied > appliedCheap {
-		w.costly = true
-	}
 	return all
 }
 
-// spend counts one analysis step, and rejects the document after maxWork of them.
-func (w *pathWalker) spend() {
-	if w.work--; w.work < 0 && w.err == nil {
-		w.err = reject(ReasonPaths, "the document has too many validation paths to analyse")
-	}
-}
+// spend charges for one step of the analysis.
+func (w *pathWalker) spend() { w.meter.spend(300) }
 
 // members visits each kind of member that a value can have.
 func (w *pathWalker) members(applied map[int]int) {
 	names, patterns, prefix := map[string]bool{}, map[string]jsonschema.Regexp{}, 0
 	for n := range applied {
 		s := w.graph.nodes[n]
+		w.spend()
 		for name := range s.Properties {
 			names[name] = true
 		}
@@ -221,7 +200,7 @@ func (w *pathWalker) property(
 		case "patternProperties":
 			applies = matching[e.name]
 		case "additionalProperties":
-			applies = !named && !matchesAny(e.from, matching)
+			applies = !named && !w.matchesAny(e.from, matching)
 		}
 		if applies {
 			seeds[w.graph.indexOf[e.to]] += e.ways
@@ -240,7 +219,7 @@ func (w *pathWalker) unknownProperty(wild []wildEdge, matching map[string]bool) 
 		case "patternProperties":
 			applies = matching[e.name]
 		case "additionalProperties":
-			applies = !matchesAny(e.from, matching)
+			applies = !w.matchesAny(e.from, matching)
 		}
 		if applies {
 			seeds[w.graph.indexOf[e.to]] += e.ways
@@ -250,8 +229,9 @@ func (w *pathWalker) unknownProperty(wild []wildEdge, matching map[string]bool) 
 	return seeds
 }
 
-func matchesAny(s *jsonschema.Schema, matching map[string]bool) bool {
+func (w *pathWalker) matchesAny(s *jsonschema.Schema, matching map[string]bool) bool {
 	for re := range s.PatternProperties {
+		w.spend()
 		if matching[re.String()] {
 			return true
 		}
@@ -281,6 +261,7 @@ func (w *pathWalker) gather(
 ) map[int]int {
 	seeds := map[int]int{}
 	for n, ways := range applied {
+		w.spend()
 		for _, e := range w.graph.edges[n] {
 			if !inPlace[e.keyword] && applies(w.graph.nodes[n], e) {
 				seeds[w.graph.indexOf[e.to]] += ways

@@ -7,11 +7,21 @@ import (
 	"runtime"
 	"sync"
 	"time"
+
+	"narad/internal/admit"
 )
 
-// Key identifies one version of a topic's schema. It uses the incarnation ID rather than the topic
-// name, because a topic can be recreated with a different schema.
+// largeMessage is the size in bytes above which a message needs a slot before it is decoded.
+const largeMessage = 16 << 10
+
+// spareSlots is the number of slots beyond the limit, for users who hold none. A pool lets each
+// tenant use a quarter of its headroom, so this is the most that still means one slot per user.
+const spareSlots = 7
+
+// Key identifies one version of a topic's schema. It includes the incarnation ID, because a topic
+// can be recreated with a different schema.
 type Key struct {
+	Topic   string
 	ID      string // incarnation ID
 	Version int
 }
@@ -21,20 +31,22 @@ type Key struct {
 type Observer interface {
 	// SchemaStarted reports that validation of a message or document has started.
 	SchemaStarted()
-	// SchemaFinished reports that validation has finished. took excludes the wait for a slot.
+	// SchemaFinished reports that validation has finished. took excludes waiting for a slot.
 	// reason is a [Reason] if the input was rejected, and empty otherwise.
 	SchemaFinished(took time.Duration, reason string)
 }
 
 // CheckerOptions configures a checker. Zero fields take their defaults.
 type CheckerOptions struct {
-	// Slots is the maximum number of concurrent expensive checks. Default: one per CPU.
+	// Slots is the number of large messages that are validated at a time, and twice the number of
+	// heavy checks. There are spare ones for users who hold none. Default: one per CPU.
 	Slots int
-	// Wait is how long an expensive check waits for a slot. Default 5 s.
+	// Wait is how long a check waits for a slot. Default 5 s.
 	Wait time.Duration
-	// CacheBytes limits the cache of compiled schemas, measured as the size of their documents.
-	// Default 32 MiB.
-	CacheBytes int
+	// CacheBytes limits the memory that compiled schemas retain. Default 128 MiB.
+	CacheBytes int64
+	// Refused, if set, is called for each check that gets no slot; see [admit.Limit].
+	Refused func(limit string)
 	// Observer may be nil.
 	Observer Observer
 }
@@ -42,19 +54,21 @@ type CheckerOptions struct {
 // Checker validates messages. It caches compiled schemas and limits concurrent expensive checks so
 // that they cannot monopolize the CPUs. It is safe for concurrent use.
 type Checker struct {
-	opts  CheckerOptions
-	slots chan struct{}
+	opts CheckerOptions
+	// large bounds the memory of decoded messages. heavy leaves CPUs for other requests while
+	// documents are compiled and messages take unusually long. A check takes large before heavy.
+	large, heavy *admit.Pool
 
 	mu     sync.Mutex
 	cached map[Key]*list.Element // elements of recent
 	recent *list.List            // of *cachedSchema, most recently used first
-	bytes  int                   // size of all documents in the cache
+	bytes  int64                 // total size of the entries
 }
 
 // cachedSchema is a compiled schema, or one that a goroutine is compiling.
 type cachedSchema struct {
 	key    Key
-	size   int
+	size   int64         // bytes; 0 while it is being compiled
 	done   chan struct{} // closed after schema or err is set
 	schema *Schema
 	err    error
@@ -69,56 +83,85 @@ func NewChecker(o CheckerOptions) *Checker {
 		o.Wait = 5 * time.Second
 	}
 	if o.CacheBytes <= 0 {
-		o.CacheBytes = 32 << 20
+		o.CacheBytes = 128 << 20
 	}
 	if o.Observer == nil {
 		o.Observer = noObserver{}
 	}
+	slots := func(name string, n int) *admit.Pool {
+		return admit.NewPool(admit.Limit{
+			Name: name, Capacity: int64(n), Headroom: spareSlots, Refused: o.Refused,
+		})
+	}
 	return &Checker{
-		opts: o, slots: make(chan struct{}, o.Slots),
+		opts: o, large: slots("large_validations", o.Slots),
+		heavy:  slots("heavy_validations", max(o.Slots/2, 1)),
 		cached: map[Key]*list.Element{}, recent: list.New(),
 	}
 }
 
 // Check validates a message against the document identified by key, compiling it on first use.
-// Errors have type [*Error]; [ErrBusy] means no slot became free. ctx should be cancelled when the
-// client disconnects.
+// Slots are shared fairly among users. Check stops when ctx is cancelled. Errors have type
+// [*Error]; [ErrBusy] means no slot became free.
 func (c *Checker) Check(
-	ctx context.Context, key Key, topic string, document, message []byte,
+	ctx context.Context, user string, key Key, document, message []byte,
 ) error {
-	s, err := c.compiled(ctx, key, topic, document)
+	s, err := c.compiled(ctx, user, key, document)
 	if err != nil {
 		return c.notRun(err)
 	}
-	run := func() error { return c.observed(func() error { return s.Validate(message) }) }
-	if !s.Costly(len(message)) {
-		return run()
+	if len(message) > largeMessage {
+		slot, err := c.acquire(ctx, c.large, user)
+		if err != nil {
+			return c.notRun(err)
+		}
+		defer slot.Release()
 	}
-	return c.inSlot(ctx, run)
-}
-
-// Document runs check, which validates a new document. It counts as expensive and waits for a slot.
-func (c *Checker) Document(ctx context.Context, check func() error) error {
-	return c.inSlot(ctx, func() error { return c.observed(check) })
-}
-
-// inSlot is InSlot for a run function that notifies the observer. If run is never called, inSlot
-// notifies the observer itself.
-func (c *Checker) inSlot(ctx context.Context, run func() error) error {
-	err := c.InSlot(ctx, run)
-	if err == error(ErrBusy) || err == error(errCanceled) {
-		return c.notRun(err)
+	c.opts.Observer.SchemaStarted()
+	began := time.Now()
+	var heavy *admit.Claim
+	defer func() {
+		if heavy != nil {
+			heavy.Release()
+		}
+	}()
+	m := messageMeter(ctx, len(message))
+	m.onHeavy = func() (err *Error) {
+		asked := time.Now()
+		heavy, err = c.acquire(ctx, c.heavy, user)
+		began = began.Add(time.Since(asked))
+		return err
 	}
+	err = s.validate(m, message)
+	c.opts.Observer.SchemaFinished(time.Since(began), reasonFor(err))
 	return err
 }
 
-// observed runs a check and notifies the observer.
-func (c *Checker) observed(check func() error) error {
+// Document runs check, which validates a new document, in one of the user's slots for heavy checks.
+func (c *Checker) Document(ctx context.Context, user string, check func() error) error {
+	slot, refused := c.acquire(ctx, c.heavy, user)
+	if refused != nil {
+		return c.notRun(refused)
+	}
+	defer slot.Release()
 	c.opts.Observer.SchemaStarted()
 	began := time.Now()
 	err := check()
 	c.opts.Observer.SchemaFinished(time.Since(began), reasonFor(err))
 	return err
+}
+
+// acquire waits for a slot in a pool.
+func (c *Checker) acquire(ctx context.Context, p *admit.Pool, user string) (*admit.Claim, *Error) {
+	slot := &admit.Claim{Pool: p, Tenant: admit.Tenant{Name: user}}
+	switch err := slot.Wait(ctx, 1, c.opts.Wait); {
+	case err == nil:
+		return slot, nil
+	case ctx.Err() != nil:
+		return nil, errCanceled
+	default:
+		return nil, ErrBusy
+	}
 }
 
 // notRun notifies the observer of a check that could not run.
@@ -136,36 +179,29 @@ func reasonFor(err error) string {
 	return ""
 }
 
-// InSlot waits for a slot and then runs an expensive function. It returns [ErrBusy] if no slot
-// becomes free in time, and another [*Error] if ctx is cancelled first.
-func (c *Checker) InSlot(ctx context.Context, run func() error) error {
-	select {
-	case c.slots <- struct{}{}:
-	default:
-		late := time.NewTimer(c.opts.Wait)
-		defer late.Stop()
-		select {
-		case c.slots <- struct{}{}:
-		case <-late.C:
-			return ErrBusy
-		case <-ctx.Done():
-			return errCanceled
-		}
-	}
-	defer func() { <-c.slots }()
-	return run()
-}
-
-var errCanceled = reject(ReasonCanceled, "client disconnected while waiting for validation")
-
 // compiled returns the compiled schema for a document. Concurrent callers share one compilation,
 // which continues even if they give up.
 func (c *Checker) compiled(
-	ctx context.Context, key Key, topic string, document []byte,
+	ctx context.Context, user string, key Key, document []byte,
 ) (*Schema, error) {
-	entry, mine := c.lookUp(key, len(document))
-	if mine {
-		go c.fill(entry, topic, document)
+	entry, _ := c.lookUp(key, false)
+	if entry == nil {
+		// Take the slot first, so that other users of the entry do not wait in this user's queue.
+		slot, err := c.acquire(ctx, c.heavy, user)
+		if err != nil {
+			return nil, err
+		}
+		var mine bool
+		if entry, mine = c.lookUp(key, true); mine {
+			go c.fill(entry, slot, document)
+		} else {
+			slot.Release()
+		}
+	}
+	select {
+	case <-entry.done: // without calling ctx.Done, which makes the server watch the connection
+		return entry.schema, entry.err
+	default:
 	}
 	select {
 	case <-entry.done:
@@ -175,22 +211,32 @@ func (c *Checker) compiled(
 	}
 }
 
-// lookUp returns the cache entry for a key. If mine is true, the entry is new and the caller must
-// fill it.
-func (c *Checker) lookUp(key Key, size int) (entry *cachedSchema, mine bool) {
+// lookUp returns the cache entry for a key. If there is none, it returns nil or creates one, which
+// the caller must fill.
+func (c *Checker) lookUp(key Key, create bool) (entry *cachedSchema, created bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if e, ok := c.cached[key]; ok {
 		c.recent.MoveToFront(e)
 		return e.Value.(*cachedSchema), false
 	}
-	entry = &cachedSchema{key: key, size: size, done: make(chan struct{})}
-	c.cached[key] = c.recent.PushFront(entry)
-	c.bytes += size
-	for c.bytes > c.opts.CacheBytes && c.recent.Len() > 1 {
-		c.removeLocked(c.recent.Back())
+	if create {
+		entry = &cachedSchema{key: key, done: make(chan struct{})}
+		c.cached[key] = c.recent.PushFront(entry)
 	}
-	return entry, true
+	return entry, create
+}
+
+// Retain drops the compiled schemas for which keep returns false. Running checks are not affected.
+// keep must not block or call the checker.
+func (c *Checker) Retain(keep func(Key) bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for key, e := range c.cached {
+		if !keep(key) {
+			c.removeLocked(e)
+		}
+	}
 }
 
 func (c *Checker) removeLocked(e *list.Element) {
@@ -199,26 +245,26 @@ func (c *Checker) removeLocked(e *list.Element) {
 	c.bytes -= old.size
 }
 
-// fill compiles a cache entry's document. On failure it removes the entry so that the next caller
-// retries.
-func (c *Checker) fill(entry *cachedSchema, topic string, document []byte) {
-	compile := func() (err error) {
-		entry.schema, err = Restore(topic, entry.key.Version, document)
-		return err
-	}
-	if len(document) > payloadCheap {
-		entry.err = c.InSlot(context.Background(), compile)
-	} else {
-		entry.err = compile()
-	}
-	if entry.err != nil {
-		c.mu.Lock()
-		if e, ok := c.cached[entry.key]; ok && e.Value == entry {
-			c.removeLocked(e)
+// fill compiles a cache entry's document and releases the user's slot. On failure it removes the
+// entry so that the next caller retries.
+func (c *Checker) fill(entry *cachedSchema, slot *admit.Claim, document []byte) {
+	defer close(entry.done)
+	defer slot.Release()
+	entry.schema, entry.err = Restore(entry.key.Topic, entry.key.Version, document)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	switch e, ok := c.cached[entry.key]; {
+	case !ok || e.Value != entry: // dropped in the meantime
+	case entry.err != nil:
+		c.removeLocked(e)
+	default:
+		entry.size = entry.schema.bytes
+		c.bytes += entry.size
+		c.recent.MoveToFront(e)
+		for c.bytes > c.opts.CacheBytes && c.recent.Len() > 1 {
+			c.removeLocked(c.recent.Back())
 		}
-		c.mu.Unlock()
 	}
-	close(entry.done)
 }
 
 // noObserver ignores all events.

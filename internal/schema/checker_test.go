@@ -36,42 +36,42 @@ func (c *counts) SchemaFinished(_ time.Duration, reason string) {
 func TestCheckerKeepsIncarnationsApart(t *testing.T) {
 	c := NewChecker(CheckerOptions{})
 	ctx := context.Background()
-	require.NoError(t, c.Check(ctx, Key{"aa", 1}, "orders", []byte(`{"type":"string"}`), []byte(`"x"`)))
+	require.NoError(t, c.Check(ctx, "u", Key{"orders", "aa", 1}, []byte(`{"type":"string"}`), []byte(`"x"`)))
 	// The topic was recreated with a different first version.
-	require.NoError(t, c.Check(ctx, Key{"bb", 1}, "orders", []byte(`{"type":"number"}`), []byte(`1`)))
-	require.Error(t, c.Check(ctx, Key{"aa", 1}, "orders", []byte(`{"type":"string"}`), []byte(`1`)))
-	require.Error(t, c.Check(ctx, Key{"bb", 2}, "orders", []byte(`{"type":"null"}`), []byte(`1`)))
+	require.NoError(t, c.Check(ctx, "u", Key{"orders", "bb", 1}, []byte(`{"type":"number"}`), []byte(`1`)))
+	require.Error(t, c.Check(ctx, "u", Key{"orders", "aa", 1}, []byte(`{"type":"string"}`), []byte(`1`)))
+	require.Error(t, c.Check(ctx, "u", Key{"orders", "bb", 2}, []byte(`{"type":"null"}`), []byte(`1`)))
 }
 
 func TestCheckerCacheIsBounded(t *testing.T) {
-	c := NewChecker(CheckerOptions{CacheBytes: 1000})
+	c := NewChecker(CheckerOptions{CacheBytes: 10_000})
 	for i := range 100 {
 		document := fmt.Sprintf(`{"title":"%s"}`, strings.Repeat("a", 100))
-		require.NoError(t, c.Check(context.Background(), Key{"aa", i}, "orders", []byte(document), []byte(`1`)))
+		require.NoError(t, c.Check(context.Background(), "u", Key{"orders", "aa", i}, []byte(document), []byte(`1`)))
 	}
-	require.LessOrEqual(t, c.bytes, 1000)
+	require.LessOrEqual(t, c.bytes, int64(10_000))
 	require.Len(t, c.cached, c.recent.Len())
 	require.NotEmpty(t, c.cached)
 }
 
 func TestCheckerEvictsFailedCompiles(t *testing.T) {
 	c := NewChecker(CheckerOptions{})
-	require.Error(t, c.Check(context.Background(), Key{"aa", 1}, "orders", []byte(`{"type":7}`), []byte(`1`)))
+	require.Error(t, c.Check(context.Background(), "u", Key{"orders", "aa", 1}, []byte(`{"type":7}`), []byte(`1`)))
 	require.Empty(t, c.cached)
 	require.Zero(t, c.bytes)
 }
 
 func TestCheckerSlots(t *testing.T) {
-	large := []byte(`"` + strings.Repeat("a", payloadCheap) + `"`)
+	large := []byte(`"` + strings.Repeat("a", largeMessage) + `"`)
 	synctest.Test(t, func(t *testing.T) {
 		seen := &counts{reasons: map[string]int{}}
 		c := NewChecker(CheckerOptions{Slots: 1, Observer: seen})
 		check := func(ctx context.Context, message []byte) error {
-			return c.Check(ctx, Key{"aa", 1}, "orders", []byte(`{"type":"string"}`), message)
+			return c.Check(ctx, "u", Key{"orders", "aa", 1}, []byte(`{"type":"string"}`), message)
 		}
 		release := make(chan struct{})
-		go c.InSlot(context.Background(), func() error { <-release; return nil })
-		synctest.Wait()
+		slot, _ := c.acquire(t.Context(), c.large, "u")
+		go func() { <-release; slot.Release() }()
 
 		require.NoError(t, check(t.Context(), []byte(`"small"`))) // needs no slot
 		began := time.Now()
@@ -87,7 +87,7 @@ func TestCheckerSlots(t *testing.T) {
 
 		time.AfterFunc(time.Second, func() { close(release) })
 		require.NoError(t, check(t.Context(), large))
-		require.Error(t, c.Document(t.Context(), func() error { return reject(ReasonPaths, "too many") }))
+		require.Error(t, c.Document(t.Context(), "u", func() error { return reject(ReasonPaths, "too many") }))
 		require.Equal(t, map[string]int{"busy": 1, "canceled": 1, "": 2, "definition_paths": 1}, seen.reasons)
 		require.Zero(t, seen.running)
 	})
@@ -95,20 +95,20 @@ func TestCheckerSlots(t *testing.T) {
 
 // A caller that gives up does not fail others waiting for the same schema.
 func TestCheckerCompilesOnceForAll(t *testing.T) {
-	large := []byte(`{"title":"` + strings.Repeat("a", payloadCheap) + `"}`)
+	large := []byte(`{"title":"` + strings.Repeat("a", largeMessage) + `"}`)
 	synctest.Test(t, func(t *testing.T) {
 		c := NewChecker(CheckerOptions{Slots: 1})
 		release := make(chan struct{})
 		// Occupy the only slot, so that the compilation has to wait.
-		go c.InSlot(context.Background(), func() error { <-release; return nil })
+		go c.Document(context.Background(), "u", func() error { <-release; return nil })
 		synctest.Wait()
 		first, leave := context.WithCancel(t.Context())
 		results := make(chan error, 2)
-		go func() { results <- c.Check(first, Key{"aa", 1}, "orders", large, []byte(`1`)) }()
+		go func() { results <- c.Check(first, "u", Key{"orders", "aa", 1}, large, []byte(`1`)) }()
 		synctest.Wait()
 		leave()
 		require.Error(t, <-results)
-		go func() { results <- c.Check(t.Context(), Key{"aa", 1}, "orders", large, []byte(`1`)) }()
+		go func() { results <- c.Check(t.Context(), "u", Key{"orders", "aa", 1}, large, []byte(`1`)) }()
 		synctest.Wait()
 		close(release)
 		require.NoError(t, <-results)
@@ -150,7 +150,7 @@ func TestNext(t *testing.T) {
 		{"4 MiB and more", full, nil, `{"type":"number"}`, "", ErrFull},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			got, err := Next("orders", c.history, c.base, []byte(c.document))
+			got, err := Next(t.Context(), "orders", c.history, c.base, []byte(c.document))
 			if c.err != nil {
 				require.ErrorIs(t, err, c.err)
 				return
@@ -159,7 +159,7 @@ func TestNext(t *testing.T) {
 			require.Equal(t, c.want, string(got))
 		})
 	}
-	_, err := Next("orders", history, nil, []byte(`{"type":`))
+	_, err := Next(t.Context(), "orders", history, nil, []byte(`{"type":`))
 	require.Equal(t, ReasonMalformed, reasonOf(t, err))
 	require.False(t, errors.Is(err, ErrIncompatible))
 }

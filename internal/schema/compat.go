@@ -1,15 +1,12 @@
 package schema
 
 import (
+	"context"
 	"fmt"
 	"slices"
 
 	"github.com/santhosh-tekuri/jsonschema/v6"
 )
-
-// maxComparisons limits a comparison of two documents, in pairs of subschemas. A change that needs
-// more is rejected.
-const maxComparisons = 100_000
 
 // Compatible returns nil if newer provably accepts every message that older accepts. Otherwise the
 // error wraps [ErrIncompatible] and gives the location and the reason.
@@ -35,26 +32,28 @@ const maxComparisons = 100_000
 // There is one deliberate exception: a new optional property is accepted where unknown properties
 // were allowed, although old messages may have used its name for another purpose.
 func Compatible(older, newer []byte) error {
-	a, err := compile("older", 1, older, false)
+	a, err := compile(unlimited(), "older", 1, older, false)
 	if err != nil {
 		return err
 	}
-	b, err := compile("newer", 1, newer, false)
+	b, err := compile(unlimited(), "newer", 1, newer, false)
 	if err != nil {
 		return err
 	}
-	return compatible(a, b)
+	return compatible(documentMeter(context.Background()), a, b)
 }
 
-func compatible(older, newer *compiled) error {
+func compatible(m *meter, older, newer *compiled) error {
 	if older.root().DraftVersion != newer.root().DraftVersion {
 		return fmt.Errorf("%w: $schema names a different draft", ErrIncompatible)
 	}
-	c := newComparison(older, newer)
-	if c.covers(older.root(), newer.root()) {
+	c, covered := newComparison(m, older, newer), false
+	switch stopped := m.run(func() { covered = c.covers(older.root(), newer.root()) }); {
+	case covered:
 		return nil
-	}
-	if c.left <= 0 {
+	case stopped == errCanceled:
+		return stopped
+	case stopped != nil:
 		return fmt.Errorf("%w: the two versions are too large to compare", ErrIncompatible)
 	}
 	return fmt.Errorf("%w: %s", ErrIncompatible, truncate(c.why, 512))
@@ -72,19 +71,22 @@ type comparison struct {
 	same         *equivalence
 	verdicts     map[pair]bool // whether newer covers older
 	trail        []pair        // positive verdicts, oldest first
-	left         int           // remaining work budget
+	meter        *meter
+	weights      map[*jsonschema.Schema]int64 // see weight
 	// required caches each subschema's "required" names.
 	required map[*jsonschema.Schema]map[string]bool
 	strict   bool   // disables the deliberate exception, for tests
 	why      string // first reason for rejection
 }
 
-func newComparison(older, newer *compiled) *comparison {
+func newComparison(m *meter, older, newer *compiled) *comparison {
+	older.patterns.meter, newer.patterns.meter = m, m
 	c := &comparison{
-		older: older, newer: newer, verdicts: map[pair]bool{}, left: maxComparisons,
+		older: older, newer: newer, verdicts: map[pair]bool{}, meter: m,
+		weights:  map[*jsonschema.Schema]int64{},
 		required: map[*jsonschema.Schema]map[string]bool{},
 	}
-	c.same = &equivalence{older: older, newer: newer, assumed: map[pair]bool{}, left: &c.left}
+	c.same = &equivalence{older: older, newer: newer, assumed: map[pair]bool{}, meter: m}
 	return c
 }
 
@@ -98,13 +100,12 @@ func (c *comparison) reject(at *jsonschema.Schema, format string, args ...any) b
 
 // covers reports whether newer is known to accept every value that older accepts.
 func (c *comparison) covers(older, newer *jsonschema.Schema) bool {
+	c.meter.spend(100)
 	p := pair{older, newer}
 	if verdict, known := c.verdicts[p]; known {
 		return verdict
 	}
-	if c.left -= 1 + len(valuesOf(older)) + len(valuesOf(newer)); c.left <= 0 {
-		return false
-	}
+	c.meter.hold(100)
 	c.verdicts[p] = true
 	mark := len(c.trail)
 	c.trail = append(c.trail, p)
@@ -126,17 +127,17 @@ func (c *comparison) compare(older, newer *jsonschema.Schema) bool {
 		return true
 	case acceptsAll(newer):
 		// The compiler turns {} into true, but only an explicit true may drop properties.
-		return rawOf(c.newer.document, newer) == true || c.keepsProperties(newer, conjuncts(older), nil)
+		olds := conjuncts(older)
+		c.meter.spend(c.weight(append(olds, newer)))
+		return rawOf(c.newer.document, newer) == true || c.keepsProperties(newer, olds, nil)
 	case acceptsNone(newer):
 		return c.reject(newer, "it no longer accepts any value")
 	case older.Bool == nil && older.DraftVersion != newer.DraftVersion:
 		return c.reject(newer, "it uses a different draft")
 	}
 	olds, news := conjuncts(older), conjuncts(newer)
-	for _, s := range slices.Concat(olds, news) {
-		// Large subschemas take longer to compare.
-		c.left -= (len(s.Properties) + len(s.PatternProperties) + len(s.Required)) / 16
-	}
+	// Each new conjunct is compared with each old one.
+	c.meter.spend(int64(len(news))*c.weight(olds) + int64(len(olds))*c.weight(news))
 	if slices.ContainsFunc(olds, isFragile) || slices.ContainsFunc(news, isFragile) {
 		if !c.same.same(older, newer) {
 			return c.reject(newer,
@@ -150,6 +151,29 @@ func (c *comparison) compare(older, newer *jsonschema.Schema) bool {
 		}
 	}
 	return c.keepsProperties(newer, olds, news)
+}
+
+// weight returns the steps for comparing the keywords of some subschemas with those of another.
+func (c *comparison) weight(all []*jsonschema.Schema) (sum int64) {
+	for _, s := range all {
+		w, known := c.weights[s]
+		if !known {
+			w = 1000 + 300*int64(len(edges(s))+len(s.Required)) + boundSteps(s)
+			w += 10 * int64(len(s.Location)) // rawOf
+			for _, v := range valuesOf(s) {
+				w += 200 + 30*int64(len(canonical(v))) + sortSteps(v)
+			}
+			c.weights[s] = w
+		}
+		sum += w
+	}
+	return sum
+}
+
+// patternsOf is patternMembers, and charges for sorting them.
+func (c *comparison) patternsOf(s *jsonschema.Schema) []patternMember {
+	c.meter.spend(50 + 400*int64(len(s.PatternProperties)))
+	return patternMembers(s)
 }
 
 func acceptsAll(s *jsonschema.Schema) bool  { return s.Bool != nil && *s.Bool }

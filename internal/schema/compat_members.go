@@ -108,7 +108,7 @@ func (c *comparison) impliedProperties(olds []*jsonschema.Schema, n *jsonschema.
 			}
 		case "patternProperties":
 			if !slices.ContainsFunc(olds, func(o *jsonschema.Schema) bool {
-				return slices.ContainsFunc(patternMembers(o), func(p patternMember) bool {
+				return slices.ContainsFunc(c.patternsOf(o), func(p patternMember) bool {
 					return p.pattern == e.name && c.same.same(p.schema, e.to)
 				})
 			}) {
@@ -154,8 +154,9 @@ func (c *comparison) impliedProperty(
 // property or restrict its value. Such a property is not new.
 func (c *comparison) mentioned(olds []*jsonschema.Schema, name string) bool {
 	seen := map[*jsonschema.Schema]bool{}
-	for pending := slices.Clone(olds); len(pending) > 0; c.left-- {
+	for pending := slices.Clone(olds); len(pending) > 0; {
 		s := pending[len(pending)-1]
+		c.meter.spend(c.weight(pending[len(pending)-1:]))
 		pending = pending[:len(pending)-1]
 		if seen[s] {
 			continue
@@ -184,7 +185,7 @@ func (c *comparison) propertyWithin(
 			return true, true
 		}
 	}
-	for _, p := range patternMembers(o) {
+	for _, p := range c.patternsOf(o) {
 		if p.regexp.MatchString(name) {
 			knows = true
 			if c.covers(p.schema, newer) {
@@ -208,8 +209,8 @@ func (c *comparison) additionalWithin(o, n *jsonschema.Schema) bool {
 			return false
 		}
 	}
-	for _, p := range patternMembers(o) {
-		kept := slices.ContainsFunc(patternMembers(n), func(q patternMember) bool {
+	for _, p := range c.patternsOf(o) {
+		kept := slices.ContainsFunc(c.patternsOf(n), func(q patternMember) bool {
 			return q.pattern == p.pattern
 		})
 		if !kept && !c.within(p.schema, n.AdditionalProperties) {
@@ -221,7 +222,7 @@ func (c *comparison) additionalWithin(o, n *jsonschema.Schema) bool {
 
 // matches reports whether a pattern in patternProperties matches a name.
 func (c *comparison) matches(s *jsonschema.Schema, name string) bool {
-	return slices.ContainsFunc(patternMembers(s), func(p patternMember) bool {
+	return slices.ContainsFunc(c.patternsOf(s), func(p patternMember) bool {
 		return p.regexp.MatchString(name)
 	})
 }

@@ -152,12 +152,12 @@ func TestCompatibleIsSound(t *testing.T) {
 		gen := &generator{rand.New(rand.NewPCG(seed, 0))}
 		older := gen.document()
 		newer := gen.change(older).(map[string]any)
-		a, errA := compile("older", 1, encode(older), true)
-		b, errB := compile("newer", 1, encode(newer), true)
+		a, errA := compile(unlimited(), "older", 1, encode(older), true)
+		b, errB := compile(unlimited(), "newer", 1, encode(newer), true)
 		if errA != nil || errB != nil {
 			continue // rejected as too expensive, like some recursions
 		}
-		c := newComparison(a, b)
+		c := newComparison(unlimited(), a, b)
 		c.strict = true
 		if changed++; !c.covers(a.root(), b.root()) {
 			continue

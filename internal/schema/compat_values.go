@@ -186,7 +186,7 @@ func (c *comparison) sameKeywords(o, n *jsonschema.Schema, keywords []string) bo
 	if len(olds) != len(news) {
 		return false
 	}
-	oldText, newText := ownKeywords(c.older, o), ownKeywords(c.newer, n)
+	oldText, newText := ownKeywords(c.meter, c.older, o), ownKeywords(c.meter, c.newer, n)
 	for _, k := range keywords {
 		if oldText[k] != newText[k] {
 			return false

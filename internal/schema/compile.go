@@ -2,6 +2,7 @@ package schema
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -10,9 +11,6 @@ import (
 
 	"github.com/santhosh-tekuri/jsonschema/v6"
 )
-
-// payloadCheap is the size in bytes above which validating a message or document is expensive.
-const payloadCheap = 16 << 10
 
 // drafts holds the allowed values of $schema, without a trailing #.
 var drafts = map[string]bool{
@@ -25,8 +23,8 @@ var drafts = map[string]bool{
 
 // Schema is a compiled document. It is safe for concurrent use.
 type Schema struct {
-	root   *jsonschema.Schema
-	costly bool
+	entry *jsonschema.Schema // see [instrument]
+	bytes int64              // upper estimate of the memory it retains
 }
 
 // Compile compiles version n of a topic's schema. The document must meet these conditions:
@@ -41,44 +39,25 @@ type Schema struct {
 //     expects a subschema.
 //   - No subschema leads back to itself for the same value or through "not".
 //   - Patterns use RE2 syntax and take at most 32 steps per byte to match.
+//   - Compiling it stays within a budget of CPU and memory.
 //
 // Otherwise Compile returns an [*Error].
 func Compile(topic string, n int, document []byte) (*Schema, error) {
-	s, err := compileMembers(topic, n, document, true)
-	if err != nil {
-		return nil, err
-	}
-	return s, nil
+	return compileSchema(documentMeter(context.Background()), topic, n, document, true)
 }
 
 // Restore compiles a stored document. An earlier release may have accepted it under weaker limits,
-// so a document that only exceeds a cost limit is accepted and marked as expensive.
+// so it ignores the cost limits. Messages are still validated within their budget.
 func Restore(topic string, n int, document []byte) (*Schema, error) {
-	s, err := compileMembers(topic, n, document, true)
-	if err != nil && (err.Reason == ReasonPaths || err.Reason == ReasonPattern) {
-		s, err = compileMembers(topic, n, document, false)
-	}
-	if err != nil {
-		return nil, err
-	}
-	return s, nil
+	return compileSchema(unlimited(), topic, n, document, false)
 }
 
-func compileMembers(topic string, n int, document []byte, bounded bool) (*Schema, *Error) {
-	c, err := compile(topic, n, document, bounded)
+func compileSchema(m *meter, topic string, n int, document []byte, bounded bool) (*Schema, error) {
+	c, err := compile(m, topic, n, document, bounded)
 	if err != nil {
 		return nil, err
 	}
-	for _, s := range c.graph.nodes {
-		if m := takeMembers(s); m != nil {
-			s.Extensions = append(s.Extensions, m)
-		}
-		if s.Format != nil && s.Format.Name == "regex" {
-			// A pattern in a message is never executed, so its cost is irrelevant.
-			s.Format = &regexFormat
-		}
-	}
-	return &Schema{root: c.graph.nodes[0], costly: c.costly}, nil
+	return &Schema{entry: instrument(c.graph), bytes: c.bytes}, nil
 }
 
 // regexFormat checks only the syntax of a regular expression.
@@ -95,13 +74,24 @@ var regexFormat = jsonschema.Format{Name: "regex", Validate: func(v any) error {
 type compiled struct {
 	document any // decoded JSON
 	graph    *graph
-	costly   bool // every check counts as expensive
+	patterns *patterns
+	bytes    int64 // upper estimate of the memory that the subschemas retain
 }
 
 func (c *compiled) root() *jsonschema.Schema { return c.graph.nodes[0] }
 
 // compile checks and compiles a document. If bounded is false, it ignores the cost limits.
-func compile(topic string, n int, document []byte, bounded bool) (*compiled, *Error) {
+func compile(
+	m *meter, topic string, n int, document []byte, bounded bool,
+) (c *compiled, err *Error) {
+	if stopped := m.run(func() { c, err = build(m, topic, n, document, bounded) }); stopped != nil {
+		return nil, stopped
+	}
+	return c, err
+}
+
+// build is compile, but panics if the meter stops it.
+func build(m *meter, topic string, n int, document []byte, bounded bool) (*compiled, *Error) {
 	if len(document) > MaxDocumentBytes {
 		return nil, reject(ReasonMalformed, "the document is larger than %d bytes", MaxDocumentBytes)
 	}
@@ -112,21 +102,30 @@ func compile(topic string, n int, document []byte, bounded bool) (*compiled, *Er
 	if err := checkShape(v); err != nil {
 		return nil, err
 	}
-	if err := checkCounts(v); err != nil && bounded {
-		return nil, err
+	address := addressOf(topic, n)
+	candidates := weigh(m, v, int64(len(address)), 0)
+	if bounded {
+		if err := checkCounts(m, v, candidates); err != nil {
+			return nil, err
+		}
 	}
-	root, err := compileWith(addressOf(topic, n), v, bounded)
+	all := &patterns{meter: m, bounded: bounded, known: map[string]*pattern{}}
+	root, err := compileWith(address, v, all)
 	if err != nil {
 		return nil, err
 	}
-	c := &compiled{document: v, graph: newGraph(root)}
-	if err := c.checkNodes(addressOf(topic, n) + "#"); err != nil {
+	c := &compiled{document: v, graph: newGraph(root), patterns: all}
+	// Subschemas that the root does not apply may be retained too, for example by an anchor.
+	c.bytes = m.held + schemaBytes*int64(max(len(c.graph.nodes), min(candidates, 2*maxSubschemas)))
+	if err := c.checkNodes(address + "#"); err != nil {
 		return nil, err
 	}
-	if c.costly, err = checkBounds(c.graph); err != nil && bounded {
-		return nil, err
+	if bounded {
+		m.held = 0 // the analysis has a memory budget of its own
+		if err := checkBounds(m, c.graph); err != nil {
+			return nil, err
+		}
 	}
-	c.costly = c.costly || !bounded
 	return c, nil
 }
 
@@ -166,15 +165,12 @@ func (noLoader) Load(string) (any, error) {
 }
 
 // compileWith runs the validator's compiler and translates its errors.
-func compileWith(address string, v any, bounded bool) (*jsonschema.Schema, *Error) {
+func compileWith(address string, v any, all *patterns) (*jsonschema.Schema, *Error) {
 	c := jsonschema.NewCompiler()
 	c.DefaultDraft(jsonschema.Draft2020)
 	c.AssertFormat()
 	c.UseLoader(noLoader{})
-	c.UseRegexpEngine(anyRegexp)
-	if bounded {
-		c.UseRegexpEngine(boundedRegexp)
-	}
+	c.UseRegexpEngine(all.compile)
 	if err := c.AddResource(address, v); err != nil {
 		return nil, reject(ReasonMalformed, "%v", err)
 	}
@@ -248,18 +244,24 @@ func checkIntegers(s *jsonschema.Schema, raw map[string]any) *Error {
 	return nil
 }
 
-// Costly reports whether validating an n-byte message counts as expensive.
-func (s *Schema) Costly(n int) bool { return s.costly || n > payloadCheap }
-
 // Validate checks a message, which must be exactly one JSON text in UTF-8, nested at most 256
-// levels deep. Errors have type [*Error]. Validate does not limit concurrency; see [Checker].
+// levels deep. It stops with [ReasonBudget] once it exceeds a budget that depends only on the
+// message's size. Errors have type [*Error]. Validate does not limit concurrency; see [Checker].
 func (s *Schema) Validate(payload []byte) error {
+	return s.validate(messageMeter(context.Background(), len(payload)), payload)
+}
+
+func (s *Schema) validate(m *meter, payload []byte) error {
 	v, err := decode(payload, maxPayloadDepth, "message")
 	if err != nil {
 		return err
 	}
+	var verdict error
+	if stopped := m.run(func() { verdict = s.entry.Validate([]any{m, v}) }); stopped != nil {
+		return stopped
+	}
 	var invalid *jsonschema.ValidationError
-	switch err := s.root.Validate(v); {
+	switch err := verdict; {
 	case err == nil:
 		return nil
 	case errors.As(err, &invalid):

@@ -3,8 +3,9 @@
 //
 // # Invariants
 //
-//	S1  Validation cost is bounded: the validator visits each value in a message at most a fixed
-//	    number of times. Documents that could exceed this are rejected; see [Compile].
+//	S1  Validation stops once it exceeds a budget of CPU and memory, or its context is cancelled.
+//	    The budget depends only on the message's size, and the verdict not on the machine or its
+//	    load. Checking a new document has a budget too.
 //	S2  References must stay inside the document. Nothing is read from files or the network.
 //	S3  A message is exactly one JSON text in UTF-8. Numbers are compared exactly, the last
 //	    duplicate key wins, and "format" is enforced.
@@ -13,7 +14,9 @@
 //	    unknown properties.
 //	S5  A validation report uses bounded memory while it is built. Each array or object contributes
 //	    only a few errors, fewer the deeper it is nested. Clients see at most 2 KiB.
-//	S6  Only a few expensive checks run concurrently. The rest wait for up to 5 s. (BUSY)
+//	S6  Only a few large or heavy checks run concurrently, shared fairly among users. The rest wait
+//	    for up to 5 s. (BUSY)
+//	S7  The cache of compiled schemas is limited by the memory that they retain.
 //
 // The validator is github.com/santhosh-tekuri/jsonschema. members.go replaces its checks for
 // arrays, objects, large enums and duplicates, which would collect an error for every member and
@@ -26,11 +29,12 @@
 //
 //	compile.go                      compiling documents and validating messages
 //	decode.go                       decoding JSON
-//	bounds.go, count.go, pattern.go rejecting expensive documents (S1)
+//	meter.go, cost.go               the budget, and charging the validator's work to it (S1)
+//	bounds.go, count.go, pattern.go limits on documents; patterns
 //	graph.go                        a document's subschemas and their cycles
 //	members.go, canonical.go        arrays, objects and enums
 //	report.go, errors.go            errors
 //	history.go                      schema versions
 //	compat*.go, same.go             comparing two versions (S4)
-//	checker.go                      the cache of compiled schemas and the concurrency limit (S6)
+//	checker.go                      the cache of compiled schemas (S7) and the slots (S6)
 package schema

@@ -18,8 +18,10 @@ const (
 	ReasonInvalid Reason = "invalid"
 	// ReasonBusy: no slot for an expensive check became free in time.
 	ReasonBusy Reason = "busy"
-	// ReasonCanceled: the client disconnected while its check waited for a slot.
+	// ReasonCanceled: the client disconnected while its check waited or ran.
 	ReasonCanceled Reason = "canceled"
+	// ReasonBudget: the check was stopped because it exceeded its CPU or memory budget.
+	ReasonBudget Reason = "budget"
 	// ReasonPaths: the document has too many subschemas, or applies them too many times.
 	ReasonPaths Reason = "definition_paths"
 	// ReasonPattern: the document has an expensive pattern.
@@ -45,6 +47,8 @@ func reject(reason Reason, format string, args ...any) *Error {
 // ErrBusy reports that no slot for an expensive check became free in time. Nothing was stored. Do
 // not change the text: clients recognise it.
 var ErrBusy = &Error{Reason: ReasonBusy, Text: "schema: validation capacity busy, retry"}
+
+var errCanceled = reject(ReasonCanceled, "client disconnected during validation")
 
 // Errors from changing a topic's schema.
 var (

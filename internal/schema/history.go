@@ -1,6 +1,7 @@
 package schema
 
 import (
+	"context"
 	"fmt"
 )
 
@@ -17,8 +18,10 @@ const (
 // base is the version that the change is based on, or nil for any.
 //
 // Next returns an [*Error] for an invalid document, or an error wrapping [ErrVersion],
-// [ErrIncompatible] or [ErrFull].
-func Next(topic string, history [][]byte, base *int64, document []byte) ([]byte, error) {
+// [ErrIncompatible] or [ErrFull]. It stops early if ctx is cancelled.
+func Next(
+	ctx context.Context, topic string, history [][]byte, base *int64, document []byte,
+) ([]byte, error) {
 	if base != nil && *base != int64(len(history)) {
 		return nil, fmt.Errorf("%w: the newest version is %d, not %d", ErrVersion, len(history), *base)
 	}
@@ -30,16 +33,16 @@ func Next(topic string, history [][]byte, base *int64, document []byte) ([]byte,
 	} else if len(history) > 0 && isUnchanged(history[len(history)-1], v) {
 		return nil, nil
 	}
-	newer, refused := compile(topic, len(history)+1, document, true)
+	newer, refused := compile(documentMeter(ctx), topic, len(history)+1, document, true)
 	if refused != nil {
 		return nil, refused
 	}
 	if len(history) > 0 {
-		older, refused := compile(topic, len(history), history[len(history)-1], false)
+		older, refused := compile(unlimited(), topic, len(history), history[len(history)-1], false)
 		if refused != nil {
 			return nil, fmt.Errorf("%w: cannot compare with the newest version: %v", ErrIncompatible, refused)
 		}
-		if err := compatible(older, newer); err != nil {
+		if err := compatible(documentMeter(ctx), older, newer); err != nil {
 			return nil, err
 		}
 	}

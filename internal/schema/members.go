@@ -14,23 +14,33 @@ import (
 const enumHashed = 16
 
 // members validates the members of an array or object on the validator's behalf. The validator
-// would collect an error for every member; members stops after a few.
+// would collect an error for every member; members stops after a few. It also has the keywords that
+// must charge for their work as they run.
 type members struct {
-	properties map[string]*jsonschema.Schema
-	patterns   []patternMember
-	additional any // nil, bool or *jsonschema.Schema
-	names      *jsonschema.Schema
+	properties map[string]*node
+	patterns   []patternNode
+	additional any // nil, bool or *node
+	names      *node
 
-	prefix      []*jsonschema.Schema
-	items       any // for the items after prefix: nil, bool or *jsonschema.Schema
-	contains    *jsonschema.Schema
+	prefix      []*node
+	items       any // for the items after prefix: nil, bool or *node
+	contains    *node
 	minContains *int
 	maxContains *int
 	marks       bool // items that match contains count as evaluated, since draft 2020-12
 	unique      bool
 
+	pattern *pattern
+
+	constant   *any
+	constText  string          // in canonical form
 	enum       map[string]bool // allowed values, in canonical form
 	enumValues []any
+}
+
+type patternNode struct {
+	*pattern
+	node *node
 }
 
 // patternMember is one entry of patternProperties.
@@ -40,31 +50,67 @@ type patternMember struct {
 	schema  *jsonschema.Schema
 }
 
-// takeMembers moves the keywords for members and large enums out of s. It returns nil if s has
-// none.
-func takeMembers(s *jsonschema.Schema) *members {
+// takeMembers moves the keywords that members validates out of s. It returns nil if s has none.
+func takeMembers(s *jsonschema.Schema, all nodes) *members {
+	nodeOr := func(v any) any {
+		if sub, ok := v.(*jsonschema.Schema); ok {
+			return all[sub]
+		}
+		return v
+	}
+	prefix, items := itemsOf(s)
 	m := &members{
-		properties: s.Properties, additional: s.AdditionalProperties, names: s.PropertyNames,
-		contains: s.Contains, minContains: s.MinContains, maxContains: s.MaxContains,
+		additional: nodeOr(s.AdditionalProperties), names: all[s.PropertyNames], items: nodeOr(items),
+		contains: all[s.Contains], minContains: s.MinContains, maxContains: s.MaxContains,
 		marks: s.DraftVersion >= 2020, unique: s.UniqueItems,
 	}
-	m.patterns = patternMembers(s)
-	m.prefix, m.items = itemsOf(s)
-	if s.Enum != nil && len(s.Enum.Values) >= enumHashed {
-		m.enum, m.enumValues = make(map[string]bool, len(s.Enum.Values)), s.Enum.Values
+	if s.Properties != nil {
+		m.properties = make(map[string]*node, len(s.Properties))
+	}
+	for name, sub := range s.Properties {
+		m.properties[name] = all[sub]
+	}
+	for _, p := range patternMembers(s) {
+		m.patterns = append(m.patterns, patternNode{p.regexp.(documentPattern).pattern, all[p.schema]})
+	}
+	for _, sub := range prefix {
+		m.prefix = append(m.prefix, all[sub])
+	}
+	if s.Pattern != nil {
+		m.pattern, s.Pattern = s.Pattern.(documentPattern).pattern, nil
+	}
+	// Before 2019-09, the validator skips extensions next to $ref, but still compiles const.
+	if s.Const != nil && mayHoldNumber(*s.Const) && s.Ref != nil && s.DraftVersion < 2019 {
+		s.AllOf, s.Ref = append(s.AllOf, s.Ref), nil
+	}
+	if s.Const != nil && mayHoldNumber(*s.Const) {
+		m.constant, m.constText, s.Const = s.Const, canonical(*s.Const), nil
+	}
+	if e := s.Enum; e != nil &&
+		(len(e.Values) >= enumHashed || slices.ContainsFunc(e.Values, mayHoldNumber)) {
+		m.enum, m.enumValues, s.Enum = make(map[string]bool, len(e.Values)), e.Values, nil
 		for _, v := range m.enumValues {
 			m.enum[canonical(v)] = true
 		}
-		s.Enum = nil
 	}
 	if m.properties == nil && m.patterns == nil && m.additional == nil && m.names == nil &&
-		m.prefix == nil && m.items == nil && m.contains == nil && !m.unique && m.enum == nil {
+		m.prefix == nil && m.items == nil && m.contains == nil && !m.unique && m.enum == nil &&
+		m.pattern == nil && m.constant == nil {
 		return nil
 	}
 	s.Properties, s.PatternProperties, s.AdditionalProperties, s.PropertyNames = nil, nil, nil, nil
 	s.PrefixItems, s.Items2020, s.Items, s.AdditionalItems = nil, nil, nil, nil
 	s.Contains, s.MinContains, s.MaxContains, s.UniqueItems = nil, nil, nil, false
 	return m
+}
+
+// mayHoldNumber reports whether the validator may need exact arithmetic to compare a value with v.
+func mayHoldNumber(v any) bool {
+	switch v.(type) {
+	case nil, bool, string:
+		return false
+	}
+	return true
 }
 
 // patternMembers returns the entries of patternProperties, ordered by pattern.
@@ -96,15 +142,24 @@ func itemsOf(s *jsonschema.Schema) (prefix []*jsonschema.Schema, rest any) {
 
 // Validate implements jsonschema.SchemaExt.
 func (m *members) Validate(ctx *jsonschema.ValidatorContext, v any) {
-	if m.enum != nil && !m.enum[canonical(v)] {
+	work := meterOf(ctx)
+	if m.constant != nil && work.canonical(v) != m.constText {
+		ctx.AddError(&kind.Const{Got: v, Want: *m.constant})
+		return
+	}
+	if m.enum != nil && !m.enum[work.canonical(v)] {
 		ctx.AddError(&kind.Enum{Got: v, Want: m.enumValues})
 		return
 	}
 	switch v := v.(type) {
 	case map[string]any:
-		m.object(ctx, v)
+		m.object(work, ctx, v)
 	case []any:
-		m.array(ctx, v)
+		m.array(work, ctx, v)
+	case string:
+		if m.pattern != nil && !m.pattern.match(work, v) {
+			ctx.AddError(&kind.Pattern{Got: v, Want: m.pattern.text})
+		}
 	}
 }
 
@@ -116,7 +171,7 @@ type errorsOf struct {
 }
 
 func newErrorsOf(ctx *jsonschema.ValidatorContext) *errorsOf {
-	return &errorsOf{ctx: ctx, left: max(8>>len(ctx.ValueLocation()), 1)}
+	return &errorsOf{ctx: ctx, left: max(8>>(len(ctx.ValueLocation())-1), 1)}
 }
 
 // add records err, which may be nil, and reports whether to stop validating this value.
@@ -131,24 +186,24 @@ func (e *errorsOf) add(err error) (enough bool) {
 }
 
 // object checks the properties of an object.
-func (m *members) object(ctx *jsonschema.ValidatorContext, obj map[string]any) {
+func (m *members) object(work *meter, ctx *jsonschema.ValidatorContext, obj map[string]any) {
 	if m.properties == nil && m.patterns == nil && m.additional == nil && m.names == nil {
 		return
 	}
 	found := newErrorsOf(ctx)
 	var surplus []string
-	for _, name := range slices.Sorted(maps.Keys(obj)) {
+	work.spend(nameSteps(obj))
+	work.hold(int64(len(obj)) * levelBytes)
+	names := slices.AppendSeq(make([]string, 0, len(obj)), maps.Keys(obj))
+	slices.Sort(names)
+	for _, name := range names {
+		work.spend(int64(len(name)) / 2) // sorting and hashing it
 		if m.names != nil {
-			if err := m.names.Validate(name); err != nil {
-				named := err.(*jsonschema.ValidationError)
-				named.InstanceLocation = slices.Clone(ctx.ValueLocation())
-				named.ErrorKind = &kind.PropertyNames{Property: name}
-				if found.add(named) {
-					return
-				}
+			if err := m.names.apply(work, ctx, name, name); err != nil && found.add(badName(name, err)) {
+				return
 			}
 		}
-		enough, extra := m.property(ctx, found, name, obj[name])
+		enough, extra := m.property(work, ctx, found, name, obj[name])
 		if enough {
 			return
 		}
@@ -156,24 +211,38 @@ func (m *members) object(ctx *jsonschema.ValidatorContext, obj map[string]any) {
 			surplus = append(surplus, name)
 		}
 	}
+	work.hold(int64(cap(surplus)-len(obj)) * levelBytes)
 	if len(surplus) > 0 {
 		ctx.AddError(&kind.AdditionalProperties{Properties: surplus})
 	}
 }
 
+// badName wraps the error for a name that does not match propertyNames.
+func badName(name string, err error) error {
+	cause := err.(*jsonschema.ValidationError)
+	if cause.ErrorKind == nil {
+		return cause
+	}
+	return &jsonschema.ValidationError{
+		InstanceLocation: cause.InstanceLocation[:len(cause.InstanceLocation)-1],
+		ErrorKind:        &kind.PropertyNames{Property: name},
+		Causes:           []*jsonschema.ValidationError{cause},
+	}
+}
+
 // property validates one property. surplus means the schema does not allow that name.
 func (m *members) property(
-	ctx *jsonschema.ValidatorContext, found *errorsOf, name string, v any,
+	work *meter, ctx *jsonschema.ValidatorContext, found *errorsOf, name string, v any,
 ) (enough, surplus bool) {
 	evaluated := false
 	if s, ok := m.properties[name]; ok {
 		evaluated = true
-		enough = found.add(ctx.Validate(s, v, []string{name}))
+		enough = found.add(s.apply(work, ctx, v, name))
 	}
 	for i := 0; i < len(m.patterns) && !enough; i++ {
-		if p := &m.patterns[i]; p.regexp.MatchString(name) {
+		if p := &m.patterns[i]; p.match(work, name) {
 			evaluated = true
-			enough = found.add(ctx.Validate(p.schema, v, []string{name}))
+			enough = found.add(p.node.apply(work, ctx, v, name))
 		}
 	}
 	if !evaluated && m.additional != nil {
@@ -181,8 +250,8 @@ func (m *members) property(
 		switch additional := m.additional.(type) {
 		case bool:
 			surplus = !additional
-		case *jsonschema.Schema:
-			enough = found.add(ctx.Validate(additional, v, []string{name}))
+		case *node:
+			enough = found.add(additional.apply(work, ctx, v, name))
 		}
 	}
 	if evaluated {
@@ -191,24 +260,24 @@ func (m *members) property(
 	return enough, surplus
 }
 
-func (m *members) array(ctx *jsonschema.ValidatorContext, arr []any) {
+func (m *members) array(work *meter, ctx *jsonschema.ValidatorContext, arr []any) {
 	if m.unique {
-		if i, j := duplicates(arr); i >= 0 {
+		if i, j := duplicates(work, arr); i >= 0 {
 			ctx.AddError(&kind.UniqueItems{Duplicates: [2]int{i, j}})
 		}
 	}
-	m.eachItem(ctx, arr)
+	m.eachItem(work, ctx, arr)
 	if m.contains != nil {
-		m.matching(ctx, arr)
+		m.matching(work, ctx, arr)
 	}
 }
 
-func (m *members) eachItem(ctx *jsonschema.ValidatorContext, arr []any) {
+func (m *members) eachItem(work *meter, ctx *jsonschema.ValidatorContext, arr []any) {
 	if m.prefix == nil && m.items == nil {
 		return
 	}
 	found := newErrorsOf(ctx)
-	rest, _ := m.items.(*jsonschema.Schema)
+	rest, _ := m.items.(*node)
 	for i, item := range arr {
 		s := rest
 		if i < len(m.prefix) {
@@ -216,7 +285,7 @@ func (m *members) eachItem(ctx *jsonschema.ValidatorContext, arr []any) {
 		} else if s == nil {
 			break
 		}
-		if found.add(ctx.Validate(s, item, []string{strconv.Itoa(i)})) {
+		if found.add(s.apply(work, ctx, item, strconv.Itoa(i))) {
 			return
 		}
 	}
@@ -226,12 +295,14 @@ func (m *members) eachItem(ctx *jsonschema.ValidatorContext, arr []any) {
 }
 
 // matching counts the items that match "contains". The report does not explain why the others fail.
-func (m *members) matching(ctx *jsonschema.ValidatorContext, arr []any) {
+func (m *members) matching(work *meter, ctx *jsonschema.ValidatorContext, arr []any) {
 	const shown = 100 // maximum number of indexes in a report
 	var matched []int
 	n := 0
 	for i, item := range arr {
-		if ctx.Validate(m.contains, item, []string{strconv.Itoa(i)}) != nil {
+		held := work.held
+		if m.contains.apply(work, ctx, item, strconv.Itoa(i)) != nil {
+			work.held = held // the error is dropped
 			continue
 		}
 		if n++; len(matched) < shown {

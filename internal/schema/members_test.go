@@ -28,7 +28,7 @@ func TestMembersAgreeWithTheValidator(t *testing.T) {
 			document["enum"] = append(someValues, 1.0, 10, 11)
 		}
 		text := encode(document)
-		plain, refused := compile("t", 1, text, true)
+		plain, refused := compile(unlimited(), "t", 1, text, true)
 		if refused != nil {
 			continue
 		}
@@ -74,8 +74,8 @@ func BenchmarkValidate(b *testing.B) {
 	s := mustCompile(b, document)
 	run("whole", func() error { return s.Validate(message) })
 	v, _ := decode(message, maxPayloadDepth, "message")
-	run("decoded", func() error { return s.root.Validate(v) })
-	plain, _ := compile("t", 1, []byte(document), true)
+	run("decoded", func() error { return s.entry.Validate([]any{messageMeter(b.Context(), len(message)), v}) })
+	plain, _ := compile(unlimited(), "t", 1, []byte(document), true)
 	run("validator", func() error { return plain.root().Validate(v) })
 }
 
@@ -109,7 +109,7 @@ func TestCounts(t *testing.T) {
 	check := func(document string) Reason {
 		v, err := decode([]byte(document), maxDocumentDepth, "document")
 		require.Nil(t, err)
-		if err := checkCounts(v); err != nil {
+		if err := checkCounts(unlimited(), v, 0); err != nil {
 			return reasonOf(t, err)
 		}
 		return ""

@@ -2,10 +2,13 @@ package schema
 
 import (
 	"fmt"
+	"io"
 	"regexp"
 	"regexp/syntax"
 	"slices"
+	"strings"
 	"unicode"
+	"unicode/utf8"
 
 	"github.com/santhosh-tekuri/jsonschema/v6"
 )
@@ -25,65 +28,201 @@ func (e *errPattern) Error() string {
 		truncate(e.pattern, 128), maxSteps)
 }
 
-// boundedRegexp compiles a pattern in RE2 syntax, which needs no backtracking, and rejects it if it
-// is expensive.
-func boundedRegexp(pattern string) (jsonschema.Regexp, error) {
-	re, err := regexp.Compile(pattern)
+// Steps and bytes for patterns.
+const (
+	matchSteps   = 100 // starting a match
+	instSteps    = 12  // executing one instruction
+	compileSteps = 600 // compiling one instruction
+	instBytes    = 128 // one instruction, with its one-pass form
+	// maxOnePass limits the tables of the one-pass matcher, in bytes.
+	maxOnePass = 128 << 10
+	// Matches that may take more than longMatch steps are interruptible, at some cost in speed.
+	longMatch = 100e6
+)
+
+// pattern is a compiled regular expression in RE2 syntax, which needs no backtracking.
+type pattern struct {
+	text   string
+	re     *regexp.Regexp
+	prefix string // every matching string begins with it
+	width  int64  // most instructions executed per byte
+	size   int64  // instructions
+}
+
+// match reports whether s contains a match.
+func (p *pattern) match(m *meter, s string) bool {
+	if !strings.HasPrefix(s, p.prefix) {
+		m.spend(10 + int64(len(p.prefix))/16)
+		return false
+	}
+	// The matcher may have to clear a bit for each instruction and byte, up to 32 KiB.
+	m.spend(matchSteps + min(p.size*int64(len(s)+1)/256, 1000))
+	steps := int64(len(s)+1) * p.width * instSteps
+	if steps > longMatch {
+		return p.re.MatchReader(&meteredReader{strings.NewReader(s), m, p.width * instSteps})
+	}
+	m.spend(steps)
+	return p.re.MatchString(s)
+}
+
+// meteredReader charges for each character that is read.
+type meteredReader struct {
+	from  io.RuneReader
+	meter *meter
+	steps int64
+}
+
+func (r *meteredReader) ReadRune() (rune, int, error) {
+	r.meter.spend(r.steps)
+	return r.from.ReadRune()
+}
+
+// documentPattern is a pattern that charges the meter of its document, while that is analysed and
+// compared. It implements jsonschema.Regexp.
+type documentPattern struct {
+	*pattern
+	of *patterns
+}
+
+func (p documentPattern) String() string            { return p.text }
+func (p documentPattern) MatchString(s string) bool { return p.match(p.of.meter, s) }
+
+// patterns compiles the patterns of one document, each of them once.
+type patterns struct {
+	meter   *meter
+	bounded bool // reject expensive patterns
+	known   map[string]*pattern
+}
+
+// compile implements jsonschema.RegexpEngine.
+func (all *patterns) compile(text string) (jsonschema.Regexp, error) {
+	if p, ok := all.known[text]; ok {
+		return documentPattern{p, all}, nil
+	}
+	m := all.meter
+	steps, bytes := parseCost(text)
+	m.spend(2 * steps) // package regexp parses it again
+	m.hold(bytes)
+	tree, err := syntax.Parse(text, syntax.Perl)
 	if err != nil {
 		return nil, err
 	}
-	if !cheapPattern(pattern) {
-		return nil, &errPattern{pattern}
-	}
-	return re, nil
-}
-
-// anyRegexp compiles a pattern of any cost.
-func anyRegexp(pattern string) (jsonschema.Regexp, error) { return regexp.Compile(pattern) }
-
-// cheapPattern reports whether matching executes at most maxSteps instructions per byte. The
-// matcher follows all alternatives at once, so its state is a set of instructions. cheapPattern
-// explores every reachable state, and treats a pattern with too many as expensive.
-func cheapPattern(pattern string) bool {
-	tree, err := syntax.Parse(pattern, syntax.Perl)
-	if err != nil {
-		return false
-	}
+	size := instructions(tree)
+	m.spend(size * compileSteps)
+	m.hold(512 + size*instBytes)
 	prog, err := syntax.Compile(tree.Simplify())
 	if err != nil {
-		return false
+		return nil, err
 	}
-	if len(prog.Inst) <= maxSteps {
-		return true // a state cannot have more instructions than the program
+	p := &pattern{text: text, size: int64(len(prog.Inst)), width: int64(widthOf(m, prog))}
+	if p.width > maxSteps && all.bounded {
+		return nil, &errPattern{text}
 	}
-	kinds := kindsOf(prog)
+	// For an anchored pattern, package regexp builds a one-pass matcher with a table of characters
+	// for each instruction: 7 MB for ^\pL{900}$. A leading empty group prevents that.
+	source, anchored := text, prog.StartCond()&syntax.EmptyBeginText != 0
+	if tables := p.size * rangesOf(tree) * 24; anchored && tables > maxOnePass {
+		source = "()" + text
+	} else if anchored {
+		m.spend(tables * 4)
+		m.hold(tables)
+	}
+	if p.re, err = regexp.Compile(source); err != nil {
+		return nil, err
+	}
+	if anchored {
+		p.prefix, _ = p.re.LiteralPrefix()
+	}
+	all.known[text] = p
+	return documentPattern{p, all}, nil
+}
+
+// parseCost returns the steps and bytes for parsing a regular expression. Most of it is linear, but
+// a Unicode class copies a table, and ignoring case visits every character in a range.
+func parseCost(text string) (steps, bytes int64) {
+	size := int64(len(text))
+	classes := int64(strings.Count(text, `\p`) + strings.Count(text, `\P`))
+	steps = 1000 + 500*size + 200e3*classes + int64(strings.Count(text, "[:"))*size
+	folds := false
+	for i := range len(text) - 1 {
+		if text[i] == '(' && text[i+1] == '?' {
+			rest := text[i+2:]
+			folds = folds || strings.HasPrefix(strings.TrimLeft(rest, "msU"), "i")
+		}
+		switch rest := text[i+1:]; {
+		case !folds:
+		case text[i] == '-' && (rest[0] >= utf8.RuneSelf || strings.HasPrefix(rest, `\x{`)):
+			steps += 5e6
+		case text[i] == '-' || text[i] == '\\' || text[i] == ':':
+			steps += 10e3
+		}
+	}
+	return steps, 128*size + 16<<10*classes
+}
+
+// instructions returns an upper bound on the size of a pattern's program.
+func instructions(re *syntax.Regexp) int64 {
+	n := int64(2)
+	if re.Op == syntax.OpLiteral {
+		n = int64(len(re.Rune))
+	}
+	for _, sub := range re.Sub {
+		n += instructions(sub)
+	}
+	if re.Op == syntax.OpAlternate {
+		n += int64(len(re.Sub))
+	}
+	if re.Op == syntax.OpCharClass {
+		return 1
+	}
+	if re.Op == syntax.OpRepeat {
+		return n * int64(max(re.Min, re.Max, 1))
+	}
+	return n
+}
+
+// rangesOf returns an upper bound on the character ranges that one instruction chooses from.
+func rangesOf(re *syntax.Regexp) int64 {
+	if re.Op == syntax.OpLiteral {
+		return 2 // a character in both cases
+	}
+	n := int64(len(re.Rune)/2 + 1)
+	for _, sub := range re.Sub {
+		n += rangesOf(sub)
+	}
+	return n
+}
+
+// widthOf returns the most instructions that matching executes per byte. The matcher follows all
+// alternatives at once, so its state is a set of instructions. widthOf explores every reachable
+// state. If one exceeds maxSteps or there are too many, it returns the size of the program.
+func widthOf(m *meter, prog *syntax.Prog) int {
+	kinds := kindsOf(m, prog)
 	if kinds == nil {
-		return false
+		return len(prog.Inst)
 	}
 	w := &walker{prog: prog, anchored: prog.StartCond()&syntax.EmptyBeginText != 0}
 	start := w.close(nil, true)
-	if w.visited > maxSteps {
-		return false
-	}
+	width := w.visited
 	seen := map[string]bool{key(start): true}
-	for queue := [][]uint32{start}; len(queue) > 0; {
-		state := queue[0]
-		queue = queue[1:]
+	for queue := [][]uint32{start}; len(queue) > 0; queue = queue[1:] {
 		for _, r := range kinds {
-			next := w.step(state, r)
-			if w.visited > maxSteps {
-				return false
+			next := w.step(queue[0], r)
+			m.spend(200 + 100*int64(w.visited))
+			if width = max(width, w.visited); width > maxSteps {
+				return len(prog.Inst)
 			}
 			if k := key(next); !seen[k] {
-				if len(seen)*len(kinds) > maxStates {
-					return false
+				// A small program is accepted anyway, so a better bound is not worth much work.
+				if n := len(seen) * len(kinds); n > maxStates || n > 512 && len(prog.Inst) <= maxSteps {
+					return len(prog.Inst)
 				}
 				seen[k] = true
 				queue = append(queue, next)
 			}
 		}
 	}
-	return true
+	return width
 }
 
 // walker simulates the matcher.
@@ -141,7 +280,7 @@ func (w *walker) close(from []uint32, atStart bool) []uint32 {
 
 // kindsOf returns one character from each class of characters that every instruction treats alike.
 // It returns nil if there are too many classes.
-func kindsOf(prog *syntax.Prog) []rune {
+func kindsOf(m *meter, prog *syntax.Prog) []rune {
 	bounds := map[rune]bool{0: true, '\n': true, '\n' + 1: true}
 	var consuming []*syntax.Inst
 	for i := range prog.Inst {
@@ -149,6 +288,7 @@ func kindsOf(prog *syntax.Prog) []rune {
 		switch in.Op {
 		case syntax.InstRune, syntax.InstRune1:
 			consuming = append(consuming, in)
+			m.spend(30 * int64(len(in.Rune)))
 			for j, r := range in.Rune {
 				addBounds(bounds, r, len(in.Rune) == 1 || j%2 == 1)
 				if len(in.Rune) == 1 && syntax.Flags(in.Arg)&syntax.FoldCase != 0 {
@@ -164,6 +304,7 @@ func kindsOf(prog *syntax.Prog) []rune {
 	if len(bounds)*len(consuming) > 64*maxStates {
 		return nil
 	}
+	m.spend(int64(len(bounds)) * int64(100+20*len(consuming)))
 	var kinds []rune
 	known := map[string]bool{}
 	signature := make([]byte, len(consuming))

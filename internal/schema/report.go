@@ -24,7 +24,7 @@ var printer = message.NewPrinter(language.English)
 // report returns the error for a message that does not match its schema. It lists the failures in
 // path order, up to maxText.
 func report(err *jsonschema.ValidationError) *Error {
-	w := &writer{}
+	w := &writer{hidden: 1}
 	if reportSize(err, maxReport) > maxReport {
 		w.add(prefix + err.ErrorKind.LocalizedString(printer) + ": there are too many errors to list them")
 	} else {
@@ -50,7 +50,10 @@ func reportSize(err *jsonschema.ValidationError, enough int) int {
 }
 
 // writer collects text until it exceeds maxText.
-type writer struct{ text strings.Builder }
+type writer struct {
+	text   strings.Builder
+	hidden int // leading tokens of each location that are not shown; see [meter.token]
+}
 
 func (w *writer) full() bool { return w.text.Len() > maxText }
 
@@ -67,7 +70,8 @@ func (w *writer) show(err *jsonschema.ValidationError, depth int) {
 	}
 	if _, reference := err.ErrorKind.(*kind.Reference); !reference || len(err.Causes) != 1 {
 		if depth > 0 {
-			w.add("\n" + strings.Repeat("  ", depth-1) + "- at '" + pointer(err.InstanceLocation) + "': ")
+			at := pointer(err.InstanceLocation[w.hidden:])
+			w.add("\n" + strings.Repeat("  ", depth-1) + "- at '" + at + "': ")
 		}
 		w.add(err.ErrorKind.LocalizedString(printer))
 		depth++

@@ -81,7 +81,7 @@ func sameDocument(a, b any) bool {
 type equivalence struct {
 	older, newer *compiled
 	assumed      map[pair]bool // pairs that were or are being compared
-	left         *int          // work that the comparison may still do
+	meter        *meter
 }
 
 type pair struct{ older, newer *jsonschema.Schema }
@@ -95,13 +95,11 @@ func (c *equivalence) same(older, newer *jsonschema.Schema) bool {
 		return true
 	}
 	c.assumed[p] = true
-	if *c.left -= 1 + len(valuesOf(older)); *c.left <= 0 {
-		return c.differ()
-	}
-	if !reflect.DeepEqual(ownKeywords(c.older, older), ownKeywords(c.newer, newer)) {
+	if !reflect.DeepEqual(ownKeywords(c.meter, c.older, older), ownKeywords(c.meter, c.newer, newer)) {
 		return c.differ()
 	}
 	a, b := edges(older), edges(newer)
+	c.meter.spend(300 * int64(len(a)+len(b)))
 	if len(a) != len(b) {
 		return c.differ()
 	}
@@ -122,7 +120,8 @@ func (c *equivalence) differ() bool {
 
 // ownKeywords returns the keywords of a subschema with their values as canonical texts. It omits
 // annotations, and replaces nested subschemas by their shape.
-func ownKeywords(c *compiled, s *jsonschema.Schema) map[string]string {
+func ownKeywords(m *meter, c *compiled, s *jsonschema.Schema) map[string]string {
+	m.spend(1000 + 10*int64(len(s.Location)))
 	raw := rawOf(c.document, s)
 	obj, ok := raw.(map[string]any)
 	if !ok {
@@ -133,11 +132,11 @@ func ownKeywords(c *compiled, s *jsonschema.Schema) map[string]string {
 		switch {
 		case annotations[keyword] || keyword == "$defs" || keyword == "definitions":
 		case keyword == "dependencies":
-			own[keyword] = canonical(onlyLists(value))
+			own[keyword] = m.canonical(onlyLists(value))
 		case holdsOne[keyword] && isSchema(value), holdsMany[keyword] && isList(value), holdsNamed[keyword]:
 			own[keyword] = shape(value)
 		default:
-			own[keyword] = canonical(value)
+			own[keyword] = m.canonical(value)
 		}
 	}
 	return own

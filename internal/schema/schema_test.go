@@ -226,46 +226,9 @@ func TestRestore(t *testing.T) {
 	require.Error(t, err)
 	s, err := Restore("orders", 1, []byte(tooExpensive))
 	require.NoError(t, err)
-	require.True(t, s.Costly(1))
 	require.NoError(t, s.Validate([]byte(`"aaa"`)))
 	require.Error(t, s.Validate([]byte(`"b"`)))
 
 	_, err = Restore("orders", 1, []byte(`{"$ref":"file:///x"}`))
 	require.Error(t, err)
-}
-
-func TestCostly(t *testing.T) {
-	distinct := func(n int) string {
-		var all []string
-		for i := range n {
-			all = append(all, fmt.Sprintf(`"n%d"`, i))
-		}
-		return `{"required":[` + strings.Join(all, ",") + `]}`
-	}
-	patterns := func(n int) string {
-		var all []string
-		for i := range n {
-			all = append(all, fmt.Sprintf(`"^p%d$":true`, i))
-		}
-		return `{"patternProperties":{` + strings.Join(all, ",") + `}}`
-	}
-	applied := func(n int) string { // applies n subschemas and the root to one value
-		return `{"items":{"anyOf":[` + strings.TrimSuffix(strings.Repeat(`{"type":"null"},`, n), ",") + `]}}`
-	}
-	for _, c := range []struct {
-		name, document string
-		size           int
-		want           bool
-	}{
-		{"small", `{}`, payloadCheap, false},
-		{"large message", `{}`, payloadCheap + 1, true},
-		{"1024 names", distinct(1024), 1, false},
-		{"1025 names", distinct(1025), 1, true},
-		{"64 patterns", patterns(64), 1, false},
-		{"65 patterns", patterns(65), 1, true},
-		{"64 applied", applied(63), 1, false},
-		{"65 applied", applied(64), 1, true},
-	} {
-		require.Equal(t, c.want, mustCompile(t, c.document).Costly(c.size), c.name)
-	}
 }

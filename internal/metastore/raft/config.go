@@ -47,7 +47,7 @@ type Config struct {
 	// ms.
 	SnapshotInterval time.Duration
 	// TrailingLogs is the number of entries retained after a snapshot, for lagging followers.
-	// Default 10240.
+	// Default 10240. Regardless of these settings, a log of more than 64 MiB is trimmed to half.
 	TrailingLogs uint64
 	// OpenTimeout limits how long a single node may take to apply its log. Default 1 minute.
 	OpenTimeout time.Duration
@@ -74,6 +74,7 @@ type forTests struct {
 	level             int // feature level of this binary
 	commitEvery       time.Duration
 	noSync            bool
+	maxLogBytes       int64
 	retryFor          time.Duration
 	timeouts          time.Duration // heartbeat and election timeouts
 	lease             time.Duration // how long a leader keeps its role without hearing from a quorum
@@ -91,6 +92,7 @@ func (c Config) withDefaults() Config {
 	c.SnapshotThreshold = cmp.Or(c.SnapshotThreshold, 8192)
 	c.SnapshotInterval = cmp.Or(c.SnapshotInterval, 2*time.Minute)
 	c.TrailingLogs = cmp.Or(c.TrailingLogs, 10240)
+	c.maxLogBytes = cmp.Or(c.maxLogBytes, maxLogBytes)
 	c.OpenTimeout = cmp.Or(c.OpenTimeout, time.Minute)
 	c.retryFor = cmp.Or(c.retryFor, time.Second)
 	c.minRestartBackoff = cmp.Or(c.minRestartBackoff, time.Second)

@@ -116,6 +116,7 @@
 //	pages.go, checksum.go     parsing bbolt files; record checksums
 //	logstore.go, disk.go      raft.db; fsm.db
 //	fsm.go, snapshot.go       applying entries; taking and storing snapshots
+//	trim.go                   limiting the size of the log
 //	change.go, session.go     making a change from any node; waiting for a leader
 //	leader.go, calls.go       the leader's side of a change; requests to the leader
 //	join.go, servers.go       bootstrap, joining and readiness; membership changes

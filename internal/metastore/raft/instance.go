@@ -77,7 +77,7 @@ func (s *Store) startInstance() (*instance, error) {
 	if l.files, err = openFiles(found, s.config, snaps); err != nil {
 		return nil, err
 	}
-	l.files.logs.onFail = l.logFailed
+	l.files.logs.onFail, l.files.logs.grown = l.logFailed, make(chan struct{}, 1)
 	l.fsm = &fsm{
 		health: l.health, dir: s.dir, config: s.config, replica: s.Replica, disk: l.files.disk,
 		closing: l.closing, counts: s.counts, snapshots: snaps, moved: &l.moved, recentChanges: &s.recentChanges,
@@ -127,6 +127,7 @@ func (l *instance) startRaft(restore bool) (err error) {
 	l.watchLeader()
 	l.watchers.Go(l.followLeadership)
 	l.watchers.Go(l.logStateChanges)
+	l.watchers.Go(l.trimLog)
 	if l.voters() == 1 && l.configuration().votes(l.id) {
 		l.watchers.Go(l.trans.campaign)
 	}

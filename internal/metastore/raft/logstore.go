@@ -33,6 +33,9 @@ type logStore struct {
 	failed atomic.Bool // blocks further writes
 	onFail func(error)
 	tests  forTests
+
+	appended atomic.Int64  // bytes since trimLog last measured the log
+	grown    chan struct{} // wakes trimLog; may be nil
 }
 
 var (
@@ -130,9 +133,18 @@ func (s *logStore) StoreLog(l *hraft.Log) error { return s.StoreLogs([]*hraft.Lo
 
 // StoreLogs appends entries atomically.
 func (s *logStore) StoreLogs(entries []*hraft.Log) error {
+	size := 0
+	defer func() {
+		s.appended.Add(int64(size))
+		select {
+		case s.grown <- struct{}{}:
+		default:
+		}
+	}()
 	return s.write(func(c *changes) error {
 		for _, l := range entries {
 			payload, err := encodeEntry(l)
+			size += len(payload)
 			if err == nil {
 				err = c.put(metastore.Record{Bucket: entryBucket, Key: indexKey(l.Index), Value: payload})
 			}

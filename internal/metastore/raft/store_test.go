@@ -143,6 +143,30 @@ func TestTopicsWithoutMetastore(t *testing.T) {
 	require.ErrorIs(t, err, os.ErrNotExist)
 }
 
+// A few large entries are trimmed long before their number would trigger a snapshot.
+func TestLogIsTrimmedByBytes(t *testing.T) {
+	const limit = 256 << 10
+	dir := t.TempDir()
+	c := Config{forTests: forTests{maxLogBytes: limit}}
+	s := open(t, dir, c)
+	document := []byte(`{"title":"` + strings.Repeat("a", limit/8) + `"}`)
+	topic := metastoretest.Topic("a", 1)
+	for range 40 {
+		require.NoError(t, s.CreateWithSchema(topic, document))
+		require.NoError(t, s.Delete(topic.Name, topic.ID))
+	}
+	require.NoError(t, s.CreateWithSchema(topic, document))
+	l := s.current()
+	require.Eventually(t, func() bool {
+		size, _ := l.files.logs.measure(0)
+		return size <= limit+limit/8 && l.raft.ReloadableConfig().TrailingLogs == l.config.TrailingLogs
+	}, 20*time.Second, time.Millisecond)
+	want := contents(s)
+	require.NoError(t, s.Close())
+	require.NoError(t, os.Remove(filepath.Join(dir, raftDir, fsmFile)))
+	require.Equal(t, want, contents(open(t, dir, c)))
+}
+
 // Snapshots compact the log, and restore a replica that is lost or older than the log.
 func TestSnapshots(t *testing.T) {
 	dir := t.TempDir()

@@ -1,0 +1,117 @@
+package schema
+
+import (
+	"context"
+	"math"
+	"runtime"
+)
+
+// Work is counted in steps, not in time, so that a verdict does not depend on the machine or its
+// load. The weights make a step take about a nanosecond; BenchmarkSteps measures them.
+const (
+	// A message may take messageSteps, plus stepsPerByte for each of its bytes.
+	messageSteps = 50e6
+	stepsPerByte = 1000
+	// messageMemory limits the bytes that a validation holds in addition to the decoded message.
+	messageMemory = 64 << 20
+
+	// A validation is heavy once it exceeds what an ordinary message of its size takes.
+	ordinarySteps        = 200e3
+	ordinaryStepsPerByte = 150
+
+	// Limits for compiling a new document and comparing it with the previous version.
+	documentSteps  = 2e9
+	documentMemory = 32 << 20
+
+	// pollSteps is the work between two checks for a disconnect.
+	pollSteps = 2e6
+)
+
+// meter enforces the budget of one validation or compilation. The validator has no way to stop
+// early, so a meter panics with an [*Error], which [meter.run] returns. It is not safe for
+// concurrent use.
+type meter struct {
+	tag byte // must be the first field; see [meter.token]
+
+	ctx     context.Context
+	subject string // what is being done, for errors
+
+	steps, maxSteps int64
+	held, maxHeld   int64 // bytes
+	next            int64 // steps at which checkpoint runs
+
+	// onHeavy, if set, is called once when steps exceeds heavy. It may block.
+	onHeavy func() *Error
+	heavy   int64
+}
+
+func messageMeter(ctx context.Context, size int) *meter {
+	heavy := ordinarySteps + ordinaryStepsPerByte*int64(size)
+	return &meter{
+		ctx: ctx, subject: "validating the message", heavy: heavy, next: min(heavy, pollSteps),
+		maxSteps: messageSteps + stepsPerByte*int64(size), maxHeld: messageMemory,
+	}
+}
+
+func documentMeter(ctx context.Context) *meter {
+	return &meter{
+		ctx: ctx, subject: "checking the document", maxSteps: documentSteps, maxHeld: documentMemory,
+	}
+}
+
+// unlimited returns a meter for stored documents, which were accepted earlier and must compile.
+func unlimited() *meter {
+	return &meter{ctx: context.Background(), maxSteps: math.MaxInt64, maxHeld: math.MaxInt64}
+}
+
+// stop is the value that a meter panics with.
+type stop struct{ err *Error }
+
+// run calls f and returns the error that stopped it, or nil.
+func (m *meter) run(f func()) (err *Error) {
+	defer func() {
+		switch p := recover().(type) {
+		case nil:
+		case stop:
+			err = p.err
+		default:
+			panic(p)
+		}
+	}()
+	f()
+	return nil
+}
+
+// spend charges for work that is about to be done.
+func (m *meter) spend(steps int64) {
+	if m.steps += steps; m.steps > m.next {
+		m.checkpoint()
+	}
+}
+
+// hold charges for memory that is about to be allocated.
+func (m *meter) hold(bytes int64) {
+	if m.held += bytes; m.held > m.maxHeld {
+		panic(stop{reject(ReasonBudget, "%s exceeds its memory budget of %d MiB",
+			m.subject, m.maxHeld>>20)})
+	}
+}
+
+func (m *meter) checkpoint() {
+	if m.steps > m.maxSteps {
+		panic(stop{reject(ReasonBudget, "%s exceeds its CPU budget of %d steps", m.subject, m.maxSteps)})
+	}
+	if wait := m.onHeavy; wait != nil && m.steps > m.heavy {
+		m.onHeavy = nil
+		if err := wait(); err != nil {
+			panic(stop{err})
+		}
+	}
+	select {
+	case <-m.ctx.Done(): // not Err: the server only watches a connection once Done is called
+		panic(stop{errCanceled})
+	default:
+	}
+	m.next = min(m.steps+pollSteps, m.maxSteps)
+	runtime.Gosched() // the runtime would let other requests wait for 10 ms
+}
