@@ -10,6 +10,7 @@ import (
 
 	"narad/engine"
 	"narad/internal/metastore"
+	"narad/internal/schema"
 	"narad/server/internal/plainhttp"
 )
 
@@ -24,6 +25,8 @@ type exchange struct {
 
 	changing bool              // the route may change metadata
 	guards   []metastore.Guard // authorization checks passed so far
+
+	validation schema.Request // the budget that the request's messages share
 
 	status  int
 	in, out int64

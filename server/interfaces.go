@@ -10,6 +10,7 @@ import (
 	"narad/engine"
 	"narad/inflight"
 	"narad/internal/metastore"
+	"narad/internal/schema"
 )
 
 // Auth, Schemas and Observer connect the server to other parts of the node through Options. Leaving
@@ -49,8 +50,8 @@ type Auth interface {
 type Schemas interface {
 	// Check validates a payload before it is produced to t. A batch is validated in full before any
 	// of it is stored. Check runs for every message, so it must be nearly free for a topic without
-	// a schema. ctx is cancelled when the client disconnects.
-	Check(ctx context.Context, user string, t *engine.Topic, payload []byte) error
+	// a schema. ctx is cancelled when the client disconnects. r is the same for a whole batch.
+	Check(ctx context.Context, r *schema.Request, t *engine.Topic, payload []byte) error
 	// CheckFirst validates the schema of a topic being created. It returns the document to store,
 	// or nil for no schema.
 	CheckFirst(ctx context.Context, user, topic string, doc json.RawMessage) (json.RawMessage, error)

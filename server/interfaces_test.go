@@ -17,6 +17,7 @@ import (
 	"narad/cluster"
 	"narad/engine"
 	"narad/internal/metastore"
+	"narad/internal/schema"
 )
 
 // wordAuth is a trivial Auth: the X-User header names the user, and grants holds the rights.
@@ -304,14 +305,14 @@ type strictSchemas struct {
 	appended []string
 }
 
-func (p *strictSchemas) Check(_ context.Context, _ *engine.Topic, payload []byte) error {
+func (p *strictSchemas) Check(_ context.Context, _ *schema.Request, _ *engine.Topic, payload []byte) error {
 	if strings.Contains(string(payload), "bad") {
 		return &Error{Status: 400, Text: "invalid argument: schema: bad"}
 	}
 	return nil
 }
 
-func (p *strictSchemas) CheckFirst(_ context.Context, _ string, doc json.RawMessage) (json.RawMessage, error) {
+func (p *strictSchemas) CheckFirst(_ context.Context, _ string, _ string, doc json.RawMessage) (json.RawMessage, error) {
 	if string(doc) == "7" {
 		return nil, &Error{Status: 400, Text: "invalid argument: schema: 7"}
 	}
@@ -419,7 +420,7 @@ type swapSchemas struct {
 	ids  []string
 }
 
-func (p *swapSchemas) Check(_ context.Context, t *engine.Topic, _ []byte) error {
+func (p *swapSchemas) Check(_ context.Context, _ *schema.Request, t *engine.Topic, _ []byte) error {
 	p.ids = append(p.ids, string(t.ID))
 	if len(p.ids) == 1 {
 		p.swap()

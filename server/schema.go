@@ -33,14 +33,16 @@ type topicSchemas struct {
 }
 
 // Check implements [Schemas].
-func (s *topicSchemas) Check(ctx context.Context, user string, t *engine.Topic, payload []byte) error {
+func (s *topicSchemas) Check(
+	ctx context.Context, r *schema.Request, t *engine.Topic, payload []byte,
+) error {
 	// If id is not t.ID, the engine rejects the message and the caller checks it again.
 	latest, id := s.store.State().LatestSchema(t.Name)
 	if latest.Version == 0 {
 		return nil
 	}
 	key := schema.Key{Topic: t.Name, ID: string(id), Version: latest.Version}
-	return schemaError(s.checker.Check(ctx, user, key, latest.Document, payload))
+	return schemaError(s.checker.Check(ctx, r, key, latest.Document, payload))
 }
 
 // CheckFirst implements [Schemas].

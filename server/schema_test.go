@@ -101,19 +101,19 @@ func TestSchemaOfRecreatedTopic(t *testing.T) {
 	n := newNode(t, Options{})
 	s := newSchemas(n, schema.CheckerOptions{})
 	old := n.withSchema("orders", `{"type":"string"}`)
-	require.NoError(t, s.Check(t.Context(), "u", &old, []byte(`"x"`)))
+	require.NoError(t, s.Check(t.Context(), new(schema.Request), &old, []byte(`"x"`)))
 	require.NoError(t, n.engine.DeleteTopic("orders"))
 	young := n.withSchema("orders", `{"type":"number"}`)
 	// A late request for the old incarnation, whose message the engine would reject.
-	_ = s.Check(t.Context(), "u", &old, []byte(`"x"`))
-	require.Equal(t, 400, statusOf(s.Check(t.Context(), "u", &young, []byte(`"x"`))))
-	require.NoError(t, s.Check(t.Context(), "u", &young, []byte(`1`)))
+	_ = s.Check(t.Context(), new(schema.Request), &old, []byte(`"x"`))
+	require.Equal(t, 400, statusOf(s.Check(t.Context(), new(schema.Request), &young, []byte(`"x"`))))
+	require.NoError(t, s.Check(t.Context(), new(schema.Request), &young, []byte(`1`)))
 
 	require.NoError(t, n.engine.DeleteTopic("orders"))
 	n.topic(`"name":"orders"`)
 	none, err := n.engine.Topic("orders")
 	require.NoError(t, err)
-	require.NoError(t, s.Check(t.Context(), "u", &none, []byte(`anything`)))
+	require.NoError(t, s.Check(t.Context(), new(schema.Request), &none, []byte(`anything`)))
 	version, document := s.Current(&none)
 	require.Zero(t, version)
 	require.Nil(t, document)
@@ -124,9 +124,9 @@ func TestSchemaChangeAppliesImmediately(t *testing.T) {
 	n := newNode(t, Options{})
 	s := newSchemas(n, schema.CheckerOptions{})
 	topic := n.withSchema("orders", `{"type":"string"}`)
-	require.Error(t, s.Check(t.Context(), "u", &topic, []byte(`null`)))
+	require.Error(t, s.Check(t.Context(), new(schema.Request), &topic, []byte(`null`)))
 	require.NoError(t, s.Append(t.Context(), "u", &topic, nil, json.RawMessage(`{"type":["string","null"]}`)))
-	require.NoError(t, s.Check(t.Context(), "u", &topic, []byte(`null`)))
+	require.NoError(t, s.Check(t.Context(), new(schema.Request), &topic, []byte(`null`)))
 	require.NoError(t, s.Append(t.Context(), "u", &topic, nil, json.RawMessage(`{"type":["string","null"],"title":"t"}`)))
 	version, _ := s.Current(&topic)
 	require.Equal(t, 2, version)
@@ -139,8 +139,39 @@ func TestSchemaCheckCancelled(t *testing.T) {
 	topic := n.withSchema("orders", `{"type":"string"}`)
 	ctx, leave := context.WithCancel(t.Context())
 	leave()
-	err := s.Check(ctx, "u", &topic, []byte(`"x"`))
+	err := s.Check(ctx, new(schema.Request), &topic, []byte(`"x"`))
 	require.True(t, err == nil || err == errClientLeft, "%v", err)
+}
+
+func TestSchemaOverBudget(t *testing.T) {
+	n := newNode(t, Options{})
+	n.server.opts.Schemas = newSchemas(n, schema.CheckerOptions{})
+	n.withSchema("orders", `{"allOf":[`+strings.Repeat(`{"minimum":0},`, 9)+`true]}`)
+	message := "0." + strings.Repeat("0", 15_000) // takes a good part of the budget
+	for range 10 {                                // each request has its own
+		require.Equal(t, 202, n.post("/v1/topics/orders/produce", message).status)
+	}
+	r := n.post("/v1/topics/orders/produce", message+strings.Repeat("0", 17_000))
+	require.Equal(t, 400, r.status)
+	require.Contains(t, r.body, "exceeds its CPU budget")
+}
+
+func TestCompiledSchemasAreReleased(t *testing.T) {
+	n := newNode(t, Options{})
+	s := newSchemas(n, schema.CheckerOptions{})
+	cached := func() (topics []string) {
+		s.checker.Retain(func(key schema.Key) bool { topics = append(topics, key.Topic); return true })
+		return topics
+	}
+	var topic engine.Topic
+	for _, name := range []string{"kept", "deleted", "changed"} {
+		topic = n.withSchema(name, `{"type":"integer"}`)
+		require.NoError(t, s.Check(t.Context(), new(schema.Request), &topic, []byte(`1`)))
+	}
+	require.Len(t, cached(), 3)
+	require.NoError(t, n.engine.DeleteTopic("deleted"))
+	require.NoError(t, s.Append(t.Context(), "u", &topic, nil, json.RawMessage(`{"type":"number"}`)))
+	require.Equal(t, []string{"kept"}, cached())
 }
 
 // BenchmarkNoSchema measures the check for a topic without a schema, which should be nearly free.
@@ -150,9 +181,10 @@ func BenchmarkNoSchema(b *testing.B) {
 	n.topic(`"name":"orders"`)
 	topic, err := n.engine.Topic("orders")
 	require.NoError(b, err)
+	r := new(schema.Request)
 	b.ReportAllocs()
 	for b.Loop() {
-		if err := s.Check(b.Context(), "u", &topic, nil); err != nil {
+		if err := s.Check(b.Context(), r, &topic, nil); err != nil {
 			b.Fatal(err)
 		}
 	}

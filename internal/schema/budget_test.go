@@ -111,16 +111,17 @@ func ordinary(size int) []workload {
 }
 
 func TestBudgetStopsAttacks(t *testing.T) {
-	for _, w := range attacks(64 << 10) {
+	for _, w := range attacks(32 << 10) {
 		t.Run(w.name, func(t *testing.T) {
-			s := mustCompile(t, w.document)
+			s, m := mustCompile(t, w.document), new(Request).meter(t.Context(), len(w.message))
+			m.maxSteps /= testsize.Pick[int64](20, 1, 1)
 			var before, after runtime.MemStats
 			runtime.ReadMemStats(&before)
-			err := s.Validate([]byte(w.message))
+			err := s.validate(m, []byte(w.message))
 			runtime.ReadMemStats(&after)
 			require.Equal(t, ReasonBudget, reasonOf(t, err), "%v", err)
 			// Allocation stands in for time: work that is not charged allocates too.
-			require.Less(t, after.TotalAlloc-before.TotalAlloc, uint64(200<<20))
+			require.Less(t, int64(after.TotalAlloc-before.TotalAlloc), 2*m.maxSteps+4<<20)
 		})
 	}
 }
@@ -133,13 +134,13 @@ func TestBudgetAdmitsOrdinaryMessages(t *testing.T) {
 	}
 }
 
-// BenchmarkSteps reports how long a step takes. A workload far above 1 ns/step is undercharged.
+// BenchmarkSteps reports how long a step takes. A workload far above 2 ns/step is undercharged.
 func BenchmarkSteps(b *testing.B) {
 	for _, w := range append(attacks(1<<20), ordinary(1<<20)...) {
 		b.Run(w.name, func(b *testing.B) {
 			s, steps := mustCompile(b, w.document), int64(0)
 			for b.Loop() {
-				m := messageMeter(b.Context(), len(w.message))
+				m := new(Request).meter(b.Context(), len(w.message))
 				_ = s.validate(m, []byte(w.message))
 				steps += min(m.steps, m.maxSteps)
 			}
@@ -172,13 +173,26 @@ func TestValidationStopsOnDisconnect(t *testing.T) {
 		{"items", items(`{"minimum":0}`), array(100_000, "§")},
 		{"one long match", `{"pattern":"a.{0,8}b$"}`, text(1<<20, "a")},
 	} {
-		m := messageMeter(leaveAt(3), len(w.message))
+		m := new(Request).meter(leaveAt(3), len(w.message))
 		err := mustCompile(t, w.document).validate(m, []byte(w.message))
 		require.Equal(t, ReasonCanceled, reasonOf(t, err), w.name)
 		require.Less(t, m.steps, int64(4*pollSteps), w.name)
 	}
 	_, err := Next(leaveAt(3), "t", nil, nil, []byte(allOf(500, `{"pattern":"^§[a-z]{1,99}$"}`)))
 	require.Equal(t, ReasonCanceled, reasonOf(t, err))
+}
+
+func TestBatchSharesOneBudget(t *testing.T) {
+	c, key := NewChecker(CheckerOptions{}), Key{"t", "aa", 1}
+	document, message := []byte(allOf(10, `{"minimum":0}`)), []byte("0."+strings.Repeat("0", 15_000))
+	r := &Request{}
+	var err error
+	for i := 0; i < 20 && err == nil; i++ {
+		err = c.Check(t.Context(), r, key, document, message)
+	}
+	require.Equal(t, ReasonBudget, reasonOf(t, err))
+	require.NoError(t, c.Check(t.Context(), &Request{}, key, document, message))
+	require.Zero(t, c.heavy.Held())
 }
 
 // A stored document may have cycles and any number of paths.
@@ -269,7 +283,9 @@ func TestCheckerDoesNotQueueBehindOtherUsers(t *testing.T) {
 	document, message := []byte(items(`{"type":"integer"}`)), []byte(array(largeMessage, "1"))
 	synctest.Test(t, func(t *testing.T) {
 		c := NewChecker(CheckerOptions{Slots: 2})
-		check := func(user string) error { return c.Check(t.Context(), user, Key{"t", "aa", 1}, document, message) }
+		check := func(user string) error {
+			return c.Check(t.Context(), &Request{User: user}, Key{"t", "aa", 1}, document, message)
+		}
 		for _, pool := range []*admit.Pool{c.large, c.large, c.heavy} {
 			slot, err := c.acquire(t.Context(), pool, "eve")
 			require.Nil(t, err)

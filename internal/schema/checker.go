@@ -104,14 +104,14 @@ func NewChecker(o CheckerOptions) *Checker {
 // Slots are shared fairly among users. Check stops when ctx is cancelled. Errors have type
 // [*Error]; [ErrBusy] means no slot became free.
 func (c *Checker) Check(
-	ctx context.Context, user string, key Key, document, message []byte,
+	ctx context.Context, r *Request, key Key, document, message []byte,
 ) error {
-	s, err := c.compiled(ctx, user, key, document)
+	s, err := c.compiled(ctx, r.User, key, document)
 	if err != nil {
 		return c.notRun(err)
 	}
 	if len(message) > largeMessage {
-		slot, err := c.acquire(ctx, c.large, user)
+		slot, err := c.acquire(ctx, c.large, r.User)
 		if err != nil {
 			return c.notRun(err)
 		}
@@ -125,14 +125,15 @@ func (c *Checker) Check(
 			heavy.Release()
 		}
 	}()
-	m := messageMeter(ctx, len(message))
+	m := r.meter(ctx, len(message))
 	m.onHeavy = func() (err *Error) {
 		asked := time.Now()
-		heavy, err = c.acquire(ctx, c.heavy, user)
+		heavy, err = c.acquire(ctx, c.heavy, r.User)
 		began = began.Add(time.Since(asked))
 		return err
 	}
 	err = s.validate(m, message)
+	r.steps = m.steps
 	c.opts.Observer.SchemaFinished(time.Since(began), reasonFor(err))
 	return err
 }

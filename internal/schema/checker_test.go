@@ -36,18 +36,18 @@ func (c *counts) SchemaFinished(_ time.Duration, reason string) {
 func TestCheckerKeepsIncarnationsApart(t *testing.T) {
 	c := NewChecker(CheckerOptions{})
 	ctx := context.Background()
-	require.NoError(t, c.Check(ctx, "u", Key{"orders", "aa", 1}, []byte(`{"type":"string"}`), []byte(`"x"`)))
+	require.NoError(t, c.Check(ctx, &Request{User: "u"}, Key{"orders", "aa", 1}, []byte(`{"type":"string"}`), []byte(`"x"`)))
 	// The topic was recreated with a different first version.
-	require.NoError(t, c.Check(ctx, "u", Key{"orders", "bb", 1}, []byte(`{"type":"number"}`), []byte(`1`)))
-	require.Error(t, c.Check(ctx, "u", Key{"orders", "aa", 1}, []byte(`{"type":"string"}`), []byte(`1`)))
-	require.Error(t, c.Check(ctx, "u", Key{"orders", "bb", 2}, []byte(`{"type":"null"}`), []byte(`1`)))
+	require.NoError(t, c.Check(ctx, &Request{User: "u"}, Key{"orders", "bb", 1}, []byte(`{"type":"number"}`), []byte(`1`)))
+	require.Error(t, c.Check(ctx, &Request{User: "u"}, Key{"orders", "aa", 1}, []byte(`{"type":"string"}`), []byte(`1`)))
+	require.Error(t, c.Check(ctx, &Request{User: "u"}, Key{"orders", "bb", 2}, []byte(`{"type":"null"}`), []byte(`1`)))
 }
 
 func TestCheckerCacheIsBounded(t *testing.T) {
 	c := NewChecker(CheckerOptions{CacheBytes: 10_000})
 	for i := range 100 {
 		document := fmt.Sprintf(`{"title":"%s"}`, strings.Repeat("a", 100))
-		require.NoError(t, c.Check(context.Background(), "u", Key{"orders", "aa", i}, []byte(document), []byte(`1`)))
+		require.NoError(t, c.Check(context.Background(), &Request{User: "u"}, Key{"orders", "aa", i}, []byte(document), []byte(`1`)))
 	}
 	require.LessOrEqual(t, c.bytes, int64(10_000))
 	require.Len(t, c.cached, c.recent.Len())
@@ -56,7 +56,7 @@ func TestCheckerCacheIsBounded(t *testing.T) {
 
 func TestCheckerEvictsFailedCompiles(t *testing.T) {
 	c := NewChecker(CheckerOptions{})
-	require.Error(t, c.Check(context.Background(), "u", Key{"orders", "aa", 1}, []byte(`{"type":7}`), []byte(`1`)))
+	require.Error(t, c.Check(context.Background(), &Request{User: "u"}, Key{"orders", "aa", 1}, []byte(`{"type":7}`), []byte(`1`)))
 	require.Empty(t, c.cached)
 	require.Zero(t, c.bytes)
 }
@@ -67,7 +67,7 @@ func TestCheckerSlots(t *testing.T) {
 		seen := &counts{reasons: map[string]int{}}
 		c := NewChecker(CheckerOptions{Slots: 1, Observer: seen})
 		check := func(ctx context.Context, message []byte) error {
-			return c.Check(ctx, "u", Key{"orders", "aa", 1}, []byte(`{"type":"string"}`), message)
+			return c.Check(ctx, &Request{User: "u"}, Key{"orders", "aa", 1}, []byte(`{"type":"string"}`), message)
 		}
 		release := make(chan struct{})
 		slot, _ := c.acquire(t.Context(), c.large, "u")
@@ -104,11 +104,13 @@ func TestCheckerCompilesOnceForAll(t *testing.T) {
 		synctest.Wait()
 		first, leave := context.WithCancel(t.Context())
 		results := make(chan error, 2)
-		go func() { results <- c.Check(first, "u", Key{"orders", "aa", 1}, large, []byte(`1`)) }()
+		go func() { results <- c.Check(first, &Request{User: "u"}, Key{"orders", "aa", 1}, large, []byte(`1`)) }()
 		synctest.Wait()
 		leave()
 		require.Error(t, <-results)
-		go func() { results <- c.Check(t.Context(), "u", Key{"orders", "aa", 1}, large, []byte(`1`)) }()
+		go func() {
+			results <- c.Check(t.Context(), &Request{User: "u"}, Key{"orders", "aa", 1}, large, []byte(`1`))
+		}()
 		synctest.Wait()
 		close(release)
 		require.NoError(t, <-results)

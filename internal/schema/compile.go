@@ -248,7 +248,7 @@ func checkIntegers(s *jsonschema.Schema, raw map[string]any) *Error {
 // levels deep. It stops with [ReasonBudget] once it exceeds a budget that depends only on the
 // message's size. Errors have type [*Error]. Validate does not limit concurrency; see [Checker].
 func (s *Schema) Validate(payload []byte) error {
-	return s.validate(messageMeter(context.Background(), len(payload)), payload)
+	return s.validate(new(Request).meter(context.Background(), len(payload)), payload)
 }
 
 func (s *Schema) validate(m *meter, payload []byte) error {

@@ -74,7 +74,7 @@ func BenchmarkValidate(b *testing.B) {
 	s := mustCompile(b, document)
 	run("whole", func() error { return s.Validate(message) })
 	v, _ := decode(message, maxPayloadDepth, "message")
-	run("decoded", func() error { return s.entry.Validate([]any{messageMeter(b.Context(), len(message)), v}) })
+	run("decoded", func() error { return s.entry.Validate([]any{new(Request).meter(b.Context(), len(message)), v}) })
 	plain, _ := compile(unlimited(), "t", 1, []byte(document), true)
 	run("validator", func() error { return plain.root().Validate(v) })
 }

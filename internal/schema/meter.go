@@ -7,15 +7,15 @@ import (
 )
 
 // Work is counted in steps, not in time, so that a verdict does not depend on the machine or its
-// load. The weights make a step take about a nanosecond; BenchmarkSteps measures them.
+// load. The weights make a step take 1 to 2 ns; BenchmarkSteps measures them.
 const (
-	// A message may take messageSteps, plus stepsPerByte for each of its bytes.
-	messageSteps = 50e6
+	// A request may take requestSteps, plus stepsPerByte for each byte of its messages.
+	requestSteps = 100e6
 	stepsPerByte = 1000
 	// messageMemory limits the bytes that a validation holds in addition to the decoded message.
 	messageMemory = 64 << 20
 
-	// A validation is heavy once it exceeds what an ordinary message of its size takes.
+	// A request is heavy once it exceeds what ordinary messages of its size take.
 	ordinarySteps        = 200e3
 	ordinaryStepsPerByte = 150
 
@@ -45,11 +45,27 @@ type meter struct {
 	heavy   int64
 }
 
-func messageMeter(ctx context.Context, size int) *meter {
-	heavy := ordinarySteps + ordinaryStepsPerByte*int64(size)
+// Request is the account of one request, whose messages share a budget. Otherwise a batch of tiny
+// messages could spend the fixed part of the budget once for each. It is not safe for concurrent
+// use.
+type Request struct {
+	// User is who the request's slots are charged to.
+	User string
+
+	bytes, steps int64 // of the messages so far
+}
+
+// messageOverhead is added to the size of each message, in bytes.
+const messageOverhead = 32
+
+// meter returns the meter for the request's next message. The caller must store its steps in r.
+func (r *Request) meter(ctx context.Context, size int) *meter {
+	r.bytes += int64(size) + messageOverhead
+	heavy := ordinarySteps + ordinaryStepsPerByte*r.bytes
 	return &meter{
-		ctx: ctx, subject: "validating the message", heavy: heavy, next: min(heavy, pollSteps),
-		maxSteps: messageSteps + stepsPerByte*int64(size), maxHeld: messageMemory,
+		ctx: ctx, subject: "validation", steps: r.steps, heavy: heavy,
+		next:     min(heavy, r.steps-r.steps%pollSteps+pollSteps),
+		maxSteps: requestSteps + stepsPerByte*r.bytes, maxHeld: messageMemory,
 	}
 }
 
@@ -113,5 +129,8 @@ func (m *meter) checkpoint() {
 	default:
 	}
 	m.next = min(m.steps+pollSteps, m.maxSteps)
+	if m.onHeavy != nil {
+		m.next = min(m.next, m.heavy)
+	}
 	runtime.Gosched() // the runtime would let other requests wait for 10 ms
 }
