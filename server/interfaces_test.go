@@ -312,7 +312,7 @@ func (p *strictSchemas) Check(_ context.Context, _ *schema.Request, _ *engine.To
 	return nil
 }
 
-func (p *strictSchemas) CheckFirst(_ context.Context, _ string, _ string, doc json.RawMessage) (json.RawMessage, error) {
+func (p *strictSchemas) CheckFirst(_ context.Context, _, _ string, doc json.RawMessage) (json.RawMessage, error) {
 	if string(doc) == "7" {
 		return nil, &Error{Status: 400, Text: "invalid argument: schema: 7"}
 	}
@@ -320,7 +320,7 @@ func (p *strictSchemas) CheckFirst(_ context.Context, _ string, _ string, doc js
 }
 
 func (p *strictSchemas) Append(
-	_ context.Context, t *engine.Topic, base *int64, doc json.RawMessage, guards ...metastore.Guard,
+	_ context.Context, _ string, t *engine.Topic, base *int64, doc json.RawMessage, guards ...metastore.Guard,
 ) error {
 	if base != nil && *base != 1 {
 		return fmt.Errorf("append: %w", metastore.ErrSchemaConflict)

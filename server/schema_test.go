@@ -3,13 +3,18 @@ package server
 import (
 	"context"
 	"encoding/json"
+	"fmt"
+	"net/http/httptest"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	broker "narad/cluster/node"
 	"narad/engine"
+	"narad/internal/admit"
 	"narad/internal/base"
 	"narad/internal/metastore"
 	"narad/internal/schema"
@@ -172,6 +177,70 @@ func TestCompiledSchemasAreReleased(t *testing.T) {
 	require.NoError(t, n.engine.DeleteTopic("deleted"))
 	require.NoError(t, s.Append(t.Context(), "u", &topic, nil, json.RawMessage(`{"type":"number"}`)))
 	require.Equal(t, []string{"kept"}, cached())
+}
+
+// One user cannot take the whole quota, whichever request adds the bytes.
+func TestSchemaQuotaIsShared(t *testing.T) {
+	defer func(usual admit.Limit) { schemaQuota = usual }(schemaQuota)
+	schemaQuota.Capacity, schemaQuota.Headroom = 1000, 400
+	auth := wordAuth{map[string]bool{}}
+	for _, grant := range []string{"eve %d a", "eve %d b", "eve %d c", "bob %d d"} {
+		auth.grants[fmt.Sprintf(grant, ActionCreate)] = true
+	}
+	b, err := broker.Open(t.TempDir(), broker.Options{})
+	require.NoError(t, err)
+	defer b.Close()
+	for _, name := range []string{"eve", "bob", "root"} {
+		u := metastore.User{Name: name, PasswordHash: []byte("x"), CreatedAtMs: 1, UpdatedAtMs: 1}
+		require.NoError(t, b.Metastore().CreateUser(u))
+	}
+	schemas := NewSchemas(b.Metastore(), schema.NewChecker(schema.CheckerOptions{}))
+	s := New(b, Options{Auth: auth, Children: b.Fanout, Schemas: schemas})
+	expect := func(status int, user, method, path, body string) {
+		t.Helper()
+		w, r := httptest.NewRecorder(), httptest.NewRequest(method, "/v1/topics"+path, strings.NewReader(body))
+		r.Header.Set(clientHeader, "test")
+		r.Header.Set("X-User", user)
+		s.ServeHTTP(w, r)
+		require.Equal(t, status, w.Code, w.Body.String())
+		if status == 409 {
+			require.Contains(t, w.Body.String(), "the limit on schema_bytes")
+		}
+	}
+	large := `{"title":"` + strings.Repeat("a", 980) + `"}`
+	expect(201, "eve", "POST", "", `{"name":"a","schema":`+large+`}`)
+	expect(201, "eve", "POST", "", `{"name":"b"}`)
+	expect(409, "eve", "POST", "", `{"name":"c","schema":{"type":"string"}}`)
+	expect(409, "eve", "PATCH", "/b", `{"schema":{"type":"string"}}`)
+	expect(409, "eve", "POST", "", `{"name":"c","parent":"a"}`)
+	expect(409, "eve", "POST", "/a/children", `{"child":"b"}`)
+	expect(200, "eve", "PATCH", "/a", `{"schema":`+large+`}`) // adds no version
+	expect(201, "bob", "POST", "", `{"name":"d","schema":{"type":"string"}}`)
+	expect(201, "root", "POST", "", `{"name":"e","schema":`+large+`}`)
+}
+
+// aliasing records the start of each slice that is written.
+type aliasing struct {
+	*httptest.ResponseRecorder
+	written []*byte
+}
+
+func (a *aliasing) Write(p []byte) (int, error) {
+	a.written = append(a.written, &p[0])
+	return a.ResponseRecorder.Write(p)
+}
+
+func TestSchemaHistoryIsNotCopied(t *testing.T) {
+	n := newNode(t, Options{})
+	topic := n.withSchema("orders", `{"type":"integer"}`)
+	store := n.engine.Metastore()
+	_, err := store.AppendSchema("orders", topic.ID, 1, json.RawMessage(`true`))
+	require.NoError(t, err)
+	w := &aliasing{ResponseRecorder: httptest.NewRecorder()}
+	n.server.ServeHTTP(w, httptest.NewRequest("GET", "/v1/topics/orders/schema", nil))
+	require.Equal(t, `{"topic":"orders","version":2,"versions":[{"version":1,"schema":{"type":"integer"}},`+
+		`{"version":2,"schema":true}]}`+"\n", w.Body.String())
+	require.True(t, slices.Contains(w.written, &store.Schemas("orders")[0].Document[0]))
 }
 
 // BenchmarkNoSchema measures the check for a topic without a schema, which should be nearly free.

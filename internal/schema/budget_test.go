@@ -210,11 +210,15 @@ func TestBudgetOfRestoredDocuments(t *testing.T) {
 
 func TestDocumentBudget(t *testing.T) {
 	for name, document := range map[string]string{
-		"large programs":    allOf(100, `{"pattern":"^§(`+strings.Repeat("ab", 1000)+`){1000}"}`),
-		"many classes":      `{"pattern":` + text(50_000, `\\pL`) + `}`,
-		"folding":           `{"pattern":"(?i)` + text(10_000, `[B-\\x{1E942}]`)[1:] + `}`,
-		"long location":     `{"properties":{` + text(100_000, "a") + `:` + allOf(8000, "true") + `}}`,
-		"long base":         `{"$id":"http://a/` + text(100_000, "a")[1:] + `,"allOf":` + array(8000, "true") + `}`,
+		"large programs":   allOf(100, `{"pattern":"^§(`+strings.Repeat("ab", 1000)+`){1000}"}`),
+		"many classes":     `{"pattern":` + text(50_000, `\\pL`) + `}`,
+		"folding":          `{"pattern":"(?i)` + text(10_000, `[B-\\x{1E942}]`)[1:] + `}`,
+		"long location":    `{"properties":{` + text(100_000, "a") + `:` + allOf(8000, "true") + `}}`,
+		"long base":        `{"$id":"http://a/` + text(100_000, "a")[1:] + `,"allOf":` + array(8000, "true") + `}`,
+		"colliding names":  `{"required":` + array(8000, `[1e999,[[]],§]`) + `}`,
+		"colliding values": `{"$schema":"http://json-schema.org/draft-04/schema#","enum":` + array(8000, `[1e999,§]`) + `}`,
+		"nested targets": `{"allOf":` + `[{"$ref":"#/x/not/not"},{"$ref":"#/x/not"}],"x":` +
+			strings.Repeat(`{"not":`, 40) + allOf(4000, "{}") + strings.Repeat("}", 40) + `}`,
 		"hidden subschemas": `{"$ref":"#/x","x":` + allOf(50_000, "{}") + `}`,
 	} {
 		_, err := Compile("t", 1, []byte(document))

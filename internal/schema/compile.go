@@ -25,6 +25,7 @@ var drafts = map[string]bool{
 type Schema struct {
 	entry *jsonschema.Schema // see [instrument]
 	bytes int64              // upper estimate of the memory it retains
+	size  int64              // of the document
 }
 
 // Compile compiles version n of a topic's schema. The document must meet these conditions:
@@ -57,7 +58,7 @@ func compileSchema(m *meter, topic string, n int, document []byte, bounded bool)
 	if err != nil {
 		return nil, err
 	}
-	return &Schema{entry: instrument(c.graph), bytes: c.bytes}, nil
+	return &Schema{entry: instrument(c.graph), bytes: c.bytes, size: int64(len(document))}, nil
 }
 
 // regexFormat checks only the syntax of a regular expression.
@@ -257,7 +258,12 @@ func (s *Schema) validate(m *meter, payload []byte) error {
 		return err
 	}
 	var verdict error
-	if stopped := m.run(func() { verdict = s.entry.Validate([]any{m, v}) }); stopped != nil {
+	stopped := m.run(func() {
+		if verdict = s.entry.Validate([]any{m, v}); verdict != nil {
+			m.spend(40 * s.size) // the report may format most of the document before it is cut
+		}
+	})
+	if stopped != nil {
 		return stopped
 	}
 	var invalid *jsonschema.ValidationError

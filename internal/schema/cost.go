@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 	"math/big"
 	"strconv"
-	"strings"
 	"unsafe"
 
 	"github.com/santhosh-tekuri/jsonschema/v6"
@@ -158,12 +157,13 @@ func splitNumber(n json.Number) (mantissa string, exponent int) {
 
 // numberSteps returns the steps for converting a number to its exact value.
 func numberSteps(n json.Number) int64 {
-	// An exponent may have any number of leading zeros.
-	steps := 400 + 8*int64(len(n)) + digitSteps(digitsOf(n))
-	if strings.ContainsAny(string(n), ".eE") {
-		steps += 400 // reducing the fraction
+	for i := range len(n) {
+		if n[i] == '.' || n[i] > '9' {
+			// The fraction is reduced, and an exponent may have any number of leading zeros.
+			return 800 + 8*int64(len(n)) + digitSteps(digitsOf(n))
+		}
 	}
-	return steps
+	return 400 + digitSteps(int64(len(n)))
 }
 
 // node is a subschema with the cost of applying it.

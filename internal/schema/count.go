@@ -22,12 +22,13 @@ const (
 	valueBytes  = 100  // any decoded value, with its entry in an enum
 )
 
-// weigh charges for the memory that compiling v takes, apart from subschemas and patterns. It
-// returns the number of values that a reference could turn into subschemas.
+// weigh charges for compiling v, apart from subschemas and patterns. It returns the number of
+// values that a reference could turn into subschemas.
 //
 // The compiler stores several copies of each subschema's URL, and an error stores each token of its
 // location, so a long name costs memory for everything below it. url is the length of v's URL.
 func weigh(m *meter, v any, url, depth int64) (candidates int) {
+	m.spend(300)
 	m.hold(valueBytes + depth*levelBytes)
 	switch v := v.(type) {
 	case bool:
@@ -57,6 +58,36 @@ func weigh(m *meter, v any, url, depth int64) (candidates int) {
 	return candidates
 }
 
+// uniqueSteps returns the steps for checking that lists in a document have no duplicates, as the
+// meta-schema demands. Arrays and objects can be chosen to collide in the validator's hash table,
+// which then compares every pair. keyword is the name that v has in its parent, and old is set from
+// a $schema before 2019-09 downwards, where enum is such a list too.
+func uniqueSteps(v any, keyword string, old bool) (steps int64) {
+	switch v := v.(type) {
+	case []any:
+		var n, sum int64
+		unique := keyword == "required" || keyword == "type" || keyword == "enum" && old
+		for _, item := range v {
+			steps += uniqueSteps(item, "", old)
+			if _, number := item.(json.Number); unique && !number && mayHoldNumber(item) {
+				m := unlimited()
+				weigh(m, item, 0, 0)
+				n, sum = n+1, sum+m.steps
+			}
+		}
+		steps += n * sum / 4
+	case map[string]any:
+		draft, _ := v["$schema"].(string)
+		for name, value := range v {
+			if _, list := value.([]any); list && strings.HasPrefix(keyword, "dependen") {
+				name = "required"
+			}
+			steps += uniqueSteps(value, name, old || strings.Contains(draft, "draft-0"))
+		}
+	}
+	return steps
+}
+
 // checkCounts rejects a document that would take seconds to compile. candidates is the result of
 // [weigh].
 func checkCounts(m *meter, document any, candidates int) *Error {
@@ -78,46 +109,41 @@ func checkCounts(m *meter, document any, candidates int) *Error {
 	}
 	// The compiler searches a list for each subschema. It also checks the target of each foreign
 	// reference against the meta-schema, even if that contains the targets of others.
-	n := int64(len(c.places))
+	n, passes := int64(len(c.places)), int64(1)
 	if len(foreign) > 0 {
-		n = int64(candidates)
-		m.spend(int64(len(foreign))*n*100 + nestedObjects(document, foreign)*20e3)
+		n, passes = int64(candidates), 1+nesting(document, foreign)
 	}
-	m.spend(n*20e3 + n*n*6)
+	m.spend((passes-1)*m.steps + passes*(n*20e3+uniqueSteps(document, "", false)))
+	m.spend(n*n*6 + int64(len(foreign))*n*100)
 	return nil
 }
 
-// nestedObjects returns the total number of objects in the targets of references. It identifies a
-// target by the last token of its pointer, because the rest depends on the enclosing $id.
-func nestedObjects(document any, references map[string]bool) int64 {
+// nesting returns the most targets of references that contain each other. It identifies a target by
+// the last token of its pointer, because the rest depends on the enclosing $id.
+func nesting(document any, references map[string]bool) int64 {
 	last := map[string]bool{}
 	for target := range references {
 		target, _ = neturl.PathUnescape(target)
 		last[target[strings.LastIndexByte(target, '/')+1:]] = true
 	}
-	var count func(v any, targets int64) int64
-	count = func(v any, targets int64) (n int64) {
-		below := func(token string, v any) {
-			if last[token] {
-				n += count(v, targets+1)
-			} else {
-				n += count(v, targets)
-			}
-		}
+	var count func(token string, v any) int64
+	count = func(token string, v any) (n int64) {
 		switch v := v.(type) {
 		case []any:
 			for i, item := range v {
-				below(strconv.Itoa(i), item)
+				n = max(n, count(strconv.Itoa(i), item))
 			}
 		case map[string]any:
-			n = targets
 			for name, value := range v {
-				below(escapeToken(name), value)
+				n = max(n, count(escapeToken(name), value))
+			}
+			if last[token] {
+				n++
 			}
 		}
 		return n
 	}
-	return count(document, 0)
+	return count("#", document)
 }
 
 // counter collects the JSON pointers of all subschemas.

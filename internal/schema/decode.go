@@ -3,8 +3,6 @@ package schema
 import (
 	"bytes"
 	"encoding/json"
-	"errors"
-	"io"
 	"unicode/utf8"
 )
 
@@ -32,7 +30,7 @@ func decode(text []byte, maxDepth int, name string) (any, *Error) {
 	if err := d.Decode(&v); err != nil {
 		return nil, reject(ReasonMalformed, "the %s is not JSON: %v", name, err)
 	}
-	if _, err := d.Token(); !errors.Is(err, io.EOF) {
+	if len(bytes.TrimLeft(text[d.InputOffset():], " \t\r\n")) > 0 {
 		return nil, reject(ReasonMalformed, "the %s has unexpected data after its JSON value", name)
 	}
 	return v, nil

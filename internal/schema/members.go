@@ -1,7 +1,6 @@
 package schema
 
 import (
-	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -194,7 +193,11 @@ func (m *members) object(work *meter, ctx *jsonschema.ValidatorContext, obj map[
 	var surplus []string
 	work.spend(nameSteps(obj))
 	work.hold(int64(len(obj)) * levelBytes)
-	names := slices.AppendSeq(make([]string, 0, len(obj)), maps.Keys(obj))
+	names := make([]string, 0, 16) // on the stack for most objects
+	names = slices.Grow(names, len(obj))
+	for name := range obj {
+		names = append(names, name)
+	}
 	slices.Sort(names)
 	for _, name := range names {
 		work.spend(int64(len(name)) / 2) // sorting and hashing it

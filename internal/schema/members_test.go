@@ -53,6 +53,46 @@ func TestMembersAgreeWithTheValidator(t *testing.T) {
 	require.Greater(t, invalid, seeds/2)
 }
 
+// Guards must not change a verdict. They matter most where subschemas that are applied in place
+// tell unevaluatedProperties and unevaluatedItems what they have evaluated.
+func TestGuardsAgreeWithTheValidator(t *testing.T) {
+	r := rand.New(rand.NewPCG(1, 1))
+	pick := func(from ...string) string { return from[r.IntN(len(from))] }
+	var fill func(template string, depth int) string
+	keyword := func(depth int) string {
+		if depth == 0 || r.IntN(4) == 0 {
+			return pick(`"properties":{"a":true}`, `"properties":{"b":{"$ref":"#/$defs/d"}}`, `"required":["a"]`,
+				`"prefixItems":[true]`, `"contains":{"const":1}`, `"enum":[1,[1],{"a":1}]`, `"pattern":"^a"`,
+				`"unevaluatedProperties":false`, `"unevaluatedItems":false`, `"items":{"$dynamicRef":"#d"}`)
+		}
+		return fill(pick(`"allOf":[?,?]`, `"anyOf":[?,?,?]`, `"oneOf":[?,?]`, `"not":?`, `"if":?,"then":?,"else":?`,
+			`"dependentSchemas":{"a":?}`, `"unevaluatedProperties":?`, `"unevaluatedItems":?`, `"propertyNames":?`,
+			`"$ref":"#/$defs/d"`), depth-1)
+	}
+	fill = func(template string, depth int) string {
+		for range strings.Count(template, "?") {
+			template = strings.Replace(template, "?", "{"+keyword(depth)+","+keyword(depth)+"}", 1)
+		}
+		return template
+	}
+	verdicts := map[bool]int{}
+	for range testsize.Pick(100, 500, 3000) {
+		document := []byte(`{"$defs":{"d":{"$dynamicAnchor":"d","oneOf":[{"const":1},{"required":["c"],` +
+			`"properties":{"c":true}},false,false,false]}},` + keyword(3) + "," + keyword(0) + `}`)
+		plain, refused := compile(unlimited(), "t", 1, document, false)
+		require.Nil(t, refused)
+		ours, err := Restore("t", 1, document)
+		require.NoError(t, err)
+		for _, message := range strings.Fields(`1 "a" "b" [] [1] [2,1] [1,2,3] {} {"a":1} {"a":1,"b":1} {"b":2} {"a":1,"c":1}`) {
+			v, _ := decode([]byte(message), maxPayloadDepth, "message")
+			want := plain.root().Validate(v) == nil
+			require.Equal(t, want, ours.Validate([]byte(message)) == nil, "%s\nfor %s", document, message)
+			verdicts[want]++
+		}
+	}
+	require.Greater(t, min(verdicts[true], verdicts[false]), 100)
+}
+
 // BenchmarkValidate validates a 1 KiB message against a typical schema.
 func BenchmarkValidate(b *testing.B) {
 	document := `{"type":"object","required":["id","items"],"additionalProperties":false,"properties":{

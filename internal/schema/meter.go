@@ -77,7 +77,8 @@ func documentMeter(ctx context.Context) *meter {
 
 // unlimited returns a meter for stored documents, which were accepted earlier and must compile.
 func unlimited() *meter {
-	return &meter{ctx: context.Background(), maxSteps: math.MaxInt64, maxHeld: math.MaxInt64}
+	const never = math.MaxInt64
+	return &meter{next: never, maxSteps: never, maxHeld: never}
 }
 
 // stop is the value that a meter panics with.

@@ -103,7 +103,7 @@ var settings = []setting{
 		means("How often the node checks whether a snapshot is due."),
 	number("cluster.raft_trailing_logs", "NARAD_CLUSTER_RAFT_TRAILING_LOGS",
 		func(c *Config) *int { return &c.Cluster.TrailingLogs }, 10240, 0, 1<<30, "").
-		means("Number of metadata changes kept in the Raft log after a snapshot."),
+		means("Number of metadata changes kept in the Raft log after a snapshot; fewer if it exceeds 64 MiB."),
 	number("cluster.move_bytes_per_second", "NARAD_CLUSTER_MOVE_BYTES_PER_SECOND",
 		func(c *Config) *int { return &c.Cluster.MoveRate }, 32<<20, 1<<16, 1<<30, "").
 		means("Combined rate limit for partition moves to and from this node."),
