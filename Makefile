@@ -20,7 +20,7 @@ CONCURRENT := ^narad/(cmd/narad|bench/load|client|server.*|internal/metastore/ra
 SEQUENTIAL := ^narad/(engine|wal|segment|cluster/move|sim/workload|sim/internal/modelcheck/.*|internal/tidy)$$
 
 .PHONY: help build short test long soak lint race sim determinism mutants refresh-mutants fuzz \
-	bench bench-smoke dist
+	bench bench-smoke isolation dist
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  %-16s %s\n", $$1, $$2}' Makefile
@@ -83,6 +83,9 @@ bench: ## write the benchmark report to figures/; needs an idle machine
 bench-smoke: build ## run every benchmark once, without looking at the results
 	go test -short -run '^$$' -bench . -benchtime 1x $(PKG) >/dev/null
 	bin/narad-bench all --quick --out bin/figures >/dev/null
+
+isolation: build ## measure a bystander's p99 under each kind of attack; needs an idle machine
+	bin/narad-bench isolation
 
 dist: ## cross-compile release archives into dist/
 	.ci/dist $(VERSION) $(PLATFORMS)

@@ -4,20 +4,33 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"time"
 
+	"narad/engine"
+	"narad/internal/admit"
 	"narad/internal/auth"
 	"narad/internal/metastore"
 )
 
 // NewAuth returns an [Auth] backed by a.
-func NewAuth(a *auth.Authenticator) Auth { return &userAuth{a} }
+func NewAuth(a *auth.Authenticator) Auth { return &userAuth{users: a} }
 
-type userAuth struct{ users *auth.Authenticator }
+type userAuth struct {
+	users *auth.Authenticator
+	s     *Server // set by useAuth, in its own copy
+}
 
-var (
-	errCredentials = &Error{Status: http.StatusUnauthorized, Text: auth.ErrCredentials.Error()}
-	errTooManyBad  = &Error{Status: http.StatusTooManyRequests, Text: auth.ErrTooMany.Error(), RetryAfter: 12}
-)
+var errCredentials = &Error{Status: http.StatusUnauthorized, Text: auth.ErrCredentials.Error()}
+
+// useAuth turns security on.
+func (s *Server) useAuth(a Auth) {
+	if given, ok := a.(*userAuth); ok {
+		a = &userAuth{given.users, s}
+	}
+	s.opts.Auth = a
+	s.polls.parked = map[*exchange]*engine.ConsumeRequest{}
+	context.AfterFunc(s.stopping, s.users().Watch(s.polls.changed))
+}
 
 // Authenticate implements [Auth] using HTTP Basic authentication.
 func (a *userAuth) Authenticate(r *http.Request) (string, error) {
@@ -25,22 +38,34 @@ func (a *userAuth) Authenticate(r *http.Request) (string, error) {
 	if !given {
 		return "", errCredentials
 	}
-	return name, loginError(a.users.Verify(r.Context(), name, password))
+	return name, a.s.login(a.users, r, name, password)
 }
 
-// loginError maps a verification error to a response. The response must not reveal whether the name
-// or the password was wrong.
-func loginError(err error) error {
+// noisyDelay is how long an address with many failed logins waits for each further refusal.
+const noisyDelay = time.Second
+
+// login verifies a password. The error does not reveal whether the name or the password was wrong.
+func (s *Server) login(users *auth.Authenticator, r *http.Request, name, password string) error {
+	from := func() string { return clientAddress(r, s.opts.TrustedProxies) }
+	err := users.Verify(r.Context(), name, password, from)
 	switch {
 	case err == nil:
 		return nil
-	case errors.Is(err, auth.ErrTooMany):
-		return errTooManyBad
 	case errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded):
 		return errClientLeft
-	default:
-		return errCredentials
 	}
+	if users.Noisy(from()) {
+		select {
+		case <-time.After(noisyDelay):
+		case <-r.Context().Done():
+		case <-s.stopping.Done():
+		}
+	}
+	if errors.Is(err, auth.ErrTooMany) {
+		s.limits.refused(auth.LimitFailures)
+		return refusalError(&admit.Refusal{Limit: auth.LimitFailures})
+	}
+	return errCredentials
 }
 
 // authActions maps each Action to its equivalent in package auth.

@@ -120,6 +120,7 @@ func (x *exchange) requireRight(a Action, topic string) error {
 
 // managed returns a topic if the user may manage it, and ties the request to that incarnation.
 func (x *exchange) managed(name string) (engine.Topic, error) {
+	x.named = append(x.named, name)
 	t, err := x.s.queue.Topic(name)
 	if err != nil {
 		return t, err

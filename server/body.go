@@ -4,10 +4,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"runtime"
-	"sync/atomic"
 
+	"narad/internal/admit"
 	"narad/server/internal/plainhttp"
 )
 
@@ -26,28 +25,34 @@ var (
 	// errBodyTooLarge reports a body that exceeds its limit (413).
 	errBodyTooLarge = errors.New("request body too large")
 	errBodyUnread   = badRequest("failed to read request body")
-	errBatchBudget  = &Error{Status: http.StatusServiceUnavailable, RetryAfter: 1,
-		Text: "batch produce bodies in flight on this node are at their limit; retry"}
 )
 
 // body reads the request body, up to limit bytes. Memory is allocated as data arrives, so a client
 // cannot pin memory by declaring a large body and sending little. The result is only valid until
 // the exchange ends.
 func (x *exchange) body(limit int64) ([]byte, error) {
-	body, err := x.readBody(limit, nil)
+	body, err := x.readBody(limit)
 	if err == nil && x.changing {
 		err = x.reauthorize()
 	}
 	return body, err
 }
 
-// readBody is like body, but charges bytes beyond the first MiB to b; a nil budget is unlimited. If
-// memory runs out it discards the rest of the body, because most clients do not read the response
-// until they have finished sending.
-func (x *exchange) readBody(limit int64, b *budget) ([]byte, error) {
-	body, read, err := x.bufferBody(limit, b)
-	if !errors.Is(err, errNoMemory) && !errors.Is(err, errBatchBudget) {
-		return body, err
+// readBody is like body, but does not authorize again. If memory runs out it discards the rest of
+// the body, because most clients do not read the response until they have finished sending.
+func (x *exchange) readBody(limit int64) ([]byte, error) {
+	x.awaitClient()
+	body, read, err := x.bufferBody(limit)
+	x.stalled.Store(0)
+	if err == nil {
+		return body, nil
+	}
+	if evicted := x.eviction(); evicted != nil {
+		x.Header()["Connection"] = []string{"close"}
+		return nil, evicted
+	}
+	if _, refused := errors.AsType[*admit.Refusal](err); !refused {
+		return nil, err
 	}
 	x.releaseAll()
 	x.held, x.charged = x.held[:0], 0
@@ -60,7 +65,7 @@ func (x *exchange) readBody(limit int64, b *budget) ([]byte, error) {
 
 // discardBody discards up to limit bytes of the remaining body.
 func (x *exchange) discardBody(limit int64) {
-	room := plainhttp.GetBuffer(bodyFirst)
+	room := plainhttp.GetBuffer(8 << 10) // no limit accounts for it, so keep it small
 	defer plainhttp.PutBuffer(room)
 	// An error means the client is gone.
 	_, _ = io.CopyBuffer(io.Discard, onlyReader{io.LimitReader(x.r.Body, limit)}, (*room)[:cap(*room)])
@@ -70,7 +75,7 @@ func (x *exchange) discardBody(limit int64) {
 type onlyReader struct{ io.Reader }
 
 // bufferBody reads the body into memory. On failure, read is the number of bytes consumed.
-func (x *exchange) bufferBody(limit int64, b *budget) (body []byte, read int64, err error) {
+func (x *exchange) bufferBody(limit int64) (body []byte, read int64, err error) {
 	declared := x.r.ContentLength
 	if declared > limit {
 		return nil, 0, x.tooLarge(limit)
@@ -82,7 +87,7 @@ func (x *exchange) bufferBody(limit int64, b *budget) (body []byte, read int64, 
 	if err := x.reserve(size); err != nil {
 		return nil, 0, err
 	}
-	g := bodyBuffer{x: x, budget: b, limit: limit, buf: x.buffer(size)}
+	g := bodyBuffer{x: x, limit: limit, buf: x.buffer(size)}
 	if declared >= 0 {
 		g.limit, g.exact = declared, true
 	}
@@ -103,13 +108,12 @@ func (x *exchange) tooLarge(limit int64) error {
 // to 1 MiB, adds a buffer for each further MiB, and joins them at the end. A stalled client
 // therefore holds only what it has sent, rounded up to the current buffer.
 type bodyBuffer struct {
-	x      *exchange
-	budget *budget
-	limit  int64
-	exact  bool     // limit is the stream's exact length, not an upper bound
-	full   [][]byte // full buffers of bodyPart bytes; buf follows them
-	buf    []byte
-	probe  [1]byte
+	x     *exchange
+	limit int64
+	exact bool     // limit is the stream's exact length, not an upper bound
+	full  [][]byte // full buffers of bodyPart bytes; buf follows them
+	buf   []byte
+	probe [1]byte
 }
 
 func (g *bodyBuffer) size() int64 { return int64(len(g.full))*bodyPart + int64(len(g.buf)) }
@@ -163,10 +167,8 @@ func (g *bodyBuffer) took(n int) error {
 	if size > g.limit {
 		return g.x.tooLarge(g.limit)
 	}
-	if g.budget != nil {
-		if err := g.x.charge(g.budget, size); err != nil {
-			return err
-		}
+	if err := g.x.chargeBatch(size); err != nil { // only a batch can exceed the free MiB
+		return err
 	}
 	if n > 0 && len(g.buf) == cap(g.buf) {
 		g.full = append(g.full, g.buf)
@@ -212,39 +214,6 @@ func (g *bodyBuffer) join() {
 	g.full, g.buf = nil, whole
 }
 
-// budget is a non-blocking limit on the total size of request bodies.
-type budget struct{ left atomic.Int64 }
-
-func newBudget(bytes int64) *budget {
-	b := new(budget)
-	b.left.Store(bytes)
-	return b
-}
-
-// take claims n bytes, or nothing if fewer remain.
-func (b *budget) take(n int64) bool {
-	if b.left.Add(-n) >= 0 {
-		return true
-	}
-	b.left.Add(n)
-	return false
-}
-
-// charge takes enough of the budget to cover a body of the given size. The first MiB is free and
-// the rest is charged in whole MiBs, which are returned when the exchange ends.
-func (x *exchange) charge(b *budget, size int64) error {
-	for size-bodyPart > x.charged {
-		if !b.take(bodyPart) {
-			if o := x.s.opts.Observer; o != nil {
-				o.BatchBodyRefused()
-			}
-			return errBatchBudget
-		}
-		x.charged += bodyPart
-	}
-	return nil
-}
-
 // buffer returns an empty buffer with a capacity of at least size bytes, valid until the exchange
 // ends.
 func (x *exchange) buffer(size int64) []byte {
@@ -272,8 +241,6 @@ func (x *exchange) releaseAll() {
 	for _, b := range x.held {
 		plainhttp.PutBuffer(b)
 	}
-	x.shrinkReservation(0)
-	if x.charged > 0 {
-		x.s.batchBodies.left.Add(x.charged)
-	}
+	x.memory.Release()
+	x.batch.Release()
 }

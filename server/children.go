@@ -81,10 +81,19 @@ func (s *Server) attachChild(x *exchange) error {
 	if s.opts.Children == nil {
 		return errNoFanout
 	}
+	err = x.requireRoom(func(s *metastore.State) footprint {
+		if s.Parent(child.Name) != "" {
+			return footprint{}
+		}
+		return footprint{cursors: int64(parent.Partitions)}
+	})
+	if err != nil {
+		return err
+	}
 	if err := s.opts.Children.Attach(parent, child, req.DelayMs, x.guard); err != nil {
 		return err
 	}
-	return x.value(http.StatusOK, s.topicBodyOf(&parent))
+	return x.value(http.StatusOK, x.topicBodyOf(&parent))
 }
 
 func (q *attachRequest) check(parent string) error {
@@ -190,7 +199,7 @@ func (s *Server) setPause(x *exchange, parent engine.Topic, pause metastore.Paus
 	if err != nil {
 		return err
 	}
-	return x.value(http.StatusOK, s.topicBodyOf(&child))
+	return x.value(http.StatusOK, x.topicBodyOf(&child))
 }
 
 // skipRecord skips a record that a remote child keeps rejecting. Local children never reject

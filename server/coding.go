@@ -2,15 +2,17 @@ package server
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"io"
 	"net/http"
-	"runtime"
 	"strings"
 	"sync"
 
 	"github.com/klauspost/compress/gzip"
 	"github.com/klauspost/compress/zstd"
+
+	"narad/internal/admit"
 )
 
 // coding is the Content-Encoding of a batch.
@@ -47,26 +49,23 @@ func (x *exchange) coding() (coding, error) {
 	return 0, errCoding
 }
 
-// decoding limits concurrent decompression, since each decoder needs memory for its window.
-// Decoding is CPU-bound, so more decoders than processors would not help.
-var decoding = make(chan struct{}, runtime.GOMAXPROCS(0))
-
 // decode decompresses body, failing once the output exceeds limit bytes.
-func (x *exchange) decode(c coding, body []byte, limit int64, b *budget) ([]byte, error) {
+func (x *exchange) decode(c coding, body []byte, limit int64) ([]byte, error) {
 	if c == codingNone {
 		return body, nil
 	}
 	if err := x.reserve(limit); err != nil { // the decoded size is not known in advance
 		return nil, err
 	}
-	decoding <- struct{}{}
-	defer func() { <-decoding }()
+	slot := admit.Claim{Pool: x.s.limits.decoders, Tenant: x.inFlight.Tenant}
+	_ = slot.Wait(context.Background(), 1, 0) // it cannot fail without a timeout
+	defer slot.Release()
 	d, err := newDecoder(c, body)
 	if err != nil {
 		return nil, err
 	}
 	defer d.done()
-	g := bodyBuffer{x: x, budget: b, limit: limit, buf: x.buffer(bodyFirst)}
+	g := bodyBuffer{x: x, limit: limit, buf: x.buffer(bodyFirst)}
 	switch err := g.fill(d); {
 	case errors.Is(err, errBodyUnread):
 		return nil, errUndecoded
@@ -74,7 +73,7 @@ func (x *exchange) decode(c coding, body []byte, limit int64, b *budget) ([]byte
 		return nil, err
 	}
 	x.discard(body)
-	x.shrinkReservation(int64(len(g.buf)))
+	x.memory.Shrink(int64(len(g.buf)))
 	return g.buf, nil
 }
 

@@ -62,11 +62,11 @@ type backlogBody struct {
 	OldestAgeMs int64 `json:"oldest_unconsumed_age_ms,omitempty"`
 }
 
-func (s *Server) topicBodyOf(t *engine.Topic) topicBody {
+func (x *exchange) topicBodyOf(t *engine.Topic) topicBody {
 	return topicBody{
 		Name: t.Name, ID: t.ID, Partitions: t.Partitions, RetentionMs: t.RetentionMs, VisibilityMs: t.VisibilityMs,
 		MaxInFlight: t.MaxInFlight, MaxAckedAhead: t.MaxAckedAhead, CreatedAt: t.CreatedAt, Owner: t.Owner,
-		linksBody: linksOf(s.queue.Metastore().State(), t.Name),
+		linksBody: x.hideLinks(linksOf(x.s.users().State(), t.Name)),
 	}
 }
 
@@ -87,7 +87,7 @@ func (s *Server) getTopic(x *exchange) error {
 	if err != nil {
 		return err
 	}
-	body := describedBody{topicBody: s.topicBodyOf(&view.Topic), Consumers: view.Waiting}
+	body := describedBody{topicBody: x.topicBodyOf(&view.Topic), Consumers: view.Waiting}
 	for i := range view.Partitions {
 		stat := s.statOf(&view.Partitions[i])
 		body.Partial = body.Partial || stat.Status != statusOK

@@ -183,7 +183,7 @@ func TestDirectRefusedBatchHoldsNothing(t *testing.T) {
 	_, err := io.WriteString(c, request[:len(request)-len(rest)])
 	require.NoError(t, err)
 	require.Eventually(t, func() bool { return s.plain.Load() == 1 && s.ended.Load() == s.inside.Load() }, testTimeout, time.Millisecond)
-	require.Equal(t, int64(budget), s.server.batchBodies.left.Load())
+	require.Zero(t, s.server.limits.batchBodies.Held())
 	resp, text := ask(t, c, from, rest)
 	require.Equal(t, 503, resp.StatusCode, text)
 	require.Equal(t, "application/json", resp.Header.Get("Content-Type"))

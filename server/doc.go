@@ -43,7 +43,9 @@
 //
 //	server.go, interfaces.go                Options, New, Serve; what the server depends on
 //	params.go, coding.go, json.go           query strings; zstd and gzip; JSON validation
-//	inflight.go, memory.go                  limits on requests in flight (429) and on memory (503)
+//	limits.go, conns.go                     fair shares of memory, slots, partitions; of connections
+//	browser.go                              cross-site requests and DNS rebinding
+//	revoke.go, hide.go                      revocation during a request; other tenants' topic names
 //	produce.go, batch.go, batchjson.go      produce
 //	consume.go, message.go, ack.go          consume and replay; message encoding; acks
 //	topics.go, describe.go, patch.go        topics

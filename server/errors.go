@@ -132,7 +132,7 @@ func (x *exchange) fail(err error) {
 		x.clientLeft(http.StatusServiceUnavailable)
 		return
 	}
-	err = ownerError(err)
+	err = refusalError(ownerError(err))
 	status := statusOf(err)
 	x.logInternal(err)
 	own := &Error{}
@@ -147,11 +147,15 @@ func (x *exchange) fail(err error) {
 	if status == http.StatusUnauthorized {
 		h["Www-Authenticate"] = headerBasic
 	}
+	text := textOf(err)
+	if status == http.StatusConflict || x.changing && status != http.StatusForbidden {
+		text = x.hideNames(text, err)
+	}
 	if own.Plain {
-		http.Error(x, textOf(err), status)
+		http.Error(x, text, status)
 		return
 	}
-	_ = x.json(status, errorBody(textOf(err), own.Fields)) // an error means the client is gone
+	_ = x.json(status, errorBody(text, own.Fields)) // an error means the client is gone
 }
 
 // produceLogInterval rate-limits logging of failed produces. Once the ingress WAL has failed, they

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"narad/engine"
@@ -29,12 +30,18 @@ type exchange struct {
 	in, out int64
 	began   time.Time
 
-	permit  permit
-	params  [6]param  // backing array for the query parameters
-	held    []*[]byte // buffers to release at the end
-	charged int64     // bytes taken from the batch body budget
-	// reserved is the number of bytes acquired from Server.memory.
-	reserved int64
+	conn  *conn            // nil unless the request came through Serve
+	state *metastore.State // as of the request's arrival; nil if security is off
+	named []string         // topics that the request names, besides the one in the path
+
+	claims
+	charged int64 // bytes taken from the batch body budget
+	// The server's uptime when the exchange began to wait for its client, and when it got a
+	// forwarding slot. Zero if it has not.
+	stalled, forwarded atomic.Int64
+
+	params [6]param  // backing array for the query parameters
+	held   []*[]byte // buffers to release at the end
 }
 
 var exchanges = sync.Pool{New: func() any { return new(exchange) }}
@@ -72,6 +79,7 @@ func (x *exchange) Write(p []byte) (int, error) {
 	if x.status == 0 {
 		x.status = http.StatusOK
 	}
+	x.awaitClient()
 	n, err := x.ResponseWriter.Write(p)
 	x.out += int64(n)
 	return n, err
@@ -118,6 +126,7 @@ func (x *exchange) noContent() error {
 func (x *exchange) json(status int, body []byte) error {
 	body = append(body, '\n')
 	if a, ok := x.ResponseWriter.(*plainhttp.Response); ok {
+		x.awaitClient()
 		x.status, x.out = status, x.out+int64(len(body))
 		return a.JSON(status, body)
 	}
@@ -131,8 +140,17 @@ func (x *exchange) json(status int, body []byte) error {
 }
 
 // value sends v as JSON. It returns nil even if the client is unreachable.
+//
+// A read first reserves memory for the largest response, because its size is not known until it is
+// encoded. A change has been applied by now, so its response cannot be refused.
 func (x *exchange) value(status int, v any) error {
+	if !x.changing && x.r.URL.Path != "/readyz" {
+		if err := x.await(&x.read, largestRead); err != nil {
+			return err
+		}
+	}
 	body := encode(v)
+	x.read.Shrink(int64(len(body)))
 	_ = x.json(status, body) // an error means the client is gone
 	return nil
 }
@@ -165,23 +183,18 @@ func (x *exchange) pathTopic(a Action) (engine.Topic, error) {
 	return t, err
 }
 
-// identity returns the key for in-flight limits: the user, or the client's IP address if security
-// is off.
-func (x *exchange) identity() string {
-	if x.s.opts.Auth != nil {
-		return x.user
+// waited extends the body's read deadline by the time the server kept the client waiting.
+func (x *exchange) waited(d time.Duration) {
+	if a, ok := x.ResponseWriter.(*plainhttp.Response); ok {
+		a.ExtendRead(d)
+		return
 	}
-	return clientIP(x.r.RemoteAddr)
-}
-
-// clientIP strips the port from a remote address.
-func clientIP(remote string) string {
-	for i := len(remote) - 1; i >= 0; i-- {
-		if remote[i] == ':' {
-			return remote[:i]
-		}
+	if x.r.ContentLength == 0 || x.in > 0 { // a deadline would now end net/http's watch for a disconnect
+		return
 	}
-	return remote
+	until := time.Now().Add(x.s.opts.ReadTimeout)
+	// Not all writers support deadlines.
+	_ = http.NewResponseController(x.ResponseWriter).SetReadDeadline(until)
 }
 
 // clientLeft ends an exchange whose client has disconnected. A client that only half-closed the

@@ -2,6 +2,7 @@ package server
 
 import (
 	"net/http"
+	"slices"
 )
 
 func (s *Server) nodeRoutes() []route {
@@ -47,12 +48,21 @@ type readyBody struct {
 }
 
 func (s *Server) metrics(x *exchange) error {
+	if only := s.opts.MetricsUsers; len(only) > 0 && !slices.Contains(only, x.user) && x.may(ActionAdmin, "", "") != nil {
+		return denied("/metrics is restricted to admins and the users in http.metrics_users")
+	}
+	if err := x.await(&x.read, largestRead); err != nil {
+		return err
+	}
 	x.Header()["X-Content-Type-Options"] = headerNosniff
 	s.opts.Metrics.ServeHTTP(x, x.r)
 	return nil
 }
 
 func (s *Server) statusPage(x *exchange) error {
+	if err := x.await(&x.read, largestRead/4); err != nil {
+		return err
+	}
 	x.Header()["X-Content-Type-Options"] = headerNosniff
 	s.opts.StatusPage(x, x.r, func(topic, owner string) bool { return x.may(ActionRead, topic, owner) == nil })
 	return nil

@@ -73,8 +73,8 @@ type Observer interface {
 	// ProduceRefused reports a message rejected by one of its topic's rules. reason is "schema",
 	// "delayed_child" or "remote_child".
 	ProduceRefused(topic, reason string)
-	// BatchBodyRefused reports a batch rejected because the batch body budget was exhausted.
-	BatchBodyRefused()
+	// Refused reports that a limit refused a request or evicted one. It must not block.
+	Refused(limit string)
 }
 
 // Request describes a finished request.

@@ -152,8 +152,7 @@ func TestRights(t *testing.T) {
 	require.Equal(t, 403, n.do("POST", "/v1/topics", []byte(`{"name":"other"}`), asClient, as("ann")).status)
 }
 
-// Pagination happens before unreadable topics are filtered out, so a page can be short and still
-// have a successor.
+// Neither a page nor its token reveals a topic that the user may not read.
 func TestListHidesUnreadableTopics(t *testing.T) {
 	n := newNode(t, Options{Auth: wordAuth{map[string]bool{"rea 3 b": true, "rea 3 d": true}}})
 	n.users("root")
@@ -173,11 +172,8 @@ func TestListHidesUnreadableTopics(t *testing.T) {
 		return names, page.Next
 	}
 	names, next := list("?limit=1")
-	require.Empty(t, names)
-	require.Equal(t, "a", next)
-	names, next = list("?limit=2&page_token=" + next)
 	require.Equal(t, []string{"b"}, names)
-	require.Equal(t, "c", next)
+	require.Equal(t, "b", next)
 	names, next = list("?page_token=" + next)
 	require.Equal(t, []string{"d"}, names)
 	require.Empty(t, next)
@@ -212,12 +208,6 @@ func TestCapsPerIdentity(t *testing.T) {
 		"more than the cap is the cap")
 }
 
-func TestClientIP(t *testing.T) {
-	for remote, ip := range map[string]string{"127.0.0.1:80": "127.0.0.1", "[::1]:9": "[::1]", "pipe": "pipe"} {
-		require.Equal(t, ip, clientIP(remote))
-	}
-}
-
 // recorder is an Observer that records every call.
 type recorder struct {
 	mu       sync.Mutex
@@ -235,7 +225,7 @@ func (o *recorder) Waited(topic string, outcome WaitOutcome, took time.Duration)
 	o.with(func() { o.waited = append(o.waited, topic+" "+outcome.String()) })
 }
 func (o *recorder) ProduceRefused(topic, reason string) { o.with(func() { o.refused++ }) }
-func (o *recorder) BatchBodyRefused()                   { o.with(func() { o.refused++ }) }
+func (o *recorder) Refused(string)                      { o.with(func() { o.refused++ }) }
 
 func (o *recorder) with(f func()) {
 	o.mu.Lock()

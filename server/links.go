@@ -84,6 +84,9 @@ func (s *Server) listChildren(x *exchange) error {
 	children := []childBody{}
 	if s.opts.Children != nil {
 		for _, c := range s.opts.Children.Children(parent) {
+			if !x.maySee(s.users().State(), c.Child) {
+				continue
+			}
 			b := s.childBodyOf(&c)
 			x.addRemote(&b, &c)
 			if !partitions {

@@ -40,6 +40,7 @@ func newNode(t testing.TB, o Options) *node {
 	n := &node{t: t, disk: &failingFS{}}
 	e, err := engine.Open(t.TempDir(), engine.Options{Env: env.OS().WithFS(n.disk), Listener: n.listen})
 	require.NoError(t, err)
+	o.AllowedHosts = append(o.AllowedHosts, "example.com") // the default of httptest.NewRequest
 	n.engine, n.server = e, New(cluster.NewSingleNode(e), o)
 	web := httptest.NewServer(n.server)
 	n.url, n.http = web.URL, web.Client()

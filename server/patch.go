@@ -5,6 +5,7 @@ import (
 	"net/http"
 
 	"narad/engine"
+	"narad/internal/metastore"
 )
 
 // patchRequest is the body of PATCH /v1/topics/{topic}. Absent and null fields are nil.
@@ -41,6 +42,16 @@ func (s *Server) patchTopic(x *exchange) error {
 	if err != nil {
 		return err
 	}
+	if req.Partitions != nil {
+		err := x.requireRoom(func(s *metastore.State) footprint {
+			now, _ := s.Topic(x.topic)
+			more := *req.Partitions - int64(now.Partitions)
+			return footprint{more, more * int64(len(s.Children(x.topic)))}
+		})
+		if err != nil {
+			return err
+		}
+	}
 	for _, patch := range steps {
 		if t, err = s.queue.AlterTopic(x.topic, patch, x.guard); err != nil {
 			return err
@@ -54,7 +65,7 @@ func (s *Server) patchTopic(x *exchange) error {
 			return err
 		}
 	}
-	return x.value(http.StatusOK, s.topicBodyOf(&t))
+	return x.value(http.StatusOK, x.topicBodyOf(&t))
 }
 
 // steps validates all fields and returns the patches to apply before the schema change.

@@ -48,7 +48,7 @@ func (x *exchange) remoteLinkBodyOf(l *metastore.Link) *remoteLinkBody {
 
 func (x *exchange) remoteChildBody(t metastore.ParentLink) topicBody {
 	b := topicBody{Name: t.Child, ID: base.Incarnation(t.Epoch), CreatedAt: t.Remote.CreatedAt}
-	b.linksBody = childLinks(t.Parent, &t.Link)
+	b.linksBody = x.hideLinks(childLinks(t.Parent, &t.Link))
 	b.Remote = x.remoteLinkBodyOf(&t.Link)
 	return b
 }
@@ -121,13 +121,20 @@ func (x *exchange) asRemoteChild(err error) error {
 		"; its messages are in another cluster"}
 }
 
-// topicsAfter returns up to limit topics and remote children, sorted by name.
+// topicsAfter returns up to limit topics and remote children that the user may read, sorted by
+// name. It filters first, because a page token, or even a gap, would reveal the other names.
 func (x *exchange) topicsAfter(after string, limit int) (all []topicBody) {
-	for _, t := range x.s.queue.Topics(after, limit) {
-		all = append(all, x.s.topicBodyOf(&t))
+	state := x.s.users().State()
+	for t := range state.AllTopics() {
+		if len(all) == limit {
+			break
+		}
+		if t.Name > after && x.may(ActionRead, t.Name, t.Owner) == nil {
+			all = append(all, x.topicBodyOf(t))
+		}
 	}
-	for _, t := range x.s.queue.Metastore().State().RemoteChildren() {
-		if t.Child > after {
+	for _, t := range state.RemoteChildren() {
+		if t.Child > after && x.may(ActionRead, t.Child, "") == nil {
 			all = append(all, x.remoteChildBody(t))
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"net/netip"
 	"sync/atomic"
 	"time"
 
@@ -43,9 +44,17 @@ type Options struct {
 	MemoryBytes int64
 	// MaxHeaderBytes limits the request line and headers. Default 64 KiB.
 	MaxHeaderBytes int
-	// MaxConnections limits open connections; the rest wait in the kernel's accept backlog. Default
-	// 4096.
+	// MaxConnections limits open connections; the rest wait in the kernel's accept backlog, while
+	// those of the tenant that has the most are closed. It defaults to 4096, and is lowered to a
+	// quarter of OpenFiles.
 	MaxConnections int
+	// OpenFiles returns the process's limit on open files, or 0 for none, which is the default.
+	OpenFiles func() int
+	// TrustedProxies are the peers whose X-Forwarded-For header gives the client's address.
+	TrustedProxies []netip.Prefix
+	// AllowedHosts are the public host names that clients may use if security is off. A leading *
+	// matches any prefix.
+	AllowedHosts []string
 	// NoDirect disables the plainhttp fast path, so that net/http serves every request.
 	NoDirect bool
 	// Timeouts for reading the headers, reading the whole request, writing the response, and idling
@@ -67,7 +76,9 @@ type Options struct {
 	// removes the route from this listener, for when [Server.OpsHandler] is served separately.
 	Metrics                  http.Handler
 	MetricsOpen, MetricsAway bool
-	StatusPage               StatusPage
+	// MetricsUsers, unless empty, restricts /metrics on this listener to these users and admins.
+	MetricsUsers []string
+	StatusPage   StatusPage
 	// Logger receives internal errors and shutdown warnings. By default they are discarded.
 	Logger *slog.Logger
 }
@@ -92,6 +103,16 @@ func (o Options) withDefaults() Options {
 	o.Grace = cmp.Or(o.Grace, 10*time.Second)
 	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
 	o.MaxConsumeWait = min(o.MaxConsumeWait, engine.MaxWait)
+	if o.OpenFiles == nil {
+		o.OpenFiles = func() int { return 0 }
+	}
+	if files := o.OpenFiles(); files > 0 && o.MaxConnections > files/4 {
+		o.MaxConnections = max(files/4, 1)
+		if o.MaxConnections < 4096 {
+			o.Logger.Warn("the limit on open files (ulimit -n) allows few connections",
+				"open_files", files, "max_connections", o.MaxConnections)
+		}
+	}
 	return o
 }
 
@@ -104,12 +125,12 @@ type Server struct {
 	routes  http.Handler
 	hot     [hotRoutes]handler // method values, allocated once
 
-	consumes, produces *inFlightLimiter
-	producing          atomic.Int64  // produces in flight
-	produceLogged      atomic.Int64  // when a failed produce was last logged, in Unix ns
-	batchBodies        *budget       // nil if unlimited
-	memory             *memory       // nil if unlimited
-	ownPasswords       lazyPasswords // hashes passwords when security is off
+	started       time.Time
+	limits        limits
+	polls         polls
+	producing     atomic.Int64  // produces in flight
+	produceLogged atomic.Int64  // when a failed produce was last logged, in Unix ns
+	ownPasswords  lazyPasswords // hashes passwords when security is off
 
 	stopping context.Context // cancelled when shutdown begins
 	stop     context.CancelFunc
@@ -117,17 +138,14 @@ type Server struct {
 
 // New returns a server for q. The caller closes q after the server has stopped.
 func New(q Queue, o Options) *Server {
-	s := &Server{queue: q, opts: o.withDefaults()}
+	s := &Server{queue: q, opts: o.withDefaults(), started: time.Now()}
 	if o.Cluster == nil {
 		s.opts.Cluster = singleNode{s}
 	}
 	s.stopping, s.stop = context.WithCancel(context.Background())
-	s.consumes, s.produces = newInFlightLimiter(s.opts.MaxConsumesPerIdentity), newInFlightLimiter(s.opts.MaxProducesPerIdentity)
-	if s.opts.MaxBatchBodyBytes > 0 {
-		s.batchBodies = newBudget(s.opts.MaxBatchBodyBytes)
-	}
-	if s.opts.MemoryBytes > 0 {
-		s.memory = newMemory(s.opts.MemoryBytes)
+	s.limits = newLimits(&s.opts, o.Cluster != nil)
+	if o.Auth != nil {
+		s.useAuth(o.Auth)
 	}
 	s.handler, s.routes = s, s.newMux()
 	s.hot = [hotRoutes]handler{hotProduce: s.produce, hotBatch: s.produceBatch, hotConsume: s.consume, hotAck: s.ack}
@@ -138,13 +156,16 @@ func New(q Queue, o Options) *Server {
 // cancelled.
 func (s *Server) Stop() { s.stop() }
 
+// uptime is a monotonic clock that fits an atomic integer.
+func (s *Server) uptime() time.Duration { return time.Since(s.started) }
+
 func (s *Server) isStopping() bool { return s.stopping.Err() != nil }
 
 // Serve accepts connections on ln until ctx is cancelled, then shuts down gracefully within
 // Options.Grace and closes ln. It returns nil after a shutdown, even one that had to close busy
 // connections, and otherwise the error that stopped it. Call it only once.
 func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
-	front := s.newFront(plainhttp.Limit(ln, s.opts.MaxConnections))
+	front := s.newFront(s.limit(ln, s.limits.connections))
 	failed := make(chan error, 1)
 	go func() { failed <- front.Serve() }()
 	select {
@@ -165,6 +186,7 @@ func (s *Server) newFront(ln net.Listener) *plainhttp.Server {
 	}
 	return plainhttp.New(&http.Server{
 		Handler:           s.handler,
+		ConnContext:       withConn,
 		MaxHeaderBytes:    s.opts.MaxHeaderBytes,
 		ReadHeaderTimeout: s.opts.HeaderTimeout,
 		ReadTimeout:       s.opts.ReadTimeout,

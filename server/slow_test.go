@@ -57,7 +57,7 @@ func TestBatchBudget(t *testing.T) {
 	stalled := s.dial()
 	_, err := io.WriteString(stalled, "POST /v1/topics/orders/produce/batch HTTP/1.1\r\nHost: x\r\nX-Narad-Client: x\r\nContent-Length: 16000000\r\n\r\n"+strings.Repeat(" ", 3500000))
 	require.NoError(t, err)
-	left := func() int64 { return s.server.batchBodies.left.Load() }
+	left := func() int64 { return 4<<20 - s.server.limits.batchBodies.Held() }
 	require.Eventually(t, func() bool { return left() == 1<<20 }, testTimeout, time.Millisecond, "3.4 MiB hold 3 MiB beyond the first")
 	body := func(padding int) []byte {
 		return []byte(`{"messages":[{"payload":1}]` + strings.Repeat(" ", padding) + `}`)
@@ -69,7 +69,7 @@ func TestBatchBudget(t *testing.T) {
 	r := post(2900000)
 	require.Equal(t, 503, r.status)
 	require.Equal(t, "1", r.header.Get("Retry-After"))
-	require.Equal(t, `{"error":"batch produce bodies in flight on this node are at their limit; retry"}`+"\n", r.body)
+	require.Equal(t, `{"error":"batch produce bodies in flight on this node are at their limit; retry","limit":"batch_bodies"}`+"\n", r.body)
 	require.Equal(t, 202, post(1000000).status, "up to 1 MiB nothing is asked for")
 	require.Equal(t, int64(1<<20), left())
 	stalled.Close()

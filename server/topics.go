@@ -72,7 +72,7 @@ func (s *Server) createTopic(x *exchange) error {
 	if err != nil {
 		return err
 	}
-	response := s.topicBodyOf(&t)
+	response := x.topicBodyOf(&t)
 	if !req.hasParent() {
 		response.linksBody = linksBody{} // the API omits role from this response
 	}
@@ -112,7 +112,18 @@ func (q *createRequest) hasParent() bool { return q.Parent != nil && *q.Parent !
 
 // create creates the topic, as a child if the request names a parent.
 func (s *Server) create(x *exchange, req *createRequest, spec engine.TopicSpec) (engine.Topic, error) {
+	requireRoom := func(cursors int32) error {
+		return x.requireRoom(func(s *metastore.State) footprint {
+			if _, exists := s.Topic(spec.Name); exists {
+				return footprint{}
+			}
+			return footprint{int64(spec.Partitions), int64(cursors)}
+		})
+	}
 	if !req.hasParent() {
+		if err := requireRoom(0); err != nil {
+			return engine.Topic{}, err
+		}
 		return s.queue.CreateTopic(spec, x.guard)
 	}
 	parent, err := x.managed(*req.Parent)
@@ -127,6 +138,9 @@ func (s *Server) create(x *exchange, req *createRequest, spec engine.TopicSpec) 
 	}
 	if req.Partitions == nil {
 		spec.Partitions = int(parent.Partitions)
+	}
+	if err := requireRoom(parent.Partitions); err != nil {
+		return engine.Topic{}, err
 	}
 	return s.opts.Children.Create(parent, spec, req.FanoutDelayMs, x.guard)
 }
@@ -220,16 +234,11 @@ func (s *Server) listTopics(x *exchange) error {
 		Topics []topicBody `json:"topics"`
 		Next   string      `json:"next_page_token"`
 	}{Topics: []topicBody{}}
-	// The token is the last name on the page, even if the user may not see that topic.
 	if len(topics) > limit {
 		topics = topics[:limit]
 		page.Next = topics[limit-1].Name
 	}
-	for i := range topics {
-		if t := &topics[i]; x.may(ActionRead, t.Name, t.Owner) == nil {
-			page.Topics = append(page.Topics, *t)
-		}
-	}
+	page.Topics = append(page.Topics, topics...)
 	return x.value(http.StatusOK, page)
 }
 

@@ -145,7 +145,7 @@ func (x *exchange) hash(password string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	hash, err := passwords.Hash(x.r.Context(), password)
+	hash, err := passwords.Hash(x.r.Context(), x.inFlight.Tenant.Name, password)
 	if err != nil && x.disconnected() {
 		return nil, errClientLeft
 	}
@@ -294,7 +294,7 @@ func (x *exchange) verifyPassword(current *string) error {
 	if err != nil {
 		return err
 	}
-	err = loginError(passwords.Verify(x.r.Context(), x.user, *current))
+	err = x.s.login(passwords, x.r, x.user, *current)
 	if err == errCredentials {
 		return errCurrentPassword
 	}

@@ -37,11 +37,11 @@ func secure(t testing.TB, n *node) *syncBuffer {
 	t.Helper()
 	a, err := auth.New(n.engine.Metastore(), auth.Options{Cost: bcrypt.MinCost})
 	require.NoError(t, err)
-	hash, err := a.Hash(t.Context(), "root-secret")
+	hash, err := a.Hash(t.Context(), "", "root-secret")
 	require.NoError(t, err)
 	require.NoError(t, n.engine.Metastore().CreateUser(metastore.User{Name: auth.RootName, PasswordHash: hash, Root: true}))
 	log := &syncBuffer{}
-	n.server.opts.Auth = NewAuth(a)
+	n.server.useAuth(NewAuth(a))
 	n.server.opts.Logger = slog.New(slog.NewJSONHandler(log, &slog.HandlerOptions{Level: slog.LevelDebug}))
 	return log
 }

@@ -10,10 +10,12 @@ import (
 	"hash"
 	"io"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/crypto/bcrypt"
 
+	"narad/internal/admit"
 	"narad/internal/metastore"
 )
 
@@ -25,6 +27,9 @@ const (
 	verifySlots = 4
 	hashSlots   = 2
 )
+
+// LimitFailures is the name of the limit on failed logins.
+const LimitFailures = "failed_logins"
 
 var (
 	// ErrCredentials reports credentials that are missing, malformed or wrong. It does not reveal
@@ -54,12 +59,14 @@ type Authenticator struct {
 	users Users
 	cost  int
 	key   []byte // HMAC key for credentials
-	dummy []byte // bcrypt hash compared against for unknown users
+	dummy []byte // stands in for the bcrypt hash of unknown users
 	macs  sync.Pool
 
-	verifying *slots
-	hashing   *slots
+	verifying *admit.Pool // by address
+	suspects  *admit.Pool // taken first, by attempts with recent failures of both name and address
+	hashing   *admit.Pool // by user
 	budget    *budget
+	took      atomic.Int64 // duration of the latest bcrypt run
 
 	mu      sync.Mutex
 	known   map[string]*account // user cache, by name
@@ -74,29 +81,35 @@ func New(users Users, o Options) (*Authenticator, error) {
 	}
 	secret := make([]byte, sha256.Size+32)
 	rand.Read(secret) // never fails: crypto/rand crashes the process instead
+	began := time.Now()
 	dummy, err := bcrypt.GenerateFromPassword(secret[sha256.Size:], o.Cost)
 	if err != nil {
 		return nil, fmt.Errorf("auth: %w", err)
 	}
 	a := &Authenticator{
 		users: users, cost: o.Cost, key: secret[:sha256.Size], dummy: dummy,
-		verifying: newSlots(verifySlots), hashing: newSlots(hashSlots), budget: newBudget(time.Now),
-		known: map[string]*account{}, flights: map[credential]*flight{},
+		verifying: admit.NewPool(admit.Limit{Capacity: verifySlots}),
+		suspects:  admit.NewPool(admit.Limit{Capacity: 1}),
+		hashing:   admit.NewPool(admit.Limit{Capacity: hashSlots, PerTenant: 1}),
+		budget:    newBudget(time.Now),
+		known:     map[string]*account{}, flights: map[credential]*flight{},
 	}
+	a.took.Store(int64(time.Since(began)))
 	a.macs.New = func() any { return hmac.New(sha256.New, a.key) }
 	return a, nil
 }
 
-// Hash returns the bcrypt hash of a new password. It blocks while two others are being hashed, and
-// fails with ErrPassword or ctx's error.
-func (a *Authenticator) Hash(ctx context.Context, password string) ([]byte, error) {
+// Hash returns the bcrypt hash of a new password, on behalf of the user by. It blocks while two
+// others are being hashed, or one for the same user, and fails with ErrPassword or ctx's error.
+func (a *Authenticator) Hash(ctx context.Context, by, password string) ([]byte, error) {
 	if err := CheckPassword(password); err != nil {
 		return nil, err
 	}
-	if err := a.hashing.take(ctx, true); err != nil {
+	slot := admit.Claim{Pool: a.hashing, Tenant: admit.Tenant{Name: by}}
+	if err := slot.Wait(ctx, 1, 0); err != nil {
 		return nil, err
 	}
-	defer a.hashing.give()
+	defer slot.Release()
 	return bcrypt.GenerateFromPassword([]byte(password), a.cost)
 }
 
@@ -109,7 +122,11 @@ func CheckPassword(password string) error {
 }
 
 // Queued returns the number of verifications waiting for a slot.
-func (a *Authenticator) Queued() int { return a.verifying.queued() }
+func (a *Authenticator) Queued() int { return a.verifying.Waiting() + a.suspects.Waiting() }
+
+// Noisy counts a failed or refused login from an address, and reports whether the address has had
+// so many that the response should be delayed.
+func (a *Authenticator) Noisy(address string) bool { return a.budget.noisy(address) }
 
 // account is a cached user as of some metastore version, with the credential that bcrypt last
 // accepted.

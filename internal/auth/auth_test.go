@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/crypto/bcrypt"
 
+	"narad/internal/admit"
 	"narad/internal/metastore"
 )
 
@@ -75,9 +76,9 @@ func newTest(t testing.TB) (*Authenticator, *users) {
 func TestVerify(t *testing.T) {
 	a, u := newTest(t)
 	u.put(t, "ann", "secret")
-	require.NoError(t, a.Verify(t.Context(), "ann", "secret"))
+	require.NoError(t, a.Verify(t.Context(), "ann", "secret", here))
 	for _, c := range [][2]string{{"ann", "Secret"}, {"ann", ""}, {"", "secret"}, {"bob", "secret"}, {"../ann", "secret"}, {"Ann", "secret"}} {
-		require.ErrorIs(t, a.Verify(t.Context(), c[0], c[1]), ErrCredentials)
+		require.ErrorIs(t, a.Verify(t.Context(), c[0], c[1], here), ErrCredentials)
 	}
 }
 
@@ -86,13 +87,13 @@ func TestLongPassword(t *testing.T) {
 	a, u := newTest(t)
 	longest := fmt.Sprintf("%072d", 7)
 	u.put(t, "ann", longest)
-	require.NoError(t, a.Verify(t.Context(), "ann", longest))
-	require.ErrorIs(t, a.Verify(t.Context(), "ann", longest+"x"), ErrCredentials)
-	_, err := a.Hash(t.Context(), longest+"x")
+	require.NoError(t, a.Verify(t.Context(), "ann", longest, here))
+	require.ErrorIs(t, a.Verify(t.Context(), "ann", longest+"x", here), ErrCredentials)
+	_, err := a.Hash(t.Context(), "ann", longest+"x")
 	require.ErrorIs(t, err, ErrPassword)
-	_, err = a.Hash(t.Context(), "")
+	_, err = a.Hash(t.Context(), "ann", "")
 	require.ErrorIs(t, err, ErrPassword)
-	hash, err := a.Hash(t.Context(), longest)
+	hash, err := a.Hash(t.Context(), "ann", longest)
 	require.NoError(t, err)
 	require.NoError(t, bcrypt.CompareHashAndPassword(hash, []byte(longest)))
 }
@@ -101,40 +102,39 @@ func TestVerifiedCredentials(t *testing.T) {
 	a, u := newTest(t)
 	u.put(t, "ann", "old")
 	u.put(t, "bob", "old")
-	require.NoError(t, a.Verify(t.Context(), "ann", "old"))
+	require.NoError(t, a.Verify(t.Context(), "ann", "old", here))
 	holdAll(t, a)() // sanity check: the helper takes every slot and releases it
 	release := holdAll(t, a)
 
 	// Verified credentials need no slot; other credentials do.
-	require.NoError(t, a.Verify(t.Context(), "ann", "old"))
+	require.NoError(t, a.Verify(t.Context(), "ann", "old", here))
 	short, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 	defer cancel()
-	require.ErrorIs(t, a.Verify(short, "bob", "old"), context.DeadlineExceeded)
+	require.ErrorIs(t, a.Verify(short, "bob", "old", here), context.DeadlineExceeded)
 	release()
 
 	u.put(t, "ann", "new") // a password change invalidates the cached credentials
-	require.ErrorIs(t, a.Verify(t.Context(), "ann", "old"), ErrCredentials)
-	require.NoError(t, a.Verify(t.Context(), "ann", "new"))
+	require.ErrorIs(t, a.Verify(t.Context(), "ann", "old", here), ErrCredentials)
+	require.NoError(t, a.Verify(t.Context(), "ann", "new", here))
 	u.remove("ann")
-	require.ErrorIs(t, a.Verify(t.Context(), "ann", "new"), ErrCredentials)
+	require.ErrorIs(t, a.Verify(t.Context(), "ann", "new", here), ErrCredentials)
 	require.NotContains(t, a.known, "ann") // deleted users leave the cache
 	u.put(t, "ann", "third")               // a different user with the same name
-	require.ErrorIs(t, a.Verify(t.Context(), "ann", "new"), ErrCredentials)
+	require.ErrorIs(t, a.Verify(t.Context(), "ann", "new", here), ErrCredentials)
 	u.put(t, "ann", "new") // same password, different salt
-	require.NoError(t, a.Verify(t.Context(), "ann", "new"))
+	require.NoError(t, a.Verify(t.Context(), "ann", "new", here))
 }
 
 // holdAll takes every verification slot.
 func holdAll(t testing.TB, a *Authenticator) (release func()) {
-	for range verifySlots {
-		require.NoError(t, a.verifying.take(t.Context(), true))
-	}
-	return func() {
-		for range verifySlots {
-			a.verifying.give()
-		}
-	}
+	all := &admit.Claim{Pool: a.verifying}
+	require.NoError(t, all.Take(verifySlots))
+	return all.Release
 }
+
+func at(address string) func() string { return func() string { return address } }
+
+var here = at("here")
 
 // The password changes while a comparison against the old hash is in flight.
 func TestPasswordChangesMeanwhile(t *testing.T) {
@@ -143,12 +143,12 @@ func TestPasswordChangesMeanwhile(t *testing.T) {
 		u.put(t, "ann", "old")
 		release := holdAll(t, a)
 		result := make(chan error)
-		go func() { result <- a.Verify(t.Context(), "ann", "old") }()
+		go func() { result <- a.Verify(t.Context(), "ann", "old", here) }()
 		synctest.Wait()
 		u.put(t, "ann", "new")
 		release()
 		require.ErrorIs(t, <-result, ErrCredentials)
-		require.ErrorIs(t, a.Verify(t.Context(), "ann", "old"), ErrCredentials)
+		require.ErrorIs(t, a.Verify(t.Context(), "ann", "old", here), ErrCredentials)
 	})
 }
 
@@ -158,31 +158,31 @@ func TestNameBudget(t *testing.T) {
 		u.put(t, "ann", "secret")
 		u.put(t, "bob", "secret")
 		for i := range nameBurst {
-			require.ErrorIs(t, a.Verify(t.Context(), "ann", fmt.Sprint(i)), ErrCredentials)
+			require.ErrorIs(t, a.Verify(t.Context(), "ann", fmt.Sprint(i), here), ErrCredentials)
 		}
-		require.ErrorIs(t, a.Verify(t.Context(), "ann", "x"), ErrTooMany)
+		require.ErrorIs(t, a.Verify(t.Context(), "ann", "x", here), ErrTooMany)
 		// The right password gets the same error as a wrong one.
-		require.ErrorIs(t, a.Verify(t.Context(), "ann", "secret"), ErrTooMany)
-		require.NoError(t, a.Verify(t.Context(), "bob", "secret"))
+		require.ErrorIs(t, a.Verify(t.Context(), "ann", "secret", here), ErrTooMany)
+		require.NoError(t, a.Verify(t.Context(), "bob", "secret", here))
 		time.Sleep(nameEvery - 1)
-		require.ErrorIs(t, a.Verify(t.Context(), "ann", "x"), ErrTooMany)
+		require.ErrorIs(t, a.Verify(t.Context(), "ann", "x", here), ErrTooMany)
 		time.Sleep(time.Nanosecond)
-		require.NoError(t, a.Verify(t.Context(), "ann", "secret"))
+		require.NoError(t, a.Verify(t.Context(), "ann", "secret", here))
 		// The successful attempt was refunded and the credentials are cached, so other clients'
 		// failures can no longer lock ann out.
-		require.ErrorIs(t, a.Verify(t.Context(), "ann", "x"), ErrCredentials)
-		require.ErrorIs(t, a.Verify(t.Context(), "ann", "y"), ErrTooMany)
-		require.NoError(t, a.Verify(t.Context(), "ann", "secret"))
+		require.ErrorIs(t, a.Verify(t.Context(), "ann", "x", here), ErrCredentials)
+		require.ErrorIs(t, a.Verify(t.Context(), "ann", "y", here), ErrTooMany)
+		require.NoError(t, a.Verify(t.Context(), "ann", "secret", here))
 		time.Sleep(nameBurst * nameEvery)
 		for i := range nameBurst {
-			require.ErrorIs(t, a.Verify(t.Context(), "ann", fmt.Sprint(i)), ErrCredentials)
+			require.ErrorIs(t, a.Verify(t.Context(), "ann", fmt.Sprint(i), here), ErrCredentials)
 		}
-		require.ErrorIs(t, a.Verify(t.Context(), "ann", "z"), ErrTooMany)
+		require.ErrorIs(t, a.Verify(t.Context(), "ann", "z", here), ErrTooMany)
 		// Failures are also counted for nonexistent users.
 		for i := range nameBurst {
-			require.ErrorIs(t, a.Verify(t.Context(), "nobody", fmt.Sprint(i)), ErrCredentials)
+			require.ErrorIs(t, a.Verify(t.Context(), "nobody", fmt.Sprint(i), here), ErrCredentials)
 		}
-		require.ErrorIs(t, a.Verify(t.Context(), "nobody", "x"), ErrTooMany)
+		require.ErrorIs(t, a.Verify(t.Context(), "nobody", "x", here), ErrTooMany)
 	})
 }
 
@@ -193,7 +193,7 @@ func TestNameBudgetAtOnce(t *testing.T) {
 		u.put(t, "ann", "secret")
 		results := make(chan error, 100)
 		for i := range cap(results) {
-			go func() { results <- a.Verify(t.Context(), "ann", fmt.Sprint(i)) }()
+			go func() { results <- a.Verify(t.Context(), "ann", fmt.Sprint(i), here) }()
 		}
 		looked := 0
 		for range cap(results) {
@@ -211,7 +211,7 @@ func TestNodeBudget(t *testing.T) {
 		a, u := newTest(t)
 		u.put(t, "clean", "secret")
 		fail := func(name string) error {
-			err := a.Verify(t.Context(), name, fmt.Sprint(time.Now(), name))
+			err := a.Verify(t.Context(), name, fmt.Sprint(time.Now(), name), here)
 			require.Error(t, err)
 			return err
 		}
@@ -223,13 +223,13 @@ func TestNodeBudget(t *testing.T) {
 		looked := 0
 		for round := range 3 {
 			for _, name := range names {
-				if a.Verify(t.Context(), name, fmt.Sprint(round)) == ErrCredentials {
+				if a.Verify(t.Context(), name, fmt.Sprint(round), here) == ErrCredentials {
 					looked++
 				}
 			}
 		}
 		require.Equal(t, nodeBurst, looked)
-		require.NoError(t, a.Verify(t.Context(), "clean", "secret"))
+		require.NoError(t, a.Verify(t.Context(), "clean", "secret", here))
 		require.ErrorIs(t, fail("another"), ErrCredentials)
 		time.Sleep(nodeEvery)
 		require.ErrorIs(t, fail(names[18]), ErrCredentials)
@@ -241,15 +241,15 @@ func TestBudgetForgets(t *testing.T) {
 	now := time.Unix(1000, 0)
 	b := newBudget(func() time.Time { return now })
 	for i := range 10 * minSweep {
-		_, ok := b.take(fmt.Sprint(i))
+		_, ok := b.take(fmt.Sprint(i), "here", credential{})
 		require.True(t, ok)
 		now = now.Add(nameEvery)
 	}
 	require.LessOrEqual(t, len(b.names), minSweep)
-	c, _ := b.take("x")
+	c, _ := b.take("x", "here", credential{})
 	require.True(t, c.clean)
 	b.refund(c)
-	require.NotContains(t, b.names, "x")
+	require.True(t, b.names["x"].own.isFull(now))
 }
 
 // Cancelling a request does not fail others waiting for the same result, even if it started the
@@ -261,7 +261,7 @@ func TestOneFlightForAll(t *testing.T) {
 		release := holdAll(t, a)
 		leaving, leave := context.WithCancel(t.Context())
 		results := make(chan error, 100)
-		verify := func(ctx context.Context) { results <- a.Verify(ctx, "ann", "secret") }
+		verify := func(ctx context.Context) { results <- a.Verify(ctx, "ann", "secret", here) }
 		go verify(leaving)
 		synctest.Wait()
 		for range cap(results) - 1 {
@@ -289,89 +289,86 @@ func TestAbandonedFlight(t *testing.T) {
 		for i := range 3 * nameBurst {
 			ctx, cancel := context.WithCancel(t.Context())
 			time.AfterFunc(time.Millisecond, cancel)
-			require.ErrorIs(t, a.Verify(ctx, "ann", fmt.Sprint(i)), context.Canceled)
+			require.ErrorIs(t, a.Verify(ctx, "ann", fmt.Sprint(i), here), context.Canceled)
 			synctest.Wait()
 			require.Zero(t, a.Queued())
 		}
 		require.Empty(t, a.flights)
-		require.Empty(t, a.budget.names)
+		require.True(t, a.budget.names["ann"].own.isFull(time.Now()))
 		release()
-		require.NoError(t, a.Verify(t.Context(), "ann", "secret"))
+		require.NoError(t, a.Verify(t.Context(), "ann", "secret", here))
 	})
 }
 
-func TestSlotsPreferCleanNames(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := newSlots(1)
-		require.NoError(t, s.take(t.Context(), false))
-		order := make(chan string, 10)
-		wait := func(name string, clean bool) {
-			go func() {
-				if s.take(t.Context(), clean) == nil {
-					order <- name
-					s.give()
-				}
-			}()
-			synctest.Wait()
-		}
-		wait("failed 1", false)
-		wait("failed 2", false)
-		wait("clean 1", true)
-		wait("clean 2", true)
-		require.Equal(t, 4, s.queued())
-		s.give()
-		synctest.Wait()
-		for _, want := range []string{"clean 1", "clean 2", "failed 1", "failed 2"} {
-			require.Equal(t, want, <-order)
-		}
-		require.Equal(t, 1, s.free)
-	})
-}
-
-// A slot is not leaked if its recipient is cancelled at the same moment.
-func TestSlotsAreNotLost(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := newSlots(1)
-		for range 200 {
-			require.NoError(t, s.take(t.Context(), true))
-			ctx, cancel := context.WithCancel(t.Context())
-			go func() {
-				if s.take(ctx, false) == nil {
-					s.give()
-				}
-			}()
-			synctest.Wait()
-			cancel() // the waiter may see either the slot or the cancellation first
-			s.give()
-			synctest.Wait()
-			require.Equal(t, 1, s.free)
-			require.Zero(t, s.queued())
-		}
-	})
-}
-
-// Attempts for names without recent failures are verified first.
-func TestCleanNamesComeFirst(t *testing.T) {
+// Addresses take turns, and attempts with recent failures have only one slot.
+func TestFloodDoesNotDelayOtherAddresses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, u := newTest(t)
-		u.put(t, "clean", "secret")
-		require.Error(t, a.Verify(t.Context(), "failed", "x"))
-		holdAll(t, a)
-		order := make(chan string, 2)
-		for _, name := range []string{"failed", "clean"} {
-			go func() {
-				a.Verify(t.Context(), name, "secret")
-				order <- name
-			}()
-			synctest.Wait()
+		for i := range 20 {
+			u.put(t, fmt.Sprint("u", i), "secret")
+			require.Error(t, a.Verify(t.Context(), fmt.Sprint("u", i), "x", here))
 		}
-		require.Equal(t, 1, a.verifying.waiting[0].Len())
-		require.Equal(t, 1, a.verifying.waiting[1].Len())
-		a.verifying.give()
-		require.Equal(t, "clean", <-order)
-		require.Equal(t, "failed", <-order)
-		for range verifySlots - 1 {
-			a.verifying.give()
+		u.put(t, "ann", "secret")
+		release := holdAll(t, a)
+		for i := range 20 {
+			go a.Verify(t.Context(), fmt.Sprint("u", i), "y", here)
+		}
+		go a.Verify(t.Context(), "ann", "secret", at("home"))
+		synctest.Wait()
+		require.Equal(t, 2, a.verifying.Waiting())
+		require.Equal(t, 21, a.Queued())
+		release()
+	})
+}
+
+// A made-up name takes as long as a real one, but holds no slot meanwhile.
+func TestUnknownNamesHoldNoSlot(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, _ := newTest(t)
+		a.took.Store(int64(time.Second))
+		began, done := time.Now(), make(chan error)
+		for i := range 100 {
+			go func() { done <- a.Verify(t.Context(), fmt.Sprint("x", i), "y", here) }()
+		}
+		for range 100 {
+			require.ErrorIs(t, <-done, ErrCredentials)
+			require.InDelta(t, 1, time.Since(began).Seconds(), 0.03)
+		}
+	})
+}
+
+func TestCleanAddressIsNotLockedOut(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, u := newTest(t)
+		u.put(t, "ann", "secret")
+		u.put(t, "bob", "secret")
+		guesses := func(name string, addresses int) (checked int) {
+			for i := range 1000 {
+				if a.Verify(t.Context(), name, fmt.Sprint(i), at(fmt.Sprint(name, i%addresses))) == ErrCredentials {
+					checked++
+				}
+			}
+			return checked
+		}
+		require.Equal(t, nameBurst, guesses("ann", 1))
+		require.NoError(t, a.Verify(t.Context(), "ann", "secret", at("home")))
+		require.Equal(t, nameBurst+nameReserve.burst, guesses("bob", 1000), "addresses do not multiply guesses")
+	})
+}
+
+// An owner who shares the guesser's address gets in by retrying, despite a stale client.
+func TestRetryGetsNextAttempt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, u := newTest(t)
+		u.put(t, "ann", "secret")
+		for i := 0; ; i++ {
+			require.Less(t, i, 300, "still locked out after 30 s")
+			a.Verify(t.Context(), "ann", fmt.Sprint(i), here)
+			a.Verify(t.Context(), "ann", "stale", here)
+			if i%10 == 9 && a.Verify(t.Context(), "ann", "secret", here) == nil {
+				return
+			}
+			time.Sleep(100 * time.Millisecond)
 		}
 	})
 }
@@ -380,15 +377,15 @@ func TestCleanNamesComeFirst(t *testing.T) {
 func TestSuccessIsFree(t *testing.T) {
 	now := time.Unix(1000, 0)
 	b := newBudget(func() time.Time { return now })
-	_, ok := b.take("ann")
+	_, ok := b.take("ann", "here", credential{})
 	require.True(t, ok)
 	for range 10 * nodeBurst {
-		c, ok := b.take("ann")
+		c, ok := b.take("ann", "here", credential{})
 		require.True(t, ok)
 		require.False(t, c.clean)
 		b.refund(c)
 	}
-	require.Zero(t, b.node.missing(now))
+	require.True(t, b.node.isFull(now))
 }
 
 func TestMay(t *testing.T) {
@@ -446,7 +443,7 @@ func BenchmarkVerified(b *testing.B) {
 	u.put(b, "ann", "secret")
 	b.ReportAllocs()
 	for b.Loop() {
-		if err := a.Verify(b.Context(), "ann", "secret"); err != nil {
+		if err := a.Verify(b.Context(), "ann", "secret", here); err != nil {
 			b.Fatal(err)
 		}
 	}

@@ -3,18 +3,23 @@
 // # Rules
 //
 //	A1  The first check of a password runs bcrypt. Later ones take microseconds: see Credentials.
-//	A2  A login takes the same time whether or not the user exists or the password is right.
+//	A2  A login takes about the same time whether or not the user exists or the password is right.
+//	    For an unknown user that time is spent asleep.
 //	A3  Guessing is slow. A name may fail 5 times in a row, then once every 12 s. All names with
 //	    recent failures share a second budget: 32 failures in a row, then 4 a second. An attempt
 //	    is charged when it starts, so parallel attempts gain nothing, and is refunded on success.
-//	A4  A flood of failing logins delays nobody else. At most 4 verifications run at once. Names
-//	    without recent failures go first and are exempt from the shared budget. Credentials
-//	    that are already verified do not wait at all.
+//	A4  A flood of failing logins delays nobody else. At most 4 verifications run at once, and
+//	    addresses take turns. Only one slot serves attempts whose name and address both have
+//	    recent failures. Names without any are exempt from the shared budget. Credentials that
+//	    are already verified do not wait at all.
 //	A5  Concurrent requests with the same new credentials share one bcrypt run. Cancelling one
 //	    request does not fail the others.
-//	A6  At most 2 passwords are hashed at once.
+//	A6  At most 2 passwords are hashed at once, and 1 per user.
 //	A7  Passwords, hashes and credentials are never logged or included in an error. A password is
 //	    never kept longer than the requests that carry it.
+//	A8  Guessing does not lock the owner out. An address without a failure in 10 minutes may use a
+//	    reserve of the name: 32 attempts, then one every 12 s. For other addresses, refused
+//	    credentials that are presented again get the name's next attempt.
 //
 // # Credentials
 //
@@ -31,7 +36,6 @@
 //
 // The cache holds one entry per existing user, so clients cannot make it grow.
 //
-// Files: auth.go (Authenticator), verify.go (verified credentials, shared runs of bcrypt), slots.go
-// (limits on parallel work), budget.go (limits on failed logins), grants.go (permissions), root.go
-// (the first user).
+// Files: auth.go (Authenticator), verify.go (verified credentials, shared runs of bcrypt),
+// budget.go (limits on failed logins), grants.go (permissions), root.go (the first user).
 package auth

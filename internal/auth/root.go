@@ -109,7 +109,7 @@ func (a *Authenticator) SeedRoot(
 		}
 		done = RootFromFile
 	}
-	hash, err := a.Hash(ctx, password)
+	hash, err := a.Hash(ctx, name, password)
 	if err != nil {
 		return 0, fmt.Errorf("auth: root password: %w", err)
 	}

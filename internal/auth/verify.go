@@ -3,15 +3,19 @@ package auth
 import (
 	"context"
 	"crypto/subtle"
+	"math/rand/v2"
+	"time"
 
 	"golang.org/x/crypto/bcrypt"
 
+	"narad/internal/admit"
 	"narad/internal/metastore"
 )
 
 // Verify returns nil if the user exists and has this password. Otherwise it returns ErrCredentials,
-// ErrTooMany or ctx's error.
-func (a *Authenticator) Verify(ctx context.Context, name, password string) error {
+// ErrTooMany or ctx's error. from returns the client's address; it is not called for credentials
+// that are already verified.
+func (a *Authenticator) Verify(ctx context.Context, name, password string, from func() string) error {
 	if metastore.ValidateUserName(name) != nil {
 		return ErrCredentials // the naming rules are public, so failing fast reveals nothing
 	}
@@ -24,7 +28,7 @@ func (a *Authenticator) Verify(ctx context.Context, name, password string) error
 	if exists && subtle.ConstantTimeCompare(c[:], account.verified[:]) == 1 {
 		return nil
 	}
-	f, err := a.join(c, name, password, stored, exists)
+	f, err := a.join(c, name, password, from(), stored, exists)
 	if err != nil {
 		return err
 	}
@@ -41,6 +45,7 @@ func (a *Authenticator) Verify(ctx context.Context, name, password string) error
 type flight struct {
 	credential credential
 	name       string
+	address    string
 	exists     bool
 	charge     charge
 	waiting    int                // requests waiting for the result; guarded by Authenticator.mu
@@ -52,7 +57,7 @@ type flight struct {
 // join returns the flight for these credentials. If there is none, join charges the budget and
 // starts one; joining an existing flight costs nothing.
 func (a *Authenticator) join(
-	c credential, name, password string, stored []byte, exists bool,
+	c credential, name, password, address string, stored []byte, exists bool,
 ) (*flight, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -60,13 +65,13 @@ func (a *Authenticator) join(
 		f.waiting++
 		return f, nil
 	}
-	charge, ok := a.budget.take(name)
+	charge, ok := a.budget.take(name, address, c)
 	if !ok {
 		return nil, ErrTooMany
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	f := &flight{
-		credential: c, name: name, exists: exists, charge: charge,
+		credential: c, name: name, address: address, exists: exists, charge: charge,
 		waiting: 1, cancel: cancel, done: make(chan struct{}),
 	}
 	a.flights[c] = f
@@ -91,22 +96,17 @@ func (a *Authenticator) leave(f *flight) {
 // run runs bcrypt for a flight and publishes the result.
 func (a *Authenticator) run(ctx context.Context, f *flight, password string, stored []byte) {
 	defer f.cancel()
-	if err := a.verifying.take(ctx, f.charge.clean); err != nil {
+	matches, err := a.compare(ctx, f, password, stored)
+	if err != nil {
 		a.budget.refund(f.charge) // the password was not checked
 		a.finish(f, err)
 		return
 	}
-	if len(password) > MaxPasswordBytes {
-		// No user has such a password, but bcrypt would reject it immediately. Compare a shorter
-		// one with the dummy hash to take the usual time.
-		password = password[:MaxPasswordBytes]
-	}
-	matches := bcrypt.CompareHashAndPassword(stored, []byte(password)) == nil
-	a.verifying.give()
 	// The user may have been changed or deleted meanwhile. The result counts only if the stored
 	// hash is still the same.
-	if now, still := a.account(f.name); !matches || !f.exists || !still ||
+	if now, still := a.account(f.name); !matches || !still ||
 		subtle.ConstantTimeCompare(now.user.PasswordHash, stored) != 1 {
+		a.budget.fail(f.charge)
 		a.finish(f, ErrCredentials)
 		return
 	}
@@ -117,6 +117,41 @@ func (a *Authenticator) run(ctx context.Context, f *flight, password string, sto
 	}
 	a.mu.Unlock()
 	a.finish(f, nil)
+}
+
+// compare waits for a slot and reports whether the password matches. It fails only if ctx ends
+// before there is a slot.
+func (a *Authenticator) compare(ctx context.Context, f *flight, password string, stored []byte) (bool, error) {
+	tenant := admit.Tenant{Name: f.address, Anonymous: true}
+	gate, slot := admit.Claim{Tenant: tenant}, admit.Claim{Pool: a.verifying, Tenant: tenant}
+	if !f.charge.clean && !f.charge.trusted {
+		gate.Pool = a.suspects
+	}
+	defer gate.Release()
+	defer slot.Release()
+	if err := gate.Wait(ctx, 1, 0); err != nil {
+		return false, err
+	}
+	if err := slot.Wait(ctx, 1, 0); err != nil {
+		return false, err
+	}
+	if !f.exists {
+		// Made-up names are unlimited, so they must cost neither CPU nor a slot. They have queued
+		// like any other, and now take as long as bcrypt would. If the client leaves, the attempt
+		// still counts, as it would for a real user.
+		slot.Release()
+		gate.Release()
+		took := a.took.Load()
+		select {
+		case <-time.After(time.Duration(took - took/50 + rand.Int64N(took/25+1))):
+		case <-ctx.Done():
+		}
+		return false, nil
+	}
+	began := time.Now()
+	err := bcrypt.CompareHashAndPassword(stored, []byte(password))
+	a.took.Store(int64(time.Since(began)))
+	return err == nil, nil
 }
 
 // finish publishes a flight's result to its waiting requests.

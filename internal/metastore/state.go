@@ -3,6 +3,7 @@ package metastore
 import (
 	"errors"
 	"fmt"
+	"iter"
 	"slices"
 	"strings"
 )
@@ -56,6 +57,18 @@ func (s *State) TopicNames() []string {
 		names[i] = e.Name
 	}
 	return names
+}
+
+// AllTopics yields each topic with the links to its children, in name order. The caller must not
+// modify them.
+func (s *State) AllTopics() iter.Seq2[*Topic, []Link] {
+	return func(yield func(*Topic, []Link) bool) {
+		for _, e := range s.entries {
+			if !yield(&e.Topic, e.Children) {
+				return
+			}
+		}
+	}
 }
 
 // checked validates a loaded state and fills in its derived fields.

@@ -17,5 +17,4 @@
 //	watch.go      detecting client disconnects
 //	deadline.go   lazily updated deadlines
 //	handover.go   passing connections to net/http
-//	limit.go      limit on open connections
 package plainhttp

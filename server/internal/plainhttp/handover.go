@@ -73,3 +73,10 @@ func (c *replayed) Read(p []byte) (int, error) {
 
 // CloseWrite half-closes the connection. net/http calls it if it exists.
 func (c *replayed) CloseWrite() error { return closeWrite(c.Conn) }
+
+func closeWrite(c net.Conn) error {
+	if half, ok := c.(interface{ CloseWrite() error }); ok {
+		return half.CloseWrite()
+	}
+	return nil
+}

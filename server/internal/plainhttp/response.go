@@ -66,7 +66,7 @@ func (b *body) drain() bool {
 	if b.left >= MaxDrainBytes {
 		return false
 	}
-	buf := GetBuffer(b.left)
+	buf := GetBuffer(bufferSize) // no limit accounts for it, so keep it small
 	defer PutBuffer(buf)
 	for b.left > 0 {
 		if n, err := b.Read((*buf)[:cap(*buf)]); n == 0 && err != nil {

@@ -35,6 +35,14 @@ func New(web *http.Server, ln net.Listener, isPlain func(method, path string) bo
 		web: web, isPlain: isPlain, logger: logger, listener: ln, others: newHandover(ln.Addr()), conns: map[*conn]struct{}{},
 	}
 	s.empty.L = &s.mu
+	if given := web.ConnContext; given != nil { // it must see the connections that ln returned
+		web.ConnContext = func(ctx context.Context, c net.Conn) context.Context {
+			if r, ok := c.(*replayed); ok {
+				c = r.Conn
+			}
+			return given(ctx, c)
+		}
+	}
 	return s
 }
 

@@ -35,6 +35,10 @@ type HTTP struct {
 	MetricsAddr    string // separate listener for /metrics and health checks; empty: none
 	MetricsOpen    bool   // serve /metrics on Addr without credentials
 	PprofAddr      string // pprof listener; empty: none
+
+	MetricsUsers   []string // who may read /metrics on Addr besides admins; empty: every user
+	TrustedProxies []string // addresses and CIDR blocks
+	AllowedHosts   []string // public host names that clients may use if security is off
 }
 
 // Cluster configures this node and its peers.
@@ -132,8 +136,13 @@ func (s Secret) String() string {
 func (s Secret) GoString() string { return s.String() }
 
 // Networks returns AllowAddresses as prefixes. A bare address becomes a single-host prefix.
-func (r Remotes) Networks() (all []netip.Prefix) {
-	for _, text := range r.AllowAddresses {
+func (r Remotes) Networks() []netip.Prefix { return networks(r.AllowAddresses) }
+
+// Proxies returns TrustedProxies as prefixes.
+func (h HTTP) Proxies() []netip.Prefix { return networks(h.TrustedProxies) }
+
+func networks(texts []string) (all []netip.Prefix) {
+	for _, text := range texts {
 		all = append(all, network(text))
 	}
 	return all

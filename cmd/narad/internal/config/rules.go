@@ -3,6 +3,7 @@ package config
 import (
 	"fmt"
 	"net"
+	"strings"
 	"time"
 )
 
@@ -36,6 +37,10 @@ func (l *loader) rules() {
 		l.conflict("topic.default_partitions", fmt.Sprintf(
 			"it must be at most topic.max_partitions, which is %d (from %s)",
 			c.Topic.MaxPartitions, l.loaded.Origin("topic.max_partitions")))
+	}
+	if len(c.HTTP.MetricsUsers) > 0 && (c.HTTP.MetricsOpen || c.HTTP.MetricsAddr != "") {
+		l.conflict("http.metrics_users", "it must be empty if http.metrics_unauthenticated or "+
+			"http.metrics_addr serves /metrics without credentials")
 	}
 	l.addresses()
 	if !c.Security.Enabled && !Loopback(c.HTTP.Addr) {
@@ -80,6 +85,11 @@ func collide(a, b string) bool {
 	return hostA == hostB || isWildcard(hostA) || isWildcard(hostB)
 }
 
+func isHostPattern(s string) bool {
+	name := strings.TrimPrefix(s, "*.")
+	return s == "*" || name != "" && !strings.ContainsAny(name, "*:/ ")
+}
+
 func isWildcard(host string) bool {
 	ip := net.ParseIP(host)
 	return host == "" || ip != nil && ip.IsUnspecified()
@@ -90,4 +100,17 @@ func Loopback(addr string) bool {
 	host, _, err := net.SplitHostPort(addr)
 	ip := net.ParseIP(host)
 	return err == nil && (host == "localhost" || ip != nil && ip.IsLoopback())
+}
+
+// OwnHosts returns http.allowed_hosts and the names that the configuration gives this cluster's
+// nodes. The node ID is among them because it defaults to the hostname.
+func (c *Config) OwnHosts() []string {
+	hosts := append([]string{c.Cluster.NodeID}, c.HTTP.AllowedHosts...)
+	for _, addr := range append([]string{c.HTTP.Addr, c.Cluster.AdvertiseAddr}, c.Cluster.Peers...) {
+		host, _, _ := net.SplitHostPort(addr[strings.IndexByte(addr, '@')+1:])
+		if host != "" {
+			hosts = append(hosts, host)
+		}
+	}
+	return hosts
 }

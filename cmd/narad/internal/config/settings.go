@@ -45,7 +45,17 @@ var settings = []setting{
 		means("Maximum size of the request line and headers, in bytes."),
 	number("http.max_connections", "NARAD_HTTP_MAX_CONNECTIONS",
 		func(c *Config) *int { return &c.HTTP.MaxConnections }, 4096, 1, 1<<20, "no limit").
-		means("Maximum number of open connections. Others wait in the listen backlog."),
+		means("Maximum number of open connections. Others wait in the listen backlog while those of " +
+			"the tenant that has the most are closed. At most a quarter of `ulimit -n`."),
+	list("http.trusted_proxies", "NARAD_HTTP_TRUSTED_PROXIES",
+		func(c *Config) *[]string { return &c.HTTP.TrustedProxies },
+		"", "IP addresses or CIDR blocks", func(s string) bool { return network(s).IsValid() }).
+		means("Load balancers whose `X-Forwarded-For` header gives the client's address."),
+	list("http.allowed_hosts", "NARAD_HTTP_ALLOWED_HOSTS",
+		func(c *Config) *[]string { return &c.HTTP.AllowedHosts },
+		"", "host names without a port, *.domain, or *", isHostPattern).
+		means("Public host names that clients may use if security is off. See " +
+			"[security.md](security.md#browsers)."),
 	boolean("http.direct", "NARAD_HTTP_DIRECT", func(c *Config) *bool { return &c.HTTP.Direct },
 		true).
 		means("Serve simple produce, consume and ack requests on a fast path that bypasses `net/http`. " +
@@ -69,6 +79,10 @@ var settings = []setting{
 	boolean("http.metrics_unauthenticated", "NARAD_HTTP_METRICS_UNAUTHENTICATED",
 		func(c *Config) *bool { return &c.HTTP.MetricsOpen }, false).
 		means("Serve `/metrics` on `http.addr` without credentials."),
+	list("http.metrics_users", "NARAD_HTTP_METRICS_USERS",
+		func(c *Config) *[]string { return &c.HTTP.MetricsUsers }, "", "user names", notEmpty).
+		means("Restricts `/metrics` on `http.addr`, which names all topics, to admins and these " +
+			"users. Empty allows every user."),
 	text("http.pprof_addr", "NARAD_HTTP_PPROF_ADDR",
 		func(c *Config) *string { return &c.HTTP.PprofAddr },
 		"", allowedAddr+"; empty for none", isAddrOrEmpty).

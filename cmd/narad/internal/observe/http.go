@@ -144,8 +144,13 @@ func (o *Observer) ProduceRefused(topic, reason string) {
 	}
 }
 
-// BatchBodyRefused implements server.Observer.
-func (o *Observer) BatchBodyRefused() { o.node.bodyBudget.Inc() }
+// Refused implements server.Observer.
+func (o *Observer) Refused(limit string) {
+	o.node.refusals.WithLabelValues(limit).Inc()
+	if limit == "batch_bodies" {
+		o.node.bodyBudget.Inc()
+	}
+}
 
 // schemaReasons are the values of the reason label on schema rejections.
 var schemaReasons = [...]string{"depth", "malformed", "invalid", "busy", "canceled", "definition_paths", "definition_pattern"}

@@ -74,7 +74,7 @@ func workload(t *testing.T) *rig {
 		r.o.Waited("orders", outcome, 20*time.Millisecond)
 	}
 	r.o.ProduceRefused("orders", "schema")
-	r.o.BatchBodyRefused()
+	r.o.Refused("batch_bodies")
 	r.o.SchemaStarted()
 	r.o.SchemaFinished(time.Millisecond, "invalid")
 	require.Eventually(t, func() bool { // acks reach the page cache and the disk

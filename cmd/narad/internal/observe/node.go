@@ -30,6 +30,7 @@ type nodeMetrics struct {
 	inFlight, schemaInFlight prometheus.Gauge
 	poller                   *prometheus.GaugeVec
 	errors, schemaRejections *prometheus.CounterVec
+	refusals                 *prometheus.CounterVec
 	lastWriteError           atomic.Pointer[time.Time]
 
 	collectors []prometheus.Collector
@@ -47,6 +48,7 @@ func newNodeMetrics(outputDropped func() uint64) *nodeMetrics {
 	m.discarded = m.counter("dispatch_discarded_records_total", "Messages discarded because their topic was deleted before they reached it.")
 	m.held = m.counter("dispatch_held_records_total", "WAL records that match no topic. They are kept.")
 	m.stranded = m.counter("committer_stranded_partitions_total", "Partitions whose directory was removed or replaced while in use.")
+	m.refusals = m.counters("limit_refusals_total", "Requests refused, and requests or connections evicted, by a limit.", "limit")
 	m.bodyBudget = m.counter("http_batch_body_budget_rejections_total", "Batches rejected because the memory budget for batch bodies was exhausted.")
 	m.counterOf("log_lines_dropped_total", "Log lines dropped because the log reader was gone or too slow.", func() float64 {
 		dropped := m.logDropped.Load()

@@ -1,0 +1,249 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"regexp"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"narad/bench/load"
+	"narad/bench/report"
+	"narad/internal/testcluster"
+)
+
+const (
+	bystanderEvery = 10 * time.Millisecond
+	maxSlowdown    = 5 // of the bystander's p99
+	password       = "bench"
+)
+
+func (a *app) isolationCommand() *cobra.Command {
+	var narad, only string
+	var each time.Duration
+	c := &cobra.Command{
+		Use: "isolation", Short: "Measure a bystander's latency under each kind of attack", Args: cobra.NoArgs,
+		Long: `For each attack, start a server with security on. A bystander produces, consumes and acks 100
+messages a second, first alone and then under attack. The command fails if one of its requests
+fails, or if its p99 rises fivefold.`,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if a.quick {
+				each = 200 * time.Millisecond
+			}
+			return a.report(cmd.Context(), "isolation", func(dir string) ([]report.Section, error) {
+				s, err := a.isolation(cmd.Context(), dir, narad, only, each)
+				return []report.Section{s}, err
+			})
+		},
+	}
+	c.Flags().StringVar(&narad, "narad", "", naradUsage)
+	c.Flags().StringVar(&only, "only", "", "run only the attacks whose name contains this text")
+	c.Flags().DurationVar(&each, "duration", 10*time.Second, "length of each measurement")
+	return c
+}
+
+// siege is the result of one attack.
+type siege struct {
+	Attack   string         `json:"attack"`
+	Calm     report.Latency `json:"calm"`
+	Attacked report.Latency `json:"attacked"`
+	Failed   int            `json:"failed"`         // messages of the bystander
+	Login    time.Duration  `json:"first_login_ns"` // of another user, under attack
+	Refusals string         `json:"refusals"`
+}
+
+func (a *app) isolation(ctx context.Context, dir, narad, only string, each time.Duration) (report.Section, error) {
+	s := report.Section{
+		Title: "A bystander under attack",
+		Notes: []string{"Latency runs from when a message is due until its ack is answered. The " +
+			"attackers share the machine with the server."},
+		Table: report.Table{Columns: []string{
+			"attack", "calm p99", "attacked p99", "ratio", "failed", "first login", "refusals",
+		}},
+	}
+	narad, err := load.FindServer(narad, dir)
+	if err != nil {
+		return s, err
+	}
+	var all []siege
+	var harmful []string
+	for _, at := range attacks {
+		if !strings.Contains(at.name, only) {
+			continue
+		}
+		a.progress("%s", at.name)
+		r, err := besiege(ctx, narad, dir, at, each)
+		if err != nil {
+			return s, fmt.Errorf("%s: %w", at.name, err)
+		}
+		ratio := float64(r.Attacked.P99) / float64(r.Calm.P99)
+		s.Table.Add(at.name, r.Calm.P99, r.Attacked.P99, report.Ratio(ratio), r.Failed, r.Login, r.Refusals)
+		all = append(all, r)
+		s.Data = all
+		if r.Failed > 0 || ratio >= maxSlowdown && !a.quick {
+			harmful = append(harmful, at.name)
+		}
+	}
+	switch {
+	case len(all) == 0:
+		return s, fmt.Errorf("--only: no attack is named like %q", only)
+	case len(harmful) > 0:
+		return s, fmt.Errorf("the bystander suffered from: %s", strings.Join(harmful, ", "))
+	}
+	return s, nil
+}
+
+func besiege(ctx context.Context, narad, dir string, at attack, each time.Duration) (r siege, err error) {
+	if dir, err = os.MkdirTemp(dir, "server-"); err != nil {
+		return r, err
+	}
+	defer removeAll(dir)
+	c, err := testcluster.Launch(testcluster.Config{Binary: narad, Dir: dir, Nodes: max(at.nodes, 1), Env: []string{
+		"NARAD_SECURITY_ENABLED=true", "NARAD_ADMIN_PASSWORD=" + password,
+		"NARAD_CLUSTER_SECRET=" + strings.Repeat("0123456789abcdef", 4),
+		// Smaller than usual, so that one machine can reach the limits.
+		"NARAD_HTTP_MAX_CONNECTIONS=512", "GOMEMLIMIT=1GiB",
+	}})
+	if err != nil {
+		return r, err
+	}
+	defer c.Close()
+	admin, ann, eve := newUser(c, "admin"), newUser(c, "ann"), newUser(c, "eve")
+	for name, pattern := range map[string]string{"ann": "orders", "late": "orders", "eve": "x*"} {
+		grant := func(action string) string { return fmt.Sprintf(`{"action":%q,"patterns":[%q]}`, action, pattern) }
+		err = errors.Join(err, admin.must(ctx, "POST", "/v1/users", fmt.Sprintf(`{"username":%q,"password":%q,"grants":[%s,%s,%s]}`,
+			name, password, grant("create"), grant("produce"), grant("consume"))))
+	}
+	err = errors.Join(err,
+		ann.must(ctx, "POST", "/v1/topics", `{"name":"orders","schema":{"type":"object","required":["id"]}}`),
+		eve.must(ctx, "POST", "/v1/topics", `{"name":"x"}`))
+	if err == nil && at.prepare != nil {
+		err = at.prepare(ctx, eve)
+	}
+	if err != nil {
+		return r, err
+	}
+	r.Attack = at.name
+	ann.work(ctx, min(each, time.Second)) // warm up
+	if r.Calm, r.Failed = ann.work(ctx, each); r.Failed > 0 {
+		return r, fmt.Errorf("%d messages failed before the attack", r.Failed)
+	}
+
+	attacking, stop := context.WithCancel(ctx)
+	var attackers sync.WaitGroup
+	for i := range at.clients {
+		attackers.Go(func() {
+			pause(attacking, time.Duration(i)*each/10/time.Duration(at.clients))
+			for n := 0; attacking.Err() == nil; n++ {
+				at.strike(attacking, eve, fmt.Sprint(i, "-", n))
+			}
+		})
+	}
+	pause(ctx, each/5)
+	r.Attacked, r.Failed = ann.work(ctx, each)
+	began := time.Now()
+	if newUser(c, "late").must(ctx, "GET", "/v1/topics", "") != nil {
+		r.Failed++
+	}
+	r.Login = time.Since(began)
+	stop()
+	attackers.Wait()
+	metrics, _ := admin.do(ctx, "GET", "/metrics", "") // the column stays empty on failure
+	for _, m := range refusalLine.FindAllStringSubmatch(metrics, -1) {
+		r.Refusals += m[1] + " " + m[2] + " "
+	}
+	return r, nil
+}
+
+var (
+	refusalLine   = regexp.MustCompile(`narad_limit_refusals_total\{limit="(\w+)"\} (\S+)`)
+	receiptHandle = regexp.MustCompile(`"receipt_handle":"([^"]+)"`)
+)
+
+func pause(ctx context.Context, d time.Duration) {
+	select {
+	case <-time.After(d):
+	case <-ctx.Done():
+	}
+}
+
+// user is a client of a cluster's first node.
+type user struct {
+	name, addr string
+	http       *http.Client
+}
+
+func newUser(c *testcluster.Cluster, name string) *user {
+	return &user{name, c.Nodes[0].API, &http.Client{
+		Timeout: 15 * time.Second, Transport: &http.Transport{MaxIdleConnsPerHost: 256},
+	}}
+}
+
+// do returns the body of a response. Any status but 2xx is an error.
+func (u *user) do(ctx context.Context, method, path, body string, headers ...string) (string, error) {
+	req, err := http.NewRequestWithContext(ctx, method, "http://"+u.addr+path, strings.NewReader(body))
+	if err != nil {
+		return "", err
+	}
+	req.SetBasicAuth(u.name, password)
+	req.Header.Set("X-Narad-Client", "narad-bench")
+	for i := 0; i < len(headers); i += 2 {
+		req.Header.Set(headers[i], headers[i+1])
+	}
+	resp, err := u.http.Do(req)
+	if err != nil {
+		return "", err
+	}
+	defer resp.Body.Close()
+	text, err := io.ReadAll(resp.Body)
+	if err == nil && resp.StatusCode >= 300 {
+		err = fmt.Errorf("%s %s: %s: %s", method, path, resp.Status, text)
+	}
+	return string(text), err
+}
+
+func (u *user) must(ctx context.Context, method, path, body string) error {
+	_, err := u.do(ctx, method, path, body)
+	return err
+}
+
+// work is the bystander's load. It does not slow down when the server does.
+func (u *user) work(ctx context.Context, d time.Duration) (_ report.Latency, failed int) {
+	took, errs := make([]int64, max(d/bystanderEvery, 1)), make([]error, max(d/bystanderEvery, 1))
+	var all sync.WaitGroup
+	start := time.Now()
+	for i := range took {
+		due := start.Add(time.Duration(i) * bystanderEvery)
+		pause(ctx, time.Until(due))
+		all.Go(func() {
+			errs[i] = u.roundTrip(ctx)
+			took[i] = int64(time.Since(due))
+		})
+	}
+	all.Wait()
+	for _, err := range errs {
+		if err != nil {
+			failed++
+		}
+	}
+	return report.Distribution(took), failed
+}
+
+func (u *user) roundTrip(ctx context.Context) error {
+	if err := u.must(ctx, "POST", "/v1/topics/orders/produce", `{"id":1}`); err != nil {
+		return err
+	}
+	message, err := u.do(ctx, "GET", "/v1/topics/orders/consume?wait=5s", "")
+	handle := receiptHandle.FindStringSubmatch(message)
+	if handle == nil {
+		return errors.Join(err, errors.New("no message"))
+	}
+	return u.must(ctx, "POST", "/v1/topics/orders/ack?receipt_handle="+handle[1], "")
+}

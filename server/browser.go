@@ -1,0 +1,92 @@
+package server
+
+import (
+	"fmt"
+	"net"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+)
+
+var (
+	errCrossSite = denied("cross-site requests cannot change state")
+	errBrowser   = denied("a consume from a browser requires the " + clientHeader + " header")
+)
+
+// checkSite refuses a request that a browser reports as coming from another origin.
+func checkSite(r *http.Request) error {
+	if site := r.Header["Sec-Fetch-Site"]; len(site) > 0 {
+		if site[0] != "same-origin" && site[0] != "none" {
+			return errCrossSite
+		}
+		return nil
+	}
+	if origin := r.Header["Origin"]; len(origin) > 0 && !sameHost(origin[0], r.Host) {
+		return errCrossSite
+	}
+	return nil
+}
+
+// checkConsumeSite is checkSite for the one GET that changes state. Over plain HTTP, a browser
+// sends neither Sec-Fetch-Site nor Origin with an image, and the page can suppress Referer, so a
+// browser has to prove that the request is not one.
+func checkConsumeSite(r *http.Request) error {
+	h := r.Header
+	if err := checkSite(r); err != nil || len(h[clientHeader]) > 0 || len(h["Sec-Fetch-Site"]) > 0 {
+		return err
+	}
+	if referer := h["Referer"]; len(referer) > 0 && !sameHost(referer[0], r.Host) {
+		return errCrossSite
+	}
+	// Firefox lets a page replace User-Agent, but only after a preflight. PowerShell also calls
+	// itself Mozilla.
+	if agent := h["User-Agent"]; len(agent) > 0 && strings.HasPrefix(agent[0], "Mozilla/") &&
+		!strings.Contains(agent[0], "PowerShell/") {
+		return errBrowser
+	}
+	return nil
+}
+
+func sameHost(page, host string) bool {
+	u, err := url.Parse(page)
+	return err == nil && u.Host != "" && strings.EqualFold(u.Host, host)
+}
+
+// privateDomains cannot be registered in the public DNS.
+var privateDomains = []string{"*.localhost", "*.local", "*.internal", "*.home.arpa", "*.svc"}
+
+// checkHost blocks DNS rebinding, in which a page points its own domain name at the server to
+// become same-origin with it. Only credentials would stop such a page, so without them the server
+// answers only to names that a stranger cannot own.
+func (s *Server) checkHost(r *http.Request) error {
+	host := r.Host
+	if i := strings.LastIndexByte(host, ':'); i >= 0 {
+		host = host[:i]
+	}
+	if !strings.Contains(host, ".") || host[0] == '[' || net.ParseIP(host) != nil {
+		return nil
+	}
+	host = strings.ToLower(strings.TrimSuffix(host, "."))
+	matches := func(pattern string) bool {
+		suffix, wild := strings.CutPrefix(strings.ToLower(strings.TrimSuffix(pattern, ".")), "*")
+		return host == suffix || wild && strings.HasSuffix(host, suffix)
+	}
+	if host == "localhost" || slices.ContainsFunc(privateDomains, matches) ||
+		slices.ContainsFunc(s.opts.AllowedHosts, matches) {
+		return nil
+	}
+	return denied(fmt.Sprintf("the host name %.255q is not allowed without a login, to block DNS rebinding: "+
+		"add it to http.allowed_hosts (NARAD_HTTP_ALLOWED_HOSTS), or use an IP address", host))
+}
+
+// CheckHost wraps the handler of an auxiliary listener in the check against DNS rebinding.
+func (s *Server) CheckHost(h http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if err := s.checkHost(r); err != nil {
+			http.Error(w, err.Error(), http.StatusForbidden)
+			return
+		}
+		h.ServeHTTP(w, r)
+	})
+}

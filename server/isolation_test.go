@@ -1,0 +1,297 @@
+package server
+
+import (
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/netip"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"golang.org/x/crypto/bcrypt"
+
+	"narad/internal/admit"
+	"narad/internal/auth"
+	"narad/internal/metastore"
+)
+
+func overBothTransports(t *testing.T, test func(t *testing.T, o Options)) {
+	for name, off := range map[string]bool{"plainhttp": false, "nethttp": true} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			const long = 2 * testTimeout
+			test(t, Options{NoDirect: off, HeaderTimeout: long, ReadTimeout: long, WriteTimeout: long, MaxConsumeWait: long})
+		})
+	}
+}
+
+// newTenants starts a server on which root is an admin and eve may use the topic e.
+func newTenants(t *testing.T, o Options) *served {
+	grants := map[string]bool{}
+	for _, a := range []Action{ActionProduce, ActionConsume, ActionRead} {
+		grants[fmt.Sprintf("eve %d e", a)] = true
+	}
+	o.Auth = wordAuth{grants}
+	s := newServed(t, o)
+	s.users("root", "eve")
+	for _, name := range []string{"e", "orders"} {
+		require.Equal(t, 201, s.asRoot("POST", "/v1/topics", `{"name":"`+name+`"}`).status)
+	}
+	s.http.CloseIdleConnections()
+	return s
+}
+
+func (n *node) asRoot(method, path, body string) reply {
+	return n.do(method, path, []byte(body), asClient, as("root"))
+}
+
+const asEve = " HTTP/1.1\r\nHost: x\r\nX-User: eve\r\nX-Narad-Client: x\r\n"
+
+func (s *served) send(request string) net.Conn {
+	c := s.dial()
+	_, err := io.WriteString(c, request)
+	require.NoError(s.t, err)
+	return c
+}
+
+func TestConnectionsAreShared(t *testing.T) {
+	for name, request := range map[string]string{
+		"silent":    "",
+		"idle":      "GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n",
+		"long poll": "GET /v1/topics/e/consume?wait=30s" + asEve + "\r\n",
+		"upload":    "POST /v1/topics/e/produce" + asEve + "Content-Length: 9\r\n\r\nx",
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			overBothTransports(t, func(t *testing.T, o Options) {
+				o.MaxConnections = 8
+				s := newTenants(t, o)
+				s.http.Timeout = testTimeout / 2
+				for range 12 {
+					s.send(request)
+				}
+				require.Equal(t, 202, s.asRoot("POST", "/v1/topics/orders/produce", "x").status)
+				require.LessOrEqual(t, s.server.limits.connections.Held(), int64(8))
+			})
+		})
+	}
+}
+
+// A stalled upload loses its memory to a tenant that holds less, and is told why.
+func TestStalledBodyIsEvicted(t *testing.T) {
+	overBothTransports(t, func(t *testing.T, o Options) {
+		o.MemoryBytes = 2 << 20
+		s := newTenants(t, o)
+		s.server.limits.timeout = testTimeout
+		var first net.Conn
+		for i := range int64(2) {
+			c := s.send("POST /v1/topics/e/produce" + asEve + "Content-Length: 1048576\r\n\r\n" + strings.Repeat("x", 70_000))
+			if s.awaitHeld((i + 1) << 20); first == nil {
+				first = c
+			}
+		}
+		require.Equal(t, 202, s.asRoot("POST", "/v1/topics/orders/produce", "x").status)
+		s.awaitHeld(2 << 20) // the small request used the headroom
+		require.Equal(t, 202, s.asRoot("POST", "/v1/topics/orders/produce", strings.Repeat("x", 1<<20)).status)
+		response, _ := io.ReadAll(first)
+		require.Contains(t, string(response), "Retry-After: 1")
+		require.Contains(t, string(response), `"limit":"body_memory"`)
+	})
+}
+
+func TestUnreadResponseIsEvicted(t *testing.T) {
+	overBothTransports(t, func(t *testing.T, o Options) {
+		o.MemoryBytes = 6 << 20
+		s := newTenants(t, o)
+		s.server.limits.timeout = testTimeout / 2
+		large := strings.Repeat("\xff", 1<<20)
+		for range 4 {
+			require.Equal(t, 202, s.asRoot("POST", "/v1/topics/e/produce?partition=0", large).status)
+		}
+		s.awaitStored("e", 4)
+		s.awaitHeld(0)
+		c := s.dial()
+		require.NoError(t, c.(*net.TCPConn).SetReadBuffer(4096))
+		io.WriteString(c, "GET /v1/topics/e/consume?max=4"+asEve+"\r\n")
+		require.Eventually(t, func() bool { return s.server.limits.memory.Held() > 5<<20 }, testTimeout, time.Millisecond)
+		require.Equal(t, 202, s.asRoot("POST", "/v1/topics/orders/produce", large).status)
+	})
+}
+
+func TestStalledBatchIsEvicted(t *testing.T) {
+	overBothTransports(t, func(t *testing.T, o Options) {
+		o.MaxBatchBodyBytes = 3 << 20
+		s := newTenants(t, o)
+		s.server.limits.timeout = testTimeout / 2
+		s.send("POST /v1/topics/e/produce/batch" + asEve + "Content-Length: 16000000\r\n\r\n" + strings.Repeat(" ", 3_500_000))
+		require.Eventually(t, func() bool { return s.server.limits.batchBodies.Held() == 3<<20 }, testTimeout, time.Millisecond)
+		batch := `{"messages":[{"payload":1}]` + strings.Repeat(" ", 1_500_000) + `}`
+		require.Equal(t, 202, s.asRoot("POST", "/v1/topics/orders/produce/batch", batch).status)
+	})
+}
+
+// A request that is stuck on another node gives up its forwarding slot.
+func TestForwardingSlotsAreNotHeld(t *testing.T) {
+	s := &Server{started: time.Now(), limits: newLimits(&Options{}, true)}
+	s.limits.timeout = testTimeout
+	for range forwardSlots + 10 {
+		x := &exchange{s: s, r: &http.Request{}}
+		x.inFlight.Tenant = admit.Tenant{Name: "eve"}
+		require.NoError(t, x.takeForwardSlot())
+	}
+	require.EqualValues(t, forwardSlots, s.limits.forwarding.Held())
+}
+
+// lateUsers lets an authenticator exist before the metastore that it reads.
+type lateUsers struct{ auth.Users }
+
+// newSecured starts a server with real logins. Every password is "pw".
+func newSecured(t *testing.T, o Options, grants map[string][]metastore.Grant) *served {
+	users := &lateUsers{}
+	a, err := auth.New(users, auth.Options{Cost: bcrypt.MinCost})
+	require.NoError(t, err)
+	o.Auth = NewAuth(a)
+	s := newServed(t, o)
+	users.Users = s.engine.Metastore()
+	grants["root"] = nil
+	for name, g := range grants {
+		hash, err := a.Hash(t.Context(), name, "pw")
+		require.NoError(t, err)
+		require.NoError(t, s.engine.Metastore().CreateUser(metastore.User{
+			Name: name, PasswordHash: hash, Root: name == "root", Grants: g, CreatedAtMs: 1, UpdatedAtMs: 1,
+		}))
+	}
+	return s
+}
+
+func (s *served) by(user, method, path, body string) reply {
+	r := &http.Request{Header: http.Header{}}
+	r.SetBasicAuth(user, "pw")
+	return s.do(method, path, []byte(body), asClient, "Authorization: "+r.Header.Get("Authorization"))
+}
+
+func grant(action string, patterns ...string) []metastore.Grant {
+	return []metastore.Grant{{Action: action, Patterns: patterns}}
+}
+
+func TestRevocationEndsLongPolls(t *testing.T) {
+	overBothTransports(t, func(t *testing.T, o Options) {
+		may := grant("consume", "t")
+		s := newSecured(t, o, map[string][]metastore.Grant{"a": may, "b": may, "c": may})
+		require.Equal(t, 201, s.by("root", "POST", "/v1/topics", `{"name":"t"}`).status)
+		for _, c := range []struct {
+			user, method, path, body string
+			status                   int
+		}{
+			{"a", "DELETE", "", "", 401},
+			{"b", "PUT", "/grants", `{"grants":[]}`, 403},
+			{"c", "PUT", "/password", `{"new_password":"x"}`, 401},
+		} {
+			ended := make(chan int)
+			go func() { ended <- s.by(c.user, "GET", "/v1/topics/t/consume?wait=30s", "").status }()
+			require.Eventually(t, func() bool { v, _ := s.engine.Describe("t"); return v.Parked == 1 }, testTimeout, time.Millisecond)
+			require.Less(t, s.by("root", c.method, "/v1/users/"+c.user+c.path, c.body).status, 300)
+			select {
+			case status := <-ended:
+				require.Equal(t, c.status, status)
+			case <-time.After(testTimeout / 2):
+				t.Fatal("the long poll continues")
+			}
+		}
+	})
+}
+
+func TestPartitionsAreShared(t *testing.T) {
+	s := newSecured(t, Options{OpenFiles: func() int { return 400 }},
+		map[string][]metastore.Grant{"eve": grant("create", "*"), "ann": grant("create", "*")})
+	require.Equal(t, 201, s.by("eve", "POST", "/v1/topics", `{"name":"e","partitions":100}`).status)
+	for _, r := range []reply{
+		s.by("eve", "POST", "/v1/topics", `{"name":"f"}`), s.by("eve", "PATCH", "/v1/topics/e", `{"partitions":101}`),
+	} {
+		require.Equal(t, 409, r.status)
+		require.Contains(t, r.body, `"limit":"partitions"`)
+	}
+	require.Equal(t, 201, s.by("ann", "POST", "/v1/topics", `{"name":"a"}`).status)
+	require.Equal(t, 201, s.by("root", "POST", "/v1/topics", `{"name":"r","partitions":100}`).status)
+}
+
+func TestOtherTenantsNamesAreHidden(t *testing.T) {
+	s := newSecured(t, Options{Metrics: http.NotFoundHandler(), MetricsUsers: []string{"prom"}},
+		map[string][]metastore.Grant{"eve": append(grant("create", "S*"), grant("produce", "mine")...), "prom": nil})
+	require.Equal(t, 201, s.by("root", "POST", "/v1/topics", `{"name":"secret"}`).status)
+	require.Equal(t, 201, s.by("root", "POST", "/v1/topics", `{"name":"mine"}`).status)
+	parent, _ := s.engine.Topic("secret")
+	child, _ := s.engine.Topic("mine")
+	link := metastore.ParentLink{Parent: parent.Name, ParentID: parent.ID}
+	link.Child, link.Epoch, link.DelayMs = child.Name, "0123456789abcdef", 1000
+	require.NoError(t, s.engine.Metastore().Propose(metastore.Attach(link, child.ID)))
+	require.Contains(t, s.by("root", "GET", "/v1/topics/mine", "").body, "secret")
+	for status, replies := range map[int][]reply{
+		200: {s.by("eve", "GET", "/v1/topics/mine", ""), s.by("eve", "GET", "/v1/topics?limit=1", "")},
+		409: {s.by("eve", "POST", "/v1/topics/mine/produce", "x"), s.by("eve", "POST", "/v1/topics", `{"name":"Secret"}`)},
+		403: {s.by("eve", "GET", "/metrics", "")},
+		404: {s.by("prom", "GET", "/metrics", ""), s.by("root", "GET", "/metrics", "")},
+	} {
+		for _, r := range replies {
+			require.Equal(t, status, r.status, r.body)
+			require.NotContains(t, r.body, "secret")
+		}
+	}
+}
+
+func TestBrowsers(t *testing.T) {
+	overBothTransports(t, func(t *testing.T, o Options) {
+		o.AllowedHosts = []string{"*.Corp.example"}
+		s := newServed(t, o)
+		s.topic(`"name":"t"`)
+		const consume, produce, own = "GET /v1/topics/t/consume", "POST /v1/topics/none/produce", "X-Narad-Client: x\r\n"
+		for _, c := range []struct {
+			line, host, headers string
+			status              int
+		}{
+			{consume, "x", "Sec-Fetch-Site: cross-site\r\n", 403},
+			{consume, "x", "Sec-Fetch-Site: same-site\r\n" + own, 403},
+			{consume, "x", "Origin: null\r\n", 403},
+			{consume, "x", "Referer: http://evil.example/x\r\n", 403},
+			{consume, "x", "User-Agent: Mozilla/5.0\r\n", 403},
+			{consume, "x", "User-Agent: Mozilla/5.0\r\nOrigin: http://x\r\n" + own, 204},
+			{consume, "x", "User-Agent: Mozilla/5.0\r\nSec-Fetch-Site: same-origin\r\n", 204},
+			{consume, "x", "User-Agent: node\r\nSec-Fetch-Mode: cors\r\n", 204},
+			{produce, "x", "Origin: http://x:81\r\nContent-Length: 0\r\n" + own, 403},
+			{"DELETE /v1/topics/t", "x", "Sec-Fetch-Site: cross-site\r\n", 403},
+			{"GET /v1/topics", "x", "Sec-Fetch-Site: cross-site\r\n", 200},
+			{consume, "evil.example:7942", "", 403},
+			{consume, "127.0.0.1.evil.example", "", 403},
+			{consume, "evilcorp.example", "", 403},
+			{"GET /v1/topics", "localhost.evil.example.", "", 403},
+			{"GET /healthz", "evil.example", "", 200},
+			{consume, "q.corp.example.:1", "", 204},
+			{consume, "narad.default.svc.cluster.local", "", 204},
+			{consume, "[::ffff:10.0.0.1]:7942", "", 204},
+			{consume, "10.0.0.1", "", 204},
+		} {
+			conn, from := s.dialDirect()
+			resp, text := ask(t, conn, from, c.line+" HTTP/1.1\r\nHost: "+c.host+"\r\n"+c.headers+"\r\n")
+			require.Equal(t, c.status, resp.StatusCode, "%v: %s", c, text)
+		}
+	})
+}
+
+func TestClientAddress(t *testing.T) {
+	proxies := []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}
+	for _, c := range [][3]string{
+		{"1.1.1.1:80", "2.2.2.2", "1.1.1.1"},
+		{"10.0.0.1:80", "", "10.0.0.1"},
+		{"10.0.0.1:80", "3.3.3.3, 2.2.2.2", "2.2.2.2"},
+		{"10.0.0.1:80", "3.3.3.3|2.2.2.2:5, 10.0.0.2", "2.2.2.2"},
+		{"10.0.0.1:80", "3.3.3.3, junk", "10.0.0.1"},
+		{"[::ffff:10.0.0.1]:80", "2001:db8::1:2", "2001:db8::/64"},
+		{"pipe", "2.2.2.2", "pipe"},
+	} {
+		r := &http.Request{RemoteAddr: c[0], Header: http.Header{"X-Forwarded-For": strings.Split(c[1], "|")}}
+		require.Equal(t, c[2], clientAddress(r, proxies), c)
+	}
+}

@@ -1,0 +1,249 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"runtime"
+	"time"
+
+	"narad/internal/admit"
+	"narad/internal/auth"
+	"narad/internal/metastore"
+)
+
+// Names of the limits, as they appear in responses, in metrics and in docs/security.md.
+const (
+	limitConnections = "connections"
+	limitConsumes    = "consumes"
+	limitProduces    = "produces"
+	limitMemory      = "body_memory"
+	limitBatchBodies = "batch_bodies"
+	limitReads       = "metadata_responses"
+	limitDecoders    = "decompression"
+	limitForwarding  = "forwarding"
+	limitPartitions  = "partitions"
+	limitChildren    = "children"
+)
+
+// refusals holds the response for each limit that can refuse a request.
+var refusals = map[string]Error{
+	limitConsumes: {Status: http.StatusTooManyRequests, RetryAfter: 1,
+		Text: "too many consumes in flight for this client"},
+	limitProduces: {Status: http.StatusTooManyRequests, RetryAfter: 1,
+		Text: "too many produces in flight for this client"},
+	auth.LimitFailures: {Status: http.StatusTooManyRequests, RetryAfter: 12, Text: auth.ErrTooMany.Error()},
+	limitMemory: {Status: http.StatusServiceUnavailable,
+		Text: "the server is out of memory for request and response bodies; retry"},
+	limitBatchBodies: {Status: http.StatusServiceUnavailable,
+		Text: "batch produce bodies in flight on this node are at their limit; retry"},
+	limitPartitions: {Status: http.StatusConflict, Text: "the limit on partitions has been reached: " +
+		"delete topics, or ask an operator to raise the limit on open files (ulimit -n)"},
+	limitChildren: {Status: http.StatusConflict,
+		Text: "the limit on children has been reached: detach some, or ask an admin to attach this one"},
+}
+
+// refusalError maps an [admit.Refusal] to its response and passes other errors through.
+func refusalError(err error) error {
+	r, ok := errors.AsType[*admit.Refusal](err)
+	if _, mapped := errors.AsType[*Error](err); !ok || mapped {
+		return err
+	}
+	e, known := refusals[r.Limit]
+	if !known {
+		e = Error{Status: http.StatusServiceUnavailable, Text: fmt.Sprintf("%s; retry", r)}
+	}
+	e.Fields, e.Cause = map[string]any{"limit": r.Limit}, r
+	return &e
+}
+
+const (
+	// admitTimeout is the longest wait for a share. It is shorter than the default read timeout.
+	admitTimeout = 3 * time.Second
+	// stallGrace is how long a client may take over a body or a response before it can lose its
+	// memory to a tenant that holds less.
+	stallGrace = time.Second
+
+	maxReadBytes = 64 << 20 // for all metadata responses in transit
+	largestRead  = 4 << 20  // reserved while one is encoded; a full schema history is this large
+
+	// forwardSlots limits the consumes and acks that a cluster node works on at once, which keeps
+	// the owners' first-come queues short. A request stops counting once it parks or after
+	// forwardHold, so that an unresponsive owner cannot hold the slots.
+	forwardSlots = 256
+	forwardHold  = 100 * time.Millisecond
+
+	// maxCursors limits fan-out cursors per node. It exceeds what one parent can have.
+	maxCursors = 16384
+)
+
+// limits holds a server's pools. A nil pool is unlimited.
+type limits struct {
+	connections, consumes, produces, decoders, forwarding *admit.Pool
+	// memory covers request bodies and messages, so that clients cannot push a node past its machine
+	// or container limit. While a request waits, its body stays in the socket buffers.
+	memory, batchBodies, reads *admit.Pool
+
+	timeout time.Duration // admitTimeout, except in tests
+	refused func(limit string)
+}
+
+func newLimits(o *Options, clustered bool) limits {
+	l := limits{timeout: admitTimeout, refused: func(string) {}}
+	if o.Observer != nil {
+		l.refused = o.Observer.Refused
+	}
+	pool := func(limit admit.Limit) *admit.Pool {
+		if limit.Capacity <= 0 && limit.PerTenant <= 0 {
+			return nil
+		}
+		limit.Refused = l.refused
+		return admit.NewPool(limit)
+	}
+	l.connections = pool(admit.Limit{Name: limitConnections, Capacity: int64(o.MaxConnections)})
+	l.consumes = pool(admit.Limit{Name: limitConsumes, PerTenant: int64(o.MaxConsumesPerIdentity)})
+	l.produces = pool(admit.Limit{Name: limitProduces, PerTenant: int64(o.MaxProducesPerIdentity)})
+	l.memory = pool(admit.Limit{Name: limitMemory, Capacity: o.MemoryBytes, Headroom: o.MemoryBytes / 4})
+	l.batchBodies = pool(admit.Limit{Name: limitBatchBodies, Capacity: o.MaxBatchBodyBytes})
+	reads := int64(maxReadBytes)
+	if o.MemoryBytes > 0 {
+		reads = max(min(reads, o.MemoryBytes/2), 2*largestRead)
+	}
+	l.reads = pool(admit.Limit{Name: limitReads, Capacity: reads, Headroom: 4 * largestRead})
+	// Decoding is CPU-bound and each decoder needs memory for its window, so more would not help.
+	l.decoders = pool(admit.Limit{Name: limitDecoders, Capacity: int64(runtime.GOMAXPROCS(0))})
+	if clustered {
+		l.forwarding = pool(admit.Limit{Name: limitForwarding, Capacity: forwardSlots, Headroom: forwardSlots / 2})
+	}
+	return l
+}
+
+// claims is what one exchange holds. All of it is released when the exchange ends.
+type claims struct{ inFlight, memory, batch, read, forward admit.Claim }
+
+// identify charges the exchange's claims to its user, or to its address if there is none.
+func (x *exchange) identify() {
+	t, l := admit.Tenant{Name: x.user}, &x.s.limits
+	if x.user == "" {
+		t = admit.Tenant{Name: x.address(), Anonymous: x.s.opts.Auth != nil}
+	} else if x.conn != nil {
+		x.conn.chargeTo(t)
+	}
+	x.inFlight.Tenant = t
+	x.memory = admit.Claim{Pool: l.memory, Tenant: t, Holder: x}
+	x.batch = admit.Claim{Pool: l.batchBodies, Tenant: t, Holder: x}
+	x.read = admit.Claim{Pool: l.reads, Tenant: t, Holder: x}
+}
+
+// enter counts the exchange as n requests in flight.
+func (x *exchange) enter(p *admit.Pool, n int) error {
+	x.inFlight.Pool = p
+	return x.inFlight.Take(int64(n))
+}
+
+// await raises a claim to n units, waiting for its turn if necessary.
+func (x *exchange) await(c *admit.Claim, n int64) error {
+	if n <= 0 || c.Try(n) {
+		return nil
+	}
+	began, stalled := time.Now(), x.stalled.Swap(0) // the client is not to blame for this wait
+	// The request's own context would make plainhttp start watching the connection.
+	if err := c.Wait(context.Background(), n, x.s.limits.timeout); err != nil {
+		return err
+	}
+	if stalled != 0 {
+		x.stalled.Store(stalled + int64(time.Since(began)))
+	}
+	x.waited(time.Since(began))
+	return nil
+}
+
+// reserve grows the exchange's memory reservation to bytes, capped at the node's limit.
+func (x *exchange) reserve(bytes int64) error { return x.await(&x.memory, bytes) }
+
+// chargeBatch takes enough of the batch budget to cover a body of the given size. The first MiB is
+// free and the rest is charged in whole MiBs. A batch waits only for another tenant's excess.
+func (x *exchange) chargeBatch(size int64) error {
+	need := (size - 1) / bodyPart * bodyPart
+	switch p := x.batch.Pool; {
+	case need <= x.charged || p == nil:
+		return nil
+	case need > p.Capacity, !x.batch.Try(need) && !x.batch.Entitled(need):
+		return p.Refuse()
+	}
+	x.charged = need
+	return x.await(&x.batch, need)
+}
+
+// awaitClient records that the exchange is waiting for its client to send or to read.
+func (x *exchange) awaitClient() {
+	if x.stalled.Load() == 0 {
+		x.stalled.Store(int64(max(x.s.uptime(), 1)))
+	}
+}
+
+// Evict implements [admit.Holder]. It disconnects a client that is slow to send or to read.
+func (x *exchange) Evict(limit string) bool {
+	since := time.Duration(x.stalled.Load())
+	if x.conn == nil || since == 0 || x.s.uptime()-since < stallGrace {
+		return false
+	}
+	x.conn.cutOff(limit, 0)
+	return true
+}
+
+// takeForwardSlot waits for the exchange's turn to call other nodes.
+func (x *exchange) takeForwardSlot() error {
+	p := x.s.limits.forwarding
+	if p == nil {
+		return nil
+	}
+	x.forward = admit.Claim{Pool: p, Tenant: x.inFlight.Tenant, Holder: (*forwarder)(x), Replace: true}
+	err := x.await(&x.forward, 1)
+	x.forwarded.Store(int64(max(x.s.uptime(), 1)))
+	return err
+}
+
+// forwarder is an exchange as the holder of a forwarding slot.
+type forwarder exchange
+
+// Evict implements [admit.Holder]. The request continues without its slot.
+func (f *forwarder) Evict(string) bool {
+	since := time.Duration(f.forwarded.Load())
+	return since != 0 && f.s.uptime()-since >= forwardHold
+}
+
+// footprint is what a set of topics needs of the nodes.
+type footprint struct {
+	partitions int64 // each keeps a file open while it is in use
+	cursors    int64 // one per child and parent partition
+}
+
+// requireRoom refuses a change that would give the user's topics more than their share. more
+// returns what the change would add to a state. Admins are exempt.
+func (x *exchange) requireRoom(more func(*metastore.State) footprint) error {
+	return x.require(func(s *metastore.State) error {
+		if x.mayIn(s, ActionAdmin, "") {
+			return nil
+		}
+		var all, own footprint
+		for t, children := range s.AllTopics() {
+			f := footprint{int64(t.Partitions), int64(t.Partitions) * int64(len(children))}
+			all = footprint{all.partitions + f.partitions, all.cursors + f.cursors}
+			if t.Owner == x.user {
+				own = footprint{own.partitions + f.partitions, own.cursors + f.cursors}
+			}
+		}
+		nodes, need := int64(max(len(s.Members()), 1)), more(s)
+		quota := func(name string, perNode int64) *admit.Limit {
+			n := nodes * perNode
+			return &admit.Limit{Name: name, Capacity: n, Headroom: n / 4, Refused: x.s.limits.refused}
+		}
+		err := quota(limitPartitions, int64(x.s.opts.OpenFiles()/4)).Check(all.partitions, own.partitions, need.partitions)
+		if err == nil {
+			err = quota(limitChildren, maxCursors).Check(all.cursors, own.cursors, need.cursors)
+		}
+		return refusalError(err)
+	})
+}
