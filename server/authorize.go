@@ -25,6 +25,12 @@ func changesMetadata(pattern string) bool {
 // to change.
 func changing(h handler) handler {
 	return func(x *exchange) error {
+		if x.may(ActionAdmin, "", "") != nil {
+			x.inFlight.Pool = x.s.limits.changes
+			if err := x.await(&x.inFlight, 1); err != nil {
+				return err
+			}
+		}
 		x.changing = true
 		if x.s.queue.Stalled() { // a single node would wait for its disk without a timeout
 			return engine.ErrDiskStalled

@@ -21,8 +21,8 @@ const (
 	connGrace = 500 * time.Millisecond
 	// lastResponse is how long the client of an evicted connection may take to read a response.
 	lastResponse = time.Second
-	// backlogTimeout is how long a client without a login waits for its own connections to close
-	// when security is off. It cannot wait forever, because others may be queued behind it.
+	// backlogTimeout is how long an address waits for its own connections to close when security is
+	// off. It cannot wait forever, because others may be queued behind it.
 	backlogTimeout = 3 * time.Second
 )
 
@@ -36,16 +36,13 @@ type listener struct {
 	sockets chan struct{}
 	closed  context.Context
 	close   context.CancelFunc
-	full    time.Time // since when every Accept has had to wait
+	// The backlog has not been empty since queued. served is when a connection last left it.
+	queued, served time.Time
 }
 
 func (s *Server) limit(ln net.Listener, pool *admit.Pool) net.Listener {
-	l := &listener{Listener: ln, s: s, pool: pool}
-	if n := pool.Capacity; n < 1<<30 {
-		l.sockets = make(chan struct{}, n+n/4+2)
-	} else {
-		l.sockets = make(chan struct{}, n)
-	}
+	n := min(pool.Capacity, 1<<30)
+	l := &listener{Listener: ln, s: s, pool: pool, sockets: make(chan struct{}, n+n/4+2)}
 	l.closed, l.close = context.WithCancel(context.Background())
 	return l
 }
@@ -68,6 +65,7 @@ func (l *listener) Accept() (net.Conn, error) {
 		return nil, err
 	}
 	c := &conn{Conn: raw, listener: l, address: addressOf(raw.RemoteAddr().String())}
+	c.open, c.end = context.WithCancel(context.Background())
 	tenant := admit.Tenant{Name: c.address, Anonymous: l.s.opts.Auth != nil}
 	c.claim = admit.Claim{Pool: l.pool, Tenant: tenant, Holder: c, Replace: tenant.Anonymous}
 	if err := l.admit(&c.claim); err != nil {
@@ -81,13 +79,13 @@ func (l *listener) Accept() (net.Conn, error) {
 // admit waits until there is room for a connection or the listener is closed.
 func (l *listener) admit(c *admit.Claim) error {
 	if c.Try(1) {
-		l.full = time.Time{}
 		return nil
 	}
-	if l.full.IsZero() {
-		l.full = time.Now()
+	if time.Since(l.served) > connGrace {
+		l.queued = time.Now()
 	}
-	ctx, cancel := context.WithDeadline(l.closed, l.full.Add(backlogTimeout))
+	defer func() { l.served = time.Now() }()
+	ctx, cancel := context.WithDeadline(l.closed, l.queued.Add(backlogTimeout))
 	defer cancel()
 	if c.Wait(ctx, 1, 0) == nil {
 		return nil
@@ -110,6 +108,9 @@ type conn struct {
 	user     string                 // only the connection's current request touches it
 	admitted atomic.Int64           // the server's uptime when it was accepted
 	evicted  atomic.Pointer[string] // the limit that it was evicted for
+
+	open context.Context // cancelled on eviction, which ends a request's wait for a share
+	end  context.CancelFunc
 
 	mu     sync.Mutex // guards the fields below
 	claim  admit.Claim
@@ -146,6 +147,7 @@ func (c *conn) Evict(limit string) bool {
 // arrived is still answered, and a long poll ends. A write in progress fails after grace.
 func (c *conn) cutOff(limit string, grace time.Duration) {
 	c.evicted.Store(&limit)
+	c.end()
 	// These fail only on a closed connection.
 	_ = c.SetReadDeadline(time.Unix(1, 0))
 	_ = c.SetWriteDeadline(time.Now().Add(grace))

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -23,6 +24,7 @@ const (
 	limitReads       = "metadata_responses"
 	limitDecoders    = "decompression"
 	limitForwarding  = "forwarding"
+	limitChanges     = "metadata_changes"
 	limitPartitions  = "partitions"
 	limitChildren    = "children"
 )
@@ -74,13 +76,17 @@ const (
 	forwardSlots = 256
 	forwardHold  = 100 * time.Millisecond
 
+	// maxChanges limits one user's concurrent metadata changes, because they are applied one at a
+	// time, in order of arrival.
+	maxChanges = 8
+
 	// maxCursors limits fan-out cursors per node. It exceeds what one parent can have.
 	maxCursors = 16384
 )
 
 // limits holds a server's pools. A nil pool is unlimited.
 type limits struct {
-	connections, consumes, produces, decoders, forwarding *admit.Pool
+	connections, consumes, produces, changes, decoders, forwarding *admit.Pool
 	// memory covers request bodies and messages, so that clients cannot push a node past its machine
 	// or container limit. While a request waits, its body stays in the socket buffers.
 	memory, batchBodies, reads *admit.Pool
@@ -111,8 +117,11 @@ func newLimits(o *Options, clustered bool) limits {
 		reads = max(min(reads, o.MemoryBytes/2), 2*largestRead)
 	}
 	l.reads = pool(admit.Limit{Name: limitReads, Capacity: reads, Headroom: 4 * largestRead})
+	l.changes = pool(admit.Limit{Name: limitChanges, PerTenant: maxChanges})
 	// Decoding is CPU-bound and each decoder needs memory for its window, so more would not help.
-	l.decoders = pool(admit.Limit{Name: limitDecoders, Capacity: int64(runtime.GOMAXPROCS(0))})
+	// One tenant leaves a processor to the others, whose requests would otherwise await preemption.
+	cpus := int64(runtime.GOMAXPROCS(0))
+	l.decoders = pool(admit.Limit{Name: limitDecoders, Capacity: cpus, PerTenant: max(cpus-1, 1)})
 	if clustered {
 		l.forwarding = pool(admit.Limit{Name: limitForwarding, Capacity: forwardSlots, Headroom: forwardSlots / 2})
 	}
@@ -148,9 +157,12 @@ func (x *exchange) await(c *admit.Claim, n int64) error {
 		return nil
 	}
 	began, stalled := time.Now(), x.stalled.Swap(0) // the client is not to blame for this wait
-	// The request's own context would make plainhttp start watching the connection.
-	if err := c.Wait(context.Background(), n, x.s.limits.timeout); err != nil {
-		return err
+	ctx := context.Background()                     // the request's would make plainhttp start watching the connection
+	if x.conn != nil {
+		ctx = x.conn.open
+	}
+	if err := c.Wait(ctx, n, x.s.limits.timeout); err != nil {
+		return cmp.Or(x.eviction(), err)
 	}
 	if stalled != 0 {
 		x.stalled.Store(stalled + int64(time.Since(began)))

@@ -121,7 +121,7 @@ func TestChangesWithoutALeader(t *testing.T) {
 	defer eng.Close()
 	s := New(cluster.NewSingleNode(eng), Options{Schemas: NewSchemas(store, schema.NewChecker(schema.CheckerOptions{}))})
 	do := func(method, path, body string) *httptest.ResponseRecorder {
-		r := httptest.NewRequest(method, path, strings.NewReader(body))
+		r := httptest.NewRequest(method, "http://localhost"+path, strings.NewReader(body))
 		r.Header.Set("X-Narad-Client", "test")
 		w := httptest.NewRecorder()
 		s.ServeHTTP(w, r)

@@ -54,8 +54,9 @@ type siege struct {
 	Attack   string         `json:"attack"`
 	Calm     report.Latency `json:"calm"`
 	Attacked report.Latency `json:"attacked"`
-	Failed   int            `json:"failed"`         // messages of the bystander
-	Login    time.Duration  `json:"first_login_ns"` // of another user, under attack
+	Failed   int            `json:"failed"`            // messages of the bystander
+	Failure  string         `json:"failure,omitempty"` // the first of them
+	Login    time.Duration  `json:"first_login_ns"`    // of another user, under attack
 	Refusals string         `json:"refusals"`
 }
 
@@ -82,6 +83,9 @@ func (a *app) isolation(ctx context.Context, dir, narad, only string, each time.
 		r, err := besiege(ctx, narad, dir, at, each)
 		if err != nil {
 			return s, fmt.Errorf("%s: %w", at.name, err)
+		}
+		if r.Failure != "" {
+			s.Notes = append(s.Notes, at.name+": "+r.Failure)
 		}
 		ratio := float64(r.Attacked.P99) / float64(r.Calm.P99)
 		s.Table.Add(at.name, r.Calm.P99, r.Attacked.P99, report.Ratio(ratio), r.Failed, r.Login, r.Refusals)
@@ -132,8 +136,9 @@ func besiege(ctx context.Context, narad, dir string, at attack, each time.Durati
 	}
 	r.Attack = at.name
 	ann.work(ctx, min(each, time.Second)) // warm up
-	if r.Calm, r.Failed = ann.work(ctx, each); r.Failed > 0 {
-		return r, fmt.Errorf("%d messages failed before the attack", r.Failed)
+	var failures []error
+	if r.Calm, failures = ann.work(ctx, each); len(failures) > 0 {
+		return r, fmt.Errorf("before the attack: %w", failures[0])
 	}
 
 	attacking, stop := context.WithCancel(ctx)
@@ -147,12 +152,14 @@ func besiege(ctx context.Context, narad, dir string, at attack, each time.Durati
 		})
 	}
 	pause(ctx, each/5)
-	r.Attacked, r.Failed = ann.work(ctx, each)
+	r.Attacked, failures = ann.work(ctx, each)
 	began := time.Now()
-	if newUser(c, "late").must(ctx, "GET", "/v1/topics", "") != nil {
-		r.Failed++
+	if err := newUser(c, "late").must(ctx, "GET", "/v1/topics", ""); err != nil {
+		failures = append(failures, err)
 	}
-	r.Login = time.Since(began)
+	if r.Login, r.Failed = time.Since(began), len(failures); r.Failed > 0 {
+		r.Failure = failures[0].Error()
+	}
 	stop()
 	attackers.Wait()
 	metrics, _ := admin.do(ctx, "GET", "/metrics", "") // the column stays empty on failure
@@ -215,7 +222,7 @@ func (u *user) must(ctx context.Context, method, path, body string) error {
 }
 
 // work is the bystander's load. It does not slow down when the server does.
-func (u *user) work(ctx context.Context, d time.Duration) (_ report.Latency, failed int) {
+func (u *user) work(ctx context.Context, d time.Duration) (_ report.Latency, failures []error) {
 	took, errs := make([]int64, max(d/bystanderEvery, 1)), make([]error, max(d/bystanderEvery, 1))
 	var all sync.WaitGroup
 	start := time.Now()
@@ -230,10 +237,10 @@ func (u *user) work(ctx context.Context, d time.Duration) (_ report.Latency, fai
 	all.Wait()
 	for _, err := range errs {
 		if err != nil {
-			failed++
+			failures = append(failures, err)
 		}
 	}
-	return report.Distribution(took), failed
+	return report.Distribution(took), failures
 }
 
 func (u *user) roundTrip(ctx context.Context) error {

@@ -36,7 +36,7 @@ func serveNode(t *testing.T, o server.Options, secured bool) string {
 	if secured {
 		a, err := auth.New(e.Metastore(), auth.Options{Cost: bcrypt.MinCost})
 		require.NoError(t, err)
-		hash, err := a.Hash(ctx, adminPassword)
+		hash, err := a.Hash(ctx, "", adminPassword)
 		require.NoError(t, err)
 		require.NoError(t, e.Metastore().CreateUser(metastore.User{Name: auth.RootName, PasswordHash: hash, Root: true}))
 		o.Auth = server.NewAuth(a)

@@ -99,6 +99,7 @@ func TestPrecedence(t *testing.T) {
 func TestEveryKey(t *testing.T) {
 	// Non-default values for keys where default+1 is invalid.
 	other := map[string]string{
+		"http.trusted_proxies": "10.0.0.0/8", "http.allowed_hosts": "*.example.com", "http.metrics_users": "prom",
 		"http.addr": ":1", "http.write_timeout": "40s", "http.shutdown_grace": "11s", "http.max_consume_wait": "9s", "http.metrics_addr": ":2",
 		"http.pprof_addr": "localhost:3", "cluster.node_id": "other", "cluster.addr": ":4", "storage.data_dir": "/x", "storage.codec": "zstd",
 		"storage.compression_level": "best", "topic.max_partitions": "107", "log.level": "warn", "log.format": "text",
