@@ -42,6 +42,16 @@ func (s *Server) patchTopic(x *exchange) error {
 	if err != nil {
 		return err
 	}
+	if req.Partitions != nil {
+		err := x.requireRoom(func(s *metastore.State) footprint {
+			now, _ := s.Topic(x.topic)
+			more := *req.Partitions - int64(now.Partitions)
+			return footprint{more, more * int64(len(s.Children(x.topic)))}
+		})
+		if err != nil {
+			return err
+		}
+	}
 	for _, patch := range steps {
 		if t, err = s.queue.AlterTopic(x.topic, patch, x.guard); err != nil {
 			return err
@@ -54,12 +64,12 @@ func (s *Server) patchTopic(x *exchange) error {
 		x.claimSchemaBytes(func(s *metastore.State) int64 { // each child gets a copy
 			return int64(len(req.Schema) * (1 + len(s.Children(t.Name))))
 		})
-		err := s.opts.Schemas.Append(x.r.Context(), x.identity(), &t, req.SchemaBase, req.Schema, x.guard)
+		err := s.opts.Schemas.Append(x.r.Context(), x.tenant(), &t, req.SchemaBase, req.Schema, x.guard)
 		if err != nil {
 			return err
 		}
 	}
-	return x.value(http.StatusOK, s.topicBodyOf(&t))
+	return x.value(http.StatusOK, x.topicBodyOf(&t))
 }
 
 // steps validates all fields and returns the patches to apply before the schema change.

@@ -111,12 +111,15 @@ func (s *topicSchemas) Current(t *engine.Topic) (version int, doc json.RawMessag
 	return latest.Version, latest.Document
 }
 
+// tenant returns who the request's validation is charged to.
+func (x *exchange) tenant() string { return x.inFlight.Tenant.Name }
+
 // schemaHeadroom is the part of the schema quota that is left to admins, and to users whose topics
 // hold at most a quarter of it.
 const schemaHeadroom = 32 << 20
 
 var schemaQuota = admit.Limit{
-	Name: "schema_bytes", Capacity: metastore.MaxTotalSchemaBytes - schemaHeadroom, Headroom: schemaHeadroom,
+	Name: limitSchemas, Capacity: metastore.MaxTotalSchemaBytes - schemaHeadroom, Headroom: schemaHeadroom,
 }
 
 // claimSchemaBytes makes the request's change conditional on the user's share of the schema quota.
@@ -128,12 +131,9 @@ func (x *exchange) claimSchemaBytes(growth func(*metastore.State) int64) {
 			return nil
 		}
 		total, owned := s.SchemaUsage(x.user)
-		if err := schemaQuota.Check(total, owned, n); err != nil {
-			return &Error{Status: http.StatusConflict, Text: fmt.Sprintf(
-				"%v: %v: the topics of user %q hold %d bytes of schemas, and the rest is reserved for others",
-				metastore.ErrSchemaBudget, err, x.user, owned)}
-		}
-		return nil
+		quota := schemaQuota
+		quota.Refused = x.s.limits.refused
+		return refusalError(quota.Check(total, owned, n))
 	})
 }
 
@@ -162,7 +162,7 @@ func (s *Server) getSchema(x *exchange) error {
 		size += len(part)
 	}
 	// The response keeps the documents alive even if the topic is deleted.
-	if err := x.reserve(int64(size)); err != nil {
+	if err := x.await(&x.read, int64(size)); err != nil {
 		return err
 	}
 	h := x.Header()

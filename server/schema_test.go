@@ -204,7 +204,7 @@ func TestSchemaQuotaIsShared(t *testing.T) {
 		s.ServeHTTP(w, r)
 		require.Equal(t, status, w.Code, w.Body.String())
 		if status == 409 {
-			require.Contains(t, w.Body.String(), "the limit on schema_bytes")
+			require.Contains(t, w.Body.String(), `"limit":"schema_bytes"`)
 		}
 	}
 	large := `{"title":"` + strings.Repeat("a", 980) + `"}`

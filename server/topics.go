@@ -72,7 +72,7 @@ func (s *Server) createTopic(x *exchange) error {
 	if err != nil {
 		return err
 	}
-	response := s.topicBodyOf(&t)
+	response := x.topicBodyOf(&t)
 	if !req.hasParent() {
 		response.linksBody = linksBody{} // the API omits role from this response
 	}
@@ -87,7 +87,7 @@ func (s *Server) firstSchema(x *exchange, req *createRequest) (json.RawMessage, 
 	if s.opts.Schemas == nil {
 		return nil, errNoSchemas
 	}
-	return s.opts.Schemas.CheckFirst(x.r.Context(), x.identity(), req.Name, req.Schema)
+	return s.opts.Schemas.CheckFirst(x.r.Context(), x.tenant(), req.Name, req.Schema)
 }
 
 // checkParent validates the parent and the delay.
@@ -112,8 +112,19 @@ func (q *createRequest) hasParent() bool { return q.Parent != nil && *q.Parent !
 
 // create creates the topic, as a child if the request names a parent.
 func (s *Server) create(x *exchange, req *createRequest, spec engine.TopicSpec) (engine.Topic, error) {
+	requireRoom := func(cursors int32) error {
+		return x.requireRoom(func(s *metastore.State) footprint {
+			if _, exists := s.Topic(spec.Name); exists {
+				return footprint{}
+			}
+			return footprint{int64(spec.Partitions), int64(cursors)}
+		})
+	}
 	if !req.hasParent() {
 		x.claimSchemaBytes(func(*metastore.State) int64 { return int64(len(spec.Schema)) })
+		if err := requireRoom(0); err != nil {
+			return engine.Topic{}, err
+		}
 		return s.queue.CreateTopic(spec, x.guard)
 	}
 	parent, err := x.managed(*req.Parent)
@@ -132,6 +143,9 @@ func (s *Server) create(x *exchange, req *createRequest, spec engine.TopicSpec) 
 	x.claimSchemaBytes(func(s *metastore.State) int64 {
 		return max(s.SchemaBytes(parent.Name), int64(len(spec.Schema)))
 	})
+	if err := requireRoom(parent.Partitions); err != nil {
+		return engine.Topic{}, err
+	}
 	return s.opts.Children.Create(parent, spec, req.FanoutDelayMs, x.guard)
 }
 
@@ -224,16 +238,11 @@ func (s *Server) listTopics(x *exchange) error {
 		Topics []topicBody `json:"topics"`
 		Next   string      `json:"next_page_token"`
 	}{Topics: []topicBody{}}
-	// The token is the last name on the page, even if the user may not see that topic.
 	if len(topics) > limit {
 		topics = topics[:limit]
 		page.Next = topics[limit-1].Name
 	}
-	for i := range topics {
-		if t := &topics[i]; x.may(ActionRead, t.Name, t.Owner) == nil {
-			page.Topics = append(page.Topics, *t)
-		}
-	}
+	page.Topics = append(page.Topics, topics...)
 	return x.value(http.StatusOK, page)
 }
 
