@@ -7,6 +7,7 @@ import (
 	"regexp"
 	"runtime"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -66,6 +67,8 @@ func attacks(size int) []workload {
 		{"long format", allOf(n, `{"format":"uri-template"}`), text(size/4, "/{a}")},
 		{"regex classes", `{"format":"regex"}`, text(size/4, `\\pL`)},
 		{"regex folding", `{"format":"regex"}`, `"(?i)` + text(size/16, `[B-\\x{1E942}]`)[1:]},
+		{"regex nesting", `{"format":"regex"}`, `"` + strings.Repeat("(?:", size/5) + text(size/5, ".)")[1:]},
+		{"regex prefixes", `{"format":"regex"}`, `"` + strings.Repeat(".", size/2) + "x|" + text(size/2, ".")[1:]},
 		{"regex groups", allOf(n, `{"format":"regex"}`), text(size/50, `(a|b*)`)},
 		{"minimum", items(allOf(n, `{"minimum":-§}`)), numbers},
 		{"integer", items(allOf(n, `{"type":"integer"}`)), array(size/6, "1e999")},
@@ -102,6 +105,8 @@ func ordinary(size int) []workload {
 		{"dates", items(`{"format":"date-time"}`), array(size/23, `"2026-10-07T12:00:00Z"`)},
 		{"map", `{"patternProperties":{"^k[0-9]+$":{"type":"integer"}},"unevaluatedProperties":false}`,
 			object(size/12, `"k§":1`)},
+		{"untracked items", `{"unevaluatedProperties":false,"properties":{"a":` +
+			allOf(1, allOf(1, allOf(2, `{"type":"array"}`))) + `}}`, `{"a":` + array(size/2, "1") + `}`},
 		{"union", items(`{"oneOf":` + array(20, `{"properties":{"t":{"const":"t§"}},"required":["t"]}`) + `}`),
 			array(size/40, `{"t":"t7","id":"0123456789abcdef","n":1}`)},
 		{"wide union", `{"oneOf":` + array(2000, `{"properties":{"t":{"const":"t§"}}}`) + `}`, `{"t":"t1999"}`},
@@ -209,6 +214,10 @@ func TestBudgetOfRestoredDocuments(t *testing.T) {
 }
 
 func TestDocumentBudget(t *testing.T) {
+	var inwards []string
+	for i := range 40 {
+		inwards = append(inwards, `{"$ref":"#/$defs/a`+strings.Repeat("/not", 40-i)+`"}`)
+	}
 	for name, document := range map[string]string{
 		"large programs":   allOf(100, `{"pattern":"^§(`+strings.Repeat("ab", 1000)+`){1000}"}`),
 		"many classes":     `{"pattern":` + text(50_000, `\\pL`) + `}`,
@@ -219,6 +228,11 @@ func TestDocumentBudget(t *testing.T) {
 		"colliding values": `{"$schema":"http://json-schema.org/draft-04/schema#","enum":` + array(8000, `[1e999,§]`) + `}`,
 		"nested targets": `{"allOf":` + `[{"$ref":"#/x/not/not"},{"$ref":"#/x/not"}],"x":` +
 			strings.Repeat(`{"not":`, 40) + allOf(4000, "{}") + strings.Repeat("}", 40) + `}`,
+		"nested groups":        `{"pattern":"^` + strings.Repeat("(?:", 6000) + text(6000, ".)")[1:] + `}`,
+		"targets in resources": allOf(3000, `{"$id":"a§","$ref":"#/x","x":{}}`),
+		"targets of a later draft": `{"$schema":"http://json-schema.org/draft-07/schema#","allOf":[` +
+			strings.Join(inwards, ",") + `],"$defs":{"a":` +
+			strings.Repeat(`{"not":`, 40) + allOf(4000, "{}") + strings.Repeat("}", 42),
 		"hidden subschemas": `{"$ref":"#/x","x":` + allOf(50_000, "{}") + `}`,
 	} {
 		_, err := Compile("t", 1, []byte(document))
@@ -227,6 +241,96 @@ func TestDocumentBudget(t *testing.T) {
 	// Each new conjunct is compared with each old one.
 	older, newer := allOf(3000, `{"minimum":§}`), allOf(3000, `{"minimum":2999}`)
 	require.ErrorContains(t, Compatible([]byte(older), []byte(newer)), "too large to compare")
+}
+
+// Large documents of the usual shapes fit the budget.
+func TestDocumentBudgetAdmitsOrdinaryDocuments(t *testing.T) {
+	const draft7 = `{"$schema":"http://json-schema.org/draft-07/schema#",`
+	defs := func(keyword string, n int) string {
+		return `"properties":` + object(n, `"p§":{"$ref":"#/`+keyword+`/d§"}`) +
+			`,"` + keyword + `":` + object(n, `"d§":{"type":"string"}`) + `}`
+	}
+	for name, document := range map[string]string{
+		"definitions":      draft7 + defs("definitions", 4000),
+		"$defs":            "{" + defs("$defs", 4000),
+		"$defs in draft 7": draft7 + defs("$defs", 1500),
+		"bundle":           allOf(100, `{"$id":"http://a/§",`+defs("$defs", 10)),
+	} {
+		v, refused := decode([]byte(document), maxDocumentDepth, "document")
+		require.Nil(t, refused, name)
+		m := documentMeter(t.Context())
+		require.Nil(t, m.run(func() { refused = checkCounts(m, v, weigh(m, v, 20, 0)) }), name)
+		require.Nil(t, refused, name)
+	}
+}
+
+// The comparison of two cycles recurses once for each pair of subschemas.
+func TestComparisonChargesForItsStack(t *testing.T) {
+	cycle := func(n int) []byte {
+		var all []string
+		for i := range n {
+			all = append(all, fmt.Sprintf(`"%d":{"type":"array","items":{"$ref":"#/$defs/%d"}}`, i, (i+1)%n))
+		}
+		return []byte(`{"$ref":"#/$defs/0","$defs":{` + strings.Join(all, ",") + `}}`)
+	}
+	require.NoError(t, Compatible(cycle(30), cycle(31)))
+	require.ErrorContains(t, Compatible(cycle(150), cycle(151)), "too large to compare")
+}
+
+// An alternative that has failed holds its error, but not its stack or its tracking of members.
+func TestFailedAlternativesReleaseMemory(t *testing.T) {
+	document := `{"unevaluatedItems":true,"anyOf":[` + join(40, allOf(5, `{"type":"null"}`)) + `,true]}`
+	message := []byte(array(1000, "1"))
+	m := new(Request).meter(t.Context(), len(message))
+	m.maxHeld = 1 << 20
+	require.NoError(t, mustCompile(t, document).validate(m, message))
+}
+
+// Any number of checks can wait for a slot, so they must hold next to nothing.
+func TestWaitingChecksHoldLittleMemory(t *testing.T) {
+	inUse := func() int64 {
+		var stats runtime.MemStats
+		runtime.GC()
+		runtime.ReadMemStats(&stats)
+		return int64(stats.HeapAlloc + stats.StackInuse)
+	}
+	chain := `{"$ref":"#/$defs/0","$defs":{`
+	for i := range 100 {
+		chain += fmt.Sprintf(`"%d":{"$ref":"#/$defs/%d"},`, i, i+1)
+	}
+	for _, w := range []workload{
+		{"stack", chain + `"100":{"items":{"$ref":"#"}}}}`, within(50, "") + strings.Repeat(" ", 15_000)},
+		{"decoded message", allOf(10, items(`{"minProperties":1}`)), array(2300, `{"":0}`)},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			const waiters = 16
+			c := NewChecker(CheckerOptions{Slots: 2})
+			check := func(r *Request, message string) error {
+				return c.Check(t.Context(), r, Key{"t", "aa", 1}, []byte(w.document), []byte(message))
+			}
+			alone := &Request{User: "eve"}
+			require.NoError(t, check(alone, w.message))
+			synctest.Wait()
+			slot, refused := c.acquire(t.Context(), c.heavy, "eve")
+			require.Nil(t, refused)
+			before, done := inUse(), make(chan error, waiters)
+			requests := make([]Request, waiters)
+			for i := range requests {
+				requests[i].User = "eve"
+				go func() { done <- check(&requests[i], w.message) }()
+			}
+			synctest.Wait()
+			each, early := (inUse()-before)/waiters, len(done)
+			slot.Release()
+			for range waiters {
+				require.NoError(t, <-done)
+			}
+			require.Zero(t, early, w.name)
+			require.Less(t, each, int64(600<<10), w.name)
+			require.Equal(t, *alone, requests[0], "starting over must not count twice")
+			require.Zero(t, c.heavy.Held())
+		})
+	}
 }
 
 // The size that the cache charges for a schema covers the memory that it retains.
@@ -305,4 +409,36 @@ func TestCheckerDoesNotQueueBehindOtherUsers(t *testing.T) {
 		require.ErrorIs(t, <-waiting, ErrBusy)
 		require.Equal(t, []int64{2, 1}, []int64{c.large.Held(), c.heavy.Held()})
 	})
+}
+
+// Validations that share a compiled schema each find their own meter, also while the garbage
+// collector runs and others are being stopped.
+func TestConcurrentValidationsKeepTheirMeters(t *testing.T) {
+	s := mustCompile(t, `{"unevaluatedItems":false,"items":{"anyOf":[`+
+		allOf(5, `{"type":"string","pattern":"^a"}`)+`,{"type":"array","$ref":"#"},{"enum":[1,2]}]}}`)
+	type result struct {
+		steps int64
+		text  string
+	}
+	check := func(message string) result {
+		m := new(Request).meter(t.Context(), len(message))
+		m.next, m.maxSteps = 0, 300e3
+		text := fmt.Sprint(s.validate(m, []byte(message)))
+		return result{m.steps, text}
+	}
+	var wg sync.WaitGroup
+	for _, message := range []string{
+		`["a",1]`, `["b"]`, within(12, "2"), within(12, "3"), array(500, "1"), within(200, ""),
+	} {
+		want := check(message)
+		wg.Go(func() {
+			for range 50 {
+				if got := check(message); got != want {
+					t.Errorf("%.20s: got %v, want %v", message, got, want)
+				}
+			}
+			runtime.GC()
+		})
+	}
+	wg.Wait()
 }

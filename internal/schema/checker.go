@@ -126,13 +126,25 @@ func (c *Checker) Check(
 		}
 	}()
 	m := r.meter(ctx, len(message))
-	m.onHeavy = func() (err *Error) {
-		asked := time.Now()
-		heavy, err = c.acquire(ctx, c.heavy, r.User)
-		began = began.Add(time.Since(asked))
-		return err
+	initial := *m
+	m.onHeavy = func() *Error {
+		heavy = &admit.Claim{Pool: c.heavy, Tenant: admit.Tenant{Name: r.User}}
+		if !heavy.Try(1) {
+			return ErrBusy
+		}
+		return nil
 	}
-	err = s.validate(m, message)
+	if err = s.validate(m, message); err == ErrBusy {
+		// Start over after the wait. Nothing limits the number of waiting checks, so they must not
+		// hold a decoded message, which can be 50 times the size of its text.
+		asked := time.Now()
+		slot, refused := c.acquire(ctx, c.heavy, r.User)
+		began = began.Add(time.Since(asked))
+		if err = refused; refused == nil {
+			heavy, *m = slot, initial
+			err = s.validate(m, message)
+		}
+	}
 	r.steps = m.steps
 	c.opts.Observer.SchemaFinished(time.Since(began), reasonFor(err))
 	return err

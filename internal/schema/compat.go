@@ -105,11 +105,14 @@ func (c *comparison) covers(older, newer *jsonschema.Schema) bool {
 	if verdict, known := c.verdicts[p]; known {
 		return verdict
 	}
-	c.meter.hold(100)
+	// Two cycles of different lengths recurse once for each pair of their subschemas.
+	c.meter.hold(100 + frameBytes)
 	c.verdicts[p] = true
 	mark := len(c.trail)
 	c.trail = append(c.trail, p)
-	if c.compare(older, newer) {
+	covered := c.compare(older, newer)
+	c.meter.held -= frameBytes
+	if covered {
 		return true
 	}
 	for _, dependent := range c.trail[mark:] {

@@ -170,28 +170,35 @@ func numberSteps(n json.Number) int64 {
 type node struct {
 	schema *jsonschema.Schema
 	cost
-	tracks bool // the document has an unevaluated… keyword
+	tracks tracking
 	done   bool // cost is complete
 }
 
-// charge pays for applying n to v, which is nested depth levels deep.
-func (n *node) charge(m *meter, v any, depth int64) {
+// tracking says which of unevaluatedProperties and unevaluatedItems a document has.
+type tracking struct{ properties, items bool }
+
+// charge pays for applying n to v, which is nested depth levels deep. It returns the bytes that the
+// caller must release afterwards even if v does not match.
+func (n *node) charge(m *meter, v any, depth int64) (scratch int64) {
 	// Subschemas that are applied in place are usually alternatives, so most of them fail.
 	steps := n.steps + n.visits*(visitSteps+depth*levelSteps) + (n.visits-1)*failSteps
-	bytes := n.frames*frameBytes + (n.visits+n.errors)*(errorBytes+depth*levelBytes)
-	members := int64(0)
+	bytes := (n.visits + n.errors) * (errorBytes + depth*levelBytes)
+	tracked := int64(0)
 	switch v := v.(type) {
 	case map[string]any:
-		members = int64(len(v))
+		members := int64(len(v))
 		steps += (n.visits*members+2*n.names)*lookupSteps + n.errors*(failSteps+depth*levelSteps)
 		bytes += n.names * 2 * levelBytes
-		if n.tracks {
+		if n.tracks.properties {
+			tracked = members
 			for name := range v {
 				steps += n.visits * int64(len(name)) / 8
 			}
 		}
 	case []any:
-		members = int64(len(v))
+		if n.tracks.items {
+			tracked = int64(len(v))
+		}
 	case string:
 		size := int64(len(v))
 		steps += n.visits*size/2 + n.lengths*size*lengthPerByte
@@ -206,23 +213,22 @@ func (n *node) charge(m *meter, v any, depth int64) {
 			steps += n.numbers*numberSteps(v) + n.bounds
 		}
 	}
-	if n.tracks {
-		steps += n.visits * members * trackSteps
-		bytes += n.frames * members * trackBytes
-	}
-	m.hold(bytes)
-	m.spend(steps)
+	scratch = n.frames * (frameBytes + tracked*trackBytes)
+	m.hold(bytes + scratch)
+	m.spend(steps + n.visits*tracked*trackSteps)
+	return scratch
 }
 
 // apply validates v against n. v is the member of the current value at path, or without a path the
 // current value itself.
 func (n *node) apply(m *meter, ctx *jsonschema.ValidatorContext, v any, path ...string) error {
 	held := m.held
-	n.charge(m, v, int64(len(ctx.ValueLocation())))
+	scratch := n.charge(m, v, int64(len(ctx.ValueLocation())))
 	err := ctx.Validate(n.schema, v, path)
 	if err == nil {
 		m.held = held // only errors outlive the call
 	} else {
+		m.held -= scratch
 		m.spend(failSteps)
 	}
 	return err
@@ -239,8 +245,9 @@ type guard struct {
 func (g *guard) Validate(ctx *jsonschema.ValidatorContext, v any) {
 	m := meterOf(ctx)
 	held := m.held
-	g.self.charge(m, v, int64(len(ctx.ValueLocation())))
+	scratch := g.self.charge(m, v, int64(len(ctx.ValueLocation())))
 	if err := g.target.apply(m, ctx, v); err != nil {
+		m.held -= scratch
 		ctx.AddErr(err)
 	} else {
 		m.held = held
@@ -271,11 +278,12 @@ func meterOf(ctx *jsonschema.ValidatorContext) *meter {
 // instrument rewrites the subschemas in g so that none runs without being paid for. It returns the
 // subschema at which validation starts.
 func instrument(g *graph) *jsonschema.Schema {
-	root, tracks := g.nodes[0], false
+	root, tracks := g.nodes[0], tracking{}
 	nodes := make(nodes, len(g.nodes))
 	for _, s := range g.nodes {
 		nodes[s] = &node{schema: s}
-		tracks = tracks || s.UnevaluatedProperties != nil || s.UnevaluatedItems != nil
+		tracks.properties = tracks.properties || s.UnevaluatedProperties != nil
+		tracks.items = tracks.items || s.UnevaluatedItems != nil
 		// A document with dynamic references has one resource, so their targets are known now.
 		if s.DynamicRef != nil {
 			s.DynamicRef.Anchor = ""

@@ -3,6 +3,7 @@ package schema
 import (
 	"encoding/json"
 	neturl "net/url"
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -96,10 +97,17 @@ func checkCounts(m *meter, document any, candidates int) *Error {
 	if len(c.places) > maxSubschemas {
 		return reject(ReasonPaths, "the document has more than %d subschemas", maxSubschemas)
 	}
-	foreign := map[string]bool{}
-	references(document, func(target string) {
-		if !c.places[target] {
-			foreign[target] = true
+	// The compiler may not expect a subschema where c does: the draft may lack the keyword, or the
+	// pointer may start at an embedded resource.
+	root, _ := document.(map[string]any)
+	draft, _ := root["$schema"].(string)
+	foreign, unexpected := map[string]bool{}, map[reference]bool{}
+	resources := references(document, func(r reference) {
+		if !c.places[r.target] {
+			foreign[r.target] = true
+		}
+		if !c.places[r.target] || r.resource > 0 || !knownIn(draft, r.target) {
+			unexpected[r] = true
 		}
 	})
 	if len(foreign) > maxForeignRefs {
@@ -107,23 +115,42 @@ func checkCounts(m *meter, document any, candidates int) *Error {
 			"the document has more than %d references to locations where no keyword expects a subschema",
 			maxForeignRefs)
 	}
-	// The compiler searches a list for each subschema. It also checks the target of each foreign
-	// reference against the meta-schema, even if that contains the targets of others.
+	// The compiler searches a list for each subschema, and another for its resource. For each
+	// unexpected target it copies its tables, and checks the target against the meta-schema even if
+	// that contains other targets.
 	n, passes := int64(len(c.places)), int64(1)
-	if len(foreign) > 0 {
-		n, passes = int64(candidates), 1+nesting(document, foreign)
+	if len(unexpected) > 0 {
+		n, passes = int64(candidates), 1+nesting(document, unexpected)
 	}
 	m.spend((passes-1)*m.steps + passes*(n*20e3+uniqueSteps(document, "", false)))
-	m.spend(n*n*6 + int64(len(foreign))*n*100)
+	m.spend(n*(n*6+resources*20) + int64(len(unexpected))*(n*100+resources*300))
 	return nil
+}
+
+// knownIn reports whether a draft has all the keywords in a pointer that [counter] has found. It
+// may mistake the name of a property for a keyword.
+func knownIn(draft, pointer string) bool {
+	var later []string
+	switch {
+	case strings.Contains(draft, "draft-0"):
+		later = []string{
+			"contains", "propertyNames", "if", "then", "else", "$defs", "dependentSchemas",
+			"unevaluatedProperties", "unevaluatedItems", "contentSchema", "prefixItems",
+		}
+	case strings.Contains(draft, "2019"):
+		later = []string{"prefixItems"}
+	}
+	return !slices.ContainsFunc(strings.Split(pointer, "/"), func(token string) bool {
+		return slices.Contains(later, token)
+	})
 }
 
 // nesting returns the most targets of references that contain each other. It identifies a target by
 // the last token of its pointer, because the rest depends on the enclosing $id.
-func nesting(document any, references map[string]bool) int64 {
+func nesting(document any, references map[reference]bool) int64 {
 	last := map[string]bool{}
-	for target := range references {
-		target, _ = neturl.PathUnescape(target)
+	for r := range references {
+		target, _ := neturl.PathUnescape(r.target)
 		last[target[strings.LastIndexByte(target, '/')+1:]] = true
 	}
 	var count func(token string, v any) int64
@@ -180,21 +207,43 @@ func (c *counter) subschema(at string, v any) {
 	}
 }
 
-// references calls visit for every reference in a JSON value.
-func references(v any, visit func(target string)) {
-	switch v := v.(type) {
-	case map[string]any:
-		for _, keyword := range []string{"$ref", "$dynamicRef", "$recursiveRef"} {
-			if target, ok := v[keyword].(string); ok {
-				visit(target)
+// reference is the value of a keyword such as $ref.
+type reference struct {
+	resource int64 // the enclosing object with an ID, or 0 for the root
+	target   string
+}
+
+// references calls visit for every reference in a document. It returns the number of objects below
+// the root that have an ID.
+func references(document any, visit func(reference)) (resources int64) {
+	var walk func(v any, resource int64, root bool)
+	walk = func(v any, resource int64, root bool) {
+		switch v := v.(type) {
+		case map[string]any:
+			if !root && (hasID(v, "$id") || hasID(v, "id")) {
+				resources++
+				resource = resources
+			}
+			for _, keyword := range []string{"$ref", "$dynamicRef", "$recursiveRef"} {
+				if target, ok := v[keyword].(string); ok {
+					visit(reference{resource, target})
+				}
+			}
+			for _, value := range v {
+				walk(value, resource, false)
+			}
+		case []any:
+			for _, value := range v {
+				walk(value, resource, false)
 			}
 		}
-		for _, value := range v {
-			references(value, visit)
-		}
-	case []any:
-		for _, value := range v {
-			references(value, visit)
-		}
 	}
+	walk(document, 0, true)
+	return resources
+}
+
+// hasID reports whether a keyword gives obj a URL of its own, rather than just an anchor.
+func hasID(obj map[string]any, keyword string) bool {
+	id, _ := obj[keyword].(string)
+	return id != "" && id[0] != '#'
 }

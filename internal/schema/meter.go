@@ -18,6 +18,9 @@ const (
 	// A request is heavy once it exceeds what ordinary messages of its size take.
 	ordinarySteps        = 200e3
 	ordinaryStepsPerByte = 150
+	// The same for the bytes that one message holds. Any number of ordinary checks run at a time.
+	ordinaryMemory        = 256 << 10
+	ordinaryMemoryPerByte = 8
 
 	// Limits for compiling a new document and comparing it with the previous version.
 	documentSteps  = 2e9
@@ -40,9 +43,10 @@ type meter struct {
 	held, maxHeld   int64 // bytes
 	next            int64 // steps at which checkpoint runs
 
-	// onHeavy, if set, is called once when steps exceeds heavy. It may block.
-	onHeavy func() *Error
-	heavy   int64
+	// onHeavy, if set, is called once when steps exceeds heavy or held exceeds heavyHeld. An error
+	// stops the work.
+	onHeavy          func() *Error
+	heavy, heavyHeld int64
 }
 
 // Request is the account of one request, whose messages share a budget. Otherwise a batch of tiny
@@ -66,6 +70,7 @@ func (r *Request) meter(ctx context.Context, size int) *meter {
 		ctx: ctx, subject: "validation", steps: r.steps, heavy: heavy,
 		next:     min(heavy, r.steps-r.steps%pollSteps+pollSteps),
 		maxSteps: requestSteps + stepsPerByte*r.bytes, maxHeld: messageMemory,
+		heavyHeld: ordinaryMemory + ordinaryMemoryPerByte*int64(size),
 	}
 }
 
@@ -112,17 +117,25 @@ func (m *meter) hold(bytes int64) {
 		panic(stop{reject(ReasonBudget, "%s exceeds its memory budget of %d MiB",
 			m.subject, m.maxHeld>>20)})
 	}
+	if m.onHeavy != nil && m.held > m.heavyHeld {
+		m.turnHeavy()
+	}
+}
+
+func (m *meter) turnHeavy() {
+	err := m.onHeavy()
+	m.onHeavy = nil
+	if err != nil {
+		panic(stop{err})
+	}
 }
 
 func (m *meter) checkpoint() {
 	if m.steps > m.maxSteps {
 		panic(stop{reject(ReasonBudget, "%s exceeds its CPU budget of %d steps", m.subject, m.maxSteps)})
 	}
-	if wait := m.onHeavy; wait != nil && m.steps > m.heavy {
-		m.onHeavy = nil
-		if err := wait(); err != nil {
-			panic(stop{err})
-		}
+	if m.onHeavy != nil && m.steps > m.heavy {
+		m.turnHeavy()
 	}
 	select {
 	case <-m.ctx.Done(): // not Err: the server only watches a connection once Done is called

@@ -137,12 +137,21 @@ func (all *patterns) compile(text string) (jsonschema.Regexp, error) {
 	return documentPattern{p, all}, nil
 }
 
-// parseCost returns the steps and bytes for parsing a regular expression. Most of it is linear, but
-// a Unicode class copies a table, and ignoring case visits every character in a range.
+// parseCost returns the steps and bytes for parsing a regular expression, which cannot be
+// interrupted. Most of it is linear, but a Unicode class copies a table, and ignoring case visits
+// every character in a range.
 func parseCost(text string) (steps, bytes int64) {
 	size := int64(len(text))
 	classes := int64(strings.Count(text, `\p`) + strings.Count(text, `\P`))
 	steps = 1000 + 500*size + 200e3*classes + int64(strings.Count(text, "[:"))*size
+	// The parser copies the contents of a non-capturing group into the enclosing one.
+	steps += int64(strings.Count(text, "(?")) * (40*size + 20e3*min(classes, 4))
+	if strings.Contains(text, "|") {
+		// It factors out a common prefix of alternatives one class at a time, and moves the rest.
+		for _, class := range []string{".", "[", `\`, "{", "("} {
+			steps += int64(strings.Count(text, class)) * 12 * size
+		}
+	}
 	folds := false
 	for i := range len(text) - 1 {
 		if text[i] == '(' && text[i+1] == '?' {

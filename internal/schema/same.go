@@ -95,6 +95,8 @@ func (c *equivalence) same(older, newer *jsonschema.Schema) bool {
 		return true
 	}
 	c.assumed[p] = true
+	c.meter.hold(frameBytes)
+	defer func() { c.meter.held -= frameBytes }()
 	if !reflect.DeepEqual(ownKeywords(c.meter, c.older, older), ownKeywords(c.meter, c.newer, newer)) {
 		return c.differ()
 	}
@@ -114,7 +116,7 @@ func (c *equivalence) same(older, newer *jsonschema.Schema) bool {
 // differ returns false. It forgets all pairs, because some may depend on an assumption that turned
 // out to be wrong.
 func (c *equivalence) differ() bool {
-	clear(c.assumed)
+	c.assumed = map[pair]bool{} // clear would take as long as the map was ever large
 	return false
 }
 
