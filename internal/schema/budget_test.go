@@ -53,6 +53,7 @@ func attacks(size int) []workload {
 		{"uniqueItems of objects", allOf(n, `{"uniqueItems":true}`), array(size/18, `{"a":§,"b":{}}`)},
 		{"nested uniqueItems", `{"items":{"$ref":"#"},"uniqueItems":true}`, within(250, array(size/12, "1§e999"))},
 		{"pattern", allOf(n, `{"pattern":"a.{0,8}b$"}`), long},
+		{"folded pattern", allOf(8, `{"pattern":"(?i)`+strings.Repeat("Θ", 28)+`x"}`), text(size/2, "ϴ")},
 		{"many short matches", items(allOf(n, `{"pattern":"[ab]+"}`)), array(size/4, `"a"`)},
 		{"patternProperties", `{"patternProperties":` + object(n, `"[x-z]§.*x":true`) + `}`, names},
 		{"propertyNames", allOf(n, `{"propertyNames":{"maxLength":9}}`), names},
@@ -298,9 +299,9 @@ func TestWaitingChecksHoldLittleMemory(t *testing.T) {
 	for i := range 100 {
 		chain += fmt.Sprintf(`"%d":{"$ref":"#/$defs/%d"},`, i, i+1)
 	}
-	for _, w := range []workload{
-		{"stack", chain + `"100":{"items":{"$ref":"#"}}}}`, within(50, "") + strings.Repeat(" ", 15_000)},
-		{"decoded message", allOf(10, items(`{"minProperties":1}`)), array(2300, `{"":0}`)},
+	for limit, w := range map[int64]workload{
+		600 << 10: {"stack", chain + `"100":{"items":{"$ref":"#"}}}}`, within(50, "") + strings.Repeat(" ", 15_000)},
+		100 << 10: {"decoded message", allOf(30, items(`{"minProperties":1}`)), array(manyObjects, `{"":[0,0,0,0,0,0,0,0]}`)},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			const waiters = 16
@@ -326,7 +327,7 @@ func TestWaitingChecksHoldLittleMemory(t *testing.T) {
 				require.NoError(t, <-done)
 			}
 			require.Zero(t, early, w.name)
-			require.Less(t, each, int64(600<<10), w.name)
+			require.Less(t, each, limit, w.name)
 			require.Equal(t, *alone, requests[0], "starting over must not count twice")
 			require.Zero(t, c.heavy.Held())
 		})
@@ -385,6 +386,21 @@ func TestPatternShortcuts(t *testing.T) {
 			require.Equal(t, regexp.MustCompile(text).MatchString(s), ours.MatchString(s), "%s %q", text, s)
 		}
 	}
+}
+
+func TestShortMessageWithManyObjectsNeedsASlot(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := NewChecker(CheckerOptions{Slots: 1})
+		slot, refused := c.acquire(t.Context(), c.large, "eve")
+		require.Nil(t, refused)
+		defer slot.Release()
+		check := func(objects int) error {
+			message := []byte(array(objects, `{"":0}`))
+			return c.Check(t.Context(), &Request{User: "eve"}, Key{"t", "aa", 1}, []byte("true"), message)
+		}
+		require.NoError(t, check(manyObjects))
+		require.ErrorIs(t, check(manyObjects+1), ErrBusy)
+	})
 }
 
 func TestCheckerDoesNotQueueBehindOtherUsers(t *testing.T) {

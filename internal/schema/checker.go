@@ -1,6 +1,7 @@
 package schema
 
 import (
+	"bytes"
 	"container/list"
 	"context"
 	"errors"
@@ -11,8 +12,12 @@ import (
 	"narad/internal/admit"
 )
 
-// largeMessage is the size in bytes above which a message needs a slot before it is decoded.
-const largeMessage = 16 << 10
+// A message needs a slot before it is decoded if it has more than largeMessage bytes, or more than
+// manyObjects objects. A decoded object takes [objectBytes], however short its text.
+const (
+	largeMessage = 16 << 10
+	manyObjects  = ordinaryMemory / objectBytes
+)
 
 // spareSlots is the number of slots beyond the limit, for users who hold none. A pool lets each
 // tenant use a quarter of its headroom, so this is the most that still means one slot per user.
@@ -110,7 +115,7 @@ func (c *Checker) Check(
 	if err != nil {
 		return c.notRun(err)
 	}
-	if len(message) > largeMessage {
+	if len(message) > largeMessage || bytes.Count(message, []byte("{")) > manyObjects {
 		slot, err := c.acquire(ctx, c.large, r.User)
 		if err != nil {
 			return c.notRun(err)
@@ -136,7 +141,7 @@ func (c *Checker) Check(
 	}
 	if err = s.validate(m, message); err == ErrBusy {
 		// Start over after the wait. Nothing limits the number of waiting checks, so they must not
-		// hold a decoded message, which can be 50 times the size of its text.
+		// hold a stack or a decoded message.
 		asked := time.Now()
 		slot, refused := c.acquire(ctx, c.heavy, r.User)
 		began = began.Add(time.Since(asked))

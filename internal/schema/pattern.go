@@ -32,6 +32,7 @@ func (e *errPattern) Error() string {
 const (
 	matchSteps   = 100 // starting a match
 	instSteps    = 12  // executing one instruction
+	foldSteps    = 60  // the same, if it looks up the other cases of a character beyond ASCII
 	compileSteps = 600 // compiling one instruction
 	instBytes    = 128 // one instruction, with its one-pass form
 	// maxOnePass limits the tables of the one-pass matcher, in bytes.
@@ -45,7 +46,7 @@ type pattern struct {
 	text   string
 	re     *regexp.Regexp
 	prefix string // every matching string begins with it
-	width  int64  // most instructions executed per byte
+	steps  int64  // most steps per byte
 	size   int64  // instructions
 }
 
@@ -57,9 +58,9 @@ func (p *pattern) match(m *meter, s string) bool {
 	}
 	// The matcher may have to clear a bit for each instruction and byte, up to 32 KiB.
 	m.spend(matchSteps + min(p.size*int64(len(s)+1)/256, 1000))
-	steps := int64(len(s)+1) * p.width * instSteps
+	steps := int64(len(s)+1) * p.steps
 	if steps > longMatch {
-		return p.re.MatchReader(&meteredReader{strings.NewReader(s), m, p.width * instSteps})
+		return p.re.MatchReader(&meteredReader{strings.NewReader(s), m, p.steps})
 	}
 	m.spend(steps)
 	return p.re.MatchString(s)
@@ -114,9 +115,15 @@ func (all *patterns) compile(text string) (jsonschema.Regexp, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &pattern{text: text, size: int64(len(prog.Inst)), width: int64(widthOf(m, prog))}
-	if p.width > maxSteps && all.bounded {
+	width := int64(widthOf(m, prog))
+	if width > maxSteps && all.bounded {
 		return nil, &errPattern{text}
+	}
+	p := &pattern{text: text, size: int64(len(prog.Inst)), steps: width * instSteps}
+	for _, in := range prog.Inst {
+		if len(in.Rune) == 1 && in.Rune[0] >= utf8.RuneSelf && syntax.Flags(in.Arg)&syntax.FoldCase != 0 {
+			p.steps = min(p.steps+foldSteps-instSteps, width*foldSteps)
+		}
 	}
 	// For an anchored pattern, package regexp builds a one-pass matcher with a table of characters
 	// for each instruction: 7 MB for ^\pL{900}$. A leading empty group prevents that.
