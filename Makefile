@@ -18,10 +18,11 @@ SIM := bin/narad-sim
 SIZED = $(shell go list -f '{{.ImportPath}} {{.TestImports}} {{.XTestImports}}' $(PKG) | \
 	awk '/ .*internal\/testsize/ {print $$1}')
 CONCURRENT := ^narad/(cmd/narad|bench/load|client|server.*|internal/metastore/raft)$$
+ENUMERATIONS := Proof|Enumer|Crash|Every|SimulatedRestarts|Histories|Program|Flip
 SEQUENTIAL := ^narad/(engine|wal|segment|cluster/move|sim/workload|sim/internal/modelcheck/.*|internal/tidy)$$
 
-.PHONY: help build short test long soak lint race sim determinism crash mutants refresh-mutants fuzz \
-	bench bench-smoke dist
+.PHONY: help build short test long soak lint race race-long sim determinism crash mutants \
+	refresh-mutants fuzz bench bench-smoke isolation dist
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  %-16s %s\n", $$1, $$2}' Makefile
@@ -48,12 +49,16 @@ lint: ## run gofmt, vet and staticcheck
 	go mod verify
 
 # Simulated tasks run one at a time, so enumerations and models give the detector nothing to find.
-# Only the packages that use real goroutines and sockets run at the long size.
+# Only the packages that use real goroutines and sockets run more than their short tests.
 race: ## run the tests under the race detector
+	go test -race -timeout 30m $$(go list ./... | grep -E '$(CONCURRENT)')
+	go test -race -short $$(go list ./... | grep -vE '$(CONCURRENT)|$(SEQUENTIAL)')
+	go test -race -short ./engine ./wal ./segment -skip '$(ENUMERATIONS)'
+
+race-long: ## the same, one test size larger
 	NARAD_TEST_SIZE=long go test -race -timeout 30m $$(go list ./... | grep -E '$(CONCURRENT)')
 	go test -race -timeout 30m $$(go list ./... | grep -vE '$(CONCURRENT)|$(SEQUENTIAL)')
-	go test -race -timeout 30m ./engine ./wal ./segment \
-		-skip 'Proof|Enumer|Crash|Every|SimulatedRestarts|Histories|Program|Flip'
+	go test -race -timeout 30m ./engine ./wal ./segment -skip '$(ENUMERATIONS)'
 
 sim: build ## simulate SEEDS new seeds, clusters, and crashes on real files
 	$(SIM) -first $(DAY)00000 -seeds $(SEEDS)
@@ -89,6 +94,9 @@ bench: ## write the benchmark report to figures/; needs an idle machine
 bench-smoke: build ## run every benchmark once, without looking at the results
 	go test -short -run '^$$' -bench . -benchtime 1x $(PKG) >/dev/null
 	bin/narad-bench all --quick --out bin/figures >/dev/null
+
+isolation: build ## measure a bystander's p99 under each kind of attack; needs an idle machine
+	bin/narad-bench isolation
 
 dist: ## cross-compile release archives into dist/
 	.ci/dist $(VERSION) $(PLATFORMS)

@@ -25,6 +25,12 @@ func changesMetadata(pattern string) bool {
 // to change.
 func changing(h handler) handler {
 	return func(x *exchange) error {
+		if x.may(ActionAdmin, "", "") != nil {
+			x.inFlight.Pool = x.s.limits.changes
+			if err := x.await(&x.inFlight, 1); err != nil {
+				return err
+			}
+		}
 		x.changing = true
 		if x.s.queue.Stalled() { // a single node would wait for its disk without a timeout
 			return engine.ErrDiskStalled
@@ -120,6 +126,7 @@ func (x *exchange) requireRight(a Action, topic string) error {
 
 // managed returns a topic if the user may manage it, and ties the request to that incarnation.
 func (x *exchange) managed(name string) (engine.Topic, error) {
+	x.named = append(x.named, name)
 	t, err := x.s.queue.Topic(name)
 	if err != nil {
 		return t, err

@@ -17,6 +17,7 @@ import (
 	"narad/cluster"
 	"narad/engine"
 	"narad/internal/metastore"
+	"narad/internal/schema"
 )
 
 // wordAuth is a trivial Auth: the X-User header names the user, and grants holds the rights.
@@ -152,8 +153,7 @@ func TestRights(t *testing.T) {
 	require.Equal(t, 403, n.do("POST", "/v1/topics", []byte(`{"name":"other"}`), asClient, as("ann")).status)
 }
 
-// Pagination happens before unreadable topics are filtered out, so a page can be short and still
-// have a successor.
+// Neither a page nor its token reveals a topic that the user may not read.
 func TestListHidesUnreadableTopics(t *testing.T) {
 	n := newNode(t, Options{Auth: wordAuth{map[string]bool{"rea 3 b": true, "rea 3 d": true}}})
 	n.users("root")
@@ -173,11 +173,8 @@ func TestListHidesUnreadableTopics(t *testing.T) {
 		return names, page.Next
 	}
 	names, next := list("?limit=1")
-	require.Empty(t, names)
-	require.Equal(t, "a", next)
-	names, next = list("?limit=2&page_token=" + next)
 	require.Equal(t, []string{"b"}, names)
-	require.Equal(t, "c", next)
+	require.Equal(t, "b", next)
 	names, next = list("?page_token=" + next)
 	require.Equal(t, []string{"d"}, names)
 	require.Empty(t, next)
@@ -212,12 +209,6 @@ func TestCapsPerIdentity(t *testing.T) {
 		"more than the cap is the cap")
 }
 
-func TestClientIP(t *testing.T) {
-	for remote, ip := range map[string]string{"127.0.0.1:80": "127.0.0.1", "[::1]:9": "[::1]", "pipe": "pipe"} {
-		require.Equal(t, ip, clientIP(remote))
-	}
-}
-
 // recorder is an Observer that records every call.
 type recorder struct {
 	mu       sync.Mutex
@@ -235,7 +226,7 @@ func (o *recorder) Waited(topic string, outcome WaitOutcome, took time.Duration)
 	o.with(func() { o.waited = append(o.waited, topic+" "+outcome.String()) })
 }
 func (o *recorder) ProduceRefused(topic, reason string) { o.with(func() { o.refused++ }) }
-func (o *recorder) BatchBodyRefused()                   { o.with(func() { o.refused++ }) }
+func (o *recorder) Refused(string)                      { o.with(func() { o.refused++ }) }
 
 func (o *recorder) with(f func()) {
 	o.mu.Lock()
@@ -304,14 +295,14 @@ type strictSchemas struct {
 	appended []string
 }
 
-func (p *strictSchemas) Check(_ context.Context, _ *engine.Topic, payload []byte) error {
+func (p *strictSchemas) Check(_ context.Context, _ *schema.Request, _ *engine.Topic, payload []byte) error {
 	if strings.Contains(string(payload), "bad") {
 		return &Error{Status: 400, Text: "invalid argument: schema: bad"}
 	}
 	return nil
 }
 
-func (p *strictSchemas) CheckFirst(_ context.Context, _ string, doc json.RawMessage) (json.RawMessage, error) {
+func (p *strictSchemas) CheckFirst(_ context.Context, _, _ string, doc json.RawMessage) (json.RawMessage, error) {
 	if string(doc) == "7" {
 		return nil, &Error{Status: 400, Text: "invalid argument: schema: 7"}
 	}
@@ -319,7 +310,7 @@ func (p *strictSchemas) CheckFirst(_ context.Context, _ string, doc json.RawMess
 }
 
 func (p *strictSchemas) Append(
-	_ context.Context, t *engine.Topic, base *int64, doc json.RawMessage, guards ...metastore.Guard,
+	_ context.Context, _ string, t *engine.Topic, base *int64, doc json.RawMessage, guards ...metastore.Guard,
 ) error {
 	if base != nil && *base != 1 {
 		return fmt.Errorf("append: %w", metastore.ErrSchemaConflict)
@@ -419,7 +410,7 @@ type swapSchemas struct {
 	ids  []string
 }
 
-func (p *swapSchemas) Check(_ context.Context, t *engine.Topic, _ []byte) error {
+func (p *swapSchemas) Check(_ context.Context, _ *schema.Request, t *engine.Topic, _ []byte) error {
 	p.ids = append(p.ids, string(t.ID))
 	if len(p.ids) == 1 {
 		p.swap()

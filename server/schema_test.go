@@ -3,12 +3,18 @@ package server
 import (
 	"context"
 	"encoding/json"
+	"fmt"
+	"net/http/httptest"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	broker "narad/cluster/node"
 	"narad/engine"
+	"narad/internal/admit"
 	"narad/internal/base"
 	"narad/internal/metastore"
 	"narad/internal/schema"
@@ -31,14 +37,12 @@ func TestSchemaBusy(t *testing.T) {
 	n := newNode(t, Options{})
 	checker := schema.NewChecker(schema.CheckerOptions{Slots: 1, Wait: time.Millisecond})
 	n.server.opts.Schemas = NewSchemas(n.engine.Metastore(), checker)
-	n.withSchema("orders", `{"type":"string"}`)
-	large := make([]byte, 20<<10)
-	for i := range large {
-		large[i] = 'x'
-	}
-	large[0], large[len(large)-1] = '"', '"'
+	n.withSchema("orders", `{"items":{"type":"integer","multipleOf":1}}`)
+	// A message that takes unusually long for its size needs the slot that a document holds.
+	large := []byte(`[` + strings.Repeat("0,", 1000) + `0]`)
+	require.Equal(t, 202, n.post("/v1/topics/orders/produce", `"compiles"`).status)
 	held, release := make(chan struct{}), make(chan struct{})
-	go checker.InSlot(context.Background(), func() error { close(held); <-release; return nil })
+	go checker.Document(context.Background(), "127.0.0.1", func() error { close(held); <-release; return nil })
 	<-held
 	r := n.do("POST", "/v1/topics/orders/produce", large, asClient)
 	require.Equal(t, 503, r.status)
@@ -84,7 +88,7 @@ func TestConcurrentSchemaChanges(t *testing.T) {
 			n := newNode(t, Options{})
 			topic := n.withSchema("orders", `{"type":"integer"}`)
 			s := NewSchemas(&overtaken{n.engine.Metastore(), c.others}, schema.NewChecker(schema.CheckerOptions{}))
-			err := s.Append(t.Context(), &topic, c.base, json.RawMessage(`{"type":["number","string"]}`))
+			err := s.Append(t.Context(), "u", &topic, c.base, json.RawMessage(`{"type":["number","string"]}`))
 			all := n.engine.Metastore().Schemas("orders")
 			if c.want == 0 {
 				require.NoError(t, err)
@@ -102,19 +106,19 @@ func TestSchemaOfRecreatedTopic(t *testing.T) {
 	n := newNode(t, Options{})
 	s := newSchemas(n, schema.CheckerOptions{})
 	old := n.withSchema("orders", `{"type":"string"}`)
-	require.NoError(t, s.Check(t.Context(), &old, []byte(`"x"`)))
+	require.NoError(t, s.Check(t.Context(), new(schema.Request), &old, []byte(`"x"`)))
 	require.NoError(t, n.engine.DeleteTopic("orders"))
 	young := n.withSchema("orders", `{"type":"number"}`)
 	// A late request for the old incarnation, whose message the engine would reject.
-	_ = s.Check(t.Context(), &old, []byte(`"x"`))
-	require.Equal(t, 400, statusOf(s.Check(t.Context(), &young, []byte(`"x"`))))
-	require.NoError(t, s.Check(t.Context(), &young, []byte(`1`)))
+	_ = s.Check(t.Context(), new(schema.Request), &old, []byte(`"x"`))
+	require.Equal(t, 400, statusOf(s.Check(t.Context(), new(schema.Request), &young, []byte(`"x"`))))
+	require.NoError(t, s.Check(t.Context(), new(schema.Request), &young, []byte(`1`)))
 
 	require.NoError(t, n.engine.DeleteTopic("orders"))
 	n.topic(`"name":"orders"`)
 	none, err := n.engine.Topic("orders")
 	require.NoError(t, err)
-	require.NoError(t, s.Check(t.Context(), &none, []byte(`anything`)))
+	require.NoError(t, s.Check(t.Context(), new(schema.Request), &none, []byte(`anything`)))
 	version, document := s.Current(&none)
 	require.Zero(t, version)
 	require.Nil(t, document)
@@ -125,10 +129,10 @@ func TestSchemaChangeAppliesImmediately(t *testing.T) {
 	n := newNode(t, Options{})
 	s := newSchemas(n, schema.CheckerOptions{})
 	topic := n.withSchema("orders", `{"type":"string"}`)
-	require.Error(t, s.Check(t.Context(), &topic, []byte(`null`)))
-	require.NoError(t, s.Append(t.Context(), &topic, nil, json.RawMessage(`{"type":["string","null"]}`)))
-	require.NoError(t, s.Check(t.Context(), &topic, []byte(`null`)))
-	require.NoError(t, s.Append(t.Context(), &topic, nil, json.RawMessage(`{"type":["string","null"],"title":"t"}`)))
+	require.Error(t, s.Check(t.Context(), new(schema.Request), &topic, []byte(`null`)))
+	require.NoError(t, s.Append(t.Context(), "u", &topic, nil, json.RawMessage(`{"type":["string","null"]}`)))
+	require.NoError(t, s.Check(t.Context(), new(schema.Request), &topic, []byte(`null`)))
+	require.NoError(t, s.Append(t.Context(), "u", &topic, nil, json.RawMessage(`{"type":["string","null"],"title":"t"}`)))
 	version, _ := s.Current(&topic)
 	require.Equal(t, 2, version)
 }
@@ -140,8 +144,103 @@ func TestSchemaCheckCancelled(t *testing.T) {
 	topic := n.withSchema("orders", `{"type":"string"}`)
 	ctx, leave := context.WithCancel(t.Context())
 	leave()
-	err := s.Check(ctx, &topic, []byte(`"x"`))
+	err := s.Check(ctx, new(schema.Request), &topic, []byte(`"x"`))
 	require.True(t, err == nil || err == errClientLeft, "%v", err)
+}
+
+func TestSchemaOverBudget(t *testing.T) {
+	n := newNode(t, Options{})
+	n.server.opts.Schemas = newSchemas(n, schema.CheckerOptions{})
+	n.withSchema("orders", `{"allOf":[`+strings.Repeat(`{"minimum":0},`, 9)+`true]}`)
+	message := "0." + strings.Repeat("0", 15_000) // takes a good part of the budget
+	for range 10 {                                // each request has its own
+		require.Equal(t, 202, n.post("/v1/topics/orders/produce", message).status)
+	}
+	r := n.post("/v1/topics/orders/produce", message+strings.Repeat("0", 17_000))
+	require.Equal(t, 400, r.status)
+	require.Contains(t, r.body, "exceeds its CPU budget")
+}
+
+func TestCompiledSchemasAreReleased(t *testing.T) {
+	n := newNode(t, Options{})
+	s := newSchemas(n, schema.CheckerOptions{})
+	cached := func() (topics []string) {
+		s.checker.Retain(func(key schema.Key) bool { topics = append(topics, key.Topic); return true })
+		return topics
+	}
+	var topic engine.Topic
+	for _, name := range []string{"kept", "deleted", "changed"} {
+		topic = n.withSchema(name, `{"type":"integer"}`)
+		require.NoError(t, s.Check(t.Context(), new(schema.Request), &topic, []byte(`1`)))
+	}
+	require.Len(t, cached(), 3)
+	require.NoError(t, n.engine.DeleteTopic("deleted"))
+	require.NoError(t, s.Append(t.Context(), "u", &topic, nil, json.RawMessage(`{"type":"number"}`)))
+	require.Equal(t, []string{"kept"}, cached())
+}
+
+// One user cannot take the whole quota, whichever request adds the bytes.
+func TestSchemaQuotaIsShared(t *testing.T) {
+	defer func(usual admit.Limit) { schemaQuota = usual }(schemaQuota)
+	schemaQuota.Capacity, schemaQuota.Headroom = 1000, 400
+	auth := wordAuth{map[string]bool{}}
+	for _, grant := range []string{"eve %d a", "eve %d b", "eve %d c", "bob %d d"} {
+		auth.grants[fmt.Sprintf(grant, ActionCreate)] = true
+	}
+	b, err := broker.Open(t.TempDir(), broker.Options{})
+	require.NoError(t, err)
+	defer b.Close()
+	for _, name := range []string{"eve", "bob", "root"} {
+		u := metastore.User{Name: name, PasswordHash: []byte("x"), CreatedAtMs: 1, UpdatedAtMs: 1}
+		require.NoError(t, b.Metastore().CreateUser(u))
+	}
+	schemas := NewSchemas(b.Metastore(), schema.NewChecker(schema.CheckerOptions{}))
+	s := New(b, Options{Auth: auth, Children: b.Fanout, Schemas: schemas})
+	expect := func(status int, user, method, path, body string) {
+		t.Helper()
+		w, r := httptest.NewRecorder(), httptest.NewRequest(method, "/v1/topics"+path, strings.NewReader(body))
+		r.Header.Set(clientHeader, "test")
+		r.Header.Set("X-User", user)
+		s.ServeHTTP(w, r)
+		require.Equal(t, status, w.Code, w.Body.String())
+		if status == 409 {
+			require.Contains(t, w.Body.String(), `"limit":"schema_bytes"`)
+		}
+	}
+	large := `{"title":"` + strings.Repeat("a", 980) + `"}`
+	expect(201, "eve", "POST", "", `{"name":"a","schema":`+large+`}`)
+	expect(201, "eve", "POST", "", `{"name":"b"}`)
+	expect(409, "eve", "POST", "", `{"name":"c","schema":{"type":"string"}}`)
+	expect(409, "eve", "PATCH", "/b", `{"schema":{"type":"string"}}`)
+	expect(409, "eve", "POST", "", `{"name":"c","parent":"a"}`)
+	expect(409, "eve", "POST", "/a/children", `{"child":"b"}`)
+	expect(200, "eve", "PATCH", "/a", `{"schema":`+large+`}`) // adds no version
+	expect(201, "bob", "POST", "", `{"name":"d","schema":{"type":"string"}}`)
+	expect(201, "root", "POST", "", `{"name":"e","schema":`+large+`}`)
+}
+
+// aliasing records the start of each slice that is written.
+type aliasing struct {
+	*httptest.ResponseRecorder
+	written []*byte
+}
+
+func (a *aliasing) Write(p []byte) (int, error) {
+	a.written = append(a.written, &p[0])
+	return a.ResponseRecorder.Write(p)
+}
+
+func TestSchemaHistoryIsNotCopied(t *testing.T) {
+	n := newNode(t, Options{})
+	topic := n.withSchema("orders", `{"type":"integer"}`)
+	store := n.engine.Metastore()
+	_, err := store.AppendSchema("orders", topic.ID, 1, json.RawMessage(`true`))
+	require.NoError(t, err)
+	w := &aliasing{ResponseRecorder: httptest.NewRecorder()}
+	n.server.ServeHTTP(w, httptest.NewRequest("GET", "/v1/topics/orders/schema", nil))
+	require.Equal(t, `{"topic":"orders","version":2,"versions":[{"version":1,"schema":{"type":"integer"}},`+
+		`{"version":2,"schema":true}]}`+"\n", w.Body.String())
+	require.True(t, slices.Contains(w.written, &store.Schemas("orders")[0].Document[0]))
 }
 
 // BenchmarkNoSchema measures the check for a topic without a schema, which should be nearly free.
@@ -151,9 +250,10 @@ func BenchmarkNoSchema(b *testing.B) {
 	n.topic(`"name":"orders"`)
 	topic, err := n.engine.Topic("orders")
 	require.NoError(b, err)
+	r := new(schema.Request)
 	b.ReportAllocs()
 	for b.Loop() {
-		if err := s.Check(b.Context(), &topic, nil); err != nil {
+		if err := s.Check(b.Context(), r, &topic, nil); err != nil {
 			b.Fatal(err)
 		}
 	}

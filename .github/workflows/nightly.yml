@@ -20,6 +20,7 @@ jobs:
           - mutants PART=0/2
           - mutants PART=1/2
           - fuzz TARGETS=all FUZZTIME=5m
+          - race-long
           - soak
     steps:
       - uses: actions/checkout@v4

@@ -45,7 +45,17 @@ var settings = []setting{
 		means("Maximum size of the request line and headers, in bytes."),
 	number("http.max_connections", "NARAD_HTTP_MAX_CONNECTIONS",
 		func(c *Config) *int { return &c.HTTP.MaxConnections }, 4096, 1, 1<<20, "no limit").
-		means("Maximum number of open connections. Others wait in the listen backlog."),
+		means("Maximum number of open connections. Others wait in the listen backlog while those of " +
+			"the tenant that has the most are closed. At most a quarter of `ulimit -n`."),
+	list("http.trusted_proxies", "NARAD_HTTP_TRUSTED_PROXIES",
+		func(c *Config) *[]string { return &c.HTTP.TrustedProxies },
+		"", "IP addresses or CIDR blocks", func(s string) bool { return network(s).IsValid() }).
+		means("Load balancers whose `X-Forwarded-For` header gives the client's address."),
+	list("http.allowed_hosts", "NARAD_HTTP_ALLOWED_HOSTS",
+		func(c *Config) *[]string { return &c.HTTP.AllowedHosts },
+		"", "host names without a port, *.domain, or *", isHostPattern).
+		means("Public host names that clients may use if security is off. See " +
+			"[security.md](security.md#browsers)."),
 	boolean("http.direct", "NARAD_HTTP_DIRECT", func(c *Config) *bool { return &c.HTTP.Direct },
 		true).
 		means("Serve simple produce, consume and ack requests on a fast path that bypasses `net/http`. " +
@@ -69,6 +79,10 @@ var settings = []setting{
 	boolean("http.metrics_unauthenticated", "NARAD_HTTP_METRICS_UNAUTHENTICATED",
 		func(c *Config) *bool { return &c.HTTP.MetricsOpen }, false).
 		means("Serve `/metrics` on `http.addr` without credentials."),
+	list("http.metrics_users", "NARAD_HTTP_METRICS_USERS",
+		func(c *Config) *[]string { return &c.HTTP.MetricsUsers }, "", "user names", notEmpty).
+		means("Restricts `/metrics` on `http.addr`, which names all topics, to admins and these " +
+			"users. Empty allows every user."),
 	text("http.pprof_addr", "NARAD_HTTP_PPROF_ADDR",
 		func(c *Config) *string { return &c.HTTP.PprofAddr },
 		"", allowedAddr+"; empty for none", isAddrOrEmpty).
@@ -103,7 +117,7 @@ var settings = []setting{
 		means("How often the node checks whether a snapshot is due."),
 	number("cluster.raft_trailing_logs", "NARAD_CLUSTER_RAFT_TRAILING_LOGS",
 		func(c *Config) *int { return &c.Cluster.TrailingLogs }, 10240, 0, 1<<30, "").
-		means("Number of metadata changes kept in the Raft log after a snapshot."),
+		means("Number of metadata changes kept in the Raft log after a snapshot; fewer if it exceeds 64 MiB."),
 	number("cluster.move_bytes_per_second", "NARAD_CLUSTER_MOVE_BYTES_PER_SECOND",
 		func(c *Config) *int { return &c.Cluster.MoveRate }, 32<<20, 1<<16, 1<<30, "").
 		means("Combined rate limit for partition moves to and from this node."),
