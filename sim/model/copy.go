@@ -101,6 +101,9 @@ func stepCopy(next []copyState, s copyState, in *CopyInput, out CopyOutput) []co
 			next = append(next, copyState{phase: settled, was: true})
 		}
 		next = append(next, copyState{was: s.was})
+		if out == Unknown { // the event may not have affected this copy
+			next = append(next, s)
+		}
 	case OpFinal:
 		if s.phase == settled {
 			next = append(next, s)

@@ -18,29 +18,55 @@ func (r *run) produceLoop(rng *rand.Rand) {
 	pause := 2 * time.Second * time.Duration(r.Producers) / time.Duration(r.Rate)
 	for !r.halt.Load() {
 		if r.backlog.Load() > int64(r.Backlog) {
-			time.Sleep(5 * time.Millisecond)
+			time.Sleep(2 * r.retryPause)
 			continue
 		}
-		r.send(r.newMessage(rng))
+		if r.batches && rng.IntN(8) == 0 {
+			r.sendBatch(rng)
+		} else {
+			r.send(r.newMessage(rng))
+		}
 		time.Sleep(time.Duration(rng.Int64N(int64(pause) + 1)))
 	}
 }
 
 func (r *run) send(m client.Outgoing, number int) outcome {
 	l := r.now()
-	err := l.client.Produce(context.Background(), m)
+	return r.noteProduce(l, l.client.Produce(context.Background(), m), number)
+}
+
+// sendBatch produces a few messages to one topic in one request.
+func (r *run) sendBatch(rng *rand.Rand) {
+	topic := topicName(rng.IntN(r.Topics))
+	batch := make([]client.Outgoing, 1+rng.IntN(6))
+	numbers := make([]int, len(batch))
+	for i := range batch {
+		batch[i], numbers[i] = r.newMessageTo(topic, rng)
+	}
+	l := r.now()
+	r.noteProduce(l, l.client.ProduceBatch(context.Background(), topic, batch), numbers...)
+}
+
+// noteProduce records the result of a request that carried the given messages.
+func (r *run) noteProduce(l *server, err error, numbers ...int) outcome {
 	result := outcomeOf(err)
 	switch result {
 	case ok:
-		r.backlog.Add(1)
+		r.backlog.Add(int64(len(numbers)))
 	case refused:
-		time.Sleep(2 * time.Millisecond) // no server is up
+		time.Sleep(r.retryPause)
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.history.produced = append(r.history.produced, produceOp{number, result})
+	if e, _ := errors.AsType[*client.Error](err); e != nil && e.NotDone() && r.history.evidence != nil {
+		result = refused // a rejected message must never be delivered
+	}
+	for _, number := range numbers {
+		r.history.produced = append(r.history.produced, produceOp{number, result})
+		r.messages[number].node = l.name
+	}
 	if result == ok {
-		r.accepted++
+		r.accepted += len(numbers)
 	}
 	r.noteStatus(l, "produce", err)
 	return result
@@ -48,6 +74,10 @@ func (r *run) send(m client.Outgoing, number int) outcome {
 
 // newMessage creates a unique message of random size, in one of three encodings.
 func (r *run) newMessage(rng *rand.Rand) (client.Outgoing, int) {
+	return r.newMessageTo(topicName(rng.IntN(r.Topics)), rng)
+}
+
+func (r *run) newMessageTo(topic string, rng *rand.Rand) (client.Outgoing, int) {
 	pad := make([]byte, rng.IntN(400))
 	if rng.IntN(500) == 0 {
 		pad = make([]byte, rng.IntN(200_000))
@@ -55,7 +85,7 @@ func (r *run) newMessage(rng *rand.Rand) (client.Outgoing, int) {
 	for i := range pad {
 		pad[i] = byte(rng.Uint32())
 	}
-	m := client.Outgoing{Topic: topicName(rng.IntN(r.Topics))}
+	m := client.Outgoing{Topic: topic}
 	switch rng.IntN(4) {
 	case 0:
 		m.Key = fmt.Appendf(nil, "key %d", rng.IntN(50))
@@ -74,7 +104,7 @@ func (r *run) newMessage(rng *rand.Rand) (client.Outgoing, int) {
 		m.Payload = append(fmt.Appendf(nil, "\xff%d\x00", number), pad...)
 	}
 	r.payloads[string(m.Payload)] = number
-	r.messages = append(r.messages, sent{m.Topic, string(m.Key)})
+	r.messages = append(r.messages, sent{topic: m.Topic, key: string(m.Key)})
 	r.history.sentAt = append(r.history.sentAt, r.clock())
 	return m, number
 }
@@ -83,7 +113,7 @@ func (r *run) newMessage(rng *rand.Rand) (client.Outgoing, int) {
 // is not counted. The caller must hold mu.
 func (r *run) noteStatus(l *server, what string, err error) {
 	var e *client.Error
-	if !errors.As(err, &e) {
+	if !errors.As(err, &e) || r.history.evidence != nil { // the owner of a Traffic judges statuses
 		return
 	}
 	expected := r.expects(e.Status)
@@ -195,7 +225,7 @@ func (c *consumer) consume(ctx context.Context, topic string, wait time.Duration
 		r.noteStatus(l, "consume", err)
 		r.mu.Unlock()
 		if !errors.Is(err, client.ErrEmpty) {
-			time.Sleep(2 * time.Millisecond) // no server is up
+			time.Sleep(r.retryPause)
 		}
 		return delivery{}, false
 	}

@@ -205,19 +205,26 @@ func (c *clusterRun) drainTwice() error {
 
 // drain consumes until the nodes report that no messages are left.
 func (c *clusterRun) drain() error {
-	c.halt.Store(false)
-	defer c.clients.Wait()
-	defer c.halt.Store(true)
-	for i := range max(c.Consumers, c.Topics) {
-		c.clients.Go(func() {
-			for drainer := (consumer{run: c.run}); !c.halt.Load(); {
-				if d, got := drainer.consume(context.Background(), topicName(i%c.Topics), drainWait); got {
-					c.ackWithRetry(d)
+	return c.draining(drainWait, func() error {
+		return await("an empty queue", testcluster.Timeout+c.Visibility, c.isEmpty)
+	})
+}
+
+// draining runs consumers that ack everything, until done returns.
+func (r *run) draining(wait time.Duration, done func() error) error {
+	r.halt.Store(false)
+	defer r.clients.Wait()
+	defer r.halt.Store(true)
+	for i := range max(r.Consumers, r.Topics) {
+		r.clients.Go(func() {
+			for drainer := (consumer{run: r}); !r.halt.Load(); {
+				if d, got := drainer.consume(context.Background(), topicName(i%r.Topics), wait); got {
+					r.ackWithRetry(d)
 				}
 			}
 		})
 	}
-	return await("an empty queue", testcluster.Timeout+c.Visibility, c.isEmpty)
+	return done()
 }
 
 const drainWait = 200 * time.Millisecond

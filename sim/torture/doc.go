@@ -16,5 +16,6 @@
 //	linear.go   the same history checked by porcupine, one stored copy at a time
 //	cluster.go  a cluster's nodes; plans.go and replace.go inject its faults
 //	faults.go   the checks that differ in a cluster
+//	traffic.go  the clients and checks for a cluster that the caller runs; evidence.go has its rules
 //	report.go   results as text and HTML
 package torture

@@ -82,6 +82,9 @@ func (c *checker) redeliveredInCluster(s *settleOp, d *delivery) {
 // mayBeRerouted reports whether a reroute explains a message's copies (WAL-20). They must be in
 // different partitions, and a fault must have hidden a commit's outcome before all were delivered.
 func (c *checker) mayBeRerouted(message int, copies []copyID, leases map[copyID][]*lease) bool {
+	if c.evidence != nil {
+		return c.evidence.explainsCopies(message, copies, leases)
+	}
 	if c.cluster == nil {
 		return false
 	}

@@ -78,6 +78,7 @@ type history struct {
 	deaths        []death         // by process; no entry for one that is still running
 	sentAt        []time.Duration // by message
 	cluster       *clusterHistory // nil in single-node mode
+	evidence      *evidence       // replaces cluster and deaths in the history of a [Traffic]
 }
 
 // findings is the result of checking a history.
@@ -139,7 +140,7 @@ func (h *history) check() (f findings) {
 		}
 	}
 	for _, p := range h.produced {
-		if p.outcome == ok && !acked[p.message] {
+		if p.outcome == ok && !acked[p.message] && !c.evidence.explainsLoss(p.message) {
 			c.violation("message %d got 202 and was never acknowledged (%d copies delivered)", p.message, len(owners[p.message]))
 		}
 		if p.outcome == refused && owners[p.message] != nil {
@@ -249,6 +250,7 @@ func (c *checker) possiblyLiveUntil(l *lease, before *settleOp) time.Duration {
 // leasing checks the leases of one copy.
 func (c *checker) leasing(leases []*lease) {
 	switch {
+	case c.evidence != nil: // left to porcupine
 	case c.cluster == nil:
 		for _, l := range leases {
 			c.settles(l)
@@ -284,7 +286,7 @@ func (c *checker) settles(l *lease) {
 func (c *checker) sameMessage(leases []*lease) {
 	first := leases[0].delivery
 	for _, l := range leases[1:] {
-		if l.delivery.message != first.message {
+		if l.delivery.message != first.message && !c.evidence.diverged(leases, "offset reused") {
 			c.violation("%v was message %d and then message %d", first.copy, first.message, l.delivery.message)
 		}
 	}
@@ -311,7 +313,7 @@ func (c *checker) staysSettled(leases []*lease) {
 				continue
 			}
 			for _, b := range leases {
-				if b.delivery.call >= s.ret {
+				if b.delivery.call >= s.ret && b.delivery.message == a.delivery.message {
 					c.redelivered(s, b.delivery)
 				}
 			}
@@ -321,6 +323,10 @@ func (c *checker) staysSettled(leases []*lease) {
 
 func (c *checker) redelivered(s *settleOp, d *delivery) {
 	switch age := c.deathOf(s.process) - s.ret; {
+	case c.evidence != nil:
+		if !c.evidence.explainsRedelivery(s, d) {
+			c.violation("%v: acknowledged at %v and delivered again at %v without a cause", d.copy, s.ret, d.ret)
+		}
 	case c.cluster != nil:
 		c.redeliveredInCluster(s, d)
 	case d.process == s.process:

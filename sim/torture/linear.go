@@ -43,6 +43,9 @@ func (h *history) linearize(end time.Duration) (v linear) {
 	}
 	spec := model.Copy()
 	for _, copy := range sorted(byCopy) {
+		if h.evidence.diverged(byCopy[copy], "history not checked") {
+			continue
+		}
 		ops := h.operations(byCopy[copy], end)
 		switch verdict, info := porcupine.CheckOperationsVerbose(spec, ops, copyBudget); verdict {
 		case porcupine.Ok:
@@ -96,6 +99,9 @@ func (h *history) operations(leases []*lease, end time.Duration) (ops []porcupin
 		for _, f := range h.cluster.leaseEnds(leases, time.Duration(latest(ops))) {
 			add(model.CopyInput{Op: model.OpCrash, Call: int64(f.from), Ret: int64(f.to)}, model.OK)
 		}
+	}
+	for _, f := range h.evidence.leaseEnds(leases, time.Duration(latest(ops))) {
+		add(model.CopyInput{Op: model.OpCrash, Call: int64(f.From), Ret: int64(f.To)}, model.Unknown)
 	}
 	last := -1
 	for _, process := range sortedProcesses(processes) {

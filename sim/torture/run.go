@@ -18,6 +18,7 @@ import (
 // server is one server process as its clients see it.
 type server struct {
 	number     int
+	name       string // the node; only set by a [Traffic]
 	process    *testcluster.Process
 	client     *client.Client
 	ending     atomic.Bool  // the cluster node is about to exit, so its requests may fail
@@ -35,6 +36,9 @@ type run struct {
 	halt    atomic.Bool               // stops producers and consumers
 	clients sync.WaitGroup
 	backlog atomic.Int64
+	// retryPause follows a request that found no server.
+	retryPause time.Duration
+	batches    bool // some produces are batches
 
 	mu         sync.Mutex // guards the fields below
 	history    history
@@ -63,6 +67,7 @@ type run struct {
 type sent struct {
 	topic string
 	key   string
+	node  string // where it was sent; only set by a [Traffic]
 }
 
 // Run injects the configured faults and returns a report of what the clients observed, including
@@ -70,11 +75,7 @@ type sent struct {
 // did not start or stop. When ctx is cancelled, Run stops injecting faults, then drains and checks
 // as usual.
 func Run(ctx context.Context, c Config) (*Report, error) {
-	r := &run{
-		Config: c.withDefaults(), ctx: ctx, rng: rand.New(rand.NewPCG(c.Seed, 0)), started: time.Now(),
-		payloads: map[string]int{}, statuses: map[string]int{}, ports: map[string]bool{},
-		diskFaults: map[string]int{},
-	}
+	r := newRun(ctx, c)
 	if r.Nodes > 1 {
 		return r.runCluster()
 	}
@@ -100,6 +101,14 @@ func Run(ctx context.Context, c Config) (*Report, error) {
 	}
 	r.reportProgress("checking")
 	return r.check(drained), nil
+}
+
+func newRun(ctx context.Context, c Config) *run {
+	return &run{
+		Config: c.withDefaults(), ctx: ctx, rng: rand.New(rand.NewPCG(c.Seed, 0)), started: time.Now(),
+		payloads: map[string]int{}, statuses: map[string]int{}, ports: map[string]bool{},
+		diskFaults: map[string]int{}, retryPause: 2 * time.Millisecond,
+	}
 }
 
 func (r *run) createTopics() error {

@@ -28,6 +28,7 @@ func (n *daemon) openPort() (err error) {
 	}
 	n.port, err = tcp.Open(n.listeners.peers, tcp.Config{
 		Node: n.config.Cluster.NodeID, Certificates: n.certificates, Logger: n.logger,
+		Dial:           n.host.Dial,
 		Secret:         string(n.config.Secrets.ClusterSecret),
 		PreviousSecret: string(n.config.Secrets.ClusterSecretPrevious),
 	})

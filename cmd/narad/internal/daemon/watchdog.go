@@ -36,7 +36,7 @@ func (n *daemon) startWatchdog() error {
 	w.logger, w.stallTimeout = n.logger, n.config.Storage.StallTimeout
 	loop := env.OS().NewLoop()
 	loop.Every("watchdog", watchdogInterval, func() {
-		w.checkDisk(vfs.IOProgress())
+		w.checkDisk(n.host.IOProgress())
 		w.checkFiles(vfs.OS{}.CanOpen(spareFiles))
 	})
 	n.onClose("", func() error { loop.Stop(); return nil })

@@ -1,0 +1,152 @@
+package torture
+
+import (
+	"slices"
+	"time"
+)
+
+// Effect is a set of deviations that the delivery contract allows after a fault.
+type Effect uint8
+
+// The effects of a fault on its partitions.
+const (
+	// EndsLeases: a lease may end early.
+	EndsLeases Effect = 1 << iota
+	// UndoesAcks: acks that returned after Fault.Since may be lost.
+	UndoesAcks
+	// HidesCommits: a commit may succeed without its sender learning or remembering so. This also
+	// applies to the messages that Fault.Node has accepted.
+	HidesCommits
+	// Unavailable: commits may fail for long enough to be rerouted.
+	Unavailable
+	// Diverges: the log or its consumer state may be replaced by an older one. Offsets may be
+	// reused, and a message in the partition or accepted by Fault.Node may be stored again.
+	Diverges
+)
+
+// Partition names a partition of a topic.
+type Partition struct {
+	Topic string
+	Index int
+}
+
+// Fault is something that happened to a node and its partitions between two times.
+type Fault struct {
+	Cause           string
+	Effects         Effect
+	Node            string
+	Partitions      []Partition
+	Since, From, To time.Duration
+}
+
+func (f *Fault) hits(c copyID) bool {
+	return slices.Contains(f.Partitions, Partition{c.topic, c.partition})
+}
+
+// Evidence is what the owner of a [Traffic] knows about its faults. Nothing else excuses an
+// anomaly.
+type Evidence struct {
+	Faults []Fault
+	// Destroyed returns the fault that destroyed a stored copy of the payload, or "".
+	Destroyed func(payload string) (cause string)
+	// Excused is called for each anomaly that a fault explains.
+	Excused func(anomaly, cause string)
+}
+
+// evidence applies the contract to an Evidence. The nil value explains nothing.
+type evidence struct {
+	Evidence
+	run *run
+}
+
+// find returns the cause of the first matching fault that has the effect and overlaps the interval.
+func (e *evidence) find(effect Effect, from, to time.Duration, matches func(*Fault) bool) string {
+	for i := range e.Faults {
+		if f := &e.Faults[i]; f.Effects&effect != 0 && f.To >= from && f.From <= to && matches(f) {
+			return f.Cause
+		}
+	}
+	return ""
+}
+
+func (e *evidence) excuse(anomaly, cause string) bool {
+	if cause != "" {
+		e.Excused(anomaly, cause)
+	}
+	return cause != ""
+}
+
+func (e *evidence) explainsLoss(message int) bool {
+	if e == nil {
+		return false
+	}
+	for payload, number := range e.run.payloads {
+		if number == message {
+			return e.excuse("message lost", e.Destroyed(payload))
+		}
+	}
+	return false
+}
+
+func (e *evidence) explainsRedelivery(s *settleOp, d *delivery) bool {
+	undoes := func(f *Fault) bool { return f.hits(d.copy) && s.ret >= f.Since }
+	return e.excuse("ack undone", e.find(UndoesAcks, s.call, d.ret, undoes))
+}
+
+// explainsCopies applies "When a message is stored twice" in docs/produce-anywhere.md.
+func (e *evidence) explainsCopies(message int, copies []copyID, leases map[copyID][]*lease) bool {
+	sent, seen, siblings := e.run.history.sentAt[message], time.Duration(0), true
+	for i, c := range copies {
+		first := slices.IndexFunc(leases[c], func(l *lease) bool { return l.delivery.message == message })
+		seen = max(seen, leases[c][first].delivery.ret)
+		siblings = siblings && (i == 0 || c.partition != copies[i-1].partition)
+	}
+	atOwner := func(f *Fault) bool { return slices.ContainsFunc(copies, f.hits) }
+	atEitherEnd := func(f *Fault) bool { return atOwner(f) || f.Node == e.run.messages[message].node }
+	hidden, away := e.find(HidesCommits, sent, seen, atEitherEnd), e.find(Unavailable, sent, seen, atOwner)
+	if siblings && hidden != "" && away != "" {
+		return e.excuse("rerouted after a commit", hidden+"+"+away)
+	}
+	return e.excuse("stored again", e.find(Diverges, sent, seen, atEitherEnd))
+}
+
+// diverged reports whether a position's log was replaced while or after it was leased.
+func (e *evidence) diverged(leases []*lease, anomaly string) bool {
+	if e == nil {
+		return false
+	}
+	first, last := leases[0].delivery, leases[len(leases)-1].delivery
+	until := last.ret
+	for _, l := range leases {
+		for _, s := range l.settles {
+			until = max(until, s.ret)
+		}
+	}
+	if !leases[len(leases)-1].acked() { // the log may have gone before the next delivery
+		until = time.Duration(never)
+	}
+	return e.excuse(anomaly, e.find(Diverges, first.call, until, func(f *Fault) bool { return f.hits(first.copy) }))
+}
+
+// acked reports whether an ack of the lease succeeded.
+func (l *lease) acked() bool {
+	return slices.ContainsFunc(l.settles, func(s *settleOp) bool { return s.verb == ack && s.outcome == ok })
+}
+
+// leaseEnds returns the faults that may have ended one of the leases of a copy.
+func (e *evidence) leaseEnds(leases []*lease, until time.Duration) (ends []Fault) {
+	if e == nil {
+		return nil
+	}
+	from := until
+	for _, l := range leases {
+		from = min(from, l.delivery.call)
+	}
+	e.find(EndsLeases, from, until, func(f *Fault) bool {
+		if f.hits(leases[0].delivery.copy) {
+			ends = append(ends, *f)
+		}
+		return false
+	})
+	return ends
+}
